@@ -1,6 +1,6 @@
 /* SPDX-License-Identifier: GPL-2.0-only OR MIT */
 /*
- * The token buckets of `rate_limit` for rules on the path `nat`: see RATES in include/lb/nat.h.
+ * The token buckets of `rate_limit` for rules on the path `nat`: see include/lb/nat_rate.h.
  * They work as in userspace/limits/rate_limit.c.
  */
 #ifndef LB_BPF_NAT_RATE_H

@@ -43,6 +43,7 @@
 #include "graft_icmp.bpf.h"
 #include "graft_rewrite.bpf.h"
 #include "nat.bpf.h"
+#include "nat_ask.bpf.h"
 #include "nat_compose.bpf.h"
 #include "nat_lease.bpf.h"
 #include "nat_listener.bpf.h"
@@ -882,81 +883,6 @@ int tc_nat_icmp(struct __sk_buff *skb)
 		return TC_ACT_UNSPEC;
 	nat_note_answer(c);
 	return nat_fail_over(skb, r, g, s, c, now, LB_NAT_UNREACHABLE);
-}
-
-/* --- tokens for the daemon -------------------------------------------------------------------- */
-
-struct bpf_map;
-
-/* What a walk through lb_nat_clients does with those of a rule whose bucket is not full. */
-struct nat_walk_clients {
-	__u32 rule_hash, count;
-	__u64 now, old_token_ns;
-	struct lb_nat_rate rate;
-	bool convert;
-};
-
-static long nat_visit_client(struct bpf_map *map, const struct lb_nat_client_key *key,
-			     struct lb_nat_client *c, struct nat_walk_clients *w)
-{
-	__u64 old = c->full_ns, lacks;
-
-	if (key->rule_hash != w->rule_hash || old <= w->now)
-		return 0;
-	w->count++;
-	if (!w->convert || !w->old_token_ns)
-		return 0;
-	lacks = (old - w->now + w->old_token_ns - 1) / w->old_token_ns * w->rate.token_ns;
-	if (lacks > w->rate.burst_ns)
-		lacks = w->rate.burst_ns;
-	/* If a connection has taken a token meanwhile, the client keeps the later time. */
-	__sync_val_compare_and_swap(&c->full_ns, old, w->now + lacks);
-	return 0;
-}
-
-/* The bucket is not full before <ns>. */
-static __always_inline void nat_spend(__u64 *full_ns, __u64 ns)
-{
-	for (int i = 0; i < NAT_TAKES; i++) {
-		__u64 old = *(volatile __u64 *)full_ns;
-
-		if (old >= ns || __sync_val_compare_and_swap(full_ns, old, ns) == old)
-			return;
-	}
-}
-
-/* See enum lb_nat_ask_for. */
-SEC("syscall")
-int tc_nat_ask(struct lb_nat_ask *ask)
-{
-	__u32 index = ask->rule;
-	struct lb_nat_rule *rule = nat_rule_of(index);
-	struct nat_walk_clients walk = {.now = bpf_ktime_get_ns()};
-	struct lb_nat_client_key key;
-	struct lb_nat_client *c;
-	__u64 until = 0;
-
-	if (!rule)
-		return -1;
-	nat_client_key_of(rule, ask->addr, &key);
-	if (ask->what == LB_NAT_TAKE) {
-		ask->answer = nat_take_both(rule, &key, walk.now, &until);
-		ask->ns = until;
-	} else if (ask->what == LB_NAT_COUNT || ask->what == LB_NAT_CONVERT) {
-		walk.convert = ask->what == LB_NAT_CONVERT;
-		walk.old_token_ns = ask->ns;
-		walk.rule_hash = rule->name_hash;
-		walk.rate = rule->client_rate;
-		bpf_for_each_map_elem(&lb_nat_clients, nat_visit_client, &walk, 0);
-		ask->answer = walk.count;
-	} else if (ask->all) {
-		nat_spend(&rule->full_ns, ask->ns);
-	} else {
-		c = nat_client_of(&key);
-		if (c)
-			nat_spend(&c->full_ns, ask->ns);
-	}
-	return 0;
 }
 
 /* --- the sweep -------------------------------------------------------------------------------- */

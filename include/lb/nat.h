@@ -10,7 +10,8 @@
  *	      pair in                +--+ refused or silent: the SYN goes to the next backend
  *
  * ADMISSION. A flow begins only when its SYN has gone through this host's stack and has reached the
- * rule's listener: see bpf/nat_ticket.bpf.h. lb/nat_lease.h says when a backend may be used.
+ * rule's listener: see bpf/nat_ticket.bpf.h. lb/nat_lease.h says when a backend may be used,
+ * lb/nat_rule.h how its limit is kept, and lb/nat_rate.h how clients get tokens.
  *
  * HANDED. The listener keeps a SYN that the programs do not take, as without this path. The reason
  * is counted (enum lb_nat_counter), and lb_nat_handed tells it to the daemon. If the SYN has taken
@@ -26,12 +27,6 @@
  * LB_GRAFT_FULL, then clears <live>. The program sets the stage to LB_GRAFT_TAKEN, then checks that
  * <counted> is LB_GRAFT_BY_PROGRAM. Each undoes its step when the check fails, so only one has the
  * pair.
- *
- * LIMITS. Both sides count the connections to a backend in struct lb_nat_backend: the program in
- * <flows>, the daemon in <used>. Each side first adds its connection, then reads the other number
- * (with a full barrier in between), and takes the connection back when the sum exceeds <limit>. So
- * the limit is never exceeded. The program reads <limit> and <out> after that barrier too: once the
- * daemon has changed them, every connection that began by the old values is in <flows>.
  *
  * RETRIES. The program can only send a SYN to another backend at once. Pauses, backups and the
  * queue need the daemon. So when a backend fails, the program finds no other one, and the client
@@ -49,13 +44,6 @@
  * QUEUE. When a connection ends, the program subtracts it from <flows>, and then reads
  * lb_nat_rule.queued, with a full barrier in between. The daemon sets <queued> before it reads
  * <flows>. So one of them sees that a waiting client can have the place.
- *
- * RATES. For a rule on this path, the token buckets of `rate_limit` are in the tables: those of
- * its clients in lb_nat_clients, that of all clients together in lb_nat_rule. Only programs take
- * tokens: tc_graft when a client completes its handshake here, and tc_nat_ask for the daemon, when
- * it has accepted a client. So a forged SYN costs no token. A SYN whose client has no token goes to
- * the listener, and the daemon refuses it. lb_nat_client.half makes sure that a client cannot open
- * more connections at the same moment than it has tokens.
  *
  * Tables (pinned beside those of grafts; they outlive the daemon)
  *	lb_nat_listen    address and port (struct lb_nat_listener) -> rule
@@ -81,18 +69,13 @@
 
 #include <linux/types.h>
 
+#include <lb/nat_rule.h>
+
 /* The version of the layout and meaning of this file. Pinned tables of another one are not used. */
 #define LB_NAT_ABI 1u
 
-#define LB_NAT_RULES_MAX     4096u
-#define LB_NAT_BACKENDS_MAX  4096u
-#define LB_NAT_LISTENERS_MAX 65536u
-#define LB_NAT_PICKS_MAX     1048576u
-#define LB_NAT_PICKS_EACH    4u /* the kernel gives each entry of an array 8 bytes */
-#define LB_NAT_WAYS_MAX      65536u
-#define LB_NAT_SOURCES_MAX   16u /* own addresses for connections to one backend */
-#define LB_NAT_TRIES_MAX     8u  /* backends that one client may try */
-#define LB_NAT_RING_BYTES    (2048u * 1024u)
+#define LB_NAT_TRIES_MAX  8u /* backends that one client may try */
+#define LB_NAT_RING_BYTES (2048u * 1024u)
 /* A client repeats its SYN after a second (RFC 6298, 2.1). This leaves a margin for jitter. */
 #define LB_NAT_REPEAT_MS 900u
 
@@ -124,122 +107,6 @@ struct lb_nat_way {
 	__u32 closed; /* 1: connections of these clients go to the listener */
 };
 
-/* An entry of lb_nat_picks. */
-struct lb_nat_picks {
-	__u16 backend[LB_NAT_PICKS_EACH];
-};
-
-/* How a backend is selected, as by the balancing methods of the daemon. */
-enum lb_nat_method {
-	LB_NAT_BY_TURN,   /* the picks one after the other */
-	LB_NAT_BY_CLIENT, /* the pick at a hash of the client's address */
-	LB_NAT_BY_TWO,    /* the less busy one of two different random backends */
-	LB_NAT_BY_LOAD,   /* the least busy one of all picks, LB_NAT_LOAD_MAX at most */
-};
-#define LB_NAT_LOAD_MAX 64u
-
-enum lb_nat_rule_flag {
-	/* It has access lists, in lb_acl_v4 and lb_acl_v6 (lb/admit.h). */
-	LB_NAT_RULE_LISTS = 1 << 1,
-	LB_NAT_RULE_RATES = 1 << 2, /* its clients need tokens */
-};
-
-/*
- * The rate of a token bucket. A bucket is the time at which it will be full, and each missing token
- * makes that time <token_ns> later.
- */
-struct lb_nat_rate {
-	__u64 token_ns; /* 0: no limit */
-	__u64 burst_ns; /* of an empty bucket */
-};
-
-struct lb_nat_rule {
-	/* Its picks: <picks_at> is the number of the first one. One write of 8 bytes changes both.
-	 * Without picks, the rule is not on this path. */
-	union {
-		__u64 picks;
-		struct {
-			__u32 picks_at, picks_count;
-		};
-	};
-	__u32 turn;      /* atomic: number of picks so far; the program writes it */
-	__u32 name_hash; /* for lb_graft.rule_hash */
-	__u8 method;     /* enum lb_nat_method */
-	__u8 tries;      /* backends that one client may try, here and in the daemon */
-	/* atomic: 1 while clients wait in the rule's queue. SYNs then go to the listener, so that
-	 * no new client overtakes them. */
-	__u8 queued;
-	__u8 flags;      /* atomic: enum lb_nat_rule_flag */
-	__u32 silent_ms; /* a backend that has not answered after this time counts as failed */
-	__u64 pad;
-	__u32 backups; /* how many it has; one may serve a client without tries left */
-	__u32 pads[7];
-	/* With LB_NAT_RULE_RATES. */
-	struct lb_nat_rate client_rate, rule_rate;
-	__u64 full_ns;     /* atomic: the bucket of all clients together */
-	__u32 ipv6_prefix; /* IPv6 clients that share a prefix of this many bits count as one */
-	__u32 more_pads[5];
-};
-
-/* A client with a token bucket. Its address is cut to the rule's <ipv6_prefix>. */
-struct lb_nat_client_key {
-	__u32 rule_hash; /* lb_nat_rule.name_hash */
-	__be32 addr[4];  /* IPv4 is mapped */
-};
-
-struct lb_nat_client {
-	__u64 full_ns; /* atomic, CLOCK_MONOTONIC; in the past: the bucket is full */
-	__s32 half;    /* atomic: its connections here whose handshake is not complete */
-	__u32 pad;
-};
-/*
- * Entries of lb_nat_clients. When it is full, the kernel forgets clients that have not come for
- * long.
- */
-#define LB_NAT_CLIENTS_MAX 65536u
-
-/* What the daemon asks tc_nat_ask to do. */
-enum lb_nat_ask_for {
-	LB_NAT_TAKE,  /* take a token */
-	LB_NAT_SPENT, /* the client's bucket, or with <all> the rule's, is not full before <ns> */
-	LB_NAT_COUNT, /* count the rule's clients whose bucket is not full */
-	/* The rule's rate has changed; a token took <ns> before. Clients lack as many as before. */
-	LB_NAT_CONVERT,
-};
-
-enum lb_nat_token {
-	LB_NAT_TOKEN_TAKEN,
-	LB_NAT_TOKEN_CLIENT, /* the client has none */
-	LB_NAT_TOKEN_RULE,   /* all clients together have none */
-};
-
-struct lb_nat_ask {
-	__u32 what; /* enum lb_nat_ask_for */
-	__u32 rule;
-	__be32 addr[4]; /* the client, IPv4 mapped */
-	__u32 all;
-	__u32 answer; /* LB_NAT_TAKE: enum lb_nat_token. LB_NAT_COUNT: the number */
-	__u64 ns;     /* LB_NAT_TAKE: without a token, when the next one comes */
-};
-
-/* An own address of connections to a backend, and how they leave. */
-struct lb_nat_source {
-	__be32 addr[4]; /* IPv4 in [0] */
-	__u32 ifindex;  /* 0: the backend is on this host */
-	__u32 hop;      /* index in lb_graft_hops; 0: the kernel looks up the gateway */
-	__u32 mtu;
-	__u32 closed; /* 1: there is no way at the moment */
-};
-
-/* How a try to connect to a backend has failed. */
-enum lb_nat_failure {
-	LB_NAT_REFUSED,
-	LB_NAT_SILENT,
-	LB_NAT_UNREACHABLE,
-	LB_NAT_STALE, /* an old connection on our port has answered */
-	LB_NAT_FAILURE_MAX_
-};
-
 /* The failed tries of a flow, in their order. */
 struct lb_nat_failures {
 	__u16 backend[LB_NAT_TRIES_MAX];
@@ -256,47 +123,6 @@ struct lb_nat_handed {
 	__u16 why;     /* enum lb_nat_counter */
 	struct lb_nat_failures failed;
 };
-
-struct lb_nat_backend {
-	/* The daemon writes this cache line. */
-	__be32 addr[4]; /* IPv4 in [0] */
-	__be16 port;
-	__u8 ipv6;
-	__u8 in_use;        /* 1: the entry belongs to a backend */
-	__u32 out;          /* not 0: the backend gets no new connection */
-	__u32 limit;        /* connections it may have; 0: no limit */
-	__u32 used;         /* atomic: connections that the daemon has to it */
-	__u32 source_count; /* 1..LB_NAT_SOURCES_MAX; 0: there is none, so it is not used */
-	__u32 rule;
-	__u32 weight; /* for the methods that compare loads; at least 1 */
-	/*
-	 * For LB_NAT_BY_TWO: the backend's picks stand together, <own_picks> of them from
-	 * <own_picks_at> on, which counts from the rule's first pick.
-	 */
-	__u32 own_picks_at, own_picks;
-	__u32 pad;
-	__u64 id; /* the daemon's id of the backend */
-	/* The program writes this one: all are atomic. */
-	__u32 flows;  /* connections of this path, those that are being opened included */
-	__u32 half;   /* those whose client has not completed the handshake */
-	__u32 cursor; /* counts on: the next local port */
-	__u32 spare;
-	__u64 begun;
-	__u32 failed[LB_NAT_FAILURE_MAX_]; /* how often a try has failed */
-	__u32 pads[6];
-	struct lb_nat_source source[LB_NAT_SOURCES_MAX];
-};
-
-/* The source and the local port that the value <turn> of lb_nat_backend.cursor stands for. */
-static inline __u32 lb_nat_source_of(__u32 turn, __u32 sources)
-{
-	return turn % sources;
-}
-
-static inline __u16 lb_nat_port_of(__u32 turn, __u32 sources, __u16 port_min, __u32 ports)
-{
-	return (__u16)(port_min + turn / sources % ports);
-}
 
 /* Bits of lb_nat_side.live: what the program owes for a flow. */
 enum {
@@ -421,14 +247,6 @@ enum lb_nat_counter {
 
 _Static_assert(sizeof(struct lb_nat_listener) == 20, "no holes: it is hashed");
 _Static_assert(sizeof(struct lb_nat_prefix) == 20, "no holes");
-_Static_assert(sizeof(struct lb_nat_rule) == 128, "two cache lines");
-_Static_assert(__builtin_offsetof(struct lb_nat_rule, client_rate) == 64, "the second line");
-_Static_assert(sizeof(struct lb_nat_client_key) == 20, "no holes: it is hashed");
-_Static_assert(sizeof(struct lb_nat_client) == 16, "no holes");
-_Static_assert(sizeof(struct lb_nat_ask) == 40, "no holes");
-_Static_assert(__builtin_offsetof(struct lb_nat_backend, flows) == 64, "the program's line");
-_Static_assert(sizeof(struct lb_nat_source) == 32, "no holes");
-_Static_assert(sizeof(struct lb_nat_backend) == 640, "whole cache lines");
 _Static_assert(sizeof(struct lb_nat_side) == 128, "two cache lines");
 _Static_assert(sizeof(struct lb_nat_record) == 128, "no holes");
 _Static_assert(sizeof(struct lb_nat_notice) == 56, "no holes, and shorter than a record");

@@ -311,7 +311,7 @@ select_set_active(struct lb_select *sel, struct lb_backend *b, uint64_t active)
 
 /*
  * Counts a connection to <b>. Returns false if the kernel's program has used the last capacity of
- * <b> in the meantime. The protocol is that of LIMITS in lb/nat.h.
+ * <b> in the meantime. The protocol is that of LIMITS in lb/nat_rule.h.
  */
 static bool select_count(struct lb_select *sel, struct lb_backend *b)
 {

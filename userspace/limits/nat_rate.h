@@ -2,7 +2,7 @@
 /*
  * The token buckets of a rule on the path `nat`. There the kernel begins connections, and it cannot
  * ask the daemon for tokens. So the buckets are in its tables, and the daemon takes tokens from
- * them too (RATES in lb/nat.h). A bucket that moves keeps at least as many tokens missing.
+ * them too (lb/nat_rate.h). A bucket that moves keeps at least as many tokens missing.
  */
 #ifndef LB_LIMITS_NAT_RATE_H
 #define LB_LIMITS_NAT_RATE_H

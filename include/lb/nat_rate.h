@@ -1,0 +1,71 @@
+/* SPDX-License-Identifier: MIT */
+/*
+ * `rate_limit` on the path `nat` (lb/nat.h).
+ *
+ * For a rule on this path, the token buckets of `rate_limit` are in the tables: those of
+ * its clients in lb_nat_clients, that of all clients together in lb_nat_rule. Only programs take
+ * tokens: tc_graft when a client completes its handshake here, and tc_nat_ask for the daemon, when
+ * it has accepted a client. So a forged SYN costs no token. A SYN whose client has no token goes to
+ * the listener, and the daemon refuses it. lb_nat_client.half makes sure that a client cannot open
+ * more connections at the same moment than it has tokens.
+ */
+#ifndef LB_NAT_RATE_H
+#define LB_NAT_RATE_H
+
+#include <linux/types.h>
+
+/*
+ * The rate of a token bucket. A bucket is the time at which it will be full, and each missing token
+ * makes that time <token_ns> later.
+ */
+struct lb_nat_rate {
+	__u64 token_ns; /* 0: no limit */
+	__u64 burst_ns; /* of an empty bucket */
+};
+
+/* A client with a token bucket. Its address is cut to the rule's <ipv6_prefix>. */
+struct lb_nat_client_key {
+	__u32 rule_hash; /* lb_nat_rule.name_hash */
+	__be32 addr[4];  /* IPv4 is mapped */
+};
+
+struct lb_nat_client {
+	__u64 full_ns; /* atomic, CLOCK_MONOTONIC; in the past: the bucket is full */
+	__s32 half;    /* atomic: its connections here whose handshake is not complete */
+	__u32 pad;
+};
+/*
+ * Entries of lb_nat_clients. When it is full, the kernel forgets clients that have not come for
+ * long.
+ */
+#define LB_NAT_CLIENTS_MAX 65536u
+
+/* What the daemon asks tc_nat_ask to do. */
+enum lb_nat_ask_for {
+	LB_NAT_TAKE,  /* take a token */
+	LB_NAT_SPENT, /* the client's bucket, or with <all> the rule's, is not full before <ns> */
+	LB_NAT_COUNT, /* count the rule's clients whose bucket is not full */
+	/* The rule's rate has changed; a token took <ns> before. Clients lack as many as before. */
+	LB_NAT_CONVERT,
+};
+
+enum lb_nat_token {
+	LB_NAT_TOKEN_TAKEN,
+	LB_NAT_TOKEN_CLIENT, /* the client has none */
+	LB_NAT_TOKEN_RULE,   /* all clients together have none */
+};
+
+struct lb_nat_ask {
+	__u32 what; /* enum lb_nat_ask_for */
+	__u32 rule;
+	__be32 addr[4]; /* the client, IPv4 mapped */
+	__u32 all;
+	__u32 answer; /* LB_NAT_TAKE: enum lb_nat_token. LB_NAT_COUNT: the number */
+	__u64 ns;     /* LB_NAT_TAKE: without a token, when the next one comes */
+};
+
+_Static_assert(sizeof(struct lb_nat_client_key) == 20, "no holes: it is hashed");
+_Static_assert(sizeof(struct lb_nat_client) == 16, "no holes");
+_Static_assert(sizeof(struct lb_nat_ask) == 40, "no holes");
+
+#endif

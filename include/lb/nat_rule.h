@@ -1,0 +1,139 @@
+/* SPDX-License-Identifier: MIT */
+/*
+ * The rules and backends of the path `nat` (lb/nat.h), as the daemon and the programs share them.
+ *
+ * LIMITS. Both sides count the connections to a backend in struct lb_nat_backend: the program in
+ * <flows>, the daemon in <used>. Each side first adds its connection, then reads the other number
+ * (with a full barrier in between), and takes the connection back when the sum exceeds <limit>. So
+ * the limit is never exceeded. The program reads <limit> and <out> after that barrier too: once the
+ * daemon has changed them, every connection that began by the old values is in <flows>.
+ */
+#ifndef LB_NAT_RULE_H
+#define LB_NAT_RULE_H
+
+#include <linux/types.h>
+
+#include <lb/nat_rate.h>
+
+#define LB_NAT_RULES_MAX     4096u
+#define LB_NAT_BACKENDS_MAX  4096u
+#define LB_NAT_LISTENERS_MAX 65536u
+#define LB_NAT_PICKS_MAX     1048576u
+#define LB_NAT_PICKS_EACH    4u /* the kernel gives each entry of an array 8 bytes */
+#define LB_NAT_WAYS_MAX      65536u
+#define LB_NAT_SOURCES_MAX   16u /* own addresses for connections to one backend */
+
+/* An entry of lb_nat_picks. */
+struct lb_nat_picks {
+	__u16 backend[LB_NAT_PICKS_EACH];
+};
+
+/* How a backend is selected, as by the balancing methods of the daemon. */
+enum lb_nat_method {
+	LB_NAT_BY_TURN,   /* the picks one after the other */
+	LB_NAT_BY_CLIENT, /* the pick at a hash of the client's address */
+	LB_NAT_BY_TWO,    /* the less busy one of two different random backends */
+	LB_NAT_BY_LOAD,   /* the least busy one of all picks, LB_NAT_LOAD_MAX at most */
+};
+#define LB_NAT_LOAD_MAX 64u
+
+enum lb_nat_rule_flag {
+	/* It has access lists, in lb_acl_v4 and lb_acl_v6 (lb/admit.h). */
+	LB_NAT_RULE_LISTS = 1 << 1,
+	LB_NAT_RULE_RATES = 1 << 2, /* its clients need tokens */
+};
+
+struct lb_nat_rule {
+	/* Its picks: <picks_at> is the number of the first one. One write of 8 bytes changes both.
+	 * Without picks, the rule is not on this path. */
+	union {
+		__u64 picks;
+		struct {
+			__u32 picks_at, picks_count;
+		};
+	};
+	__u32 turn;      /* atomic: number of picks so far; the program writes it */
+	__u32 name_hash; /* for lb_graft.rule_hash */
+	__u8 method;     /* enum lb_nat_method */
+	__u8 tries;      /* backends that one client may try, here and in the daemon */
+	/* atomic: 1 while clients wait in the rule's queue. SYNs then go to the listener, so that
+	 * no new client overtakes them. */
+	__u8 queued;
+	__u8 flags;      /* atomic: enum lb_nat_rule_flag */
+	__u32 silent_ms; /* a backend that has not answered after this time counts as failed */
+	__u64 pad;
+	__u32 backups; /* how many it has; one may serve a client without tries left */
+	__u32 pads[7];
+	/* With LB_NAT_RULE_RATES. */
+	struct lb_nat_rate client_rate, rule_rate;
+	__u64 full_ns;     /* atomic: the bucket of all clients together */
+	__u32 ipv6_prefix; /* IPv6 clients that share a prefix of this many bits count as one */
+	__u32 more_pads[5];
+};
+
+/* An own address of connections to a backend, and how they leave. */
+struct lb_nat_source {
+	__be32 addr[4]; /* IPv4 in [0] */
+	__u32 ifindex;  /* 0: the backend is on this host */
+	__u32 hop;      /* index in lb_graft_hops; 0: the kernel looks up the gateway */
+	__u32 mtu;
+	__u32 closed; /* 1: there is no way at the moment */
+};
+
+/* How a try to connect to a backend has failed. */
+enum lb_nat_failure {
+	LB_NAT_REFUSED,
+	LB_NAT_SILENT,
+	LB_NAT_UNREACHABLE,
+	LB_NAT_STALE, /* an old connection on our port has answered */
+	LB_NAT_FAILURE_MAX_
+};
+
+struct lb_nat_backend {
+	/* The daemon writes this cache line. */
+	__be32 addr[4]; /* IPv4 in [0] */
+	__be16 port;
+	__u8 ipv6;
+	__u8 in_use;        /* 1: the entry belongs to a backend */
+	__u32 out;          /* not 0: the backend gets no new connection */
+	__u32 limit;        /* connections it may have; 0: no limit */
+	__u32 used;         /* atomic: connections that the daemon has to it */
+	__u32 source_count; /* 1..LB_NAT_SOURCES_MAX; 0: there is none, so it is not used */
+	__u32 rule;
+	__u32 weight; /* for the methods that compare loads; at least 1 */
+	/*
+	 * For LB_NAT_BY_TWO: the backend's picks stand together, <own_picks> of them from
+	 * <own_picks_at> on, which counts from the rule's first pick.
+	 */
+	__u32 own_picks_at, own_picks;
+	__u32 pad;
+	__u64 id; /* the daemon's id of the backend */
+	/* The program writes this one: all are atomic. */
+	__u32 flows;  /* connections of this path, those that are being opened included */
+	__u32 half;   /* those whose client has not completed the handshake */
+	__u32 cursor; /* counts on: the next local port */
+	__u32 spare;
+	__u64 begun;
+	__u32 failed[LB_NAT_FAILURE_MAX_]; /* how often a try has failed */
+	__u32 pads[6];
+	struct lb_nat_source source[LB_NAT_SOURCES_MAX];
+};
+
+/* The source and the local port that the value <turn> of lb_nat_backend.cursor stands for. */
+static inline __u32 lb_nat_source_of(__u32 turn, __u32 sources)
+{
+	return turn % sources;
+}
+
+static inline __u16 lb_nat_port_of(__u32 turn, __u32 sources, __u16 port_min, __u32 ports)
+{
+	return (__u16)(port_min + turn / sources % ports);
+}
+
+_Static_assert(sizeof(struct lb_nat_rule) == 128, "two cache lines");
+_Static_assert(__builtin_offsetof(struct lb_nat_rule, client_rate) == 64, "the second line");
+_Static_assert(__builtin_offsetof(struct lb_nat_backend, flows) == 64, "the program's line");
+_Static_assert(sizeof(struct lb_nat_source) == 32, "no holes");
+_Static_assert(sizeof(struct lb_nat_backend) == 640, "whole cache lines");
+
+#endif
