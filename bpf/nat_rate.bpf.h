@@ -11,11 +11,12 @@
 #include "prefix.bpf.h"
 
 struct {
-	__uint(type, BPF_MAP_TYPE_LRU_HASH);
-	__uint(max_entries, LB_NAT_CLIENTS_MAX);
+	__uint(type, BPF_MAP_TYPE_HASH);
+	__uint(max_entries, LB_NAT_BUCKETS_MAX);
+	__uint(map_flags, BPF_F_NO_PREALLOC);
 	__type(key, struct lb_nat_client_key);
 	__type(value, struct lb_nat_client);
-} lb_nat_clients SEC(".maps");
+} lb_nat_buckets SEC(".maps");
 
 /* Each failure means that another CPU has taken a token in between. */
 #define NAT_TAKES 32
@@ -32,16 +33,21 @@ static __always_inline void nat_client_key_of(const struct lb_nat_rule *rule, co
 	prefix_cut(addr, rule->ipv6_prefix, key->addr);
 }
 
-/* Returns the client's entry, which is made if there is none. */
-static __always_inline struct lb_nat_client *nat_client_of(const struct lb_nat_client_key *key)
+/* Makes the client's entry, unless another CPU just has. NULL: there is no room. */
+static __always_inline struct lb_nat_client *nat_add_client(const struct lb_nat_client_key *key,
+							    __u64 full_ns)
 {
-	const struct lb_nat_client full = {};
-	struct lb_nat_client *c = bpf_map_lookup_elem(&lb_nat_clients, key);
+	const struct lb_nat_client fresh = {.full_ns = full_ns};
 
-	if (c)
-		return c;
-	bpf_map_update_elem(&lb_nat_clients, key, &full, BPF_NOEXIST);
-	return bpf_map_lookup_elem(&lb_nat_clients, key);
+	bpf_map_update_elem(&lb_nat_buckets, key, &fresh, BPF_NOEXIST);
+	return bpf_map_lookup_elem(&lb_nat_buckets, key);
+}
+
+/* Returns the client's entry. A new one gets <full_ns>. NULL: there is no room. */
+static __always_inline struct lb_nat_client *nat_client_of(const struct lb_nat_client_key *key,
+							   __u64 full_ns)
+{
+	return bpf_map_lookup_elem(&lb_nat_buckets, key) ?: nat_add_client(key, full_ns);
 }
 
 /* Whether the bucket has a token beside those for which <others> are on their way. */
@@ -73,41 +79,57 @@ static __always_inline __u64 nat_take(const struct lb_nat_rate *r, __u64 *full_n
 }
 
 /* Takes a token of the client and one of the rule, or none. *until: when the next one comes. */
-static __always_inline enum lb_nat_token nat_take_both(struct lb_nat_rule *rule,
-						       const struct lb_nat_client_key *key,
+static __always_inline enum lb_nat_token nat_take_from(struct lb_nat_rule *rule, __u64 *full_ns,
 						       __u64 now, __u64 *until)
 {
-	struct lb_nat_client *c = nat_client_of(key);
-
-	*until = c ? nat_take(&rule->client_rate, &c->full_ns, now) : now;
-	if (!c || *until)
+	*until = nat_take(&rule->client_rate, full_ns, now);
+	if (*until)
 		return LB_NAT_TOKEN_CLIENT;
 	*until = nat_take(&rule->rule_rate, &rule->full_ns, now);
 	if (!*until)
 		return LB_NAT_TOKEN_TAKEN;
-	__sync_fetch_and_add(&c->full_ns, -rule->client_rate.token_ns);
+	__sync_fetch_and_add(full_ns, -rule->client_rate.token_ns);
 	return LB_NAT_TOKEN_RULE;
 }
 
-/* Whether the client can have a token when it completes the handshake. Takes none. */
-static __always_inline bool nat_may_take(const struct lb_nat_rule *rule,
-					 const struct lb_nat_client_key *key, __u64 now)
+/* As nat_take_from(), for a client that has passed nat_may_take(). */
+static __always_inline enum lb_nat_token nat_take_both(struct lb_nat_rule *rule,
+						       const struct lb_nat_client_key *key,
+						       __u64 now, __u64 *until)
 {
-	const struct lb_nat_client *c = bpf_map_lookup_elem(&lb_nat_clients, key);
-	__s32 others = c ? c->half : 0;
+	struct lb_nat_client *c = nat_client_of(key, 0);
 
-	return nat_has_tokens(&rule->client_rate, c ? c->full_ns : 0, others > 0 ? others : 0,
-			      now) &&
-	       nat_has_tokens(&rule->rule_rate, rule->full_ns, 0, now);
+	*until = now;
+	return c ? nat_take_from(rule, &c->full_ns, now, until) : LB_NAT_TOKEN_CLIENT;
 }
 
 /*
- * Counts connections whose handshake is not complete. The kernel may have forgotten the client in
- * between, so the number can be too low.
+ * Whether the client can have a token here when it completes the handshake. Takes none, but makes
+ * the client's entry.
+ */
+static __always_inline bool nat_may_take(const struct lb_nat_rule *rule,
+					 const struct lb_nat_client_key *key, __u64 now)
+{
+	const struct lb_nat_client *c = bpf_map_lookup_elem(&lb_nat_buckets, key);
+	__s32 others;
+
+	if (!nat_has_tokens(&rule->rule_rate, rule->full_ns, 0, now))
+		return false;
+	if (!c && rule->spilled_ns <= now)
+		c = nat_add_client(key, 0);
+	if (!c)
+		return false;
+	others = c->half;
+	return nat_has_tokens(&rule->client_rate, c->full_ns, others > 0 ? others : 0, now);
+}
+
+/*
+ * Counts connections whose handshake is not complete. An earlier version may have begun one, so the
+ * number can be too low.
  */
 static __always_inline void nat_add_half(const struct lb_nat_client_key *key, __s32 count)
 {
-	struct lb_nat_client *c = nat_client_of(key);
+	struct lb_nat_client *c = nat_client_of(key, 0);
 
 	if (c)
 		__sync_fetch_and_add(&c->half, count);

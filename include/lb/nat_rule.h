@@ -68,7 +68,9 @@ struct lb_nat_rule {
 	struct lb_nat_rate client_rate, rule_rate;
 	__u64 full_ns;     /* atomic: the bucket of all clients together */
 	__u32 ipv6_prefix; /* IPv6 clients that share a prefix of this many bits count as one */
-	__u32 more_pads[5];
+	__u32 more_pad;
+	__u64 spilled_ns; /* atomic: the daemon has buckets that are not full before this time */
+	__u64 last_pad;
 };
 
 /* An own address of connections to a backend, and how they leave. */

@@ -6,6 +6,7 @@
 #include "tc_nat.h"
 
 #define SECOND 1000000000ull
+#define HOUR   (3600 * SECOND)
 
 static struct lb_rate_limit *limit;
 
@@ -24,7 +25,7 @@ static void begin(bool ipv6, uint32_t burst, uint32_t rule_burst)
 	sandbox_required();
 	nat_reset(NULL);
 	rule_open(ipv6);
-	empty_map(nat->skel->maps.lb_nat_clients);
+	empty_map(nat->skel->maps.lb_nat_buckets);
 	lb_rate_limit_free(&limit);
 	assert_int_equal(lb_rate_limit_new(&limit, &config), 0);
 	lb_nat_rate_enter(nat, RULE, limit, config.ipv6_prefix, lb_clock_ns());
@@ -73,7 +74,7 @@ static enum lb_rate_limit_verdict daemon_takes(bool ipv6, uint64_t *until)
 	struct end from = client(ipv6, 0);
 	struct lb_addr addr = addr_of(ipv6, &from);
 
-	return lb_nat_rate_take(nat, RULE, &addr, until);
+	return lb_nat_rate_take(nat, RULE, limit, &addr, lb_clock_ns(), until);
 }
 
 static void each_completed_handshake_costs_a_token(void **state)
@@ -204,6 +205,99 @@ static void tokens_move_with_the_rule(void **state)
 	assert_true(until <= lb_clock_ns() + SECOND / 10);
 }
 
+/* The daemon accepts <count> other clients once each. Their buckets are full again after <ns>. */
+static void others_come(uint32_t count, uint64_t ns)
+{
+	struct lb_nat_rate *rate = &lb_nat_rule(nat, RULE)->client_rate, before = *rate;
+	struct lb_addr addr = {.in4.sin_family = AF_INET};
+	static uint32_t next = 0x0b000000;
+	uint64_t until;
+
+	*rate = (struct lb_nat_rate){ns, ns};
+	for (uint32_t i = 0; i < count; i++) {
+		addr.in4.sin_addr.s_addr = htonl(next++);
+		assert_int_equal(lb_nat_rate_take(nat, RULE, limit, &addr, lb_clock_ns(), &until),
+				 LB_RATE_LIMIT_TAKEN);
+	}
+	*rate = before;
+}
+
+/* As begin(), with two tokens that take an hour each. */
+static void begin_slowly(bool ipv6)
+{
+	begin(ipv6, 2, 0);
+	lb_nat_rule(nat, RULE)->client_rate = (struct lb_nat_rate){HOUR, 2 * HOUR};
+}
+
+static void a_crowd_makes_no_client_forgotten(void **state)
+{
+	const uint32_t crowd = 3 * LB_NAT_BUCKETS_MAX;
+	uint64_t until;
+
+	begin_slowly(false);
+	open_flow(false, 40000);
+	open_flow(false, 40001);
+	others_come(crowd, HOUR);
+	assert_true(goes_to_the_listener(false, 40002));
+	assert_int_equal(daemon_takes(false, &until), LB_RATE_LIMIT_CLIENT);
+	assert_int_equal(lb_nat_rate_clients(nat, RULE) +
+				 lb_rate_limit_clients(limit, lb_clock_ns()) +
+				 lb_rate_limit_evicted(limit),
+			 crowd + 1);
+}
+
+static void the_daemon_counts_a_client_for_which_the_kernel_has_no_room(void **state)
+{
+	for (int ipv6 = 0; ipv6 < 2; ipv6++) {
+		uint64_t until;
+
+		begin_slowly(ipv6);
+		others_come(LB_NAT_BUCKETS_MAX, HOUR);
+		assert_true(goes_to_the_listener(ipv6, 40000));
+		assert_int_equal(daemon_takes(ipv6, &until), LB_RATE_LIMIT_TAKEN);
+		/* Room in the kernel does not give the client a second bucket. */
+		empty_map(nat->skel->maps.lb_nat_buckets);
+		assert_true(goes_to_the_listener(ipv6, 40001));
+		assert_int_equal(daemon_takes(ipv6, &until), LB_RATE_LIMIT_TAKEN);
+		assert_int_equal(daemon_takes(ipv6, &until), LB_RATE_LIMIT_CLIENT);
+		/* The bucket has moved. */
+		assert_int_equal(lb_nat_rate_clients(nat, RULE), 1);
+		assert_int_equal(lb_rate_limit_clients(limit, lb_clock_ns()), 0);
+	}
+}
+
+static void full_buckets_make_room(void **state)
+{
+	uint64_t until;
+
+	begin_slowly(false);
+	others_come(LB_NAT_BUCKETS_MAX, 1);
+	assert_true(goes_to_the_listener(false, 40000));
+	usleep(110000); /* NAT_WEED_NS */
+	assert_int_equal(daemon_takes(false, &until), LB_RATE_LIMIT_TAKEN);
+	assert_int_equal(lb_rate_limit_clients(limit, lb_clock_ns()), 0);
+	open_flow(false, 40001);
+	assert_true(goes_to_the_listener(false, 40002));
+}
+
+static void a_rule_enters_with_more_clients_than_the_kernel_holds(void **state)
+{
+	struct lb_addr addr = {.in4.sin_family = AF_INET};
+	uint64_t now = lb_clock_ns() + HOUR, until;
+
+	begin(false, 2, 0);
+	lb_nat_rate_leave(nat, RULE);
+	for (uint32_t i = 0; i < LB_NAT_BUCKETS_MAX + 100; i++) {
+		addr.in4.sin_addr.s_addr = htonl(0x0c000000 + i);
+		(void)lb_rate_limit_take(limit, &addr, now, &until);
+	}
+	lb_nat_rate_enter(nat, RULE, limit, 64, now);
+	assert_int_equal(lb_nat_rate_clients(nat, RULE) + lb_rate_limit_clients(limit, now),
+			 LB_NAT_BUCKETS_MAX + 100);
+	empty_map(nat->skel->maps.lb_nat_buckets);
+	assert_true(goes_to_the_listener(false, 40000));
+}
+
 int main(void)
 {
 	const struct CMUnitTest tests[] = {
@@ -213,6 +307,10 @@ int main(void)
 		cmocka_unit_test(a_client_that_resets_the_answer_keeps_its_token),
 		cmocka_unit_test(all_clients_together_have_a_limit_too),
 		cmocka_unit_test(tokens_move_with_the_rule),
+		cmocka_unit_test(a_crowd_makes_no_client_forgotten),
+		cmocka_unit_test(the_daemon_counts_a_client_for_which_the_kernel_has_no_room),
+		cmocka_unit_test(full_buckets_make_room),
+		cmocka_unit_test(a_rule_enters_with_more_clients_than_the_kernel_holds),
 	};
 
 	return cmocka_run_group_tests(tests, nat_setup, end);

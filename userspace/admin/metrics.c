@@ -520,8 +520,8 @@ static uint32_t metrics_rate_clients(const struct lb_rule *rule)
 {
 	struct lb_nat *nat = __atomic_load_n(&rule->nat_rates, __ATOMIC_ACQUIRE);
 
-	return nat ? lb_nat_rate_clients(nat, rule->index)
-		   : lb_rate_limit_clients(rule->rate_limit, lb_clock_ns());
+	return lb_rate_limit_clients(rule->rate_limit, lb_clock_ns()) +
+	       (nat ? lb_nat_rate_clients(nat, rule->index) : 0);
 }
 
 static void metrics_rate_limits(const struct view *v)

@@ -2,7 +2,8 @@
 /*
  * The token buckets of a rule on the path `nat`. There the kernel begins connections, and it cannot
  * ask the daemon for tokens. So the buckets are in its tables, and the daemon takes tokens from
- * them too (lb/nat_rate.h). A bucket that moves keeps at least as many tokens missing.
+ * them too (lb/nat_rate.h). A bucket that moves keeps at least as many tokens missing. The
+ * rule's own table keeps the buckets for which the kernel has no room.
  */
 #ifndef LB_LIMITS_NAT_RATE_H
 #define LB_LIMITS_NAT_RATE_H
@@ -27,8 +28,10 @@ void lb_nat_rate_copy(struct lb_nat *nat, uint32_t rule, struct lb_rate_limit *l
 
 /* As lb_rate_limit_take(). Any thread. */
 enum lb_rate_limit_verdict lb_nat_rate_take(struct lb_nat *nat, uint32_t rule,
-					    const struct lb_addr *client, uint64_t *until_ns);
-/* Number of clients whose bucket is not full. Any thread. */
+					    struct lb_rate_limit *limit,
+					    const struct lb_addr *client, uint64_t now_ns,
+					    uint64_t *until_ns);
+/* Number of clients whose bucket is in the kernel and not full. Any thread. */
 uint32_t lb_nat_rate_clients(struct lb_nat *nat, uint32_t rule);
 
 #endif

@@ -436,6 +436,25 @@ void lb_rate_limit_restore(struct lb_rate_limit *l, const struct lb_rate_limit_r
 	pthread_mutex_unlock(&l->lock);
 }
 
+void lb_rate_limit_lend(struct lb_rate_limit *l, const uint8_t key[16], uint64_t now_ns,
+			void (*change)(void *arg, uint64_t *full_ns), void *arg)
+{
+	struct client *c;
+	uint64_t full_ns;
+	struct key own;
+	bool known;
+
+	memcpy(own.bytes, key, sizeof(own.bytes));
+	pthread_mutex_lock(&l->lock);
+	c = rate_find(l, &own);
+	known = !memcmp(&c->key, &own, sizeof(own));
+	full_ns = known ? c->full_ns : 0;
+	change(arg, &full_ns);
+	if (known || full_ns > now_ns)
+		rate_keep(l, c, &own, full_ns, now_ns);
+	pthread_mutex_unlock(&l->lock);
+}
+
 uint32_t lb_rate_limit_clients(const struct lb_rate_limit *l, uint64_t now_ns)
 {
 	uint32_t n = 0;

@@ -45,7 +45,7 @@ static const char *const names[LB_GRAFT_MAP_MAX_] = {
 	[LB_GRAFT_MAP_NAT_CONFIG] = "lb_nat_config",
 	[LB_GRAFT_MAP_NAT_PROGRAMS] = "lb_nat_programs",
 	[LB_GRAFT_MAP_NAT_UP] = "lb_nat_up",
-	[LB_GRAFT_MAP_NAT_CLIENTS] = "lb_nat_clients",
+	[LB_GRAFT_MAP_NAT_BUCKETS] = "lb_nat_buckets",
 	[LB_GRAFT_MAP_META] = "lb_graft_meta",
 };
 

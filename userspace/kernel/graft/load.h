@@ -35,14 +35,14 @@ enum lb_graft_map {
 	LB_GRAFT_MAP_NAT_CONFIG,
 	LB_GRAFT_MAP_NAT_PROGRAMS,
 	LB_GRAFT_MAP_NAT_UP,
-	LB_GRAFT_MAP_NAT_CLIENTS,
+	LB_GRAFT_MAP_NAT_BUCKETS,
 	LB_GRAFT_MAP_META,
 	LB_GRAFT_MAP_MAX_
 };
 /* Tables of earlier versions may be without these maps. */
 static inline bool lb_graft_map_may_lack(unsigned int which)
 {
-	return which >= LB_GRAFT_MAP_HOPS && which <= LB_GRAFT_MAP_NAT_CLIENTS;
+	return which >= LB_GRAFT_MAP_HOPS && which <= LB_GRAFT_MAP_NAT_BUCKETS;
 }
 #define LB_GRAFT_PROGRAM "tc_graft"
 

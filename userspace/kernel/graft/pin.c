@@ -24,6 +24,8 @@
 #define META      "lb_graft_meta"
 #define PROGRAM   LB_GRAFT_PROGRAM
 #define SUCCESSOR PROGRAM "_new"
+/* A table that only earlier versions use. They make it again when it is missing. */
+#define RETIRED "lb_nat_clients"
 /* Maximum size of lb_graft_meta in any version. */
 #define META_BYTES_MAX 4096
 
@@ -324,6 +326,7 @@ static void graft_pin_remove_tables(const struct lb_graft_pin *pin)
 {
 	for (unsigned int i = LB_GRAFT_MAP_MAX_; i--;)
 		unlinkat(pin->dir_fd, lb_graft_map_name(i), 0);
+	unlinkat(pin->dir_fd, RETIRED, 0);
 	unlinkat(pin->dir_fd, PROGRAM, 0);
 	unlinkat(pin->dir_fd, SUCCESSOR, 0);
 	unlinkat(pin->dir_fd, LB_GRAFT_HOME, 0);
@@ -390,6 +393,8 @@ static int graft_pin_complete(const struct lb_graft_pin *pin, const struct lb_gr
 		r = graft_pin_replace_program(pin, load->prog_fd, note);
 	if (r)
 		graft_pin_lacking(pin, look, load, true, note);
+	else
+		unlinkat(pin->dir_fd, RETIRED, 0);
 	return r ? -EPERM : 0;
 }
 

@@ -115,7 +115,7 @@ static int nat_make_readers(struct lb_nat *n)
 	n->ways_fd = lb_graft_table_map_fd(n->grafts, "lb_nat_ways");
 	n->free_fd = lb_graft_table_map_fd(n->grafts, "lb_nat_free");
 	n->programs_fd = lb_graft_table_map_fd(n->grafts, "lb_nat_programs");
-	n->clients_fd = lb_graft_table_map_fd(n->grafts, "lb_nat_clients");
+	n->clients_fd = lb_graft_table_map_fd(n->grafts, "lb_nat_buckets");
 	n->counts = cpus < 0 ? NULL : calloc((size_t)cpus, sizeof(*n->counts));
 	if (!n->counts)
 		return -ENOMEM;
@@ -565,7 +565,7 @@ void lb_nat_each_client(struct lb_nat *nat,
 	struct lb_nat_client c;
 
 	/* Clients may come and go meanwhile, so the number of steps has a limit of its own. */
-	for (uint32_t i = 0; i < 2 * LB_NAT_CLIENTS_MAX; i++) {
+	for (uint32_t i = 0; i < 2 * LB_NAT_BUCKETS_MAX; i++) {
 		if (bpf_map_get_next_key(nat->clients_fd, last, &key))
 			return;
 		last = &key;
