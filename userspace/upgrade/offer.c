@@ -11,6 +11,7 @@
 #include "upgrade/offer.h"
 
 #include <errno.h>
+#include <poll.h>
 #include <stdlib.h>
 #include <string.h>
 #include <sys/socket.h>
@@ -42,6 +43,8 @@
 /* Time for the answer to a flow. A reload may be under way in the other daemon. */
 #define FLOWS_MS 20000u
 #define MOVE_MS  100u
+/* Time for the other daemon to notice that the takeover has failed, and to let go. */
+#define LET_GO_MS 5000
 
 enum state { ALONE, GREETED, OFFERED, FROZEN, LEFT };
 
@@ -77,11 +80,25 @@ static void offer_hang_up(struct lb_takeover_offer *o)
 	o->keeps_count = 0;
 }
 
+/*
+ * Waits until the other daemon has closed the connection, which it does last. It learns of the
+ * failure only at its commit. Until then it writes to the tables, and would close the path `nat`.
+ */
+static void offer_wait_for_close(const struct lb_takeover_offer *o)
+{
+	struct pollfd closed = {.fd = o->peer, .events = POLLRDHUP};
+
+	if (!shutdown(o->peer, SHUT_WR))
+		(void)poll(&closed, 1, LET_GO_MS);
+}
+
 /* Ends a takeover that has failed. Everything is as it was before. */
 static void offer_give_up(struct lb_takeover_offer *o, const char *why)
 {
 	bool known = o->state > GREETED;
 
+	if (o->state == FROZEN)
+		offer_wait_for_close(o);
 	offer_hang_up(o);
 	lb_release_undo(o->service);
 	lb_service_set_takeover_failure(o->service, why);
