@@ -270,10 +270,9 @@ static void handover_fill(struct lb_session *s, struct lb_handover *h)
 	s->tries = h->tries;
 	/*
 	 * The record has no place for this reason that earlier versions would accept. What holds
-	 * for all connections of the rule is known here too.
+	 * for all connections of the rule is known here too. Else the upgrade is the likely one.
 	 */
-	if (nat_why != LB_WHY_CHANGING)
-		s->nat_why = (uint8_t)nat_why;
+	s->nat_why = (uint8_t)(nat_why ? nat_why : LB_WHY_CHANGING);
 	s->accept_ns = h->accept_ns;
 	s->try_ns = h->try_ns;
 	s->connected_ns = h->connected_ns;

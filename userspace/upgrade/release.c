@@ -10,6 +10,7 @@
 #include "admin/exporter.h"
 #include "base/log.h"
 #include "forward/graft/grafts.h"
+#include "kernel/nat/nat.h"
 #include "service/admission.h"
 #include "service/cluster.h"
 #include "service/instance.h"
@@ -81,6 +82,9 @@ void lb_release_undo(struct lb_service *s)
 	err = s->graft_table ? lb_graft_table_reclaim(s->graft_table) : 0;
 	if (err)
 		lb_warn("graft: the program is not attached everywhere: %s", strerror(-err));
+	err = s->nat ? lb_nat_reclaim(s->nat) : 0;
+	if (err)
+		lb_warn("nat: the programs are not in service again: %s", strerror(-err));
 	release_move_grafts(s, false);
 	lb_nat_service_open_path(s);
 	lb_admission_reclaim(s->admission);

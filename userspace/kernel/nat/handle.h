@@ -22,6 +22,8 @@ struct lb_nat {
 	struct lb_nat_lease *leases;
 	uint32_t pairs;
 	bool adopted;
+	struct lb_nat_config own; /* <config> as this daemon has set it */
+	uint64_t begun_ns; /* atomic: when our programs replaced another daemon's; 0: never */
 	struct ring_buffer *records;
 	const struct lb_nat_reader *reader;
 	uint64_t *counts; /* one for each possible CPU */

@@ -160,6 +160,7 @@ static int nat_configure(struct lb_nat *n, const struct lb_nat_opts *opts)
 	c->port_max = opts->port_max;
 	c->half_max = opts->half_max;
 	c->abi = LB_NAT_ABI;
+	n->own = *c;
 	return 0;
 }
 
@@ -488,6 +489,19 @@ int lb_nat_begin(struct lb_nat *nat)
 		nat->rules[i].picks = 0;
 		nat->rules[i].flags = 0;
 	}
+	if (nat->adopted)
+		__atomic_store_n(&nat->begun_ns, lb_clock_ns(), __ATOMIC_RELAXED);
+	return nat_set_programs(nat);
+}
+
+int lb_nat_reclaim(struct lb_nat *nat)
+{
+	struct lb_nat_config *c = nat->config;
+
+	c->port_min = nat->own.port_min;
+	c->port_max = nat->own.port_max;
+	c->half_max = nat->own.half_max;
+	c->guests = nat->own.guests;
 	return nat_set_programs(nat);
 }
 
@@ -522,10 +536,15 @@ bool lb_nat_take_handed(struct lb_nat *nat, uint32_t rule, const struct lb_addr 
 			uint64_t now_ns, struct lb_nat_handed *ret)
 {
 	struct lb_nat_listener key = lb_nat_listener_of(client);
+	uint64_t begun_ns = __atomic_load_n(&nat->begun_ns, __ATOMIC_RELAXED);
 
-	return !bpf_map_lookup_and_delete_elem(bpf_map__fd(nat->skel->maps.lb_nat_handed), &key,
-					       ret) &&
-	       ret->rule == rule && ret->ns + HANDED_NS >= now_ns;
+	if (!bpf_map_lookup_and_delete_elem(bpf_map__fd(nat->skel->maps.lb_nat_handed), &key, ret))
+		return ret->rule == rule && ret->ns + HANDED_NS >= now_ns;
+	*ret = (struct lb_nat_handed){.ns = begun_ns,
+				      .rule = rule,
+				      .backend = LB_NAT_BACKENDS_MAX,
+				      .why = LB_NAT_COUNT_UP_CLOSED};
+	return begun_ns && begun_ns + HANDED_NS >= now_ns;
 }
 
 struct lb_nat_answer lb_nat_take_answer(struct lb_nat *nat, const struct lb_graft_tuple *tuple)

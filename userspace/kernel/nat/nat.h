@@ -102,6 +102,11 @@ int lb_nat_set_lists(struct lb_nat *nat, uint32_t rule, const struct lb_acl_v4_n
  * on. The path stays closed. Returns 0 or -errno.
  */
 int lb_nat_begin(struct lb_nat *nat);
+/*
+ * Undoes the lb_nat_open() of a daemon that has failed to take over: the path has our ports and our
+ * programs again. It stays closed. Returns 0 or -errno.
+ */
+int lb_nat_reclaim(struct lb_nat *nat);
 
 /* Gives a free pair to the path. Its <counted> is LB_GRAFT_BY_PROGRAM already. 0 or -errno. */
 int lb_nat_give(struct lb_nat *nat, uint32_t pair);
@@ -112,7 +117,10 @@ int lb_nat_give(struct lb_nat *nat, uint32_t pair);
 int lb_nat_sweep(struct lb_nat *nat, uint32_t from, uint32_t count);
 /* Repeats the SYN of the flow in <pair>, unless a backend has answered it. */
 void lb_nat_remind(struct lb_nat *nat, uint32_t pair);
-/* Takes the program's note about the SYN of <client> to <rule>. False: there is none. */
+/*
+ * Takes the program's note about the SYN of <client> to <rule>. False: there is none. Shortly after
+ * an earlier daemon, a missing note is taken for one of its notes: the path was closed.
+ */
 bool lb_nat_take_handed(struct lb_nat *nat, uint32_t rule, const struct lb_addr *client,
 			uint64_t now_ns, struct lb_nat_handed *ret);
 /* Takes the note: a SYN-ACK with <tuple> arrived as its socket expected it; zeros: none did. */

@@ -1,0 +1,187 @@
+# SPDX-License-Identifier: MIT
+"""
+The path `nat` goes from one daemon to the next. Afterwards it is open, whether the upgrade has
+succeeded or failed, and meanwhile clients are served by the listeners.
+"""
+import contextlib
+import itertools
+import signal
+import socket
+import struct
+import threading
+import time
+
+import pytest
+
+from lbtest import takeover
+from lbtest.daemon import NO_LEASE
+from lbtest.nat import LISTEN, TO, addr, ask, names, nat_rule, serve, start, talk  # fixtures too
+from lbtest.net import CLIENT, LB, LB_ADDR
+from lbtest.process import PATIENCE, wait_until
+
+PORTS = {"port_min": 20000, "port_max": 20999}
+
+
+def config(*rules, **graft):
+    return {"graft": {"max_flows": 4096, **NO_LEASE, **PORTS, **graft}, "rules": list(rules)}
+
+
+@pytest.fixture
+def successor():
+    """takeover.successor(), for daemons that end with the test."""
+    made = []
+
+    def make(*args):
+        made.append(takeover.successor(*args))
+        return made[-1]
+    yield make
+    for d in made:
+        d.kill()
+
+
+def assert_path_is_open(net, d):
+    logged = len(d.flows())
+    assert names(ask(net, 20)) == ["0"] * 20
+    assert [f["carrier"] for f in d.wait_flows(20, skip=logged)] == ["nat"] * 20
+
+
+def test_the_end_of_the_old_daemon_leaves_the_path_open(net, start, serve, successor):
+    """A connection of a rule that the new daemon lacks keeps the old one alive."""
+    serve()
+    old = start(nat_rule([addr()]), nat_rule([addr()], "other", LISTEN + 1, acceleration="relay",
+                                             timeouts={"drain_ms": 60000}))
+    with talk(net, (LB_ADDR[4], LISTEN + 1)):
+        new = successor(old, config(nat_rule([addr()]))).start()
+        assert_path_is_open(net, new)
+    takeover.wait_ended(old)
+    assert_path_is_open(net, new)
+
+
+@pytest.mark.parametrize("other", [
+    config(nat_rule([addr()], acceleration="graft")),
+    config(nat_rule([addr()]), port_min=24000, port_max=24999),
+], ids=["without_the_path", "with_other_ports"])
+def test_a_failed_upgrade_leaves_the_path_as_it_was(net, start, serve, successor, other):
+    """The new daemon fails when it has the tables already: another program has its address."""
+    ports = []
+
+    def notes_the_port(conn, _):
+        ports.append(conn.getpeername()[1])
+        conn.recv(1)
+        conn.sendall(b"%d" % conn.getsockname()[1])
+        conn.recv(1)
+    serve(kind=notes_the_port)
+    d = start(nat_rule([addr()]), **PORTS)
+    more = nat_rule([addr()], "more", LISTEN + 1, acceleration="relay")
+    with net.call(LB, socket.create_server, (LB_ADDR[4], LISTEN + 1)):
+        new = successor(d, {**other, "rules": [*other["rules"], more]})
+        assert new.spawn().process.wait(60) == 3, new.log
+    wait_until(lambda: d.count_log("this one serves on"), 10, "the old daemon knows")
+    assert_path_is_open(net, d)
+    assert PORTS["port_min"] <= min(ports) and max(ports) <= PORTS["port_max"], ports
+
+
+def test_a_reload_during_an_upgrade_leaves_the_path_open(net, start, serve, successor):
+    """The new daemon learns only at its commit that it has lost. Until then it uses the tables."""
+    serve()
+    d = start(nat_rule([addr()]))
+    new = successor(d).spawn()
+    wait_until(lambda: "sockmap" in new.log, 60, "the old daemon stands still", every=0.001)
+    new.process.signal(signal.SIGSTOP)
+    d.process.signal(signal.SIGHUP)
+    time.sleep(0.2)
+    new.process.signal(signal.SIGCONT)
+    assert new.process.wait(60) == 3, new.log
+    wait_until(lambda: d.count_log("is in force"), 10, "the reload is done")
+    assert_path_is_open(net, d)
+
+
+@contextlib.contextmanager
+def clients_of_few_ports(net):
+    """Yields a list that grows by the outcome of each connection. Each port comes back often."""
+    outcomes, over = [], threading.Event()
+
+    def connect(port):
+        with socket.socket() as s:
+            s.settimeout(5 * PATIENCE)
+            s.setsockopt(socket.SOL_SOCKET, socket.SO_LINGER, struct.pack("ii", 1, 0))
+            s.bind(("", port))
+            s.connect(TO)
+            s.sendall(b"?")
+            return "served" if s.recv(100) else "closed"
+
+    def run():
+        for port in itertools.cycle(range(15000, 15400)):
+            try:
+                outcomes.append(connect(port))
+            except OSError as error:
+                outcomes.append(type(error).__name__)
+            if over.wait(0.002):
+                return
+    thread = threading.Thread(target=net.call, args=(CLIENT, run))
+    thread.start()
+    try:
+        yield outcomes
+    finally:
+        over.set()
+        thread.join()
+
+
+def wait_more(outcomes, count=400):
+    so_far = len(outcomes)
+    wait_until(lambda: len(outcomes) >= so_far + count, 30, f"{count} more connections")
+
+
+def test_clients_that_reuse_their_ports_are_served_during_an_upgrade(net, start, serve, successor):
+    """While the path is closed, the entries of their last connections are still in the tables."""
+    serve()
+    old = start(nat_rule([addr()]))
+    with clients_of_few_ports(net) as outcomes:
+        wait_more(outcomes)
+        new = successor(old).start()
+        wait_more(outcomes)
+    assert set(outcomes) == {"served"}
+    assert {f["why"] for f in new.wait_flows(len(outcomes))} == {"none", "changing"}
+
+
+def test_clients_that_reuse_their_ports_are_served_during_a_restart(net, start, serve):
+    """Without a daemon they are refused. None is connected and then reset."""
+    serve()
+    d = start(nat_rule([addr()]))
+    with clients_of_few_ports(net) as outcomes:
+        wait_more(outcomes)
+    d.crash()
+    d.spawn()
+    wait_until(lambda: "graft is in service" in d.log, 60, "it has the tables")
+    with clients_of_few_ports(net) as outcomes:
+        d.wait_ready()
+        wait_more(outcomes)
+    assert "served" in outcomes and set(outcomes) <= {"served", "ConnectionRefusedError"}
+
+
+def test_a_handshake_that_outlasts_an_upgrade_is_logged_as_such(net, start, serve, successor):
+    """The old daemon's program has seen the SYN, and the new daemon accepts the connection."""
+    serve()
+    old = start(nat_rule([addr()]))
+    new = successor(old).spawn()
+    wait_until(lambda: "sockmap" in new.log, 60, "the path is closed", every=0.001)
+    new.process.signal(signal.SIGSTOP)
+    with net.nft(LB, f"chain c {{ type filter hook input priority 0; tcp dport {LISTEN} "
+                     "tcp flags ack drop; }"):
+        client = net.connect(*TO)
+        new.process.signal(signal.SIGCONT)
+        new.wait_ready()
+    with client:
+        client.sendall(b"?")
+        assert client.recv(100)
+    assert new.wait_flows(1)[0]["why"] == "changing"
+
+
+def test_a_connection_that_the_old_daemon_hands_over_has_a_reason(net, start, serve, successor):
+    """It is not on the path that its rule asks for."""
+    serve()
+    old = start(nat_rule([addr()], acceleration="relay"))
+    with talk(net):
+        new = successor(old, config(nat_rule([addr()]))).start()
+        takeover.wait_ended(old)
+    assert new.wait_flows(1)[0]["why"] == "changing"
