@@ -67,8 +67,8 @@ struct lb_nat_ask {
 	__u32 answer; /* LB_NAT_TAKE: enum lb_nat_token. LB_NAT_COUNT: the number */
 	__u64 ns;     /* LB_NAT_TAKE: without a token, when the next one comes */
 	/*
-	 * LB_NAT_TAKE and LB_NAT_SPENT: the client's bucket in the daemon, before and after the call.
-	 * It becomes 0 when the kernel has the bucket.
+	 * LB_NAT_TAKE and LB_NAT_SPENT: the client's bucket in the daemon, before and after the
+	 * call. It becomes 0 when the kernel has the bucket.
 	 */
 	__u64 full_ns;
 };

@@ -124,3 +124,28 @@ def test_ports_the_kernel_never_assigns_need_no_reservation(daemon, net):
         talk.exchange(1000)
         wait_until(lambda: d.grafted() == 1, 5, "the flow is grafted")
         talk.finish()
+
+
+def test_nat_keeps_off_ports_that_are_not_reserved(daemon, net, wide):
+    with daemon(config(acceleration="nat", **NO_LEASE), wrap=READ_ONLY) as d:
+        for _ in range(8):
+            with talk_to(net) as talk:
+                talk.exchange(10)
+                assert 20050 <= talk.server.getpeername()[1] <= 20060
+                talk.finish()
+        assert {f["carrier"] for f in d.wait_flows(8)} == {"nat"}
+        told = "nat: local ports that could not be reserved are not used"
+        assert told in d.lbctl("status").stdout
+        assert d.count_log(told) == 1
+
+
+def test_without_a_reserved_port_nat_is_off_and_says_why(daemon, net, wide):
+    with sysctls(net, [(LB, RESERVED, "")]), \
+            daemon(config(acceleration="nat", **NO_LEASE), wrap=READ_ONLY) as d:
+        with talk_to(net) as talk:
+            talk.exchange(10)
+            talk.finish()
+        flow, = d.wait_flows(1)
+        assert (flow["carrier"], flow["why"]) == ("relay", "port"), flow
+        assert "nat: not in service (port)" in d.lbctl("status").stdout
+        assert d.count_log(" warn .*nat: .*none of its local ports could be reserved") == 1

@@ -16,6 +16,7 @@
 #include "base/clock.h"
 #include "base/log.h"
 #include "kernel/nat/nat.h"
+#include "service/nat_limits.h"
 #include "service/rule_path.h"
 #include "service/service.h"
 
@@ -25,6 +26,19 @@ static json_t *answer_service_of(bool in_service, enum lb_why why)
 {
 	return json_pack("{s:b,s:s}", "in_service", in_service, "why",
 			 lb_why_word(in_service ? LB_WHY_NONE : why));
+}
+
+static json_t *answer_nat_limits(const struct lb_service *s)
+{
+	json_t *ret = json_array();
+
+	for (enum lb_nat_limit i = 0; i < LB_NAT_LIMIT_MAX_; i++) {
+		const char *text = lb_nat_limit_text(s, i);
+
+		if (text)
+			json_array_append_new(ret, json_string(text));
+	}
+	return ret;
 }
 
 /* Describes the path `nat`, with those of its counters that are not 0. */
@@ -47,6 +61,7 @@ static json_t *answer_nat(struct lb_service *s)
 	}
 	json_object_set_new(ret, "flows", json_integer((json_int_t)lb_service_nat_flows(s)));
 	json_object_set_new(ret, "connections", counts);
+	json_object_set_new(ret, "limits", answer_nat_limits(s));
 	return ret;
 }
 

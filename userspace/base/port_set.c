@@ -37,6 +37,24 @@ void lb_port_set_limit(struct lb_port_set *s, const struct lb_port_set *other)
 		s->words[i] &= other->words[i];
 }
 
+bool lb_port_set_avoid(const struct lb_port_set *s, uint16_t *min, uint16_t *max)
+{
+	uint32_t length = 0, longest = 0, last = 0;
+
+	for (uint32_t port = *min; port <= *max; port++) {
+		length = lb_port_set_has(s, port) ? 0 : length + 1;
+		if (length > longest) {
+			longest = length;
+			last = port;
+		}
+	}
+	if (!longest)
+		return false;
+	*min = (uint16_t)(last + 1 - longest);
+	*max = (uint16_t)last;
+	return true;
+}
+
 uint32_t lb_port_set_count(const struct lb_port_set *s)
 {
 	uint32_t n = 0;

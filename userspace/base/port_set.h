@@ -28,6 +28,11 @@ void lb_port_set_join(struct lb_port_set *s, const struct lb_port_set *other);
 void lb_port_set_remove(struct lb_port_set *s, const struct lb_port_set *other);
 void lb_port_set_limit(struct lb_port_set *s, const struct lb_port_set *other);
 uint32_t lb_port_set_count(const struct lb_port_set *s);
+/*
+ * Narrows *min..*max to its longest part without a port of <s>. False, with both unchanged: <s> has
+ * all of these ports.
+ */
+bool lb_port_set_avoid(const struct lb_port_set *s, uint16_t *min, uint16_t *max);
 
 /*
  * Adds the ports that <text> lists. 0, or -EINVAL with *s unchanged when <text> is no valid list.

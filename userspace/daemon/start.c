@@ -67,6 +67,7 @@ struct start {
 	struct lb_takeover *takeover;
 	struct lb_pending_listeners listeners;
 	int metrics_fd; /* the other daemon's listening socket, for the exporter; -1: none */
+	struct lb_port_set unreserved; /* ports of <graft> that the kernel may give to others */
 };
 
 static void start_fini(struct start *start)
@@ -210,7 +211,17 @@ static void start_open_graft(struct start *start)
 	};
 
 	if (!lb_graft_table_open(&s->graft_table, &opts, report) && !start_attach_graft(s))
-		lb_graft_ports_reserve(s->ports, s->name, &start->graft);
+		lb_graft_ports_reserve(s->ports, s->name, &start->graft, &start->unreserved);
+}
+
+/* The programs of `nat` take their ports from one range, so it must lack the unreserved ones. */
+static void start_narrow_nat_ports(const struct start *start, struct lb_nat_opts *opts)
+{
+	int width = opts->port_max - opts->port_min;
+	bool some = lb_port_set_avoid(&start->unreserved, &opts->port_min, &opts->port_max);
+
+	start->s->nat_lacks_ports = !some;
+	lb_nat_limit_note(start->s, LB_NAT_LIMIT_PORTS, opts->port_max - opts->port_min < width);
 }
 
 /*
@@ -221,8 +232,8 @@ static void start_open_graft(struct start *start)
 static void start_open_nat(struct start *start, uint16_t port_min)
 {
 	struct lb_service *s = start->s;
-	const struct lb_nat_opts opts = {port_min, start->graft.port_max, NAT_HALF_MAX,
-					 start->takeover, start->graft.lease_ms};
+	struct lb_nat_opts opts = {port_min, start->graft.port_max, NAT_HALF_MAX, start->takeover,
+				   start->graft.lease_ms};
 	bool wanted = port_min != 0;
 	char detail[192];
 	int err;
@@ -231,6 +242,8 @@ static void start_open_nat(struct start *start, uint16_t port_min)
 		s->nat_why = s->graft_report.why;
 	if (!s->grafts || (!wanted && !lb_nat_was_open(s->graft_table)))
 		return;
+	if (wanted)
+		start_narrow_nat_ports(start, &opts);
 	err = lb_nat_open(&s->nat, s->graft_table, &opts, detail, sizeof(detail));
 	if (!err)
 		err = lb_nat_flows_new(&s->nat_flows, s->nat, s->grafts);

@@ -346,7 +346,8 @@ static int ways_read_routes(struct host *h)
 	mnl_nlmsg_put_extra_header(n, sizeof(struct rtmsg));
 	h->before_routes = h->count;
 	r = lb_netlink_dump(NETLINK_ROUTE, n, ways_on_route, ways_forget_routes, h);
-	if (h->err != -E2BIG)
+	h->ways.too_many = h->err == -E2BIG;
+	if (!h->ways.too_many)
 		return r ? r : h->err;
 	/* A host that speaks BGP may have a million routes. Then any table may have any route. */
 	ways_forget_routes(h);

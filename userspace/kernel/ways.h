@@ -31,7 +31,8 @@ struct lb_ways {
 		struct lb_nat_iface iface;
 	} * ifaces; /* sorted */
 	size_t ifaces_count;
-	bool asks[2]; /* a way of IPv4, of IPv6 is LB_NAT_WAY_ASK */
+	bool asks[2];  /* a way of IPv4, of IPv6 is LB_NAT_WAY_ASK */
+	bool too_many; /* the host has more than LB_NAT_WAYS_MAX routes */
 };
 
 /*

@@ -94,9 +94,9 @@ void lb_rate_limit_restore(struct lb_rate_limit *l, const struct lb_rate_limit_r
 			   uint64_t now_ns);
 
 /*
- * Lets <change> work on the bucket of the client <key>, and keeps the result. <change> gets the time
- * at which the bucket is full, and sets it to 0 if it takes the bucket over. No other thread uses
- * <l> meanwhile.
+ * Lets <change> work on the bucket of the client <key>, and keeps the result. <change> gets the
+ * time at which the bucket is full, and sets it to 0 if it takes the bucket over. No other thread
+ * uses <l> meanwhile.
  */
 void lb_rate_limit_lend(struct lb_rate_limit *l, const uint8_t key[16], uint64_t now_ns,
 			void (*change)(void *arg, uint64_t *full_ns), void *arg);

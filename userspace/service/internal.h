@@ -8,6 +8,7 @@
 
 #include <pthread.h>
 
+#include "service/nat_limits.h"
 #include "service/place.h"
 #include "service/service.h"
 
@@ -76,6 +77,8 @@ struct lb_service {
 	struct lb_nat_flows *nat_flows;
 	struct lb_nat_service *nat_service;
 	enum lb_why nat_why; /* atomic: why all SYNs go to the listeners; see service.h */
+	bool nat_limits[LB_NAT_LIMIT_MAX_]; /* atomic: those that are reached */
+	bool nat_lacks_ports;               /* no local port of the path could be reserved */
 	struct lb_port_pool *ports;
 	struct lb_backends *backends;
 	struct lb_buckets *buckets;     /* NULL: no rule limits the bandwidth */

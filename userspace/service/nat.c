@@ -122,7 +122,9 @@ static int nat_follow_ways(struct lb_nat_service *n)
 	if (err)
 		return err;
 	err = lb_own_listeners_follow(&n->listeners, &found, &ops);
-	if (err)
+	lb_nat_limit_note(n->s, LB_NAT_LIMIT_LISTENERS, err == -E2BIG);
+	lb_nat_limit_note(n->s, LB_NAT_LIMIT_ROUTES, n->ways.now.too_many);
+	if (err && err != -E2BIG)
 		lb_warn("nat: not every address of this host is served: %s", strerror(-err));
 	return 0;
 }
@@ -162,6 +164,9 @@ static const char *nat_find_obstacle(struct lb_nat_service *n, enum lb_why *why)
 			       "the routes cannot be read: %s", strerror(-r));
 		return n->obstacle_text;
 	}
+	*why = LB_WHY_PORT;
+	if (n->s->nat_lacks_ports)
+		return "none of its local ports could be reserved";
 	*why = LB_WHY_STALLED;
 	if (nat_loses_packets(n))
 		return "forwarded packets get no answer: the backends are down, or a filter, a "

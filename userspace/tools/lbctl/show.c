@@ -158,6 +158,8 @@ static void show_print_nat(const json_t *reply, FILE *out)
 {
 	json_t *c = json_object_get(json_object_get(reply, "carriers"), "nat"), *count;
 	const char *word, *sep = ": ";
+	const json_t *limit;
+	size_t i;
 
 	if (!c)
 		return;
@@ -173,6 +175,11 @@ static void show_print_nat(const json_t *reply, FILE *out)
 		sep = ", ";
 	}
 	fputc('\n', out);
+	json_array_foreach(json_object_get(c, "limits"), i, limit)
+	{
+		if (json_is_string(limit))
+			fprintf(out, "nat: %s\n", json_string_value(limit));
+	}
 }
 
 static void show_print_predecessor(const json_t *before, FILE *out)

@@ -1,0 +1,31 @@
+/* SPDX-License-Identifier: MIT */
+/* See nat_limits.h. */
+#include "service/nat_limits.h"
+
+#include <lb/nat_rule.h>
+
+#include "base/log.h"
+#include "service/internal.h"
+
+_Static_assert(LB_NAT_LISTENERS_MAX == 65536, "the texts name the number");
+_Static_assert(LB_NAT_WAYS_MAX == 65536, "the texts name the number");
+
+static const char *const nat_limit_texts[LB_NAT_LIMIT_MAX_] = {
+	[LB_NAT_LIMIT_PORTS] = "local ports that could not be reserved are not used",
+	[LB_NAT_LIMIT_LISTENERS] = "the rules listen on more than 65536 addresses and ports; "
+				   "clients of the others go through the daemon",
+	[LB_NAT_LIMIT_ROUTES] = "this host has more than 65536 routes; the kernel is asked for "
+				"the route of each client",
+};
+
+void lb_nat_limit_note(struct lb_service *s, enum lb_nat_limit limit, bool reached)
+{
+	if (!__atomic_exchange_n(&s->nat_limits[limit], reached, __ATOMIC_RELAXED) && reached)
+		lb_warn("nat: %s", nat_limit_texts[limit]);
+}
+
+const char *lb_nat_limit_text(const struct lb_service *s, enum lb_nat_limit limit)
+{
+	return __atomic_load_n(&s->nat_limits[limit], __ATOMIC_RELAXED) ? nat_limit_texts[limit]
+									: NULL;
+}
