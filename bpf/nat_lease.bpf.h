@@ -22,12 +22,19 @@ struct {
 	__type(value, struct lb_nat_terms);
 } lb_nat_terms SEC(".maps");
 
-struct {
+struct nat_lease_chunk {
 	__uint(type, BPF_MAP_TYPE_ARRAY);
-	__uint(max_entries, LB_NAT_BACKENDS_MAX);
+	__uint(max_entries, LB_NAT_BACKENDS_CHUNK);
 	__uint(map_flags, BPF_F_MMAPABLE);
+	__uint(key_size, sizeof(__u32));
+	__uint(value_size, sizeof(struct lb_nat_lease));
+};
+
+struct {
+	__uint(type, BPF_MAP_TYPE_ARRAY_OF_MAPS);
+	__uint(max_entries, LB_NAT_BACKENDS_CHUNKS);
 	__type(key, __u32);
-	__type(value, struct lb_nat_lease);
+	__array(values, struct nat_lease_chunk);
 } lb_nat_leases SEC(".maps");
 
 struct {
@@ -53,7 +60,7 @@ static __always_inline const struct lb_nat_terms *nat_terms_of(void)
 
 static __always_inline struct lb_nat_lease *nat_lease_of(__u32 backend)
 {
-	return bpf_map_lookup_elem(&lb_nat_leases, &backend);
+	return nat_entry_of(&lb_nat_leases, LB_NAT_BACKENDS_CHUNK, backend);
 }
 
 /* --- leases ----------------------------------------------------------------------------------- */

@@ -12,6 +12,25 @@
 /* Incomplete handshakes may have one of so many parts of a backend's limit, rounded up. */
 #define NAT_HALF_PARTS 8
 
+struct nat_pick_chunk {
+	__uint(type, BPF_MAP_TYPE_ARRAY);
+	__uint(max_entries, LB_NAT_PICKS_CHUNK / LB_NAT_PICKS_EACH);
+	__uint(map_flags, BPF_F_MMAPABLE);
+	__uint(key_size, sizeof(__u32));
+	__uint(value_size, sizeof(struct lb_nat_picks));
+};
+
+/*
+ * The backends of all rules in the order of their turns, or by hash (lb_nat_rule.picks). Each
+ * daemon has its own.
+ */
+struct {
+	__uint(type, BPF_MAP_TYPE_ARRAY_OF_MAPS);
+	__uint(max_entries, LB_NAT_PICKS_MAX / LB_NAT_PICKS_CHUNK);
+	__type(key, __u32);
+	__array(values, struct nat_pick_chunk);
+} lb_nat_picks SEC(".maps");
+
 /*
  * lb_hash() of base/hash.c over an address and, if <attempt> is not 0, of that hash and <attempt>.
  */
@@ -80,8 +99,8 @@ static __always_inline bool nat_was_tried(const struct lb_nat_side *s, __u32 bac
 /* Returns pick <number> of all rules' picks. */
 static __always_inline __u32 nat_pick_at(__u32 number)
 {
-	__u32 entry = number / LB_NAT_PICKS_EACH;
-	const struct lb_nat_picks *p = bpf_map_lookup_elem(&lb_nat_picks, &entry);
+	const struct lb_nat_picks *p = nat_entry_of(
+		&lb_nat_picks, LB_NAT_PICKS_CHUNK / LB_NAT_PICKS_EACH, number / LB_NAT_PICKS_EACH);
 
 	return p ? p->backend[number & (LB_NAT_PICKS_EACH - 1)] : LB_NAT_BACKENDS_MAX;
 }
@@ -97,13 +116,6 @@ static __always_inline bool nat_has_room(const struct lb_nat_backend *b)
 	return !b->out && b->source_count && (!b->limit || nat_load(b) < b->limit);
 }
 
-/* Whether <a> has fewer connections for its weight than <b>. */
-static __always_inline bool nat_is_less_busy(const struct lb_nat_backend *a,
-					     const struct lb_nat_backend *b)
-{
-	return (__u64)nat_load(a) * b->weight < (__u64)nat_load(b) * a->weight;
-}
-
 /* What a search for a backend works on. */
 struct nat_search {
 	struct lb_nat_rule *rule;
@@ -111,19 +123,28 @@ struct nat_search {
 	__u64 client;                   /* hash of its address */
 	__u32 first, count;             /* the rule's picks */
 	__u32 turn;
-	__u32 best;  /* a backend; LB_NAT_BACKENDS_MAX: none yet */
+	__u32 best; /* a backend; LB_NAT_BACKENDS_MAX: none yet */
+	__u32 best_load, best_weight;
 	__u32 taken; /* the backend that counts the connection; LB_NAT_BACKENDS_MAX: none yet */
 };
 
-/* Takes pick <at> if it has room and is less busy than the best so far. */
+/* Takes pick <at> if it has room, and fewer connections for its weight than the best so far. */
 static __always_inline void nat_compare(struct nat_search *s, __u32 at)
 {
 	__u32 pick = nat_pick_at(s->first + at);
-	const struct lb_nat_backend *b = nat_backend_of(pick), *best = nat_backend_of(s->best);
+	const struct lb_nat_backend *b = nat_backend_of(pick);
+	__u32 load;
 
-	if (b && nat_has_room(b) && !nat_was_tried(s->side, pick) &&
-	    (!best || nat_is_less_busy(b, best)))
-		s->best = pick;
+	if (!b || !nat_has_room(b))
+		return;
+	load = nat_load(b);
+	if ((s->best != LB_NAT_BACKENDS_MAX &&
+	     (__u64)load * s->best_weight >= (__u64)s->best_load * b->weight) ||
+	    nat_was_tried(s->side, pick))
+		return;
+	s->best = pick;
+	s->best_load = load;
+	s->best_weight = b->weight;
 }
 
 /*
@@ -144,7 +165,10 @@ static __always_inline void nat_compare_two(struct nat_search *s)
 	nat_compare(s, at < own_at ? at : at + own);
 }
 
-/* Begins at another pick each time, so that equally busy backends take turns. */
+/*
+ * Begins at another pick each time, so that equally busy backends take turns. No backend is less
+ * busy than an idle one.
+ */
 static long nat_compare_next(__u32 n, void *ctx)
 {
 	struct nat_search *s = ctx;
@@ -152,7 +176,7 @@ static long nat_compare_next(__u32 n, void *ctx)
 	if (n >= s->count)
 		return 1;
 	nat_compare(s, (s->turn + n) % s->count);
-	return 0;
+	return s->best != LB_NAT_BACKENDS_MAX && !s->best_load;
 }
 
 /*
@@ -196,7 +220,14 @@ static __always_inline bool nat_try(struct nat_search *s, __u32 attempt)
 
 static long nat_try_next(__u32 n, void *ctx)
 {
-	return nat_try(ctx, n);
+	struct nat_search *s = ctx;
+
+	if (nat_try(s, n))
+		return 1;
+	/* The search by load has looked at all backends. */
+	if (s->rule->method == LB_NAT_BY_LOAD)
+		return s->best == LB_NAT_BACKENDS_MAX;
+	return s->rule->method == LB_NAT_BY_CLIENT && n + 1 >= LB_NAT_HASH_ATTEMPTS;
 }
 
 /*

@@ -14,13 +14,21 @@ struct {
 	__type(value, struct lb_nat_side);
 } lb_nat_sides SEC(".maps");
 
-struct {
+/* The first chunk: see CHUNKS in lb/nat_rule.h. */
+struct nat_backend_chunk {
 	__uint(type, BPF_MAP_TYPE_ARRAY);
-	__uint(max_entries, LB_NAT_BACKENDS_MAX);
+	__uint(max_entries, LB_NAT_BACKENDS_CHUNK);
 	__uint(map_flags, BPF_F_MMAPABLE);
 	__type(key, __u32);
 	__type(value, struct lb_nat_backend);
 } lb_nat_backends SEC(".maps");
+
+struct {
+	__uint(type, BPF_MAP_TYPE_ARRAY_OF_MAPS);
+	__uint(max_entries, LB_NAT_BACKENDS_CHUNKS);
+	__type(key, __u32);
+	__array(values, struct nat_backend_chunk);
+} lb_nat_chunks SEC(".maps");
 
 struct {
 	__uint(type, BPF_MAP_TYPE_ARRAY);
@@ -64,14 +72,6 @@ struct {
 	__type(key, struct lb_nat_listener);
 	__type(value, __u32); /* rule */
 } lb_nat_listen SEC(".maps");
-
-struct {
-	__uint(type, BPF_MAP_TYPE_ARRAY);
-	__uint(max_entries, LB_NAT_PICKS_MAX / LB_NAT_PICKS_EACH);
-	__uint(map_flags, BPF_F_MMAPABLE);
-	__type(key, __u32);
-	__type(value, struct lb_nat_picks);
-} lb_nat_picks SEC(".maps");
 
 struct {
 	__uint(type, BPF_MAP_TYPE_LPM_TRIE);
@@ -120,9 +120,21 @@ static __always_inline struct lb_nat_config *nat_config_of(void)
 	return bpf_map_lookup_elem(&lb_nat_config, &zero);
 }
 
+/* Returns entry <index> of the table whose chunks in <directory> have <entries> each, or NULL. */
+static __always_inline void *nat_entry_of(void *directory, __u32 entries, __u32 index)
+{
+	__u32 key = index / entries;
+	void *chunk = bpf_map_lookup_elem(directory, &key);
+
+	key = index % entries;
+	return chunk ? bpf_map_lookup_elem(chunk, &key) : NULL;
+}
+
 static __always_inline struct lb_nat_backend *nat_backend_of(__u32 index)
 {
-	return bpf_map_lookup_elem(&lb_nat_backends, &index);
+	if (index >= LB_NAT_BACKENDS_MAX)
+		return NULL;
+	return nat_entry_of(&lb_nat_chunks, LB_NAT_BACKENDS_CHUNK, index);
 }
 
 static __always_inline struct lb_nat_rule *nat_rule_of(__u32 index)

@@ -48,9 +48,7 @@
  * Tables (pinned beside those of grafts; they outlive the daemon)
  *	lb_nat_listen    address and port (struct lb_nat_listener) -> rule
  *	lb_nat_rules     struct lb_nat_rule by rule
- *	lb_nat_picks     the backends of all rules in the order of their turns, or by hash: indexes
- *	                 of lb_nat_backends, LB_NAT_PICKS_EACH in an entry (lb_nat_rule.picks)
- *	lb_nat_backends  struct lb_nat_backend
+ *	lb_nat_chunks    chunks of struct lb_nat_backend: see CHUNKS in lb/nat_rule.h
  *	lb_nat_ways      prefix of clients (struct lb_nat_prefix) -> struct lb_nat_way
  *	lb_nat_sides     struct lb_nat_side by pair, beside lb_grafts
  *	lb_nat_free      queue of pairs that this path may use

@@ -15,7 +15,7 @@
  *
  * Tables
  *	lb_nat_terms    struct lb_nat_terms, one
- *	lb_nat_leases   struct lb_nat_lease, beside lb_nat_backends
+ *	lb_nat_leases   chunks of struct lb_nat_lease, by backend
  *	lb_nat_answers  addresses of a SYN-ACK that came for a socket (struct lb_graft_v6, with IPv4
  *	                in [0]) -> struct lb_nat_answer
  *	lb_nat_taken    lb_nat_taken_key() of a port that another connection has -> when found

@@ -7,6 +7,11 @@
  * (with a full barrier in between), and takes the connection back when the sum exceeds <limit>. So
  * the limit is never exceeded. The program reads <limit> and <out> after that barrier too: once the
  * daemon has changed them, every connection that began by the old values is in <flows>.
+ *
+ * CHUNKS. The tables of backends, leases and picks grow with the configuration. Each consists of
+ * arrays of one size, its chunks, which the daemon adds to a directory (an array of maps). A chunk
+ * stays as long as its directory. Versions without chunks have only lb_nat_backends, which is the
+ * first chunk of backends.
  */
 #ifndef LB_NAT_RULE_H
 #define LB_NAT_RULE_H
@@ -15,15 +20,20 @@
 
 #include <lb/nat_rate.h>
 
-#define LB_NAT_RULES_MAX     4096u
-#define LB_NAT_BACKENDS_MAX  4096u
-#define LB_NAT_LISTENERS_MAX 65536u
-#define LB_NAT_PICKS_MAX     1048576u
-#define LB_NAT_PICKS_EACH    4u /* the kernel gives each entry of an array 8 bytes */
-#define LB_NAT_WAYS_MAX      65536u
-#define LB_NAT_SOURCES_MAX   16u /* own addresses for connections to one backend */
+#define LB_NAT_RULES_MAX 4096u
+/* Flows name their backend in 16 bits, and this number stands for none. */
+#define LB_NAT_BACKENDS_MAX    65535u
+#define LB_NAT_BACKENDS_CHUNK  4096u
+#define LB_NAT_BACKENDS_CHUNKS (LB_NAT_BACKENDS_MAX / LB_NAT_BACKENDS_CHUNK + 1)
+#define LB_NAT_LISTENERS_MAX   65536u
+/* Enough for LB_NAT_RULES_MAX rules with source_hash. A pick takes two bytes. */
+#define LB_NAT_PICKS_MAX   (1u << 29)
+#define LB_NAT_PICKS_CHUNK (1u << 19)
+#define LB_NAT_PICKS_EACH  4u /* the kernel gives each entry of an array 8 bytes */
+#define LB_NAT_WAYS_MAX    65536u
+#define LB_NAT_SOURCES_MAX 16u /* own addresses for connections to one backend */
 
-/* An entry of lb_nat_picks. */
+/* An entry of the table of picks. */
 struct lb_nat_picks {
 	__u16 backend[LB_NAT_PICKS_EACH];
 };
@@ -35,7 +45,10 @@ enum lb_nat_method {
 	LB_NAT_BY_TWO,    /* the less busy one of two different random backends */
 	LB_NAT_BY_LOAD,   /* the least busy one of all picks, LB_NAT_LOAD_MAX at most */
 };
-#define LB_NAT_LOAD_MAX 64u
+/* The search takes time for each backend. With more, the daemon's heap is the better way. */
+#define LB_NAT_LOAD_MAX 1024u
+/* Slots that source_hash looks at for one client. After them, only the daemon can select. */
+#define LB_NAT_HASH_ATTEMPTS 5u
 
 enum lb_nat_rule_flag {
 	/* It has access lists, in lb_acl_v4 and lb_acl_v6 (lb/admit.h). */

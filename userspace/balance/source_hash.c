@@ -37,6 +37,6 @@ static struct lb_backend *source_hash_next(const void *table, struct lb_balance_
 const struct lb_balance_ops lb_balance_source_hash = {
 	.build = source_hash_build,
 	.next = source_hash_next,
-	.attempts = 5,
+	.attempts = LB_NAT_HASH_ATTEMPTS,
 	.fallback = LB_BALANCE_BY_CLIENT,
 };

@@ -33,7 +33,7 @@
 #include "worker.h"
 
 /* Picks of a rule: more would cost more memory than they are worth. */
-#define PICKS_MAX (LB_NAT_PICKS_MAX / 4)
+#define PICKS_MAX (1u << 24)
 
 /* A rule on the path. */
 struct nat_rule {

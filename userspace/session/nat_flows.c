@@ -19,6 +19,7 @@
 #include <sys/random.h>
 
 #include "base/cleanup.h"
+#include "base/hash.h"
 #include "session/flow_table.h"
 #include "session/flows_away.h"
 #include "session/graft_count.h"
@@ -38,6 +39,8 @@
 #define GIVE_MAX 4096u
 /* Most failures of a backend that passive health hears of at a time. */
 #define FAILURES_MAX 100u
+/* Entries are found by a hash of rule and address, in one of so many chains. */
+#define CHAINS 16384u
 
 #define SECOND_NS 1000000000ull
 
@@ -48,6 +51,8 @@ struct nat_entry {
 	struct lb_graft_owner owner;
 	uint32_t state;     /* atomic: enum nat_state */
 	uint32_t rule_hash; /* hash of the rule's name, also of an earlier daemon's rule */
+	uint32_t chain;     /* under the lock: nat_chain_of() */
+	uint32_t next;      /* under the lock: 1 + the next entry of its chain; 0: none */
 	/* Worker 0. */
 	uint32_t failed[LB_NAT_FAILURE_MAX_]; /* how much of lb_nat_backend.failed is counted */
 	uint64_t begun;                       /* lb_nat_backend.begun at the last look */
@@ -60,6 +65,9 @@ struct lb_nat_flows {
 	pthread_mutex_t lock; /* for changes of <state>; taken before the locks of pools */
 	uint32_t used;        /* atomic: entries from here on were never in use */
 	bool apart;           /* another daemon has the path; changes under <lock>, atomic */
+	uint32_t first_free;  /* under <lock>: no entry before it is free */
+	/* Under <lock>: 1 + the first entry of each chain. All but free entries are in one. */
+	uint32_t chains[CHAINS];
 	/* Worker 0. */
 	struct lb_flow_env *env; /* NULL: stopped */
 	struct lb_timer look, poll;
@@ -73,7 +81,7 @@ struct lb_nat_flows {
 	uint32_t given;            /* pairs that the program has */
 	uint32_t swept;            /* the next pair for lb_nat_sweep() */
 	struct lb_select *waiting; /* clients wait there, and a flow has ended */
-	struct nat_entry entries[LB_NAT_BACKENDS_MAX];
+	struct nat_entry entries[LB_NAT_BACKENDS_MAX]; /* unused pages are never touched */
 };
 
 static uint64_t nat_now_ns(const struct lb_nat_flows *f)
@@ -125,27 +133,58 @@ static bool nat_has_backend(const struct nat_entry *e)
 	return state == NAT_OWNED || state == NAT_LEFT;
 }
 
-/*
- * Finds the entry for <b>: its own, that of an earlier daemon, or else a free one. Returns
- * LB_NAT_BACKENDS_MAX if there is none.
- */
-static uint32_t nat_find_entry(const struct lb_nat_flows *f, uint32_t rule_hash,
-			       const struct lb_backend *b)
+static uint32_t nat_chain_of(uint32_t rule_hash, const struct lb_nat_backend *at)
 {
-	uint32_t unused = f->used;
+	uint64_t addr = lb_hash(at->addr, at->ipv6 ? sizeof(at->addr) : sizeof(at->addr[0]));
 
-	for (uint32_t i = 0; i < f->used; i++) {
-		const struct nat_entry *e = &f->entries[i];
+	return lb_hash_mix(addr ^ ((uint64_t)rule_hash << 16 | at->port)) % CHAINS;
+}
 
-		if (nat_has_backend(e) && e->owner.backend == b)
-			return i;
-		if (nat_state_of(e) == NAT_EARLIER && e->rule_hash == rule_hash &&
-		    nat_is_at(lb_nat_backend(f->nat, i), &b->addr))
-			return i;
-		if (nat_state_of(e) == NAT_FREE && unused == f->used)
-			unused = i;
+/* The next three functions need the lock. */
+
+static void nat_link_entry(struct lb_nat_flows *f, uint32_t index, uint32_t chain)
+{
+	f->entries[index].chain = chain;
+	f->entries[index].next = f->chains[chain];
+	f->chains[chain] = index + 1;
+}
+
+static void nat_unlink_entry(struct lb_nat_flows *f, uint32_t index)
+{
+	uint32_t *link = &f->chains[f->entries[index].chain];
+
+	while (*link != index + 1)
+		link = &f->entries[*link - 1].next;
+	*link = f->entries[index].next;
+}
+
+/* Finds the entry for <b>: its own, that of an earlier daemon, or else a free one. */
+static int nat_find_entry(struct lb_nat_flows *f, uint32_t rule_hash, const struct lb_backend *b,
+			  uint32_t *index)
+{
+	struct lb_nat_backend at = {};
+	uint32_t chain;
+	int err;
+
+	nat_set_addr(&at, &b->addr);
+	chain = nat_chain_of(rule_hash, &at);
+	for (uint32_t link = f->chains[chain]; link; link = f->entries[link - 1].next) {
+		const struct nat_entry *e = &f->entries[link - 1];
+
+		*index = link - 1;
+		if (nat_has_backend(e)
+			    ? e->owner.backend == b
+			    : e->rule_hash == rule_hash &&
+				      nat_is_at(lb_nat_backend(f->nat, *index), &b->addr))
+			return 0;
 	}
-	return unused;
+	while (f->first_free < f->used && nat_state_of(&f->entries[f->first_free]) != NAT_FREE)
+		f->first_free++;
+	*index = f->first_free;
+	err = lb_nat_make_backend(f->nat, *index);
+	if (!err)
+		nat_link_entry(f, *index, chain);
+	return err;
 }
 
 /* Makes the entry that of its owner, for the program too. The caller holds the lock. */
@@ -191,17 +230,18 @@ int lb_nat_flows_add_backend(struct lb_nat_flows *f, const struct lb_rule *rule,
 			     struct lb_backend *b, uint32_t *index)
 {
 	uint32_t rule_hash = lb_flow_table_hash(rule->config->name), i;
+	int err;
 
 	pthread_mutex_lock(&f->lock);
-	i = nat_find_entry(f, rule_hash, b);
-	if (i < LB_NAT_BACKENDS_MAX) {
+	err = nat_find_entry(f, rule_hash, b, &i);
+	if (!err) {
 		if (!nat_has_backend(&f->entries[i]))
 			nat_fill_entry(f, i, rule, b, rule_hash);
 		__atomic_store_n(&f->entries[i].state, NAT_OWNED, __ATOMIC_RELEASE);
+		*index = i;
 	}
 	pthread_mutex_unlock(&f->lock);
-	*index = i;
-	return i < LB_NAT_BACKENDS_MAX ? 0 : -ENOSPC;
+	return err;
 }
 
 void lb_nat_flows_remove_backend(struct lb_nat_flows *f, uint32_t index)
@@ -259,6 +299,9 @@ static void nat_free_entry(struct lb_nat_flows *f, uint32_t index)
 		e->owner.rule = NULL;
 		shared->source_count = 0;
 		shared->in_use = 0;
+		nat_unlink_entry(f, index);
+		if (index < f->first_free)
+			f->first_free = index;
 		__atomic_store_n(&e->state, NAT_FREE, __ATOMIC_RELEASE);
 	}
 	pthread_mutex_unlock(&f->lock);
@@ -608,13 +651,18 @@ static void nat_on_look(struct lb_timer *t)
 /* Finds the entries that another daemon has left. */
 static void nat_find_earlier(struct lb_nat_flows *f)
 {
-	for (uint32_t i = 0; i < LB_NAT_BACKENDS_MAX; i++) {
+	uint32_t count = lb_nat_find_backends(f->nat);
+
+	for (uint32_t i = 0; i < count; i++) {
 		const struct lb_nat_backend *shared = lb_nat_backend(f->nat, i);
 		struct nat_entry *e = &f->entries[i];
 
 		if (!shared->in_use || shared->rule >= LB_NAT_RULES_MAX || nat_has_backend(e))
 			continue;
+		if (e->state == NAT_EARLIER)
+			nat_unlink_entry(f, i);
 		e->rule_hash = lb_nat_rule(f->nat, shared->rule)->name_hash;
+		nat_link_entry(f, i, nat_chain_of(e->rule_hash, shared));
 		memcpy(e->failed, shared->failed, sizeof(e->failed));
 		e->state = NAT_EARLIER;
 		if (i >= f->used)

@@ -31,7 +31,7 @@ void lb_nat_flows_free(struct lb_nat_flows **flows);
  * Gives <b>, a backend of <rule>, an entry that it shares with the program (lb_select_set_nat()).
  * If an earlier daemon had an entry for a rule of this name and for this address, it is that one,
  * so that the flows of then still count towards the limit. The caller fills in the own addresses
- * (lb_nat_backend.source) after this. Returns 0 with *index, or -ENOSPC. Any thread, without a
+ * (lb_nat_backend.source) after this. Returns 0 with *index, or -errno. Any thread, without a
  * pool's lock.
  */
 int lb_nat_flows_add_backend(struct lb_nat_flows *f, const struct lb_rule *rule,

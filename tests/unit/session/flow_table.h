@@ -92,10 +92,10 @@ static struct fixture fx;
 
 /* The tables of the path `nat`. Tests of that path clear them. */
 static struct {
-	struct lb_nat_backend backends[LB_NAT_BACKENDS_MAX];
+	struct lb_nat_backend backends[LB_NAT_BACKENDS_CHUNK];
 	struct lb_nat_rule rules[LB_NAT_RULES_MAX];
 	struct lb_nat_side sides[PAIRS];
-	struct lb_nat_lease leases[LB_NAT_BACKENDS_MAX];
+	struct lb_nat_lease leases[LB_NAT_BACKENDS_CHUNK];
 	struct lb_nat_config config;
 	struct lb_nat_terms terms;
 	struct lb_nat_record records[16];
@@ -459,6 +459,16 @@ struct lb_nat_rule *lb_nat_rule(struct lb_nat *n, uint32_t rule)
 struct lb_nat_backend *lb_nat_backend(struct lb_nat *n, uint32_t backend)
 {
 	return &nat.backends[backend];
+}
+
+uint32_t lb_nat_find_backends(struct lb_nat *n)
+{
+	return LB_NAT_BACKENDS_CHUNK;
+}
+
+int lb_nat_make_backend(struct lb_nat *n, uint32_t backend)
+{
+	return backend < LB_NAT_BACKENDS_CHUNK ? 0 : -ENOSPC;
 }
 
 struct lb_nat_side *lb_nat_side(struct lb_nat *n, uint32_t pair)

@@ -14,6 +14,7 @@
 #include <bpf/bpf.h>
 
 #include "base/cleanup.h"
+#include "kernel/directory.h"
 #include "kernel/libbpf_log.h"
 #include "kernel/load.h"
 #include "kernel/mapping.h"
@@ -34,7 +35,7 @@ static const char *const names[LB_GRAFT_MAP_MAX_] = {
 	[LB_GRAFT_MAP_HOPS] = "lb_graft_hops",
 	[LB_GRAFT_MAP_NAT_LISTEN] = "lb_nat_listen",
 	[LB_GRAFT_MAP_NAT_RULES] = "lb_nat_rules",
-	[LB_GRAFT_MAP_NAT_PICKS] = "lb_nat_picks",
+	[LB_GRAFT_MAP_NAT_CHUNKS] = "lb_nat_chunks",
 	[LB_GRAFT_MAP_NAT_BACKENDS] = "lb_nat_backends",
 	[LB_GRAFT_MAP_NAT_WAYS] = "lb_nat_ways",
 	[LB_GRAFT_MAP_NAT_SIDES] = "lb_nat_sides",
@@ -171,7 +172,10 @@ static int graft_load_load(struct lb_graft_load *l, const int *adopted, char *lo
 	l->prog_fd = bpf_program__fd(l->skel->progs.tc_graft);
 	for (unsigned int i = 0; i < LB_GRAFT_MAP_MAX_; i++)
 		l->fds[i] = bpf_map__fd(graft_load_map_of(l, i));
-	r = graft_load_map_memory(l);
+	/* Adopted flows may end as soon as the program is attached, and need their backends. */
+	r = lb_directory_put(l->fds[LB_GRAFT_MAP_NAT_CHUNKS], 0, l->fds[LB_GRAFT_MAP_NAT_BACKENDS]);
+	if (!r)
+		r = graft_load_map_memory(l);
 	if (!r && adopted && adopted[LB_GRAFT_MAP_HOPS] < 0)
 		graft_load_forget_hops(l);
 	return r || adopted ? r : graft_load_describe(l->meta, l->pairs);

@@ -24,8 +24,6 @@
 #define META      "lb_graft_meta"
 #define PROGRAM   LB_GRAFT_PROGRAM
 #define SUCCESSOR PROGRAM "_new"
-/* A table that only earlier versions use. They make it again when it is missing. */
-#define RETIRED "lb_nat_clients"
 /* Maximum size of lb_graft_meta in any version. */
 #define META_BYTES_MAX 4096
 
@@ -322,14 +320,23 @@ static int graft_pin_move_aside(const struct lb_graft_pin *pin, uint32_t abi, bo
 	return r ? -EPERM : 0;
 }
 
+/*
+ * The pins that every set of tables has are removed even when descriptors have run out. The walk
+ * finds the others: tables may have grown.
+ */
 static void graft_pin_remove_tables(const struct lb_graft_pin *pin)
 {
+	LB_AUTO(graft_pin_close_dir) DIR *dir = graft_pin_walk(pin->dir_fd);
+	const struct dirent *d;
+
 	for (unsigned int i = LB_GRAFT_MAP_MAX_; i--;)
 		unlinkat(pin->dir_fd, lb_graft_map_name(i), 0);
-	unlinkat(pin->dir_fd, RETIRED, 0);
 	unlinkat(pin->dir_fd, PROGRAM, 0);
 	unlinkat(pin->dir_fd, SUCCESSOR, 0);
 	unlinkat(pin->dir_fd, LB_GRAFT_HOME, 0);
+	while (dir && (d = readdir(dir)))
+		if (graft_pin_is_ours_by_name(d->d_name))
+			unlinkat(pin->dir_fd, d->d_name, 0);
 }
 
 static int graft_pin_put(const struct lb_graft_pin *pin, const char *name, int fd,
@@ -381,6 +388,13 @@ static int graft_pin_lacking(const struct lb_graft_pin *pin, const struct lb_gra
 	return r;
 }
 
+/* Only earlier versions use these tables. They make them again when they are missing. */
+static void graft_pin_remove_retired(const struct lb_graft_pin *pin)
+{
+	unlinkat(pin->dir_fd, "lb_nat_clients", 0);
+	unlinkat(pin->dir_fd, "lb_nat_picks", 0);
+}
+
 /* Pins our program, and the maps that tables of an earlier version may lack. */
 static int graft_pin_complete(const struct lb_graft_pin *pin, const struct lb_graft_look *look,
 			      const struct lb_graft_load *load, struct lb_note note)
@@ -394,7 +408,7 @@ static int graft_pin_complete(const struct lb_graft_pin *pin, const struct lb_gr
 	if (r)
 		graft_pin_lacking(pin, look, load, true, note);
 	else
-		unlinkat(pin->dir_fd, RETIRED, 0);
+		graft_pin_remove_retired(pin);
 	return r ? -EPERM : 0;
 }
 

@@ -71,7 +71,7 @@ void lb_graft_pin_remove(struct lb_graft_pin *pin);
 
 /* --- for foreign.c and unload.c --------------------------------------------------------------- */
 
-#define LB_GRAFT_PINS_MAX 32
+#define LB_GRAFT_PINS_MAX 64
 struct lb_graft_pin_names {
 	char name[LB_GRAFT_PINS_MAX][32];
 	size_t count;

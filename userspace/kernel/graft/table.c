@@ -500,6 +500,18 @@ int lb_graft_table_map_fd(const struct lb_graft_table *t, const char *name)
 	return -1;
 }
 
+int lb_graft_table_open_pin(const struct lb_graft_table *t, const char *name)
+{
+	if (t->pin.dir_fd < 0)
+		return -ENOENT;
+	return lb_pin_check(t->pin.dir_fd, name, NULL, 0) ?: lb_pin_get(t->pin.dir_fd, name);
+}
+
+int lb_graft_table_add_pin(const struct lb_graft_table *t, const char *name, int fd)
+{
+	return t->pin.pinned ? lb_pin_put(t->pin.dir_fd, name, fd) : 0;
+}
+
 const uint8_t *lb_graft_table_mark(const struct lb_graft_table *t)
 {
 	return t->load.meta->mark;

@@ -181,6 +181,10 @@ int lb_graft_table_route(struct lb_graft_table *t, const struct lb_graft_tuple *
 
 /* The descriptor of the map <name>, which belongs to <t>; -1: there is no such map. */
 int lb_graft_table_map_fd(const struct lb_graft_table *t, const char *name);
+/* Opens a map that lb_graft_table_add_pin() has pinned. Returns a new descriptor or -errno. */
+int lb_graft_table_open_pin(const struct lb_graft_table *t, const char *name);
+/* Pins one more map with the tables, if they are pinned. Returns 0 or -errno. */
+int lb_graft_table_add_pin(const struct lb_graft_table *t, const char *name, int fd);
 /* The number that tells these tables from those of another start (lb_graft_meta.mark). */
 const uint8_t *lb_graft_table_mark(const struct lb_graft_table *t);
 

@@ -5,6 +5,7 @@
 
 #include <pthread.h>
 
+#include "kernel/nat/chunks.h"
 #include "kernel/nat/nat.h"
 #include "kernel/nat/picks.h"
 #include "tc_nat.skel.h"
@@ -14,12 +15,10 @@ struct lb_nat {
 	struct tc_nat *skel;
 	struct lb_nat_config *config;
 	struct lb_nat_rule *rules;
-	struct lb_nat_backend *backends;
 	struct lb_nat_side *sides;
-	struct lb_nat_picks *picks;
+	struct lb_nat_chunks backends, leases, picks;
 	struct lb_nat_places places; /* in <picks> */
 	struct lb_nat_terms *terms;
-	struct lb_nat_lease *leases;
 	uint32_t pairs;
 	bool adopted;
 	struct lb_nat_config own; /* <config> as this daemon has set it */
@@ -30,5 +29,9 @@ struct lb_nat {
 	pthread_mutex_t counts_lock;
 	int listen_fd, ways_fd, free_fd, programs_fd, clients_fd;
 };
+
+/* rule_tables.c. Returns 0 or -errno; lb_nat_rule_tables_close() follows in either case. */
+int lb_nat_rule_tables_open(struct lb_nat *n);
+void lb_nat_rule_tables_close(struct lb_nat *n);
 
 #endif

@@ -31,8 +31,6 @@
 #define RUN_BYTES 64u
 /* The note about a client that needs longer from its SYN to the daemon is of no use any more. */
 #define HANDED_NS 5000000000ull
-/* Programs that run have read the old picks of a rule after this time. */
-#define REST_MS 100u
 
 /* --- load ------------------------------------------------------------------------------------- */
 
@@ -77,22 +75,13 @@ static int nat_map_memory(struct lb_nat *n)
 		r = lb_mapping_open(lb_graft_table_map_fd(t, "lb_nat_rules"), LB_NAT_RULES_MAX,
 				    sizeof(*n->rules), (void **)&n->rules);
 	if (!r)
-		r = lb_mapping_open(lb_graft_table_map_fd(t, "lb_nat_backends"),
-				    LB_NAT_BACKENDS_MAX, sizeof(*n->backends),
-				    (void **)&n->backends);
-	if (!r)
 		r = lb_mapping_open(lb_graft_table_map_fd(t, "lb_nat_sides"), n->pairs,
 				    sizeof(*n->sides), (void **)&n->sides);
-	if (!r)
-		r = lb_mapping_open(lb_graft_table_map_fd(t, "lb_nat_picks"),
-				    LB_NAT_PICKS_MAX / LB_NAT_PICKS_EACH, sizeof(*n->picks),
-				    (void **)&n->picks);
 	if (!r)
 		r = lb_mapping_open(bpf_map__fd(n->skel->maps.lb_nat_terms), 1, sizeof(*n->terms),
 				    (void **)&n->terms);
 	if (!r)
-		r = lb_mapping_open(bpf_map__fd(n->skel->maps.lb_nat_leases), LB_NAT_BACKENDS_MAX,
-				    sizeof(*n->leases), (void **)&n->leases);
+		r = lb_nat_rule_tables_open(n);
 	return r;
 }
 
@@ -246,12 +235,9 @@ static void nat_free(struct lb_nat *n)
 {
 	ring_buffer__free(n->records);
 	free(n->counts);
-	lb_nat_places_fini(&n->places);
-	lb_mapping_close(n->leases, LB_NAT_BACKENDS_MAX, sizeof(*n->leases));
+	lb_nat_rule_tables_close(n);
 	lb_mapping_close(n->terms, 1, sizeof(*n->terms));
-	lb_mapping_close(n->picks, LB_NAT_PICKS_MAX / LB_NAT_PICKS_EACH, sizeof(*n->picks));
 	lb_mapping_close(n->sides, n->pairs, sizeof(*n->sides));
-	lb_mapping_close(n->backends, LB_NAT_BACKENDS_MAX, sizeof(*n->backends));
 	lb_mapping_close(n->rules, LB_NAT_RULES_MAX, sizeof(*n->rules));
 	lb_mapping_close(n->config, 1, sizeof(*n->config));
 	tc_nat__destroy(n->skel);
@@ -340,11 +326,6 @@ struct lb_nat_rule *lb_nat_rule(struct lb_nat *nat, uint32_t rule)
 	return &nat->rules[rule];
 }
 
-struct lb_nat_backend *lb_nat_backend(struct lb_nat *nat, uint32_t backend)
-{
-	return &nat->backends[backend];
-}
-
 struct lb_nat_side *lb_nat_side(struct lb_nat *nat, uint32_t pair)
 {
 	return &nat->sides[pair];
@@ -355,60 +336,9 @@ struct lb_nat_terms *lb_nat_terms(struct lb_nat *nat)
 	return nat->terms;
 }
 
-struct lb_nat_lease *lb_nat_lease(struct lb_nat *nat, uint32_t backend)
-{
-	return &nat->leases[backend];
-}
-
 void lb_nat_void_leases(struct lb_nat *nat)
 {
 	__atomic_store_n(&nat->terms->void_ns, lb_clock_ns(), __ATOMIC_SEQ_CST);
-}
-
-static int nat_compare_picks(const void *a, const void *b)
-{
-	const uint32_t *x = a, *y = b;
-
-	return (*x > *y) - (*x < *y);
-}
-
-void lb_nat_group_picks(struct lb_nat *nat, uint32_t *picks, uint32_t count)
-{
-	uint32_t end;
-
-	qsort(picks, count, sizeof(*picks), nat_compare_picks);
-	for (uint32_t at = 0; at < count; at = end) {
-		struct lb_nat_backend *b = &nat->backends[picks[at]];
-
-		for (end = at + 1; end < count && picks[end] == picks[at];)
-			end++;
-		__atomic_store_n(&b->own_picks_at, at, __ATOMIC_RELAXED);
-		__atomic_store_n(&b->own_picks, end - at, __ATOMIC_RELAXED);
-	}
-}
-
-int lb_nat_set_picks(struct lb_nat *nat, uint32_t rule, const uint32_t *picks, uint32_t count)
-{
-	struct lb_nat_rule *r = &nat->rules[rule], fresh = {.picks_count = count};
-	uint64_t now_ms = lb_clock_ms();
-	uint32_t old_at = r->picks_at, old_count = r->picks_count;
-	int err = 0;
-
-	if (count)
-		err = lb_nat_places_take(&nat->places, count, LB_NAT_PICKS_MAX, now_ms,
-					 &fresh.picks_at);
-	if (err)
-		return err;
-	for (uint32_t i = 0; i < count; i++) {
-		uint32_t at = fresh.picks_at + i;
-
-		nat->picks[at / LB_NAT_PICKS_EACH].backend[at % LB_NAT_PICKS_EACH] =
-			(uint16_t)picks[i];
-	}
-	__atomic_store_n(&r->picks, fresh.picks, __ATOMIC_SEQ_CST);
-	if (old_count)
-		lb_nat_places_leave(&nat->places, old_at, now_ms + REST_MS);
-	return 0;
 }
 
 /* --- tables that need a system call ----------------------------------------------------------- */
@@ -422,12 +352,11 @@ int lb_nat_set_lists(struct lb_nat *nat, uint32_t rule, const struct lb_acl_v4_n
 
 	if (v4)
 		r = lb_acl_list_put(v4_fd, v6_fd, rule, v4, v4_count, v6, v6_count);
-	else if (*flags & LB_NAT_RULE_LISTS)
-		lb_acl_list_remove(v4_fd, v6_fd, rule);
 	if (v4 && !r)
 		__atomic_fetch_or(flags, LB_NAT_RULE_LISTS, __ATOMIC_SEQ_CST);
-	else
-		__atomic_fetch_and(flags, (uint8_t)~LB_NAT_RULE_LISTS, __ATOMIC_SEQ_CST);
+	else if (!v4 && __atomic_fetch_and(flags, (uint8_t)~LB_NAT_RULE_LISTS, __ATOMIC_SEQ_CST) &
+				LB_NAT_RULE_LISTS)
+		lb_acl_list_remove(v4_fd, v6_fd, rule);
 	return r;
 }
 
@@ -564,7 +493,7 @@ void lb_nat_note_taken(struct lb_nat *nat, uint32_t backend, uint32_t source, ui
 	uint64_t key = lb_nat_taken_key(backend, source, port), now = lb_clock_ns();
 
 	(void)bpf_map_update_elem(bpf_map__fd(nat->skel->maps.lb_nat_taken), &key, &now, BPF_ANY);
-	__atomic_store_n(&nat->leases[backend].taken_ns, now, __ATOMIC_SEQ_CST);
+	__atomic_store_n(&lb_nat_lease(nat, backend)->taken_ns, now, __ATOMIC_SEQ_CST);
 }
 
 int lb_nat_ask(struct lb_nat *nat, struct lb_nat_ask *ask)

@@ -54,9 +54,19 @@ int lb_nat_witness(const struct lb_nat *nat, int fd, bool on);
 /* --- shared memory ---------------------------------------------------------------------------- */
 
 struct lb_nat_config *lb_nat_config(struct lb_nat *nat);
-/* <rule> is below LB_NAT_RULES_MAX, <backend> below LB_NAT_BACKENDS_MAX. */
+/*
+ * <rule> is below LB_NAT_RULES_MAX, <backend> below LB_NAT_BACKENDS_MAX. The entry and the lease of
+ * a backend can only be read until one of the next two functions has provided them.
+ */
 struct lb_nat_rule *lb_nat_rule(struct lb_nat *nat, uint32_t rule);
 struct lb_nat_backend *lb_nat_backend(struct lb_nat *nat, uint32_t backend);
+/*
+ * Opens the entries of backends that other daemons have made. Returns how many there are now. One
+ * thread at a time calls this function or the next.
+ */
+uint32_t lb_nat_find_backends(struct lb_nat *nat);
+/* Lets the tables grow until they have <backend>. Returns 0 or -errno; -ENOSPC: they cannot. */
+int lb_nat_make_backend(struct lb_nat *nat, uint32_t backend);
 /* <pair> is a place in the table of grafts. */
 struct lb_nat_side *lb_nat_side(struct lb_nat *nat, uint32_t pair);
 struct lb_nat_terms *lb_nat_terms(struct lb_nat *nat);
@@ -70,9 +80,9 @@ void lb_nat_void_leases(struct lb_nat *nat);
  */
 void lb_nat_group_picks(struct lb_nat *nat, uint32_t *picks, uint32_t count);
 /*
- * Sets the <count> picks of <rule>, indexes of backends, in one step. With <count> 0 the rule
- * leaves the path: its SYNs go to the listener. Returns 0, -ENOSPC or -ENOMEM; after an error the
- * old picks stay. One thread at a time.
+ * Sets the <count> picks of <rule>, indexes of backends. With <count> 0 the rule leaves the path:
+ * its SYNs go to the listener. Returns 0 or -errno; after an error the old picks stay. One
+ * thread at a time.
  */
 int lb_nat_set_picks(struct lb_nat *nat, uint32_t rule, const uint32_t *picks, uint32_t count);
 

@@ -1,6 +1,6 @@
 /* SPDX-License-Identifier: MIT */
 /*
- * Places in lb_nat_picks (lb/nat.h). A rule that gets new picks first gets a new place for them,
+ * Places in the table of picks. A rule whose number of picks changes first gets a new place,
  * and then changes to it in one step. Programs may still read the old place for a moment, so it is
  * not given out again at once. Not for several threads at a time.
  */
