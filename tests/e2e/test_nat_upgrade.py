@@ -15,7 +15,8 @@ import pytest
 
 from lbtest import takeover
 from lbtest.daemon import NO_LEASE
-from lbtest.nat import LISTEN, TO, addr, ask, names, nat_rule, serve, start, talk  # fixtures too
+from lbtest.nat import LISTEN, TO, addr, ask, echo, echoes, names, nat_rule, talk
+from lbtest.nat import serve, start  # fixtures
 from lbtest.net import CLIENT, LB, LB_ADDR
 from lbtest.process import PATIENCE, wait_until
 
@@ -81,19 +82,38 @@ def test_a_failed_upgrade_leaves_the_path_as_it_was(net, start, serve, successor
     assert PORTS["port_min"] <= min(ports) and max(ports) <= PORTS["port_max"], ports
 
 
-def test_a_reload_during_an_upgrade_leaves_the_path_open(net, start, serve, successor):
+def test_a_reload_during_an_upgrade_cuts_no_flow_and_keeps_the_path(net, start, serve, successor):
     """The new daemon learns only at its commit that it has lost. Until then it uses the tables."""
-    serve()
+    serve(kind=echoes)
     d = start(nat_rule([addr()]))
-    new = successor(d).spawn()
-    wait_until(lambda: "sockmap" in new.log, 60, "the old daemon stands still", every=0.001)
-    new.process.signal(signal.SIGSTOP)
-    d.process.signal(signal.SIGHUP)
-    time.sleep(0.2)
-    new.process.signal(signal.SIGCONT)
-    assert new.process.wait(60) == 3, new.log
-    wait_until(lambda: d.count_log("is in force"), 10, "the reload is done")
-    assert_path_is_open(net, d)
+    with talk(net) as client:
+        new = successor(d).spawn()
+        wait_until(lambda: "sockmap" in new.log, 60, "the old daemon stands still", every=0.001)
+        new.process.signal(signal.SIGSTOP)
+        d.process.signal(signal.SIGHUP)
+        time.sleep(0.2)
+        new.process.signal(signal.SIGCONT)
+        assert new.process.wait(60) == 3, new.log
+        wait_until(lambda: d.count_log("is in force"), 10, "the reload is done")
+        echo(client, 1000)
+        assert_path_is_open(net, d)
+
+
+def test_a_start_that_fails_at_its_last_step_cuts_no_flow(net, start, serve):
+    """The workers run already when the admin socket cannot be opened."""
+    serve(kind=echoes)
+    d = start(nat_rule([addr()]))
+    good = d.config.read_text()
+    with talk(net) as client:
+        d.crash()
+        d.configure({**config(nat_rule([addr()])),
+                     "admin": {"socket": "/dev/null/admin.sock", "metrics": "off"}})
+        assert d.spawn().process.wait(60) == 3 and "/dev/null" in d.log, d.log
+        echo(client, 1000)
+        d.config.write_text(good)
+        d.start()
+        echo(client, 1000)
+    assert d.wait_flows(1)[0]["up"] == "2001"
 
 
 @contextlib.contextmanager

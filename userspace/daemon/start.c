@@ -48,6 +48,7 @@
 #include "session/accept.h"
 #include "session/access_log.h"
 #include "session/nat_flows.h"
+#include "upgrade/release.h"
 #include "upgrade/takeover.h"
 #include "worker.h"
 
@@ -66,6 +67,7 @@ struct start {
 	/* borrowed: the daemon to take over from; NULL: there is none */
 	struct lb_takeover *takeover;
 	struct lb_pending_listeners listeners;
+	bool workers_run;
 	int metrics_fd; /* the other daemon's listening socket, for the exporter; -1: none */
 	struct lb_port_set unreserved; /* ports of <graft> that the kernel may give to others */
 };
@@ -368,9 +370,12 @@ static int start_build_workers(struct start *start)
 	return 0;
 }
 
-static int start_run_workers(struct lb_service *s)
+/* Worker 0 comes last, so that it has touched no grafted flow if this fails. */
+static int start_run_workers(struct start *start)
 {
-	for (uint32_t i = 0; i < s->workers_count; i++) {
+	struct lb_service *s = start->s;
+
+	for (uint32_t i = s->workers_count; i-- > 0;) {
 		int err = lb_worker_start(s->workers[i]);
 
 		if (err) {
@@ -378,6 +383,7 @@ static int start_run_workers(struct lb_service *s)
 			return err;
 		}
 	}
+	start->workers_run = true;
 	return 0;
 }
 
@@ -673,7 +679,7 @@ static int start_bring_up(struct start *start, struct lb_listen_fds *listen_fds)
 	err = lb_admission_start(s->admission);
 	if (err)
 		return err;
-	err = start_run_workers(s);
+	err = start_run_workers(start);
 	if (!err)
 		err = lb_backends_start(s->backends, s->same_host, lb_cluster_opinions(s->cluster),
 					s->workers, s->workers_count);
@@ -730,6 +736,9 @@ int lb_start(struct lb_service **ret, const struct lb_config *config,
 	if (s->workers_count > LB_WORKERS_MAX)
 		s->workers_count = LB_WORKERS_MAX;
 	err = start_bring_up(&start, opts->listen_fds);
+	/* A worker cuts its flows when it stops. Those of an earlier daemon have to go on. */
+	if (err && start.workers_run && s->graft_report.adopted)
+		lb_release_grafts(s);
 	if (err)
 		return err;
 	__atomic_store_n(&s->up, true, __ATOMIC_RELEASE);

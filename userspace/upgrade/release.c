@@ -16,6 +16,7 @@
 #include "service/instance.h"
 #include "service/internal.h"
 #include "service/nat.h"
+#include "service/nat_rules.h"
 #include "upgrade/wire.h"
 #include "worker.h"
 
@@ -50,11 +51,18 @@ static void release_move_grafts(struct lb_service *s, bool away)
 	lb_workers_do(s->workers, 1, away ? release_lend_grafts : release_take_grafts, NULL);
 }
 
+void lb_release_grafts(struct lb_service *s)
+{
+	release_move_grafts(s, true);
+}
+
 void lb_release_begin(struct lb_service *s)
 {
 	/* Until the other daemon opens the path, the listeners get all new connections. */
 	lb_nat_service_leave(s->nat_service);
-	release_move_grafts(s, true);
+	if (s->nat_service)
+		lb_nat_rules_explain(s, LB_WHY_CHANGING);
+	lb_release_grafts(s);
 	lb_same_host_leave(s->same_host);
 	lb_kernel_leave_pins(s->kernel);
 	s->released = true;

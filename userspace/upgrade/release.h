@@ -14,6 +14,8 @@ struct lb_addr;
 struct lb_service;
 struct lb_takeover_taken;
 
+/* Releases the table of grafted flows, so that they outlive the workers. All workers must run. */
+void lb_release_grafts(struct lb_service *s);
 /*
  * Releases the table of grafted flows, the pins, and the program that picks sockets for
  * same_host_bypass. Flows go on, and new clients are accepted.
