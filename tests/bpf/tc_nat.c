@@ -7,8 +7,6 @@
 
 #include "base/hash.h"
 
-#define SECOND 1000000000ull
-
 /* Opens a flow from <port> of the client. Returns the SYN that the backend got. */
 static struct segment open_flow(bool ipv6, uint16_t port)
 {
@@ -49,48 +47,13 @@ static unsigned int records_since(void)
 	return records;
 }
 
-static uint32_t sum_of(size_t offset)
-{
-	uint32_t sum = 0;
-
-	for (uint32_t i = 0; i < BACKENDS; i++)
-		sum += *(uint32_t *)((char *)lb_nat_backend(nat, i) + offset);
-	return sum;
-}
-#define SUM(member) sum_of(offsetof(struct lb_nat_backend, member))
-
-static int begin(bool ipv6)
-{
-	sandbox_required();
-	nat_reset(NULL);
-	rule_open(ipv6);
-	records_since();
-	return 0;
-}
-
-/* Makes all flows look <ns> older, up to the age of this host. */
-static void age(uint64_t ns)
-{
-	for (uint32_t i = 0; i < PAIRS; i++) {
-		struct lb_graft *g = lb_graft_table_pair(table, i);
-
-		g->accept_ns -= ns;
-		lb_nat_side(nat, i)->sent_ns -= ns;
-		for (int leg = 0; leg < 2; leg++) {
-			__u64 *last = &g->leg[leg].last_ns;
-
-			*last = *last > ns ? *last - ns : *last != 0;
-		}
-	}
-}
-
 static void a_handshake_reaches_the_backend_and_the_client(void **state)
 {
 	for (int ipv6 = 0; ipv6 < 2; ipv6++) {
 		struct segment s = syn_of(ipv6, 40000), out, back, ack;
 		struct end to;
 
-		begin(ipv6);
+		nat_begin_test(ipv6);
 		out = forward(&s);
 		to = backend(ipv6, 0);
 		assert_memory_equal(&out.to, &to, sizeof(to));
@@ -128,7 +91,7 @@ static void a_flow_that_both_close_is_recorded_and_gives_back_its_place(void **s
 	for (int ipv6 = 0; ipv6 < 2; ipv6++) {
 		struct segment out;
 
-		begin(ipv6);
+		nat_begin_test(ipv6);
 		out = open_flow(ipv6, 40000);
 		assert_int_equal(records_since(), 0);
 		close_flow(&out, 40000);
@@ -155,7 +118,7 @@ static void a_refusal_becomes_the_syn_to_the_next_backend(void **state)
 		struct segment s = syn_of(ipv6, 40000), out, rst, next;
 		struct end to = backend(ipv6, 1);
 
-		begin(ipv6);
+		nat_begin_test(ipv6);
 		out = forward(&s);
 		usleep(3000); /* our clock of timestamps goes on, in ms */
 		rst = answer_to(&out, RST | ACK, 0);
@@ -182,7 +145,7 @@ static void when_all_backends_refuse_so_does_the_path(void **state)
 		struct segment s = syn_of(ipv6, 40000), out, rst;
 		struct end to = client(ipv6, 40000);
 
-		begin(ipv6);
+		nat_begin_test(ipv6);
 		lb_nat_rule(nat, RULE)->tries = BACKENDS;
 		out = forward(&s);
 		for (uint32_t i = 0; i < BACKENDS; i++) {
@@ -209,7 +172,7 @@ static void a_client_with_tries_left_goes_to_the_listener_with_its_own_syn(void 
 		struct lb_addr from = addr_of(ipv6, &s.from);
 		struct lb_nat_handed handed;
 
-		begin(ipv6);
+		nat_begin_test(ipv6);
 		s.flags |= 0xc0; /* asks for ECN */
 		out = forward(&s);
 		for (uint32_t i = 0; i < BACKENDS; i++) {
@@ -241,7 +204,7 @@ static void a_packet_that_becomes_a_syn_keeps_a_true_sum(void **state)
 		struct frame_bytes f, got;
 		int code;
 
-		begin(ipv6);
+		nat_begin_test(ipv6);
 		out = forward(&s);
 		rst = answer_to(&out, RST | ACK, 0);
 		f = build(&rst);
@@ -258,7 +221,7 @@ static void a_forged_reset_refuses_nobody(void **state)
 {
 	struct segment s = syn_of(false, 40000), out, rst;
 
-	begin(false);
+	nat_begin_test(false);
 	out = forward(&s);
 	rst = answer_to(&out, RST | ACK, 0);
 	rst.ack++;
@@ -271,7 +234,7 @@ static void an_old_connection_on_the_port_counts_as_a_refusal(void **state)
 	struct segment s = syn_of(false, 40000), out, ack, next;
 	struct end to = backend(false, 1);
 
-	begin(false);
+	nat_begin_test(false);
 	out = forward(&s);
 	ack = answer_to(&out, ACK, 123456);
 	ack.ack -= 1000;
@@ -284,7 +247,7 @@ static void another_port_to_the_same_backend_is_no_further_try(void **state)
 {
 	struct segment s = syn_of(false, 40000), out, answer, next;
 
-	begin(false);
+	nat_begin_test(false);
 	lb_nat_rule(nat, RULE)->tries = 1;
 	out = forward(&s);
 	answer = answer_to(&out, ACK, 123456);
@@ -300,33 +263,6 @@ static void another_port_to_the_same_backend_is_no_further_try(void **state)
 	assert_int_equal(last_record.failed.count, 1);
 }
 
-/* Builds the ICMP message of a router that cannot deliver <about>. */
-static struct frame_bytes unreachable(const struct segment *about)
-{
-	struct frame_bytes quoted = build(about), f = {};
-	size_t ip_len = about->ipv6 ? IP6_LEN : IP4_LEN, n = ip_len + 8;
-	uint8_t *ip = f.b + ETH_LEN, *icmp = ip + ip_len;
-
-	memcpy(f.b, quoted.b, ETH_LEN);
-	memcpy(ip, quoted.b + ETH_LEN, ip_len);
-	memcpy(icmp + 8, quoted.b + ETH_LEN, n);
-	memcpy(ip + (about->ipv6 ? 24 : 16), quoted.b + ETH_LEN + (about->ipv6 ? 8 : 12),
-	       about->ipv6 ? 16 : 4);
-	icmp[0] = about->ipv6 ? 1 : 3;
-	icmp[1] = 1;
-	if (about->ipv6) {
-		put16(ip + 4, (uint16_t)(n + 8));
-		ip[6] = 58;
-	} else {
-		put16(ip + 2, (uint16_t)(IP4_LEN + n + 8));
-		ip[9] = 1;
-		put16(ip + 10, 0);
-		put16(ip + 10, (uint16_t)~sum16(ip, IP4_LEN, 0));
-	}
-	f.n = ETH_LEN + ip_len + 8 + n;
-	return f;
-}
-
 static void a_backend_that_cannot_be_reached_is_skipped_at_once(void **state)
 {
 	for (int ipv6 = 0; ipv6 < 2; ipv6++) {
@@ -334,7 +270,7 @@ static void a_backend_that_cannot_be_reached_is_skipped_at_once(void **state)
 		struct end to = backend(ipv6, 1);
 		struct frame_bytes f, got;
 
-		begin(ipv6);
+		nat_begin_test(ipv6);
 		out = forward(&s);
 		f = unreachable(&out);
 		assert_int_equal(run_raw(&f, &got, 0), TC_ACT_REDIRECT);
@@ -352,7 +288,7 @@ static void a_repeated_syn_goes_to_the_next_backend_when_the_first_is_silent(voi
 		struct segment s = syn_of(ipv6, 40000), first, again;
 		struct end to = backend(ipv6, 1);
 
-		begin(ipv6);
+		nat_begin_test(ipv6);
 		first = forward(&s);
 		/* Too early: the same SYN once more. */
 		again = forward(&s);
@@ -377,7 +313,7 @@ static void a_syn_that_no_backend_answers_goes_to_the_listener(void **state)
 	for (int ipv6 = 0; ipv6 < 2; ipv6++) {
 		struct segment s = syn_of(ipv6, 40000), first;
 
-		begin(ipv6);
+		nat_begin_test(ipv6);
 		first = forward(&s);
 		for (uint32_t i = 1; i < BACKENDS; i++) {
 			age(SECOND);
@@ -408,7 +344,7 @@ static void while_no_backend_answers_one_syn_a_second_tries_the_path(void **stat
 	struct lb_nat_config *c;
 	struct segment s, answer;
 
-	begin(false);
+	nat_begin_test(false);
 	c = lb_nat_config(nat);
 	c->proven = 0;
 	s = syn_of(false, 40000);
@@ -435,7 +371,7 @@ static void a_lost_answer_is_repeated(void **state)
 {
 	struct segment s = syn_of(false, 40000), out, back, once, again;
 
-	begin(false);
+	nat_begin_test(false);
 	out = forward(&s);
 	back = accept_of(&out);
 	once = forward(&back);
@@ -451,7 +387,7 @@ static void a_client_that_gives_up_leaves_nothing(void **state)
 {
 	struct segment s = syn_of(false, 40000), rst;
 
-	begin(false);
+	nat_begin_test(false);
 	forward(&s);
 	rst = s;
 	rst.flags = RST;
@@ -473,7 +409,7 @@ static void half_open_flows_end(void **state)
 {
 	struct segment s = syn_of(false, 40000), out, back;
 
-	begin(false);
+	nat_begin_test(false);
 	out = forward(&s);
 	s = syn_of(false, 40001);
 	back = forward(&s);
@@ -495,7 +431,7 @@ static void backends_take_turns_up_to_their_limits(void **state)
 {
 	struct segment s;
 
-	begin(false);
+	nat_begin_test(false);
 	lb_nat_backend(nat, 0)->limit = 2;
 	lb_nat_backend(nat, 1)->limit = 3;
 	lb_nat_backend(nat, 1)->used = 2;
@@ -519,7 +455,7 @@ static void a_client_hash_is_that_of_the_daemon(void **state)
 	for (int ipv6 = 0; ipv6 < 2; ipv6++) {
 		uint32_t picks[97], counts[BACKENDS] = {};
 
-		begin(ipv6);
+		nat_begin_test(ipv6);
 		for (uint32_t i = 0; i < 97; i++)
 			picks[i] = i % BACKENDS;
 		assert_int_equal(lb_nat_set_picks(nat, RULE, picks, 97), 0);
@@ -548,7 +484,7 @@ static void the_less_busy_backend_gets_the_connection(void **state)
 	const uint8_t methods[] = {LB_NAT_BY_LOAD, LB_NAT_BY_TWO};
 
 	for (size_t i = 0; i < sizeof(methods); i++) {
-		begin(false);
+		nat_begin_test(false);
 		lb_nat_rule(nat, RULE)->method = methods[i];
 		lb_nat_backend(nat, 0)->used = 100;
 		lb_nat_backend(nat, 1)->used = 40;
@@ -564,7 +500,7 @@ static void the_less_busy_backend_gets_the_connection(void **state)
 	for (uint32_t idle = 0; idle < 2; idle++) {
 		uint32_t picks[] = {1, 0, 0, 0, 0, 0, 0, 0, 0};
 
-		begin(false);
+		nat_begin_test(false);
 		lb_nat_rule(nat, RULE)->method = LB_NAT_BY_TWO;
 		lb_nat_group_picks(nat, picks, 9);
 		assert_int_equal(lb_nat_set_picks(nat, RULE, picks, 9), 0);
@@ -574,7 +510,7 @@ static void the_less_busy_backend_gets_the_connection(void **state)
 		assert_int_equal(lb_nat_backend(nat, idle)->flows, 4);
 	}
 	/* Idle backends share equally. */
-	begin(false);
+	nat_begin_test(false);
 	lb_nat_rule(nat, RULE)->method = LB_NAT_BY_LOAD;
 	for (uint16_t n = 0; n < 9; n++)
 		open_flow(false, (uint16_t)(40000 + n));
@@ -592,7 +528,7 @@ static void denied_clients_go_to_the_listener(void **state)
 	memset(v4.key, 0xff, sizeof(v4.key));
 	memset(v6.key, 0xff, sizeof(v6.key));
 	v4.key[0] = 0x0a000003;
-	begin(false);
+	nat_begin_test(false);
 	assert_int_equal(lb_nat_set_lists(nat, RULE, &v4, 1, &v6, 1), 0);
 	assert_int_equal(send_segment(&s).code, TC_ACT_UNSPEC);
 	s.from.addr[15] = 3;
@@ -607,7 +543,7 @@ static void ports_are_used_again_when_their_flows_have_ended(void **state)
 	struct segment out[PORT_MAX - PORT_MIN + 1], s, last = {};
 	uint32_t picks[] = {0};
 
-	begin(false);
+	nat_begin_test(false);
 	assert_int_equal(lb_nat_set_picks(nat, RULE, picks, 1), 0);
 	for (uint16_t i = 0; i <= PORT_MAX - PORT_MIN; i++)
 		out[i] = open_flow(false, (uint16_t)(40000 + i));
@@ -631,7 +567,7 @@ static void a_client_port_is_used_again_at_once(void **state)
 {
 	struct segment out, s;
 
-	begin(false);
+	nat_begin_test(false);
 	out = open_flow(false, 40000);
 	close_flow(&out, 40000);
 	s = syn_of(false, 40000);
@@ -646,7 +582,7 @@ static void a_flood_goes_to_the_listener(void **state)
 {
 	struct segment s;
 
-	begin(false);
+	nat_begin_test(false);
 	for (uint16_t i = 0; i < HALF_MAX * BACKENDS && i < 9; i++) {
 		s = syn_of(false, (uint16_t)(30000 + i));
 		forward(&s);
@@ -690,7 +626,7 @@ static void options_that_cannot_pass_are_taken_out(void **state)
 	for (size_t i = 0; i < sizeof(cases) / sizeof(*cases); i++) {
 		struct segment s = syn_of(false, 40000), out;
 
-		begin(false);
+		nat_begin_test(false);
 		s.opt = cases[i].in;
 		out = forward(&s);
 		if (out.opt.n != cases[i].out.n || memcmp(out.opt.b, cases[i].out.b, out.opt.n))
@@ -702,7 +638,7 @@ static void what_the_daemon_must_judge_goes_to_it(void **state)
 {
 	struct segment s;
 
-	begin(false);
+	nat_begin_test(false);
 	s = syn_of(false, 40000);
 	s.opt = (struct options)OPT(19, 18, 1, 2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 12, 13, 14, 15, 16,
 				    NOP, NOP);
@@ -725,61 +661,6 @@ static void what_the_daemon_must_judge_goes_to_it(void **state)
 	assert_int_equal(SUM(flows), 0);
 	assert_int_equal(SUM(half), 0);
 	assert_int_equal(pairs_free(), PAIRS);
-}
-
-/* --- any order -------------------------------------------------------------------------------- */
-
-static uint64_t seed = 88172645463325252ull;
-
-static uint32_t below(uint32_t n)
-{
-	return (uint32_t)(lb_random_next(&seed) >> 33) % n;
-}
-
-/*
- * Sends packets of handshakes and ends in any order: lost, repeated, reordered, from clients that
- * give up and backends that refuse. Whatever comes, in the end nothing may be left.
- */
-static void nothing_is_left_whatever_the_order(void **state)
-{
-	for (int round = 0; round < 300; round++) {
-		struct segment seen[64];
-		size_t count = 0;
-		bool ipv6 = round & 1;
-
-		begin(ipv6);
-		for (int step = 0; step < 60; step++) {
-			static const uint8_t flags[] = {SYN | ACK, ACK,       RST | ACK, FIN | ACK,
-							RST,       FIN | ACK, ACK,       SYN};
-			struct segment s;
-			struct result r;
-
-			if (!count || !below(4)) {
-				s = syn_of(ipv6, (uint16_t)(40000 + below(6)));
-				s.seq += below(2) * 1000;
-			} else {
-				/* An answer to one of the packets that have arrived somewhere. */
-				const struct segment *to = &seen[below((uint32_t)count)];
-
-				s = answer_to(to, flags[below(8)], to->ack ? to->ack : 7000);
-			}
-			r = send_segment(&s);
-			if (r.code == TC_ACT_REDIRECT)
-				seen[count < 64 ? count++ : below(64)] = r.s;
-			if (!below(20))
-				age(SECOND);
-		}
-		age(100 * SECOND);
-		lb_nat_sweep(nat, 0, PAIRS);
-		/* Established flows stay: the daemon takes them over. Here they are reset. */
-		for (uint32_t i = 0; i < PAIRS; i++)
-			if (lb_graft_table_pair(table, i)->stage != LB_GRAFT_FREE)
-				lb_graft_table_pair(table, i)->leg[0].flags |= LB_GRAFT_RST;
-		lb_nat_sweep(nat, 0, PAIRS);
-		assert_int_equal(pairs_free(), PAIRS);
-		assert_int_equal(SUM(flows), 0);
-		assert_int_equal(SUM(half), 0);
-	}
 }
 
 int main(void)
@@ -810,7 +691,6 @@ int main(void)
 		cmocka_unit_test(a_flood_goes_to_the_listener),
 		cmocka_unit_test(options_that_cannot_pass_are_taken_out),
 		cmocka_unit_test(what_the_daemon_must_judge_goes_to_it),
-		cmocka_unit_test(nothing_is_left_whatever_the_order),
 	};
 
 	return cmocka_run_group_tests(tests, nat_setup, nat_teardown);

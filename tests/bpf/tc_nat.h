@@ -32,6 +32,7 @@
 #define HALF_MAX 8u
 #define SERVERS  99u /* interface of the backends; a test run does not look it up */
 #define MTU      1500u
+#define SECOND   1000000000ull
 #define NAT_COPY 0x4c34 /* as in bpf/nat_ticket.bpf.h */
 
 static struct lb_graft_table *table;
@@ -261,16 +262,22 @@ static inline struct segment read_frame(const struct frame_bytes *f)
 	return s;
 }
 
-static inline int run_raw(const struct frame_bytes *in, struct frame_bytes *out, uint32_t flags)
+static inline int run_frame(int prog_fd, const struct frame_bytes *in, struct frame_bytes *out,
+			    uint32_t flags)
 {
 	struct __sk_buff ctx = {.ifindex = clients};
 	LIBBPF_OPTS(bpf_test_run_opts, opts, .data_in = in->b, .data_size_in = (uint32_t)in->n,
 		    .data_out = out->b, .data_size_out = sizeof(out->b), .ctx_in = &ctx,
 		    .ctx_size_in = sizeof(ctx), .flags = flags);
-	int r = bpf_prog_test_run_opts(table->load.prog_fd, &opts);
+	int r = bpf_prog_test_run_opts(prog_fd, &opts);
 
 	out->n = opts.data_size_out;
 	return r ? r : (int)opts.retval;
+}
+
+static inline int run_raw(const struct frame_bytes *in, struct frame_bytes *out, uint32_t flags)
+{
+	return run_frame(table->load.prog_fd, in, out, flags);
 }
 
 static inline struct result run_program(int prog_fd, const struct segment *s)
@@ -419,6 +426,72 @@ static inline uint32_t option32(const struct segment *s, size_t at)
 static inline uint64_t counted(enum lb_nat_counter which)
 {
 	return lb_nat_count(nat, which);
+}
+
+static inline uint32_t sum_of(size_t offset)
+{
+	uint32_t sum = 0;
+
+	for (uint32_t i = 0; i < BACKENDS; i++)
+		sum += *(uint32_t *)((char *)lb_nat_backend(nat, i) + offset);
+	return sum;
+}
+#define SUM(member) sum_of(offsetof(struct lb_nat_backend, member))
+
+static inline void skip_record(void *arg, const struct lb_nat_record *r)
+{
+}
+
+/* Begins a test with empty tables and the rule. */
+static inline void nat_begin_test(bool ipv6)
+{
+	sandbox_required();
+	nat_reset(NULL);
+	rule_open(ipv6);
+	lb_nat_consume(nat, &(struct lb_nat_reader){.record = skip_record});
+}
+
+/* Makes all flows look <ns> older. Their times may lie before the start of this host. */
+static inline void age(uint64_t ns)
+{
+	for (uint32_t i = 0; i < PAIRS; i++) {
+		struct lb_graft *g = lb_graft_table_pair(table, i);
+
+		g->accept_ns -= ns;
+		lb_nat_side(nat, i)->sent_ns -= ns;
+		for (int leg = 0; leg < 2; leg++) {
+			__u64 *last = &g->leg[leg].last_ns;
+
+			*last -= *last ? ns : 0;
+		}
+	}
+}
+
+/* Builds the ICMP message of a router that cannot deliver <about>. */
+static inline struct frame_bytes unreachable(const struct segment *about)
+{
+	struct frame_bytes quoted = build(about), f = {};
+	size_t ip_len = about->ipv6 ? IP6_LEN : IP4_LEN, n = ip_len + 8;
+	uint8_t *ip = f.b + ETH_LEN, *icmp = ip + ip_len;
+
+	memcpy(f.b, quoted.b, ETH_LEN);
+	memcpy(ip, quoted.b + ETH_LEN, ip_len);
+	memcpy(icmp + 8, quoted.b + ETH_LEN, n);
+	memcpy(ip + (about->ipv6 ? 24 : 16), quoted.b + ETH_LEN + (about->ipv6 ? 8 : 12),
+	       about->ipv6 ? 16 : 4);
+	icmp[0] = about->ipv6 ? 1 : 3;
+	icmp[1] = 1;
+	if (about->ipv6) {
+		put16(ip + 4, (uint16_t)(n + 8));
+		ip[6] = 58;
+	} else {
+		put16(ip + 2, (uint16_t)(IP4_LEN + n + 8));
+		ip[9] = 1;
+		put16(ip + 10, 0);
+		put16(ip + 10, (uint16_t)~sum16(ip, IP4_LEN, 0));
+	}
+	f.n = ETH_LEN + ip_len + 8 + n;
+	return f;
 }
 
 #endif

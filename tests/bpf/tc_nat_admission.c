@@ -2,8 +2,6 @@
 /* tc_nat: which SYN may begin a flow. Tickets (bpf/nat_ticket.bpf.h), leases and claims. */
 #include "tc_nat.h"
 
-#define SECOND 1000000000ull
-
 static uint64_t counts_before[LB_NAT_COUNT_MAX_];
 static unsigned int requests; /* for claims */
 

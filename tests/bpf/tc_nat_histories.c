@@ -1,0 +1,632 @@
+/* SPDX-License-Identifier: MIT */
+/*
+ * tc_nat and tc_graft under random histories of a few flows. Clients and backends are small models
+ * of TCP. The network between them and the programs loses, repeats and reorders packets, and adds
+ * some with wrong numbers. Time passes, the rule changes, and two CPUs work at once.
+ *
+ * The test knows no fault. It judges by what went over the network: see enum law.
+ *
+ * LB_HISTORIES says how many histories are run, LB_SEED the number of the first one, and LB_TRACE
+ * prints their packets. A history repeats exactly, except for who wins when two CPUs meet.
+ */
+#include <inttypes.h>
+
+#include "base/hash.h"
+#include "other_cpu.h"
+#include "tc_nat.h"
+#include "tcp_peer.h"
+
+#define HISTORIES    4000u
+#define STEPS        70u
+#define CLIENT_PORTS 3u
+#define PORTS        (PORT_MAX - PORT_MIN + 1)
+#define GIVEN        12u /* pairs that the programs have */
+#define FLYING_MAX   48u
+#define FIRST_PORT   40000u
+#define FIRST_TAG    30000u
+
+enum law {
+	LAW_BLIND,
+	LAW_STRANGER,
+	LAW_RECORDS,
+	LAW_BYTES,
+	LAW_BLAME,
+	LAW_COUNTS,
+	LAW_ENTRIES,
+	LAW_MAX_
+};
+
+static const char *const laws[LAW_MAX_] = {
+	[LAW_BLIND] = "a packet with wrong numbers changes no count",
+	[LAW_STRANGER] = "payload reaches only the peer of its own connection",
+	[LAW_RECORDS] = "each completed handshake gives one record, and no other does",
+	[LAW_BYTES] = "a connection that both have closed is recorded with all its bytes",
+	[LAW_BLAME] = "a backend is charged only with its own failures",
+	[LAW_COUNTS] = "the counts of a backend come back",
+	[LAW_ENTRIES] = "ports and pairs come back, each once",
+};
+
+/* How a backend treats a SYN. */
+enum temper {
+	WELL,
+	FICKLE, /* each SYN gets another first number, as from SYN cookies and then the queue */
+	REFUSES,
+	SILENT,
+	UNREACHABLE,
+	TEMPER_MAX_
+};
+
+struct packet {
+	struct segment s;
+	enum { TO_PROGRAM, COPY, ICMP, TO_PEER } way; /* ICMP: a router's message about <s> */
+};
+
+/* What the network has seen of a client's connection. */
+struct connection {
+	uint32_t port;     /* index of <clients> */
+	bool completed;    /* the program has forwarded the client's acknowledgement */
+	bool fin[2];       /* by leg: the FIN has reached its receiver */
+	uint32_t bytes[2]; /* by leg: payload that has */
+};
+
+static struct history {
+	uint64_t seed, random;
+	bool ipv6;
+	uint32_t loss, forgery, races; /* in percent */
+	uint32_t next_isn;
+	struct peer clients[CLIENT_PORTS], servers[BACKENDS][PORTS];
+	uint16_t opened_by[BACKENDS][PORTS]; /* tag of the last SYN that the program sent there */
+	enum temper tempers[BACKENDS];
+	uint32_t failures[BACKENDS][LB_NAT_FAILURE_MAX_]; /* that it has really had */
+	struct connection connections[STEPS];
+	uint32_t connection_count;
+	struct packet flying[FLYING_MAX];
+	uint32_t flying_count;
+	struct {
+		uint32_t records;
+		uint64_t bytes[2];
+	} logged[CLIENT_PORTS];
+	uint32_t broken; /* bits of enum law */
+} h;
+
+static bool trace;
+static struct {
+	uint64_t broken[LAW_MAX_], completed, closed, races;
+} total;
+
+static uint32_t below(uint32_t n)
+{
+	return (uint32_t)(lb_random_next(&h.random) >> 33) % n;
+}
+
+static bool chance(uint32_t percent)
+{
+	return below(100) < percent;
+}
+
+static void require(enum law law, bool holds)
+{
+	if (holds || h.broken & 1u << law)
+		return;
+	h.broken |= 1u << law;
+	if (total.broken[law]++ < 3)
+		print_message("LB_SEED=%" PRIu64 " breaks: %s\n", h.seed, laws[law]);
+}
+
+static void show(const char *what, const struct segment *s)
+{
+	if (trace)
+		print_message("%-8s %u:%u > %u:%u tag %u flags %#x seq %u ack %u payload %zu\n",
+			      what, s->from.addr[15], s->from.port, s->to.addr[15], s->to.port,
+			      s->window, s->flags, s->seq, s->ack, s->payload);
+}
+
+/* --- the network ------------------------------------------------------------------------------ */
+
+static void fly(const struct segment *s, int way)
+{
+	if (h.flying_count < FLYING_MAX)
+		h.flying[h.flying_count++] = (struct packet){*s, way};
+}
+
+static void peer_output(const struct segment *s)
+{
+	fly(s, TO_PROGRAM);
+}
+
+/* Takes a packet off the network: mostly the oldest. It may stay there, to come once more. */
+static struct packet take_packet(void)
+{
+	uint32_t at = chance(h.loss * 2) ? below(h.flying_count) : 0;
+	struct packet p = h.flying[at];
+
+	memmove(&h.flying[at], &h.flying[at + 1], (--h.flying_count - at) * sizeof(p));
+	if (p.way != COPY && chance(h.loss))
+		fly(&p.s, p.way);
+	return p;
+}
+
+static bool is_client(const struct end *e)
+{
+	return e->port >= FIRST_PORT;
+}
+
+static uint32_t backend_at(const struct end *e)
+{
+	return e->addr[15] - backend(h.ipv6, 0).addr[15];
+}
+
+static struct connection *connection_of(const struct segment *s)
+{
+	uint32_t index = s->window - FIRST_TAG;
+
+	return index < h.connection_count ? &h.connections[index] : NULL;
+}
+
+/* First numbers are far apart, so that no segment of one connection fits another by chance. */
+static uint32_t new_isn(void)
+{
+	return h.next_isn += 0x1000000 + below(1000);
+}
+
+/* --- the peers -------------------------------------------------------------------------------- */
+
+static void server_on_syn(struct peer *p, const struct segment *s)
+{
+	uint32_t b = backend_at(&s->to);
+
+	if (h.tempers[b] == REFUSES) {
+		h.failures[b][LB_NAT_REFUSED]++;
+		peer_reject(s);
+	} else if (h.tempers[b] == UNREACHABLE) {
+		h.failures[b][LB_NAT_UNREACHABLE]++;
+		fly(s, ICMP);
+	} else if (h.tempers[b] != SILENT) {
+		*p = (struct peer){PEER_SYN_RECEIVED, h.ipv6,    s->to, s->from,
+				   s->window,         new_isn(), s->seq};
+		peer_repeat(p);
+	}
+}
+
+/* A closed connection stays in TIME_WAIT for a while: it answers a SYN with an ACK. */
+static bool server_takes_syn(const struct peer *p, enum temper temper)
+{
+	return p->state == PEER_CLOSED || (p->state == PEER_SYN_RECEIVED && temper == FICKLE) ||
+	       (p->got_fin && p->acked > p->sent && chance(70));
+}
+
+static void arrive(const struct segment *s)
+{
+	bool to_client = is_client(&s->to);
+	struct peer *p = to_client ? &h.clients[s->to.port - FIRST_PORT]
+				   : &h.servers[backend_at(&s->to)][s->from.port - PORT_MIN];
+
+	if (!to_client && s->flags == SYN && server_takes_syn(p, h.tempers[backend_at(&s->to)])) {
+		server_on_syn(p, s);
+		return;
+	}
+	peer_input(p, s);
+	if (p->got_fin) {
+		h.connections[p->tag - FIRST_TAG].fin[to_client] = true;
+		h.connections[p->tag - FIRST_TAG].bytes[to_client] = p->got;
+	}
+}
+
+/* The client may have had a connection on that port, which it forgets without a packet. */
+static void client_connect(uint32_t port)
+{
+	h.clients[port] = (struct peer){PEER_SYN_SENT,
+					h.ipv6,
+					client(h.ipv6, (uint16_t)(FIRST_PORT + port)),
+					listener(h.ipv6),
+					(uint16_t)(FIRST_TAG + h.connection_count),
+					new_isn()};
+	h.connections[h.connection_count++] = (struct connection){.port = port};
+	peer_repeat(&h.clients[port]);
+}
+
+/* Returns a peer that has a connection, if a few draws find one. */
+static struct peer *some_peer(void)
+{
+	struct peer *p = NULL;
+
+	for (int i = 0; i < 8 && (!p || p->state == PEER_CLOSED); i++)
+		p = chance(25) ? &h.clients[below(CLIENT_PORTS)]
+			       : &h.servers[below(BACKENDS)][below(PORTS)];
+	return p;
+}
+
+static void peer_acts(void)
+{
+	uint32_t what = below(20), port = below(CLIENT_PORTS);
+	struct peer *p = some_peer();
+
+	if (what < 4 && (h.clients[port].state == PEER_CLOSED || chance(40)))
+		client_connect(port);
+	else if (what < 6)
+		peer_abort(p);
+	else if (what < 10 || p->state != PEER_OPEN)
+		peer_repeat(p);
+	else
+		peer_write(p, 1 + below(40), p->got_fin || chance(60));
+}
+
+/* --- the programs ----------------------------------------------------------------------------- */
+
+static void on_record(void *arg, const struct lb_nat_record *r)
+{
+	uint32_t port = ntohs(r->client_port) - FIRST_PORT;
+
+	if (r->end == LB_NAT_END_OPENING || r->end == LB_NAT_END_FAILED)
+		return;
+	require(LAW_RECORDS, port < CLIENT_PORTS);
+	h.logged[port % CLIENT_PORTS].records++;
+	for (int leg = 0; leg < 2; leg++)
+		h.logged[port % CLIENT_PORTS].bytes[leg] += r->bytes[leg];
+}
+
+/* A run of a program. It is prepared first, so that two of them can begin at the same moment. */
+struct run {
+	struct packet packet;
+	bool sweeps; /* there is no packet */
+	struct frame_bytes in, out;
+	int code;
+};
+
+static void run_prepare(struct run *r, const struct packet *p)
+{
+	r->sweeps = !p;
+	if (!p)
+		return;
+	r->packet = *p;
+	r->in = p->way == ICMP ? unreachable(&p->s) : build(&p->s);
+	/* How long this machine takes must not matter. */
+	lb_nat_config(nat)->asked_ms = 0;
+}
+
+static void run_now(void *arg)
+{
+	struct run *r = arg;
+
+	if (r->sweeps)
+		lb_nat_sweep(nat, 0, GIVEN);
+	else
+		r->code = run_frame(r->packet.way == COPY ? as_copy : table->load.prog_fd, &r->in,
+				    &r->out, 0);
+}
+
+/* Judges a segment that the program sends to a peer. */
+static void judge_output(const struct segment *s)
+{
+	struct connection *c = connection_of(s);
+	bool own;
+
+	if (is_client(&s->to))
+		own = c && c->port == s->to.port - FIRST_PORT;
+	else
+		own = c && h.opened_by[backend_at(&s->to)][s->from.port - PORT_MIN] == s->window;
+	require(LAW_STRANGER, own || !s->payload);
+	if (own && !is_client(&s->to) && (s->flags & (SYN | RST | ACK)) == ACK)
+		c->completed = true;
+}
+
+/* A client whose SYN the listener answers is the daemon's, and leaves this history. */
+static void give_to_host(const struct segment *syn, bool has_copy)
+{
+	struct peer *p = &h.clients[syn->from.port - FIRST_PORT];
+
+	if (!is_answered(syn)) {
+		if (has_copy)
+			fly(syn, COPY);
+	} else if (p->state == PEER_SYN_SENT && p->iss == syn->seq) {
+		p->state = PEER_CLOSED;
+	}
+}
+
+/* Lets the packet of a run go on, if it is a SYN or else if it is none. */
+static void run_finish(const struct run *r, bool syns)
+{
+	const struct segment *in = &r->packet.s;
+	struct segment out;
+
+	if (r->sweeps)
+		return;
+	if (syns)
+		show(r->packet.way == COPY ? "copy" : r->packet.way == ICMP ? "icmp" : "in", in);
+	if (syns && r->code == TC_ACT_UNSPEC && in->flags == SYN && is_client(&in->from))
+		give_to_host(in, r->packet.way != COPY);
+	if (r->code != TC_ACT_REDIRECT)
+		return;
+	out = read_frame(&r->out);
+	if (syns != (out.flags == SYN))
+		return;
+	if (is_client(&out.from)) {
+		give_to_host(&out, false);
+		return;
+	}
+	show("  out", &out);
+	if (out.flags == SYN)
+		h.opened_by[backend_at(&out.to)][out.from.port - PORT_MIN] = out.window;
+	judge_output(&out);
+	fly(&out, TO_PEER);
+}
+
+/* Two CPUs: the other one has the next packet for the program, or sweeps. */
+static void race(struct run *one)
+{
+	static struct run other;
+	struct packet p = {.way = TO_PEER};
+
+	while (h.flying_count && (p = take_packet()).way == TO_PEER)
+		arrive(&p.s);
+	run_prepare(&other, p.way == TO_PEER ? NULL : &p);
+	if (other.sweeps && chance(50))
+		age(chance(50) ? SECOND : 11 * SECOND);
+	other_cpu_race(&(struct cpu_job){run_now, one, below(1500)},
+		       &(struct cpu_job){run_now, &other, below(1500)});
+	total.races++;
+	/* A SYN may have taken the port that the other packet has just used. */
+	run_finish(one, false);
+	run_finish(&other, false);
+	run_finish(one, true);
+	run_finish(&other, true);
+}
+
+static void deliver(void)
+{
+	static struct run r;
+	struct packet p = take_packet();
+
+	if (chance(h.loss))
+		return;
+	if (p.way == TO_PEER) {
+		arrive(&p.s);
+		return;
+	}
+	run_prepare(&r, &p);
+	if (chance(h.races)) {
+		race(&r);
+		return;
+	}
+	run_now(&r);
+	run_finish(&r, false);
+	run_finish(&r, true);
+}
+
+/* Somebody who knows the addresses of a connection sends a packet, but cannot see its numbers. */
+static void forge(void)
+{
+	static const uint8_t flags[] = {ACK, RST, RST | ACK, FIN | ACK, SYN | ACK, PSH | ACK};
+	const struct peer *p = some_peer();
+	uint32_t flows = SUM(flows), half = SUM(half);
+	struct segment s;
+
+	if (p->state == PEER_CLOSED)
+		return;
+	s = peer_segment(p, flags[below(sizeof(flags))]);
+	s.ack += 0x400000 + below(1000);
+	/* The sender of a SYN knows its own number. */
+	if (s.flags != ACK || p->state != PEER_SYN_SENT)
+		s.seq += 0x400000 + below(1000);
+	show("forged", &s);
+	/* An ACK from a backend's address may cost the flow its port, as that of an old connection
+	 * does. So only the program's own packets go on. */
+	if (is_client(&s.from) || s.flags & RST) {
+		run_segment(&s);
+		require(LAW_BLIND, flows == SUM(flows) && half == SUM(half));
+	} else {
+		s.window = 0;
+		fly(&s, TO_PROGRAM);
+	}
+}
+
+/* A reload, or a health check: backends come and go, and change their minds. */
+static void change_rule(void)
+{
+	uint32_t b = below(BACKENDS);
+
+	h.tempers[b] = chance(40) ? WELL : below(TEMPER_MAX_);
+	lb_nat_backend(nat, b)->out = chance(20);
+	lb_nat_backend(nat, b)->limit = chance(20) ? 1 + below(16) : 0;
+	lb_nat_rule(nat, RULE)->method = (uint8_t)below(LB_NAT_BY_LOAD + 1);
+	lb_nat_rule(nat, RULE)->tries = (uint8_t)(1 + below(4));
+}
+
+static void pass_time(uint64_t ns)
+{
+	if (trace)
+		print_message("%" PRIu64 " ms pass\n", ns / 1000000);
+	age(ns);
+	lb_nat_sweep(nat, 0, GIVEN);
+}
+
+static void step(void)
+{
+	static const uint64_t times[] = {SECOND / 3, SECOND, SECOND, SECOND, 11 * SECOND};
+
+	if (chance(h.forgery))
+		forge();
+	else if (chance(3))
+		pass_time(times[below(sizeof(times) / sizeof(*times))]);
+	else if (chance(2))
+		change_rule();
+	else if (!h.flying_count || chance(25))
+		peer_acts();
+	/* Most packets are quicker than the peers and the clock. */
+	for (uint32_t n = below(3); n && h.flying_count; n--)
+		deliver();
+}
+
+/* --- the books -------------------------------------------------------------------------------- */
+
+/*
+ * Does what the daemon does with a flow that is still established: it takes the flow over, ends it
+ * when it is idle, and logs it. Returns the client's port as an index, or -1 for any other pair.
+ */
+static int daemon_takes(uint32_t pair)
+{
+	struct lb_graft *g = lb_graft_table_pair(table, pair);
+	struct lb_nat_side *side = lb_nat_side(nat, pair);
+
+	if (g->stage != LB_GRAFT_FULL || side->live != (LB_NAT_PLACE | LB_NAT_RECORD))
+		return -1;
+	side->live = 0;
+	lb_nat_backend(nat, side->backend)->flows--;
+	g->leg[0].flags |= LB_GRAFT_RST;
+	return ntohs(g->leg[1].dport) - (int)FIRST_PORT;
+}
+
+static void check_records(uint32_t port, uint32_t taken)
+{
+	uint32_t completed = 0, closed = 0;
+	uint64_t bytes[2] = {};
+
+	for (uint32_t i = 0; i < h.connection_count; i++) {
+		const struct connection *c = &h.connections[i];
+
+		completed += c->port == port && c->completed;
+		if (c->port != port || !c->fin[0] || !c->fin[1])
+			continue;
+		closed++;
+		bytes[0] += c->bytes[0];
+		bytes[1] += c->bytes[1];
+	}
+	require(LAW_RECORDS, h.logged[port].records + taken == completed);
+	require(LAW_BYTES, h.logged[port].records >= closed &&
+				   h.logged[port].bytes[0] >= bytes[0] &&
+				   h.logged[port].bytes[1] >= bytes[1]);
+	total.completed += completed;
+	total.closed += closed;
+}
+
+static void check_backend(uint32_t i)
+{
+	const struct lb_nat_backend *b = lb_nat_backend(nat, i);
+	/* A socket sends one SYN too, when the timeout is shorter than the pause before the next. */
+	bool one_syn = lb_nat_rule(nat, RULE)->silent_ms < LB_NAT_REPEAT_MS;
+
+	require(LAW_COUNTS, !b->flows && !b->half);
+	for (uint32_t how = 0; how < LB_NAT_FAILURE_MAX_; how++)
+		require(LAW_BLAME,
+			b->failed[how] <= h.failures[i][how] || (how == LB_NAT_SILENT && one_syn));
+}
+
+/* Empties the queue of free pairs. */
+static void check_entries(void)
+{
+	const struct bpf_map *keys =
+		h.ipv6 ? nat->skel->maps.lb_graft_v6 : nat->skel->maps.lb_graft_v4;
+	uint32_t pair, seen = 0;
+	char key[64];
+
+	while (!bpf_map_lookup_and_delete_elem(nat->free_fd, NULL, &pair)) {
+		require(LAW_ENTRIES, pair < GIVEN && !(seen >> pair & 1));
+		seen |= 1u << pair % GIVEN;
+	}
+	require(LAW_ENTRIES, seen == (1u << GIVEN) - 1 && pairs_free() == PAIRS);
+	require(LAW_ENTRIES, bpf_map_get_next_key(bpf_map__fd(keys), NULL, key) == -ENOENT);
+}
+
+/* All peers fall silent for good. */
+static void check_books(void)
+{
+	uint32_t taken[CLIENT_PORTS] = {};
+
+	pass_time(3 * SECOND);
+	pass_time(300 * SECOND);
+	for (uint32_t pair = 0; pair < GIVEN; pair++) {
+		int port = daemon_takes(pair);
+
+		if (port >= 0)
+			taken[port]++;
+	}
+	pass_time(3 * SECOND);
+	lb_nat_consume(nat, &(struct lb_nat_reader){.record = on_record});
+	for (uint32_t port = 0; port < CLIENT_PORTS; port++)
+		check_records(port, taken[port]);
+	for (uint32_t i = 0; i < BACKENDS; i++)
+		check_backend(i);
+	check_entries();
+}
+
+/* --- histories -------------------------------------------------------------------------------- */
+
+static void tables_clear(bool ipv6)
+{
+	nat_begin_test(ipv6);
+	while (!bpf_map_lookup_and_delete_elem(nat->free_fd, NULL, &(uint32_t){0}))
+		;
+}
+
+static void history_begin(uint64_t seed)
+{
+	bool ipv6 = seed >> 8 & 1;
+
+	if (!h.random || h.broken || ipv6 != h.ipv6)
+		tables_clear(ipv6);
+	h = (struct history){
+		.seed = seed, .random = lb_hash(&seed, sizeof(seed)) | 1, .ipv6 = ipv6};
+	h.loss = below(4) * 6;
+	h.forgery = below(2) * 8;
+	h.races = chance(25) ? 15 : 0;
+	h.next_isn = below(UINT32_MAX) * 2;
+	for (uint32_t pair = 0; pair < GIVEN; pair++)
+		assert_int_equal(lb_nat_give(nat, pair), 0);
+	for (uint32_t i = 0; i < BACKENDS; i++) {
+		struct lb_nat_backend *b = lb_nat_backend(nat, i);
+
+		b->out = b->limit = b->cursor = 0;
+		memset(b->failed, 0, sizeof(b->failed));
+	}
+	lb_nat_rule(nat, RULE)->turn = 0;
+	lb_nat_rule(nat, RULE)->silent_ms = chance(30) ? 200 : 5000;
+	for (uint32_t i = 0; i < BACKENDS; i++)
+		change_rule();
+}
+
+static uint64_t number_from(const char *name, uint64_t otherwise)
+{
+	const char *text = getenv(name);
+
+	return text ? strtoull(text, NULL, 10) : otherwise;
+}
+
+static cpu_set_t cpus;
+
+static void the_laws_hold_in_every_history(void **state)
+{
+	uint64_t first = number_from("LB_SEED", 0), count = number_from("LB_HISTORIES", HISTORIES);
+	uint64_t broken = 0;
+
+	sandbox_required();
+	trace = getenv("LB_TRACE");
+	if (!other_cpu_start(cpus))
+		print_message("one CPU: nothing happens at the same moment\n");
+	for (uint64_t seed = first; seed < first + count; seed++) {
+		history_begin(seed);
+		client_connect(0);
+		for (uint32_t i = 1; i < STEPS; i++)
+			step();
+		check_books();
+		broken += !!h.broken;
+	}
+	print_message("%" PRIu64 " histories: %" PRIu64 " connections, %" PRIu64
+		      " closed by both peers, %" PRIu64 " meetings of two CPUs\n",
+		      count, total.completed, total.closed, total.races);
+	for (int law = 0; law < LAW_MAX_; law++)
+		if (total.broken[law])
+			print_message("%" PRIu64 " break: %s\n", total.broken[law], laws[law]);
+	assert_int_equal(broken, 0);
+	/* Laws about connections hold easily where there is none. */
+	assert_true(total.completed >= count / 2 && total.closed >= count / 20);
+}
+
+int main(void)
+{
+	const struct CMUnitTest tests[] = {cmocka_unit_test(the_laws_hold_in_every_history)};
+
+	/* nat_setup() keeps this thread on one of them. */
+	if (sched_getaffinity(0, sizeof(cpus), &cpus))
+		return 1;
+	return cmocka_run_group_tests(tests, nat_setup, nat_teardown);
+}
