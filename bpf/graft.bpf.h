@@ -153,9 +153,8 @@ static __always_inline __u16 graft_fold(__u64 sum)
 	return (__u16)sum;
 }
 
-/* What a hop limit that is lower by one adds to the sum of an IPv4 and of an IPv6 header. */
-#define TTL_DIFF       bpf_htons(0xfeff)
-#define HOP_LIMIT_DIFF bpf_htons(0xfffe)
+/* What a hop limit that is lower by one adds to the sum of an IPv4 header. */
+#define TTL_DIFF bpf_htons(0xfeff)
 
 /* What replacing the word <from> by <to> adds to a checksum. */
 static __always_inline __u64 graft_sum_diff(__be32 from, __be32 to)
@@ -306,6 +305,20 @@ static __always_inline bool graft_find_hop(const struct lb_graft_leg *leg,
 	return true;
 }
 
+/* Whether the peer that <leg> leads to is no socket, but a flow of another rule. */
+static __always_inline bool graft_leads_to_graft(const struct lb_graft_leg *leg)
+{
+	struct lb_graft_v4 v4 = {leg->saddr[0], leg->daddr[0], leg->sport, leg->dport};
+
+	/* A leg begins like a key of IPv6. */
+	if (leg->fixed & LB_GRAFT_IPV6) {
+		struct lb_graft_v6 v6 = *(const struct lb_graft_v6 *)leg;
+
+		return bpf_map_lookup_elem(&lb_graft_v6, &v6);
+	}
+	return bpf_map_lookup_elem(&lb_graft_v4, &v4);
+}
+
 /*
  * Sends a packet that was rewritten with <leg> on its way. Returns the program's verdict. Not
  * static, so that the verifier checks it once, not for every way to each call.
@@ -317,8 +330,8 @@ __noinline int graft_send(struct __sk_buff *skb, const struct lb_graft_leg *leg)
 	if (!leg)
 		return TC_ACT_SHOT;
 	/* The packet was sent by this host to itself: it is already on lo, with the route that it
-	 * was sent with. */
-	if (!leg->ifindex && skb->ifindex == LB_LOOPBACK)
+	 * was sent with. It has to pass this program again only if no socket waits for it. */
+	if (!leg->ifindex && skb->ifindex == LB_LOOPBACK && !graft_leads_to_graft(leg))
 		return TC_ACT_UNSPEC;
 	/* The kernel would use one of several gateways for all flows: it looks up the route over
 	 * this interface and without the ports (__bpf_redirect_neigh_v4). */
@@ -334,6 +347,16 @@ __noinline int graft_send(struct __sk_buff *skb, const struct lb_graft_leg *leg)
 /* --- our own socket's copy -------------------------------------------------------------------- */
 
 /*
+ * Lets a clone of the packet arrive at this interface once more. On lo it is sent out for that: if
+ * it were put back at ingress, it would lose its route.
+ */
+static __always_inline long graft_clone_back(struct __sk_buff *skb)
+{
+	return bpf_clone_redirect(skb, skb->ifindex,
+				  skb->ifindex == LB_LOOPBACK ? 0 : BPF_F_INGRESS);
+}
+
+/*
  * Sends a clone of the packet through this interface again. Its source MAC address marks it as
  * meant for our own stack. If it is TCP, graft_copy_to_socket() makes it harmless there.
  */
@@ -341,11 +364,8 @@ static __always_inline void graft_clone_marked(struct __sk_buff *skb)
 {
 	struct lb_graft_meta *meta = graft_meta_of();
 
-	/* On lo the clone is sent out and arrives once more. If it were put back at ingress, it
-	 * would lose its route. */
 	if (meta && !bpf_skb_store_bytes(skb, ETH_ALEN, meta->mark, ETH_ALEN, 0))
-		bpf_clone_redirect(skb, skb->ifindex,
-				   skb->ifindex == LB_LOOPBACK ? 0 : BPF_F_INGRESS);
+		graft_clone_back(skb);
 }
 
 static __always_inline bool graft_is_marked(struct __sk_buff *skb)

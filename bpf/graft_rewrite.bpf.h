@@ -8,6 +8,8 @@
 
 #include "graft.bpf.h"
 
+#define HOP_LIMIT 64 /* what a socket sends with */
+
 /* Finds the pair and the leg that a packet belongs to. NULL: the packet belongs to no graft. */
 static __always_inline struct lb_graft *graft_find_pair(struct packet *p)
 {
@@ -64,15 +66,27 @@ static __always_inline int graft_store_v6(struct __sk_buff *skb, const struct pa
 }
 
 /*
+ * The hop limit with which a packet leaves by <leg>. This host was the sender's destination, so
+ * what is left need not be enough for the way to the other peer.
+ */
+static __always_inline __u8 graft_hop_limit(const struct lb_graft_leg *leg, __u8 left)
+{
+	if (!leg->ifindex)
+		return left;
+	return (left > HOP_LIMIT ? left : HOP_LIMIT) - 1;
+}
+
+/*
  * Writes the rewritten headers and updates the checksums. The addresses are updated as a part of
  * the pseudo header and the TCP header is not, so that CHECKSUM_PARTIAL and GSO packets come out
  * right too.
  */
 static __always_inline int graft_write_headers(struct __sk_buff *skb, struct packet *p,
-					       const struct lb_graft_leg *leg, bool decrement)
+					       const struct lb_graft_leg *leg)
 {
 	__u32 check = ETH_HLEN + p->ip_len + __builtin_offsetof(struct tcphdr, check);
-	__u64 addresses = 0;
+	__u64 addresses = 0, hops;
+	__u8 limit;
 	int r;
 
 	if (p->ipv6) {
@@ -86,7 +100,9 @@ static __always_inline int graft_write_headers(struct __sk_buff *skb, struct pac
 			to[i] = leg->daddr[i];
 		}
 		addresses = graft_fold(addresses);
-		ip->hop_limit -= decrement;
+		limit = graft_hop_limit(leg, ip->hop_limit);
+		hops = graft_fold(graft_sum_diff(bpf_htons(ip->hop_limit), bpf_htons(limit)));
+		ip->hop_limit = limit;
 		r = graft_store_v6(skb, p);
 	} else {
 		struct iphdr *ip = &p->f.ip4;
@@ -95,8 +111,10 @@ static __always_inline int graft_write_headers(struct __sk_buff *skb, struct pac
 				       graft_sum_diff(ip->daddr, leg->daddr[0]));
 		ip->saddr = leg->saddr[0];
 		ip->daddr = leg->daddr[0];
-		ip->ttl -= decrement;
-		ip->check = ~graft_fold((__u16)~ip->check + addresses + (decrement ? TTL_DIFF : 0));
+		limit = graft_hop_limit(leg, ip->ttl);
+		hops = graft_sum_diff(bpf_htons(ip->ttl << 8), bpf_htons(limit << 8));
+		ip->ttl = limit;
+		ip->check = ~graft_fold((__u16)~ip->check + addresses + hops);
 		r = bpf_skb_store_bytes(skb, ETH_HLEN, ip, sizeof(*ip) + graft_tcp_len(p), 0);
 	}
 	if (r)
@@ -106,7 +124,7 @@ static __always_inline int graft_write_headers(struct __sk_buff *skb, struct pac
 	 * CHECKSUM_COMPLETE the call above changed skb->csum as if it had one, which is corrected
 	 * here. BPF_F_IPV6 of 6.16 avoids that, but older kernels do not know the flag. */
 	if (p->ipv6)
-		bpf_csum_update(skb, addresses + (decrement ? HOP_LIMIT_DIFF : 0));
+		bpf_csum_update(skb, addresses + hops);
 	return r ?: bpf_l4_csum_replace(skb, check, 0, graft_fold(p->diff), 0);
 }
 

@@ -13,11 +13,8 @@
 #include "nat_rate.bpf.h"
 #include "nat_tables.bpf.h"
 
-/* Clears <bits> of <s>->live. Returns those that were set: the caller pays for them. */
-static __always_inline __u32 nat_settle(struct lb_nat_side *s, __u32 bits)
-{
-	return __sync_fetch_and_and(&s->live, ~bits) & bits;
-}
+#define NAT_LOCK_SPINS 8192
+#define NAT_ALL_DEBTS  (LB_NAT_PLACE | LB_NAT_HALF | LB_NAT_RECORD)
 
 /*
  * Stops counting a connection to <b>. The result of the addition is used, so that it is a full
@@ -38,26 +35,49 @@ static __always_inline void nat_leave_half(struct lb_nat_backend *b, const struc
 		nat_add_half(&s->client, -1);
 }
 
-/* Gives back the flow's place at its backend. */
-static __always_inline void nat_leave_place(struct lb_nat_side *s)
-{
-	struct lb_nat_backend *b = nat_backend_of(s->backend);
-	__u32 owed = nat_settle(s, LB_NAT_PLACE | LB_NAT_HALF);
-
-	if (!b)
-		return;
-	if (owed & LB_NAT_HALF)
-		nat_leave_half(b, s);
-	if (owed & LB_NAT_PLACE)
-		nat_drop_place(b);
-}
-
 /* Whether the client of <pair> has not completed the handshake. */
 static __always_inline bool nat_is_half(__u32 pair)
 {
 	const struct lb_nat_side *s = bpf_map_lookup_elem(&lb_nat_sides, &pair);
 
-	return s && s->live & LB_NAT_HALF;
+	return s && *(volatile __u32 *)&s->live & LB_NAT_HALF;
+}
+
+/* Takes LB_NAT_BUSY. False: the handshake is over, or another CPU works on it. */
+static __always_inline bool nat_try_lock(struct lb_nat_side *s)
+{
+	__u32 live = *(volatile __u32 *)&s->live;
+
+	return (live & (LB_NAT_HALF | LB_NAT_BUSY)) == LB_NAT_HALF &&
+	       __sync_val_compare_and_swap(&s->live, live, live | LB_NAT_BUSY) == live;
+}
+
+static long nat_await_lock(__u32 n, void *ctx)
+{
+	struct lb_nat_side **s = ctx;
+
+	return (*(volatile __u32 *)&(*s)->live & LB_NAT_BUSY) == 0;
+}
+
+/*
+ * Like nat_try_lock(), but waits some microseconds for another CPU: a packet that is dropped costs
+ * its sender a timeout. Not static: the verifier checks it once.
+ */
+__noinline int nat_lock(__u32 pair)
+{
+	struct lb_nat_side *s = bpf_map_lookup_elem(&lb_nat_sides, &pair), *waited = s;
+
+	if (!s)
+		return false;
+	if (nat_try_lock(s))
+		return true;
+	bpf_loop(NAT_LOCK_SPINS, nat_await_lock, &waited, 0);
+	return nat_try_lock(s);
+}
+
+static __always_inline void nat_unlock(struct lb_nat_side *s)
+{
+	__sync_fetch_and_and(&s->live, ~LB_NAT_BUSY);
 }
 
 /*
@@ -91,7 +111,7 @@ static __always_inline __u32 nat_end_of(const struct lb_graft *g)
 }
 
 /*
- * Records the end of a flow, once. The daemon reads the records at regular times; only when clients
+ * Records the end of a flow. The daemon reads the records at regular times; only when clients
  * wait for a backend is it woken up.
  */
 static __always_inline void nat_record(const struct lb_graft *g, struct lb_nat_side *s)
@@ -99,8 +119,6 @@ static __always_inline void nat_record(const struct lb_graft *g, struct lb_nat_s
 	const struct lb_nat_rule *rule = nat_rule_of(s->rule);
 	struct lb_nat_record *r;
 
-	if (!nat_settle(s, LB_NAT_RECORD))
-		return;
 	r = bpf_ringbuf_reserve(&lb_nat_ring, sizeof(*r), 0);
 	if (!r) {
 		nat_count(LB_NAT_COUNT_LOST);
@@ -128,6 +146,31 @@ static __always_inline void nat_record(const struct lb_graft *g, struct lb_nat_s
 	r->connected_us = g->leg[1].connected_us;
 	r->failed = s->failed;
 	bpf_ringbuf_submit(r, rule && rule->queued ? BPF_RB_FORCE_WAKEUP : BPF_RB_NO_WAKEUP);
+}
+
+/*
+ * Clears <bits> of lb_nat_side.live in one step, and pays for those that were set. Returns the word
+ * as it was. Not static: the verifier checks it once.
+ */
+__noinline __u32 nat_pay(__u32 pair, __u32 bits)
+{
+	struct lb_nat_side *s = bpf_map_lookup_elem(&lb_nat_sides, &pair);
+	const struct lb_graft *g = bpf_map_lookup_elem(&lb_grafts, &pair);
+	struct lb_nat_backend *b;
+	__u32 live, owed;
+
+	if (!s || !g)
+		return 0;
+	live = __sync_fetch_and_and(&s->live, ~bits);
+	owed = live & bits;
+	b = nat_backend_of(s->backend);
+	if (b && owed & LB_NAT_HALF)
+		nat_leave_half(b, s);
+	if (b && owed & LB_NAT_PLACE)
+		nat_drop_place(b);
+	if (owed & LB_NAT_RECORD)
+		nat_record(g, s);
+	return live;
 }
 
 /* Writes a record about a flow that is not for the access log. <what> is an enum lb_nat_end. */
@@ -197,76 +240,79 @@ static __always_inline void nat_offer_place(const struct lb_nat_side *s, __u32 p
 
 /*
  * Both peers of <pair> have closed, or one has reset the flow. Returns 0 when the flow is the
- * daemon's: then the caller reports the end to it. A reset may be forged, so it is recorded later,
- * when the pair is freed (tc_nat_sweep). These functions are not static, so that the verifier
- * checks them once.
+ * daemon's: then the caller reports the end to it. A reset may be forged and a FIN be lost, so
+ * tc_nat_sweep records such ends a moment later. These functions are not static, so that the
+ * verifier checks them once.
  */
 __noinline int nat_note_end(__u32 pair)
 {
-	struct lb_nat_side *s = bpf_map_lookup_elem(&lb_nat_sides, &pair);
-	struct lb_graft *g = bpf_map_lookup_elem(&lb_grafts, &pair);
+	const struct lb_nat_side *s = bpf_map_lookup_elem(&lb_nat_sides, &pair);
+	const struct lb_graft *g = bpf_map_lookup_elem(&lb_grafts, &pair);
+	bool certain;
+	__u32 live;
 
 	if (!s || !g || !s->live)
 		return 0;
-	if (s->live & LB_NAT_HALF) {
-		/* The client has not completed the handshake: nobody accepted this connection. */
-		nat_settle(s, LB_NAT_RECORD);
-		nat_count(LB_NAT_COUNT_ABANDONED);
-	}
-	if (s->live & LB_NAT_PLACE)
+	certain = g->leg[0].flags & g->leg[1].flags & LB_GRAFT_FIN_ACKED;
+	live = nat_pay(pair, LB_NAT_PLACE | (certain ? LB_NAT_RECORD : 0));
+	if (live & LB_NAT_PLACE)
 		nat_tell_closed(pair);
-	nat_leave_place(s);
-	if (g->leg[0].flags & g->leg[1].flags & LB_GRAFT_FIN_ACKED)
-		nat_record(g, s);
-	else
+	if (live & LB_NAT_PLACE && !certain)
 		nat_offer_place(s, pair);
-	return 1;
+	return live != 0;
 }
 
 /*
- * Clears LB_NAT_HALF. Returns whether it was set: of several CPUs, one gets true. While the client
- * needs a token, another bit keeps the daemon from taking the flow over.
+ * Whether the client's packet acknowledges a SYN-ACK, from within the window (RFC 9293, 3.10.7.4).
+ * It may have got the one before the last: see nat_establish().
  */
-static __always_inline bool nat_end_half(struct lb_nat_side *s)
+static __always_inline bool nat_acknowledges(const struct lb_graft *g, const struct tcphdr *th)
 {
-	__u32 asking = s->rated ? LB_NAT_ASKING : 0;
+	const struct lb_graft_leg *client = &g->leg[0], *backend = &g->leg[1];
+	__u32 ack = bpf_ntohl(th->ack_seq), seq = bpf_ntohl(th->seq) + client->seq_shift;
 
-	for (int i = 0; i < 4; i++) {
-		__u32 live = *(volatile __u32 *)&s->live;
-
-		if (!(live & LB_NAT_HALF))
-			return false;
-		if (__sync_val_compare_and_swap(&s->live, live, (live & ~LB_NAT_HALF) | asking) ==
-		    live)
-			return true;
-	}
-	return false;
+	return g->stage == LB_GRAFT_FULL && (ack == backend->seq_end || ack == backend->fin_end) &&
+	       seq - backend->ack_max <= backend->edge - backend->ack_max;
 }
 
-/*
- * The client's first packet after its SYN has come: the handshake is complete, or with <reset>
- * given up. Returns 0, or what token is missing (enum lb_nat_token): then the flow must not go on.
- */
-__noinline int nat_note_client(__u32 pair, int reset)
+/* Whether the client has its token. It gets one only now, so that forged SYNs cost none. */
+static __always_inline bool nat_admits(struct lb_nat_side *s)
 {
-	struct lb_nat_side *s = bpf_map_lookup_elem(&lb_nat_sides, &pair);
-	struct lb_nat_backend *b;
-	struct lb_nat_rule *rule;
+	struct lb_nat_rule *rule = s->rated ? nat_rule_of(s->rule) : NULL;
 	__u64 until;
 
-	if (!s || !nat_end_half(s))
-		return 0;
-	b = nat_backend_of(s->backend);
-	if (b)
-		nat_leave_half(b, s);
-	if (!s->rated)
-		return 0;
-	rule = nat_rule_of(s->rule);
-	if (rule && !reset)
+	if (rule && !s->refused)
 		s->refused = nat_take_both(rule, &s->client, bpf_ktime_get_ns(), &until);
-	if (!s->refused)
-		nat_settle(s, LB_NAT_ASKING);
-	return s->refused;
+	return !s->refused;
+}
+
+/*
+ * Whether tc_graft may have the packet of a flow whose client has sent nothing but its SYN so far.
+ * The right acknowledgement completes the handshake here. The rest is for tc_nat_answer.
+ */
+__noinline int nat_passes(const struct packet *p)
+{
+	__u32 pair = p ? p->pair : 0;
+	struct lb_nat_side *s = bpf_map_lookup_elem(&lb_nat_sides, &pair);
+	struct lb_graft *g = bpf_map_lookup_elem(&lb_grafts, &pair);
+	__u32 ack;
+
+	if (!p || !s || !g)
+		return true;
+	/* A SYN with another number gets a challenge, as on an established connection. */
+	if (!p->leg && p->f.th.syn && !p->f.th.ack && bpf_ntohl(p->f.th.seq) != s->isn)
+		return *(volatile __u32 *)&g->stage == LB_GRAFT_FULL;
+	if (p->leg || !p->f.th.ack || p->f.th.syn || p->f.th.rst || !nat_lock(pair))
+		return !nat_is_half(pair) && *(volatile __u32 *)&g->stage == LB_GRAFT_FULL;
+	if (!nat_acknowledges(g, &p->f.th) || !nat_admits(s)) {
+		nat_unlock(s);
+		return false;
+	}
+	ack = bpf_ntohl(p->f.th.ack_seq);
+	g->leg[1].seq_end = g->leg[0].ack_max = ack;
+	g->leg[0].edge = ack + bpf_ntohs(s->window);
+	nat_pay(pair, LB_NAT_HALF | LB_NAT_BUSY);
+	return true;
 }
 
 #endif

@@ -9,8 +9,6 @@
 
 #include "nat_pair.bpf.h"
 
-#define HOP_LIMIT 64
-
 static __always_inline void nat_compose_syn(struct packet *p, const struct lb_nat_side *s,
 					    __u32 seq, __u32 tsval)
 {

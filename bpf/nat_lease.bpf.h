@@ -137,6 +137,21 @@ static __always_inline bool nat_has_claims(const struct lb_nat_terms *t, struct 
 }
 
 /*
+ * Whether a search for a port has come to the end of the claims. Then it asks for more. Not static:
+ * the verifier checks it once.
+ */
+__noinline int nat_is_beyond_claims(__u32 backend, __u32 turn, __u64 now)
+{
+	const struct lb_nat_terms *t = nat_terms_of();
+	struct lb_nat_lease *l = nat_lease_of(backend);
+
+	if (!t || !l || !t->tracked || (__s32)(turn - l->claimed) < 0)
+		return false;
+	nat_ask_for_claims(l, backend, LB_NAT_NOTICE_FEW_PORTS, now);
+	return true;
+}
+
+/*
  * Whether conntrack lets a flow have the port that nat_aim() has just put into <r>. Not static: the
  * verifier checks it once.
  */
@@ -149,11 +164,7 @@ __noinline int nat_is_claimed(const struct nat_scratch *r, __u32 backend)
 
 	if (!r || !t || !l)
 		return false;
-	if (!t->tracked)
-		return true;
-	if ((__s32)(r->aim.turn - l->claimed) >= 0)
-		return false;
-	if (l->taken_ns < l->claimed_ns)
+	if (!t->tracked || l->taken_ns < l->claimed_ns)
 		return true;
 	key = lb_nat_taken_key(backend, r->aim.source, bpf_ntohs(r->leg.sport));
 	found = bpf_map_lookup_elem(&lb_nat_taken, &key);

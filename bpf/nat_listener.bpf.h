@@ -74,10 +74,24 @@ __noinline int nat_leave(const struct nat_syn_id *id, __u32 rule, __u32 why, __u
 	bpf_map_update_elem(&lb_nat_up, &hash, &handed.ns, BPF_ANY);
 	__builtin_memcpy(client.addr, id->client, sizeof(client.addr));
 	client.port = id->client_port;
-	if (s)
+	if (s) {
 		handed.failed = s->failed;
+		handed.waited_ns = handed.ns - s->sent_ns;
+	}
 	bpf_map_update_elem(&lb_nat_handed, &client, &handed, BPF_ANY);
 	return 0;
+}
+
+/* nat_leave() for the SYN in <p>. Not static, so that the verifier checks it once. */
+__noinline int nat_leave_packet(const struct packet *p, __u32 rule, __u32 why, __u32 backend,
+				__u32 pair)
+{
+	struct nat_syn_id id;
+
+	if (!p)
+		return 0;
+	nat_id_of(p, &id);
+	return nat_leave(&id, rule, why, backend, pair);
 }
 
 #endif

@@ -1,17 +1,23 @@
 /* SPDX-License-Identifier: GPL-2.0-only OR MIT */
-/*
- * When a backend has refused a flow or cannot be reached, the flow moves to the next one.
- */
+/* Moves a flow whose handshake is not complete to another port, or to the next backend. */
 #ifndef LB_BPF_NAT_NEXT_H
 #define LB_BPF_NAT_NEXT_H
 
-#include "nat_pair.bpf.h"
+#include "nat_port.bpf.h"
 
 enum nat_moved {
-	NAT_STAYS, /* there is no other backend, or no port towards it */
+	NAT_STAYS, /* there is no other backend, or no try left */
 	NAT_MOVED,
 	NAT_NEEDS_DAEMON, /* there is another backend, but only for the daemon */
 };
+
+/* nat_hash_client() of the peer that <leg> leads to. Not static: the verifier checks it once. */
+__noinline __u64 nat_hash_leg(const struct lb_graft_leg *leg)
+{
+	if (!leg)
+		return 0;
+	return nat_hash_bytes((const __u8 *)leg->daddr, leg->fixed & LB_GRAFT_IPV6 ? 16 : 4);
+}
 
 /* Counts a failed try at the flow's backend. <how> is an enum lb_nat_failure. */
 static __always_inline void nat_note_failure(struct lb_nat_side *s, __u32 how)
@@ -27,77 +33,27 @@ static __always_inline void nat_note_failure(struct lb_nat_side *s, __u32 how)
 }
 
 /*
- * Moves the place of the flow in <pair> from its backend to another one, and its leg to a port
- * there. <how> is an enum lb_nat_failure. With LB_NAT_STALE, another port of the same backend will
- * do if there is no other backend. Returns an enum nat_moved. Not static, so that the verifier
- * checks it once.
+ * Lets the flow in r->p.pair go to a new port towards <backend>. The caller holds LB_NAT_BUSY.
+ * False: there is no port. Not static: the verifier checks it once.
  */
-__noinline int nat_move(struct __sk_buff *skb, struct nat_scratch *r, __u32 pair, __u64 now,
-			__u32 how)
+__noinline int nat_change_port(struct __sk_buff *skb, struct nat_scratch *r, __u32 backend,
+			       __u64 now)
 {
+	__u32 pair = r ? r->p.pair : 0;
 	struct lb_nat_side *s = bpf_map_lookup_elem(&lb_nat_sides, &pair);
 	struct lb_graft *g = bpf_map_lookup_elem(&lb_grafts, &pair);
-	struct lb_nat_config *c = nat_config_of();
-	struct lb_nat_backend *b, *old;
-	struct lb_nat_rule *rule;
-	__u32 backend;
-	const __u32 *used;
-	bool ipv6, added = false;
-	union nat_key key;
-	__u64 client;
+	const struct lb_nat_config *c = nat_config_of();
 
-	if (!r || !s || !g || !c)
-		return NAT_STAYS;
-	ipv6 = g->leg[0].fixed & LB_GRAFT_IPV6;
-	old = nat_backend_of(s->backend);
-	rule = nat_rule_of(s->rule);
-	if (!rule || !old || s->tries >= LB_NAT_TRIES_MAX)
-		return NAT_STAYS;
-	client = nat_hash_bytes((const __u8 *)g->leg[1].daddr, ipv6 ? 16 : 4);
-	backend = s->failed.count + 1 < rule->tries ? nat_pick(s->rule, client, pair)
-						    : LB_NAT_BACKENDS_MAX;
-	b = nat_backend_of(backend);
-	if (b && nat_find_obstacle(backend, ipv6, now)) {
-		nat_drop_place(b);
-		if (how != LB_NAT_STALE)
-			return NAT_NEEDS_DAEMON;
-		b = NULL;
-	}
-	if (!b && how == LB_NAT_STALE) {
-		/* After a crash of this host, a backend has many old connections next to each
-		 * other. */
-		b = old;
-		backend = s->backend;
-		__sync_fetch_and_add(&b->flows, 1);
-		__sync_fetch_and_add(&b->cursor, ((__u32)c->port_max - c->port_min) / 7);
-	}
-	if (!b)
-		return NAT_STAYS;
-	for (int i = 0; i < NAT_PORTS && !added; i++) {
-		/* The SYN's options are fixed, so its segments have to fit on the new way too. */
-		if (!nat_aim(r, c, b) || nat_mss(ipv6, r->aim.mtu) < s->mss ||
-		    !nat_is_claimed(r, backend))
-			continue;
-		if (!ipv6 && nat_refuses_silently(skb, &r->leg))
-			break;
-		nat_key_of(&r->leg, ipv6, &key);
-		used = nat_find(ipv6, &key);
-		if (used ? !nat_free_over(*used >> 1)
-			 : c->guests && nat_has_socket(skb, ipv6, &key))
-			continue;
-		added = !nat_add(ipv6, &key, pair * 2 + 1, BPF_NOEXIST);
-	}
-	if (!added) {
-		nat_drop_place(b);
-		return NAT_STAYS;
-	}
-	nat_unhook(&g->leg[0], ipv6, pair * 2 + 1);
-	nat_drop_place(old);
-	__sync_fetch_and_add(&old->half, -1);
-	if (b != old)
-		nat_note_failure(s, how);
-	__sync_fetch_and_add(&b->half, 1);
-	__sync_fetch_and_add(&b->begun, 1);
+	if (!r || !s || !g || !c || s->tries >= LB_NAT_TRIES_MAX)
+		return false;
+	r->aim.now = now;
+	r->aim.backend = backend;
+	r->aim.pair = pair;
+	/* The SYN's options are fixed, so its segments have to fit on the new way too. */
+	r->aim.mss = s->mss;
+	if (nat_take_port(skb, r))
+		return false;
+	nat_unhook(&g->leg[0], g->leg[0].fixed & LB_GRAFT_IPV6, pair * 2 + 1);
 	for (int i = 0; i < 4; i++) {
 		g->leg[0].saddr[i] = r->leg.saddr[i];
 		g->leg[0].daddr[i] = r->leg.daddr[i];
@@ -106,11 +62,41 @@ __noinline int nat_move(struct __sk_buff *skb, struct nat_scratch *r, __u32 pair
 	g->leg[0].dport = r->leg.dport;
 	g->leg[0].ifindex = r->leg.ifindex;
 	g->leg[0].flags = r->leg.flags;
-	s->backend = (__u16)backend;
 	s->tries++;
-	g->tries = (__u8)(s->failed.count + 1);
 	s->sent_ns = now;
 	nat_set_numbers(g, c, s->isn, now);
+	return true;
+}
+
+/*
+ * Moves the flow in r->p.pair from its backend, which has failed, to another one. <how> is an enum
+ * lb_nat_failure. The caller holds LB_NAT_BUSY. Returns an enum nat_moved.
+ */
+static __always_inline int nat_move(struct __sk_buff *skb, struct nat_scratch *r,
+				    struct lb_graft *g, struct lb_nat_side *s, __u64 now, __u32 how)
+{
+	struct lb_nat_backend *b, *old = nat_backend_of(s->backend);
+	const struct lb_nat_rule *rule = nat_rule_of(s->rule);
+	bool ipv6 = g->leg[0].fixed & LB_GRAFT_IPV6;
+	__u32 backend;
+
+	if (!rule || !old || s->failed.count + 1 >= rule->tries)
+		return NAT_STAYS;
+	backend = nat_pick(s->rule, nat_hash_leg(&g->leg[1]), r->p.pair);
+	b = nat_backend_of(backend);
+	if (!b)
+		return NAT_STAYS;
+	if (nat_find_obstacle(backend, ipv6, now) || !nat_change_port(skb, r, backend, now)) {
+		nat_drop_place(b);
+		return NAT_NEEDS_DAEMON;
+	}
+	nat_drop_place(old);
+	__sync_fetch_and_add(&old->half, -1);
+	nat_note_failure(s, how);
+	__sync_fetch_and_add(&b->half, 1);
+	__sync_fetch_and_add(&b->begun, 1);
+	s->backend = (__u16)backend;
+	g->tries = (__u8)(s->failed.count + 1);
 	return NAT_MOVED;
 }
 

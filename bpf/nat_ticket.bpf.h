@@ -89,11 +89,9 @@ __noinline int nat_issue_ticket(struct __sk_buff *skb, const struct nat_scratch 
 		bpf_map_delete_elem(&lb_nat_tickets, &id);
 		return NAT_COPY_LOST;
 	}
-	/* The copy comes by the SYN's own interface, because most firewalls accept all of lo. On lo
-	 * it is sent out, or it would lose its route. */
+	/* The copy comes by the SYN's own interface, because most firewalls accept all of lo. */
 	skb->tc_index = NAT_COPY;
-	err = bpf_clone_redirect(skb, skb->ifindex,
-				 skb->ifindex == LB_LOOPBACK ? 0 : BPF_F_INGRESS);
+	err = graft_clone_back(skb);
 	skb->tc_index = index;
 	if (err)
 		bpf_map_delete_elem(&lb_nat_tickets, &id);

@@ -49,6 +49,9 @@
  */
 #define PROOF_MAX (64 * 1024)
 
+/* What another CPU may have forwarded and not yet counted: see graft_is_stray(). */
+#define STRAY_MARGIN (128 * 1024)
+
 /* Deletes both keys: from now on packets with these addresses belong to a new connection. */
 static __always_inline void graft_forget(const struct packet *p, const struct lb_graft_leg *leg)
 {
@@ -294,21 +297,36 @@ static __always_inline void graft_hold_seq(struct packet *p, const struct lb_gra
 }
 
 /*
- * Rewrites a SYN that arrives for a live flow, so that the endpoint answers with a challenge ACK. A
- * client that really came back learns of the old connection that way and resets it. An endpoint in
- * TIME_WAIT must not accept the SYN as a new connection, which it would by its number or its
- * timestamp (tcp_timewait_state_process). So the SYN gets an old number and no options.
+ * Turns a SYN that arrives for a live flow into a challenge ACK (RFC 5961, 4.2), as <other>'s peer
+ * would send it. That peer may be dead, and our socket would have answered all the same. A client
+ * that really came back learns of the old connection this way, and resets it.
  */
-static __always_inline void graft_disarm_syn(struct packet *p, const struct lb_graft_leg *leg,
-					     const struct lb_graft_leg *other)
+static __always_inline void graft_challenge(struct packet *p, const struct lb_graft_leg *other)
 {
-	__be32 *word = (__be32 *)p->f.opt;
 	__u32 words = (p->tcp_len - sizeof(struct tcphdr)) / 4;
+	__be32 *word = (__be32 *)p->f.opt;
+	struct tcphdr *th = &p->f.th;
 
-	graft_change32(p, &p->f.th.seq, bpf_htonl(other->ack_max - leg->seq_shift - 1));
+	graft_change32(p, &th->seq, bpf_htonl(other->seq_end + !!(other->flags & LB_GRAFT_FIN)));
+	graft_change32(p, &th->ack_seq, bpf_htonl(other->ack_max));
+	graft_change32(p, &tcp_flag_word(th), (tcp_flag_word(th) & TCP_DATA_OFFSET) | TCP_FLAG_ACK);
+	p->window = other->edge - other->ack_max;
 	for (__u32 i = 0; i < OPT_MAX / 4; i++)
 		if (i < words)
 			graft_change32(p, &word[i], 0x01010101); /* NOP */
+}
+
+/*
+ * Whether the payload lies far outside the stream of <leg>'s peer. On the path `nat` a port gets
+ * its next flow at once, and late data of the last one must not reach another client.
+ */
+static __always_inline bool graft_is_stray(const struct packet *p, const struct lb_graft_leg *leg,
+					   const struct lb_graft_leg *other)
+{
+	__u32 seq = bpf_ntohl(p->f.th.seq);
+
+	return (__s32)(leg->seq_end - seq) > (__s64)leg->bytes + STRAY_MARGIN ||
+	       (__s32)(seq + leg->seq_shift - other->edge) > STRAY_MARGIN;
 }
 
 static __always_inline void graft_rewrite_tcp(struct packet *p, struct lb_graft_leg *leg,
@@ -336,25 +354,30 @@ static __always_inline int graft_forward(struct __sk_buff *skb, struct packet *p
 					 struct lb_graft_leg *leg, struct lb_graft_leg *other,
 					 __u32 stage)
 {
-	bool remote = leg->ifindex != 0, split = stage == LB_GRAFT_SPLIT;
+	bool split = stage == LB_GRAFT_SPLIT;
 
-	if (remote && (p->ipv6 ? p->f.ip6.hop_limit : p->f.ip4.ttl) <= 1) {
-		graft_count(LB_GRAFT_COUNT_HOP_LIMIT);
-		return TC_ACT_SHOT;
-	}
 	/* A priority tag (VLAN 0) does not go out with the packet. */
 	if (skb->vlan_present && bpf_skb_vlan_pop(skb))
 		goto fail;
 	/* In stage LB_GRAFT_SPLIT, our socket must still learn what its peer acknowledges. */
 	if (split && !p->f.th.syn && !p->f.th.rst)
 		graft_clone_marked(skb);
-	graft_account(p, leg, other, skb->gso_segs ?: 1, split);
-	if (p->f.th.syn && !p->f.th.ack)
-		graft_disarm_syn(p, leg, other);
-	else if (graft_is_probe(p, leg, other))
-		graft_set_flag(leg, LB_GRAFT_PROBES);
+	if (p->f.th.syn && !p->f.th.ack) {
+		struct lb_graft_leg *sender = leg;
+
+		/* A client repeats a SYN without its data. */
+		if (p->payload || p->f.th.rst)
+			return TC_ACT_SHOT;
+		graft_challenge(p, other);
+		leg = other;
+		other = sender;
+	} else {
+		graft_account(p, leg, other, skb->gso_segs ?: 1, split);
+		if (graft_is_probe(p, leg, other))
+			graft_set_flag(leg, LB_GRAFT_PROBES);
+	}
 	graft_rewrite_tcp(p, leg, other, split);
-	if (graft_write_headers(skb, p, leg, remote))
+	if (graft_write_headers(skb, p, leg))
 		goto fail;
 	graft_count(LB_GRAFT_COUNT_FORWARDED);
 	return graft_send(skb, leg);
@@ -400,10 +423,13 @@ int tc_graft(struct __sk_buff *skb)
 			graft_set_flag(leg, LB_GRAFT_IRREGULAR);
 		return TC_ACT_UNSPEC;
 	}
-	/* The handshake of a flow that began in the kernel is not complete (lb/nat.h). */
-	if (stage == LB_GRAFT_OPENING || (p.f.th.syn && nat_is_half(p.pair)))
+	/* The handshake of a flow that began in the kernel may not be complete (lb/nat.h). */
+	if (stage == LB_GRAFT_OPENING ||
+	    (stage == LB_GRAFT_FULL && !g->leg[0].packets && !nat_passes(&p))) {
 		bpf_tail_call(skb, &lb_nat_programs, LB_NAT_ANSWER);
-	/* Without that program our stack answers: the next line lets it have an opening flow. */
+		/* Without that program our stack answers an opening flow. */
+		return stage == LB_GRAFT_OPENING ? TC_ACT_UNSPEC : TC_ACT_SHOT;
+	}
 	if (stage != LB_GRAFT_SPLIT && stage != LB_GRAFT_FULL)
 		return TC_ACT_UNSPEC;
 	if (p.irregular) {
@@ -428,10 +454,8 @@ int tc_graft(struct __sk_buff *skb)
 		bpf_tail_call(skb, &lb_nat_programs, LB_NAT_OPEN);
 		return TC_ACT_UNSPEC;
 	}
-	if (!leg->packets && !p.leg && nat_note_client(p.pair, p.f.th.rst)) {
-		bpf_tail_call(skb, &lb_nat_programs, LB_NAT_ANSWER);
+	if (p.payload && g->counted == LB_GRAFT_BY_PROGRAM && graft_is_stray(&p, leg, other))
 		return TC_ACT_SHOT;
-	}
 	return graft_forward(skb, &p, leg, other, stage);
 }
 

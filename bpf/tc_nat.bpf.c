@@ -45,18 +45,17 @@
 #include "nat.bpf.h"
 #include "nat_ask.bpf.h"
 #include "nat_compose.bpf.h"
+#include "nat_doubt.bpf.h"
+#include "nat_handshake.bpf.h"
 #include "nat_lease.bpf.h"
 #include "nat_listener.bpf.h"
 #include "nat_next.bpf.h"
 #include "nat_open.bpf.h"
 #include "nat_pair.bpf.h"
+#include "nat_port.bpf.h"
 #include "nat_syn.bpf.h"
 #include "nat_ticket.bpf.h"
 #include "nat_way.bpf.h"
-
-/* See nat_is_in_doubt(): how long an answer may take, and the time between two trials. */
-#define NAT_DOUBT_MS 250
-#define NAT_TRIAL_MS 1000
 
 /*
  * One program each: tc_nat_syn and tc_nat_witness. These tables are not pinned, so the kernel
@@ -89,49 +88,6 @@ __noinline int nat_read_tcp(struct __sk_buff *skb, struct packet *p)
 }
 
 /* --- what goes to the listener ---------------------------------------------------------------- */
-
-/* nat_leave() for the SYN in <p>. Not static, so that the verifier checks it once. */
-__noinline int nat_leave_packet(const struct packet *p, __u32 rule, __u32 why, __u32 backend,
-				__u32 pair)
-{
-	struct nat_syn_id id;
-
-	if (!p)
-		return 0;
-	nat_id_of(p, &id);
-	return nat_leave(&id, rule, why, backend, pair);
-}
-
-/*
- * Whether a new SYN has to go to the listener, because nothing shows that backends get forwarded
- * packets: see DOUBT in lb/nat.h.
- */
-static __always_inline bool nat_is_in_doubt(struct lb_nat_config *c, __u64 now)
-{
-	__u32 ms = (__u32)(now / 1000000) | 1, asked = *(volatile __u32 *)&c->asked_ms;
-
-	if (!asked) {
-		c->asked_ms = ms;
-		return false;
-	}
-	/* Another CPU may have read the clock after this one. */
-	if (asked - ms < NAT_DOUBT_MS)
-		ms = asked;
-	if (c->proven && ms - asked < NAT_DOUBT_MS)
-		return false;
-	if (ms - asked < NAT_TRIAL_MS)
-		return true;
-	c->proven = 0;
-	return __sync_val_compare_and_swap(&c->asked_ms, asked, ms) != asked;
-}
-
-static __always_inline void nat_note_answer(struct lb_nat_config *c)
-{
-	if (c->asked_ms)
-		c->asked_ms = 0;
-	if (!c->proven)
-		c->proven = 1;
-}
 
 /* Whether a socket of this host, other than a listener, has the addresses of the packet. */
 static __always_inline bool nat_is_known(struct __sk_buff *skb, const struct packet *p)
@@ -188,34 +144,6 @@ __noinline int nat_may_pass(struct nat_scratch *r, __u32 index, __u64 now)
 	r->client = key;
 	r->rated = true;
 	return nat_may_take(rule, &key, now);
-}
-
-/* --- sending ---------------------------------------------------------------------------------- */
-
-/* Sends the packet on its way. Its options are changed already. */
-static __always_inline int nat_send(struct __sk_buff *skb, struct packet *p,
-				    struct lb_graft_leg *leg)
-{
-	struct tcphdr *th = &p->f.th;
-	bool remote = leg->ifindex != 0;
-
-	if (remote && (p->ipv6 ? p->f.ip6.hop_limit : p->f.ip4.ttl) <= 1) {
-		graft_count(LB_GRAFT_COUNT_HOP_LIMIT);
-		return TC_ACT_SHOT;
-	}
-	p->diff += graft_sum_diff(th->source, leg->sport) + graft_sum_diff(th->dest, leg->dport);
-	th->source = leg->sport;
-	th->dest = leg->dport;
-	graft_change32(p, &th->seq, bpf_htonl(bpf_ntohl(th->seq) + leg->seq_shift));
-	if (th->ack)
-		graft_change32(p, &th->ack_seq, bpf_htonl(bpf_ntohl(th->ack_seq) + leg->ack_shift));
-	if ((skb->vlan_present && bpf_skb_vlan_pop(skb)) ||
-	    graft_write_headers(skb, p, leg, remote)) {
-		graft_count(LB_GRAFT_COUNT_FAILED);
-		return TC_ACT_SHOT;
-	}
-	graft_count(LB_GRAFT_COUNT_FORWARDED);
-	return graft_send(skb, leg);
 }
 
 /* --- a new flow: the SYN ---------------------------------------------------------------------- */
@@ -415,6 +343,27 @@ static __always_inline int nat_give_back(struct __sk_buff *skb, const struct nat
 					   : bpf_redirect_neigh(LB_LOOPBACK, NULL, 0, 0);
 }
 
+/*
+ * Takes a pair and a port for the flow in <r>. Returns 0 with the pair in r->aim.pair, in stage
+ * LB_GRAFT_TAKEN; or the counter that says what is missing.
+ */
+static __always_inline __u32 nat_take_entry(struct __sk_buff *skb, struct nat_scratch *r, __u64 now)
+{
+	__u32 pair = (__u32)nat_get_free(), why;
+	struct lb_graft *g = bpf_map_lookup_elem(&lb_grafts, &pair);
+
+	if (!g)
+		return LB_NAT_COUNT_UP_FLOWS;
+	nat_set_stage(g, LB_GRAFT_TAKEN);
+	r->aim.now = now;
+	r->aim.backend = r->stamp.backend;
+	r->aim.pair = pair;
+	why = nat_take_port(skb, r);
+	if (why)
+		nat_put_free(g, pair);
+	return why;
+}
+
 /* Begins the flow of the copy in <r>. Its place at the backend is counted already. */
 static __always_inline int nat_begin(struct __sk_buff *skb, struct nat_scratch *r,
 				     struct lb_nat_config *c, __u64 now)
@@ -425,12 +374,14 @@ static __always_inline int nat_begin(struct __sk_buff *skb, struct nat_scratch *
 	struct lb_nat_side *s;
 	union nat_key key;
 	struct lb_graft *g;
+	int verdict;
 
 	if (!b || !of)
 		return TC_ACT_SHOT;
-	why = nat_claim(skb, r, c, b, r->stamp.backend, now, &pair);
-	g = why ? NULL : bpf_map_lookup_elem(&lb_grafts, &pair);
-	s = why ? NULL : bpf_map_lookup_elem(&lb_nat_sides, &pair);
+	why = nat_take_entry(skb, r, now);
+	pair = why ? NAT_NO_PAIR : r->aim.pair;
+	g = bpf_map_lookup_elem(&lb_grafts, &pair);
+	s = bpf_map_lookup_elem(&lb_nat_sides, &pair);
 	if (!g || !s) {
 		nat_drop_place(b);
 		return nat_give_back(skb, r, why);
@@ -450,14 +401,12 @@ static __always_inline int nat_begin(struct __sk_buff *skb, struct nat_scratch *
 	__sync_fetch_and_add(&b->half, 1);
 	if (r->rated)
 		nat_add_half(&r->client, 1);
-	*(volatile __u32 *)&s->live = LB_NAT_PLACE | LB_NAT_HALF | LB_NAT_RECORD;
+	*(volatile __u32 *)&s->live = NAT_ALL_DEBTS | LB_NAT_BUSY;
 	nat_set_stage(g, LB_GRAFT_OPENING);
 	nat_key_of(&g->leg[1], r->p.ipv6, &key);
 	if (r->o.fixed || nat_add(r->p.ipv6, &key, pair * 2, BPF_NOEXIST)) {
-		nat_settle(s, LB_NAT_RECORD);
-		nat_leave_place(s);
-		nat_unhook(&g->leg[0], r->p.ipv6, pair * 2 + 1);
-		nat_free_pair(g, pair);
+		nat_give_up(g, s, pair);
+		nat_free_pair(pair);
 		/* Another CPU works on the same SYN, which the client has sent twice. */
 		if (nat_find(r->p.ipv6, &key))
 			return TC_ACT_SHOT;
@@ -468,7 +417,10 @@ static __always_inline int nat_begin(struct __sk_buff *skb, struct nat_scratch *
 	nat_count(LB_NAT_COUNT_BEGUN);
 	if (of->silent_ms < LB_NAT_REPEAT_MS)
 		nat_tell(s, pair, LB_NAT_END_OPENING, BPF_RB_NO_WAKEUP);
-	return nat_send(skb, &r->p, &g->leg[0]);
+	nat_note_question(c, now);
+	verdict = nat_send(skb, &r->p, &g->leg[0]);
+	nat_unlock(s);
+	return verdict;
 }
 
 static __always_inline int nat_on_copy(struct __sk_buff *skb, struct nat_scratch *r,
@@ -525,7 +477,8 @@ static __always_inline void nat_free_ended(struct packet *p)
 	/* Conntrack's entry belongs to the new connection from now on. */
 	if (graft_has_ended(g))
 		graft_set_flag(&g->leg[0], LB_GRAFT_GONE);
-	nat_free_over(p->pair);
+	if (nat_take_over(p->pair, bpf_ktime_get_ns(), true))
+		nat_free_pair(p->pair);
 }
 
 SEC("tc")
@@ -543,217 +496,6 @@ int tc_nat_open(struct __sk_buff *skb)
 
 /* --- the handshake ---------------------------------------------------------------------------- */
 
-/*
- * Ends a flow that is still in <stage>, with a record if a token was missing. False: it is in
- * another stage by now.
- */
-static __always_inline bool nat_abandon(struct lb_graft *g, struct lb_nat_side *s,
-					const struct packet *p, __u32 stage)
-{
-	if (__sync_val_compare_and_swap(&g->stage, stage, LB_GRAFT_TAKEN) != stage)
-		return false;
-	if (!s->refused)
-		nat_settle(s, LB_NAT_RECORD);
-	nat_leave_place(s);
-	nat_record(g, s);
-	nat_unhook(&g->leg[1], p->ipv6, p->pair * 2);
-	nat_unhook(&g->leg[0], p->ipv6, p->pair * 2 + 1);
-	nat_free_pair(g, p->pair);
-	return true;
-}
-
-/*
- * The client repeats its SYN. If the backend had time enough, the next one gets it. When the last
- * one has not answered either, something may drop packets that are forwarded: the daemon's own may
- * still arrive. True: the SYN is left to the listener.
- */
-static __always_inline bool nat_is_silent(struct __sk_buff *skb, struct nat_scratch *r,
-					  struct lb_graft *g, struct lb_nat_side *s, __u32 stage,
-					  __u64 now)
-{
-	const struct lb_nat_rule *rule = nat_rule_of(s->rule);
-	__u64 patience = rule ? rule->silent_ms * 1000000ull : 0;
-	__u32 index = s->rule;
-	int moved;
-
-	if (stage != LB_GRAFT_OPENING || !rule || now - s->sent_ns <= patience)
-		return false;
-	moved = nat_move(skb, r, r->p.pair, now, LB_NAT_SILENT);
-	if (moved != NAT_STAYS)
-		nat_count(LB_NAT_COUNT_SILENT);
-	if (moved == NAT_MOVED)
-		return false;
-	if (moved == NAT_NEEDS_DAEMON) {
-		nat_note_failure(s, LB_NAT_SILENT);
-		nat_leave_packet(&r->p, index, LB_NAT_COUNT_UP_RETRY, NAT_NO_BACKEND, r->p.pair);
-		return nat_abandon(g, s, &r->p, stage);
-	}
-	/* One lost SYN is no reason to give up, if the rule's timeout has room for a second one. */
-	if ((rule->silent_ms >= LB_NAT_REPEAT_MS && now - g->accept_ns <= 2 * patience) ||
-	    !nat_abandon(g, s, &r->p, stage))
-		return false;
-	nat_leave_packet(&r->p, index, LB_NAT_COUNT_UP_SILENT, NAT_NO_BACKEND, NAT_NO_PAIR);
-	return true;
-}
-
-/*
- * The client has completed the handshake without a token. Our stack knows no such connection, and
- * resets the backend when that repeats its SYN-ACK. It cannot reset a client of another host:
- * conntrack has seen only the SYN, so a firewall drops the client's packets as invalid.
- */
-static __always_inline int nat_reset_client(struct __sk_buff *skb, struct nat_scratch *r,
-					    struct lb_graft *g, struct lb_nat_side *s, __u32 stage)
-{
-	bool remote = g->leg[1].ifindex && r->p.f.th.ack && !r->p.f.th.rst;
-
-	nat_tell_closed(r->p.pair);
-	if (remote)
-		nat_compose_reset(r, &g->leg[1]);
-	if (!nat_abandon(g, s, &r->p, stage))
-		return TC_ACT_SHOT;
-	return remote ? nat_send_composed(skb, r) : TC_ACT_UNSPEC;
-}
-
-static __always_inline int nat_on_client(struct __sk_buff *skb, struct nat_scratch *r,
-					 struct lb_graft *g, struct lb_nat_side *s, __u32 stage,
-					 __u64 now)
-{
-	struct tcphdr *th = &r->p.f.th;
-	bool again = th->syn && !th->ack && bpf_ntohl(th->seq) == s->isn;
-
-	if (s->refused)
-		return nat_reset_client(skb, r, g, s, stage);
-	/* The copy for another daemon, which shares the listeners with this one. */
-	if (skb->tc_index == NAT_COPY)
-		return TC_ACT_UNSPEC;
-	/* A reminder that is late: its flow is gone, and the client has begun another one. */
-	if (!again && graft_is_marked(skb))
-		return TC_ACT_SHOT;
-	if (!again) {
-		/* The client gives up, or begins anew with the same port. */
-		if (th->rst)
-			nat_tell_closed(r->p.pair);
-		if ((th->rst || th->syn) && nat_abandon(g, s, &r->p, stage))
-			nat_count(LB_NAT_COUNT_ABANDONED);
-		if (th->syn && !th->ack)
-			bpf_tail_call(skb, &lb_nat_programs, LB_NAT_OPEN);
-		return TC_ACT_SHOT;
-	}
-	if (nat_is_silent(skb, r, g, s, stage, now))
-		return TC_ACT_UNSPEC;
-	r->o.mss_max = s->mss;
-	r->o.ts_shift = g->leg[0].ts_shift;
-	nat_change_options(&r->p, &r->o);
-	return nat_send(skb, &r->p, &g->leg[0]);
-}
-
-#define TS_MARGIN_MS 100u
-
-/* The backend has accepted: from now on the flow is a graft. */
-static __always_inline void nat_establish(struct lb_graft *g, const struct lb_nat_side *s,
-					  const struct nat_scratch *r,
-					  const struct lb_nat_config *c, __u64 now)
-{
-	struct lb_graft_leg *client = &g->leg[0], *backend = &g->leg[1];
-	__u32 seq = bpf_ntohl(r->p.f.th.seq), ack = bpf_ntohl(r->p.f.th.ack_seq);
-	__u64 jiffies_ns = bpf_ktime_get_coarse_ns();
-	bool scales = r->o.has_wscale && s->has_wscale;
-
-	client->wscale_in = client->wscale_out = scales ? s->wscale & 15 : 0;
-	backend->wscale_in = backend->wscale_out = scales ? r->o.wscale & 15 : 0;
-	if (r->o.ts_at)
-		client->fixed = backend->fixed = client->fixed | LB_GRAFT_TIMESTAMPS;
-	/* For packets of the daemon's own: a little ahead, so that jitter never looks like time
-	 * going backwards. */
-	client->ts_clock = (__u32)c->clock_ms + TS_MARGIN_MS;
-	backend->ts_clock = r->o.tsval + backend->ts_shift - (__u32)(now / 1000000) + TS_MARGIN_MS;
-	client->mtu = backend->mtu = 0;
-	backend->connected_us = (__u32)((now - g->accept_ns) / 1000) ?: 1;
-	backend->seq_end = client->ack_max = seq + 1;
-	client->edge = seq + 1 + bpf_ntohs(s->window);
-	backend->edge = ack + bpf_ntohs(r->p.f.th.window);
-	backend->packets = 1;
-	client->last_ns = client->data_ns = backend->last_ns = backend->data_ns = jiffies_ns;
-	g->connect_us = (__u32)((now - s->sent_ns) / 1000) ?: 1;
-	nat_set_stage(g, LB_GRAFT_FULL);
-	nat_count(LB_NAT_COUNT_ESTABLISHED);
-}
-
-/* The client has no try left: it gets the refusal of the last backend. */
-static __always_inline int nat_refuse(struct __sk_buff *skb, struct nat_scratch *r,
-				      struct lb_graft *g, struct lb_nat_side *s)
-{
-	graft_set_flag(&g->leg[1], LB_GRAFT_RST);
-	g->leg[0].last_ns = g->leg[1].last_ns = bpf_ktime_get_coarse_ns();
-	nat_tell_closed(r->p.pair);
-	nat_leave_place(s);
-	nat_record(g, s);
-	nat_set_stage(g, LB_GRAFT_FULL);
-	return nat_send(skb, &r->p, &g->leg[1]);
-}
-
-/* Turns the packet into the client's SYN to the listener: see RETRIES in lb/nat.h. */
-static __always_inline int nat_hand_over(struct __sk_buff *skb, struct nat_scratch *r,
-					 struct lb_graft *g, struct lb_nat_side *s)
-{
-	nat_compose_first(r, g, s);
-	/* This fills in the headers of r->p too. */
-	if (nat_overwrite(skb, r)) {
-		graft_count(LB_GRAFT_COUNT_FAILED);
-		return TC_ACT_SHOT;
-	}
-	nat_leave_packet(&r->p, s->rule, LB_NAT_COUNT_UP_RETRY, NAT_NO_BACKEND, r->p.pair);
-	return nat_abandon(g, s, &r->p, LB_GRAFT_OPENING) ? graft_send(skb, &r->leg) : TC_ACT_SHOT;
-}
-
-/* The packet says that the flow's backend has failed. <how> is an enum lb_nat_failure. */
-static __always_inline int nat_fail_over(struct __sk_buff *skb, struct nat_scratch *r,
-					 struct lb_graft *g, struct lb_nat_side *s,
-					 struct lb_nat_config *c, __u64 now, __u32 how)
-{
-	const struct lb_nat_rule *rule;
-
-	nat_count(how == LB_NAT_STALE ? LB_NAT_COUNT_STALE : LB_NAT_COUNT_REFUSED);
-	if (nat_move(skb, r, r->p.pair, now, how) == NAT_MOVED) {
-		nat_compose_next(r, g, s, nat_clock(c, now));
-		return nat_send_composed(skb, r);
-	}
-	/* The reset ends the old connection, so the SYN gets a real answer when it is repeated. */
-	if (how == LB_NAT_STALE) {
-		nat_compose_reset(r, &g->leg[0]);
-		return nat_send_composed(skb, r);
-	}
-	nat_note_failure(s, how);
-	rule = nat_rule_of(s->rule);
-	if (how == LB_NAT_REFUSED && rule && s->failed.count >= rule->tries && !rule->backups)
-		return nat_refuse(skb, r, g, s);
-	return nat_hand_over(skb, r, g, s);
-}
-
-static __always_inline int nat_on_backend(struct __sk_buff *skb, struct nat_scratch *r,
-					  struct lb_graft *g, struct lb_nat_side *s,
-					  struct lb_nat_config *c, __u32 stage, __u64 now)
-{
-	struct tcphdr *th = &r->p.f.th;
-	bool fits = th->ack && bpf_ntohl(th->ack_seq) == g->leg[1].ack_max;
-
-	if (th->syn && fits) {
-		r->o.mss_max = s->mss;
-		r->o.ts_shift = g->leg[1].ts_shift;
-		r->o.ecr_shift = g->leg[0].ts_shift;
-		nat_change_options(&r->p, &r->o);
-		if (stage == LB_GRAFT_OPENING)
-			nat_establish(g, s, r, c, now);
-		return nat_send(skb, &r->p, &g->leg[1]);
-	}
-	if (stage != LB_GRAFT_OPENING || (th->rst && !fits))
-		return TC_ACT_SHOT;
-	/* An ACK is the answer of an old connection on this port. If that is in TIME_WAIT, nobody
-	 * listens there: our numbers are newer than any that it has seen, so a listener would have
-	 * taken the SYN (TCP_TW_SYN in tcp_v4_rcv()). Or the backend has never heard of its end. */
-	return nat_fail_over(skb, r, g, s, c, now, th->rst ? LB_NAT_REFUSED : LB_NAT_STALE);
-}
-
 SEC("tc")
 int tc_nat_answer(struct __sk_buff *skb)
 {
@@ -761,7 +503,7 @@ int tc_nat_answer(struct __sk_buff *skb)
 	struct lb_nat_config *c = nat_config_of();
 	struct lb_nat_side *s;
 	struct lb_graft *g;
-	__u32 stage, pair;
+	__u32 pair;
 	int verdict;
 	__u64 now;
 
@@ -772,16 +514,18 @@ int tc_nat_answer(struct __sk_buff *skb)
 	s = bpf_map_lookup_elem(&lb_nat_sides, &pair);
 	if (!g || !s)
 		return TC_ACT_UNSPEC;
-	stage = *(volatile __u32 *)&g->stage;
-	if ((stage != LB_GRAFT_OPENING && stage != LB_GRAFT_FULL) || r->p.irregular ||
-	    !nat_read_tcp(skb, &r->p))
+	if (r->p.irregular || !nat_read_tcp(skb, &r->p) ||
+	    !nat_enter(r, r->p.leg ? &g->leg[0] : &g->leg[1], s))
 		return TC_ACT_SHOT;
 	now = bpf_ktime_get_ns();
 	if (r->p.leg) {
 		nat_note_answer(c);
-		return nat_on_backend(skb, r, g, s, c, stage, now);
+		verdict = nat_on_backend(skb, r, g, s, c, now);
+		nat_exit(r, s);
+		return verdict;
 	}
-	verdict = nat_on_client(skb, r, g, s, stage, now);
+	verdict = nat_on_client(skb, r, g, s, c, now);
+	nat_exit(r, s);
 	if (!graft_is_marked(skb))
 		return verdict;
 	/* A SYN of tc_nat_remind. It has no route yet, which it needs to stay on this host. */
@@ -816,8 +560,9 @@ int tc_nat_remind(struct __sk_buff *skb)
 /* --- backends that cannot be reached ---------------------------------------------------------- */
 
 /*
- * Finds the pair of the flow whose SYN the message is about, and puts the SYN's number into <p>. 0:
- * there is none. Not static, so that the message is not on the stack while nat_move() runs.
+ * Finds the pair of the flow whose SYN the message is about. <p> gets the SYN's number, and the
+ * ports of an answer to it. 0: there is none. Not static, so that the message is not on the stack
+ * while nat_move() runs.
  */
 __noinline int nat_find_quoted(struct __sk_buff *skb, struct packet *p)
 {
@@ -835,7 +580,7 @@ __noinline int nat_find_quoted(struct __sk_buff *skb, struct packet *p)
 		    m.about.protocol != IPPROTO_TCP)
 			return 0;
 		key = (struct lb_graft_v4){m.about.daddr, m.about.saddr, m.th.dport, m.th.sport};
-		p->f.th.seq = m.th.seq;
+		p->f.th = (struct tcphdr){.source = key.sport, .dest = key.dport, .seq = m.th.seq};
 		index = bpf_map_lookup_elem(&lb_graft_v4, &key);
 		asm volatile(""); /* keeps clang from merging both look-ups */
 	} else {
@@ -850,7 +595,7 @@ __noinline int nat_find_quoted(struct __sk_buff *skb, struct packet *p)
 		__builtin_memcpy(key.daddr, &m.about.saddr, 16);
 		key.sport = m.th.dport;
 		key.dport = m.th.sport;
-		p->f.th.seq = m.th.seq;
+		p->f.th = (struct tcphdr){.source = key.sport, .dest = key.dport, .seq = m.th.seq};
 		index = bpf_map_lookup_elem(&lb_graft_v6, &key);
 	}
 	if (!index)
@@ -866,7 +611,7 @@ int tc_nat_icmp(struct __sk_buff *skb)
 {
 	struct nat_scratch *r = nat_scratch_new();
 	struct lb_nat_config *c = nat_config_of();
-	__u64 now = bpf_ktime_get_ns();
+	int verdict = TC_ACT_UNSPEC;
 	struct lb_nat_side *s;
 	struct lb_graft *g;
 	__u32 pair;
@@ -878,11 +623,15 @@ int tc_nat_icmp(struct __sk_buff *skb)
 	pair = r->p.pair;
 	g = bpf_map_lookup_elem(&lb_grafts, &pair);
 	s = bpf_map_lookup_elem(&lb_nat_sides, &pair);
-	if (!g || !s || !r->p.leg || *(volatile __u32 *)&g->stage != LB_GRAFT_OPENING ||
-	    bpf_ntohl(r->p.f.th.seq) != s->isn + g->leg[0].seq_shift)
+	if (!g || !s || !r->p.leg || !nat_enter(r, &g->leg[0], s))
 		return TC_ACT_UNSPEC;
-	nat_note_answer(c);
-	return nat_fail_over(skb, r, g, s, c, now, LB_NAT_UNREACHABLE);
+	if (g->stage == LB_GRAFT_OPENING &&
+	    bpf_ntohl(r->p.f.th.seq) == s->isn + g->leg[0].seq_shift) {
+		nat_note_answer(c);
+		verdict = nat_fail_over(skb, r, g, s, c, bpf_ktime_get_ns(), LB_NAT_UNREACHABLE);
+	}
+	nat_exit(r, s);
+	return verdict;
 }
 
 /* --- the sweep -------------------------------------------------------------------------------- */

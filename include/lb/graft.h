@@ -81,6 +81,12 @@ enum {
 /* Steps of lb_graft_leg.data_ns: of two times that are closer, the later one may look earlier. */
 #define LB_GOODBYE_NS 10000000ull
 
+/*
+ * Both peers have closed, and an acknowledgement is missing. After this much silence none will
+ * come: a peer repeats its FIN at least every two minutes (TCP_RTO_MAX).
+ */
+#define LB_GRAFT_CLOSING_NS 130000000000ll
+
 #define LB_GRAFT_MTU_MAX 0x3fffu /* the largest value of lb_graft_leg.mtu */
 
 /*

@@ -5,9 +5,14 @@
  * host takes part. When the backend has accepted, the flow is in lb_grafts (lb/graft.h) like every
  * grafted flow, and tc_graft forwards its packets.
  *
- *	FREE --SYN--> TAKEN ----> OPENING --SYN-ACK--> FULL --both closed--> TAKEN ----> FREE
+ *	FREE --SYN--> TAKEN ----> OPENING --SYN-ACK--> FULL --over--> TAKEN ----> FREE
  *	      a program fills the    |  ^              (enum lb_graft_stage)
- *	      pair in                +--+ refused or silent: the SYN goes to the next backend
+ *	      pair in                +--+ refused: the SYN goes to the next backend
+ *
+ * THE HANDSHAKE lasts until the client acknowledges a SYN-ACK: so long lb_nat_side.live has
+ * LB_NAT_HALF. In that time a program changes the pair only while it holds LB_NAT_BUSY, and
+ * tc_graft forwards nothing of the flow. Afterwards a compare-and-swap of the stage decides which
+ * CPU frees the pair. Free pairs wait in a queue, so a CPU that still reads one does no harm.
  *
  * ADMISSION. A flow begins only when its SYN has gone through this host's stack and has reached the
  * rule's listener: see bpf/nat_ticket.bpf.h. lb/nat_lease.h says when a backend may be used,
@@ -34,8 +39,10 @@
  * failed tries from lb_nat_handed and goes on from there.
  *
  * TIMEOUTS. Only a packet makes the program run, so it notices a silent backend when the client
- * repeats its SYN, after a second. For a rule with a shorter timeout the program reports each new
- * flow (LB_NAT_END_OPENING), and the daemon repeats the SYN in time, by tc_nat_remind.
+ * repeats its SYN. The first repetition goes to the same backend. A later one goes to the listener,
+ * and the daemon's socket tries that backend for the rest of the time. For a rule whose timeout
+ * ends before the first repetition, the program reports each new flow (LB_NAT_END_OPENING). The
+ * daemon then repeats the SYN in time, by tc_nat_remind, and it goes to the next backend.
  *
  * DOUBT. Something on the way may drop packets that are forwarded, while those of the daemon's own
  * sockets arrive. So SYNs go to the listener when no backend has answered for a moment
@@ -117,8 +124,9 @@ struct lb_nat_failures {
 struct lb_nat_handed {
 	__u64 ns; /* CLOCK_MONOTONIC */
 	__u32 rule;
-	__u16 backend; /* whose turn it has taken; LB_NAT_BACKENDS_MAX: nobody's */
-	__u16 why;     /* enum lb_nat_counter */
+	__u16 backend;   /* whose turn it has taken; LB_NAT_BACKENDS_MAX: nobody's */
+	__u16 why;       /* enum lb_nat_counter */
+	__u64 waited_ns; /* how long <backend> has not answered the SYN on this path */
 	struct lb_nat_failures failed;
 };
 
@@ -127,7 +135,7 @@ enum {
 	LB_NAT_PLACE = 1 << 0,  /* it is counted in lb_nat_backend.flows */
 	LB_NAT_HALF = 1 << 1,   /* it is counted in lb_nat_backend.half */
 	LB_NAT_RECORD = 1 << 2, /* its end has to be recorded */
-	LB_NAT_ASKING = 1 << 3  /* its client has completed the handshake and needs a token */
+	LB_NAT_BUSY = 1 << 3    /* no debt: a program works on the handshake */
 };
 
 /* What a flow needs while it opens, and at its end. Two cache lines. */

@@ -39,7 +39,8 @@ struct lb_nat_terms {
 	__u64 lease_ns; /* how long a lease lasts; 0: backends need none */
 	__u64 void_ns;  /* the host has changed: older leases and claims do not count */
 	__u32 tracked;  /* 1: conntrack is in use */
-	__u32 pad;
+	/* atomic: how often a socket has reached a backend that had not answered the path's SYNs */
+	__u32 missed;
 };
 
 struct lb_nat_answer {
@@ -60,7 +61,7 @@ struct lb_nat_lease {
 	/* The program writes these. The daemon clears <asked_ns> when it has answered. */
 	__u64 renewal_ns; /* when a SYN last stayed with the listener to renew the lease */
 	__u64 asked_ns;   /* when it last asked for claims */
-	__u64 pad;
+	__u64 rested_ns;  /* when the next long search for a port may begin */
 	/* For the daemon: like <granted_ns>, for each of lb_nat_backend.source. */
 	__u64 reached_ns[LB_NAT_SOURCES_MAX];
 };

@@ -5,8 +5,7 @@
 #include "base/clock.h"
 #include "tc_nat.h"
 
-#define SECOND 1000000000ull
-#define HOUR   (3600 * SECOND)
+#define HOUR (3600 * SECOND)
 
 static struct lb_rate_limit *limit;
 
@@ -106,8 +105,7 @@ static void a_syn_alone_costs_nothing(void **state)
 	assert_int_equal(daemon_takes(false, &until), LB_RATE_LIMIT_TAKEN);
 	assert_int_equal(daemon_takes(false, &until), LB_RATE_LIMIT_TAKEN);
 	/* When the handshakes are given up, nothing is left of them. */
-	for (uint32_t i = 0; i < PAIRS; i++)
-		lb_graft_table_pair(table, i)->accept_ns -= 11 * SECOND;
+	age(11 * SECOND);
 	assert_int_equal(lb_nat_sweep(nat, 0, PAIRS), 2);
 	begin(false, 2, 0);
 	open_flow(false, 40000);

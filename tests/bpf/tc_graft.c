@@ -105,7 +105,7 @@ static void every_layout_of_options_is_rewritten(void **state)
 	}
 }
 
-static void a_syn_goes_on_with_a_number_of_the_past_and_no_options(void **state)
+static void a_syn_is_answered_by_an_acknowledgement_without_options(void **state)
 {
 	struct segment s = segment_of(false, 0, 0), want;
 
@@ -115,12 +115,8 @@ static void a_syn_goes_on_with_a_number_of_the_past_and_no_options(void **state)
 	s.ack = 0;
 	s.window = 64240;
 	s.opt = (struct options)OPT(MSS, SACK_OK, T_IN, NOP, SCALE);
-	want = forwarded(&s, 0);
-	want.seq = grafts[PAIR].leg[1].ack_max - 1;
-	memset(want.opt.b, 1, want.opt.n = s.opt.n);
-	/* The window field of a SYN is never scaled. */
-	grafts[PAIR].leg[0].wscale_in = 3;
-	grafts[PAIR].leg[0].wscale_out = 9;
+	grafts[PAIR].leg[1].wscale_out = 9;
+	want = challenge_of(&s);
 	assert_becomes("SYN", &s, &want);
 }
 
@@ -290,14 +286,13 @@ static void only_a_credible_packet_fixes_the_clock(void **state)
 
 /* --- the way ---------------------------------------------------------------------------------- */
 
-static void a_hop_is_counted_only_when_the_packet_leaves_this_host(void **state)
+static void a_packet_leaves_this_host_with_enough_hops(void **state)
 {
 	sandbox_required();
 	for (int i = 0; i < 8; i++) {
 		bool ipv6 = i & 1, remote = i & 2;
 		struct segment s = segment_of(ipv6, 0, 10), want;
-		uint8_t hops = i & 4 ? 2 : 1;
-		uint64_t dropped = counted(LB_GRAFT_COUNT_HOP_LIMIT);
+		uint8_t hops = i & 4 ? 128 : 1, outside = i & 4 ? 127 : 63;
 		struct frame_bytes w;
 		struct result r;
 
@@ -305,17 +300,11 @@ static void a_hop_is_counted_only_when_the_packet_leaves_this_host(void **state)
 		s.ttl = hops;
 		want = forwarded(&s, 0);
 		r = send_segment(&s);
-		if (remote && hops == 1) {
-			assert_int_equal(r.code, TC_ACT_SHOT);
-			assert_int_equal(counted(LB_GRAFT_COUNT_HOP_LIMIT), dropped + 1);
-			assert_int_equal(grafts[PAIR].leg[0].packets, 0);
-			continue;
-		}
 		/* The packet arrived on loopback, where its target is, so it stays there. */
 		assert_int_equal(r.code, remote ? TC_ACT_REDIRECT : TC_ACT_UNSPEC);
 		w = build(&want);
 		assert_frame("hop", &r.frame, &w, 0);
-		assert_int_equal(r.frame.b[ETH_LEN + (ipv6 ? 7 : 8)], hops - remote);
+		assert_int_equal(r.frame.b[ETH_LEN + (ipv6 ? 7 : 8)], remote ? outside : hops);
 	}
 }
 
@@ -526,7 +515,7 @@ int main(void)
 {
 	const struct CMUnitTest tests[] = {
 		cmocka_unit_test(every_layout_of_options_is_rewritten),
-		cmocka_unit_test(a_syn_goes_on_with_a_number_of_the_past_and_no_options),
+		cmocka_unit_test(a_syn_is_answered_by_an_acknowledgement_without_options),
 		cmocka_unit_test(payloads_of_all_sizes_cross_both_ways),
 		cmocka_unit_test(everything_else_in_the_header_stays),
 		cmocka_unit_test(sequence_numbers_wrap),
@@ -535,7 +524,7 @@ int main(void)
 		cmocka_unit_test(an_echo_is_0_while_the_other_clock_is_unknown),
 		cmocka_unit_test(without_timestamps_no_clock_is_fixed),
 		cmocka_unit_test(only_a_credible_packet_fixes_the_clock),
-		cmocka_unit_test(a_hop_is_counted_only_when_the_packet_leaves_this_host),
+		cmocka_unit_test(a_packet_leaves_this_host_with_enough_hops),
 		cmocka_unit_test(padding_is_no_payload),
 		cmocka_unit_test(what_is_not_ours_is_left_alone),
 		cmocka_unit_test(a_free_pair_is_left_alone),

@@ -12,6 +12,8 @@
 #ifndef TESTS_BPF_TC_GRAFT_H
 #define TESTS_BPF_TC_GRAFT_H
 
+#include <sys/param.h>
+
 #include <linux/pkt_cls.h>
 #include <sys/mman.h>
 
@@ -243,8 +245,20 @@ static inline struct segment forwarded(const struct segment *s, uint32_t leg)
 	if (s->flags & ACK)
 		e.ack = s->ack - out_of[leg] + in_of[!leg];
 	if (grafts[PAIR].leg[leg].ifindex)
-		e.ttl--;
+		e.ttl = e.ttl > 64 ? e.ttl - 1 : 63;
 	return e;
+}
+
+/* Returns the challenge ACK with which the program must answer the client's <syn>. */
+static inline struct segment challenge_of(const struct segment *syn)
+{
+	const struct lb_graft_leg *backend = &grafts[PAIR].leg[1];
+	struct segment s = segment_of(syn->ipv6, 1, 0);
+
+	s.ack = backend->ack_max;
+	s.window = (uint16_t)MIN((backend->edge - backend->ack_max) >> backend->wscale_out, 0xffff);
+	memset(s.opt.b, NOP, s.opt.n = syn->opt.n);
+	return forwarded(&s, 1);
 }
 
 /* --- the program ------------------------------------------------------------------------------ */

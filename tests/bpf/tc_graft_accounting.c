@@ -455,7 +455,7 @@ static void an_event_that_finds_the_ring_full_is_counted(void **state)
 
 /* --- the addresses are used again ------------------------------------------------------------- */
 
-static void a_syn_on_a_live_pair_is_for_the_endpoint_to_judge(void **state)
+static void a_syn_on_a_live_pair_gets_a_challenge(void **state)
 {
 	sandbox_required();
 	for (int ipv6 = 0; ipv6 < 2; ipv6++) {
@@ -465,14 +465,13 @@ static void a_syn_on_a_live_pair_is_for_the_endpoint_to_judge(void **state)
 		s.flags = SYN;
 		s.seq = 0x12345678;
 		s.ack = 0;
-		want = forwarded(&s, 0);
-		want.seq = g->leg[1].ack_max - 1;
+		want = challenge_of(&s);
 		assert_becomes("SYN", &s, &want);
 		/* Only one peer has closed, so the flow is still alive. */
 		g->leg[0].flags = LB_GRAFT_FIN | LB_GRAFT_FIN_ACKED;
 		assert_becomes("SYN, half-closed", &s, &want);
 		assert_int_equal(g->leg[0].seq_end, in_of[0] + 1000);
-		assert_int_equal(g->leg[0].last_ns > 0, true);
+		assert_int_equal(g->leg[0].last_ns, 0);
 		assert_int_equal(events_since(), 0);
 		assert_true(has_key(ipv6, 0) && has_key(ipv6, 1));
 	}
@@ -539,7 +538,7 @@ int main(void)
 		cmocka_unit_test(a_reset_counts_where_its_receiver_or_its_sender_stands),
 		cmocka_unit_test(only_the_first_reset_is_told),
 		cmocka_unit_test(an_event_that_finds_the_ring_full_is_counted),
-		cmocka_unit_test(a_syn_on_a_live_pair_is_for_the_endpoint_to_judge),
+		cmocka_unit_test(a_syn_on_a_live_pair_gets_a_challenge),
 		cmocka_unit_test(a_syn_on_an_ended_pair_is_a_new_connection),
 		cmocka_unit_test(the_last_words_of_an_ended_pair_are_forwarded),
 	};

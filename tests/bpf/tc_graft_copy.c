@@ -190,19 +190,17 @@ static void every_packet_but_syn_and_rst_has_a_copy(void **state)
 
 	sandbox_required();
 	for (size_t i = 0; i < sizeof(rows) / sizeof(*rows); i++) {
-		struct segment s = segment_of(false, 0, 10), want;
+		struct segment s = segment_of(false, 0, rows[i].flags == SYN ? 0 : 10), want;
 		struct frame_bytes in, out, w;
 
 		pair_open(false, LB_GRAFT_SPLIT);
 		s.flags = rows[i].flags;
 		in = build(&s);
-		want = forwarded(&s, 0);
-		if (rows[i].flags == SYN)
-			want.seq = grafts[PAIR].leg[1].ack_max - 1;
+		want = rows[i].flags == SYN ? challenge_of(&s) : forwarded(&s, 0);
 		w = rows[i].copy ? marked(&want) : build(&want);
 		assert_int_equal(run_raw(&in, &out, 0, 1), TC_ACT_REDIRECT);
 		assert_frame("split", &out, &w, 0);
-		assert_int_equal(grafts[PAIR].leg[0].packets, 1);
+		assert_int_equal(grafts[PAIR].leg[0].packets, rows[i].flags != SYN);
 	}
 }
 

@@ -36,6 +36,8 @@ static unsigned int records;
 
 static void on_record(void *arg, const struct lb_nat_record *r)
 {
+	if (r->end == LB_NAT_END_OPENING)
+		return;
 	last_record = *r;
 	records++;
 }
@@ -229,18 +231,35 @@ static void a_forged_reset_refuses_nobody(void **state)
 	assert_int_equal(lb_nat_backend(nat, 0)->flows, 1);
 }
 
-static void an_old_connection_on_the_port_counts_as_a_refusal(void **state)
+/* The answer of a connection that the backend still has on our port. */
+static struct segment stale_answer_to(const struct segment *syn)
 {
-	struct segment s = syn_of(false, 40000), out, ack, next;
-	struct end to = backend(false, 1);
+	struct segment s = answer_to(syn, ACK, 123456);
+
+	s.ack -= 1000;
+	return s;
+}
+
+static void old_connections_on_our_ports_are_no_failure_of_the_backend(void **state)
+{
+	struct segment s = syn_of(false, 40000), out, ack;
+	struct lb_addr from = addr_of(false, &s.from);
+	struct end to = backend(false, 0);
+	struct lb_nat_handed handed;
 
 	nat_begin_test(false);
 	out = forward(&s);
-	ack = answer_to(&out, ACK, 123456);
-	ack.ack -= 1000;
-	next = forward(&ack);
-	assert_int_equal(next.flags, SYN);
-	assert_memory_equal(&next.to, &to, sizeof(to));
+	for (int i = 0; i < 3; i++) {
+		assert_memory_equal(&out.to, &to, sizeof(to));
+		ack = stale_answer_to(&out);
+		out = forward(&ack);
+		assert_int_equal(out.flags, SYN);
+	}
+	/* The daemon's socket goes on with the same backend. */
+	assert_memory_equal(&out.to, &s.to, sizeof(to));
+	assert_true(lb_nat_take_handed(nat, RULE, &from, 0, &handed));
+	assert_true(handed.backend == 0 && !handed.failed.count);
+	assert_true(!SUM(failed[LB_NAT_STALE]) && !SUM(flows) && pairs_free() == PAIRS);
 }
 
 static void another_port_to_the_same_backend_is_no_further_try(void **state)
@@ -250,8 +269,7 @@ static void another_port_to_the_same_backend_is_no_further_try(void **state)
 	nat_begin_test(false);
 	lb_nat_rule(nat, RULE)->tries = 1;
 	out = forward(&s);
-	answer = answer_to(&out, ACK, 123456);
-	answer.ack -= 1000;
+	answer = stale_answer_to(&out);
 	next = forward(&answer);
 	assert_int_equal(next.flags, SYN);
 	assert_memory_equal(&next.to, &out.to, sizeof(out.to));
@@ -282,13 +300,32 @@ static void a_backend_that_cannot_be_reached_is_skipped_at_once(void **state)
 	}
 }
 
-static void a_repeated_syn_goes_to_the_next_backend_when_the_first_is_silent(void **state)
+static void one_lost_syn_is_repeated_and_then_the_daemon_goes_on(void **state)
+{
+	struct segment s = syn_of(false, 40000), first, again;
+	struct lb_addr from = addr_of(false, &s.from);
+	struct lb_nat_handed handed;
+
+	nat_begin_test(false);
+	first = forward(&s);
+	age(SECOND);
+	again = forward(&s);
+	assert_memory_equal(&again, &first, sizeof(again));
+	age(SECOND);
+	assert_int_equal(send_segment(&s).code, TC_ACT_UNSPEC);
+	assert_true(lb_nat_take_handed(nat, RULE, &from, 0, &handed));
+	assert_true(handed.backend == 0 && !handed.failed.count && handed.waited_ns >= 2 * SECOND);
+	assert_true(!SUM(failed[LB_NAT_SILENT]) && !SUM(flows) && pairs_free() == PAIRS);
+}
+
+static void after_a_short_timeout_the_syn_goes_to_the_next_backend(void **state)
 {
 	for (int ipv6 = 0; ipv6 < 2; ipv6++) {
 		struct segment s = syn_of(ipv6, 40000), first, again;
 		struct end to = backend(ipv6, 1);
 
 		nat_begin_test(ipv6);
+		lb_nat_rule(nat, RULE)->silent_ms = LB_NAT_REPEAT_MS - 1;
 		first = forward(&s);
 		/* Too early: the same SYN once more. */
 		again = forward(&s);
@@ -314,6 +351,7 @@ static void a_syn_that_no_backend_answers_goes_to_the_listener(void **state)
 		struct segment s = syn_of(ipv6, 40000), first;
 
 		nat_begin_test(ipv6);
+		lb_nat_rule(nat, RULE)->silent_ms = LB_NAT_REPEAT_MS - 1;
 		first = forward(&s);
 		for (uint32_t i = 1; i < BACKENDS; i++) {
 			age(SECOND);
@@ -391,8 +429,10 @@ static void a_client_that_gives_up_leaves_nothing(void **state)
 	forward(&s);
 	rst = s;
 	rst.flags = RST;
-	rst.seq++;
 	assert_int_equal(send_segment(&rst).code, TC_ACT_SHOT);
+	assert_int_equal(SUM(flows), 1);
+	rst.seq++;
+	assert_int_equal(forward(&rst).flags, RST);
 	assert_int_equal(SUM(flows), 0);
 	assert_int_equal(SUM(half), 0);
 	assert_int_equal(pairs_free(), PAIRS);
@@ -403,6 +443,57 @@ static void a_client_that_gives_up_leaves_nothing(void **state)
 	forward(&s);
 	assert_int_equal(SUM(flows), 1);
 	assert_int_equal(pairs_free(), PAIRS - 1);
+}
+
+static void the_client_may_acknowledge_either_of_two_answers(void **state)
+{
+	for (uint32_t taken = 0; taken < 2; taken++) {
+		struct segment s = syn_of(false, 40000), out, back[2], data;
+
+		nat_begin_test(false);
+		out = forward(&s);
+		for (uint32_t i = 0; i < 2; i++) {
+			back[i] = accept_of(&out);
+			back[i].seq += i << 30;
+			back[i] = forward(&back[i]);
+		}
+		data = answer_to(&back[taken], ACK, s.seq + 1);
+		data.payload = 100;
+		data = forward(&data);
+		assert_int_equal(SUM(half), 0);
+		data = answer_to(&data, FIN | ACK, back[taken].seq + 1);
+		data.payload = 7;
+		data = forward(&data);
+		data = answer_to(&data, FIN | ACK, data.ack);
+		data = forward(&data);
+		data = answer_to(&data, ACK, data.ack);
+		forward(&data);
+		assert_int_equal(records_since(), 1);
+		assert_true(last_record.bytes[0] == 100 && last_record.bytes[1] == 7);
+	}
+}
+
+static void a_flow_whose_last_acknowledgement_is_lost_ends(void **state)
+{
+	struct segment out, fin;
+
+	nat_begin_test(false);
+	out = open_flow(false, 40000);
+	fin = answer_to(&out, FIN | ACK, 7001);
+	fin = forward(&fin);
+	fin = answer_to(&fin, FIN | ACK, fin.ack);
+	forward(&fin);
+	age(SECOND);
+	assert_int_equal(lb_nat_sweep(nat, 0, PAIRS), 0);
+	assert_int_equal(records_since(), 1);
+	assert_int_equal(last_record.end, LB_NAT_END_DONE);
+	/* The client still repeats its FIN. */
+	age(100 * SECOND);
+	assert_int_equal(lb_nat_sweep(nat, 0, PAIRS), 0);
+	forward(&fin);
+	age(LB_GRAFT_CLOSING_NS + SECOND);
+	assert_int_equal(lb_nat_sweep(nat, 0, PAIRS), 1);
+	assert_int_equal(records_since(), 0);
 }
 
 static void half_open_flows_end(void **state)
@@ -563,6 +654,26 @@ static void ports_are_used_again_when_their_flows_have_ended(void **state)
 	assert_int_equal(records_since(), 1);
 }
 
+static void the_search_for_a_port_finds_the_last_free_one(void **state)
+{
+	const uint16_t ports = 40;
+	struct segment out, s;
+
+	nat_begin_test(false);
+	lb_nat_config(nat)->port_max = PORT_MIN + ports - 1;
+	assert_int_equal(lb_nat_set_picks(nat, RULE, (uint32_t[]){0}, 1), 0);
+	for (uint16_t i = 0; i < ports; i++)
+		out = open_flow(false, (uint16_t)(40000 + i));
+	/* A backend without a port raises no doubt about the path. */
+	s = syn_of(false, 41000);
+	assert_int_equal(send_segment(&s).code, TC_ACT_UNSPEC);
+	assert_int_equal(lb_nat_config(nat)->asked_ms, 0);
+	close_flow(&out, 40000 + ports - 1);
+	s = syn_of(false, 41001);
+	assert_int_equal(forward(&s).from.port, out.from.port);
+	lb_nat_config(nat)->port_max = PORT_MAX;
+}
+
 static void a_client_port_is_used_again_at_once(void **state)
 {
 	struct segment out, s;
@@ -673,20 +784,24 @@ int main(void)
 		cmocka_unit_test(a_client_with_tries_left_goes_to_the_listener_with_its_own_syn),
 		cmocka_unit_test(a_packet_that_becomes_a_syn_keeps_a_true_sum),
 		cmocka_unit_test(a_forged_reset_refuses_nobody),
-		cmocka_unit_test(an_old_connection_on_the_port_counts_as_a_refusal),
+		cmocka_unit_test(old_connections_on_our_ports_are_no_failure_of_the_backend),
 		cmocka_unit_test(another_port_to_the_same_backend_is_no_further_try),
 		cmocka_unit_test(a_backend_that_cannot_be_reached_is_skipped_at_once),
-		cmocka_unit_test(a_repeated_syn_goes_to_the_next_backend_when_the_first_is_silent),
+		cmocka_unit_test(one_lost_syn_is_repeated_and_then_the_daemon_goes_on),
+		cmocka_unit_test(after_a_short_timeout_the_syn_goes_to_the_next_backend),
 		cmocka_unit_test(a_syn_that_no_backend_answers_goes_to_the_listener),
 		cmocka_unit_test(while_no_backend_answers_one_syn_a_second_tries_the_path),
 		cmocka_unit_test(a_lost_answer_is_repeated),
 		cmocka_unit_test(a_client_that_gives_up_leaves_nothing),
+		cmocka_unit_test(the_client_may_acknowledge_either_of_two_answers),
+		cmocka_unit_test(a_flow_whose_last_acknowledgement_is_lost_ends),
 		cmocka_unit_test(half_open_flows_end),
 		cmocka_unit_test(backends_take_turns_up_to_their_limits),
 		cmocka_unit_test(a_client_hash_is_that_of_the_daemon),
 		cmocka_unit_test(the_less_busy_backend_gets_the_connection),
 		cmocka_unit_test(denied_clients_go_to_the_listener),
 		cmocka_unit_test(ports_are_used_again_when_their_flows_have_ended),
+		cmocka_unit_test(the_search_for_a_port_finds_the_last_free_one),
 		cmocka_unit_test(a_client_port_is_used_again_at_once),
 		cmocka_unit_test(a_flood_goes_to_the_listener),
 		cmocka_unit_test(options_that_cannot_pass_are_taken_out),

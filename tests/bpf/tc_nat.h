@@ -103,7 +103,7 @@ static inline void rule_open(bool ipv6)
 	uint32_t picks[BACKENDS];
 
 	*lb_nat_rule(nat, RULE) =
-		(struct lb_nat_rule){.name_hash = 77, .tries = LB_NAT_TRIES_MAX, .silent_ms = 900};
+		(struct lb_nat_rule){.name_hash = 77, .tries = LB_NAT_TRIES_MAX, .silent_ms = 5000};
 	for (uint32_t i = 0; i < BACKENDS; i++) {
 		struct lb_nat_backend *b = lb_nat_backend(nat, i);
 		struct end at = backend(ipv6, i);

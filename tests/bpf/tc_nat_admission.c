@@ -278,7 +278,7 @@ static void ports_that_others_have_are_not_used(void **state)
 		lb_nat_note_taken(nat, 0, 0, PORT_MIN + 2);
 		assert_int_equal(assert_reaches(ipv6, 40000, 0), PORT_MIN + 1);
 		/* The port behind the taken one is free, but not claimed. */
-		assert_stays(ipv6, 40001, LB_NAT_COUNT_UP_PORT, 0);
+		assert_stays(ipv6, 40001, LB_NAT_COUNT_UP_CONNTRACK, 0);
 		assert_flows(1);
 		/* New claims outdate the list. */
 		lb_nat_backend(nat, 0)->cursor = 0;

@@ -502,7 +502,7 @@ static void check_records(uint32_t port, uint32_t taken)
 static void check_backend(uint32_t i)
 {
 	const struct lb_nat_backend *b = lb_nat_backend(nat, i);
-	/* A socket sends one SYN too, when the timeout is shorter than the pause before the next. */
+	/* With so short a timeout, one lost SYN is a failure for a socket too. */
 	bool one_syn = lb_nat_rule(nat, RULE)->silent_ms < LB_NAT_REPEAT_MS;
 
 	require(LAW_COUNTS, !b->flows && !b->half);

@@ -33,8 +33,8 @@
 #define TELL_MS 60000u
 /* After a change of addresses or routes, others usually follow at once. */
 #define SETTLE_MS 50u
-/* When so many SYNs in a row had no answer, the path is closed for some time, twice as long each
- * time. */
+/* When so many SYNs in a row had no answer although a socket then got one, the path is closed for
+ * some time, twice as long each time. */
 #define SILENT_MAX  3u
 #define SHUT_MIN_MS 60000u
 #define SHUT_MAX_MS 960000u
@@ -54,7 +54,8 @@ struct lb_nat_service {
 	uint64_t ports_seen, flows_seen; /* counts at the last warning */
 	uint64_t told_ms;                /* when that was; 0: never */
 	/* Counts when a backend had last answered, or when the path was last shut. */
-	uint64_t answered, silent;
+	uint64_t answered;
+	uint32_t silent;
 	uint64_t shut_until_ms;
 	uint32_t shut_ms; /* for how long it was shut the last time; 0: all was well since */
 	struct lb_loop *loop;
@@ -136,7 +137,7 @@ static int nat_follow_ways(struct lb_nat_service *n)
 static bool nat_loses_packets(struct lb_nat_service *n)
 {
 	uint64_t answered = lb_nat_count(n->nat, LB_NAT_COUNT_ESTABLISHED), now = lb_clock_ms();
-	uint64_t silent = lb_nat_count(n->nat, LB_NAT_COUNT_UP_SILENT);
+	uint32_t silent = __atomic_load_n(&lb_nat_terms(n->nat)->missed, __ATOMIC_RELAXED);
 
 	if (answered != n->answered) {
 		n->shut_ms = 0;
@@ -169,8 +170,8 @@ static const char *nat_find_obstacle(struct lb_nat_service *n, enum lb_why *why)
 		return "none of its local ports could be reserved";
 	*why = LB_WHY_STALLED;
 	if (nat_loses_packets(n))
-		return "forwarded packets get no answer: the backends are down, or a filter, a "
-		       "firewall or another BPF program drops them";
+		return "forwarded packets get no answer: a filter, a firewall or another BPF "
+		       "program drops them";
 	*why = LB_WHY_NONE;
 	return NULL;
 }
@@ -376,7 +377,6 @@ int lb_nat_service_new(struct lb_nat_service **ret, struct lb_service *s)
 	n->ports_seen = lb_nat_count(n->nat, LB_NAT_COUNT_UP_PORT);
 	n->flows_seen = lb_nat_count(n->nat, LB_NAT_COUNT_UP_FLOWS);
 	n->answered = lb_nat_count(n->nat, LB_NAT_COUNT_ESTABLISHED);
-	n->silent = lb_nat_count(n->nat, LB_NAT_COUNT_UP_SILENT);
 	err = lb_nat_rules_new(&n->rules, s);
 	if (!err)
 		err = nat_start(n);

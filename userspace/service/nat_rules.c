@@ -429,7 +429,7 @@ static void nat_add_rule(struct lb_nat_rules *n, struct lb_rule *rule)
 	entry->name_hash = lb_hash_name(c->name);
 	nat_enter_rate(n, rule);
 	entry->tries = (uint8_t)MIN(c->retries + 1, UINT8_MAX);
-	entry->silent_ms = (uint32_t)MIN(c->timeouts.connect_ms, LB_NAT_REPEAT_MS);
+	entry->silent_ms = (uint32_t)c->timeouts.connect_ms;
 	pthread_mutex_lock(&n->lock);
 	*r = (struct nat_rule){.observer.changed = nat_on_backends,
 			       .n = n,

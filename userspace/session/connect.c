@@ -17,6 +17,7 @@
 
 #include <errno.h>
 #include <string.h>
+#include <sys/param.h>
 #include <sys/socket.h>
 #include <unistd.h>
 
@@ -142,6 +143,7 @@ static void connect_backend_drop(struct lb_session *s, bool own_fault)
 		lb_carrier_end_bypass(&s->pair);
 	lb_select_release(s->route->select, s->backend);
 	s->backend = NULL;
+	s->nat_unanswered = false;
 	lb_tls_relay_leave(leg);
 	leg->lead_out = 0;
 	leg->tls.alerted = leg->readable = leg->until_empty = false;
@@ -363,31 +365,42 @@ void lb_connect_leave(struct lb_session *s)
 		lb_select_release(s->route->select, b);
 }
 
-/*
- * Goes on where the path `nat` has left the client: HANDED and RETRIES in lb/nat.h. Returns the id
- * of the backend that the program has selected, or 0.
- */
-static uint64_t connect_resume(struct lb_session *s, struct lb_nat *nat)
+/* Takes over the tries that have failed on the path `nat`. */
+static void connect_note_nat_tries(struct lb_session *s, struct lb_nat *nat,
+				   const struct lb_nat_failures *failed)
 {
-	uint64_t now = lb_loop_now_ns(s->env->carrier.loop);
+	if (!failed->count)
+		return;
+	for (uint32_t i = 0; i < failed->count; i++)
+		s->tried[i] = lb_nat_backend(nat, failed->backend[i])->id;
+	s->tries = s->tried_count = (uint8_t)failed->count;
+	s->try_ns = lb_loop_now_ns(s->env->carrier.loop);
+	s->reason = LB_REASON_CONNECT_FAILED;
+	lb_nat_account_tries(nat, failed, &s->failed_tries);
+}
+
+/* Goes on where the path `nat` has left the client: HANDED, RETRIES and TIMEOUTS in lb/nat.h. */
+static enum lb_step connect_resume(struct lb_session *s, struct lb_nat *nat)
+{
+	uint64_t ms = s->rule->config->timeouts.connect_ms, selected = 0;
+	struct lb_loop *loop = s->env->carrier.loop;
 	struct lb_nat_handed handed;
+	enum lb_step step;
 
 	/* The program has not seen the SYN as the listener got it. */
 	s->nat_why = LB_WHY_UNSEEN;
-	if (!lb_nat_take_handed(nat, s->rule->index, &s->client, now, &handed))
-		return 0;
+	if (!lb_nat_take_handed(nat, s->rule->index, &s->client, lb_loop_now_ns(loop), &handed))
+		return connect_try_next(s);
 	s->nat_why = lb_nat_account_why(handed.why);
+	s->nat_unanswered = handed.why == LB_NAT_COUNT_UP_SILENT;
+	connect_note_nat_tries(s, nat, &handed.failed);
 	if (handed.backend < LB_NAT_BACKENDS_MAX)
-		return lb_nat_backend(nat, handed.backend)->id;
-	if (!handed.failed.count)
-		return 0;
-	for (uint32_t i = 0; i < handed.failed.count; i++)
-		s->tried[i] = lb_nat_backend(nat, handed.failed.backend[i])->id;
-	s->tries = s->tried_count = (uint8_t)handed.failed.count;
-	s->try_ns = now;
-	s->reason = LB_REASON_CONNECT_FAILED;
-	lb_nat_account_tries(nat, &handed.failed, &s->failed_tries);
-	return 0;
+		selected = lb_nat_backend(nat, handed.backend)->id;
+	step = connect_try_from(s, selected);
+	/* The try goes on. The socket gets half of its time at least: the path may be at fault. */
+	if (step == LB_STEP_WAIT && s->nat_unanswered && s->backend && s->backend->id == selected)
+		lb_timer_start(loop, &s->timer, ms - MIN(handed.waited_ns / 1000000, ms / 2));
+	return step;
 }
 
 enum lb_step lb_connect_enter(struct lb_session *s)
@@ -399,7 +412,7 @@ enum lb_step lb_connect_enter(struct lb_session *s)
 	s->nat_why = __atomic_load_n(&s->rule->nat_why, __ATOMIC_RELAXED);
 	if (s->nat_why || !s->env->limits->nat)
 		return connect_try_next(s);
-	return connect_try_from(s, connect_resume(s, s->env->limits->nat));
+	return connect_resume(s, s->env->limits->nat);
 }
 
 enum lb_step lb_connect_retry(struct lb_session *s)
@@ -442,6 +455,8 @@ enum lb_step lb_connect_event(struct lb_session *s, unsigned int leg, uint32_t e
 				 (s->connected_ns - s->try_ns) / 1000);
 	if (s->env->limits->nat)
 		lb_nat_lease_earn(s->env->limits->nat, s->backend, backend->watch.fd, s->try_ns);
+	if (s->nat_unanswered)
+		__atomic_fetch_add(&lb_nat_terms(s->env->limits->nat)->missed, 1, __ATOMIC_RELAXED);
 	/* The backend may have sent data, or closed, right after the TCP handshake. */
 	backend->readable = events & (EPOLLIN | EPOLLRDHUP);
 	backend->until_empty = events & (EPOLLRDHUP | EPOLLHUP | EPOLLPRI);

@@ -207,18 +207,33 @@ void lb_graft_watchdog_stop(struct lb_graft_watchdog *w)
 	w->compare.g = NULL;
 }
 
+/*
+ * Whether the backend has sent nothing but its SYN-ACK. A busy server then has no connection yet,
+ * and drops the client's data. If it has sent a SYN cookie, it answers a probe with a reset.
+ */
+static bool watchdog_awaits_accept(const struct lb_graft *g)
+{
+	const struct lb_graft_leg *client = &g->leg[LB_LEG_CLIENT],
+				  *backend = &g->leg[LB_LEG_BACKEND];
+
+	return !backend->bytes && !(backend->flags & LB_GRAFT_FIN) &&
+	       backend->ack_max == client->seq_end + client->seq_shift - (uint32_t)client->bytes;
+}
+
 /* Checks whether the flow's packets are lost. True when the flow was ended. */
 static bool watchdog_check_packets(struct lb_graft_watchdog *w, uint32_t pair)
 {
 	struct lb_graft_stall *stall = &w->stalls[pair];
 	const struct lb_graft *g = watchdog_entry(w, pair);
-	enum lb_graft_stall_cause cause = lb_graft_look_stalled(g, stall, watchdog_now_ns(w));
+	bool may_probe = !watchdog_awaits_accept(g);
+	enum lb_graft_stall_cause cause =
+		may_probe ? lb_graft_look_stalled(g, stall, watchdog_now_ns(w)) : LB_GRAFT_FLOWS;
 
 	if (cause == LB_GRAFT_FLOWS && watchdog_is_key_gone(w, pair))
 		cause = LB_GRAFT_KEY_GONE;
 	if (cause != LB_GRAFT_FLOWS)
 		return watchdog_report(w, pair, cause);
-	if (lb_graft_look_lossy(g, &stall->loss, watchdog_now_ns(w)))
+	if (may_probe && lb_graft_look_lossy(g, &stall->loss, watchdog_now_ns(w)))
 		watchdog_compare(w, pair);
 	return false;
 }
@@ -240,6 +255,18 @@ static bool watchdog_check_doubted(struct lb_graft_watchdog *w, uint32_t pair)
 	return life != LB_GRAFT_LIVES;
 }
 
+/* Ends a flow whose peers have both closed, when the last acknowledgement is lost for good. */
+static bool watchdog_check_closing(struct lb_graft_watchdog *w, uint32_t pair)
+{
+	const struct lb_graft *g = watchdog_entry(w, pair);
+
+	if (!lb_graft_is_over(g) ||
+	    watchdog_now_ns(w) < lb_graft_last_data_ns(g) + LB_GRAFT_CLOSING_NS)
+		return false;
+	lb_flow_table_end(w->table, pair, LB_REASON_DONE);
+	return true;
+}
+
 bool lb_graft_watchdog_look(struct lb_graft_watchdog *w, uint32_t pair,
 			    const struct lb_timeouts_config *timeouts)
 {
@@ -247,7 +274,7 @@ bool lb_graft_watchdog_look(struct lb_graft_watchdog *w, uint32_t pair,
 
 	if (lb_graft_table_doubts(watchdog_grafts(w)->table, watchdog_entry(w, pair)))
 		return watchdog_check_doubted(w, pair);
-	if (watchdog_check_packets(w, pair))
+	if (watchdog_check_closing(w, pair) || watchdog_check_packets(w, pair))
 		return true;
 	life = lb_graft_look_alive(watchdog_entry(w, pair), &w->pulses[pair], timeouts,
 				   watchdog_now_ns(w));

@@ -15,7 +15,7 @@
 #include "session/graft_account.h"
 #include "session/snapshot.h"
 
-/* What connect(2) would have said. A listener would have replaced an old connection. */
+/* What connect(2) would have said. Only flows of earlier versions have LB_NAT_STALE. */
 static const int account_errors[LB_NAT_FAILURE_MAX_] = {
 	[LB_NAT_REFUSED] = ECONNREFUSED,
 	[LB_NAT_SILENT] = ETIMEDOUT,

@@ -639,9 +639,9 @@ static void nat_on_look(struct lb_timer *t)
 	lb_nat_timeouts_look(&f->timeouts, now);
 	lb_nat_conntrack_look(&f->conntrack);
 	busy = nat_give_pairs(f) || f->timeouts.count || now - f->record_ns < SECOND_NS;
-	/* The pairs of ended flows are not free before some seconds have passed. */
-	if (now - f->busy_ns < REST_S * SECOND_NS)
-		nat_sweep_pairs(f, now - f->looked_ns);
+	/* Most pairs are free some seconds after their flows have ended. Those that wait for a last
+	 * acknowledgement take minutes. */
+	nat_sweep_pairs(f, (now - f->looked_ns) / (now - f->busy_ns < REST_S * SECOND_NS ? 1 : 30));
 	f->looked_ns = now;
 	lb_timer_start(f->env->carrier.loop, t, busy ? BUSY_MS : IDLE_MS);
 }

@@ -65,10 +65,11 @@ struct lb_session {
 	enum lb_reason reason;
 	uint8_t stage;
 	uint8_t tries;
-	uint8_t nat_why; /* enum lb_why: why the connection is not on the path `nat` */
-	bool admitted;   /* counted in the client's connection limit */
-	bool passed;     /* the admit stage has let it pass */
-	bool routed;     /* the rule had `sni` routes when the session began */
+	uint8_t nat_why;     /* enum lb_why: why the connection is not on the path `nat` */
+	bool nat_unanswered; /* the path `nat` got no answer from the backend of this try */
+	bool admitted;       /* counted in the client's connection limit */
+	bool passed;         /* the admit stage has let it pass */
+	bool routed;         /* the rule had `sni` routes when the session began */
 	/*
 	 * Both peers have closed: the session still holds a reference to <backend>, which no longer
 	 * counts it as a connection.
