@@ -18,6 +18,7 @@
 #include "base/cleanup.h"
 #include "base/listen_fds.h"
 #include "base/log.h"
+#include "base/log_queue.h"
 #include "config/config.h"
 #include "config/config_notices.h"
 #include "daemon/nat_selftest.h"
@@ -221,6 +222,8 @@ static void main_block_signals(sigset_t *set)
 	 * process.
 	 */
 	signal(SIGPIPE, SIG_IGN);
+	/* Likewise, a log file that has reached RLIMIT_FSIZE returns EFBIG. */
+	signal(SIGXFSZ, SIG_IGN);
 	/*
 	 * Process 1 becomes the parent of orphaned processes. With SIGCHLD ignored, the kernel
 	 * reaps them (wait(2)).
@@ -359,6 +362,25 @@ static enum exit_code main_unload(const struct options *o)
 	return main_unload_here(o);
 }
 
+/*
+ * Prints the notices through the log's queue: an upgrade must not wait for the reader of standard
+ * error. The queue is empty now, and takes thousands of them.
+ */
+static void main_queue_notices(const struct lb_config_notices *notices, const char *path)
+{
+	LB_AUTO_FREE char *text = NULL;
+	size_t len = 0;
+	FILE *out = open_memstream(&text, &len);
+
+	if (!out)
+		return;
+	lb_config_notices_print(notices, path, out);
+	if (fclose(out) || !text)
+		return;
+	for (const char *at = text, *end; (end = strchr(at, '\n')); at = end + 1)
+		lb_log_queue_put(at, (size_t)(end + 1 - at));
+}
+
 static enum exit_code main_with_config(const struct options *o)
 {
 	LB_AUTO(lb_config_notices_fini) struct lb_config_notices notices = {0};
@@ -373,7 +395,10 @@ static enum exit_code main_with_config(const struct options *o)
 	err = lb_config_load_with(&config, o->config, lb_tls_check, &notices);
 	if (!err)
 		lb_files_check(config, &notices);
-	lb_config_notices_print(&notices, o->config, stderr);
+	if (o->action == ACTION_RUN)
+		main_queue_notices(&notices, o->config);
+	else
+		lb_config_notices_print(&notices, o->config, stderr);
 	if (err == -ENOMEM) {
 		fprintf(stderr, "%s: out of memory\n", o->config);
 		return EXIT_SYSTEM;
@@ -401,16 +426,9 @@ static const char *main_find_config(void)
 	return access(here, F_OK) && !access(host, F_OK) ? host : here;
 }
 
-int main(int argc, char **argv)
+static enum exit_code main_act(const struct options *o)
 {
-	struct options o = {.argv = argv};
-
-	if (main_parse_options(argc, argv, &o))
-		return EXIT_USAGE;
-	if (!o.config)
-		o.config = main_find_config();
-	lb_kernel_raise_privileges();
-	switch (o.action) {
+	switch (o->action) {
 	case ACTION_HELP:
 		main_print_help(stdout);
 		return EXIT_FINE;
@@ -418,12 +436,28 @@ int main(int argc, char **argv)
 		printf("layer4-lb %s\n", LB_VERSION);
 		return EXIT_FINE;
 	case ACTION_UNLOAD:
-		return main_unload(&o);
+		return main_unload(o);
 	case ACTION_JANITOR:
-		return lb_admit_cleanup(o.janitor) ? EXIT_SYSTEM : EXIT_FINE;
+		return lb_admit_cleanup(o->janitor) ? EXIT_SYSTEM : EXIT_FINE;
 	case ACTION_SELFTEST:
 		return lb_kernel_print_selftest(lb_nat_selftest);
 	default:
-		return main_with_config(&o);
+		return main_with_config(o);
 	}
+}
+
+int main(int argc, char **argv)
+{
+	struct options o = {.argv = argv};
+	enum exit_code code;
+
+	if (main_parse_options(argc, argv, &o))
+		return EXIT_USAGE;
+	if (!o.config)
+		o.config = main_find_config();
+	lb_kernel_raise_privileges();
+	lb_log_queue_open();
+	code = main_act(&o);
+	lb_log_queue_close();
+	return code;
 }

@@ -11,6 +11,7 @@
 #include "admin/process_usage.h"
 #include "base/cleanup.h"
 #include "base/clock.h"
+#include "base/log_queue.h"
 #include "kernel/admission/admit.h"
 #include "kernel/graft/table.h"
 #include "kernel/nat/nat.h"
@@ -264,6 +265,7 @@ static void metrics_process(const struct lb_service *s, FILE *out)
 	metrics_single(out, LB_METRIC_SOCKMAP_FLOWS_MAX, max);
 	metrics_single(out, LB_METRIC_WORKERS, lb_service_workers(s));
 	metrics_single(out, LB_METRIC_ACCESS_LOG_DROPPED, lb_service_log_dropped(s));
+	metrics_single(out, LB_METRIC_LOG_DROPPED, lb_log_queue_dropped());
 	lb_metric_head(out, LB_METRIC_BUILD_INFO);
 	lb_metric_sample(out, LB_METRIC_BUILD_INFO, 1, LB_VERSION);
 	metrics_usage(out);

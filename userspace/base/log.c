@@ -1,12 +1,12 @@
 /* SPDX-License-Identifier: MIT */
 /*
  * Decides how a line of the daemon's log looks: "2026-01-31T12:00:00.000Z warn  text", or the same
- * as JSON. One write(2) per line, so lines of different threads never mix. Must never allocate,
- * fail or disturb errno: it is called from error paths.
+ * as JSON. Must never allocate, fail or disturb errno: it is called from error paths.
  */
 #include "base/log.h"
 
 #include <errno.h>
+#include <inttypes.h>
 #include <pthread.h>
 #include <stdarg.h>
 #include <stdatomic.h>
@@ -14,10 +14,10 @@
 #include <string.h>
 #include <strings.h>
 #include <time.h>
-#include <unistd.h>
 
 #include "base/cleanup.h"
 #include "base/json.h"
+#include "base/log_queue.h"
 
 /*
  * Maximum length of a line; longer lines end in "...". It is at most PIPE_BUF, so that a pipe keeps
@@ -26,6 +26,9 @@
 #define LINE_BYTES 2048
 /* Maximum length of a line in JSON, where escaping makes the text longer. */
 #define JSON_BYTES 4096
+/* Intervals of lb_log_flush(): while lines wait, and while none does. */
+#define FLUSH_SOON_MS 50
+#define FLUSH_IDLE_MS 1000
 
 static _Atomic(enum lb_log_level) max_level = LB_LOG_INFO;
 static _Atomic(enum lb_log_format) format = LB_LOG_TEXT;
@@ -121,13 +124,6 @@ static void log_blank_controls(char *text, size_t len)
 	}
 }
 
-/* An error of the log itself cannot be reported anywhere. */
-static void log_put(const char *line, size_t len)
-{
-	while (write(STDERR_FILENO, line, len) < 0 && errno == EINTR)
-		;
-}
-
 /* <text> ends with a NUL. */
 static void log_put_json(enum lb_log_level level, const char *text)
 {
@@ -141,7 +137,7 @@ static void log_put_json(enum lb_log_level level, const char *text)
 	len += lb_json_string(line + len, sizeof(line) - len - 2, text);
 	line[len++] = '}';
 	line[len++] = '\n';
-	log_put(line, len);
+	lb_log_queue_put(line, len);
 }
 
 static pthread_mutex_t last_lock = PTHREAD_MUTEX_INITIALIZER;
@@ -169,24 +165,19 @@ void lb_log_last_error(char ret[LB_LOG_LAST_MAX])
 	pthread_mutex_unlock(&last_lock);
 }
 
-void lb_log(enum lb_log_level level, const char *fmt, ...)
+__attribute__((format(printf, 2, 0))) static void log_line(enum lb_log_level level, const char *fmt,
+							   va_list args)
 {
 	char line[LINE_BYTES];
 	int saved_errno = errno, written;
 	size_t head, len, room;
-	va_list args;
-
-	if (level > lb_log_get_level())
-		return;
 
 	head = log_format_head(line, sizeof(line), level);
 	room = sizeof(line) - head;
 	errno = saved_errno; /* for %m */
-	va_start(args, fmt);
 	written = vsnprintf(line + head, room, fmt, args);
-	va_end(args);
 	if (written < 0)
-		goto out;
+		return;
 
 	len = (size_t)written;
 	if (len >= room) {
@@ -200,11 +191,50 @@ void lb_log(enum lb_log_level level, const char *fmt, ...)
 	if (atomic_load_explicit(&format, memory_order_relaxed) == LB_LOG_JSON) {
 		line[head + len] = '\0';
 		log_put_json(level, line + head);
-		goto out;
+		return;
 	}
 	log_blank_controls(line + head, len);
 	line[head + len] = '\n';
-	log_put(line, head + len + 1);
-out:
+	lb_log_queue_put(line, head + len + 1);
+}
+
+/* Writes a warning, whatever the level of the log is. */
+__attribute__((format(printf, 1, 2))) static void log_warn_always(const char *fmt, ...)
+{
+	va_list args;
+
+	va_start(args, fmt);
+	log_line(LB_LOG_WARN, fmt, args);
+	va_end(args);
+}
+
+static void log_report_lost(void)
+{
+	uint64_t lost = lb_log_queue_take_unreported();
+
+	if (lost)
+		log_warn_always("log: %" PRIu64 " lines were lost: standard error did not take them",
+				lost);
+}
+
+void lb_log(enum lb_log_level level, const char *fmt, ...)
+{
+	int saved_errno = errno;
+	va_list args;
+
+	if (level > lb_log_get_level())
+		return;
+	va_start(args, fmt);
+	log_line(level, fmt, args);
+	va_end(args);
+	log_report_lost();
 	errno = saved_errno;
+}
+
+int lb_log_flush(void)
+{
+	size_t left = lb_log_queue_flush();
+
+	log_report_lost();
+	return left ? FLUSH_SOON_MS : FLUSH_IDLE_MS;
 }

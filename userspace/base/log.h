@@ -1,7 +1,8 @@
 /* SPDX-License-Identifier: MIT */
 /*
- * The daemon's log: levelled lines on standard error, one write(2) each, safe from any thread.
- * (The access log is session/access_log.) Low layers return errors, high layers log them once.
+ * The daemon's log: levelled lines on standard error, safe from any thread. No caller waits for
+ * the reader (base/log_queue.h). The access log is session/access_log. Low layers return errors,
+ * high layers log them once.
  */
 #ifndef LB_BASE_LOG_H
 #define LB_BASE_LOG_H
@@ -54,6 +55,12 @@ void lb_log(enum lb_log_level level, const char *fmt, ...) __attribute__((format
 		if (lb_log_get_level() >= LB_LOG_DEBUG)    \
 			lb_log(LB_LOG_DEBUG, __VA_ARGS__); \
 	} while (0)
+
+/*
+ * Writes lines that the output did not take at once. Returns the time in ms after which it should
+ * be called again.
+ */
+int lb_log_flush(void);
 
 /*
  * The text of the last line of level error, without time and level; "" when there was none. Any

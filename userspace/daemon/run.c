@@ -167,6 +167,7 @@ static void run_drain(struct lb_run *r)
 			run_poll_before(r);
 		wanted = run_poll_offer(r);
 		(void)lb_watchdog_look(&r->watchdog, service, lb_clock_ms());
+		(void)lb_log_flush();
 		sig = sigtimedwait(&r->signals, NULL, &step);
 
 		if (sig == SIGTERM || sig == SIGINT) {
@@ -320,6 +321,7 @@ static void run_serve(struct lb_run *r)
 		int sig, ms = lb_watchdog_look(&r->watchdog, r->service, lb_clock_ms());
 
 		ms = run_min_timeout(ms, lb_path_watch_look(r->paths, r->service, lb_clock_ms()));
+		ms = run_min_timeout(ms, lb_log_flush());
 		lb_takeover_offer_poll(r->offer, fds + 3);
 		(void)poll(fds, LB_ARRAY_SIZE(fds), run_timeout(r, ms));
 		sig = run_next_signal(r);

@@ -29,6 +29,7 @@
 
 #define LINGER_MS  50 /* while there is traffic, the writer also reads the rings at this interval */
 #define RETRY_MS   1000
+#define LOSSES_MS  60000 /* least time between two warnings about lost lines */
 #define GIVE_UP_MS 3000 /* time after the stop for writing the remaining lines */
 
 /*
@@ -71,6 +72,8 @@ struct lb_access_log {
 	struct lb_access_log_output output;
 	bool idle;   /* the last round found no lines */
 	int failing; /* errno of the failure that was logged last; 0: the output works */
+	/* The number of lost lines at the last warning about them, and when the next may follow. */
+	uint64_t lost, lost_next_ms;
 	/* Bytes written and bytes held in <batch>, which always holds whole lines. */
 	size_t done, len;
 	char *batch; /* as large as the first ring, so that any full ring fits */
@@ -252,6 +255,19 @@ static void log_report(struct lb_access_log *log, int err)
 	}
 }
 
+/* Warns if lines were lost since the last warning: once in LOSSES_MS, and in the <last> round. */
+static void log_report_losses(struct lb_access_log *log, bool last)
+{
+	uint64_t lost = lb_access_log_dropped(log);
+
+	if (lost == log->lost || (!last && lb_clock_ms() < log->lost_next_ms))
+		return;
+	lb_warn("access log %s: %" PRIu64 " lines were lost: the output did not take them",
+		log->path, lost - log->lost);
+	log->lost = lost;
+	log->lost_next_ms = lb_clock_ms() + LOSSES_MS;
+}
+
 static bool log_any_queued(const struct lb_access_log *log)
 {
 	for (unsigned i = 0; i < log->workers; i++) {
@@ -271,10 +287,10 @@ static void log_wait_for_reason(struct lb_access_log *log, int err)
 	eventfd_t ignored;
 
 	if (err == -EAGAIN) {
-		fds[1].fd = log->output.fd;
+		fds[1].fd = log->output.stream.fd;
 	} else if (!err) {
 		wake_at = log->idle ? WAKE_ANY : WAKE_HALF;
-		timeout = log->idle ? -1 : LINGER_MS;
+		timeout = log->idle ? LOSSES_MS : LINGER_MS;
 	}
 	atomic_store(&log->wake_at, wake_at);
 	if (wake_at == WAKE_ANY && log_any_queued(log))
@@ -317,6 +333,7 @@ static void *log_writer_main(void *arg)
 		log_take_new_output(log);
 		err = log_write_out(log);
 		log_report(log, err);
+		log_report_losses(log, false);
 		if (stop) {
 			if (!give_up_ms)
 				give_up_ms = lb_clock_ms() + GIVE_UP_MS;
@@ -326,6 +343,7 @@ static void *log_writer_main(void *arg)
 		}
 		log_wait_for_reason(log, err);
 	}
+	log_report_losses(log, true);
 	if (err)
 		lb_warn("access log %s: ended with %zu lines not written", log->path,
 			log_count_left(log));
@@ -387,7 +405,7 @@ static struct lb_access_log *log_alloc_log(const struct lb_access_log_opts *opts
 	if (!log)
 		return NULL;
 	memset(log, 0, size);
-	log->output.fd = log->wake_fd = -1;
+	log->output.stream.fd = log->wake_fd = -1;
 	atomic_init(&log->new_fd, -1);
 	atomic_init(&log->wake_at, WAKE_NEVER);
 	log->workers = opts->workers;

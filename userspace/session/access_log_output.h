@@ -7,11 +7,11 @@
 #include <stddef.h>
 #include <sys/types.h>
 
+#include "base/stream.h"
 #include "session/syslog.h"
 
 struct lb_access_log_output {
-	int fd; /* polls as writable after -EAGAIN; -1: nothing to poll */
-	bool atomic_chunks;
+	struct lb_stream stream; /* its descriptor may be the syslog's, or -1 */
 	bool to_syslog;
 	struct lb_syslog syslog;
 };

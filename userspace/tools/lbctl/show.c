@@ -247,6 +247,8 @@ int lb_show_status(const json_t *reply, FILE *out)
 	if (show_number_of(reply, "access_log_dropped"))
 		fprintf(out, "access log: %" PRIu64 " lines lost\n",
 			show_number_of(reply, "access_log_dropped"));
+	if (show_number_of(reply, "log_dropped"))
+		fprintf(out, "log: %" PRIu64 " lines lost\n", show_number_of(reply, "log_dropped"));
 	fputc('\n', out);
 	return show_print_rows(json_object_get(reply, "rules"), status_columns,
 			       LB_ARRAY_SIZE(status_columns), out);
