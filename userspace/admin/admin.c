@@ -21,8 +21,10 @@
 #include "admin/socket.h"
 #include "base/cleanup.h"
 #include "base/log.h"
+#include "base/shortage.h"
 
 #define CLIENTS_MAX 16u
+#define RETRY_MS    100u   /* pause after accept(2) has found no descriptor */
 #define READS_MS    60000u /* limit for a client that sends nothing */
 #define BUSY_MS     30000u
 #define WRITES_MS   30000u
@@ -55,6 +57,7 @@ struct lb_admin {
 	struct lb_admin_socket socket;
 	struct lb_loop *loop;
 	struct lb_watch watch;
+	struct lb_timer retry; /* armed while accepting is paused */
 	struct lb_list clients, jobs;
 	uint32_t clients_count;
 	size_t replies;     /* bytes of all replies that wait for their clients */
@@ -402,6 +405,14 @@ static void admin_add_client(struct lb_admin *a, int fd)
 	admin_enter(c, READS);
 }
 
+static void admin_on_retry(struct lb_timer *t)
+{
+	struct lb_admin *a = lb_container_of(t, struct lb_admin, retry);
+
+	if (a->watch.fd >= 0)
+		(void)lb_watch_modify(a->loop, &a->watch, EPOLLIN);
+}
+
 static void admin_on_accept(struct lb_watch *w, uint32_t events)
 {
 	struct lb_admin *a = lb_container_of(w, struct lb_admin, watch);
@@ -409,6 +420,11 @@ static void admin_on_accept(struct lb_watch *w, uint32_t events)
 	for (uint32_t i = 0; i < CLIENTS_MAX; i++) {
 		int fd = accept4(w->fd, NULL, NULL, SOCK_NONBLOCK | SOCK_CLOEXEC);
 
+		if (fd < 0 && lb_is_own_shortage(-errno)) {
+			/* The socket stays readable, so the loop would spin. */
+			(void)lb_watch_modify(a->loop, w, 0);
+			lb_timer_start(a->loop, &a->retry, RETRY_MS);
+		}
 		if (fd < 0)
 			return;
 		if (a->clients_count >= CLIENTS_MAX)
@@ -479,6 +495,7 @@ int lb_admin_open(struct lb_admin **ret, const struct lb_admin_opts *opts)
 		return -ENOMEM;
 	a->opts = *opts;
 	a->socket.fd = a->watch.fd = -1;
+	lb_timer_init(&a->retry, admin_on_retry);
 	lb_list_init(&a->clients);
 	lb_list_init(&a->jobs);
 	pthread_mutex_init(&a->lock, NULL);
@@ -584,6 +601,7 @@ void lb_admin_close(struct lb_admin **pa)
 	pthread_mutex_lock(&a->lock);
 	pthread_mutex_unlock(&a->lock);
 	if (a->loop) {
+		lb_timer_stop(a->loop, &a->retry);
 		lb_watch_remove(a->loop, &a->watch);
 		lb_loop_free(a->loop);
 	}

@@ -99,14 +99,15 @@ static json_t *answer_head_of_status(const struct lb_admin_job *job)
 {
 	struct lb_service *s = job->opts->service;
 
-	return json_pack("{s:s,s:s?,s:i,s:s,s:I,s:i,s:s,s:I,s:I,s:I,s:o,s:o*}", "version", LB_VERSION,
-			 "instance", job->opts->instance, "pid", (int)getpid(), "state",
+	return json_pack("{s:s,s:s?,s:i,s:s,s:I,s:i,s:s,s:I,s:I,s:I,s:o,s:o*}", "version",
+			 LB_VERSION, "instance", job->opts->instance, "pid", (int)getpid(), "state",
 			 lb_service_is_draining(s) ? "draining" : "serving", "uptime_ms",
 			 (json_int_t)(lb_clock_ms() - lb_service_start_ms(s)), "workers",
 			 (int)lb_service_workers(s), "log_level",
 			 lb_log_level_name(lb_log_get_level()), "flows",
 			 (json_int_t)lb_service_flows(s), "access_log_dropped",
-			 (json_int_t)lb_service_log_dropped(s), "log_dropped", (json_int_t)lb_log_queue_dropped(), "carriers", answer_carriers(s),
+			 (json_int_t)lb_service_log_dropped(s), "log_dropped",
+			 (json_int_t)lb_log_queue_dropped(), "carriers", answer_carriers(s),
 			 "predecessor", answer_predecessor(s));
 }
 

@@ -2,14 +2,14 @@
 /* See process_usage.h. The values mean the same as those of Prometheus' own client libraries. */
 #include "admin/process_usage.h"
 
-#include <dirent.h>
 #include <stdio.h>
 #include <stdlib.h>
 #include <string.h>
 #include <sys/resource.h>
-#include <sys/stat.h>
 #include <time.h>
 #include <unistd.h>
+
+#include "base/fd_budget.h"
 
 /* Fields of /proc/self/stat behind the program's name, which is in parentheses (proc(5)). */
 #define FIELD_START 20
@@ -39,28 +39,9 @@ static void usage_read_stat(unsigned long long *start, long long *pages)
 	}
 }
 
-static uint64_t usage_count_fds(void)
-{
-	uint64_t count = 0;
-	struct stat all;
-	DIR *dir;
-
-	/* Since 6.2 the kernel tells it at once: a daemon may have a million descriptors. */
-	if (!stat("/proc/self/fd", &all) && all.st_size > 0)
-		return (uint64_t)all.st_size;
-	dir = opendir("/proc/self/fd");
-	if (!dir)
-		return 0;
-	while (readdir(dir))
-		count++;
-	closedir(dir);
-	/* Without ".", ".." and the descriptor of the directory. */
-	return count > 3 ? count - 3 : 0;
-}
-
 struct lb_process_usage lb_process_usage(void)
 {
-	struct lb_process_usage u = {.fds = usage_count_fds()};
+	struct lb_process_usage u = {.fds = lb_fds_open()};
 	unsigned long long start = 0;
 	struct timespec now, up;
 	struct rlimit files;

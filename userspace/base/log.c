@@ -213,8 +213,8 @@ static void log_report_lost(void)
 	uint64_t lost = lb_log_queue_take_unreported();
 
 	if (lost)
-		log_warn_always("log: %" PRIu64 " lines were lost: standard error did not take them",
-				lost);
+		log_warn_always(
+			"log: %" PRIu64 " lines were lost: standard error did not take them", lost);
 }
 
 void lb_log(enum lb_log_level level, const char *fmt, ...)

@@ -132,7 +132,7 @@ static bool start_wants_kernel(const struct lb_config *config)
 
 static uint32_t start_count_buckets(const struct lb_service *s)
 {
-	return lb_bandwidth_limit_count(s->rules, s->rules_count, s->limits.sessions_max);
+	return lb_bandwidth_limit_count(s->rules, s->rules_count, s->limits.fds.max);
 }
 
 /*
@@ -144,9 +144,8 @@ static void start_open_kernel(struct lb_service *s)
 	struct lb_kernel_report *report = &s->kernel_report;
 	const struct lb_kernel_opts opts = {
 		.instance = s->name,
-		.pairs = s->limits.sessions_max < LB_SOCKMAP_PAIRS_MAX
-				 ? (uint32_t)s->limits.sessions_max
-				 : LB_SOCKMAP_PAIRS_MAX,
+		.pairs = s->limits.fds.max < LB_SOCKMAP_PAIRS_MAX ? (uint32_t)s->limits.fds.max
+								  : LB_SOCKMAP_PAIRS_MAX,
 		.workers = s->workers_count,
 		.buckets = start_count_buckets(s),
 	};
@@ -679,6 +678,8 @@ static int start_bring_up(struct start *start, struct lb_listen_fds *listen_fds)
 	err = lb_admission_start(s->admission);
 	if (err)
 		return err;
+	/* The BPF objects and event loops are open by now, and flows get what is left. */
+	lb_service_set_limits(s);
 	err = start_run_workers(start);
 	if (!err)
 		err = lb_backends_start(s->backends, s->same_host, lb_cluster_opinions(s->cluster),

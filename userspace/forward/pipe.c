@@ -6,11 +6,18 @@
 #include <stdlib.h>
 #include <unistd.h>
 
-static void pipe_close(struct lb_pipe *pipe)
+static void pipe_count(const struct lb_pipe_pool *pool, int pipes)
+{
+	if (pool->budget)
+		__atomic_fetch_add(&pool->budget->pipes, (uint64_t)pipes, __ATOMIC_RELAXED);
+}
+
+static void pipe_close(const struct lb_pipe_pool *pool, struct lb_pipe *pipe)
 {
 	close(pipe->in);
 	close(pipe->out);
 	free(pipe);
+	pipe_count(pool, -1);
 }
 
 struct lb_pipe *lb_pipe_get(struct lb_pipe_pool *pool)
@@ -23,6 +30,8 @@ struct lb_pipe *lb_pipe_get(struct lb_pipe_pool *pool)
 		pool->count--;
 		return pipe;
 	}
+	if (pool->budget && !lb_fd_budget_allows_pipe(pool->budget))
+		return NULL;
 	pipe = malloc(sizeof(*pipe));
 	if (!pipe)
 		return NULL;
@@ -30,6 +39,7 @@ struct lb_pipe *lb_pipe_get(struct lb_pipe_pool *pool)
 		free(pipe);
 		return NULL;
 	}
+	pipe_count(pool, 1);
 	*pipe = (struct lb_pipe){.in = fds[0], .out = fds[1]};
 	/* Best effort: beyond fs.pipe-user-pages-soft the kernel keeps the default size. */
 	(void)fcntl(pipe->out, F_SETPIPE_SZ, (int)LB_PIPE_BYTES);
@@ -39,7 +49,7 @@ struct lb_pipe *lb_pipe_get(struct lb_pipe_pool *pool)
 void lb_pipe_put(struct lb_pipe_pool *pool, struct lb_pipe *pipe, size_t held)
 {
 	if (held || pool->count >= LB_PIPE_POOL_MAX) {
-		pipe_close(pipe);
+		pipe_close(pool, pipe);
 		return;
 	}
 	pipe->next = pool->idle;
@@ -53,7 +63,7 @@ void lb_pipe_pool_fini(struct lb_pipe_pool *pool)
 		struct lb_pipe *pipe = pool->idle;
 
 		pool->idle = pipe->next;
-		pipe_close(pipe);
+		pipe_close(pool, pipe);
 	}
 	pool->count = 0;
 }

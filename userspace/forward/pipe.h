@@ -8,6 +8,8 @@
 
 #include <stddef.h>
 
+#include "base/fd_budget.h"
+
 /* Asked for with F_SETPIPE_SZ; the kernel may give less. */
 #define LB_PIPE_BYTES (256u * 1024u)
 /* Idle pipes that a pool keeps at most; further ones are closed when they are returned. */
@@ -21,6 +23,7 @@ struct lb_pipe {
 struct lb_pipe_pool {
 	struct lb_pipe *idle;
 	unsigned int count;
+	struct lb_fd_budget *budget; /* borrowed; NULL: no limit */
 };
 
 /*
@@ -31,6 +34,7 @@ struct lb_pipe *lb_pipe_get(struct lb_pipe_pool *pool);
  * Returns <pipe> to the pool. <held>: bytes that are still in it; if there are any, it is closed.
  */
 void lb_pipe_put(struct lb_pipe_pool *pool, struct lb_pipe *pipe, size_t held);
+/* Closes the idle pipes. The pool stays usable. */
 void lb_pipe_pool_fini(struct lb_pipe_pool *pool);
 
 #endif

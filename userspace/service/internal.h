@@ -142,10 +142,7 @@ struct lb_service {
 	uint32_t failures; /* atomic: how many takeovers have failed */
 };
 
-/*
- * Sets limits.sessions_max: how many sessions the limit of descriptors allows, beside what rules
- * need.
- */
+/* Sets limits.fds from the configuration, and from the descriptors that are open now. */
 void lb_service_set_limits(struct lb_service *s);
 /*
  * Opens the kernel's part of admission if a rule needs it; lb_admission_start() is still to be

@@ -165,7 +165,7 @@ same_host_open(const struct rules *r, const struct lb_flow_limits *limits, const
 	 * A flow may have four sockets on this host: both ends of its client-side and its
 	 * server-side connection.
 	 */
-	const uint64_t sockets = limits->sessions_max * 4;
+	const uint64_t sockets = limits->fds.max * 4;
 	const uint32_t endpoints = 2 * same_host_count_endpoints(r, LB_SAME_HOST_BYPASS_SAFE);
 	const struct lb_same_host_opts opts = {
 		.instance = instance,

@@ -5,7 +5,6 @@
 #include <stdio.h>
 #include <stdlib.h>
 #include <string.h>
-#include <sys/resource.h>
 #include <unistd.h>
 
 #include "balance/select.h"
@@ -40,36 +39,18 @@ void lb_config_ref_put(struct lb_config_ref **pr)
 
 /* --- what all rules share --------------------------------------------------------------------- */
 
-/* Raises the soft limit of descriptors (RLIMIT_NOFILE) to the hard limit, and returns it. */
-static uint64_t service_raise_descriptors(void)
-{
-	struct rlimit limit;
-
-	if (getrlimit(RLIMIT_NOFILE, &limit))
-		return 1024;
-	if (limit.rlim_cur < limit.rlim_max) {
-		limit.rlim_cur = limit.rlim_max;
-		if (setrlimit(RLIMIT_NOFILE, &limit))
-			(void)getrlimit(RLIMIT_NOFILE, &limit);
-	}
-	return limit.rlim_cur;
-}
-
-/*
- * Every flow needs two descriptors; the rest (listeners, loops, rings, health checks, pipes in use)
- * gets a reserve. Pipes have a fallback, so they need no guarantee.
- */
 void lb_service_set_limits(struct lb_service *s)
 {
-	uint64_t reserve = 64 + lb_backends_descriptors(s->backends, s->rules, s->rules_count);
-	uint64_t all = service_raise_descriptors(), listeners = 0;
+	struct lb_fd_needs needs = {
+		.checks = lb_backends_descriptors(s->backends, s->rules, s->rules_count),
+		.workers = s->workers_count,
+		.several_rules = s->config->rules_count > 1,
+	};
 
 	/* Removed rules and routes have no listeners. */
 	for (size_t i = 0; i < s->config->rules_count; i++)
-		listeners += s->config->rules[i].addresses_count;
-	reserve += s->workers_count * (8 + listeners);
-	__atomic_store_n(&s->limits.sessions_max, all > reserve + 2 ? (all - reserve) / 2 : 1,
-			 __ATOMIC_RELAXED);
+		needs.listeners += (uint64_t)s->workers_count * s->config->rules[i].addresses_count;
+	lb_fd_budget_set(&s->limits.fds, lb_fds_raise_limit(), lb_fds_open(), &needs);
 }
 
 int lb_service_open_admission(struct lb_service *s, bool beside)
@@ -317,7 +298,7 @@ int lb_service_collect(struct lb_service *s, struct lb_counters *sums)
 
 uint64_t lb_service_flows(const struct lb_service *s)
 {
-	return __atomic_load_n(&s->limits.sessions, __ATOMIC_RELAXED) +
+	return __atomic_load_n(&s->limits.fds.sessions, __ATOMIC_RELAXED) +
 	       __atomic_load_n(&s->limits.grafts, __ATOMIC_RELAXED) +
 	       lb_nat_flows_count(s->nat_flows);
 }

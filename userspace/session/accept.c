@@ -140,59 +140,73 @@ static void accept_pause_accepting(struct lb_acceptor *a, const char *cause)
 	lb_timer_start(loop, &a->retry, RETRY_MS);
 }
 
-static bool accept_is_at_limit(const struct lb_flow_limits *limits)
+static void accept_resume(struct lb_acceptor *a)
 {
-	return __atomic_load_n(&limits->sessions, __ATOMIC_RELAXED) >= limits->sessions_max;
+	if (!a->paused)
+		return;
+	a->paused = false;
+	lb_timer_stop(a->env->carrier.loop, &a->retry);
+	(void)lb_watch_modify(a->env->carrier.loop, &a->watch, EPOLLIN);
+	if (!__atomic_sub_fetch(&a->env->limits->paused, 1, __ATOMIC_RELAXED))
+		lb_info("accepting again");
 }
 
-static void accept_on_connection(struct lb_watch *w, uint32_t events)
+static bool accept_has_descriptors(struct lb_acceptor *a)
 {
-	struct lb_acceptor *a = lb_container_of(w, struct lb_acceptor, watch);
+	uint64_t sessions = a->env->counters[a->rule->index].open_sessions;
 
+	if (lb_fd_budget_allows_client(&a->env->limits->fds, sessions))
+		return true;
+	/* A client needs descriptors more than idle pipes do. */
+	lb_pipe_pool_fini(&a->env->carrier.pipes);
+	return lb_fd_budget_allows_client(&a->env->limits->fds, sessions);
+}
+
+/* Accepts up to ACCEPTS_MAX clients. Returns true when more may be accepted at once. */
+static bool accept_clients(struct lb_acceptor *a)
+{
 	if (a->env->carrier.grafts)
-		lb_segments_follow(&a->env->carrier.grafts->segments, a->port, w->fd, &a->segments);
+		lb_segments_follow(&a->env->carrier.grafts->segments, a->port, a->watch.fd,
+				   &a->segments);
 	for (int i = 0; i < ACCEPTS_MAX; i++) {
 		struct lb_addr client;
 		socklen_t len = sizeof(client);
 		int fd;
 
-		if (accept_is_at_limit(a->env->limits)) {
+		if (!accept_has_descriptors(a)) {
 			accept_pause_accepting(a, "as many sessions as descriptors allow");
-			return;
+			return false;
 		}
-		fd = accept4(w->fd, &client.sa, &len, SOCK_NONBLOCK | SOCK_CLOEXEC);
-		if (fd >= 0)
+		fd = accept4(a->watch.fd, &client.sa, &len, SOCK_NONBLOCK | SOCK_CLOEXEC);
+		if (fd >= 0) {
 			lb_session_new(a->env, a->rule, fd, &client);
-		else if (errno == EAGAIN)
-			return;
-		else if (lb_is_own_shortage(-errno)) {
+		} else if (errno == EAGAIN) {
+			accept_resume(a);
+			return false;
+		} else if (lb_is_own_shortage(-errno)) {
 			accept_pause_accepting(a, strerror(errno));
-			return;
+			return false;
 		}
 		/*
 		 * Any other error concerns only this one connection, which failed before it was
 		 * accepted (ECONNABORTED and others, see accept(2)).
 		 */
 	}
+	return true;
 }
 
-static void accept_resume(struct lb_acceptor *a)
+static void accept_on_connection(struct lb_watch *w, uint32_t events)
 {
-	a->paused = false;
-	(void)lb_watch_modify(a->env->carrier.loop, &a->watch, EPOLLIN);
-	if (!__atomic_sub_fetch(&a->env->limits->paused, 1, __ATOMIC_RELAXED))
-		lb_info("accepting again");
+	(void)accept_clients(lb_container_of(w, struct lb_acceptor, watch));
 }
 
+/* A pause lasts until the backlog is empty, so that the log has two lines for it. */
 static void accept_on_retry(struct lb_timer *t)
 {
 	struct lb_acceptor *a = lb_container_of(t, struct lb_acceptor, retry);
 
-	if (accept_is_at_limit(a->env->limits)) {
-		lb_timer_start(a->env->carrier.loop, t, RETRY_MS);
-		return;
-	}
-	accept_resume(a);
+	if (accept_clients(a))
+		lb_timer_start(a->env->carrier.loop, t, 0);
 }
 
 int lb_accept_start(struct lb_acceptor *a, struct lb_flow_env *env, const struct lb_rule *rule,
@@ -205,10 +219,10 @@ int lb_accept_start(struct lb_acceptor *a, struct lb_flow_env *env, const struct
 
 void lb_accept_drain(struct lb_acceptor *a)
 {
-	if (a->paused && !accept_is_at_limit(a->env->limits))
-		accept_resume(a);
-	for (int i = 0; i < BACKLOG / ACCEPTS_MAX && a->watch.fd >= 0 && !a->paused; i++)
-		accept_on_connection(&a->watch, EPOLLIN);
+	bool more = a->watch.fd >= 0;
+
+	for (int i = 0; i < BACKLOG / ACCEPTS_MAX && more; i++)
+		more = accept_clients(a);
 }
 
 void lb_accept_stop(struct lb_acceptor *a)

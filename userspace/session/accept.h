@@ -2,7 +2,7 @@
 /*
  * The accept stage: one listening socket of one worker for one rule.
  *
- * Accepting pauses when the daemon has as many sessions as its limit of open files allows, or when
+ * Accepting pauses when the daemon has as many sessions as base/fd_budget.h allows, or when
  * accept(2) fails for lack of descriptors or memory. Meanwhile clients wait in the backlog, and the
  * worker does not spin. One log line reports the pause; accepting resumes when sessions end.
  *

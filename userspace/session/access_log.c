@@ -30,7 +30,7 @@
 #define LINGER_MS  50 /* while there is traffic, the writer also reads the rings at this interval */
 #define RETRY_MS   1000
 #define LOSSES_MS  60000 /* least time between two warnings about lost lines */
-#define GIVE_UP_MS 3000 /* time after the stop for writing the remaining lines */
+#define GIVE_UP_MS 3000  /* time after the stop for writing the remaining lines */
 
 /*
  * Values of wake_at: how full a ring must be before its worker wakes the writer.

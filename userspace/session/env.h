@@ -5,6 +5,7 @@
 
 #include "backend/pool.h"
 #include "balance/queue.h"
+#include "base/fd_budget.h"
 #include "base/slab.h"
 #include "config/config.h"
 #include "forward/carrier.h"
@@ -139,8 +140,7 @@ enum lb_ktls { LB_KTLS_UNTRIED, LB_KTLS_MISSING, LB_KTLS_IN_SERVICE };
 
 /* Counts and limits of flows that all workers share. */
 struct lb_flow_limits {
-	uint64_t sessions;          /* atomic: open sessions of all workers */
-	uint64_t sessions_max;      /* derived from the limit of open files */
+	struct lb_fd_budget fds;    /* counts the sessions */
 	uint64_t grafts;            /* atomic: grafted flows, which have no session */
 	uint64_t grafts_of_nat;     /* atomic: those of <grafts> that began on the path `nat` */
 	struct lb_flows_away *away; /* grafted flows that another daemon has; NULL: no grafts */

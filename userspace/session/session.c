@@ -366,7 +366,8 @@ static void session_enlist(struct lb_session *s)
 {
 	lb_list_append(&s->env->sessions, &s->node);
 	lb_count(&s->env->counters[s->rule->index].active, 1);
-	__atomic_fetch_add(&s->env->limits->sessions, 1, __ATOMIC_RELAXED);
+	lb_count(&s->env->counters[s->rule->index].open_sessions, 1);
+	__atomic_fetch_add(&s->env->limits->fds.sessions, 1, __ATOMIC_RELAXED);
 }
 
 void lb_session_new(struct lb_flow_env *env, const struct lb_rule *rule, int fd,
@@ -420,7 +421,8 @@ void lb_session_let_go(struct lb_session *s)
 	lb_user_timeout_end(s);
 	lb_walk_pass_over(s->env, &s->node);
 	lb_list_remove(&s->node);
-	__atomic_fetch_sub(&s->env->limits->sessions, 1, __ATOMIC_RELAXED);
+	lb_count(&s->env->counters[s->rule->index].open_sessions, (uint64_t)-1);
+	__atomic_fetch_sub(&s->env->limits->fds.sessions, 1, __ATOMIC_RELAXED);
 	lb_loop_defer(s->env->carrier.loop, &s->release, session_release);
 }
 

@@ -319,7 +319,7 @@ bool lb_takeover_flow_take(struct lb_service *s, struct lb_takeover_message *m)
 {
 	struct guest g = {.err = -ENOENT};
 
-	if (takeover_flows_decode(m, &g.h))
+	if (!lb_fd_budget_arrive(&s->limits.fds) || takeover_flows_decode(m, &g.h))
 		return false;
 	g.rule = lb_handover_rule(s->rules, s->rules_count, g.h);
 	if (g.rule && !lb_service_is_gone(s, g.rule->index))

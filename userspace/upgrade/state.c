@@ -441,6 +441,17 @@ int lb_takeover_state_write(struct lb_service *s, bool counters)
 	return takeover_state_put(root);
 }
 
+/* Keeps descriptors free for the flows that the previous daemon still has. The service is held. */
+static void takeover_state_expect_flows(struct lb_service *s)
+{
+	uint64_t flows = 0;
+
+	for (size_t i = 0; s->before_counters && i < s->rules_count; i++)
+		if (!s->rules[i].of)
+			flows += s->before_counters[i].active;
+	__atomic_store_n(&s->limits.fds.coming, flows, __ATOMIC_RELAXED);
+}
+
 int lb_takeover_state_read(struct lb_service *s, int fd, bool counters)
 {
 	LB_AUTO(takeover_state_release) json_t *root = takeover_state_get(fd);
@@ -451,6 +462,7 @@ int lb_takeover_state_read(struct lb_service *s, int fd, bool counters)
 		return -EPROTO;
 	lb_service_hold(s);
 	err = takeover_state_read_rules(s, rules, s->before_rules);
+	takeover_state_expect_flows(s);
 	if (!counters)
 		takeover_state_read_reloads(json_object_get(root, "reloads"), &s->reloads);
 	json_decref(s->before_rules);
@@ -466,6 +478,7 @@ void lb_takeover_state_end(struct lb_service *s)
 	lb_service_hold(s);
 	for (size_t i = 0; s->before_counters && i < s->rules_count; i++)
 		s->before_counters[i].active = 0;
+	takeover_state_expect_flows(s);
 	json_decref(s->before_rules);
 	s->before_rules = NULL;
 	lb_service_let_go(s);

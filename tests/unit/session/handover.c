@@ -441,7 +441,7 @@ static void a_thaw_that_fails_leaves_the_record_whole(void **state)
 	assert_true(has_none(&new));
 	assert_int_equal(new.counters[0].active, 0);
 	assert_int_equal(backend_of(&new)->active, 0);
-	assert_int_equal(new.limits.sessions, 0);
+	assert_int_equal(new.limits.fds.sessions, 0);
 	h->leg[1].fd = fd;
 	thaw(&old, h);
 	run(&old, all_arrived);

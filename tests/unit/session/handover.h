@@ -141,7 +141,7 @@ static inline void daemon_close(struct daemon *d)
 {
 	lb_session_close_all(&d->env, LB_FLOWS_ALL, LB_REASON_DRAINED);
 	assert_true(lb_list_empty(&d->env.sessions));
-	assert_int_equal(d->limits.sessions, 0);
+	assert_int_equal(d->limits.fds.sessions, 0);
 	assert_int_equal(d->counters[0].active, 0);
 	assert_int_equal(lb_client_connection_limit_clients(d->rule.client_connection_limit), 0);
 	lb_client_connection_limit_free(&d->rule.client_connection_limit);
