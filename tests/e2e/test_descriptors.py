@@ -3,11 +3,18 @@
 Without free descriptors the daemon pauses accepting: it uses no CPU, logs one line, and continues
 when descriptors are free.
 """
+import contextlib
+import select
 import time
 
-from lbtest import machine, peer
+import pytest
+
+from lbtest import machine, peer, reloading
 from lbtest.daemon import rule
+from lbtest.net import LB_ADDR
 from lbtest.process import wait_until
+from lbtest.reloading import Flow, config, echo, one  # echo is a fixture
+from lbtest.takeover import successor, wait_ended
 
 LISTEN, BACK = ("10.81.0.1", 6700), ("10.81.1.2", 7700)
 RULES = {"rules": [rule("r", "%s:%d" % LISTEN, ["%s:%d" % BACK], acceleration="relay")],
@@ -64,3 +71,59 @@ def test_all_clients_are_served_though_descriptors_run_out_repeatedly(net, folde
         assert report["ok"] == 1500, report
         d.wait_flows(1500)
         assert {f["reason"] for f in d.flows()} == {"done"}
+
+
+@pytest.mark.parametrize("other_path", ["relay", "auto"])
+def test_at_the_limit_everything_else_works_and_no_client_is_reset(net, daemon, echo, other_path):
+    """With `auto` the daemon has a hundred descriptors more of its own, for BPF objects."""
+    limit = ["prlimit", "--nofile=512:512"]
+    rules = [one("full", 0, acceleration="relay", health_check={"interval_ms": 100}),
+             one("other", 1, (1,), acceleration=other_path)]
+    d = daemon(config(*rules, workers=2), wrap=limit).start()
+
+    def is_greeted(s):
+        return bool(select.select([s], [], [], 0)[0])
+
+    def works(current, listen):
+        flow = Flow(net, listen)
+        flow.exchange()
+        flow.end()
+        name = "l4lb_backend_health_checks_total"
+        checks = current.metric(name, rule="full")
+        wait_until(lambda: current.metric(name, rule="full") > checks + 1, 5, "checks go on")
+
+    with contextlib.ExitStack() as opened:
+        # Bulk data leaves pipes in the workers' pools.
+        bulk = [Flow(net) for _ in range(4)]
+        for f in bulk:
+            opened.enter_context(f.socket)
+            f.exchange(200000)
+        clients = [opened.enter_context(net.connect(LB_ADDR[4], reloading.LISTEN))
+                   for _ in range(300)]
+        wait_until(lambda: d.count_log("accepting paused"), 10, "accepting pauses")
+        works(d, 1)
+        rules.append(one("added", 2, (1,), acceleration=other_path))
+        reloading.reload(d, config(*rules, workers=2))
+        works(d, 2)
+
+        new = successor(d)
+        opened.callback(new.kill)
+        new.command[:0] = limit
+        new.start()
+        wait_ended(d)
+        for f in bulk:
+            f.exchange(200000)
+            f.end()
+        works(new, 1)
+        assert 100 < sum(map(is_greeted, clients)) < 256
+
+        # Each client that ends makes room for one that waits.
+        while clients:
+            for s in wait_until(lambda: list(filter(is_greeted, clients)), 10, "the next ones"):
+                assert s.recv(2) == b"0\n"
+                clients.remove(s)
+                s.close()
+        assert {f["reason"] for f in new.wait_flows(304, "full")} == {"done"}
+        assert not new.metric("l4lb_backend_connect_failures_total")
+        assert not new.metric("l4lb_backend_health_check_failures_total")
+        new.stop()
