@@ -61,9 +61,8 @@ uint64_t lb_stop_drain_step(struct lb_service *s, uint64_t elapsed_ms)
 		if (!s->rules[r].config || s->states[r].cut ||
 		    elapsed_ms < s->rules[r].config->timeouts.drain_ms)
 			continue;
-		lb_workers_cut(s->workers, s->workers_count, LB_FLOWS_OF_RULE(s->rules[r].id),
-			       LB_REASON_DRAINED);
-		s->states[r].cut = true;
+		s->states[r].cut =
+			lb_drains_end_rule(lb_backends_drains(s->backends), &s->rules[r]);
 	}
 	return lb_service_flows(s);
 }

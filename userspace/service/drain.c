@@ -20,6 +20,8 @@
 #include "session/snapshot.h"
 
 #define LOOK_MS 500u
+/* Most flows that one lb_drains_end_rule() ends, so that the main thread stays responsive. */
+#define ENDING_MAX 4096u
 /* A flow without a byte for this time is idle; see drain_idle_ns(). */
 #define IDLE_NS 5000000000ull
 /* The price of closing a grafted flow: it takes two sockets for a moment, some 200 microseconds. */
@@ -34,6 +36,7 @@ struct lb_drain {
 	uint64_t begun_ms;
 	/* atomic: the deadline by lb_clock_ms(), or LB_DRAIN_OPEN, or LB_DRAIN_NEVER */
 	uint64_t until_ms;
+	bool at_once; /* atomic: the deadline was 0, so idle flows are reset too */
 	uint64_t had; /* number of flows when the drain began */
 	bool done;    /* the backend has no flow any more, and the log says so */
 	/* the flow iterator under way, or the last one, counts the backend from begin to end */
@@ -45,6 +48,16 @@ struct lb_drain {
 	uint64_t cut;    /* flows that were cut at the deadline */
 };
 
+/* Kernel flows without a rule; see lb_drains_end_ruleless(). */
+struct ruleless {
+	struct lb_former_rule *rules;
+	size_t count;
+	uint64_t other_ms;
+	uint64_t since_ms; /* atomic: when their time began; 0: the members above are not set */
+	uint64_t last_ms;  /* when the time of the last of <rules> is over */
+	bool found;        /* atomic: the flow iterator under way, or the last one, has met one */
+};
+
 struct lb_drains {
 	struct lb_drains_opts opts;
 	struct lb_flow_env **envs;
@@ -54,6 +67,7 @@ struct lb_drains {
 	struct lb_flow_iter *iter;
 	bool visited; /* atomic: the flow iterator has ended */
 	bool all;     /* atomic: lb_drains_all() has been called */
+	struct ruleless ruleless;
 };
 
 static void drain_schedule(struct lb_drains *d);
@@ -76,15 +90,16 @@ struct look {
 	struct lb_drain *drain; /* NULL: the backend of the flow does not drain */
 	uint64_t idle_ns;
 	bool closes; /* idle flows are closed */
+	bool closed; /* the result: this flow was idle, and is closed */
 };
 
 /*
  * Returns after which time without a byte a flow is idle. When the daemon stops, flows of backends
  * that do not drain have half of timeouts.drain_ms, but at least IDLE_NS.
  */
-static uint64_t drain_idle_ns(const struct lb_drain *drain, const struct lb_rule *rule)
+static uint64_t drain_idle_ns(const struct lb_drain *drain, uint64_t drain_ms)
 {
-	uint64_t half = rule ? rule->config->timeouts.drain_ms * 500000 : 0;
+	uint64_t half = drain_ms * 500000;
 
 	return drain || half < IDLE_NS ? IDLE_NS : half;
 }
@@ -96,8 +111,9 @@ static void drain_count_idle(const struct look *l)
 }
 
 /* Counts a flow that was closed as idle, or is about to be. */
-static void drain_count_closed(const struct look *l, enum lb_carrier_id carrier)
+static void drain_count_closed(struct look *l, enum lb_carrier_id carrier)
 {
+	l->closed = true;
 	lb_count(&l->env->ends.idle[carrier], 1);
 	if (l->drain)
 		__atomic_fetch_add(&l->drain->closed, 1, __ATOMIC_RELAXED);
@@ -108,7 +124,7 @@ static bool drain_is_silent(const struct look *l, const struct lb_flow_snapshot 
 	return lb_loop_now_ns(l->env->carrier.loop) >= f->last_ns + l->idle_ns;
 }
 
-static unsigned int drain_check_session(struct lb_session *s, const struct look *l)
+static unsigned int drain_check_session(struct lb_session *s, struct look *l)
 {
 	struct lb_flow_snapshot f;
 
@@ -132,7 +148,7 @@ static unsigned int drain_check_session(struct lb_session *s, const struct look 
 	return LB_FLOW_ITER_PRICE_OF_ASKING;
 }
 
-static unsigned int drain_check_graft(uint32_t pair, const struct look *l)
+static unsigned int drain_check_graft(uint32_t pair, struct look *l)
 {
 	struct lb_flow_snapshot f;
 
@@ -149,42 +165,103 @@ static unsigned int drain_check_graft(uint32_t pair, const struct look *l)
 	return PRICE_OF_CLOSING;
 }
 
-/* Cuts a flow when the deadline of its backend is over. Returns the price of that. */
-static unsigned int drain_cut(const struct lb_flow_iter_flow *f, struct lb_drain *drain)
+static unsigned int drain_check(const struct lb_flow_iter_flow *f, struct look *l)
 {
-	__atomic_fetch_add(&drain->cut, 1, __ATOMIC_RELAXED);
+	return f->session ? drain_check_session(f->session, l) : drain_check_graft(f->pair, l);
+}
+
+/*
+ * Ends a flow whose time is over. An idle flow is still closed, because closing many may take
+ * longer than they were given, and a reset costs as much. Returns the price.
+ */
+static unsigned int drain_finish(const struct lb_flow_iter_flow *f, struct look *l)
+{
+	unsigned int price = f->session ? LB_FLOW_ITER_PRICE_OF_ASKING : PRICE_OF_CLOSING;
+
+	if (l->closes && (!f->session || f->session->carrying))
+		(void)drain_check(f, l);
+	if (l->closed)
+		return price;
+	if (l->drain)
+		__atomic_fetch_add(&l->drain->cut, 1, __ATOMIC_RELAXED);
 	if (f->session)
 		lb_session_close(f->session, LB_REASON_DRAINED, false);
 	else
 		lb_flow_table_end(f->env->flow_table, f->pair, LB_REASON_DRAINED);
-	return f->session ? LB_FLOW_ITER_PRICE_OF_ASKING : PRICE_OF_CLOSING;
+	return price;
+}
+
+/* Ends a flow whose rule has given it <drain_ms>, which are over. Returns the price. */
+static unsigned int drain_finish_with_rule(const struct lb_flow_iter_flow *f, uint64_t drain_ms)
+{
+	struct look l = {.env = f->env, .idle_ns = drain_idle_ns(NULL, drain_ms), .closes = true};
+
+	return drain_finish(f, &l);
+}
+
+static const struct lb_graft_owner *drain_owner_of(const struct lb_flow_iter_flow *f)
+{
+	return lb_grafts_owner(f->env->carrier.grafts, f->pair);
+}
+
+/* Notes a graft without a rule. Returns whether its time is over; then *drain_ms was that time. */
+static bool drain_is_ruleless_over(struct ruleless *r, const struct lb_flow_iter_flow *f,
+				   uint64_t *drain_ms)
+{
+	uint32_t hash = lb_graft_table_pair(f->env->carrier.grafts->table, f->pair)->rule_hash;
+	uint64_t since_ms = __atomic_load_n(&r->since_ms, __ATOMIC_ACQUIRE);
+	size_t i = 0;
+
+	if (!since_ms)
+		return false;
+	__atomic_store_n(&r->found, true, __ATOMIC_RELAXED);
+	while (i < r->count && r->rules[i].hash != hash)
+		i++;
+	*drain_ms = i < r->count ? r->rules[i].drain_ms : r->other_ms;
+	return lb_clock_ms() - since_ms >= *drain_ms;
 }
 
 static unsigned int drain_visit(void *arg, const struct lb_flow_iter_flow *f)
 {
-	const struct lb_drains *d = arg;
+	struct lb_drains *d = arg;
 	const struct lb_session *s = f->session;
-	struct look l = {.env = f->env, .closes = __atomic_load_n(&d->all, __ATOMIC_RELAXED)};
-	const struct lb_rule *rule;
+	const struct lb_rule *rule = s ? s->rule : drain_owner_of(f)->rule;
+	struct look l = {
+		.env = f->env,
+		.drain = drain_of(s ? s->backend : drain_owner_of(f)->backend),
+		.closes = __atomic_load_n(&d->all, __ATOMIC_RELAXED),
+	};
+	uint64_t drain_ms = rule ? rule->config->timeouts.drain_ms : 0;
 
-	if (s) {
-		rule = s->rule;
-		l.drain = drain_of(s->backend);
-	} else {
-		const struct lb_graft_owner *owner =
-			lb_grafts_owner(f->env->carrier.grafts, f->pair);
-
-		rule = owner->rule;
-		l.drain = drain_of(owner->backend);
-	}
+	if (!rule && drain_is_ruleless_over(&d->ruleless, f, &drain_ms))
+		return drain_finish_with_rule(f, drain_ms);
 	if ((!l.drain && !l.closes) || (s && !s->carrying))
 		return 1;
-	if (l.drain && drain_until_ms(l.drain) <= lb_clock_ms())
-		return drain_cut(f, l.drain);
-	l.idle_ns = drain_idle_ns(l.drain, rule);
+	l.idle_ns = drain_idle_ns(l.drain, drain_ms);
+	if (l.drain && drain_until_ms(l.drain) <= lb_clock_ms()) {
+		l.closes = !__atomic_load_n(&l.drain->at_once, __ATOMIC_RELAXED);
+		return drain_finish(f, &l);
+	}
 	if (l.drain && drain_until_ms(l.drain) != LB_DRAIN_NEVER)
 		l.closes = true;
-	return f->session ? drain_check_session(f->session, &l) : drain_check_graft(f->pair, &l);
+	return drain_check(f, &l);
+}
+
+/* One call of lb_drains_end_rule(). */
+struct ending {
+	const struct lb_rule *rule;
+	uint64_t found; /* atomic: flows of the rule */
+};
+
+static unsigned int drain_visit_ending(void *arg, const struct lb_flow_iter_flow *f)
+{
+	const struct lb_rule *route = f->session ? f->session->route : drain_owner_of(f)->rule;
+	struct ending *e = arg;
+
+	if (!route || !lb_rule_is(route, e->rule->id) ||
+	    __atomic_fetch_add(&e->found, 1, __ATOMIC_RELAXED) >= ENDING_MAX)
+		return 1;
+	return drain_finish_with_rule(f, e->rule->config->timeouts.drain_ms);
 }
 
 static void drain_on_visited(void *arg);
@@ -317,6 +394,7 @@ static void drain_visit_flows(struct lb_drains *d)
 		drain->in_iter = true;
 		__atomic_store_n(&drain->idle, 0, __ATOMIC_RELAXED);
 	}
+	__atomic_store_n(&d->ruleless.found, false, __ATOMIC_RELAXED);
 	/* A worker that cannot be asked now is asked by the next flow iterator. */
 	(void)lb_flow_iter_start(&d->iter, d->envs, d->opts.workers_count, &opts);
 }
@@ -339,6 +417,13 @@ static uint64_t drain_left_ms(const struct lb_drain *drain, uint64_t now)
 	return drain->until_ms > now ? drain->until_ms - now : 0;
 }
 
+/* Whether flows without a rule may be left. The previous daemon adds some until it has ended. */
+static bool drain_has_ruleless(const struct ruleless *r, uint64_t now)
+{
+	return __atomic_load_n(&r->since_ms, __ATOMIC_ACQUIRE) &&
+	       (now < r->last_ms + 2ull * LOOK_MS || __atomic_load_n(&r->found, __ATOMIC_RELAXED));
+}
+
 /*
  * Starts the timer for the next visit, soon enough for the next deadline. None is needed while no
  * draining backend has flows.
@@ -347,7 +432,7 @@ static void drain_schedule(struct lb_drains *d)
 {
 	uint64_t now = lb_clock_ms(), ms = LB_DRAIN_NEVER;
 
-	if (__atomic_load_n(&d->all, __ATOMIC_RELAXED))
+	if (__atomic_load_n(&d->all, __ATOMIC_RELAXED) || drain_has_ruleless(&d->ruleless, now))
 		ms = LOOK_MS;
 	lb_list_for_each (node, &d->drains) {
 		const struct lb_drain *drain = lb_container_of(node, struct lb_drain, node);
@@ -369,7 +454,7 @@ static void drain_schedule(struct lb_drains *d)
 /* --- interface -------------------------------------------------------------------------------- */
 
 static int drain_add(struct lb_drains *d, const struct lb_rule *rule, struct lb_backend *b,
-		     uint64_t until, struct lb_drain **ret)
+		     struct lb_drain **ret)
 {
 	struct lb_drain *drain = calloc(1, sizeof(*drain));
 
@@ -378,7 +463,7 @@ static int drain_add(struct lb_drains *d, const struct lb_rule *rule, struct lb_
 	drain->rule = rule;
 	drain->backend = lb_pool_hold(b);
 	drain->begun_ms = lb_clock_ms();
-	drain->until_ms = until;
+	drain->until_ms = LB_DRAIN_NEVER;
 	lb_list_append(&d->drains, &drain->node);
 	__atomic_store_n(&b->drain, drain, __ATOMIC_RELEASE);
 	*ret = drain;
@@ -410,7 +495,7 @@ int lb_drain_begin(struct lb_drains *d, const struct lb_rule *rule, struct lb_ba
 	struct lb_drain *drain = drain_of(b);
 	uint64_t now = lb_clock_ms();
 	uint64_t until = ms < LB_DRAIN_OPEN - now ? now + ms : ms;
-	int err = drain ? 0 : drain_add(d, rule, b, until, &drain);
+	int err = drain ? 0 : drain_add(d, rule, b, &drain);
 
 	if (err)
 		return err;
@@ -422,6 +507,7 @@ int lb_drain_begin(struct lb_drains *d, const struct lb_rule *rule, struct lb_ba
 	if (drain->had < drain_flows_of(b) + drain_closed_of(drain) + drain_cut_of(drain))
 		drain->had = drain_flows_of(b) + drain_closed_of(drain) + drain_cut_of(drain);
 	drain->done = !drain_flows_of(b);
+	__atomic_store_n(&drain->at_once, !ms, __ATOMIC_RELAXED);
 	__atomic_store_n(&drain->until_ms, until, __ATOMIC_RELAXED);
 	__atomic_store_n(&b->drain_until_ms, until >= LB_DRAIN_OPEN ? 0 : until, __ATOMIC_RELAXED);
 	if (!quietly)
@@ -476,7 +562,7 @@ void lb_drain_leave(struct lb_drains *d, struct lb_backend *b)
 		drain_free(drain);
 }
 
-static void drain_begin_all(void *arg)
+static void drain_visit_now(void *arg)
 {
 	struct lb_drains *d = arg;
 
@@ -489,7 +575,41 @@ void lb_drains_all(struct lb_drains *d)
 {
 	__atomic_store_n(&d->all, true, __ATOMIC_RELAXED);
 	/* If no message can be posted, idle flows stay until their deadline. */
-	(void)lb_loop_post(d->opts.loop, drain_begin_all, d);
+	(void)lb_loop_post(d->opts.loop, drain_visit_now, d);
+}
+
+bool lb_drains_end_rule(struct lb_drains *d, const struct lb_rule *rule)
+{
+	struct ending e = {.rule = rule};
+	const struct lb_flow_iter_opts opts = {.visit = drain_visit_ending, .arg = &e};
+	struct lb_flow_iter *iter;
+
+	(void)lb_flow_iter_start(&iter, d->envs, d->opts.workers_count, &opts);
+	lb_flow_iter_free(&iter);
+	if (e.found > ENDING_MAX)
+		return false;
+	/* This needs no memory, and also logs the grafts that have just ended. */
+	lb_workers_cut(d->opts.workers, d->opts.workers_count, LB_FLOWS_OF_RULE(rule->id),
+		       LB_REASON_DRAINED);
+	return true;
+}
+
+void lb_drains_end_ruleless(struct lb_drains *d, struct lb_former_rule *rules, size_t count,
+			    uint64_t other_ms)
+{
+	struct ruleless *r = &d->ruleless;
+	uint64_t now = lb_clock_ms();
+
+	r->rules = rules;
+	r->count = count;
+	r->other_ms = other_ms;
+	r->last_ms = now;
+	for (size_t i = 0; i < count; i++)
+		if (now + rules[i].drain_ms > r->last_ms)
+			r->last_ms = now + rules[i].drain_ms;
+	__atomic_store_n(&r->since_ms, now, __ATOMIC_RELEASE);
+	/* If no message can be posted, these flows stay until they end. */
+	(void)lb_loop_post(d->opts.loop, drain_visit_now, d);
 }
 
 bool lb_drain_report(const struct lb_drains *d, const struct lb_backend *b,
@@ -547,6 +667,7 @@ void lb_drains_free(struct lb_drains **pd)
 	*pd = NULL;
 	while (!lb_list_empty(&d->drains))
 		drain_free(lb_container_of(d->drains.next, struct lb_drain, node));
+	free(d->ruleless.rules);
 	free(d->envs);
 	free(d);
 }

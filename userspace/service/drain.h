@@ -1,7 +1,7 @@
 /* SPDX-License-Identifier: MIT */
 /*
  * Draining: a backend gets no new flow, and its old ones live on. If there is a deadline, flows
- * that are left then are reset. Flows that have been idle for some seconds are closed properly.
+ * that are busy then are reset. Flows that have been idle for some seconds are closed properly.
  * Idle means that both sides have received all data, could take more, and the backend has sent
  * last. `drain: true` in lb.yaml and `lbctl drain` are the same state. All functions belong to the
  * thread that watches the backends, if nothing else is said.
@@ -61,6 +61,27 @@ void lb_drain_leave(struct lb_drains *d, struct lb_backend *b);
 
 /* Closes idle flows of all backends from now on, because the daemon ends. Any thread. */
 void lb_drains_all(struct lb_drains *d);
+
+/*
+ * Ends the flows of <rule>, whose timeouts.drain_ms is over: closes the idle ones, and resets the
+ * others. Each kernel flow takes over 100 microseconds, so a call ends only a part of many. Returns
+ * true when all have ended. Main thread.
+ */
+bool lb_drains_end_rule(struct lb_drains *d, const struct lb_rule *rule);
+
+/* A rule that the previous daemon had, and this one lacks. */
+struct lb_former_rule {
+	uint32_t hash; /* lb_flow_table_hash() of its name */
+	uint64_t drain_ms;
+};
+
+/*
+ * Ends the kernel flows whose rule an upgrade has dropped, as lb_drains_end_rule() does. They have
+ * the drain_ms of their rule in <rules> from now on, or <other_ms> if it is not there. Takes over
+ * <rules>, which is from malloc(3). Main thread, once.
+ */
+void lb_drains_end_ruleless(struct lb_drains *d, struct lb_former_rule *rules, size_t count,
+			    uint64_t other_ms);
 
 struct lb_drain_report {
 	uint64_t flows;

@@ -20,6 +20,7 @@
 #include "service/bandwidth_limit.h"
 #include "service/cluster.h"
 #include "service/difference.h"
+#include "service/drain.h"
 #include "service/internal.h"
 #include "service/same_host.h"
 #include "session/accept.h"
@@ -363,9 +364,7 @@ bool lb_rule_free_retired(struct lb_service *s)
 		more = true;
 		if (state->cut || lb_clock_ms() - state->gone_ms < rule->config->timeouts.drain_ms)
 			continue;
-		lb_workers_cut(s->workers, s->workers_count, LB_FLOWS_OF_RULE(rule->id),
-			       LB_REASON_DRAINED);
-		state->cut = true;
+		state->cut = lb_drains_end_rule(lb_backends_drains(s->backends), rule);
 	}
 	return more;
 }

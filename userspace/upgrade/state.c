@@ -15,8 +15,11 @@
 #include <unistd.h>
 
 #include "base/cleanup.h"
+#include "service/backends.h"
+#include "service/drain.h"
 #include "service/internal.h"
 #include "session/account.h"
+#include "session/flow_table.h"
 #include "upgrade/backends.h"
 #include "upgrade/wire.h"
 
@@ -313,6 +316,8 @@ static json_t *takeover_state_write_rule(const struct lb_rule *rule, struct lb_c
 	json_object_set_new(
 		j, "counters",
 		takeover_state_write_fields(rule_fields, LB_ARRAY_SIZE(rule_fields), c));
+	json_object_set_new(j, "drain_ms",
+			    json_integer((json_int_t)rule->config->timeouts.drain_ms));
 	if (!lb_pool_rows(rule->pool, &rows, &count))
 		json_object_set_new(j, "backends",
 				    takeover_state_write_backends(rule->pool, rows, count));
@@ -363,6 +368,37 @@ static int takeover_state_read_rules(struct lb_service *s, const json_t *is, con
 			json_object_get(json_object_get(was, name), "backends"), rule->pool);
 	}
 	return err;
+}
+
+/*
+ * Starts the drain of kernel flows whose rule is in <rules>, but not in this daemon. A daemon of an
+ * earlier version does not tell the rule's drain_ms: then that of the first rule applies.
+ */
+static void takeover_state_drop_rules(struct lb_service *s, json_t *rules)
+{
+	LB_AUTO(takeover_state_release) json_t *dropped = json_copy(rules);
+	struct lb_former_rule *former = calloc(json_object_size(rules) + 1, sizeof(*former));
+	uint64_t first_ms = s->config->rules[0].timeouts.drain_ms;
+	char own[NAME_MAX_];
+	size_t count = 0;
+	const char *name;
+	json_t *rule;
+
+	for (size_t i = 0; i < s->rules_count; i++)
+		if (s->rules[i].config)
+			json_object_del(dropped, takeover_state_name_of(&s->rules[i], own));
+	json_object_foreach(dropped, name, rule)
+	{
+		const json_t *ms = json_object_get(rule, "drain_ms");
+		const char *route = strchr(name, '/');
+
+		if (former)
+			former[count++] = (struct lb_former_rule){
+				.hash = lb_flow_table_hash(route ? route + 1 : name),
+				.drain_ms = ms ? takeover_state_number(ms) : first_ms,
+			};
+	}
+	lb_drains_end_ruleless(lb_backends_drains(s->backends), former, count, first_ms);
 }
 
 /* --- reloads ---------------------------------------------------------------------------------- */
@@ -468,8 +504,10 @@ int lb_takeover_state_read(struct lb_service *s, int fd, bool counters)
 	json_decref(s->before_rules);
 	s->before_rules = json_incref(rules);
 	lb_service_let_go(s);
-	if (!counters)
-		lb_takeover_backends_read(s->backends, json_object_get(root, "watched"));
+	if (counters)
+		return err;
+	lb_takeover_backends_read(s->backends, json_object_get(root, "watched"));
+	takeover_state_drop_rules(s, rules);
 	return err;
 }
 
