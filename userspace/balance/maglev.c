@@ -30,14 +30,21 @@ struct wish {
 	uint64_t taken; /* number of slots that the backend has */
 };
 
+/* The search spends its time here, so this does without a division. */
+static uint32_t maglev_step(const struct lb_maglev *m, const struct wish *w, uint32_t slot)
+{
+	slot += w->skip;
+	return slot < m->slots ? slot : slot - m->slots;
+}
+
 /* Returns the next free slot that <w> prefers. The caller makes sure that one is free. */
 static uint32_t maglev_claim(struct lb_maglev *m, struct wish *w)
 {
 	uint32_t slot = w->at;
 
 	while (m->backend[slot] != LB_SELECT_NONE)
-		slot = (uint32_t)(((uint64_t)slot + w->skip) % m->slots);
-	w->at = (uint32_t)(((uint64_t)slot + w->skip) % m->slots);
+		slot = maglev_step(m, w, slot);
+	w->at = maglev_step(m, w, slot);
 	return slot;
 }
 
@@ -110,9 +117,10 @@ void lb_select_maglev_free(struct lb_maglev **m)
 	*m = NULL;
 }
 
-uint32_t lb_select_maglev_slots(const struct lb_maglev *m)
+const uint32_t *lb_select_maglev_slots(const struct lb_maglev *m, uint32_t *count)
 {
-	return m->slots;
+	*count = m->empty ? 0 : m->slots;
+	return m->backend;
 }
 
 uint32_t lb_select_maglev_pick(const struct lb_maglev *m, uint64_t hash)

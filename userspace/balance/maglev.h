@@ -26,8 +26,11 @@ int lb_select_maglev_new(struct lb_maglev **ret, const uint64_t *ids, const uint
 /* Does nothing if *m is NULL. */
 void lb_select_maglev_free(struct lb_maglev **m);
 
-/* Number of slots: lb_select_maglev_pick() looks at the one with number <hash> modulo this. */
-uint32_t lb_select_maglev_slots(const struct lb_maglev *m);
+/*
+ * Returns the backends of all *count slots; there are none if all weights are 0.
+ * lb_select_maglev_pick() looks at the one with number <hash> modulo *count.
+ */
+const uint32_t *lb_select_maglev_slots(const struct lb_maglev *m, uint32_t *count);
 /* Returns the index of the backend for <hash>, or LB_SELECT_NONE if all weights are 0. */
 uint32_t lb_select_maglev_pick(const struct lb_maglev *m, uint64_t hash);
 

@@ -24,6 +24,12 @@ struct lb_balance_set {
 	uint32_t count;
 };
 
+/* Whether <b> is in <set>, which is the latest set of its pool. */
+static inline bool lb_balance_set_has(const struct lb_balance_set *set, const struct lb_backend *b)
+{
+	return b->index < set->count && set->backends[b->index] == b;
+}
+
 /* What a rule remembers from one connection to the next, whatever its table is. */
 struct lb_balance_state {
 	struct lb_backend *const *backends; /* the set that the table was built for */
@@ -62,6 +68,11 @@ struct lb_balance_ops {
 	 * The operation is NULL for a method that does not depend on them.
 	 */
 	void (*changed)(void *table, struct lb_backend *b);
+	/*
+	 * Returns the *count indexes of the set among which next() selects, so that the kernel's
+	 * program can do the same. NULL: the method considers each backend in service once.
+	 */
+	const uint32_t *(*picks)(const void *table, uint32_t *count);
 	uint32_t attempts; /* how often next() is asked before <fallback> decides; 0 means once */
 	enum lb_balance_fallback fallback;
 	/* next() goes by state->turn, so its picks do not advance lb_backend.turn. */

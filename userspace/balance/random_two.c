@@ -70,8 +70,17 @@ static struct lb_backend *random_two_next(const void *table, struct lb_balance_s
 	return lb_balance_less_busy(b, a) ? b : a;
 }
 
+static const uint32_t *random_two_picks(const void *table, uint32_t *count)
+{
+	const struct random_two *t = table;
+
+	*count = t->count;
+	return t->backend;
+}
+
 const struct lb_balance_ops lb_balance_random_two = {
 	.build = random_two_build,
 	.next = random_two_next,
+	.picks = random_two_picks,
 	.fallback = LB_BALANCE_BY_LOAD,
 };

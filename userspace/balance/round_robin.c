@@ -157,6 +157,11 @@ uint32_t lb_select_round_robin_cycle(const struct lb_round_robin *rr)
 	return rr->cycle;
 }
 
+const uint32_t *lb_select_round_robin_picks(const struct lb_round_robin *rr)
+{
+	return rr->picks;
+}
+
 uint32_t lb_select_round_robin_pick(const struct lb_round_robin *rr, uint64_t turn)
 {
 	return rr->cycle ? rr->picks[turn % rr->cycle] : LB_SELECT_NONE;

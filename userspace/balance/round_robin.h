@@ -31,6 +31,8 @@ void lb_select_round_robin_free(struct lb_round_robin **rr);
 
 /* Number of picks in one cycle; 0 if all weights are 0. */
 uint32_t lb_select_round_robin_cycle(const struct lb_round_robin *rr);
+/* The picks of one cycle. */
+const uint32_t *lb_select_round_robin_picks(const struct lb_round_robin *rr);
 
 /*
  * Returns the index of the backend for <turn>, or LB_SELECT_NONE if all weights are 0. The cycle

@@ -41,15 +41,18 @@ static const struct lb_balance_ops *const select_methods[] = {
 /* The method in force, with what it has built for the pool's backends. */
 struct select_table {
 	struct lb_balance_ops ops; /* a copy, which saves a load for each connection */
+	enum lb_balance balance;
 	void *data;
 	uint32_t *weights; /* what <data> was built from */
 	bool backup;       /* no other backend is eligible, so the table holds the backups */
+	bool empty;        /* no backend at all is eligible */
 };
 
 struct lb_select {
 	struct lb_pool *pool;
 	pthread_mutex_t changing; /* one change at a time; taken before the pool's lock */
 	struct lb_select_observer *observer; /* under <changing>; may be NULL */
+	bool stale, blind; /* under <changing>: lb_select_rebalance(), lb_select_is_blind() */
 	/* The pool's lock protects the rest. */
 	struct select_table table;
 	struct lb_select_queue queue;
@@ -96,10 +99,12 @@ static void select_table_free(const struct select_table *t)
 
 /* Backups are in service only while no other backend is. Returns 0, or -errno with <t> unset. */
 static int select_build(struct select_table *t, const struct lb_balance_set *set,
-			const struct lb_balance_ops *ops)
+			enum lb_balance balance)
 {
+	const struct lb_balance_ops *ops = select_methods[balance];
 	LB_AUTO_FREE uint32_t *weights = calloc(set->count + 1, sizeof(*weights));
-	struct select_table fresh = {.ops = *ops, .backup = true};
+	struct select_table fresh = {
+		.ops = *ops, .balance = balance, .backup = true, .empty = true};
 	int err;
 
 	if (!weights)
@@ -107,10 +112,13 @@ static int select_build(struct select_table *t, const struct lb_balance_set *set
 	for (uint32_t i = 0; i < set->count; i++)
 		if (select_could_serve(set->backends[i]) && !set->backends[i]->backup)
 			fresh.backup = false;
-	for (uint32_t i = 0; i < set->count; i++)
-		if (select_could_serve(set->backends[i]) &&
-		    set->backends[i]->backup == fresh.backup)
-			weights[i] = set->backends[i]->weight;
+	for (uint32_t i = 0; i < set->count; i++) {
+		if (!select_could_serve(set->backends[i]) ||
+		    set->backends[i]->backup != fresh.backup)
+			continue;
+		weights[i] = set->backends[i]->weight;
+		fresh.empty = false;
+	}
 	err = ops->build ? ops->build(&fresh.data, set, weights) : 0;
 	if (err)
 		return err;
@@ -131,6 +139,7 @@ static struct select_table select_install(struct lb_select *sel, const struct se
 	struct select_table old = sel->table;
 
 	sel->table = *t;
+	sel->stale = sel->blind = false;
 	sel->state.backends = sel->pool->backends;
 	select_changed(sel, NULL);
 	return old;
@@ -140,9 +149,14 @@ static struct select_table select_install(struct lb_select *sel, const struct se
 static void select_tell_observer(struct lb_select *sel)
 {
 	const struct lb_balance_set set = {sel->pool->backends, sel->pool->count};
+	const struct select_table *t = &sel->table;
+	struct lb_select_view view = {.balance = t->balance, .set = &set, .weights = t->weights};
 
-	if (sel->observer)
-		sel->observer->changed(sel->observer, &set, sel->table.weights);
+	if (!sel->observer)
+		return;
+	if (t->ops.picks)
+		view.picks = t->ops.picks(t->data, &view.picks_count);
+	sel->observer->changed(sel->observer, &view);
 }
 
 int lb_select_new(struct lb_select **ret, struct lb_pool *pool, enum lb_balance balance)
@@ -154,7 +168,7 @@ int lb_select_new(struct lb_select **ret, struct lb_pool *pool, enum lb_balance 
 
 	if (!sel)
 		return -ENOMEM;
-	err = select_build(&t, &set, select_methods[balance]);
+	err = select_build(&t, &set, balance);
 	if (err)
 		return err;
 	sel->pool = pool;
@@ -355,7 +369,7 @@ static void select_take_turn(struct lb_select *sel, struct lb_backend *b)
 
 /*
  * Whether backups serve because no other backend is eligible. The table normally knows. It is
- * outdated when there was no memory for a new one, so this also checks the backends themselves.
+ * outdated until lb_select_rebalance() has succeeded, so this also checks the backends themselves.
  */
 static bool select_needs_backups(const struct lb_select *sel)
 {
@@ -525,7 +539,7 @@ static int select_rebuild(struct lb_select *sel)
 {
 	const struct lb_balance_set set = {sel->pool->backends, sel->pool->count};
 	struct select_table fresh, old;
-	int err = select_build(&fresh, &set, &sel->table.ops);
+	int err = select_build(&fresh, &set, sel->table.balance);
 
 	if (err)
 		return err;
@@ -538,12 +552,37 @@ static int select_rebuild(struct lb_select *sel)
 	return 0;
 }
 
-int lb_select_mark(struct lb_select *sel, struct lb_backend *b, uint8_t bit, bool on)
+int lb_select_rebalance(struct lb_select *sel)
 {
 	int err;
 
 	pthread_mutex_lock(&sel->changing);
-	/* This takes effect at once, before the new table is ready. */
+	err = sel->stale ? select_rebuild(sel) : 0;
+	pthread_mutex_unlock(&sel->changing);
+	return err;
+}
+
+bool lb_select_is_blind(struct lb_select *sel)
+{
+	bool blind;
+
+	pthread_mutex_lock(&sel->changing);
+	blind = sel->blind;
+	pthread_mutex_unlock(&sel->changing);
+	return blind;
+}
+
+/* Notes that the table does not know the latest change of <b>. The caller holds <changing>. */
+static void select_outdate(struct lb_select *sel, const struct lb_backend *b)
+{
+	sel->stale = true;
+	if (select_is_eligible(b) && (sel->table.empty || (sel->table.backup && !b->backup)))
+		sel->blind = true;
+}
+
+void lb_select_mark_only(struct lb_select *sel, struct lb_backend *b, uint8_t bit, bool on)
+{
+	pthread_mutex_lock(&sel->changing);
 	select_lock(sel);
 	if (on)
 		__atomic_fetch_or(&b->out, bit, __ATOMIC_RELAXED);
@@ -551,28 +590,31 @@ int lb_select_mark(struct lb_select *sel, struct lb_backend *b, uint8_t bit, boo
 		__atomic_fetch_and(&b->out, (uint8_t)~bit, __ATOMIC_RELAXED);
 	select_tell(sel, b);
 	select_unlock(sel);
-	err = select_rebuild(sel);
+	select_outdate(sel, b);
 	pthread_mutex_unlock(&sel->changing);
-	return err;
 }
 
-int lb_select_weigh(struct lb_select *sel, struct lb_backend *b, uint32_t weight)
+void lb_select_weigh_only(struct lb_select *sel, struct lb_backend *b, uint32_t weight)
 {
-	int err;
-
 	pthread_mutex_lock(&sel->changing);
 	select_lock(sel);
 	b->weight = weight;
 	select_changed(sel, b);
 	select_unlock(sel);
-	err = select_rebuild(sel);
+	select_outdate(sel, b);
 	pthread_mutex_unlock(&sel->changing);
-	return err;
 }
 
-static bool select_contains(const struct lb_balance_set *set, const struct lb_backend *b)
+int lb_select_mark(struct lb_select *sel, struct lb_backend *b, uint8_t bit, bool on)
 {
-	return b->index < set->count && set->backends[b->index] == b;
+	lb_select_mark_only(sel, b, bit, on);
+	return lb_select_rebalance(sel);
+}
+
+int lb_select_weigh(struct lb_select *sel, struct lb_backend *b, uint32_t weight)
+{
+	lb_select_weigh_only(sel, b, weight);
+	return lb_select_rebalance(sel);
 }
 
 /*
@@ -598,7 +640,7 @@ static void select_replace_set(struct lb_select *sel, const struct lb_balance_se
 	for (uint32_t i = 0; i < old->count; i++) {
 		struct lb_backend *b = old->backends[i];
 
-		if (select_contains(&set, b))
+		if (lb_balance_set_has(&set, b))
 			continue;
 		__atomic_fetch_or(&b->out, LB_BACKEND_LEFT, __ATOMIC_RELAXED);
 		lb_list_append(&pool->left, &b->node);
@@ -625,7 +667,7 @@ static int select_change(struct lb_select *sel, struct lb_backend *const *backen
 	select_lock(sel);
 	select_tell_all(sel);
 	select_unlock(sel);
-	err = select_build(&table, &set, select_methods[balance]);
+	err = select_build(&table, &set, balance);
 	if (err)
 		return err;
 	select_lock(sel);

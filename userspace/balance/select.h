@@ -67,6 +67,21 @@ int lb_select_mark(struct lb_select *sel, struct lb_backend *b, uint8_t bit, boo
 int lb_select_weigh(struct lb_select *sel, struct lb_backend *b, uint32_t weight);
 
 /*
+ * Like the two functions above, but these leave the table to lb_select_rebalance(), so their cost
+ * does not depend on the number of backends. A backend that is out gets no connection from now on.
+ * Until the new table, the method's fallback spreads its share, and other changes have no effect.
+ */
+void lb_select_mark_only(struct lb_select *sel, struct lb_backend *b, uint8_t bit, bool on);
+void lb_select_weigh_only(struct lb_select *sel, struct lb_backend *b, uint32_t weight);
+/* Builds a new table if one of these two has been called since the last. Returns 0 or -errno. */
+int lb_select_rebalance(struct lb_select *sel);
+/*
+ * Whether the new table must not wait: a backend has come into service, but the present table has
+ * none, or has only backups beside it.
+ */
+bool lb_select_is_blind(struct lb_select *sel);
+
+/*
  * Shares the connection limits of the backends with the rule <rule> of the other nodes. <limits> is
  * NULL to apply them to this node alone. <limits> must live until the next call. One thread at a
  * time.
@@ -123,18 +138,25 @@ void lb_select_release(struct lb_select *sel, struct lb_backend *b);
  */
 void lb_select_set_nat(struct lb_select *sel, struct lb_backend *b, struct lb_nat_backend *nat);
 
+/* The table of a rule. */
+struct lb_select_view {
+	enum lb_balance balance;
+	const struct lb_balance_set *set;
+	const uint32_t *weights; /* by index of <set>; 0: the backend gets no connection now */
+	const uint32_t *picks;   /* lb_balance_ops.picks; NULL: the method has none */
+	uint32_t picks_count;
+};
+
 /* Follows the backends of a rule. */
 struct lb_select_observer {
 	/*
-	 * The backends or their weights have changed. <weights> has one entry for each backend of
-	 * <set>; 0: the backend gets no connection now. Both are valid during the call only.
-	 * Backends that have just left the set are not freed before the call has returned.
+	 * The rule has a new table. <view> is valid during the call only. Backends that have just
+	 * left the set are not freed before the call has returned.
 	 *
 	 * Calls come one at a time, from the thread that makes the change, without the pool's lock.
 	 * The function must not change backends of the rule itself.
 	 */
-	void (*changed)(struct lb_select_observer *o, const struct lb_balance_set *set,
-			const uint32_t *weights);
+	void (*changed)(struct lb_select_observer *o, const struct lb_select_view *view);
 };
 /*
  * Makes <o> the one that follows the backends, and calls its changed() at once. NULL: nobody

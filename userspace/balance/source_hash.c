@@ -34,9 +34,15 @@ static struct lb_backend *source_hash_next(const void *table, struct lb_balance_
 	return lb_balance_at(state, lb_select_maglev_pick(table, hash));
 }
 
+static const uint32_t *source_hash_picks(const void *table, uint32_t *count)
+{
+	return lb_select_maglev_slots(table, count);
+}
+
 const struct lb_balance_ops lb_balance_source_hash = {
 	.build = source_hash_build,
 	.next = source_hash_next,
+	.picks = source_hash_picks,
 	.attempts = LB_NAT_HASH_ATTEMPTS,
 	.fallback = LB_BALANCE_BY_CLIENT,
 };

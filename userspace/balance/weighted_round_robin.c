@@ -18,9 +18,16 @@ static struct lb_backend *wrr_next(const void *table, struct lb_balance_state *s
 	return lb_balance_at(state, lb_select_round_robin_pick(table, state->turn));
 }
 
+static const uint32_t *wrr_picks(const void *table, uint32_t *count)
+{
+	*count = lb_select_round_robin_cycle(table);
+	return lb_select_round_robin_picks(table);
+}
+
 const struct lb_balance_ops lb_balance_weighted_round_robin = {
 	.build = wrr_build,
 	.next = wrr_next,
+	.picks = wrr_picks,
 	.fallback = LB_BALANCE_BY_TURN,
 	.has_own_turns = true,
 };

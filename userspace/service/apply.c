@@ -385,8 +385,9 @@ static void apply_commit(struct plan *p)
 {
 	struct lb_service *s = p->s;
 
-	/* While the rules change, the listeners get all new connections. */
-	lb_nat_service_close_path(s->nat_service);
+	for (size_t i = 0; i < p->count; i++)
+		lb_nat_service_expect(s->nat_service, p->targets[i].change.rule,
+				      p->targets[i].change.config);
 	lb_service_hold(s);
 	for (size_t i = 0; i < p->count; i++)
 		lb_rule_commit(s, &p->targets[i].change);
@@ -411,6 +412,8 @@ static void apply_commit(struct plan *p)
 	lb_tls_open_ktls(&s->limits, s->config);
 	lb_service_let_go(s);
 	lb_same_host_follow(s);
+	/* The path gets the new access lists first, so that no denied client escapes the check. */
+	lb_nat_service_open_path(s);
 	for (size_t i = 0; i < p->count; i++) {
 		const struct lb_rule_change *c = &p->targets[i].change;
 
@@ -424,7 +427,6 @@ static void apply_commit(struct plan *p)
 	if (!s->admission && !lb_service_open_admission(s, false))
 		(void)lb_admission_start(s->admission);
 	lb_admission_follow_rules(s->admission);
-	lb_nat_service_open_path(s);
 	lb_cluster_renew(s->cluster, s->config);
 	(void)lb_ticket_secrets_read(s->secrets, lb_cluster_key_file(s->cluster));
 }

@@ -84,30 +84,12 @@ static void nat_unlisten(void *arg, const struct lb_addr *addr)
 	lb_nat_unlisten(n->nat, addr);
 }
 
-/*
- * Adds the other addresses of the rules in <rules>, which has the first one of each. While the path
- * is open, no rule changes.
- */
-static void nat_add_addresses(const struct lb_nat_service *n, struct lb_own_listeners *rules)
-{
-	size_t count = rules->count;
-
-	for (size_t i = 0; i < count; i++) {
-		uint32_t rule = rules->all[i].rule;
-		const struct lb_rule_config *config = n->s->rules[rule].config;
-
-		for (size_t j = 1; j < config->addresses_count; j++)
-			lb_own_listeners_add(rules, &config->addresses[j], rule);
-	}
-}
-
 /* Finds the single addresses at which the rules on the path listen now. */
 static int nat_find_listeners(struct lb_nat_service *n, struct lb_own_listeners *ret)
 {
 	LB_AUTO(lb_own_listeners_free) struct lb_own_listeners rules = {};
 
 	lb_nat_rules_list(n->rules, &rules);
-	nat_add_addresses(n, &rules);
 	return lb_own_listeners_find(&rules, ret);
 }
 
@@ -192,7 +174,7 @@ static void nat_follow_host(struct lb_nat_service *n)
 	if (n->obstacle && (!n->named || why == LB_WHY_STALLED))
 		__atomic_store_n(&config->proven, 0, __ATOMIC_RELAXED);
 	lb_nat_rules_set_why(n->rules, why);
-	lb_nat_rules_renew_sources(n->rules);
+	lb_nat_rules_renew_sources(n->rules, n->rerouted);
 	__atomic_store_n(&config->closed, !n->open || n->obstacle, __ATOMIC_SEQ_CST);
 }
 
@@ -331,8 +313,6 @@ void lb_nat_service_open_path(struct lb_service *s)
 	}
 	n->begun = true;
 	lb_nat_rules_follow(n->rules);
-	/* Backends may have other source addresses now. */
-	lb_nat_void_leases(n->nat);
 	pthread_mutex_lock(&n->lock);
 	n->open = true;
 	n->named = lb_nat_is_named(n->s->config);
@@ -340,6 +320,13 @@ void lb_nat_service_open_path(struct lb_service *s)
 	if (!n->obstacle && n->named)
 		__atomic_store_n(&lb_nat_config(n->nat)->proven, 1, __ATOMIC_RELAXED);
 	pthread_mutex_unlock(&n->lock);
+}
+
+void lb_nat_service_expect(struct lb_nat_service *n, const struct lb_rule *rule,
+			   const struct lb_rule_config *config)
+{
+	if (n)
+		lb_nat_rules_expect(n->rules, rule, config);
 }
 
 void lb_nat_service_close_path(struct lb_nat_service *n)

@@ -11,6 +11,8 @@
 #define LB_SERVICE_NAT_H
 
 struct lb_nat_service;
+struct lb_rule;
+struct lb_rule_config;
 struct lb_service;
 
 /*
@@ -26,9 +28,12 @@ void lb_nat_service_free(struct lb_nat_service **n);
  * a takeover has failed, also without a service: it sets lb_rule.nat_why. The workers must run.
  */
 void lb_nat_service_open_path(struct lb_service *s);
+/* Call it before a reload gives <rule> its <config>: the rule may have to leave the path first. */
+void lb_nat_service_expect(struct lb_nat_service *n, const struct lb_rule *rule,
+			   const struct lb_rule_config *config);
 /*
  * Closes the path: new connections go to the listeners. Those on the path go on. Call it before
- * rules change, before a drain, and before another daemon takes over.
+ * a drain, and before another daemon takes over.
  */
 void lb_nat_service_close_path(struct lb_nat_service *n);
 /* Lets go of all rules: their backends may be freed, and another daemon may use the tables. */

@@ -2,7 +2,8 @@
 /*
  * See nat_rules.h. The main thread changes the rules, and the thread that follows health and names
  * changes their backends (nat_on_backends). <lock> makes them take turns with each other and with
- * the thread that renews the sources. It is taken after the locks of balance/select.
+ * the thread that renews the sources. It is taken after the locks of balance/select. The path is
+ * open meanwhile, so only what has changed is written.
  *
  * A rule's configuration may change while another thread is here, so struct nat_rule has copies of
  * what that thread needs.
@@ -16,9 +17,7 @@
 #include <sys/param.h>
 
 #include "backend/source.h"
-#include "balance/maglev.h"
 #include "balance/method.h"
-#include "balance/round_robin.h"
 #include "balance/select.h"
 #include "base/cleanup.h"
 #include "base/clock.h"
@@ -29,27 +28,35 @@
 #include "limits/acl.h"
 #include "limits/nat_rate.h"
 #include "service/internal.h"
+#include "service/nat_limits.h"
 #include "session/nat_flows.h"
 #include "worker.h"
 
-/* Picks of a rule: more would cost more memory than they are worth. */
-#define PICKS_MAX (1u << 24)
+/* Backends whose routes are looked up again in one round, when no change of routes is known. */
+#define RENEW_MAX 2048u
+
+/* A backend's entry in the kernel's table. */
+struct nat_held {
+	struct lb_backend *backend; /* with a reference; NULL: the backend has no entry */
+	uint32_t index;
+	struct lb_sources *sources; /* what the entry's sources were made from */
+};
 
 /* A rule on the path. */
 struct nat_rule {
 	struct lb_select_observer observer;
 	struct lb_nat_rules *n;
-	struct lb_rule *rule; /* NULL: the place is free */
-	enum lb_why why;      /* what keeps this rule's SYNs with its listeners all the same */
-	struct lb_addr listen;
-	uint8_t method; /* enum lb_nat_method */
-	/* The entries of lb_nat_backends that the rule has, and a reference to their backends. */
-	struct nat_held {
-		struct lb_backend *backend;
-		uint32_t index;
-		bool wanted;
-	} * held;
-	size_t held_count;
+	struct lb_rule *rule;    /* NULL: the place is free */
+	enum lb_nat_limit limit; /* keeps its SYNs with the listeners; LB_NAT_LIMIT_MAX_: none */
+	struct lb_addr *addresses;
+	size_t addresses_count;
+	struct nat_held *held; /* in the order of the rule's backends */
+	uint32_t held_count;
+};
+
+/* A position among the backends of all rules. */
+struct nat_position {
+	uint32_t rule, held;
 };
 
 struct lb_nat_rules {
@@ -57,6 +64,8 @@ struct lb_nat_rules {
 	pthread_mutex_t lock;
 	enum lb_why why;                       /* what keeps all SYNs with the listeners */
 	size_t count;                          /* places of <all> that were ever looked at */
+	struct nat_position renew;             /* whose sources are renewed next */
+	uint32_t limited[LB_NAT_LIMIT_MAX_];   /* number of rules by nat_rule.limit */
 	struct nat_rule all[LB_NAT_RULES_MAX]; /* by lb_rule.index */
 };
 
@@ -104,14 +113,17 @@ static void nat_set_why(struct lb_rule *rule, enum lb_why why)
 	__atomic_store_n(&rule->nat_why, why, __ATOMIC_RELAXED);
 }
 
+static void nat_explain_rule(struct lb_rule *rule, enum lb_why why)
+{
+	enum lb_why own = rule->config ? lb_nat_rule_why(lb_rule_whole(rule)->config) : why;
+
+	nat_set_why(rule, own ? own : why);
+}
+
 void lb_nat_rules_explain(struct lb_service *s, enum lb_why why)
 {
-	for (size_t i = 0; i < s->rules_count; i++) {
-		struct lb_rule *rule = &s->rules[i];
-		enum lb_why own = rule->config ? lb_nat_rule_why(lb_rule_whole(rule)->config) : why;
-
-		nat_set_why(rule, own ? own : why);
-	}
+	for (size_t i = 0; i < s->rules_count; i++)
+		nat_explain_rule(&s->rules[i], why);
 }
 
 struct lb_graft_config lb_nat_split_ports(const struct lb_graft_config *graft,
@@ -193,33 +205,123 @@ static int nat_compare_sources(const void *one, const void *other)
 	return (*a > *b) - (*a < *b);
 }
 
-static void nat_fill_sources(const struct lb_nat_rules *n, const struct lb_backend *b,
-			     uint32_t index)
+/* How packets to a backend leave this host. */
+struct nat_sources {
+	struct lb_nat_source all[LB_NAT_SOURCES_MAX];
+	uint32_t count;
+	uint32_t obstacle, local; /* see lb_nat_lease */
+};
+
+/* Asks the kernel for the routes. Needs no lock. */
+static void nat_find_sources(const struct lb_nat_rules *n, const struct nat_held *h,
+			     struct nat_sources *ret)
 {
-	struct lb_sources *sources = __atomic_load_n(&b->sources, __ATOMIC_ACQUIRE);
-	struct lb_nat_backend *entry = lb_nat_backend(n->s->nat, index);
-	struct lb_nat_lease *lease = lb_nat_lease(n->s->nat, index);
-	uint32_t count, obstacle = LB_NAT_COUNT_UP_ROUTE;
 	struct lb_source *own[LB_SOURCES_MAX];
-	bool local = false;
+	uint32_t count;
 
 	/* An address may have come or gone a moment ago, and the next look is seconds away. */
-	lb_sources_look_again(sources);
-	count = lb_sources_list(sources, own);
+	lb_sources_look_again(h->sources);
+	count = lb_sources_list(h->sources, own);
 	/* The list begins with another one each time. Claims need the same order. */
 	qsort((void *)own, count, sizeof(struct lb_source *), nat_compare_sources);
-	count = MIN(count, LB_NAT_SOURCES_MAX);
-	for (uint32_t i = 0; i < count; i++) {
+	*ret = (struct nat_sources){.count = MIN(count, LB_NAT_SOURCES_MAX),
+				    .obstacle = LB_NAT_COUNT_UP_ROUTE};
+	for (uint32_t i = 0; i < ret->count; i++) {
 		uint32_t its;
-		const struct lb_nat_source source = nat_source_of(n, b, &own[i]->own, &its);
 
-		nat_set_source(&entry->source[i], &source);
-		obstacle = obstacle ? its : 0;
-		local |= !its && !source.ifindex;
+		ret->all[i] = nat_source_of(n, h->backend, &own[i]->own, &its);
+		ret->obstacle = ret->obstacle ? its : 0;
+		ret->local |= !its && !ret->all[i].ifindex;
 	}
-	__atomic_store_n(&lease->obstacle, obstacle, __ATOMIC_SEQ_CST);
-	__atomic_store_n(&lease->local, local, __ATOMIC_SEQ_CST);
-	__atomic_store_n(&entry->source_count, count, __ATOMIC_SEQ_CST);
+}
+
+static void nat_set_sources(struct lb_nat *nat, uint32_t index, const struct nat_sources *sources)
+{
+	struct lb_nat_backend *entry = lb_nat_backend(nat, index);
+	struct lb_nat_lease *lease = lb_nat_lease(nat, index);
+
+	for (uint32_t i = 0; i < sources->count; i++)
+		nat_set_source(&entry->source[i], &sources->all[i]);
+	__atomic_store_n(&lease->obstacle, sources->obstacle, __ATOMIC_SEQ_CST);
+	__atomic_store_n(&lease->local, sources->local, __ATOMIC_SEQ_CST);
+	__atomic_store_n(&entry->source_count, sources->count, __ATOMIC_SEQ_CST);
+}
+
+/* The lease and the claims of a backend hold only for the sources that they were made with. */
+static void nat_end_lease(struct lb_nat_lease *lease)
+{
+	for (uint32_t i = 0; i < LB_NAT_SOURCES_MAX; i++)
+		__atomic_store_n(&lease->reached_ns[i], 0, __ATOMIC_RELAXED);
+	__atomic_store_n(&lease->granted_ns, 0, __ATOMIC_SEQ_CST);
+	__atomic_store_n(&lease->claimed_ns, 0, __ATOMIC_SEQ_CST);
+}
+
+/* Writes the sources of a backend that is new, or that a reload has given other ones. */
+static void nat_follow_sources(const struct lb_nat_rules *n, struct nat_held *h)
+{
+	struct lb_sources *now = __atomic_load_n(&h->backend->sources, __ATOMIC_ACQUIRE);
+	struct lb_nat_lease *lease = lb_nat_lease(n->s->nat, h->index);
+	struct nat_sources found;
+
+	if (h->sources == now)
+		return;
+	h->sources = now;
+	nat_find_sources(n, h, &found);
+	nat_end_lease(lease);
+	nat_set_sources(n->s->nat, h->index, &found);
+	/* A worker may have earned the lease with the old sources meanwhile. */
+	nat_end_lease(lease);
+}
+
+/* Gives the backends of <view> that have none an entry, in r->held. Returns 0 or -errno. */
+static int nat_hold_backends(struct nat_rule *r, const struct lb_select_view *view)
+{
+	struct lb_nat *nat = r->n->s->nat;
+	uint32_t backups = 0;
+
+	for (uint32_t i = 0; i < r->held_count; i++) {
+		struct lb_backend *b = view->set->backends[i];
+		struct nat_held *h = &r->held[i];
+
+		if (!h->backend) {
+			int err =
+				lb_nat_flows_add_backend(r->n->s->nat_flows, r->rule, b, &h->index);
+
+			if (err)
+				return err;
+			h->backend = lb_pool_hold(b);
+		}
+		backups += b->backup;
+		lb_nat_backend(nat, h->index)->weight = MAX(view->weights[i], 1);
+		nat_follow_sources(r->n, h);
+	}
+	lb_nat_rule(nat, r->rule->index)->backups = backups;
+	return 0;
+}
+
+/* Gives up the <count> entries of <held>, which the program must not pick any more. */
+static void nat_let_go(const struct lb_nat_rules *n, struct nat_held *held, uint32_t count)
+{
+	for (uint32_t i = 0; i < count; i++) {
+		if (!held[i].backend)
+			continue;
+		lb_nat_flows_remove_backend(n->s->nat_flows, held[i].index);
+		lb_pool_put(&held[i].backend);
+	}
+	free(held);
+}
+
+/* Moves the entries of backends that are still in <set> from r->held to their places in <to>. */
+static void nat_move_held(struct nat_rule *r, const struct lb_balance_set *set, struct nat_held *to)
+{
+	for (uint32_t i = 0; i < r->held_count; i++) {
+		const struct lb_backend *b = r->held[i].backend;
+
+		if (!b || !lb_balance_set_has(set, b))
+			continue;
+		to[b->index] = r->held[i];
+		r->held[i].backend = NULL;
+	}
 }
 
 /* --- picks ------------------------------------------------------------------------------------ */
@@ -231,147 +333,81 @@ static const uint8_t nat_methods[LB_BALANCE_MAX_] = {
 	[LB_BALANCE_SOURCE_HASH] = LB_NAT_BY_CLIENT,
 };
 
-/* Each backend in service once, as an index of the set. */
-static int nat_list_backends(const struct lb_balance_set *set, const uint32_t *weights,
-			     uint32_t **ret, uint32_t *count)
+/*
+ * Gives the program the daemon's own table, so that both select alike. Returns 0 or -errno; -E2BIG:
+ * LB_NAT_LOAD_MAX.
+ */
+static int nat_set_picks(const struct nat_rule *r, const struct lb_select_view *view)
 {
-	uint32_t *picks = calloc(set->count + 1, sizeof(*picks)), n = 0;
-
-	if (!picks)
-		return -ENOMEM;
-	for (uint32_t i = 0; i < set->count; i++)
-		if (weights[i])
-			picks[n++] = i;
-	*ret = picks;
-	*count = n;
-	return n > LB_NAT_LOAD_MAX ? -E2BIG : 0;
-}
-
-/* The picks as the methods of balance/ make them, as indexes of the set. */
-static int nat_build_picks(const struct lb_balance_set *set, const uint32_t *weights,
-			   bool by_source, uint32_t **ret, uint32_t *count)
-{
-	LB_AUTO(lb_select_round_robin_free) struct lb_round_robin *turns = NULL;
-	LB_AUTO(lb_select_maglev_free) struct lb_maglev *hashes = NULL;
-	LB_AUTO_FREE uint64_t *places = calloc(set->count + 1, sizeof(*places));
-	uint32_t slots, *picks;
-	int err;
-
-	if (!places)
-		return -ENOMEM;
-	for (uint32_t i = 0; i < set->count; i++)
-		places[i] = set->backends[i]->place;
-	err = by_source ? lb_select_maglev_new(&hashes, places, weights, set->count)
-			: lb_select_round_robin_new(&turns, weights, set->count);
-	if (err)
-		return err;
-	slots = by_source ? lb_select_maglev_slots(hashes) : lb_select_round_robin_cycle(turns);
-	if (slots > PICKS_MAX)
-		return -E2BIG;
-	picks = calloc(slots + 1, sizeof(*picks));
-	if (!picks)
-		return -ENOMEM;
-	for (uint32_t i = 0; i < slots; i++)
-		picks[i] = by_source ? lb_select_maglev_pick(hashes, i)
-				     : lb_select_round_robin_pick(turns, i);
-	/* Without a backend in service, every pick is LB_SELECT_NONE. */
-	*count = slots && picks[0] != LB_SELECT_NONE ? slots : 0;
-	*ret = picks;
-	return 0;
-}
-
-/* Returns the entry of <b> in the kernel's table, which is made if there is none; NULL: no room. */
-static struct nat_held *nat_hold(struct nat_rule *r, struct lb_backend *b)
-{
-	struct nat_held *grown;
-	uint32_t index;
-
-	for (size_t i = 0; i < r->held_count; i++)
-		if (r->held[i].backend == b)
-			return &r->held[i];
-	grown = realloc(r->held, (r->held_count + 1) * sizeof(*r->held));
-	if (!grown)
-		return NULL;
-	r->held = grown;
-	if (lb_nat_flows_add_backend(r->n->s->nat_flows, r->rule, b, &index))
-		return NULL;
-	r->held[r->held_count] = (struct nat_held){.backend = lb_pool_hold(b), .index = index};
-	return &r->held[r->held_count++];
-}
-
-/* Lets go of the backends that are no longer <wanted>. */
-static void nat_let_go(struct nat_rule *r)
-{
-	size_t kept = 0;
-
-	for (size_t i = 0; i < r->held_count; i++) {
-		if (r->held[i].wanted) {
-			r->held[kept++] = r->held[i];
-			continue;
-		}
-		lb_nat_flows_remove_backend(r->n->s->nat_flows, r->held[i].index);
-		lb_pool_put(&r->held[i].backend);
-	}
-	r->held_count = kept;
-}
-
-static int nat_set_backends(struct nat_rule *r, const struct lb_balance_set *set,
-			    const uint32_t *weights)
-{
-	LB_AUTO_FREE uint32_t *indexes = calloc(set->count + 1, sizeof(*indexes));
-	LB_AUTO_FREE uint32_t *picks = NULL;
+	LB_AUTO_FREE uint32_t *picks =
+		calloc(MAX(view->picks_count, r->held_count) + 1, sizeof(*picks));
+	uint8_t method = nat_methods[view->balance];
 	struct lb_nat *nat = r->n->s->nat;
-	uint32_t count = 0, backups = 0;
-	int err = indexes ? 0 : -ENOMEM;
+	uint32_t count = view->picks_count;
 
-	for (size_t i = 0; i < r->held_count; i++)
-		r->held[i].wanted = false;
-	for (uint32_t i = 0; i < set->count && !err; i++) {
-		struct nat_held *h = nat_hold(r, set->backends[i]);
-
-		if (!h) {
-			err = -ENOSPC;
-			break;
-		}
-		h->wanted = true;
-		backups += set->backends[i]->backup;
-		indexes[i] = h->index;
-		lb_nat_backend(nat, h->index)->weight = weights[i] ? weights[i] : 1;
-		nat_fill_sources(r->n, set->backends[i], h->index);
-	}
-	if (!err && r->method == LB_NAT_BY_LOAD)
-		err = nat_list_backends(set, weights, &picks, &count);
-	else if (!err)
-		err = nat_build_picks(set, weights, r->method == LB_NAT_BY_CLIENT, &picks, &count);
-	for (uint32_t i = 0; i < count && !err; i++)
-		picks[i] = indexes[picks[i]];
-	if (!err && r->method == LB_NAT_BY_TWO)
+	if (!picks)
+		return -ENOMEM;
+	for (uint32_t i = 0; i < count; i++)
+		picks[i] = r->held[view->picks[i]].index;
+	for (uint32_t i = 0; !view->picks && i < r->held_count; i++)
+		if (view->weights[i])
+			picks[count++] = r->held[i].index;
+	if (method == LB_NAT_BY_LOAD && count > LB_NAT_LOAD_MAX)
+		return -E2BIG;
+	if (method == LB_NAT_BY_TWO)
 		lb_nat_group_picks(nat, picks, count);
-	__atomic_store_n(&lb_nat_rule(nat, r->rule->index)->method, r->method, __ATOMIC_RELAXED);
-	lb_nat_rule(nat, r->rule->index)->backups = backups;
-	return err ? err : lb_nat_set_picks(nat, r->rule->index, picks, count);
+	__atomic_store_n(&lb_nat_rule(nat, r->rule->index)->method, method, __ATOMIC_RELAXED);
+	return lb_nat_set_picks(nat, r->rule->index, picks, count);
 }
 
-/* The caller holds the lock. */
+/* The caller of the next two functions holds the lock. */
+
 static void nat_tell_why(const struct nat_rule *r)
 {
-	nat_set_why(r->rule, r->why ? r->why : r->n->why);
+	nat_set_why(r->rule, r->limit == LB_NAT_LIMIT_MAX_ ? r->n->why : LB_WHY_BACKENDS);
 }
 
-static void nat_on_backends(struct lb_select_observer *o, const struct lb_balance_set *set,
-			    const uint32_t *weights)
+static void nat_set_limit(struct nat_rule *r, enum lb_nat_limit limit)
+{
+	struct lb_nat_rules *n = r->n;
+
+	if (limit != LB_NAT_LIMIT_MAX_)
+		lb_nat_limit_note(n->s, limit, ++n->limited[limit]);
+	if (r->limit != LB_NAT_LIMIT_MAX_)
+		lb_nat_limit_note(n->s, r->limit, --n->limited[r->limit]);
+	r->limit = limit;
+}
+
+static enum lb_nat_limit nat_limit_of(int err)
+{
+	if (!err)
+		return LB_NAT_LIMIT_MAX_;
+	return err == -E2BIG ? LB_NAT_LIMIT_LEAST : LB_NAT_LIMIT_BACKENDS;
+}
+
+static void nat_on_backends(struct lb_select_observer *o, const struct lb_select_view *view)
 {
 	struct nat_rule *r = lb_container_of(o, struct nat_rule, observer);
+	struct nat_held *held = calloc(view->set->count + 1, sizeof(*held)), *old;
+	uint32_t old_count;
 	int err;
 
 	pthread_mutex_lock(&r->n->lock);
-	err = nat_set_backends(r, set, weights);
+	if (held)
+		nat_move_held(r, view->set, held);
+	old = r->held;
+	old_count = r->held_count;
+	r->held = held;
+	r->held_count = held ? view->set->count : 0;
+	err = held ? nat_hold_backends(r, view) : -ENOMEM;
+	if (!err)
+		err = nat_set_picks(r, view);
 	/* Without picks, the rule's connections go to its listener. */
 	if (err)
 		(void)lb_nat_set_picks(r->n->s->nat, r->rule->index, NULL, 0);
-	r->why = err ? LB_WHY_BACKENDS : LB_WHY_NONE;
+	nat_set_limit(r, nat_limit_of(err));
 	nat_tell_why(r);
-	nat_let_go(r);
+	nat_let_go(r->n, old, old_count);
 	pthread_mutex_unlock(&r->n->lock);
 }
 
@@ -413,32 +449,46 @@ static void nat_leave_rate(struct lb_rule *rule)
 	lb_nat_rate_leave(nat, rule->index);
 }
 
-static void nat_add_rule(struct lb_nat_rules *n, struct lb_rule *rule)
+/* Returns 0 or -ENOMEM. */
+static int nat_copy_addresses(struct nat_rule *r, const struct lb_rule_config *c)
+{
+	struct lb_addr *copy = realloc(r->addresses, c->addresses_count * sizeof(*copy));
+
+	if (!copy)
+		return -ENOMEM;
+	r->addresses = memcpy(copy, c->addresses, c->addresses_count * sizeof(*copy));
+	r->addresses_count = c->addresses_count;
+	return 0;
+}
+
+/* Puts <rule> on the path, or follows its new configuration. Returns 0 or -errno. */
+static int nat_follow_rule(struct lb_nat_rules *n, struct lb_rule *rule)
 {
 	struct nat_rule *r = &n->all[rule->index];
 	struct lb_nat_rule *entry = lb_nat_rule(n->s->nat, rule->index);
 	const struct lb_rule_config *c = rule->config;
+	bool is_new = !r->rule;
 	int err = nat_set_lists(n, rule);
 
-	if (err) {
-		lb_warn("rule %s: the kernel does not take its access lists for nat: %s", c->name,
-			strerror(-err));
-		nat_set_why(rule, LB_WHY_LOAD);
-		return;
-	}
+	if (err)
+		return err;
 	entry->name_hash = lb_hash_name(c->name);
 	nat_enter_rate(n, rule);
 	entry->tries = (uint8_t)MIN(c->retries + 1, UINT8_MAX);
 	entry->silent_ms = (uint32_t)c->timeouts.connect_ms;
 	pthread_mutex_lock(&n->lock);
-	*r = (struct nat_rule){.observer.changed = nat_on_backends,
-			       .n = n,
-			       .rule = rule,
-			       .listen = c->listen,
-			       .method = nat_methods[c->balance]};
+	if (is_new)
+		*r = (struct nat_rule){.observer.changed = nat_on_backends,
+				       .n = n,
+				       .rule = rule,
+				       .limit = LB_NAT_LIMIT_MAX_};
+	err = nat_copy_addresses(r, c);
 	pthread_mutex_unlock(&n->lock);
-	lb_select_share_queue(rule->select, &entry->queued);
-	lb_select_observe(rule->select, &r->observer);
+	if (!err && is_new) {
+		lb_select_share_queue(rule->select, &entry->queued);
+		lb_select_observe(rule->select, &r->observer);
+	}
+	return err;
 }
 
 static void nat_remove_rule(struct lb_nat_rules *n, struct nat_rule *r)
@@ -446,21 +496,14 @@ static void nat_remove_rule(struct lb_nat_rules *n, struct nat_rule *r)
 	if (!r->rule)
 		return;
 	lb_select_observe(r->rule->select, NULL);
-	lb_select_share_queue(r->rule->select, NULL);
 	pthread_mutex_lock(&n->lock);
 	(void)lb_nat_set_picks(n->s->nat, r->rule->index, NULL, 0);
-	for (size_t i = 0; i < r->held_count; i++)
-		r->held[i].wanted = false;
-	nat_let_go(r);
-	free(r->held);
+	nat_set_limit(r, LB_NAT_LIMIT_MAX_);
+	nat_let_go(n, r->held, r->held_count);
+	free(r->addresses);
+	lb_select_share_queue(r->rule->select, NULL);
 	*r = (struct nat_rule){};
 	pthread_mutex_unlock(&n->lock);
-}
-
-static void nat_remove_rules(struct lb_nat_rules *n)
-{
-	for (size_t i = 0; i < n->count; i++)
-		nat_remove_rule(n, &n->all[i]);
 }
 
 static bool nat_belongs_here(const struct lb_nat_rules *n, size_t i)
@@ -490,46 +533,122 @@ static void nat_witness_worker(struct lb_worker *w, uint32_t index, void *arg)
 	lb_worker_visit_rules(w, nat_witness_listener, arg);
 }
 
+void lb_nat_rules_expect(struct lb_nat_rules *n, const struct lb_rule *rule,
+			 const struct lb_rule_config *config)
+{
+	struct nat_rule *r = rule->index < n->count ? &n->all[rule->index] : NULL;
+	struct lb_rule *leaves = r && lb_nat_rule_why(config) ? r->rule : NULL;
+
+	if (!leaves)
+		return;
+	nat_remove_rule(n, r);
+	nat_set_why(leaves, LB_WHY_CHANGING);
+}
+
+/* Follows the rule in place <i>, which the kernel's table has too. */
+static void nat_follow_place(struct lb_nat_rules *n, size_t i, enum lb_why why_not)
+{
+	struct lb_rule *rule = &n->s->rules[i];
+	bool belongs = nat_belongs_here(n, i);
+	int err = belongs ? nat_follow_rule(n, rule) : 0;
+
+	if (err)
+		lb_warn("rule %s: nat cannot take its access lists or addresses: %s",
+			rule->config->name, strerror(-err));
+	if (err || !belongs) {
+		nat_remove_rule(n, &n->all[i]);
+		nat_explain_rule(rule, err ? LB_WHY_LOAD : why_not);
+	}
+	if (!n->all[i].rule || !rule->rate_limit)
+		nat_leave_rate(rule);
+}
+
 /* Only the main thread changes rules, so it may read them without a lock. */
 void lb_nat_rules_follow(struct lb_nat_rules *n)
 {
-	size_t count = n->s->rules_count < LB_NAT_RULES_MAX ? n->s->rules_count : LB_NAT_RULES_MAX;
+	enum lb_why why_not =
+		lb_nat_config(n->s->nat)->port_min ? LB_WHY_CHANGING : LB_WHY_NOT_OPENED;
+	size_t count = MIN(n->s->rules_count, LB_NAT_RULES_MAX);
+	bool too_many = false;
 
-	/* The configuration of a rule that stays may have changed too. */
-	nat_remove_rules(n);
 	pthread_mutex_lock(&n->lock);
 	n->count = count;
 	pthread_mutex_unlock(&n->lock);
-	lb_nat_rules_explain(n->s, lb_nat_config(n->s->nat)->port_min ? LB_WHY_CHANGING
-								      : LB_WHY_NOT_OPENED);
 	for (size_t i = 0; i < count; i++)
-		if (nat_belongs_here(n, i))
-			nat_add_rule(n, &n->s->rules[i]);
-	for (size_t i = 0; i < count; i++)
-		if (!n->all[i].rule || !n->s->rules[i].rate_limit)
-			nat_leave_rate(&n->s->rules[i]);
+		nat_follow_place(n, i, why_not);
+	for (size_t i = count; i < n->s->rules_count; i++) {
+		bool belongs = nat_belongs_here(n, i);
+
+		nat_explain_rule(&n->s->rules[i], belongs ? LB_WHY_BACKENDS : why_not);
+		too_many |= belongs;
+	}
+	lb_nat_limit_note(n->s, LB_NAT_LIMIT_RULES, too_many);
 	lb_workers_do(n->s->workers, n->s->workers_count, nat_witness_worker, n);
 }
 
 void lb_nat_rules_leave(struct lb_nat_rules *n)
 {
-	nat_remove_rules(n);
-	for (size_t i = 0; i < n->count; i++)
+	for (size_t i = 0; i < n->count; i++) {
+		nat_remove_rule(n, &n->all[i]);
 		nat_leave_rate(&n->s->rules[i]);
+	}
 }
 
 /* --- for the thread that follows this host ---------------------------------------------------- */
 
-void lb_nat_rules_renew_sources(struct lb_nat_rules *n)
+/* Under the lock: moves <at> on to the next entry, and returns it. NULL: there is none. */
+static const struct nat_held *nat_held_from(const struct lb_nat_rules *n, struct nat_position *at)
 {
-	pthread_mutex_lock(&n->lock);
-	for (size_t i = 0; i < n->count; i++) {
-		struct nat_rule *r = &n->all[i];
+	for (; at->rule < n->count; at->rule++, at->held = 0)
+		for (; at->held < n->all[at->rule].held_count; at->held++)
+			if (n->all[at->rule].held[at->held].backend)
+				return &n->all[at->rule].held[at->held];
+	return NULL;
+}
 
-		for (size_t h = 0; h < r->held_count; h++)
-			nat_fill_sources(n, r->held[h].backend, r->held[h].index);
+/*
+ * Renews the sources of the next backend from <at> on. False: there is none. The lock is free
+ * while the kernel looks up routes, so that changes of health need not wait.
+ */
+static bool nat_renew_next(struct lb_nat_rules *n, struct nat_position *at)
+{
+	const struct nat_held *h;
+	struct nat_sources found;
+	struct nat_held copy;
+
+	pthread_mutex_lock(&n->lock);
+	h = nat_held_from(n, at);
+	copy = h ? *h : (struct nat_held){};
+	if (h)
+		lb_pool_hold(copy.backend);
+	pthread_mutex_unlock(&n->lock);
+	if (!h)
+		return false;
+	nat_find_sources(n, &copy, &found);
+	pthread_mutex_lock(&n->lock);
+	h = nat_held_from(n, at);
+	if (h && h->backend == copy.backend && h->sources == copy.sources) {
+		nat_set_sources(n->s->nat, h->index, &found);
+		at->held++;
+	} else {
+		at->held = 0; /* the rule has other backends, or another order */
 	}
 	pthread_mutex_unlock(&n->lock);
+	lb_pool_put(&copy.backend);
+	return true;
+}
+
+void lb_nat_rules_renew_sources(struct lb_nat_rules *n, bool all)
+{
+	/* Backends may change meanwhile, so even a whole round has a limit. */
+	uint32_t left = all ? 2 * LB_NAT_BACKENDS_MAX : RENEW_MAX;
+
+	if (all)
+		n->renew = (struct nat_position){};
+	while (left && nat_renew_next(n, &n->renew))
+		left--;
+	if (left)
+		n->renew = (struct nat_position){};
 }
 
 void lb_nat_rules_set_why(struct lb_nat_rules *n, enum lb_why why)
@@ -546,8 +665,8 @@ void lb_nat_rules_list(struct lb_nat_rules *n, struct lb_own_listeners *ret)
 {
 	pthread_mutex_lock(&n->lock);
 	for (size_t i = 0; i < n->count; i++)
-		if (n->all[i].rule)
-			lb_own_listeners_add(ret, &n->all[i].listen, (uint32_t)i);
+		for (size_t j = 0; j < n->all[i].addresses_count; j++)
+			lb_own_listeners_add(ret, &n->all[i].addresses[j], (uint32_t)i);
 	pthread_mutex_unlock(&n->lock);
 }
 

@@ -10,6 +10,7 @@
 #include "service/own_listeners.h"
 
 struct lb_nat_rules;
+struct lb_rule;
 struct lb_service;
 
 /* Whether any rule of <config> has `acceleration: nat`. */
@@ -36,16 +37,22 @@ int lb_nat_rules_new(struct lb_nat_rules **ret, struct lb_service *s);
 /* Does nothing for NULL inside. */
 void lb_nat_rules_free(struct lb_nat_rules **n);
 
+/* Takes <rule> off the path if <config>, which it will get, needs the daemon. Main thread. */
+void lb_nat_rules_expect(struct lb_nat_rules *n, const struct lb_rule *rule,
+			 const struct lb_rule_config *config);
 /*
  * Brings the rules in service onto the path, as they are configured now, and puts the witness at
- * their listeners. The path must be closed. Main thread.
+ * their listeners. Rules that stay on the path are not off it for a moment. Main thread.
  */
 void lb_nat_rules_follow(struct lb_nat_rules *n);
 /* Takes all rules off the path, and lets go of their backends. Main thread. */
 void lb_nat_rules_leave(struct lb_nat_rules *n);
 
-/* Finds out anew how packets to the backends leave this host. Any thread. */
-void lb_nat_rules_renew_sources(struct lb_nat_rules *n);
+/*
+ * Finds out anew how packets leave this host: to <all> backends, or to a bounded number of them in
+ * turn. One thread at a time.
+ */
+void lb_nat_rules_renew_sources(struct lb_nat_rules *n, bool all);
 /* Sets lb_rule.nat_why of the rules on the path: <why> holds for the whole host. Any thread. */
 void lb_nat_rules_set_why(struct lb_nat_rules *n, enum lb_why why);
 /* Adds the addresses where the rules on the path listen. Any thread. */

@@ -301,9 +301,10 @@ struct follower {
 	uint32_t bits; /* the backends of the last call */
 };
 
-static void follow(struct lb_select_observer *o, const struct lb_balance_set *set,
-		   const uint32_t *weights)
+static void follow(struct lb_select_observer *o, const struct lb_select_view *view)
 {
+	const struct lb_balance_set *set = view->set;
+	const uint32_t *weights = view->weights;
 	struct follower *f = lb_container_of(o, struct follower, observer);
 
 	f->bits = 0;
