@@ -14,6 +14,7 @@
 #include "base/hash.h"
 #include "base/log.h"
 #include "loop/loop.h"
+#include "service/rebalance.h"
 
 /* A slow start has SLOW_STEPS steps, but none is shorter than SLOW_STEP_MS. */
 #define SLOW_STEPS   20u
@@ -48,6 +49,7 @@ struct watched {
 	uint64_t slow_from_ms; /* when the slow start began */
 	/* failures that flows have reported, and the loop has not read */
 	struct lb_failures failures;
+	struct lb_rebalance rebalance;
 	/* the backend is not watched, for the time being or for good */
 	bool away;
 };
@@ -55,6 +57,7 @@ struct watched {
 struct lb_health_service {
 	struct lb_health_opts opts;
 	struct lb_health_checks *checks;
+	struct lb_rebalancer rebalancer;
 	/* atomic: other nodes have sent results, and a message to the loop is under way */
 	bool heard;
 };
@@ -299,15 +302,16 @@ static void health_cut_backups(const struct lb_health_opts *opts, const struct l
 
 /* --- marks ------------------------------------------------------------------------------------ */
 
-static void health_log_uneven(const struct lb_rule *rule, int err)
+static void health_mark(struct watched *w, uint8_t bit, bool on)
 {
-	if (err)
-		lb_warn("rule %s: shares are uneven: %s", rule->config->name, strerror(-err));
+	lb_select_mark_only(w->rule->select, w->backend, bit, on);
+	lb_rebalance_ask(&w->health->rebalancer, &w->rebalance);
 }
 
-static void health_mark(const struct watched *w, uint8_t bit, bool on)
+static void health_weigh(struct watched *w, uint32_t weight)
 {
-	health_log_uneven(w->rule, lb_select_mark(w->rule->select, w->backend, bit, on));
+	lb_select_weigh_only(w->rule->select, w->backend, weight);
+	lb_rebalance_ask(&w->health->rebalancer, &w->rebalance);
 }
 
 /* --- slow start ------------------------------------------------------------------------------- */
@@ -323,7 +327,7 @@ static void health_step(struct watched *w)
 		lb_timer_start(w->health->opts.loop, &w->slow,
 			       all / SLOW_STEPS < SLOW_STEP_MS ? SLOW_STEP_MS : all / SLOW_STEPS);
 	}
-	health_log_uneven(w->rule, lb_select_weigh(w->rule->select, w->backend, now ? now : 1));
+	health_weigh(w, now ? now : 1);
 }
 
 static void health_on_step(struct lb_timer *t)
@@ -338,7 +342,8 @@ void lb_health_reweigh(const struct lb_rule *rule, struct lb_backend *b)
 	if (w && w->slow.armed)
 		health_step(w);
 	else
-		health_log_uneven(rule, lb_select_weigh(rule->select, b, b->whole_weight));
+		lb_select_weigh_only(rule->select, b, b->whole_weight);
+	lb_rebalance_now(rule);
 }
 
 /* --- active ----------------------------------------------------------------------------------- */
@@ -500,6 +505,7 @@ static struct watched *health_watched_new(struct lb_health_service *h, const str
 	w->away = true;
 	lb_timer_init(&w->back, health_on_return);
 	lb_timer_init(&w->slow, health_on_step);
+	lb_rebalance_init(&w->rebalance, rule);
 	return w;
 }
 
@@ -523,8 +529,7 @@ static void health_forget(struct watched *w)
 	if (!!(w->backend->out & LB_BACKEND_DOWN) != unknown)
 		health_mark(w, LB_BACKEND_DOWN, unknown);
 	if (w->backend->weight != w->backend->whole_weight)
-		health_log_uneven(w->rule, lb_select_weigh(w->rule->select, w->backend,
-							   w->backend->whole_weight));
+		health_weigh(w, w->backend->whole_weight);
 }
 
 /* Starts the checks that the rule configures for the backend. Returns 0 or -ENOMEM. */
@@ -579,8 +584,7 @@ static void health_end_checks(struct watched *w)
 	lb_health_checks_remove(&w->check);
 	lb_timer_stop(w->health->opts.loop, &w->slow);
 	if (w->backend->weight != w->backend->whole_weight)
-		health_log_uneven(w->rule, lb_select_weigh(w->rule->select, w->backend,
-							   w->backend->whole_weight));
+		health_weigh(w, w->backend->whole_weight);
 	if (w->backend->out & LB_BACKEND_DOWN)
 		health_mark(w, LB_BACKEND_DOWN, false);
 }
@@ -656,6 +660,8 @@ void lb_health_unwatch(struct lb_backend *b)
 {
 	struct watched *w = b->watch;
 
+	if (w)
+		lb_rebalance_finish(&w->rebalance);
 	if (!w || w->away)
 		return;
 	w->away = true;
@@ -730,6 +736,7 @@ int lb_health_new(struct lb_health_service **ret, const struct lb_health_opts *o
 	if (!h)
 		return -ENOMEM;
 	h->opts = *opts;
+	lb_rebalancer_init(&h->rebalancer, opts->loop);
 	err = lb_health_checks_new(&h->checks, &checks);
 	if (err)
 		return err;
@@ -747,5 +754,6 @@ void lb_health_free(struct lb_health_service **ph)
 		return;
 	*ph = NULL;
 	lb_health_checks_free(&h->checks);
+	lb_rebalancer_fini(&h->rebalancer);
 	free(h);
 }

@@ -14,6 +14,7 @@
 #include "service/backends.h"
 #include "service/drain.h"
 #include "service/health.h"
+#include "service/rebalance.h"
 
 #define NAME_BYTES 512u
 
@@ -179,6 +180,8 @@ static void takeover_backends_read_rule(struct work *w, struct lb_rule *rule, js
 		takeover_backends_read_backend(w, rule, all[i],
 					       json_object_get(entries, all[i]->config->addr));
 	lb_pool_snapshot_free(&all, count);
+	/* The first client is to get the backend that the previous daemon would have given it. */
+	lb_rebalance_now(rule);
 }
 
 /* --- both directions -------------------------------------------------------------------------- */
