@@ -29,7 +29,7 @@
 #define VERIFIER_LOG_BYTES (1024u * 1024u)
 /* A test run needs a packet with at least an Ethernet header. */
 #define RUN_BYTES 64u
-/* The note about a client that needs longer from its SYN to the daemon is of no use any more. */
+/* When a client needs longer from its SYN to the daemon, only the reason in its note holds. */
 #define HANDED_NS 5000000000ull
 
 /* --- load ------------------------------------------------------------------------------------- */
@@ -467,13 +467,16 @@ bool lb_nat_take_handed(struct lb_nat *nat, uint32_t rule, const struct lb_addr 
 	struct lb_nat_listener key = lb_nat_listener_of(client);
 	uint64_t begun_ns = __atomic_load_n(&nat->begun_ns, __ATOMIC_RELAXED);
 
-	if (!bpf_map_lookup_and_delete_elem(bpf_map__fd(nat->skel->maps.lb_nat_handed), &key, ret))
-		return ret->rule == rule && ret->ns + HANDED_NS >= now_ns;
-	*ret = (struct lb_nat_handed){.ns = begun_ns,
-				      .rule = rule,
-				      .backend = LB_NAT_BACKENDS_MAX,
-				      .why = LB_NAT_COUNT_UP_CLOSED};
-	return begun_ns && begun_ns + HANDED_NS >= now_ns;
+	if (bpf_map_lookup_and_delete_elem(bpf_map__fd(nat->skel->maps.lb_nat_handed), &key, ret)) {
+		*ret = (struct lb_nat_handed){.backend = LB_NAT_BACKENDS_MAX,
+					      .why = LB_NAT_COUNT_UP_CLOSED};
+		return begun_ns && begun_ns + HANDED_NS >= now_ns;
+	}
+	if (ret->ns + HANDED_NS < now_ns) {
+		ret->backend = LB_NAT_BACKENDS_MAX;
+		ret->failed.count = 0;
+	}
+	return ret->rule == rule;
 }
 
 struct lb_nat_answer lb_nat_take_answer(struct lb_nat *nat, const struct lb_graft_tuple *tuple)
