@@ -1,0 +1,109 @@
+# SPDX-License-Identifier: MIT
+"""
+Mixed clients on the default path, in a network that loses 5 % of the packets, while everything
+changes: reloads, upgrades, kills, dying backends, rules and firewall rules. In the end the books
+have to be right (lbtest/soak/books.py), and nothing may be left open.
+
+    LB_SOAK_SECONDS  how long things change; every kind of change happens at least once
+    LB_SOAK_SEED     decides the clients and the changes, but not which packets are lost
+    LB_SOAK_WITHOUT  to narrow a fault down: `loss`, and methods of Operator, with commas
+"""
+import contextlib
+import json
+import os
+import time
+from collections import Counter
+
+import pytest
+
+from lbtest import lane as lanes, machine
+from lbtest.net import CLIENT, LB, Net
+from lbtest.process import run, wait_until
+from lbtest.soak.books import REASONS, Books
+from lbtest.soak.changes import Operator, loss
+from lbtest.soak.traffic import BANNED, KINDS, Traffic
+from test_nat_change import check_nothing_left
+
+SECONDS = int(os.environ.get("LB_SOAK_SECONDS", "20"))
+SEED = int(os.environ.get("LB_SOAK_SEED", "1"))
+WITHOUT = os.environ.get("LB_SOAK_WITHOUT", "").split(",")
+
+
+@pytest.fixture(scope="module")
+def net(ready_to_test):
+    own = Net("s")
+    own.ip(CLIENT, f"addr add {BANNED}/24 dev eth0")
+    yield own
+    own.close()
+
+
+@pytest.fixture
+def traffic(net):
+    with Traffic(net, SEED) as made:
+        yield made
+
+
+@pytest.fixture
+def operator(net, daemon, traffic):
+    with contextlib.closing(Operator(net, daemon, traffic, SEED)) as made:
+        lanes.skip_without(lanes.NAT, made.d)
+        yield made
+
+
+def entries(d, table):
+    return json.loads(run("bpftool", "-j", "map", "dump", "pinned", d.pin_dir / table).stdout)
+
+
+def check_nothing_is_open(net, d, first):
+    """Counts, ports, entries, sockets and descriptors are as after the start of <first>."""
+    for table in ("lb_graft_v4", "lb_graft_v6"):
+        wait_until(lambda: not entries(d, table), 20, every=0.5, what=lambda: (
+            f"{table} holds no port: {[e['formatted'] for e in entries(d, table)][:10]}"))
+    check_nothing_left(d)
+    used = [e["formatted"] for e in entries(d, "lb_grafts") if e["formatted"]["value"]["stage"]]
+    assert not used, used[:3]
+    wait_until(lambda: not net.tcp_flows(LB, "sport >= :7410 and sport <= :7412"), 5,
+               "no client has a socket")
+    d.fds, d.rss = first.fds, first.rss
+    d.check_idle(10)
+
+
+def what_is_left_open(net, d, first):
+    try:
+        check_nothing_is_open(net, d, first)
+    except AssertionError as error:
+        return [f"left open: {error}"]
+    d.held = machine.bpf_held(d.pid)
+    d.stop()
+    return []
+
+
+def tell(books):
+    print(f"\nseed {SEED}: {len(books.connections)} connections, {len(books.lines)} lines")
+    print("changes:", dict(Counter(change.what for change in books.changes)))
+    print("exceptions:", dict(sorted(books.excused.items())))
+    for name, paths in (("the eligible", books.paths(True)), ("all", books.paths(False))):
+        print(f"on nat: {paths['nat'] / paths.total():.1%} of {name}:", dict(paths.most_common()))
+
+
+def test_the_books_are_right_after_everything_has_changed(net, traffic, operator, folder):
+    with loss(net, 0 if "loss" in WITHOUT else 5):
+        traffic.start_clients()
+        operator.work(SECONDS, WITHOUT)
+        time.sleep(1)
+        operator.firewall.close()
+        traffic.stop_clients()
+    # No assertion comes before the books: they tell which connections are concerned.
+    faults = what_is_left_open(net, operator.d, operator.daemons[0])
+    books = Books(traffic.connections, operator.changes, operator.d.flows())
+    tell(books)
+    faults += books.faults
+    (folder / "faults").write_text("\n".join(faults))
+    assert not faults, "\n".join([f"{len(faults)} faults, all in {folder}/faults:", *faults[:10]])
+    good = [c for c in traffic.connections if not c.failed]
+    assert {(c.kind, c.rule) for c in good} >= {(kind, r) for kind in KINDS for r in ("v4", "v6")}
+    # The network loses one reset in twenty.
+    missed = [c.client.missed_reset or c.backend.missed_reset for c in good if c.ending in REASONS]
+    assert sum(missed) < 0.1 * len(missed), (sum(missed), len(missed))
+    paths = books.paths(eligible=True)
+    assert paths["nat"] > 0.95 * paths.total(), paths
