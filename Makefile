@@ -241,12 +241,13 @@ nth-failure: ## test the daemon while its n-th malloc, accept4 .. fails, n = 1..
 	@LB_BUILD=$(O) LB_FAULTS=all scripts/test --built --e2e -k nth_failure -- -s
 
 SOAK ?= 600
+SOAK_SEED ?= 1
 .PHONY: soak
-soak: ## test with all kinds of clients and reloads at once for ten minutes (SOAK=SECONDS)
+soak: ## two tests with all kinds of clients and changes, ten minutes each (SOAK=SECONDS)
 	@scripts/install-deps --test
 	+@$(MAKE) --no-print-directory $(if $(filter 1,$(SAN)),SAN=1) O=$(O) all tests
 	@LB_BUILD=$(O) $(if $(filter 1,$(SAN)),LB_SAN=1) LB_SOAK_SECONDS=$(SOAK) \
-		scripts/test --built --e2e -k soak -- -s
+		LB_SOAK_SEED=$(SOAK_SEED) scripts/test --built --e2e -k soak -- -s
 
 COVERAGE_FLOOR ?= 52
 .PHONY: coverage

@@ -53,6 +53,7 @@ ALONE = {
     "test_samples": ["test_limits"],
     "test_slow_clients": [],
     "test_soak": [],
+    "test_soak_nat": [],
     "test_syn_flood": [],
     "test_tls_abuse": [],
     "test_tls_programs": ["test_psql"],

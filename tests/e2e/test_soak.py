@@ -2,7 +2,7 @@
 """
 Everything that clients and operators do, at once and for a long time: no client fails, and the
 daemon leaks nothing. `make soak` runs it for ten minutes, a normal run of the tests for half a
-minute.
+minute. This soak covers all carriers and TLS; test_soak_nat.py adds failures and checks the log.
 """
 import os
 import random
