@@ -22,7 +22,7 @@ from lbtest.process import run, wait_until
 from lbtest.soak.books import REASONS, Books
 from lbtest.soak.changes import Operator, loss
 from lbtest.soak.traffic import BANNED, KINDS, Traffic
-from test_nat_change import check_nothing_left
+from test_nat_change import check_nothing_left, counted
 
 SECONDS = int(os.environ.get("LB_SOAK_SECONDS", "20"))
 SEED = int(os.environ.get("LB_SOAK_SEED", "1"))
@@ -50,18 +50,21 @@ def operator(net, daemon, traffic):
         yield made
 
 
-def entries(d, table):
-    return json.loads(run("bpftool", "-j", "map", "dump", "pinned", d.pin_dir / table).stdout)
+def entries(d, table, member=None):
+    """The entries of a pinned table; with <member> only those in which it is not 0."""
+    dump = json.loads(run("bpftool", "-j", "map", "dump", "pinned", d.pin_dir / table).stdout)
+    return [e["formatted"] for e in dump if not member or e["formatted"]["value"][member]]
 
 
 def check_nothing_is_open(net, d, first):
     """Counts, ports, entries, sockets and descriptors are as after the start of <first>."""
-    for table in ("lb_graft_v4", "lb_graft_v6"):
-        wait_until(lambda: not entries(d, table), 20, every=0.5, what=lambda: (
-            f"{table} holds no port: {[e['formatted'] for e in entries(d, table)][:10]}"))
+    def ports():
+        return entries(d, "lb_graft_v4") + entries(d, "lb_graft_v6")
+    wait_until(lambda: not ports(), 20, every=0.5,
+               what=lambda: f"no port is used: {entries(d, 'lb_grafts', 'stage')[:3] or ports()}")
+    assert not entries(d, "lb_grafts", "stage")
+    assert not entries(d, "lb_nat_sides", "live")
     check_nothing_left(d)
-    used = [e["formatted"] for e in entries(d, "lb_grafts") if e["formatted"]["value"]["stage"]]
-    assert not used, used[:3]
     wait_until(lambda: not net.tcp_flows(LB, "sport >= :7410 and sport <= :7412"), 5,
                "no client has a socket")
     d.fds, d.rss = first.fds, first.rss
@@ -87,8 +90,10 @@ def tell(books):
 
 
 def test_the_books_are_right_after_everything_has_changed(net, traffic, operator, folder):
+    traffic.start_clients()
+    # A new path is tried once a second. A lost trial would weigh too much in a short run.
+    wait_until(lambda: counted(operator.d, "established"), 10, "the path is in use", every=0.1)
     with loss(net, 0 if "loss" in WITHOUT else 5):
-        traffic.start_clients()
         operator.work(SECONDS, WITHOUT)
         time.sleep(1)
         operator.firewall.close()

@@ -295,9 +295,10 @@ class Traffic:
     async def _listen(self, listener: socket.socket, port: int) -> None:
         def accept() -> None:
             with contextlib.suppress(BlockingIOError, ConnectionAbortedError):
-                sock, peer = listener.accept()
-                sock.setblocking(False)
-                self._spawn(self.servers[port], self._serve(sock, port, peer[1]))
+                for _ in range(OPEN_MAX):
+                    sock, peer = listener.accept()
+                    sock.setblocking(False)
+                    self._spawn(self.servers[port], self._serve(sock, port, peer[1]))
         with listener:
             self.loop.add_reader(listener, accept)
             try:
