@@ -229,6 +229,13 @@ churn: ## test grafts with a million short connections that reuse few client por
 	+@$(MAKE) --no-print-directory $(if $(filter 1,$(SAN)),SAN=1) O=$(O) all tests
 	@LB_BUILD=$(O) LB_CHURN=$(CHURN) scripts/test --built --e2e -k churn -- -s
 
+HISTORIES ?= 1000000
+.PHONY: histories
+histories: ## test the programs of nat with a million random histories of flows (HISTORIES=N)
+	@scripts/install-deps --test
+	+@$(MAKE) --no-print-directory $(O)/tests/bpf/tc_nat_histories
+	@LB_HISTORIES=$(HISTORIES) $(O)/tests/bpf/tc_nat_histories
+
 .PHONY: test-all test-long
 test-all: ## run all tests (half an hour and more)
 	+@$(MAKE) --no-print-directory test TEST_ARGS="--all $(TEST_ARGS)"
