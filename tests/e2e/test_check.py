@@ -6,7 +6,7 @@ import re
 import pytest
 
 from lbtest.daemon import PROGRAM
-from lbtest.process import ROOT, run
+from lbtest.process import PATIENCE, ROOT, run
 
 GOOD = """\
 rules:
@@ -74,6 +74,52 @@ def test_a_bad_configuration_is_refused_with_place_and_reason(folder, name):
     path = folder / f"{name}.yaml"
     path.write_bytes(text if isinstance(text, bytes) else text.encode())
     assert_refused(check(path), path, word)
+
+
+def many(item, count):
+    """A list in which <item> is written <count> times, with its number for a `#`."""
+    return "[" + ",".join(item.replace("#", str(n)) for n in range(count)) + "]"
+
+
+def rules(count, keys):
+    return "rules: " + many(f"{{name: r#, listen: '127.0.0.1:1#', {keys}}}", count)
+
+
+KEYS = "{" + many("unknown_key_#: 1", 256)[1:-1] + "}"
+# Small files that cost much. {name: (a function for the text, a word of the first error)}
+COSTLY = {
+    "aliases_of_a_long_value": (lambda: f"x-a: &a {'a' * 4000000}\n" + rules(
+        1, f"backends: [a:1], deny_list: {many('*a', 200000)}"), "aliases written out"),
+    "aliases_of_a_long_key": (lambda: f"x-a: &a {{? {'a' * 4000000} : 1}}\n"
+                              f"rules: {many('*a', 4096)}", "aliases written out"),
+    "tag_directives": (lambda: "".join(f"%TAG !t{n}! x\n" for n in range(300000)) + "---\n" + GOOD,
+                       "%TAG"),
+    "unknown_keys": (lambda: f"x-a: &a {KEYS}\nrules: {many('*a', 1000)}", "unknown key"),
+    "nested_merges": (lambda: f"x-a: &a {KEYS}\nx-b: " + many(
+        "{<<: " * 25 + "*a" + "}" * 25, 900), "too large"),
+    "open_brackets": (lambda: "[" * 4000000, "levels deep"),
+    "long_lists_of_backends": (lambda: f"x-a: &a {many('host-#:80', 4096)}\n"
+                               + rules(60, "backends: *a, tls: {key: ./k}"), "needs cert"),
+    "one_backend_many_times": (lambda: f"x-a: &a {many('a:80', 4096)}\n" + rules(
+        60, "backends: *a"), "listed before"),
+    "addresses_that_share_a_port": (lambda: f"x-a: &a {many('10.0.0.1:80', 2000)}\nrules: " + many(
+        "{name: r#, backends: *a, listen: " + many("10.2.@.#:80", 64).replace("@", "#") + "}", 120),
+        "listed before"),
+    "long_access_lists": (lambda: rules(
+        1, f"backends: [a:1], tls: {{key: ./k}}, allow_list: {many('10.0.0.1', 100000)}, "
+        f"deny_list: {many('10.0.0.2', 100000)[:-1]}, 10.0.0.1]"), "needs cert"),
+}
+
+
+@pytest.mark.parametrize("name", COSTLY)
+def test_a_costly_file_is_refused_at_once(folder, name):
+    """CPU time does not depend on how busy the machine is."""
+    text, word = COSTLY[name]
+    path = folder / f"{name}.yaml"
+    path.write_text(text())
+    done = run("prlimit", f"--cpu={round(3 * PATIENCE)}", PROGRAM, "--config", path, "--check",
+               check=False, seconds=60)
+    assert_refused(done, path, word)
 
 
 def test_a_directory_is_refused(folder):

@@ -134,6 +134,7 @@ enum lb_resolve_family {
 
 /* Most name servers of a rule. */
 #define LB_RESOLVE_SERVERS_MAX 8u
+#define LB_BACKENDS_LISTED_MAX 4096u /* entries of one list `backends` */
 
 /* How host names of backends are resolved to addresses. */
 struct lb_resolve_config {

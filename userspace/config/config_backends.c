@@ -5,6 +5,7 @@
  * weights. A list must never keep two entries with the same host and port: logs, metrics and lbctl
  * could not tell them apart.
  */
+#include <stdlib.h>
 #include <string.h>
 
 #include "config/config_check.h"
@@ -13,19 +14,35 @@
 #define KEY_BYTES  96
 #define WEIGHT_MAX 256u
 
-static bool backends_is_same(const struct lb_backend_config *a, const struct lb_backend_config *b)
+static int backends_compare(const struct lb_backend_config *a, const struct lb_backend_config *b)
 {
-	return a->port == b->port && !strcmp(a->host, b->host);
+	return a->port != b->port ? a->port - b->port : strcmp(a->host, b->host);
 }
 
-/* Returns the first entry with the same backend as entry <i>; it may be <i> itself. */
-static size_t backends_find_first(const struct lb_backend_config *items, size_t i)
+/* Orders indexes of <items> by their backends, and those of one backend by themselves. */
+static int backends_compare_indexes(const void *one, const void *other, void *items)
 {
-	size_t first = 0;
+	const struct lb_backend_config *all = items;
+	const uint16_t *a = one, *b = other;
+	int order = backends_compare(&all[*a], &all[*b]);
 
-	while (!backends_is_same(&items[first], &items[i]))
-		first++;
-	return first;
+	return order ? order : *a - *b;
+}
+
+/* Sets first[i] to the first entry with the same backend as entry <i>; it may be <i> itself. */
+static void backends_find_firsts(const struct lb_backend_config *items, size_t count,
+				 uint16_t first[LB_BACKENDS_LISTED_MAX])
+{
+	uint16_t sorted[LB_BACKENDS_LISTED_MAX];
+
+	for (size_t i = 0; i < count; i++)
+		sorted[i] = (uint16_t)i;
+	qsort_r(sorted, count, sizeof(*sorted), backends_compare_indexes, (void *)items);
+	for (size_t i = 0; i < count; i++) {
+		bool again = i && !backends_compare(&items[sorted[i - 1]], &items[sorted[i]]);
+
+		first[sorted[i]] = again ? first[sorted[i - 1]] : sorted[i];
+	}
 }
 
 /* --- checks ----------------------------------------------------------------------------------- */
@@ -90,30 +107,23 @@ static void backends_check_cluster_domain(const struct lb_rule_config *rule, siz
 			      "expected a domain such as cluster.local, found \"%.48s\"", domain);
 }
 
-/* Sums the weights of the entries from <first> to <last> that name the same backend as <first>. */
-static uint32_t backends_sum_weights(const struct lb_backend_config *items, size_t first,
-				     size_t last)
-{
-	uint32_t weight = 0;
-
-	for (size_t i = first; i <= last; i++)
-		if (backends_is_same(&items[first], &items[i]))
-			weight += items[i].weight;
-	return weight;
-}
-
 static void backends_check_list(const struct lb_backend_config *items, size_t count,
 				const struct lb_yaml_node *nodes, const char *path,
 				struct lb_config_notices *notices)
 {
+	uint32_t weights[LB_BACKENDS_LISTED_MAX]; /* so far, at a backend's first entry */
+	uint16_t firsts[LB_BACKENDS_LISTED_MAX];
+
+	backends_find_firsts(items, count, firsts);
 	for (size_t i = 0; i < count; i++) {
 		const struct lb_yaml_node *at = lb_yaml_at(nodes, i);
-		size_t first = backends_find_first(items, i);
-		uint32_t weight = backends_sum_weights(items, first, i);
+		size_t first = firsts[i];
+		uint32_t weight = items[i].weight + (first == i ? 0 : weights[first]);
 		enum lb_config_severity severity = LB_CONFIG_ERROR;
 		const char *text = "it counts as one backend of weight";
 		char key[KEY_BYTES];
 
+		weights[first] = weight;
 		backends_check_service(at, path, i, notices);
 		if (first == i)
 			continue;
@@ -157,20 +167,19 @@ void lb_config_check_backends(const struct lb_rule_config *rule, size_t index,
 static void backends_merge(struct lb_backend_config *items, size_t *count,
 			   const struct lb_schema_block *block)
 {
+	uint16_t first[LB_BACKENDS_LISTED_MAX];
 	size_t kept = 0;
 
+	backends_find_firsts(items, *count, first);
 	for (size_t i = 0; i < *count; i++) {
-		size_t first;
-
-		items[kept] = items[i];
-		first = backends_find_first(items, kept);
-		if (first == kept) {
-			kept++;
+		if (first[i] == i)
 			continue;
-		}
-		items[first].weight += items[kept].weight;
-		lb_schema_free(block, &items[kept]);
+		items[first[i]].weight += items[i].weight;
+		lb_schema_free(block, &items[i]);
 	}
+	for (size_t i = 0; i < *count; i++)
+		if (first[i] == i)
+			items[kept++] = items[i];
 	*count = kept;
 }
 

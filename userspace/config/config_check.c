@@ -10,6 +10,8 @@
 #include <string.h>
 
 #define KEY_BYTES 96
+/* Most pairs of an allowed and a denied prefix that are compared for one rule. */
+#define PREFIX_PAIRS_MAX 65536u
 
 struct check {
 	const struct lb_config *config;
@@ -190,21 +192,22 @@ static bool check_denies_all_families(const struct lb_rule_config *config)
 /*
  * Reports a rule that refuses every client, because each allowed prefix is inside one denied
  * prefix. Many small denied prefixes can add up to the same effect. That is hardly a typing error,
- * so it is not searched for.
+ * so it is not searched for. Nor is it in very long lists.
  */
 static void check_access_lists(struct check *c, struct place rule)
 {
 	const struct lb_rule_config *config = &c->config->rules[rule.index];
+	bool ipv4 = check_listens_to(config, AF_INET), ipv6 = check_listens_to(config, AF_INET6);
 	size_t possible = 0;
 
 	if (!config->allow_list_count && check_denies_all_families(config))
 		check_complain(c, LB_CONFIG_WARNING, rule, NULL, "deny_list",
 			       "refuses every client");
 	for (size_t i = 0; i < config->allow_list_count; i++) {
-		if (!check_listens_to(config, config->allow_list[i].family))
+		if (!(config->allow_list[i].family == AF_INET ? ipv4 : ipv6))
 			continue;
-		possible++;
-		if (!check_is_denied(config, &config->allow_list[i]))
+		if (possible++ * config->deny_list_count > PREFIX_PAIRS_MAX ||
+		    !check_is_denied(config, &config->allow_list[i]))
 			return;
 	}
 	if (!config->allow_list_count)

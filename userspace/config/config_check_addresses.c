@@ -10,6 +10,7 @@
 #include <strings.h>
 
 #include "base/cleanup.h"
+#include "base/hash.h"
 #include "config/config_check.h"
 #include "config/config_listen.h"
 
@@ -31,10 +32,12 @@ struct check {
 	struct place {
 		struct lb_addr addr;
 		uint32_t rule;
-		uint32_t next; /* the next place with the same port, or NONE */
+		uint32_t next;       /* the next place with the same port, or NONE */
+		uint32_t next_alike; /* the same for addresses_bucket_of() */
 	} * all;
 	uint32_t count;
 	uint32_t *first;       /* [port] -> the last entered place with this port, or NONE */
+	uint32_t *first_alike; /* the same by addresses_bucket_of(), without places that collide */
 	unsigned char *visits; /* for each rule, how far the search for loops is: enum visit */
 };
 
@@ -63,6 +66,21 @@ static bool addresses_is_first_loopback(const struct lb_addr *a)
 	if (a->sa.sa_family == AF_INET)
 		return a->in4.sin_addr.s_addr == htonl(INADDR_LOOPBACK);
 	return lb_addr_is_loopback(a);
+}
+
+/*
+ * Thousands of places may share a port, and a backend reaches few of them. The bucket of a place
+ * that other addresses may reach too is its port. That of any other one is a hash.
+ */
+static uint16_t addresses_bucket_of(const struct lb_addr *a)
+{
+	uint16_t port = lb_addr_port(a);
+
+	if (lb_addr_is_any(a) || addresses_is_first_loopback(a))
+		return port;
+	if (a->sa.sa_family == AF_INET)
+		return (uint16_t)(port + lb_hash(&a->in4.sin_addr, sizeof(a->in4.sin_addr)));
+	return (uint16_t)(port + lb_hash(&a->in6.sin6_addr, sizeof(a->in6.sin6_addr)));
 }
 
 static bool addresses_reaches(const struct target *t, const struct lb_addr *listen)
@@ -106,8 +124,9 @@ static void addresses_complain_listen(struct check *c, uint32_t rule, const stru
 static void addresses_check_address(struct check *c, uint32_t rule, const struct lb_addr *listen)
 {
 	uint32_t *first = &c->first[lb_addr_port(listen)];
+	uint32_t *alike = &c->first_alike[addresses_bucket_of(listen)], i;
 
-	for (uint32_t i = *first; i != NONE; i = c->all[i].next) {
+	for (i = *first; i != NONE; i = c->all[i].next) {
 		if (!addresses_collides(listen, &c->all[i].addr))
 			continue;
 		if (c->all[i].rule == rule)
@@ -120,7 +139,9 @@ static void addresses_check_address(struct check *c, uint32_t rule, const struct
 	}
 	if (c->config->metrics_enabled && addresses_collides(listen, &c->config->metrics_addr))
 		addresses_complain_listen(c, rule, listen, "admin.metrics", "; move one of them");
-	c->all[c->count] = (struct place){*listen, rule, *first};
+	c->all[c->count] = (struct place){*listen, rule, *first, *alike};
+	if (i == NONE)
+		*alike = c->count;
 	*first = c->count++;
 }
 
@@ -159,29 +180,38 @@ static void addresses_complain_backend(struct check *c, enum lb_config_severity 
 
 static void addresses_follow_rule(struct check *c, uint32_t rule);
 
+/* Follows backend number <index>, at <target>, to the places in <bucket> that it reaches. */
+static void addresses_follow_target(struct check *c, struct origin origin, size_t index,
+				    const struct target *target, uint16_t bucket)
+{
+	for (uint32_t at = c->first_alike[bucket]; at != NONE; at = c->all[at].next_alike) {
+		uint32_t to = c->all[at].rule;
+
+		if (!addresses_reaches(target, &c->all[at].addr))
+			continue;
+		if (to == origin.rule)
+			addresses_complain_backend(c, LB_CONFIG_ERROR, origin, index,
+						   "the rule points at itself: it listens there",
+						   "");
+		else if (c->visits[to] == ON_PATH)
+			addresses_complain_backend(c, LB_CONFIG_WARNING, origin, index,
+						   "leads back, in a circle, to rule ",
+						   c->config->rules[to].name);
+		else if (c->visits[to] == NOT_SEEN)
+			addresses_follow_rule(c, to);
+	}
+}
+
 static void addresses_follow_backends(struct check *c, struct origin origin,
 				      const struct lb_backend_config *backends, size_t count)
 {
 	for (size_t i = 0; i < count; i++) {
-		struct target target = addresses_target_of(&backends[i]);
+		struct target t = addresses_target_of(&backends[i]);
+		uint16_t bucket = t.known && !t.localhost ? addresses_bucket_of(&t.addr) : t.port;
 
-		for (uint32_t at = c->first[target.port]; at != NONE; at = c->all[at].next) {
-			uint32_t to = c->all[at].rule;
-			const struct lb_rule_config *rule = &c->config->rules[to];
-
-			if (!addresses_reaches(&target, &c->all[at].addr))
-				continue;
-			if (to == origin.rule)
-				addresses_complain_backend(
-					c, LB_CONFIG_ERROR, origin, i,
-					"the rule points at itself: it listens there", "");
-			else if (c->visits[to] == ON_PATH)
-				addresses_complain_backend(c, LB_CONFIG_WARNING, origin, i,
-							   "leads back, in a circle, to rule ",
-							   rule->name);
-			else if (c->visits[to] == NOT_SEEN)
-				addresses_follow_rule(c, to);
-		}
+		addresses_follow_target(c, origin, i, &t, t.port);
+		if (bucket != t.port)
+			addresses_follow_target(c, origin, i, &t, bucket);
 	}
 }
 
@@ -205,7 +235,7 @@ static void addresses_follow_rule(struct check *c, uint32_t rule)
 int lb_config_check_addresses(const struct lb_config *config, const struct lb_yaml_node *root,
 			      struct lb_config_notices *notices)
 {
-	LB_AUTO_FREE uint32_t *first = malloc(PORTS * sizeof(*first));
+	LB_AUTO_FREE uint32_t *first = malloc(sizeof(*first) * PORTS * 2);
 	LB_AUTO_FREE struct place *all = calloc(LB_LISTEN_ALL_MAX, sizeof(*all));
 	LB_AUTO_FREE unsigned char *visits = calloc(config->rules_count + 1, 1);
 	struct check c = {
@@ -219,7 +249,8 @@ int lb_config_check_addresses(const struct lb_config *config, const struct lb_ya
 
 	if (!first || !all || !visits)
 		return -ENOMEM;
-	memset(first, 0xff, PORTS * sizeof(*first));
+	c.first_alike = first + PORTS;
+	memset(first, 0xff, sizeof(*first) * PORTS * 2);
 	for (uint32_t i = 0; i < config->rules_count; i++)
 		addresses_check_listen(&c, i);
 	for (uint32_t i = 0; i < config->rules_count; i++) {

@@ -74,7 +74,8 @@ void lb_config_notices_add(struct lb_config_notices *n, enum lb_config_severity 
 	char text[TEXT_MAX];
 	va_list ap;
 
-	if (severity == LB_CONFIG_ERROR && n->errors++ >= LB_CONFIG_ERRORS_KEPT)
+	if (severity == LB_CONFIG_ERROR ? n->errors++ >= LB_CONFIG_ERRORS_KEPT
+					: n->warnings++ >= LB_CONFIG_WARNINGS_KEPT)
 		return;
 	notice = notices_append(n);
 	if (!notice) {
@@ -146,6 +147,9 @@ void lb_config_notices_print(const struct lb_config_notices *n, const char *path
 	if (n->errors > LB_CONFIG_ERRORS_KEPT)
 		fprintf(out, "%s%s%zu more errors\n", path ? path : "", path ? ": " : "",
 			n->errors - LB_CONFIG_ERRORS_KEPT);
+	if (n->warnings > LB_CONFIG_WARNINGS_KEPT)
+		fprintf(out, "%s%s%zu more warnings\n", path ? path : "", path ? ": " : "",
+			n->warnings - LB_CONFIG_WARNINGS_KEPT);
 }
 
 void lb_config_notices_fini(struct lb_config_notices *n)

@@ -25,12 +25,14 @@ struct lb_config_notice {
 struct lb_config_notices {
 	struct lb_config_notice *items;
 	size_t count;
-	size_t errors; /* number of errors; <items> holds at most LB_CONFIG_ERRORS_KEPT of them */
+	size_t errors;   /* number of errors; <items> holds at most LB_CONFIG_ERRORS_KEPT of them */
+	size_t warnings; /* the same with LB_CONFIG_WARNINGS_KEPT */
 	bool out_of_memory; /* at least one message was lost */
 };
 
-/* Errors beyond this number are counted, but not kept: nobody reads the thousandth. */
-#define LB_CONFIG_ERRORS_KEPT 50
+/* Messages beyond these numbers are counted, but not kept. */
+#define LB_CONFIG_ERRORS_KEPT   50
+#define LB_CONFIG_WARNINGS_KEPT 1000
 
 /*
  * Adds a message. Copies <key> (may be NULL) and the text; control characters become '?'. When

@@ -88,9 +88,10 @@ static const struct lb_schema_key backend_keys[] = {
 };
 static const struct lb_schema_block backend_block = {KEYS(backend_keys), .shorthand = "addr"};
 
-#define BACKENDS(s)                                                   \
-	"backends", .type = LB_SCHEMA_BLOCK, .block = &backend_block, \
-		    LIST(s, backends, struct lb_backend_config), ITEMS(1, 4096), REQUIRED
+#define BACKENDS(s)                                                                                \
+	"backends", .type = LB_SCHEMA_BLOCK, .block = &backend_block,                              \
+		    LIST(s, backends, struct lb_backend_config), ITEMS(1, LB_BACKENDS_LISTED_MAX), \
+		    REQUIRED
 
 static const struct lb_schema_key resolve_keys[] = {
 	{"server", .type = LB_SCHEMA_DNS, LIST(lb_resolve_config, server, struct lb_addr),

@@ -106,13 +106,15 @@ static void read_complain_found(struct reader *r, const struct lb_yaml_node *nod
 static void read_complain_unknown(struct reader *r, const struct lb_schema_block *block,
 				  const struct lb_yaml_node *key)
 {
-	const char *nearest = lb_schema_nearest(block, key->text);
+	/* The search for a hint is slow, so it is left out for errors that are only counted. */
+	bool shown = r->notices->errors < LB_CONFIG_ERRORS_KEPT;
+	const char *nearest = shown ? lb_schema_nearest(block, key->text) : NULL;
 	char name[EXCERPT_BYTES], home[PATH_BYTES];
 	size_t used;
 
 	read_excerpt(key->text, name);
 	used = read_enter_key(r, name);
-	if (lb_schema_locate(key->text, home, sizeof(home)))
+	if (shown && lb_schema_locate(key->text, home, sizeof(home)))
 		complain(r, LB_CONFIG_ERROR, key, "unknown key here; it belongs %s%s",
 			 home[0] ? "in " : "at the top level", home);
 	else if (nearest)

@@ -15,6 +15,9 @@
 #include "base/blank.h"
 #include "base/cleanup.h"
 
+/* libyaml compares each %TAG directive with all before it, and reports none until the last. */
+#define TAG_DIRECTIVES_MAX 256u
+
 struct anchor {
 	char *name;
 	struct lb_yaml_node *node;
@@ -25,7 +28,8 @@ struct parser {
 	const char *data;
 	size_t size;
 	struct lb_yaml_node *all;
-	uint32_t total; /* number of nodes, with aliases written out */
+	uint32_t total;      /* number of nodes, with aliases written out */
+	uint32_t text_bytes; /* the same for their text */
 	struct anchor anchors[LB_YAML_ANCHORS_MAX];
 	size_t anchors_count;
 	/* A character's number and the offset of its first byte, for tree_find_char(). */
@@ -177,6 +181,16 @@ static int tree_charge(struct parser *p, yaml_mark_t mark, uint32_t weight)
 	return 0;
 }
 
+/* The same for <bytes> of text. */
+static int tree_charge_text(struct parser *p, yaml_mark_t mark, size_t bytes)
+{
+	if (bytes > LB_YAML_TEXT_MAX - p->text_bytes)
+		return fail(p, mark, "too large: more than %u bytes with aliases written out",
+			    LB_YAML_TEXT_MAX);
+	p->text_bytes += (uint32_t)bytes;
+	return 0;
+}
+
 static int tree_new_node(struct parser *p, yaml_mark_t mark, enum lb_yaml_kind kind,
 			 struct lb_yaml_node **ret)
 {
@@ -240,6 +254,8 @@ static int tree_resolve_alias(struct parser *p, const yaml_event_t *event, uint3
 		return fail(p, event->start_mark, "nested more than %u levels deep",
 			    LB_YAML_DEPTH_MAX);
 	r = tree_charge(p, event->start_mark, node->weight);
+	if (!r)
+		r = tree_charge_text(p, event->start_mark, node->text_bytes);
 	if (r)
 		return r;
 	*ret = node;
@@ -359,10 +375,13 @@ static int tree_parse_scalar(struct parser *p, const yaml_event_t *event, struct
 
 	r = tree_new_node(p, event->start_mark, LB_YAML_SCALAR, &node);
 	if (!r)
+		r = tree_charge_text(p, event->start_mark, event->data.scalar.length);
+	if (!r)
 		r = tree_set_text(node, (const char *)event->data.scalar.value,
 				  event->data.scalar.length);
 	if (r)
 		return r;
+	node->text_bytes = (uint32_t)event->data.scalar.length;
 	node->plain = event->data.scalar.style == YAML_PLAIN_SCALAR_STYLE;
 	node->escapes = event->data.scalar.style == YAML_DOUBLE_QUOTED_SCALAR_STYLE;
 	*ret = node;
@@ -395,6 +414,7 @@ static int tree_append_child(struct lb_yaml_node *node, struct lb_yaml_node *chi
 		return r;
 	node->count++;
 	node->weight += child->weight; /* cannot overflow: tree_charge() bounds the sum */
+	node->text_bytes += child->text_bytes;
 	if (node->height <= child->height)
 		node->height = child->height + 1;
 	return 0;
@@ -422,14 +442,19 @@ static int tree_parse_sequence(struct parser *p, struct lb_yaml_node *node, uint
 	}
 }
 
-/* Returns the position of <key> in the mapping, or map->count when it has no such key. */
-static size_t tree_find(const struct lb_yaml_node *map, const char *key)
+/* Returns the position of <key> among the first <count> keys, or <count> when it is not there. */
+static size_t tree_find_among(const struct lb_yaml_node *map, size_t count, const char *key)
 {
 	size_t i = 0;
 
-	while (i < map->count && strcmp(map->keys[i]->text, key) != 0)
+	while (i < count && strcmp(map->keys[i]->text, key) != 0)
 		i++;
 	return i;
+}
+
+static size_t tree_find(const struct lb_yaml_node *map, const char *key)
+{
+	return tree_find_among(map, map->count, key);
 }
 
 /* Checks invariant I2 for the next key of <node>. */
@@ -455,6 +480,7 @@ static int tree_add_pair(struct lb_yaml_node *node, struct lb_yaml_node *key,
 {
 	int r = tree_append(&node->keys, node->count, key);
 
+	node->text_bytes += key->text_bytes;
 	return r ? r : tree_append_child(node, value);
 }
 
@@ -465,6 +491,7 @@ static int tree_add_pair(struct lb_yaml_node *node, struct lb_yaml_node *key,
 static int tree_merge(struct parser *p, yaml_mark_t mark, struct lb_yaml_node *node,
 		      const struct lb_yaml_node *from)
 {
+	size_t own = node->count; /* the keys of <from> differ from each other */
 	int r = 0;
 
 	if (from->kind == LB_YAML_SCALAR)
@@ -474,7 +501,7 @@ static int tree_merge(struct parser *p, yaml_mark_t mark, struct lb_yaml_node *n
 			r = fail(p, mark, "<< takes a mapping, or a list of them");
 		else if (from->kind == LB_YAML_SEQUENCE)
 			r = tree_merge(p, mark, node, from->items[i]);
-		else if (tree_find(node, from->keys[i]->text) < node->count)
+		else if (tree_find_among(node, own, from->keys[i]->text) < own)
 			continue;
 		else if (node->count == LB_YAML_KEYS_MAX)
 			r = fail(p, mark, "more than %u keys in one mapping", LB_YAML_KEYS_MAX);
@@ -652,6 +679,18 @@ static void tree_free_nodes(struct lb_yaml_node *node)
 	}
 }
 
+static int tree_check_directives(struct parser *p)
+{
+	const char *at = p->data, *end = p->data + p->size;
+
+	for (unsigned int n = 0; (at = memmem(at, (size_t)(end - at), "%TAG", 4)); n++, at++)
+		if (n == TAG_DIRECTIVES_MAX)
+			return fail(p, tree_mark_of_offset(p, (size_t)(at - p->data)),
+				    "%%TAG more than %u times: tags are not supported",
+				    TAG_DIRECTIVES_MAX);
+	return 0;
+}
+
 static int tree_parse(struct parser *p, struct lb_yaml **ret)
 {
 	struct lb_yaml_node *root;
@@ -670,7 +709,9 @@ static int tree_parse(struct parser *p, struct lb_yaml **ret)
 		return fail(p, tree_mark_of_offset(p, (size_t)(nul - p->data)),
 			    "not text: a NUL byte");
 	yaml_parser_set_input_string(&p->yaml, (const unsigned char *)p->data, p->size);
-	r = tree_parse_stream(p, &root);
+	r = tree_check_directives(p);
+	if (!r)
+		r = tree_parse_stream(p, &root);
 	if (r)
 		return r;
 	doc = malloc(sizeof(*doc));

@@ -4,8 +4,9 @@
  * balancing.
  *
  * Invariants of a tree that was returned:
- *  I1  At most LB_YAML_DEPTH_MAX levels and LB_YAML_NODES_MAX nodes, aliases counted as if they had
- *      been written out: walking it recursively is cheap whatever the file contains.
+ *  I1  At most LB_YAML_DEPTH_MAX levels, LB_YAML_NODES_MAX nodes and LB_YAML_TEXT_MAX bytes of
+ *      text, aliases counted as if they had been written out: walking it recursively is cheap
+ *      whatever the file contains.
  *  I2  Keys are non-empty scalars, unique within their mapping, at most LB_YAML_KEYS_MAX of them.
  *  I3  No text contains a NUL; all text is valid UTF-8. Only <bytes> may hold anything.
  */
@@ -17,6 +18,7 @@
 #include <stdint.h>
 
 #define LB_YAML_BYTES_MAX   (8u * 1024 * 1024)
+#define LB_YAML_TEXT_MAX    (32u * 1024 * 1024)
 #define LB_YAML_NODES_MAX   262144u
 #define LB_YAML_DEPTH_MAX   32u
 #define LB_YAML_KEYS_MAX    256u
@@ -56,6 +58,7 @@ struct lb_yaml_node {
 
 	/* Used by yaml.c alone: size and height of the subtree with aliases written out (I1). */
 	uint32_t weight;
+	uint32_t text_bytes;
 	uint32_t height;
 };
 
