@@ -1,5 +1,6 @@
 # SPDX-License-Identifier: MIT
 """A cluster: nodes find each other, notice when one is missing, and ignore all who lack the key."""
+import contextlib
 import os
 import random
 import re
@@ -94,6 +95,23 @@ def test_nodes_come_and_go(cluster):
     wait_states(ds, all_alive(3))
     for d in ds:
         d.stop()
+
+
+@pytest.mark.parametrize("peers", [(1, 2), (0,)], ids=["each_other", "a_third_node"])
+def test_nodes_with_one_name_say_so(ready_to_test, folder, peers):
+    with contextlib.ExitStack() as stack:
+        nodes = stack.enter_context(contextlib.closing(Nodes(3)))
+        keys = {"key_file": key_file(folder, KEY1),
+                "peers": [f"{nodes.nodes[i].addr}:{PORT}" for i in peers]}
+        ds = [nodes.daemon(i, folder, name=name, **keys)
+              for i, name in enumerate(("third", "clone", "clone"))]
+        for d in ds:
+            stack.callback(d.kill)
+            d.start()
+        for own, other in (1, 2), (2, 1):
+            line = f"node at {nodes.nodes[other].addr}:{PORT} has the name of this one"
+            wait_until(lambda d=ds[own], line=line: d.count_log(line), SOON, "the log says so")
+        assert [d.count_log("has the name of this one") for d in ds] == [0, 1, 1]
 
 
 def test_a_partition_heals(cluster):

@@ -28,10 +28,11 @@ struct lb_gossip {
 	struct lb_watch watch;
 	struct lb_timer timer;
 	int fd;
-	uint64_t clock_told_ms;
+	uint64_t clock_told_ms, twin_told_ms;
 	void (*changed)(void *arg, const struct lb_member_view *m, enum lb_member_event event,
 			uint32_t alive);
 	void (*clock)(void *arg, const struct lb_addr *from, int64_t ahead_ms);
+	void (*twin)(void *arg, const struct lb_addr *addr);
 	void (*shares)(void *arg, uint64_t id, const uint8_t *bytes, size_t len);
 	void (*health)(void *arg, uint64_t id, const uint8_t *bytes, size_t len);
 	void *arg;
@@ -64,6 +65,17 @@ static struct lb_cipher_time gossip_cipher_time(void)
 static uint64_t gossip_now_us(void)
 {
 	return lb_clock_ns() / 1000;
+}
+
+/* Whether a minute has passed since *told_ms, which then becomes the present. 0: never. */
+static bool gossip_may_tell(uint64_t *told_ms)
+{
+	uint64_t now = lb_clock_ms();
+
+	if (*told_ms && now - *told_ms < MINUTE_MS)
+		return false;
+	*told_ms = now;
+	return true;
 }
 
 /* --- callbacks of the membership -------------------------------------------------------------- */
@@ -111,6 +123,14 @@ static void gossip_health_came(void *arg, uint64_t sender, const uint8_t *bytes,
 	g->health(g->arg, sender, bytes, len);
 }
 
+static void gossip_twin_seen(void *arg, const struct lb_addr *addr)
+{
+	struct lb_gossip *g = arg;
+
+	if (gossip_may_tell(&g->twin_told_ms))
+		g->twin(g->arg, addr);
+}
+
 /* --- time and the socket ---------------------------------------------------------------------- */
 
 static void gossip_plan(struct lb_gossip *g)
@@ -130,16 +150,6 @@ static void gossip_on_timer(struct lb_timer *t)
 	pthread_mutex_unlock(&g->lock);
 }
 
-static void gossip_tell_clock(struct lb_gossip *g, const struct lb_addr *from, int64_t ahead_ms)
-{
-	uint64_t now = lb_clock_ms();
-
-	if (!ahead_ms || (g->clock_told_ms && now - g->clock_told_ms < MINUTE_MS))
-		return;
-	g->clock_told_ms = now;
-	g->clock(g->arg, from, ahead_ms);
-}
-
 static void gossip_take(struct lb_gossip *g, const struct lb_addr *from, const uint8_t *bytes,
 			size_t len)
 {
@@ -150,8 +160,8 @@ static void gossip_take(struct lb_gossip *g, const struct lb_addr *from, const u
 	if (g->cipher) {
 		verdict = lb_cipher_decrypt(g->cipher, gossip_cipher_time(), bytes, len, plain,
 					    &len, &ahead_ms);
-		if (verdict == LB_CIPHER_CLOCK)
-			gossip_tell_clock(g, from, ahead_ms);
+		if (verdict == LB_CIPHER_CLOCK && ahead_ms && gossip_may_tell(&g->clock_told_ms))
+			g->clock(g->arg, from, ahead_ms);
 		if (verdict != LB_CIPHER_DECRYPTED)
 			return;
 		bytes = plain;
@@ -275,6 +285,7 @@ static int gossip_open_membership(struct lb_gossip *g, const struct lb_gossip_op
 		.changed = gossip_member_changed,
 		.shares = gossip_shares_came,
 		.health = gossip_health_came,
+		.twin = gossip_twin_seen,
 	};
 	struct lb_member_params p = {
 		.self.config_hash = opts->config_hash,
@@ -314,6 +325,7 @@ int lb_gossip_open(struct lb_gossip **ret, const struct lb_gossip_opts *opts,
 	g->loop = opts->loop;
 	g->changed = opts->changed;
 	g->clock = opts->clock;
+	g->twin = opts->twin;
 	g->shares = opts->shares;
 	g->health = opts->health;
 	g->arg = opts->arg;

@@ -36,6 +36,8 @@ struct lb_gossip_opts {
 	 * negative. Its datagrams are dropped. Called at most once a minute.
 	 */
 	void (*clock)(void *arg, const struct lb_addr *from, int64_t ahead_ms);
+	/* The node at <addr> has the name of this one. Called at most once a minute. */
+	void (*twin)(void *arg, const struct lb_addr *addr);
 	/* Node <id> has sent a message about shared limits (cluster/share). */
 	void (*shares)(void *arg, uint64_t id, const uint8_t *bytes, size_t len);
 	/* Node <id> has sent results of its health checks (cluster/opinion). */

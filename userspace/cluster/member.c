@@ -77,6 +77,13 @@ void member_event(struct lb_membership *g, const struct member *m, enum lb_membe
 	g->params.ops->changed(g->params.arg, &v, event);
 }
 
+void member_note_twin(struct lb_membership *g, const struct lb_addr *addr)
+{
+	g->counts.twins++;
+	if (g->params.ops->twin)
+		g->params.ops->twin(g->params.arg, addr);
+}
+
 /* --- time ------------------------------------------------------------------------------------- */
 
 /*
@@ -212,7 +219,9 @@ void lb_member_receive(struct lb_membership *g, uint64_t now_us, const struct lb
 		 * They have its own incarnation. Any other one is from another node with the same
 		 * name.
 		 */
-		g->counts.twins += in.head.incarnation != g->self->incarnation;
+		if (in.head.incarnation != g->self->incarnation &&
+		    !lb_addr_equal(from, &g->self->addr))
+			member_note_twin(g, from);
 		return;
 	}
 	if (in.head.target && in.head.target != g->self->id) {

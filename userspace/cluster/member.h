@@ -98,6 +98,8 @@ struct lb_member_ops {
 	 * sections are ignored.
 	 */
 	void (*health)(void *arg, uint64_t sender, const uint8_t *bytes, size_t len);
+	/* The node at <addr> has the name of this one. May be NULL. */
+	void (*twin)(void *arg, const struct lb_addr *addr);
 };
 
 struct lb_member_params {

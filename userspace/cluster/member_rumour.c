@@ -171,13 +171,16 @@ static void rumour_hear_of_self(struct lb_membership *g, const struct lb_wire_up
 	if (g->leaving)
 		return;
 	if (u->state == LB_MEMBER_ALIVE) {
+		bool rival = other_addr && u->incarnation >= self->incarnation;
+
 		/*
-		 * An earlier run of this node had another incarnation. So the same incarnation at
-		 * another address belongs to another node with the same name.
+		 * An earlier run of this node had another incarnation, and does not answer a
+		 * refutation. Any other rival is a node with the same name.
 		 */
-		g->counts.twins += u->incarnation == self->incarnation && other_addr;
-		if (u->incarnation > self->incarnation ||
-		    (u->incarnation == self->incarnation && other_addr))
+		if (rival && (u->incarnation == self->incarnation || g->outranked))
+			member_note_twin(g, &u->identity.addr);
+		g->outranked |= rival;
+		if (rival || u->incarnation > self->incarnation)
 			rumour_refute(g, u->incarnation);
 		return;
 	}

@@ -85,6 +85,7 @@ struct lb_membership {
 	struct relay relays[RELAYS_MAX];
 	uint32_t next_relay;
 	uint32_t health;
+	bool outranked; /* this node has refuted a report that it lives at another address */
 
 	struct lb_addr *peers;
 	size_t peers_count, next_peer;
@@ -106,6 +107,8 @@ void member_begin(struct lb_membership *g, struct lb_wire_out *out, enum lb_wire
 /* Fills the datagram up with news of members, and sends it. */
 void member_send(struct lb_membership *g, const struct lb_addr *to, struct lb_wire_out *out);
 void member_event(struct lb_membership *g, const struct member *m, enum lb_member_event event);
+/* Counts and reports a sign that the node at <addr> has the name of this one. */
+void member_note_twin(struct lb_membership *g, const struct lb_addr *addr);
 
 /* --- member_table.c --------------------------------------------------------------------------- */
 /* Returns the index in lb_membership.sorted of the first id that is not below <id>. */

@@ -207,6 +207,16 @@ static void cluster_on_clock(void *arg, const struct lb_addr *from, int64_t ahea
 		ahead_ms < 0 ? ", but not more than we have been running" : "");
 }
 
+static void cluster_on_twin(void *arg, const struct lb_addr *addr)
+{
+	char text[LB_ADDR_STR_MAX];
+
+	lb_warn("cluster: the node at %s has the name of this one, so the two share neither limits "
+		"nor health checks: give each its own cluster.name (default: the host name), and "
+		"restart it",
+		lb_addr_format(addr, text));
+}
+
 /* --- peers ------------------------------------------------------------------------------------ */
 
 static void cluster_add_peer(struct lb_cluster *c, const struct lb_addr *addr)
@@ -313,6 +323,7 @@ static int cluster_open_gossip(struct lb_cluster *c, const struct lb_config *con
 		.loop = c->loop,
 		.changed = cluster_on_member,
 		.clock = cluster_on_clock,
+		.twin = cluster_on_twin,
 		.shares = cluster_receive_shares,
 		.health = cluster_receive_health,
 		.arg = c,
