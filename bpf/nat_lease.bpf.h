@@ -5,6 +5,7 @@
 
 #include <lb/nat_lease.h>
 
+#include "graft_fragments.bpf.h"
 #include "nat_open.bpf.h"
 
 /* A lease is renewed in the last of so many parts of its length. */
@@ -77,6 +78,8 @@ __noinline int nat_note_socket_answer(struct __sk_buff *skb, const struct packet
 	struct position at;
 
 	if (!p || !graft_find_socket(skb, p, &at) || bpf_ntohl(p->f.th.ack_seq) != at.snd_una + 1)
+		return 0;
+	if (graft_may_be_cut(p))
 		return 0;
 	if (p->ipv6) {
 		__builtin_memcpy(key.saddr, &p->f.ip6.saddr, sizeof(key.saddr));

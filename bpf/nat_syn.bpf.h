@@ -12,6 +12,7 @@
 
 #include "graft_options.bpf.h"
 #include "nat.bpf.h"
+#include "nat_sysctls.bpf.h"
 
 #define OPT_MSS    2
 #define OPT_WSCALE 3
@@ -89,7 +90,8 @@ static __always_inline __u32 nat_mss(bool ipv6, __u32 mtu)
 
 /* What nat_change_options() is to change, and what it has found. */
 struct nat_options {
-	__u32 mss_max;
+	__u32 mss_min, mss_max;
+	__u32 refused;   /* bit k: the option of kind k is removed */
 	__u32 clock;     /* the new TSval; 0: it is shifted */
 	__u32 ts_shift;  /* added to TSval */
 	__u32 ecr_shift; /* subtracted from TSecr */
@@ -144,10 +146,12 @@ static __always_inline void nat_change_mss(struct nat_walk *w, __u32 at)
 {
 	__u32 mss = (__u32)w->opt[(at + 2) & 63] << 8 | w->opt[(at + 3) & 63];
 
-	if (mss <= w->o->mss_max)
-		return;
-	w->opt[(at + 2) & 63] = (__u8)(w->o->mss_max >> 8);
-	w->opt[(at + 3) & 63] = (__u8)w->o->mss_max;
+	if (mss < w->o->mss_min)
+		mss = w->o->mss_min;
+	if (mss > w->o->mss_max)
+		mss = w->o->mss_max;
+	w->opt[(at + 2) & 63] = (__u8)(mss >> 8);
+	w->opt[(at + 3) & 63] = (__u8)mss;
 }
 
 static long nat_step_option(__u32 n, void *ctx)
@@ -167,7 +171,12 @@ static long nat_step_option(__u32 n, void *ctx)
 	len = w->opt[(at + 1) & 63];
 	if (len < 2 || at + len > w->end)
 		return 1;
-	if (kind == OPT_MSS && len == 4) {
+	if (kind == OPT_MPTCP || kind == OPT_FAST_OPEN ||
+	    (kind < 32 && w->o->refused >> kind & 1)) {
+		for (__u32 i = 0; i < OPT_MAX; i++)
+			if (i < len)
+				w->opt[(at + i) & 63] = OPT_NOP;
+	} else if (kind == OPT_MSS && len == 4) {
 		nat_change_mss(w, at);
 	} else if (kind == OPT_WSCALE && len == 3) {
 		w->o->wscale = w->opt[(at + 2) & 63];
@@ -176,10 +185,6 @@ static long nat_step_option(__u32 n, void *ctx)
 		nat_change_timestamps(w, at);
 	} else if (kind == OPT_MD5 || kind == OPT_AO) {
 		w->o->fixed = 1;
-	} else if (kind == OPT_MPTCP || kind == OPT_FAST_OPEN) {
-		for (__u32 i = 0; i < OPT_MAX; i++)
-			if (i < len)
-				w->opt[(at + i) & 63] = OPT_NOP;
 	}
 	w->at = at + len;
 	return 0;
@@ -200,6 +205,18 @@ __noinline int nat_change_any(struct packet *p, struct nat_options *o)
 	return 0;
 }
 
+/* Follows this host's sysctls. A backend answers only what the SYN offers, so that is changed. */
+static __always_inline void nat_follow_sysctls(struct packet *p, struct nat_options *o)
+{
+	const struct lb_nat_sysctls h = nat_sysctls_of();
+	__be32 *flags = &tcp_flag_word(&p->f.th);
+
+	o->mss_min = h.mss_min;
+	o->refused = p->f.th.ack ? 0 : h.refused;
+	if (h.ecn == LB_NAT_ECN_REFUSED && !p->f.th.ack)
+		graft_change32(p, flags, *flags & ~bpf_htonl(7 << NAT_ECN_SHIFT));
+}
+
 /*
  * Changes the options of a SYN or SYN-ACK. The layout of Linux (MSS, SACK permitted, timestamps,
  * window scale, in twenty bytes) has a fast path.
@@ -209,7 +226,9 @@ static __always_inline void nat_change_options(struct packet *p, struct nat_opti
 	__be32 *word = (__be32 *)p->f.opt;
 	__u32 mss = bpf_ntohl(word[0]) & 0xffff, echo;
 
-	if (p->tcp_len != 40 || (word[0] & bpf_htonl(0xffff0000)) != bpf_htonl(0x02040000) ||
+	nat_follow_sysctls(p, o);
+	if (o->refused || mss < o->mss_min || p->tcp_len != 40 ||
+	    (word[0] & bpf_htonl(0xffff0000)) != bpf_htonl(0x02040000) ||
 	    word[1] != bpf_htonl(0x0402080a) ||
 	    (word[4] & bpf_htonl(0xffffff00)) != bpf_htonl(0x01030300)) {
 		nat_change_any(p, o);

@@ -5,7 +5,9 @@
 
 #include <lb/nat_way.h>
 
+#include "graft_fragments.bpf.h"
 #include "nat_open.bpf.h"
+#include "nat_sysctls.bpf.h"
 
 struct {
 	__uint(type, BPF_MAP_TYPE_LPM_TRIE);
@@ -159,6 +161,10 @@ __noinline int nat_find_way(struct __sk_buff *skb, struct nat_scratch *r)
 
 	if (!r)
 		return LB_NAT_COUNT_UP_ROUTE;
+	if (graft_may_be_cut(&r->p))
+		return LB_NAT_COUNT_UP_FRAGMENTS;
+	if (nat_lacks_ecn(&r->p))
+		return LB_NAT_COUNT_UP_SETTINGS;
 	nat_map_address(&r->p, true, key.addr);
 	way = bpf_map_lookup_elem(&lb_nat_ways, &key);
 	if (way && way->closed == LB_NAT_WAY_BY_LISTENER) {
@@ -180,6 +186,8 @@ __noinline int nat_find_way(struct __sk_buff *skb, struct nat_scratch *r)
 		return LB_NAT_COUNT_UP_IPSEC;
 	if (state == LB_NAT_WAY_BRIDGE)
 		return LB_NAT_COUNT_UP_BRIDGE;
+	if (state == LB_NAT_WAY_METRICS)
+		return LB_NAT_COUNT_UP_SETTINGS;
 	return state ? LB_NAT_COUNT_UP_ROUTE : 0;
 }
 

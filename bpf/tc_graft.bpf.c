@@ -34,6 +34,7 @@
 #include <lb/graft.h>
 
 #include "graft.bpf.h"
+#include "graft_fragments.bpf.h"
 #include "graft_icmp.bpf.h"
 #include "graft_options.bpf.h"
 #include "graft_rewrite.bpf.h"
@@ -419,7 +420,7 @@ int tc_graft(struct __sk_buff *skb)
 	if (stage == LB_GRAFT_PASS) {
 		leg->came_by = skb->ifindex;
 		graft_check_numbers(skb, &p, leg);
-		if (p.irregular)
+		if (p.irregular || graft_may_be_cut(&p))
 			graft_set_flag(leg, LB_GRAFT_IRREGULAR);
 		return TC_ACT_UNSPEC;
 	}
@@ -432,10 +433,8 @@ int tc_graft(struct __sk_buff *skb)
 	}
 	if (stage != LB_GRAFT_SPLIT && stage != LB_GRAFT_FULL)
 		return TC_ACT_UNSPEC;
-	if (p.irregular) {
-		graft_count(LB_GRAFT_COUNT_IRREGULAR);
-		return TC_ACT_SHOT;
-	}
+	if (p.irregular)
+		return graft_refuse_irregular(skb, &p, leg, other);
 	if (!graft_read_tcp(skb, &p, leg))
 		return TC_ACT_SHOT; /* an incomplete TCP header: no socket takes it either */
 	if (graft_is_marked(skb))

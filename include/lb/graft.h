@@ -95,7 +95,7 @@ enum {
  */
 enum {
 	LB_GRAFT_SEEN = 1 << 0,      /* a packet came by with numbers that our socket expects */
-	LB_GRAFT_IRREGULAR = 1 << 1, /* a packet had IP options or extensions, or was a fragment */
+	LB_GRAFT_IRREGULAR = 1 << 1, /* a packet had IP options or extensions, or may be cut */
 	/* The peer has closed: fin_end is valid. The program clears the flag when data follows the
 	 * FIN, because then the FIN was not the peer's. */
 	LB_GRAFT_FIN = 1 << 2,

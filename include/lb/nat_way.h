@@ -1,11 +1,12 @@
 /* SPDX-License-Identifier: MIT */
 /*
  * How the path `nat` (lb/nat.h) finds the way of answers to a new client. The daemon works out the
- * kernel's decision ahead of time, for each prefix of clients, and writes it to lb_nat_ways. Two
+ * kernel's decision ahead of time, for each prefix of clients, and writes it to lb_nat_ways. Three
  * more tables are not pinned, so each daemon has its own:
  *
  *	lb_nat_own_ways  struct lb_nat_own_prefix -> struct lb_nat_way, where listeners differ
  *	lb_nat_ifaces    ifindex -> struct lb_nat_iface
+ *	lb_nat_sysctls   struct lb_nat_sysctls, one
  */
 #ifndef LB_NAT_WAY_H
 #define LB_NAT_WAY_H
@@ -22,6 +23,7 @@ enum lb_nat_way_state {
 	LB_NAT_WAY_BRIDGE,      /* it leads over a bridge whose packets pass netfilter */
 	LB_NAT_WAY_ASK,         /* the kernel knows; <mtu> is the least that a route sets, or 0 */
 	LB_NAT_WAY_BY_LISTENER, /* lb_nat_own_ways has it */
+	LB_NAT_WAY_METRICS,     /* the route has metrics that only a socket obeys */
 };
 
 /* The key of lb_nat_own_ways. <bits> counts those of <listener> too. */
@@ -42,6 +44,19 @@ struct lb_nat_iface {
 	 */
 	__u8 symmetric;
 	__u8 pad;
+};
+
+enum lb_nat_ecn {
+	LB_NAT_ECN_ACCEPTED, /* client and backend decide */
+	LB_NAT_ECN_REFUSED,  /* the client's request is removed from its SYN */
+	LB_NAT_ECN_WANTED,   /* the listener gets a SYN without the request */
+};
+
+/* What this host's sysctls demand of every handshake. All zero: nothing. */
+struct lb_nat_sysctls {
+	__u32 refused; /* bit k: the TCP option of kind k is removed from the client's SYN */
+	__u16 mss_min; /* a lower MSS is raised to this */
+	__u16 ecn;     /* enum lb_nat_ecn */
 };
 
 #endif

@@ -424,6 +424,7 @@ static void irregular_packets_are_noted_before_and_dropped_after(void **state)
 		assert_untouched(irregular[i].name, &f);
 		assert_int_equal(g->leg[0].flags, irregular[i].ours ? LB_GRAFT_IRREGULAR : 0);
 		g->stage = LB_GRAFT_FULL;
+		g->leg[1].ack_max++; /* a fragment in the window gets an answer: tc_graft_icmp.c */
 		if (!irregular[i].ours) {
 			assert_untouched(irregular[i].name, &f);
 			continue;

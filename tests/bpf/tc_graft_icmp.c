@@ -325,6 +325,40 @@ static void a_damaged_message_stays_damaged(void **state)
 	}
 }
 
+static void the_sender_of_a_fragment_is_told_its_size(void **state)
+{
+	static const uint8_t first[] = {6, 0, 0, 1, 0, 0, 0, 9};
+
+	sandbox_required();
+	for (uint32_t i = 0; i < 4; i++) {
+		uint32_t ipv6 = i & 1, leg = i >> 1;
+		size_t ip_len = ipv6 ? IP6_LEN : IP4_LEN;
+		struct segment s = segment_of(ipv6, leg, 1300);
+		const uint8_t *ip, *icmp;
+		struct frame_bytes in;
+		struct result r;
+
+		s.frag = 0x2000;
+		s.next = 44;
+		s.between = first;
+		s.between_n = ipv6 ? sizeof(first) : 0;
+		in = build(&s);
+		pair_open(ipv6, LB_GRAFT_FULL);
+		r = run(&in);
+		ip = r.frame.b + ETH_LEN;
+		icmp = ip + ip_len;
+		assert_int_equal(r.code, TC_ACT_REDIRECT);
+		assert_int_equal(r.frame.n, ETH_LEN + 2 * ip_len + ICMP_LEN + 8);
+		assert_int_equal(get16(icmp), ipv6 ? 0x0200 : 0x0304);
+		assert_int_equal(get32(icmp + 4), in.n - ETH_LEN);
+		assert_int_equal(get32(icmp + ICMP_LEN + ip_len + 4), s.seq);
+
+		s.seq += 50001; /* beyond the window */
+		in = build(&s);
+		assert_int_equal(run(&in).code, TC_ACT_SHOT);
+	}
+}
+
 int main(void)
 {
 	const struct CMUnitTest tests[] = {
@@ -336,6 +370,7 @@ int main(void)
 		cmocka_unit_test(messages_of_any_other_kind_are_left_alone),
 		cmocka_unit_test(a_message_cut_short_anywhere_is_left_alone),
 		cmocka_unit_test(a_damaged_message_stays_damaged),
+		cmocka_unit_test(the_sender_of_a_fragment_is_told_its_size),
 	};
 
 	return cmocka_run_group_tests(tests, graft_setup, graft_teardown);

@@ -44,7 +44,7 @@ struct entry {
 	/* Routes. */
 	struct lb_nat_way way;
 	struct lb_graft_gateway gateway;
-	uint32_t mtu; /* 0: that of the interface */
+	struct lb_route_metrics metrics;
 	bool throws;  /* the kernel goes on with the next rule */
 	bool partial; /* the kernel may go on: the route is for some packets only */
 	/* IPsec policies. */
@@ -144,7 +144,7 @@ static struct lb_nat_way ways_over(const struct lb_ways *w, const struct entry *
 		return (struct lb_nat_way){.closed = i->iface.closed[ipv6]};
 	return (struct lb_nat_way){.ifindex = ifindex,
 				   .hop = ifindex && !route->gateway.family ? LB_GRAFT_HOP_PEER : 0,
-				   .mtu = route->mtu ? route->mtu : i->iface.mtu[ipv6]};
+				   .mtu = lb_lower_mtu(route->metrics.mtu, i->iface.mtu[ipv6])};
 }
 
 /* --- prefixes --------------------------------------------------------------------------------- */
@@ -235,18 +235,6 @@ struct attrs {
 	bool encapsulated;
 };
 
-static uint32_t ways_read_mtu(const struct nlattr *metrics)
-{
-	const struct nlattr *a;
-
-	mnl_attr_for_each_nested(a, metrics)
-	{
-		if (mnl_attr_get_type(a) == RTAX_MTU)
-			return mnl_attr_get_u32(a);
-	}
-	return 0;
-}
-
 static struct attrs ways_read_attrs(const struct nlmsghdr *n, struct entry *r)
 {
 	const struct rtmsg *m = mnl_nlmsg_get_payload(n);
@@ -273,7 +261,7 @@ static struct attrs ways_read_attrs(const struct nlmsghdr *n, struct entry *r)
 			attrs.ifindex = mnl_attr_get_u32(a);
 			break;
 		case RTA_METRICS:
-			r->mtu = ways_read_mtu(a);
+			r->metrics = lb_route_metrics_of(m, a);
 			break;
 		case RTA_GATEWAY:
 			r->gateway.family = m->rtm_family;
@@ -321,6 +309,8 @@ static int ways_on_route(const struct nlmsghdr *n, void *arg)
 		r.way.closed = LB_NAT_WAY_ASK;
 	else if (m->rtm_type == RTN_LOCAL || (unicast && !attrs.encapsulated))
 		r.way = ways_over(&h->ways, &r, unicast ? attrs.ifindex : 0);
+	if (r.metrics.wants_ecn && h->ways.tcp.handshake.ecn == LB_NAT_ECN_REFUSED)
+		r.metrics.needs_socket = true;
 	if (r.partial)
 		r.metric = 0;
 	if (r.way.closed || !h->rules[ipv6].by_socket)
@@ -337,8 +327,16 @@ static void ways_forget_routes(void *arg)
 	h->err = 0;
 }
 
+/* Makes <to> as strict as <from>, where the kernel may choose either route. */
+static void ways_merge_metrics(struct lb_route_metrics *to, const struct lb_route_metrics *from)
+{
+	to->mtu = lb_lower_mtu(to->mtu, from->mtu);
+	to->needs_socket |= from->needs_socket;
+}
+
 static int ways_read_routes(struct host *h)
 {
+	struct lb_route_metrics seen[2] = {};
 	LB_NETLINK_REQUEST buf[64];
 	struct nlmsghdr *n = lb_netlink_request(buf, RTM_GETROUTE, NLM_F_DUMP);
 	int r;
@@ -350,12 +348,15 @@ static int ways_read_routes(struct host *h)
 	if (!h->ways.too_many)
 		return r ? r : h->err;
 	/* A host that speaks BGP may have a million routes. Then any table may have any route. */
+	for (const struct entry *e = h->entries; e < h->entries + h->count; e++)
+		ways_merge_metrics(&seen[ways_is_ipv6(&e->prefix)], &e->metrics);
 	ways_forget_routes(h);
 	for (int ipv6 = 0; ipv6 < 2; ipv6++)
 		for (uint32_t i = LISTS; i < h->families[ipv6].tables_count; i++)
 			ways_add(h, &(struct entry){.prefix = lb_prefix_of(ipv6, NULL, 0),
 						    .table = i,
 						    .way.closed = LB_NAT_WAY_ASK,
+						    .metrics = seen[ipv6],
 						    .partial = true});
 	return h->err;
 }
@@ -373,10 +374,10 @@ static const struct entry *ways_look_up(struct table *t, const struct lb_nat_pre
 /* What the policy rules may do with answers to a prefix. */
 struct outcomes {
 	const struct entry *first;
-	uint32_t mtu;     /* the least that a route sets; 0: none does */
-	bool differ;      /* there is another way than that of <first> */
-	bool unknown;     /* a BPF program cannot find out which one counts */
-	bool by_listener; /* a rule took part that matches some listeners only */
+	struct lb_route_metrics metrics; /* the strictest of all routes */
+	bool differ;                     /* there is another way than that of <first> */
+	bool unknown;                    /* a BPF program cannot find out which one counts */
+	bool by_listener;                /* a rule took part that matches some listeners only */
 };
 
 static const struct entry ways_refusal = {.way.closed = LB_NAT_WAY_CLOSED};
@@ -387,8 +388,7 @@ static void ways_note(struct outcomes *o, const struct entry *route)
 		o->first = route;
 	o->differ |= memcmp(&o->first->way, &route->way, sizeof(route->way)) != 0 ||
 		     memcmp(&o->first->gateway, &route->gateway, sizeof(route->gateway)) != 0;
-	if (route->mtu && (!o->mtu || route->mtu < o->mtu))
-		o->mtu = route->mtu;
+	ways_merge_metrics(&o->metrics, &route->metrics);
 }
 
 /* The route that rule <i> gives to <p>; NULL: the kernel goes on with the next rule. */
@@ -498,13 +498,17 @@ static bool ways_decide(struct host *h, struct lb_way *w)
 		w->way.closed = LB_NAT_WAY_IPSEC;
 		return guarded == LB_MATCH_SOME;
 	}
+	if (o.metrics.needs_socket) {
+		w->way.closed = LB_NAT_WAY_METRICS;
+		return o.by_listener;
+	}
 	if (!o.differ && o.first->way.closed != LB_NAT_WAY_ASK) {
 		w->way = o.first->way;
 		w->gateway = o.first->gateway;
 		return false;
 	}
 	if (!o.unknown)
-		w->way = (struct lb_nat_way){.closed = LB_NAT_WAY_ASK, .mtu = o.mtu};
+		w->way = (struct lb_nat_way){.closed = LB_NAT_WAY_ASK, .mtu = o.metrics.mtu};
 	return o.differ && o.by_listener;
 }
 
@@ -612,7 +616,9 @@ int lb_ways_read(const struct lb_listeners *listeners, struct lb_ipsec *ipsec, s
 	ways_add_rules(h, true);
 	if (ipsec)
 		lb_ipsec_each(ipsec, ways_add_policy, h);
-	r = h->err ? h->err : ways_read_ifaces(&h->ways);
+	r = h->err ? h->err : lb_tcp_settings_read(&h->ways.tcp);
+	if (!r)
+		r = ways_read_ifaces(&h->ways);
 	if (!r)
 		r = ways_read_routes(h);
 	if (!r)

@@ -14,6 +14,7 @@
 #include <lb/nat_way.h>
 
 #include "kernel/ip_rules.h"
+#include "kernel/tcp_settings.h"
 
 struct lb_ipsec;
 
@@ -33,12 +34,14 @@ struct lb_ways {
 	size_t ifaces_count;
 	bool asks[2];  /* a way of IPv4, of IPv6 is LB_NAT_WAY_ASK */
 	bool too_many; /* the host has more than LB_NAT_WAYS_MAX routes */
+	struct lb_tcp_settings tcp;
 };
 
 /*
- * Reads policy rules, routes and interfaces, in the network namespace of the caller. <ipsec> may be
- * NULL. A way is closed when it encapsulates or has no Ethernet header. So are addresses that no
- * client can have. On a host with more than LB_NAT_WAYS_MAX routes, all ways ask the kernel.
+ * Reads policy rules, routes, interfaces and sysctls, in the network namespace of the caller.
+ * <ipsec> may be NULL. A way is closed when it encapsulates or has no Ethernet header. So are
+ * addresses that no client can have. On a host with more than LB_NAT_WAYS_MAX routes, all ways ask
+ * the kernel.
  *
  * Changes while the tables are being read may be missed; notifications follow them
  * (lb_netlink_watch). An IPv6 host that does not forward may avoid a gateway that has stopped

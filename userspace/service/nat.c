@@ -29,6 +29,8 @@
 
 /* Time between two looks for lost packets and shortages. */
 #define LOOK_MS 5000u
+/* Time between two looks at the sysctls. */
+#define SYSCTLS_MS 1000u
 /* Least time between two warnings about a shortage. */
 #define TELL_MS 60000u
 /* After a change of addresses or routes, others usually follow at once. */
@@ -62,7 +64,7 @@ struct lb_nat_service {
 	struct mnl_socket *routes;
 	struct lb_filter_news *filters;
 	struct lb_watch on_routes, on_filters, on_policies;
-	struct lb_timer look;
+	struct lb_timer look, sysctls;
 	pthread_t thread;
 	bool runs;
 	bool rerouted; /* routes or addresses have changed since the last look */
@@ -150,6 +152,13 @@ static const char *nat_find_obstacle(struct lb_nat_service *n, enum lb_why *why)
 	*why = LB_WHY_PORT;
 	if (n->s->nat_lacks_ports)
 		return "none of its local ports could be reserved";
+	*why = LB_WHY_TCP_SETTINGS;
+	if (n->ways.now.tcp.bars_nat) {
+		(void)snprintf(n->obstacle_text, sizeof(n->obstacle_text),
+			       "only sockets obey net.ipv4.%s (docs/hosts.md)",
+			       n->ways.now.tcp.bars_nat);
+		return n->obstacle_text;
+	}
 	*why = LB_WHY_STALLED;
 	if (nat_loses_packets(n))
 		return "forwarded packets get no answer: a filter, a firewall or another BPF "
@@ -222,6 +231,17 @@ static void nat_on_host_timer(struct lb_timer *t)
 	lb_timer_start(n->loop, t, LOOK_MS);
 }
 
+static void nat_on_sysctls_timer(struct lb_timer *t)
+{
+	struct lb_nat_service *n = lb_container_of(t, struct lb_nat_service, sysctls);
+
+	pthread_mutex_lock(&n->lock);
+	if (n->open && lb_nat_ways_are_outdated(&n->ways))
+		nat_follow_host(n);
+	pthread_mutex_unlock(&n->lock);
+	lb_timer_start(n->loop, t, SYSCTLS_MS);
+}
+
 static void nat_on_gone(void *arg, uint32_t ifindex)
 {
 }
@@ -265,6 +285,7 @@ static void *nat_run(void *arg)
 
 	pthread_setname_np(pthread_self(), "nat");
 	lb_timer_start(n->loop, &n->look, LOOK_MS);
+	lb_timer_start(n->loop, &n->sysctls, SYSCTLS_MS);
 	err = lb_loop_run(n->loop);
 	if (err)
 		lb_err("nat: the event loop failed: %s", strerror(-err));
@@ -361,6 +382,7 @@ int lb_nat_service_new(struct lb_nat_service **ret, struct lb_service *s)
 	n->on_routes.fd = n->on_filters.fd = n->on_policies.fd = -1;
 	pthread_mutex_init(&n->lock, NULL);
 	lb_timer_init(&n->look, nat_on_host_timer);
+	lb_timer_init(&n->sysctls, nat_on_sysctls_timer);
 	n->ports_seen = lb_nat_count(n->nat, LB_NAT_COUNT_UP_PORT);
 	n->flows_seen = lb_nat_count(n->nat, LB_NAT_COUNT_UP_FLOWS);
 	n->answered = lb_nat_count(n->nat, LB_NAT_COUNT_ESTABLISHED);

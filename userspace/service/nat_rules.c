@@ -25,6 +25,7 @@
 #include "base/log.h"
 #include "base/own_address.h"
 #include "kernel/nat/nat.h"
+#include "kernel/nat/ways.h"
 #include "limits/acl.h"
 #include "limits/nat_rate.h"
 #include "service/internal.h"
@@ -174,11 +175,7 @@ static struct lb_nat_source nat_source_of(const struct lb_nat_rules *n, const st
 		*obstacle = LB_NAT_COUNT_UP_IPSEC;
 	if (err)
 		return source;
-	*obstacle = 0;
-	source.ifindex = route.ifindex;
-	source.hop = route.hop;
-	source.mtu = route.mtu;
-	source.closed = 0;
+	*obstacle = lb_nat_way_to_backend(n->s->nat, &route, tuple.ipv6, &source);
 	return source;
 }
 

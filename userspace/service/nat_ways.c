@@ -132,11 +132,27 @@ int lb_nat_ways_follow(struct lb_nat_ways *w, struct lb_nat *nat, struct lb_graf
 	nat_ways_complete(&fresh, grafts);
 	nat_ways_change_ifaces(nat, &w->now, &fresh);
 	err = nat_ways_change(nat, &w->now, &fresh);
+	if (!err)
+		err = lb_nat_sysctls_put(nat, &fresh.tcp.handshake);
+	if (fresh.tcp.handshake.ecn == LB_NAT_ECN_WANTED &&
+	    w->now.tcp.handshake.ecn != LB_NAT_ECN_WANTED)
+		lb_warn("nat: clients that do not ask for ECN go through the daemon, because "
+			"net.ipv4.tcp_ecn or tcp_congestion_control asks backends for it "
+			"(docs/hosts.md)");
 	lb_ways_free(&w->now);
 	w->now = fresh;
 	nat_ways_tell_sysctl(w, false);
 	nat_ways_tell_sysctl(w, true);
 	return err;
+}
+
+bool lb_nat_ways_are_outdated(const struct lb_nat_ways *w)
+{
+	struct lb_tcp_settings now;
+
+	return !lb_tcp_settings_read(&now) &&
+	       (now.bars_nat != w->now.tcp.bars_nat ||
+		memcmp(&now.handshake, &w->now.tcp.handshake, sizeof(now.handshake)) != 0);
 }
 
 void lb_nat_ways_fini(struct lb_nat_ways *w)

@@ -1,5 +1,5 @@
 /* SPDX-License-Identifier: MIT */
-/* Keeps the tables of lb/nat_way.h in step with this host's routes and IPsec policies. */
+/* Keeps the tables of lb/nat_way.h in step with this host's routes, sysctls and IPsec policies. */
 #ifndef LB_SERVICE_NAT_WAYS_H
 #define LB_SERVICE_NAT_WAYS_H
 
@@ -21,6 +21,8 @@ struct lb_nat_ways {
  */
 int lb_nat_ways_follow(struct lb_nat_ways *w, struct lb_nat *nat, struct lb_graft_table *grafts,
 		       const struct lb_own_listeners *listeners);
+/* Whether a sysctl has changed since lb_nat_ways_follow(). No notification tells that. */
+bool lb_nat_ways_are_outdated(const struct lb_nat_ways *w);
 void lb_nat_ways_fini(struct lb_nat_ways *w);
 
 #endif

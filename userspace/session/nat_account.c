@@ -99,6 +99,8 @@ enum lb_why lb_nat_account_why(enum lb_nat_counter left)
 		[LB_NAT_COUNT_UP_IPSEC] = LB_WHY_IPSEC,
 		[LB_NAT_COUNT_UP_BRIDGE] = LB_WHY_BRIDGE,
 		[LB_NAT_COUNT_UP_CHANGED] = LB_WHY_ALTERED,
+		[LB_NAT_COUNT_UP_SETTINGS] = LB_WHY_TCP_SETTINGS,
+		[LB_NAT_COUNT_UP_FRAGMENTS] = LB_WHY_IRREGULAR,
 	};
 
 	return left < LB_NAT_COUNT_MAX_ && whys[left] ? whys[left] : LB_WHY_UNSEEN;

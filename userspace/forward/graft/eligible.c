@@ -52,10 +52,16 @@ static bool eligible_tuple_of(int fd, struct lb_graft_tuple *ret)
 	return true;
 }
 
+/* What the timestamps take from each segment. tcpi_snd_mss and tcpi_advmss are without it. */
+static uint32_t eligible_option_bytes(const struct tcp_info *info)
+{
+	return info->tcpi_options & TCPI_OPT_TIMESTAMPS ? TS_OPTION : 0;
+}
+
 /* The MSS that a leg's peer has announced, in which the timestamp option counts. */
 static uint32_t eligible_taken_by(const struct tcp_info *info)
 {
-	return info->tcpi_snd_mss + (info->tcpi_options & TCPI_OPT_TIMESTAMPS ? TS_OPTION : 0);
+	return info->tcpi_snd_mss + eligible_option_bytes(info);
 }
 
 /*
@@ -64,7 +70,7 @@ static uint32_t eligible_taken_by(const struct tcp_info *info)
  */
 static bool eligible_segments_fit(const struct tcp_info info[2], unsigned int i)
 {
-	return info[i].tcpi_advmss <= eligible_taken_by(&info[i ^ 1]);
+	return info[i].tcpi_advmss <= info[i ^ 1].tcpi_snd_mss;
 }
 
 static enum lb_why eligible_by_options(const struct tcp_info info[2])
@@ -97,6 +103,8 @@ static enum lb_why eligible_find_ways(struct lb_graft_table *table,
 
 		if (why != LB_WHY_NONE)
 			return why;
+		if (route.metrics.needs_socket)
+			return LB_WHY_TCP_SETTINGS;
 		ifindex[i] = route.ifindex;
 	}
 	return LB_WHY_NONE;
@@ -112,6 +120,8 @@ enum lb_why lb_graft_eligible(const struct lb_pair *p, struct lb_graft_ways *ret
 			return LB_WHY_NOT_ESTABLISHED;
 	if (!p->ports || !lb_ports_may_graft(p->ports, ntohs(ret->tuple[LB_LEG_BACKEND].dport)))
 		return LB_WHY_PORT;
+	if (lb_graft_sysctls_are_set(&p->env->grafts->sysctls))
+		return LB_WHY_TCP_SETTINGS;
 	why = eligible_by_options(ret->info);
 	/* It is too late for this client. The next clients are told a smaller MSS. */
 	if (why == LB_WHY_MSS && !eligible_segments_fit(ret->info, LB_LEG_CLIENT))
@@ -150,7 +160,8 @@ bool lb_graft_is_chained(struct lb_graft_table *table, const struct lb_graft_way
 /* The value of lb_graft_leg.mtu for leg <i>. */
 static uint16_t eligible_mtu_for(const struct lb_graft_ways *w, unsigned int i)
 {
-	uint32_t mtu = w->info[i].tcpi_advmss + (w->tuple[i].ipv6 ? IPV6_HEADERS : IPV4_HEADERS);
+	uint32_t mtu = w->info[i].tcpi_advmss + eligible_option_bytes(&w->info[i]) +
+		       (w->tuple[i].ipv6 ? IPV6_HEADERS : IPV4_HEADERS);
 
 	return (uint16_t)(mtu < LB_GRAFT_MTU_MAX ? mtu : LB_GRAFT_MTU_MAX);
 }

@@ -49,6 +49,7 @@ int lb_grafts_new(struct lb_grafts **ret, struct lb_graft_table *table,
 		  const struct lb_graft_config *config)
 {
 	LB_AUTO(lb_grafts_free) struct lb_grafts *g = calloc(1, sizeof(*g));
+	int err;
 
 	if (!g)
 		return -ENOMEM;
@@ -57,12 +58,15 @@ int lb_grafts_new(struct lb_grafts **ret, struct lb_graft_table *table,
 	lb_graft_trust_init(&g->trust);
 	g->table = table;
 	g->config = *config;
+	err = lb_graft_sysctls_open(&g->sysctls);
 	g->free = calloc(lb_graft_table_pairs(table) + 1, sizeof(*g->free));
 	g->owners = calloc(lb_graft_table_pairs(table) + 1, sizeof(*g->owners));
 	g->places = calloc(lb_graft_table_pairs(table) + 1, sizeof(*g->places));
 	g->told_s = calloc(lb_graft_table_pairs(table) + 1, sizeof(*g->told_s));
 	if (!g->free || !g->owners || !g->places || !g->told_s)
 		return -ENOMEM;
+	if (err)
+		return err;
 	lb_grafts_count_free(g);
 	*ret = LB_TAKE_PTR(g);
 	return 0;
@@ -89,6 +93,7 @@ void lb_grafts_free(struct lb_grafts **grafts)
 	grafts_end_lingering(*grafts);
 	for (uint32_t i = 0; i < lb_graft_table_pairs((*grafts)->table); i++)
 		lb_failed_tries_free(&(*grafts)->owners[i].failed_tries);
+	lb_graft_sysctls_close(&(*grafts)->sysctls);
 	free((*grafts)->told_s);
 	free((void *)(*grafts)->places);
 	free((*grafts)->owners);

@@ -66,12 +66,13 @@ struct lb_grafts {
 	uint32_t *free; /* stack of pair numbers, under <lock> */
 	uint32_t free_count;
 	struct lb_segments segments;
+	struct lb_graft_sysctls sysctls;
 	struct lb_graft_trust trust;
 	/* Atomic: another daemon hands out the pairs, and has the flows without a session. */
 	bool lent;
 };
 
-/* Prepares the pairs of <table>. Those that are free by their stage can be taken. 0 or -ENOMEM. */
+/* Prepares the pairs of <table>. Those that are free by their stage can be taken. 0 or -errno. */
 int lb_grafts_new(struct lb_grafts **ret, struct lb_graft_table *table,
 		  const struct lb_graft_config *config);
 /* *grafts may be NULL. */

@@ -268,7 +268,8 @@ int lb_graft_table_route(struct lb_graft_table *t, const struct lb_graft_tuple *
 	*ret = (struct lb_graft_route){.ifindex = hop.local ? 0 : hop.ifindex,
 				       .mtu = mtu,
 				       .hop = index,
-				       .table = hop.table};
+				       .table = hop.table,
+				       .metrics = hop.metrics};
 	return 0;
 }
 

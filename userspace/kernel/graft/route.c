@@ -86,6 +86,7 @@ struct found {
 	size_t hops_count; /* 0: the kernel tells only a group's number (RTA_NH_ID) */
 	struct lb_netlink_scope route;
 	uint32_t table; /* 0: there is no route, and the kernel assumes a neighbour */
+	struct lb_route_metrics metrics;
 	bool encapsulated;
 	uint8_t type; /* RTN_* */
 };
@@ -154,6 +155,8 @@ static int route_on_route(const struct nlmsghdr *n, void *arg)
 			route_read_hops(a, m->rtm_family, f);
 		if (mnl_attr_get_type(a) == RTA_TABLE)
 			f->table = mnl_attr_get_u32(a);
+		if (mnl_attr_get_type(a) == RTA_METRICS)
+			f->metrics = lb_route_metrics_of(m, a);
 		if (mnl_attr_get_type(a) == RTA_ENCAP)
 			f->encapsulated = true;
 	}
@@ -273,6 +276,7 @@ int lb_graft_route_get(struct mnl_socket *s, const struct lb_graft_tuple *tuple,
 	hop.local = ours.type == RTN_LOCAL;
 	hop.ifindex = ours.hops[0].ifindex;
 	hop.table = ours.table;
+	hop.metrics = ours.metrics;
 	if (!hop.local) {
 		/*
 		 * When the tables differ, a policy rule matches something that the packets of a

@@ -28,6 +28,7 @@ struct lb_graft_hop {
 	struct lb_graft_gateway others[LB_GRAFT_ROUTE_GATEWAYS_MAX]; /* all gateways of the route */
 	size_t others_count;
 	struct lb_netlink_scope route; /* the prefix of peers that the route is for */
+	struct lb_route_metrics metrics;
 };
 /* Opens a socket for lb_graft_route_get(). 0 or -errno. */
 int lb_graft_route_open(struct mnl_socket **ret);

@@ -19,6 +19,7 @@
 
 #include "kernel/kernel.h"
 #include "kernel/netlink.h"
+#include "kernel/tcp_settings.h"
 
 struct lb_graft_table;
 struct lb_ipsec;
@@ -165,6 +166,7 @@ struct lb_graft_route {
 	uint32_t mtu;     /* the MTU of that interface */
 	uint32_t hop;     /* next hop, for LB_GRAFT_HOP_MASK; 0: the kernel finds it by itself */
 	uint32_t table;   /* the routing table that has the route */
+	struct lb_route_metrics metrics;
 };
 /*
  * Finds the route of our packets from <tuple>'s daddr to its saddr, as the kernel sees it now. 0

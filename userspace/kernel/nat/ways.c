@@ -48,3 +48,28 @@ void lb_nat_iface_remove(struct lb_nat *nat, uint32_t ifindex)
 {
 	bpf_map_delete_elem(bpf_map__fd(nat->skel->maps.lb_nat_ifaces), &ifindex);
 }
+
+int lb_nat_sysctls_put(struct lb_nat *nat, const struct lb_nat_sysctls *h)
+{
+	const uint32_t zero = 0;
+
+	return bpf_map_update_elem(bpf_map__fd(nat->skel->maps.lb_nat_sysctls), &zero, h, BPF_ANY);
+}
+
+uint32_t lb_nat_way_to_backend(struct lb_nat *nat, const struct lb_graft_route *route, bool ipv6,
+			       struct lb_nat_source *source)
+{
+	int ifaces = bpf_map__fd(nat->skel->maps.lb_nat_ifaces);
+	struct lb_nat_iface iface;
+
+	if (route->metrics.needs_socket || route->metrics.wants_ecn)
+		return LB_NAT_COUNT_UP_SETTINGS;
+	source->ifindex = route->ifindex;
+	source->hop = route->hop;
+	source->mtu = lb_lower_mtu(route->mtu, route->metrics.mtu);
+	/* IPv6 may have a lower MTU than its interface. */
+	if (ipv6 && !bpf_map_lookup_elem(ifaces, &route->ifindex, &iface))
+		source->mtu = lb_lower_mtu(source->mtu, iface.mtu[1]);
+	source->closed = 0;
+	return 0;
+}
