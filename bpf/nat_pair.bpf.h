@@ -40,12 +40,6 @@ static __always_inline bool nat_is_expired(const struct lb_graft *g, const struc
 	return (__s64)(now - s->sent_ns - g->connect_us * 1000ull) > NAT_HALF_NS;
 }
 
-static __always_inline bool nat_is_delivered(const struct lb_graft_leg *leg,
-					     const struct lb_graft_leg *other)
-{
-	return (__s32)(leg->seq_end + leg->seq_shift - other->ack_max) <= 0;
-}
-
 /* Whether an established flow is over. <needed>: a new flow waits for its port or its pair. */
 static __always_inline bool nat_is_over(const struct lb_graft *g, const struct lb_nat_side *s,
 					__u64 now, bool needed)
@@ -54,8 +48,8 @@ static __always_inline bool nat_is_over(const struct lb_graft *g, const struct l
 		return true;
 	if (s->live & LB_NAT_PLACE)
 		return false;
-	needed = needed && nat_is_delivered(&g->leg[0], &g->leg[1]) &&
-		 nat_is_delivered(&g->leg[1], &g->leg[0]);
+	needed = needed && lb_graft_is_delivered(&g->leg[0], &g->leg[1]) &&
+		 lb_graft_is_delivered(&g->leg[1], &g->leg[0]);
 	return nat_silence(g, now) > (needed ? NAT_CLOSING_NS : LB_GRAFT_CLOSING_NS);
 }
 

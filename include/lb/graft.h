@@ -229,6 +229,13 @@ struct lb_graft_leg {
 	__u32 flags;
 };
 
+/* Whether <other>'s peer has acknowledged all payload of <leg>'s peer. */
+static inline int lb_graft_is_delivered(const struct lb_graft_leg *leg,
+					const struct lb_graft_leg *other)
+{
+	return (__s32)(leg->seq_end + leg->seq_shift - other->ack_max) <= 0;
+}
+
 /* Which part of the daemon counts the flow of a pair in stage LB_GRAFT_FULL. */
 enum lb_graft_counted {
 	LB_GRAFT_SESSION = 0, /* the session, which is about to hand the flow over */

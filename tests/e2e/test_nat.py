@@ -266,16 +266,18 @@ def test_a_client_is_refused_at_once_when_every_backend_refuses(net, start):
     d.stop()
 
 
-def test_a_client_of_a_silent_backend_gets_the_next_one_when_it_repeats_its_syn(net, start, serve):
+def test_a_client_of_a_silent_backend_gets_the_next_one_after_the_timeout(net, start, serve):
     serve(0)
     serve(1)
-    d = start(nat_rule([addr(0), addr(1)]))
+    d = start(nat_rule([addr(0), addr(1)], timeouts={"connect_ms": 3000}))
     hole = f"chain c {{ type filter hook input priority 0; tcp dport {BACK} drop; }}"
     with net.nft(BACKEND, hole):
-        answers = ask(net, 2)
-    assert set(names(answers)) == {"1"}
-    assert max(a.connect for a in answers) < 1.5 * PATIENCE
-    assert "2" in {f["tries"] for f in assert_on_nat(d, 2)}
+        began = time.monotonic()
+        answers = ask(net)
+    assert names(answers) == ["1"] and time.monotonic() - began >= 3
+    line, = d.wait_flows(1)
+    assert (line["tries"], line["failed"]) == ("2", f"{addr(0)}:timeout")
+    assert d.metric("l4lb_backend_connect_failures_total") == 1
     d.stop()
 
 
@@ -293,8 +295,8 @@ def test_old_connections_of_a_backend_that_has_gone_delay_nobody_for_long(net, s
                                                                           others):
     """
     A port in TIME_WAIT without a listener answers a SYN with an ACK, not with a reset. Another
-    backend then serves the client at once. Without one, the client is refused when it has repeated
-    its SYN, after a second.
+    backend then serves the client at once. Without one, the client is refused, or reset if the
+    daemon has had to find that out.
     """
     gone = serve(0, closes_first)
     # Four ports for the kernel's program, so each client gets a port that was used before.
@@ -309,9 +311,10 @@ def test_old_connections_of_a_backend_that_has_gone_delay_nobody_for_long(net, s
         d.ctl("enable", "r", addr(1))
     # Those that have ended at the other backend give their ports back, too.
     answers = ask(net, 6 if others else 3)
-    assert set(names(answers)) == {"1" if others else "ConnectionRefusedError"}
+    assert set(names(answers)) <= ({"1"} if others else {"ConnectionRefusedError",
+                                                         "ConnectionResetError"})
     assert d.metric("l4lb_nat_connections_total", what="stale") > 0
-    assert max(a.connect for a in answers) < (0.5 if others else 1.5) * PATIENCE
+    assert max(a.connect for a in answers) < 0.5 * PATIENCE
     d.stop()
 
 

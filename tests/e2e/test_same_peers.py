@@ -7,6 +7,7 @@ import socket
 import threading
 
 from lbtest.net import BACKEND, CLIENT, LB_ADDR
+from lbtest.process import wait_until
 from lbtest.scene import A, B, PORT, PORTS, PROBE, WAIT, abort
 from lbtest.table import Table
 
@@ -49,7 +50,7 @@ def checks_that_reset_the_handshake(s):
 
 @row
 def one_lost_syn_moves_no_client(s):
-    s.start(backends=[A, B], balance="source_hash")
+    s.start(backends=[A, B], balance="source_hash", timeouts={"connect_ms": 5000})
     s.warms = False
     s.warm(source=PROBE[4])
     own = s.clients[-1].got
@@ -88,11 +89,13 @@ def a_busy_server_accepts_late(s):
 
 @row
 def the_last_acknowledgement_is_lost(s):
-    s.start(timeouts={"idle_ms": 2000})
+    s.start()
     client = s.hold()
     drop(s, CLIENT, f"tcp sport {PORT} tcp flags & fin != 0")
     client.conn.close()
     assert s.line_of(client)["reason"] == "done"
+    drop_nothing(s, CLIENT)
+    wait_until(lambda: not s.run("ss -Htn state last-ack", BACKEND), 15, "the FIN gets through")
 
 
 test_peers_fare_alike = table.test()

@@ -7,7 +7,8 @@
  * An ended graft lingers for LINGER_NS. In that time the program still forwards late segments and a
  * lost last ACK, as a socket in TIME_WAIT would answer them. When the flow goes on after a reset,
  * the reset was forged, and the flow lives on. After the linger the keys are deleted, and our stack
- * gets later packets with these addresses.
+ * gets later packets with these addresses. A flow whose last ACK is missing lingers on until it
+ * comes, or for LB_GRAFT_CLOSING_NS.
  *
  * The flow table must never touch a pair that a session still owns. In lb_graft_owner, such a pair
  * is not <counted>.
@@ -247,7 +248,7 @@ static void table_linger(struct lb_flow_table *ft, uint32_t pair)
 	g->due_ns = table_now_ns(ft) + LINGER_NS;
 	/* When both FINs are acknowledged, the end is certain. A reset may still turn out to be
 	 * forged, so such a flow is logged after its linger. */
-	if (lb_graft_has_closed(g))
+	if (g->counted == LB_GRAFT_KEPT && lb_graft_has_closed(g))
 		table_write_down(ft, pair);
 	table_queue(ft, pair);
 }
@@ -261,6 +262,26 @@ static void table_write_down_early(struct lb_flow_table *ft, uint32_t pair)
 		table_linger(ft, pair);
 	if (g->counted == LB_GRAFT_KEPT)
 		table_write_down(ft, pair);
+}
+
+/* Whether both peers have closed, and one may still repeat its FIN. */
+static bool table_is_closing(const struct lb_graft *g, uint64_t now)
+{
+	return lb_graft_is_over(g) && !lb_graft_has_ended(g) &&
+	       now < lb_graft_last_data_ns(g) + LB_GRAFT_CLOSING_NS;
+}
+
+/*
+ * Whether a flow that is over waits only for the acknowledgement of a FIN, or waits in vain. Relay
+ * has logged such a flow already.
+ */
+static bool table_is_done(const struct lb_graft *g, uint64_t now)
+{
+	bool delivered = true;
+
+	for (unsigned int i = 0; i < 2; i++)
+		delivered &= lb_graft_is_delivered(&g->leg[i], &g->leg[i ^ 1]);
+	return lb_graft_is_over(g) && (delivered || !table_is_closing(g, now));
 }
 
 /*
@@ -348,7 +369,10 @@ static void table_on_due(struct lb_timer *t)
 						   __ATOMIC_RELAXED);
 			continue;
 		}
-		table_remove_pair(ft, pair);
+		if (!g->end_reason && table_is_closing(g, now))
+			table_linger(ft, pair);
+		else
+			table_remove_pair(ft, pair);
 	}
 	table_arm_due(ft);
 }
@@ -716,6 +740,10 @@ static bool table_visit(struct lb_flow_table *ft, uint32_t pair)
 		lb_graft_count_enter_limits(ft->opts.env, pair);
 	if (lb_graft_has_ended(g))
 		return false;
+	if (table_is_done(g, table_now_ns(ft))) {
+		table_write_down_early(ft, pair);
+		return false;
+	}
 	/* At the first visit to a graft, the watchdog still remembers an earlier flow of the same
 	 * pair. */
 	if (!table_owner_of(ft, pair)->asked)

@@ -100,23 +100,9 @@ static bool account_said_goodbye(const struct lb_graft *g)
 	       client->data_ns <= backend->data_ns + LB_GOODBYE_NS;
 }
 
-/* Whether <leg>'s peer has closed, and the other one has acknowledged all its payload. */
-static bool account_has_finished(const struct lb_graft *g, unsigned int leg)
-{
-	const struct lb_graft_leg *own = &g->leg[leg];
-
-	return own->flags & LB_GRAFT_FIN &&
-	       (int32_t)(own->seq_end + own->seq_shift - g->leg[leg ^ 1].ack_max) <= 0;
-}
-
-/*
- * Returns why the flow ended. What comes after both peers have closed does not matter: a reset, or
- * a timeout because the last acknowledgement is lost.
- */
+/* Returns why the flow ended. A reset that comes after both peers have closed does not matter. */
 static enum lb_reason account_reason_of(const struct lb_graft *g)
 {
-	if (g->end_reason && account_has_finished(g, 0) && account_has_finished(g, 1))
-		return LB_REASON_DONE;
 	if (g->end_reason)
 		return (enum lb_reason)(g->end_reason - 1);
 	if (lb_graft_has_closed(g) || account_said_goodbye(g))

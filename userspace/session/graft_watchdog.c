@@ -255,18 +255,6 @@ static bool watchdog_check_doubted(struct lb_graft_watchdog *w, uint32_t pair)
 	return life != LB_GRAFT_LIVES;
 }
 
-/* Ends a flow whose peers have both closed, when the last acknowledgement is lost for good. */
-static bool watchdog_check_closing(struct lb_graft_watchdog *w, uint32_t pair)
-{
-	const struct lb_graft *g = watchdog_entry(w, pair);
-
-	if (!lb_graft_is_over(g) ||
-	    watchdog_now_ns(w) < lb_graft_last_data_ns(g) + LB_GRAFT_CLOSING_NS)
-		return false;
-	lb_flow_table_end(w->table, pair, LB_REASON_DONE);
-	return true;
-}
-
 bool lb_graft_watchdog_look(struct lb_graft_watchdog *w, uint32_t pair,
 			    const struct lb_timeouts_config *timeouts)
 {
@@ -274,7 +262,7 @@ bool lb_graft_watchdog_look(struct lb_graft_watchdog *w, uint32_t pair,
 
 	if (lb_graft_table_doubts(watchdog_grafts(w)->table, watchdog_entry(w, pair)))
 		return watchdog_check_doubted(w, pair);
-	if (watchdog_check_closing(w, pair) || watchdog_check_packets(w, pair))
+	if (watchdog_check_packets(w, pair))
 		return true;
 	life = lb_graft_look_alive(watchdog_entry(w, pair), &w->pulses[pair], timeouts,
 				   watchdog_now_ns(w));
