@@ -444,8 +444,9 @@ def test_a_stop_does_not_wait_for_a_request(daemon):
 
 # --- many flows ---------------------------------------------------------------------------------
 
-# A flow needs two descriptors in the daemon, whose limit is that of this process.
-MANY = min(10000, resource.getrlimit(resource.RLIMIT_NOFILE)[1] // 2 - 150)
+# A flow needs two descriptors in the daemon, whose limit is that of this process. The daemon keeps
+# some for itself, and 256 pairs for the other rule.
+MANY = min(10000, resource.getrlimit(resource.RLIMIT_NOFILE)[1] // 2 - 400)
 
 
 class Pulse:
