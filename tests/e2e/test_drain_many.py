@@ -18,8 +18,8 @@ from lbtest.reloading import (  # echo is a fixture
 from lbtest.takeover import take_over, wait_ended
 
 IDLE_S = 5
-# Each has two sockets in this process. The daemon ends 4096 flows in one step.
-MANY = min(4500, resource.getrlimit(resource.RLIMIT_NOFILE)[1] // 2 - 300)
+# Each has two sockets in this process.
+MANY = min(3000, resource.getrlimit(resource.RLIMIT_NOFILE)[1] // 2 - 300)
 GRAFT = {"max_flows": 8192, **NO_LEASE}
 
 

@@ -20,8 +20,8 @@
 #include "session/snapshot.h"
 
 #define LOOK_MS 500u
-/* Most flows that one lb_drains_end_rule() ends, so that the main thread stays responsive. */
-#define ENDING_MAX 4096u
+/* Most flows that one lb_drains_end_rule() ends: the main thread waits up to 2 s for them. */
+#define ENDING_MAX 16384u
 /* A flow without a byte for this time is idle; see drain_idle_ns(). */
 #define IDLE_NS 5000000000ull
 /* The price of closing a grafted flow: it takes two sockets for a moment, some 200 microseconds. */
