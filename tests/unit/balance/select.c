@@ -740,6 +740,43 @@ static void an_observer_learns_which_backends_serve_by_which_weight(void **state
 	}
 }
 
+static void many_marks_share_one_table(void **state)
+{
+	struct follower f = {.observer.changed = follow};
+
+	for (size_t m = 0; m < METHODS; m++) {
+		f.calls = 0;
+		setup_nat((const uint32_t[]){5, 4, 2, 3}, ENTRIES, methods[m]);
+		lb_select_observe(fx.select, &f.observer);
+		for (uint32_t i = 0; i < 3; i++)
+			lb_select_mark_only(fx.select, &fx.backends[i], LB_BACKEND_DOWN, true);
+		lb_select_weigh_only(fx.select, &fx.backends[3], 9);
+		/* The marks hold without a table. */
+		assert_true(entries[0].out && f.calls == 1 && !lb_select_is_blind(fx.select));
+		count_takes(100);
+		assert_int_equal(fx.got[3], 100);
+		for (int i = 0; i < 2; i++)
+			assert_int_equal(lb_select_rebalance(fx.select), 0);
+		assert_follows(&f, 2, (const uint32_t[]){0, 0, 0, 9});
+		lb_select_free(&fx.select);
+	}
+}
+
+static void the_first_backend_that_returns_needs_a_table_at_once(void **state)
+{
+	setup(NULL, 3, LB_BALANCE_SOURCE_HASH);
+	fx.backends[2].backup = true;
+	for (uint32_t i = 0; i < 3; i++)
+		note(i, false);
+	/* The backup ends the outage, the next backend ends the backup's service. */
+	for (uint32_t i = 3; i-- > 0;) {
+		lb_select_mark_only(fx.select, &fx.backends[i], LB_BACKEND_DOWN, false);
+		assert_int_equal(lb_select_is_blind(fx.select), i > 0);
+		assert_int_equal(lb_select_rebalance(fx.select), 0);
+	}
+	lb_select_free(&fx.select);
+}
+
 static void ignore(struct lb_wakeup_queue *wakeups)
 {
 }
@@ -898,6 +935,8 @@ int main(void)
 		cmocka_unit_test(the_least_busy_is_so_with_the_connections_of_the_program),
 		cmocka_unit_test(the_daemon_and_the_program_together_keep_to_the_limit),
 		cmocka_unit_test(an_observer_learns_which_backends_serve_by_which_weight),
+		cmocka_unit_test(many_marks_share_one_table),
+		cmocka_unit_test(the_first_backend_that_returns_needs_a_table_at_once),
 		cmocka_unit_test(the_program_knows_that_clients_wait),
 		cmocka_unit_test(no_waiting_client_misses_the_end_of_a_connection),
 		cmocka_unit_test(a_pick_among_a_thousand_costs_so_much),
