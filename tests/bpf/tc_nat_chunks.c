@@ -80,7 +80,8 @@ static void the_search_by_load_finds_the_last_of_many(void **state)
 int main(void)
 {
 	const struct CMUnitTest tests[] = {
-		cmocka_unit_test_setup(backends_of_later_chunks_get_flows_and_have_leases, nat_reset),
+		cmocka_unit_test_setup(backends_of_later_chunks_get_flows_and_have_leases,
+				       nat_reset),
 		cmocka_unit_test_setup(the_picks_of_a_rule_may_span_chunks, nat_reset),
 		cmocka_unit_test_setup(the_search_by_load_finds_the_last_of_many, nat_reset),
 	};

@@ -11,9 +11,9 @@ from pathlib import Path
 import pytest
 
 from lbtest import graft, lane as lanes, machine
-from lbtest.daemon import rule
+from lbtest.daemon import rule, without_leases
 from lbtest.process import wait_until
-from lbtest.reloading import config, echo, one  # echo is a fixture
+from lbtest.reloading import Flow, addr, config, echo, one, where  # echo is a fixture
 from lbtest.shipped import AS_USER, USER, flow_on_nat, let_in, private
 
 LISTEN, BACK = ("10.81.0.1", 6905), ("10.81.1.2", 7905)
@@ -65,6 +65,25 @@ def test_grafts_survive_a_kill_and_an_upgrade_without_root(service):
     os.kill(pid, signal.SIGTERM)
     wait_until(lambda: not Path(f"/proc/{pid}/exe").exists(), 10, "the new daemon has ended")
     d.forget()
+
+
+def test_tables_of_nat_grow_and_are_adopted_without_root(net, service, echo):
+    """Only the pin of a chunk lets the next daemon open it."""
+    def rules(count):
+        many = [{"addr": f"10.81.1.2:{10000 + i}"} for i in range(count)]
+        return without_leases(config(one("many", 1, many), *([one()] if count > 1 else [])))
+    service.configure(rules(1))
+    d = service.start()
+    lanes.skip_without(lanes.NAT, d)
+    d.configure(rules(4096))
+    assert d.ctl("reload")["ok"]
+    flow = Flow(net)
+    d.crash()
+    d.start()
+    flow.exchange()
+    flow.end()
+    assert where(net) == 0
+    assert [(f["carrier"], f["backend"]) for f in d.wait_flows(2)] == [("nat", addr())] * 2
 
 
 def test_root_removes_what_the_service_has_left(service):
