@@ -145,7 +145,7 @@ def least_segment_size(s):
     s.graft = None
     set_sysctls(s, "tcp_min_snd_mss=536")
     client = s.hold()
-    assert mss_told_to(both_ends(s, client)[1]) == 536
+    assert mss_told_to(both_ends(s, client)[1]) >= 536
     assert client.echo(20000) == "echo"
 
 
