@@ -27,6 +27,7 @@
 
 enum law {
 	LAW_BLIND,
+	LAW_HANDSHAKE,
 	LAW_STRANGER,
 	LAW_RECORDS,
 	LAW_BYTES,
@@ -38,6 +39,7 @@ enum law {
 
 static const char *const laws[LAW_MAX_] = {
 	[LAW_BLIND] = "a packet with wrong numbers changes no count",
+	[LAW_HANDSHAKE] = "the acknowledgement of the last SYN-ACK gets through",
 	[LAW_STRANGER] = "payload reaches only the peer of its own connection",
 	[LAW_RECORDS] = "each completed handshake gives one record, and no other does",
 	[LAW_BYTES] = "a connection that both have closed is recorded with all its bytes",
@@ -67,6 +69,8 @@ struct connection {
 	bool completed;    /* the program has forwarded the client's acknowledgement */
 	bool fin[2];       /* by leg: the FIN has reached its receiver */
 	uint32_t bytes[2]; /* by leg: payload that has */
+	uint32_t
+		awaited; /* acknowledges the last SYN-ACK; 0: there is none, or a reset came since */
 };
 
 static struct history {
@@ -74,6 +78,7 @@ static struct history {
 	bool ipv6;
 	uint32_t loss, forgery, races; /* in percent */
 	uint32_t next_isn;
+	uint64_t passed_ns;
 	struct peer clients[CLIENT_PORTS], servers[BACKENDS][PORTS];
 	uint16_t opened_by[BACKENDS][PORTS]; /* tag of the last SYN that the program sent there */
 	enum temper tempers[BACKENDS];
@@ -308,6 +313,26 @@ static void judge_output(const struct segment *s)
 	require(LAW_STRANGER, own || !s->payload);
 	if (own && !is_client(&s->to) && (s->flags & (SYN | RST | ACK)) == ACK)
 		c->completed = true;
+	if (own && s->flags == (SYN | ACK) && !c->completed)
+		c->awaited = s->seq + 1;
+}
+
+/* Judges a run that had the programs to itself. Handshakes may expire after some seconds. */
+static void judge_input(const struct run *r)
+{
+	const struct segment *s = &r->packet.s;
+	const struct connection *c = connection_of(s);
+
+	if (c && c->awaited && !c->completed && is_client(&s->from) && s->flags == ACK &&
+	    s->ack == c->awaited && h.passed_ns < 5 * SECOND)
+		require(LAW_HANDSHAKE, r->code == TC_ACT_REDIRECT);
+}
+
+/* A reset may have ended any handshake. When two CPUs meet, either may have been the last. */
+static void forget_awaited(void)
+{
+	for (uint32_t i = 0; i < h.connection_count; i++)
+		h.connections[i].awaited = 0;
 }
 
 /* A client whose SYN the listener answers is the daemon's, and leaves this history. */
@@ -351,6 +376,14 @@ static void run_finish(const struct run *r, bool syns)
 	fly(&out, TO_PEER);
 }
 
+static void grow_older(uint64_t ns)
+{
+	if (trace)
+		print_message("%" PRIu64 " ms pass\n", ns / 1000000);
+	h.passed_ns += ns;
+	age(ns);
+}
+
 /* Two CPUs: the other one has the next packet for the program, or sweeps. */
 static void race(struct run *one)
 {
@@ -361,7 +394,7 @@ static void race(struct run *one)
 		arrive(&p.s);
 	run_prepare(&other, p.way == TO_PEER ? NULL : &p);
 	if (other.sweeps && chance(50))
-		age(chance(50) ? SECOND : 11 * SECOND);
+		grow_older(chance(50) ? SECOND : 11 * SECOND);
 	other_cpu_race(&(struct cpu_job){run_now, one, below(1500)},
 		       &(struct cpu_job){run_now, &other, below(1500)});
 	total.races++;
@@ -370,6 +403,7 @@ static void race(struct run *one)
 	run_finish(&other, false);
 	run_finish(one, true);
 	run_finish(&other, true);
+	forget_awaited();
 }
 
 static void deliver(void)
@@ -389,6 +423,9 @@ static void deliver(void)
 		return;
 	}
 	run_now(&r);
+	judge_input(&r);
+	if (p.s.flags & RST)
+		forget_awaited();
 	run_finish(&r, false);
 	run_finish(&r, true);
 }
@@ -434,9 +471,7 @@ static void change_rule(void)
 
 static void pass_time(uint64_t ns)
 {
-	if (trace)
-		print_message("%" PRIu64 " ms pass\n", ns / 1000000);
-	age(ns);
+	grow_older(ns);
 	lb_nat_sweep(nat, 0, GIVEN);
 }
 
