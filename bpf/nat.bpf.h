@@ -302,6 +302,9 @@ __noinline int nat_passes(const struct packet *p)
 	/* A SYN with another number gets a challenge, as on an established connection. */
 	if (!p->leg && p->f.th.syn && !p->f.th.ack && bpf_ntohl(p->f.th.seq) != s->isn)
 		return *(volatile __u32 *)&g->stage == LB_GRAFT_FULL;
+	/* A flow that its backends have refused lingers only to notice the client's next SYN. */
+	if (g->counted == LB_GRAFT_BY_PROGRAM && !g->connect_us)
+		return p->f.th.syn && !p->f.th.ack && !p->leg;
 	if (p->leg || !p->f.th.ack || p->f.th.syn || p->f.th.rst || !nat_lock(pair))
 		return !nat_is_half(pair) && *(volatile __u32 *)&g->stage == LB_GRAFT_FULL;
 	if (!nat_acknowledges(g, &p->f.th) || !nat_admits(s)) {
