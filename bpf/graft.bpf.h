@@ -9,6 +9,7 @@
 #ifndef LB_BPF_GRAFT_H
 #define LB_BPF_GRAFT_H
 
+#include "chunks.bpf.h"
 #include "kernel.bpf.h"
 #include "parse.bpf.h"
 
@@ -38,6 +39,7 @@ struct {
 	__type(value, __u32);
 } lb_graft_v6 SEC(".maps");
 
+/* The first chunk of the pairs. graft_of() finds those of all chunks. */
 struct {
 	__uint(type, BPF_MAP_TYPE_ARRAY);
 	__uint(max_entries, 1);
@@ -45,6 +47,11 @@ struct {
 	__type(key, __u32); /* pair */
 	__type(value, struct lb_graft);
 } lb_grafts SEC(".maps");
+CHUNKS_DIRECTORY(lb_graft_dir);
+#pragma GCC poison lb_grafts
+
+/* The daemon sets it before load, if the table has more than one chunk. */
+const volatile __u32 graft_chunk_bits = LB_GRAFT_PAIRS_BITS;
 
 struct {
 	__uint(type, BPF_MAP_TYPE_RINGBUF);
@@ -89,6 +96,11 @@ static __always_inline struct lb_graft_meta *graft_meta_of(void)
 	return bpf_map_lookup_elem(&lb_graft_meta, &zero);
 }
 
+static __always_inline struct lb_graft *graft_of(__u32 pair)
+{
+	return chunks_entry_of(&lb_graft_dir, 1u << graft_chunk_bits, pair);
+}
+
 /*
  * Returns the pair that <index> names, and sets *leg. <index> is a value of lb_graft_v4 or
  * lb_graft_v6; when it is NULL, so is the result.
@@ -101,7 +113,7 @@ static __always_inline struct lb_graft *graft_pair_of(const __u32 *index, __u32 
 		return NULL;
 	*leg = *index & 1;
 	pair = *index >> 1;
-	return bpf_map_lookup_elem(&lb_grafts, &pair);
+	return graft_of(pair);
 }
 
 /* The headers of both families end where TCP begins, so that one store writes all of them back. */

@@ -38,7 +38,7 @@ static __always_inline void nat_leave_half(struct lb_nat_backend *b, const struc
 /* Whether the client of <pair> has not completed the handshake. */
 static __always_inline bool nat_is_half(__u32 pair)
 {
-	const struct lb_nat_side *s = bpf_map_lookup_elem(&lb_nat_sides, &pair);
+	const struct lb_nat_side *s = nat_side_of(pair);
 
 	return s && *(volatile __u32 *)&s->live & LB_NAT_HALF;
 }
@@ -65,7 +65,7 @@ static long nat_await_lock(__u32 n, void *ctx)
  */
 __noinline int nat_lock(__u32 pair)
 {
-	struct lb_nat_side *s = bpf_map_lookup_elem(&lb_nat_sides, &pair), *waited = s;
+	struct lb_nat_side *s = nat_side_of(pair), *waited = s;
 
 	if (!s)
 		return false;
@@ -154,8 +154,8 @@ static __always_inline void nat_record(const struct lb_graft *g, struct lb_nat_s
  */
 __noinline __u32 nat_pay(__u32 pair, __u32 bits)
 {
-	struct lb_nat_side *s = bpf_map_lookup_elem(&lb_nat_sides, &pair);
-	const struct lb_graft *g = bpf_map_lookup_elem(&lb_grafts, &pair);
+	struct lb_nat_side *s = nat_side_of(pair);
+	const struct lb_graft *g = graft_of(pair);
 	struct lb_nat_backend *b;
 	__u32 live, owed;
 
@@ -205,7 +205,7 @@ static __always_inline struct lb_nat_notice *nat_notice_new(__u32 kind, __u32 in
  */
 __noinline int nat_tell_closed(__u32 pair)
 {
-	const struct lb_graft *g = bpf_map_lookup_elem(&lb_grafts, &pair);
+	const struct lb_graft *g = graft_of(pair);
 	const struct lb_nat_config *c = nat_config_of();
 	const struct lb_graft_leg *back;
 	struct lb_nat_notice *n;
@@ -246,8 +246,8 @@ static __always_inline void nat_offer_place(const struct lb_nat_side *s, __u32 p
  */
 __noinline int nat_note_end(__u32 pair)
 {
-	const struct lb_nat_side *s = bpf_map_lookup_elem(&lb_nat_sides, &pair);
-	const struct lb_graft *g = bpf_map_lookup_elem(&lb_grafts, &pair);
+	const struct lb_nat_side *s = nat_side_of(pair);
+	const struct lb_graft *g = graft_of(pair);
 	bool certain;
 	__u32 live;
 
@@ -293,8 +293,8 @@ static __always_inline bool nat_admits(struct lb_nat_side *s)
 __noinline int nat_passes(const struct packet *p)
 {
 	__u32 pair = p ? p->pair : 0;
-	struct lb_nat_side *s = bpf_map_lookup_elem(&lb_nat_sides, &pair);
-	struct lb_graft *g = bpf_map_lookup_elem(&lb_grafts, &pair);
+	struct lb_nat_side *s = nat_side_of(pair);
+	struct lb_graft *g = graft_of(pair);
 	__u32 ack;
 
 	if (!p || !s || !g)

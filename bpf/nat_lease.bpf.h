@@ -61,7 +61,7 @@ static __always_inline const struct lb_nat_terms *nat_terms_of(void)
 
 static __always_inline struct lb_nat_lease *nat_lease_of(__u32 backend)
 {
-	return nat_entry_of(&lb_nat_leases, LB_NAT_BACKENDS_CHUNK, backend);
+	return chunks_entry_of(&lb_nat_leases, LB_NAT_BACKENDS_CHUNK, backend);
 }
 
 /* --- leases ----------------------------------------------------------------------------------- */

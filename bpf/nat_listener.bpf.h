@@ -59,7 +59,7 @@ static __always_inline bool nat_was_left(const struct nat_syn_id *id, __u64 now)
 __noinline int nat_leave(const struct nat_syn_id *id, __u32 rule, __u32 why, __u32 backend,
 			 __u32 pair)
 {
-	const struct lb_nat_side *s = bpf_map_lookup_elem(&lb_nat_sides, &pair);
+	const struct lb_nat_side *s = nat_side_of(pair);
 	struct lb_nat_handed handed = {.ns = bpf_ktime_get_ns(),
 				       .rule = rule,
 				       .backend = (__u16)backend,

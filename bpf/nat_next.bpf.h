@@ -40,8 +40,8 @@ __noinline int nat_change_port(struct __sk_buff *skb, struct nat_scratch *r, __u
 			       __u64 now)
 {
 	__u32 pair = r ? r->p.pair : 0;
-	struct lb_nat_side *s = bpf_map_lookup_elem(&lb_nat_sides, &pair);
-	struct lb_graft *g = bpf_map_lookup_elem(&lb_grafts, &pair);
+	struct lb_nat_side *s = nat_side_of(pair);
+	struct lb_graft *g = graft_of(pair);
 	const struct lb_nat_config *c = nat_config_of();
 
 	if (!r || !s || !g || !c || s->tries >= LB_NAT_TRIES_MAX)

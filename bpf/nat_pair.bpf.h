@@ -88,8 +88,8 @@ static __always_inline bool nat_take_expired(struct lb_graft *g, struct lb_nat_s
  */
 __noinline int nat_take_over(__u32 pair, __u64 now, int needed)
 {
-	struct lb_nat_side *s = bpf_map_lookup_elem(&lb_nat_sides, &pair);
-	struct lb_graft *g = bpf_map_lookup_elem(&lb_grafts, &pair);
+	struct lb_nat_side *s = nat_side_of(pair);
+	struct lb_graft *g = graft_of(pair);
 
 	if (!g || !s || g->counted != LB_GRAFT_BY_PROGRAM)
 		return false;
@@ -117,7 +117,7 @@ static __always_inline void nat_put_free(struct lb_graft *g, __u32 pair)
 /* Frees a pair that the caller has taken, with its keys. The verifier checks it once. */
 __noinline int nat_free_pair(__u32 pair)
 {
-	struct lb_graft *g = bpf_map_lookup_elem(&lb_grafts, &pair);
+	struct lb_graft *g = graft_of(pair);
 	bool ipv6;
 
 	if (!g)
@@ -178,8 +178,8 @@ static long nat_sweep_one(__u32 n, void *ctx)
 {
 	struct nat_sweep *w = ctx;
 	__u32 pair = w->from + n;
-	struct lb_graft *g = bpf_map_lookup_elem(&lb_grafts, &pair);
-	struct lb_nat_side *s = bpf_map_lookup_elem(&lb_nat_sides, &pair);
+	struct lb_graft *g = graft_of(pair);
+	struct lb_nat_side *s = nat_side_of(pair);
 
 	if (!g || !s)
 		return 1;

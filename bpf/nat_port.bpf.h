@@ -79,7 +79,7 @@ static __always_inline bool nat_refuses_silently(struct __sk_buff *skb,
 static __always_inline bool nat_inherit_key(const struct nat_scratch *r, __u32 *index)
 {
 	__u32 value = *(volatile __u32 *)index, old = value >> 1;
-	struct lb_graft *g = bpf_map_lookup_elem(&lb_grafts, &old);
+	struct lb_graft *g = graft_of(old);
 
 	if (!g || !(value & 1) || !nat_take_over(old, r->aim.now, true))
 		return false;

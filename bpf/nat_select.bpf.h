@@ -99,7 +99,7 @@ static __always_inline bool nat_was_tried(const struct lb_nat_side *s, __u32 bac
 /* Returns pick <number> of all rules' picks. */
 static __always_inline __u32 nat_pick_at(__u32 number)
 {
-	const struct lb_nat_picks *p = nat_entry_of(
+	const struct lb_nat_picks *p = chunks_entry_of(
 		&lb_nat_picks, LB_NAT_PICKS_CHUNK / LB_NAT_PICKS_EACH, number / LB_NAT_PICKS_EACH);
 
 	return p ? p->backend[number & (LB_NAT_PICKS_EACH - 1)] : LB_NAT_BACKENDS_MAX;
@@ -241,7 +241,7 @@ static long nat_try_next(__u32 n, void *ctx)
 __noinline __u32 nat_pick(__u32 rule, __u64 client, __u32 pair)
 {
 	struct nat_search s = {.rule = nat_rule_of(rule),
-			       .side = bpf_map_lookup_elem(&lb_nat_sides, &pair),
+			       .side = nat_side_of(pair),
 			       .client = client,
 			       .taken = LB_NAT_BACKENDS_MAX};
 	__u64 picks;

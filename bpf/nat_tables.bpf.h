@@ -5,6 +5,9 @@
 
 #include <lb/nat.h>
 
+#include "chunks.bpf.h"
+#include "graft.bpf.h"
+
 /* Sizes of 1 are placeholders: the daemon sets them before load. */
 struct {
 	__uint(type, BPF_MAP_TYPE_ARRAY);
@@ -13,6 +16,9 @@ struct {
 	__type(key, __u32); /* pair */
 	__type(value, struct lb_nat_side);
 } lb_nat_sides SEC(".maps");
+CHUNKS_DIRECTORY(lb_nat_side_dir);
+/* This is only the first chunk. nat_side_of() finds the sides of all chunks. */
+#pragma GCC poison lb_nat_sides
 
 /* The first chunk: see CHUNKS in lb/nat_rule.h. */
 struct nat_backend_chunk {
@@ -120,21 +126,16 @@ static __always_inline struct lb_nat_config *nat_config_of(void)
 	return bpf_map_lookup_elem(&lb_nat_config, &zero);
 }
 
-/* Returns entry <index> of the table whose chunks in <directory> have <entries> each, or NULL. */
-static __always_inline void *nat_entry_of(void *directory, __u32 entries, __u32 index)
-{
-	__u32 key = index / entries;
-	void *chunk = bpf_map_lookup_elem(directory, &key);
-
-	key = index % entries;
-	return chunk ? bpf_map_lookup_elem(chunk, &key) : NULL;
-}
-
 static __always_inline struct lb_nat_backend *nat_backend_of(__u32 index)
 {
 	if (index >= LB_NAT_BACKENDS_MAX)
 		return NULL;
-	return nat_entry_of(&lb_nat_chunks, LB_NAT_BACKENDS_CHUNK, index);
+	return chunks_entry_of(&lb_nat_chunks, LB_NAT_BACKENDS_CHUNK, index);
+}
+
+static __always_inline struct lb_nat_side *nat_side_of(__u32 pair)
+{
+	return chunks_entry_of(&lb_nat_side_dir, 1u << graft_chunk_bits, pair);
 }
 
 static __always_inline struct lb_nat_rule *nat_rule_of(__u32 index)

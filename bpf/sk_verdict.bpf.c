@@ -47,6 +47,7 @@
 #include <lb/limits.h>
 
 #include "bucket.bpf.h"
+#include "chunks.bpf.h"
 #include "kernel.bpf.h"
 
 /* Sizes are placeholders: the daemon sets them before load. */
@@ -72,6 +73,7 @@ struct {
 	__type(key, __u32); /* leg index of the source */
 	__type(value, struct lb_gate);
 } lb_gates SEC(".maps");
+CHUNKS_DIRECTORY(lb_gate_dir);
 
 struct {
 	__uint(type, BPF_MAP_TYPE_ARRAY);
@@ -283,7 +285,7 @@ static __always_inline bool verdict_redirect(struct __sk_buff *skb, struct lb_ga
 
 	/* <user_done> is read before the sink's write_seq, which must include those bytes. */
 	user_done = *(volatile __u64 *)&gate->user_done;
-	other = bpf_map_lookup_elem(&lb_gates, &sink_index);
+	other = chunks_entry_of(&lb_gate_dir, 1u << LB_GATES_CHUNK_BITS, sink_index);
 	if (!other || !verdict_sink_read(sink_index, &sink) || !sink.open)
 		return false;
 	if (gate->mode == LB_GATE_USER && user_done != gate->passed)
@@ -347,7 +349,7 @@ int sk_verdict(struct __sk_buff *skb)
 		return SK_DROP;
 	cookie = bpf_get_socket_cookie(skb);
 	index = bpf_map_lookup_elem(&lb_cookies, &cookie);
-	gate = index ? bpf_map_lookup_elem(&lb_gates, index) : NULL;
+	gate = index ? chunks_entry_of(&lb_gate_dir, 1u << LB_GATES_CHUNK_BITS, *index) : NULL;
 	source = skb->sk ? bpf_skc_to_tcp_sock(skb->sk) : NULL;
 	if (!gate || !source)
 		return SK_PASS;

@@ -350,7 +350,7 @@ static __always_inline int nat_give_back(struct __sk_buff *skb, const struct nat
 static __always_inline __u32 nat_take_entry(struct __sk_buff *skb, struct nat_scratch *r, __u64 now)
 {
 	__u32 pair = (__u32)nat_get_free(), why;
-	struct lb_graft *g = bpf_map_lookup_elem(&lb_grafts, &pair);
+	struct lb_graft *g = graft_of(pair);
 
 	if (!g)
 		return LB_NAT_COUNT_UP_FLOWS;
@@ -380,8 +380,8 @@ static __always_inline int nat_begin(struct __sk_buff *skb, struct nat_scratch *
 		return TC_ACT_SHOT;
 	why = nat_take_entry(skb, r, now);
 	pair = why ? NAT_NO_PAIR : r->aim.pair;
-	g = bpf_map_lookup_elem(&lb_grafts, &pair);
-	s = bpf_map_lookup_elem(&lb_nat_sides, &pair);
+	g = graft_of(pair);
+	s = nat_side_of(pair);
 	if (!g || !s) {
 		nat_drop_place(b);
 		return nat_give_back(skb, r, why);
@@ -511,7 +511,7 @@ int tc_nat_answer(struct __sk_buff *skb)
 		return TC_ACT_UNSPEC;
 	g = graft_find_pair(&r->p);
 	pair = r->p.pair;
-	s = bpf_map_lookup_elem(&lb_nat_sides, &pair);
+	s = nat_side_of(pair);
 	if (!g || !s)
 		return TC_ACT_UNSPEC;
 	if (r->p.irregular || !nat_read_tcp(skb, &r->p) ||
@@ -541,8 +541,8 @@ SEC("tc")
 int tc_nat_remind(struct __sk_buff *skb)
 {
 	__u32 pair = skb->cb[0];
-	const struct lb_nat_side *s = bpf_map_lookup_elem(&lb_nat_sides, &pair);
-	const struct lb_graft *g = bpf_map_lookup_elem(&lb_grafts, &pair);
+	const struct lb_nat_side *s = nat_side_of(pair);
+	const struct lb_graft *g = graft_of(pair);
 	const struct lb_graft_meta *meta = graft_meta_of();
 	struct nat_scratch *r = nat_scratch_new();
 	struct ethhdr eth = {.h_dest = {2}};
@@ -621,8 +621,8 @@ int tc_nat_icmp(struct __sk_buff *skb)
 	if (!nat_find_quoted(skb, &r->p))
 		return TC_ACT_UNSPEC;
 	pair = r->p.pair;
-	g = bpf_map_lookup_elem(&lb_grafts, &pair);
-	s = bpf_map_lookup_elem(&lb_nat_sides, &pair);
+	g = graft_of(pair);
+	s = nat_side_of(pair);
 	if (!g || !s || !r->p.leg || !nat_enter(r, &g->leg[0], s))
 		return TC_ACT_UNSPEC;
 	if (g->stage == LB_GRAFT_OPENING &&

@@ -25,7 +25,8 @@
  *
  * Tables (all pinned; they outlive the daemon)
  *	lb_graft_v4, lb_graft_v6   addresses and ports as a packet arrives -> index (pair * 2 + leg)
- *	lb_grafts                  struct lb_graft by pair, mapped into the daemon
+ *	lb_grafts                  struct lb_graft by pair, mapped into the daemon. If the table has
+ *	                           grown, further pairs are in lb_grafts_1, lb_grafts_2 and so on
  *	lb_graft_ring              pairs that the daemon has to look at (struct lb_graft_event)
  *	lb_graft_meta              struct lb_graft_meta, one
  *	lb_graft_count             per CPU, graft_counters.def
@@ -43,7 +44,10 @@
 #define LB_GRAFT_ABI 4u
 
 /* Most grafts that the tables can hold. */
-#define LB_GRAFT_PAIRS_MAX 1048576u
+#define LB_GRAFT_PAIRS_BITS 20u
+#define LB_GRAFT_PAIRS_MAX  (1u << LB_GRAFT_PAIRS_BITS)
+/* A table for more than 2^LB_GRAFT_CHUNK_BITS grafts grows, in chunks of at least so many. */
+#define LB_GRAFT_CHUNK_BITS 14u
 /* Bytes of the event ring: a power of two and a multiple of the page size. */
 #define LB_GRAFT_RING_BYTES (256u * 1024u)
 
@@ -280,7 +284,7 @@ struct lb_graft_event {
 /* The first two members never move, so that every version of the daemon can read them. */
 struct lb_graft_meta {
 	__u32 abi;   /* LB_GRAFT_ABI */
-	__u32 pairs; /* entries of lb_grafts */
+	__u32 pairs; /* entries of lb_grafts when it has all its chunks */
 	/*
 	 * The source MAC address of the frames that carry copies without payload to our own stack.
 	 * It is random and locally administered. Only packets with this address skip the

@@ -13,6 +13,10 @@
  * Most pairs (one for each flow) that the sockmap carrier can hold. The daemon may ask for fewer.
  */
 #define LB_SOCKMAP_PAIRS_MAX 65536u
+/* Most chunks of an array that grows (userspace/kernel/chunks.h). */
+#define LB_CHUNKS_MAX 16u
+/* A chunk of lb_gates has up to 2^LB_GATES_CHUNK_BITS entries, two for each flow. */
+#define LB_GATES_CHUNK_BITS 13u
 
 /* Bytes of one worker's event ring: a power of two and a multiple of the page size. */
 #define LB_RING_BYTES (64u * 1024u)

@@ -69,6 +69,7 @@ static void more_pairs_than_the_contract_allows_are_clamped(void **state)
 	assert_int_equal(lb_kernel_open(&k, &huge, &report), 0);
 	assert_int_equal(lb_kernel_pairs(k), LB_SOCKMAP_PAIRS_MAX);
 	last = LB_SOCKMAP_PAIRS_MAX * 2 - 1;
+	assert_int_equal(lb_table_make_gate(k, last), 0);
 	lb_table_gate(k, last)->user_done = 1;
 	assert_int_equal(lb_table_gate(k, last)->user_done, 1);
 	lb_kernel_close(k);

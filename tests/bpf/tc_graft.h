@@ -21,6 +21,8 @@
 
 #include <lb/graft.h>
 
+#include "kernel/chunks.h"
+#include "kernel/directory.h"
 #include "packet.h"
 #include "sandbox.h"
 #include "tc_graft.skel.h"
@@ -87,8 +89,11 @@ static inline int graft_setup(void **state)
 		return -1;
 	bpf_map__set_max_entries(skel->maps.lb_graft_v4, 2 * PAIRS);
 	bpf_map__set_max_entries(skel->maps.lb_graft_v6, 2 * PAIRS);
-	bpf_map__set_max_entries(skel->maps.lb_grafts, PAIRS);
-	if (tc_graft__load(skel))
+	if (lb_chunks_set_size(skel->maps.lb_grafts, skel->maps.lb_graft_dir, PAIRS, -1) ||
+	    lb_chunks_set_size(skel->maps.lb_nat_sides, skel->maps.lb_nat_side_dir, PAIRS, -1) ||
+	    tc_graft__load(skel) ||
+	    lb_directory_put(bpf_map__fd(skel->maps.lb_graft_dir), 0,
+			     bpf_map__fd(skel->maps.lb_grafts)))
 		return -1;
 	grafts = map_memory(skel->maps.lb_grafts, PAIRS * sizeof(*grafts));
 	meta = map_memory(skel->maps.lb_graft_meta, sizeof(*meta));

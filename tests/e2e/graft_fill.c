@@ -10,6 +10,7 @@
  * 2 usage, 3 system error.
  */
 #include <arpa/inet.h>
+#include <errno.h>
 #include <net/if.h>
 #include <stdio.h>
 #include <stdlib.h>
@@ -74,6 +75,8 @@ static int add(struct lb_graft_table *table, uint32_t pair, uint32_t rule_hash)
 	};
 	int err;
 
+	if (pair == lb_graft_table_pairs_made(table) && lb_graft_table_grow(table))
+		return -ENOSPC;
 	fill(lb_graft_table_pair(table, pair), pair, rule_hash);
 	err = lb_graft_table_add(table, &from_client, pair * 2);
 	return err ? err : lb_graft_table_add(table, &from_backend, pair * 2 + 1);

@@ -1,5 +1,6 @@
 # SPDX-License-Identifier: MIT
 """A hundred thousand idle grafts need little memory and CPU, and do not delay the daemon's end."""
+import json
 import re
 import time
 from pathlib import Path
@@ -51,8 +52,9 @@ def filled(net, daemon):
 def test_a_hundred_thousand_idle_grafts_are_cheap_and_end_promptly(filled):
     d = filled
     assert d.grafted() == d.metric("l4lb_backend_active_connections") == COUNT
-    maps = {o["name"]: o["bytes_memlock"] for key, o in d.held.items()
-            if key[0] == "map" and o["name"].startswith("lb_graft")}
+    pins = [p for p in d.pin_dir.iterdir() if p.name.startswith("lb_graft")]
+    maps = {p.name: json.loads(run("bpftool", "-j", "map", "show", "pinned", p).stdout)
+            ["bytes_memlock"] for p in pins}
     own = own_memory(d.pid)
     print(f"maps {sum(maps.values()) >> 10} KiB {maps}, process {own >> 10} KiB")
     assert own + sum(maps.values()) <= LIMIT, (own, maps)

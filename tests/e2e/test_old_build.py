@@ -229,3 +229,35 @@ def test_flows_in_the_kernel_live_through_this_version_and_back(net, family, ech
         for f in itertools.chain(*flows.values()):
             f.end()
         stop(d, True)
+
+
+@pytest.mark.parametrize("killed", [False, True], ids=["upgrade", "kill"])
+def test_a_large_table_of_the_older_version_is_adopted_whole(net, daemon, family, echo, killed):
+    """This version would make it in chunks."""
+    rules = [one("graft", 0, (0,), acceleration="auto", timeouts={"drain_ms": 60000})]
+    d = with_version(daemon({"rules": rules}), True).start()
+    lanes.skip_without(lanes.GRAFT, d)
+    flows = {"old": [Flow(net) for _ in range(FLOWS)]}
+    for _ in range(100):  # `auto` grafts only flows that are busy
+        exchange_all(flows, "at first")
+    wait_carried(d, "graft", FLOWS)
+    d = change_version(family, d, False, killed)
+    flows["nat"] = [flow_on_nat(net, d) for _ in range(FLOWS)]
+    exchange_all(flows, "in this version")
+    assert d.metric("l4lb_graft_flows_max") == 65536
+    for f in itertools.chain(*flows.values()):
+        f.end()
+    d.stop()
+
+
+def test_a_version_without_chunks_gets_no_table_that_grows(net, daemon, echo):
+    if b"lb_graft_dir" in (Path(OLD) / "layer4-lb").read_bytes():
+        pytest.skip("that version has chunks")
+    d = daemon({"rules": nat_config()["rules"]}).start()
+    lanes.skip_without(lanes.NAT, d)
+    flow = flow_on_nat(net, d)
+    d.ctl("upgrade", "--binary", str(Path(OLD).resolve() / "layer4-lb"), code=1)
+    assert d.count_log("cannot adopt a table of grafts that grows")
+    flow.exchange()
+    flow.end()
+    d.stop()

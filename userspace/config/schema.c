@@ -606,7 +606,7 @@ static const struct lb_schema_key graft_keys[] = {
 		 "See docs/hosts.md."},
 	{"max_flows", NUMBER(lb_graft_config, max_flows), RANGE(1, 1048576), .def = "65536",
 	 .help = "Largest number of grafted connections at the same time. Each grafted connection "
-		 "takes 450 bytes of kernel memory, which are reserved at the start."},
+		 "takes 450 bytes of kernel memory, which are reserved as the number grows."},
 	{"port_min", PORT(lb_graft_config, port_min), RANGE(1024, 65535), .def = "10240",
 	 .help = "First local port for connections to backends that may be grafted."},
 	{"port_max", PORT(lb_graft_config, port_max), RANGE(1024, 65535), .def = "29999",

@@ -1,7 +1,7 @@
 /* SPDX-License-Identifier: MIT */
 /*
- * See run.h. While the daemon serves, the main thread must never wait for anything but poll(2) and
- * a reload.
+ * See run.h. While the daemon serves, the main thread must never wait for anything but poll(2), a
+ * reload and the growth of a table.
  */
 #include "daemon/run.h"
 
@@ -20,6 +20,7 @@
 #include "daemon/restart.h"
 #include "daemon/start.h"
 #include "daemon/stop.h"
+#include "forward/graft/grafts.h"
 #include "service/apply.h"
 #include "service/files.h"
 #include "service/internal.h"
@@ -310,6 +311,8 @@ static bool run_end_soon(struct lb_run *r)
 /* Serves until a signal stops the daemon, or until another daemon has taken over. */
 static void run_serve(struct lb_run *r)
 {
+	struct lb_grafts *grafts = r->service->grafts;
+
 	for (;;) {
 		struct pollfd fds[] = {
 			{.fd = r->signals_fd, .events = POLLIN},
@@ -317,6 +320,7 @@ static void run_serve(struct lb_run *r)
 			{.fd = r->before ? lb_takeover_fd(r->before) : -1, .events = POLLIN},
 			{.fd = -1},
 			{.fd = -1},
+			{.fd = grafts ? grafts->grow_fd : -1, .events = POLLIN},
 		};
 		int sig, ms = lb_watchdog_look(&r->watchdog, r->service, lb_clock_ms());
 
@@ -337,6 +341,8 @@ static void run_serve(struct lb_run *r)
 			run_look_at_file(r, fds[1].revents);
 		if (r->before && fds[2].revents)
 			run_poll_before(r);
+		if (grafts && fds[5].revents)
+			lb_grafts_grow(grafts);
 		if (r->service->exporter_waits)
 			lb_start_exporter_again(r->service);
 		if (lb_clock_ms() >= r->look_ms)

@@ -5,6 +5,8 @@
 
 #include <stdint.h>
 
+#include <pthread.h>
+
 #include "kernel/kernel.h"
 #include "kernel/load.h"
 #include "kernel/pin.h"
@@ -15,6 +17,7 @@ struct lb_kernel {
 	struct lb_load load;
 	struct lb_ring *rings; /* one per worker */
 	struct lb_pin pin;
+	pthread_mutex_t growth_lock; /* for load.gates */
 };
 
 #endif

@@ -133,9 +133,25 @@ uint32_t lb_kernel_pairs(const struct lb_kernel *k)
 	return k->load.pairs;
 }
 
+int lb_table_make_gate(struct lb_kernel *k, uint32_t index)
+{
+	int r = 0;
+
+	if (index < lb_chunks_entries(&k->load.gates))
+		return 0;
+	pthread_mutex_lock(&k->growth_lock);
+	while (!r && index >= lb_chunks_entries(&k->load.gates)) {
+		LB_AUTO_CLOSE int fd = lb_chunks_make_typed(&k->load.gates, "lb_gates");
+
+		r = fd < 0 ? fd : lb_chunks_add(&k->load.gates, fd);
+	}
+	pthread_mutex_unlock(&k->growth_lock);
+	return r ? -ENOSPC : 0;
+}
+
 struct lb_gate *lb_table_gate(struct lb_kernel *k, uint32_t index)
 {
-	return &k->load.gates[index];
+	return (struct lb_gate *)k->load.gates.memory + index;
 }
 
 struct lb_bucket *lb_table_buckets(struct lb_kernel *k)
@@ -262,6 +278,7 @@ int lb_kernel_open(struct lb_kernel **ret, const struct lb_kernel_opts *opts,
 	k = calloc(1, sizeof(*k));
 	if (!k)
 		return kernel_refuse(report, LB_WHY_LOAD, -ENOMEM);
+	pthread_mutex_init(&k->growth_lock, NULL);
 	r = kernel_step_load(k, pairs, opts, report);
 	if (!r)
 		r = kernel_step_selftest(report);
@@ -285,6 +302,7 @@ void lb_kernel_close(struct lb_kernel *k)
 	lb_pin_close(&k->pin);
 	kernel_close_rings(k);
 	lb_load_close(&k->load);
+	pthread_mutex_destroy(&k->growth_lock);
 	free(k);
 }
 

@@ -84,6 +84,11 @@ uint32_t lb_kernel_pairs(const struct lb_kernel *k);
 
 /* --- table: the sockmap, the cookie index and the gates --------------------------------------- */
 
+/*
+ * Lets the table of gates grow until it has the pair of leg <index>. Call it before the pair's
+ * first use. 0 or -ENOSPC.
+ */
+int lb_table_make_gate(struct lb_kernel *k, uint32_t index);
 /* The gate whose source is leg <index>; shared memory, valid until lb_kernel_close(). */
 struct lb_gate *lb_table_gate(struct lb_kernel *k, uint32_t index);
 

@@ -9,8 +9,11 @@
 #include <errno.h>
 #include <stdio.h>
 #include <string.h>
+#include <sys/param.h>
 
 #include <bpf/bpf.h>
+
+#include <lb/limits.h>
 
 #include "base/cleanup.h"
 #include "kernel/libbpf_log.h"
@@ -63,7 +66,6 @@ static int load_set_sizes(struct lb_load *l)
 	} sizes[] = {
 		{l->skel->maps.lb_socks, l->pairs * 2},
 		{l->skel->maps.lb_cookies, l->pairs * 2},
-		{l->skel->maps.lb_gates, l->pairs * 2},
 		{l->skel->maps.lb_rings, l->workers},
 		{l->skel->maps.lb_ring_state, l->workers},
 		{l->skel->maps.lb_buckets, l->buckets_count},
@@ -75,7 +77,8 @@ static int load_set_sizes(struct lb_load *l)
 		if (r)
 			return r;
 	}
-	return 0;
+	return lb_chunks_set_size(l->skel->maps.lb_gates, l->skel->maps.lb_gate_dir,
+				  MIN(l->pairs * 2, 1u << LB_GATES_CHUNK_BITS), -1);
 }
 
 static int load_open_skeleton(struct lb_load *l, char *log)
@@ -100,8 +103,7 @@ static int load_and_attach(struct lb_load *l, char *log)
 		return r;
 	l->socks_fd = bpf_map__fd(l->skel->maps.lb_socks);
 	l->cookies_fd = bpf_map__fd(l->skel->maps.lb_cookies);
-	r = lb_mapping_open(bpf_map__fd(l->skel->maps.lb_gates), l->pairs * 2, sizeof(*l->gates),
-			    (void **)&l->gates);
+	r = lb_chunks_open_with(&l->gates, l->skel->maps.lb_gate_dir, l->skel->maps.lb_gates);
 	if (!r)
 		r = lb_mapping_open(bpf_map__fd(l->skel->maps.lb_ring_state), l->workers,
 				    sizeof(*l->ring_state), (void **)&l->ring_state);
@@ -163,7 +165,7 @@ int lb_load_names(struct lb_load *ret)
 
 void lb_load_close(struct lb_load *l)
 {
-	lb_mapping_close(l->gates, l->pairs * 2, sizeof(*l->gates));
+	lb_chunks_close(&l->gates);
 	lb_mapping_close(l->ring_state, l->workers, sizeof(*l->ring_state));
 	lb_mapping_close(l->buckets, l->buckets_count, sizeof(*l->buckets));
 	sk_verdict__destroy(l->skel);

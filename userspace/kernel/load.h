@@ -13,6 +13,8 @@
 #include <lb/event.h>
 #include <lb/flow.h>
 
+#include "kernel/chunks.h"
+
 struct sk_verdict;
 
 struct lb_load {
@@ -22,7 +24,7 @@ struct lb_load {
 	uint32_t buckets_count;
 	int socks_fd;
 	int cookies_fd;
-	struct lb_gate *gates;            /* one per leg, pairs * 2; shared with the program */
+	struct lb_chunks gates;           /* struct lb_gate, one per leg; shared with the program */
 	struct lb_ring_state *ring_state; /* one per worker; shared with the program */
 	struct lb_bucket *buckets;        /* buckets_count of them; shared with the program */
 };

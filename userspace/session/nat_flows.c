@@ -77,8 +77,6 @@ struct lb_nat_flows {
 	uint64_t looked_ns, second_ns;
 	uint64_t record_ns;        /* when a flow last ended */
 	uint64_t busy_ns;          /* when there was last a flow, or the end of one */
-	bool counted;              /* <given> is right */
-	uint32_t given;            /* pairs that the program has */
 	uint32_t swept;            /* the next pair for lb_nat_sweep() */
 	struct lb_select *waiting; /* clients wait there, and a flow has ended */
 	struct nat_entry entries[LB_NAT_BACKENDS_MAX]; /* unused pages are never touched */
@@ -497,7 +495,6 @@ bool lb_nat_flows_take(struct lb_nat_flows *f, uint32_t pair, uint64_t age_ns)
 	lb_nat_account_tries(f->nat, &side->failed,
 			     &lb_grafts_owner(f->grafts, pair)->failed_tries);
 	f->grafts->told_s[pair] = 0;
-	f->given -= !!f->given;
 	return true;
 }
 
@@ -530,15 +527,6 @@ bool lb_nat_flows_are_adopted(const struct lb_nat_flows *f)
 	return f && lb_nat_is_adopted(f->nat);
 }
 
-static void nat_count_given(struct lb_nat_flows *f)
-{
-	f->given = 0;
-	for (uint32_t i = 0; i < lb_graft_table_pairs(f->grafts->table); i++)
-		f->given +=
-			lb_graft_table_pair(f->grafts->table, i)->counted == LB_GRAFT_BY_PROGRAM;
-	f->counted = true;
-}
-
 /* Gives the program one more pair. False: there is none, or the program can hold no more. */
 static bool nat_give_one(struct lb_nat_flows *f)
 {
@@ -553,23 +541,24 @@ static bool nat_give_one(struct lb_nat_flows *f)
 		lb_grafts_put(f->grafts, pair);
 		return false;
 	}
-	f->given++;
 	return true;
 }
 
 /*
- * The program has half of the table. Pairs of flows that the daemon has taken over come back to the
- * daemon, so the program gets others for them. An eighth of the table stays for the daemon's own
- * flows. True when more pairs can be given at once.
+ * Gives the program the free pairs. The daemon keeps an eighth of the table for its own flows,
+ * until the program runs short; it takes pairs back when it runs short itself (lb_grafts_get()).
+ * True when more pairs can be given at once.
  */
 static bool nat_give_pairs(struct lb_nat_flows *f)
 {
-	uint32_t pairs = lb_graft_table_pairs(f->grafts->table), count = 0;
-	uint32_t unused = lb_grafts_count_unused(f->grafts);
+	uint64_t dry_ns = __atomic_load_n(&lb_nat_config(f->nat)->dry_ns, __ATOMIC_RELAXED);
+	uint32_t kept = lb_graft_table_pairs_made(f->grafts->table) / 8, count = 0, unused;
 
-	if (!f->counted)
-		nat_count_given(f);
-	while (f->given < pairs / 2 && unused-- > pairs / 8 && count++ < GIVE_MAX)
+	if (dry_ns && dry_ns + SECOND_NS > nat_now_ns(f))
+		kept = 0;
+	lb_grafts_provide(f->grafts);
+	unused = lb_grafts_count_unused(f->grafts);
+	while (unused-- > kept && count++ < GIVE_MAX)
 		if (!nat_give_one(f))
 			return false;
 	return count > GIVE_MAX;
@@ -703,7 +692,6 @@ int lb_nat_flows_start(struct lb_nat_flows *f, struct lb_flow_env *env)
 	nat_set_apart(f, false);
 	f->env = env;
 	env->nat_flows = f;
-	f->counted = false;
 	/* The first clients may come before the first look. */
 	(void)nat_give_pairs(f);
 	f->looked_ns = f->second_ns = f->busy_ns = nat_now_ns(f);

@@ -228,6 +228,15 @@ static int offer_send_offer(struct lb_takeover_offer *o)
 	return err;
 }
 
+/* A version without chunks would take over without grafts, and leave our flows to themselves. */
+static bool offer_loses_grafts(const struct lb_takeover_offer *o)
+{
+	const struct lb_graft_table *t = o->service->graft_table;
+
+	return !o->them.knows_chunks && t &&
+	       1u << lb_graft_table_chunk_bits(t) < lb_graft_table_pairs(t);
+}
+
 static void offer_on_hello(struct lb_takeover_offer *o)
 {
 	struct lb_takeover_hello us;
@@ -241,6 +250,8 @@ static void offer_on_hello(struct lb_takeover_offer *o)
 	}
 	lb_takeover_make_hello(&us, o->instance);
 	why = lb_takeover_check_hello(&us, &o->them, text);
+	if (!why && offer_loses_grafts(o))
+		why = "that version cannot adopt a table of grafts that grows; restart instead";
 	if (!why)
 		why = lb_service_refuses_takeover(o->service);
 	if (why) {

@@ -365,11 +365,11 @@ struct lb_predecessor lb_takeover_report(const struct lb_takeover *t)
 {
 	struct lb_predecessor r = {0};
 
-	_Static_assert(sizeof(r.version) == sizeof(t->them.version), "it fits");
+	_Static_assert(sizeof(r.version) >= sizeof(t->them.version), "it fits");
 	if (!t || t->fd < 0)
 		return r;
 	r.pid = t->them.pid;
-	memcpy(r.version, t->them.version, sizeof(r.version));
+	memcpy(r.version, t->them.version, sizeof(t->them.version));
 	r.flows = t->drains.flows;
 	r.cut_at_ms = t->told_ms + t->drains.cut_in_ms;
 	return r;

@@ -178,7 +178,8 @@ int lb_takeover_read_hello(const struct lb_takeover_message *m, struct lb_takeov
 
 void lb_takeover_make_hello(struct lb_takeover_hello *ret, const char *instance)
 {
-	*ret = (struct lb_takeover_hello){.protocol = LB_TAKEOVER_PROTOCOL, .pid = getpid()};
+	*ret = (struct lb_takeover_hello){
+		.protocol = LB_TAKEOVER_PROTOCOL, .pid = getpid(), .knows_chunks = 1};
 	(void)snprintf(ret->version, sizeof(ret->version), "%s", LB_VERSION);
 	(void)snprintf(ret->instance, sizeof(ret->instance), "%s", instance ? instance : "");
 }

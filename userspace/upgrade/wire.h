@@ -69,7 +69,8 @@ enum lb_takeover_kind {
 struct lb_takeover_hello {
 	uint32_t protocol;
 	int32_t pid;
-	char version[LB_TAKEOVER_NAME_MAX]; /* ends with NUL, as all texts here */
+	char version[LB_TAKEOVER_NAME_MAX - 1]; /* ends with NUL, as all texts here */
+	uint8_t knows_chunks; /* 1: it can adopt a table of grafts that grows in chunks */
 	char instance[LB_TAKEOVER_NAME_MAX];
 };
 

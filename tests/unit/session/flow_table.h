@@ -189,6 +189,25 @@ uint32_t lb_graft_table_pairs(const struct lb_graft_table *t)
 	return PAIRS;
 }
 
+uint32_t lb_graft_table_pairs_made(const struct lb_graft_table *t)
+{
+	return PAIRS;
+}
+
+int lb_graft_table_grow(struct lb_graft_table *t)
+{
+	return -ENOSPC;
+}
+
+int lb_graft_table_take_back(struct lb_graft_table *t, uint32_t *ret)
+{
+	for (*ret = 0; *ret < PAIRS; ++*ret)
+		if (fx.table[*ret].stage == LB_GRAFT_FREE &&
+		    fx.table[*ret].counted == LB_GRAFT_BY_PROGRAM)
+			return 0;
+	return -ENOSPC;
+}
+
 struct lb_graft *lb_graft_table_pair(struct lb_graft_table *t, uint32_t pair)
 {
 	if (nat.ends == pair + 1 && lb_grafts_owner(fx.grafts, pair)->counted)

@@ -198,7 +198,7 @@ static void a_flow_comes_to_the_flow_table_when_it_is_a_second_old(void **state)
 	assert_int_equal(fx.counters[0].flows[LB_CARRIER_NAT], 1);
 	advance(1100);
 	assert_gone(0);
-	assert_int_equal(fx.table[0].counted, LB_GRAFT_SESSION);
+	assert_int_equal(fx.table[0].counted, LB_GRAFT_BY_PROGRAM); /* for its next flow */
 	assert_int_equal(fx.backend.active, 0);
 }
 
@@ -256,28 +256,27 @@ static void a_walk_finds_young_flows(void **state)
 
 /* --- pairs ------------------------------------------------------------------------------------ */
 
-static void the_program_has_half_of_the_pairs_and_leaves_some_to_the_daemon(void **state)
+static void the_program_gets_all_pairs_when_it_runs_short(void **state)
 {
-	uint32_t pair, left = 0;
+	begin();
+	advance(200);
+	assert_int_equal(nat.given, PAIRS - PAIRS / 8);
+	nat.config.dry_ns = lb_loop_now_ns(fx.env.carrier.loop);
+	advance(200);
+	assert_int_equal(nat.given, PAIRS);
+}
+
+static void the_daemon_takes_pairs_back_when_it_runs_short(void **state)
+{
+	uint32_t pair, got = 0;
 
 	begin();
 	advance(200);
-	assert_int_equal(nat.given, PAIRS / 2);
-	/* A flow that was taken over does not come back, so the program gets another pair. */
-	flow_of(0, 5000);
-	assert_true(lb_nat_flows_take(flows, 0, 0));
-	advance(200);
-	assert_int_equal(nat.given, PAIRS / 2 + 1);
-	while (lb_grafts_count_unused(fx.grafts) > PAIRS / 8)
-		assert_int_equal(lb_grafts_get(fx.grafts, &pair), 0);
-	flow_of(1, 5000);
-	assert_true(lb_nat_flows_take(flows, 1, 0));
-	advance(200);
-	assert_int_equal(nat.given, PAIRS / 2 + 1);
-	while (!lb_grafts_get(fx.grafts, &pair))
-		left++;
-	assert_int_equal(left, PAIRS / 8);
-	lb_flow_table_cut(fx.flows, LB_FLOWS_ALL, LB_REASON_DRAINED);
+	while (!lb_grafts_get(fx.grafts, &pair)) {
+		assert_int_not_equal(fx.table[pair].counted, LB_GRAFT_BY_PROGRAM);
+		got++;
+	}
+	assert_int_equal(got, PAIRS);
 }
 
 static void each_pair_is_swept_once_a_second_while_there_are_flows(void **state)
@@ -306,8 +305,8 @@ static void a_new_daemon_leaves_the_pairs_of_the_program_alone(void **state)
 	assert_int_equal(fx.table[2].stage, LB_GRAFT_OPENING);
 	assert_true(!fx.resets_count && fx.hooked[2]);
 	/* The three that it has count. */
-	assert_int_equal(nat.given, PAIRS / 2 - 3);
-	assert_int_equal(lb_grafts_count_unused(fx.grafts), PAIRS / 2);
+	assert_int_equal(nat.given, PAIRS - PAIRS / 8 - 3);
+	assert_int_equal(lb_grafts_count_unused(fx.grafts), PAIRS / 8);
 }
 
 static void a_daemon_without_the_path_takes_its_pairs_back(void **state)
@@ -577,7 +576,8 @@ int main(void)
 		TEST(flows_that_open_or_have_ended_are_left_alone),
 		TEST(a_cut_also_ends_young_flows),
 		TEST(a_walk_finds_young_flows),
-		TEST(the_program_has_half_of_the_pairs_and_leaves_some_to_the_daemon),
+		TEST(the_program_gets_all_pairs_when_it_runs_short),
+		TEST(the_daemon_takes_pairs_back_when_it_runs_short),
 		TEST(each_pair_is_swept_once_a_second_while_there_are_flows),
 		TEST(a_new_daemon_leaves_the_pairs_of_the_program_alone),
 		TEST(a_daemon_without_the_path_takes_its_pairs_back),

@@ -189,7 +189,8 @@ static void a_greeting_without_an_end_or_a_process_is_none(void **state)
 		if (i == 0)
 			hello.pid = 0;
 		else
-			memset(i == 1 ? hello.version : hello.instance, 'x', LB_TAKEOVER_NAME_MAX);
+			memset(i == 1 ? hello.version : hello.instance, 'x',
+			       i == 1 ? sizeof(hello.version) : sizeof(hello.instance));
 		memcpy(m.body, &hello, sizeof(hello));
 		assert_int_equal(lb_takeover_read_hello(&m, &ret), -EPROTO);
 	}

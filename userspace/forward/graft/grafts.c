@@ -5,6 +5,7 @@
 #include <errno.h>
 #include <stdlib.h>
 #include <string.h>
+#include <sys/eventfd.h>
 
 #include "backend/failed_tries.h"
 #include "backend/ports.h"
@@ -15,13 +16,18 @@
 #include "forward/graft/socket.h"
 #include "kernel/conntrack.h"
 
+/* Pairs by which the number of used ones is estimated, and how many are taken between two looks. */
+#define SAMPLES    256u
+#define LOOK_EVERY 64u
+
 static void grafts_count_free(struct lb_grafts *g)
 {
 	g->free_count = 0;
+	g->known = lb_graft_table_pairs_made(g->table);
 	/*
 	 * Low numbers are taken first, so that the used part of the table stays compact in dumps.
 	 */
-	for (uint32_t i = lb_graft_table_pairs(g->table); i-- > 0;) {
+	for (uint32_t i = g->known; i-- > 0;) {
 		const struct lb_graft *entry = lb_graft_table_pair(g->table, i);
 
 		if (entry->stage == LB_GRAFT_FREE && entry->counted != LB_GRAFT_BY_PROGRAM)
@@ -59,11 +65,12 @@ int lb_grafts_new(struct lb_grafts **ret, struct lb_graft_table *table,
 	g->table = table;
 	g->config = *config;
 	err = lb_graft_sysctls_open(&g->sysctls);
+	g->grow_fd = eventfd(0, EFD_CLOEXEC | EFD_NONBLOCK);
 	g->free = calloc(lb_graft_table_pairs(table) + 1, sizeof(*g->free));
 	g->owners = calloc(lb_graft_table_pairs(table) + 1, sizeof(*g->owners));
 	g->places = calloc(lb_graft_table_pairs(table) + 1, sizeof(*g->places));
 	g->told_s = calloc(lb_graft_table_pairs(table) + 1, sizeof(*g->told_s));
-	if (!g->free || !g->owners || !g->places || !g->told_s)
+	if (!g->free || !g->owners || !g->places || !g->told_s || g->grow_fd < 0)
 		return -ENOMEM;
 	if (err)
 		return err;
@@ -94,6 +101,7 @@ void lb_grafts_free(struct lb_grafts **grafts)
 	for (uint32_t i = 0; i < lb_graft_table_pairs((*grafts)->table); i++)
 		lb_failed_tries_free(&(*grafts)->owners[i].failed_tries);
 	lb_graft_sysctls_close(&(*grafts)->sysctls);
+	lb_cleanup_close(&(*grafts)->grow_fd);
 	free((*grafts)->told_s);
 	free((void *)(*grafts)->places);
 	free((*grafts)->owners);
@@ -114,11 +122,59 @@ uint32_t lb_grafts_count_unused(struct lb_grafts *g)
 	return count;
 }
 
+/* Whether the table can grow, and about a quarter of its pairs have a flow. */
+static bool grafts_are_crowded(const struct lb_grafts *g)
+{
+	uint32_t made = lb_graft_table_pairs_made(g->table), used = 0;
+
+	for (uint32_t i = 0; i < SAMPLES && made < lb_graft_table_pairs(g->table); i++)
+		used += __atomic_load_n(&lb_graft_table_pair(g->table, made / SAMPLES * i)->stage,
+					__ATOMIC_RELAXED) != LB_GRAFT_FREE;
+	return used >= SAMPLES / 4;
+}
+
+void lb_grafts_provide(struct lb_grafts *g)
+{
+	if (grafts_are_crowded(g))
+		(void)eventfd_write(g->grow_fd, 1);
+}
+
+void lb_grafts_grow(struct lb_grafts *g)
+{
+	eventfd_t asked;
+	uint32_t made;
+
+	if (eventfd_read(g->grow_fd, &asked) || lb_grafts_are_lent(g) || !grafts_are_crowded(g) ||
+	    lb_graft_table_grow(g->table))
+		return;
+	made = lb_graft_table_pairs_made(g->table);
+	pthread_mutex_lock(&g->lock);
+	for (uint32_t i = made; i-- > g->known;)
+		g->free[g->free_count++] = i;
+	g->known = made;
+	pthread_mutex_unlock(&g->lock);
+}
+
+/* Takes a free pair back from the path `nat`. The caller holds the lock. */
+static void grafts_refill(struct lb_grafts *g)
+{
+	uint32_t pair;
+
+	if (lb_graft_table_take_back(g->table, &pair))
+		return;
+	memset(lb_graft_table_pair(g->table, pair), 0, sizeof(struct lb_graft));
+	g->free[g->free_count++] = pair;
+}
+
 int lb_grafts_get(struct lb_grafts *g, uint32_t *ret)
 {
 	int err = -ENOSPC;
 
 	pthread_mutex_lock(&g->lock);
+	if (g->free_count % LOOK_EVERY == 0)
+		lb_grafts_provide(g);
+	if (!g->lent && !g->free_count)
+		grafts_refill(g);
 	if (g->lent) {
 		err = -EBUSY;
 	} else if (g->free_count) {

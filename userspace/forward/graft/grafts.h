@@ -65,6 +65,8 @@ struct lb_grafts {
 	pthread_mutex_t lock;
 	uint32_t *free; /* stack of pair numbers, under <lock> */
 	uint32_t free_count;
+	uint32_t known; /* under <lock>: pairs from here on were never on the stack */
+	int grow_fd;    /* readable: the main thread is to call lb_grafts_grow() */
 	struct lb_segments segments;
 	struct lb_graft_sysctls sysctls;
 	struct lb_graft_trust trust;
@@ -93,11 +95,15 @@ static inline bool lb_grafts_are_lent(const struct lb_grafts *g)
 }
 /* Adds <pair> to the free ones: an earlier daemon has put it back. Any thread. */
 void lb_grafts_add_free(struct lb_grafts *g, uint32_t pair);
-/* Returns how many free pairs lb_grafts_get() can take. Any thread. */
+/* Returns how many free pairs the daemon has, without those of the path `nat`. Any thread. */
 uint32_t lb_grafts_count_unused(struct lb_grafts *g);
+/* Asks the main thread to let the table grow, if a quarter of its pairs have a flow. Any thread. */
+void lb_grafts_provide(struct lb_grafts *g);
+/* Lets the table grow if that was asked for. Main thread: workers cannot pin the new chunks. */
+void lb_grafts_grow(struct lb_grafts *g);
 /*
- * Takes a free pair. 0; -ENOSPC when all are taken; -EBUSY when they are lent. lb_grafts_put()
- * zeroes a pair before it can be taken again. Any thread.
+ * Takes a free pair, if necessary from the path `nat`. 0; -ENOSPC when all are taken; -EBUSY when
+ * they are lent. lb_grafts_put() zeroes a pair before it can be taken again. Any thread.
  */
 int lb_grafts_get(struct lb_grafts *g, uint32_t *ret);
 void lb_grafts_put(struct lb_grafts *g, uint32_t pair);

@@ -147,6 +147,10 @@ static int sockmap_start(struct lb_pair *p)
 	struct lb_kernel *k = p->env->kernel;
 	int err = lb_sockmap_slots_take(p->env->slots, p->env->worker, p, &p->sockmap.index);
 
+	if (!err && lb_table_make_gate(k, p->sockmap.index)) {
+		lb_sockmap_slots_put(p->env->slots, p->sockmap.index);
+		err = -ENOSPC;
+	}
 	if (err) {
 		p->why = LB_WHY_MAP_FULL;
 		return err;

@@ -37,7 +37,8 @@ struct lb_graft_foreign {
 struct lb_graft_table {
 	struct lb_graft_load load;
 	struct lb_graft_pin pin;
-	int name_fd; /* lb_graft_home_claim(); -1: none */
+	int name_fd;            /* lb_graft_home_claim(); -1: none */
+	uint64_t grow_again_ms; /* when the table may try to grow again; 0: it has not failed */
 
 	/* Only for the thread that calls lb_graft_table_consume(). */
 	struct ring_buffer *records;
@@ -72,6 +73,11 @@ struct lb_graft_table {
  * CPU. 0 or -errno.
  */
 int lb_graft_count_sum(int fd, uint32_t key, uint64_t *values, uint64_t *ret);
+
+/* --- pairs.c ---------------------------------------------------------------------------------- */
+
+/* Adds the chunks that other daemons have pinned in <dir_fd>. 0 or -errno. */
+int lb_graft_pairs_adopt(struct lb_graft_table *t, int dir_fd);
 
 /* --- attach.c --------------------------------------------------------------------------------- */
 

@@ -9,9 +9,12 @@
 #include <errno.h>
 #include <stdio.h>
 #include <string.h>
+#include <sys/param.h>
 #include <sys/random.h>
 
 #include <bpf/bpf.h>
+
+#include <lb/limits.h>
 
 #include "base/cleanup.h"
 #include "kernel/directory.h"
@@ -60,19 +63,47 @@ static struct bpf_map *graft_load_map_of(const struct lb_graft_load *l, enum lb_
 	return bpf_object__find_map_by_name(l->skel->obj, names[which]);
 }
 
+int lb_graft_load_map_fd(const struct lb_graft_load *l, const char *name)
+{
+	const struct bpf_map *map = bpf_object__find_map_by_name(l->skel->obj, name);
+
+	return map && !bpf_map__is_internal(map) ? bpf_map__fd(map) : -1;
+}
+
+/* Earlier versions make a table of <pairs> in one piece. <grafts_fd> is -1 for a new table. */
+static uint32_t graft_load_chunk_bits(uint32_t pairs, int grafts_fd)
+{
+	uint32_t bits = LB_GRAFT_CHUNK_BITS;
+	struct bpf_map_info info = {};
+	__u32 len = sizeof(info);
+
+	if (grafts_fd >= 0 && !bpf_obj_get_info_by_fd(grafts_fd, &info, &len) &&
+	    info.max_entries == pairs)
+		return LB_GRAFT_PAIRS_BITS;
+	while (LB_CHUNKS_MAX << bits < pairs)
+		bits++;
+	return bits;
+}
+
 /* The sizes that the object file leaves open. */
-static int graft_load_set_sizes(const struct lb_graft_load *l)
+static int graft_load_set_sizes(const struct lb_graft_load *l, const int *adopted)
 {
 	const struct {
 		enum lb_graft_map map;
 		uint32_t entries;
 	} sizes[] = {
-		{LB_GRAFT_MAP_V4, l->pairs * 2},   {LB_GRAFT_MAP_V6, l->pairs * 2},
-		{LB_GRAFT_MAP_GRAFTS, l->pairs},   {LB_GRAFT_MAP_NAT_SIDES, l->pairs},
+		{LB_GRAFT_MAP_V4, l->pairs * 2},
+		{LB_GRAFT_MAP_V6, l->pairs * 2},
 		{LB_GRAFT_MAP_NAT_FREE, l->pairs},
 	};
-	int r = 0;
+	uint32_t chunk = MIN(l->pairs, 1u << l->chunk_bits);
+	int r = lb_chunks_set_size(l->skel->maps.lb_grafts, l->skel->maps.lb_graft_dir, chunk,
+				   adopted ? adopted[LB_GRAFT_MAP_GRAFTS] : -1);
 
+	if (!r)
+		r = lb_chunks_set_size(l->skel->maps.lb_nat_sides, l->skel->maps.lb_nat_side_dir,
+				       chunk, adopted ? adopted[LB_GRAFT_MAP_NAT_SIDES] : -1);
+	l->skel->rodata->graft_chunk_bits = l->chunk_bits;
 	for (size_t i = 0; i < LB_ARRAY_SIZE(sizes) && !r; i++)
 		r = bpf_map__set_max_entries(graft_load_map_of(l, sizes[i].map), sizes[i].entries);
 	return r;
@@ -130,8 +161,10 @@ static int graft_load_map_memory(struct lb_graft_load *l)
 {
 	int r;
 
-	r = lb_mapping_open(l->fds[LB_GRAFT_MAP_GRAFTS], l->pairs, sizeof(*l->grafts),
-			    (void **)&l->grafts);
+	r = lb_chunks_open_with(&l->grafts, l->skel->maps.lb_graft_dir, l->skel->maps.lb_grafts);
+	if (!r)
+		r = lb_chunks_open_with(&l->sides, l->skel->maps.lb_nat_side_dir,
+					l->skel->maps.lb_nat_sides);
 	if (!r)
 		r = lb_mapping_open(l->fds[LB_GRAFT_MAP_META], 1, sizeof(*l->meta),
 				    (void **)&l->meta);
@@ -144,8 +177,10 @@ static int graft_load_map_memory(struct lb_graft_load *l)
 /* Removes the gateway from every leg: it is an index into a table that no longer exists. */
 static void graft_load_forget_hops(struct lb_graft_load *l)
 {
+	struct lb_graft *grafts = l->grafts.memory;
+
 	for (uint32_t i = 0; i < l->pairs * 2; i++) {
-		__u32 *flags = &l->grafts[i / 2].leg[i % 2].flags;
+		__u32 *flags = &grafts[i / 2].leg[i % 2].flags;
 
 		if (*flags & LB_GRAFT_HOP_MASK)
 			__atomic_fetch_and(flags, ~LB_GRAFT_HOP_MASK, __ATOMIC_RELAXED);
@@ -162,7 +197,9 @@ static int graft_load_load(struct lb_graft_load *l, const int *adopted, char *lo
 	l->skel = tc_graft__open_opts(&opts);
 	if (!l->skel)
 		return -errno;
-	r = graft_load_set_sizes(l);
+	l->chunk_bits =
+		graft_load_chunk_bits(l->pairs, adopted ? adopted[LB_GRAFT_MAP_GRAFTS] : -1);
+	r = graft_load_set_sizes(l, adopted);
 	if (!r && adopted)
 		r = graft_load_reuse(l, adopted, detail, size);
 	if (!r)
@@ -216,7 +253,8 @@ int lb_graft_load_open(struct lb_graft_load *ret, uint32_t pairs,
 
 void lb_graft_load_close(struct lb_graft_load *l)
 {
-	lb_mapping_close(l->grafts, l->pairs, sizeof(*l->grafts));
+	lb_chunks_close(&l->grafts);
+	lb_chunks_close(&l->sides);
 	lb_mapping_close(l->meta, 1, sizeof(*l->meta));
 	lb_mapping_close(l->hops, LB_GRAFT_HOPS_MAX, sizeof(*l->hops));
 	tc_graft__destroy(l->skel);

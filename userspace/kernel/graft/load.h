@@ -12,6 +12,8 @@
 
 #include <lb/graft.h>
 
+#include "kernel/chunks.h"
+
 struct tc_graft;
 
 /* The maps. META is pinned last and moved last: where it is, all others are too. */
@@ -49,10 +51,11 @@ static inline bool lb_graft_map_may_lack(unsigned int which)
 struct lb_graft_load {
 	struct tc_graft *skel; /* owns every descriptor below */
 	uint32_t pairs;
+	uint32_t chunk_bits; /* a chunk has up to 2^chunk_bits of the pairs */
 	int prog_fd;
 	int fds[LB_GRAFT_MAP_MAX_];
 	/* Memory that the program shares with us. */
-	struct lb_graft *grafts; /* one per pair */
+	struct lb_chunks grafts, sides; /* struct lb_graft and struct lb_nat_side, by pair */
 	struct lb_graft_meta *meta;
 	struct lb_graft_gateway *hops; /* LB_GRAFT_HOPS_MAX of them */
 };
@@ -71,6 +74,8 @@ const char *lb_graft_map_name(enum lb_graft_map which);
  */
 int lb_graft_load_open(struct lb_graft_load *ret, uint32_t pairs,
 		       const int adopted[LB_GRAFT_MAP_MAX_], char *detail, size_t size);
+/* The descriptor of the loaded map <name>, also of one without a pin. -1: there is none. */
+int lb_graft_load_map_fd(const struct lb_graft_load *l, const char *name);
 /* Harmless on a zeroed struct; leaves it zeroed. */
 void lb_graft_load_close(struct lb_graft_load *l);
 

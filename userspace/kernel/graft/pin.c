@@ -185,6 +185,9 @@ static int graft_pin_look_at(int dir_fd, const struct lb_graft_meta *meta,
 		if (r == -ENOENT)
 			r = lb_note(note, -EPERM, "pin %s is missing", lb_graft_map_name(i));
 	}
+	look->dir_fd = fcntl(dir_fd, F_DUPFD_CLOEXEC, 0);
+	if (!r && look->dir_fd < 0)
+		r = lb_note(note, -errno, "cannot open the directory: %s", strerror(errno));
 	look->adoptable = true;
 	look->pairs = meta->pairs;
 	return r;
@@ -243,7 +246,7 @@ int lb_graft_pin_look(const struct lb_graft_pin *pin, struct lb_graft_look *ret,
 		      size_t size)
 {
 	struct lb_note note = {note_text, size};
-	struct lb_graft_look look = {};
+	struct lb_graft_look look = {.dir_fd = -1};
 	int r = 0;
 
 	for (unsigned int i = 0; i < LB_GRAFT_MAP_MAX_; i++)
@@ -265,6 +268,8 @@ void lb_graft_look_close(struct lb_graft_look *look)
 		lb_cleanup_close(&look->fds[i]);
 		look->fds[i] = -1;
 	}
+	lb_cleanup_close(&look->dir_fd);
+	look->dir_fd = -1;
 }
 
 /* --- committing ------------------------------------------------------------------------------- */
@@ -324,15 +329,16 @@ static int graft_pin_move_aside(const struct lb_graft_pin *pin, uint32_t abi, bo
  * The pins that every set of tables has are removed even when descriptors have run out. The walk
  * finds the others: tables may have grown.
  */
+/* Removes the pins by their names: tables may have grown, and other versions have other tables. */
 static void graft_pin_remove_tables(const struct lb_graft_pin *pin)
 {
 	LB_AUTO(graft_pin_close_dir) DIR *dir = graft_pin_walk(pin->dir_fd);
 	const struct dirent *d;
 
+	/* A new set goes also when no descriptor is left for the walk. */
 	for (unsigned int i = LB_GRAFT_MAP_MAX_; i--;)
 		unlinkat(pin->dir_fd, lb_graft_map_name(i), 0);
 	unlinkat(pin->dir_fd, PROGRAM, 0);
-	unlinkat(pin->dir_fd, SUCCESSOR, 0);
 	unlinkat(pin->dir_fd, LB_GRAFT_HOME, 0);
 	while (dir && (d = readdir(dir)))
 		if (graft_pin_is_ours_by_name(d->d_name))

@@ -35,6 +35,7 @@ struct lb_graft_look {
 	bool adoptable;             /* there are tables to adopt; <fds> and <pairs> are valid */
 	bool aside;                 /* these tables were set aside by another version */
 	int fds[LB_GRAFT_MAP_MAX_]; /* owned */
+	int dir_fd;                 /* owned: where these tables are pinned */
 	uint32_t pairs;             /* entries their meta claims, 1..LB_GRAFT_PAIRS_MAX */
 	uint32_t foreign_abi;       /* version of the tables in use; 0: none, or ours */
 };
@@ -71,7 +72,7 @@ void lb_graft_pin_remove(struct lb_graft_pin *pin);
 
 /* --- for foreign.c and unload.c --------------------------------------------------------------- */
 
-#define LB_GRAFT_PINS_MAX 64
+#define LB_GRAFT_PINS_MAX 96
 struct lb_graft_pin_names {
 	char name[LB_GRAFT_PINS_MAX][32];
 	size_t count;

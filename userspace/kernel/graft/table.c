@@ -80,6 +80,8 @@ static int table_step_load(struct lb_graft_table *t, uint32_t pairs,
 	r = lb_graft_load_open(&t->load, look->adoptable ? look->pairs : pairs,
 			       look->adoptable ? look->fds : NULL, report->detail,
 			       sizeof(report->detail));
+	if (!r && look->adoptable)
+		r = lb_graft_pairs_adopt(t, look->dir_fd);
 	if (r == -ESTALE)
 		return table_refuse(report, LB_WHY_PINS, -EPERM);
 	if (!r)
@@ -371,20 +373,12 @@ int lb_graft_table_reclaim(struct lb_graft_table *t)
 	char note[192];
 	int r = lb_graft_pin_reclaim(&t->pin, &t->load, note, sizeof(note));
 
+	if (!r)
+		r = lb_graft_pairs_adopt(t, t->pin.dir_fd);
 	return r ? r : lb_links_attach_again(t->links);
 }
 
 /* --- the tables ------------------------------------------------------------------------------- */
-
-uint32_t lb_graft_table_pairs(const struct lb_graft_table *t)
-{
-	return t->load.pairs;
-}
-
-struct lb_graft *lb_graft_table_pair(struct lb_graft_table *t, uint32_t pair)
-{
-	return &t->load.grafts[pair];
-}
 
 union key {
 	struct lb_graft_v4 v4;
@@ -494,10 +488,7 @@ uint64_t lb_graft_table_count(struct lb_graft_table *t, enum lb_graft_counter wh
 
 int lb_graft_table_map_fd(const struct lb_graft_table *t, const char *name)
 {
-	for (unsigned int i = 0; i < LB_GRAFT_MAP_MAX_; i++)
-		if (!strcmp(lb_graft_map_name(i), name))
-			return t->load.fds[i];
-	return -1;
+	return lb_graft_load_map_fd(&t->load, name);
 }
 
 int lb_graft_table_open_pin(const struct lb_graft_table *t, const char *name)

@@ -22,6 +22,7 @@
 #include "kernel/tcp_settings.h"
 
 struct lb_graft_table;
+struct lb_nat_side;
 struct lb_ipsec;
 
 struct lb_graft_table_opts {
@@ -91,7 +92,14 @@ int lb_graft_table_unload(const char *instance);
 
 /* --- the tables ------------------------------------------------------------------------------- */
 
+/* Number of pairs that the table may grow to. */
 uint32_t lb_graft_table_pairs(const struct lb_graft_table *t);
+/* Number of pairs that exist. The others read as free, and must not be written. Any thread. */
+uint32_t lb_graft_table_pairs_made(const struct lb_graft_table *t);
+/* Makes more pairs, which blocks for two RCU grace periods. 0 or -errno. Main thread. */
+int lb_graft_table_grow(struct lb_graft_table *t);
+/* Takes a free pair from those that the path `nat` has in stock. 0 or -ENOSPC. */
+int lb_graft_table_take_back(struct lb_graft_table *t, uint32_t *ret);
 /* The entry of graft <pair>, in shared memory that is valid until lb_graft_table_close(). */
 struct lb_graft *lb_graft_table_pair(struct lb_graft_table *t, uint32_t pair);
 
@@ -187,6 +195,10 @@ int lb_graft_table_map_fd(const struct lb_graft_table *t, const char *name);
 int lb_graft_table_open_pin(const struct lb_graft_table *t, const char *name);
 /* Pins one more map with the tables, if they are pinned. Returns 0 or -errno. */
 int lb_graft_table_add_pin(const struct lb_graft_table *t, const char *name, int fd);
+/* What lb_nat_sides has for each pair, in memory like that of lb_graft_table_pair(). */
+struct lb_nat_side *lb_graft_table_sides(const struct lb_graft_table *t);
+/* The value of graft_chunk_bits for programs that use these tables. */
+uint32_t lb_graft_table_chunk_bits(const struct lb_graft_table *t);
 /* The number that tells these tables from those of another start (lb_graft_meta.mark). */
 const uint8_t *lb_graft_table_mark(const struct lb_graft_table *t);
 

@@ -5,7 +5,7 @@
 
 #include <pthread.h>
 
-#include "kernel/nat/chunks.h"
+#include "kernel/chunks.h"
 #include "kernel/nat/nat.h"
 #include "kernel/nat/picks.h"
 #include "tc_nat.skel.h"
@@ -16,7 +16,7 @@ struct lb_nat {
 	struct lb_nat_config *config;
 	struct lb_nat_rule *rules;
 	struct lb_nat_side *sides;
-	struct lb_nat_chunks backends, leases, picks;
+	struct lb_chunks backends, leases, picks;
 	struct lb_nat_places places; /* in <picks> */
 	struct lb_nat_terms *terms;
 	uint32_t pairs;

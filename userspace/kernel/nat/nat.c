@@ -11,6 +11,7 @@
 #include <stdio.h>
 #include <stdlib.h>
 #include <string.h>
+#include <sys/param.h>
 #include <sys/random.h>
 #include <sys/socket.h>
 
@@ -31,6 +32,9 @@
 #define RUN_BYTES 64u
 /* When a client needs longer from its SYN to the daemon, only the reason in its note holds. */
 #define HANDED_NS 5000000000ull
+/* See nat_size_notes(). */
+#define NOTES_PER_CPU  512u
+#define NOTES_CPUS_MIN 8
 
 /* --- load ------------------------------------------------------------------------------------- */
 
@@ -50,6 +54,23 @@ static int nat_share_maps(const struct tc_nat *skel, const struct lb_graft_table
 	return 0;
 }
 
+/*
+ * Sizes the tables whose entries are read moments after they were written. Their number depends on
+ * how many CPUs write, and each CPU sets 128 aside (LOCAL_FREE_TARGET). The object has the limits.
+ */
+static int nat_size_notes(const struct tc_nat *skel)
+{
+	struct bpf_map *const maps[] = {skel->maps.lb_nat_tickets, skel->maps.lb_nat_handed,
+					skel->maps.lb_nat_answers};
+	uint32_t entries =
+		(uint32_t)MAX(libbpf_num_possible_cpus(), NOTES_CPUS_MIN) * NOTES_PER_CPU;
+	int r = 0;
+
+	for (size_t i = 0; i < LB_ARRAY_SIZE(maps) && !r; i++)
+		r = bpf_map__set_max_entries(maps[i], MIN(entries, bpf_map__max_entries(maps[i])));
+	return r;
+}
+
 static int nat_load(struct lb_nat *n, char *log)
 {
 	LIBBPF_OPTS(bpf_object_open_opts, opts, .kernel_log_buf = log,
@@ -59,7 +80,10 @@ static int nat_load(struct lb_nat *n, char *log)
 	n->skel = tc_nat__open_opts(&opts);
 	if (!n->skel)
 		return -errno;
-	r = nat_share_maps(n->skel, n->grafts);
+	n->skel->rodata->graft_chunk_bits = lb_graft_table_chunk_bits(n->grafts);
+	r = nat_size_notes(n->skel);
+	if (!r)
+		r = nat_share_maps(n->skel, n->grafts);
 	return r ? r : tc_nat__load(n->skel);
 }
 
@@ -69,14 +93,12 @@ static int nat_map_memory(struct lb_nat *n)
 	int r;
 
 	n->pairs = lb_graft_table_pairs(t);
+	n->sides = lb_graft_table_sides(t);
 	r = lb_mapping_open(lb_graft_table_map_fd(t, "lb_nat_config"), 1, sizeof(*n->config),
 			    (void **)&n->config);
 	if (!r)
 		r = lb_mapping_open(lb_graft_table_map_fd(t, "lb_nat_rules"), LB_NAT_RULES_MAX,
 				    sizeof(*n->rules), (void **)&n->rules);
-	if (!r)
-		r = lb_mapping_open(lb_graft_table_map_fd(t, "lb_nat_sides"), n->pairs,
-				    sizeof(*n->sides), (void **)&n->sides);
 	if (!r)
 		r = lb_mapping_open(bpf_map__fd(n->skel->maps.lb_nat_terms), 1, sizeof(*n->terms),
 				    (void **)&n->terms);
@@ -237,7 +259,6 @@ static void nat_free(struct lb_nat *n)
 	free(n->counts);
 	lb_nat_rule_tables_close(n);
 	lb_mapping_close(n->terms, 1, sizeof(*n->terms));
-	lb_mapping_close(n->sides, n->pairs, sizeof(*n->sides));
 	lb_mapping_close(n->rules, LB_NAT_RULES_MAX, sizeof(*n->rules));
 	lb_mapping_close(n->config, 1, sizeof(*n->config));
 	tc_nat__destroy(n->skel);

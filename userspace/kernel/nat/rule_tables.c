@@ -33,16 +33,16 @@ static int tables_make_backends(const struct lb_nat *n)
 		types.btf_key_type_id = (uint32_t)btf__find_by_name(btf, "__u32");
 		types.btf_value_type_id = (uint32_t)btf__find_by_name(btf, "lb_nat_backend");
 	}
-	return lb_nat_chunks_make(&n->backends, "lb_nat_backends", &types);
+	return lb_chunks_make(&n->backends, "lb_nat_backends", &types);
 }
 
 /* Adds the array <fd> as the next chunk of backends, and leases for them. */
 static int tables_add_backends(struct lb_nat *n, int fd)
 {
-	int r = lb_nat_chunks_grow(&n->leases, "lb_lease_chunk",
-				   (n->backends.count + 1) * LB_NAT_BACKENDS_CHUNK);
+	int r = lb_chunks_grow(&n->leases, "lb_lease_chunk",
+			       (n->backends.count + 1) * LB_NAT_BACKENDS_CHUNK);
 
-	return r ? r : lb_nat_chunks_add(&n->backends, fd);
+	return r ? r : lb_chunks_add(&n->backends, fd);
 }
 
 /* Adds the next chunk of backends from its pin. If there is none: a new one, or -ENOENT. */
@@ -128,8 +128,7 @@ static int tables_place_picks(struct lb_nat *n, uint32_t count, uint32_t *at)
 
 	if (r)
 		return r;
-	r = lb_nat_chunks_grow(&n->picks, "lb_pick_chunk",
-			       (*at + count - 1) / LB_NAT_PICKS_EACH + 1);
+	r = lb_chunks_grow(&n->picks, "lb_pick_chunk", (*at + count - 1) / LB_NAT_PICKS_EACH + 1);
 	if (r)
 		lb_nat_places_leave(&n->places, *at, now_ms);
 	return r;
@@ -162,23 +161,23 @@ int lb_nat_set_picks(struct lb_nat *nat, uint32_t rule, const uint32_t *picks, u
 
 int lb_nat_rule_tables_open(struct lb_nat *n)
 {
-	int r = lb_nat_chunks_open(&n->backends, n->skel->maps.lb_nat_chunks,
-				   sizeof(struct lb_nat_backend), LB_NAT_BACKENDS_CHUNK);
+	int r = lb_chunks_open(&n->backends, n->skel->maps.lb_nat_chunks,
+			       sizeof(struct lb_nat_backend), LB_NAT_BACKENDS_CHUNK);
 
 	if (!r)
-		r = lb_nat_chunks_open(&n->leases, n->skel->maps.lb_nat_leases,
-				       sizeof(struct lb_nat_lease), LB_NAT_BACKENDS_CHUNK);
+		r = lb_chunks_open(&n->leases, n->skel->maps.lb_nat_leases,
+				   sizeof(struct lb_nat_lease), LB_NAT_BACKENDS_CHUNK);
 	if (!r)
-		r = lb_nat_chunks_open(&n->picks, n->skel->maps.lb_nat_picks,
-				       sizeof(struct lb_nat_picks),
-				       LB_NAT_PICKS_CHUNK / LB_NAT_PICKS_EACH);
+		r = lb_chunks_open(&n->picks, n->skel->maps.lb_nat_picks,
+				   sizeof(struct lb_nat_picks),
+				   LB_NAT_PICKS_CHUNK / LB_NAT_PICKS_EACH);
 	return r ? r : tables_add_backends(n, bpf_map__fd(n->skel->maps.lb_nat_backends));
 }
 
 void lb_nat_rule_tables_close(struct lb_nat *n)
 {
 	lb_nat_places_fini(&n->places);
-	lb_nat_chunks_close(&n->picks);
-	lb_nat_chunks_close(&n->leases);
-	lb_nat_chunks_close(&n->backends);
+	lb_chunks_close(&n->picks);
+	lb_chunks_close(&n->leases);
+	lb_chunks_close(&n->backends);
 }
