@@ -53,7 +53,7 @@ __noinline int nat_change_port(struct __sk_buff *skb, struct nat_scratch *r, __u
 	r->aim.mss = s->mss;
 	if (nat_take_port(skb, r))
 		return false;
-	nat_unhook(&g->leg[0], g->leg[0].fixed & LB_GRAFT_IPV6, pair * 2 + 1);
+	nat_unhook(&g->leg[0], pair * 2 + 1);
 	for (int i = 0; i < 4; i++) {
 		g->leg[0].saddr[i] = r->leg.saddr[i];
 		g->leg[0].daddr[i] = r->leg.daddr[i];

@@ -129,20 +129,25 @@ static __always_inline long nat_add(bool ipv6, const union nat_key *key, __u32 i
 	return bpf_map_update_elem(&lb_graft_v4, &key->v4, &index, flags);
 }
 
-/* Deletes the key of packets that leave like <out>, if it still leads to <index>. */
-static __always_inline void nat_unhook(const struct lb_graft_leg *out, bool ipv6, __u32 index)
+/*
+ * Deletes the key of packets that leave like <out>, if it still leads to <index>. Not static, so
+ * that the key is not on the stack of its callers.
+ */
+__noinline int nat_unhook(const struct lb_graft_leg *out, __u32 index)
 {
+	bool ipv6 = out && out->fixed & LB_GRAFT_IPV6;
 	union nat_key key;
 	const __u32 *found;
 
+	if (!out)
+		return 0;
 	nat_key_of(out, ipv6, &key);
 	found = nat_find(ipv6, &key);
 	if (!found || *found != index)
-		return;
+		return 0;
 	if (ipv6)
-		bpf_map_delete_elem(&lb_graft_v6, &key.v6);
-	else
-		bpf_map_delete_elem(&lb_graft_v4, &key.v4);
+		return (int)bpf_map_delete_elem(&lb_graft_v6, &key.v6);
+	return (int)bpf_map_delete_elem(&lb_graft_v4, &key.v4);
 }
 
 #endif

@@ -118,13 +118,11 @@ static __always_inline void nat_put_free(struct lb_graft *g, __u32 pair)
 __noinline int nat_free_pair(__u32 pair)
 {
 	struct lb_graft *g = graft_of(pair);
-	bool ipv6;
 
 	if (!g)
 		return 0;
-	ipv6 = g->leg[0].fixed & LB_GRAFT_IPV6;
-	nat_unhook(&g->leg[1], ipv6, pair * 2);
-	nat_unhook(&g->leg[0], ipv6, pair * 2 + 1);
+	nat_unhook(&g->leg[1], pair * 2);
+	nat_unhook(&g->leg[0], pair * 2 + 1);
 	nat_put_free(g, pair);
 	return 0;
 }

@@ -84,7 +84,7 @@ static __always_inline bool nat_inherit_key(const struct nat_scratch *r, __u32 *
 	if (!g || !(value & 1) || !nat_take_over(old, r->aim.now, true))
 		return false;
 	*index = r->aim.pair * 2 + 1;
-	nat_unhook(&g->leg[1], g->leg[1].fixed & LB_GRAFT_IPV6, old * 2);
+	nat_unhook(&g->leg[1], old * 2);
 	nat_put_free(g, old);
 	return true;
 }
