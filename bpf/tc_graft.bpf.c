@@ -132,8 +132,9 @@ static __always_inline void graft_account_ack(const struct packet *p, struct lb_
 /*
  * Records what <leg>'s peer sends, if <other>'s peer can take the first byte of it. The last byte
  * may lie beyond the edge, in a probe of a closed window. If the program ignored that byte, it
- * would have to ignore its acknowledgement too, and so on for ever. In stage LB_GRAFT_SPLIT the
- * peer may send what our socket has promised to take.
+ * would have to ignore its acknowledgement too, and so on for ever. The peer may send what our
+ * socket has promised to take, also after LB_GRAFT_SPLIT: the other peer may take it, because it
+ * has opened its window with a packet that was lost on its way here.
  *
  * A genuine FIN stands behind all data that was seen. A FIN that data follows was forged.
  */
@@ -142,8 +143,9 @@ static __always_inline void graft_account_data(const struct packet *p, struct lb
 					       bool split)
 {
 	__u32 seq = bpf_ntohl(p->f.th.seq), end = seq + p->payload, moved;
+	bool promised = split || (other->ack_limit && other->ack_limit - seq <= PROMISE_MAX);
 
-	if ((__s32)(seq + leg->seq_shift - other->edge) > (split ? PROMISE_MAX : 0))
+	if ((__s32)(seq + leg->seq_shift - other->edge) > (promised ? PROMISE_MAX : 0))
 		return;
 	leg->data_ns = now;
 	moved = graft_raise(&leg->seq_end, end);

@@ -156,6 +156,20 @@ static void data_outside_the_window_is_not_believed(void **state)
 	assert_int_equal(g->leg[0].packets, 2 * sizeof(offsets) / sizeof(*offsets));
 }
 
+/* The receiver has opened its window with a packet that was lost, and takes the data. */
+static void data_that_our_socket_has_invited_is_believed_after_the_split(void **state)
+{
+	struct lb_graft *g;
+
+	sandbox_required();
+	g = pair_open(false, LB_GRAFT_FULL);
+	g->leg[1].ack_limit = in_of[0] + 1000 + WINDOW + 500;
+	send_data(0, 1000 + WINDOW + 501, 100, 0);
+	assert_int_equal(g->leg[0].bytes, 1000);
+	send_data(0, 1000 + WINDOW + 400, 100, 0);
+	assert_int_equal(g->leg[0].bytes, 1000 + WINDOW + 500);
+}
+
 /*
  * Some stacks probe a closed window with one byte, so data of an honest peer may end beyond the
  * edge. If the program ignored that byte, it would ignore every later acknowledgement too, because
@@ -525,6 +539,7 @@ int main(void)
 		cmocka_unit_test(a_peer_that_got_so_many_bytes_twice_is_noted),
 		cmocka_unit_test(segments_the_card_has_merged_count_as_many),
 		cmocka_unit_test(data_outside_the_window_is_not_believed),
+		cmocka_unit_test(data_that_our_socket_has_invited_is_believed_after_the_split),
 		cmocka_unit_test(books_go_on_after_a_segment_that_ended_beyond_the_window),
 		cmocka_unit_test(books_that_start_behind_catch_up),
 		cmocka_unit_test(packets_leave_their_times),
