@@ -263,8 +263,9 @@ __noinline int nat_note_end(__u32 pair)
 }
 
 /*
- * Whether the client's packet acknowledges a SYN-ACK, from within the window (RFC 9293, 3.10.7.4).
- * It may have got the one before the last: see nat_establish().
+ * Whether the client's packet acknowledges a SYN-ACK (RFC 9293, 3.10.7.4). It may have got the one
+ * before the last: see nat_establish(). The packet must be the first of its stream, because a SYN
+ * cookie fits no other: the backend would answer with a reset (__cookie_v4_check).
  */
 static __always_inline bool nat_acknowledges(const struct lb_graft *g, const struct tcphdr *th)
 {
@@ -272,7 +273,7 @@ static __always_inline bool nat_acknowledges(const struct lb_graft *g, const str
 	__u32 ack = bpf_ntohl(th->ack_seq), seq = bpf_ntohl(th->seq) + client->seq_shift;
 
 	return g->stage == LB_GRAFT_FULL && (ack == backend->seq_end || ack == backend->fin_end) &&
-	       seq - backend->ack_max <= backend->edge - backend->ack_max;
+	       seq == backend->ack_max;
 }
 
 /* Whether the client has its token. It gets one only now, so that forged SYNs cost none. */

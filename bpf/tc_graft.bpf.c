@@ -50,8 +50,11 @@
  */
 #define PROOF_MAX (64 * 1024)
 
-/* What another CPU may have forwarded and not yet counted: see graft_is_stray(). */
-#define STRAY_MARGIN (128 * 1024)
+/*
+ * How far outside its stream a segment may begin: see graft_is_stray(). Linux continues a
+ * connection in TIME_WAIT 65537 numbers further on, so the margin has to be less.
+ */
+#define STRAY_MARGIN (32 * 1024)
 
 /* Deletes both keys: from now on packets with these addresses belong to a new connection. */
 static __always_inline void graft_forget(const struct packet *p, const struct lb_graft_leg *leg)

@@ -65,7 +65,7 @@
  *	lb_nat_config    struct lb_nat_config, one
  *	lb_nat_programs  the programs that tc_graft calls, enum lb_nat_program
  *	lb_nat_up        SYNs that were left to the listener: hash of the SYN -> time
- *	lb_nat_clients   struct lb_nat_client_key -> struct lb_nat_client
+ *	lb_nat_buckets   token buckets of clients: see lb/nat_rate.h
  *	lb_nat_handed    a client's address and port (struct lb_nat_listener) ->
  *	                 struct lb_nat_handed. Not pinned: each daemon has its own
  */

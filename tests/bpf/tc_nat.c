@@ -457,8 +457,11 @@ static void the_client_may_acknowledge_either_of_two_answers(void **state)
 			back[i].seq += i << 30;
 			back[i] = forward(&back[i]);
 		}
-		data = answer_to(&back[taken], ACK, s.seq + 1);
+		/* A SYN cookie fits only the first segment. */
+		data = answer_to(&back[taken], ACK, s.seq + 101);
 		data.payload = 100;
+		assert_int_equal(send_segment(&data).code, TC_ACT_SHOT);
+		data.seq = s.seq + 1;
 		data = forward(&data);
 		assert_int_equal(SUM(half), 0);
 		data = answer_to(&data, FIN | ACK, back[taken].seq + 1);
@@ -654,6 +657,22 @@ static void ports_are_used_again_when_their_flows_have_ended(void **state)
 	assert_int_equal(records_since(), 1);
 }
 
+/* Linux opens a connection in TIME_WAIT anew with a number that is 65537 behind its last one. */
+static void late_data_does_not_reach_the_next_client_of_a_port(void **state)
+{
+	struct segment out, late;
+
+	nat_begin_test(false);
+	out = open_flow(false, 40000);
+	late = answer_to(&out, ACK, 7001u - 65537 - 100);
+	late.payload = 100;
+	assert_int_equal(send_segment(&late).code, TC_ACT_SHOT);
+	/* A keepalive may have a byte in front of the stream. */
+	late.seq = 7000;
+	late.payload = 1;
+	forward(&late);
+}
+
 static void the_search_for_a_port_finds_the_last_free_one(void **state)
 {
 	const uint16_t ports = 40;
@@ -801,6 +820,7 @@ int main(void)
 		cmocka_unit_test(the_less_busy_backend_gets_the_connection),
 		cmocka_unit_test(denied_clients_go_to_the_listener),
 		cmocka_unit_test(ports_are_used_again_when_their_flows_have_ended),
+		cmocka_unit_test(late_data_does_not_reach_the_next_client_of_a_port),
 		cmocka_unit_test(the_search_for_a_port_finds_the_last_free_one),
 		cmocka_unit_test(a_client_port_is_used_again_at_once),
 		cmocka_unit_test(a_flood_goes_to_the_listener),

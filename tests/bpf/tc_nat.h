@@ -249,6 +249,7 @@ static inline struct segment read_frame(const struct frame_bytes *f)
 	memcpy(s.from.addr + (s.ipv6 ? 0 : 12), ip + (s.ipv6 ? 8 : 12), s.ipv6 ? 16 : 4);
 	memcpy(s.to.addr + (s.ipv6 ? 0 : 12), ip + (s.ipv6 ? 24 : 16), s.ipv6 ? 16 : 4);
 	s.ttl = s.ipv6 ? ip[7] : ip[8];
+	s.frag = s.ipv6 ? 0 : get16(ip + 6);
 	s.from.port = get16(tcp);
 	s.to.port = get16(tcp + 2);
 	s.seq = get32(tcp + 4);

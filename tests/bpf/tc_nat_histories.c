@@ -69,8 +69,8 @@ struct connection {
 	bool completed;    /* the program has forwarded the client's acknowledgement */
 	bool fin[2];       /* by leg: the FIN has reached its receiver */
 	uint32_t bytes[2]; /* by leg: payload that has */
-	uint32_t
-		awaited; /* acknowledges the last SYN-ACK; 0: there is none, or a reset came since */
+	uint32_t first;    /* the sequence number behind the SYN */
+	uint32_t awaited;  /* acknowledges the last SYN-ACK; 0: none, or a reset came since */
 };
 
 static struct history {
@@ -226,7 +226,7 @@ static void client_connect(uint32_t port)
 					listener(h.ipv6),
 					(uint16_t)(FIRST_TAG + h.connection_count),
 					new_isn()};
-	h.connections[h.connection_count++] = (struct connection){.port = port};
+	h.connections[h.connection_count++] = (struct connection){.port = port, .first = h.clients[port].iss + 1};
 	peer_repeat(&h.clients[port]);
 }
 
@@ -324,7 +324,7 @@ static void judge_input(const struct run *r)
 	const struct connection *c = connection_of(s);
 
 	if (c && c->awaited && !c->completed && is_client(&s->from) && s->flags == ACK &&
-	    s->ack == c->awaited && h.passed_ns < 5 * SECOND)
+	    s->ack == c->awaited && s->seq == c->first && h.passed_ns < 5 * SECOND)
 		require(LAW_HANDSHAKE, r->code == TC_ACT_REDIRECT);
 }
 

@@ -88,6 +88,21 @@ def a_busy_server_accepts_late(s):
 
 
 @row
+def a_backend_with_cookies_and_a_client_whose_ack_is_lost(s):
+    s.start()
+    s.run("sysctl -qw net.ipv4.tcp_syncookies=2", BACKEND)
+    drop(s, CLIENT, f"ip saddr {PROBE[4]} tcp flags & syn == 0", "output")
+    s.warm()
+    client = s.connect(asks=False)
+    drop_nothing(s, CLIENT)
+    # The server may have to speak first, so it needs its connection without the client's help.
+    wait_until(lambda: s.run("ss -Htn state established", BACKEND), 8, "the backend accepts")
+    client.ask()
+    client.carrier = s.flow_of(client)["carrier"]
+    assert client.got == "A"
+
+
+@row
 def the_last_acknowledgement_is_lost(s):
     s.start()
     client = s.hold()

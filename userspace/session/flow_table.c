@@ -733,7 +733,7 @@ static bool table_visit(struct lb_flow_table *ft, uint32_t pair)
 	/* A new route or IPsec policy holds for young flows too. */
 	(void)lb_nat_flows_take(ft->opts.env->nat_flows, pair, ft->hurry ? 0 : NAT_AGE_NS);
 	if (!table_is_kept(ft, pair) || g->due_ns)
-		return false;
+		return lb_nat_flows_prompt(ft->opts.env->nat_flows, pair);
 	if (lb_graft_is_over(g))
 		table_look_at(ft, pair);
 	else if (table_owner_of(ft, pair)->vacated)

@@ -20,6 +20,7 @@
 
 #include "base/cleanup.h"
 #include "base/hash.h"
+#include "forward/graft/alive.h"
 #include "session/flow_table.h"
 #include "session/flows_away.h"
 #include "session/graft_count.h"
@@ -39,6 +40,8 @@
 #define GIVE_MAX 4096u
 /* Most failures of a backend that passive health hears of at a time. */
 #define FAILURES_MAX 100u
+/* Most clients that are prompted in a second: forged SYNs must not keep worker 0 busy. */
+#define PROMPTS_MAX 256u
 /* Entries are found by a hash of rule and address, in one of so many chains. */
 #define CHAINS 16384u
 
@@ -77,6 +80,7 @@ struct lb_nat_flows {
 	uint64_t looked_ns, second_ns;
 	uint64_t record_ns;        /* when a flow last ended */
 	uint64_t busy_ns;          /* when there was last a flow, or the end of one */
+	uint32_t prompts; /* since <second_ns> */
 	uint32_t swept;            /* the next pair for lb_nat_sweep() */
 	struct lb_select *waiting; /* clients wait there, and a flow has ended */
 	struct nat_entry entries[LB_NAT_BACKENDS_MAX]; /* unused pages are never touched */
@@ -498,6 +502,31 @@ bool lb_nat_flows_take(struct lb_nat_flows *f, uint32_t pair, uint64_t age_ns)
 	return true;
 }
 
+/*
+ * A listener repeats its SYN-ACK when the client's ACK is lost. A backend that has sent a SYN
+ * cookie does not, and a client that waits for the server's first words would wait for ever.
+ */
+bool lb_nat_flows_prompt(struct lb_nat_flows *f, uint32_t pair)
+{
+	const struct lb_graft *g;
+	struct lb_graft plain;
+
+	if (!f || !f->env || f->prompts == PROMPTS_MAX)
+		return false;
+	g = lb_graft_table_pair(f->grafts->table, pair);
+	if (g->counted != LB_GRAFT_BY_PROGRAM || g->stage != LB_GRAFT_FULL ||
+	    !(__atomic_load_n(&lb_nat_side(f->nat, pair)->live, __ATOMIC_ACQUIRE) & LB_NAT_HALF))
+		return false;
+	/* In the second, fourth, sixth .. second after the SYN. */
+	if (nat_now_ns(f) < g->accept_ns || (nat_now_ns(f) - g->accept_ns) / SECOND_NS % 2 == 0)
+		return false;
+	/* The client has to echo the backend's timestamp: a cookie keeps its options there. */
+	plain = *g;
+	plain.leg[LB_LEG_BACKEND].fixed &= LB_GRAFT_IPV6;
+	f->prompts++;
+	return !lb_graft_probe_peer(&plain, LB_LEG_CLIENT);
+}
+
 /* Keeps the place of a flow whose backend has not accepted yet. */
 static void nat_keep_place(struct lb_nat_flows *f, uint32_t pair)
 {
@@ -619,6 +648,7 @@ static void nat_on_look(struct lb_timer *t)
 	lb_nat_flows_read(f);
 	if (now - f->second_ns >= SECOND_NS) {
 		f->second_ns = now;
+		f->prompts = 0;
 		for (uint32_t i = 0; i < nat_count_used(f); i++)
 			nat_look_at_entry(f, i);
 		nat_serve_queue(f);

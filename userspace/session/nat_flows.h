@@ -77,6 +77,11 @@ bool lb_nat_flows_are_adopted(const struct lb_nat_flows *f);
  */
 bool lb_nat_flows_take(struct lb_nat_flows *f, uint32_t pair, uint64_t age_ns);
 /*
+ * Lets the client of <pair> repeat its ACK, if its handshake is not complete for some time. To be
+ * called about once a second. True when a packet was sent.
+ */
+bool lb_nat_flows_prompt(struct lb_nat_flows *f, uint32_t pair);
+/*
  * Takes over all flows that lb_nat_flows_take() would take, before another daemon gets them: it may
  * be of an older version, which knows nothing of this path. The limits here go on counting those
  * that are just being opened.

@@ -284,8 +284,9 @@ static void each_pair_is_swept_once_a_second_while_there_are_flows(void **state)
 	begin();
 	advance(10000);
 	nat.swept = 0;
-	advance(10000);
-	assert_int_equal(nat.swept, 0);
+	/* Flows that wait for their last acknowledgement are in no count. */
+	advance(60000);
+	assert_in_range(nat.swept, PAIRS, PAIRS * 10);
 	flow_of(0, 0)->leg[0].flags |= LB_GRAFT_RST;
 	advance(1500);
 	nat.swept = 0;
