@@ -91,6 +91,7 @@ struct lb_flow_table {
 	 * runs. */
 	uint8_t *foreign;
 	uint32_t foreign_count;
+	bool awaits_older; /* the previous daemon has ended, but one before it has not */
 	/* Queue of lingering pairs. All linger equally long, so the first one is due first. */
 	uint32_t *ended;
 	uint32_t ended_at, ended_count, ended_size;
@@ -764,6 +765,8 @@ static void table_on_sweep(struct lb_timer *t)
 	uint32_t pairs = lb_flow_table_pairs(ft), left = (pairs + SWEEP_PARTS - 1) / SWEEP_PARTS;
 	uint32_t asks = ASKS_MAX;
 
+	if (ft->awaits_older)
+		lb_flow_table_adopt_rest(ft);
 	if (!ft->foreign_count && !lb_flow_table_has_flows(ft))
 		left = ft->hurry = 0;
 	for (; left && asks; left--) {
@@ -921,9 +924,11 @@ void lb_flow_table_take_back(struct lb_flow_table *ft)
 
 void lb_flow_table_adopt_rest(struct lb_flow_table *ft)
 {
+	ft->awaits_older = ft->foreign_count;
 	/* When the grafts are lent, the daemon that has them takes over these pairs too. */
-	for (uint32_t i = 0;
-	     ft->foreign && !ft->lent && i < lb_graft_table_pairs(ft->grafts->table); i++)
+	if (!ft->foreign_count || ft->lent || lb_graft_table_has_other_users(ft->grafts->table))
+		return;
+	for (uint32_t i = 0; i < lb_graft_table_pairs(ft->grafts->table); i++)
 		if (ft->foreign[i])
 			table_look_at_foreign(ft, i, true);
 }
@@ -947,10 +952,14 @@ int lb_flow_table_new(struct lb_flow_table **ret, const struct lb_flow_table_opt
 	ft->ended_size = lb_graft_table_pairs(ft->grafts->table);
 	ft->ended = calloc(ft->ended_size, sizeof(*ft->ended));
 	ft->early = calloc(ft->ended_size, sizeof(*ft->early));
-	if (opts->shared)
+	ft->awaits_older = !opts->shared && lb_graft_table_has_other_users(ft->grafts->table);
+	if (opts->shared || ft->awaits_older) {
 		ft->foreign = calloc(ft->ended_size, sizeof(*ft->foreign));
-	if (!ft->ended || !ft->early || (opts->shared && !ft->foreign) ||
-	    lb_graft_watchdog_init(&ft->watchdog, ft, opts->env))
+		if (!ft->foreign)
+			return -ENOMEM;
+	}
+	ft->grafts->foreign = ft->foreign;
+	if (!ft->ended || !ft->early || lb_graft_watchdog_init(&ft->watchdog, ft, opts->env))
 		return -ENOMEM;
 	err = lb_flows_away_new(&opts->env->limits->away, opts->env);
 	if (!err)
@@ -971,6 +980,7 @@ void lb_flow_table_free(struct lb_flow_table **table)
 	*table = NULL;
 	lb_flows_away_free(&ft->opts.env->limits->away);
 	table_unwatch(ft);
+	ft->grafts->foreign = NULL;
 	free(ft->foreign);
 	lb_graft_watchdog_fini(&ft->watchdog);
 	free(ft->early);

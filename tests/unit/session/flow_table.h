@@ -189,6 +189,13 @@ uint32_t lb_graft_table_pairs(const struct lb_graft_table *t)
 	return PAIRS;
 }
 
+static bool has_other_users;
+
+bool lb_graft_table_has_other_users(const struct lb_graft_table *t)
+{
+	return has_other_users;
+}
+
 uint32_t lb_graft_table_pairs_made(const struct lb_graft_table *t)
 {
 	return PAIRS;

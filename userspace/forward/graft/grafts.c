@@ -30,7 +30,8 @@ static void grafts_count_free(struct lb_grafts *g)
 	for (uint32_t i = g->known; i-- > 0;) {
 		const struct lb_graft *entry = lb_graft_table_pair(g->table, i);
 
-		if (entry->stage == LB_GRAFT_FREE && entry->counted != LB_GRAFT_BY_PROGRAM)
+		if (entry->stage == LB_GRAFT_FREE && entry->counted != LB_GRAFT_BY_PROGRAM &&
+		    !(g->foreign && g->foreign[i]))
 			g->free[g->free_count++] = i;
 	}
 }

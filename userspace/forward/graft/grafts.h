@@ -66,7 +66,9 @@ struct lb_grafts {
 	uint32_t *free; /* stack of pair numbers, under <lock> */
 	uint32_t free_count;
 	uint32_t known; /* under <lock>: pairs from here on were never on the stack */
-	int grow_fd;    /* readable: the main thread is to call lb_grafts_grow() */
+	/* By pair, not 0: an earlier daemon may still use it, however it looks. NULL: none does. */
+	const uint8_t *foreign;
+	int grow_fd; /* readable: the main thread is to call lb_grafts_grow() */
 	struct lb_segments segments;
 	struct lb_graft_sysctls sysctls;
 	struct lb_graft_trust trust;

@@ -38,6 +38,7 @@ struct lb_graft_table {
 	struct lb_graft_load load;
 	struct lb_graft_pin pin;
 	int name_fd;            /* lb_graft_home_claim(); -1: none */
+	int use_fd;             /* see lb_graft_table_has_other_users(); -1: none */
 	uint64_t grow_again_ms; /* when the table may try to grow again; 0: it has not failed */
 
 	/* Only for the thread that calls lb_graft_table_consume(). */

@@ -7,6 +7,7 @@
 #include "kernel/graft/table.h"
 
 #include <errno.h>
+#include <fcntl.h>
 #include <stdio.h>
 #include <stdlib.h>
 #include <string.h>
@@ -259,7 +260,7 @@ static struct lb_graft_table *table_new_table(void)
 	if (!t)
 		return NULL;
 	t->pin.root_fd = t->pin.dir_fd = t->name_fd = t->poll_fd = t->timer_fd = -1;
-	t->policy_fd = -1;
+	t->policy_fd = t->use_fd = -1;
 	pthread_mutex_init(&t->counts_lock, NULL);
 	pthread_mutex_init(&t->route_lock, NULL);
 	return t;
@@ -292,6 +293,24 @@ static void table_give_up(struct lb_graft_table *t, const struct lb_graft_table_
 	lb_graft_table_close(t, false);
 }
 
+/* Holds a shared lock on the folder of the pins until the table is closed, or the daemon dies. */
+static void table_note_use(struct lb_graft_table *t)
+{
+	struct flock lock = {.l_type = F_RDLCK};
+
+	if (t->pin.pinned)
+		t->use_fd = openat(t->pin.dir_fd, ".", O_RDONLY | O_DIRECTORY | O_CLOEXEC);
+	if (t->use_fd >= 0)
+		(void)fcntl(t->use_fd, F_OFD_SETLK, &lock);
+}
+
+bool lb_graft_table_has_other_users(const struct lb_graft_table *t)
+{
+	struct flock lock = {.l_type = F_WRLCK};
+
+	return t->use_fd >= 0 && !fcntl(t->use_fd, F_OFD_GETLK, &lock) && lock.l_type != F_UNLCK;
+}
+
 int lb_graft_table_open(struct lb_graft_table **ret, const struct lb_graft_table_opts *opts,
 			struct lb_graft_table_report *report)
 {
@@ -322,6 +341,7 @@ int lb_graft_table_open(struct lb_graft_table **ret, const struct lb_graft_table
 		table_give_up(t, opts, report);
 		return r;
 	}
+	table_note_use(t);
 	*ret = t;
 	return 0;
 }
@@ -360,6 +380,7 @@ void lb_graft_table_close(struct lb_graft_table *t, bool keep)
 	lb_graft_attach_close(t, keep);
 	lb_graft_hops_close(&t->hops);
 	lb_graft_table_leave(t);
+	lb_cleanup_close(&t->use_fd);
 	ring_buffer__free(t->records);
 	lb_graft_load_close(&t->load);
 	free(t->counts);

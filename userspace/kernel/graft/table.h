@@ -67,6 +67,11 @@ void lb_graft_table_close(struct lb_graft_table *t, bool keep);
  */
 int lb_graft_table_pins_fd(const struct lb_graft_table *t, bool root);
 /*
+ * Whether another daemon has the table open: one that has handed over, but may still have sessions
+ * with pairs. Versions before this check do not show.
+ */
+bool lb_graft_table_has_other_users(const struct lb_graft_table *t);
+/*
  * The socket for the next daemon whose name shows that a daemon serves the grafts of this instance
  * (home.h); -1: there is none.
  */
