@@ -43,6 +43,7 @@ ALONE = {
     "test_integrity": ["test_two_hundred"],
     "test_names": ["test_each_current_address_is_checked"],
     "test_nat_change": [],
+    "test_nat_scale": ["test_no_client_misses", "test_half_of_a_thousand"],
     "test_proxy_protocol": ["test_slow_clients"],
     "test_rate_limit": [],
     "test_reload": ["test_a_reload_keeps_the_health_status"],

@@ -17,7 +17,6 @@
 /* After a pause they may use their part of this time in advance. */
 #define ADVANCE_NS 100000000ull
 
-/* Time in which other processes have the CPU must not delay the next table. */
 static uint64_t rebalance_cpu_ns(void)
 {
 	struct timespec ts;
@@ -49,7 +48,9 @@ static void rebalance_serve(struct lb_rebalancer *r)
 	uint64_t now_ns = lb_clock_ns(), cpu_ns = rebalance_cpu_ns();
 
 	lb_rebalance_finish(first);
-	r->paid_ns = MAX(r->paid_ns, now_ns) + (rebalance_cpu_ns() - cpu_ns) * PARTS;
+	/* On a busy host the table takes far longer than its CPU time. Checks need a turn too. */
+	r->paid_ns = MAX(r->paid_ns, now_ns) +
+		     MAX((rebalance_cpu_ns() - cpu_ns) * PARTS, (lb_clock_ns() - now_ns) * 2);
 }
 
 static void rebalance_run(struct lb_timer *t)
