@@ -187,7 +187,8 @@ static void tokens_move_with_the_rule(void **state)
 	begin(false, 3, 0);
 	open_flow(false, 40000);
 	open_flow(false, 40001);
-	lb_nat_rate_copy(nat, RULE, limit, lb_clock_ns());
+	lb_nat_rate_copy(nat, &(struct lb_nat_rate_target){.rule = RULE, .limit = limit}, 1,
+			 lb_clock_ns());
 	lb_nat_rate_leave(nat, RULE);
 	assert_int_equal(lb_rate_limit_take(limit, &addr, lb_clock_ns(), &until),
 			 LB_RATE_LIMIT_TAKEN);

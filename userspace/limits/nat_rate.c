@@ -123,30 +123,47 @@ void lb_nat_rate_leave(struct lb_nat *nat, uint32_t rule)
 }
 
 struct copy {
-	struct lb_rate_limit *limit;
-	uint32_t rule_hash;
+	const struct lb_nat_rate_target *targets;
+	size_t count;
 	uint64_t now_ns;
 };
 
-static void nat_rate_copy_client(void *arg, const struct lb_nat_client_key *key, uint64_t full_ns)
+static int nat_rate_compare(const void *one, const void *other)
 {
-	struct lb_rate_limit_record record = {.full_ns = full_ns};
-	const struct copy *c = arg;
+	const struct lb_nat_rate_target *a = one, *b = other;
 
-	if (key->rule_hash != c->rule_hash || full_ns <= c->now_ns)
-		return;
-	memcpy(record.key, key->addr, sizeof(record.key));
-	lb_rate_limit_restore(c->limit, &record, c->now_ns);
+	return (a->rule_hash > b->rule_hash) - (a->rule_hash < b->rule_hash);
 }
 
-void lb_nat_rate_copy(struct lb_nat *nat, uint32_t rule, struct lb_rate_limit *limit,
+static void nat_rate_copy_client(void *arg, const struct lb_nat_client_key *key, uint64_t full_ns)
+{
+	const struct copy *c = arg;
+	const struct lb_nat_rate_target wanted = {.rule_hash = key->rule_hash};
+	const struct lb_nat_rate_target *to =
+		bsearch(&wanted, c->targets, c->count, sizeof(wanted), nat_rate_compare);
+	struct lb_rate_limit_record record = {.full_ns = full_ns};
+
+	if (!to || full_ns <= c->now_ns)
+		return;
+	memcpy(record.key, key->addr, sizeof(record.key));
+	lb_rate_limit_restore(to->limit, &record, c->now_ns);
+}
+
+void lb_nat_rate_copy(struct lb_nat *nat, struct lb_nat_rate_target *targets, size_t count,
 		      uint64_t now_ns)
 {
-	const struct lb_nat_rule *r = lb_nat_rule(nat, rule);
-	const struct lb_rate_limit_record all = {.full_ns = r->full_ns};
-	struct copy copy = {limit, r->name_hash, now_ns};
+	struct copy copy = {targets, count, now_ns};
 
-	lb_rate_limit_restore(limit, &all, now_ns);
+	if (!count)
+		return;
+	for (size_t i = 0; i < count; i++) {
+		const struct lb_nat_rule *r = lb_nat_rule(nat, targets[i].rule);
+		const struct lb_rate_limit_record all = {.full_ns = r->full_ns};
+
+		targets[i].rule_hash = r->name_hash;
+		lb_rate_limit_restore(targets[i].limit, &all, now_ns);
+	}
+	qsort(targets, count, sizeof(*targets), nat_rate_compare);
 	lb_nat_each_client(nat, nat_rate_copy_client, &copy);
 }
 

@@ -22,8 +22,18 @@ void lb_nat_rate_enter(struct lb_nat *nat, uint32_t rule, struct lb_rate_limit *
 		       uint32_t ipv6_prefix, uint64_t now_ns);
 /* The rule's connections need no tokens in the kernel any more. */
 void lb_nat_rate_leave(struct lb_nat *nat, uint32_t rule);
-/* Brings the kernel's buckets into <limit>. The kernel keeps them too. */
-void lb_nat_rate_copy(struct lb_nat *nat, uint32_t rule, struct lb_rate_limit *limit,
+
+struct lb_nat_rate_target {
+	uint32_t rule;
+	uint32_t rule_hash; /* lb_nat_rate_copy() fills it in */
+	struct lb_rate_limit *limit;
+};
+
+/*
+ * Brings the kernel's buckets of <count> rules into their limits, in one walk through its table.
+ * The kernel keeps them too. Sorts <targets>.
+ */
+void lb_nat_rate_copy(struct lb_nat *nat, struct lb_nat_rate_target *targets, size_t count,
 		      uint64_t now_ns);
 
 /* As lb_rate_limit_take(). Any thread. */

@@ -63,11 +63,12 @@ struct nat_position {
 struct lb_nat_rules {
 	struct lb_service *s;
 	pthread_mutex_t lock;
-	enum lb_why why;                       /* what keeps all SYNs with the listeners */
-	size_t count;                          /* places of <all> that were ever looked at */
-	struct nat_position renew;             /* whose sources are renewed next */
-	uint32_t limited[LB_NAT_LIMIT_MAX_];   /* number of rules by nat_rule.limit */
-	struct nat_rule all[LB_NAT_RULES_MAX]; /* by lb_rule.index */
+	enum lb_why why;                     /* what keeps all SYNs with the listeners */
+	size_t count;                        /* places of <all> that were ever looked at */
+	struct nat_position renew;           /* whose sources are renewed next */
+	uint32_t limited[LB_NAT_LIMIT_MAX_]; /* number of rules by nat_rule.limit */
+	struct lb_nat_rate_target leaving[LB_NAT_RULES_MAX]; /* for nat_leave_rates() */
+	struct nat_rule all[LB_NAT_RULES_MAX];               /* by lb_rule.index */
 };
 
 /* --- which rules ------------------------------------------------------------------------------ */
@@ -433,17 +434,26 @@ static void nat_enter_rate(struct lb_nat_rules *n, struct lb_rule *rule)
 	__atomic_store_n(&rule->nat_rates, n->s->nat, __ATOMIC_RELEASE);
 }
 
-/* The daemon has the tokens again. */
-static void nat_leave_rate(struct lb_rule *rule)
+/* The daemon has the tokens again of all rules that have left the path, or lost their limit. */
+static void nat_leave_rates(struct lb_nat_rules *n)
 {
-	struct lb_nat *nat = rule->nat_rates;
+	size_t count = 0;
 
-	if (!nat)
-		return;
-	__atomic_store_n(&rule->nat_rates, NULL, __ATOMIC_RELEASE);
-	if (rule->rate_limit)
-		lb_nat_rate_copy(nat, rule->index, rule->rate_limit, lb_clock_ns());
-	lb_nat_rate_leave(nat, rule->index);
+	for (size_t i = 0; i < n->count; i++) {
+		struct lb_rule *rule = &n->s->rules[i];
+
+		if (!rule->nat_rates || (n->all[i].rule && rule->rate_limit))
+			continue;
+		__atomic_store_n(&rule->nat_rates, NULL, __ATOMIC_RELEASE);
+		if (rule->rate_limit)
+			n->leaving[count++] = (struct lb_nat_rate_target){
+				.rule = rule->index, .limit = rule->rate_limit};
+		else
+			lb_nat_rate_leave(n->s->nat, rule->index);
+	}
+	lb_nat_rate_copy(n->s->nat, n->leaving, count, lb_clock_ns());
+	for (size_t i = 0; i < count; i++)
+		lb_nat_rate_leave(n->s->nat, n->leaving[i].rule);
 }
 
 /* Returns 0 or -ENOMEM. */
@@ -556,8 +566,6 @@ static void nat_follow_place(struct lb_nat_rules *n, size_t i, enum lb_why why_n
 		nat_remove_rule(n, &n->all[i]);
 		nat_explain_rule(rule, err ? LB_WHY_LOAD : why_not);
 	}
-	if (!n->all[i].rule || !rule->rate_limit)
-		nat_leave_rate(rule);
 }
 
 /* Only the main thread changes rules, so it may read them without a lock. */
@@ -573,6 +581,7 @@ void lb_nat_rules_follow(struct lb_nat_rules *n)
 	pthread_mutex_unlock(&n->lock);
 	for (size_t i = 0; i < count; i++)
 		nat_follow_place(n, i, why_not);
+	nat_leave_rates(n);
 	for (size_t i = count; i < n->s->rules_count; i++) {
 		bool belongs = nat_belongs_here(n, i);
 
@@ -585,10 +594,9 @@ void lb_nat_rules_follow(struct lb_nat_rules *n)
 
 void lb_nat_rules_leave(struct lb_nat_rules *n)
 {
-	for (size_t i = 0; i < n->count; i++) {
+	for (size_t i = 0; i < n->count; i++)
 		nat_remove_rule(n, &n->all[i]);
-		nat_leave_rate(&n->s->rules[i]);
-	}
+	nat_leave_rates(n);
 }
 
 /* --- for the thread that follows this host ---------------------------------------------------- */
