@@ -10,8 +10,14 @@
 #define SECOND_NS 1000000000ull
 /* Ports are claimed for what a backend needs in this time, but no fewer and no more than these. */
 #define AHEAD_NS  250000000ull
-#define AHEAD_MIN 32u
+#define AHEAD_MIN 2u
 #define AHEAD_MAX 512u
+/*
+ * A quiet backend gets AHEAD_SPARE ports, for a burst. Thousands of backends must not fill
+ * conntrack's table that way, so all together get SPARE_MAX of them in LB_NAT_CLAIM_NS.
+ */
+#define AHEAD_SPARE 32u
+#define SPARE_MAX   8192u
 /* How far the cursor may run when all ports of a backend are claimed. */
 #define AHEAD_ALL (1u << 30)
 
@@ -162,6 +168,16 @@ static uint32_t tracking_ahead(struct lb_nat_claims *claims, uint32_t cursor, ui
 	return claims->ahead;
 }
 
+/* Raises <ahead> to AHEAD_SPARE while the budget lasts. */
+static uint32_t tracking_add_spare(struct lb_nat_conntrack *c, uint32_t ahead, uint64_t now_ns)
+{
+	if (ahead >= AHEAD_SPARE || c->spare_ns > now_ns + LB_NAT_CLAIM_NS)
+		return ahead;
+	c->spare_ns =
+		MAX(c->spare_ns, now_ns) + LB_NAT_CLAIM_NS / SPARE_MAX * (AHEAD_SPARE - ahead);
+	return AHEAD_SPARE;
+}
+
 /*
  * Claims the next ports of <backend>. Claims that are older than <age_ns> are made anew. Once all
  * ports are claimed, the cursor goes round them without any further work until then.
@@ -177,7 +193,8 @@ static void tracking_refill(struct lb_nat_conntrack *c, uint32_t backend, uint64
 	uint32_t ports = (uint32_t)config->port_max - config->port_min + 1, all = sources * ports;
 	uint32_t cursor = __atomic_load_n(&b->cursor, __ATOMIC_RELAXED), turn = lease->claimed;
 	uint64_t now = lb_clock_ns(), since = lease->claimed_ns;
-	uint32_t ahead = tracking_ahead(claims, cursor, now), end = cursor + ahead;
+	uint32_t ahead = tracking_add_spare(c, tracking_ahead(claims, cursor, now), now);
+	uint32_t end = cursor + ahead;
 
 	if (!all)
 		return;

@@ -34,8 +34,9 @@ struct lb_nat_conntrack {
 	/* New connections whose entries the last flush may have deleted by mistake. */
 	struct lb_graft_tuple doubtful[LB_CONNTRACK_BATCH];
 	size_t doubtful_count;
-	bool ended; /* a connection has ended since the last poll */
-	bool polls; /* ends do not wake the daemon up */
+	uint64_t spare_ns; /* when the budget for claims beyond the need will be whole again */
+	bool ended;        /* a connection has ended since the last poll */
+	bool polls;        /* ends do not wake the daemon up */
 	struct lb_nat_claims claims[LB_NAT_BACKENDS_MAX];
 };
 
