@@ -644,7 +644,6 @@ static void select_replace_set(struct lb_select *sel, const struct lb_balance_se
 			continue;
 		__atomic_fetch_or(&b->out, LB_BACKEND_LEFT, __ATOMIC_RELAXED);
 		lb_list_append(&pool->left, &b->node);
-		select_tell(sel, b);
 	}
 	select_tell_all(sel);
 }
@@ -678,9 +677,13 @@ static int select_change(struct lb_select *sel, struct lb_backend *const *backen
 	select_unlock(sel);
 	select_table_free(&old_table);
 	select_tell_observer(sel);
+	/* The kernel's program keeps the backends that have left until it has the new ones. */
 	for (uint32_t i = 0; i < old.count; i++) {
 		struct lb_backend *b = old.backends[i];
 
+		select_lock(sel);
+		select_tell(sel, b);
+		select_unlock(sel);
 		lb_pool_put(&b);
 	}
 	free((void *)old.backends);
