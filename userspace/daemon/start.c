@@ -211,8 +211,13 @@ static void start_open_graft(struct start *start)
 		.name_fd = lb_takeover_take(start->takeover, LB_TAKEOVER_GRAFTS),
 	};
 
-	if (!lb_graft_table_open(&s->graft_table, &opts, report) && !start_attach_graft(s))
-		lb_graft_ports_reserve(s->ports, s->name, &start->graft, &start->unreserved);
+	if (lb_graft_table_open(&s->graft_table, &opts, report) || start_attach_graft(s))
+		return;
+	lb_graft_ports_reserve(s->ports, s->name, &start->graft, &start->unreserved);
+	if (lb_graft_table_pairs(s->graft_table) != opts.pairs)
+		lb_warn("graft.max_flows: the tables of the daemon before keep their size of %u "
+			"flows; stop the daemon and start it to apply %u",
+			lb_graft_table_pairs(s->graft_table), opts.pairs);
 }
 
 /* The programs of `nat` take their ports from one range, so it must lack the unreserved ones. */
