@@ -13,7 +13,7 @@ import time
 
 import pytest
 
-from lbtest import takeover
+from lbtest import lane as lanes, takeover
 from lbtest.daemon import NO_LEASE
 from lbtest.nat import LISTEN, TO, addr, ask, echo, echoes, names, nat_rule, talk
 from lbtest.nat import serve, start  # fixtures
@@ -205,3 +205,32 @@ def test_a_connection_that_the_old_daemon_hands_over_has_a_reason(net, start, se
         new = successor(old, config(nat_rule([addr()]))).start()
         takeover.wait_ended(old)
     assert new.wait_flows(1)[0]["why"] == "changing"
+
+
+@pytest.mark.parametrize("second", ["hands over", "is killed"])
+def test_a_third_daemon_leaves_the_first_one_its_pairs(net, daemon, serve, successor, second):
+    """A flow whose data cannot be delivered stays half grafted, and so with its daemon."""
+    serve(0, echoes)
+    the_rule = nat_rule([addr()], acceleration="auto", timeouts={"drain_ms": 60000})
+    hole = "chain c { type filter hook input priority 0; ip length > 500 drop; }"
+    # The first connection earns the lease, so the daemon accepts it, and grafts it later.
+    first = daemon(config(the_rule, after_ms=1000, lease_ms=1000)).start()
+    lanes.skip_without(lanes.GRAFT, first)
+    with contextlib.ExitStack() as stack:
+        with net.nft(CLIENT, hole):
+            client = stack.enter_context(net.connect(*TO))
+            client.sendall(b"x" * 1000)
+            wait_until(lambda: [f for f in first.ctl("flows")["flows"] if f["carrier"] == "graft"],
+                       10, "the flow is being grafted")
+            d = successor(first, config(the_rule)).start()
+            if second == "is killed":
+                d.crash()
+                d.command.remove("--takeover")
+                d.start()
+            else:
+                successor(d, config(the_rule)).start()
+                takeover.wait_ended(d)
+            assert first.process.alive()
+        client.settimeout(30 * PATIENCE)
+        assert client.recv(1000) == b"x" * 1000
+        echo(client, 1000)
