@@ -83,7 +83,9 @@ def test_a_new_rule_against_a_backend_holds_before_its_lease_ends(net, leased, s
         wait_until(lambda: names(ask(net)) != ["0"], 1, "the rule holds")
         assert "0" not in names(ask(net, 10))
     assert names(ask(net, 10)) == ["0"] * 10
-    wait_until(lambda: ways(d.flows())[-1] == ON_NAT, 5, "the backend is on the path again")
+    # The daemon may hear only now that the rule is gone, and then ends the lease once more.
+    wait_until(lambda: ask(net) and ways(d.flows())[-1] == ON_NAT, 5,
+               "the backend is on the path again", every=0.2)
     d.stop()
 
 
