@@ -284,10 +284,9 @@ def idle_machine() -> float | None:
 
 def run_turns(suite: Suite, opt: argparse.Namespace) -> list[str]:
     """Measures and reports the comparisons in turns. Returns what has failed."""
-    wanted = {path for key in opt.turns for path in bench_turns.COMPARISONS[key].paths}
-    if not opt.earlier:
-        wanted -= {path.removesuffix(bench_report.EARLIER) for path in wanted
-                   if path.endswith(bench_report.EARLIER)}
+    groups = [bench_turns.COMPARISONS[key].paths for key in opt.turns]
+    wanted = {path for paths in groups for path in paths
+              if opt.earlier or not paths[-1].endswith(bench_report.EARLIER)}
     peers, skipped = prepare(suite, opt, [name for name in suite.peers if name in wanted])
     peers = {name: peer for name, peer in peers.items() if name in wanted}
     background = idle_machine()

@@ -63,6 +63,8 @@ COMPARISONS = {
     # comparison looks for a small difference, so it starts its processes more often.
     "earlier-connections": Comparison(False, "connections", ("relay", "relay" + EARLIER), 0.2, 5,
                                       {"relay" + EARLIER: 0.98}, setup_seconds=21),
+    "earlier-nat": Comparison(False, "connections", ("auto", "auto" + EARLIER), 0.2, 5,
+                              {"auto" + EARLIER: 0.98}, setup_seconds=21),
 }
 
 
