@@ -253,7 +253,7 @@ def test_a_large_table_of_the_older_version_is_adopted_whole(net, daemon, family
 def test_a_version_without_chunks_gets_no_table_that_grows(net, daemon, echo):
     if b"lb_graft_dir" in (Path(OLD) / "layer4-lb").read_bytes():
         pytest.skip("that version has chunks")
-    d = daemon({"rules": nat_config()["rules"]}).start()
+    d = daemon({"rules": [{**r, "acceleration": "auto"} for r in nat_config()["rules"]]}).start()
     lanes.skip_without(lanes.NAT, d)
     flow = flow_on_nat(net, d)
     d.ctl("upgrade", "--binary", str(Path(OLD).resolve() / "layer4-lb"), code=1)
