@@ -226,7 +226,8 @@ static void client_connect(uint32_t port)
 					listener(h.ipv6),
 					(uint16_t)(FIRST_TAG + h.connection_count),
 					new_isn()};
-	h.connections[h.connection_count++] = (struct connection){.port = port, .first = h.clients[port].iss + 1};
+	h.connections[h.connection_count++] =
+		(struct connection){.port = port, .first = h.clients[port].iss + 1};
 	peer_repeat(&h.clients[port]);
 }
 

@@ -80,7 +80,7 @@ struct lb_nat_flows {
 	uint64_t looked_ns, second_ns;
 	uint64_t record_ns;        /* when a flow last ended */
 	uint64_t busy_ns;          /* when there was last a flow, or the end of one */
-	uint32_t prompts; /* since <second_ns> */
+	uint32_t prompts;          /* since <second_ns> */
 	uint32_t swept;            /* the next pair for lb_nat_sweep() */
 	struct lb_select *waiting; /* clients wait there, and a flow has ended */
 	struct nat_entry entries[LB_NAT_BACKENDS_MAX]; /* unused pages are never touched */

@@ -416,7 +416,7 @@ static void a_syn_is_repeated_after_each_timeout_until_a_backend_answers(void **
 	struct lb_graft *g;
 
 	begin();
-	g = lb_graft_table_pair(NULL, 0);
+	g = &fx.table[0];
 	g->stage = LB_GRAFT_OPENING;
 	g->accept_ns = nat.sides[0].sent_ns = fx.now_ns;
 	nat.rules[0].silent_ms = 300;
