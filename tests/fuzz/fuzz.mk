@@ -15,7 +15,8 @@ FUZZ_CFLAGS  := -std=gnu11 -g -O1 -fno-omit-frame-pointer -fsanitize=fuzzer,addr
 
 FUZZ_DICT_config := $(O)/fuzz/config.dict
 FUZZ_OBJ_config  := $(patsubst %.c,$(O)/fuzz/%.o,$(wildcard userspace/config/*.c) \
-	$(addprefix userspace/base/,addr.c blank.c json.c log.c regular_file.c))
+	$(addprefix userspace/base/,addr.c blank.c hash.c json.c log.c log_queue.c \
+		regular_file.c stream.c))
 $(O)/fuzz/config: $(FUZZ_OBJ_config)
 
 FUZZ_OBJ_answer := $(patsubst %,$(O)/fuzz/userspace/backend/%.o,answer login)
@@ -35,7 +36,7 @@ $(O)/fuzz/handover: $(FUZZ_OBJ_handover)
 
 FUZZ_DICT_admin_request := $(O)/fuzz/admin_request.dict
 FUZZ_OBJ_admin_request := $(patsubst %,$(O)/fuzz/userspace/%.o,admin/request config/prefix \
-	config/units base/addr base/json base/log)
+	config/units base/addr base/json base/log base/log_queue base/stream)
 $(O)/fuzz/admin_request: $(FUZZ_OBJ_admin_request)
 
 FUZZ_OBJ_cluster_wire := $(patsubst %.c,$(O)/fuzz/%.o,$(wildcard userspace/cluster/member*.c) \
