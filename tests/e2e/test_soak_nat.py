@@ -27,6 +27,9 @@ from test_nat_change import check_nothing_left, counted
 SECONDS = int(os.environ.get("LB_SOAK_SECONDS", "20"))
 SEED = int(os.environ.get("LB_SOAK_SEED", "1"))
 WITHOUT = os.environ.get("LB_SOAK_WITHOUT", "").split(",")
+# When both peers have closed and the reset of one is lost, the entry stays for 130 s
+# (LB_GRAFT_CLOSING_NS). An idle daemon sweeps its table twice a minute.
+CLOSING_S = 170
 
 
 @pytest.fixture(scope="module")
@@ -60,7 +63,7 @@ def check_nothing_is_open(net, d, first):
     """Counts, ports, entries, sockets and descriptors are as after the start of <first>."""
     def ports():
         return entries(d, "lb_graft_v4") + entries(d, "lb_graft_v6")
-    wait_until(lambda: not ports(), 20, every=0.5,
+    wait_until(lambda: not ports(), CLOSING_S, every=0.5,
                what=lambda: f"no port is used: {entries(d, 'lb_grafts', 'stage')[:3] or ports()}")
     assert not entries(d, "lb_grafts", "stage")
     assert not entries(d, "lb_nat_sides", "live")
