@@ -476,3 +476,12 @@ void lb_worker_free(struct lb_worker **pw)
 	free(w->env.counters);
 	free(w);
 }
+
+static void worker_do_nothing(struct lb_worker *w, uint32_t index, void *arg)
+{
+}
+
+void lb_workers_sync(struct lb_worker *const *workers, uint32_t count)
+{
+	lb_workers_do(workers, count, worker_do_nothing, NULL);
+}

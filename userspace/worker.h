@@ -105,6 +105,8 @@ int lb_worker_collect(struct lb_worker *w, struct lb_counters *sums);
  */
 void lb_workers_do(struct lb_worker *const *workers, uint32_t count,
 		   void (*fn)(struct lb_worker *w, uint32_t index, void *arg), void *arg);
+/* Returns when each worker has handled all earlier messages. */
+void lb_workers_sync(struct lb_worker *const *workers, uint32_t count);
 /* Ends <which> flows of the workers, grafted ones included, with <reason> and RST. */
 void lb_workers_cut(struct lb_worker *const *workers, uint32_t count, struct lb_flows which,
 		    enum lb_reason reason);

@@ -39,11 +39,6 @@ uint64_t lb_stop_announce(struct lb_service *s)
 	return s->config->shutdown_delay_ms;
 }
 
-/* Does nothing: a worker that runs it has handled all earlier messages. */
-static void stop_await_worker(struct lb_worker *w, uint32_t index, void *arg)
-{
-}
-
 void lb_stop_drain(struct lb_service *s)
 {
 	__atomic_store_n(&s->draining, true, __ATOMIC_RELAXED);
@@ -58,7 +53,7 @@ void lb_stop_drain(struct lb_service *s)
 	 * The path `nat` closes after the listeners, which admit its clients. Otherwise these would
 	 * go to a listener that is just closing, and that resets handshakes.
 	 */
-	lb_workers_do(s->workers, s->workers_count, stop_await_worker, NULL);
+	lb_workers_sync(s->workers, s->workers_count);
 	lb_nat_service_close_path(s->nat_service);
 	lb_drains_all(lb_backends_drains(s->backends));
 }

@@ -20,14 +20,6 @@
 #include "upgrade/wire.h"
 #include "worker.h"
 
-/*
- * Does nothing. When lb_workers_do() has run it, each worker has ended the iteration that it was
- * in.
- */
-static void release_sync(struct lb_worker *w, uint32_t index, void *arg)
-{
-}
-
 static void release_lend_grafts(struct lb_worker *w, uint32_t index, void *arg)
 {
 	lb_worker_lend_grafts(w);
@@ -47,7 +39,7 @@ static void release_move_grafts(struct lb_service *s, bool away)
 	if (!s->grafts)
 		return;
 	lb_grafts_lend(s->grafts, away);
-	lb_workers_do(s->workers, s->workers_count, release_sync, NULL);
+	lb_workers_sync(s->workers, s->workers_count);
 	lb_workers_do(s->workers, 1, away ? release_lend_grafts : release_take_grafts, NULL);
 }
 
