@@ -120,6 +120,7 @@ PREPARED = {
     "docs/quickstart.md": write_example,
     "docs/operations.md": serve(TWO_BACKENDS, 6),
     "docs/hosts.md": serve(TWO_BACKENDS, 6),
+    "docs/forwarding.md": serve(TWO_BACKENDS, 6),
     "docs/limits.md": serve(RATES),
     "docs/metrics.md": serve(TWO_BACKENDS),
     "docs/reload.md": serve(TWO_BACKENDS),
