@@ -1,6 +1,6 @@
 // SPDX-License-Identifier: GPL-2.0-only OR MIT
 /*
- * bucket: the arithmetic of bucket.bpf.h in a program of its own. tests/bpf/bucket.c runs it,
+ * bucket: the arithmetic of lib/bucket.h in a program of its own. tests/bpf/bucket.c runs it,
  * because the kernel cannot run an sk_skb program on its own. The daemon never loads it.
  */
 #include <linux/bpf.h>
@@ -9,7 +9,7 @@
 
 #include <bpf/bpf_helpers.h>
 
-#include "bucket.bpf.h"
+#include "lib/bucket.h"
 
 struct lb_bucket the_bucket;
 __u64 now;

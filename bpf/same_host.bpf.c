@@ -18,7 +18,7 @@
  * The kernel removes a socket from lb_same_socks when it is closed. This program removes its
  * address from lb_same_peers when the connection reaches TCP_CLOSE.
  */
-#include "same_host.bpf.h"
+#include "same_host/maps.h"
 
 /* The cookie of the daemon's network namespace. The daemon sets it before load. */
 volatile const __u64 netns_cookie;

@@ -24,7 +24,7 @@
  *
  * The program must never drop, cork, cut or change a message.
  */
-#include "same_host.bpf.h"
+#include "same_host/maps.h"
 
 #include <bpf/bpf_core_read.h>
 

@@ -46,9 +46,9 @@
 #include <lb/flow.h>
 #include <lb/limits.h>
 
-#include "bucket.bpf.h"
-#include "chunks.bpf.h"
-#include "kernel.bpf.h"
+#include "lib/bucket.h"
+#include "lib/chunks.h"
+#include "lib/kernel.h"
 
 /* Sizes are placeholders: the daemon sets them before load. */
 struct {

@@ -13,7 +13,7 @@
 #include <linux/if_packet.h>
 #include <linux/pkt_cls.h>
 
-#include "admit.bpf.h"
+#include "admission/syn.h"
 
 /* Bytes to pull into the linear part: enough for IPv6 with extension headers of usual sizes. */
 #define HEADERS_MAX 256u

@@ -15,47 +15,20 @@
  *	tc_nat_ask	no packet: token buckets for the daemon
  *
  * The programs must never
- *  - begin a flow whose SYN has not reached the rule's listener (nat_ticket.bpf.h),
+ *  - begin a flow whose SYN has not reached the rule's listener (nat/tcp_ticket.h),
  *  - answer a client before a backend has: the client would believe in a connection that no backend
  *    has accepted,
  *  - take a SYN that a socket of this host knows, or that was left to the listener before,
  *  - leave a pair in stage LB_GRAFT_TAKEN.
  */
-#include <linux/bpf.h>
-#include <linux/types.h>
-#include <stdbool.h>
-
-#include <linux/if_ether.h>
 #include <linux/if_packet.h>
-#include <linux/in.h>
-#include <linux/ip.h>
-#include <linux/ipv6.h>
-#include <linux/pkt_cls.h>
-#include <linux/tcp.h>
 
-#include <bpf/bpf_endian.h>
-#include <bpf/bpf_helpers.h>
-
-#include <lb/graft.h>
-
-#include "acl.bpf.h"
-#include "graft.bpf.h"
-#include "graft_icmp.bpf.h"
-#include "graft_rewrite.bpf.h"
-#include "nat.bpf.h"
-#include "nat_ask.bpf.h"
-#include "nat_compose.bpf.h"
-#include "nat_doubt.bpf.h"
-#include "nat_handshake.bpf.h"
-#include "nat_lease.bpf.h"
-#include "nat_listener.bpf.h"
-#include "nat_next.bpf.h"
-#include "nat_open.bpf.h"
-#include "nat_pair.bpf.h"
-#include "nat_port.bpf.h"
-#include "nat_syn.bpf.h"
-#include "nat_ticket.bpf.h"
-#include "nat_way.bpf.h"
+#include "graft/icmp.h"
+#include "graft/read.h"
+#include "lib/acl.h"
+#include "nat/rate_ask.h"
+#include "nat/route.h"
+#include "nat/tcp_handshake.h"
 
 /*
  * One program each: tc_nat_syn and tc_nat_witness. These tables are not pinned, so the kernel

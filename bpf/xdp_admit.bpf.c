@@ -9,8 +9,8 @@
 
 #include <xdp/xdp_helpers.h>
 
-#define PARSE_XDP
-#include "admit.bpf.h"
+#define HOOK_XDP
+#include "admission/syn.h"
 
 /*
  * Settings for libxdp's dispatcher. The program runs early in the chain (the default priority is

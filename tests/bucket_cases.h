@@ -1,7 +1,7 @@
 /* SPDX-License-Identifier: MIT */
 /*
  * The rules of include/lb/bucket.h, case by case, for both implementations:
- * userspace/limits/bucket.c (tests/unit/limits/bucket.c) and bpf/bucket.bpf.h (tests/bpf/bucket.c).
+ * userspace/limits/bucket.c (tests/unit/limits/bucket.c) and bpf/lib/bucket.h (tests/bpf/bucket.c).
  * Times are relative to BUCKET_NOW; the burst is 50 ms.
  */
 #ifndef TESTS_BUCKET_CASES_H

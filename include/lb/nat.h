@@ -15,7 +15,7 @@
  * CPU frees the pair. Free pairs wait in a queue, so a CPU that still reads one does no harm.
  *
  * ADMISSION. A flow begins only when its SYN has gone through this host's stack and has reached the
- * rule's listener: see bpf/nat_ticket.bpf.h. lb/nat_lease.h says when a backend may be used,
+ * rule's listener: see bpf/nat/tcp_ticket.h. lb/nat_lease.h says when a backend may be used,
  * lb/nat_rule.h how its limit is kept, and lb/nat_rate.h how clients get tokens.
  *
  * HANDED. The listener keeps a SYN that the programs do not take, as without this path. The reason

@@ -6,7 +6,7 @@
 #include "admit.h"
 
 #define FRAME_MIN  60u
-#define SLOT_MAX   1000u /* resets that a CPU sends in SLOT_NS (bpf/admit_reset.bpf.h) */
+#define SLOT_MAX   1000u /* resets that a CPU sends in SLOT_NS (bpf/admission/reset.h) */
 #define SLOT_NS    134217728ull
 #define REDIRECTED 7u /* TC_ACT_REDIRECT */
 

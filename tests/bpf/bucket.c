@@ -1,5 +1,5 @@
 /* SPDX-License-Identifier: MIT */
-/* Runs bpf/bucket.bpf.h on the same test cases as userspace/limits/bucket.c. */
+/* Runs bpf/lib/bucket.h on the same test cases as userspace/limits/bucket.c. */
 #include "limits/bucket.h"
 
 #include <bpf/bpf.h>

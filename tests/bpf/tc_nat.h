@@ -7,7 +7,7 @@
  *	       fd81:0:..::2                                    fd81:1:..
  *
  * The program is attached nowhere. So the test carries a SYN through the three steps of
- * bpf/nat_ticket.bpf.h itself, and the copy that the program makes begins nothing.
+ * bpf/nat/tcp_ticket.h itself, and the copy that the program makes begins nothing.
  */
 #ifndef TESTS_BPF_TC_NAT_H
 #define TESTS_BPF_TC_NAT_H
@@ -33,7 +33,7 @@
 #define SERVERS  99u /* interface of the backends; a test run does not look it up */
 #define MTU      1500u
 #define SECOND   1000000000ull
-#define NAT_COPY 0x4c34 /* as in bpf/nat_ticket.bpf.h */
+#define NAT_COPY 0x4c34 /* as in bpf/nat/tcp_ticket.h */
 
 static struct lb_graft_table *table;
 static struct lb_nat *nat;

@@ -1,5 +1,5 @@
 /* SPDX-License-Identifier: MIT */
-/* tc_nat: which SYN may begin a flow. Tickets (bpf/nat_ticket.bpf.h), leases and claims. */
+/* tc_nat: which SYN may begin a flow. Tickets (bpf/nat/tcp_ticket.h), leases and claims. */
 #include "tc_nat.h"
 
 static uint64_t counts_before[LB_NAT_COUNT_MAX_];

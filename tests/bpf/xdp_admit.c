@@ -16,7 +16,7 @@ static int refuse_all(void **state)
 
 /*
  * Only XDP drops these frames: the program at TC leaves them to the VLAN's own interface. More than
- * two tags are not parsed (VLANS_MAX in bpf/admit.bpf.h).
+ * two tags are not parsed (VLANS_MAX in bpf/admission/syn.h).
  */
 static void vlan_tags_are_walked_over(void **state)
 {

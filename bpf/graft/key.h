@@ -1,0 +1,93 @@
+/* SPDX-License-Identifier: GPL-2.0-only OR MIT */
+/* The keys of flows in lb_graft_v4 and lb_graft_v6: how they are found, added and deleted. */
+#ifndef LB_BPF_GRAFT_KEY_H
+#define LB_BPF_GRAFT_KEY_H
+
+#include "graft/maps.h"
+#include "graft/packet.h"
+
+/* Finds the pair and the leg that a packet belongs to. NULL: the packet belongs to no graft. */
+static __always_inline struct lb_graft *graft_find_pair(struct packet *p)
+{
+	const __u32 *index;
+
+	if (p->ipv6) {
+		struct lb_graft_v6 key = {.sport = p->f.th.source, .dport = p->f.th.dest};
+
+		__builtin_memcpy(key.saddr, &p->f.ip6.saddr, 16);
+		__builtin_memcpy(key.daddr, &p->f.ip6.daddr, 16);
+		index = bpf_map_lookup_elem(&lb_graft_v6, &key);
+		/* Keeps clang from merging both look-ups: the kernel inlines a look-up only when
+		 * it is in one known table. */
+		asm volatile("");
+	} else {
+		struct lb_graft_v4 key = {p->f.ip4.saddr, p->f.ip4.daddr, p->f.th.source,
+					  p->f.th.dest};
+
+		index = bpf_map_lookup_elem(&lb_graft_v4, &key);
+	}
+	if (index)
+		p->pair = *index >> 1;
+	return graft_pair_of(index, &p->leg);
+}
+
+/* Deletes both keys: from now on packets with these addresses belong to a new connection. */
+static __always_inline void graft_forget(const struct packet *p, const struct lb_graft_leg *leg)
+{
+	if (p->ipv6) {
+		struct lb_graft_v6 key = {.sport = p->f.th.source, .dport = p->f.th.dest};
+
+		__builtin_memcpy(key.saddr, &p->f.ip6.saddr, 16);
+		__builtin_memcpy(key.daddr, &p->f.ip6.daddr, 16);
+		bpf_map_delete_elem(&lb_graft_v6, &key);
+		key = (struct lb_graft_v6){.sport = leg->dport, .dport = leg->sport};
+		__builtin_memcpy(key.saddr, leg->daddr, 16);
+		__builtin_memcpy(key.daddr, leg->saddr, 16);
+		bpf_map_delete_elem(&lb_graft_v6, &key);
+	} else {
+		struct lb_graft_v4 key = {p->f.ip4.saddr, p->f.ip4.daddr, p->f.th.source,
+					  p->f.th.dest};
+
+		bpf_map_delete_elem(&lb_graft_v4, &key);
+		key = (struct lb_graft_v4){leg->daddr[0], leg->saddr[0], leg->dport, leg->sport};
+		bpf_map_delete_elem(&lb_graft_v4, &key);
+	}
+}
+
+union nat_key {
+	struct lb_graft_v4 v4;
+	struct lb_graft_v6 v6;
+};
+
+/* The key of packets that arrive on leg <leg> of <g>: what leaves there, turned round. */
+static __always_inline void nat_key_of(const struct lb_graft_leg *out, bool ipv6,
+				       union nat_key *key)
+{
+	if (!ipv6) {
+		key->v4 =
+			(struct lb_graft_v4){out->daddr[0], out->saddr[0], out->dport, out->sport};
+		return;
+	}
+	for (int i = 0; i < 4; i++) {
+		key->v6.saddr[i] = out->daddr[i];
+		key->v6.daddr[i] = out->saddr[i];
+	}
+	key->v6.sport = out->dport;
+	key->v6.dport = out->sport;
+}
+
+static __always_inline __u32 *nat_find(bool ipv6, const union nat_key *key)
+{
+	if (ipv6)
+		return bpf_map_lookup_elem(&lb_graft_v6, &key->v6);
+	return bpf_map_lookup_elem(&lb_graft_v4, &key->v4);
+}
+
+static __always_inline long nat_add(bool ipv6, const union nat_key *key, __u32 index, __u64 flags)
+{
+	if (ipv6)
+		return bpf_map_update_elem(&lb_graft_v6, &key->v6, &index, flags);
+	return bpf_map_update_elem(&lb_graft_v4, &key->v4, &index, flags);
+}
+
+#endif

@@ -1,0 +1,67 @@
+/* SPDX-License-Identifier: GPL-2.0-only OR MIT */
+/*
+ * A packet's headers as the programs have read them. Fields keep network byte order, and lengths
+ * are in bytes.
+ */
+#ifndef LB_BPF_GRAFT_PACKET_H
+#define LB_BPF_GRAFT_PACKET_H
+
+#include "lib/checksum.h"
+#include "lib/parse.h"
+
+/* <sys/socket.h> is not for BPF programs. */
+#define AF_INET      2
+#define AF_INET6     10
+#define LB_LOOPBACK  1 /* ifindex of lo in every namespace (include/linux/netdevice.h) */
+#define IP_MF_OFFSET 0x3fff
+#define IP_HDR_MIN   20u
+#define TCP_HDR_MAX  60u
+#define OPTION_JUMBO 0xc2 /* IPV6_TLV_JUMBO */
+
+/* The headers of both families end where TCP begins, so that one store writes all of them back. */
+struct frame {
+	union {
+		struct ipv6hdr ip6;
+		struct {
+			__u8 before[sizeof(struct ipv6hdr) - sizeof(struct iphdr)];
+			struct iphdr ip4;
+		};
+	};
+	struct tcphdr th;
+	__u8 opt[TCP_HDR_MAX - sizeof(struct tcphdr)];
+	__u8 spare[4]; /* bpf_csum_diff() reads whole words: this keeps it inside */
+};
+
+struct packet {
+	struct frame f __attribute__((aligned(8)));
+	__u32 ip_len;  /* length of the IP header with options or extensions */
+	__u32 tcp_len; /* length of the TCP header with options */
+	__u32 payload;
+	__u32 window; /* the announced window in bytes: scaled */
+	__u64 diff;   /* what the changes to the TCP header and options add to the checksum */
+	__u32 pair, leg;
+	bool ipv6;
+	bool irregular;
+	bool whole; /* f.th was read with the IP header; valid without options or extensions */
+};
+
+/*
+ * The length of the TCP header, with bounds that the verifier sees. The compiler knows them from
+ * graft_read_tcp() and would drop the check. Every call that takes the length as a size needs it
+ * anew: the verifier of 6.1 forgets the bounds of a value that was stored on the stack.
+ */
+static __always_inline __u32 graft_tcp_len(const struct packet *p)
+{
+	__u32 len = p->tcp_len;
+
+	asm volatile("" : "+r"(len));
+	return len < TCP_HDR_MAX ? len : TCP_HDR_MAX;
+}
+
+static __always_inline void graft_change32(struct packet *p, __be32 *field, __be32 to)
+{
+	p->diff += graft_sum_diff(*field, to);
+	*field = to;
+}
+
+#endif

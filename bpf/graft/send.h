@@ -1,0 +1,155 @@
+/* SPDX-License-Identifier: GPL-2.0-only OR MIT */
+/* Writes rewritten headers back into a packet at TC, and sends it on its way. */
+#ifndef LB_BPF_GRAFT_SEND_H
+#define LB_BPF_GRAFT_SEND_H
+
+#include <linux/pkt_cls.h>
+
+#include "graft/maps.h"
+#include "graft/packet.h"
+
+#define HOP_LIMIT 64 /* what a socket sends with */
+
+/*
+ * Writes the IPv6 and TCP headers back into the packet. Returns 0, or a negative number on failure.
+ */
+static __always_inline int graft_store_v6(struct __sk_buff *skb, const struct packet *p)
+{
+	const struct ipv6hdr *ip = &p->f.ip6;
+	__u32 len = graft_tcp_len(p);
+
+	if (p->ip_len == sizeof(*ip))
+		return bpf_skb_store_bytes(skb, ETH_HLEN, ip, sizeof(*ip) + len, 0);
+	if (len < sizeof(struct tcphdr)) /* never, but the verifier must see that it is not 0 */
+		return -1;
+	return bpf_skb_store_bytes(skb, ETH_HLEN, ip, sizeof(*ip), 0)
+		       ?: bpf_skb_store_bytes(skb, ETH_HLEN + p->ip_len, &p->f.th, len, 0);
+}
+
+/*
+ * The hop limit with which a packet leaves by <leg>. This host was the sender's destination, so
+ * what is left need not be enough for the way to the other peer.
+ */
+static __always_inline __u8 graft_hop_limit(const struct lb_graft_leg *leg, __u8 left)
+{
+	if (!leg->ifindex)
+		return left;
+	return (left > HOP_LIMIT ? left : HOP_LIMIT) - 1;
+}
+
+/*
+ * Writes the rewritten headers and updates the checksums. The addresses are updated as a part of
+ * the pseudo header and the TCP header is not, so that CHECKSUM_PARTIAL and GSO packets come out
+ * right too.
+ */
+static __always_inline int graft_write_headers(struct __sk_buff *skb, struct packet *p,
+					       const struct lb_graft_leg *leg)
+{
+	__u32 check = ETH_HLEN + p->ip_len + __builtin_offsetof(struct tcphdr, check);
+	__u64 addresses = 0, hops;
+	__u8 limit;
+	int r;
+
+	if (p->ipv6) {
+		struct ipv6hdr *ip = &p->f.ip6;
+		__be32 *from = ip->saddr.in6_u.u6_addr32, *to = ip->daddr.in6_u.u6_addr32;
+
+		for (int i = 0; i < 4; i++) {
+			addresses += graft_sum_diff(from[i], leg->saddr[i]);
+			addresses += graft_sum_diff(to[i], leg->daddr[i]);
+			from[i] = leg->saddr[i];
+			to[i] = leg->daddr[i];
+		}
+		addresses = graft_fold(addresses);
+		limit = graft_hop_limit(leg, ip->hop_limit);
+		hops = graft_fold(graft_sum_diff(bpf_htons(ip->hop_limit), bpf_htons(limit)));
+		ip->hop_limit = limit;
+		r = graft_store_v6(skb, p);
+	} else {
+		struct iphdr *ip = &p->f.ip4;
+
+		addresses = graft_fold(graft_sum_diff(ip->saddr, leg->saddr[0]) +
+				       graft_sum_diff(ip->daddr, leg->daddr[0]));
+		ip->saddr = leg->saddr[0];
+		ip->daddr = leg->daddr[0];
+		limit = graft_hop_limit(leg, ip->ttl);
+		hops = graft_sum_diff(bpf_htons(ip->ttl << 8), bpf_htons(limit << 8));
+		ip->ttl = limit;
+		ip->check = ~graft_fold((__u16)~ip->check + addresses + hops);
+		r = bpf_skb_store_bytes(skb, ETH_HLEN, ip, sizeof(*ip) + graft_tcp_len(p), 0);
+	}
+	if (r)
+		return r;
+	r = bpf_l4_csum_replace(skb, check, 0, addresses, BPF_F_PSEUDO_HDR);
+	/* IPv6 has no header checksum that balances the new addresses and the hop limit. With
+	 * CHECKSUM_COMPLETE the call above changed skb->csum as if it had one, which is corrected
+	 * here. BPF_F_IPV6 of 6.16 avoids that, but older kernels do not know the flag. */
+	if (p->ipv6)
+		bpf_csum_update(skb, addresses + hops);
+	return r ?: bpf_l4_csum_replace(skb, check, 0, graft_fold(p->diff), 0);
+}
+
+/* Fills in the next hop that the daemon knows for <leg>. False: the kernel looks up the route. */
+static __always_inline bool graft_find_hop(const struct lb_graft_leg *leg,
+					   struct bpf_redir_neigh *ret)
+{
+	__u32 hop = leg->flags >> LB_GRAFT_HOP_SHIFT;
+	const struct lb_graft_gateway *gateway;
+
+	if (!hop)
+		return false;
+	if (hop == LB_GRAFT_HOP_PEER) {
+		ret->nh_family = leg->fixed & LB_GRAFT_IPV6 ? AF_INET6 : AF_INET;
+		for (int i = 0; i < 4; i++)
+			ret->ipv6_nh[i] = leg->daddr[i];
+		return true;
+	}
+	gateway = bpf_map_lookup_elem(&lb_graft_hops, &hop);
+	if (!gateway || !gateway->family)
+		return false;
+	ret->nh_family = gateway->family;
+	for (int i = 0; i < 4; i++)
+		ret->ipv6_nh[i] = gateway->addr[i];
+	return true;
+}
+
+/* Whether the peer that <leg> leads to is no socket, but a flow of another rule. */
+static __always_inline bool graft_leads_to_graft(const struct lb_graft_leg *leg)
+{
+	struct lb_graft_v4 v4 = {leg->saddr[0], leg->daddr[0], leg->sport, leg->dport};
+
+	/* A leg begins like a key of IPv6. */
+	if (leg->fixed & LB_GRAFT_IPV6) {
+		struct lb_graft_v6 v6 = *(const struct lb_graft_v6 *)leg;
+
+		return bpf_map_lookup_elem(&lb_graft_v6, &v6);
+	}
+	return bpf_map_lookup_elem(&lb_graft_v4, &v4);
+}
+
+/*
+ * Sends a packet that was rewritten with <leg> on its way. Returns the program's verdict. Not
+ * static, so that the verifier checks it once, not for every way to each call.
+ */
+__noinline int graft_send(struct __sk_buff *skb, const struct lb_graft_leg *leg)
+{
+	struct bpf_redir_neigh to;
+
+	if (!leg)
+		return TC_ACT_SHOT;
+	/* The packet was sent by this host to itself: it is already on lo, with the route that it
+	 * was sent with. It has to pass this program again only if no socket waits for it. */
+	if (!leg->ifindex && skb->ifindex == LB_LOOPBACK && !graft_leads_to_graft(leg))
+		return TC_ACT_UNSPEC;
+	/* The kernel would use one of several gateways for all flows: it looks up the route over
+	 * this interface and without the ports (__bpf_redirect_neigh_v4). */
+	if (leg->ifindex && graft_find_hop(leg, &to))
+		return bpf_redirect_neigh(leg->ifindex, &to, sizeof(to), 0);
+	/* A packet to an endpoint on this host leaves by lo, as that host's own packets do, and
+	 * gets a route there. Without a route the kernel would take it for forged when it comes
+	 * in on lo, as both addresses are this host's (ip_route_input_slow,
+	 * fib_validate_source). */
+	return bpf_redirect_neigh(leg->ifindex ?: LB_LOOPBACK, NULL, 0, 0);
+}
+
+#endif

@@ -1,0 +1,45 @@
+/* SPDX-License-Identifier: GPL-2.0-only OR MIT */
+/*
+ * The kernel's side of the bandwidth limits in include/lb/bucket.h. userspace/limits/bucket.c does
+ * the same for the daemon. One table of test cases runs through both (tests/bucket_cases.h).
+ *
+ * <now> may be late by a jiffy (bpf_ktime_get_coarse_ns). Then slightly fewer bytes may go.
+ */
+#ifndef LB_BPF_LIB_BUCKET_H
+#define LB_BPF_LIB_BUCKET_H
+
+#include <linux/bpf.h>
+#include <linux/types.h>
+#include <stdbool.h>
+
+#include <bpf/bpf_helpers.h>
+
+#include <lb/bucket.h>
+
+static __always_inline __u64 bucket_cost(__u64 price, __u32 bytes)
+{
+	return bytes * (price >> 32) + ((bytes * (price & 0xffffffff) + (1u << 31)) >> 32);
+}
+
+/* Whether the bucket's budget allows <bytes> now. */
+static __always_inline bool bucket_admits(const struct lb_bucket *b, __u32 bytes, __u64 now)
+{
+	__u64 price = *(volatile __u64 *)&b->price, tat = *(volatile __u64 *)&b->tat;
+
+	if (tat < now)
+		tat = now;
+	return !price || tat + bucket_cost(price, bytes) <= now + b->burst_ns;
+}
+
+static __always_inline void bucket_charge(struct lb_bucket *b, __u32 bytes, __u64 now)
+{
+	__u64 price = *(volatile __u64 *)&b->price, tat = *(volatile __u64 *)&b->tat;
+
+	if (!price)
+		return;
+	if (tat < now)
+		__sync_val_compare_and_swap(&b->tat, tat, now);
+	__sync_fetch_and_add(&b->tat, bucket_cost(price, bytes));
+}
+
+#endif

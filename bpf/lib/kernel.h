@@ -1,0 +1,84 @@
+/* SPDX-License-Identifier: GPL-2.0-only OR MIT */
+/*
+ * The few fields of kernel structures that the programs read. They are relocated at load time
+ * (CO-RE). There is no generated vmlinux.h, so the build needs no BTF, and this file shows which
+ * fields the programs rely on.
+ */
+#ifndef LB_BPF_LIB_KERNEL_H
+#define LB_BPF_LIB_KERNEL_H
+
+#include <linux/types.h>
+
+#pragma clang attribute push(__attribute__((preserve_access_index)), apply_to = record)
+
+typedef struct {
+	long counter;
+} atomic64_t;
+
+struct proto {                        /* totals of all sockets of the protocol */
+	atomic64_t *memory_allocated; /* in pages */
+	unsigned long *memory_pressure;
+	long *sysctl_mem; /* net.ipv4.tcp_mem */
+};
+
+struct sock_common {
+	volatile unsigned char skc_state;
+	struct proto *skc_prot;
+};
+
+struct net_device {
+	unsigned int flags;
+};
+
+struct dst_entry {
+	struct net_device *dev;
+};
+
+struct sock {
+	struct sock_common __sk_common;
+	struct {
+		struct {
+			int counter;
+		} rmem_alloc; /* "sk_rmem_alloc": bytes charged to the receive queues */
+	} sk_backlog;
+	struct dst_entry *sk_dst_cache;
+	int sk_rcvbuf;
+	int sk_wmem_queued; /* bytes (with overhead) in the send queue */
+	int sk_sndbuf;
+	int sk_err;
+	__u8 sk_shutdown; /* RCV_SHUTDOWN 1 | SEND_SHUTDOWN 2 */
+};
+
+struct inet_connection_sock {
+	const void *icsk_ulp_ops; /* the protocol on top of TCP, such as kernel TLS or MPTCP */
+};
+
+struct tcp_sock {
+	__u32 copied_seq; /* the first byte that the application has not read yet */
+	__u32 rcv_nxt;    /* the next byte that is expected from the peer */
+	__u32 rcv_wnd;    /* the receive window that the peer was last told */
+	__u32 snd_una;    /* the first byte the peer has not acknowledged */
+	__u32 snd_nxt;    /* the next byte that will be sent to the peer */
+	__u32 write_seq;  /* one past the last byte in the send queue */
+	__u32 urg_seq;    /* the last urgent byte */
+	__u16 urg_data;   /* 0: there is no urgent byte, or recv(2) has read past it */
+};
+
+#pragma clang attribute pop
+
+/* include/net/tcp_states.h */
+enum {
+	LB_TCP_ESTABLISHED = 1,
+	LB_TCP_FIN_WAIT1 = 4,
+	LB_TCP_FIN_WAIT2 = 5,
+	LB_TCP_CLOSE = 7,
+	LB_TCP_CLOSE_WAIT = 8,
+	LB_TCP_LISTEN = 10,
+};
+/* include/net/sock.h */
+#define LB_RCV_SHUTDOWN  1
+#define LB_SEND_SHUTDOWN 2
+/* include/uapi/linux/if.h */
+#define LB_IFF_LOOPBACK (1 << 3)
+
+#endif

@@ -1,0 +1,262 @@
+/* SPDX-License-Identifier: GPL-2.0-only OR MIT */
+/*
+ * What tc_graft and tc_nat share of the path `nat` (include/lb/nat.h): what a flow owes while it
+ * lives and when it ends. Each debt is a bit of lb_nat_side.live. Whoever clears a bit
+ * pays it, so nothing is counted twice, whichever program, CPU or daemon notices the end first.
+ */
+#ifndef LB_BPF_NAT_DEBTS_H
+#define LB_BPF_NAT_DEBTS_H
+
+#include "nat/maps.h"
+#include "nat/rate.h"
+
+#define NAT_LOCK_SPINS 8192
+#define NAT_ALL_DEBTS  (LB_NAT_PLACE | LB_NAT_HALF | LB_NAT_RECORD)
+
+/*
+ * Stops counting a connection to <b>. The result of the addition is used, so that it is a full
+ * barrier on every architecture: what is read afterwards must not be older.
+ */
+static __always_inline void nat_drop_place(struct lb_nat_backend *b)
+{
+	__u32 flows = __sync_fetch_and_add(&b->flows, -1);
+
+	asm volatile("" : : "r"(flows));
+}
+
+/* The flow's handshake is complete or given up. */
+static __always_inline void nat_leave_half(struct lb_nat_backend *b, const struct lb_nat_side *s)
+{
+	__sync_fetch_and_add(&b->half, -1);
+	if (s->rated)
+		nat_add_half(&s->client, -1);
+}
+
+/* Whether the client of <pair> has not completed the handshake. */
+static __always_inline bool nat_is_half(__u32 pair)
+{
+	const struct lb_nat_side *s = nat_side_of(pair);
+
+	return s && *(volatile __u32 *)&s->live & LB_NAT_HALF;
+}
+
+/* Takes LB_NAT_BUSY. False: the handshake is over, or another CPU works on it. */
+static __always_inline bool nat_try_lock(struct lb_nat_side *s)
+{
+	__u32 live = *(volatile __u32 *)&s->live;
+
+	return (live & (LB_NAT_HALF | LB_NAT_BUSY)) == LB_NAT_HALF &&
+	       __sync_val_compare_and_swap(&s->live, live, live | LB_NAT_BUSY) == live;
+}
+
+static long nat_await_lock(__u32 n, void *ctx)
+{
+	struct lb_nat_side **s = ctx;
+
+	return (*(volatile __u32 *)&(*s)->live & LB_NAT_BUSY) == 0;
+}
+
+/*
+ * Like nat_try_lock(), but waits some microseconds for another CPU: a packet that is dropped costs
+ * its sender a timeout. Not static: the verifier checks it once.
+ */
+__noinline int nat_lock(__u32 pair)
+{
+	struct lb_nat_side *s = nat_side_of(pair), *waited = s;
+
+	if (!s)
+		return false;
+	if (nat_try_lock(s))
+		return true;
+	bpf_loop(NAT_LOCK_SPINS, nat_await_lock, &waited, 0);
+	return nat_try_lock(s);
+}
+
+static __always_inline void nat_unlock(struct lb_nat_side *s)
+{
+	__sync_fetch_and_and(&s->live, ~LB_NAT_BUSY);
+}
+
+/*
+ * Whether a flow that was reset has ended well all the same. lb_graft_account_end() decides this
+ * for other grafts, and has the same conditions.
+ */
+static __always_inline bool nat_said_goodbye(const struct lb_graft *g)
+{
+	const struct lb_graft_leg *client = &g->leg[0], *backend = &g->leg[1];
+	__s32 lost = (__s32)(backend->seq_end + backend->seq_shift - client->ack_max);
+
+	if (lost > LB_GOODBYE_MAX)
+		return false;
+	if (client->flags & LB_GRAFT_FIN)
+		return client->flags & LB_GRAFT_RST || lost > 0;
+	/* The backend has answered the client's last words, and closed. */
+	return client->flags & LB_GRAFT_RST && backend->flags & LB_GRAFT_FIN && backend->bytes &&
+	       client->data_ns <= backend->data_ns + LB_GOODBYE_NS;
+}
+
+static __always_inline __u32 nat_end_of(const struct lb_graft *g)
+{
+	if (g->leg[0].flags & g->leg[1].flags & LB_GRAFT_FIN_ACKED ||
+	    (g->connect_us && nat_said_goodbye(g)))
+		return LB_NAT_END_DONE;
+	if (g->leg[0].flags & LB_GRAFT_RST)
+		return LB_NAT_END_RESET_BY_CLIENT;
+	if (g->leg[1].flags & LB_GRAFT_RST)
+		return g->connect_us ? LB_NAT_END_RESET_BY_BACKEND : LB_NAT_END_FAILED;
+	return LB_NAT_END_DONE;
+}
+
+/*
+ * Records the end of a flow. The daemon reads the records at regular times; only when clients
+ * wait for a backend is it woken up.
+ */
+static __always_inline void nat_record(const struct lb_graft *g, struct lb_nat_side *s)
+{
+	const struct lb_nat_rule *rule = nat_rule_of(s->rule);
+	struct lb_nat_record *r;
+
+	r = bpf_ringbuf_reserve(&lb_nat_ring, sizeof(*r), 0);
+	if (!r) {
+		nat_count(LB_NAT_COUNT_LOST);
+		return;
+	}
+	for (int i = 0; i < 4; i++) {
+		r->client[i] = g->leg[1].daddr[i];
+		r->server[i] = g->leg[0].daddr[i];
+	}
+	r->client_port = g->leg[1].dport;
+	r->server_port = g->leg[0].dport;
+	r->rule = s->rule;
+	r->backend = s->backend;
+	r->rule_hash = g->rule_hash;
+	r->ipv6 = g->leg[0].fixed & LB_GRAFT_IPV6;
+	r->tries = g->tries;
+	r->end = s->refused ? LB_NAT_END_RATE_LIMITED : nat_end_of(g);
+	r->pad = 0;
+	r->accept_ns = g->accept_ns;
+	r->last_ns = g->leg[0].last_ns > g->leg[1].last_ns ? g->leg[0].last_ns : g->leg[1].last_ns;
+	r->first_ns = g->leg[1].first_ns;
+	r->bytes[0] = g->leg[0].bytes;
+	r->bytes[1] = g->leg[1].bytes;
+	r->connect_us = g->connect_us;
+	r->connected_us = g->leg[1].connected_us;
+	r->failed = s->failed;
+	bpf_ringbuf_submit(r, rule && rule->queued ? BPF_RB_FORCE_WAKEUP : BPF_RB_NO_WAKEUP);
+}
+
+/*
+ * Clears <bits> of lb_nat_side.live in one step, and pays for those that were set. Returns the word
+ * as it was. Not static: the verifier checks it once.
+ */
+__noinline __u32 nat_pay(__u32 pair, __u32 bits)
+{
+	struct lb_nat_side *s = nat_side_of(pair);
+	const struct lb_graft *g = graft_of(pair);
+	struct lb_nat_backend *b;
+	__u32 live, owed;
+
+	if (!s || !g)
+		return 0;
+	live = __sync_fetch_and_and(&s->live, ~bits);
+	owed = live & bits;
+	b = nat_backend_of(s->backend);
+	if (b && owed & LB_NAT_HALF)
+		nat_leave_half(b, s);
+	if (b && owed & LB_NAT_PLACE)
+		nat_drop_place(b);
+	if (owed & LB_NAT_RECORD)
+		nat_record(g, s);
+	return live;
+}
+
+/* Writes a record about a flow that is not for the access log. <what> is an enum lb_nat_end. */
+static __always_inline void nat_tell(const struct lb_nat_side *s, __u32 pair, __u8 what,
+				     __u64 flags)
+{
+	struct lb_nat_record *r = bpf_ringbuf_reserve(&lb_nat_ring, sizeof(*r), 0);
+
+	if (!r)
+		return;
+	__builtin_memset(r, 0, sizeof(*r));
+	r->rule = s->rule;
+	r->backend = s->backend;
+	r->end = what;
+	r->pair = pair;
+	bpf_ringbuf_submit(r, flags);
+}
+
+/* Begins a notice, which the caller submits. NULL: the ring is full. */
+static __always_inline struct lb_nat_notice *nat_notice_new(__u32 kind, __u32 index)
+{
+	struct lb_nat_notice *n = bpf_ringbuf_reserve(&lb_nat_ring, sizeof(*n), 0);
+
+	if (n)
+		*n = (struct lb_nat_notice){.kind = (__u16)kind, .index = index};
+	return n;
+}
+
+/*
+ * Tells the daemon that the client's connection of <pair> is over. Conntrack has seen only its SYN,
+ * and would count it for two more minutes. Not static: the verifier checks it once.
+ */
+__noinline int nat_tell_closed(__u32 pair)
+{
+	const struct lb_graft *g = graft_of(pair);
+	const struct lb_nat_config *c = nat_config_of();
+	const struct lb_graft_leg *back;
+	struct lb_nat_notice *n;
+
+	/* Conntrack sees all packets of a client on this host. */
+	if (!g || !c || !g->leg[1].ifindex)
+		return 0;
+	n = nat_notice_new(LB_NAT_NOTICE_CLOSED, pair);
+	if (!n)
+		return 0;
+	back = &g->leg[1];
+	n->ipv6 = back->fixed & LB_GRAFT_IPV6;
+	n->accept_ns = g->accept_ns;
+	for (int i = 0; i < 4; i++) {
+		n->client[i] = back->daddr[i];
+		n->own[i] = back->saddr[i];
+	}
+	n->client_port = back->dport;
+	n->own_port = back->sport;
+	bpf_ringbuf_submit(n, c->eager ? BPF_RB_FORCE_WAKEUP : BPF_RB_NO_WAKEUP);
+	return 0;
+}
+
+/* Wakes the daemon up if clients wait for the place that a flow has given back. */
+static __always_inline void nat_offer_place(const struct lb_nat_side *s, __u32 pair)
+{
+	const struct lb_nat_rule *rule = nat_rule_of(s->rule);
+
+	if (rule && rule->queued)
+		nat_tell(s, pair, LB_NAT_END_PLACE, BPF_RB_FORCE_WAKEUP);
+}
+
+/*
+ * Both peers of <pair> have closed, or one has reset the flow. Returns 0 when the flow is the
+ * daemon's: then the caller reports the end to it. A reset may be forged and a FIN be lost, so
+ * tc_nat_sweep records such ends a moment later. These functions are not static, so that the
+ * verifier checks them once.
+ */
+__noinline int nat_note_end(__u32 pair)
+{
+	const struct lb_nat_side *s = nat_side_of(pair);
+	const struct lb_graft *g = graft_of(pair);
+	bool certain;
+	__u32 live;
+
+	if (!s || !g || !s->live)
+		return 0;
+	certain = g->leg[0].flags & g->leg[1].flags & LB_GRAFT_FIN_ACKED;
+	live = nat_pay(pair, LB_NAT_PLACE | (certain ? LB_NAT_RECORD : 0));
+	if (live & LB_NAT_PLACE)
+		nat_tell_closed(pair);
+	if (live & LB_NAT_PLACE && !certain)
+		nat_offer_place(s, pair);
+	return live != 0;
+}
+
+#endif

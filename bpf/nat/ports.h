@@ -1,0 +1,149 @@
+/* SPDX-License-Identifier: GPL-2.0-only OR MIT */
+/*
+ * Finds a local port towards a backend. lb_nat_backend.cursor goes round all ports of all its own
+ * addresses.
+ *
+ * The key of the packets that come back from the backend makes a port a flow's own: of two flows
+ * that want the same port, the hash table accepts one (BPF_NOEXIST). The key of a flow that is over
+ * is taken away from it.
+ */
+#ifndef LB_BPF_NAT_PORTS_H
+#define LB_BPF_NAT_PORTS_H
+
+#include "nat/entries.h"
+#include "nat/lease.h"
+#include "nat/tcp_options.h"
+#include "nat/tcp_socket.h"
+
+/*
+ * Most ports that a search looks at, which takes some milliseconds. After a long search, those for
+ * the same backend stay short for NAT_SEARCH_REST times as long as it took. So a backend whose
+ * ports are all in use cannot keep a CPU busy.
+ */
+#define NAT_SEARCH_MAX   65536
+#define NAT_SEARCH_SHORT 64
+#define NAT_SEARCH_REST  8
+
+#define NAT_NEXT_PORT (-1)
+
+/*
+ * Fills in r->leg, where packets of leg 0 go from now on: to backend <b>, from the next one of its
+ * own addresses and the next port of that address. False: that address is of no use.
+ */
+static __always_inline bool nat_aim(struct nat_scratch *r, const struct lb_nat_config *c,
+				    struct lb_nat_backend *b)
+{
+	__u32 turn = __sync_fetch_and_add(&b->cursor, 1);
+	__u32 ports = (__u32)c->port_max - c->port_min + 1, sources = b->source_count;
+	struct lb_graft_leg *leg = &r->leg;
+	const struct lb_nat_source *from;
+
+	if (!sources || !ports)
+		return false;
+	r->aim.turn = turn;
+	r->aim.source = lb_nat_source_of(turn, sources);
+	from = &b->source[r->aim.source & (LB_NAT_SOURCES_MAX - 1)];
+	if (from->closed || nat_mss(b->ipv6, from->mtu) < r->aim.mss)
+		return false;
+	for (int i = 0; i < 4; i++) {
+		leg->saddr[i] = from->addr[i];
+		leg->daddr[i] = b->addr[i];
+	}
+	leg->dport = b->port;
+	leg->sport = bpf_htons(lb_nat_port_of(turn, sources, c->port_min, ports));
+	leg->ifindex = from->ifindex;
+	leg->flags = (leg->flags & ~LB_GRAFT_HOP_MASK) | from->hop << LB_GRAFT_HOP_SHIFT;
+	r->aim.mtu = from->mtu;
+	return true;
+}
+
+/* Makes the key with the value <index> that of r->aim.pair, if its flow is over. */
+static __always_inline bool nat_inherit_key(const struct nat_scratch *r, __u32 *index)
+{
+	__u32 value = *(volatile __u32 *)index, old = value >> 1;
+	struct lb_graft *g = graft_of(old);
+
+	if (!g || !(value & 1) || !nat_take_over(old, r->aim.now, true))
+		return false;
+	*index = r->aim.pair * 2 + 1;
+	nat_unhook(&g->leg[1], old * 2);
+	nat_put_free(g, old);
+	return true;
+}
+
+/*
+ * Tries the next port. Returns 0 with the port, NAT_NEXT_PORT, or the counter that ends the search.
+ * Not static: the verifier checks it once.
+ */
+__noinline int nat_try_port(struct __sk_buff *skb, struct nat_scratch *r)
+{
+	struct lb_nat_backend *b = r ? nat_backend_of(r->aim.backend) : NULL;
+	const struct lb_nat_config *c = nat_config_of();
+	union nat_key key;
+	__u32 *index;
+	bool ipv6;
+
+	if (!r || !b || !c)
+		return LB_NAT_COUNT_UP_FULL;
+	if (!nat_aim(r, c, b))
+		return ++r->aim.unfit < LB_NAT_SOURCES_MAX ? NAT_NEXT_PORT : LB_NAT_COUNT_UP_ROUTE;
+	r->aim.unfit = 0;
+	if (nat_is_beyond_claims(r->aim.backend, r->aim.turn, r->aim.now))
+		return LB_NAT_COUNT_UP_CONNTRACK;
+	if (!nat_is_claimed(r, r->aim.backend))
+		return NAT_NEXT_PORT;
+	ipv6 = b->ipv6;
+	if (!ipv6 && nat_refuses_silently(skb, &r->leg, &key))
+		return LB_NAT_COUNT_UP_RETRY;
+	nat_key_of(&r->leg, ipv6, &key);
+	index = nat_find(ipv6, &key);
+	if (index)
+		return nat_inherit_key(r, index) ? 0 : NAT_NEXT_PORT;
+	if (c->guests && nat_has_socket(skb, ipv6, &key))
+		return NAT_NEXT_PORT;
+	return nat_add(ipv6, &key, r->aim.pair * 2 + 1, BPF_NOEXIST) ? NAT_NEXT_PORT : 0;
+}
+
+struct nat_port_search {
+	struct __sk_buff *skb;
+	struct nat_scratch *r;
+	int result;
+};
+
+static long nat_try_next_port(__u32 n, void *ctx)
+{
+	struct nat_port_search *s = ctx;
+
+	s->result = nat_try_port(s->skb, s->r);
+	return s->result != NAT_NEXT_PORT;
+}
+
+/*
+ * Gives r->aim.pair a port towards r->aim.backend. Returns 0, and r->leg says where packets of the
+ * client go; or the counter that says what is missing. Not static: the verifier checks it once.
+ */
+__noinline int nat_take_port(struct __sk_buff *skb, struct nat_scratch *r)
+{
+	struct nat_port_search s = {skb, r, NAT_NEXT_PORT};
+	const struct lb_nat_config *c = nat_config_of();
+	const struct lb_nat_backend *b;
+	struct lb_nat_lease *l;
+	__u32 most, all;
+
+	if (!r || !c)
+		return LB_NAT_COUNT_UP_FULL;
+	b = nat_backend_of(r->aim.backend);
+	l = nat_lease_of(r->aim.backend);
+	if (!b || !l)
+		return LB_NAT_COUNT_UP_FULL;
+	all = ((__u32)c->port_max - c->port_min + 1) * b->source_count;
+	most = r->aim.now < l->rested_ns ? NAT_SEARCH_SHORT : NAT_SEARCH_MAX;
+	if (bpf_loop(all < most ? all : most, nat_try_next_port, &s, 0) > NAT_SEARCH_SHORT)
+		l->rested_ns = r->aim.now + (bpf_ktime_get_ns() - r->aim.now) * NAT_SEARCH_REST;
+	if (s.result != NAT_NEXT_PORT)
+		return s.result;
+	nat_note_no_port(r->aim.backend, r->aim.now);
+	return LB_NAT_COUNT_UP_PORT;
+}
+
+#endif

@@ -1,0 +1,261 @@
+/* SPDX-License-Identifier: GPL-2.0-only OR MIT */
+/* Selects the backend of a new flow as the balancing methods of the daemon do. */
+#ifndef LB_BPF_NAT_SELECT_H
+#define LB_BPF_NAT_SELECT_H
+
+#include "graft/packet.h"
+#include "nat/debts.h"
+
+#define NAT_NO_PAIR    0xffffffffu /* no table has that many */
+#define NAT_NO_BACKEND LB_NAT_BACKENDS_MAX
+
+#define NAT_PICKS 8 /* backends that are looked at for one connection */
+/* Incomplete handshakes may have one of so many parts of a backend's limit, rounded up. */
+#define NAT_HALF_PARTS 8
+
+struct nat_pick_chunk {
+	__uint(type, BPF_MAP_TYPE_ARRAY);
+	__uint(max_entries, LB_NAT_PICKS_CHUNK / LB_NAT_PICKS_EACH);
+	__uint(map_flags, BPF_F_MMAPABLE);
+	__uint(key_size, sizeof(__u32));
+	__uint(value_size, sizeof(struct lb_nat_picks));
+};
+
+/*
+ * The backends of all rules in the order of their turns, or by hash (lb_nat_rule.picks). Each
+ * daemon has its own.
+ */
+struct {
+	__uint(type, BPF_MAP_TYPE_ARRAY_OF_MAPS);
+	__uint(max_entries, LB_NAT_PICKS_MAX / LB_NAT_PICKS_CHUNK);
+	__type(key, __u32);
+	__array(values, struct nat_pick_chunk);
+} lb_nat_picks SEC(".maps");
+
+/*
+ * lb_hash() of base/hash.c over an address and, if <attempt> is not 0, of that hash and <attempt>.
+ */
+static __always_inline __u64 nat_mix(__u64 v)
+{
+	v ^= v >> 33;
+	v *= 0xff51afd7ed558ccdull;
+	v ^= v >> 33;
+	v *= 0xc4ceb9fe1a85ec53ull;
+	return v ^ v >> 33;
+}
+
+static __always_inline __u64 nat_hash_bytes(const __u8 *p, __u32 len)
+{
+	__u64 h = 0x9e3779b97f4a7c15ull ^ len;
+
+	for (__u32 i = 0; i < len; i++)
+		h = (h ^ p[i]) * 0x100000001b3ull;
+	return nat_mix(h);
+}
+
+static __always_inline __u64 nat_hash_client(const struct packet *p)
+{
+	return p->ipv6 ? nat_hash_bytes((const __u8 *)&p->f.ip6.saddr, 16)
+		       : nat_hash_bytes((const __u8 *)&p->f.ip4.saddr, 4);
+}
+
+/*
+ * Counts a connection to <b>. False: it takes none. See LIMITS in lb/nat_rule.h: the atomic
+ * addition is a full barrier.
+ */
+static __always_inline bool nat_take_place(struct lb_nat_backend *b)
+{
+	__u32 flows;
+
+	if (b->out || !b->source_count)
+		return false;
+	flows = __sync_fetch_and_add(&b->flows, 1) + 1;
+	/* <out> once more: a drain that has begun meanwhile may have found no connection. */
+	if (!*(volatile __u32 *)&b->out &&
+	    (!b->limit || flows + *(volatile __u32 *)&b->used <= b->limit))
+		return true;
+	nat_drop_place(b);
+	return false;
+}
+
+/*
+ * Whether <b> has too many flows whose client has not completed the handshake. Each of them counts
+ * towards its limit, so forged SYNs may have only a part of that.
+ */
+static __always_inline bool nat_is_flooded(const struct lb_nat_config *c,
+					   const struct lb_nat_backend *b)
+{
+	return b->half >= c->half_max || (b->limit && b->half * NAT_HALF_PARTS >= b->limit);
+}
+
+/* Whether the flow <s> is trying <backend>, or has tried it in vain. */
+static __always_inline bool nat_was_tried(const struct lb_nat_side *s, __u32 backend)
+{
+	for (__u32 i = 0; s && i < LB_NAT_TRIES_MAX; i++)
+		if (i < s->failed.count && s->failed.backend[i] == backend)
+			return true;
+	return s && s->backend == backend;
+}
+
+/* Returns pick <number> of all rules' picks. */
+static __always_inline __u32 nat_pick_at(__u32 number)
+{
+	const struct lb_nat_picks *p = chunks_entry_of(
+		&lb_nat_picks, LB_NAT_PICKS_CHUNK / LB_NAT_PICKS_EACH, number / LB_NAT_PICKS_EACH);
+
+	return p ? p->backend[number & (LB_NAT_PICKS_EACH - 1)] : LB_NAT_BACKENDS_MAX;
+}
+
+/* Connections of <b>, those of the daemon included. */
+static __always_inline __u32 nat_load(const struct lb_nat_backend *b)
+{
+	return *(volatile __u32 *)&b->flows + *(volatile __u32 *)&b->used;
+}
+
+static __always_inline bool nat_has_room(const struct lb_nat_backend *b)
+{
+	return !b->out && b->source_count && (!b->limit || nat_load(b) < b->limit);
+}
+
+/* What a search for a backend works on. */
+struct nat_search {
+	struct lb_nat_rule *rule;
+	const struct lb_nat_side *side; /* the flow, which has tried others; NULL: it is new */
+	__u64 client;                   /* hash of its address */
+	__u32 first, count;             /* the rule's picks */
+	__u32 turn;
+	__u32 best; /* a backend; LB_NAT_BACKENDS_MAX: none yet */
+	__u32 best_load, best_weight;
+	__u32 taken; /* the backend that counts the connection; LB_NAT_BACKENDS_MAX: none yet */
+};
+
+/* Takes pick <at> if it has room, and fewer connections for its weight than the best so far. */
+static __always_inline void nat_compare(struct nat_search *s, __u32 at)
+{
+	__u32 pick = nat_pick_at(s->first + at);
+	const struct lb_nat_backend *b = nat_backend_of(pick);
+	__u32 load;
+
+	if (!b || !nat_has_room(b))
+		return;
+	load = nat_load(b);
+	if ((s->best != LB_NAT_BACKENDS_MAX &&
+	     (__u64)load * s->best_weight >= (__u64)s->best_load * b->weight) ||
+	    nat_was_tried(s->side, pick))
+		return;
+	s->best = pick;
+	s->best_load = load;
+	s->best_weight = b->weight;
+}
+
+/*
+ * Compares two backends that are drawn at random by weight. They differ, because the second draw
+ * leaves out the picks of the first backend. While the daemon changes the picks, a number may be
+ * out of date, and the same backend may come twice.
+ */
+static __always_inline void nat_compare_two(struct nat_search *s)
+{
+	__u32 at = bpf_get_prandom_u32() % s->count;
+	const struct lb_nat_backend *first = nat_backend_of(nat_pick_at(s->first + at));
+	__u32 own_at = first ? first->own_picks_at : 0, own = first ? first->own_picks : 0;
+
+	nat_compare(s, at);
+	if (own >= s->count)
+		return;
+	at = bpf_get_prandom_u32() % (s->count - own);
+	nat_compare(s, at < own_at ? at : at + own);
+}
+
+/*
+ * Begins at another pick each time, so that equally busy backends take turns. No backend is less
+ * busy than an idle one.
+ */
+static long nat_compare_next(__u32 n, void *ctx)
+{
+	struct nat_search *s = ctx;
+
+	if (n >= s->count)
+		return 1;
+	nat_compare(s, (s->turn + n) % s->count);
+	return s->best != LB_NAT_BACKENDS_MAX && !s->best_load;
+}
+
+/*
+ * Names the next backend, which may be full. <attempt> is not 0 when those named before could not
+ * take the connection.
+ */
+static __always_inline __u32 nat_next(struct nat_search *s, __u32 attempt)
+{
+	const __u64 other[2] = {s->client, attempt};
+
+	s->best = LB_NAT_BACKENDS_MAX;
+	switch (s->rule->method) {
+	case LB_NAT_BY_CLIENT:
+		/* As source_hash_next() does. */
+		return nat_pick_at(
+			s->first +
+			(attempt ? nat_hash_bytes((const __u8 *)other, sizeof(other)) : s->client) %
+				s->count);
+	case LB_NAT_BY_TWO:
+		nat_compare_two(s);
+		return s->best;
+	case LB_NAT_BY_LOAD:
+		s->turn = __sync_fetch_and_add(&s->rule->turn, 1);
+		bpf_loop(LB_NAT_LOAD_MAX, nat_compare_next, s, 0);
+		return s->best;
+	default:
+		return nat_pick_at(s->first + __sync_fetch_and_add(&s->rule->turn, 1) % s->count);
+	}
+}
+
+static __always_inline bool nat_try(struct nat_search *s, __u32 attempt)
+{
+	__u32 pick = nat_next(s, attempt);
+	struct lb_nat_backend *b = nat_backend_of(pick);
+
+	if (!b || nat_was_tried(s->side, pick) || !nat_take_place(b))
+		return false;
+	s->taken = pick;
+	return true;
+}
+
+static long nat_try_next(__u32 n, void *ctx)
+{
+	struct nat_search *s = ctx;
+
+	if (nat_try(s, n))
+		return 1;
+	/* The search by load has looked at all backends. */
+	if (s->rule->method == LB_NAT_BY_LOAD)
+		return s->best == LB_NAT_BACKENDS_MAX;
+	return s->rule->method == LB_NAT_BY_CLIENT && n + 1 >= LB_NAT_HASH_ATTEMPTS;
+}
+
+/*
+ * Selects the next backend of <rule> as balance/select.c does, and counts the connection there.
+ * <pair> is that of a flow that has tried others, or NAT_NO_PAIR. LB_NAT_BACKENDS_MAX: no backend
+ * can take it.
+ *
+ * Not static, so that the verifier checks it once. The verifier of 6.1 refuses a C loop here: clang
+ * lets its last instruction run on into its first one, and only a jump may lead back there.
+ */
+__noinline __u32 nat_pick(__u32 rule, __u64 client, __u32 pair)
+{
+	struct nat_search s = {.rule = nat_rule_of(rule),
+			       .side = nat_side_of(pair),
+			       .client = client,
+			       .taken = LB_NAT_BACKENDS_MAX};
+	__u64 picks;
+
+	if (!s.rule)
+		return LB_NAT_BACKENDS_MAX;
+	picks = *(volatile __u64 *)&s.rule->picks;
+	s.first = (__u32)picks;
+	s.count = picks >> 32;
+	/* The first try is in the loop, too: else this takes stack that nat_move() needs. */
+	if (s.count)
+		bpf_loop(NAT_PICKS, nat_try_next, &s, 0);
+	return s.taken;
+}
+
+#endif

@@ -1,0 +1,66 @@
+/* SPDX-License-Identifier: GPL-2.0-only OR MIT */
+/* The client's acknowledgement, which completes a handshake of the path `nat` in tc_graft. */
+#ifndef LB_BPF_NAT_TCP_COMPLETE_H
+#define LB_BPF_NAT_TCP_COMPLETE_H
+
+#include "graft/packet.h"
+#include "nat/debts.h"
+
+/*
+ * Whether the client's packet acknowledges a SYN-ACK (RFC 9293, 3.10.7.4). It may have got the one
+ * before the last: see nat_establish(). The packet must be the first of its stream, because a SYN
+ * cookie fits no other: the backend would answer with a reset (__cookie_v4_check).
+ */
+static __always_inline bool nat_acknowledges(const struct lb_graft *g, const struct tcphdr *th)
+{
+	const struct lb_graft_leg *client = &g->leg[0], *backend = &g->leg[1];
+	__u32 ack = bpf_ntohl(th->ack_seq), seq = bpf_ntohl(th->seq) + client->seq_shift;
+
+	return g->stage == LB_GRAFT_FULL && (ack == backend->seq_end || ack == backend->fin_end) &&
+	       seq == backend->ack_max;
+}
+
+/* Whether the client has its token. It gets one only now, so that forged SYNs cost none. */
+static __always_inline bool nat_admits(struct lb_nat_side *s)
+{
+	struct lb_nat_rule *rule = s->rated ? nat_rule_of(s->rule) : NULL;
+	__u64 until;
+
+	if (rule && !s->refused)
+		s->refused = nat_take_both(rule, &s->client, bpf_ktime_get_ns(), &until);
+	return !s->refused;
+}
+
+/*
+ * Whether tc_graft may have the packet of a flow whose client has sent nothing but its SYN so far.
+ * The right acknowledgement completes the handshake here. The rest is for tc_nat_answer.
+ */
+__noinline int nat_passes(const struct packet *p)
+{
+	__u32 pair = p ? p->pair : 0;
+	struct lb_nat_side *s = nat_side_of(pair);
+	struct lb_graft *g = graft_of(pair);
+	__u32 ack;
+
+	if (!p || !s || !g)
+		return true;
+	/* A SYN with another number gets a challenge, as on an established connection. */
+	if (!p->leg && p->f.th.syn && !p->f.th.ack && bpf_ntohl(p->f.th.seq) != s->isn)
+		return *(volatile __u32 *)&g->stage == LB_GRAFT_FULL;
+	/* A flow that its backends have refused lingers only to notice the client's next SYN. */
+	if (g->counted == LB_GRAFT_BY_PROGRAM && !g->connect_us)
+		return p->f.th.syn && !p->f.th.ack && !p->leg;
+	if (p->leg || !p->f.th.ack || p->f.th.syn || p->f.th.rst || !nat_lock(pair))
+		return !nat_is_half(pair) && *(volatile __u32 *)&g->stage == LB_GRAFT_FULL;
+	if (!nat_acknowledges(g, &p->f.th) || !nat_admits(s)) {
+		nat_unlock(s);
+		return false;
+	}
+	ack = bpf_ntohl(p->f.th.ack_seq);
+	g->leg[1].seq_end = g->leg[0].ack_max = ack;
+	g->leg[0].edge = ack + bpf_ntohs(s->window);
+	nat_pay(pair, LB_NAT_HALF | LB_NAT_BUSY);
+	return true;
+}
+
+#endif

@@ -1,0 +1,333 @@
+/* SPDX-License-Identifier: GPL-2.0-only OR MIT */
+/*
+ * What tc_nat does with the packets of a flow whose handshake is not complete: see THE HANDSHAKE,
+ * RETRIES and TIMEOUTS in include/lb/nat.h. All of it happens between nat_enter() and nat_exit().
+ */
+#ifndef LB_BPF_NAT_TCP_HANDSHAKE_H
+#define LB_BPF_NAT_TCP_HANDSHAKE_H
+
+#include "nat/doubt.h"
+#include "nat/tcp_compose.h"
+#include "nat/tcp_retry.h"
+#include "nat/tcp_ticket.h"
+
+/* Further ports that a flow tries when old connections answer, before the daemon gets it. */
+#define NAT_STALE_MAX 2
+
+/* Sends the packet on its way. Its options are changed already. */
+static __always_inline int nat_send(struct __sk_buff *skb, struct packet *p,
+				    struct lb_graft_leg *leg)
+{
+	struct tcphdr *th = &p->f.th;
+
+	p->diff += graft_sum_diff(th->source, leg->sport) + graft_sum_diff(th->dest, leg->dport);
+	th->source = leg->sport;
+	th->dest = leg->dport;
+	graft_change32(p, &th->seq, bpf_htonl(bpf_ntohl(th->seq) + leg->seq_shift));
+	if (th->ack)
+		graft_change32(p, &th->ack_seq, bpf_htonl(bpf_ntohl(th->ack_seq) + leg->ack_shift));
+	if ((skb->vlan_present && bpf_skb_vlan_pop(skb)) || graft_write_headers(skb, p, leg)) {
+		graft_count(LB_GRAFT_COUNT_FAILED);
+		return TC_ACT_SHOT;
+	}
+	graft_count(LB_GRAFT_COUNT_FORWARDED);
+	return graft_send(skb, leg);
+}
+
+/*
+ * Takes LB_NAT_BUSY for the packet's pair. False: the handshake is over, or the pair has got other
+ * addresses since the packet was looked up. <back> is the leg that leads to the packet's sender.
+ */
+static __always_inline bool nat_enter(struct nat_scratch *r, const struct lb_graft_leg *back,
+				      struct lb_nat_side *s)
+{
+	if (!nat_lock(r->p.pair))
+		return false;
+	r->locked = back->sport == r->p.f.th.dest && back->dport == r->p.f.th.source;
+	if (!r->locked)
+		nat_unlock(s);
+	return r->locked;
+}
+
+static __always_inline void nat_exit(const struct nat_scratch *r, struct lb_nat_side *s)
+{
+	if (r->locked)
+		nat_unlock(s);
+}
+
+/* Ends the handshake that the program has entered, and frees its pair. */
+static __always_inline void nat_abandon(struct nat_scratch *r, struct lb_graft *g,
+					struct lb_nat_side *s)
+{
+	nat_give_up(g, s, r->p.pair);
+	nat_free_pair(r->p.pair);
+	r->locked = false;
+}
+
+/*
+ * The timeout of the rule is shorter than the pause before a second SYN, and has passed: the next
+ * backend gets the SYN. When the last one has not answered either, something may drop packets that
+ * are forwarded: the daemon's own may still arrive. True: the SYN is for the listener.
+ */
+static __always_inline bool nat_time_out(struct __sk_buff *skb, struct nat_scratch *r,
+					 struct lb_graft *g, struct lb_nat_side *s, __u64 now)
+{
+	int moved = nat_move(skb, r, g, s, now, LB_NAT_SILENT);
+
+	if (moved == NAT_STAYS) {
+		nat_leave_packet(&r->p, s->rule, LB_NAT_COUNT_UP_SILENT, NAT_NO_BACKEND,
+				 NAT_NO_PAIR);
+		return true;
+	}
+	nat_count(LB_NAT_COUNT_SILENT);
+	if (moved == NAT_MOVED)
+		return false;
+	nat_note_failure(s, LB_NAT_SILENT);
+	nat_leave_packet(&r->p, s->rule, LB_NAT_COUNT_UP_RETRY, NAT_NO_BACKEND, r->p.pair);
+	return true;
+}
+
+/*
+ * The client repeats a SYN that the backend has not answered: see TIMEOUTS in lb/nat.h. True: the
+ * SYN is for the listener.
+ */
+static __always_inline bool nat_is_silent(struct __sk_buff *skb, struct nat_scratch *r,
+					  struct lb_graft *g, struct lb_nat_side *s, __u64 now)
+{
+	const struct lb_nat_rule *rule = nat_rule_of(s->rule);
+	__s64 waited_ms = (__s64)(now - s->sent_ns) > 0 ? (now - s->sent_ns) / 1000000 : 0;
+
+	if (!rule)
+		return false;
+	if (rule->silent_ms < LB_NAT_REPEAT_MS)
+		return waited_ms >= rule->silent_ms && nat_time_out(skb, r, g, s, now);
+	/* The second repetition may come after three seconds, when a shorter timeout is over. */
+	if (waited_ms < (rule->silent_ms < 3000 ? 1 : 2) * LB_NAT_REPEAT_MS)
+		return false;
+	nat_leave_packet(&r->p, s->rule, LB_NAT_COUNT_UP_SILENT, s->backend, r->p.pair);
+	return true;
+}
+
+/*
+ * The client has completed the handshake without a token. Our stack knows no such connection, and
+ * resets the backend when that repeats its SYN-ACK. It cannot reset a client of another host:
+ * conntrack has seen only the SYN, so a firewall drops the client's packets as invalid.
+ */
+static __always_inline int nat_reset_client(struct __sk_buff *skb, struct nat_scratch *r,
+					    struct lb_graft *g, struct lb_nat_side *s)
+{
+	bool remote = g->leg[1].ifindex && r->p.f.th.ack && !r->p.f.th.rst;
+
+	nat_tell_closed(r->p.pair);
+	if (remote)
+		nat_compose_reset(r, &g->leg[1]);
+	nat_abandon(r, g, s);
+	return remote ? nat_send_composed(skb, r) : TC_ACT_UNSPEC;
+}
+
+/* A peer resets the handshake. The other one gets the reset, by <leg>. */
+static __always_inline int nat_pass_reset(struct __sk_buff *skb, struct nat_scratch *r,
+					  struct lb_graft *g, struct lb_nat_side *s,
+					  struct lb_graft_leg *leg)
+{
+	r->leg = *leg;
+	nat_count(LB_NAT_COUNT_ABANDONED);
+	nat_tell_closed(r->p.pair);
+	nat_abandon(r, g, s);
+	return nat_send(skb, &r->p, &r->leg);
+}
+
+static __always_inline int nat_on_client(struct __sk_buff *skb, struct nat_scratch *r,
+					 struct lb_graft *g, struct lb_nat_side *s,
+					 struct lb_nat_config *c, __u64 now)
+{
+	const struct tcphdr *th = &r->p.f.th;
+	bool opening = g->stage == LB_GRAFT_OPENING;
+	__u32 seq = bpf_ntohl(th->seq);
+
+	if (s->refused)
+		return nat_reset_client(skb, r, g, s);
+	/* The copy for another daemon, which shares the listeners with this one. */
+	if (skb->tc_index == NAT_COPY)
+		return TC_ACT_UNSPEC;
+	/* Only the exact number counts (RFC 5961, 3.2). */
+	if (th->rst && seq == s->isn + 1) {
+		/* The backend's answer will find no flow, so its absence says nothing. */
+		if (opening && c->proven)
+			c->asked_ms = 0;
+		return nat_pass_reset(skb, r, g, s, &g->leg[0]);
+	}
+	if (!th->syn || th->ack || th->rst)
+		return TC_ACT_SHOT;
+	if (seq != s->isn) {
+		/* A reminder is late: its flow is gone, and the client has begun another one. */
+		if (!opening || graft_is_marked(skb))
+			return TC_ACT_SHOT;
+		/* The client begins anew with the same port. */
+		nat_count(LB_NAT_COUNT_ABANDONED);
+		nat_abandon(r, g, s);
+		bpf_tail_call(skb, &lb_nat_programs, LB_NAT_OPEN);
+		return TC_ACT_UNSPEC;
+	}
+	if (opening && nat_is_silent(skb, r, g, s, now)) {
+		nat_abandon(r, g, s);
+		return TC_ACT_UNSPEC;
+	}
+	r->o.mss_max = s->mss;
+	r->o.ts_shift = g->leg[0].ts_shift;
+	nat_change_options(&r->p, &r->o);
+	return nat_send(skb, &r->p, &g->leg[0]);
+}
+
+#define TS_MARGIN_MS 100u
+
+/*
+ * The backend has accepted, and the flow gets the numbers and options of its SYN-ACK. A second one
+ * may have others: SYN cookies leave no trace at the backend. The client may have got either, so
+ * the earlier number stays valid, in fin_end, if the options are the same.
+ */
+static __always_inline void nat_establish(struct lb_graft *g, const struct lb_nat_side *s,
+					  const struct nat_scratch *r,
+					  const struct lb_nat_config *c, __u64 now)
+{
+	struct lb_graft_leg *client = &g->leg[0], *backend = &g->leg[1];
+	__u32 next = bpf_ntohl(r->p.f.th.seq) + 1, ack = bpf_ntohl(r->p.f.th.ack_seq);
+	bool scales = r->o.has_wscale && s->has_wscale, first = g->stage == LB_GRAFT_OPENING;
+	__u8 client_scale = scales ? s->wscale & 15 : 0, scale = scales ? r->o.wscale & 15 : 0;
+	__u16 fixed = (client->fixed & LB_GRAFT_IPV6) | (r->o.ts_at ? LB_GRAFT_TIMESTAMPS : 0);
+	__u64 jiffies_ns = bpf_ktime_get_coarse_ns();
+
+	if (first || client_scale != client->wscale_in || scale != backend->wscale_in ||
+	    fixed != client->fixed)
+		backend->fin_end = next;
+	else if (next != backend->seq_end)
+		backend->fin_end = backend->seq_end;
+	client->wscale_in = client->wscale_out = client_scale;
+	backend->wscale_in = backend->wscale_out = scale;
+	client->fixed = backend->fixed = fixed;
+	/* For packets of the daemon's own: a little ahead, so that jitter never looks like time
+	 * going backwards. */
+	client->ts_clock = (__u32)c->clock_ms + TS_MARGIN_MS;
+	backend->ts_clock = r->o.tsval + backend->ts_shift - (__u32)(now / 1000000) + TS_MARGIN_MS;
+	backend->seq_end = client->ack_max = next;
+	client->edge = next + bpf_ntohs(s->window);
+	backend->edge = ack + bpf_ntohs(r->p.f.th.window);
+	client->last_ns = client->data_ns = backend->last_ns = backend->data_ns = jiffies_ns;
+	if (!first)
+		return;
+	client->mtu = backend->mtu = 0;
+	backend->connected_us = (__u32)((now - g->accept_ns) / 1000) ?: 1;
+	backend->packets = 1;
+	g->connect_us = (__u32)((now - s->sent_ns) / 1000) ?: 1;
+	nat_set_stage(g, LB_GRAFT_FULL);
+	nat_count(LB_NAT_COUNT_ESTABLISHED);
+}
+
+/* The client has no try left: it gets the refusal of the last backend. */
+static __always_inline int nat_refuse(struct __sk_buff *skb, struct nat_scratch *r,
+				      struct lb_graft *g, struct lb_nat_side *s)
+{
+	int verdict = nat_send(skb, &r->p, &g->leg[1]);
+
+	g->leg[0].last_ns = g->leg[1].last_ns = bpf_ktime_get_coarse_ns();
+	graft_set_flag(&g->leg[1], LB_GRAFT_RST);
+	nat_tell_closed(r->p.pair);
+	nat_pay(r->p.pair, NAT_ALL_DEBTS | LB_NAT_BUSY);
+	r->locked = false;
+	nat_set_stage(g, LB_GRAFT_FULL);
+	return verdict;
+}
+
+/*
+ * Turns the packet into the client's SYN to the listener: see RETRIES in lb/nat.h. The daemon goes
+ * on with <backend>, unless that is NAT_NO_BACKEND.
+ */
+static __always_inline int nat_hand_over(struct __sk_buff *skb, struct nat_scratch *r,
+					 struct lb_graft *g, struct lb_nat_side *s, __u32 backend)
+{
+	int err;
+
+	nat_compose_first(r, g, s);
+	/* This fills in the headers of r->p too. */
+	err = nat_overwrite(skb, r);
+	nat_leave_packet(&r->p, s->rule, LB_NAT_COUNT_UP_RETRY, backend, r->p.pair);
+	nat_abandon(r, g, s);
+	if (!err)
+		return graft_send(skb, &r->leg);
+	graft_count(LB_GRAFT_COUNT_FAILED);
+	return TC_ACT_SHOT;
+}
+
+/* The packet says that the flow's backend has failed. <how> is an enum lb_nat_failure. */
+static __always_inline int nat_fail_over(struct __sk_buff *skb, struct nat_scratch *r,
+					 struct lb_graft *g, struct lb_nat_side *s,
+					 const struct lb_nat_config *c, __u64 now, __u32 how)
+{
+	const struct lb_nat_rule *rule;
+
+	nat_count(LB_NAT_COUNT_REFUSED);
+	if (nat_move(skb, r, g, s, now, how) == NAT_MOVED) {
+		nat_compose_next(r, g, s, nat_clock(c, now));
+		return nat_send_composed(skb, r);
+	}
+	nat_note_failure(s, how);
+	rule = nat_rule_of(s->rule);
+	if (how == LB_NAT_REFUSED && rule && s->failed.count >= rule->tries && !rule->backups)
+		return nat_refuse(skb, r, g, s);
+	return nat_hand_over(skb, r, g, s, NAT_NO_BACKEND);
+}
+
+/*
+ * An old connection on our port has answered the SYN: one in TIME_WAIT whose numbers have run ahead
+ * of our clock, or one whose end the backend has never heard of. That is no failure of the backend,
+ * so the SYN goes to it again, from another port.
+ */
+static __always_inline int nat_on_stale(struct __sk_buff *skb, struct nat_scratch *r,
+					struct lb_graft *g, struct lb_nat_side *s,
+					const struct lb_nat_config *c, __u64 now)
+{
+	struct lb_nat_backend *b = nat_backend_of(s->backend);
+	const struct lb_nat_terms *t = nat_terms_of();
+	bool again = s->tries <= s->failed.count + NAT_STALE_MAX;
+
+	nat_count(LB_NAT_COUNT_STALE);
+	/* After a crash of this host, a backend has many old connections next to each other. */
+	if (b && t && !t->tracked && s->tries > s->failed.count + 1)
+		__sync_fetch_and_add(&b->cursor, ((__u32)c->port_max - c->port_min) / 7);
+	again = again && nat_change_port(skb, r, s->backend, now);
+	/* The answer comes once more and finds no flow, so our stack resets the old connection. */
+	graft_clone_back(skb);
+	if (!again)
+		return nat_hand_over(skb, r, g, s, s->backend);
+	nat_compose_next(r, g, s, nat_clock(c, now));
+	return nat_send_composed(skb, r);
+}
+
+static __always_inline int nat_on_backend(struct __sk_buff *skb, struct nat_scratch *r,
+					  struct lb_graft *g, struct lb_nat_side *s,
+					  const struct lb_nat_config *c, __u64 now)
+{
+	const struct tcphdr *th = &r->p.f.th;
+	bool fits = th->ack && bpf_ntohl(th->ack_seq) == g->leg[1].ack_max;
+
+	if (th->syn && fits && !th->rst) {
+		r->o.mss_max = s->mss;
+		r->o.ts_shift = g->leg[1].ts_shift;
+		r->o.ecr_shift = g->leg[0].ts_shift;
+		nat_change_options(&r->p, &r->o);
+		nat_establish(g, s, r, c, now);
+		return nat_send(skb, &r->p, &g->leg[1]);
+	}
+	if (g->stage == LB_GRAFT_OPENING) {
+		if (th->rst && fits)
+			return nat_fail_over(skb, r, g, s, c, now, LB_NAT_REFUSED);
+		return th->ack && !th->rst && !fits ? nat_on_stale(skb, r, g, s, c, now)
+						    : TC_ACT_SHOT;
+	}
+	/* The backend takes its SYN-ACK back, or refuses the client's repeated SYN. */
+	if (th->rst && (fits || bpf_ntohl(th->seq) == g->leg[1].seq_end))
+		return nat_pass_reset(skb, r, g, s, &g->leg[1]);
+	return TC_ACT_SHOT;
+}
+
+#endif

@@ -1,0 +1,90 @@
+/* SPDX-License-Identifier: GPL-2.0-only OR MIT */
+/* What the path `nat` asks the TCP sockets of this host. */
+#ifndef LB_BPF_NAT_TCP_SOCKET_H
+#define LB_BPF_NAT_TCP_SOCKET_H
+
+#include "graft/fragments.h"
+#include "graft/key.h"
+#include "graft/split.h"
+#include "nat/lease.h"
+
+#define TCP_TIME_WAIT 6 /* include/net/tcp_states.h */
+
+struct {
+	__uint(type, BPF_MAP_TYPE_LRU_HASH);
+	__uint(max_entries, 8192);
+	__type(key, struct lb_graft_v6);
+	__type(value, struct lb_nat_answer);
+} lb_nat_answers SEC(".maps");
+
+/* Whether a socket of this host, other than a listener, gets packets with <key>. */
+static __always_inline bool nat_has_socket(struct __sk_buff *skb, bool ipv6, union nat_key *key)
+{
+	struct bpf_sock *sk;
+	bool known;
+
+	/* The members of <key> have the order of those of struct bpf_sock_tuple. */
+	if (ipv6)
+		sk = bpf_skc_lookup_tcp(skb, (struct bpf_sock_tuple *)&key->v6, sizeof(key->v6),
+					BPF_F_CURRENT_NETNS, 0);
+	else
+		sk = bpf_skc_lookup_tcp(skb, (struct bpf_sock_tuple *)&key->v4, sizeof(key->v4),
+					BPF_F_CURRENT_NETNS, 0);
+	if (!sk)
+		return false;
+	known = sk->state != LB_TCP_LISTEN && sk->state != TCP_TIME_WAIT;
+	bpf_sk_release(sk);
+	return known;
+}
+
+/*
+ * Whether the IPv4 backend of <key> is on this host, does not listen, and would not say so. Our
+ * packets reach it by a route over lo. For an address of another interface that route is not
+ * RTN_LOCAL, so tcp_v4_send_reset() sends nothing.
+ */
+static __always_inline bool nat_refuses_silently(struct __sk_buff *skb,
+						 const struct lb_graft_leg *leg, union nat_key *key)
+{
+	struct bpf_sock *sk;
+
+	if (leg->ifindex || bpf_ntohl(leg->daddr[0]) >> 24 == IN_LOOPBACKNET)
+		return false;
+	key->v4 = (struct lb_graft_v4){leg->saddr[0], leg->daddr[0], leg->sport, leg->dport};
+	sk = bpf_skc_lookup_tcp(skb, (struct bpf_sock_tuple *)&key->v4, sizeof(key->v4),
+				BPF_F_CURRENT_NETNS, 0);
+	if (!sk)
+		return true;
+	bpf_sk_release(sk);
+	return false;
+}
+
+/*
+ * Notes a SYN-ACK that arrives exactly as a socket of this host expects it. So nothing between that
+ * socket and this interface translates addresses, ports or numbers. Not static: the verifier checks
+ * it once.
+ */
+__noinline int nat_note_socket_answer(struct __sk_buff *skb, const struct packet *p)
+{
+	struct lb_graft_v6 key = {};
+	struct lb_nat_answer answer = {.ifindex = skb->ifindex == LB_LOOPBACK ? 0 : skb->ifindex};
+	struct position at;
+
+	if (!p || !graft_find_socket(skb, p, &at) || bpf_ntohl(p->f.th.ack_seq) != at.snd_una + 1)
+		return 0;
+	if (graft_may_be_cut(p))
+		return 0;
+	if (p->ipv6) {
+		__builtin_memcpy(key.saddr, &p->f.ip6.saddr, sizeof(key.saddr));
+		__builtin_memcpy(key.daddr, &p->f.ip6.daddr, sizeof(key.daddr));
+	} else {
+		key.saddr[0] = p->f.ip4.saddr;
+		key.daddr[0] = p->f.ip4.daddr;
+	}
+	key.sport = p->f.th.source;
+	key.dport = p->f.th.dest;
+	answer.ns = bpf_ktime_get_ns();
+	bpf_map_update_elem(&lb_nat_answers, &key, &answer, BPF_ANY);
+	return 0;
+}
+
+#endif
