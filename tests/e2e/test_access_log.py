@@ -1,5 +1,8 @@
 # SPDX-License-Identifier: MIT
-"""The access log: rotation as logrotate does it, and JSON. The daemon's own log as JSON."""
+"""
+The access log: rotation as logrotate does it, and JSON. The daemon's own log as JSON. No line is
+lost in a rotation.
+"""
 import json
 import signal
 

@@ -1,5 +1,8 @@
 # SPDX-License-Identifier: MIT
-"""allow_list and deny_list: clients are refused at XDP, at TC or after accept."""
+"""
+allow_list and deny_list: clients are refused at XDP, at TC or after accept. Other traffic passes,
+and the programs of a dead daemon refuse no client.
+"""
 import contextlib
 import socket
 

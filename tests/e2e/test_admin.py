@@ -1,5 +1,8 @@
 # SPDX-License-Identifier: MIT
-"""lbctl and the admin socket: what they show and do, and clients that misuse the socket."""
+"""
+lbctl and the admin socket: what they show and do, and clients that misuse the socket. Every
+connection shows to the byte on every path, also among 10000.
+"""
 import contextlib
 import json
 import re

@@ -1,5 +1,12 @@
 # SPDX-License-Identifier: MIT
-"""Backpressure: a reader that does not read stalls its sender, and costs a bounded memory."""
+"""
+Backpressure: a reader that does not read stalls its sender, and costs a bounded memory. Connections
+continue when TCP is short of memory, and the kernel counts the memory of each socket correctly.
+
+As nothing is read, the bytes that the sender got rid of are exactly the bytes stored, whatever else
+the machine does. MemAvailable, which other processes change too, gets three tries. Some tests
+change net.ipv4.tcp_mem for seconds; a guard process restores it in any case.
+"""
 import os
 
 import pytest

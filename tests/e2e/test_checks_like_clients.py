@@ -1,7 +1,8 @@
 # SPDX-License-Identifier: MIT
 """
 Health checks connect as the rule's connections do: with its PROXY header, over TLS, with a server's
-name. The servers are real ones that refuse anything else.
+name. The servers are real ones that refuse anything else. Among them are nginx, PgBouncer and a
+Galera node. `send` and `expect` may have any bytes.
 """
 import contextlib
 import shutil

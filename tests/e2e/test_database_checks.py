@@ -1,5 +1,8 @@
 # SPDX-License-Identifier: MIT
-"""Health checks with `protocol: mysql` and `pgsql` of real MariaDB and PostgreSQL servers."""
+"""
+Health checks with `protocol: mysql` and `pgsql` of real MariaDB and PostgreSQL servers. They cause
+no error and no log line there, and report why a database refuses clients.
+"""
 import contextlib
 import re
 import signal

@@ -1,7 +1,7 @@
 # SPDX-License-Identifier: MIT
 """
 Without free descriptors the daemon pauses accepting: it uses no CPU, logs one line, and continues
-when descriptors are free.
+when descriptors are free. Other rules, reloads and upgrades work meanwhile.
 """
 import contextlib
 import select

@@ -40,6 +40,7 @@ NOT_RUN = {
     r"ip addr add": "test_ha.py does it",
     r"ssh |kubectl |helm ": "asks another machine",
     r"docker |podman |buildah ": "an image's own test builds and runs it",
+    r"make (-j\d+$|check$)|scripts/check ": "they build and check what this test runs",
     r"make k8s-check": "fetches what it compares with",
     r"make compilers": "minutes; it fetches other compilers",
     r"make (image|compose)": "minutes; they build the image and run it",
@@ -129,7 +130,7 @@ PREPARED = {
     "docs/production_tuning.md": serve(TWO_BACKENDS.replace("sockmap", "auto")),
     "docs/kernel.md": serve(TWO_BACKENDS.replace("sockmap", "auto")),
     "docs/cluster.md": three_nodes,
-    "docs/tools.md": sample,
+    "docs/development.md": sample,
     "docs/install.md": sample,
     "docs/migration.md": first_example,
 }

@@ -1,5 +1,9 @@
 # SPDX-License-Identifier: MIT
-"""Backends are drained, disabled and get other weights at run time, with flows on every carrier."""
+"""
+Backends are drained, disabled and get other weights at run time, with flows on every carrier. A
+drain has a deadline and a forecast, closes idle connections, and lets slow downloads end. It also
+reaches backends that are no longer in the file.
+"""
 import contextlib
 import socket
 import time

@@ -1,5 +1,9 @@
 # SPDX-License-Identifier: MIT
-"""What becomes of flows when their time to drain is over, however many they are."""
+"""
+What becomes of flows when their time to drain is over, however many they are. Thousands of idle
+flows get a FIN, however short drain_ms is. Flows in the kernel whose rule an upgrade drops end in
+time.
+"""
 import contextlib
 import resource
 import signal

@@ -1,7 +1,7 @@
 # SPDX-License-Identifier: MIT
 """
 Backends that cannot be connected to: both logs name each of them, and why. The client is served by
-the next backend, or refused when all have failed.
+the next backend, or refused when all have failed. Many failures take one line a minute.
 """
 
 import pytest

@@ -2,7 +2,8 @@
 """
 Protocols in which the client says goodbye and closes: the access log calls such an end `done`, on
 every forwarding path, although nobody reads what the server still sends. A client that gives up in
-the middle of an answer stays `reset_by_client`.
+the middle of an answer stays `reset_by_client`. The clients are those of PostgreSQL, MariaDB, Redis
+and SMTP.
 """
 import contextlib
 import shutil

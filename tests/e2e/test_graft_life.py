@@ -1,7 +1,8 @@
 # SPDX-License-Identifier: MIT
 """
 How grafts begin and end: when a flow is grafted, every way in which a graft ends, stops of the
-daemon and `--unload`. After each end, the table entries and the local port are free again.
+daemon and `--unload`. After each end, the table entries and the local port are free again. Each
+reset has the one sequence number that its receiver accepts without a challenge ACK.
 """
 import signal
 import socket

@@ -1,5 +1,8 @@
 # SPDX-License-Identifier: MIT
-"""Grafted flows survive the daemon: a kill, a restart, another configuration, a failed start."""
+"""
+Grafted flows survive the daemon: a kill, a restart, another configuration, a failed start. Also
+beside a second daemon, and under `ip netns exec`.
+"""
 import contextlib
 import itertools
 import json

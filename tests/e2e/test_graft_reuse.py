@@ -1,5 +1,8 @@
 # SPDX-License-Identifier: MIT
-"""A new connection from the same address and port works at once, whatever became of the old one."""
+"""
+A new connection from the same address and port works at once, whatever became of the old one.
+LB_CHURN short connections (default 6000) go through 64 client ports.
+"""
 import os
 import time
 

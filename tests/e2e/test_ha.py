@@ -1,5 +1,9 @@
 # SPDX-License-Identifier: MIT
-"""Several load balancers share one service address: what samples/ha and docs/ha.md promise."""
+"""
+Several load balancers share one service address: what samples/ha and docs/ha.md promise. Two nodes
+use keepalived and three use BIRD. The tests show which node serves when one fails, how long none
+does, and which connections are cut.
+"""
 import contextlib
 import itertools
 import re

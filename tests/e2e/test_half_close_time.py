@@ -1,5 +1,8 @@
 # SPDX-License-Identifier: MIT
-"""`timeouts.half_closed_ms`: how long a connection stays open after its backend closed its side."""
+"""
+`timeouts.half_closed_ms`: how long a connection stays open after its backend closed its side. It
+then ends in good order for both sides, and never while data moves.
+"""
 import contextlib
 import os
 import signal

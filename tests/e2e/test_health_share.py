@@ -1,5 +1,8 @@
 # SPDX-License-Identifier: MIT
-"""health_check.share: two nodes check for all, and each node verifies failures that it sees."""
+"""
+health_check.share: two nodes check for all, and each node verifies failures that it sees. A node
+without a working network, or with a wrong result, convinces no other.
+"""
 import contextlib
 import re
 import socket

@@ -1,5 +1,8 @@
 # SPDX-License-Identifier: MIT
-"""Every byte arrives once and in order, for all sizes, directions, families and ways to send."""
+"""
+Every byte arrives once and in order, for all sizes, directions, families and ways to send. That
+includes early bytes, slow and stalling readers, packet loss and many connections.
+"""
 import pytest
 
 from lbtest import lane as lanes

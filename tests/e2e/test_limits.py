@@ -1,5 +1,8 @@
 # SPDX-License-Identifier: MIT
-"""Connection limits of backends and clients are never exceeded; the queue for full backends."""
+"""
+Connection limits of backends and clients are never exceeded; the queue for full backends.
+LB_SUCCESSIVE and LB_QUEUED say how many connections follow each other, and how many wait.
+"""
 import contextlib
 import os
 import socket

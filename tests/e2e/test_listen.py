@@ -1,5 +1,8 @@
 # SPDX-License-Identifier: MIT
-"""A rule that listens at several addresses and ports: all of them together are one rule."""
+"""
+A rule that listens at several addresses and ports: all of them together are one rule. Its limits
+hold for all of them, on every path, through reloads and upgrades.
+"""
 import contextlib
 import socket
 import threading

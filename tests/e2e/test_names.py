@@ -1,5 +1,8 @@
 # SPDX-License-Identifier: MIT
-"""Backends given as host names: addresses change while flows live, and no flow is interrupted."""
+"""
+Backends given as host names: addresses change while flows live, and no flow is interrupted. Name
+servers fail in many ways, each address is checked once, and limits hold.
+"""
 import re
 import shutil
 import socket

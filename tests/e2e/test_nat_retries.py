@@ -1,7 +1,8 @@
 # SPDX-License-Identifier: MIT
 """
 What docs/backends.md promises about failing backends holds on the path nat too. Each test runs on
-relay as well, which shows that both paths do the same.
+relay as well, which shows that both paths do the same. It covers retries, backups, the queue,
+connect timeouts and passive health.
 """
 from __future__ import annotations
 

@@ -1,7 +1,8 @@
 # SPDX-License-Identifier: MIT
 """
 The path `nat` goes from one daemon to the next. Afterwards it is open, whether the upgrade has
-succeeded or failed, and meanwhile clients are served by the listeners.
+succeeded or failed, and meanwhile clients are served by the listeners. A start that fails cuts no
+flow.
 """
 import contextlib
 import itertools

@@ -210,7 +210,8 @@ def start(net, d, faults, client):
                 assert net.call(CLIENT, client.ask, kind), f"no answer from {kind}"
             except ssl.SSLError as error:
                 # When OpenSSL 3.0 lacks memory while it builds its tables, it goes on with
-                # incomplete ones and does not report that: docs/testing.md.
+                # incomplete ones and does not report that. The daemon may then refuse all TLS
+                # until it is restarted.
                 assert faults.call == "malloc" and "INTERNAL_ERROR" in str(error), error
         d.process.signal(signal.SIGTERM)
         d.wait_stopped()

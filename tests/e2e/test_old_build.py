@@ -1,7 +1,7 @@
 # SPDX-License-Identifier: MIT
 """
 Flows survive upgrades and downgrades between two versions. Needs a build of another version, whose
-folder LB_OLD_BUILD names.
+folder LB_OLD_BUILD names. Grafts also survive `kill -9` and a start of the other version.
 """
 import collections
 import contextlib

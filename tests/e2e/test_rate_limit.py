@@ -1,5 +1,8 @@
 # SPDX-License-Identifier: MIT
-"""rate_limit: clients get exactly the configured rate of new connections, at every hook."""
+"""
+rate_limit: clients get exactly the configured rate of new connections, at every hook. Forged SYNs
+use up nothing.
+"""
 import socket
 import time
 

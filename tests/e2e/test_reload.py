@@ -1,5 +1,8 @@
 # SPDX-License-Identifier: MIT
-"""A reload applies a new configuration completely or not at all, while flows live."""
+"""
+A reload applies a new configuration completely or not at all, while flows live. That includes
+removed rules, listeners that move to another rule, and backlogs.
+"""
 import signal
 import socket
 import time

@@ -1,5 +1,8 @@
 # SPDX-License-Identifier: MIT
-"""reload_on_change: each change of the file causes exactly one reload, however it was written."""
+"""
+reload_on_change: each change of the file causes exactly one reload, however it was written. That
+includes the way of a Kubernetes ConfigMap.
+"""
 import json
 import os
 import shutil

@@ -1,7 +1,8 @@
 # SPDX-License-Identifier: MIT
 """
 When one end resets the connection, the other end sees a reset, never a FIN: a FIN would make
-truncated data look complete.
+truncated data look complete. That includes killed and stopped backends, and sockets that `ss -K`
+destroys.
 """
 import signal
 import time

@@ -1,5 +1,9 @@
 # SPDX-License-Identifier: MIT
-"""same_host_bypass: data between processes of one host skips TCP, which no program can notice."""
+"""
+same_host_bypass: data between processes of one host skips TCP, which no program can notice. The
+order is kept, memory is limited, half-close works, other connections are untouched, and nothing
+stays attached after a kill.
+"""
 import contextlib
 import fcntl
 import os

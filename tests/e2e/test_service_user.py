@@ -1,7 +1,8 @@
 # SPDX-License-Identifier: MIT
 """
 The daemon as the systemd unit runs it: without root, with four ambient capabilities, and with a
-folder of the BPF file system that belongs to its user, mounted over /sys/fs/bpf.
+folder of the BPF file system that belongs to its user, mounted over /sys/fs/bpf. Grafts survive a
+kill and an upgrade, and root can remove them with `--unload`.
 """
 import os
 import shutil

@@ -1,5 +1,9 @@
 # SPDX-License-Identifier: MIT
-"""share_tickets: a TLS session that began at one node of a cluster is resumed at another."""
+"""
+share_tickets: a TLS session that began at one node of a cluster is resumed at another. That holds
+for TLS 1.2 and 1.3 and while keys are replaced, but never with another key, or where other client
+certificates are asked for.
+"""
 import glob
 import re
 

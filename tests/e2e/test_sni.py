@@ -1,7 +1,8 @@
 # SPDX-License-Identifier: MIT
 """
 Routes by SNI: TLS that is passed through reaches the backend for the name in its ClientHello,
-however the hello is split. No byte changes, and the flow can use every forwarding path.
+however the hello is split. No byte changes, and the flow can use every forwarding path. Also:
+clients without TLS, half a hello, routes that change, and the grafts of a route after a kill.
 """
 import contextlib
 import socket

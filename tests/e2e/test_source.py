@@ -2,6 +2,7 @@
 """
 Local ports of connections to backends: ports in TIME_WAIT are reused, and each address in `source`
 has a range of its own. When no port is left, the log blames this host and not the backend.
+Addresses may come with a reload, or be added to the host later.
 """
 import contextlib
 import resource

@@ -1,5 +1,8 @@
 # SPDX-License-Identifier: MIT
-"""The kernel's tables are small without clients, grow with them, and hold `graft.max_flows`."""
+"""
+The kernel's tables are small without clients, grow with them, and hold `graft.max_flows`. A grown
+table survives a kill, and either `nat` or `graft` can fill it.
+"""
 import contextlib
 import json
 import resource

@@ -1,5 +1,8 @@
 # SPDX-License-Identifier: MIT
-"""Certificate, key and revocation files as people have them: read, or refused with the cause."""
+"""
+Certificate, key and revocation files as people have them: read, or refused with the cause. Files
+that expire, or that cannot be read again, are announced.
+"""
 import os
 import subprocess
 import time

@@ -1,6 +1,6 @@
 # SPDX-License-Identifier: MIT
 """
-The tools of docs/tools.md on loopback, without a load balancer: the answers of the demo backend,
+The demo tools on loopback, without a load balancer: the answers of the demo backend,
 and that `throughput` detects every way in which data can be damaged between its two ends.
 """
 import contextlib

@@ -1,7 +1,8 @@
 # SPDX-License-Identifier: MIT
 """
 Urgent data (MSG_OOB): the urgent byte arrives as urgent data and at its place in the stream, on
-every forwarding path, and no other data is lost.
+every forwarding path, and no other data is lost. That includes early bytes, stalled receivers and
+takeovers.
 """
 import contextlib
 import random
