@@ -14,7 +14,7 @@
 #include <linux/veth.h>
 
 #include "base/cleanup.h"
-#include "kernel/netlink_ask.h"
+#include "host/netlink_ask.h"
 #include "kernel/note.h"
 #include "kernel/pin.h"
 

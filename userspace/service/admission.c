@@ -15,14 +15,14 @@
 #include "base/cleanup.h"
 #include "base/clock.h"
 #include "base/log.h"
-#include "kernel/netlink.h"
+#include "host/addresses.h"
+#include "host/netlink.h"
 #include "limits/acl.h"
 #include "limits/client_connection_limit.h"
 #include "limits/rate_limit.h"
 #include "loop/loop.h"
 #include "service/admission_log.h"
 #include "service/difference.h"
-#include "service/own_listeners.h"
 #include "service/service.h"
 
 #define LEASE_MS 5000u

@@ -17,15 +17,15 @@
 #include "base/clock.h"
 #include "base/log.h"
 #include "forward/graft/grafts.h"
-#include "kernel/filter_news.h"
+#include "host/addresses.h"
+#include "host/netlink.h"
+#include "host/netlink_ask.h"
+#include "host/watch.h"
 #include "kernel/nat/nat.h"
-#include "kernel/netlink.h"
-#include "kernel/netlink_ask.h"
 #include "loop/loop.h"
 #include "service/internal.h"
 #include "service/nat_rules.h"
 #include "service/nat_ways.h"
-#include "service/own_listeners.h"
 
 /* Time between two looks for lost packets and shortages. */
 #define LOOK_MS 5000u

@@ -7,7 +7,7 @@
 #define LB_SERVICE_NAT_RULES_H
 
 #include "config/config.h"
-#include "service/own_listeners.h"
+#include "host/addresses.h"
 
 struct lb_nat_rules;
 struct lb_rule;

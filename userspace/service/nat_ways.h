@@ -5,9 +5,9 @@
 
 #include <stdbool.h>
 
+#include "host/addresses.h"
+#include "host/route_table.h"
 #include "kernel/nat/nat.h"
-#include "kernel/ways.h"
-#include "service/own_listeners.h"
 
 /* All zero: the tables are empty. */
 struct lb_nat_ways {

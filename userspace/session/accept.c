@@ -15,7 +15,7 @@
 #include "base/log.h"
 #include "base/shortage.h"
 #include "forward/graft/grafts.h"
-#include "kernel/listening.h"
+#include "host/listening.h"
 #include "kernel/migrate.h"
 
 #define BACKLOG     4096 /* the kernel takes net.core.somaxconn if that is less */

@@ -29,7 +29,7 @@
 #include "base/log.h"
 #include "forward/graft/conntrack.h"
 #include "forward/graft/way.h"
-#include "kernel/filter_news.h"
+#include "host/watch.h"
 #include "limits/acl.h"
 #include "session/flows_away.h"
 #include "session/graft_account.h"

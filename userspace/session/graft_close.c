@@ -14,7 +14,7 @@
 #include "base/clock.h"
 #include "forward/graft/alive.h"
 #include "forward/graft/socket.h"
-#include "kernel/conntrack.h"
+#include "host/conntrack.h"
 
 /*
  * How far the timestamps of the new sockets are ahead of our clock. A peer drops a FIN whose

@@ -1,6 +1,6 @@
 /* SPDX-License-Identifier: MIT */
 /*
- * Keeps the host's table of connections (kernel/conntrack.h) right for flows that only the program
+ * Keeps the host's table of connections (host/conntrack.h) right for flows that only the program
  * of the path `nat` has. It deletes the entry of a client's connection when that is over, and
  * claims ports towards backends (CLAIMS in lb/nat_lease.h). Flows that the daemon has taken over
  * are the job of forward/graft/conntrack.h.
@@ -13,7 +13,7 @@
 #ifndef LB_SESSION_NAT_CONNTRACK_H
 #define LB_SESSION_NAT_CONNTRACK_H
 
-#include "kernel/conntrack.h"
+#include "host/conntrack.h"
 #include "kernel/nat/nat.h"
 
 /* The claims of one backend: consecutive values of its cursor, from <from> on. */

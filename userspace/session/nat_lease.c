@@ -13,9 +13,9 @@
 #include <string.h>
 #include <sys/socket.h>
 
-#include "kernel/conntrack.h"
-#include "kernel/conntrack_zone.h"
-#include "kernel/netlink.h"
+#include "host/conntrack.h"
+#include "host/conntrack_zone.h"
+#include "host/netlink.h"
 
 /* The addresses of packets that arrive for the socket <fd> from <shared>. */
 static bool lease_tuple_of(int fd, const struct lb_nat_backend *shared, struct lb_graft_tuple *ret)

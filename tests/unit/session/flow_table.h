@@ -15,8 +15,8 @@
 #include "base/cleanup.h"
 #include "forward/graft/grafts.h"
 #include "forward/graft/socket.h"
-#include "kernel/conntrack.h"
-#include "kernel/filter_news.h"
+#include "host/conntrack.h"
+#include "host/watch.h"
 #include "kernel/nat/nat.h"
 #include "session/flow_table.h"
 

@@ -16,7 +16,7 @@
 #include "forward/graft/conntrack.h"
 #include "forward/graft/grafts.h"
 #include "forward/keepalive.h"
-#include "kernel/conntrack.h"
+#include "host/conntrack.h"
 
 /*
  * How long the kernel retransmits unacknowledged data when no user timeout is set:

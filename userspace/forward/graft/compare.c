@@ -19,7 +19,7 @@
 #include "forward/graft/alive.h"
 #include "forward/graft/conntrack.h"
 #include "forward/graft/grafts.h"
-#include "kernel/conntrack.h"
+#include "host/conntrack.h"
 
 /*
  * A flow is lossy when a twentieth of its data was sent again, at this many checks in a row. Such a

@@ -11,7 +11,7 @@
 
 #include <lb/nat_lease.h>
 
-#include "kernel/conntrack.h"
+#include "host/conntrack.h"
 
 /* A value of lb_grafts.told_s: the flow is over, and the client's entry is deleted. */
 #define OVER UINT32_MAX

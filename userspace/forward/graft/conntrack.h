@@ -1,6 +1,6 @@
 /* SPDX-License-Identifier: MIT */
 /*
- * Keeps the host's table of connections (kernel/conntrack.h) right for a graft, from its first
+ * Keeps the host's table of connections (host/conntrack.h) right for a graft, from its first
  * forwarded packet until its port is free again. Any thread that has the pair.
  */
 #ifndef LB_FORWARD_GRAFT_CONNTRACK_H

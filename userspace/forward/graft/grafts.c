@@ -14,7 +14,7 @@
 #include "base/clock.h"
 #include "forward/graft/conntrack.h"
 #include "forward/graft/socket.h"
-#include "kernel/conntrack.h"
+#include "host/conntrack.h"
 
 /* Pairs by which the number of used ones is estimated, and how many are taken between two looks. */
 #define SAMPLES    256u

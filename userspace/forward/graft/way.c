@@ -5,8 +5,8 @@
 #include <errno.h>
 
 #include "forward/graft/grafts.h"
-#include "kernel/conntrack.h"
-#include "kernel/netlink.h"
+#include "host/conntrack.h"
+#include "host/netlink.h"
 
 enum lb_why lb_graft_find_way(struct lb_graft_table *table, const struct lb_graft_tuple *tuple,
 			      struct lb_graft_route *ret)

@@ -6,8 +6,8 @@
 #include <pthread.h>
 #include <sys/types.h>
 
+#include "host/links.h"
 #include "kernel/admission/admit.h"
-#include "kernel/links.h"
 
 struct tc_admit;
 struct xdp_admit;

@@ -29,7 +29,7 @@
 #include "base/cleanup.h"
 #include "base/clock.h"
 #include "base/log.h"
-#include "kernel/conntrack.h"
+#include "host/conntrack.h"
 #include "kernel/graft/handle.h"
 #include "kernel/tcx.h"
 

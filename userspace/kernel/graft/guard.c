@@ -17,7 +17,7 @@
 #include "base/cleanup.h"
 #include "base/clock.h"
 #include "base/log.h"
-#include "kernel/filter_news.h"
+#include "host/watch.h"
 #include "kernel/graft/handle.h"
 
 #define LOOK_S 1

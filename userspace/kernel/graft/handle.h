@@ -10,15 +10,15 @@
 
 #include <net/if.h>
 
+#include "host/ipsec.h"
+#include "host/links.h"
+#include "host/route.h"
 #include "kernel/graft/guard.h"
 #include "kernel/graft/hops.h"
 #include "kernel/graft/load.h"
 #include "kernel/graft/pin.h"
-#include "kernel/graft/route.h"
 #include "kernel/graft/table.h"
 #include "kernel/graft/tcx.h"
-#include "kernel/ipsec.h"
-#include "kernel/links.h"
 
 struct ring_buffer;
 

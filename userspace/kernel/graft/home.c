@@ -21,8 +21,8 @@
 #include <linux/unix_diag.h>
 
 #include "base/cleanup.h"
+#include "host/netlink_ask.h"
 #include "kernel/graft/handle.h"
-#include "kernel/netlink_ask.h"
 #include "kernel/note.h"
 
 #ifndef SO_NETNS_COOKIE

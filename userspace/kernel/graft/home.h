@@ -22,7 +22,7 @@
 /* Names that begin so are claimed for daemons that share listeners (service/place.h). */
 #define LB_GRAFT_HOME_PLACE "layer4-lb-place-"
 /*
- * The version in the handle of TC filters (kernel/links.h) when the pins are closed to the daemon.
+ * The version in the handle of TC filters (host/links.h) when the pins are closed to the daemon.
  * Such a daemon replaces the filters of its like, and leaves those of a daemon with pins alone.
  */
 #define LB_GRAFT_ABI_UNPINNED 0xffu

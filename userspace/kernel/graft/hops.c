@@ -18,7 +18,7 @@
 #include <linux/rtnetlink.h>
 
 #include "base/cleanup.h"
-#include "kernel/netlink_ask.h"
+#include "host/netlink_ask.h"
 
 enum state {
 	UNUSED,  /* no route of our grafts has it */

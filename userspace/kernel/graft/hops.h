@@ -13,8 +13,8 @@
 
 #include <lb/graft.h>
 
-#include "kernel/graft/route.h"
-#include "kernel/netlink.h"
+#include "host/netlink.h"
+#include "host/route.h"
 
 struct lb_graft_hops;
 

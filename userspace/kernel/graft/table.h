@@ -17,9 +17,9 @@
 
 #include <lb/graft.h>
 
+#include "host/netlink.h"
+#include "host/tcp_settings.h"
 #include "kernel/kernel.h"
-#include "kernel/netlink.h"
-#include "kernel/tcp_settings.h"
 
 struct lb_graft_table;
 struct lb_nat_side;

@@ -17,7 +17,7 @@
 #include <net/if.h>
 
 #include "base/cleanup.h"
-#include "kernel/links.h"
+#include "host/links.h"
 #include "kernel/tcx.h"
 
 #define FOLDER "links"

@@ -3,8 +3,8 @@
 #ifndef LB_KERNEL_NAT_WAYS_H
 #define LB_KERNEL_NAT_WAYS_H
 
+#include "host/route_table.h"
 #include "kernel/nat/nat.h"
-#include "kernel/ways.h"
 
 int lb_nat_way_put(struct lb_nat *nat, const struct lb_way *w);
 void lb_nat_way_remove(struct lb_nat *nat, const struct lb_way *w);

@@ -1,0 +1,162 @@
+/* SPDX-License-Identifier: MIT */
+/* See own_listeners.h. */
+#include "host/addresses.h"
+
+#include <errno.h>
+#include <stdlib.h>
+#include <string.h>
+
+#include "base/cleanup.h"
+#include "host/netlink.h"
+
+#define NO_RULE UINT32_MAX
+
+static int listeners_by_address(const void *a, const void *b)
+{
+	const struct lb_addr *x = &((const struct lb_own_listener *)a)->addr;
+	const struct lb_addr *y = &((const struct lb_own_listener *)b)->addr;
+	int order = (int)x->sa.sa_family - y->sa.sa_family;
+
+	if (order)
+		return order;
+	if (x->sa.sa_family == AF_INET6)
+		order = memcmp(&x->in6.sin6_addr, &y->in6.sin6_addr, sizeof(x->in6.sin6_addr));
+	else
+		order = memcmp(&x->in4.sin_addr, &y->in4.sin_addr, sizeof(x->in4.sin_addr));
+	return order ? order : (int)lb_addr_port(x) - lb_addr_port(y);
+}
+
+static void listeners_add(struct lb_own_listeners *l, const struct lb_addr *addr, uint16_t port,
+			  uint32_t rule)
+{
+	struct lb_own_listener *grown;
+
+	if (l->count == l->room) {
+		l->room = l->room ? l->room * 2 : 16;
+		grown = realloc(l->all, l->room * sizeof(*grown));
+		l->out_of_memory = l->out_of_memory || !grown;
+		if (!grown) {
+			l->room = l->count;
+			return;
+		}
+		l->all = grown;
+	}
+	l->all[l->count] = (struct lb_own_listener){.rule = rule};
+	l->all[l->count].addr.sa.sa_family = addr->sa.sa_family;
+	if (addr->sa.sa_family == AF_INET6)
+		l->all[l->count].addr.in6.sin6_addr = addr->in6.sin6_addr;
+	else
+		l->all[l->count].addr.in4.sin_addr = addr->in4.sin_addr;
+	lb_addr_set_port(&l->all[l->count].addr, port);
+	l->count++;
+}
+
+void lb_own_listeners_add(struct lb_own_listeners *l, const struct lb_addr *addr, uint32_t rule)
+{
+	listeners_add(l, addr, lb_addr_port(addr), rule);
+}
+
+void lb_own_listeners_free(struct lb_own_listeners *l)
+{
+	free(l->all);
+	*l = (struct lb_own_listeners){};
+}
+
+/* Link-local addresses are left to the daemon, because the same one may be on several links. */
+static bool listeners_is_link_local(const struct lb_addr *a)
+{
+	return a->sa.sa_family == AF_INET6 && IN6_IS_ADDR_LINKLOCAL(&a->in6.sin6_addr);
+}
+
+struct search {
+	const struct lb_own_listeners *rules;
+	struct lb_own_listeners found;
+};
+
+static void listeners_on_own_address(void *arg, const struct lb_addr *own)
+{
+	struct search *s = arg;
+
+	if (listeners_is_link_local(own))
+		return;
+	for (size_t i = 0; i < s->rules->count; i++) {
+		const struct lb_own_listener *rule = &s->rules->all[i];
+		struct lb_addr here = *own;
+
+		if (rule->addr.sa.sa_family != own->sa.sa_family)
+			continue;
+		lb_addr_set_port(&here, lb_addr_port(&rule->addr));
+		if (lb_addr_is_any(&rule->addr) || lb_addr_equal(&rule->addr, &here))
+			listeners_add(&s->found, own, lb_addr_port(&here), rule->rule);
+	}
+}
+
+int lb_own_listeners_find(const struct lb_own_listeners *rules, struct lb_own_listeners *ret)
+{
+	struct search s = {.rules = rules};
+	size_t kept = 0;
+	int err = lb_netlink_addresses(listeners_on_own_address, &s);
+
+	if (!err && (rules->out_of_memory || s.found.out_of_memory))
+		err = -ENOMEM;
+	if (err) {
+		lb_own_listeners_free(&s.found);
+		return err;
+	}
+	if (s.found.count)
+		qsort(s.found.all, s.found.count, sizeof(*s.found.all), listeners_by_address);
+	/* An address that is on two interfaces is reported twice. Keep one of the two. */
+	for (size_t i = 0; i < s.found.count; i++)
+		if (!kept || listeners_by_address(&s.found.all[kept - 1], &s.found.all[i]))
+			s.found.all[kept++] = s.found.all[i];
+	s.found.count = kept;
+	*ret = s.found;
+	return 0;
+}
+
+/* Both lists are sorted. */
+static int listeners_change(const struct lb_own_listeners *from, const struct lb_own_listeners *to,
+			    const struct lb_own_listeners_ops *ops)
+{
+	size_t i = 0, j = 0;
+	int err = 0;
+
+	while (i < from->count || j < to->count) {
+		int order = i == from->count ? 1
+			    : j == to->count ? -1
+					     : listeners_by_address(&from->all[i], &to->all[j]);
+
+		if (order < 0) {
+			ops->unlisten(ops->arg, &from->all[i++].addr);
+			continue;
+		}
+		if (order > 0 || from->all[i].rule != to->all[j].rule) {
+			int one = ops->listen(ops->arg, &to->all[j].addr, to->all[j].rule);
+
+			/*
+			 * The kernel has no such entry now. With NO_RULE the next update differs,
+			 * and tries again.
+			 */
+			if (one)
+				to->all[j].rule = NO_RULE;
+			err = err ? err : one;
+		}
+		i += !order;
+		j++;
+	}
+	return err;
+}
+
+int lb_own_listeners_follow(struct lb_own_listeners *now, const struct lb_own_listeners *rules,
+			    const struct lb_own_listeners_ops *ops)
+{
+	struct lb_own_listeners found;
+	int err = lb_own_listeners_find(rules, &found);
+
+	if (err)
+		return err;
+	err = listeners_change(now, &found, ops);
+	lb_own_listeners_free(now);
+	*now = found;
+	return err;
+}

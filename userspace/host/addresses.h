@@ -1,0 +1,47 @@
+/* SPDX-License-Identifier: MIT */
+/*
+ * Where rules listen, one by one: a rule that listens on all addresses of this host stands for each
+ * of them. The programs in the kernel need this list. They must never touch packets to an address
+ * that is not this host's: those are only routed or bridged through it, whatever their port is.
+ */
+#ifndef LB_HOST_ADDRESSES_H
+#define LB_HOST_ADDRESSES_H
+
+#include <stdbool.h>
+#include <stddef.h>
+#include <stdint.h>
+
+#include "base/addr.h"
+
+/* All zero is an empty list. */
+struct lb_own_listeners {
+	struct lb_own_listener {
+		struct lb_addr addr;
+		uint32_t rule;
+	} * all;
+	size_t count, room;
+	bool out_of_memory;
+};
+
+/* Adds a rule that listens at <addr>, which may stand for all addresses. */
+void lb_own_listeners_add(struct lb_own_listeners *l, const struct lb_addr *addr, uint32_t rule);
+void lb_own_listeners_free(struct lb_own_listeners *l);
+
+/* Finds the single addresses of this host where <rules> listen, sorted. Returns 0 or -errno. */
+int lb_own_listeners_find(const struct lb_own_listeners *rules, struct lb_own_listeners *ret);
+
+/* How the kernel's table is changed. */
+struct lb_own_listeners_ops {
+	int (*listen)(void *arg, const struct lb_addr *addr, uint32_t rule); /* 0 or -errno */
+	void (*unlisten)(void *arg, const struct lb_addr *addr);
+	void *arg;
+};
+
+/*
+ * Brings the kernel's table from <now> to the addresses where <rules> listen, and updates <now>.
+ * Returns 0, or the first -errno; the next call tries again what has failed.
+ */
+int lb_own_listeners_follow(struct lb_own_listeners *now, const struct lb_own_listeners *rules,
+			    const struct lb_own_listeners_ops *ops);
+
+#endif

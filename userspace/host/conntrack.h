@@ -1,0 +1,101 @@
+/* SPDX-License-Identifier: MIT */
+/*
+ * Updates the host's connection tracking table (nf_conntrack), if there is one, for grafted
+ * connections. Firewall rules like `ct state established accept` look connections up in that table.
+ * So does NAT before it gives a port to a connection that it masquerades. Packets of a graft bypass
+ * conntrack, so the table is wrong unless the daemon corrects it.
+ *
+ * The functions here never load conntrack, block, or fail: without CAP_NET_ADMIN or
+ * ctnetlink they leave the table alone. They also ignore connections of zones other than 0. Any
+ * thread.
+ */
+#ifndef LB_HOST_CONNTRACK_H
+#define LB_HOST_CONNTRACK_H
+
+#include <stdbool.h>
+#include <stddef.h>
+#include <stdint.h>
+
+#include "kernel/graft/table.h"
+
+/*
+ * Opens the socket to conntrack if conntrack is loaded already, so that no worker has to wait while
+ * the kernel loads the module behind that socket (ctnetlink). Otherwise the first call of another
+ * function does this, once.
+ */
+void lb_conntrack_open(void);
+
+/* Deletes the entry of a connection: conntrack sees no packets of it any more. */
+void lb_conntrack_forget(const struct lb_graft_tuple *tuple);
+/* The same for <count> connections, LB_CONNTRACK_BATCH at most, with one system call. */
+#define LB_CONNTRACK_BATCH 64u
+void lb_conntrack_forget_all(const struct lb_graft_tuple *tuples, size_t count);
+/*
+ * Makes an entry for a client's connection, unless there is one: we may have deleted it by mistake.
+ * It counts as new until we answer, so firewall rules still judge the client.
+ */
+void lb_conntrack_restore(const struct lb_graft_tuple *tuple);
+/*
+ * Makes conntrack accept any sequence number of this connection, because from now on it sees only
+ * one direction.
+ */
+void lb_conntrack_relax(const struct lb_graft_tuple *tuple);
+/*
+ * Makes a new entry for this connection, whatever conntrack knows about it. We are about to send a
+ * reset to <tuple>'s saddr, and with the entry conntrack takes the reset for a part of the
+ * connection. The caller calls lb_conntrack_forget() afterwards.
+ */
+void lb_conntrack_expect(const struct lb_graft_tuple *tuple);
+
+/*
+ * Whether a firewall rule or NAT of this host seems to use conntrack: the table has entries. Cheap.
+ */
+bool lb_conntrack_is_used(void);
+/* Like lb_conntrack_is_used(), but it asks the kernel again before it returns false. */
+bool lb_conntrack_is_used_now(void);
+/* Whether the table is nearly full. Cheap. */
+bool lb_conntrack_is_crowded(void);
+
+enum lb_conntrack_entry {
+	LB_CONNTRACK_NONE,
+	LB_CONNTRACK_CLOSED, /* the connection is over, or the entry is a claim */
+	LB_CONNTRACK_OPEN,
+	LB_CONNTRACK_TRANSLATED, /* NAT changes its addresses or ports */
+};
+/*
+ * Looks up the connection of a socket whose packets arrive with <tuple>, or else another connection
+ * that masquerading has given these addresses.
+ */
+enum lb_conntrack_entry lb_conntrack_find(const struct lb_graft_tuple *tuple);
+
+/*
+ * Claims our ports of <count> connections that we may soon begin, LB_CONNTRACK_BATCH at most. Their
+ * answers arrive with <tuples>. NAT then gives these ports to no other connection for
+ * LB_CONNTRACK_CLAIM_S seconds. A claim looks like the entry of a connection in TIME_WAIT. In the
+ * result, bit i is set if the port of tuples[i] is not claimed: usually another connection has it.
+ */
+#define LB_CONNTRACK_CLAIM_S 45u
+uint64_t lb_conntrack_claim(const struct lb_graft_tuple *tuples, size_t count);
+/* Turns the entry of our own connection, which is over, into such a claim. */
+void lb_conntrack_retire(const struct lb_graft_tuple *tuple);
+
+/* Interval in seconds at which lb_conntrack_hold() must be repeated. */
+#define LB_CONNTRACK_RENEW_S 240u
+/*
+ * Keeps the entry of a grafted connection for <seconds>, or makes one. While the entry exists, NAT
+ * gives its port to no other connection. <first> is the tuple of the connection's first packet.
+ * The caller repeats the call every LB_CONNTRACK_RENEW_S seconds, and calls lb_conntrack_forget()
+ * at the end.
+ *
+ * A table that is nearly full would soon refuse new connections. In that case the entry is deleted
+ * instead.
+ */
+void lb_conntrack_hold(const struct lb_graft_tuple *first, uint32_t seconds);
+
+/*
+ * Whether packets that arrive over <ifindex> pass netfilter before TC: it is a bridge, and
+ * br_netfilter is loaded.
+ */
+bool lb_conntrack_sees_bridge(uint32_t ifindex);
+
+#endif

@@ -1,0 +1,383 @@
+/* SPDX-License-Identifier: MIT */
+/*
+ * links: decides to which interfaces a program is attached. After every notification it reads all
+ * interfaces again, instead of keeping a copy up to date. It must never detach a program because an
+ * interface has lost its address: addresses come back (DHCP).
+ */
+#include "host/links.h"
+
+#include <errno.h>
+#include <pthread.h>
+#include <stdio.h>
+#include <stdlib.h>
+#include <string.h>
+
+#include <libmnl/libmnl.h>
+
+#include "base/cleanup.h"
+#include "base/clock.h"
+#include "base/hash.h"
+#include "base/log.h"
+#include "host/routed.h"
+
+/*
+ * The routes are read at most once in this time, because they may change all the time. A change
+ * that has to wait is not forgotten: lb_links_follow() runs at least once a second.
+ */
+#define ROUTES_MS 500u
+
+/* An interface that the configuration names. */
+struct wish {
+	bool told; /* the log already says that there is no such interface */
+	char name[IF_NAMESIZE];
+};
+
+struct lb_links {
+	struct lb_links_opts opts;
+	struct wish *wishes;
+	size_t wish_count; /* 0: every interface with an address */
+	struct mnl_socket *watch;
+	struct lb_netlink_iface *seen; /* LB_LINKS_MAX, scratch */
+	bool new_routes;               /* routes have changed since routes_ms */
+	uint64_t routes_ms;
+	/*
+	 * Only the thread that calls lb_links_follow() writes these members, and it holds the lock
+	 * then. So this thread may read them without the lock.
+	 */
+	pthread_mutex_t lock;
+	struct lb_link *links; /* LB_LINKS_MAX */
+	size_t count;
+};
+
+uint32_t lb_links_handle(const char *pin_name, uint32_t abi)
+{
+	return (lb_hash_name(pin_name) << 8 & 0x7fffff00u) | (abi & 0xffu);
+}
+
+static struct lb_link *links_find(struct lb_links *l, uint32_t ifindex)
+{
+	for (size_t i = 0; i < l->count; i++)
+		if (l->links[i].ifindex == ifindex)
+			return &l->links[i];
+	return NULL;
+}
+
+static void links_add(struct lb_links *l, const struct lb_link *link)
+{
+	struct lb_link *old = links_find(l, link->ifindex);
+
+	pthread_mutex_lock(&l->lock);
+	if (old)
+		*old = *link;
+	else if (l->count < LB_LINKS_MAX)
+		l->links[l->count++] = *link;
+	pthread_mutex_unlock(&l->lock);
+}
+
+static void links_set_mtu(struct lb_links *l, struct lb_link *link, uint32_t mtu)
+{
+	pthread_mutex_lock(&l->lock);
+	link->mtu = mtu;
+	pthread_mutex_unlock(&l->lock);
+}
+
+static void links_drop(struct lb_links *l, struct lb_link *link)
+{
+	pthread_mutex_lock(&l->lock);
+	*link = l->links[--l->count];
+	pthread_mutex_unlock(&l->lock);
+}
+
+static void links_on_gone(void *arg, uint32_t ifindex)
+{
+	struct lb_links *l = arg;
+	struct lb_link *link = links_find(l, ifindex);
+
+	if (!link)
+		return;
+	if (link->attached)
+		lb_info("%s: interface %s is gone", l->opts.what, link->name);
+	links_drop(l, link);
+}
+
+/* Whether <ifindex> is among the <seen> interfaces that were just read. */
+static bool links_is_there(const struct lb_links *l, size_t seen, uint32_t ifindex)
+{
+	for (size_t i = 0; i < seen; i++)
+		if (l->seen[i].ifindex == ifindex)
+			return true;
+	return false;
+}
+
+static void links_drop_gone(struct lb_links *l, size_t seen)
+{
+	for (size_t i = l->count; i--;)
+		if (!links_is_there(l, seen, l->links[i].ifindex))
+			links_on_gone(l, l->links[i].ifindex);
+}
+
+/* --- what is wanted --------------------------------------------------------------------------- */
+
+static bool links_is_wanted(const struct lb_links *l, const struct lb_netlink_iface *i)
+{
+	if (!l->wish_count)
+		return i->framed && (i->loopback || i->addressed);
+	for (size_t w = 0; w < l->wish_count; w++)
+		if (!strcmp(l->wishes[w].name, i->name))
+			return true;
+	return false;
+}
+
+/*
+ * Whether the interface has no address and no program, so that only a route over it can make it
+ * wanted.
+ */
+static bool links_is_without_address(struct lb_links *l, const struct lb_netlink_iface *i)
+{
+	const struct lb_link *link = links_find(l, i->ifindex);
+
+	return i->framed && !i->addressed && !i->loopback && !(link && link->attached);
+}
+
+/* Marks interfaces that a route leads over as if they had an address. */
+static void links_add_routed(struct lb_links *l, size_t seen)
+{
+	LB_AUTO_FREE uint32_t *without = calloc(seen + 1, sizeof(*without));
+	size_t count = 0;
+
+	l->new_routes = false;
+	l->routes_ms = lb_clock_ms();
+	for (size_t i = 0; without && i < seen; i++)
+		if (links_is_without_address(l, &l->seen[i]))
+			without[count++] = l->seen[i].ifindex;
+	if (!count || lb_routed_strike(without, count) <= 0)
+		return;
+	/*
+	 * lb_routed_strike() has set the interfaces with a route to 0. <without> has the same order
+	 * as l->seen.
+	 */
+	for (size_t i = 0, w = 0; i < seen && w < count; i++)
+		if (links_is_without_address(l, &l->seen[i]))
+			l->seen[i].addressed = !without[w++];
+}
+
+static void links_tell_absent(struct lb_links *l, size_t seen)
+{
+	for (size_t w = 0; w < l->wish_count; w++) {
+		struct wish *wish = &l->wishes[w];
+		bool there = false;
+
+		for (size_t i = 0; i < seen; i++)
+			there = there || !strcmp(l->seen[i].name, wish->name);
+		if (!there && !wish->told)
+			lb_warn("%s: there is no interface %s: attached when it comes",
+				l->opts.what, wish->name);
+		wish->told = wish->told || !there;
+	}
+}
+
+/*
+ * Attaches the program to <i> if it should be there. With <first>, the call comes from
+ * lb_links_attach(), whose caller logs the list of interfaces. 0 or -errno.
+ */
+static int links_attach_one(struct lb_links *l, const struct lb_netlink_iface *i, bool first)
+{
+	struct lb_link link = {.ifindex = i->ifindex, .mtu = i->mtu};
+	struct lb_link *old = links_find(l, i->ifindex);
+	bool wanted = links_is_wanted(l, i), fresh = false;
+	int r;
+
+	if (old && old->attached && !strcmp(old->name, i->name)) {
+		links_set_mtu(l, old, i->mtu);
+		return 0;
+	}
+	/*
+	 * At the start, attach() also sees interfaces that are not wanted: an earlier daemon may
+	 * have left its program there.
+	 */
+	if (!wanted && !first && !old)
+		return 0;
+	r = l->opts.attach(l->opts.arg, i, wanted, &fresh);
+	if (r == LB_LINKS_NOT_THERE)
+		return 0;
+	if (r == -ENODEV)
+		return r; /* the interface was removed meanwhile */
+	memcpy(link.name, i->name, sizeof(link.name));
+	link.attached = !r;
+	link.complained = r || (old && old->complained);
+	if (r && !(old && old->complained))
+		lb_warn("%s: cannot attach to %s: %s", l->opts.what, i->name, l->opts.explain(r));
+	else if (!r && !first && fresh)
+		lb_info("%s: attached to %s", l->opts.what, i->name);
+	links_add(l, &link);
+	return r;
+}
+
+/*
+ * Attaches the program where it should be and is not. 0, or -errno when no interface is attached.
+ */
+static int links_reconcile(struct lb_links *l, bool first)
+{
+	int seen = lb_netlink_ifaces(l->seen, LB_LINKS_MAX), r = -ENODEV;
+	bool any = false;
+
+	if (seen < 0) {
+		lb_warn("%s: cannot read the interfaces: %s", l->opts.what, strerror(-seen));
+		return seen;
+	}
+	links_drop_gone(l, (size_t)seen);
+	if (l->opts.routed && !l->wish_count)
+		links_add_routed(l, (size_t)seen);
+	for (int i = 0; i < seen; i++) {
+		int one = links_attach_one(l, &l->seen[i], first);
+
+		if (one && r == -ENODEV)
+			r = one;
+	}
+	links_tell_absent(l, (size_t)seen);
+	for (size_t i = 0; i < l->count; i++)
+		any = any || l->links[i].attached;
+	return any ? 0 : r;
+}
+
+static int links_set_wishes(struct lb_links *l, char *const *interfaces, size_t count)
+{
+	struct wish *wishes = calloc(count ? count : 1, sizeof(*wishes));
+
+	if (!wishes)
+		return -ENOMEM;
+	/* A name that is too long is cut and then matches no interface. */
+	for (size_t i = 0; i < count; i++)
+		snprintf(wishes[i].name, sizeof(wishes[i].name), "%.*s", IF_NAMESIZE - 1,
+			 strlen(interfaces[i]) < IF_NAMESIZE ? interfaces[i] : "?");
+	free(l->wishes);
+	l->wishes = wishes;
+	l->wish_count = count;
+	return 0;
+}
+
+/* --- the interface ---------------------------------------------------------------------------- */
+
+int lb_links_attach(struct lb_links *l, char *const *interfaces, size_t count)
+{
+	int r = links_set_wishes(l, interfaces, count);
+
+	return r ? r : links_reconcile(l, true);
+}
+
+static void links_doubt_all(struct lb_links *l)
+{
+	for (size_t i = 0; i < l->count; i++)
+		l->links[i].attached = false;
+}
+
+int lb_links_attach_again(struct lb_links *l)
+{
+	links_doubt_all(l);
+	return links_reconcile(l, false);
+}
+
+void lb_links_each(struct lb_links *l, void (*fn)(void *arg, struct lb_link *link), void *arg)
+{
+	for (size_t i = 0; i < l->count; i++)
+		if (l->links[i].attached)
+			fn(arg, &l->links[i]);
+}
+
+void lb_links_lose(struct lb_links *l, struct lb_link *link)
+{
+	pthread_mutex_lock(&l->lock);
+	link->attached = false;
+	link->complained = true;
+	pthread_mutex_unlock(&l->lock);
+}
+
+int lb_links_fd(const struct lb_links *l)
+{
+	return mnl_socket_get_fd(l->watch);
+}
+
+int lb_links_follow(struct lb_links *l, struct lb_netlink_scope *scope)
+{
+	int news = lb_netlink_news(l->watch, links_on_gone, l, scope);
+
+	/*
+	 * Notifications were lost, so anything may have happened: an interface may even have been
+	 * replaced by another one with the same index. So the program is attached again everywhere,
+	 * which changes nothing where it is attached already.
+	 */
+	if (news == -ENOBUFS)
+		links_doubt_all(l);
+	l->new_routes |= l->opts.routed && news > 0 && news & LB_NETLINK_NEWS_ROUTES;
+	if (news < 0 || news & LB_NETLINK_NEWS_LINKS ||
+	    (l->new_routes && lb_clock_ms() - l->routes_ms >= ROUTES_MS))
+		links_reconcile(l, false);
+	return news;
+}
+
+uint32_t lb_links_mtu(struct lb_links *l, uint32_t ifindex)
+{
+	const struct lb_link *link;
+	uint32_t mtu;
+
+	pthread_mutex_lock(&l->lock);
+	link = links_find(l, ifindex);
+	mtu = link && link->attached ? link->mtu : 0;
+	pthread_mutex_unlock(&l->lock);
+	return mtu;
+}
+
+const char *lb_links_attached(struct lb_links *l, char *buf, size_t size)
+{
+	size_t used = 0;
+
+	buf[0] = '\0';
+	pthread_mutex_lock(&l->lock);
+	for (size_t i = 0; i < l->count && used < size; i++)
+		if (l->links[i].attached)
+			used += (size_t)snprintf(buf + used, size - used, "%s%s", used ? ", " : "",
+						 l->links[i].name);
+	pthread_mutex_unlock(&l->lock);
+	return buf;
+}
+
+/* --- life ------------------------------------------------------------------------------------- */
+
+int lb_links_open(struct lb_links **ret, const struct lb_links_opts *opts)
+{
+	struct lb_links *l = calloc(1, sizeof(*l));
+	int r;
+
+	if (!l)
+		return -ENOMEM;
+	l->opts = *opts;
+	pthread_mutex_init(&l->lock, NULL);
+	l->seen = calloc(LB_LINKS_MAX, sizeof(*l->seen));
+	l->links = calloc(LB_LINKS_MAX, sizeof(*l->links));
+	r = l->seen && l->links ? lb_netlink_watch(&l->watch) : -ENOMEM;
+	if (r) {
+		lb_links_close(&l, true);
+		return r;
+	}
+	*ret = l;
+	return 0;
+}
+
+void lb_links_close(struct lb_links **pl, bool keep)
+{
+	struct lb_links *l = *pl;
+
+	if (!l)
+		return;
+	*pl = NULL;
+	for (size_t i = 0; i < l->count && !keep; i++)
+		if (l->links[i].attached)
+			l->opts.detach(l->opts.arg, &l->links[i]);
+	if (l->watch)
+		mnl_socket_close(l->watch);
+	pthread_mutex_destroy(&l->lock);
+	free(l->wishes);
+	free(l->links);
+	free(l->seen);
+	free(l);
+}

@@ -1,0 +1,57 @@
+/* SPDX-License-Identifier: MIT */
+/* See listening.h. An unknown answer must never count as "no listener". */
+#include "host/listening.h"
+
+#include <errno.h>
+#include <netinet/in.h>
+#include <string.h>
+#include <sys/socket.h>
+
+#include <linux/inet_diag.h>
+#include <linux/sock_diag.h>
+
+#include "host/netlink_ask.h"
+
+#define STATE_LISTEN 10 /* include/net/tcp_states.h */
+
+struct search {
+	const struct lb_addr *addr;
+	bool found;
+};
+
+static int listening_on_socket(const struct nlmsghdr *n, void *arg)
+{
+	const struct inet_diag_msg *m = mnl_nlmsg_get_payload(n);
+	struct search *s = arg;
+	struct lb_addr at = {.sa.sa_family = m->idiag_family};
+
+	if (m->idiag_family != s->addr->sa.sa_family)
+		return MNL_CB_OK;
+	if (m->idiag_family == AF_INET6)
+		memcpy(&at.in6.sin6_addr, m->id.idiag_src, 16);
+	else
+		memcpy(&at.in4.sin_addr, m->id.idiag_src, 4);
+	lb_addr_set_port(&at, ntohs(m->id.idiag_sport));
+	if (lb_addr_port(&at) == lb_addr_port(s->addr) &&
+	    (lb_addr_is_any(&at) || lb_addr_is_any(s->addr) || lb_addr_equal(&at, s->addr)))
+		s->found = true;
+	return MNL_CB_OK;
+}
+
+int lb_listening_look(const struct lb_addr *addr, bool *ret)
+{
+	LB_NETLINK_REQUEST buf[128];
+	struct nlmsghdr *n = lb_netlink_request(buf, SOCK_DIAG_BY_FAMILY, NLM_F_DUMP);
+	struct inet_diag_req_v2 *req = mnl_nlmsg_put_extra_header(n, sizeof(*req));
+	struct search s = {.addr = addr};
+	int r;
+
+	req->sdiag_family = (uint8_t)addr->sa.sa_family;
+	req->sdiag_protocol = IPPROTO_TCP;
+	req->idiag_states = 1u << STATE_LISTEN;
+	req->id.idiag_sport = htons(lb_addr_port(addr));
+	r = lb_netlink_dump(NETLINK_SOCK_DIAG, n, listening_on_socket, NULL, &s);
+	if (!r)
+		*ret = s.found;
+	return r;
+}

@@ -1,0 +1,16 @@
+/* SPDX-License-Identifier: MIT */
+/* The addresses that processes listen on, from the kernel's socket diagnosis. */
+#ifndef LB_HOST_LISTENING_H
+#define LB_HOST_LISTENING_H
+
+#include <stdbool.h>
+
+#include "base/addr.h"
+
+/*
+ * 0 with *ret, or -errno. *ret is true when a socket of the same family listens at <addr>, or where
+ * it overlaps with <addr>, as at 0.0.0.0 with the same port.
+ */
+int lb_listening_look(const struct lb_addr *addr, bool *ret);
+
+#endif

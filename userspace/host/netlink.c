@@ -1,0 +1,568 @@
+/* SPDX-License-Identifier: MIT */
+/*
+ * netlink: reads interfaces, addresses, filters and policies from the kernel. They decide where
+ * programs are attached and what the programs may do. The code reads the kernel's whole answer
+ * every time instead of keeping a copy up to date, so that it misses nothing for long. It must
+ * never change anything, except for adding a clsact qdisc.
+ */
+#include "host/netlink.h"
+
+#include <errno.h>
+#include <string.h>
+#include <sys/socket.h>
+
+#include <linux/fib_rules.h>
+#include <linux/if_arp.h>
+#include <linux/ipv6.h>
+#include <linux/pkt_cls.h>
+#include <linux/pkt_sched.h>
+#include <linux/rtnetlink.h>
+#include <linux/xfrm.h>
+
+#include "host/netlink_ask.h"
+
+/* --- interfaces and addresses ----------------------------------------------------------------- */
+
+struct ifaces {
+	struct lb_netlink_iface *all;
+	size_t count, max;
+};
+
+static void netlink_forget_ifaces(void *arg)
+{
+	struct ifaces *to = arg;
+
+	to->count = 0;
+}
+
+/* Reads the MTU for IPv6 from IFLA_AF_SPEC, which has a part for each address family. */
+static uint32_t netlink_read_ipv6_mtu(const struct nlattr *families)
+{
+	const struct nlattr *family, *a;
+
+	mnl_attr_for_each_nested(family, families)
+	{
+		if (mnl_attr_get_type(family) != AF_INET6)
+			continue;
+		mnl_attr_for_each_nested(a, family)
+		{
+			const uint32_t *conf = mnl_attr_get_payload(a);
+
+			if (mnl_attr_get_type(a) == IFLA_INET6_CONF &&
+			    mnl_attr_get_payload_len(a) > DEVCONF_MTU6 * sizeof(*conf))
+				return conf[DEVCONF_MTU6];
+		}
+	}
+	return 0;
+}
+
+static void netlink_read_bridge(const struct nlattr *data, struct lb_netlink_iface *i)
+{
+	const struct nlattr *a;
+
+	mnl_attr_for_each_nested(a, data)
+	{
+		if (mnl_attr_get_type(a) == IFLA_BR_NF_CALL_IPTABLES)
+			i->calls_netfilter[0] = mnl_attr_get_u8(a);
+		if (mnl_attr_get_type(a) == IFLA_BR_NF_CALL_IP6TABLES)
+			i->calls_netfilter[1] = mnl_attr_get_u8(a);
+	}
+}
+
+/* Reads IFLA_LINKINFO, where the kind of the interface comes before its data. */
+static void netlink_read_kind(const struct nlattr *info, struct lb_netlink_iface *i)
+{
+	const struct nlattr *a;
+
+	mnl_attr_for_each_nested(a, info)
+	{
+		uint16_t type = mnl_attr_get_type(a);
+
+		if (type == IFLA_INFO_KIND)
+			i->bridge = !strcmp(mnl_attr_get_str(a), "bridge");
+		if (type == IFLA_INFO_KIND || type == IFLA_INFO_SLAVE_KIND)
+			i->in_vrf |= !strcmp(mnl_attr_get_str(a), "vrf");
+		if (type == IFLA_INFO_DATA && i->bridge)
+			netlink_read_bridge(a, i);
+	}
+}
+
+static int netlink_on_link(const struct nlmsghdr *n, void *arg)
+{
+	const struct ifinfomsg *m = mnl_nlmsg_get_payload(n);
+	struct lb_netlink_iface *i;
+	struct ifaces *to = arg;
+	struct nlattr *a;
+
+	if (n->nlmsg_type != RTM_NEWLINK || to->count == to->max)
+		return MNL_CB_OK;
+	i = &to->all[to->count++];
+	*i = (struct lb_netlink_iface){
+		.ifindex = (uint32_t)m->ifi_index,
+		.type = m->ifi_type,
+		.loopback = m->ifi_type == ARPHRD_LOOPBACK,
+		.framed = m->ifi_type == ARPHRD_LOOPBACK || m->ifi_type == ARPHRD_ETHER,
+	};
+	mnl_attr_for_each(a, n, sizeof(*m))
+	{
+		if (mnl_attr_get_type(a) == IFLA_IFNAME)
+			strncpy(i->name, mnl_attr_get_str(a), sizeof(i->name) - 1);
+		if (mnl_attr_get_type(a) == IFLA_ADDRESS &&
+		    mnl_attr_get_payload_len(a) == sizeof(i->mac))
+			memcpy(i->mac, mnl_attr_get_payload(a), sizeof(i->mac));
+		if (mnl_attr_get_type(a) == IFLA_MTU)
+			i->mtu = mnl_attr_get_u32(a);
+		if (mnl_attr_get_type(a) == IFLA_AF_SPEC)
+			i->ipv6_mtu = netlink_read_ipv6_mtu(a);
+		if (mnl_attr_get_type(a) == IFLA_LINKINFO)
+			netlink_read_kind(a, i);
+	}
+	return MNL_CB_OK;
+}
+
+static int netlink_on_address(const struct nlmsghdr *n, void *arg)
+{
+	const struct ifaddrmsg *m = mnl_nlmsg_get_payload(n);
+	const struct ifaces *to = arg;
+
+	if (n->nlmsg_type != RTM_NEWADDR || (m->ifa_family != AF_INET && m->ifa_family != AF_INET6))
+		return MNL_CB_OK;
+	if (m->ifa_family == AF_INET6 && m->ifa_scope == RT_SCOPE_LINK)
+		return MNL_CB_OK;
+	for (size_t i = 0; i < to->count; i++)
+		if (to->all[i].ifindex == m->ifa_index)
+			to->all[i].addressed = true;
+	return MNL_CB_OK;
+}
+
+int lb_netlink_ifaces(struct lb_netlink_iface *ret, size_t max)
+{
+	struct ifaces to = {.all = ret, .max = max};
+	LB_NETLINK_REQUEST buf[256];
+	struct nlmsghdr *n;
+	int r;
+
+	n = lb_netlink_request(buf, RTM_GETLINK, NLM_F_DUMP);
+	mnl_nlmsg_put_extra_header(n, sizeof(struct ifinfomsg));
+	mnl_attr_put_u32(n, IFLA_EXT_MASK, RTEXT_FILTER_SKIP_STATS);
+	r = lb_netlink_dump(NETLINK_ROUTE, n, netlink_on_link, netlink_forget_ifaces, &to);
+	if (r)
+		return r;
+	n = lb_netlink_request(buf, RTM_GETADDR, NLM_F_DUMP);
+	mnl_nlmsg_put_extra_header(n, sizeof(struct ifaddrmsg));
+	r = lb_netlink_dump(NETLINK_ROUTE, n, netlink_on_address, NULL, &to);
+	return r ? r : (int)to.count;
+}
+
+struct addresses {
+	void (*fn)(void *arg, const struct lb_addr *addr);
+	void *arg;
+};
+
+static int netlink_on_own_address(const struct nlmsghdr *n, void *arg)
+{
+	const struct ifaddrmsg *m = mnl_nlmsg_get_payload(n);
+	const struct addresses *to = arg;
+	const struct nlattr *a, *found = NULL;
+	struct lb_addr addr = {.sa.sa_family = m->ifa_family};
+
+	if (n->nlmsg_type != RTM_NEWADDR || (m->ifa_family != AF_INET && m->ifa_family != AF_INET6))
+		return MNL_CB_OK;
+	/* At a point-to-point interface IFA_ADDRESS is the other end. */
+	mnl_attr_for_each(a, n, sizeof(*m))
+	{
+		if (mnl_attr_get_type(a) == IFA_LOCAL ||
+		    (mnl_attr_get_type(a) == IFA_ADDRESS && !found))
+			found = a;
+	}
+	if (!found)
+		return MNL_CB_OK;
+	if (m->ifa_family == AF_INET && mnl_attr_get_payload_len(found) == 4)
+		memcpy(&addr.in4.sin_addr, mnl_attr_get_payload(found), 4);
+	else if (m->ifa_family == AF_INET6 && mnl_attr_get_payload_len(found) == 16)
+		memcpy(&addr.in6.sin6_addr, mnl_attr_get_payload(found), 16);
+	else
+		return MNL_CB_OK;
+	to->fn(to->arg, &addr);
+	return MNL_CB_OK;
+}
+
+int lb_netlink_addresses(void (*fn)(void *arg, const struct lb_addr *addr), void *arg)
+{
+	struct addresses to = {fn, arg};
+	LB_NETLINK_REQUEST buf[256];
+	struct nlmsghdr *n = lb_netlink_request(buf, RTM_GETADDR, NLM_F_DUMP);
+
+	mnl_nlmsg_put_extra_header(n, sizeof(struct ifaddrmsg));
+	return lb_netlink_dump(NETLINK_ROUTE, n, netlink_on_own_address, NULL, &to);
+}
+
+/* --- news ------------------------------------------------------------------------------------- */
+
+/* <linux/rtnetlink.h> defines RTMGRP_* bits for some of the groups only. */
+#define RTMGRP_IPV6_RULE (1u << (RTNLGRP_IPV6_RULE - 1))
+
+int lb_netlink_watch(struct mnl_socket **ret)
+{
+	return lb_netlink_listen(NETLINK_ROUTE,
+				 RTMGRP_LINK | RTMGRP_IPV4_IFADDR | RTMGRP_IPV6_IFADDR |
+					 RTMGRP_IPV4_ROUTE | RTMGRP_IPV6_ROUTE | RTMGRP_IPV4_RULE |
+					 RTMGRP_IPV6_RULE,
+				 ret);
+}
+
+bool lb_netlink_scope_has(const struct lb_netlink_scope *s, bool ipv6, const __be32 addr[4])
+{
+	unsigned int bits = s->bits, i;
+
+	if (!s->family)
+		return true;
+	if (s->family != (ipv6 ? AF_INET6 : AF_INET))
+		return false;
+	for (i = 0; bits >= 32; i++, bits -= 32)
+		if (addr[i] != s->addr[i])
+			return false;
+	return !bits || !((addr[i] ^ s->addr[i]) & htonl(~0u << (32 - bits)));
+}
+
+void lb_netlink_scope_widen(struct lb_netlink_scope *s, const struct lb_netlink_scope *by)
+{
+	if (s->family != by->family) {
+		*s = (struct lb_netlink_scope){};
+		return;
+	}
+	if (by->bits < s->bits)
+		s->bits = by->bits;
+	while (s->family && !lb_netlink_scope_has(s, s->family == AF_INET6, by->addr))
+		s->bits--;
+}
+
+struct news {
+	void (*gone)(void *arg, uint32_t ifindex);
+	void *arg;
+	struct lb_netlink_scope *scope;
+	int about;
+	bool lost;
+};
+
+static void netlink_note(struct news *news, int about, const struct lb_netlink_scope *scope)
+{
+	if (news->about)
+		lb_netlink_scope_widen(news->scope, scope);
+	else
+		*news->scope = *scope;
+	news->about |= about;
+}
+
+static void netlink_on_route_news(const struct nlmsghdr *n, struct news *news)
+{
+	const struct rtmsg *m = mnl_nlmsg_get_payload(n);
+	struct lb_netlink_scope scope = {.family = m->rtm_family, .bits = m->rtm_dst_len};
+	const struct nlattr *a;
+
+	mnl_attr_for_each(a, n, sizeof(*m))
+	{
+		if (mnl_attr_get_type(a) == RTA_DST &&
+		    mnl_attr_get_payload_len(a) <= sizeof(scope.addr))
+			memcpy(scope.addr, mnl_attr_get_payload(a), mnl_attr_get_payload_len(a));
+	}
+	netlink_note(news, LB_NETLINK_NEWS_ROUTES, &scope);
+}
+
+static int netlink_on_news(const struct nlmsghdr *n, void *arg)
+{
+	static const struct lb_netlink_scope all = {};
+	const struct ifinfomsg *m = mnl_nlmsg_get_payload(n);
+	struct news *news = arg;
+
+	if (n->nlmsg_type == RTM_NEWROUTE || n->nlmsg_type == RTM_DELROUTE) {
+		netlink_on_route_news(n, news);
+		return MNL_CB_OK;
+	}
+	if (n->nlmsg_type == RTM_NEWRULE || n->nlmsg_type == RTM_DELRULE) {
+		netlink_note(news, LB_NETLINK_NEWS_ROUTES, &all);
+		return MNL_CB_OK;
+	}
+	netlink_note(news, LB_NETLINK_NEWS_LINKS, &all);
+	/*
+	 * A bridge also sends RTM_DELLINK, with AF_BRIDGE, when a port leaves it. The port's
+	 * interface still exists then.
+	 */
+	if (n->nlmsg_type == RTM_DELLINK && m->ifi_family != AF_BRIDGE)
+		news->gone(news->arg, (uint32_t)m->ifi_index);
+	return MNL_CB_OK;
+}
+
+static void netlink_on_news_lost(void *arg)
+{
+	struct news *news = arg;
+
+	news->lost = true;
+}
+
+int lb_netlink_news(struct mnl_socket *watch, void (*gone)(void *arg, uint32_t ifindex), void *arg,
+		    struct lb_netlink_scope *scope)
+{
+	struct news news = {gone, arg, scope, .about = 0};
+
+	lb_netlink_hear(watch, netlink_on_news, netlink_on_news_lost, &news);
+	if (!news.lost)
+		return news.about;
+	*scope = (struct lb_netlink_scope){};
+	return -ENOBUFS;
+}
+
+/* --- policies --------------------------------------------------------------------------------- */
+
+static int netlink_on_rule(const struct nlmsghdr *n, void *arg)
+{
+	const struct nlattr *a;
+	bool *by_mark = arg;
+
+	/*
+	 * A rule that matches marks always has FRA_FWMASK, also when the mark has to be 0
+	 * (fib_nl_fill_rule).
+	 */
+	mnl_attr_for_each(a, n, sizeof(struct fib_rule_hdr))
+	{
+		if (mnl_attr_get_type(a) == FRA_FWMASK)
+			*by_mark = true;
+	}
+	return MNL_CB_OK;
+}
+
+bool lb_netlink_routes_by_mark(void)
+{
+	LB_NETLINK_REQUEST buf[256];
+	struct nlmsghdr *n = lb_netlink_request(buf, RTM_GETRULE, NLM_F_DUMP);
+	bool by_mark = false;
+
+	mnl_nlmsg_put_extra_header(n, sizeof(struct fib_rule_hdr));
+	return lb_netlink_dump(NETLINK_ROUTE, n, netlink_on_rule, NULL, &by_mark) || by_mark;
+}
+
+int lb_netlink_watch_ipsec(struct mnl_socket **ret)
+{
+	return lb_netlink_listen(NETLINK_XFRM, XFRMGRP_POLICY, ret);
+}
+
+struct selectors {
+	void (*fn)(void *arg, const struct xfrm_selector *s);
+	void *arg;
+};
+
+/* The selector for the answers to the packets of <s>. */
+static struct xfrm_selector netlink_reverse(const struct xfrm_selector *s)
+{
+	struct xfrm_selector back = *s;
+
+	back.saddr = s->daddr;
+	back.daddr = s->saddr;
+	back.prefixlen_s = s->prefixlen_d;
+	back.prefixlen_d = s->prefixlen_s;
+	back.sport = s->dport;
+	back.dport = s->sport;
+	back.sport_mask = s->dport_mask;
+	back.dport_mask = s->sport_mask;
+	return back;
+}
+
+static int netlink_on_ipsec_policy(const struct nlmsghdr *n, void *arg)
+{
+	const struct xfrm_userpolicy_info *p = mnl_nlmsg_get_payload(n);
+	bool transforms = false, elsewhere = false;
+	const struct selectors *to = arg;
+	struct xfrm_selector out;
+	const struct nlattr *a;
+
+	/* Policies of single sockets, and those for forwarded packets, have other directions. */
+	if (n->nlmsg_type != XFRM_MSG_NEWPOLICY ||
+	    (p->dir != XFRM_POLICY_OUT && p->dir != XFRM_POLICY_IN))
+		return MNL_CB_OK;
+	mnl_attr_for_each(a, n, sizeof(*p))
+	{
+		if (mnl_attr_get_type(a) == XFRMA_TMPL)
+			transforms = true;
+		/*
+		 * A policy with an interface ID is only for the packets of an XFRM
+		 * interface (xfrm_policy_match).
+		 */
+		if (mnl_attr_get_type(a) == XFRMA_IF_ID)
+			elsewhere = mnl_attr_get_u32(a);
+	}
+	out = p->dir == XFRM_POLICY_OUT ? p->sel : netlink_reverse(&p->sel);
+	if ((transforms || p->action != XFRM_POLICY_ALLOW) && !elsewhere)
+		to->fn(to->arg, &out);
+	return MNL_CB_OK;
+}
+
+/*
+ * Reads the default policy, for packets that no other policy matches. Since Linux 5.14 it may drop
+ * them.
+ */
+static int netlink_on_ipsec_default(const struct nlmsghdr *n, void *arg)
+{
+	const struct xfrm_userpolicy_default *d = mnl_nlmsg_get_payload(n);
+	const struct selectors *to = arg;
+
+	if (n->nlmsg_type != XFRM_MSG_GETDEFAULT ||
+	    (d->out != XFRM_USERPOLICY_BLOCK && d->in != XFRM_USERPOLICY_BLOCK))
+		return MNL_CB_OK;
+	to->fn(to->arg, &(struct xfrm_selector){.family = AF_INET});
+	to->fn(to->arg, &(struct xfrm_selector){.family = AF_INET6});
+	return MNL_CB_OK;
+}
+
+int lb_netlink_ipsec(void (*fn)(void *arg, const struct xfrm_selector *s), void *arg)
+{
+	LB_NETLINK_REQUEST buf[256];
+	struct selectors to = {fn, arg};
+	struct nlmsghdr *n = lb_netlink_request(buf, XFRM_MSG_GETPOLICY, NLM_F_DUMP);
+	int r = lb_netlink_dump(NETLINK_XFRM, n, netlink_on_ipsec_policy, NULL, &to);
+
+	if (r)
+		return r;
+	n = lb_netlink_request(buf, XFRM_MSG_GETDEFAULT, NLM_F_ACK);
+	mnl_nlmsg_put_extra_header(n, sizeof(struct xfrm_userpolicy_default));
+	r = lb_netlink_ask(NETLINK_XFRM, n, netlink_on_ipsec_default, &to);
+	return r == -EINVAL ? 0 : r; /* older kernels do not know XFRM_MSG_GETDEFAULT */
+}
+
+/* --- filters ---------------------------------------------------------------------------------- */
+
+struct filters {
+	void (*fn)(void *arg, const struct lb_netlink_filter *f);
+	void *arg;
+};
+
+static bool netlink_is_kind_bpf(const struct nlattr *kind)
+{
+	return kind && !strcmp(mnl_attr_get_str(kind), "bpf");
+}
+
+/*
+ * Reads the program's name from a filter's name, to which libbpf gives the form "<program>:[<id>]".
+ */
+static void netlink_read_program(const struct nlattr *options, char *ret, size_t size)
+{
+	const struct nlattr *a;
+
+	ret[0] = '\0';
+	mnl_attr_for_each_nested(a, options)
+	{
+		const char *name = mnl_attr_get_str(a);
+		size_t len = mnl_attr_get_type(a) == TCA_BPF_NAME ? strcspn(name, ":") : 0;
+
+		if (len && len < size && !strncmp(name + len, ":[", 2)) {
+			memcpy(ret, name, len);
+			ret[len] = '\0';
+		}
+	}
+}
+
+static int netlink_on_filter(const struct nlmsghdr *n, void *arg)
+{
+	const struct tcmsg *m = mnl_nlmsg_get_payload(n);
+	const struct nlattr *kind = NULL, *options = NULL, *a;
+	const struct filters *to = arg;
+	struct lb_netlink_filter f;
+
+	if (n->nlmsg_type != RTM_NEWTFILTER || !m->tcm_handle)
+		return MNL_CB_OK; /* handle 0: an entry for the priority itself, not a filter */
+	mnl_attr_for_each(a, n, sizeof(*m))
+	{
+		if (mnl_attr_get_type(a) == TCA_KIND)
+			kind = a;
+		if (mnl_attr_get_type(a) == TCA_OPTIONS)
+			options = a;
+	}
+	if (!netlink_is_kind_bpf(kind) || !options)
+		return MNL_CB_OK;
+	f = (struct lb_netlink_filter){
+		.ifindex = (uint32_t)m->tcm_ifindex,
+		.handle = m->tcm_handle,
+		.priority = m->tcm_info >> 16,
+	};
+	netlink_read_program(options, f.program, sizeof(f.program));
+	to->fn(to->arg, &f);
+	return MNL_CB_OK;
+}
+
+/* Calls <fn> for the filters at TC ingress of <ifindex>. 0, also when there are none, or -errno. */
+static int netlink_dump_filters(uint32_t ifindex, mnl_cb_t fn, void (*restart)(void *arg),
+				void *arg)
+{
+	LB_NETLINK_REQUEST buf[256];
+	struct nlmsghdr *n = lb_netlink_request(buf, RTM_GETTFILTER, NLM_F_DUMP);
+	struct tcmsg *m = mnl_nlmsg_put_extra_header(n, sizeof(*m));
+	int r;
+
+	m->tcm_ifindex = (int)ifindex;
+	m->tcm_parent = TC_H_MAKE(TC_H_CLSACT, TC_H_MIN_INGRESS);
+	r = lb_netlink_dump(NETLINK_ROUTE, n, fn, restart, arg);
+	/*
+	 * The kernel answers one of these errors when there is no clsact qdisc or no such
+	 * interface.
+	 */
+	return r == -ENOENT || r == -EINVAL || r == -ENODEV ? 0 : r;
+}
+
+int lb_netlink_filters(uint32_t ifindex, void (*fn)(void *arg, const struct lb_netlink_filter *f),
+		       void *arg)
+{
+	struct filters to = {fn, arg};
+
+	/* There is no restart function, because callers accept the same filter twice. */
+	return netlink_dump_filters(ifindex, netlink_on_filter, NULL, &to);
+}
+
+struct earlier {
+	uint32_t priority;
+	int count;
+};
+
+static int netlink_on_earlier(const struct nlmsghdr *n, void *arg)
+{
+	const struct tcmsg *m = mnl_nlmsg_get_payload(n);
+	struct earlier *e = arg;
+
+	if (n->nlmsg_type == RTM_NEWTFILTER && m->tcm_handle && m->tcm_info >> 16 < e->priority)
+		e->count++;
+	return MNL_CB_OK;
+}
+
+static void netlink_forget_earlier(void *arg)
+{
+	struct earlier *e = arg;
+
+	e->count = 0;
+}
+
+int lb_netlink_filters_before(uint32_t ifindex, uint32_t priority)
+{
+	struct earlier e = {.priority = priority};
+	int r = netlink_dump_filters(ifindex, netlink_on_earlier, netlink_forget_earlier, &e);
+
+	return r ? r : e.count;
+}
+
+/*
+ * This does not use bpf_tc_hook_create(), because libbpf logs a complaint when the qdisc exists
+ * already. That is the usual case after the first start.
+ */
+int lb_netlink_clsact(uint32_t ifindex)
+{
+	LB_NETLINK_REQUEST buf[256];
+	struct nlmsghdr *n;
+	struct tcmsg *m;
+	int r;
+
+	n = lb_netlink_request(buf, RTM_NEWQDISC, NLM_F_CREATE | NLM_F_EXCL | NLM_F_ACK);
+	m = mnl_nlmsg_put_extra_header(n, sizeof(*m));
+	m->tcm_ifindex = (int)ifindex;
+	m->tcm_parent = TC_H_CLSACT;
+	m->tcm_handle = TC_H_MAKE(TC_H_CLSACT, 0);
+	mnl_attr_put_strz(n, TCA_KIND, "clsact");
+	r = lb_netlink_ask(NETLINK_ROUTE, n, NULL, NULL);
+	return r == -EEXIST ? 0 : r;
+}

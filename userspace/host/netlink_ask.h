@@ -1,0 +1,46 @@
+/* SPDX-License-Identifier: MIT */
+/*
+ * Sends requests to the kernel over netlink and reads their whole answers, and receives
+ * notifications, in the network namespace of the caller. Only for the files of this folder;
+ * netlink.h has the queries themselves.
+ */
+#ifndef LB_HOST_NETLINK_ASK_H
+#define LB_HOST_NETLINK_ASK_H
+
+#include <stdint.h>
+
+#include <libmnl/libmnl.h>
+
+/* Element type of a buffer for a request: aligned for the netlink header. */
+#define LB_NETLINK_REQUEST _Alignas(struct nlmsghdr) char
+
+/* Begins a request in <buf>. <flags> are added to NLM_F_REQUEST. */
+struct nlmsghdr *lb_netlink_request(void *buf, uint16_t type, uint16_t flags);
+
+/*
+ * Sends <request> on a socket of its own and hands each message of the answer to <fn>, which may
+ * stop reading by returning MNL_CB_STOP. <bus>: NETLINK_*. 0; -EINTR: something changed during a
+ * dump, and the answer may lack entries; otherwise -errno, which may be the error that the kernel
+ * answered.
+ */
+int lb_netlink_ask(int bus, const struct nlmsghdr *request, mnl_cb_t fn, void *arg);
+/*
+ * Like lb_netlink_ask(), for a dump. When a change interrupts the dump, the request is sent again,
+ * a few times. <restart> (may be NULL) runs before each attempt, to discard the entries of the
+ * previous one.
+ */
+int lb_netlink_dump(int bus, const struct nlmsghdr *request, mnl_cb_t fn,
+		    void (*restart)(void *arg), void *arg);
+
+/*
+ * Opens a non-blocking socket that receives the notifications of <groups> (RTMGRP_*, XFRMGRP_*). 0
+ * or -errno.
+ */
+int lb_netlink_listen(int bus, unsigned int groups, struct mnl_socket **ret);
+/* Hands every pending message to <fn>. Calls <lost> when the kernel had to drop messages. */
+void lb_netlink_hear(struct mnl_socket *s, mnl_cb_t fn, void (*lost)(void *arg), void *arg);
+
+/* Closes the socket; a cleanup function for LB_AUTO(). */
+void lb_netlink_close(struct mnl_socket **s);
+
+#endif

@@ -1,0 +1,186 @@
+/* SPDX-License-Identifier: MIT */
+/* See tcp_settings.h. The kernel does not report changes of sysctls, so no value is kept. */
+#include "host/tcp_settings.h"
+
+#include <errno.h>
+#include <fcntl.h>
+#include <netinet/in.h>
+#include <netinet/tcp.h>
+#include <stdio.h>
+#include <stdlib.h>
+#include <string.h>
+#include <unistd.h>
+
+#include <libmnl/libmnl.h>
+#include <linux/rtnetlink.h>
+
+#include "base/cleanup.h"
+
+#define IPV4_HEADERS 40u
+#define IPV6_HEADERS 60u
+#define VALUE_MAX    32
+
+/* Values of net.ipv4.tcp_ecn (enum tcp_ecn_mode): off, and those that ask backends for ECN. */
+#define ECN_OFF         0
+#define ECN_ASKS(value) ((value) == 1 || (value) == 3 || (value) == 4)
+
+/*
+ * Sysctls that forwarded packets cannot obey, from the value <from> on. The first LB_GRAFT_SYSCTLS
+ * of them matter after the handshake too.
+ */
+static const struct {
+	const char *name;
+	int from;
+} barring[] = {
+	/* These two get data through a path that drops large packets in silence. */
+	{"tcp_mtu_probing", 1},
+	{"ip_no_pmtu_disc", 1},
+	{"tcp_workaround_signed_windows", 1},
+	/* With 2 the host keeps no state for any client before its handshake is complete. */
+	{"tcp_syncookies", 2},
+};
+
+/* Sysctls that switch an option of the handshake off. */
+static const struct {
+	const char *name;
+	unsigned int kind;
+} switches[] = {
+	{"tcp_window_scaling", TCPOPT_WINDOW},
+	{"tcp_sack", TCPOPT_SACK_PERMITTED},
+	{"tcp_timestamps", TCPOPT_TIMESTAMP},
+};
+
+/* Opens net.ipv4.<name>. -1: it is not shown, or *err has been set. */
+static int settings_open(const char *name, int *err)
+{
+	char path[64];
+	int fd;
+
+	(void)snprintf(path, sizeof(path), "/proc/sys/net/ipv4/%s", name);
+	fd = open(path, O_RDONLY | O_CLOEXEC);
+	if (fd < 0 && errno != ENOENT && errno != EACCES)
+		*err = -errno;
+	return fd;
+}
+
+static bool settings_text_of(int fd, char text[VALUE_MAX])
+{
+	ssize_t n = fd < 0 ? 0 : pread(fd, text, VALUE_MAX - 1, 0);
+
+	text[n < 0 ? 0 : n] = '\0';
+	return n > 0;
+}
+
+static int settings_number_of(int fd, int otherwise)
+{
+	char text[VALUE_MAX];
+
+	return settings_text_of(fd, text) ? (int)strtol(text, NULL, 10) : otherwise;
+}
+
+static int settings_read_number(const char *name, int otherwise, int *err)
+{
+	LB_AUTO_CLOSE int fd = settings_open(name, err);
+
+	return settings_number_of(fd, otherwise);
+}
+
+static const char *settings_find_bar(int *err)
+{
+	for (size_t i = 0; i < LB_ARRAY_SIZE(barring); i++)
+		if (settings_read_number(barring[i].name, 0, err) >= barring[i].from)
+			return barring[i].name;
+	return NULL;
+}
+
+/* Whether a congestion control has TCP_CONG_NEEDS_ECN. The kernel tells only its name. */
+static bool settings_needs_ecn(const char *congestion_control)
+{
+	return strstr(congestion_control, "dctcp");
+}
+
+static enum lb_nat_ecn settings_read_ecn(int *err)
+{
+	int value = settings_read_number("tcp_ecn", 2, err);
+	LB_AUTO_CLOSE int fd = settings_open("tcp_congestion_control", err);
+	char name[VALUE_MAX];
+
+	if (ECN_ASKS(value) || (settings_text_of(fd, name) && settings_needs_ecn(name)))
+		return LB_NAT_ECN_WANTED;
+	return value == ECN_OFF ? LB_NAT_ECN_REFUSED : LB_NAT_ECN_ACCEPTED;
+}
+
+int lb_tcp_settings_read(struct lb_tcp_settings *ret)
+{
+	struct lb_tcp_settings s = {};
+	int err = 0;
+
+	for (size_t i = 0; i < LB_ARRAY_SIZE(switches); i++)
+		if (!settings_read_number(switches[i].name, 1, &err))
+			s.handshake.refused |= 1u << switches[i].kind;
+	s.handshake.mss_min = (uint16_t)settings_read_number("tcp_min_snd_mss", 0, &err);
+	s.handshake.ecn = settings_read_ecn(&err);
+	s.bars_nat = settings_find_bar(&err);
+	if (!err)
+		*ret = s;
+	return err;
+}
+
+int lb_graft_sysctls_open(struct lb_graft_sysctls *s)
+{
+	int err = 0;
+
+	for (size_t i = 0; i < LB_GRAFT_SYSCTLS; i++)
+		s->fd[i] = settings_open(barring[i].name, &err);
+	return err;
+}
+
+void lb_graft_sysctls_close(struct lb_graft_sysctls *s)
+{
+	for (size_t i = 0; i < LB_GRAFT_SYSCTLS; i++)
+		lb_cleanup_close(&s->fd[i]);
+}
+
+bool lb_graft_sysctls_are_set(const struct lb_graft_sysctls *s)
+{
+	for (size_t i = 0; i < LB_GRAFT_SYSCTLS; i++)
+		if (settings_number_of(s->fd[i], 0) >= barring[i].from)
+			return true;
+	return false;
+}
+
+struct lb_route_metrics lb_route_metrics_of(const struct rtmsg *route, const struct nlattr *metrics)
+{
+	uint32_t headers = route->rtm_family == AF_INET6 ? IPV6_HEADERS : IPV4_HEADERS;
+	struct lb_route_metrics m = {};
+	const struct nlattr *a;
+
+	/* The kernel lists only metrics that are not 0. */
+	mnl_attr_for_each_nested(a, metrics)
+	{
+		switch (mnl_attr_get_type(a)) {
+		case RTAX_MTU:
+			m.mtu = lb_lower_mtu(m.mtu, mnl_attr_get_u32(a));
+			break;
+		case RTAX_ADVMSS:
+			m.mtu = lb_lower_mtu(m.mtu, mnl_attr_get_u32(a) + headers);
+			break;
+		case RTAX_WINDOW:
+			m.needs_socket = true;
+			break;
+		case RTAX_HOPLIMIT:
+			/* Most IPv6 routers advertise one (ndisc_router_discovery). */
+			m.needs_socket |= route->rtm_protocol != RTPROT_RA;
+			break;
+		case RTAX_FEATURES:
+			m.wants_ecn |= mnl_attr_get_u32(a) & RTAX_FEATURE_ECN;
+			break;
+		case RTAX_CC_ALGO:
+			m.wants_ecn |= settings_needs_ecn(mnl_attr_get_str(a));
+			break;
+		default:
+			break;
+		}
+	}
+	return m;
+}
