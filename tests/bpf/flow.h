@@ -7,7 +7,7 @@
 #ifndef TESTS_BPF_FLOW_H
 #define TESTS_BPF_FLOW_H
 
-#include "kernel/handle.h"
+#include "kernel/sockmap/handle.h"
 #include "sandbox.h"
 
 #define FLOW_WORKERS 2

@@ -18,7 +18,7 @@
 
 #include "kernel/graft/handle.h"
 #include "kernel/graft/home.h"
-#include "kernel/kernel.h"
+#include "kernel/sockmap/tables.h"
 #include "kernel/tcx.h"
 #include "sandbox.h"
 

@@ -12,7 +12,7 @@
 
 #include <lb/limits.h>
 
-#include "kernel/handle.h"
+#include "kernel/sockmap/handle.h"
 #include "sandbox.h"
 
 #define INSTANCE "test"

@@ -3,7 +3,7 @@
  * same_host, same_host_msg: which sockets are watched, which messages skip TCP, and that the
  * readers get the same bytes either way. One process has both ends of each connection.
  */
-#include "kernel/same_host.h"
+#include "kernel/same_host/same_host.h"
 
 #include <sys/stat.h>
 

@@ -1,6 +1,6 @@
 /* SPDX-License-Identifier: MIT */
 /* selftest: it succeeds on this kernel, it notices lost data, and it never waits for long. */
-#include "kernel/selftest.h"
+#include "kernel/sockmap/selftest.h"
 
 #include "sandbox.h"
 

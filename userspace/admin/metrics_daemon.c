@@ -15,7 +15,7 @@
 #include "kernel/admission/admit.h"
 #include "kernel/graft/table.h"
 #include "kernel/nat/nat.h"
-#include "kernel/same_host.h"
+#include "kernel/same_host/same_host.h"
 #include "limits/bandwidth_limit.h"
 #include "limits/rate_limit.h"
 #include "service/cluster.h"

@@ -15,7 +15,7 @@
 #include "admin/job.h"
 #include "base/cleanup.h"
 #include "base/log.h"
-#include "kernel/kernel.h"
+#include "kernel/sockmap/tables.h"
 #include "service/service.h"
 
 #define LOOK_MS      20u

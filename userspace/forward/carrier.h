@@ -32,7 +32,7 @@
 
 #include "config/config.h"
 #include "forward/pipe.h"
-#include "kernel/kernel.h"
+#include "kernel/sockmap/tables.h"
 #include "limits/budget.h"
 #include "loop/loop.h"
 #include "tls/heard.h"

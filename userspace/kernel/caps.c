@@ -3,7 +3,7 @@
  * caps: decides which rights the daemon keeps for the rest of its life. It must never report
  * success while more is left than was asked for.
  */
-#include "kernel/kernel.h"
+#include "kernel/sockmap/tables.h"
 
 #include <errno.h>
 #include <stdbool.h>

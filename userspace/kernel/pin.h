@@ -18,7 +18,7 @@
 #include <stdbool.h>
 #include <stddef.h>
 
-#include "kernel/load.h"
+#include "kernel/sockmap/load.h"
 
 #define LB_PIN_ROOT "/sys/fs/bpf"
 /*

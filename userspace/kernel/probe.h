@@ -6,8 +6,8 @@
 #include <stdbool.h>
 #include <stddef.h>
 
-#include "kernel/kernel.h"
-#include "kernel/version.h"
+#include "kernel/sockmap/tables.h"
+#include "kernel/sockmap/version.h"
 
 /* Capabilities that the sockmap carrier needs: bits of lb_probe.caps. */
 enum lb_probe_cap {

@@ -4,7 +4,7 @@
  * and goes on where the daemon would stop, so that one run shows everything that is missing. It
  * must never touch pins: a daemon may be running.
  */
-#include "kernel/kernel.h"
+#include "kernel/sockmap/tables.h"
 
 #include <fcntl.h>
 #include <stdarg.h>
@@ -17,10 +17,10 @@
 
 #include "base/log.h"
 #include "kernel/graft/load.h"
-#include "kernel/load.h"
 #include "kernel/pin.h"
 #include "kernel/probe.h"
-#include "kernel/selftest.h"
+#include "kernel/sockmap/load.h"
+#include "kernel/sockmap/selftest.h"
 
 /* Scripts may rely on exit code 3: the system refused something. */
 #define EXIT_REFUSED 3

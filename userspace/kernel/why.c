@@ -3,7 +3,7 @@
  * why: the words and explanations of include/lb/whys.def. This file must never add a word of its
  * own.
  */
-#include "kernel/kernel.h"
+#include "kernel/sockmap/tables.h"
 
 #include "base/cleanup.h"
 

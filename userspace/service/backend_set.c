@@ -9,7 +9,7 @@
 #include "backend/source.h"
 #include "base/cleanup.h"
 #include "base/log.h"
-#include "kernel/same_host.h"
+#include "kernel/same_host/same_host.h"
 #include "service/drain.h"
 
 /* Time until the next try after a change that found no memory. */

@@ -14,7 +14,7 @@
 #include "base/log.h"
 #include "base/regular_file.h"
 #include "config/config_notices.h"
-#include "kernel/kernel.h"
+#include "kernel/sockmap/tables.h"
 #include "service/internal.h"
 #include "tls/expiry.h"
 #include "tls/tls.h"

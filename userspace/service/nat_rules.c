@@ -25,7 +25,7 @@
 #include "base/log.h"
 #include "base/own_address.h"
 #include "kernel/nat/nat.h"
-#include "kernel/nat/ways.h"
+#include "kernel/nat/routes.h"
 #include "limits/acl.h"
 #include "limits/nat_rate.h"
 #include "service/internal.h"

@@ -10,7 +10,7 @@
 #include "base/cleanup.h"
 #include "base/log.h"
 #include "host/prefix.h"
-#include "kernel/nat/ways.h"
+#include "kernel/nat/routes.h"
 
 /* A state that no fresh entry has. It marks one that could not be written, for the next try. */
 #define UNWRITTEN UINT8_MAX

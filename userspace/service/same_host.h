@@ -6,7 +6,7 @@
 #ifndef LB_SERVICE_SAME_HOST_H
 #define LB_SERVICE_SAME_HOST_H
 
-#include "kernel/same_host.h"
+#include "kernel/same_host/same_host.h"
 #include "session/session.h"
 
 struct lb_service;

@@ -18,8 +18,8 @@
 #include "base/log.h"
 #include "config/config.h"
 #include "kernel/graft/table.h"
-#include "kernel/kernel.h"
-#include "kernel/same_host.h"
+#include "kernel/same_host/same_host.h"
+#include "kernel/sockmap/tables.h"
 #include "session/account.h"
 #include "session/session.h"
 

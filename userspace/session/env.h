@@ -71,7 +71,7 @@ struct lb_rule {
 	 * calls it; it must not block. Atomic; NULL: failures are not reported.
 	 */
 	void (*failed)(const struct lb_rule *rule, struct lb_backend *b, uint64_t client);
-	bool same_host; /* bytes of its flows may skip TCP: see kernel/same_host.h */
+	bool same_host; /* bytes of its flows may skip TCP: see kernel/same_host/same_host.h */
 	/*
 	 * Atomic: what keeps all new connections of the rule off the path `nat`: its settings, the
 	 * daemon's rights or this host. LB_WHY_NONE: the kernel decides for each connection.

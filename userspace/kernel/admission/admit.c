@@ -20,10 +20,10 @@
 #include "kernel/admission/acl_list.h"
 #include "kernel/admission/handle.h"
 #include "kernel/libbpf_log.h"
-#include "kernel/load.h"
 #include "kernel/mapping.h"
 #include "kernel/pin.h"
 #include "kernel/probe.h"
+#include "kernel/sockmap/load.h"
 #include "tc_admit.skel.h"
 
 /*

@@ -16,7 +16,7 @@
 #include <lb/admit.h>
 
 #include "base/addr.h"
-#include "kernel/kernel.h"
+#include "kernel/sockmap/tables.h"
 
 struct lb_admit;
 

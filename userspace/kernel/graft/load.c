@@ -19,8 +19,8 @@
 #include "base/cleanup.h"
 #include "kernel/directory.h"
 #include "kernel/libbpf_log.h"
-#include "kernel/load.h"
 #include "kernel/mapping.h"
+#include "kernel/sockmap/load.h"
 #include "tc_graft.skel.h"
 
 /*

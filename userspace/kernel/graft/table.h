@@ -19,7 +19,7 @@
 
 #include "host/netlink.h"
 #include "host/tcp_settings.h"
-#include "kernel/kernel.h"
+#include "kernel/sockmap/tables.h"
 
 struct lb_graft_table;
 struct lb_nat_side;

@@ -22,9 +22,9 @@
 #include "base/clock.h"
 #include "kernel/admission/acl_list.h"
 #include "kernel/libbpf_log.h"
-#include "kernel/load.h"
 #include "kernel/mapping.h"
 #include "kernel/nat/handle.h"
+#include "kernel/sockmap/load.h"
 
 /* On kernels before 6.4 the load fails when the verifier's log does not fit. */
 #define VERIFIER_LOG_BYTES (1024u * 1024u)

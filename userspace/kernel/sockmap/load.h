@@ -3,8 +3,8 @@
  * Loads the verdict program and its maps: open -> sizes -> load -> map into memory -> attach. Only
  * load.c uses the skeleton.
  */
-#ifndef LB_KERNEL_LOAD_H
-#define LB_KERNEL_LOAD_H
+#ifndef LB_KERNEL_SOCKMAP_LOAD_H
+#define LB_KERNEL_SOCKMAP_LOAD_H
 
 #include <stddef.h>
 #include <stdint.h>

@@ -4,7 +4,7 @@
  * never leave a part of it behind on failure, and never attach before the tables are complete:
  * a socket keeps the program it found when it was inserted.
  */
-#include "kernel/load.h"
+#include "kernel/sockmap/load.h"
 
 #include <errno.h>
 #include <stdio.h>

@@ -9,8 +9,8 @@
  * worker has ended. Any worker may call the functions of the hot path below, each worker for its
  * own indexes.
  */
-#ifndef LB_KERNEL_KERNEL_H
-#define LB_KERNEL_KERNEL_H
+#ifndef LB_KERNEL_SOCKMAP_TABLES_H
+#define LB_KERNEL_SOCKMAP_TABLES_H
 
 #include <stdbool.h>
 #include <stddef.h>

@@ -1,6 +1,6 @@
 /* SPDX-License-Identifier: MIT */
 /* load: the one line of a verifier log that an operator should see. */
-#include "kernel/load.h"
+#include "kernel/sockmap/load.h"
 
 #include <setjmp.h>
 #include <stdarg.h>

@@ -1,6 +1,6 @@
 /* SPDX-License-Identifier: MIT */
 /* same_host: how the mount point of the control groups is found. */
-#include "kernel/same_host.h"
+#include "kernel/same_host/same_host.h"
 
 #include <errno.h>
 #include <setjmp.h>

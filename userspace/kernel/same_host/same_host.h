@@ -9,8 +9,8 @@
  * time stay watched until they are closed, and the kernel keeps the tables as long. So no bytes are
  * lost that these sockets have yet to read.
  */
-#ifndef LB_KERNEL_SAME_HOST_H
-#define LB_KERNEL_SAME_HOST_H
+#ifndef LB_KERNEL_SAME_HOST_SAME_HOST_H
+#define LB_KERNEL_SAME_HOST_SAME_HOST_H
 
 #include <stdbool.h>
 #include <stddef.h>

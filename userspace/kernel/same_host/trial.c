@@ -14,7 +14,7 @@
  *
  * Distributions backport fixes for this, so the trial tests the kernel and ignores its version.
  */
-#include "kernel/same_host_trial.h"
+#include "kernel/same_host/trial.h"
 
 #include <errno.h>
 #include <linux/tcp.h>

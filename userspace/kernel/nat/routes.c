@@ -1,6 +1,6 @@
 /* SPDX-License-Identifier: MIT */
 /* See ways.h. */
-#include "kernel/nat/ways.h"
+#include "kernel/nat/routes.h"
 
 #include <string.h>
 

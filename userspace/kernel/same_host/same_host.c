@@ -3,7 +3,7 @@
  * same_host: decides whether same_host_bypass is in service, and for which endpoints. It must never
  * be in service by half, so the program that picks sockets is attached last.
  */
-#include "kernel/same_host.h"
+#include "kernel/same_host/same_host.h"
 
 #include <errno.h>
 #include <fcntl.h>
@@ -19,10 +19,10 @@
 #include "base/cleanup.h"
 #include "base/clock.h"
 #include "kernel/libbpf_log.h"
-#include "kernel/load.h"
 #include "kernel/pin.h"
 #include "kernel/probe.h"
-#include "kernel/same_host_trial.h"
+#include "kernel/same_host/trial.h"
+#include "kernel/sockmap/load.h"
 #include "same_host.skel.h"
 #include "same_host_msg.skel.h"
 

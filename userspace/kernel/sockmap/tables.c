@@ -5,7 +5,7 @@
  * halfway: either all of sockmap is in service, or nothing is in the kernel and the report says
  * why. This file also has the tables for flows and the event rings for workers.
  */
-#include "kernel/kernel.h"
+#include "kernel/sockmap/tables.h"
 
 #include <errno.h>
 #include <stdio.h>
@@ -19,11 +19,11 @@
 #include <lb/limits.h>
 
 #include "base/cleanup.h"
-#include "kernel/handle.h"
-#include "kernel/load.h"
 #include "kernel/pin.h"
 #include "kernel/probe.h"
-#include "kernel/selftest.h"
+#include "kernel/sockmap/handle.h"
+#include "kernel/sockmap/load.h"
+#include "kernel/sockmap/selftest.h"
 
 /* --- event rings ------------------------------------------------------------------------------ */
 

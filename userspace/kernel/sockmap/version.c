@@ -3,7 +3,7 @@
  * version: decides from uname(2) whether a redirected stream can be trusted. It must never be the
  * only judge: distributions backport as they please, so the self-test has the last word for "yes".
  */
-#include "kernel/version.h"
+#include "kernel/sockmap/version.h"
 
 #include <ctype.h>
 #include <errno.h>

@@ -1,7 +1,7 @@
 /* SPDX-License-Identifier: MIT */
 /* Tests, at start, that this kernel redirects a stream to a slow reader without harming it. */
-#ifndef LB_KERNEL_SELFTEST_H
-#define LB_KERNEL_SELFTEST_H
+#ifndef LB_KERNEL_SOCKMAP_SELFTEST_H
+#define LB_KERNEL_SOCKMAP_SELFTEST_H
 
 #include <stdint.h>
 

@@ -3,7 +3,7 @@
  * version: how the kernel version is read from uname(2), and which kernels have the fix for partial
  * sends.
  */
-#include "kernel/version.h"
+#include "kernel/sockmap/version.h"
 
 #include <errno.h>
 #include <setjmp.h>

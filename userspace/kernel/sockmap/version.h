@@ -1,7 +1,7 @@
 /* SPDX-License-Identifier: MIT */
 /* Which kernel runs, and whether its sockmap redirect is known to keep streams intact. Pure. */
-#ifndef LB_KERNEL_VERSION_H
-#define LB_KERNEL_VERSION_H
+#ifndef LB_KERNEL_SOCKMAP_VERSION_H
+#define LB_KERNEL_SOCKMAP_VERSION_H
 
 #include <stdbool.h>
 

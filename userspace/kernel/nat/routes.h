@@ -1,7 +1,7 @@
 /* SPDX-License-Identifier: MIT */
 /* Writes the tables of lb/nat_way.h. Functions that add or change an entry return 0 or -errno. */
-#ifndef LB_KERNEL_NAT_WAYS_H
-#define LB_KERNEL_NAT_WAYS_H
+#ifndef LB_KERNEL_NAT_ROUTES_H
+#define LB_KERNEL_NAT_ROUTES_H
 
 #include "host/route_table.h"
 #include "kernel/nat/nat.h"

@@ -13,7 +13,7 @@
  *
  * It must never wait without a bound, and never leave a socket, a map or a program behind.
  */
-#include "kernel/selftest.h"
+#include "kernel/sockmap/selftest.h"
 
 #include <errno.h>
 #include <linux/tcp.h>

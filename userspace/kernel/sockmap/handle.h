@@ -1,15 +1,15 @@
 /* SPDX-License-Identifier: MIT */
 /* struct lb_kernel, for kernel.c and the tests only. */
-#ifndef LB_KERNEL_HANDLE_H
-#define LB_KERNEL_HANDLE_H
+#ifndef LB_KERNEL_SOCKMAP_HANDLE_H
+#define LB_KERNEL_SOCKMAP_HANDLE_H
 
 #include <stdint.h>
 
 #include <pthread.h>
 
-#include "kernel/kernel.h"
-#include "kernel/load.h"
 #include "kernel/pin.h"
+#include "kernel/sockmap/load.h"
+#include "kernel/sockmap/tables.h"
 
 struct lb_ring;
 
