@@ -11,6 +11,7 @@
 #include <sys/signalfd.h>
 #include <unistd.h>
 
+#include "account/access_log.h"
 #include "admin/admin.h"
 #include "base/cleanup.h"
 #include "base/clock.h"
@@ -26,7 +27,6 @@
 #include "service/internal.h"
 #include "service/path_watch.h"
 #include "service/rule.h"
-#include "session/access_log.h"
 #include "upgrade/offer.h"
 #include "upgrade/takeover.h"
 

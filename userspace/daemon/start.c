@@ -15,6 +15,7 @@
 
 #include <lb/limits.h>
 
+#include "account/access_log.h"
 #include "admin/admin.h"
 #include "admin/exporter.h"
 #include "admin/metrics.h"
@@ -46,7 +47,6 @@
 #include "service/ticket_secrets.h"
 #include "service/tls.h"
 #include "session/accept.h"
-#include "session/access_log.h"
 #include "session/nat_flows.h"
 #include "upgrade/release.h"
 #include "upgrade/takeover.h"

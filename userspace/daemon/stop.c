@@ -6,6 +6,7 @@
 #include <stdio.h>
 #include <stdlib.h>
 
+#include "account/access_log.h"
 #include "admin/admin.h"
 #include "admin/exporter.h"
 #include "backend/ports.h"
@@ -23,7 +24,6 @@
 #include "service/internal.h"
 #include "service/nat.h"
 #include "service/rule.h"
-#include "session/access_log.h"
 #include "session/nat_flows.h"
 #include "tls/shared_tickets.h"
 #include "upgrade/state.h"

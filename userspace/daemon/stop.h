@@ -10,7 +10,7 @@
 #include <stddef.h>
 #include <stdint.h>
 
-#include "session/account.h"
+#include "account/account.h"
 
 struct lb_service;
 

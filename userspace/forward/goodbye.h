@@ -14,7 +14,7 @@
 
 /*
  * Whether a flow that ends with <reason> has in truth ended well. Call this while the sockets are
- * still open. For grafts see session/graft_account.c.
+ * still open. For grafts see flowtable/record.c.
  */
 bool lb_goodbye_was_said(const struct lb_pair *p, enum lb_reason reason);
 

@@ -7,6 +7,7 @@
 #include <string.h>
 #include <unistd.h>
 
+#include "account/access_log.h"
 #include "balance/select.h"
 #include "base/cleanup.h"
 #include "base/clock.h"
@@ -16,7 +17,6 @@
 #include "service/admission.h"
 #include "service/backends.h"
 #include "service/internal.h"
-#include "session/access_log.h"
 #include "session/nat_flows.h"
 #include "worker.h"
 

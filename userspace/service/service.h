@@ -15,12 +15,12 @@
 #include <stdint.h>
 #include <sys/types.h>
 
+#include "account/account.h"
 #include "base/log.h"
 #include "config/config.h"
 #include "kernel/graft/table.h"
 #include "kernel/same_host/same_host.h"
 #include "kernel/sockmap/tables.h"
-#include "session/account.h"
 #include "session/session.h"
 
 struct lb_cluster;

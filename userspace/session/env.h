@@ -3,13 +3,13 @@
 #ifndef LB_SESSION_ENV_H
 #define LB_SESSION_ENV_H
 
+#include "account/account.h"
 #include "backend/pool.h"
 #include "balance/queue.h"
 #include "base/fd_budget.h"
 #include "base/slab.h"
 #include "config/config.h"
 #include "forward/carrier.h"
-#include "session/account.h"
 #include "session/handshake_row.h"
 #include "session/recheck.h"
 #include "session/walk.h"

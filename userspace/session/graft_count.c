@@ -3,9 +3,9 @@
 #include "session/graft_count.h"
 
 #include "base/cleanup.h"
+#include "flowtable/record.h"
 #include "limits/client_connection_limit.h"
 #include "session/flows_away.h"
-#include "session/graft_account.h"
 
 static struct lb_client_connection_limit *count_client_limit(const struct lb_graft_owner *owner)
 {

@@ -8,11 +8,11 @@
 #include <errno.h>
 #include <string.h>
 
+#include "account/account.h"
 #include "backend/failed_tries.h"
 #include "base/cleanup.h"
+#include "flowtable/record.h"
 #include "kernel/nat/nat.h"
-#include "session/account.h"
-#include "session/graft_account.h"
 #include "session/snapshot.h"
 
 /* What connect(2) would have said. Only flows of earlier versions have LB_NAT_STALE. */

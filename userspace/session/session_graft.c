@@ -10,11 +10,11 @@
 
 #include "backend/ports.h"
 #include "base/cleanup.h"
+#include "flowtable/record.h"
 #include "forward/graft/grafts.h"
 #include "session/admit.h"
 #include "session/flow_table.h"
 #include "session/flows_away.h"
-#include "session/graft_account.h"
 #include "session/sni_stage.h"
 
 /*

@@ -10,9 +10,9 @@
 #include <lb/graft.h>
 
 #include "base/hash.h"
+#include "flowtable/record.h"
 #include "forward/graft/grafts.h"
 #include "forward/graft/socket.h"
-#include "session/graft_account.h"
 #include "session/graft_close.h"
 #include "session/session.h"
 

@@ -14,11 +14,11 @@
 #include <sys/stat.h>
 #include <unistd.h>
 
+#include "account/account.h"
 #include "base/cleanup.h"
 #include "service/backends.h"
 #include "service/drain.h"
 #include "service/internal.h"
-#include "session/account.h"
 #include "session/flow_table.h"
 #include "upgrade/backends.h"
 #include "upgrade/wire.h"

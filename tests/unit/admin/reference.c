@@ -18,10 +18,10 @@
 #include "backend/failed_tries.h"
 #include "base/addr.h"
 
+#include "account/line.h"
 #include "base/cleanup.h"
 #include "cluster/cipher.h"
 #include "config/schema.h"
-#include "session/flow_line.h"
 #include <lb/admit.h>
 #include <lb/same_host.h>
 

@@ -1,5 +1,5 @@
 /* SPDX-License-Identifier: MIT */
-#include "session/access_log.h"
+#include "account/access_log.h"
 
 #include <errno.h>
 #include <fcntl.h>

@@ -5,7 +5,7 @@
  * from all rings into one batch and writes it. This file must never make a worker wait. A worker
  * pays for a system call only when it has to wake the writer.
  */
-#include "session/access_log.h"
+#include "account/access_log.h"
 
 #include <errno.h>
 #include <inttypes.h>
@@ -18,10 +18,10 @@
 #include <string.h>
 #include <sys/eventfd.h>
 
+#include "account/access_log_output.h"
 #include "base/cleanup.h"
 #include "base/clock.h"
 #include "base/log.h"
-#include "session/access_log_output.h"
 
 #define RING_BYTES (256u * 1024u)
 /* Worker 0's ring with lb_access_log_opts.bursts: the lines of a full lb_nat_ring (lb/nat.h). */

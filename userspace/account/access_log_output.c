@@ -1,6 +1,6 @@
 /* SPDX-License-Identifier: MIT */
 /* See access_log_output.h. The syslog gets one datagram per line. */
-#include "session/access_log_output.h"
+#include "account/access_log_output.h"
 
 #include <errno.h>
 #include <fcntl.h>

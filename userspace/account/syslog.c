@@ -3,7 +3,7 @@
  * See syslog.h. A line looks as if syslog(3) had sent it: "<30>Jan 31 12:00:00 layer4-lb[1]: ", in
  * local time. This file must never wait for the reader.
  */
-#include "session/syslog.h"
+#include "account/syslog.h"
 
 #include <errno.h>
 #include <stdio.h>

@@ -11,8 +11,8 @@
  *  I3  lb_access_log_close() returns within a few seconds, whatever the output does, unless the
  *      kernel itself holds a write(2) to a file.
  */
-#ifndef LB_SESSION_ACCESS_LOG_H
-#define LB_SESSION_ACCESS_LOG_H
+#ifndef LB_ACCOUNT_ACCESS_LOG_H
+#define LB_ACCOUNT_ACCESS_LOG_H
 
 #include <stdbool.h>
 #include <stddef.h>

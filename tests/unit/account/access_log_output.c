@@ -1,6 +1,6 @@
 /* SPDX-License-Identifier: MIT */
 /* The access log with a syslog as its output. access_log.c tests files and pipes. */
-#include "session/access_log_output.h"
+#include "account/access_log_output.h"
 
 #include <errno.h>
 #include <poll.h>
@@ -16,9 +16,9 @@
 
 #include <cmocka.h>
 
+#include "account/access_log.h"
 #include "base/clock.h"
 #include "base/log.h"
-#include "session/access_log.h"
 
 #define PATIENCE_MS 10000
 #define FULL        4096 /* lines: many times what a socket's queue holds */

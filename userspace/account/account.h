@@ -4,15 +4,15 @@
  * relaxed atomics, so a reader sees each value whole. The access-log line of a flow is in
  * flow_line.h.
  */
-#ifndef LB_SESSION_ACCOUNT_H
-#define LB_SESSION_ACCOUNT_H
+#ifndef LB_ACCOUNT_ACCOUNT_H
+#define LB_ACCOUNT_ACCOUNT_H
 
 #include <stddef.h>
 #include <stdint.h>
 
+#include "account/line.h"
 #include "backend/times.h"
 #include "forward/carrier.h"
-#include "session/flow_line.h"
 
 struct lb_backend;
 struct lb_session;

@@ -1,5 +1,5 @@
 /* SPDX-License-Identifier: MIT */
-#include "session/account.h"
+#include "account/account.h"
 
 #include <setjmp.h>
 #include <stdarg.h>

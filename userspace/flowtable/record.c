@@ -2,16 +2,16 @@
 /*
  * See graft_account.h. No function may ever count a byte twice: <folded> says how many are counted.
  */
-#include "session/graft_account.h"
+#include "flowtable/record.h"
 
 #include <errno.h>
 #include <sys/param.h>
 
 #include <lb/graft.h>
 
+#include "account/account.h"
+#include "account/line.h"
 #include "limits/client_key.h"
-#include "session/account.h"
-#include "session/flow_line.h"
 #include "session/snapshot.h"
 
 static uint64_t account_load64(const __u64 *v)

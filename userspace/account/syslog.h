@@ -3,8 +3,8 @@
  * The local syslog, /dev/log, with one datagram per line. syslog(3) is not used: it blocks while
  * the syslog daemon does not read, and its reconnects cannot be controlled. One thread at a time.
  */
-#ifndef LB_SESSION_SYSLOG_H
-#define LB_SESSION_SYSLOG_H
+#ifndef LB_ACCOUNT_SYSLOG_H
+#define LB_ACCOUNT_SYSLOG_H
 
 #include <stddef.h>
 

@@ -1,5 +1,5 @@
 /* SPDX-License-Identifier: MIT */
-#include "session/syslog.h"
+#include "account/syslog.h"
 
 #include <errno.h>
 #include <poll.h>

@@ -1,14 +1,14 @@
 /* SPDX-License-Identifier: MIT */
 /* The output of the access log: a file, a pipe, a standard stream, or the local syslog. */
-#ifndef LB_SESSION_ACCESS_LOG_OUTPUT_H
-#define LB_SESSION_ACCESS_LOG_OUTPUT_H
+#ifndef LB_ACCOUNT_ACCESS_LOG_OUTPUT_H
+#define LB_ACCOUNT_ACCESS_LOG_OUTPUT_H
 
 #include <stdbool.h>
 #include <stddef.h>
 #include <sys/types.h>
 
+#include "account/syslog.h"
 #include "base/stream.h"
-#include "session/syslog.h"
 
 struct lb_access_log_output {
 	struct lb_stream stream; /* its descriptor may be the syslog's, or -1 */

@@ -4,7 +4,7 @@
  * Both formats have the same fields under the same names. This file must never allocate memory:
  * workers call it.
  */
-#include "session/flow_line.h"
+#include "account/line.h"
 
 #include <string.h>
 

@@ -3,8 +3,8 @@
  * Counts a grafted flow while it lives and when it ends, and writes its log line. For the flow
  * table's thread only.
  */
-#ifndef LB_SESSION_GRAFT_ACCOUNT_H
-#define LB_SESSION_GRAFT_ACCOUNT_H
+#ifndef LB_FLOWTABLE_RECORD_H
+#define LB_FLOWTABLE_RECORD_H
 
 #include "forward/graft/grafts.h"
 #include "session/env.h"

@@ -3,8 +3,8 @@
  * Formats the access-log line of a flow that has ended: as key=value words, or as JSON with the
  * same keys.
  */
-#ifndef LB_SESSION_FLOW_LINE_H
-#define LB_SESSION_FLOW_LINE_H
+#ifndef LB_ACCOUNT_LINE_H
+#define LB_ACCOUNT_LINE_H
 
 #include <stdbool.h>
 #include <stddef.h>

@@ -1,5 +1,5 @@
 /* SPDX-License-Identifier: MIT */
-#include "session/flow_line.h"
+#include "account/line.h"
 
 #include <errno.h>
 #include <setjmp.h>

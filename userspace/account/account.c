@@ -2,7 +2,7 @@
 /*
  * Decides what is counted and logged about a flow. This file must never change the flow, nor block.
  */
-#include "session/account.h"
+#include "account/account.h"
 
 #include "session/session.h"
 #include "session/snapshot.h"
