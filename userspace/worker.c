@@ -12,9 +12,9 @@
 #include "base/cleanup.h"
 #include "base/landlock.h"
 #include "base/log.h"
+#include "flowtable/table.h"
 #include "forward/sockmap/sockmap.h"
 #include "session/collect.h"
-#include "session/flow_table.h"
 #include "session/nat_flows.h"
 #include "session/stalled.h"
 

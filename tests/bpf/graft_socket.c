@@ -3,7 +3,7 @@
  * graft_socket: how the kernel treats sockets that are closed without a packet, and packets that
  * the daemon sends in their place.
  */
-#include "forward/graft/socket.h"
+#include "flowtable/repair.h"
 
 #include <linux/if_ether.h>
 #include <netinet/in.h>

@@ -3,7 +3,7 @@
 #include "session/nat_flows.h"
 
 #include "backend/ports.h"
-#include "session/flow_table.h"
+#include "flowtable/table.h"
 #include "tc_nat.h"
 
 #define LISTEN_RULE (&daemon_.rules[RULE])

@@ -17,8 +17,8 @@
 #include <string.h>
 
 #include "base/clock.h"
+#include "flowtable/table.h"
 #include "kernel/graft/table.h"
-#include "session/flow_table.h"
 
 #define CLIENTS      0xc6120000u /* 198.18.0.0 */
 #define FRONT        0x0a510001u /* 10.81.0.1 */

@@ -15,8 +15,8 @@
 #include "base/cleanup.h"
 #include "base/clock.h"
 #include "base/log.h"
+#include "flowtable/table.h"
 #include "session/flow_iter.h"
-#include "session/flow_table.h"
 #include "session/session.h"
 
 /* The bytes that a flow had moved at the first collection. */

@@ -21,7 +21,7 @@
 #include "daemon/restart.h"
 #include "daemon/start.h"
 #include "daemon/stop.h"
-#include "forward/graft/grafts.h"
+#include "flowtable/entries.h"
 #include "service/apply.h"
 #include "service/files.h"
 #include "service/internal.h"

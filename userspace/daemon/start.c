@@ -26,7 +26,7 @@
 #include "base/log.h"
 #include "daemon/listen.h"
 #include "daemon/stop.h"
-#include "forward/graft/grafts.h"
+#include "flowtable/entries.h"
 #include "forward/sockmap/slots.h"
 #include "kernel/graft/table.h"
 #include "kernel/migrate.h"

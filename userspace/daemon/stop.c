@@ -11,7 +11,7 @@
 #include "admin/exporter.h"
 #include "backend/ports.h"
 #include "base/cleanup.h"
-#include "forward/graft/grafts.h"
+#include "flowtable/entries.h"
 #include "forward/sockmap/slots.h"
 #include "kernel/graft/table.h"
 #include "kernel/nat/nat.h"

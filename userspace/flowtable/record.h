@@ -6,7 +6,7 @@
 #ifndef LB_FLOWTABLE_RECORD_H
 #define LB_FLOWTABLE_RECORD_H
 
-#include "forward/graft/grafts.h"
+#include "flowtable/entries.h"
 #include "session/env.h"
 
 /* Returns the counters of the graft's rule. NULL: the rule was removed. */

@@ -7,7 +7,7 @@
 
 #include <lb/graft.h>
 
-#include "forward/graft/socket.h"
+#include "flowtable/repair.h"
 
 /* From netinet/tcp.h, which cannot be included together with linux/tcp.h. */
 #define STATE_CLOSE      7

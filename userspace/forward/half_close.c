@@ -9,7 +9,7 @@
 #include <linux/tcp.h>
 #include <sys/ioctl.h>
 
-#include "forward/graft/socket.h"
+#include "flowtable/repair.h"
 
 #define NS_PER_MS 1000000ull
 

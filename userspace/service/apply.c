@@ -15,6 +15,7 @@
 #include "base/cleanup.h"
 #include "base/clock.h"
 #include "base/log.h"
+#include "flowtable/limits.h"
 #include "service/addresses.h"
 #include "service/admission.h"
 #include "service/backends.h"
@@ -29,7 +30,6 @@
 #include "service/ticket_secrets.h"
 #include "service/tls.h"
 #include "session/admit.h"
-#include "session/graft_count.h"
 #include "session/session.h"
 #include "worker.h"
 

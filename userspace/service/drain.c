@@ -13,9 +13,9 @@
 #include "base/cleanup.h"
 #include "base/clock.h"
 #include "base/log.h"
-#include "forward/graft/grafts.h"
+#include "flowtable/entries.h"
+#include "flowtable/table.h"
 #include "session/flow_iter.h"
-#include "session/flow_table.h"
 #include "session/session.h"
 #include "session/snapshot.h"
 

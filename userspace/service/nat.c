@@ -16,7 +16,7 @@
 #include "base/cleanup.h"
 #include "base/clock.h"
 #include "base/log.h"
-#include "forward/graft/grafts.h"
+#include "flowtable/entries.h"
 #include "host/addresses.h"
 #include "host/netlink.h"
 #include "host/netlink_ask.h"

@@ -12,7 +12,7 @@
 #include "base/cleanup.h"
 #include "base/clock.h"
 #include "base/log.h"
-#include "forward/graft/grafts.h"
+#include "flowtable/entries.h"
 #include "forward/sockmap/slots.h"
 #include "service/admission.h"
 #include "service/backends.h"

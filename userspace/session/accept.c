@@ -14,7 +14,7 @@
 #include "base/cleanup.h"
 #include "base/log.h"
 #include "base/shortage.h"
-#include "forward/graft/grafts.h"
+#include "flowtable/entries.h"
 #include "host/listening.h"
 #include "kernel/migrate.h"
 
@@ -58,7 +58,7 @@ static int accept_bind_and_listen(int fd, const struct lb_addr *addr, bool reuse
  * SO_REUSEPORT, the kernel would silently share the port. Returns 0 or -errno.
  *
  * A socket without SO_REUSEPORT cannot be bound beside such a listener. Nor can it be bound beside
- * a connection that lost its SO_REUSEADDR when a daemon was killed (forward/graft/socket.c: leaving
+ * a connection that lost its SO_REUSEADDR when a daemon was killed (flowtable/repair.c: leaving
  * repair mode clears the option). Such a connection does no harm, so only a listener counts.
  */
 static int accept_look_for_others(const struct lb_addr *addr)

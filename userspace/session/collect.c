@@ -9,7 +9,7 @@
 #include <time.h>
 
 #include "base/cleanup.h"
-#include "session/flow_table.h"
+#include "flowtable/table.h"
 #include "session/nat_flows.h"
 #include "session/session.h"
 

@@ -7,7 +7,7 @@
 #include <stdlib.h>
 
 #include "base/cleanup.h"
-#include "session/flow_table.h"
+#include "flowtable/table.h"
 
 /*
  * Places of the graft table that are looked at in one event-loop iteration: an empty place costs a

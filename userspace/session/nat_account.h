@@ -8,7 +8,7 @@
 
 #include <lb/nat.h>
 
-#include "forward/graft/grafts.h"
+#include "flowtable/entries.h"
 #include "session/env.h"
 
 /*

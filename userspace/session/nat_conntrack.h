@@ -3,7 +3,7 @@
  * Keeps the host's table of connections (host/conntrack.h) right for flows that only the program
  * of the path `nat` has. It deletes the entry of a client's connection when that is over, and
  * claims ports towards backends (CLAIMS in lb/nat_lease.h). Flows that the daemon has taken over
- * are the job of forward/graft/conntrack.h.
+ * are the job of flowtable/conntrack.h.
  *
  * The programs could do this with conntrack's kfuncs. But distributions build conntrack as a
  * module, and loading a program that calls into a module needs CAP_SYS_ADMIN.

@@ -11,7 +11,7 @@
 #include <stdbool.h>
 #include <stdint.h>
 
-#include "forward/graft/grafts.h"
+#include "flowtable/entries.h"
 #include "kernel/nat/nat.h"
 #include "session/env.h"
 

@@ -37,7 +37,7 @@ static bool lease_tuple_of(int fd, const struct lb_nat_backend *shared, struct l
 
 /*
  * Whether a mark that netfilter sets may have routed the connection, whose answer came in by
- * <ifindex>. Packets of the path have no mark. forward/graft/way.c decides the same for grafts.
+ * <ifindex>. Packets of the path have no mark. flowtable/route.c decides the same for grafts.
  */
 static bool lease_may_depend_on_marks(const struct lb_nat_backend *shared, uint32_t ifindex)
 {

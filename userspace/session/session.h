@@ -6,7 +6,7 @@
 #ifndef LB_SESSION_SESSION_H
 #define LB_SESSION_SESSION_H
 
-#include "forward/graft/grafts.h"
+#include "flowtable/entries.h"
 #include "forward/half_close.h"
 #include "limits/bandwidth_limit.h"
 #include "session/env.h"

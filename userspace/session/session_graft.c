@@ -10,11 +10,11 @@
 
 #include "backend/ports.h"
 #include "base/cleanup.h"
+#include "flowtable/away.h"
+#include "flowtable/entries.h"
 #include "flowtable/record.h"
-#include "forward/graft/grafts.h"
+#include "flowtable/table.h"
 #include "session/admit.h"
-#include "session/flow_table.h"
-#include "session/flows_away.h"
 #include "session/sni_stage.h"
 
 /*

@@ -10,10 +10,10 @@
 #include <lb/graft.h>
 
 #include "base/hash.h"
+#include "flowtable/close.h"
+#include "flowtable/entries.h"
 #include "flowtable/record.h"
-#include "forward/graft/grafts.h"
-#include "forward/graft/socket.h"
-#include "session/graft_close.h"
+#include "flowtable/repair.h"
 #include "session/session.h"
 
 uint64_t lb_flow_id(const struct lb_addr *client, uint64_t accept_ns)

@@ -5,7 +5,7 @@
 #include <linux/tcp.h>
 
 #include "base/cleanup.h"
-#include "forward/graft/socket.h"
+#include "flowtable/repair.h"
 
 #define SESSIONS_MAX 512
 /*

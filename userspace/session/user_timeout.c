@@ -21,7 +21,7 @@
 #include <sys/socket.h>
 
 #include "base/cleanup.h"
-#include "forward/graft/socket.h"
+#include "flowtable/repair.h"
 #include "forward/keepalive.h"
 #include "session/session.h"
 

@@ -9,7 +9,7 @@
 #include "admin/admin.h"
 #include "admin/exporter.h"
 #include "base/log.h"
-#include "forward/graft/grafts.h"
+#include "flowtable/entries.h"
 #include "kernel/nat/nat.h"
 #include "service/admission.h"
 #include "service/cluster.h"

@@ -16,10 +16,10 @@
 
 #include "account/account.h"
 #include "base/cleanup.h"
+#include "flowtable/table.h"
 #include "service/backends.h"
 #include "service/drain.h"
 #include "service/internal.h"
-#include "session/flow_table.h"
 #include "upgrade/backends.h"
 #include "upgrade/wire.h"
 

@@ -13,7 +13,7 @@
 
 #include "base/clock.h"
 #include "session/nat_conntrack.h"
-#include "unit/session/flow_table.h"
+#include "unit/flowtable/table.h"
 
 static struct lb_nat_flows *flows;
 static unsigned int failures;

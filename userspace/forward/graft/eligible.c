@@ -13,9 +13,9 @@
 
 #include "backend/ports.h"
 #include "base/cleanup.h"
-#include "forward/graft/grafts.h"
-#include "forward/graft/socket.h"
-#include "forward/graft/way.h"
+#include "flowtable/entries.h"
+#include "flowtable/repair.h"
+#include "flowtable/route.h"
 
 #define TS_OPTION    12u
 #define IPV4_HEADERS 40u

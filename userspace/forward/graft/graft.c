@@ -35,9 +35,9 @@
 #include <sys/socket.h>
 
 #include "base/cleanup.h"
-#include "forward/graft/conntrack.h"
-#include "forward/graft/grafts.h"
-#include "forward/graft/socket.h"
+#include "flowtable/conntrack.h"
+#include "flowtable/entries.h"
+#include "flowtable/repair.h"
 #include "forward/urgent.h"
 
 #define LATE_BYTES  (64u * 1024u)

@@ -12,7 +12,7 @@
 #include <sys/ioctl.h>
 #include <sys/socket.h>
 
-#include "forward/graft/socket.h"
+#include "flowtable/repair.h"
 
 /* A new socket of ours announces a larger window than this at once. */
 #define LIMIT_LEAST (16u * 1024u)

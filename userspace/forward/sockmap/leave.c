@@ -32,7 +32,7 @@
 #include <sys/ioctl.h>
 #include <sys/socket.h>
 
-#include "forward/graft/socket.h"
+#include "flowtable/repair.h"
 #include "forward/sockmap/memory.h"
 #include "forward/sockmap/slots.h"
 #include "forward/sockmap/sockmap.h"

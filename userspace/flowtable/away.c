@@ -1,0 +1,161 @@
+/* SPDX-License-Identifier: MIT */
+/*
+ * See flows_away.h. The other daemon changes the flows' entries at any time, and may use them for
+ * other flows. So a place belongs to the flow that was accepted at <accept_ns>.
+ */
+#include "flowtable/away.h"
+
+#include <errno.h>
+#include <pthread.h>
+#include <stdlib.h>
+
+#include "base/cleanup.h"
+#include "flowtable/entries.h"
+#include "limits/client_connection_limit.h"
+
+#define LOOK_MS 100u
+
+struct place {
+	uint32_t pair;
+	bool counts_client; /* <client> has a place in the limit of its connections */
+	uint64_t accept_ns;
+	const struct lb_rule *rule;
+	struct lb_backend *backend; /* held; NULL: no place there */
+	struct lb_addr client;
+};
+
+struct lb_flows_away {
+	struct lb_flow_env *env;
+	struct lb_timer look;
+	pthread_mutex_t lock; /* for the rest; never held while a place is given back */
+	struct place *places;
+	size_t count, size;
+};
+
+static void away_give_back(struct place *p)
+{
+	if (p->backend)
+		lb_select_release(p->rule->select, p->backend);
+	if (p->counts_client)
+		lb_client_connection_limit_release(lb_rule_whole(p->rule)->client_connection_limit,
+						   &p->client);
+}
+
+static bool away_has_ended(const struct lb_flows_away *a, const struct place *p)
+{
+	const struct lb_graft *g = lb_graft_table_pair(a->env->carrier.grafts->table, p->pair);
+
+	return __atomic_load_n(&g->accept_ns, __ATOMIC_RELAXED) != p->accept_ns ||
+	       __atomic_load_n(&g->stage, __ATOMIC_RELAXED) == LB_GRAFT_FREE || lb_graft_is_over(g);
+}
+
+/* Takes a place of a flow that has ended, or any place if <all>. False: there is none. */
+static bool away_take_one(struct lb_flows_away *a, bool all, size_t *at, struct place *ret)
+{
+	bool found = false;
+
+	pthread_mutex_lock(&a->lock);
+	while (*at < a->count && !found) {
+		found = all || away_has_ended(a, &a->places[*at]);
+		if (!found) {
+			++*at;
+			continue;
+		}
+		*ret = a->places[*at];
+		a->places[*at] = a->places[--a->count];
+	}
+	pthread_mutex_unlock(&a->lock);
+	return found;
+}
+
+static void away_give_all_back(struct lb_flows_away *a, bool all)
+{
+	struct place p;
+	size_t at = 0;
+
+	while (away_take_one(a, all, &at, &p))
+		away_give_back(&p);
+}
+
+static void away_on_look(struct lb_timer *t)
+{
+	struct lb_flows_away *a = lb_container_of(t, struct lb_flows_away, look);
+
+	away_give_all_back(a, false);
+	lb_timer_start(a->env->carrier.loop, t, LOOK_MS);
+}
+
+/* Returns where the next place goes; NULL: no memory. The caller holds the lock. */
+static struct place *away_next(struct lb_flows_away *a)
+{
+	size_t size = a->size ? a->size * 2 : 64;
+	struct place *grown;
+
+	if (a->count < a->size)
+		return &a->places[a->count++];
+	grown = realloc(a->places, size * sizeof(*grown));
+	if (!grown)
+		return NULL;
+	a->places = grown;
+	a->size = size;
+	return &a->places[a->count++];
+}
+
+void lb_flows_away_add(struct lb_flows_away *away, uint32_t pair, const struct lb_rule *rule,
+		       struct lb_backend *backend, const struct lb_addr *client)
+{
+	struct place p = {.pair = pair, .rule = rule, .backend = backend}, *to;
+
+	if (!backend && !client)
+		return;
+	if (client) {
+		p.client = *client;
+		p.counts_client = true;
+	}
+	p.accept_ns = lb_graft_table_pair(away->env->carrier.grafts->table, pair)->accept_ns;
+	pthread_mutex_lock(&away->lock);
+	to = away_next(away);
+	if (to)
+		*to = p;
+	pthread_mutex_unlock(&away->lock);
+	/* Without memory, the limit may be exceeded for the length of an upgrade. */
+	if (!to)
+		away_give_back(&p);
+}
+
+void lb_flows_away_watch(struct lb_flows_away *away)
+{
+	lb_timer_start(away->env->carrier.loop, &away->look, LOOK_MS);
+}
+
+void lb_flows_away_return(struct lb_flows_away *away)
+{
+	lb_timer_stop(away->env->carrier.loop, &away->look);
+	away_give_all_back(away, true);
+}
+
+int lb_flows_away_new(struct lb_flows_away **ret, struct lb_flow_env *env)
+{
+	struct lb_flows_away *a = calloc(1, sizeof(*a));
+
+	if (!a)
+		return -ENOMEM;
+	a->env = env;
+	lb_timer_init(&a->look, away_on_look);
+	pthread_mutex_init(&a->lock, NULL);
+	*ret = a;
+	return 0;
+}
+
+void lb_flows_away_free(struct lb_flows_away **away)
+{
+	struct lb_flows_away *a = *away;
+
+	if (!a)
+		return;
+	*away = NULL;
+	lb_flows_away_return(a);
+	pthread_mutex_destroy(&a->lock);
+	free(a->places);
+	free(a);
+}

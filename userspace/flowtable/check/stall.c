@@ -1,0 +1,146 @@
+/* SPDX-License-Identifier: MIT */
+/*
+ * See stall.h. A host that is down and packets that are lost on the way look alike: data is sent
+ * again and not acknowledged. A probe of our own, which no graft carries, tells them apart.
+ *
+ * A receiver that reads slowly is no stall: it answers each packet that is sent again with a bare
+ * acknowledgement. A flow whose peers receive each other's packets must never count as
+ * LB_GRAFT_LOST.
+ */
+#include "flowtable/check/stall.h"
+
+#include "flowtable/check/keepalive.h"
+#include "flowtable/entries.h"
+
+/* TCP retransmits after 0.2, 0.6, 1.4 and 3 seconds. */
+#define ASK_AFTER_MS  1500u
+#define LOST_AFTER_MS 4000u
+#define ANSWERS       2u
+#define UNANSWERED    4u
+#define REPEATS_MAX   100u
+
+static uint32_t stall_data_ms(const struct lb_graft *g, unsigned int leg)
+{
+	return (uint32_t)(__atomic_load_n(&g->leg[leg].data_ns, __ATOMIC_RELAXED) / 1000000);
+}
+
+static bool stall_has_moved(const struct lb_graft *g, const struct lb_graft_stall *s)
+{
+	for (unsigned int i = 0; i < 2; i++)
+		if (g->leg[i].seq_end != s->leg[i].seq_end ||
+		    g->leg[i].ack_max != s->leg[i].ack_max)
+			return true;
+	return !s->since_ms;
+}
+
+static void stall_begin(const struct lb_graft *g, struct lb_graft_stall *s, uint32_t now_ms)
+{
+	*s = (struct lb_graft_stall){.since_ms = now_ms | 1, .told = s->told, .loss = s->loss};
+	for (unsigned int i = 0; i < 2; i++)
+		s->leg[i] = (struct lb_graft_stall_leg){
+			.seq_end = g->leg[i].seq_end,
+			.ack_max = g->leg[i].ack_max,
+			.packets = g->leg[i].packets,
+			.looked = g->leg[i].packets,
+			.data_ms = stall_data_ms(g, i),
+		};
+}
+
+/*
+ * Counts repetitions and answers since the last check. A timeout repeats one packet, and by the
+ * time of our first probe the timeouts are over a second apart.
+ */
+static void stall_count(const struct lb_graft *g, struct lb_graft_stall *s)
+{
+	for (unsigned int i = 0; i < 2; i++) {
+		struct lb_graft_stall_leg *leg = &s->leg[i];
+		uint32_t data_ms = stall_data_ms(g, i), packets = g->leg[i].packets;
+		bool repeated = data_ms != leg->data_ms;
+
+		if (repeated && leg->repeats < REPEATS_MAX)
+			leg->repeats++;
+		if (leg->probes && packets != leg->looked)
+			leg->answers += packets - leg->looked - repeated;
+		leg->data_ms = data_ms;
+		leg->looked = packets;
+	}
+}
+
+/*
+ * How many answers have come from leg <i>'s peer. Data that it sends again is no answer: a peer
+ * behind a dead gateway sends that too, and receives packets neither from the other peer nor from
+ * us.
+ */
+static uint32_t stall_answers(const struct lb_graft *g, const struct lb_graft_stall *s,
+			      unsigned int i)
+{
+	return s->leg[i].repeats ? s->leg[i].answers : g->leg[i].packets - s->leg[i].packets;
+}
+
+/*
+ * Notes the first answer of leg <i>'s peer. What the other peer sent before it may have been lost
+ * while the network was down. So the other peer has to send again after the answer, and twice when
+ * a probe was lost too.
+ */
+static void stall_note_answer(struct lb_graft_stall *s, unsigned int i, uint32_t came)
+{
+	struct lb_graft_stall_leg *leg = &s->leg[i];
+
+	if (came && !leg->enough)
+		leg->enough = s->leg[i ^ 1].repeats + (leg->probes > came ? 2 : 1);
+}
+
+/*
+ * Finds out why leg <i>'s peer does not acknowledge what the other one sends again. May send a
+ * probe.
+ */
+static enum lb_graft_stall_cause stall_decide(const struct lb_graft *g, struct lb_graft_stall *s,
+					      unsigned int i, uint32_t waited_ms)
+{
+	struct lb_graft_stall_leg *leg = &s->leg[i];
+	uint32_t came = stall_answers(g, s, i);
+	bool repeated = s->leg[i ^ 1].repeats >= 2 && waited_ms >= LOST_AFTER_MS;
+
+	if (came > leg->probes)
+		return LB_GRAFT_FLOWS;
+	stall_note_answer(s, i, came);
+	if (repeated && came >= ANSWERS && s->leg[i ^ 1].repeats >= leg->enough)
+		return LB_GRAFT_LOST;
+	if (repeated && !came && leg->probes >= UNANSWERED && !s->told) {
+		s->told = true;
+		return LB_GRAFT_HOST_SILENT;
+	}
+	if (leg->probes < UINT8_MAX && !lb_graft_probe_peer(g, i))
+		leg->probes++;
+	return LB_GRAFT_FLOWS;
+}
+
+enum lb_graft_stall_cause lb_graft_look_stalled(const struct lb_graft *g, struct lb_graft_stall *s,
+						uint64_t now_ns)
+{
+	uint32_t now_ms = (uint32_t)(now_ns / 1000000);
+
+	if (!lb_graft_owes_ack(g, 0) && !lb_graft_owes_ack(g, 1)) {
+		/*
+		 * Nothing is written for other flows: memory that was never written costs nothing.
+		 */
+		if (s->since_ms)
+			*s = (struct lb_graft_stall){.loss = s->loss};
+		return LB_GRAFT_FLOWS;
+	}
+	if (stall_has_moved(g, s)) {
+		stall_begin(g, s, now_ms);
+		return LB_GRAFT_FLOWS;
+	}
+	stall_count(g, s);
+	for (unsigned int i = 0; i < 2 && now_ms - s->since_ms >= ASK_AFTER_MS; i++) {
+		enum lb_graft_stall_cause cause;
+
+		if (!lb_graft_owes_ack(g, i) || !s->leg[i ^ 1].repeats)
+			continue;
+		cause = stall_decide(g, s, i, now_ms - s->since_ms);
+		if (cause != LB_GRAFT_FLOWS)
+			return cause;
+	}
+	return LB_GRAFT_FLOWS;
+}

@@ -1,0 +1,46 @@
+/* SPDX-License-Identifier: MIT */
+/*
+ * Detects a grafted flow that is stalled, whatever the cause: one peer sends the same data again
+ * and again, and nothing is acknowledged. The flow table's thread only.
+ */
+#ifndef LB_FLOWTABLE_CHECK_STALL_H
+#define LB_FLOWTABLE_CHECK_STALL_H
+
+#include <stdbool.h>
+#include <stdint.h>
+
+#include <lb/graft.h>
+
+#include "flowtable/check/loss.h"
+
+/* State of a flow with unacknowledged data. Without such data all members but <loss> are zero. */
+struct lb_graft_stall {
+	uint32_t since_ms; /* last progress of the flow; 0: nothing is unacknowledged */
+	struct lb_graft_stall_leg {
+		uint32_t seq_end, ack_max;
+		uint32_t packets; /* leg[].packets at <since_ms> */
+		uint32_t looked;  /* leg[].packets at the last check */
+		uint32_t answers; /* packets without payload since the first probe */
+		uint32_t data_ms; /* time of the last payload, at the last check */
+		uint8_t repeats;  /* checks that found payload again, and no progress */
+		uint8_t probes;
+		uint8_t enough; /* repeats of the other peer that prove a loss; 0: no answer yet */
+	} leg[2];
+	bool told; /* a silent host was reported */
+	struct lb_graft_loss loss;
+};
+
+enum lb_graft_stall_cause {
+	LB_GRAFT_FLOWS,       /* the flow is not stalled, or not for long */
+	LB_GRAFT_LOST,        /* both hosts answer us, and get no packets from each other */
+	LB_GRAFT_HOST_SILENT, /* a host does not answer us either; reported once */
+	LB_GRAFT_KEY_GONE,    /* a key is missing in the table, so packets do not find the flow */
+	LB_GRAFT_LOSSY, /* the flow loses many packets where ours arrive, and makes progress */
+	LB_GRAFT_CAUSES_
+};
+
+/* Checks a living flow, about once a second. May send a probe. */
+enum lb_graft_stall_cause lb_graft_look_stalled(const struct lb_graft *g, struct lb_graft_stall *s,
+						uint64_t now_ns);
+
+#endif

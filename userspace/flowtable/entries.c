@@ -1,0 +1,419 @@
+/* SPDX-License-Identifier: MIT */
+/* See grafts.h. A pair must never be handed out while its keys are still in the table. */
+#include "flowtable/entries.h"
+
+#include <errno.h>
+#include <stdlib.h>
+#include <string.h>
+#include <sys/eventfd.h>
+
+#include "backend/failed_tries.h"
+#include "backend/ports.h"
+#include "base/addr.h"
+#include "base/cleanup.h"
+#include "base/clock.h"
+#include "flowtable/conntrack.h"
+#include "flowtable/repair.h"
+#include "host/conntrack.h"
+
+/* Pairs by which the number of used ones is estimated, and how many are taken between two looks. */
+#define SAMPLES    256u
+#define LOOK_EVERY 64u
+
+static void grafts_count_free(struct lb_grafts *g)
+{
+	g->free_count = 0;
+	g->known = lb_graft_table_pairs_made(g->table);
+	/*
+	 * Low numbers are taken first, so that the used part of the table stays compact in dumps.
+	 */
+	for (uint32_t i = g->known; i-- > 0;) {
+		const struct lb_graft *entry = lb_graft_table_pair(g->table, i);
+
+		if (entry->stage == LB_GRAFT_FREE && entry->counted != LB_GRAFT_BY_PROGRAM &&
+		    !(g->foreign && g->foreign[i]))
+			g->free[g->free_count++] = i;
+	}
+}
+
+void lb_grafts_count_free(struct lb_grafts *g)
+{
+	pthread_mutex_lock(&g->lock);
+	grafts_count_free(g);
+	pthread_mutex_unlock(&g->lock);
+}
+
+void lb_grafts_lend(struct lb_grafts *g, bool lent)
+{
+	pthread_mutex_lock(&g->lock);
+	__atomic_store_n(&g->lent, lent, __ATOMIC_RELAXED);
+	if (!lent)
+		grafts_count_free(g);
+	pthread_mutex_unlock(&g->lock);
+}
+
+int lb_grafts_new(struct lb_grafts **ret, struct lb_graft_table *table,
+		  const struct lb_graft_config *config)
+{
+	LB_AUTO(lb_grafts_free) struct lb_grafts *g = calloc(1, sizeof(*g));
+	int err;
+
+	if (!g)
+		return -ENOMEM;
+	pthread_mutex_init(&g->lock, NULL);
+	pthread_mutex_init(&g->places_lock, NULL);
+	lb_graft_trust_init(&g->trust);
+	g->table = table;
+	g->config = *config;
+	err = lb_graft_sysctls_open(&g->sysctls);
+	g->grow_fd = eventfd(0, EFD_CLOEXEC | EFD_NONBLOCK);
+	g->free = calloc(lb_graft_table_pairs(table) + 1, sizeof(*g->free));
+	g->owners = calloc(lb_graft_table_pairs(table) + 1, sizeof(*g->owners));
+	g->places = calloc(lb_graft_table_pairs(table) + 1, sizeof(*g->places));
+	g->told_s = calloc(lb_graft_table_pairs(table) + 1, sizeof(*g->told_s));
+	if (!g->free || !g->owners || !g->places || !g->told_s || g->grow_fd < 0)
+		return -ENOMEM;
+	if (err)
+		return err;
+	lb_grafts_count_free(g);
+	*ret = LB_TAKE_PTR(g);
+	return 0;
+}
+
+/*
+ * Removes the conntrack entries of flows that have just ended, because the daemon stops before
+ * their time to linger is over.
+ */
+static void grafts_end_lingering(struct lb_grafts *g)
+{
+	for (uint32_t i = 0; !g->lent && i < lb_graft_table_pairs(g->table); i++) {
+		const struct lb_graft *entry = lb_graft_table_pair(g->table, i);
+
+		if (entry->stage != LB_GRAFT_FREE && entry->counted == LB_GRAFT_LINGERS)
+			lb_graft_conntrack_end(g, i);
+	}
+}
+
+void lb_grafts_free(struct lb_grafts **grafts)
+{
+	if (!*grafts)
+		return;
+	grafts_end_lingering(*grafts);
+	for (uint32_t i = 0; i < lb_graft_table_pairs((*grafts)->table); i++)
+		lb_failed_tries_free(&(*grafts)->owners[i].failed_tries);
+	lb_graft_sysctls_close(&(*grafts)->sysctls);
+	lb_cleanup_close(&(*grafts)->grow_fd);
+	free((*grafts)->told_s);
+	free((void *)(*grafts)->places);
+	free((*grafts)->owners);
+	pthread_mutex_destroy(&(*grafts)->places_lock);
+	pthread_mutex_destroy(&(*grafts)->lock);
+	free((*grafts)->free);
+	free(*grafts);
+	*grafts = NULL;
+}
+
+uint32_t lb_grafts_count_unused(struct lb_grafts *g)
+{
+	uint32_t count;
+
+	pthread_mutex_lock(&g->lock);
+	count = g->free_count;
+	pthread_mutex_unlock(&g->lock);
+	return count;
+}
+
+/* Whether the table can grow, and about a quarter of its pairs have a flow. */
+static bool grafts_are_crowded(const struct lb_grafts *g)
+{
+	uint32_t made = lb_graft_table_pairs_made(g->table), used = 0;
+
+	for (uint32_t i = 0; i < SAMPLES && made < lb_graft_table_pairs(g->table); i++)
+		used += __atomic_load_n(&lb_graft_table_pair(g->table, made / SAMPLES * i)->stage,
+					__ATOMIC_RELAXED) != LB_GRAFT_FREE;
+	return used >= SAMPLES / 4;
+}
+
+void lb_grafts_provide(struct lb_grafts *g)
+{
+	if (grafts_are_crowded(g))
+		(void)eventfd_write(g->grow_fd, 1);
+}
+
+void lb_grafts_grow(struct lb_grafts *g)
+{
+	eventfd_t asked;
+	uint32_t made;
+
+	if (eventfd_read(g->grow_fd, &asked) || lb_grafts_are_lent(g) || !grafts_are_crowded(g) ||
+	    lb_graft_table_grow(g->table))
+		return;
+	made = lb_graft_table_pairs_made(g->table);
+	pthread_mutex_lock(&g->lock);
+	for (uint32_t i = made; i-- > g->known;)
+		g->free[g->free_count++] = i;
+	g->known = made;
+	pthread_mutex_unlock(&g->lock);
+}
+
+/* Takes a free pair back from the path `nat`. The caller holds the lock. */
+static void grafts_refill(struct lb_grafts *g)
+{
+	uint32_t pair;
+
+	if (lb_graft_table_take_back(g->table, &pair))
+		return;
+	memset(lb_graft_table_pair(g->table, pair), 0, sizeof(struct lb_graft));
+	g->free[g->free_count++] = pair;
+}
+
+int lb_grafts_get(struct lb_grafts *g, uint32_t *ret)
+{
+	int err = -ENOSPC;
+
+	pthread_mutex_lock(&g->lock);
+	if (g->free_count % LOOK_EVERY == 0)
+		lb_grafts_provide(g);
+	if (!g->lent && !g->free_count)
+		grafts_refill(g);
+	if (g->lent) {
+		err = -EBUSY;
+	} else if (g->free_count) {
+		*ret = g->free[--g->free_count];
+		err = 0;
+	}
+	pthread_mutex_unlock(&g->lock);
+	return err;
+}
+
+void lb_grafts_put(struct lb_grafts *g, uint32_t pair)
+{
+	struct lb_graft *entry = lb_graft_table_pair(g->table, pair);
+
+	/*
+	 * All of this happens under the lock, so that a recount of the free pairs finds this one
+	 * once.
+	 */
+	pthread_mutex_lock(&g->lock);
+	/* The stage is written first: a packet that has just found the key sees a free pair. */
+	__atomic_store_n(&entry->stage, LB_GRAFT_FREE, __ATOMIC_SEQ_CST);
+	memset(entry, 0, sizeof(*entry));
+	/* While the pairs are lent, the daemon that has them finds this one by itself. */
+	if (!g->lent)
+		g->free[g->free_count++] = pair;
+	pthread_mutex_unlock(&g->lock);
+}
+
+void lb_grafts_add_free(struct lb_grafts *g, uint32_t pair)
+{
+	pthread_mutex_lock(&g->lock);
+	g->free[g->free_count++] = pair;
+	pthread_mutex_unlock(&g->lock);
+}
+
+void lb_grafts_lend_places(struct lb_grafts *g, uint32_t pair, struct lb_graft_places *places)
+{
+	pthread_mutex_lock(&g->places_lock);
+	g->places[pair] = places;
+	pthread_mutex_unlock(&g->places_lock);
+}
+
+void lb_grafts_leave_places(struct lb_grafts *g, uint32_t pair)
+{
+	pthread_mutex_lock(&g->places_lock);
+	if (g->places[pair])
+		g->places[pair]->leave(g->places[pair]);
+	g->places[pair] = NULL;
+	pthread_mutex_unlock(&g->places_lock);
+}
+
+void lb_graft_tuple(const struct lb_graft *g, unsigned int leg, struct lb_graft_tuple *ret)
+{
+	/* Packets that leave towards this leg have arrived on the other one. */
+	const struct lb_graft_leg *out = &g->leg[leg ^ 1];
+
+	*ret = (struct lb_graft_tuple){
+		.ipv6 = out->fixed & LB_GRAFT_IPV6, .sport = out->dport, .dport = out->sport};
+	memcpy(ret->saddr, out->daddr, sizeof(ret->saddr));
+	memcpy(ret->daddr, out->saddr, sizeof(ret->daddr));
+}
+
+void lb_graft_fill_addr(bool ipv6, const __be32 *addr, __be16 port, struct lb_addr *ret)
+{
+	memset(ret, 0, sizeof(*ret));
+	if (ipv6) {
+		ret->in6.sin6_family = AF_INET6;
+		ret->in6.sin6_port = port;
+		memcpy(&ret->in6.sin6_addr, addr, 16);
+	} else {
+		ret->in4.sin_family = AF_INET;
+		ret->in4.sin_port = port;
+		ret->in4.sin_addr.s_addr = addr[0];
+	}
+}
+
+void lb_graft_peer(const struct lb_graft *g, unsigned int leg, struct lb_addr *ret)
+{
+	const struct lb_graft_leg *out = &g->leg[leg ^ 1];
+
+	lb_graft_fill_addr(out->fixed & LB_GRAFT_IPV6, out->daddr, out->dport, ret);
+}
+
+void lb_graft_client(const struct lb_graft *g, struct lb_addr *ret)
+{
+	if (g->leg[LB_LEG_CLIENT].named_version)
+		lb_graft_fill_addr(g->leg[LB_LEG_CLIENT].named_version == 6, g->client,
+				   g->leg[LB_LEG_CLIENT].named_port, ret);
+	else
+		lb_graft_peer(g, LB_LEG_CLIENT, ret);
+}
+
+void lb_graft_set_client(struct lb_graft *g, const struct lb_addr *client)
+{
+	memset(g->client, 0, sizeof(g->client));
+	if (client->sa.sa_family == AF_INET6) {
+		memcpy(g->client, &client->in6.sin6_addr, sizeof(g->client));
+		g->leg[LB_LEG_CLIENT].named_port = client->in6.sin6_port;
+		g->leg[LB_LEG_CLIENT].named_version = 6;
+	} else {
+		g->client[0] = client->in4.sin_addr.s_addr;
+		g->leg[LB_LEG_CLIENT].named_port = client->in4.sin_port;
+		g->leg[LB_LEG_CLIENT].named_version = 4;
+	}
+}
+
+void lb_graft_own(const struct lb_graft *g, unsigned int leg, struct lb_addr *ret)
+{
+	const struct lb_graft_leg *out = &g->leg[leg ^ 1];
+
+	lb_graft_fill_addr(out->fixed & LB_GRAFT_IPV6, out->saddr, out->sport, ret);
+}
+
+void lb_graft_reset_peers(const struct lb_graft *g)
+{
+	for (unsigned int i = 0; i < 2; i++) {
+		struct lb_graft_tuple tuple;
+		struct lb_addr own, peer;
+
+		lb_graft_tuple(g, i, &tuple);
+		lb_conntrack_expect(&tuple);
+		lb_graft_own(g, i, &own);
+		lb_graft_peer(g, i, &peer);
+		/*
+		 * Best effort: a peer that missed the RST gets another one when it sends its next
+		 * packet, once the keys are removed.
+		 */
+		(void)lb_graft_socket_reset(&own, &peer, g->leg[i].ack_max, g->leg[i].seq_end);
+		lb_conntrack_forget(&tuple);
+	}
+}
+
+/*
+ * The TSval of packets that leave towards leg <leg> now. False: the connections have no timestamps.
+ */
+static bool grafts_read_tsval(const struct lb_graft *g, unsigned int leg, uint32_t *ret)
+{
+	const struct lb_graft_leg *out = &g->leg[leg ^ 1];
+
+	*ret = out->ts_clock + (uint32_t)lb_clock_ms();
+	return out->fixed & LB_GRAFT_TIMESTAMPS;
+}
+
+static int grafts_send_old_data(const struct lb_graft *g, unsigned int leg,
+				int (*send)(const struct lb_addr *from, const struct lb_addr *to,
+					    uint32_t seq, uint32_t ack, const uint32_t *tsval))
+{
+	struct lb_addr own, peer;
+	uint32_t tsval;
+	bool has_tsval = grafts_read_tsval(g, leg, &tsval);
+
+	lb_graft_own(g, leg, &own);
+	lb_graft_peer(g, leg, &peer);
+	return send(&own, &peer, g->leg[leg].ack_max, g->leg[leg].seq_end,
+		    has_tsval ? &tsval : NULL);
+}
+
+int lb_graft_nudge_peer(const struct lb_graft *g, unsigned int leg)
+{
+	return grafts_send_old_data(g, leg, lb_graft_socket_nudge);
+}
+
+int lb_graft_echo_peer(const struct lb_graft *g, unsigned int leg)
+{
+	return grafts_send_old_data(g, leg, lb_graft_socket_echo);
+}
+
+bool lb_graft_has_ended(const struct lb_graft *g)
+{
+	uint32_t a = __atomic_load_n(&g->leg[0].flags, __ATOMIC_ACQUIRE);
+	uint32_t b = __atomic_load_n(&g->leg[1].flags, __ATOMIC_ACQUIRE);
+
+	return (a & b & LB_GRAFT_FIN_ACKED) || ((a | b) & LB_GRAFT_RST);
+}
+
+bool lb_graft_is_over(const struct lb_graft *g)
+{
+	uint32_t both = __atomic_load_n(&g->leg[0].flags, __ATOMIC_ACQUIRE) &
+			__atomic_load_n(&g->leg[1].flags, __ATOMIC_ACQUIRE);
+
+	return both & LB_GRAFT_FIN || lb_graft_has_ended(g);
+}
+
+bool lb_graft_is_half_closed(const struct lb_graft *g)
+{
+	return __atomic_load_n(&g->leg[LB_LEG_BACKEND].flags, __ATOMIC_ACQUIRE) &
+		       LB_GRAFT_FIN_ACKED &&
+	       !(__atomic_load_n(&g->leg[LB_LEG_CLIENT].flags, __ATOMIC_ACQUIRE) & LB_GRAFT_FIN) &&
+	       !lb_graft_has_ended(g);
+}
+
+uint64_t lb_graft_last_data_ns(const struct lb_graft *g)
+{
+	uint64_t a = __atomic_load_n(&g->leg[0].data_ns, __ATOMIC_RELAXED);
+	uint64_t b = __atomic_load_n(&g->leg[1].data_ns, __ATOMIC_RELAXED);
+
+	return a > b ? a : b;
+}
+
+bool lb_graft_first_byte(const struct lb_graft *g, uint64_t *us)
+{
+	uint64_t first = __atomic_load_n(&g->leg[LB_LEG_BACKEND].first_ns, __ATOMIC_RELAXED);
+	uint64_t connected = g->accept_ns + g->leg[LB_LEG_BACKEND].connected_us * 1000ull;
+
+	if (!first)
+		return false;
+	*us = first > connected ? (first - connected) / 1000 : 0;
+	return true;
+}
+
+void lb_graft_unhook(struct lb_grafts *grafts, uint32_t pair)
+{
+	const struct lb_graft *g = lb_graft_table_pair(grafts->table, pair);
+
+	for (unsigned int i = 0; i < 2; i++) {
+		struct lb_graft_tuple tuple;
+
+		lb_graft_tuple(g, i, &tuple);
+		lb_graft_table_remove(grafts->table, &tuple, pair * 2 + i);
+	}
+}
+
+uint16_t lb_graft_port(const struct lb_graft *g)
+{
+	return ntohs(g->leg[LB_LEG_CLIENT].sport);
+}
+
+void lb_grafts_release(struct lb_grafts *grafts, uint32_t pair, struct lb_ports *ports)
+{
+	const struct lb_graft *g = lb_graft_table_pair(grafts->table, pair);
+	uint16_t port = lb_graft_port(g);
+
+	lb_graft_unhook(grafts, pair);
+	/* Conntrack entries are held only for flows that have left their session. */
+	if (g->counted != LB_GRAFT_SESSION)
+		lb_graft_conntrack_end(grafts, pair);
+	lb_grafts_put(grafts, pair);
+	/* The port is freed last, so that its next user finds neither key nor pair. */
+	if (ports)
+		lb_ports_leave(ports, port);
+}

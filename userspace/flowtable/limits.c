@@ -1,0 +1,150 @@
+/* SPDX-License-Identifier: MIT */
+/* See graft_count.h. This file must never count a graft twice in any of these places. */
+#include "flowtable/limits.h"
+
+#include "base/cleanup.h"
+#include "flowtable/away.h"
+#include "flowtable/record.h"
+#include "limits/client_connection_limit.h"
+
+static struct lb_client_connection_limit *count_client_limit(const struct lb_graft_owner *owner)
+{
+	return owner->rule ? __atomic_load_n(&lb_rule_whole(owner->rule)->client_connection_limit,
+					     __ATOMIC_ACQUIRE)
+			   : NULL;
+}
+
+static void count_client_of(const struct lb_flow_env *env, uint32_t pair, struct lb_addr *ret)
+{
+	lb_graft_client(lb_graft_table_pair(env->carrier.grafts->table, pair), ret);
+}
+
+/* The flag is set only after a flow of the program is counted here, and has been claimed. */
+static bool count_began_as_nat(const struct lb_flow_env *env, uint32_t pair)
+{
+	const struct lb_graft *g = lb_graft_table_pair(env->carrier.grafts->table, pair);
+
+	return g->counted == LB_GRAFT_BY_PROGRAM || lb_graft_carrier(g) == &lb_nat;
+}
+
+void lb_graft_count_leave_limits(struct lb_flow_env *env, uint32_t pair)
+{
+	struct lb_graft_owner *owner = lb_grafts_owner(env->carrier.grafts, pair);
+	struct lb_addr client;
+
+	if (owner->vacated)
+		return;
+	owner->vacated = true;
+	/* A graft that has a backend also has a rule. */
+	if (owner->backend)
+		lb_select_release(owner->rule->select, lb_pool_hold(owner->backend));
+	if (!owner->counts_client)
+		return;
+	owner->counts_client = false;
+	count_client_of(env, pair, &client);
+	lb_client_connection_limit_release(count_client_limit(owner), &client);
+}
+
+static void count_client_in(struct lb_flow_env *env, uint32_t pair)
+{
+	struct lb_graft_owner *owner = lb_grafts_owner(env->carrier.grafts, pair);
+	struct lb_client_connection_limit *limit = count_client_limit(owner);
+	struct lb_addr client;
+
+	count_client_of(env, pair, &client);
+	owner->counts_client = limit && lb_client_connection_limit_adopt(limit, &client);
+}
+
+void lb_graft_count_enter_limits(struct lb_flow_env *env, uint32_t pair)
+{
+	struct lb_graft_owner *owner = lb_grafts_owner(env->carrier.grafts, pair);
+	struct lb_backend *hold = owner->backend;
+
+	owner->vacated = false;
+	if (hold)
+		lb_select_adopt(owner->rule->select, hold);
+	lb_pool_put(&hold);
+	count_client_in(env, pair);
+}
+
+void lb_graft_count_clients(struct lb_flow_env *env, const struct lb_rule *rule)
+{
+	const struct lb_grafts *grafts = env->carrier.grafts;
+
+	for (uint32_t i = 0; grafts && i < lb_graft_table_pairs(grafts->table); i++) {
+		const struct lb_graft *g = lb_graft_table_pair(grafts->table, i);
+		const struct lb_graft_owner *owner = &grafts->owners[i];
+
+		/* Until the entry is KEPT, its owner belongs to another worker. */
+		if (__atomic_load_n(&g->counted, __ATOMIC_ACQUIRE) == LB_GRAFT_KEPT &&
+		    owner->rule && lb_rule_whole(owner->rule) == rule && !owner->vacated &&
+		    !owner->counts_client)
+			count_client_in(env, i);
+	}
+}
+
+void lb_graft_count_in(struct lb_flow_env *env, uint32_t pair, const struct lb_rule *rule,
+		       struct lb_backend *backend)
+{
+	struct lb_graft_owner *owner = lb_grafts_owner(env->carrier.grafts, pair);
+
+	owner->rule = rule;
+	owner->backend = backend ? lb_pool_hold(backend) : NULL;
+	owner->counted = true;
+	owner->asked = 0;
+	if (rule)
+		lb_rule_count_route(rule, env->counters, 1);
+	lb_graft_count_enter_limits(env, pair);
+	__atomic_fetch_add(&env->limits->grafts, 1, __ATOMIC_RELAXED);
+	if (count_began_as_nat(env, pair))
+		__atomic_fetch_add(&env->limits->grafts_of_nat, 1, __ATOMIC_RELAXED);
+}
+
+void lb_graft_count_adopt(struct lb_flow_env *env, uint32_t pair, const struct lb_rule *rule)
+{
+	struct lb_graft *g = lb_graft_table_pair(env->carrier.grafts->table, pair);
+	struct lb_backend *backend = NULL;
+	char name[LB_ADDR_STR_MAX];
+	struct lb_addr peer;
+
+	if (g->counted == LB_GRAFT_BY_PROGRAM)
+		__atomic_fetch_or(&g->leg[LB_LEG_CLIENT].flags, LB_GRAFT_BEGAN_AS_NAT,
+				  __ATOMIC_RELAXED);
+	lb_graft_peer(g, LB_LEG_BACKEND, &peer);
+	if (rule)
+		backend =
+			lb_pool_adopt(rule->pool, rule->config, lb_addr_format(&peer, name), &peer);
+	lb_graft_count_in(env, pair, rule, backend);
+	lb_pool_put(&backend);
+}
+
+void lb_graft_count_away(struct lb_flow_env *env, uint32_t pair)
+{
+	struct lb_graft_owner *owner = lb_grafts_owner(env->carrier.grafts, pair);
+	struct lb_addr client;
+
+	if (!owner->vacated) {
+		count_client_of(env, pair, &client);
+		lb_flows_away_add(env->limits->away, pair, owner->rule, LB_TAKE_PTR(owner->backend),
+				  owner->counts_client ? &client : NULL);
+		owner->vacated = true;
+		owner->counts_client = false;
+	}
+	lb_graft_count_out(env, pair);
+}
+
+void lb_graft_count_out(struct lb_flow_env *env, uint32_t pair)
+{
+	struct lb_graft_owner *owner = lb_grafts_owner(env->carrier.grafts, pair);
+	const struct lb_rule *rule = owner->rule;
+
+	lb_graft_count_leave_limits(env, pair);
+	lb_pool_put(&owner->backend);
+	if (rule)
+		lb_rule_count_route(rule, env->counters, -1);
+	owner->rule = NULL;
+	owner->counted = false;
+	if (count_began_as_nat(env, pair))
+		__atomic_fetch_sub(&env->limits->grafts_of_nat, 1, __ATOMIC_RELAXED);
+	__atomic_fetch_sub(&env->limits->grafts, 1, __ATOMIC_RELAXED);
+}
