@@ -14,8 +14,8 @@
 #include "base/log.h"
 #include "flowtable/table.h"
 #include "forward/sockmap/sockmap.h"
+#include "nat/flows.h"
 #include "session/collect.h"
-#include "session/nat_flows.h"
 #include "session/stalled.h"
 
 struct lb_worker {

@@ -1,6 +1,6 @@
 /* SPDX-License-Identifier: MIT */
 /* The daemon's side of the path `nat` with the real programs: who has a flow, and who logs it. */
-#include "session/nat_flows.h"
+#include "nat/flows.h"
 
 #include "backend/ports.h"
 #include "flowtable/table.h"

@@ -17,7 +17,7 @@
 #include "base/log.h"
 #include "base/log_queue.h"
 #include "kernel/nat/nat.h"
-#include "service/nat_limits.h"
+#include "nat/limits.h"
 #include "service/rule_path.h"
 #include "service/service.h"
 

@@ -36,7 +36,7 @@
 #include "flowtable/route.h"
 #include "host/watch.h"
 #include "limits/acl.h"
-#include "session/nat_flows.h"
+#include "nat/flows.h"
 
 #define SWEEP_MS    1000u
 #define SWEEP_PARTS 8u

@@ -8,7 +8,7 @@
 
 #include <pthread.h>
 
-#include "service/nat_limits.h"
+#include "nat/limits.h"
 #include "service/place.h"
 #include "service/service.h"
 

@@ -14,10 +14,10 @@
 #include "base/log.h"
 #include "flowtable/entries.h"
 #include "forward/sockmap/slots.h"
+#include "nat/flows.h"
 #include "service/admission.h"
 #include "service/backends.h"
 #include "service/internal.h"
-#include "session/nat_flows.h"
 #include "worker.h"
 
 /*

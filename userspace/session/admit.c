@@ -10,8 +10,8 @@
 #include "kernel/admission/admit.h"
 #include "limits/acl.h"
 #include "limits/client_connection_limit.h"
-#include "limits/nat_rate.h"
 #include "limits/rate_limit.h"
+#include "nat/rates.h"
 #include "session/session_graft.h"
 
 /*

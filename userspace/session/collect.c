@@ -10,7 +10,7 @@
 
 #include "base/cleanup.h"
 #include "flowtable/table.h"
-#include "session/nat_flows.h"
+#include "nat/flows.h"
 #include "session/session.h"
 
 #define PATIENCE_S 1

@@ -28,9 +28,9 @@
 #include "forward/tls_relay.h"
 #include "kernel/nat/nat.h"
 #include "limits/client_key.h"
+#include "nat/leases.h"
+#include "nat/record.h"
 #include "session/connect_socket.h"
-#include "session/nat_account.h"
-#include "session/nat_lease.h"
 
 /* The pause after which backends that have failed a client are tried again. */
 #define PAUSE_MS 1000u

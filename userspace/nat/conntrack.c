@@ -1,6 +1,6 @@
 /* SPDX-License-Identifier: MIT */
 /* See nat_conntrack.h. This file must never leave another connection without its entry. */
-#include "session/nat_conntrack.h"
+#include "nat/conntrack.h"
 
 #include <string.h>
 #include <sys/param.h>

@@ -10,8 +10,8 @@
  *
  * Only in the thread of the worker that keeps the flow table.
  */
-#ifndef LB_SESSION_NAT_CONNTRACK_H
-#define LB_SESSION_NAT_CONNTRACK_H
+#ifndef LB_NAT_CONNTRACK_H
+#define LB_NAT_CONNTRACK_H
 
 #include "host/conntrack.h"
 #include "kernel/nat/nat.h"

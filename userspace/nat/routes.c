@@ -1,6 +1,6 @@
 /* SPDX-License-Identifier: MIT */
 /* See nat_ways.h. Only what has changed is written, so the path stays open meanwhile. */
-#include "service/nat_ways.h"
+#include "nat/routes.h"
 
 #include <errno.h>
 #include <fcntl.h>

@@ -3,7 +3,7 @@
  * See nat_timeouts.h. The program changes a flow while this file reads it. That does no harm: the
  * program checks the time again, and a SYN too many is only a retransmission.
  */
-#include "session/nat_timeouts.h"
+#include "nat/timeouts.h"
 
 #include <sys/param.h>
 

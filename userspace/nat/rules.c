@@ -8,7 +8,7 @@
  * A rule's configuration may change while another thread is here, so struct nat_rule has copies of
  * what that thread needs.
  */
-#include "service/nat_rules.h"
+#include "nat/rules.h"
 
 #include <errno.h>
 #include <pthread.h>
@@ -27,10 +27,10 @@
 #include "kernel/nat/nat.h"
 #include "kernel/nat/routes.h"
 #include "limits/acl.h"
-#include "limits/nat_rate.h"
+#include "nat/flows.h"
+#include "nat/limits.h"
+#include "nat/rates.h"
 #include "service/internal.h"
-#include "service/nat_limits.h"
-#include "session/nat_flows.h"
 #include "worker.h"
 
 /* Backends whose routes are looked up again in one round, when no change of routes is known. */

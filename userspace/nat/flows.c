@@ -10,7 +10,7 @@
  *
  * An EARLIER entry is that of an earlier daemon, and may have flows.
  */
-#include "session/nat_flows.h"
+#include "nat/flows.h"
 
 #include <errno.h>
 #include <pthread.h>
@@ -24,9 +24,9 @@
 #include "flowtable/check/keepalive.h"
 #include "flowtable/limits.h"
 #include "flowtable/table.h"
-#include "session/nat_account.h"
-#include "session/nat_conntrack.h"
-#include "session/nat_timeouts.h"
+#include "nat/conntrack.h"
+#include "nat/record.h"
+#include "nat/timeouts.h"
 
 /* Time between two looks at the ring, while flows end and while none does. */
 #define BUSY_MS 20u

@@ -1,6 +1,6 @@
 /* SPDX-License-Identifier: MIT */
 /* See nat_limits.h. */
-#include "service/nat_limits.h"
+#include "nat/limits.h"
 
 #include <lb/nat_rule.h>
 

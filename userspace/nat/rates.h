@@ -5,8 +5,8 @@
  * them too (lb/nat_rate.h). A bucket that moves keeps at least as many tokens missing. The
  * rule's own table keeps the buckets for which the kernel has no room.
  */
-#ifndef LB_LIMITS_NAT_RATE_H
-#define LB_LIMITS_NAT_RATE_H
+#ifndef LB_NAT_RATES_H
+#define LB_NAT_RATES_H
 
 #include <stdint.h>
 

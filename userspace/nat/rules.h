@@ -3,8 +3,8 @@
  * The rules on the path `nat` (lb/nat.h): which rules the kernel may serve by itself, and with
  * which backends. A rule must never be on the path when something of it needs the daemon.
  */
-#ifndef LB_SERVICE_NAT_RULES_H
-#define LB_SERVICE_NAT_RULES_H
+#ifndef LB_NAT_RULES_H
+#define LB_NAT_RULES_H
 
 #include "config/config.h"
 #include "host/addresses.h"

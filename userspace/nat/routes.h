@@ -1,7 +1,7 @@
 /* SPDX-License-Identifier: MIT */
 /* Keeps the tables of lb/nat_way.h in step with this host's routes, sysctls and IPsec policies. */
-#ifndef LB_SERVICE_NAT_WAYS_H
-#define LB_SERVICE_NAT_WAYS_H
+#ifndef LB_NAT_ROUTES_H
+#define LB_NAT_ROUTES_H
 
 #include <stdbool.h>
 

@@ -3,8 +3,8 @@
  * Counts flows that began in the kernel (lb/nat.h), and writes the log line of those that also
  * ended there. For the flow table's thread only.
  */
-#ifndef LB_SESSION_NAT_ACCOUNT_H
-#define LB_SESSION_NAT_ACCOUNT_H
+#ifndef LB_NAT_RECORD_H
+#define LB_NAT_RECORD_H
 
 #include <lb/nat.h>
 

@@ -3,8 +3,8 @@
  * Limits of the path `nat` that a host can reach. `lbctl status` names those that are reached, and
  * the log tells when one is. docs/limits.md lists them. Any thread may call these functions.
  */
-#ifndef LB_SERVICE_NAT_LIMITS_H
-#define LB_SERVICE_NAT_LIMITS_H
+#ifndef LB_NAT_LIMITS_H
+#define LB_NAT_LIMITS_H
 
 #include <stdbool.h>
 

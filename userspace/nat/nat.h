@@ -7,8 +7,8 @@
  *
  * Only the main thread calls these functions. NULL is fine for all but the first.
  */
-#ifndef LB_SERVICE_NAT_H
-#define LB_SERVICE_NAT_H
+#ifndef LB_NAT_NAT_H
+#define LB_NAT_NAT_H
 
 struct lb_nat_service;
 struct lb_rule;

@@ -3,8 +3,8 @@
  * Connect timeouts of less than a second on the path `nat`: see TIMEOUTS in lb/nat.h. This file
  * watches flows that no backend has answered yet, and makes the program look at them in time.
  */
-#ifndef LB_SESSION_NAT_TIMEOUTS_H
-#define LB_SESSION_NAT_TIMEOUTS_H
+#ifndef LB_NAT_TIMEOUTS_H
+#define LB_NAT_TIMEOUTS_H
 
 #include <stdint.h>
 

@@ -3,7 +3,7 @@
  * Flows that began in the kernel, with the tables of both paths in memory. The tests write what the
  * BPF programs would write.
  */
-#include "session/nat_flows.h"
+#include "nat/flows.h"
 
 #include <setjmp.h>
 #include <stdarg.h>
@@ -12,7 +12,7 @@
 #include <cmocka.h>
 
 #include "base/clock.h"
-#include "session/nat_conntrack.h"
+#include "nat/conntrack.h"
 #include "unit/flowtable/table.h"
 
 static struct lb_nat_flows *flows;

@@ -3,7 +3,7 @@
  * See nat_account.h. Up to 20,000 flows end in a second, and worker 0 has flows of its own: nothing
  * here may allocate memory or call the kernel. The exception is a backend that has failed.
  */
-#include "session/nat_account.h"
+#include "nat/record.h"
 
 #include <errno.h>
 #include <string.h>

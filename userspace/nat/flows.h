@@ -5,8 +5,8 @@
  * every graft. This part also gives the program pairs of the table, and tells passive health about
  * backends that refuse connections.
  */
-#ifndef LB_SESSION_NAT_FLOWS_H
-#define LB_SESSION_NAT_FLOWS_H
+#ifndef LB_NAT_FLOWS_H
+#define LB_NAT_FLOWS_H
 
 #include <stdbool.h>
 #include <stdint.h>

@@ -1,6 +1,6 @@
 /* SPDX-License-Identifier: MIT */
 /* See nat_rate.h. */
-#include "limits/nat_rate.h"
+#include "nat/rates.h"
 
 #include <stdlib.h>
 #include <string.h>

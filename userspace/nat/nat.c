@@ -3,7 +3,7 @@
  * See nat.h. The main thread opens and closes the path. The thread of this file keeps the tables in
  * step with addresses and routes while it is open, and ends all leases when the host changes.
  */
-#include "service/nat.h"
+#include "nat/nat.h"
 
 #include <errno.h>
 #include <inttypes.h>
@@ -23,9 +23,9 @@
 #include "host/watch.h"
 #include "kernel/nat/nat.h"
 #include "loop/loop.h"
+#include "nat/routes.h"
+#include "nat/rules.h"
 #include "service/internal.h"
-#include "service/nat_rules.h"
-#include "service/nat_ways.h"
 
 /* Time between two looks for lost packets and shortages. */
 #define LOOK_MS 5000u

@@ -1,7 +1,7 @@
 /* SPDX-License-Identifier: MIT */
 /* Grants backends their leases on the path `nat`: see LEASES in lb/nat_lease.h. Any thread. */
-#ifndef LB_SESSION_NAT_LEASE_H
-#define LB_SESSION_NAT_LEASE_H
+#ifndef LB_NAT_LEASES_H
+#define LB_NAT_LEASES_H
 
 #include <stdint.h>
 

@@ -8,7 +8,7 @@
  * A backend whose connections are in another conntrack zone than 0 gets no lease either: claims of
  * ports would protect nothing there.
  */
-#include "session/nat_lease.h"
+#include "nat/leases.h"
 
 #include <string.h>
 #include <sys/socket.h>
