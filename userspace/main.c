@@ -319,7 +319,7 @@ static int main_unload_all(const char *instance)
 	ports = lb_port_range_release(instance);
 	if (ports)
 		printf("returned %u ports (net.ipv4.ip_local_reserved_ports)\n", ports);
-	r = lb_kernel_unload(instance, main_print_pin, note, sizeof(note));
+	r = lb_sockmap_tables_unload(instance, main_print_pin, note, sizeof(note));
 	if (r) {
 		fprintf(stderr, "layer4-lb: %s\n", note);
 		return r;

@@ -16,7 +16,7 @@
 #define LEG0         0u
 #define LEG1         1u
 
-static struct lb_kernel *kernel;
+static struct lb_sockmap_tables *kernel;
 
 struct events {
 	unsigned int count;
@@ -144,13 +144,13 @@ static inline void assert_nothing_to_read(int fd)
 /* Group setup and teardown. */
 static inline int flow_setup(void **state)
 {
-	struct lb_kernel_opts opts = {
+	struct lb_sockmap_tables_opts opts = {
 		.instance = "test", .pairs = 4, .workers = FLOW_WORKERS, .buckets = 4};
-	struct lb_kernel_report report;
+	struct lb_sockmap_tables_report report;
 
 	if (sandbox_enter(state) || sandbox_missing[0])
 		return 0;
-	if (lb_kernel_open(&kernel, &opts, &report)) {
+	if (lb_sockmap_tables_open(&kernel, &opts, &report)) {
 		print_error("%s: %s\n", lb_why_word(report.why), report.detail);
 		return -1;
 	}
@@ -159,7 +159,7 @@ static inline int flow_setup(void **state)
 
 static inline int flow_teardown(void **state)
 {
-	lb_kernel_close(kernel);
+	lb_sockmap_tables_close(kernel);
 	return 0;
 }
 

@@ -36,13 +36,13 @@ static void on_ring(struct lb_watch *w, uint32_t events)
 
 static void open_sockmap(struct sockmap *s, struct daemon *d, const char *instance)
 {
-	const struct lb_kernel_opts opts = {
+	const struct lb_sockmap_tables_opts opts = {
 		.instance = instance, .pairs = PAIRS, .workers = 1, .buckets = 1};
 	struct lb_carrier_env *env = &d->env.carrier;
-	struct lb_kernel_report report;
+	struct lb_sockmap_tables_report report;
 
 	*s = (struct sockmap){.of = d, .ring.fd = -1};
-	assert_int_equal(lb_kernel_open(&env->kernel, &opts, &report), 0);
+	assert_int_equal(lb_sockmap_tables_open(&env->kernel, &opts, &report), 0);
 	assert_int_equal(lb_sockmap_slots_new(&env->slots, PAIRS), 0);
 	assert_int_equal(
 		lb_watch_add(env->loop, &s->ring, lb_ring_fd(env->kernel, 0), EPOLLIN, on_ring), 0);
@@ -57,7 +57,7 @@ static void close_sockmap(struct sockmap *s)
 	assert_int_equal(lb_sockmap_slots_used(env->slots), 0);
 	lb_watch_remove(env->loop, &s->ring);
 	lb_sockmap_slots_free(&env->slots);
-	lb_kernel_close(env->kernel);
+	lb_sockmap_tables_close(env->kernel);
 }
 
 static int setup_sockmap(void **state)

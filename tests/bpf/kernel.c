@@ -21,13 +21,14 @@
 /* Longest time until kernel threads and RCU have freed closed BPF objects. */
 #define LINGER_MS 5000
 
-static const struct lb_kernel_opts opts = {.instance = INSTANCE, .pairs = 16, .workers = WORKERS};
+static const struct lb_sockmap_tables_opts opts = {
+	.instance = INSTANCE, .pairs = 16, .workers = WORKERS};
 
-static struct lb_kernel *open_or_fail(struct lb_kernel_report *report)
+static struct lb_sockmap_tables *open_or_fail(struct lb_sockmap_tables_report *report)
 {
-	struct lb_kernel *k = NULL;
+	struct lb_sockmap_tables *k = NULL;
 
-	if (lb_kernel_open(&k, &opts, report))
+	if (lb_sockmap_tables_open(&k, &opts, report))
 		fail_msg("%s: %s", lb_why_word(report->why), report->detail);
 	return k;
 }
@@ -41,8 +42,8 @@ static bool pinned(void)
 
 static void a_sound_kernel_is_in_service_with_pins(void **state)
 {
-	struct lb_kernel_report report;
-	struct lb_kernel *k;
+	struct lb_sockmap_tables_report report;
+	struct lb_sockmap_tables *k;
 
 	sandbox_required();
 	k = open_or_fail(&report);
@@ -51,33 +52,33 @@ static void a_sound_kernel_is_in_service_with_pins(void **state)
 	assert_string_equal(report.pin_note, "");
 	assert_true(report.selftest_ran);
 	assert_true(report.selftest_ms > 0);
-	assert_int_equal(lb_kernel_pairs(k), opts.pairs);
+	assert_int_equal(lb_sockmap_tables_pairs(k), opts.pairs);
 	assert_true(pinned());
-	lb_kernel_close(k);
+	lb_sockmap_tables_close(k);
 	assert_false(pinned());
 }
 
 static void more_pairs_than_the_contract_allows_are_clamped(void **state)
 {
-	struct lb_kernel_opts huge = opts;
-	struct lb_kernel_report report;
-	struct lb_kernel *k = NULL;
+	struct lb_sockmap_tables_opts huge = opts;
+	struct lb_sockmap_tables_report report;
+	struct lb_sockmap_tables *k = NULL;
 	uint32_t last;
 
 	sandbox_required();
 	huge.pairs = LB_SOCKMAP_PAIRS_MAX + 1;
-	assert_int_equal(lb_kernel_open(&k, &huge, &report), 0);
-	assert_int_equal(lb_kernel_pairs(k), LB_SOCKMAP_PAIRS_MAX);
+	assert_int_equal(lb_sockmap_tables_open(&k, &huge, &report), 0);
+	assert_int_equal(lb_sockmap_tables_pairs(k), LB_SOCKMAP_PAIRS_MAX);
 	last = LB_SOCKMAP_PAIRS_MAX * 2 - 1;
 	assert_int_equal(lb_table_make_gate(k, last), 0);
 	lb_table_gate(k, last)->user_done = 1;
 	assert_int_equal(lb_table_gate(k, last)->user_done, 1);
-	lb_kernel_close(k);
+	lb_sockmap_tables_close(k);
 }
 
 static void bad_options_are_refused(void **state)
 {
-	static const struct lb_kernel_opts bad[] = {
+	static const struct lb_sockmap_tables_opts bad[] = {
 		{.instance = INSTANCE, .pairs = 0, .workers = 1},
 		{.instance = INSTANCE, .pairs = 1, .workers = 0},
 		{.instance = INSTANCE, .pairs = 1, .workers = LB_WORKERS_MAX + 1},
@@ -85,10 +86,10 @@ static void bad_options_are_refused(void **state)
 	};
 
 	for (size_t i = 0; i < LB_ARRAY_SIZE(bad); i++) {
-		struct lb_kernel *k = (struct lb_kernel *)&bad;
-		struct lb_kernel_report report;
+		struct lb_sockmap_tables *k = (struct lb_sockmap_tables *)&bad;
+		struct lb_sockmap_tables_report report;
 
-		assert_int_equal(lb_kernel_open(&k, &bad[i], &report), -EINVAL);
+		assert_int_equal(lb_sockmap_tables_open(&k, &bad[i], &report), -EINVAL);
 		assert_ptr_equal(k, &bad);
 		assert_int_not_equal(report.why, LB_WHY_NONE);
 		assert_string_not_equal(report.detail, "");
@@ -126,8 +127,8 @@ static void after_close_every_object_is_gone(void **state)
 {
 	struct lb_load_object objects[LB_LOAD_OBJECTS_MAX];
 	__u32 ids[LB_LOAD_OBJECTS_MAX + WORKERS];
-	struct lb_kernel_report report;
-	struct lb_kernel *k;
+	struct lb_sockmap_tables_report report;
+	struct lb_sockmap_tables *k;
 	int fds, mappings;
 	size_t n;
 
@@ -142,7 +143,7 @@ static void after_close_every_object_is_gone(void **state)
 		ids[i] = id_of(objects[i].fd, i == n - 1);
 	for (uint32_t w = 0; w < WORKERS; w++)
 		ids[n + w] = id_of(lb_ring_fd(k, w), false);
-	lb_kernel_close(k);
+	lb_sockmap_tables_close(k);
 	assert_int_equal(sandbox_count_fds(), fds);
 	assert_int_equal(sandbox_count_mappings(), mappings);
 	for (size_t i = 0; i < n + WORKERS; i++)
@@ -176,19 +177,19 @@ static void wherever_descriptors_run_out_nothing_is_left(void **state)
 	mappings = sandbox_count_mappings();
 	do {
 		LB_AUTO_CLOSE int lowest = dup(0);
-		struct lb_kernel_report report;
-		struct lb_kernel *k = NULL;
+		struct lb_sockmap_tables_report report;
+		struct lb_sockmap_tables *k = NULL;
 		int r;
 
 		assert_true(lowest >= 0);
 		limit_fds((rlim_t)lowest + 1 + spare);
-		r = lb_kernel_open(&k, &opts, &report);
+		r = lb_sockmap_tables_open(&k, &opts, &report);
 		limit_fds(before.rlim_cur);
 		whys[report.why] = true;
 		assert_int_equal(!r, report.why == LB_WHY_NONE);
 		if (r)
 			assert_string_not_equal(report.detail, "");
-		lb_kernel_close(k);
+		lb_sockmap_tables_close(k);
 		close(LB_TAKE_FD(lowest));
 		assert_int_equal(sandbox_count_fds(), fds);
 		assert_int_equal(sandbox_count_mappings(), mappings);
@@ -206,34 +207,34 @@ static void wherever_descriptors_run_out_nothing_is_left(void **state)
 
 static bool die_in_service(void)
 {
-	struct lb_kernel_report report;
-	struct lb_kernel *k = NULL;
+	struct lb_sockmap_tables_report report;
+	struct lb_sockmap_tables *k = NULL;
 
-	return !lb_kernel_open(&k, &opts, &report);
+	return !lb_sockmap_tables_open(&k, &opts, &report);
 }
 
 static void pins_of_a_killed_daemon_are_replaced(void **state)
 {
-	struct lb_kernel_report report;
+	struct lb_sockmap_tables_report report;
 
 	sandbox_required();
 	assert_true(sandbox_in_child(die_in_service));
 	assert_true(pinned());
-	lb_kernel_close(open_or_fail(&report));
+	lb_sockmap_tables_close(open_or_fail(&report));
 	assert_false(pinned());
 }
 
 static void a_planted_symlink_is_refused(void **state)
 {
 	int fds, mappings;
-	struct lb_kernel_report report;
-	struct lb_kernel *k = NULL;
+	struct lb_sockmap_tables_report report;
+	struct lb_sockmap_tables *k = NULL;
 
 	sandbox_required();
 	fds = sandbox_count_fds();
 	mappings = sandbox_count_mappings();
 	assert_int_equal(symlink("/tmp", PINS), 0);
-	assert_int_equal(lb_kernel_open(&k, &opts, &report), -EPERM);
+	assert_int_equal(lb_sockmap_tables_open(&k, &opts, &report), -EPERM);
 	assert_int_equal(report.why, LB_WHY_PINS);
 	assert_non_null(strstr(report.detail, "layer4-lb-" INSTANCE));
 	assert_null(k);
@@ -244,8 +245,8 @@ static void a_planted_symlink_is_refused(void **state)
 
 static bool in_service_without_pins(void)
 {
-	struct lb_kernel_report report;
-	struct lb_kernel *k = NULL;
+	struct lb_sockmap_tables_report report;
+	struct lb_sockmap_tables *k = NULL;
 	bool good;
 
 	if (unshare(CLONE_NEWNS))
@@ -253,10 +254,10 @@ static bool in_service_without_pins(void)
 	/* Removes the test's mount, and the machine's mount below it if there is one. */
 	while (!umount2(LB_PIN_ROOT, MNT_DETACH))
 		;
-	if (lb_kernel_drop_privileges() || lb_kernel_open(&k, &opts, &report))
+	if (lb_kernel_drop_privileges() || lb_sockmap_tables_open(&k, &opts, &report))
 		return false;
 	good = !report.pins[0] && strstr(report.pin_note, "mounting one failed");
-	lb_kernel_close(k);
+	lb_sockmap_tables_close(k);
 	return good;
 }
 
@@ -270,11 +271,12 @@ static void without_a_bpf_file_system_it_is_in_service_without_pins(void **state
 
 static bool refused_without_rights(void)
 {
-	struct lb_kernel_report report;
-	struct lb_kernel *k = NULL;
+	struct lb_sockmap_tables_report report;
+	struct lb_sockmap_tables *k = NULL;
 
 	capng_clear(CAPNG_SELECT_BOTH);
-	return !capng_apply(CAPNG_SELECT_CAPS) && lb_kernel_open(&k, &opts, &report) == -EPERM &&
+	return !capng_apply(CAPNG_SELECT_CAPS) &&
+	       lb_sockmap_tables_open(&k, &opts, &report) == -EPERM &&
 	       report.why == LB_WHY_NO_CAP && !report.selftest_ran &&
 	       !strcmp(report.detail, "missing CAP_BPF, CAP_NET_ADMIN, CAP_PERFMON");
 }
@@ -335,19 +337,19 @@ static void dropping_adds_none_that_was_not_there(void **state)
 
 static bool works_after_drop(void)
 {
-	struct lb_kernel_report report;
-	struct lb_kernel *k = NULL;
+	struct lb_sockmap_tables_report report;
+	struct lb_sockmap_tables *k = NULL;
 	int client, leg;
 	bool good;
 
-	if (lb_kernel_open(&k, &opts, &report) || lb_kernel_drop_privileges())
+	if (lb_sockmap_tables_open(&k, &opts, &report) || lb_kernel_drop_privileges())
 		return false;
 	sandbox_connect(65536, &client, &leg);
 	good = !lb_table_insert(k, 0, leg, sandbox_cookie(leg));
 	close(leg);
 	lb_table_forget(k, sandbox_cookie(client));
 	close(client);
-	lb_kernel_close(k);
+	lb_sockmap_tables_close(k);
 	return good && !pinned();
 }
 

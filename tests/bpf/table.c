@@ -61,7 +61,7 @@ static void what_does_not_fit_is_refused_as_full(void **state)
 	struct flow f;
 
 	sandbox_required();
-	beyond = lb_kernel_pairs(kernel) * 2;
+	beyond = lb_sockmap_tables_pairs(kernel) * 2;
 	f = flow_open();
 	assert_int_equal(lb_table_insert(kernel, beyond, f.leg0, sandbox_cookie(f.leg0)), -ENOSPC);
 	assert_cookie_is_unknown(sandbox_cookie(f.leg0));

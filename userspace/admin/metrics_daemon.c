@@ -255,7 +255,7 @@ static void metrics_usage(FILE *out)
 
 static void metrics_process(const struct lb_service *s, FILE *out)
 {
-	const struct lb_kernel_report *report = lb_service_kernel(s);
+	const struct lb_sockmap_tables_report *report = lb_service_kernel(s);
 	uint64_t max, used = lb_service_sockmap_flows(s, &max);
 
 	lb_metric_head(out, LB_METRIC_SOCKMAP_IN_SERVICE);

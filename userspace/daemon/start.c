@@ -141,8 +141,8 @@ static uint32_t start_count_buckets(const struct lb_service *s)
  */
 static void start_open_kernel(struct lb_service *s)
 {
-	struct lb_kernel_report *report = &s->kernel_report;
-	const struct lb_kernel_opts opts = {
+	struct lb_sockmap_tables_report *report = &s->kernel_report;
+	const struct lb_sockmap_tables_opts opts = {
 		.instance = s->name,
 		.pairs = s->limits.fds.max < LB_SOCKMAP_PAIRS_MAX ? (uint32_t)s->limits.fds.max
 								  : LB_SOCKMAP_PAIRS_MAX,
@@ -153,12 +153,13 @@ static void start_open_kernel(struct lb_service *s)
 	report->why = LB_WHY_CONFIGURED;
 	if (!start_wants_kernel(s->config)) {
 		/* An earlier daemon that died may have left programs and pins. */
-		(void)lb_kernel_unload(s->name, NULL, report->pin_note, sizeof(report->pin_note));
+		(void)lb_sockmap_tables_unload(s->name, NULL, report->pin_note,
+					       sizeof(report->pin_note));
 		return;
 	}
-	if (!lb_kernel_open(&s->kernel, &opts, report))
+	if (!lb_sockmap_tables_open(&s->kernel, &opts, report))
 		lb_info("sockmap is in service: %u flows, self-test passed in %.0f ms, pins: %s",
-			lb_kernel_pairs(s->kernel), report->selftest_ms,
+			lb_sockmap_tables_pairs(s->kernel), report->selftest_ms,
 			*report->pins ? report->pins : report->pin_note);
 }
 
@@ -272,7 +273,7 @@ static void start_open_nat(struct start *start, uint16_t port_min)
 static void start_log_missing(const struct lb_service *s)
 {
 	const struct lb_graft_table_report *graft = &s->graft_report;
-	const struct lb_kernel_report *sockmap = &s->kernel_report;
+	const struct lb_sockmap_tables_report *sockmap = &s->kernel_report;
 	bool no_sockmap = start_wants_kernel(s->config) && !s->kernel;
 	bool no_graft = start_wants_graft(s->config) && !s->graft_table;
 	bool both = no_sockmap && no_graft;
@@ -333,7 +334,7 @@ static int start_build_workers(struct start *start)
 	s->workers = calloc(s->workers_count, sizeof(struct lb_worker *));
 	s->envs = calloc(s->workers_count, sizeof(struct lb_flow_env *));
 	if (!s->workers || !s->envs ||
-	    (s->kernel && lb_sockmap_slots_new(&s->slots, lb_kernel_pairs(s->kernel))))
+	    (s->kernel && lb_sockmap_slots_new(&s->slots, lb_sockmap_tables_pairs(s->kernel))))
 		return -ENOMEM;
 	for (uint32_t i = 0; i < s->workers_count; i++) {
 		const struct lb_worker_opts opts = {

@@ -115,7 +115,7 @@ void lb_stop_free(struct lb_service **ps)
 	lb_graft_table_close(s->graft_table, keep);
 	lb_same_host_close(s->same_host);
 	lb_sockmap_slots_free(&s->slots);
-	lb_kernel_close(s->kernel);
+	lb_sockmap_tables_close(s->kernel);
 	lb_backends_free(&s->backends);
 	for (size_t i = 0; i < s->rules_count; i++)
 		lb_rule_free(s, &s->rules[i]);

@@ -1,6 +1,6 @@
 /* SPDX-License-Identifier: MIT */
 /*
- * report: `layer4-lb --selftest`. Prints what each step of lb_kernel_open() finds, one line each,
+ * report: `layer4-lb --selftest`. Prints what each step of lb_sockmap_tables_open() finds, one line each,
  * and goes on where the daemon would stop, so that one run shows everything that is missing. It
  * must never touch pins: a daemon may be running.
  */

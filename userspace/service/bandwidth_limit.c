@@ -42,7 +42,7 @@ uint32_t lb_bandwidth_limit_count(const struct lb_rule *rules, size_t rules_coun
 }
 
 int lb_bandwidth_limit_open(struct lb_buckets **ret, struct lb_rule *rules, size_t rules_count,
-			    struct lb_kernel *kernel, uint32_t count)
+			    struct lb_sockmap_tables *kernel, uint32_t count)
 {
 	int err;
 

@@ -22,7 +22,7 @@ uint32_t lb_bandwidth_limit_count(const struct lb_rule *rules, size_t rules_coun
  * what was made.
  */
 int lb_bandwidth_limit_open(struct lb_buckets **ret, struct lb_rule *rules, size_t rules_count,
-			    struct lb_kernel *kernel, uint32_t count);
+			    struct lb_sockmap_tables *kernel, uint32_t count);
 /*
  * Makes the limits of a rule that gets its first ones by a reload. If no rule had any at the start,
  * *buckets is NULL, and becomes a table on the heap: the kernel's cannot grow. Then flows with

@@ -205,7 +205,7 @@ uint32_t lb_service_workers(const struct lb_service *s)
 	return s->workers_count;
 }
 
-const struct lb_kernel_report *lb_service_kernel(const struct lb_service *s)
+const struct lb_sockmap_tables_report *lb_service_kernel(const struct lb_service *s)
 {
 	return &s->kernel_report;
 }

@@ -110,7 +110,7 @@ uint64_t lb_service_graft_flows(const struct lb_service *s);
 uint64_t lb_service_nat_flows(const struct lb_service *s);
 /* Returns the number of flows on sockmap. *max: how many there may be. */
 uint64_t lb_service_sockmap_flows(const struct lb_service *s, uint64_t *max);
-const struct lb_kernel_report *lb_service_kernel(const struct lb_service *s);
+const struct lb_sockmap_tables_report *lb_service_kernel(const struct lb_service *s);
 const struct lb_graft_table_report *lb_service_graft(const struct lb_service *s);
 /* Returns NULL when graft is not in service. */
 struct lb_graft_table *lb_service_graft_table(const struct lb_service *s);

@@ -56,7 +56,7 @@ void lb_release_begin(struct lb_service *s)
 		lb_nat_rules_explain(s, LB_WHY_CHANGING);
 	lb_release_grafts(s);
 	lb_same_host_leave(s->same_host);
-	lb_kernel_leave_pins(s->kernel);
+	lb_sockmap_tables_leave_pins(s->kernel);
 	s->released = true;
 }
 
@@ -75,7 +75,7 @@ void lb_release_undo(struct lb_service *s)
 	if (!s->released)
 		return;
 	s->released = false;
-	lb_kernel_take_pins(s->kernel, s->name);
+	lb_sockmap_tables_take_pins(s->kernel, s->name);
 	err = lb_same_host_take(s->same_host, s->name);
 	if (err)
 		lb_warn("same_host_bypass is not in service any more: %s", strerror(-err));

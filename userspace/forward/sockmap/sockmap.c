@@ -144,7 +144,7 @@ static int sockmap_prepare_leg(struct lb_pair *p, unsigned int i)
 
 static int sockmap_start(struct lb_pair *p)
 {
-	struct lb_kernel *k = p->env->kernel;
+	struct lb_sockmap_tables *k = p->env->kernel;
 	int err = lb_sockmap_slots_take(p->env->slots, p->env->worker, p, &p->sockmap.index);
 
 	if (!err && lb_table_make_gate(k, p->sockmap.index)) {

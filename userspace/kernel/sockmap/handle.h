@@ -1,5 +1,5 @@
 /* SPDX-License-Identifier: MIT */
-/* struct lb_kernel, for kernel.c and the tests only. */
+/* struct lb_sockmap_tables, for kernel.c and the tests only. */
 #ifndef LB_KERNEL_SOCKMAP_HANDLE_H
 #define LB_KERNEL_SOCKMAP_HANDLE_H
 
@@ -13,7 +13,7 @@
 
 struct lb_ring;
 
-struct lb_kernel {
+struct lb_sockmap_tables {
 	struct lb_load load;
 	struct lb_ring *rings; /* one per worker */
 	struct lb_pin pin;

@@ -53,7 +53,7 @@ static int kernel_on_record(void *ctx, void *data, size_t size)
 	return 0;
 }
 
-static int kernel_open_ring(struct lb_kernel *k, uint32_t worker)
+static int kernel_open_ring(struct lb_sockmap_tables *k, uint32_t worker)
 {
 	struct lb_ring *ring = &k->rings[worker];
 	int fd;
@@ -68,7 +68,7 @@ static int kernel_open_ring(struct lb_kernel *k, uint32_t worker)
 	return lb_load_set_ring(&k->load, worker, fd);
 }
 
-static void kernel_close_rings(struct lb_kernel *k)
+static void kernel_close_rings(struct lb_sockmap_tables *k)
 {
 	if (!k->rings)
 		return;
@@ -80,7 +80,7 @@ static void kernel_close_rings(struct lb_kernel *k)
 	k->rings = NULL;
 }
 
-static int kernel_open_rings(struct lb_kernel *k)
+static int kernel_open_rings(struct lb_sockmap_tables *k)
 {
 	int r = 0;
 
@@ -96,12 +96,12 @@ static int kernel_open_rings(struct lb_kernel *k)
 	return r;
 }
 
-int lb_ring_fd(struct lb_kernel *k, uint32_t worker)
+int lb_ring_fd(struct lb_sockmap_tables *k, uint32_t worker)
 {
 	return k->rings[worker].map_fd;
 }
 
-bool lb_ring_consume(struct lb_kernel *k, uint32_t worker,
+bool lb_ring_consume(struct lb_sockmap_tables *k, uint32_t worker,
 		     void (*fn)(void *arg, const struct lb_event *e), void *arg)
 {
 	struct lb_ring *ring = &k->rings[worker];
@@ -128,12 +128,12 @@ bool lb_ring_consume(struct lb_kernel *k, uint32_t worker,
  * ever replace another one in the sockmap.
  */
 
-uint32_t lb_kernel_pairs(const struct lb_kernel *k)
+uint32_t lb_sockmap_tables_pairs(const struct lb_sockmap_tables *k)
 {
 	return k->load.pairs;
 }
 
-int lb_table_make_gate(struct lb_kernel *k, uint32_t index)
+int lb_table_make_gate(struct lb_sockmap_tables *k, uint32_t index)
 {
 	int r = 0;
 
@@ -149,17 +149,17 @@ int lb_table_make_gate(struct lb_kernel *k, uint32_t index)
 	return r ? -ENOSPC : 0;
 }
 
-struct lb_gate *lb_table_gate(struct lb_kernel *k, uint32_t index)
+struct lb_gate *lb_table_gate(struct lb_sockmap_tables *k, uint32_t index)
 {
 	return (struct lb_gate *)k->load.gates.memory + index;
 }
 
-struct lb_bucket *lb_table_buckets(struct lb_kernel *k)
+struct lb_bucket *lb_table_buckets(struct lb_sockmap_tables *k)
 {
 	return k->load.buckets;
 }
 
-int lb_table_insert(struct lb_kernel *k, uint32_t index, int fd, uint64_t cookie)
+int lb_table_insert(struct lb_sockmap_tables *k, uint32_t index, int fd, uint64_t cookie)
 {
 	uint64_t value = (uint64_t)fd;
 	int r;
@@ -176,19 +176,19 @@ int lb_table_insert(struct lb_kernel *k, uint32_t index, int fd, uint64_t cookie
 	return r;
 }
 
-void lb_table_remove(struct lb_kernel *k, uint32_t index)
+void lb_table_remove(struct lb_sockmap_tables *k, uint32_t index)
 {
 	bpf_map_delete_elem(k->load.socks_fd, &index);
 }
 
-void lb_table_forget(struct lb_kernel *k, uint64_t cookie)
+void lb_table_forget(struct lb_sockmap_tables *k, uint64_t cookie)
 {
 	bpf_map_delete_elem(k->load.cookies_fd, &cookie);
 }
 
 /* --- start and stop --------------------------------------------------------------------------- */
 
-static int kernel_refuse(struct lb_kernel_report *report, enum lb_why why, int err)
+static int kernel_refuse(struct lb_sockmap_tables_report *report, enum lb_why why, int err)
 {
 	report->why = why;
 	if (!report->detail[0])
@@ -196,7 +196,7 @@ static int kernel_refuse(struct lb_kernel_report *report, enum lb_why why, int e
 	return err;
 }
 
-static int kernel_step_probe(struct lb_kernel_report *report)
+static int kernel_step_probe(struct lb_sockmap_tables_report *report)
 {
 	struct lb_probe probe;
 	enum lb_why why;
@@ -208,8 +208,9 @@ static int kernel_step_probe(struct lb_kernel_report *report)
 	return kernel_refuse(report, why, why == LB_WHY_NO_CAP ? -EPERM : -EOPNOTSUPP);
 }
 
-static int kernel_step_load(struct lb_kernel *k, uint32_t pairs, const struct lb_kernel_opts *opts,
-			    struct lb_kernel_report *report)
+static int kernel_step_load(struct lb_sockmap_tables *k, uint32_t pairs,
+			    const struct lb_sockmap_tables_opts *opts,
+			    struct lb_sockmap_tables_report *report)
 {
 	uint32_t buckets = opts->buckets < LB_BUCKETS_MAX ? opts->buckets : LB_BUCKETS_MAX;
 	int r;
@@ -222,7 +223,7 @@ static int kernel_step_load(struct lb_kernel *k, uint32_t pairs, const struct lb
 	return r ? kernel_refuse(report, LB_WHY_LOAD, r) : 0;
 }
 
-static int kernel_step_selftest(struct lb_kernel_report *report)
+static int kernel_step_selftest(struct lb_sockmap_tables_report *report)
 {
 	struct lb_selftest test;
 	int r;
@@ -236,7 +237,8 @@ static int kernel_step_selftest(struct lb_kernel_report *report)
 	return kernel_refuse(report, LB_WHY_SELFTEST, r);
 }
 
-static int kernel_step_pin(struct lb_kernel *k, const char *name, struct lb_kernel_report *report)
+static int kernel_step_pin(struct lb_sockmap_tables *k, const char *name,
+			   struct lb_sockmap_tables_report *report)
 {
 	struct lb_load_object objects[LB_LOAD_OBJECTS_MAX];
 	size_t count = lb_load_objects(&k->load, objects);
@@ -254,15 +256,16 @@ static int kernel_step_pin(struct lb_kernel *k, const char *name, struct lb_kern
 	return 0;
 }
 
-int lb_kernel_open(struct lb_kernel **ret, const struct lb_kernel_opts *opts,
-		   struct lb_kernel_report *report)
+int lb_sockmap_tables_open(struct lb_sockmap_tables **ret,
+			   const struct lb_sockmap_tables_opts *opts,
+			   struct lb_sockmap_tables_report *report)
 {
 	uint32_t pairs = opts->pairs < LB_SOCKMAP_PAIRS_MAX ? opts->pairs : LB_SOCKMAP_PAIRS_MAX;
-	struct lb_kernel *k;
+	struct lb_sockmap_tables *k;
 	char name[LB_PIN_NAME_MAX];
 	int r;
 
-	*report = (struct lb_kernel_report){};
+	*report = (struct lb_sockmap_tables_report){};
 	if (!pairs || !opts->workers || opts->workers > LB_WORKERS_MAX)
 		return kernel_refuse(report, LB_WHY_LOAD, -EINVAL);
 	r = lb_pin_name(opts->instance, name);
@@ -285,14 +288,14 @@ int lb_kernel_open(struct lb_kernel **ret, const struct lb_kernel_opts *opts,
 	if (!r)
 		r = kernel_step_pin(k, name, report);
 	if (r) {
-		lb_kernel_close(k);
+		lb_sockmap_tables_close(k);
 		return r;
 	}
 	*ret = k;
 	return 0;
 }
 
-void lb_kernel_close(struct lb_kernel *k)
+void lb_sockmap_tables_close(struct lb_sockmap_tables *k)
 {
 	if (!k)
 		return;
@@ -306,15 +309,15 @@ void lb_kernel_close(struct lb_kernel *k)
 	free(k);
 }
 
-void lb_kernel_leave_pins(struct lb_kernel *k)
+void lb_sockmap_tables_leave_pins(struct lb_sockmap_tables *k)
 {
 	if (k)
 		lb_pin_leave(&k->pin);
 }
 
-void lb_kernel_take_pins(struct lb_kernel *k, const char *instance)
+void lb_sockmap_tables_take_pins(struct lb_sockmap_tables *k, const char *instance)
 {
-	struct lb_kernel_report report = {};
+	struct lb_sockmap_tables_report report = {};
 	char name[LB_PIN_NAME_MAX];
 
 	/*
@@ -325,8 +328,8 @@ void lb_kernel_take_pins(struct lb_kernel *k, const char *instance)
 		(void)kernel_step_pin(k, name, &report);
 }
 
-int lb_kernel_unload(const char *instance, void (*told)(const char *dir, const char *pin),
-		     char *note, size_t size)
+int lb_sockmap_tables_unload(const char *instance, void (*told)(const char *dir, const char *pin),
+			     char *note, size_t size)
 {
 	struct lb_load_object objects[LB_LOAD_OBJECTS_MAX];
 	struct lb_load names = {};

@@ -4,8 +4,8 @@
  * userspace/kernel/ is the only folder whose files include libbpf or a BPF skeleton; neither shows
  * in this header.
  *
- * Life cycle: the main thread calls lb_kernel_open() once, before privileges are dropped (probe ->
- * minimum kernel version -> load -> self-test -> pin), and lb_kernel_close() once, after every
+ * Life cycle: the main thread calls lb_sockmap_tables_open() once, before privileges are dropped (probe ->
+ * minimum kernel version -> load -> self-test -> pin), and lb_sockmap_tables_close() once, after every
  * worker has ended. Any worker may call the functions of the hot path below, each worker for its
  * own indexes.
  */
@@ -20,7 +20,7 @@
 #include <lb/event.h>
 #include <lb/flow.h>
 
-struct lb_kernel;
+struct lb_sockmap_tables;
 
 enum lb_why {
 #define LB_WHY(symbol, word, help, advice) LB_WHY_##symbol,
@@ -31,14 +31,14 @@ enum lb_why {
 const char *lb_why_word(enum lb_why why);
 const char *lb_why_help(enum lb_why why);
 
-struct lb_kernel_opts {
+struct lb_sockmap_tables_opts {
 	const char *instance; /* NULL: the default instance; else letters, digits, '-' and '_' */
 	uint32_t pairs;       /* flows the tables must hold; clamped to LB_SOCKMAP_PAIRS_MAX */
 	uint32_t workers;     /* event rings to make, one for each worker; 1..LB_WORKERS_MAX */
 	uint32_t buckets;     /* token buckets for bandwidth limits; clamped to LB_BUCKETS_MAX */
 };
 
-struct lb_kernel_report {
+struct lb_sockmap_tables_report {
 	enum lb_why why;    /* LB_WHY_NONE: sockmap is in service */
 	char detail[256];   /* one sentence, for example the missing capability */
 	char pins[128];     /* directory of the pins, "" when there are none */
@@ -57,30 +57,31 @@ struct lb_kernel_report {
  * group or others. Pins of an earlier run of the same instance are replaced, so the caller makes
  * sure that no other daemon of this instance runs.
  */
-int lb_kernel_open(struct lb_kernel **ret, const struct lb_kernel_opts *opts,
-		   struct lb_kernel_report *report);
+int lb_sockmap_tables_open(struct lb_sockmap_tables **ret,
+			   const struct lb_sockmap_tables_opts *opts,
+			   struct lb_sockmap_tables_report *report);
 /* Removes the pins and unloads the programs and tables. NULL is fine. */
-void lb_kernel_close(struct lb_kernel *k);
+void lb_sockmap_tables_close(struct lb_sockmap_tables *k);
 
 /*
- * lb_kernel_leave_pins() leaves the pins to another daemon of this instance, which has taken over
+ * lb_sockmap_tables_leave_pins() leaves the pins to another daemon of this instance, which has taken over
  * and pins its own objects under the same names. Our programs and tables stay loaded for the flows
- * in them. lb_kernel_take_pins() is the way back: it replaces the pins of the other daemon with
+ * in them. lb_sockmap_tables_take_pins() is the way back: it replaces the pins of the other daemon with
  * ours. NULL is fine for both.
  */
-void lb_kernel_leave_pins(struct lb_kernel *k);
-void lb_kernel_take_pins(struct lb_kernel *k, const char *instance);
+void lb_sockmap_tables_leave_pins(struct lb_sockmap_tables *k);
+void lb_sockmap_tables_take_pins(struct lb_sockmap_tables *k, const char *instance);
 
 /*
  * Removes the sockmap pins that a dead daemon has left, and with them its programs and tables. No
  * daemon of <instance> may run. Calls <told> (may be NULL) for each removed pin. 0, also when there
  * are no pins, or -errno with a <note>.
  */
-int lb_kernel_unload(const char *instance, void (*told)(const char *dir, const char *pin),
-		     char *note, size_t size);
+int lb_sockmap_tables_unload(const char *instance, void (*told)(const char *dir, const char *pin),
+			     char *note, size_t size);
 
 /* Maximum number of pairs in the tables. */
-uint32_t lb_kernel_pairs(const struct lb_kernel *k);
+uint32_t lb_sockmap_tables_pairs(const struct lb_sockmap_tables *k);
 
 /* --- table: the sockmap, the cookie index and the gates --------------------------------------- */
 
@@ -88,9 +89,9 @@ uint32_t lb_kernel_pairs(const struct lb_kernel *k);
  * Lets the table of gates grow until it has the pair of leg <index>. Call it before the pair's
  * first use. 0 or -ENOSPC.
  */
-int lb_table_make_gate(struct lb_kernel *k, uint32_t index);
-/* The gate whose source is leg <index>; shared memory, valid until lb_kernel_close(). */
-struct lb_gate *lb_table_gate(struct lb_kernel *k, uint32_t index);
+int lb_table_make_gate(struct lb_sockmap_tables *k, uint32_t index);
+/* The gate whose source is leg <index>; shared memory, valid until lb_sockmap_tables_close(). */
+struct lb_gate *lb_table_gate(struct lb_sockmap_tables *k, uint32_t index);
 
 /*
  * Enters the socket of leg <index> into the cookie index and then into the sockmap. From then on
@@ -104,34 +105,34 @@ struct lb_gate *lb_table_gate(struct lb_kernel *k, uint32_t index);
  * To undo this, close(2) the socket, which empties the slot before it returns, and then call
  * lb_table_forget().
  */
-int lb_table_insert(struct lb_kernel *k, uint32_t index, int fd, uint64_t cookie);
+int lb_table_insert(struct lb_sockmap_tables *k, uint32_t index, int fd, uint64_t cookie);
 /*
  * Removes the open socket of leg <index> from the sockmap. Bytes that are queued for the socket
  * there are lost, and the connection can hang. So callers first make sure that none are queued
  * (forward/sockmap/leave.c).
  */
-void lb_table_remove(struct lb_kernel *k, uint32_t index);
+void lb_table_remove(struct lb_sockmap_tables *k, uint32_t index);
 /*
  * Removes the socket's entry from the cookie index, after the socket was closed or
  * lb_table_remove() was called.
  */
-void lb_table_forget(struct lb_kernel *k, uint64_t cookie);
+void lb_table_forget(struct lb_sockmap_tables *k, uint64_t cookie);
 
 /*
- * The token buckets of bandwidth limits, lb_kernel_opts.buckets of them, all zero at first. The
- * memory is shared with the kernel and valid until lb_kernel_close().
+ * The token buckets of bandwidth limits, lb_sockmap_tables_opts.buckets of them, all zero at first. The
+ * memory is shared with the kernel and valid until lb_sockmap_tables_close().
  */
-struct lb_bucket *lb_table_buckets(struct lb_kernel *k);
+struct lb_bucket *lb_table_buckets(struct lb_sockmap_tables *k);
 
 /* --- ring: one per worker --------------------------------------------------------------------- */
 
 /* Pollable descriptor, owned by <k>: readable (EPOLLIN) while the worker's ring holds records. */
-int lb_ring_fd(struct lb_kernel *k, uint32_t worker);
+int lb_ring_fd(struct lb_sockmap_tables *k, uint32_t worker);
 /*
  * Hands every pending record to <fn>. Returns true when records were lost since the last call: the
  * caller must then inspect all its gates. Only the worker's own thread may call this.
  */
-bool lb_ring_consume(struct lb_kernel *k, uint32_t worker,
+bool lb_ring_consume(struct lb_sockmap_tables *k, uint32_t worker,
 		     void (*fn)(void *arg, const struct lb_event *e), void *arg);
 
 /* --- reports ---------------------------------------------------------------------------------- */
