@@ -20,16 +20,6 @@ static void complain(const char *what)
 	abort();
 }
 
-/* The parser needs only the names of the carriers. */
-static const struct lb_carrier carriers[] = {
-	{.name = "relay", .id = LB_CARRIER_RELAY},
-	{.name = "sockmap", .id = LB_CARRIER_SOCKMAP},
-	{.name = "graft", .id = LB_CARRIER_GRAFT},
-	{.name = "nat", .id = LB_CARRIER_NAT},
-};
-const struct lb_carrier *const lb_carriers[LB_CARRIER_MAX_] = {&carriers[0], &carriers[1],
-							       &carriers[2], &carriers[3]};
-
 static int is_inside(const struct lb_admin_request *r, const char *text)
 {
 	return !text || (text >= r->text && text <= r->text + LB_ADMIN_LINE_MAX && *text &&

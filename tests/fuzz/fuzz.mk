@@ -36,7 +36,7 @@ $(O)/fuzz/handover: $(FUZZ_OBJ_handover)
 
 FUZZ_DICT_admin_request := $(O)/fuzz/admin_request.dict
 FUZZ_OBJ_admin_request := $(patsubst %,$(O)/fuzz/userspace/%.o,admin/request config/prefix \
-	config/units base/addr base/json base/log base/log_queue base/stream)
+	config/units base/addr base/json base/log base/log_queue base/stream base/words)
 $(O)/fuzz/admin_request: $(FUZZ_OBJ_admin_request)
 
 FUZZ_OBJ_cluster_wire := $(patsubst %.c,$(O)/fuzz/%.o,$(wildcard userspace/cluster/member*.c) \

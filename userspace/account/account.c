@@ -83,7 +83,7 @@ void lb_account_fold(struct lb_session *s)
 		uint64_t now = s->closed ? s->pair.dir[d].bytes : carrier->bytes(&s->pair, d);
 
 		lb_count(&c->bytes[d], now - s->folded[d]);
-		lb_count(&c->carrier_bytes[lb_carrier_of(&s->pair)->id], now - s->folded[d]);
+		lb_count(&c->carrier_bytes[lb_carrier_of(&s->pair)], now - s->folded[d]);
 		if (s->backend && now != s->folded[d])
 			__atomic_fetch_add(&s->backend->counts.bytes[d], now - s->folded[d],
 					   __ATOMIC_RELAXED);
@@ -167,7 +167,7 @@ static void account_fill(struct lb_flow_record *r, const struct lb_session *s,
 		.rule = s->route->config->name,
 		.client = &s->client,
 		.backend = s->backend ? s->backend->config->addr : NULL,
-		.carrier = s->carrying ? lb_carrier_of(p)->name : NULL,
+		.carrier = s->carrying ? lb_carrier_word(lb_carrier_of(p)) : NULL,
 		.why = lb_session_why(s),
 		.reason = reason,
 		.error = p->error,
@@ -223,9 +223,9 @@ void lb_account_end(struct lb_session *s, enum lb_reason reason)
 	lb_account_fold(s);
 	lb_account_count_end(c, reason, account_duration_ms(s));
 	lb_account_count_ends(&s->env->ends,
-			      s->carrying ? lb_carrier_of(&s->pair)->id : LB_CARRIER_MAX_, reason);
+			      s->carrying ? lb_carrier_of(&s->pair) : LB_CARRIER_MAX_, reason);
 	if (s->carrying) {
-		lb_count(&c->flows[lb_carrier_of(&s->pair)->id], 1);
+		lb_count(&c->flows[lb_carrier_of(&s->pair)], 1);
 		lb_count(&c->whys[s->pair.why], 1);
 	}
 	if (!s->env->log_line || reason == LB_REASON_PORT_CHECK)

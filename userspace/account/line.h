@@ -11,7 +11,7 @@
 #include <stdint.h>
 
 #include "base/log.h"
-#include "forward/carrier.h"
+#include "base/words.h"
 
 struct lb_addr;
 struct lb_failed_tries;

@@ -126,7 +126,7 @@ static json_t *answer_rule_of_status(const struct lb_service *s, const struct lb
 			 "unserved", (json_int_t)failed, "queued", (json_int_t)pools.queued,
 			 "bytes_up", (json_int_t)c->bytes[0], "bytes_down", (json_int_t)c->bytes[1],
 			 "backends", (int)pools.all, "backends_eligible", (int)pools.eligible,
-			 "carrier", path.carrier->name, "why", lb_why_word(path.why));
+			 "carrier", lb_carrier_word(path.carrier), "why", lb_why_word(path.why));
 }
 
 void lb_admin_answer_status(struct lb_admin_job *job)

@@ -84,7 +84,7 @@ bool lb_admin_is_wanted(const struct lb_admin_request *r, const struct lb_flow_s
 		return false;
 	if (r->backend && (!f->backend || strcmp(r->backend, f->backend) != 0))
 		return false;
-	if (r->by_carrier && (!f->carrier || f->carrier->id != r->carrier))
+	if (r->by_carrier && f->carrier != r->carrier)
 		return false;
 	return !r->by_client || collect_is_from(r, &f->client);
 }

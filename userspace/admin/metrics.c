@@ -101,7 +101,7 @@ static const char *metrics_direction(unsigned int i)
 
 static const char *metrics_carrier(unsigned int i)
 {
-	return lb_carriers[i]->name;
+	return lb_carrier_word(i);
 }
 
 static const char *metrics_why(unsigned int i)
@@ -144,7 +144,7 @@ static void metrics_paths(const struct view *v)
 		/* A removed rule takes no new connections. */
 		if (!lb_service_is_gone(v->service, p->rule->index))
 			lb_metric_sample(v->out, LB_METRIC_RULE_PATH, 1, metrics_name(p),
-					 path.carrier->name, lb_why_word(path.why),
+					 lb_carrier_word(path.carrier), lb_why_word(path.why),
 					 lb_rule_path_is_chosen(path) ? "yes" : "no");
 	}
 }

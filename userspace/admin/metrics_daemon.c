@@ -42,9 +42,10 @@ static void metrics_kernel_flows(const struct lb_service *s, FILE *out)
 	uint64_t max;
 
 	lb_metric_head(out, m);
-	lb_metric_sample(out, m, lb_service_sockmap_flows(s, &max), lb_sockmap.name);
-	lb_metric_sample(out, m, lb_service_graft_flows(s), lb_graft.name);
-	lb_metric_sample(out, m, lb_service_nat_flows(s), lb_nat.name);
+	lb_metric_sample(out, m, lb_service_sockmap_flows(s, &max),
+			 lb_carrier_word(LB_CARRIER_SOCKMAP));
+	lb_metric_sample(out, m, lb_service_graft_flows(s), lb_carrier_word(LB_CARRIER_GRAFT));
+	lb_metric_sample(out, m, lb_service_nat_flows(s), lb_carrier_word(LB_CARRIER_NAT));
 }
 
 /* --- grafts ----------------------------------------------------------------------------------- */

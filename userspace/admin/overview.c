@@ -154,30 +154,30 @@ static json_t *overview_total(const struct view *v, struct lb_counters *all)
  * Describes a forwarding path. flows and flows_max are null where flows are not counted or not
  * limited.
  */
-static json_t *overview_carrier(const struct view *v, const struct lb_carrier *c, uint64_t bytes)
+static json_t *overview_carrier(const struct view *v, enum lb_carrier_id c, uint64_t bytes)
 {
 	struct lb_graft_table *table = lb_service_graft_table(v->service);
 	enum lb_why why = LB_WHY_NONE;
 	json_t *flows = json_null(), *max = json_null();
 	uint64_t room;
 
-	if (c->id == LB_CARRIER_SOCKMAP) {
+	if (c == LB_CARRIER_SOCKMAP) {
 		why = lb_service_kernel(v->service)->why;
 		flows = overview_number(lb_service_sockmap_flows(v->service, &room));
 		max = overview_number(room);
-	} else if (c->id == LB_CARRIER_GRAFT) {
+	} else if (c == LB_CARRIER_GRAFT) {
 		if (!table)
 			why = lb_service_graft(v->service)->why;
 		flows = overview_number(lb_service_graft_flows(v->service));
 		max = overview_number(table ? lb_graft_table_pairs(table) : 0);
-	} else if (c->id == LB_CARRIER_NAT) {
+	} else if (c == LB_CARRIER_NAT) {
 		why = lb_service_nat_why(v->service);
 		flows = overview_number(lb_service_nat_flows(v->service));
 		/* Both paths share one table. */
 		max = overview_number(lb_service_nat(v->service) ? lb_graft_table_pairs(table) : 0);
 	}
-	return json_pack("{s:s,s:b,s:s,s:o,s:o,s:I}", "carrier", c->name, "in_service",
-			 c->id != LB_CARRIER_GRAFT ? why == LB_WHY_NONE : table != NULL, "why",
+	return json_pack("{s:s,s:b,s:s,s:o,s:o,s:I}", "carrier", lb_carrier_word(c), "in_service",
+			 c != LB_CARRIER_GRAFT ? why == LB_WHY_NONE : table != NULL, "why",
 			 lb_why_word(why), "flows", flows, "flows_max", max, "bytes",
 			 (json_int_t)bytes);
 }
@@ -192,16 +192,16 @@ static json_t *overview_rule(const struct view *v, size_t i)
 
 	if (row &&
 	    json_object_update_new(
-		    row,
-		    json_pack("{s:s,s:s,s:I,s:I,s:i,s:i,s:s,s:s,s:{s:I,s:I,s:I,s:I}}", "rule",
-			      rule->config->name, "listen", rule->config->listen_text, "flows",
-			      (json_int_t)c->active, "queued", (json_int_t)pools.queued, "backends",
-			      (int)pools.all, "backends_eligible", (int)pools.eligible, "carrier",
-			      path.carrier->name, "why", lb_why_word(path.why), "carrier_bytes",
-			      "relay", (json_int_t)c->carrier_bytes[LB_CARRIER_RELAY], "sockmap",
-			      (json_int_t)c->carrier_bytes[LB_CARRIER_SOCKMAP], "graft",
-			      (json_int_t)c->carrier_bytes[LB_CARRIER_GRAFT], "nat",
-			      (json_int_t)c->carrier_bytes[LB_CARRIER_NAT]))) {
+		    row, json_pack("{s:s,s:s,s:I,s:I,s:i,s:i,s:s,s:s,s:{s:I,s:I,s:I,s:I}}", "rule",
+				   rule->config->name, "listen", rule->config->listen_text, "flows",
+				   (json_int_t)c->active, "queued", (json_int_t)pools.queued,
+				   "backends", (int)pools.all, "backends_eligible",
+				   (int)pools.eligible, "carrier", lb_carrier_word(path.carrier),
+				   "why", lb_why_word(path.why), "carrier_bytes", "relay",
+				   (json_int_t)c->carrier_bytes[LB_CARRIER_RELAY], "sockmap",
+				   (json_int_t)c->carrier_bytes[LB_CARRIER_SOCKMAP], "graft",
+				   (json_int_t)c->carrier_bytes[LB_CARRIER_GRAFT], "nat",
+				   (json_int_t)c->carrier_bytes[LB_CARRIER_NAT]))) {
 		json_decref(row);
 		return NULL;
 	}
@@ -243,8 +243,7 @@ static int overview_write_all(struct view *v)
 	lb_admin_text_add_member(v->text, "total", overview_total(v, &all));
 	lb_admin_text_begin_list(v->text, "carriers");
 	for (size_t i = 0; i < LB_CARRIER_MAX_; i++)
-		lb_admin_text_add(v->text,
-				  overview_carrier(v, lb_carriers[i], all.carrier_bytes[i]));
+		lb_admin_text_add(v->text, overview_carrier(v, i, all.carrier_bytes[i]));
 	lb_admin_text_end_list(v->text);
 	overview_write_rules(v);
 	lb_admin_text_begin_list(v->text, "backends");

@@ -84,9 +84,9 @@ static int request_read_carrier(struct lb_admin_request *r, const char *text)
 {
 	r->by_carrier = true;
 	for (size_t i = 0; i < LB_CARRIER_MAX_; i++) {
-		if (strcmp(lb_carriers[i]->name, text) != 0)
+		if (strcmp(lb_carrier_word(i), text) != 0)
 			continue;
-		r->carrier = lb_carriers[i]->id;
+		r->carrier = i;
 		return 0;
 	}
 	return -EINVAL;

@@ -21,8 +21,8 @@
 #include <stdint.h>
 
 #include "base/log.h"
+#include "base/words.h"
 #include "config/prefix.h"
-#include "forward/carrier.h"
 
 /* Longest line in bytes, without its newline. It has room for the names of a rule and a backend. */
 #define LB_ADMIN_LINE_MAX  1024

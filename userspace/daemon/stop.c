@@ -150,7 +150,7 @@ bool lb_stop_describe_ends(const struct lb_ends *before, const struct lb_ends *a
 	size_t at = 0;
 
 	for (size_t i = 0; i < LB_ARRAY_SIZE(after->cut); i++) {
-		const char *name = i < LB_CARRIER_MAX_ ? lb_carriers[i]->name : "not yet carried";
+		const char *name = i < LB_CARRIER_MAX_ ? lb_carrier_word(i) : "not yet carried";
 		uint64_t silent = i < LB_CARRIER_MAX_ ? after->idle[i] - before->idle[i] : 0;
 		uint64_t n = after->cut[i] - before->cut[i] - silent;
 

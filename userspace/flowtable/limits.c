@@ -24,7 +24,7 @@ static bool count_began_as_nat(const struct lb_flow_env *env, uint32_t pair)
 {
 	const struct lb_graft *g = lb_graft_table_pair(env->carrier.grafts->table, pair);
 
-	return g->counted == LB_GRAFT_BY_PROGRAM || lb_graft_carrier(g) == &lb_nat;
+	return g->counted == LB_GRAFT_BY_PROGRAM || lb_graft_carrier(g) == LB_CARRIER_NAT;
 }
 
 void lb_graft_count_leave_limits(struct lb_flow_env *env, uint32_t pair)

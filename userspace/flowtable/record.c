@@ -25,11 +25,11 @@ struct lb_counters *lb_graft_account_counters(struct lb_flow_env *env,
 	return owner->rule ? &env->counters[lb_rule_whole(owner->rule)->index] : NULL;
 }
 
-const struct lb_carrier *lb_graft_carrier(const struct lb_graft *g)
+enum lb_carrier_id lb_graft_carrier(const struct lb_graft *g)
 {
 	uint32_t flags = __atomic_load_n(&g->leg[LB_LEG_CLIENT].flags, __ATOMIC_RELAXED);
 
-	return flags & LB_GRAFT_BEGAN_AS_NAT ? &lb_nat : &lb_graft;
+	return flags & LB_GRAFT_BEGAN_AS_NAT ? LB_CARRIER_NAT : LB_CARRIER_GRAFT;
 }
 
 _Static_assert(LB_WHY_MAX_ <= LB_GRAFT_WHY_MAX, "the flags of a graft hold every reason");
@@ -72,7 +72,7 @@ void lb_graft_account_fold(struct lb_flow_env *env, const struct lb_graft_owner 
 		if (!c)
 			continue;
 		lb_count(&c->bytes[d], moved);
-		lb_count(&c->carrier_bytes[lb_graft_carrier(g)->id], moved);
+		lb_count(&c->carrier_bytes[lb_graft_carrier(g)], moved);
 	}
 }
 
@@ -123,7 +123,7 @@ static uint64_t account_last_ns(const struct lb_graft *g)
 }
 
 void lb_graft_account_write(struct lb_flow_env *env, const struct lb_graft_owner *owner,
-			    const struct lb_carrier *carrier, struct lb_flow_record *r,
+			    enum lb_carrier_id carrier, struct lb_flow_record *r,
 			    const struct lb_addr *peer)
 {
 	struct lb_counters *c = lb_graft_account_counters(env, owner);
@@ -131,11 +131,11 @@ void lb_graft_account_write(struct lb_flow_env *env, const struct lb_graft_owner
 
 	if (c)
 		lb_account_count_end(c, r->reason, r->duration_ms);
-	if (c && carrier) {
-		lb_count(&c->flows[carrier->id], 1);
+	if (c && carrier != LB_CARRIER_NONE) {
+		lb_count(&c->flows[carrier], 1);
 		lb_count(&c->whys[LB_WHY_NONE], 1);
 	}
-	lb_account_count_ends(&env->ends, carrier ? carrier->id : LB_CARRIER_MAX_, r->reason);
+	lb_account_count_ends(&env->ends, carrier, r->reason);
 	/* For passive health, as session_shows_failing_backend() decides. The watchdog has already
 	 * reported a flow that ends with an error. */
 	if (r->reason == LB_REASON_RESET_BY_BACKEND && !r->bytes[LB_LEG_BACKEND] && !r->error &&
@@ -144,8 +144,8 @@ void lb_graft_account_write(struct lb_flow_env *env, const struct lb_graft_owner
 	if (!env->log_line)
 		return;
 	r->rule = owner->rule ? owner->rule->config->name : "-";
-	if (carrier) {
-		r->carrier = carrier->name;
+	if (carrier != LB_CARRIER_NONE) {
+		r->carrier = lb_carrier_word(carrier);
 		r->backend =
 			owner->backend ? owner->backend->config->addr : lb_addr_format(peer, addr);
 	}

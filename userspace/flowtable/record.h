@@ -13,7 +13,7 @@
 struct lb_counters *lb_graft_account_counters(struct lb_flow_env *env,
 					      const struct lb_graft_owner *owner);
 /* Returns the carrier that the graft counts as. It is lb_nat for flows that the kernel began. */
-const struct lb_carrier *lb_graft_carrier(const struct lb_graft *g);
+enum lb_carrier_id lb_graft_carrier(const struct lb_graft *g);
 /* Notes in a new graft why its flow is not on the path `nat`, and returns that reason. */
 void lb_graft_set_why(struct lb_graft *g, enum lb_why why);
 enum lb_why lb_graft_why(const struct lb_graft *g);
@@ -30,7 +30,7 @@ void lb_graft_account_end(struct lb_flow_env *env, const struct lb_graft_owner *
  * address.
  */
 void lb_graft_account_write(struct lb_flow_env *env, const struct lb_graft_owner *owner,
-			    const struct lb_carrier *carrier, struct lb_flow_record *r,
+			    enum lb_carrier_id carrier, struct lb_flow_record *r,
 			    const struct lb_addr *peer);
 /*
  * Returns how long a flow has lived. The program notes the time of its last packet in jiffies, so

@@ -29,37 +29,6 @@
 #define SHARE_MIN        (64u * 1024u)        /* bytes one flow may always move per iteration */
 #define MESSAGE_BYTES    (16u * 1024u)        /* a flow with a larger average read counts as bulk */
 
-static const char *const reason_words[] = {
-#define LB_REASON(symbol, word, help, advice) #word,
-#include <lb/reasons.def>
-#undef LB_REASON
-};
-
-static const char *const reason_helps[] = {
-#define LB_REASON(symbol, word, help, advice) help,
-#include <lb/reasons.def>
-#undef LB_REASON
-};
-
-const struct lb_carrier lb_nat = {.name = "nat", .id = LB_CARRIER_NAT};
-
-const struct lb_carrier *const lb_carriers[LB_CARRIER_MAX_] = {
-	[LB_CARRIER_RELAY] = &lb_relay,
-	[LB_CARRIER_SOCKMAP] = &lb_sockmap,
-	[LB_CARRIER_GRAFT] = &lb_graft,
-	[LB_CARRIER_NAT] = &lb_nat,
-};
-
-const char *lb_reason_word(enum lb_reason reason)
-{
-	return (unsigned int)reason < LB_REASON_MAX_ ? reason_words[reason] : "?";
-}
-
-const char *lb_reason_help(enum lb_reason reason)
-{
-	return (unsigned int)reason < LB_REASON_MAX_ ? reason_helps[reason] : "?";
-}
-
 enum lb_reason lb_carrier_reset_reason(unsigned int leg)
 {
 	return leg == LB_LEG_CLIENT ? LB_REASON_RESET_BY_CLIENT : LB_REASON_RESET_BY_BACKEND;
@@ -241,9 +210,9 @@ bool lb_carrier_promote(struct lb_pair *p)
 	return true;
 }
 
-const struct lb_carrier *lb_carrier_of(const struct lb_pair *p)
+enum lb_carrier_id lb_carrier_of(const struct lb_pair *p)
 {
-	return p->sockmap.client_only ? &lb_relay : p->carrier;
+	return p->sockmap.client_only ? LB_CARRIER_RELAY : p->carrier->id;
 }
 
 uint64_t lb_carrier_first_ns(const struct lb_pair *p)

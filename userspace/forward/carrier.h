@@ -30,6 +30,7 @@
 #include <stdint.h>
 #include <sys/types.h>
 
+#include "base/words.h"
 #include "config/config.h"
 #include "forward/pipe.h"
 #include "kernel/sockmap/tables.h"
@@ -43,25 +44,7 @@ struct lb_pair;
 struct ssl_st; /* OpenSSL's SSL */
 struct lb_ports;
 
-enum lb_reason {
-#define LB_REASON(symbol, word, help, advice) LB_REASON_##symbol,
-#include <lb/reasons.def>
-#undef LB_REASON
-	LB_REASON_MAX_
-};
-const char *lb_reason_word(enum lb_reason reason);
-const char *lb_reason_help(enum lb_reason reason);
-
-enum lb_carrier_id {
-	LB_CARRIER_RELAY,
-	LB_CARRIER_SOCKMAP,
-	LB_CARRIER_GRAFT,
-	LB_CARRIER_NAT,
-	LB_CARRIER_MAX_
-};
-
 struct lb_carrier {
-	const char *name;
 	enum lb_carrier_id id;
 	/*
 	 * Takes the pair over from relay at a quiet point: nothing held, nothing readable, no end
@@ -94,10 +77,6 @@ struct lb_carrier {
 extern const struct lb_carrier lb_relay;
 extern const struct lb_carrier lb_sockmap;
 extern const struct lb_carrier lb_graft;
-/* Only its name and number: no pair is on this path, because the kernel begins its flows. */
-extern const struct lb_carrier lb_nat;
-/* All carriers, by their number. */
-extern const struct lb_carrier *const lb_carriers[LB_CARRIER_MAX_];
 
 /* What all pairs of a worker share. */
 struct lb_carrier_env {
@@ -349,7 +328,7 @@ bool lb_carrier_promote(struct lb_pair *p);
  * The carrier to report. It is relay when sockmap has refused leg 1: the daemon moves the bytes
  * then.
  */
-const struct lb_carrier *lb_carrier_of(const struct lb_pair *p);
+enum lb_carrier_id lb_carrier_of(const struct lb_pair *p);
 
 /* The owner calls this before it closes the legs: no callback comes after it. */
 void lb_carrier_quiesce(struct lb_pair *p);

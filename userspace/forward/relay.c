@@ -261,7 +261,6 @@ static void relay_stop(struct lb_pair *p)
 }
 
 const struct lb_carrier lb_relay = {
-	.name = "relay",
 	.id = LB_CARRIER_RELAY,
 	.event = relay_event,
 	.bytes = relay_bytes,

@@ -410,7 +410,6 @@ static void tls_stop(struct lb_pair *p)
 }
 
 const struct lb_carrier lb_tls_relay = {
-	.name = "relay",
 	.id = LB_CARRIER_RELAY,
 	.event = tls_event,
 	.bytes = tls_bytes,

@@ -152,7 +152,8 @@ void lb_nat_account_end(struct lb_flow_env *env, struct lb_nat *nat,
 	lb_graft_fill_addr(r->ipv6, r->server, r->server_port, &peer);
 	lb_nat_account_tries(nat, &r->failed, &failed);
 	line.failed_tries = failed;
-	lb_graft_account_write(env, owner, connected ? &lb_nat : NULL, &line, &peer);
+	lb_graft_account_write(env, owner, connected ? LB_CARRIER_NAT : LB_CARRIER_NONE, &line,
+			       &peer);
 }
 
 void lb_nat_account_begin(struct lb_flow_env *env, const struct lb_graft_owner *owner,

@@ -143,7 +143,7 @@ static unsigned int drain_check_session(struct lb_session *s, struct look *l)
 		drain_count_idle(l);
 		return LB_FLOW_ITER_PRICE_OF_ASKING;
 	}
-	drain_count_closed(l, f.carrier->id);
+	drain_count_closed(l, f.carrier);
 	lb_session_close(s, LB_REASON_DRAINED, true);
 	return LB_FLOW_ITER_PRICE_OF_ASKING;
 }
@@ -161,7 +161,7 @@ static unsigned int drain_check_graft(uint32_t pair, struct look *l)
 		drain_count_idle(l);
 		return l->closes ? PRICE_OF_CLOSING : LB_FLOW_ITER_PRICE_OF_ASKING;
 	}
-	drain_count_closed(l, f.carrier->id);
+	drain_count_closed(l, f.carrier);
 	return PRICE_OF_CLOSING;
 }
 

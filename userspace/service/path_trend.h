@@ -9,7 +9,7 @@
 
 #include <stdint.h>
 
-#include "kernel/sockmap/tables.h"
+#include "base/words.h"
 
 #define LB_PATH_TREND_LOOKS       3u
 #define LB_PATH_TREND_CONNECTIONS 20u

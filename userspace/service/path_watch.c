@@ -19,8 +19,9 @@
 
 /* What is known of the rule in one place. */
 struct watched {
-	uint64_t id;                  /* of that rule; another one begins anew */
-	struct lb_rule_path told;     /* what the log has said; no carrier: nothing yet */
+	uint64_t id;              /* of that rule; another one begins anew */
+	struct lb_rule_path told; /* what the log has said, if <has_told> */
+	bool has_told;
 	struct lb_path_sample so_far; /* all connections until the last look */
 	uint64_t connections;         /* their number */
 	struct lb_path_trend trend;
@@ -141,7 +142,7 @@ static void watch_log(struct lb_rule_path path, const struct news *news)
 		(void)snprintf(why, sizeof(why), " (why=%s). %s", lb_why_word(path.why),
 			       lb_why_help(path.why));
 	lb_log(bad ? LB_LOG_WARN : LB_LOG_INFO, "rule%s %s%s: new connections take the path %s%s",
-	       news->count > 1 ? "s" : "", names, more, path.carrier->name, why);
+	       news->count > 1 ? "s" : "", names, more, lb_carrier_word(path.carrier), why);
 }
 
 void lb_path_watch_tell(struct lb_path_watch *w, const struct lb_service *s)
@@ -159,19 +160,20 @@ void lb_path_watch_tell(struct lb_path_watch *w, const struct lb_service *s)
 		w->wanted |= watch_asks_for_nat(&s->rules[i]);
 		path = lb_rule_path(s, &s->rules[i]);
 		if (path.why == LB_WHY_CHANGING ||
-		    (r->told.carrier && path.carrier == r->told.carrier && path.why == r->told.why))
+		    (r->has_told && path.carrier == r->told.carrier && path.why == r->told.why))
 			continue;
-		news = &all[path.carrier->id][path.why];
+		news = &all[path.carrier][path.why];
 		if (news->count < NAMES_MAX)
 			news->names[news->count] = s->rules[i].config->name;
 		news->count++;
-		news->changed |= r->told.carrier != NULL;
+		news->changed |= r->has_told;
+		r->has_told = true;
 		r->told = path;
 	}
 	for (size_t c = LB_CARRIER_MAX_; c-- > 0;)
 		for (enum lb_why why = 0; why < LB_WHY_MAX_; why++)
 			if (all[c][why].count)
-				watch_log((struct lb_rule_path){lb_carriers[c], why}, &all[c][why]);
+				watch_log((struct lb_rule_path){c, why}, &all[c][why]);
 }
 
 /* --- the look --------------------------------------------------------------------------------- */

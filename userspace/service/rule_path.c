@@ -35,14 +35,15 @@ static bool path_bars_grafts(enum lb_why why)
 struct lb_rule_path lb_rule_path(const struct lb_service *s, const struct lb_rule *rule)
 {
 	enum lb_why no_sockmap = path_missed(lb_service_kernel(s)->why), why;
-	const struct lb_carrier *sockets = no_sockmap == LB_WHY_NONE ? &lb_sockmap : &lb_relay;
+	enum lb_carrier_id sockets =
+		no_sockmap == LB_WHY_NONE ? LB_CARRIER_SOCKMAP : LB_CARRIER_RELAY;
 
 	if (rule->config->tls.enabled || rule->config->backend_tls.enabled)
-		return (struct lb_rule_path){&lb_relay, LB_WHY_TLS};
+		return (struct lb_rule_path){LB_CARRIER_RELAY, LB_WHY_TLS};
 	if (rule->same_host)
-		return (struct lb_rule_path){&lb_relay, LB_WHY_SAME_HOST};
+		return (struct lb_rule_path){LB_CARRIER_RELAY, LB_WHY_SAME_HOST};
 	if (rule->config->acceleration == LB_ACCELERATION_RELAY)
-		return (struct lb_rule_path){&lb_relay, LB_WHY_CONFIGURED};
+		return (struct lb_rule_path){LB_CARRIER_RELAY, LB_WHY_CONFIGURED};
 	if (!lb_rule_may_graft(rule->config))
 		return (struct lb_rule_path){
 			sockets, no_sockmap != LB_WHY_NONE ? no_sockmap : LB_WHY_CONFIGURED};
@@ -53,10 +54,10 @@ struct lb_rule_path lb_rule_path(const struct lb_service *s, const struct lb_rul
 		return (struct lb_rule_path){sockets, path_missed(lb_service_graft(s)->why)};
 	why = path_why_not_nat(s, rule);
 	if (why == LB_WHY_NONE)
-		return (struct lb_rule_path){&lb_nat, why};
+		return (struct lb_rule_path){LB_CARRIER_NAT, why};
 	/* A rule keeps its buckets when a reload removes the limit, and is not grafted then. */
 	return (struct lb_rule_path){
-		path_bars_grafts(why) || rule->bandwidth_limit ? sockets : &lb_graft, why};
+		path_bars_grafts(why) || rule->bandwidth_limit ? sockets : LB_CARRIER_GRAFT, why};
 }
 
 bool lb_rule_path_is_chosen(struct lb_rule_path path)

@@ -13,7 +13,7 @@ struct lb_rule_path {
 	 * The fastest path that they can reach. Unless it is `nat`, they begin in relay, and short
 	 * ones end there.
 	 */
-	const struct lb_carrier *carrier;
+	enum lb_carrier_id carrier;
 	enum lb_why why; /* LB_WHY_NONE: <carrier> is `nat` */
 };
 

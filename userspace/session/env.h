@@ -1,100 +1,21 @@
 /* SPDX-License-Identifier: MIT */
-/* The rules in service, and the environment that a worker provides to its sessions. */
+/* The environment that a worker provides to its sessions. */
 #ifndef LB_SESSION_ENV_H
 #define LB_SESSION_ENV_H
 
 #include "account/account.h"
-#include "backend/pool.h"
 #include "balance/queue.h"
 #include "base/fd_budget.h"
 #include "base/slab.h"
-#include "config/config.h"
 #include "forward/carrier.h"
+#include "rule/rule.h"
 #include "session/handshake_row.h"
 #include "session/recheck.h"
 #include "session/walk.h"
 
-struct lb_backend_tls;
-struct lb_bandwidth_limit;
-struct lb_acl;
-struct lb_admit;
-struct lb_client_connection_limit;
 struct lb_flow_table;
 struct lb_flows_away;
 struct lb_nat_flows;
-struct lb_nat;
-struct lb_rate_limit;
-struct lb_sni;
-struct lb_tls;
-struct lb_tls_secrets;
-
-/*
- * A rule in service, shared by all workers. A reload may replace <config> at any time by another
- * configuration with the same name: readers keep no pointer into it beyond the current event-loop
- * iteration.
- */
-struct lb_rule {
-	const struct lb_rule_config *config;
-	uint64_t id; /* never used again; not 0 */
-	uint32_t index;
-	/*
-	 * The rule that this route (`sni`) belongs to, which outlives the route; NULL: this is a
-	 * rule itself. A route has a backend pool and health checks of its own. Its flows are
-	 * counted, limited and admitted as flows of the rule <of>.
-	 */
-	const struct lb_rule *of;
-	struct lb_pool *pool;
-	struct lb_select *select;
-	/*
-	 * A reload may add these two, and then they stay. Workers load them atomically. Without a
-	 * limit in <config> they limit nothing.
-	 */
-	struct lb_client_connection_limit *client_connection_limit; /* NULL: none */
-	struct lb_bandwidth_limit *bandwidth_limit;                 /* NULL: none */
-	/*
-	 * A reload may replace the next seven pointers: <acl> to <backend_tls>. Workers load each
-	 * of them atomically, once in an event-loop iteration.
-	 */
-	struct lb_acl *acl;               /* NULL: all clients are allowed */
-	struct lb_rate_limit *rate_limit; /* NULL: none */
-	struct lb_nat *nat_rates;         /* has the tokens of <rate_limit>; NULL: the daemon has */
-	struct lb_admit *admit;           /* drops refused clients in the kernel; NULL: off */
-	struct lb_sni *sni;               /* finds the rule's `sni` route; NULL: no routes */
-	struct lb_tls *tls;               /* with clients; NULL: no TLS */
-	struct lb_backend_tls *backend_tls; /* with backends; NULL: no TLS */
-	struct lb_backend_tls *check_tls;   /* for the health checks' thread; NULL: no TLS */
-	/* Secrets for TLS tickets that all nodes can decrypt; borrowed, they outlive the rule. */
-	struct lb_tls_secrets *secrets;
-	/*
-	 * Called for every flow that shows backend <b> failing. <client> is the lb_client_hash() of
-	 * the client that may have caused the failure; 0: no client can have caused it. Any worker
-	 * calls it; it must not block. Atomic; NULL: failures are not reported.
-	 */
-	void (*failed)(const struct lb_rule *rule, struct lb_backend *b, uint64_t client);
-	bool same_host; /* bytes of its flows may skip TCP: see kernel/same_host/same_host.h */
-	/*
-	 * Atomic: what keeps all new connections of the rule off the path `nat`: its settings, the
-	 * daemon's rights or this host. LB_WHY_NONE: the kernel decides for each connection.
-	 */
-	enum lb_why nat_why;
-	/*
-	 * Atomic: what has lately kept most of its connections off that path all the same
-	 * (service/path_watch.h). LB_WHY_NONE: nothing has.
-	 */
-	enum lb_why nat_why_lately;
-};
-
-/* Returns the rule that the route <rule> belongs to, or <rule> itself when it is no route. */
-static inline const struct lb_rule *lb_rule_whole(const struct lb_rule *rule)
-{
-	return rule->of ? rule->of : rule;
-}
-
-/* Whether <rule> has the id <id>, or is a route of the rule that has it. */
-static inline bool lb_rule_is(const struct lb_rule *rule, uint64_t id)
-{
-	return rule->id == id || (rule->of && rule->of->id == id);
-}
 
 /*
  * Adds <flows>, 1 or -1, to the active flows of <route>. Does nothing when <route> is a rule: the
@@ -106,34 +27,6 @@ static inline void lb_rule_count_route(const struct lb_rule *route, struct lb_co
 	if (route->of)
 		lb_count(&by_rule[route->index].active, (uint64_t)flows);
 }
-
-/*
- * Reports that a flow of <rule> has shown its backend <b> failing. The flow holds a reference to
- * <b>. For <client> see lb_rule.failed.
- */
-static inline void lb_rule_failed(const struct lb_rule *rule, struct lb_backend *b, uint64_t client)
-{
-	void (*failed)(const struct lb_rule *r, struct lb_backend *backend, uint64_t who) =
-		__atomic_load_n(&rule->failed, __ATOMIC_RELAXED);
-
-	if (failed)
-		failed(rule, b, client);
-}
-
-/*
- * Selects flows by the id of their rule or route, and by the id of their backend. An id of 0
- * selects the flows of all.
- */
-struct lb_flows {
-	uint64_t rule;
-	uint64_t backend;
-	const struct lb_acl *denied_by; /* only clients that this list denies; NULL: all clients */
-	bool connecting;                /* also flows that are still connecting to <backend> */
-};
-#define LB_FLOWS_ALL                  ((struct lb_flows){0})
-#define LB_FLOWS_OF_RULE(rule_id)     ((struct lb_flows){.rule = (rule_id)})
-#define LB_FLOWS_OF_BACKEND(its_id)   ((struct lb_flows){.backend = (its_id)})
-#define LB_FLOWS_DENIED(rule_id, acl) ((struct lb_flows){.rule = (rule_id), .denied_by = (acl)})
 
 /* Whether the kernel can encrypt what is sent over TLS (kTLS). */
 enum lb_ktls { LB_KTLS_UNTRIED, LB_KTLS_MISSING, LB_KTLS_IN_SERVICE };

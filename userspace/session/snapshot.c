@@ -123,6 +123,7 @@ void lb_snapshot_take(const struct lb_session *s, struct lb_flow_snapshot *ret)
 		.backend = s->backend ? s->backend->config->addr : NULL,
 		.client = s->client,
 		.state = snapshot_state_of(s),
+		.carrier = LB_CARRIER_NONE,
 		.why = lb_session_why(s),
 		.worker = s->env->carrier.worker,
 		.accept_ns = s->accept_ns,

@@ -37,7 +37,7 @@ struct lb_flow_snapshot {
 	const char *rule, *of, *backend; /* <backend> NULL: none yet */
 	struct lb_addr client;
 	enum lb_flow_state state;
-	const struct lb_carrier *carrier; /* only set with LB_FLOW_CARRIED, like <why> */
+	enum lb_carrier_id carrier; /* with LB_FLOW_CARRIED, like <why> */
 	enum lb_why why;
 	uint32_t worker;
 	uint64_t accept_ns, last_ns; /* CLOCK_MONOTONIC: accept, last byte */

@@ -36,7 +36,7 @@ static void takeover_state_release(json_t **j)
 
 static const char *takeover_state_carrier_word(uint32_t i)
 {
-	return lb_carriers[i]->name;
+	return lb_carrier_word(i);
 }
 
 static const char *takeover_state_why_word(uint32_t i)

@@ -216,8 +216,7 @@ static void sums_are_sums(void **state)
 static void every_reason_has_a_word_of_its_own(void **state)
 {
 	for (int i = 0; i < LB_REASON_MAX_; i++) {
-		assert_true(*lb_reason_word((enum lb_reason)i) &&
-			    *lb_reason_help((enum lb_reason)i));
+		assert_true(*lb_reason_word((enum lb_reason)i));
 		for (int j = 0; j < i; j++)
 			assert_string_not_equal(lb_reason_word((enum lb_reason)i),
 						lb_reason_word((enum lb_reason)j));

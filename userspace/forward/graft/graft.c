@@ -469,7 +469,6 @@ static void graft_stop(struct lb_pair *p)
 }
 
 const struct lb_carrier lb_graft = {
-	.name = "graft",
 	.id = LB_CARRIER_GRAFT,
 	.event = graft_event,
 	.bytes = graft_bytes,

@@ -752,7 +752,6 @@ static void sockmap_stop(struct lb_pair *p)
 }
 
 const struct lb_carrier lb_sockmap = {
-	.name = "sockmap",
 	.id = LB_CARRIER_SOCKMAP,
 	.start = sockmap_start,
 	.event = sockmap_event,

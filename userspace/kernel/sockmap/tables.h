@@ -20,16 +20,9 @@
 #include <lb/event.h>
 #include <lb/flow.h>
 
-struct lb_sockmap_tables;
+#include "base/words.h"
 
-enum lb_why {
-#define LB_WHY(symbol, word, help, advice) LB_WHY_##symbol,
-#include <lb/whys.def>
-#undef LB_WHY
-	LB_WHY_MAX_
-};
-const char *lb_why_word(enum lb_why why);
-const char *lb_why_help(enum lb_why why);
+struct lb_sockmap_tables;
 
 struct lb_sockmap_tables_opts {
 	const char *instance; /* NULL: the default instance; else letters, digits, '-' and '_' */

@@ -1,6 +1,6 @@
 /* SPDX-License-Identifier: MIT */
 /* why: each reason has its own word for the log and the metrics. */
-#include "kernel/sockmap/tables.h"
+#include "base/words.h"
 
 #include <ctype.h>
 #include <setjmp.h>
