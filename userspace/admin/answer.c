@@ -34,7 +34,7 @@ static json_t *answer_nat_limits(const struct lb_service *s)
 	json_t *ret = json_array();
 
 	for (enum lb_nat_limit i = 0; i < LB_NAT_LIMIT_MAX_; i++) {
-		const char *text = lb_nat_limit_text(s, i);
+		const char *text = lb_nat_limit_text(lb_service_nat_env(s), i);
 
 		if (text)
 			json_array_append_new(ret, json_string(text));

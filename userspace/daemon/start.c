@@ -227,8 +227,9 @@ static void start_narrow_nat_ports(const struct start *start, struct lb_nat_opts
 	int width = opts->port_max - opts->port_min;
 	bool some = lb_port_set_avoid(&start->unreserved, &opts->port_min, &opts->port_max);
 
-	start->s->nat_lacks_ports = !some;
-	lb_nat_limit_note(start->s, LB_NAT_LIMIT_PORTS, opts->port_max - opts->port_min < width);
+	start->s->nat.lacks_ports = !some;
+	lb_nat_limit_note(&start->s->nat, LB_NAT_LIMIT_PORTS,
+			  opts->port_max - opts->port_min < width);
 }
 
 /*
@@ -246,22 +247,24 @@ static void start_open_nat(struct start *start, uint16_t port_min)
 	int err;
 
 	if (wanted && !s->grafts)
-		s->nat_why = s->graft_report.why;
+		s->nat.why = s->graft_report.why;
 	if (!s->grafts || (!wanted && !lb_nat_was_open(s->graft_table)))
 		return;
 	if (wanted)
 		start_narrow_nat_ports(start, &opts);
-	err = lb_nat_open(&s->nat, s->graft_table, &opts, detail, sizeof(detail));
+	err = lb_nat_open(&s->nat.nat, s->graft_table, &opts, detail, sizeof(detail));
 	if (!err)
-		err = lb_nat_flows_new(&s->nat_flows, s->nat, s->grafts);
+		err = lb_nat_flows_new(&s->nat.flows, s->nat.nat, s->grafts);
 	if (!err) {
-		s->limits.nat = s->nat;
+		s->nat.table = s->graft_table;
+		s->nat.trust = &s->grafts->trust;
+		s->limits.nat = s->nat.nat;
 		return;
 	}
-	lb_nat_close(&s->nat, false);
+	lb_nat_close(&s->nat.nat, false);
 	if (!wanted)
 		return;
-	s->nat_why = LB_WHY_LOAD;
+	s->nat.why = LB_WHY_LOAD;
 	lb_warn("nat is not in service: %s; new connections go through the daemon",
 		*detail ? detail : strerror(-err));
 }
@@ -314,7 +317,7 @@ static int start_open_log(struct lb_service *s)
 	const struct lb_access_log_opts opts = {
 		.path = config->path,
 		.facility = config->facility,
-		.bursts = s->nat != NULL,
+		.bursts = s->nat.nat != NULL,
 		.workers = s->workers_count,
 	};
 	int err;
@@ -352,7 +355,7 @@ static int start_build_workers(struct start *start)
 			.tidied_fd = i || !s->graft_table
 					     ? -1
 					     : lb_graft_table_pins_fd(s->graft_table, false),
-			.nat_flows = i ? NULL : s->nat_flows,
+			.nat_flows = i ? NULL : s->nat.flows,
 			.ports = s->ports,
 			.limits = &s->limits,
 			.log_format = s->config->access_log.format,
@@ -582,13 +585,13 @@ static int start_share(struct start *start)
 /* Lets the kernel begin connections. Without this path, the daemon accepts them all. */
 static void start_open_path(struct lb_service *s)
 {
-	int err = s->nat ? lb_nat_service_new(&s->nat_service, s) : 0;
+	int err = s->nat.nat ? lb_nat_service_new(&s->nat_service, &s->nat) : 0;
 
 	if (err) {
 		lb_warn("nat is not in service: %s", strerror(-err));
-		__atomic_store_n(&s->nat_why, LB_WHY_LOAD, __ATOMIC_RELAXED);
+		__atomic_store_n(&s->nat.why, LB_WHY_LOAD, __ATOMIC_RELAXED);
 	}
-	lb_nat_service_open_path(s);
+	lb_nat_service_open_path(s->nat_service, &s->nat);
 }
 
 static int start_bring_up(struct start *start, struct lb_listen_fds *listen_fds)
@@ -607,13 +610,14 @@ static int start_bring_up(struct start *start, struct lb_listen_fds *listen_fds)
 	if (err)
 		return err;
 	s->graft = start->graft;
-	s->nat_why = lb_nat_is_wanted(s->config) ? LB_WHY_NONE : LB_WHY_CONFIGURED;
-	if (s->nat_why == LB_WHY_NONE)
+	s->nat.why = lb_nat_is_wanted(s->config) ? LB_WHY_NONE : LB_WHY_CONFIGURED;
+	if (s->nat.why == LB_WHY_NONE)
 		s->graft = lb_nat_split_ports(&start->graft, &nat_port_min);
 	err = start_build_rules(s);
 	if (err)
 		return err;
-	lb_nat_rules_explain(s, LB_WHY_CHANGING);
+	lb_service_init_nat(s);
+	lb_nat_rules_explain(&s->nat, LB_WHY_CHANGING);
 	lb_service_set_limits(s);
 	/* What follows touches grafts, pins and links, which only one daemon may hold. */
 	if (takeover)

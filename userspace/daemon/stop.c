@@ -105,13 +105,13 @@ void lb_stop_free(struct lb_service **ps)
 	free(s->workers);
 	free(s->envs);
 	lb_access_log_close(&s->access_log);
-	lb_nat_flows_free(&s->nat_flows);
+	lb_nat_flows_free(&s->nat.flows);
 	lb_grafts_free(&s->grafts);
 	/* After a failed start the flows that an earlier daemon grafted go on. */
 	keep = s->left || (!s->up && s->graft_report.adopted);
 	if (s->graft_table && !keep)
 		(void)lb_port_range_release(s->name);
-	lb_nat_close(&s->nat, keep);
+	lb_nat_close(&s->nat.nat, keep);
 	lb_graft_table_close(s->graft_table, keep);
 	lb_same_host_close(s->same_host);
 	lb_sockmap_slots_free(&s->slots);

@@ -5,7 +5,7 @@
 #include <lb/nat_rule.h>
 
 #include "base/log.h"
-#include "service/internal.h"
+#include "nat/nat.h"
 
 _Static_assert(LB_NAT_LISTENERS_MAX == 65536, "the texts name the number");
 _Static_assert(LB_NAT_WAYS_MAX == 65536, "the texts name the number");
@@ -28,14 +28,14 @@ static const char *const nat_limit_texts[LB_NAT_LIMIT_MAX_] = {
 			       "service; its clients go through the daemon",
 };
 
-void lb_nat_limit_note(struct lb_service *s, enum lb_nat_limit limit, bool reached)
+void lb_nat_limit_note(struct lb_nat_env *env, enum lb_nat_limit limit, bool reached)
 {
-	if (!__atomic_exchange_n(&s->nat_limits[limit], reached, __ATOMIC_RELAXED) && reached)
+	if (!__atomic_exchange_n(&env->limits[limit], reached, __ATOMIC_RELAXED) && reached)
 		lb_warn("nat: %s", nat_limit_texts[limit]);
 }
 
-const char *lb_nat_limit_text(const struct lb_service *s, enum lb_nat_limit limit)
+const char *lb_nat_limit_text(const struct lb_nat_env *env, enum lb_nat_limit limit)
 {
-	return __atomic_load_n(&s->nat_limits[limit], __ATOMIC_RELAXED) ? nat_limit_texts[limit]
-									: NULL;
+	return __atomic_load_n(&env->limits[limit], __ATOMIC_RELAXED) ? nat_limit_texts[limit]
+								      : NULL;
 }

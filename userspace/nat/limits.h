@@ -8,7 +8,7 @@
 
 #include <stdbool.h>
 
-struct lb_service;
+struct lb_nat_env;
 
 enum lb_nat_limit {
 	LB_NAT_LIMIT_PORTS,     /* some local ports could not be reserved */
@@ -21,8 +21,8 @@ enum lb_nat_limit {
 };
 
 /* Notes whether <limit> is reached. Warns if it is, and was not before. */
-void lb_nat_limit_note(struct lb_service *s, enum lb_nat_limit limit, bool reached);
+void lb_nat_limit_note(struct lb_nat_env *env, enum lb_nat_limit limit, bool reached);
 /* Returns a sentence about <limit>, or NULL while it is not reached. */
-const char *lb_nat_limit_text(const struct lb_service *s, enum lb_nat_limit limit);
+const char *lb_nat_limit_text(const struct lb_nat_env *env, enum lb_nat_limit limit);
 
 #endif

@@ -16,7 +16,7 @@
 #include "base/cleanup.h"
 #include "base/clock.h"
 #include "base/log.h"
-#include "flowtable/entries.h"
+#include "flowtable/check/trust.h"
 #include "host/addresses.h"
 #include "host/netlink.h"
 #include "host/netlink_ask.h"
@@ -25,7 +25,6 @@
 #include "loop/loop.h"
 #include "nat/routes.h"
 #include "nat/rules.h"
-#include "service/internal.h"
 
 /* Time between two looks for lost packets and shortages. */
 #define LOOK_MS 5000u
@@ -42,7 +41,7 @@
 #define SHUT_MAX_MS 960000u
 
 struct lb_nat_service {
-	struct lb_service *s;
+	struct lb_nat_env *env;
 	struct lb_nat *nat;
 	struct lb_nat_rules *rules;
 	bool begun; /* the tables have nothing of an earlier daemon, and our programs serve */
@@ -103,12 +102,12 @@ static int nat_follow_ways(struct lb_nat_service *n)
 	int err = nat_find_listeners(n, &found);
 
 	if (!err)
-		err = lb_nat_ways_follow(&n->ways, n->nat, n->s->graft_table, &found);
+		err = lb_nat_ways_follow(&n->ways, n->nat, n->env->table, &found);
 	if (err)
 		return err;
 	err = lb_own_listeners_follow(&n->listeners, &found, &ops);
-	lb_nat_limit_note(n->s, LB_NAT_LIMIT_LISTENERS, err == -E2BIG);
-	lb_nat_limit_note(n->s, LB_NAT_LIMIT_ROUTES, n->ways.now.too_many);
+	lb_nat_limit_note(n->env, LB_NAT_LIMIT_LISTENERS, err == -E2BIG);
+	lb_nat_limit_note(n->env, LB_NAT_LIMIT_ROUTES, n->ways.now.too_many);
 	if (err && err != -E2BIG)
 		lb_warn("nat: not every address of this host is served: %s", strerror(-err));
 	return 0;
@@ -135,7 +134,7 @@ static bool nat_loses_packets(struct lb_nat_service *n)
 		n->answered = answered;
 		n->silent = silent;
 	}
-	return now < n->shut_until_ms || lb_graft_trust_barred(&n->s->grafts->trust, lb_clock_ns());
+	return now < n->shut_until_ms || lb_graft_trust_barred(n->env->trust, lb_clock_ns());
 }
 
 /* What keeps the whole host from the path, with *why set; NULL: nothing. */
@@ -150,7 +149,7 @@ static const char *nat_find_obstacle(struct lb_nat_service *n, enum lb_why *why)
 		return n->obstacle_text;
 	}
 	*why = LB_WHY_PORT;
-	if (n->s->nat_lacks_ports)
+	if (n->env->lacks_ports)
 		return "none of its local ports could be reserved";
 	*why = LB_WHY_TCP_SETTINGS;
 	if (n->ways.now.tcp.bars_nat) {
@@ -175,7 +174,7 @@ static void nat_follow_host(struct lb_nat_service *n)
 	enum lb_why why;
 
 	n->obstacle = nat_find_obstacle(n, &why);
-	__atomic_store_n(&n->s->nat_why, why, __ATOMIC_RELAXED);
+	__atomic_store_n(&n->env->why, why, __ATOMIC_RELAXED);
 	if (n->obstacle && !was_closed)
 		lb_warn("nat: new connections go through the daemon: %s", n->obstacle);
 	else if (!n->obstacle && was_closed)
@@ -308,7 +307,7 @@ static int nat_start(struct lb_nat_service *n)
 				   nat_on_filters);
 	if (!err)
 		err = lb_watch_add(n->loop, &n->on_policies,
-				   lb_graft_table_policy_fd(n->s->graft_table), EPOLLIN,
+				   lb_graft_table_policy_fd(n->env->table), EPOLLIN,
 				   nat_on_policies);
 	if (!err)
 		err = -pthread_create(&n->thread, NULL, nat_run, n);
@@ -318,25 +317,24 @@ static int nat_start(struct lb_nat_service *n)
 
 /* --- open and close --------------------------------------------------------------------------- */
 
-void lb_nat_service_open_path(struct lb_service *s)
+void lb_nat_service_open_path(struct lb_nat_service *n, struct lb_nat_env *env)
 {
-	struct lb_nat_service *n = s->nat_service;
 	int err = n && !n->begun ? lb_nat_begin(n->nat) : 0;
 
 	if (err) {
 		lb_warn("nat is not in service: %s", strerror(-err));
-		__atomic_store_n(&s->nat_why, LB_WHY_LOAD, __ATOMIC_RELAXED);
+		__atomic_store_n(&env->why, LB_WHY_LOAD, __ATOMIC_RELAXED);
 	}
 	if (!n || err) {
-		lb_nat_rules_explain(s, s->nat_why == LB_WHY_CONFIGURED ? LB_WHY_NOT_OPENED
-									: s->nat_why);
+		lb_nat_rules_explain(env,
+				     env->why == LB_WHY_CONFIGURED ? LB_WHY_NOT_OPENED : env->why);
 		return;
 	}
 	n->begun = true;
 	lb_nat_rules_follow(n->rules);
 	pthread_mutex_lock(&n->lock);
 	n->open = true;
-	n->named = lb_nat_is_named(n->s->config);
+	n->named = lb_nat_is_named(*env->config);
 	nat_follow_host(n);
 	if (!n->obstacle && n->named)
 		__atomic_store_n(&lb_nat_config(n->nat)->proven, 1, __ATOMIC_RELAXED);
@@ -370,15 +368,15 @@ void lb_nat_service_leave(struct lb_nat_service *n)
 	lb_nat_rules_leave(n->rules);
 }
 
-int lb_nat_service_new(struct lb_nat_service **ret, struct lb_service *s)
+int lb_nat_service_new(struct lb_nat_service **ret, struct lb_nat_env *env)
 {
 	LB_AUTO(lb_nat_service_free) struct lb_nat_service *n = calloc(1, sizeof(*n));
 	int err;
 
 	if (!n)
 		return -ENOMEM;
-	n->s = s;
-	n->nat = s->nat;
+	n->env = env;
+	n->nat = env->nat;
 	n->on_routes.fd = n->on_filters.fd = n->on_policies.fd = -1;
 	pthread_mutex_init(&n->lock, NULL);
 	lb_timer_init(&n->look, nat_on_host_timer);
@@ -386,7 +384,7 @@ int lb_nat_service_new(struct lb_nat_service **ret, struct lb_service *s)
 	n->ports_seen = lb_nat_count(n->nat, LB_NAT_COUNT_UP_PORT);
 	n->flows_seen = lb_nat_count(n->nat, LB_NAT_COUNT_UP_FLOWS);
 	n->answered = lb_nat_count(n->nat, LB_NAT_COUNT_ESTABLISHED);
-	err = lb_nat_rules_new(&n->rules, s);
+	err = lb_nat_rules_new(&n->rules, env);
 	if (!err)
 		err = nat_start(n);
 	if (!err)

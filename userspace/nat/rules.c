@@ -29,9 +29,9 @@
 #include "limits/acl.h"
 #include "nat/flows.h"
 #include "nat/limits.h"
+#include "nat/nat.h"
 #include "nat/rates.h"
-#include "service/internal.h"
-#include "worker.h"
+#include "rule/rule.h"
 
 /* Backends whose routes are looked up again in one round, when no change of routes is known. */
 #define RENEW_MAX 2048u
@@ -61,7 +61,7 @@ struct nat_position {
 };
 
 struct lb_nat_rules {
-	struct lb_service *s;
+	struct lb_nat_env *env;
 	pthread_mutex_t lock;
 	enum lb_why why;                     /* what keeps all SYNs with the listeners */
 	size_t count;                        /* places of <all> that were ever looked at */
@@ -122,10 +122,10 @@ static void nat_explain_rule(struct lb_rule *rule, enum lb_why why)
 	nat_set_why(rule, own ? own : why);
 }
 
-void lb_nat_rules_explain(struct lb_service *s, enum lb_why why)
+void lb_nat_rules_explain(struct lb_nat_env *env, enum lb_why why)
 {
-	for (size_t i = 0; i < s->rules_count; i++)
-		nat_explain_rule(&s->rules[i], why);
+	for (size_t i = 0; i < *env->rules_count; i++)
+		nat_explain_rule(&env->rules[i], why);
 }
 
 struct lb_graft_config lb_nat_split_ports(const struct lb_graft_config *graft,
@@ -159,7 +159,7 @@ static struct lb_nat_source nat_source_of(const struct lb_nat_rules *n, const st
 {
 	struct lb_graft_tuple tuple = {.ipv6 = b->addr.sa.sa_family == AF_INET6,
 				       .sport = htons(lb_addr_port(&b->addr)),
-				       .dport = htons(lb_nat_config(n->s->nat)->port_min)};
+				       .dport = htons(lb_nat_config(n->env->nat)->port_min)};
 	struct lb_nat_source source = {.closed = 1};
 	struct lb_addr picked = *own;
 	struct lb_graft_route route;
@@ -171,12 +171,12 @@ static struct lb_nat_source nat_source_of(const struct lb_nat_rules *n, const st
 	nat_put_address(&b->addr, tuple.saddr);
 	nat_put_address(&picked, tuple.daddr);
 	memcpy(source.addr, tuple.daddr, sizeof(source.addr));
-	err = lb_graft_table_route(n->s->graft_table, &tuple, &route);
+	err = lb_graft_table_route(n->env->table, &tuple, &route);
 	if (err == -EPERM)
 		*obstacle = LB_NAT_COUNT_UP_IPSEC;
 	if (err)
 		return source;
-	*obstacle = lb_nat_way_to_backend(n->s->nat, &route, tuple.ipv6, &source);
+	*obstacle = lb_nat_way_to_backend(n->env->nat, &route, tuple.ipv6, &source);
 	return source;
 }
 
@@ -258,7 +258,7 @@ static void nat_end_lease(struct lb_nat_lease *lease)
 static void nat_follow_sources(const struct lb_nat_rules *n, struct nat_held *h)
 {
 	struct lb_sources *now = __atomic_load_n(&h->backend->sources, __ATOMIC_ACQUIRE);
-	struct lb_nat_lease *lease = lb_nat_lease(n->s->nat, h->index);
+	struct lb_nat_lease *lease = lb_nat_lease(n->env->nat, h->index);
 	struct nat_sources found;
 
 	if (h->sources == now)
@@ -266,7 +266,7 @@ static void nat_follow_sources(const struct lb_nat_rules *n, struct nat_held *h)
 	h->sources = now;
 	nat_find_sources(n, h, &found);
 	nat_end_lease(lease);
-	nat_set_sources(n->s->nat, h->index, &found);
+	nat_set_sources(n->env->nat, h->index, &found);
 	/* A worker may have earned the lease with the old sources meanwhile. */
 	nat_end_lease(lease);
 }
@@ -274,7 +274,7 @@ static void nat_follow_sources(const struct lb_nat_rules *n, struct nat_held *h)
 /* Gives the backends of <view> that have none an entry, in r->held. Returns 0 or -errno. */
 static int nat_hold_backends(struct nat_rule *r, const struct lb_select_view *view)
 {
-	struct lb_nat *nat = r->n->s->nat;
+	struct lb_nat *nat = r->n->env->nat;
 	uint32_t backups = 0;
 
 	for (uint32_t i = 0; i < r->held_count; i++) {
@@ -282,8 +282,7 @@ static int nat_hold_backends(struct nat_rule *r, const struct lb_select_view *vi
 		struct nat_held *h = &r->held[i];
 
 		if (!h->backend) {
-			int err =
-				lb_nat_flows_add_backend(r->n->s->nat_flows, r->rule, b, &h->index);
+			int err = lb_nat_flows_add_backend(r->n->env->flows, r->rule, b, &h->index);
 
 			if (err)
 				return err;
@@ -303,7 +302,7 @@ static void nat_let_go(const struct lb_nat_rules *n, struct nat_held *held, uint
 	for (uint32_t i = 0; i < count; i++) {
 		if (!held[i].backend)
 			continue;
-		lb_nat_flows_remove_backend(n->s->nat_flows, held[i].index);
+		lb_nat_flows_remove_backend(n->env->flows, held[i].index);
 		lb_pool_put(&held[i].backend);
 	}
 	free(held);
@@ -340,7 +339,7 @@ static int nat_set_picks(const struct nat_rule *r, const struct lb_select_view *
 	LB_AUTO_FREE uint32_t *picks =
 		calloc(MAX(view->picks_count, r->held_count) + 1, sizeof(*picks));
 	uint8_t method = nat_methods[view->balance];
-	struct lb_nat *nat = r->n->s->nat;
+	struct lb_nat *nat = r->n->env->nat;
 	uint32_t count = view->picks_count;
 
 	if (!picks)
@@ -370,9 +369,9 @@ static void nat_set_limit(struct nat_rule *r, enum lb_nat_limit limit)
 	struct lb_nat_rules *n = r->n;
 
 	if (limit != LB_NAT_LIMIT_MAX_)
-		lb_nat_limit_note(n->s, limit, ++n->limited[limit]);
+		lb_nat_limit_note(n->env, limit, ++n->limited[limit]);
 	if (r->limit != LB_NAT_LIMIT_MAX_)
-		lb_nat_limit_note(n->s, r->limit, --n->limited[r->limit]);
+		lb_nat_limit_note(n->env, r->limit, --n->limited[r->limit]);
 	r->limit = limit;
 }
 
@@ -402,7 +401,7 @@ static void nat_on_backends(struct lb_select_observer *o, const struct lb_select
 		err = nat_set_picks(r, view);
 	/* Without picks, the rule's connections go to its listener. */
 	if (err)
-		(void)lb_nat_set_picks(r->n->s->nat, r->rule->index, NULL, 0);
+		(void)lb_nat_set_picks(r->n->env->nat, r->rule->index, NULL, 0);
 	nat_set_limit(r, nat_limit_of(err));
 	nat_tell_why(r);
 	nat_let_go(r->n, old, old_count);
@@ -421,7 +420,7 @@ static int nat_set_lists(struct lb_nat_rules *n, const struct lb_rule *rule)
 		v4 = lb_acl_v4_nodes(rule->acl, &v4_count);
 		v6 = lb_acl_v6_nodes(rule->acl, &v6_count);
 	}
-	return lb_nat_set_lists(n->s->nat, rule->index, v4, v4_count, v6, v6_count);
+	return lb_nat_set_lists(n->env->nat, rule->index, v4, v4_count, v6, v6_count);
 }
 
 /* From now on the kernel has the tokens of the rule's clients. */
@@ -429,9 +428,9 @@ static void nat_enter_rate(struct lb_nat_rules *n, struct lb_rule *rule)
 {
 	if (!rule->rate_limit)
 		return;
-	lb_nat_rate_enter(n->s->nat, rule->index, rule->rate_limit,
+	lb_nat_rate_enter(n->env->nat, rule->index, rule->rate_limit,
 			  rule->config->rate_limit.ipv6_prefix, lb_clock_ns());
-	__atomic_store_n(&rule->nat_rates, n->s->nat, __ATOMIC_RELEASE);
+	__atomic_store_n(&rule->nat_rates, n->env->nat, __ATOMIC_RELEASE);
 }
 
 /* The daemon has the tokens again of all rules that have left the path, or lost their limit. */
@@ -440,7 +439,7 @@ static void nat_leave_rates(struct lb_nat_rules *n)
 	size_t count = 0;
 
 	for (size_t i = 0; i < n->count; i++) {
-		struct lb_rule *rule = &n->s->rules[i];
+		struct lb_rule *rule = &n->env->rules[i];
 
 		if (!rule->nat_rates || (n->all[i].rule && rule->rate_limit))
 			continue;
@@ -449,11 +448,11 @@ static void nat_leave_rates(struct lb_nat_rules *n)
 			n->leaving[count++] = (struct lb_nat_rate_target){
 				.rule = rule->index, .limit = rule->rate_limit};
 		else
-			lb_nat_rate_leave(n->s->nat, rule->index);
+			lb_nat_rate_leave(n->env->nat, rule->index);
 	}
-	lb_nat_rate_copy(n->s->nat, n->leaving, count, lb_clock_ns());
+	lb_nat_rate_copy(n->env->nat, n->leaving, count, lb_clock_ns());
 	for (size_t i = 0; i < count; i++)
-		lb_nat_rate_leave(n->s->nat, n->leaving[i].rule);
+		lb_nat_rate_leave(n->env->nat, n->leaving[i].rule);
 }
 
 /* Returns 0 or -ENOMEM. */
@@ -472,7 +471,7 @@ static int nat_copy_addresses(struct nat_rule *r, const struct lb_rule_config *c
 static int nat_follow_rule(struct lb_nat_rules *n, struct lb_rule *rule)
 {
 	struct nat_rule *r = &n->all[rule->index];
-	struct lb_nat_rule *entry = lb_nat_rule(n->s->nat, rule->index);
+	struct lb_nat_rule *entry = lb_nat_rule(n->env->nat, rule->index);
 	const struct lb_rule_config *c = rule->config;
 	bool is_new = !r->rule;
 	int err = nat_set_lists(n, rule);
@@ -504,7 +503,7 @@ static void nat_remove_rule(struct lb_nat_rules *n, struct nat_rule *r)
 		return;
 	lb_select_observe(r->rule->select, NULL);
 	pthread_mutex_lock(&n->lock);
-	(void)lb_nat_set_picks(n->s->nat, r->rule->index, NULL, 0);
+	(void)lb_nat_set_picks(n->env->nat, r->rule->index, NULL, 0);
 	nat_set_limit(r, LB_NAT_LIMIT_MAX_);
 	nat_let_go(n, r->held, r->held_count);
 	free(r->addresses);
@@ -515,11 +514,11 @@ static void nat_remove_rule(struct lb_nat_rules *n, struct nat_rule *r)
 
 static bool nat_belongs_here(const struct lb_nat_rules *n, size_t i)
 {
-	const struct lb_rule *rule = &n->s->rules[i];
+	const struct lb_rule *rule = &n->env->rules[i];
 
 	/* Without ports of its own, the path is only there to end the flows that it has. */
-	return lb_nat_config(n->s->nat)->port_min && rule->config && !rule->of &&
-	       !lb_service_is_gone(n->s, i) && lb_nat_rule_why(rule->config) == LB_WHY_NONE;
+	return lb_nat_config(n->env->nat)->port_min && rule->config && !rule->of &&
+	       !n->env->is_gone(n->env, i) && lb_nat_rule_why(rule->config) == LB_WHY_NONE;
 }
 
 /* Other listeners have no witness, so that their connections pay nothing for it. */
@@ -527,17 +526,12 @@ static void nat_witness_listener(void *arg, const struct lb_rule *rule, int fd)
 {
 	struct lb_nat_rules *n = arg;
 	bool on = rule->index < n->count && n->all[rule->index].rule;
-	int err = lb_nat_witness(n->s->nat, fd, on);
+	int err = lb_nat_witness(n->env->nat, fd, on);
 
 	if (err && on)
 		lb_warn("rule %s: a listener does not take the socket filter of nat, so the daemon "
 			"accepts its connections: %s",
 			rule->config->name, strerror(-err));
-}
-
-static void nat_witness_worker(struct lb_worker *w, uint32_t index, void *arg)
-{
-	lb_worker_visit_rules(w, nat_witness_listener, arg);
 }
 
 void lb_nat_rules_expect(struct lb_nat_rules *n, const struct lb_rule *rule,
@@ -555,7 +549,7 @@ void lb_nat_rules_expect(struct lb_nat_rules *n, const struct lb_rule *rule,
 /* Follows the rule in place <i>, which the kernel's table has too. */
 static void nat_follow_place(struct lb_nat_rules *n, size_t i, enum lb_why why_not)
 {
-	struct lb_rule *rule = &n->s->rules[i];
+	struct lb_rule *rule = &n->env->rules[i];
 	bool belongs = nat_belongs_here(n, i);
 	int err = belongs ? nat_follow_rule(n, rule) : 0;
 
@@ -572,8 +566,8 @@ static void nat_follow_place(struct lb_nat_rules *n, size_t i, enum lb_why why_n
 void lb_nat_rules_follow(struct lb_nat_rules *n)
 {
 	enum lb_why why_not =
-		lb_nat_config(n->s->nat)->port_min ? LB_WHY_CHANGING : LB_WHY_NOT_OPENED;
-	size_t count = MIN(n->s->rules_count, LB_NAT_RULES_MAX);
+		lb_nat_config(n->env->nat)->port_min ? LB_WHY_CHANGING : LB_WHY_NOT_OPENED;
+	size_t count = MIN(*n->env->rules_count, LB_NAT_RULES_MAX);
 	bool too_many = false;
 
 	pthread_mutex_lock(&n->lock);
@@ -582,14 +576,14 @@ void lb_nat_rules_follow(struct lb_nat_rules *n)
 	for (size_t i = 0; i < count; i++)
 		nat_follow_place(n, i, why_not);
 	nat_leave_rates(n);
-	for (size_t i = count; i < n->s->rules_count; i++) {
+	for (size_t i = count; i < *n->env->rules_count; i++) {
 		bool belongs = nat_belongs_here(n, i);
 
-		nat_explain_rule(&n->s->rules[i], belongs ? LB_WHY_BACKENDS : why_not);
+		nat_explain_rule(&n->env->rules[i], belongs ? LB_WHY_BACKENDS : why_not);
 		too_many |= belongs;
 	}
-	lb_nat_limit_note(n->s, LB_NAT_LIMIT_RULES, too_many);
-	lb_workers_do(n->s->workers, n->s->workers_count, nat_witness_worker, n);
+	lb_nat_limit_note(n->env, LB_NAT_LIMIT_RULES, too_many);
+	n->env->visit_listeners(n->env, nat_witness_listener, n);
 }
 
 void lb_nat_rules_leave(struct lb_nat_rules *n)
@@ -633,7 +627,7 @@ static bool nat_renew_next(struct lb_nat_rules *n, struct nat_position *at)
 	pthread_mutex_lock(&n->lock);
 	h = nat_held_from(n, at);
 	if (h && h->backend == copy.backend && h->sources == copy.sources) {
-		nat_set_sources(n->s->nat, h->index, &found);
+		nat_set_sources(n->env->nat, h->index, &found);
 		at->held++;
 	} else {
 		at->held = 0; /* the rule has other backends, or another order */
@@ -677,13 +671,13 @@ void lb_nat_rules_list(struct lb_nat_rules *n, struct lb_own_listeners *ret)
 
 /* --- create and free -------------------------------------------------------------------------- */
 
-int lb_nat_rules_new(struct lb_nat_rules **ret, struct lb_service *s)
+int lb_nat_rules_new(struct lb_nat_rules **ret, struct lb_nat_env *env)
 {
 	struct lb_nat_rules *n = calloc(1, sizeof(*n));
 
 	if (!n)
 		return -ENOMEM;
-	n->s = s;
+	n->env = env;
 	pthread_mutex_init(&n->lock, NULL);
 	*ret = n;
 	return 0;

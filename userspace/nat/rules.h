@@ -9,9 +9,9 @@
 #include "config/config.h"
 #include "host/addresses.h"
 
+struct lb_nat_env;
 struct lb_nat_rules;
 struct lb_rule;
-struct lb_service;
 
 /* Whether any rule of <config> has `acceleration: nat`. */
 bool lb_nat_is_named(const struct lb_config *config);
@@ -30,10 +30,10 @@ struct lb_graft_config lb_nat_split_ports(const struct lb_graft_config *graft,
  * Sets lb_rule.nat_why of all rules, as long as they are not on the path: their own setting, or
  * else <why>. Main thread.
  */
-void lb_nat_rules_explain(struct lb_service *s, enum lb_why why);
+void lb_nat_rules_explain(struct lb_nat_env *env, enum lb_why why);
 
 /* Returns 0 or -ENOMEM. */
-int lb_nat_rules_new(struct lb_nat_rules **ret, struct lb_service *s);
+int lb_nat_rules_new(struct lb_nat_rules **ret, struct lb_nat_env *env);
 /* Does nothing for NULL inside. */
 void lb_nat_rules_free(struct lb_nat_rules **n);
 

@@ -413,7 +413,7 @@ static void apply_commit(struct plan *p)
 	lb_service_let_go(s);
 	lb_same_host_follow(s);
 	/* The path gets the new access lists first, so that no denied client escapes the check. */
-	lb_nat_service_open_path(s);
+	lb_nat_service_open_path(s->nat_service, &s->nat);
 	for (size_t i = 0; i < p->count; i++) {
 		const struct lb_rule_change *c = &p->targets[i].change;
 

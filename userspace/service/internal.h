@@ -8,7 +8,7 @@
 
 #include <pthread.h>
 
-#include "nat/limits.h"
+#include "nat/nat.h"
 #include "service/place.h"
 #include "service/service.h"
 
@@ -21,8 +21,6 @@ struct lb_cluster;
 struct lb_exporter;
 struct lb_grafts;
 struct lb_instance;
-struct lb_nat_flows;
-struct lb_nat_service;
 struct lb_tls_secrets;
 struct lb_port_pool;
 struct lb_sockmap_slots;
@@ -73,12 +71,8 @@ struct lb_service {
 	struct lb_grafts *grafts; /* NULL: there is no <graft_table> */
 	/* The ports and limits of grafts, without the ports that the path `nat` has. */
 	struct lb_graft_config graft;
-	struct lb_nat *nat; /* NULL: the path `nat` is not in service; so are the next two */
-	struct lb_nat_flows *nat_flows;
-	struct lb_nat_service *nat_service;
-	enum lb_why nat_why; /* atomic: why all SYNs go to the listeners; see service.h */
-	bool nat_limits[LB_NAT_LIMIT_MAX_]; /* atomic: those that are reached */
-	bool nat_lacks_ports;               /* no local port of the path could be reserved */
+	struct lb_nat_env nat;              /* the path `nat`: lb_service_init_nat() */
+	struct lb_nat_service *nat_service; /* NULL: that path is not in service */
 	struct lb_port_pool *ports;
 	struct lb_backends *backends;
 	struct lb_buckets *buckets;     /* NULL: no rule limits the bandwidth */
@@ -142,6 +136,8 @@ struct lb_service {
 	uint32_t failures; /* atomic: how many takeovers have failed */
 };
 
+/* Gives the path `nat` access to the rules and listeners. lb_service.rules must be there. */
+void lb_service_init_nat(struct lb_service *s);
 /* Sets limits.fds from the configuration, and from the descriptors that are open now. */
 void lb_service_set_limits(struct lb_service *s);
 /*

@@ -53,6 +53,40 @@ void lb_service_set_limits(struct lb_service *s)
 	lb_fd_budget_set(&s->limits.fds, lb_fds_raise_limit(), lb_fds_open(), &needs);
 }
 
+static bool service_is_gone(const struct lb_nat_env *env, size_t index)
+{
+	return lb_service_is_gone(lb_container_of(env, struct lb_service, nat), index);
+}
+
+struct service_visit {
+	lb_nat_listener_fn *fn;
+	void *arg;
+};
+
+static void service_visit_worker(struct lb_worker *w, uint32_t index, void *arg)
+{
+	const struct service_visit *visit = arg;
+
+	lb_worker_visit_rules(w, visit->fn, visit->arg);
+}
+
+static void service_visit_listeners(const struct lb_nat_env *env, lb_nat_listener_fn *fn, void *arg)
+{
+	const struct lb_service *s = lb_container_of(env, struct lb_service, nat);
+
+	lb_workers_do(s->workers, s->workers_count, service_visit_worker,
+		      &(struct service_visit){fn, arg});
+}
+
+void lb_service_init_nat(struct lb_service *s)
+{
+	s->nat.config = &s->config;
+	s->nat.rules = s->rules;
+	s->nat.rules_count = &s->rules_count;
+	s->nat.is_gone = service_is_gone;
+	s->nat.visit_listeners = service_visit_listeners;
+}
+
 int lb_service_open_admission(struct lb_service *s, bool beside)
 {
 	const struct lb_admission_opts opts = {
@@ -228,14 +262,19 @@ uint64_t lb_service_sockmap_flows(const struct lb_service *s, uint64_t *max)
 
 struct lb_nat *lb_service_nat(const struct lb_service *s)
 {
-	return s->nat;
+	return s->nat.nat;
+}
+
+const struct lb_nat_env *lb_service_nat_env(const struct lb_service *s)
+{
+	return &s->nat;
 }
 
 enum lb_why lb_service_nat_why(const struct lb_service *s)
 {
-	enum lb_why why = __atomic_load_n(&s->nat_why, __ATOMIC_RELAXED);
+	enum lb_why why = __atomic_load_n(&s->nat.why, __ATOMIC_RELAXED);
 
-	return !s->nat && why == LB_WHY_NONE ? LB_WHY_CONFIGURED : why;
+	return !s->nat.nat && why == LB_WHY_NONE ? LB_WHY_CONFIGURED : why;
 }
 
 struct lb_graft_trust *lb_service_graft_trust(const struct lb_service *s)
@@ -259,7 +298,7 @@ uint64_t lb_service_graft_flows(const struct lb_service *s)
 uint64_t lb_service_nat_flows(const struct lb_service *s)
 {
 	return __atomic_load_n(&s->limits.grafts_of_nat, __ATOMIC_RELAXED) +
-	       lb_nat_flows_count(s->nat_flows);
+	       lb_nat_flows_count(s->nat.flows);
 }
 
 struct lb_admit *lb_service_admit(const struct lb_service *s)
@@ -292,7 +331,7 @@ int lb_service_collect(struct lb_service *s, struct lb_counters *sums)
 		if (err)
 			return err;
 	}
-	lb_nat_flows_add_active(s->nat_flows, sums, s->rules_count);
+	lb_nat_flows_add_active(s->nat.flows, sums, s->rules_count);
 	return 0;
 }
 
@@ -300,7 +339,7 @@ uint64_t lb_service_flows(const struct lb_service *s)
 {
 	return __atomic_load_n(&s->limits.fds.sessions, __ATOMIC_RELAXED) +
 	       __atomic_load_n(&s->limits.grafts, __ATOMIC_RELAXED) +
-	       lb_nat_flows_count(s->nat_flows);
+	       lb_nat_flows_count(s->nat.flows);
 }
 
 /* --- another daemon takes over ---------------------------------------------------------------- */

@@ -123,6 +123,7 @@ struct lb_nat *lb_service_nat(const struct lb_service *s);
  * LB_WHY_NONE: connections take it. LB_WHY_CONFIGURED: no rule asks for it.
  */
 enum lb_why lb_service_nat_why(const struct lb_service *s);
+const struct lb_nat_env *lb_service_nat_env(const struct lb_service *s);
 /* Returns NULL when no rule limits the bandwidth. */
 struct lb_buckets *lb_service_buckets(const struct lb_service *s);
 /* Returns NULL when the kernel does not help with admission, or no rule needs it. */

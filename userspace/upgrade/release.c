@@ -53,7 +53,7 @@ void lb_release_begin(struct lb_service *s)
 	/* Until the other daemon opens the path, the listeners get all new connections. */
 	lb_nat_service_leave(s->nat_service);
 	if (s->nat_service)
-		lb_nat_rules_explain(s, LB_WHY_CHANGING);
+		lb_nat_rules_explain(&s->nat, LB_WHY_CHANGING);
 	lb_release_grafts(s);
 	lb_same_host_leave(s->same_host);
 	lb_sockmap_tables_leave_pins(s->kernel);
@@ -82,11 +82,11 @@ void lb_release_undo(struct lb_service *s)
 	err = s->graft_table ? lb_graft_table_reclaim(s->graft_table) : 0;
 	if (err)
 		lb_warn("graft: the program is not attached everywhere: %s", strerror(-err));
-	err = s->nat ? lb_nat_reclaim(s->nat) : 0;
+	err = s->nat.nat ? lb_nat_reclaim(s->nat.nat) : 0;
 	if (err)
 		lb_warn("nat: the programs are not in service again: %s", strerror(-err));
 	release_move_grafts(s, false);
-	lb_nat_service_open_path(s);
+	lb_nat_service_open_path(s->nat_service, &s->nat);
 	lb_admission_reclaim(s->admission);
 }
 
