@@ -81,7 +81,7 @@ int tc_graft(struct __sk_buff *skb)
 	}
 	if (r != PARSED_TCP)
 		return TC_ACT_UNSPEC;
-	g = graft_find_pair(&p);
+	g = graft_find_entry(&p);
 	if (!g) {
 		if (p.f.th.syn)
 			bpf_tail_call(skb, &lb_nat_programs, LB_NAT_OPEN);
@@ -117,8 +117,8 @@ int tc_graft(struct __sk_buff *skb)
 		 * Its repetition finds the entry gone. */
 		if (__sync_fetch_and_and(&leg->flags, ~LB_GRAFT_TRACKED) & LB_GRAFT_TRACKED)
 			return TC_ACT_SHOT;
-		/* The next program frees a pair that belongs to its path. */
-		if (g->counted != LB_GRAFT_BY_PROGRAM) {
+		/* The next program frees an entry that belongs to its path. */
+		if (g->owner != LB_GRAFT_BY_PROGRAM) {
 			graft_forget(&p, leg);
 			graft_set_flag(leg, LB_GRAFT_GONE);
 			graft_report(&p);
@@ -126,7 +126,7 @@ int tc_graft(struct __sk_buff *skb)
 		bpf_tail_call(skb, &lb_nat_programs, LB_NAT_OPEN);
 		return TC_ACT_UNSPEC;
 	}
-	if (p.payload && g->counted == LB_GRAFT_BY_PROGRAM && graft_is_stray(&p, leg, other))
+	if (p.payload && g->owner == LB_GRAFT_BY_PROGRAM && graft_is_stray(&p, leg, other))
 		return TC_ACT_SHOT;
 	return graft_forward(skb, &p, leg, other, stage);
 }

@@ -11,7 +11,7 @@
  *
  *	tc_nat_filter	socket filter of the listeners; calls tc_nat_witness while the daemon lives
  *	tc_nat_remind	no packet: the daemon lets it repeat a client's SYN
- *	tc_nat_sweep	no packet: the daemon lets it free the pairs of flows that are over
+ *	tc_nat_sweep	no packet: the daemon lets it free the entries of flows that are over
  *	tc_nat_ask	no packet: token buckets for the daemon
  *
  * The programs must never
@@ -19,7 +19,7 @@
  *  - answer a client before a backend has: the client would believe in a connection that no backend
  *    has accepted,
  *  - take a SYN that a socket of this host knows, or that was left to the listener before,
- *  - leave a pair in stage LB_GRAFT_TAKEN.
+ *  - leave an entry in stage LB_GRAFT_TAKEN.
  */
 #include <linux/if_packet.h>
 
@@ -146,7 +146,7 @@ static __always_inline __u32 nat_check_syn(struct __sk_buff *skb, struct nat_scr
 	/* The daemon refuses the client, unless it has a token by then. */
 	if (!nat_may_pass(r, index, now))
 		return LB_NAT_COUNT_UP_RATE;
-	return nat_find_way(skb, r);
+	return nat_find_route(skb, r);
 }
 
 /*
@@ -175,7 +175,7 @@ static __always_inline bool nat_on_syn(struct __sk_buff *skb, struct nat_scratch
 	    why == LB_NAT_COUNT_UP_KNOWN)
 		nat_count(why);
 	else
-		nat_leave_packet(&r->p, rule, why, NAT_NO_BACKEND, NAT_NO_PAIR);
+		nat_leave_packet(&r->p, rule, why, NAT_NO_BACKEND, NAT_NO_ENTRY);
 	return false;
 }
 
@@ -208,12 +208,12 @@ static __always_inline __u32 nat_select(struct nat_ticket *ticket, bool ipv6, __
 	struct lb_nat_backend *b;
 	__u32 why;
 
-	*backend = nat_pick(ticket->rule, ticket->client, NAT_NO_PAIR);
+	*backend = nat_pick(ticket->rule, ticket->client, NAT_NO_ENTRY);
 	b = nat_backend_of(*backend);
 	if (!b)
 		return LB_NAT_COUNT_UP_FULL;
-	/* The copy takes the place again. It may get lost, and must hold nothing then. */
-	nat_drop_place(b);
+	/* The copy takes the slot again. It may get lost, and must hold nothing then. */
+	nat_drop_slot(b);
 	ticket->load = nat_load(b);
 	why = nat_find_obstacle(*backend, ipv6, now);
 	if (why)
@@ -249,7 +249,7 @@ int tc_nat_witness(struct __sk_buff *skb)
 		return stamp == NAT_CLOSED ? NAT_KEEP : NAT_DROP;
 	if (!why)
 		return NAT_DROP;
-	nat_leave(&id, ticket->rule, why, backend, NAT_NO_PAIR);
+	nat_leave(&id, ticket->rule, why, backend, NAT_NO_ENTRY);
 	return NAT_KEEP;
 }
 
@@ -292,17 +292,17 @@ __noinline int nat_take_stamped(struct nat_scratch *r, __u64 now)
 		return LB_NAT_COUNT_UP_FULL;
 	outdated = (rule->method == LB_NAT_BY_LOAD || rule->method == LB_NAT_BY_TWO) &&
 		   nat_load(b) > r->stamp.load;
-	if (!outdated && nat_take_place(b)) {
+	if (!outdated && nat_take_slot(b)) {
 		why = nat_is_flooded(c, b) ? LB_NAT_COUNT_UP_FLOOD : 0;
 	} else {
-		r->stamp.backend = nat_pick(r->stamp.rule, nat_hash_client(&r->p), NAT_NO_PAIR);
+		r->stamp.backend = nat_pick(r->stamp.rule, nat_hash_client(&r->p), NAT_NO_ENTRY);
 		b = nat_backend_of(r->stamp.backend);
 		if (!b)
 			return LB_NAT_COUNT_UP_FULL;
 		why = nat_find_obstacle(r->stamp.backend, r->p.ipv6, now);
 	}
 	if (why)
-		nat_drop_place(b);
+		nat_drop_slot(b);
 	return why;
 }
 
@@ -310,30 +310,30 @@ __noinline int nat_take_stamped(struct nat_scratch *r, __u64 now)
 static __always_inline int nat_give_back(struct __sk_buff *skb, const struct nat_scratch *r,
 					 __u32 why)
 {
-	nat_leave_packet(&r->p, r->stamp.rule, why, r->stamp.backend, NAT_NO_PAIR);
+	nat_leave_packet(&r->p, r->stamp.rule, why, r->stamp.backend, NAT_NO_ENTRY);
 	/* The firewall has admitted the client. By lo, few of its rules count the SYN again. */
 	return skb->ifindex == LB_LOOPBACK ? TC_ACT_UNSPEC
 					   : bpf_redirect_neigh(LB_LOOPBACK, NULL, 0, 0);
 }
 
 /*
- * Takes a pair and a port for the flow in <r>. Returns 0 with the pair in r->aim.pair, in stage
+ * Takes an entry and a port for the flow in <r>. Returns 0 with the entry in r->aim.entry, in stage
  * LB_GRAFT_TAKEN; or the counter that says what is missing.
  */
 static __always_inline __u32 nat_take_entry(struct __sk_buff *skb, struct nat_scratch *r, __u64 now)
 {
-	__u32 pair = (__u32)nat_get_free(), why;
-	struct lb_graft *g = graft_of(pair);
+	__u32 entry = (__u32)nat_get_free(), why;
+	struct lb_graft *g = graft_of(entry);
 
 	if (!g)
 		return LB_NAT_COUNT_UP_FLOWS;
 	nat_set_stage(g, LB_GRAFT_TAKEN);
 	r->aim.now = now;
 	r->aim.backend = r->stamp.backend;
-	r->aim.pair = pair;
+	r->aim.entry = entry;
 	why = nat_take_port(skb, r);
 	if (why)
-		nat_put_free(g, pair);
+		nat_put_free(g, entry);
 	return why;
 }
 
@@ -343,7 +343,7 @@ static __always_inline int nat_begin(struct __sk_buff *skb, struct nat_scratch *
 {
 	struct lb_nat_backend *b = nat_backend_of(r->stamp.backend);
 	const struct lb_nat_rule *of = nat_rule_of(r->stamp.rule);
-	__u32 pair, why, isn = bpf_ntohl(r->p.f.th.seq);
+	__u32 entry, why, isn = bpf_ntohl(r->p.f.th.seq);
 	struct lb_nat_side *s;
 	union nat_key key;
 	struct lb_graft *g;
@@ -352,14 +352,14 @@ static __always_inline int nat_begin(struct __sk_buff *skb, struct nat_scratch *
 	if (!b || !of)
 		return TC_ACT_SHOT;
 	why = nat_take_entry(skb, r, now);
-	pair = why ? NAT_NO_PAIR : r->aim.pair;
-	g = graft_of(pair);
-	s = nat_side_of(pair);
+	entry = why ? NAT_NO_ENTRY : r->aim.entry;
+	g = graft_of(entry);
+	s = nat_side_of(entry);
 	if (!g || !s) {
-		nat_drop_place(b);
+		nat_drop_slot(b);
 		return nat_give_back(skb, r, why);
 	}
-	r->o.mss_max = nat_mss(r->p.ipv6, r->aim.mtu < r->way.mtu ? r->aim.mtu : r->way.mtu);
+	r->o.mss_max = nat_mss(r->p.ipv6, r->aim.mtu < r->route.mtu ? r->aim.mtu : r->route.mtu);
 	r->o.clock = nat_clock(c, now) ?: 1;
 	nat_change_options(&r->p, &r->o);
 	nat_fill(g, r);
@@ -369,7 +369,7 @@ static __always_inline int nat_begin(struct __sk_buff *skb, struct nat_scratch *
 	g->accept_ns = now;
 	g->rule_hash = of->name_hash;
 	g->tries = 1;
-	g->counted = LB_GRAFT_BY_PROGRAM;
+	g->owner = LB_GRAFT_BY_PROGRAM;
 	nat_fill_side(s, r, r->stamp.rule, r->stamp.backend, now);
 	__sync_fetch_and_add(&b->half, 1);
 	if (r->rated)
@@ -377,9 +377,9 @@ static __always_inline int nat_begin(struct __sk_buff *skb, struct nat_scratch *
 	*(volatile __u32 *)&s->live = NAT_ALL_DEBTS | LB_NAT_BUSY;
 	nat_set_stage(g, LB_GRAFT_OPENING);
 	nat_key_of(&g->leg[1], r->p.ipv6, &key);
-	if (r->o.fixed || nat_add(r->p.ipv6, &key, pair * 2, BPF_NOEXIST)) {
-		nat_give_up(g, s, pair);
-		nat_free_pair(pair);
+	if (r->o.fixed || nat_add(r->p.ipv6, &key, entry * 2, BPF_NOEXIST)) {
+		nat_give_up(g, s, entry);
+		nat_free_entry(entry);
 		/* Another CPU works on the same SYN, which the client has sent twice. */
 		if (nat_find(r->p.ipv6, &key))
 			return TC_ACT_SHOT;
@@ -389,7 +389,7 @@ static __always_inline int nat_begin(struct __sk_buff *skb, struct nat_scratch *
 	__sync_fetch_and_add(&b->begun, 1);
 	nat_count(LB_NAT_COUNT_BEGUN);
 	if (of->silent_ms < LB_NAT_REPEAT_MS)
-		nat_tell(s, pair, LB_NAT_END_OPENING, BPF_RB_NO_WAKEUP);
+		nat_publish(s, entry, LB_NAT_END_OPENING, BPF_RB_NO_WAKEUP);
 	nat_note_question(c, now);
 	verdict = nat_send(skb, &r->p, &g->leg[0]);
 	nat_unlock(s);
@@ -440,18 +440,18 @@ int tc_nat_syn(struct __sk_buff *skb)
 	return TC_ACT_UNSPEC;
 }
 
-/* Frees the pair whose flow has ended, because its client uses the same port again. */
+/* Frees the entry whose flow has ended, because its client uses the same port again. */
 static __always_inline void nat_free_ended(struct packet *p)
 {
-	struct lb_graft *g = graft_find_pair(p);
+	struct lb_graft *g = graft_find_entry(p);
 
 	if (!g || p->leg)
 		return;
 	/* Conntrack's entry belongs to the new connection from now on. */
 	if (graft_has_ended(g))
 		graft_set_flag(&g->leg[0], LB_GRAFT_GONE);
-	if (nat_take_over(p->pair, bpf_ktime_get_ns(), true))
-		nat_free_pair(p->pair);
+	if (nat_take_over(p->entry, bpf_ktime_get_ns(), true))
+		nat_free_entry(p->entry);
 }
 
 SEC("tc")
@@ -476,15 +476,15 @@ int tc_nat_answer(struct __sk_buff *skb)
 	struct lb_nat_config *c = nat_config_of();
 	struct lb_nat_side *s;
 	struct lb_graft *g;
-	__u32 pair;
+	__u32 entry;
 	int verdict;
 	__u64 now;
 
 	if (!r || !c || graft_read_packet(skb, &r->p) != PARSED_TCP)
 		return TC_ACT_UNSPEC;
-	g = graft_find_pair(&r->p);
-	pair = r->p.pair;
-	s = nat_side_of(pair);
+	g = graft_find_entry(&r->p);
+	entry = r->p.entry;
+	s = nat_side_of(entry);
 	if (!g || !s)
 		return TC_ACT_UNSPEC;
 	if (r->p.irregular || !nat_read_tcp(skb, &r->p) ||
@@ -513,9 +513,9 @@ int tc_nat_answer(struct __sk_buff *skb)
 SEC("tc")
 int tc_nat_remind(struct __sk_buff *skb)
 {
-	__u32 pair = skb->cb[0];
-	const struct lb_nat_side *s = nat_side_of(pair);
-	const struct lb_graft *g = graft_of(pair);
+	__u32 entry = skb->cb[0];
+	const struct lb_nat_side *s = nat_side_of(entry);
+	const struct lb_graft *g = graft_of(entry);
 	const struct lb_graft_meta *meta = graft_meta_of();
 	struct nat_scratch *r = nat_scratch_new();
 	struct ethhdr eth = {.h_dest = {2}};
@@ -533,7 +533,7 @@ int tc_nat_remind(struct __sk_buff *skb)
 /* --- backends that cannot be reached ---------------------------------------------------------- */
 
 /*
- * Finds the pair of the flow whose SYN the message is about. <p> gets the SYN's number, and the
+ * Finds the entry of the flow whose SYN the message is about. <p> gets the SYN's number, and the
  * ports of an answer to it. 0: there is none. Not static, so that the message is not on the stack
  * while nat_move() runs.
  */
@@ -573,7 +573,7 @@ __noinline int nat_find_quoted(struct __sk_buff *skb, struct packet *p)
 	}
 	if (!index)
 		return 0;
-	p->pair = *index >> 1;
+	p->entry = *index >> 1;
 	p->leg = *index & 1;
 	return 1;
 }
@@ -587,15 +587,15 @@ int tc_nat_icmp(struct __sk_buff *skb)
 	int verdict = TC_ACT_UNSPEC;
 	struct lb_nat_side *s;
 	struct lb_graft *g;
-	__u32 pair;
+	__u32 entry;
 
 	if (!r || !c)
 		return TC_ACT_UNSPEC;
 	if (!nat_find_quoted(skb, &r->p))
 		return TC_ACT_UNSPEC;
-	pair = r->p.pair;
-	g = graft_of(pair);
-	s = nat_side_of(pair);
+	entry = r->p.entry;
+	g = graft_of(entry);
+	s = nat_side_of(entry);
 	if (!g || !s || !r->p.leg || !nat_enter(r, &g->leg[0], s))
 		return TC_ACT_UNSPEC;
 	if (g->stage == LB_GRAFT_OPENING &&
@@ -609,7 +609,7 @@ int tc_nat_icmp(struct __sk_buff *skb)
 
 /* --- the sweep -------------------------------------------------------------------------------- */
 
-/* Looks at skb->cb[1] pairs from skb->cb[0] on. Returns how many became free. */
+/* Looks at skb->cb[1] entries from skb->cb[0] on. Returns how many became free. */
 SEC("tc")
 int tc_nat_sweep(struct __sk_buff *skb)
 {

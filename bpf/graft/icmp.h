@@ -64,14 +64,14 @@ static __always_inline bool graft_is_in_flight(const struct lb_graft_leg *x,
 }
 
 /* Finds the legs that a message is about. False: the message is about no graft, or not credible. */
-static __always_inline bool graft_find_pair_in_flight(struct __sk_buff *skb, const __u32 *index,
-						      __be32 seq, const struct lb_graft_leg **x,
-						      const struct lb_graft_leg **o)
+static __always_inline bool graft_find_entry_in_flight(struct __sk_buff *skb, const __u32 *index,
+						       __be32 seq, const struct lb_graft_leg **x,
+						       const struct lb_graft_leg **o)
 {
 	struct lb_graft *g;
 	__u32 stage, leg;
 
-	g = graft_pair_of(index, &leg);
+	g = graft_entry_of(index, &leg);
 	if (!g)
 		return false;
 	stage = *(volatile __u32 *)&g->stage;
@@ -132,8 +132,8 @@ static __always_inline int graft_translate_v4(struct __sk_buff *skb)
 	    m.about.protocol != IPPROTO_TCP || (m.about.frag_off & bpf_htons(PARSE_IPV4_OFFSET)))
 		return TC_ACT_UNSPEC;
 	key = (struct lb_graft_v4){m.about.daddr, m.about.saddr, m.th.dport, m.th.sport};
-	if (!graft_find_pair_in_flight(skb, bpf_map_lookup_elem(&lb_graft_v4, &key), m.th.seq, &x,
-				       &o))
+	if (!graft_find_entry_in_flight(skb, bpf_map_lookup_elem(&lb_graft_v4, &key), m.th.seq, &x,
+					&o))
 		return TC_ACT_UNSPEC;
 	remote = x->ifindex != 0;
 	if (remote && m.ip.ttl <= 1)
@@ -196,8 +196,8 @@ static __always_inline int graft_translate_v6(struct __sk_buff *skb)
 	__builtin_memcpy(key.daddr, &m.about.saddr, 16);
 	if (graft_differ_v6(&m.ip.daddr, &m.about.saddr))
 		return TC_ACT_UNSPEC;
-	if (!graft_find_pair_in_flight(skb, bpf_map_lookup_elem(&lb_graft_v6, &key), m.th.seq, &x,
-				       &o))
+	if (!graft_find_entry_in_flight(skb, bpf_map_lookup_elem(&lb_graft_v6, &key), m.th.seq, &x,
+					&o))
 		return TC_ACT_UNSPEC;
 	remote = x->ifindex != 0;
 	if (remote && m.ip.hop_limit <= 1)

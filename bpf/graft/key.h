@@ -6,8 +6,8 @@
 #include "graft/maps.h"
 #include "graft/packet.h"
 
-/* Finds the pair and the leg that a packet belongs to. NULL: the packet belongs to no graft. */
-static __always_inline struct lb_graft *graft_find_pair(struct packet *p)
+/* Finds the entry and the leg that a packet belongs to. NULL: the packet belongs to no graft. */
+static __always_inline struct lb_graft *graft_find_entry(struct packet *p)
 {
 	const __u32 *index;
 
@@ -27,8 +27,8 @@ static __always_inline struct lb_graft *graft_find_pair(struct packet *p)
 		index = bpf_map_lookup_elem(&lb_graft_v4, &key);
 	}
 	if (index)
-		p->pair = *index >> 1;
-	return graft_pair_of(index, &p->leg);
+		p->entry = *index >> 1;
+	return graft_entry_of(index, &p->leg);
 }
 
 /* Deletes both keys: from now on packets with these addresses belong to a new connection. */

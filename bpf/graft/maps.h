@@ -13,7 +13,7 @@ struct {
 	__uint(max_entries, 2);
 	__uint(map_flags, BPF_F_NO_PREALLOC);
 	__type(key, struct lb_graft_v4);
-	__type(value, __u32); /* pair * 2 + leg */
+	__type(value, __u32); /* entry * 2 + leg */
 } lb_graft_v4 SEC(".maps");
 
 struct {
@@ -24,19 +24,19 @@ struct {
 	__type(value, __u32);
 } lb_graft_v6 SEC(".maps");
 
-/* The first chunk of the pairs. graft_of() finds those of all chunks. */
+/* The first chunk of the entries. graft_of() finds those of all chunks. */
 struct {
 	__uint(type, BPF_MAP_TYPE_ARRAY);
 	__uint(max_entries, 1);
 	__uint(map_flags, BPF_F_MMAPABLE);
-	__type(key, __u32); /* pair */
+	__type(key, __u32); /* entry */
 	__type(value, struct lb_graft);
 } lb_grafts SEC(".maps");
 CHUNKS_DIRECTORY(lb_graft_dir);
 #pragma GCC poison lb_grafts
 
 /* The daemon sets it before load, if the table has more than one chunk. */
-const volatile __u32 graft_chunk_bits = LB_GRAFT_PAIRS_BITS;
+const volatile __u32 graft_chunk_bits = LB_GRAFT_ENTRIES_BITS;
 
 struct {
 	__uint(type, BPF_MAP_TYPE_RINGBUF);
@@ -81,24 +81,24 @@ static __always_inline struct lb_graft_meta *graft_meta_of(void)
 	return bpf_map_lookup_elem(&lb_graft_meta, &zero);
 }
 
-static __always_inline struct lb_graft *graft_of(__u32 pair)
+static __always_inline struct lb_graft *graft_of(__u32 entry)
 {
-	return chunks_entry_of(&lb_graft_dir, 1u << graft_chunk_bits, pair);
+	return chunks_entry_of(&lb_graft_dir, 1u << graft_chunk_bits, entry);
 }
 
 /*
- * Returns the pair that <index> names, and sets *leg. <index> is a value of lb_graft_v4 or
+ * Returns the entry that <index> names, and sets *leg. <index> is a value of lb_graft_v4 or
  * lb_graft_v6; when it is NULL, so is the result.
  */
-static __always_inline struct lb_graft *graft_pair_of(const __u32 *index, __u32 *leg)
+static __always_inline struct lb_graft *graft_entry_of(const __u32 *index, __u32 *leg)
 {
-	__u32 pair;
+	__u32 entry;
 
 	if (!index)
 		return NULL;
 	*leg = *index & 1;
-	pair = *index >> 1;
-	return graft_of(pair);
+	entry = *index >> 1;
+	return graft_of(entry);
 }
 
 /* Whether both peers have closed in good order, or one of them has reset the flow. */

@@ -39,7 +39,7 @@ struct packet {
 	__u32 payload;
 	__u32 window; /* the announced window in bytes: scaled */
 	__u64 diff;   /* what the changes to the TCP header and options add to the checksum */
-	__u32 pair, leg;
+	__u32 entry, leg;
 	bool ipv6;
 	bool irregular;
 	bool whole; /* f.th was read with the IP header; valid without options or extensions */

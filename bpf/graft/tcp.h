@@ -25,10 +25,10 @@
 
 static __always_inline void graft_report(const struct packet *p)
 {
-	struct lb_graft_event e = {.pair = p->pair};
+	struct lb_graft_event e = {.entry = p->entry};
 	struct lb_graft_meta *meta;
 
-	if (nat_note_end(p->pair))
+	if (nat_note_end(p->entry))
 		return;
 	if (!bpf_ringbuf_output(&lb_graft_ring, &e, sizeof(e), 0))
 		return;

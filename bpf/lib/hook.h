@@ -28,9 +28,11 @@
 /* Whether the kernel fills up a frame that is too short for Ethernet. */
 #define HOOK_PADS_FRAMES false
 #else
-#define hook_context                       __sk_buff
-#define hook_load(ctx, at, to, len)        bpf_skb_load_bytes(ctx, at, to, len)
+#define hook_context                __sk_buff
+#define hook_load(ctx, at, to, len) bpf_skb_load_bytes(ctx, at, to, len)
+
 #define hook_store(ctx, at, from, len)     bpf_skb_store_bytes(ctx, at, from, len, BPF_F_RECOMPUTE_CSUM)
+
 /* The checksum of CHECKSUM_COMPLETE does not cover the MAC addresses. */
 #define hook_store_mac(ctx, at, from, len) bpf_skb_store_bytes(ctx, at, from, len, 0)
 #define hook_length(ctx)                   ((ctx)->len)

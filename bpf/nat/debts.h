@@ -11,13 +11,13 @@
 #include "nat/rate.h"
 
 #define NAT_LOCK_SPINS 8192
-#define NAT_ALL_DEBTS  (LB_NAT_PLACE | LB_NAT_HALF | LB_NAT_RECORD)
+#define NAT_ALL_DEBTS  (LB_NAT_SLOT | LB_NAT_HALF | LB_NAT_RECORD)
 
 /*
  * Stops counting a connection to <b>. The result of the addition is used, so that it is a full
  * barrier on every architecture: what is read afterwards must not be older.
  */
-static __always_inline void nat_drop_place(struct lb_nat_backend *b)
+static __always_inline void nat_drop_slot(struct lb_nat_backend *b)
 {
 	__u32 flows = __sync_fetch_and_add(&b->flows, -1);
 
@@ -32,10 +32,10 @@ static __always_inline void nat_leave_half(struct lb_nat_backend *b, const struc
 		nat_add_half(&s->client, -1);
 }
 
-/* Whether the client of <pair> has not completed the handshake. */
-static __always_inline bool nat_is_half(__u32 pair)
+/* Whether the client of <entry> has not completed the handshake. */
+static __always_inline bool nat_is_half(__u32 entry)
 {
-	const struct lb_nat_side *s = nat_side_of(pair);
+	const struct lb_nat_side *s = nat_side_of(entry);
 
 	return s && *(volatile __u32 *)&s->live & LB_NAT_HALF;
 }
@@ -60,9 +60,9 @@ static long nat_await_lock(__u32 n, void *ctx)
  * Like nat_try_lock(), but waits some microseconds for another CPU: a packet that is dropped costs
  * its sender a timeout. Not static: the verifier checks it once.
  */
-__noinline int nat_lock(__u32 pair)
+__noinline int nat_lock(__u32 entry)
 {
-	struct lb_nat_side *s = nat_side_of(pair), *waited = s;
+	struct lb_nat_side *s = nat_side_of(entry), *waited = s;
 
 	if (!s)
 		return false;
@@ -149,10 +149,10 @@ static __always_inline void nat_record(const struct lb_graft *g, struct lb_nat_s
  * Clears <bits> of lb_nat_side.live in one step, and pays for those that were set. Returns the word
  * as it was. Not static: the verifier checks it once.
  */
-__noinline __u32 nat_pay(__u32 pair, __u32 bits)
+__noinline __u32 nat_pay(__u32 entry, __u32 bits)
 {
-	struct lb_nat_side *s = nat_side_of(pair);
-	const struct lb_graft *g = graft_of(pair);
+	struct lb_nat_side *s = nat_side_of(entry);
+	const struct lb_graft *g = graft_of(entry);
 	struct lb_nat_backend *b;
 	__u32 live, owed;
 
@@ -163,16 +163,16 @@ __noinline __u32 nat_pay(__u32 pair, __u32 bits)
 	b = nat_backend_of(s->backend);
 	if (b && owed & LB_NAT_HALF)
 		nat_leave_half(b, s);
-	if (b && owed & LB_NAT_PLACE)
-		nat_drop_place(b);
+	if (b && owed & LB_NAT_SLOT)
+		nat_drop_slot(b);
 	if (owed & LB_NAT_RECORD)
 		nat_record(g, s);
 	return live;
 }
 
 /* Writes a record about a flow that is not for the access log. <what> is an enum lb_nat_end. */
-static __always_inline void nat_tell(const struct lb_nat_side *s, __u32 pair, __u8 what,
-				     __u64 flags)
+static __always_inline void nat_publish(const struct lb_nat_side *s, __u32 entry, __u8 what,
+					__u64 flags)
 {
 	struct lb_nat_record *r = bpf_ringbuf_reserve(&lb_nat_ring, sizeof(*r), 0);
 
@@ -182,7 +182,7 @@ static __always_inline void nat_tell(const struct lb_nat_side *s, __u32 pair, __
 	r->rule = s->rule;
 	r->backend = s->backend;
 	r->end = what;
-	r->pair = pair;
+	r->entry = entry;
 	bpf_ringbuf_submit(r, flags);
 }
 
@@ -197,12 +197,12 @@ static __always_inline struct lb_nat_notice *nat_notice_new(__u32 kind, __u32 in
 }
 
 /*
- * Tells the daemon that the client's connection of <pair> is over. Conntrack has seen only its SYN,
- * and would count it for two more minutes. Not static: the verifier checks it once.
+ * Tells the daemon that the client's connection of <entry> is over. Conntrack has seen only its
+ * SYN, and would count it for two more minutes. Not static: the verifier checks it once.
  */
-__noinline int nat_tell_closed(__u32 pair)
+__noinline int nat_publish_closed(__u32 entry)
 {
-	const struct lb_graft *g = graft_of(pair);
+	const struct lb_graft *g = graft_of(entry);
 	const struct lb_nat_config *c = nat_config_of();
 	const struct lb_graft_leg *back;
 	struct lb_nat_notice *n;
@@ -210,7 +210,7 @@ __noinline int nat_tell_closed(__u32 pair)
 	/* Conntrack sees all packets of a client on this host. */
 	if (!g || !c || !g->leg[1].ifindex)
 		return 0;
-	n = nat_notice_new(LB_NAT_NOTICE_CLOSED, pair);
+	n = nat_notice_new(LB_NAT_NOTICE_CLOSED, entry);
 	if (!n)
 		return 0;
 	back = &g->leg[1];
@@ -226,36 +226,36 @@ __noinline int nat_tell_closed(__u32 pair)
 	return 0;
 }
 
-/* Wakes the daemon up if clients wait for the place that a flow has given back. */
-static __always_inline void nat_offer_place(const struct lb_nat_side *s, __u32 pair)
+/* Wakes the daemon up if clients wait for the slot that a flow has given back. */
+static __always_inline void nat_offer_slot(const struct lb_nat_side *s, __u32 entry)
 {
 	const struct lb_nat_rule *rule = nat_rule_of(s->rule);
 
 	if (rule && rule->queued)
-		nat_tell(s, pair, LB_NAT_END_PLACE, BPF_RB_FORCE_WAKEUP);
+		nat_publish(s, entry, LB_NAT_END_SLOT, BPF_RB_FORCE_WAKEUP);
 }
 
 /*
- * Both peers of <pair> have closed, or one has reset the flow. Returns 0 when the flow is the
+ * Both peers of <entry> have closed, or one has reset the flow. Returns 0 when the flow is the
  * daemon's: then the caller reports the end to it. A reset may be forged and a FIN be lost, so
  * tc_nat_sweep records such ends a moment later. These functions are not static, so that the
  * verifier checks them once.
  */
-__noinline int nat_note_end(__u32 pair)
+__noinline int nat_note_end(__u32 entry)
 {
-	const struct lb_nat_side *s = nat_side_of(pair);
-	const struct lb_graft *g = graft_of(pair);
+	const struct lb_nat_side *s = nat_side_of(entry);
+	const struct lb_graft *g = graft_of(entry);
 	bool certain;
 	__u32 live;
 
 	if (!s || !g || !s->live)
 		return 0;
 	certain = g->leg[0].flags & g->leg[1].flags & LB_GRAFT_FIN_ACKED;
-	live = nat_pay(pair, LB_NAT_PLACE | (certain ? LB_NAT_RECORD : 0));
-	if (live & LB_NAT_PLACE)
-		nat_tell_closed(pair);
-	if (live & LB_NAT_PLACE && !certain)
-		nat_offer_place(s, pair);
+	live = nat_pay(entry, LB_NAT_SLOT | (certain ? LB_NAT_RECORD : 0));
+	if (live & LB_NAT_SLOT)
+		nat_publish_closed(entry);
+	if (live & LB_NAT_SLOT && !certain)
+		nat_offer_slot(s, entry);
 	return live != 0;
 }
 

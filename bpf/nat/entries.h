@@ -1,7 +1,7 @@
 /* SPDX-License-Identifier: GPL-2.0-only OR MIT */
 /*
- * The pairs of flows on the path `nat`. A new flow takes one and fills it in. A pair whose flow is
- * over is freed by the daemon's sweep, or by the next flow that needs one.
+ * The entries of flows on the path `nat`. A new flow takes one and fills it in. An entry whose flow
+ * is over is freed by the daemon's sweep, or by the next flow that needs one.
  */
 #ifndef LB_BPF_NAT_ENTRIES_H
 #define LB_BPF_NAT_ENTRIES_H
@@ -15,12 +15,12 @@
 #define NAT_LINGER_NS 1000000000ll
 /* Stands for LB_GRAFT_CLOSING_NS when a new flow needs the port, and no payload is missing. */
 #define NAT_CLOSING_NS 5000000000ll
-/* See nat_get_free(): pairs that it looks at in one go. When it has found none at all, it does not
- * look again for some time. */
+/* See nat_get_free(): entries that it looks at in one go. When it has found none at all, it does
+ * not look again for some time. */
 #define NAT_LOOK   16384
 #define NAT_DRY_NS 5000000ull
 
-/* --- pairs of flows that are over ------------------------------------------------------------- */
+/* --- entries of flows that are over ----------------------------------------------------------- */
 
 static __always_inline void nat_set_stage(struct lb_graft *g, __u32 stage)
 {
@@ -41,13 +41,13 @@ static __always_inline bool nat_is_expired(const struct lb_graft *g, const struc
 	return (__s64)(now - s->sent_ns - g->connect_us * 1000ull) > NAT_HALF_NS;
 }
 
-/* Whether an established flow is over. <needed>: a new flow waits for its port or its pair. */
+/* Whether an established flow is over. <needed>: a new flow waits for its port or its entry. */
 static __always_inline bool nat_is_over(const struct lb_graft *g, const struct lb_nat_side *s,
 					__u64 now, bool needed)
 {
 	if (graft_has_ended(g))
 		return true;
-	if (s->live & LB_NAT_PLACE)
+	if (s->live & LB_NAT_SLOT)
 		return false;
 	needed = needed && lb_graft_is_delivered(&g->leg[0], &g->leg[1]) &&
 		 lb_graft_is_delivered(&g->leg[1], &g->leg[0]);
@@ -55,18 +55,18 @@ static __always_inline bool nat_is_over(const struct lb_graft *g, const struct l
 }
 
 /*
- * Ends a handshake whose LB_NAT_BUSY the caller holds. The caller then has the pair, in stage
+ * Ends a handshake whose LB_NAT_BUSY the caller holds. The caller then has the entry, in stage
  * LB_GRAFT_TAKEN. There was no connection, so only a refusal for lack of a token is recorded.
  */
-static __always_inline void nat_give_up(struct lb_graft *g, struct lb_nat_side *s, __u32 pair)
+static __always_inline void nat_give_up(struct lb_graft *g, struct lb_nat_side *s, __u32 entry)
 {
 	nat_set_stage(g, LB_GRAFT_TAKEN);
 	if (!s->refused)
 		__sync_fetch_and_and(&s->live, ~LB_NAT_RECORD);
-	nat_pay(pair, NAT_ALL_DEBTS | LB_NAT_BUSY);
+	nat_pay(entry, NAT_ALL_DEBTS | LB_NAT_BUSY);
 }
 
-static __always_inline bool nat_take_expired(struct lb_graft *g, struct lb_nat_side *s, __u32 pair,
+static __always_inline bool nat_take_expired(struct lb_graft *g, struct lb_nat_side *s, __u32 entry,
 					     __u64 now)
 {
 	if (!nat_is_expired(g, s, now) || !nat_try_lock(s))
@@ -77,35 +77,35 @@ static __always_inline bool nat_take_expired(struct lb_graft *g, struct lb_nat_s
 		return false;
 	}
 	nat_count(LB_NAT_COUNT_ABANDONED);
-	nat_tell_closed(pair);
-	nat_give_up(g, s, pair);
+	nat_publish_closed(entry);
+	nat_give_up(g, s, entry);
 	return true;
 }
 
 /*
- * Takes the pair of a flow that is over, or whose handshake has taken too long. True: the caller
+ * Takes the entry of a flow that is over, or whose handshake has taken too long. True: the caller
  * alone has it now, in stage LB_GRAFT_TAKEN, and everything that it owed is paid. Not static: the
  * verifier checks it once.
  */
-__noinline int nat_take_over(__u32 pair, __u64 now, int needed)
+__noinline int nat_take_over(__u32 entry, __u64 now, int needed)
 {
-	struct lb_nat_side *s = nat_side_of(pair);
-	struct lb_graft *g = graft_of(pair);
+	struct lb_nat_side *s = nat_side_of(entry);
+	struct lb_graft *g = graft_of(entry);
 
-	if (!g || !s || g->counted != LB_GRAFT_BY_PROGRAM)
+	if (!g || !s || g->owner != LB_GRAFT_BY_PROGRAM)
 		return false;
 	if (*(volatile __u32 *)&s->live & LB_NAT_HALF)
-		return nat_take_expired(g, s, pair, now);
+		return nat_take_expired(g, s, entry, now);
 	if (g->stage != LB_GRAFT_FULL || !nat_is_over(g, s, now, needed) ||
 	    __sync_val_compare_and_swap(&g->stage, LB_GRAFT_FULL, LB_GRAFT_TAKEN) != LB_GRAFT_FULL)
 		return false;
 	/* The daemon takes the flow over at this moment: see lb/nat.h. */
-	if (*(volatile __u8 *)&g->counted != LB_GRAFT_BY_PROGRAM) {
+	if (*(volatile __u8 *)&g->owner != LB_GRAFT_BY_PROGRAM) {
 		nat_set_stage(g, LB_GRAFT_FULL);
 		return false;
 	}
 	if (s->live)
-		nat_pay(pair, NAT_ALL_DEBTS);
+		nat_pay(entry, NAT_ALL_DEBTS);
 	return true;
 }
 
@@ -130,22 +130,22 @@ __noinline int nat_unhook(const struct lb_graft_leg *out, __u32 index)
 	return (int)bpf_map_delete_elem(&lb_graft_v4, &key.v4);
 }
 
-static __always_inline void nat_put_free(struct lb_graft *g, __u32 pair)
+static __always_inline void nat_put_free(struct lb_graft *g, __u32 entry)
 {
 	nat_set_stage(g, LB_GRAFT_FREE);
-	bpf_map_push_elem(&lb_nat_free, &pair, 0);
+	bpf_map_push_elem(&lb_nat_free, &entry, 0);
 }
 
-/* Frees a pair that the caller has taken, with its keys. The verifier checks it once. */
-__noinline int nat_free_pair(__u32 pair)
+/* Frees an entry that the caller has taken, with its keys. The verifier checks it once. */
+__noinline int nat_free_entry(__u32 entry)
 {
-	struct lb_graft *g = graft_of(pair);
+	struct lb_graft *g = graft_of(entry);
 
 	if (!g)
 		return 0;
-	nat_unhook(&g->leg[1], pair * 2);
-	nat_unhook(&g->leg[0], pair * 2 + 1);
-	nat_put_free(g, pair);
+	nat_unhook(&g->leg[1], entry * 2);
+	nat_unhook(&g->leg[0], entry * 2 + 1);
+	nat_put_free(g, entry);
 	return 0;
 }
 
@@ -154,12 +154,12 @@ __noinline int nat_free_pair(__u32 pair)
 struct nat_sweep {
 	__u64 now;
 	__u32 from, freed;
-	bool needed; /* a new flow waits for a pair */
+	bool needed; /* a new flow waits for an entry */
 };
 
 /*
  * Whether a reset was forged: its sender has gone on. It then counts no longer, and the flow takes
- * its place at the backend again, unless another CPU has just recorded it.
+ * its slot at the backend again, unless another CPU has just recorded it.
  */
 static __always_inline bool nat_was_forged(struct lb_graft *g, struct lb_nat_side *s, __u64 now)
 {
@@ -177,14 +177,14 @@ static __always_inline bool nat_was_forged(struct lb_graft *g, struct lb_nat_sid
 	if (g->leg[0].flags & g->leg[1].flags & LB_GRAFT_FIN)
 		return true;
 	__sync_fetch_and_add(&b->flows, 1);
-	if (__sync_val_compare_and_swap(&s->live, LB_NAT_RECORD, LB_NAT_RECORD | LB_NAT_PLACE) !=
+	if (__sync_val_compare_and_swap(&s->live, LB_NAT_RECORD, LB_NAT_RECORD | LB_NAT_SLOT) !=
 	    LB_NAT_RECORD)
-		nat_drop_place(b);
+		nat_drop_slot(b);
 	return true;
 }
 
 /*
- * Whether the pair of an ended flow stays for late packets. When both peers have closed, it may be
+ * Whether the entry of an ended flow stays for late packets. When both peers have closed, it may be
  * used earlier. But another CPU may still forward the last packet.
  */
 static __always_inline bool nat_lingers(const struct lb_graft *g, const struct nat_sweep *w)
@@ -197,42 +197,42 @@ static __always_inline bool nat_lingers(const struct lb_graft *g, const struct n
 static long nat_sweep_one(__u32 n, void *ctx)
 {
 	struct nat_sweep *w = ctx;
-	__u32 pair = w->from + n;
-	struct lb_graft *g = graft_of(pair);
-	struct lb_nat_side *s = nat_side_of(pair);
+	__u32 entry = w->from + n;
+	struct lb_graft *g = graft_of(entry);
+	struct lb_nat_side *s = nat_side_of(entry);
 
 	if (!g || !s)
 		return 1;
-	if (g->counted != LB_GRAFT_BY_PROGRAM || g->stage == LB_GRAFT_FREE)
+	if (g->owner != LB_GRAFT_BY_PROGRAM || g->stage == LB_GRAFT_FREE)
 		return 0;
 	if (graft_has_ended(g)) {
 		if (nat_lingers(g, w) || nat_was_forged(g, s, w->now))
 			return 0;
 	} else if (s->live == LB_NAT_RECORD && nat_silence(g, w->now) > NAT_LINGER_NS / 10) {
 		/* Both peers have closed. Relay does not wait for the last ACK either. */
-		nat_pay(pair, LB_NAT_RECORD);
+		nat_pay(entry, LB_NAT_RECORD);
 	}
-	if (nat_take_over(pair, w->now, w->needed)) {
-		nat_free_pair(pair);
+	if (nat_take_over(entry, w->now, w->needed)) {
+		nat_free_entry(entry);
 		w->freed++;
 	}
 	return 0;
 }
 
-/* --- the pair of a new flow ------------------------------------------------------------------- */
+/* --- the entry of a new flow ------------------------------------------------------------------ */
 
 /*
- * Takes a free pair for a new flow. Usually the daemon has freed enough of them (tc_nat_sweep), but
- * it may be dead: then this frees those whose flow is over. -1: there is none.
+ * Takes a free entry for a new flow. Usually the daemon has freed enough of them (tc_nat_sweep),
+ * but it may be dead: then this frees those whose flow is over. -1: there is none.
  */
 __noinline int nat_get_free(void)
 {
 	struct nat_sweep w = {.now = bpf_ktime_get_ns(), .needed = true};
 	struct lb_nat_config *c = nat_config_of();
-	__u32 pair = 0;
+	__u32 entry = 0;
 
-	if (!bpf_map_pop_elem(&lb_nat_free, &pair))
-		return (int)pair;
+	if (!bpf_map_pop_elem(&lb_nat_free, &entry))
+		return (int)entry;
 	if (!c || w.now - c->dry_ns < NAT_DRY_NS)
 		return -1;
 	for (int i = 0; i < 4; i++) {
@@ -241,8 +241,8 @@ __noinline int nat_get_free(void)
 		w.from = c->hand;
 		looked = bpf_loop(NAT_LOOK, nat_sweep_one, &w, 0);
 		c->hand = looked < NAT_LOOK ? 0 : w.from + NAT_LOOK;
-		if (!bpf_map_pop_elem(&lb_nat_free, &pair))
-			return (int)pair;
+		if (!bpf_map_pop_elem(&lb_nat_free, &entry))
+			return (int)entry;
 	}
 	c->dry_ns = w.now;
 	return -1;

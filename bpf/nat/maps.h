@@ -12,7 +12,7 @@ struct {
 	__uint(type, BPF_MAP_TYPE_ARRAY);
 	__uint(max_entries, 1);
 	__uint(map_flags, BPF_F_MMAPABLE);
-	__type(key, __u32); /* pair */
+	__type(key, __u32); /* entry */
 	__type(value, struct lb_nat_side);
 } lb_nat_sides SEC(".maps");
 CHUNKS_DIRECTORY(lb_nat_side_dir);
@@ -80,16 +80,16 @@ struct {
 
 struct {
 	__uint(type, BPF_MAP_TYPE_LPM_TRIE);
-	__uint(max_entries, LB_NAT_WAYS_MAX);
+	__uint(max_entries, LB_NAT_ROUTES_MAX);
 	__uint(map_flags, BPF_F_NO_PREALLOC);
 	__type(key, struct lb_nat_prefix);
-	__type(value, struct lb_nat_way);
+	__type(value, struct lb_nat_route);
 } lb_nat_ways SEC(".maps");
 
 struct {
 	__uint(type, BPF_MAP_TYPE_QUEUE);
 	__uint(max_entries, 1);
-	__type(value, __u32); /* pair */
+	__type(value, __u32); /* entry */
 } lb_nat_free SEC(".maps");
 
 struct {
@@ -132,9 +132,9 @@ static __always_inline struct lb_nat_backend *nat_backend_of(__u32 index)
 	return chunks_entry_of(&lb_nat_chunks, LB_NAT_BACKENDS_CHUNK, index);
 }
 
-static __always_inline struct lb_nat_side *nat_side_of(__u32 pair)
+static __always_inline struct lb_nat_side *nat_side_of(__u32 entry)
 {
-	return chunks_entry_of(&lb_nat_side_dir, 1u << graft_chunk_bits, pair);
+	return chunks_entry_of(&lb_nat_side_dir, 1u << graft_chunk_bits, entry);
 }
 
 static __always_inline struct lb_nat_rule *nat_rule_of(__u32 index)

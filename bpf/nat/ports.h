@@ -57,7 +57,7 @@ static __always_inline bool nat_aim(struct nat_scratch *r, const struct lb_nat_c
 	return true;
 }
 
-/* Makes the key with the value <index> that of r->aim.pair, if its flow is over. */
+/* Makes the key with the value <index> that of r->aim.entry, if its flow is over. */
 static __always_inline bool nat_inherit_key(const struct nat_scratch *r, __u32 *index)
 {
 	__u32 value = *(volatile __u32 *)index, old = value >> 1;
@@ -65,7 +65,7 @@ static __always_inline bool nat_inherit_key(const struct nat_scratch *r, __u32 *
 
 	if (!g || !(value & 1) || !nat_take_over(old, r->aim.now, true))
 		return false;
-	*index = r->aim.pair * 2 + 1;
+	*index = r->aim.entry * 2 + 1;
 	nat_unhook(&g->leg[1], old * 2);
 	nat_put_free(g, old);
 	return true;
@@ -101,7 +101,7 @@ __noinline int nat_try_port(struct __sk_buff *skb, struct nat_scratch *r)
 		return nat_inherit_key(r, index) ? 0 : NAT_NEXT_PORT;
 	if (c->guests && nat_has_socket(skb, ipv6, &key))
 		return NAT_NEXT_PORT;
-	return nat_add(ipv6, &key, r->aim.pair * 2 + 1, BPF_NOEXIST) ? NAT_NEXT_PORT : 0;
+	return nat_add(ipv6, &key, r->aim.entry * 2 + 1, BPF_NOEXIST) ? NAT_NEXT_PORT : 0;
 }
 
 struct nat_port_search {
@@ -119,7 +119,7 @@ static long nat_try_next_port(__u32 n, void *ctx)
 }
 
 /*
- * Gives r->aim.pair a port towards r->aim.backend. Returns 0, and r->leg says where packets of the
+ * Gives r->aim.entry a port towards r->aim.backend. Returns 0, and r->leg says where packets of the
  * client go; or the counter that says what is missing. Not static: the verifier checks it once.
  */
 __noinline int nat_take_port(struct __sk_buff *skb, struct nat_scratch *r)

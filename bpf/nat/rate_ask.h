@@ -60,8 +60,8 @@ static long nat_weed_client(struct bpf_map *map, const struct lb_nat_client_key 
 }
 
 /* As nat_client_of(), but full buckets make room. */
-static __always_inline struct lb_nat_client *nat_place_client(const struct lb_nat_client_key *key,
-							      __u64 full_ns, __u64 now)
+static __always_inline struct lb_nat_client *nat_make_client(const struct lb_nat_client_key *key,
+							     __u64 full_ns, __u64 now)
 {
 	struct lb_nat_client *c = nat_client_of(key, full_ns);
 
@@ -81,7 +81,7 @@ static __always_inline void nat_ask_for_client(struct lb_nat_ask *ask, struct lb
 	struct lb_nat_client *c;
 
 	nat_client_key_of(rule, ask->addr, &key);
-	c = nat_place_client(&key, full_ns, now);
+	c = nat_make_client(&key, full_ns, now);
 	if (c) {
 		nat_spend(&c->full_ns, full_ns);
 		full_ns = 0;

@@ -1,9 +1,9 @@
 /* SPDX-License-Identifier: GPL-2.0-only OR MIT */
-/* How the answers to a new client leave this host: see include/lb/nat_way.h. */
+/* How the answers to a new client leave this host: see include/lb/nat_route.h. */
 #ifndef LB_BPF_NAT_ROUTE_H
 #define LB_BPF_NAT_ROUTE_H
 
-#include <lb/nat_way.h>
+#include <lb/nat_route.h>
 
 #include "graft/fragments.h"
 #include "nat/maps.h"
@@ -11,10 +11,10 @@
 
 struct {
 	__uint(type, BPF_MAP_TYPE_LPM_TRIE);
-	__uint(max_entries, LB_NAT_WAYS_MAX);
+	__uint(max_entries, LB_NAT_ROUTES_MAX);
 	__uint(map_flags, BPF_F_NO_PREALLOC);
 	__type(key, struct lb_nat_own_prefix);
-	__type(value, struct lb_nat_way);
+	__type(value, struct lb_nat_route);
 } lb_nat_own_ways SEC(".maps");
 
 struct {
@@ -34,11 +34,11 @@ static __always_inline __u32 nat_family_index(bool ipv6)
 	return index & 1;
 }
 
-/* The enum lb_nat_way_state of ways over <iface>, which may be NULL. */
+/* The enum lb_nat_route_state of routes over <iface>, which may be NULL. */
 static __always_inline __u32 nat_iface_state(const struct lb_nat_iface *iface, bool ipv6)
 {
 	if (!iface)
-		return LB_NAT_WAY_CLOSED;
+		return LB_NAT_ROUTE_CLOSED;
 	return iface->closed[nat_family_index(ipv6)];
 }
 
@@ -78,12 +78,12 @@ static long nat_step_hop(__u32 n, void *ctx)
 }
 
 /*
- * Completes r->way by a route lookup for the answer, and returns its enum lb_nat_way_state. A
+ * Completes r->route by a route lookup for the answer, and returns its enum lb_nat_route_state. A
  * packet that comes from lo meets the policy rules of this host's own packets, and gets one of
  * several gateways by its ports. With BPF_FIB_LOOKUP_OUTPUT it would always get the same one. The
  * kernel answers only while forwarding is enabled for lo. Not static: the verifier checks it once.
  */
-__noinline int nat_ask_way(struct __sk_buff *skb, struct nat_scratch *r)
+__noinline int nat_ask_route(struct __sk_buff *skb, struct nat_scratch *r)
 {
 	struct bpf_fib_lookup fib = {.l4_protocol = IPPROTO_TCP, .ifindex = LB_LOOPBACK};
 	struct nat_hop_search s = {};
@@ -93,7 +93,7 @@ __noinline int nat_ask_way(struct __sk_buff *skb, struct nat_scratch *r)
 	long found;
 
 	if (!r)
-		return LB_NAT_WAY_CLOSED;
+		return LB_NAT_ROUTE_CLOSED;
 	fib.family = r->p.ipv6 ? AF_INET6 : AF_INET;
 	fib.sport = r->p.f.th.dest;
 	fib.dport = r->p.f.th.source;
@@ -107,14 +107,14 @@ __noinline int nat_ask_way(struct __sk_buff *skb, struct nat_scratch *r)
 	__builtin_memcpy(client, fib.ipv6_dst, 16);
 	found = bpf_fib_lookup(skb, &fib, sizeof(fib), 0);
 	if (found != BPF_FIB_LKUP_RET_SUCCESS && found != BPF_FIB_LKUP_RET_NO_NEIGH)
-		return LB_NAT_WAY_CLOSED;
+		return LB_NAT_ROUTE_CLOSED;
 	iface = nat_iface_of(fib.ifindex);
 	if (!iface || fib.ifindex == LB_LOOPBACK)
-		return LB_NAT_WAY_CLOSED;
+		return LB_NAT_ROUTE_CLOSED;
 	mtu = iface->mtu[nat_family_index(r->p.ipv6)];
-	if (!r->way.mtu || mtu < r->way.mtu)
-		r->way.mtu = mtu;
-	r->way.ifindex = fib.ifindex;
+	if (!r->route.mtu || mtu < r->route.mtu)
+		r->route.mtu = mtu;
+	r->route.ifindex = fib.ifindex;
 	/* The kernel has replaced the destination by the gateway, if there is one. */
 	s.gateway.family = fib.family;
 	differs = 0;
@@ -124,15 +124,15 @@ __noinline int nat_ask_way(struct __sk_buff *skb, struct nat_scratch *r)
 	}
 	if (differs)
 		bpf_loop(LB_GRAFT_HOP_PEER - 1, nat_step_hop, &s, 0);
-	r->way.hop = differs ? s.found : LB_GRAFT_HOP_PEER;
-	return r->way.hop ? nat_iface_state(iface, r->p.ipv6) : LB_NAT_WAY_CLOSED;
+	r->route.hop = differs ? s.found : LB_GRAFT_HOP_PEER;
+	return r->route.hop ? nat_iface_state(iface, r->p.ipv6) : LB_NAT_ROUTE_CLOSED;
 }
 
-/* --- the way ---------------------------------------------------------------------------------- */
+/* --- the route -------------------------------------------------------------------------------- */
 
 /*
- * The enum lb_nat_way_state for a SYN that came in by another interface than its answers leave by.
- * Whether its address is forged is for the stack to judge (rp_filter).
+ * The enum lb_nat_route_state for a SYN that came in by another interface than its answers leave
+ * by. Whether its address is forged is for the stack to judge (rp_filter).
  */
 static __always_inline __u32 nat_check_asymmetric(const struct __sk_buff *skb,
 						  const struct nat_scratch *r)
@@ -140,23 +140,23 @@ static __always_inline __u32 nat_check_asymmetric(const struct __sk_buff *skb,
 	const struct lb_nat_iface *in = nat_iface_of(skb->ifindex);
 
 	/* A SYN with a tag comes here once more, at the interface of its VLAN. */
-	if (!in || !r->way.ifindex || skb->ifindex == LB_LOOPBACK || skb->vlan_present)
-		return LB_NAT_WAY_CLOSED;
+	if (!in || !r->route.ifindex || skb->ifindex == LB_LOOPBACK || skb->vlan_present)
+		return LB_NAT_ROUTE_CLOSED;
 	if (nat_iface_state(in, r->p.ipv6))
 		return nat_iface_state(in, r->p.ipv6);
 	if (in->symmetric)
-		return LB_NAT_WAY_CLOSED;
-	return nat_iface_state(nat_iface_of(r->way.ifindex), r->p.ipv6);
+		return LB_NAT_ROUTE_CLOSED;
+	return nat_iface_state(nat_iface_of(r->route.ifindex), r->p.ipv6);
 }
 
 /*
- * Fills in r->way for the SYN in r->p. Returns 0, or the counter that says why the listener gets
+ * Fills in r->route for the SYN in r->p. Returns 0, or the counter that says why the listener gets
  * the SYN. Not static: the verifier checks it once.
  */
-__noinline int nat_find_way(struct __sk_buff *skb, struct nat_scratch *r)
+__noinline int nat_find_route(struct __sk_buff *skb, struct nat_scratch *r)
 {
 	struct lb_nat_prefix key = {.bits = 128};
-	const struct lb_nat_way *way;
+	const struct lb_nat_route *route;
 	__u32 state;
 
 	if (!r)
@@ -166,27 +166,27 @@ __noinline int nat_find_way(struct __sk_buff *skb, struct nat_scratch *r)
 	if (nat_lacks_ecn(&r->p))
 		return LB_NAT_COUNT_UP_SETTINGS;
 	nat_map_address(&r->p, true, key.addr);
-	way = bpf_map_lookup_elem(&lb_nat_ways, &key);
-	if (way && way->closed == LB_NAT_WAY_BY_LISTENER) {
+	route = bpf_map_lookup_elem(&lb_nat_ways, &key);
+	if (route && route->closed == LB_NAT_ROUTE_BY_LISTENER) {
 		struct lb_nat_own_prefix own = {.bits = LB_NAT_LISTENER_BITS + 128,
 						.listener.port = r->p.f.th.dest};
 
 		nat_map_address(&r->p, false, own.listener.addr);
 		nat_map_address(&r->p, true, own.addr);
-		way = bpf_map_lookup_elem(&lb_nat_own_ways, &own);
+		route = bpf_map_lookup_elem(&lb_nat_own_ways, &own);
 	}
-	if (!way)
+	if (!route)
 		return LB_NAT_COUNT_UP_ROUTE;
-	r->way = *way;
-	state = r->way.closed == LB_NAT_WAY_ASK ? nat_ask_way(skb, r) : r->way.closed;
-	if (!state && (r->way.ifindex ?: LB_LOOPBACK) != skb->ifindex)
+	r->route = *route;
+	state = r->route.closed == LB_NAT_ROUTE_ASK ? nat_ask_route(skb, r) : r->route.closed;
+	if (!state && (r->route.ifindex ?: LB_LOOPBACK) != skb->ifindex)
 		state = nat_check_asymmetric(skb, r);
-	r->way.closed = state;
-	if (state == LB_NAT_WAY_IPSEC)
+	r->route.closed = state;
+	if (state == LB_NAT_ROUTE_IPSEC)
 		return LB_NAT_COUNT_UP_IPSEC;
-	if (state == LB_NAT_WAY_BRIDGE)
+	if (state == LB_NAT_ROUTE_BRIDGE)
 		return LB_NAT_COUNT_UP_BRIDGE;
-	if (state == LB_NAT_WAY_METRICS)
+	if (state == LB_NAT_ROUTE_METRICS)
 		return LB_NAT_COUNT_UP_SETTINGS;
 	return state ? LB_NAT_COUNT_UP_ROUTE : 0;
 }

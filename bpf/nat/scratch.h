@@ -28,18 +28,18 @@ struct nat_scratch {
 	struct lb_graft_leg leg; /* where the flow is to go */
 	struct {                 /* a search for a port: see nat/ports.h */
 		__u64 now;
-		__u32 backend, pair, mss; /* what it is for; <mss> has to fit on the way */
-		__u32 turn, source, mtu;  /* what it has found beside <leg> */
-		__u32 unfit;              /* sources in a row that were of no use */
+		__u32 backend, entry, mss; /* what it is for; <mss> has to fit on the route */
+		__u32 turn, source, mtu;   /* what it has found beside <leg> */
+		__u32 unfit;               /* sources in a row that were of no use */
 	} aim;
 	struct { /* from the ticket */
 		__u32 rule, backend, load;
 	} stamp;
-	struct lb_nat_way way; /* to the client */
+	struct lb_nat_route route; /* to the client */
 	struct nat_options o;
 	struct lb_nat_client_key client; /* with <rated> */
 	bool rated;                      /* the client needs a token */
-	bool locked;                     /* the program holds LB_NAT_BUSY of p.pair */
+	bool locked;                     /* the program holds LB_NAT_BUSY of p.entry */
 };
 
 struct {

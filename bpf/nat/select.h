@@ -6,7 +6,7 @@
 #include "graft/packet.h"
 #include "nat/debts.h"
 
-#define NAT_NO_PAIR    0xffffffffu /* no table has that many */
+#define NAT_NO_ENTRY   0xffffffffu /* no table has that many */
 #define NAT_NO_BACKEND LB_NAT_BACKENDS_MAX
 
 #define NAT_PICKS 8 /* backends that are looked at for one connection */
@@ -63,7 +63,7 @@ static __always_inline __u64 nat_hash_client(const struct packet *p)
  * Counts a connection to <b>. False: it takes none. See LIMITS in lb/nat_rule.h: the atomic
  * addition is a full barrier.
  */
-static __always_inline bool nat_take_place(struct lb_nat_backend *b)
+static __always_inline bool nat_take_slot(struct lb_nat_backend *b)
 {
 	__u32 flows;
 
@@ -74,7 +74,7 @@ static __always_inline bool nat_take_place(struct lb_nat_backend *b)
 	if (!*(volatile __u32 *)&b->out &&
 	    (!b->limit || flows + *(volatile __u32 *)&b->used <= b->limit))
 		return true;
-	nat_drop_place(b);
+	nat_drop_slot(b);
 	return false;
 }
 
@@ -213,7 +213,7 @@ static __always_inline bool nat_try(struct nat_search *s, __u32 attempt)
 	__u32 pick = nat_next(s, attempt);
 	struct lb_nat_backend *b = nat_backend_of(pick);
 
-	if (!b || nat_was_tried(s->side, pick) || !nat_take_place(b))
+	if (!b || nat_was_tried(s->side, pick) || !nat_take_slot(b))
 		return false;
 	s->taken = pick;
 	return true;
@@ -233,16 +233,16 @@ static long nat_try_next(__u32 n, void *ctx)
 
 /*
  * Selects the next backend of <rule> as balance/select.c does, and counts the connection there.
- * <pair> is that of a flow that has tried others, or NAT_NO_PAIR. LB_NAT_BACKENDS_MAX: no backend
+ * <entry> is that of a flow that has tried others, or NAT_NO_ENTRY. LB_NAT_BACKENDS_MAX: no backend
  * can take it.
  *
  * Not static, so that the verifier checks it once. The verifier of 6.1 refuses a C loop here: clang
  * lets its last instruction run on into its first one, and only a jump may lead back there.
  */
-__noinline __u32 nat_pick(__u32 rule, __u64 client, __u32 pair)
+__noinline __u32 nat_pick(__u32 rule, __u64 client, __u32 entry)
 {
 	struct nat_search s = {.rule = nat_rule_of(rule),
-			       .side = nat_side_of(pair),
+			       .side = nat_side_of(entry),
 			       .client = client,
 			       .taken = LB_NAT_BACKENDS_MAX};
 	__u64 picks;

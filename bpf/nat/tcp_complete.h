@@ -37,9 +37,9 @@ static __always_inline bool nat_admits(struct lb_nat_side *s)
  */
 __noinline int nat_passes(const struct packet *p)
 {
-	__u32 pair = p ? p->pair : 0;
-	struct lb_nat_side *s = nat_side_of(pair);
-	struct lb_graft *g = graft_of(pair);
+	__u32 entry = p ? p->entry : 0;
+	struct lb_nat_side *s = nat_side_of(entry);
+	struct lb_graft *g = graft_of(entry);
 	__u32 ack;
 
 	if (!p || !s || !g)
@@ -48,10 +48,10 @@ __noinline int nat_passes(const struct packet *p)
 	if (!p->leg && p->f.th.syn && !p->f.th.ack && bpf_ntohl(p->f.th.seq) != s->isn)
 		return *(volatile __u32 *)&g->stage == LB_GRAFT_FULL;
 	/* A flow that its backends have refused lingers only to notice the client's next SYN. */
-	if (g->counted == LB_GRAFT_BY_PROGRAM && !g->connect_us)
+	if (g->owner == LB_GRAFT_BY_PROGRAM && !g->connect_us)
 		return p->f.th.syn && !p->f.th.ack && !p->leg;
-	if (p->leg || !p->f.th.ack || p->f.th.syn || p->f.th.rst || !nat_lock(pair))
-		return !nat_is_half(pair) && *(volatile __u32 *)&g->stage == LB_GRAFT_FULL;
+	if (p->leg || !p->f.th.ack || p->f.th.syn || p->f.th.rst || !nat_lock(entry))
+		return !nat_is_half(entry) && *(volatile __u32 *)&g->stage == LB_GRAFT_FULL;
 	if (!nat_acknowledges(g, &p->f.th) || !nat_admits(s)) {
 		nat_unlock(s);
 		return false;
@@ -59,7 +59,7 @@ __noinline int nat_passes(const struct packet *p)
 	ack = bpf_ntohl(p->f.th.ack_seq);
 	g->leg[1].seq_end = g->leg[0].ack_max = ack;
 	g->leg[0].edge = ack + bpf_ntohs(s->window);
-	nat_pay(pair, LB_NAT_HALF | LB_NAT_BUSY);
+	nat_pay(entry, LB_NAT_HALF | LB_NAT_BUSY);
 	return true;
 }
 

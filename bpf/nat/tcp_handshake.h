@@ -35,13 +35,14 @@ static __always_inline int nat_send(struct __sk_buff *skb, struct packet *p,
 }
 
 /*
- * Takes LB_NAT_BUSY for the packet's pair. False: the handshake is over, or the pair has got other
- * addresses since the packet was looked up. <back> is the leg that leads to the packet's sender.
+ * Takes LB_NAT_BUSY for the packet's entry. False: the handshake is over, or the entry has got
+ * other addresses since the packet was looked up. <back> is the leg that leads to the packet's
+ * sender.
  */
 static __always_inline bool nat_enter(struct nat_scratch *r, const struct lb_graft_leg *back,
 				      struct lb_nat_side *s)
 {
-	if (!nat_lock(r->p.pair))
+	if (!nat_lock(r->p.entry))
 		return false;
 	r->locked = back->sport == r->p.f.th.dest && back->dport == r->p.f.th.source;
 	if (!r->locked)
@@ -55,12 +56,12 @@ static __always_inline void nat_exit(const struct nat_scratch *r, struct lb_nat_
 		nat_unlock(s);
 }
 
-/* Ends the handshake that the program has entered, and frees its pair. */
+/* Ends the handshake that the program has entered, and frees its entry. */
 static __always_inline void nat_abandon(struct nat_scratch *r, struct lb_graft *g,
 					struct lb_nat_side *s)
 {
-	nat_give_up(g, s, r->p.pair);
-	nat_free_pair(r->p.pair);
+	nat_give_up(g, s, r->p.entry);
+	nat_free_entry(r->p.entry);
 	r->locked = false;
 }
 
@@ -76,14 +77,14 @@ static __always_inline bool nat_time_out(struct __sk_buff *skb, struct nat_scrat
 
 	if (moved == NAT_STAYS) {
 		nat_leave_packet(&r->p, s->rule, LB_NAT_COUNT_UP_SILENT, NAT_NO_BACKEND,
-				 NAT_NO_PAIR);
+				 NAT_NO_ENTRY);
 		return true;
 	}
 	nat_count(LB_NAT_COUNT_SILENT);
 	if (moved == NAT_MOVED)
 		return false;
 	nat_note_failure(s, LB_NAT_SILENT);
-	nat_leave_packet(&r->p, s->rule, LB_NAT_COUNT_UP_RETRY, NAT_NO_BACKEND, r->p.pair);
+	nat_leave_packet(&r->p, s->rule, LB_NAT_COUNT_UP_RETRY, NAT_NO_BACKEND, r->p.entry);
 	return true;
 }
 
@@ -104,7 +105,7 @@ static __always_inline bool nat_is_silent(struct __sk_buff *skb, struct nat_scra
 	/* The second repetition may come after three seconds, when a shorter timeout is over. */
 	if (waited_ms < (rule->silent_ms < 3000 ? 1 : 2) * LB_NAT_REPEAT_MS)
 		return false;
-	nat_leave_packet(&r->p, s->rule, LB_NAT_COUNT_UP_SILENT, s->backend, r->p.pair);
+	nat_leave_packet(&r->p, s->rule, LB_NAT_COUNT_UP_SILENT, s->backend, r->p.entry);
 	return true;
 }
 
@@ -118,7 +119,7 @@ static __always_inline int nat_reset_client(struct __sk_buff *skb, struct nat_sc
 {
 	bool remote = g->leg[1].ifindex && r->p.f.th.ack && !r->p.f.th.rst;
 
-	nat_tell_closed(r->p.pair);
+	nat_publish_closed(r->p.entry);
 	if (remote)
 		nat_compose_reset(r, &g->leg[1]);
 	nat_abandon(r, g, s);
@@ -132,7 +133,7 @@ static __always_inline int nat_pass_reset(struct __sk_buff *skb, struct nat_scra
 {
 	r->leg = *leg;
 	nat_count(LB_NAT_COUNT_ABANDONED);
-	nat_tell_closed(r->p.pair);
+	nat_publish_closed(r->p.entry);
 	nat_abandon(r, g, s);
 	return nat_send(skb, &r->p, &r->leg);
 }
@@ -231,8 +232,8 @@ static __always_inline int nat_refuse(struct __sk_buff *skb, struct nat_scratch 
 
 	g->leg[0].last_ns = g->leg[1].last_ns = bpf_ktime_get_coarse_ns();
 	graft_set_flag(&g->leg[1], LB_GRAFT_RST);
-	nat_tell_closed(r->p.pair);
-	nat_pay(r->p.pair, NAT_ALL_DEBTS | LB_NAT_BUSY);
+	nat_publish_closed(r->p.entry);
+	nat_pay(r->p.entry, NAT_ALL_DEBTS | LB_NAT_BUSY);
 	r->locked = false;
 	nat_set_stage(g, LB_GRAFT_FULL);
 	return verdict;
@@ -250,7 +251,7 @@ static __always_inline int nat_hand_over(struct __sk_buff *skb, struct nat_scrat
 	nat_compose_first(r, g, s);
 	/* This fills in the headers of r->p too. */
 	err = nat_overwrite(skb, r);
-	nat_leave_packet(&r->p, s->rule, LB_NAT_COUNT_UP_RETRY, backend, r->p.pair);
+	nat_leave_packet(&r->p, s->rule, LB_NAT_COUNT_UP_RETRY, backend, r->p.entry);
 	nat_abandon(r, g, s);
 	if (!err)
 		return graft_send(skb, &r->leg);

@@ -54,13 +54,13 @@ static __always_inline bool nat_was_left(const struct nat_syn_id *id, __u64 now)
 
 /*
  * Leaves a SYN to the listener. <why> is the counter of the reason. <backend> is the one whose turn
- * the SYN has taken, or NAT_NO_BACKEND. <pair> is the flow whose failed tries the daemon is to go
- * on from, or NAT_NO_PAIR. Not static: the verifier checks it once.
+ * the SYN has taken, or NAT_NO_BACKEND. <entry> is the flow whose failed tries the daemon is to go
+ * on from, or NAT_NO_ENTRY. Not static: the verifier checks it once.
  */
 __noinline int nat_leave(const struct nat_syn_id *id, __u32 rule, __u32 why, __u32 backend,
-			 __u32 pair)
+			 __u32 entry)
 {
-	const struct lb_nat_side *s = nat_side_of(pair);
+	const struct lb_nat_side *s = nat_side_of(entry);
 	struct lb_nat_handed handed = {.ns = bpf_ktime_get_ns(),
 				       .rule = rule,
 				       .backend = (__u16)backend,
@@ -85,14 +85,14 @@ __noinline int nat_leave(const struct nat_syn_id *id, __u32 rule, __u32 why, __u
 
 /* nat_leave() for the SYN in <p>. Not static, so that the verifier checks it once. */
 __noinline int nat_leave_packet(const struct packet *p, __u32 rule, __u32 why, __u32 backend,
-				__u32 pair)
+				__u32 entry)
 {
 	struct nat_syn_id id;
 
 	if (!p)
 		return 0;
 	nat_id_of(p, &id);
-	return nat_leave(&id, rule, why, backend, pair);
+	return nat_leave(&id, rule, why, backend, entry);
 }
 
 #endif

@@ -3,7 +3,7 @@
 #ifndef LB_BPF_NAT_TCP_OPTIONS_H
 #define LB_BPF_NAT_TCP_OPTIONS_H
 
-#include <lb/nat_way.h>
+#include <lb/nat_route.h>
 
 #include "graft/options.h"
 #include "nat/scratch.h"

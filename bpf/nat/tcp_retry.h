@@ -34,27 +34,27 @@ static __always_inline void nat_note_failure(struct lb_nat_side *s, __u32 how)
 }
 
 /*
- * Lets the flow in r->p.pair go to a new port towards <backend>. The caller holds LB_NAT_BUSY.
+ * Lets the flow in r->p.entry go to a new port towards <backend>. The caller holds LB_NAT_BUSY.
  * False: there is no port. Not static: the verifier checks it once.
  */
 __noinline int nat_change_port(struct __sk_buff *skb, struct nat_scratch *r, __u32 backend,
 			       __u64 now)
 {
-	__u32 pair = r ? r->p.pair : 0;
-	struct lb_nat_side *s = nat_side_of(pair);
-	struct lb_graft *g = graft_of(pair);
+	__u32 entry = r ? r->p.entry : 0;
+	struct lb_nat_side *s = nat_side_of(entry);
+	struct lb_graft *g = graft_of(entry);
 	const struct lb_nat_config *c = nat_config_of();
 
 	if (!r || !s || !g || !c || s->tries >= LB_NAT_TRIES_MAX)
 		return false;
 	r->aim.now = now;
 	r->aim.backend = backend;
-	r->aim.pair = pair;
-	/* The SYN's options are fixed, so its segments have to fit on the new way too. */
+	r->aim.entry = entry;
+	/* The SYN's options are fixed, so its segments have to fit on the new route too. */
 	r->aim.mss = s->mss;
 	if (nat_take_port(skb, r))
 		return false;
-	nat_unhook(&g->leg[0], pair * 2 + 1);
+	nat_unhook(&g->leg[0], entry * 2 + 1);
 	for (int i = 0; i < 4; i++) {
 		g->leg[0].saddr[i] = r->leg.saddr[i];
 		g->leg[0].daddr[i] = r->leg.daddr[i];
@@ -70,7 +70,7 @@ __noinline int nat_change_port(struct __sk_buff *skb, struct nat_scratch *r, __u
 }
 
 /*
- * Moves the flow in r->p.pair from its backend, which has failed, to another one. <how> is an enum
+ * Moves the flow in r->p.entry from its backend, which has failed, to another one. <how> is an enum
  * lb_nat_failure. The caller holds LB_NAT_BUSY. Returns an enum nat_moved.
  */
 static __always_inline int nat_move(struct __sk_buff *skb, struct nat_scratch *r,
@@ -83,15 +83,15 @@ static __always_inline int nat_move(struct __sk_buff *skb, struct nat_scratch *r
 
 	if (!rule || !old || s->failed.count + 1 >= rule->tries)
 		return NAT_STAYS;
-	backend = nat_pick(s->rule, nat_hash_leg(&g->leg[1]), r->p.pair);
+	backend = nat_pick(s->rule, nat_hash_leg(&g->leg[1]), r->p.entry);
 	b = nat_backend_of(backend);
 	if (!b)
 		return NAT_STAYS;
 	if (nat_find_obstacle(backend, ipv6, now) || !nat_change_port(skb, r, backend, now)) {
-		nat_drop_place(b);
+		nat_drop_slot(b);
 		return NAT_NEEDS_DAEMON;
 	}
-	nat_drop_place(old);
+	nat_drop_slot(old);
 	__sync_fetch_and_add(&old->half, -1);
 	nat_note_failure(s, how);
 	__sync_fetch_and_add(&b->half, 1);

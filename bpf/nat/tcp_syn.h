@@ -94,8 +94,8 @@ static __always_inline void nat_fill(struct lb_graft *g, const struct nat_scratc
 	}
 	back->sport = p->f.th.dest;
 	back->dport = p->f.th.source;
-	back->ifindex = r->way.ifindex;
-	back->flags = r->way.hop << LB_GRAFT_HOP_SHIFT;
+	back->ifindex = r->route.ifindex;
+	back->flags = r->route.hop << LB_GRAFT_HOP_SHIFT;
 	back->ts_shift = 1; /* 0 would mean that it is not yet fixed */
 	g->leg[0].fixed = back->fixed = p->ipv6 ? LB_GRAFT_IPV6 : 0;
 	g->folded[0] = g->folded[1] = g->due_ns = 0;

@@ -43,7 +43,7 @@ struct nat_ticket {
 	__u32 stamp;  /* atomic */
 	__u32 load;   /* of the stamped backend, when it was selected */
 	__u32 rule;
-	struct lb_nat_way way;
+	struct lb_nat_route route;
 	struct nat_syn_rest rest; /* the listener keeps a SYN that netfilter has changed */
 	__u32 pad;
 };
@@ -77,7 +77,7 @@ __noinline int nat_issue_ticket(struct __sk_buff *skb, const struct nat_scratch 
 		return NAT_COPY_LOST;
 	nat_id_of(&r->p, &id);
 	ticket.client = nat_hash_client(&r->p);
-	ticket.way = r->way;
+	ticket.route = r->route;
 	ticket.rest.ack_seq = r->p.f.th.ack_seq;
 	ticket.rest.flag_word = tcp_flag_word(&r->p.f.th);
 	__builtin_memcpy(ticket.rest.options, __builtin_assume_aligned(r->p.f.opt, 4), OPT_MAX);
@@ -139,7 +139,7 @@ static __always_inline bool nat_is_unchanged(const struct nat_syn_rest *a,
 	return !differs;
 }
 
-/* Step 3. Takes the ticket of the copy in <r>, and fills in r->way and r->stamp. False: none. */
+/* Step 3. Takes the ticket of the copy in <r>, and fills in r->route and r->stamp. False: none. */
 __noinline int nat_take_ticket(struct nat_scratch *r)
 {
 	struct nat_ticket *ticket;
@@ -155,7 +155,7 @@ __noinline int nat_take_ticket(struct nat_scratch *r)
 	r->stamp.backend = __sync_lock_test_and_set(&ticket->stamp, NAT_CLOSED);
 	r->stamp.rule = ticket->rule;
 	r->stamp.load = ticket->load;
-	r->way = ticket->way;
+	r->route = ticket->route;
 	bpf_map_delete_elem(&lb_nat_tickets, &id);
 	return true;
 }

@@ -20,14 +20,14 @@
  *				 payload, so that they
  *				 can finish what they owe
  *
- * The stage is one word of the pair, so both legs change at once. Only the daemon changes it,
+ * The stage is one word of the entry, so both legs change at once. Only the daemon changes it,
  * except for flows that began in the kernel: see lb/nat.h.
  *
  * Tables (all pinned; they outlive the daemon)
- *	lb_graft_v4, lb_graft_v6   addresses and ports as a packet arrives -> index (pair * 2 + leg)
- *	lb_grafts                  struct lb_graft by pair, mapped into the daemon. If the table has
- *	                           grown, further pairs are in lb_grafts_1, lb_grafts_2 and so on
- *	lb_graft_ring              pairs that the daemon has to look at (struct lb_graft_event)
+ *	lb_graft_v4, lb_graft_v6   addresses and ports as a packet arrives -> entry * 2 + leg
+ *	lb_grafts                  struct lb_graft by entry, mapped into the daemon. A table that
+ *	                           has grown goes on in lb_grafts_1, lb_grafts_2 and so on
+ *	lb_graft_ring              entries that the daemon has to look at (struct lb_graft_event)
  *	lb_graft_meta              struct lb_graft_meta, one
  *	lb_graft_count             per CPU, graft_counters.def
  *	lb_graft_hops              struct lb_graft_gateway, named by legs (LB_GRAFT_HOP_MASK)
@@ -44,8 +44,8 @@
 #define LB_GRAFT_ABI 4u
 
 /* Most grafts that the tables can hold. */
-#define LB_GRAFT_PAIRS_BITS 20u
-#define LB_GRAFT_PAIRS_MAX  (1u << LB_GRAFT_PAIRS_BITS)
+#define LB_GRAFT_ENTRIES_BITS 20u
+#define LB_GRAFT_ENTRIES_MAX  (1u << LB_GRAFT_ENTRIES_BITS)
 /* A table for more than 2^LB_GRAFT_CHUNK_BITS grafts grows, in chunks of at least so many. */
 #define LB_GRAFT_CHUNK_BITS 14u
 /* Bytes of the event ring: a power of two and a multiple of the page size. */
@@ -57,7 +57,7 @@ enum lb_graft_stage {
 	LB_GRAFT_SPLIT,
 	LB_GRAFT_FULL,
 	LB_GRAFT_OPENING, /* lb/nat.h: the SYN is on its way to a backend */
-	LB_GRAFT_TAKEN,   /* lb/nat.h: a program fills the pair in, or frees it */
+	LB_GRAFT_TAKEN,   /* lb/nat.h: a program fills the entry in, or frees it */
 };
 
 /* The keys of lb_graft_v4 and lb_graft_v6: as the packet arrives, in network byte order. */
@@ -71,7 +71,7 @@ struct lb_graft_v6 {
 	__be16 sport, dport;
 };
 
-/* The bits of lb_graft_leg.fixed. The daemon sets them before the pair leaves LB_GRAFT_PASS. */
+/* The bits of lb_graft_leg.fixed. The daemon sets them before the entry leaves LB_GRAFT_PASS. */
 enum {
 	LB_GRAFT_IPV6 = 1 << 0,       /* both legs; IPv4 otherwise */
 	LB_GRAFT_TIMESTAMPS = 1 << 1, /* both legs negotiated RFC 7323 timestamps */
@@ -240,12 +240,12 @@ static inline int lb_graft_is_delivered(const struct lb_graft_leg *leg,
 	return (__s32)(leg->seq_end + leg->seq_shift - other->ack_max) <= 0;
 }
 
-/* Which part of the daemon counts the flow of a pair in stage LB_GRAFT_FULL. */
-enum lb_graft_counted {
+/* Which part of the daemon counts the flow of an entry in stage LB_GRAFT_FULL. */
+enum lb_graft_owner_kind {
 	LB_GRAFT_SESSION = 0, /* the session, which is about to hand the flow over */
 	LB_GRAFT_KEPT,        /* the flow table, which keeps flows without a session */
 	LB_GRAFT_LINGERS,     /* the flow table; the flow has ended and is logged */
-	/* The program, also while the pair is free: it belongs to the path of lb/nat.h. */
+	/* The program, also while the entry is free: it belongs to the path of lb/nat.h. */
 	LB_GRAFT_BY_PROGRAM,
 };
 
@@ -264,7 +264,7 @@ struct lb_graft {
 	__u8 tries;
 	__u8 first_told; /* 1: leg[1].first_ns is in the daemon's counters */
 	__u8 end_reason; /* enum lb_reason + 1: why the daemon ended the flow; 0: it did not */
-	__u8 counted;    /* enum lb_graft_counted */
+	__u8 owner;      /* enum lb_graft_owner_kind */
 	/*
 	 * The client that a PROXY header named; limits and the log use it. Leg 0's peer is then the
 	 * proxy that sent the header. IPv4 in [0]; leg 0 has the port and the version.
@@ -273,18 +273,18 @@ struct lb_graft {
 };
 
 /*
- * A record of lb_graft_ring: the daemon has to look at <pair>. It has ended, or its addresses are
+ * A record of lb_graft_ring: the daemon has to look at <entry>. It has ended, or its addresses are
  * used again.
  */
 struct lb_graft_event {
-	__u32 pair;
+	__u32 entry;
 	__u32 pad;
 };
 
 /* The first two members never move, so that every version of the daemon can read them. */
 struct lb_graft_meta {
-	__u32 abi;   /* LB_GRAFT_ABI */
-	__u32 pairs; /* entries of lb_grafts when it has all its chunks */
+	__u32 abi;     /* LB_GRAFT_ABI */
+	__u32 entries; /* entries of lb_grafts when it has all its chunks */
 	/*
 	 * The source MAC address of the frames that carry copies without payload to our own stack.
 	 * It is random and locally administered. Only packets with this address skip the
@@ -292,7 +292,7 @@ struct lb_graft_meta {
 	 */
 	__u8 mark[6];
 	__u8 pad[2];
-	__u64 lost; /* events that did not fit in the ring: the daemon looks at all pairs */
+	__u64 lost; /* events that did not fit in the ring: the daemon looks at all entries */
 };
 
 enum lb_graft_counter {

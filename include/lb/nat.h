@@ -7,12 +7,12 @@
  *
  *	FREE --SYN--> TAKEN ----> OPENING --SYN-ACK--> FULL --over--> TAKEN ----> FREE
  *	      a program fills the    |  ^              (enum lb_graft_stage)
- *	      pair in                +--+ refused: the SYN goes to the next backend
+ *	      entry in               +--+ refused: the SYN goes to the next backend
  *
  * THE HANDSHAKE lasts until the client acknowledges a SYN-ACK: so long lb_nat_side.live has
- * LB_NAT_HALF. In that time a program changes the pair only while it holds LB_NAT_BUSY, and
+ * LB_NAT_HALF. In that time a program changes the entry only while it holds LB_NAT_BUSY, and
  * tc_graft forwards nothing of the flow. Afterwards a compare-and-swap of the stage decides which
- * CPU frees the pair. Free pairs wait in a queue, so a CPU that still reads one does no harm.
+ * CPU frees the entry. Free entries wait in a queue, so a CPU that still reads one does no harm.
  *
  * ADMISSION. A flow begins only when its SYN has gone through this host's stack and has reached the
  * rule's listener: see bpf/nat/tcp_ticket.h. lb/nat_lease.h says when a backend may be used,
@@ -22,16 +22,16 @@
  * is counted (enum lb_nat_counter), and lb_nat_handed tells it to the daemon. If the SYN has taken
  * a backend's turn already, the daemon connects it to that backend, so that weights hold.
  *
- * WHO HAS A FLOW. lb_nat_side.live says what the program still owes for the flow: its place at the
+ * WHO HAS A FLOW. lb_nat_side.live says what the program still owes for the flow: its slot at the
  * backend, and a record of its end. The daemon takes a flow over by a compare-and-swap of <live> to
  * 0. From then on the flow is a graft like those that began in the daemon. Flows that end before
  * are never touched by the daemon: it reads their records.
  *
- * Both may want the same pair at that moment: the program, because the flow has just ended and its
- * port is needed. The daemon sets lb_graft.counted to LB_GRAFT_KEPT, then checks that the stage is
+ * Both may want the same entry at that moment: the program, because the flow has just ended and its
+ * port is needed. The daemon sets lb_graft.owner to LB_GRAFT_KEPT, then checks that the stage is
  * LB_GRAFT_FULL, then clears <live>. The program sets the stage to LB_GRAFT_TAKEN, then checks that
- * <counted> is LB_GRAFT_BY_PROGRAM. Each undoes its step when the check fails, so only one has the
- * pair.
+ * <owner> is LB_GRAFT_BY_PROGRAM. Each undoes its step when the check fails, so only one has the
+ * entry.
  *
  * RETRIES. The program can only send a SYN to another backend at once. Pauses, backups and the
  * queue need the daemon. So when a backend fails, the program finds no other one, and the client
@@ -50,15 +50,15 @@
  *
  * QUEUE. When a connection ends, the program subtracts it from <flows>, and then reads
  * lb_nat_rule.queued, with a full barrier in between. The daemon sets <queued> before it reads
- * <flows>. So one of them sees that a waiting client can have the place.
+ * <flows>. So one of them sees that a waiting client can have the slot.
  *
  * Tables (pinned beside those of grafts; they outlive the daemon)
  *	lb_nat_listen    address and port (struct lb_nat_listener) -> rule
  *	lb_nat_rules     struct lb_nat_rule by rule
  *	lb_nat_chunks    chunks of struct lb_nat_backend: see CHUNKS in lb/nat_rule.h
- *	lb_nat_ways      prefix of clients (struct lb_nat_prefix) -> struct lb_nat_way
- *	lb_nat_sides     struct lb_nat_side by pair, beside lb_grafts
- *	lb_nat_free      queue of pairs that this path may use
+ *	lb_nat_ways      prefix of clients (struct lb_nat_prefix) -> struct lb_nat_route
+ *	lb_nat_sides     struct lb_nat_side by entry, beside lb_grafts
+ *	lb_nat_free      queue of entries that this path may use
  *	lb_nat_ring      struct lb_nat_record of flows that have ended, and struct lb_nat_notice
  *	lb_nat_count     per CPU, the first LB_NAT_COUNT_FIRST of nat_counters.def
  *	lb_nat_count2    per CPU, the others
@@ -105,7 +105,7 @@ struct lb_nat_prefix {
 };
 
 /* How packets to a client leave. */
-struct lb_nat_way {
+struct lb_nat_route {
 	__u32 ifindex; /* 0: the client is on this host */
 	__u32 hop;     /* index in lb_graft_hops; 0: the kernel looks up the gateway */
 	__u32 mtu;
@@ -132,7 +132,7 @@ struct lb_nat_handed {
 
 /* Bits of lb_nat_side.live: what the program owes for a flow. */
 enum {
-	LB_NAT_PLACE = 1 << 0,  /* it is counted in lb_nat_backend.flows */
+	LB_NAT_SLOT = 1 << 0,   /* it is counted in lb_nat_backend.flows */
 	LB_NAT_HALF = 1 << 1,   /* it is counted in lb_nat_backend.half */
 	LB_NAT_RECORD = 1 << 2, /* its end has to be recorded */
 	LB_NAT_BUSY = 1 << 3    /* no debt: a program works on the handshake */
@@ -146,7 +146,7 @@ struct lb_nat_side {
 	__u64 sent_ns; /* CLOCK_MONOTONIC: when the SYN went to this backend */
 	__u32 isn;     /* the client's first sequence number */
 	__u32 tsval;   /* TSval of the SYN that went to the backend */
-	__u16 mss;     /* largest segment that fits on both ways */
+	__u16 mss;     /* largest segment that fits on both routes */
 	__be16 window; /* the field of the SYN */
 	__u8 tries;    /* local ports that were tried, this one included */
 	__u8 wscale;
@@ -167,10 +167,10 @@ enum lb_nat_end {
 	LB_NAT_END_RESET_BY_CLIENT,
 	LB_NAT_END_RESET_BY_BACKEND,
 	LB_NAT_END_FAILED, /* every backend that was tried refused, or did not answer */
-	/* A flow has given back its place and is recorded later. Clients wait for the place. */
-	LB_NAT_END_PLACE,
+	/* A flow has given back its slot and is recorded later. Clients wait for the slot. */
+	LB_NAT_END_SLOT,
 	LB_NAT_END_RATE_LIMITED, /* the client had no token when it completed the handshake */
-	LB_NAT_END_OPENING,      /* no end: a flow has begun in <pair>, see TIMEOUTS */
+	LB_NAT_END_OPENING,      /* no end: a flow has begun in <entry>, see TIMEOUTS */
 	LB_NAT_END_MAX_
 };
 
@@ -191,12 +191,12 @@ struct lb_nat_record {
 	__u32 connected_us; /* microseconds from the client's SYN to the end of that connect */
 	union {
 		struct lb_nat_failures failed;
-		__u32 pair; /* LB_NAT_END_OPENING */
+		__u32 entry; /* LB_NAT_END_OPENING */
 	};
 };
 
 enum lb_nat_notice_kind {
-	/* The client's connection of pair <index> is over, which conntrack has not seen. */
+	/* The client's connection of entry <index> is over, which conntrack has not seen. */
 	LB_NAT_NOTICE_CLOSED,
 	/* Backend <index> needs claims (lb/nat_lease.h): few are left, or none was of use. */
 	LB_NAT_NOTICE_FEW_PORTS,
@@ -208,7 +208,7 @@ struct lb_nat_notice {
 	__u16 kind; /* enum lb_nat_notice_kind */
 	__u16 ipv6;
 	__u32 index;
-	/* LB_NAT_NOTICE_CLOSED only. The pair may have another flow by now. */
+	/* LB_NAT_NOTICE_CLOSED only. The entry may have another flow by now. */
 	__u64 accept_ns;
 	__be32 client[4], own[4]; /* IPv4 in [0] */
 	__be16 client_port, own_port;
@@ -231,7 +231,7 @@ struct lb_nat_config {
 	__u64 clock_ms;
 	/* The program writes these. */
 	__u64 pad;
-	__u64 dry_ns; /* when it last found no pair whose flow is over */
+	__u64 dry_ns; /* when it last found no entry whose flow is over */
 	__u32 hand;   /* where it looks for the next one */
 	/* CLOCK_MONOTONIC when a SYN went to a backend and none has answered since; 0: none has. */
 	__u32 asked_ms;

@@ -30,7 +30,7 @@
 #define LB_NAT_PICKS_MAX   (1u << 29)
 #define LB_NAT_PICKS_CHUNK (1u << 19)
 #define LB_NAT_PICKS_EACH  4u /* the kernel gives each entry of an array 8 bytes */
-#define LB_NAT_WAYS_MAX    65536u
+#define LB_NAT_ROUTES_MAX  65536u
 #define LB_NAT_SOURCES_MAX 16u /* own addresses for connections to one backend */
 
 /* An entry of the table of picks. */
@@ -92,7 +92,7 @@ struct lb_nat_source {
 	__u32 ifindex;  /* 0: the backend is on this host */
 	__u32 hop;      /* index in lb_graft_hops; 0: the kernel looks up the gateway */
 	__u32 mtu;
-	__u32 closed; /* 1: there is no way at the moment */
+	__u32 closed; /* 1: there is no route at the moment */
 };
 
 /* How a try to connect to a backend has failed. */

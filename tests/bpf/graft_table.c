@@ -24,7 +24,7 @@ static void new_tables_are_pinned_described_and_empty(void **state)
 	assert_int_equal(report.foreign_abi, 0);
 	assert_int_equal(lb_graft_table_pairs(t), PAIRS);
 	assert_int_equal(t->load.meta->abi, LB_GRAFT_ABI);
-	assert_int_equal(t->load.meta->pairs, PAIRS);
+	assert_int_equal(t->load.meta->entries, PAIRS);
 	assert_int_equal(t->load.meta->mark[0] & 3, 2);
 	assert_int_equal(lb_graft_table_find(t, &tuple, &index), -ENOENT);
 	for (uint32_t i = 0; i < PAIRS; i++)
@@ -72,7 +72,7 @@ static void bad_options_are_refused(void **state)
 	sandbox_required();
 	bad.pairs = 0;
 	expect_refused(&bad, -EINVAL, LB_WHY_LOAD, "");
-	bad.pairs = LB_GRAFT_PAIRS_MAX + 1;
+	bad.pairs = LB_GRAFT_ENTRIES_MAX + 1;
 	expect_refused(&bad, -EINVAL, LB_WHY_LOAD, "");
 	bad = opts;
 	bad.instance = "../" INSTANCE;

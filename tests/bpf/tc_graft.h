@@ -59,7 +59,7 @@ static inline int count_event(void *ctx, void *data, size_t size)
 	const struct lb_graft_event *e = data;
 
 	events++;
-	event_pair = e->pair;
+	event_pair = e->entry;
 	return 0;
 }
 

@@ -97,7 +97,7 @@ static inline void words_of(bool ipv6, const struct end *e, __be32 ret[4])
 static inline void rule_open(bool ipv6)
 {
 	const struct lb_nat_prefix all = {.bits = 0};
-	const struct lb_nat_way way = {.ifindex = clients, .mtu = MTU};
+	const struct lb_nat_route way = {.ifindex = clients, .mtu = MTU};
 	struct end own = ipv6 ? end6(1, 1, 0) : end4(10, 1, 0, 1, 0), to = listener(ipv6);
 	struct lb_addr listen = addr_of(ipv6, &to);
 	uint32_t picks[BACKENDS];
@@ -216,7 +216,7 @@ static inline int nat_reset(void **state)
 
 		memset(g, 0, sizeof(*g));
 		memset(lb_nat_side(nat, pair), 0, sizeof(struct lb_nat_side));
-		g->counted = LB_GRAFT_BY_PROGRAM;
+		g->owner = LB_GRAFT_BY_PROGRAM;
 		assert_int_equal(lb_nat_give(nat, pair), 0);
 	}
 	lb_nat_config(nat)->asked_ms = 0;

@@ -504,7 +504,7 @@ static int daemon_takes(uint32_t pair)
 	struct lb_graft *g = lb_graft_table_pair(table, pair);
 	struct lb_nat_side *side = lb_nat_side(nat, pair);
 
-	if (g->stage != LB_GRAFT_FULL || side->live != (LB_NAT_PLACE | LB_NAT_RECORD))
+	if (g->stage != LB_GRAFT_FULL || side->live != (LB_NAT_SLOT | LB_NAT_RECORD))
 		return -1;
 	side->live = 0;
 	lb_nat_backend(nat, side->backend)->flows--;

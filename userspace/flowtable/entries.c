@@ -30,7 +30,7 @@ static void grafts_count_free(struct lb_grafts *g)
 	for (uint32_t i = g->known; i-- > 0;) {
 		const struct lb_graft *entry = lb_graft_table_pair(g->table, i);
 
-		if (entry->stage == LB_GRAFT_FREE && entry->counted != LB_GRAFT_BY_PROGRAM &&
+		if (entry->stage == LB_GRAFT_FREE && entry->owner != LB_GRAFT_BY_PROGRAM &&
 		    !(g->foreign && g->foreign[i]))
 			g->free[g->free_count++] = i;
 	}
@@ -89,7 +89,7 @@ static void grafts_end_lingering(struct lb_grafts *g)
 	for (uint32_t i = 0; !g->lent && i < lb_graft_table_pairs(g->table); i++) {
 		const struct lb_graft *entry = lb_graft_table_pair(g->table, i);
 
-		if (entry->stage != LB_GRAFT_FREE && entry->counted == LB_GRAFT_LINGERS)
+		if (entry->stage != LB_GRAFT_FREE && entry->owner == LB_GRAFT_LINGERS)
 			lb_graft_conntrack_end(g, i);
 	}
 }
@@ -410,7 +410,7 @@ void lb_grafts_release(struct lb_grafts *grafts, uint32_t pair, struct lb_ports 
 
 	lb_graft_unhook(grafts, pair);
 	/* Conntrack entries are held only for flows that have left their session. */
-	if (g->counted != LB_GRAFT_SESSION)
+	if (g->owner != LB_GRAFT_SESSION)
 		lb_graft_conntrack_end(grafts, pair);
 	lb_grafts_put(grafts, pair);
 	/* The port is freed last, so that its next user finds neither key nor pair. */

@@ -24,7 +24,7 @@ static bool count_began_as_nat(const struct lb_flow_env *env, uint32_t pair)
 {
 	const struct lb_graft *g = lb_graft_table_pair(env->carrier.grafts->table, pair);
 
-	return g->counted == LB_GRAFT_BY_PROGRAM || lb_graft_carrier(g) == LB_CARRIER_NAT;
+	return g->owner == LB_GRAFT_BY_PROGRAM || lb_graft_carrier(g) == LB_CARRIER_NAT;
 }
 
 void lb_graft_count_leave_limits(struct lb_flow_env *env, uint32_t pair)
@@ -76,9 +76,8 @@ void lb_graft_count_clients(struct lb_flow_env *env, const struct lb_rule *rule)
 		const struct lb_graft_owner *owner = &grafts->owners[i];
 
 		/* Until the entry is KEPT, its owner belongs to another worker. */
-		if (__atomic_load_n(&g->counted, __ATOMIC_ACQUIRE) == LB_GRAFT_KEPT &&
-		    owner->rule && lb_rule_whole(owner->rule) == rule && !owner->vacated &&
-		    !owner->counts_client)
+		if (__atomic_load_n(&g->owner, __ATOMIC_ACQUIRE) == LB_GRAFT_KEPT && owner->rule &&
+		    lb_rule_whole(owner->rule) == rule && !owner->vacated && !owner->counts_client)
 			count_client_in(env, i);
 	}
 }
@@ -107,7 +106,7 @@ void lb_graft_count_adopt(struct lb_flow_env *env, uint32_t pair, const struct l
 	char name[LB_ADDR_STR_MAX];
 	struct lb_addr peer;
 
-	if (g->counted == LB_GRAFT_BY_PROGRAM)
+	if (g->owner == LB_GRAFT_BY_PROGRAM)
 		__atomic_fetch_or(&g->leg[LB_LEG_CLIENT].flags, LB_GRAFT_BEGAN_AS_NAT,
 				  __ATOMIC_RELAXED);
 	lb_graft_peer(g, LB_LEG_BACKEND, &peer);

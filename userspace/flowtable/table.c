@@ -107,7 +107,7 @@ static struct lb_graft *table_entry_of(struct lb_flow_table *ft, uint32_t pair)
 /* Whether a session has left the flow to a flow table: this daemon's or another one's. */
 static bool table_has_left_session(const struct lb_graft *g)
 {
-	return __atomic_load_n(&g->counted, __ATOMIC_ACQUIRE) == LB_GRAFT_KEPT &&
+	return __atomic_load_n(&g->owner, __ATOMIC_ACQUIRE) == LB_GRAFT_KEPT &&
 	       __atomic_load_n(&g->stage, __ATOMIC_ACQUIRE) == LB_GRAFT_FULL;
 }
 
@@ -186,7 +186,7 @@ static void table_write_down(struct lb_flow_table *ft, uint32_t pair)
 	table_fold(ft, pair);
 	lb_graft_account_end(ft->opts.env, table_owner_of(ft, pair), g, table_now_ns(ft));
 	lb_graft_count_out(ft->opts.env, pair);
-	g->counted = LB_GRAFT_LINGERS;
+	g->owner = LB_GRAFT_LINGERS;
 }
 
 /* --- the end ---------------------------------------------------------------------------------- */
@@ -199,7 +199,7 @@ static void table_remove_pair(struct lb_flow_table *ft, uint32_t pair)
 	 * owner. */
 	struct lb_ports *ports;
 
-	if (table_entry_of(ft, pair)->counted == LB_GRAFT_KEPT)
+	if (table_entry_of(ft, pair)->owner == LB_GRAFT_KEPT)
 		table_write_down(ft, pair);
 	lb_failed_tries_free(&owner->failed_tries);
 	ports = LB_TAKE_PTR(owner->ports);
@@ -249,7 +249,7 @@ static void table_linger(struct lb_flow_table *ft, uint32_t pair)
 	g->due_ns = table_now_ns(ft) + LINGER_NS;
 	/* When both FINs are acknowledged, the end is certain. A reset may still turn out to be
 	 * forged, so such a flow is logged after its linger. */
-	if (g->counted == LB_GRAFT_KEPT && lb_graft_has_closed(g))
+	if (g->owner == LB_GRAFT_KEPT && lb_graft_has_closed(g))
 		table_write_down(ft, pair);
 	table_queue(ft, pair);
 }
@@ -261,7 +261,7 @@ static void table_write_down_early(struct lb_flow_table *ft, uint32_t pair)
 
 	if (!g->due_ns)
 		table_linger(ft, pair);
-	if (g->counted == LB_GRAFT_KEPT)
+	if (g->owner == LB_GRAFT_KEPT)
 		table_write_down(ft, pair);
 }
 
@@ -307,7 +307,7 @@ static void table_look_again_soon(struct lb_flow_table *ft, uint32_t pair)
 static void table_look_at(struct lb_flow_table *ft, uint32_t pair)
 {
 	const struct lb_graft *g = table_entry_of(ft, pair);
-	bool has_session = __atomic_load_n(&g->counted, __ATOMIC_ACQUIRE) == LB_GRAFT_SESSION;
+	bool has_session = __atomic_load_n(&g->owner, __ATOMIC_ACQUIRE) == LB_GRAFT_SESSION;
 
 	if (!lb_graft_is_over(g))
 		return;
@@ -363,7 +363,7 @@ static void table_on_due(struct lb_timer *t)
 		ft->ended_at = (ft->ended_at + 1) % ft->ended_size;
 		ft->ended_count--;
 		g->due_ns = 0;
-		if (g->counted == LB_GRAFT_KEPT && !gone && !g->end_reason &&
+		if (g->owner == LB_GRAFT_KEPT && !gone && !g->end_reason &&
 		    (table_was_wrong(&g->leg[0], now) || table_was_wrong(&g->leg[1], now))) {
 			for (unsigned int i = 0; i < 2; i++)
 				__atomic_fetch_and(&g->leg[i].flags, ~(uint32_t)LB_GRAFT_RST,
@@ -382,8 +382,8 @@ static void table_on_event(void *arg, const struct lb_graft_event *e)
 {
 	struct lb_flow_table *ft = arg;
 
-	if (e->pair < lb_graft_table_pairs(ft->grafts->table))
-		table_look_at(ft, e->pair);
+	if (e->entry < lb_graft_table_pairs(ft->grafts->table))
+		table_look_at(ft, e->entry);
 }
 
 static void table_on_ring(struct lb_watch *w, uint32_t events)
@@ -485,7 +485,7 @@ static void table_adopt(struct lb_flow_table *ft, uint32_t pair)
 	table_take_port(ft, pair, &peer);
 	g->due_ns = 0;
 	g->end_reason = 0;
-	g->counted = LB_GRAFT_KEPT;
+	g->owner = LB_GRAFT_KEPT;
 	ft->adopted++;
 	/* A flow that has already ended is left to the first sweep, because a start that fails must
 	 * not log it. */
@@ -500,14 +500,13 @@ static void table_adopt(struct lb_flow_table *ft, uint32_t pair)
 static bool table_is_orphan(const struct lb_graft *g)
 {
 	return g->stage == LB_GRAFT_FULL && g->accept_ns &&
-	       (g->counted == LB_GRAFT_SESSION || g->counted == LB_GRAFT_BY_PROGRAM);
+	       (g->owner == LB_GRAFT_SESSION || g->owner == LB_GRAFT_BY_PROGRAM);
 }
 
 /* Whether the pair belongs to the path of lb/nat.h, with or without a flow. */
 static bool table_is_programs(const struct lb_flow_table *ft, const struct lb_graft *g)
 {
-	return g->counted == LB_GRAFT_BY_PROGRAM &&
-	       lb_nat_flows_are_adopted(ft->opts.env->nat_flows);
+	return g->owner == LB_GRAFT_BY_PROGRAM && lb_nat_flows_are_adopted(ft->opts.env->nat_flows);
 }
 
 /*
@@ -522,7 +521,7 @@ static void table_free_dead(struct lb_flow_table *ft, uint32_t pair)
 	if (g->stage != LB_GRAFT_FREE)
 		lb_graft_unhook(ft->grafts, pair);
 	if ((g->stage == LB_GRAFT_SPLIT || g->stage == LB_GRAFT_FULL) &&
-	    g->counted != LB_GRAFT_LINGERS)
+	    g->owner != LB_GRAFT_LINGERS)
 		lb_graft_reset_peers(g);
 	memset(g, 0, sizeof(*g));
 }
@@ -540,13 +539,13 @@ static void table_adopt_lingering(struct lb_flow_table *ft, uint32_t pair)
 static void table_take_stock_of(struct lb_flow_table *ft, uint32_t pair)
 {
 	struct lb_graft *g = table_entry_of(ft, pair);
-	bool is_free = g->stage == LB_GRAFT_FREE && g->counted != LB_GRAFT_BY_PROGRAM;
+	bool is_free = g->stage == LB_GRAFT_FREE && g->owner != LB_GRAFT_BY_PROGRAM;
 
 	if (is_free || table_is_programs(ft, g))
 		return;
 	if (table_has_left_session(g)) {
 		table_adopt(ft, pair);
-	} else if (g->counted == LB_GRAFT_LINGERS && g->due_ns) {
+	} else if (g->owner == LB_GRAFT_LINGERS && g->due_ns) {
 		table_adopt_lingering(ft, pair);
 	} else if (ft->foreign) {
 		ft->foreign[pair] = THEIRS;
@@ -574,7 +573,7 @@ static void table_take_stock(struct lb_flow_table *ft)
 static void table_look_at_foreign(struct lb_flow_table *ft, uint32_t pair, bool gone)
 {
 	struct lb_graft *g = table_entry_of(ft, pair);
-	bool is_free = g->stage == LB_GRAFT_FREE && g->counted != LB_GRAFT_BY_PROGRAM;
+	bool is_free = g->stage == LB_GRAFT_FREE && g->owner != LB_GRAFT_BY_PROGRAM;
 
 	if (!table_has_left_session(g) && !is_free && !gone) {
 		ft->foreign[pair] = THEIRS;
@@ -913,7 +912,7 @@ void lb_flow_table_take_back(struct lb_flow_table *ft)
 		/* A flow that a session has just left to this daemon is already counted. */
 		if (table_has_left_session(g) && !table_owner_of(ft, i)->counted)
 			table_adopt(ft, i);
-		else if (g->counted == LB_GRAFT_LINGERS && g->due_ns)
+		else if (g->owner == LB_GRAFT_LINGERS && g->due_ns)
 			table_adopt_lingering(ft, i);
 	}
 	lb_flows_away_return(ft->opts.env->limits->away);

@@ -42,7 +42,7 @@ struct entry {
 	uint32_t metric;
 	const struct entry *outer; /* the next entry of its table that covers it */
 	/* Routes. */
-	struct lb_nat_way way;
+	struct lb_nat_route way;
 	struct lb_graft_gateway gateway;
 	struct lb_route_metrics metrics;
 	bool throws;  /* the kernel goes on with the next rule */
@@ -120,9 +120,9 @@ static int ways_read_ifaces(struct lb_ways *to)
 
 		for (int ipv6 = 0; ipv6 < 2; ipv6++)
 			if (!i->framed)
-				iface.closed[ipv6] = LB_NAT_WAY_CLOSED;
+				iface.closed[ipv6] = LB_NAT_ROUTE_CLOSED;
 			else if (i->bridge && ways_bridge_filters(i, ipv6))
-				iface.closed[ipv6] = LB_NAT_WAY_BRIDGE;
+				iface.closed[ipv6] = LB_NAT_ROUTE_BRIDGE;
 		to->ifaces[to->ifaces_count++] = (struct lb_ways_iface){i->ifindex, iface};
 	}
 	qsort(to->ifaces, to->ifaces_count, sizeof(*to->ifaces), ways_compare_ifaces);
@@ -130,8 +130,8 @@ static int ways_read_ifaces(struct lb_ways *to)
 }
 
 /* The way of <route> over <ifindex>. 0: it leads to this host. */
-static struct lb_nat_way ways_over(const struct lb_ways *w, const struct entry *route,
-				   uint32_t ifindex)
+static struct lb_nat_route ways_over(const struct lb_ways *w, const struct entry *route,
+				     uint32_t ifindex)
 {
 	const struct lb_ways_iface key = {.ifindex = ifindex ? ifindex : LO};
 	const struct lb_ways_iface *i =
@@ -139,19 +139,20 @@ static struct lb_nat_way ways_over(const struct lb_ways *w, const struct entry *
 	bool ipv6 = ways_is_ipv6(&route->prefix);
 
 	if (!i || ifindex == LO)
-		return (struct lb_nat_way){.closed = LB_NAT_WAY_CLOSED};
+		return (struct lb_nat_route){.closed = LB_NAT_ROUTE_CLOSED};
 	if (i->iface.closed[ipv6])
-		return (struct lb_nat_way){.closed = i->iface.closed[ipv6]};
-	return (struct lb_nat_way){.ifindex = ifindex,
-				   .hop = ifindex && !route->gateway.family ? LB_GRAFT_HOP_PEER : 0,
-				   .mtu = lb_lower_mtu(route->metrics.mtu, i->iface.mtu[ipv6])};
+		return (struct lb_nat_route){.closed = i->iface.closed[ipv6]};
+	return (struct lb_nat_route){.ifindex = ifindex,
+				     .hop = ifindex && !route->gateway.family ? LB_GRAFT_HOP_PEER
+									      : 0,
+				     .mtu = lb_lower_mtu(route->metrics.mtu, i->iface.mtu[ipv6])};
 }
 
 /* --- prefixes --------------------------------------------------------------------------------- */
 
 static void ways_add(struct host *h, const struct entry *e)
 {
-	if (!h->err && h->count == LB_NAT_WAYS_MAX)
+	if (!h->err && h->count == LB_NAT_ROUTES_MAX)
 		h->err = -E2BIG;
 	if (!h->err && h->count == h->room) {
 		size_t room = h->room ? h->room * 2 : 256;
@@ -285,7 +286,7 @@ static int ways_on_route(const struct nlmsghdr *n, void *arg)
 {
 	const struct rtmsg *m = mnl_nlmsg_get_payload(n);
 	bool ipv6 = m->rtm_family == AF_INET6, unicast = m->rtm_type == RTN_UNICAST;
-	struct entry r = {.way.closed = LB_NAT_WAY_CLOSED};
+	struct entry r = {.way.closed = LB_NAT_ROUTE_CLOSED};
 	struct host *h = arg;
 	struct attrs attrs;
 
@@ -306,7 +307,7 @@ static int ways_on_route(const struct nlmsghdr *n, void *arg)
 	r.throws = m->rtm_type == RTN_THROW && !r.partial;
 	/* A route without an interface has several next hops. */
 	if (r.partial || (unicast && !attrs.ifindex))
-		r.way.closed = LB_NAT_WAY_ASK;
+		r.way.closed = LB_NAT_ROUTE_ASK;
 	else if (m->rtm_type == RTN_LOCAL || (unicast && !attrs.encapsulated))
 		r.way = ways_over(&h->ways, &r, unicast ? attrs.ifindex : 0);
 	if (r.metrics.wants_ecn && h->ways.tcp.handshake.ecn == LB_NAT_ECN_REFUSED)
@@ -355,7 +356,7 @@ static int ways_read_routes(struct host *h)
 		for (uint32_t i = LISTS; i < h->families[ipv6].tables_count; i++)
 			ways_add(h, &(struct entry){.prefix = lb_prefix_of(ipv6, NULL, 0),
 						    .table = i,
-						    .way.closed = LB_NAT_WAY_ASK,
+						    .way.closed = LB_NAT_ROUTE_ASK,
 						    .metrics = seen[ipv6],
 						    .partial = true});
 	return h->err;
@@ -380,7 +381,7 @@ struct outcomes {
 	bool by_listener;                /* a rule took part that matches some listeners only */
 };
 
-static const struct entry ways_refusal = {.way.closed = LB_NAT_WAY_CLOSED};
+static const struct entry ways_refusal = {.way.closed = LB_NAT_ROUTE_CLOSED};
 
 static void ways_note(struct outcomes *o, const struct entry *route)
 {
@@ -407,7 +408,7 @@ static const struct entry *ways_apply(struct family *f, const struct lb_ip_rule 
 	if (route->partial)
 		return route;
 	if ((int32_t)(route->prefix.bits - (ipv6 ? 0 : LB_PREFIX_MAPPED_BITS)) <= rule->suppress)
-		return route->way.closed == LB_NAT_WAY_CLOSED ? route : NULL;
+		return route->way.closed == LB_NAT_ROUTE_CLOSED ? route : NULL;
 	/*
 	 * Whether the kernel uses a route of the main table inside a prefix of the local one
 	 * depends on the past: IPv4 keeps both in one until the first rule is added (fib_unmerge).
@@ -495,20 +496,20 @@ static bool ways_decide(struct host *h, struct lb_way *w)
 	if (!o.differ && !o.first->way.closed && !o.first->way.ifindex)
 		guarded = LB_MATCH_NO;
 	if (guarded != LB_MATCH_NO) {
-		w->way.closed = LB_NAT_WAY_IPSEC;
+		w->way.closed = LB_NAT_ROUTE_IPSEC;
 		return guarded == LB_MATCH_SOME;
 	}
 	if (o.metrics.needs_socket) {
-		w->way.closed = LB_NAT_WAY_METRICS;
+		w->way.closed = LB_NAT_ROUTE_METRICS;
 		return o.by_listener;
 	}
-	if (!o.differ && o.first->way.closed != LB_NAT_WAY_ASK) {
+	if (!o.differ && o.first->way.closed != LB_NAT_ROUTE_ASK) {
 		w->way = o.first->way;
 		w->gateway = o.first->gateway;
 		return false;
 	}
 	if (!o.unknown)
-		w->way = (struct lb_nat_way){.closed = LB_NAT_WAY_ASK, .mtu = o.metrics.mtu};
+		w->way = (struct lb_nat_route){.closed = LB_NAT_ROUTE_ASK, .mtu = o.metrics.mtu};
 	return o.differ && o.by_listener;
 }
 
@@ -526,7 +527,7 @@ static int ways_put(struct host *h, const struct lb_way *w)
 		h->ways_room = room;
 	}
 	h->ways.all[h->ways.count++] = *w;
-	h->ways.asks[ways_is_ipv6(&w->prefix)] |= w->way.closed == LB_NAT_WAY_ASK;
+	h->ways.asks[ways_is_ipv6(&w->prefix)] |= w->way.closed == LB_NAT_ROUTE_ASK;
 	return 0;
 }
 
@@ -535,9 +536,9 @@ static int ways_put_prefix(struct host *h, const struct lb_nat_prefix *p)
 	struct lb_way all = {.prefix = *p};
 	int r;
 
-	if (!ways_decide(h, &all) || h->own_ways + h->listeners->count > LB_NAT_WAYS_MAX)
+	if (!ways_decide(h, &all) || h->own_ways + h->listeners->count > LB_NAT_ROUTES_MAX)
 		return ways_put(h, &all);
-	all.way = (struct lb_nat_way){.closed = LB_NAT_WAY_BY_LISTENER};
+	all.way = (struct lb_nat_route){.closed = LB_NAT_ROUTE_BY_LISTENER};
 	r = ways_put(h, &all);
 	for (size_t i = 0; i < h->listeners->count && !r; i++) {
 		struct lb_way own = {.prefix = *p, .listener = h->listeners->all[i]};

@@ -2,7 +2,7 @@
 /*
  * Works out how the answers of listeners leave this host, for every address of a client. The
  * program of the path `nat` then needs a route lookup of its own only where addresses alone do not
- * choose the next hop (lb/nat_way.h).
+ * choose the next hop (lb/nat_route.h).
  */
 #ifndef LB_HOST_ROUTE_TABLE_H
 #define LB_HOST_ROUTE_TABLE_H
@@ -11,7 +11,7 @@
 #include <stddef.h>
 
 #include <lb/graft.h>
-#include <lb/nat_way.h>
+#include <lb/nat_route.h>
 
 #include "host/ip_rules.h"
 #include "host/tcp_settings.h"
@@ -23,7 +23,7 @@ struct lb_ways {
 	struct lb_way {
 		struct lb_nat_prefix prefix;
 		struct lb_nat_listener listener; /* port 0: all; this entry comes first */
-		struct lb_nat_way way;           /* <hop> is 0 or LB_GRAFT_HOP_PEER */
+		struct lb_nat_route way;         /* <hop> is 0 or LB_GRAFT_HOP_PEER */
 		struct lb_graft_gateway gateway; /* family 0: the program needs none */
 	} * all;
 	size_t count;
@@ -32,16 +32,16 @@ struct lb_ways {
 		struct lb_nat_iface iface;
 	} * ifaces; /* sorted */
 	size_t ifaces_count;
-	bool asks[2];  /* a way of IPv4, of IPv6 is LB_NAT_WAY_ASK */
-	bool too_many; /* the host has more than LB_NAT_WAYS_MAX routes */
+	bool asks[2];  /* a way of IPv4, of IPv6 is LB_NAT_ROUTE_ASK */
+	bool too_many; /* the host has more than LB_NAT_ROUTES_MAX routes */
 	struct lb_tcp_settings tcp;
 };
 
 /*
  * Reads policy rules, routes, interfaces and sysctls, in the network namespace of the caller.
  * <ipsec> may be NULL. A way is closed when it encapsulates or has no Ethernet header. So are
- * addresses that no client can have. On a host with more than LB_NAT_WAYS_MAX routes, all ways ask
- * the kernel.
+ * addresses that no client can have. On a host with more than LB_NAT_ROUTES_MAX routes, all ways
+ * ask the kernel.
  *
  * Changes while the tables are being read may be missed; notifications follow them
  * (lb_netlink_watch). An IPv6 host that does not forward may avoid a gateway that has stopped

@@ -10,7 +10,7 @@
 #include <stdbool.h>
 #include <stdint.h>
 
-#include <lb/nat_way.h>
+#include <lb/nat_route.h>
 
 struct nlattr;
 struct rtmsg;

@@ -1,7 +1,7 @@
 /* SPDX-License-Identifier: MIT */
 /*
  * A BPF array that grows while programs use it. The kernel allocates an array whole, so this one
- * consists of arrays of one size, its chunks. Programs find them by bpf/chunks.bpf.h.
+ * consists of arrays of one size, its chunks. Programs find them by bpf/lib/chunks.h.
  * The daemon sees all chunks as one array, which never moves. Entries beyond the last chunk read as
  * zeros, and cannot be written. One thread at a time may add chunks; each blocks it for an RCU
  * grace period.

@@ -1,6 +1,6 @@
 /* SPDX-License-Identifier: MIT */
 /*
- * See acl.h. bpf/acl.bpf.h has the same search for the BPF programs. A client that the lists refuse
+ * See acl.h. bpf/lib/acl.h has the same search for the BPF programs. A client that the lists refuse
  * must never be allowed. The tree is built in these steps:
  *
  *	prefixes -> sorted -> ranges that neither touch nor overlap -> changes of verdict -> nodes

@@ -344,10 +344,10 @@ static void nat_on_record(void *arg, const struct lb_nat_record *r)
 	e->rest_s = 0;
 	f->record_ns = nat_now_ns(f);
 	if (r->end == LB_NAT_END_OPENING) {
-		lb_nat_timeouts_add(&f->timeouts, r->pair);
+		lb_nat_timeouts_add(&f->timeouts, r->entry);
 		return;
 	}
-	if (!nat_has_backend(e) && r->end == LB_NAT_END_PLACE)
+	if (!nat_has_backend(e) && r->end == LB_NAT_END_SLOT)
 		return;
 	if (!nat_has_backend(e)) {
 		const struct lb_graft_owner lost = {
@@ -356,7 +356,7 @@ static void nat_on_record(void *arg, const struct lb_nat_record *r)
 		lb_nat_account_end(f->env, f->nat, &lost, r);
 		return;
 	}
-	if (r->end != LB_NAT_END_PLACE)
+	if (r->end != LB_NAT_END_SLOT)
 		lb_nat_account_end(f->env, f->nat, &e->owner, r);
 	if (nat_is_queued(f, r->rule))
 		nat_note_place(f, e->owner.rule->select);
@@ -448,14 +448,14 @@ static void nat_count_in(struct lb_nat_flows *f, uint32_t pair, uint32_t backend
  */
 static bool nat_claim(struct lb_graft *g, struct lb_nat_side *side)
 {
-	uint32_t live = LB_NAT_PLACE | LB_NAT_RECORD;
+	uint32_t live = LB_NAT_SLOT | LB_NAT_RECORD;
 
-	__atomic_store_n(&g->counted, LB_GRAFT_KEPT, __ATOMIC_SEQ_CST);
+	__atomic_store_n(&g->owner, LB_GRAFT_KEPT, __ATOMIC_SEQ_CST);
 	if (__atomic_load_n(&g->stage, __ATOMIC_SEQ_CST) == LB_GRAFT_FULL &&
 	    __atomic_compare_exchange_n(&side->live, &live, 0, false, __ATOMIC_SEQ_CST,
 					__ATOMIC_SEQ_CST))
 		return true;
-	__atomic_store_n(&g->counted, LB_GRAFT_BY_PROGRAM, __ATOMIC_SEQ_CST);
+	__atomic_store_n(&g->owner, LB_GRAFT_BY_PROGRAM, __ATOMIC_SEQ_CST);
 	return false;
 }
 
@@ -463,7 +463,7 @@ static bool nat_claim(struct lb_graft *g, struct lb_nat_side *side)
 static bool nat_has_flow(const struct lb_graft *g, const struct lb_nat_side *side)
 {
 	return __atomic_load_n(&g->stage, __ATOMIC_ACQUIRE) == LB_GRAFT_FULL &&
-	       __atomic_load_n(&side->live, __ATOMIC_ACQUIRE) == (LB_NAT_PLACE | LB_NAT_RECORD) &&
+	       __atomic_load_n(&side->live, __ATOMIC_ACQUIRE) == (LB_NAT_SLOT | LB_NAT_RECORD) &&
 	       !lb_graft_has_ended(g);
 }
 
@@ -476,7 +476,7 @@ bool lb_nat_flows_take(struct lb_nat_flows *f, uint32_t pair, uint64_t age_ns)
 	if (!f || !f->env)
 		return false;
 	g = lb_graft_table_pair(f->grafts->table, pair);
-	if (g->counted != LB_GRAFT_BY_PROGRAM)
+	if (g->owner != LB_GRAFT_BY_PROGRAM)
 		return false;
 	side = lb_nat_side(f->nat, pair);
 	accept_ns = g->accept_ns;
@@ -514,7 +514,7 @@ bool lb_nat_flows_prompt(struct lb_nat_flows *f, uint32_t pair)
 	if (!f || !f->env || f->prompts == PROMPTS_MAX)
 		return false;
 	g = lb_graft_table_pair(f->grafts->table, pair);
-	if (g->counted != LB_GRAFT_BY_PROGRAM || g->stage != LB_GRAFT_FULL ||
+	if (g->owner != LB_GRAFT_BY_PROGRAM || g->stage != LB_GRAFT_FULL ||
 	    !(__atomic_load_n(&lb_nat_side(f->nat, pair)->live, __ATOMIC_ACQUIRE) & LB_NAT_HALF))
 		return false;
 	/* In the second, fourth, sixth .. second after the SYN. */
@@ -533,8 +533,8 @@ static void nat_keep_place(struct lb_nat_flows *f, uint32_t pair)
 	const struct lb_nat_side *side = lb_nat_side(f->nat, pair);
 	const struct lb_graft_owner *owner;
 
-	if (lb_graft_table_pair(f->grafts->table, pair)->counted != LB_GRAFT_BY_PROGRAM ||
-	    !(__atomic_load_n(&side->live, __ATOMIC_ACQUIRE) & LB_NAT_PLACE) ||
+	if (lb_graft_table_pair(f->grafts->table, pair)->owner != LB_GRAFT_BY_PROGRAM ||
+	    !(__atomic_load_n(&side->live, __ATOMIC_ACQUIRE) & LB_NAT_SLOT) ||
 	    !nat_has_backend(&f->entries[side->backend % LB_NAT_BACKENDS_MAX]))
 		return;
 	owner = &f->entries[side->backend % LB_NAT_BACKENDS_MAX].owner;
@@ -565,7 +565,7 @@ static bool nat_give_one(struct lb_nat_flows *f)
 	if (lb_grafts_get(f->grafts, &pair))
 		return false;
 	g = lb_graft_table_pair(f->grafts->table, pair);
-	__atomic_store_n(&g->counted, LB_GRAFT_BY_PROGRAM, __ATOMIC_SEQ_CST);
+	__atomic_store_n(&g->owner, LB_GRAFT_BY_PROGRAM, __ATOMIC_SEQ_CST);
 	if (lb_nat_give(f->nat, pair)) {
 		lb_grafts_put(f->grafts, pair);
 		return false;

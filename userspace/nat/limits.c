@@ -8,7 +8,7 @@
 #include "nat/nat.h"
 
 _Static_assert(LB_NAT_LISTENERS_MAX == 65536, "the texts name the number");
-_Static_assert(LB_NAT_WAYS_MAX == 65536, "the texts name the number");
+_Static_assert(LB_NAT_ROUTES_MAX == 65536, "the texts name the number");
 _Static_assert(LB_NAT_RULES_MAX == 4096, "the texts name the number");
 _Static_assert(LB_NAT_BACKENDS_MAX == 65535, "the texts name the number");
 _Static_assert(LB_NAT_LOAD_MAX == 1024, "the texts name the number");

@@ -36,11 +36,11 @@ static void nat_ways_complete(struct lb_ways *ways, struct lb_graft_table *graft
 			continue;
 		w->way.hop = lb_graft_table_hop(grafts, &w->gateway);
 		if (!w->way.hop)
-			w->way.closed = LB_NAT_WAY_CLOSED;
+			w->way.closed = LB_NAT_ROUTE_CLOSED;
 	}
 	for (struct lb_ways_iface *i = ways->ifaces; i < ways->ifaces + ways->ifaces_count; i++)
 		if (!lb_graft_table_is_attached(grafts, i->ifindex))
-			i->iface.closed[0] = i->iface.closed[1] = LB_NAT_WAY_CLOSED;
+			i->iface.closed[0] = i->iface.closed[1] = LB_NAT_ROUTE_CLOSED;
 }
 
 static int nat_ways_compare(const struct lb_way *a, const struct lb_way *b)
@@ -66,7 +66,7 @@ static int nat_ways_change(struct lb_nat *nat, const struct lb_ways *from, struc
 			continue;
 		}
 		if (order > 0 ||
-		    memcmp(&from->all[i].way, &to->all[j].way, sizeof(struct lb_nat_way))) {
+		    memcmp(&from->all[i].way, &to->all[j].way, sizeof(struct lb_nat_route))) {
 			int one = lb_nat_way_put(nat, &to->all[j]);
 
 			if (one)

@@ -1,5 +1,5 @@
 /* SPDX-License-Identifier: MIT */
-/* Keeps the tables of lb/nat_way.h in step with this host's routes, sysctls and IPsec policies. */
+/* Keeps the tables of lb/nat_route.h in step with this host's routes, sysctls and IPsec policies. */
 #ifndef LB_NAT_ROUTES_H
 #define LB_NAT_ROUTES_H
 

@@ -139,6 +139,6 @@ void lb_session_on_left(struct lb_pair *p, struct lb_graft *g)
 	else
 		graft_keep(s);
 	/* From now on, the entry belongs to the flow table. */
-	__atomic_store_n(&g->counted, LB_GRAFT_KEPT, __ATOMIC_RELEASE);
+	__atomic_store_n(&g->owner, LB_GRAFT_KEPT, __ATOMIC_RELEASE);
 	lb_session_let_go(s);
 }

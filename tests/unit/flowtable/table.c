@@ -65,7 +65,7 @@ static void a_flow_left_to_the_next_daemon_is_not_counted_out_here(void **state)
 	close_both_ways(graft(1));
 	tell(1);
 	advance(5000);
-	assert_int_equal(fx.table[1].counted, LB_GRAFT_KEPT);
+	assert_int_equal(fx.table[1].owner, LB_GRAFT_KEPT);
 	assert_int_equal(fx.lines, 0);
 	lb_flow_table_hand_over(fx.flows);
 	assert_int_equal(fx.limits.grafts, 0);
@@ -311,7 +311,7 @@ static void a_session_that_still_has_the_flow_loses_its_places_at_once(void **st
 	left_count = 0;
 	start();
 	g = living(0);
-	g->counted = LB_GRAFT_SESSION;
+	g->owner = LB_GRAFT_SESSION;
 	lb_grafts_lend_places(fx.grafts, 0, &places);
 	tell(0);
 	assert_int_equal(left_count, 0);
@@ -368,7 +368,7 @@ static void a_pair_that_a_session_still_owns_is_left_alone(void **state)
 
 	start();
 	g = living(0);
-	g->counted = LB_GRAFT_SESSION;
+	g->owner = LB_GRAFT_SESSION;
 	close_both_ways(g);
 	tell(0);
 	advance(5000);
@@ -499,7 +499,7 @@ static void what_was_about_to_be_left_is_taken_over(void **state)
 {
 	struct lb_graft *g = graft(3);
 
-	g->counted = LB_GRAFT_SESSION;
+	g->owner = LB_GRAFT_SESSION;
 	start();
 	assert_int_equal(lb_flow_table_adopted(fx.flows), 1);
 	assert_int_equal(fx.counters[0].active, 1);
@@ -513,7 +513,7 @@ static void what_was_not_grafted_yet_died_with_its_daemon(void **state)
 {
 	graft(1)->stage = LB_GRAFT_PASS;
 	graft(2)->stage = LB_GRAFT_SPLIT;
-	graft(4)->counted = LB_GRAFT_LINGERS;
+	graft(4)->owner = LB_GRAFT_LINGERS;
 	start();
 	assert_int_equal(lb_flow_table_adopted(fx.flows), 0);
 	for (uint32_t i = 0; i < PAIRS; i++) {

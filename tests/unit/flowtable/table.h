@@ -210,7 +210,7 @@ int lb_graft_table_take_back(struct lb_graft_table *t, uint32_t *ret)
 {
 	for (*ret = 0; *ret < PAIRS; ++*ret)
 		if (fx.table[*ret].stage == LB_GRAFT_FREE &&
-		    fx.table[*ret].counted == LB_GRAFT_BY_PROGRAM)
+		    fx.table[*ret].owner == LB_GRAFT_BY_PROGRAM)
 			return 0;
 	return -ENOSPC;
 }
@@ -249,7 +249,7 @@ bool lb_graft_table_consume(struct lb_graft_table *t,
 			    void (*fn)(void *arg, const struct lb_graft_event *e), void *arg)
 {
 	for (unsigned int i = 0; i < fx.events_count; i++)
-		fn(arg, &(struct lb_graft_event){.pair = fx.events[i]});
+		fn(arg, &(struct lb_graft_event){.entry = fx.events[i]});
 	fx.events_count = 0;
 	return false;
 }
@@ -524,7 +524,7 @@ void lb_nat_note_taken(struct lb_nat *n, uint32_t backend, uint32_t source, uint
 
 int lb_nat_give(struct lb_nat *n, uint32_t pair)
 {
-	assert_int_equal(fx.table[pair].counted, LB_GRAFT_BY_PROGRAM);
+	assert_int_equal(fx.table[pair].owner, LB_GRAFT_BY_PROGRAM);
 	nat.given++;
 	return 0;
 }
@@ -613,7 +613,7 @@ static inline struct lb_graft *graft(uint32_t pair)
 	g->tries = 1;
 	g->rule_hash = lb_flow_table_hash("web");
 	g->stage = LB_GRAFT_FULL;
-	g->counted = LB_GRAFT_KEPT;
+	g->owner = LB_GRAFT_KEPT;
 	fx.hooked[pair * 2] = fx.hooked[pair * 2 + 1] = true;
 	lb_ports_take(fx.ports, (uint16_t)(20000 + pair));
 	return g;

@@ -66,9 +66,9 @@ static bool contains(const struct lb_nat_prefix *p, const uint8_t *addr)
 }
 
 /* What the program finds: the way of the longest prefix. Without one the client is left alone. */
-static struct lb_nat_way find(const struct lb_ways *w, const uint8_t *addr, int on)
+static struct lb_nat_route find(const struct lb_ways *w, const uint8_t *addr, int on)
 {
-	struct lb_nat_way found = {.closed = 1};
+	struct lb_nat_route found = {.closed = 1};
 	uint32_t bits = 0;
 
 	for (size_t i = 0; i < w->count; i++) {
@@ -83,10 +83,10 @@ static struct lb_nat_way find(const struct lb_ways *w, const uint8_t *addr, int 
 	return found;
 }
 
-static struct lb_nat_way way_from(int on, const char *text)
+static struct lb_nat_route way_from(int on, const char *text)
 {
 	struct lb_ways w = read_ways();
-	struct lb_nat_way way;
+	struct lb_nat_route way;
 	uint8_t addr[16];
 
 	parse(text, addr);
@@ -95,14 +95,14 @@ static struct lb_nat_way way_from(int on, const char *text)
 	return way;
 }
 
-static struct lb_nat_way way_to(const char *text)
+static struct lb_nat_route way_to(const char *text)
 {
 	return way_from(strchr(text, ':') ? ON_IPV6 : ON_WA, text);
 }
 
 static void expect_way(const char *text, const char *ifname, uint32_t mtu)
 {
-	struct lb_nat_way way = way_to(text);
+	struct lb_nat_route way = way_to(text);
 
 	if (way.closed || way.ifindex != if_nametoindex(ifname) || way.mtu != mtu)
 		fail_msg("%s: interface %u, mtu %u%s", text, way.ifindex, way.mtu,
@@ -162,7 +162,7 @@ static struct answer ask_kernel(const uint8_t *addr, uint32_t flags)
 static bool compare(const struct lb_ways *w, const uint8_t *addr)
 {
 	struct answer sent = ask_kernel(addr, 0), all = ask_kernel(addr, RTM_F_FIB_MATCH);
-	struct lb_nat_way way = find(w, addr, ON_WA);
+	struct lb_nat_route way = find(w, addr, ON_WA);
 	bool open =
 		!sent.gone && (sent.type == RTN_UNICAST || sent.type == RTN_LOCAL) && !all.several;
 	char text[INET6_ADDRSTRLEN];
@@ -372,7 +372,7 @@ static const char *word_for(int on, const char *client)
 {
 	static const char *const states[] = {"open", "closed", "ipsec", "bridge", "ask", "?"};
 	static char name[IF_NAMESIZE];
-	struct lb_nat_way way = way_from(on, client);
+	struct lb_nat_route way = way_from(on, client);
 
 	if (way.closed)
 		return states[way.closed];
@@ -454,9 +454,9 @@ static void a_rule_that_tells_root_from_our_user_closes_its_prefixes(void **stat
 	assert_int_equal(seteuid(0), 0);
 	assert_int_equal(r, 0);
 	parse(FAR, addr);
-	assert_int_equal(find(&w, addr, ON_WA).closed, LB_NAT_WAY_CLOSED);
+	assert_int_equal(find(&w, addr, ON_WA).closed, LB_NAT_ROUTE_CLOSED);
 	parse("192.0.2.8", addr);
-	assert_int_equal(find(&w, addr, ON_WA).closed, LB_NAT_WAY_OPEN);
+	assert_int_equal(find(&w, addr, ON_WA).closed, LB_NAT_ROUTE_OPEN);
 	lb_ways_free(&w);
 }
 

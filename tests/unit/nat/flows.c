@@ -86,8 +86,8 @@ static struct lb_graft *flow_of(uint32_t pair, uint64_t ms)
 	lb_ports_leave(fx.ports, lb_graft_port(g));
 	g->accept_ns = fx.now_ns - ms * 1000000;
 	g->connect_us = 3000;
-	g->counted = LB_GRAFT_BY_PROGRAM;
-	nat.sides[pair] = (struct lb_nat_side){.live = LB_NAT_PLACE | LB_NAT_RECORD};
+	g->owner = LB_GRAFT_BY_PROGRAM;
+	nat.sides[pair] = (struct lb_nat_side){.live = LB_NAT_SLOT | LB_NAT_RECORD};
 	nat.backends[0].flows++;
 	return g;
 }
@@ -179,10 +179,10 @@ static void a_flow_comes_to_the_flow_table_when_it_is_a_second_old(void **state)
 	g->leg[1].first_ns = g->accept_ns + 5000000;
 	g->leg[1].connected_us = 3000;
 	advance(900);
-	assert_int_equal(g->counted, LB_GRAFT_BY_PROGRAM);
+	assert_int_equal(g->owner, LB_GRAFT_BY_PROGRAM);
 	assert_true(shared->flows == 1 && !fx.counters[0].connections);
 	advance(1200);
-	assert_int_equal(g->counted, LB_GRAFT_KEPT);
+	assert_int_equal(g->owner, LB_GRAFT_KEPT);
 	assert_true(!shared->flows && shared->used == 1 && !nat.sides[0].live);
 	assert_true(fx.backend.active == 1 && fx.limits.grafts == 1);
 	assert_true(fx.counters[0].connections == 1 && fx.counters[0].active == 1);
@@ -198,7 +198,7 @@ static void a_flow_comes_to_the_flow_table_when_it_is_a_second_old(void **state)
 	assert_int_equal(fx.counters[0].flows[LB_CARRIER_NAT], 1);
 	advance(1100);
 	assert_gone(0);
-	assert_int_equal(fx.table[0].counted, LB_GRAFT_BY_PROGRAM); /* for its next flow */
+	assert_int_equal(fx.table[0].owner, LB_GRAFT_BY_PROGRAM); /* for its next flow */
 	assert_int_equal(fx.backend.active, 0);
 }
 
@@ -209,7 +209,7 @@ static void a_flow_that_ends_while_it_is_taken_over_stays_with_the_program(void 
 
 	nat.ends = 1;
 	assert_false(lb_nat_flows_take(flows, 0, 0));
-	assert_int_equal(g->counted, LB_GRAFT_BY_PROGRAM);
+	assert_int_equal(g->owner, LB_GRAFT_BY_PROGRAM);
 	assert_int_equal(nat.sides[0].live, LB_NAT_RECORD);
 	assert_int_equal(shared->flows, 1);
 	assert_true(!fx.backend.active && !fx.limits.grafts && !fx.counters[0].active);
@@ -273,7 +273,7 @@ static void the_daemon_takes_pairs_back_when_it_runs_short(void **state)
 	begin();
 	advance(200);
 	while (!lb_grafts_get(fx.grafts, &pair)) {
-		assert_int_not_equal(fx.table[pair].counted, LB_GRAFT_BY_PROGRAM);
+		assert_int_not_equal(fx.table[pair].owner, LB_GRAFT_BY_PROGRAM);
 		got++;
 	}
 	assert_int_equal(got, PAIRS);
@@ -298,11 +298,11 @@ static void a_new_daemon_leaves_the_pairs_of_the_program_alone(void **state)
 {
 	struct lb_graft *g = flow_of(1, 5);
 
-	fx.table[0].counted = LB_GRAFT_BY_PROGRAM;
+	fx.table[0].owner = LB_GRAFT_BY_PROGRAM;
 	flow_of(2, 5)->stage = LB_GRAFT_OPENING;
 	begin();
 	assert_int_equal(lb_flow_table_adopted(fx.flows), 0);
-	assert_int_equal(g->counted, LB_GRAFT_BY_PROGRAM);
+	assert_int_equal(g->owner, LB_GRAFT_BY_PROGRAM);
 	assert_int_equal(fx.table[2].stage, LB_GRAFT_OPENING);
 	assert_true(!fx.resets_count && fx.hooked[2]);
 	/* The three that it has count. */
@@ -315,10 +315,10 @@ static void a_daemon_without_the_path_takes_its_pairs_back(void **state)
 	struct lb_graft *g = flow_of(1, 5);
 
 	nat.backends[0].flows = 0;
-	fx.table[0].counted = LB_GRAFT_BY_PROGRAM;
+	fx.table[0].owner = LB_GRAFT_BY_PROGRAM;
 	flow_of(2, 5)->stage = LB_GRAFT_OPENING;
 	start();
-	assert_int_equal(g->counted, LB_GRAFT_KEPT);
+	assert_int_equal(g->owner, LB_GRAFT_KEPT);
 	assert_int_equal(fx.counters[0].active, 1);
 	assert_int_equal(fx.table[2].stage, LB_GRAFT_FREE);
 	assert_int_equal(fx.resets_count, 0);

@@ -79,7 +79,7 @@ static uint32_t graft_load_chunk_bits(uint32_t pairs, int grafts_fd)
 
 	if (grafts_fd >= 0 && !bpf_obj_get_info_by_fd(grafts_fd, &info, &len) &&
 	    info.max_entries == pairs)
-		return LB_GRAFT_PAIRS_BITS;
+		return LB_GRAFT_ENTRIES_BITS;
 	while (LB_CHUNKS_MAX << bits < pairs)
 		bits++;
 	return bits;
@@ -152,7 +152,7 @@ static int graft_load_describe(struct lb_graft_meta *meta, uint32_t pairs)
 		return -EIO;
 	/* Make it a MAC address that is locally administered and unicast. */
 	meta->mark[0] = (meta->mark[0] & 0xfc) | 0x02;
-	meta->pairs = pairs;
+	meta->entries = pairs;
 	meta->abi = LB_GRAFT_ABI;
 	return 0;
 }

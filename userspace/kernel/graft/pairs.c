@@ -120,7 +120,7 @@ int lb_graft_table_take_back(struct lb_graft_table *t, uint32_t *ret)
 		return -ENOSPC;
 	/* A daemon without the path has taken its pairs, and left the queue as it was. */
 	g = lb_graft_table_pair(t, pair);
-	if (g->stage != LB_GRAFT_FREE || g->counted != LB_GRAFT_BY_PROGRAM)
+	if (g->stage != LB_GRAFT_FREE || g->owner != LB_GRAFT_BY_PROGRAM)
 		return -ENOSPC;
 	*ret = pair;
 	return 0;

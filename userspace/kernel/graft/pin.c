@@ -176,8 +176,8 @@ static int graft_pin_look_at(int dir_fd, const struct lb_graft_meta *meta,
 {
 	int r = 0;
 
-	if (!meta->pairs || meta->pairs > LB_GRAFT_PAIRS_MAX)
-		return lb_note(note, -EPERM, "pin " META " speaks of %u grafts", meta->pairs);
+	if (!meta->entries || meta->entries > LB_GRAFT_ENTRIES_MAX)
+		return lb_note(note, -EPERM, "pin " META " speaks of %u grafts", meta->entries);
 	for (unsigned int i = 0; i < LB_GRAFT_MAP_MAX_ && !r; i++) {
 		r = graft_pin_open(dir_fd, lb_graft_map_name(i), &look->fds[i], note);
 		if (r == -ENOENT && lb_graft_map_may_lack(i))
@@ -189,7 +189,7 @@ static int graft_pin_look_at(int dir_fd, const struct lb_graft_meta *meta,
 	if (!r && look->dir_fd < 0)
 		r = lb_note(note, -errno, "cannot open the directory: %s", strerror(errno));
 	look->adoptable = true;
-	look->pairs = meta->pairs;
+	look->pairs = meta->entries;
 	return r;
 }
 

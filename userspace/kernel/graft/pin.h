@@ -36,7 +36,7 @@ struct lb_graft_look {
 	bool aside;                 /* these tables were set aside by another version */
 	int fds[LB_GRAFT_MAP_MAX_]; /* owned */
 	int dir_fd;                 /* owned: where these tables are pinned */
-	uint32_t pairs;             /* entries their meta claims, 1..LB_GRAFT_PAIRS_MAX */
+	uint32_t pairs;             /* entries their meta claims, 1..LB_GRAFT_ENTRIES_MAX */
 	uint32_t foreign_abi;       /* version of the tables in use; 0: none, or ours */
 };
 

@@ -319,7 +319,7 @@ int lb_graft_table_open(struct lb_graft_table **ret, const struct lb_graft_table
 	int r;
 
 	*report = (struct lb_graft_table_report){};
-	if (!opts->pairs || opts->pairs > LB_GRAFT_PAIRS_MAX)
+	if (!opts->pairs || opts->pairs > LB_GRAFT_ENTRIES_MAX)
 		return table_refuse(report, LB_WHY_LOAD, -EINVAL);
 	if (lb_pin_name(opts->instance, name)) {
 		snprintf(report->detail, sizeof(report->detail),

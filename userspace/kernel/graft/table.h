@@ -27,7 +27,7 @@ struct lb_ipsec;
 
 struct lb_graft_table_opts {
 	const char *instance; /* NULL: the default */
-	uint32_t pairs;       /* 1..LB_GRAFT_PAIRS_MAX; adopted tables keep their own size */
+	uint32_t pairs;       /* 1..LB_GRAFT_ENTRIES_MAX; adopted tables keep their own size */
 	/* False: adopt existing tables, but make no new ones (-ENOENT, LB_WHY_CONFIGURED). */
 	bool create;
 	/* Another daemon is handing over to this one: adopt its tables, or touch nothing. */

@@ -227,7 +227,7 @@ static void nat_check_free_pairs(struct lb_nat *n)
 			return;
 		g = lb_graft_table_pair(n->grafts, pair);
 		if (__atomic_load_n(&g->stage, __ATOMIC_ACQUIRE) != LB_GRAFT_FREE ||
-		    __atomic_load_n(&g->counted, __ATOMIC_ACQUIRE) != LB_GRAFT_BY_PROGRAM)
+		    __atomic_load_n(&g->owner, __ATOMIC_ACQUIRE) != LB_GRAFT_BY_PROGRAM)
 			continue;
 		again = pair == first;
 		if (first == n->pairs)
@@ -409,7 +409,7 @@ void lb_nat_unlisten(struct lb_nat *nat, const struct lb_addr *addr)
 }
 
 int lb_nat_set_way(struct lb_nat *nat, const struct lb_nat_prefix *prefix,
-		   const struct lb_nat_way *way)
+		   const struct lb_nat_route *way)
 {
 	return bpf_map_update_elem(nat->ways_fd, prefix, way, BPF_ANY);
 }

@@ -46,7 +46,7 @@ bool lb_nat_was_open(const struct lb_graft_table *grafts);
 /* Whether the tables are those of an earlier daemon. */
 bool lb_nat_is_adopted(const struct lb_nat *nat);
 /*
- * Puts the witness (bpf/nat_ticket.bpf.h) at the listening socket <fd>, in place of that of another
+ * Puts the witness (bpf/nat/tcp_ticket.h) at the listening socket <fd>, in place of that of another
  * daemon, or removes it. A listener without it keeps all its SYNs. Returns 0 or -errno.
  */
 int lb_nat_witness(const struct lb_nat *nat, int fd, bool on);
@@ -97,7 +97,7 @@ int lb_nat_listen(struct lb_nat *nat, const struct lb_addr *addr, uint32_t rule)
 void lb_nat_unlisten(struct lb_nat *nat, const struct lb_addr *addr);
 /* Adds or changes the way to the clients in a prefix. Returns 0 or -errno. */
 int lb_nat_set_way(struct lb_nat *nat, const struct lb_nat_prefix *prefix,
-		   const struct lb_nat_way *way);
+		   const struct lb_nat_route *way);
 void lb_nat_remove_way(struct lb_nat *nat, const struct lb_nat_prefix *prefix);
 
 /*
@@ -118,7 +118,7 @@ int lb_nat_begin(struct lb_nat *nat);
  */
 int lb_nat_reclaim(struct lb_nat *nat);
 
-/* Gives a free pair to the path. Its <counted> is LB_GRAFT_BY_PROGRAM already. 0 or -errno. */
+/* Gives a free pair to the path. Its <owner> is LB_GRAFT_BY_PROGRAM already. 0 or -errno. */
 int lb_nat_give(struct lb_nat *nat, uint32_t pair);
 /*
  * Lets the program look at <count> pairs from <from> on: it frees those whose flow has ended, and

@@ -1,5 +1,5 @@
 /* SPDX-License-Identifier: MIT */
-/* Writes the tables of lb/nat_way.h. Functions that add or change an entry return 0 or -errno. */
+/* Writes the tables of lb/nat_route.h. Functions that add or change an entry return 0 or -errno. */
 #ifndef LB_KERNEL_NAT_ROUTES_H
 #define LB_KERNEL_NAT_ROUTES_H
 

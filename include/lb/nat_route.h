@@ -1,29 +1,29 @@
 /* SPDX-License-Identifier: MIT */
 /*
- * How the path `nat` (lb/nat.h) finds the way of answers to a new client. The daemon works out the
- * kernel's decision ahead of time, for each prefix of clients, and writes it to lb_nat_ways. Three
- * more tables are not pinned, so each daemon has its own:
+ * How the path `nat` (lb/nat.h) finds the route of answers to a new client. The daemon works out
+ * the kernel's decision ahead of time, for each prefix of clients, and writes it to lb_nat_ways.
+ * Three more tables are not pinned, so each daemon has its own:
  *
- *	lb_nat_own_ways  struct lb_nat_own_prefix -> struct lb_nat_way, where listeners differ
+ *	lb_nat_own_ways  struct lb_nat_own_prefix -> struct lb_nat_route, where listeners differ
  *	lb_nat_ifaces    ifindex -> struct lb_nat_iface
  *	lb_nat_sysctls   struct lb_nat_sysctls, one
  */
-#ifndef LB_NAT_WAY_H
-#define LB_NAT_WAY_H
+#ifndef LB_NAT_ROUTE_H
+#define LB_NAT_ROUTE_H
 
 #include <lb/nat.h>
 
 #define LB_NAT_IFACES_MAX 4096u
 
-/* Values of lb_nat_way.closed. Programs of earlier versions take all but the first for closed. */
-enum lb_nat_way_state {
-	LB_NAT_WAY_OPEN,
-	LB_NAT_WAY_CLOSED,      /* no route, or one that a program cannot follow */
-	LB_NAT_WAY_IPSEC,       /* an IPsec policy may apply */
-	LB_NAT_WAY_BRIDGE,      /* it leads over a bridge whose packets pass netfilter */
-	LB_NAT_WAY_ASK,         /* the kernel knows; <mtu> is the least that a route sets, or 0 */
-	LB_NAT_WAY_BY_LISTENER, /* lb_nat_own_ways has it */
-	LB_NAT_WAY_METRICS,     /* the route has metrics that only a socket obeys */
+/* Values of lb_nat_route.closed. Programs of earlier versions take all but the first for closed. */
+enum lb_nat_route_state {
+	LB_NAT_ROUTE_OPEN,
+	LB_NAT_ROUTE_CLOSED,      /* no route, or one that a program cannot follow */
+	LB_NAT_ROUTE_IPSEC,       /* an IPsec policy may apply */
+	LB_NAT_ROUTE_BRIDGE,      /* it leads over a bridge whose packets pass netfilter */
+	LB_NAT_ROUTE_ASK,         /* the kernel knows; <mtu> is the least that a route sets, or 0 */
+	LB_NAT_ROUTE_BY_LISTENER, /* lb_nat_own_ways has it */
+	LB_NAT_ROUTE_METRICS,     /* the route has metrics that only a socket obeys */
 };
 
 /* The key of lb_nat_own_ways. <bits> counts those of <listener> too. */
@@ -37,7 +37,7 @@ struct lb_nat_own_prefix {
 /* An interface. The arrays have IPv4 first, then IPv6. */
 struct lb_nat_iface {
 	__u32 mtu[2];
-	__u8 closed[2]; /* enum lb_nat_way_state of the ways over it */
+	__u8 closed[2]; /* enum lb_nat_route_state of the routes over it */
 	/*
 	 * 1: the program takes only clients whose answers leave by this interface again. Packet
 	 * marks or a VRF may choose the route of the others, and the program knows neither.
