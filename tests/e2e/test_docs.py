@@ -46,6 +46,7 @@ NOT_RUN = {
     r"make (image|compose)": "minutes; they build the image and run it",
     r"scripts/proxy-verify": "test_samples.py runs it",
     r"cd /etc/letsencrypt": "needs certificates of a public authority",
+    r"certbot ": "asks a public authority for a certificate",
     r"openssl ocsp": "asks the responder of a public authority",
     r"bpftool net show": "the bpftool of Debian 12 knows nothing of tcx",
     r"tc filter show": "the program is in a filter only on kernels before 6.6",
@@ -66,13 +67,6 @@ rules:
     listen: "127.0.0.1:28080"
     backends: [{addr: "127.0.0.1:28081", weight: 5}, "127.0.0.1:28082"]
     health_check: {enabled: true}
-"""
-RATES = """
-rules:
-  - name: web
-    listen: "127.0.0.1:28080"
-    backends: ["127.0.0.1:28081"]
-    rate_limit: {enabled: true, requests_per_second: 10}
 """
 NODE = """
 cluster: {{enabled: true, name: lb-{0}, bind_addr: "127.0.0.{0}:7946",
@@ -122,12 +116,11 @@ PREPARED = {
     "docs/operations.md": serve(TWO_BACKENDS, 6),
     "docs/hosts.md": serve(TWO_BACKENDS, 6),
     "docs/forwarding.md": serve(TWO_BACKENDS, 6),
-    "docs/limits.md": serve(RATES),
     "docs/metrics.md": serve(TWO_BACKENDS),
     "docs/reload.md": serve(TWO_BACKENDS),
     "docs/upgrade.md": serve(TWO_BACKENDS),
     "docs/security.md": serve(TWO_BACKENDS),
-    "docs/production_tuning.md": serve(TWO_BACKENDS.replace("sockmap", "auto")),
+    "docs/tuning.md": serve(TWO_BACKENDS.replace("sockmap", "auto")),
     "docs/kernel.md": serve(TWO_BACKENDS.replace("sockmap", "auto")),
     "docs/cluster.md": three_nodes,
     "docs/development.md": sample,

@@ -18,7 +18,7 @@ from ..process import PATIENCE, run, wait_until
 from .traffic import BACKEND_PORTS, BANNED, HUNG_S, RULES, Traffic
 
 PORT_MIN, PORT_MAX = 10240, 29999
-# The path `nat` has the upper three quarters (docs/production_tuning.md).
+# The path `nat` has the upper three quarters (docs/tuning.md).
 NAT_PORTS = range(PORT_MIN + (PORT_MAX - PORT_MIN + 1) // 4 + 1, PORT_MAX + 1)
 METHODS = ("weighted_round_robin", "least_connections", "random_two", "source_hash")
 
