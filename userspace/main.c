@@ -25,10 +25,11 @@
 #include "daemon/run.h"
 #include "daemon/start.h"
 #include "kernel/admission/admit.h"
+#include "kernel/caps.h"
 #include "kernel/graft/table.h"
 #include "kernel/pin_service.h"
 #include "kernel/port_range.h"
-#include "kernel/sockmap/tables.h"
+#include "kernel/report.h"
 #include "service/files.h"
 #include "service/instance.h"
 #include "service/service.h"
@@ -440,7 +441,7 @@ static enum exit_code main_act(const struct options *o)
 	case ACTION_JANITOR:
 		return lb_admit_cleanup(o->janitor) ? EXIT_SYSTEM : EXIT_FINE;
 	case ACTION_SELFTEST:
-		return lb_kernel_print_selftest(lb_nat_selftest);
+		return lb_report_selftest(lb_nat_selftest);
 	default:
 		return main_with_config(o);
 	}
@@ -455,7 +456,7 @@ int main(int argc, char **argv)
 		return EXIT_USAGE;
 	if (!o.config)
 		o.config = main_find_config();
-	lb_kernel_raise_privileges();
+	lb_caps_raise();
 	lb_log_queue_open();
 	code = main_act(&o);
 	lb_log_queue_close();

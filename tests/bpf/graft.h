@@ -31,7 +31,7 @@
 #define OTHER_ABI 77u
 
 static const struct lb_graft_table_opts opts = {
-	.instance = INSTANCE, .pairs = PAIRS, .create = true};
+	.instance = INSTANCE, .entries = PAIRS, .create = true};
 
 static inline struct lb_graft_table *open_as(const struct lb_graft_table_opts *o,
 					     struct lb_graft_table_report *report)
@@ -221,8 +221,8 @@ static inline bool die_with_a_graft_at(bool no_tcx)
 	t->pin.vanish = false;
 	if (lb_graft_table_attach(t, NULL, 0))
 		return false;
-	lb_graft_table_pair(t, 3)->stage = LB_GRAFT_FULL;
-	lb_graft_table_pair(t, 3)->leg[1].bytes = 12345;
+	lb_graft_table_entry(t, 3)->stage = LB_GRAFT_FULL;
+	lb_graft_table_entry(t, 3)->leg[1].bytes = 12345;
 	return !lb_graft_table_add(t, &tuple, 7);
 }
 

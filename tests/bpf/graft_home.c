@@ -169,7 +169,7 @@ static void a_takeover_that_finds_no_tables_touches_nothing(void **state)
 	t->no_tcx = true;
 	assert_int_equal(lb_graft_table_attach(t, NULL, 0), 0);
 	program = program_at(t, "lo");
-	lb_graft_table_pair(t, 3)->stage = LB_GRAFT_FULL;
+	lb_graft_table_entry(t, 3)->stage = LB_GRAFT_FULL;
 	assert_int_equal(mount("bpf", LB_PIN_ROOT, "bpf", 0, "mode=0700"), 0);
 	beside.beside = true;
 	assert_int_equal(lb_graft_table_open(&next, &beside, &report), -ESTALE);
@@ -183,7 +183,7 @@ static void a_takeover_that_finds_no_tables_touches_nothing(void **state)
 	beside.dir_fd = dup(lb_graft_table_pins_fd(t, false));
 	next = open_as(&beside, &report);
 	assert_true(report.adopted);
-	assert_int_equal(lb_graft_table_pair(next, 3)->stage, LB_GRAFT_FULL);
+	assert_int_equal(lb_graft_table_entry(next, 3)->stage, LB_GRAFT_FULL);
 	lb_graft_table_leave(t);
 	assert_int_equal(lb_graft_table_attach(next, NULL, 0), 0);
 	lb_graft_table_close(t, true);

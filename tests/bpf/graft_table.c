@@ -6,6 +6,7 @@
 #include <sys/resource.h>
 
 #include "graft.h"
+#include "kernel/caps.h"
 
 /* --- making ----------------------------------------------------------------------------------- */
 
@@ -22,13 +23,13 @@ static void new_tables_are_pinned_described_and_empty(void **state)
 	assert_string_equal(report.pin_note, "");
 	assert_false(report.adopted);
 	assert_int_equal(report.foreign_abi, 0);
-	assert_int_equal(lb_graft_table_pairs(t), PAIRS);
+	assert_int_equal(lb_graft_table_entries(t), PAIRS);
 	assert_int_equal(t->load.meta->abi, LB_GRAFT_ABI);
 	assert_int_equal(t->load.meta->entries, PAIRS);
 	assert_int_equal(t->load.meta->mark[0] & 3, 2);
 	assert_int_equal(lb_graft_table_find(t, &tuple, &index), -ENOENT);
 	for (uint32_t i = 0; i < PAIRS; i++)
-		assert_int_equal(lb_graft_table_pair(t, i)->stage, LB_GRAFT_FREE);
+		assert_int_equal(lb_graft_table_entry(t, i)->stage, LB_GRAFT_FREE);
 	lb_graft_table_close(t, false);
 	expect_nothing_left();
 }
@@ -70,9 +71,9 @@ static void bad_options_are_refused(void **state)
 	struct lb_graft_table_opts bad = opts;
 
 	sandbox_required();
-	bad.pairs = 0;
+	bad.entries = 0;
 	expect_refused(&bad, -EINVAL, LB_WHY_LOAD, "");
-	bad.pairs = LB_GRAFT_ENTRIES_MAX + 1;
+	bad.entries = LB_GRAFT_ENTRIES_MAX + 1;
 	expect_refused(&bad, -EINVAL, LB_WHY_LOAD, "");
 	bad = opts;
 	bad.instance = "../" INSTANCE;
@@ -191,8 +192,8 @@ static void grafts_of_a_killed_daemon_go_on_with_the_program_of_the_next(void **
 	assert_string_equal(report.pins, PINS);
 	assert_int_equal(lb_graft_table_find(t, &tuple, &index), 0);
 	assert_int_equal(index, 7);
-	assert_int_equal(lb_graft_table_pair(t, 3)->stage, LB_GRAFT_FULL);
-	assert_int_equal(lb_graft_table_pair(t, 3)->leg[1].bytes, 12345);
+	assert_int_equal(lb_graft_table_entry(t, 3)->stage, LB_GRAFT_FULL);
+	assert_int_equal(lb_graft_table_entry(t, 3)->leg[1].bytes, 12345);
 
 	assert_int_equal(program_at(t, "lo"), old_program);
 	assert_int_equal(lb_graft_table_attach(t, NULL, 0), 0);
@@ -218,21 +219,21 @@ static void tables_without_gateways_get_them(void **state)
 	assert_int_equal(unlink(PINS "/lb_graft_hops"), 0);
 	t = open_as(&opts, &report);
 	assert_true(report.adopted);
-	assert_int_equal(lb_graft_table_pair(t, 3)->stage, LB_GRAFT_FULL);
+	assert_int_equal(lb_graft_table_entry(t, 3)->stage, LB_GRAFT_FULL);
 	entry = lb_graft_hops_get(t->hops, &hop);
 	assert_int_equal(entry, 1);
-	lb_graft_table_pair(t, 3)->leg[0].flags |= entry << LB_GRAFT_HOP_SHIFT;
+	lb_graft_table_entry(t, 3)->leg[0].flags |= entry << LB_GRAFT_HOP_SHIFT;
 	lb_graft_table_close(t, true);
 	assert_true(exists(PINS "/lb_graft_hops"));
 
 	t = open_as(&opts, &report);
 	assert_int_equal(lb_graft_hops_get(t->hops, &hop), entry);
-	assert_int_equal(lb_graft_table_pair(t, 3)->leg[0].flags >> LB_GRAFT_HOP_SHIFT, entry);
+	assert_int_equal(lb_graft_table_entry(t, 3)->leg[0].flags >> LB_GRAFT_HOP_SHIFT, entry);
 	lb_graft_table_close(t, true);
 	/* When lb_graft_hops is created anew, the legs must not name its entries any more. */
 	assert_int_equal(unlink(PINS "/lb_graft_hops"), 0);
 	t = open_as(&opts, &report);
-	assert_int_equal(lb_graft_table_pair(t, 3)->leg[0].flags >> LB_GRAFT_HOP_SHIFT, 0);
+	assert_int_equal(lb_graft_table_entry(t, 3)->leg[0].flags >> LB_GRAFT_HOP_SHIFT, 0);
 	lb_graft_table_attach(t, NULL, 0);
 	lb_graft_table_close(t, false);
 	expect_nothing_left();
@@ -249,10 +250,10 @@ static void adopted_tables_keep_their_size_and_their_mark(void **state)
 	t = open_or_fail();
 	memcpy(mark, t->load.meta->mark, sizeof(mark));
 	lb_graft_table_close(t, true);
-	bigger.pairs = PAIRS * 4;
+	bigger.entries = PAIRS * 4;
 	t = open_as(&bigger, &report);
 	assert_true(report.adopted);
-	assert_int_equal(lb_graft_table_pairs(t), PAIRS);
+	assert_int_equal(lb_graft_table_entries(t), PAIRS);
 	assert_memory_equal(mark, t->load.meta->mark, sizeof(mark));
 	lb_graft_table_close(t, false);
 }
@@ -462,7 +463,7 @@ static void wherever_descriptors_run_out_another_version_stays(void **state)
 
 static struct lb_pin sockmap_pins(int fd)
 {
-	const struct lb_load_object object = {.name = "lb_socks", .fd = fd};
+	const struct lb_pin_object object = {.name = "lb_socks", .fd = fd};
 	struct lb_pin pin = {};
 	char note[192] = "";
 
@@ -511,7 +512,7 @@ static bool in_service_without_pins(void)
 		return false;
 	while (!umount2(LB_PIN_ROOT, MNT_DETACH))
 		;
-	if (lb_kernel_drop_privileges() || lb_graft_table_open(&t, &opts, &report))
+	if (lb_caps_drop() || lb_graft_table_open(&t, &opts, &report))
 		return false;
 	good = !report.pins[0] && strstr(report.pin_note, "mounting one failed") &&
 	       !lb_graft_table_attach(t, NULL, 0) && programs_at_lo() == 1;
@@ -538,7 +539,7 @@ static bool works_after_drop(void)
 	bool good;
 
 	leave_foreign_tables();
-	if (lb_graft_table_open(&t, &opts, &report) || lb_kernel_drop_privileges())
+	if (lb_graft_table_open(&t, &opts, &report) || lb_caps_drop())
 		return false;
 	good = !lb_graft_table_attach(t, NULL, 0) && !lb_graft_table_add(t, &tuple, 1) &&
 	       !lb_graft_table_count(t, LB_GRAFT_COUNT_COPIED);

@@ -12,6 +12,7 @@
 
 #include <lb/limits.h>
 
+#include "kernel/caps.h"
 #include "kernel/sockmap/handle.h"
 #include "sandbox.h"
 
@@ -125,8 +126,8 @@ static bool is_gone(__u32 id, bool prog)
 
 static void after_close_every_object_is_gone(void **state)
 {
-	struct lb_load_object objects[LB_LOAD_OBJECTS_MAX];
-	__u32 ids[LB_LOAD_OBJECTS_MAX + WORKERS];
+	struct lb_pin_object objects[LB_PIN_OBJECTS_MAX];
+	__u32 ids[LB_PIN_OBJECTS_MAX + WORKERS];
 	struct lb_sockmap_tables_report report;
 	struct lb_sockmap_tables *k;
 	int fds, mappings;
@@ -254,7 +255,7 @@ static bool in_service_without_pins(void)
 	/* Removes the test's mount, and the machine's mount below it if there is one. */
 	while (!umount2(LB_PIN_ROOT, MNT_DETACH))
 		;
-	if (lb_kernel_drop_privileges() || lb_sockmap_tables_open(&k, &opts, &report))
+	if (lb_caps_drop() || lb_sockmap_tables_open(&k, &opts, &report))
 		return false;
 	good = !report.pins[0] && strstr(report.pin_note, "mounting one failed");
 	lb_sockmap_tables_close(k);
@@ -304,7 +305,7 @@ static uint64_t status_of(const char *key, int base)
 
 static bool drop_keeps_four(void)
 {
-	if (lb_kernel_drop_privileges())
+	if (lb_caps_drop())
 		return false;
 	return status_of("CapEff", 16) == KEPT && status_of("CapPrm", 16) == KEPT &&
 	       status_of("CapBnd", 16) == KEPT && status_of("CapInh", 16) == 0 &&
@@ -322,7 +323,7 @@ static bool drop_adds_nothing(void)
 	capng_clear(CAPNG_SELECT_BOTH);
 	capng_update(CAPNG_ADD, CAPNG_EFFECTIVE | CAPNG_PERMITTED, CAP_NET_BIND_SERVICE);
 	capng_update(CAPNG_ADD, CAPNG_EFFECTIVE | CAPNG_PERMITTED, CAP_CHOWN);
-	if (capng_apply(CAPNG_SELECT_CAPS) || lb_kernel_drop_privileges())
+	if (capng_apply(CAPNG_SELECT_CAPS) || lb_caps_drop())
 		return false;
 	return status_of("CapEff", 16) == BIT(CAP_NET_BIND_SERVICE) &&
 	       status_of("CapPrm", 16) == BIT(CAP_NET_BIND_SERVICE);
@@ -342,7 +343,7 @@ static bool works_after_drop(void)
 	int client, leg;
 	bool good;
 
-	if (lb_sockmap_tables_open(&k, &opts, &report) || lb_kernel_drop_privileges())
+	if (lb_sockmap_tables_open(&k, &opts, &report) || lb_caps_drop())
 		return false;
 	sandbox_connect(65536, &client, &leg);
 	good = !lb_table_insert(k, 0, leg, sandbox_cookie(leg));

@@ -200,8 +200,8 @@ static void a_flow_that_was_taken_over_is_logged_once_by_the_flow_table(void **s
 	assert_int_equal(daemon_.backend.active, 0);
 	/* The pair goes back to the daemon when the flow has lingered. */
 	assert_string_equal(next_line(), "");
-	assert_int_equal(lb_graft_table_pair(table, pair)->stage, LB_GRAFT_FREE);
-	assert_int_equal(lb_graft_table_pair(table, pair)->owner, LB_GRAFT_SESSION);
+	assert_int_equal(lb_graft_table_entry(table, pair)->stage, LB_GRAFT_FREE);
+	assert_int_equal(lb_graft_table_entry(table, pair)->owner, LB_GRAFT_SESSION);
 }
 
 int main(void)

@@ -12,12 +12,13 @@
 
 #include <bpf/bpf.h>
 
+#include "kernel/caps.h"
 #include "sandbox.h"
 
 #define NAME "layer4-lb-test"
 
 static char root[] = "/tmp/lb-pin-XXXXXX";
-static struct lb_load_object objects[2];
+static struct lb_pin_object objects[2];
 
 static const char *in_root(const char *name)
 {
@@ -212,7 +213,7 @@ static void what_others_keep_in_the_directory_stays(void **state)
 
 static void a_pin_that_cannot_be_made_takes_the_others_with_it(void **state)
 {
-	struct lb_load_object broken[] = {objects[0], {.name = "lb_two", .fd = -1}};
+	struct lb_pin_object broken[] = {objects[0], {.name = "lb_two", .fd = -1}};
 	struct lb_pin pin = {};
 	char note[192] = "";
 	int fds;
@@ -252,7 +253,7 @@ static void without_the_right_to_mount_the_note_says_so(void **state)
 	if (!child) {
 		char note[192] = "";
 		struct lb_pin pin = {};
-		int r = lb_kernel_drop_privileges();
+		int r = lb_caps_drop();
 
 		if (!r)
 			r = lb_pin_open(&pin, bare, NAME, objects, 2, note, sizeof(note));
@@ -283,8 +284,8 @@ static int setup(void **state)
 {
 	if (sandbox_enter(state) || sandbox_missing[0])
 		return 0;
-	objects[0] = (struct lb_load_object){"lb_one", make_object("lb_one")};
-	objects[1] = (struct lb_load_object){"lb_two", make_object("lb_two")};
+	objects[0] = (struct lb_pin_object){"lb_one", make_object("lb_one")};
+	objects[1] = (struct lb_pin_object){"lb_two", make_object("lb_two")};
 	/* The root directory is writable for all users, as on many systems. */
 	return !mkdtemp(root) || mount("bpf", root, "bpf", 0, "mode=1777");
 }

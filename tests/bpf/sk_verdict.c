@@ -311,7 +311,7 @@ static void a_lost_record_is_told_once(void **state)
 	struct events events = {};
 	int rings_fd = -1;
 	struct flow f;
-	struct lb_load_object objects[LB_LOAD_OBJECTS_MAX];
+	struct lb_pin_object objects[LB_PIN_OBJECTS_MAX];
 
 	sandbox_required();
 	for (size_t i = 0, n = lb_load_objects(&kernel->load, objects); i < n; i++)

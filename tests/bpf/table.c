@@ -76,7 +76,7 @@ static void the_program_has_a_name_and_btf(void **state)
 {
 	struct bpf_prog_info info = {};
 	__u32 len = sizeof(info);
-	struct lb_load_object objects[LB_LOAD_OBJECTS_MAX];
+	struct lb_pin_object objects[LB_PIN_OBJECTS_MAX];
 	size_t n;
 
 	sandbox_required();
@@ -97,7 +97,7 @@ static void every_map_has_its_name_and_what_can_have_btf_has_it(void **state)
 		{"lb_socks", false}, {"lb_cookies", true},    {"lb_gates", true},
 		{"lb_rings", false}, {"lb_ring_state", true},
 	};
-	struct lb_load_object objects[LB_LOAD_OBJECTS_MAX];
+	struct lb_pin_object objects[LB_PIN_OBJECTS_MAX];
 
 	sandbox_required();
 	lb_load_objects(&kernel->load, objects);

@@ -156,7 +156,8 @@ static inline int load_as_copy(int prog_fd)
 
 static inline int nat_setup(void **state)
 {
-	const struct lb_graft_table_opts opts = {.instance = "nat", .pairs = PAIRS, .create = true};
+	const struct lb_graft_table_opts opts = {
+		.instance = "nat", .entries = PAIRS, .create = true};
 	const struct lb_nat_opts of = {PORT_MIN, PORT_MAX, HALF_MAX};
 	struct lb_graft_table_report report;
 	char detail[256];
@@ -212,7 +213,7 @@ static inline int nat_reset(void **state)
 	empty_map(nat->skel->maps.lb_nat_up);
 	empty_map(nat->skel->maps.lb_nat_handed);
 	for (pair = 0; pair < PAIRS; pair++) {
-		struct lb_graft *g = lb_graft_table_pair(table, pair);
+		struct lb_graft *g = lb_graft_table_entry(table, pair);
 
 		memset(g, 0, sizeof(*g));
 		memset(lb_nat_side(nat, pair), 0, sizeof(struct lb_nat_side));
@@ -229,7 +230,7 @@ static inline uint32_t pairs_free(void)
 	uint32_t n = 0;
 
 	for (uint32_t i = 0; i < PAIRS; i++)
-		n += lb_graft_table_pair(table, i)->stage == LB_GRAFT_FREE;
+		n += lb_graft_table_entry(table, i)->stage == LB_GRAFT_FREE;
 	return n;
 }
 
@@ -456,7 +457,7 @@ static inline void nat_begin_test(bool ipv6)
 static inline void age(uint64_t ns)
 {
 	for (uint32_t i = 0; i < PAIRS; i++) {
-		struct lb_graft *g = lb_graft_table_pair(table, i);
+		struct lb_graft *g = lb_graft_table_entry(table, i);
 
 		g->accept_ns -= ns;
 		lb_nat_side(nat, i)->sent_ns -= ns;

@@ -501,7 +501,7 @@ static void step(void)
  */
 static int daemon_takes(uint32_t pair)
 {
-	struct lb_graft *g = lb_graft_table_pair(table, pair);
+	struct lb_graft *g = lb_graft_table_entry(table, pair);
 	struct lb_nat_side *side = lb_nat_side(nat, pair);
 
 	if (g->stage != LB_GRAFT_FULL || side->live != (LB_NAT_SLOT | LB_NAT_RECORD))

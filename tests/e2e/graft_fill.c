@@ -75,9 +75,9 @@ static int add(struct lb_graft_table *table, uint32_t pair, uint32_t rule_hash)
 	};
 	int err;
 
-	if (pair == lb_graft_table_pairs_made(table) && lb_graft_table_grow(table))
+	if (pair == lb_graft_table_entries_made(table) && lb_graft_table_grow(table))
 		return -ENOSPC;
-	fill(lb_graft_table_pair(table, pair), pair, rule_hash);
+	fill(lb_graft_table_entry(table, pair), pair, rule_hash);
 	err = lb_graft_table_add(table, &from_client, pair * 2);
 	return err ? err : lb_graft_table_add(table, &from_backend, pair * 2 + 1);
 }
@@ -94,13 +94,13 @@ int main(int argc, char **argv)
 		return 2;
 	}
 	opts.instance = argv[1];
-	opts.pairs = (uint32_t)strtoul(argv[3], NULL, 10);
+	opts.entries = (uint32_t)strtoul(argv[3], NULL, 10);
 	if (lb_graft_table_open(&table, &opts, &report)) {
 		fprintf(stderr, "graft_fill: %s\n", report.detail);
 		return 3;
 	}
 	err = lb_graft_table_attach(table, NULL, 0);
-	for (uint32_t i = 0; i < opts.pairs && !err; i++)
+	for (uint32_t i = 0; i < opts.entries && !err; i++)
 		err = add(table, i, lb_flow_table_hash(argv[2]));
 	if (err)
 		fprintf(stderr, "graft_fill: %s\n", strerror(-err));

@@ -76,7 +76,8 @@ static json_t *answer_carriers(struct lb_service *s)
 		json_object_set_new(graft, "flows", json_integer((json_int_t)lb_service_grafts(s)));
 		json_object_set_new(graft, "grafted",
 				    json_integer((json_int_t)lb_service_graft_flows(s)));
-		json_object_set_new(graft, "flows_max", json_integer(lb_graft_table_pairs(table)));
+		json_object_set_new(graft, "flows_max",
+				    json_integer(lb_graft_table_entries(table)));
 	}
 	return json_pack("{s:o,s:o,s:o}", "graft", graft, "sockmap",
 			 answer_service_of(sockmap == LB_WHY_NONE, sockmap), "nat", answer_nat(s));

@@ -81,7 +81,7 @@ static void metrics_graft(struct lb_service *s, FILE *out)
 	if (!table)
 		return;
 	metrics_single(out, LB_METRIC_GRAFT_FLOWS, lb_service_grafts(s));
-	metrics_single(out, LB_METRIC_GRAFT_FLOWS_MAX, lb_graft_table_pairs(table));
+	metrics_single(out, LB_METRIC_GRAFT_FLOWS_MAX, lb_graft_table_entries(table));
 	metrics_single(out, LB_METRIC_GRAFT_REMOVED, lb_graft_table_lost(table));
 	lb_metric_head(out, LB_METRIC_GRAFT_PACKETS);
 	for (unsigned int i = 0; i < LB_GRAFT_COUNT_MAX_; i++)

@@ -169,12 +169,13 @@ static json_t *overview_carrier(const struct view *v, enum lb_carrier_id c, uint
 		if (!table)
 			why = lb_service_graft(v->service)->why;
 		flows = overview_number(lb_service_graft_flows(v->service));
-		max = overview_number(table ? lb_graft_table_pairs(table) : 0);
+		max = overview_number(table ? lb_graft_table_entries(table) : 0);
 	} else if (c == LB_CARRIER_NAT) {
 		why = lb_service_nat_why(v->service);
 		flows = overview_number(lb_service_nat_flows(v->service));
 		/* Both paths share one table. */
-		max = overview_number(lb_service_nat(v->service) ? lb_graft_table_pairs(table) : 0);
+		max = overview_number(lb_service_nat(v->service) ? lb_graft_table_entries(table)
+								 : 0);
 	}
 	return json_pack("{s:s,s:b,s:s,s:o,s:o,s:I}", "carrier", lb_carrier_word(c), "in_service",
 			 c != LB_CARRIER_GRAFT ? why == LB_WHY_NONE : table != NULL, "why",

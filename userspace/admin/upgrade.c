@@ -15,7 +15,7 @@
 #include "admin/job.h"
 #include "base/cleanup.h"
 #include "base/log.h"
-#include "kernel/sockmap/tables.h"
+#include "kernel/caps.h"
 #include "service/service.h"
 
 #define LOOK_MS      20u
@@ -116,10 +116,10 @@ static int upgrade_spawn(const char *binary, char *const *argv, pid_t *ret)
 	if (!err)
 		err = posix_spawnattr_setflags(&attr,
 					       POSIX_SPAWN_SETSIGMASK | POSIX_SPAWN_SETSIGDEF);
-	lb_kernel_pass_on_privileges(true);
+	lb_caps_pass_on(true);
 	if (!err)
 		err = posix_spawn(ret, binary, &files, &attr, args, env);
-	lb_kernel_pass_on_privileges(false);
+	lb_caps_pass_on(false);
 	posix_spawnattr_destroy(&attr);
 	posix_spawn_file_actions_destroy(&files);
 	return -err;

@@ -3,7 +3,7 @@
 #ifndef LB_DAEMON_NAT_SELFTEST_H
 #define LB_DAEMON_NAT_SELFTEST_H
 
-#include "kernel/sockmap/tables.h"
+#include "kernel/report.h"
 
 /*
  * Starts a service on a scratch host (kernel/scratch_host.h), and connects through it until the

@@ -28,6 +28,7 @@
 #include "daemon/stop.h"
 #include "flowtable/entries.h"
 #include "forward/sockmap/slots.h"
+#include "kernel/caps.h"
 #include "kernel/graft/table.h"
 #include "kernel/migrate.h"
 #include "kernel/nat/nat.h"
@@ -188,7 +189,7 @@ static int start_attach_graft(struct lb_service *s)
 		return err;
 	}
 	lb_info("graft is in service: %u flows, on %s, pins: %s",
-		lb_graft_table_pairs(s->graft_table),
+		lb_graft_table_entries(s->graft_table),
 		lb_graft_table_attached(s->graft_table, names, sizeof(names)),
 		*s->graft_report.pins ? s->graft_report.pins : s->graft_report.pin_note);
 	return 0;
@@ -204,7 +205,7 @@ static void start_open_graft(struct start *start)
 	struct lb_graft_table_report *report = &s->graft_report;
 	const struct lb_graft_table_opts opts = {
 		.instance = s->name,
-		.pairs = s->config->graft.max_flows,
+		.entries = s->config->graft.max_flows,
 		.create = start_wants_graft(s->config),
 		.beside = start->takeover,
 		.root_fd = lb_takeover_take(start->takeover, LB_TAKEOVER_PINS_ROOT),
@@ -215,10 +216,10 @@ static void start_open_graft(struct start *start)
 	if (lb_graft_table_open(&s->graft_table, &opts, report) || start_attach_graft(s))
 		return;
 	lb_graft_ports_reserve(s->ports, s->name, &start->graft, &start->unreserved);
-	if (lb_graft_table_pairs(s->graft_table) != opts.pairs)
+	if (lb_graft_table_entries(s->graft_table) != opts.entries)
 		lb_warn("graft.max_flows: the tables of the daemon before keep their size of %u "
 			"flows; stop the daemon and start it to apply %u",
-			lb_graft_table_pairs(s->graft_table), opts.pairs);
+			lb_graft_table_entries(s->graft_table), opts.entries);
 }
 
 /* The programs of `nat` take their ports from one range, so it must lack the unreserved ones. */
@@ -663,7 +664,7 @@ static int start_bring_up(struct start *start, struct lb_listen_fds *listen_fds)
 		err = lb_ticket_secrets_read(s->secrets, lb_cluster_key_file(s->cluster));
 	if (err)
 		return err;
-	err = lb_kernel_drop_privileges();
+	err = lb_caps_drop();
 	if (err) {
 		lb_err("cannot drop privileges: %s", strerror(-err));
 		return err;

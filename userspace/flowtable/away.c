@@ -43,7 +43,7 @@ static void away_give_back(struct place *p)
 
 static bool away_has_ended(const struct lb_flows_away *a, const struct place *p)
 {
-	const struct lb_graft *g = lb_graft_table_pair(a->env->carrier.grafts->table, p->pair);
+	const struct lb_graft *g = lb_graft_table_entry(a->env->carrier.grafts->table, p->pair);
 
 	return __atomic_load_n(&g->accept_ns, __ATOMIC_RELAXED) != p->accept_ns ||
 	       __atomic_load_n(&g->stage, __ATOMIC_RELAXED) == LB_GRAFT_FREE || lb_graft_is_over(g);
@@ -112,7 +112,7 @@ void lb_flows_away_add(struct lb_flows_away *away, uint32_t pair, const struct l
 		p.client = *client;
 		p.counts_client = true;
 	}
-	p.accept_ns = lb_graft_table_pair(away->env->carrier.grafts->table, pair)->accept_ns;
+	p.accept_ns = lb_graft_table_entry(away->env->carrier.grafts->table, pair)->accept_ns;
 	pthread_mutex_lock(&away->lock);
 	to = away_next(away);
 	if (to)

@@ -148,7 +148,7 @@ void lb_graft_close_ends(const struct lb_graft_end ends[2])
 
 int lb_graft_close_begin(struct lb_grafts *grafts, uint32_t pair, struct lb_graft_end ends[2])
 {
-	const struct lb_graft *g = lb_graft_table_pair(grafts->table, pair);
+	const struct lb_graft *g = lb_graft_table_entry(grafts->table, pair);
 	const struct close_position at = close_look(g);
 	struct close_position now;
 	int err = close_is_settled(g) ? 0 : -EBUSY;

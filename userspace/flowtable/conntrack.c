@@ -113,7 +113,7 @@ bool lb_graft_conntrack_expect(const struct lb_graft *g, unsigned int leg)
 
 bool lb_graft_conntrack_renew(struct lb_grafts *grafts, uint32_t pair, uint64_t now_ns)
 {
-	struct lb_graft *g = lb_graft_table_pair(grafts->table, pair);
+	struct lb_graft *g = lb_graft_table_entry(grafts->table, pair);
 	uint32_t now_s = (uint32_t)(now_ns / 1000000000ull) + 1, *told_s = &grafts->told_s[pair];
 
 	/* A flow that was over goes on when its reset or FIN turns out to be forged. */
@@ -135,7 +135,7 @@ bool lb_graft_conntrack_renew(struct lb_grafts *grafts, uint32_t pair, uint64_t 
 
 void lb_graft_conntrack_over(struct lb_grafts *grafts, uint32_t pair)
 {
-	struct lb_graft *g = lb_graft_table_pair(grafts->table, pair);
+	struct lb_graft *g = lb_graft_table_entry(grafts->table, pair);
 
 	if (grafts->told_s[pair] == OVER || !lb_conntrack_is_used() || !conntrack_ends_at_once(g))
 		return;
@@ -147,7 +147,7 @@ void lb_graft_conntrack_over(struct lb_grafts *grafts, uint32_t pair)
 
 void lb_graft_conntrack_end(struct lb_grafts *grafts, uint32_t pair)
 {
-	const struct lb_graft *g = lb_graft_table_pair(grafts->table, pair);
+	const struct lb_graft *g = lb_graft_table_entry(grafts->table, pair);
 	struct lb_graft_tuple tuple;
 
 	if (grafts->told_s[pair] != OVER)

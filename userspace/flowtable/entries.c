@@ -23,12 +23,12 @@
 static void grafts_count_free(struct lb_grafts *g)
 {
 	g->free_count = 0;
-	g->known = lb_graft_table_pairs_made(g->table);
+	g->known = lb_graft_table_entries_made(g->table);
 	/*
 	 * Low numbers are taken first, so that the used part of the table stays compact in dumps.
 	 */
 	for (uint32_t i = g->known; i-- > 0;) {
-		const struct lb_graft *entry = lb_graft_table_pair(g->table, i);
+		const struct lb_graft *entry = lb_graft_table_entry(g->table, i);
 
 		if (entry->stage == LB_GRAFT_FREE && entry->owner != LB_GRAFT_BY_PROGRAM &&
 		    !(g->foreign && g->foreign[i]))
@@ -67,10 +67,10 @@ int lb_grafts_new(struct lb_grafts **ret, struct lb_graft_table *table,
 	g->config = *config;
 	err = lb_graft_sysctls_open(&g->sysctls);
 	g->grow_fd = eventfd(0, EFD_CLOEXEC | EFD_NONBLOCK);
-	g->free = calloc(lb_graft_table_pairs(table) + 1, sizeof(*g->free));
-	g->owners = calloc(lb_graft_table_pairs(table) + 1, sizeof(*g->owners));
-	g->places = calloc(lb_graft_table_pairs(table) + 1, sizeof(*g->places));
-	g->told_s = calloc(lb_graft_table_pairs(table) + 1, sizeof(*g->told_s));
+	g->free = calloc(lb_graft_table_entries(table) + 1, sizeof(*g->free));
+	g->owners = calloc(lb_graft_table_entries(table) + 1, sizeof(*g->owners));
+	g->places = calloc(lb_graft_table_entries(table) + 1, sizeof(*g->places));
+	g->told_s = calloc(lb_graft_table_entries(table) + 1, sizeof(*g->told_s));
 	if (!g->free || !g->owners || !g->places || !g->told_s || g->grow_fd < 0)
 		return -ENOMEM;
 	if (err)
@@ -86,8 +86,8 @@ int lb_grafts_new(struct lb_grafts **ret, struct lb_graft_table *table,
  */
 static void grafts_end_lingering(struct lb_grafts *g)
 {
-	for (uint32_t i = 0; !g->lent && i < lb_graft_table_pairs(g->table); i++) {
-		const struct lb_graft *entry = lb_graft_table_pair(g->table, i);
+	for (uint32_t i = 0; !g->lent && i < lb_graft_table_entries(g->table); i++) {
+		const struct lb_graft *entry = lb_graft_table_entry(g->table, i);
 
 		if (entry->stage != LB_GRAFT_FREE && entry->owner == LB_GRAFT_LINGERS)
 			lb_graft_conntrack_end(g, i);
@@ -99,7 +99,7 @@ void lb_grafts_free(struct lb_grafts **grafts)
 	if (!*grafts)
 		return;
 	grafts_end_lingering(*grafts);
-	for (uint32_t i = 0; i < lb_graft_table_pairs((*grafts)->table); i++)
+	for (uint32_t i = 0; i < lb_graft_table_entries((*grafts)->table); i++)
 		lb_failed_tries_free(&(*grafts)->owners[i].failed_tries);
 	lb_graft_sysctls_close(&(*grafts)->sysctls);
 	lb_cleanup_close(&(*grafts)->grow_fd);
@@ -126,10 +126,10 @@ uint32_t lb_grafts_count_unused(struct lb_grafts *g)
 /* Whether the table can grow, and about a quarter of its pairs have a flow. */
 static bool grafts_are_crowded(const struct lb_grafts *g)
 {
-	uint32_t made = lb_graft_table_pairs_made(g->table), used = 0;
+	uint32_t made = lb_graft_table_entries_made(g->table), used = 0;
 
-	for (uint32_t i = 0; i < SAMPLES && made < lb_graft_table_pairs(g->table); i++)
-		used += __atomic_load_n(&lb_graft_table_pair(g->table, made / SAMPLES * i)->stage,
+	for (uint32_t i = 0; i < SAMPLES && made < lb_graft_table_entries(g->table); i++)
+		used += __atomic_load_n(&lb_graft_table_entry(g->table, made / SAMPLES * i)->stage,
 					__ATOMIC_RELAXED) != LB_GRAFT_FREE;
 	return used >= SAMPLES / 4;
 }
@@ -148,7 +148,7 @@ void lb_grafts_grow(struct lb_grafts *g)
 	if (eventfd_read(g->grow_fd, &asked) || lb_grafts_are_lent(g) || !grafts_are_crowded(g) ||
 	    lb_graft_table_grow(g->table))
 		return;
-	made = lb_graft_table_pairs_made(g->table);
+	made = lb_graft_table_entries_made(g->table);
 	pthread_mutex_lock(&g->lock);
 	for (uint32_t i = made; i-- > g->known;)
 		g->free[g->free_count++] = i;
@@ -163,7 +163,7 @@ static void grafts_refill(struct lb_grafts *g)
 
 	if (lb_graft_table_take_back(g->table, &pair))
 		return;
-	memset(lb_graft_table_pair(g->table, pair), 0, sizeof(struct lb_graft));
+	memset(lb_graft_table_entry(g->table, pair), 0, sizeof(struct lb_graft));
 	g->free[g->free_count++] = pair;
 }
 
@@ -188,7 +188,7 @@ int lb_grafts_get(struct lb_grafts *g, uint32_t *ret)
 
 void lb_grafts_put(struct lb_grafts *g, uint32_t pair)
 {
-	struct lb_graft *entry = lb_graft_table_pair(g->table, pair);
+	struct lb_graft *entry = lb_graft_table_entry(g->table, pair);
 
 	/*
 	 * All of this happens under the lock, so that a recount of the free pairs finds this one
@@ -388,7 +388,7 @@ bool lb_graft_first_byte(const struct lb_graft *g, uint64_t *us)
 
 void lb_graft_unhook(struct lb_grafts *grafts, uint32_t pair)
 {
-	const struct lb_graft *g = lb_graft_table_pair(grafts->table, pair);
+	const struct lb_graft *g = lb_graft_table_entry(grafts->table, pair);
 
 	for (unsigned int i = 0; i < 2; i++) {
 		struct lb_graft_tuple tuple;
@@ -405,7 +405,7 @@ uint16_t lb_graft_port(const struct lb_graft *g)
 
 void lb_grafts_release(struct lb_grafts *grafts, uint32_t pair, struct lb_ports *ports)
 {
-	const struct lb_graft *g = lb_graft_table_pair(grafts->table, pair);
+	const struct lb_graft *g = lb_graft_table_entry(grafts->table, pair);
 	uint16_t port = lb_graft_port(g);
 
 	lb_graft_unhook(grafts, pair);

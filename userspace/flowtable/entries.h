@@ -172,7 +172,7 @@ void lb_grafts_release(struct lb_grafts *grafts, uint32_t pair, struct lb_ports 
 /* The table entry of a pair that is WATCHED or CARRIED. */
 static inline struct lb_graft *lb_grafts_entry(const struct lb_pair *p)
 {
-	return lb_graft_table_pair(p->env->grafts->table, p->graft.pair);
+	return lb_graft_table_entry(p->env->grafts->table, p->graft.pair);
 }
 
 #endif

@@ -16,13 +16,13 @@ static struct lb_client_connection_limit *count_client_limit(const struct lb_gra
 
 static void count_client_of(const struct lb_flow_env *env, uint32_t pair, struct lb_addr *ret)
 {
-	lb_graft_client(lb_graft_table_pair(env->carrier.grafts->table, pair), ret);
+	lb_graft_client(lb_graft_table_entry(env->carrier.grafts->table, pair), ret);
 }
 
 /* The flag is set only after a flow of the program is counted here, and has been claimed. */
 static bool count_began_as_nat(const struct lb_flow_env *env, uint32_t pair)
 {
-	const struct lb_graft *g = lb_graft_table_pair(env->carrier.grafts->table, pair);
+	const struct lb_graft *g = lb_graft_table_entry(env->carrier.grafts->table, pair);
 
 	return g->owner == LB_GRAFT_BY_PROGRAM || lb_graft_carrier(g) == LB_CARRIER_NAT;
 }
@@ -71,8 +71,8 @@ void lb_graft_count_clients(struct lb_flow_env *env, const struct lb_rule *rule)
 {
 	const struct lb_grafts *grafts = env->carrier.grafts;
 
-	for (uint32_t i = 0; grafts && i < lb_graft_table_pairs(grafts->table); i++) {
-		const struct lb_graft *g = lb_graft_table_pair(grafts->table, i);
+	for (uint32_t i = 0; grafts && i < lb_graft_table_entries(grafts->table); i++) {
+		const struct lb_graft *g = lb_graft_table_entry(grafts->table, i);
 		const struct lb_graft_owner *owner = &grafts->owners[i];
 
 		/* Until the entry is KEPT, its owner belongs to another worker. */
@@ -101,7 +101,7 @@ void lb_graft_count_in(struct lb_flow_env *env, uint32_t pair, const struct lb_r
 
 void lb_graft_count_adopt(struct lb_flow_env *env, uint32_t pair, const struct lb_rule *rule)
 {
-	struct lb_graft *g = lb_graft_table_pair(env->carrier.grafts->table, pair);
+	struct lb_graft *g = lb_graft_table_entry(env->carrier.grafts->table, pair);
 	struct lb_backend *backend = NULL;
 	char name[LB_ADDR_STR_MAX];
 	struct lb_addr peer;

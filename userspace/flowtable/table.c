@@ -101,7 +101,7 @@ struct lb_flow_table {
 
 static struct lb_graft *table_entry_of(struct lb_flow_table *ft, uint32_t pair)
 {
-	return lb_graft_table_pair(ft->grafts->table, pair);
+	return lb_graft_table_entry(ft->grafts->table, pair);
 }
 
 /* Whether a session has left the flow to a flow table: this daemon's or another one's. */
@@ -118,7 +118,7 @@ static bool table_has_left_session(const struct lb_graft *g)
 static bool table_is_kept(const struct lb_flow_table *ft, uint32_t pair)
 {
 	return !ft->lent && !(ft->foreign && ft->foreign[pair]) &&
-	       table_has_left_session(lb_graft_table_pair(ft->grafts->table, pair)) &&
+	       table_has_left_session(lb_graft_table_entry(ft->grafts->table, pair)) &&
 	       lb_grafts_owner(ft->grafts, pair)->counted;
 }
 
@@ -382,7 +382,7 @@ static void table_on_event(void *arg, const struct lb_graft_event *e)
 {
 	struct lb_flow_table *ft = arg;
 
-	if (e->entry < lb_graft_table_pairs(ft->grafts->table))
+	if (e->entry < lb_graft_table_entries(ft->grafts->table))
 		table_look_at(ft, e->entry);
 }
 
@@ -560,7 +560,7 @@ static void table_take_stock_of(struct lb_flow_table *ft, uint32_t pair)
 /* Adopts or frees all pairs that the kernel's table holds, then counts the free ones. */
 static void table_take_stock(struct lb_flow_table *ft)
 {
-	for (uint32_t i = 0; i < lb_graft_table_pairs(ft->grafts->table); i++)
+	for (uint32_t i = 0; i < lb_graft_table_entries(ft->grafts->table); i++)
 		table_take_stock_of(ft, i);
 	lb_grafts_count_free(ft->grafts);
 }
@@ -796,7 +796,7 @@ size_t lb_flow_table_select(struct lb_flow_table *ft, struct lb_flows which, enu
 {
 	size_t n = 0;
 
-	for (uint32_t i = 0; i < lb_graft_table_pairs(ft->grafts->table); i++) {
+	for (uint32_t i = 0; i < lb_graft_table_entries(ft->grafts->table); i++) {
 		struct lb_graft *g = table_entry_of(ft, i);
 
 		(void)lb_nat_flows_take(ft->opts.env->nat_flows, i, 0);
@@ -815,7 +815,7 @@ size_t lb_flow_table_select(struct lb_flow_table *ft, struct lb_flows which, enu
 
 uint32_t lb_flow_table_pairs(const struct lb_flow_table *ft)
 {
-	return lb_graft_table_pairs(ft->grafts->table);
+	return lb_graft_table_entries(ft->grafts->table);
 }
 
 bool lb_flow_table_has_flows(const struct lb_flow_table *ft)
@@ -829,7 +829,7 @@ bool lb_flow_table_has_flows(const struct lb_flow_table *ft)
 uint32_t lb_flow_table_next(struct lb_flow_table *ft, uint32_t from, uint32_t to)
 {
 	for (; from < to; from++) {
-		const struct lb_graft *g = lb_graft_table_pair(ft->grafts->table, from);
+		const struct lb_graft *g = lb_graft_table_entry(ft->grafts->table, from);
 
 		(void)lb_nat_flows_take(ft->opts.env->nat_flows, from, 0);
 		if (table_is_kept(ft, from) && !g->due_ns && !g->end_reason &&
@@ -885,7 +885,7 @@ static int table_watch(struct lb_flow_table *ft)
 void lb_flow_table_hand_over(struct lb_flow_table *ft)
 {
 	table_unwatch(ft);
-	for (uint32_t i = 0; i < lb_graft_table_pairs(ft->grafts->table); i++) {
+	for (uint32_t i = 0; i < lb_graft_table_entries(ft->grafts->table); i++) {
 		struct lb_graft_owner *owner = table_owner_of(ft, i);
 		struct lb_counters *c = table_counters_of(ft, i);
 
@@ -906,7 +906,7 @@ void lb_flow_table_hand_over(struct lb_flow_table *ft)
 void lb_flow_table_take_back(struct lb_flow_table *ft)
 {
 	ft->lent = false;
-	for (uint32_t i = 0; i < lb_graft_table_pairs(ft->grafts->table); i++) {
+	for (uint32_t i = 0; i < lb_graft_table_entries(ft->grafts->table); i++) {
 		struct lb_graft *g = table_entry_of(ft, i);
 
 		/* A flow that a session has just left to this daemon is already counted. */
@@ -927,7 +927,7 @@ void lb_flow_table_adopt_rest(struct lb_flow_table *ft)
 	/* When the grafts are lent, the daemon that has them takes over these pairs too. */
 	if (!ft->foreign_count || ft->lent || lb_graft_table_has_other_users(ft->grafts->table))
 		return;
-	for (uint32_t i = 0; i < lb_graft_table_pairs(ft->grafts->table); i++)
+	for (uint32_t i = 0; i < lb_graft_table_entries(ft->grafts->table); i++)
 		if (ft->foreign[i])
 			table_look_at_foreign(ft, i, true);
 }
@@ -948,7 +948,7 @@ int lb_flow_table_new(struct lb_flow_table **ret, const struct lb_flow_table_opt
 	lb_timer_init(&ft->sweep, table_on_sweep);
 	lb_timer_init(&ft->due, table_on_due);
 	lb_timer_init(&ft->soon, table_on_soon);
-	ft->ended_size = lb_graft_table_pairs(ft->grafts->table);
+	ft->ended_size = lb_graft_table_entries(ft->grafts->table);
 	ft->ended = calloc(ft->ended_size, sizeof(*ft->ended));
 	ft->early = calloc(ft->ended_size, sizeof(*ft->early));
 	ft->awaits_older = !opts->shared && lb_graft_table_has_other_users(ft->grafts->table);

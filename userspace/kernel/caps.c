@@ -3,7 +3,7 @@
  * caps: decides which rights the daemon keeps for the rest of its life. It must never report
  * success while more is left than was asked for.
  */
-#include "kernel/sockmap/tables.h"
+#include "kernel/caps.h"
 
 #include <errno.h>
 #include <stdbool.h>
@@ -26,7 +26,7 @@ static bool caps_is_kept(unsigned int cap)
 	return false;
 }
 
-void lb_kernel_raise_privileges(void)
+void lb_caps_raise(void)
 {
 	if (capng_get_caps_process())
 		return;
@@ -75,7 +75,7 @@ static int caps_verify(bool bounding)
 	return 0;
 }
 
-int lb_kernel_drop_privileges(void)
+int lb_caps_drop(void)
 {
 	bool bounding;
 	int r;
@@ -95,7 +95,7 @@ int lb_kernel_drop_privileges(void)
 	return caps_verify(bounding);
 }
 
-void lb_kernel_pass_on_privileges(bool on)
+void lb_caps_pass_on(bool on)
 {
 	if (capng_get_caps_process())
 		return;
@@ -117,7 +117,7 @@ static void caps_change_file_rights(capng_act_t act, unsigned int which)
 	(void)capng_apply(CAPNG_SELECT_CAPS);
 }
 
-unsigned int lb_kernel_suspend_file_rights(void)
+unsigned int lb_caps_suspend_file_rights(void)
 {
 	unsigned int which = 0;
 
@@ -131,7 +131,7 @@ unsigned int lb_kernel_suspend_file_rights(void)
 	return which;
 }
 
-void lb_kernel_resume_file_rights(unsigned int suspended)
+void lb_caps_resume_file_rights(unsigned int suspended)
 {
 	if (suspended && !capng_get_caps_process())
 		caps_change_file_rights(CAPNG_ADD, suspended);

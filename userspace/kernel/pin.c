@@ -256,7 +256,7 @@ int lb_pin_get(int dir_fd, const char *name)
 }
 
 /* P2: all names are checked before the first one is touched. */
-static int pin_check_all(int dir_fd, const struct lb_load_object *objects, size_t count,
+static int pin_check_all(int dir_fd, const struct lb_pin_object *objects, size_t count,
 			 struct lb_note note)
 {
 	int r = 0;
@@ -295,7 +295,7 @@ static int pin_fill(struct lb_pin *pin, struct lb_note note)
 }
 
 int lb_pin_open(struct lb_pin *ret, const char *root, const char *name,
-		const struct lb_load_object *objects, size_t count, char *note_text, size_t size)
+		const struct lb_pin_object *objects, size_t count, char *note_text, size_t size)
 {
 	LB_AUTO_CLOSE int root_fd = -1, dir_fd = -1;
 	struct lb_note note = {note_text, size};
@@ -341,7 +341,7 @@ void lb_pin_leave(struct lb_pin *pin)
 	*pin = (struct lb_pin){};
 }
 
-int lb_pin_remove(const char *root, const char *name, const struct lb_load_object *objects,
+int lb_pin_remove(const char *root, const char *name, const struct lb_pin_object *objects,
 		  size_t count, void (*told)(const char *dir, const char *pin), char *note_text,
 		  size_t size)
 {

@@ -1,10 +1,12 @@
 /* SPDX-License-Identifier: MIT */
 /*
- * Pins of the sockmap objects: names in a directory of the BPF file system, for bpftool and for
- * debugging. A pinned object lives at least as long as its pin. So a new daemon replaces the pins
- * of a dead one, and removes its own pins when it ends. The pins of grafts (kernel/graft/pin.h) are
- * in the same directory. Each side touches only its own names, and the directory is removed with
- * the last name in it.
+ * Pins: names of maps and programs in the instance's directory of the BPF file system. A pinned
+ * object lives at least as long as its pin.
+ *
+ * The pins of sockmap and same_host (struct lb_pin) serve bpftool and debugging only. So a new
+ * daemon replaces those of a dead one, and removes its own when it ends. The pins of grafts
+ * (kernel/graft/pin.h) outlive their daemon. Each user of the directory touches only its own names,
+ * and the directory is removed with the last name in it.
  *
  * Invariants
  *  P1  The directory is used only through the descriptor whose inode was checked: a real directory,
@@ -18,8 +20,6 @@
 #include <stdbool.h>
 #include <stddef.h>
 
-#include "kernel/sockmap/load.h"
-
 #define LB_PIN_ROOT "/sys/fs/bpf"
 /*
  * A second place for the BPF file system. `ip netns exec` gives each process a /sys of its own
@@ -31,12 +31,21 @@
 #define LB_PIN_NAME_MAX     80
 #define LB_PIN_INSTANCE_MAX 64
 
+/* A map or program, and the name of its pin. */
+struct lb_pin_object {
+	const char *name; /* valid until the pins are closed */
+	int fd;           /* not owned */
+};
+
+#define LB_PIN_OBJECTS_MAX 8
+
+/* Pins that end with their daemon. */
 struct lb_pin {
 	bool open;                  /* the pins are open, and the fields below are valid */
 	int root_fd;                /* the BPF file system */
 	int dir_fd;                 /* our directory in it */
 	char name[LB_PIN_NAME_MAX]; /* name of the directory below root_fd */
-	struct lb_load_object objects[LB_LOAD_OBJECTS_MAX];
+	struct lb_pin_object objects[LB_PIN_OBJECTS_MAX];
 	size_t count;
 };
 
@@ -56,7 +65,7 @@ int lb_pin_name(const char *instance, char ret[LB_PIN_NAME_MAX]);
  * directory that users other than root and us can access.
  */
 int lb_pin_open(struct lb_pin *ret, const char *root, const char *name,
-		const struct lb_load_object *objects, size_t count, char *note, size_t size);
+		const struct lb_pin_object *objects, size_t count, char *note, size_t size);
 /* Removes the pins and the directory. Harmless on a zeroed struct; leaves it zeroed. */
 void lb_pin_close(struct lb_pin *pin);
 /*
@@ -69,7 +78,7 @@ void lb_pin_leave(struct lb_pin *pin);
  * it is then empty. Calls <told> (may be NULL) for each removed pin. 0, also when there are no
  * pins, or -EPERM with a <note>.
  */
-int lb_pin_remove(const char *root, const char *name, const struct lb_load_object *objects,
+int lb_pin_remove(const char *root, const char *name, const struct lb_pin_object *objects,
 		  size_t count, void (*told)(const char *dir, const char *pin), char *note,
 		  size_t size);
 

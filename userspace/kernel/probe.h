@@ -6,7 +6,7 @@
 #include <stdbool.h>
 #include <stddef.h>
 
-#include "kernel/sockmap/tables.h"
+#include "base/words.h"
 #include "kernel/sockmap/version.h"
 
 /* Capabilities that the sockmap carrier needs: bits of lb_probe.caps. */

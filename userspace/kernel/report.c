@@ -1,10 +1,10 @@
 /* SPDX-License-Identifier: MIT */
 /*
- * report: `layer4-lb --selftest`. Prints what each step of lb_sockmap_tables_open() finds, one line each,
- * and goes on where the daemon would stop, so that one run shows everything that is missing. It
- * must never touch pins: a daemon may be running.
+ * report: `layer4-lb --selftest`. Prints what each step of lb_sockmap_tables_open() finds, one line
+ * each, and goes on where the daemon would stop, so that one run shows everything that is missing.
+ * It must never touch pins: a daemon may be running.
  */
-#include "kernel/sockmap/tables.h"
+#include "kernel/report.h"
 
 #include <fcntl.h>
 #include <stdarg.h>
@@ -145,7 +145,7 @@ static void report_sum_up_nat(const struct lb_nat_proof *proof)
 		printf("nat is not in service (%s).\n", lb_why_word(proof->why));
 }
 
-int lb_kernel_print_selftest(void (*prove_nat)(struct lb_nat_proof *ret))
+int lb_report_selftest(void (*prove_nat)(struct lb_nat_proof *ret))
 {
 	enum lb_log_level level = lb_log_get_level();
 	struct lb_nat_proof nat;

@@ -26,7 +26,7 @@
 /* Whether the client has begun a new connection from the same port, which has the entry now. */
 static bool tracking_is_reused(const struct lb_nat_conntrack *c, const struct lb_nat_notice *n)
 {
-	const struct lb_graft *g = lb_graft_table_pair(c->table, n->index);
+	const struct lb_graft *g = lb_graft_table_entry(c->table, n->index);
 
 	return __atomic_load_n(&g->leg[0].flags, __ATOMIC_SEQ_CST) & LB_GRAFT_GONE &&
 	       g->accept_ns == n->accept_ns;
@@ -34,7 +34,7 @@ static bool tracking_is_reused(const struct lb_nat_conntrack *c, const struct lb
 
 static void tracking_on_closed(struct lb_nat_conntrack *c, const struct lb_nat_notice *n)
 {
-	if (n->index >= lb_graft_table_pairs(c->table))
+	if (n->index >= lb_graft_table_entries(c->table))
 		return;
 	c->ended = true;
 	c->closed[c->closed_count++] = *n;

@@ -433,7 +433,7 @@ bool lb_nat_flows_any(const struct lb_nat_flows *f)
 static void nat_count_in(struct lb_nat_flows *f, uint32_t pair, uint32_t backend)
 {
 	const struct nat_entry *e = &f->entries[backend % LB_NAT_BACKENDS_MAX];
-	const struct lb_graft *g = lb_graft_table_pair(f->grafts->table, pair);
+	const struct lb_graft *g = lb_graft_table_entry(f->grafts->table, pair);
 
 	if (nat_has_backend(e))
 		lb_graft_count_in(f->env, pair, e->owner.rule, e->owner.backend);
@@ -475,7 +475,7 @@ bool lb_nat_flows_take(struct lb_nat_flows *f, uint32_t pair, uint64_t age_ns)
 
 	if (!f || !f->env)
 		return false;
-	g = lb_graft_table_pair(f->grafts->table, pair);
+	g = lb_graft_table_entry(f->grafts->table, pair);
 	if (g->owner != LB_GRAFT_BY_PROGRAM)
 		return false;
 	side = lb_nat_side(f->nat, pair);
@@ -513,7 +513,7 @@ bool lb_nat_flows_prompt(struct lb_nat_flows *f, uint32_t pair)
 
 	if (!f || !f->env || f->prompts == PROMPTS_MAX)
 		return false;
-	g = lb_graft_table_pair(f->grafts->table, pair);
+	g = lb_graft_table_entry(f->grafts->table, pair);
 	if (g->owner != LB_GRAFT_BY_PROGRAM || g->stage != LB_GRAFT_FULL ||
 	    !(__atomic_load_n(&lb_nat_side(f->nat, pair)->live, __ATOMIC_ACQUIRE) & LB_NAT_HALF))
 		return false;
@@ -533,7 +533,7 @@ static void nat_keep_place(struct lb_nat_flows *f, uint32_t pair)
 	const struct lb_nat_side *side = lb_nat_side(f->nat, pair);
 	const struct lb_graft_owner *owner;
 
-	if (lb_graft_table_pair(f->grafts->table, pair)->owner != LB_GRAFT_BY_PROGRAM ||
+	if (lb_graft_table_entry(f->grafts->table, pair)->owner != LB_GRAFT_BY_PROGRAM ||
 	    !(__atomic_load_n(&side->live, __ATOMIC_ACQUIRE) & LB_NAT_SLOT) ||
 	    !nat_has_backend(&f->entries[side->backend % LB_NAT_BACKENDS_MAX]))
 		return;
@@ -544,7 +544,7 @@ static void nat_keep_place(struct lb_nat_flows *f, uint32_t pair)
 
 void lb_nat_flows_lend(struct lb_nat_flows *f)
 {
-	for (uint32_t i = 0; f && f->env && i < lb_graft_table_pairs(f->grafts->table); i++)
+	for (uint32_t i = 0; f && f->env && i < lb_graft_table_entries(f->grafts->table); i++)
 		if (!lb_nat_flows_take(f, i, 0))
 			nat_keep_place(f, i);
 }
@@ -564,7 +564,7 @@ static bool nat_give_one(struct lb_nat_flows *f)
 
 	if (lb_grafts_get(f->grafts, &pair))
 		return false;
-	g = lb_graft_table_pair(f->grafts->table, pair);
+	g = lb_graft_table_entry(f->grafts->table, pair);
 	__atomic_store_n(&g->owner, LB_GRAFT_BY_PROGRAM, __ATOMIC_SEQ_CST);
 	if (lb_nat_give(f->nat, pair)) {
 		lb_grafts_put(f->grafts, pair);
@@ -581,7 +581,7 @@ static bool nat_give_one(struct lb_nat_flows *f)
 static bool nat_give_pairs(struct lb_nat_flows *f)
 {
 	uint64_t dry_ns = __atomic_load_n(&lb_nat_config(f->nat)->dry_ns, __ATOMIC_RELAXED);
-	uint32_t kept = lb_graft_table_pairs_made(f->grafts->table) / 8, count = 0, unused;
+	uint32_t kept = lb_graft_table_entries_made(f->grafts->table) / 8, count = 0, unused;
 
 	if (dry_ns && dry_ns + SECOND_NS > nat_now_ns(f))
 		kept = 0;
@@ -596,7 +596,7 @@ static bool nat_give_pairs(struct lb_nat_flows *f)
 /* Lets the program look at the pairs whose turn has come: at each pair once a second. */
 static void nat_sweep_pairs(struct lb_nat_flows *f, uint64_t passed_ns)
 {
-	uint32_t pairs = lb_graft_table_pairs(f->grafts->table);
+	uint32_t pairs = lb_graft_table_entries(f->grafts->table);
 	uint64_t count = pairs * passed_ns / SECOND_NS + 1;
 
 	if (count > pairs - f->swept)

@@ -12,7 +12,7 @@
 
 static bool timeouts_is_waiting(const struct lb_nat_timeouts *t, const struct lb_nat_timeout *flow)
 {
-	const struct lb_graft *g = lb_graft_table_pair(t->table, flow->pair);
+	const struct lb_graft *g = lb_graft_table_entry(t->table, flow->pair);
 
 	return __atomic_load_n(&g->stage, __ATOMIC_ACQUIRE) == LB_GRAFT_OPENING &&
 	       g->accept_ns == flow->accept_ns;
@@ -29,7 +29,7 @@ static uint64_t timeouts_due_ns(const struct lb_nat_timeouts *t, const struct lb
 void lb_nat_timeouts_add(struct lb_nat_timeouts *t, uint32_t pair)
 {
 	const struct lb_nat_timeout flow = {
-		.pair = pair, .accept_ns = lb_graft_table_pair(t->table, pair)->accept_ns};
+		.pair = pair, .accept_ns = lb_graft_table_entry(t->table, pair)->accept_ns};
 
 	if (t->count < LB_NAT_TIMEOUTS_MAX && timeouts_is_waiting(t, &flow))
 		t->all[t->count++] = flow;

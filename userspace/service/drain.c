@@ -208,7 +208,7 @@ static const struct lb_graft_owner *drain_owner_of(const struct lb_flow_iter_flo
 static bool drain_is_ruleless_over(struct ruleless *r, const struct lb_flow_iter_flow *f,
 				   uint64_t *drain_ms)
 {
-	uint32_t hash = lb_graft_table_pair(f->env->carrier.grafts->table, f->pair)->rule_hash;
+	uint32_t hash = lb_graft_table_entry(f->env->carrier.grafts->table, f->pair)->rule_hash;
 	uint64_t since_ms = __atomic_load_n(&r->since_ms, __ATOMIC_ACQUIRE);
 	size_t i = 0;
 

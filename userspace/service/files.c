@@ -14,7 +14,7 @@
 #include "base/log.h"
 #include "base/regular_file.h"
 #include "config/config_notices.h"
-#include "kernel/sockmap/tables.h"
+#include "kernel/caps.h"
 #include "service/internal.h"
 #include "tls/expiry.h"
 #include "tls/tls.h"
@@ -120,13 +120,13 @@ static void files_check_one(void *arg, const char *key, const char *path)
 
 void lb_files_check(const struct lb_config *config, struct lb_config_notices *notices)
 {
-	unsigned int suspended = lb_kernel_suspend_file_rights();
+	unsigned int suspended = lb_caps_suspend_file_rights();
 
 	/* Without this right, all files have been read as a reload will read them. */
 	if (!suspended)
 		return;
 	files_visit_all(config, files_check_one, notices);
-	lb_kernel_resume_file_rights(suspended);
+	lb_caps_resume_file_rights(suspended);
 }
 
 /* --- from time to time ------------------------------------------------------------------------ */

@@ -143,7 +143,7 @@ void lb_snapshot_take(const struct lb_session *s, struct lb_flow_snapshot *ret)
 
 static struct lb_graft *snapshot_graft_of(const struct lb_flow_env *env, uint32_t pair)
 {
-	return lb_graft_table_pair(env->carrier.grafts->table, pair);
+	return lb_graft_table_entry(env->carrier.grafts->table, pair);
 }
 
 uint64_t lb_snapshot_graft_id(const struct lb_flow_env *env, uint32_t pair)

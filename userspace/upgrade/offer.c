@@ -234,7 +234,7 @@ static bool offer_loses_grafts(const struct lb_takeover_offer *o)
 	const struct lb_graft_table *t = o->service->graft_table;
 
 	return !o->them.knows_chunks && t &&
-	       1u << lb_graft_table_chunk_bits(t) < lb_graft_table_pairs(t);
+	       1u << lb_graft_table_chunk_bits(t) < lb_graft_table_entries(t);
 }
 
 static void offer_on_hello(struct lb_takeover_offer *o)

@@ -184,7 +184,7 @@ void lb_loop_again_cancel(struct lb_loop *loop, struct lb_task *t)
 
 /* --- fakes: table, sockets -------------------------------------------------------------------- */
 
-uint32_t lb_graft_table_pairs(const struct lb_graft_table *t)
+uint32_t lb_graft_table_entries(const struct lb_graft_table *t)
 {
 	return PAIRS;
 }
@@ -196,7 +196,7 @@ bool lb_graft_table_has_other_users(const struct lb_graft_table *t)
 	return has_other_users;
 }
 
-uint32_t lb_graft_table_pairs_made(const struct lb_graft_table *t)
+uint32_t lb_graft_table_entries_made(const struct lb_graft_table *t)
 {
 	return PAIRS;
 }
@@ -215,7 +215,7 @@ int lb_graft_table_take_back(struct lb_graft_table *t, uint32_t *ret)
 	return -ENOSPC;
 }
 
-struct lb_graft *lb_graft_table_pair(struct lb_graft_table *t, uint32_t pair)
+struct lb_graft *lb_graft_table_entry(struct lb_graft_table *t, uint32_t pair)
 {
 	if (nat.ends == pair + 1 && lb_grafts_owner(fx.grafts, pair)->counted)
 		nat.sides[pair].live = LB_NAT_RECORD;

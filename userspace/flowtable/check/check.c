@@ -29,7 +29,7 @@ static struct lb_grafts *watchdog_grafts(const struct lb_graft_watchdog *w)
 
 static struct lb_graft *watchdog_entry(const struct lb_graft_watchdog *w, uint32_t pair)
 {
-	return lb_graft_table_pair(watchdog_grafts(w)->table, pair);
+	return lb_graft_table_entry(watchdog_grafts(w)->table, pair);
 }
 
 static uint64_t watchdog_now_ns(const struct lb_graft_watchdog *w)
@@ -280,7 +280,7 @@ void lb_graft_watchdog_forget(struct lb_graft_watchdog *w, uint32_t pair)
 int lb_graft_watchdog_init(struct lb_graft_watchdog *w, struct lb_flow_table *table,
 			   struct lb_flow_env *env)
 {
-	uint32_t pairs = lb_graft_table_pairs(env->carrier.grafts->table);
+	uint32_t pairs = lb_graft_table_entries(env->carrier.grafts->table);
 
 	w->table = table;
 	w->env = env;

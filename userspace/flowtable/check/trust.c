@@ -161,7 +161,7 @@ static enum lb_graft_answer trust_ask_lane(struct lb_graft_lane *l, const struct
 	if (trust_is_barred(l, now_ns))
 		return LB_GRAFT_STAY;
 	if (l->state == LB_GRAFT_TRIAL && l->pair != p->graft.pair) {
-		switch (trust_decide(l, lb_graft_table_pair(p->env->grafts->table, l->pair),
+		switch (trust_decide(l, lb_graft_table_entry(p->env->grafts->table, l->pair),
 				     now_ns)) {
 		case LB_GRAFT_GO:
 			trust_set(l, LB_GRAFT_TRUSTED, now_ns);

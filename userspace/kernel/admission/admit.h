@@ -16,7 +16,7 @@
 #include <lb/admit.h>
 
 #include "base/addr.h"
-#include "kernel/sockmap/tables.h"
+#include "base/words.h"
 
 struct lb_admit;
 

@@ -75,10 +75,10 @@ struct lb_graft_table {
  */
 int lb_graft_count_sum(int fd, uint32_t key, uint64_t *values, uint64_t *ret);
 
-/* --- pairs.c ---------------------------------------------------------------------------------- */
+/* --- entries.c -------------------------------------------------------------------------------- */
 
 /* Adds the chunks that other daemons have pinned in <dir_fd>. 0 or -errno. */
-int lb_graft_pairs_adopt(struct lb_graft_table *t, int dir_fd);
+int lb_graft_entries_adopt(struct lb_graft_table *t, int dir_fd);
 
 /* --- attach.c --------------------------------------------------------------------------------- */
 

@@ -70,17 +70,17 @@ int lb_graft_load_map_fd(const struct lb_graft_load *l, const char *name)
 	return map && !bpf_map__is_internal(map) ? bpf_map__fd(map) : -1;
 }
 
-/* Earlier versions make a table of <pairs> in one piece. <grafts_fd> is -1 for a new table. */
-static uint32_t graft_load_chunk_bits(uint32_t pairs, int grafts_fd)
+/* Earlier versions make a table of <entries> in one piece. <grafts_fd> is -1 for a new table. */
+static uint32_t graft_load_chunk_bits(uint32_t entries, int grafts_fd)
 {
 	uint32_t bits = LB_GRAFT_CHUNK_BITS;
 	struct bpf_map_info info = {};
 	__u32 len = sizeof(info);
 
 	if (grafts_fd >= 0 && !bpf_obj_get_info_by_fd(grafts_fd, &info, &len) &&
-	    info.max_entries == pairs)
+	    info.max_entries == entries)
 		return LB_GRAFT_ENTRIES_BITS;
-	while (LB_CHUNKS_MAX << bits < pairs)
+	while (LB_CHUNKS_MAX << bits < entries)
 		bits++;
 	return bits;
 }
@@ -92,11 +92,11 @@ static int graft_load_set_sizes(const struct lb_graft_load *l, const int *adopte
 		enum lb_graft_map map;
 		uint32_t entries;
 	} sizes[] = {
-		{LB_GRAFT_MAP_V4, l->pairs * 2},
-		{LB_GRAFT_MAP_V6, l->pairs * 2},
-		{LB_GRAFT_MAP_NAT_FREE, l->pairs},
+		{LB_GRAFT_MAP_V4, l->entries * 2},
+		{LB_GRAFT_MAP_V6, l->entries * 2},
+		{LB_GRAFT_MAP_NAT_FREE, l->entries},
 	};
-	uint32_t chunk = MIN(l->pairs, 1u << l->chunk_bits);
+	uint32_t chunk = MIN(l->entries, 1u << l->chunk_bits);
 	int r = lb_chunks_set_size(l->skel->maps.lb_grafts, l->skel->maps.lb_graft_dir, chunk,
 				   adopted ? adopted[LB_GRAFT_MAP_GRAFTS] : -1);
 
@@ -136,7 +136,7 @@ static int graft_load_reuse(const struct lb_graft_load *l, const int adopted[LB_
 		if (!graft_load_fits(graft_load_map_of(l, i), adopted[i])) {
 			snprintf(detail, size,
 				 "pinned map %s is not one that this version makes for %u grafts",
-				 names[i], l->pairs);
+				 names[i], l->entries);
 			return -ESTALE;
 		}
 		r = bpf_map__reuse_fd(graft_load_map_of(l, i), adopted[i]);
@@ -146,13 +146,13 @@ static int graft_load_reuse(const struct lb_graft_load *l, const int adopted[LB_
 	return 0;
 }
 
-static int graft_load_describe(struct lb_graft_meta *meta, uint32_t pairs)
+static int graft_load_describe(struct lb_graft_meta *meta, uint32_t entries)
 {
 	if (getrandom(meta->mark, sizeof(meta->mark), 0) != (ssize_t)sizeof(meta->mark))
 		return -EIO;
 	/* Make it a MAC address that is locally administered and unicast. */
 	meta->mark[0] = (meta->mark[0] & 0xfc) | 0x02;
-	meta->entries = pairs;
+	meta->entries = entries;
 	meta->abi = LB_GRAFT_ABI;
 	return 0;
 }
@@ -179,7 +179,7 @@ static void graft_load_forget_hops(struct lb_graft_load *l)
 {
 	struct lb_graft *grafts = l->grafts.memory;
 
-	for (uint32_t i = 0; i < l->pairs * 2; i++) {
+	for (uint32_t i = 0; i < l->entries * 2; i++) {
 		__u32 *flags = &grafts[i / 2].leg[i % 2].flags;
 
 		if (*flags & LB_GRAFT_HOP_MASK)
@@ -198,7 +198,7 @@ static int graft_load_load(struct lb_graft_load *l, const int *adopted, char *lo
 	if (!l->skel)
 		return -errno;
 	l->chunk_bits =
-		graft_load_chunk_bits(l->pairs, adopted ? adopted[LB_GRAFT_MAP_GRAFTS] : -1);
+		graft_load_chunk_bits(l->entries, adopted ? adopted[LB_GRAFT_MAP_GRAFTS] : -1);
 	r = graft_load_set_sizes(l, adopted);
 	if (!r && adopted)
 		r = graft_load_reuse(l, adopted, detail, size);
@@ -215,7 +215,7 @@ static int graft_load_load(struct lb_graft_load *l, const int *adopted, char *lo
 		r = graft_load_map_memory(l);
 	if (!r && adopted && adopted[LB_GRAFT_MAP_HOPS] < 0)
 		graft_load_forget_hops(l);
-	return r || adopted ? r : graft_load_describe(l->meta, l->pairs);
+	return r || adopted ? r : graft_load_describe(l->meta, l->entries);
 }
 
 static void graft_load_explain(int err, const char *log, char *detail, size_t size)
@@ -228,11 +228,11 @@ static void graft_load_explain(int err, const char *log, char *detail, size_t si
 		snprintf(detail, size, "cannot load tc_graft: %s", strerror(-err));
 }
 
-int lb_graft_load_open(struct lb_graft_load *ret, uint32_t pairs,
+int lb_graft_load_open(struct lb_graft_load *ret, uint32_t entries,
 		       const int adopted[LB_GRAFT_MAP_MAX_], char *detail, size_t size)
 {
 	LB_AUTO_FREE char *log = calloc(1, VERIFIER_LOG_BYTES);
-	struct lb_graft_load l = {.pairs = pairs};
+	struct lb_graft_load l = {.entries = entries};
 	int r;
 
 	if (!log) {

@@ -50,12 +50,12 @@ static inline bool lb_graft_map_may_lack(unsigned int which)
 
 struct lb_graft_load {
 	struct tc_graft *skel; /* owns every descriptor below */
-	uint32_t pairs;
-	uint32_t chunk_bits; /* a chunk has up to 2^chunk_bits of the pairs */
+	uint32_t entries;
+	uint32_t chunk_bits; /* a chunk has up to 2^chunk_bits of the entries */
 	int prog_fd;
 	int fds[LB_GRAFT_MAP_MAX_];
 	/* Memory that the program shares with us. */
-	struct lb_chunks grafts, sides; /* struct lb_graft and struct lb_nat_side, by pair */
+	struct lb_chunks grafts, sides; /* struct lb_graft and struct lb_nat_side, by entry */
 	struct lb_graft_meta *meta;
 	struct lb_graft_gateway *hops; /* LB_GRAFT_HOPS_MAX of them */
 };
@@ -66,13 +66,13 @@ const char *lb_graft_map_name(enum lb_graft_map which);
 /*
  * Loads the program. When <adopted> is not NULL, the program uses these maps, which stay the
  * caller's; -1 stands for a map that has to be made. Otherwise it gets new maps with room for
- * <pairs> grafts, and lb_graft_meta describes them.
+ * <entries> grafts, and lb_graft_meta describes them.
  *
  * On success *ret owns program and maps. Otherwise -errno, *ret untouched, nothing loaded, and
  * <detail> holds the reason. -ESTALE: an adopted map is not what a daemon of this version would
- * have made for <pairs>.
+ * have made for <entries>.
  */
-int lb_graft_load_open(struct lb_graft_load *ret, uint32_t pairs,
+int lb_graft_load_open(struct lb_graft_load *ret, uint32_t entries,
 		       const int adopted[LB_GRAFT_MAP_MAX_], char *detail, size_t size);
 /* The descriptor of the loaded map <name>, also of one without a pin. -1: there is none. */
 int lb_graft_load_map_fd(const struct lb_graft_load *l, const char *name);

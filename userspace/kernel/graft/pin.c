@@ -171,30 +171,30 @@ static int graft_pin_read_meta(int dir_fd, struct lb_graft_meta *ret, struct lb_
 	return 0;
 }
 
-static int graft_pin_look_at(int dir_fd, const struct lb_graft_meta *meta,
-			     struct lb_graft_look *look, struct lb_note note)
+static int graft_pin_find_in(int dir_fd, const struct lb_graft_meta *meta,
+			     struct lb_graft_found *found, struct lb_note note)
 {
 	int r = 0;
 
 	if (!meta->entries || meta->entries > LB_GRAFT_ENTRIES_MAX)
 		return lb_note(note, -EPERM, "pin " META " speaks of %u grafts", meta->entries);
 	for (unsigned int i = 0; i < LB_GRAFT_MAP_MAX_ && !r; i++) {
-		r = graft_pin_open(dir_fd, lb_graft_map_name(i), &look->fds[i], note);
+		r = graft_pin_open(dir_fd, lb_graft_map_name(i), &found->fds[i], note);
 		if (r == -ENOENT && lb_graft_map_may_lack(i))
 			r = 0;
 		if (r == -ENOENT)
 			r = lb_note(note, -EPERM, "pin %s is missing", lb_graft_map_name(i));
 	}
-	look->dir_fd = fcntl(dir_fd, F_DUPFD_CLOEXEC, 0);
-	if (!r && look->dir_fd < 0)
+	found->dir_fd = fcntl(dir_fd, F_DUPFD_CLOEXEC, 0);
+	if (!r && found->dir_fd < 0)
 		r = lb_note(note, -errno, "cannot open the directory: %s", strerror(errno));
-	look->adoptable = true;
-	look->pairs = meta->entries;
+	found->adoptable = true;
+	found->entries = meta->entries;
 	return r;
 }
 
 /* Looks for tables of our version that another version has set aside. */
-static int graft_pin_look_aside(const struct lb_graft_pin *pin, struct lb_graft_look *look,
+static int graft_pin_find_aside(const struct lb_graft_pin *pin, struct lb_graft_found *found,
 				struct lb_note note)
 {
 	LB_AUTO_CLOSE int fd = -1;
@@ -212,12 +212,12 @@ static int graft_pin_look_aside(const struct lb_graft_pin *pin, struct lb_graft_
 		return r == -ENOENT ? 0 : r;
 	if (meta.abi != LB_GRAFT_ABI)
 		return lb_note(note, -EPERM, "%s/" META " is of version %u", name, meta.abi);
-	look->aside = true;
-	return graft_pin_look_at(fd, &meta, look, note);
+	found->aside = true;
+	return graft_pin_find_in(fd, &meta, found, note);
 }
 
-static int graft_pin_look_for_any(const struct lb_graft_pin *pin, struct lb_graft_look *look,
-				  struct lb_note note)
+static int graft_pin_find_any(const struct lb_graft_pin *pin, struct lb_graft_found *found,
+			      struct lb_note note)
 {
 	struct lb_graft_pin_names names;
 	struct lb_graft_meta meta = {};
@@ -231,45 +231,45 @@ static int graft_pin_look_for_any(const struct lb_graft_pin *pin, struct lb_graf
 	if (!r)
 		r = lb_graft_home_check(pin->dir_fd, pin->name, note.text, note.size);
 	if (r == -ENOENT)
-		return graft_pin_look_aside(pin, look, note);
+		return graft_pin_find_aside(pin, found, note);
 	if (r)
 		return r;
 	if (meta.abi == LB_GRAFT_ABI)
-		return graft_pin_look_at(pin->dir_fd, &meta, look, note);
+		return graft_pin_find_in(pin->dir_fd, &meta, found, note);
 	if (!meta.abi)
 		return lb_note(note, -EPERM, "pin " META " has no version");
-	look->foreign_abi = meta.abi;
-	return graft_pin_look_aside(pin, look, note);
+	found->foreign_abi = meta.abi;
+	return graft_pin_find_aside(pin, found, note);
 }
 
-int lb_graft_pin_look(const struct lb_graft_pin *pin, struct lb_graft_look *ret, char *note_text,
+int lb_graft_pin_find(const struct lb_graft_pin *pin, struct lb_graft_found *ret, char *note_text,
 		      size_t size)
 {
 	struct lb_note note = {note_text, size};
-	struct lb_graft_look look = {.dir_fd = -1};
+	struct lb_graft_found found = {.dir_fd = -1};
 	int r = 0;
 
 	for (unsigned int i = 0; i < LB_GRAFT_MAP_MAX_; i++)
-		look.fds[i] = -1;
+		found.fds[i] = -1;
 	if (pin->dir_fd >= 0)
-		r = graft_pin_look_for_any(pin, &look, note);
+		r = graft_pin_find_any(pin, &found, note);
 	if (r) {
-		lb_graft_look_close(&look);
+		lb_graft_found_close(&found);
 		return r;
 	}
 	note_text[0] = '\0';
-	*ret = look;
+	*ret = found;
 	return 0;
 }
 
-void lb_graft_look_close(struct lb_graft_look *look)
+void lb_graft_found_close(struct lb_graft_found *found)
 {
 	for (unsigned int i = 0; i < LB_GRAFT_MAP_MAX_; i++) {
-		lb_cleanup_close(&look->fds[i]);
-		look->fds[i] = -1;
+		lb_cleanup_close(&found->fds[i]);
+		found->fds[i] = -1;
 	}
-	lb_cleanup_close(&look->dir_fd);
-	look->dir_fd = -1;
+	lb_cleanup_close(&found->dir_fd);
+	found->dir_fd = -1;
 }
 
 /* --- committing ------------------------------------------------------------------------------- */
@@ -378,13 +378,13 @@ static int graft_pin_note_home(const struct lb_graft_pin *pin, const struct lb_g
 }
 
 /* Pins the maps that the tables of an earlier version lack, or removes these pins again. */
-static int graft_pin_lacking(const struct lb_graft_pin *pin, const struct lb_graft_look *look,
+static int graft_pin_lacking(const struct lb_graft_pin *pin, const struct lb_graft_found *found,
 			     const struct lb_graft_load *load, bool remove, struct lb_note note)
 {
 	int r = 0;
 
 	for (unsigned int i = 0; i < LB_GRAFT_MAP_MAX_ && !r; i++) {
-		if (look->fds[i] >= 0)
+		if (found->fds[i] >= 0)
 			continue;
 		if (remove)
 			unlinkat(pin->dir_fd, lb_graft_map_name(i), 0);
@@ -402,17 +402,17 @@ static void graft_pin_remove_retired(const struct lb_graft_pin *pin)
 }
 
 /* Pins our program, and the maps that tables of an earlier version may lack. */
-static int graft_pin_complete(const struct lb_graft_pin *pin, const struct lb_graft_look *look,
+static int graft_pin_complete(const struct lb_graft_pin *pin, const struct lb_graft_found *found,
 			      const struct lb_graft_load *load, struct lb_note note)
 {
-	int r = graft_pin_lacking(pin, look, load, false, note);
+	int r = graft_pin_lacking(pin, found, load, false, note);
 
 	if (!r)
 		r = graft_pin_note_home(pin, load, note);
 	if (!r)
 		r = graft_pin_replace_program(pin, load->prog_fd, note);
 	if (r)
-		graft_pin_lacking(pin, look, load, true, note);
+		graft_pin_lacking(pin, found, load, true, note);
 	else
 		graft_pin_remove_retired(pin);
 	return r ? -EPERM : 0;
@@ -438,21 +438,21 @@ static int graft_pin_new(const struct lb_graft_pin *pin, const struct lb_graft_l
 	return r;
 }
 
-static int graft_pin_all(const struct lb_graft_pin *pin, const struct lb_graft_look *look,
+static int graft_pin_all(const struct lb_graft_pin *pin, const struct lb_graft_found *found,
 			 const struct lb_graft_load *load, struct lb_note note)
 {
 	int r;
 
-	if (!look->adoptable)
+	if (!found->adoptable)
 		return graft_pin_new(pin, load, note);
-	if (!look->aside)
-		return graft_pin_complete(pin, look, load, note);
-	if (!look->foreign_abi)
+	if (!found->aside)
+		return graft_pin_complete(pin, found, load, note);
+	if (!found->foreign_abi)
 		graft_pin_remove_tables(pin);
 	r = graft_pin_move_aside(pin, LB_GRAFT_ABI, true, note);
 	if (r)
 		return r;
-	r = graft_pin_complete(pin, look, load, note);
+	r = graft_pin_complete(pin, found, load, note);
 	if (r)
 		graft_pin_move_aside(pin, LB_GRAFT_ABI, false, (struct lb_note){});
 	return r;
@@ -479,19 +479,19 @@ static int graft_pin_prepare(struct lb_graft_pin *pin, struct lb_note note)
 	return r == -EACCES ? -ENOENT : r;
 }
 
-int lb_graft_pin_commit(struct lb_graft_pin *pin, const struct lb_graft_look *look,
+int lb_graft_pin_commit(struct lb_graft_pin *pin, const struct lb_graft_found *found,
 			const struct lb_graft_load *load, char *note_text, size_t size)
 {
 	struct lb_note note = {note_text, size};
 	int r = graft_pin_prepare(pin, note);
 
-	if (!r && look->foreign_abi)
-		r = graft_pin_move_aside(pin, look->foreign_abi, false, note);
+	if (!r && found->foreign_abi)
+		r = graft_pin_move_aside(pin, found->foreign_abi, false, note);
 	if (r)
 		return r == -ENOENT ? 0 : r;
-	r = graft_pin_all(pin, look, load, note);
-	if (r && look->foreign_abi)
-		graft_pin_move_aside(pin, look->foreign_abi, true, (struct lb_note){});
+	r = graft_pin_all(pin, found, load, note);
+	if (r && found->foreign_abi)
+		graft_pin_move_aside(pin, found->foreign_abi, true, (struct lb_note){});
 	pin->pinned = !r;
 	if (r)
 		unlinkat(pin->root_fd, pin->name, AT_REMOVEDIR);

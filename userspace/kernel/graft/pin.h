@@ -31,12 +31,12 @@ struct lb_graft_pin {
 };
 
 /* Tables that earlier daemons have left. */
-struct lb_graft_look {
-	bool adoptable;             /* there are tables to adopt; <fds> and <pairs> are valid */
+struct lb_graft_found {
+	bool adoptable;             /* there are tables to adopt; <fds> and <entries> are valid */
 	bool aside;                 /* these tables were set aside by another version */
 	int fds[LB_GRAFT_MAP_MAX_]; /* owned */
 	int dir_fd;                 /* owned: where these tables are pinned */
-	uint32_t pairs;             /* entries their meta claims, 1..LB_GRAFT_ENTRIES_MAX */
+	uint32_t entries;           /* entries their meta claims, 1..LB_GRAFT_ENTRIES_MAX */
 	uint32_t foreign_abi;       /* version of the tables in use; 0: none, or ours */
 };
 
@@ -53,16 +53,16 @@ void lb_graft_pin_close(struct lb_graft_pin *pin);
  * Looks for tables of earlier daemons. 0, also when there are none. With a note: -EPERM a pin is
  * not ours, or is not what its name says; or another -errno.
  */
-int lb_graft_pin_look(const struct lb_graft_pin *pin, struct lb_graft_look *ret, char *note,
+int lb_graft_pin_find(const struct lb_graft_pin *pin, struct lb_graft_found *ret, char *note,
 		      size_t size);
-void lb_graft_look_close(struct lb_graft_look *look);
+void lb_graft_found_close(struct lb_graft_found *found);
 
 /*
  * Pins the loaded program and its tables, after it has moved tables of another version aside. 0:
  * pin->pinned is set, or else the objects are not pinned and <note> says why. -EPERM or -errno with
  * a note: everything is as it was before.
  */
-int lb_graft_pin_commit(struct lb_graft_pin *pin, const struct lb_graft_look *look,
+int lb_graft_pin_commit(struct lb_graft_pin *pin, const struct lb_graft_found *found,
 			const struct lb_graft_load *load, char *note, size_t size);
 /* Makes the program's pin lead to our program again. 0 or -EPERM with a note. */
 int lb_graft_pin_reclaim(const struct lb_graft_pin *pin, const struct lb_graft_load *load,

@@ -73,16 +73,16 @@ static int table_make_readers(struct lb_graft_table *t)
 	return t->records ? 0 : -errno;
 }
 
-static int table_step_load(struct lb_graft_table *t, uint32_t pairs,
-			   const struct lb_graft_look *look, struct lb_graft_table_report *report)
+static int table_step_load(struct lb_graft_table *t, uint32_t entries,
+			   const struct lb_graft_found *found, struct lb_graft_table_report *report)
 {
 	int r;
 
-	r = lb_graft_load_open(&t->load, look->adoptable ? look->pairs : pairs,
-			       look->adoptable ? look->fds : NULL, report->detail,
+	r = lb_graft_load_open(&t->load, found->adoptable ? found->entries : entries,
+			       found->adoptable ? found->fds : NULL, report->detail,
 			       sizeof(report->detail));
-	if (!r && look->adoptable)
-		r = lb_graft_pairs_adopt(t, look->dir_fd);
+	if (!r && found->adoptable)
+		r = lb_graft_entries_adopt(t, found->dir_fd);
 	if (r == -ESTALE)
 		return table_refuse(report, LB_WHY_PINS, -EPERM);
 	if (!r)
@@ -97,7 +97,7 @@ static int table_step_load(struct lb_graft_table *t, uint32_t pairs,
  * Warns when there are no pins, or when they will end with this process. That happens at the start,
  * because later it is too late for an administrator to change it.
  */
-static void table_tell_if_they_vanish(struct lb_graft_pin *pin, const char *note)
+static void table_warn_if_pins_vanish(struct lb_graft_pin *pin, const char *note)
 {
 	if (!pin->pinned)
 		lb_warn("graft: no pins (%s): flows in the kernel will not survive a crash, and "
@@ -112,29 +112,29 @@ static void table_tell_if_they_vanish(struct lb_graft_pin *pin, const char *note
 			"NetworkNamespacePath=");
 }
 
-static int table_step_pin(struct lb_graft_table *t, const struct lb_graft_look *look,
+static int table_step_pin(struct lb_graft_table *t, const struct lb_graft_found *found,
 			  struct lb_graft_table_report *report)
 {
 	int r;
 
-	r = lb_graft_pin_commit(&t->pin, look, &t->load, report->pin_note,
+	r = lb_graft_pin_commit(&t->pin, found, &t->load, report->pin_note,
 				sizeof(report->pin_note));
 	if (r)
 		return table_refuse_pins(report, &t->pin, report->pin_note, r);
 	if (t->pin.pinned)
 		snprintf(report->pins, sizeof(report->pins), LB_PIN_ROOT "/%s", t->pin.name);
-	table_tell_if_they_vanish(&t->pin, report->pin_note);
-	report->adopted = look->adoptable;
-	report->foreign_abi = look->foreign_abi;
+	table_warn_if_pins_vanish(&t->pin, report->pin_note);
+	report->adopted = found->adoptable;
+	report->foreign_abi = found->foreign_abi;
 	return 0;
 }
 
-static int table_nothing_to_adopt(const struct lb_graft_look *look,
+static int table_nothing_to_adopt(const struct lb_graft_found *found,
 				  struct lb_graft_table_report *report)
 {
-	if (look->foreign_abi)
+	if (found->foreign_abi)
 		snprintf(report->detail, sizeof(report->detail),
-			 "the tables that are there are of version %u", look->foreign_abi);
+			 "the tables that are there are of version %u", found->foreign_abi);
 	else
 		snprintf(report->detail, sizeof(report->detail), "there are no tables to adopt");
 	return table_refuse(report, LB_WHY_CONFIGURED, -ENOENT);
@@ -142,13 +142,13 @@ static int table_nothing_to_adopt(const struct lb_graft_look *look,
 
 /* The pins are made last: after that nothing can fail any more. */
 static int table_bring_up(struct lb_graft_table *t, const struct lb_graft_table_opts *opts,
-			  const struct lb_graft_look *look, struct lb_graft_table_report *report)
+			  const struct lb_graft_found *found, struct lb_graft_table_report *report)
 {
 	int r;
 
-	if (!opts->create && !look->adoptable)
-		return table_nothing_to_adopt(look, report);
-	r = table_step_load(t, opts->pairs, look, report);
+	if (!opts->create && !found->adoptable)
+		return table_nothing_to_adopt(found, report);
+	r = table_step_load(t, opts->entries, found, report);
 	if (r)
 		return r;
 	r = lb_graft_attach_open(t);
@@ -160,7 +160,7 @@ static int table_bring_up(struct lb_graft_table *t, const struct lb_graft_table_
 		r = lb_graft_attach_watch(t, lb_graft_hops_fd(t->hops));
 	if (r)
 		return table_refuse(report, LB_WHY_LOAD, r);
-	r = table_step_pin(t, look, report);
+	r = table_step_pin(t, found, report);
 	if (!r)
 		lb_graft_foreign_open(t);
 	return r;
@@ -184,9 +184,10 @@ static int table_check_hidden(const struct lb_graft_table *t, struct lb_graft_ta
  * that no daemon can find, and the program that replaces it does not know these flows.
  */
 static int table_check_lost(const struct lb_graft_table *t, const struct lb_graft_table_opts *opts,
-			    const struct lb_graft_look *look, struct lb_graft_table_report *report)
+			    const struct lb_graft_found *found,
+			    struct lb_graft_table_report *report)
 {
-	if (look->adoptable || look->foreign_abi || !lb_graft_home_has_filters(t->pin.name))
+	if (found->adoptable || found->foreign_abi || !lb_graft_home_has_filters(t->pin.name))
 		return 0;
 	if (opts->beside) {
 		snprintf(report->detail, sizeof(report->detail),
@@ -226,16 +227,16 @@ static int table_claim_name(struct lb_graft_table *t, const struct lb_graft_tabl
 	return table_refuse(report, LB_WHY_PINS, r);
 }
 
-static int table_look_and_bring_up(struct lb_graft_table *t, const struct lb_graft_table_opts *opts,
+static int table_find_and_bring_up(struct lb_graft_table *t, const struct lb_graft_table_opts *opts,
 				   struct lb_graft_table_report *report)
 {
-	struct lb_graft_look look;
+	struct lb_graft_found found;
 	char note[192];
 	int r;
 
 	/* Without the directory, which may be closed to us, there are no tables to adopt. */
 	if (!opts->create && t->pin.dir_fd < 0)
-		return table_nothing_to_adopt(&(struct lb_graft_look){}, report);
+		return table_nothing_to_adopt(&(struct lb_graft_found){}, report);
 	r = table_step_probe(report);
 	if (!r)
 		r = table_claim_name(t, opts, report);
@@ -243,13 +244,13 @@ static int table_look_and_bring_up(struct lb_graft_table *t, const struct lb_gra
 		r = table_check_hidden(t, report);
 	if (r)
 		return r;
-	r = lb_graft_pin_look(&t->pin, &look, note, sizeof(note));
+	r = lb_graft_pin_find(&t->pin, &found, note, sizeof(note));
 	if (r)
 		return table_refuse_pins(report, &t->pin, note, r);
-	r = table_check_lost(t, opts, &look, report);
+	r = table_check_lost(t, opts, &found, report);
 	if (!r)
-		r = table_bring_up(t, opts, &look, report);
-	lb_graft_look_close(&look);
+		r = table_bring_up(t, opts, &found, report);
+	lb_graft_found_close(&found);
 	return r;
 }
 
@@ -319,7 +320,7 @@ int lb_graft_table_open(struct lb_graft_table **ret, const struct lb_graft_table
 	int r;
 
 	*report = (struct lb_graft_table_report){};
-	if (!opts->pairs || opts->pairs > LB_GRAFT_ENTRIES_MAX)
+	if (!opts->entries || opts->entries > LB_GRAFT_ENTRIES_MAX)
 		return table_refuse(report, LB_WHY_LOAD, -EINVAL);
 	if (lb_pin_name(opts->instance, name)) {
 		snprintf(report->detail, sizeof(report->detail),
@@ -336,7 +337,7 @@ int lb_graft_table_open(struct lb_graft_table **ret, const struct lb_graft_table
 	if (r && !t->pin.closed)
 		table_refuse_pins(report, &t->pin, note, r);
 	else
-		r = table_look_and_bring_up(t, opts, report);
+		r = table_find_and_bring_up(t, opts, report);
 	if (r) {
 		table_give_up(t, opts, report);
 		return r;
@@ -395,7 +396,7 @@ int lb_graft_table_reclaim(struct lb_graft_table *t)
 	int r = lb_graft_pin_reclaim(&t->pin, &t->load, note, sizeof(note));
 
 	if (!r)
-		r = lb_graft_pairs_adopt(t, t->pin.dir_fd);
+		r = lb_graft_entries_adopt(t, t->pin.dir_fd);
 	return r ? r : lb_links_attach_again(t->links);
 }
 
@@ -522,9 +523,4 @@ int lb_graft_table_open_pin(const struct lb_graft_table *t, const char *name)
 int lb_graft_table_add_pin(const struct lb_graft_table *t, const char *name, int fd)
 {
 	return t->pin.pinned ? lb_pin_put(t->pin.dir_fd, name, fd) : 0;
-}
-
-const uint8_t *lb_graft_table_mark(const struct lb_graft_table *t)
-{
-	return t->load.meta->mark;
 }

@@ -17,9 +17,9 @@
 
 #include <lb/graft.h>
 
+#include "base/words.h"
 #include "host/netlink.h"
 #include "host/tcp_settings.h"
-#include "kernel/sockmap/tables.h"
 
 struct lb_graft_table;
 struct lb_nat_side;
@@ -27,7 +27,7 @@ struct lb_ipsec;
 
 struct lb_graft_table_opts {
 	const char *instance; /* NULL: the default */
-	uint32_t pairs;       /* 1..LB_GRAFT_ENTRIES_MAX; adopted tables keep their own size */
+	uint32_t entries;     /* 1..LB_GRAFT_ENTRIES_MAX; adopted tables keep their own size */
 	/* False: adopt existing tables, but make no new ones (-ENOENT, LB_WHY_CONFIGURED). */
 	bool create;
 	/* Another daemon is handing over to this one: adopt its tables, or touch nothing. */
@@ -68,7 +68,7 @@ void lb_graft_table_close(struct lb_graft_table *t, bool keep);
 int lb_graft_table_pins_fd(const struct lb_graft_table *t, bool root);
 /*
  * Whether another daemon has the table open: one that has handed over, but may still have sessions
- * with pairs. Versions before this check do not show.
+ * with entries. Versions before this check do not show.
  */
 bool lb_graft_table_has_other_users(const struct lb_graft_table *t);
 /*
@@ -97,16 +97,16 @@ int lb_graft_table_unload(const char *instance);
 
 /* --- the tables ------------------------------------------------------------------------------- */
 
-/* Number of pairs that the table may grow to. */
-uint32_t lb_graft_table_pairs(const struct lb_graft_table *t);
-/* Number of pairs that exist. The others read as free, and must not be written. Any thread. */
-uint32_t lb_graft_table_pairs_made(const struct lb_graft_table *t);
-/* Makes more pairs, which blocks for two RCU grace periods. 0 or -errno. Main thread. */
+/* Number of entries that the table may grow to. */
+uint32_t lb_graft_table_entries(const struct lb_graft_table *t);
+/* Number of entries that exist. The others read as free, and must not be written. Any thread. */
+uint32_t lb_graft_table_entries_made(const struct lb_graft_table *t);
+/* Makes more entries, which blocks for two RCU grace periods. 0 or -errno. Main thread. */
 int lb_graft_table_grow(struct lb_graft_table *t);
-/* Takes a free pair from those that the path `nat` has in stock. 0 or -ENOSPC. */
+/* Takes a free entry from those that the path `nat` has in stock. 0 or -ENOSPC. */
 int lb_graft_table_take_back(struct lb_graft_table *t, uint32_t *ret);
-/* The entry of graft <pair>, in shared memory that is valid until lb_graft_table_close(). */
-struct lb_graft *lb_graft_table_pair(struct lb_graft_table *t, uint32_t pair);
+/* The graft in <entry>, in shared memory that is valid until lb_graft_table_close(). */
+struct lb_graft *lb_graft_table_entry(struct lb_graft_table *t, uint32_t entry);
 
 /*
  * The addresses and ports of a packet as it arrives: saddr and sport are the peer's. The keys of
@@ -119,7 +119,7 @@ struct lb_graft_tuple {
 };
 
 /*
- * Makes packets of <tuple> lead to <index> (pair * 2 + leg). 0; -EEXIST when <tuple> leads to a
+ * Makes packets of <tuple> lead to <index> (entry * 2 + leg). 0; -EEXIST when <tuple> leads to a
  * graft already; -ENOSPC when the table is full; -errno.
  */
 int lb_graft_table_add(struct lb_graft_table *t, const struct lb_graft_tuple *tuple,
@@ -135,7 +135,7 @@ int lb_graft_table_find(struct lb_graft_table *t, const struct lb_graft_tuple *t
 int lb_graft_table_ring_fd(struct lb_graft_table *t);
 /*
  * Hands every pending event to <fn>. True when events were lost since the last call: the caller
- * must then look at all pairs. Only one thread calls this.
+ * must then look at all entries. Only one thread calls this.
  */
 bool lb_graft_table_consume(struct lb_graft_table *t,
 			    void (*fn)(void *arg, const struct lb_graft_event *e), void *arg);
@@ -200,12 +200,10 @@ int lb_graft_table_map_fd(const struct lb_graft_table *t, const char *name);
 int lb_graft_table_open_pin(const struct lb_graft_table *t, const char *name);
 /* Pins one more map with the tables, if they are pinned. Returns 0 or -errno. */
 int lb_graft_table_add_pin(const struct lb_graft_table *t, const char *name, int fd);
-/* What lb_nat_sides has for each pair, in memory like that of lb_graft_table_pair(). */
+/* What lb_nat_sides has for each entry, in memory like that of lb_graft_table_entry(). */
 struct lb_nat_side *lb_graft_table_sides(const struct lb_graft_table *t);
 /* The value of graft_chunk_bits for programs that use these tables. */
 uint32_t lb_graft_table_chunk_bits(const struct lb_graft_table *t);
-/* The number that tells these tables from those of another start (lb_graft_meta.mark). */
-const uint8_t *lb_graft_table_mark(const struct lb_graft_table *t);
 
 /* The IPsec policies, as lb_graft_table_follow() has last read them. They belong to <t>. */
 struct lb_ipsec *lb_graft_table_ipsec(const struct lb_graft_table *t);

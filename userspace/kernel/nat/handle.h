@@ -19,7 +19,7 @@ struct lb_nat {
 	struct lb_chunks backends, leases, picks;
 	struct lb_nat_places places; /* in <picks> */
 	struct lb_nat_terms *terms;
-	uint32_t pairs;
+	uint32_t entries;
 	bool adopted;
 	struct lb_nat_config own; /* <config> as this daemon has set it */
 	uint64_t begun_ns; /* atomic: when our programs replaced another daemon's; 0: never */

@@ -92,7 +92,7 @@ static int nat_map_memory(struct lb_nat *n)
 	const struct lb_graft_table *t = n->grafts;
 	int r;
 
-	n->pairs = lb_graft_table_pairs(t);
+	n->entries = lb_graft_table_entries(t);
 	n->sides = lb_graft_table_sides(t);
 	r = lb_mapping_open(lb_graft_table_map_fd(t, "lb_nat_config"), 1, sizeof(*n->config),
 			    (void **)&n->config);
@@ -211,28 +211,28 @@ static void nat_stop_new_flows(const struct lb_graft_table *t)
 }
 
 /*
- * Takes out of the queue of free pairs what is not free. A daemon of a version that does not know
- * this path may have served in between, and used any pair for its own flows. The queue never lacks
- * more than one pair, because the path may be open.
+ * Takes out of the queue of free entries what is not free. A daemon of a version that does not know
+ * this path may have served in between, and used any entry for its own flows. The queue never lacks
+ * more than one entry, because the path may be open.
  */
-static void nat_check_free_pairs(struct lb_nat *n)
+static void nat_check_free_entries(struct lb_nat *n)
 {
-	uint32_t pair, first = n->pairs;
+	uint32_t entry, first = n->entries;
 
-	for (uint32_t i = 0; i < n->pairs; i++) {
+	for (uint32_t i = 0; i < n->entries; i++) {
 		const struct lb_graft *g;
 		bool again;
 
-		if (bpf_map_lookup_and_delete_elem(n->free_fd, NULL, &pair) || pair >= n->pairs)
+		if (bpf_map_lookup_and_delete_elem(n->free_fd, NULL, &entry) || entry >= n->entries)
 			return;
-		g = lb_graft_table_pair(n->grafts, pair);
+		g = lb_graft_table_entry(n->grafts, entry);
 		if (__atomic_load_n(&g->stage, __ATOMIC_ACQUIRE) != LB_GRAFT_FREE ||
 		    __atomic_load_n(&g->owner, __ATOMIC_ACQUIRE) != LB_GRAFT_BY_PROGRAM)
 			continue;
-		again = pair == first;
-		if (first == n->pairs)
-			first = pair;
-		(void)bpf_map_update_elem(n->free_fd, NULL, &pair, 0);
+		again = entry == first;
+		if (first == n->entries)
+			first = entry;
+		(void)bpf_map_update_elem(n->free_fd, NULL, &entry, 0);
 		if (again)
 			return;
 	}
@@ -249,7 +249,7 @@ static int nat_bring_up(struct lb_nat *n, const struct lb_nat_opts *opts, char *
 	if (!r)
 		r = nat_configure(n, opts);
 	if (!r && n->adopted)
-		nat_check_free_pairs(n);
+		nat_check_free_entries(n);
 	return r;
 }
 
@@ -347,9 +347,9 @@ struct lb_nat_rule *lb_nat_rule(struct lb_nat *nat, uint32_t rule)
 	return &nat->rules[rule];
 }
 
-struct lb_nat_side *lb_nat_side(struct lb_nat *nat, uint32_t pair)
+struct lb_nat_side *lb_nat_side(struct lb_nat *nat, uint32_t entry)
 {
-	return &nat->sides[pair];
+	return &nat->sides[entry];
 }
 
 struct lb_nat_terms *lb_nat_terms(struct lb_nat *nat)
@@ -455,9 +455,9 @@ int lb_nat_reclaim(struct lb_nat *nat)
 	return nat_set_programs(nat);
 }
 
-int lb_nat_give(struct lb_nat *nat, uint32_t pair)
+int lb_nat_give(struct lb_nat *nat, uint32_t entry)
 {
-	return bpf_map_update_elem(nat->free_fd, NULL, &pair, 0);
+	return bpf_map_update_elem(nat->free_fd, NULL, &entry, 0);
 }
 
 /* Runs a TC program that needs no packet, with two arguments. Returns its result, or -errno. */
@@ -477,9 +477,9 @@ int lb_nat_sweep(struct lb_nat *nat, uint32_t from, uint32_t count)
 	return nat_run_program(nat->skel->progs.tc_nat_sweep, from, count);
 }
 
-void lb_nat_remind(struct lb_nat *nat, uint32_t pair)
+void lb_nat_remind(struct lb_nat *nat, uint32_t entry)
 {
-	(void)nat_run_program(nat->skel->progs.tc_nat_remind, pair, 0);
+	(void)nat_run_program(nat->skel->progs.tc_nat_remind, entry, 0);
 }
 
 bool lb_nat_take_handed(struct lb_nat *nat, uint32_t rule, const struct lb_addr *client,

@@ -67,8 +67,8 @@ struct lb_nat_backend *lb_nat_backend(struct lb_nat *nat, uint32_t backend);
 uint32_t lb_nat_find_backends(struct lb_nat *nat);
 /* Lets the tables grow until they have <backend>. Returns 0 or -errno; -ENOSPC: they cannot. */
 int lb_nat_make_backend(struct lb_nat *nat, uint32_t backend);
-/* <pair> is a place in the table of grafts. */
-struct lb_nat_side *lb_nat_side(struct lb_nat *nat, uint32_t pair);
+/* <entry> is an index into the table of grafts. */
+struct lb_nat_side *lb_nat_side(struct lb_nat *nat, uint32_t entry);
 struct lb_nat_terms *lb_nat_terms(struct lb_nat *nat);
 struct lb_nat_lease *lb_nat_lease(struct lb_nat *nat, uint32_t backend);
 /* Ends all leases and claims, because rules, routes or addresses of the host have changed. */
@@ -118,15 +118,15 @@ int lb_nat_begin(struct lb_nat *nat);
  */
 int lb_nat_reclaim(struct lb_nat *nat);
 
-/* Gives a free pair to the path. Its <owner> is LB_GRAFT_BY_PROGRAM already. 0 or -errno. */
-int lb_nat_give(struct lb_nat *nat, uint32_t pair);
+/* Gives a free entry to the path. Its <owner> is LB_GRAFT_BY_PROGRAM already. 0 or -errno. */
+int lb_nat_give(struct lb_nat *nat, uint32_t entry);
 /*
- * Lets the program look at <count> pairs from <from> on: it frees those whose flow has ended, and
+ * Lets the program look at <count> entries from <from> on: it frees those whose flow has ended, and
  * ends those whose client never completed the handshake. Returns how many became free, or -errno.
  */
 int lb_nat_sweep(struct lb_nat *nat, uint32_t from, uint32_t count);
-/* Repeats the SYN of the flow in <pair>, unless a backend has answered it. */
-void lb_nat_remind(struct lb_nat *nat, uint32_t pair);
+/* Repeats the SYN of the flow in <entry>, unless a backend has answered it. */
+void lb_nat_remind(struct lb_nat *nat, uint32_t entry);
 /*
  * Takes the program's note about the SYN of <client> to <rule>. False: there is none. Shortly after
  * an earlier daemon, a missing note is taken for one of its notes: the path was closed.

@@ -185,19 +185,18 @@ static int same_host_step_pin(struct lb_same_host *h, const char *instance,
 		h->picks->maps.lb_same_scope, h->picks->maps.lb_same_count,
 		h->moves->maps.lb_same_run,
 	};
-	struct lb_load_object objects[LB_LOAD_OBJECTS_MAX];
+	struct lb_pin_object objects[LB_PIN_OBJECTS_MAX];
 	char name[LB_PIN_NAME_MAX];
 	size_t n = 0;
 	int r;
 
-	_Static_assert(LB_ARRAY_SIZE(progs) + LB_ARRAY_SIZE(maps) <= LB_LOAD_OBJECTS_MAX,
+	_Static_assert(LB_ARRAY_SIZE(progs) + LB_ARRAY_SIZE(maps) <= LB_PIN_OBJECTS_MAX,
 		       "all of them fit");
 	for (size_t i = 0; i < LB_ARRAY_SIZE(progs); i++)
-		objects[n++] = (struct lb_load_object){bpf_program__name(progs[i]),
-						       bpf_program__fd(progs[i])};
+		objects[n++] = (struct lb_pin_object){bpf_program__name(progs[i]),
+						      bpf_program__fd(progs[i])};
 	for (size_t i = 0; i < LB_ARRAY_SIZE(maps); i++)
-		objects[n++] =
-			(struct lb_load_object){bpf_map__name(maps[i]), bpf_map__fd(maps[i])};
+		objects[n++] = (struct lb_pin_object){bpf_map__name(maps[i]), bpf_map__fd(maps[i])};
 	r = lb_pin_name(instance, name);
 	if (!r)
 		r = lb_pin_open(&h->pin, LB_PIN_ROOT, name, objects, n, report->pin_note,

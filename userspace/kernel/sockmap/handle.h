@@ -1,5 +1,5 @@
 /* SPDX-License-Identifier: MIT */
-/* struct lb_sockmap_tables, for kernel.c and the tests only. */
+/* struct lb_sockmap_tables, for tables.c and the tests only. */
 #ifndef LB_KERNEL_SOCKMAP_HANDLE_H
 #define LB_KERNEL_SOCKMAP_HANDLE_H
 

@@ -177,7 +177,7 @@ int lb_load_set_ring(struct lb_load *l, uint32_t worker, int ring_fd)
 	return bpf_map_update_elem(bpf_map__fd(l->skel->maps.lb_rings), &worker, &ring_fd, BPF_ANY);
 }
 
-size_t lb_load_objects(const struct lb_load *l, struct lb_load_object ret[LB_LOAD_OBJECTS_MAX])
+size_t lb_load_objects(const struct lb_load *l, struct lb_pin_object ret[LB_PIN_OBJECTS_MAX])
 {
 	const struct bpf_program *prog = l->skel->progs.sk_verdict;
 	struct bpf_map *const maps[] = {
@@ -186,9 +186,9 @@ size_t lb_load_objects(const struct lb_load *l, struct lb_load_object ret[LB_LOA
 	};
 	size_t n = 0;
 
-	_Static_assert(LB_ARRAY_SIZE(maps) + 1 <= LB_LOAD_OBJECTS_MAX, "one for the program");
+	_Static_assert(LB_ARRAY_SIZE(maps) + 1 <= LB_PIN_OBJECTS_MAX, "one for the program");
 	for (size_t i = 0; i < LB_ARRAY_SIZE(maps); i++)
-		ret[n++] = (struct lb_load_object){bpf_map__name(maps[i]), bpf_map__fd(maps[i])};
-	ret[n++] = (struct lb_load_object){bpf_program__name(prog), bpf_program__fd(prog)};
+		ret[n++] = (struct lb_pin_object){bpf_map__name(maps[i]), bpf_map__fd(maps[i])};
+	ret[n++] = (struct lb_pin_object){bpf_program__name(prog), bpf_program__fd(prog)};
 	return n;
 }

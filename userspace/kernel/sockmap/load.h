@@ -14,6 +14,7 @@
 #include <lb/flow.h>
 
 #include "kernel/chunks.h"
+#include "kernel/pin.h"
 
 struct sk_verdict;
 
@@ -28,14 +29,6 @@ struct lb_load {
 	struct lb_ring_state *ring_state; /* one per worker; shared with the program */
 	struct lb_bucket *buckets;        /* buckets_count of them; shared with the program */
 };
-
-/* A map or program, and the name of its pin. */
-struct lb_load_object {
-	const char *name; /* valid until lb_load_close() */
-	int fd;           /* not owned */
-};
-
-#define LB_LOAD_OBJECTS_MAX 8
 
 /*
  * Loads and attaches the program. <pairs> is 1..LB_SOCKMAP_PAIRS_MAX, <workers> 1..LB_WORKERS_MAX,
@@ -60,7 +53,7 @@ void lb_load_close(struct lb_load *l);
 int lb_load_set_ring(struct lb_load *l, uint32_t worker, int ring_fd);
 
 /* Fills <ret> with every map and program that gets a pin. Returns their number. */
-size_t lb_load_objects(const struct lb_load *l, struct lb_load_object ret[LB_LOAD_OBJECTS_MAX]);
+size_t lb_load_objects(const struct lb_load *l, struct lb_pin_object ret[LB_PIN_OBJECTS_MAX]);
 
 /*
  * Copies the last line of a verifier log that is not part of the closing statistics into <ret>; ""

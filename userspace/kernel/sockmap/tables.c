@@ -1,6 +1,6 @@
 /* SPDX-License-Identifier: MIT */
 /*
- * kernel: decides whether sockmap is in service. The steps are, in this order: capabilities and
+ * tables: decides whether sockmap is in service. The steps are, in this order: capabilities and
  * kernel version (cheap, and they explain most failures), load, self-test, pins. It must never stop
  * halfway: either all of sockmap is in service, or nothing is in the kernel and the report says
  * why. This file also has the tables for flows and the event rings for workers.
@@ -44,7 +44,7 @@ struct lb_ring {
 	void *arg;
 };
 
-static int kernel_on_record(void *ctx, void *data, size_t size)
+static int tables_on_record(void *ctx, void *data, size_t size)
 {
 	struct lb_ring *ring = ctx;
 
@@ -53,7 +53,7 @@ static int kernel_on_record(void *ctx, void *data, size_t size)
 	return 0;
 }
 
-static int kernel_open_ring(struct lb_sockmap_tables *k, uint32_t worker)
+static int tables_open_ring(struct lb_sockmap_tables *k, uint32_t worker)
 {
 	struct lb_ring *ring = &k->rings[worker];
 	int fd;
@@ -62,13 +62,13 @@ static int kernel_open_ring(struct lb_sockmap_tables *k, uint32_t worker)
 	if (fd < 0)
 		return fd;
 	ring->map_fd = fd;
-	ring->records = ring_buffer__new(fd, kernel_on_record, ring, NULL);
+	ring->records = ring_buffer__new(fd, tables_on_record, ring, NULL);
 	if (!ring->records)
 		return -errno;
 	return lb_load_set_ring(&k->load, worker, fd);
 }
 
-static void kernel_close_rings(struct lb_sockmap_tables *k)
+static void tables_close_rings(struct lb_sockmap_tables *k)
 {
 	if (!k->rings)
 		return;
@@ -80,7 +80,7 @@ static void kernel_close_rings(struct lb_sockmap_tables *k)
 	k->rings = NULL;
 }
 
-static int kernel_open_rings(struct lb_sockmap_tables *k)
+static int tables_open_rings(struct lb_sockmap_tables *k)
 {
 	int r = 0;
 
@@ -90,9 +90,9 @@ static int kernel_open_rings(struct lb_sockmap_tables *k)
 	for (uint32_t i = 0; i < k->load.workers; i++)
 		k->rings[i].map_fd = -1;
 	for (uint32_t i = 0; i < k->load.workers && !r; i++)
-		r = kernel_open_ring(k, i);
+		r = tables_open_ring(k, i);
 	if (r)
-		kernel_close_rings(k);
+		tables_close_rings(k);
 	return r;
 }
 
@@ -188,7 +188,7 @@ void lb_table_forget(struct lb_sockmap_tables *k, uint64_t cookie)
 
 /* --- start and stop --------------------------------------------------------------------------- */
 
-static int kernel_refuse(struct lb_sockmap_tables_report *report, enum lb_why why, int err)
+static int tables_refuse(struct lb_sockmap_tables_report *report, enum lb_why why, int err)
 {
 	report->why = why;
 	if (!report->detail[0])
@@ -196,7 +196,7 @@ static int kernel_refuse(struct lb_sockmap_tables_report *report, enum lb_why wh
 	return err;
 }
 
-static int kernel_step_probe(struct lb_sockmap_tables_report *report)
+static int tables_step_probe(struct lb_sockmap_tables_report *report)
 {
 	struct lb_probe probe;
 	enum lb_why why;
@@ -205,10 +205,10 @@ static int kernel_step_probe(struct lb_sockmap_tables_report *report)
 	why = lb_probe_check(&probe, report->detail, sizeof(report->detail));
 	if (why == LB_WHY_NONE)
 		return 0;
-	return kernel_refuse(report, why, why == LB_WHY_NO_CAP ? -EPERM : -EOPNOTSUPP);
+	return tables_refuse(report, why, why == LB_WHY_NO_CAP ? -EPERM : -EOPNOTSUPP);
 }
 
-static int kernel_step_load(struct lb_sockmap_tables *k, uint32_t pairs,
+static int tables_step_load(struct lb_sockmap_tables *k, uint32_t pairs,
 			    const struct lb_sockmap_tables_opts *opts,
 			    struct lb_sockmap_tables_report *report)
 {
@@ -219,11 +219,11 @@ static int kernel_step_load(struct lb_sockmap_tables *k, uint32_t pairs,
 	r = lb_load_open(&k->load, pairs, opts->workers, buckets ? buckets : 1, report->detail,
 			 sizeof(report->detail));
 	if (!r)
-		r = kernel_open_rings(k);
-	return r ? kernel_refuse(report, LB_WHY_LOAD, r) : 0;
+		r = tables_open_rings(k);
+	return r ? tables_refuse(report, LB_WHY_LOAD, r) : 0;
 }
 
-static int kernel_step_selftest(struct lb_sockmap_tables_report *report)
+static int tables_step_selftest(struct lb_sockmap_tables_report *report)
 {
 	struct lb_selftest test;
 	int r;
@@ -234,13 +234,13 @@ static int kernel_step_selftest(struct lb_sockmap_tables_report *report)
 	if (!r)
 		return 0;
 	snprintf(report->detail, sizeof(report->detail), "%s", test.detail);
-	return kernel_refuse(report, LB_WHY_SELFTEST, r);
+	return tables_refuse(report, LB_WHY_SELFTEST, r);
 }
 
-static int kernel_step_pin(struct lb_sockmap_tables *k, const char *name,
+static int tables_step_pin(struct lb_sockmap_tables *k, const char *name,
 			   struct lb_sockmap_tables_report *report)
 {
-	struct lb_load_object objects[LB_LOAD_OBJECTS_MAX];
+	struct lb_pin_object objects[LB_PIN_OBJECTS_MAX];
 	size_t count = lb_load_objects(&k->load, objects);
 	int r;
 
@@ -249,7 +249,7 @@ static int kernel_step_pin(struct lb_sockmap_tables *k, const char *name,
 	if (r) {
 		snprintf(report->detail, sizeof(report->detail), LB_PIN_ROOT ": %s",
 			 report->pin_note);
-		return kernel_refuse(report, LB_WHY_PINS, r);
+		return tables_refuse(report, LB_WHY_PINS, r);
 	}
 	if (k->pin.open)
 		snprintf(report->pins, sizeof(report->pins), LB_PIN_ROOT "/%s", name);
@@ -267,26 +267,26 @@ int lb_sockmap_tables_open(struct lb_sockmap_tables **ret,
 
 	*report = (struct lb_sockmap_tables_report){};
 	if (!pairs || !opts->workers || opts->workers > LB_WORKERS_MAX)
-		return kernel_refuse(report, LB_WHY_LOAD, -EINVAL);
+		return tables_refuse(report, LB_WHY_LOAD, -EINVAL);
 	r = lb_pin_name(opts->instance, name);
 	if (r) {
 		snprintf(report->detail, sizeof(report->detail),
 			 "an instance name has 1 to %d letters, digits, '-' and '_'",
 			 LB_PIN_INSTANCE_MAX);
-		return kernel_refuse(report, LB_WHY_PINS, r);
+		return tables_refuse(report, LB_WHY_PINS, r);
 	}
-	r = kernel_step_probe(report);
+	r = tables_step_probe(report);
 	if (r)
 		return r;
 	k = calloc(1, sizeof(*k));
 	if (!k)
-		return kernel_refuse(report, LB_WHY_LOAD, -ENOMEM);
+		return tables_refuse(report, LB_WHY_LOAD, -ENOMEM);
 	pthread_mutex_init(&k->growth_lock, NULL);
-	r = kernel_step_load(k, pairs, opts, report);
+	r = tables_step_load(k, pairs, opts, report);
 	if (!r)
-		r = kernel_step_selftest(report);
+		r = tables_step_selftest(report);
 	if (!r)
-		r = kernel_step_pin(k, name, report);
+		r = tables_step_pin(k, name, report);
 	if (r) {
 		lb_sockmap_tables_close(k);
 		return r;
@@ -303,7 +303,7 @@ void lb_sockmap_tables_close(struct lb_sockmap_tables *k)
 	 * The pins are removed first, so that no pin leads to objects that are about to be freed.
 	 */
 	lb_pin_close(&k->pin);
-	kernel_close_rings(k);
+	tables_close_rings(k);
 	lb_load_close(&k->load);
 	pthread_mutex_destroy(&k->growth_lock);
 	free(k);
@@ -325,13 +325,13 @@ void lb_sockmap_tables_take_pins(struct lb_sockmap_tables *k, const char *instan
 	 * without them.
 	 */
 	if (k && !k->pin.open && !lb_pin_name(instance, name))
-		(void)kernel_step_pin(k, name, &report);
+		(void)tables_step_pin(k, name, &report);
 }
 
 int lb_sockmap_tables_unload(const char *instance, void (*told)(const char *dir, const char *pin),
 			     char *note, size_t size)
 {
-	struct lb_load_object objects[LB_LOAD_OBJECTS_MAX];
+	struct lb_pin_object objects[LB_PIN_OBJECTS_MAX];
 	struct lb_load names = {};
 	char dir[LB_PIN_NAME_MAX];
 	size_t count;

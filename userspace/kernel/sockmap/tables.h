@@ -1,13 +1,11 @@
 /* SPDX-License-Identifier: MIT */
 /*
  * Loads the sockmap programs and tables into the kernel and gives other folders access to them.
- * userspace/kernel/ is the only folder whose files include libbpf or a BPF skeleton; neither shows
- * in this header.
  *
- * Life cycle: the main thread calls lb_sockmap_tables_open() once, before privileges are dropped (probe ->
- * minimum kernel version -> load -> self-test -> pin), and lb_sockmap_tables_close() once, after every
- * worker has ended. Any worker may call the functions of the hot path below, each worker for its
- * own indexes.
+ * Life cycle: the main thread calls lb_sockmap_tables_open() once, before privileges are dropped
+ * (probe -> minimum kernel version -> load -> self-test -> pin), and lb_sockmap_tables_close()
+ * once, after every worker has ended. Any worker may call the functions of the hot path below, each
+ * worker for its own indexes.
  */
 #ifndef LB_KERNEL_SOCKMAP_TABLES_H
 #define LB_KERNEL_SOCKMAP_TABLES_H
@@ -57,10 +55,10 @@ int lb_sockmap_tables_open(struct lb_sockmap_tables **ret,
 void lb_sockmap_tables_close(struct lb_sockmap_tables *k);
 
 /*
- * lb_sockmap_tables_leave_pins() leaves the pins to another daemon of this instance, which has taken over
- * and pins its own objects under the same names. Our programs and tables stay loaded for the flows
- * in them. lb_sockmap_tables_take_pins() is the way back: it replaces the pins of the other daemon with
- * ours. NULL is fine for both.
+ * lb_sockmap_tables_leave_pins() leaves the pins to another daemon of this instance, which has
+ * taken over and pins its own objects under the same names. Our programs and tables stay loaded for
+ * the flows in them. lb_sockmap_tables_take_pins() is the way back: it replaces the pins of the
+ * other daemon with ours. NULL is fine for both.
  */
 void lb_sockmap_tables_leave_pins(struct lb_sockmap_tables *k);
 void lb_sockmap_tables_take_pins(struct lb_sockmap_tables *k, const char *instance);
@@ -112,8 +110,8 @@ void lb_table_remove(struct lb_sockmap_tables *k, uint32_t index);
 void lb_table_forget(struct lb_sockmap_tables *k, uint64_t cookie);
 
 /*
- * The token buckets of bandwidth limits, lb_sockmap_tables_opts.buckets of them, all zero at first. The
- * memory is shared with the kernel and valid until lb_sockmap_tables_close().
+ * The token buckets of bandwidth limits, lb_sockmap_tables_opts.buckets of them, all zero at first.
+ * The memory is shared with the kernel and valid until lb_sockmap_tables_close().
  */
 struct lb_bucket *lb_table_buckets(struct lb_sockmap_tables *k);
 
@@ -127,49 +125,5 @@ int lb_ring_fd(struct lb_sockmap_tables *k, uint32_t worker);
  */
 bool lb_ring_consume(struct lb_sockmap_tables *k, uint32_t worker,
 		     void (*fn)(void *arg, const struct lb_event *e), void *arg);
-
-/* --- reports ---------------------------------------------------------------------------------- */
-
-/* What became of a connection that was to take the path `nat`. */
-struct lb_nat_proof {
-	bool tried;       /* false: it could not be tried here, and <detail> says why */
-	enum lb_why why;  /* LB_WHY_NONE: it took the path */
-	char detail[256]; /* one sentence */
-};
-
-/*
- * `--selftest`: tests what this kernel can do and prints the results to stdout. Touches no pins, so
- * it may run beside a daemon. Returns an exit code: 0 sockmap can be in service, 3 it cannot.
- * <prove_nat> is called last, and may leave the process in other namespaces and without rights.
- */
-int lb_kernel_print_selftest(void (*prove_nat)(struct lb_nat_proof *ret));
-
-/*
- * Makes the capabilities effective that are permitted and that lb_kernel_drop_privileges() keeps.
- * The file capabilities of the program may be permitted but not effective (capabilities(7)), so
- * that a container with fewer capabilities can start the program at all. The main thread calls this
- * before anything else.
- */
-void lb_kernel_raise_privileges(void);
-/*
- * Keeps those of CAP_BPF, CAP_NET_ADMIN, CAP_PERFMON and CAP_NET_BIND_SERVICE that the process has,
- * drops all others from every set, the bounding set included, and sets no_new_privs. Call it in the
- * main thread before other threads exist (capabilities are per thread). 0 or -errno.
- */
-int lb_kernel_drop_privileges(void);
-/*
- * While this is on, programs that the calling thread starts have the capabilities that
- * lb_kernel_drop_privileges() has kept (ambient capabilities). Without it only root's programs have
- * them, because no_new_privs makes the kernel ignore file capabilities.
- */
-void lb_kernel_pass_on_privileges(bool on);
-
-/*
- * Tries what this process can read without the right to bypass file permissions, which
- * lb_kernel_drop_privileges() drops. The first function suspends this right of the calling thread
- * and returns what the second one needs to bring it back. 0: the thread does not have it.
- */
-unsigned int lb_kernel_suspend_file_rights(void);
-void lb_kernel_resume_file_rights(unsigned int suspended);
 
 #endif

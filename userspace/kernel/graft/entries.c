@@ -1,6 +1,6 @@
 /* SPDX-License-Identifier: MIT */
 /*
- * The pairs of the table, which grows in chunks (kernel/chunks.h). Each chunk is pinned before a
+ * The entries of the table, which grows in chunks (kernel/chunks.h). Each chunk is pinned before a
  * flow can be in it, so the next daemon finds all flows.
  */
 #include <errno.h>
@@ -22,7 +22,7 @@
 #define PAUSE_MS 1000u
 
 /* Opens the pinned chunk <name>. Returns the descriptor, -ENOENT or another -errno. */
-static int pairs_open_chunk(int dir_fd, const char *name)
+static int entries_open_chunk(int dir_fd, const char *name)
 {
 	char note[192];
 
@@ -32,14 +32,14 @@ static int pairs_open_chunk(int dir_fd, const char *name)
 }
 
 /* Gives <g> its next chunk: the pinned one, or with <make> a new one. 0, -ENOENT or -errno. */
-static int pairs_add_chunk(int dir_fd, struct lb_chunks *g, enum lb_graft_map first, bool make)
+static int entries_add_chunk(int dir_fd, struct lb_chunks *g, enum lb_graft_map first, bool make)
 {
 	LB_AUTO_CLOSE int fd = -1;
 	char name[32];
 	int r = 0;
 
 	snprintf(name, sizeof(name), "%s_%u", lb_graft_map_name(first), g->count);
-	fd = pairs_open_chunk(dir_fd, name);
+	fd = entries_open_chunk(dir_fd, name);
 	if (fd == -ENOENT && make) {
 		fd = lb_chunks_make_typed(g, lb_graft_map_name(first));
 		if (fd >= 0 && dir_fd >= 0)
@@ -50,49 +50,49 @@ static int pairs_add_chunk(int dir_fd, struct lb_chunks *g, enum lb_graft_map fi
 	return r ? r : lb_chunks_add(g, fd);
 }
 
-/* The sides come first: a pair counts as soon as it is in <grafts>. */
-static int pairs_grow(struct lb_graft_load *l, int dir_fd, bool make)
+/* The sides come first: an entry counts as soon as it is in <grafts>. */
+static int entries_grow(struct lb_graft_load *l, int dir_fd, bool make)
 {
 	int r = 0;
 
-	if (lb_chunks_entries(&l->grafts) >= l->pairs)
+	if (lb_chunks_entries(&l->grafts) >= l->entries)
 		return -ENOSPC;
 	if (l->sides.count == l->grafts.count)
-		r = pairs_add_chunk(dir_fd, &l->sides, LB_GRAFT_MAP_NAT_SIDES, make);
-	return r ? r : pairs_add_chunk(dir_fd, &l->grafts, LB_GRAFT_MAP_GRAFTS, make);
+		r = entries_add_chunk(dir_fd, &l->sides, LB_GRAFT_MAP_NAT_SIDES, make);
+	return r ? r : entries_add_chunk(dir_fd, &l->grafts, LB_GRAFT_MAP_GRAFTS, make);
 }
 
-int lb_graft_pairs_adopt(struct lb_graft_table *t, int dir_fd)
+int lb_graft_entries_adopt(struct lb_graft_table *t, int dir_fd)
 {
 	int r = 0;
 
 	for (uint32_t i = 1; i < LB_CHUNKS_MAX && !r; i++)
-		r = pairs_grow(&t->load, dir_fd, false);
+		r = entries_grow(&t->load, dir_fd, false);
 	return r == -ENOENT || r == -ENOSPC ? 0 : r;
 }
 
 int lb_graft_table_grow(struct lb_graft_table *t)
 {
-	uint32_t made = lb_graft_table_pairs_made(t);
+	uint32_t made = lb_graft_table_entries_made(t);
 	int r;
 
-	if (made == t->load.pairs || lb_clock_ms() < t->grow_again_ms)
+	if (made == t->load.entries || lb_clock_ms() < t->grow_again_ms)
 		return -ENOSPC;
-	r = pairs_grow(&t->load, lb_graft_table_pins_fd(t, false), true);
+	r = entries_grow(&t->load, lb_graft_table_pins_fd(t, false), true);
 	if (r && !t->grow_again_ms)
 		lb_warn("graft: the table cannot grow beyond %u flows: %s", made, strerror(-r));
 	t->grow_again_ms = r ? lb_clock_ms() + PAUSE_MS : 0;
 	return r;
 }
 
-uint32_t lb_graft_table_pairs(const struct lb_graft_table *t)
+uint32_t lb_graft_table_entries(const struct lb_graft_table *t)
 {
-	return t->load.pairs;
+	return t->load.entries;
 }
 
-uint32_t lb_graft_table_pairs_made(const struct lb_graft_table *t)
+uint32_t lb_graft_table_entries_made(const struct lb_graft_table *t)
 {
-	return MIN(lb_chunks_entries(&t->load.grafts), t->load.pairs);
+	return MIN(lb_chunks_entries(&t->load.grafts), t->load.entries);
 }
 
 uint32_t lb_graft_table_chunk_bits(const struct lb_graft_table *t)
@@ -100,9 +100,9 @@ uint32_t lb_graft_table_chunk_bits(const struct lb_graft_table *t)
 	return t->load.chunk_bits;
 }
 
-struct lb_graft *lb_graft_table_pair(struct lb_graft_table *t, uint32_t pair)
+struct lb_graft *lb_graft_table_entry(struct lb_graft_table *t, uint32_t entry)
 {
-	return (struct lb_graft *)t->load.grafts.memory + pair;
+	return (struct lb_graft *)t->load.grafts.memory + entry;
 }
 
 struct lb_nat_side *lb_graft_table_sides(const struct lb_graft_table *t)
@@ -113,15 +113,15 @@ struct lb_nat_side *lb_graft_table_sides(const struct lb_graft_table *t)
 int lb_graft_table_take_back(struct lb_graft_table *t, uint32_t *ret)
 {
 	const struct lb_graft *g;
-	uint32_t pair;
+	uint32_t entry;
 
-	if (bpf_map_lookup_and_delete_elem(t->load.fds[LB_GRAFT_MAP_NAT_FREE], NULL, &pair) ||
-	    pair >= lb_graft_table_pairs_made(t))
+	if (bpf_map_lookup_and_delete_elem(t->load.fds[LB_GRAFT_MAP_NAT_FREE], NULL, &entry) ||
+	    entry >= lb_graft_table_entries_made(t))
 		return -ENOSPC;
-	/* A daemon without the path has taken its pairs, and left the queue as it was. */
-	g = lb_graft_table_pair(t, pair);
+	/* A daemon without the path has taken its entries, and left the queue as it was. */
+	g = lb_graft_table_entry(t, entry);
 	if (g->stage != LB_GRAFT_FREE || g->owner != LB_GRAFT_BY_PROGRAM)
 		return -ENOSPC;
-	*ret = pair;
+	*ret = entry;
 	return 0;
 }
