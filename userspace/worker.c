@@ -31,9 +31,9 @@ struct lb_worker {
 	uint64_t asked_ms;
 };
 
-static void worker_log_line(struct lb_flow_env *env, const char *line, size_t len)
+static void worker_log_line(struct lb_account *a, const char *line, size_t len)
 {
-	struct lb_worker *w = lb_container_of(env, struct lb_worker, env);
+	struct lb_worker *w = lb_container_of(a, struct lb_worker, env.account);
 
 	w->opts.log_line(w->opts.log_arg, w->opts.index, line, len);
 }
@@ -166,15 +166,16 @@ int lb_worker_new(struct lb_worker **ret, const struct lb_worker_opts *opts)
 	lb_wakeup_queue_init(&env->wakeups, worker_wake);
 	env->limits = opts->limits;
 	env->carrier.pipes.budget = &opts->limits->fds;
-	env->log_format = opts->log_format;
-	env->log_line = opts->log_line ? worker_log_line : NULL;
+	env->account.log_format = opts->log_format;
+	env->account.log_line = opts->log_line ? worker_log_line : NULL;
 	env->carrier.worker = opts->index;
 	env->carrier.scratch = malloc(LB_SCRATCH_BYTES);
 	/* calloc() does not touch the pages of unused places, so those cost no memory. */
-	env->counters = calloc(opts->rules_max, sizeof(*env->counters));
-	if (!env->carrier.scratch || !env->counters)
+	env->account.counters = calloc(opts->rules_max, sizeof(*env->account.counters));
+	if (!env->carrier.scratch || !env->account.counters)
 		return -ENOMEM;
 	err = lb_loop_new(&env->carrier.loop);
+	env->account.loop = env->carrier.loop;
 	if (err)
 		return err;
 	err = worker_open_kernel(w);
@@ -330,12 +331,12 @@ void lb_worker_set_rules(struct lb_worker *w, size_t count)
 
 void lb_worker_forget_rule(struct lb_worker *w, uint32_t index)
 {
-	memset(&w->env.counters[index], 0, sizeof(w->env.counters[index]));
+	memset(&w->env.account.counters[index], 0, sizeof(w->env.account.counters[index]));
 }
 
 uint64_t lb_worker_active(const struct lb_worker *w, uint32_t index)
 {
-	return lb_count_read(&w->env.counters[index].active);
+	return lb_count_read(&w->env.account.counters[index].active);
 }
 
 /* One worker's part of lb_workers_do(). */
@@ -473,7 +474,7 @@ void lb_worker_free(struct lb_worker **pw)
 	lb_slab_fini(&w->env.shares);
 	lb_wakeup_queue_fini(&w->env.wakeups);
 	free(w->env.carrier.scratch);
-	free(w->env.counters);
+	free(w->env.account.counters);
 	free(w);
 }
 

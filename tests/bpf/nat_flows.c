@@ -24,11 +24,11 @@ static struct {
 	char line[LB_FLOW_LINE_MAX];
 } daemon_;
 
-static void on_line(struct lb_flow_env *env, const char *line, size_t len)
+static void on_line(struct lb_account *a, const char *line, size_t len)
 {
 	memcpy(daemon_.line, line, len);
 	daemon_.line[len] = '\0';
-	lb_loop_stop(env->carrier.loop);
+	lb_loop_stop(a->loop);
 }
 
 static void on_patience(struct lb_timer *t)
@@ -80,10 +80,11 @@ static int daemon_start(void **state)
 	assert_int_equal(lb_port_pool_new(&daemon_.ports), 0);
 	assert_int_equal(lb_grafts_new(&daemon_.grafts, table, &config), 0);
 	assert_int_equal(lb_loop_new(&daemon_.env.carrier.loop), 0);
+	daemon_.env.account.loop = daemon_.env.carrier.loop;
 	daemon_.env.carrier.grafts = daemon_.grafts;
 	daemon_.env.limits = &daemon_.limits;
-	daemon_.env.counters = daemon_.counters;
-	daemon_.env.log_line = on_line;
+	daemon_.env.account.counters = daemon_.counters;
+	daemon_.env.account.log_line = on_line;
 	opts.ports = daemon_.ports;
 	assert_int_equal(lb_nat_flows_new(&daemon_.flows, nat, daemon_.grafts), 0);
 	assert_int_equal(

@@ -1,15 +1,19 @@
 /* SPDX-License-Identifier: MIT */
-/*
- * Decides what is counted and logged about a flow. This file must never change the flow, nor block.
- */
+/* See account.h. */
 #include "account/account.h"
 
-#include "session/session.h"
-#include "session/snapshot.h"
-#include "tls/client.h"
+#include <errno.h>
+#include <string.h>
+
+#include <lb/flow.h>
+
+#include "base/hash.h"
+#include "limits/client_key.h"
 
 #define REFUSAL_BURST 100u
 #define REFUSAL_NS    100000000ull /* between two lines: ten a second */
+/* Most failures of a backend that passive health hears of at a time. */
+#define FAILURES_MAX 100u
 
 const uint64_t lb_duration_bounds_ms[LB_DURATION_BUCKETS] = {
 	5, 25, 100, 250, 1000, 5000, 30000, 120000, 600000, 3600000,
@@ -34,153 +38,124 @@ void lb_account_add_ends(struct lb_ends *to, const struct lb_ends *from)
 	account_add((uint64_t *)to, (const uint64_t *)from, sizeof(*to));
 }
 
-static void account_fold_waits(struct lb_session *s, struct lb_counters *c, unsigned int d)
+uint64_t lb_flow_id(const struct lb_addr *client, uint64_t accept_ns)
 {
-	struct lb_budget *b = s->pair.dir[d].budget;
+	struct {
+		uint64_t accept_ns;
+		uint8_t addr[16];
+		uint32_t family, port;
+	} key;
+	uint64_t id;
 
-	if (!b)
-		return;
-	lb_count(&c->bandwidth_waits[d], b->waits);
-	lb_count(&c->bandwidth_wait_ns[d], b->waited_ns);
-	b->waits = b->waited_ns = 0;
+	memset(&key, 0, sizeof(key));
+	key.accept_ns = accept_ns;
+	key.family = client->sa.sa_family;
+	key.port = lb_addr_port(client);
+	if (client->sa.sa_family == AF_INET6)
+		memcpy(key.addr, &client->in6.sin6_addr, 16);
+	else
+		memcpy(key.addr, &client->in4.sin_addr, 4);
+	id = lb_hash(&key, sizeof(key));
+	return id ? id : 1;
 }
 
-/*
- * Stores the time from the connect to the backend's first byte in *us. Returns false if the backend
- * has sent nothing. <s> must be carried, or have been carried until it closed.
- */
-static bool account_first_byte_us(const struct lb_session *s, uint64_t *us)
-{
-	const struct lb_pair *p = &s->pair;
-	uint64_t first = s->closed ? p->first_ns : p->carrier->first_ns(p);
+/* --- while a flow lives ----------------------------------------------------------------------- */
 
-	if (!first)
-		return false;
-	*us = first > s->connected_ns ? (first - s->connected_ns) / 1000 : 0;
-	return true;
+/* Adds to a counter of a backend, which all workers share, unlike the counters of a rule. */
+static void account_share(uint64_t *counter, uint64_t n)
+{
+	if (n)
+		__atomic_fetch_add(counter, n, __ATOMIC_RELAXED);
 }
 
-static void account_fold_first_byte(struct lb_session *s, struct lb_counters *c)
+void lb_account_open(struct lb_account *a, const struct lb_rule *rule, int64_t flows)
 {
-	uint64_t us;
-
-	if (s->first_counted || !account_first_byte_us(s, &us))
-		return;
-	s->first_counted = true;
-	lb_account_count_first_byte(c, us);
-	lb_account_count_backend_first_byte(s->backend, us);
+	if (rule)
+		lb_count(&lb_account_of(a, rule)->active, (uint64_t)flows);
 }
 
-void lb_account_fold(struct lb_session *s)
+void lb_account_route(struct lb_account *a, const struct lb_rule *route, int64_t flows)
 {
-	struct lb_counters *c = &s->env->counters[s->rule->index];
-	const struct lb_carrier *carrier = s->pair.carrier;
-
-	if (!s->carrying)
-		return;
-	account_fold_first_byte(s, c);
-	for (unsigned int d = 0; d < 2; d++) {
-		uint64_t now = s->closed ? s->pair.dir[d].bytes : carrier->bytes(&s->pair, d);
-
-		lb_count(&c->bytes[d], now - s->folded[d]);
-		lb_count(&c->carrier_bytes[lb_carrier_of(&s->pair)], now - s->folded[d]);
-		if (s->backend && now != s->folded[d])
-			__atomic_fetch_add(&s->backend->counts.bytes[d], now - s->folded[d],
-					   __ATOMIC_RELAXED);
-		s->folded[d] = now;
-		account_fold_waits(s, c, d);
-	}
+	if (route && route->of)
+		lb_count(&a->counters[route->index].active, (uint64_t)flows);
 }
 
-static uint64_t account_duration_ms(const struct lb_session *s)
+void lb_account_failed(struct lb_account *a, const struct lb_rule *rule, struct lb_backend *b,
+		       uint32_t count)
 {
-	return (lb_loop_now_ns(s->env->carrier.loop) - s->accept_ns) / 1000000;
+	lb_count(&lb_account_of(a, rule)->connect_failures, count);
+	account_share(&b->counts.connect_failures, count);
+	for (uint32_t i = 0; i < count && i < FAILURES_MAX; i++)
+		lb_rule_failed(rule, b, 0);
 }
 
-/* Updates counters of a backend, which all workers share, unlike the counters of a rule. */
-static void account_count_shared(uint64_t *bucket, uint64_t *sum_us, uint64_t us)
-{
-	__atomic_fetch_add(bucket, 1, __ATOMIC_RELAXED);
-	__atomic_fetch_add(sum_us, us, __ATOMIC_RELAXED);
-}
-
-void lb_account_count_connect(struct lb_counters *c, struct lb_backend *b, uint64_t us)
+void lb_account_connected(struct lb_account *a, const struct lb_rule *rule, struct lb_backend *b,
+			  uint64_t us)
 {
 	unsigned int i = lb_bucket_of(lb_connect_bounds_us, LB_CONNECT_BUCKETS, us);
 
-	lb_count(&c->connects[i], 1);
-	lb_count(&c->connect_sum_us, us);
-	account_count_shared(&b->counts.connects[i], &b->counts.connect_sum_us, us);
-}
-
-void lb_account_count_first_byte(struct lb_counters *c, uint64_t us)
-{
-	unsigned int i = lb_bucket_of(lb_first_byte_bounds_us, LB_FIRST_BYTE_BUCKETS, us);
-
-	lb_count(&c->first_bytes[i], 1);
-	lb_count(&c->first_byte_sum_us, us);
-}
-
-void lb_account_count_backend_first_byte(struct lb_backend *b, uint64_t us)
-{
-	unsigned int i = lb_bucket_of(lb_first_byte_bounds_us, LB_FIRST_BYTE_BUCKETS, us);
-
-	account_count_shared(&b->counts.first_bytes[i], &b->counts.first_byte_sum_us, us);
-}
-
-void lb_account_count_end(struct lb_counters *c, enum lb_reason reason, uint64_t duration_ms)
-{
-	lb_count(&c->active, (uint64_t)-1);
-	lb_count(&c->ends[reason], 1);
-	lb_count(&c->durations[lb_bucket_of(lb_duration_bounds_ms, LB_DURATION_BUCKETS,
-					    duration_ms)],
-		 1);
-	lb_count(&c->duration_sum_ms, duration_ms);
-}
-
-void lb_account_count_ends(struct lb_ends *e, unsigned int carrier, enum lb_reason reason)
-{
-	lb_count(&e->all, 1);
-	if (reason == LB_REASON_DRAINED || reason == LB_REASON_KILLED)
-		lb_count(&e->cut[carrier], 1);
-}
-
-/* Adds what the client has said in its TLS handshake, which <tls> keeps. */
-static void account_fill_tls(struct lb_flow_record *r, const struct lb_leg_tls *leg,
-			     struct lb_tls_client *tls)
-{
-	if (!leg->ssl)
+	if (!b)
 		return;
-	lb_tls_client_describe(leg->ssl, leg->shaken, tls);
-	r->sni = tls->sni;
-	r->tls_version = tls->version;
-	r->tls_cipher = tls->cipher;
-	r->certified = tls->certified;
+	/* A flow that has a backend also has a rule. */
+	lb_count(&lb_account_of(a, rule)->connects[i], 1);
+	lb_count(&lb_account_of(a, rule)->connect_sum_us, us);
+	account_share(&b->counts.connects[i], 1);
+	account_share(&b->counts.connect_sum_us, us);
 }
 
-static void account_fill(struct lb_flow_record *r, const struct lb_session *s,
-			 enum lb_reason reason)
+void lb_account_first_byte(struct lb_account *a, const struct lb_rule *rule, struct lb_backend *b,
+			   uint64_t us)
 {
-	const struct lb_pair *p = &s->pair;
+	unsigned int i = lb_bucket_of(lb_first_byte_bounds_us, LB_FIRST_BYTE_BUCKETS, us);
 
-	*r = (struct lb_flow_record){
-		.rule = s->route->config->name,
-		.client = &s->client,
-		.backend = s->backend ? s->backend->config->addr : NULL,
-		.carrier = s->carrying ? lb_carrier_word(lb_carrier_of(p)) : NULL,
-		.why = lb_session_why(s),
-		.reason = reason,
-		.error = p->error,
-		.detail = p->detail,
-		.bytes = {p->dir[0].bytes, p->dir[1].bytes},
-		.duration_ms = account_duration_ms(s),
-		.connected = s->connected_ns != 0,
-		.connect_us = (s->connected_ns - s->try_ns) / 1000,
-		.tries = s->tries,
-		.failed_tries = s->failed_tries,
-		.id = lb_snapshot_id(s),
-	};
-	r->answered = s->carrying && account_first_byte_us(s, &r->first_byte_us);
+	if (rule) {
+		lb_count(&lb_account_of(a, rule)->first_bytes[i], 1);
+		lb_count(&lb_account_of(a, rule)->first_byte_sum_us, us);
+	}
+	if (b) {
+		account_share(&b->counts.first_bytes[i], 1);
+		account_share(&b->counts.first_byte_sum_us, us);
+	}
+}
+
+void lb_account_bytes(struct lb_account *a, const struct lb_rule *rule, struct lb_backend *b,
+		      enum lb_carrier_id path, const uint64_t moved[2])
+{
+	for (unsigned int d = 0; d < 2; d++) {
+		if (rule) {
+			lb_count(&lb_account_of(a, rule)->bytes[d], moved[d]);
+			lb_count(&lb_account_of(a, rule)->carrier_bytes[path], moved[d]);
+		}
+		if (b)
+			account_share(&b->counts.bytes[d], moved[d]);
+	}
+}
+
+/* --- the end ---------------------------------------------------------------------------------- */
+
+static void account_count_end(struct lb_counters *c, const struct lb_flow_record *r)
+{
+	unsigned int i = lb_bucket_of(lb_duration_bounds_ms, LB_DURATION_BUCKETS, r->duration_ms);
+
+	lb_count(&c->active, (uint64_t)-1);
+	lb_count(&c->ends[r->reason], 1);
+	lb_count(&c->durations[i], 1);
+	lb_count(&c->duration_sum_ms, r->duration_ms);
+	if (r->carrier == LB_CARRIER_NONE)
+		return;
+	lb_count(&c->flows[r->carrier], 1);
+	lb_count(&c->whys[r->why_sockets], 1);
+}
+
+/*
+ * Whether the end of the flow suggests a failing backend: it has reset the flow before it sent
+ * anything, or TCP has given it up. The client may be the cause instead: it may have sent something
+ * that no backend would answer, or not have taken the answer.
+ */
+static bool account_shows_failing_backend(const struct lb_flow_record *r)
+{
+	return r->carrier != LB_CARRIER_NONE && r->reason == LB_REASON_RESET_BY_BACKEND &&
+	       (r->error == ETIMEDOUT || !r->bytes[LB_LEG_BACKEND]);
 }
 
 static bool account_is_refusal(enum lb_reason reason)
@@ -194,17 +169,18 @@ static bool account_is_refusal(enum lb_reason reason)
  * once, and another one each REFUSAL_NS. The next line that is written says how many refusals
  * before it had none.
  */
-static bool account_may_log_refusal(struct lb_flow_env *env, struct lb_counters *c,
+static bool account_may_log_refusal(struct lb_account *a, const struct lb_rule *rule,
 				    struct lb_flow_record *record)
 {
-	struct lb_refusal_lines *l = &env->refusal_lines;
-	uint64_t now = lb_loop_now_ns(env->carrier.loop);
+	struct lb_refusal_lines *l = &a->refusals;
+	uint64_t now = lb_loop_now_ns(a->loop);
 
 	if (l->full_ns < now)
 		l->full_ns = now;
 	if (l->full_ns - now > (REFUSAL_BURST - 1) * REFUSAL_NS) {
 		l->unlogged++;
-		lb_count(&c->unlogged, 1);
+		if (rule)
+			lb_count(&lb_account_of(a, rule)->unlogged, 1);
 		return false;
 	}
 	l->full_ns += REFUSAL_NS;
@@ -213,27 +189,29 @@ static bool account_may_log_refusal(struct lb_flow_env *env, struct lb_counters 
 	return true;
 }
 
-void lb_account_end(struct lb_session *s, enum lb_reason reason)
+static void account_write(struct lb_account *a, const struct lb_rule *rule,
+			  const struct lb_backend *b, struct lb_flow_record r)
 {
-	struct lb_counters *c = &s->env->counters[s->rule->index];
-	struct lb_tls_client tls;
-	struct lb_flow_record record;
-	char line[LB_FLOW_LINE_MAX];
+	char line[LB_FLOW_LINE_MAX], peer[LB_ADDR_STR_MAX];
 
-	lb_account_fold(s);
-	lb_account_count_end(c, reason, account_duration_ms(s));
-	lb_account_count_ends(&s->env->ends,
-			      s->carrying ? lb_carrier_of(&s->pair) : LB_CARRIER_MAX_, reason);
-	if (s->carrying) {
-		lb_count(&c->flows[lb_carrier_of(&s->pair)], 1);
-		lb_count(&c->whys[s->pair.why], 1);
-	}
-	if (!s->env->log_line || reason == LB_REASON_PORT_CHECK)
+	if (account_is_refusal(r.reason) && !account_may_log_refusal(a, rule, &r))
 		return;
-	account_fill(&record, s, reason);
-	account_fill_tls(&record, &s->pair.leg[LB_LEG_CLIENT].tls, &tls);
-	if (account_is_refusal(reason) && !account_may_log_refusal(s->env, c, &record))
-		return;
-	s->env->log_line(s->env, line,
-			 lb_flow_line(&record, s->env->log_format, line, sizeof(line)));
+	r.rule = rule ? rule->config->name : "-";
+	if (b || r.peer)
+		r.backend = b ? b->config->addr : lb_addr_format(r.peer, peer);
+	a->log_line(a, line, lb_flow_line(&r, a->log_format, line, sizeof(line)));
+}
+
+void lb_account_end(struct lb_account *a, const struct lb_rule *rule, struct lb_backend *b,
+		    const struct lb_flow_record *r)
+{
+	if (rule)
+		account_count_end(lb_account_of(a, rule), r);
+	lb_count(&a->ends.all, 1);
+	if (r->reason == LB_REASON_DRAINED || r->reason == LB_REASON_KILLED)
+		lb_count(&a->ends.cut[r->carrier], 1);
+	if (rule && b && account_shows_failing_backend(r))
+		lb_rule_failed(rule, b, lb_client_hash(r->client));
+	if (a->log_line && r->reason != LB_REASON_PORT_CHECK)
+		account_write(a, rule, b, *r);
 }

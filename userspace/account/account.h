@@ -1,8 +1,10 @@
 /* SPDX-License-Identifier: MIT */
 /*
- * Counters of each worker and rule. Only the worker writes them, and any thread may read them:
- * relaxed atomics, so a reader sees each value whole. The access-log line of a flow is in
- * flow_line.h.
+ * Counts flows and writes their lines to the access log, whatever path they take. Sessions, entries
+ * of the flow table and records of the kernel all report here, so that they count alike.
+ *
+ * Each worker has an account. Only the worker writes its counters, and any thread may read them:
+ * relaxed atomics, so a reader sees each value whole. No function blocks or allocates.
  */
 #ifndef LB_ACCOUNT_ACCOUNT_H
 #define LB_ACCOUNT_ACCOUNT_H
@@ -12,10 +14,8 @@
 
 #include "account/line.h"
 #include "backend/times.h"
-#include "forward/carrier.h"
-
-struct lb_backend;
-struct lb_session;
+#include "loop/loop.h"
+#include "rule/rule.h"
 
 /* Upper bounds of the duration histogram, milliseconds; one more bucket catches the rest. */
 #define LB_DURATION_BUCKETS 10
@@ -71,6 +71,20 @@ struct lb_ends {
 	uint64_t idle[LB_CARRIER_MAX_]; /* flows in <cut> that had been silent for seconds */
 };
 
+struct lb_account {
+	struct lb_loop *loop;
+	struct lb_counters *counters; /* by rule index */
+	struct lb_ends ends;
+	/* Limits the lines for refused clients, so that a flood of them is no flood of lines. */
+	struct lb_refusal_lines {
+		uint64_t full_ns;  /* when a whole burst of lines may be written again */
+		uint64_t unlogged; /* refusals without a line since the last line */
+	} refusals;
+	enum lb_log_format log_format;
+	/* Writes a line to the access log; must not block. NULL: there is no access log. */
+	void (*log_line)(struct lb_account *a, const char *line, size_t len);
+};
+
 static inline void lb_count(uint64_t *counter, uint64_t n)
 {
 	__atomic_store_n(counter, *counter + n, __ATOMIC_RELAXED);
@@ -85,32 +99,45 @@ static inline uint64_t lb_count_read(const uint64_t *counter)
 void lb_account_add(struct lb_counters *to, const struct lb_counters *from);
 void lb_account_add_ends(struct lb_ends *to, const struct lb_ends *from);
 
-/*
- * Adds what an open session has moved since the last call to the rule's counters of bytes and first
- * bytes. In the thread of the session's worker.
- */
-void lb_account_fold(struct lb_session *s);
-/*
- * Makes the final counts and writes the access-log line of a session that has just ended. Its
- * carrier must have stopped.
- */
-void lb_account_end(struct lb_session *s, enum lb_reason reason);
+/* Returns the counters of <rule>. The flows of a route count for the rule that it belongs to. */
+static inline struct lb_counters *lb_account_of(const struct lb_account *a,
+						const struct lb_rule *rule)
+{
+	return &a->counters[lb_rule_whole(rule)->index];
+}
 
-/* Counts a successful connect to <b> that took <us> microseconds. */
-void lb_account_count_connect(struct lb_counters *c, struct lb_backend *b, uint64_t us);
 /*
- * These two count the backend's first byte, which came <us> microseconds after the connect. Call
- * each once per flow. They are separate because a graft of an earlier daemon may have lost its rule
- * or its backend.
+ * In these functions <rule> is the flow's rule or route, and <b> its backend. Each is NULL when it
+ * no longer exists: a flow of an earlier daemon may have lost both.
  */
-void lb_account_count_first_byte(struct lb_counters *c, uint64_t us);
-void lb_account_count_backend_first_byte(struct lb_backend *b, uint64_t us);
-/* Counts the end of a flow for its rule: reason and duration. */
-void lb_account_count_end(struct lb_counters *c, enum lb_reason reason, uint64_t duration_ms);
+
+/* Adds <flows>, 1 or -1, to the open flows of the rule. lb_account_end() subtracts one itself. */
+void lb_account_open(struct lb_account *a, const struct lb_rule *rule, int64_t flows);
+/* Adds <flows>, 1 or -1, to the open flows of <route>. Does nothing if that is a rule. */
+void lb_account_route(struct lb_account *a, const struct lb_rule *route, int64_t flows);
+/* Counts <count> connects that have failed, and reports them to passive health. Neither is NULL. */
+void lb_account_failed(struct lb_account *a, const struct lb_rule *rule, struct lb_backend *b,
+		       uint32_t count);
+/* Counts a connect that has succeeded after <us> microseconds. */
+void lb_account_connected(struct lb_account *a, const struct lb_rule *rule, struct lb_backend *b,
+			  uint64_t us);
+/* Counts the backend's first byte, which came <us> microseconds after the connect. */
+void lb_account_first_byte(struct lb_account *a, const struct lb_rule *rule, struct lb_backend *b,
+			   uint64_t us);
+/* Counts bytes that <path> has moved, by direction. */
+void lb_account_bytes(struct lb_account *a, const struct lb_rule *rule, struct lb_backend *b,
+		      enum lb_carrier_id path, const uint64_t moved[2]);
 /*
- * Counts the end of a flow for its worker. <carrier> is LB_CARRIER_MAX_ if the flow was not carried
- * yet.
+ * Counts the end of a flow whose bytes are counted, and writes its line. Reports the backend to
+ * passive health if the end suggests that it fails. <r> needs no names.
  */
-void lb_account_count_ends(struct lb_ends *e, unsigned int carrier, enum lb_reason reason);
+void lb_account_end(struct lb_account *a, const struct lb_rule *rule, struct lb_backend *b,
+		    const struct lb_flow_record *r);
+
+/*
+ * Returns the id of a flow, made from its client's address and port and the time when it was
+ * accepted: no two flows share all of these. Never 0.
+ */
+uint64_t lb_flow_id(const struct lb_addr *client, uint64_t accept_ns);
 
 #endif

@@ -156,8 +156,8 @@ size_t lb_flow_line(const struct lb_flow_record *r, enum lb_log_format format, c
 	if (r->certified && *r->certified)
 		line_add_string(&t, "certified", r->certified);
 	line_add_string(&t, "backend", r->backend);
-	line_add_string(&t, "carrier", r->carrier);
-	line_add_string(&t, "why", r->carrier ? lb_why_word(r->why) : NULL);
+	line_add_string(&t, "carrier", lb_carrier_word(r->carrier));
+	line_add_string(&t, "why", r->carrier != LB_CARRIER_NONE ? lb_why_word(r->why) : NULL);
 	line_add_string(&t, "reason", lb_reason_word(r->reason));
 	if (r->error)
 		line_add_string(&t, "error", strerrorname_np(r->error));

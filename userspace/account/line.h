@@ -22,10 +22,12 @@ struct lb_flow_record {
 	const struct lb_addr *client;
 	const char *sni; /* the server name that a TLS client asked for; NULL or "": none */
 	const char *tls_version, *tls_cipher; /* of the client's connection; NULL: no TLS */
-	const char *certified; /* the name in the client's certificate; NULL or "": none */
-	const char *backend;   /* NULL: none */
-	const char *carrier;   /* NULL: the flow was never carried; <why> then means nothing */
+	const char *certified;      /* the name in the client's certificate; NULL or "": none */
+	const char *backend;        /* NULL: none */
+	const struct lb_addr *peer; /* names a backend that no longer exists; NULL: none */
+	enum lb_carrier_id carrier; /* with LB_CARRIER_NONE, the next two mean nothing */
 	enum lb_why why;
+	enum lb_why why_sockets; /* for the metrics: <why> without reasons against `nat` */
 	enum lb_reason reason;
 	int error;          /* positive errno; 0: none */
 	const char *detail; /* explains a TLS error; NULL: nothing to add */

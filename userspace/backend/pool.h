@@ -61,7 +61,7 @@ struct lb_backend_counts {
 	uint64_t connect_failures;
 	uint64_t checks; /* health checks that have ended */
 	uint64_t check_failures;
-	uint64_t bytes[2]; /* by direction, as far as lb_account_fold() has come */
+	uint64_t bytes[2]; /* by direction, as far as lb_session_count_bytes() has come */
 	uint64_t connects[LB_CONNECT_BUCKETS + 1]; /* successful connects, by the time they took */
 	uint64_t connect_sum_us;
 	/* connections, by the time until the first byte */

@@ -137,7 +137,7 @@ struct lb_ends lb_stop_count_ends(const struct lb_service *s)
 	struct lb_ends sum = {0};
 
 	for (uint32_t i = 0; i < s->workers_count; i++)
-		lb_account_add_ends(&sum, &s->envs[i]->ends);
+		lb_account_add_ends(&sum, &s->envs[i]->account.ends);
 	return sum;
 }
 

@@ -91,8 +91,7 @@ void lb_graft_count_in(struct lb_flow_env *env, uint32_t pair, const struct lb_r
 	owner->backend = backend ? lb_pool_hold(backend) : NULL;
 	owner->counted = true;
 	owner->asked = 0;
-	if (rule)
-		lb_rule_count_route(rule, env->counters, 1);
+	lb_account_route(&env->account, rule, 1);
 	lb_graft_count_enter_limits(env, pair);
 	__atomic_fetch_add(&env->limits->grafts, 1, __ATOMIC_RELAXED);
 	if (count_began_as_nat(env, pair))
@@ -139,8 +138,7 @@ void lb_graft_count_out(struct lb_flow_env *env, uint32_t pair)
 
 	lb_graft_count_leave_limits(env, pair);
 	lb_pool_put(&owner->backend);
-	if (rule)
-		lb_rule_count_route(rule, env->counters, -1);
+	lb_account_route(&env->account, rule, -1);
 	owner->rule = NULL;
 	owner->counted = false;
 	if (count_began_as_nat(env, pair))

@@ -9,20 +9,9 @@
 
 #include <lb/graft.h>
 
-#include "account/account.h"
-#include "account/line.h"
-#include "limits/client_key.h"
-#include "session/snapshot.h"
-
 static uint64_t account_load64(const __u64 *v)
 {
 	return __atomic_load_n(v, __ATOMIC_RELAXED);
-}
-
-struct lb_counters *lb_graft_account_counters(struct lb_flow_env *env,
-					      const struct lb_graft_owner *owner)
-{
-	return owner->rule ? &env->counters[lb_rule_whole(owner->rule)->index] : NULL;
 }
 
 enum lb_carrier_id lb_graft_carrier(const struct lb_graft *g)
@@ -49,31 +38,20 @@ enum lb_why lb_graft_why(const struct lb_graft *g)
 	return why < LB_WHY_MAX_ ? (enum lb_why)why : LB_WHY_NONE;
 }
 
-void lb_graft_account_fold(struct lb_flow_env *env, const struct lb_graft_owner *owner,
+void lb_graft_account_fold(struct lb_account *a, const struct lb_graft_owner *owner,
 			   struct lb_graft *g)
 {
-	struct lb_counters *c = lb_graft_account_counters(env, owner);
-	struct lb_backend *backend = owner->backend;
-	uint64_t us;
+	uint64_t moved[2], us;
 
 	if (!g->first_told && lb_graft_first_byte(g, &us)) {
 		g->first_told = true;
-		if (c)
-			lb_account_count_first_byte(c, us);
-		if (backend)
-			lb_account_count_backend_first_byte(backend, us);
+		lb_account_first_byte(a, owner->rule, owner->backend, us);
 	}
 	for (unsigned int d = 0; d < 2; d++) {
-		uint64_t now = account_load64(&g->leg[d].bytes), moved = now - g->folded[d];
-
-		g->folded[d] = now;
-		if (backend && moved)
-			__atomic_fetch_add(&backend->counts.bytes[d], moved, __ATOMIC_RELAXED);
-		if (!c)
-			continue;
-		lb_count(&c->bytes[d], moved);
-		lb_count(&c->carrier_bytes[lb_graft_carrier(g)], moved);
+		moved[d] = account_load64(&g->leg[d].bytes) - g->folded[d];
+		g->folded[d] += moved[d];
 	}
+	lb_account_bytes(a, owner->rule, owner->backend, lb_graft_carrier(g), moved);
 }
 
 bool lb_graft_has_closed(const struct lb_graft *g)
@@ -122,42 +100,14 @@ static uint64_t account_last_ns(const struct lb_graft *g)
 	return MAX(MAX(a, b), MAX(lb_graft_last_data_ns(g), g->accept_ns));
 }
 
-void lb_graft_account_write(struct lb_flow_env *env, const struct lb_graft_owner *owner,
-			    enum lb_carrier_id carrier, struct lb_flow_record *r,
-			    const struct lb_addr *peer)
-{
-	struct lb_counters *c = lb_graft_account_counters(env, owner);
-	char line[LB_FLOW_LINE_MAX], addr[LB_ADDR_STR_MAX];
-
-	if (c)
-		lb_account_count_end(c, r->reason, r->duration_ms);
-	if (c && carrier != LB_CARRIER_NONE) {
-		lb_count(&c->flows[carrier], 1);
-		lb_count(&c->whys[LB_WHY_NONE], 1);
-	}
-	lb_account_count_ends(&env->ends, carrier, r->reason);
-	/* For passive health, as session_shows_failing_backend() decides. The watchdog has already
-	 * reported a flow that ends with an error. */
-	if (r->reason == LB_REASON_RESET_BY_BACKEND && !r->bytes[LB_LEG_BACKEND] && !r->error &&
-	    owner->rule && owner->backend)
-		lb_rule_failed(owner->rule, owner->backend, lb_client_hash(r->client));
-	if (!env->log_line)
-		return;
-	r->rule = owner->rule ? owner->rule->config->name : "-";
-	if (carrier != LB_CARRIER_NONE) {
-		r->carrier = lb_carrier_word(carrier);
-		r->backend =
-			owner->backend ? owner->backend->config->addr : lb_addr_format(peer, addr);
-	}
-	env->log_line(env, line, lb_flow_line(r, env->log_format, line, sizeof(line)));
-}
-
-void lb_graft_account_end(struct lb_flow_env *env, const struct lb_graft_owner *owner,
+void lb_graft_account_end(struct lb_account *a, const struct lb_graft_owner *owner,
 			  const struct lb_graft *g, uint64_t now_ns)
 {
 	struct lb_addr client, peer;
 	struct lb_flow_record r = {
 		.client = &client,
+		.peer = &peer,
+		.carrier = lb_graft_carrier(g),
 		.why = lb_graft_why(g),
 		.reason = account_reason_of(g),
 		.bytes = {account_load64(&g->leg[0].bytes), account_load64(&g->leg[1].bytes)},
@@ -182,5 +132,5 @@ void lb_graft_account_end(struct lb_flow_env *env, const struct lb_graft_owner *
 	lb_graft_client(g, &client);
 	r.id = lb_flow_id(&client, g->accept_ns);
 	lb_graft_peer(g, LB_LEG_BACKEND, &peer);
-	lb_graft_account_write(env, owner, lb_graft_carrier(g), &r, &peer);
+	lb_account_end(a, owner->rule, owner->backend, &r);
 }

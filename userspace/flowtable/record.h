@@ -6,32 +6,21 @@
 #ifndef LB_FLOWTABLE_RECORD_H
 #define LB_FLOWTABLE_RECORD_H
 
+#include "account/account.h"
 #include "flowtable/entries.h"
-#include "session/env.h"
 
-/* Returns the counters of the graft's rule. NULL: the rule was removed. */
-struct lb_counters *lb_graft_account_counters(struct lb_flow_env *env,
-					      const struct lb_graft_owner *owner);
-/* Returns the carrier that the graft counts as. It is lb_nat for flows that the kernel began. */
+/* Returns the carrier that the graft counts as. It is `nat` if the kernel began the flow. */
 enum lb_carrier_id lb_graft_carrier(const struct lb_graft *g);
 /* Notes in a new graft why its flow is not on the path `nat`, and returns that reason. */
 void lb_graft_set_why(struct lb_graft *g, enum lb_why why);
 enum lb_why lb_graft_why(const struct lb_graft *g);
 /* Adds to the counters what the graft has moved since the last call. */
-void lb_graft_account_fold(struct lb_flow_env *env, const struct lb_graft_owner *owner,
+void lb_graft_account_fold(struct lb_account *a, const struct lb_graft_owner *owner,
 			   struct lb_graft *g);
 /* Counts the end of a graft and writes its log line. Call lb_graft_account_fold() before. */
-void lb_graft_account_end(struct lb_flow_env *env, const struct lb_graft_owner *owner,
+void lb_graft_account_end(struct lb_account *a, const struct lb_graft_owner *owner,
 			  const struct lb_graft *g, uint64_t now_ns);
 
-/*
- * Counts the end of a flow without a session, and writes its log line. <r> has all but the names
- * and <why>. <carrier> is NULL for a flow that no backend has accepted. <peer> is the backend's
- * address.
- */
-void lb_graft_account_write(struct lb_flow_env *env, const struct lb_graft_owner *owner,
-			    enum lb_carrier_id carrier, struct lb_flow_record *r,
-			    const struct lb_addr *peer);
 /*
  * Returns how long a flow has lived. The program notes the time of its last packet in jiffies, so
  * that time may lie slightly before the beginning.

@@ -132,14 +132,10 @@ static struct lb_graft_owner *table_owner_of(struct lb_flow_table *ft, uint32_t 
 	return lb_grafts_owner(ft->grafts, pair);
 }
 
-static struct lb_counters *table_counters_of(struct lb_flow_table *ft, uint32_t pair)
-{
-	return lb_graft_account_counters(ft->opts.env, table_owner_of(ft, pair));
-}
-
 static void table_fold(struct lb_flow_table *ft, uint32_t pair)
 {
-	lb_graft_account_fold(ft->opts.env, table_owner_of(ft, pair), table_entry_of(ft, pair));
+	lb_graft_account_fold(&ft->opts.env->account, table_owner_of(ft, pair),
+			      table_entry_of(ft, pair));
 }
 
 uint32_t lb_flow_table_hash(const char *name)
@@ -184,7 +180,7 @@ static void table_write_down(struct lb_flow_table *ft, uint32_t pair)
 	struct lb_graft *g = table_entry_of(ft, pair);
 
 	table_fold(ft, pair);
-	lb_graft_account_end(ft->opts.env, table_owner_of(ft, pair), g, table_now_ns(ft));
+	lb_graft_account_end(&ft->opts.env->account, table_owner_of(ft, pair), g, table_now_ns(ft));
 	lb_graft_count_out(ft->opts.env, pair);
 	g->owner = LB_GRAFT_LINGERS;
 }
@@ -479,8 +475,7 @@ static void table_adopt(struct lb_flow_table *ft, uint32_t pair)
 	struct lb_addr peer;
 
 	lb_graft_count_adopt(ft->opts.env, pair, rule);
-	if (rule)
-		lb_count(&table_counters_of(ft, pair)->active, 1);
+	lb_account_open(&ft->opts.env->account, rule, 1);
 	lb_graft_peer(g, LB_LEG_BACKEND, &peer);
 	table_take_port(ft, pair, &peer);
 	g->due_ns = 0;
@@ -887,12 +882,10 @@ void lb_flow_table_hand_over(struct lb_flow_table *ft)
 	table_unwatch(ft);
 	for (uint32_t i = 0; i < lb_graft_table_entries(ft->grafts->table); i++) {
 		struct lb_graft_owner *owner = table_owner_of(ft, i);
-		struct lb_counters *c = table_counters_of(ft, i);
 
 		if (table_is_kept(ft, i)) {
 			table_fold(ft, i);
-			if (c)
-				lb_count(&c->active, (uint64_t)-1);
+			lb_account_open(&ft->opts.env->account, owner->rule, -1);
 			lb_graft_count_away(ft->opts.env, i);
 		}
 		lb_failed_tries_free(&owner->failed_tries);

@@ -38,8 +38,6 @@
 #define REST_S 5u
 /* Most pairs that are given to the program at a time: each takes a system call. */
 #define GIVE_MAX 4096u
-/* Most failures of a backend that passive health hears of at a time. */
-#define FAILURES_MAX 100u
 /* Most clients that are prompted in a second: forged SYNs must not keep worker 0 busy. */
 #define PROMPTS_MAX 256u
 /* Entries are found by a hash of rule and address, in one of so many chains. */
@@ -353,11 +351,11 @@ static void nat_on_record(void *arg, const struct lb_nat_record *r)
 		const struct lb_graft_owner lost = {
 			.rule = lb_flow_table_find_rule(f->env->flow_table, r->rule_hash)};
 
-		lb_nat_account_end(f->env, f->nat, &lost, r);
+		lb_nat_account_end(&f->env->account, f->nat, &lost, r);
 		return;
 	}
 	if (r->end != LB_NAT_END_SLOT)
-		lb_nat_account_end(f->env, f->nat, &e->owner, r);
+		lb_nat_account_end(&f->env->account, f->nat, &e->owner, r);
 	if (nat_is_queued(f, r->rule))
 		nat_note_place(f, e->owner.rule->select);
 }
@@ -373,11 +371,8 @@ static void nat_count_failures(struct lb_nat_flows *f, uint32_t index)
 		uint32_t count = now - e->failed[how];
 
 		e->failed[how] = now;
-		if (!count || !nat_has_backend(e))
-			continue;
-		lb_nat_account_failed(f->env, &e->owner, how, count);
-		for (uint32_t i = 0; i < count && i < FAILURES_MAX; i++)
-			lb_rule_failed(e->owner.rule, e->owner.backend, 0);
+		if (count && nat_has_backend(e))
+			lb_nat_account_failed(&f->env->account, &e->owner, how, count);
 	}
 }
 
@@ -495,7 +490,7 @@ bool lb_nat_flows_take(struct lb_nat_flows *f, uint32_t pair, uint64_t age_ns)
 	}
 	__atomic_fetch_sub(&lb_nat_backend(f->nat, side->backend)->flows, 1, __ATOMIC_SEQ_CST);
 	__atomic_fetch_or(&g->leg[LB_LEG_CLIENT].flags, LB_GRAFT_BEGAN_AS_NAT, __ATOMIC_RELAXED);
-	lb_nat_account_begin(f->env, lb_grafts_owner(f->grafts, pair), g);
+	lb_nat_account_begin(&f->env->account, lb_grafts_owner(f->grafts, pair), g);
 	lb_nat_account_tries(f->nat, &side->failed,
 			     &lb_grafts_owner(f->grafts, pair)->failed_tries);
 	f->grafts->told_s[pair] = 0;

@@ -13,7 +13,6 @@
 #include "base/cleanup.h"
 #include "flowtable/record.h"
 #include "kernel/nat/nat.h"
-#include "session/snapshot.h"
 
 /* What connect(2) would have said. Only flows of earlier versions have LB_NAT_STALE. */
 static const int account_errors[LB_NAT_FAILURE_MAX_] = {
@@ -39,43 +38,16 @@ static enum lb_reason account_reason_of_end(uint8_t end)
 	}
 }
 
-/* Counts a connection that the backend has accepted after <us> microseconds. */
-static void account_connected(struct lb_counters *c, struct lb_backend *b, uint64_t us)
+/* Counts a new flow, and its connection to <b> after <us> microseconds unless <b> is NULL. */
+static void account_begin(struct lb_account *a, const struct lb_rule *rule, struct lb_backend *b,
+			  uint64_t us)
 {
-	if (!b)
-		return;
-	__atomic_fetch_add(&b->counts.connections, 1, __ATOMIC_RELAXED);
-	/* A flow that has a backend also has a rule. */
-	lb_account_count_connect(c, b, us);
-}
-
-/* Microseconds from the connect to the backend's first byte. False: it has sent none. */
-static bool account_record_first_byte_us(const struct lb_nat_record *r, uint64_t *us)
-{
-	uint64_t connected_ns = r->accept_ns + r->connected_us * 1000ull;
-
-	*us = r->first_ns > connected_ns ? (r->first_ns - connected_ns) / 1000 : 0;
-	return r->first_ns;
-}
-
-static void account_moved(struct lb_counters *c, struct lb_backend *b,
-			  const struct lb_nat_record *r)
-{
-	uint64_t us;
-	bool answered = account_record_first_byte_us(r, &us);
-
-	if (answered && c)
-		lb_account_count_first_byte(c, us);
-	if (answered && b)
-		lb_account_count_backend_first_byte(b, us);
-	for (unsigned int d = 0; d < 2; d++) {
-		if (b && r->bytes[d])
-			__atomic_fetch_add(&b->counts.bytes[d], r->bytes[d], __ATOMIC_RELAXED);
-		if (!c)
-			continue;
-		lb_count(&c->bytes[d], r->bytes[d]);
-		lb_count(&c->carrier_bytes[LB_CARRIER_NAT], r->bytes[d]);
-	}
+	if (rule)
+		lb_count(&lb_account_of(a, rule)->connections, 1);
+	if (b)
+		__atomic_fetch_add(&b->counts.connections, 1, __ATOMIC_RELAXED);
+	lb_account_open(a, rule, 1);
+	lb_account_connected(a, rule, b, us);
 }
 
 enum lb_why lb_nat_account_why(enum lb_nat_counter left)
@@ -119,64 +91,57 @@ void lb_nat_account_tries(struct lb_nat *nat, const struct lb_nat_failures *fail
 	}
 }
 
-void lb_nat_account_end(struct lb_flow_env *env, struct lb_nat *nat,
+void lb_nat_account_end(struct lb_account *a, struct lb_nat *nat,
 			const struct lb_graft_owner *owner, const struct lb_nat_record *r)
 {
-	struct lb_counters *c = lb_graft_account_counters(env, owner);
 	bool connected = r->end != LB_NAT_END_FAILED;
+	struct lb_backend *b = connected ? owner->backend : NULL;
+	uint64_t connected_ns = r->accept_ns + r->connected_us * 1000ull;
 	LB_AUTO(lb_failed_tries_free) struct lb_failed_tries *failed = NULL;
 	struct lb_addr client, peer;
 	struct lb_flow_record line = {
 		.client = &client,
+		.peer = connected ? &peer : NULL,
+		.carrier = connected ? LB_CARRIER_NAT : LB_CARRIER_NONE,
 		.reason = account_reason_of_end(r->end),
 		.bytes = {r->bytes[0], r->bytes[1]},
 		.duration_ms = lb_graft_account_duration_ms(r->accept_ns, r->last_ns),
-		.ago_ms =
-			lb_graft_account_duration_ms(r->last_ns, lb_loop_now_ns(env->carrier.loop)),
+		.ago_ms = lb_graft_account_duration_ms(r->last_ns, lb_loop_now_ns(a->loop)),
 		.connect_us = r->connect_us,
 		.connected = connected,
+		.answered = connected && r->first_ns,
+		.first_byte_us =
+			r->first_ns > connected_ns ? (r->first_ns - connected_ns) / 1000 : 0,
 		.tries = r->tries,
 	};
 
-	if (c) {
-		lb_count(&c->connections, 1);
-		lb_count(&c->active, 1);
-	}
-	if (connected) {
-		account_connected(c, owner->backend, r->connect_us);
-		account_moved(c, owner->backend, r);
-		line.answered = account_record_first_byte_us(r, &line.first_byte_us);
-	}
+	account_begin(a, owner->rule, b, r->connect_us);
+	if (line.answered)
+		lb_account_first_byte(a, owner->rule, b, line.first_byte_us);
+	if (connected)
+		lb_account_bytes(a, owner->rule, b, LB_CARRIER_NAT, line.bytes);
 	lb_graft_fill_addr(r->ipv6, r->client, r->client_port, &client);
 	line.id = lb_flow_id(&client, r->accept_ns);
 	lb_graft_fill_addr(r->ipv6, r->server, r->server_port, &peer);
 	lb_nat_account_tries(nat, &r->failed, &failed);
 	line.failed_tries = failed;
-	lb_graft_account_write(env, owner, connected ? LB_CARRIER_NAT : LB_CARRIER_NONE, &line,
-			       &peer);
+	lb_account_end(a, owner->rule, b, &line);
 }
 
-void lb_nat_account_begin(struct lb_flow_env *env, const struct lb_graft_owner *owner,
+void lb_nat_account_begin(struct lb_account *a, const struct lb_graft_owner *owner,
 			  const struct lb_graft *g)
 {
-	struct lb_counters *c = lb_graft_account_counters(env, owner);
-
-	if (c) {
-		lb_count(&c->connections, 1);
-		lb_count(&c->active, 1);
-	}
-	account_connected(c, owner->backend, g->connect_us);
+	account_begin(a, owner->rule, owner->backend, g->connect_us);
 }
 
-void lb_nat_account_failed(struct lb_flow_env *env, const struct lb_graft_owner *owner,
+void lb_nat_account_failed(struct lb_account *a, const struct lb_graft_owner *owner,
 			   enum lb_nat_failure how, uint32_t count)
 {
 	struct lb_backend *b = owner->backend;
 
 	/* A session counts each try as a connection to the backend, too. */
 	__atomic_fetch_add(&b->counts.connections, count, __ATOMIC_RELAXED);
-	__atomic_fetch_add(&b->counts.connect_failures, count, __ATOMIC_RELAXED);
-	lb_count(&lb_graft_account_counters(env, owner)->connect_failures, count);
+	lb_account_failed(a, owner->rule, b, count);
 	lb_failed_tries_log(owner->rule->config->name, b, lb_try_failure_of(account_errors[how]),
 			    strerror(account_errors[how]), count);
 }

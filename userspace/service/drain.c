@@ -114,7 +114,7 @@ static void drain_count_idle(const struct look *l)
 static void drain_count_closed(struct look *l, enum lb_carrier_id carrier)
 {
 	l->closed = true;
-	lb_count(&l->env->ends.idle[carrier], 1);
+	lb_count(&l->env->account.ends.idle[carrier], 1);
 	if (l->drain)
 		__atomic_fetch_add(&l->drain->closed, 1, __ATOMIC_RELAXED);
 }
@@ -133,7 +133,7 @@ static unsigned int drain_check_session(struct lb_session *s, struct look *l)
 	 * This adds the flow's bytes to the counters of its backend, from which the forecast is
 	 * made.
 	 */
-	lb_account_fold(s);
+	lb_session_count_bytes(s);
 	if (!drain_is_silent(l, &f))
 		return LB_FLOW_ITER_PRICE_OF_ASKING;
 	lb_snapshot_ask(s, &f);

@@ -65,7 +65,7 @@ static uint64_t watch_count_connections(const struct lb_service *s, size_t rule)
 	uint64_t sum = 0;
 
 	for (uint32_t i = 0; i < s->workers_count; i++)
-		sum += lb_count_read(&s->envs[i]->counters[rule].connections);
+		sum += lb_count_read(&s->envs[i]->account.counters[rule].connections);
 	return sum;
 }
 
@@ -77,7 +77,7 @@ static struct lb_path_sample watch_take_sample(const struct lb_service *s, size_
 	uint64_t sessions = 0;
 
 	for (uint32_t i = 0; i < s->workers_count; i++) {
-		const struct lb_counters *c = &s->envs[i]->counters[rule];
+		const struct lb_counters *c = &s->envs[i]->account.counters[rule];
 
 		sessions += lb_count_read(&c->sessions);
 		for (size_t why = 0; why < LB_WHY_MAX_; why++)

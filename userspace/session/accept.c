@@ -153,7 +153,7 @@ static void accept_resume(struct lb_acceptor *a)
 
 static bool accept_has_descriptors(struct lb_acceptor *a)
 {
-	uint64_t sessions = a->env->counters[a->rule->index].open_sessions;
+	uint64_t sessions = a->env->account.counters[a->rule->index].open_sessions;
 
 	if (lb_fd_budget_allows_client(&a->env->limits->fds, sessions))
 		return true;

@@ -77,7 +77,8 @@ static void collect_copy(struct lb_task *t)
 	struct collect *c = lb_container_of(t, struct collect, task);
 	size_t left = c->count - c->copied, n = left < COPY_RULES ? left : COPY_RULES;
 
-	memcpy(c->counters + c->copied, c->env->counters + c->copied, n * sizeof(c->counters[0]));
+	memcpy(c->counters + c->copied, c->env->account.counters + c->copied,
+	       n * sizeof(c->counters[0]));
 	c->copied += n;
 	if (c->copied < c->count)
 		collect_rest(c, collect_copy);
@@ -112,7 +113,7 @@ static void collect_sessions(struct lb_task *t)
 			collect_grafts(t);
 			return;
 		}
-		lb_account_fold(s);
+		lb_session_count_bytes(s);
 	}
 	collect_rest(c, collect_sessions);
 }
@@ -180,7 +181,7 @@ int lb_collect(struct lb_flow_env *env, struct lb_counters *sums, size_t count)
 	}
 	done = collect_wait(c);
 	for (size_t i = 0; i < count; i++)
-		lb_account_add(&sums[i], done ? &c->counters[i] : &env->counters[i]);
+		lb_account_add(&sums[i], done ? &c->counters[i] : &env->account.counters[i]);
 	collect_put(c);
 	return 0;
 }

@@ -133,11 +133,8 @@ static void connect_backend_drop(struct lb_session *s, bool own_fault)
 	struct lb_leg *leg = &s->pair.leg[LB_LEG_BACKEND];
 	int fd = leg->watch.fd;
 
-	if (!own_fault) {
-		lb_count(&s->env->counters[s->rule->index].connect_failures, 1);
-		__atomic_fetch_add(&s->backend->counts.connect_failures, 1, __ATOMIC_RELAXED);
-		lb_rule_failed(s->route, s->backend, 0);
-	}
+	if (!own_fault)
+		lb_account_failed(&s->env->account, s->route, s->backend, 1);
 	/* If neither the rule nor the route has a bypass, only this backend needed one. */
 	if (!s->rule->same_host && !s->route->same_host)
 		lb_carrier_end_bypass(&s->pair);
@@ -451,8 +448,8 @@ enum lb_step lb_connect_event(struct lb_session *s, unsigned int leg, uint32_t e
 		return LB_STEP_WAIT;
 	lb_timer_stop(s->env->carrier.loop, &s->timer);
 	s->connected_ns = lb_loop_now_ns(s->env->carrier.loop);
-	lb_account_count_connect(&s->env->counters[s->rule->index], s->backend,
-				 (s->connected_ns - s->try_ns) / 1000);
+	lb_account_connected(&s->env->account, s->route, s->backend,
+			     (s->connected_ns - s->try_ns) / 1000);
 	if (s->env->limits->nat)
 		lb_nat_lease_earn(s->env->limits->nat, s->backend, backend->watch.fd, s->try_ns);
 	if (s->nat_unanswered)

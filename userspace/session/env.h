@@ -17,17 +17,6 @@ struct lb_flow_table;
 struct lb_flows_away;
 struct lb_nat_flows;
 
-/*
- * Adds <flows>, 1 or -1, to the active flows of <route>. Does nothing when <route> is a rule: the
- * active flows of rules are counted separately.
- */
-static inline void lb_rule_count_route(const struct lb_rule *route, struct lb_counters *by_rule,
-				       int64_t flows)
-{
-	if (route->of)
-		lb_count(&by_rule[route->index].active, (uint64_t)flows);
-}
-
 /* Whether the kernel can encrypt what is sent over TLS (kTLS). */
 enum lb_ktls { LB_KTLS_UNTRIED, LB_KTLS_MISSING, LB_KTLS_IN_SERVICE };
 
@@ -48,35 +37,21 @@ struct lb_flow_limits {
 	uint32_t envs_count;
 };
 
-/*
- * Limits the access-log lines for refused clients, so that a flood of refusals does not become a
- * flood of lines. See account.c.
- */
-struct lb_refusal_lines {
-	uint64_t full_ns;  /* when a whole burst of lines may be written again */
-	uint64_t unlogged; /* refusals without a line since the last line */
-};
-
 /* The environment that a worker provides to its sessions. */
 struct lb_flow_env {
 	struct lb_carrier_env carrier;
 	struct lb_flow_limits *limits;
-	struct lb_counters *counters; /* by rule index */
-	struct lb_ends ends;
+	struct lb_account account;
 	struct lb_slab slab;
 	struct lb_slab shares; /* struct lb_bandwidth_share, for flows with a bandwidth limit */
 	struct lb_handshake_row handshakes;
 	struct lb_recheck recheck;
-	struct lb_refusal_lines refusal_lines;
 	struct lb_list sessions;          /* struct lb_session, oldest first */
 	struct lb_list walks;             /* struct lb_walk: all walks over <sessions> */
 	struct lb_walk stalled;           /* how far stalled.c has looked */
 	struct lb_flow_table *flow_table; /* one worker has it; NULL in the others */
 	struct lb_nat_flows *nat_flows;   /* the same worker has it; NULL: the path is off */
 	struct lb_wakeup_queue wakeups;   /* sessions whose wait for a backend is over */
-	enum lb_log_format log_format;
-	/* Writes a line to the access log; must not block. NULL: there is no access log. */
-	void (*log_line)(struct lb_flow_env *env, const char *line, size_t len);
 };
 
 #endif

@@ -50,7 +50,7 @@ static int handover_bring_to_relay(struct lb_session *s)
 		err = lb_sockmap_leave(p);
 		if (err)
 			return err;
-		lb_account_fold(s);
+		lb_session_count_bytes(s);
 		lb_sockmap_become_relay(p);
 	}
 	/* The flow is being grafted: soon it needs no session any more, or is back in relay. */
@@ -131,7 +131,7 @@ int lb_handover_freeze(struct lb_session *s, struct lb_handover **ret)
 	lb_list_init(&h->node);
 	if (p->graft.state == LB_PAIR_GRAFT_WATCHED)
 		lb_graft_window_restore(p);
-	lb_account_fold(s);
+	lb_session_count_bytes(s);
 	handover_describe(h, s);
 	for (unsigned int d = 0; d < 2; d++)
 		handover_take_held(&p->dir[d], &h->dir[d]);

@@ -65,7 +65,6 @@
 #include "forward/tls_relay.h"
 #include "limits/acl.h"
 #include "limits/client_connection_limit.h"
-#include "limits/client_key.h"
 #include "session/admit.h"
 #include "session/connect.h"
 #include "session/proxy_protocol_stage.h"
@@ -112,7 +111,7 @@ static enum lb_step session_connect_enter(struct lb_session *s)
 {
 	enum lb_step step = lb_connect_enter(s);
 
-	lb_count(&s->env->counters[s->rule->index].nat_whys[s->nat_why], 1);
+	lb_count(&lb_session_counters(s)->nat_whys[s->nat_why], 1);
 	return step;
 }
 
@@ -365,15 +364,15 @@ static struct lb_session *session_make(struct lb_flow_env *env, const struct lb_
 static void session_enlist(struct lb_session *s)
 {
 	lb_list_append(&s->env->sessions, &s->node);
-	lb_count(&s->env->counters[s->rule->index].active, 1);
-	lb_count(&s->env->counters[s->rule->index].open_sessions, 1);
+	lb_account_open(&s->env->account, s->rule, 1);
+	lb_count(&lb_session_counters(s)->open_sessions, 1);
 	__atomic_fetch_add(&s->env->limits->fds.sessions, 1, __ATOMIC_RELAXED);
 }
 
 void lb_session_new(struct lb_flow_env *env, const struct lb_rule *rule, int fd,
 		    const struct lb_addr *client)
 {
-	struct lb_counters *counters = &env->counters[rule->index];
+	struct lb_counters *counters = lb_account_of(&env->account, rule);
 	struct lb_session *s = session_make(env, rule, client);
 	struct lb_leg *leg;
 
@@ -421,7 +420,7 @@ void lb_session_let_go(struct lb_session *s)
 	lb_user_timeout_end(s);
 	lb_walk_pass_over(s->env, &s->node);
 	lb_list_remove(&s->node);
-	lb_count(&s->env->counters[s->rule->index].open_sessions, (uint64_t)-1);
+	lb_count(&lb_session_counters(s)->open_sessions, (uint64_t)-1);
 	__atomic_fetch_sub(&s->env->limits->fds.sessions, 1, __ATOMIC_RELAXED);
 	lb_loop_defer(s->env->carrier.loop, &s->release, session_release);
 }
@@ -433,17 +432,6 @@ void lb_session_leave_backend(struct lb_session *s)
 	else if (s->backend)
 		lb_select_release(s->route->select, s->backend);
 	s->backend = NULL;
-}
-
-/*
- * Whether the end of the flow suggests a failing backend: it has reset the flow before it sent
- * anything, or TCP has given it up. The client may be the cause instead: it may have sent something
- * that no backend would answer, or not have taken the answer.
- */
-static bool session_shows_failing_backend(const struct lb_session *s, enum lb_reason reason)
-{
-	return s->carrying && reason == LB_REASON_RESET_BY_BACKEND &&
-	       (s->pair.error == ETIMEDOUT || !s->pair.carrier->bytes(&s->pair, LB_LEG_BACKEND));
 }
 
 void lb_session_close(struct lb_session *s, enum lb_reason reason, bool clean)
@@ -462,8 +450,6 @@ void lb_session_close(struct lb_session *s, enum lb_reason reason, bool clean)
 	lb_list_remove(&s->recheck);
 	lb_carrier_quiesce(&s->pair);
 	lb_timer_stop(env->carrier.loop, &s->timer);
-	if (session_shows_failing_backend(s, reason))
-		lb_rule_failed(s->route, s->backend, lb_client_hash(&s->client));
 	lb_connect_leave(s);
 	lb_admit_leave(s);
 	if (s->carrying && s->pair.carrier->quit)
@@ -473,7 +459,7 @@ void lb_session_close(struct lb_session *s, enum lb_reason reason, bool clean)
 	if (s->carrying)
 		s->pair.carrier->stop(&s->pair);
 	/* The access log tells of the client's TLS. */
-	lb_account_end(s, reason);
+	lb_session_record_end(s, reason);
 	lb_tls_stage_leave(s);
 	session_leave_limits(s);
 	lb_session_leave_backend(s);
@@ -518,7 +504,7 @@ int lb_session_restore(struct lb_session **ret, struct lb_flow_env *env,
 		return err;
 	}
 	s->route = route;
-	lb_rule_count_route(route, env->counters, 1);
+	lb_account_route(&env->account, route, 1);
 	s->stage = STAGE_CARRY;
 	s->carrying = true;
 	if (rule->client_connection_limit)
@@ -549,7 +535,7 @@ void lb_session_take_out(struct lb_session *s, int fd[2])
 		lb_watch_remove(loop, &s->pair.leg[i].watch);
 	}
 	s->pair.carrier->stop(&s->pair);
-	lb_count(&s->env->counters[s->rule->index].active, (uint64_t)-1);
+	lb_account_open(&s->env->account, s->rule, -1);
 	session_leave_limits(s);
 	lb_session_leave_backend(s);
 	lb_sni_leave(s);

@@ -10,6 +10,7 @@
 #include "forward/half_close.h"
 #include "limits/bandwidth_limit.h"
 #include "session/env.h"
+#include "session/record.h"
 
 struct lb_failed_tries;
 struct lb_user_timeout;
@@ -118,6 +119,11 @@ static inline enum lb_why lb_session_why(const struct lb_session *s)
 	return unhindered && missed_nat ? (enum lb_why)s->nat_why : s->pair.why;
 }
 
+static inline struct lb_counters *lb_session_counters(const struct lb_session *s)
+{
+	return lb_account_of(&s->env->account, s->rule);
+}
+
 /* Returns what is left of the rule's handshake_ms, which counts from accept; at least 1. */
 uint64_t lb_session_handshake_left_ms(const struct lb_session *s);
 
@@ -175,7 +181,7 @@ void lb_session_resume(struct lb_session *s);
 /*
  * For session/handover.c: removes a session that relay carries from this daemon. Nothing is closed,
  * logged or counted as an end. <fd> receives the descriptors, which the caller owns from then on;
- * what the pair holds is freed. The caller must call lb_account_fold() before.
+ * what the pair holds is freed. The caller must call lb_session_count_bytes() before.
  */
 void lb_session_take_out(struct lb_session *s, int fd[2]);
 

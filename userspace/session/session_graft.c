@@ -75,8 +75,8 @@ void lb_session_on_promoted(struct lb_pair *p, const struct lb_carrier *to)
 {
 	struct lb_session *s = lb_container_of(p, struct lb_session, pair);
 
-	lb_account_fold(s);
-	lb_count(&s->env->counters[s->rule->index].promotions[to->id], 1);
+	lb_session_count_bytes(s);
+	lb_count(&lb_session_counters(s)->promotions[to->id], 1);
 	if (to != &lb_graft)
 		return;
 	graft_record(s, lb_grafts_entry(p));
@@ -107,7 +107,7 @@ static void graft_keep(struct lb_session *s)
  */
 static void graft_hand_on(struct lb_session *s)
 {
-	lb_count(&s->env->counters[s->rule->index].active, (uint64_t)-1);
+	lb_account_open(&s->env->account, s->rule, -1);
 	if (!s->vacated) {
 		lb_flows_away_add(s->env->limits->away, s->pair.graft.pair, s->route,
 				  LB_TAKE_PTR(s->backend), s->admitted ? &s->client : NULL);
@@ -126,7 +126,7 @@ void lb_session_on_left(struct lb_pair *p, struct lb_graft *g)
 	struct lb_session *s = lb_container_of(p, struct lb_session, pair);
 	struct lb_flow_env *env = s->env;
 
-	lb_account_fold(s);
+	lb_session_count_bytes(s);
 	lb_session_take_places_back(s);
 	s->closed = true;
 	lb_carrier_quiesce(p);

@@ -4,38 +4,15 @@
 
 #include <linux/sockios.h>
 #include <linux/tcp.h>
-#include <string.h>
 #include <sys/ioctl.h>
 
 #include <lb/graft.h>
 
-#include "base/hash.h"
 #include "flowtable/close.h"
 #include "flowtable/entries.h"
 #include "flowtable/record.h"
 #include "flowtable/repair.h"
 #include "session/session.h"
-
-uint64_t lb_flow_id(const struct lb_addr *client, uint64_t accept_ns)
-{
-	struct {
-		uint64_t accept_ns;
-		uint8_t addr[16];
-		uint32_t family, port;
-	} key;
-	uint64_t id;
-
-	memset(&key, 0, sizeof(key));
-	key.accept_ns = accept_ns;
-	key.family = client->sa.sa_family;
-	key.port = lb_addr_port(client);
-	if (client->sa.sa_family == AF_INET6)
-		memcpy(key.addr, &client->in6.sin6_addr, 16);
-	else
-		memcpy(key.addr, &client->in4.sin_addr, 4);
-	id = lb_hash(&key, sizeof(key));
-	return id ? id : 1;
-}
 
 /* --- sessions --------------------------------------------------------------------------------- */
 

@@ -57,12 +57,6 @@ struct lb_flow_snapshot {
 	struct lb_flow_leg_snapshot leg[2];
 };
 
-/*
- * Returns the id of a flow, made from its client's address and port and the time when it was
- * accepted: no two flows share all of these. Never 0.
- */
-uint64_t lb_flow_id(const struct lb_addr *client, uint64_t accept_ns);
-
 uint64_t lb_snapshot_id(const struct lb_session *s);
 /* Fills in *ret, except for <leg>, <has_legs>, <backlog> and <busy>. */
 void lb_snapshot_take(const struct lb_session *s, struct lb_flow_snapshot *ret);

@@ -103,14 +103,14 @@ static enum lb_step sni_take(struct lb_session *s, const struct lb_rule *route)
 		s->route = route;
 		if (route->same_host)
 			lb_carrier_bypass(&s->pair);
-		lb_rule_count_route(route, s->env->counters, 1);
+		lb_account_route(&s->env->account, route, 1);
 	}
 	return LB_STEP_NEXT;
 }
 
 void lb_sni_leave(struct lb_session *s)
 {
-	lb_rule_count_route(s->route, s->env->counters, -1);
+	lb_account_route(&s->env->account, s->route, -1);
 	s->route = s->rule;
 }
 

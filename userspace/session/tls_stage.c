@@ -94,7 +94,7 @@ static enum shaken tls_shake(struct lb_session *s, struct lb_leg *leg, bool agai
 
 static void tls_count(struct lb_session *s, unsigned int leg, enum lb_handshake how)
 {
-	lb_count(&s->env->counters[s->rule->index].handshakes[leg][how], 1);
+	lb_count(&lb_session_counters(s)->handshakes[leg][how], 1);
 }
 
 static void tls_offer_ktls(const struct lb_session *s, const struct lb_leg *leg,
@@ -112,7 +112,7 @@ static void tls_note_shaken(struct lb_session *s, unsigned int i)
 	leg->tls.shaken = true;
 	leg->tls.ktls = lb_ktls_sends(leg->tls.ssl);
 	if (leg->tls.ktls)
-		lb_count(&s->env->counters[s->rule->index].ktls[i], 1);
+		lb_count(&lb_session_counters(s)->ktls[i], 1);
 	tls_count(s, i,
 		  SSL_session_reused(leg->tls.ssl) ? LB_HANDSHAKE_RESUMED : LB_HANDSHAKE_FULL);
 	lb_tls_context_watch(leg->tls.ssl, &leg->tls.heard);

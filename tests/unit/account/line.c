@@ -26,7 +26,7 @@ static struct lb_flow_record record(void)
 		.rule = "web",
 		.client = &client,
 		.backend = "10.0.0.1:80",
-		.carrier = "relay",
+		.carrier = LB_CARRIER_RELAY,
 		.why = LB_WHY_CONFIGURED,
 		.reason = LB_REASON_DONE,
 		.bytes = {78, 153},
@@ -186,7 +186,8 @@ static void what_is_not_there_is_a_dash_or_null(void **state)
 	struct lb_flow_record r = record();
 	json_t *value;
 
-	r.backend = r.carrier = NULL;
+	r.backend = NULL;
+	r.carrier = LB_CARRIER_NONE;
 	r.connected = r.answered = false;
 	assert_non_null(strstr(line_of(&r, LB_LOG_TEXT), " backend=- carrier=- why=- reason="));
 	assert_non_null(strstr(line_of(&r, LB_LOG_TEXT), " connect_ms=- first_byte_ms=- tries="));

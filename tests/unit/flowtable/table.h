@@ -557,7 +557,7 @@ void lb_nat_consume(struct lb_nat *n, const struct lb_nat_reader *reader)
 
 /* --- fixture ---------------------------------------------------------------------------------- */
 
-static inline void keep_line(struct lb_flow_env *env, const char *line, size_t len)
+static inline void keep_line(struct lb_account *a, const char *line, size_t len)
 {
 	fx.lines++;
 	memcpy(fx.line, line, len);
@@ -670,8 +670,8 @@ static inline int setup(void **state)
 	fx.rule = (struct lb_rule){.config = &fx.config, .id = 7, .pool = &fx.pool};
 	assert_int_equal(lb_select_new(&fx.rule.select, &fx.pool, 0), 0);
 	fx.env.limits = &fx.limits;
-	fx.env.counters = fx.counters;
-	fx.env.log_line = keep_line;
+	fx.env.account.counters = fx.counters;
+	fx.env.account.log_line = keep_line;
 	assert_int_equal(lb_port_pool_new(&fx.port_pool), 0);
 	assert_int_equal(
 		lb_ports_open(fx.port_pool, &fx.backend.addr, PORT_MIN, PORT_MAX, &fx.ports), 0);

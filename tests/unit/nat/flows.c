@@ -119,7 +119,7 @@ static void a_flow_that_ended_in_the_kernel_is_counted_and_logged(void **state)
 	assert_int_equal(c->duration_sum_ms, 30);
 	assert_true(fx.backend.counts.connections == 1 && fx.backend.counts.bytes[1] == 900);
 	assert_int_equal(fx.backend.counts.first_byte_sum_us, 5000);
-	assert_int_equal(fx.env.ends.all, 1);
+	assert_int_equal(fx.env.account.ends.all, 1);
 	assert_int_equal(fx.backend.active, 0);
 }
 

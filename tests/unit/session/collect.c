@@ -62,10 +62,11 @@ static int setup(void **state)
 {
 	memset(&fx, 0, sizeof(fx));
 	assert_int_equal(lb_loop_new(&fx.env.carrier.loop), 0);
+	fx.env.account.loop = fx.env.carrier.loop;
 	lb_list_init(&fx.env.sessions);
 	lb_list_init(&fx.env.walks);
 	fx.env.limits = &fx.limits;
-	fx.env.counters = fx.counters;
+	fx.env.account.counters = fx.counters;
 	fx.sessions = calloc(SESSIONS, sizeof(*fx.sessions));
 	assert_non_null(fx.sessions);
 	for (unsigned int i = 0; i < SESSIONS; i++) {

@@ -50,9 +50,9 @@ static struct daemon old, new;
 static int front = -1, back = -1; /* listeners of the daemons and of the backend */
 static char backend_name[LB_ADDR_STR_MAX];
 
-static inline void keep_line(struct lb_flow_env *env, const char *line, size_t len)
+static inline void keep_line(struct lb_account *a, const char *line, size_t len)
 {
-	struct daemon *d = lb_container_of(env, struct daemon, env);
+	struct daemon *d = lb_container_of(a, struct daemon, env.account);
 
 	d->lines++;
 	memcpy(d->line, line, len);
@@ -122,13 +122,14 @@ static inline void daemon_open(struct daemon *d)
 	env->scratch = malloc(LB_SCRATCH_BYTES);
 	assert_non_null(env->scratch);
 	assert_int_equal(lb_loop_new(&env->loop), 0);
+	d->env.account.loop = env->loop;
 	lb_list_init(&d->env.sessions);
 	lb_list_init(&d->env.walks);
 	lb_slab_init(&d->env.slab, sizeof(struct lb_session));
 	lb_slab_init(&d->env.shares, sizeof(struct lb_bandwidth_share));
 	d->env.limits = &d->limits;
-	d->env.counters = d->counters;
-	d->env.log_line = keep_line;
+	d->env.account.counters = d->counters;
+	d->env.account.log_line = keep_line;
 	d->config.name = (char *)"web";
 	d->config.timeouts.connect_ms = d->config.timeouts.handshake_ms = 5000;
 	d->rule = (struct lb_rule){.config = &d->config, .id = 1};

@@ -12,7 +12,6 @@
 #include "base/log.h"
 #include "flowtable/entries.h"
 #include "flowtable/table.h"
-#include "limits/client_key.h"
 
 /* Most flows whose keys are looked up in a second. A look-up takes a microsecond. */
 #define KEYS_PER_SECOND 512u
@@ -35,25 +34,6 @@ static struct lb_graft *watchdog_entry(const struct lb_graft_watchdog *w, uint32
 static uint64_t watchdog_now_ns(const struct lb_graft_watchdog *w)
 {
 	return lb_loop_now_ns(w->env->carrier.loop);
-}
-
-/* --- peers that are gone ---------------------------------------------------------------------- */
-
-/*
- * Ends a flow whose peer is dead. A dead connection counts as a failure of the backend, as an error
- * of its socket would.
- */
-static void watchdog_end_dead(struct lb_graft_watchdog *w, uint32_t pair, enum lb_graft_life life)
-{
-	const struct lb_graft_owner *owner = lb_grafts_owner(watchdog_grafts(w), pair);
-	struct lb_addr client;
-
-	lb_graft_client(watchdog_entry(w, pair), &client);
-	if (life == LB_GRAFT_BACKEND_DEAD && owner->backend)
-		lb_rule_failed(owner->rule, owner->backend, lb_client_hash(&client));
-	lb_flow_table_end(w->table, pair,
-			  life == LB_GRAFT_CLIENT_DEAD ? LB_REASON_RESET_BY_CLIENT
-						       : LB_REASON_RESET_BY_BACKEND);
 }
 
 /* --- packets that are gone -------------------------------------------------------------------- */
@@ -267,7 +247,9 @@ bool lb_graft_watchdog_look(struct lb_graft_watchdog *w, uint32_t pair,
 	life = lb_graft_look_alive(watchdog_entry(w, pair), &w->pulses[pair], timeouts,
 				   watchdog_now_ns(w));
 	if (life == LB_GRAFT_CLIENT_DEAD || life == LB_GRAFT_BACKEND_DEAD)
-		watchdog_end_dead(w, pair, life);
+		lb_flow_table_end(w->table, pair,
+				  life == LB_GRAFT_CLIENT_DEAD ? LB_REASON_RESET_BY_CLIENT
+							       : LB_REASON_RESET_BY_BACKEND);
 	return life != LB_GRAFT_LIVES;
 }
 
