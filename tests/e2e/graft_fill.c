@@ -55,7 +55,7 @@ static void fill(struct lb_graft *g, uint32_t i, uint32_t rule_hash)
 	g->accept_ns = now;
 	g->rule_hash = rule_hash;
 	g->tries = 1;
-	g->counted = LB_GRAFT_KEPT;
+	g->owner = LB_GRAFT_KEPT;
 	g->stage = LB_GRAFT_FULL;
 }
 
