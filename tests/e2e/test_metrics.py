@@ -227,9 +227,9 @@ def test_health_and_readiness_are_reported_by_http_status(net, folder, daemon):
 
 
 def test_the_reference_has_every_metric_with_its_labels(daemon):
-    rows = re.findall(r"^\| `((?:l4lb|process)_\w+)` \| (\w+) \| (.*?)\| ",
+    rows = re.findall(r"^\| `((?:l4lb|process)_\w+)(\S*)` \| (\w+) \| ",
                       (ROOT / "docs/metrics.md").read_text(), re.M)
-    told = {name: (kind, set(re.findall(r"\w+", labels))) for name, kind, labels in rows}
+    told = {name: (kind, set(re.findall(r"\w+", labels))) for name, labels, kind in rows}
     rules = [rule("r", "10.81.0.1:6690", ["10.81.1.2:7690"], deny_list=["10.99.0.0/16"])]
     cluster = {"enabled": True, "name": "n", "bind_addr": "10.81.0.1:7946", "insecure": True}
     with daemon({"rules": rules, "cluster": cluster}) as d:

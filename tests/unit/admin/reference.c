@@ -9,6 +9,7 @@
 #include <inttypes.h>
 #include <setjmp.h>
 #include <stdarg.h>
+#include <stdbool.h>
 #include <stdio.h>
 #include <stdlib.h>
 #include <string.h>
@@ -99,21 +100,14 @@ static void compare_rows(const char *path, const char *heading, const char *cons
 
 static void print_group(const char *heading, FILE *out)
 {
-	fprintf(out, "\n## %s\n\n| metric | type | labels | meaning |\n|---|---|---|---|\n",
-		heading);
+	fprintf(out, "\n## %s\n\n| metric | type | meaning |\n|---|---|---|\n", heading);
 }
 
 static void print_metric(const char *type, const char *name, const char *labels, const char *help,
 			 FILE *out)
 {
-	fprintf(out, "| `%s` | %s | ", name, type);
-	while (*labels) {
-		size_t len = strcspn(labels, ",");
-
-		fprintf(out, "`%.*s`%s", (int)len, labels, labels[len] ? ", " : " ");
-		labels += labels[len] ? len + 1 : len;
-	}
-	fprintf(out, "| %s |\n", help);
+	fprintf(out, "| `%s%s%s%s` | %s | %s |\n", name, *labels ? "{" : "", labels,
+		*labels ? "}" : "", type, help);
 }
 
 static void print_metrics(FILE *out)
@@ -148,12 +142,26 @@ static void print_packets(FILE *out)
 #undef LB_GRAFT_COUNTER
 }
 
+/* Prints the counters of SYNs that were left to the listener, or all others. */
+static void print_nat_words(bool left, FILE *out)
+{
+#define LB_NAT_COUNTER(symbol, word, help) \
+	if (!left)                         \
+		print_word(#word, help, out);
+#define LB_NAT_UP(symbol, word, help) \
+	if (left)                     \
+		print_word(#word, help, out);
+#include <lb/nat_counters.def>
+#undef LB_NAT_COUNTER
+#undef LB_NAT_UP
+}
+
 static void print_nat(FILE *out)
 {
 	fputs("\n| word | |\n|---|---|\n", out);
-#define LB_NAT_COUNTER(symbol, word, help) print_word(#word, help, out);
-#include <lb/nat_counters.def>
-#undef LB_NAT_COUNTER
+	print_nat_words(false, out);
+	fputs("\n| word | why the daemon got the connection instead |\n|---|---|\n", out);
+	print_nat_words(true, out);
 }
 
 static void print_passes(FILE *out)
@@ -185,7 +193,7 @@ static void the_page_has_all_words_of_metrics(void **state)
 	dropped[n++] = "misdirected";
 	dropped[n++] = "twin";
 	dropped[n++] = "overflow";
-	compare_rows(METRICS, "l4lb_cluster_dropped_total{reason}", dropped, n);
+	compare_rows(METRICS, "`l4lb_cluster_dropped_total{reason}`:", dropped, n);
 }
 
 /* --- access log ------------------------------------------------------------------------------- */
