@@ -21,36 +21,25 @@
 #include "kernel/admission/handle.h"
 #include "kernel/libbpf_log.h"
 #include "kernel/mapping.h"
+#include "kernel/object.h"
 #include "kernel/pin.h"
 #include "kernel/probe.h"
-#include "kernel/sockmap/load.h"
 #include "tc_admit.skel.h"
 
-/*
- * The size of the buffer for the verifier's log. On kernels before 6.4 the load fails when the log
- * does not fit.
- */
-#define VERIFIER_LOG_BYTES (1024u * 1024u)
-#define BATCH              1024u
-#define START_NS           60000000000ull
+#define BATCH    1024u
+#define START_NS 60000000000ull
 
 /* --- open and close --------------------------------------------------------------------------- */
 
-static int admit_load(struct lb_admit *a, char *log)
+static int admit_load(struct lb_admit *a, char *detail, size_t size)
 {
-	LIBBPF_OPTS(bpf_object_open_opts, opts, .kernel_log_buf = log,
-		    .kernel_log_size = VERIFIER_LOG_BYTES);
-	int cpus = libbpf_num_possible_cpus(), r;
+	int r;
 
-	a->tc = tc_admit__open_opts(&opts);
+	lb_libbpf_log_start();
+	a->tc = tc_admit__open();
 	if (!a->tc)
 		return -errno;
-	if (cpus < 0)
-		return cpus;
-	a->counts = calloc((size_t)cpus, sizeof(*a->counts));
-	if (!a->counts)
-		return -ENOMEM;
-	r = tc_admit__load(a->tc);
+	r = lb_object_load(a->tc->skeleton, detail, size);
 	if (!r)
 		r = lb_mapping_open(bpf_map__fd(a->tc->maps.lb_admit_rules), LB_ADMIT_RULES_MAX,
 				    sizeof(*a->rules), (void **)&a->rules);
@@ -85,18 +74,11 @@ static int admit_step_probe(struct lb_admit_report *report)
 
 static int admit_step_load(struct lb_admit *a, struct lb_admit_report *report)
 {
-	LB_AUTO_FREE char *log = calloc(1, VERIFIER_LOG_BYTES);
-	int r;
+	int r = admit_load(a, report->detail, sizeof(report->detail));
 
-	if (!log)
-		return admit_refuse(report, LB_WHY_LOAD, -ENOMEM);
-	lb_libbpf_log_start();
-	r = admit_load(a, log);
 	if (!r)
 		return 0;
-	lb_load_last_line(log, report->detail, sizeof(report->detail));
-	if (!report->detail[0])
-		snprintf(report->detail, sizeof(report->detail), "%s", lb_libbpf_log_cause());
+	lb_object_explain("tc_admit", r, report->detail, sizeof(report->detail));
 	return admit_refuse(report, LB_WHY_LOAD, r);
 }
 
@@ -143,7 +125,6 @@ void lb_admit_close(struct lb_admit **pa)
 	lb_mapping_close(a->meta, 1, sizeof(*a->meta));
 	tc_admit__destroy(a->tc);
 	pthread_mutex_destroy(&a->lock);
-	free(a->counts);
 	free(a);
 }
 
@@ -349,20 +330,14 @@ bool lb_admit_counts(struct lb_admit *a, uint32_t rule, enum lb_admit_hook hook,
 		     struct lb_admit_counts *ret)
 {
 	uint32_t at = rule * LB_ADMIT_HOOK_MAX_ + hook;
-	int cpus = libbpf_num_possible_cpus(), r;
+	uint64_t sums[sizeof(*ret) / sizeof(uint64_t)] = {};
+	bool good =
+		rule < LB_ADMIT_RULES_MAX && !lb_object_sum(bpf_map__fd(a->tc->maps.lb_admit_count),
+							    at, sums, LB_ARRAY_SIZE(sums));
 
-	*ret = (struct lb_admit_counts){};
-	if (rule >= LB_ADMIT_RULES_MAX || cpus < 0)
-		return false;
-	pthread_mutex_lock(&a->lock);
-	r = bpf_map_lookup_elem(bpf_map__fd(a->tc->maps.lb_admit_count), &at, a->counts);
-	for (int i = 0; i < cpus && !r; i++) {
-		for (int v = 0; v < LB_ADMIT_VERDICT_MAX_; v++)
-			ret->n[v] += a->counts[i].n[v];
-		ret->resets += a->counts[i].resets;
-	}
-	pthread_mutex_unlock(&a->lock);
-	return !r;
+	_Static_assert(LB_ARRAY_SIZE(sums) <= LB_OBJECT_COUNTERS_MAX, "all counters are summed");
+	memcpy(ret, sums, sizeof(*ret));
+	return good;
 }
 
 uint32_t lb_admit_refused(const struct lb_admit *a)

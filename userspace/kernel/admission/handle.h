@@ -37,9 +37,8 @@ struct lb_admit {
 	struct tc_admit *tc; /* owns the tables */
 	struct lb_admit_rule *rules;
 	struct lb_admit_meta *meta;
-	struct lb_admit_counts *counts; /* one per possible CPU, under <lock> */
-	uint32_t listeners;             /* atomic */
-	uint32_t refused;               /* atomic: entries of lb_refused */
+	uint32_t listeners; /* atomic */
+	uint32_t refused;   /* atomic: entries of lb_refused */
 
 	/* For attach.c. */
 	struct lb_links *links;

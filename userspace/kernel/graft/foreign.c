@@ -18,6 +18,7 @@
 #include "base/clock.h"
 #include "base/log.h"
 #include "kernel/graft/handle.h"
+#include "kernel/object.h"
 
 #define CHECK_MS 60000u
 #define QUIET_MS (15u * 60u * 1000u)
@@ -45,7 +46,7 @@ static void foreign_add(struct lb_graft_table *t, const char *name, uint32_t abi
 		return;
 	f.count_fd = foreign_open_count(f.dir_fd);
 	if (f.count_fd >= 0)
-		lb_graft_count_sum(f.count_fd, 0, t->counts, &f.forwarded);
+		lb_object_sum(f.count_fd, 0, &f.forwarded, 1);
 	t->foreign[t->foreign_count++] = f;
 }
 
@@ -128,7 +129,7 @@ static bool foreign_is_done(const struct lb_graft_table *t, struct lb_graft_fore
 {
 	uint64_t forwarded;
 
-	if (f->count_fd < 0 || lb_graft_count_sum(f->count_fd, 0, t->counts, &forwarded))
+	if (f->count_fd < 0 || lb_object_sum(f->count_fd, 0, &forwarded, 1))
 		return false;
 	if (forwarded != f->forwarded) {
 		f->forwarded = forwarded;
@@ -152,9 +153,7 @@ void lb_graft_foreign_check(struct lb_graft_table *t, uint64_t now_ms)
 		bool done;
 		int r;
 
-		pthread_mutex_lock(&t->counts_lock);
 		done = foreign_is_done(t, f, now_ms);
-		pthread_mutex_unlock(&t->counts_lock);
 		if (!done)
 			continue;
 		r = foreign_remove_one(t, f);

@@ -47,9 +47,6 @@ struct lb_graft_table {
 	void (*fn)(void *arg, const struct lb_graft_event *e);
 	void *arg;
 
-	pthread_mutex_t counts_lock;
-	uint64_t *counts; /* one per possible CPU */
-
 	/* Only for the thread that calls lb_graft_table_follow(). */
 	uint32_t handle; /* of our TC filters */
 	bool no_tcx;     /* never use tcx, only TC filters: for tests */
@@ -68,12 +65,6 @@ struct lb_graft_table {
 	struct mnl_socket *route;
 	struct lb_graft_hops *hops;
 };
-
-/*
- * Sums up <key> of per-CPU array <fd> over all CPUs. <values> has room for one value per possible
- * CPU. 0 or -errno.
- */
-int lb_graft_count_sum(int fd, uint32_t key, uint64_t *values, uint64_t *ret);
 
 /* --- entries.c -------------------------------------------------------------------------------- */
 

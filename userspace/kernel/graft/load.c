@@ -20,14 +20,8 @@
 #include "kernel/directory.h"
 #include "kernel/libbpf_log.h"
 #include "kernel/mapping.h"
-#include "kernel/sockmap/load.h"
+#include "kernel/object.h"
 #include "tc_graft.skel.h"
-
-/*
- * The size of the buffer for the verifier's log. On kernels before 6.4 the load fails when the log
- * does not fit.
- */
-#define VERIFIER_LOG_BYTES (1024u * 1024u)
 
 static const char *const names[LB_GRAFT_MAP_MAX_] = {
 	[LB_GRAFT_MAP_V4] = "lb_graft_v4",
@@ -187,14 +181,11 @@ static void graft_load_forget_hops(struct lb_graft_load *l)
 	}
 }
 
-static int graft_load_load(struct lb_graft_load *l, const int *adopted, char *log, char *detail,
-			   size_t size)
+static int graft_load_load(struct lb_graft_load *l, const int *adopted, char *detail, size_t size)
 {
-	LIBBPF_OPTS(bpf_object_open_opts, opts, .kernel_log_buf = log,
-		    .kernel_log_size = VERIFIER_LOG_BYTES);
 	int r;
 
-	l->skel = tc_graft__open_opts(&opts);
+	l->skel = tc_graft__open();
 	if (!l->skel)
 		return -errno;
 	l->chunk_bits =
@@ -203,7 +194,7 @@ static int graft_load_load(struct lb_graft_load *l, const int *adopted, char *lo
 	if (!r && adopted)
 		r = graft_load_reuse(l, adopted, detail, size);
 	if (!r)
-		r = tc_graft__load(l->skel);
+		r = lb_object_load(l->skel->skeleton, detail, size);
 	if (r)
 		return r;
 	l->prog_fd = bpf_program__fd(l->skel->progs.tc_graft);
@@ -218,32 +209,17 @@ static int graft_load_load(struct lb_graft_load *l, const int *adopted, char *lo
 	return r || adopted ? r : graft_load_describe(l->meta, l->entries);
 }
 
-static void graft_load_explain(int err, const char *log, char *detail, size_t size)
-{
-	if (!detail[0])
-		lb_load_last_line(log, detail, size);
-	if (!detail[0])
-		snprintf(detail, size, "%s", lb_libbpf_log_cause());
-	if (!detail[0])
-		snprintf(detail, size, "cannot load tc_graft: %s", strerror(-err));
-}
-
 int lb_graft_load_open(struct lb_graft_load *ret, uint32_t entries,
 		       const int adopted[LB_GRAFT_MAP_MAX_], char *detail, size_t size)
 {
-	LB_AUTO_FREE char *log = calloc(1, VERIFIER_LOG_BYTES);
 	struct lb_graft_load l = {.entries = entries};
 	int r;
 
-	if (!log) {
-		snprintf(detail, size, "no memory");
-		return -ENOMEM;
-	}
 	detail[0] = '\0';
 	lb_libbpf_log_start();
-	r = graft_load_load(&l, adopted, log, detail, size);
+	r = graft_load_load(&l, adopted, detail, size);
 	if (r) {
-		graft_load_explain(r, log, detail, size);
+		lb_object_explain(LB_GRAFT_PROGRAM, r, detail, size);
 		lb_graft_load_close(&l);
 		return r;
 	}

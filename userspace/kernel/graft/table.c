@@ -21,6 +21,7 @@
 #include "kernel/graft/handle.h"
 #include "kernel/graft/home.h"
 #include "kernel/graft/leftover.h"
+#include "kernel/object.h"
 #include "kernel/probe.h"
 
 /* --- open and close --------------------------------------------------------------------------- */
@@ -60,15 +61,8 @@ static int table_on_record(void *ctx, void *data, size_t size)
 	return 0;
 }
 
-static int table_make_readers(struct lb_graft_table *t)
+static int table_make_reader(struct lb_graft_table *t)
 {
-	int cpus = libbpf_num_possible_cpus();
-
-	if (cpus < 0)
-		return cpus;
-	t->counts = calloc((size_t)cpus, sizeof(*t->counts));
-	if (!t->counts)
-		return -ENOMEM;
 	t->records = ring_buffer__new(t->load.fds[LB_GRAFT_MAP_RING], table_on_record, t, NULL);
 	return t->records ? 0 : -errno;
 }
@@ -86,7 +80,7 @@ static int table_step_load(struct lb_graft_table *t, uint32_t entries,
 	if (r == -ESTALE)
 		return table_refuse(report, LB_WHY_PINS, -EPERM);
 	if (!r)
-		r = table_make_readers(t);
+		r = table_make_reader(t);
 	return r ? table_refuse(report, LB_WHY_LOAD, r) : 0;
 }
 
@@ -262,7 +256,6 @@ static struct lb_graft_table *table_new_table(void)
 		return NULL;
 	t->pin.root_fd = t->pin.dir_fd = t->name_fd = t->poll_fd = t->timer_fd = -1;
 	t->policy_fd = t->use_fd = -1;
-	pthread_mutex_init(&t->counts_lock, NULL);
 	pthread_mutex_init(&t->route_lock, NULL);
 	return t;
 }
@@ -384,8 +377,6 @@ void lb_graft_table_close(struct lb_graft_table *t, bool keep)
 	lb_cleanup_close(&t->use_fd);
 	ring_buffer__free(t->records);
 	lb_graft_load_close(&t->load);
-	free(t->counts);
-	pthread_mutex_destroy(&t->counts_lock);
 	pthread_mutex_destroy(&t->route_lock);
 	free(t);
 }
@@ -482,27 +473,11 @@ bool lb_graft_table_consume(struct lb_graft_table *t,
 	return true;
 }
 
-int lb_graft_count_sum(int fd, uint32_t key, uint64_t *values, uint64_t *ret)
-{
-	int cpus = libbpf_num_possible_cpus(), r;
-	uint64_t sum = 0;
-
-	r = cpus < 0 ? cpus : bpf_map_lookup_elem(fd, &key, values);
-	if (r)
-		return r;
-	for (int i = 0; i < cpus; i++)
-		sum += values[i];
-	*ret = sum;
-	return 0;
-}
-
 uint64_t lb_graft_table_count(struct lb_graft_table *t, enum lb_graft_counter which)
 {
 	uint64_t sum = 0;
 
-	pthread_mutex_lock(&t->counts_lock);
-	lb_graft_count_sum(t->load.fds[LB_GRAFT_MAP_COUNT], which, t->counts, &sum);
-	pthread_mutex_unlock(&t->counts_lock);
+	(void)lb_object_sum(t->load.fds[LB_GRAFT_MAP_COUNT], which, &sum, 1);
 	return sum;
 }
 

@@ -3,8 +3,6 @@
 #ifndef LB_KERNEL_NAT_HANDLE_H
 #define LB_KERNEL_NAT_HANDLE_H
 
-#include <pthread.h>
-
 #include "kernel/chunks.h"
 #include "kernel/nat/nat.h"
 #include "kernel/nat/picks.h"
@@ -25,8 +23,6 @@ struct lb_nat {
 	uint64_t begun_ns; /* atomic: when our programs replaced another daemon's; 0: never */
 	struct ring_buffer *records;
 	const struct lb_nat_reader *reader;
-	uint64_t *counts; /* one for each possible CPU */
-	pthread_mutex_t counts_lock;
 	int listen_fd, ways_fd, free_fd, programs_fd, clients_fd;
 };
 

@@ -7,7 +7,6 @@
 #include "kernel/nat/nat.h"
 
 #include <errno.h>
-#include <pthread.h>
 #include <stdio.h>
 #include <stdlib.h>
 #include <string.h>
@@ -24,10 +23,8 @@
 #include "kernel/libbpf_log.h"
 #include "kernel/mapping.h"
 #include "kernel/nat/handle.h"
-#include "kernel/sockmap/load.h"
+#include "kernel/object.h"
 
-/* On kernels before 6.4 the load fails when the verifier's log does not fit. */
-#define VERIFIER_LOG_BYTES (1024u * 1024u)
 /* A test run needs a packet with at least an Ethernet header. */
 #define RUN_BYTES 64u
 /* When a client needs longer from its SYN to the daemon, only the reason in its note holds. */
@@ -71,20 +68,18 @@ static int nat_size_notes(const struct tc_nat *skel)
 	return r;
 }
 
-static int nat_load(struct lb_nat *n, char *log)
+static int nat_load(struct lb_nat *n, char *detail, size_t size)
 {
-	LIBBPF_OPTS(bpf_object_open_opts, opts, .kernel_log_buf = log,
-		    .kernel_log_size = VERIFIER_LOG_BYTES);
 	int r;
 
-	n->skel = tc_nat__open_opts(&opts);
+	n->skel = tc_nat__open();
 	if (!n->skel)
 		return -errno;
 	n->skel->rodata->graft_chunk_bits = lb_graft_table_chunk_bits(n->grafts);
 	r = nat_size_notes(n->skel);
 	if (!r)
 		r = nat_share_maps(n->skel, n->grafts);
-	return r ? r : tc_nat__load(n->skel);
+	return r ? r : lb_object_load(n->skel->skeleton, detail, size);
 }
 
 static int nat_map_memory(struct lb_nat *n)
@@ -120,16 +115,11 @@ static int nat_on_ring_record(void *ctx, void *data, size_t size)
 
 static int nat_make_readers(struct lb_nat *n)
 {
-	int cpus = libbpf_num_possible_cpus();
-
 	n->listen_fd = lb_graft_table_map_fd(n->grafts, "lb_nat_listen");
 	n->ways_fd = lb_graft_table_map_fd(n->grafts, "lb_nat_ways");
 	n->free_fd = lb_graft_table_map_fd(n->grafts, "lb_nat_free");
 	n->programs_fd = lb_graft_table_map_fd(n->grafts, "lb_nat_programs");
 	n->clients_fd = lb_graft_table_map_fd(n->grafts, "lb_nat_buckets");
-	n->counts = cpus < 0 ? NULL : calloc((size_t)cpus, sizeof(*n->counts));
-	if (!n->counts)
-		return -ENOMEM;
 	n->records = ring_buffer__new(lb_graft_table_map_fd(n->grafts, "lb_nat_ring"),
 				      nat_on_ring_record, n, NULL);
 	return n->records ? 0 : -errno;
@@ -238,9 +228,9 @@ static void nat_check_free_entries(struct lb_nat *n)
 	}
 }
 
-static int nat_bring_up(struct lb_nat *n, const struct lb_nat_opts *opts, char *log)
+static int nat_bring_up(struct lb_nat *n, const struct lb_nat_opts *opts, char *detail, size_t size)
 {
-	int r = nat_load(n, log);
+	int r = nat_load(n, detail, size);
 
 	if (!r)
 		r = nat_map_memory(n);
@@ -256,43 +246,34 @@ static int nat_bring_up(struct lb_nat *n, const struct lb_nat_opts *opts, char *
 static void nat_free(struct lb_nat *n)
 {
 	ring_buffer__free(n->records);
-	free(n->counts);
 	lb_nat_rule_tables_close(n);
 	lb_mapping_close(n->terms, 1, sizeof(*n->terms));
 	lb_mapping_close(n->rules, LB_NAT_RULES_MAX, sizeof(*n->rules));
 	lb_mapping_close(n->config, 1, sizeof(*n->config));
 	tc_nat__destroy(n->skel);
-	pthread_mutex_destroy(&n->counts_lock);
 	free(n);
 }
 
 int lb_nat_open(struct lb_nat **ret, struct lb_graft_table *grafts, const struct lb_nat_opts *opts,
 		char *detail, size_t size)
 {
-	LB_AUTO_FREE char *log = calloc(1, VERIFIER_LOG_BYTES);
 	struct lb_nat *n = calloc(1, sizeof(*n));
 	int r;
 
 	detail[0] = '\0';
-	if (!log || !n) {
-		free(n);
+	if (!n) {
 		nat_stop_new_flows(grafts);
 		snprintf(detail, size, "no memory");
 		return -ENOMEM;
 	}
-	pthread_mutex_init(&n->counts_lock, NULL);
 	n->grafts = grafts;
 	lb_libbpf_log_start();
-	r = nat_bring_up(n, opts, log);
+	r = nat_bring_up(n, opts, detail, size);
 	if (!r) {
 		*ret = n;
 		return 0;
 	}
-	lb_load_last_line(log, detail, size);
-	if (!detail[0])
-		snprintf(detail, size, "%s", lb_libbpf_log_cause());
-	if (!detail[0])
-		snprintf(detail, size, "%s", strerror(-r));
+	lb_object_explain("tc_nat", r, detail, size);
 	nat_free(n);
 	nat_stop_new_flows(grafts);
 	return r;
@@ -561,16 +542,11 @@ void lb_nat_consume(struct lb_nat *nat, const struct lb_nat_reader *reader)
 
 uint64_t lb_nat_count(struct lb_nat *nat, enum lb_nat_counter which)
 {
-	int cpus = libbpf_num_possible_cpus();
 	bool first = which < LB_NAT_COUNT_FIRST;
 	int fd = bpf_map__fd(first ? nat->skel->maps.lb_nat_count : nat->skel->maps.lb_nat_count2);
 	uint32_t key = first ? which : which - LB_NAT_COUNT_FIRST;
 	uint64_t sum = 0;
 
-	pthread_mutex_lock(&nat->counts_lock);
-	if (!bpf_map_lookup_elem(fd, &key, nat->counts))
-		for (int i = 0; i < cpus; i++)
-			sum += nat->counts[i];
-	pthread_mutex_unlock(&nat->counts_lock);
+	(void)lb_object_sum(fd, key, &sum, 1);
 	return sum;
 }

@@ -19,10 +19,10 @@
 #include "base/cleanup.h"
 #include "base/clock.h"
 #include "kernel/libbpf_log.h"
+#include "kernel/object.h"
 #include "kernel/pin.h"
 #include "kernel/probe.h"
 #include "kernel/same_host/trial.h"
-#include "kernel/sockmap/load.h"
 #include "same_host.skel.h"
 #include "same_host_msg.skel.h"
 
@@ -39,7 +39,6 @@ struct lb_same_host {
 	struct same_host_msg *moves;
 	struct bpf_link *link;
 	struct lb_pin pin;
-	int cpus;
 	char hides[256]; /* see lb_same_host_hides() */
 	uint64_t changed_ms;
 	pthread_mutex_t lock; /* for the rest */
@@ -115,7 +114,7 @@ static int same_host_own_netns(uint64_t *ret)
 	return 0;
 }
 
-static int same_host_load_picks(struct lb_same_host *h, const struct lb_same_host_opts *opts)
+static int same_host_open_picks(struct lb_same_host *h, const struct lb_same_host_opts *opts)
 {
 	uint64_t cookie = 0;
 	int r;
@@ -133,10 +132,10 @@ static int same_host_load_picks(struct lb_same_host *h, const struct lb_same_hos
 	if (!r)
 		/* One more endpoint, for lb_same_host_try(). */
 		r = bpf_map__set_max_entries(h->picks->maps.lb_same_scope, opts->endpoints + 1);
-	return r ? r : same_host__load(h->picks);
+	return r;
 }
 
-static int same_host_load_moves(struct lb_same_host *h)
+static int same_host_open_moves(struct lb_same_host *h)
 {
 	int r;
 
@@ -151,7 +150,7 @@ static int same_host_load_moves(struct lb_same_host *h)
 	if (!r)
 		r = bpf_map__reuse_fd(h->moves->maps.lb_same_count,
 				      bpf_map__fd(h->picks->maps.lb_same_count));
-	return r ? r : same_host_msg__load(h->moves);
+	return r;
 }
 
 static int same_host_step_load(struct lb_same_host *h, const struct lb_same_host_opts *opts,
@@ -160,10 +159,14 @@ static int same_host_step_load(struct lb_same_host *h, const struct lb_same_host
 	int r;
 
 	lb_libbpf_log_start();
-	r = same_host_load_picks(h, opts);
+	r = same_host_open_picks(h, opts);
+	if (!r)
+		r = lb_object_load(h->picks->skeleton, report->detail, sizeof(report->detail));
 	if (r)
 		return same_host_refuse(report, r, "same_host");
-	r = same_host_load_moves(h);
+	r = same_host_open_moves(h);
+	if (!r)
+		r = lb_object_load(h->moves->skeleton, report->detail, sizeof(report->detail));
 	if (r)
 		return same_host_refuse(report, r, "same_host_msg");
 	/*
@@ -228,11 +231,9 @@ int lb_same_host_open(struct lb_same_host **ret, const struct lb_same_host_opts 
 	h = calloc(1, sizeof(*h));
 	if (!h)
 		return same_host_refuse(report, -ENOMEM, "same_host");
-	h->cpus = libbpf_num_possible_cpus();
 	h->max = opts->endpoints;
 	pthread_mutex_init(&h->lock, NULL);
-	r = h->cpus < 0 ? same_host_refuse(report, h->cpus, "same_host")
-			: same_host_step_load(h, opts, report);
+	r = same_host_step_load(h, opts, report);
 	if (!r)
 		r = same_host_step_pin(h, opts->instance, report);
 	if (!r)
@@ -247,7 +248,8 @@ int lb_same_host_open(struct lb_same_host **ret, const struct lb_same_host_opts 
 
 static int same_host_count_from_zero(const struct lb_same_host *h)
 {
-	LB_AUTO_FREE uint64_t *zero = calloc((size_t)h->cpus, sizeof(*zero));
+	int cpus = libbpf_num_possible_cpus();
+	LB_AUTO_FREE uint64_t *zero = cpus < 0 ? NULL : calloc((size_t)cpus, sizeof(*zero));
 	int r = zero ? 0 : -ENOMEM;
 
 	for (uint32_t i = 0; i < LB_SAME_HOST_MAX_ && !r; i++)
@@ -442,14 +444,9 @@ bool lb_same_host_covers(struct lb_same_host *h, const struct lb_addr *endpoint)
 
 uint64_t lb_same_host_count(const struct lb_same_host *h, enum lb_same_host_counter which)
 {
-	LB_AUTO_FREE uint64_t *values = calloc((size_t)h->cpus, sizeof(*values));
-	uint32_t key = which;
 	uint64_t sum = 0;
 
-	if (!values || bpf_map_lookup_elem(bpf_map__fd(h->picks->maps.lb_same_count), &key, values))
-		return 0;
-	for (int i = 0; i < h->cpus; i++)
-		sum += values[i];
+	(void)lb_object_sum(bpf_map__fd(h->picks->maps.lb_same_count), which, &sum, 1);
 	return sum;
 }
 

@@ -7,8 +7,6 @@
 #include "kernel/sockmap/load.h"
 
 #include <errno.h>
-#include <stdio.h>
-#include <string.h>
 #include <sys/param.h>
 
 #include <bpf/bpf.h>
@@ -18,45 +16,8 @@
 #include "base/cleanup.h"
 #include "kernel/libbpf_log.h"
 #include "kernel/mapping.h"
+#include "kernel/object.h"
 #include "sk_verdict.skel.h"
-
-/*
- * The size of the buffer for the verifier's log. On kernels before 6.4 the load fails when the log
- * does not fit. Pages of the buffer that are never written cost nothing.
- */
-#define VERIFIER_LOG_BYTES (1024u * 1024u)
-
-/*
- * Whether the line is one of the statistics that close every log, good or bad: "processed 183 insns
- * (limit 1000000) ...".
- */
-static bool load_is_statistics(const char *line, size_t len)
-{
-	static const char *const heads[] = {"processed ", "verification time ", "stack depth "};
-
-	for (size_t i = 0; i < LB_ARRAY_SIZE(heads); i++)
-		if (len >= strlen(heads[i]) && !strncmp(line, heads[i], strlen(heads[i])))
-			return true;
-	return false;
-}
-
-void lb_load_last_line(const char *log, char *ret, size_t size)
-{
-	const char *last = "";
-	size_t last_len = 0;
-
-	while (*log) {
-		size_t len = strcspn(log, "\n");
-
-		if (len && !load_is_statistics(log, len)) {
-			last = log;
-			last_len = len;
-		}
-		log += len;
-		log += *log == '\n';
-	}
-	snprintf(ret, size, "%.*s", (int)last_len, last);
-}
 
 static int load_set_sizes(struct lb_load *l)
 {
@@ -81,24 +42,14 @@ static int load_set_sizes(struct lb_load *l)
 				  MIN(l->pairs * 2, 1u << LB_GATES_CHUNK_BITS), -1);
 }
 
-static int load_open_skeleton(struct lb_load *l, char *log)
-{
-	LIBBPF_OPTS(bpf_object_open_opts, opts, .kernel_log_buf = log,
-		    .kernel_log_size = VERIFIER_LOG_BYTES);
-
-	l->skel = sk_verdict__open_opts(&opts);
-	return l->skel ? 0 : -errno;
-}
-
-static int load_and_attach(struct lb_load *l, char *log)
+static int load_and_attach(struct lb_load *l, char *detail, size_t size)
 {
 	int r;
 
-	r = load_open_skeleton(l, log);
+	l->skel = sk_verdict__open();
+	r = l->skel ? load_set_sizes(l) : -errno;
 	if (!r)
-		r = load_set_sizes(l);
-	if (!r)
-		r = sk_verdict__load(l->skel);
+		r = lb_object_load(l->skel->skeleton, detail, size);
 	if (r)
 		return r;
 	l->socks_fd = bpf_map__fd(l->skel->maps.lb_socks);
@@ -120,30 +71,17 @@ static int load_and_attach(struct lb_load *l, char *log)
 			       BPF_SK_SKB_STREAM_VERDICT, 0);
 }
 
-static void load_explain(int err, const char *log, char *detail, size_t size)
-{
-	lb_load_last_line(log, detail, size);
-	if (!detail[0])
-		snprintf(detail, size, "%s", lb_libbpf_log_cause());
-	if (!detail[0])
-		snprintf(detail, size, "cannot load sk_verdict: %s", strerror(-err));
-}
-
 int lb_load_open(struct lb_load *ret, uint32_t pairs, uint32_t workers, uint32_t buckets,
 		 char *detail, size_t size)
 {
-	LB_AUTO_FREE char *log = calloc(1, VERIFIER_LOG_BYTES);
 	struct lb_load l = {.pairs = pairs, .workers = workers, .buckets_count = buckets};
 	int r;
 
-	if (!log) {
-		snprintf(detail, size, "no memory");
-		return -ENOMEM;
-	}
+	detail[0] = '\0';
 	lb_libbpf_log_start();
-	r = load_and_attach(&l, log);
+	r = load_and_attach(&l, detail, size);
 	if (r) {
-		load_explain(r, log, detail, size);
+		lb_object_explain("sk_verdict", r, detail, size);
 		lb_load_close(&l);
 		return r;
 	}

@@ -55,10 +55,4 @@ int lb_load_set_ring(struct lb_load *l, uint32_t worker, int ring_fd);
 /* Fills <ret> with every map and program that gets a pin. Returns their number. */
 size_t lb_load_objects(const struct lb_load *l, struct lb_pin_object ret[LB_PIN_OBJECTS_MAX]);
 
-/*
- * Copies the last line of a verifier log that is not part of the closing statistics into <ret>; ""
- * when there is none. Pure.
- */
-void lb_load_last_line(const char *log, char *ret, size_t size);
-
 #endif

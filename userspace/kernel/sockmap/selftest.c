@@ -31,6 +31,7 @@
 #include "base/cleanup.h"
 #include "base/clock.h"
 #include "kernel/libbpf_log.h"
+#include "kernel/object.h"
 #include "selftest.skel.h"
 
 /*
@@ -228,6 +229,7 @@ static int selftest_step_connect(struct trial *t)
 
 static int selftest_step_load(struct trial *t, enum lb_selftest_sabotage sabotage)
 {
+	char detail[192];
 	int r;
 
 	t->skel = selftest__open();
@@ -235,9 +237,11 @@ static int selftest_step_load(struct trial *t, enum lb_selftest_sabotage sabotag
 		return selftest_fail(t, -errno, "open: %s", strerror(errno));
 	t->skel->rodata->lose_second = sabotage == LB_SELFTEST_LOSE;
 	t->skel->rodata->hold_second = sabotage == LB_SELFTEST_HOLD;
-	r = selftest__load(t->skel);
-	if (r)
-		return selftest_fail(t, r, "%s", lb_libbpf_log_cause());
+	r = lb_object_load(t->skel->skeleton, detail, sizeof(detail));
+	if (r) {
+		lb_object_explain("selftest", r, detail, sizeof(detail));
+		return selftest_fail(t, r, "%s", detail);
+	}
 	/*
 	 * libbpf loads the program without mapping its counters where it finds that arrays cannot
 	 * be mapped, as before Linux 5.5.

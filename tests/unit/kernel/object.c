@@ -1,6 +1,6 @@
 /* SPDX-License-Identifier: MIT */
-/* load: the one line of a verifier log that an operator should see. */
-#include "kernel/sockmap/load.h"
+/* object: the one line of a verifier log that an operator should see. */
+#include "kernel/object.h"
 
 #include <setjmp.h>
 #include <stdarg.h>
@@ -35,7 +35,7 @@ static void the_last_line_that_is_no_statistics(void **state)
 	for (size_t i = 0; i < LB_ARRAY_SIZE(logs); i++) {
 		char line[64] = "stale";
 
-		lb_load_last_line(logs[i].log, line, sizeof(line));
+		lb_object_last_line(logs[i].log, line, sizeof(line));
 		assert_string_equal(line, logs[i].line);
 	}
 }
@@ -44,7 +44,7 @@ static void a_long_line_is_cut(void **state)
 {
 	char line[5];
 
-	lb_load_last_line("R2 !read_ok", line, sizeof(line));
+	lb_object_last_line("R2 !read_ok", line, sizeof(line));
 	assert_string_equal(line, "R2 !");
 }
 
