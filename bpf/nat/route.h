@@ -54,7 +54,7 @@ struct nat_hop_search {
 	__u32 found;
 };
 
-/* Looks at one entry of lb_graft_hops, and claims it if it is empty, as graft/hops.c does. */
+/* Checks one entry of lb_graft_hops, and claims it if it is empty, as host/gateways.c does. */
 static long nat_step_hop(__u32 n, void *ctx)
 {
 	struct nat_hop_search *s = ctx;

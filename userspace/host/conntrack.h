@@ -16,7 +16,7 @@
 #include <stddef.h>
 #include <stdint.h>
 
-#include "kernel/graft/table.h"
+#include "host/tuple.h"
 
 /*
  * Opens the socket to conntrack if conntrack is loaded already, so that no worker has to wait while

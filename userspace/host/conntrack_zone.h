@@ -8,7 +8,7 @@
 
 #include <stdbool.h>
 
-#include "kernel/graft/table.h"
+#include "host/tuple.h"
 
 /*
  * Whether any zone has an entry for our connection whose answers arrive with <tuple>. The kernel

@@ -10,9 +10,10 @@
 
 #include <stdbool.h>
 
-#include "kernel/graft/table.h"
+#include "host/tuple.h"
 
 struct lb_ipsec;
+struct xfrm_selector;
 
 /*
  * Reads the policies and starts to listen for changes. 0, also on a kernel without IPsec, or

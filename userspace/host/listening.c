@@ -6,9 +6,12 @@
 #include <netinet/in.h>
 #include <string.h>
 #include <sys/socket.h>
+#include <sys/un.h>
+#include <unistd.h>
 
 #include <linux/inet_diag.h>
 #include <linux/sock_diag.h>
+#include <linux/unix_diag.h>
 
 #include "host/netlink_ask.h"
 
@@ -38,7 +41,7 @@ static int listening_on_socket(const struct nlmsghdr *n, void *arg)
 	return MNL_CB_OK;
 }
 
-int lb_listening_look(const struct lb_addr *addr, bool *ret)
+int lb_listening_find(const struct lb_addr *addr, bool *ret)
 {
 	LB_NETLINK_REQUEST buf[128];
 	struct nlmsghdr *n = lb_netlink_request(buf, SOCK_DIAG_BY_FAMILY, NLM_F_DUMP);
@@ -54,4 +57,43 @@ int lb_listening_look(const struct lb_addr *addr, bool *ret)
 	if (!r)
 		*ret = s.found;
 	return r;
+}
+
+struct names {
+	void (*fn)(void *arg, char *name, bool ours);
+	void *arg;
+};
+
+static int listening_on_unix_socket(const struct nlmsghdr *n, void *arg)
+{
+	const struct nlattr *a, *name = NULL, *uid = NULL;
+	char path[sizeof(struct sockaddr_un)] = {};
+	const struct names *to = arg;
+
+	mnl_attr_for_each(a, n, sizeof(struct unix_diag_msg))
+	{
+		if (mnl_attr_get_type(a) == UNIX_DIAG_NAME)
+			name = a;
+		if (mnl_attr_get_type(a) == UNIX_DIAG_UID)
+			uid = a;
+	}
+	if (!name || mnl_attr_get_payload_len(name) >= sizeof(path))
+		return MNL_CB_OK;
+	memcpy(path, mnl_attr_get_payload(name), mnl_attr_get_payload_len(name));
+	if (!path[0] && strlen(path + 1) + 1 == mnl_attr_get_payload_len(name))
+		to->fn(to->arg, path + 1, !uid || mnl_attr_get_u32(uid) == geteuid());
+	return MNL_CB_OK;
+}
+
+int lb_listening_names(void (*fn)(void *arg, char *name, bool ours), void *arg)
+{
+	LB_NETLINK_REQUEST buf[64];
+	struct nlmsghdr *n = lb_netlink_request(buf, SOCK_DIAG_BY_FAMILY, NLM_F_DUMP);
+	struct unix_diag_req *req = mnl_nlmsg_put_extra_header(n, sizeof(*req));
+	struct names to = {fn, arg};
+
+	req->sdiag_family = AF_UNIX;
+	req->udiag_states = ~0u;
+	req->udiag_show = UDIAG_SHOW_NAME | UDIAG_SHOW_UID;
+	return lb_netlink_dump(NETLINK_SOCK_DIAG, n, listening_on_unix_socket, NULL, &to);
 }

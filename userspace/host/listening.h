@@ -11,6 +11,12 @@
  * 0 with *ret, or -errno. *ret is true when a socket of the same family listens at <addr>, or where
  * it overlaps with <addr>, as at 0.0.0.0 with the same port.
  */
-int lb_listening_look(const struct lb_addr *addr, bool *ret);
+int lb_listening_find(const struct lb_addr *addr, bool *ret);
+
+/*
+ * Calls <fn> with the name of each abstract Unix socket, which it may change. <ours>: the socket
+ * belongs to our user, or the kernel does not tell. 0 or -errno.
+ */
+int lb_listening_names(void (*fn)(void *arg, char *name, bool ours), void *arg);
 
 #endif

@@ -6,7 +6,11 @@
 #include <stdbool.h>
 #include <stdint.h>
 
-#include "kernel/graft/table.h"
+#include <lb/graft.h>
+
+#include "host/netlink.h"
+#include "host/tcp_settings.h"
+#include "host/tuple.h"
 
 struct mnl_socket;
 

@@ -70,7 +70,7 @@ static int accept_look_for_others(const struct lb_addr *addr)
 	if (probe < 0)
 		return -errno;
 	err = accept_bind_and_listen(probe, addr, false);
-	if (err == -EADDRINUSE && !lb_listening_look(addr, &listens) && !listens)
+	if (err == -EADDRINUSE && !lb_listening_find(addr, &listens) && !listens)
 		return 0;
 	return err;
 }

@@ -4,7 +4,7 @@
 
 #include <arpa/inet.h>
 
-#include "bpf/sandbox.h"
+#include "sandbox.h"
 
 /* A backend listens at BACKEND. Connections from CONTAINER are masqueraded with OURS. */
 #define BACKEND   "127.0.0.1"

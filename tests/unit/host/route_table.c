@@ -6,10 +6,10 @@
 
 #include <linux/rtnetlink.h>
 
-#include "bpf/sandbox.h"
 #include "host/ipsec.h"
 #include "host/netlink_ask.h"
 #include "host/prefix.h"
+#include "sandbox.h"
 
 /* A new network namespace with lo, and with the interfaces wa and wb, each with a peer. */
 static void begin(void)

@@ -10,11 +10,11 @@
 
 #include <net/if.h>
 
+#include "host/gateways.h"
 #include "host/ipsec.h"
 #include "host/links.h"
 #include "host/route.h"
 #include "kernel/graft/guard.h"
-#include "kernel/graft/hops.h"
 #include "kernel/graft/load.h"
 #include "kernel/graft/pin.h"
 #include "kernel/graft/table.h"

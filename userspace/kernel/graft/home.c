@@ -17,11 +17,9 @@
 #include <unistd.h>
 
 #include <bpf/bpf.h>
-#include <linux/sock_diag.h>
-#include <linux/unix_diag.h>
 
 #include "base/cleanup.h"
-#include "host/netlink_ask.h"
+#include "host/listening.h"
 #include "kernel/graft/handle.h"
 #include "kernel/note.h"
 
@@ -48,8 +46,9 @@ struct census {
 	size_t others; /* other instances that have bound theirs */
 };
 
-static void home_count(struct census *c, char *name, bool ours)
+static void home_count(void *arg, char *name, bool ours)
 {
+	struct census *c = arg;
 	char *suffix = strchr(name, '/');
 
 	if (strncmp(name, "layer4-lb", strlen("layer4-lb")) || !suffix || strcmp(suffix, SUFFIX))
@@ -63,38 +62,11 @@ static void home_count(struct census *c, char *name, bool ours)
 	}
 }
 
-static int home_on_unix_socket(const struct nlmsghdr *n, void *arg)
-{
-	const struct nlattr *a, *name = NULL, *uid = NULL;
-	char path[sizeof(struct sockaddr_un)] = {};
-
-	mnl_attr_for_each(a, n, sizeof(struct unix_diag_msg))
-	{
-		if (mnl_attr_get_type(a) == UNIX_DIAG_NAME)
-			name = a;
-		if (mnl_attr_get_type(a) == UNIX_DIAG_UID)
-			uid = a;
-	}
-	if (!name || mnl_attr_get_payload_len(name) >= sizeof(path))
-		return MNL_CB_OK;
-	memcpy(path, mnl_attr_get_payload(name), mnl_attr_get_payload_len(name));
-	if (!path[0] && strlen(path + 1) + 1 == mnl_attr_get_payload_len(name))
-		home_count(arg, path + 1, !uid || mnl_attr_get_u32(uid) == geteuid());
-	return MNL_CB_OK;
-}
-
 /* 0 or -errno. */
 static int home_take_census(const char *instance, struct census *ret)
 {
-	LB_NETLINK_REQUEST buf[64];
-	struct nlmsghdr *n = lb_netlink_request(buf, SOCK_DIAG_BY_FAMILY, NLM_F_DUMP);
-	struct unix_diag_req *req = mnl_nlmsg_put_extra_header(n, sizeof(*req));
-
 	*ret = (struct census){.instance = instance};
-	req->sdiag_family = AF_UNIX;
-	req->udiag_states = ~0u;
-	req->udiag_show = UDIAG_SHOW_NAME | UDIAG_SHOW_UID;
-	return lb_netlink_dump(NETLINK_SOCK_DIAG, n, home_on_unix_socket, NULL, ret);
+	return lb_listening_names(home_count, ret);
 }
 
 /*

@@ -20,6 +20,7 @@
 #include "base/words.h"
 #include "host/netlink.h"
 #include "host/tcp_settings.h"
+#include "host/tuple.h"
 
 struct lb_graft_table;
 struct lb_nat_side;
@@ -107,16 +108,6 @@ int lb_graft_table_grow(struct lb_graft_table *t);
 int lb_graft_table_take_back(struct lb_graft_table *t, uint32_t *ret);
 /* The graft in <entry>, in shared memory that is valid until lb_graft_table_close(). */
 struct lb_graft *lb_graft_table_entry(struct lb_graft_table *t, uint32_t entry);
-
-/*
- * The addresses and ports of a packet as it arrives: saddr and sport are the peer's. The keys of
- * the tables are made of them.
- */
-struct lb_graft_tuple {
-	bool ipv6;
-	__be32 saddr[4], daddr[4]; /* IPv4 in [0] */
-	__be16 sport, dport;
-};
 
 /*
  * Makes packets of <tuple> lead to <index> (entry * 2 + leg). 0; -EEXIST when <tuple> leads to a

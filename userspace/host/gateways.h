@@ -5,8 +5,8 @@
  * to use (lb_graft_hops, include/lb/graft.h). The kernel may choose another gateway when one stops
  * answering, or answers again.
  */
-#ifndef LB_KERNEL_GRAFT_HOPS_H
-#define LB_KERNEL_GRAFT_HOPS_H
+#ifndef LB_HOST_GATEWAYS_H
+#define LB_HOST_GATEWAYS_H
 
 #include <stdbool.h>
 #include <stdint.h>

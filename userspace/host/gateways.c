@@ -7,7 +7,7 @@
  * other, and the program of the path `nat`. So a writer claims an entry before it fills it in, and
  * an entry never changes afterwards.
  */
-#include "kernel/graft/hops.h"
+#include "host/gateways.h"
 
 #include <errno.h>
 #include <pthread.h>

@@ -1,0 +1,17 @@
+/* SPDX-License-Identifier: MIT */
+/* One connection of this host, as routes, conntrack and the tables of flows know it. */
+#ifndef LB_HOST_TUPLE_H
+#define LB_HOST_TUPLE_H
+
+#include <stdbool.h>
+
+#include <linux/types.h>
+
+/* The addresses and ports of a packet as it arrives: saddr and sport are the peer's. */
+struct lb_graft_tuple {
+	bool ipv6;
+	__be32 saddr[4], daddr[4]; /* IPv4 in [0] */
+	__be16 sport, dport;
+};
+
+#endif
