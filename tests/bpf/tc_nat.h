@@ -123,7 +123,7 @@ static inline void rule_open(bool ipv6)
 	}
 	assert_int_equal(lb_nat_set_picks(nat, RULE, picks, BACKENDS), 0);
 	assert_int_equal(lb_nat_listen(nat, &listen, RULE), 0);
-	assert_int_equal(lb_nat_set_way(nat, &all, &way), 0);
+	assert_int_equal(lb_nat_set_route(nat, &all, &way), 0);
 	*lb_nat_terms(nat) = (struct lb_nat_terms){};
 	lb_nat_config(nat)->closed = 0;
 }

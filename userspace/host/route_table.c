@@ -1,12 +1,13 @@
 /* SPDX-License-Identifier: MIT */
 /*
- * See ways.h. Every prefix that a route, a policy rule or an IPsec policy names becomes a way. The
- * kernel treats all addresses alike whose longest prefix is the same, so this file follows the
- * policy rules once for each prefix. A rule that may or may not match gives several outcomes. Where
- * they differ, each listener gets a way of its own, or else the program has to ask the kernel.
+ * See route_table.h. Every prefix that a route, a policy rule or an IPsec policy names gets a route
+ * in the table. The kernel treats all addresses alike whose longest prefix is the same, so this
+ * file follows the policy rules once for each prefix. A rule that may or may not match gives
+ * several outcomes. Where they differ, each listener gets a route of its own, or else the program
+ * has to ask the kernel.
  *
- * This code must never leave a way open that the kernel might not take. Where it is in doubt it
- * closes the way: connections then go to the listener, as without the path `nat`.
+ * This code must never leave a route open that the kernel might not take. Where it is in doubt it
+ * closes the route: connections then go to the listener, as without the path `nat`.
  */
 #include "host/route_table.h"
 
@@ -31,7 +32,7 @@
 enum {
 	NEVER,  /* addresses that no client of another host can have */
 	IPSEC,  /* the peers of IPsec policies */
-	BORDER, /* other prefixes that need a way of their own */
+	BORDER, /* other prefixes that need a route of their own */
 	LISTS,
 };
 
@@ -42,7 +43,7 @@ struct entry {
 	uint32_t metric;
 	const struct entry *outer; /* the next entry of its table that covers it */
 	/* Routes. */
-	struct lb_nat_route way;
+	struct lb_nat_route value;
 	struct lb_graft_gateway gateway;
 	struct lb_route_metrics metrics;
 	bool throws;  /* the kernel goes on with the next rule */
@@ -54,14 +55,14 @@ struct entry {
 
 struct table {
 	uint32_t id;              /* 0: one of the lists */
-	const struct entry *last; /* of those that ways_sweep() has passed */
+	const struct entry *last; /* of those that routes_sweep() has passed */
 };
 
 struct family {
 	struct table tables[LISTS + LB_IP_RULES_MAX];
 	uint32_t tables_count;
 	uint32_t table_of[LB_IP_RULES_MAX]; /* by rule */
-	bool jumped_to[LB_IP_RULES_MAX];    /* by rule, during ways_follow_rules() */
+	bool jumped_to[LB_IP_RULES_MAX];    /* by rule, during routes_follow_rules() */
 };
 
 struct host {
@@ -71,27 +72,27 @@ struct host {
 	struct entry *entries;
 	size_t count, room;
 	size_t before_routes;
-	struct lb_ways ways;
-	size_t ways_room, own_ways;
+	struct lb_routes routes;
+	size_t routes_room, own_routes;
 	int err;
 };
 
-static bool ways_is_ipv6(const struct lb_nat_prefix *p)
+static bool routes_is_ipv6(const struct lb_nat_prefix *p)
 {
 	return !lb_prefix_is_mapped(p->addr);
 }
 
 /* --- interfaces ------------------------------------------------------------------------------- */
 
-static int ways_compare_ifaces(const void *one, const void *other)
+static int routes_compare_ifaces(const void *one, const void *other)
 {
-	const struct lb_ways_iface *a = one, *b = other;
+	const struct lb_routes_iface *a = one, *b = other;
 
 	return (a->ifindex > b->ifindex) - (a->ifindex < b->ifindex);
 }
 
 /* Whether br_netfilter shows the packets of the bridge <i> to netfilter. */
-static bool ways_bridge_filters(const struct lb_netlink_iface *i, bool ipv6)
+static bool routes_bridge_filters(const struct lb_netlink_iface *i, bool ipv6)
 {
 	LB_AUTO_CLOSE int fd = open(ipv6 ? "/proc/sys/net/bridge/bridge-nf-call-ip6tables"
 					 : "/proc/sys/net/bridge/bridge-nf-call-iptables",
@@ -103,7 +104,7 @@ static bool ways_bridge_filters(const struct lb_netlink_iface *i, bool ipv6)
 	return i->calls_netfilter[ipv6] || read(fd, &value, 1) != 1 || value != '0';
 }
 
-static int ways_read_ifaces(struct lb_ways *to)
+static int routes_read_ifaces(struct lb_routes *to)
 {
 	LB_AUTO_FREE struct lb_netlink_iface *all = calloc(LB_NAT_IFACES_MAX, sizeof(*all));
 	int seen = all ? lb_netlink_ifaces(all, LB_NAT_IFACES_MAX) : -ENOMEM;
@@ -121,22 +122,22 @@ static int ways_read_ifaces(struct lb_ways *to)
 		for (int ipv6 = 0; ipv6 < 2; ipv6++)
 			if (!i->framed)
 				iface.closed[ipv6] = LB_NAT_ROUTE_CLOSED;
-			else if (i->bridge && ways_bridge_filters(i, ipv6))
+			else if (i->bridge && routes_bridge_filters(i, ipv6))
 				iface.closed[ipv6] = LB_NAT_ROUTE_BRIDGE;
-		to->ifaces[to->ifaces_count++] = (struct lb_ways_iface){i->ifindex, iface};
+		to->ifaces[to->ifaces_count++] = (struct lb_routes_iface){i->ifindex, iface};
 	}
-	qsort(to->ifaces, to->ifaces_count, sizeof(*to->ifaces), ways_compare_ifaces);
+	qsort(to->ifaces, to->ifaces_count, sizeof(*to->ifaces), routes_compare_ifaces);
 	return 0;
 }
 
-/* The way of <route> over <ifindex>. 0: it leads to this host. */
-static struct lb_nat_route ways_over(const struct lb_ways *w, const struct entry *route,
-				     uint32_t ifindex)
+/* What the program gets for <route> over <ifindex>. 0: it leads to this host. */
+static struct lb_nat_route routes_over(const struct lb_routes *w, const struct entry *route,
+				       uint32_t ifindex)
 {
-	const struct lb_ways_iface key = {.ifindex = ifindex ? ifindex : LO};
-	const struct lb_ways_iface *i =
-		bsearch(&key, w->ifaces, w->ifaces_count, sizeof(key), ways_compare_ifaces);
-	bool ipv6 = ways_is_ipv6(&route->prefix);
+	const struct lb_routes_iface key = {.ifindex = ifindex ? ifindex : LO};
+	const struct lb_routes_iface *i =
+		bsearch(&key, w->ifaces, w->ifaces_count, sizeof(key), routes_compare_ifaces);
+	bool ipv6 = routes_is_ipv6(&route->prefix);
 
 	if (!i || ifindex == LO)
 		return (struct lb_nat_route){.closed = LB_NAT_ROUTE_CLOSED};
@@ -150,7 +151,7 @@ static struct lb_nat_route ways_over(const struct lb_ways *w, const struct entry
 
 /* --- prefixes --------------------------------------------------------------------------------- */
 
-static void ways_add(struct host *h, const struct entry *e)
+static void routes_add(struct host *h, const struct entry *e)
 {
 	if (!h->err && h->count == LB_NAT_ROUTES_MAX)
 		h->err = -E2BIG;
@@ -167,7 +168,7 @@ static void ways_add(struct host *h, const struct entry *e)
 }
 
 /* The index of the routing table <id>; 0: no rule leads to it. */
-static uint32_t ways_find_table(const struct family *f, uint32_t id)
+static uint32_t routes_find_table(const struct family *f, uint32_t id)
 {
 	for (uint32_t i = LISTS; i < f->tables_count; i++)
 		if (f->tables[i].id == id)
@@ -175,26 +176,26 @@ static uint32_t ways_find_table(const struct family *f, uint32_t id)
 	return 0;
 }
 
-static void ways_add_rules(struct host *h, bool ipv6)
+static void routes_add_rules(struct host *h, bool ipv6)
 {
 	struct family *f = &h->families[ipv6];
 
 	f->tables_count = LISTS;
 	/* Without it, the IPv6 default route would match IPv4 addresses that have no route. */
-	ways_add(h, &(struct entry){.prefix = lb_prefix_of(ipv6, NULL, 0), .table = BORDER});
+	routes_add(h, &(struct entry){.prefix = lb_prefix_of(ipv6, NULL, 0), .table = BORDER});
 	for (size_t i = 0; i < h->rules[ipv6].count; i++) {
 		const struct lb_ip_rule *rule = &h->rules[ipv6].all[i];
 
-		ways_add(h, &(struct entry){.prefix = rule->to, .table = BORDER});
+		routes_add(h, &(struct entry){.prefix = rule->to, .table = BORDER});
 		if (rule->action != FR_ACT_TO_TBL)
 			continue;
-		if (!ways_find_table(f, rule->table))
+		if (!routes_find_table(f, rule->table))
 			f->tables[f->tables_count++].id = rule->table;
-		f->table_of[i] = ways_find_table(f, rule->table);
+		f->table_of[i] = routes_find_table(f, rule->table);
 	}
 }
 
-static void ways_add_never(struct host *h)
+static void routes_add_never(struct host *h)
 {
 	const __be32 v4 = htonl(0xffff);
 	const struct lb_nat_prefix never[] = {
@@ -207,11 +208,11 @@ static void ways_add_never(struct host *h)
 	};
 
 	for (size_t i = 0; i < LB_ARRAY_SIZE(never); i++)
-		ways_add(h, &(struct entry){.prefix = never[i], .table = NEVER});
+		routes_add(h, &(struct entry){.prefix = never[i], .table = NEVER});
 }
 
 /* A policy for some ports of a client counts for all of them. */
-static void ways_add_policy(void *arg, const struct xfrm_selector *s)
+static void routes_add_policy(void *arg, const struct xfrm_selector *s)
 {
 	uint16_t port = ntohs(s->sport & s->sport_mask);
 	bool ipv6 = s->family == AF_INET6;
@@ -224,8 +225,8 @@ static void ways_add_policy(void *arg, const struct xfrm_selector *s)
 	struct host *h = arg;
 
 	e.sides = lb_local_side_match(&e.side, ipv6, h->listeners);
-	if (e.sides != LB_MATCH_NO && ways_is_ipv6(&e.prefix) == ipv6)
-		ways_add(h, &e);
+	if (e.sides != LB_MATCH_NO && routes_is_ipv6(&e.prefix) == ipv6)
+		routes_add(h, &e);
 }
 
 /* --- routes ----------------------------------------------------------------------------------- */
@@ -236,7 +237,7 @@ struct attrs {
 	bool encapsulated;
 };
 
-static struct attrs ways_read_attrs(const struct nlmsghdr *n, struct entry *r)
+static struct attrs routes_read_attrs(const struct nlmsghdr *n, struct entry *r)
 {
 	const struct rtmsg *m = mnl_nlmsg_get_payload(n);
 	bool ipv6 = m->rtm_family == AF_INET6;
@@ -282,11 +283,11 @@ static struct attrs ways_read_attrs(const struct nlmsghdr *n, struct entry *r)
 	return attrs;
 }
 
-static int ways_on_route(const struct nlmsghdr *n, void *arg)
+static int routes_on_route(const struct nlmsghdr *n, void *arg)
 {
 	const struct rtmsg *m = mnl_nlmsg_get_payload(n);
 	bool ipv6 = m->rtm_family == AF_INET6, unicast = m->rtm_type == RTN_UNICAST;
-	struct entry r = {.way.closed = LB_NAT_ROUTE_CLOSED};
+	struct entry r = {.value.closed = LB_NAT_ROUTE_CLOSED};
 	struct host *h = arg;
 	struct attrs attrs;
 
@@ -298,29 +299,29 @@ static int ways_on_route(const struct nlmsghdr *n, void *arg)
 	if (n->nlmsg_type != RTM_NEWROUTE || (m->rtm_family != AF_INET && !ipv6) ||
 	    m->rtm_flags & (RTNH_F_DEAD | RTM_F_CLONED))
 		return MNL_CB_OK;
-	attrs = ways_read_attrs(n, &r);
-	r.table = ways_find_table(&h->families[ipv6], attrs.table);
+	attrs = routes_read_attrs(n, &r);
+	r.table = routes_find_table(&h->families[ipv6], attrs.table);
 	/* IPv6 routes to mapped addresses are not for IPv4 packets. */
-	if (!r.table || ways_is_ipv6(&r.prefix) != ipv6)
+	if (!r.table || routes_is_ipv6(&r.prefix) != ipv6)
 		return MNL_CB_OK;
 	r.partial = m->rtm_src_len || m->rtm_tos;
 	r.throws = m->rtm_type == RTN_THROW && !r.partial;
 	/* A route without an interface has several next hops. */
 	if (r.partial || (unicast && !attrs.ifindex))
-		r.way.closed = LB_NAT_ROUTE_ASK;
+		r.value.closed = LB_NAT_ROUTE_ASK;
 	else if (m->rtm_type == RTN_LOCAL || (unicast && !attrs.encapsulated))
-		r.way = ways_over(&h->ways, &r, unicast ? attrs.ifindex : 0);
-	if (r.metrics.wants_ecn && h->ways.tcp.handshake.ecn == LB_NAT_ECN_REFUSED)
+		r.value = routes_over(&h->routes, &r, unicast ? attrs.ifindex : 0);
+	if (r.metrics.wants_ecn && h->routes.tcp.handshake.ecn == LB_NAT_ECN_REFUSED)
 		r.metrics.needs_socket = true;
 	if (r.partial)
 		r.metric = 0;
-	if (r.way.closed || !h->rules[ipv6].by_socket)
+	if (r.value.closed || !h->rules[ipv6].by_socket)
 		r.gateway = (struct lb_graft_gateway){};
-	ways_add(h, &r);
+	routes_add(h, &r);
 	return h->err ? MNL_CB_STOP : MNL_CB_OK;
 }
 
-static void ways_forget_routes(void *arg)
+static void routes_forget_routes(void *arg)
 {
 	struct host *h = arg;
 
@@ -329,13 +330,13 @@ static void ways_forget_routes(void *arg)
 }
 
 /* Makes <to> as strict as <from>, where the kernel may choose either route. */
-static void ways_merge_metrics(struct lb_route_metrics *to, const struct lb_route_metrics *from)
+static void routes_merge_metrics(struct lb_route_metrics *to, const struct lb_route_metrics *from)
 {
 	to->mtu = lb_lower_mtu(to->mtu, from->mtu);
 	to->needs_socket |= from->needs_socket;
 }
 
-static int ways_read_routes(struct host *h)
+static int routes_read_routes(struct host *h)
 {
 	struct lb_route_metrics seen[2] = {};
 	LB_NETLINK_REQUEST buf[64];
@@ -344,28 +345,28 @@ static int ways_read_routes(struct host *h)
 
 	mnl_nlmsg_put_extra_header(n, sizeof(struct rtmsg));
 	h->before_routes = h->count;
-	r = lb_netlink_dump(NETLINK_ROUTE, n, ways_on_route, ways_forget_routes, h);
-	h->ways.too_many = h->err == -E2BIG;
-	if (!h->ways.too_many)
+	r = lb_netlink_dump(NETLINK_ROUTE, n, routes_on_route, routes_forget_routes, h);
+	h->routes.too_many = h->err == -E2BIG;
+	if (!h->routes.too_many)
 		return r ? r : h->err;
 	/* A host that speaks BGP may have a million routes. Then any table may have any route. */
 	for (const struct entry *e = h->entries; e < h->entries + h->count; e++)
-		ways_merge_metrics(&seen[ways_is_ipv6(&e->prefix)], &e->metrics);
-	ways_forget_routes(h);
+		routes_merge_metrics(&seen[routes_is_ipv6(&e->prefix)], &e->metrics);
+	routes_forget_routes(h);
 	for (int ipv6 = 0; ipv6 < 2; ipv6++)
 		for (uint32_t i = LISTS; i < h->families[ipv6].tables_count; i++)
-			ways_add(h, &(struct entry){.prefix = lb_prefix_of(ipv6, NULL, 0),
-						    .table = i,
-						    .way.closed = LB_NAT_ROUTE_ASK,
-						    .metrics = seen[ipv6],
-						    .partial = true});
+			routes_add(h, &(struct entry){.prefix = lb_prefix_of(ipv6, NULL, 0),
+						      .table = i,
+						      .value.closed = LB_NAT_ROUTE_ASK,
+						      .metrics = seen[ipv6],
+						      .partial = true});
 	return h->err;
 }
 
-/* --- the way to one prefix -------------------------------------------------------------------- */
+/* --- the route to one prefix ------------------------------------------------------------------ */
 
 /* The longest entry of a table that covers <p>. The sweep never comes back to those inside. */
-static const struct entry *ways_look_up(struct table *t, const struct lb_nat_prefix *p)
+static const struct entry *routes_look_up(struct table *t, const struct lb_nat_prefix *p)
 {
 	while (t->last && !lb_prefix_covers(&t->last->prefix, p))
 		t->last = t->last->outer;
@@ -376,51 +377,51 @@ static const struct entry *ways_look_up(struct table *t, const struct lb_nat_pre
 struct outcomes {
 	const struct entry *first;
 	struct lb_route_metrics metrics; /* the strictest of all routes */
-	bool differ;                     /* there is another way than that of <first> */
+	bool differ;                     /* there is another route than that of <first> */
 	bool unknown;                    /* a BPF program cannot find out which one counts */
 	bool by_listener;                /* a rule took part that matches some listeners only */
 };
 
-static const struct entry ways_refusal = {.way.closed = LB_NAT_ROUTE_CLOSED};
+static const struct entry routes_refusal = {.value.closed = LB_NAT_ROUTE_CLOSED};
 
-static void ways_note(struct outcomes *o, const struct entry *route)
+static void routes_note(struct outcomes *o, const struct entry *route)
 {
 	if (!o->first)
 		o->first = route;
-	o->differ |= memcmp(&o->first->way, &route->way, sizeof(route->way)) != 0 ||
+	o->differ |= memcmp(&o->first->value, &route->value, sizeof(route->value)) != 0 ||
 		     memcmp(&o->first->gateway, &route->gateway, sizeof(route->gateway)) != 0;
-	ways_merge_metrics(&o->metrics, &route->metrics);
+	routes_merge_metrics(&o->metrics, &route->metrics);
 }
 
 /* The route that rule <i> gives to <p>; NULL: the kernel goes on with the next rule. */
-static const struct entry *ways_apply(struct family *f, const struct lb_ip_rule *rule, size_t i,
-				      const struct lb_nat_prefix *p)
+static const struct entry *routes_apply(struct family *f, const struct lb_ip_rule *rule, size_t i,
+					const struct lb_nat_prefix *p)
 {
-	bool ipv6 = ways_is_ipv6(p);
+	bool ipv6 = routes_is_ipv6(p);
 	const struct entry *route, *inner = NULL;
 	uint32_t main_table;
 
 	if (rule->action != FR_ACT_TO_TBL)
-		return &ways_refusal;
-	route = ways_look_up(&f->tables[f->table_of[i]], p);
+		return &routes_refusal;
+	route = routes_look_up(&f->tables[f->table_of[i]], p);
 	if (!route || route->throws)
 		return NULL;
 	if (route->partial)
 		return route;
 	if ((int32_t)(route->prefix.bits - (ipv6 ? 0 : LB_PREFIX_MAPPED_BITS)) <= rule->suppress)
-		return route->way.closed == LB_NAT_ROUTE_CLOSED ? route : NULL;
+		return route->value.closed == LB_NAT_ROUTE_CLOSED ? route : NULL;
 	/*
 	 * Whether the kernel uses a route of the main table inside a prefix of the local one
 	 * depends on the past: IPv4 keeps both in one until the first rule is added (fib_unmerge).
 	 */
-	main_table = rule->table == RT_TABLE_LOCAL ? ways_find_table(f, RT_TABLE_MAIN) : 0;
+	main_table = rule->table == RT_TABLE_LOCAL ? routes_find_table(f, RT_TABLE_MAIN) : 0;
 	if (main_table)
-		inner = ways_look_up(&f->tables[main_table], p);
-	return inner && inner->prefix.bits > route->prefix.bits ? &ways_refusal : route;
+		inner = routes_look_up(&f->tables[main_table], p);
+	return inner && inner->prefix.bits > route->prefix.bits ? &routes_refusal : route;
 }
 
 /* Marks the rule at which the kernel goes on after the `goto` of rule <i>. False: there is none. */
-static bool ways_jump(struct family *f, const struct lb_ip_rules *rules, size_t i)
+static bool routes_jump(struct family *f, const struct lb_ip_rules *rules, size_t i)
 {
 	size_t next = i + 1;
 
@@ -432,10 +433,10 @@ static bool ways_jump(struct family *f, const struct lb_ip_rules *rules, size_t 
 }
 
 /* Follows the rules as fib_rules_lookup() does, for the listener <one>. NULL: for all. */
-static void ways_follow_rules(struct host *h, const struct lb_nat_prefix *p,
-			      const struct lb_listeners *one, struct outcomes *o)
+static void routes_follow_rules(struct host *h, const struct lb_nat_prefix *p,
+				const struct lb_listeners *one, struct outcomes *o)
 {
-	bool ipv6 = ways_is_ipv6(p), reached = true;
+	bool ipv6 = routes_is_ipv6(p), reached = true;
 	const struct lb_ip_rules *rules = &h->rules[ipv6];
 	struct family *f = &h->families[ipv6];
 
@@ -444,32 +445,32 @@ static void ways_follow_rules(struct host *h, const struct lb_nat_prefix *p,
 		enum lb_match side =
 			one ? lb_local_side_match(&rule->side, ipv6, one) : rule->sides;
 		enum lb_match match = lb_ip_rule_match(rule, p, side);
-		const struct entry *route = &ways_refusal;
+		const struct entry *route = &routes_refusal;
 
 		reached |= f->jumped_to[i];
 		f->jumped_to[i] = false;
 		if (!reached || match == LB_MATCH_NO)
 			continue;
 		if (rule->action != FR_ACT_GOTO)
-			route = ways_apply(f, rule, i, p);
+			route = routes_apply(f, rule, i, p);
 		if (!route)
 			continue;
-		if (rule->action != FR_ACT_GOTO || !ways_jump(f, rules, i))
-			ways_note(o, route);
+		if (rule->action != FR_ACT_GOTO || !routes_jump(f, rules, i))
+			routes_note(o, route);
 		o->unknown |= match == LB_MATCH_UNKNOWN;
 		o->by_listener |= side == LB_MATCH_SOME;
 		reached = match != LB_MATCH_YES || route->partial;
 	}
 	if (reached || !o->first)
-		ways_note(o, &ways_refusal);
+		routes_note(o, &routes_refusal);
 }
 
 /* Whether an IPsec policy may apply to connections of <p> with the listener <one>. NULL: all. */
-static enum lb_match ways_is_guarded(struct host *h, const struct lb_nat_prefix *p,
-				     const struct lb_listeners *one)
+static enum lb_match routes_is_guarded(struct host *h, const struct lb_nat_prefix *p,
+				       const struct lb_listeners *one)
 {
-	bool ipv6 = ways_is_ipv6(p);
-	const struct entry *e = ways_look_up(&h->families[ipv6].tables[IPSEC], p);
+	bool ipv6 = routes_is_ipv6(p);
+	const struct entry *e = routes_look_up(&h->families[ipv6].tables[IPSEC], p);
 	enum lb_match found = LB_MATCH_NO;
 
 	for (; e && found != LB_MATCH_YES; e = e->outer)
@@ -480,80 +481,80 @@ static enum lb_match ways_is_guarded(struct host *h, const struct lb_nat_prefix 
 	return found;
 }
 
-/* Fills in <w> for its prefix and listener. True: single listeners may have better ways. */
-static bool ways_decide(struct host *h, struct lb_way *w)
+/* Fills in <w> for its prefix and listener. True: single listeners may have better routes. */
+static bool routes_decide(struct host *h, struct lb_prefix_route *w)
 {
 	const struct lb_listeners listener = {&w->listener, 1};
 	const struct lb_listeners *one = w->listener.port ? &listener : NULL;
-	enum lb_match guarded = ways_is_guarded(h, &w->prefix, one);
+	enum lb_match guarded = routes_is_guarded(h, &w->prefix, one);
 	struct outcomes o = {};
 
-	w->way = ways_refusal.way;
-	if (ways_look_up(&h->families[ways_is_ipv6(&w->prefix)].tables[NEVER], &w->prefix))
+	w->value = routes_refusal.value;
+	if (routes_look_up(&h->families[routes_is_ipv6(&w->prefix)].tables[NEVER], &w->prefix))
 		return false;
-	ways_follow_rules(h, &w->prefix, one, &o);
+	routes_follow_rules(h, &w->prefix, one, &o);
 	/* Packets that stay on this host need no encryption. */
-	if (!o.differ && !o.first->way.closed && !o.first->way.ifindex)
+	if (!o.differ && !o.first->value.closed && !o.first->value.ifindex)
 		guarded = LB_MATCH_NO;
 	if (guarded != LB_MATCH_NO) {
-		w->way.closed = LB_NAT_ROUTE_IPSEC;
+		w->value.closed = LB_NAT_ROUTE_IPSEC;
 		return guarded == LB_MATCH_SOME;
 	}
 	if (o.metrics.needs_socket) {
-		w->way.closed = LB_NAT_ROUTE_METRICS;
+		w->value.closed = LB_NAT_ROUTE_METRICS;
 		return o.by_listener;
 	}
-	if (!o.differ && o.first->way.closed != LB_NAT_ROUTE_ASK) {
-		w->way = o.first->way;
+	if (!o.differ && o.first->value.closed != LB_NAT_ROUTE_ASK) {
+		w->value = o.first->value;
 		w->gateway = o.first->gateway;
 		return false;
 	}
 	if (!o.unknown)
-		w->way = (struct lb_nat_route){.closed = LB_NAT_ROUTE_ASK, .mtu = o.metrics.mtu};
+		w->value = (struct lb_nat_route){.closed = LB_NAT_ROUTE_ASK, .mtu = o.metrics.mtu};
 	return o.differ && o.by_listener;
 }
 
-/* --- all ways --------------------------------------------------------------------------------- */
+/* --- all routes ------------------------------------------------------------------------------- */
 
-static int ways_put(struct host *h, const struct lb_way *w)
+static int routes_put(struct host *h, const struct lb_prefix_route *w)
 {
-	if (h->ways.count == h->ways_room) {
-		size_t room = h->ways_room ? h->ways_room * 2 : 256;
-		struct lb_way *all = realloc(h->ways.all, room * sizeof(*all));
+	if (h->routes.count == h->routes_room) {
+		size_t room = h->routes_room ? h->routes_room * 2 : 256;
+		struct lb_prefix_route *all = realloc(h->routes.all, room * sizeof(*all));
 
 		if (!all)
 			return -ENOMEM;
-		h->ways.all = all;
-		h->ways_room = room;
+		h->routes.all = all;
+		h->routes_room = room;
 	}
-	h->ways.all[h->ways.count++] = *w;
-	h->ways.asks[ways_is_ipv6(&w->prefix)] |= w->way.closed == LB_NAT_ROUTE_ASK;
+	h->routes.all[h->routes.count++] = *w;
+	h->routes.asks[routes_is_ipv6(&w->prefix)] |= w->value.closed == LB_NAT_ROUTE_ASK;
 	return 0;
 }
 
-static int ways_put_prefix(struct host *h, const struct lb_nat_prefix *p)
+static int routes_put_prefix(struct host *h, const struct lb_nat_prefix *p)
 {
-	struct lb_way all = {.prefix = *p};
+	struct lb_prefix_route all = {.prefix = *p};
 	int r;
 
-	if (!ways_decide(h, &all) || h->own_ways + h->listeners->count > LB_NAT_ROUTES_MAX)
-		return ways_put(h, &all);
-	all.way = (struct lb_nat_route){.closed = LB_NAT_ROUTE_BY_LISTENER};
-	r = ways_put(h, &all);
+	if (!routes_decide(h, &all) || h->own_routes + h->listeners->count > LB_NAT_ROUTES_MAX)
+		return routes_put(h, &all);
+	all.value = (struct lb_nat_route){.closed = LB_NAT_ROUTE_BY_LISTENER};
+	r = routes_put(h, &all);
 	for (size_t i = 0; i < h->listeners->count && !r; i++) {
-		struct lb_way own = {.prefix = *p, .listener = h->listeners->all[i]};
+		struct lb_prefix_route own = {.prefix = *p, .listener = h->listeners->all[i]};
 
-		if (lb_prefix_is_mapped(own.listener.addr) == ways_is_ipv6(p))
+		if (lb_prefix_is_mapped(own.listener.addr) == routes_is_ipv6(p))
 			continue;
-		(void)ways_decide(h, &own);
-		r = ways_put(h, &own);
-		h->own_ways++;
+		(void)routes_decide(h, &own);
+		r = routes_put(h, &own);
+		h->own_routes++;
 	}
 	return r;
 }
 
 /* Sorts by prefix, and the routes of one table to the same prefix so that the first counts. */
-static int ways_compare_entries(const void *one, const void *other)
+static int routes_compare_entries(const void *one, const void *other)
 {
 	const struct entry *a = one, *b = other;
 	int r = lb_prefix_compare(&a->prefix, &b->prefix);
@@ -567,44 +568,46 @@ static int ways_compare_entries(const void *one, const void *other)
 
 /*
  * Closes the first of several routes to the same prefix if another one has the same metric: the
- * kernel may use both, and chooses for sockets in a way that a BPF program cannot ask for
+ * kernel may use both, and chooses for sockets in a manner that a BPF program cannot ask for
  * (fib_select_default). It does not matter which interface an own address belongs to.
  */
-static void ways_close_equals(struct entry *first, const struct entry *next)
+static void routes_close_equals(struct entry *first, const struct entry *next)
 {
 	if (next->metric != first->metric || first->partial ||
-	    !(first->way.ifindex || first->way.closed || next->way.ifindex || next->way.closed))
+	    !(first->value.ifindex || first->value.closed || next->value.ifindex ||
+	      next->value.closed))
 		return;
-	first->way = ways_refusal.way;
-	first->gateway = ways_refusal.gateway;
+	first->value = routes_refusal.value;
+	first->gateway = routes_refusal.gateway;
 	first->throws = false;
 }
 
 /* Goes through the prefixes in order, so that each table knows its entries around the prefix. */
-static int ways_sweep(struct host *h)
+static int routes_sweep(struct host *h)
 {
 	struct entry *end = h->entries + h->count, *first = NULL;
 	int r = 0;
 
-	qsort(h->entries, h->count, sizeof(*h->entries), ways_compare_entries);
+	qsort(h->entries, h->count, sizeof(*h->entries), routes_compare_entries);
 	for (struct entry *e = h->entries; e < end && !r; e++) {
-		struct table *t = &h->families[ways_is_ipv6(&e->prefix)].tables[e->table];
+		struct table *t = &h->families[routes_is_ipv6(&e->prefix)].tables[e->table];
 
 		if (e->table >= LISTS && first && first->table == e->table) {
-			ways_close_equals(first, e);
+			routes_close_equals(first, e);
 		} else {
-			e->outer = ways_look_up(t, &e->prefix);
+			e->outer = routes_look_up(t, &e->prefix);
 			t->last = first = e;
 		}
 		if (e + 1 < end && !lb_prefix_compare(&e->prefix, &e[1].prefix))
 			continue;
-		r = ways_put_prefix(h, &e->prefix);
+		r = routes_put_prefix(h, &e->prefix);
 		first = NULL;
 	}
 	return r;
 }
 
-int lb_ways_read(const struct lb_listeners *listeners, struct lb_ipsec *ipsec, struct lb_ways *ret)
+int lb_routes_read(const struct lb_listeners *listeners, struct lb_ipsec *ipsec,
+		   struct lb_routes *ret)
 {
 	LB_AUTO_FREE struct host *h = calloc(1, sizeof(*h));
 	int r = h ? lb_ip_rules_read(listeners, h->rules) : -ENOMEM;
@@ -612,30 +615,30 @@ int lb_ways_read(const struct lb_listeners *listeners, struct lb_ipsec *ipsec, s
 	if (r)
 		return r;
 	h->listeners = listeners;
-	ways_add_never(h);
-	ways_add_rules(h, false);
-	ways_add_rules(h, true);
+	routes_add_never(h);
+	routes_add_rules(h, false);
+	routes_add_rules(h, true);
 	if (ipsec)
-		lb_ipsec_each(ipsec, ways_add_policy, h);
-	r = h->err ? h->err : lb_tcp_settings_read(&h->ways.tcp);
+		lb_ipsec_each(ipsec, routes_add_policy, h);
+	r = h->err ? h->err : lb_tcp_settings_read(&h->routes.tcp);
 	if (!r)
-		r = ways_read_ifaces(&h->ways);
+		r = routes_read_ifaces(&h->routes);
 	if (!r)
-		r = ways_read_routes(h);
+		r = routes_read_routes(h);
 	if (!r)
-		r = ways_sweep(h);
+		r = routes_sweep(h);
 	if (r)
-		lb_ways_free(&h->ways);
+		lb_routes_free(&h->routes);
 	else
-		*ret = h->ways;
+		*ret = h->routes;
 	lb_ip_rules_free(h->rules);
 	free(h->entries);
 	return r;
 }
 
-void lb_ways_free(struct lb_ways *w)
+void lb_routes_free(struct lb_routes *w)
 {
 	free(w->all);
 	free(w->ifaces);
-	*w = (struct lb_ways){};
+	*w = (struct lb_routes){};
 }

@@ -18,38 +18,39 @@
 
 struct lb_ipsec;
 
-struct lb_ways {
+struct lb_routes {
 	/* Sorted by prefix (lb_prefix_compare), then in the order of the listeners. */
-	struct lb_way {
+	struct lb_prefix_route {
 		struct lb_nat_prefix prefix;
 		struct lb_nat_listener listener; /* port 0: all; this entry comes first */
-		struct lb_nat_route way;         /* <hop> is 0 or LB_GRAFT_HOP_PEER */
+		struct lb_nat_route value;       /* <hop> is 0 or LB_GRAFT_HOP_PEER */
 		struct lb_graft_gateway gateway; /* family 0: the program needs none */
 	} * all;
 	size_t count;
-	struct lb_ways_iface {
+	struct lb_routes_iface {
 		uint32_t ifindex;
 		struct lb_nat_iface iface;
 	} * ifaces; /* sorted */
 	size_t ifaces_count;
-	bool asks[2];  /* a way of IPv4, of IPv6 is LB_NAT_ROUTE_ASK */
+	bool asks[2];  /* a route of IPv4, of IPv6 is LB_NAT_ROUTE_ASK */
 	bool too_many; /* the host has more than LB_NAT_ROUTES_MAX routes */
 	struct lb_tcp_settings tcp;
 };
 
 /*
  * Reads policy rules, routes, interfaces and sysctls, in the network namespace of the caller.
- * <ipsec> may be NULL. A way is closed when it encapsulates or has no Ethernet header. So are
- * addresses that no client can have. On a host with more than LB_NAT_ROUTES_MAX routes, all ways
+ * <ipsec> may be NULL. A route is closed when it encapsulates or has no Ethernet header. So are
+ * addresses that no client can have. On a host with more than LB_NAT_ROUTES_MAX routes, all routes
  * ask the kernel.
  *
  * Changes while the tables are being read may be missed; notifications follow them
  * (lb_netlink_watch). An IPv6 host that does not forward may avoid a gateway that has stopped
- * answering (rt6_check_neigh); no notification tells that, and the way stays.
+ * answering (rt6_check_neigh); no notification tells that, and the route stays.
  *
  * Returns 0; -E2BIG: there are too many policy rules or IPsec policies; or -errno.
  */
-int lb_ways_read(const struct lb_listeners *listeners, struct lb_ipsec *ipsec, struct lb_ways *ret);
-void lb_ways_free(struct lb_ways *w);
+int lb_routes_read(const struct lb_listeners *listeners, struct lb_ipsec *ipsec,
+		   struct lb_routes *ret);
+void lb_routes_free(struct lb_routes *w);
 
 #endif

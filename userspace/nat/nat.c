@@ -47,7 +47,7 @@ struct lb_nat_service {
 	bool begun; /* the tables have nothing of an earlier daemon, and our programs serve */
 	pthread_mutex_t lock;              /* protects the members up to <told_ms> */
 	struct lb_own_listeners listeners; /* those in the kernel's table */
-	struct lb_nat_ways ways;           /* those in the kernel's table */
+	struct lb_nat_route_tables routes; /* those in the kernel's table */
 	bool open;                         /* the main thread wants the path open */
 	bool named;           /* a rule says `nat`: no trial unless packets were lost */
 	const char *obstacle; /* why it is closed all the same; NULL: it is not */
@@ -60,7 +60,7 @@ struct lb_nat_service {
 	uint64_t shut_until_ms;
 	uint32_t shut_ms; /* for how long it was shut the last time; 0: all was well since */
 	struct lb_loop *loop;
-	struct mnl_socket *routes;
+	struct mnl_socket *watch;
 	struct lb_filter_news *filters;
 	struct lb_watch on_routes, on_filters, on_policies;
 	struct lb_timer look, sysctls;
@@ -94,27 +94,27 @@ static int nat_find_listeners(struct lb_nat_service *n, struct lb_own_listeners 
 	return lb_own_listeners_find(&rules, ret);
 }
 
-/* The ways come first: no listener may be on the path whose IPsec policies they lack. */
-static int nat_follow_ways(struct lb_nat_service *n)
+/* The routes come first: no listener may be on the path whose IPsec policies they lack. */
+static int nat_follow_routes(struct lb_nat_service *n)
 {
 	const struct lb_own_listeners_ops ops = {nat_listen, nat_unlisten, n};
 	LB_AUTO(lb_own_listeners_free) struct lb_own_listeners found = {};
 	int err = nat_find_listeners(n, &found);
 
 	if (!err)
-		err = lb_nat_ways_follow(&n->ways, n->nat, n->env->table, &found);
+		err = lb_nat_routes_follow(&n->routes, n->nat, n->env->table, &found);
 	if (err)
 		return err;
 	err = lb_own_listeners_follow(&n->listeners, &found, &ops);
 	lb_nat_limit_note(n->env, LB_NAT_LIMIT_LISTENERS, err == -E2BIG);
-	lb_nat_limit_note(n->env, LB_NAT_LIMIT_ROUTES, n->ways.now.too_many);
+	lb_nat_limit_note(n->env, LB_NAT_LIMIT_ROUTES, n->routes.now.too_many);
 	if (err && err != -E2BIG)
 		lb_warn("nat: not every address of this host is served: %s", strerror(-err));
 	return 0;
 }
 
 /*
- * Whether something on the way seems to drop packets that are forwarded. The daemon's own may still
+ * Whether something on this host seems to drop packets that are forwarded. The daemon's own may still
  * arrive, so its connections are better than those of this path.
  */
 static bool nat_loses_packets(struct lb_nat_service *n)
@@ -140,7 +140,7 @@ static bool nat_loses_packets(struct lb_nat_service *n)
 /* What keeps the whole host from the path, with *why set; NULL: nothing. */
 static const char *nat_find_obstacle(struct lb_nat_service *n, enum lb_why *why)
 {
-	int r = nat_follow_ways(n);
+	int r = nat_follow_routes(n);
 
 	*why = LB_WHY_ROUTE;
 	if (r) {
@@ -152,10 +152,10 @@ static const char *nat_find_obstacle(struct lb_nat_service *n, enum lb_why *why)
 	if (n->env->lacks_ports)
 		return "none of its local ports could be reserved";
 	*why = LB_WHY_TCP_SETTINGS;
-	if (n->ways.now.tcp.bars_nat) {
+	if (n->routes.now.tcp.bars_nat) {
 		(void)snprintf(n->obstacle_text, sizeof(n->obstacle_text),
 			       "only sockets obey net.ipv4.%s (docs/hosts.md)",
-			       n->ways.now.tcp.bars_nat);
+			       n->routes.now.tcp.bars_nat);
 		return n->obstacle_text;
 	}
 	*why = LB_WHY_STALLED;
@@ -235,7 +235,7 @@ static void nat_on_sysctls_timer(struct lb_timer *t)
 	struct lb_nat_service *n = lb_container_of(t, struct lb_nat_service, sysctls);
 
 	pthread_mutex_lock(&n->lock);
-	if (n->open && lb_nat_ways_are_outdated(&n->ways))
+	if (n->open && lb_nat_routes_are_outdated(&n->routes))
 		nat_follow_host(n);
 	pthread_mutex_unlock(&n->lock);
 	lb_timer_start(n->loop, t, SYSCTLS_MS);
@@ -250,7 +250,7 @@ static void nat_on_routes(struct lb_watch *w, uint32_t events)
 	struct lb_nat_service *n = lb_container_of(w, struct lb_nat_service, on_routes);
 	struct lb_netlink_scope scope;
 
-	if (!lb_netlink_news(n->routes, nat_on_gone, n, &scope) || n->rerouted)
+	if (!lb_netlink_news(n->watch, nat_on_gone, n, &scope) || n->rerouted)
 		return;
 	n->rerouted = true;
 	lb_timer_start(n->loop, &n->look, SETTLE_MS);
@@ -296,9 +296,9 @@ static int nat_start(struct lb_nat_service *n)
 	int err = lb_loop_new(&n->loop);
 
 	if (!err)
-		err = lb_netlink_watch(&n->routes);
+		err = lb_netlink_watch(&n->watch);
 	if (!err)
-		err = lb_watch_add(n->loop, &n->on_routes, mnl_socket_get_fd(n->routes), EPOLLIN,
+		err = lb_watch_add(n->loop, &n->on_routes, mnl_socket_get_fd(n->watch), EPOLLIN,
 				   nat_on_routes);
 	if (!err)
 		err = lb_filter_news_open(&n->filters);
@@ -407,11 +407,11 @@ void lb_nat_service_free(struct lb_nat_service **pn)
 		lb_nat_service_leave(n);
 	if (n->filters)
 		lb_filter_news_close(&n->filters);
-	if (n->routes)
-		mnl_socket_close(n->routes);
+	if (n->watch)
+		mnl_socket_close(n->watch);
 	lb_loop_free(n->loop);
 	lb_own_listeners_free(&n->listeners);
-	lb_nat_ways_fini(&n->ways);
+	lb_nat_routes_fini(&n->routes);
 	pthread_mutex_destroy(&n->lock);
 	lb_nat_rules_free(&n->rules);
 	free(n);

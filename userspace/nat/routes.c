@@ -1,5 +1,5 @@
 /* SPDX-License-Identifier: MIT */
-/* See nat_ways.h. Only what has changed is written, so the path stays open meanwhile. */
+/* See routes.h. Only what has changed is written, so the path stays open meanwhile. */
 #include "nat/routes.h"
 
 #include <errno.h>
@@ -15,8 +15,8 @@
 /* A state that no fresh entry has. It marks one that could not be written, for the next try. */
 #define UNWRITTEN UINT8_MAX
 
-static int nat_ways_read(struct lb_graft_table *grafts, const struct lb_own_listeners *listeners,
-			 struct lb_ways *ret)
+static int nat_routes_read(struct lb_graft_table *grafts, const struct lb_own_listeners *listeners,
+			   struct lb_routes *ret)
 {
 	LB_AUTO_FREE struct lb_nat_listener *all = calloc(listeners->count + 1, sizeof(*all));
 
@@ -24,26 +24,27 @@ static int nat_ways_read(struct lb_graft_table *grafts, const struct lb_own_list
 		return -ENOMEM;
 	for (size_t i = 0; i < listeners->count; i++)
 		all[i] = lb_nat_listener_of(&listeners->all[i].addr);
-	return lb_ways_read(&(struct lb_listeners){all, listeners->count},
-			    lb_graft_table_ipsec(grafts), ret);
+	return lb_routes_read(&(struct lb_listeners){all, listeners->count},
+			      lb_graft_table_ipsec(grafts), ret);
 }
 
 /* Adds what only the tables of grafts know: indexes of gateways, and where the program is. */
-static void nat_ways_complete(struct lb_ways *ways, struct lb_graft_table *grafts)
+static void nat_routes_complete(struct lb_routes *routes, struct lb_graft_table *grafts)
 {
-	for (struct lb_way *w = ways->all; w < ways->all + ways->count; w++) {
+	for (struct lb_prefix_route *w = routes->all; w < routes->all + routes->count; w++) {
 		if (!w->gateway.family)
 			continue;
-		w->way.hop = lb_graft_table_hop(grafts, &w->gateway);
-		if (!w->way.hop)
-			w->way.closed = LB_NAT_ROUTE_CLOSED;
+		w->value.hop = lb_graft_table_hop(grafts, &w->gateway);
+		if (!w->value.hop)
+			w->value.closed = LB_NAT_ROUTE_CLOSED;
 	}
-	for (struct lb_ways_iface *i = ways->ifaces; i < ways->ifaces + ways->ifaces_count; i++)
+	for (struct lb_routes_iface *i = routes->ifaces; i < routes->ifaces + routes->ifaces_count;
+	     i++)
 		if (!lb_graft_table_is_attached(grafts, i->ifindex))
 			i->iface.closed[0] = i->iface.closed[1] = LB_NAT_ROUTE_CLOSED;
 }
 
-static int nat_ways_compare(const struct lb_way *a, const struct lb_way *b)
+static int nat_routes_compare(const struct lb_prefix_route *a, const struct lb_prefix_route *b)
 {
 	int order = lb_prefix_compare(&a->prefix, &b->prefix);
 
@@ -51,7 +52,7 @@ static int nat_ways_compare(const struct lb_way *a, const struct lb_way *b)
 }
 
 /* Both lists are sorted. */
-static int nat_ways_change(struct lb_nat *nat, const struct lb_ways *from, struct lb_ways *to)
+static int nat_routes_change(struct lb_nat *nat, const struct lb_routes *from, struct lb_routes *to)
 {
 	size_t i = 0, j = 0;
 	int err = 0;
@@ -59,18 +60,18 @@ static int nat_ways_change(struct lb_nat *nat, const struct lb_ways *from, struc
 	while (i < from->count || j < to->count) {
 		int order = i == from->count ? 1
 			    : j == to->count ? -1
-					     : nat_ways_compare(&from->all[i], &to->all[j]);
+					     : nat_routes_compare(&from->all[i], &to->all[j]);
 
 		if (order < 0) {
-			lb_nat_way_remove(nat, &from->all[i++]);
+			lb_nat_route_remove(nat, &from->all[i++]);
 			continue;
 		}
 		if (order > 0 ||
-		    memcmp(&from->all[i].way, &to->all[j].way, sizeof(struct lb_nat_route))) {
-			int one = lb_nat_way_put(nat, &to->all[j]);
+		    memcmp(&from->all[i].value, &to->all[j].value, sizeof(struct lb_nat_route))) {
+			int one = lb_nat_route_put(nat, &to->all[j]);
 
 			if (one)
-				to->all[j].way.closed = UNWRITTEN;
+				to->all[j].value.closed = UNWRITTEN;
 			err = err ? err : one;
 		}
 		i += !order;
@@ -80,14 +81,14 @@ static int nat_ways_change(struct lb_nat *nat, const struct lb_ways *from, struc
 }
 
 /* Both lists are sorted. The program takes an interface that it does not find for closed. */
-static void nat_ways_change_ifaces(struct lb_nat *nat, const struct lb_ways *from,
-				   struct lb_ways *to)
+static void nat_routes_change_ifaces(struct lb_nat *nat, const struct lb_routes *from,
+				     struct lb_routes *to)
 {
-	const struct lb_ways_iface *old = from->ifaces;
+	const struct lb_routes_iface *old = from->ifaces;
 	size_t i = 0;
 
 	for (size_t j = 0; j < to->ifaces_count; j++) {
-		struct lb_ways_iface *fresh = &to->ifaces[j];
+		struct lb_routes_iface *fresh = &to->ifaces[j];
 		bool known;
 
 		while (i < from->ifaces_count && old[i].ifindex < fresh->ifindex)
@@ -104,7 +105,7 @@ static void nat_ways_change_ifaces(struct lb_nat *nat, const struct lb_ways *fro
 		lb_nat_iface_remove(nat, old[i++].ifindex);
 }
 
-static void nat_ways_tell_sysctl(struct lb_nat_ways *w, bool ipv6)
+static void nat_routes_tell_sysctl(struct lb_nat_route_tables *w, bool ipv6)
 {
 	LB_AUTO_CLOSE int fd = -1;
 	char value;
@@ -121,17 +122,17 @@ static void nat_ways_tell_sysctl(struct lb_nat_ways *w, bool ipv6)
 			ipv6 ? 6 : 4);
 }
 
-int lb_nat_ways_follow(struct lb_nat_ways *w, struct lb_nat *nat, struct lb_graft_table *grafts,
-		       const struct lb_own_listeners *listeners)
+int lb_nat_routes_follow(struct lb_nat_route_tables *w, struct lb_nat *nat,
+			 struct lb_graft_table *grafts, const struct lb_own_listeners *listeners)
 {
-	struct lb_ways fresh = {};
-	int err = nat_ways_read(grafts, listeners, &fresh);
+	struct lb_routes fresh = {};
+	int err = nat_routes_read(grafts, listeners, &fresh);
 
 	if (err)
 		return err;
-	nat_ways_complete(&fresh, grafts);
-	nat_ways_change_ifaces(nat, &w->now, &fresh);
-	err = nat_ways_change(nat, &w->now, &fresh);
+	nat_routes_complete(&fresh, grafts);
+	nat_routes_change_ifaces(nat, &w->now, &fresh);
+	err = nat_routes_change(nat, &w->now, &fresh);
 	if (!err)
 		err = lb_nat_sysctls_put(nat, &fresh.tcp.handshake);
 	if (fresh.tcp.handshake.ecn == LB_NAT_ECN_WANTED &&
@@ -139,14 +140,14 @@ int lb_nat_ways_follow(struct lb_nat_ways *w, struct lb_nat *nat, struct lb_graf
 		lb_warn("nat: clients that do not ask for ECN go through the daemon, because "
 			"net.ipv4.tcp_ecn or tcp_congestion_control asks backends for it "
 			"(docs/hosts.md)");
-	lb_ways_free(&w->now);
+	lb_routes_free(&w->now);
 	w->now = fresh;
-	nat_ways_tell_sysctl(w, false);
-	nat_ways_tell_sysctl(w, true);
+	nat_routes_tell_sysctl(w, false);
+	nat_routes_tell_sysctl(w, true);
 	return err;
 }
 
-bool lb_nat_ways_are_outdated(const struct lb_nat_ways *w)
+bool lb_nat_routes_are_outdated(const struct lb_nat_route_tables *w)
 {
 	struct lb_tcp_settings now;
 
@@ -155,7 +156,7 @@ bool lb_nat_ways_are_outdated(const struct lb_nat_ways *w)
 		memcmp(&now.handshake, &w->now.tcp.handshake, sizeof(now.handshake)) != 0);
 }
 
-void lb_nat_ways_fini(struct lb_nat_ways *w)
+void lb_nat_routes_fini(struct lb_nat_route_tables *w)
 {
-	lb_ways_free(&w->now);
+	lb_routes_free(&w->now);
 }

@@ -176,7 +176,7 @@ static struct lb_nat_source nat_source_of(const struct lb_nat_rules *n, const st
 		*obstacle = LB_NAT_COUNT_UP_IPSEC;
 	if (err)
 		return source;
-	*obstacle = lb_nat_way_to_backend(n->env->nat, &route, tuple.ipv6, &source);
+	*obstacle = lb_nat_route_to_backend(n->env->nat, &route, tuple.ipv6, &source);
 	return source;
 }
 

@@ -1,5 +1,5 @@
 /* SPDX-License-Identifier: MIT */
-/* ways: the longest prefix must lead where the kernel sends packets. */
+/* route_table: the longest prefix must lead where the kernel sends packets. */
 #include "host/route_table.h"
 
 #include <arpa/inet.h>
@@ -35,18 +35,19 @@ static void parse(const char *text, uint8_t *addr)
 enum { ON_WA, ON_WB, ON_IPV6, LISTENERS };
 static struct lb_nat_listener listeners[LISTENERS];
 
-static struct lb_ways read_ways(void)
+static struct lb_routes read_routes(void)
 {
 	static const char *const at[] = {"10.9.0.1", "10.9.1.1", "2001:db8::1"};
 	LB_AUTO(lb_ipsec_close) struct lb_ipsec *ipsec = NULL;
-	struct lb_ways w = {};
+	struct lb_routes w = {};
 
 	for (int i = 0; i < LISTENERS; i++) {
 		parse(at[i], (uint8_t *)listeners[i].addr);
 		listeners[i].port = htons(i == ON_WB ? 443 : 80);
 	}
 	assert_int_equal(lb_ipsec_open(&ipsec), 0);
-	assert_int_equal(lb_ways_read(&(struct lb_listeners){listeners, LISTENERS}, ipsec, &w), 0);
+	assert_int_equal(lb_routes_read(&(struct lb_listeners){listeners, LISTENERS}, ipsec, &w),
+			 0);
 	for (size_t i = 1; i < w.count; i++) {
 		int order = lb_prefix_compare(&w.all[i - 1].prefix, &w.all[i].prefix);
 
@@ -65,8 +66,8 @@ static bool contains(const struct lb_nat_prefix *p, const uint8_t *addr)
 	return true;
 }
 
-/* What the program finds: the way of the longest prefix. Without one the client is left alone. */
-static struct lb_nat_route find(const struct lb_ways *w, const uint8_t *addr, int on)
+/* What the program finds: the route of the longest prefix. Without one the client is left alone. */
+static struct lb_nat_route find(const struct lb_routes *w, const uint8_t *addr, int on)
 {
 	struct lb_nat_route found = {.closed = 1};
 	uint32_t bits = 0;
@@ -78,40 +79,40 @@ static struct lb_nat_route find(const struct lb_ways *w, const uint8_t *addr, in
 		    memcmp(&w->all[i].listener, &listeners[on], sizeof(*listeners)) != 0)
 			continue;
 		bits = w->all[i].prefix.bits;
-		found = w->all[i].way;
+		found = w->all[i].value;
 	}
 	return found;
 }
 
-static struct lb_nat_route way_from(int on, const char *text)
+static struct lb_nat_route route_from(int on, const char *text)
 {
-	struct lb_ways w = read_ways();
-	struct lb_nat_route way;
+	struct lb_routes w = read_routes();
+	struct lb_nat_route route;
 	uint8_t addr[16];
 
 	parse(text, addr);
-	way = find(&w, addr, on);
-	lb_ways_free(&w);
-	return way;
+	route = find(&w, addr, on);
+	lb_routes_free(&w);
+	return route;
 }
 
-static struct lb_nat_route way_to(const char *text)
+static struct lb_nat_route route_to(const char *text)
 {
-	return way_from(strchr(text, ':') ? ON_IPV6 : ON_WA, text);
+	return route_from(strchr(text, ':') ? ON_IPV6 : ON_WA, text);
 }
 
-static void expect_way(const char *text, const char *ifname, uint32_t mtu)
+static void expect_route(const char *text, const char *ifname, uint32_t mtu)
 {
-	struct lb_nat_route way = way_to(text);
+	struct lb_nat_route route = route_to(text);
 
-	if (way.closed || way.ifindex != if_nametoindex(ifname) || way.mtu != mtu)
-		fail_msg("%s: interface %u, mtu %u%s", text, way.ifindex, way.mtu,
-			 way.closed ? ", closed" : "");
+	if (route.closed || route.ifindex != if_nametoindex(ifname) || route.mtu != mtu)
+		fail_msg("%s: interface %u, mtu %u%s", text, route.ifindex, route.mtu,
+			 route.closed ? ", closed" : "");
 }
 
 static void expect_closed(const char *text)
 {
-	if (!way_to(text).closed)
+	if (!route_to(text).closed)
 		fail_msg("%s: not closed", text);
 }
 
@@ -158,19 +159,19 @@ static struct answer ask_kernel(const uint8_t *addr, uint32_t flags)
 	return answer;
 }
 
-/* Compares one address. Returns whether its way is open. */
-static bool compare(const struct lb_ways *w, const uint8_t *addr)
+/* Compares one address. Returns whether its route is open. */
+static bool compare(const struct lb_routes *w, const uint8_t *addr)
 {
 	struct answer sent = ask_kernel(addr, 0), all = ask_kernel(addr, RTM_F_FIB_MATCH);
-	struct lb_nat_route way = find(w, addr, ON_WA);
+	struct lb_nat_route route = find(w, addr, ON_WA);
 	bool open =
 		!sent.gone && (sent.type == RTN_UNICAST || sent.type == RTN_LOCAL) && !all.several;
 	char text[INET6_ADDRSTRLEN];
 
 	inet_ntop(AF_INET6, addr, text, sizeof(text));
-	if (open == (bool)way.closed || (open && way.ifindex != sent.ifindex))
+	if (open == (bool)route.closed || (open && route.ifindex != sent.ifindex))
 		fail_msg("%s: interface %u%s, but the kernel has interface %u, type %u%s", text,
-			 way.ifindex, way.closed ? " (closed)" : "", sent.ifindex, sent.type,
+			 route.ifindex, route.closed ? " (closed)" : "", sent.ifindex, sent.type,
 			 all.several ? ", several next hops" : "");
 	return open;
 }
@@ -187,14 +188,14 @@ static uint32_t draw(void)
 /* Adds routes to random prefixes in 10.0.0.0/8 and 2001:db8::/32, many of them nested. */
 static void add_routes(void)
 {
-	static const char *const ways[] = {
+	static const char *const routes[] = {
 		"via 10.9.0.2",
 		"via 10.9.1.2",
 		"dev wa",
 		"dev wb",
 		"nexthop via 10.9.0.2 nexthop via 10.9.1.2",
 	};
-	static const char *const ways6[] = {
+	static const char *const routes6[] = {
 		"via 2001:db8::2",
 		"via 2001:db8:1::2",
 		"dev wa",
@@ -204,20 +205,20 @@ static void add_routes(void)
 	static const char *const refusals[] = {"blackhole", "unreachable", "prohibit"};
 
 	for (int i = 0; i < 48; i++) {
-		unsigned int len = 9 + draw() % 16, way = draw() % 6, metric = 100 + draw() % 100;
+		unsigned int len = 9 + draw() % 16, route = draw() % 6, metric = 100 + draw() % 100;
 		uint32_t net = draw() % 0x1000000 & ~0u << (32 - len);
-		bool refused = way == 5;
+		bool refused = route == 5;
 		char command[256];
 
 		snprintf(command, sizeof(command), "ip route add %s 10.%u.%u.%u/%u metric %u %s",
 			 refused ? refusals[i % 3] : "", net >> 16, net >> 8 & 255, net & 255, len,
-			 metric, refused ? "" : ways[way]);
+			 metric, refused ? "" : routes[route]);
 		sandbox_run(command);
 		net = draw() & ~0u << (32 - len);
 		snprintf(command, sizeof(command),
 			 "ip -6 route add %s 2001:db8:%x:%x::/%u metric %u %s",
 			 refused ? refusals[i % 3] : "", net >> 16, net & 0xffff, 32 + len, metric,
-			 refused ? "" : ways6[way]);
+			 refused ? "" : routes6[route]);
 		sandbox_run(command);
 	}
 }
@@ -225,15 +226,15 @@ static void add_routes(void)
 static void random_addresses_leave_where_the_kernel_sends_them(void **state)
 {
 	unsigned int open = 0, closed = 0;
-	struct lb_ways w;
+	struct lb_routes w;
 
 	sandbox_required();
 	begin();
 	add_routes();
 	sandbox_run("ip route add default via 10.9.0.2; ip -6 route add default via 2001:db8::2");
-	w = read_ways();
+	w = read_routes();
 	for (int i = 0; i < 1000; i++) {
-		const struct lb_way *near = &w.all[draw() % w.count];
+		const struct lb_prefix_route *near = &w.all[draw() % w.count];
 		uint8_t addr[16];
 
 		/* Half of them in or near a prefix, the others in the networks of add_routes(). */
@@ -243,12 +244,12 @@ static void random_addresses_leave_where_the_kernel_sends_them(void **state)
 		for (int k = i % 4 == 3 ? 4 : 13; k < 16; k++)
 			if (draw() % 4)
 				addr[k] = (uint8_t)draw();
-		/* The kernel answers for link-local addresses, which ways leave out. */
+		/* The kernel answers for link-local addresses, which routes leave out. */
 		if (addr[0] == 0xfe || (!addr[0] && !addr[10]))
 			continue;
 		*(compare(&w, addr) ? &open : &closed) += 1;
 	}
-	lb_ways_free(&w);
+	lb_routes_free(&w);
 	print_message("%u open, %u closed\n", open, closed);
 	assert_true(open > 300 && closed > 100);
 }
@@ -263,9 +264,9 @@ static void own_addresses_are_on_this_host(void **state)
 	sandbox_required();
 	begin();
 	for (size_t i = 0; i < LB_ARRAY_SIZE(all); i++) {
-		assert_int_equal(way_to(all[i]).closed, 0);
-		assert_int_equal(way_to(all[i]).ifindex, 0);
-		assert_int_equal(way_to(all[i]).mtu, 65536);
+		assert_int_equal(route_to(all[i]).closed, 0);
+		assert_int_equal(route_to(all[i]).ifindex, 0);
+		assert_int_equal(route_to(all[i]).mtu, 65536);
 	}
 }
 
@@ -274,8 +275,8 @@ static void an_address_of_two_interfaces_is_still_on_this_host(void **state)
 	sandbox_required();
 	begin();
 	sandbox_run("ip addr add 10.7.7.7/32 dev wa; ip addr add 10.7.7.7/32 dev wb");
-	assert_int_equal(way_to("10.7.7.7").closed, 0);
-	assert_int_equal(way_to("10.7.7.7").ifindex, 0);
+	assert_int_equal(route_to("10.7.7.7").closed, 0);
+	assert_int_equal(route_to("10.7.7.7").ifindex, 0);
 }
 
 static void the_lowest_metric_counts_and_equal_ones_close(void **state)
@@ -287,8 +288,8 @@ static void the_lowest_metric_counts_and_equal_ones_close(void **state)
 		    "ip -6 route add 2001:db8:5::/48 dev wa metric 10;"
 		    "ip -6 route add 2001:db8:5::/48 dev wb metric 20;"
 		    "ip route add 10.6.0.0/16 dev wa; ip route append 10.6.0.0/16 dev wb");
-	expect_way("10.5.1.1", "wb", 1500);
-	expect_way("2001:db8:5::1", "wa", 1500);
+	expect_route("10.5.1.1", "wb", 1500);
+	expect_route("2001:db8:5::1", "wa", 1500);
 	expect_closed("10.6.1.1");
 }
 
@@ -299,12 +300,12 @@ static void the_mtu_is_that_of_the_route_or_else_of_the_interface(void **state)
 	sandbox_run("ip link set wb mtu 1400; ip route add 10.5.0.0/16 dev wa mtu 1300;"
 		    "ip -6 route add 2001:db8:5::/48 dev wa mtu 1350;"
 		    "echo 1450 >/proc/sys/net/ipv6/conf/wa/mtu");
-	expect_way("10.5.1.1", "wa", 1300);
-	expect_way("10.9.0.2", "wa", 1500);
-	expect_way("10.9.1.2", "wb", 1400);
-	expect_way("2001:db8:5::1", "wa", 1350);
-	expect_way("2001:db8::2", "wa", 1450);
-	expect_way("2001:db8:1::2", "wb", 1400);
+	expect_route("10.5.1.1", "wa", 1300);
+	expect_route("10.9.0.2", "wa", 1500);
+	expect_route("10.9.1.2", "wb", 1400);
+	expect_route("2001:db8:5::1", "wa", 1350);
+	expect_route("2001:db8::2", "wa", 1450);
+	expect_route("2001:db8:1::2", "wb", 1400);
 }
 
 static void what_one_interface_does_not_describe_is_closed(void **state)
@@ -329,9 +330,9 @@ static void what_one_interface_does_not_describe_is_closed(void **state)
 		    "ip -6 route add 2001:db8:5::/48 from 2001:db8:7::/48 dev wb");
 	for (size_t i = 0; i < LB_ARRAY_SIZE(all); i++)
 		expect_closed(all[i]);
-	expect_way("10.30.1.1", "wa", 1500);
+	expect_route("10.30.1.1", "wa", 1500);
 	sandbox_run("ip nexthop add id 5 dev wb; ip route add 10.30.0.0/16 nhid 5");
-	expect_way("10.30.1.1", "wb", 1500);
+	expect_route("10.30.1.1", "wb", 1500);
 }
 
 static void ipv4_addresses_do_not_follow_the_ipv6_default_route(void **state)
@@ -341,8 +342,8 @@ static void ipv4_addresses_do_not_follow_the_ipv6_default_route(void **state)
 	sandbox_run("ip -6 route add default dev wb; ip -6 route add ::ffff:0:0/96 dev wb;"
 		    "ip -6 route add ::ffff:10.9.0.0/120 dev wb");
 	expect_closed("192.0.2.1");
-	expect_way("10.9.0.2", "wa", 1500);
-	expect_way("2001:db8:77::1", "wb", 1500);
+	expect_route("10.9.0.2", "wa", 1500);
+	expect_route("2001:db8:77::1", "wb", 1500);
 }
 
 static void a_route_inside_a_local_prefix_is_closed(void **state)
@@ -356,8 +357,8 @@ static void a_route_inside_a_local_prefix_is_closed(void **state)
 		"wa");
 	expect_closed("127.5.1.1");
 	expect_closed("2001:db8:5::1");
-	expect_way("10.9.0.2", "wa", 1500);
-	assert_int_equal(way_to("2001:db8:77::1").ifindex, 0);
+	expect_route("10.9.0.2", "wa", 1500);
+	assert_int_equal(route_to("2001:db8:77::1").ifindex, 0);
 }
 
 /* --- policy rules and IPsec ------------------------------------------------------------------- */
@@ -367,23 +368,23 @@ static void a_route_inside_a_local_prefix_is_closed(void **state)
 #define POLICY "ip xfrm policy add "
 #define ESP    " tmpl proto esp mode transport"
 
-/* An interface's name, or the state of a way that is not open. */
+/* An interface's name, or the state of a route that is not open. */
 static const char *word_for(int on, const char *client)
 {
 	static const char *const states[] = {"open", "closed", "ipsec", "bridge", "ask", "?"};
 	static char name[IF_NAMESIZE];
-	struct lb_nat_route way = way_from(on, client);
+	struct lb_nat_route route = route_from(on, client);
 
-	if (way.closed)
-		return states[way.closed];
-	return way.ifindex ? if_indextoname(way.ifindex, name) : "local";
+	if (route.closed)
+		return states[route.closed];
+	return route.ifindex ? if_indextoname(route.ifindex, name) : "local";
 }
 
 static void a_policy_concerns_only_its_connections(void **state)
 {
-	/* The ways of the two IPv4 listeners to FAR, and of the first one to a neighbour. */
+	/* The routes of the two IPv4 listeners to FAR, and of the first one to a neighbour. */
 	static const struct {
-		const char *host, *ways;
+		const char *host, *routes;
 	} cases[] = {
 		{"ip rule add lookup 9", "wa wa wa"},
 		{BY_WB "ip rule add from 10.9.1.1 lookup 9", "wa wb wa"},
@@ -419,7 +420,7 @@ static void a_policy_concerns_only_its_connections(void **state)
 
 	sandbox_required();
 	for (size_t i = 0; i < LB_ARRAY_SIZE(cases); i++) {
-		char ways[64];
+		char routes[64];
 		int at;
 
 		if (strstr(cases[i].host, POLICY) && system("ip xfrm policy list >/dev/null 2>&1"))
@@ -427,11 +428,11 @@ static void a_policy_concerns_only_its_connections(void **state)
 		begin();
 		sandbox_run("ip route add default via 10.9.0.2");
 		sandbox_run(cases[i].host);
-		at = sprintf(ways, "%s ", word_for(ON_WA, FAR));
-		at += sprintf(ways + at, "%s ", word_for(ON_WB, FAR));
-		sprintf(ways + at, "%s", word_for(ON_WA, "10.9.0.7"));
-		if (strcmp(ways, cases[i].ways) != 0)
-			fail_msg("%s: %s, not %s", cases[i].host, ways, cases[i].ways);
+		at = sprintf(routes, "%s ", word_for(ON_WA, FAR));
+		at += sprintf(routes + at, "%s ", word_for(ON_WB, FAR));
+		sprintf(routes + at, "%s", word_for(ON_WA, "10.9.0.7"));
+		if (strcmp(routes, cases[i].routes) != 0)
+			fail_msg("%s: %s, not %s", cases[i].host, routes, cases[i].routes);
 		assert_string_equal(word_for(ON_WA, "127.0.0.1"), "local");
 		assert_string_equal(word_for(ON_IPV6, "2001:db8::7"), "wa");
 	}
@@ -440,7 +441,7 @@ static void a_policy_concerns_only_its_connections(void **state)
 static void a_rule_that_tells_root_from_our_user_closes_its_prefixes(void **state)
 {
 	const struct lb_listeners all = {listeners, LISTENERS};
-	struct lb_ways w;
+	struct lb_routes w;
 	uint8_t addr[16];
 	int r;
 
@@ -448,16 +449,16 @@ static void a_rule_that_tells_root_from_our_user_closes_its_prefixes(void **stat
 	begin();
 	sandbox_run(BY_WB "ip route add default via 10.9.0.2;"
 			  "ip rule add to " FAR " uidrange 77-78 lookup 9");
-	expect_way(FAR, "wa", 1500);
+	expect_route(FAR, "wa", 1500);
 	assert_int_equal(seteuid(77), 0);
-	r = lb_ways_read(&all, NULL, &w);
+	r = lb_routes_read(&all, NULL, &w);
 	assert_int_equal(seteuid(0), 0);
 	assert_int_equal(r, 0);
 	parse(FAR, addr);
 	assert_int_equal(find(&w, addr, ON_WA).closed, LB_NAT_ROUTE_CLOSED);
 	parse("192.0.2.8", addr);
 	assert_int_equal(find(&w, addr, ON_WA).closed, LB_NAT_ROUTE_OPEN);
-	lb_ways_free(&w);
+	lb_routes_free(&w);
 }
 
 static void a_bridge_is_closed_for_the_family_that_passes_netfilter(void **state)

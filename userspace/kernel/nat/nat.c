@@ -389,13 +389,13 @@ void lb_nat_unlisten(struct lb_nat *nat, const struct lb_addr *addr)
 	bpf_map_delete_elem(nat->listen_fd, &key);
 }
 
-int lb_nat_set_way(struct lb_nat *nat, const struct lb_nat_prefix *prefix,
-		   const struct lb_nat_route *way)
+int lb_nat_set_route(struct lb_nat *nat, const struct lb_nat_prefix *prefix,
+		     const struct lb_nat_route *route)
 {
-	return bpf_map_update_elem(nat->ways_fd, prefix, way, BPF_ANY);
+	return bpf_map_update_elem(nat->ways_fd, prefix, route, BPF_ANY);
 }
 
-void lb_nat_remove_way(struct lb_nat *nat, const struct lb_nat_prefix *prefix)
+void lb_nat_remove_route(struct lb_nat *nat, const struct lb_nat_prefix *prefix)
 {
 	bpf_map_delete_elem(nat->ways_fd, prefix);
 }

@@ -95,10 +95,10 @@ struct lb_nat_listener lb_nat_listener_of(const struct lb_addr *addr);
  */
 int lb_nat_listen(struct lb_nat *nat, const struct lb_addr *addr, uint32_t rule);
 void lb_nat_unlisten(struct lb_nat *nat, const struct lb_addr *addr);
-/* Adds or changes the way to the clients in a prefix. Returns 0 or -errno. */
-int lb_nat_set_way(struct lb_nat *nat, const struct lb_nat_prefix *prefix,
-		   const struct lb_nat_route *way);
-void lb_nat_remove_way(struct lb_nat *nat, const struct lb_nat_prefix *prefix);
+/* Adds or changes the route to the clients in a prefix. Returns 0 or -errno. */
+int lb_nat_set_route(struct lb_nat *nat, const struct lb_nat_prefix *prefix,
+		     const struct lb_nat_route *route);
+void lb_nat_remove_route(struct lb_nat *nat, const struct lb_nat_prefix *prefix);
 
 /*
  * Sets the access lists of <rule>. NULL: it has none. Returns 0, or -errno: then the rule must not

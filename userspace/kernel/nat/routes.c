@@ -1,5 +1,5 @@
 /* SPDX-License-Identifier: MIT */
-/* See ways.h. */
+/* See routes.h. */
 #include "kernel/nat/routes.h"
 
 #include <string.h>
@@ -9,7 +9,7 @@
 
 #include "kernel/nat/handle.h"
 
-static struct lb_nat_own_prefix ways_own_key(const struct lb_way *w)
+static struct lb_nat_own_prefix routes_own_key(const struct lb_prefix_route *w)
 {
 	struct lb_nat_own_prefix key = {.bits = LB_NAT_LISTENER_BITS + w->prefix.bits,
 					.listener = w->listener};
@@ -18,27 +18,27 @@ static struct lb_nat_own_prefix ways_own_key(const struct lb_way *w)
 	return key;
 }
 
-int lb_nat_way_put(struct lb_nat *nat, const struct lb_way *w)
+int lb_nat_route_put(struct lb_nat *nat, const struct lb_prefix_route *w)
 {
-	const struct lb_nat_own_prefix key = ways_own_key(w);
+	const struct lb_nat_own_prefix key = routes_own_key(w);
 
 	if (!w->listener.port)
-		return lb_nat_set_way(nat, &w->prefix, &w->way);
-	return bpf_map_update_elem(bpf_map__fd(nat->skel->maps.lb_nat_own_ways), &key, &w->way,
+		return lb_nat_set_route(nat, &w->prefix, &w->value);
+	return bpf_map_update_elem(bpf_map__fd(nat->skel->maps.lb_nat_own_ways), &key, &w->value,
 				   BPF_ANY);
 }
 
-void lb_nat_way_remove(struct lb_nat *nat, const struct lb_way *w)
+void lb_nat_route_remove(struct lb_nat *nat, const struct lb_prefix_route *w)
 {
-	const struct lb_nat_own_prefix key = ways_own_key(w);
+	const struct lb_nat_own_prefix key = routes_own_key(w);
 
 	if (w->listener.port)
 		bpf_map_delete_elem(bpf_map__fd(nat->skel->maps.lb_nat_own_ways), &key);
 	else
-		lb_nat_remove_way(nat, &w->prefix);
+		lb_nat_remove_route(nat, &w->prefix);
 }
 
-int lb_nat_iface_put(struct lb_nat *nat, const struct lb_ways_iface *i)
+int lb_nat_iface_put(struct lb_nat *nat, const struct lb_routes_iface *i)
 {
 	return bpf_map_update_elem(bpf_map__fd(nat->skel->maps.lb_nat_ifaces), &i->ifindex,
 				   &i->iface, BPF_ANY);
@@ -56,8 +56,8 @@ int lb_nat_sysctls_put(struct lb_nat *nat, const struct lb_nat_sysctls *h)
 	return bpf_map_update_elem(bpf_map__fd(nat->skel->maps.lb_nat_sysctls), &zero, h, BPF_ANY);
 }
 
-uint32_t lb_nat_way_to_backend(struct lb_nat *nat, const struct lb_graft_route *route, bool ipv6,
-			       struct lb_nat_source *source)
+uint32_t lb_nat_route_to_backend(struct lb_nat *nat, const struct lb_graft_route *route, bool ipv6,
+				 struct lb_nat_source *source)
 {
 	int ifaces = bpf_map__fd(nat->skel->maps.lb_nat_ifaces);
 	struct lb_nat_iface iface;

@@ -6,9 +6,9 @@
 #include "host/route_table.h"
 #include "kernel/nat/nat.h"
 
-int lb_nat_way_put(struct lb_nat *nat, const struct lb_way *w);
-void lb_nat_way_remove(struct lb_nat *nat, const struct lb_way *w);
-int lb_nat_iface_put(struct lb_nat *nat, const struct lb_ways_iface *i);
+int lb_nat_route_put(struct lb_nat *nat, const struct lb_prefix_route *w);
+void lb_nat_route_remove(struct lb_nat *nat, const struct lb_prefix_route *w);
+int lb_nat_iface_put(struct lb_nat *nat, const struct lb_routes_iface *i);
 void lb_nat_iface_remove(struct lb_nat *nat, uint32_t ifindex);
 int lb_nat_sysctls_put(struct lb_nat *nat, const struct lb_nat_sysctls *h);
 
@@ -16,7 +16,7 @@ int lb_nat_sysctls_put(struct lb_nat *nat, const struct lb_nat_sysctls *h);
  * Opens <source> for packets over <route>, and returns 0. Or returns the enum lb_nat_counter that
  * says why only the daemon may use the route.
  */
-uint32_t lb_nat_way_to_backend(struct lb_nat *nat, const struct lb_graft_route *route, bool ipv6,
-			       struct lb_nat_source *source);
+uint32_t lb_nat_route_to_backend(struct lb_nat *nat, const struct lb_graft_route *route, bool ipv6,
+				 struct lb_nat_source *source);
 
 #endif
