@@ -1,11 +1,16 @@
 /* SPDX-License-Identifier: MIT */
 #include "tls/shared_tickets.h"
 
+#include <errno.h>
 #include <setjmp.h>
 #include <stdarg.h>
+#include <stdlib.h>
 #include <string.h>
+#include <unistd.h>
 
 #include <cmocka.h>
+
+#include "service/ticket_secrets.h"
 
 #define HOUR 3600ull
 /* Ten minutes into an hour. */
@@ -159,6 +164,36 @@ static void keys_are_for_ever(void **state)
 	lb_tls_secrets_free(&a);
 }
 
+static void keys_from_the_key_file_are_for_ever(void **state)
+{
+	static const char line[] =
+		"000102030405060708090a0b0c0d0e0f101112131415161718191a1b1c1d1e1f\n";
+	static const struct lb_tls_ticket_key known = {
+		.name = {0x04, 0xa4, 0x08, 0xf4, 0x00, 0x07, 0x7a, 0x10, 0x6e, 0x22, 0xb5, 0x54,
+			 0x21, 0x1e, 0x89, 0xcf},
+		.aes = {0x79, 0x30, 0x2d, 0x6f, 0xba, 0xa1, 0x87, 0x16, 0xa8, 0xb3, 0xda,
+			0x12, 0xcd, 0x3a, 0x7e, 0x5e, 0x1a, 0x03, 0x20, 0x8f, 0xe5, 0xff,
+			0xfd, 0xf5, 0xb3, 0x4b, 0x03, 0x49, 0x80, 0x63, 0xa3, 0x8a},
+		.hmac = {0x2d, 0x30, 0x04, 0x6d, 0x75, 0x9f, 0x62, 0x6b, 0xc8, 0x0a, 0xcf,
+			 0x40, 0xde, 0x88, 0xd8, 0x2a, 0x7a, 0xca, 0x2b, 0x2a, 0x69, 0x06,
+			 0x79, 0xb4, 0x8e, 0x1e, 0xde, 0xf7, 0x8f, 0x2e, 0x4c, 0xd2},
+	};
+	struct lb_tls_secrets *a = node(one, 1);
+	struct lb_tls_ticket_key key;
+	char path[] = "/tmp/lb-key-XXXXXX";
+	int fd = mkstemp(path);
+
+	assert_int_equal(write(fd, line, strlen(line)), strlen(line));
+	close(fd);
+	assert_int_equal(lb_ticket_secrets_read(a, path), 0);
+	unlink(path);
+	/* A file that cannot be read changes nothing. */
+	assert_int_equal(lb_ticket_secrets_read(a, path), -ENOENT);
+	key = sealed_by(a, NOW);
+	assert_memory_equal(&key, &known, sizeof(known));
+	lb_tls_secrets_free(&a);
+}
+
 int main(void)
 {
 	const struct CMUnitTest tests[] = {
@@ -169,6 +204,7 @@ int main(void)
 		cmocka_unit_test(secrets_are_replaced_without_a_gap),
 		cmocka_unit_test(without_a_secret_nothing_is_sealed_nor_opened),
 		cmocka_unit_test(keys_are_for_ever),
+		cmocka_unit_test(keys_from_the_key_file_are_for_ever),
 	};
 
 	return cmocka_run_group_tests(tests, NULL, NULL);
