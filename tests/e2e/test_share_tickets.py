@@ -5,18 +5,21 @@ for TLS 1.2 and 1.3 and while keys are replaced, but never with another key, or 
 certificates are asked for.
 """
 import glob
+import os
 import re
+from pathlib import Path
 
 import pytest
 
 from lbtest.backends import Backend
 from lbtest.certs import Authority
-from lbtest.daemon import Daemon, rule
+from lbtest.daemon import PROGRAM, Daemon, rule
 from lbtest.nodes import PORT, Nodes
-from lbtest.process import SAN, run
+from lbtest.process import SAN, run, wait_until
 
 KEY1, KEY2 = "11" * 32, "22" * 32
 VERSIONS = ("tls1_2", "tls1_3")
+OLD = os.environ.get("LB_OLD_BUILD")
 
 
 @pytest.fixture(scope="module")
@@ -48,7 +51,7 @@ class Pair:
         self.backends = [Backend(n, 7999, says_y_and_goes, "127.0.0.1") for n in self.nodes.nodes]
         self.daemons = []
 
-    def start(self, number, keys=(KEY1,), wrap=(), **tls):
+    def start(self, number, keys=(KEY1,), wrap=(), program=PROGRAM, **tls):
         node = self.nodes.nodes[number]
         d = Daemon(node, self.folder, {
             "cluster": {"enabled": True, "name": f"node-{number}",
@@ -59,6 +62,7 @@ class Pair:
                            tls={"enabled": True, "share_tickets": True, **self.pair.config(),
                                 **tls})],
             "workers": 1}, wrap=wrap)
+        d.command[d.command.index(PROGRAM)] = program
         self.daemons.append(d)
         return d.start()
 
@@ -107,6 +111,17 @@ def test_a_session_is_resumed_at_the_other_node(nodes, folder, version):
     ds[0].start()
     assert nodes.handshake(0, version, session) == "Reused"
     assert ds[1].metric("l4lb_tls_handshakes_total", result="resumed") == 1
+
+
+@pytest.mark.skipif(not OLD, reason="LB_OLD_BUILD names no build of another version")
+def test_old_build_shares_the_cluster_and_its_tickets(nodes):
+    ds = [nodes.start(0, program=Path(OLD).resolve() / "layer4-lb"), nodes.start(1)]
+    wait_until(lambda: all(d.ctl("cluster")["cluster"]["alive"] == 2 for d in ds), 20,
+               "each node decrypts the datagrams of the other")
+    assert all(d.ctl("cluster")["cluster"]["sealed"] for d in ds)
+    for version in VERSIONS:
+        for here, there in ((0, 1), (1, 0)):
+            assert nodes.handshake(there, version, nodes.begin(here, version)) == "Reused"
 
 
 @pytest.mark.parametrize("version", VERSIONS)

@@ -10,6 +10,7 @@
 #include <stdlib.h>
 #include <string.h>
 
+#include <openssl/core_names.h>
 #include <openssl/crypto.h>
 #include <openssl/evp.h>
 #include <openssl/rand.h>
@@ -44,15 +45,9 @@ struct session {
 	uint64_t seen[WORDS]; /* ring of bits: which counters up to <highest> were received */
 };
 
-/* A key of the key file, prepared to derive the keys of sessions. */
-struct master {
-	EVP_CIPHER_CTX *ctx;   /* AES-256, a block at a time */
-	uint8_t subkey[BLOCK]; /* CMAC's K1 */
-};
-
 struct lb_cipher {
 	struct lb_cipher_keys keys;
-	struct master masters[LB_CIPHER_KEYS_MAX];
+	EVP_MAC_CTX *cmac; /* derives the keys of sessions */
 	EVP_CIPHER *cipher;
 	EVP_CIPHER_CTX *ctx;
 	/* This node's own session. */
@@ -66,7 +61,7 @@ struct lb_cipher {
 	uint32_t chains_count; /* a power of two */
 	uint64_t start_ms;     /* start of this node, by the clock that is never set */
 	uint64_t forgotten_ms; /* a new session must be later than this */
-	uint64_t look_ms;      /* when a datagram with a wrong time is decrypted again */
+	uint64_t recheck_ms;   /* when a datagram with a wrong time is decrypted again */
 	uint64_t counts[LB_CIPHER_VERDICTS];
 };
 
@@ -109,45 +104,41 @@ static bool cipher_read_head(const uint8_t *at, size_t len, struct head *h)
 
 /* --- the cipher ------------------------------------------------------------------------------- */
 
-static void cipher_master_fini(struct master *m)
+/* Returns a context for CMAC with AES-256, or NULL. */
+static EVP_MAC_CTX *cipher_new_cmac(void)
 {
-	EVP_CIPHER_CTX_free(m->ctx);
-	OPENSSL_cleanse(m, sizeof(*m));
+	const OSSL_PARAM params[] = {
+		OSSL_PARAM_construct_utf8_string(OSSL_MAC_PARAM_CIPHER, (char *)"AES-256-CBC", 0),
+		OSSL_PARAM_construct_end(),
+	};
+	EVP_MAC *mac = EVP_MAC_fetch(NULL, "CMAC", NULL);
+	EVP_MAC_CTX *ctx = mac ? EVP_MAC_CTX_new(mac) : NULL;
+
+	EVP_MAC_free(mac);
+	if (ctx && EVP_MAC_CTX_set_params(ctx, params) == 1)
+		return ctx;
+	EVP_MAC_CTX_free(ctx);
+	return NULL;
 }
 
-/* The subkey is AES(0) doubled in GF(2^128) (SP 800-38B). */
-static bool cipher_master_init(struct master *m, const struct lb_cipher_key *key)
+/*
+ * SP 800-108 in counter mode with CMAC, label 'X': two messages of one block each. The counter has
+ * 16 bits, which the KBKDF of OpenSSL 3.0 does not offer.
+ */
+static bool cipher_derive(struct lb_cipher *s, const struct lb_cipher_key *key,
+			  const uint8_t session[SESSION_BYTES], uint8_t ret[LB_CIPHER_KEY_BYTES])
 {
-	uint8_t l[BLOCK] = {}, carry;
-	int n;
+	for (size_t i = 0; i < LB_CIPHER_KEY_BYTES / BLOCK; i++) {
+		uint8_t message[BLOCK] = {0, (uint8_t)(i + 1), 'X', 0};
+		size_t len;
 
-	m->ctx = EVP_CIPHER_CTX_new();
-	if (!m->ctx || EVP_EncryptInit_ex(m->ctx, EVP_aes_256_ecb(), NULL, key->bytes, NULL) != 1 ||
-	    EVP_CIPHER_CTX_set_padding(m->ctx, 0) != 1 ||
-	    EVP_EncryptUpdate(m->ctx, l, &n, l, BLOCK) != 1) {
-		cipher_master_fini(m);
-		return false;
+		memcpy(message + BLOCK - SESSION_BYTES, session, SESSION_BYTES);
+		if (EVP_MAC_init(s->cmac, key->bytes, sizeof(key->bytes), NULL) != 1 ||
+		    EVP_MAC_update(s->cmac, message, BLOCK) != 1 ||
+		    EVP_MAC_final(s->cmac, ret + i * BLOCK, &len, BLOCK) != 1)
+			return false;
 	}
-	carry = l[0] >> 7;
-	for (unsigned int i = 0; i < BLOCK; i++)
-		m->subkey[i] = (uint8_t)(l[i] << 1 | (i + 1 < BLOCK ? l[i + 1] >> 7 : 0));
-	m->subkey[BLOCK - 1] ^= (uint8_t)(carry * 0x87);
-	OPENSSL_cleanse(l, sizeof(l));
 	return true;
-}
-
-/* SP 800-108 in counter mode with CMAC, label 'X': two messages of one block each. */
-static bool cipher_derive(const struct master *m, const uint8_t session[SESSION_BYTES],
-			  uint8_t ret[LB_CIPHER_KEY_BYTES])
-{
-	uint8_t blocks[2 * BLOCK] = {0, 1, 'X', 0, [BLOCK] = 0, 2, 'X', 0};
-	int n;
-
-	memcpy(blocks + BLOCK - SESSION_BYTES, session, SESSION_BYTES);
-	memcpy(blocks + 2 * BLOCK - SESSION_BYTES, session, SESSION_BYTES);
-	for (unsigned int i = 0; i < sizeof(blocks); i++)
-		blocks[i] ^= m->subkey[i % BLOCK];
-	return EVP_EncryptUpdate(m->ctx, ret, &n, blocks, sizeof(blocks)) == 1;
 }
 
 static void cipher_nonce_of(uint64_t counter, uint8_t nonce[NONCE_BYTES])
@@ -190,15 +181,6 @@ static bool cipher_decrypt(struct lb_cipher *s, const uint8_t key[LB_CIPHER_KEY_
 
 /* --- sessions --------------------------------------------------------------------------------- */
 
-static const struct master *cipher_master_of(const struct lb_cipher *s,
-					     const uint8_t id[LB_CIPHER_ID_BYTES])
-{
-	for (uint32_t i = 0; i < s->keys.count; i++)
-		if (!memcmp(s->keys.keys[i].id, id, LB_CIPHER_ID_BYTES))
-			return &s->masters[i];
-	return NULL;
-}
-
 /* Only nodes that have the key add sessions. So an attacker cannot make a chain long. */
 static uint32_t *cipher_chain_of(const struct lb_cipher *s, const uint8_t name[SESSION_BYTES])
 {
@@ -227,7 +209,7 @@ static void cipher_unlink_session(struct lb_cipher *s, struct session *old)
  * Returns a free entry, or that of the session whose last datagram is the oldest. NULL if even that
  * one is recent.
  */
-static struct session *cipher_place(struct lb_cipher *s, uint64_t wall_ms)
+static struct session *cipher_free_slot(struct lb_cipher *s, uint64_t wall_ms)
 {
 	struct session *oldest = s->sessions;
 
@@ -247,7 +229,7 @@ static struct session *cipher_place(struct lb_cipher *s, uint64_t wall_ms)
 static struct session *cipher_admit(struct lb_cipher *s, const struct head *h,
 				    const uint8_t key[LB_CIPHER_KEY_BYTES], uint64_t wall_ms)
 {
-	struct session *new = cipher_place(s, wall_ms);
+	struct session *new = cipher_free_slot(s, wall_ms);
 	uint32_t *chain = cipher_chain_of(s, h->session);
 
 	if (!new)
@@ -294,14 +276,15 @@ static void cipher_note(struct session *c, const struct head *h)
 /* --- decryption ------------------------------------------------------------------------------- */
 
 static enum lb_cipher_verdict cipher_decrypt_known(struct lb_cipher *s, struct session *c,
-						   const struct master *key, const struct head *h,
-						   const uint8_t *bytes, size_t len, uint8_t *out)
+						   const struct lb_cipher_key *key,
+						   const struct head *h, const uint8_t *bytes,
+						   size_t len, uint8_t *out)
 {
 	if (cipher_seen(c, h->counter))
 		return LB_CIPHER_REPLAYED;
 	/* The derived key was erased while the key file did not have the shared key. */
 	if (!c->has_key)
-		c->has_key = cipher_derive(key, c->name, c->key);
+		c->has_key = cipher_derive(s, key, c->name, c->key);
 	if (memcmp(c->key_id, h->key_id, sizeof(c->key_id)) != 0 || !c->has_key ||
 	    !cipher_decrypt(s, c->key, h->counter, bytes, len, out))
 		return LB_CIPHER_FORGED;
@@ -323,7 +306,8 @@ static bool cipher_recent(const struct lb_cipher *s, const struct head *h,
 	       h->time_ms > s->forgotten_ms;
 }
 
-static enum lb_cipher_verdict cipher_decrypt_new(struct lb_cipher *s, const struct master *key,
+static enum lb_cipher_verdict cipher_decrypt_new(struct lb_cipher *s,
+						 const struct lb_cipher_key *key,
 						 const struct head *h, struct lb_cipher_time now,
 						 const uint8_t *bytes, size_t len, uint8_t *out,
 						 int64_t *ret_skew)
@@ -334,13 +318,13 @@ static enum lb_cipher_verdict cipher_decrypt_new(struct lb_cipher *s, const stru
 	struct session *c;
 
 	*ret_skew = 0;
-	if (!is_recent && now.now_ms < s->look_ms)
+	if (!is_recent && now.now_ms < s->recheck_ms)
 		return LB_CIPHER_CLOCK;
-	if (!cipher_derive(key, h->session, derived) ||
+	if (!cipher_derive(s, key, h->session, derived) ||
 	    !cipher_decrypt(s, derived, h->counter, bytes, len, out)) {
 		verdict = LB_CIPHER_FORGED;
 	} else if (!is_recent) {
-		s->look_ms = now.now_ms + 1000;
+		s->recheck_ms = now.now_ms + 1000;
 		*ret_skew = (int64_t)(h->time_ms - now.wall_ms);
 		verdict = LB_CIPHER_CLOCK;
 	} else {
@@ -364,12 +348,12 @@ enum lb_cipher_verdict lb_cipher_decrypt(struct lb_cipher *s, struct lb_cipher_t
 	 */
 	uint8_t opened[LB_WIRE_PLAIN_MAX + LB_CIPHER_TAG];
 	enum lb_cipher_verdict verdict = LB_CIPHER_MALFORMED;
-	const struct master *key;
+	const struct lb_cipher_key *key;
 	struct session *c;
 	struct head h;
 
 	if (cipher_read_head(bytes, len, &h)) {
-		key = cipher_master_of(s, h.key_id);
+		key = lb_cipher_keys_find(&s->keys, h.key_id);
 		c = key ? cipher_find(s, &h) : NULL;
 		if (!key)
 			verdict = LB_CIPHER_NO_KEY;
@@ -388,10 +372,10 @@ enum lb_cipher_verdict lb_cipher_decrypt(struct lb_cipher *s, struct lb_cipher_t
 
 /* --- encryption ------------------------------------------------------------------------------- */
 
-static bool cipher_new_session(struct lb_cipher *s, const struct master *key)
+static bool cipher_new_session(struct lb_cipher *s, const struct lb_cipher_key *key)
 {
 	uint8_t name[SESSION_BYTES], derived[LB_CIPHER_KEY_BYTES];
-	bool good = RAND_bytes(name, sizeof(name)) == 1 && cipher_derive(key, name, derived);
+	bool good = RAND_bytes(name, sizeof(name)) == 1 && cipher_derive(s, key, name, derived);
 
 	if (good) {
 		memcpy(s->name, name, sizeof(name));
@@ -409,7 +393,7 @@ int lb_cipher_encrypt(struct lb_cipher *s, struct lb_cipher_time now, const uint
 
 	if (len > LB_WIRE_PLAIN_MAX)
 		return -EMSGSIZE;
-	if (s->counter >= COUNTER_MAX && !cipher_new_session(s, &s->masters[0]))
+	if (s->counter >= COUNTER_MAX && !cipher_new_session(s, &s->keys.keys[0]))
 		return -EIO;
 	h.counter = ++s->counter;
 	h.time_ms = now.wall_ms;
@@ -421,34 +405,12 @@ int lb_cipher_encrypt(struct lb_cipher *s, struct lb_cipher_time now, const uint
 	return (int)(len + LB_CIPHER_HEAD + LB_CIPHER_TAG);
 }
 
-static bool cipher_init_masters(struct master masters[LB_CIPHER_KEYS_MAX],
-				const struct lb_cipher_keys *keys)
-{
-	for (uint32_t i = 0; i < keys->count; i++)
-		if (!cipher_master_init(&masters[i], &keys->keys[i]))
-			return false;
-	return true;
-}
-
-static void cipher_fini_masters(struct master masters[LB_CIPHER_KEYS_MAX])
-{
-	for (uint32_t i = 0; i < LB_CIPHER_KEYS_MAX; i++)
-		cipher_master_fini(&masters[i]);
-}
-
 int lb_cipher_set_keys(struct lb_cipher *s, const struct lb_cipher_keys *keys)
 {
-	struct master masters[LB_CIPHER_KEYS_MAX] = {};
-
 	if (!keys->count || keys->count > LB_CIPHER_KEYS_MAX)
 		return -EINVAL;
-	if (!cipher_init_masters(masters, keys) || !cipher_new_session(s, &masters[0])) {
-		cipher_fini_masters(masters);
+	if (!cipher_new_session(s, &keys->keys[0]))
 		return -EIO;
-	}
-	cipher_fini_masters(s->masters);
-	memcpy(s->masters, masters, sizeof(masters));
-	OPENSSL_cleanse(masters, sizeof(masters));
 	s->keys = *keys;
 	/*
 	 * Keep the sessions of removed keys, so that their datagrams cannot be replayed if the key
@@ -457,7 +419,7 @@ int lb_cipher_set_keys(struct lb_cipher *s, const struct lb_cipher_keys *keys)
 	for (uint32_t i = 0; i < s->count; i++) {
 		struct session *c = &s->sessions[i];
 
-		if (cipher_master_of(s, c->key_id))
+		if (lb_cipher_keys_find(&s->keys, c->key_id))
 			continue;
 		OPENSSL_cleanse(c->key, sizeof(c->key));
 		c->has_key = false;
@@ -486,9 +448,10 @@ int lb_cipher_new(struct lb_cipher **ret, const struct lb_cipher_keys *keys, uin
 	s->chains = malloc(s->chains_count * sizeof(*s->chains));
 	s->ctx = EVP_CIPHER_CTX_new();
 	s->cipher = EVP_CIPHER_fetch(NULL, "AES-256-GCM", NULL);
+	s->cmac = cipher_new_cmac();
 	if (!s->sessions || !s->chains || !s->ctx)
 		return -ENOMEM;
-	if (!s->cipher)
+	if (!s->cipher || !s->cmac)
 		return -EIO;
 	memset(s->chains, 0xff, s->chains_count * sizeof(*s->chains));
 	err = lb_cipher_set_keys(s, keys);
@@ -505,7 +468,7 @@ void lb_cipher_free(struct lb_cipher **ps)
 	if (!s)
 		return;
 	*ps = NULL;
-	cipher_fini_masters(s->masters);
+	EVP_MAC_CTX_free(s->cmac);
 	EVP_CIPHER_CTX_free(s->ctx);
 	EVP_CIPHER_free(s->cipher);
 	if (s->sessions)

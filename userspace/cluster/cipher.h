@@ -11,7 +11,7 @@
  * years. Here the first half of the nonce is the session, a random number that a node chooses at
  * its start. The second half is a counter that begins at 1. So two nodes never use the same derived
  * key, nor does a restarted node use its old one, and nothing has to be stored across a restart. A
- * forged datagram costs its receiver only a few AES blocks more than the check of the tag. After
+ * forged datagram costs its receiver only two CMACs more than the check of the tag. After
  * 2^32 datagrams a node starts a new session.
  *
  * Each node accepts a datagram at most once:

@@ -35,40 +35,36 @@ __attribute__((format(printf, 4, 5))) static int refuse(int err, char *why, size
 	return err;
 }
 
-static int keys_digit(char c)
+bool lb_cipher_key_derive(const struct lb_cipher_key *key, const char *label,
+			  uint8_t ret[LB_CIPHER_KEY_BYTES])
 {
-	if (c >= '0' && c <= '9')
-		return c - '0';
-	if (c >= 'a' && c <= 'f')
-		return c - 'a' + 10;
-	if (c >= 'A' && c <= 'F')
-		return c - 'A' + 10;
-	return -1;
+	return HMAC(EVP_sha256(), key->bytes, sizeof(key->bytes), (const uint8_t *)label,
+		    strlen(label) + 1, ret, NULL);
 }
 
 static bool keys_read_key(const char *text, struct lb_cipher_key *ret)
 {
-	static const uint8_t label[] = "layer4-lb cluster key";
-	uint8_t mac[32];
+	uint8_t mac[LB_CIPHER_KEY_BYTES];
 
 	for (unsigned int i = 0; i < LB_CIPHER_KEY_BYTES; i++) {
-		int high = keys_digit(text[2 * i]), low = keys_digit(text[2 * i + 1]);
+		int high = OPENSSL_hexchar2int((unsigned char)text[2 * i]);
+		int low = OPENSSL_hexchar2int((unsigned char)text[2 * i + 1]);
 
 		if (high < 0 || low < 0)
 			return false;
 		ret->bytes[i] = (uint8_t)(high << 4 | low);
 	}
-	if (!HMAC(EVP_sha256(), ret->bytes, sizeof(ret->bytes), label, sizeof(label), mac, NULL))
+	if (!lb_cipher_key_derive(ret, "layer4-lb cluster key", mac))
 		return false;
 	memcpy(ret->id, mac, sizeof(ret->id));
 	return true;
 }
 
-static const struct lb_cipher_key *keys_same_id(const struct lb_cipher_keys *keys,
-						const struct lb_cipher_key *key)
+const struct lb_cipher_key *lb_cipher_keys_find(const struct lb_cipher_keys *keys,
+						const uint8_t id[LB_CIPHER_ID_BYTES])
 {
 	for (uint32_t i = 0; i < keys->count; i++)
-		if (!memcmp(keys->keys[i].id, key->id, sizeof(key->id)))
+		if (!memcmp(keys->keys[i].id, id, LB_CIPHER_ID_BYTES))
 			return &keys->keys[i];
 	return NULL;
 }
@@ -89,7 +85,7 @@ static int keys_read_line(const char *line, size_t len, unsigned int number,
 	if (len != DIGITS || !keys_read_key(line, &keys->keys[keys->count]))
 		return refuse(-EINVAL, why, size, "line %u: a key has %u hexadecimal digits",
 			      number, DIGITS);
-	if (keys_same_id(keys, &keys->keys[keys->count]))
+	if (lb_cipher_keys_find(keys, keys->keys[keys->count].id))
 		return refuse(-EINVAL, why, size, "line %u: this key is there already", number);
 	keys->count++;
 	return 0;

@@ -8,6 +8,7 @@
 #ifndef LB_CLUSTER_CIPHER_KEYS_H
 #define LB_CLUSTER_CIPHER_KEYS_H
 
+#include <stdbool.h>
 #include <stddef.h>
 #include <stdint.h>
 
@@ -36,5 +37,11 @@ int lb_cipher_keys_read(const char *path, struct lb_cipher_keys *ret, char *why,
 int lb_cipher_keys_parse(const char *text, size_t len, struct lb_cipher_keys *ret, char *why,
 			 size_t size);
 void lb_cipher_keys_wipe(struct lb_cipher_keys *keys);
+/* Returns the key with <id>. NULL: there is none. */
+const struct lb_cipher_key *lb_cipher_keys_find(const struct lb_cipher_keys *keys,
+						const uint8_t id[LB_CIPHER_ID_BYTES]);
+/* Derives a secret for the purpose <label>: HMAC-SHA256 of the label with its terminator. */
+bool lb_cipher_key_derive(const struct lb_cipher_key *key, const char *label,
+			  uint8_t ret[LB_CIPHER_KEY_BYTES]);
 
 #endif

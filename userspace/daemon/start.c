@@ -46,9 +46,9 @@
 #include "service/rule.h"
 #include "service/same_host.h"
 #include "service/sources.h"
-#include "service/ticket_secrets.h"
 #include "service/tls.h"
 #include "session/accept.h"
+#include "tls/shared_tickets.h"
 #include "upgrade/release.h"
 #include "upgrade/takeover.h"
 #include "worker.h"
@@ -661,7 +661,7 @@ static int start_bring_up(struct start *start, struct lb_listen_fds *listen_fds)
 		err = lb_admission_share(&s->rules[i], s->rules[i].config,
 					 lb_cluster_limits(s->cluster));
 	if (!err)
-		err = lb_ticket_secrets_read(s->secrets, lb_cluster_key_file(s->cluster));
+		err = lb_tls_secrets_read(s->secrets, lb_cluster_key_file(s->cluster));
 	if (err)
 		return err;
 	err = lb_caps_drop();

@@ -27,10 +27,10 @@
 #include "service/rule.h"
 #include "service/same_host.h"
 #include "service/sources.h"
-#include "service/ticket_secrets.h"
 #include "service/tls.h"
 #include "session/admit.h"
 #include "session/session.h"
+#include "tls/shared_tickets.h"
 #include "worker.h"
 
 /* A rule or route of the new configuration. */
@@ -428,7 +428,7 @@ static void apply_commit(struct plan *p)
 		(void)lb_admission_start(s->admission);
 	lb_admission_follow_rules(s->admission);
 	lb_cluster_renew(s->cluster, s->config);
-	(void)lb_ticket_secrets_read(s->secrets, lb_cluster_key_file(s->cluster));
+	(void)lb_tls_secrets_read(s->secrets, lb_cluster_key_file(s->cluster));
 }
 
 /* --- the whole reload ------------------------------------------------------------------------- */

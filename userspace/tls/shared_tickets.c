@@ -16,6 +16,7 @@
 #include <openssl/hmac.h>
 
 #include "base/cleanup.h"
+#include "cluster/cipher_keys.h"
 
 /* Number of past hours whose keys still decrypt. */
 #define OLDER (LB_TLS_TICKETS_KEYS - 1)
@@ -87,8 +88,28 @@ int lb_tls_secrets_set(struct lb_tls_secrets *s, const uint8_t (*secrets)[LB_TLS
 	return 0;
 }
 
+int lb_tls_secrets_read(struct lb_tls_secrets *s, const char *path)
+{
+	uint8_t derived[LB_CIPHER_KEYS_MAX][LB_TLS_SECRET_BYTES];
+	struct lb_cipher_keys keys;
+	char why[128];
+	int err = path ? lb_cipher_keys_read(path, &keys, why, sizeof(why)) : 0;
+
+	_Static_assert(LB_CIPHER_KEYS_MAX <= LB_TLS_SECRETS_MAX, "each key has its secret");
+	if (!path || err)
+		return err;
+	for (uint32_t i = 0; i < keys.count && !err; i++)
+		if (!lb_cipher_key_derive(&keys.keys[i], "layer4-lb session tickets", derived[i]))
+			err = -EIO;
+	if (!err)
+		err = lb_tls_secrets_set(s, derived, keys.count);
+	lb_cipher_keys_wipe(&keys);
+	OPENSSL_cleanse(derived, sizeof(derived));
+	return err;
+}
+
 /* Copies the secret at <index> to *ret. Returns false if there is none. */
-static bool shared_look(struct lb_tls_secrets *s, uint32_t index, struct secret *ret)
+static bool shared_get(struct lb_tls_secrets *s, uint32_t index, struct secret *ret)
 {
 	bool there;
 
@@ -126,7 +147,7 @@ bool lb_tls_secrets_encryption_key(struct lb_tls_secrets *s, uint64_t wall_s,
 				   struct lb_tls_ticket_key *ret)
 {
 	struct secret first;
-	bool good = shared_look(s, 0, &first) &&
+	bool good = shared_get(s, 0, &first) &&
 		    shared_make(&first, shared_hour_of(wall_s), context, ret);
 
 	OPENSSL_cleanse(&first, sizeof(first));
@@ -138,7 +159,7 @@ static uint32_t shared_find(struct lb_tls_secrets *s, const uint8_t name[16], st
 {
 	uint32_t i = 0;
 
-	while (shared_look(s, i, ret) && memcmp(ret->id, name, sizeof(ret->id)) != 0)
+	while (shared_get(s, i, ret) && memcmp(ret->id, name, sizeof(ret->id)) != 0)
 		i++;
 	return memcmp(ret->id, name, sizeof(ret->id)) != 0 ? LB_TLS_SECRETS_MAX : i;
 }

@@ -44,6 +44,12 @@ void lb_tls_secrets_free(struct lb_tls_secrets **s);
  */
 int lb_tls_secrets_set(struct lb_tls_secrets *s, const uint8_t (*secrets)[LB_TLS_SECRET_BYTES],
 		       uint32_t count);
+/*
+ * Replaces all secrets by those of the cluster's key file <path> (NULL: there is none). Each key is
+ * hashed with a label, so that a worker's ticket keys cannot encrypt datagrams of the cluster. 0,
+ * or -errno with <s> as it was and no message: cluster/gossip says what is wrong with the file.
+ */
+int lb_tls_secrets_read(struct lb_tls_secrets *s, const char *path);
 
 /*
  * Returns in *ret the key that encrypts tickets at <wall_s>, in seconds since 1970. Returns false

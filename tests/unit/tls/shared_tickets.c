@@ -10,8 +10,6 @@
 
 #include <cmocka.h>
 
-#include "service/ticket_secrets.h"
-
 #define HOUR 3600ull
 /* Ten minutes into an hour. */
 #define NOW (490000 * HOUR + 600)
@@ -185,10 +183,10 @@ static void keys_from_the_key_file_are_for_ever(void **state)
 
 	assert_int_equal(write(fd, line, strlen(line)), strlen(line));
 	close(fd);
-	assert_int_equal(lb_ticket_secrets_read(a, path), 0);
+	assert_int_equal(lb_tls_secrets_read(a, path), 0);
 	unlink(path);
 	/* A file that cannot be read changes nothing. */
-	assert_int_equal(lb_ticket_secrets_read(a, path), -ENOENT);
+	assert_int_equal(lb_tls_secrets_read(a, path), -ENOENT);
 	key = sealed_by(a, NOW);
 	assert_memory_equal(&key, &known, sizeof(known));
 	lb_tls_secrets_free(&a);
