@@ -37,7 +37,7 @@ static __always_inline bool same_host_is_in_scope(const __be32 addr[4], __u32 po
 	if (bpf_map_lookup_elem(&lb_same_scope, &e))
 		return true;
 	/* Tries the wildcard address: ::ffff:0.0.0.0 for IPv4, :: for IPv6. */
-	if (e.addr[0] || e.addr[1] || e.addr[2] != bpf_htonl(0xffff))
+	if (!lb_ip_is_mapped(e.addr))
 		e.addr[0] = e.addr[1] = e.addr[2] = 0;
 	e.addr[3] = 0;
 	return bpf_map_lookup_elem(&lb_same_scope, &e);

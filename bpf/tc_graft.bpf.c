@@ -30,9 +30,8 @@ static __always_inline int graft_forward(struct __sk_buff *skb, struct packet *p
 {
 	bool split = stage == LB_GRAFT_SPLIT;
 
-	/* A priority tag (VLAN 0) does not go out with the packet. */
-	if (skb->vlan_present && bpf_skb_vlan_pop(skb))
-		goto fail;
+	if (!graft_remove_tag(skb))
+		return graft_fail();
 	/* In stage LB_GRAFT_SPLIT, our socket must still learn what its peer acknowledges. */
 	if (split && !p->f.th.syn && !p->f.th.rst)
 		graft_clone_marked(skb);
@@ -51,13 +50,7 @@ static __always_inline int graft_forward(struct __sk_buff *skb, struct packet *p
 			graft_set_flag(leg, LB_GRAFT_PROBES);
 	}
 	graft_rewrite_tcp(p, leg, other, split);
-	if (graft_write_headers(skb, p, leg))
-		goto fail;
-	graft_count(LB_GRAFT_COUNT_FORWARDED);
-	return graft_send(skb, leg);
-fail:
-	graft_count(LB_GRAFT_COUNT_FAILED);
-	return TC_ACT_SHOT;
+	return graft_send_rewritten(skb, p, leg);
 }
 
 SEC("tc")
@@ -112,7 +105,7 @@ int tc_graft(struct __sk_buff *skb)
 		return TC_ACT_SHOT; /* an incomplete TCP header: no socket takes it either */
 	if (graft_is_marked(skb))
 		return stage == LB_GRAFT_SPLIT ? graft_copy_to_socket(skb, &p) : TC_ACT_SHOT;
-	if (p.f.th.syn && !p.f.th.ack && graft_has_ended(g)) {
+	if (p.f.th.syn && !p.f.th.ack && lb_graft_has_ended(g)) {
 		/* A firewall would take the SYN for a part of the old connection, and accept it.
 		 * Its repetition finds the entry gone. */
 		if (__sync_fetch_and_and(&leg->flags, ~LB_GRAFT_TRACKED) & LB_GRAFT_TRACKED)

@@ -65,17 +65,9 @@ __noinline int nat_read_tcp(struct __sk_buff *skb, struct packet *p)
 /* Whether a socket of this host, other than a listener, has the addresses of the packet. */
 static __always_inline bool nat_is_known(struct __sk_buff *skb, const struct packet *p)
 {
-	union nat_key key;
+	union graft_key key;
 
-	if (p->ipv6) {
-		__builtin_memcpy(key.v6.saddr, &p->f.ip6.saddr, 16);
-		__builtin_memcpy(key.v6.daddr, &p->f.ip6.daddr, 16);
-		key.v6.sport = p->f.th.source;
-		key.v6.dport = p->f.th.dest;
-	} else {
-		key.v4 = (struct lb_graft_v4){p->f.ip4.saddr, p->f.ip4.daddr, p->f.th.source,
-					      p->f.th.dest};
-	}
+	graft_key_of_packet(p, &key);
 	return nat_has_socket(skb, p->ipv6, &key);
 }
 
@@ -188,12 +180,12 @@ static __always_inline bool nat_on_syn(struct __sk_buff *skb, struct nat_scratch
 /* Whether a flow of this path is being opened for the SYN: it is a duplicate that came late. */
 static __always_inline bool nat_is_opening(const struct nat_syn_id *id, bool ipv6)
 {
-	union nat_key key = {.v4 = {id->client[3], id->own[3], id->client_port, id->own_port}};
+	union graft_key key = {.v4 = {id->client[3], id->own[3], id->client_port, id->own_port}};
 	const __u32 *index;
 
 	if (ipv6)
 		__builtin_memcpy(&key.v6, id, sizeof(key.v6));
-	index = nat_find(ipv6, &key);
+	index = graft_key_find(ipv6, &key);
 	return index && nat_is_half(*index >> 1);
 }
 
@@ -345,7 +337,7 @@ static __always_inline int nat_begin(struct __sk_buff *skb, struct nat_scratch *
 	const struct lb_nat_rule *of = nat_rule_of(r->stamp.rule);
 	__u32 entry, why, isn = bpf_ntohl(r->p.f.th.seq);
 	struct lb_nat_side *s;
-	union nat_key key;
+	union graft_key key;
 	struct lb_graft *g;
 	int verdict;
 
@@ -376,12 +368,12 @@ static __always_inline int nat_begin(struct __sk_buff *skb, struct nat_scratch *
 		nat_add_half(&r->client, 1);
 	*(volatile __u32 *)&s->live = NAT_ALL_DEBTS | LB_NAT_BUSY;
 	nat_set_stage(g, LB_GRAFT_OPENING);
-	nat_key_of(&g->leg[1], r->p.ipv6, &key);
-	if (r->o.fixed || nat_add(r->p.ipv6, &key, entry * 2, BPF_NOEXIST)) {
+	graft_key_of_answers(&g->leg[1], r->p.ipv6, &key);
+	if (r->o.fixed || graft_key_add(r->p.ipv6, &key, entry * 2, BPF_NOEXIST)) {
 		nat_give_up(g, s, entry);
 		nat_free_entry(entry);
 		/* Another CPU works on the same SYN, which the client has sent twice. */
-		if (nat_find(r->p.ipv6, &key))
+		if (graft_key_find(r->p.ipv6, &key))
 			return TC_ACT_SHOT;
 		return nat_give_back(skb, r,
 				     r->o.fixed ? LB_NAT_COUNT_UP_OPTIONS : LB_NAT_COUNT_UP_FLOWS);
@@ -448,7 +440,7 @@ static __always_inline void nat_free_ended(struct packet *p)
 	if (!g || p->leg)
 		return;
 	/* Conntrack's entry belongs to the new connection from now on. */
-	if (graft_has_ended(g))
+	if (lb_graft_has_ended(g))
 		graft_set_flag(&g->leg[0], LB_GRAFT_GONE);
 	if (nat_take_over(p->entry, bpf_ktime_get_ns(), true))
 		nat_free_entry(p->entry);

@@ -11,7 +11,6 @@
 #include <lb/admit.h>
 
 #include "lib/hook.h"
-#include "lib/prefix.h"
 
 struct {
 	__uint(type, BPF_MAP_TYPE_HASH); /* the daemon removes clients that have a token again */
@@ -29,7 +28,7 @@ static __always_inline struct lb_admit_refusal *rate_limit_find(const __be32 add
 {
 	struct lb_admit_client key = {.rule = rule};
 
-	prefix_cut(addr, ipv6_prefix, key.addr);
+	lb_ip_client(addr, ipv6_prefix, key.addr);
 	return bpf_map_lookup_elem(&lb_refused, &key);
 }
 

@@ -14,6 +14,7 @@
 #ifndef LB_BPF_ADMISSION_RESET_H
 #define LB_BPF_ADMISSION_RESET_H
 
+#include "lib/checksum.h"
 #include "lib/parse.h"
 
 #define RESET_SLOT_BITS 27   /* 2^27 ns: 134 ms */
@@ -69,14 +70,6 @@ static __always_inline __u64 reset_sum(const void *p, __u32 len)
 	return sum;
 }
 
-static __always_inline __u16 reset_fold(__u64 sum)
-{
-	sum = (sum & 0xffffffff) + (sum >> 32);
-	sum = (sum & 0xffff) + (sum >> 16);
-	sum = (sum & 0xffff) + (sum >> 16);
-	return (sum & 0xffff) + (sum >> 16);
-}
-
 /* The header that answers <s>: RFC 9293, 3.5.2. */
 static __always_inline void reset_fill_tcp(struct tcphdr *th, const struct reset_syn *s)
 {
@@ -102,9 +95,9 @@ static __always_inline __u16 reset_checksum(const struct tcphdr *th, const struc
 {
 	__u64 pseudo = addresses + bpf_htons(IPPROTO_TCP);
 
-	if (partial && s->check == reset_fold(pseudo + bpf_htons(syn_len)))
-		return reset_fold(pseudo + bpf_htons(RESET_TCP_LEN));
-	return ~reset_fold(pseudo + bpf_htons(RESET_TCP_LEN) + reset_sum(th, sizeof(*th)));
+	if (partial && s->check == checksum_fold(pseudo + bpf_htons(syn_len)))
+		return checksum_fold(pseudo + bpf_htons(RESET_TCP_LEN));
+	return ~checksum_fold(pseudo + bpf_htons(RESET_TCP_LEN) + reset_sum(th, sizeof(*th)));
 }
 
 struct reset_v4 {
@@ -132,7 +125,7 @@ static __always_inline void reset_fill_v4(struct reset_v4 *r, const struct reset
 	r->ip.ttl = RESET_TTL;
 	r->ip.tot_len = bpf_htons(sizeof(*r));
 	r->ip.check = 0;
-	r->ip.check = ~reset_fold(reset_sum(&r->ip, sizeof(r->ip)));
+	r->ip.check = ~checksum_fold(reset_sum(&r->ip, sizeof(r->ip)));
 	reset_fill_tcp(&r->th, s);
 	r->th.check = reset_checksum(&r->th, s, reset_sum(&r->ip.saddr, 8), syn_len, partial);
 }

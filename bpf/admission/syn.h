@@ -87,10 +87,8 @@ static __always_inline int admit_parse_syn_ipv4(const __u8 *pos, const __u8 *end
 		return PARSED_SHORT;
 	if (parse_ipv4(ip, &len) != PARSED_TCP)
 		return PARSED_OTHER;
-	s->saddr[0] = s->saddr[1] = s->daddr[0] = s->daddr[1] = 0;
-	s->saddr[2] = s->daddr[2] = bpf_htonl(0xffff);
-	s->saddr[3] = ip->saddr;
-	s->daddr[3] = ip->daddr;
+	lb_ip_map(s->saddr, ip->saddr);
+	lb_ip_map(s->daddr, ip->daddr);
 	s->reset.ipv6 = false;
 	if (len != sizeof(*ip) || ip->frag_off & bpf_htons(PARSE_IPV4_MORE))
 		s->reset.ip_at = 0;

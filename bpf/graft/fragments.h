@@ -60,9 +60,9 @@ static __always_inline int graft_too_big_v4(struct __sk_buff *skb, const struct 
 		return TC_ACT_SHOT;
 	m.ip.saddr = p->f.ip4.daddr;
 	m.ip.daddr = p->f.ip4.saddr;
-	m.ip.check = graft_checksum(&m.ip, sizeof(m.ip), 0);
+	m.ip.check = checksum_of(&m.ip, sizeof(m.ip), 0);
 	m.icmp.mtu = bpf_htonl(mtu > IPV4_MTU_MIN ? mtu : IPV4_MTU_MIN);
-	m.icmp.check = graft_checksum(&m.icmp, sizeof(m) - sizeof(m.ip), 0);
+	m.icmp.check = checksum_of(&m.icmp, sizeof(m) - sizeof(m.ip), 0);
 	return graft_answer_with(skb, back, &m, sizeof(m));
 }
 
@@ -96,7 +96,7 @@ static __always_inline int graft_too_big_v6(struct __sk_buff *skb, const struct 
 	m.icmp.mtu = bpf_htonl(mtu > IPV6_MTU_MIN ? mtu : IPV6_MTU_MIN);
 	pseudo = (__u64)m.ip.payload_len + bpf_htons(ICMP_PROTOCOL_V6) +
 		 (__u32)bpf_csum_diff(NULL, 0, (__be32 *)&m.ip.saddr, 32, 0);
-	m.icmp.check = graft_checksum(&m.icmp, sizeof(m) - sizeof(m.ip), pseudo);
+	m.icmp.check = checksum_of(&m.icmp, sizeof(m) - sizeof(m.ip), pseudo);
 	return graft_answer_with(skb, back, &m, sizeof(m));
 }
 

@@ -93,8 +93,8 @@ static __always_inline __u64 graft_restore_tcp(struct tcp_start *th, const struc
 					       const struct lb_graft_leg *o)
 {
 	__be32 seq = bpf_htonl(bpf_ntohl(th->seq) - o->seq_shift);
-	__u64 diff = graft_sum_diff(th->sport, x->dport) + graft_sum_diff(th->dport, x->sport) +
-		     graft_sum_diff(th->seq, seq);
+	__u64 diff = checksum_diff(th->sport, x->dport) + checksum_diff(th->dport, x->sport) +
+		     checksum_diff(th->seq, seq);
 
 	th->sport = x->dport;
 	th->dport = x->sport;
@@ -105,11 +105,9 @@ static __always_inline __u64 graft_restore_tcp(struct tcp_start *th, const struc
 static __always_inline int graft_send_icmp(struct __sk_buff *skb, const struct lb_graft_leg *x,
 					   const void *message, __u32 len)
 {
-	if ((skb->vlan_present && bpf_skb_vlan_pop(skb)) ||
-	    bpf_skb_store_bytes(skb, ETH_HLEN, message, len, BPF_F_RECOMPUTE_CSUM)) {
-		graft_count(LB_GRAFT_COUNT_FAILED);
-		return TC_ACT_SHOT;
-	}
+	if (!graft_remove_tag(skb) ||
+	    bpf_skb_store_bytes(skb, ETH_HLEN, message, len, BPF_F_RECOMPUTE_CSUM))
+		return graft_fail();
 	graft_count(LB_GRAFT_COUNT_ICMP);
 	return graft_send(skb, x);
 }
@@ -139,20 +137,19 @@ static __always_inline int graft_translate_v4(struct __sk_buff *skb)
 	if (remote && m.ip.ttl <= 1)
 		return TC_ACT_UNSPEC;
 
-	addresses = graft_sum_diff(m.about.saddr, x->daddr[0]) +
-		    graft_sum_diff(m.about.daddr, x->saddr[0]);
+	addresses = checksum_diff(m.about.saddr, x->daddr[0]) +
+		    checksum_diff(m.about.daddr, x->saddr[0]);
 	m.about.saddr = x->daddr[0];
 	m.about.daddr = x->saddr[0];
 	/* The ICMP checksum does not change with the quoted addresses: the checksum of the quoted
 	 * IP header balances them. */
-	m.about.check = graft_fix_sum(m.about.check, addresses);
-	m.icmp.check = graft_fix_sum(m.icmp.check, graft_restore_tcp(&m.th, x, o));
-	addresses =
-		graft_sum_diff(m.ip.saddr, x->saddr[0]) + graft_sum_diff(m.ip.daddr, x->daddr[0]);
+	m.about.check = checksum_update(m.about.check, addresses);
+	m.icmp.check = checksum_update(m.icmp.check, graft_restore_tcp(&m.th, x, o));
+	addresses = checksum_diff(m.ip.saddr, x->saddr[0]) + checksum_diff(m.ip.daddr, x->daddr[0]);
 	m.ip.saddr = x->saddr[0];
 	m.ip.daddr = x->daddr[0];
 	m.ip.ttl -= remote;
-	m.ip.check = graft_fix_sum(m.ip.check, addresses + (remote ? TTL_DIFF : 0));
+	m.ip.check = checksum_update(m.ip.check, addresses + (remote ? TTL_DIFF : 0));
 	return graft_send_icmp(skb, x, &m, sizeof(m));
 }
 
@@ -171,7 +168,7 @@ static __always_inline __u64 graft_replace_v6(struct in6_addr *field, const __be
 	__u64 diff = 0;
 
 	for (int i = 0; i < 4; i++) {
-		diff += graft_sum_diff(word[i], to[i]);
+		diff += checksum_diff(word[i], to[i]);
 		word[i] = to[i];
 	}
 	return diff;
@@ -207,7 +204,7 @@ static __always_inline int graft_translate_v6(struct __sk_buff *skb)
 	diff = graft_replace_v6(&m.about.saddr, x->daddr) +
 	       graft_replace_v6(&m.about.daddr, x->saddr);
 	diff += graft_replace_v6(&m.ip.saddr, x->saddr) + graft_replace_v6(&m.ip.daddr, x->daddr);
-	m.icmp.check = graft_fix_sum(m.icmp.check, diff + graft_restore_tcp(&m.th, x, o));
+	m.icmp.check = checksum_update(m.icmp.check, diff + graft_restore_tcp(&m.th, x, o));
 	m.ip.hop_limit -= remote;
 	return graft_send_icmp(skb, x, &m, sizeof(m));
 }

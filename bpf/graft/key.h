@@ -31,37 +31,27 @@ static __always_inline struct lb_graft *graft_find_entry(struct packet *p)
 	return graft_entry_of(index, &p->leg);
 }
 
-/* Deletes both keys: from now on packets with these addresses belong to a new connection. */
-static __always_inline void graft_forget(const struct packet *p, const struct lb_graft_leg *leg)
-{
-	if (p->ipv6) {
-		struct lb_graft_v6 key = {.sport = p->f.th.source, .dport = p->f.th.dest};
-
-		__builtin_memcpy(key.saddr, &p->f.ip6.saddr, 16);
-		__builtin_memcpy(key.daddr, &p->f.ip6.daddr, 16);
-		bpf_map_delete_elem(&lb_graft_v6, &key);
-		key = (struct lb_graft_v6){.sport = leg->dport, .dport = leg->sport};
-		__builtin_memcpy(key.saddr, leg->daddr, 16);
-		__builtin_memcpy(key.daddr, leg->saddr, 16);
-		bpf_map_delete_elem(&lb_graft_v6, &key);
-	} else {
-		struct lb_graft_v4 key = {p->f.ip4.saddr, p->f.ip4.daddr, p->f.th.source,
-					  p->f.th.dest};
-
-		bpf_map_delete_elem(&lb_graft_v4, &key);
-		key = (struct lb_graft_v4){leg->daddr[0], leg->saddr[0], leg->dport, leg->sport};
-		bpf_map_delete_elem(&lb_graft_v4, &key);
-	}
-}
-
-union nat_key {
+union graft_key {
 	struct lb_graft_v4 v4;
 	struct lb_graft_v6 v6;
 };
 
-/* The key of packets that arrive on leg <leg> of <g>: what leaves there, turned round. */
-static __always_inline void nat_key_of(const struct lb_graft_leg *out, bool ipv6,
-				       union nat_key *key)
+static __always_inline void graft_key_of_packet(const struct packet *p, union graft_key *key)
+{
+	if (!p->ipv6) {
+		key->v4 = (struct lb_graft_v4){p->f.ip4.saddr, p->f.ip4.daddr, p->f.th.source,
+					       p->f.th.dest};
+		return;
+	}
+	__builtin_memcpy(key->v6.saddr, &p->f.ip6.saddr, 16);
+	__builtin_memcpy(key->v6.daddr, &p->f.ip6.daddr, 16);
+	key->v6.sport = p->f.th.source;
+	key->v6.dport = p->f.th.dest;
+}
+
+/* The key of the answers to packets that leave like <out>. */
+static __always_inline void graft_key_of_answers(const struct lb_graft_leg *out, bool ipv6,
+						 union graft_key *key)
 {
 	if (!ipv6) {
 		key->v4 =
@@ -76,18 +66,38 @@ static __always_inline void nat_key_of(const struct lb_graft_leg *out, bool ipv6
 	key->v6.dport = out->sport;
 }
 
-static __always_inline __u32 *nat_find(bool ipv6, const union nat_key *key)
+static __always_inline __u32 *graft_key_find(bool ipv6, const union graft_key *key)
 {
 	if (ipv6)
 		return bpf_map_lookup_elem(&lb_graft_v6, &key->v6);
 	return bpf_map_lookup_elem(&lb_graft_v4, &key->v4);
 }
 
-static __always_inline long nat_add(bool ipv6, const union nat_key *key, __u32 index, __u64 flags)
+static __always_inline long graft_key_add(bool ipv6, const union graft_key *key, __u32 index,
+					  __u64 flags)
 {
 	if (ipv6)
 		return bpf_map_update_elem(&lb_graft_v6, &key->v6, &index, flags);
 	return bpf_map_update_elem(&lb_graft_v4, &key->v4, &index, flags);
+}
+
+static __always_inline long graft_key_delete(bool ipv6, const union graft_key *key)
+{
+	if (ipv6)
+		return bpf_map_delete_elem(&lb_graft_v6, &key->v6);
+	return bpf_map_delete_elem(&lb_graft_v4, &key->v4);
+}
+
+/* Deletes both keys: from now on packets with these addresses belong to a new connection. */
+static __always_inline void graft_forget(const struct packet *p, const struct lb_graft_leg *leg)
+{
+	union graft_key key;
+	bool ipv6 = p->ipv6;
+
+	graft_key_of_packet(p, &key);
+	graft_key_delete(ipv6, &key);
+	graft_key_of_answers(leg, ipv6, &key);
+	graft_key_delete(ipv6, &key);
 }
 
 #endif

@@ -3,6 +3,7 @@
 #ifndef LB_BPF_GRAFT_MAPS_H
 #define LB_BPF_GRAFT_MAPS_H
 
+#include <lb/flow_end.h>
 #include <lb/graft.h>
 
 #include "lib/chunks.h"
@@ -99,14 +100,6 @@ static __always_inline struct lb_graft *graft_entry_of(const __u32 *index, __u32
 	*leg = *index & 1;
 	entry = *index >> 1;
 	return graft_of(entry);
-}
-
-/* Whether both peers have closed in good order, or one of them has reset the flow. */
-static __always_inline bool graft_has_ended(const struct lb_graft *g)
-{
-	__u32 a = g->leg[0].flags, b = g->leg[1].flags;
-
-	return (a & b & LB_GRAFT_FIN_ACKED) || ((a | b) & LB_GRAFT_RST);
 }
 
 /* Sets flag <f> of <leg>. True when it was not set before; only one CPU gets that answer. */

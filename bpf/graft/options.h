@@ -116,18 +116,18 @@ struct walk {
 	bool credible;
 };
 
-static __always_inline __u32 graft_read32(const struct walk *w, __u32 at)
+static __always_inline __u32 graft_read32(const __u8 opt[64], __u32 at)
 {
-	return (__u32)w->opt[at & 63] << 24 | (__u32)w->opt[(at + 1) & 63] << 16 |
-	       (__u32)w->opt[(at + 2) & 63] << 8 | w->opt[(at + 3) & 63];
+	return (__u32)opt[at & 63] << 24 | (__u32)opt[(at + 1) & 63] << 16 |
+	       (__u32)opt[(at + 2) & 63] << 8 | opt[(at + 3) & 63];
 }
 
-static __always_inline void graft_write32(struct walk *w, __u32 at, __u32 v)
+static __always_inline void graft_write32(__u8 opt[64], __u32 at, __u32 v)
 {
-	w->opt[at & 63] = (__u8)(v >> 24);
-	w->opt[(at + 1) & 63] = (__u8)(v >> 16);
-	w->opt[(at + 2) & 63] = (__u8)(v >> 8);
-	w->opt[(at + 3) & 63] = (__u8)v;
+	opt[at & 63] = (__u8)(v >> 24);
+	opt[(at + 1) & 63] = (__u8)(v >> 16);
+	opt[(at + 2) & 63] = (__u8)(v >> 8);
+	opt[(at + 3) & 63] = (__u8)v;
 }
 
 static long graft_step_option(__u32 n, void *ctx)
@@ -149,16 +149,20 @@ static long graft_step_option(__u32 n, void *ctx)
 	if (len < 2 || at + len > w->end)
 		return 1;
 	if (kind == OPT_TS && len == TS_BYTES) {
-		graft_write32(w, at + 2,
-			      graft_shift_timestamp(w->leg, w->credible, graft_read32(w, at + 2)));
-		graft_write32(w, at + 6, graft_shift_echo(w->other, graft_read32(w, at + 6)));
+		graft_write32(
+			w->opt, at + 2,
+			graft_shift_timestamp(w->leg, w->credible, graft_read32(w->opt, at + 2)));
+		graft_write32(w->opt, at + 6,
+			      graft_shift_echo(w->other, graft_read32(w->opt, at + 6)));
 	} else if (kind == OPT_SACK) {
 		if (len >= 10)
-			graft_note_echo(w->leg, graft_read32(w, at + 6) - graft_read32(w, at + 2));
+			graft_note_echo(w->leg, graft_read32(w->opt, at + 6) -
+							graft_read32(w->opt, at + 2));
 		for (__u32 i = 0; i < SACK_BLOCKS * 2; i++)
 			if (2 + i * 4 + 4 <= len)
-				graft_write32(w, at + 2 + i * 4,
-					      graft_read32(w, at + 2 + i * 4) + w->leg->ack_shift);
+				graft_write32(w->opt, at + 2 + i * 4,
+					      graft_read32(w->opt, at + 2 + i * 4) +
+						      w->leg->ack_shift);
 	}
 	w->at = at + len;
 	return 0;

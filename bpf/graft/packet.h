@@ -6,6 +6,8 @@
 #ifndef LB_BPF_GRAFT_PACKET_H
 #define LB_BPF_GRAFT_PACKET_H
 
+#include <lb/graft.h>
+
 #include "lib/checksum.h"
 #include "lib/parse.h"
 
@@ -60,8 +62,21 @@ static __always_inline __u32 graft_tcp_len(const struct packet *p)
 
 static __always_inline void graft_change32(struct packet *p, __be32 *field, __be32 to)
 {
-	p->diff += graft_sum_diff(*field, to);
+	p->diff += checksum_diff(*field, to);
 	*field = to;
+}
+
+/* Gives the TCP header of a packet of <leg> the ports and numbers of the other leg. */
+static __always_inline void graft_change_numbers(struct packet *p, const struct lb_graft_leg *leg)
+{
+	struct tcphdr *th = &p->f.th;
+
+	p->diff += checksum_diff(th->source, leg->sport) + checksum_diff(th->dest, leg->dport);
+	th->source = leg->sport;
+	th->dest = leg->dport;
+	graft_change32(p, &th->seq, bpf_htonl(bpf_ntohl(th->seq) + leg->seq_shift));
+	if (th->ack)
+		graft_change32(p, &th->ack_seq, bpf_htonl(bpf_ntohl(th->ack_seq) + leg->ack_shift));
 }
 
 #endif

@@ -10,6 +10,12 @@
 
 #define HOP_LIMIT 64 /* what a socket sends with */
 
+/* A priority tag (VLAN 0) does not go out with a packet. False: it cannot be removed. */
+static __always_inline bool graft_remove_tag(struct __sk_buff *skb)
+{
+	return !skb->vlan_present || !bpf_skb_vlan_pop(skb);
+}
+
 /*
  * Writes the IPv6 and TCP headers back into the packet. Returns 0, or a negative number on failure.
  */
@@ -55,27 +61,27 @@ static __always_inline int graft_write_headers(struct __sk_buff *skb, struct pac
 		__be32 *from = ip->saddr.in6_u.u6_addr32, *to = ip->daddr.in6_u.u6_addr32;
 
 		for (int i = 0; i < 4; i++) {
-			addresses += graft_sum_diff(from[i], leg->saddr[i]);
-			addresses += graft_sum_diff(to[i], leg->daddr[i]);
+			addresses += checksum_diff(from[i], leg->saddr[i]);
+			addresses += checksum_diff(to[i], leg->daddr[i]);
 			from[i] = leg->saddr[i];
 			to[i] = leg->daddr[i];
 		}
-		addresses = graft_fold(addresses);
+		addresses = checksum_fold(addresses);
 		limit = graft_hop_limit(leg, ip->hop_limit);
-		hops = graft_fold(graft_sum_diff(bpf_htons(ip->hop_limit), bpf_htons(limit)));
+		hops = checksum_fold(checksum_diff(bpf_htons(ip->hop_limit), bpf_htons(limit)));
 		ip->hop_limit = limit;
 		r = graft_store_v6(skb, p);
 	} else {
 		struct iphdr *ip = &p->f.ip4;
 
-		addresses = graft_fold(graft_sum_diff(ip->saddr, leg->saddr[0]) +
-				       graft_sum_diff(ip->daddr, leg->daddr[0]));
+		addresses = checksum_fold(checksum_diff(ip->saddr, leg->saddr[0]) +
+					  checksum_diff(ip->daddr, leg->daddr[0]));
 		ip->saddr = leg->saddr[0];
 		ip->daddr = leg->daddr[0];
 		limit = graft_hop_limit(leg, ip->ttl);
-		hops = graft_sum_diff(bpf_htons(ip->ttl << 8), bpf_htons(limit << 8));
+		hops = checksum_diff(bpf_htons(ip->ttl << 8), bpf_htons(limit << 8));
 		ip->ttl = limit;
-		ip->check = ~graft_fold((__u16)~ip->check + addresses + hops);
+		ip->check = ~checksum_fold((__u16)~ip->check + addresses + hops);
 		r = bpf_skb_store_bytes(skb, ETH_HLEN, ip, sizeof(*ip) + graft_tcp_len(p), 0);
 	}
 	if (r)
@@ -86,7 +92,7 @@ static __always_inline int graft_write_headers(struct __sk_buff *skb, struct pac
 	 * here. BPF_F_IPV6 of 6.16 avoids that, but older kernels do not know the flag. */
 	if (p->ipv6)
 		bpf_csum_update(skb, addresses + hops);
-	return r ?: bpf_l4_csum_replace(skb, check, 0, graft_fold(p->diff), 0);
+	return r ?: bpf_l4_csum_replace(skb, check, 0, checksum_fold(p->diff), 0);
 }
 
 /* Fills in the next hop that the daemon knows for <leg>. False: the kernel looks up the route. */
@@ -150,6 +156,23 @@ __noinline int graft_send(struct __sk_buff *skb, const struct lb_graft_leg *leg)
 	 * in on lo, as both addresses are this host's (ip_route_input_slow,
 	 * fib_validate_source). */
 	return bpf_redirect_neigh(leg->ifindex ?: LB_LOOPBACK, NULL, 0, 0);
+}
+
+/* Counts a packet that the kernel has refused to change. Returns the program's verdict. */
+static __always_inline int graft_fail(void)
+{
+	graft_count(LB_GRAFT_COUNT_FAILED);
+	return TC_ACT_SHOT;
+}
+
+/* Writes the headers in <p> back, and sends the packet of <leg>. Returns the program's verdict. */
+static __always_inline int graft_send_rewritten(struct __sk_buff *skb, struct packet *p,
+						const struct lb_graft_leg *leg)
+{
+	if (graft_write_headers(skb, p, leg))
+		return graft_fail();
+	graft_count(LB_GRAFT_COUNT_FORWARDED);
+	return graft_send(skb, leg);
 }
 
 #endif

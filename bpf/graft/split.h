@@ -131,7 +131,7 @@ static __always_inline int graft_copy_to_socket(struct __sk_buff *skb, struct pa
 		struct ipv6hdr *ip = &p->f.ip6;
 
 		sum += (__u32)bpf_csum_diff(NULL, 0, (__be32 *)&ip->saddr, 32, 0);
-		th->check = ~graft_fold(sum);
+		th->check = ~checksum_fold(sum);
 		ip->nexthdr = IPPROTO_TCP;
 		ip->payload_len = bpf_htons((__u16)len);
 		r = bpf_skb_store_bytes(skb, ETH_HLEN, ip, sizeof(*ip) + graft_tcp_len(p),
@@ -140,11 +140,11 @@ static __always_inline int graft_copy_to_socket(struct __sk_buff *skb, struct pa
 		struct iphdr *ip = &p->f.ip4;
 
 		sum += (__u32)bpf_csum_diff(NULL, 0, (__be32 *)&ip->saddr, 8, 0);
-		th->check = ~graft_fold(sum);
+		th->check = ~checksum_fold(sum);
 		ip->tot_len = bpf_htons((__u16)(IP_HDR_MIN + len));
 		ip->check = 0;
 		ip->check =
-			~graft_fold((__u32)bpf_csum_diff(NULL, 0, (__be32 *)ip, sizeof(*ip), 0));
+			~checksum_fold((__u32)bpf_csum_diff(NULL, 0, (__be32 *)ip, sizeof(*ip), 0));
 		r = bpf_skb_store_bytes(skb, ETH_HLEN, ip, sizeof(*ip) + graft_tcp_len(p),
 					BPF_F_RECOMPUTE_CSUM);
 	}

@@ -170,7 +170,7 @@ static __always_inline void graft_rescale_window(struct packet *p, const struct 
 	}
 	if (window > 0xffff)
 		window = 0xffff;
-	p->diff += graft_sum_diff(p->f.th.window, bpf_htons((__u16)window));
+	p->diff += checksum_diff(p->f.th.window, bpf_htons((__u16)window));
 	p->f.th.window = bpf_htons((__u16)window);
 }
 
@@ -249,12 +249,7 @@ static __always_inline void graft_rewrite_tcp(struct packet *p, struct lb_graft_
 	if (split)
 		graft_hold_ack(p, leg);
 	graft_hold_seq(p, leg, other);
-	p->diff += graft_sum_diff(th->source, leg->sport) + graft_sum_diff(th->dest, leg->dport);
-	th->source = leg->sport;
-	th->dest = leg->dport;
-	graft_change32(p, &th->seq, bpf_htonl(bpf_ntohl(th->seq) + leg->seq_shift));
-	if (th->ack)
-		graft_change32(p, &th->ack_seq, bpf_htonl(bpf_ntohl(th->ack_seq) + leg->ack_shift));
+	graft_change_numbers(p, leg);
 	if (!th->syn)
 		graft_rescale_window(p, leg, other);
 }

@@ -123,7 +123,7 @@ static __always_inline bool acl_v6_allows(__u32 rule, __u64 high, __u64 low)
 
 static __always_inline bool acl_allows(__u32 rule, const __be32 addr[4])
 {
-	if (!addr[0] && !addr[1] && addr[2] == bpf_htonl(0xffff))
+	if (lb_ip_is_mapped(addr))
 		return acl_v4_allows(rule, bpf_ntohl(addr[3]));
 	return acl_v6_allows(rule, (__u64)bpf_ntohl(addr[0]) << 32 | bpf_ntohl(addr[1]),
 			     (__u64)bpf_ntohl(addr[2]) << 32 | bpf_ntohl(addr[3]));

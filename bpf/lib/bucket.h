@@ -16,11 +16,6 @@
 
 #include <lb/bucket.h>
 
-static __always_inline __u64 bucket_cost(__u64 price, __u32 bytes)
-{
-	return bytes * (price >> 32) + ((bytes * (price & 0xffffffff) + (1u << 31)) >> 32);
-}
-
 /* Whether the bucket's budget allows <bytes> now. */
 static __always_inline bool bucket_admits(const struct lb_bucket *b, __u32 bytes, __u64 now)
 {
@@ -28,7 +23,7 @@ static __always_inline bool bucket_admits(const struct lb_bucket *b, __u32 bytes
 
 	if (tat < now)
 		tat = now;
-	return !price || tat + bucket_cost(price, bytes) <= now + b->burst_ns;
+	return !price || tat + lb_bucket_cost(price, bytes) <= now + b->burst_ns;
 }
 
 static __always_inline void bucket_charge(struct lb_bucket *b, __u32 bytes, __u64 now)
@@ -39,7 +34,7 @@ static __always_inline void bucket_charge(struct lb_bucket *b, __u32 bytes, __u6
 		return;
 	if (tat < now)
 		__sync_val_compare_and_swap(&b->tat, tat, now);
-	__sync_fetch_and_add(&b->tat, bucket_cost(price, bytes));
+	__sync_fetch_and_add(&b->tat, lb_bucket_cost(price, bytes));
 }
 
 #endif

@@ -15,30 +15,26 @@
 #include <bpf/bpf_helpers.h>
 
 #ifdef HOOK_XDP
-#define hook_context                       xdp_md
-#define hook_load(ctx, at, to, len)        bpf_xdp_load_bytes(ctx, at, to, len)
-#define hook_store(ctx, at, from, len)     bpf_xdp_store_bytes(ctx, at, from, len)
-#define hook_store_mac(ctx, at, from, len) bpf_xdp_store_bytes(ctx, at, from, len)
-#define hook_length(ctx)                   bpf_xdp_get_buff_len(ctx)
-
-#define hook_cut(ctx, len) bpf_xdp_adjust_tail(ctx, (int)(len) - (int)hook_length(ctx))
-
+#define hook_context        xdp_md
+#define hook_length(ctx)    bpf_xdp_get_buff_len(ctx)
+#define hook_load(...)      bpf_xdp_load_bytes(__VA_ARGS__)
+#define hook_store(...)     bpf_xdp_store_bytes(__VA_ARGS__)
+#define hook_store_mac(...) bpf_xdp_store_bytes(__VA_ARGS__)
+#define hook_cut(ctx, len)  bpf_xdp_adjust_tail(ctx, (int)(len) - (int)hook_length(ctx))
 /* Whether the kernel may complete a packet's checksum later (CHECKSUM_PARTIAL). */
 #define HOOK_HAS_PARTIAL_SUMS false
 /* Whether the kernel fills up a frame that is too short for Ethernet. */
 #define HOOK_PADS_FRAMES false
 #else
-#define hook_context                __sk_buff
-#define hook_load(ctx, at, to, len) bpf_skb_load_bytes(ctx, at, to, len)
-
-#define hook_store(ctx, at, from, len)     bpf_skb_store_bytes(ctx, at, from, len, BPF_F_RECOMPUTE_CSUM)
-
+#define hook_context          __sk_buff
+#define hook_length(ctx)      ((ctx)->len)
+#define hook_load(...)        bpf_skb_load_bytes(__VA_ARGS__)
+#define hook_store(...)       bpf_skb_store_bytes(__VA_ARGS__, BPF_F_RECOMPUTE_CSUM)
 /* The checksum of CHECKSUM_COMPLETE does not cover the MAC addresses. */
-#define hook_store_mac(ctx, at, from, len) bpf_skb_store_bytes(ctx, at, from, len, 0)
-#define hook_length(ctx)                   ((ctx)->len)
-#define hook_cut(ctx, len)                 bpf_skb_change_tail(ctx, len, 0)
-#define HOOK_HAS_PARTIAL_SUMS              true
-#define HOOK_PADS_FRAMES                   true
+#define hook_store_mac(...)   bpf_skb_store_bytes(__VA_ARGS__, 0)
+#define hook_cut(ctx, len)    bpf_skb_change_tail(ctx, len, 0)
+#define HOOK_HAS_PARTIAL_SUMS true
+#define HOOK_PADS_FRAMES      true
 #endif
 
 #endif

@@ -77,34 +77,11 @@ static __always_inline void nat_unlock(struct lb_nat_side *s)
 	__sync_fetch_and_and(&s->live, ~LB_NAT_BUSY);
 }
 
-/*
- * Whether a flow that was reset has ended well all the same. lb_graft_account_end() decides this
- * for other grafts, and has the same conditions.
- */
-static __always_inline bool nat_said_goodbye(const struct lb_graft *g)
-{
-	const struct lb_graft_leg *client = &g->leg[0], *backend = &g->leg[1];
-	__s32 lost = (__s32)(backend->seq_end + backend->seq_shift - client->ack_max);
-
-	if (lost > LB_GOODBYE_MAX)
-		return false;
-	if (client->flags & LB_GRAFT_FIN)
-		return client->flags & LB_GRAFT_RST || lost > 0;
-	/* The backend has answered the client's last words, and closed. */
-	return client->flags & LB_GRAFT_RST && backend->flags & LB_GRAFT_FIN && backend->bytes &&
-	       client->data_ns <= backend->data_ns + LB_GOODBYE_NS;
-}
-
 static __always_inline __u32 nat_end_of(const struct lb_graft *g)
 {
-	if (g->leg[0].flags & g->leg[1].flags & LB_GRAFT_FIN_ACKED ||
-	    (g->connect_us && nat_said_goodbye(g)))
-		return LB_NAT_END_DONE;
-	if (g->leg[0].flags & LB_GRAFT_RST)
-		return LB_NAT_END_RESET_BY_CLIENT;
-	if (g->leg[1].flags & LB_GRAFT_RST)
-		return g->connect_us ? LB_NAT_END_RESET_BY_BACKEND : LB_NAT_END_FAILED;
-	return LB_NAT_END_DONE;
+	__u32 end = lb_graft_outcome_of(g);
+
+	return end == LB_GRAFT_RESET_BY_BACKEND && !g->connect_us ? LB_NAT_END_FAILED : end;
 }
 
 /*
@@ -250,7 +227,7 @@ __noinline int nat_note_end(__u32 entry)
 
 	if (!s || !g || !s->live)
 		return 0;
-	certain = g->leg[0].flags & g->leg[1].flags & LB_GRAFT_FIN_ACKED;
+	certain = lb_graft_has_closed(g);
 	live = nat_pay(entry, LB_NAT_SLOT | (certain ? LB_NAT_RECORD : 0));
 	if (live & LB_NAT_SLOT)
 		nat_publish_closed(entry);

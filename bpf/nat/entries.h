@@ -11,8 +11,6 @@
 
 /* A client has so long to answer a SYN-ACK, and a backend to answer a SYN that is not repeated. */
 #define NAT_HALF_NS 10000000000ll
-/* For this time an ended flow still forwards late packets, unless its port is needed. */
-#define NAT_LINGER_NS 1000000000ll
 /* Stands for LB_GRAFT_CLOSING_NS when a new flow needs the port, and no payload is missing. */
 #define NAT_CLOSING_NS 5000000000ll
 /* See nat_get_free(): entries that it looks at in one go. When it has found none at all, it does
@@ -45,7 +43,7 @@ static __always_inline bool nat_is_expired(const struct lb_graft *g, const struc
 static __always_inline bool nat_is_over(const struct lb_graft *g, const struct lb_nat_side *s,
 					__u64 now, bool needed)
 {
-	if (graft_has_ended(g))
+	if (lb_graft_has_ended(g))
 		return true;
 	if (s->live & LB_NAT_SLOT)
 		return false;
@@ -116,18 +114,14 @@ __noinline int nat_take_over(__u32 entry, __u64 now, int needed)
 __noinline int nat_unhook(const struct lb_graft_leg *out, __u32 index)
 {
 	bool ipv6 = out && out->fixed & LB_GRAFT_IPV6;
-	union nat_key key;
+	union graft_key key;
 	const __u32 *found;
 
 	if (!out)
 		return 0;
-	nat_key_of(out, ipv6, &key);
-	found = nat_find(ipv6, &key);
-	if (!found || *found != index)
-		return 0;
-	if (ipv6)
-		return (int)bpf_map_delete_elem(&lb_graft_v6, &key.v6);
-	return (int)bpf_map_delete_elem(&lb_graft_v4, &key.v4);
+	graft_key_of_answers(out, ipv6, &key);
+	found = graft_key_find(ipv6, &key);
+	return found && *found == index ? (int)graft_key_delete(ipv6, &key) : 0;
 }
 
 static __always_inline void nat_put_free(struct lb_graft *g, __u32 entry)
@@ -164,17 +158,12 @@ struct nat_sweep {
 static __always_inline bool nat_was_forged(struct lb_graft *g, struct lb_nat_side *s, __u64 now)
 {
 	struct lb_nat_backend *b = nat_backend_of(s->backend);
-	bool forged = false;
 
-	for (int i = 0; i < 2; i++)
-		if (g->leg[i].flags & LB_GRAFT_RST &&
-		    (__s64)(now - g->leg[i].last_ns) < NAT_LINGER_NS / 2)
-			forged = true;
-	if (!forged || !b || !(s->live & LB_NAT_RECORD))
+	if (!lb_graft_reset_was_forged(g, now) || !b || !(s->live & LB_NAT_RECORD))
 		return false;
 	for (int i = 0; i < 2; i++)
 		__sync_fetch_and_and(&g->leg[i].flags, ~LB_GRAFT_RST);
-	if (g->leg[0].flags & g->leg[1].flags & LB_GRAFT_FIN)
+	if (lb_graft_both_have(g, LB_GRAFT_FIN))
 		return true;
 	__sync_fetch_and_add(&b->flows, 1);
 	if (__sync_val_compare_and_swap(&s->live, LB_NAT_RECORD, LB_NAT_RECORD | LB_NAT_SLOT) !=
@@ -189,9 +178,10 @@ static __always_inline bool nat_was_forged(struct lb_graft *g, struct lb_nat_sid
  */
 static __always_inline bool nat_lingers(const struct lb_graft *g, const struct nat_sweep *w)
 {
-	bool closed = g->leg[0].flags & g->leg[1].flags & LB_GRAFT_FIN_ACKED;
+	bool closed = lb_graft_has_closed(g);
 
-	return nat_silence(g, w->now) < (w->needed && closed ? NAT_LINGER_NS / 20 : NAT_LINGER_NS);
+	return nat_silence(g, w->now) <
+	       (w->needed && closed ? LB_GRAFT_LINGER_NS / 20 : LB_GRAFT_LINGER_NS);
 }
 
 static long nat_sweep_one(__u32 n, void *ctx)
@@ -205,10 +195,10 @@ static long nat_sweep_one(__u32 n, void *ctx)
 		return 1;
 	if (g->owner != LB_GRAFT_BY_PROGRAM || g->stage == LB_GRAFT_FREE)
 		return 0;
-	if (graft_has_ended(g)) {
+	if (lb_graft_has_ended(g)) {
 		if (nat_lingers(g, w) || nat_was_forged(g, s, w->now))
 			return 0;
-	} else if (s->live == LB_NAT_RECORD && nat_silence(g, w->now) > NAT_LINGER_NS / 10) {
+	} else if (s->live == LB_NAT_RECORD && nat_silence(g, w->now) > LB_GRAFT_LINGER_NS / 10) {
 		/* Both peers have closed. Relay does not wait for the last ACK either. */
 		nat_pay(entry, LB_NAT_RECORD);
 	}

@@ -79,7 +79,7 @@ __noinline int nat_try_port(struct __sk_buff *skb, struct nat_scratch *r)
 {
 	struct lb_nat_backend *b = r ? nat_backend_of(r->aim.backend) : NULL;
 	const struct lb_nat_config *c = nat_config_of();
-	union nat_key key;
+	union graft_key key;
 	__u32 *index;
 	bool ipv6;
 
@@ -95,13 +95,13 @@ __noinline int nat_try_port(struct __sk_buff *skb, struct nat_scratch *r)
 	ipv6 = b->ipv6;
 	if (!ipv6 && nat_refuses_silently(skb, &r->leg, &key))
 		return LB_NAT_COUNT_UP_RETRY;
-	nat_key_of(&r->leg, ipv6, &key);
-	index = nat_find(ipv6, &key);
+	graft_key_of_answers(&r->leg, ipv6, &key);
+	index = graft_key_find(ipv6, &key);
 	if (index)
 		return nat_inherit_key(r, index) ? 0 : NAT_NEXT_PORT;
 	if (c->guests && nat_has_socket(skb, ipv6, &key))
 		return NAT_NEXT_PORT;
-	return nat_add(ipv6, &key, r->aim.entry * 2 + 1, BPF_NOEXIST) ? NAT_NEXT_PORT : 0;
+	return graft_key_add(ipv6, &key, r->aim.entry * 2 + 1, BPF_NOEXIST) ? NAT_NEXT_PORT : 0;
 }
 
 struct nat_port_search {

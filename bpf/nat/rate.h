@@ -1,15 +1,11 @@
 /* SPDX-License-Identifier: GPL-2.0-only OR MIT */
-/*
- * The token buckets of `rate_limit` for rules on the path `nat`: see include/lb/nat_rate.h.
- * They work as in userspace/limits/rate_limit.c.
- */
+/* The token buckets of `rate_limit` for rules on the path `nat`: see include/lb/nat_rate.h. */
 #ifndef LB_BPF_NAT_RATE_H
 #define LB_BPF_NAT_RATE_H
 
 #include <lb/nat.h>
 
 #include "lib/hook.h"
-#include "lib/prefix.h"
 
 struct {
 	__uint(type, BPF_MAP_TYPE_HASH);
@@ -22,16 +18,11 @@ struct {
 /* Each failure means that another CPU has taken a token in between. */
 #define NAT_TAKES 32
 
-static __always_inline __u64 nat_later(__u64 a, __u64 b)
-{
-	return a > b ? a : b;
-}
-
 static __always_inline void nat_client_key_of(const struct lb_nat_rule *rule, const __be32 addr[4],
 					      struct lb_nat_client_key *key)
 {
 	key->rule_hash = rule->name_hash;
-	prefix_cut(addr, rule->ipv6_prefix, key->addr);
+	lb_ip_client(addr, rule->ipv6_prefix, key->addr);
 }
 
 /* Makes the client's entry, unless another CPU just has. NULL: there is no room. */
@@ -52,28 +43,28 @@ static __always_inline struct lb_nat_client *nat_client_of(const struct lb_nat_c
 }
 
 /* Whether the bucket has a token beside those for which <others> are on their way. */
-static __always_inline bool nat_has_tokens(const struct lb_nat_rate *r, __u64 full_ns, __u32 others,
+static __always_inline bool nat_has_tokens(const struct lb_rate *r, __u64 full_ns, __u32 others,
 					   __u64 now)
 {
-	return nat_later(full_ns, now) + (others + 1) * r->token_ns <= now + r->burst_ns;
+	return lb_rate_taken(r, full_ns, now) + others * r->token_ns <= now + r->burst_ns;
 }
 
 /*
  * Takes a token from the bucket <full_ns>. Returns 0, or the time of the next token. After a change
  * of the rate a bucket may lack more tokens than it can hold: then it is empty.
  */
-static __always_inline __u64 nat_take(const struct lb_nat_rate *r, __u64 *full_ns, __u64 now)
+static __always_inline __u64 nat_take(const struct lb_rate *r, __u64 *full_ns, __u64 now)
 {
 	for (int i = 0; i < NAT_TAKES && r->token_ns; i++) {
-		__u64 old = *(volatile __u64 *)full_ns, full = nat_later(old, now) + r->token_ns;
+		__u64 old = *(volatile __u64 *)full_ns, next = lb_rate_next_ns(r, old, now);
 
 		if (old > now + r->burst_ns) {
 			__sync_val_compare_and_swap(full_ns, old, now + r->burst_ns);
 			continue;
 		}
-		if (full > now + r->burst_ns)
-			return full - r->burst_ns;
-		if (__sync_val_compare_and_swap(full_ns, old, full) == old)
+		if (next != now)
+			return next;
+		if (__sync_val_compare_and_swap(full_ns, old, lb_rate_taken(r, old, now)) == old)
 			return 0;
 	}
 	return r->token_ns ? now + r->token_ns : 0;

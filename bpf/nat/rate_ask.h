@@ -17,7 +17,7 @@ static __u64 nat_weeded_ns;
 struct nat_walk_clients {
 	__u32 rule_hash, count;
 	__u64 now, old_token_ns;
-	struct lb_nat_rate rate;
+	struct lb_rate rate;
 	bool convert;
 };
 

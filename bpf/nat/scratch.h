@@ -77,9 +77,7 @@ static __always_inline void nat_map_address(const struct packet *p, bool client,
 			ret[i] = from[i];
 		return;
 	}
-	ret[0] = ret[1] = 0;
-	ret[2] = bpf_htonl(0xffff);
-	ret[3] = client ? p->f.ip4.saddr : p->f.ip4.daddr;
+	lb_ip_map(ret, client ? p->f.ip4.saddr : p->f.ip4.daddr);
 }
 
 #endif

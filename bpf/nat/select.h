@@ -3,6 +3,8 @@
 #ifndef LB_BPF_NAT_SELECT_H
 #define LB_BPF_NAT_SELECT_H
 
+#include <lb/hash.h>
+
 #include "graft/packet.h"
 #include "nat/debts.h"
 
@@ -32,31 +34,9 @@ struct {
 	__array(values, struct nat_pick_chunk);
 } lb_nat_picks SEC(".maps");
 
-/*
- * lb_hash() of base/hash.c over an address and, if <attempt> is not 0, of that hash and <attempt>.
- */
-static __always_inline __u64 nat_mix(__u64 v)
-{
-	v ^= v >> 33;
-	v *= 0xff51afd7ed558ccdull;
-	v ^= v >> 33;
-	v *= 0xc4ceb9fe1a85ec53ull;
-	return v ^ v >> 33;
-}
-
-static __always_inline __u64 nat_hash_bytes(const __u8 *p, __u32 len)
-{
-	__u64 h = 0x9e3779b97f4a7c15ull ^ len;
-
-	for (__u32 i = 0; i < len; i++)
-		h = (h ^ p[i]) * 0x100000001b3ull;
-	return nat_mix(h);
-}
-
 static __always_inline __u64 nat_hash_client(const struct packet *p)
 {
-	return p->ipv6 ? nat_hash_bytes((const __u8 *)&p->f.ip6.saddr, 16)
-		       : nat_hash_bytes((const __u8 *)&p->f.ip4.saddr, 4);
+	return p->ipv6 ? lb_hash(&p->f.ip6.saddr, 16) : lb_hash(&p->f.ip4.saddr, 4);
 }
 
 /*
@@ -192,10 +172,9 @@ static __always_inline __u32 nat_next(struct nat_search *s, __u32 attempt)
 	switch (s->rule->method) {
 	case LB_NAT_BY_CLIENT:
 		/* As source_hash_next() does. */
-		return nat_pick_at(
-			s->first +
-			(attempt ? nat_hash_bytes((const __u8 *)other, sizeof(other)) : s->client) %
-				s->count);
+		return nat_pick_at(s->first +
+				   (attempt ? lb_hash(other, sizeof(other)) : s->client) %
+					   s->count);
 	case LB_NAT_BY_TWO:
 		nat_compare_two(s);
 		return s->best;

@@ -97,8 +97,8 @@ static __always_inline __u16 nat_fill_ip(struct packet *p, const struct lb_graft
 			ip6->saddr.in6_u.u6_addr32[i] = leg->saddr[i];
 			ip6->daddr.in6_u.u6_addr32[i] = leg->daddr[i];
 		}
-		return graft_fold(sum +
-				  (__u32)bpf_csum_diff(NULL, 0, (__be32 *)&ip6->saddr, 32, 0));
+		return checksum_fold(sum +
+				     (__u32)bpf_csum_diff(NULL, 0, (__be32 *)&ip6->saddr, 32, 0));
 	}
 	ip->version = 4;
 	ip->ihl = 5;
@@ -108,8 +108,8 @@ static __always_inline __u16 nat_fill_ip(struct packet *p, const struct lb_graft
 	ip->protocol = IPPROTO_TCP;
 	ip->saddr = leg->saddr[0];
 	ip->daddr = leg->daddr[0];
-	ip->check = ~graft_fold((__u32)bpf_csum_diff(NULL, 0, (__be32 *)ip, sizeof(*ip), 0));
-	return graft_fold(sum + ip->saddr + ip->daddr);
+	ip->check = ~checksum_fold((__u32)bpf_csum_diff(NULL, 0, (__be32 *)ip, sizeof(*ip), 0));
+	return checksum_fold(sum + ip->saddr + ip->daddr);
 }
 
 /*
@@ -124,7 +124,7 @@ static __always_inline int nat_store(struct __sk_buff *skb, const struct packet 
 				     __u32 ip_len, __u16 pseudo)
 {
 	__u32 check = ETH_HLEN + ip_len + __builtin_offsetof(struct tcphdr, check);
-	__u16 diff = graft_fold((__u64)pseudo + (__u16)~p->f.th.check);
+	__u16 diff = checksum_fold((__u64)pseudo + (__u16)~p->f.th.check);
 
 	if (bpf_skb_change_tail(skb, ETH_HLEN + ip_len + TCP_HDR_MAX, 0) ||
 	    bpf_skb_store_bytes(skb, ETH_HLEN, ip, ip_len + TCP_HDR_MAX, BPF_F_RECOMPUTE_CSUM) ||
@@ -145,7 +145,7 @@ __noinline int nat_overwrite(struct __sk_buff *skb, struct nat_scratch *r)
 	struct tcphdr *th;
 	__u16 pseudo;
 
-	if (!r || (skb->vlan_present && bpf_skb_vlan_pop(skb)))
+	if (!r || !graft_remove_tag(skb))
 		return -1;
 	p = &r->p;
 	th = &p->f.th;
@@ -155,7 +155,8 @@ __noinline int nat_overwrite(struct __sk_buff *skb, struct nat_scratch *r)
 	th->dest = r->leg.dport;
 	th->doff = p->tcp_len / 4;
 	/* What is behind the options is zero and adds nothing. */
-	th->check = ~graft_fold((__u32)bpf_csum_diff(NULL, 0, (__be32 *)th, TCP_HDR_MAX, pseudo));
+	th->check =
+		~checksum_fold((__u32)bpf_csum_diff(NULL, 0, (__be32 *)th, TCP_HDR_MAX, pseudo));
 	return p->ipv6 ? nat_store(skb, p, &p->f.ip6, sizeof(p->f.ip6), pseudo)
 		       : nat_store(skb, p, &p->f.ip4, sizeof(p->f.ip4), pseudo);
 }
@@ -163,10 +164,8 @@ __noinline int nat_overwrite(struct __sk_buff *skb, struct nat_scratch *r)
 /* Sends the packet that was composed. Returns the program's verdict. */
 static __always_inline int nat_send_composed(struct __sk_buff *skb, struct nat_scratch *r)
 {
-	if (nat_overwrite(skb, r)) {
-		graft_count(LB_GRAFT_COUNT_FAILED);
-		return TC_ACT_SHOT;
-	}
+	if (nat_overwrite(skb, r))
+		return graft_fail();
 	graft_count(LB_GRAFT_COUNT_FORWARDED);
 	return graft_send(skb, &r->leg);
 }

@@ -18,20 +18,8 @@
 static __always_inline int nat_send(struct __sk_buff *skb, struct packet *p,
 				    struct lb_graft_leg *leg)
 {
-	struct tcphdr *th = &p->f.th;
-
-	p->diff += graft_sum_diff(th->source, leg->sport) + graft_sum_diff(th->dest, leg->dport);
-	th->source = leg->sport;
-	th->dest = leg->dport;
-	graft_change32(p, &th->seq, bpf_htonl(bpf_ntohl(th->seq) + leg->seq_shift));
-	if (th->ack)
-		graft_change32(p, &th->ack_seq, bpf_htonl(bpf_ntohl(th->ack_seq) + leg->ack_shift));
-	if ((skb->vlan_present && bpf_skb_vlan_pop(skb)) || graft_write_headers(skb, p, leg)) {
-		graft_count(LB_GRAFT_COUNT_FAILED);
-		return TC_ACT_SHOT;
-	}
-	graft_count(LB_GRAFT_COUNT_FORWARDED);
-	return graft_send(skb, leg);
+	graft_change_numbers(p, leg);
+	return graft_remove_tag(skb) ? graft_send_rewritten(skb, p, leg) : graft_fail();
 }
 
 /*
@@ -253,10 +241,7 @@ static __always_inline int nat_hand_over(struct __sk_buff *skb, struct nat_scrat
 	err = nat_overwrite(skb, r);
 	nat_leave_packet(&r->p, s->rule, LB_NAT_COUNT_UP_RETRY, backend, r->p.entry);
 	nat_abandon(r, g, s);
-	if (!err)
-		return graft_send(skb, &r->leg);
-	graft_count(LB_GRAFT_COUNT_FAILED);
-	return TC_ACT_SHOT;
+	return err ? graft_fail() : graft_send(skb, &r->leg);
 }
 
 /* The packet says that the flow's backend has failed. <how> is an enum lb_nat_failure. */

@@ -41,7 +41,7 @@ static __always_inline __u64 nat_hash_id(const struct nat_syn_id *id)
 	__u64 high = (__u64)id->client[0] << 32 | id->client[1];
 	__u64 low = (__u64)id->client[2] << 32 | id->client[3];
 
-	return nat_mix(nat_mix(high) ^ low) ^ ((__u64)id->seq << 16 | id->client_port);
+	return lb_hash_mix(lb_hash_mix(high) ^ low) ^ ((__u64)id->seq << 16 | id->client_port);
 }
 
 static __always_inline bool nat_was_left(const struct nat_syn_id *id, __u64 now)

@@ -54,20 +54,6 @@ struct nat_walk {
 	__u32 at, end;
 };
 
-static __always_inline __u32 nat_read32(const struct nat_walk *w, __u32 at)
-{
-	return (__u32)w->opt[at & 63] << 24 | (__u32)w->opt[(at + 1) & 63] << 16 |
-	       (__u32)w->opt[(at + 2) & 63] << 8 | w->opt[(at + 3) & 63];
-}
-
-static __always_inline void nat_write32(struct nat_walk *w, __u32 at, __u32 v)
-{
-	w->opt[at & 63] = (__u8)(v >> 24);
-	w->opt[(at + 1) & 63] = (__u8)(v >> 16);
-	w->opt[(at + 2) & 63] = (__u8)(v >> 8);
-	w->opt[(at + 3) & 63] = (__u8)v;
-}
-
 /* Both clocks may show the same, but a shift of 0 would mean that it is not yet fixed. */
 static __always_inline __u32 nat_new_tsval(struct nat_options *o)
 {
@@ -80,12 +66,12 @@ static __always_inline __u32 nat_new_tsval(struct nat_options *o)
 static __always_inline void nat_change_timestamps(struct nat_walk *w, __u32 at)
 {
 	struct nat_options *o = w->o;
-	__u32 echo = nat_read32(w, at + 6);
+	__u32 echo = graft_read32(w->opt, at + 6);
 
-	o->tsval = nat_read32(w, at + 2);
+	o->tsval = graft_read32(w->opt, at + 2);
 	o->ts_at = (__u8)(at + 2);
-	nat_write32(w, at + 2, nat_new_tsval(o));
-	nat_write32(w, at + 6, echo ? echo - o->ecr_shift : 0);
+	graft_write32(w->opt, at + 2, nat_new_tsval(o));
+	graft_write32(w->opt, at + 6, echo ? echo - o->ecr_shift : 0);
 }
 
 static __always_inline void nat_change_mss(struct nat_walk *w, __u32 at)

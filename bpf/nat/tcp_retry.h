@@ -17,7 +17,7 @@ __noinline __u64 nat_hash_leg(const struct lb_graft_leg *leg)
 {
 	if (!leg)
 		return 0;
-	return nat_hash_bytes((const __u8 *)leg->daddr, leg->fixed & LB_GRAFT_IPV6 ? 16 : 4);
+	return lb_hash(leg->daddr, leg->fixed & LB_GRAFT_IPV6 ? 16 : 4);
 }
 
 /* Counts a failed try at the flow's backend. <how> is an enum lb_nat_failure. */

@@ -18,7 +18,7 @@ struct {
 } lb_nat_answers SEC(".maps");
 
 /* Whether a socket of this host, other than a listener, gets packets with <key>. */
-static __always_inline bool nat_has_socket(struct __sk_buff *skb, bool ipv6, union nat_key *key)
+static __always_inline bool nat_has_socket(struct __sk_buff *skb, bool ipv6, union graft_key *key)
 {
 	struct bpf_sock *sk;
 	bool known;
@@ -42,8 +42,8 @@ static __always_inline bool nat_has_socket(struct __sk_buff *skb, bool ipv6, uni
  * packets reach it by a route over lo. For an address of another interface that route is not
  * RTN_LOCAL, so tcp_v4_send_reset() sends nothing.
  */
-static __always_inline bool nat_refuses_silently(struct __sk_buff *skb,
-						 const struct lb_graft_leg *leg, union nat_key *key)
+static __always_inline bool
+nat_refuses_silently(struct __sk_buff *skb, const struct lb_graft_leg *leg, union graft_key *key)
 {
 	struct bpf_sock *sk;
 

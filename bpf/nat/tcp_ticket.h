@@ -122,7 +122,7 @@ static __always_inline bool nat_read_syn(struct __sk_buff *skb, struct nat_syn_i
 	if (skb->protocol == bpf_htons(ETH_P_IPV6))
 		return !bpf_skb_load_bytes_relative(skb, __builtin_offsetof(struct ipv6hdr, saddr),
 						    id, 32, BPF_HDR_START_NET);
-	id->client[2] = id->own[2] = bpf_htonl(0xffff);
+	id->client[2] = id->own[2] = LB_MAPPED_WORD;
 	return !bpf_skb_load_bytes_relative(skb, __builtin_offsetof(struct iphdr, saddr),
 					    &id->client[3], 4, BPF_HDR_START_NET) &&
 	       !bpf_skb_load_bytes_relative(skb, __builtin_offsetof(struct iphdr, daddr),

@@ -53,43 +53,36 @@ static __always_inline void same_host_count(__u32 which, __u64 n)
 		*counter += n;
 }
 
-static __always_inline void same_host_set_ipv4(__be32 addr[4], __be32 ipv4)
-{
-	addr[0] = addr[1] = 0;
-	addr[2] = bpf_htonl(0xffff);
-	addr[3] = ipv4;
-}
-
 /*
  * Reads the tuple of <ctx>, a struct bpf_sock_ops or a struct sk_msg_md: both have the same names
  * for these fields. False when the socket is neither IPv4 nor IPv6. The verifier needs a known
  * offset for every read. The barrier keeps the compiler from merging the branches into one read
  * with a variable offset.
  */
-#define tuple_read(ctx, ret)                                                        \
-	({                                                                          \
-		struct lb_same_host_tuple *tuple_ = (ret);                          \
-		bool known_ = true;                                                 \
-                                                                                    \
-		tuple_->local_port = (ctx)->local_port;                             \
-		tuple_->remote_port = bpf_ntohl((ctx)->remote_port);                \
-		if ((ctx)->family == LB_AF_INET) {                                  \
-			same_host_set_ipv4(tuple_->local_addr, (ctx)->local_ip4);   \
-			same_host_set_ipv4(tuple_->remote_addr, (ctx)->remote_ip4); \
-			barrier();                                                  \
-		} else if ((ctx)->family == LB_AF_INET6) {                          \
-			tuple_->local_addr[0] = (ctx)->local_ip6[0];                \
-			tuple_->local_addr[1] = (ctx)->local_ip6[1];                \
-			tuple_->local_addr[2] = (ctx)->local_ip6[2];                \
-			tuple_->local_addr[3] = (ctx)->local_ip6[3];                \
-			tuple_->remote_addr[0] = (ctx)->remote_ip6[0];              \
-			tuple_->remote_addr[1] = (ctx)->remote_ip6[1];              \
-			tuple_->remote_addr[2] = (ctx)->remote_ip6[2];              \
-			tuple_->remote_addr[3] = (ctx)->remote_ip6[3];              \
-		} else {                                                            \
-			known_ = false;                                             \
-		}                                                                   \
-		known_;                                                             \
+#define tuple_read(ctx, ret)                                               \
+	({                                                                 \
+		struct lb_same_host_tuple *tuple_ = (ret);                 \
+		bool known_ = true;                                        \
+                                                                           \
+		tuple_->local_port = (ctx)->local_port;                    \
+		tuple_->remote_port = bpf_ntohl((ctx)->remote_port);       \
+		if ((ctx)->family == LB_AF_INET) {                         \
+			lb_ip_map(tuple_->local_addr, (ctx)->local_ip4);   \
+			lb_ip_map(tuple_->remote_addr, (ctx)->remote_ip4); \
+			barrier();                                         \
+		} else if ((ctx)->family == LB_AF_INET6) {                 \
+			tuple_->local_addr[0] = (ctx)->local_ip6[0];       \
+			tuple_->local_addr[1] = (ctx)->local_ip6[1];       \
+			tuple_->local_addr[2] = (ctx)->local_ip6[2];       \
+			tuple_->local_addr[3] = (ctx)->local_ip6[3];       \
+			tuple_->remote_addr[0] = (ctx)->remote_ip6[0];     \
+			tuple_->remote_addr[1] = (ctx)->remote_ip6[1];     \
+			tuple_->remote_addr[2] = (ctx)->remote_ip6[2];     \
+			tuple_->remote_addr[3] = (ctx)->remote_ip6[3];     \
+		} else {                                                   \
+			known_ = false;                                    \
+		}                                                          \
+		known_;                                                    \
 	})
 
 #endif

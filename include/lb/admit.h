@@ -26,6 +26,8 @@
 
 #include <linux/types.h>
 
+#include <lb/address.h>
+
 /*
  * The version of struct lb_admit_meta, which is all that a daemon of another version reads: each
  * daemon makes its own tables and programs. Raised when the layout or meaning of that struct

@@ -46,6 +46,12 @@ struct lb_bucket {
 	__u8 pad0[28];
 };
 
+/* The time in ns that <bytes> cost at <price>. */
+static inline __u64 lb_bucket_cost(__u64 price, __u32 bytes)
+{
+	return bytes * (price >> 32) + ((bytes * (price & 0xffffffff) + (1u << 31)) >> 32);
+}
+
 _Static_assert(sizeof(struct lb_bucket) == 64, "a cache line");
 
 #endif

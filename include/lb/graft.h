@@ -37,6 +37,8 @@
 
 #include <linux/types.h>
 
+#include <lb/address.h>
+
 /*
  * The version of the layout and meaning of everything below. The daemon does not adopt pinned
  * tables of another version.

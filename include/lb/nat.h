@@ -74,6 +74,7 @@
 
 #include <linux/types.h>
 
+#include <lb/flow_end.h>
 #include <lb/nat_rule.h>
 
 /* The version of the layout and meaning of this file. Pinned tables of another one are not used. */
@@ -163,9 +164,9 @@ struct lb_nat_side {
 
 /* How a flow of this path ended. */
 enum lb_nat_end {
-	LB_NAT_END_DONE,
-	LB_NAT_END_RESET_BY_CLIENT,
-	LB_NAT_END_RESET_BY_BACKEND,
+	LB_NAT_END_DONE = LB_GRAFT_DONE,
+	LB_NAT_END_RESET_BY_CLIENT = LB_GRAFT_RESET_BY_CLIENT,
+	LB_NAT_END_RESET_BY_BACKEND = LB_GRAFT_RESET_BY_BACKEND,
 	LB_NAT_END_FAILED, /* every backend that was tried refused, or did not answer */
 	/* A flow has given back its slot and is recorded later. Clients wait for the slot. */
 	LB_NAT_END_SLOT,

@@ -21,14 +21,8 @@
 
 #include <linux/types.h>
 
-/*
- * The rate of a token bucket. A bucket is the time at which it will be full, and each missing token
- * makes that time <token_ns> later.
- */
-struct lb_nat_rate {
-	__u64 token_ns; /* 0: no limit */
-	__u64 burst_ns; /* of an empty bucket */
-};
+#include <lb/address.h>
+#include <lb/rate.h>
 
 /* A client with a token bucket. Its address is cut to the rule's <ipv6_prefix>. */
 struct lb_nat_client_key {

@@ -78,7 +78,7 @@ struct lb_nat_rule {
 	__u32 backups; /* how many it has; one may serve a client without tries left */
 	__u32 pads[7];
 	/* With LB_NAT_RULE_RATES. */
-	struct lb_nat_rate client_rate, rule_rate;
+	struct lb_rate client_rate, rule_rate;
 	__u64 full_ns;     /* atomic: the bucket of all clients together */
 	__u32 ipv6_prefix; /* IPv6 clients that share a prefix of this many bits count as one */
 	__u32 more_pad;

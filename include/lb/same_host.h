@@ -13,6 +13,8 @@
 
 #include <linux/types.h>
 
+#include <lb/address.h>
+
 /*
  * A connection as one of its sockets sees it. For the peer's socket, local and remote are swapped.
  */

@@ -207,12 +207,12 @@ static void tokens_move_with_the_rule(void **state)
 /* The daemon accepts <count> other clients once each. Their buckets are full again after <ns>. */
 static void others_come(uint32_t count, uint64_t ns)
 {
-	struct lb_nat_rate *rate = &lb_nat_rule(nat, RULE)->client_rate, before = *rate;
+	struct lb_rate *rate = &lb_nat_rule(nat, RULE)->client_rate, before = *rate;
 	struct lb_addr addr = {.in4.sin_family = AF_INET};
 	static uint32_t next = 0x0b000000;
 	uint64_t until;
 
-	*rate = (struct lb_nat_rate){ns, ns};
+	*rate = (struct lb_rate){ns, ns};
 	for (uint32_t i = 0; i < count; i++) {
 		addr.in4.sin_addr.s_addr = htonl(next++);
 		assert_int_equal(lb_nat_rate_take(nat, RULE, limit, &addr, lb_clock_ns(), &until),
@@ -225,7 +225,7 @@ static void others_come(uint32_t count, uint64_t ns)
 static void begin_slowly(bool ipv6)
 {
 	begin(ipv6, 2, 0);
-	lb_nat_rule(nat, RULE)->client_rate = (struct lb_nat_rate){HOUR, 2 * HOUR};
+	lb_nat_rule(nat, RULE)->client_rate = (struct lb_rate){HOUR, 2 * HOUR};
 }
 
 static void a_crowd_makes_no_client_forgotten(void **state)

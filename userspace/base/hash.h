@@ -1,24 +1,13 @@
 /* SPDX-License-Identifier: MIT */
-/*
- * Hash functions. They give the same results on every host and in every version, so that cluster
- * nodes agree. They protect no secrets.
- */
+/* Hash functions: those of lb/hash.h, and two that only the daemon needs. */
 #ifndef LB_BASE_HASH_H
 #define LB_BASE_HASH_H
 
 #include <stddef.h>
 #include <stdint.h>
 
-static inline uint64_t lb_hash_mix(uint64_t v)
-{
-	v ^= v >> 33;
-	v *= 0xff51afd7ed558ccdull;
-	v ^= v >> 33;
-	v *= 0xc4ceb9fe1a85ec53ull;
-	return v ^ v >> 33;
-}
+#include <lb/hash.h>
 
-uint64_t lb_hash(const void *bytes, size_t len);
 /*
  * The hash of a name, plain FNV-1a. It is stored in tables and handles that outlive the daemon, so
  * it must not change.

@@ -343,20 +343,9 @@ int lb_graft_echo_peer(const struct lb_graft *g, unsigned int leg)
 	return grafts_send_old_data(g, leg, lb_graft_socket_echo);
 }
 
-bool lb_graft_has_ended(const struct lb_graft *g)
-{
-	uint32_t a = __atomic_load_n(&g->leg[0].flags, __ATOMIC_ACQUIRE);
-	uint32_t b = __atomic_load_n(&g->leg[1].flags, __ATOMIC_ACQUIRE);
-
-	return (a & b & LB_GRAFT_FIN_ACKED) || ((a | b) & LB_GRAFT_RST);
-}
-
 bool lb_graft_is_over(const struct lb_graft *g)
 {
-	uint32_t both = __atomic_load_n(&g->leg[0].flags, __ATOMIC_ACQUIRE) &
-			__atomic_load_n(&g->leg[1].flags, __ATOMIC_ACQUIRE);
-
-	return both & LB_GRAFT_FIN || lb_graft_has_ended(g);
+	return lb_graft_both_have(g, LB_GRAFT_FIN) || lb_graft_has_ended(g);
 }
 
 bool lb_graft_is_half_closed(const struct lb_graft *g)

@@ -11,6 +11,8 @@
 #include <stdbool.h>
 #include <stdint.h>
 
+#include <lb/flow_end.h>
+
 #include "config/config.h"
 #include "flowtable/check/trust.h"
 #include "forward/carrier.h"
@@ -130,8 +132,6 @@ int lb_graft_nudge_peer(const struct lb_graft *g, unsigned int leg);
  * of the leg.
  */
 int lb_graft_echo_peer(const struct lb_graft *g, unsigned int leg);
-/* True when both sides have closed in good order, or one has reset the flow. */
-bool lb_graft_has_ended(const struct lb_graft *g);
 /*
  * True when both sides have closed, or one has reset the flow. The last acknowledgement may still
  * be missing: relay would have ended the flow at this point.

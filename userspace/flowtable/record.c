@@ -54,42 +54,17 @@ void lb_graft_account_fold(struct lb_account *a, const struct lb_graft_owner *ow
 	lb_account_bytes(a, owner->rule, owner->backend, lb_graft_carrier(g), moved);
 }
 
-bool lb_graft_has_closed(const struct lb_graft *g)
-{
-	return g->leg[0].flags & g->leg[1].flags & LB_GRAFT_FIN_ACKED;
-}
-
-/*
- * Whether a flow that was reset has ended well all the same: see forward/goodbye.h. The program of
- * lb/nat.h has the same conditions for its flows (nat_said_goodbye()).
- */
-static bool account_said_goodbye(const struct lb_graft *g)
-{
-	const struct lb_graft_leg *client = &g->leg[LB_LEG_CLIENT],
-				  *backend = &g->leg[LB_LEG_BACKEND];
-	int32_t lost = (int32_t)(backend->seq_end + backend->seq_shift - client->ack_max);
-
-	if (lost > LB_GOODBYE_MAX)
-		return false;
-	if (client->flags & LB_GRAFT_FIN)
-		return client->flags & LB_GRAFT_RST || lost > 0;
-	/* The backend has answered the client's last words, and closed. */
-	return client->flags & LB_GRAFT_RST && backend->flags & LB_GRAFT_FIN && backend->bytes &&
-	       client->data_ns <= backend->data_ns + LB_GOODBYE_NS;
-}
-
-/* Returns why the flow ended. A reset that comes after both peers have closed does not matter. */
+/* Returns why the flow ended. */
 static enum lb_reason account_reason_of(const struct lb_graft *g)
 {
-	if (g->end_reason)
-		return (enum lb_reason)(g->end_reason - 1);
-	if (lb_graft_has_closed(g) || account_said_goodbye(g))
-		return LB_REASON_DONE;
-	if (g->leg[LB_LEG_CLIENT].flags & LB_GRAFT_RST)
-		return LB_REASON_RESET_BY_CLIENT;
-	if (g->leg[LB_LEG_BACKEND].flags & LB_GRAFT_RST)
-		return LB_REASON_RESET_BY_BACKEND;
-	return LB_REASON_DONE;
+	static const enum lb_reason reasons[] = {
+		[LB_GRAFT_DONE] = LB_REASON_DONE,
+		[LB_GRAFT_RESET_BY_CLIENT] = LB_REASON_RESET_BY_CLIENT,
+		[LB_GRAFT_RESET_BY_BACKEND] = LB_REASON_RESET_BY_BACKEND,
+	};
+
+	return g->end_reason ? (enum lb_reason)(g->end_reason - 1)
+			     : reasons[lb_graft_outcome_of(g)];
 }
 
 /* A flow whose only packet since it was grafted is a reset has no time of a last packet. */

@@ -30,7 +30,4 @@ static inline uint64_t lb_graft_account_duration_ms(uint64_t accept_ns, uint64_t
 	return last_ns > accept_ns ? (last_ns - accept_ns) / 1000000 : 0;
 }
 
-/* Whether both peers have closed, and each has acknowledged the other one's FIN. */
-bool lb_graft_has_closed(const struct lb_graft *g);
-
 #endif

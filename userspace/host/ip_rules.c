@@ -40,7 +40,7 @@ enum lb_match lb_local_side_match(const struct lb_local_side *side, bool ipv6,
 		const struct lb_nat_listener *l = &listeners->all[i];
 		uint16_t port = ntohs(l->port) & side->port_mask;
 
-		if (lb_prefix_is_mapped(l->addr) != ipv6)
+		if (lb_ip_is_mapped(l->addr) != ipv6)
 			seen[lb_prefix_has(&side->from, l->addr) && port >= side->port_min &&
 			     port <= side->port_max] = true;
 	}

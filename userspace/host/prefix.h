@@ -11,32 +11,24 @@
 
 #define LB_PREFIX_MAPPED_BITS 96u
 
-/* The bits of word <i> of an address that a prefix of <bits> fixes. */
-static inline __be32 lb_prefix_mask(unsigned int bits, unsigned int i)
-{
-	if (bits <= 32 * i)
-		return 0;
-	return bits >= 32 * (i + 1) ? ~0u : htonl(~0u << (32 * (i + 1) - bits));
-}
-
 /* The first <bits> of <addr>, which has 4 or 16 bytes. It may be NULL when <bits> is 0. */
 static inline struct lb_nat_prefix lb_prefix_of(bool ipv6, const void *addr, unsigned int bits)
 {
 	struct lb_nat_prefix p = {.bits = ipv6 ? bits : LB_PREFIX_MAPPED_BITS + bits};
 
 	if (!ipv6)
-		p.addr[2] = htonl(0xffff);
+		p.addr[2] = LB_MAPPED_WORD;
 	if (addr)
 		memcpy(&p.addr[ipv6 ? 0 : 3], addr, ipv6 ? 16 : 4);
 	for (unsigned int i = 0; i < 4; i++)
-		p.addr[i] &= lb_prefix_mask(p.bits, i);
+		p.addr[i] &= lb_ip_mask(p.bits, i);
 	return p;
 }
 
 static inline bool lb_prefix_has(const struct lb_nat_prefix *p, const __be32 addr[4])
 {
 	for (unsigned int i = 0; i < 4; i++)
-		if ((p->addr[i] ^ addr[i]) & lb_prefix_mask(p->bits, i))
+		if ((p->addr[i] ^ addr[i]) & lb_ip_mask(p->bits, i))
 			return false;
 	return true;
 }
@@ -44,11 +36,6 @@ static inline bool lb_prefix_has(const struct lb_nat_prefix *p, const __be32 add
 static inline bool lb_prefix_covers(const struct lb_nat_prefix *p, const struct lb_nat_prefix *part)
 {
 	return p->bits <= part->bits && lb_prefix_has(p, part->addr);
-}
-
-static inline bool lb_prefix_is_mapped(const __be32 addr[4])
-{
-	return !addr[0] && !addr[1] && addr[2] == htonl(0xffff);
 }
 
 /* Orders by address, then by length: a prefix comes right before those that it covers. */

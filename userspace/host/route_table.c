@@ -79,7 +79,7 @@ struct host {
 
 static bool routes_is_ipv6(const struct lb_nat_prefix *p)
 {
-	return !lb_prefix_is_mapped(p->addr);
+	return !lb_ip_is_mapped(p->addr);
 }
 
 /* --- interfaces ------------------------------------------------------------------------------- */
@@ -197,7 +197,7 @@ static void routes_add_rules(struct host *h, bool ipv6)
 
 static void routes_add_never(struct host *h)
 {
-	const __be32 v4 = htonl(0xffff);
+	const __be32 v4 = LB_MAPPED_WORD;
 	const struct lb_nat_prefix never[] = {
 		{128, {0}},                                 /* :: */
 		{128, {0, 0, v4, 0}},                       /* 0.0.0.0 */
@@ -544,7 +544,7 @@ static int routes_put_prefix(struct host *h, const struct lb_nat_prefix *p)
 	for (size_t i = 0; i < h->listeners->count && !r; i++) {
 		struct lb_prefix_route own = {.prefix = *p, .listener = h->listeners->all[i]};
 
-		if (lb_prefix_is_mapped(own.listener.addr) == routes_is_ipv6(p))
+		if (lb_ip_is_mapped(own.listener.addr) == routes_is_ipv6(p))
 			continue;
 		(void)routes_decide(h, &own);
 		r = routes_put(h, &own);

@@ -32,11 +32,6 @@ static uint64_t bucket_tat_of(const struct lb_bucket *b, uint64_t now)
 	return tat > now ? tat : now;
 }
 
-uint64_t lb_bucket_cost(uint64_t price, uint32_t bytes)
-{
-	return bytes * (price >> 32) + ((bytes * (price & 0xffffffff) + (1u << 31)) >> 32);
-}
-
 static uint64_t bucket_price_of(uint64_t rate)
 {
 	return rate ? ((SECOND_NS << 32) + rate / 2) / rate : 0;

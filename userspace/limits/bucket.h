@@ -14,9 +14,6 @@
 
 /* In all functions below, a rate of 0 means no limit: nothing is charged. */
 
-/* Returns the cost of <bytes> in nanoseconds. <price> is that of a byte, as lb_bucket.price. */
-uint64_t lb_bucket_cost(uint64_t price, uint32_t bytes);
-
 /* Sets the rate and clears the debt. No other thread may use the bucket yet. */
 void lb_bucket_init(struct lb_bucket *b, uint64_t rate);
 /*

@@ -8,6 +8,7 @@
 #include <stdlib.h>
 #include <string.h>
 #include <sys/mman.h>
+#include <sys/param.h>
 #include <sys/random.h>
 
 #include "base/cleanup.h"
@@ -47,11 +48,6 @@ struct lb_rate_limit {
 
 #define TABLE_BYTES ((size_t)SETS * WAYS * sizeof(struct client))
 
-static uint64_t rate_later(uint64_t a, uint64_t b)
-{
-	return a > b ? a : b;
-}
-
 /* Returns the part of a limit that each of <nodes> nodes gets. */
 static struct lb_rate rate_of(uint32_t per_second, uint32_t burst, uint32_t nodes)
 {
@@ -59,23 +55,15 @@ static struct lb_rate rate_of(uint32_t per_second, uint32_t burst, uint32_t node
 
 	if (!per_second)
 		return r;
-	r.token_ns = rate_later((SECOND * nodes + per_second / 2) / per_second, 1);
+	r.token_ns = MAX((SECOND * nodes + per_second / 2) / per_second, 1);
 	/*
 	 * A node has fewer tokens, and each takes longer, so the bucket fills in the same time as
 	 * that of all nodes together. It holds at least one token.
 	 */
 	r.burst_ns =
 		(uint64_t)((unsigned __int128)r.token_ns * (burst ? burst : per_second) / nodes);
-	r.burst_ns = rate_later(r.burst_ns, r.token_ns);
+	r.burst_ns = MAX(r.burst_ns, r.token_ns);
 	return r;
-}
-
-/* Returns the time of the next token: <now_ns> if there is one, else a later time. */
-static uint64_t rate_next_ns(const struct lb_rate *r, uint64_t full_ns, uint64_t now_ns)
-{
-	uint64_t taken = rate_later(full_ns, now_ns) + r->token_ns;
-
-	return taken > now_ns + r->burst_ns ? taken - r->burst_ns : now_ns;
 }
 
 /*
@@ -134,7 +122,7 @@ static struct lb_limits_ask rate_ask_of(uint32_t per_second, uint32_t burst,
 	return (struct lb_limits_ask){
 		.share.limit = {per_second, burst ? burst : per_second},
 		.share.lacks = rate_lacks(r, full_ns, now_ns),
-		.has = rate_next_ns(r, full_ns, now_ns) == now_ns,
+		.has = lb_rate_next_ns(r, full_ns, now_ns) == now_ns,
 	};
 }
 
@@ -144,15 +132,19 @@ static void rate_name(struct lb_limits_ask *ask, const struct lb_share_label *la
 	ask->share.label = label;
 }
 
+/* Returns <full_ns>, but at most that of an empty bucket. */
+static uint64_t rate_bounded(const struct lb_rate *r, uint64_t full_ns, uint64_t now_ns)
+{
+	return MIN(full_ns, now_ns + r->burst_ns);
+}
+
 /*
  * Returns <full_ns> after one more token. Quota of other nodes may let in more connections than
  * this node's own bucket has tokens; that bucket is then empty.
  */
 static uint64_t rate_spent(const struct lb_rate *r, uint64_t full_ns, uint64_t now_ns)
 {
-	uint64_t full = rate_later(full_ns, now_ns) + r->token_ns;
-
-	return full > now_ns + r->burst_ns ? now_ns + r->burst_ns : full;
+	return rate_bounded(r, lb_rate_taken(r, full_ns, now_ns), now_ns);
 }
 
 static enum lb_rate_limit_verdict rate_take_shared(struct lb_rate_limit *l, const struct key *key,
@@ -212,22 +204,22 @@ static enum lb_rate_limit_verdict rate_take(struct lb_rate_limit *l, const struc
 	uint64_t full_ns = memcmp(&c->key, key, sizeof(*key)) ? 0 : c->full_ns, next;
 
 	if (l->client_rate.token_ns) {
-		next = rate_next_ns(&l->client_rate, full_ns, now_ns);
+		next = lb_rate_next_ns(&l->client_rate, full_ns, now_ns);
 		if (next > now_ns) {
 			*until_ns = next;
 			return LB_RATE_LIMIT_CLIENT;
 		}
 	}
 	if (l->rule_rate.token_ns) {
-		next = rate_next_ns(&l->rule_rate, l->rule_full_ns, now_ns);
+		next = lb_rate_next_ns(&l->rule_rate, l->rule_full_ns, now_ns);
 		if (next > now_ns) {
 			*until_ns = next;
 			return LB_RATE_LIMIT_RULE;
 		}
-		l->rule_full_ns = rate_later(l->rule_full_ns, now_ns) + l->rule_rate.token_ns;
+		l->rule_full_ns = lb_rate_taken(&l->rule_rate, l->rule_full_ns, now_ns);
 	}
 	if (l->client_rate.token_ns)
-		rate_keep(l, c, key, rate_later(full_ns, now_ns) + l->client_rate.token_ns, now_ns);
+		rate_keep(l, c, key, lb_rate_taken(&l->client_rate, full_ns, now_ns), now_ns);
 	return LB_RATE_LIMIT_TAKEN;
 }
 
@@ -407,12 +399,6 @@ int lb_rate_limit_save(struct lb_rate_limit *l, uint64_t now_ns, struct lb_rate_
 	return 0;
 }
 
-/* Returns <full_ns>, but at most that of an empty bucket. */
-static uint64_t rate_bounded(const struct lb_rate *r, uint64_t full_ns, uint64_t now_ns)
-{
-	return full_ns > now_ns + r->burst_ns ? now_ns + r->burst_ns : full_ns;
-}
-
 void lb_rate_limit_restore(struct lb_rate_limit *l, const struct lb_rate_limit_record *record,
 			   uint64_t now_ns)
 {
@@ -426,7 +412,7 @@ void lb_rate_limit_restore(struct lb_rate_limit *l, const struct lb_rate_limit_r
 	if (!memcmp(&key, &all, sizeof(all))) {
 		full = l->rule_rate.token_ns ? rate_bounded(&l->rule_rate, record->full_ns, now_ns)
 					     : 0;
-		l->rule_full_ns = rate_later(l->rule_full_ns, full);
+		l->rule_full_ns = MAX(l->rule_full_ns, full);
 	} else if (l->client_rate.token_ns) {
 		c = rate_find(l, &key);
 		full = rate_bounded(&l->client_rate, record->full_ns, now_ns);

@@ -24,6 +24,8 @@
 #include <stddef.h>
 #include <stdint.h>
 
+#include <lb/rate.h>
+
 #include "base/addr.h"
 #include "cluster/limits.h"
 #include "config/config.h"
@@ -67,14 +69,6 @@ enum lb_rate_limit_verdict lb_rate_limit_take(struct lb_rate_limit *l, const str
 void lb_rate_limit_missed(struct lb_rate_limit *l, const struct lb_addr *client,
 			  enum lb_rate_limit_verdict verdict, uint32_t count);
 
-/*
- * The rate of a token bucket. A bucket is stored as the time at which it will be full. Each
- * missing token makes that time <token_ns> later.
- */
-struct lb_rate {
-	uint64_t token_ns; /* 0: no limit */
-	uint64_t burst_ns; /* of an empty bucket */
-};
 /* Returns the rates that are in force for each client, and for all clients together. */
 void lb_rate_limit_rates(struct lb_rate_limit *l, struct lb_rate *client, struct lb_rate *rule);
 

@@ -80,8 +80,8 @@ static void nat_rate_put_all(struct lb_nat *nat, uint32_t rule, struct lb_rate_l
 }
 
 /* Clients and the rule lack as many tokens as before, however long one takes now. */
-static void nat_rate_convert(struct lb_nat *nat, uint32_t rule, const struct lb_nat_rate *client,
-			     const struct lb_nat_rate *all, uint64_t now_ns)
+static void nat_rate_convert(struct lb_nat *nat, uint32_t rule, const struct lb_rate *client,
+			     const struct lb_rate *all, uint64_t now_ns)
 {
 	struct lb_nat_ask ask = {.what = LB_NAT_CONVERT, .rule = rule, .ns = client->token_ns};
 	struct lb_nat_rule *r = lb_nat_rule(nat, rule);
@@ -99,17 +99,14 @@ void lb_nat_rate_enter(struct lb_nat *nat, uint32_t rule, struct lb_rate_limit *
 		       uint32_t ipv6_prefix, uint64_t now_ns)
 {
 	struct lb_nat_rule *r = lb_nat_rule(nat, rule);
-	struct lb_nat_rate client = r->client_rate, together = r->rule_rate;
-	struct lb_rate client_now, together_now;
+	struct lb_rate client = r->client_rate, together = r->rule_rate;
 
 	/* What an earlier daemon has left may be the rates of another rule. */
 	if (!(r->flags & LB_NAT_RULE_RATES)) {
-		client = together = (struct lb_nat_rate){};
+		client = together = (struct lb_rate){};
 		r->spilled_ns = 0;
 	}
-	lb_rate_limit_rates(limit, &client_now, &together_now);
-	r->client_rate = (struct lb_nat_rate){client_now.token_ns, client_now.burst_ns};
-	r->rule_rate = (struct lb_nat_rate){together_now.token_ns, together_now.burst_ns};
+	lb_rate_limit_rates(limit, &r->client_rate, &r->rule_rate);
 	r->ipv6_prefix = ipv6_prefix;
 	nat_rate_convert(nat, rule, &client, &together, now_ns);
 	nat_rate_put_all(nat, rule, limit, now_ns);

@@ -168,30 +168,6 @@ void lb_admit_set_rate_limit(struct lb_admit *a, uint32_t rule, bool on, uint32_
 		__atomic_store_n(&a->rules[rule].refused_until_ns, 0, __ATOMIC_RELAXED);
 }
 
-static void admit_words_of(const struct lb_addr *addr, __be32 ret[4])
-{
-	struct lb_addr a = *addr;
-
-	lb_addr_unmap(&a);
-	if (a.sa.sa_family == AF_INET6) {
-		memcpy(ret, &a.in6.sin6_addr, 16);
-		return;
-	}
-	ret[0] = ret[1] = 0;
-	ret[2] = htonl(0xffff);
-	ret[3] = a.in4.sin_addr.s_addr;
-}
-
-static void admit_cut(__be32 words[4], uint32_t bits)
-{
-	for (uint32_t i = 0; i < 4; i++) {
-		uint32_t mine = bits > i * 32 ? bits - i * 32 : 0;
-
-		if (mine < 32)
-			words[i] &= mine ? htonl(~0u << (32 - mine)) : 0;
-	}
-}
-
 uint32_t lb_admit_refuse(struct lb_admit *a, uint32_t rule, const struct lb_addr *client,
 			 uint64_t until_ns)
 {
@@ -202,9 +178,8 @@ uint32_t lb_admit_refuse(struct lb_admit *a, uint32_t rule, const struct lb_addr
 	if (rule >= LB_ADMIT_RULES_MAX ||
 	    !__atomic_load_n(&a->rules[rule].rate_limit, __ATOMIC_ACQUIRE))
 		return 0;
-	admit_words_of(client, key.addr);
-	if (key.addr[0] || key.addr[1] || key.addr[2] != htonl(0xffff))
-		admit_cut(key.addr, a->rules[rule].ipv6_prefix);
+	lb_addr_to_bytes(client, (uint8_t *)key.addr);
+	lb_ip_client(key.addr, a->rules[rule].ipv6_prefix, key.addr);
 	fd = bpf_map__fd(a->tc->maps.lb_refused);
 	/* When the table is full, the daemon refuses the client itself next time. */
 	if (!bpf_map_update_elem(fd, &key, &now, BPF_NOEXIST)) {
@@ -298,7 +273,7 @@ static struct lb_admit_listener admit_listener_of(const struct lb_addr *addr)
 {
 	struct lb_admit_listener key = {.port = htons(lb_addr_port(addr))};
 
-	admit_words_of(addr, key.addr);
+	lb_addr_to_bytes(addr, (uint8_t *)key.addr);
 	return key;
 }
 

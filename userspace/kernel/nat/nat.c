@@ -366,12 +366,7 @@ struct lb_nat_listener lb_nat_listener_of(const struct lb_addr *addr)
 {
 	struct lb_nat_listener key = {.port = htons(lb_addr_port(addr))};
 
-	if (addr->sa.sa_family == AF_INET6) {
-		memcpy(key.addr, &addr->in6.sin6_addr, sizeof(key.addr));
-	} else {
-		key.addr[2] = htonl(0xffff);
-		key.addr[3] = addr->in4.sin_addr.s_addr;
-	}
+	lb_addr_to_bytes(addr, (uint8_t *)key.addr);
 	return key;
 }
 

@@ -318,12 +318,7 @@ static struct lb_same_host_endpoint same_host_endpoint_of(const struct lb_addr *
 {
 	struct lb_same_host_endpoint e = {.port = lb_addr_port(addr)};
 
-	if (addr->sa.sa_family == AF_INET) {
-		e.addr[2] = htonl(0xffff);
-		e.addr[3] = addr->in4.sin_addr.s_addr;
-	} else {
-		memcpy(e.addr, &addr->in6.sin6_addr, sizeof(e.addr));
-	}
+	lb_addr_to_bytes(addr, (uint8_t *)e.addr);
 	return e;
 }
 

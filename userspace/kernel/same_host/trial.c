@@ -79,7 +79,7 @@ static int trial_connect_ends(int listener, const struct lb_addr *addr, int *sen
 
 static int trial_watched_ends(int scope, int *sender, int *reader)
 {
-	struct lb_same_host_endpoint key = {.addr = {0, 0, htonl(0xffff), htonl(INADDR_LOOPBACK)}};
+	struct lb_same_host_endpoint key = {.addr = {0, 0, LB_MAPPED_WORD, htonl(INADDR_LOOPBACK)}};
 	LB_AUTO_CLOSE int listener = -1;
 	struct lb_addr addr;
 	uint32_t value = 0;
