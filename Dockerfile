@@ -1,6 +1,6 @@
 # SPDX-License-Identifier: MIT
 #
-# layer4-lb as an image: only the daemon, lbctl and what they load. docs/install.md says how to run it.
+# layer4-lb as an image: only the daemon, lbctl and what they load. docs/containers.md says how to run it.
 #
 #   docker build -t layer4-lb .
 #   make image                  without a registry: the base is made by debootstrap

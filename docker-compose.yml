@@ -8,7 +8,7 @@ services:
     #   ports: ["8080:8080"]
     network_mode: host
     cap_drop: [ALL]
-    # A Docker that does not know BPF and PERFMON: docs/install.md.
+    # A Docker that does not know BPF and PERFMON: docs/containers.md.
     cap_add: [BPF, NET_ADMIN, PERFMON, NET_BIND_SERVICE]
     # no-new-privileges would take these from a user who is not root.
     read_only: true

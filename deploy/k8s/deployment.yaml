@@ -1,4 +1,4 @@
-# layer4-lb as a Deployment that uses the network of its nodes: see docs/install.md. Needs
+# layer4-lb as a Deployment that uses the network of its nodes: see docs/containers.md. Needs
 # configmap.yaml, and a namespace with the pod security level `privileged`: the lower levels forbid
 # hostNetwork and the capabilities for BPF.
 apiVersion: apps/v1

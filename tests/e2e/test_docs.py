@@ -35,7 +35,8 @@ NOT_RUN = {
         "minutes to hours on an idle machine",
     r"make run|scripts/run": "test_make_run.py runs it",
     r"layer4-lb .*--share-listeners": "test_rolling_update.py runs it",
-    r"git clone URL|make (install|deb|deps)|install|apt|dpkg|editor|systemctl|modprobe|rm /etc/":
+    r"git clone URL|make (install|deb|deps)|install|apt|dpkg|editor|systemctl|modprobe|rm /etc/"
+    r"|useradd|chmod o\+x /sys/":
         "changes the host",
     r"ip addr add": "test_ha.py does it",
     r"ssh |kubectl |helm ": "asks another machine",
@@ -114,11 +115,9 @@ def write_example(sandbox):
 PREPARED = {
     "docs/quickstart.md": write_example,
     "docs/operations.md": serve(TWO_BACKENDS, 6),
-    "docs/hosts.md": serve(TWO_BACKENDS, 6),
     "docs/forwarding.md": serve(TWO_BACKENDS, 6),
     "docs/metrics.md": serve(TWO_BACKENDS),
     "docs/reload.md": serve(TWO_BACKENDS),
-    "docs/upgrade.md": serve(TWO_BACKENDS),
     "docs/security.md": serve(TWO_BACKENDS),
     "docs/tuning.md": serve(TWO_BACKENDS.replace("sockmap", "auto")),
     "docs/kernel.md": serve(TWO_BACKENDS.replace("sockmap", "auto")),

@@ -5,7 +5,6 @@ use keepalived and three use BIRD. The tests show which node serves when one fai
 does, and which connections are cut.
 """
 import contextlib
-import itertools
 import re
 import shutil
 import signal
@@ -30,13 +29,9 @@ def needs():
     return check
 
 
-@pytest.mark.parametrize("name", ["lb.yaml", "keepalived.conf", "bird-lb.conf", "bird-router.conf",
-                                  "announce"])
-def test_the_documentation_shows_what_is_tested(name):
-    """docs/ha.md contains each sample file in full, except for the comment at its top."""
-    lines = itertools.dropwhile(lambda line: line.startswith("#"),
-                                (SAMPLES / name).read_text().splitlines())
-    assert "\n".join(lines) + "\n```" in (ROOT / "docs/ha.md").read_text()
+def test_the_documentation_links_to_what_is_tested():
+    linked = re.findall(r"\]\(\.\./samples/ha/(\S+?)\)", (ROOT / "docs/ha.md").read_text())
+    assert set(linked) == {path.name for path in SAMPLES.iterdir()}
 
 
 def test_nodes_agree_on_backends_listed_in_any_order(net, folder, daemon):

@@ -851,5 +851,5 @@ test_the_host_treats_clients_alike = table.test()
 
 @pytest.mark.parametrize("difference", DIFFERENCES)
 def test_the_manual_states_each_difference(difference):
-    pages = " ".join((ROOT / "docs" / page).read_text() for page in ("hosts.md", "security.md"))
-    assert difference.lower() in " ".join(pages.lower().split())
+    page = (ROOT / "docs/forwarding.md").read_text()
+    assert difference.lower() in " ".join(page.lower().split())

@@ -603,7 +603,7 @@ static const struct lb_schema_key graft_keys[] = {
 	 .help = "How long the path `nat` may use a backend after a connection of the daemon has "
 		 "reached it through the host's firewall, untranslated. 0: always; firewall rules "
 		 "and address translation for connections to backends then do not hold on `nat`. "
-		 "See docs/hosts.md."},
+		 "See docs/forwarding.md."},
 	{"max_flows", NUMBER(lb_graft_config, max_flows), RANGE(1, 1048576), .def = "65536",
 	 .help = "Largest number of grafted connections at the same time. Each grafted connection "
 		 "takes 450 bytes of kernel memory, which are reserved as the number grows."},

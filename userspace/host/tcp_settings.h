@@ -2,7 +2,7 @@
 /*
  * What the operator has set for TCP on this host, by sysctl or on a route, and what follows from it
  * for the paths that forward packets. Settings that only tune this host's own sender or buffers are
- * left out: on these paths the peers send and receive. docs/hosts.md has the table.
+ * left out: on these paths the peers send and receive. docs/forwarding.md has the table.
  */
 #ifndef LB_HOST_TCP_SETTINGS_H
 #define LB_HOST_TCP_SETTINGS_H

@@ -154,7 +154,7 @@ static const char *nat_find_obstacle(struct lb_nat_service *n, enum lb_why *why)
 	*why = LB_WHY_TCP_SETTINGS;
 	if (n->routes.now.tcp.bars_nat) {
 		(void)snprintf(n->obstacle_text, sizeof(n->obstacle_text),
-			       "only sockets obey net.ipv4.%s (docs/hosts.md)",
+			       "only sockets obey net.ipv4.%s (docs/forwarding.md)",
 			       n->routes.now.tcp.bars_nat);
 		return n->obstacle_text;
 	}

@@ -118,7 +118,8 @@ static void nat_routes_tell_sysctl(struct lb_nat_route_tables *w, bool ipv6)
 	w->told[ipv6] = fd >= 0 && read(fd, &value, 1) == 1 && value == '0';
 	if (w->told[ipv6])
 		lb_warn("nat: clients whose gateway the kernel chooses for each connection go "
-			"through the daemon: set net.ipv%d.conf.lo.forwarding=1 (docs/hosts.md)",
+			"through the daemon: set net.ipv%d.conf.lo.forwarding=1 "
+			"(docs/forwarding.md)",
 			ipv6 ? 6 : 4);
 }
 
@@ -139,7 +140,7 @@ int lb_nat_routes_follow(struct lb_nat_route_tables *w, struct lb_nat *nat,
 	    w->now.tcp.handshake.ecn != LB_NAT_ECN_WANTED)
 		lb_warn("nat: clients that do not ask for ECN go through the daemon, because "
 			"net.ipv4.tcp_ecn or tcp_congestion_control asks backends for it "
-			"(docs/hosts.md)");
+			"(docs/forwarding.md)");
 	lb_routes_free(&w->now);
 	w->now = fresh;
 	nat_routes_tell_sysctl(w, false);
