@@ -7,6 +7,7 @@
 
 #include <errno.h>
 #include <pthread.h>
+#include <stdio.h>
 #include <stdlib.h>
 #include <string.h>
 #include <unistd.h>
@@ -14,7 +15,7 @@
 #include <openssl/err.h>
 #include <openssl/x509v3.h>
 
-#include "backend/pool.h"
+#include "base/addr.h"
 #include "base/cleanup.h"
 #include "base/hash.h"
 #include "tls/authorities.h"
@@ -239,14 +240,14 @@ const struct lb_expiries *lb_backend_tls_expiries(const struct lb_backend_tls *t
 }
 
 /* <other> replaces the backend's host, if it is not NULL. */
-static const char *backend_tls_name_of(const struct lb_backend_tls *tls, const struct lb_backend *b,
-				       const char *other)
+static const char *backend_tls_name_of(const struct lb_backend_tls *tls,
+				       const struct lb_backend_config *b, const char *other)
 {
 	if (tls->name)
 		return tls->name;
-	if (b->config->tls_name)
-		return b->config->tls_name;
-	return other ? other : b->config->host;
+	if (b->tls_name)
+		return b->tls_name;
+	return other ? other : b->host;
 }
 
 /*
@@ -296,14 +297,13 @@ bool lb_backend_tls_agrees(const SSL *ssl, const SSL *client)
 	return size != 3 || memcmp(offered, "\2h2", 3) != 0;
 }
 
-static uint64_t backend_tls_key_of(const struct lb_backend *b, const char *name,
+static uint64_t backend_tls_key_of(const struct lb_addr *addr, const char *name,
 				   const unsigned char *offer)
 {
 	char text[LB_ADDR_STR_MAX + 256 + OFFER_BYTES];
 	int n;
 
-	n = snprintf(text, LB_ADDR_STR_MAX, "%s",
-		     lb_addr_format(&b->addr, (char[LB_ADDR_STR_MAX]){0}));
+	n = snprintf(text, LB_ADDR_STR_MAX, "%s", lb_addr_format(addr, (char[LB_ADDR_STR_MAX]){0}));
 	n += snprintf(text + n, sizeof(text) - (size_t)n, "/%s/%.*s", name, offer[0], offer + 1);
 	return lb_hash(text, (size_t)n);
 }
@@ -312,7 +312,7 @@ static uint64_t backend_tls_key_of(const struct lb_backend *b, const char *name,
  * <server> may have a dot at its end: that of a host, which is looked up as it stands then. <offer>
  * has <size> bytes: the length of a protocol's name, then the name.
  */
-static SSL *backend_tls_open(struct lb_backend_tls *tls, int fd, const struct lb_backend *b,
+static SSL *backend_tls_open(struct lb_backend_tls *tls, int fd, const struct lb_addr *addr,
 			     const char *server, const unsigned char *offer, size_t size)
 {
 	char name[NAME_BYTES];
@@ -325,7 +325,7 @@ static SSL *backend_tls_open(struct lb_backend_tls *tls, int fd, const struct lb
 		return NULL;
 	}
 	snprintf(name, sizeof(name), "%.*s", (int)lb_tls_name_length(server), server);
-	*key = backend_tls_key_of(b, name, offer);
+	*key = backend_tls_key_of(addr, name, offer);
 	/* SSL_set_alpn_protos() returns 0 on success, unlike the calls after it. */
 	if ((size > 1 && SSL_set_alpn_protos(ssl, offer, (unsigned int)size)) ||
 	    !backend_tls_set_name(ssl, name) || SSL_set_fd(ssl, fd) != 1) {
@@ -337,16 +337,17 @@ static SSL *backend_tls_open(struct lb_backend_tls *tls, int fd, const struct lb
 	return ssl;
 }
 
-SSL *lb_backend_tls_open(struct lb_backend_tls *tls, int fd, const struct lb_backend *b,
-			 const SSL *client)
+SSL *lb_backend_tls_open(struct lb_backend_tls *tls, int fd, const struct lb_backend_config *b,
+			 const struct lb_addr *addr, const SSL *client)
 {
 	unsigned char offer[OFFER_BYTES];
 	size_t size = backend_tls_agreed_on(client, offer);
 
-	return backend_tls_open(tls, fd, b, backend_tls_name_of(tls, b, NULL), offer, size);
+	return backend_tls_open(tls, fd, addr, backend_tls_name_of(tls, b, NULL), offer, size);
 }
 
-SSL *lb_backend_tls_open_check(struct lb_backend_tls *tls, int fd, const struct lb_backend *b,
+SSL *lb_backend_tls_open_check(struct lb_backend_tls *tls, int fd,
+			       const struct lb_backend_config *b, const struct lb_addr *addr,
 			       const char *name, const char *protocol)
 {
 	unsigned char offer[OFFER_BYTES] = {0};
@@ -355,5 +356,5 @@ SSL *lb_backend_tls_open_check(struct lb_backend_tls *tls, int fd, const struct 
 	offer[0] = (unsigned char)len;
 	if (len)
 		memcpy(offer + 1, protocol, len);
-	return backend_tls_open(tls, fd, b, backend_tls_name_of(tls, b, name), offer, 1 + len);
+	return backend_tls_open(tls, fd, addr, backend_tls_name_of(tls, b, name), offer, 1 + len);
 }

@@ -10,7 +10,6 @@
 #include "config/config.h"
 #include "tls/context.h"
 
-struct lb_backend;
 struct lb_backend_tls;
 struct lb_expiries;
 
@@ -42,22 +41,23 @@ int lb_backend_tls_digest(const struct lb_backend_tls_config *config,
 const struct lb_expiries *lb_backend_tls_expiries(const struct lb_backend_tls *tls);
 
 /*
- * Makes a TLS connection over <fd>, which is connected to <b> and stays the caller's. The server
- * name that is requested and verified is that of the rule, else the backend's `tls_name`, else its
- * host.
+ * Makes a TLS connection over <fd>, which is connected to <b> at <addr> and stays the caller's. The
+ * server name that is requested and verified is that of the rule, else the backend's `tls_name`,
+ * else its host.
  *
  * The connection offers only the protocol (ALPN) that <client> has agreed on, because the bytes of
  * that client are passed on unchanged. <client> is NULL if there is none. Returns NULL without
  * memory.
  */
-SSL *lb_backend_tls_open(struct lb_backend_tls *tls, int fd, const struct lb_backend *b,
-			 const SSL *client);
+SSL *lb_backend_tls_open(struct lb_backend_tls *tls, int fd, const struct lb_backend_config *b,
+			 const struct lb_addr *addr, const SSL *client);
 /*
  * The same for a health check, which has no client. <name> is the server name if neither the rule
  * nor the backend has a `tls_name`; NULL: the backend's host. <protocol> is offered (ALPN) and has
  * less than 256 bytes; NULL: none.
  */
-SSL *lb_backend_tls_open_check(struct lb_backend_tls *tls, int fd, const struct lb_backend *b,
+SSL *lb_backend_tls_open_check(struct lb_backend_tls *tls, int fd,
+			       const struct lb_backend_config *b, const struct lb_addr *addr,
 			       const char *name, const char *protocol);
 /*
  * Whether the backend speaks the protocol (ALPN) that it was offered. To be called after the

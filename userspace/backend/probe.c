@@ -311,7 +311,7 @@ static bool probe_shake(struct lb_probe *p)
 	/* PostgreSQL accepts TLS from the first byte on only with this protocol (ALPN). */
 	if (!p->ssl)
 		p->ssl = lb_backend_tls_open_check(
-			p->tls, p->watch.fd, p->backend, p->server_name,
+			p->tls, p->watch.fd, p->backend->config, &p->backend->addr, p->server_name,
 			p->config->protocol == LB_HEALTH_CHECK_PGSQL ? "postgresql" : NULL);
 	if (!p->ssl) {
 		probe_end_with_error(p, ENOMEM);

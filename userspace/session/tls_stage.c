@@ -271,8 +271,8 @@ enum lb_step lb_tls_out_enter(struct lb_session *s)
 		lb_backend_tls_free(&s->backend_tls);
 		s->backend_tls = lb_backend_tls_hold(newest);
 	}
-	leg->tls.ssl = lb_backend_tls_open(s->backend_tls, leg->watch.fd, s->backend,
-					   s->pair.leg[LB_LEG_CLIENT].tls.ssl);
+	leg->tls.ssl = lb_backend_tls_open(s->backend_tls, leg->watch.fd, s->backend->config,
+					   &s->backend->addr, s->pair.leg[LB_LEG_CLIENT].tls.ssl);
 	if (!leg->tls.ssl) {
 		s->reason = LB_REASON_FULL;
 		return LB_STEP_CLOSE;
