@@ -33,7 +33,7 @@
 #include "service/files.h"
 #include "service/instance.h"
 #include "service/service.h"
-#include "service/tls.h"
+#include "tls/check.h"
 #include "upgrade/takeover.h"
 
 enum exit_code {

@@ -12,7 +12,6 @@
 
 #include "admin/metrics_daemon.h"
 #include "admin/metrics_text.h"
-#include "backend/backend_tls.h"
 #include "base/cleanup.h"
 #include "base/clock.h"
 #include "kernel/admission/admit.h"
@@ -21,6 +20,7 @@
 #include "nat/rates.h"
 #include "service/rule_path.h"
 #include "service/service.h"
+#include "tls/backend.h"
 #include "tls/expiry.h"
 #include "tls/tls.h"
 

@@ -14,8 +14,8 @@
 #define LB_BACKEND_PROBE_H
 
 #include "backend/answer.h"
-#include "backend/backend_tls.h"
 #include "loop/loop.h"
+#include "tls/backend.h"
 
 /* Longest PROXY header: that of version 1 with two IPv6 addresses. */
 #define LB_PROBE_HEADER_MAX 108u

@@ -30,6 +30,7 @@
 #include "service/tls.h"
 #include "session/admit.h"
 #include "session/session.h"
+#include "tls/check.h"
 #include "tls/shared_tickets.h"
 #include "worker.h"
 

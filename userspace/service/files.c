@@ -9,13 +9,13 @@
 #include <sys/stat.h>
 #include <time.h>
 
-#include "backend/backend_tls.h"
 #include "base/cleanup.h"
 #include "base/log.h"
 #include "base/regular_file.h"
 #include "config/config_notices.h"
 #include "kernel/caps.h"
 #include "service/internal.h"
+#include "tls/backend.h"
 #include "tls/expiry.h"
 #include "tls/tls.h"
 

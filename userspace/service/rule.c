@@ -24,7 +24,7 @@
 #include "service/internal.h"
 #include "service/same_host.h"
 #include "session/accept.h"
-#include "session/sni.h"
+#include "tls/sni.h"
 #include "worker.h"
 
 /* --- build ------------------------------------------------------------------------------------ */

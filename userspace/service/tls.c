@@ -1,118 +1,16 @@
 /* SPDX-License-Identifier: MIT */
-/* See tls.h. Decides which line of lb.yaml a message about a certificate names. */
+/* See tls.h. Decides which contexts of a rule a reload replaces. */
 #include "service/tls.h"
 
 #include <errno.h>
 #include <string.h>
-#include <time.h>
 
-#include "backend/backend_tls.h"
 #include "base/cleanup.h"
 #include "base/log.h"
-#include "config/yaml.h"
 #include "service/difference.h"
-#include "tls/expiry.h"
+#include "tls/backend.h"
 #include "tls/ktls.h"
 #include "tls/tls.h"
-
-#define KEY_BYTES 96
-
-/* --- check ------------------------------------------------------------------------------------ */
-
-struct place {
-	const struct lb_yaml_node *rule;
-	size_t index;
-	const char *block; /* name of the block: "tls" or "backend_tls" */
-};
-
-static void rule_tls_complain(struct lb_config_notices *notices, const struct place *place,
-			      enum lb_config_severity severity,
-			      const struct lb_tls_problem *problem)
-{
-	const struct lb_yaml_node *where = lb_yaml_get_key(place->rule, place->block), *found;
-	const struct lb_yaml_node *home = lb_yaml_get(place->rule, place->block);
-	char path[KEY_BYTES], item[32] = "";
-
-	if (problem->item != SIZE_MAX) {
-		home = lb_yaml_at(lb_yaml_get(home, "certificates"), problem->item);
-		snprintf(item, sizeof(item), ".certificates[%zu]", problem->item);
-	}
-	found = problem->key ? lb_yaml_get_key(home, problem->key) : NULL;
-	where = found ? found : where;
-	snprintf(path, sizeof(path), "rules[%zu].%s%s%s%s", place->index, place->block, item,
-		 problem->key ? "." : "", problem->key ? problem->key : "");
-	lb_config_notices_add(notices, severity, where ? where->line : 0, where ? where->column : 0,
-			      path, "%s", problem->text);
-}
-
-static void rule_tls_warn_of_expiry(struct lb_config_notices *notices, const struct place *place,
-				    const struct lb_expiries *expiries)
-{
-	int64_t now = (int64_t)time(NULL);
-
-	for (size_t i = 0; i < expiries->count; i++) {
-		const struct lb_expiry *e = &expiries->all[i];
-		struct lb_tls_problem problem = {.key = e->key, .item = e->item};
-
-		if (!lb_expiry_is_due(e, now))
-			continue;
-		lb_expiry_describe(e, now, problem.text, sizeof(problem.text));
-		rule_tls_complain(notices, place, LB_CONFIG_WARNING, &problem);
-	}
-}
-
-static void rule_tls_warn_of_distrust(struct lb_config_notices *notices, const struct place *place)
-{
-	struct lb_tls_problem problem = LB_TLS_PROBLEM_NONE;
-
-	snprintf(problem.text, sizeof(problem.text),
-		 "this system has no certificate authorities, so no backend will be accepted: set "
-		 "`ca`, or install them (ca-certificates)");
-	rule_tls_complain(notices, place, LB_CONFIG_WARNING, &problem);
-}
-
-static void rule_tls_check_rule(struct lb_rule_config *rule, struct place place,
-				struct lb_config_notices *notices)
-{
-	LB_AUTO(lb_tls_free) struct lb_tls *tls = NULL;
-	LB_AUTO(lb_backend_tls_free) struct lb_backend_tls *backend = NULL;
-	struct lb_tls_problem problem = LB_TLS_PROBLEM_NONE;
-
-	place.block = "tls";
-	/*
-	 * Take the digests before the files are read. A file that changes in between then differs
-	 * at the next reload.
-	 */
-	if ((rule->tls.enabled && lb_tls_digest(&rule->tls, rule->tls.files)) ||
-	    (rule->backend_tls.enabled &&
-	     lb_backend_tls_digest(&rule->backend_tls, rule->backend_tls.files)))
-		notices->out_of_memory = true;
-	if (rule->tls.enabled && lb_tls_new(&tls, rule, NULL, NULL, &problem) == -EINVAL)
-		rule_tls_complain(notices, &place, LB_CONFIG_ERROR, &problem);
-	if (tls)
-		rule_tls_warn_of_expiry(notices, &place, lb_tls_expiries(tls));
-	place.block = "backend_tls";
-	problem = LB_TLS_PROBLEM_NONE;
-	if (rule->backend_tls.enabled &&
-	    lb_backend_tls_new(&backend, &rule->backend_tls, !rule->backend_tls.ignore_verify,
-			       &problem) == -EINVAL)
-		rule_tls_complain(notices, &place, LB_CONFIG_ERROR, &problem);
-	if (backend)
-		rule_tls_warn_of_expiry(notices, &place, lb_backend_tls_expiries(backend));
-	if (backend && lb_backend_tls_trusts_nobody(backend))
-		rule_tls_warn_of_distrust(notices, &place);
-}
-
-void lb_tls_check(struct lb_config *config, const struct lb_yaml_node *root,
-		  struct lb_config_notices *notices)
-{
-	const struct lb_yaml_node *rules = lb_yaml_get(root, "rules");
-
-	for (size_t i = 0; i < config->rules_count; i++)
-		rule_tls_check_rule(&config->rules[i],
-				    (struct place){.rule = lb_yaml_at(rules, i), .index = i},
-				    notices);
-}
 
 /* --- build ------------------------------------------------------------------------------------ */
 

@@ -1,21 +1,13 @@
 /* SPDX-License-Identifier: MIT */
 /*
- * The TLS contexts of rules: checked when a configuration is read, built at the start, and built
- * again by a reload that says something else or finds other files. Main thread, but for
- * lb_tls_check(), which runs where the configuration is read.
+ * The TLS contexts of rules: built at the start, and built again by a reload that says something
+ * else or finds other files. Main thread.
  */
 #ifndef LB_SERVICE_TLS_H
 #define LB_SERVICE_TLS_H
 
 #include "config/config.h"
 #include "session/env.h"
-
-/*
- * For lb_config_load_with(): checks that the files can be read and belong together, and notes their
- * digests.
- */
-void lb_tls_check(struct lb_config *config, const struct lb_yaml_node *root,
-		  struct lb_config_notices *notices);
 
 /* Builds the TLS contexts that <rule> needs for <config>. 0, or -errno after a message. */
 int lb_tls_build(struct lb_rule *rule, const struct lb_rule_config *config);

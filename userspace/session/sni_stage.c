@@ -20,8 +20,8 @@
 #include <netinet/tcp.h>
 #include <sys/socket.h>
 
-#include "session/sni.h"
 #include "tls/client_hello.h"
+#include "tls/sni.h"
 
 _Static_assert(LB_CLIENT_HELLO_WIRE_MAX <= LB_SCRATCH_BYTES, "a hello is read in one piece");
 

@@ -5,8 +5,8 @@
  */
 #include "session/terms.h"
 
-#include "backend/backend_tls.h"
 #include "forward/tls_relay.h"
+#include "tls/backend.h"
 #include "tls/tls.h"
 
 void lb_terms_begin(struct lb_session *s)

@@ -12,11 +12,11 @@
 
 #include <openssl/err.h>
 
-#include "backend/backend_tls.h"
 #include "base/cleanup.h"
 #include "base/clock.h"
 #include "forward/tls_relay.h"
 #include "session/terms.h"
+#include "tls/backend.h"
 #include "tls/ktls.h"
 #include "tls/tls.h"
 

@@ -1,5 +1,5 @@
 /* SPDX-License-Identifier: MIT */
-#include "session/sni.h"
+#include "tls/sni.h"
 
 #include <setjmp.h>
 #include <stdarg.h>

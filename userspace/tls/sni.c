@@ -1,6 +1,6 @@
 /* SPDX-License-Identifier: MIT */
 /* See sni.h. A wildcard stands for exactly one label, as in certificates (RFC 6125, 6.4.3). */
-#include "session/sni.h"
+#include "tls/sni.h"
 
 #include <ctype.h>
 #include <errno.h>

@@ -1,9 +1,9 @@
 /* SPDX-License-Identifier: MIT */
 /*
- * See backend_tls.h. A session must never be resumed under another server name than its first one,
+ * See backend.h. A session must never be resumed under another server name than its first one,
  * because a resumption does not verify the certificate again.
  */
-#include "backend/backend_tls.h"
+#include "tls/backend.h"
 
 #include <errno.h>
 #include <pthread.h>

@@ -4,8 +4,8 @@
  * trusts, and the sessions that can be resumed. Any thread may make one, and use it while it holds
  * a reference.
  */
-#ifndef LB_BACKEND_BACKEND_TLS_H
-#define LB_BACKEND_BACKEND_TLS_H
+#ifndef LB_TLS_BACKEND_H
+#define LB_TLS_BACKEND_H
 
 #include "config/config.h"
 #include "tls/context.h"

@@ -8,8 +8,8 @@
  * This module uses no descriptor, session or clock. struct lb_sni never changes: any thread may
  * read it.
  */
-#ifndef LB_SESSION_SNI_H
-#define LB_SESSION_SNI_H
+#ifndef LB_TLS_SNI_H
+#define LB_TLS_SNI_H
 
 #include <stdint.h>
 

@@ -1,0 +1,108 @@
+/* SPDX-License-Identifier: MIT */
+/* See check.h. Decides which line of lb.yaml a message about a certificate names. */
+#include "tls/check.h"
+
+#include <errno.h>
+#include <stdio.h>
+#include <time.h>
+
+#include "base/cleanup.h"
+#include "config/yaml.h"
+#include "tls/backend.h"
+#include "tls/expiry.h"
+#include "tls/tls.h"
+
+#define KEY_BYTES 96
+
+struct position {
+	const struct lb_yaml_node *rule;
+	size_t index;
+	const char *block; /* name of the block: "tls" or "backend_tls" */
+};
+
+static void check_complain(struct lb_config_notices *notices, const struct position *at,
+			   enum lb_config_severity severity, const struct lb_tls_problem *problem)
+{
+	const struct lb_yaml_node *where = lb_yaml_get_key(at->rule, at->block), *found;
+	const struct lb_yaml_node *home = lb_yaml_get(at->rule, at->block);
+	char path[KEY_BYTES], item[32] = "";
+
+	if (problem->item != SIZE_MAX) {
+		home = lb_yaml_at(lb_yaml_get(home, "certificates"), problem->item);
+		snprintf(item, sizeof(item), ".certificates[%zu]", problem->item);
+	}
+	found = problem->key ? lb_yaml_get_key(home, problem->key) : NULL;
+	where = found ? found : where;
+	snprintf(path, sizeof(path), "rules[%zu].%s%s%s%s", at->index, at->block, item,
+		 problem->key ? "." : "", problem->key ? problem->key : "");
+	lb_config_notices_add(notices, severity, where ? where->line : 0, where ? where->column : 0,
+			      path, "%s", problem->text);
+}
+
+static void check_warn_of_expiry(struct lb_config_notices *notices, const struct position *at,
+				 const struct lb_expiries *expiries)
+{
+	int64_t now = (int64_t)time(NULL);
+
+	for (size_t i = 0; i < expiries->count; i++) {
+		const struct lb_expiry *e = &expiries->all[i];
+		struct lb_tls_problem problem = {.key = e->key, .item = e->item};
+
+		if (!lb_expiry_is_due(e, now))
+			continue;
+		lb_expiry_describe(e, now, problem.text, sizeof(problem.text));
+		check_complain(notices, at, LB_CONFIG_WARNING, &problem);
+	}
+}
+
+static void check_warn_of_distrust(struct lb_config_notices *notices, const struct position *at)
+{
+	struct lb_tls_problem problem = LB_TLS_PROBLEM_NONE;
+
+	snprintf(problem.text, sizeof(problem.text),
+		 "this system has no certificate authorities, so no backend will be accepted: set "
+		 "`ca`, or install them (ca-certificates)");
+	check_complain(notices, at, LB_CONFIG_WARNING, &problem);
+}
+
+static void check_rule(struct lb_rule_config *rule, struct position at,
+		       struct lb_config_notices *notices)
+{
+	LB_AUTO(lb_tls_free) struct lb_tls *tls = NULL;
+	LB_AUTO(lb_backend_tls_free) struct lb_backend_tls *backend = NULL;
+	struct lb_tls_problem problem = LB_TLS_PROBLEM_NONE;
+
+	at.block = "tls";
+	/*
+	 * Take the digests before the files are read. A file that changes in between then differs
+	 * at the next reload.
+	 */
+	if ((rule->tls.enabled && lb_tls_digest(&rule->tls, rule->tls.files)) ||
+	    (rule->backend_tls.enabled &&
+	     lb_backend_tls_digest(&rule->backend_tls, rule->backend_tls.files)))
+		notices->out_of_memory = true;
+	if (rule->tls.enabled && lb_tls_new(&tls, rule, NULL, NULL, &problem) == -EINVAL)
+		check_complain(notices, &at, LB_CONFIG_ERROR, &problem);
+	if (tls)
+		check_warn_of_expiry(notices, &at, lb_tls_expiries(tls));
+	at.block = "backend_tls";
+	problem = LB_TLS_PROBLEM_NONE;
+	if (rule->backend_tls.enabled &&
+	    lb_backend_tls_new(&backend, &rule->backend_tls, !rule->backend_tls.ignore_verify,
+			       &problem) == -EINVAL)
+		check_complain(notices, &at, LB_CONFIG_ERROR, &problem);
+	if (backend)
+		check_warn_of_expiry(notices, &at, lb_backend_tls_expiries(backend));
+	if (backend && lb_backend_tls_trusts_nobody(backend))
+		check_warn_of_distrust(notices, &at);
+}
+
+void lb_tls_check(struct lb_config *config, const struct lb_yaml_node *root,
+		  struct lb_config_notices *notices)
+{
+	const struct lb_yaml_node *rules = lb_yaml_get(root, "rules");
+
+	for (size_t i = 0; i < config->rules_count; i++)
+		check_rule(&config->rules[i],
+			   (struct position){.rule = lb_yaml_at(rules, i), .index = i}, notices);
+}
