@@ -82,13 +82,15 @@ FULL = {"keep": True, "reason": "backend_limit"}
 
 simple("listen", "A A A", {"port": PORT + 2}, name="web", protocol="tcp",
        listen=[f"{LB_ADDR[4]}:{PORT}-{PORT + 2}"])
-simple("weights", "A A A B " * 3, ANY, backends=[{"addr": A, "weight": 3}, B])
+simple("weights", "A A A B " * 3, ANY, backends=[{"addr": A, "weight": 3}, B],
+       balance="weighted_round_robin")
 simple("drain", "B B B", backends=[{"addr": A, "drain": True}, B])
 simple("backup", "B B B", backends=[{"addr": A, "backup": True}, B])
 simple("max_connections", "A A A reset", FULL, backends=[{"addr": A, "max_connections": 3}])
 simple("backend_connection_limit", "A A A reset", FULL, backend_connection_limit=3)
 simple("least_connections", "A A A B B B", {"keep": True, **ANY}, backends=[A, B],
        balance="least_connections")
+simple("random_two", "A A A B B B", {"keep": True, **ANY}, backends=[A, B], balance="random_two")
 simple("client_connection_limit", "A A reset", {"keep": True, "reason": "client_limit"},
        path="client_limit", client_connection_limit=2)
 simple("cluster_limits", "A A", path="cluster", top=CLUSTER, backend_connection_limit=100,
@@ -382,3 +384,8 @@ def paths_in(value, path=""):
 def test_every_key_of_a_rule_has_a_row():
     covered = {"acceleration", *(path for rule in KEYS.values() for path in paths_in(rule))}
     assert not [key.path for key in keys.of_rules() if key.path not in covered]
+
+
+def test_every_balancing_method_has_a_row():
+    methods, = (key.schema["enum"] for key in keys.of_rules() if key.path == "balance")
+    assert {rule["balance"] for rule in KEYS.values() if "balance" in rule} == set(methods)

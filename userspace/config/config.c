@@ -124,6 +124,7 @@ static void config_fill_in(struct lb_config *config, const struct lb_yaml_node *
 		if (rule->rate_limit.enabled && !rule->rate_limit.rule_burst)
 			rule->rate_limit.rule_burst = rule->rate_limit.rule_connections_per_second;
 		config_fill_in_health_check(rule);
+		lb_schema_find_obstacles(&lb_schema_rule, rule, rule->obstacle);
 		for (size_t j = 0; j < rule->sni_count; j++)
 			for (size_t k = 0; k < rule->sni[j].names_count; k++)
 				config_cut_dot(rule->sni[j].names[k]);

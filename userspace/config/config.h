@@ -18,6 +18,7 @@
 
 #include "base/addr.h"
 #include "base/log.h"
+#include "base/words.h"
 #include "config/config_notices.h"
 #include "config/prefix.h"
 #include "config/prefix_file.h"
@@ -387,6 +388,8 @@ struct lb_rule_config {
 	struct lb_prefixes allow_file;
 	struct lb_prefixes deny_file;
 	bool acl_cut_existing; /* a reload resets flows of clients that it denies */
+	/* What the schema says of the keys above, by forwarding path. rule/paths.h reads it. */
+	enum lb_why obstacle[LB_CARRIER_MAX_];
 	/* The rule whose SNI route this is; NULL: this is a rule itself. */
 	const struct lb_rule_config *of;
 	/* A route's first name without a wildcard. NULL for a route without one, and for a rule. */

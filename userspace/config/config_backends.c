@@ -185,8 +185,7 @@ static void backends_merge(struct lb_backend_config *items, size_t *count,
 
 void lb_config_merge_backends(struct lb_config *config)
 {
-	const struct lb_schema_block *rules = lb_schema_find(&lb_schema_root, "rules")->block;
-	const struct lb_schema_block *block = lb_schema_find(rules, "backends")->block;
+	const struct lb_schema_block *block = lb_schema_find(&lb_schema_rule, "backends")->block;
 
 	for (size_t i = 0; i < config->rules_count; i++) {
 		struct lb_rule_config *rule = &config->rules[i];

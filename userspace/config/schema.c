@@ -47,6 +47,14 @@
 /* Turns a block on. A block that has other keys is on without it. */
 #define SWITCH(s) "enabled", BOOL(s, enabled), .def = "false", .implied = true, REQUIRED
 
+/*
+ * Each key of a rule has one of these two, or stands in a block that has UP_TO(). EVERY_PATH: it
+ * has the same effect on every forwarding path. UP_TO(): only <path> and the slower paths honour
+ * it, so a rule that sets it stays off the others, and reports <word> of lb/whys.def.
+ */
+#define EVERY_PATH        .paths = LB_CARRIER_MAX_
+#define UP_TO(path, word) .paths = LB_CARRIER_##path + 1, .why = LB_WHY_##word
+
 #define SECOND      1000ull
 #define HOUR        (3600ull * SECOND)
 #define DAY         (24ull * HOUR)
@@ -57,32 +65,32 @@
 
 static const struct lb_schema_key backend_keys[] = {
 	{"addr", .type = LB_SCHEMA_BACKEND, .offset = FIELD(lb_backend_config, addr, char *),
-	 .old_name = "service", REQUIRED,
+	 .old_name = "service", REQUIRED, EVERY_PATH,
 	 .help = "Address or host name of the backend, and its port: `10.0.0.11:8080`, "
 		 "`[2001:db8::11]:8080` or `app.internal:8080`. A name that begins with `_` and "
 		 "has no port, such as `_web._tcp.service.consul`, stands for the servers and "
 		 "ports in its SRV records. `service: shop/web:80` in place of `addr` stands for "
 		 "the endpoints of the headless Kubernetes service `web` in the namespace `shop`. "
 		 "Its port is a number or a name."},
-	{"weight", NUMBER(lb_backend_config, weight), RANGE(1, 256), .def = "1",
+	{"weight", NUMBER(lb_backend_config, weight), RANGE(1, 256), .def = "1", EVERY_PATH,
 	 .help = "Share of the rule's new connections, relative to its other backends. A backend "
 		 "with weight 2 gets twice as many connections as one with weight 1."},
-	{"drain", BOOL(lb_backend_config, drain), .def = "false",
+	{"drain", BOOL(lb_backend_config, drain), .def = "false", EVERY_PATH,
 	 .help = "Take the backend out of service, so that it gets no new connections. Open "
 		 "connections continue and are closed when they become idle, or reset after "
 		 "`timeouts.drain_ms` if the file sets that key."},
-	{"backup", BOOL(lb_backend_config, backup), .def = "false",
+	{"backup", BOOL(lb_backend_config, backup), .def = "false", EVERY_PATH,
 	 .help = "Use this backend only while no other backend of the rule is up."},
 	{"max_connections", NUMBER(lb_backend_config, max_connections), RANGE(0, CONNECTIONS),
-	 .def = "0",
+	 .def = "0", EVERY_PATH,
 	 .help = "Largest number of open connections to this backend, counted over all worker "
 		 "threads. 0 means no limit."},
 	{"source", HOSTS(lb_backend_config, source), ITEMS(0, 64),
-	 .otherwise = "the rule's `source`",
+	 .otherwise = "the rule's `source`", EVERY_PATH,
 	 .help = "IP addresses of this host from which connections to this backend leave. These "
 		 "addresses replace the rule's `source`."},
 	{"tls_name", STRING(lb_backend_config, tls_name), RANGE(1, 253),
-	 .otherwise = "the host in `addr`",
+	 .otherwise = "the host in `addr`", EVERY_PATH,
 	 .help = "Host name that the backend's certificate must have, also sent as SNI. `tls_name` "
 		 "applies when `backend_tls` is enabled without a `name`."},
 };
@@ -96,75 +104,83 @@ static const struct lb_schema_block backend_block = {KEYS(backend_keys), .shorth
 static const struct lb_schema_key resolve_keys[] = {
 	{"server", .type = LB_SCHEMA_DNS, LIST(lb_resolve_config, server, struct lb_addr),
 	 .or_one = true, ITEMS(0, LB_RESOLVE_SERVERS_MAX),
-	 .otherwise = "`/etc/hosts`, and the servers in `/etc/resolv.conf`",
+	 .otherwise = "`/etc/hosts`, and the servers in `/etc/resolv.conf`", EVERY_PATH,
 	 .help = "DNS servers to ask for the names of this rule, `127.0.0.1:8600` for example. The "
 		 "default port is 53. If the first server does not answer, the next one is asked. "
 		 "Names must be complete, because no search domain is added."},
 	{"addresses", WORD(lb_resolve_config, addresses, resolve_addresses_words), .def = "first",
+	 EVERY_PATH,
 	 .help = "What to do when a name has several addresses. `first` uses the first one, and "
 		 "the next one when it fails. `all` makes each address a backend with the weight "
 		 "and limits of the entry."},
-	{"family", WORD(lb_resolve_config, family, resolve_family_words), .def = "any",
+	{"family", WORD(lb_resolve_config, family, resolve_family_words), .def = "any", EVERY_PATH,
 	 .help = "Which addresses to look up: IPv4, IPv6 or both."},
 	{"interval_ms", MS(lb_resolve_config, interval_ms), RANGE(1000, DAY), .def = "30s",
+	 EVERY_PATH,
 	 .help = "Longest time between two look-ups of a name. A name is looked up earlier when "
 		 "the time to live (TTL) of its DNS answer is over, or when connections to its "
 		 "backend fail."},
 	{"timeout_ms", MS(lb_resolve_config, timeout_ms), RANGE(100, 60 * SECOND), .def = "5s",
+	 EVERY_PATH,
 	 .help = "Time limit for one look-up. A look-up without an answer by then has failed."},
-	{"required", BOOL(lb_resolve_config, required), .def = "true",
+	{"required", BOOL(lb_resolve_config, required), .def = "true", EVERY_PATH,
 	 .help = "With `true`, the daemon does not start while a name has no address. With "
 		 "`false`, the rule starts without that backend and adds it when the name "
 		 "resolves."},
 	{"cluster_domain", STRING(lb_resolve_config, cluster_domain), RANGE(1, 128),
 	 .otherwise = "that in the search list of `/etc/resolv.conf`, or `cluster.local`",
-	 .help = "DNS domain of the Kubernetes cluster, for backends with `service`."},
+	 EVERY_PATH, .help = "DNS domain of the Kubernetes cluster, for backends with `service`."},
 };
 static const struct lb_schema_block resolve_block = {KEYS(resolve_keys)};
 
 static const struct lb_schema_key timeouts_keys[] = {
-	{"connect_ms", MS(lb_timeouts_config, connect_ms), RANGE(1, HOUR), .def = "5s",
+	{"connect_ms", MS(lb_timeouts_config, connect_ms), RANGE(1, HOUR), .def = "5s", EVERY_PATH,
 	 .help = "Time limit for connecting to a backend, and again for the TLS handshake with it. "
 		 "After this time, the next backend is tried."},
 	{"idle_ms", MS(lb_timeouts_config, idle_ms), RANGE(0, 365 * DAY), .def = "10min",
+	 EVERY_PATH,
 	 .help = "A connection is closed when it has carried no byte in either direction for this "
 		 "time. 0 means never."},
 	{"half_closed_ms", MS(lb_timeouts_config, half_closed_ms), RANGE(0, 365 * DAY),
-	 .def = "10s",
+	 .def = "10s", EVERY_PATH,
 	 .help = "Idle time limit once the backend has closed its side and the client has not. 0 "
 		 "means that only `idle_ms` applies."},
 	{"handshake_ms", MS(lb_timeouts_config, handshake_ms), RANGE(1, HOUR), .def = "10s",
+	 EVERY_PATH,
 	 .help = "Time limit for a new client to complete its PROXY header and its TLS handshake."},
 	{"max_lifetime_ms", MS(lb_timeouts_config, max_lifetime_ms), RANGE(0, 365 * DAY),
-	 .def = "0",
+	 .def = "0", EVERY_PATH,
 	 .help = "A connection is closed at this age, even if it is busy. 0 means no limit."},
 	{"drain_ms", MS(lb_timeouts_config, drain_ms), GIVEN(lb_timeouts_config, has_drain_ms),
-	 RANGE(0, 7 * DAY), .def = "30s",
+	 RANGE(0, 7 * DAY), .def = "30s", EVERY_PATH,
 	 .help = "Grace period for open connections at shutdown, or when a reload removes their "
 		 "rule. Connections that are still open after this time are reset. If the file "
 		 "sets `drain_ms`, this time also applies to backends with `drain: true`."},
 	{"keepalive_ms", MS(lb_timeouts_config, keepalive_ms), RANGE(0, 9 * HOUR), .def = "0",
+	 EVERY_PATH,
 	 .help = "TCP keepalive: idle time before the first of three probes, which are sent a "
 		 "third of that time apart. The connection fails when none is answered. Rounded up "
 		 "to "
 		 "whole seconds; 0 turns it off."},
 	{"user_timeout_ms", MS(lb_timeouts_config, user_timeout_ms), RANGE(0, DAY), .def = "0",
+	 EVERY_PATH,
 	 .help = "A connection fails when its peer has not acknowledged sent data for this time. 0 "
 		 "leaves the decision to the kernel."},
 };
 static const struct lb_schema_block timeouts_block = {KEYS(timeouts_keys)};
 
 static const struct lb_schema_key queue_keys[] = {
-	{"max", NUMBER(lb_queue_config, max), RANGE(0, 65535), .def = "0",
+	{"max", NUMBER(lb_queue_config, max), RANGE(0, 65535), .def = "0", EVERY_PATH,
 	 .help = "Number of clients that may wait at the same time. 0 turns the queue off: clients "
 		 "are refused when every backend is full."},
-	{"timeout_ms", MS(lb_queue_config, timeout_ms), RANGE(1, HOUR), .def = "10s",
+	{"timeout_ms", MS(lb_queue_config, timeout_ms), RANGE(1, HOUR), .def = "10s", EVERY_PATH,
 	 .help = "Longest time that a client waits before it is refused."},
 };
 static const struct lb_schema_block queue_block = {KEYS(queue_keys)};
 
 static const struct lb_schema_key connection_limits_keys[] = {
 	{"cluster", BOOL(lb_connection_limits_config, cluster), .def = "false",
+	 UP_TO(GRAFT, CLUSTER),
 	 .help = "Apply `client_connection_limit`, `backend_connection_limit` and the backends' "
 		 "`max_connections` to the whole cluster, instead of to each node. See "
 		 "docs/cluster.md."},
@@ -276,29 +292,30 @@ static const struct lb_schema_key sni_keys[] = {
 static const struct lb_schema_block sni_block = {KEYS(sni_keys)};
 
 static const struct lb_schema_key rate_limit_keys[] = {
-	{SWITCH(lb_rate_limit_config),
+	{SWITCH(lb_rate_limit_config), EVERY_PATH,
 	 .help = "Limit how many new connections clients may open per second."},
 	{"connections_per_second", NUMBER(lb_rate_limit_config, connections_per_second),
-	 .old_name = "requests_per_second", RANGE(1, 100000000), REQUIRED,
+	 .old_name = "requests_per_second", RANGE(1, 100000000), REQUIRED, EVERY_PATH,
 	 .help = "New connections per second that each client may open. `requests_per_second` "
 		 "means the same."},
 	{"burst", NUMBER(lb_rate_limit_config, burst), RANGE(1, 100000000),
-	 .otherwise = "`connections_per_second`",
+	 .otherwise = "`connections_per_second`", EVERY_PATH,
 	 .help = "New connections that a client may open at once after a pause."},
 	{"ipv6_prefix", NUMBER(lb_rate_limit_config, ipv6_prefix), RANGE(1, 128), .def = "64",
+	 EVERY_PATH,
 	 .help = "Number of leading address bits that identify an IPv6 client. With `ipv6_prefix: "
 		 "64`, all addresses of a /64 network count as one client."},
 	{"rule_connections_per_second", NUMBER(lb_rate_limit_config, rule_connections_per_second),
-	 .old_name = "rule_requests_per_second", RANGE(0, 100000000), .def = "0",
+	 .old_name = "rule_requests_per_second", RANGE(0, 100000000), .def = "0", EVERY_PATH,
 	 .help = "New connections per second that all clients of the rule may open together. 0 "
 		 "means no limit. `rule_requests_per_second` means the same."},
 	{"rule_burst", NUMBER(lb_rate_limit_config, rule_burst), RANGE(0, 100000000),
-	 .otherwise = "`rule_connections_per_second`",
+	 .otherwise = "`rule_connections_per_second`", EVERY_PATH,
 	 .help = "New connections that all clients together may open at once after a pause."},
-	{"cluster", BOOL(lb_rate_limit_config, cluster), .def = "false",
+	{"cluster", BOOL(lb_rate_limit_config, cluster), .def = "false", UP_TO(GRAFT, CLUSTER),
 	 .help = "Apply these limits to the whole cluster, instead of to each node. See "
 		 "docs/cluster.md."},
-	{"refuse", WORD(lb_rate_limit_config, refuse, refuse_words), .def = "auto",
+	{"refuse", WORD(lb_rate_limit_config, refuse, refuse_words), .def = "auto", EVERY_PATH,
 	 .help = "How the kernel refuses clients that exceed a limit. `reset` answers at once, "
 		 "which clients report as `connection refused`. `drop` does not answer, so TCP "
 		 "tries again after a second. `auto` resets clients that are little over their "
@@ -318,116 +335,122 @@ static const struct lb_schema_key bandwidth_keys[] = {
 static const struct lb_schema_block bandwidth_block = {KEYS(bandwidth_keys)};
 
 static const struct lb_schema_key bandwidth_limit_keys[] = {
-	{SWITCH(lb_bandwidth_limit_config),
+	{SWITCH(lb_bandwidth_limit_config), UP_TO(GRAFT, LIMITED),
 	 .help = "Limit the bandwidth of clients, of backends, or of both."},
 	{"client", BLOCK(lb_bandwidth_limit_config, client, bandwidth_block),
+	 UP_TO(SOCKMAP, LIMITED),
 	 .help = "Limits for all connections of one client together. A client is an IPv4 address "
 		 "or an IPv6 /64 network."},
 	{"backend", BLOCK(lb_bandwidth_limit_config, backend, bandwidth_block),
-	 .help = "Limits for all connections to one backend together."},
+	 UP_TO(SOCKMAP, LIMITED), .help = "Limits for all connections to one backend together."},
 };
 static const struct lb_schema_block bandwidth_limit_block = {KEYS(bandwidth_limit_keys)};
 
 static const struct lb_schema_key health_check_keys[] = {
-	{SWITCH(lb_health_check_config),
+	{SWITCH(lb_health_check_config), EVERY_PATH,
 	 .help = "Check each backend regularly, and send no new connections to those that fail."},
 	{"interval_ms", MS(lb_health_check_config, interval_ms), RANGE(10, DAY), .def = "5s",
-	 .help = "Time between two checks of a backend."},
+	 EVERY_PATH, .help = "Time between two checks of a backend."},
 	{"timeout_ms", MS(lb_health_check_config, timeout_ms), RANGE(1, HOUR), .def = "1s",
+	 EVERY_PATH,
 	 .help = "Time limit for one check. A check without an answer by then has failed."},
 	{"protocol", WORD(lb_health_check_config, protocol, health_check_words), .def = "tcp",
+	 EVERY_PATH,
 	 .help = "What a backend must do to pass. `tcp`: accept a connection. `http`: answer a "
 		 "request with a status in `expect_status`. `mysql`, `pgsql`: be ready for "
 		 "logins."},
-	{"path", STRING(lb_health_check_config, path), RANGE(1, 2048), .def = "/",
+	{"path", STRING(lb_health_check_config, path), RANGE(1, 2048), .def = "/", EVERY_PATH,
 	 .help = "For `http`: path of the request."},
 	{"host", STRING(lb_health_check_config, host), RANGE(1, 255),
-	 .otherwise = "the backend's address",
+	 .otherwise = "the backend's address", EVERY_PATH,
 	 .help = "For `http`: value of the Host header. In an `sni` route, checks over TLS have "
 		 "the route's name by default."},
-	{"port", PORT(lb_health_check_config, port), RANGE(0, 65535), .def = "0",
+	{"port", PORT(lb_health_check_config, port), RANGE(0, 65535), .def = "0", EVERY_PATH,
 	 .help = "Port to check. 0 means the port of the backend's `addr`."},
 	{"expect_status", .type = LB_SCHEMA_STATUS, ITEMS(0, 64), .otherwise = "200-399",
-	 LIST(lb_health_check_config, expect_status, struct lb_status_range),
+	 LIST(lb_health_check_config, expect_status, struct lb_status_range), EVERY_PATH,
 	 .help = "For `http`: status codes that pass, `[200, 300-399]` for example."},
-	{"initial", WORD(lb_health_check_config, initial, initial_words), .def = "up",
+	{"initial", WORD(lb_health_check_config, initial, initial_words), .def = "up", EVERY_PATH,
 	 .help = "State of a backend until its first check has finished. `up`: it gets "
 		 "connections. `unknown`: it gets none."},
-	{"rise", NUMBER(lb_health_check_config, rise), RANGE(1, 100), .def = "2",
+	{"rise", NUMBER(lb_health_check_config, rise), RANGE(1, 100), .def = "2", EVERY_PATH,
 	 .help = "Number of successful checks in a row after which a failed backend is up again."},
-	{"fall", NUMBER(lb_health_check_config, fall), RANGE(1, 100), .def = "3",
+	{"fall", NUMBER(lb_health_check_config, fall), RANGE(1, 100), .def = "3", EVERY_PATH,
 	 .help = "Number of failed checks in a row after which a backend is down."},
 	{"tls", BOOL(lb_health_check_config, tls), GIVEN(lb_health_check_config, has_tls),
-	 .otherwise = "as clients' connections, unless `port` is another port",
+	 .otherwise = "as clients' connections, unless `port` is another port", EVERY_PATH,
 	 .help = "Check over TLS. By default checks use TLS if `backend_tls` is enabled; with "
 		 "`protocol: http` also if the rule has `sni` routes. The backend's certificate is "
 		 "verified as for `backend_tls`, or not at all if `backend_tls` is not enabled."},
 	{"send_proxy", BOOL(lb_health_check_config, send_proxy),
 	 GIVEN(lb_health_check_config, has_send_proxy),
-	 .otherwise = "as clients' connections, unless `port` is another port",
+	 .otherwise = "as clients' connections, unless `port` is another port", EVERY_PATH,
 	 .help = "Begin each check with a PROXY header. By default checks have one if the rule "
 		 "sends it (`proxy_protocol`). The header has version 2 with `proxy_protocol: v2`, "
 		 "and version 1 otherwise."},
-	{"send", TEXT(lb_health_check_config, send), RANGE(1, 4096),
+	{"send", TEXT(lb_health_check_config, send), RANGE(1, 4096), EVERY_PATH,
 	 .help = "For `tcp`: text to send after connecting, `\"PING\\r\\n\"` for example. In "
 		 "double quotes `\\r`, `\\n` and `\\0` are single characters, and `\\x84` is the "
 		 "byte 0x84."},
-	{"send_hex", HEX(lb_health_check_config, send_hex), RANGE(1, 4096),
+	{"send_hex", HEX(lb_health_check_config, send_hex), RANGE(1, 4096), EVERY_PATH,
 	 .help = "`send` as pairs of hexadecimal digits, `30 84 00` for example."},
-	{"expect", TEXT(lb_health_check_config, expect), RANGE(1, 4096),
+	{"expect", TEXT(lb_health_check_config, expect), RANGE(1, 4096), EVERY_PATH,
 	 .help = "For `tcp`: text with which the backend's answer must begin, `+PONG` for "
 		 "example. It is written like `send`."},
-	{"expect_hex", HEX(lb_health_check_config, expect_hex), RANGE(1, 4096),
+	{"expect_hex", HEX(lb_health_check_config, expect_hex), RANGE(1, 4096), EVERY_PATH,
 	 .help = "`expect` as pairs of hexadecimal digits."},
 	{"user", STRING(lb_health_check_config, user), RANGE(1, LB_CHECK_USER_MAX),
-	 .def = LB_CHECK_USER,
+	 .def = LB_CHECK_USER, EVERY_PATH,
 	 .help = "For `mysql` and `pgsql`: user name for the login. No password is sent."},
 	{"database", STRING(lb_health_check_config, database), RANGE(1, LB_CHECK_USER_MAX),
-	 .otherwise = "the name in `user`; for the default user, `postgres`",
+	 .otherwise = "the name in `user`; for the default user, `postgres`", EVERY_PATH,
 	 .help = "For `pgsql`: database for the login."},
 	{"query", STRING(lb_health_check_config, query), RANGE(0, LB_CHECK_QUERY_MAX),
-	 .otherwise = "`DO 1` for `mysql`, none for `pgsql`",
+	 .otherwise = "`DO 1` for `mysql`, none for `pgsql`", EVERY_PATH,
 	 .help = "For `mysql` and `pgsql`: query to send after the login, if the server has "
 		 "accepted it. The check fails when the server answers with an error. `\"\"` sends "
 		 "none."},
 	{"slow_start_ms", MS(lb_health_check_config, slow_start_ms), RANGE(0, HOUR), .def = "0",
+	 EVERY_PATH,
 	 .help = "Time over which a backend that has come up returns to its full share of new "
 		 "connections. With 0, the backend gets its full share at once."},
-	{"share", BOOL(lb_health_check_config, share), .def = "false",
+	{"share", BOOL(lb_health_check_config, share), .def = "false", EVERY_PATH,
 	 .help = "Let two nodes of the cluster check each backend and report to the others, "
 		 "instead of checking from every node. See docs/cluster.md."},
 };
 static const struct lb_schema_block health_check_block = {KEYS(health_check_keys)};
 
 static const struct lb_schema_key passive_health_keys[] = {
-	{SWITCH(lb_passive_health_config),
+	{SWITCH(lb_passive_health_config), EVERY_PATH,
 	 .help = "Watch client traffic for failing backends, and eject them: they get no new "
 		 "connections for some time."},
 	{"failures", NUMBER(lb_passive_health_config, failures), RANGE(1, 10000), .def = "5",
+	 EVERY_PATH,
 	 .help = "Number of failures within `window_ms` after which a backend is ejected."},
 	{"window_ms", MS(lb_passive_health_config, window_ms), RANGE(100, DAY), .def = "10s",
-	 .help = "Period in which failures are counted."},
+	 EVERY_PATH, .help = "Period in which failures are counted."},
 	{"eject_ms", MS(lb_passive_health_config, eject_ms), RANGE(100, DAY), .def = "10s",
+	 EVERY_PATH,
 	 .help = "Duration of the first ejection. Each further one in a row lasts twice as long, "
 		 "up to 64 times this value."},
 	{"max_ejected_percent", NUMBER(lb_passive_health_config, max_ejected_percent),
-	 RANGE(0, 100), .def = "50",
+	 RANGE(0, 100), .def = "50", EVERY_PATH,
 	 .help = "Largest part of the rule's backends that may be ejected at the same time, in "
 		 "percent."},
 };
 static const struct lb_schema_block passive_health_block = {KEYS(passive_health_keys)};
 
 static const struct lb_schema_key rule_keys[] = {
-	{"name", STRING(lb_rule_config, name), RANGE(1, 128), REQUIRED,
+	{"name", STRING(lb_rule_config, name), RANGE(1, 128), REQUIRED, EVERY_PATH,
 	 .help = "Name of the rule in logs, metrics and `lbctl`. Each rule needs a name of its "
 		 "own."},
 	{"listen", .type = LB_SCHEMA_LISTEN,
 	 LIST(lb_rule_config, listen_on, struct lb_listen_config), .or_one = true, ITEMS(1, 64),
-	 REQUIRED,
+	 REQUIRED, EVERY_PATH,
 	 .help = "Address and port where clients connect, or a list of them. `:80` stands for port "
 		 "80 on every IPv4 address. An IPv6 address accepts IPv6 clients only. "
 		 "`10.0.0.1:8000-8010` stands for eleven ports."},
-	{"protocol", WORD(lb_rule_config, protocol, protocol_words), .def = "tcp",
+	{"protocol", WORD(lb_rule_config, protocol, protocol_words), .def = "tcp", EVERY_PATH,
 	 .help = "Transport protocol."},
 	{BACKENDS(lb_rule_config),
 	 .help = "Servers that get the connections. An entry may be just an address, `- "
@@ -435,56 +458,61 @@ static const struct lb_schema_key rule_keys[] = {
 	{"resolve", BLOCK(lb_rule_config, resolve, resolve_block),
 	 .help = "DNS settings for backends that are given by host name."},
 	{"balance", WORD(lb_rule_config, balance, balance_words), .def = "weighted_round_robin",
-	 .help = balance_help},
+	 EVERY_PATH, .help = balance_help},
 	{"acceleration", WORD(lb_rule_config, acceleration, acceleration_words),
-	 .otherwise = "the top-level `acceleration`",
+	 .otherwise = "the top-level `acceleration`", EVERY_PATH,
 	 .help = "Forwarding path for this rule's connections, with the same values as the "
 		 "top-level `acceleration`."},
+	/* Connections whose bytes do skip TCP stay in relay: see lb_rule.same_host. */
 	{"same_host_bypass", WORD(lb_rule_config, same_host_bypass, same_host_bypass_words),
-	 .def = "false",
+	 .def = "false", UP_TO(GRAFT, SAME_HOST),
 	 .help = "Skip TCP for traffic between the daemon and processes on this host. `true` has "
 		 "no effect on kernels where programs such as nginx would miss received data; "
 		 "`always` skips TCP on these kernels, too. See docs/kernel.md."},
 	{"timeouts", BLOCK(lb_rule_config, timeouts, timeouts_block),
 	 .help = "Time limits for this rule's connections."},
-	{"retries", NUMBER(lb_rule_config, retries), RANGE(0, 255), .def = "2",
+	{"retries", NUMBER(lb_rule_config, retries), RANGE(0, 255), .def = "2", EVERY_PATH,
 	 .help = "Number of further attempts after the first connection to a backend has failed: 2 "
 		 "means up to three attempts. Backends that have not failed yet are tried first."},
 	{"queue", BLOCK(lb_rule_config, queue, queue_block),
 	 .help = "Queue for clients while all backends are at their connection limit."},
 	{"backend_connection_limit", NUMBER(lb_rule_config, backend_connection_limit),
-	 RANGE(0, CONNECTIONS), .def = "0",
+	 RANGE(0, CONNECTIONS), .def = "0", EVERY_PATH,
 	 .help = "Largest number of open connections to each backend, counted over all worker "
 		 "threads. 0 means no limit."},
 	{"client_connection_limit", NUMBER(lb_rule_config, client_connection_limit),
-	 RANGE(0, CONNECTIONS), .def = "0",
+	 RANGE(0, CONNECTIONS), .def = "0", UP_TO(GRAFT, CLIENT_LIMIT),
 	 .help = "Largest number of open connections from each client. A client is an IPv4 address "
 		 "or an IPv6 /64 network. 0 means no limit."},
 	{"connection_limits", BLOCK(lb_rule_config, connection_limits, connection_limits_block),
 	 .help = "Scope of the connection limits: this node or the whole cluster."},
 	{"source", HOSTS(lb_rule_config, source), ITEMS(0, 64), .otherwise = "the kernel chooses",
+	 EVERY_PATH,
 	 .help = "IP addresses of this host from which connections to backends leave, used in "
 		 "turn. Each address has its own local ports, so more addresses allow more "
 		 "connections to one backend."},
 	{"proxy_protocol", WORD(lb_rule_config, proxy_protocol, proxy_protocol_words), .def = "off",
+	 UP_TO(GRAFT, PROXY_PROTOCOL),
 	 .help = "Send each backend a PROXY header with the client's address, in version 1 or 2. "
 		 "`true` means `v2`."},
 	{"accept_proxy_protocol", .type = LB_SCHEMA_PREFIX, ITEMS(0, 4096),
 	 LIST(lb_rule_config, accept_proxy_protocol, struct lb_prefix),
+	 UP_TO(GRAFT, PROXY_PROTOCOL),
 	 .help = "Proxies in front of this rule. These proxies must send a PROXY header, which "
 		 "names the real client; connections from any other address are refused. If the "
 		 "list is empty, no header is read."},
-	{"tls", BLOCK(lb_rule_config, tls, tls_block),
+	{"tls", BLOCK(lb_rule_config, tls, tls_block), UP_TO(RELAY, TLS),
 	 .help = "TLS between clients and the load balancer."},
-	{"backend_tls", BLOCK(lb_rule_config, backend_tls, backend_tls_block),
+	{"backend_tls", BLOCK(lb_rule_config, backend_tls, backend_tls_block), UP_TO(RELAY, TLS),
 	 .help = "TLS between the load balancer and backends."},
 	{"missing_close_notify",
 	 WORD(lb_rule_config, missing_close_notify, missing_close_notify_words), .def = "reset",
+	 EVERY_PATH,
 	 .help = "How to end the other side's connection when a TLS stream ends without the "
 		 "closing message `close_notify`, and so may be incomplete. `reset`: with a TCP "
 		 "reset. `fin`: like a normal end."},
 	{"sni", .type = LB_SCHEMA_BLOCK, .block = &sni_block, ITEMS(0, 1024),
-	 LIST(lb_rule_config, sni, struct lb_sni_config),
+	 LIST(lb_rule_config, sni, struct lb_sni_config), UP_TO(GRAFT, SNI),
 	 .help = "Routes for TLS clients by the host name they ask for, without decrypting "
 		 "anything. Clients that match no route go to `backends`."},
 	{"rate_limit", BLOCK(lb_rule_config, rate_limit, rate_limit_block),
@@ -495,32 +523,33 @@ static const struct lb_schema_key rule_keys[] = {
 	 .help = "Regular checks of the backends."},
 	{"passive_health", BLOCK(lb_rule_config, passive_health, passive_health_block),
 	 .help = "Detection of failing backends from client traffic."},
-	{"on_down", WORD(lb_rule_config, on_down, on_down_words), .def = "keep",
+	{"on_down", WORD(lb_rule_config, on_down, on_down_words), .def = "keep", EVERY_PATH,
 	 .help = "What happens to open connections of a backend that goes down. `keep`: they "
 		 "continue. `reset`: client and backend get a TCP reset."},
 	{"on_up", WORD(lb_rule_config, on_up, on_up_words),
-	 .otherwise = "`reset_backups` with `on_down: reset`, else `keep`",
+	 .otherwise = "`reset_backups` with `on_down: reset`, else `keep`", EVERY_PATH,
 	 .help = "What happens to connections of backups when a regular backend is up again. "
 		 "`keep`: they continue. `reset_backups`: they are reset, so that clients "
 		 "reconnect to a regular backend."},
 	{"allow_list", .type = LB_SCHEMA_PREFIX, ITEMS(0, ITEMS_ACL),
-	 LIST(lb_rule_config, allow_list, struct lb_prefix),
+	 LIST(lb_rule_config, allow_list, struct lb_prefix), EVERY_PATH,
 	 .help = "Clients that may connect, as addresses or networks. If the list is empty, every "
 		 "client may."},
 	{"deny_list", .type = LB_SCHEMA_PREFIX, ITEMS(0, ITEMS_ACL),
-	 LIST(lb_rule_config, deny_list, struct lb_prefix),
+	 LIST(lb_rule_config, deny_list, struct lb_prefix), EVERY_PATH,
 	 .help = "Clients that may not connect, even if `allow_list` has them."},
 	{"allow_list_file", STRING(lb_rule_config, allow_list_file), RANGE(1, PATH_BYTES),
+	 EVERY_PATH,
 	 .help = "File with more entries for `allow_list`, one per line. `#` and `;` begin a "
 		 "comment."},
-	{"deny_list_file", STRING(lb_rule_config, deny_list_file), RANGE(1, PATH_BYTES),
+	{"deny_list_file", STRING(lb_rule_config, deny_list_file), RANGE(1, PATH_BYTES), EVERY_PATH,
 	 .help = "File with more entries for `deny_list`, one per line. `#` and `;` begin a "
 		 "comment."},
-	{"acl_cut_existing", BOOL(lb_rule_config, acl_cut_existing), .def = "false",
+	{"acl_cut_existing", BOOL(lb_rule_config, acl_cut_existing), .def = "false", EVERY_PATH,
 	 .help = "When a reload denies a client, also reset its open connections. With `false` "
 		 "they continue."},
 };
-static const struct lb_schema_block rule_block = {KEYS(rule_keys)};
+const struct lb_schema_block lb_schema_rule = {KEYS(rule_keys)};
 
 static const struct lb_schema_key log_keys[] = {
 	{"level", WORD(lb_config, log_level, log_level_words), .def = "info",
@@ -652,7 +681,7 @@ static const struct lb_schema_key root_keys[] = {
 	{"admin", SAME_STRUCT(admin_block), .help = "Access for `lbctl`, monitoring and browsers."},
 	{"cluster", BLOCK(lb_config, cluster, cluster_block),
 	 .help = "Connection to other load balancers, for shared limits and health checks."},
-	{"rules", .type = LB_SCHEMA_BLOCK, .block = &rule_block, ITEMS(1, 4096), REQUIRED,
+	{"rules", .type = LB_SCHEMA_BLOCK, .block = &lb_schema_rule, ITEMS(1, 4096), REQUIRED,
 	 LIST(lb_config, rules, struct lb_rule_config),
 	 .help = "What is balanced: one entry for each service."},
 };

@@ -12,6 +12,7 @@
 #include <stdint.h>
 #include <stdio.h>
 
+#include "base/words.h"
 #include "config/config_notices.h"
 #include "config/yaml.h"
 
@@ -65,6 +66,12 @@ struct lb_schema_key {
 	const char *nothing;
 	const struct lb_schema_word *words; /* ends with a NULL word */
 	const struct lb_schema_block *block;
+	/*
+	 * For keys of a rule: how many forwarding paths honour the key, from the slowest on, and
+	 * the reason that it gives for the others. 0: the block around it says so, or its own keys.
+	 */
+	uint8_t paths;
+	enum lb_why why;
 	const char *help;
 };
 
@@ -77,6 +84,8 @@ struct lb_schema_block {
 
 /* The top level of lb.yaml. Field offsets are relative to struct lb_config. */
 extern const struct lb_schema_block lb_schema_root;
+/* The keys of a rule. Field offsets are relative to struct lb_rule_config. */
+extern const struct lb_schema_block lb_schema_rule;
 
 /* Returns the key with the name or the old name <name>; NULL when the block has no such key. */
 const struct lb_schema_key *lb_schema_find(const struct lb_schema_block *block, const char *name);
@@ -150,6 +159,14 @@ void lb_schema_free(const struct lb_schema_block *block, void *base);
 bool lb_schema_is_equal(const struct lb_schema_block *block, const void *a, const void *b);
 /* Compares one key; <a> and <b> are structs of its block. */
 bool lb_schema_is_key_equal(const struct lb_schema_key *key, const void *a, const void *b);
+
+/* --- schema_paths.c: which keys keep a rule off which forwarding path ------------------------- */
+
+/* Notes in the zeroed <ret>, for each path, why the keys of the struct at <base> rule it out. */
+void lb_schema_find_obstacles(const struct lb_schema_block *block, const void *base,
+			      enum lb_why ret[LB_CARRIER_MAX_]);
+/* Whether any key in or below <block> gives <why> as its reason. */
+bool lb_schema_gives_why(const struct lb_schema_block *block, enum lb_why why);
 
 /* --- schema_print.c, schema_markdown.c, schema_man.c, schema_json.c --------------------------- */
 

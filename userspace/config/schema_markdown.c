@@ -144,8 +144,33 @@ static void markdown_print_section(const struct lb_schema_block *block, const ch
 		markdown_print_row(&block->keys[i], path, out);
 }
 
+static const char paths_intro[] =
+	"\n## Keys and forwarding paths\n"
+	"\n"
+	"A rule that sets one of these keys stays off some [forwarding paths](forwarding.md). All\n"
+	"other keys work on every path.\n"
+	"\n"
+	"| key | keeps the rule off | `why` |\n"
+	"|---|---|---|\n";
+
+static void markdown_print_paths(const struct lb_schema_block *block, const char *path, FILE *out)
+{
+	for (const struct lb_schema_key *key = block->keys; key < block->keys + block->count;
+	     key++) {
+		if (!key->why)
+			continue;
+		fprintf(out, "| `%s.%s` | ", path, key->name);
+		for (unsigned int i = key->paths; i < LB_CARRIER_MAX_; i++)
+			fprintf(out, "%s`%s`", i > key->paths ? ", " : "", lb_carrier_word(i));
+		fprintf(out, " | `%s` |\n", lb_why_word(key->why));
+	}
+}
+
 void lb_schema_print_markdown(FILE *out)
 {
 	fputs(intro, out);
 	lb_schema_each_block(markdown_print_section, out);
+	fputs(paths_intro, out);
+	lb_schema_each_block(markdown_print_paths, out);
+	fputs("\nConnections whose bytes skip TCP by `same_host_bypass` stay in `relay`.\n", out);
 }

@@ -35,6 +35,7 @@
 #include "nat/flows.h"
 #include "nat/nat.h"
 #include "nat/rules.h"
+#include "rule/paths.h"
 #include "service/admission.h"
 #include "service/backends.h"
 #include "service/bandwidth_limit.h"
@@ -123,10 +124,10 @@ static int start_build_rules(struct lb_service *s)
 
 /* --- the kernel's part ------------------------------------------------------------------------ */
 
-static bool start_wants_kernel(const struct lb_config *config)
+static bool start_asks_for(const struct lb_config *config, enum lb_carrier_id path)
 {
 	for (size_t i = 0; i < config->rules_count; i++)
-		if (config->rules[i].acceleration != LB_ACCELERATION_RELAY)
+		if (lb_rule_paths(&config->rules[i]).asked >= path)
 			return true;
 	return false;
 }
@@ -152,7 +153,7 @@ static void start_open_kernel(struct lb_service *s)
 	};
 
 	report->why = LB_WHY_CONFIGURED;
-	if (!start_wants_kernel(s->config)) {
+	if (!start_asks_for(s->config, LB_CARRIER_SOCKMAP)) {
 		/* An earlier daemon that died may have left programs and pins. */
 		(void)lb_sockmap_tables_unload(s->name, NULL, report->pin_note,
 					       sizeof(report->pin_note));
@@ -162,14 +163,6 @@ static void start_open_kernel(struct lb_service *s)
 		lb_info("sockmap is in service: %u flows, self-test passed in %.0f ms, pins: %s",
 			lb_sockmap_tables_pairs(s->kernel), report->selftest_ms,
 			*report->pins ? report->pins : report->pin_note);
-}
-
-static bool start_wants_graft(const struct lb_config *config)
-{
-	for (size_t i = 0; i < config->rules_count; i++)
-		if (lb_rule_may_graft(&config->rules[i]))
-			return true;
-	return false;
 }
 
 static int start_attach_graft(struct lb_service *s)
@@ -206,7 +199,7 @@ static void start_open_graft(struct start *start)
 	const struct lb_graft_table_opts opts = {
 		.instance = s->name,
 		.entries = s->config->graft.max_flows,
-		.create = start_wants_graft(s->config),
+		.create = start_asks_for(s->config, LB_CARRIER_GRAFT),
 		.beside = start->takeover,
 		.root_fd = lb_takeover_take(start->takeover, LB_TAKEOVER_PINS_ROOT),
 		.dir_fd = lb_takeover_take(start->takeover, LB_TAKEOVER_PINS),
@@ -278,8 +271,8 @@ static void start_log_missing(const struct lb_service *s)
 {
 	const struct lb_graft_table_report *graft = &s->graft_report;
 	const struct lb_sockmap_tables_report *sockmap = &s->kernel_report;
-	bool no_sockmap = start_wants_kernel(s->config) && !s->kernel;
-	bool no_graft = start_wants_graft(s->config) && !s->graft_table;
+	bool no_sockmap = start_asks_for(s->config, LB_CARRIER_SOCKMAP) && !s->kernel;
+	bool no_graft = start_asks_for(s->config, LB_CARRIER_GRAFT) && !s->graft_table;
 	bool both = no_sockmap && no_graft;
 
 	if (both && graft->why == sockmap->why)

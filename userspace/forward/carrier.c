@@ -108,11 +108,16 @@ void lb_carrier_fix(struct lb_pair *p, const struct lb_carrier *carrier)
 	p->why = LB_WHY_TLS;
 }
 
-void lb_carrier_limit(struct lb_pair *p)
+void lb_carrier_keep_off(struct lb_pair *p, enum lb_carrier_id path, enum lb_why why)
 {
-	if (p->graft.state == LB_PAIR_GRAFT_OPEN)
-		p->why = LB_WHY_LIMITED;
-	p->graft.state = LB_PAIR_GRAFT_OFF;
+	if (!why)
+		return;
+	if (path == LB_CARRIER_GRAFT ? p->graft.state == LB_PAIR_GRAFT_OPEN : !p->sockmap.off)
+		p->why = why;
+	if (path == LB_CARRIER_GRAFT)
+		p->graft.state = LB_PAIR_GRAFT_OFF;
+	else
+		p->sockmap.off = true;
 }
 
 void lb_carrier_begin(struct lb_pair *p)
@@ -125,16 +130,13 @@ void lb_carrier_begin(struct lb_pair *p)
 
 /*
  * The pair has a budget, so it must not be grafted. The limit may have come with a reload, after
- * lb_carrier_limit() was due. Nor may sockmap carry it when the kernel does not know its
- * buckets.
+ * the pair was made. Nor may sockmap carry it when the kernel does not know its buckets.
  */
 static void carrier_keep_budget(struct lb_pair *p)
 {
-	lb_carrier_limit(p);
-	if (p->dir[0].budget->own && !p->sockmap.off) {
-		p->sockmap.off = true;
-		p->why = LB_WHY_LIMITED;
-	}
+	lb_carrier_keep_off(p, LB_CARRIER_GRAFT, LB_WHY_LIMITED);
+	if (p->dir[0].budget->own)
+		lb_carrier_keep_off(p, LB_CARRIER_SOCKMAP, LB_WHY_LIMITED);
 }
 
 void lb_carrier_resume(struct lb_pair *p)

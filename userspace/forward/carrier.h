@@ -300,11 +300,10 @@ void lb_carrier_bypass(struct lb_pair *p);
  */
 void lb_carrier_end_bypass(struct lb_pair *p);
 /*
- * Keeps the pair from being grafted, because its rule limits the bandwidth: the daemon could not
- * hold a graft's bytes back. To be called right after lb_carrier_init(). The owner sets the budgets
- * before lb_carrier_begin().
+ * Keeps the pair off <path>, which is sockmap or graft, for the reason <why>. Does nothing for
+ * LB_WHY_NONE. To be called right after lb_carrier_init().
  */
-void lb_carrier_limit(struct lb_pair *p);
+void lb_carrier_keep_off(struct lb_pair *p, enum lb_carrier_id path, enum lb_why why);
 /* Gives the pair to <carrier> for good, because a leg speaks TLS. Right after lb_carrier_init(). */
 void lb_carrier_fix(struct lb_pair *p, const struct lb_carrier *carrier);
 /* Begins to carry the pair, in relay. leg[].readable and .until_empty tell of earlier events. */

@@ -31,6 +31,7 @@
 #include "nat/limits.h"
 #include "nat/nat.h"
 #include "nat/rates.h"
+#include "rule/paths.h"
 #include "rule/rule.h"
 
 /* Backends whose routes are looked up again in one round, when no change of routes is known. */
@@ -84,30 +85,9 @@ bool lb_nat_is_named(const struct lb_config *config)
 bool lb_nat_is_wanted(const struct lb_config *config)
 {
 	for (size_t i = 0; i < config->rules_count; i++)
-		if (lb_nat_rule_why(&config->rules[i]) == LB_WHY_NONE)
+		if (lb_rule_why_not(&config->rules[i], LB_CARRIER_NAT) == LB_WHY_NONE)
 			return true;
 	return lb_nat_is_named(config);
-}
-
-enum lb_why lb_nat_rule_why(const struct lb_rule_config *c)
-{
-	if (c->acceleration != LB_ACCELERATION_NAT && c->acceleration != LB_ACCELERATION_AUTO)
-		return LB_WHY_CONFIGURED;
-	if (c->tls.enabled || c->backend_tls.enabled)
-		return LB_WHY_TLS;
-	if (c->bandwidth_limit.enabled)
-		return LB_WHY_LIMITED;
-	if (c->same_host_bypass != LB_SAME_HOST_BYPASS_OFF)
-		return LB_WHY_SAME_HOST;
-	if (c->sni_count)
-		return LB_WHY_SNI;
-	if (c->proxy_protocol != LB_PROXY_PROTOCOL_OFF || c->accept_proxy_protocol_count)
-		return LB_WHY_PROXY_PROTOCOL;
-	if (c->client_connection_limit)
-		return LB_WHY_CLIENT_LIMIT;
-	if ((c->rate_limit.enabled && c->rate_limit.cluster) || c->connection_limits.cluster)
-		return LB_WHY_CLUSTER;
-	return LB_WHY_NONE;
 }
 
 static void nat_set_why(struct lb_rule *rule, enum lb_why why)
@@ -117,7 +97,7 @@ static void nat_set_why(struct lb_rule *rule, enum lb_why why)
 
 static void nat_explain_rule(struct lb_rule *rule, enum lb_why why)
 {
-	enum lb_why own = rule->config ? lb_nat_rule_why(lb_rule_whole(rule)->config) : why;
+	enum lb_why own = rule->config ? lb_rule_why_not(rule->config, LB_CARRIER_NAT) : why;
 
 	nat_set_why(rule, own ? own : why);
 }
@@ -518,7 +498,8 @@ static bool nat_belongs_here(const struct lb_nat_rules *n, size_t i)
 
 	/* Without ports of its own, the path is only there to end the flows that it has. */
 	return lb_nat_config(n->env->nat)->port_min && rule->config && !rule->of &&
-	       !n->env->is_gone(n->env, i) && lb_nat_rule_why(rule->config) == LB_WHY_NONE;
+	       !n->env->is_gone(n->env, i) &&
+	       lb_rule_why_not(rule->config, LB_CARRIER_NAT) == LB_WHY_NONE;
 }
 
 /* Other listeners have no witness, so that their connections pay nothing for it. */
@@ -538,7 +519,7 @@ void lb_nat_rules_expect(struct lb_nat_rules *n, const struct lb_rule *rule,
 			 const struct lb_rule_config *config)
 {
 	struct nat_rule *r = rule->index < n->count ? &n->all[rule->index] : NULL;
-	struct lb_rule *leaves = r && lb_nat_rule_why(config) ? r->rule : NULL;
+	struct lb_rule *leaves = r && lb_rule_why_not(config, LB_CARRIER_NAT) ? r->rule : NULL;
 
 	if (!leaves)
 		return;

@@ -17,8 +17,6 @@ struct lb_rule;
 bool lb_nat_is_named(const struct lb_config *config);
 /* Whether any rule of <config> can use the path. It takes most local ports from other grafts. */
 bool lb_nat_is_wanted(const struct lb_config *config);
-/* Which setting of the rule keeps it off the path; LB_WHY_NONE: none does. */
-enum lb_why lb_nat_rule_why(const struct lb_rule_config *config);
 /*
  * Splits the local ports of grafts: the path gets the upper three quarters. Returns what is left
  * for connections of the daemon.

@@ -7,6 +7,7 @@
 #include <stdlib.h>
 
 #include "base/cleanup.h"
+#include "rule/paths.h"
 #include "service/internal.h"
 #include "service/path_trend.h"
 #include "service/rule_path.h"
@@ -50,12 +51,6 @@ static struct watched *watch_place(struct lb_path_watch *w, const struct lb_serv
 	if (w->rules[i].id != rule->id)
 		w->rules[i] = (struct watched){.id = rule->id};
 	return &w->rules[i];
-}
-
-static bool watch_asks_for_nat(const struct lb_rule *rule)
-{
-	return rule->config->acceleration == LB_ACCELERATION_AUTO ||
-	       rule->config->acceleration == LB_ACCELERATION_NAT;
 }
 
 /* --- recent connections ----------------------------------------------------------------------- */
@@ -157,7 +152,7 @@ void lb_path_watch_tell(struct lb_path_watch *w, const struct lb_service *s)
 
 		if (!r)
 			continue;
-		w->wanted |= watch_asks_for_nat(&s->rules[i]);
+		w->wanted |= lb_rule_paths(s->rules[i].config).asked == LB_CARRIER_NAT;
 		path = lb_rule_path(s, &s->rules[i]);
 		if (path.why == LB_WHY_CHANGING ||
 		    (r->has_told && path.carrier == r->told.carrier && path.why == r->told.why))

@@ -16,6 +16,7 @@
 #include "forward/segments.h"
 #include "limits/bandwidth_limit.h"
 #include "limits/client_connection_limit.h"
+#include "rule/paths.h"
 #include "service/backends.h"
 #include "service/bandwidth_limit.h"
 #include "service/cluster.h"
@@ -67,13 +68,6 @@ int lb_rule_build_routes(const struct lb_config *config, lb_rule_place_fn place,
 
 /* --- listeners -------------------------------------------------------------------------------- */
 
-bool lb_rule_may_graft(const struct lb_rule_config *rule)
-{
-	return rule->acceleration == LB_ACCELERATION_AUTO ||
-	       rule->acceleration == LB_ACCELERATION_GRAFT ||
-	       rule->acceleration == LB_ACCELERATION_NAT;
-}
-
 /*
  * Returns the largest segment that fits the network paths to all backends that a client of <rule>
  * may get. <routes>: the rule has routes, whose backends count too.
@@ -94,7 +88,7 @@ int lb_rule_segment(const struct lb_service *s, const struct lb_rule *rule)
 {
 	const struct lb_rule_config *config = rule->config;
 
-	if (!s->grafts || !lb_rule_may_graft(config))
+	if (!s->grafts || lb_rule_paths(config).asked < LB_CARRIER_GRAFT)
 		return 0;
 	return rule_least_segment(s, rule, config->sni_count);
 }

@@ -30,8 +30,6 @@ int lb_rule_build_routes(const struct lb_config *config, lb_rule_place_fn place,
 
 /* --- listeners -------------------------------------------------------------------------------- */
 
-/* Whether flows of this rule may be grafted. */
-bool lb_rule_may_graft(const struct lb_rule_config *config);
 /*
  * Opens a listening socket for <config> at <addr>, one of its addresses. <exclusive>: see
  * lb_accept_open(). Returns the descriptor, or -errno.

@@ -65,6 +65,7 @@
 #include "forward/tls_relay.h"
 #include "limits/acl.h"
 #include "limits/client_connection_limit.h"
+#include "rule/paths.h"
 #include "session/admit.h"
 #include "session/connect.h"
 #include "session/proxy_protocol_stage.h"
@@ -333,6 +334,7 @@ static enum lb_step session_carry_timeout(struct lb_session *s)
 static struct lb_session *session_make(struct lb_flow_env *env, const struct lb_rule *rule,
 				       const struct lb_addr *client)
 {
+	const struct lb_paths paths = lb_rule_paths(rule->config);
 	struct lb_session *s = lb_slab_get(&env->slab);
 
 	if (!s)
@@ -345,8 +347,11 @@ static struct lb_session *session_make(struct lb_flow_env *env, const struct lb_
 	lb_list_init(&s->handshake);
 	lb_list_init(&s->recheck);
 	lb_carrier_init(&s->pair, &env->carrier, rule->config->acceleration);
+	lb_carrier_keep_off(&s->pair, LB_CARRIER_GRAFT, paths.obstacle[LB_CARRIER_GRAFT]);
+	lb_carrier_keep_off(&s->pair, LB_CARRIER_SOCKMAP, paths.obstacle[LB_CARRIER_SOCKMAP]);
+	/* A rule keeps its buckets when a reload removes the limit. */
 	if (rule->bandwidth_limit)
-		lb_carrier_limit(&s->pair);
+		lb_carrier_keep_off(&s->pair, LB_CARRIER_GRAFT, LB_WHY_LIMITED);
 	/* The session keeps to this, whatever a reload changes: see terms.h. */
 	if (rule->tls || rule->backend_tls)
 		lb_carrier_fix(&s->pair, &lb_tls_relay);

@@ -88,7 +88,7 @@ static void no_key_is_out_of_range_when_left_out(void **state)
 
 static void nearest_key_forgives_slips_only(void **state)
 {
-	const struct lb_schema_block *rule = lb_schema_find(&lb_schema_root, "rules")->block;
+	const struct lb_schema_block *rule = &lb_schema_rule;
 	const struct lb_schema_block *backend = lb_schema_find(rule, "backends")->block;
 
 	assert_string_equal(lb_schema_nearest(rule, "helth_check"), "health_check");
@@ -121,7 +121,7 @@ static void a_key_is_found_where_it_belongs(void **state)
 
 static void expectations_read_like_sentences(void **state)
 {
-	const struct lb_schema_block *rule = lb_schema_find(&lb_schema_root, "rules")->block;
+	const struct lb_schema_block *rule = &lb_schema_rule;
 	const struct lb_schema_block *access = lb_schema_find(&lb_schema_root, "access_log")->block;
 	char buf[192];
 

@@ -1,0 +1,24 @@
+/* SPDX-License-Identifier: MIT */
+/* See paths.h. This file must never name a key other than `acceleration`. */
+#include "rule/paths.h"
+
+static const enum lb_carrier_id paths_asked[] = {
+	[LB_ACCELERATION_RELAY] = LB_CARRIER_RELAY, [LB_ACCELERATION_SOCKMAP] = LB_CARRIER_SOCKMAP,
+	[LB_ACCELERATION_GRAFT] = LB_CARRIER_GRAFT, [LB_ACCELERATION_NAT] = LB_CARRIER_NAT,
+	[LB_ACCELERATION_AUTO] = LB_CARRIER_NAT,
+};
+
+struct lb_paths lb_rule_paths(const struct lb_rule_config *config)
+{
+	struct lb_paths paths = {.asked = paths_asked[config->acceleration]};
+
+	memcpy(paths.obstacle, config->obstacle, sizeof(paths.obstacle));
+	return paths;
+}
+
+enum lb_why lb_rule_why_not(const struct lb_rule_config *config, enum lb_carrier_id path)
+{
+	const struct lb_paths paths = lb_rule_paths(config);
+
+	return path > paths.asked ? LB_WHY_CONFIGURED : paths.obstacle[path];
+}

@@ -1,0 +1,24 @@
+/* SPDX-License-Identifier: MIT */
+/*
+ * Which forwarding paths the configuration of a rule allows. Each key names the paths that honour
+ * it in config/schema.c. What the host or a single connection rules out is not known here. Pure,
+ * and cheap enough for every connection.
+ */
+#ifndef LB_RULE_PATHS_H
+#define LB_RULE_PATHS_H
+
+#include "config/config.h"
+
+struct lb_paths {
+	/* `acceleration` asks for this path and the slower ones. */
+	enum lb_carrier_id asked;
+	/* Why the other keys keep the rule off each path; LB_WHY_NONE: they do not. */
+	enum lb_why obstacle[LB_CARRIER_MAX_];
+};
+
+/* An SNI route has the paths of its rule. */
+struct lb_paths lb_rule_paths(const struct lb_rule_config *config);
+/* Both members together: why the rule cannot take <path>. LB_WHY_NONE: it can. */
+enum lb_why lb_rule_why_not(const struct lb_rule_config *config, enum lb_carrier_id path);
+
+#endif
