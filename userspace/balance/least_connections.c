@@ -111,5 +111,6 @@ const struct lb_balance_ops lb_balance_least_connections = {
 	.build = least_build,
 	.next = least_next,
 	.changed = least_changed,
+	LB_BALANCE_IN_KERNEL(LB_NAT_BY_LOAD),
 	.fallback = LB_BALANCE_BY_LOAD,
 };

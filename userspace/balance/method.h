@@ -3,7 +3,8 @@
  * What a balancing method implements. A method only says which backend is next. Connection limits,
  * backups, retries and the queue are the same for all methods and live in select.c.
  *
- * A method is one file of this folder and one line of config/balance.def.
+ * A method is one file of this folder and one line of config/balance.def. It also says how the
+ * kernel selects for it on the path `nat`: see <in_kernel>.
  */
 #ifndef LB_BALANCE_METHOD_H
 #define LB_BALANCE_METHOD_H
@@ -11,6 +12,8 @@
 #include <stdbool.h>
 #include <stddef.h>
 #include <stdint.h>
+
+#include <lb/nat_rule.h>
 
 #include "backend/pool.h"
 #include "config/config.h"
@@ -44,6 +47,13 @@ enum lb_balance_fallback {
 	LB_BALANCE_BY_CLIENT,   /* a client gets the same backend on every node */
 };
 
+/* How the kernel's program selects among a method's picks. All zero: it cannot. */
+struct lb_balance_in_kernel {
+	bool runs;
+	enum lb_nat_method method;
+};
+#define LB_BALANCE_IN_KERNEL(how) .in_kernel = {.runs = true, .method = (how)}
+
 /*
  * build() runs without a lock, while connections still use the previous table. The other operations
  * run under the rule's lock, next() for every connection: they must not allocate or wait.
@@ -73,6 +83,11 @@ struct lb_balance_ops {
 	 * program can do the same. NULL: the method considers each backend in service once.
 	 */
 	const uint32_t *(*picks)(const void *table, uint32_t *count);
+	/*
+	 * LB_BALANCE_IN_KERNEL(), with the way in which the program comes to the same backend as
+	 * next(). Without it, the daemon accepts the rule's clients and reports LB_WHY_BALANCE.
+	 */
+	struct lb_balance_in_kernel in_kernel;
 	uint32_t attempts; /* how often next() is asked before <fallback> decides; 0 means once */
 	enum lb_balance_fallback fallback;
 	/* next() goes by state->turn, so its picks do not advance lb_backend.turn. */
@@ -82,6 +97,7 @@ struct lb_balance_ops {
 #define LB_BALANCE_METHOD(symbol, name, help) extern const struct lb_balance_ops lb_balance_##name;
 #include "config/balance.def"
 #undef LB_BALANCE_METHOD
+extern const struct lb_balance_ops *const lb_balance_methods[LB_BALANCE_MAX_];
 
 static inline struct lb_backend *lb_balance_at(const struct lb_balance_state *state, uint32_t index)
 {

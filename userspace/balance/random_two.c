@@ -82,5 +82,6 @@ const struct lb_balance_ops lb_balance_random_two = {
 	.build = random_two_build,
 	.next = random_two_next,
 	.picks = random_two_picks,
+	LB_BALANCE_IN_KERNEL(LB_NAT_BY_TWO),
 	.fallback = LB_BALANCE_BY_LOAD,
 };

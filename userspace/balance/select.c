@@ -32,7 +32,7 @@
 /* A bit of lb_nat_backend.out, beside those of enum lb_backend_out: the backend has no capacity. */
 #define OUT_WITHOUT_SHARE (1u << 8)
 
-static const struct lb_balance_ops *const select_methods[] = {
+const struct lb_balance_ops *const lb_balance_methods[LB_BALANCE_MAX_] = {
 #define LB_BALANCE_METHOD(symbol, name, help) [LB_BALANCE_##symbol] = &lb_balance_##name,
 #include "config/balance.def"
 #undef LB_BALANCE_METHOD
@@ -101,7 +101,7 @@ static void select_table_free(const struct select_table *t)
 static int select_build(struct select_table *t, const struct lb_balance_set *set,
 			enum lb_balance balance)
 {
-	const struct lb_balance_ops *ops = select_methods[balance];
+	const struct lb_balance_ops *ops = lb_balance_methods[balance];
 	LB_AUTO_FREE uint32_t *weights = calloc(set->count + 1, sizeof(*weights));
 	struct select_table fresh = {
 		.ops = *ops, .balance = balance, .backup = true, .empty = true};
@@ -150,7 +150,7 @@ static void select_tell_observer(struct lb_select *sel)
 {
 	const struct lb_balance_set set = {sel->pool->backends, sel->pool->count};
 	const struct select_table *t = &sel->table;
-	struct lb_select_view view = {.balance = t->balance, .set = &set, .weights = t->weights};
+	struct lb_select_view view = {.method = &t->ops, .set = &set, .weights = t->weights};
 
 	if (!sel->observer)
 		return;

@@ -18,7 +18,8 @@
 #include "cluster/limits.h"
 #include "config/config.h"
 
-struct lb_balance_set; /* method.h */
+struct lb_balance_ops; /* method.h */
+struct lb_balance_set;
 struct lb_select;
 
 /* When a connection may get a backend that is marked as backup. */
@@ -140,7 +141,7 @@ void lb_select_set_nat(struct lb_select *sel, struct lb_backend *b, struct lb_na
 
 /* The table of a rule. */
 struct lb_select_view {
-	enum lb_balance balance;
+	const struct lb_balance_ops *method;
 	const struct lb_balance_set *set;
 	const uint32_t *weights; /* by index of <set>; 0: the backend gets no connection now */
 	const uint32_t *picks;   /* lb_balance_ops.picks; NULL: the method has none */

@@ -43,6 +43,7 @@ const struct lb_balance_ops lb_balance_source_hash = {
 	.build = source_hash_build,
 	.next = source_hash_next,
 	.picks = source_hash_picks,
+	LB_BALANCE_IN_KERNEL(LB_NAT_BY_CLIENT),
 	.attempts = LB_NAT_HASH_ATTEMPTS,
 	.fallback = LB_BALANCE_BY_CLIENT,
 };

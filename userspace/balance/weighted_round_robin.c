@@ -28,6 +28,7 @@ const struct lb_balance_ops lb_balance_weighted_round_robin = {
 	.build = wrr_build,
 	.next = wrr_next,
 	.picks = wrr_picks,
+	LB_BALANCE_IN_KERNEL(LB_NAT_BY_TURN),
 	.fallback = LB_BALANCE_BY_TURN,
 	.has_own_turns = true,
 };

@@ -1,6 +1,6 @@
 /* SPDX-License-Identifier: MIT */
 /*
- * See nat_rules.h. The main thread changes the rules, and the thread that follows health and names
+ * See rules.h. The main thread changes the rules, and the thread that follows health and names
  * changes their backends (nat_on_backends). <lock> makes them take turns with each other and with
  * the thread that renews the sources. It is taken after the locks of balance/select. The path is
  * open meanwhile, so only what has changed is written.
@@ -303,13 +303,6 @@ static void nat_move_held(struct nat_rule *r, const struct lb_balance_set *set, 
 
 /* --- picks ------------------------------------------------------------------------------------ */
 
-static const uint8_t nat_methods[LB_BALANCE_MAX_] = {
-	[LB_BALANCE_WEIGHTED_ROUND_ROBIN] = LB_NAT_BY_TURN,
-	[LB_BALANCE_LEAST_CONNECTIONS] = LB_NAT_BY_LOAD,
-	[LB_BALANCE_RANDOM_TWO] = LB_NAT_BY_TWO,
-	[LB_BALANCE_SOURCE_HASH] = LB_NAT_BY_CLIENT,
-};
-
 /*
  * Gives the program the daemon's own table, so that both select alike. Returns 0 or -errno; -E2BIG:
  * LB_NAT_LOAD_MAX.
@@ -318,12 +311,15 @@ static int nat_set_picks(const struct nat_rule *r, const struct lb_select_view *
 {
 	LB_AUTO_FREE uint32_t *picks =
 		calloc(MAX(view->picks_count, r->held_count) + 1, sizeof(*picks));
-	uint8_t method = nat_methods[view->balance];
+	uint8_t method = (uint8_t)view->method->in_kernel.method;
 	struct lb_nat *nat = r->n->env->nat;
 	uint32_t count = view->picks_count;
 
 	if (!picks)
 		return -ENOMEM;
+	/* The rule still has the method that it had before a reload, for lack of memory. */
+	if (!view->method->in_kernel.runs)
+		return -EOPNOTSUPP;
 	for (uint32_t i = 0; i < count; i++)
 		picks[i] = r->held[view->picks[i]].index;
 	for (uint32_t i = 0; !view->picks && i < r->held_count; i++)

@@ -1,6 +1,8 @@
 /* SPDX-License-Identifier: MIT */
-/* See paths.h. This file must never name a key other than `acceleration`. */
+/* See paths.h. This file must never name a key other than `acceleration` and `balance`. */
 #include "rule/paths.h"
+
+#include "balance/method.h"
 
 static const enum lb_carrier_id paths_asked[] = {
 	[LB_ACCELERATION_RELAY] = LB_CARRIER_RELAY, [LB_ACCELERATION_SOCKMAP] = LB_CARRIER_SOCKMAP,
@@ -13,6 +15,8 @@ struct lb_paths lb_rule_paths(const struct lb_rule_config *config)
 	struct lb_paths paths = {.asked = paths_asked[config->acceleration]};
 
 	memcpy(paths.obstacle, config->obstacle, sizeof(paths.obstacle));
+	if (!paths.obstacle[LB_CARRIER_NAT] && !lb_balance_methods[config->balance]->in_kernel.runs)
+		paths.obstacle[LB_CARRIER_NAT] = LB_WHY_BALANCE;
 	return paths;
 }
 

@@ -65,5 +65,5 @@ bool lb_rule_path_is_chosen(struct lb_rule_path path)
 {
 	return path.why == LB_WHY_NONE || path.why == LB_WHY_CONFIGURED ||
 	       path.why == LB_WHY_FAMILY || path.why == LB_WHY_BACKENDS ||
-	       lb_schema_gives_why(&lb_schema_rule, path.why);
+	       path.why == LB_WHY_BALANCE || lb_schema_gives_why(&lb_schema_rule, path.why);
 }

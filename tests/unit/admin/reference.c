@@ -218,7 +218,7 @@ static struct lb_flow_record example(const struct lb_addr *client)
 		.rule = "web",
 		.client = client,
 		.backend = "10.0.0.11:80",
-		.carrier = "relay",
+		.carrier = LB_CARRIER_RELAY,
 		.why = LB_WHY_SHORT,
 		.reason = LB_REASON_DONE,
 		.bytes = {79, 14196},

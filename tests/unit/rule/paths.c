@@ -8,6 +8,7 @@
 #include <cmocka.h>
 
 #include "../config/support.h"
+#include "balance/method.h"
 #include "base/cleanup.h"
 #include "config/schema.h"
 
@@ -18,6 +19,9 @@
 #define PROXY     "proxy_protocol: v2, "
 #define CLIENTS   "client_connection_limit: 5, "
 #define CLUSTER   "backend_connection_limit: 5, connection_limits: {cluster: true}, "
+
+/* The linker takes this in place of the real method. It says nothing about the kernel. */
+const struct lb_balance_ops lb_balance_random_two = {.fallback = LB_BALANCE_BY_LOAD};
 
 /* A rule with <keys>, and each of its routes, gives <want> for sockmap, graft and nat. */
 static void assert_whys(const char *keys, const char *want)
@@ -108,6 +112,13 @@ static void the_reasons_have_an_order(void **state)
 	assert_whys(TLS "acceleration: graft,", "tls tls configured");
 }
 
+static void a_method_that_says_nothing_stays_off_nat(void **state)
+{
+	assert_whys("balance: source_hash,", "none none none");
+	assert_whys("balance: random_two,", "none none balance");
+	assert_whys("balance: random_two," CLUSTER, "none none cluster");
+}
+
 int main(void)
 {
 	const struct CMUnitTest tests[] = {
@@ -116,6 +127,7 @@ int main(void)
 		cmocka_unit_test(a_key_keeps_the_rule_off_the_paths_that_ignore_it),
 		cmocka_unit_test(defaults_and_disabled_blocks_are_no_obstacle),
 		cmocka_unit_test(the_reasons_have_an_order),
+		cmocka_unit_test(a_method_that_says_nothing_stays_off_nat),
 	};
 
 	return cmocka_run_group_tests(tests, NULL, NULL);
