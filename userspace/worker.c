@@ -68,7 +68,9 @@ static int worker_open_kernel(struct lb_worker *w)
 static int worker_open_flow_table(struct lb_worker *w)
 {
 	const struct lb_flow_table_opts opts = {
-		.env = &w->env,
+		.account = &w->env.account,
+		.grafts = w->opts.grafts,
+		.source = lb_nat_flows_source(w->opts.nat_flows),
 		.rules = w->opts.rules,
 		.rules_count = w->opts.rules_max,
 		.ports = w->opts.ports,
@@ -83,7 +85,7 @@ static int worker_open_flow_table(struct lb_worker *w)
 	w->env.nat_flows = w->opts.nat_flows;
 	err = lb_flow_table_new(&w->env.flow_table, &opts);
 	if (!err && w->opts.nat_flows)
-		err = lb_nat_flows_start(w->opts.nat_flows, &w->env);
+		err = lb_nat_flows_start(w->opts.nat_flows, w->env.flow_table, &w->env.account);
 	return err;
 }
 
@@ -112,7 +114,9 @@ void lb_worker_take_grafts(struct lb_worker *w)
 
 	if (w->env.flow_table)
 		lb_flow_table_take_back(w->env.flow_table);
-	err = w->opts.nat_flows ? lb_nat_flows_start(w->opts.nat_flows, &w->env) : 0;
+	err = w->env.nat_flows
+		      ? lb_nat_flows_start(w->env.nat_flows, w->env.flow_table, &w->env.account)
+		      : 0;
 	if (err)
 		lb_warn("ends of flows on the path nat are not noticed: %s", strerror(-err));
 }
@@ -165,6 +169,7 @@ int lb_worker_new(struct lb_worker **ret, const struct lb_worker_opts *opts)
 	lb_slab_init(&env->shares, sizeof(struct lb_bandwidth_share));
 	lb_wakeup_queue_init(&env->wakeups, worker_wake);
 	env->limits = opts->limits;
+	env->carrier.segments = &opts->limits->segments;
 	env->carrier.pipes.budget = &opts->limits->fds;
 	env->account.log_format = opts->log_format;
 	env->account.log_line = opts->log_line ? worker_log_line : NULL;

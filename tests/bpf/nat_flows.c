@@ -3,14 +3,15 @@
 #include "nat/flows.h"
 
 #include "backend/ports.h"
+#include "balance/select.h"
 #include "flowtable/table.h"
 #include "tc_nat.h"
 
 #define LISTEN_RULE (&daemon_.rules[RULE])
 
 static struct {
-	struct lb_flow_env env;
-	struct lb_flow_limits limits;
+	struct lb_account account;
+	struct lb_flow_table *table;
 	struct lb_counters counters[RULE + 1];
 	struct lb_rule_config config;
 	struct lb_backend_config backend_config;
@@ -33,7 +34,7 @@ static void on_line(struct lb_account *a, const char *line, size_t len)
 
 static void on_patience(struct lb_timer *t)
 {
-	lb_loop_stop(daemon_.env.carrier.loop);
+	lb_loop_stop(daemon_.account.loop);
 }
 
 /* Runs the daemon's loop until it has logged a flow. Returns the line; "" after five seconds. */
@@ -41,9 +42,9 @@ static const char *next_line(void)
 {
 	daemon_.line[0] = '\0';
 	lb_timer_init(&daemon_.patience, on_patience);
-	lb_timer_start(daemon_.env.carrier.loop, &daemon_.patience, 5000);
-	assert_int_equal(lb_loop_run(daemon_.env.carrier.loop), 0);
-	lb_timer_stop(daemon_.env.carrier.loop, &daemon_.patience);
+	lb_timer_start(daemon_.account.loop, &daemon_.patience, 5000);
+	assert_int_equal(lb_loop_run(daemon_.account.loop), 0);
+	lb_timer_stop(daemon_.account.loop, &daemon_.patience);
 	return daemon_.line;
 }
 
@@ -51,7 +52,7 @@ static int daemon_start(void **state)
 {
 	const struct lb_graft_config config = {.port_min = 30000, .port_max = 31000};
 	struct lb_flow_table_opts opts = {
-		.env = &daemon_.env, .rules = daemon_.rules, .rules_count = RULE + 1};
+		.account = &daemon_.account, .rules = daemon_.rules, .rules_count = RULE + 1};
 	struct end at = backend(false, 0);
 	uint32_t index;
 
@@ -79,20 +80,18 @@ static int daemon_start(void **state)
 	assert_int_equal(lb_nat_set_picks(nat, RULE, &(uint32_t){0}, 1), 0);
 	assert_int_equal(lb_port_pool_new(&daemon_.ports), 0);
 	assert_int_equal(lb_grafts_new(&daemon_.grafts, table, &config), 0);
-	assert_int_equal(lb_loop_new(&daemon_.env.carrier.loop), 0);
-	daemon_.env.account.loop = daemon_.env.carrier.loop;
-	daemon_.env.carrier.grafts = daemon_.grafts;
-	daemon_.env.limits = &daemon_.limits;
-	daemon_.env.account.counters = daemon_.counters;
-	daemon_.env.account.log_line = on_line;
+	assert_int_equal(lb_loop_new(&daemon_.account.loop), 0);
+	opts.grafts = daemon_.grafts;
+	daemon_.account.counters = daemon_.counters;
+	daemon_.account.log_line = on_line;
 	opts.ports = daemon_.ports;
 	assert_int_equal(lb_nat_flows_new(&daemon_.flows, nat, daemon_.grafts), 0);
 	assert_int_equal(
 		lb_nat_flows_add_backend(daemon_.flows, LISTEN_RULE, &daemon_.backend, &index), 0);
 	assert_int_equal(index, 0);
-	daemon_.env.nat_flows = daemon_.flows;
-	assert_int_equal(lb_flow_table_new(&daemon_.env.flow_table, &opts), 0);
-	assert_int_equal(lb_nat_flows_start(daemon_.flows, &daemon_.env), 0);
+	opts.source = lb_nat_flows_source(daemon_.flows);
+	assert_int_equal(lb_flow_table_new(&daemon_.table, &opts), 0);
+	assert_int_equal(lb_nat_flows_start(daemon_.flows, daemon_.table, &daemon_.account), 0);
 	return 0;
 }
 
@@ -101,12 +100,12 @@ static int daemon_stop(void **state)
 	if (sandbox_missing[0])
 		return 0;
 	lb_nat_flows_stop(daemon_.flows);
-	lb_flow_table_free(&daemon_.env.flow_table);
+	lb_flow_table_free(&daemon_.table);
 	lb_nat_flows_free(&daemon_.flows);
 	lb_grafts_free(&daemon_.grafts);
 	lb_port_pool_free(&daemon_.ports);
 	lb_select_free(&LISTEN_RULE->select);
-	lb_loop_free(daemon_.env.carrier.loop);
+	lb_loop_free(daemon_.account.loop);
 	return 0;
 }
 
@@ -187,7 +186,7 @@ static void a_flow_that_was_taken_over_is_logged_once_by_the_flow_table(void **s
 
 	sandbox_required();
 	t = connect_client();
-	pair = lb_flow_table_next(daemon_.env.flow_table, 0, PAIRS);
+	pair = lb_flow_table_next(daemon_.table, 0, PAIRS);
 	assert_int_not_equal(pair, PAIRS);
 	assert_int_equal(lb_nat_backend(nat, 0)->flows, 0);
 	assert_int_equal(lb_nat_backend(nat, 0)->half, 0);

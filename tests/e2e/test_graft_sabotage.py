@@ -347,12 +347,15 @@ def a_host_is_gone(lab):
 
 
 def a_rule_with_acceleration_graft_is_watched_too(lab):
-    flow = lab.start(acceleration="graft").graft()
+    to = lab.start(acceleration="graft")
+    flow = to.graft()
     with lab.losing(BACKEND, FORWARDED[4]):
         flow.client.sendall(b"x" * 1000)
         yield
         assert lab.daemon.wait_flows(1, seconds=IN_TIME)[0]["reason"] == "stalled"
         assert "a grafted flow hangs" in lab.daemon.log
+    assert lab.barred() == 1
+    to.graft().ping()  # only `auto` avoids these interfaces
 
 
 def where_no_graft_works_one_flow_at_a_time_is_tried(lab):

@@ -184,6 +184,9 @@ struct lb_timeouts_config {
 	uint64_t user_timeout_ms; /* 0: the kernel's default */
 };
 
+/* TCP gives a peer up after this many unanswered probes, sent a third of the idle time apart. */
+#define LB_KEEPALIVE_PROBES 3
+
 struct lb_connection_limits_config {
 	bool cluster; /* the limits apply to all nodes of the cluster together */
 };

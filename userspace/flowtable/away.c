@@ -9,8 +9,8 @@
 #include <pthread.h>
 #include <stdlib.h>
 
+#include "balance/select.h"
 #include "base/cleanup.h"
-#include "flowtable/entries.h"
 #include "limits/client_connection_limit.h"
 
 #define LOOK_MS 100u
@@ -25,7 +25,8 @@ struct place {
 };
 
 struct lb_flows_away {
-	struct lb_flow_env *env;
+	struct lb_grafts *grafts;
+	struct lb_loop *loop;
 	struct lb_timer look;
 	pthread_mutex_t lock; /* for the rest; never held while a place is given back */
 	struct place *places;
@@ -43,7 +44,7 @@ static void away_give_back(struct place *p)
 
 static bool away_has_ended(const struct lb_flows_away *a, const struct place *p)
 {
-	const struct lb_graft *g = lb_graft_table_entry(a->env->carrier.grafts->table, p->pair);
+	const struct lb_graft *g = lb_graft_table_entry(a->grafts->table, p->pair);
 
 	return __atomic_load_n(&g->accept_ns, __ATOMIC_RELAXED) != p->accept_ns ||
 	       __atomic_load_n(&g->stage, __ATOMIC_RELAXED) == LB_GRAFT_FREE || lb_graft_is_over(g);
@@ -82,7 +83,7 @@ static void away_on_look(struct lb_timer *t)
 	struct lb_flows_away *a = lb_container_of(t, struct lb_flows_away, look);
 
 	away_give_all_back(a, false);
-	lb_timer_start(a->env->carrier.loop, t, LOOK_MS);
+	lb_timer_start(a->loop, t, LOOK_MS);
 }
 
 /* Returns where the next place goes; NULL: no memory. The caller holds the lock. */
@@ -112,7 +113,7 @@ void lb_flows_away_add(struct lb_flows_away *away, uint32_t pair, const struct l
 		p.client = *client;
 		p.counts_client = true;
 	}
-	p.accept_ns = lb_graft_table_entry(away->env->carrier.grafts->table, pair)->accept_ns;
+	p.accept_ns = lb_graft_table_entry(away->grafts->table, pair)->accept_ns;
 	pthread_mutex_lock(&away->lock);
 	to = away_next(away);
 	if (to)
@@ -125,22 +126,23 @@ void lb_flows_away_add(struct lb_flows_away *away, uint32_t pair, const struct l
 
 void lb_flows_away_watch(struct lb_flows_away *away)
 {
-	lb_timer_start(away->env->carrier.loop, &away->look, LOOK_MS);
+	lb_timer_start(away->loop, &away->look, LOOK_MS);
 }
 
 void lb_flows_away_return(struct lb_flows_away *away)
 {
-	lb_timer_stop(away->env->carrier.loop, &away->look);
+	lb_timer_stop(away->loop, &away->look);
 	away_give_all_back(away, true);
 }
 
-int lb_flows_away_new(struct lb_flows_away **ret, struct lb_flow_env *env)
+int lb_flows_away_new(struct lb_flows_away **ret, struct lb_grafts *grafts, struct lb_loop *loop)
 {
 	struct lb_flows_away *a = calloc(1, sizeof(*a));
 
 	if (!a)
 		return -ENOMEM;
-	a->env = env;
+	a->grafts = grafts;
+	a->loop = loop;
 	lb_timer_init(&a->look, away_on_look);
 	pthread_mutex_init(&a->lock, NULL);
 	*ret = a;

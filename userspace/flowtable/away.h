@@ -9,12 +9,14 @@
 
 #include <stdint.h>
 
-#include "session/env.h"
+#include "flowtable/entries.h"
+#include "loop/loop.h"
+#include "rule/rule.h"
 
 struct lb_flows_away;
 
-/* <env> is that of the flow table's worker, whose thread looks for flows that have ended. */
-int lb_flows_away_new(struct lb_flows_away **ret, struct lb_flow_env *env);
+/* <loop> is that of the flow table's worker, whose thread looks for flows that have ended. */
+int lb_flows_away_new(struct lb_flows_away **ret, struct lb_grafts *grafts, struct lb_loop *loop);
 /* Gives back all places. */
 void lb_flows_away_free(struct lb_flows_away **away);
 

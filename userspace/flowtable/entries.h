@@ -11,16 +11,16 @@
 #include <stdbool.h>
 #include <stdint.h>
 
+#include <lb/flow.h>
 #include <lb/flow_end.h>
 
 #include "config/config.h"
 #include "flowtable/check/trust.h"
-#include "forward/carrier.h"
-#include "forward/segments.h"
 #include "kernel/graft/table.h"
 
 struct lb_backend;
 struct lb_failed_tries;
+struct lb_flows_away;
 struct lb_ports;
 struct lb_rule;
 
@@ -35,7 +35,7 @@ struct lb_graft_owner {
 	struct lb_ports *ports;     /* held: the port allocator that the pair's port is from */
 	struct lb_failed_tries *failed_tries; /* for the access log; NULL: none is known */
 	/*
-	 * The flow is counted in env->limits->grafts. A flow that is left to the next daemon never
+	 * The flow is counted in lb_grafts.kept. A flow that is left to the next daemon never
 	 * is.
 	 */
 	bool counted;
@@ -71,11 +71,13 @@ struct lb_grafts {
 	/* By pair, not 0: an earlier daemon may still use it, however it looks. NULL: none does. */
 	const uint8_t *foreign;
 	int grow_fd; /* readable: the main thread is to call lb_grafts_grow() */
-	struct lb_segments segments;
 	struct lb_graft_sysctls sysctls;
 	struct lb_graft_trust trust;
 	/* Atomic: another daemon hands out the pairs, and has the flows without a session. */
 	bool lent;
+	uint64_t kept;              /* atomic: flows without a session */
+	uint64_t kept_of_nat;       /* atomic: those of <kept> that began on the path `nat` */
+	struct lb_flows_away *away; /* flows that another daemon has; the flow table makes it */
 };
 
 /* Prepares the pairs of <table>. Those that are free by their stage can be taken. 0 or -errno. */
@@ -168,11 +170,5 @@ void lb_grafts_leave_places(struct lb_grafts *g, uint32_t pair);
 
 /* Frees the pair, its keys and its port. <ports>: the backend's port allocator, or NULL. */
 void lb_grafts_release(struct lb_grafts *grafts, uint32_t pair, struct lb_ports *ports);
-
-/* The table entry of a pair that is WATCHED or CARRIED. */
-static inline struct lb_graft *lb_grafts_entry(const struct lb_pair *p)
-{
-	return lb_graft_table_entry(p->env->grafts->table, p->graft.pair);
-}
 
 #endif

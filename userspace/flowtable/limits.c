@@ -2,8 +2,10 @@
 /* See graft_count.h. This file must never count a graft twice in any of these places. */
 #include "flowtable/limits.h"
 
+#include "balance/select.h"
 #include "base/cleanup.h"
 #include "flowtable/away.h"
+#include "flowtable/handle.h"
 #include "flowtable/record.h"
 #include "limits/client_connection_limit.h"
 
@@ -14,22 +16,22 @@ static struct lb_client_connection_limit *count_client_limit(const struct lb_gra
 			   : NULL;
 }
 
-static void count_client_of(const struct lb_flow_env *env, uint32_t pair, struct lb_addr *ret)
+static void count_client_of(const struct lb_flow_table *ft, uint32_t pair, struct lb_addr *ret)
 {
-	lb_graft_client(lb_graft_table_entry(env->carrier.grafts->table, pair), ret);
+	lb_graft_client(lb_graft_table_entry(ft->grafts->table, pair), ret);
 }
 
 /* The flag is set only after a flow of the program is counted here, and has been claimed. */
-static bool count_began_as_nat(const struct lb_flow_env *env, uint32_t pair)
+static bool count_began_as_nat(const struct lb_flow_table *ft, uint32_t pair)
 {
-	const struct lb_graft *g = lb_graft_table_entry(env->carrier.grafts->table, pair);
+	const struct lb_graft *g = lb_graft_table_entry(ft->grafts->table, pair);
 
 	return g->owner == LB_GRAFT_BY_PROGRAM || lb_graft_carrier(g) == LB_CARRIER_NAT;
 }
 
-void lb_graft_count_leave_limits(struct lb_flow_env *env, uint32_t pair)
+void lb_graft_count_leave_limits(struct lb_flow_table *ft, uint32_t pair)
 {
-	struct lb_graft_owner *owner = lb_grafts_owner(env->carrier.grafts, pair);
+	struct lb_graft_owner *owner = lb_grafts_owner(ft->grafts, pair);
 	struct lb_addr client;
 
 	if (owner->vacated)
@@ -41,66 +43,67 @@ void lb_graft_count_leave_limits(struct lb_flow_env *env, uint32_t pair)
 	if (!owner->counts_client)
 		return;
 	owner->counts_client = false;
-	count_client_of(env, pair, &client);
+	count_client_of(ft, pair, &client);
 	lb_client_connection_limit_release(count_client_limit(owner), &client);
 }
 
-static void count_client_in(struct lb_flow_env *env, uint32_t pair)
+static void count_client_in(struct lb_flow_table *ft, uint32_t pair)
 {
-	struct lb_graft_owner *owner = lb_grafts_owner(env->carrier.grafts, pair);
+	struct lb_graft_owner *owner = lb_grafts_owner(ft->grafts, pair);
 	struct lb_client_connection_limit *limit = count_client_limit(owner);
 	struct lb_addr client;
 
-	count_client_of(env, pair, &client);
+	count_client_of(ft, pair, &client);
 	owner->counts_client = limit && lb_client_connection_limit_adopt(limit, &client);
 }
 
-void lb_graft_count_enter_limits(struct lb_flow_env *env, uint32_t pair)
+void lb_graft_count_enter_limits(struct lb_flow_table *ft, uint32_t pair)
 {
-	struct lb_graft_owner *owner = lb_grafts_owner(env->carrier.grafts, pair);
+	struct lb_graft_owner *owner = lb_grafts_owner(ft->grafts, pair);
 	struct lb_backend *hold = owner->backend;
 
 	owner->vacated = false;
 	if (hold)
 		lb_select_adopt(owner->rule->select, hold);
 	lb_pool_put(&hold);
-	count_client_in(env, pair);
+	count_client_in(ft, pair);
 }
 
-void lb_graft_count_clients(struct lb_flow_env *env, const struct lb_rule *rule)
+void lb_graft_count_clients(struct lb_flow_table *ft, const struct lb_rule *rule)
 {
-	const struct lb_grafts *grafts = env->carrier.grafts;
+	const struct lb_grafts *grafts = ft->grafts;
 
-	for (uint32_t i = 0; grafts && i < lb_graft_table_entries(grafts->table); i++) {
+	for (uint32_t i = 0; i < lb_graft_table_entries(grafts->table); i++) {
 		const struct lb_graft *g = lb_graft_table_entry(grafts->table, i);
 		const struct lb_graft_owner *owner = &grafts->owners[i];
 
 		/* Until the entry is KEPT, its owner belongs to another worker. */
 		if (__atomic_load_n(&g->owner, __ATOMIC_ACQUIRE) == LB_GRAFT_KEPT && owner->rule &&
 		    lb_rule_whole(owner->rule) == rule && !owner->vacated && !owner->counts_client)
-			count_client_in(env, i);
+			count_client_in(ft, i);
 	}
 }
 
-void lb_graft_count_in(struct lb_flow_env *env, uint32_t pair, const struct lb_rule *rule,
+void lb_graft_count_in(struct lb_flow_table *ft, uint32_t pair, const struct lb_rule *rule,
 		       struct lb_backend *backend)
 {
-	struct lb_graft_owner *owner = lb_grafts_owner(env->carrier.grafts, pair);
+	struct lb_graft_owner *owner = lb_grafts_owner(ft->grafts, pair);
 
 	owner->rule = rule;
 	owner->backend = backend ? lb_pool_hold(backend) : NULL;
 	owner->counted = true;
 	owner->asked = 0;
-	lb_account_route(&env->account, rule, 1);
-	lb_graft_count_enter_limits(env, pair);
-	__atomic_fetch_add(&env->limits->grafts, 1, __ATOMIC_RELAXED);
-	if (count_began_as_nat(env, pair))
-		__atomic_fetch_add(&env->limits->grafts_of_nat, 1, __ATOMIC_RELAXED);
+	lb_account_route(ft->opts.account, rule, 1);
+	lb_graft_count_enter_limits(ft, pair);
+	__atomic_fetch_add(&ft->grafts->kept, 1, __ATOMIC_RELAXED);
+	if (count_began_as_nat(ft, pair))
+		__atomic_fetch_add(&ft->grafts->kept_of_nat, 1, __ATOMIC_RELAXED);
 }
 
-void lb_graft_count_adopt(struct lb_flow_env *env, uint32_t pair, const struct lb_rule *rule)
+void lb_graft_count_adopt(struct lb_flow_table *ft, uint32_t pair)
 {
-	struct lb_graft *g = lb_graft_table_entry(env->carrier.grafts->table, pair);
+	struct lb_graft *g = lb_graft_table_entry(ft->grafts->table, pair);
+	const struct lb_rule *rule = lb_flow_table_find_rule(ft, g->rule_hash);
 	struct lb_backend *backend = NULL;
 	char name[LB_ADDR_STR_MAX];
 	struct lb_addr peer;
@@ -112,36 +115,36 @@ void lb_graft_count_adopt(struct lb_flow_env *env, uint32_t pair, const struct l
 	if (rule)
 		backend =
 			lb_pool_adopt(rule->pool, rule->config, lb_addr_format(&peer, name), &peer);
-	lb_graft_count_in(env, pair, rule, backend);
+	lb_graft_count_in(ft, pair, rule, backend);
 	lb_pool_put(&backend);
 }
 
-void lb_graft_count_away(struct lb_flow_env *env, uint32_t pair)
+void lb_graft_count_away(struct lb_flow_table *ft, uint32_t pair)
 {
-	struct lb_graft_owner *owner = lb_grafts_owner(env->carrier.grafts, pair);
+	struct lb_graft_owner *owner = lb_grafts_owner(ft->grafts, pair);
 	struct lb_addr client;
 
 	if (!owner->vacated) {
-		count_client_of(env, pair, &client);
-		lb_flows_away_add(env->limits->away, pair, owner->rule, LB_TAKE_PTR(owner->backend),
+		count_client_of(ft, pair, &client);
+		lb_flows_away_add(ft->grafts->away, pair, owner->rule, LB_TAKE_PTR(owner->backend),
 				  owner->counts_client ? &client : NULL);
 		owner->vacated = true;
 		owner->counts_client = false;
 	}
-	lb_graft_count_out(env, pair);
+	lb_graft_count_out(ft, pair);
 }
 
-void lb_graft_count_out(struct lb_flow_env *env, uint32_t pair)
+void lb_graft_count_out(struct lb_flow_table *ft, uint32_t pair)
 {
-	struct lb_graft_owner *owner = lb_grafts_owner(env->carrier.grafts, pair);
+	struct lb_graft_owner *owner = lb_grafts_owner(ft->grafts, pair);
 	const struct lb_rule *rule = owner->rule;
 
-	lb_graft_count_leave_limits(env, pair);
+	lb_graft_count_leave_limits(ft, pair);
 	lb_pool_put(&owner->backend);
-	lb_account_route(&env->account, rule, -1);
+	lb_account_route(ft->opts.account, rule, -1);
 	owner->rule = NULL;
 	owner->counted = false;
-	if (count_began_as_nat(env, pair))
-		__atomic_fetch_sub(&env->limits->grafts_of_nat, 1, __ATOMIC_RELAXED);
-	__atomic_fetch_sub(&env->limits->grafts, 1, __ATOMIC_RELAXED);
+	if (count_began_as_nat(ft, pair))
+		__atomic_fetch_sub(&ft->grafts->kept_of_nat, 1, __ATOMIC_RELAXED);
+	__atomic_fetch_sub(&ft->grafts->kept, 1, __ATOMIC_RELAXED);
 }

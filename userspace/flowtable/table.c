@@ -28,15 +28,14 @@
 #include "base/hash.h"
 #include "base/log.h"
 #include "flowtable/away.h"
-#include "flowtable/check/check.h"
 #include "flowtable/close.h"
 #include "flowtable/conntrack.h"
+#include "flowtable/handle.h"
 #include "flowtable/limits.h"
 #include "flowtable/record.h"
 #include "flowtable/route.h"
 #include "host/watch.h"
 #include "limits/acl.h"
-#include "nat/flows.h"
 
 #define SWEEP_MS    1000u
 #define SWEEP_PARTS 8u
@@ -67,75 +66,9 @@ enum foreign {
 	FREED,
 };
 
-/* Number of route changes whose scopes are remembered: a power of two. */
-#define LB_GRAFT_NEWS_KEPT 16u
-
-struct lb_flow_table {
-	struct lb_flow_table_opts opts;
-	struct lb_grafts *grafts;
-	struct lb_watch ring, netlink;
-	struct lb_timer sweep, due, soon;
-	uint32_t at;   /* the next pair to visit */
-	uint32_t news; /* number of the last route change, counted from 1 */
-	struct lb_netlink_scope scopes[LB_GRAFT_NEWS_KEPT]; /* peers that each change concerns */
-	uint32_t hurry; /* pairs that the sweep has yet to visit without a pause */
-	uint64_t hurried_ns;
-	struct lb_graft_watchdog watchdog;
-	struct lb_filter_news *filter_news;
-	struct lb_watch filters;
-	struct lb_timer filters_later; /* armed: filters have changed since the last trials began */
-	uint64_t filters_ns;           /* when trials last began because of such a change */
-	uint32_t adopted;
-	bool lent; /* another daemon keeps the grafts */
-	/* By pair, enum foreign: what the previous daemon still has. NULL: no previous daemon
-	 * runs. */
-	uint8_t *foreign;
-	uint32_t foreign_count;
-	bool awaits_older; /* the previous daemon has ended, but one before it has not */
-	/* Queue of lingering pairs. All linger equally long, so the first one is due first. */
-	uint32_t *ended;
-	uint32_t ended_at, ended_count, ended_size;
-	uint32_t *early; /* pairs that ended while their sessions still had them */
-	uint32_t early_count;
-};
-
-static struct lb_graft *table_entry_of(struct lb_flow_table *ft, uint32_t pair)
-{
-	return lb_graft_table_entry(ft->grafts->table, pair);
-}
-
-/* Whether a session has left the flow to a flow table: this daemon's or another one's. */
-static bool table_has_left_session(const struct lb_graft *g)
-{
-	return __atomic_load_n(&g->owner, __ATOMIC_ACQUIRE) == LB_GRAFT_KEPT &&
-	       __atomic_load_n(&g->stage, __ATOMIC_ACQUIRE) == LB_GRAFT_FULL;
-}
-
-/*
- * Whether this daemon's flow table keeps the flow. Shortly before the daemon lends its flows, its
- * sessions already leave theirs to the next daemon.
- */
-static bool table_is_kept(const struct lb_flow_table *ft, uint32_t pair)
-{
-	return !ft->lent && !(ft->foreign && ft->foreign[pair]) &&
-	       table_has_left_session(lb_graft_table_entry(ft->grafts->table, pair)) &&
-	       lb_grafts_owner(ft->grafts, pair)->counted;
-}
-
-static uint64_t table_now_ns(const struct lb_flow_table *ft)
-{
-	return lb_loop_now_ns(ft->opts.env->carrier.loop);
-}
-
-static struct lb_graft_owner *table_owner_of(struct lb_flow_table *ft, uint32_t pair)
-{
-	return lb_grafts_owner(ft->grafts, pair);
-}
-
 static void table_fold(struct lb_flow_table *ft, uint32_t pair)
 {
-	lb_graft_account_fold(&ft->opts.env->account, table_owner_of(ft, pair),
-			      table_entry_of(ft, pair));
+	lb_graft_account_fold(ft->opts.account, table_owner_of(ft, pair), table_entry_of(ft, pair));
 }
 
 uint32_t lb_flow_table_hash(const char *name)
@@ -152,7 +85,7 @@ uint32_t lb_flow_table_fold(struct lb_flow_table *ft, uint32_t from)
 
 	for (; from < to; from++) {
 		/* The program counts the bytes of its flows only at their end. */
-		(void)lb_nat_flows_take(ft->opts.env->nat_flows, from, 0);
+		table_ask_source(ft, from, 0);
 		if (table_is_kept(ft, from))
 			table_fold(ft, from);
 	}
@@ -180,8 +113,8 @@ static void table_write_down(struct lb_flow_table *ft, uint32_t pair)
 	struct lb_graft *g = table_entry_of(ft, pair);
 
 	table_fold(ft, pair);
-	lb_graft_account_end(&ft->opts.env->account, table_owner_of(ft, pair), g, table_now_ns(ft));
-	lb_graft_count_out(ft->opts.env, pair);
+	lb_graft_account_end(ft->opts.account, table_owner_of(ft, pair), g, table_now_ns(ft));
+	lb_graft_count_out(ft, pair);
 	g->owner = LB_GRAFT_LINGERS;
 }
 
@@ -227,8 +160,7 @@ static void table_arm_due(struct lb_flow_table *ft)
 	if (!ft->ended_count)
 		return;
 	due = table_entry_of(ft, ft->ended[ft->ended_at])->due_ns;
-	lb_timer_start(ft->opts.env->carrier.loop, &ft->due,
-		       due > now ? (due - now) / 1000000 + 1 : 0);
+	lb_timer_start(ft->loop, &ft->due, due > now ? (due - now) / 1000000 + 1 : 0);
 }
 
 static void table_queue(struct lb_flow_table *ft, uint32_t pair)
@@ -292,7 +224,7 @@ static void table_look_again_soon(struct lb_flow_table *ft, uint32_t pair)
 		return;
 	ft->early[ft->early_count++] = pair;
 	if (!ft->soon.armed)
-		lb_timer_start(ft->opts.env->carrier.loop, &ft->soon, EARLY_MS);
+		lb_timer_start(ft->loop, &ft->soon, EARLY_MS);
 }
 
 /*
@@ -310,7 +242,7 @@ static void table_look_at(struct lb_flow_table *ft, uint32_t pair)
 	if (has_session) {
 		lb_grafts_leave_places(ft->grafts, pair);
 	} else if (table_is_kept(ft, pair)) {
-		lb_graft_count_leave_limits(ft->opts.env, pair);
+		lb_graft_count_leave_limits(ft, pair);
 		lb_graft_conntrack_over(ft->grafts, pair);
 	}
 	if (!lb_graft_has_ended(g))
@@ -404,7 +336,7 @@ static void table_on_netlink(struct lb_watch *w, uint32_t events)
 		return;
 	ft->hurried_ns = table_now_ns(ft);
 	ft->hurry = lb_flow_table_pairs(ft);
-	lb_timer_start(ft->opts.env->carrier.loop, &ft->sweep, 0);
+	lb_timer_start(ft->loop, &ft->sweep, 0);
 }
 
 int lb_flow_table_close(struct lb_flow_table *ft, uint32_t pair, enum lb_reason reason)
@@ -471,11 +403,10 @@ static void table_take_port(struct lb_flow_table *ft, uint32_t pair, const struc
 static void table_adopt(struct lb_flow_table *ft, uint32_t pair)
 {
 	struct lb_graft *g = table_entry_of(ft, pair);
-	const struct lb_rule *rule = lb_flow_table_find_rule(ft, g->rule_hash);
 	struct lb_addr peer;
 
-	lb_graft_count_adopt(ft->opts.env, pair, rule);
-	lb_account_open(&ft->opts.env->account, rule, 1);
+	lb_graft_count_adopt(ft, pair);
+	lb_account_open(ft->opts.account, table_owner_of(ft, pair)->rule, 1);
 	lb_graft_peer(g, LB_LEG_BACKEND, &peer);
 	table_take_port(ft, pair, &peer);
 	g->due_ns = 0;
@@ -501,7 +432,7 @@ static bool table_is_orphan(const struct lb_graft *g)
 /* Whether the pair belongs to the path of lb/nat.h, with or without a flow. */
 static bool table_is_programs(const struct lb_flow_table *ft, const struct lb_graft *g)
 {
-	return g->owner == LB_GRAFT_BY_PROGRAM && lb_nat_flows_are_adopted(ft->opts.env->nat_flows);
+	return g->owner == LB_GRAFT_BY_PROGRAM && ft->opts.source && ft->opts.source->inherits;
 }
 
 /*
@@ -618,8 +549,7 @@ static void table_filters_on_news(struct lb_watch *w, uint32_t events)
 	if (!ft->filters_ns || passed_ms >= FILTERS_MS)
 		table_filters_renew(ft);
 	else
-		lb_timer_start(ft->opts.env->carrier.loop, &ft->filters_later,
-			       FILTERS_MS - passed_ms);
+		lb_timer_start(ft->loop, &ft->filters_later, FILTERS_MS - passed_ms);
 }
 
 static void table_filters_follow(struct lb_flow_table *ft)
@@ -628,9 +558,8 @@ static void table_filters_follow(struct lb_flow_table *ft)
 
 	lb_timer_init(&ft->filters_later, table_filters_on_time);
 	if (!err)
-		err = lb_watch_add(ft->opts.env->carrier.loop, &ft->filters,
-				   lb_filter_news_fd(ft->filter_news), EPOLLIN,
-				   table_filters_on_news);
+		err = lb_watch_add(ft->loop, &ft->filters, lb_filter_news_fd(ft->filter_news),
+				   EPOLLIN, table_filters_on_news);
 	if (!err)
 		return;
 	lb_filter_news_close(&ft->filter_news);
@@ -641,8 +570,8 @@ static void table_filters_leave(struct lb_flow_table *ft)
 {
 	if (!ft->filter_news)
 		return;
-	lb_timer_stop(ft->opts.env->carrier.loop, &ft->filters_later);
-	lb_watch_remove(ft->opts.env->carrier.loop, &ft->filters);
+	lb_timer_stop(ft->loop, &ft->filters_later);
+	lb_watch_remove(ft->loop, &ft->filters);
 	lb_filter_news_close(&ft->filter_news);
 }
 
@@ -726,13 +655,13 @@ static bool table_visit(struct lb_flow_table *ft, uint32_t pair)
 	if (ft->foreign && ft->foreign[pair])
 		table_look_at_foreign(ft, pair, false);
 	/* A new route or IPsec policy holds for young flows too. */
-	(void)lb_nat_flows_take(ft->opts.env->nat_flows, pair, ft->hurry ? 0 : NAT_AGE_NS);
+	table_ask_source(ft, pair, ft->hurry ? 0 : NAT_AGE_NS);
 	if (!table_is_kept(ft, pair) || g->due_ns)
-		return lb_nat_flows_prompt(ft->opts.env->nat_flows, pair);
+		return ft->opts.source && ft->opts.source->visit(ft->opts.source, pair);
 	if (lb_graft_is_over(g))
 		table_look_at(ft, pair);
 	else if (table_owner_of(ft, pair)->vacated)
-		lb_graft_count_enter_limits(ft->opts.env, pair);
+		lb_graft_count_enter_limits(ft, pair);
 	if (lb_graft_has_ended(g))
 		return false;
 	if (table_is_done(g, table_now_ns(ft))) {
@@ -768,8 +697,7 @@ static void table_on_sweep(struct lb_timer *t)
 		ft->at = (ft->at + 1) % pairs;
 		ft->hurry -= !!ft->hurry;
 	}
-	lb_timer_start(ft->opts.env->carrier.loop, t,
-		       ft->hurry || !asks ? 1 : SWEEP_MS / SWEEP_PARTS);
+	lb_timer_start(ft->loop, t, ft->hurry || !asks ? 1 : SWEEP_MS / SWEEP_PARTS);
 }
 
 static bool table_is_one_of(struct lb_flow_table *ft, uint32_t pair, struct lb_flows which)
@@ -794,7 +722,7 @@ size_t lb_flow_table_select(struct lb_flow_table *ft, struct lb_flows which, enu
 	for (uint32_t i = 0; i < lb_graft_table_entries(ft->grafts->table); i++) {
 		struct lb_graft *g = table_entry_of(ft, i);
 
-		(void)lb_nat_flows_take(ft->opts.env->nat_flows, i, 0);
+		table_ask_source(ft, i, 0);
 		if (!table_is_kept(ft, i) || g->end_reason || !table_is_one_of(ft, i, which))
 			continue;
 		n++;
@@ -815,10 +743,8 @@ uint32_t lb_flow_table_pairs(const struct lb_flow_table *ft)
 
 bool lb_flow_table_has_flows(const struct lb_flow_table *ft)
 {
-	const struct lb_flow_env *env = ft->opts.env;
-
-	return __atomic_load_n(&env->limits->grafts, __ATOMIC_RELAXED) ||
-	       lb_nat_flows_any(env->nat_flows);
+	return __atomic_load_n(&ft->grafts->kept, __ATOMIC_RELAXED) ||
+	       (ft->opts.source && ft->opts.source->has_flows(ft->opts.source));
 }
 
 uint32_t lb_flow_table_next(struct lb_flow_table *ft, uint32_t from, uint32_t to)
@@ -826,7 +752,7 @@ uint32_t lb_flow_table_next(struct lb_flow_table *ft, uint32_t from, uint32_t to
 	for (; from < to; from++) {
 		const struct lb_graft *g = lb_graft_table_entry(ft->grafts->table, from);
 
-		(void)lb_nat_flows_take(ft->opts.env->nat_flows, from, 0);
+		table_ask_source(ft, from, 0);
 		if (table_is_kept(ft, from) && !g->due_ns && !g->end_reason &&
 		    !lb_graft_has_ended(g))
 			break;
@@ -846,31 +772,29 @@ void lb_flow_table_end(struct lb_flow_table *ft, uint32_t pair, enum lb_reason r
 
 static void table_unwatch(struct lb_flow_table *ft)
 {
-	struct lb_loop *loop = ft->opts.env->carrier.loop;
-
-	lb_timer_stop(loop, &ft->sweep);
-	lb_timer_stop(loop, &ft->due);
-	lb_timer_stop(loop, &ft->soon);
+	lb_timer_stop(ft->loop, &ft->sweep);
+	lb_timer_stop(ft->loop, &ft->due);
+	lb_timer_stop(ft->loop, &ft->soon);
 	lb_graft_watchdog_stop(&ft->watchdog);
 	table_filters_leave(ft);
 	ft->early_count = 0;
 	if (ft->ring.fd >= 0)
-		lb_watch_remove(loop, &ft->ring);
+		lb_watch_remove(ft->loop, &ft->ring);
 	if (ft->netlink.fd >= 0)
-		lb_watch_remove(loop, &ft->netlink);
+		lb_watch_remove(ft->loop, &ft->netlink);
 }
 
 static int table_watch(struct lb_flow_table *ft)
 {
-	struct lb_loop *loop = ft->opts.env->carrier.loop;
-	int err = lb_watch_add(loop, &ft->ring, lb_graft_table_ring_fd(ft->grafts->table), EPOLLIN,
-			       table_on_ring);
+	int err = lb_watch_add(ft->loop, &ft->ring, lb_graft_table_ring_fd(ft->grafts->table),
+			       EPOLLIN, table_on_ring);
 
 	if (!err)
-		err = lb_watch_add(loop, &ft->netlink, lb_graft_table_netlink_fd(ft->grafts->table),
-				   EPOLLIN, table_on_netlink);
+		err = lb_watch_add(ft->loop, &ft->netlink,
+				   lb_graft_table_netlink_fd(ft->grafts->table), EPOLLIN,
+				   table_on_netlink);
 	if (!err)
-		lb_timer_start(loop, &ft->sweep, SWEEP_MS / SWEEP_PARTS);
+		lb_timer_start(ft->loop, &ft->sweep, SWEEP_MS / SWEEP_PARTS);
 	table_filters_follow(ft);
 	return err;
 }
@@ -885,13 +809,13 @@ void lb_flow_table_hand_over(struct lb_flow_table *ft)
 
 		if (table_is_kept(ft, i)) {
 			table_fold(ft, i);
-			lb_account_open(&ft->opts.env->account, owner->rule, -1);
-			lb_graft_count_away(ft->opts.env, i);
+			lb_account_open(ft->opts.account, owner->rule, -1);
+			lb_graft_count_away(ft, i);
 		}
 		lb_failed_tries_free(&owner->failed_tries);
 		lb_ports_close(&owner->ports);
 	}
-	lb_flows_away_watch(ft->opts.env->limits->away);
+	lb_flows_away_watch(ft->grafts->away);
 	ft->ended_count = 0;
 	ft->lent = true;
 }
@@ -908,7 +832,7 @@ void lb_flow_table_take_back(struct lb_flow_table *ft)
 		else if (g->owner == LB_GRAFT_LINGERS && g->due_ns)
 			table_adopt_lingering(ft, i);
 	}
-	lb_flows_away_return(ft->opts.env->limits->away);
+	lb_flows_away_return(ft->grafts->away);
 	/* If this fails for lack of memory, the ends of these flows go unnoticed until the next
 	 * start. */
 	(void)table_watch(ft);
@@ -935,7 +859,8 @@ int lb_flow_table_new(struct lb_flow_table **ret, const struct lb_flow_table_opt
 	if (!ft)
 		return -ENOMEM;
 	ft->opts = *opts;
-	ft->grafts = opts->env->carrier.grafts;
+	ft->grafts = opts->grafts;
+	ft->loop = opts->account->loop;
 	ft->ring.fd = ft->netlink.fd = -1;
 	ft->news = 1;
 	lb_timer_init(&ft->sweep, table_on_sweep);
@@ -951,9 +876,10 @@ int lb_flow_table_new(struct lb_flow_table **ret, const struct lb_flow_table_opt
 			return -ENOMEM;
 	}
 	ft->grafts->foreign = ft->foreign;
-	if (!ft->ended || !ft->early || lb_graft_watchdog_init(&ft->watchdog, ft, opts->env))
+	if (!ft->ended || !ft->early ||
+	    lb_graft_watchdog_init(&ft->watchdog, ft, ft->grafts, ft->loop))
 		return -ENOMEM;
-	err = lb_flows_away_new(&opts->env->limits->away, opts->env);
+	err = lb_flows_away_new(&ft->grafts->away, ft->grafts, ft->loop);
 	if (!err)
 		err = table_watch(ft);
 	if (err)
@@ -970,7 +896,7 @@ void lb_flow_table_free(struct lb_flow_table **table)
 	if (!ft)
 		return;
 	*table = NULL;
-	lb_flows_away_free(&ft->opts.env->limits->away);
+	lb_flows_away_free(&ft->grafts->away);
 	table_unwatch(ft);
 	ft->grafts->foreign = NULL;
 	free(ft->foreign);

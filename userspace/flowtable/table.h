@@ -13,12 +13,29 @@
 #include <stddef.h>
 #include <stdint.h>
 
-#include "session/env.h"
+#include "account/account.h"
+#include "flowtable/entries.h"
 
 struct lb_flow_table;
 
+/*
+ * A source has flows in entries of the kernel's table that the flow table does not keep yet. The
+ * path `nat` is one. The flow table asks it for a flow when it needs that flow, or the flow is old.
+ */
+struct lb_flow_source {
+	/* Gives the flow of <pair> to the flow table (limits.h), if it has one of that age. */
+	void (*offer)(struct lb_flow_source *s, uint32_t pair, uint64_t min_age_ns);
+	/* Called once a second for a pair that the flow table does not keep. True: it took time. */
+	bool (*visit)(struct lb_flow_source *s, uint32_t pair);
+	bool (*has_flows)(struct lb_flow_source *s);
+	/* Pairs that the source of an earlier daemon had (LB_GRAFT_BY_PROGRAM) belong to this one. */
+	bool inherits;
+};
+
 struct lb_flow_table_opts {
-	struct lb_flow_env *env; /* of the flow table's worker; env->carrier.grafts is set */
+	struct lb_account *account; /* of the flow table's worker */
+	struct lb_grafts *grafts;
+	struct lb_flow_source *source; /* NULL: none */
 	const struct lb_rule *rules;
 	size_t rules_count;         /* places in <rules>; a place without config has no rule */
 	struct lb_port_pool *ports; /* the allocator that has the local ports of adopted flows */

@@ -32,17 +32,17 @@
 
 #include "base/words.h"
 #include "config/config.h"
+#include "flowtable/entries.h"
 #include "forward/pipe.h"
 #include "kernel/sockmap/tables.h"
 #include "limits/budget.h"
 #include "loop/loop.h"
 #include "tls/heard.h"
 
-struct lb_graft;
-struct lb_grafts;
 struct lb_pair;
 struct ssl_st; /* OpenSSL's SSL */
 struct lb_ports;
+struct lb_segments;
 
 struct lb_carrier {
 	enum lb_carrier_id id;
@@ -85,6 +85,7 @@ struct lb_carrier_env {
 	enum lb_why kernel_why;           /* why <kernel> is NULL */
 	struct lb_grafts *grafts;         /* shared by all workers; NULL: graft is not available */
 	enum lb_why graft_why;            /* why <grafts> is NULL */
+	struct lb_segments *segments;     /* shared by all workers */
 	uint32_t worker;
 	struct lb_pipe_pool pipes;
 	char *scratch;                  /* LB_SCRATCH_BYTES; holds nothing between calls */
@@ -273,6 +274,12 @@ struct lb_pair {
 		uint8_t probes; /* how often probes were sent again */
 	} graft;
 };
+
+/* The table entry of a pair that is WATCHED or CARRIED. */
+static inline struct lb_graft *lb_grafts_entry(const struct lb_pair *p)
+{
+	return lb_graft_table_entry(p->env->grafts->table, p->graft.pair);
+}
 
 /* A tcpi_state. <netinet/tcp.h> has it, but cannot be included together with <linux/tcp.h>. */
 #define LB_TCP_ESTABLISHED 1

@@ -9,9 +9,6 @@
 
 #include "config/config.h"
 
-/* TCP gives a peer up after this many unanswered probes, sent a third of the idle time apart. */
-#define LB_KEEPALIVE_PROBES 3
-
 /*
  * Sets both timeouts on a new socket. Best effort: where the kernel refuses, its defaults apply.
  * Makes no system call when both are 0.

@@ -18,6 +18,7 @@
 #include <string.h>
 #include <sys/random.h>
 
+#include "balance/select.h"
 #include "base/cleanup.h"
 #include "base/hash.h"
 #include "flowtable/away.h"
@@ -70,7 +71,9 @@ struct lb_nat_flows {
 	/* Under <lock>: 1 + the first entry of each chain. All but free entries are in one. */
 	uint32_t chains[CHAINS];
 	/* Worker 0. */
-	struct lb_flow_env *env; /* NULL: stopped */
+	struct lb_flow_source source;
+	struct lb_flow_table *table; /* NULL: stopped */
+	struct lb_account *account;
 	struct lb_timer look, poll;
 	struct lb_watch ring;
 	struct lb_nat_timeouts timeouts;
@@ -86,7 +89,7 @@ struct lb_nat_flows {
 
 static uint64_t nat_now_ns(const struct lb_nat_flows *f)
 {
-	return lb_loop_now_ns(f->env->carrier.loop);
+	return lb_loop_now_ns(f->account->loop);
 }
 
 static uint32_t nat_state_of(const struct nat_entry *e)
@@ -349,13 +352,13 @@ static void nat_on_record(void *arg, const struct lb_nat_record *r)
 		return;
 	if (!nat_has_backend(e)) {
 		const struct lb_graft_owner lost = {
-			.rule = lb_flow_table_find_rule(f->env->flow_table, r->rule_hash)};
+			.rule = lb_flow_table_find_rule(f->table, r->rule_hash)};
 
-		lb_nat_account_end(&f->env->account, f->nat, &lost, r);
+		lb_nat_account_end(f->account, f->nat, &lost, r);
 		return;
 	}
 	if (r->end != LB_NAT_END_SLOT)
-		lb_nat_account_end(&f->env->account, f->nat, &e->owner, r);
+		lb_nat_account_end(f->account, f->nat, &e->owner, r);
 	if (nat_is_queued(f, r->rule))
 		nat_note_place(f, e->owner.rule->select);
 }
@@ -372,7 +375,7 @@ static void nat_count_failures(struct lb_nat_flows *f, uint32_t index)
 
 		e->failed[how] = now;
 		if (count && nat_has_backend(e))
-			lb_nat_account_failed(&f->env->account, &e->owner, how, count);
+			lb_nat_account_failed(f->account, &e->owner, how, count);
 	}
 }
 
@@ -392,7 +395,7 @@ static void nat_read_ring(struct lb_nat_flows *f)
 
 void lb_nat_flows_read(struct lb_nat_flows *f)
 {
-	if (!f || !f->env)
+	if (!f || !f->table)
 		return;
 	for (uint32_t i = 0; i < nat_count_used(f); i++)
 		nat_count_failures(f, i);
@@ -405,7 +408,7 @@ static void nat_on_poll(struct lb_timer *t)
 
 	nat_read_ring(f);
 	if (!t->armed && lb_nat_conntrack_polls(&f->conntrack))
-		lb_timer_start(f->env->carrier.loop, t, LB_NAT_POLL_MS);
+		lb_timer_start(f->account->loop, t, LB_NAT_POLL_MS);
 }
 
 static void nat_on_ring(struct lb_watch *w, uint32_t events)
@@ -415,11 +418,16 @@ static void nat_on_ring(struct lb_watch *w, uint32_t events)
 
 /* --- flows that go on ------------------------------------------------------------------------- */
 
-bool lb_nat_flows_any(const struct lb_nat_flows *f)
+static struct lb_nat_flows *nat_of(struct lb_flow_source *s)
 {
-	if (!f || !f->env)
-		return false;
-	for (uint32_t i = 0; i < nat_count_used(f); i++)
+	return lb_container_of(s, struct lb_nat_flows, source);
+}
+
+static bool nat_has_flows(struct lb_flow_source *s)
+{
+	const struct lb_nat_flows *f = nat_of(s);
+
+	for (uint32_t i = 0; f->table && i < nat_count_used(f); i++)
 		if (nat_flows_of(f, i))
 			return true;
 	return false;
@@ -428,13 +436,11 @@ bool lb_nat_flows_any(const struct lb_nat_flows *f)
 static void nat_count_in(struct lb_nat_flows *f, uint32_t pair, uint32_t backend)
 {
 	const struct nat_entry *e = &f->entries[backend % LB_NAT_BACKENDS_MAX];
-	const struct lb_graft *g = lb_graft_table_entry(f->grafts->table, pair);
 
 	if (nat_has_backend(e))
-		lb_graft_count_in(f->env, pair, e->owner.rule, e->owner.backend);
+		lb_graft_count_in(f->table, pair, e->owner.rule, e->owner.backend);
 	else
-		lb_graft_count_adopt(f->env, pair,
-				     lb_flow_table_find_rule(f->env->flow_table, g->rule_hash));
+		lb_graft_count_adopt(f->table, pair);
 }
 
 /*
@@ -462,13 +468,17 @@ static bool nat_has_flow(const struct lb_graft *g, const struct lb_nat_side *sid
 	       !lb_graft_has_ended(g);
 }
 
-bool lb_nat_flows_take(struct lb_nat_flows *f, uint32_t pair, uint64_t age_ns)
+/*
+ * Gives the flow of <pair> to the flow table if the program has it, both peers have completed their
+ * handshakes, and it is at least <age_ns> old. True when the flow table has it now.
+ */
+static bool nat_take(struct lb_nat_flows *f, uint32_t pair, uint64_t age_ns)
 {
 	struct lb_graft *g;
 	struct lb_nat_side *side;
 	uint64_t accept_ns;
 
-	if (!f || !f->env)
+	if (!f->table)
 		return false;
 	g = lb_graft_table_entry(f->grafts->table, pair);
 	if (g->owner != LB_GRAFT_BY_PROGRAM)
@@ -480,33 +490,40 @@ bool lb_nat_flows_take(struct lb_nat_flows *f, uint32_t pair, uint64_t age_ns)
 	/* The limits must not miss the flow for a moment, so they count it twice for one. */
 	nat_count_in(f, pair, side->backend);
 	if (!nat_claim(g, side)) {
-		lb_graft_count_out(f->env, pair);
+		lb_graft_count_out(f->table, pair);
 		return false;
 	}
 	/* While this thread was not running, the pair may have got another flow. */
 	if (g->accept_ns != accept_ns) {
-		lb_graft_count_out(f->env, pair);
+		lb_graft_count_out(f->table, pair);
 		nat_count_in(f, pair, side->backend);
 	}
 	__atomic_fetch_sub(&lb_nat_backend(f->nat, side->backend)->flows, 1, __ATOMIC_SEQ_CST);
 	__atomic_fetch_or(&g->leg[LB_LEG_CLIENT].flags, LB_GRAFT_BEGAN_AS_NAT, __ATOMIC_RELAXED);
-	lb_nat_account_begin(&f->env->account, lb_grafts_owner(f->grafts, pair), g);
+	lb_nat_account_begin(f->account, lb_grafts_owner(f->grafts, pair), g);
 	lb_nat_account_tries(f->nat, &side->failed,
 			     &lb_grafts_owner(f->grafts, pair)->failed_tries);
 	f->grafts->told_s[pair] = 0;
 	return true;
 }
 
+static void nat_offer(struct lb_flow_source *s, uint32_t pair, uint64_t min_age_ns)
+{
+	(void)nat_take(nat_of(s), pair, min_age_ns);
+}
+
 /*
- * A listener repeats its SYN-ACK when the client's ACK is lost. A backend that has sent a SYN
+ * Lets the client repeat its ACK, if its handshake is not complete for some time. A listener
+ * repeats its SYN-ACK when the client's ACK is lost. A backend that has sent a SYN
  * cookie does not, and a client that waits for the server's first words would wait for ever.
  */
-bool lb_nat_flows_prompt(struct lb_nat_flows *f, uint32_t pair)
+static bool nat_prompt(struct lb_flow_source *s, uint32_t pair)
 {
+	struct lb_nat_flows *f = nat_of(s);
 	const struct lb_graft *g;
 	struct lb_graft plain;
 
-	if (!f || !f->env || f->prompts == PROMPTS_MAX)
+	if (!f->table || f->prompts == PROMPTS_MAX)
 		return false;
 	g = lb_graft_table_entry(f->grafts->table, pair);
 	if (g->owner != LB_GRAFT_BY_PROGRAM || g->stage != LB_GRAFT_FULL ||
@@ -534,22 +551,17 @@ static void nat_keep_place(struct lb_nat_flows *f, uint32_t pair)
 		return;
 	owner = &f->entries[side->backend % LB_NAT_BACKENDS_MAX].owner;
 	lb_select_adopt(owner->rule->select, owner->backend);
-	lb_flows_away_add(f->env->limits->away, pair, owner->rule, owner->backend, NULL);
+	lb_flows_away_add(f->grafts->away, pair, owner->rule, owner->backend, NULL);
 }
 
 void lb_nat_flows_lend(struct lb_nat_flows *f)
 {
-	for (uint32_t i = 0; f && f->env && i < lb_graft_table_entries(f->grafts->table); i++)
-		if (!lb_nat_flows_take(f, i, 0))
+	for (uint32_t i = 0; f && f->table && i < lb_graft_table_entries(f->grafts->table); i++)
+		if (!nat_take(f, i, 0))
 			nat_keep_place(f, i);
 }
 
 /* --- pairs ------------------------------------------------------------------------------------ */
-
-bool lb_nat_flows_are_adopted(const struct lb_nat_flows *f)
-{
-	return f && lb_nat_is_adopted(f->nat);
-}
 
 /* Gives the program one more pair. False: there is none, or the program can hold no more. */
 static bool nat_give_one(struct lb_nat_flows *f)
@@ -657,7 +669,7 @@ static void nat_on_look(struct lb_timer *t)
 	 * acknowledgement take minutes. */
 	nat_sweep_pairs(f, (now - f->looked_ns) / (now - f->busy_ns < REST_S * SECOND_NS ? 1 : 30));
 	f->looked_ns = now;
-	lb_timer_start(f->env->carrier.loop, t, busy ? BUSY_MS : IDLE_MS);
+	lb_timer_start(f->account->loop, t, busy ? BUSY_MS : IDLE_MS);
 }
 
 /* --- start and stop --------------------------------------------------------------------------- */
@@ -707,16 +719,22 @@ static void nat_set_apart(struct lb_nat_flows *f, bool apart)
 	pthread_mutex_unlock(&f->lock);
 }
 
-int lb_nat_flows_start(struct lb_nat_flows *f, struct lb_flow_env *env)
+struct lb_flow_source *lb_nat_flows_source(struct lb_nat_flows *f)
 {
-	int err = lb_watch_add(env->carrier.loop, &f->ring, lb_nat_ring_fd(f->nat), EPOLLIN,
-			       nat_on_ring);
+	return f ? &f->source : NULL;
+}
+
+int lb_nat_flows_start(struct lb_nat_flows *f, struct lb_flow_table *table,
+		       struct lb_account *account)
+{
+	int err =
+		lb_watch_add(account->loop, &f->ring, lb_nat_ring_fd(f->nat), EPOLLIN, nat_on_ring);
 
 	if (err)
 		return err;
 	nat_set_apart(f, false);
-	f->env = env;
-	env->nat_flows = f;
+	f->table = table;
+	f->account = account;
 	/* The first clients may come before the first look. */
 	(void)nat_give_pairs(f);
 	f->looked_ns = f->second_ns = f->busy_ns = nat_now_ns(f);
@@ -724,20 +742,19 @@ int lb_nat_flows_start(struct lb_nat_flows *f, struct lb_flow_env *env)
 	lb_nat_conntrack_look(&f->conntrack);
 	lb_timer_init(&f->poll, nat_on_poll);
 	lb_timer_init(&f->look, nat_on_look);
-	lb_timer_start(env->carrier.loop, &f->look, 0);
+	lb_timer_start(account->loop, &f->look, 0);
 	return 0;
 }
 
 void lb_nat_flows_stop(struct lb_nat_flows *f)
 {
-	if (!f || !f->env)
+	if (!f || !f->table)
 		return;
 	nat_set_apart(f, true);
-	lb_timer_stop(f->env->carrier.loop, &f->look);
-	lb_timer_stop(f->env->carrier.loop, &f->poll);
-	lb_watch_remove(f->env->carrier.loop, &f->ring);
-	f->env->nat_flows = NULL;
-	f->env = NULL;
+	lb_timer_stop(f->account->loop, &f->look);
+	lb_timer_stop(f->account->loop, &f->poll);
+	lb_watch_remove(f->account->loop, &f->ring);
+	f->table = NULL;
 }
 
 int lb_nat_flows_new(struct lb_nat_flows **ret, struct lb_nat *nat, struct lb_grafts *grafts)
@@ -749,6 +766,8 @@ int lb_nat_flows_new(struct lb_nat_flows **ret, struct lb_nat *nat, struct lb_gr
 	pthread_mutex_init(&f->lock, NULL);
 	f->nat = nat;
 	f->grafts = grafts;
+	f->source = (struct lb_flow_source){nat_offer, nat_prompt, nat_has_flows,
+					    lb_nat_is_adopted(nat)};
 	f->ring.fd = -1;
 	f->timeouts.nat = nat;
 	f->timeouts.table = grafts->table;

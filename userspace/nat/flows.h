@@ -11,9 +11,8 @@
 #include <stdbool.h>
 #include <stdint.h>
 
-#include "flowtable/entries.h"
+#include "flowtable/table.h"
 #include "kernel/nat/nat.h"
-#include "session/env.h"
 
 struct lb_nat_flows;
 
@@ -52,11 +51,11 @@ void lb_nat_flows_add_active(const struct lb_nat_flows *f, struct lb_counters *s
 
 /* --- in the thread of the worker that keeps the flow table, or before it runs ----------------- */
 
-/*
- * Begins to work. env->nat_flows has to be <f> already when the flow table is made, and the flow
- * table has to be there. Returns 0 or -errno.
- */
-int lb_nat_flows_start(struct lb_nat_flows *f, struct lb_flow_env *env);
+/* Returns <f> as the source of a flow table's flows; NULL for NULL. */
+struct lb_flow_source *lb_nat_flows_source(struct lb_nat_flows *f);
+/* Begins to work for <table>, whose source <f> is. Returns 0 or -errno. */
+int lb_nat_flows_start(struct lb_nat_flows *f, struct lb_flow_table *table,
+		       struct lb_account *account);
 /*
  * Leaves the path alone, so that another daemon can have it. Harmless when it has stopped, and for
  * NULL. Call lb_nat_flows_read() before if this daemon has served.
@@ -67,22 +66,8 @@ void lb_nat_flows_stop(struct lb_nat_flows *f);
 
 /* Counts and logs the flows that have ended since the last call. */
 void lb_nat_flows_read(struct lb_nat_flows *f);
-/* Whether the program has a flow that the daemon could take over. */
-bool lb_nat_flows_any(const struct lb_nat_flows *f);
-/* Whether pairs of the program are still its own, because its tables are those of before. */
-bool lb_nat_flows_are_adopted(const struct lb_nat_flows *f);
 /*
- * Takes over the flow of <pair> if the program has it, both peers have completed their handshakes,
- * and it is at least <age_ns> old. True when it now belongs to the flow table.
- */
-bool lb_nat_flows_take(struct lb_nat_flows *f, uint32_t pair, uint64_t age_ns);
-/*
- * Lets the client of <pair> repeat its ACK, if its handshake is not complete for some time. To be
- * called about once a second. True when a packet was sent.
- */
-bool lb_nat_flows_prompt(struct lb_nat_flows *f, uint32_t pair);
-/*
- * Takes over all flows that lb_nat_flows_take() would take, before another daemon gets them: it may
+ * Gives all established flows to the flow table, before another daemon gets them: it may
  * be of an older version, which knows nothing of this path. The limits here go on counting those
  * that are just being opened.
  */

@@ -300,10 +300,11 @@ static void apply_commit_worker(struct lb_worker *w, uint32_t index, void *arg)
 static void apply_count_grafts(struct lb_worker *w, uint32_t index, void *arg)
 {
 	const struct plan *p = arg;
+	struct lb_flow_table *table = lb_worker_env(w)->flow_table;
 
-	for (size_t i = 0; i < p->count; i++)
+	for (size_t i = 0; table && i < p->count; i++)
 		if (p->targets[i].change.counts_clients)
-			lb_graft_count_clients(lb_worker_env(w), p->targets[i].change.rule);
+			lb_graft_count_clients(table, p->targets[i].change.rule);
 }
 
 /* Flows whose clients the new lists of a rule deny. */

@@ -284,12 +284,12 @@ struct lb_graft_trust *lb_service_graft_trust(const struct lb_service *s)
 
 uint64_t lb_service_grafts(const struct lb_service *s)
 {
-	return __atomic_load_n(&s->limits.grafts, __ATOMIC_RELAXED);
+	return s->grafts ? lb_count_read(&s->grafts->kept) : 0;
 }
 
 uint64_t lb_service_graft_flows(const struct lb_service *s)
 {
-	uint64_t nat = __atomic_load_n(&s->limits.grafts_of_nat, __ATOMIC_RELAXED);
+	uint64_t nat = s->grafts ? lb_count_read(&s->grafts->kept_of_nat) : 0;
 	uint64_t all = lb_service_grafts(s);
 
 	return all > nat ? all - nat : 0;
@@ -297,7 +297,7 @@ uint64_t lb_service_graft_flows(const struct lb_service *s)
 
 uint64_t lb_service_nat_flows(const struct lb_service *s)
 {
-	return __atomic_load_n(&s->limits.grafts_of_nat, __ATOMIC_RELAXED) +
+	return (s->grafts ? lb_count_read(&s->grafts->kept_of_nat) : 0) +
 	       lb_nat_flows_count(s->nat.flows);
 }
 
@@ -337,8 +337,7 @@ int lb_service_collect(struct lb_service *s, struct lb_counters *sums)
 
 uint64_t lb_service_flows(const struct lb_service *s)
 {
-	return __atomic_load_n(&s->limits.fds.sessions, __ATOMIC_RELAXED) +
-	       __atomic_load_n(&s->limits.grafts, __ATOMIC_RELAXED) +
+	return __atomic_load_n(&s->limits.fds.sessions, __ATOMIC_RELAXED) + lb_service_grafts(s) +
 	       lb_nat_flows_count(s->nat.flows);
 }
 

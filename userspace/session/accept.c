@@ -166,8 +166,7 @@ static bool accept_has_descriptors(struct lb_acceptor *a)
 static bool accept_clients(struct lb_acceptor *a)
 {
 	if (a->env->carrier.grafts)
-		lb_segments_follow(&a->env->carrier.grafts->segments, a->port, a->watch.fd,
-				   &a->segments);
+		lb_segments_follow(a->env->carrier.segments, a->port, a->watch.fd, &a->segments);
 	for (int i = 0; i < ACCEPTS_MAX; i++) {
 		struct lb_addr client;
 		socklen_t len = sizeof(client);

@@ -8,13 +8,13 @@
 #include "base/fd_budget.h"
 #include "base/slab.h"
 #include "forward/carrier.h"
+#include "forward/segments.h"
 #include "rule/rule.h"
 #include "session/handshake_row.h"
 #include "session/recheck.h"
 #include "session/walk.h"
 
 struct lb_flow_table;
-struct lb_flows_away;
 struct lb_nat_flows;
 
 /* Whether the kernel can encrypt what is sent over TLS (kTLS). */
@@ -22,13 +22,11 @@ enum lb_ktls { LB_KTLS_UNTRIED, LB_KTLS_MISSING, LB_KTLS_IN_SERVICE };
 
 /* Counts and limits of flows that all workers share. */
 struct lb_flow_limits {
-	struct lb_fd_budget fds;    /* counts the sessions */
-	uint64_t grafts;            /* atomic: grafted flows, which have no session */
-	uint64_t grafts_of_nat;     /* atomic: those of <grafts> that began on the path `nat` */
-	struct lb_flows_away *away; /* grafted flows that another daemon has; NULL: no grafts */
-	struct lb_nat *nat;         /* the tables of the path `nat`; NULL: it is off */
-	uint32_t paused;            /* atomic: listeners that have paused accepting */
-	enum lb_ktls ktls;          /* atomic */
+	struct lb_fd_budget fds; /* counts the sessions */
+	struct lb_segments segments;
+	struct lb_nat *nat; /* the tables of the path `nat`; NULL: it is off */
+	uint32_t paused;    /* atomic: listeners that have paused accepting */
+	enum lb_ktls ktls;  /* atomic */
 	/*
 	 * The environments of all workers, set when the workers start. <envs_count> is 0 when
 	 * workers do not ask each other before a limit refuses a client (recheck.h).

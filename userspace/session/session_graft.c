@@ -98,7 +98,7 @@ static void graft_keep(struct lb_session *s)
 					.counted = true,
 					.vacated = s->vacated,
 					.counts_client = s->admitted};
-	__atomic_fetch_add(&s->env->limits->grafts, 1, __ATOMIC_RELAXED);
+	__atomic_fetch_add(&s->env->carrier.grafts->kept, 1, __ATOMIC_RELAXED);
 }
 
 /*
@@ -109,7 +109,7 @@ static void graft_hand_on(struct lb_session *s)
 {
 	lb_account_open(&s->env->account, s->rule, -1);
 	if (!s->vacated) {
-		lb_flows_away_add(s->env->limits->away, s->pair.graft.pair, s->route,
+		lb_flows_away_add(s->env->carrier.grafts->away, s->pair.graft.pair, s->route,
 				  LB_TAKE_PTR(s->backend), s->admitted ? &s->client : NULL);
 		s->admitted = false;
 	}

@@ -68,7 +68,7 @@ static void a_flow_left_to_the_next_daemon_is_not_counted_out_here(void **state)
 	assert_int_equal(fx.table[1].owner, LB_GRAFT_KEPT);
 	assert_int_equal(fx.lines, 0);
 	lb_flow_table_hand_over(fx.flows);
-	assert_int_equal(fx.limits.grafts, 0);
+	assert_int_equal(fx.grafts->kept, 0);
 }
 
 /* This daemon still accepts clients, so its limits must not forget the flows. */
@@ -78,7 +78,7 @@ static void a_flow_that_another_daemon_has_keeps_its_place_until_it_ends(void **
 	living(0);
 	living(1);
 	lb_flow_table_hand_over(fx.flows);
-	assert_int_equal(fx.limits.grafts, 0);
+	assert_int_equal(fx.grafts->kept, 0);
 	assert_int_equal(fx.backend.active, 2);
 	/* The other daemon has removed the first flow, and uses its entry again. */
 	fx.table[0].accept_ns++;
@@ -484,8 +484,12 @@ static void a_flow_of_a_rule_that_is_gone_lives_on_without_a_name(void **state)
 static void a_flow_finds_its_rule_behind_one_that_was_removed(void **state)
 {
 	struct lb_rule rules[] = {{.config = NULL}, fx.rule};
-	const struct lb_flow_table_opts opts = {
-		.env = &fx.env, .rules = rules, .rules_count = 2, .ports = fx.port_pool};
+	const struct lb_flow_table_opts opts = {.account = &fx.account,
+						.grafts = fx.grafts,
+						.source = fx.source,
+						.rules = rules,
+						.rules_count = 2,
+						.ports = fx.port_pool};
 
 	graft(2);
 	assert_int_equal(lb_flow_table_new(&fx.flows, &opts), 0);

@@ -12,6 +12,7 @@
 #include <lb/graft.h>
 
 #include "backend/ports.h"
+#include "balance/queue.h"
 #include "base/cleanup.h"
 #include "flowtable/entries.h"
 #include "flowtable/repair.h"
@@ -28,8 +29,8 @@
 #define BRIDGE     77 /* ifindex */
 
 struct fixture {
-	struct lb_flow_env env;
-	struct lb_flow_limits limits;
+	struct lb_account account;
+	struct lb_flow_source *source;
 	struct lb_counters counters[1];
 	struct lb_rule_config config;
 	struct lb_backend_config backend_config;
@@ -635,14 +636,18 @@ static inline struct lb_graft *living(uint32_t pair)
 					.backend = &fx.backend,
 					.ports = lb_ports_hold(fx.ports),
 					.counted = true};
-	fx.limits.grafts++;
+	fx.grafts->kept++;
 	return g;
 }
 
 static inline void start(void)
 {
-	const struct lb_flow_table_opts opts = {
-		.env = &fx.env, .rules = &fx.rule, .rules_count = 1, .ports = fx.port_pool};
+	const struct lb_flow_table_opts opts = {.account = &fx.account,
+						.grafts = fx.grafts,
+						.source = fx.source,
+						.rules = &fx.rule,
+						.rules_count = 1,
+						.ports = fx.port_pool};
 
 	assert_int_equal(lb_flow_table_new(&fx.flows, &opts), 0);
 }
@@ -669,14 +674,12 @@ static inline int setup(void **state)
 	lb_list_init(&fx.pool.entries);
 	fx.rule = (struct lb_rule){.config = &fx.config, .id = 7, .pool = &fx.pool};
 	assert_int_equal(lb_select_new(&fx.rule.select, &fx.pool, 0), 0);
-	fx.env.limits = &fx.limits;
-	fx.env.account.counters = fx.counters;
-	fx.env.account.log_line = keep_line;
+	fx.account.counters = fx.counters;
+	fx.account.log_line = keep_line;
 	assert_int_equal(lb_port_pool_new(&fx.port_pool), 0);
 	assert_int_equal(
 		lb_ports_open(fx.port_pool, &fx.backend.addr, PORT_MIN, PORT_MAX, &fx.ports), 0);
 	assert_int_equal(lb_grafts_new(&fx.grafts, NULL, &config), 0);
-	fx.env.carrier.grafts = fx.grafts;
 	return 0;
 }
 
@@ -702,7 +705,7 @@ static inline void assert_counted_out(enum lb_reason reason)
 	assert_int_equal(fx.counters[0].active, 0);
 	assert_int_equal(fx.backend.active, 0);
 	assert_int_equal(fx.backend.holders, 1);
-	assert_int_equal(fx.limits.grafts, 0);
+	assert_int_equal(fx.grafts->kept, 0);
 	assert_int_equal(fx.lines, 1);
 }
 

@@ -30,10 +30,9 @@ static struct lb_nat_backend *begin(void)
 
 	assert_int_equal(lb_nat_flows_new(&flows, NULL, fx.grafts), 0);
 	assert_int_equal(lb_nat_flows_add_backend(flows, &fx.rule, &fx.backend, &index), 0);
-	fx.env.nat_flows = flows;
+	fx.source = lb_nat_flows_source(flows);
 	start();
-	fx.env.flow_table = fx.flows;
-	assert_int_equal(lb_nat_flows_start(flows, &fx.env), 0);
+	assert_int_equal(lb_nat_flows_start(flows, fx.flows, &fx.account), 0);
 	return &nat.backends[index];
 }
 
@@ -52,7 +51,7 @@ static int nat_teardown(void **state)
 {
 	lb_nat_flows_stop(flows);
 	lb_nat_flows_free(&flows);
-	assert_int_equal(fx.backend.holders, 1 + fx.limits.grafts);
+	assert_int_equal(fx.backend.holders, 1 + fx.grafts->kept);
 	assert_null(fx.backend.nat);
 	return teardown(state);
 }
@@ -119,7 +118,7 @@ static void a_flow_that_ended_in_the_kernel_is_counted_and_logged(void **state)
 	assert_int_equal(c->duration_sum_ms, 30);
 	assert_true(fx.backend.counts.connections == 1 && fx.backend.counts.bytes[1] == 900);
 	assert_int_equal(fx.backend.counts.first_byte_sum_us, 5000);
-	assert_int_equal(fx.env.account.ends.all, 1);
+	assert_int_equal(fx.account.ends.all, 1);
 	assert_int_equal(fx.backend.active, 0);
 }
 
@@ -184,7 +183,7 @@ static void a_flow_comes_to_the_flow_table_when_it_is_a_second_old(void **state)
 	advance(1200);
 	assert_int_equal(g->owner, LB_GRAFT_KEPT);
 	assert_true(!shared->flows && shared->used == 1 && !nat.sides[0].live);
-	assert_true(fx.backend.active == 1 && fx.limits.grafts == 1);
+	assert_true(fx.backend.active == 1 && fx.grafts->kept == 1);
 	assert_true(fx.counters[0].connections == 1 && fx.counters[0].active == 1);
 	assert_int_equal(fx.counters[0].connect_sum_us, 3000);
 
@@ -208,11 +207,11 @@ static void a_flow_that_ends_while_it_is_taken_over_stays_with_the_program(void 
 	struct lb_graft *g = flow_of(0, 5000);
 
 	nat.ends = 1;
-	assert_false(lb_nat_flows_take(flows, 0, 0));
+	fx.source->offer(fx.source, 0, 0);
 	assert_int_equal(g->owner, LB_GRAFT_BY_PROGRAM);
 	assert_int_equal(nat.sides[0].live, LB_NAT_RECORD);
 	assert_int_equal(shared->flows, 1);
-	assert_true(!fx.backend.active && !fx.limits.grafts && !fx.counters[0].active);
+	assert_true(!fx.backend.active && !fx.grafts->kept && !fx.counters[0].active);
 	nat.ends = 0;
 }
 
@@ -224,7 +223,7 @@ static void flows_that_open_or_have_ended_are_left_alone(void **state)
 	nat.sides[1].live |= LB_NAT_HALF;
 	flow_of(2, 5000)->leg[0].flags |= LB_GRAFT_RST;
 	lb_flow_table_cut(fx.flows, LB_FLOWS_ALL, LB_REASON_DRAINED);
-	assert_true(!fx.lines && !fx.resets_count && !fx.limits.grafts);
+	assert_true(!fx.lines && !fx.resets_count && !fx.grafts->kept);
 }
 
 static void a_cut_also_ends_young_flows(void **state)
@@ -237,7 +236,7 @@ static void a_cut_also_ends_young_flows(void **state)
 	lb_flow_table_cut(fx.flows, LB_FLOWS_OF_BACKEND(11), LB_REASON_BACKEND_DOWN);
 	assert_int_equal(shared->flows, 0);
 	assert_int_equal(fx.counters[0].ends[LB_REASON_BACKEND_DOWN], 1);
-	assert_true(!fx.counters[0].active && !fx.backend.active && !fx.limits.grafts);
+	assert_true(!fx.counters[0].active && !fx.backend.active && !fx.grafts->kept);
 	assert_int_equal(fx.resets_count, 2);
 	assert_gone(0);
 }
@@ -261,7 +260,7 @@ static void the_program_gets_all_pairs_when_it_runs_short(void **state)
 	begin();
 	advance(200);
 	assert_int_equal(nat.given, PAIRS - PAIRS / 8);
-	nat.config.dry_ns = lb_loop_now_ns(fx.env.carrier.loop);
+	nat.config.dry_ns = lb_loop_now_ns(NULL);
 	advance(200);
 	assert_int_equal(nat.given, PAIRS);
 }
@@ -389,7 +388,7 @@ static void the_path_comes_back_when_the_next_daemon_fails(void **state)
 	shared->rule = 3;
 	shared->flows = 2;
 	nat.backends[7] = *shared;
-	assert_int_equal(lb_nat_flows_start(flows, &fx.env), 0);
+	assert_int_equal(lb_nat_flows_start(flows, fx.flows, &fx.account), 0);
 	assert_true(fx.backend.nat == shared && !shared->rule && shared->flows == 2);
 	nat.backends[7].flows = 0;
 	advance(9000);

@@ -21,19 +21,14 @@
  */
 #define COMPARE_PAUSE_NS 5000000000ull
 
-static struct lb_grafts *watchdog_grafts(const struct lb_graft_watchdog *w)
-{
-	return w->env->carrier.grafts;
-}
-
 static struct lb_graft *watchdog_entry(const struct lb_graft_watchdog *w, uint32_t pair)
 {
-	return lb_graft_table_entry(watchdog_grafts(w)->table, pair);
+	return lb_graft_table_entry(w->grafts->table, pair);
 }
 
 static uint64_t watchdog_now_ns(const struct lb_graft_watchdog *w)
 {
-	return lb_loop_now_ns(w->env->carrier.loop);
+	return lb_loop_now_ns(w->loop);
 }
 
 /* --- packets that are gone -------------------------------------------------------------------- */
@@ -65,7 +60,7 @@ static void watchdog_tell(struct lb_graft_watchdog *w, uint32_t pair,
 			  enum lb_graft_stall_cause cause, uint64_t barred_s)
 {
 	const struct lb_graft *g = watchdog_entry(w, pair);
-	const struct lb_rule *rule = lb_grafts_owner(watchdog_grafts(w), pair)->rule;
+	const struct lb_rule *rule = lb_grafts_owner(w->grafts, pair)->rule;
 	char in[IF_NAMESIZE], out[IF_NAMESIZE], from[LB_ADDR_STR_MAX], to[LB_ADDR_STR_MAX];
 	char more[96] = "";
 	struct lb_addr client, backend;
@@ -91,7 +86,7 @@ static void watchdog_tell(struct lb_graft_watchdog *w, uint32_t pair,
  */
 static bool watchdog_is_key_gone(struct lb_graft_watchdog *w, uint32_t pair)
 {
-	uint64_t flows = __atomic_load_n(&w->env->limits->grafts, __ATOMIC_RELAXED);
+	uint64_t flows = __atomic_load_n(&w->grafts->kept, __ATOMIC_RELAXED);
 	const struct lb_graft *g = watchdog_entry(w, pair);
 
 	if ((pair + watchdog_now_ns(w) / 1000000000) % (flows / KEYS_PER_SECOND + 1))
@@ -102,7 +97,7 @@ static bool watchdog_is_key_gone(struct lb_graft_watchdog *w, uint32_t pair)
 
 		lb_graft_tuple(g, i, &tuple);
 		/* The program removes the keys of a flow that has ended. */
-		if (lb_graft_table_find(watchdog_grafts(w)->table, &tuple, &index) == -ENOENT &&
+		if (lb_graft_table_find(w->grafts->table, &tuple, &index) == -ENOENT &&
 		    !lb_graft_has_ended(g))
 			return true;
 	}
@@ -118,7 +113,7 @@ static bool watchdog_report(struct lb_graft_watchdog *w, uint32_t pair,
 {
 	uint64_t barred_s;
 
-	if (lb_graft_trust_report(&watchdog_grafts(w)->trust, watchdog_entry(w, pair), cause,
+	if (lb_graft_trust_report(&w->grafts->trust, watchdog_entry(w, pair), cause,
 				  watchdog_now_ns(w), &barred_s))
 		watchdog_tell(w, pair, cause, barred_s);
 	/* The flow goes on: a silent host may come back, and a slow flow is better than none. */
@@ -157,7 +152,7 @@ static void watchdog_on_step(struct lb_timer *t)
 	}
 	result = lb_graft_compare_step(&w->compare, watchdog_now_ns(w));
 	if (result == LB_GRAFT_COMPARES)
-		lb_timer_start(w->env->carrier.loop, t, LB_GRAFT_COMPARE_STEP_MS);
+		lb_timer_start(w->loop, t, LB_GRAFT_COMPARE_STEP_MS);
 	else
 		watchdog_end_comparison(w, result);
 }
@@ -172,18 +167,18 @@ static void watchdog_compare(struct lb_graft_watchdog *w, uint32_t pair)
 
 	if (w->compare.g ||
 	    (w->compared_ns && watchdog_now_ns(w) < w->compared_ns + COMPARE_PAUSE_NS) ||
-	    lb_graft_trust_is_barred(&watchdog_grafts(w)->trust, g, watchdog_now_ns(w)))
+	    lb_graft_trust_is_barred(&w->grafts->trust, g, watchdog_now_ns(w)))
 		return;
 	w->compared = pair;
 	lb_graft_compare_begin(&w->compare, g, watchdog_now_ns(w));
 	lb_timer_init(&w->compare_step, watchdog_on_step);
-	lb_timer_start(w->env->carrier.loop, &w->compare_step, 0);
+	lb_timer_start(w->loop, &w->compare_step, 0);
 }
 
 void lb_graft_watchdog_stop(struct lb_graft_watchdog *w)
 {
 	if (w->compare.g)
-		lb_timer_stop(w->env->carrier.loop, &w->compare_step);
+		lb_timer_stop(w->loop, &w->compare_step);
 	w->compare.g = NULL;
 }
 
@@ -240,7 +235,7 @@ bool lb_graft_watchdog_look(struct lb_graft_watchdog *w, uint32_t pair,
 {
 	enum lb_graft_life life;
 
-	if (lb_graft_table_doubts(watchdog_grafts(w)->table, watchdog_entry(w, pair)))
+	if (lb_graft_table_doubts(w->grafts->table, watchdog_entry(w, pair)))
 		return watchdog_check_doubted(w, pair);
 	if (watchdog_check_packets(w, pair))
 		return true;
@@ -260,12 +255,13 @@ void lb_graft_watchdog_forget(struct lb_graft_watchdog *w, uint32_t pair)
 }
 
 int lb_graft_watchdog_init(struct lb_graft_watchdog *w, struct lb_flow_table *table,
-			   struct lb_flow_env *env)
+			   struct lb_grafts *grafts, struct lb_loop *loop)
 {
-	uint32_t pairs = lb_graft_table_entries(env->carrier.grafts->table);
+	uint32_t pairs = lb_graft_table_entries(grafts->table);
 
 	w->table = table;
-	w->env = env;
+	w->grafts = grafts;
+	w->loop = loop;
 	w->pulses = calloc(pairs, sizeof(*w->pulses));
 	w->stalls = calloc(pairs, sizeof(*w->stalls));
 	return w->pulses && w->stalls ? 0 : -ENOMEM;

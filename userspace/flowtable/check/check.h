@@ -10,13 +10,14 @@
 #include "flowtable/check/keepalive.h"
 #include "flowtable/check/loss.h"
 #include "flowtable/check/stall.h"
-#include "session/env.h"
+#include "loop/loop.h"
 
 struct lb_flow_table;
 
 struct lb_graft_watchdog {
 	struct lb_flow_table *table;
-	struct lb_flow_env *env;
+	struct lb_grafts *grafts;
+	struct lb_loop *loop;
 	struct lb_graft_pulse *pulses; /* by pair */
 	struct lb_graft_stall *stalls; /* by pair */
 	/* One flow at a time is checked for packets that this host may lose. */
@@ -28,7 +29,7 @@ struct lb_graft_watchdog {
 
 /* 0 or -ENOMEM. */
 int lb_graft_watchdog_init(struct lb_graft_watchdog *w, struct lb_flow_table *table,
-			   struct lb_flow_env *env);
+			   struct lb_grafts *grafts, struct lb_loop *loop);
 void lb_graft_watchdog_fini(struct lb_graft_watchdog *w);
 
 /* Forgets what the watchdog knows about <pair>, because the pair has a new flow. */

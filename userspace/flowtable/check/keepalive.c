@@ -15,7 +15,6 @@
 
 #include "flowtable/conntrack.h"
 #include "flowtable/entries.h"
-#include "forward/keepalive.h"
 #include "host/conntrack.h"
 
 /*

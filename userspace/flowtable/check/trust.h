@@ -17,8 +17,7 @@
 
 #include "flowtable/check/stall.h"
 
-struct lb_graft_table;
-struct lb_pair;
+struct lb_grafts;
 
 #define LB_GRAFT_LANES 64u
 
@@ -53,10 +52,10 @@ enum lb_graft_answer { LB_GRAFT_GO, LB_GRAFT_WAIT, LB_GRAFT_STAY };
 
 void lb_graft_trust_init(struct lb_graft_trust *t);
 
-/* Whether a watched pair may be grafted now, later, or not at all. */
-enum lb_graft_answer lb_graft_trust_ask(const struct lb_pair *p);
+/* Whether the flow of <pair> may be grafted now, later, or not at all. */
+enum lb_graft_answer lb_graft_trust_ask(struct lb_grafts *grafts, uint32_t pair, uint64_t now_ns);
 /* To be called when SPLIT has begun: notes where the flow on trial stands. */
-void lb_graft_trust_begin(const struct lb_pair *p);
+void lb_graft_trust_begin(struct lb_grafts *grafts, uint32_t pair, uint64_t now_ns);
 
 /*
  * Reports a stalled flow: counts it, and keeps `auto` from grafting between its interfaces, unless

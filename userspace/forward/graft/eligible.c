@@ -16,6 +16,7 @@
 #include "flowtable/entries.h"
 #include "flowtable/repair.h"
 #include "flowtable/route.h"
+#include "forward/segments.h"
 
 #define TS_OPTION    12u
 #define IPV4_HEADERS 40u
@@ -125,7 +126,7 @@ enum lb_why lb_graft_eligible(const struct lb_pair *p, struct lb_graft_ways *ret
 	why = eligible_by_options(ret->info);
 	/* It is too late for this client. The next clients are told a smaller MSS. */
 	if (why == LB_WHY_MSS && !eligible_segments_fit(ret->info, LB_LEG_CLIENT))
-		lb_segments_lower(&p->env->grafts->segments, ntohs(ret->tuple[LB_LEG_CLIENT].dport),
+		lb_segments_lower(p->env->segments, ntohs(ret->tuple[LB_LEG_CLIENT].dport),
 				  (int)eligible_taken_by(&ret->info[LB_LEG_BACKEND]));
 	/*
 	 * TCPI_OPT_ECN is set for classic ECN too, whose two flags mean something else than

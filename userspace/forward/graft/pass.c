@@ -230,8 +230,11 @@ static bool watch_is_irregular(const struct lb_graft *g)
  */
 static bool watch_is_trusted(struct lb_pair *p)
 {
-	enum lb_graft_answer answer = lb_graft_trust_ask(p);
+	enum lb_graft_answer answer;
 
+	if (p->acceleration == LB_ACCELERATION_GRAFT)
+		return true;
+	answer = lb_graft_trust_ask(p->env->grafts, p->graft.pair, lb_loop_now_ns(p->env->loop));
 	if (answer == LB_GRAFT_WAIT)
 		lb_graft_poll_soon(p);
 	if (answer == LB_GRAFT_STAY)
@@ -268,7 +271,7 @@ static bool watch_take_over(struct lb_pair *p)
 		watch_refuse(p, LB_WHY_NOT_ESTABLISHED);
 		return false;
 	}
-	lb_graft_trust_begin(p);
+	lb_graft_trust_begin(p->env->grafts, p->graft.pair, lb_loop_now_ns(p->env->loop));
 	if (p->promoted)
 		p->promoted(p, &lb_graft);
 	p->graft.state = LB_PAIR_GRAFT_CARRIED;

@@ -16,7 +16,7 @@
 enum { WAN = 2, LAN, OTHER };
 
 /* A flow whose packets go to the client over <client> and to the backend over <backend>. */
-static struct lb_pair flow(uint32_t pair, uint32_t client, uint32_t backend)
+static uint32_t flow(uint32_t pair, uint32_t client, uint32_t backend)
 {
 	struct lb_graft *g = &fx.table[pair];
 
@@ -26,23 +26,20 @@ static struct lb_pair flow(uint32_t pair, uint32_t client, uint32_t backend)
 	g->leg[LB_LEG_BACKEND].ifindex = client;
 	if (!g->stage)
 		g->stage = LB_GRAFT_PASS;
-	return (struct lb_pair){
-		.env = &fx.env.carrier, .graft.pair = pair, .acceleration = LB_ACCELERATION_AUTO};
+	return pair;
 }
 
 static enum lb_graft_answer ask(uint32_t pair)
 {
-	const struct lb_pair p = flow(pair, WAN, LAN);
+	const uint32_t p = flow(pair, WAN, LAN);
 
-	return lb_graft_trust_ask(&p);
+	return lb_graft_trust_ask(fx.grafts, p, fx.now_ns);
 }
 
 static void begin(uint32_t pair)
 {
-	const struct lb_pair p = {.env = &fx.env.carrier, .graft.pair = pair};
-
 	fx.table[pair].stage = LB_GRAFT_SPLIT;
-	lb_graft_trust_begin(&p);
+	lb_graft_trust_begin(fx.grafts, pair, fx.now_ns);
 }
 
 /* A request and its response cross the graft. */
@@ -192,7 +189,7 @@ static void a_silent_host_bars_nobody(void **state)
 
 static void interfaces_and_families_are_judged_pair_by_pair(void **state)
 {
-	struct lb_pair there, back, six;
+	uint32_t there, back, six;
 
 	try_well(1);
 	report(1, LB_GRAFT_LOST);
@@ -201,9 +198,9 @@ static void interfaces_and_families_are_judged_pair_by_pair(void **state)
 	back = flow(4, LAN, WAN);
 	six = flow(5, WAN, LAN);
 	fx.table[5].leg[0].fixed = fx.table[5].leg[1].fixed = LB_GRAFT_IPV6;
-	assert_int_equal(lb_graft_trust_ask(&there), LB_GRAFT_GO);
-	assert_int_equal(lb_graft_trust_ask(&back), LB_GRAFT_GO);
-	assert_int_equal(lb_graft_trust_ask(&six), LB_GRAFT_GO);
+	assert_int_equal(lb_graft_trust_ask(fx.grafts, there, fx.now_ns), LB_GRAFT_GO);
+	assert_int_equal(lb_graft_trust_ask(fx.grafts, back, fx.now_ns), LB_GRAFT_GO);
+	assert_int_equal(lb_graft_trust_ask(fx.grafts, six, fx.now_ns), LB_GRAFT_GO);
 	assert_int_equal(ask(6), LB_GRAFT_STAY);
 	assert_false(lb_graft_trust_is_barred(&fx.grafts->trust, &fx.table[3], fx.now_ns));
 	assert_int_equal(lb_graft_trust_barred(&fx.grafts->trust, fx.now_ns), 1);
@@ -213,23 +210,13 @@ static void of_more_pairs_than_there_is_room_for_the_oldest_is_tried_again(void 
 {
 	try_well(1);
 	for (uint32_t i = 0; i < LB_GRAFT_LANES; i++) {
-		const struct lb_pair p = flow(10 + i, WAN, 100 + i);
+		const uint32_t p = flow(10 + i, WAN, 100 + i);
 
 		pass(1);
-		assert_int_equal(lb_graft_trust_ask(&p), LB_GRAFT_GO);
+		assert_int_equal(lb_graft_trust_ask(fx.grafts, p, fx.now_ns), LB_GRAFT_GO);
 	}
 	assert_int_equal(ask(3), LB_GRAFT_GO);
 	assert_int_equal(ask(4), LB_GRAFT_WAIT);
-}
-
-static void a_rule_that_wants_grafts_asks_nobody(void **state)
-{
-	struct lb_pair p = flow(2, WAN, LAN);
-
-	try_well(1);
-	report(1, LB_GRAFT_LOST);
-	p.acceleration = LB_ACCELERATION_GRAFT;
-	assert_int_equal(lb_graft_trust_ask(&p), LB_GRAFT_GO);
 }
 
 static void the_log_is_told_once_a_minute(void **state)
@@ -301,7 +288,6 @@ int main(void)
 		TEST(a_silent_host_bars_nobody),
 		TEST(interfaces_and_families_are_judged_pair_by_pair),
 		TEST(of_more_pairs_than_there_is_room_for_the_oldest_is_tried_again),
-		TEST(a_rule_that_wants_grafts_asks_nobody),
 		TEST(the_log_is_told_once_a_minute),
 		TEST(filters_that_change_all_the_time_mean_a_trial_every_ten_seconds),
 		TEST(the_last_change_of_many_counts),

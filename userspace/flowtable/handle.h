@@ -1,0 +1,82 @@
+/* SPDX-License-Identifier: MIT */
+/* The inside of struct lb_flow_table, for the files of this folder. */
+#ifndef LB_FLOWTABLE_HANDLE_H
+#define LB_FLOWTABLE_HANDLE_H
+
+#include "flowtable/check/check.h"
+#include "flowtable/table.h"
+#include "host/watch.h"
+
+/* Number of route changes whose scopes are remembered: a power of two. */
+#define LB_GRAFT_NEWS_KEPT 16u
+
+struct lb_flow_table {
+	struct lb_flow_table_opts opts;
+	struct lb_grafts *grafts;
+	struct lb_loop *loop;
+	struct lb_watch ring, netlink;
+	struct lb_timer sweep, due, soon;
+	uint32_t at;   /* the next pair to visit */
+	uint32_t news; /* number of the last route change, counted from 1 */
+	struct lb_netlink_scope scopes[LB_GRAFT_NEWS_KEPT]; /* peers that each change concerns */
+	uint32_t hurry; /* pairs that the sweep has yet to visit without a pause */
+	uint64_t hurried_ns;
+	struct lb_graft_watchdog watchdog;
+	struct lb_filter_news *filter_news;
+	struct lb_watch filters;
+	struct lb_timer filters_later; /* armed: filters have changed since the last trials began */
+	uint64_t filters_ns;           /* when trials last began because of such a change */
+	uint32_t adopted;
+	bool lent; /* another daemon keeps the grafts */
+	/* By pair, enum foreign: what the previous daemon still has. NULL: no previous daemon
+	 * runs. */
+	uint8_t *foreign;
+	uint32_t foreign_count;
+	bool awaits_older; /* the previous daemon has ended, but one before it has not */
+	/* Queue of lingering pairs. All linger equally long, so the first one is due first. */
+	uint32_t *ended;
+	uint32_t ended_at, ended_count, ended_size;
+	uint32_t *early; /* pairs that ended while their sessions still had them */
+	uint32_t early_count;
+};
+
+static inline struct lb_graft *table_entry_of(struct lb_flow_table *ft, uint32_t pair)
+{
+	return lb_graft_table_entry(ft->grafts->table, pair);
+}
+
+/* Whether a session has left the flow to a flow table: this daemon's or another one's. */
+static inline bool table_has_left_session(const struct lb_graft *g)
+{
+	return __atomic_load_n(&g->owner, __ATOMIC_ACQUIRE) == LB_GRAFT_KEPT &&
+	       __atomic_load_n(&g->stage, __ATOMIC_ACQUIRE) == LB_GRAFT_FULL;
+}
+
+/*
+ * Whether this daemon's flow table keeps the flow. Shortly before the daemon lends its flows, its
+ * sessions already leave theirs to the next daemon.
+ */
+static inline bool table_is_kept(const struct lb_flow_table *ft, uint32_t pair)
+{
+	return !ft->lent && !(ft->foreign && ft->foreign[pair]) &&
+	       table_has_left_session(lb_graft_table_entry(ft->grafts->table, pair)) &&
+	       lb_grafts_owner(ft->grafts, pair)->counted;
+}
+
+static inline uint64_t table_now_ns(const struct lb_flow_table *ft)
+{
+	return lb_loop_now_ns(ft->loop);
+}
+
+static inline struct lb_graft_owner *table_owner_of(struct lb_flow_table *ft, uint32_t pair)
+{
+	return lb_grafts_owner(ft->grafts, pair);
+}
+
+static inline void table_ask_source(struct lb_flow_table *ft, uint32_t pair, uint64_t min_age_ns)
+{
+	if (ft->opts.source)
+		ft->opts.source->offer(ft->opts.source, pair, min_age_ns);
+}
+
+#endif
