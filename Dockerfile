@@ -25,7 +25,7 @@ LABEL org.opencontainers.image.title="layer4-lb" \
       org.opencontainers.image.licenses="MIT"
 # Not root: the file of the daemon carries the capabilities that the container was given.
 USER 65532:65532
-# The ports of the sample configuration. Others work too: publish those of your rules.
+# The ports of the samples. Others work too: publish those of your rules.
 EXPOSE 8080 8090
 STOPSIGNAL SIGTERM
 HEALTHCHECK --interval=10s --timeout=3s --start-period=10s CMD ["/usr/bin/lbctl", "status"]

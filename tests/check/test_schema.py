@@ -45,7 +45,8 @@ def test_it_is_a_schema():
     # These have words in other spellings, which the program accepts and the schema does not.
     *sorted(p.with_suffix(".yaml") for p in CONFIG.glob("*.ok")
             if p.stem not in ("11-off", "30-words")),
-    ROOT / "lb.yaml", ROOT / "lb_tls_test.yaml", *sorted(ROOT.glob("samples/*.yaml"))],
+    ROOT / "lb.yaml", ROOT / "lb_tls_test.yaml", ROOT / "systemd/lb.yaml",
+    *sorted(ROOT.glob("samples/*.yaml"))],
     ids=lambda p: p.stem)
 def test_what_loads_is_taken(path):
     assert complaints(path) == []

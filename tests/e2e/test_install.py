@@ -5,7 +5,7 @@ import re
 
 import pytest
 
-from lbtest.daemon import LBCTL
+from lbtest.daemon import LBCTL, PROGRAM
 from lbtest.process import ROOT, SAN, run
 
 LINK = re.compile(r"\]\(([^)#\s]+)[^)]*\)")
@@ -32,6 +32,7 @@ def test_an_installation_is_complete_and_can_be_removed(make, tmp_path):
     # Programs that the unit names, the sample, and the older path of the daemon.
     for path in (*re.findall(r"^Exec\w+=/(usr/\S+)", unit, re.M), CONFIG, "usr/bin/layer4-lb"):
         assert found[path].exists(), path
+    run(PROGRAM, "--check", "--config", found[CONFIG])
     for page in ("man1/lbctl.1", "man5/lb.yaml.5", "man8/layer4-lb.8"):
         assert f"usr/share/man/{page}" in found
     assert not re.search(r"@\w+@", unit), unit

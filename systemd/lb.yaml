@@ -1,0 +1,18 @@
+# The configuration of layer4-lb. Replace the addresses by those of your servers.
+#
+#   layer4-lb --check --config /etc/layer4-lb/lb.yaml    check this file
+#   systemctl enable --now layer4-lb                     start the service
+#   lbctl reload                                         apply a change
+#   man lb.yaml                                          all keys
+
+# One line for each connection that has ended. Under systemd, stdout goes to the journal.
+access_log: stdout
+
+rules:
+  - name: web
+    listen: "0.0.0.0:8080"
+    backends:
+      - "127.0.0.1:9101"
+      - "127.0.0.1:9102"
+    health_check:
+      enabled: true           # a server that refuses connections gets no clients
