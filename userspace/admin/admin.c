@@ -64,8 +64,8 @@ struct lb_admin {
 	uint32_t answering; /* atomic: number of clients that are not in state READS */
 	pthread_t thread;
 	bool runs;
-	pthread_mutex_t lock;
-	pthread_cond_t back; /* signalled when a job is back; lb_admin_close() waits for it */
+	uint64_t left;             /* how often a job has left for another thread */
+	struct lb_completion back; /* how often one has come back */
 };
 
 static void admin_serve(struct lb_admin_client *c);
@@ -196,28 +196,25 @@ static void admin_on_back(void *arg)
 void lb_admin_job_leave(struct lb_admin_job *job, void (*next)(struct lb_admin_job *job))
 {
 	job->next = next;
-	__atomic_store_n(&job->away, true, __ATOMIC_RELEASE);
+	job->admin->left++;
 }
 
 void lb_admin_job_stay(struct lb_admin_job *job)
 {
-	__atomic_store_n(&job->away, false, __ATOMIC_RELEASE);
+	job->admin->left--;
 }
 
 void lb_admin_job_back(struct lb_admin_job *job)
 {
 	struct lb_admin *a = job->admin;
 
-	pthread_mutex_lock(&a->lock);
-	__atomic_store_n(&job->away, false, __ATOMIC_RELEASE);
 	__atomic_store_n(&job->woken, true, __ATOMIC_RELEASE);
 	/*
 	 * The admin thread may free the job as soon as it is woken. If lb_loop_post() has no
 	 * memory, the timer of a client finds the job.
 	 */
 	(void)lb_loop_post(a->loop, admin_on_back, a);
-	pthread_cond_signal(&a->back);
-	pthread_mutex_unlock(&a->lock);
+	lb_complete(&a->back);
 }
 
 void lb_admin_job_end(struct lb_admin_job *job)
@@ -498,8 +495,7 @@ int lb_admin_open(struct lb_admin **ret, const struct lb_admin_opts *opts)
 	lb_timer_init(&a->retry, admin_on_retry);
 	lb_list_init(&a->clients);
 	lb_list_init(&a->jobs);
-	pthread_mutex_init(&a->lock, NULL);
-	pthread_cond_init(&a->back, NULL);
+	a->back = LB_COMPLETION_INIT;
 	err = lb_loop_new(&a->loop);
 	if (!err)
 		err = admin_open_socket(a);
@@ -566,18 +562,6 @@ void lb_admin_leave(struct lb_admin *a)
 	(void)lb_loop_post(a->loop, admin_do_leave, a);
 }
 
-/*
- * Waits until another thread has returned the job. This ends, because workers and health checks run
- * until after lb_admin_close().
- */
-static void admin_wait_for(struct lb_admin *a, const struct lb_admin_job *job)
-{
-	pthread_mutex_lock(&a->lock);
-	while (__atomic_load_n(&job->away, __ATOMIC_ACQUIRE))
-		pthread_cond_wait(&a->back, &a->lock);
-	pthread_mutex_unlock(&a->lock);
-}
-
 void lb_admin_close(struct lb_admin **pa)
 {
 	struct lb_admin *a = *pa;
@@ -591,22 +575,15 @@ void lb_admin_close(struct lb_admin **pa)
 	}
 	while (!lb_list_empty(&a->clients))
 		admin_close_client(lb_container_of(a->clients.next, struct lb_admin_client, node));
-	while (!lb_list_empty(&a->jobs)) {
-		struct lb_admin_job *job = lb_container_of(a->jobs.next, struct lb_admin_job, node);
-
-		admin_wait_for(a, job);
-		admin_job_free(job);
-	}
-	/* The thread that brought the last job back may still hold the lock. */
-	pthread_mutex_lock(&a->lock);
-	pthread_mutex_unlock(&a->lock);
+	/* This ends, because workers and health checks run until after lb_admin_close(). */
+	lb_completion_wait(&a->back, a->left);
+	while (!lb_list_empty(&a->jobs))
+		admin_job_free(lb_container_of(a->jobs.next, struct lb_admin_job, node));
 	if (a->loop) {
 		lb_timer_stop(a->loop, &a->retry);
 		lb_watch_remove(a->loop, &a->watch);
 		lb_loop_free(a->loop);
 	}
 	lb_admin_socket_close(&a->socket);
-	pthread_cond_destroy(&a->back);
-	pthread_mutex_destroy(&a->lock);
 	free(a);
 }

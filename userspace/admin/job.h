@@ -28,7 +28,6 @@ struct lb_admin_job {
 	struct lb_admin_request request;
 	/* Called in the admin thread when the job is back. */
 	void (*next)(struct lb_admin_job *job);
-	bool away;  /* atomic: another thread works on the job */
 	bool woken; /* atomic: the job is back, but next() has not been called */
 	struct lb_admin_text reply;
 	/* Private data of the function that answers the request. */

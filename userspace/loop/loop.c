@@ -74,16 +74,14 @@ int lb_loop_post(struct lb_loop *loop, void (*fn)(void *arg), void *arg)
 void lb_loop_call_begin(struct lb_loop *loop, struct lb_loop_call *call, void (*fn)(void *arg),
 			void *arg)
 {
-	sem_init(&call->done, 0, 0);
+	call->done = LB_COMPLETION_INIT;
 	call->post = (struct lb_loop_post){.fn = fn, .arg = arg, .done = &call->done};
 	loop_push(loop, &call->post);
 }
 
 void lb_loop_call_wait(struct lb_loop_call *call)
 {
-	while (sem_wait(&call->done) && errno == EINTR)
-		;
-	sem_destroy(&call->done);
+	lb_completion_wait(&call->done, 1);
 }
 
 void lb_loop_call(struct lb_loop *loop, void (*fn)(void *arg), void *arg)
@@ -126,12 +124,12 @@ static void loop_run_posts(struct lb_loop *loop)
 
 	while (post) {
 		struct lb_loop_post *next = post->next;
-		sem_t *done = post->done;
+		struct lb_completion *done = post->done;
 
 		post->fn(post->arg);
-		/* After sem_post() the caller may have released the memory of <post>. */
+		/* After lb_complete() the caller may have released the memory of <post>. */
 		if (done)
-			sem_post(done);
+			lb_complete(done);
 		else
 			free(post);
 		post = next;

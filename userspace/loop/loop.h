@@ -20,12 +20,12 @@
 #ifndef LB_LOOP_LOOP_H
 #define LB_LOOP_LOOP_H
 
-#include <semaphore.h>
 #include <stdbool.h>
 #include <stdint.h>
 #include <sys/epoll.h>
 
 #include "base/list.h"
+#include "loop/completion.h"
 
 #define LB_LOOP_NAP_NS 50000
 
@@ -159,11 +159,11 @@ struct lb_loop_post {
 	struct lb_loop_post *next;
 	void (*fn)(void *arg);
 	void *arg;
-	sem_t *done; /* the caller waits for it and owns the memory; NULL: free it */
+	struct lb_completion *done; /* the caller waits for it and owns the memory; NULL: free it */
 };
 struct lb_loop_call {
 	struct lb_loop_post post;
-	sem_t done;
+	struct lb_completion done;
 };
 /*
  * lb_loop_call() in two halves, so that several loops can work at the same time. <call> is the

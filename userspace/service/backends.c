@@ -30,15 +30,13 @@ struct work {
 	size_t count;
 	struct lb_rule *rule;
 	int err;
-	bool done; /* guarded by lb_backends.lock */
+	struct lb_completion done; /* only for lb_backends_prepare() */
 };
 
 struct lb_backends {
 	struct lb_backend_set_env env;
 	struct lb_rule *rules;
 	uint32_t rules_max;
-	pthread_mutex_t lock;
-	pthread_cond_t done;
 	/* not on the stack: the main thread may stop waiting for it */
 	struct work preparing;
 	/* the backend set of each rule, by lb_rule.index; NULL: the rule is not served */
@@ -306,38 +304,19 @@ void lb_backends_call(struct lb_backends *b, void (*fn)(void *arg), void *arg)
 
 /* --- a change --------------------------------------------------------------------------------- */
 
-static void backends_work_done(struct work *w)
-{
-	pthread_mutex_lock(&w->b->lock);
-	w->done = true;
-	pthread_cond_signal(&w->b->done);
-	pthread_mutex_unlock(&w->b->lock);
-}
-
 /* Waits until <w> is done. Returns false when SIGTERM or SIGINT comes first. */
 static bool backends_work_wait(struct work *w)
 {
-	bool done;
-
-	pthread_mutex_lock(&w->b->lock);
-	while (!w->done && !backends_is_interrupted()) {
-		struct timespec until;
-
-		clock_gettime(CLOCK_MONOTONIC, &until);
-		until.tv_nsec += LOOK_MS * 1000000;
-		until.tv_sec += until.tv_nsec / 1000000000;
-		until.tv_nsec %= 1000000000;
-		(void)pthread_cond_timedwait(&w->b->done, &w->b->lock, &until);
-	}
-	done = w->done;
-	pthread_mutex_unlock(&w->b->lock);
-	return done;
+	while (!backends_is_interrupted())
+		if (lb_completion_wait_ms(&w->done, 1, LOOK_MS))
+			return true;
+	return lb_completion_wait_ms(&w->done, 1, 0);
 }
 
 static void backends_on_ready(struct lb_backend_set_env *env)
 {
 	env->ready = NULL;
-	backends_work_done(&lb_container_of(env, struct lb_backends, env)->preparing);
+	lb_complete(&lb_container_of(env, struct lb_backends, env)->preparing.done);
 }
 
 static void backends_do_prepare(void *arg)
@@ -352,7 +331,7 @@ static void backends_do_prepare(void *arg)
 					    w->b->sets[c->rule->index]);
 	}
 	if (w->err || !env->pending)
-		backends_work_done(w);
+		lb_complete(&w->done);
 	else
 		env->ready = backends_on_ready;
 }
@@ -362,7 +341,7 @@ int lb_backends_prepare(struct lb_backends *b, struct lb_backends_change *change
 	struct work *w = &b->preparing;
 	int err;
 
-	*w = (struct work){.b = b, .changes = changes, .count = count};
+	*w = (struct work){.b = b, .changes = changes, .count = count, .done = LB_COMPLETION_INIT};
 	err = lb_loop_post(b->env.loop, backends_do_prepare, w);
 	if (!err)
 		err = backends_work_wait(w) ? w->err : -EINTR;
@@ -462,17 +441,6 @@ bool lb_backends_try_free(struct lb_backends *b, struct lb_rule *rule)
 
 /* --- create and free -------------------------------------------------------------------------- */
 
-static void backends_lock_init(struct lb_backends *b)
-{
-	pthread_condattr_t attr;
-
-	pthread_mutex_init(&b->lock, NULL);
-	pthread_condattr_init(&attr);
-	pthread_condattr_setclock(&attr, CLOCK_MONOTONIC);
-	pthread_cond_init(&b->done, &attr);
-	pthread_condattr_destroy(&attr);
-}
-
 int lb_backends_new(struct lb_backends **ret, const struct lb_backends_opts *opts)
 {
 	LB_AUTO(lb_backends_free) struct lb_backends *b = calloc(1, sizeof(*b));
@@ -481,7 +449,6 @@ int lb_backends_new(struct lb_backends **ret, const struct lb_backends_opts *opt
 
 	if (!b)
 		return -ENOMEM;
-	backends_lock_init(b);
 	b->rules = opts->rules;
 	b->rules_max = opts->rules_max;
 	b->env.graft = opts->graft;
@@ -513,7 +480,5 @@ void lb_backends_free(struct lb_backends **pb)
 	lb_drains_free(&b->env.drains);
 	lb_health_free(&b->env.health);
 	lb_loop_free(b->env.loop);
-	pthread_cond_destroy(&b->done);
-	pthread_mutex_destroy(&b->lock);
 	free(b);
 }

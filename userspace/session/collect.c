@@ -3,17 +3,15 @@
 #include "session/collect.h"
 
 #include <errno.h>
-#include <pthread.h>
 #include <stdlib.h>
 #include <string.h>
-#include <time.h>
 
 #include "base/cleanup.h"
 #include "flowtable/table.h"
 #include "nat/flows.h"
 #include "session/session.h"
 
-#define PATIENCE_S 1
+#define PATIENCE_MS 1000u
 
 /* Rules whose counters are copied in one event-loop iteration: 256 KiB. */
 #define COPY_RULES 256u
@@ -26,49 +24,33 @@ struct collect {
 	struct lb_flow_env *env;
 	struct lb_task task;
 	struct lb_walk walk;
-	uint32_t pair; /* the next place of the graft table to visit */
-	size_t copied; /* rules whose counters are in <counters> */
-	pthread_mutex_t lock;
-	pthread_cond_t ready;
-	/* Protected by <lock>: */
-	int holders;
-	uint64_t slices; /* slices visited so far */
-	bool done;
+	uint32_t pair;   /* the next place of the graft table to visit */
+	size_t copied;   /* rules whose counters are in <counters> */
+	int holders;     /* atomic */
+	uint64_t slices; /* atomic: slices visited so far */
+	struct lb_completion done;
 	size_t count;
-	struct lb_counters counters[]; /* complete when <done> is set */
+	struct lb_counters counters[]; /* valid after <done> */
 };
 
 static void collect_put(struct collect *c)
 {
-	int left;
-
-	pthread_mutex_lock(&c->lock);
-	left = --c->holders;
-	pthread_mutex_unlock(&c->lock);
-	if (left)
-		return;
-	pthread_cond_destroy(&c->ready);
-	pthread_mutex_destroy(&c->lock);
-	free(c);
+	if (!__atomic_sub_fetch(&c->holders, 1, __ATOMIC_ACQ_REL))
+		free(c);
 }
 
 /* --- the worker ------------------------------------------------------------------------------- */
 
 static void collect_finish(struct collect *c)
 {
-	pthread_mutex_lock(&c->lock);
-	c->done = true;
-	pthread_cond_signal(&c->ready);
-	pthread_mutex_unlock(&c->lock);
+	lb_complete(&c->done);
 	collect_put(c);
 }
 
 /* Ends a slice; <fn> continues with the next one in the next event-loop iteration. */
 static void collect_rest(struct collect *c, lb_task_fn fn)
 {
-	pthread_mutex_lock(&c->lock);
-	c->slices++;
-	pthread_mutex_unlock(&c->lock);
+	__atomic_fetch_add(&c->slices, 1, __ATOMIC_RELAXED);
 	lb_loop_again(c->env->carrier.loop, &c->task, fn);
 }
 
@@ -132,39 +114,27 @@ static void collect_begin(void *arg)
 static struct collect *collect_new(struct lb_flow_env *env, size_t count)
 {
 	struct collect *c = calloc(1, sizeof(*c) + count * sizeof(c->counters[0]));
-	pthread_condattr_t attr;
 
 	if (!c)
 		return NULL;
-	pthread_condattr_init(&attr);
-	pthread_condattr_setclock(&attr, CLOCK_MONOTONIC);
-	pthread_cond_init(&c->ready, &attr);
-	pthread_condattr_destroy(&attr);
-	pthread_mutex_init(&c->lock, NULL);
+	c->done = LB_COMPLETION_INIT;
 	c->env = env;
 	c->count = count;
 	c->holders = 2;
 	return c;
 }
 
-/* Waits for the worker. Returns false when it has made no progress for PATIENCE_S seconds. */
+/* Waits for the worker. Returns false when it has made no progress for PATIENCE_MS. */
 static bool collect_wait(struct collect *c)
 {
-	struct timespec until;
 	uint64_t slices;
-	bool done;
 
-	pthread_mutex_lock(&c->lock);
 	do {
-		slices = c->slices;
-		clock_gettime(CLOCK_MONOTONIC, &until);
-		until.tv_sec += PATIENCE_S;
-		while (!c->done && !pthread_cond_timedwait(&c->ready, &c->lock, &until))
-			;
-		done = c->done;
-	} while (!done && c->slices != slices);
-	pthread_mutex_unlock(&c->lock);
-	return done;
+		slices = __atomic_load_n(&c->slices, __ATOMIC_RELAXED);
+		if (lb_completion_wait_ms(&c->done, 1, PATIENCE_MS))
+			return true;
+	} while (__atomic_load_n(&c->slices, __ATOMIC_RELAXED) != slices);
+	return false;
 }
 
 int lb_collect(struct lb_flow_env *env, struct lb_counters *sums, size_t count)
@@ -175,8 +145,7 @@ int lb_collect(struct lb_flow_env *env, struct lb_counters *sums, size_t count)
 	if (!c)
 		return -ENOMEM;
 	if (lb_loop_post(env->carrier.loop, collect_begin, c)) {
-		c->holders = 1;
-		collect_put(c);
+		free(c);
 		return -ENOMEM;
 	}
 	done = collect_wait(c);

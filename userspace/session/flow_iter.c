@@ -3,7 +3,6 @@
 #include "session/flow_iter.h"
 
 #include <errno.h>
-#include <pthread.h>
 #include <stdlib.h>
 
 #include "base/cleanup.h"
@@ -27,21 +26,16 @@ struct part {
 struct lb_flow_iter {
 	struct lb_flow_iter_opts opts;
 	uint32_t left; /* atomic: workers whose sessions are still to be visited */
-	pthread_mutex_t lock;
-	pthread_cond_t ended;
-	bool done; /* protected by <lock> */
+	struct lb_completion done;
 	struct part parts[];
 };
 
-/* All flows are visited. Another thread may free the iterator as soon as the lock is released. */
+/* All flows are visited. Another thread may free the iterator as soon as it is complete. */
 static void iter_finish(struct lb_flow_iter *v)
 {
-	pthread_mutex_lock(&v->lock);
 	if (v->opts.done)
 		v->opts.done(v->opts.arg);
-	v->done = true;
-	pthread_cond_signal(&v->ended);
-	pthread_mutex_unlock(&v->lock);
+	lb_complete(&v->done);
 }
 
 /* --- grafts ----------------------------------------------------------------------------------- */
@@ -130,8 +124,7 @@ int lb_flow_iter_start(struct lb_flow_iter **ret, struct lb_flow_env *const *env
 		return -ENOMEM;
 	v->opts = *opts;
 	v->left = count;
-	pthread_mutex_init(&v->lock, NULL);
-	pthread_cond_init(&v->ended, NULL);
+	v->done = LB_COMPLETION_INIT;
 	for (uint32_t i = 0; i < count; i++)
 		v->parts[i] = (struct part){.iter = v, .env = envs[i]};
 	for (uint32_t i = 0; i < count; i++) {
@@ -150,11 +143,6 @@ void lb_flow_iter_free(struct lb_flow_iter **iter)
 	if (!v)
 		return;
 	*iter = NULL;
-	pthread_mutex_lock(&v->lock);
-	while (!v->done)
-		pthread_cond_wait(&v->ended, &v->lock);
-	pthread_mutex_unlock(&v->lock);
-	pthread_cond_destroy(&v->ended);
-	pthread_mutex_destroy(&v->lock);
+	lb_completion_wait(&v->done, 1);
 	free(v);
 }
