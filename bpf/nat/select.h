@@ -147,8 +147,8 @@ static __always_inline void nat_compare_two(struct nat_search *s)
 }
 
 /*
- * Begins at another pick each time, so that equally busy backends take turns. No backend is less
- * busy than an idle one.
+ * Looks at the picks from s->turn on. The search by order ends at the first backend that can take
+ * the connection. The search by load ends at an idle one, because no backend is less busy.
  */
 static long nat_compare_next(__u32 n, void *ctx)
 {
@@ -157,7 +157,8 @@ static long nat_compare_next(__u32 n, void *ctx)
 	if (n >= s->count)
 		return 1;
 	nat_compare(s, (s->turn + n) % s->count);
-	return s->best != LB_NAT_BACKENDS_MAX && !s->best_load;
+	return s->best != LB_NAT_BACKENDS_MAX &&
+	       (!s->best_load || s->rule->method == LB_NAT_BY_ORDER);
 }
 
 /*
@@ -179,7 +180,10 @@ static __always_inline __u32 nat_next(struct nat_search *s, __u32 attempt)
 		nat_compare_two(s);
 		return s->best;
 	case LB_NAT_BY_LOAD:
+		/* Begin at another pick each time, so that equally busy backends take turns. */
 		s->turn = __sync_fetch_and_add(&s->rule->turn, 1);
+		__attribute__((fallthrough));
+	case LB_NAT_BY_ORDER:
 		bpf_loop(LB_NAT_LOAD_MAX, nat_compare_next, s, 0);
 		return s->best;
 	default:
@@ -204,8 +208,8 @@ static long nat_try_next(__u32 n, void *ctx)
 
 	if (nat_try(s, n))
 		return 1;
-	/* The search by load has looked at all backends. */
-	if (s->rule->method == LB_NAT_BY_LOAD)
+	/* These searches have looked at all backends. */
+	if (s->rule->method == LB_NAT_BY_LOAD || s->rule->method == LB_NAT_BY_ORDER)
 		return s->best == LB_NAT_BACKENDS_MAX;
 	return s->rule->method == LB_NAT_BY_CLIENT && n + 1 >= LB_NAT_HASH_ATTEMPTS;
 }

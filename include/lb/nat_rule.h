@@ -44,6 +44,7 @@ enum lb_nat_method {
 	LB_NAT_BY_CLIENT, /* the pick at a hash of the client's address */
 	LB_NAT_BY_TWO,    /* the less busy one of two different random backends */
 	LB_NAT_BY_LOAD,   /* the least busy one of all picks, LB_NAT_LOAD_MAX at most */
+	LB_NAT_BY_ORDER,  /* the first pick with capacity, among the first LB_NAT_LOAD_MAX */
 };
 /* The search takes time for each backend. With more, the daemon's heap is the better way. */
 #define LB_NAT_LOAD_MAX 1024u

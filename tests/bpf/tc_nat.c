@@ -612,6 +612,37 @@ static void the_less_busy_backend_gets_the_connection(void **state)
 		assert_int_equal(lb_nat_backend(nat, i)->flows, 3);
 }
 
+static void backends_fill_up_in_the_order_of_their_picks(void **state)
+{
+	const uint32_t picks[] = {2, 0, 1};
+	const struct end last = backend(false, 1);
+	struct segment s = syn_of(false, 41000), first;
+
+	nat_begin_test(false);
+	lb_nat_rule(nat, RULE)->method = LB_NAT_BY_ORDER;
+	assert_int_equal(lb_nat_set_picks(nat, RULE, picks, 3), 0);
+	lb_nat_backend(nat, 2)->limit = 3;
+	lb_nat_backend(nat, 2)->used = 1;
+	first = open_flow(false, 40000);
+	for (uint16_t n = 1; n < 5; n++)
+		open_flow(false, (uint16_t)(40000 + n));
+	assert_int_equal(lb_nat_backend(nat, 2)->flows, 2);
+	assert_int_equal(lb_nat_backend(nat, 0)->flows, 3);
+	/* A flow that ends makes capacity at the first backend. */
+	close_flow(&first, 40000);
+	open_flow(false, 40005);
+	assert_int_equal(lb_nat_backend(nat, 2)->flows, 2);
+	assert_int_equal(lb_nat_backend(nat, 0)->flows, 3);
+	/* When a backend refuses, the search goes on behind it. */
+	s = forward(&s);
+	s = answer_to(&s, RST | ACK, 0);
+	s = forward(&s);
+	assert_memory_equal(&s.to, &last, sizeof(last));
+	lb_nat_backend(nat, 0)->out = lb_nat_backend(nat, 1)->out = 1;
+	s = syn_of(false, 41001);
+	assert_int_equal(send_segment(&s).code, TC_ACT_UNSPEC);
+}
+
 static void denied_clients_go_to_the_listener(void **state)
 {
 	/* One key: addresses before 10.0.0.2 are denied, others allowed; all of IPv6 is denied. */
@@ -818,6 +849,7 @@ int main(void)
 		cmocka_unit_test(backends_take_turns_up_to_their_limits),
 		cmocka_unit_test(a_client_hash_is_that_of_the_daemon),
 		cmocka_unit_test(the_less_busy_backend_gets_the_connection),
+		cmocka_unit_test(backends_fill_up_in_the_order_of_their_picks),
 		cmocka_unit_test(denied_clients_go_to_the_listener),
 		cmocka_unit_test(ports_are_used_again_when_their_flows_have_ended),
 		cmocka_unit_test(late_data_does_not_reach_the_next_client_of_a_port),

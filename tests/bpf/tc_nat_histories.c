@@ -466,7 +466,7 @@ static void change_rule(void)
 	h.tempers[b] = chance(40) ? WELL : below(TEMPER_MAX_);
 	lb_nat_backend(nat, b)->out = chance(20);
 	lb_nat_backend(nat, b)->limit = chance(20) ? 1 + below(16) : 0;
-	lb_nat_rule(nat, RULE)->method = (uint8_t)below(LB_NAT_BY_LOAD + 1);
+	lb_nat_rule(nat, RULE)->method = (uint8_t)below(LB_NAT_BY_ORDER + 1);
 	lb_nat_rule(nat, RULE)->tries = (uint8_t)(1 + below(4));
 }
 

@@ -45,6 +45,7 @@ enum lb_balance_fallback {
 	LB_BALANCE_BY_TURN = 0, /* the backends take turns by weight */
 	LB_BALANCE_BY_LOAD,     /* lb_balance_less_busy() */
 	LB_BALANCE_BY_CLIENT,   /* a client gets the same backend on every node */
+	LB_BALANCE_BY_ORDER,    /* the first one in the order of the configuration */
 };
 
 /* How the kernel's program selects among a method's picks. All zero: it cannot. */

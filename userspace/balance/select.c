@@ -271,14 +271,17 @@ static bool select_by_client(const struct lb_backend *a, const struct lb_backend
 	return lb_hash_mix(source ^ a->place) > lb_hash_mix(source ^ b->place);
 }
 
-/* Inlined, so that each order gets a loop of its own without a call for each backend. */
+/*
+ * Inlined, so that each order gets a loop of its own without a call for each backend. <before>
+ * NULL: the order of the set.
+ */
 __attribute__((always_inline)) static inline struct lb_backend *select_first(
 	const struct lb_select *sel, bool backup, const struct lb_select_ask *ask,
 	bool (*before)(const struct lb_backend *a, const struct lb_backend *b, uint64_t source))
 {
 	struct lb_backend *best = NULL;
 
-	for (uint32_t i = 0; i < sel->pool->count; i++) {
+	for (uint32_t i = 0; i < sel->pool->count && (before || !best); i++) {
 		struct lb_backend *b = sel->pool->backends[i];
 
 		if (b->backup == backup && select_can_take(sel, b, ask) &&
@@ -306,6 +309,8 @@ static struct lb_backend *select_other(struct lb_select *sel, bool backup,
 		return select_first(sel, backup, ask, select_by_load);
 	case LB_BALANCE_BY_CLIENT:
 		return select_first(sel, backup, ask, select_by_client);
+	case LB_BALANCE_BY_ORDER:
+		return select_first(sel, backup, ask, NULL);
 	case LB_BALANCE_BY_TURN:
 		break;
 	}

@@ -8,6 +8,7 @@
 #include <errno.h>
 #include <string.h>
 
+#include "balance/method.h"
 #include "base/cleanup.h"
 #include "config/schema.h"
 
@@ -52,13 +53,9 @@ struct walk {
 	void *arg;
 	enum lb_difference_kind kind;
 	const char *rule;
+	bool by_order; /* the order of the rule's backends matters to its balancing method */
 	int err;
 };
-
-static const struct lb_schema_block *difference_rule_block(void)
-{
-	return lb_schema_find(&lb_schema_root, "rules")->block;
-}
 
 static bool difference_is_one_of(const char *name, const char *const *names, size_t count)
 {
@@ -177,8 +174,9 @@ static void difference_report_entry(struct walk *w, const char *key, const char 
 static void difference_walk_backends(struct walk *w, const char *key, struct list was,
 				     struct list is)
 {
-	const struct lb_schema_block *block =
-		lb_schema_find(difference_rule_block(), "backends")->block;
+	const struct lb_schema_block *block = lb_schema_find(&lb_schema_rule, "backends")->block;
+	const struct lb_backend_config *last = is.all;
+	bool in_order = true;
 
 	for (size_t i = 0; i < was.count; i++) {
 		const char *addr = was.all[i].addr;
@@ -190,10 +188,14 @@ static void difference_walk_backends(struct walk *w, const char *key, struct lis
 			difference_walk_block(w, block, path, &was.all[i], now);
 		else
 			difference_report_entry(w, key, addr, "");
+		in_order = in_order && (!now || now >= last);
+		last = now ? now : last;
 	}
 	for (size_t i = 0; i < is.count; i++)
 		if (!difference_find_backend(&was, is.all[i].addr))
 			difference_report_entry(w, key, "", is.all[i].addr);
+	if (w->by_order && !in_order)
+		difference_report_entry(w, key, "in that order", "in another order");
 }
 
 /* --- routes ----------------------------------------------------------------------------------- */
@@ -210,7 +212,7 @@ static const struct lb_sni_config *difference_find_route(const struct lb_rule_co
 static void difference_walk_route(struct walk *w, const struct lb_sni_config *was,
 				  const struct lb_sni_config *is)
 {
-	const struct lb_schema_block *block = lb_schema_find(difference_rule_block(), "sni")->block;
+	const struct lb_schema_block *block = lb_schema_find(&lb_schema_rule, "sni")->block;
 	char path[PATH_BYTES], backends[PATH_BYTES + sizeof(".backends")];
 
 	snprintf(path, sizeof(path), "sni[%s]", lb_config_route_name(is));
@@ -303,9 +305,10 @@ static void difference_walk_tls_files(struct walk *w, const char *block, const u
 static void difference_walk_rule(struct walk *w, const struct lb_rule_config *was,
 				 const struct lb_rule_config *is)
 {
-	const struct lb_schema_block *block = difference_rule_block();
+	const struct lb_schema_block *block = &lb_schema_rule;
 
 	w->rule = is->name;
+	w->by_order = lb_balance_methods[is->balance]->fallback == LB_BALANCE_BY_ORDER;
 	for (size_t i = 0; i < block->count; i++) {
 		const struct lb_schema_key *key = &block->keys[i];
 		bool may = difference_is_one_of(key->name, live, LB_ARRAY_SIZE(live));
@@ -360,7 +363,7 @@ const struct lb_rule_config *lb_difference_rule(const struct lb_config *config, 
 bool lb_difference_is_same(const struct lb_rule_config *a, const struct lb_rule_config *b,
 			   const char *key)
 {
-	return lb_schema_is_key_equal(lb_schema_find(difference_rule_block(), key), a, b);
+	return lb_schema_is_key_equal(lb_schema_find(&lb_schema_rule, key), a, b);
 }
 
 static void difference_walk_rules(struct walk *w, const struct lb_config *was,
