@@ -22,17 +22,6 @@ static const uint32_t stage_permille[] = {0, 200, 400, 700, 1000};
 
 #define RTT_TOO_LONG_US 10000000ull
 
-void member_health(struct lb_membership *g, int by)
-{
-	int health = (int)g->health + by;
-
-	if (health < 0)
-		health = 0;
-	if (health > (int)LB_MEMBER_HEALTH_MAX)
-		health = (int)LB_MEMBER_HEALTH_MAX;
-	g->health = (uint32_t)health;
-}
-
 uint32_t lb_member_health(const struct lb_membership *g)
 {
 	return g->health;

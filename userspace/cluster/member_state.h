@@ -1,5 +1,10 @@
 /* SPDX-License-Identifier: MIT */
-/* Types and functions that the files member*.c share. No other file includes this one. */
+/*
+ * Types and functions that the files member*.c share. No other file includes this one. Each file
+ * calls only those on its left:
+ *
+ *	table <- out <- rumour <- probe, sync <- member.c
+ */
 #ifndef LB_CLUSTER_MEMBER_STATE_H
 #define LB_CLUSTER_MEMBER_STATE_H
 
@@ -100,17 +105,9 @@ struct lb_membership {
 	struct lb_member_counts counts;
 };
 
-/* --- member.c --------------------------------------------------------------------------------- */
-uint64_t member_random(struct lb_membership *g, uint64_t below);
-void member_begin(struct lb_membership *g, struct lb_wire_out *out, enum lb_wire_kind kind,
-		  uint64_t target, uint32_t seq);
-/* Fills the datagram up with news of members, and sends it. */
-void member_send(struct lb_membership *g, const struct lb_addr *to, struct lb_wire_out *out);
-void member_event(struct lb_membership *g, const struct member *m, enum lb_member_event event);
-/* Counts and reports a sign that the node at <addr> has the name of this one. */
-void member_note_twin(struct lb_membership *g, const struct lb_addr *addr);
-
 /* --- member_table.c --------------------------------------------------------------------------- */
+uint64_t member_random(struct lb_membership *g, uint64_t below);
+void member_health(struct lb_membership *g, int by);
 /* Returns the index in lb_membership.sorted of the first id that is not below <id>. */
 uint32_t member_lower_bound(const struct lb_membership *g, uint64_t id);
 struct member *member_find(const struct lb_membership *g, uint64_t id);
@@ -134,6 +131,18 @@ void member_update_of(const struct member *m, bool with_identity, struct lb_wire
 /* Queues the state of <m> as news for all members. */
 void member_tell(struct lb_membership *g, struct member *m);
 void member_fill(struct lb_membership *g, struct lb_wire_out *out);
+
+/* --- member_out.c ----------------------------------------------------------------------------- */
+void member_begin(struct lb_membership *g, struct lb_wire_out *out, enum lb_wire_kind kind,
+		  uint64_t target, uint32_t seq);
+/* Sends the datagram as it is. */
+void member_emit(struct lb_membership *g, const struct lb_addr *to, const struct lb_wire_out *out);
+/* Fills the datagram up with news of members, and sends it. */
+void member_send(struct lb_membership *g, const struct lb_addr *to, struct lb_wire_out *out);
+void member_view(const struct lb_membership *g, const struct member *m, struct lb_member_view *ret);
+void member_event(struct lb_membership *g, const struct member *m, enum lb_member_event event);
+/* Counts and reports a sign that the node at <addr> has the name of this one. */
+void member_note_twin(struct lb_membership *g, const struct lb_addr *addr);
 
 /* --- member_rumour.c -------------------------------------------------------------------------- */
 void member_hear(struct lb_membership *g, const struct lb_wire_update *u);
@@ -162,7 +171,6 @@ void member_on_ack(struct lb_membership *g, const struct lb_wire_head *head);
 void member_on_ping_req(struct lb_membership *g, const struct lb_addr *from,
 			const struct lb_wire_head *head);
 void member_on_nack(struct lb_membership *g, const struct lb_wire_head *head);
-void member_health(struct lb_membership *g, int by);
 
 /* --- member_sync.c ---------------------------------------------------------------------------- */
 void member_sync_run(struct lb_membership *g);

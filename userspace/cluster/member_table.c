@@ -4,9 +4,26 @@
 #include <string.h>
 
 #include "base/cleanup.h"
+#include "base/hash.h"
 #include "cluster/member_state.h"
 
 #define ROOM_FEW 16u
+
+uint64_t member_random(struct lb_membership *g, uint64_t below)
+{
+	return lb_hash_mix(lb_random_next(&g->random)) % below;
+}
+
+void member_health(struct lb_membership *g, int by)
+{
+	int health = (int)g->health + by;
+
+	if (health < 0)
+		health = 0;
+	if (health > (int)LB_MEMBER_HEALTH_MAX)
+		health = (int)LB_MEMBER_HEALTH_MAX;
+	g->health = (uint32_t)health;
+}
 
 uint32_t member_lower_bound(const struct lb_membership *g, uint64_t id)
 {
