@@ -436,15 +436,15 @@ bool lb_gossip_left(const struct lb_gossip *g)
 
 /* --- reports ---------------------------------------------------------------------------------- */
 
-struct look {
+struct listing {
 	struct lb_gossip_report *report;
 	void (*fn)(void *arg, const struct lb_member_view *m);
 	void *arg;
 };
 
-static void gossip_look_at(void *arg, const struct lb_member_view *m)
+static void gossip_list_member(void *arg, const struct lb_member_view *m)
 {
-	struct look *l = arg;
+	struct listing *l = arg;
 
 	l->report->states[m->state]++;
 	if (l->fn)
@@ -468,7 +468,7 @@ static uint64_t gossip_overflowed(const struct lb_gossip *g)
 void lb_gossip_look(struct lb_gossip *g, struct lb_gossip_report *report,
 		    void (*fn)(void *arg, const struct lb_member_view *m), void *arg)
 {
-	struct look look = {report, fn, arg};
+	struct listing listing = {report, fn, arg};
 
 	*report = (struct lb_gossip_report){};
 	pthread_mutex_lock(&g->lock);
@@ -480,6 +480,6 @@ void lb_gossip_look(struct lb_gossip *g, struct lb_gossip_report *report,
 		report->opened[v] = lb_cipher_count(g->cipher, (enum lb_cipher_verdict)v);
 	report->health = lb_member_health(g->members);
 	report->suspicion_ms = lb_member_suspicion_ms(g->members, UINT32_MAX);
-	lb_member_each(g->members, gossip_look_at, &look);
+	lb_member_each(g->members, gossip_list_member, &listing);
 	pthread_mutex_unlock(&g->lock);
 }

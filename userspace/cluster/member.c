@@ -13,9 +13,9 @@
 #include "base/cleanup.h"
 #include "cluster/member_state.h"
 
-/* Number of times per period that news is sent. */
+/* Number of times per period that changes are sent. */
 #define GOSSIPS 5u
-/* Number of members that get the news each time. */
+/* Number of members that get the changes each time. */
 #define FANOUT 3u
 
 /* --- time ------------------------------------------------------------------------------------- */
@@ -45,11 +45,11 @@ static void member_gossip(struct lb_membership *g)
 	struct member *to[FANOUT];
 	uint32_t n;
 
-	if (!g->news_count || g->now_us < g->gossip_due_us)
+	if (!g->changes_count || g->now_us < g->gossip_due_us)
 		return;
 	g->gossip_due_us = g->now_us + g->period_us / GOSSIPS;
 	n = member_pick(g, to, FANOUT, member_hears);
-	for (uint32_t i = 0; i < n && g->news_count; i++) {
+	for (uint32_t i = 0; i < n && g->changes_count; i++) {
 		struct lb_wire_out out;
 
 		member_begin(g, &out, LB_WIRE_GOSSIP, to[i]->id, 0);
@@ -82,11 +82,11 @@ uint64_t lb_member_due(const struct lb_membership *g)
 
 	if (!g->leaving)
 		due = member_earlier(due, member_earlier(member_probe_due(g), g->sync_due_us));
-	if (g->news_count || !lb_list_empty(&g->suspects))
+	if (g->changes_count || !lb_list_empty(&g->suspects))
 		due = member_earlier(
 			due, g->gossip_due_us > g->now_us
 				     ? g->gossip_due_us
-				     : g->now_us + (g->news_count ? 0 : g->period_us / GOSSIPS));
+				     : g->now_us + (g->changes_count ? 0 : g->period_us / GOSSIPS));
 	return g->clock_us + (due > g->now_us ? due - g->now_us : 0);
 }
 
@@ -200,7 +200,7 @@ void lb_member_set_config(struct lb_membership *g, uint32_t config_hash)
 		return;
 	g->self->config_hash = config_hash;
 	g->self->incarnation++;
-	member_tell(g, g->self);
+	member_announce(g, g->self);
 }
 
 void lb_member_leave(struct lb_membership *g, uint64_t now_us)
@@ -210,13 +210,13 @@ void lb_member_leave(struct lb_membership *g, uint64_t now_us)
 		return;
 	g->leaving = true;
 	g->self->state = LB_MEMBER_LEFT;
-	member_tell(g, g->self);
+	member_announce(g, g->self);
 	g->gossip_due_us = g->now_us;
 }
 
 bool lb_member_left(const struct lb_membership *g)
 {
-	return g->leaving && (!g->self->news || g->alive == 1);
+	return g->leaving && (!g->self->changed || g->alive == 1);
 }
 
 void lb_member_each(const struct lb_membership *g,
@@ -261,7 +261,7 @@ static int member_add_self(struct lb_membership *g)
 	g->self->config_hash = me->config_hash;
 	memcpy(g->self->version, me->version, sizeof(g->self->version));
 	g->alive = 1;
-	member_tell(g, g->self);
+	member_announce(g, g->self);
 	return 0;
 }
 
@@ -282,8 +282,8 @@ int lb_member_new(struct lb_membership **ret, const struct lb_member_params *par
 	g->clock_us = g->now_us = now_us;
 	g->random = params->seed;
 	g->period_us = params->period_ms * 1000ull;
-	for (unsigned int i = 0; i < TELLS_MAX; i++)
-		lb_list_init(&g->news[i]);
+	for (unsigned int i = 0; i < SENDS_MAX; i++)
+		lb_list_init(&g->changes[i]);
 	lb_list_init(&g->suspects);
 	lb_list_init(&g->gone);
 	g->seq = (uint32_t)member_random(g, 1ull << 32);

@@ -28,7 +28,7 @@
  * outranks its earlier run. If the clock was set back in between, the node learns from the first
  * answer which number the others know, and continues above it.
  *
- * News of a member travels with every datagram. Each node sends each piece of news 4 * log10(nodes)
+ * Changes of members travel with every datagram. Each node sends each change 4 * log10(nodes)
  * times, the least sent first. A slow comparison of tables, a page of ids at a time, repairs what
  * was lost.
  *
@@ -137,7 +137,7 @@ int lb_member_set_peers(struct lb_membership *g, const struct lb_addr *peers, si
 /* Sets the hash of this node's configuration, and tells all members if it has changed. */
 void lb_member_set_config(struct lb_membership *g, uint32_t config_hash);
 
-/* Does what is due at <now_us>: timeouts, probes, comparison of tables, news. */
+/* Does what is due at <now_us>: timeouts, probes, comparison of tables, changes. */
 void lb_member_run(struct lb_membership *g, uint64_t now_us);
 /*
  * Returns when to call lb_member_run() next, on the clock of <now_us>. Each call of another

@@ -85,7 +85,7 @@ static void rumour_set_state(struct lb_membership *g, struct member *m, enum lb_
 		lb_list_append(&g->gone, &m->fate);
 	if (state == LB_MEMBER_ALIVE || state == LB_MEMBER_LEFT)
 		m->accusers_count = 0;
-	member_tell(g, m);
+	member_announce(g, m);
 }
 
 static void rumour_suspect(struct lb_membership *g, struct member *m, uint64_t incarnation)
@@ -110,7 +110,7 @@ void member_accuse(struct lb_membership *g, struct member *m)
 	if (m->state == LB_MEMBER_ALIVE)
 		rumour_suspect(g, m, m->incarnation);
 	if (m->state == LB_MEMBER_SUSPECT && rumour_add_accuser(m, (uint32_t)g->self->id))
-		member_tell(g, m);
+		member_announce(g, m);
 }
 
 static void rumour_forget(struct lb_membership *g, struct member *m)
@@ -160,7 +160,7 @@ static void rumour_refute(struct lb_membership *g, uint64_t incarnation)
 {
 	g->self->incarnation = incarnation + 1 ? incarnation + 1 : incarnation;
 	g->counts.refutations++;
-	member_tell(g, g->self);
+	member_announce(g, g->self);
 }
 
 static void rumour_hear_of_self(struct lb_membership *g, const struct lb_wire_update *u)
@@ -186,7 +186,7 @@ static void rumour_hear_of_self(struct lb_membership *g, const struct lb_wire_up
 	}
 	if (u->incarnation < self->incarnation) {
 		/* The sender has not heard yet that this node has refuted the report. */
-		member_tell(g, self);
+		member_announce(g, self);
 		return;
 	}
 	if (u->state == LB_MEMBER_SUSPECT)
@@ -209,7 +209,7 @@ static void rumour_meet(struct lb_membership *g, const struct lb_wire_update *u)
 	rumour_identify(m, &u->identity);
 	g->alive++;
 	g->learned = true;
-	member_tell(g, m);
+	member_announce(g, m);
 	member_event(g, m, LB_MEMBER_JOINED);
 	if (u->state == LB_MEMBER_SUSPECT)
 		member_hear(g, u);
@@ -235,7 +235,7 @@ static void rumour_hear_alive(struct lb_membership *g, struct member *m,
 	if (m->state != LB_MEMBER_ALIVE)
 		rumour_set_state(g, m, LB_MEMBER_ALIVE);
 	else
-		member_tell(g, m);
+		member_announce(g, m);
 	if (changed || event != LB_MEMBER_CHANGED)
 		member_event(g, m, event);
 }
@@ -248,7 +248,7 @@ static void rumour_hear_accusers(struct lb_membership *g, struct member *m,
 	for (unsigned int i = 0; i < u->accusers_count; i++)
 		more |= rumour_add_accuser(m, u->accusers[i]);
 	if (more)
-		member_tell(g, m);
+		member_announce(g, m);
 }
 
 static void rumour_hear_suspect(struct lb_membership *g, struct member *m,

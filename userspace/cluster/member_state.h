@@ -11,8 +11,8 @@
 #include "base/list.h"
 #include "cluster/member.h"
 
-/* Upper limit of how often one node sends a piece of news: 4 * log10(LB_MEMBER_MAX), rounded up. */
-#define TELLS_MAX  20u
+/* Upper limit of how often one node sends a change: 4 * log10(LB_MEMBER_MAX), rounded up. */
+#define SENDS_MAX  20u
 #define RELAYS_MAX 64u
 
 struct member {
@@ -20,15 +20,15 @@ struct member {
 	struct lb_addr addr;
 	uint32_t config_hash;
 	uint32_t rtt_us;
-	uint32_t place; /* index in lb_membership.order */
+	uint32_t index; /* index in lb_membership.order */
 	uint8_t state;  /* enum lb_member_state */
-	bool news;      /* has news to send: it is in lb_membership.news[told] */
+	bool changed;   /* has a change to send: it is in lb_membership.changes[sent] */
 	bool doomed;    /* suspect here, but dead according to other nodes */
-	uint8_t told;
+	uint8_t sent;
 	uint8_t accusers_count;
 	uint32_t accusers[LB_WIRE_ACCUSERS];
 	uint64_t since_us;   /* start of its state, on the clock lb_membership.now_us */
-	struct lb_list node; /* in lb_membership.news */
+	struct lb_list node; /* in lb_membership.changes */
 	struct lb_list fate; /* in lb_membership.suspects or .gone */
 	char version[LB_WIRE_VERSION_MAX];
 	char name[];
@@ -81,8 +81,8 @@ struct lb_membership {
 	uint32_t dead;
 	uint32_t next; /* index in <order> of the next member to probe */
 
-	struct lb_list news[TELLS_MAX]; /* members with news, by how often it was sent */
-	uint32_t news_count;
+	struct lb_list changes[SENDS_MAX]; /* members with a change, by how often it was sent */
+	uint32_t changes_count;
 	struct lb_list suspects;
 	struct lb_list gone; /* members that are dead or have left, the earliest first */
 
@@ -128,8 +128,8 @@ struct member *member_next(struct lb_membership *g);
 /* Returns the next living member after this node in the ring of ids. NULL: there is none. */
 struct member *member_successor(const struct lb_membership *g);
 void member_update_of(const struct member *m, bool with_identity, struct lb_wire_update *u);
-/* Queues the state of <m> as news for all members. */
-void member_tell(struct lb_membership *g, struct member *m);
+/* Queues the state of <m> as a change for all members. */
+void member_announce(struct lb_membership *g, struct member *m);
 void member_fill(struct lb_membership *g, struct lb_wire_out *out);
 
 /* --- member_out.c ----------------------------------------------------------------------------- */
@@ -137,7 +137,7 @@ void member_begin(struct lb_membership *g, struct lb_wire_out *out, enum lb_wire
 		  uint64_t target, uint32_t seq);
 /* Sends the datagram as it is. */
 void member_emit(struct lb_membership *g, const struct lb_addr *to, const struct lb_wire_out *out);
-/* Fills the datagram up with news of members, and sends it. */
+/* Fills the datagram up with changes of members, and sends it. */
 void member_send(struct lb_membership *g, const struct lb_addr *to, struct lb_wire_out *out);
 void member_view(const struct lb_membership *g, const struct member *m, struct lb_member_view *ret);
 void member_event(struct lb_membership *g, const struct member *m, enum lb_member_event event);

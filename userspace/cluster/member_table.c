@@ -1,5 +1,5 @@
 /* SPDX-License-Identifier: MIT */
-/* The table of members by id, the order of probing, and the queue of news. See member.h. */
+/* The table of members by id, the order of probing, and the queue of changes. See member.h. */
 #include <stdlib.h>
 #include <string.h>
 
@@ -67,14 +67,14 @@ static bool table_make_room(struct lb_membership *g)
 	return true;
 }
 
-static void table_place(struct lb_membership *g, struct member *m, uint32_t at)
+static void table_put(struct lb_membership *g, struct member *m, uint32_t at)
 {
 	g->order[at] = m;
-	m->place = at;
+	m->index = at;
 }
 
 /*
- * Inserts <m> at a random place, as SWIM does: the last node to join must not be the last to be
+ * Inserts <m> at a random position, as SWIM does: the last node to join must not be the last to be
  * probed.
  */
 static void table_add_to_order(struct lb_membership *g, struct member *m)
@@ -82,8 +82,8 @@ static void table_add_to_order(struct lb_membership *g, struct member *m)
 	uint32_t at = (uint32_t)member_random(g, g->count);
 
 	if (at < g->count - 1)
-		table_place(g, g->order[at], g->count - 1);
-	table_place(g, m, at);
+		table_put(g, g->order[at], g->count - 1);
+	table_put(g, m, at);
 }
 
 struct member *member_add(struct lb_membership *g, uint64_t id, const char *name)
@@ -114,10 +114,10 @@ struct member *member_add(struct lb_membership *g, uint64_t id, const char *name
 	return m;
 }
 
-static void table_untell(struct lb_membership *g, struct member *m)
+static void table_dequeue_change(struct lb_membership *g, struct member *m)
 {
-	g->news_count -= m->news;
-	m->news = false;
+	g->changes_count -= m->changed;
+	m->changed = false;
 	lb_list_remove(&m->node);
 }
 
@@ -125,12 +125,12 @@ void member_remove(struct lb_membership *g, struct member *m)
 {
 	uint32_t at = member_lower_bound(g, m->id);
 
-	table_untell(g, m);
+	table_dequeue_change(g, m);
 	lb_list_remove(&m->fate);
 	g->count--;
 	memmove(&g->sorted[at], &g->sorted[at + 1], (g->count - at) * sizeof(*g->sorted));
-	if (m->place < g->count)
-		table_place(g, g->order[g->count], m->place);
+	if (m->index < g->count)
+		table_put(g, g->order[g->count], m->index);
 	free(m);
 }
 
@@ -157,8 +157,8 @@ static void table_shuffle(struct lb_membership *g)
 		uint32_t j = (uint32_t)member_random(g, i);
 		struct member *m = g->order[i - 1];
 
-		table_place(g, g->order[j], i - 1);
-		table_place(g, m, j);
+		table_put(g, g->order[j], i - 1);
+		table_put(g, m, j);
 	}
 	g->next = 0;
 }
@@ -207,60 +207,60 @@ void member_update_of(const struct member *m, bool with_identity, struct lb_wire
 }
 
 /*
- * Returns how often this node sends a piece of news: 4 * log10(nodes + 1), with the logarithm
+ * Returns how often this node sends a change: 4 * log10(nodes + 1), with the logarithm
  * rounded up.
  */
-static uint8_t table_tells(const struct lb_membership *g)
+static uint8_t table_sends_max(const struct lb_membership *g)
 {
 	uint8_t n = 4;
 
-	for (uint32_t power = 10; power <= g->alive && n < TELLS_MAX; power *= 10)
+	for (uint32_t power = 10; power <= g->alive && n < SENDS_MAX; power *= 10)
 		n += 4;
 	return n;
 }
 
-static void table_queue_news(struct lb_membership *g, struct member *m, uint8_t told)
+static void table_queue_change(struct lb_membership *g, struct member *m, uint8_t sent)
 {
-	m->told = told;
-	m->news = true;
-	lb_list_append(&g->news[told], &m->node);
-	g->news_count++;
+	m->sent = sent;
+	m->changed = true;
+	lb_list_append(&g->changes[sent], &m->node);
+	g->changes_count++;
 }
 
-void member_tell(struct lb_membership *g, struct member *m)
+void member_announce(struct lb_membership *g, struct member *m)
 {
-	table_untell(g, m);
-	table_queue_news(g, m, 0);
+	table_dequeue_change(g, m);
+	table_queue_change(g, m, 0);
 }
 
-/* Adds news to <out>, the least sent first, and each piece only once. */
+/* Adds changes to <out>, the least sent first, and each only once. */
 void member_fill(struct lb_membership *g, struct lb_wire_out *out)
 {
-	uint8_t enough = table_tells(g);
-	struct lb_list told;
+	uint8_t enough = table_sends_max(g);
+	struct lb_list added;
 	bool room = true;
 
-	if (!g->news_count)
+	if (!g->changes_count)
 		return;
-	lb_list_init(&told);
-	for (uint32_t n = 0; n < TELLS_MAX && room; n++) {
-		while (!lb_list_empty(&g->news[n])) {
-			struct member *m = lb_container_of(g->news[n].next, struct member, node);
+	lb_list_init(&added);
+	for (uint32_t n = 0; n < SENDS_MAX && room; n++) {
+		while (!lb_list_empty(&g->changes[n])) {
+			struct member *m = lb_container_of(g->changes[n].next, struct member, node);
 			struct lb_wire_update u;
 
 			member_update_of(m, m->state == LB_MEMBER_ALIVE, &u);
 			room = lb_wire_add_update(out, &u);
 			if (!room)
 				break;
-			table_untell(g, m);
-			lb_list_append(&told, &m->node);
+			table_dequeue_change(g, m);
+			lb_list_append(&added, &m->node);
 		}
 	}
-	while (!lb_list_empty(&told)) {
-		struct member *m = lb_container_of(told.next, struct member, node);
+	while (!lb_list_empty(&added)) {
+		struct member *m = lb_container_of(added.next, struct member, node);
 
 		lb_list_remove(&m->node);
-		if (m->told + 1 < enough)
-			table_queue_news(g, m, m->told + 1);
+		if (m->sent + 1 < enough)
+			table_queue_change(g, m, m->sent + 1);
 	}
 }

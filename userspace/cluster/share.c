@@ -773,7 +773,7 @@ void lb_share_tick(struct lb_share *s, uint64_t now_us)
 		uint32_t node = s->next_node++ % s->nodes_count;
 
 		if (s->nodes[node].id && s->nodes[node].there)
-			told += share_tell(s, node, now_us);
+			told += share_send_to(s, node, now_us);
 	}
 }
 

@@ -111,7 +111,7 @@ static void share_put_entry(struct key *k, uint32_t node, uint64_t lent, uint64_
 	p->answer = false;
 }
 
-bool share_tell(struct lb_share *s, uint32_t node, uint64_t now_us)
+bool share_send_to(struct lb_share *s, uint32_t node, uint64_t now_us)
 {
 	uint8_t bytes[HEAD_BYTES + ENTRIES_MAX * ENTRY_BYTES], *at = bytes;
 	uint32_t max = (uint32_t)((s->params.section_max - HEAD_BYTES) / ENTRY_BYTES), count;

@@ -150,7 +150,7 @@ void share_heard(struct lb_share *s, uint32_t node, uint64_t stamp_us, uint64_t 
 
 /* --- share_message.c -------------------------------------------------------------------------- */
 /* Sends a message to <node>. Returns false if there is nothing to say. */
-bool share_tell(struct lb_share *s, uint32_t node, uint64_t now_us);
+bool share_send_to(struct lb_share *s, uint32_t node, uint64_t now_us);
 
 static inline uint64_t share_smaller(uint64_t a, uint64_t b)
 {
