@@ -79,4 +79,48 @@ static inline void table_ask_source(struct lb_flow_table *ft, uint32_t pair, uin
 		ft->opts.source->offer(ft->opts.source, pair, min_age_ns);
 }
 
+/* The rule whose timeouts apply to the graft: its own, or the first one if its own was removed. */
+static inline const struct lb_rule *table_timeouts_rule(struct lb_flow_table *ft, uint32_t pair)
+{
+	const struct lb_rule *rule = table_owner_of(ft, pair)->rule;
+
+	if (rule)
+		return rule;
+	/* At least one rule is always in service. */
+	for (rule = ft->opts.rules; !rule->config;)
+		rule++;
+	return rule;
+}
+
+/* --- end.c ------------------------------------------------------------------------------------ */
+
+/* Begins and ends to watch the program's reports. 0 or -errno. */
+int lb_flow_table_start_ends(struct lb_flow_table *ft);
+void lb_flow_table_stop_ends(struct lb_flow_table *ft);
+/* Handles a kept flow that may be over. True: it has ended, and needs no more checks. */
+bool lb_flow_table_settle(struct lb_flow_table *ft, uint32_t pair);
+/* Logs a flow that has ended at once, not after its linger. */
+void lb_flow_table_log_now(struct lb_flow_table *ft, uint32_t pair);
+/* Removes the lingering <pair> at its <due_ns>. */
+void lb_flow_table_queue(struct lb_flow_table *ft, uint32_t pair);
+
+/* --- adopt.c ---------------------------------------------------------------------------------- */
+
+/* Adopts or frees all pairs that the kernel's table holds, then counts the free ones. */
+void lb_flow_table_take_stock(struct lb_flow_table *ft);
+/* Adopts the flows again that were handed over. */
+void lb_flow_table_adopt_again(struct lb_flow_table *ft);
+/*
+ * Takes over <pair> if the previous daemon has let go of it. <gone>: that daemon has ended, so it
+ * has let go of all pairs. While it runs, it has the sockets of flows in LB_GRAFT_PASS and
+ * LB_GRAFT_SPLIT.
+ */
+void lb_flow_table_check_foreign(struct lb_flow_table *ft, uint32_t pair, bool gone);
+
+/* --- sweep.c ---------------------------------------------------------------------------------- */
+
+/* 0 or -errno. */
+int lb_flow_table_start_sweep(struct lb_flow_table *ft);
+void lb_flow_table_stop_sweep(struct lb_flow_table *ft);
+
 #endif

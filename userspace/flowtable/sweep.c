@@ -1,0 +1,250 @@
+/* SPDX-License-Identifier: MIT */
+/*
+ * The sweep visits every flow of the flow table once in SWEEP_MS. It applies the timeouts, runs the
+ * checks of check/check.h, and follows changes of the host's routes and filters.
+ */
+#include <errno.h>
+#include <string.h>
+
+#include "base/cleanup.h"
+#include "base/log.h"
+#include "flowtable/conntrack.h"
+#include "flowtable/handle.h"
+#include "flowtable/route.h"
+
+#define SWEEP_MS    1000u
+#define SWEEP_PARTS 8u
+#define HURRY_MS    100u
+/*
+ * Most grafts whose routes are looked up in one event-loop iteration. A look-up takes up to 20
+ * microseconds, and the worker's flows wait for it.
+ */
+#define ASKS_MAX 32u
+/* Age at which a flow that the kernel's program began (lb/nat.h) comes to this table. */
+#define NAT_AGE_NS 1000000000ull
+/*
+ * Least time between two renewals of trials after changes of filters. Hosts with containers change
+ * their rules all the time.
+ */
+#define FILTERS_MS 10000u
+
+/* --- filters ---------------------------------------------------------------------------------- */
+
+/*
+ * Lets grafts be tried again, one flow between each two interfaces, because new filters or firewall
+ * rules may drop forwarded packets. After several changes within FILTERS_MS, the trials begin at
+ * the end of that time, so they cover the last change too.
+ */
+static void sweep_filters_renew(struct lb_flow_table *ft)
+{
+	ft->filters_ns = table_now_ns(ft);
+	lb_debug("graft: filters or firewall rules have changed: the next flow is a trial");
+	lb_graft_trust_renew(&ft->grafts->trust, ft->filters_ns);
+}
+
+static void sweep_filters_on_time(struct lb_timer *t)
+{
+	sweep_filters_renew(lb_container_of(t, struct lb_flow_table, filters_later));
+}
+
+static void sweep_filters_on_news(struct lb_watch *w, uint32_t events)
+{
+	struct lb_flow_table *ft = lb_container_of(w, struct lb_flow_table, filters);
+	uint64_t passed_ms = (table_now_ns(ft) - ft->filters_ns) / 1000000;
+
+	if (!lb_filter_news_read(ft->filter_news) || ft->filters_later.armed)
+		return;
+	if (!ft->filters_ns || passed_ms >= FILTERS_MS)
+		sweep_filters_renew(ft);
+	else
+		lb_timer_start(ft->loop, &ft->filters_later, FILTERS_MS - passed_ms);
+}
+
+static void sweep_filters_follow(struct lb_flow_table *ft)
+{
+	int err = lb_filter_news_open(&ft->filter_news);
+
+	lb_timer_init(&ft->filters_later, sweep_filters_on_time);
+	if (!err)
+		err = lb_watch_add(ft->loop, &ft->filters, lb_filter_news_fd(ft->filter_news),
+				   EPOLLIN, sweep_filters_on_news);
+	if (!err)
+		return;
+	lb_filter_news_close(&ft->filter_news);
+	lb_warn("graft: changes of filters and firewall rules are not noticed: %s", strerror(-err));
+}
+
+static void sweep_filters_leave(struct lb_flow_table *ft)
+{
+	if (!ft->filter_news)
+		return;
+	lb_timer_stop(ft->loop, &ft->filters_later);
+	lb_watch_remove(ft->loop, &ft->filters);
+	lb_filter_news_close(&ft->filter_news);
+}
+
+/* --- the sweep -------------------------------------------------------------------------------- */
+
+static void sweep_on_netlink(struct lb_watch *w, uint32_t events)
+{
+	struct lb_flow_table *ft = lb_container_of(w, struct lb_flow_table, netlink);
+	struct lb_netlink_scope scope;
+
+	if (!lb_graft_table_follow(ft->grafts->table, &scope))
+		return;
+	lb_graft_trust_renew(&ft->grafts->trust, table_now_ns(ft));
+	ft->scopes[++ft->news % LB_GRAFT_NEWS_KEPT] = scope;
+	/* The sweep visits all pairs at once, unless it did so less than HURRY_MS ago. */
+	if (table_now_ns(ft) - ft->hurried_ns < HURRY_MS * 1000000ull)
+		return;
+	ft->hurried_ns = table_now_ns(ft);
+	ft->hurry = lb_flow_table_pairs(ft);
+	lb_timer_start(ft->loop, &ft->sweep, 0);
+}
+
+/*
+ * Whether routes to the graft's peers may have changed since they were last looked up. Marks these
+ * changes as seen.
+ */
+static bool sweep_has_news(struct lb_flow_table *ft, uint32_t pair)
+{
+	struct lb_graft_owner *owner = table_owner_of(ft, pair);
+	const struct lb_graft *g = table_entry_of(ft, pair);
+	uint32_t last = owner->asked;
+	bool found = !last || ft->news - last > LB_GRAFT_NEWS_KEPT;
+
+	owner->asked = ft->news;
+	while (!found && last != ft->news) {
+		const struct lb_netlink_scope *scope = &ft->scopes[++last % LB_GRAFT_NEWS_KEPT];
+
+		for (unsigned int i = 0; i < 2; i++)
+			found |= lb_netlink_scope_has(scope, g->leg[i].fixed & LB_GRAFT_IPV6,
+						      g->leg[i].daddr);
+	}
+	return found;
+}
+
+/*
+ * Moves a graft to the interfaces where its routes lead now. Without a route it stays as it is.
+ * Returns false when the graft had to end: the kernel would now encrypt its packets, or they are
+ * too large for the new route.
+ */
+static bool sweep_renew_ways(struct lb_flow_table *ft, uint32_t pair)
+{
+	for (unsigned int i = 0; i < 2; i++) {
+		enum lb_why why =
+			lb_graft_renew_way(ft->grafts->table, table_entry_of(ft, pair), i);
+
+		if (why == LB_WHY_IPSEC || why == LB_WHY_MSS) {
+			lb_flow_table_end(ft, pair, LB_REASON_ROUTE);
+			return false;
+		}
+	}
+	return true;
+}
+
+/*
+ * Closes an idle flow. If that is not possible, both peers get a RST, unless data has just moved.
+ */
+static void sweep_close_idle(struct lb_flow_table *ft, uint32_t pair)
+{
+	int err = lb_flow_table_close(ft, pair, LB_REASON_IDLE);
+
+	if (err && err != -EAGAIN)
+		lb_flow_table_end(ft, pair, LB_REASON_IDLE);
+}
+
+/*
+ * Ends a living flow whose lifetime, idle time or half-closed time is over. True when the flow has
+ * ended.
+ */
+static bool sweep_end_in_time(struct lb_flow_table *ft, uint32_t pair,
+			      const struct lb_timeouts_config *t)
+{
+	const struct lb_graft *g = table_entry_of(ft, pair);
+	uint64_t now = table_now_ns(ft), last = lb_graft_last_data_ns(g);
+
+	if (t->max_lifetime_ms && now >= g->accept_ns + t->max_lifetime_ms * 1000000)
+		lb_flow_table_end(ft, pair, LB_REASON_MAX_LIFETIME);
+	else if (t->idle_ms && now >= last + t->idle_ms * 1000000)
+		sweep_close_idle(ft, pair);
+	else if (t->half_closed_ms && now >= last + t->half_closed_ms * 1000000 &&
+		 lb_graft_is_half_closed(g))
+		/* The flow goes on while data is on its way or a peer takes none: then it cannot be
+		 * closed. */
+		return !lb_flow_table_close(ft, pair, LB_REASON_HALF_CLOSED);
+	else
+		return false;
+	return true;
+}
+
+/*
+ * Visits one pair of the sweep. True when that took time in the kernel: a look-up of routes, or a
+ * packet that was sent.
+ */
+static bool sweep_visit(struct lb_flow_table *ft, uint32_t pair)
+{
+	struct lb_graft *g = table_entry_of(ft, pair);
+	const struct lb_timeouts_config *t;
+	bool ask;
+
+	if (ft->foreign && ft->foreign[pair])
+		lb_flow_table_check_foreign(ft, pair, false);
+	/* A new route or IPsec policy holds for young flows too. */
+	table_ask_source(ft, pair, ft->hurry ? 0 : NAT_AGE_NS);
+	if (!table_is_kept(ft, pair) || g->due_ns)
+		return ft->opts.source && ft->opts.source->visit(ft->opts.source, pair);
+	if (lb_flow_table_settle(ft, pair))
+		return false;
+	/* At the first visit to a graft, the watchdog still remembers an earlier flow of the same
+	 * pair. */
+	if (!table_owner_of(ft, pair)->asked)
+		lb_graft_watchdog_forget(&ft->watchdog, pair);
+	ask = sweep_has_news(ft, pair);
+	if (ask && !sweep_renew_ways(ft, pair))
+		return true;
+	ask |= lb_graft_conntrack_renew(ft->grafts, pair, table_now_ns(ft));
+	t = &table_timeouts_rule(ft, pair)->config->timeouts;
+	if (sweep_end_in_time(ft, pair, t))
+		return true;
+	return lb_graft_watchdog_look(&ft->watchdog, pair, t) || ask;
+}
+
+static void sweep_on_timer(struct lb_timer *t)
+{
+	struct lb_flow_table *ft = lb_container_of(t, struct lb_flow_table, sweep);
+	uint32_t pairs = lb_flow_table_pairs(ft), left = (pairs + SWEEP_PARTS - 1) / SWEEP_PARTS;
+	uint32_t asks = ASKS_MAX;
+
+	if (ft->awaits_older)
+		lb_flow_table_adopt_rest(ft);
+	if (!ft->foreign_count && !lb_flow_table_has_flows(ft))
+		left = ft->hurry = 0;
+	for (; left && asks; left--) {
+		asks -= sweep_visit(ft, ft->at);
+		ft->at = (ft->at + 1) % pairs;
+		ft->hurry -= !!ft->hurry;
+	}
+	lb_timer_start(ft->loop, t, ft->hurry || !asks ? 1 : SWEEP_MS / SWEEP_PARTS);
+}
+
+int lb_flow_table_start_sweep(struct lb_flow_table *ft)
+{
+	int err = lb_watch_add(ft->loop, &ft->netlink, lb_graft_table_netlink_fd(ft->grafts->table),
+			       EPOLLIN, sweep_on_netlink);
+
+	lb_timer_init(&ft->sweep, sweep_on_timer);
+	if (!err)
+		lb_timer_start(ft->loop, &ft->sweep, SWEEP_MS / SWEEP_PARTS);
+	sweep_filters_follow(ft);
+	return err;
+}
+
+void lb_flow_table_stop_sweep(struct lb_flow_table *ft)
+{
+	lb_timer_stop(ft->loop, &ft->sweep);
+	lb_graft_watchdog_stop(&ft->watchdog);
+	sweep_filters_leave(ft);
+	if (ft->netlink.fd >= 0)
+		lb_watch_remove(ft->loop, &ft->netlink);
+}
