@@ -20,6 +20,7 @@ static struct {
 	struct lb_rule rules[RULE + 1];
 	struct lb_port_pool *ports;
 	struct lb_grafts *grafts;
+	struct lb_nat_backends *backends;
 	struct lb_nat_flows *flows;
 	struct lb_timer patience;
 	char line[LB_FLOW_LINE_MAX];
@@ -85,9 +86,11 @@ static int daemon_start(void **state)
 	daemon_.account.counters = daemon_.counters;
 	daemon_.account.log_line = on_line;
 	opts.ports = daemon_.ports;
-	assert_int_equal(lb_nat_flows_new(&daemon_.flows, nat, daemon_.grafts), 0);
+	assert_int_equal(lb_nat_backends_new(&daemon_.backends, nat), 0);
+	assert_int_equal(lb_nat_flows_new(&daemon_.flows, nat, daemon_.backends, daemon_.grafts),
+			 0);
 	assert_int_equal(
-		lb_nat_flows_add_backend(daemon_.flows, LISTEN_RULE, &daemon_.backend, &index), 0);
+		lb_nat_backends_add(daemon_.backends, LISTEN_RULE, &daemon_.backend, &index), 0);
 	assert_int_equal(index, 0);
 	opts.source = lb_nat_flows_source(daemon_.flows);
 	assert_int_equal(lb_flow_table_new(&daemon_.table, &opts), 0);
@@ -102,6 +105,7 @@ static int daemon_stop(void **state)
 	lb_nat_flows_stop(daemon_.flows);
 	lb_flow_table_free(&daemon_.table);
 	lb_nat_flows_free(&daemon_.flows);
+	lb_nat_backends_free(&daemon_.backends);
 	lb_grafts_free(&daemon_.grafts);
 	lb_port_pool_free(&daemon_.ports);
 	lb_select_free(&LISTEN_RULE->select);

@@ -248,13 +248,16 @@ static void start_open_nat(struct start *start, uint16_t port_min)
 		start_narrow_nat_ports(start, &opts);
 	err = lb_nat_open(&s->nat.nat, s->graft_table, &opts, detail, sizeof(detail));
 	if (!err)
-		err = lb_nat_flows_new(&s->nat.flows, s->nat.nat, s->grafts);
+		err = lb_nat_backends_new(&s->nat.backends, s->nat.nat);
+	if (!err)
+		err = lb_nat_flows_new(&s->nat.flows, s->nat.nat, s->nat.backends, s->grafts);
 	if (!err) {
 		s->nat.table = s->graft_table;
 		s->nat.trust = &s->grafts->trust;
 		s->limits.nat = s->nat.nat;
 		return;
 	}
+	lb_nat_backends_free(&s->nat.backends);
 	lb_nat_close(&s->nat.nat, false);
 	if (!wanted)
 		return;

@@ -106,6 +106,7 @@ void lb_stop_free(struct lb_service **ps)
 	free(s->envs);
 	lb_access_log_close(&s->access_log);
 	lb_nat_flows_free(&s->nat.flows);
+	lb_nat_backends_free(&s->nat.backends);
 	lb_grafts_free(&s->grafts);
 	/* After a failed start the flows that an earlier daemon grafted go on. */
 	keep = s->left || (!s->up && s->graft_report.adopted);

@@ -1,30 +1,15 @@
 /* SPDX-License-Identifier: MIT */
-/*
- * See nat_flows.h. An entry of lb_nat_backends is in one of these states. Only worker 0 frees an
- * entry, so it reads the owner of one without a lock.
- *
- *	FREE ----add---> OWNED --remove--> LEFT --no flow and no record for REST_S--> FREE
- *	                  ^ ^------add------+
- *	EARLIER ---add----+
- *	      +--no flow and no record for REST_S--> FREE
- *
- * An EARLIER entry is that of an earlier daemon, and may have flows.
- */
+/* See flows.h. */
 #include "nat/flows.h"
 
 #include <errno.h>
-#include <pthread.h>
 #include <stdlib.h>
-#include <string.h>
-#include <sys/random.h>
 
 #include "balance/select.h"
 #include "base/cleanup.h"
-#include "base/hash.h"
 #include "flowtable/away.h"
 #include "flowtable/check/keepalive.h"
 #include "flowtable/limits.h"
-#include "flowtable/table.h"
 #include "nat/conntrack.h"
 #include "nat/record.h"
 #include "nat/timeouts.h"
@@ -32,44 +17,16 @@
 /* Time between two looks at the ring, while flows end and while none does. */
 #define BUSY_MS 20u
 #define IDLE_MS 125u
-/*
- * After its last flow an entry rests for so long. A flow that was reset gives up its place at once,
- * and is recorded up to two seconds later.
- */
-#define REST_S 5u
 /* Most pairs that are given to the program at a time: each takes a system call. */
 #define GIVE_MAX 4096u
 /* Most clients that are prompted in a second: forged SYNs must not keep worker 0 busy. */
 #define PROMPTS_MAX 256u
-/* Entries are found by a hash of rule and address, in one of so many chains. */
-#define CHAINS 16384u
-
-#define SECOND_NS 1000000000ull
-
-enum nat_state { NAT_FREE, NAT_EARLIER, NAT_OWNED, NAT_LEFT };
-
-struct nat_entry {
-	/* Its rule and its backend, which is held. Both are set in OWNED and LEFT, and stay. */
-	struct lb_graft_owner owner;
-	uint32_t state;     /* atomic: enum nat_state */
-	uint32_t rule_hash; /* hash of the rule's name, also of an earlier daemon's rule */
-	uint32_t chain;     /* under the lock: nat_chain_of() */
-	uint32_t next;      /* under the lock: 1 + the next entry of its chain; 0: none */
-	/* Worker 0. */
-	uint32_t failed[LB_NAT_FAILURE_MAX_]; /* how much of lb_nat_backend.failed is counted */
-	uint64_t begun;                       /* lb_nat_backend.begun at the last look */
-	uint32_t rest_s;                      /* seconds without a flow and a record */
-};
+#define SECOND_NS   1000000000ull
 
 struct lb_nat_flows {
 	struct lb_nat *nat;
+	struct lb_nat_backends *backends;
 	struct lb_grafts *grafts;
-	pthread_mutex_t lock; /* for changes of <state>; taken before the locks of pools */
-	uint32_t used;        /* atomic: entries from here on were never in use */
-	bool apart;           /* another daemon has the path; changes under <lock>, atomic */
-	uint32_t first_free;  /* under <lock>: no entry before it is free */
-	/* Under <lock>: 1 + the first entry of each chain. All but free entries are in one. */
-	uint32_t chains[CHAINS];
 	/* Worker 0. */
 	struct lb_flow_source source;
 	struct lb_flow_table *table; /* NULL: stopped */
@@ -84,231 +41,11 @@ struct lb_nat_flows {
 	uint32_t prompts;          /* since <second_ns> */
 	uint32_t swept;            /* the next pair for lb_nat_sweep() */
 	struct lb_select *waiting; /* clients wait there, and a flow has ended */
-	struct nat_entry entries[LB_NAT_BACKENDS_MAX]; /* unused pages are never touched */
 };
 
 static uint64_t nat_now_ns(const struct lb_nat_flows *f)
 {
 	return lb_loop_now_ns(f->account->loop);
-}
-
-static uint32_t nat_state_of(const struct nat_entry *e)
-{
-	return __atomic_load_n(&e->state, __ATOMIC_ACQUIRE);
-}
-
-static uint32_t nat_count_used(const struct lb_nat_flows *f)
-{
-	return __atomic_load_n(&f->used, __ATOMIC_ACQUIRE);
-}
-
-static uint32_t nat_flows_of(const struct lb_nat_flows *f, uint32_t index)
-{
-	return __atomic_load_n(&lb_nat_backend(f->nat, index)->flows, __ATOMIC_RELAXED);
-}
-
-/* --- backends --------------------------------------------------------------------------------- */
-
-static bool nat_is_at(const struct lb_nat_backend *shared, const struct lb_addr *addr)
-{
-	if (shared->ipv6 != (addr->sa.sa_family == AF_INET6) ||
-	    ntohs(shared->port) != lb_addr_port(addr))
-		return false;
-	if (shared->ipv6)
-		return !memcmp(shared->addr, &addr->in6.sin6_addr, 16);
-	return shared->addr[0] == addr->in4.sin_addr.s_addr;
-}
-
-static void nat_set_addr(struct lb_nat_backend *shared, const struct lb_addr *addr)
-{
-	shared->ipv6 = addr->sa.sa_family == AF_INET6;
-	shared->port = htons(lb_addr_port(addr));
-	if (shared->ipv6)
-		memcpy(shared->addr, &addr->in6.sin6_addr, 16);
-	else
-		shared->addr[0] = addr->in4.sin_addr.s_addr;
-}
-
-static bool nat_has_backend(const struct nat_entry *e)
-{
-	uint32_t state = nat_state_of(e);
-
-	return state == NAT_OWNED || state == NAT_LEFT;
-}
-
-static uint32_t nat_chain_of(uint32_t rule_hash, const struct lb_nat_backend *at)
-{
-	uint64_t addr = lb_hash(at->addr, at->ipv6 ? sizeof(at->addr) : sizeof(at->addr[0]));
-
-	return lb_hash_mix(addr ^ ((uint64_t)rule_hash << 16 | at->port)) % CHAINS;
-}
-
-/* The next three functions need the lock. */
-
-static void nat_link_entry(struct lb_nat_flows *f, uint32_t index, uint32_t chain)
-{
-	f->entries[index].chain = chain;
-	f->entries[index].next = f->chains[chain];
-	f->chains[chain] = index + 1;
-}
-
-static void nat_unlink_entry(struct lb_nat_flows *f, uint32_t index)
-{
-	uint32_t *link = &f->chains[f->entries[index].chain];
-
-	while (*link != index + 1)
-		link = &f->entries[*link - 1].next;
-	*link = f->entries[index].next;
-}
-
-/* Finds the entry for <b>: its own, that of an earlier daemon, or else a free one. */
-static int nat_find_entry(struct lb_nat_flows *f, uint32_t rule_hash, const struct lb_backend *b,
-			  uint32_t *index)
-{
-	struct lb_nat_backend at = {};
-	uint32_t chain;
-	int err;
-
-	nat_set_addr(&at, &b->addr);
-	chain = nat_chain_of(rule_hash, &at);
-	for (uint32_t link = f->chains[chain]; link; link = f->entries[link - 1].next) {
-		const struct nat_entry *e = &f->entries[link - 1];
-
-		*index = link - 1;
-		if (nat_has_backend(e)
-			    ? e->owner.backend == b
-			    : e->rule_hash == rule_hash &&
-				      nat_is_at(lb_nat_backend(f->nat, *index), &b->addr))
-			return 0;
-	}
-	while (f->first_free < f->used && nat_state_of(&f->entries[f->first_free]) != NAT_FREE)
-		f->first_free++;
-	*index = f->first_free;
-	err = lb_nat_make_backend(f->nat, *index);
-	if (!err)
-		nat_link_entry(f, *index, chain);
-	return err;
-}
-
-/* Makes the entry that of its owner, for the program too. The caller holds the lock. */
-static void nat_share_entry(struct lb_nat_flows *f, uint32_t index)
-{
-	struct lb_nat_backend *shared = lb_nat_backend(f->nat, index);
-	const struct lb_graft_owner *owner = &f->entries[index].owner;
-
-	nat_set_addr(shared, &owner->backend->addr);
-	shared->rule = owner->rule->index;
-	shared->id = owner->backend->id;
-	shared->in_use = 1;
-	lb_select_set_nat(owner->rule->select, owner->backend, shared);
-}
-
-static void nat_fill_entry(struct lb_nat_flows *f, uint32_t index, const struct lb_rule *rule,
-			   struct lb_backend *b, uint32_t rule_hash)
-{
-	struct lb_nat_backend *shared = lb_nat_backend(f->nat, index);
-	struct nat_entry *e = &f->entries[index];
-
-	/* A free entry keeps its cursor, so that its last ports rest before they are used again. */
-	if (nat_state_of(e) == NAT_FREE) {
-		shared->flows = shared->half = 0;
-		shared->begun = 0;
-	}
-	*lb_nat_lease(f->nat, index) = (struct lb_nat_lease){};
-	/* In new tables: the backend may still have connections on the ports of an earlier run. */
-	if (!shared->cursor &&
-	    getrandom(&shared->cursor, sizeof(shared->cursor), GRND_NONBLOCK) < 0)
-		shared->cursor = 0;
-	e->owner = (struct lb_graft_owner){.rule = rule, .backend = lb_pool_hold(b)};
-	e->rule_hash = rule_hash;
-	memcpy(e->failed, shared->failed, sizeof(e->failed));
-	e->rest_s = 0;
-	if (!f->apart)
-		nat_share_entry(f, index);
-	if (index >= f->used)
-		__atomic_store_n(&f->used, index + 1, __ATOMIC_RELEASE);
-}
-
-int lb_nat_flows_add_backend(struct lb_nat_flows *f, const struct lb_rule *rule,
-			     struct lb_backend *b, uint32_t *index)
-{
-	uint32_t rule_hash = lb_flow_table_hash(rule->config->name), i;
-	int err;
-
-	pthread_mutex_lock(&f->lock);
-	err = nat_find_entry(f, rule_hash, b, &i);
-	if (!err) {
-		if (!nat_has_backend(&f->entries[i]))
-			nat_fill_entry(f, i, rule, b, rule_hash);
-		__atomic_store_n(&f->entries[i].state, NAT_OWNED, __ATOMIC_RELEASE);
-		*index = i;
-	}
-	pthread_mutex_unlock(&f->lock);
-	return err;
-}
-
-void lb_nat_flows_remove_backend(struct lb_nat_flows *f, uint32_t index)
-{
-	pthread_mutex_lock(&f->lock);
-	__atomic_store_n(&f->entries[index].state, NAT_LEFT, __ATOMIC_RELEASE);
-	pthread_mutex_unlock(&f->lock);
-}
-
-/* The established flows of the entry <i> that only the program has. */
-static uint32_t nat_count_entry(const struct lb_nat_flows *f, uint32_t i)
-{
-	const struct lb_nat_backend *shared = lb_nat_backend(f->nat, i);
-	uint32_t half = __atomic_load_n(&shared->half, __ATOMIC_RELAXED);
-	uint32_t flows = nat_flows_of(f, i);
-
-	return shared->in_use && flows > half ? flows - half : 0;
-}
-
-uint64_t lb_nat_flows_count(const struct lb_nat_flows *f)
-{
-	uint64_t sum = 0;
-
-	if (!f || __atomic_load_n(&f->apart, __ATOMIC_RELAXED))
-		return 0;
-	for (uint32_t i = 0; i < nat_count_used(f); i++)
-		sum += nat_count_entry(f, i);
-	return sum;
-}
-
-void lb_nat_flows_add_active(const struct lb_nat_flows *f, struct lb_counters *sums, size_t count)
-{
-	if (!f || __atomic_load_n(&f->apart, __ATOMIC_RELAXED))
-		return;
-	for (uint32_t i = 0; i < nat_count_used(f); i++) {
-		uint32_t rule = lb_nat_backend(f->nat, i)->rule;
-
-		if (rule < count)
-			sums[rule].active += nat_count_entry(f, i);
-	}
-}
-
-/* Makes the entry free, unless its backend has just been added again. */
-static void nat_free_entry(struct lb_nat_flows *f, uint32_t index)
-{
-	struct lb_nat_backend *shared = lb_nat_backend(f->nat, index);
-	struct nat_entry *e = &f->entries[index];
-	struct lb_backend *b = NULL;
-
-	pthread_mutex_lock(&f->lock);
-	if (nat_state_of(e) != NAT_OWNED) {
-		b = LB_TAKE_PTR(e->owner.backend);
-		if (b)
-			lb_select_set_nat(e->owner.rule->select, b, NULL);
-		e->owner.rule = NULL;
-		shared->source_count = 0;
-		shared->in_use = 0;
-		nat_unlink_entry(f, index);
-		if (index < f->first_free)
-			f->first_free = index;
-		__atomic_store_n(&e->state, NAT_FREE, __ATOMIC_RELEASE);
-	}
-	pthread_mutex_unlock(&f->lock);
-	lb_pool_put(&b);
 }
 
 /* --- flows that have ended -------------------------------------------------------------------- */
@@ -337,20 +74,20 @@ static bool nat_is_queued(const struct lb_nat_flows *f, uint32_t rule)
 static void nat_on_record(void *arg, const struct lb_nat_record *r)
 {
 	struct lb_nat_flows *f = arg;
-	struct nat_entry *e;
+	const struct lb_graft_owner *owner;
 
 	if (r->backend >= LB_NAT_BACKENDS_MAX || r->rule >= LB_NAT_RULES_MAX)
 		return;
-	e = &f->entries[r->backend];
-	e->rest_s = 0;
+	owner = lb_nat_backends_owner(f->backends, r->backend);
+	lb_nat_backends_note_record(f->backends, r->backend);
 	f->record_ns = nat_now_ns(f);
 	if (r->end == LB_NAT_END_OPENING) {
 		lb_nat_timeouts_add(&f->timeouts, r->entry);
 		return;
 	}
-	if (!nat_has_backend(e) && r->end == LB_NAT_END_SLOT)
+	if (!owner && r->end == LB_NAT_END_SLOT)
 		return;
-	if (!nat_has_backend(e)) {
+	if (!owner) {
 		const struct lb_graft_owner lost = {
 			.rule = lb_flow_table_find_rule(f->table, r->rule_hash)};
 
@@ -358,25 +95,9 @@ static void nat_on_record(void *arg, const struct lb_nat_record *r)
 		return;
 	}
 	if (r->end != LB_NAT_END_SLOT)
-		lb_nat_account_end(f->account, f->nat, &e->owner, r);
+		lb_nat_account_end(f->account, f->nat, owner, r);
 	if (nat_is_queued(f, r->rule))
-		nat_note_place(f, e->owner.rule->select);
-}
-
-/* Counts the failed tries at a backend since the last call. */
-static void nat_count_failures(struct lb_nat_flows *f, uint32_t index)
-{
-	const struct lb_nat_backend *shared = lb_nat_backend(f->nat, index);
-	struct nat_entry *e = &f->entries[index];
-
-	for (enum lb_nat_failure how = 0; how < LB_NAT_FAILURE_MAX_; how++) {
-		uint32_t now = __atomic_load_n(&shared->failed[how], __ATOMIC_RELAXED);
-		uint32_t count = now - e->failed[how];
-
-		e->failed[how] = now;
-		if (count && nat_has_backend(e))
-			lb_nat_account_failed(f->account, &e->owner, how, count);
-	}
+		nat_note_place(f, owner->rule->select);
 }
 
 static void nat_on_notice(void *arg, const struct lb_nat_notice *n)
@@ -397,8 +118,8 @@ void lb_nat_flows_read(struct lb_nat_flows *f)
 {
 	if (!f || !f->table)
 		return;
-	for (uint32_t i = 0; i < nat_count_used(f); i++)
-		nat_count_failures(f, i);
+	for (uint32_t i = 0; i < lb_nat_backends_used(f->backends); i++)
+		lb_nat_backends_count_failures(f->backends, f->account, i);
 	nat_read_ring(f);
 }
 
@@ -427,18 +148,18 @@ static bool nat_has_flows(struct lb_flow_source *s)
 {
 	const struct lb_nat_flows *f = nat_of(s);
 
-	for (uint32_t i = 0; f->table && i < nat_count_used(f); i++)
-		if (nat_flows_of(f, i))
+	for (uint32_t i = 0; f->table && i < lb_nat_backends_used(f->backends); i++)
+		if (__atomic_load_n(&lb_nat_backend(f->nat, i)->flows, __ATOMIC_RELAXED))
 			return true;
 	return false;
 }
 
 static void nat_count_in(struct lb_nat_flows *f, uint32_t pair, uint32_t backend)
 {
-	const struct nat_entry *e = &f->entries[backend % LB_NAT_BACKENDS_MAX];
+	const struct lb_graft_owner *owner = lb_nat_backends_owner(f->backends, backend);
 
-	if (nat_has_backend(e))
-		lb_graft_count_in(f->table, pair, e->owner.rule, e->owner.backend);
+	if (owner)
+		lb_graft_count_in(f->table, pair, owner->rule, owner->backend);
 	else
 		lb_graft_count_adopt(f->table, pair);
 }
@@ -543,13 +264,11 @@ static bool nat_prompt(struct lb_flow_source *s, uint32_t pair)
 static void nat_keep_place(struct lb_nat_flows *f, uint32_t pair)
 {
 	const struct lb_nat_side *side = lb_nat_side(f->nat, pair);
-	const struct lb_graft_owner *owner;
+	const struct lb_graft_owner *owner = lb_nat_backends_owner(f->backends, side->backend);
 
 	if (lb_graft_table_entry(f->grafts->table, pair)->owner != LB_GRAFT_BY_PROGRAM ||
-	    !(__atomic_load_n(&side->live, __ATOMIC_ACQUIRE) & LB_NAT_SLOT) ||
-	    !nat_has_backend(&f->entries[side->backend % LB_NAT_BACKENDS_MAX]))
+	    !(__atomic_load_n(&side->live, __ATOMIC_ACQUIRE) & LB_NAT_SLOT) || !owner)
 		return;
-	owner = &f->entries[side->backend % LB_NAT_BACKENDS_MAX].owner;
 	lb_select_adopt(owner->rule->select, owner->backend);
 	lb_flows_away_add(f->grafts->away, pair, owner->rule, owner->backend, NULL);
 }
@@ -614,36 +333,16 @@ static void nat_sweep_pairs(struct lb_nat_flows *f, uint64_t passed_ns)
 
 /* --- looks ------------------------------------------------------------------------------------ */
 
-/*
- * Whether the entry has had a connection since the last look. One that was reset at once is in no
- * other number, and is recorded only when its pair is swept.
- */
-static bool nat_was_used(struct lb_nat_flows *f, uint32_t index)
+/* Once a second. */
+static void nat_age_backend(struct lb_nat_flows *f, uint32_t index)
 {
-	uint64_t begun = __atomic_load_n(&lb_nat_backend(f->nat, index)->begun, __ATOMIC_RELAXED);
-	bool used = begun != f->entries[index].begun;
+	const struct lb_graft_owner *owner = lb_nat_backends_owner(f->backends, index);
 
-	f->entries[index].begun = begun;
-	return used || nat_flows_of(f, index);
-}
-
-/* Looks at an entry once a second. */
-static void nat_look_at_entry(struct lb_nat_flows *f, uint32_t index)
-{
-	struct nat_entry *e = &f->entries[index];
-	uint32_t state = nat_state_of(e);
-
-	if (state == NAT_FREE)
-		return;
 	/* The program may have refused a client for a moment in which a place was free. */
-	if (nat_has_backend(e) && nat_is_queued(f, e->owner.rule->index))
-		nat_note_place(f, e->owner.rule->select);
-	if (nat_was_used(f, index))
+	if (owner && nat_is_queued(f, owner->rule->index))
+		nat_note_place(f, owner->rule->select);
+	if (lb_nat_backends_age(f->backends, index))
 		f->busy_ns = nat_now_ns(f);
-	if (state == NAT_OWNED || nat_flows_of(f, index))
-		e->rest_s = 0;
-	else if (++e->rest_s > REST_S)
-		nat_free_entry(f, index);
 }
 
 static void nat_on_look(struct lb_timer *t)
@@ -656,8 +355,8 @@ static void nat_on_look(struct lb_timer *t)
 	if (now - f->second_ns >= SECOND_NS) {
 		f->second_ns = now;
 		f->prompts = 0;
-		for (uint32_t i = 0; i < nat_count_used(f); i++)
-			nat_look_at_entry(f, i);
+		for (uint32_t i = 0; i < lb_nat_backends_used(f->backends); i++)
+			nat_age_backend(f, i);
 		nat_serve_queue(f);
 	}
 	if (f->record_ns > f->busy_ns)
@@ -667,57 +366,13 @@ static void nat_on_look(struct lb_timer *t)
 	busy = nat_give_pairs(f) || f->timeouts.count || now - f->record_ns < SECOND_NS;
 	/* Most pairs are free some seconds after their flows have ended. Those that wait for a last
 	 * acknowledgement take minutes. */
-	nat_sweep_pairs(f, (now - f->looked_ns) / (now - f->busy_ns < REST_S * SECOND_NS ? 1 : 30));
+	nat_sweep_pairs(f, (now - f->looked_ns) /
+				   (now - f->busy_ns < LB_NAT_REST_S * SECOND_NS ? 1 : 30));
 	f->looked_ns = now;
 	lb_timer_start(f->account->loop, t, busy ? BUSY_MS : IDLE_MS);
 }
 
 /* --- start and stop --------------------------------------------------------------------------- */
-
-/* Finds the entries that another daemon has left. */
-static void nat_find_earlier(struct lb_nat_flows *f)
-{
-	uint32_t count = lb_nat_find_backends(f->nat);
-
-	for (uint32_t i = 0; i < count; i++) {
-		const struct lb_nat_backend *shared = lb_nat_backend(f->nat, i);
-		struct nat_entry *e = &f->entries[i];
-
-		if (!shared->in_use || shared->rule >= LB_NAT_RULES_MAX || nat_has_backend(e))
-			continue;
-		if (e->state == NAT_EARLIER)
-			nat_unlink_entry(f, i);
-		e->rule_hash = lb_nat_rule(f->nat, shared->rule)->name_hash;
-		nat_link_entry(f, i, nat_chain_of(e->rule_hash, shared));
-		memcpy(e->failed, shared->failed, sizeof(e->failed));
-		e->state = NAT_EARLIER;
-		if (i >= f->used)
-			__atomic_store_n(&f->used, i + 1, __ATOMIC_RELEASE);
-	}
-}
-
-/*
- * With <apart>, another daemon has the entries from now on, and changes them. Otherwise they are
- * ours again.
- */
-static void nat_set_apart(struct lb_nat_flows *f, bool apart)
-{
-	pthread_mutex_lock(&f->lock);
-	if (f->apart && !apart)
-		nat_find_earlier(f);
-	for (uint32_t i = 0; i < f->used && f->apart != apart; i++) {
-		const struct lb_graft_owner *owner = &f->entries[i].owner;
-
-		if (!nat_has_backend(&f->entries[i]))
-			continue;
-		if (apart)
-			lb_select_set_nat(owner->rule->select, owner->backend, NULL);
-		else
-			nat_share_entry(f, i);
-	}
-	__atomic_store_n(&f->apart, apart, __ATOMIC_RELAXED);
-	pthread_mutex_unlock(&f->lock);
-}
 
 struct lb_flow_source *lb_nat_flows_source(struct lb_nat_flows *f)
 {
@@ -732,7 +387,7 @@ int lb_nat_flows_start(struct lb_nat_flows *f, struct lb_flow_table *table,
 
 	if (err)
 		return err;
-	nat_set_apart(f, false);
+	lb_nat_backends_set_apart(f->backends, false);
 	f->table = table;
 	f->account = account;
 	/* The first clients may come before the first look. */
@@ -750,21 +405,22 @@ void lb_nat_flows_stop(struct lb_nat_flows *f)
 {
 	if (!f || !f->table)
 		return;
-	nat_set_apart(f, true);
+	lb_nat_backends_set_apart(f->backends, true);
 	lb_timer_stop(f->account->loop, &f->look);
 	lb_timer_stop(f->account->loop, &f->poll);
 	lb_watch_remove(f->account->loop, &f->ring);
 	f->table = NULL;
 }
 
-int lb_nat_flows_new(struct lb_nat_flows **ret, struct lb_nat *nat, struct lb_grafts *grafts)
+int lb_nat_flows_new(struct lb_nat_flows **ret, struct lb_nat *nat,
+		     struct lb_nat_backends *backends, struct lb_grafts *grafts)
 {
 	struct lb_nat_flows *f = calloc(1, sizeof(*f));
 
 	if (!f)
 		return -ENOMEM;
-	pthread_mutex_init(&f->lock, NULL);
 	f->nat = nat;
+	f->backends = backends;
 	f->grafts = grafts;
 	f->source = (struct lb_flow_source){nat_offer, nat_prompt, nat_has_flows,
 					    lb_nat_is_adopted(nat)};
@@ -773,27 +429,11 @@ int lb_nat_flows_new(struct lb_nat_flows **ret, struct lb_nat *nat, struct lb_gr
 	f->timeouts.table = grafts->table;
 	f->conntrack.nat = nat;
 	f->conntrack.table = grafts->table;
-	nat_find_earlier(f);
 	*ret = f;
 	return 0;
 }
 
 void lb_nat_flows_free(struct lb_nat_flows **flows)
 {
-	struct lb_nat_flows *f = *flows;
-
-	if (!f)
-		return;
-	*flows = NULL;
-	for (uint32_t i = 0; i < f->used; i++) {
-		struct nat_entry *e = &f->entries[i];
-
-		if (!nat_has_backend(e))
-			continue;
-		if (!f->apart)
-			lb_select_set_nat(e->owner.rule->select, e->owner.backend, NULL);
-		lb_pool_put(&e->owner.backend);
-	}
-	pthread_mutex_destroy(&f->lock);
-	free(f);
+	free(LB_TAKE_PTR(*flows));
 }

@@ -19,6 +19,7 @@ struct lb_config;
 struct lb_graft_table;
 struct lb_graft_trust;
 struct lb_nat;
+struct lb_nat_backends;
 struct lb_nat_flows;
 struct lb_nat_service;
 struct lb_rule;
@@ -29,6 +30,7 @@ typedef void lb_nat_listener_fn(void *arg, const struct lb_rule *rule, int fd);
 /* What the path gets from the service, and reports to it. All pointers are borrowed. */
 struct lb_nat_env {
 	struct lb_nat *nat; /* NULL: the path is not in service; so are the next three */
+	struct lb_nat_backends *backends;
 	struct lb_nat_flows *flows;
 	struct lb_graft_table *table;
 	struct lb_graft_trust *trust;

@@ -27,7 +27,7 @@
 #include "kernel/nat/nat.h"
 #include "kernel/nat/routes.h"
 #include "limits/acl.h"
-#include "nat/flows.h"
+#include "nat/backends.h"
 #include "nat/limits.h"
 #include "nat/nat.h"
 #include "nat/rates.h"
@@ -262,7 +262,7 @@ static int nat_hold_backends(struct nat_rule *r, const struct lb_select_view *vi
 		struct nat_held *h = &r->held[i];
 
 		if (!h->backend) {
-			int err = lb_nat_flows_add_backend(r->n->env->flows, r->rule, b, &h->index);
+			int err = lb_nat_backends_add(r->n->env->backends, r->rule, b, &h->index);
 
 			if (err)
 				return err;
@@ -282,7 +282,7 @@ static void nat_let_go(const struct lb_nat_rules *n, struct nat_held *held, uint
 	for (uint32_t i = 0; i < count; i++) {
 		if (!held[i].backend)
 			continue;
-		lb_nat_flows_remove_backend(n->env->flows, held[i].index);
+		lb_nat_backends_remove(n->env->backends, held[i].index);
 		lb_pool_put(&held[i].backend);
 	}
 	free(held);

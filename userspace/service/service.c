@@ -14,7 +14,7 @@
 #include "base/log.h"
 #include "flowtable/entries.h"
 #include "forward/sockmap/slots.h"
-#include "nat/flows.h"
+#include "nat/backends.h"
 #include "service/admission.h"
 #include "service/backends.h"
 #include "service/internal.h"
@@ -298,7 +298,7 @@ uint64_t lb_service_graft_flows(const struct lb_service *s)
 uint64_t lb_service_nat_flows(const struct lb_service *s)
 {
 	return (s->grafts ? lb_count_read(&s->grafts->kept_of_nat) : 0) +
-	       lb_nat_flows_count(s->nat.flows);
+	       lb_nat_backends_count_flows(s->nat.backends);
 }
 
 struct lb_admit *lb_service_admit(const struct lb_service *s)
@@ -331,14 +331,14 @@ int lb_service_collect(struct lb_service *s, struct lb_counters *sums)
 		if (err)
 			return err;
 	}
-	lb_nat_flows_add_active(s->nat.flows, sums, s->rules_count);
+	lb_nat_backends_add_active(s->nat.backends, sums, s->rules_count);
 	return 0;
 }
 
 uint64_t lb_service_flows(const struct lb_service *s)
 {
 	return __atomic_load_n(&s->limits.fds.sessions, __ATOMIC_RELAXED) + lb_service_grafts(s) +
-	       lb_nat_flows_count(s->nat.flows);
+	       lb_nat_backends_count_flows(s->nat.backends);
 }
 
 /* --- another daemon takes over ---------------------------------------------------------------- */

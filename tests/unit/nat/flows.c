@@ -15,6 +15,7 @@
 #include "nat/conntrack.h"
 #include "unit/flowtable/table.h"
 
+static struct lb_nat_backends *backends;
 static struct lb_nat_flows *flows;
 static unsigned int failures;
 
@@ -28,8 +29,9 @@ static struct lb_nat_backend *begin(void)
 {
 	uint32_t index;
 
-	assert_int_equal(lb_nat_flows_new(&flows, NULL, fx.grafts), 0);
-	assert_int_equal(lb_nat_flows_add_backend(flows, &fx.rule, &fx.backend, &index), 0);
+	assert_int_equal(lb_nat_backends_new(&backends, NULL), 0);
+	assert_int_equal(lb_nat_flows_new(&flows, NULL, backends, fx.grafts), 0);
+	assert_int_equal(lb_nat_backends_add(backends, &fx.rule, &fx.backend, &index), 0);
 	fx.source = lb_nat_flows_source(flows);
 	start();
 	assert_int_equal(lb_nat_flows_start(flows, fx.flows, &fx.account), 0);
@@ -51,6 +53,7 @@ static int nat_teardown(void **state)
 {
 	lb_nat_flows_stop(flows);
 	lb_nat_flows_free(&flows);
+	lb_nat_backends_free(&backends);
 	assert_int_equal(fx.backend.holders, 1 + fx.grafts->kept);
 	assert_null(fx.backend.nat);
 	return teardown(state);
@@ -358,16 +361,16 @@ static void a_removed_backend_is_held_until_its_last_flow_is_recorded(void **sta
 	uint32_t index = (uint32_t)(shared - nat.backends), again;
 
 	shared->flows = 1;
-	lb_nat_flows_remove_backend(flows, index);
+	lb_nat_backends_remove(backends, index);
 	advance(9000);
 	assert_true(fx.backend.nat == shared && fx.backend.holders == 2);
-	assert_int_equal(lb_nat_flows_add_backend(flows, &fx.rule, &fx.backend, &again), 0);
+	assert_int_equal(lb_nat_backends_add(backends, &fx.rule, &fx.backend, &again), 0);
 	assert_int_equal(again, index);
 	assert_int_equal(fx.backend.holders, 2);
 	shared->flows = 0;
 	advance(9000);
 	assert_int_equal(shared->in_use, 1);
-	lb_nat_flows_remove_backend(flows, index);
+	lb_nat_backends_remove(backends, index);
 	advance(4000);
 	record();
 	advance(4000);
