@@ -17,7 +17,7 @@ rules:
       - "127.0.0.1:9103"
 
   # Long-lived connections: grafted at once, they go on even while the daemon is restarted. Without
-  # `acceleration` a flow is grafted when it has earned it.
+  # `acceleration` a flow is grafted once it is large or old enough.
   - name: echo
     listen: "0.0.0.0:8090"
     backends: ["127.0.0.1:9111", "127.0.0.1:9112"]

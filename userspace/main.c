@@ -19,6 +19,7 @@
 #include "base/listen_fds.h"
 #include "base/log.h"
 #include "base/log_queue.h"
+#include "base/plural.h"
 #include "config/config.h"
 #include "config/config_notices.h"
 #include "daemon/nat_selftest.h"
@@ -85,7 +86,7 @@ static void main_print_help(FILE *out)
 	      "      --selftest        test and print what this kernel can do\n"
 	      "      --unload          remove the BPF programs, filters and pins that a daemon "
 	      "has\n"
-	      "                        left in the kernel; connections that it grafted break\n"
+	      "                        left in the kernel; its open connections break\n"
 	      "      --version         print the version\n"
 	      "  -h, --help            print this help\n"
 	      "\n"
@@ -319,7 +320,8 @@ static int main_unload_all(const char *instance)
 		return r;
 	ports = lb_port_range_release(instance);
 	if (ports)
-		printf("returned %u ports (net.ipv4.ip_local_reserved_ports)\n", ports);
+		printf("returned %s (net.ipv4.ip_local_reserved_ports)\n",
+		       LB_COUNTED(ports, "port"));
 	r = lb_sockmap_tables_unload(instance, main_print_pin, note, sizeof(note));
 	if (r) {
 		fprintf(stderr, "layer4-lb: %s\n", note);
@@ -396,6 +398,8 @@ static enum exit_code main_with_config(const struct options *o)
 	err = lb_config_load_with(&config, o->config, lb_tls_check, &notices);
 	if (!err)
 		lb_files_check(config, &notices);
+	if (!err && o->action == ACTION_CHECK)
+		lb_files_check_as_service(config, &notices);
 	if (o->action == ACTION_RUN)
 		main_queue_notices(&notices, o->config);
 	else

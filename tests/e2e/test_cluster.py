@@ -78,7 +78,7 @@ def test_nodes_come_and_go(cluster):
     assert {m["addr"] for m in reply["members"]} == {f"{n.addr}:{PORT}" for n in nodes.nodes}
     assert len({m["version"] for m in reply["members"]}) == 1
     table = ds[1].lbctl("cluster").stdout
-    assert re.search(r"^3 nodes are there, 0 dead; sealed;", table), table
+    assert re.search(r"^3 nodes alive, 0 dead; encrypted;", table), table
     assert re.search(r"^node-1 \* +10\.82\.0\.2:7946 +alive ", table, re.M), table
     # A killed node is dead for the others. After its next start it is alive again.
     ds[2].crash()

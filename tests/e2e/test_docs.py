@@ -89,7 +89,7 @@ def serve(configuration, clients=0):
 def three_nodes(sandbox):
     for number in (1, 2, 3):
         sandbox.serve(NODE.format(number), more=number > 1)
-    wait_until(lambda: sandbox.run("lbctl cluster")[1][0].startswith("3 nodes are there"), 10,
+    wait_until(lambda: sandbox.run("lbctl cluster")[1][0].startswith("3 nodes alive"), 10,
                "the nodes have met")
 
 

@@ -25,7 +25,7 @@ LISTEN, PORTS = ("10.81.0.1", 6970), (7970, 7971)
 AT = "%s:%d" % LISTEN
 FIRST, SECOND = (f"{HOST}:{p}" for p in PORTS)
 IDLE = 5  # seconds without a byte until a drain closes a flow, see service/drain.c
-ENDED = "of %d flows %d ended by themselves, %d were idle and closed, %d were cut"
+ENDED = r"of %d flows? %d ended by \w+, %d \w+ idle and closed, %d \w+ cut"
 
 
 def config(carrier, backends=(FIRST, SECOND), **keys):
@@ -150,8 +150,8 @@ def test_a_draining_backend_keeps_its_connections_and_gets_no_new_ones(net, fold
             assert count_connections(net, folder, (used, other)) == [10, 0]
             talk.exchange(5000)
             assert d.metric("l4lb_backend_draining") == 0
-        assert d.count_log(r"drains: it has 1 flows; none is ever cut") == 1
-        assert d.count_log(r"drains no more, after .* it has 1 flows") == 1
+        assert d.count_log(r"drains: it has 1 flow; none is ever cut") == 1
+        assert d.count_log(r"drains no more, after .* it has 1 flow") == 1
 
 
 class Server:
@@ -302,7 +302,7 @@ def test_connections_left_at_the_deadline_are_cut(net, start, carrier):
         assert talk.ends(talk.client) == "rst" and talk.ends(talk.server) == "rst"
         assert 2 <= time.monotonic() - begin < 4 * PATIENCE
         assert [f["reason"] for f in d.wait_flows(1)] == ["drained"]
-        wait_until(lambda: d.count_log("0 were idle and closed, 1 were cut"), 3, "a log line")
+        wait_until(lambda: d.count_log("0 were idle and closed, 1 was cut"), 3, "a log line")
 
 
 def test_a_deadline_can_be_changed_and_removed(net, start, carrier):
@@ -387,7 +387,7 @@ def test_drain_in_the_file_works_like_lbctl_drain(net, daemon):
             begin = time.monotonic()
             shown = backend(d)
             assert shown["state"] == "draining" and shown["drain"]["flows"] == 1, shown
-            assert d.count_log("drains: it has 1 flows; what is left in 3.0 s is cut") == 1
+            assert d.count_log("drains: it has 1 flow; what is left in 3.0 s is cut") == 1
             while time.monotonic() < begin + 1:
                 talk.exchange(100)
             assert talk.ends(talk.client, 10) == "rst"
@@ -496,7 +496,7 @@ def test_unknown_rules_and_backends_are_refused(start):
         assert d.ctl("backends", "--rule", "x", code=1)["error"] == "no such rule"
         assert len(d.ctl("backends", "--rule", "r")["backends"]) == 2
         text = d.lbctl("drain", "r", FIRST).stdout
-        assert text == f"{FIRST} of rule r drains: 0 flows, none of them is ever cut\n", text
+        assert text == f"{FIRST} of rule r drains: 0 flows, no deadline\n", text
         assert " done\n" in d.lbctl("backends").stdout
 
 
@@ -521,7 +521,7 @@ def test_a_server_is_taken_out_of_all_rules(daemon):
         assert rows(d.ctl("disable", HOST)) == both
         assert {key for key, state in states(d).items() if state == "disabled"} == set(both)
         assert d.lbctl("enable", HOST).stdout == "".join(
-            f"changed: {backend} of rule {name}\n" for name, backend in both)
+            f"{backend} of rule {name} is enabled\n" for name, backend in both)
         assert [(r["rule"], r["before"]) for r in d.ctl("weight", SECOND, "7")["rules"]] == [
             ("a", 1), ("b", 1)]
         assert d.lbctl("weight", SECOND, "8").stdout == "".join(
@@ -529,7 +529,7 @@ def test_a_server_is_taken_out_of_all_rules(daemon):
         # One rule, as before; the answer names it in the same way.
         reply = d.ctl("disable", "a", HOST)
         assert reply["rule"] == "a" and len(reply["rules"]) == 2
-        assert d.lbctl("enable", "a", HOST).stdout == ""
+        assert d.lbctl("enable", "a", HOST).stdout.endswith(" of rule a is enabled\n")
         for name in ("10.81.1.77", "10.81.1.2:1", "10.81.1.0/24"):
             assert d.ctl("drain", name, code=1)["error"] == "no rule has such a backend"
 

@@ -101,7 +101,7 @@ def crowd(folder):
 
 def assert_adopted(d, count, known=True):
     """A restarted daemon has adopted <count> grafts. <known>: it still has their rule."""
-    assert d.count_log(rf"\b{count} grafted flows of an earlier run go on") == 1, d.log
+    assert d.count_log(rf"adopted {count} flows? of an earlier run") == 1, d.log
     assert d.grafted() == count
     assert d.metric("l4lb_active_connections") == (count if known else 0)
     assert d.metric("l4lb_backend_active_connections") == (count if known else 0)
@@ -288,7 +288,7 @@ def test_ten_kills_leave_no_stale_entries(started, crowd):
             ended.close()
             d.start()
             held.update(d.held)
-            assert d.count_log(rf"\b{flows.count + i + 2} grafted flows of an earlier run") == 1
+            assert d.count_log(rf"adopted {flows.count + i + 2} flows of an earlier run") == 1
         for flow in to.flows[::2]:
             flow.ping()
             flow.close()

@@ -193,7 +193,7 @@ def test_a_grafted_flow_to_a_removed_address_survives_a_kill_of_the_daemon(daemo
                "the others have ended")
     d.crash()
     d.start()
-    assert d.count_log(r"\b1 grafted flows of an earlier run go on") == 1, d.log
+    assert d.count_log(r"adopted 1 flow of an earlier run") == 1, d.log
     # The flow counts for its rule, but for none of the current backends.
     assert d.metric("l4lb_active_connections") == 1
     assert d.metric("l4lb_backend_active_connections") == 0

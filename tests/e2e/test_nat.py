@@ -428,7 +428,7 @@ def test_a_stop_waits_for_a_connection_that_has_just_begun(net, start, serve):
     d = start(nat_rule([addr()], timeouts={"drain_ms": 20000}))
     with talk(net) as s:
         d.process.signal(signal.SIGTERM)
-        wait_until(lambda: "draining: 1 flows" in d.log, 3, "the daemon drains")
+        wait_until(lambda: "draining: 1 flow" in d.log, 3, "the daemon drains")
         time.sleep(0.5)  # what is tested
         echo(s, 1000)
     assert d.process.wait(5) == 0

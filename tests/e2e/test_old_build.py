@@ -108,7 +108,7 @@ def test_grafts_of_a_killed_daemon_go_on_in_the_other_version(net, family, echo,
     exchange_all(flows, "without a daemon")
     d.command = [PROGRAM if str(word).endswith("/layer4-lb") else word for word in d.command]
     with_version(d, not first_old).start()
-    assert d.count_log(rf"\b{FLOWS} grafted flows of an earlier run go on") == 1, d.log
+    assert d.count_log(rf"\b{FLOWS} (grafted )?flows of an earlier run") == 1, d.log
     exchange_all(flows, "after the next start")
     for f in flows["graft"]:
         f.end()

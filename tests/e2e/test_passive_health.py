@@ -97,8 +97,8 @@ def test_a_backend_that_resets_its_flows_is_ejected_for_longer_each_time(net, da
     bad.serve = speaks
     wait_status(d, 1, 15, backend=addr(1))
     assert ask(net, 20) == {str(BACK): 10, str(BACK + 1): 10}
-    outs = [line for line in d.log.splitlines() if " is out for " in line]
-    assert [line.split(" is out for ")[1].split(":")[0] for line in outs] == ["3.0 s", "6.0 s"]
+    outs = [line for line in d.log.splitlines() if " is ejected for " in line]
+    assert [line.split(" is ejected for ")[1].split(":")[0] for line in outs] == ["3.0 s", "6.0 s"]
     assert d.count_log("may take flows again; 2 of 2 take flows") == 2
     d.stop()
 
@@ -116,7 +116,7 @@ def test_a_single_client_cannot_get_a_backend_ejected(net, daemon, serve, family
         d = daemon(config(2, {**PASSIVE, "failures": failures}, family)).start()
         assert ask(net, 40, sources, LB_ADDR[family], b"nonsense") == {"": 40}
         time.sleep(0.3)
-        assert d.count_log(" is out for ") == 0
+        assert d.count_log(" is ejected for ") == 0
         assert d.metric("l4lb_backend_health_status") == 2
         d.stop()
 

@@ -263,7 +263,7 @@ def test_connection_limits_use_the_client_address_of_the_header(net, start, carr
         # After a kill, the new daemon still knows the clients' addresses from the headers.
         d.crash()
         d.start()
-        assert d.count_log("3 grafted flows of an earlier run go on") == 1
+        assert d.count_log("adopted 3 flows of an earlier run") == 1
     assert is_reset(open_as("192.0.2.1"))
     assert d.wait_flows(1)[0]["reason"] == "client_limit"
     flows[1].close()

@@ -71,7 +71,7 @@ def test_flows_of_a_newly_denied_client_are_kept_or_reset(daemon, net, echo, car
     wait_carried(d, carrier, 3)
     reload(d, config(one(deny_list=[CLIENT_ADDR[4]], **keys)))
     assert attempt(net, TO, CLIENT_ADDR[4]) == "silence" and is_served(net, STRANGER)
-    assert d.count_log(r"3 flows of clients that may not come any more") == 1
+    assert d.count_log(r"3 flows of clients that are now denied") == 1
     if cut:
         for f in flows:
             with pytest.raises(ConnectionResetError):

@@ -36,7 +36,7 @@ def test_the_configuration_is_in_force_when_lbctl_reload_returns(daemon, net, ec
     assert f"in force: generation {before + 1}" in done.stdout, done.stdout
     assert shares(net, 4) == {1: 4} and shares(net, 4, listen=1) == {2: 4}
     again = json.loads(d.lbctl("--json", "reload").stdout)
-    assert again["applied"] and "nothing would change" in again["changes"]
+    assert again["applied"] and "no changes" in again["changes"]
     d.stop()
 
 

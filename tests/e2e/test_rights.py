@@ -54,6 +54,14 @@ def test_without_bpf_rights_everything_but_sockmap_works(net, folder, daemon, mi
 NOBODY = ["setpriv", "--reuid=65534", "--regid=65534", "--clear-groups"]
 
 
+def test_without_a_run_directory_the_log_says_that_upgrades_will_not_work(folder, daemon):
+    d = daemon(CONFIG, wrap=NOBODY)
+    let_in_folder(d, folder)
+    with d:
+        wait_until(lambda: d.count_log(r"`lbctl upgrade` will not work: cannot create "
+                                       r"/run/layer4-lb\S*/takeover.sock: "), 5, lambda: d.log)
+
+
 def test_an_unprivileged_user_can_run_it(net, folder, daemon):
     d = daemon(CONFIG, wrap=NOBODY)
     let_in_folder(d, folder)

@@ -143,7 +143,7 @@ def test_sigterm_lets_flows_finish_and_takes_no_new_ones(net, held_flow):
     assert_closes_its_listener(net)
     assert d.process.alive()
     exchange.release()
-    assert "of 1 flows 1 ended by themselves, 0 were cut" in d.wait_stopped(5)
+    assert "of 1 flow 1 ended by itself, 0 were cut" in d.wait_stopped(5)
     exchange.finish().assert_identical()
     d.check_gone()
 
@@ -162,7 +162,7 @@ def test_flows_that_a_stop_cuts_are_reset_and_the_exit_code_says_so(net, held_fl
         d.process.signal(signal.SIGINT if "SIGINT" in how else signal.SIGTERM)
         told = d.wait_stopped(5, cut=1)
         assert time.monotonic() - begin < 2
-    assert told.endswith(f"of 1 flows 0 ended by themselves, 1 were cut ({carrier} 1)"), told
+    assert told.endswith(f"of 1 flow 0 ended by themselves, 1 was cut ({carrier} 1)"), told
     exchange.finish()
     exchange.assert_ends("drained")
     # Flows that the stop cuts end with a reset, so that they do not look complete.
@@ -191,7 +191,7 @@ def test_a_stop_closes_idle_flows_early(net, daemon, carrier):
         busy.exchange(1000)
         busy.finish()
         told = d.wait_stopped(10, cut=0)
-    assert told.endswith("of 2 flows 1 ended by themselves, 1 were idle and closed, 0 were cut")
+    assert told.endswith("of 2 flows 1 ended by itself, 1 was idle and closed, 0 were cut")
     assert sorted(f["reason"] for f in d.flows()) == ["done", "drained"]
     d.check_gone()
 
@@ -257,7 +257,7 @@ def test_the_report_counts_flows_of_every_kind(net, daemon):
         d.wait_flows(1)
         d.process.signal(signal.SIGTERM)
         told = d.wait_stopped(5)
-    assert told.endswith("of 4 flows 1 ended by themselves, 3 were cut "
+    assert told.endswith("of 4 flows 1 ended by itself, 3 were cut "
                          "(relay 1, sockmap 1, not yet carried 1)"), told
     assert "second signal: cutting 3 flows" in d.log
     d.check_gone()

@@ -121,7 +121,7 @@ def test_the_manager_is_told_of_start_reload_and_stop(net, daemon, manager):
         with Talk(net, LISTEN, BACK) as talk:
             d.process.signal(signal.SIGTERM)
             told = manager.wait_for("STOPPING", skip)
-            assert told["STATUS"] == "draining: 1 flows" and \
+            assert told["STATUS"] == "draining: 1 flow" and \
                 int(told["EXTEND_TIMEOUT_USEC"]) > 1000000, told
             talk.finish()
         assert d.process.wait(5) == 0
@@ -150,7 +150,7 @@ def worker_tid(pid, name):
 def test_the_watchdog_gets_no_ping_while_a_worker_hangs(net, daemon, manager):
     with daemon(config(), wrap=manager.env(WATCHDOG_USEC=1000000)) as d:
         wait_until(lambda: manager.pings() >= 3, 5, "it says that it is alive")
-        before = d.count_log("a worker's loop has not turned")
+        before = d.count_log("a worker has not responded")
         with held_thread(worker_tid(d.pid, "worker-1")):
             # One ping may be on its way, and one check may still use the worker's previous answer.
             time.sleep(0.6)
@@ -158,7 +158,7 @@ def test_the_watchdog_gets_no_ping_while_a_worker_hangs(net, daemon, manager):
             time.sleep(1.2)
             assert manager.pings() == silent
             # The worker may already have been late when it was suspended.
-            assert 1 <= d.count_log("a worker's loop has not turned") <= before + 1
+            assert 1 <= d.count_log("a worker has not responded") <= before + 1
         wait_until(lambda: manager.pings() >= silent + 3, 5, "it says so again")
         with Talk(net, LISTEN, BACK) as talk:
             talk.exchange()

@@ -176,7 +176,7 @@ def test_flows_of_a_removed_rule_drain_in_the_old_daemon(net, daemon, family, ec
     wait_until(lambda: new.ctl("status").get("predecessor", {}).get("flows") == 1, 5,
                "one of them has gone over")
     shown = new.lbctl("status").stdout
-    assert re.search(rf"1 flows drain in the daemon before, pid {d.pid}, version \S+: cut in \d",
+    assert re.search(rf"the previous daemon drains 1 flow: pid {d.pid}, version \S+: cut in \d",
                      shown), shown
     assert d.process.alive()
     for f in (stays, goes):
@@ -222,7 +222,7 @@ def test_a_daemon_started_during_a_drain_takes_over_its_flows(net, daemon, famil
     flow.exchange(20000)
     wait_carried(d, carrier, 1)
     d.process.signal(signal.SIGTERM)
-    wait_until(lambda: d.count_log("draining: 1 flows"), 5, "it has heard")
+    wait_until(lambda: d.count_log("draining: 1 flow"), 5, "it has heard")
     flow.exchange(1000)
     new = family(plain_successor(d).start())
     wait_ended(d)

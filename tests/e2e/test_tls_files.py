@@ -3,15 +3,18 @@
 Certificate, key and revocation files as people have them: read, or refused with the cause. Files
 that expire, or that cannot be read again, are announced.
 """
+import json
 import os
 import subprocess
+import tempfile
 import time
+from pathlib import Path
 
 import pytest
 
 from lbtest import tls
 from lbtest.certs import Authority, new_key
-from lbtest.daemon import rule
+from lbtest.daemon import PROGRAM, rule
 from lbtest.net import BACKEND_ADDR, CLIENT
 from lbtest.process import run, wait_until
 from lbtest.reloading import reload
@@ -313,3 +316,36 @@ def test_files_that_cannot_be_read_again_are_announced(net, start, daemon, echo,
     reload(d)
     assert d.metric("l4lb_unreadable_files") == 0
     d.stop()
+
+
+def test_check_as_root_warns_of_files_that_the_service_cannot_read(made):
+    """The service's user and a group of it exist only in a mount namespace of the test."""
+    with tempfile.TemporaryDirectory(dir="/tmp") as name:
+        folder = Path(name)
+        folder.chmod(0o755)
+        own = written(folder, made.cert, made.key)
+        config = folder / "lb.yaml"
+        config.write_text(json.dumps(
+            {"rules": [rule("r", "127.0.0.1:443", ["127.0.0.1:80"], tls={"enabled": True, **own})]},
+            default=str))
+        (folder / "passwd").write_text("layer4-lb:x:901:901::/:/bin/false\n")
+        (folder / "group").write_text("ssl-cert:x:902:layer4-lb\n")
+        for path, mode in (config, 0o644), (own["cert"], 0o644), (own["key"], 0o640):
+            os.chmod(path, mode)
+
+        def warnings():
+            done = run("unshare", "--mount", "sh", "-ec",
+                       'for f in passwd group; do mount --bind "$0/$f" "/etc/$f"; done; "$@"',
+                       folder, PROGRAM, "--check", "--config", config)
+            assert done.stdout == f"{config}: good\n"
+            return done.stderr.splitlines()
+
+        [line] = warnings()
+        assert line.endswith(f"warning: rules[0].tls.key: {own['key']}: the systemd service runs "
+                             "as the user layer4-lb, who cannot read this file")
+        os.chown(own["key"], 0, 902)
+        assert warnings() == []
+        # A private configuration outside /etc/layer4-lb is not the service's.
+        os.chown(own["key"], 0, 0)
+        config.chmod(0o600)
+        assert warnings() == []

@@ -87,7 +87,9 @@ def test_a_certificate_is_replaced_ten_times_and_no_handshake_fails(net, start, 
     assert not failed, (len(failed), failed[:3])
     met = [name for c in crowd for name in c.met]
     assert set(met) == {f"number {i}" for i in range(11)}
-    assert d.count_log("rule r: tls: the files as they were -> files that have changed") == 10
+    assert d.count_log(f"rule r: tls: {kept.cert} has changed, and expires on ") == 10
+    end = run("openssl", "x509", "-in", kept.cert, "-noout", "-enddate", "-dateopt", "iso_8601")
+    assert f"expires on {end.stdout.removeprefix('notAfter=')[:16]} UTC" in d.log
     d.check_idle()
     d.stop()
 

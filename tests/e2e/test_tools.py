@@ -551,7 +551,7 @@ def test_source_prints_a_line_each_second_and_a_total(sink):
     done = run(THROUGHPUT, "source", f"{HOST}:{sink.port}", "--seconds", "2", "--verify")
     lines = done.stdout.splitlines()
     assert len([x for x in lines if re.match(r" +\d\.\d s +[\d.]+ \wB/s +[\d.]+ Gbit/s", x)]) >= 1
-    assert re.fullmatch(r"total: .*; 1 of 1 connections complete, every byte verified", lines[-1])
+    assert re.fullmatch(r"total: .*; 1 of 1 connection complete, every byte verified", lines[-1])
 
 
 def test_sink_takes_any_program_and_reports_at_its_end(tmp_path):

@@ -53,7 +53,7 @@ def test_the_daemon_works_while_its_logs_are_not_read(net, daemon, echo, pipe):
     for f in flows[1:]:
         f.exchange()
         f.end()
-    read_until(fd, [b"ready: 1 rules", b"Connection refused", b"is in force", b"reason=done"])
+    read_until(fd, [b"ready: 1 rule,", b"Connection refused", b"is in force", b"reason=done"])
 
     fill(fd)
     successor = os.pidfd_open(d.ctl("upgrade")["pid"])

@@ -22,6 +22,7 @@
 #include "base/cleanup.h"
 #include "base/clock.h"
 #include "base/log.h"
+#include "base/plural.h"
 
 #define RING_BYTES (256u * 1024u)
 /* Worker 0's ring with lb_access_log_opts.bursts: the lines of a full lb_nat_ring (lb/nat.h). */
@@ -247,11 +248,11 @@ static void log_report(struct lb_access_log *log, int err)
 {
 	if (err && err != -EAGAIN && err != -log->failing) {
 		log->failing = errno = -err;
-		lb_warn("access log %s: %m; lines are kept while there is room", log->path);
+		lb_warn("access log %s: %m; lines are kept until the buffer is full", log->path);
 	} else if (!err && log->failing) {
 		log->failing = 0;
-		lb_info("access log %s: written again, %" PRIu64 " lines lost so far", log->path,
-			lb_access_log_dropped(log));
+		lb_info("access log %s: written again, %s lost so far", log->path,
+			LB_COUNTED(lb_access_log_dropped(log), "line"));
 	}
 }
 
@@ -262,8 +263,8 @@ static void log_report_losses(struct lb_access_log *log, bool last)
 
 	if (lost == log->lost || (!last && lb_clock_ms() < log->lost_next_ms))
 		return;
-	lb_warn("access log %s: %" PRIu64 " lines were lost: the output did not take them",
-		log->path, lost - log->lost);
+	lb_warn("access log %s: %s lost: the output was too slow or broken", log->path,
+		LB_COUNTED(lost - log->lost, "line"));
 	log->lost = lost;
 	log->lost_next_ms = lb_clock_ms() + LOSSES_MS;
 }
@@ -345,8 +346,8 @@ static void *log_writer_main(void *arg)
 	}
 	log_report_losses(log, true);
 	if (err)
-		lb_warn("access log %s: ended with %zu lines not written", log->path,
-			log_count_left(log));
+		lb_warn("access log %s: ended with %s not written", log->path,
+			LB_COUNTED(log_count_left(log), "line"));
 	return NULL;
 }
 

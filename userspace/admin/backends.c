@@ -270,7 +270,8 @@ static void backends_undrain(struct change *c, struct target *t)
 static void backends_tell_uneven(const struct target *t, int err)
 {
 	if (err)
-		lb_warn("rule %s: shares are uneven: %s", t->rule->config->name, strerror(-err));
+		lb_warn("rule %s: could not rebalance the weights: %s", t->rule->config->name,
+			strerror(-err));
 }
 
 static void backends_disable(struct change *c, struct target *t)

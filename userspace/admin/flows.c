@@ -15,6 +15,7 @@
 #include "base/cleanup.h"
 #include "base/clock.h"
 #include "base/log.h"
+#include "base/plural.h"
 #include "flowtable/table.h"
 #include "session/flow_iter.h"
 #include "session/session.h"
@@ -327,7 +328,7 @@ static void flows_on_hunted(struct lb_admin_job *job)
 	if (job->request.flow)
 		lb_info("flow %016llx: killed by lbctl", (unsigned long long)job->request.flow);
 	else
-		lb_info("%u flows: killed by lbctl", h->found);
+		lb_info("%s: killed by lbctl", LB_COUNTED(h->found, "flow"));
 	lb_admin_text_begin(&job->reply,
 			    job->request.flow ? NULL : json_pack("{s:i}", "killed", (int)h->found));
 	lb_admin_text_end(&job->reply);

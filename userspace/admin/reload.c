@@ -92,7 +92,7 @@ static void reload_on_look(struct lb_timer *t)
 		return;
 	}
 	if (lb_loop_now_ms(w->job->loop) - w->begin_ms > MOST_MS) {
-		lb_admin_job_refuse(w->job, "it is still at it: the daemon's log will tell");
+		lb_admin_job_refuse(w->job, "the reload is still running: see the daemon's log");
 		return;
 	}
 	lb_timer_start(w->job->loop, t, LOOK_MS);

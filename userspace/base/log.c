@@ -18,6 +18,7 @@
 #include "base/cleanup.h"
 #include "base/json.h"
 #include "base/log_queue.h"
+#include "base/plural.h"
 
 /*
  * Maximum length of a line; longer lines end in "...". It is at most PIPE_BUF, so that a pipe keeps
@@ -213,8 +214,8 @@ static void log_report_lost(void)
 	uint64_t lost = lb_log_queue_take_unreported();
 
 	if (lost)
-		log_warn_always(
-			"log: %" PRIu64 " lines were lost: standard error did not take them", lost);
+		log_warn_always("log: %s lost: standard error was too slow",
+				LB_COUNTED(lost, "line"));
 }
 
 void lb_log(enum lb_log_level level, const char *fmt, ...)

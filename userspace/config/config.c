@@ -352,8 +352,9 @@ static int config_read_lists(struct lb_config *config, struct lb_config_notices 
 		if (err)
 			return err;
 		if (r->allow_list_file && !notices->errors && !r->allow_file.count)
-			config_complain_file(notices, i, "allow_list_file", r->allow_list_file, 0,
-					     "has no entry: leave the key out to let everybody in");
+			config_complain_file(
+				notices, i, "allow_list_file", r->allow_list_file, 0,
+				"has no entry: leave the key out to allow all clients");
 	}
 	return notices->errors ? -EINVAL : 0;
 }
@@ -400,6 +401,13 @@ void lb_config_print(const struct lb_config *config, FILE *out)
 	lb_schema_print(&lb_schema_root, config, out);
 }
 
+static void config_free_dated(struct lb_dated_files *files)
+{
+	for (size_t i = 0; i < files->count; i++)
+		free(files->all[i].path);
+	free(files->all);
+}
+
 void lb_config_free(struct lb_config **config)
 {
 	if (!*config)
@@ -407,6 +415,8 @@ void lb_config_free(struct lb_config **config)
 	for (size_t i = 0; i < (*config)->rules_count; i++) {
 		lb_prefixes_free(&(*config)->rules[i].allow_file);
 		lb_prefixes_free(&(*config)->rules[i].deny_file);
+		config_free_dated(&(*config)->rules[i].tls.dated);
+		config_free_dated(&(*config)->rules[i].backend_tls.dated);
 	}
 	lb_config_routes_free(*config);
 	lb_config_listen_free(*config);

@@ -199,6 +199,16 @@ struct lb_queue_config {
 /* Size of a digest of TLS files, as they were when the configuration was checked. */
 #define LB_FILES_DIGEST_BYTES 32u
 
+/* The files of a TLS block that expire: certificates, CAs, revocation lists, OCSP responses. */
+struct lb_dated_files {
+	struct lb_dated_file {
+		char *path;
+		uint8_t digest[LB_FILES_DIGEST_BYTES];
+		int64_t end; /* seconds since 1970 */
+	} * all;
+	size_t count;
+};
+
 struct lb_certificate_config {
 	char *cert;
 	char *key;
@@ -225,6 +235,7 @@ struct lb_tls_config {
 	enum lb_ktls_use ktls;
 	/* Digest of the files above, set by <extra_check> of lb_config_load_with(). */
 	uint8_t files[LB_FILES_DIGEST_BYTES];
+	struct lb_dated_files dated; /* set likewise, so that a reload can name what has changed */
 };
 
 struct lb_backend_tls_config {
@@ -238,6 +249,7 @@ struct lb_backend_tls_config {
 	enum lb_ktls_use ktls;
 	/* Digest of the files above, set by <extra_check> of lb_config_load_with(). */
 	uint8_t files[LB_FILES_DIGEST_BYTES];
+	struct lb_dated_files dated; /* set likewise, so that a reload can name what has changed */
 };
 
 /* How the kernel refuses the SYN of a client that exceeds a rate limit. */

@@ -218,7 +218,7 @@ static void check_access_lists(struct check *c, struct place rule)
 	else
 		check_complain(
 			c, LB_CONFIG_WARNING, rule, NULL, "allow_list",
-			"names no client of the listener's address family, so nobody is served");
+			"names no client of the listener's address family, so no client is served");
 }
 
 static void check_cluster(struct check *c)

@@ -96,7 +96,7 @@ static void sni_check_reached(struct check *c, const struct name *names, size_t 
 			taken = false;
 		if (taken)
 			sni_complain(c, LB_CONFIG_WARNING, n,
-				     "nobody comes here: another route has this name before");
+				     "no client gets this route: an earlier route has this name");
 		taken = taken || !c->config->rules[n->rule].sni[n->route].alpn_count;
 	}
 }

@@ -10,6 +10,7 @@
 #include <string.h>
 
 #include "base/blank.h"
+#include "base/plural.h"
 
 /* Longest message: two excerpts of the file and a sentence. */
 #define TEXT_MAX 512
@@ -145,11 +146,11 @@ void lb_config_notices_print(const struct lb_config_notices *n, const char *path
 		fprintf(out, "%s\n", line);
 	}
 	if (n->errors > LB_CONFIG_ERRORS_KEPT)
-		fprintf(out, "%s%s%zu more errors\n", path ? path : "", path ? ": " : "",
-			n->errors - LB_CONFIG_ERRORS_KEPT);
+		fprintf(out, "%s%s%s\n", path ? path : "", path ? ": " : "",
+			LB_COUNTED(n->errors - LB_CONFIG_ERRORS_KEPT, "more error"));
 	if (n->warnings > LB_CONFIG_WARNINGS_KEPT)
-		fprintf(out, "%s%s%zu more warnings\n", path ? path : "", path ? ": " : "",
-			n->warnings - LB_CONFIG_WARNINGS_KEPT);
+		fprintf(out, "%s%s%s\n", path ? path : "", path ? ": " : "",
+			LB_COUNTED(n->warnings - LB_CONFIG_WARNINGS_KEPT, "more warning"));
 }
 
 void lb_config_notices_fini(struct lb_config_notices *n)

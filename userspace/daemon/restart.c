@@ -14,6 +14,7 @@
 #include "base/listen_fds.h"
 #include "base/log.h"
 #include "base/notify.h"
+#include "base/plural.h"
 #include "service/internal.h"
 #include "worker.h"
 
@@ -77,9 +78,8 @@ void lb_restart_keep_listeners(struct lb_service *s)
 			"until the next daemon is up",
 			strerror(-k.err));
 	else
-		lb_info("restart: systemd keeps %" PRIu32 " listeners: new clients wait for the "
-			"next daemon",
-			k.kept);
+		lb_info("restart: systemd keeps %s: new clients wait for the next daemon",
+			LB_COUNTED(k.kept, "listener"));
 }
 
 void lb_restart_end(void)

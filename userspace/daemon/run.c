@@ -17,6 +17,7 @@
 #include "base/clock.h"
 #include "base/log.h"
 #include "base/notify.h"
+#include "base/plural.h"
 #include "daemon/file_watch.h"
 #include "daemon/restart.h"
 #include "daemon/start.h"
@@ -63,9 +64,9 @@ static void run_notify_ready(struct lb_service *service)
  */
 static void run_notify_stopping(uint64_t ms, const char *what, uint64_t flows)
 {
-	(void)lb_notify("STOPPING=1\nEXTEND_TIMEOUT_USEC=%llu\nSTATUS=%s: %llu flows",
+	(void)lb_notify("STOPPING=1\nEXTEND_TIMEOUT_USEC=%llu\nSTATUS=%s: %s",
 			(unsigned long long)(ms + 10 * TELL_MS) * 1000, what,
-			(unsigned long long)flows);
+			LB_COUNTED(flows, "flow"));
 }
 
 static void run_notify_draining(struct lb_run *r, uint64_t elapsed_ms, uint64_t *due_ms)
@@ -117,7 +118,7 @@ static void run_poll_before(struct lb_run *r)
 		run_note_before(r);
 		return;
 	}
-	lb_info("the daemon before this one has ended");
+	lb_info("the previous daemon has ended");
 	lb_takeover_inherit(r->service);
 	lb_takeover_free(&r->before);
 	run_note_before(r);
@@ -158,7 +159,7 @@ static void run_drain(struct lb_run *r)
 
 	if (r->told)
 		lb_stop_drain(service);
-	lb_info("draining: %llu flows", (unsigned long long)lb_service_flows(service));
+	lb_info("draining: %s", LB_COUNTED(lb_service_flows(service), "flow"));
 	for (;;) {
 		bool wanted;
 		int sig;
@@ -172,8 +173,8 @@ static void run_drain(struct lb_run *r)
 		sig = sigtimedwait(&r->signals, NULL, &step);
 
 		if (sig == SIGTERM || sig == SIGINT) {
-			lb_info("second signal: cutting %llu flows",
-				(unsigned long long)lb_service_flows(service));
+			lb_info("second signal: cutting %s",
+				LB_COUNTED(lb_service_flows(service), "flow"));
 			return;
 		}
 		if (sig == SIGUSR1)
@@ -378,14 +379,14 @@ int lb_run_open(struct lb_run *r, const struct lb_config *config)
 bool lb_run_serve(struct lb_run *r)
 {
 	lb_path_watch_tell(r->paths, r->service);
-	lb_info("ready: %zu rules, %u workers", r->service->config->rules_count,
-		lb_service_workers(r->service));
+	lb_info("ready: %s, %s", LB_COUNTED(r->service->config->rules_count, "rule"),
+		LB_COUNTED(lb_service_workers(r->service), "worker"));
 	lb_watchdog_init(&r->watchdog);
 	lb_restart_end();
 	run_notify_ready(r->service);
 	if (lb_takeover_offer_open(&r->offer, r->service, r->instance,
 				   lb_takeover_socket(r->before)))
-		lb_warn("nobody can take over from this daemon: out of memory");
+		lb_warn("`lbctl upgrade` will not work: out of memory");
 	run_note_before(r);
 	run_look_at_named_files(r, true);
 	run_serve(r);

@@ -24,6 +24,7 @@
 #include "base/cleanup.h"
 #include "base/clock.h"
 #include "base/log.h"
+#include "base/plural.h"
 #include "daemon/listen.h"
 #include "daemon/stop.h"
 #include "flowtable/entries.h"
@@ -210,7 +211,7 @@ static void start_open_graft(struct start *start)
 		return;
 	lb_graft_ports_reserve(s->ports, s->name, &start->graft, &start->unreserved);
 	if (lb_graft_table_entries(s->graft_table) != opts.entries)
-		lb_warn("graft.max_flows: the tables of the daemon before keep their size of %u "
+		lb_warn("graft.max_flows: the tables of the previous daemon keep their size of %u "
 			"flows; stop the daemon and start it to apply %u",
 			lb_graft_table_entries(s->graft_table), opts.entries);
 }
@@ -370,8 +371,8 @@ static int start_build_workers(struct start *start)
 	s->limits.envs = s->envs;
 	s->limits.envs_count = s->workers_count;
 	if (lb_worker_adopted(s->workers[0]))
-		lb_info("%u grafted flows of an earlier run go on",
-			lb_worker_adopted(s->workers[0]));
+		lb_info("adopted %s of an earlier run",
+			LB_COUNTED(lb_worker_adopted(s->workers[0]), "flow"));
 	return 0;
 }
 

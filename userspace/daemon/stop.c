@@ -11,6 +11,7 @@
 #include "admin/exporter.h"
 #include "backend/ports.h"
 #include "base/cleanup.h"
+#include "base/plural.h"
 #include "flowtable/entries.h"
 #include "forward/sockmap/slots.h"
 #include "kernel/graft/table.h"
@@ -162,9 +163,11 @@ bool lb_stop_describe_ends(const struct lb_ends *before, const struct lb_ends *a
 					       at ? ", " : " (", name, n);
 	}
 	if (idle)
-		(void)snprintf(closed, sizeof(closed), "%" PRIu64 " were idle and closed, ", idle);
-	snprintf(text, size,
-		 "of %" PRIu64 " flows %" PRIu64 " ended by themselves, %s%" PRIu64 " were cut%s%s",
-		 all, all - sum - idle, closed, sum, by, sum ? ")" : "");
+		(void)snprintf(closed, sizeof(closed), "%" PRIu64 " %s idle and closed, ", idle,
+			       lb_plural(idle, "was", "were"));
+	snprintf(text, size, "of %s %" PRIu64 " ended by %s, %s%" PRIu64 " %s cut%s%s",
+		 LB_COUNTED(all, "flow"), all - sum - idle,
+		 lb_plural(all - sum - idle, "itself", "themselves"), closed, sum,
+		 lb_plural(sum, "was", "were"), by, sum ? ")" : "");
 	return !sum;
 }

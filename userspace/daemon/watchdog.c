@@ -38,7 +38,7 @@ int lb_watchdog_look(struct lb_watchdog *w, struct lb_service *s, uint64_t now_m
 		(void)lb_notify("WATCHDOG=1");
 	} else if (!w->silent) {
 		w->silent = true;
-		lb_warn("watchdog: a worker's loop has not turned for %llu ms",
+		lb_warn("watchdog: a worker has not responded for %llu ms",
 			(unsigned long long)w->every_ms);
 	}
 	return (int)w->every_ms;

@@ -38,7 +38,7 @@
 static void sweep_filters_renew(struct lb_flow_table *ft)
 {
 	ft->filters_ns = table_now_ns(ft);
-	lb_debug("graft: filters or firewall rules have changed: the next flow is a trial");
+	lb_debug("graft: filters or firewall rules have changed: the next flow is a test");
 	lb_graft_trust_renew(&ft->grafts->trust, ft->filters_ns);
 }
 

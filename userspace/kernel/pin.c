@@ -159,7 +159,8 @@ static int pin_check_dir(int fd, const char *name, struct lb_note note)
 	/* A directory of root was not planted by an attacker. It is merely not for us. */
 	if (st.st_uid != geteuid())
 		return lb_note(note, st.st_uid ? -EPERM : -EACCES,
-			       "%s belongs to user %u, not to us", name, (unsigned int)st.st_uid);
+			       "%s belongs to user %u, not to the daemon's user", name,
+			       (unsigned int)st.st_uid);
 	if (st.st_mode & (S_IRWXG | S_IRWXO))
 		return lb_note(note, -EPERM, "%s is open to group or others (mode %04o)", name,
 			       (unsigned int)st.st_mode & 07777);
@@ -186,7 +187,7 @@ int lb_pin_dir_open(int parent_fd, const char *name, bool make, int *ret, char *
 	if (fd < 0 && (errno == ELOOP || errno == ENOTDIR))
 		return lb_note(note, -EPERM, "%s is no directory", name);
 	if (fd < 0 && errno == EACCES)
-		return lb_note(note, -EACCES, "%s is closed to user %u", name,
+		return lb_note(note, -EACCES, "%s cannot be opened by user %u", name,
 			       (unsigned int)geteuid());
 	if (fd < 0) {
 		r = lb_note(note, pin_absent_or(errno), "cannot open %s: %s", name,
@@ -216,8 +217,8 @@ int lb_pin_check(int dir_fd, const char *name, char *note_text, size_t size)
 	if (!S_ISREG(st.st_mode))
 		return lb_note(note, -EPERM, "%s is no pin", name);
 	if (st.st_uid != geteuid())
-		return lb_note(note, -EPERM, "pin %s belongs to user %u, not to us", name,
-			       (unsigned int)st.st_uid);
+		return lb_note(note, -EPERM, "pin %s belongs to user %u, not to the daemon's user",
+			       name, (unsigned int)st.st_uid);
 	return 0;
 }
 

@@ -50,7 +50,7 @@ static void report_print_probe(const struct lb_probe *p)
 	report_line("BTF", p->btf, "/sys/kernel/btf/vmlinux");
 	lb_probe_cap_names(p->caps, names, sizeof(names));
 	report_line("capabilities", lb_probe_may_use_bpf(p), "%s",
-		    names[0] ? names : "none of ours");
+		    names[0] ? names : "none of those needed");
 	report_line("bpf(2)", !p->bpf_errno, "%s",
 		    p->bpf_errno ? strerror(p->bpf_errno) : "makes a map");
 }

@@ -16,6 +16,7 @@
 #include "base/cleanup.h"
 #include "base/clock.h"
 #include "base/log.h"
+#include "base/plural.h"
 #include "flowtable/check/trust.h"
 #include "host/addresses.h"
 #include "host/netlink.h"
@@ -199,14 +200,13 @@ static void nat_tell_shortage(struct lb_nat_service *n)
 	    (n->told_ms && now - n->told_ms < TELL_MS))
 		return;
 	if (ports != n->ports_seen)
-		lb_warn("nat: %" PRIu64 " connections found no local port and went through the "
-			"daemon: widen graft.port_min to port_max, or give their rule more "
-			"addresses with `source`",
-			ports - n->ports_seen);
+		lb_warn("nat: %s found no local port and went through the daemon: widen "
+			"graft.port_min to port_max, or give the rule more addresses with `source`",
+			LB_COUNTED(ports - n->ports_seen, "connection"));
 	if (flows != n->flows_seen)
-		lb_warn("nat: %" PRIu64 " connections found the table of flows full and went "
-			"through the daemon: raise graft.max_flows",
-			flows - n->flows_seen);
+		lb_warn("nat: %s found the table of flows full and went through the daemon: raise "
+			"graft.max_flows",
+			LB_COUNTED(flows - n->flows_seen, "connection"));
 	n->ports_seen = ports;
 	n->flows_seen = flows;
 	n->told_ms = now;

@@ -6,6 +6,7 @@
 #include <stdlib.h>
 
 #include "base/log.h"
+#include "base/plural.h"
 #include "kernel/admission/admit.h"
 #include "service/service.h"
 
@@ -44,9 +45,10 @@ static void admission_log_look(struct lb_admission_log *l, const struct lb_rule 
 
 	*last = now;
 	if (refused)
-		lb_info("rule %s: the kernel refused %" PRIu64 " SYNs in the last %u s: %" PRIu64
+		lb_info("rule %s: the kernel refused %s in the last %u s: %" PRIu64
 			" with a reset, %" PRIu64 " without an answer",
-			rule->config->name, refused, PERIOD_S, resets, refused - resets);
+			rule->config->name, LB_COUNTED(refused, "SYN"), PERIOD_S, resets,
+			refused - resets);
 }
 
 void lb_admission_log_tick(struct lb_admission_log *l, struct lb_service *service, uint64_t now_ns)

@@ -15,6 +15,7 @@
 #include "base/cleanup.h"
 #include "base/clock.h"
 #include "base/log.h"
+#include "base/plural.h"
 #include "flowtable/limits.h"
 #include "nat/nat.h"
 #include "service/addresses.h"
@@ -340,9 +341,9 @@ static void apply_check_flows(struct lb_service *s, const struct lb_rule_change 
 	lb_workers_do(s->workers, s->workers_count, apply_check_sessions, &d);
 	lb_workers_do(s->workers, s->workers_count, apply_check_grafts, &d);
 	if (d.flows)
-		lb_info("reload: rule %s: %zu flows of clients that may not come any more %s",
-			t->config->name, d.flows,
-			d.cut ? "are reset" : "live on (acl_cut_existing: false)");
+		lb_info("reload: rule %s: %s of clients that are now denied: %s", t->config->name,
+			LB_COUNTED(d.flows, "flow"),
+			d.cut ? "reset" : "not cut (acl_cut_existing: false)");
 }
 
 static bool apply_is_target(const struct plan *p, const struct lb_rule *rule)
@@ -481,8 +482,8 @@ static int apply_load(struct lb_service *s, const char *path)
 	apply_commit(&p);
 	/* The range of ports that the kernel gives out may have grown since the last reload. */
 	lb_graft_ports_share(s->ports);
-	lb_info("reload: %s is in force: %u changes, %u rules added, %u removed", path, p.changed,
-		p.added, p.removed);
+	lb_info("reload: %s is in force: %s, %s added, %u removed", path,
+		LB_COUNTED(p.changed, "change"), LB_COUNTED(p.added, "rule"), p.removed);
 	return 0;
 }
 
@@ -557,6 +558,6 @@ int lb_apply_explain(struct lb_service *s, const char *path, FILE *out)
 	err = lb_difference_find(s->first, s->config, config, apply_explain, &e);
 	lb_service_let_go(s);
 	if (!err && !e.any)
-		fputs("nothing would change\n", out);
+		fputs("no changes\n", out);
 	return err ? err : e.refused ? -EINVAL : 0;
 }

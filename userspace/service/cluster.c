@@ -16,6 +16,7 @@
 #include "base/clock.h"
 #include "base/hash.h"
 #include "base/log.h"
+#include "base/plural.h"
 
 /* Interval at which the names of peers are looked up. */
 #define LOOK_UP_MS   60000u
@@ -168,24 +169,24 @@ static void cluster_on_member(void *arg, const struct lb_member_view *m, enum lb
 	lb_addr_format(m->addr, addr);
 	switch (event) {
 	case LB_MEMBER_JOINED:
-		lb_info("cluster: %s (%s, version %s) is there; %u nodes", m->name, addr,
-			m->version, alive);
+		lb_info("cluster: %s (%s, version %s) has joined; %s", m->name, addr, m->version,
+			LB_COUNTED(alive, "node"));
 		break;
 	case LB_MEMBER_SUSPECTED:
 		lb_info("cluster: %s (%s) is silent", m->name, addr);
 		break;
 	case LB_MEMBER_REFUTED:
-		lb_info("cluster: %s (%s) is well", m->name, addr);
+		lb_info("cluster: %s (%s) is reachable again", m->name, addr);
 		break;
 	case LB_MEMBER_CHANGED:
 		lb_info("cluster: %s (%s, version %s) has another configuration or address",
 			m->name, addr, m->version);
 		break;
 	case LB_MEMBER_DIED:
-		lb_warn("cluster: %s (%s) is dead; %u nodes", m->name, addr, alive);
+		lb_warn("cluster: %s (%s) is dead; %s", m->name, addr, LB_COUNTED(alive, "node"));
 		break;
 	case LB_MEMBER_WENT:
-		lb_info("cluster: %s (%s) has left; %u nodes", m->name, addr, alive);
+		lb_info("cluster: %s (%s) has left; %s", m->name, addr, LB_COUNTED(alive, "node"));
 		break;
 	case LB_MEMBER_FORGOTTEN:
 		lb_debug("cluster: %s (%s) is forgotten", m->name, addr);
@@ -201,10 +202,10 @@ static void cluster_on_clock(void *arg, const struct lb_addr *from, int64_t ahea
 	 * A datagram that was encrypted before this node's start may be a replay, and is not
 	 * accepted: cipher.h.
 	 */
-	lb_warn("cluster: %s is not heard: its clock is %.1f s %s ours, and may be %.0f s%s",
+	lb_warn("cluster: %s is ignored: its clock is %.1f s %s this node's; the limit is %.0f s%s",
 		lb_addr_format(from, addr), (double)(ahead_ms < 0 ? -ahead_ms : ahead_ms) / 1000,
 		ahead_ms < 0 ? "behind" : "ahead of", LB_CIPHER_SKEW_MS / 1000.0,
-		ahead_ms < 0 ? ", but not more than we have been running" : "");
+		ahead_ms < 0 ? ", or this daemon's uptime if that is less" : "");
 }
 
 static void cluster_on_twin(void *arg, const struct lb_addr *addr)

@@ -6,10 +6,13 @@
 #include "service/difference.h"
 
 #include <errno.h>
+#include <limits.h>
 #include <string.h>
+#include <time.h>
 
 #include "balance/method.h"
 #include "base/cleanup.h"
+#include "base/plural.h"
 #include "config/schema.h"
 
 #define PATH_BYTES 512
@@ -83,7 +86,8 @@ static void difference_print_value(const struct lb_schema_key *key, const void *
 	if (key->or_one && lb_schema_list_count(key, base))
 		difference_print_items(key, base, out);
 	else if (key->list)
-		fprintf(out, "%zu entries", lb_schema_list_count(key, base));
+		fprintf(out, "%zu %s", lb_schema_list_count(key, base),
+			lb_plural(lb_schema_list_count(key, base), "entry", "entries"));
 	else if (lb_schema_value_is_nothing(key, field))
 		fputs("nothing", out);
 	else
@@ -260,7 +264,7 @@ static void difference_walk_sni(struct walk *w, const struct lb_rule_config *was
 	}
 	/* The order matters: if several routes match a client, the first one gets it. */
 	if (!difference_is_in_order(was, is))
-		difference_report_entry(w, "sni", "in that order", "in another order");
+		difference_report_entry(w, "sni", NULL, "the routes have another order");
 }
 
 /* --- rules ------------------------------------------------------------------------------------ */
@@ -277,29 +281,48 @@ static void difference_walk_list_file(struct walk *w, const char *key,
 	if (was->count == is->count &&
 	    (!was->count || !memcmp(was->all, is->all, was->count * sizeof(*was->all))))
 		return;
-	snprintf(before, sizeof(before), "%zu entries", was->count);
-	snprintf(after, sizeof(after), "%zu entries, other ones", is->count);
+	snprintf(before, sizeof(before), "%zu %s", was->count,
+		 lb_plural(was->count, "entry", "entries"));
+	snprintf(after, sizeof(after), "%zu %s (changed)", is->count,
+		 lb_plural(is->count, "entry", "entries"));
 	w->kind = LB_DIFFERENCE_CHANGED;
 	w->tell(w->arg,
 		&(struct lb_difference){
 			.kind = w->kind, .rule = w->rule, .key = key, .was = before, .is = after});
 }
 
-/*
- * Reports that the files of a TLS block have changed while their names are the same. <tell>: the
- * names and all other keys of the block are the same.
- */
-static void difference_walk_tls_files(struct walk *w, const char *block, const uint8_t *was,
-				      const uint8_t *is, bool tell)
+static bool difference_has_file(const struct lb_dated_files *files,
+				const struct lb_dated_file *file)
 {
-	if (!tell || !memcmp(was, is, LB_FILES_DIGEST_BYTES))
-		return;
+	for (size_t i = 0; i < files->count; i++)
+		if (!memcmp(files->all[i].digest, file->digest, sizeof(file->digest)) &&
+		    !strcmp(files->all[i].path, file->path))
+			return true;
+	return false;
+}
+
+/* Reports the files of a TLS block whose content has changed while their names are the same. */
+static void difference_walk_tls_files(struct walk *w, const char *block,
+				      const struct lb_dated_files *was,
+				      const struct lb_dated_files *is)
+{
+	char text[PATH_MAX + 64] = "", date[32];
+
 	w->kind = LB_DIFFERENCE_CHANGED;
-	w->tell(w->arg, &(struct lb_difference){.kind = w->kind,
-						.rule = w->rule,
-						.key = block,
-						.was = "the files as they were",
-						.is = "files that have changed"});
+	for (size_t i = 0; i < is->count; i++) {
+		const time_t end = (time_t)is->all[i].end;
+		struct tm tm;
+
+		if (difference_has_file(was, &is->all[i]) || !gmtime_r(&end, &tm) ||
+		    !strftime(date, sizeof(date), "%F %R UTC", &tm))
+			continue;
+		snprintf(text, sizeof(text), "%s has changed, and expires on %s", is->all[i].path,
+			 date);
+		difference_report_entry(w, block, NULL, text);
+	}
+	if (!*text)
+		difference_report_entry(w, block, NULL,
+					"a key file or the system's CA files have changed");
 }
 
 static void difference_walk_rule(struct walk *w, const struct lb_rule_config *was,
@@ -326,10 +349,13 @@ static void difference_walk_rule(struct walk *w, const struct lb_rule_config *wa
 	difference_walk_list_file(w, "allow_list_file", &was->allow_file, &is->allow_file);
 	difference_walk_list_file(w, "deny_list_file", &was->deny_file, &is->deny_file);
 	/* If the keys of the block have changed, that has been reported above. */
-	difference_walk_tls_files(w, "tls", was->tls.files, is->tls.files,
-				  lb_difference_is_same(was, is, "tls"));
-	difference_walk_tls_files(w, "backend_tls", was->backend_tls.files, is->backend_tls.files,
-				  lb_difference_is_same(was, is, "backend_tls"));
+	if (lb_difference_is_same(was, is, "tls") &&
+	    memcmp(was->tls.files, is->tls.files, LB_FILES_DIGEST_BYTES) != 0)
+		difference_walk_tls_files(w, "tls", &was->tls.dated, &is->tls.dated);
+	if (lb_difference_is_same(was, is, "backend_tls") &&
+	    memcmp(was->backend_tls.files, is->backend_tls.files, LB_FILES_DIGEST_BYTES) != 0)
+		difference_walk_tls_files(w, "backend_tls", &was->backend_tls.dated,
+					  &is->backend_tls.dated);
 	w->rule = NULL;
 }
 
@@ -415,6 +441,8 @@ void lb_difference_print(const struct lb_difference *d, FILE *out)
 		fprintf(out, "added, listens on %s", d->is);
 	else if (d->kind == LB_DIFFERENCE_REMOVED)
 		fprintf(out, "removed, its flows have %.1f s to end", (double)d->drain_ms / 1000);
+	else if (!d->was)
+		fprintf(out, "%s: %s", d->key, d->is);
 	else if (!*d->was)
 		fprintf(out, "%s: + %s", d->key, d->is);
 	else if (!*d->is)

@@ -22,7 +22,7 @@ struct lb_difference {
 	enum lb_difference_kind kind;
 	const char *rule; /* NULL: the key is not in a rule */
 	const char *key;  /* such as "timeouts.idle_ms"; "": the rule as a whole */
-	const char *was;  /* old value; "": there was none */
+	const char *was;  /* old value; "": there was none; NULL: <is> describes the change */
 	const char *is;
 	uint64_t drain_ms;
 };

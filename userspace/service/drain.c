@@ -13,6 +13,7 @@
 #include "base/cleanup.h"
 #include "base/clock.h"
 #include "base/log.h"
+#include "base/plural.h"
 #include "flowtable/entries.h"
 #include "flowtable/table.h"
 #include "session/flow_iter.h"
@@ -311,14 +312,14 @@ static void drain_free(struct lb_drain *drain)
 static void drain_log_done(const struct lb_drain *drain)
 {
 	uint64_t closed = drain_closed_of(drain), were_cut = drain_cut_of(drain),
-		 gone = closed + were_cut;
+		 gone = closed + were_cut, ended = drain->had > gone ? drain->had - gone : 0;
 
-	lb_info("rule %s: backend %s is drained after %.1f s: of %llu flows %llu ended by "
-		"themselves, %llu were idle and closed, %llu were cut",
+	lb_info("rule %s: backend %s is drained after %.1f s: of %s %" PRIu64
+		" ended by %s, %" PRIu64 " %s idle and closed, %" PRIu64 " %s cut",
 		drain->rule->config->name, drain->backend->config->addr,
-		(double)(lb_clock_ms() - drain->begun_ms) / 1000, (unsigned long long)drain->had,
-		(unsigned long long)(drain->had > gone ? drain->had - gone : 0),
-		(unsigned long long)closed, (unsigned long long)were_cut);
+		(double)(lb_clock_ms() - drain->begun_ms) / 1000, LB_COUNTED(drain->had, "flow"),
+		ended, lb_plural(ended, "itself", "themselves"), closed,
+		lb_plural(closed, "was", "were"), were_cut, lb_plural(were_cut, "was", "were"));
 }
 
 static void drain_update(struct lb_drain *drain)
@@ -475,7 +476,8 @@ static void drain_mark(const struct lb_rule *rule, struct lb_backend *b, bool on
 	int err = lb_select_mark(rule->select, b, LB_BACKEND_DRAINS, on);
 
 	if (err)
-		lb_warn("rule %s: shares are uneven: %s", rule->config->name, strerror(-err));
+		lb_warn("rule %s: could not rebalance the weights: %s", rule->config->name,
+			strerror(-err));
 }
 
 static void drain_log_begin(const struct lb_drain *drain, uint64_t ms)
@@ -485,8 +487,8 @@ static void drain_log_begin(const struct lb_drain *drain, uint64_t ms)
 	if (ms < LB_DRAIN_OPEN)
 		(void)snprintf(when, sizeof(when), "what is left in %.1f s is cut",
 			       (double)ms / 1000);
-	lb_info("rule %s: backend %s drains: it has %llu flows; %s", drain->rule->config->name,
-		drain->backend->config->addr, (unsigned long long)drain->had, when);
+	lb_info("rule %s: backend %s drains: it has %s; %s", drain->rule->config->name,
+		drain->backend->config->addr, LB_COUNTED(drain->had, "flow"), when);
 }
 
 int lb_drain_begin(struct lb_drains *d, const struct lb_rule *rule, struct lb_backend *b,
@@ -526,10 +528,9 @@ bool lb_drain_end(struct lb_drains *d, const struct lb_rule *rule, struct lb_bac
 		return false;
 	drain_detach(drain);
 	drain_mark(rule, b, false);
-	lb_info("rule %s: backend %s drains no more, after %.1f s; it has %llu flows",
-		rule->config->name, b->config->addr,
-		(double)(lb_clock_ms() - drain->begun_ms) / 1000,
-		(unsigned long long)drain_flows_of(b));
+	lb_info("rule %s: backend %s drains no more, after %.1f s; it has %s", rule->config->name,
+		b->config->addr, (double)(lb_clock_ms() - drain->begun_ms) / 1000,
+		LB_COUNTED(drain_flows_of(b), "flow"));
 	if (!d->iter)
 		drain_free(drain);
 	drain_schedule(d);

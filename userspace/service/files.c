@@ -3,11 +3,16 @@
 #include "service/files.h"
 
 #include <errno.h>
+#include <grp.h>
+#include <pwd.h>
 #include <stdarg.h>
 #include <stdio.h>
+#include <stdlib.h>
 #include <string.h>
+#include <sys/fsuid.h>
 #include <sys/stat.h>
 #include <time.h>
+#include <unistd.h>
 
 #include "base/cleanup.h"
 #include "base/log.h"
@@ -22,6 +27,9 @@
 /* Longest time between two looks. Files may change at any time, and clocks may be set. */
 #define LOOK_S    3600
 #define KEY_BYTES 96
+/* As in systemd/layer4-lb.service. */
+#define SERVICE_USER   "layer4-lb"
+#define SERVICE_FOLDER "/etc/layer4-lb/"
 
 /* --- each file of a configuration ------------------------------------------------------------- */
 
@@ -113,8 +121,8 @@ static void files_check_one(void *arg, const char *key, const char *path)
 			 (unsigned int)st.st_uid, (unsigned int)st.st_mode & 07777);
 	lb_config_notices_add(
 		notices, LB_CONFIG_WARNING, 0, 0, key,
-		"%s: can be read at the start only%s: the daemon then gives up the "
-		"right to bypass file permissions, and reloads and upgrades will fail",
+		"%s: can be read at the start only%s: the daemon then gives up the capability to "
+		"bypass file permissions, and reloads and upgrades will fail",
 		path, owner);
 }
 
@@ -127,6 +135,34 @@ void lb_files_check(const struct lb_config *config, struct lb_config_notices *no
 		return;
 	files_visit_all(config, files_check_one, notices);
 	lb_caps_resume_file_rights(suspended);
+}
+
+static void files_check_one_as_service(void *arg, const char *key, const char *path)
+{
+	if (files_try(path) == -EACCES)
+		lb_config_notices_add(arg, LB_CONFIG_WARNING, 0, 0, key,
+				      "%s: the systemd service runs as the user " SERVICE_USER
+				      ", who cannot read this file",
+				      path);
+}
+
+void lb_files_check_as_service(const struct lb_config *config, struct lb_config_notices *notices)
+{
+	const struct passwd *user = geteuid() ? NULL : getpwnam(SERVICE_USER);
+	LB_AUTO_FREE char *path = realpath(config->path, NULL);
+	uid_t uid;
+
+	if (!user || !path)
+		return;
+	uid = user->pw_uid;
+	(void)setfsgid(user->pw_gid);
+	(void)initgroups(SERVICE_USER, user->pw_gid);
+	/* This also suspends the capabilities that bypass permissions. */
+	(void)setfsuid(uid);
+	/* A private configuration in another folder is not meant for the service. */
+	if (!strncmp(path, SERVICE_FOLDER, strlen(SERVICE_FOLDER)) || !files_try(path))
+		files_visit_all(config, files_check_one_as_service, notices);
+	(void)setfsuid(0);
 }
 
 /* --- from time to time ------------------------------------------------------------------------ */

@@ -13,6 +13,7 @@
 #include "base/cleanup.h"
 #include "base/hash.h"
 #include "base/log.h"
+#include "base/plural.h"
 #include "loop/loop.h"
 #include "service/rebalance.h"
 
@@ -244,10 +245,11 @@ static void health_log_ejected(const struct lb_rule *rule, const struct lb_backe
 	struct standing s = health_log_count(rule);
 	char buf[LB_BACKEND_NAME_MAX];
 
-	lb_warn("rule %s: backend %s is out for %.1f s: %u flows failed in %.1f s; %u of %u take "
+	lb_warn("rule %s: backend %s is ejected for %.1f s: %s failed in %.1f s; %u of %u take "
 		"flows",
 		rule->config->name, lb_backend_describe(b, buf), (double)ms / 1000,
-		config->failures, (double)config->window_ms / 1000, s.eligible, s.all);
+		LB_COUNTED(config->failures, "flow"), (double)config->window_ms / 1000, s.eligible,
+		s.all);
 }
 
 static void health_log_returned(const struct lb_rule *rule, const struct lb_backend *b)
@@ -293,8 +295,9 @@ static void health_cut_backups(const struct lb_health_opts *opts, const struct l
 		 * others.
 		 */
 		which.connecting = true;
-		lb_info("rule %s: %llu connections of backup %s are reset: another backend is up",
-			rule->config->name, (unsigned long long)flows, b->config->addr);
+		lb_info("rule %s: %s of backup %s %s reset: another backend is up",
+			rule->config->name, LB_COUNTED(flows, "connection"), b->config->addr,
+			lb_plural(flows, "is", "are"));
 		lb_workers_cut(opts->workers, opts->workers_count, which, LB_REASON_PRIMARY_UP);
 	}
 	lb_pool_snapshot_free(&all, count);

@@ -94,8 +94,9 @@ static int instance_open_folder(struct lb_instance *instance, const char *name)
 		return -errno;
 	}
 	if (st.st_uid != geteuid() || (st.st_mode & 022)) {
-		lb_err("%s: not ours alone (owner %u, mode %o)", instance->path, st.st_uid,
-		       st.st_mode & 07777);
+		lb_err("%s: must belong to the daemon's user, and be writable by no other (owner "
+		       "%u, mode %o)",
+		       instance->path, st.st_uid, st.st_mode & 07777);
 		return -EPERM;
 	}
 	return 0;

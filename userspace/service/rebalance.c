@@ -30,7 +30,8 @@ void lb_rebalance_now(const struct lb_rule *rule)
 	int err = lb_select_rebalance(rule->select);
 
 	if (err)
-		lb_warn("rule %s: shares are uneven: %s", rule->config->name, strerror(-err));
+		lb_warn("rule %s: could not rebalance the weights: %s", rule->config->name,
+			strerror(-err));
 }
 
 void lb_rebalance_finish(struct lb_rebalance *request)

@@ -4,11 +4,14 @@
 
 #include <errno.h>
 #include <stdio.h>
+#include <stdlib.h>
+#include <string.h>
 #include <time.h>
 
 #include "base/cleanup.h"
 #include "config/yaml.h"
 #include "tls/backend.h"
+#include "tls/context.h"
 #include "tls/expiry.h"
 #include "tls/tls.h"
 
@@ -55,6 +58,29 @@ static void check_warn_of_expiry(struct lb_config_notices *notices, const struct
 	}
 }
 
+/* Notes content and end of each file in <expiries>. Returns 0 or -ENOMEM. */
+static int check_note_files(struct lb_dated_files *files, const struct lb_expiries *expiries)
+{
+	if (!expiries->count)
+		return 0;
+	files->all = calloc(expiries->count, sizeof(*files->all));
+	if (!files->all)
+		return -ENOMEM;
+	for (size_t i = 0; i < expiries->count; i++) {
+		const char *path = expiries->all[i].path;
+		struct lb_dated_file *file = &files->all[files->count];
+
+		file->end = expiries->all[i].end;
+		if (!file->end)
+			continue;
+		files->count++;
+		file->path = strdup(path);
+		if (!file->path || lb_tls_context_digest(&path, 1, file->digest))
+			return -ENOMEM;
+	}
+	return 0;
+}
+
 static void check_warn_of_distrust(struct lb_config_notices *notices, const struct position *at)
 {
 	struct lb_tls_problem problem = LB_TLS_PROBLEM_NONE;
@@ -95,6 +121,10 @@ static void check_rule(struct lb_rule_config *rule, struct position at,
 		check_warn_of_expiry(notices, &at, lb_backend_tls_expiries(backend));
 	if (backend && lb_backend_tls_trusts_nobody(backend))
 		check_warn_of_distrust(notices, &at);
+	if ((tls && check_note_files(&rule->tls.dated, lb_tls_expiries(tls))) ||
+	    (backend &&
+	     check_note_files(&rule->backend_tls.dated, lb_backend_tls_expiries(backend))))
+		notices->out_of_memory = true;
 }
 
 void lb_tls_check(struct lb_config *config, const struct lb_yaml_node *root,

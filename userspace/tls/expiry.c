@@ -11,6 +11,7 @@
 #include <openssl/x509v3.h>
 
 #include "base/cleanup.h"
+#include "base/plural.h"
 
 #define HOUR_S 3600
 #define DAY_S  86400
@@ -289,20 +290,18 @@ bool lb_expiry_is_due(const struct lb_expiry *e, int64_t now)
 	return now >= e->warn;
 }
 
-static const char *expiry_format_time(int64_t seconds, char buf[32])
+static const char *expiry_format_time(int64_t seconds, char buf[LB_COUNTED_BYTES])
 {
 	int64_t count = seconds >= DAY_S ? seconds / DAY_S : seconds / HOUR_S;
 
 	if (seconds < HOUR_S)
 		return "less than an hour";
-	snprintf(buf, 32, "%lld %s%s", (long long)count, seconds >= DAY_S ? "day" : "hour",
-		 count == 1 ? "" : "s");
-	return buf;
+	return lb_counted(buf, (uint64_t)count, seconds >= DAY_S ? "day" : "hour");
 }
 
 const char *lb_expiry_describe(const struct lb_expiry *e, int64_t now, char *buf, size_t size)
 {
-	char left[32];
+	char left[LB_COUNTED_BYTES];
 
 	if (!e->end)
 		snprintf(buf, size, "%s: there is %s: %s", e->path, e->what, e->effect);

@@ -144,7 +144,7 @@ static void takeover_backends_read_disabled(const struct lb_rule *rule, struct l
 	if (!takeover_backends_is_true(at, "disabled") || b->out & LB_BACKEND_DISABLED)
 		return;
 	if (lb_select_mark(rule->select, b, LB_BACKEND_DISABLED, true))
-		lb_warn("rule %s: shares are uneven: no memory", rule->config->name);
+		lb_warn("rule %s: could not rebalance the weights: no memory", rule->config->name);
 }
 
 static void takeover_backends_read_backend(struct work *w, const struct lb_rule *rule,

@@ -492,7 +492,11 @@ int lb_takeover_offer_open(struct lb_takeover_offer **ret, struct lb_service *se
 	o->peer = o->socket.fd = -1;
 	err = offer_open_socket(o, &handed_over);
 	if (err) {
-		lb_info("nobody can take over from this daemon: %s", strerror(-err));
+		char path[LB_ADMIN_PATH_MAX] = "";
+
+		(void)lb_instance_path(instance, "takeover.sock", path, sizeof(path));
+		lb_info("`lbctl upgrade` will not work: cannot create %s: %s", path,
+			strerror(-err));
 		free(o);
 		return 0;
 	}

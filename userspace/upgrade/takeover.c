@@ -126,7 +126,7 @@ static int takeover_greet(struct lb_takeover *t, const char *instance)
 static int takeover_take_listeners(struct lb_takeover_message *m, struct lb_listen_fds *listeners)
 {
 	for (uint32_t i = 0; i < m->fds_count; i++) {
-		int err = lb_listen_fds_add(listeners, m->fds[i], "of the daemon before");
+		int err = lb_listen_fds_add(listeners, m->fds[i], "of the previous daemon");
 
 		if (err)
 			return err;
@@ -225,8 +225,8 @@ int lb_takeover_freeze(struct lb_takeover *t)
 	int err = lb_takeover_send(t->fd, LB_TAKEOVER_READY, NULL, 0, NULL, 0);
 
 	if (err)
-		return takeover_complain(err, "asking it to stand still");
-	err = takeover_expect(t, LB_TAKEOVER_FROZEN, "waiting for it to stand still");
+		return takeover_complain(err, "asking it to release its BPF objects");
+	err = takeover_expect(t, LB_TAKEOVER_FROZEN, "waiting for it to release its BPF objects");
 	if (err)
 		return err;
 	lb_takeover_message_fini(&t->message);
@@ -296,7 +296,7 @@ void lb_takeover_read_state(struct lb_takeover *t, struct lb_service *s, bool co
 	int err = fd < 0 ? 0 : lb_takeover_state_read(s, fd, counters);
 
 	if (err)
-		lb_warn("takeover: what the daemon before knew is not taken over: %s",
+		lb_warn("takeover: the state of the previous daemon is not taken over: %s",
 			strerror(-err));
 }
 

@@ -23,8 +23,8 @@ PIPES_KEPT = 256
 RSS_KEPT = 64 << 20
 
 _SANITIZER = re.compile(r"ERROR: \w+Sanitizer|runtime error:")
-_STOPPED = re.compile(r"stopped after [\d.]+ s: of (\d+) flows (\d+) ended by themselves, "
-                      r"(?:(\d+) were idle and closed, )?(\d+) were cut.*")
+_STOPPED = re.compile(r"stopped after [\d.]+ s: of (\d+) flows? (\d+) ended by \w+, "
+                      r"(?:(\d+) \w+ idle and closed, )?(\d+) \w+ cut.*")
 _numbers = itertools.count()
 # On a busy machine a start can take more than ten seconds.
 _START_SECONDS = 60

@@ -44,7 +44,7 @@ static void read_all(int fd)
 	ssize_t n = 1;
 
 	text[0] = '\0';
-	while (n > 0 && !strstr(text, "did not take them\n")) {
+	while (n > 0 && !strstr(text, "was too slow\n")) {
 		(void)lb_log_flush();
 		n = poll(&in, 1, PATIENCE_MS) > 0 ? read(fd, text + len, sizeof(text) - 1 - len)
 						  : 0;

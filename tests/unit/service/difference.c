@@ -80,8 +80,8 @@ static void files_that_hold_something_else_make_a_difference(void **state)
 	b->rules[0].tls.files[31] = 1;
 	told[0] = '\0';
 	assert_int_equal(lb_difference_find(a, a, b, tell, NULL), 0);
-	assert_string_equal(told, "rule a: tls: the files as they were -> "
-				  "files that have changed\n");
+	assert_string_equal(told,
+			    "rule a: tls: a key file or the system's CA files have changed\n");
 	/* For a block that is new, changed files are not reported. */
 	c->rules[0].backend_tls.files[0] = 1;
 	told[0] = '\0';

@@ -143,7 +143,7 @@ static bool admit_try_xdp(struct lb_admit *a, const struct lb_netlink_iface *i,
 	else
 		snprintf(place->reason, sizeof(place->reason), "%s XDP: %s",
 			 generic ? "generic" : "native",
-			 r == -EBUSY || r == -EEXIST ? "somebody else's program is there"
+			 r == -EBUSY || r == -EEXIST ? "another XDP program is attached"
 						     : strerror(-r));
 	return !r;
 }

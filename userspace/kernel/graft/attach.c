@@ -174,7 +174,7 @@ static const char *graft_explain(int err)
 	case -EPROTONOSUPPORT:
 		return "its packets have no Ethernet header";
 	case -EEXIST:
-		return "a filter of somebody else has our priority and handle";
+		return "another program's filter has the same priority and handle";
 	default:
 		return strerror(-err);
 	}

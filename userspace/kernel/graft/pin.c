@@ -56,7 +56,7 @@ static int graft_pin_add_name(int dir_fd, const char *name, struct lb_graft_pin_
 			      struct lb_note note)
 {
 	if (names->count == LB_GRAFT_PINS_MAX || strlen(name) >= sizeof(names->name[0]))
-		return lb_note(note, -EPERM, "pin %s is none of ours", name);
+		return lb_note(note, -EPERM, "pin %s does not belong to layer4-lb", name);
 	snprintf(names->name[names->count++], sizeof(names->name[0]), "%s", name);
 	return lb_pin_check(dir_fd, name, note.text, note.size);
 }

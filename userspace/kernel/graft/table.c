@@ -168,9 +168,10 @@ static int table_check_hidden(const struct lb_graft_table *t, struct lb_graft_ta
 {
 	if (!t->pin.closed || !lb_graft_leftover_is_hidden(&t->pin))
 		return 0;
-	return table_refuse_pins(report, &t->pin,
-				 "closed to us, and the program of another daemon is attached",
-				 -EPERM);
+	return table_refuse_pins(
+		report, &t->pin,
+		"this user may not open them, and the program of another daemon is attached",
+		-EPERM);
 }
 
 /*

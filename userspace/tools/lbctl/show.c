@@ -10,6 +10,7 @@
 #include <string.h>
 
 #include "base/cleanup.h"
+#include "base/plural.h"
 #include "tools/lbctl/table.h"
 #include "tools/lbctl/word.h"
 
@@ -29,6 +30,8 @@ static uint64_t show_number_of(const json_t *o, const char *key)
 
 	return n > 0 ? (uint64_t)n : 0;
 }
+
+#define COUNT_OF(o, key, noun) LB_COUNTED(show_number_of(o, key), noun)
 
 static bool show_has(const json_t *o, const char *key)
 {
@@ -153,12 +156,29 @@ static void show_print_carrier(const json_t *reply, const char *name, FILE *out)
 		fprintf(out, "%s: in service\n", name);
 }
 
+/* Explains a counter of `nat`. A newer daemon may have words that are not known here. */
+static const char *show_explain_nat(const char *word)
+{
+	static const char *const counters[][2] = {
+#define LB_NAT_COUNTER(symbol, word, help) {#word, help},
+#define LB_NAT_UP(symbol, word, help)      {#word, "Left to the daemon: " help},
+#include <lb/nat_counters.def>
+#undef LB_NAT_COUNTER
+	};
+
+	for (size_t i = 0; i < LB_ARRAY_SIZE(counters); i++)
+		if (!strcmp(counters[i][0], word))
+			return counters[i][1];
+	return word;
+}
+
 /* Daemons before `nat` do not report it. */
 static void show_print_nat(const json_t *reply, FILE *out)
 {
 	json_t *c = json_object_get(json_object_get(reply, "carriers"), "nat"), *count;
-	const char *word, *sep = ": ";
+	json_t *counts = json_object_get(c, "connections");
 	const json_t *limit;
+	const char *word;
 	size_t i;
 
 	if (!c)
@@ -168,13 +188,16 @@ static void show_print_nat(const json_t *reply, FILE *out)
 	else
 		fprintf(out, "nat: not in service (%s)", lb_word_or_dash(c, "why"));
 	if (show_number_of(c, "flows"))
-		fprintf(out, ", %" PRIu64 " flows", show_number_of(c, "flows"));
-	json_object_foreach(json_object_get(c, "connections"), word, count)
-	{
-		fprintf(out, "%s%s %" PRIu64, sep, word, (uint64_t)json_integer_value(count));
-		sep = ", ";
-	}
+		fprintf(out, ", %s", COUNT_OF(c, "flows", "flow"));
+	if (show_number_of(counts, "begun"))
+		fprintf(out, ", %s so far", COUNT_OF(counts, "begun", "connection"));
 	fputc('\n', out);
+	json_object_foreach(counts, word, count)
+	{
+		if (strcmp(word, "begun") != 0 && strcmp(word, "established") != 0)
+			fprintf(out, "%7" JSON_INTEGER_FORMAT "  %s\n", json_integer_value(count),
+				show_explain_nat(word));
+	}
 	json_array_foreach(json_object_get(c, "limits"), i, limit)
 	{
 		if (json_is_string(limit))
@@ -188,9 +211,8 @@ static void show_print_predecessor(const json_t *before, FILE *out)
 
 	if (before)
 		fprintf(out,
-			"%" PRIu64 " flows drain in the daemon before, pid %" PRIu64
-			", version %s: cut in %s\n",
-			show_number_of(before, "flows"), show_number_of(before, "pid"),
+			"the previous daemon drains %s: pid %" PRIu64 ", version %s: cut in %s\n",
+			COUNT_OF(before, "flows", "flow"), show_number_of(before, "pid"),
 			lb_word_or_dash(before, "version"),
 			lb_number_ms(show_number_of(before, "cut_in_ms"), left));
 }
@@ -219,8 +241,8 @@ static void show_print_paths(const json_t *rules, FILE *out)
 	}
 	json_object_foreach(counts, path, count)
 	{
-		fprintf(out, "%s%s for %" JSON_INTEGER_FORMAT " rule%s", sep, path,
-			json_integer_value(count), json_integer_value(count) == 1 ? "" : "s");
+		fprintf(out, "%s%s for %s", sep, path,
+			LB_COUNTED((uint64_t)json_integer_value(count), "rule"));
 		sep = ", ";
 	}
 	if (json_object_size(counts))
@@ -236,19 +258,18 @@ int lb_show_status(const json_t *reply, FILE *out)
 		lb_word_or_dash(reply, "version"), show_number_of(reply, "pid"),
 		lb_word_or_dash(reply, "state"),
 		lb_number_ms(show_number_of(reply, "uptime_ms"), uptime));
-	fprintf(out, "%" PRIu64 " flows, %" PRIu64 " workers, log level %s\n",
-		show_number_of(reply, "flows"), show_number_of(reply, "workers"),
-		lb_word_or_dash(reply, "log_level"));
+	fprintf(out, "%s, %s, log level %s\n", COUNT_OF(reply, "flows", "flow"),
+		COUNT_OF(reply, "workers", "worker"), lb_word_or_dash(reply, "log_level"));
 	show_print_predecessor(json_object_get(reply, "predecessor"), out);
 	show_print_carrier(reply, "graft", out);
 	show_print_carrier(reply, "sockmap", out);
 	show_print_nat(reply, out);
 	show_print_paths(json_object_get(reply, "rules"), out);
 	if (show_number_of(reply, "access_log_dropped"))
-		fprintf(out, "access log: %" PRIu64 " lines lost\n",
-			show_number_of(reply, "access_log_dropped"));
+		fprintf(out, "access log: %s lost\n",
+			COUNT_OF(reply, "access_log_dropped", "line"));
 	if (show_number_of(reply, "log_dropped"))
-		fprintf(out, "log: %" PRIu64 " lines lost\n", show_number_of(reply, "log_dropped"));
+		fprintf(out, "log: %s lost\n", COUNT_OF(reply, "log_dropped", "line"));
 	fputc('\n', out);
 	return show_print_rows(json_object_get(reply, "rules"), status_columns,
 			       LB_ARRAY_SIZE(status_columns), out);
@@ -282,8 +303,9 @@ static void show_put_drain(const json_t *drain, char *text)
 	char flows[LB_NUMBER_MAX], idle[LB_NUMBER_MAX], rate[LB_NUMBER_MAX], time[LB_NUMBER_MAX];
 	size_t len;
 
-	len = (size_t)snprintf(text, CELL_MAX, "%s flows, %s idle, %s/s",
+	len = (size_t)snprintf(text, CELL_MAX, "%s %s, %s idle, %s/s",
 			       lb_number_count(show_number_of(drain, "flows"), flows),
+			       lb_plural(show_number_of(drain, "flows"), "flow", "flows"),
 			       lb_number_count(show_number_of(drain, "idle"), idle),
 			       lb_number_count(show_number_of(drain, "bytes_per_second"), rate));
 	if (show_has(drain, "cut_in_ms") && len < CELL_MAX)
@@ -390,13 +412,13 @@ static void show_print_drain(const json_t *reply, const json_t *row, FILE *out)
 {
 	char deadline[LB_NUMBER_MAX];
 
-	fprintf(out, "%s of rule %s drains: %" PRIu64 " flows", lb_word_or_dash(row, "backend"),
-		lb_word_or_dash(row, "rule"), show_number_of(row, "flows"));
+	fprintf(out, "%s of rule %s drains: %s", lb_word_or_dash(row, "backend"),
+		lb_word_or_dash(row, "rule"), COUNT_OF(row, "flows", "flow"));
 	if (show_has(reply, "deadline_ms"))
 		fprintf(out, ", cut in %s\n",
 			lb_number_ms(show_number_of(reply, "deadline_ms"), deadline));
 	else
-		fputs(", none of them is ever cut\n", out);
+		fputs(", no deadline\n", out);
 }
 
 /*
@@ -421,18 +443,29 @@ int lb_show_drain(const json_t *reply, FILE *out)
 	return show_print_changes(reply, show_print_drain, out);
 }
 
-static void show_print_changed(const json_t *reply, const json_t *row, FILE *out)
-{
-	(void)reply;
-	fprintf(out, "changed: %s of rule %s\n", lb_word_or_dash(row, "backend"),
-		lb_word_or_dash(row, "rule"));
-}
+/* Defines lb_show_<name>() for a command that only changes the state of backends. */
+#define SHOW_STATE(name, state)                                                            \
+	static void show_print_##name(const json_t *reply, const json_t *row, FILE *out)   \
+	{                                                                                  \
+		(void)reply;                                                               \
+		fprintf(out, "%s of rule %s " state "\n", lb_word_or_dash(row, "backend"), \
+			lb_word_or_dash(row, "rule"));                                     \
+	}                                                                                  \
+	int lb_show_##name(const json_t *reply, FILE *out)                                 \
+	{                                                                                  \
+		return show_print_changes(reply, show_print_##name, out);                  \
+	}
+
+SHOW_STATE(undrain, "no longer drains")
+SHOW_STATE(disable, "is disabled: it gets no new flows, and open ones continue")
+SHOW_STATE(enable, "is enabled")
 
 int lb_show_kill(const json_t *reply, FILE *out)
 {
 	/* When a single flow was selected by its id, the reply has no number. */
-	if (show_has(reply, "killed"))
-		fprintf(out, "%" PRIu64 " flows were reset\n", show_number_of(reply, "killed"));
+	uint64_t killed = show_has(reply, "killed") ? show_number_of(reply, "killed") : 1;
+
+	fprintf(out, "%s %s reset\n", LB_COUNTED(killed, "flow"), lb_plural(killed, "was", "were"));
 	return 0;
 }
 
@@ -546,11 +579,11 @@ static int show_print_limits(const json_t *reply, FILE *out)
 	if (!json_array_size(limits))
 		return 0;
 	fprintf(out,
-		"\nlimits are shared by %" PRIu64 " nodes; at most %.2f %% of each and %" PRIu64
-		" connections are too much now\n",
-		show_number_of(shares, "nodes"),
+		"\nlimits are shared by %s; each may currently be exceeded by up to %.2f %% and "
+		"%s\n",
+		COUNT_OF(shares, "nodes", "node"),
 		(double)show_number_of(shares, "excess_ppm") / 10000,
-		show_number_of(shares, "excess"));
+		COUNT_OF(shares, "excess", "connection"));
 	return show_print_rows(limits, limit_columns, LB_ARRAY_SIZE(limit_columns), out);
 }
 
@@ -559,12 +592,11 @@ int lb_show_cluster(const json_t *reply, FILE *out)
 	const json_t *all = json_object_get(reply, "cluster");
 	int err;
 
-	fprintf(out,
-		"%" PRIu64 " nodes are there, %" PRIu64 " dead; %s; a suspect has %.1f s; "
-		"%" PRIu64 " datagrams dropped\n",
-		show_number_of(all, "alive"), show_number_of(all, "dead"),
-		json_is_true(json_object_get(all, "sealed")) ? "sealed" : "INSECURE",
-		(double)show_number_of(all, "suspicion_ms") / 1000, show_number_of(all, "dropped"));
+	fprintf(out, "%s alive, %" PRIu64 " dead; %s; suspicion timeout %.1f s; %s dropped\n",
+		COUNT_OF(all, "alive", "node"), show_number_of(all, "dead"),
+		json_is_true(json_object_get(all, "sealed")) ? "encrypted" : "INSECURE",
+		(double)show_number_of(all, "suspicion_ms") / 1000,
+		COUNT_OF(all, "dropped", "datagram"));
 	if (show_number_of(all, "twins"))
 		fprintf(out, "another node has the name of this one\n");
 	err = show_print_rows(json_object_get(reply, "members"), cluster_columns,
@@ -586,7 +618,7 @@ int lb_show_version(const json_t *reply, FILE *out)
 
 int lb_show_nothing(const json_t *reply, FILE *out)
 {
-	bool all_rules = json_is_null(json_object_get(reply, "rule"));
-
-	return all_rules ? show_print_changes(reply, show_print_changed, out) : 0;
+	(void)reply;
+	(void)out;
+	return 0;
 }

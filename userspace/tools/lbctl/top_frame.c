@@ -3,6 +3,7 @@
 #include "tools/lbctl/top_frame.h"
 
 #include <errno.h>
+#include <stdio.h>
 #include <stdlib.h>
 #include <string.h>
 
@@ -98,6 +99,17 @@ static void top_frame_append_table(struct lb_top_frame *f, enum lb_top_view view
 
 /* --- the head --------------------------------------------------------------------------------- */
 
+/* Adds <part> to the line in <text>. If the screen is too narrow, it begins another line. */
+static void top_frame_put_or_wrap(struct lb_top_frame *f, struct lb_top_text *text,
+				  const char *part, enum lb_top_look look)
+{
+	if (text->columns + lb_top_text_columns(part) > f->width) {
+		top_frame_append(f, text, look);
+		lb_top_text_begin(text, f->width);
+	}
+	lb_top_text_put(text, part);
+}
+
 static void top_frame_append_daemon(struct lb_top_frame *f, const struct lb_top *t)
 {
 	const json_t *reload = json_object_get(t->now, "reload");
@@ -114,7 +126,7 @@ static void top_frame_append_daemon(struct lb_top_frame *f, const struct lb_top 
 		lb_top_table_known(lb_number_ms, lb_top_number(t->now, "uptime_ms"), buf),
 		lb_top_number(reload, "generation"));
 	if (bad)
-		lb_top_text_put(&text, " (the last reload was refused)");
+		top_frame_put_or_wrap(f, &text, " (the last reload was refused)", LB_TOP_ALARM);
 	top_frame_append(f, &text, bad ? LB_TOP_ALARM : LB_TOP_BOLD);
 }
 
@@ -126,8 +138,9 @@ static void top_frame_append_total(struct lb_top_frame *f, const struct lb_top *
 
 	lb_top_text_begin(&text, f->width);
 	lb_top_text_printf(
-		&text, "%s flows, %s connections/s, %s/s up, %s/s down, %s refused/s",
+		&text, "%s %s, %s connections/s, %s/s up, %s/s down, %s refused/s",
 		lb_top_table_known(lb_number_count, lb_top_number(t->now, "flows"), buf[0]),
+		lb_top_number(t->now, "flows") == 1 ? "flow" : "flows",
 		lb_top_table_rate(lb_top_rate(t, LB_TOP_NAME_OF_TOTAL, total, "connections"),
 				  buf[1]),
 		lb_top_table_rate(lb_top_rate(t, LB_TOP_NAME_OF_TOTAL, total, "bytes_up"), buf[2]),
@@ -148,13 +161,18 @@ static void top_frame_append_carriers(struct lb_top_frame *f, const struct lb_to
 	lb_top_text_put(&text, "carriers:");
 	json_array_foreach(json_object_get(t->now, "carriers"), i, c)
 	{
+		const char *name = lb_word_or_dash(c, "carrier");
+		char part[LB_TOP_CELL_MAX];
+
 		lb_top_row_key(LB_TOP_CARRIERS, c, key);
-		lb_top_text_printf(&text, "%s %s", i ? "," : "", lb_word_or_dash(c, "carrier"));
 		if (json_is_true(json_object_get(c, "in_service")))
-			lb_top_text_printf(&text, " %s/s",
-					   lb_top_table_rate(lb_top_rate(t, key, c, "bytes"), buf));
+			(void)snprintf(part, sizeof(part), " %s %s/s", name,
+				       lb_top_table_rate(lb_top_rate(t, key, c, "bytes"), buf));
 		else
-			lb_top_text_printf(&text, " off (%s)", lb_word_or_dash(c, "why"));
+			(void)snprintf(part, sizeof(part), " %s off (%s)", name,
+				       lb_word_or_dash(c, "why"));
+		lb_top_text_put(&text, i ? "," : "");
+		top_frame_put_or_wrap(f, &text, part, LB_TOP_PLAIN);
 	}
 	top_frame_append(f, &text, LB_TOP_PLAIN);
 }
@@ -181,7 +199,7 @@ static void top_frame_append_refusals(struct lb_top_frame *f, const struct lb_to
 		any = true;
 	}
 	if (!any)
-		lb_top_text_put(&text, " nobody");
+		lb_top_text_put(&text, " none");
 	top_frame_append(f, &text, LB_TOP_PLAIN);
 }
 

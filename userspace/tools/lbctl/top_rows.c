@@ -162,7 +162,7 @@ static void clients_cells(const struct lb_top *t, const json_t *row, const char 
 
 static const struct lb_top_column carriers_columns[] = {
 	{"CARRIER", LB_TOP_TEXT, 8, 0}, {"SERVICE", LB_TOP_TEXT, 10, 0},
-	{"FLOWS", LB_TOP_COUNT, 6, 0},  {"ROOM FOR", LB_TOP_COUNT, 8, 1},
+	{"FLOWS", LB_TOP_COUNT, 6, 0},  {"CAPACITY", LB_TOP_COUNT, 8, 1},
 	{"BYTES/S", LB_TOP_RATE, 7, 0}, {"SHARE", LB_TOP_PERCENT, 6, 0},
 	{"BYTES", LB_TOP_COUNT, 6, 0},  {"OF ALL", LB_TOP_PERCENT, 6, 2},
 };

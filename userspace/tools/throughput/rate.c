@@ -5,6 +5,7 @@
 #include <stdio.h>
 
 #include "base/cleanup.h"
+#include "base/plural.h"
 
 void lb_rate_start(struct lb_rate *r, uint64_t now_ns)
 {
@@ -42,8 +43,9 @@ void lb_rate_print(struct lb_rate *r, uint64_t now_ns, unsigned int connections)
 	if (now_ns > r->line_ns)
 		per_second =
 			(double)(r->bytes - r->line_bytes) * 1e9 / (double)(now_ns - r->line_ns);
-	printf("%6.1f s  %10s/s  %7.2f Gbit/s  %u connections\n", lb_rate_seconds(r, now_ns),
-	       lb_rate_format(per_second, text), per_second * 8 / 1e9, connections);
+	printf("%6.1f s  %10s/s  %7.2f Gbit/s  %s\n", lb_rate_seconds(r, now_ns),
+	       lb_rate_format(per_second, text), per_second * 8 / 1e9,
+	       LB_COUNTED(connections, "connection"));
 	fflush(stdout);
 	r->line_ns = now_ns;
 	r->line_bytes = r->bytes;

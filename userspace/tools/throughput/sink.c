@@ -14,6 +14,7 @@
 
 #include "base/cleanup.h"
 #include "base/clock.h"
+#include "base/plural.h"
 #include "base/shortage.h"
 #include "tools/common/pattern.h"
 #include "tools/common/tool.h"
@@ -294,9 +295,9 @@ static void sink_print_summary(const struct sink *s)
 		       ",\"mismatches\":%" PRIu64 ",\"bytes\":%" PRIu64 ",\"seconds\":%.3f}\n",
 		       s->accepted, s->broken, s->mismatches, s->rate.bytes, seconds);
 	else
-		printf("%" PRIu64 " connections, %s in %.1f s, %" PRIu64 " broken, %" PRIu64
-		       " with wrong bytes\n",
-		       s->accepted, lb_rate_format((double)s->rate.bytes, text), seconds, s->broken,
+		printf("%s, %s in %.1f s, %" PRIu64 " broken, %" PRIu64 " with wrong bytes\n",
+		       LB_COUNTED(s->accepted, "connection"),
+		       lb_rate_format((double)s->rate.bytes, text), seconds, s->broken,
 		       s->mismatches);
 }
 

@@ -18,6 +18,7 @@
 
 #include "base/cleanup.h"
 #include "base/clock.h"
+#include "base/plural.h"
 #include "tools/common/pattern.h"
 #include "tools/common/tool.h"
 #include "tools/throughput/rate.h"
@@ -415,10 +416,10 @@ static void source_print_text(const struct source *s, double seconds)
 		verdict = ", WRONG BYTES";
 	else if (s->o->verify && s->completed == s->o->connections)
 		verdict = ", every byte verified";
-	printf("total: %s in %.2f s, %s/s, %.2f Gbit/s; %u of %" PRIu32 " connections complete%s\n",
+	printf("total: %s in %.2f s, %s/s, %.2f Gbit/s; %u of %s complete%s\n",
 	       lb_rate_format((double)s->confirmed, bytes), seconds,
 	       lb_rate_format(per_second, rate), per_second * 8 / 1e9, s->completed,
-	       s->o->connections, verdict);
+	       LB_COUNTED(s->o->connections, "connection"), verdict);
 }
 
 int lb_throughput_source(const struct lb_throughput_opts *o)
@@ -436,7 +437,8 @@ int lb_throughput_source(const struct lb_throughput_opts *o)
 	r = lb_loop_run(s.loop);
 	seconds = lb_rate_seconds(&s.rate, lb_clock_ns());
 	if (s.open)
-		fprintf(stderr, "throughput: stopped with %u connections unfinished\n", s.open);
+		fprintf(stderr, "throughput: stopped with %s unfinished\n",
+			LB_COUNTED(s.open, "connection"));
 	if (o->json)
 		source_print_json(&s, seconds);
 	else

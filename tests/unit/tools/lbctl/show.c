@@ -37,7 +37,7 @@ static void a_status_tells_of_the_daemon_and_its_rules(void **state)
 	      "\"carriers\":{\"graft\":{\"in_service\":true,\"flows\":2,\"flows_max\":65536},"
 	      "\"sockmap\":{\"in_service\":false,\"why\":\"no_cap\"},"
 	      "\"nat\":{\"in_service\":true,\"why\":\"none\",\"connections\":{\"begun\":9,"
-	      "\"full\":2}}},\"rules\":[{\"rule\":\"web\","
+	      "\"established\":9,\"full\":2,\"newer\":1}}},\"rules\":[{\"rule\":\"web\","
 	      "\"listen\":\"[::]:80\",\"flows\":12,\"connections\":1234567,\"unserved\":0,"
 	      "\"queued\":1,\"bytes_up\":5,\"bytes_down\":6000,\"backends\":3,"
 	      "\"backends_eligible\":2,\"carrier\":\"graft\",\"why\":\"sni\"}]}",
@@ -45,7 +45,9 @@ static void a_status_tells_of_the_daemon_and_its_rules(void **state)
 	      "12 flows, 2 workers, log level info\n"
 	      "graft: in service, 2 of 65536 flows\n"
 	      "sockmap: not in service (no_cap)\n"
-	      "nat: in service: begun 9, full 2\n"
+	      "nat: in service, 9 connections so far\n"
+	      "      2  Left to the daemon: No backend can take a connection.\n"
+	      "      1  newer\n"
 	      "new connections: graft (sni) for 1 rule\n"
 	      "access log: 3 lines lost\n"
 	      "\n"
@@ -107,6 +109,27 @@ static void a_drain_shows_its_forecast(void **state)
 	      "       -  -            -     -  done\n");
 }
 
+static void each_change_is_confirmed(void **state)
+{
+	static const char one[] = "{\"rule\":\"web\",\"backend\":\"a:80\",\"flows\":1}";
+
+	shows(lb_show_drain, one, "a:80 of rule web drains: 1 flow, no deadline\n");
+	shows(lb_show_undrain, one, "a:80 of rule web no longer drains\n");
+	shows(lb_show_disable, one,
+	      "a:80 of rule web is disabled: it gets no new flows, and open ones continue\n");
+	shows(lb_show_enable, one, "a:80 of rule web is enabled\n");
+	shows(lb_show_kill, "{}", "1 flow was reset\n");
+	shows(lb_show_kill, "{\"killed\":0}", "0 flows were reset\n");
+}
+
+static void one_of_a_kind_is_in_the_singular(void **state)
+{
+	shows(lb_show_cluster,
+	      "{\"cluster\":{\"alive\":1,\"sealed\":true,\"suspicion_ms\":4000,\"dropped\":1}}",
+	      "1 node alive, 0 dead; encrypted; suspicion timeout 4.0 s; 1 datagram dropped\n"
+	      "NODE  ADDRESS  STATE  SINCE  RTT  VERSION  CONFIGURATION\n");
+}
+
 static void a_reply_that_says_nothing_is_shown_all_the_same(void **state)
 {
 	static const show_fn all[] = {lb_show_status,  lb_show_backends, lb_show_flows,
@@ -133,6 +156,8 @@ int main(void)
 		cmocka_unit_test(a_status_tells_of_the_daemon_and_its_rules),
 		cmocka_unit_test(a_flow_shows_what_is_known_of_it),
 		cmocka_unit_test(a_drain_shows_its_forecast),
+		cmocka_unit_test(each_change_is_confirmed),
+		cmocka_unit_test(one_of_a_kind_is_in_the_singular),
 		cmocka_unit_test(a_reply_that_says_nothing_is_shown_all_the_same),
 	};
 

@@ -136,6 +136,26 @@ static void rates_are_differences_of_two_looks(void **state)
 					      "1.5   2.0k      0 -");
 }
 
+static void a_head_line_that_is_too_long_is_wrapped(void **state)
+{
+	struct lb_top *t = *state;
+	json_t *carriers = json_object_get(t->now, "carriers");
+
+	json_object_set_new(t->now, "instance", json_string("the-second-instance"));
+	json_object_set_new(json_object_get(t->now, "reload"), "last_applied", json_false());
+	for (int i = 0; i < 2; i++)
+		json_array_append_new(carriers,
+				      json_pack("{s:s,s:s}", "carrier", i ? "nat" : "sockmap",
+						"why", "kernel_old"));
+	assert_string_equal(seen(t, 0),
+			    "layer4-lb 1.0 the-second-instance, serving for 3.0s, generation 3");
+	assert_string_equal(seen(t, 1), " (the last reload was refused)");
+	assert_string_equal(
+		seen(t, 3),
+		"carriers: relay 2.0k/s, graft off (no_cap), sockmap off (kernel_old),");
+	assert_string_equal(seen(t, 4), " nat off (kernel_old)");
+}
+
 static void without_two_looks_at_one_daemon_there_are_none(void **state)
 {
 	static const struct numbers others[] = {
@@ -479,6 +499,7 @@ int main(void)
 {
 	const struct CMUnitTest tests[] = {
 		CASE(rates_are_differences_of_two_looks),
+		CASE(a_head_line_that_is_too_long_is_wrapped),
 		CASE(without_two_looks_at_one_daemon_there_are_none),
 		CASE(a_counter_that_went_back_has_no_rate),
 		CASE(what_is_shown_stays_when_the_daemon_goes),
