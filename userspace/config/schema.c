@@ -66,15 +66,12 @@
 static const struct lb_schema_key backend_keys[] = {
 	{"addr", .type = LB_SCHEMA_BACKEND, .offset = FIELD(lb_backend_config, addr, char *),
 	 .old_name = "service", REQUIRED, EVERY_PATH,
-	 .help = "Address or host name of the backend, and its port: `10.0.0.11:8080`, "
-		 "`[2001:db8::11]:8080` or `app.internal:8080`. A name that begins with `_` and "
-		 "has no port, such as `_web._tcp.service.consul`, stands for the servers and "
-		 "ports in its SRV records. `service: shop/web:80` in place of `addr` stands for "
-		 "the endpoints of the headless Kubernetes service `web` in the namespace `shop`. "
-		 "Its port is a number or a name."},
+	 .help = "Address or host name, and port: `10.0.0.11:8080` or `app.internal:8080`. A name "
+		 "like `_web._tcp.service.consul` stands for its SRV records. `service: "
+		 "shop/web:80` in place of `addr` names a Kubernetes service. See "
+		 "docs/backends.md."},
 	{"weight", NUMBER(lb_backend_config, weight), RANGE(1, 256), .def = "1", EVERY_PATH,
-	 .help = "Share of the rule's new connections, relative to its other backends. A backend "
-		 "with weight 2 gets twice as many connections as one with weight 1."},
+	 .help = "Share of the rule's new connections, relative to its other backends."},
 	{"drain", BOOL(lb_backend_config, drain), .def = "false", EVERY_PATH,
 	 .help = "Take the backend out of service, so that it gets no new connections. Open "
 		 "connections continue and are closed when they become idle, or reset after "
@@ -83,18 +80,17 @@ static const struct lb_schema_key backend_keys[] = {
 	 .help = "Use this backend only while no other backend of the rule is up."},
 	{"max_connections", NUMBER(lb_backend_config, max_connections), RANGE(0, CONNECTIONS),
 	 .def = "0", EVERY_PATH,
-	 .help = "Largest number of open connections to this backend, counted over all worker "
-		 "threads. 0 means no limit."},
+	 .help = "Largest number of open connections to this backend. 0 means no limit."},
 	{"source", HOSTS(lb_backend_config, source), ITEMS(0, 64),
 	 .otherwise = "the rule's `source`", EVERY_PATH,
-	 .help = "IP addresses of this host from which connections to this backend leave. These "
-		 "addresses replace the rule's `source`."},
+	 .help = "IP addresses of this host from which connections to this backend leave."},
 	{"tls_name", STRING(lb_backend_config, tls_name), RANGE(1, 253),
 	 .otherwise = "the host in `addr`", EVERY_PATH,
 	 .help = "Host name that the backend's certificate must have, also sent as SNI. `tls_name` "
 		 "applies when `backend_tls` is enabled without a `name`."},
 };
-static const struct lb_schema_block backend_block = {KEYS(backend_keys), .shorthand = "addr"};
+static const struct lb_schema_block backend_block = {KEYS(backend_keys), .shorthand = "addr",
+						     .listed_at = "rules[].backends[]"};
 
 #define BACKENDS(s)                                                                                \
 	"backends", .type = LB_SCHEMA_BLOCK, .block = &backend_block,                              \
@@ -191,8 +187,7 @@ static const struct lb_schema_key certificate_keys[] = {
 	{"cert", STRING(lb_certificate_config, cert), RANGE(1, PATH_BYTES), REQUIRED,
 	 .help = "PEM file with the certificate, followed by its chain."},
 	{"key", STRING(lb_certificate_config, key), RANGE(1, PATH_BYTES), .otherwise = "`cert`",
-	 .help = "PEM file with the private key of this certificate. Without `key`, the private "
-		 "key is in the file of the certificate."},
+	 .help = "PEM file with the private key of this certificate."},
 	{"ocsp", STRING(lb_certificate_config, ocsp), RANGE(1, PATH_BYTES),
 	 .help = "DER file with an OCSP response for this certificate. The response is sent to "
 		 "clients (stapled) while it is valid."},
@@ -205,8 +200,8 @@ static const struct lb_schema_key tls_keys[] = {
 	 .help = "PEM file with the default certificate, followed by its chain. Without `cert`, "
 		 "the first of `certificates` is the default."},
 	{"key", STRING(lb_tls_config, key), RANGE(1, PATH_BYTES), .otherwise = "`cert`",
-	 .help = "PEM file with the private key of `cert`. Without `key`, the private key is in "
-		 "the file of the certificate, as HAProxy expects it."},
+	 .help = "PEM file with the private key of `cert`. By default the key is in the "
+		 "certificate's file."},
 	{"ocsp", STRING(lb_tls_config, ocsp), RANGE(1, PATH_BYTES),
 	 .help = "DER file with an OCSP response for `cert`. The response is sent to clients "
 		 "(stapled) while it is valid."},
@@ -266,9 +261,7 @@ static const struct lb_schema_key backend_tls_keys[] = {
 	{"client_cert", STRING(lb_backend_tls_config, client_cert), RANGE(1, PATH_BYTES),
 	 .help = "PEM file with the certificate that the load balancer presents to backends."},
 	{"client_key", STRING(lb_backend_tls_config, client_key), RANGE(1, PATH_BYTES),
-	 .otherwise = "`client_cert`",
-	 .help = "PEM file with the private key of `client_cert`. Without `client_key`, the "
-		 "private key is in the file of the certificate."},
+	 .otherwise = "`client_cert`", .help = "PEM file with the private key of `client_cert`."},
 	{"ktls", WORD(lb_backend_tls_config, ktls, ktls_words), .def = "auto",
 	 .help = "Let the kernel encrypt outgoing data (kTLS) where it can. `off` encrypts "
 		 "everything in the daemon."},
@@ -296,19 +289,17 @@ static const struct lb_schema_key rate_limit_keys[] = {
 	 .help = "Limit how many new connections clients may open per second."},
 	{"connections_per_second", NUMBER(lb_rate_limit_config, connections_per_second),
 	 .old_name = "requests_per_second", RANGE(1, 100000000), REQUIRED, EVERY_PATH,
-	 .help = "New connections per second that each client may open. `requests_per_second` "
-		 "means the same."},
+	 .help = "New connections per second that each client may open. `requests_per_second` is "
+		 "an alias."},
 	{"burst", NUMBER(lb_rate_limit_config, burst), RANGE(1, 100000000),
 	 .otherwise = "`connections_per_second`", EVERY_PATH,
 	 .help = "New connections that a client may open at once after a pause."},
 	{"ipv6_prefix", NUMBER(lb_rate_limit_config, ipv6_prefix), RANGE(1, 128), .def = "64",
-	 EVERY_PATH,
-	 .help = "Number of leading address bits that identify an IPv6 client. With `ipv6_prefix: "
-		 "64`, all addresses of a /64 network count as one client."},
+	 EVERY_PATH, .help = "Number of leading address bits that identify an IPv6 client."},
 	{"rule_connections_per_second", NUMBER(lb_rate_limit_config, rule_connections_per_second),
 	 .old_name = "rule_requests_per_second", RANGE(0, 100000000), .def = "0", EVERY_PATH,
 	 .help = "New connections per second that all clients of the rule may open together. 0 "
-		 "means no limit. `rule_requests_per_second` means the same."},
+		 "means no limit. `rule_requests_per_second` is an alias."},
 	{"rule_burst", NUMBER(lb_rate_limit_config, rule_burst), RANGE(0, 100000000),
 	 .otherwise = "`rule_connections_per_second`", EVERY_PATH,
 	 .help = "New connections that all clients together may open at once after a pause."},
@@ -316,10 +307,8 @@ static const struct lb_schema_key rate_limit_keys[] = {
 	 .help = "Apply these limits to the whole cluster, instead of to each node. See "
 		 "docs/cluster.md."},
 	{"refuse", WORD(lb_rate_limit_config, refuse, refuse_words), .def = "auto", EVERY_PATH,
-	 .help = "How the kernel refuses clients that exceed a limit. `reset` answers at once, "
-		 "which clients report as `connection refused`. `drop` does not answer, so TCP "
-		 "tries again after a second. `auto` resets clients that are little over their "
-		 "limit, and does not answer floods. See docs/limits.md."},
+	 .help = "How the kernel refuses clients that exceed a limit: `reset` answers at once, "
+		 "`drop` never, and `auto` all but floods. See docs/limits.md."},
 };
 static const struct lb_schema_block rate_limit_block = {KEYS(rate_limit_keys)};
 
@@ -332,7 +321,8 @@ static const struct lb_schema_key bandwidth_keys[] = {
 	 .help = "Bytes per second from backends to clients, `10MB` for example. 0 means no "
 		 "limit."},
 };
-static const struct lb_schema_block bandwidth_block = {KEYS(bandwidth_keys)};
+static const struct lb_schema_block bandwidth_block = {
+	KEYS(bandwidth_keys), .listed_at = "rules[].bandwidth_limit.client"};
 
 static const struct lb_schema_key bandwidth_limit_keys[] = {
 	{SWITCH(lb_bandwidth_limit_config), UP_TO(GRAFT, LIMITED),
@@ -379,15 +369,13 @@ static const struct lb_schema_key health_check_keys[] = {
 	 .help = "Number of failed checks in a row after which a backend is down."},
 	{"tls", BOOL(lb_health_check_config, tls), GIVEN(lb_health_check_config, has_tls),
 	 .otherwise = "as clients' connections, unless `port` is another port", EVERY_PATH,
-	 .help = "Check over TLS. By default checks use TLS if `backend_tls` is enabled; with "
-		 "`protocol: http` also if the rule has `sni` routes. The backend's certificate is "
-		 "verified as for `backend_tls`, or not at all if `backend_tls` is not enabled."},
+	 .help = "Check over TLS, verified as `backend_tls` says, and not at all without it. Also "
+		 "the default with `protocol: http` and `sni` routes."},
 	{"send_proxy", BOOL(lb_health_check_config, send_proxy),
 	 GIVEN(lb_health_check_config, has_send_proxy),
 	 .otherwise = "as clients' connections, unless `port` is another port", EVERY_PATH,
-	 .help = "Begin each check with a PROXY header. By default checks have one if the rule "
-		 "sends it (`proxy_protocol`). The header has version 2 with `proxy_protocol: v2`, "
-		 "and version 1 otherwise."},
+	 .help = "Begin each check with a PROXY header, in version 2 with `proxy_protocol: v2` and "
+		 "otherwise in version 1."},
 	{"send", TEXT(lb_health_check_config, send), RANGE(1, 4096), EVERY_PATH,
 	 .help = "For `tcp`: text to send after connecting, `\"PING\\r\\n\"` for example. In "
 		 "double quotes `\\r`, `\\n` and `\\0` are single characters, and `\\x84` is the "
@@ -413,7 +401,7 @@ static const struct lb_schema_key health_check_keys[] = {
 	{"slow_start_ms", MS(lb_health_check_config, slow_start_ms), RANGE(0, HOUR), .def = "0",
 	 EVERY_PATH,
 	 .help = "Time over which a backend that has come up returns to its full share of new "
-		 "connections. With 0, the backend gets its full share at once."},
+		 "connections."},
 	{"share", BOOL(lb_health_check_config, share), .def = "false", EVERY_PATH,
 	 .help = "Let two nodes of the cluster check each backend and report to the others, "
 		 "instead of checking from every node. See docs/cluster.md."},
@@ -461,8 +449,7 @@ static const struct lb_schema_key rule_keys[] = {
 	 EVERY_PATH, .help = balance_help},
 	{"acceleration", WORD(lb_rule_config, acceleration, acceleration_words),
 	 .otherwise = "the top-level `acceleration`", EVERY_PATH,
-	 .help = "Forwarding path for this rule's connections, with the same values as the "
-		 "top-level `acceleration`."},
+	 .help = "Forwarding path for this rule's connections."},
 	/* Connections whose bytes do skip TCP stay in relay: see lb_rule.same_host. */
 	{"same_host_bypass", WORD(lb_rule_config, same_host_bypass, same_host_bypass_words),
 	 .def = "false", UP_TO(GRAFT, SAME_HOST),
@@ -478,8 +465,7 @@ static const struct lb_schema_key rule_keys[] = {
 	 .help = "Queue for clients while all backends are at their connection limit."},
 	{"backend_connection_limit", NUMBER(lb_rule_config, backend_connection_limit),
 	 RANGE(0, CONNECTIONS), .def = "0", EVERY_PATH,
-	 .help = "Largest number of open connections to each backend, counted over all worker "
-		 "threads. 0 means no limit."},
+	 .help = "Largest number of open connections to each backend. 0 means no limit."},
 	{"client_connection_limit", NUMBER(lb_rule_config, client_connection_limit),
 	 RANGE(0, CONNECTIONS), .def = "0", UP_TO(GRAFT, CLIENT_LIMIT),
 	 .help = "Largest number of open connections from each client. A client is an IPv4 address "
@@ -583,11 +569,8 @@ static const struct lb_schema_key admin_keys[] = {
 		 "`/readyz`."},
 	{"metrics_detail", WORD(lb_config, admin.metrics_detail, metrics_detail_words),
 	 .def = "auto",
-	 .help = "Which series the metrics have. `all`: every one, even if it is 0. `backends`: "
-		 "only what has happened, with histograms for rules and for backends. `rules`: the "
-		 "same, with histograms for rules only. `totals`: without histograms. `auto`: "
-		 "`all` "
-		 "up to 1000 backends, otherwise less. See docs/metrics.md."},
+	 .help = "Which series the metrics have, from the fewest (`totals`) to `all`. `auto` means "
+		 "`all` up to 1000 backends. See docs/metrics.md."},
 	{"page", BOOL(lb_config, admin.page), .def = "false",
 	 .help = "Serve a dashboard for browsers at `/` of the `metrics` address. See "
 		 "docs/operations.md."},
@@ -623,25 +606,21 @@ static const struct lb_schema_block cluster_block = {KEYS(cluster_keys)};
 static const struct lb_schema_key graft_keys[] = {
 	{"after_bytes", BYTES(lb_graft_config, after_bytes), RANGE(0, TIB), .def = "32KiB",
 	 .help = "With `acceleration: auto`, a connection that the daemon has accepted is grafted "
-		 "once it has carried this much data in both directions together, or has reached "
-		 "the age `after_ms`."},
+		 "once it has carried this much data in both directions together."},
 	{"after_ms", MS(lb_graft_config, after_ms), RANGE(0, DAY), .def = "1s",
-	 .help = "With `acceleration: auto`, a connection that the daemon has accepted is grafted "
-		 "at this age, even if it has carried less than `after_bytes`."},
+	 .help = "Age at which such a connection is grafted, even below `after_bytes`."},
 	{"lease_ms", MS(lb_graft_config, lease_ms), RANGE(0, HOUR), .def = "1s",
-	 .help = "How long the path `nat` may use a backend after a connection of the daemon has "
-		 "reached it through the host's firewall, untranslated. 0: always; firewall rules "
-		 "and address translation for connections to backends then do not hold on `nat`. "
-		 "See docs/forwarding.md."},
+	 .help = "How long `nat` may use a backend after the daemon has reached it through the "
+		 "host's firewall. 0 means always: the firewall then does not apply to backends on "
+		 "`nat`. See docs/forwarding.md."},
 	{"max_flows", NUMBER(lb_graft_config, max_flows), RANGE(1, 1048576), .def = "65536",
-	 .help = "Largest number of grafted connections at the same time. Each grafted connection "
-		 "takes 450 bytes of kernel memory, which are reserved as the number grows."},
+	 .help = "Largest number of open connections on `nat` and `graft` together. The kernel's "
+		 "tables grow with their use."},
 	{"port_min", PORT(lb_graft_config, port_min), RANGE(1024, 65535), .def = "10240",
-	 .help = "First local port for connections to backends that may be grafted."},
+	 .help = "First local port for connections to backends on `nat` and `graft`."},
 	{"port_max", PORT(lb_graft_config, port_max), RANGE(1024, 65535), .def = "29999",
-	 .help = "Last local port for connections to backends that may be grafted. The daemon adds "
-		 "the range to `net.ipv4.ip_local_reserved_ports`, so that the kernel gives these "
-		 "ports to no other program."},
+	 .help = "Last local port for `nat` and `graft`. The daemon reserves the range. See "
+		 "docs/tuning.md."},
 };
 static const struct lb_schema_block graft_block = {KEYS(graft_keys)};
 
@@ -653,29 +632,23 @@ static const struct lb_schema_key root_keys[] = {
 	{"reload_on_change", BOOL(lb_config, reload_on_change), .def = "false",
 	 .help = "Reload the configuration whenever this file changes, as after SIGHUP."},
 	{"shutdown_delay_ms", MS(lb_config, shutdown_delay_ms), RANGE(0, HOUR), .def = "0",
-	 .help = "Time after SIGTERM during which the daemon still accepts clients, while "
-		 "`/readyz` already answers 503. Load balancers in front can stop sending clients "
-		 "meanwhile. After this time, the daemon drains open connections. See "
-		 "docs/operations.md."},
+	 .help = "Time after SIGTERM during which the daemon still accepts clients while `/readyz` "
+		 "answers 503, so that load balancers in front can react. See docs/reload.md."},
 	{"workers", NUMBER(lb_config, workers), RANGE(0, 256),
 	 .otherwise = "environment variable `NUM_ACCEPTORS`, or 0",
 	 .help = "Number of threads that handle connections. 0 means one per CPU core."},
 	{"acceleration", WORD(lb_config, acceleration, acceleration_words), .def = "auto",
-	 .help = "Forwarding path for connections. `relay`: the daemon copies the data. `sockmap`: "
-		 "the kernel moves data between the two sockets. `graft`: the kernel forwards the "
-		 "packets of both connections directly, without a socket in between. `nat`: the "
-		 "kernel does so from a connection's first packet on. `auto` uses `nat` for all "
-		 "connections that do not need the daemon (as TLS and limits for clients do), and "
-		 "chooses among the others for the rest. Rules may set their own."},
+	 .help = "Forwarding path for connections. `auto` lets the kernel forward a connection "
+		 "from its first packet on (`nat`), and otherwise chooses among `graft`, `sockmap` "
+		 "and `relay`. Rules may set their own. See docs/forwarding.md."},
 	{"interfaces", .type = LB_SCHEMA_STRING, LIST(lb_config, interfaces, char *), RANGE(1, 15),
 	 ITEMS(0, 256), .nothing = "auto",
 	 .help = "Network interfaces where the BPF programs handle packets, `[eth0, eth1]` for "
 		 "example. `auto` selects every interface that has an address."},
 	{"admission", WORD(lb_config, admission, admission_words), .def = "auto",
-	 .help = "Where refused clients are stopped. `native`: by XDP in the network driver. "
-		 "`generic`: by XDP in the kernel's general receive path. `tc`: by TC, after XDP. "
-		 "`auto`: by native XDP where the driver gains by it, otherwise by TC. `off`: by "
-		 "the daemon, after it has accepted the connection. See docs/limits.md."},
+	 .help = "Where refused clients are stopped. `native`: XDP in the network driver, if it "
+		 "can. `generic`: XDP in the general receive path. `tc`: TC ingress. `auto`: "
+		 "`native` where it pays, otherwise `tc`. `off`: the daemon. See docs/limits.md."},
 	{"graft", BLOCK(lb_config, graft, graft_block),
 	 .help = "Thresholds and resources for the forwarding paths `graft` and `nat`."},
 	{"admin", SAME_STRUCT(admin_block), .help = "Access for `lbctl`, monitoring and browsers."},

@@ -80,6 +80,8 @@ struct lb_schema_block {
 	size_t count;
 	/* A scalar in place of the mapping sets this key. NULL: the block takes no scalar. */
 	const char *shorthand;
+	/* For a block at several paths: the one where the manual lists its keys. Otherwise NULL. */
+	const char *listed_at;
 };
 
 /* The top level of lb.yaml. Field offsets are relative to struct lb_config. */

@@ -112,6 +112,10 @@ static void man_print_section(const struct lb_schema_block *block, const char *p
 	fputs(".SS ", out);
 	man_print_text(path[0] ? path : "Top level", out);
 	fputs("\n", out);
+	if (block->listed_at && strcmp(block->listed_at, path) != 0) {
+		fprintf(out, "The same keys as \\fB%s\\fR.\n", block->listed_at);
+		return;
+	}
 	for (size_t i = 0; i < block->count; i++)
 		man_print_key(&block->keys[i], out);
 }

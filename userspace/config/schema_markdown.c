@@ -4,6 +4,7 @@
  * that the page always matches the program.
  */
 #include <ctype.h>
+#include <inttypes.h>
 #include <string.h>
 
 #include "config/schema.h"
@@ -39,6 +40,7 @@ static const char intro[] =
 	"  `TiB` (powers of 1024), `kB`, `MB`, `GB`, `TB` (powers of 1000).\n"
 	"- **Words** such as `auto` are accepted in any case. `yes`, `no`, `on` and `off` mean\n"
 	"  `true` and `false`.\n"
+	"- **Text** must be printable, except in `send` and `expect`.\n"
 	"- **Relative paths** start at the working directory of the daemon. Where a word is\n"
 	"  possible, too, write `./journal` for the file `journal`.\n"
 	"- **An empty list** is written `[]`. A key without a value is an error.\n"
@@ -98,7 +100,7 @@ void lb_schema_print_linked(const char *text, FILE *out)
 static void markdown_print_default(const struct lb_schema_key *key, FILE *out)
 {
 	if (key->implied)
-		fputs("`true` if the mapping has other keys", out);
+		fputs("`true` with other keys", out);
 	else if (key->required)
 		fputs("required", out);
 	else if (key->def)
@@ -114,20 +116,31 @@ static void markdown_print_default(const struct lb_schema_key *key, FILE *out)
 		      out);
 }
 
-static void markdown_print_row(const struct lb_schema_key *key, const char *path, FILE *out)
+/* Writes what an error message would expect, or less for the types that most keys have. */
+static void markdown_print_value(const struct lb_schema_key *key, const char *path, FILE *out)
 {
 	char expected[192];
 
-	fprintf(out, "| `%s` | ", key->name);
-	if (key->list)
-		fprintf(out, "%slist of %u to %u: ", key->or_one ? "one or a " : "", key->items_min,
-			key->items_max);
-	fputs(lb_schema_value_expected(key, expected, sizeof(expected)), out);
+	if (key->type == LB_SCHEMA_NUMBER && !key->nothing)
+		fprintf(out, "%" PRIu64 " to %" PRIu64, key->min, key->max);
+	else if (key->type == LB_SCHEMA_STRING && !key->nothing)
+		fprintf(out, "text, %" PRIu64 "-%" PRIu64 " bytes", key->min, key->max);
+	else
+		fputs(lb_schema_value_expected(key, expected, sizeof(expected)), out);
 	if (key->type == LB_SCHEMA_BLOCK) {
 		fputs(" ([keys](#", out);
 		markdown_print_anchor(path, key->name, out);
 		fputs("))", out);
 	}
+}
+
+static void markdown_print_row(const struct lb_schema_key *key, const char *path, FILE *out)
+{
+	fprintf(out, "| `%s` | ", key->name);
+	if (key->list)
+		fprintf(out, "%slist of %u to %u: ", key->or_one ? "one or a " : "", key->items_min,
+			key->items_max);
+	markdown_print_value(key, path, out);
 	fputs(" | ", out);
 	markdown_print_default(key, out);
 	fputs(" | ", out);
@@ -138,6 +151,10 @@ static void markdown_print_row(const struct lb_schema_key *key, const char *path
 static void markdown_print_section(const struct lb_schema_block *block, const char *path, FILE *out)
 {
 	fprintf(out, "\n## %s%s%s\n\n", path[0] ? "`" : "Top level", path, path[0] ? "`" : "");
+	if (block->listed_at && strcmp(block->listed_at, path) != 0) {
+		fprintf(out, "The same keys as `%s`.\n", block->listed_at);
+		return;
+	}
 	fputs("| key | value | default | meaning |\n", out);
 	fputs("|---|---|---|---|\n", out);
 	for (size_t i = 0; i < block->count; i++)
