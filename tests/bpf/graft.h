@@ -231,13 +231,14 @@ static inline bool die_with_a_graft(void)
 	return die_with_a_graft_at(false);
 }
 
-/* Handles notifications until none come for 100 ms. */
-static inline void follow(struct lb_graft_table *t)
+/* Handles notifications until none come for 100 ms. Returns their subjects. */
+static inline unsigned int follow(struct lb_graft_table *t)
 {
-	struct lb_netlink_scope scope;
+	unsigned int subjects = 0;
 
 	while (sandbox_readable(lb_graft_table_netlink_fd(t), 100))
-		lb_graft_table_follow(t, &scope);
+		subjects |= lb_graft_table_follow(t).subjects;
+	return subjects;
 }
 
 /*
@@ -246,12 +247,11 @@ static inline void follow(struct lb_graft_table *t)
  */
 static inline void follow_a_second(struct lb_graft_table *t)
 {
-	struct lb_netlink_scope scope;
 	uint64_t end = lb_clock_ms() + 1200;
 
 	while (lb_clock_ms() < end)
 		if (sandbox_readable(lb_graft_table_netlink_fd(t), 100))
-			lb_graft_table_follow(t, &scope);
+			lb_graft_table_follow(t);
 }
 
 static inline void expect_attached(struct lb_graft_table *t, const char *list)

@@ -1,6 +1,6 @@
 /* SPDX-License-Identifier: MIT */
 /* graft_attach, links, netlink, graft_route, ipsec: where the program is attached, and routes. */
-#include <sys/eventfd.h>
+#include <libmnl/libmnl.h>
 
 #include "graft.h"
 
@@ -155,16 +155,17 @@ static void an_interface_that_is_exchanged_unseen_is_attached_again(void **state
 	lb_graft_table_close(t, false);
 }
 
-static void lost_news_are_made_up_for(void **state)
+static void lost_changes_are_made_up_for(void **state)
 {
-	int bytes = 1;
+	int bytes = 1, fd;
 	struct lb_graft_table *t;
 
 	sandbox_required();
 	t = open_or_fail();
 	t->no_tcx = true;
 	assert_int_equal(lb_graft_table_attach(t, NULL, 0), 0);
-	assert_int_equal(setsockopt(lb_links_fd(t->links), SOL_SOCKET, SO_RCVBUF, &bytes, 4), 0);
+	fd = mnl_socket_get_fd(t->host->watch.sockets[0]); /* of LB_CHANGE_LINKS */
+	assert_int_equal(setsockopt(fd, SOL_SOCKET, SO_RCVBUF, &bytes, 4), 0);
 	run("for i in 1 2 3 4 5 6 7 8 9; do ip link set lby down; ip link set lby up; done; "
 	    "ip addr add 10.9.1.1/24 dev lby; tc qdisc del dev lbx clsact");
 	follow(t);
@@ -271,7 +272,7 @@ static void expect_gateway(struct lb_graft_table *t, struct lb_graft_tuple tuple
 
 	assert_int_equal(lb_graft_table_route(t, &tuple, &route), 0);
 	assert_true(!want || inet_pton((int)gateway.family, want, gateway.addr) == 1);
-	assert_int_equal(route.hop, want ? lb_graft_table_hop(t, &gateway) : 0);
+	assert_int_equal(route.hop, want ? lb_gateways_enter(&t->host->gateways, &gateway) : 0);
 }
 
 /*
@@ -335,28 +336,29 @@ static void a_route_says_what_its_interface_takes(void **state)
 }
 
 /* Runs <command> and returns which peers' routes may have changed by it. */
-static struct lb_netlink_scope scope_of(struct lb_graft_table *t, const char *command)
+static struct lb_scope scope_of(struct lb_graft_table *t, const char *command)
 {
-	struct lb_netlink_scope scope;
+	struct lb_changes changes;
 
 	follow(t);
 	run(command);
 	assert_true(sandbox_readable(lb_graft_table_netlink_fd(t), 1000));
-	assert_true(lb_graft_table_follow(t, &scope));
-	return scope;
+	changes = lb_graft_table_follow(t);
+	assert_true(changes.subjects & LB_CHANGE_ROUTING);
+	return changes.scope;
 }
 
-static bool has(const struct lb_netlink_scope *scope, const char *addr)
+static bool has(const struct lb_scope *scope, const char *addr)
 {
 	struct lb_graft_tuple tuple =
 		strchr(addr, ':') ? tuple6(addr, "::", 1, 1) : tuple4(addr, "0.0.0.0", 1, 1);
 
-	return lb_netlink_scope_has(scope, tuple.ipv6, tuple.saddr);
+	return lb_scope_has(scope, tuple.ipv6, tuple.saddr);
 }
 
-static void news_say_whose_ways_may_have_changed(void **state)
+static void changes_say_whose_routes_may_have_changed(void **state)
 {
-	struct lb_netlink_scope s;
+	struct lb_scope s;
 	struct lb_graft_table *t;
 
 	sandbox_required();
@@ -413,7 +415,6 @@ static void what_an_ipsec_policy_may_be_for_is_refused(void **state)
 		{"src 10.9.0.1 dst 10.9.0.2 proto tcp sport 80", "out action block", false},
 		{"src 10.9.0.2 dst 10.9.0.1 proto tcp sport 443", "in action block", false},
 	};
-	eventfd_t changes;
 	struct lb_graft_table *t;
 	char command[256];
 
@@ -429,10 +430,8 @@ static void what_an_ipsec_policy_may_be_for_is_refused(void **state)
 
 		snprintf(command, sizeof(command), "ip xfrm policy add %s dir %s",
 			 cases[i].selector, cases[i].rest);
-		(void)eventfd_read(lb_graft_table_policy_fd(t), &changes);
 		run(command);
-		follow(t);
-		assert_int_equal(eventfd_read(lb_graft_table_policy_fd(t), &changes), 0);
+		assert_true(follow(t) & LB_CHANGE_IPSEC);
 		expect_route(t, tuple, cases[i].guards ? -EPERM : 0, "lbx");
 		/* The policy concerns neither the other address family nor packets to this host. */
 		expect_route(t,
@@ -458,7 +457,7 @@ static void policies_of_before_count_and_so_does_the_default(void **state)
 	t = open_or_fail();
 	assert_int_equal(lb_graft_table_attach(t, NULL, 0), 0);
 	expect_route(t, tuple, -EPERM, NULL);
-	/* A flow keeps its way while it has no route, so the policy has to end it then too. */
+	/* A flow keeps its route while it has no route, so the policy has to end it then too. */
 	run("ip route add blackhole 10.9.0.2");
 	expect_route(t, tuple, -EPERM, NULL);
 	run("ip route del blackhole 10.9.0.2; ip xfrm policy flush");
@@ -517,14 +516,14 @@ int main(void)
 		with_net(a_global_ipv6_address_counts_and_a_link_local_one_does_not),
 		with_net(an_interface_that_goes_and_comes_again_is_attached_again),
 		with_net(an_interface_that_is_exchanged_unseen_is_attached_again),
-		with_net(lost_news_are_made_up_for),
+		with_net(lost_changes_are_made_up_for),
 		with_net(named_interfaces_are_attached_when_they_come),
 		cmocka_unit_test(interfaces_without_an_ethernet_header_are_not_attached),
 		with_net(routes_are_the_kernels_own),
 		with_net(a_route_that_only_a_policy_rule_finds_names_its_gateway),
 		cmocka_unit_test(a_rule_that_looks_at_marks_is_found),
 		with_net(a_route_says_what_its_interface_takes),
-		with_net(news_say_whose_ways_may_have_changed),
+		with_net(changes_say_whose_routes_may_have_changed),
 		with_net(what_an_ipsec_policy_may_be_for_is_refused),
 		with_net(policies_of_before_count_and_so_does_the_default),
 		with_net(a_local_peer_needs_loopback_attached),

@@ -209,7 +209,7 @@ static void grafts_of_a_killed_daemon_go_on_with_the_program_of_the_next(void **
 /* Versions before lb_graft_hops left tables without it, or ran between two newer daemons. */
 static void tables_without_gateways_get_them(void **state)
 {
-	const struct lb_graft_hop hop = {.gateway = {AF_INET, {htonl(0x0a090007)}}};
+	const struct lb_graft_gateway gateway = {.family = AF_INET, .addr = {htonl(0x0a090007)}};
 	struct lb_graft_table_report report;
 	struct lb_graft_table *t;
 	uint32_t entry;
@@ -220,14 +220,14 @@ static void tables_without_gateways_get_them(void **state)
 	t = open_as(&opts, &report);
 	assert_true(report.adopted);
 	assert_int_equal(lb_graft_table_entry(t, 3)->stage, LB_GRAFT_FULL);
-	entry = lb_graft_hops_get(t->hops, &hop);
+	entry = lb_gateways_enter(&t->host->gateways, &gateway);
 	assert_int_equal(entry, 1);
 	lb_graft_table_entry(t, 3)->leg[0].flags |= entry << LB_GRAFT_HOP_SHIFT;
 	lb_graft_table_close(t, true);
 	assert_true(exists(PINS "/lb_graft_hops"));
 
 	t = open_as(&opts, &report);
-	assert_int_equal(lb_graft_hops_get(t->hops, &hop), entry);
+	assert_int_equal(lb_gateways_enter(&t->host->gateways, &gateway), entry);
 	assert_int_equal(lb_graft_table_entry(t, 3)->leg[0].flags >> LB_GRAFT_HOP_SHIFT, entry);
 	lb_graft_table_close(t, true);
 	/* When lb_graft_hops is created anew, the legs must not name its entries any more. */
@@ -534,7 +534,6 @@ static bool works_after_drop(void)
 	struct lb_graft_tuple tuple = tuple4("10.0.0.1", "10.0.0.2", 1, 2);
 	struct lb_graft_table_report report;
 	struct lb_graft_table *t = NULL;
-	struct lb_netlink_scope scope;
 	struct lb_graft_route route;
 	bool good;
 
@@ -546,7 +545,7 @@ static bool works_after_drop(void)
 	lb_graft_table_remove(t, &tuple, 1);
 	tuple = tuple4("127.0.0.1", "127.0.0.1", 1, 2);
 	good = good && !lb_graft_table_route(t, &tuple, &route);
-	lb_graft_table_follow(t, &scope);
+	lb_graft_table_follow(t);
 	lb_graft_table_close(t, false);
 	return good && !exists(PINS) && programs_at_lo() == 0;
 }

@@ -12,7 +12,7 @@
 #include "backend/pool.h"
 #include "base/cleanup.h"
 #include "base/clock.h"
-#include "base/own_address.h"
+#include "host/route.h"
 
 /* Time after which this host is asked again whether it has a source address. */
 #define LOOK_NS 1000000000ull

@@ -8,7 +8,7 @@
 #include "host/watch.h"
 
 /* Number of route changes whose scopes are remembered: a power of two. */
-#define LB_GRAFT_NEWS_KEPT 16u
+#define LB_FLOW_CHANGES_KEPT 16u
 
 struct lb_flow_table {
 	struct lb_flow_table_opts opts;
@@ -16,14 +16,12 @@ struct lb_flow_table {
 	struct lb_loop *loop;
 	struct lb_watch ring, netlink;
 	struct lb_timer sweep, due, soon;
-	uint32_t at;   /* the next pair to visit */
-	uint32_t news; /* number of the last route change, counted from 1 */
-	struct lb_netlink_scope scopes[LB_GRAFT_NEWS_KEPT]; /* peers that each change concerns */
+	uint32_t at;     /* the next pair to visit */
+	uint32_t change; /* number of the last route change, counted from 1 */
+	struct lb_scope scopes[LB_FLOW_CHANGES_KEPT]; /* peers that each change concerns */
 	uint32_t hurry; /* pairs that the sweep has yet to visit without a pause */
 	uint64_t hurried_ns;
 	struct lb_graft_watchdog watchdog;
-	struct lb_filter_news *filter_news;
-	struct lb_watch filters;
 	struct lb_timer filters_later; /* armed: filters have changed since the last trials began */
 	uint64_t filters_ns;           /* when trials last began because of such a change */
 	uint32_t adopted;

@@ -47,12 +47,11 @@ static void sweep_filters_on_time(struct lb_timer *t)
 	sweep_filters_renew(lb_container_of(t, struct lb_flow_table, filters_later));
 }
 
-static void sweep_filters_on_news(struct lb_watch *w, uint32_t events)
+static void sweep_filters_changed(struct lb_flow_table *ft)
 {
-	struct lb_flow_table *ft = lb_container_of(w, struct lb_flow_table, filters);
 	uint64_t passed_ms = (table_now_ns(ft) - ft->filters_ns) / 1000000;
 
-	if (!lb_filter_news_read(ft->filter_news) || ft->filters_later.armed)
+	if (ft->filters_later.armed)
 		return;
 	if (!ft->filters_ns || passed_ms >= FILTERS_MS)
 		sweep_filters_renew(ft);
@@ -60,40 +59,19 @@ static void sweep_filters_on_news(struct lb_watch *w, uint32_t events)
 		lb_timer_start(ft->loop, &ft->filters_later, FILTERS_MS - passed_ms);
 }
 
-static void sweep_filters_follow(struct lb_flow_table *ft)
+/* --- routes ----------------------------------------------------------------------------------- */
+
+/* Reads the changes of the host, and acts on those of <subjects>. */
+static void sweep_follow_host(struct lb_flow_table *ft, unsigned int subjects)
 {
-	int err = lb_filter_news_open(&ft->filter_news);
+	struct lb_changes changes = lb_graft_table_follow(ft->grafts->table);
 
-	lb_timer_init(&ft->filters_later, sweep_filters_on_time);
-	if (!err)
-		err = lb_watch_add(ft->loop, &ft->filters, lb_filter_news_fd(ft->filter_news),
-				   EPOLLIN, sweep_filters_on_news);
-	if (!err)
-		return;
-	lb_filter_news_close(&ft->filter_news);
-	lb_warn("graft: changes of filters and firewall rules are not noticed: %s", strerror(-err));
-}
-
-static void sweep_filters_leave(struct lb_flow_table *ft)
-{
-	if (!ft->filter_news)
-		return;
-	lb_timer_stop(ft->loop, &ft->filters_later);
-	lb_watch_remove(ft->loop, &ft->filters);
-	lb_filter_news_close(&ft->filter_news);
-}
-
-/* --- the sweep -------------------------------------------------------------------------------- */
-
-static void sweep_on_netlink(struct lb_watch *w, uint32_t events)
-{
-	struct lb_flow_table *ft = lb_container_of(w, struct lb_flow_table, netlink);
-	struct lb_netlink_scope scope;
-
-	if (!lb_graft_table_follow(ft->grafts->table, &scope))
+	if (changes.subjects & subjects & LB_CHANGE_FILTERS)
+		sweep_filters_changed(ft);
+	if (!(changes.subjects & subjects & LB_CHANGE_ROUTING))
 		return;
 	lb_graft_trust_renew(&ft->grafts->trust, table_now_ns(ft));
-	ft->scopes[++ft->news % LB_GRAFT_NEWS_KEPT] = scope;
+	ft->scopes[++ft->change % LB_FLOW_CHANGES_KEPT] = changes.scope;
 	/* The sweep visits all pairs at once, unless it did so less than HURRY_MS ago. */
 	if (table_now_ns(ft) - ft->hurried_ns < HURRY_MS * 1000000ull)
 		return;
@@ -102,24 +80,30 @@ static void sweep_on_netlink(struct lb_watch *w, uint32_t events)
 	lb_timer_start(ft->loop, &ft->sweep, 0);
 }
 
+static void sweep_on_netlink(struct lb_watch *w, uint32_t events)
+{
+	sweep_follow_host(lb_container_of(w, struct lb_flow_table, netlink),
+			  LB_CHANGE_ROUTING | LB_CHANGE_FILTERS);
+}
+
 /*
  * Whether routes to the graft's peers may have changed since they were last looked up. Marks these
  * changes as seen.
  */
-static bool sweep_has_news(struct lb_flow_table *ft, uint32_t pair)
+static bool sweep_routes_changed(struct lb_flow_table *ft, uint32_t pair)
 {
 	struct lb_graft_owner *owner = table_owner_of(ft, pair);
 	const struct lb_graft *g = table_entry_of(ft, pair);
 	uint32_t last = owner->asked;
-	bool found = !last || ft->news - last > LB_GRAFT_NEWS_KEPT;
+	bool found = !last || ft->change - last > LB_FLOW_CHANGES_KEPT;
 
-	owner->asked = ft->news;
-	while (!found && last != ft->news) {
-		const struct lb_netlink_scope *scope = &ft->scopes[++last % LB_GRAFT_NEWS_KEPT];
+	owner->asked = ft->change;
+	while (!found && last != ft->change) {
+		const struct lb_scope *scope = &ft->scopes[++last % LB_FLOW_CHANGES_KEPT];
 
 		for (unsigned int i = 0; i < 2; i++)
-			found |= lb_netlink_scope_has(scope, g->leg[i].fixed & LB_GRAFT_IPV6,
-						      g->leg[i].daddr);
+			found |= lb_scope_has(scope, g->leg[i].fixed & LB_GRAFT_IPV6,
+					      g->leg[i].daddr);
 	}
 	return found;
 }
@@ -200,7 +184,7 @@ static bool sweep_visit(struct lb_flow_table *ft, uint32_t pair)
 	 * pair. */
 	if (!table_owner_of(ft, pair)->asked)
 		lb_graft_watchdog_forget(&ft->watchdog, pair);
-	ask = sweep_has_news(ft, pair);
+	ask = sweep_routes_changed(ft, pair);
 	if (ask && !sweep_renew_ways(ft, pair))
 		return true;
 	ask |= lb_graft_conntrack_renew(ft->grafts, pair, table_now_ns(ft));
@@ -234,17 +218,20 @@ int lb_flow_table_start_sweep(struct lb_flow_table *ft)
 			       EPOLLIN, sweep_on_netlink);
 
 	lb_timer_init(&ft->sweep, sweep_on_timer);
-	if (!err)
-		lb_timer_start(ft->loop, &ft->sweep, SWEEP_MS / SWEEP_PARTS);
-	sweep_filters_follow(ft);
-	return err;
+	lb_timer_init(&ft->filters_later, sweep_filters_on_time);
+	if (err)
+		return err;
+	lb_timer_start(ft->loop, &ft->sweep, SWEEP_MS / SWEEP_PARTS);
+	/* The filters that daemons have attached so far must not delay trials for a later one. */
+	sweep_follow_host(ft, LB_CHANGE_ROUTING);
+	return 0;
 }
 
 void lb_flow_table_stop_sweep(struct lb_flow_table *ft)
 {
 	lb_timer_stop(ft->loop, &ft->sweep);
 	lb_graft_watchdog_stop(&ft->watchdog);
-	sweep_filters_leave(ft);
+	lb_timer_stop(ft->loop, &ft->filters_later);
 	if (ft->netlink.fd >= 0)
 		lb_watch_remove(ft->loop, &ft->netlink);
 }

@@ -181,7 +181,7 @@ int lb_flow_table_new(struct lb_flow_table **ret, const struct lb_flow_table_opt
 	ft->grafts = opts->grafts;
 	ft->loop = opts->account->loop;
 	ft->ring.fd = ft->netlink.fd = -1;
-	ft->news = 1;
+	ft->change = 1;
 	ft->ended_size = lb_graft_table_entries(ft->grafts->table);
 	ft->ended = calloc(ft->ended_size, sizeof(*ft->ended));
 	ft->early = calloc(ft->ended_size, sizeof(*ft->early));

@@ -8,38 +8,30 @@
 #ifndef LB_HOST_GATEWAYS_H
 #define LB_HOST_GATEWAYS_H
 
-#include <stdbool.h>
-#include <stdint.h>
+#include <pthread.h>
 
-#include <lb/graft.h>
+#include "host/watch.h"
 
-#include "host/netlink.h"
-#include "host/route.h"
-
-struct lb_graft_hops;
-
-/* <shared> is the memory of the map lb_graft_hops, and stays the caller's. 0 or -errno. */
-int lb_graft_hops_open(struct lb_graft_hops **ret, struct lb_graft_gateway *shared);
-/* NULL inside is fine. */
-void lb_graft_hops_close(struct lb_graft_hops **h);
+struct lb_gateways {
+	struct lb_graft_gateway *shared; /* the memory of the map lb_graft_hops */
+	const struct lb_host_watch *watch;
+	pthread_mutex_t lock; /* protects the members that follow */
+	bool joined;          /* <watch> follows neighbours */
+	struct lb_gateway_state {
+		uint8_t state;
+		struct lb_scope routes; /* prefix around all routes that have it as a gateway */
+	} states[LB_GRAFT_HOPS_MAX];    /* by entry of <shared> */
+};
 
 /*
  * Returns the index of the entry with <gateway>, and makes the entry when there is none. 0: the
  * table is full. Any thread.
  */
-uint32_t lb_graft_hops_enter(struct lb_graft_hops *h, const struct lb_graft_gateway *gateway);
-/*
- * Like lb_graft_hops_enter() for the gateway of <hop>, and watches the gateways of its route from
- * now on. 0 also when the kernel finds the gateway by itself. Any thread.
- */
-uint32_t lb_graft_hops_get(struct lb_graft_hops *h, const struct lb_graft_hop *hop);
-
-/* Descriptor that is readable when lb_graft_hops_follow() may have changes to read. */
-int lb_graft_hops_fd(const struct lb_graft_hops *h);
-/*
- * Reads changes of gateways. True when the kernel may now choose other gateways for peers in
- * <scope>. Only one thread calls this.
- */
-bool lb_graft_hops_follow(struct lb_graft_hops *h, struct lb_netlink_scope *scope);
+uint32_t lb_gateways_enter(struct lb_gateways *g, const struct lb_graft_gateway *gateway);
+/* Like lb_gateways_enter(), and from now on a change of <gateway> is one for the peers <to>. */
+uint32_t lb_gateways_follow(struct lb_gateways *g, const struct lb_graft_gateway *gateway,
+			    const struct lb_scope *to);
+/* Adds the peers to <ret> for which the kernel may choose another gateway after <c>. */
+void lb_gateways_note(struct lb_gateways *g, const struct lb_change *c, struct lb_changes *ret);
 
 #endif

@@ -8,33 +8,28 @@
 
 #include <errno.h>
 #include <netinet/in.h>
-#include <pthread.h>
 #include <stdlib.h>
-#include <string.h>
 
 #include <linux/xfrm.h>
 
-#include "base/cleanup.h"
-#include "base/log.h"
-#include "host/netlink.h"
 #include "host/netlink_ask.h"
+#include "host/prefix.h"
 
-struct selectors {
-	struct xfrm_selector *all;
+struct policies {
+	struct lb_ipsec_policy *all;
 	size_t count;
 	bool lacks_memory;
 };
 
-struct lb_ipsec {
-	struct mnl_socket *watch; /* NULL: this kernel has no IPsec */
-	pthread_mutex_t lock;
-	struct selectors guards; /* under <lock> */
-};
-
-static void ipsec_add(void *arg, const struct xfrm_selector *s)
+/* <out>: the selector is for packets that leave, so that its source is this host's side. */
+static void ipsec_add(struct policies *to, const struct xfrm_selector *s, bool out)
 {
-	struct selectors *to = arg;
-	struct xfrm_selector *all;
+	bool ipv6 = s->family == AF_INET6;
+	const struct lb_nat_prefix ends[] = {lb_prefix_of(ipv6, &s->saddr, s->prefixlen_s),
+					     lb_prefix_of(ipv6, &s->daddr, s->prefixlen_d)};
+	const __be16 ports[] = {s->sport, s->dport}, masks[] = {s->sport_mask, s->dport_mask};
+	uint16_t port = ntohs(ports[!out] & masks[!out]);
+	struct lb_ipsec_policy *all;
 
 	if (s->proto && s->proto != IPPROTO_TCP)
 		return;
@@ -44,130 +39,105 @@ static void ipsec_add(void *arg, const struct xfrm_selector *s)
 		return;
 	}
 	to->all = all;
-	to->all[to->count++] = *s;
+	to->all[to->count++] = (struct lb_ipsec_policy){
+		.ipv6 = ipv6,
+		.side = {ends[!out], port, port, ntohs(masks[!out])},
+		.peers = ends[out],
+		.peer_port = ports[out],
+		.peer_port_mask = masks[out],
+	};
 }
 
-static int ipsec_read_all(struct lb_ipsec *ipsec)
+static int ipsec_on_policy(const struct nlmsghdr *n, void *arg)
 {
-	struct selectors now = {}, before = ipsec->guards;
-	int r = lb_netlink_ipsec(ipsec_add, &now);
+	const struct xfrm_userpolicy_info *p = mnl_nlmsg_get_payload(n);
+	bool transforms = false, elsewhere = false;
+	const struct nlattr *a;
 
-	if (!r && now.lacks_memory)
-		r = -ENOMEM;
-	if (r) {
-		free(now.all);
-		return r;
+	/* Policies of single sockets, and those for forwarded packets, have other directions. */
+	if (n->nlmsg_type != XFRM_MSG_NEWPOLICY ||
+	    (p->dir != XFRM_POLICY_OUT && p->dir != XFRM_POLICY_IN))
+		return MNL_CB_OK;
+	mnl_attr_for_each(a, n, sizeof(*p))
+	{
+		if (mnl_attr_get_type(a) == XFRMA_TMPL)
+			transforms = true;
+		/*
+		 * A policy with an interface ID is only for the packets of an XFRM
+		 * interface (xfrm_policy_match).
+		 */
+		if (mnl_attr_get_type(a) == XFRMA_IF_ID)
+			elsewhere = mnl_attr_get_u32(a);
 	}
-	pthread_mutex_lock(&ipsec->lock);
-	ipsec->guards = now;
-	pthread_mutex_unlock(&ipsec->lock);
-	free(before.all);
-	return 0;
-}
-
-int lb_ipsec_open(struct lb_ipsec **ret)
-{
-	LB_AUTO(lb_ipsec_close) struct lb_ipsec *ipsec = calloc(1, sizeof(*ipsec));
-	int r;
-
-	if (!ipsec)
-		return -ENOMEM;
-	pthread_mutex_init(&ipsec->lock, NULL);
-	/* The watch starts first, so that a change while the policies are being read is noticed. */
-	r = lb_netlink_watch_ipsec(&ipsec->watch);
-	if (!r)
-		r = ipsec_read_all(ipsec);
-	if (r && r != -EPROTONOSUPPORT)
-		return r;
-	*ret = LB_TAKE_PTR(ipsec);
-	return 0;
-}
-
-void lb_ipsec_close(struct lb_ipsec **ipsec)
-{
-	struct lb_ipsec *i = *ipsec;
-
-	if (!i)
-		return;
-	*ipsec = NULL;
-	lb_netlink_close(&i->watch);
-	pthread_mutex_destroy(&i->lock);
-	free(i->guards.all);
-	free(i);
-}
-
-int lb_ipsec_fd(const struct lb_ipsec *ipsec)
-{
-	return ipsec->watch ? mnl_socket_get_fd(ipsec->watch) : -1;
-}
-
-/*
- * Notes that policies have changed. It does not matter which, because all of them are read again.
- */
-static void ipsec_on_lost(void *arg)
-{
-	bool *news = arg;
-
-	*news = true;
-}
-
-static int ipsec_on_news(const struct nlmsghdr *n, void *arg)
-{
-	ipsec_on_lost(arg);
+	if ((transforms || p->action != XFRM_POLICY_ALLOW) && !elsewhere)
+		ipsec_add(arg, &p->sel, p->dir == XFRM_POLICY_OUT);
 	return MNL_CB_OK;
 }
 
-bool lb_ipsec_follow(struct lb_ipsec *ipsec)
+/*
+ * Reads the default policy, for packets that no other policy matches. Since Linux 5.14 it may drop
+ * them.
+ */
+static int ipsec_on_default(const struct nlmsghdr *n, void *arg)
 {
-	bool news = false;
-	int r;
+	const struct xfrm_userpolicy_default *d = mnl_nlmsg_get_payload(n);
 
-	if (ipsec->watch)
-		lb_netlink_hear(ipsec->watch, ipsec_on_news, ipsec_on_lost, &news);
-	if (!news)
-		return false;
-	r = ipsec_read_all(ipsec);
+	if (n->nlmsg_type != XFRM_MSG_GETDEFAULT ||
+	    (d->out != XFRM_USERPOLICY_BLOCK && d->in != XFRM_USERPOLICY_BLOCK))
+		return MNL_CB_OK;
+	ipsec_add(arg, &(struct xfrm_selector){.family = AF_INET}, true);
+	ipsec_add(arg, &(struct xfrm_selector){.family = AF_INET6}, true);
+	return MNL_CB_OK;
+}
+
+/* A policy may come twice. 0 or -errno. */
+static int ipsec_ask(struct policies *to)
+{
+	LB_NETLINK_REQUEST buf[256];
+	struct nlmsghdr *n = lb_netlink_request(buf, XFRM_MSG_GETPOLICY, NLM_F_DUMP);
+	int r = lb_netlink_dump(NETLINK_XFRM, n, ipsec_on_policy, NULL, to);
+
 	if (r)
-		lb_warn("graft: cannot read the IPsec policies: %s; those known before count",
-			strerror(-r));
-	return true;
+		return r == -EPROTONOSUPPORT ? 0 : r;
+	n = lb_netlink_request(buf, XFRM_MSG_GETDEFAULT, NLM_F_ACK);
+	mnl_nlmsg_put_extra_header(n, sizeof(struct xfrm_userpolicy_default));
+	r = lb_netlink_ask(NETLINK_XFRM, n, ipsec_on_default, to);
+	return r == -EINVAL ? 0 : r; /* older kernels do not know XFRM_MSG_GETDEFAULT */
 }
 
-/* --- matching --------------------------------------------------------------------------------- */
-
-static bool ipsec_is_in(const struct lb_graft_tuple *t, const __be32 addr[4], uint16_t family,
-			const xfrm_address_t *net, uint8_t bits)
+int lb_ipsec_read(struct lb_ipsec *ipsec)
 {
-	struct lb_netlink_scope scope = {.family = (uint8_t)family, .bits = bits};
+	struct policies now = {};
+	int r = ipsec_ask(&now);
 
-	memcpy(scope.addr, net, sizeof(scope.addr));
-	return lb_netlink_scope_has(&scope, t->ipv6, addr);
-}
-
-static bool ipsec_may_match(const struct xfrm_selector *s, const struct lb_graft_tuple *t)
-{
-	return !((s->sport ^ t->dport) & s->sport_mask) &&
-	       !((s->dport ^ t->sport) & s->dport_mask) &&
-	       ipsec_is_in(t, t->daddr, s->family, &s->saddr, s->prefixlen_s) &&
-	       ipsec_is_in(t, t->saddr, s->family, &s->daddr, s->prefixlen_d);
-}
-
-void lb_ipsec_each(struct lb_ipsec *ipsec, void (*fn)(void *arg, const struct xfrm_selector *s),
-		   void *arg)
-{
+	if (r || now.lacks_memory) {
+		free(now.all);
+		return r ? r : -ENOMEM;
+	}
 	pthread_mutex_lock(&ipsec->lock);
-	for (size_t i = 0; i < ipsec->guards.count; i++)
-		fn(arg, &ipsec->guards.all[i]);
+	free(ipsec->policies);
+	ipsec->policies = now.all;
+	ipsec->count = now.count;
 	pthread_mutex_unlock(&ipsec->lock);
+	return 0;
 }
 
-bool lb_ipsec_may_guard(struct lb_ipsec *ipsec, const struct lb_graft_tuple *tuple)
+bool lb_ipsec_may_guard(struct lb_ipsec *ipsec, const struct lb_nat_prefix *own, __be16 own_port,
+			const struct lb_nat_prefix *peer, __be16 peer_port)
 {
+	struct lb_nat_listener side = {.port = own_port};
+	const struct lb_listeners one = {&side, 1};
 	bool found = false;
 
+	memcpy(side.addr, own->addr, sizeof(side.addr));
 	pthread_mutex_lock(&ipsec->lock);
-	for (size_t i = 0; i < ipsec->guards.count && !found; i++)
-		found = ipsec_may_match(&ipsec->guards.all[i], tuple);
+	for (size_t i = 0; i < ipsec->count && !found; i++) {
+		const struct lb_ipsec_policy *p = &ipsec->policies[i];
+
+		found = lb_prefix_covers(&p->peers, peer) &&
+			!((p->peer_port ^ peer_port) & p->peer_port_mask) &&
+			lb_local_side_match(&p->side, p->ipv6, &one) != LB_MATCH_NO;
+	}
 	pthread_mutex_unlock(&ipsec->lock);
 	return found;
 }

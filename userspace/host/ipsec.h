@@ -8,41 +8,31 @@
 #ifndef LB_HOST_IPSEC_H
 #define LB_HOST_IPSEC_H
 
-#include <stdbool.h>
+#include <pthread.h>
 
-#include "host/tuple.h"
+#include "host/ip_rules.h"
 
-struct lb_ipsec;
-struct xfrm_selector;
+/* The TCP packets that a policy, `in` or `out`, may demand to be encrypted or dropped. */
+struct lb_ipsec_policy {
+	bool ipv6;
+	struct lb_local_side side;
+	struct lb_nat_prefix peers;
+	__be16 peer_port, peer_port_mask;
+};
 
-/*
- * Reads the policies and starts to listen for changes. 0, also on a kernel without IPsec, or
- * -errno.
- */
-int lb_ipsec_open(struct lb_ipsec **ret);
-/* NULL is fine. */
-void lb_ipsec_close(struct lb_ipsec **ipsec);
-
-/*
- * Descriptor that is readable when lb_ipsec_follow() has changes to read. -1: this kernel has no
- * IPsec.
- */
-int lb_ipsec_fd(const struct lb_ipsec *ipsec);
-/*
- * Reads the policies again if they have changed. True when they have. Only one thread calls this.
- */
-bool lb_ipsec_follow(struct lb_ipsec *ipsec);
+struct lb_ipsec {
+	pthread_mutex_t lock; /* protects the other members */
+	struct lb_ipsec_policy *policies;
+	size_t count;
+};
 
 /*
- * Calls <fn> with the selector of each policy that may encrypt or drop TCP packets. Its source is
- * this host's side. Any thread.
+ * Reads the policies anew, which needs CAP_NET_ADMIN. 0, also on a kernel without IPsec, or -errno:
+ * then those of before stay. One thread at a time.
  */
-void lb_ipsec_each(struct lb_ipsec *ipsec, void (*fn)(void *arg, const struct xfrm_selector *s),
-		   void *arg);
-/*
- * Whether a policy may demand that packets of <tuple>, or our answers to them, are encrypted or
- * dropped. Any thread.
- */
-bool lb_ipsec_may_guard(struct lb_ipsec *ipsec, const struct lb_graft_tuple *tuple);
+int lb_ipsec_read(struct lb_ipsec *ipsec);
+/* Whether a policy may apply to the connection between the addresses <own> and <peer>. */
+bool lb_ipsec_may_guard(struct lb_ipsec *ipsec, const struct lb_nat_prefix *own, __be16 own_port,
+			const struct lb_nat_prefix *peer, __be16 peer_port);
 
 #endif

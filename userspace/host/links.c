@@ -12,32 +12,36 @@
 #include <stdlib.h>
 #include <string.h>
 
-#include <libmnl/libmnl.h>
-
 #include "base/cleanup.h"
 #include "base/clock.h"
 #include "base/hash.h"
 #include "base/log.h"
-#include "host/routed.h"
+#include "host/obstacles.h"
+#include "host/prefix.h"
 
 /*
  * The routes are read at most once in this time, because they may change all the time. A change
  * that has to wait is not forgotten: lb_links_follow() runs at least once a second.
  */
 #define ROUTES_MS 500u
+/*
+ * Maximum number of routes that are examined for each address family. A host that speaks BGP may
+ * have a million routes, and those over its uplinks are soon found.
+ */
+#define ROUTES_MAX 16384u
 
 /* An interface that the configuration names. */
 struct wish {
-	bool told; /* the log already says that there is no such interface */
+	bool logged; /* the log already says that there is no such interface */
 	char name[IF_NAMESIZE];
 };
 
 struct lb_links {
 	struct lb_links_opts opts;
 	struct wish *wishes;
-	size_t wish_count; /* 0: every interface with an address */
-	struct mnl_socket *watch;
+	size_t wish_count;             /* 0: every interface with an address */
 	struct lb_netlink_iface *seen; /* LB_LINKS_MAX, scratch */
+	bool new_links;                /* interfaces or addresses have changed */
 	bool new_routes;               /* routes have changed since routes_ms */
 	uint64_t routes_ms;
 	/*
@@ -88,9 +92,8 @@ static void links_drop(struct lb_links *l, struct lb_link *link)
 	pthread_mutex_unlock(&l->lock);
 }
 
-static void links_on_gone(void *arg, uint32_t ifindex)
+static void links_on_gone(struct lb_links *l, uint32_t ifindex)
 {
-	struct lb_links *l = arg;
 	struct lb_link *link = links_find(l, ifindex);
 
 	if (!link)
@@ -128,40 +131,57 @@ static bool links_is_wanted(const struct lb_links *l, const struct lb_netlink_if
 	return false;
 }
 
-/*
- * Whether the interface has no address and no program, so that only a route over it can make it
- * wanted.
- */
-static bool links_is_without_address(struct lb_links *l, const struct lb_netlink_iface *i)
-{
-	const struct lb_link *link = links_find(l, i->ifindex);
+/* The interfaces that have no address and no program: only a route can make them wanted. */
+struct unrouted {
+	struct lb_netlink_iface **all;
+	size_t count;
+	unsigned int routes_left;
+};
 
-	return i->framed && !i->addressed && !i->loopback && !(link && link->attached);
+static bool links_on_route(void *arg, const struct lb_route_message *m)
+{
+	const struct lb_nat_prefix to =
+		lb_prefix_of(m->to.family == AF_INET6, m->to.addr, m->to.bits);
+	/* Every interface has routes to link-local and multicast addresses of IPv6. */
+	bool everywhere = m->to.family == AF_INET6 && lb_obstacles_of_peers(&to);
+	size_t hops = m->header.rtm_type == RTN_UNICAST && !everywhere ? m->hops_count : 0;
+	struct unrouted *u = arg;
+
+	for (size_t hop = 0; hop < hops; hop++) {
+		for (size_t i = u->count; i--;) {
+			if (u->all[i]->ifindex != m->hops[hop].ifindex)
+				continue;
+			u->all[i]->addressed = true;
+			u->all[i] = u->all[--u->count];
+		}
+	}
+	return u->count && --u->routes_left;
 }
 
-/* Marks interfaces that a route leads over as if they had an address. */
+/*
+ * Marks interfaces that a route leads over as if they had an address. BGP unnumbered is an example:
+ * its interfaces have link-local IPv6 addresses only.
+ */
 static void links_add_routed(struct lb_links *l, size_t seen)
 {
-	LB_AUTO_FREE uint32_t *without = calloc(seen + 1, sizeof(*without));
-	size_t count = 0;
+	static const uint8_t families[] = {AF_INET, AF_INET6};
+	struct unrouted u = {.all = calloc(seen + 1, sizeof(struct lb_netlink_iface *))};
 
 	l->new_routes = false;
 	l->routes_ms = lb_clock_ms();
-	for (size_t i = 0; without && i < seen; i++)
-		if (links_is_without_address(l, &l->seen[i]))
-			without[count++] = l->seen[i].ifindex;
-	if (!count || lb_routed_strike(without, count) <= 0)
-		return;
-	/*
-	 * lb_routed_strike() has set the interfaces with a route to 0. <without> has the same order
-	 * as l->seen.
-	 */
-	for (size_t i = 0, w = 0; i < seen && w < count; i++)
-		if (links_is_without_address(l, &l->seen[i]))
-			l->seen[i].addressed = !without[w++];
+	for (struct lb_netlink_iface *i = l->seen; u.all && i < l->seen + seen; i++)
+		if (i->framed && !i->addressed && !i->loopback &&
+		    !lb_links_is_attached(l, i->ifindex))
+			u.all[u.count++] = i;
+	/* A dump that changes interrupt is good enough, because their notifications follow. */
+	for (size_t i = 0; i < LB_ARRAY_SIZE(families) && u.count; i++) {
+		u.routes_left = ROUTES_MAX;
+		(void)lb_route_message_dump(families[i], links_on_route, NULL, &u);
+	}
+	free((void *)u.all);
 }
 
-static void links_tell_absent(struct lb_links *l, size_t seen)
+static void links_log_absent(struct lb_links *l, size_t seen)
 {
 	for (size_t w = 0; w < l->wish_count; w++) {
 		struct wish *wish = &l->wishes[w];
@@ -169,10 +189,10 @@ static void links_tell_absent(struct lb_links *l, size_t seen)
 
 		for (size_t i = 0; i < seen; i++)
 			there = there || !strcmp(l->seen[i].name, wish->name);
-		if (!there && !wish->told)
+		if (!there && !wish->logged)
 			lb_warn("%s: there is no interface %s: attached when it comes",
 				l->opts.what, wish->name);
-		wish->told = wish->told || !there;
+		wish->logged = wish->logged || !there;
 	}
 }
 
@@ -234,7 +254,7 @@ static int links_reconcile(struct lb_links *l, bool first)
 		if (one && r == -ENODEV)
 			r = one;
 	}
-	links_tell_absent(l, (size_t)seen);
+	links_log_absent(l, (size_t)seen);
 	for (size_t i = 0; i < l->count; i++)
 		any = any || l->links[i].attached;
 	return any ? 0 : r;
@@ -292,27 +312,32 @@ void lb_links_lose(struct lb_links *l, struct lb_link *link)
 	pthread_mutex_unlock(&l->lock);
 }
 
-int lb_links_fd(const struct lb_links *l)
+void lb_links_note(void *links, const struct lb_change *c)
 {
-	return mnl_socket_get_fd(l->watch);
-}
+	struct lb_links *l = links;
 
-int lb_links_follow(struct lb_links *l, struct lb_netlink_scope *scope)
-{
-	int news = lb_netlink_news(l->watch, links_on_gone, l, scope);
-
+	l->new_routes |= l->opts.routed && c->subject == LB_CHANGE_ROUTES;
+	if (c->subject != LB_CHANGE_LINKS)
+		return;
+	l->new_links = true;
+	if (c->removed)
+		links_on_gone(l, c->ifindex);
 	/*
 	 * Notifications were lost, so anything may have happened: an interface may even have been
 	 * replaced by another one with the same index. So the program is attached again everywhere,
 	 * which changes nothing where it is attached already.
 	 */
-	if (news == -ENOBUFS)
+	if (c->lost)
 		links_doubt_all(l);
-	l->new_routes |= l->opts.routed && news > 0 && news & LB_NETLINK_NEWS_ROUTES;
-	if (news < 0 || news & LB_NETLINK_NEWS_LINKS ||
-	    (l->new_routes && lb_clock_ms() - l->routes_ms >= ROUTES_MS))
-		links_reconcile(l, false);
-	return news;
+}
+
+bool lb_links_follow(struct lb_links *l)
+{
+	if (!l->new_links && (!l->new_routes || lb_clock_ms() - l->routes_ms < ROUTES_MS))
+		return false;
+	l->new_links = l->new_routes = false;
+	links_reconcile(l, false);
+	return true;
 }
 
 uint32_t lb_links_mtu(struct lb_links *l, uint32_t ifindex)
@@ -346,7 +371,6 @@ const char *lb_links_attached(struct lb_links *l, char *buf, size_t size)
 int lb_links_open(struct lb_links **ret, const struct lb_links_opts *opts)
 {
 	struct lb_links *l = calloc(1, sizeof(*l));
-	int r;
 
 	if (!l)
 		return -ENOMEM;
@@ -354,10 +378,9 @@ int lb_links_open(struct lb_links **ret, const struct lb_links_opts *opts)
 	pthread_mutex_init(&l->lock, NULL);
 	l->seen = calloc(LB_LINKS_MAX, sizeof(*l->seen));
 	l->links = calloc(LB_LINKS_MAX, sizeof(*l->links));
-	r = l->seen && l->links ? lb_netlink_watch(&l->watch) : -ENOMEM;
-	if (r) {
+	if (!l->seen || !l->links) {
 		lb_links_close(&l, true);
-		return r;
+		return -ENOMEM;
 	}
 	*ret = l;
 	return 0;
@@ -373,8 +396,6 @@ void lb_links_close(struct lb_links **pl, bool keep)
 	for (size_t i = 0; i < l->count && !keep; i++)
 		if (l->links[i].attached)
 			l->opts.detach(l->opts.arg, &l->links[i]);
-	if (l->watch)
-		mnl_socket_close(l->watch);
 	pthread_mutex_destroy(&l->lock);
 	free(l->wishes);
 	free(l->links);

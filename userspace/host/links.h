@@ -18,6 +18,7 @@
 #include <net/if.h>
 
 #include "host/netlink.h"
+#include "host/watch.h"
 
 /* Maximum number of interfaces. The program is not attached to interfaces beyond it. */
 #define LB_LINKS_MAX 4096
@@ -93,13 +94,13 @@ void lb_links_each(struct lb_links *l, void (*fn)(void *arg, struct lb_link *lin
  */
 void lb_links_lose(struct lb_links *l, struct lb_link *link);
 
-/* Descriptor that is readable when lb_links_follow() has changes to process. */
-int lb_links_fd(const struct lb_links *l);
+/* Notes a change for lb_links_follow(). <links> is the struct lb_links. */
+void lb_links_note(void *links, const struct lb_change *c);
 /*
- * Attaches the program to new interfaces and forgets removed ones. Returns what lb_netlink_news()
- * returns, and sets <scope> like it.
+ * Attaches the program to new interfaces, after the changes that were noted. True when it has read
+ * the interfaces again. With lb_links_opts.routed, call it at least once a second.
  */
-int lb_links_follow(struct lb_links *l, struct lb_netlink_scope *scope);
+bool lb_links_follow(struct lb_links *l);
 
 /* The MTU of <ifindex>; 0: the program is not attached there. */
 uint32_t lb_links_mtu(struct lb_links *l, uint32_t ifindex);

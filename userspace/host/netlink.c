@@ -1,6 +1,6 @@
 /* SPDX-License-Identifier: MIT */
 /*
- * netlink: reads interfaces, addresses, filters and policies from the kernel. They decide where
+ * netlink: reads interfaces, addresses, filters and policy rules from the kernel. They decide where
  * programs are attached and what the programs may do. The code reads the kernel's whole answer
  * every time instead of keeping a copy up to date, so that it misses nothing for long. It must
  * never change anything, except for adding a clsact qdisc.
@@ -17,7 +17,6 @@
 #include <linux/pkt_cls.h>
 #include <linux/pkt_sched.h>
 #include <linux/rtnetlink.h>
-#include <linux/xfrm.h>
 
 #include "host/netlink_ask.h"
 
@@ -197,122 +196,7 @@ int lb_netlink_addresses(void (*fn)(void *arg, const struct lb_addr *addr), void
 	return lb_netlink_dump(NETLINK_ROUTE, n, netlink_on_own_address, NULL, &to);
 }
 
-/* --- news ------------------------------------------------------------------------------------- */
-
-/* <linux/rtnetlink.h> defines RTMGRP_* bits for some of the groups only. */
-#define RTMGRP_IPV6_RULE (1u << (RTNLGRP_IPV6_RULE - 1))
-
-int lb_netlink_watch(struct mnl_socket **ret)
-{
-	return lb_netlink_listen(NETLINK_ROUTE,
-				 RTMGRP_LINK | RTMGRP_IPV4_IFADDR | RTMGRP_IPV6_IFADDR |
-					 RTMGRP_IPV4_ROUTE | RTMGRP_IPV6_ROUTE | RTMGRP_IPV4_RULE |
-					 RTMGRP_IPV6_RULE,
-				 ret);
-}
-
-bool lb_netlink_scope_has(const struct lb_netlink_scope *s, bool ipv6, const __be32 addr[4])
-{
-	unsigned int bits = s->bits, i;
-
-	if (!s->family)
-		return true;
-	if (s->family != (ipv6 ? AF_INET6 : AF_INET))
-		return false;
-	for (i = 0; bits >= 32; i++, bits -= 32)
-		if (addr[i] != s->addr[i])
-			return false;
-	return !bits || !((addr[i] ^ s->addr[i]) & htonl(~0u << (32 - bits)));
-}
-
-void lb_netlink_scope_widen(struct lb_netlink_scope *s, const struct lb_netlink_scope *by)
-{
-	if (s->family != by->family) {
-		*s = (struct lb_netlink_scope){};
-		return;
-	}
-	if (by->bits < s->bits)
-		s->bits = by->bits;
-	while (s->family && !lb_netlink_scope_has(s, s->family == AF_INET6, by->addr))
-		s->bits--;
-}
-
-struct news {
-	void (*gone)(void *arg, uint32_t ifindex);
-	void *arg;
-	struct lb_netlink_scope *scope;
-	int about;
-	bool lost;
-};
-
-static void netlink_note(struct news *news, int about, const struct lb_netlink_scope *scope)
-{
-	if (news->about)
-		lb_netlink_scope_widen(news->scope, scope);
-	else
-		*news->scope = *scope;
-	news->about |= about;
-}
-
-static void netlink_on_route_news(const struct nlmsghdr *n, struct news *news)
-{
-	const struct rtmsg *m = mnl_nlmsg_get_payload(n);
-	struct lb_netlink_scope scope = {.family = m->rtm_family, .bits = m->rtm_dst_len};
-	const struct nlattr *a;
-
-	mnl_attr_for_each(a, n, sizeof(*m))
-	{
-		if (mnl_attr_get_type(a) == RTA_DST &&
-		    mnl_attr_get_payload_len(a) <= sizeof(scope.addr))
-			memcpy(scope.addr, mnl_attr_get_payload(a), mnl_attr_get_payload_len(a));
-	}
-	netlink_note(news, LB_NETLINK_NEWS_ROUTES, &scope);
-}
-
-static int netlink_on_news(const struct nlmsghdr *n, void *arg)
-{
-	static const struct lb_netlink_scope all = {};
-	const struct ifinfomsg *m = mnl_nlmsg_get_payload(n);
-	struct news *news = arg;
-
-	if (n->nlmsg_type == RTM_NEWROUTE || n->nlmsg_type == RTM_DELROUTE) {
-		netlink_on_route_news(n, news);
-		return MNL_CB_OK;
-	}
-	if (n->nlmsg_type == RTM_NEWRULE || n->nlmsg_type == RTM_DELRULE) {
-		netlink_note(news, LB_NETLINK_NEWS_ROUTES, &all);
-		return MNL_CB_OK;
-	}
-	netlink_note(news, LB_NETLINK_NEWS_LINKS, &all);
-	/*
-	 * A bridge also sends RTM_DELLINK, with AF_BRIDGE, when a port leaves it. The port's
-	 * interface still exists then.
-	 */
-	if (n->nlmsg_type == RTM_DELLINK && m->ifi_family != AF_BRIDGE)
-		news->gone(news->arg, (uint32_t)m->ifi_index);
-	return MNL_CB_OK;
-}
-
-static void netlink_on_news_lost(void *arg)
-{
-	struct news *news = arg;
-
-	news->lost = true;
-}
-
-int lb_netlink_news(struct mnl_socket *watch, void (*gone)(void *arg, uint32_t ifindex), void *arg,
-		    struct lb_netlink_scope *scope)
-{
-	struct news news = {gone, arg, scope, .about = 0};
-
-	lb_netlink_hear(watch, netlink_on_news, netlink_on_news_lost, &news);
-	if (!news.lost)
-		return news.about;
-	*scope = (struct lb_netlink_scope){};
-	return -ENOBUFS;
-}
-
-/* --- policies --------------------------------------------------------------------------------- */
+/* --- policy rules ----------------------------------------------------------------------------- */
 
 static int netlink_on_rule(const struct nlmsghdr *n, void *arg)
 {
@@ -339,93 +223,6 @@ bool lb_netlink_routes_by_mark(void)
 
 	mnl_nlmsg_put_extra_header(n, sizeof(struct fib_rule_hdr));
 	return lb_netlink_dump(NETLINK_ROUTE, n, netlink_on_rule, NULL, &by_mark) || by_mark;
-}
-
-int lb_netlink_watch_ipsec(struct mnl_socket **ret)
-{
-	return lb_netlink_listen(NETLINK_XFRM, XFRMGRP_POLICY, ret);
-}
-
-struct selectors {
-	void (*fn)(void *arg, const struct xfrm_selector *s);
-	void *arg;
-};
-
-/* The selector for the answers to the packets of <s>. */
-static struct xfrm_selector netlink_reverse(const struct xfrm_selector *s)
-{
-	struct xfrm_selector back = *s;
-
-	back.saddr = s->daddr;
-	back.daddr = s->saddr;
-	back.prefixlen_s = s->prefixlen_d;
-	back.prefixlen_d = s->prefixlen_s;
-	back.sport = s->dport;
-	back.dport = s->sport;
-	back.sport_mask = s->dport_mask;
-	back.dport_mask = s->sport_mask;
-	return back;
-}
-
-static int netlink_on_ipsec_policy(const struct nlmsghdr *n, void *arg)
-{
-	const struct xfrm_userpolicy_info *p = mnl_nlmsg_get_payload(n);
-	bool transforms = false, elsewhere = false;
-	const struct selectors *to = arg;
-	struct xfrm_selector out;
-	const struct nlattr *a;
-
-	/* Policies of single sockets, and those for forwarded packets, have other directions. */
-	if (n->nlmsg_type != XFRM_MSG_NEWPOLICY ||
-	    (p->dir != XFRM_POLICY_OUT && p->dir != XFRM_POLICY_IN))
-		return MNL_CB_OK;
-	mnl_attr_for_each(a, n, sizeof(*p))
-	{
-		if (mnl_attr_get_type(a) == XFRMA_TMPL)
-			transforms = true;
-		/*
-		 * A policy with an interface ID is only for the packets of an XFRM
-		 * interface (xfrm_policy_match).
-		 */
-		if (mnl_attr_get_type(a) == XFRMA_IF_ID)
-			elsewhere = mnl_attr_get_u32(a);
-	}
-	out = p->dir == XFRM_POLICY_OUT ? p->sel : netlink_reverse(&p->sel);
-	if ((transforms || p->action != XFRM_POLICY_ALLOW) && !elsewhere)
-		to->fn(to->arg, &out);
-	return MNL_CB_OK;
-}
-
-/*
- * Reads the default policy, for packets that no other policy matches. Since Linux 5.14 it may drop
- * them.
- */
-static int netlink_on_ipsec_default(const struct nlmsghdr *n, void *arg)
-{
-	const struct xfrm_userpolicy_default *d = mnl_nlmsg_get_payload(n);
-	const struct selectors *to = arg;
-
-	if (n->nlmsg_type != XFRM_MSG_GETDEFAULT ||
-	    (d->out != XFRM_USERPOLICY_BLOCK && d->in != XFRM_USERPOLICY_BLOCK))
-		return MNL_CB_OK;
-	to->fn(to->arg, &(struct xfrm_selector){.family = AF_INET});
-	to->fn(to->arg, &(struct xfrm_selector){.family = AF_INET6});
-	return MNL_CB_OK;
-}
-
-int lb_netlink_ipsec(void (*fn)(void *arg, const struct xfrm_selector *s), void *arg)
-{
-	LB_NETLINK_REQUEST buf[256];
-	struct selectors to = {fn, arg};
-	struct nlmsghdr *n = lb_netlink_request(buf, XFRM_MSG_GETPOLICY, NLM_F_DUMP);
-	int r = lb_netlink_dump(NETLINK_XFRM, n, netlink_on_ipsec_policy, NULL, &to);
-
-	if (r)
-		return r;
-	n = lb_netlink_request(buf, XFRM_MSG_GETDEFAULT, NLM_F_ACK);
-	mnl_nlmsg_put_extra_header(n, sizeof(struct xfrm_userpolicy_default));
-	r = lb_netlink_ask(NETLINK_XFRM, n, netlink_on_ipsec_default, &to);
-	return r == -EINVAL ? 0 : r; /* older kernels do not know XFRM_MSG_GETDEFAULT */
 }
 
 /* --- filters ---------------------------------------------------------------------------------- */

@@ -1,8 +1,7 @@
 /* SPDX-License-Identifier: MIT */
 /*
- * Queries over netlink, in the network namespace of the caller: interfaces, addresses and their
- * changes, TC filters, policy rules and IPsec policies. Only lb_netlink_clsact() and the IPsec
- * functions need a capability (CAP_NET_ADMIN).
+ * Queries over netlink, in the network namespace of the caller: interfaces, addresses, TC filters
+ * and policy rules. Only lb_netlink_clsact() needs a capability (CAP_NET_ADMIN).
  */
 #ifndef LB_HOST_NETLINK_H
 #define LB_HOST_NETLINK_H
@@ -15,9 +14,6 @@
 #include <net/if.h>
 
 #include "base/addr.h"
-
-struct mnl_socket;
-struct xfrm_selector;
 
 struct lb_netlink_iface {
 	uint32_t ifindex;
@@ -46,36 +42,6 @@ int lb_netlink_ifaces(struct lb_netlink_iface *ret, size_t max);
  */
 int lb_netlink_addresses(void (*fn)(void *arg, const struct lb_addr *addr), void *arg);
 
-/*
- * Opens a non-blocking socket that is readable when an interface, an address, a route or a policy
- * rule was added, changed or removed. 0 or -errno.
- */
-int lb_netlink_watch(struct mnl_socket **ret);
-/* Bits that lb_netlink_news() returns. */
-enum {
-	LB_NETLINK_NEWS_LINKS = 1 << 0,  /* interfaces or addresses changed */
-	LB_NETLINK_NEWS_ROUTES = 1 << 1, /* routes or policy rules changed */
-};
-
-/* A prefix of addresses. All zero: every IPv4 and IPv6 address. */
-struct lb_netlink_scope {
-	uint8_t family; /* AF_INET, AF_INET6 */
-	uint8_t bits;
-	__be32 addr[4]; /* IPv4 in [0] */
-};
-bool lb_netlink_scope_has(const struct lb_netlink_scope *s, bool ipv6, const __be32 addr[4]);
-/* Widens <s> to the smallest prefix that contains both <s> and <by>. */
-void lb_netlink_scope_widen(struct lb_netlink_scope *s, const struct lb_netlink_scope *by);
-
-/*
- * Reads all pending notifications and calls <gone> for every removed interface. Returns
- * LB_NETLINK_NEWS_* bits, 0 when there was no notification, or -ENOBUFS when the kernel dropped
- * some, so that anything may have changed. Unless the result is 0, *scope is set: routes to
- * addresses outside of it have not changed.
- */
-int lb_netlink_news(struct mnl_socket *watch, void (*gone)(void *arg, uint32_t ifindex), void *arg,
-		    struct lb_netlink_scope *scope);
-
 /* A filter at TC ingress of the kind "bpf". */
 struct lb_netlink_filter {
 	uint32_t ifindex;
@@ -96,17 +62,6 @@ int lb_netlink_filters_before(uint32_t ifindex, uint32_t priority);
 
 /* Whether a policy rule (`ip rule`) matches packet marks (fwmark); true when that is unknown. */
 bool lb_netlink_routes_by_mark(void);
-
-/*
- * Opens a non-blocking socket that is readable when an IPsec policy was added, changed or removed.
- * 0; -EPROTONOSUPPORT: this kernel has no IPsec; -errno.
- */
-int lb_netlink_watch_ipsec(struct mnl_socket **ret);
-/*
- * Calls <fn> with the selector of every IPsec policy, `in` or `out`, that transforms or drops
- * packets, with some perhaps twice. The source of each selector is this host's side. 0 or -errno.
- */
-int lb_netlink_ipsec(void (*fn)(void *arg, const struct xfrm_selector *s), void *arg);
 
 /* Makes sure that <ifindex> has a clsact qdisc. 0 or -errno. */
 int lb_netlink_clsact(uint32_t ifindex);

@@ -3,6 +3,7 @@
 #include "host/netlink_ask.h"
 
 #include <errno.h>
+#include <string.h>
 #include <sys/socket.h>
 
 #include "base/cleanup.h"
@@ -88,9 +89,10 @@ int lb_netlink_listen(int bus, unsigned int groups, struct mnl_socket **ret)
 	return 0;
 }
 
-void lb_netlink_hear(struct mnl_socket *s, mnl_cb_t fn, void (*lost)(void *arg), void *arg)
+bool lb_netlink_hear(struct mnl_socket *s, mnl_cb_t fn, void *arg)
 {
 	_Alignas(struct nlmsghdr) char some[ANSWER_BYTES];
+	bool complete = true;
 	ssize_t n;
 
 	for (;;) {
@@ -98,8 +100,18 @@ void lb_netlink_hear(struct mnl_socket *s, mnl_cb_t fn, void (*lost)(void *arg),
 		if (n >= 0)
 			mnl_cb_run(some, (size_t)n, 0, 0, fn, arg);
 		else if (errno == ENOBUFS || errno == ENOSPC)
-			lost(arg);
+			complete = false;
 		else
-			return;
+			return complete;
 	}
+}
+
+bool lb_netlink_address(const struct nlattr *a, size_t offset, __be32 ret[4])
+{
+	size_t len = mnl_attr_get_payload_len(a);
+
+	if (len <= offset || len - offset > 4 * sizeof(*ret))
+		return false;
+	memcpy(ret, (const char *)mnl_attr_get_payload(a) + offset, len - offset);
+	return true;
 }

@@ -7,6 +7,7 @@
 #ifndef LB_HOST_NETLINK_ASK_H
 #define LB_HOST_NETLINK_ASK_H
 
+#include <stdbool.h>
 #include <stdint.h>
 
 #include <libmnl/libmnl.h>
@@ -37,8 +38,11 @@ int lb_netlink_dump(int bus, const struct nlmsghdr *request, mnl_cb_t fn,
  * or -errno.
  */
 int lb_netlink_listen(int bus, unsigned int groups, struct mnl_socket **ret);
-/* Hands every pending message to <fn>. Calls <lost> when the kernel had to drop messages. */
-void lb_netlink_hear(struct mnl_socket *s, mnl_cb_t fn, void (*lost)(void *arg), void *arg);
+/* Hands every pending message to <fn>. False: the kernel had to drop some. */
+bool lb_netlink_hear(struct mnl_socket *s, mnl_cb_t fn, void *arg);
+
+/* Copies the address that begins at <offset> of <a>'s value. False: there is none that fits. */
+bool lb_netlink_address(const struct nlattr *a, size_t offset, __be32 ret[4]);
 
 /* Closes the socket; a cleanup function for LB_AUTO(). */
 void lb_netlink_close(struct mnl_socket **s);

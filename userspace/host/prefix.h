@@ -25,6 +25,12 @@ static inline struct lb_nat_prefix lb_prefix_of(bool ipv6, const void *addr, uns
 	return p;
 }
 
+/* The prefix that has only <addr>. */
+static inline struct lb_nat_prefix lb_prefix_of_one(bool ipv6, const void *addr)
+{
+	return lb_prefix_of(ipv6, addr, ipv6 ? 128 : 32);
+}
+
 static inline bool lb_prefix_has(const struct lb_nat_prefix *p, const __be32 addr[4])
 {
 	for (unsigned int i = 0; i < 4; i++)

@@ -1,47 +1,42 @@
 /* SPDX-License-Identifier: MIT */
-/* Finds out where packets of a graft leave this host. */
+/* Asks the kernel for the route to one peer. Some microseconds; any thread. */
 #ifndef LB_HOST_ROUTE_H
 #define LB_HOST_ROUTE_H
 
-#include <stdbool.h>
-#include <stdint.h>
-
-#include <lb/graft.h>
-
-#include "host/netlink.h"
+#include "base/addr.h"
 #include "host/tcp_settings.h"
 #include "host/tuple.h"
 
-struct mnl_socket;
+struct lb_host;
 
-/* Maximum number of gateways of one route that are examined. */
-#define LB_GRAFT_ROUTE_GATEWAYS_MAX 32u
-
-/* The next hop of a packet that we send. */
-struct lb_graft_hop {
-	bool local;       /* the peer is on this host */
-	bool neighbour;   /* no gateway is between this host and the peer */
-	bool for_sockets; /* a policy rule chose the route: a program finds it only by <gateway> */
-	uint32_t ifindex; /* interface by which the packet leaves; lo for a local peer */
+struct lb_graft_route {
+	uint32_t ifindex; /* interface to the peer; 0: the peer is this host */
+	uint32_t mtu;     /* the MTU of that interface */
+	uint32_t hop;     /* next hop, for LB_GRAFT_HOP_MASK; 0: the kernel finds it by itself */
 	uint32_t table;   /* the routing table that has the route */
-	/*
-	 * The gateway that the kernel has chosen for this flow among several, or the peer itself
-	 * when it is a neighbour. Family 0: no choice is needed.
-	 */
-	struct lb_graft_gateway gateway;
-	struct lb_graft_gateway others[LB_GRAFT_ROUTE_GATEWAYS_MAX]; /* all gateways of the route */
-	size_t others_count;
-	struct lb_netlink_scope route; /* the prefix of peers that the route is for */
-	struct lb_route_metrics metrics;
+	struct lb_route_metrics
+		metrics; /* needs_socket: only for flows that are forwarded already */
 };
-/* Opens a socket for lb_graft_route_get(). 0 or -errno. */
-int lb_graft_route_open(struct mnl_socket **ret);
 /*
- * Finds the route from <tuple>'s daddr to its saddr. 0; -EHOSTUNREACH; -EOPNOTSUPP: a BPF program
- * cannot follow the route. Such a route is link-local, encapsulated or multicast. One thread at a
- * time.
+ * Finds the route of our packets from <tuple>'s daddr to its saddr, as the kernel sees it now. 0
+ * with *ret.
+ *
+ * -EPERM: an IPsec policy may apply to the packets, or to those of the peer. -EHOSTUNREACH: there
+ * is no route. -EOPNOTSUPP: a BPF program cannot follow the route; obstacles.h has the reasons.
  */
-int lb_graft_route_get(struct mnl_socket *s, const struct lb_graft_tuple *tuple,
-		       struct lb_graft_hop *ret);
+int lb_host_route(struct lb_host *h, const struct lb_graft_tuple *tuple,
+		  struct lb_graft_route *ret);
+
+/*
+ * Whether <addr> belongs to this host now, also as part of a local prefix (`ip route add local`).
+ * True also when the kernel does not answer. bind(2) does not tell: with net.ipv4.ip_nonlocal_bind
+ * (or the IPv6 setting) it takes any address.
+ */
+bool lb_own_address_is_here(const struct lb_addr *addr);
+/*
+ * Finds the address that the kernel uses for connections to <to>, with port 0. False: it has no
+ * route. connect(2) on a datagram socket tells that only while a local port is free.
+ */
+bool lb_own_address_for(const struct lb_addr *to, struct lb_addr *ret);
 
 #endif

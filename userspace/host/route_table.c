@@ -17,20 +17,17 @@
 #include <unistd.h>
 
 #include <linux/fib_rules.h>
-#include <linux/rtnetlink.h>
-#include <linux/xfrm.h>
 
 #include "base/cleanup.h"
-#include "host/ipsec.h"
+#include "host/host.h"
 #include "host/netlink.h"
-#include "host/netlink_ask.h"
+#include "host/obstacles.h"
 #include "host/prefix.h"
 
 #define LO 1u /* the ifindex of lo in every namespace */
 
 /* Lists of prefixes that are no routing tables. They come first in struct family.tables. */
 enum {
-	NEVER,  /* addresses that no client of another host can have */
 	IPSEC,  /* the peers of IPsec policies */
 	BORDER, /* other prefixes that need a route of their own */
 	LISTS,
@@ -82,6 +79,11 @@ static bool routes_is_ipv6(const struct lb_nat_prefix *p)
 	return !lb_ip_is_mapped(p->addr);
 }
 
+static struct lb_nat_route routes_closed_by(unsigned int obstacles)
+{
+	return (struct lb_nat_route){.closed = lb_obstacles_verdict(obstacles, false).closed};
+}
+
 /* --- interfaces ------------------------------------------------------------------------------- */
 
 static int routes_compare_ifaces(const void *one, const void *other)
@@ -119,11 +121,13 @@ static int routes_read_ifaces(struct lb_routes *to)
 		struct lb_nat_iface iface = {.mtu = {i->mtu, i->ipv6_mtu ? i->ipv6_mtu : i->mtu},
 					     .symmetric = by_mark || i->in_vrf};
 
-		for (int ipv6 = 0; ipv6 < 2; ipv6++)
-			if (!i->framed)
-				iface.closed[ipv6] = LB_NAT_ROUTE_CLOSED;
-			else if (i->bridge && routes_bridge_filters(i, ipv6))
-				iface.closed[ipv6] = LB_NAT_ROUTE_BRIDGE;
+		for (int ipv6 = 0; ipv6 < 2; ipv6++) {
+			unsigned int obstacles = i->framed ? 0 : LB_OBSTACLE_INTERFACE;
+
+			if (i->bridge && routes_bridge_filters(i, ipv6))
+				obstacles |= LB_OBSTACLE_BRIDGE;
+			iface.closed[ipv6] = routes_closed_by(obstacles).closed;
+		}
 		to->ifaces[to->ifaces_count++] = (struct lb_routes_iface){i->ifindex, iface};
 	}
 	qsort(to->ifaces, to->ifaces_count, sizeof(*to->ifaces), routes_compare_ifaces);
@@ -140,7 +144,7 @@ static struct lb_nat_route routes_over(const struct lb_routes *w, const struct e
 	bool ipv6 = routes_is_ipv6(&route->prefix);
 
 	if (!i || ifindex == LO)
-		return (struct lb_nat_route){.closed = LB_NAT_ROUTE_CLOSED};
+		return routes_closed_by(LB_OBSTACLE_INTERFACE);
 	if (i->iface.closed[ipv6])
 		return (struct lb_nat_route){.closed = i->iface.closed[ipv6]};
 	return (struct lb_nat_route){.ifindex = ifindex,
@@ -197,128 +201,64 @@ static void routes_add_rules(struct host *h, bool ipv6)
 
 static void routes_add_never(struct host *h)
 {
-	const __be32 v4 = LB_MAPPED_WORD;
-	const struct lb_nat_prefix never[] = {
-		{128, {0}},                                 /* :: */
-		{128, {0, 0, v4, 0}},                       /* 0.0.0.0 */
-		{128, {0, 0, v4, htonl(INADDR_BROADCAST)}}, /* 255.255.255.255 */
-		{100, {0, 0, v4, htonl(0xe0000000)}},       /* multicast */
-		{8, {htonl(0xff000000)}},                   /* multicast */
-		{10, {htonl(0xfe800000)}}, /* link-local: does not tell the interface */
-	};
+	size_t count;
+	const struct lb_nat_prefix *never = lb_obstacles_prefixes(&count);
 
-	for (size_t i = 0; i < LB_ARRAY_SIZE(never); i++)
-		routes_add(h, &(struct entry){.prefix = never[i], .table = NEVER});
+	for (size_t i = 0; i < count; i++)
+		routes_add(h, &(struct entry){.prefix = never[i], .table = BORDER});
 }
 
 /* A policy for some ports of a client counts for all of them. */
-static void routes_add_policy(void *arg, const struct xfrm_selector *s)
+static void routes_add_policies(struct host *h, struct lb_ipsec *ipsec)
 {
-	uint16_t port = ntohs(s->sport & s->sport_mask);
-	bool ipv6 = s->family == AF_INET6;
-	struct entry e = {
-		.prefix = lb_prefix_of(ipv6, &s->daddr, s->prefixlen_d),
-		.table = IPSEC,
-		.side = {lb_prefix_of(ipv6, &s->saddr, s->prefixlen_s), port, port,
-			 ntohs(s->sport_mask)},
-	};
-	struct host *h = arg;
+	pthread_mutex_lock(&ipsec->lock);
+	for (size_t i = 0; i < ipsec->count; i++) {
+		const struct lb_ipsec_policy *p = &ipsec->policies[i];
+		struct entry e = {.prefix = p->peers, .table = IPSEC, .side = p->side};
 
-	e.sides = lb_local_side_match(&e.side, ipv6, h->listeners);
-	if (e.sides != LB_MATCH_NO && routes_is_ipv6(&e.prefix) == ipv6)
-		routes_add(h, &e);
+		e.sides = lb_local_side_match(&e.side, p->ipv6, h->listeners);
+		if (e.sides != LB_MATCH_NO && routes_is_ipv6(&e.prefix) == p->ipv6)
+			routes_add(h, &e);
+	}
+	pthread_mutex_unlock(&ipsec->lock);
 }
 
 /* --- routes ----------------------------------------------------------------------------------- */
 
-/* What the attributes of a route say beyond struct entry. */
-struct attrs {
-	uint32_t table, ifindex;
-	bool encapsulated;
-};
-
-static struct attrs routes_read_attrs(const struct nlmsghdr *n, struct entry *r)
+static bool routes_on_route(void *arg, const struct lb_route_message *m)
 {
-	const struct rtmsg *m = mnl_nlmsg_get_payload(n);
-	bool ipv6 = m->rtm_family == AF_INET6;
-	struct attrs attrs = {.table = m->rtm_table};
-	const struct nlattr *a;
-
-	r->prefix = lb_prefix_of(ipv6, NULL, 0);
-	mnl_attr_for_each(a, n, sizeof(*m))
-	{
-		const char *value = mnl_attr_get_payload(a);
-
-		switch (mnl_attr_get_type(a)) {
-		case RTA_TABLE:
-			attrs.table = mnl_attr_get_u32(a);
-			break;
-		case RTA_DST:
-			r->prefix = lb_prefix_of(ipv6, value, m->rtm_dst_len);
-			break;
-		case RTA_PRIORITY:
-			r->metric = mnl_attr_get_u32(a);
-			break;
-		case RTA_OIF:
-			attrs.ifindex = mnl_attr_get_u32(a);
-			break;
-		case RTA_METRICS:
-			r->metrics = lb_route_metrics_of(m, a);
-			break;
-		case RTA_GATEWAY:
-			r->gateway.family = m->rtm_family;
-			memcpy(r->gateway.addr, value, ipv6 ? 16 : 4);
-			break;
-		case RTA_VIA: /* an IPv6 gateway of an IPv4 route */
-			r->gateway.family = AF_INET6;
-			memcpy(r->gateway.addr, value + sizeof(struct rtvia), 16);
-			break;
-		case RTA_ENCAP:
-			attrs.encapsulated = true;
-			break;
-		default:
-			break;
-		}
-	}
-	return attrs;
-}
-
-static int routes_on_route(const struct nlmsghdr *n, void *arg)
-{
-	const struct rtmsg *m = mnl_nlmsg_get_payload(n);
-	bool ipv6 = m->rtm_family == AF_INET6, unicast = m->rtm_type == RTN_UNICAST;
-	struct entry r = {.value.closed = LB_NAT_ROUTE_CLOSED};
+	bool ipv6 = m->to.family == AF_INET6, unicast = m->header.rtm_type == RTN_UNICAST;
 	struct host *h = arg;
-	struct attrs attrs;
+	struct entry r = {
+		.prefix = lb_prefix_of(ipv6, m->to.addr, m->to.bits),
+		.table = routes_find_table(&h->families[ipv6], m->table),
+		.value = routes_closed_by(lb_obstacles_of_route(m)),
+		.gateway = m->hops[0].gateway,
+		.metrics = m->metrics,
+		.partial = m->header.rtm_src_len || m->header.rtm_tos,
+	};
 
 	/*
 	 * A dead route has lost its carrier, and the kernel goes on as if it were not there
 	 * (ignore_routes_with_linkdown). A cloned one is what the kernel has learned about a single
-	 * address.
+	 * address. IPv6 routes to mapped addresses are not for IPv4 packets.
 	 */
-	if (n->nlmsg_type != RTM_NEWROUTE || (m->rtm_family != AF_INET && !ipv6) ||
-	    m->rtm_flags & (RTNH_F_DEAD | RTM_F_CLONED))
-		return MNL_CB_OK;
-	attrs = routes_read_attrs(n, &r);
-	r.table = routes_find_table(&h->families[ipv6], attrs.table);
-	/* IPv6 routes to mapped addresses are not for IPv4 packets. */
-	if (!r.table || routes_is_ipv6(&r.prefix) != ipv6)
-		return MNL_CB_OK;
-	r.partial = m->rtm_src_len || m->rtm_tos;
-	r.throws = m->rtm_type == RTN_THROW && !r.partial;
-	/* A route without an interface has several next hops. */
-	if (r.partial || (unicast && !attrs.ifindex))
+	if (m->header.rtm_flags & (RTNH_F_DEAD | RTM_F_CLONED) || !r.table ||
+	    routes_is_ipv6(&r.prefix) != ipv6)
+		return true;
+	r.metric = r.partial ? 0 : m->priority;
+	r.throws = m->header.rtm_type == RTN_THROW && !r.partial;
+	/* A route without a next hop has a group of them. */
+	if (r.partial || (unicast && (m->multipath || !m->hops_count)))
 		r.value.closed = LB_NAT_ROUTE_ASK;
-	else if (m->rtm_type == RTN_LOCAL || (unicast && !attrs.encapsulated))
-		r.value = routes_over(&h->routes, &r, unicast ? attrs.ifindex : 0);
+	else if (!r.value.closed)
+		r.value = routes_over(&h->routes, &r, unicast ? m->hops[0].ifindex : 0);
 	if (r.metrics.wants_ecn && h->routes.tcp.handshake.ecn == LB_NAT_ECN_REFUSED)
 		r.metrics.needs_socket = true;
-	if (r.partial)
-		r.metric = 0;
 	if (r.value.closed || !h->rules[ipv6].by_socket)
 		r.gateway = (struct lb_graft_gateway){};
 	routes_add(h, &r);
-	return h->err ? MNL_CB_STOP : MNL_CB_OK;
+	return !h->err;
 }
 
 static void routes_forget_routes(void *arg)
@@ -339,13 +279,10 @@ static void routes_merge_metrics(struct lb_route_metrics *to, const struct lb_ro
 static int routes_read_routes(struct host *h)
 {
 	struct lb_route_metrics seen[2] = {};
-	LB_NETLINK_REQUEST buf[64];
-	struct nlmsghdr *n = lb_netlink_request(buf, RTM_GETROUTE, NLM_F_DUMP);
 	int r;
 
-	mnl_nlmsg_put_extra_header(n, sizeof(struct rtmsg));
 	h->before_routes = h->count;
-	r = lb_netlink_dump(NETLINK_ROUTE, n, routes_on_route, routes_forget_routes, h);
+	r = lb_route_message_dump(0, routes_on_route, routes_forget_routes, h);
 	h->routes.too_many = h->err == -E2BIG;
 	if (!h->routes.too_many)
 		return r ? r : h->err;
@@ -487,30 +424,28 @@ static bool routes_decide(struct host *h, struct lb_prefix_route *w)
 	const struct lb_listeners listener = {&w->listener, 1};
 	const struct lb_listeners *one = w->listener.port ? &listener : NULL;
 	enum lb_match guarded = routes_is_guarded(h, &w->prefix, one);
+	unsigned int obstacles = lb_obstacles_of_peers(&w->prefix);
 	struct outcomes o = {};
+	bool local;
 
-	w->value = routes_refusal.value;
-	if (routes_look_up(&h->families[routes_is_ipv6(&w->prefix)].tables[NEVER], &w->prefix))
+	w->value = routes_closed_by(obstacles);
+	if (obstacles)
 		return false;
 	routes_follow_rules(h, &w->prefix, one, &o);
-	/* Packets that stay on this host need no encryption. */
-	if (!o.differ && !o.first->value.closed && !o.first->value.ifindex)
-		guarded = LB_MATCH_NO;
-	if (guarded != LB_MATCH_NO) {
-		w->value.closed = LB_NAT_ROUTE_IPSEC;
-		return guarded == LB_MATCH_SOME;
-	}
-	if (o.metrics.needs_socket) {
-		w->value.closed = LB_NAT_ROUTE_METRICS;
-		return o.by_listener;
-	}
+	local = !o.differ && !o.first->value.closed && !o.first->value.ifindex;
+	obstacles = lb_obstacles_of_metrics(&o.metrics) | (guarded ? LB_OBSTACLE_IPSEC : 0);
+	w->value.closed = lb_obstacles_verdict(obstacles, local).closed;
+	if (w->value.closed)
+		return w->value.closed == LB_NAT_ROUTE_IPSEC ? guarded == LB_MATCH_SOME
+							     : o.by_listener;
 	if (!o.differ && o.first->value.closed != LB_NAT_ROUTE_ASK) {
 		w->value = o.first->value;
 		w->gateway = o.first->gateway;
 		return false;
 	}
-	if (!o.unknown)
-		w->value = (struct lb_nat_route){.closed = LB_NAT_ROUTE_ASK, .mtu = o.metrics.mtu};
+	w->value = (struct lb_nat_route){.closed = LB_NAT_ROUTE_ASK, .mtu = o.metrics.mtu};
+	if (o.unknown)
+		w->value = routes_closed_by(LB_OBSTACLE_POLICY_RULE);
 	return o.differ && o.by_listener;
 }
 
@@ -606,7 +541,23 @@ static int routes_sweep(struct host *h)
 	return r;
 }
 
-int lb_routes_read(const struct lb_listeners *listeners, struct lb_ipsec *ipsec,
+/* Adds the indexes of gateways, and closes interfaces whose packets the program does not see. */
+static void routes_complete(struct lb_host *host, struct lb_routes *to)
+{
+	for (struct lb_prefix_route *w = to->all; w < to->all + to->count; w++) {
+		if (!w->gateway.family)
+			continue;
+		w->value.hop = lb_gateways_enter(&host->gateways, &w->gateway);
+		if (!w->value.hop)
+			w->value.closed = routes_closed_by(LB_OBSTACLE_POLICY_RULE).closed;
+	}
+	for (struct lb_routes_iface *i = to->ifaces; i < to->ifaces + to->ifaces_count; i++)
+		if (!lb_links_is_attached(host->links, i->ifindex))
+			i->iface.closed[0] = i->iface.closed[1] =
+				routes_closed_by(LB_OBSTACLE_INTERFACE).closed;
+}
+
+int lb_host_routes(struct lb_host *host, const struct lb_listeners *listeners,
 		   struct lb_routes *ret)
 {
 	LB_AUTO_FREE struct host *h = calloc(1, sizeof(*h));
@@ -618,8 +569,7 @@ int lb_routes_read(const struct lb_listeners *listeners, struct lb_ipsec *ipsec,
 	routes_add_never(h);
 	routes_add_rules(h, false);
 	routes_add_rules(h, true);
-	if (ipsec)
-		lb_ipsec_each(ipsec, routes_add_policy, h);
+	routes_add_policies(h, &host->ipsec);
 	r = h->err ? h->err : lb_tcp_settings_read(&h->routes.tcp);
 	if (!r)
 		r = routes_read_ifaces(&h->routes);
@@ -627,6 +577,8 @@ int lb_routes_read(const struct lb_listeners *listeners, struct lb_ipsec *ipsec,
 		r = routes_read_routes(h);
 	if (!r)
 		r = routes_sweep(h);
+	if (!r)
+		routes_complete(host, &h->routes);
 	if (r)
 		lb_routes_free(&h->routes);
 	else

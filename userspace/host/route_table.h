@@ -16,14 +16,14 @@
 #include "host/ip_rules.h"
 #include "host/tcp_settings.h"
 
-struct lb_ipsec;
+struct lb_host;
 
 struct lb_routes {
 	/* Sorted by prefix (lb_prefix_compare), then in the order of the listeners. */
 	struct lb_prefix_route {
 		struct lb_nat_prefix prefix;
 		struct lb_nat_listener listener; /* port 0: all; this entry comes first */
-		struct lb_nat_route value;       /* <hop> is 0 or LB_GRAFT_HOP_PEER */
+		struct lb_nat_route value;
 		struct lb_graft_gateway gateway; /* family 0: the program needs none */
 	} * all;
 	size_t count;
@@ -38,18 +38,17 @@ struct lb_routes {
 };
 
 /*
- * Reads policy rules, routes, interfaces and sysctls, in the network namespace of the caller.
- * <ipsec> may be NULL. A route is closed when it encapsulates or has no Ethernet header. So are
- * addresses that no client can have. On a host with more than LB_NAT_ROUTES_MAX routes, all routes
- * ask the kernel.
+ * Reads policy rules, routes, interfaces and sysctls, in the network namespace of the caller. A
+ * route with an obstacle (obstacles.h) is closed. On a host with more than LB_NAT_ROUTES_MAX
+ * routes, the program asks the kernel for each client.
  *
- * Changes while the tables are being read may be missed; notifications follow them
- * (lb_netlink_watch). An IPv6 host that does not forward may avoid a gateway that has stopped
- * answering (rt6_check_neigh); no notification tells that, and the route stays.
+ * Changes while the tables are being read may be missed; lb_host_subscribe() reports them. An IPv6
+ * host that does not forward may avoid a gateway that has stopped answering (rt6_check_neigh); no
+ * notification tells that, and the route stays.
  *
  * Returns 0; -E2BIG: there are too many policy rules or IPsec policies; or -errno.
  */
-int lb_routes_read(const struct lb_listeners *listeners, struct lb_ipsec *ipsec,
+int lb_host_routes(struct lb_host *host, const struct lb_listeners *listeners,
 		   struct lb_routes *ret);
 void lb_routes_free(struct lb_routes *w);
 

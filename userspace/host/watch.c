@@ -1,6 +1,6 @@
 /* SPDX-License-Identifier: MIT */
 /*
- * See filter_news.h. This code must never make the kernel load nf_tables. To subscribe to its
+ * See watch.h. This code must never make the kernel load nf_tables. To subscribe to its
  * notifications does that (nfnetlink_bind), and a host may be without nf_tables on purpose.
  */
 #include "host/watch.h"
@@ -8,80 +8,110 @@
 #include <arpa/inet.h>
 #include <errno.h>
 #include <stddef.h>
-#include <stdint.h>
-#include <stdlib.h>
 #include <sys/epoll.h>
 #include <sys/socket.h>
 #include <unistd.h>
 
 #include <linux/filter.h>
+#include <linux/neighbour.h>
 #include <linux/netfilter/nf_tables.h>
 #include <linux/netfilter/nfnetlink.h>
-#include <linux/netlink.h>
-#include <linux/rtnetlink.h>
+#include <linux/xfrm.h>
 
 #include "base/cleanup.h"
 #include "host/netlink_ask.h"
+#include "host/route_message.h"
 
-#define RULES (1u << (NFNLGRP_NFTABLES - 1))
+/* <linux/rtnetlink.h> defines RTMGRP_* bits for some of the groups only. */
+#define RTMGRP_IPV6_RULE (1u << (RTNLGRP_IPV6_RULE - 1))
 
-int lb_tc_news_open(struct mnl_socket **ret)
+void lb_changes_add(struct lb_changes *to, unsigned int subject, const struct lb_scope *scope)
 {
-	return lb_netlink_listen(NETLINK_ROUTE, RTMGRP_TC, ret);
+	if (subject & LB_CHANGE_ROUTING && to->subjects & LB_CHANGE_ROUTING)
+		lb_scope_widen(&to->scope, scope);
+	else if (subject & LB_CHANGE_ROUTING)
+		to->scope = *scope;
+	to->subjects |= subject;
 }
 
-struct reader {
-	void (*fn)(void *arg, uint32_t ifindex);
-	void *arg;
-	bool lost;
-};
+/* --- notifications ---------------------------------------------------------------------------- */
 
-static int filter_on_tc_news(const struct nlmsghdr *n, void *arg)
+static bool watch_parse_link(const struct nlmsghdr *n, struct lb_change *c)
 {
-	const struct tcmsg *m = mnl_nlmsg_get_payload(n);
-	const struct reader *to = arg;
+	const struct ifinfomsg *m = mnl_nlmsg_get_payload(n);
 
 	/*
-	 * Filters in a block that several interfaces share are reported too, but without an
-	 * interface.
+	 * A bridge also sends RTM_DELLINK, with AF_BRIDGE, when a port leaves it. The port's
+	 * interface still exists then.
 	 */
-	to->fn(to->arg, (uint32_t)m->tcm_ifindex);
-	return MNL_CB_OK;
+	c->removed = n->nlmsg_type == RTM_DELLINK && m->ifi_family != AF_BRIDGE;
+	c->ifindex = c->removed ? (uint32_t)m->ifi_index : 0;
+	return true;
 }
 
-static void filter_on_tc_lost(void *arg)
+static bool watch_parse_route(const struct nlmsghdr *n, struct lb_change *c)
 {
-	struct reader *to = arg;
+	struct lb_route_message m;
 
-	to->lost = true;
+	if (n->nlmsg_type == RTM_NEWROUTE || n->nlmsg_type == RTM_DELROUTE) {
+		lb_route_message_parse(n, &m);
+		c->scope = m.to;
+	}
+	return true;
 }
 
-int lb_tc_news_read(struct mnl_socket *s, void (*fn)(void *arg, uint32_t ifindex), void *arg)
+/* Judges as fib_good_nh() does: a neighbour is good unless the kernel has asked for it in vain. */
+static bool watch_parse_neighbour(const struct nlmsghdr *n, struct lb_change *c)
 {
-	struct reader to = {fn, arg, .lost = false};
+	const unsigned int good =
+		NUD_PERMANENT | NUD_NOARP | NUD_REACHABLE | NUD_PROBE | NUD_STALE | NUD_DELAY;
+	const struct ndmsg *m = mnl_nlmsg_get_payload(n);
+	const struct nlattr *a;
 
-	lb_netlink_hear(s, filter_on_tc_news, filter_on_tc_lost, &to);
-	return to.lost ? -ENOBUFS : 0;
+	if (n->nlmsg_type != RTM_NEWNEIGH && n->nlmsg_type != RTM_DELNEIGH)
+		return false;
+	c->neighbour.family = m->ndm_family;
+	mnl_attr_for_each(a, n, sizeof(*m))
+	{
+		if (mnl_attr_get_type(a) == NDA_DST)
+			(void)lb_netlink_address(a, 0, c->neighbour.addr);
+	}
+	c->removed = n->nlmsg_type == RTM_DELNEIGH;
+	c->failed = m->ndm_state & NUD_FAILED;
+	return c->removed || c->failed || m->ndm_state & good;
 }
 
-struct lb_filter_news {
-	int poll_fd;           /* epoll descriptor over <tc> and <rules> */
-	struct mnl_socket *tc; /* lb_tc_news_open() */
-	struct mnl_socket *rules;
+static bool watch_parse_tc(const struct nlmsghdr *n, struct lb_change *c)
+{
+	const struct tcmsg *m = mnl_nlmsg_get_payload(n);
+
+	c->ifindex = (uint32_t)m->tcm_ifindex;
+	return true;
+}
+
+/* In the order of the bits of LB_CHANGE_*. */
+static const struct source {
+	int bus;
+	unsigned int groups;
+	/* Fills in the details. False: the message tells no change. NULL: there are no details. */
+	bool (*parse)(const struct nlmsghdr *n, struct lb_change *c);
+} sources[LB_CHANGE_SUBJECTS] = {
+	{NETLINK_ROUTE, RTMGRP_LINK | RTMGRP_IPV4_IFADDR | RTMGRP_IPV6_IFADDR, watch_parse_link},
+	{NETLINK_ROUTE, RTMGRP_IPV4_ROUTE | RTMGRP_IPV6_ROUTE | RTMGRP_IPV4_RULE | RTMGRP_IPV6_RULE,
+	 watch_parse_route},
+	{NETLINK_ROUTE, 0, watch_parse_neighbour},
+	{NETLINK_XFRM, XFRMGRP_POLICY, NULL},
+	{NETLINK_ROUTE, RTMGRP_TC, watch_parse_tc},
+	{NETLINK_NETFILTER, 1u << (NFNLGRP_NFTABLES - 1), NULL},
 };
 
-static int filter_follow(const struct lb_filter_news *news, const struct mnl_socket *s)
-{
-	struct epoll_event e = {.events = EPOLLIN};
-
-	return epoll_ctl(news->poll_fd, EPOLL_CTL_ADD, mnl_socket_get_fd(s), &e) ? -errno : 0;
-}
+/* --- sockets ---------------------------------------------------------------------------------- */
 
 /*
  * Lets only messages about a new generation of rules into the socket. The kernel sends one at the
  * end of each change. The messages before it, one for each rule, may be tens of thousands.
  */
-static int filter_spare_us(const struct mnl_socket *s)
+static int watch_spare_us(const struct mnl_socket *s)
 {
 	const uint16_t type = NFNL_SUBSYS_NFTABLES << 8 | NFT_MSG_NEWGEN;
 	struct sock_filter code[] = {
@@ -99,88 +129,95 @@ static int filter_spare_us(const struct mnl_socket *s)
 }
 
 /* Whether nf_tables is loaded, or the kernel has no modules. */
-static bool filter_has_nf_tables(void)
+static bool watch_has_nf_tables(void)
 {
 	return !access("/sys/module/nf_tables", F_OK) || access("/proc/modules", F_OK);
 }
 
-static void filter_open_rules(struct lb_filter_news *news)
+int lb_host_watch_add_fd(const struct lb_host_watch *w, int fd)
+{
+	struct epoll_event e = {.events = EPOLLIN};
+
+	return epoll_ctl(w->fd, EPOLL_CTL_ADD, fd, &e) ? -errno : 0;
+}
+
+/* Opens the socket of <subject> if it is wanted and missing. 0 or -errno. */
+static int watch_open_socket(struct lb_host_watch *w, unsigned int subject)
 {
 	LB_AUTO(lb_netlink_close) struct mnl_socket *s = NULL;
+	bool firewall = subject == LB_CHANGE_FIREWALL;
+	int i = __builtin_ctz(subject), r;
 
-	if (news->rules || !filter_has_nf_tables())
-		return;
-	if (!lb_netlink_listen(NETLINK_NETFILTER, RULES, &s) && !filter_spare_us(s) &&
-	    !filter_follow(news, s))
-		news->rules = LB_TAKE_PTR(s);
+	if (!(w->subjects & subject) || w->sockets[i] || (firewall && !watch_has_nf_tables()))
+		return 0;
+	r = lb_netlink_listen(sources[i].bus, sources[i].groups, &s);
+	if (!r && firewall)
+		r = watch_spare_us(s);
+	if (!r)
+		r = lb_host_watch_add_fd(w, mnl_socket_get_fd(s));
+	if (!r)
+		w->sockets[i] = LB_TAKE_PTR(s);
+	/* A kernel may lack IPsec, and rules of nftables are followed where that is possible. */
+	return firewall || r == -EPROTONOSUPPORT ? 0 : r;
 }
 
-int lb_filter_news_open(struct lb_filter_news **ret)
+int lb_host_watch_open(struct lb_host_watch *w, unsigned int subjects)
 {
-	LB_AUTO(lb_filter_news_close) struct lb_filter_news *news = calloc(1, sizeof(*news));
 	int r;
 
-	if (!news)
-		return -ENOMEM;
-	news->poll_fd = epoll_create1(EPOLL_CLOEXEC);
-	if (news->poll_fd < 0)
-		return -errno;
-	r = lb_tc_news_open(&news->tc);
-	if (!r)
-		r = filter_follow(news, news->tc);
-	if (r)
-		return r;
-	filter_open_rules(news);
-	*ret = LB_TAKE_PTR(news);
-	return 0;
+	w->subjects = subjects;
+	w->fd = epoll_create1(EPOLL_CLOEXEC);
+	r = w->fd < 0 ? -errno : 0;
+	for (unsigned int i = 0; i < LB_CHANGE_SUBJECTS && !r; i++)
+		r = watch_open_socket(w, 1u << i);
+	return r;
 }
 
-void lb_filter_news_close(struct lb_filter_news **news)
+void lb_host_watch_close(struct lb_host_watch *w)
 {
-	if (!*news)
+	if (!w->subjects)
 		return;
-	if ((*news)->rules)
-		mnl_socket_close((*news)->rules);
-	if ((*news)->tc)
-		mnl_socket_close((*news)->tc);
-	lb_cleanup_close(&(*news)->poll_fd);
-	free(*news);
-	*news = NULL;
+	for (unsigned int i = 0; i < LB_CHANGE_SUBJECTS; i++)
+		lb_netlink_close(&w->sockets[i]);
+	lb_cleanup_close(&w->fd);
+	*w = (struct lb_host_watch){};
 }
 
-int lb_filter_news_fd(const struct lb_filter_news *news)
+int lb_host_watch_neighbours(const struct lb_host_watch *w)
 {
-	return news->poll_fd;
+	struct mnl_socket *s = w->sockets[__builtin_ctz(LB_CHANGE_NEIGHBOURS)];
+	int group = RTNLGRP_NEIGH;
+
+	return mnl_socket_setsockopt(s, NETLINK_ADD_MEMBERSHIP, &group, sizeof(group)) ? -errno : 0;
 }
 
-static void filter_on_tc(void *arg, uint32_t ifindex)
-{
-	*(bool *)arg = true;
-}
+/* --- reading ---------------------------------------------------------------------------------- */
 
-static int filter_on_rules(const struct nlmsghdr *n, void *arg)
+struct reader {
+	unsigned int source;
+	void (*fn)(void *arg, const struct lb_change *c);
+	void *arg;
+};
+
+static int watch_on_message(const struct nlmsghdr *n, void *arg)
 {
-	*(bool *)arg = true;
+	const struct reader *to = arg;
+	struct lb_change c = {.subject = 1u << to->source};
+
+	if (!sources[to->source].parse || sources[to->source].parse(n, &c))
+		to->fn(to->arg, &c);
 	return MNL_CB_OK;
 }
 
-static void filter_on_lost(void *arg)
+void lb_host_watch_read(struct lb_host_watch *w, void (*fn)(void *arg, const struct lb_change *c),
+			void *arg)
 {
-	*(bool *)arg = true;
-}
+	for (unsigned int i = 0; i < LB_CHANGE_SUBJECTS; i++) {
+		struct reader to = {i, fn, arg};
 
-bool lb_filter_news_read(struct lb_filter_news *news)
-{
-	bool changed = false;
-
-	if (lb_tc_news_read(news->tc, filter_on_tc, &changed))
-		changed = true; /* notifications were lost */
-	if (news->rules)
-		lb_netlink_hear(news->rules, filter_on_rules, filter_on_lost, &changed);
-	/*
-	 * nf_tables may have been loaded since the last call, for example with the rules for a
-	 * container.
-	 */
-	filter_open_rules(news);
-	return changed;
+		if (w->sockets[i] && !lb_netlink_hear(w->sockets[i], watch_on_message, &to))
+			fn(arg, &(struct lb_change){.subject = 1u << i, .lost = true});
+	}
+	/* nf_tables may have been loaded meanwhile, for example with the rules for a container. */
+	(void)watch_open_socket(w, LB_CHANGE_FIREWALL);
 }

@@ -2,6 +2,8 @@
 /*
  * See nat.h. The main thread opens and closes the path. The thread of this file keeps the tables in
  * step with addresses and routes while it is open, and ends all leases when the host changes.
+ * After a change it asks for the route of each backend, which may take seconds. So it is not the
+ * thread that renews the lease of admission.
  */
 #include "nat/nat.h"
 
@@ -11,7 +13,6 @@
 #include <stdio.h>
 #include <stdlib.h>
 #include <string.h>
-#include <sys/eventfd.h>
 
 #include "base/cleanup.h"
 #include "base/clock.h"
@@ -19,20 +20,18 @@
 #include "base/plural.h"
 #include "flowtable/check/trust.h"
 #include "host/addresses.h"
-#include "host/netlink.h"
-#include "host/netlink_ask.h"
-#include "host/watch.h"
+#include "host/host.h"
 #include "kernel/nat/nat.h"
 #include "loop/loop.h"
 #include "nat/routes.h"
 #include "nat/rules.h"
 
-/* Time between two looks for lost packets and shortages. */
-#define LOOK_MS 5000u
-/* Time between two looks at the sysctls. */
+/* Time between two checks for lost packets and shortages. */
+#define CHECK_MS 5000u
+/* Time between two checks of the sysctls. */
 #define SYSCTLS_MS 1000u
 /* Least time between two warnings about a shortage. */
-#define TELL_MS 60000u
+#define WARN_MS 60000u
 /* After a change of addresses or routes, others usually follow at once. */
 #define SETTLE_MS 50u
 /* When so many SYNs in a row had no answer although a socket then got one, the path is closed for
@@ -44,9 +43,10 @@
 struct lb_nat_service {
 	struct lb_nat_env *env;
 	struct lb_nat *nat;
+	struct lb_host *host;
 	struct lb_nat_rules *rules;
 	bool begun; /* the tables have nothing of an earlier daemon, and our programs serve */
-	pthread_mutex_t lock;              /* protects the members up to <told_ms> */
+	pthread_mutex_t lock;              /* protects the members up to <warned_ms> */
 	struct lb_own_listeners listeners; /* those in the kernel's table */
 	struct lb_nat_route_tables routes; /* those in the kernel's table */
 	bool open;                         /* the main thread wants the path open */
@@ -54,20 +54,18 @@ struct lb_nat_service {
 	const char *obstacle; /* why it is closed all the same; NULL: it is not */
 	char obstacle_text[192];
 	uint64_t ports_seen, flows_seen; /* counts at the last warning */
-	uint64_t told_ms;                /* when that was; 0: never */
+	uint64_t warned_ms;              /* when that was; 0: never */
 	/* Counts when a backend had last answered, or when the path was last shut. */
 	uint64_t answered;
 	uint32_t silent;
 	uint64_t shut_until_ms;
 	uint32_t shut_ms; /* for how long it was shut the last time; 0: all was well since */
 	struct lb_loop *loop;
-	struct mnl_socket *watch;
-	struct lb_filter_news *filters;
-	struct lb_watch on_routes, on_filters, on_policies;
-	struct lb_timer look, sysctls;
+	struct lb_host_subscriber changes;
+	struct lb_timer check, sysctls;
 	pthread_t thread;
 	bool runs;
-	bool rerouted; /* routes or addresses have changed since the last look */
+	bool rerouted; /* routes or addresses have changed since the last check */
 };
 
 /* --- this host -------------------------------------------------------------------------------- */
@@ -103,7 +101,7 @@ static int nat_follow_routes(struct lb_nat_service *n)
 	int err = nat_find_listeners(n, &found);
 
 	if (!err)
-		err = lb_nat_routes_follow(&n->routes, n->nat, n->env->table, &found);
+		err = lb_nat_routes_follow(&n->routes, n->nat, n->host, &found);
 	if (err)
 		return err;
 	err = lb_own_listeners_follow(&n->listeners, &found, &ops);
@@ -115,8 +113,8 @@ static int nat_follow_routes(struct lb_nat_service *n)
 }
 
 /*
- * Whether something on this host seems to drop packets that are forwarded. The daemon's own may still
- * arrive, so its connections are better than those of this path.
+ * Whether something seems to drop packets that are forwarded. The daemon's own may still arrive, so
+ * its connections are better than those of this path.
  */
 static bool nat_loses_packets(struct lb_nat_service *n)
 {
@@ -167,7 +165,7 @@ static const char *nat_find_obstacle(struct lb_nat_service *n, enum lb_why *why)
 	return NULL;
 }
 
-/* Looks at the host anew, and opens or closes the path. The caller holds the lock. */
+/* Checks the host anew, and opens or closes the path. The caller holds the lock. */
 static void nat_follow_host(struct lb_nat_service *n)
 {
 	struct lb_nat_config *config = lb_nat_config(n->nat);
@@ -188,16 +186,16 @@ static void nat_follow_host(struct lb_nat_service *n)
 }
 
 /*
- * Warns when connections went through the daemon because ports or places for flows ran out. The
+ * Warns when connections went through the daemon because ports or entries for flows ran out. The
  * administrator can change that, and clients do not notice it.
  */
-static void nat_tell_shortage(struct lb_nat_service *n)
+static void nat_log_shortage(struct lb_nat_service *n)
 {
 	uint64_t ports = lb_nat_count(n->nat, LB_NAT_COUNT_UP_PORT), now = lb_clock_ms();
 	uint64_t flows = lb_nat_count(n->nat, LB_NAT_COUNT_UP_FLOWS);
 
 	if ((ports == n->ports_seen && flows == n->flows_seen) ||
-	    (n->told_ms && now - n->told_ms < TELL_MS))
+	    (n->warned_ms && now - n->warned_ms < WARN_MS))
 		return;
 	if (ports != n->ports_seen)
 		lb_warn("nat: %s found no local port and went through the daemon: widen "
@@ -209,25 +207,25 @@ static void nat_tell_shortage(struct lb_nat_service *n)
 			LB_COUNTED(flows - n->flows_seen, "connection"));
 	n->ports_seen = ports;
 	n->flows_seen = flows;
-	n->told_ms = now;
+	n->warned_ms = now;
 }
 
 /* --- the thread ------------------------------------------------------------------------------- */
 
 static void nat_on_host_timer(struct lb_timer *t)
 {
-	struct lb_nat_service *n = lb_container_of(t, struct lb_nat_service, look);
+	struct lb_nat_service *n = lb_container_of(t, struct lb_nat_service, check);
 
 	pthread_mutex_lock(&n->lock);
 	if (n->open) {
 		nat_follow_host(n);
-		nat_tell_shortage(n);
+		nat_log_shortage(n);
 	}
 	if (n->rerouted)
 		lb_nat_void_leases(n->nat);
 	n->rerouted = false;
 	pthread_mutex_unlock(&n->lock);
-	lb_timer_start(n->loop, t, LOOK_MS);
+	lb_timer_start(n->loop, t, CHECK_MS);
 }
 
 static void nat_on_sysctls_timer(struct lb_timer *t)
@@ -241,40 +239,22 @@ static void nat_on_sysctls_timer(struct lb_timer *t)
 	lb_timer_start(n->loop, t, SYSCTLS_MS);
 }
 
-static void nat_on_gone(void *arg, uint32_t ifindex)
+static void nat_on_changes(struct lb_host_subscriber *s, unsigned int subjects)
 {
-}
+	struct lb_nat_service *n = lb_container_of(s, struct lb_nat_service, changes);
+	bool settles = n->rerouted;
 
-static void nat_on_routes(struct lb_watch *w, uint32_t events)
-{
-	struct lb_nat_service *n = lb_container_of(w, struct lb_nat_service, on_routes);
-	struct lb_netlink_scope scope;
-
-	if (!lb_netlink_news(n->watch, nat_on_gone, n, &scope) || n->rerouted)
-		return;
-	n->rerouted = true;
-	lb_timer_start(n->loop, &n->look, SETTLE_MS);
-}
-
-/* A new rule for connections to backends holds at once, not when their leases run out. */
-static void nat_on_filters(struct lb_watch *w, uint32_t events)
-{
-	struct lb_nat_service *n = lb_container_of(w, struct lb_nat_service, on_filters);
-
-	if (lb_filter_news_read(n->filters))
+	/* A new rule for connections to backends holds at once, not when their leases run out. */
+	if (subjects & LB_CHANGE_FILTERS)
 		lb_nat_void_leases(n->nat);
-}
-
-/* No client may be answered in plain text against a new IPsec policy, so this does not wait. */
-static void nat_on_policies(struct lb_watch *w, uint32_t events)
-{
-	struct lb_nat_service *n = lb_container_of(w, struct lb_nat_service, on_policies);
-	eventfd_t changes;
-
-	if (eventfd_read(w->fd, &changes))
+	if (!(subjects & LB_CHANGE_ROUTING))
 		return;
 	n->rerouted = true;
-	nat_on_host_timer(&n->look);
+	/* No client may be answered in plain text against a new policy, or by a dead gateway. */
+	if (subjects & (LB_CHANGE_IPSEC | LB_CHANGE_NEIGHBOURS))
+		nat_on_host_timer(&n->check);
+	else if (!settles)
+		lb_timer_start(n->loop, &n->check, SETTLE_MS);
 }
 
 static void *nat_run(void *arg)
@@ -283,7 +263,7 @@ static void *nat_run(void *arg)
 	int err;
 
 	pthread_setname_np(pthread_self(), "nat");
-	lb_timer_start(n->loop, &n->look, LOOK_MS);
+	lb_timer_start(n->loop, &n->check, CHECK_MS);
 	lb_timer_start(n->loop, &n->sysctls, SYSCTLS_MS);
 	err = lb_loop_run(n->loop);
 	if (err)
@@ -296,19 +276,7 @@ static int nat_start(struct lb_nat_service *n)
 	int err = lb_loop_new(&n->loop);
 
 	if (!err)
-		err = lb_netlink_watch(&n->watch);
-	if (!err)
-		err = lb_watch_add(n->loop, &n->on_routes, mnl_socket_get_fd(n->watch), EPOLLIN,
-				   nat_on_routes);
-	if (!err)
-		err = lb_filter_news_open(&n->filters);
-	if (!err)
-		err = lb_watch_add(n->loop, &n->on_filters, lb_filter_news_fd(n->filters), EPOLLIN,
-				   nat_on_filters);
-	if (!err)
-		err = lb_watch_add(n->loop, &n->on_policies,
-				   lb_graft_table_policy_fd(n->env->table), EPOLLIN,
-				   nat_on_policies);
+		err = lb_host_subscribe(n->host, n->loop, &n->changes);
 	if (!err)
 		err = -pthread_create(&n->thread, NULL, nat_run, n);
 	n->runs = !err;
@@ -377,9 +345,10 @@ int lb_nat_service_new(struct lb_nat_service **ret, struct lb_nat_env *env)
 		return -ENOMEM;
 	n->env = env;
 	n->nat = env->nat;
-	n->on_routes.fd = n->on_filters.fd = n->on_policies.fd = -1;
+	n->host = lb_graft_table_host(env->table);
+	n->changes.fn = nat_on_changes;
 	pthread_mutex_init(&n->lock, NULL);
-	lb_timer_init(&n->look, nat_on_host_timer);
+	lb_timer_init(&n->check, nat_on_host_timer);
 	lb_timer_init(&n->sysctls, nat_on_sysctls_timer);
 	n->ports_seen = lb_nat_count(n->nat, LB_NAT_COUNT_UP_PORT);
 	n->flows_seen = lb_nat_count(n->nat, LB_NAT_COUNT_UP_FLOWS);
@@ -405,10 +374,7 @@ void lb_nat_service_free(struct lb_nat_service **pn)
 	}
 	if (n->rules)
 		lb_nat_service_leave(n);
-	if (n->filters)
-		lb_filter_news_close(&n->filters);
-	if (n->watch)
-		mnl_socket_close(n->watch);
+	lb_host_unsubscribe(n->host, &n->changes);
 	lb_loop_free(n->loop);
 	lb_own_listeners_free(&n->listeners);
 	lb_nat_routes_fini(&n->routes);

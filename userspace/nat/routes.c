@@ -15,7 +15,7 @@
 /* A state that no fresh entry has. It marks one that could not be written, for the next try. */
 #define UNWRITTEN UINT8_MAX
 
-static int nat_routes_read(struct lb_graft_table *grafts, const struct lb_own_listeners *listeners,
+static int nat_routes_read(struct lb_host *host, const struct lb_own_listeners *listeners,
 			   struct lb_routes *ret)
 {
 	LB_AUTO_FREE struct lb_nat_listener *all = calloc(listeners->count + 1, sizeof(*all));
@@ -24,24 +24,7 @@ static int nat_routes_read(struct lb_graft_table *grafts, const struct lb_own_li
 		return -ENOMEM;
 	for (size_t i = 0; i < listeners->count; i++)
 		all[i] = lb_nat_listener_of(&listeners->all[i].addr);
-	return lb_routes_read(&(struct lb_listeners){all, listeners->count},
-			      lb_graft_table_ipsec(grafts), ret);
-}
-
-/* Adds what only the tables of grafts know: indexes of gateways, and where the program is. */
-static void nat_routes_complete(struct lb_routes *routes, struct lb_graft_table *grafts)
-{
-	for (struct lb_prefix_route *w = routes->all; w < routes->all + routes->count; w++) {
-		if (!w->gateway.family)
-			continue;
-		w->value.hop = lb_graft_table_hop(grafts, &w->gateway);
-		if (!w->value.hop)
-			w->value.closed = LB_NAT_ROUTE_CLOSED;
-	}
-	for (struct lb_routes_iface *i = routes->ifaces; i < routes->ifaces + routes->ifaces_count;
-	     i++)
-		if (!lb_graft_table_is_attached(grafts, i->ifindex))
-			i->iface.closed[0] = i->iface.closed[1] = LB_NAT_ROUTE_CLOSED;
+	return lb_host_routes(host, &(struct lb_listeners){all, listeners->count}, ret);
 }
 
 static int nat_routes_compare(const struct lb_prefix_route *a, const struct lb_prefix_route *b)
@@ -105,33 +88,32 @@ static void nat_routes_change_ifaces(struct lb_nat *nat, const struct lb_routes 
 		lb_nat_iface_remove(nat, old[i++].ifindex);
 }
 
-static void nat_routes_tell_sysctl(struct lb_nat_route_tables *w, bool ipv6)
+static void nat_routes_log_sysctl(struct lb_nat_route_tables *w, bool ipv6)
 {
 	LB_AUTO_CLOSE int fd = -1;
 	char value;
 
-	if (!w->now.asks[ipv6] || w->told[ipv6])
+	if (!w->now.asks[ipv6] || w->logged[ipv6])
 		return;
 	fd = open(ipv6 ? "/proc/sys/net/ipv6/conf/lo/forwarding"
 		       : "/proc/sys/net/ipv4/conf/lo/forwarding",
 		  O_RDONLY | O_CLOEXEC);
-	w->told[ipv6] = fd >= 0 && read(fd, &value, 1) == 1 && value == '0';
-	if (w->told[ipv6])
+	w->logged[ipv6] = fd >= 0 && read(fd, &value, 1) == 1 && value == '0';
+	if (w->logged[ipv6])
 		lb_warn("nat: clients whose gateway the kernel chooses for each connection go "
 			"through the daemon: set net.ipv%d.conf.lo.forwarding=1 "
 			"(docs/forwarding.md)",
 			ipv6 ? 6 : 4);
 }
 
-int lb_nat_routes_follow(struct lb_nat_route_tables *w, struct lb_nat *nat,
-			 struct lb_graft_table *grafts, const struct lb_own_listeners *listeners)
+int lb_nat_routes_follow(struct lb_nat_route_tables *w, struct lb_nat *nat, struct lb_host *host,
+			 const struct lb_own_listeners *listeners)
 {
 	struct lb_routes fresh = {};
-	int err = nat_routes_read(grafts, listeners, &fresh);
+	int err = nat_routes_read(host, listeners, &fresh);
 
 	if (err)
 		return err;
-	nat_routes_complete(&fresh, grafts);
 	nat_routes_change_ifaces(nat, &w->now, &fresh);
 	err = nat_routes_change(nat, &w->now, &fresh);
 	if (!err)
@@ -143,8 +125,8 @@ int lb_nat_routes_follow(struct lb_nat_route_tables *w, struct lb_nat *nat,
 			"(docs/forwarding.md)");
 	lb_routes_free(&w->now);
 	w->now = fresh;
-	nat_routes_tell_sysctl(w, false);
-	nat_routes_tell_sysctl(w, true);
+	nat_routes_log_sysctl(w, false);
+	nat_routes_log_sysctl(w, true);
 	return err;
 }
 

@@ -23,7 +23,7 @@
 #include "base/clock.h"
 #include "base/hash.h"
 #include "base/log.h"
-#include "base/own_address.h"
+#include "host/route.h"
 #include "kernel/nat/nat.h"
 #include "kernel/nat/routes.h"
 #include "limits/acl.h"

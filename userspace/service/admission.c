@@ -16,7 +16,6 @@
 #include "base/clock.h"
 #include "base/log.h"
 #include "host/addresses.h"
-#include "host/netlink.h"
 #include "limits/acl.h"
 #include "limits/client_connection_limit.h"
 #include "limits/rate_limit.h"
@@ -35,7 +34,7 @@ struct lb_admission_service {
 	struct lb_own_listeners listeners; /* those that are in the kernel's tables */
 	struct lb_admission_log *log;      /* NULL: there was no memory */
 	struct lb_loop *loop;
-	struct lb_watch news;
+	struct lb_watch changes;
 	struct lb_timer renew;
 	pthread_t thread;
 	bool runs;
@@ -224,7 +223,7 @@ static void admission_bring_in_acl(struct lb_admission_service *a, const struct 
 static void admission_bring_in(struct lb_admission_service *a, struct lb_rule *rule,
 			       const struct lb_rule_config *config)
 {
-	static const enum lb_admit_refuse ways[] = {
+	static const enum lb_admit_refuse refusals[] = {
 		[LB_REFUSE_AUTO] = LB_ADMIT_REFUSE_AUTO,
 		[LB_REFUSE_RESET] = LB_ADMIT_REFUSE_RESET,
 		[LB_REFUSE_DROP] = LB_ADMIT_REFUSE_DROP,
@@ -236,7 +235,8 @@ static void admission_bring_in(struct lb_admission_service *a, struct lb_rule *r
 	bool may = admission_may_use_kernel(config) && rule->index < LB_ADMIT_RULES_MAX;
 
 	lb_admit_set_rate_limit(a->admit, rule->index, may && rule->rate_limit,
-				config->rate_limit.ipv6_prefix, ways[config->rate_limit.refuse]);
+				config->rate_limit.ipv6_prefix,
+				refusals[config->rate_limit.refuse]);
 	__atomic_store_n(&rule->admit, may ? a->admit : NULL, __ATOMIC_RELEASE);
 }
 
@@ -359,9 +359,9 @@ static void admission_on_renew(struct lb_timer *t)
 	lb_timer_start(a->loop, t, RENEW_MS);
 }
 
-static void admission_on_news(struct lb_watch *w, uint32_t events)
+static void admission_on_changes(struct lb_watch *w, uint32_t events)
 {
-	struct lb_admission_service *a = lb_container_of(w, struct lb_admission_service, news);
+	struct lb_admission_service *a = lb_container_of(w, struct lb_admission_service, changes);
 
 	if (lb_admit_follow(a->admit))
 		admission_follow_addresses(a);
@@ -479,7 +479,8 @@ static int admission_build(struct lb_admission_service *a)
 		return err;
 	a->log = lb_admission_log_new(lb_clock_ns());
 	lb_timer_init(&a->renew, admission_on_renew);
-	err = lb_watch_add(a->loop, &a->news, lb_admit_fd(a->admit), EPOLLIN, admission_on_news);
+	err = lb_watch_add(a->loop, &a->changes, lb_admit_fd(a->admit), EPOLLIN,
+			   admission_on_changes);
 	if (err)
 		return err;
 	for (size_t i = 0; i < a->opts.rules_count; i++)
@@ -511,7 +512,7 @@ int lb_admission_new(struct lb_admission_service **ret, const struct lb_admissio
 	if (!a)
 		return -ENOMEM;
 	a->opts = *opts;
-	a->news.fd = -1;
+	a->changes.fd = -1;
 	admission_init_look(a);
 	err = admission_open_kernel(a);
 	if (!err && a->admit)
@@ -576,8 +577,8 @@ void lb_admission_free(struct lb_admission_service **pa)
 	*pa = NULL;
 	for (size_t i = 0; i < a->opts.rules_count; i++)
 		a->opts.rules[i].admit = NULL;
-	if (a->loop && a->news.fd >= 0)
-		lb_watch_remove(a->loop, &a->news);
+	if (a->loop && a->changes.fd >= 0)
+		lb_watch_remove(a->loop, &a->changes);
 	if (a->loop)
 		lb_loop_free(a->loop);
 	lb_admit_close(&a->admit);

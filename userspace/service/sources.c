@@ -9,7 +9,7 @@
 
 #include "base/cleanup.h"
 #include "base/log.h"
-#include "base/own_address.h"
+#include "host/route.h"
 
 /* Tests whether bind(2) takes <addr>. Returns 0 or -errno. */
 static int sources_bind(const struct lb_addr *addr)

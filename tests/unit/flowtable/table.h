@@ -72,7 +72,7 @@ struct fixture {
 	/* The event loop. */
 	uint64_t now_ns;
 	struct lb_timer *timers[8];
-	struct lb_watch *ring, *netlink, *filters;
+	struct lb_watch *ring, *netlink;
 	/*
 	 * Answer of the kernel to each route lookup, the number of lookups, and the addresses that
 	 * a route change concerns.
@@ -80,7 +80,8 @@ struct fixture {
 	int route_err;
 	struct lb_graft_route route;
 	unsigned int asks;
-	struct lb_netlink_scope scope;
+	unsigned int subjects; /* of the changes that are pending */
+	struct lb_scope scope;
 	/* Whether conntrack is in use, and the calls that changed its entries. */
 	bool conntrack_used;
 	unsigned int held, forgotten, retired, claimed, restored;
@@ -154,8 +155,6 @@ int lb_watch_add(struct lb_loop *loop, struct lb_watch *w, int fd, uint32_t even
 		fx.ring = w;
 	if (fd == 101)
 		fx.netlink = w;
-	if (fd == 102)
-		fx.filters = w;
 	if (fd == 103)
 		nat.ring = w;
 	return 0;
@@ -265,10 +264,12 @@ int lb_graft_table_netlink_fd(struct lb_graft_table *t)
 	return 101;
 }
 
-bool lb_graft_table_follow(struct lb_graft_table *t, struct lb_netlink_scope *scope)
+struct lb_changes lb_graft_table_follow(struct lb_graft_table *t)
 {
-	*scope = fx.scope;
-	return true;
+	const struct lb_changes changes = {fx.subjects, fx.scope};
+
+	fx.subjects = 0;
+	return changes;
 }
 
 int lb_graft_table_route(struct lb_graft_table *t, const struct lb_graft_tuple *tuple,
@@ -277,27 +278,6 @@ int lb_graft_table_route(struct lb_graft_table *t, const struct lb_graft_tuple *
 	fx.asks++;
 	*ret = fx.route;
 	return fx.route_err;
-}
-
-int lb_filter_news_open(struct lb_filter_news **ret)
-{
-	*ret = (struct lb_filter_news *)&fx;
-	return 0;
-}
-
-void lb_filter_news_close(struct lb_filter_news **news)
-{
-	*news = NULL;
-}
-
-int lb_filter_news_fd(const struct lb_filter_news *news)
-{
-	return 102;
-}
-
-bool lb_filter_news_read(struct lb_filter_news *news)
-{
-	return true;
 }
 
 void lb_conntrack_open(void)

@@ -15,6 +15,7 @@
 
 static void tell_of_routes(void)
 {
+	fx.subjects = LB_CHANGE_ROUTES;
 	fx.netlink->fn(fx.netlink, EPOLLIN);
 }
 
@@ -135,7 +136,7 @@ static void only_news_of_its_peers_make_the_keeper_ask(void **state)
 {
 	with_a_way();
 	fx.asks = 0;
-	fx.scope = (struct lb_netlink_scope){AF_INET, 24, {htonl(0xc6336400)}};
+	fx.scope = (struct lb_scope){AF_INET, 24, {htonl(0xc6336400)}};
 	tell_of_routes();
 	advance(1100);
 	assert_int_equal(fx.asks, 0);

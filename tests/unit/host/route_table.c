@@ -1,27 +1,19 @@
 /* SPDX-License-Identifier: MIT */
-/* route_table: the longest prefix must lead where the kernel sends packets. */
+/*
+ * route_table: the longest prefix must lead where the kernel sends packets, and the query for one
+ * flow must agree.
+ */
 #include "host/route_table.h"
 
 #include <arpa/inet.h>
 
 #include <linux/rtnetlink.h>
 
-#include "host/ipsec.h"
+#include "host/host.h"
 #include "host/netlink_ask.h"
 #include "host/prefix.h"
-#include "sandbox.h"
-
-/* A new network namespace with lo, and with the interfaces wa and wb, each with a peer. */
-static void begin(void)
-{
-	assert_int_equal(unshare(CLONE_NEWNET), 0);
-	sandbox_run("ip link set lo up;"
-		    "for i in wa wb; do ip link add $i type veth peer name $i-peer;"
-		    "ip link set $i up; ip link set $i-peer up; done;"
-		    "ip addr add 10.9.0.1/24 dev wa; ip addr add 10.9.1.1/24 dev wb;"
-		    "ip -6 addr add 2001:db8::1/64 dev wa nodad;"
-		    "ip -6 addr add 2001:db8:1::1/64 dev wb nodad");
-}
+#include "host/route.h"
+#include "network.h"
 
 static void parse(const char *text, uint8_t *addr)
 {
@@ -38,16 +30,14 @@ static struct lb_nat_listener listeners[LISTENERS];
 static struct lb_routes read_routes(void)
 {
 	static const char *const at[] = {"10.9.0.1", "10.9.1.1", "2001:db8::1"};
-	LB_AUTO(lb_ipsec_close) struct lb_ipsec *ipsec = NULL;
+	LB_AUTO(close_host) struct lb_host *host = open_host();
 	struct lb_routes w = {};
 
 	for (int i = 0; i < LISTENERS; i++) {
 		parse(at[i], (uint8_t *)listeners[i].addr);
 		listeners[i].port = htons(i == ON_WB ? 443 : 80);
 	}
-	assert_int_equal(lb_ipsec_open(&ipsec), 0);
-	assert_int_equal(lb_routes_read(&(struct lb_listeners){listeners, LISTENERS}, ipsec, &w),
-			 0);
+	assert_int_equal(lb_host_routes(host, &(struct lb_listeners){listeners, LISTENERS}, &w), 0);
 	for (size_t i = 1; i < w.count; i++) {
 		int order = lb_prefix_compare(&w.all[i - 1].prefix, &w.all[i].prefix);
 
@@ -364,6 +354,7 @@ static void a_route_inside_a_local_prefix_is_closed(void **state)
 /* --- policy rules and IPsec ------------------------------------------------------------------- */
 
 #define FAR    "192.0.2.7"
+#define FAR6   "2001:db8:77::7"
 #define BY_WB  "ip route add default via 10.9.1.2 table 9;"
 #define POLICY "ip xfrm policy add "
 #define ESP    " tmpl proto esp mode transport"
@@ -371,7 +362,8 @@ static void a_route_inside_a_local_prefix_is_closed(void **state)
 /* An interface's name, or the state of a route that is not open. */
 static const char *word_for(int on, const char *client)
 {
-	static const char *const states[] = {"open", "closed", "ipsec", "bridge", "ask", "?"};
+	static const char *const states[] = {"open", "closed", "ipsec",  "bridge",
+					     "ask",  "?",      "metrics"};
 	static char name[IF_NAMESIZE];
 	struct lb_nat_route route = route_from(on, client);
 
@@ -438,9 +430,84 @@ static void a_policy_concerns_only_its_connections(void **state)
 	}
 }
 
+/* Like word_for(), but from the query for one flow. */
+static const char *word_for_flow(int on, const char *client)
+{
+	LB_AUTO(close_host) struct lb_host *host = open_host();
+	struct lb_graft_tuple t = {
+		.ipv6 = on == ON_IPV6, .sport = htons(40000), .dport = listeners[on].port};
+	static char name[IF_NAMESIZE];
+	struct lb_graft_route route;
+	int err;
+
+	assert_int_equal(inet_pton(t.ipv6 ? AF_INET6 : AF_INET, client, t.saddr), 1);
+	memcpy(t.daddr, &listeners[on].addr[t.ipv6 ? 0 : 3], t.ipv6 ? 16 : 4);
+	err = lb_host_route(host, &t, &route);
+	if (err)
+		return err == -EPERM ? "ipsec" : "closed";
+	if (route.metrics.needs_socket)
+		return "metrics";
+	return route.ifindex ? if_indextoname(route.ifindex, name) : "local";
+}
+
+static void both_queries_meet_the_same_obstacles(void **state)
+{
+	static const struct {
+		const char *host, *client, *word;
+	} cases[] = {
+		{"true", FAR, "wa"},
+		{"true", FAR6, "wa"},
+		{"true", "10.9.1.1", "local"},
+		{"true", "fe80::7", "closed"},
+		{"true", "224.1.1.1", "closed"},
+		{"true", "10.9.0.255", "closed"},
+		{"ip route del default", FAR, "closed"},
+		{"ip route add blackhole " FAR, FAR, "closed"},
+		{"ip route add prohibit " FAR6, FAR6, "closed"},
+		{"ip route add " FAR " encap ip id 1 dst 10.9.0.2 dev wa", FAR, "closed"},
+		{"ip tuntap add wt mode tun; ip link set wt up; ip route add " FAR " dev wt", FAR,
+		 "closed"},
+		{"ip route add " FAR " via inet6 2001:db8:1::2 dev wb", FAR, "wb"},
+		{BY_WB "ip rule add ipproto tcp sport 80 lookup 9", FAR, "wb"},
+		{"ip rule add from 10.9.0.1 to " FAR " prohibit", FAR, "closed"},
+		{"ip route add " FAR " dev wa hoplimit 9", FAR, "metrics"},
+		{"ip route add " FAR6 " dev wa window 9000", FAR6, "metrics"},
+		{POLICY "dst " FAR " dir out" ESP, FAR, "ipsec"},
+		{POLICY "src " FAR " dst 10.9.0.1 proto tcp dport 80 dir in" ESP, FAR, "ipsec"},
+		{POLICY "src " FAR " dst 10.9.0.1 proto tcp dport 81 dir in" ESP, FAR, "wa"},
+		{POLICY "src " FAR6 " dst ::/0 dir in action block", FAR6, "ipsec"},
+		{POLICY "src ::/0 dst ::/0 dir out" ESP, FAR, "wa"},
+		{POLICY "dst 0.0.0.0/0 dir out" ESP, "10.9.1.1", "local"},
+		{POLICY "dst " FAR " dir out" ESP "; ip route add blackhole " FAR, FAR, "ipsec"},
+	};
+
+	sandbox_required();
+	for (size_t i = 0; i < LB_ARRAY_SIZE(cases); i++) {
+		int on = strchr(cases[i].client, ':') ? ON_IPV6 : ON_WA;
+		const char *all, *one;
+
+		begin();
+		sandbox_run(
+			"ip route add default via 10.9.0.2; ip route add default via 2001:db8::2");
+		if (system(cases[i].host)) {
+			/* A kernel may lack these features. */
+			assert_true(strstr(cases[i].host, POLICY) ||
+				    strstr(cases[i].host, "encap") ||
+				    strstr(cases[i].host, "tuntap"));
+			continue;
+		}
+		all = word_for(on, cases[i].client);
+		one = word_for_flow(on, cases[i].client);
+		if (strcmp(all, cases[i].word) != 0 || strcmp(one, cases[i].word) != 0)
+			fail_msg("%s, %s: %s for all prefixes and %s for one flow, not %s",
+				 cases[i].host, cases[i].client, all, one, cases[i].word);
+	}
+}
+
 static void a_rule_that_tells_root_from_our_user_closes_its_prefixes(void **state)
 {
 	const struct lb_listeners all = {listeners, LISTENERS};
+	LB_AUTO(close_host) struct lb_host *host = NULL;
 	struct lb_routes w;
 	uint8_t addr[16];
 	int r;
@@ -450,8 +517,9 @@ static void a_rule_that_tells_root_from_our_user_closes_its_prefixes(void **stat
 	sandbox_run(BY_WB "ip route add default via 10.9.0.2;"
 			  "ip rule add to " FAR " uidrange 77-78 lookup 9");
 	expect_route(FAR, "wa", 1500);
+	host = open_host();
 	assert_int_equal(seteuid(77), 0);
-	r = lb_routes_read(&all, NULL, &w);
+	r = lb_host_routes(host, &all, &w);
 	assert_int_equal(seteuid(0), 0);
 	assert_int_equal(r, 0);
 	parse(FAR, addr);
@@ -500,6 +568,7 @@ int main(void)
 		cmocka_unit_test(ipv4_addresses_do_not_follow_the_ipv6_default_route),
 		cmocka_unit_test(a_route_inside_a_local_prefix_is_closed),
 		cmocka_unit_test(a_policy_concerns_only_its_connections),
+		cmocka_unit_test(both_queries_meet_the_same_obstacles),
 		cmocka_unit_test(a_rule_that_tells_root_from_our_user_closes_its_prefixes),
 		cmocka_unit_test(a_bridge_is_closed_for_the_family_that_passes_netfilter),
 		cmocka_unit_test(with_too_many_routes_the_kernel_is_asked),

@@ -270,7 +270,7 @@ int lb_admit_attach(struct lb_admit *a, char *const *interfaces, size_t count)
 
 int lb_admit_fd(const struct lb_admit *a)
 {
-	return lb_links_fd(a->links);
+	return a->watch.fd;
 }
 
 /* Forgets interfaces that were removed: their programs are gone with them. */
@@ -298,10 +298,8 @@ static void admit_refresh_cards(struct lb_admit *a)
 
 bool lb_admit_follow(struct lb_admit *a)
 {
-	struct lb_netlink_scope any;
-	int news = lb_links_follow(a->links, &any);
-
-	if (news >= 0 && !(news & LB_NETLINK_NEWS_LINKS))
+	lb_host_watch_read(&a->watch, lb_links_note, a->links);
+	if (!lb_links_follow(a->links))
 		return false;
 	admit_forget_gone(a);
 	admit_refresh_cards(a);
@@ -377,7 +375,8 @@ int lb_admit_attach_open(struct lb_admit *a)
 	if (r && r != -EPERM)
 		lb_info("admission: what earlier daemons left cannot be taken away: %s",
 			strerror(-r));
-	return lb_links_open(&a->links, &opts);
+	r = lb_host_watch_open(&a->watch, LB_CHANGE_LINKS);
+	return r ? r : lb_links_open(&a->links, &opts);
 }
 
 /* Detaches the filter unless another program has replaced it. */
@@ -422,6 +421,7 @@ void lb_admit_reclaim(struct lb_admit *a)
 void lb_admit_attach_close(struct lb_admit *a)
 {
 	lb_links_close(&a->links, a->left);
+	lb_host_watch_close(&a->watch);
 	admit_finish_cleanup(a);
 	xdp_program__close(a->xdp_program);
 	xdp_admit__destroy(a->xdp);

@@ -19,12 +19,9 @@
 #include <stdio.h>
 #include <stdlib.h>
 #include <string.h>
-#include <sys/epoll.h>
-#include <sys/eventfd.h>
 #include <unistd.h>
 
 #include <bpf/libbpf.h>
-#include <libmnl/libmnl.h>
 
 #include "base/cleanup.h"
 #include "base/clock.h"
@@ -60,7 +57,7 @@ static void graft_on_filter(void *arg, const struct lb_netlink_filter *f)
 }
 
 /* Finds out which program has the filter with our priority and handle at <ifindex>. 0 or -errno. */
-static int graft_look(const struct lb_graft_table *t, uint32_t ifindex, enum holder *ret)
+static int graft_find_holder(const struct lb_graft_table *t, uint32_t ifindex, enum holder *ret)
 {
 	struct search s = {.handle = t->handle};
 	int r = lb_netlink_filters(ifindex, graft_on_filter, &s);
@@ -121,7 +118,7 @@ static int graft_attach_one(void *arg, const struct lb_netlink_iface *i, bool wa
 {
 	struct lb_graft_table *t = arg;
 	enum holder holder = HOLDER_NONE;
-	int r = graft_look(t, i->ifindex, &holder);
+	int r = graft_find_holder(t, i->ifindex, &holder);
 	bool ours = holder == HOLDER_US || lb_graft_tcx_has(t->tcx, i->ifindex);
 
 	if (!wanted && !ours)
@@ -138,14 +135,14 @@ static void graft_detach(void *arg, const struct lb_link *link)
 	enum holder holder = HOLDER_NONE;
 
 	lb_graft_tcx_detach(t->tcx, link->ifindex);
-	if (!graft_look(t, link->ifindex, &holder) && holder == HOLDER_US)
+	if (!graft_find_holder(t, link->ifindex, &holder) && holder == HOLDER_US)
 		graft_remove(link->ifindex, t->handle);
 }
 
 int lb_graft_attach_again(struct lb_graft_table *t, uint32_t ifindex)
 {
 	enum holder holder = HOLDER_NONE;
-	int r = graft_look(t, ifindex, &holder);
+	int r = graft_find_holder(t, ifindex, &holder);
 
 	return r ? r : graft_try_attach(t, ifindex, holder);
 }
@@ -161,7 +158,7 @@ int lb_graft_attach_ahead(struct lb_graft_table *t, uint32_t ifindex)
 	/* When tcx does not hold the program, a TC filter may hold it. */
 	if (r != -ENOENT && r != -EOPNOTSUPP)
 		return r;
-	r = graft_look(t, ifindex, &holder);
+	r = graft_find_holder(t, ifindex, &holder);
 	if (r)
 		return r;
 	return holder == HOLDER_US ? lb_netlink_filters_before(ifindex, LB_GRAFT_PRIORITY)
@@ -184,148 +181,74 @@ static const char *graft_explain(int err)
 
 int lb_graft_table_attach(struct lb_graft_table *t, char *const *interfaces, size_t count)
 {
-	int r = lb_links_attach(t->links, interfaces, count);
+	int r = lb_links_attach(t->host->links, interfaces, count);
 
-	lb_graft_guard_begin(t);
+	lb_graft_guard_check(t, 0);
 	return r;
+}
+
+struct lb_host *lb_graft_table_host(const struct lb_graft_table *t)
+{
+	return t->host;
 }
 
 int lb_graft_table_netlink_fd(struct lb_graft_table *t)
 {
-	return t->poll_fd;
+	return t->host->watch.fd;
 }
 
-bool lb_graft_table_follow(struct lb_graft_table *t, struct lb_netlink_scope *scope)
+struct lb_changes lb_graft_table_follow(struct lb_graft_table *t)
 {
-	int news = lb_links_follow(t->links, scope);
-	struct lb_netlink_scope gateways;
-	bool suffered, moved, guarded;
+	struct lb_changes changes = lb_host_follow(t->host);
 
-	if (news)
+	if (changes.subjects & (LB_CHANGE_LINKS | LB_CHANGE_ROUTES))
 		lb_graft_tcx_forget_gone(t->tcx);
 	lb_graft_foreign_check(t, lb_clock_ms());
-	moved = lb_graft_hops_follow(t->hops, &gateways);
-	guarded = lb_ipsec_follow(t->ipsec);
-	if (moved || guarded)
-		(void)eventfd_write(t->policy_fd, 1);
-	suffered = lb_graft_guard_follow(t);
-	if (guarded || suffered)
-		*scope = (struct lb_netlink_scope){};
-	else if (moved && news)
-		lb_netlink_scope_widen(scope, &gateways);
-	else if (moved)
-		*scope = gateways;
-	return news || moved || guarded || suffered;
-}
-
-int lb_graft_table_policy_fd(const struct lb_graft_table *t)
-{
-	return t->policy_fd;
-}
-
-struct lb_ipsec *lb_graft_table_ipsec(const struct lb_graft_table *t)
-{
-	return t->ipsec;
-}
-
-bool lb_graft_table_is_attached(struct lb_graft_table *t, uint32_t ifindex)
-{
-	return lb_links_is_attached(t->links, ifindex);
-}
-
-uint32_t lb_graft_table_hop(struct lb_graft_table *t, const struct lb_graft_gateway *gateway)
-{
-	return lb_graft_hops_enter(t->hops, gateway);
+	if (lb_graft_guard_follow(t))
+		lb_changes_add(&changes, LB_CHANGE_LINKS, &(struct lb_scope){});
+	return changes;
 }
 
 const char *lb_graft_table_attached(struct lb_graft_table *t, char *buf, size_t size)
 {
-	return lb_links_attached(t->links, buf, size);
+	return lb_links_attached(t->host->links, buf, size);
 }
 
 int lb_graft_table_route(struct lb_graft_table *t, const struct lb_graft_tuple *tuple,
 			 struct lb_graft_route *ret)
 {
-	struct lb_graft_hop hop;
-	uint32_t mtu, index;
-	int r;
-
-	pthread_mutex_lock(&t->route_lock);
-	r = lb_graft_route_get(t->route, tuple, &hop);
-	pthread_mutex_unlock(&t->route_lock);
-	/* A policy also ends a flow that has no usable route at the moment, so it comes first. */
-	if ((r || !hop.local) && lb_ipsec_may_guard(t->ipsec, tuple))
-		return -EPERM;
-	if (r)
-		return r;
-	/* Packets of a peer on this host come in over lo, which is hop.ifindex in that case. */
-	mtu = lb_links_mtu(t->links, hop.ifindex);
-	if (!mtu)
-		return -EOPNOTSUPP;
-	index = hop.neighbour ? LB_GRAFT_HOP_PEER : lb_graft_hops_get(t->hops, &hop);
-	if (!index && hop.for_sockets)
-		return -EOPNOTSUPP;
-	*ret = (struct lb_graft_route){.ifindex = hop.local ? 0 : hop.ifindex,
-				       .mtu = mtu,
-				       .hop = index,
-				       .table = hop.table,
-				       .metrics = hop.metrics};
-	return 0;
+	return lb_host_route(t->host, tuple, ret);
 }
 
 /* --- life ------------------------------------------------------------------------------------- */
 
-int lb_graft_attach_watch(const struct lb_graft_table *t, int fd)
-{
-	struct epoll_event e = {.events = EPOLLIN};
-
-	return epoll_ctl(t->poll_fd, EPOLL_CTL_ADD, fd, &e) ? -errno : 0;
-}
-
 int lb_graft_attach_open(struct lb_graft_table *t)
 {
-	const struct lb_links_opts opts = {
-		.what = "graft",
-		.routed = true,
-		.arg = t,
-		.attach = graft_attach_one,
-		.detach = graft_detach,
-		.explain = graft_explain,
+	const struct lb_host_opts opts = {
+		.links.what = "graft",
+		.links.routed = true,
+		.links.arg = t,
+		.links.attach = graft_attach_one,
+		.links.detach = graft_detach,
+		.links.explain = graft_explain,
+		.gateways = t->load.hops,
+		.on_tc = lb_graft_guard_check,
 	};
 	int r;
 
 	lb_conntrack_open();
 	t->handle = lb_links_handle(t->pin.name, LB_GRAFT_ABI);
-	t->poll_fd = epoll_create1(EPOLL_CLOEXEC);
-	if (t->poll_fd < 0)
-		return -errno;
-	t->policy_fd = eventfd(0, EFD_CLOEXEC | EFD_NONBLOCK);
-	if (t->policy_fd < 0)
-		return -errno;
 	r = lb_graft_tcx_open(&t->tcx, &t->pin);
 	if (!r)
-		r = lb_links_open(&t->links, &opts);
-	if (!r)
-		r = lb_graft_route_open(&t->route);
-	if (!r)
-		r = lb_ipsec_open(&t->ipsec);
-	if (!r && lb_ipsec_fd(t->ipsec) >= 0)
-		r = lb_graft_attach_watch(t, lb_ipsec_fd(t->ipsec));
-	if (!r)
-		r = lb_graft_attach_watch(t, lb_links_fd(t->links));
+		r = lb_host_open(&t->host, &opts);
 	return r ? r : lb_graft_guard_open(t);
 }
 
 void lb_graft_attach_close(struct lb_graft_table *t, bool keep)
 {
-	lb_graft_guard_close(t);
-	lb_links_close(&t->links, keep);
+	lb_cleanup_close(&t->guard.timer_fd);
+	lb_host_close(&t->host, keep);
 	lb_graft_tcx_close(&t->tcx, keep);
-	if (t->route)
-		mnl_socket_close(t->route);
-	lb_ipsec_close(&t->ipsec);
-	lb_cleanup_close(&t->policy_fd);
-	lb_cleanup_close(&t->poll_fd);
 }
 
 /* --- sweeping --------------------------------------------------------------------------------- */

@@ -79,7 +79,7 @@ static int foreign_start_timer(struct lb_graft_table *t)
 	t->timer_fd = timerfd_create(CLOCK_MONOTONIC, TFD_CLOEXEC | TFD_NONBLOCK);
 	if (t->timer_fd < 0 || timerfd_settime(t->timer_fd, 0, &each, NULL))
 		return -errno;
-	return lb_graft_attach_watch(t, t->timer_fd);
+	return lb_host_watch_add_fd(&t->host->watch, t->timer_fd);
 }
 
 void lb_graft_foreign_open(struct lb_graft_table *t)

@@ -12,45 +12,38 @@
 #include <sys/timerfd.h>
 #include <unistd.h>
 
-#include <libmnl/libmnl.h>
-
-#include "base/cleanup.h"
 #include "base/clock.h"
 #include "base/log.h"
-#include "host/watch.h"
 #include "kernel/graft/handle.h"
 
-#define LOOK_S 1
+#define CHECK_S 1
 /* Long enough for three probes, a second apart, of peers that are silent for three seconds. */
 #define DOUBT_MS 20000u
 #define LOOPBACK 1u /* ifindex of lo in every namespace (include/linux/netdevice.h) */
 
-struct look {
+struct check {
 	struct lb_graft_table *t;
 	uint32_t ifindex; /* 0: every interface */
-	bool suffered;
 };
 
-static void guard_doubt(struct look *look, uint32_t ifindex)
+static void guard_doubt(struct lb_graft_guard *g, uint32_t ifindex)
 {
-	struct lb_graft_guard *g = &look->t->guard;
 	uint64_t now_ms = lb_clock_ms();
 	bool another = g->doubted_until_ms > now_ms && g->doubted != ifindex;
 
 	g->doubted = another ? 0 : ifindex;
 	g->doubted_until_ms = now_ms + DOUBT_MS;
-	look->suffered = true;
+	g->suffered = true;
 }
 
-static void guard_bring_back(struct look *look, struct lb_link *link)
+static void guard_bring_back(struct lb_graft_table *t, struct lb_link *link)
 {
-	struct lb_graft_table *t = look->t;
 	int r = lb_graft_attach_again(t, link->ifindex);
 
 	if (r == -ENODEV)
 		return; /* the interface was removed; a notification of that follows */
 	__atomic_fetch_add(&t->guard.lost, 1, __ATOMIC_RELAXED);
-	guard_doubt(look, link->ifindex);
+	guard_doubt(&t->guard, link->ifindex);
 	link->ahead = 0;
 	if (!r) {
 		lb_warn("graft: another program removed ours from interface %s: attached again; "
@@ -61,19 +54,19 @@ static void guard_bring_back(struct look *look, struct lb_link *link)
 	lb_warn("graft: another program removed ours from interface %s, and it cannot be attached "
 		"again: %s; grafted connections over it are reset",
 		link->name, strerror(-r));
-	lb_links_lose(t->links, link);
+	lb_links_lose(t->host->links, link);
 }
 
-static void guard_look_at(void *arg, struct lb_link *link)
+static void guard_check_link(void *arg, struct lb_link *link)
 {
-	struct look *look = arg;
+	const struct check *check = arg;
 	int ahead;
 
-	if (look->ifindex && look->ifindex != link->ifindex)
+	if (check->ifindex && check->ifindex != link->ifindex)
 		return;
-	ahead = lb_graft_attach_ahead(look->t, link->ifindex);
+	ahead = lb_graft_attach_ahead(check->t, link->ifindex);
 	if (ahead == -ENOENT)
-		guard_bring_back(look, link);
+		guard_bring_back(check->t, link);
 	if (ahead < 0)
 		return;
 	if (link->ahead && (uint32_t)ahead >= link->ahead) {
@@ -81,35 +74,28 @@ static void guard_look_at(void *arg, struct lb_link *link)
 			"keeps packets to itself, grafted connections over it end, and new ones "
 			"are not grafted",
 			link->name);
-		guard_doubt(look, link->ifindex);
+		guard_doubt(&check->t->guard, link->ifindex);
 	}
 	link->ahead = (uint32_t)ahead + 1;
 }
 
-static void guard_on_news(void *arg, uint32_t ifindex)
+void lb_graft_guard_check(void *table, uint32_t ifindex)
 {
-	struct look *look = arg;
+	struct check check = {table, ifindex};
 
-	look->ifindex = ifindex;
-	lb_links_each(look->t->links, guard_look_at, look);
-}
-
-void lb_graft_guard_begin(struct lb_graft_table *t)
-{
-	struct look look = {.t = t};
-
-	guard_on_news(&look, 0);
+	lb_links_each(check.t->host->links, guard_check_link, &check);
 }
 
 bool lb_graft_guard_follow(struct lb_graft_table *t)
 {
-	struct look look = {.t = t};
 	uint64_t ticks;
-	int r = lb_tc_news_read(t->guard.news, guard_on_news, &look);
+	bool suffered;
 
-	if (read(t->guard.timer_fd, &ticks, sizeof(ticks)) > 0 || r)
-		guard_on_news(&look, 0);
-	return look.suffered;
+	if (read(t->guard.timer_fd, &ticks, sizeof(ticks)) > 0)
+		lb_graft_guard_check(t, 0);
+	suffered = t->guard.suffered;
+	t->guard.suffered = false;
+	return suffered;
 }
 
 bool lb_graft_table_doubts(const struct lb_graft_table *t, const struct lb_graft *g)
@@ -131,26 +117,12 @@ uint64_t lb_graft_table_lost(const struct lb_graft_table *t)
 int lb_graft_guard_open(struct lb_graft_table *t)
 {
 	static const struct itimerspec each = {
-		.it_interval.tv_sec = LOOK_S,
-		.it_value.tv_sec = LOOK_S,
+		.it_interval.tv_sec = CHECK_S,
+		.it_value.tv_sec = CHECK_S,
 	};
-	int r = lb_tc_news_open(&t->guard.news);
 
-	if (r)
-		return r;
 	t->guard.timer_fd = timerfd_create(CLOCK_MONOTONIC, TFD_CLOEXEC | TFD_NONBLOCK);
 	if (t->guard.timer_fd < 0 || timerfd_settime(t->guard.timer_fd, 0, &each, NULL))
 		return -errno;
-	r = lb_graft_attach_watch(t, t->guard.timer_fd);
-	return r ? r : lb_graft_attach_watch(t, mnl_socket_get_fd(t->guard.news));
-}
-
-void lb_graft_guard_close(struct lb_graft_table *t)
-{
-	/* Without <news> there is no timer either, and the timer's descriptor is not valid. */
-	if (!t->guard.news)
-		return;
-	mnl_socket_close(t->guard.news);
-	lb_cleanup_close(&t->guard.timer_fd);
-	t->guard = (struct lb_graft_guard){};
+	return lb_host_watch_add_fd(&t->host->watch, t->guard.timer_fd);
 }

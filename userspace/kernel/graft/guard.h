@@ -12,27 +12,26 @@
 #include <stdint.h>
 
 struct lb_graft_table;
-struct mnl_socket;
 
 struct lb_graft_guard {
-	struct mnl_socket *news; /* notifications of TC */
-	int timer_fd;            /* for checks: the kernel sends no notifications of tcx */
-	uint32_t doubted;        /* interface whose grafts may have missed packets; 0: several */
+	int timer_fd;     /* for checks: the kernel sends no notifications of tcx */
+	uint32_t doubted; /* interface whose grafts may have missed packets; 0: several */
 	uint64_t doubted_until_ms;
+	bool suffered; /* lb_graft_guard_follow() has yet to report a doubt */
 	uint64_t lost; /* times that others have detached the program; atomic */
 };
 
-/*
- * Called after lb_graft_attach_open(). 0 or -errno; lb_graft_guard_close() follows in either case.
- */
+/* Called by lb_graft_attach_open(). 0 or -errno; <timer_fd> is to be closed in either case. */
 int lb_graft_guard_open(struct lb_graft_table *t);
-void lb_graft_guard_close(struct lb_graft_table *t);
 
-/* Notes how many programs run before ours at each interface, when ours was just attached. */
-void lb_graft_guard_begin(struct lb_graft_table *t);
 /*
- * Checks the interfaces that have changed, and attaches the program again where it is missing. True
- * when grafts may have missed packets: see lb_graft_table_doubts().
+ * Checks <ifindex> of the struct lb_graft_table <table>, or with 0 every interface. Attaches the
+ * program again where it is missing, and notes how many programs run before it.
+ */
+void lb_graft_guard_check(void *table, uint32_t ifindex);
+/*
+ * Checks every interface, once a second. True when grafts may have missed packets since the last
+ * call: see lb_graft_table_doubts().
  */
 bool lb_graft_guard_follow(struct lb_graft_table *t);
 

@@ -10,10 +10,7 @@
 
 #include <net/if.h>
 
-#include "host/gateways.h"
-#include "host/ipsec.h"
-#include "host/links.h"
-#include "host/route.h"
+#include "host/host.h"
 #include "kernel/graft/guard.h"
 #include "kernel/graft/load.h"
 #include "kernel/graft/pin.h"
@@ -51,19 +48,12 @@ struct lb_graft_table {
 	uint32_t handle; /* of our TC filters */
 	bool no_tcx;     /* never use tcx, only TC filters: for tests */
 	struct lb_graft_tcx *tcx;
-	struct lb_links *links;
-	struct lb_ipsec *ipsec;
-	int policy_fd; /* lb_graft_table_policy_fd() */
+	struct lb_host *host; /* any thread may ask it for routes */
 	struct lb_graft_guard guard;
-	int poll_fd;  /* epoll over the descriptors of <links>, <ipsec>, <guard>, and <timer_fd> */
 	int timer_fd; /* readable every minute; -1: there are no tables of other versions */
 	struct lb_graft_foreign foreign[LB_GRAFT_FOREIGN_MAX];
 	size_t foreign_count;
 	uint64_t foreign_checked_ms;
-
-	pthread_mutex_t route_lock;
-	struct mnl_socket *route;
-	struct lb_graft_hops *hops;
 };
 
 /* --- entries.c -------------------------------------------------------------------------------- */
@@ -82,8 +72,6 @@ int lb_graft_entries_adopt(struct lb_graft_table *t, int dir_fd);
 
 /* 0 or -errno; lb_graft_attach_close() follows in either case. */
 int lb_graft_attach_open(struct lb_graft_table *t);
-/* Makes lb_graft_table_netlink_fd() readable when <fd> is. 0 or -errno. */
-int lb_graft_attach_watch(const struct lb_graft_table *t, int fd);
 /* Attaches the program to <ifindex> again, where it was detached. 0 or -errno. */
 int lb_graft_attach_again(struct lb_graft_table *t, uint32_t ifindex);
 /*

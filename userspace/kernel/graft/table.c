@@ -148,10 +148,6 @@ static int table_bring_up(struct lb_graft_table *t, const struct lb_graft_table_
 	r = lb_graft_attach_open(t);
 	if (t->pin.closed)
 		t->handle = lb_links_handle(t->pin.name, LB_GRAFT_ABI_UNPINNED);
-	if (!r)
-		r = lb_graft_hops_open(&t->hops, t->load.hops);
-	if (!r)
-		r = lb_graft_attach_watch(t, lb_graft_hops_fd(t->hops));
 	if (r)
 		return table_refuse(report, LB_WHY_LOAD, r);
 	r = table_step_pin(t, found, report);
@@ -255,9 +251,8 @@ static struct lb_graft_table *table_new_table(void)
 
 	if (!t)
 		return NULL;
-	t->pin.root_fd = t->pin.dir_fd = t->name_fd = t->poll_fd = t->timer_fd = -1;
-	t->policy_fd = t->use_fd = -1;
-	pthread_mutex_init(&t->route_lock, NULL);
+	t->pin.root_fd = t->pin.dir_fd = t->name_fd = t->timer_fd = -1;
+	t->guard.timer_fd = t->use_fd = -1;
 	return t;
 }
 
@@ -373,12 +368,10 @@ void lb_graft_table_close(struct lb_graft_table *t, bool keep)
 	if (!keep)
 		lb_graft_pin_remove(&t->pin);
 	lb_graft_attach_close(t, keep);
-	lb_graft_hops_close(&t->hops);
 	lb_graft_table_leave(t);
 	lb_cleanup_close(&t->use_fd);
 	ring_buffer__free(t->records);
 	lb_graft_load_close(&t->load);
-	pthread_mutex_destroy(&t->route_lock);
 	free(t);
 }
 
@@ -389,7 +382,7 @@ int lb_graft_table_reclaim(struct lb_graft_table *t)
 
 	if (!r)
 		r = lb_graft_entries_adopt(t, t->pin.dir_fd);
-	return r ? r : lb_links_attach_again(t->links);
+	return r ? r : lb_links_attach_again(t->host->links);
 }
 
 /* --- the tables ------------------------------------------------------------------------------- */

@@ -18,13 +18,11 @@
 #include <lb/graft.h>
 
 #include "base/words.h"
-#include "host/netlink.h"
-#include "host/tcp_settings.h"
-#include "host/tuple.h"
+#include "host/route.h"
+#include "host/watch.h"
 
 struct lb_graft_table;
 struct lb_nat_side;
-struct lb_ipsec;
 
 struct lb_graft_table_opts {
 	const char *instance; /* NULL: the default */
@@ -147,10 +145,10 @@ uint64_t lb_graft_table_count(struct lb_graft_table *t, enum lb_graft_counter wh
 int lb_graft_table_attach(struct lb_graft_table *t, char *const *interfaces, size_t count);
 int lb_graft_table_netlink_fd(struct lb_graft_table *t);
 /*
- * Reads changes of interfaces, routes and policies, and attaches the program where it is missing.
- * True when lb_graft_table_route() may now return something else than before for peers in <scope>.
+ * Follows the host (lb_host_follow), and attaches the program where it is missing. Packets that may
+ * have missed the program count as LB_CHANGE_LINKS.
  */
-bool lb_graft_table_follow(struct lb_graft_table *t, struct lb_netlink_scope *scope);
+struct lb_changes lb_graft_table_follow(struct lb_graft_table *t);
 /*
  * Writes the names of the attached interfaces, such as "lo, eth0", for the log line. Returns <buf>.
  */
@@ -165,21 +163,8 @@ bool lb_graft_table_doubts(const struct lb_graft_table *t, const struct lb_graft
 /* How often others have removed the program from an interface. */
 uint64_t lb_graft_table_lost(const struct lb_graft_table *t);
 
-struct lb_graft_route {
-	uint32_t ifindex; /* interface to the peer; 0: the peer is this host */
-	uint32_t mtu;     /* the MTU of that interface */
-	uint32_t hop;     /* next hop, for LB_GRAFT_HOP_MASK; 0: the kernel finds it by itself */
-	uint32_t table;   /* the routing table that has the route */
-	struct lb_route_metrics metrics;
-};
-/*
- * Finds the route of our packets from <tuple>'s daddr to its saddr, as the kernel sees it now. 0
- * with *ret.
- *
- * -EPERM: an IPsec policy may apply to the packets, or to those of the peer. -EHOSTUNREACH: there
- * is no route. -EOPNOTSUPP: the route encapsulates, or leads over an interface where the program
- * cannot work (not attached, no Ethernet framing).
- */
+/* The host as the program sees it, which belongs to <t>, and lb_host_route() for it. */
+struct lb_host *lb_graft_table_host(const struct lb_graft_table *t);
 int lb_graft_table_route(struct lb_graft_table *t, const struct lb_graft_tuple *tuple,
 			 struct lb_graft_route *ret);
 
@@ -195,18 +180,5 @@ int lb_graft_table_add_pin(const struct lb_graft_table *t, const char *name, int
 struct lb_nat_side *lb_graft_table_sides(const struct lb_graft_table *t);
 /* The value of graft_chunk_bits for programs that use these tables. */
 uint32_t lb_graft_table_chunk_bits(const struct lb_graft_table *t);
-
-/* The IPsec policies, as lb_graft_table_follow() has last read them. They belong to <t>. */
-struct lb_ipsec *lb_graft_table_ipsec(const struct lb_graft_table *t);
-/*
- * An eventfd for one reader. lb_graft_table_follow() writes it when lb_graft_table_route() may
- * answer differently although no route has changed: IPsec policies have, or a gateway has failed or
- * is back.
- */
-int lb_graft_table_policy_fd(const struct lb_graft_table *t);
-/* Whether the program sees the packets of <ifindex>. */
-bool lb_graft_table_is_attached(struct lb_graft_table *t, uint32_t ifindex);
-/* The index of <gateway> in lb_graft_hops, where it is entered if need be. 0: the table is full. */
-uint32_t lb_graft_table_hop(struct lb_graft_table *t, const struct lb_graft_gateway *gateway);
 
 #endif

@@ -1,0 +1,3 @@
+/* SPDX-License-Identifier: MIT */
+#include <libmnl/libmnl.h>
+#include <linux/rtnetlink.h>

@@ -1,0 +1,90 @@
+/* SPDX-License-Identifier: MIT */
+/* host: each change must reach the thread that follows it, and every subscriber. */
+#include "host/host.h"
+
+#include <arpa/inet.h>
+
+#include "host/route.h"
+#include "network.h"
+
+struct listener {
+	struct lb_host_subscriber subscriber;
+	struct lb_loop *loop;
+	unsigned int heard;
+};
+
+static void on_changes(struct lb_host_subscriber *s, unsigned int subjects)
+{
+	struct listener *l = lb_container_of(s, struct listener, subscriber);
+
+	l->heard = subjects;
+	lb_loop_stop(l->loop);
+}
+
+/* The kernel has sent its notifications when <command> ends. */
+static unsigned int subjects_of(struct lb_host *host, const char *command)
+{
+	sandbox_run(command);
+	return lb_host_follow(host).subjects;
+}
+
+static void subscribers_get_the_sum_of_the_changes(void **state)
+{
+	const unsigned int all = LB_CHANGE_LINKS | LB_CHANGE_ROUTES | LB_CHANGE_TC;
+	LB_AUTO(close_host) struct lb_host *host = NULL;
+	struct listener two[2] = {};
+
+	sandbox_required();
+	begin();
+	host = open_host();
+	for (struct listener *l = two; l < two + 2; l++) {
+		l->subscriber.fn = on_changes;
+		assert_int_equal(lb_loop_new(&l->loop), 0);
+		assert_int_equal(lb_host_subscribe(host, l->loop, &l->subscriber), 0);
+	}
+	assert_true(subjects_of(host, "ip link set wa mtu 1400") & LB_CHANGE_LINKS);
+	assert_int_equal(lb_links_mtu(host->links, if_nametoindex("wa")), 1400);
+	assert_true(subjects_of(host, "ip rule add sport 7 lookup 9") & LB_CHANGE_ROUTES);
+	assert_true(subjects_of(host, "tc qdisc add dev wb clsact") & LB_CHANGE_TC);
+	assert_int_equal(last_tc, if_nametoindex("wb"));
+	for (struct listener *l = two; l < two + 2; l++) {
+		assert_int_equal(lb_loop_run(l->loop), 0);
+		assert_int_equal(l->heard, all);
+		lb_host_unsubscribe(host, &l->subscriber);
+		lb_loop_free(l->loop);
+	}
+	assert_true(lb_list_empty(&host->subscribers));
+}
+
+static void of_neighbours_only_the_gateways_of_a_flow_count(void **state)
+{
+	const struct lb_graft_tuple flow = {.saddr = {inet_addr("192.0.2.7")},
+					    .daddr = {inet_addr("10.9.0.1")}};
+	LB_AUTO(close_host) struct lb_host *host = NULL;
+	struct lb_graft_route route;
+
+	sandbox_required();
+	begin();
+	sandbox_run("ip route add 192.0.2.0/24 nexthop via 10.9.0.2 nexthop via 10.9.0.3");
+	host = open_host();
+	assert_int_equal(lb_host_route(host, &flow, &route), 0);
+	assert_in_range(route.hop, 1, 2);
+	assert_false(subjects_of(host, "ip neigh add 10.9.0.4 dev wa lladdr 2:0:0:0:0:4") &
+		     LB_CHANGE_NEIGHBOURS);
+	assert_true(subjects_of(host, "ip neigh add 10.9.0.3 dev wa lladdr 2:0:0:0:0:3") &
+		    LB_CHANGE_NEIGHBOURS);
+	assert_false(subjects_of(host, "ip neigh replace 10.9.0.3 dev wa lladdr 2:0:0:0:0:5") &
+		     LB_CHANGE_NEIGHBOURS);
+	assert_true(subjects_of(host, "ip neigh replace 10.9.0.3 dev wa nud failed") &
+		    LB_CHANGE_NEIGHBOURS);
+}
+
+int main(void)
+{
+	const struct CMUnitTest tests[] = {
+		cmocka_unit_test(subscribers_get_the_sum_of_the_changes),
+		cmocka_unit_test(of_neighbours_only_the_gateways_of_a_flow_count),
+	};
+
+	return cmocka_run_group_tests(tests, sandbox_try_network, NULL);
+}

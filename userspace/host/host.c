@@ -1,0 +1,144 @@
+/* SPDX-License-Identifier: MIT */
+/* See host.h. */
+#include "host/host.h"
+
+#include <errno.h>
+#include <stdlib.h>
+#include <string.h>
+#include <sys/eventfd.h>
+#include <unistd.h>
+
+#include "base/cleanup.h"
+#include "base/log.h"
+#include "host/netlink_ask.h"
+
+/* --- changes ---------------------------------------------------------------------------------- */
+
+static void host_on_change(void *arg, const struct lb_change *c)
+{
+	struct lb_host *h = arg;
+
+	if (c->subject == LB_CHANGE_NEIGHBOURS) {
+		lb_gateways_note(&h->gateways, c, &h->changes);
+		return;
+	}
+	lb_changes_add(&h->changes, c->subject, &c->scope);
+	lb_links_note(h->links, c);
+	if (c->subject == LB_CHANGE_TC)
+		h->opts.on_tc(h->opts.links.arg, c->ifindex);
+}
+
+static void host_publish(struct lb_host *h)
+{
+	pthread_mutex_lock(&h->lock);
+	lb_list_for_each (node, &h->subscribers) {
+		struct lb_host_subscriber *s =
+			lb_container_of(node, struct lb_host_subscriber, node);
+
+		__atomic_fetch_or(&s->pending, h->changes.subjects, __ATOMIC_SEQ_CST);
+		(void)eventfd_write(s->wakeup.fd, 1);
+	}
+	pthread_mutex_unlock(&h->lock);
+}
+
+struct lb_changes lb_host_follow(struct lb_host *h)
+{
+	int err;
+
+	h->changes = (struct lb_changes){};
+	lb_host_watch_read(&h->watch, host_on_change, h);
+	(void)lb_links_follow(h->links);
+	err = h->changes.subjects & LB_CHANGE_IPSEC ? lb_ipsec_read(&h->ipsec) : 0;
+	if (err)
+		lb_warn("graft: cannot read the IPsec policies: %s; those known before count",
+			strerror(-err));
+	if (h->changes.subjects)
+		host_publish(h);
+	return h->changes;
+}
+
+static void host_on_wakeup(struct lb_watch *w, uint32_t events)
+{
+	struct lb_host_subscriber *s = lb_container_of(w, struct lb_host_subscriber, wakeup);
+	eventfd_t count;
+
+	if (!eventfd_read(w->fd, &count))
+		s->fn(s, __atomic_exchange_n(&s->pending, 0, __ATOMIC_SEQ_CST));
+}
+
+int lb_host_subscribe(struct lb_host *h, struct lb_loop *loop, struct lb_host_subscriber *s)
+{
+	int fd = eventfd(0, EFD_CLOEXEC | EFD_NONBLOCK);
+	int err = fd < 0 ? -errno : lb_watch_add(loop, &s->wakeup, fd, EPOLLIN, host_on_wakeup);
+
+	if (err) {
+		lb_cleanup_close(&fd);
+		return err;
+	}
+	s->loop = loop;
+	pthread_mutex_lock(&h->lock);
+	lb_list_append(&h->subscribers, &s->node);
+	pthread_mutex_unlock(&h->lock);
+	return 0;
+}
+
+void lb_host_unsubscribe(struct lb_host *h, struct lb_host_subscriber *s)
+{
+	int fd = s->wakeup.fd;
+
+	if (!s->loop)
+		return;
+	pthread_mutex_lock(&h->lock);
+	lb_list_remove(&s->node);
+	pthread_mutex_unlock(&h->lock);
+	lb_watch_remove(s->loop, &s->wakeup);
+	close(fd);
+	s->loop = NULL;
+}
+
+/* --- open and close --------------------------------------------------------------------------- */
+
+int lb_host_open(struct lb_host **ret, const struct lb_host_opts *opts)
+{
+	struct lb_host *h = calloc(1, sizeof(*h));
+	int r;
+
+	if (!h)
+		return -ENOMEM;
+	h->opts = *opts;
+	h->gateways.shared = opts->gateways;
+	h->gateways.watch = &h->watch;
+	pthread_mutex_init(&h->lock, NULL);
+	pthread_mutex_init(&h->gateways.lock, NULL);
+	pthread_mutex_init(&h->ipsec.lock, NULL);
+	lb_list_init(&h->subscribers);
+	/* The watch comes first, so that a change while the host is being read is noticed. */
+	r = lb_host_watch_open(&h->watch, LB_CHANGE_ROUTING | LB_CHANGE_FILTERS);
+	if (!r)
+		r = lb_links_open(&h->links, &opts->links);
+	if (!r)
+		r = lb_netlink_listen(NETLINK_ROUTE, 0, &h->route_socket);
+	if (!r)
+		r = lb_ipsec_read(&h->ipsec);
+	if (r)
+		lb_host_close(&h, true);
+	*ret = h;
+	return r;
+}
+
+void lb_host_close(struct lb_host **ph, bool keep)
+{
+	struct lb_host *h = *ph;
+
+	if (!h)
+		return;
+	*ph = NULL;
+	lb_links_close(&h->links, keep);
+	lb_netlink_close(&h->route_socket);
+	lb_host_watch_close(&h->watch);
+	free(h->ipsec.policies);
+	pthread_mutex_destroy(&h->ipsec.lock);
+	pthread_mutex_destroy(&h->gateways.lock);
+	pthread_mutex_destroy(&h->lock);
+	free(h);
+}

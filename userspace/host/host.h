@@ -1,0 +1,65 @@
+/* SPDX-License-Identifier: MIT */
+/*
+ * What this host does to the packets that BPF programs forward: by which route they leave, what
+ * keeps them from it (obstacles.h), and when that changes.
+ *
+ * One thread at a time opens, follows and closes. Any thread may ask for routes and subscribe.
+ */
+#ifndef LB_HOST_HOST_H
+#define LB_HOST_HOST_H
+
+#include <pthread.h>
+
+#include "host/gateways.h"
+#include "host/ipsec.h"
+#include "host/links.h"
+#include "host/watch.h"
+#include "loop/loop.h"
+
+struct lb_host_opts {
+	struct lb_links_opts links;        /* how the forwarding program is attached */
+	struct lb_graft_gateway *gateways; /* the memory of the map lb_graft_hops; borrowed */
+	/* Gets each LB_CHANGE_TC at once, with links.arg. <ifindex> 0: any interface. */
+	void (*on_tc)(void *arg, uint32_t ifindex);
+};
+
+/* The queries are lb_host_route() in route.h and lb_host_routes() in route_table.h. */
+struct lb_host {
+	struct lb_host_opts opts;
+	struct lb_host_watch watch; /* its descriptor is readable when lb_host_follow() has work */
+	struct lb_changes changes;  /* those that lb_host_follow() is reading */
+	struct lb_links *links;
+	struct lb_gateways gateways;
+	struct lb_ipsec ipsec;
+	pthread_mutex_t lock; /* protects the next two members */
+	struct mnl_socket *route_socket;
+	struct lb_list subscribers;
+};
+
+/* 0 or -errno. lb_links_attach() is still to be called. */
+int lb_host_open(struct lb_host **ret, const struct lb_host_opts *opts);
+/* Detaches the program from every interface, unless <keep>. NULL inside is fine. */
+void lb_host_close(struct lb_host **h, bool keep);
+
+/*
+ * Reads the pending changes, brings interfaces, gateways and IPsec policies up to date, and then
+ * wakes the subscribers. Of neighbours, only gateways that fail or come back count as a change.
+ */
+struct lb_changes lb_host_follow(struct lb_host *h);
+
+/* Learns of changes in another thread than the one that follows them. */
+struct lb_host_subscriber {
+	/* Gets the LB_CHANGE_* since its last call. The queries know of them by then. */
+	void (*fn)(struct lb_host_subscriber *s, unsigned int subjects);
+	/* The other members are all zero at first, and belong to host.c. */
+	struct lb_list node;
+	struct lb_loop *loop;
+	struct lb_watch wakeup;
+	unsigned int pending; /* atomic */
+};
+/* s->fn runs in <loop>. Call both in its thread, or while it does not run. 0 or -errno. */
+int lb_host_subscribe(struct lb_host *h, struct lb_loop *loop, struct lb_host_subscriber *s);
+/* Does nothing when <s> has not subscribed. */
+void lb_host_unsubscribe(struct lb_host *h, struct lb_host_subscriber *s);
+
+#endif
