@@ -9,7 +9,6 @@
 #include <pthread.h>
 #include <stdlib.h>
 #include <string.h>
-#include <time.h>
 
 #include "balance/select.h"
 #include "base/cleanup.h"
@@ -26,7 +25,7 @@
 
 #define LEASE_MS 5000u
 #define RENEW_MS 1000u
-#define LOOK_S   1 /* seconds that lb_admission_follow_rules() waits at most */
+#define WAIT_MS  1000u /* lb_admission_follow_rules() waits at most so long */
 
 struct lb_admission_service {
 	struct lb_admission_opts opts;
@@ -39,15 +38,10 @@ struct lb_admission_service {
 	pthread_t thread;
 	bool runs;
 	/* -errno of the last update of <listeners>, which is in the log; 0: it succeeded */
-	int told;
-	bool stale; /* atomic: <listeners> are out of date, and the next renewal updates them */
-	/*
-	 * How many updates of <listeners> the main thread has asked for, and how many have been
-	 * done.
-	 */
-	pthread_mutex_t lock;
-	pthread_cond_t looked;
-	uint64_t asked, answered;
+	int logged;
+	bool stale;     /* atomic: <listeners> are out of date, and the next renewal updates them */
+	uint64_t asked; /* updates of <listeners> that the main thread has asked for */
+	struct lb_completion updated;
 };
 
 /* --- a rule's lists and rates ----------------------------------------------------------------- */
@@ -337,11 +331,11 @@ static void admission_follow_addresses(struct lb_admission_service *a)
 	 * again.
 	 */
 	admission_set_stale(a, err && err != -E2BIG && err != -ERANGE);
-	if (err && err != a->told)
+	if (err && err != a->logged)
 		lb_warn("admission: the kernel does not check clients at all addresses of this "
 			"host%s: %s",
 			err == -E2BIG || err == -ERANGE ? "" : " yet", strerror(-err));
-	a->told = err;
+	a->logged = err;
 }
 
 /* --- the thread ------------------------------------------------------------------------------- */
@@ -372,23 +366,7 @@ static void admission_do_follow(void *arg)
 	struct lb_admission_service *a = arg;
 
 	admission_follow_addresses(a);
-	pthread_mutex_lock(&a->lock);
-	a->answered++;
-	pthread_cond_signal(&a->looked);
-	pthread_mutex_unlock(&a->lock);
-}
-
-static void admission_await_look(struct lb_admission_service *a)
-{
-	struct timespec until;
-	int err = 0;
-
-	clock_gettime(CLOCK_MONOTONIC, &until);
-	until.tv_sec += LOOK_S;
-	pthread_mutex_lock(&a->lock);
-	while (a->answered < a->asked && !err)
-		err = pthread_cond_timedwait(&a->looked, &a->lock, &until);
-	pthread_mutex_unlock(&a->lock);
+	lb_complete(&a->updated);
 }
 
 void lb_admission_follow_rules(struct lb_admission_service *a)
@@ -400,8 +378,7 @@ void lb_admission_follow_rules(struct lb_admission_service *a)
 		admission_set_stale(a, true);
 		return;
 	}
-	a->asked++;
-	admission_await_look(a);
+	(void)lb_completion_wait_ms(&a->updated, ++a->asked, WAIT_MS);
 }
 
 static void *admission_run(void *arg)
@@ -490,17 +467,6 @@ static int admission_build(struct lb_admission_service *a)
 	return 0;
 }
 
-static void admission_init_look(struct lb_admission_service *a)
-{
-	pthread_condattr_t attr;
-
-	pthread_condattr_init(&attr);
-	pthread_condattr_setclock(&attr, CLOCK_MONOTONIC);
-	pthread_cond_init(&a->looked, &attr);
-	pthread_condattr_destroy(&attr);
-	pthread_mutex_init(&a->lock, NULL);
-}
-
 int lb_admission_new(struct lb_admission_service **ret, const struct lb_admission_opts *opts)
 {
 	LB_AUTO(lb_admission_free) struct lb_admission_service *a = NULL;
@@ -513,7 +479,7 @@ int lb_admission_new(struct lb_admission_service **ret, const struct lb_admissio
 		return -ENOMEM;
 	a->opts = *opts;
 	a->changes.fd = -1;
-	admission_init_look(a);
+	a->updated = LB_COMPLETION_INIT;
 	err = admission_open_kernel(a);
 	if (!err && a->admit)
 		err = admission_build(a);
@@ -584,8 +550,6 @@ void lb_admission_free(struct lb_admission_service **pa)
 	lb_admit_close(&a->admit);
 	lb_own_listeners_free(&a->listeners);
 	lb_admission_log_free(&a->log);
-	pthread_cond_destroy(&a->looked);
-	pthread_mutex_destroy(&a->lock);
 	free(a);
 }
 
