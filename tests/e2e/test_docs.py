@@ -46,7 +46,6 @@ NOT_RUN = {
     r"make compilers": "minutes; it fetches other compilers",
     r"make (image|compose)": "minutes; they build the image and run it",
     r"scripts/proxy-verify": "test_samples.py runs it",
-    r"cd /etc/letsencrypt": "needs certificates of a public authority",
     r"certbot ": "asks a public authority for a certificate",
     r"openssl ocsp": "asks the responder of a public authority",
     r"bpftool net show": "the bpftool of Debian 12 knows nothing of tcx",

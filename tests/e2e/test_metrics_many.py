@@ -1,7 +1,7 @@
 # SPDX-License-Identifier: MIT
 """
 The metrics of few and of many rules. `LB_METRICS_RULES=4000 scripts/test --e2e -k metrics_many --
--s` prints the figures of docs/metrics.md.
+-s` prints the size of the page, and the time to fetch it.
 """
 import gzip
 import os

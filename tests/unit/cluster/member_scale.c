@@ -1,8 +1,8 @@
 /* SPDX-License-Identifier: MIT */
 /*
  * Measures what docs/cluster.md promises of large clusters. By default, the clusters are small and
- * the test takes seconds. With LB_SIM=long (`make cluster-sim`), it prints the numbers of
- * docs/cluster.md.
+ * the test takes seconds. With LB_SIM=long (`make cluster-sim`), it prints the figures of a
+ * cluster of 1000 nodes.
  */
 #include "cluster/member.h"
 
