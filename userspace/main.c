@@ -395,7 +395,7 @@ static enum exit_code main_with_config(const struct options *o)
 	 * the process meanwhile.
 	 */
 	main_hold_signals();
-	err = lb_config_load_with(&config, o->config, lb_tls_check, &notices);
+	err = lb_config_load(&config, o->config, lb_tls_check, &notices);
 	if (!err)
 		lb_files_check(config, &notices);
 	if (!err && o->action == ACTION_CHECK)

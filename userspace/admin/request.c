@@ -33,11 +33,6 @@ static const struct {
 #include "admin/commands.def"
 };
 
-const char *lb_admin_verb_word(enum lb_admin_verb verb)
-{
-	return verbs[verb].word;
-}
-
 static int request_refuse(char *why, const char *fmt, ...) __attribute__((format(printf, 2, 3)));
 
 static int request_refuse(char *why, const char *fmt, ...)

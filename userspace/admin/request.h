@@ -79,6 +79,4 @@ struct lb_admin_request {
 int lb_admin_request_parse(struct lb_admin_request *r, const char *line, size_t len,
 			   char why[LB_ADMIN_WHY_MAX]);
 
-const char *lb_admin_verb_word(enum lb_admin_verb verb);
-
 #endif

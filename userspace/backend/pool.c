@@ -453,18 +453,6 @@ static struct lb_backend *pool_find(struct lb_pool *pool, const struct lb_addr *
 	return NULL;
 }
 
-struct lb_backend *lb_pool_find(struct lb_pool *pool, const struct lb_addr *addr)
-{
-	struct lb_backend *b;
-
-	pthread_mutex_lock(&pool->lock);
-	b = pool_find(pool, addr);
-	if (b)
-		b->holders++;
-	pthread_mutex_unlock(&pool->lock);
-	return b;
-}
-
 /* --- for flows that come from another daemon -------------------------------------------------- */
 
 /*

@@ -221,8 +221,6 @@ int lb_pool_snapshot(struct lb_pool *pool, struct lb_backend ***ret, uint32_t *c
 int lb_pool_snapshot_left(struct lb_pool *pool, struct lb_backend ***ret, uint32_t *count);
 /* Drops all references and frees the array. Does nothing for NULL inside. */
 void lb_pool_snapshot_free(struct lb_backend ***backends, uint32_t count);
-/* Finds the backend at <addr>, in the set or not, and takes a reference. NULL: there is none. */
-struct lb_backend *lb_pool_find(struct lb_pool *pool, const struct lb_addr *addr);
 /* Whether the set is empty and no backend is referenced. */
 bool lb_pool_is_unused(struct lb_pool *pool);
 /* Counts the backends of the set, and those that get new flows. */

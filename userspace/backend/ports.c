@@ -225,12 +225,6 @@ static struct lb_ports *ports_get_ports(struct group *g, const struct lb_addr *o
 	return p;
 }
 
-int lb_ports_open(struct lb_port_pool *port_pool, const struct lb_addr *backend, uint16_t min,
-		  uint16_t max, struct lb_ports **ret)
-{
-	return lb_ports_open_from(port_pool, NULL, backend, min, max, ret);
-}
-
 int lb_ports_open_from(struct lb_port_pool *port_pool, const struct lb_addr *own,
 		       const struct lb_addr *backend, uint16_t min, uint16_t max,
 		       struct lb_ports **ret)

@@ -45,15 +45,10 @@ void lb_port_pool_share(struct lb_port_pool *port_pool, const struct lb_port_set
 uint32_t lb_ports_shared_count(const struct lb_ports *p);
 
 /*
- * Returns the ports towards <backend> for connections whose own address the kernel picks, and takes
- * a reference. Makes them if there are none yet, with the range <min>..<max>, both included.
+ * Returns the ports towards <backend> for connections from the address <own>, whose port is
+ * ignored, and takes a reference. If <own> is NULL or has no family, the kernel picks the address.
+ * Makes the ports if there are none yet, with the range <min>..<max>, both included.
  * lb_ports_close() drops the reference. Returns 0 or -ENOMEM.
- */
-int lb_ports_open(struct lb_port_pool *port_pool, const struct lb_addr *backend, uint16_t min,
-		  uint16_t max, struct lb_ports **ret);
-/*
- * Like lb_ports_open(), but for connections from the address <own>, whose port is ignored. Without
- * a family, the kernel picks the address.
  */
 int lb_ports_open_from(struct lb_port_pool *port_pool, const struct lb_addr *own,
 		       const struct lb_addr *backend, uint16_t min, uint16_t max,

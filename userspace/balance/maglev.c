@@ -111,12 +111,6 @@ int lb_select_maglev_new(struct lb_maglev **ret, const uint64_t *ids, const uint
 	return 0;
 }
 
-void lb_select_maglev_free(struct lb_maglev **m)
-{
-	free(*m);
-	*m = NULL;
-}
-
 const uint32_t *lb_select_maglev_slots(const struct lb_maglev *m, uint32_t *count)
 {
 	*count = m->empty ? 0 : m->slots;

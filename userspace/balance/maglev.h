@@ -20,11 +20,10 @@ struct lb_maglev;
 /*
  * <ids> are well-mixed hashes that identify the <n> backends on every node. A backend with weight 0
  * is left out. Returns 0 or -errno.
+ * The caller frees *ret with free().
  */
 int lb_select_maglev_new(struct lb_maglev **ret, const uint64_t *ids, const uint32_t *weights,
 			 size_t n);
-/* Does nothing if *m is NULL. */
-void lb_select_maglev_free(struct lb_maglev **m);
 
 /*
  * Returns the backends of all *count slots; there are none if all weights are 0.

@@ -146,12 +146,6 @@ int lb_select_round_robin_new(struct lb_round_robin **ret, const uint32_t *weigh
 	return 0;
 }
 
-void lb_select_round_robin_free(struct lb_round_robin **rr)
-{
-	free(*rr);
-	*rr = NULL;
-}
-
 uint32_t lb_select_round_robin_cycle(const struct lb_round_robin *rr)
 {
 	return rr->cycle;

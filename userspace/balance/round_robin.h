@@ -24,10 +24,9 @@ struct lb_round_robin;
  * A backend with weight 0 is left out; other weights are at most 65536. Returns 0, -ENOMEM, or
  * -E2BIG if the cycle would be longer than 2^24 picks. The cost is O(W log n) after the weights are
  * divided by their greatest common divisor.
+ * The caller frees *ret with free().
  */
 int lb_select_round_robin_new(struct lb_round_robin **ret, const uint32_t *weights, size_t n);
-/* Does nothing if *rr is NULL. */
-void lb_select_round_robin_free(struct lb_round_robin **rr);
 
 /* Number of picks in one cycle; 0 if all weights are 0. */
 uint32_t lb_select_round_robin_cycle(const struct lb_round_robin *rr);

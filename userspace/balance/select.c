@@ -616,12 +616,6 @@ int lb_select_mark(struct lb_select *sel, struct lb_backend *b, uint8_t bit, boo
 	return lb_select_rebalance(sel);
 }
 
-int lb_select_weigh(struct lb_select *sel, struct lb_backend *b, uint32_t weight)
-{
-	lb_select_weigh_only(sel, b, weight);
-	return lb_select_rebalance(sel);
-}
-
 /*
  * Makes <fresh> the set of the pool. Backends that are only in <old>, the previous set, have left.
  * The caller holds both locks.

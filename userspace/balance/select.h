@@ -64,13 +64,12 @@ int lb_select_change(struct lb_select *sel, struct lb_backend *const *backends, 
  * or -errno. After an error the bit has changed, but the shares of the other backends are uneven.
  */
 int lb_select_mark(struct lb_select *sel, struct lb_backend *b, uint8_t bit, bool on);
-/* Sets the current weight of <b> in LB_WEIGHT_UNITs, at least 1. Errors: see lb_select_mark(). */
-int lb_select_weigh(struct lb_select *sel, struct lb_backend *b, uint32_t weight);
 
 /*
- * Like the two functions above, but these leave the table to lb_select_rebalance(), so their cost
- * does not depend on the number of backends. A backend that is out gets no connection from now on.
- * Until the new table, the method's fallback spreads its share, and other changes have no effect.
+ * The first is like lb_select_mark(); the second sets the current weight of <b> in LB_WEIGHT_UNITs,
+ * at least 1. Both leave the table to lb_select_rebalance(), so their cost does not depend on the
+ * number of backends. A backend that is out gets no connection from now on. Until the new table,
+ * the method's fallback spreads its share, and other changes have no effect.
  */
 void lb_select_mark_only(struct lb_select *sel, struct lb_backend *b, uint8_t bit, bool on);
 void lb_select_weigh_only(struct lb_select *sel, struct lb_backend *b, uint32_t weight);

@@ -239,11 +239,6 @@ uint32_t lb_member_alive(const struct lb_membership *g)
 	return g->alive;
 }
 
-uint32_t lb_member_known(const struct lb_membership *g)
-{
-	return g->alive + g->dead;
-}
-
 const struct lb_member_counts *lb_member_counts(const struct lb_membership *g)
 {
 	return &g->counts;

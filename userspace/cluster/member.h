@@ -169,11 +169,6 @@ void lb_member_each(const struct lb_membership *g,
 /* Number of members that are alive or suspect, including this node. */
 uint32_t lb_member_alive(const struct lb_membership *g);
 /*
- * Number of members that are alive, suspect, or dead but not yet removed, including this node: the
- * size that the cluster should have.
- */
-uint32_t lb_member_known(const struct lb_membership *g);
-/*
  * Local health of this node (Lifeguard). 0 is good. Up to LB_MEMBER_HEALTH_MAX: this node gets
  * answers late, so it waits longer before it suspects others.
  */

@@ -359,13 +359,8 @@ static int config_read_lists(struct lb_config *config, struct lb_config_notices 
 	return notices->errors ? -EINVAL : 0;
 }
 
-int lb_config_load(struct lb_config **ret, const char *path, struct lb_config_notices *notices)
-{
-	return lb_config_load_with(ret, path, NULL, notices);
-}
-
-int lb_config_load_with(struct lb_config **ret, const char *path, lb_config_extra_check extra_check,
-			struct lb_config_notices *notices)
+int lb_config_load(struct lb_config **ret, const char *path, lb_config_extra_check extra_check,
+		   struct lb_config_notices *notices)
 {
 	LB_AUTO(lb_config_free) struct lb_config *config = NULL;
 	LB_AUTO_FREE char *data = NULL;

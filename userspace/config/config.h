@@ -233,7 +233,7 @@ struct lb_tls_config {
 	bool session_tickets;
 	bool share_tickets; /* share ticket keys with the other nodes of the cluster */
 	enum lb_ktls_use ktls;
-	/* Digest of the files above, set by <extra_check> of lb_config_load_with(). */
+	/* Digest of the files above, set by <extra_check> of lb_config_load(). */
 	uint8_t files[LB_FILES_DIGEST_BYTES];
 	struct lb_dated_files dated; /* set likewise, so that a reload can name what has changed */
 };
@@ -247,7 +247,7 @@ struct lb_backend_tls_config {
 	char *client_cert;
 	char *client_key;
 	enum lb_ktls_use ktls;
-	/* Digest of the files above, set by <extra_check> of lb_config_load_with(). */
+	/* Digest of the files above, set by <extra_check> of lb_config_load(). */
 	uint8_t files[LB_FILES_DIGEST_BYTES];
 	struct lb_dated_files dated; /* set likewise, so that a reload can name what has changed */
 };
@@ -485,26 +485,25 @@ struct lb_config {
 };
 
 /*
- * Reads and checks the file at <path>. <notices> starts from zeros, belongs to the caller and
- * receives all messages: warnings, and at least one error on failure, except when memory runs out.
- * When the file has no `workers`, the environment variable NUM_ACCEPTORS sets it.
- *
- * Returns 0 with *ret to be freed by lb_config_free(); -EINVAL when the file is not acceptable;
- * -ENOMEM; or the error of reading the file (-ENOENT, -EISDIR, -EFBIG ..). *ret is untouched on
- * failure. Blocks; any thread.
- */
-int lb_config_load(struct lb_config **ret, const char *path, struct lb_config_notices *notices);
-
-/*
  * Checks the files that lb.yaml names, such as certificates and keys. <root> is the tree that
  * <config> was read from: it tells line numbers. The function adds its messages to <notices>, and
  * digests of the files to <config>.
  */
 typedef void (*lb_config_extra_check)(struct lb_config *config, const struct lb_yaml_node *root,
 				      struct lb_config_notices *notices);
-/* Like lb_config_load(), and calls <extra_check> after all other checks have passed. */
-int lb_config_load_with(struct lb_config **ret, const char *path, lb_config_extra_check extra_check,
-			struct lb_config_notices *notices);
+
+/*
+ * Reads and checks the file at <path>. <notices> starts from zeros, belongs to the caller and
+ * receives all messages: warnings, and at least one error on failure, except when memory runs out.
+ * When the file has no `workers`, the environment variable NUM_ACCEPTORS sets it.
+ * <extra_check> (may be NULL) is called after all other checks have passed.
+ *
+ * Returns 0 with *ret to be freed by lb_config_free(); -EINVAL when the file is not acceptable;
+ * -ENOMEM; or the error of reading the file (-ENOENT, -EISDIR, -EFBIG ..). *ret is untouched on
+ * failure. Blocks; any thread.
+ */
+int lb_config_load(struct lb_config **ret, const char *path, lb_config_extra_check extra_check,
+		   struct lb_config_notices *notices);
 
 /*
  * Like lb_config_load() for bytes in memory. Reads no environment variables. Pure: any thread, any

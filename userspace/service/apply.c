@@ -96,7 +96,7 @@ int lb_apply_read(const char *path, struct lb_config **ret, FILE *out)
 		apply_complain(path, "not a regular file: it cannot be read again", out);
 		return -EINVAL;
 	}
-	err = lb_config_load_with(&config, path, lb_tls_check, &notices);
+	err = lb_config_load(&config, path, lb_tls_check, &notices);
 	if (out)
 		lb_config_notices_print(&notices, path, out);
 	else

@@ -6,7 +6,7 @@
 #include "config/config.h"
 
 /*
- * For lb_config_load_with(): checks that the files can be read and belong together, and notes their
+ * For lb_config_load(): checks that the files can be read and belong together, and notes their
  * digests.
  */
 void lb_tls_check(struct lb_config *config, const struct lb_yaml_node *root,

@@ -50,11 +50,8 @@ static void every_verb_is_known_by_its_word(void **state)
 
 	assert_int_equal(LB_ARRAY_SIZE(lines), LB_ADMIN_VERB_MAX_);
 	for (size_t i = 0; i < LB_ARRAY_SIZE(lines); i++) {
-		const char *word = lb_admin_verb_word((enum lb_admin_verb)i);
-
 		parses(lines[i]);
 		assert_int_equal(r.verb, i);
-		assert_memory_equal(lines[i], word, strlen(word));
 	}
 }
 

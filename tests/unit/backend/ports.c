@@ -19,7 +19,7 @@ static int setup(void **state)
 {
 	assert_int_equal(lb_addr_parse("192.0.2.1:80", &addr), 0);
 	assert_int_equal(lb_port_pool_new(&port_pool), 0);
-	return lb_ports_open(port_pool, &addr, MIN, MAX, &ports);
+	return lb_ports_open_from(port_pool, NULL, &addr, MIN, MAX, &ports);
 }
 
 static int teardown(void **state)
@@ -94,10 +94,10 @@ static void backends_with_one_address_share_a_book(void **state)
 	struct lb_ports *again = NULL, *other = NULL;
 	struct lb_addr addr2;
 
-	assert_int_equal(lb_ports_open(port_pool, &addr, MIN, MAX, &again), 0);
+	assert_int_equal(lb_ports_open_from(port_pool, NULL, &addr, MIN, MAX, &again), 0);
 	assert_ptr_equal(again, ports);
 	assert_int_equal(lb_addr_parse("192.0.2.1:81", &addr2), 0);
-	assert_int_equal(lb_ports_open(port_pool, &addr2, MIN, MAX, &other), 0);
+	assert_int_equal(lb_ports_open_from(port_pool, NULL, &addr2, MIN, MAX, &other), 0);
 	assert_ptr_not_equal(other, ports);
 	assert_int_equal(lb_port_pool_count(port_pool), 2);
 }
@@ -109,7 +109,7 @@ static void a_book_stays_until_its_last_holder_lets_go(void **state)
 	lb_ports_take(ports, MIN);
 	lb_ports_close(&ports);
 	assert_null(ports);
-	assert_int_equal(lb_ports_open(port_pool, &addr, MIN, MAX, &anew), 0);
+	assert_int_equal(lb_ports_open_from(port_pool, NULL, &addr, MIN, MAX, &anew), 0);
 	assert_ptr_equal(anew, again);
 	assert_false(lb_ports_may_graft(anew, MIN));
 	lb_ports_close(&again);
@@ -119,7 +119,7 @@ static void a_book_stays_until_its_last_holder_lets_go(void **state)
 	 * The last holder has closed the port allocator, so the pool has freed it. A new one starts
 	 * with all ports free.
 	 */
-	assert_int_equal(lb_ports_open(port_pool, &addr, MIN, MAX, &anew), 0);
+	assert_int_equal(lb_ports_open_from(port_pool, NULL, &addr, MIN, MAX, &anew), 0);
 	assert_true(lb_ports_may_graft(anew, MIN));
 }
 
@@ -130,7 +130,7 @@ static void *churn(void *arg)
 	while (__atomic_load_n(&churning, __ATOMIC_RELAXED)) {
 		struct lb_ports *p = NULL, *more;
 
-		assert_int_equal(lb_ports_open(port_pool, &addr, MIN, MAX, &p), 0);
+		assert_int_equal(lb_ports_open_from(port_pool, NULL, &addr, MIN, MAX, &p), 0);
 		more = lb_ports_hold(p);
 		lb_ports_take(p, MIN);
 		lb_ports_leave(p, MIN);
@@ -150,7 +150,7 @@ static void books_come_and_go_while_others_look_for_them(void **state)
 	for (int i = 0; i < 4; i++)
 		assert_int_equal(pthread_create(&threads[i], NULL, churn, NULL), 0);
 	for (int i = 0; i < 20000; i++) {
-		assert_int_equal(lb_ports_open(port_pool, &addr, MIN, MAX, &ports), 0);
+		assert_int_equal(lb_ports_open_from(port_pool, NULL, &addr, MIN, MAX, &ports), 0);
 		lb_ports_close(&ports);
 	}
 	__atomic_store_n(&churning, false, __ATOMIC_RELAXED);
@@ -165,7 +165,7 @@ static void a_range_of_one_port_works(void **state)
 	struct lb_addr addr2;
 
 	assert_int_equal(lb_addr_parse("[2001:db8::1]:80", &addr2), 0);
-	assert_int_equal(lb_ports_open(port_pool, &addr2, 1024, 1024, &one), 0);
+	assert_int_equal(lb_ports_open_from(port_pool, NULL, &addr2, 1024, 1024, &one), 0);
 	assert_int_equal(lb_ports_next(one), 1024);
 	assert_int_equal(lb_ports_next(one), 1024);
 	lb_ports_take(one, 1024);

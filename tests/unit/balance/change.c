@@ -176,7 +176,8 @@ static void one_that_stays_keeps_its_state(void **state)
 	begin(LB_BALANCE_WEIGHTED_ROUND_ROBIN);
 	change(0x7);
 	assert_int_equal(lb_select_mark(sel, backends[1], LB_BACKEND_EJECTED, true), 0);
-	assert_int_equal(lb_select_weigh(sel, backends[2], 3), 0);
+	lb_select_weigh_only(sel, backends[2], 3);
+	assert_int_equal(lb_select_rebalance(sel), 0);
 	held = take(1);
 	change(0x17);
 	assert_int_equal(who_gets_flows(), 0x15);
@@ -275,7 +276,8 @@ static void settled_numbers_take_effect_and_others_stay(void **state)
 	change(0x3);
 	/* An operator drains backend 0. Backend 1 starts slowly. */
 	assert_int_equal(lb_select_mark(sel, backends[0], LB_BACKEND_DRAINS, true), 0);
-	assert_int_equal(lb_select_weigh(sel, backends[1], 3), 0);
+	lb_select_weigh_only(sel, backends[1], 3);
+	assert_int_equal(lb_select_rebalance(sel), 0);
 	config.max_connections = 9;
 	lb_pool_settle(entry, &rule, &config);
 	change(0x3);

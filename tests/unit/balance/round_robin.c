@@ -49,8 +49,7 @@ static void assert_fair(const uint32_t *weights, size_t n)
 			for (size_t i = 0; i < n; i++)
 				assert_int_equal(counts[i] * sum, cycle * weights[i]);
 	}
-	lb_select_round_robin_free(&rr);
-	assert_null(rr);
+	free(rr);
 	free(counts);
 }
 
@@ -97,7 +96,7 @@ static void a_heavy_backend_is_spread_over_the_cycle(void **state)
 		longest = run > longest ? run : longest;
 	}
 	assert_in_range(longest, 2, 4);
-	lb_select_round_robin_free(&rr);
+	free(rr);
 }
 
 static void equal_weights_go_round_whatever_their_size(void **state)
@@ -109,7 +108,7 @@ static void equal_weights_go_round_whatever_their_size(void **state)
 	assert_int_equal(lb_select_round_robin_cycle(rr), 3);
 	for (uint64_t t = 0; t < 9; t++)
 		assert_int_equal(lb_select_round_robin_pick(rr, t), t % 3);
-	lb_select_round_robin_free(&rr);
+	free(rr);
 }
 
 static void nobody_is_picked_when_all_are_down(void **state)
@@ -119,10 +118,10 @@ static void nobody_is_picked_when_all_are_down(void **state)
 
 	assert_int_equal(lb_select_round_robin_new(&rr, weights, 2), 0);
 	assert_int_equal(lb_select_round_robin_pick(rr, 5), LB_SELECT_NONE);
-	lb_select_round_robin_free(&rr);
+	free(rr);
 	assert_int_equal(lb_select_round_robin_new(&rr, NULL, 0), 0);
 	assert_int_equal(lb_select_round_robin_pick(rr, 0), LB_SELECT_NONE);
-	lb_select_round_robin_free(&rr);
+	free(rr);
 }
 
 static void turns_may_wrap_around(void **state)
@@ -133,7 +132,7 @@ static void turns_may_wrap_around(void **state)
 	assert_int_equal(lb_select_round_robin_new(&rr, weights, 2), 0);
 	assert_int_equal(lb_select_round_robin_pick(rr, UINT64_MAX),
 			 lb_select_round_robin_pick(rr, UINT64_MAX % 4));
-	lb_select_round_robin_free(&rr);
+	free(rr);
 }
 
 static void a_cycle_without_measure_is_refused_and_leaves_the_output_alone(void **state)

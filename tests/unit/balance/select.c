@@ -722,7 +722,8 @@ static void an_observer_learns_which_backends_serve_by_which_weight(void **state
 		lb_select_observe(fx.select, &f.observer);
 		assert_follows(&f, 1, (const uint32_t[]){5, 0, 2, 0});
 		assert_int_equal(f.out, 0);
-		assert_int_equal(lb_select_weigh(fx.select, &fx.backends[2], 7), 0);
+		lb_select_weigh_only(fx.select, &fx.backends[2], 7);
+		assert_int_equal(lb_select_rebalance(fx.select), 0);
 		assert_follows(&f, 2, (const uint32_t[]){5, 0, 7, 0});
 		lb_select_mark(fx.select, &fx.backends[0], LB_BACKEND_DRAINS, true);
 		assert_follows(&f, 3, (const uint32_t[]){0, 0, 7, 0});

@@ -45,7 +45,7 @@ static void the_dead_are_known_to_all(void **state)
 	sim_run(&s, 1000 * lb_member_suspicion_ms(s.nodes[0].g, 2) + 5 * period());
 	assert_int_equal(s.known_dead, SOME - 1);
 	assert_int_equal(sim_state(&s, 3, 7), LB_MEMBER_DEAD);
-	assert_int_equal(lb_member_known(s.nodes[3].g), SOME);
+	assert_int_equal(sim_known(&s, 3), SOME);
 	assert_int_equal(s.false_deaths, 0);
 	sim_fini(&s);
 }
@@ -84,7 +84,7 @@ static void who_leaves_is_not_missed(void **state)
 	sim_until(&s, SOME - 1, 5 * SIM_SECOND);
 	let_die(&s);
 	assert_int_equal(sim_state(&s, 0, 5), LB_MEMBER_LEFT);
-	assert_int_equal(lb_member_known(s.nodes[0].g), SOME - 1);
+	assert_int_equal(sim_known(&s, 0), SOME - 1);
 	assert_int_equal(s.suspicions, 0);
 	/* A node that has left may come back. */
 	sim_start(&s, 5, SIM_START + 60000);
@@ -146,7 +146,7 @@ static void halves_that_meet_again_take_nobody_for_dead(void **state)
 	let_die(&s);
 	let_die(&s);
 	assert_int_equal(sim_agree(&s, SOME / 2), SOME);
-	assert_int_equal(lb_member_known(s.nodes[0].g), SOME);
+	assert_int_equal(sim_known(&s, 0), SOME);
 	for (uint32_t i = 0; i < SOME; i++)
 		s.nodes[i].group = 0;
 	healed = sim_until(&s, SOME, 30 * SIM_SECOND);
@@ -301,9 +301,9 @@ static void the_dead_are_forgotten(void **state)
 	cluster(&s, 5, 13);
 	sim_kill(&s, 4);
 	let_die(&s);
-	assert_int_equal(lb_member_known(s.nodes[0].g), 5);
+	assert_int_equal(sim_known(&s, 0), 5);
 	sim_run(&s, LB_MEMBER_FORGET_MS * 1000ull + SIM_SECOND);
-	assert_int_equal(lb_member_known(s.nodes[0].g), 4);
+	assert_int_equal(sim_known(&s, 0), 4);
 	assert_int_equal(sim_state(&s, 0, 4), -1);
 	sim_start(&s, 4, SIM_START);
 	sim_until(&s, 5, 20 * SIM_SECOND);

@@ -319,6 +319,20 @@ static inline int sim_state(struct sim *s, uint32_t at, uint32_t of)
 	return look.found ? (int)look.view.state : -1;
 }
 
+static inline void sim_count_known(void *arg, const struct lb_member_view *m)
+{
+	*(uint32_t *)arg += m->state != LB_MEMBER_LEFT;
+}
+
+/* Returns how many members node <at> knows as alive, suspect or dead, itself included. */
+static inline uint32_t sim_known(struct sim *s, uint32_t at)
+{
+	uint32_t count = 0;
+
+	lb_member_each(s->nodes[at].g, sim_count_known, &count);
+	return count;
+}
+
 /* Returns how many running nodes count exactly <count> nodes as alive. */
 static inline uint32_t sim_agree(struct sim *s, uint32_t count)
 {

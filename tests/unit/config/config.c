@@ -39,7 +39,7 @@ static void check_load_fails(const char *path, int error, const char *words)
 	struct lb_config_notices notices = {0};
 	LB_AUTO_FREE char *lines = NULL;
 
-	assert_int_equal(lb_config_load(&config, path, &notices), error);
+	assert_int_equal(lb_config_load(&config, path, NULL, &notices), error);
 	assert_ptr_equal(config, &config);
 	lines = listed(&notices);
 	if (!strstr(lines, words))
@@ -129,7 +129,7 @@ static void num_acceptors_counts_when_workers_is_absent(void **state)
 			setenv("NUM_ACCEPTORS", cases[i].env, 1);
 		else
 			unsetenv("NUM_ACCEPTORS");
-		assert_int_equal(lb_config_load(&config, path, &notices), 0);
+		assert_int_equal(lb_config_load(&config, path, NULL, &notices), 0);
 		assert_int_equal(config->workers, cases[i].workers);
 		assert_string_equal(config->path, path);
 		lb_config_notices_fini(&notices);
@@ -194,7 +194,7 @@ static void a_pipe_is_as_good_as_a_file(void **state)
 	assert_int_equal(write(fds[1], RULE, strlen(RULE)), strlen(RULE));
 	close(fds[1]);
 	snprintf(path, sizeof(path), "/proc/self/fd/%d", fds[0]);
-	assert_int_equal(lb_config_load(&config, path, &notices), 0);
+	assert_int_equal(lb_config_load(&config, path, NULL, &notices), 0);
 	assert_int_equal(config->rules_count, 1);
 	close(fds[0]);
 }

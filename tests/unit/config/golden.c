@@ -120,7 +120,7 @@ static void gives_the_answer_beside_it(void **state)
 	struct lb_config *config = NULL;
 	LB_AUTO_FREE char *lines = NULL;
 	const char *yaml = *state;
-	int r = lb_config_load(&config, yaml, &notices);
+	int r = lb_config_load(&config, yaml, NULL, &notices);
 
 	lines = listed(&notices);
 	if (r == 0) {
@@ -197,7 +197,7 @@ static void keeps_its_first_line(void **state)
 	assert_memory_equal(text, "# ", 2);
 	text[strcspn(text, "\n")] = '\0';
 
-	r = lb_config_load(&config, yaml, &notices);
+	r = lb_config_load(&config, yaml, NULL, &notices);
 	lines = listed(&notices);
 	check_promise(text + 2, r, lines);
 	lb_config_free(&config);
@@ -210,7 +210,7 @@ static void the_shipped_sample_loads_without_a_word(void **state)
 	struct lb_config *config = NULL;
 	LB_AUTO_FREE char *canonical = NULL;
 
-	assert_int_equal(lb_config_load(&config, "lb.yaml", &notices), 0);
+	assert_int_equal(lb_config_load(&config, "lb.yaml", NULL, &notices), 0);
 	assert_int_equal(notices.count, 0);
 	assert_string_equal(config->path, "lb.yaml");
 	canonical = printed(config);

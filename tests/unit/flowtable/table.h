@@ -657,8 +657,9 @@ static inline int setup(void **state)
 	fx.account.counters = fx.counters;
 	fx.account.log_line = keep_line;
 	assert_int_equal(lb_port_pool_new(&fx.port_pool), 0);
-	assert_int_equal(
-		lb_ports_open(fx.port_pool, &fx.backend.addr, PORT_MIN, PORT_MAX, &fx.ports), 0);
+	assert_int_equal(lb_ports_open_from(fx.port_pool, NULL, &fx.backend.addr, PORT_MIN,
+					    PORT_MAX, &fx.ports),
+			 0);
 	assert_int_equal(lb_grafts_new(&fx.grafts, NULL, &config), 0);
 	return 0;
 }
