@@ -23,6 +23,7 @@
 /* The cookie of the daemon's network namespace. The daemon sets it before load. */
 volatile const __u64 netns_cookie;
 
+/* The listeners and backends whose connections take part. */
 struct {
 	__uint(type, BPF_MAP_TYPE_HASH);
 	__uint(max_entries, 2);

@@ -36,6 +36,7 @@ struct run {
 	__u32 messages;
 };
 
+/* The struct run of each socket. */
 struct {
 	__uint(type, BPF_MAP_TYPE_SK_STORAGE);
 	__uint(map_flags, BPF_F_NO_PREALLOC);

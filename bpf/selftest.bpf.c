@@ -16,6 +16,7 @@ enum {
 	SINK = 1,
 };
 
+/* The two sockets of the test. */
 struct {
 	__uint(type, BPF_MAP_TYPE_SOCKMAP);
 	__uint(max_entries, 2);

@@ -51,6 +51,8 @@
 #include "lib/kernel.h"
 
 /* Sizes are placeholders: the daemon sets them before load. */
+
+/* The sockets of all legs. */
 struct {
 	__uint(type, BPF_MAP_TYPE_SOCKMAP);
 	__uint(max_entries, 2);
@@ -58,6 +60,7 @@ struct {
 	__type(value, __u64);
 } lb_socks SEC(".maps");
 
+/* The leg of each socket. */
 struct {
 	__uint(type, BPF_MAP_TYPE_HASH);
 	__uint(max_entries, 2);
@@ -66,6 +69,7 @@ struct {
 	__type(value, __u32); /* leg index */
 } lb_cookies SEC(".maps");
 
+/* The first chunk of the gates, one for each direction of a flow. */
 struct {
 	__uint(type, BPF_MAP_TYPE_ARRAY);
 	__uint(max_entries, 2);
@@ -75,6 +79,7 @@ struct {
 } lb_gates SEC(".maps");
 CHUNKS_DIRECTORY(lb_gate_dir);
 
+/* The budgets of bandwidth limits. */
 struct {
 	__uint(type, BPF_MAP_TYPE_ARRAY);
 	__uint(max_entries, 1);
@@ -88,6 +93,7 @@ struct lb_ring {
 	__uint(max_entries, LB_RING_BYTES);
 };
 
+/* Each worker's ring of events. */
 struct {
 	__uint(type, BPF_MAP_TYPE_ARRAY_OF_MAPS);
 	__uint(max_entries, 1);
@@ -95,6 +101,7 @@ struct {
 	__array(values, struct lb_ring);
 } lb_rings SEC(".maps");
 
+/* How many events each ring has lost. */
 struct {
 	__uint(type, BPF_MAP_TYPE_ARRAY);
 	__uint(max_entries, 1);

@@ -41,6 +41,7 @@ struct {
 	__type(value, __u32);
 } lb_nat_syn SEC(".maps");
 
+/* The same for the socket filter. */
 struct {
 	__uint(type, BPF_MAP_TYPE_PROG_ARRAY);
 	__uint(max_entries, 1);

@@ -21,13 +21,6 @@ struct {
 	__uint(XDP_PASS, 1);
 } XDP_RUN_CONFIG(xdp_admit);
 
-struct {
-	__uint(type, BPF_MAP_TYPE_ARRAY);
-	__uint(max_entries, LB_ADMIT_CARDS_MAX);
-	__type(key, __u32); /* interface % LB_ADMIT_CARDS_MAX */
-	__type(value, struct lb_admit_card);
-} lb_admit_cards SEC(".maps");
-
 /*
  * Whether the frame is for this host. The kernel has not looked at its address yet, and a card in
  * promiscuous mode also delivers frames that are bridged or for other hosts.

@@ -12,6 +12,7 @@
 
 #include "lib/hook.h"
 
+/* Clients without a token, and until when their SYNs are refused. */
 struct {
 	__uint(type, BPF_MAP_TYPE_HASH); /* the daemon removes clients that have a token again */
 	__uint(max_entries, LB_ADMIT_REFUSED_MAX);

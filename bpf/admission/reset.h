@@ -28,6 +28,7 @@ struct reset_slot {
 	__u64 sent;
 };
 
+/* How many resets this CPU has sent lately. */
 struct {
 	__uint(type, BPF_MAP_TYPE_PERCPU_ARRAY);
 	__uint(max_entries, 1);

@@ -12,6 +12,7 @@
 #include "lib/acl.h"
 #include "lib/parse.h"
 
+/* The rule that listens on an address and port. */
 struct {
 	__uint(type, BPF_MAP_TYPE_HASH);
 	__uint(max_entries, LB_ADMIT_LISTENERS_MAX);
@@ -20,6 +21,7 @@ struct {
 	__type(value, __u32); /* rule */
 } lb_listeners SEC(".maps");
 
+/* Which limits each rule has. */
 struct {
 	__uint(type, BPF_MAP_TYPE_ARRAY);
 	__uint(max_entries, LB_ADMIT_RULES_MAX);
@@ -28,6 +30,7 @@ struct {
 	__type(value, struct lb_admit_rule);
 } lb_admit_rules SEC(".maps");
 
+/* The SYNs of each rule at each hook, by verdict. */
 struct {
 	__uint(type, BPF_MAP_TYPE_PERCPU_ARRAY);
 	__uint(max_entries, LB_ADMIT_RULES_MAX *LB_ADMIT_HOOK_MAX_);
@@ -35,6 +38,7 @@ struct {
 	__type(value, struct lb_admit_counts);
 } lb_admit_count SEC(".maps");
 
+/* Which daemon the tables belong to, and until when they count. */
 struct {
 	__uint(type, BPF_MAP_TYPE_ARRAY);
 	__uint(max_entries, 1);
@@ -42,6 +46,14 @@ struct {
 	__type(key, __u32);
 	__type(value, struct lb_admit_meta);
 } lb_admit_meta SEC(".maps");
+
+/* The MAC address of each interface. Only xdp_admit reads it. */
+struct {
+	__uint(type, BPF_MAP_TYPE_ARRAY);
+	__uint(max_entries, LB_ADMIT_CARDS_MAX);
+	__type(key, __u32); /* interface % LB_ADMIT_CARDS_MAX */
+	__type(value, struct lb_admit_card);
+} lb_admit_cards SEC(".maps");
 
 #define VLANS_MAX 2
 

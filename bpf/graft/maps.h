@@ -9,6 +9,8 @@
 #include "lib/chunks.h"
 
 /* Sizes are placeholders: the daemon sets them before load. */
+
+/* The entry and leg of an arriving IPv4 packet. */
 struct {
 	__uint(type, BPF_MAP_TYPE_HASH);
 	__uint(max_entries, 2);
@@ -17,6 +19,7 @@ struct {
 	__type(value, __u32); /* entry * 2 + leg */
 } lb_graft_v4 SEC(".maps");
 
+/* The same for IPv6. */
 struct {
 	__uint(type, BPF_MAP_TYPE_HASH);
 	__uint(max_entries, 2);
@@ -39,11 +42,13 @@ CHUNKS_DIRECTORY(lb_graft_dir);
 /* The daemon sets it before load, if the table has more than one chunk. */
 const volatile __u32 graft_chunk_bits = LB_GRAFT_ENTRIES_BITS;
 
+/* Entries that the daemon has to check (struct lb_graft_event). */
 struct {
 	__uint(type, BPF_MAP_TYPE_RINGBUF);
 	__uint(max_entries, LB_GRAFT_RING_BYTES);
 } lb_graft_ring SEC(".maps");
 
+/* The version and size of the tables. */
 struct {
 	__uint(type, BPF_MAP_TYPE_ARRAY);
 	__uint(max_entries, 1);
@@ -52,6 +57,7 @@ struct {
 	__type(value, struct lb_graft_meta);
 } lb_graft_meta SEC(".maps");
 
+/* Packets, by what became of them. */
 struct {
 	__uint(type, BPF_MAP_TYPE_PERCPU_ARRAY);
 	__uint(max_entries, LB_GRAFT_COUNT_MAX_);
@@ -59,6 +65,7 @@ struct {
 	__type(value, __u64);
 } lb_graft_count SEC(".maps");
 
+/* The gateways that legs name. */
 struct {
 	__uint(type, BPF_MAP_TYPE_ARRAY);
 	__uint(max_entries, LB_GRAFT_HOPS_MAX);

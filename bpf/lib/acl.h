@@ -13,24 +13,23 @@
 
 #include <lb/admit.h>
 
-#include "lib/hook.h"
+#include "lib/chunks.h"
 
 struct lb_acl_v4_list {
 	__uint(type, BPF_MAP_TYPE_ARRAY);
 	__uint(max_entries, 1);
 	__uint(map_flags, BPF_F_INNER_MAP | BPF_F_MMAPABLE);
-	__uint(key_size, sizeof(__u32)); /* clang forgets what an inner map's pointer points to */
-	__uint(value_size, sizeof(struct lb_acl_v4_node));
+	CHUNKS_TYPES(struct lb_acl_v4_node);
 };
 
 struct lb_acl_v6_list {
 	__uint(type, BPF_MAP_TYPE_ARRAY);
 	__uint(max_entries, 1);
 	__uint(map_flags, BPF_F_INNER_MAP | BPF_F_MMAPABLE);
-	__uint(key_size, sizeof(__u32));
-	__uint(value_size, sizeof(struct lb_acl_v6_node));
+	CHUNKS_TYPES(struct lb_acl_v6_node);
 };
 
+/* The access list of each rule for IPv4 clients: an array of its own. */
 struct {
 	__uint(type, BPF_MAP_TYPE_ARRAY_OF_MAPS);
 	__uint(max_entries, LB_ADMIT_RULES_MAX);
@@ -38,6 +37,7 @@ struct {
 	__array(values, struct lb_acl_v4_list);
 } lb_acl_v4 SEC(".maps");
 
+/* The same for IPv6 clients. */
 struct {
 	__uint(type, BPF_MAP_TYPE_ARRAY_OF_MAPS);
 	__uint(max_entries, LB_ADMIT_RULES_MAX);

@@ -16,6 +16,15 @@
 		__type(value, __u32);                     \
 	} directory SEC(".maps")
 
+/*
+ * The types of the model of a directory's arrays. clang 14 describes a struct there only if it has
+ * no name, or is a member of such a one.
+ */
+#define CHUNKS_TYPES(type)  \
+	__type(key, __u32); \
+	__type(             \
+		value, struct { type entry; })
+
 /* Returns entry <index> of the table whose chunks in <directory> have <entries> each, or NULL. */
 static __always_inline void *chunks_entry_of(void *directory, __u32 entries, __u32 index)
 {

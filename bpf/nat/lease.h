@@ -15,6 +15,7 @@
 /* A request for claims is repeated after this time, if the daemon has not answered. */
 #define NAT_ASK_AGAIN_NS 100000000ull
 
+/* How long leases last, and whether conntrack is in use. */
 struct {
 	__uint(type, BPF_MAP_TYPE_ARRAY);
 	__uint(max_entries, 1);
@@ -27,10 +28,10 @@ struct nat_lease_chunk {
 	__uint(type, BPF_MAP_TYPE_ARRAY);
 	__uint(max_entries, LB_NAT_BACKENDS_CHUNK);
 	__uint(map_flags, BPF_F_MMAPABLE);
-	__uint(key_size, sizeof(__u32));
-	__uint(value_size, sizeof(struct lb_nat_lease));
+	CHUNKS_TYPES(struct lb_nat_lease);
 };
 
+/* The directory of the backends' leases and claims. */
 struct {
 	__uint(type, BPF_MAP_TYPE_ARRAY_OF_MAPS);
 	__uint(max_entries, LB_NAT_BACKENDS_CHUNKS);
@@ -38,11 +39,23 @@ struct {
 	__array(values, struct nat_lease_chunk);
 } lb_nat_leases SEC(".maps");
 
+/* The bytes of lb_nat_taken_key(). */
+struct nat_taken_key {
+#if __BYTE_ORDER__ == __ORDER_LITTLE_ENDIAN__
+	__u16 port, source;
+	__u32 backend;
+#else
+	__u32 backend;
+	__u16 source, port;
+#endif
+};
+
+/* Ports that other connections have in conntrack, and when that was found. */
 struct {
 	__uint(type, BPF_MAP_TYPE_LRU_HASH);
 	__uint(max_entries, 32768);
-	__type(key, __u64);
-	__type(value, __u64);
+	__type(key, struct nat_taken_key);
+	__type(value, __u64); /* CLOCK_MONOTONIC */
 } lb_nat_taken SEC(".maps");
 
 static __always_inline const struct lb_nat_terms *nat_terms_of(void)

@@ -8,6 +8,8 @@
 #include "graft/maps.h"
 
 /* Sizes of 1 are placeholders: the daemon sets them before load. */
+
+/* What the flow of each entry needs while it opens, and at its end. */
 struct {
 	__uint(type, BPF_MAP_TYPE_ARRAY);
 	__uint(max_entries, 1);
@@ -19,7 +21,7 @@ CHUNKS_DIRECTORY(lb_nat_side_dir);
 /* This is only the first chunk. nat_side_of() finds the sides of all chunks. */
 #pragma GCC poison lb_nat_sides
 
-/* The first chunk: see CHUNKS in lb/nat_rule.h. */
+/* The first chunk of the backends: see CHUNKS in lb/nat_rule.h. */
 struct nat_backend_chunk {
 	__uint(type, BPF_MAP_TYPE_ARRAY);
 	__uint(max_entries, LB_NAT_BACKENDS_CHUNK);
@@ -28,6 +30,7 @@ struct nat_backend_chunk {
 	__type(value, struct lb_nat_backend);
 } lb_nat_backends SEC(".maps");
 
+/* The directory of all chunks of backends. */
 struct {
 	__uint(type, BPF_MAP_TYPE_ARRAY_OF_MAPS);
 	__uint(max_entries, LB_NAT_BACKENDS_CHUNKS);
@@ -35,6 +38,7 @@ struct {
 	__array(values, struct nat_backend_chunk);
 } lb_nat_chunks SEC(".maps");
 
+/* Each rule's method, picks and rates. */
 struct {
 	__uint(type, BPF_MAP_TYPE_ARRAY);
 	__uint(max_entries, LB_NAT_RULES_MAX);
@@ -43,11 +47,13 @@ struct {
 	__type(value, struct lb_nat_rule);
 } lb_nat_rules SEC(".maps");
 
+/* Records of flows that have ended, and notices for the daemon. */
 struct {
 	__uint(type, BPF_MAP_TYPE_RINGBUF);
 	__uint(max_entries, LB_NAT_RING_BYTES);
 } lb_nat_ring SEC(".maps");
 
+/* Connections, by what became of them. */
 struct {
 	__uint(type, BPF_MAP_TYPE_PERCPU_ARRAY);
 	__uint(max_entries, LB_NAT_COUNT_FIRST);
@@ -55,6 +61,7 @@ struct {
 	__type(value, __u64);
 } lb_nat_count SEC(".maps");
 
+/* The counters that later versions have added. */
 struct {
 	__uint(type, BPF_MAP_TYPE_PERCPU_ARRAY);
 	__uint(max_entries, LB_NAT_COUNT_SECOND);
@@ -62,7 +69,10 @@ struct {
 	__type(value, __u64);
 } lb_nat_count2 SEC(".maps");
 
-/* Must be pinned: the kernel empties it when no process has it open and no pin holds it. */
+/*
+ * The programs that tc_graft calls. It must be pinned: the kernel empties it when no process has it
+ * open and no pin holds it.
+ */
 struct {
 	__uint(type, BPF_MAP_TYPE_PROG_ARRAY);
 	__uint(max_entries, LB_NAT_PROGRAM_MAX_);
@@ -70,6 +80,7 @@ struct {
 	__type(value, __u32);
 } lb_nat_programs SEC(".maps");
 
+/* The rule that listens on an address and port. */
 struct {
 	__uint(type, BPF_MAP_TYPE_HASH);
 	__uint(max_entries, LB_NAT_LISTENERS_MAX);
@@ -78,6 +89,7 @@ struct {
 	__type(value, __u32); /* rule */
 } lb_nat_listen SEC(".maps");
 
+/* The route of answers to a prefix of clients. */
 struct {
 	__uint(type, BPF_MAP_TYPE_LPM_TRIE);
 	__uint(max_entries, LB_NAT_ROUTES_MAX);
@@ -86,12 +98,14 @@ struct {
 	__type(value, struct lb_nat_route);
 } lb_nat_ways SEC(".maps");
 
+/* The entries that new flows may take. */
 struct {
 	__uint(type, BPF_MAP_TYPE_QUEUE);
 	__uint(max_entries, 1);
 	__type(value, __u32); /* entry */
 } lb_nat_free SEC(".maps");
 
+/* When a SYN was left to the listener. */
 struct {
 	__uint(type, BPF_MAP_TYPE_LRU_HASH);
 	__uint(max_entries, 16384);
@@ -99,6 +113,7 @@ struct {
 	__type(value, __u64); /* CLOCK_MONOTONIC */
 } lb_nat_up SEC(".maps");
 
+/* The path's settings and state. */
 struct {
 	__uint(type, BPF_MAP_TYPE_ARRAY);
 	__uint(max_entries, 1);

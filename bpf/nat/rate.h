@@ -7,6 +7,7 @@
 
 #include "lib/hook.h"
 
+/* The token bucket of each client of a rule. */
 struct {
 	__uint(type, BPF_MAP_TYPE_HASH);
 	__uint(max_entries, LB_NAT_BUCKETS_MAX);

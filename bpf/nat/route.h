@@ -9,6 +9,7 @@
 #include "nat/maps.h"
 #include "nat/tcp_options.h"
 
+/* The route to a prefix of clients, where it depends on the listener. */
 struct {
 	__uint(type, BPF_MAP_TYPE_LPM_TRIE);
 	__uint(max_entries, LB_NAT_ROUTES_MAX);
@@ -17,6 +18,7 @@ struct {
 	__type(value, struct lb_nat_route);
 } lb_nat_own_ways SEC(".maps");
 
+/* The MTU of each interface, and whether the path may use it. */
 struct {
 	__uint(type, BPF_MAP_TYPE_HASH);
 	__uint(max_entries, LB_NAT_IFACES_MAX);

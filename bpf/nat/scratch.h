@@ -42,6 +42,7 @@ struct nat_scratch {
 	bool locked;                     /* the program holds LB_NAT_BUSY of p.entry */
 };
 
+/* The packet that this CPU works on. */
 struct {
 	__uint(type, BPF_MAP_TYPE_PERCPU_ARRAY);
 	__uint(max_entries, 1);

@@ -19,8 +19,7 @@ struct nat_pick_chunk {
 	__uint(type, BPF_MAP_TYPE_ARRAY);
 	__uint(max_entries, LB_NAT_PICKS_CHUNK / LB_NAT_PICKS_EACH);
 	__uint(map_flags, BPF_F_MMAPABLE);
-	__uint(key_size, sizeof(__u32));
-	__uint(value_size, sizeof(struct lb_nat_picks));
+	CHUNKS_TYPES(struct lb_nat_picks);
 };
 
 /*

@@ -13,6 +13,7 @@
 /* The repetitions of a SYN that was left to the listener are recognised for so long. */
 #define NAT_UP_NS 10000000000ull
 
+/* Why the listener got a client, and which backends it has tried. */
 struct {
 	__uint(type, BPF_MAP_TYPE_LRU_HASH);
 	__uint(max_entries, 16384);
@@ -20,10 +21,10 @@ struct {
 	__type(value, struct lb_nat_handed);
 } lb_nat_handed SEC(".maps");
 
-/* What tells a SYN and its repetitions from all others. IPv4 is mapped. */
+/* What tells a SYN and its repetitions from all others. */
 struct nat_syn_id {
-	__be32 client[4], own[4];
-	__be16 client_port, own_port;
+	lb_mapped_ip client, own;
+	lb_port client_port, own_port;
 	__be32 seq;
 };
 

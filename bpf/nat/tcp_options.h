@@ -19,6 +19,7 @@
 /* Where the flags ECE, CWR and AE (RFC 9768) begin in the fourth word of a TCP header. */
 #define NAT_ECN_SHIFT 22
 
+/* What the sysctls of this host demand of a handshake. */
 struct {
 	__uint(type, BPF_MAP_TYPE_ARRAY);
 	__uint(max_entries, 1);

@@ -10,10 +10,11 @@
 
 #define TCP_TIME_WAIT 6 /* include/net/tcp_states.h */
 
+/* When and where a SYN-ACK came untranslated for a socket of this host. */
 struct {
 	__uint(type, BPF_MAP_TYPE_LRU_HASH);
 	__uint(max_entries, 8192);
-	__type(key, struct lb_graft_v6);
+	__type(key, struct lb_nat_answer_key);
 	__type(value, struct lb_nat_answer);
 } lb_nat_answers SEC(".maps");
 
@@ -65,7 +66,7 @@ nat_refuses_silently(struct __sk_buff *skb, const struct lb_graft_leg *leg, unio
  */
 __noinline int nat_note_socket_answer(struct __sk_buff *skb, const struct packet *p)
 {
-	struct lb_graft_v6 key = {};
+	struct lb_nat_answer_key key = {};
 	struct lb_nat_answer answer = {.ifindex = skb->ifindex == LB_LOOPBACK ? 0 : skb->ifindex};
 	struct position at;
 

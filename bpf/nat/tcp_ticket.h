@@ -48,6 +48,7 @@ struct nat_ticket {
 	__u32 pad;
 };
 
+/* The SYNs that are on their way through the stack. */
 struct {
 	__uint(type, BPF_MAP_TYPE_LRU_HASH);
 	__uint(max_entries, 16384);

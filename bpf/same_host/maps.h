@@ -35,6 +35,7 @@ struct {
 	__type(value, __u64); /* struct tcp_sock * */
 } lb_same_peers SEC(".maps");
 
+/* Sockets and messages, by what became of them. */
 struct {
 	__uint(type, BPF_MAP_TYPE_PERCPU_ARRAY);
 	__uint(max_entries, LB_SAME_HOST_MAX_);

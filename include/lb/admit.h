@@ -42,10 +42,10 @@
 /* SYNs that lb_admit_refusal.refused counts. Then CPUs in a flood no longer share a cache line. */
 #define LB_ADMIT_COUNTED_MAX 1024u
 
-/* An address is four words in network order; IPv4 is mapped (::ffff:a.b.c.d). */
+/* The key of lb_listeners. */
 struct lb_admit_listener {
-	__be32 addr[4];
-	__be16 port;
+	lb_mapped_ip addr;
+	lb_port port;
 	__u8 pad[2];
 };
 
@@ -74,7 +74,7 @@ struct lb_admit_rule {
 /* A client of a rule: the key of lb_refused. An IPv6 address is cut to the rule's <ipv6_prefix>. */
 struct lb_admit_client {
 	__u32 rule;
-	__be32 addr[4];
+	lb_mapped_ip addr;
 };
 /*
  * The value in lb_refused. When the table is full, the daemon alone refuses further clients.
@@ -101,20 +101,24 @@ struct lb_admit_meta {
  */
 struct lb_admit_card {
 	__u32 interface; /* its ifindex; 0: the entry is empty */
-	__u8 mac[6];
+	lb_mac mac;
 	__u8 pad[2];
 };
 
-/* A node of an access list: one cache line for IPv4, two for IPv6. Keys in host order. */
+/* The keys of access lists, in host order: an IPv4 address, and one half of an IPv6 address. */
+typedef __u32 lb_acl_ipv4;
+typedef __u64 lb_acl_half;
+
+/* A node of an access list: one cache line for IPv4, two for IPv6. */
 #define LB_ACL_V4_KEYS 15
 struct lb_acl_v4_node {
-	__u32 key[LB_ACL_V4_KEYS];
+	lb_acl_ipv4 key[LB_ACL_V4_KEYS];
 	__u32 verdicts;
 };
 #define LB_ACL_V6_KEYS 7
 struct lb_acl_v6_node {
 	struct {
-		__u64 high, low;
+		lb_acl_half high, low;
 	} key[LB_ACL_V6_KEYS];
 	__u32 verdicts;
 	__u32 pad[3];

@@ -64,13 +64,13 @@ enum lb_graft_stage {
 
 /* The keys of lb_graft_v4 and lb_graft_v6: as the packet arrives, in network byte order. */
 struct lb_graft_v4 {
-	__be32 saddr, daddr;
-	__be16 sport, dport;
+	lb_ipv4 saddr, daddr;
+	lb_port sport, dport;
 };
 
 struct lb_graft_v6 {
-	__be32 saddr[4], daddr[4];
-	__be16 sport, dport;
+	lb_ipv6 saddr, daddr;
+	lb_port sport, dport;
 };
 
 /* The bits of lb_graft_leg.fixed. The daemon sets them before the entry leaves LB_GRAFT_PASS. */
@@ -162,9 +162,9 @@ enum {
  * takes.
  */
 struct lb_graft_gateway {
-	__u32 family;   /* AF_INET or AF_INET6 (also for an IPv4 route); 0: the entry is empty */
-	__be32 addr[4]; /* IPv4 in [0] */
-	__u32 pad;      /* the stride of the kernel's arrays is 8 bytes */
+	__u32 family; /* AF_INET or AF_INET6 (also for an IPv4 route); 0: the entry is empty */
+	lb_ip addr;
+	__u32 pad; /* the stride of the kernel's arrays is 8 bytes */
 };
 
 /*
@@ -172,10 +172,9 @@ struct lb_graft_gateway {
  * lines.
  */
 struct lb_graft_leg {
-	/* The daemon writes this cache line. From LB_GRAFT_SPLIT on, only <ifindex> changes. IPv4
-	 * is in [0]. */
-	__be32 saddr[4], daddr[4]; /* of the packet as it leaves: from us to the other leg's peer */
-	__be16 sport, dport;
+	/* The daemon writes this cache line. From LB_GRAFT_SPLIT on, only <ifindex> changes. */
+	lb_ip saddr, daddr; /* of the packet as it leaves: from us to the other leg's peer */
+	lb_port sport, dport;
 	__u32 seq_shift;
 	__u32 ack_shift;
 	/* the interface that the packet leaves by; 0: its target is on this host */
@@ -197,7 +196,7 @@ struct lb_graft_leg {
 	/* The program does not read this union. */
 	union {
 		struct { /* leg 0: the port of lb_graft.client */
-			__be16 named_port;
+			lb_port named_port;
 			/* 4 or 6; 0: no PROXY header, so the peer is the client */
 			__u8 named_version;
 			__u8 pad0;
@@ -269,9 +268,9 @@ struct lb_graft {
 	__u8 owner;      /* enum lb_graft_owner_kind */
 	/*
 	 * The client that a PROXY header named; limits and the log use it. Leg 0's peer is then the
-	 * proxy that sent the header. IPv4 in [0]; leg 0 has the port and the version.
+	 * proxy that sent the header. Leg 0 has the port and the version.
 	 */
-	__be32 client[4];
+	lb_ip client;
 };
 
 /*
@@ -292,7 +291,7 @@ struct lb_graft_meta {
 	 * It is random and locally administered. Only packets with this address skip the
 	 * forwarding.
 	 */
-	__u8 mark[6];
+	lb_mac mark;
 	__u8 pad[2];
 	__u64 lost; /* events that did not fit in the ring: the daemon looks at all entries */
 };

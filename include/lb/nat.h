@@ -92,17 +92,17 @@ enum lb_nat_program {
 	LB_NAT_PROGRAM_MAX_
 };
 
-/* An address is four words in network order; IPv4 is mapped (::ffff:a.b.c.d). */
+/* An address and a port: the key of lb_nat_listen and of lb_nat_handed. */
 struct lb_nat_listener {
-	__be32 addr[4];
-	__be16 port;
+	lb_mapped_ip addr;
+	lb_port port;
 	__u8 pad[2];
 };
 
 /* The key of lb_nat_ways. <bits> counts those of the mapped address: 96 + 24 for an IPv4 /24. */
 struct lb_nat_prefix {
 	__u32 bits;
-	__be32 addr[4];
+	lb_mapped_ip addr;
 };
 
 /* How packets to a client leave. */
@@ -176,8 +176,8 @@ enum lb_nat_end {
 };
 
 struct lb_nat_record {
-	__be32 client[4], server[4]; /* the two peers; IPv4 in [0] */
-	__be16 client_port, server_port;
+	lb_ip client, server; /* the two peers */
+	lb_port client_port, server_port;
 	__u16 rule, backend; /* indexes in the tables */
 	__u32 rule_hash;
 	__u8 ipv6;
@@ -211,8 +211,8 @@ struct lb_nat_notice {
 	__u32 index;
 	/* LB_NAT_NOTICE_CLOSED only. The entry may have another flow by now. */
 	__u64 accept_ns;
-	__be32 client[4], own[4]; /* IPv4 in [0] */
-	__be16 client_port, own_port;
+	lb_ip client, own;
+	lb_port client_port, own_port;
 	__u32 pad;
 };
 
@@ -220,7 +220,7 @@ struct lb_nat_notice {
 struct lb_nat_config {
 	__u32 abi; /* LB_NAT_ABI */
 	__u32 key[2];
-	__u8 mark[6];             /* that of lb_graft_meta: these tables belong to those grafts */
+	__u8 pad0[6];
 	__u16 port_min, port_max; /* local ports of this path, both included */
 	/* 1: backends answer. 0: one SYN at a time goes this way, see <asked_ms>. The daemon and
 	 * the program write it. */

@@ -16,8 +16,7 @@
  * Tables
  *	lb_nat_terms    struct lb_nat_terms, one
  *	lb_nat_leases   chunks of struct lb_nat_lease, by backend
- *	lb_nat_answers  addresses of a SYN-ACK that came for a socket (struct lb_graft_v6, with IPv4
- *	                in [0]) -> struct lb_nat_answer
+ *	lb_nat_answers  struct lb_nat_answer_key -> struct lb_nat_answer
  *	lb_nat_taken    lb_nat_taken_key() of a port that another connection has -> when found
  *
  * All times are CLOCK_MONOTONIC.
@@ -41,6 +40,12 @@ struct lb_nat_terms {
 	__u32 tracked;  /* 1: conntrack is in use */
 	/* atomic: how often a socket has reached a backend that had not answered the path's SYNs */
 	__u32 missed;
+};
+
+/* The addresses of a SYN-ACK that came for a socket. */
+struct lb_nat_answer_key {
+	lb_ip saddr, daddr;
+	lb_port sport, dport;
 };
 
 struct lb_nat_answer {

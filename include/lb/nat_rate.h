@@ -27,7 +27,7 @@
 /* A client with a token bucket. Its address is cut to the rule's <ipv6_prefix>. */
 struct lb_nat_client_key {
 	__u32 rule_hash; /* lb_nat_rule.name_hash */
-	__be32 addr[4];  /* IPv4 is mapped */
+	lb_mapped_ip addr;
 };
 
 struct lb_nat_client {
@@ -56,7 +56,7 @@ enum lb_nat_token {
 struct lb_nat_ask {
 	__u32 what; /* enum lb_nat_ask_for */
 	__u32 rule;
-	__be32 addr[4]; /* the client, IPv4 mapped */
+	lb_mapped_ip addr; /* the client */
 	__u32 all;
 	__u32 answer; /* LB_NAT_TAKE: enum lb_nat_token. LB_NAT_COUNT: the number */
 	__u64 ns;     /* LB_NAT_TAKE: without a token, when the next one comes */

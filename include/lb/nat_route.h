@@ -30,7 +30,7 @@ enum lb_nat_route_state {
 struct lb_nat_own_prefix {
 	__u32 bits;
 	struct lb_nat_listener listener;
-	__be32 addr[4];
+	lb_mapped_ip addr;
 };
 #define LB_NAT_LISTENER_BITS (8 * (__u32)sizeof(struct lb_nat_listener))
 

@@ -89,9 +89,9 @@ struct lb_nat_rule {
 
 /* An own address of connections to a backend, and how they leave. */
 struct lb_nat_source {
-	__be32 addr[4]; /* IPv4 in [0] */
-	__u32 ifindex;  /* 0: the backend is on this host */
-	__u32 hop;      /* index in lb_graft_hops; 0: the kernel looks up the gateway */
+	lb_ip addr;
+	__u32 ifindex; /* 0: the backend is on this host */
+	__u32 hop;     /* index in lb_graft_hops; 0: the kernel looks up the gateway */
 	__u32 mtu;
 	__u32 closed; /* 1: there is no route at the moment */
 };
@@ -107,8 +107,8 @@ enum lb_nat_failure {
 
 struct lb_nat_backend {
 	/* The daemon writes this cache line. */
-	__be32 addr[4]; /* IPv4 in [0] */
-	__be16 port;
+	lb_ip addr;
+	lb_port port;
 	__u8 ipv6;
 	__u8 in_use;        /* 1: the entry belongs to a backend */
 	__u32 out;          /* not 0: the backend gets no new connection */

@@ -19,15 +19,15 @@
  * A connection as one of its sockets sees it. For the peer's socket, local and remote are swapped.
  */
 struct lb_same_host_tuple {
-	__be32 local_addr[4];
-	__be32 remote_addr[4];
+	lb_mapped_ip local_addr;
+	lb_mapped_ip remote_addr;
 	__u32 local_port;
 	__u32 remote_port;
 };
 
 /* A listener or a backend. :: and ::ffff:0.0.0.0 mean every address of their family. */
 struct lb_same_host_endpoint {
-	__be32 addr[4];
+	lb_mapped_ip addr;
 	__u32 port;
 };
 

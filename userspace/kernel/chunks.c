@@ -3,6 +3,7 @@
 #include "kernel/chunks.h"
 
 #include <errno.h>
+#include <string.h>
 #include <sys/mman.h>
 
 #include <bpf/bpf.h>
@@ -17,12 +18,17 @@ static size_t chunks_bytes(const struct lb_chunks *c, uint32_t count)
 	return (size_t)count * c->entries * c->entry_bytes;
 }
 
-int lb_chunks_open(struct lb_chunks *ret, const struct bpf_map *directory, uint32_t entry_bytes,
-		   uint32_t entries)
+int lb_chunks_open(struct lb_chunks *ret, const struct bpf_object *object,
+		   const struct bpf_map *directory, const char *type, uint32_t entries)
 {
+	const struct btf *btf = bpf_object__btf(object);
+	int id = btf__find_by_name_kind(btf, type, BTF_KIND_STRUCT);
 	struct lb_chunks c = {
-		.directory = directory, .entry_bytes = entry_bytes, .entries = entries};
+		.object = object, .directory = directory, .type = type, .entries = entries};
 
+	if (id < 0)
+		return id;
+	c.entry_bytes = btf__type_by_id(btf, (uint32_t)id)->size;
 	/* Pages that cannot be written count towards no limit of memory. */
 	c.memory = mmap(NULL, chunks_bytes(&c, bpf_map__max_entries(directory)), PROT_READ,
 			MAP_PRIVATE | MAP_ANONYMOUS, -1, 0);
@@ -36,9 +42,11 @@ int lb_chunks_open(struct lb_chunks *ret, const struct bpf_map *directory, uint3
 int lb_chunks_set_size(struct bpf_map *first, struct bpf_map *directory, uint32_t entries,
 		       int model_fd)
 {
-	const struct lb_chunks like = {.entry_bytes = bpf_map__value_size(first),
-				       .entries = entries};
-	LB_AUTO_CLOSE int made = model_fd < 0 ? lb_chunks_make_typed(&like, "lb_model") : -1;
+	/* Linux 6.1 takes chunks with BTF only if the model has BTF (bpf_map_meta_equal()). */
+	LB_AUTO_CLOSE int made =
+		model_fd >= 0 ? -1
+			      : lb_map_make_array_of(NULL, "lb_model", bpf_map__value_size(first),
+						     entries, BPF_F_MMAPABLE);
 	LIBBPF_OPTS(bpf_map_create_opts, opts,
 		    .inner_map_fd = (uint32_t)(model_fd < 0 ? made : model_fd));
 	LB_AUTO_CLOSE int fd = -1;
@@ -52,11 +60,11 @@ int lb_chunks_set_size(struct bpf_map *first, struct bpf_map *directory, uint32_
 	return bpf_map__set_max_entries(first, entries) ?: bpf_map__reuse_fd(directory, fd);
 }
 
-int lb_chunks_open_with(struct lb_chunks *ret, const struct bpf_map *directory,
+int lb_chunks_open_with(struct lb_chunks *ret, const struct bpf_object *object,
+			const struct bpf_map *directory, const char *type,
 			const struct bpf_map *first)
 {
-	int r = lb_chunks_open(ret, directory, bpf_map__value_size(first),
-			       bpf_map__max_entries(first));
+	int r = lb_chunks_open(ret, object, directory, type, bpf_map__max_entries(first));
 
 	return r ? r : lb_chunks_add(ret, bpf_map__fd(first));
 }
@@ -73,43 +81,9 @@ void lb_chunks_close(struct lb_chunks *c)
 	*c = (struct lb_chunks){};
 }
 
-int lb_chunks_make(const struct lb_chunks *c, const char *name,
-		   const struct bpf_map_create_opts *types)
+int lb_chunks_make(const struct lb_chunks *c, const char *name)
 {
-	LIBBPF_OPTS(bpf_map_create_opts, opts);
-
-	if (types)
-		opts = *types;
-	opts.map_flags = BPF_F_MMAPABLE;
-	return bpf_map_create(BPF_MAP_TYPE_ARRAY, name, sizeof(uint32_t), c->entry_bytes,
-			      c->entries, &opts);
-}
-
-/* Describes a key of 4 bytes, and a struct of <bytes> without members. NULL: it failed. */
-static struct btf *chunks_describe(uint32_t bytes, struct bpf_map_create_opts *types)
-{
-	struct btf *btf = btf__new_empty();
-	int key = btf ? btf__add_int(btf, "__u32", sizeof(uint32_t), 0) : -1;
-	int value = key > 0 ? btf__add_struct(btf, "entry", bytes) : -1;
-
-	if (value < 0 || btf__load_into_kernel(btf)) {
-		btf__free(btf);
-		return NULL;
-	}
-	types->btf_fd = (uint32_t)btf__fd(btf);
-	types->btf_key_type_id = (uint32_t)key;
-	types->btf_value_type_id = (uint32_t)value;
-	return btf;
-}
-
-int lb_chunks_make_typed(const struct lb_chunks *c, const char *name)
-{
-	LIBBPF_OPTS(bpf_map_create_opts, types);
-	struct btf *btf = chunks_describe(c->entry_bytes, &types);
-	int fd = btf ? lb_chunks_make(c, name, &types) : -ENOMEM;
-
-	btf__free(btf);
-	return fd;
+	return lb_map_make_array(c->object, name, c->type, c->entries, BPF_F_MMAPABLE);
 }
 
 int lb_chunks_add(struct lb_chunks *c, int fd)
@@ -134,9 +108,20 @@ int lb_chunks_grow(struct lb_chunks *c, const char *name, uint32_t entries)
 	int r = 0;
 
 	while (!r && c->count * c->entries < entries) {
-		LB_AUTO_CLOSE int fd = lb_chunks_make(c, name, NULL);
+		LB_AUTO_CLOSE int fd = lb_chunks_make(c, name);
 
 		r = fd < 0 ? fd : lb_chunks_add(c, fd);
 	}
 	return r;
+}
+
+struct lb_map_element lb_chunks_element(const struct lb_chunks *c, const char *map, uint32_t index)
+{
+	uint32_t chunk = index / c->entries, key = index % c->entries;
+	struct lb_map_element e = {.map = map, .key_bytes = sizeof(key)};
+
+	memcpy(e.key, &key, sizeof(key));
+	/* A directory answers with the id of the chunk. */
+	(void)bpf_map_lookup_elem(bpf_map__fd(c->directory), &chunk, &e.id);
+	return e;
 }

@@ -11,11 +11,14 @@
 
 #include <stdint.h>
 
+#include "kernel/map_types.h"
+
 struct bpf_map;
-struct bpf_map_create_opts;
 
 struct lb_chunks {
 	const struct bpf_map *directory; /* the array of maps in which programs find the chunks */
+	const struct bpf_object *object;
+	const char *type; /* the name of the struct in <object> that an entry is */
 	uint32_t entry_bytes;
 	uint32_t entries; /* in each chunk; together they fill whole pages */
 	uint32_t count;   /* atomic: chunks so far */
@@ -23,8 +26,8 @@ struct lb_chunks {
 };
 
 /* Reserves addresses for as many chunks as <directory> can hold. Returns 0 or -errno. */
-int lb_chunks_open(struct lb_chunks *ret, const struct bpf_map *directory, uint32_t entry_bytes,
-		   uint32_t entries);
+int lb_chunks_open(struct lb_chunks *ret, const struct bpf_object *object,
+		   const struct bpf_map *directory, const char *type, uint32_t entries);
 /*
  * Before the object is loaded: gives <first> and all later chunks <entries>. <model_fd> is such a
  * chunk, or -1 if none exists yet. Returns 0 or -errno.
@@ -32,24 +35,16 @@ int lb_chunks_open(struct lb_chunks *ret, const struct bpf_map *directory, uint3
 int lb_chunks_set_size(struct bpf_map *first, struct bpf_map *directory, uint32_t entries,
 		       int model_fd);
 /* As lb_chunks_open(), for a table whose first chunk is the loaded map <first>. */
-int lb_chunks_open_with(struct lb_chunks *ret, const struct bpf_map *directory,
+int lb_chunks_open_with(struct lb_chunks *ret, const struct bpf_object *object,
+			const struct bpf_map *directory, const char *type,
 			const struct bpf_map *first);
 /* Number of entries in all chunks so far. Any thread. */
 uint32_t lb_chunks_entries(const struct lb_chunks *c);
 /* Harmless on a zeroed struct. The directory keeps its chunks. */
 void lb_chunks_close(struct lb_chunks *c);
 
-/*
- * Makes an array that can be a chunk of <c>. <types> names its BTF, or is NULL. Returns a
- * descriptor or -errno.
- */
-int lb_chunks_make(const struct lb_chunks *c, const char *name,
-		   const struct bpf_map_create_opts *types);
-/*
- * As lb_chunks_make(), for a table whose first chunk has BTF. Linux 6.1 takes no chunk without BTF
- * there (bpf_map_meta_equal()).
- */
-int lb_chunks_make_typed(const struct lb_chunks *c, const char *name);
+/* Makes an array that can be a chunk of <c>. Returns a descriptor or -errno. */
+int lb_chunks_make(const struct lb_chunks *c, const char *name);
 /*
  * Makes the array <fd>, which stays the caller's, the next chunk. Returns 0 or -errno; -ENOSPC: the
  * directory is full.
@@ -57,5 +52,7 @@ int lb_chunks_make_typed(const struct lb_chunks *c, const char *name);
 int lb_chunks_add(struct lb_chunks *c, int fd);
 /* Adds new chunks until there are at least <entries>. Errors: see lb_chunks_add(). */
 int lb_chunks_grow(struct lb_chunks *c, const char *name, uint32_t entries);
+/* Where bpftool finds entry <index>. <map> is the name to show. */
+struct lb_map_element lb_chunks_element(const struct lb_chunks *c, const char *map, uint32_t index);
 
 #endif

@@ -12,6 +12,7 @@
 
 #include "base/cleanup.h"
 #include "kernel/libbpf_log.h"
+#include "kernel/map_types.h"
 
 /* The largest CONFIG_NR_CPUS that Linux allows. */
 #define CPUS_MAX 8192
@@ -66,7 +67,7 @@ int lb_object_load(struct bpf_object_skeleton *skeleton, char *detail, size_t si
 	{
 		(void)bpf_program__set_log_buf(prog, log, VERIFIER_LOG_BYTES);
 	}
-	r = bpf_object__load_skeleton(skeleton);
+	r = lb_map_types_load(skeleton);
 	if (r)
 		lb_object_last_line(log, detail, size);
 	return r;

@@ -8,19 +8,20 @@
 #include <bpf/bpf.h>
 
 #include "base/cleanup.h"
+#include "kernel/map_types.h"
 #include "kernel/mapping.h"
 
 /* Makes a map with the <count> nodes of a list. Returns its descriptor or -errno. */
-static int acl_list_make(const char *name, const void *nodes, uint32_t count, uint32_t node_bytes)
+static int acl_list_make(const struct bpf_object *object, const char *name, const char *type,
+			 const void *nodes, uint32_t count, uint32_t node_bytes)
 {
-	LIBBPF_OPTS(bpf_map_create_opts, opts, .map_flags = BPF_F_INNER_MAP | BPF_F_MMAPABLE);
-	LB_AUTO_CLOSE int fd = -1;
+	LB_AUTO_CLOSE int fd =
+		lb_map_make_array(object, name, type, count, BPF_F_INNER_MAP | BPF_F_MMAPABLE);
 	void *to = NULL;
 	int r;
 
-	fd = bpf_map_create(BPF_MAP_TYPE_ARRAY, name, sizeof(uint32_t), node_bytes, count, &opts);
 	if (fd < 0)
-		return -errno;
+		return fd;
 	r = lb_mapping_open(fd, count, node_bytes, &to);
 	if (!to)
 		return r;
@@ -37,11 +38,14 @@ static int acl_list_change(int outer_fd, uint32_t rule, int list)
 	return bpf_map_update_elem(outer_fd, &rule, &list, BPF_ANY) ? -errno : 0;
 }
 
-int lb_acl_list_put(int v4_fd, int v6_fd, uint32_t rule, const struct lb_acl_v4_node *v4,
-		    uint32_t v4_count, const struct lb_acl_v6_node *v6, uint32_t v6_count)
+int lb_acl_list_put(const struct bpf_object *object, int v4_fd, int v6_fd, uint32_t rule,
+		    const struct lb_acl_v4_node *v4, uint32_t v4_count,
+		    const struct lb_acl_v6_node *v6, uint32_t v6_count)
 {
-	LB_AUTO_CLOSE int four = acl_list_make("lb_acl_v4_list", v4, v4_count, sizeof(*v4));
-	LB_AUTO_CLOSE int six = acl_list_make("lb_acl_v6_list", v6, v6_count, sizeof(*v6));
+	LB_AUTO_CLOSE int four = acl_list_make(object, "lb_acl_v4_list", "lb_acl_v4_node", v4,
+					       v4_count, sizeof(*v4));
+	LB_AUTO_CLOSE int six = acl_list_make(object, "lb_acl_v6_list", "lb_acl_v6_node", v6,
+					      v6_count, sizeof(*v6));
 	int r = acl_list_change(v4_fd, rule, four);
 
 	return r ? r : acl_list_change(v6_fd, rule, six);

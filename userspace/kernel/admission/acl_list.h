@@ -7,12 +7,15 @@
 
 #include <lb/admit.h>
 
+struct bpf_object;
+
 /*
  * Replaces the lists of <rule>; <v4_fd> and <v6_fd> are the two tables. Returns 0 or -errno. The
  * kernel waits until no program reads the old lists, which takes some milliseconds.
  */
-int lb_acl_list_put(int v4_fd, int v6_fd, uint32_t rule, const struct lb_acl_v4_node *v4,
-		    uint32_t v4_count, const struct lb_acl_v6_node *v6, uint32_t v6_count);
+int lb_acl_list_put(const struct bpf_object *object, int v4_fd, int v6_fd, uint32_t rule,
+		    const struct lb_acl_v4_node *v4, uint32_t v4_count,
+		    const struct lb_acl_v6_node *v6, uint32_t v6_count);
 /* Removes the lists of <rule>. Harmless when there are none. */
 void lb_acl_list_remove(int v4_fd, int v6_fd, uint32_t rule);
 

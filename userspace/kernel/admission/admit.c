@@ -148,7 +148,7 @@ int lb_admit_set_acl(struct lb_admit *a, uint32_t rule, const struct lb_acl_v4_n
 		lb_acl_list_remove(v4_fd, v6_fd, rule);
 		return 0;
 	}
-	r = lb_acl_list_put(v4_fd, v6_fd, rule, v4, v4_count, v6, v6_count);
+	r = lb_acl_list_put(a->tc->obj, v4_fd, v6_fd, rule, v4, v4_count, v6, v6_count);
 	/* After a failure only the daemon enforces the lists, for both address families. */
 	__atomic_store_n(&a->rules[rule].acl, !r, __ATOMIC_RELEASE);
 	return r;

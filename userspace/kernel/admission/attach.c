@@ -335,6 +335,7 @@ static int admit_share_tables(struct lb_admit *a)
 		{a->xdp->maps.lb_admit_rules, a->tc->maps.lb_admit_rules},
 		{a->xdp->maps.lb_admit_count, a->tc->maps.lb_admit_count},
 		{a->xdp->maps.lb_admit_meta, a->tc->maps.lb_admit_meta},
+		{a->xdp->maps.lb_admit_cards, a->tc->maps.lb_admit_cards},
 		{a->xdp->maps.lb_refused, a->tc->maps.lb_refused},
 		{a->xdp->maps.lb_acl_v4, a->tc->maps.lb_acl_v4},
 		{a->xdp->maps.lb_acl_v6, a->tc->maps.lb_acl_v6},

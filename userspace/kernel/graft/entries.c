@@ -41,7 +41,7 @@ static int entries_add_chunk(int dir_fd, struct lb_chunks *g, enum lb_graft_map 
 	snprintf(name, sizeof(name), "%s_%u", lb_graft_map_name(first), g->count);
 	fd = entries_open_chunk(dir_fd, name);
 	if (fd == -ENOENT && make) {
-		fd = lb_chunks_make_typed(g, lb_graft_map_name(first));
+		fd = lb_chunks_make(g, lb_graft_map_name(first));
 		if (fd >= 0 && dir_fd >= 0)
 			r = lb_pin_put(dir_fd, name, fd);
 	}

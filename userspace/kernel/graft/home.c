@@ -21,6 +21,7 @@
 #include "base/cleanup.h"
 #include "host/listening.h"
 #include "kernel/graft/handle.h"
+#include "kernel/map_types.h"
 #include "kernel/note.h"
 
 #ifndef SO_NETNS_COOKIE
@@ -217,9 +218,13 @@ int lb_graft_home_check(int dir_fd, const char *instance, char *note_text, size_
 
 int lb_graft_home_note(int dir_fd, int grafts_fd)
 {
+	static const struct lb_map_member members[] = {
+		{"netns", offsetof(struct home, netns), sizeof(uint64_t)},
+		{"grafts_id", offsetof(struct home, grafts_id), sizeof(uint32_t)},
+		{},
+	};
 	const struct home home = {.netns = home_own_netns(), .grafts_id = home_id_of(grafts_fd)};
-	LB_AUTO_CLOSE int fd = bpf_map_create(BPF_MAP_TYPE_ARRAY, LB_GRAFT_HOME, sizeof(__u32),
-					      sizeof(home), 1, NULL);
+	LB_AUTO_CLOSE int fd = lb_map_make_array_of(members, LB_GRAFT_HOME, sizeof(home), 1, 0);
 	__u32 zero = 0;
 	int r;
 

@@ -155,10 +155,11 @@ static int graft_load_map_memory(struct lb_graft_load *l)
 {
 	int r;
 
-	r = lb_chunks_open_with(&l->grafts, l->skel->maps.lb_graft_dir, l->skel->maps.lb_grafts);
+	r = lb_chunks_open_with(&l->grafts, l->skel->obj, l->skel->maps.lb_graft_dir, "lb_graft",
+				l->skel->maps.lb_grafts);
 	if (!r)
-		r = lb_chunks_open_with(&l->sides, l->skel->maps.lb_nat_side_dir,
-					l->skel->maps.lb_nat_sides);
+		r = lb_chunks_open_with(&l->sides, l->skel->obj, l->skel->maps.lb_nat_side_dir,
+					"lb_nat_side", l->skel->maps.lb_nat_sides);
 	if (!r)
 		r = lb_mapping_open(l->fds[LB_GRAFT_MAP_META], 1, sizeof(*l->meta),
 				    (void **)&l->meta);

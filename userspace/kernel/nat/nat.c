@@ -353,7 +353,7 @@ int lb_nat_set_lists(struct lb_nat *nat, uint32_t rule, const struct lb_acl_v4_n
 	uint8_t *flags = &nat->rules[rule].flags;
 
 	if (v4)
-		r = lb_acl_list_put(v4_fd, v6_fd, rule, v4, v4_count, v6, v6_count);
+		r = lb_acl_list_put(nat->skel->obj, v4_fd, v6_fd, rule, v4, v4_count, v6, v6_count);
 	if (v4 && !r)
 		__atomic_fetch_or(flags, LB_NAT_RULE_LISTS, __ATOMIC_SEQ_CST);
 	else if (!v4 && __atomic_fetch_and(flags, (uint8_t)~LB_NAT_RULE_LISTS, __ATOMIC_SEQ_CST) &
@@ -478,7 +478,7 @@ bool lb_nat_take_handed(struct lb_nat *nat, uint32_t rule, const struct lb_addr 
 
 struct lb_nat_answer lb_nat_take_answer(struct lb_nat *nat, const struct lb_graft_tuple *tuple)
 {
-	struct lb_graft_v6 key = {.sport = tuple->sport, .dport = tuple->dport};
+	struct lb_nat_answer_key key = {.sport = tuple->sport, .dport = tuple->dport};
 	struct lb_nat_answer answer = {};
 
 	memcpy(key.saddr, tuple->saddr, sizeof(key.saddr));

@@ -11,7 +11,6 @@
 #include <stdlib.h>
 
 #include <bpf/bpf.h>
-#include <bpf/btf.h>
 
 #include "base/cleanup.h"
 #include "base/clock.h"
@@ -21,20 +20,6 @@
 #define REST_MS 100u
 
 /* --- backends --------------------------------------------------------------------------------- */
-
-/* Linux 6.1 takes only chunks that have BTF if the first one has (bpf_map_meta_equal()). */
-static int tables_make_backends(const struct lb_nat *n)
-{
-	const struct btf *btf = bpf_object__btf(n->skel->obj);
-	LIBBPF_OPTS(bpf_map_create_opts, types);
-
-	if (btf && btf__fd(btf) >= 0) {
-		types.btf_fd = (uint32_t)btf__fd(btf);
-		types.btf_key_type_id = (uint32_t)btf__find_by_name(btf, "__u32");
-		types.btf_value_type_id = (uint32_t)btf__find_by_name(btf, "lb_nat_backend");
-	}
-	return lb_chunks_make(&n->backends, "lb_nat_backends", &types);
-}
 
 /* Adds the array <fd> as the next chunk of backends, and leases for them. */
 static int tables_add_backends(struct lb_nat *n, int fd)
@@ -55,7 +40,7 @@ static int tables_next_backends(struct lb_nat *n, bool make)
 	(void)snprintf(name, sizeof(name), "lb_nat_backends_%u", n->backends.count);
 	fd = lb_graft_table_open_pin(n->grafts, name);
 	if (fd == -ENOENT && make) {
-		fd = tables_make_backends(n);
+		fd = lb_chunks_make(&n->backends, "lb_nat_backends");
 		r = fd < 0 ? 0 : lb_graft_table_add_pin(n->grafts, name, fd);
 	}
 	if (fd < 0)
@@ -161,16 +146,15 @@ int lb_nat_set_picks(struct lb_nat *nat, uint32_t rule, const uint32_t *picks, u
 
 int lb_nat_rule_tables_open(struct lb_nat *n)
 {
-	int r = lb_chunks_open(&n->backends, n->skel->maps.lb_nat_chunks,
-			       sizeof(struct lb_nat_backend), LB_NAT_BACKENDS_CHUNK);
+	int r = lb_chunks_open(&n->backends, n->skel->obj, n->skel->maps.lb_nat_chunks,
+			       "lb_nat_backend", LB_NAT_BACKENDS_CHUNK);
 
 	if (!r)
-		r = lb_chunks_open(&n->leases, n->skel->maps.lb_nat_leases,
-				   sizeof(struct lb_nat_lease), LB_NAT_BACKENDS_CHUNK);
+		r = lb_chunks_open(&n->leases, n->skel->obj, n->skel->maps.lb_nat_leases,
+				   "lb_nat_lease", LB_NAT_BACKENDS_CHUNK);
 	if (!r)
-		r = lb_chunks_open(&n->picks, n->skel->maps.lb_nat_picks,
-				   sizeof(struct lb_nat_picks),
-				   LB_NAT_PICKS_CHUNK / LB_NAT_PICKS_EACH);
+		r = lb_chunks_open(&n->picks, n->skel->obj, n->skel->maps.lb_nat_picks,
+				   "lb_nat_picks", LB_NAT_PICKS_CHUNK / LB_NAT_PICKS_EACH);
 	return r ? r : tables_add_backends(n, bpf_map__fd(n->skel->maps.lb_nat_backends));
 }
 

@@ -54,7 +54,8 @@ static int load_and_attach(struct lb_load *l, char *detail, size_t size)
 		return r;
 	l->socks_fd = bpf_map__fd(l->skel->maps.lb_socks);
 	l->cookies_fd = bpf_map__fd(l->skel->maps.lb_cookies);
-	r = lb_chunks_open_with(&l->gates, l->skel->maps.lb_gate_dir, l->skel->maps.lb_gates);
+	r = lb_chunks_open_with(&l->gates, l->skel->obj, l->skel->maps.lb_gate_dir, "lb_gate",
+				l->skel->maps.lb_gates);
 	if (!r)
 		r = lb_mapping_open(bpf_map__fd(l->skel->maps.lb_ring_state), l->workers,
 				    sizeof(*l->ring_state), (void **)&l->ring_state);

@@ -141,7 +141,7 @@ int lb_table_make_gate(struct lb_sockmap_tables *k, uint32_t index)
 		return 0;
 	pthread_mutex_lock(&k->growth_lock);
 	while (!r && index >= lb_chunks_entries(&k->load.gates)) {
-		LB_AUTO_CLOSE int fd = lb_chunks_make_typed(&k->load.gates, "lb_gates");
+		LB_AUTO_CLOSE int fd = lb_chunks_make(&k->load.gates, "lb_gates");
 
 		r = fd < 0 ? fd : lb_chunks_add(&k->load.gates, fd);
 	}
