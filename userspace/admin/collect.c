@@ -10,6 +10,7 @@
 #include <stdlib.h>
 #include <string.h>
 
+#include "admin/flow_details.h"
 #include "base/cleanup.h"
 #include "session/flow_iter.h"
 #include "session/session.h"
@@ -27,6 +28,7 @@ struct share {
 	struct chunk *last;
 	void *names; /* tsearch(3) tree: names of rules and backends, each stored once */
 	uint64_t missing;
+	json_t *details; /* of the flow that the request names by its id */
 };
 
 struct lb_collection {
@@ -80,6 +82,8 @@ static bool collect_is_from(const struct lb_admin_request *r, const struct lb_ad
 
 bool lb_admin_is_wanted(const struct lb_admin_request *r, const struct lb_flow_snapshot *f)
 {
+	if (r->flow && r->flow != f->id)
+		return false;
 	if (r->rule && strcmp(r->rule, f->rule) != 0 && (!f->of || strcmp(r->rule, f->of) != 0))
 		return false;
 	if (r->backend && (!f->backend || strcmp(r->backend, f->backend) != 0))
@@ -148,6 +152,8 @@ static unsigned int collect_visit(void *arg, const struct lb_flow_iter_flow *flo
 	 */
 	if (flow->session && c->legs)
 		lb_snapshot_ask(flow->session, &f);
+	if (c->request->flow && !share->details)
+		share->details = lb_admin_flow_details(flow);
 	collect_keep(c, share, &f);
 	return LB_FLOW_ITER_PRICE_OF_ASKING;
 }
@@ -229,6 +235,14 @@ int lb_collection_flows(struct lb_collection *c, struct lb_flow_snapshot ***ret,
 	return 0;
 }
 
+json_t *lb_collection_details(const struct lb_collection *c)
+{
+	for (uint32_t i = 0; i < c->shares_count; i++)
+		if (c->shares[i].details)
+			return c->shares[i].details;
+	return NULL;
+}
+
 static void collect_chunks_free(struct chunk *chunk)
 {
 	while (chunk) {
@@ -249,6 +263,7 @@ void lb_collection_free(struct lb_collection **pc)
 	lb_flow_iter_free(&c->iter);
 	for (uint32_t i = 0; i < c->shares_count; i++) {
 		collect_chunks_free(c->shares[i].last);
+		json_decref(c->shares[i].details);
 		tdestroy(c->shares[i].names, free);
 	}
 	free(c->sorted);

@@ -11,7 +11,7 @@
 
 struct lb_collection;
 
-/* True when the request selects <f>, by rule, backend, client and forwarding path. */
+/* True when the request selects <f>, by id, rule, backend, client and forwarding path. */
 bool lb_admin_is_wanted(const struct lb_admin_request *r, const struct lb_flow_snapshot *f);
 
 /*
@@ -28,6 +28,8 @@ int lb_admin_collect(struct lb_collection **ret, struct lb_admin_job *job, bool 
  */
 int lb_collection_flows(struct lb_collection *c, struct lb_flow_snapshot ***ret, size_t *count,
 			uint64_t *missing);
+/* lb_admin_flow_details() of the flow that the request names by its id, borrowed; or NULL. */
+json_t *lb_collection_details(const struct lb_collection *c);
 /* Call it when the job is back, or has never left. *c may be NULL. */
 void lb_collection_free(struct lb_collection **c);
 

@@ -20,6 +20,8 @@
 #include "session/flow_iter.h"
 #include "session/session.h"
 
+#define NO_SUCH_FLOW "no such flow, or it has just ended"
+
 /* The bytes that a flow had moved at the first collection. */
 struct earlier {
 	uint64_t id, bytes[2];
@@ -160,6 +162,8 @@ static json_t *flows_json_of(const struct line *line, uint64_t now_ns)
 static void flows_write_lines(struct lb_admin_job *job, const struct line *lines, size_t matched,
 			      uint64_t missing, uint64_t now_ns)
 {
+	const struct listing *l = job->work;
+	json_t *details = lb_collection_details(l->collection);
 	size_t shown = matched < job->request.limit ? matched : job->request.limit;
 	json_int_t all = (json_int_t)matched + (json_int_t)missing;
 
@@ -167,8 +171,13 @@ static void flows_write_lines(struct lb_admin_job *job, const struct line *lines
 			    json_pack("{s:I,s:I,s:I}", "matched", all, "shown", (json_int_t)shown,
 				      "over_ms", (json_int_t)job->request.over_ms));
 	lb_admin_text_begin_list(&job->reply, "flows");
-	for (size_t i = 0; i < shown && !job->reply.failed; i++)
-		lb_admin_text_add(&job->reply, flows_json_of(&lines[i], now_ns));
+	for (size_t i = 0; i < shown && !job->reply.failed; i++) {
+		json_t *row = flows_json_of(&lines[i], now_ns);
+
+		if (details)
+			(void)json_object_update(row, details);
+		lb_admin_text_add(&job->reply, row);
+	}
 	lb_admin_text_end_list(&job->reply);
 	lb_admin_text_end(&job->reply);
 }
@@ -197,6 +206,10 @@ static void flows_on_collected(struct lb_admin_job *job)
 
 	if (lb_collection_flows(l->collection, &flows, &count, &missing)) {
 		lb_admin_job_refuse(job, "out of memory");
+		return;
+	}
+	if (job->request.flow && !count) {
+		lb_admin_job_refuse(job, NO_SUCH_FLOW);
 		return;
 	}
 	lines = calloc(count + 1, sizeof(*lines));
@@ -322,7 +335,7 @@ static void flows_on_hunted(struct lb_admin_job *job)
 	const struct hunt *h = job->work;
 
 	if (!h->found) {
-		lb_admin_job_refuse(job, "no such flow, or it has just ended");
+		lb_admin_job_refuse(job, NO_SUCH_FLOW);
 		return;
 	}
 	if (job->request.flow)

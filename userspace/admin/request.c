@@ -157,7 +157,7 @@ static int request_read_flow(struct lb_admin_request *r, const char *text)
 	if (strlen(text) != 16 || strspn(text, "0123456789abcdef") != 16)
 		return -EINVAL;
 	r->flow = strtoull(text, NULL, 16);
-	return 0;
+	return r->flow ? 0 : -EINVAL; /* no flow has the id 0, which would select all */
 }
 
 static int request_read_level(struct lb_admin_request *r, const char *text)

@@ -139,6 +139,8 @@ static void lbctl_format_needs(const struct command *c, char text[32])
 			len += (size_t)snprintf(text + len, 32 - len,
 						i == LB_WORD_RULE ? "%s[%s]" : "%s%s",
 						len ? " " : "", words[i].value);
+	if (c->options & LB_WORD_BIT(FLOW))
+		(void)snprintf(text + len, 32 - len, "[%s]", words[LB_WORD_FLOW].value);
 }
 
 static void lbctl_print_commands(enum lb_command_rights rights, FILE *out)
@@ -334,6 +336,8 @@ static int lbctl_parse(struct call *c, int argc, char **argv)
 	if (!c->command)
 		return lbctl_refuse(argv[optind], ": no such command");
 	optind++;
+	if (c->command->options & LB_WORD_BIT(FLOW) && optind < argc)
+		c->values[LB_WORD_FLOW] = argv[optind++];
 	if (argc - optind != lbctl_needed_words(c, argc - optind)) {
 		lbctl_format_needs(c->command, needs);
 		return *needs ? lbctl_refuse("expected ", needs)

@@ -205,6 +205,8 @@ static void anything_else_is_refused_with_a_sentence(void **state)
 		"flows client=10.0.0.1:0",
 		"flows =r",
 		"flows rule",
+		"flows flow=12",
+		"kill 0000000000000000",
 		"flows rul=r",
 		"flows rulee=r",
 		"status \"",

@@ -105,6 +105,14 @@ struct lb_graft *lb_graft_table_entry(struct lb_graft_table *t, uint32_t entry)
 	return (struct lb_graft *)t->load.grafts.memory + entry;
 }
 
+struct lb_map_element lb_graft_table_entry_element(const struct lb_graft_table *t, uint32_t entry,
+						   bool side)
+{
+	return lb_chunks_element(
+		side ? &t->load.sides : &t->load.grafts,
+		lb_graft_map_name(side ? LB_GRAFT_MAP_NAT_SIDES : LB_GRAFT_MAP_GRAFTS), entry);
+}
+
 struct lb_nat_side *lb_graft_table_sides(const struct lb_graft_table *t)
 {
 	return t->load.sides.memory;

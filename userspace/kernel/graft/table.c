@@ -426,6 +426,16 @@ int lb_graft_table_find(struct lb_graft_table *t, const struct lb_graft_tuple *t
 	return bpf_map_lookup_elem(fd, &key, index);
 }
 
+struct lb_map_element lb_graft_table_key_element(const struct lb_graft_table *t,
+						 const struct lb_graft_tuple *tuple)
+{
+	union key key;
+	int fd = table_key_of(t, tuple, &key);
+
+	return lb_map_element_of(lb_graft_map_name(tuple->ipv6 ? LB_GRAFT_MAP_V6 : LB_GRAFT_MAP_V4),
+				 fd, &key, tuple->ipv6 ? sizeof(key.v6) : sizeof(key.v4));
+}
+
 void lb_graft_table_remove(struct lb_graft_table *t, const struct lb_graft_tuple *tuple,
 			   uint32_t index)
 {

@@ -20,6 +20,7 @@
 #include "base/words.h"
 #include "host/route.h"
 #include "host/watch.h"
+#include "kernel/map_types.h"
 
 struct lb_graft_table;
 struct lb_nat_side;
@@ -119,6 +120,11 @@ void lb_graft_table_remove(struct lb_graft_table *t, const struct lb_graft_tuple
 /* Finds the index to which <tuple> leads. 0 with *index; -ENOENT. */
 int lb_graft_table_find(struct lb_graft_table *t, const struct lb_graft_tuple *tuple,
 			uint32_t *index);
+/* Where bpftool finds the key <tuple>, and an entry or its struct lb_nat_side. */
+struct lb_map_element lb_graft_table_key_element(const struct lb_graft_table *t,
+						 const struct lb_graft_tuple *tuple);
+struct lb_map_element lb_graft_table_entry_element(const struct lb_graft_table *t, uint32_t entry,
+						   bool side);
 
 /* Pollable descriptor of the event ring (EPOLLIN), owned by <t>. */
 int lb_graft_table_ring_fd(struct lb_graft_table *t);

@@ -154,6 +154,11 @@ struct lb_gate *lb_table_gate(struct lb_sockmap_tables *k, uint32_t index)
 	return (struct lb_gate *)k->load.gates.memory + index;
 }
 
+struct lb_map_element lb_table_gate_element(const struct lb_sockmap_tables *k, uint32_t index)
+{
+	return lb_chunks_element(&k->load.gates, "lb_gates", index);
+}
+
 struct lb_bucket *lb_table_buckets(struct lb_sockmap_tables *k)
 {
 	return k->load.buckets;

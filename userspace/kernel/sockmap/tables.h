@@ -19,6 +19,7 @@
 #include <lb/flow.h>
 
 #include "base/words.h"
+#include "kernel/map_types.h"
 
 struct lb_sockmap_tables;
 
@@ -83,6 +84,8 @@ uint32_t lb_sockmap_tables_pairs(const struct lb_sockmap_tables *k);
 int lb_table_make_gate(struct lb_sockmap_tables *k, uint32_t index);
 /* The gate whose source is leg <index>; shared memory, valid until lb_sockmap_tables_close(). */
 struct lb_gate *lb_table_gate(struct lb_sockmap_tables *k, uint32_t index);
+/* Where bpftool finds that gate. */
+struct lb_map_element lb_table_gate_element(const struct lb_sockmap_tables *k, uint32_t index);
 
 /*
  * Enters the socket of leg <index> into the cookie index and then into the sockmap. From then on

@@ -395,11 +395,38 @@ static const struct column flows_columns[] = {
 	{{"FLOW", false}, cell_id},
 };
 
+/* Prints one flow: a line for each column, its connections, and its elements in the maps. */
+static int show_print_flow(const json_t *flow, FILE *out)
+{
+	const json_t *elements = json_object_get(flow, "bpftool");
+	char text[CELL_MAX];
+
+	for (size_t i = 0; i < LB_ARRAY_SIZE(flows_columns); i++) {
+		flows_columns[i].cell(flow, text);
+		fprintf(out, "%-8s %s\n", flows_columns[i].face.head, text);
+	}
+	fprintf(out, "\nclient side   %s -> %s\nbackend side  %s -> %s\n\n",
+		lb_word_or_dash(flow, "peer"), lb_word_or_dash(flow, "listener"),
+		lb_word_or_dash(flow, "source"), lb_word_or_dash(flow, "server"));
+	if (!json_array_size(elements))
+		fputs("No forwarding map of the kernel has this flow.\n", out);
+	for (size_t i = 0; i < json_array_size(elements); i++) {
+		const json_t *e = json_array_get(elements, i);
+
+		fprintf(out, "# %s: %s\n%s\n", lb_word(e, "map"), lb_word(e, "what"),
+			lb_word(e, "command"));
+	}
+	return 0;
+}
+
 int lb_show_flows(const json_t *reply, FILE *out)
 {
-	int err = show_print_rows(json_object_get(reply, "flows"), flows_columns,
-				  LB_ARRAY_SIZE(flows_columns), out);
+	const json_t *rows = json_object_get(reply, "flows");
+	int err;
 
+	if (json_object_get(json_array_get(rows, 0), "bpftool"))
+		return show_print_flow(json_array_get(rows, 0), out);
+	err = show_print_rows(rows, flows_columns, LB_ARRAY_SIZE(flows_columns), out);
 	if (!err && show_number_of(reply, "matched") > show_number_of(reply, "shown"))
 		fprintf(out, "%" PRIu64 " of %" PRIu64 " flows; --limit shows more\n",
 			show_number_of(reply, "shown"), show_number_of(reply, "matched"));
