@@ -1,13 +1,13 @@
 /* SPDX-License-Identifier: MIT */
 /*
- * The end of the flow table's flows. The tc_graft program reports it through a ring; the sweep finds
- * the ends whose reports did not fit in the ring.
+ * The end of the flow table's flows. The tc_graft program reports it through a ring; the sweep
+ * finds the ends whose reports did not fit in the ring.
  *
- * An ended graft lingers for LINGER_NS. In that time the program still forwards late segments and a
- * lost last ACK, as a socket in TIME_WAIT would answer them. When the flow goes on after a reset,
- * the reset was forged, and the flow lives on. After the linger the keys are deleted, and our stack
- * gets later packets with these addresses. A flow whose last ACK is missing lingers on until it
- * comes, or for LB_GRAFT_CLOSING_NS.
+ * An ended graft lingers for LB_GRAFT_LINGER_NS. In that time the program still forwards late
+ * segments and a lost last ACK, as a socket in TIME_WAIT would answer them. When the flow goes on
+ * after a reset, the reset was forged, and the flow lives on. After the linger the keys are
+ * deleted, and our stack gets later packets with these addresses. A flow whose last ACK is missing
+ * lingers on until it comes, or for LB_GRAFT_CLOSING_NS.
  */
 #include "backend/failed_tries.h"
 #include "backend/ports.h"
@@ -18,7 +18,6 @@
 #include "flowtable/limits.h"
 #include "flowtable/record.h"
 
-#define LINGER_NS 1000000000ull
 /*
  * Time between two looks at a pair that ended before its session had left it. The session takes
  * tens of ms.
@@ -90,7 +89,7 @@ static void end_linger(struct lb_flow_table *ft, uint32_t pair)
 {
 	struct lb_graft *g = table_entry_of(ft, pair);
 
-	g->due_ns = table_now_ns(ft) + LINGER_NS;
+	g->due_ns = table_now_ns(ft) + LB_GRAFT_LINGER_NS;
 	/* When both FINs are acknowledged, the end is certain. A reset may still turn out to be
 	 * forged, so such a flow is logged after its linger. */
 	if (g->owner == LB_GRAFT_KEPT && lb_graft_has_closed(g))
@@ -180,17 +179,6 @@ static void end_on_soon(struct lb_timer *t)
 		end_look_at(ft, ft->early[i]);
 }
 
-/*
- * Whether the reset by <leg>'s peer was forged. A peer that has reset sends only resets afterwards
- * (RFC 9293, 3.5.2), but this one has sent another packet. Packets of the other peer prove nothing,
- * because it may challenge the reset.
- */
-static bool end_was_wrong(const struct lb_graft_leg *leg, uint64_t now)
-{
-	return leg->flags & LB_GRAFT_RST &&
-	       __atomic_load_n(&leg->last_ns, __ATOMIC_RELAXED) > now - LINGER_NS / 2;
-}
-
 static void end_on_due(struct lb_timer *t)
 {
 	struct lb_flow_table *ft = lb_container_of(t, struct lb_flow_table, due);
@@ -207,7 +195,7 @@ static void end_on_due(struct lb_timer *t)
 		ft->ended_count--;
 		g->due_ns = 0;
 		if (g->owner == LB_GRAFT_KEPT && !gone && !g->end_reason &&
-		    (end_was_wrong(&g->leg[0], now) || end_was_wrong(&g->leg[1], now))) {
+		    lb_graft_reset_was_forged(g, now)) {
 			for (unsigned int i = 0; i < 2; i++)
 				__atomic_fetch_and(&g->leg[i].flags, ~(uint32_t)LB_GRAFT_RST,
 						   __ATOMIC_RELAXED);
