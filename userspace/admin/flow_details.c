@@ -1,5 +1,5 @@
 /* SPDX-License-Identifier: MIT */
-/* See flow_details.h. Commands name a map by its id: that needs no pin, and names are not unique. */
+/* See flow_details.h. Commands name a map by its id: that needs no pin, and names repeat. */
 #include "admin/flow_details.h"
 
 #include <stdio.h>

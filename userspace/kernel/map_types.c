@@ -38,8 +38,11 @@ static int types_add_names(struct btf *btf, bool port)
 static int types_add_either(struct btf *btf, int ipv4, int ipv6, uint32_t ipv4_at)
 {
 	int id = ipv4_at ? btf__add_struct(btf, NULL, 16) : btf__add_union(btf, NULL, 16);
+	int r = btf__add_field(btf, "ipv6", ipv6, 0, 0);
 
-	return btf__add_field(btf, "ipv6", ipv6, 0, 0) ?: btf__add_field(btf, "ipv4", ipv4, ipv4_at, 0) ?: id;
+	if (!r)
+		r = btf__add_field(btf, "ipv4", ipv4, ipv4_at, 0);
+	return r ? r : id;
 }
 
 /* A number in this host's byte order. bpftool prints a bit field in hexadecimal. */
