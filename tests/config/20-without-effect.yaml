@@ -17,3 +17,7 @@ rules:
     on_up: reset_backups
     allow_list: ["10.1.2.3/8", "192.168.1.0/24"]
     deny_list: ["10.1.2.3"]
+  - name: first
+    listen: "0.0.0.0:84"
+    backends: ["10.0.0.1:80", "10.0.0.2:80"]
+    balance: first

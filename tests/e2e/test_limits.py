@@ -56,7 +56,7 @@ def site_of():
 
 
 @pytest.mark.parametrize("balance", ["weighted_round_robin", "least_connections", "random_two",
-                                     "source_hash"])
+                                     "source_hash", "first"])
 @pytest.mark.parametrize("carrier", lanes.CARRIERS)
 def test_five_hundred_clients_never_exceed_a_limit_of_ten(net, daemon, serve, balance, carrier):
     """The next client is served as soon as a flow ends; with 1 s of delay time would run out."""

@@ -103,6 +103,60 @@ def source_hash(s):
     s.expect(f"{s.several(1)[0].got} " * 5)
 
 
+def next_is(s, word):
+    """The next client gets <word> on the row's path, once the client before it has ended."""
+    s.warm()
+    s.line_of(s.clients[-1])
+    return s.hold(word)
+
+
+@row(balance="first", backends=[{"addr": C, "max_connections": 3},
+                                {"addr": A, "max_connections": 2, "weight": 9}, B])
+def first_fills_in_order(s):
+    clients = s.expect("C C C A A B B B", keep=True)
+    s.close(clients[4])
+    s.close(clients[2], reset=True)
+    s.line_of(clients[4])
+    s.line_of(clients[2])
+    for word in "CAB":
+        next_is(s, word)
+
+
+@row(balance="first", backend_connection_limit=100, backends=[A, B, C])
+def first_fails(s):
+    s.warm()
+    s.servers["A"].close()
+    s.also = {"retry"}
+    s.expect("B B B B", syns=8)
+    s.serve("A")
+    next_is(s, "A")
+
+
+@row(balance="first", backend_connection_limit=1, backends=[A, B], queue={"max": 2})
+def first_and_the_queue(s):
+    held = {word: next_is(s, word) for word in "AB"}
+    waiting = []
+    for _ in held:
+        waiting.append(s.connect(asks=False))
+        s.flow_of(waiting[-1])
+    s.expect("reset", reason="queue_full")
+    for client, word in zip(waiting, "BA"):
+        s.close(held[word])
+        client.ask()
+        assert client.got == word
+
+
+@row(balance="first", backend_connection_limit=2, backends=[A, B, C])
+def first_and_a_reload(s):
+    next_is(s, "A")
+    s.reload(backends=[B, A, C])
+    for word in "BBAC":
+        next_is(s, word)
+    s.reload(backend_connection_limit=3,
+             backends=[{"addr": B, "drain": True}, {"addr": A, "backup": True}, C])
+    next_is(s, "C")
+
+
 @row(source=["10.81.1.8"], backends=[A, {"addr": B, "source": "10.81.1.9"}],
      first=lambda s: s.run("ip addr add 10.81.1.8/24 dev lb1; ip addr add 10.81.1.9/24 dev lb1"))
 def source(s):

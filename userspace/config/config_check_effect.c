@@ -146,26 +146,30 @@ static void effect_check_sources(const struct check *c)
 	}
 }
 
-/*
- * Warns about a queue that is never used: clients wait only while a backend is at its connection
- * limit.
- */
-static void effect_check_queue(const struct check *c)
+static bool effect_has_backend_limit(const struct lb_rule_config *config)
 {
-	const struct lb_rule_config *config = c->config;
-
-	if (!config->queue.max || config->backend_connection_limit)
-		return;
 	for (size_t i = 0; i < config->backends_count; i++)
 		if (config->backends[i].max_connections)
-			return;
+			return true;
 	for (size_t i = 0; i < config->sni_count; i++)
 		for (size_t j = 0; j < config->sni[i].backends_count; j++)
 			if (config->sni[i].backends[j].max_connections)
-				return;
-	effect_warn_given(
-		c, "queue", "max",
-		"does nothing without backend_connection_limit, or max_connections of backends");
+				return true;
+	return config->backend_connection_limit;
+}
+
+#define WITHOUT_LIMIT " without backend_connection_limit, or max_connections of backends"
+
+/* Warns about keys that act only while a backend is at its connection limit. */
+static void effect_check_limits(const struct check *c)
+{
+	if (effect_has_backend_limit(c->config))
+		return;
+	if (c->config->queue.max)
+		effect_warn_given(c, "queue", "max", "does nothing" WITHOUT_LIMIT);
+	if (c->config->balance == LB_BALANCE_FIRST)
+		effect_warn_given(c, NULL, "balance",
+				  "first gives all connections to one backend" WITHOUT_LIMIT);
 }
 
 static bool effect_any_backup(const struct lb_backend_config *backends, size_t count)
@@ -218,7 +222,7 @@ void lb_config_check_effect(const struct lb_rule_config *rule, size_t index,
 	effect_check_escapes(&c, "expect");
 	effect_check_tls(&c);
 	effect_check_sources(&c);
-	effect_check_queue(&c);
+	effect_check_limits(&c);
 	effect_check_backups(&c);
 	effect_check_prefixes(&c, "allow_list");
 	effect_check_prefixes(&c, "deny_list");

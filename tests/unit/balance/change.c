@@ -116,7 +116,7 @@ static void new_flows_go_to_the_set_and_nobody_else(void **state)
 		assert_null(take(1));
 		for (size_t i = 0; i < sizeof(sets) / sizeof(*sets); i++) {
 			change(sets[i]);
-			assert_int_equal(who_gets_flows(), sets[i]);
+			assert_int_equal(who_gets_flows(), used_of(method, sets[i]));
 		}
 		finish();
 	}
@@ -262,7 +262,7 @@ static void the_method_may_change_with_the_set(void **state)
 	for (size_t m = 0; m < 2 * METHODS; m++) {
 		method = methods[m % METHODS];
 		change(m % 2 ? 0x3f : 0x7);
-		assert_int_equal(who_gets_flows(), m % 2 ? 0x3f : 0x7);
+		assert_int_equal(who_gets_flows(), used_of(method, m % 2 ? 0x3f : 0x7));
 	}
 	finish();
 }

@@ -51,13 +51,22 @@ static void count_takes(uint32_t n)
 	}
 }
 
+/* One bit for each of the first four backends that count_takes() has seen. */
+static uint32_t used(void)
+{
+	uint32_t bits = 0;
+
+	for (uint32_t i = 0; i < 4; i++)
+		bits |= fx.got[i] ? 1u << i : 0;
+	return bits;
+}
+
 static void draining_backends_are_never_picked(void **state)
 {
 	for (size_t m = 0; m < METHODS; m++) {
 		setup((const uint32_t[]){1, 0, 2}, 3, methods[m]);
 		count_takes(300);
-		assert_int_equal(fx.got[1], 0);
-		assert_true(fx.got[0] && fx.got[2]);
+		assert_int_equal(used(), used_of(methods[m], 0x5));
 		lb_select_free(&fx.select);
 	}
 }
@@ -130,7 +139,7 @@ static void backups_serve_while_nobody_else_does(void **state)
 			note(i, false);
 		count_takes(300);
 		assert_int_equal(fx.got[2] + fx.got[3], 300);
-		assert_true(fx.got[2] && fx.got[3]);
+		assert_int_equal(used(), used_of(methods[m], 0xc));
 		assert_true(lb_select_serves_backups(fx.select));
 		note(1, true);
 		count_takes(100);
@@ -883,8 +892,11 @@ static void no_waiting_client_misses_the_end_of_a_connection(void **state)
 /* Prints the cost of a pick, without a limit for it. */
 static void a_pick_among_a_thousand_costs_so_much(void **state)
 {
-	const char *const names[] = {"weighted_round_robin", "least_connections", "random_two",
-				     "source_hash"};
+	const char *const names[] = {
+#define LB_BALANCE_METHOD(symbol, name, help) #name,
+#include "config/balance.def"
+#undef LB_BALANCE_METHOD
+	};
 	enum { PICKS = 1000000, KEPT = 4096 };
 	static struct lb_backend *kept[KEPT];
 

@@ -102,6 +102,12 @@ static void backends_are_known_by_their_address(void **state)
 		    "rules: [{name: a, listen: \":80\", backends: [\"10.0.0.2:80\", "
 		    "\"10.0.0.1:80\"]}]",
 		    "");
+	/* It does to a method that goes by it. */
+	assert_told(
+		"rules: [" RULE ", balance: first, backend_connection_limit: 9}]",
+		"rules: [{name: a, listen: \":80\", balance: first, backend_connection_limit: 9, "
+		"backends: [\"10.0.0.2:80\", \"10.0.0.1:80\"]}]",
+		"rule a: backends: in that order -> in another order\n");
 }
 
 static void rules_come_and_go_by_their_name(void **state)
