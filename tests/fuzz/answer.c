@@ -8,7 +8,7 @@
 #include <stdlib.h>
 #include <string.h>
 
-#include "backend/answer.h"
+#include "backend/check/answer.h"
 
 int LLVMFuzzerTestOneInput(const uint8_t *data, size_t size);
 

@@ -19,7 +19,7 @@ FUZZ_OBJ_config  := $(patsubst %.c,$(O)/fuzz/%.o,$(wildcard userspace/config/*.c
 		regular_file.c stream.c))
 $(O)/fuzz/config: $(FUZZ_OBJ_config)
 
-FUZZ_OBJ_answer := $(patsubst %,$(O)/fuzz/userspace/backend/%.o,answer login)
+FUZZ_OBJ_answer := $(patsubst %,$(O)/fuzz/userspace/backend/check/%.o,answer login)
 $(O)/fuzz/answer: $(FUZZ_OBJ_answer)
 
 FUZZ_OBJ_proxy_protocol := $(O)/fuzz/userspace/session/proxy_protocol.o $(O)/fuzz/userspace/base/addr.o

@@ -13,7 +13,7 @@
 #ifndef LB_BACKEND_PROBE_H
 #define LB_BACKEND_PROBE_H
 
-#include "backend/answer.h"
+#include "backend/check/answer.h"
 #include "loop/loop.h"
 #include "tls/backend.h"
 

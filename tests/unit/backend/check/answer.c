@@ -1,5 +1,5 @@
 /* SPDX-License-Identifier: MIT */
-#include "backend/answer.h"
+#include "backend/check/answer.h"
 
 #include <setjmp.h>
 #include <stdarg.h>

@@ -14,7 +14,7 @@
  * https://dev.mysql.com/doc/dev/mysql-server/latest/page_protocol_connection_phase.html
  * https://www.postgresql.org/docs/current/protocol-flow.html
  */
-#include "backend/login.h"
+#include "backend/check/login.h"
 
 #include <arpa/inet.h>
 #include <stdio.h>

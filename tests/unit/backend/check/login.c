@@ -1,5 +1,5 @@
 /* SPDX-License-Identifier: MIT */
-#include "backend/login.h"
+#include "backend/check/login.h"
 
 #include <setjmp.h>
 #include <stdarg.h>

@@ -11,7 +11,7 @@
 #ifndef LB_BACKEND_LOGIN_H
 #define LB_BACKEND_LOGIN_H
 
-#include "backend/answer.h"
+#include "backend/check/answer.h"
 
 void lb_login_begin(struct lb_answer *a);
 enum lb_verdict lb_login_feed(struct lb_answer *a, const char *bytes, size_t n);

@@ -3,12 +3,12 @@
  * See answer.h. This file must never read more than HEAD_MAX bytes of an HTTP answer, nor judge an
  * incomplete status.
  */
-#include "backend/answer.h"
+#include "backend/check/answer.h"
 
 #include <stdio.h>
 #include <string.h>
 
-#include "backend/login.h"
+#include "backend/check/login.h"
 
 /* Most bytes that are read up to the final status. Interim responses and their headers count. */
 #define HEAD_MAX 16384u
