@@ -35,10 +35,12 @@ int LLVMFuzzerTestOneInput(const uint8_t *data, size_t size)
 {
 	char expect[] = "+PONG", user[] = "check";
 	const struct lb_health_check_config configs[] = {
-		{.protocol = LB_HEALTH_CHECK_HTTP},
-		{.expect = {expect, sizeof(expect) - 1}},
-		{.protocol = LB_HEALTH_CHECK_MYSQL, .user = user},
-		{.protocol = LB_HEALTH_CHECK_PGSQL, .user = user},
+#define LB_CHECK_PROTOCOL(symbol, name, tls, keys, help) \
+	{.protocol = LB_HEALTH_CHECK_##symbol,           \
+	 .user = user,                                   \
+	 .expect = {expect, sizeof(expect) - 1}},
+#include "config/health_check.def"
+#undef LB_CHECK_PROTOCOL
 		{.protocol = LB_HEALTH_CHECK_PGSQL, .user = user, .query = user},
 	};
 	const char *bytes = (const char *)data;
@@ -52,9 +54,9 @@ int LLVMFuzzerTestOneInput(const uint8_t *data, size_t size)
 		demand((verdict == LB_VERDICT_BAD) == (whole.cause[0] != '\0'));
 		demand(memchr(whole.cause, 0, sizeof(whole.cause)));
 		demand(whole.reply_len <= sizeof(whole.reply));
-		if (i == 0 && verdict == LB_VERDICT_GOOD)
-			demand(whole.status >= 200 && whole.status < 400 && size > 12);
-		if (i == 1 && verdict == LB_VERDICT_GOOD)
+		if (i == LB_HEALTH_CHECK_HTTP && verdict == LB_VERDICT_GOOD)
+			demand(whole.number >= 200 && whole.number < 400 && size > 12);
+		if (i == LB_HEALTH_CHECK_TCP && verdict == LB_VERDICT_GOOD)
 			demand(!memcmp(bytes, expect, sizeof(expect) - 1));
 		if (verdict == LB_VERDICT_MORE)
 			demand(lb_answer_end(&whole) == LB_VERDICT_BAD);

@@ -16,10 +16,10 @@ FUZZ_CFLAGS  := -std=gnu11 -g -O1 -fno-omit-frame-pointer -fsanitize=fuzzer,addr
 FUZZ_DICT_config := $(O)/fuzz/config.dict
 FUZZ_OBJ_config  := $(patsubst %.c,$(O)/fuzz/%.o,$(wildcard userspace/config/*.c) \
 	$(addprefix userspace/base/,addr.c blank.c hash.c json.c log.c log_queue.c \
-		regular_file.c stream.c))
+		regular_file.c stream.c words.c))
 $(O)/fuzz/config: $(FUZZ_OBJ_config)
 
-FUZZ_OBJ_answer := $(patsubst %,$(O)/fuzz/userspace/backend/check/%.o,answer login)
+FUZZ_OBJ_answer := $(patsubst %.c,$(O)/fuzz/%.o,$(wildcard userspace/backend/check/*.c))
 $(O)/fuzz/answer: $(FUZZ_OBJ_answer)
 
 FUZZ_OBJ_proxy_protocol := $(O)/fuzz/userspace/session/proxy_protocol.o $(O)/fuzz/userspace/base/addr.o

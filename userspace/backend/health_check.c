@@ -12,9 +12,6 @@
 #include "base/cleanup.h"
 #include "base/hash.h"
 
-/* The User-Agent of HTTP checks (RFC 7231). */
-#define AGENT "layer4-lb-health-check"
-
 struct lb_health_check {
 	struct lb_list all_node, wait_node;
 	struct lb_health_checks *all;
@@ -80,7 +77,7 @@ static const char *check_host(struct lb_health_check *c)
 static int check_build_request(struct lb_health_check *c, const struct lb_rule_config *rule)
 {
 	const struct lb_health_check_config *config = c->config;
-	const struct lb_text *send = lb_health_check_send(config);
+	const struct lb_check_ops *protocol = lb_check_ops_of(config);
 	LB_AUTO_FREE char *text = NULL;
 	size_t size = 0;
 	FILE *out = open_memstream(&text, &size);
@@ -90,13 +87,8 @@ static int check_build_request(struct lb_health_check *c, const struct lb_rule_c
 	c->probe.proxy = !config->send_proxy                            ? LB_PROXY_PROTOCOL_OFF
 			 : rule->proxy_protocol == LB_PROXY_PROTOCOL_V2 ? LB_PROXY_PROTOCOL_V2
 									: LB_PROXY_PROTOCOL_V1;
-	if (config->protocol == LB_HEALTH_CHECK_HTTP)
-		fprintf(out,
-			"GET %s HTTP/1.1\r\nHost: %s\r\nUser-Agent: " AGENT
-			"\r\nAccept: */*\r\nConnection: close\r\n\r\n",
-			config->path, check_host(c));
-	else if (config->protocol == LB_HEALTH_CHECK_TCP && send->data)
-		fwrite(send->data, 1, send->size, out);
+	if (protocol->request)
+		protocol->request(config, check_host(c), out);
 	if (fclose(out))
 		return -ENOMEM;
 	free(c->request);

@@ -61,7 +61,7 @@ static int name_compare_hosts(const struct lb_addr *x, const struct lb_addr *y)
 	       (x->in6.sin6_scope_id < y->in6.sin6_scope_id);
 }
 
-/* For qsort(). The order must not depend on the answer: a method may go by the order of backends. */
+/* For qsort(). The order must not depend on the answer, because `balance` may go by it. */
 static int name_compare(const void *a, const void *b)
 {
 	const struct lb_resolved *x = a, *y = b;

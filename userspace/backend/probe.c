@@ -148,12 +148,12 @@ static ssize_t probe_put(struct lb_probe *p, const char *data, size_t len)
 }
 
 /*
- * Whether the backend ends the connection after a good answer: after an HTTP response, and when TLS
- * is closed. Other servers wait for the client to close.
+ * Whether the backend ends the connection after a good answer: if its protocol says so, and when
+ * TLS is closed. Other servers wait for the client to close.
  */
 static bool probe_awaits_end(const struct lb_probe *p)
 {
-	return p->config->protocol == LB_HEALTH_CHECK_HTTP || p->shaken;
+	return lb_check_ops_of(p->config)->server_closes || p->shaken;
 }
 
 /*
@@ -164,8 +164,7 @@ static void probe_begin_end(struct lb_probe *p)
 {
 	p->good = true;
 	p->rest = REST_BYTES;
-	/* A server may give up an HTTP response when its client closes first. */
-	if (p->config->protocol != LB_HEALTH_CHECK_HTTP)
+	if (!lb_check_ops_of(p->config)->server_closes)
 		probe_notify_close(p);
 	if (p->timer.due_ms > lb_loop_now_ms(p->loop) + REST_MS)
 		lb_timer_start(p->loop, &p->timer, REST_MS);
@@ -308,11 +307,10 @@ static bool probe_shake(struct lb_probe *p)
 
 	if (!p->tls || p->shaken)
 		return true;
-	/* PostgreSQL accepts TLS from the first byte on only with this protocol (ALPN). */
 	if (!p->ssl)
-		p->ssl = lb_backend_tls_open_check(
-			p->tls, p->watch.fd, p->backend->config, &p->backend->addr, p->server_name,
-			p->config->protocol == LB_HEALTH_CHECK_PGSQL ? "postgresql" : NULL);
+		p->ssl = lb_backend_tls_open_check(p->tls, p->watch.fd, p->backend->config,
+						   &p->backend->addr, p->server_name,
+						   lb_check_ops_of(p->config)->alpn);
 	if (!p->ssl) {
 		probe_end_with_error(p, ENOMEM);
 		return false;

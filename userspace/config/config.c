@@ -22,6 +22,12 @@
 #include "config/schema.h"
 #include "config/yaml.h"
 
+const struct lb_check_protocol lb_check_protocols[LB_HEALTH_CHECK_MAX_] = {
+#define LB_CHECK_PROTOCOL(symbol, name, tls, keys, help) {#name, " " keys " ", LB_CHECK_TLS_##tls},
+#include "config/health_check.def"
+#undef LB_CHECK_PROTOCOL
+};
+
 /* --- defaults that are computed --------------------------------------------------------------- */
 
 static void config_set_workers(struct lb_config *config, const char *num_acceptors,
@@ -81,14 +87,14 @@ static bool config_is_port_of_flows(const struct lb_rule_config *rule)
 static void config_fill_in_health_check(struct lb_rule_config *rule)
 {
 	struct lb_health_check_config *check = &rule->health_check;
-	bool http = check->protocol == LB_HEALTH_CHECK_HTTP;
+	bool for_sni = lb_check_protocols[check->protocol].tls == LB_CHECK_TLS_SNI;
 
 	if (!check->enabled || !config_is_port_of_flows(rule))
 		return;
 	if (!check->has_send_proxy)
 		check->send_proxy = rule->proxy_protocol != LB_PROXY_PROTOCOL_OFF;
 	if (!check->has_tls)
-		check->tls = rule->backend_tls.enabled || (http && rule->sni_count);
+		check->tls = rule->backend_tls.enabled || (for_sni && rule->sni_count);
 }
 
 /*

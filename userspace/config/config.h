@@ -85,11 +85,25 @@ enum lb_client_auth {
 };
 
 enum lb_health_check_protocol {
-	LB_HEALTH_CHECK_TCP = 0,
-	LB_HEALTH_CHECK_HTTP,
-	LB_HEALTH_CHECK_MYSQL,
-	LB_HEALTH_CHECK_PGSQL,
+#define LB_CHECK_PROTOCOL(symbol, name, tls, keys, help) LB_HEALTH_CHECK_##symbol,
+#include "config/health_check.def"
+#undef LB_CHECK_PROTOCOL
+	LB_HEALTH_CHECK_MAX_
 };
+
+/* How a protocol of health checks goes with TLS from the first byte on. */
+enum lb_check_tls {
+	LB_CHECK_TLS_ANY, /* checks use it by default if the rule has `backend_tls` */
+	LB_CHECK_TLS_SNI, /* by default also if the rule has `sni` routes */
+	LB_CHECK_TLS_OWN, /* it begins TLS in its own way, so only `backend_tls` allows that */
+};
+
+/* The lines of config/health_check.def, by enum lb_health_check_protocol. */
+extern const struct lb_check_protocol {
+	const char *name;
+	const char *keys; /* each has a space before and after it */
+	enum lb_check_tls tls;
+} lb_check_protocols[LB_HEALTH_CHECK_MAX_];
 
 /* Longest user name that a health check can log in with, in bytes. */
 #define LB_CHECK_USER_MAX 63
@@ -310,8 +324,8 @@ struct lb_health_check_config {
 	struct lb_text expect;
 	struct lb_text expect_hex;
 	char *user;             /* for the protocols mysql and pgsql */
-	char *database;         /* for pgsql; NULL: see login.c */
-	char *query;            /* for mysql and pgsql; NULL: see login.c; "": none */
+	char *database;         /* for pgsql; NULL: see backend/check/pgsql.c */
+	char *query;            /* for mysql and pgsql; NULL: their default; "": none */
 	uint64_t slow_start_ms; /* 0: full weight at once */
 	bool share;             /* share results with the other nodes of the cluster */
 };

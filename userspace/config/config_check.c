@@ -154,12 +154,10 @@ static void check_health(struct check *c, struct place rule)
 			       "needs a cluster");
 	/* Where flows use TLS from their first byte on, checks do so too. */
 	if (health->enabled && health->tls && !c->config->rules[rule.index].backend_tls.enabled &&
-	    (health->protocol == LB_HEALTH_CHECK_MYSQL ||
-	     health->protocol == LB_HEALTH_CHECK_PGSQL))
-		check_complain(
-			c, LB_CONFIG_ERROR, rule, "health_check", "tls",
-			"is not for protocol mysql and pgsql, which begin TLS in their own way; "
-			"the check logs in without it");
+	    lb_check_protocols[health->protocol].tls == LB_CHECK_TLS_OWN)
+		check_complain(c, LB_CONFIG_ERROR, rule, "health_check", "tls",
+			       "is not for a protocol that begins TLS in its own way; the check "
+			       "logs in without it");
 }
 
 static bool check_is_denied(const struct lb_rule_config *config, const struct lb_prefix *clients)

@@ -5,8 +5,8 @@
  */
 #include <string.h>
 
-#include "base/cleanup.h"
 #include "config/config_check.h"
+#include "config/schema.h"
 
 #define KEY_BYTES 96
 
@@ -40,34 +40,35 @@ static void effect_warn_given(const struct check *c, const char *block, const ch
 		effect_warn(c, where, block, key, text);
 }
 
-#define TCP   (1u << LB_HEALTH_CHECK_TCP)
-#define HTTP  (1u << LB_HEALTH_CHECK_HTTP)
-#define PGSQL (1u << LB_HEALTH_CHECK_PGSQL)
-#define LOGIN (1u << LB_HEALTH_CHECK_MYSQL | PGSQL)
+/* Warns about a key of `health_check` if only other protocols than the rule's read it. */
+static void effect_check_protocol(const struct check *c, const char *key)
+{
+	char word[KEY_BYTES], text[192] = "does nothing without protocol:";
+	const char *joint = " ";
+
+	snprintf(word, sizeof(word), " %s ", key);
+	if (strstr(lb_check_protocols[c->config->health_check.protocol].keys, word))
+		return;
+	for (size_t i = 0; i < LB_HEALTH_CHECK_MAX_; i++) {
+		size_t len = strlen(text);
+
+		if (!strstr(lb_check_protocols[i].keys, word))
+			continue;
+		snprintf(text + len, sizeof(text) - len, "%s%s", joint, lb_check_protocols[i].name);
+		joint = " or ";
+	}
+	if (joint[1])
+		effect_warn_given(c, "health_check", key, text);
+}
 
 static void effect_check_health(const struct check *c)
 {
-	static const struct {
-		const char *key;
-		uint32_t protocols; /* one bit for each protocol that uses the key */
-		const char *text;
-	} of_some[] = {
-		{"path", HTTP, "does nothing without protocol: http"},
-		{"host", HTTP, "does nothing without protocol: http"},
-		{"expect_status", HTTP, "does nothing without protocol: http"},
-		{"send", TCP, "does nothing without protocol: tcp"},
-		{"send_hex", TCP, "does nothing without protocol: tcp"},
-		{"expect", TCP, "does nothing without protocol: tcp"},
-		{"expect_hex", TCP, "does nothing without protocol: tcp"},
-		{"user", LOGIN, "does nothing without protocol: mysql or pgsql"},
-		{"database", PGSQL, "does nothing without protocol: pgsql"},
-		{"query", LOGIN, "does nothing without protocol: mysql or pgsql"},
-	};
+	const struct lb_schema_block *block =
+		lb_schema_find(&lb_schema_rule, "health_check")->block;
 	const struct lb_health_check_config *health = &c->config->health_check;
 
-	for (size_t i = 0; i < LB_ARRAY_SIZE(of_some) && health->enabled; i++)
-		if (!(of_some[i].protocols & 1u << health->protocol))
-			effect_warn_given(c, "health_check", of_some[i].key, of_some[i].text);
+	for (size_t i = 0; i < block->count && health->enabled; i++)
+		effect_check_protocol(c, block->keys[i].name);
 	if (!health->enabled && !c->config->passive_health.enabled &&
 	    c->config->on_down == LB_ON_DOWN_RESET)
 		effect_warn_given(c, NULL, "on_down",

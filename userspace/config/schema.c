@@ -345,10 +345,7 @@ static const struct lb_schema_key health_check_keys[] = {
 	 EVERY_PATH,
 	 .help = "Time limit for one check. A check without an answer by then has failed."},
 	{"protocol", WORD(lb_health_check_config, protocol, health_check_words), .def = "tcp",
-	 EVERY_PATH,
-	 .help = "What a backend must do to pass. `tcp`: accept a connection. `http`: answer a "
-		 "request with a status in `expect_status`. `mysql`, `pgsql`: be ready for "
-		 "logins."},
+	 EVERY_PATH, .help = health_check_help},
 	{"path", STRING(lb_health_check_config, path), RANGE(1, 2048), .def = "/", EVERY_PATH,
 	 .help = "For `http`: path of the request."},
 	{"host", STRING(lb_health_check_config, host), RANGE(1, 255),

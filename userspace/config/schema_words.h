@@ -91,12 +91,17 @@ static const struct lb_schema_word client_auth_words[] = {
 };
 
 static const struct lb_schema_word health_check_words[] = {
-	{"tcp", LB_HEALTH_CHECK_TCP},
-	{"http", LB_HEALTH_CHECK_HTTP},
-	{"mysql", LB_HEALTH_CHECK_MYSQL},
-	{"pgsql", LB_HEALTH_CHECK_PGSQL},
+#define LB_CHECK_PROTOCOL(symbol, name, tls, keys, help) {#name, LB_HEALTH_CHECK_##symbol},
+#include "config/health_check.def"
+#undef LB_CHECK_PROTOCOL
 	{0},
 };
+
+static const char health_check_help[] = "What a backend must do to pass."
+#define LB_CHECK_PROTOCOL(symbol, name, tls, keys, help) " `" #name "`: " help "."
+#include "config/health_check.def"
+#undef LB_CHECK_PROTOCOL
+	;
 
 static const struct lb_schema_word initial_words[] = {
 	{"up", LB_HEALTH_CHECK_INITIAL_UP},

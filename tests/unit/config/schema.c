@@ -136,6 +136,22 @@ static void expectations_read_like_sentences(void **state)
 		"stdout, stderr, syslog, the path of a file, or off");
 }
 
+static void the_keys_of_check_protocols_exist(void **state)
+{
+	const struct lb_schema_block *block =
+		lb_schema_find(&lb_schema_rule, "health_check")->block;
+
+	for (size_t i = 0; i < LB_HEALTH_CHECK_MAX_; i++) {
+		LB_AUTO_FREE char *keys = strdup(lb_check_protocols[i].keys);
+		char *rest = NULL;
+
+		for (char *key = strtok_r(keys, " ", &rest); key; key = strtok_r(NULL, " ", &rest))
+			if (!lb_schema_find(block, key))
+				fail_msg("%s names the unknown key %s", lb_check_protocols[i].name,
+					 key);
+	}
+}
+
 int main(void)
 {
 	const struct CMUnitTest tests[] = {
@@ -145,6 +161,7 @@ int main(void)
 		cmocka_unit_test(nearest_key_forgives_slips_only),
 		cmocka_unit_test(a_key_is_found_where_it_belongs),
 		cmocka_unit_test(expectations_read_like_sentences),
+		cmocka_unit_test(the_keys_of_check_protocols_exist),
 	};
 
 	return cmocka_run_group_tests(tests, NULL, NULL);

@@ -1,40 +1,22 @@
 /* SPDX-License-Identifier: MIT */
 /*
- * Judges the answer of a backend to a health check. The answer may arrive in pieces of any size.
- * The protocol decides what counts:
+ * What a protocol of health checks implements: it writes the request, and judges the backend's
+ * answer, which may arrive in pieces of any size. backend/probe.c does the rest for all protocols:
+ * the connection, the PROXY header, TLS and the time limit.
  *
- *   http           the status of the first response that is not interim (1xx), in HTTP/1.0 or 1.1.
- *                  It is judged as soon as it has arrived; the rest of the response is ignored.
- *   tcp            With `expect`, the answer must begin with it. Without, no answer is needed.
- *   mysql, pgsql   whether the server accepts logins and answers a query (login.h)
- *
- * This file knows no descriptor and no clock. Any thread may call these functions.
+ * A protocol is one file of this folder and one line of config/health_check.def. This folder knows
+ * no descriptor and no clock. Any thread may call these functions.
  */
-#ifndef LB_BACKEND_ANSWER_H
-#define LB_BACKEND_ANSWER_H
-
-#include <stddef.h>
-#include <stdint.h>
+#ifndef LB_BACKEND_CHECK_ANSWER_H
+#define LB_BACKEND_CHECK_ANSWER_H
 
 #include "config/config.h"
 
 enum lb_verdict { LB_VERDICT_MORE, LB_VERDICT_GOOD, LB_VERDICT_BAD };
 
-/* What a check that logs in waits for. */
-enum lb_login_stage {
-	LB_LOGIN_LOGIN = 0, /* the end of the login */
-	LB_LOGIN_RESULT,    /* the answer to the query */
-	LB_LOGIN_COLUMNS,   /* mysql: the end of the result's columns */
-	LB_LOGIN_ROWS,      /* mysql: the end of its rows */
-};
-
+/* One check's conversation with a backend. */
 struct lb_answer {
 	const struct lb_health_check_config *config;
-	uint32_t bytes;  /* received so far */
-	uint32_t at;     /* position in the status line, in `expect`, or in a login message */
-	uint32_t line;   /* http: length of the current header line of an interim response */
-	bool in_headers; /* http: the headers of an interim response are being read */
-	uint16_t status; /* http: the status code */
 	char cause[128]; /* after LB_VERDICT_BAD: what was wrong, in a few words */
 	bool strange;    /* <cause> does not say what the backend has sent */
 	/*
@@ -43,10 +25,33 @@ struct lb_answer {
 	 */
 	char reply[512];
 	size_t reply_len;
-	enum lb_login_stage stage;
-	uint32_t size;     /* login: length of the message's body */
-	char message[256]; /* login: the first bytes of the message, from its header on */
+	/* The rest belongs to the protocol, and is zero at first. */
+	uint32_t bytes;    /* received so far */
+	uint32_t at;       /* position in the present message */
+	uint32_t stage;    /* what the protocol waits for */
+	uint32_t number;   /* from the present message: its status or its length */
+	char message[256]; /* the first bytes of the present message */
 };
+
+struct lb_check_ops {
+	/*
+	 * Writes what every check sends first; called once for each backend, which <host> names.
+	 * NULL: nothing, or what begin() says.
+	 */
+	void (*request)(const struct lb_health_check_config *config, const char *host, FILE *out);
+	/* Begins a conversation, as with lb_answer_say(). May be NULL. */
+	void (*begin)(struct lb_answer *a);
+	/* See lb_answer_feed(). It must come to a verdict within a bounded number of bytes. */
+	enum lb_verdict (*feed)(struct lb_answer *a, const char *bytes, size_t n);
+	const char *alpn;   /* what a check over TLS offers; NULL: nothing */
+	bool server_closes; /* after a good answer, the check lets the backend close first */
+};
+
+#define LB_CHECK_PROTOCOL(symbol, name, tls, keys, help) \
+	extern const struct lb_check_ops lb_check_##name;
+#include "config/health_check.def"
+#undef LB_CHECK_PROTOCOL
+const struct lb_check_ops *lb_check_ops_of(const struct lb_health_check_config *config);
 
 /* Prepares <a> for a new answer. <config> must outlive <a>. */
 void lb_answer_init(struct lb_answer *a, const struct lb_health_check_config *config);
@@ -57,5 +62,18 @@ void lb_answer_init(struct lb_answer *a, const struct lb_health_check_config *co
 enum lb_verdict lb_answer_feed(struct lb_answer *a, const char *bytes, size_t n);
 /* The backend has closed the connection. Returns BAD and sets a->cause. */
 enum lb_verdict lb_answer_end(struct lb_answer *a);
+
+/* --- for the protocols ------------------------------------------------------------------------ */
+
+/*
+ * Appends <bytes> to the reply. They always fit, unless the server sends further messages without
+ * waiting for replies. Then they are dropped.
+ */
+void lb_answer_say(struct lb_answer *a, const void *bytes, size_t n);
+/* Sets a->cause, and returns BAD. */
+__attribute__((format(printf, 2, 3))) enum lb_verdict lb_answer_bad(struct lb_answer *a,
+								    const char *format, ...);
+/* The same for an answer that is not of the protocol. The log then quotes its first bytes. */
+enum lb_verdict lb_answer_strange(struct lb_answer *a, const char *cause);
 
 #endif

@@ -1,0 +1,103 @@
+/* SPDX-License-Identifier: MIT */
+/*
+ * Judges the status of the first response that is not interim (1xx), in HTTP/1.0 or 1.1, as soon as
+ * it is complete. The rest of the response is ignored.
+ */
+#include "backend/check/answer.h"
+
+/* The User-Agent (RFC 7231). */
+#define AGENT "layer4-lb-health-check"
+/* Most bytes that are read up to the final status. Interim responses and their headers count. */
+#define HEAD_MAX 16384u
+/* The pattern of a status line like "HTTP/1.1 200": '#' is a digit, '?' is 0 or 1. */
+static const char status_line[] = "HTTP/1.? ###";
+#define STATUS_AT   9u
+#define STATUS_ENDS (sizeof(status_line) - 1)
+
+/* What is being read: a status line, or a header line of an interim response. */
+enum { HTTP_STATUS, HTTP_LINE_BEGIN, HTTP_LINE };
+
+static void http_request(const struct lb_health_check_config *config, const char *host, FILE *out)
+{
+	fprintf(out,
+		"GET %s HTTP/1.1\r\nHost: %s\r\nUser-Agent: " AGENT
+		"\r\nAccept: */*\r\nConnection: close\r\n\r\n",
+		config->path, host);
+}
+
+static bool http_fits(char want, char c)
+{
+	if (want == '#')
+		return c >= '0' && c <= '9';
+	return want == '?' ? c == '0' || c == '1' : c == want;
+}
+
+static enum lb_verdict http_check_status(struct lb_answer *a)
+{
+	const struct lb_health_check_config *config = a->config;
+	bool good = !config->expect_status_count && a->number >= 200 && a->number < 400;
+
+	for (size_t i = 0; i < config->expect_status_count; i++)
+		good = good || (a->number >= config->expect_status[i].from &&
+				a->number <= config->expect_status[i].to);
+	if (good)
+		return LB_VERDICT_GOOD;
+	return lb_answer_bad(a, "status %u", a->number);
+}
+
+/* 101 is final: the protocol has been switched. */
+static bool http_is_interim(uint32_t status)
+{
+	return status >= 100 && status < 200 && status != 101;
+}
+
+static enum lb_verdict http_feed_status_line(struct lb_answer *a, char c)
+{
+	if (a->at < STATUS_ENDS) {
+		if (!http_fits(status_line[a->at], c))
+			return lb_answer_strange(a, "the answer is not HTTP/1");
+		if (a->at >= STATUS_AT)
+			a->number = a->number * 10 + (uint32_t)(c - '0');
+		a->at++;
+		return LB_VERDICT_MORE;
+	}
+	if (c != ' ' && c != '\r' && c != '\n')
+		return lb_answer_strange(a, "the answer is not HTTP/1");
+	if (!http_is_interim(a->number))
+		return http_check_status(a);
+	a->stage = c == '\n' ? HTTP_LINE_BEGIN : HTTP_LINE;
+	a->at = a->number = 0;
+	return LB_VERDICT_MORE;
+}
+
+/*
+ * Skips the headers of an interim response. An empty line ends them, and the next response begins.
+ */
+static void http_feed_headers(struct lb_answer *a, char c)
+{
+	if (c == '\n')
+		a->stage = a->stage == HTTP_LINE ? HTTP_LINE_BEGIN : HTTP_STATUS;
+	else if (c != '\r')
+		a->stage = HTTP_LINE;
+}
+
+static enum lb_verdict http_feed(struct lb_answer *a, const char *bytes, size_t n)
+{
+	enum lb_verdict verdict = LB_VERDICT_MORE;
+
+	for (size_t i = 0; i < n && verdict == LB_VERDICT_MORE; i++) {
+		if (a->bytes++ >= HEAD_MAX)
+			return lb_answer_bad(a, "no status in 16 KiB");
+		if (a->stage != HTTP_STATUS)
+			http_feed_headers(a, bytes[i]);
+		else
+			verdict = http_feed_status_line(a, bytes[i]);
+	}
+	return verdict;
+}
+
+const struct lb_check_ops lb_check_http = {
+	.request = http_request,
+	.feed = http_feed,
+	.server_closes = true, /* a server may give up a response when its client closes first */
+};
