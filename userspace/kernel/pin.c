@@ -343,7 +343,7 @@ void lb_pin_leave(struct lb_pin *pin)
 }
 
 int lb_pin_remove(const char *root, const char *name, const struct lb_pin_object *objects,
-		  size_t count, void (*told)(const char *dir, const char *pin), char *note_text,
+		  size_t count, void (*removed)(const char *dir, const char *pin), char *note_text,
 		  size_t size)
 {
 	LB_AUTO_CLOSE int root_fd = -1, dir_fd = -1;
@@ -360,8 +360,8 @@ int lb_pin_remove(const char *root, const char *name, const struct lb_pin_object
 	if (r)
 		return r == -EPERM ? r : 0;
 	for (size_t i = 0; i < count; i++)
-		if (!unlinkat(dir_fd, objects[i].name, 0) && told)
-			told(path, objects[i].name);
+		if (!unlinkat(dir_fd, objects[i].name, 0) && removed)
+			removed(path, objects[i].name);
 	unlinkat(root_fd, name, AT_REMOVEDIR);
 	return 0;
 }

@@ -75,11 +75,11 @@ void lb_pin_close(struct lb_pin *pin);
 void lb_pin_leave(struct lb_pin *pin);
 /*
  * Removes the pins that a dead daemon has left under the names of <objects>, and the directory when
- * it is then empty. Calls <told> (may be NULL) for each removed pin. 0, also when there are no
+ * it is then empty. Calls <removed> (may be NULL) for each removed pin. 0, also when there are no
  * pins, or -EPERM with a <note>.
  */
 int lb_pin_remove(const char *root, const char *name, const struct lb_pin_object *objects,
-		  size_t count, void (*told)(const char *dir, const char *pin), char *note,
+		  size_t count, void (*removed)(const char *dir, const char *pin), char *note,
 		  size_t size);
 
 /* --- parts, for pins that outlive their daemon ------------------------------------------------ */

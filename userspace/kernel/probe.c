@@ -150,12 +150,17 @@ enum lb_why lb_probe_check(const struct lb_probe *p, char *detail, size_t size)
 	return LB_WHY_NONE;
 }
 
-enum lb_why lb_probe_for_load(char *detail, size_t size)
+int lb_probe_require(enum lb_probe_needs needs, enum lb_why *why, char *detail, size_t size)
 {
 	struct lb_probe probe;
 
 	lb_probe_run(&probe);
-	probe.version = (struct lb_version){.major = 6, .minor = 16};
-	probe.version_known = probe.btf = true;
-	return lb_probe_check(&probe, detail, size);
+	if (needs == LB_PROBE_NEEDS_BPF) {
+		probe.version = (struct lb_version){.major = 6, .minor = 16};
+		probe.version_known = probe.btf = true;
+	}
+	*why = lb_probe_check(&probe, detail, size);
+	if (*why == LB_WHY_NONE)
+		return 0;
+	return *why == LB_WHY_NO_CAP ? -EPERM : -EOPNOTSUPP;
 }

@@ -32,12 +32,15 @@ void lb_probe_run(struct lb_probe *ret);
 /* LB_WHY_NONE, or the reason why there is no sockmap, with a sentence in <detail>. Pure. */
 enum lb_why lb_probe_check(const struct lb_probe *p, char *detail, size_t size);
 
+enum lb_probe_needs {
+	LB_PROBE_NEEDS_BPF, /* whether the kernel is good enough shows when the program is loaded */
+	LB_PROBE_NEEDS_SOCKMAP, /* also the kernel version and BTF */
+};
 /*
- * Runs the probe for programs that need less than sockmap's, and ignores what only sockmap needs:
- * kernel version and BTF. Whether the kernel is good enough for such a program shows when it is
- * loaded.
+ * Runs and checks the probe: the first step of each loader. 0, or -EPERM or -EOPNOTSUPP with a
+ * sentence in <detail>. Always sets *why.
  */
-enum lb_why lb_probe_for_load(char *detail, size_t size);
+int lb_probe_require(enum lb_probe_needs needs, enum lb_why *why, char *detail, size_t size);
 
 /* Whether the capabilities suffice for bpf(2), which may refuse all the same. Pure. */
 bool lb_probe_may_use_bpf(const struct lb_probe *p);

@@ -122,8 +122,9 @@ static struct lb_nat_proof report_print_nat(bool graft, void (*prove)(struct lb_
 	if (graft) {
 		prove(&proof);
 	} else {
-		proof.why = lb_probe_for_load(proof.detail, sizeof(proof.detail));
-		proof.why = proof.why == LB_WHY_NONE ? LB_WHY_LOAD : proof.why;
+		if (!lb_probe_require(LB_PROBE_NEEDS_BPF, &proof.why, proof.detail,
+				      sizeof(proof.detail)))
+			proof.why = LB_WHY_LOAD;
 		(void)snprintf(proof.detail, sizeof(proof.detail),
 			       "it needs the program of grafts");
 	}

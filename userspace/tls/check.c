@@ -23,8 +23,9 @@ struct position {
 	const char *block; /* name of the block: "tls" or "backend_tls" */
 };
 
-static void check_complain(struct lb_config_notices *notices, const struct position *at,
-			   enum lb_config_severity severity, const struct lb_tls_problem *problem)
+static void check_tls_complain(struct lb_config_notices *notices, const struct position *at,
+			       enum lb_config_severity severity,
+			       const struct lb_tls_problem *problem)
 {
 	const struct lb_yaml_node *where = lb_yaml_get_key(at->rule, at->block), *found;
 	const struct lb_yaml_node *home = lb_yaml_get(at->rule, at->block);
@@ -54,7 +55,7 @@ static void check_warn_of_expiry(struct lb_config_notices *notices, const struct
 		if (!lb_expiry_is_due(e, now))
 			continue;
 		lb_expiry_describe(e, now, problem.text, sizeof(problem.text));
-		check_complain(notices, at, LB_CONFIG_WARNING, &problem);
+		check_tls_complain(notices, at, LB_CONFIG_WARNING, &problem);
 	}
 }
 
@@ -88,7 +89,7 @@ static void check_warn_of_distrust(struct lb_config_notices *notices, const stru
 	snprintf(problem.text, sizeof(problem.text),
 		 "this system has no certificate authorities, so no backend will be accepted: set "
 		 "`ca`, or install them (ca-certificates)");
-	check_complain(notices, at, LB_CONFIG_WARNING, &problem);
+	check_tls_complain(notices, at, LB_CONFIG_WARNING, &problem);
 }
 
 static void check_rule(struct lb_rule_config *rule, struct position at,
@@ -108,7 +109,7 @@ static void check_rule(struct lb_rule_config *rule, struct position at,
 	     lb_backend_tls_digest(&rule->backend_tls, rule->backend_tls.files)))
 		notices->out_of_memory = true;
 	if (rule->tls.enabled && lb_tls_new(&tls, rule, NULL, NULL, &problem) == -EINVAL)
-		check_complain(notices, &at, LB_CONFIG_ERROR, &problem);
+		check_tls_complain(notices, &at, LB_CONFIG_ERROR, &problem);
 	if (tls)
 		check_warn_of_expiry(notices, &at, lb_tls_expiries(tls));
 	at.block = "backend_tls";
@@ -116,7 +117,7 @@ static void check_rule(struct lb_rule_config *rule, struct position at,
 	if (rule->backend_tls.enabled &&
 	    lb_backend_tls_new(&backend, &rule->backend_tls, !rule->backend_tls.ignore_verify,
 			       &problem) == -EINVAL)
-		check_complain(notices, &at, LB_CONFIG_ERROR, &problem);
+		check_tls_complain(notices, &at, LB_CONFIG_ERROR, &problem);
 	if (backend)
 		check_warn_of_expiry(notices, &at, lb_backend_tls_expiries(backend));
 	if (backend && lb_backend_tls_trusts_nobody(backend))

@@ -63,15 +63,6 @@ static int admit_refuse(struct lb_admit_report *report, enum lb_why why, int err
 	return err;
 }
 
-static int admit_step_probe(struct lb_admit_report *report)
-{
-	enum lb_why why = lb_probe_for_load(report->detail, sizeof(report->detail));
-
-	if (why == LB_WHY_NONE)
-		return 0;
-	return admit_refuse(report, why, why == LB_WHY_NO_CAP ? -EPERM : -EOPNOTSUPP);
-}
-
 static int admit_step_load(struct lb_admit *a, struct lb_admit_report *report)
 {
 	int r = admit_load(a, report->detail, sizeof(report->detail));
@@ -100,7 +91,8 @@ int lb_admit_open(struct lb_admit **ret, const struct lb_admit_opts *opts,
 	if (r)
 		return admit_refuse(report, LB_WHY_PINS, r);
 	a->handle = lb_links_handle(name, LB_ADMIT_ABI);
-	r = admit_step_probe(report);
+	r = lb_probe_require(LB_PROBE_NEEDS_BPF, &report->why, report->detail,
+			     sizeof(report->detail));
 	if (r)
 		return r;
 	r = admit_step_load(a, report);

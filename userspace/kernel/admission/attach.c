@@ -111,10 +111,10 @@ static int admit_attach_xdp(struct lb_admit *a, uint32_t ifindex, enum xdp_attac
 
 /*
  * Attaches the XDP program to <i> if it is wanted and possible there. False: it is not attached,
- * and place->reason may say why.
+ * and attachment->reason may say why.
  */
 static bool admit_try_xdp(struct lb_admit *a, const struct lb_netlink_iface *i,
-			  struct lb_admit_place *place)
+			  struct lb_admit_attachment *attachment)
 {
 	bool generic = a->mode == LB_ADMIT_MODE_GENERIC;
 	struct lb_probe probe;
@@ -122,26 +122,27 @@ static bool admit_try_xdp(struct lb_admit *a, const struct lb_netlink_iface *i,
 
 	if (a->mode == LB_ADMIT_MODE_TC)
 		return false;
-	if (a->mode == LB_ADMIT_MODE_AUTO && !admit_pays(i, place->reason, sizeof(place->reason)))
+	if (a->mode == LB_ADMIT_MODE_AUTO &&
+	    !admit_pays(i, attachment->reason, sizeof(attachment->reason)))
 		return false;
 	if (a->started) {
-		snprintf(place->reason, sizeof(place->reason), "it came after the start");
+		snprintf(attachment->reason, sizeof(attachment->reason), "it came after the start");
 		return false;
 	}
 	lb_probe_run(&probe);
 	if (!(probe.caps & LB_PROBE_CAP_SYS_ADMIN)) {
-		snprintf(place->reason, sizeof(place->reason),
+		snprintf(attachment->reason, sizeof(attachment->reason),
 			 "without CAP_SYS_ADMIN XDP could not be taken away again");
 		return false;
 	}
 	lb_libbpf_log_quiet(true);
 	r = admit_attach_xdp(a, i->ifindex, generic ? XDP_MODE_SKB : XDP_MODE_NATIVE);
 	lb_libbpf_log_quiet(false);
-	place->at = generic ? LB_ADMIT_AT_XDP_GENERIC : LB_ADMIT_AT_XDP_NATIVE;
+	attachment->at = generic ? LB_ADMIT_AT_XDP_GENERIC : LB_ADMIT_AT_XDP_NATIVE;
 	if (!r)
 		lb_admit_set_card(a, i->ifindex, i->mac);
 	else
-		snprintf(place->reason, sizeof(place->reason), "%s XDP: %s",
+		snprintf(attachment->reason, sizeof(attachment->reason), "%s XDP: %s",
 			 generic ? "generic" : "native",
 			 r == -EBUSY || r == -EEXIST ? "another XDP program is attached"
 						     : strerror(-r));
@@ -160,31 +161,31 @@ static int admit_attach_tc(const struct lb_admit *a, uint32_t ifindex)
 	return r ? r : bpf_tc_attach(&hook, &opts);
 }
 
-static struct lb_admit_place *admit_place_of(struct lb_admit *a, uint32_t ifindex)
+static struct lb_admit_attachment *admit_attachment_of(struct lb_admit *a, uint32_t ifindex)
 {
-	for (size_t i = 0; i < a->places_count; i++)
-		if (a->places[i].ifindex == ifindex)
-			return &a->places[i];
+	for (size_t i = 0; i < a->attachments_count; i++)
+		if (a->attachments[i].ifindex == ifindex)
+			return &a->attachments[i];
 	return NULL;
 }
 
-static void admit_remember(struct lb_admit *a, const struct lb_admit_place *place)
+static void admit_remember(struct lb_admit *a, const struct lb_admit_attachment *attachment)
 {
-	struct lb_admit_place *old = admit_place_of(a, place->ifindex);
+	struct lb_admit_attachment *old = admit_attachment_of(a, attachment->ifindex);
 
 	pthread_mutex_lock(&a->lock);
 	if (old)
-		*old = *place;
-	else if (a->places_count < LB_LINKS_MAX)
-		a->places[a->places_count++] = *place;
+		*old = *attachment;
+	else if (a->attachments_count < LB_LINKS_MAX)
+		a->attachments[a->attachments_count++] = *attachment;
 	pthread_mutex_unlock(&a->lock);
 }
 
 static int admit_attach_one(void *arg, const struct lb_netlink_iface *i, bool wanted, bool *fresh)
 {
-	struct lb_admit_place place = {.ifindex = i->ifindex, .at = LB_ADMIT_AT_TC};
+	struct lb_admit_attachment attachment = {.ifindex = i->ifindex, .at = LB_ADMIT_AT_TC};
 	struct lb_admit *a = arg;
-	const struct lb_admit_place *old = admit_place_of(a, i->ifindex);
+	const struct lb_admit_attachment *old = admit_attachment_of(a, i->ifindex);
 	int r = 0;
 
 	if (!wanted)
@@ -193,25 +194,26 @@ static int admit_attach_one(void *arg, const struct lb_netlink_iface *i, bool wa
 		return -EPROTONOSUPPORT;
 	/* An XDP program stays as it is, because it could not be attached again after the start. */
 	if (old && old->at != LB_ADMIT_AT_TC) {
-		place = *old;
-		memcpy(place.name, i->name, sizeof(place.name));
-		admit_remember(a, &place);
+		attachment = *old;
+		memcpy(attachment.name, i->name, sizeof(attachment.name));
+		admit_remember(a, &attachment);
 		*fresh = false;
 		return 0;
 	}
-	memcpy(place.name, i->name, sizeof(place.name));
+	memcpy(attachment.name, i->name, sizeof(attachment.name));
 	*fresh = true;
-	if (!admit_try_xdp(a, i, &place)) {
-		place.at = LB_ADMIT_AT_TC;
+	if (!admit_try_xdp(a, i, &attachment)) {
+		attachment.at = LB_ADMIT_AT_TC;
 		r = admit_attach_tc(a, i->ifindex);
 	}
 	if (r)
 		return r;
-	admit_remember(a, &place);
-	if (place.reason[0])
-		lb_info("admission: %s: %s, as %s", i->name, hooks[place.at], place.reason);
+	admit_remember(a, &attachment);
+	if (attachment.reason[0])
+		lb_info("admission: %s: %s, as %s", i->name, hooks[attachment.at],
+			attachment.reason);
 	else
-		lb_info("admission: %s: %s", i->name, hooks[place.at]);
+		lb_info("admission: %s: %s", i->name, hooks[attachment.at]);
 	return 0;
 }
 
@@ -222,9 +224,9 @@ static void admit_detach(void *arg, const struct lb_link *link)
 		    .attach_point = BPF_TC_INGRESS);
 	struct lb_admit *a = arg;
 	LIBBPF_OPTS(bpf_tc_opts, opts, .handle = a->handle, .priority = LB_ADMIT_PRIORITY);
-	const struct lb_admit_place *place = admit_place_of(a, link->ifindex);
+	const struct lb_admit_attachment *attachment = admit_attachment_of(a, link->ifindex);
 
-	if (place && place->at == LB_ADMIT_AT_TC)
+	if (attachment && attachment->at == LB_ADMIT_AT_TC)
 		(void)bpf_tc_detach(&hook, &opts);
 }
 
@@ -237,15 +239,15 @@ static const char *admit_explain(int err)
 
 static int admit_start_cleanup(struct lb_admit *a)
 {
-	LB_AUTO_FREE struct lb_admit_place *at = calloc(a->places_count + 1, sizeof(*at));
+	LB_AUTO_FREE struct lb_admit_attachment *at = calloc(a->attachments_count + 1, sizeof(*at));
 	size_t count = 0;
 	int fd;
 
 	if (!at)
 		return -ENOMEM;
-	for (size_t i = 0; i < a->places_count; i++)
-		if (a->places[i].at != LB_ADMIT_AT_TC)
-			at[count++] = a->places[i];
+	for (size_t i = 0; i < a->attachments_count; i++)
+		if (a->attachments[i].at != LB_ADMIT_AT_TC)
+			at[count++] = a->attachments[i];
 	if (!count)
 		return 0;
 	fd = lb_admit_cleanup_start(xdp_program__id(a->xdp_program), at, count, &a->cleanup_pid);
@@ -277,9 +279,9 @@ int lb_admit_fd(const struct lb_admit *a)
 static void admit_forget_gone(struct lb_admit *a)
 {
 	pthread_mutex_lock(&a->lock);
-	for (size_t i = a->places_count; i--;)
-		if (!lb_links_is_attached(a->links, a->places[i].ifindex))
-			a->places[i] = a->places[--a->places_count];
+	for (size_t i = a->attachments_count; i--;)
+		if (!lb_links_is_attached(a->links, a->attachments[i].ifindex))
+			a->attachments[i] = a->attachments[--a->attachments_count];
 	pthread_mutex_unlock(&a->lock);
 }
 
@@ -289,10 +291,11 @@ static void admit_refresh_cards(struct lb_admit *a)
 	int seen = a->cards_fd < 0 ? 0 : lb_netlink_ifaces(a->seen, LB_LINKS_MAX);
 
 	for (int i = 0; i < seen; i++) {
-		const struct lb_admit_place *place = admit_place_of(a, a->seen[i].ifindex);
+		const struct lb_admit_attachment *attachment =
+			admit_attachment_of(a, a->seen[i].ifindex);
 
-		if (place && place->at != LB_ADMIT_AT_TC)
-			lb_admit_set_card(a, place->ifindex, a->seen[i].mac);
+		if (attachment && attachment->at != LB_ADMIT_AT_TC)
+			lb_admit_set_card(a, attachment->ifindex, a->seen[i].mac);
 	}
 }
 
@@ -311,12 +314,12 @@ size_t lb_admit_links(struct lb_admit *a, struct lb_admit_link *ret, size_t max)
 	size_t n = 0;
 
 	pthread_mutex_lock(&a->lock);
-	for (; n < a->places_count && n < max; n++) {
-		const struct lb_admit_place *place = &a->places[n];
+	for (; n < a->attachments_count && n < max; n++) {
+		const struct lb_admit_attachment *attachment = &a->attachments[n];
 
-		memcpy(ret[n].interface, place->name, sizeof(ret[n].interface));
-		memcpy(ret[n].reason, place->reason, sizeof(ret[n].reason));
-		ret[n].hook = hooks[place->at];
+		memcpy(ret[n].interface, attachment->name, sizeof(ret[n].interface));
+		memcpy(ret[n].reason, attachment->reason, sizeof(ret[n].reason));
+		ret[n].hook = hooks[attachment->at];
 	}
 	pthread_mutex_unlock(&a->lock);
 	return n;
@@ -361,9 +364,9 @@ int lb_admit_attach_open(struct lb_admit *a)
 	};
 	int r;
 
-	a->places = calloc(LB_LINKS_MAX, sizeof(*a->places));
+	a->attachments = calloc(LB_LINKS_MAX, sizeof(*a->attachments));
 	a->seen = calloc(LB_LINKS_MAX, sizeof(*a->seen));
-	if (!a->places || !a->seen)
+	if (!a->attachments || !a->seen)
 		return -ENOMEM;
 	a->xdp = xdp_admit__open();
 	if (!a->xdp)
@@ -406,9 +409,9 @@ void lb_admit_cede(struct lb_admit *a)
 	if (!a)
 		return;
 	lb_libbpf_log_quiet(true);
-	for (size_t i = 0; i < a->places_count; i++)
-		if (a->places[i].at == LB_ADMIT_AT_TC)
-			admit_remove_ours(a, a->places[i].ifindex);
+	for (size_t i = 0; i < a->attachments_count; i++)
+		if (a->attachments[i].at == LB_ADMIT_AT_TC)
+			admit_remove_ours(a, a->attachments[i].ifindex);
 	lb_libbpf_log_quiet(false);
 	admit_finish_cleanup(a);
 	a->left = true;
@@ -426,6 +429,6 @@ void lb_admit_attach_close(struct lb_admit *a)
 	admit_finish_cleanup(a);
 	xdp_program__close(a->xdp_program);
 	xdp_admit__destroy(a->xdp);
-	free(a->places);
+	free(a->attachments);
 	free(a->seen);
 }

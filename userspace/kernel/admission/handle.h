@@ -24,7 +24,7 @@ struct xdp_program;
 
 enum lb_admit_at { LB_ADMIT_AT_XDP_NATIVE, LB_ADMIT_AT_XDP_GENERIC, LB_ADMIT_AT_TC };
 
-struct lb_admit_place {
+struct lb_admit_attachment {
 	uint32_t ifindex;
 	enum lb_admit_at at;
 	char name[IF_NAMESIZE];
@@ -51,8 +51,9 @@ struct lb_admit {
 	bool beside;                     /* keep programs that are attached already */
 	bool left;                       /* attached programs belong to another daemon */
 	pthread_mutex_t lock;
-	struct lb_admit_place *places; /* LB_LINKS_MAX; only one thread writes, under <lock> */
-	size_t places_count;
+	struct lb_admit_attachment
+		*attachments; /* LB_LINKS_MAX; only one thread writes, under <lock> */
+	size_t attachments_count;
 	int cleanup_fd; /* closing it starts the cleanup; -1: no helper runs */
 	pid_t cleanup_pid;
 };
@@ -73,18 +74,18 @@ void lb_admit_set_card(struct lb_admit *a, uint32_t ifindex, const uint8_t mac[6
 
 /*
  * Detaches admission programs from every interface of this network namespace: those of <instance>
- * (a handle), and with <dead_too> also those whose daemon's lease has ended. Calls <told> (may be
- * NULL) for each. 0 or the first -errno. Needs CAP_SYS_ADMIN.
+ * (a handle), and with <dead_too> also those whose daemon's lease has ended. Calls <removed> (may
+ * be NULL) for each. 0 or the first -errno. Needs CAP_SYS_ADMIN.
  */
 int lb_admit_sweep(uint32_t instance, bool dead_too,
-		   void (*told)(const char *interface, const char *program));
+		   void (*removed)(const char *interface, const char *program));
 
 /*
- * Starts the helper process for XDP program <id> at <places>. It does nothing until the returned
- * descriptor is closed, which also happens when this process dies. Returns the descriptor or
- * -errno.
+ * Starts the helper process for XDP program <id> at <attachments>. It does nothing until the
+ * returned descriptor is closed, which also happens when this process dies. Returns the descriptor
+ * or -errno.
  */
-int lb_admit_cleanup_start(uint32_t id, const struct lb_admit_place *places, size_t count,
+int lb_admit_cleanup_start(uint32_t id, const struct lb_admit_attachment *attachments, size_t count,
 			   pid_t *ret);
 /*
  * Closes <fd>, which starts the helper's work, and waits some seconds at most for the helper to

@@ -34,7 +34,7 @@
 struct sweep {
 	uint32_t instance;
 	bool dead_too;
-	void (*told)(const char *interface, const char *program);
+	void (*removed)(const char *interface, const char *program);
 };
 
 /* --- whose program it is ---------------------------------------------------------------------- */
@@ -143,18 +143,18 @@ static int sweep_one(const struct sweep *s, const struct lb_netlink_iface *i)
 {
 	int xdp = sweep_detach_xdp(i->ifindex, sweep_is_swept, s), tc = sweep_tc(s, i->ifindex);
 
-	if (xdp > 0 && s->told)
-		s->told(i->name, LB_ADMIT_XDP_PROGRAM);
-	if (tc > 0 && s->told)
-		s->told(i->name, LB_ADMIT_TC_PROGRAM);
+	if (xdp > 0 && s->removed)
+		s->removed(i->name, LB_ADMIT_XDP_PROGRAM);
+	if (tc > 0 && s->removed)
+		s->removed(i->name, LB_ADMIT_TC_PROGRAM);
 	return xdp < 0 ? xdp : tc < 0 ? tc : 0;
 }
 
 int lb_admit_sweep(uint32_t instance, bool dead_too,
-		   void (*told)(const char *interface, const char *program))
+		   void (*removed)(const char *interface, const char *program))
 {
 	LB_AUTO_FREE struct lb_netlink_iface *all = calloc(LB_LINKS_MAX, sizeof(*all));
-	const struct sweep s = {instance, dead_too, told};
+	const struct sweep s = {instance, dead_too, removed};
 	int seen, r = 0;
 
 	if (!all)
@@ -240,7 +240,7 @@ static int sweep_spawn(const char *what, int fd, pid_t *ret)
 	return -r;
 }
 
-int lb_admit_cleanup_start(uint32_t id, const struct lb_admit_place *places, size_t count,
+int lb_admit_cleanup_start(uint32_t id, const struct lb_admit_attachment *attachments, size_t count,
 			   pid_t *ret)
 {
 	size_t size = 16 + count * 12;
@@ -252,7 +252,7 @@ int lb_admit_cleanup_start(uint32_t id, const struct lb_admit_place *places, siz
 	used = snprintf(what, size, "%u", id);
 	for (size_t i = 0; i < count; i++)
 		used += snprintf(what + used, size - (size_t)used, "%c%u", i ? ',' : ':',
-				 places[i].ifindex);
+				 attachments[i].ifindex);
 	if (pipe2(ends, O_CLOEXEC))
 		return -errno;
 	r = sweep_spawn(what, ends[0], ret);

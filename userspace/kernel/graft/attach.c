@@ -269,7 +269,7 @@ static void graft_on_swept(void *arg, const struct lb_netlink_filter *f)
 }
 
 static int graft_sweep_one(const struct lb_netlink_iface *i, struct sweep *s,
-			   void (*told)(const char *ifname, uint32_t handle))
+			   void (*removed)(const char *ifname, uint32_t handle))
 {
 	int r, one;
 
@@ -277,8 +277,8 @@ static int graft_sweep_one(const struct lb_netlink_iface *i, struct sweep *s,
 	r = lb_netlink_filters(i->ifindex, graft_on_swept, s);
 	for (size_t f = 0; f < s->count; f++) {
 		one = graft_remove(i->ifindex, s->found[f]);
-		if (!one && told)
-			told(i->name, s->found[f]);
+		if (!one && removed)
+			removed(i->name, s->found[f]);
 		if (one && !r)
 			r = one;
 	}
@@ -286,7 +286,7 @@ static int graft_sweep_one(const struct lb_netlink_iface *i, struct sweep *s,
 }
 
 int lb_graft_attach_sweep(uint32_t handle, uint32_t mask,
-			  void (*told)(const char *ifname, uint32_t handle))
+			  void (*removed)(const char *ifname, uint32_t handle))
 {
 	LB_AUTO_FREE struct lb_netlink_iface *all = calloc(LB_LINKS_MAX, sizeof(*all));
 	struct sweep s = {.handle = handle & mask, .mask = mask};
@@ -298,7 +298,7 @@ int lb_graft_attach_sweep(uint32_t handle, uint32_t mask,
 	if (seen < 0)
 		return seen;
 	for (int i = 0; i < seen; i++) {
-		one = graft_sweep_one(&all[i], &s, told);
+		one = graft_sweep_one(&all[i], &s, removed);
 		if (one && !r)
 			r = one;
 	}

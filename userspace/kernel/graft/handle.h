@@ -82,11 +82,11 @@ int lb_graft_attach_ahead(struct lb_graft_table *t, uint32_t ifindex);
 /* Detaches the program from every interface, unless <keep>. */
 void lb_graft_attach_close(struct lb_graft_table *t, bool keep);
 /*
- * Removes every filter whose handle, under <mask>, is <handle>. Calls <told> (may be NULL) for
+ * Removes every filter whose handle, under <mask>, is <handle>. Calls <removed> (may be NULL) for
  * each. 0 or the first -errno.
  */
 int lb_graft_attach_sweep(uint32_t handle, uint32_t mask,
-			  void (*told)(const char *ifname, uint32_t handle));
+			  void (*removed)(const char *ifname, uint32_t handle));
 
 /* --- foreign.c -------------------------------------------------------------------------------- */
 

@@ -43,15 +43,6 @@ static int table_refuse_pins(struct lb_graft_table_report *report, const struct 
 			    err);
 }
 
-static int table_step_probe(struct lb_graft_table_report *report)
-{
-	enum lb_why why = lb_probe_for_load(report->detail, sizeof(report->detail));
-
-	if (why == LB_WHY_NONE)
-		return 0;
-	return table_refuse(report, why, why == LB_WHY_NO_CAP ? -EPERM : -EOPNOTSUPP);
-}
-
 static int table_on_record(void *ctx, void *data, size_t size)
 {
 	struct lb_graft_table *t = ctx;
@@ -228,7 +219,8 @@ static int table_find_and_bring_up(struct lb_graft_table *t, const struct lb_gra
 	/* Without the directory, which may be closed to us, there are no tables to adopt. */
 	if (!opts->create && t->pin.dir_fd < 0)
 		return table_nothing_to_adopt(&(struct lb_graft_found){}, report);
-	r = table_step_probe(report);
+	r = lb_probe_require(LB_PROBE_NEEDS_BPF, &report->why, report->detail,
+			     sizeof(report->detail));
 	if (!r)
 		r = table_claim_name(t, opts, report);
 	if (!r)

@@ -213,7 +213,7 @@ void lb_graft_tcx_forget_gone(struct lb_graft_tcx *x)
  * 0 or -errno.
  */
 static int graft_tcx_sweep_one(int folder, const char *name, bool all,
-			       void (*told)(const char *ifname))
+			       void (*removed)(const char *ifname))
 {
 	LB_AUTO_CLOSE int fd = lb_pin_get(folder, name);
 	char ifname[32] = "an interface that is gone";
@@ -229,13 +229,13 @@ static int graft_tcx_sweep_one(int folder, const char *name, bool all,
 	}
 	if (unlinkat(folder, name, 0))
 		return -errno;
-	if (told)
-		told(ifname);
+	if (removed)
+		removed(ifname);
 	return 0;
 }
 
 static int graft_tcx_sweep(const struct lb_graft_pin *pin, uint32_t abi, bool all,
-			   void (*told)(const char *ifname))
+			   void (*removed)(const char *ifname))
 {
 	LB_AUTO_CLOSE int folder = graft_tcx_open_folder(pin, false);
 	int again = folder < 0 ? -1 : openat(folder, ".", O_RDONLY | O_DIRECTORY | O_CLOEXEC);
@@ -249,7 +249,7 @@ static int graft_tcx_sweep(const struct lb_graft_pin *pin, uint32_t abi, bool al
 	while ((d = readdir(dir))) {
 		if (sscanf(d->d_name, "%9u-%9u", &of_abi, &ifindex) != 2 || (abi && of_abi != abi))
 			continue;
-		one = graft_tcx_sweep_one(folder, d->d_name, all, told);
+		one = graft_tcx_sweep_one(folder, d->d_name, all, removed);
 		r = r ? r : one;
 	}
 	closedir(dir);
@@ -259,9 +259,9 @@ static int graft_tcx_sweep(const struct lb_graft_pin *pin, uint32_t abi, bool al
 }
 
 int lb_graft_tcx_sweep(const struct lb_graft_pin *pin, uint32_t abi,
-		       void (*told)(const char *ifname))
+		       void (*removed)(const char *ifname))
 {
-	return graft_tcx_sweep(pin, abi, true, told);
+	return graft_tcx_sweep(pin, abi, true, removed);
 }
 
 /* --- life ------------------------------------------------------------------------------------- */

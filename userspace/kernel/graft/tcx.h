@@ -41,10 +41,10 @@ void lb_graft_tcx_detach(struct lb_graft_tcx *x, uint32_t ifindex);
 void lb_graft_tcx_forget_gone(struct lb_graft_tcx *x);
 
 /*
- * Removes the links of daemons of version <abi>, or of any version when <abi> is 0. Calls <told>
+ * Removes the links of daemons of version <abi>, or of any version when <abi> is 0. Calls <removed>
  * (may be NULL) for each. 0 or the first -errno.
  */
 int lb_graft_tcx_sweep(const struct lb_graft_pin *pin, uint32_t abi,
-		       void (*told)(const char *ifname));
+		       void (*removed)(const char *ifname));
 
 #endif

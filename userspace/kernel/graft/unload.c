@@ -30,13 +30,13 @@ static int __attribute__((format(printf, 2, 3))) unload_complain(int err, const 
 	return err;
 }
 
-static void unload_tell_filter(const char *ifname, uint32_t handle)
+static void unload_print_filter(const char *ifname, uint32_t handle)
 {
 	printf("removed filter " LB_GRAFT_PROGRAM " (priority %u, handle 0x%x) from %s\n",
 	       LB_GRAFT_PRIORITY, handle, ifname);
 }
 
-static void unload_tell_link(const char *ifname)
+static void unload_print_link(const char *ifname)
 {
 	printf("removed program " LB_GRAFT_PROGRAM " (tcx) from %s\n", ifname);
 }
@@ -44,10 +44,10 @@ static void unload_tell_link(const char *ifname)
 static int unload_remove_filters(const struct lb_graft_pin *pin)
 {
 	int r = lb_graft_attach_sweep(lb_links_handle(pin->name, 0), LB_LINKS_HANDLE_MASK,
-				      unload_tell_filter);
+				      unload_print_filter);
 
 	if (!r)
-		r = lb_graft_tcx_sweep(pin, 0, unload_tell_link);
+		r = lb_graft_tcx_sweep(pin, 0, unload_print_link);
 	return r ? unload_complain(r, "cannot remove the filters: %s", strerror(-r)) : 0;
 }
 

@@ -15,7 +15,7 @@ struct lb_nat {
 	struct lb_nat_rule *rules;
 	struct lb_nat_side *sides;
 	struct lb_chunks backends, leases, picks;
-	struct lb_nat_places places; /* in <picks> */
+	struct lb_nat_ranges ranges; /* in <picks> */
 	struct lb_nat_terms *terms;
 	uint32_t entries;
 	bool adopted;
@@ -23,7 +23,7 @@ struct lb_nat {
 	uint64_t begun_ns; /* atomic: when our programs replaced another daemon's; 0: never */
 	struct ring_buffer *records;
 	const struct lb_nat_reader *reader;
-	int listen_fd, ways_fd, free_fd, programs_fd, clients_fd;
+	int listen_fd, routes_fd, free_fd, programs_fd, clients_fd;
 };
 
 /* rule_tables.c. Returns 0 or -errno; lb_nat_rule_tables_close() follows in either case. */

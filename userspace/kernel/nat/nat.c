@@ -116,7 +116,7 @@ static int nat_on_ring_record(void *ctx, void *data, size_t size)
 static int nat_make_readers(struct lb_nat *n)
 {
 	n->listen_fd = lb_graft_table_map_fd(n->grafts, "lb_nat_listen");
-	n->ways_fd = lb_graft_table_map_fd(n->grafts, "lb_nat_ways");
+	n->routes_fd = lb_graft_table_map_fd(n->grafts, "lb_nat_ways");
 	n->free_fd = lb_graft_table_map_fd(n->grafts, "lb_nat_free");
 	n->programs_fd = lb_graft_table_map_fd(n->grafts, "lb_nat_programs");
 	n->clients_fd = lb_graft_table_map_fd(n->grafts, "lb_nat_buckets");
@@ -387,12 +387,12 @@ void lb_nat_unlisten(struct lb_nat *nat, const struct lb_addr *addr)
 int lb_nat_set_route(struct lb_nat *nat, const struct lb_nat_prefix *prefix,
 		     const struct lb_nat_route *route)
 {
-	return bpf_map_update_elem(nat->ways_fd, prefix, route, BPF_ANY);
+	return bpf_map_update_elem(nat->routes_fd, prefix, route, BPF_ANY);
 }
 
 void lb_nat_remove_route(struct lb_nat *nat, const struct lb_nat_prefix *prefix)
 {
-	bpf_map_delete_elem(nat->ways_fd, prefix);
+	bpf_map_delete_elem(nat->routes_fd, prefix);
 }
 
 /* Removes all keys of a map. <key> has room for one. */
@@ -410,7 +410,7 @@ int lb_nat_begin(struct lb_nat *nat)
 
 	__atomic_store_n(&nat->config->closed, 1, __ATOMIC_SEQ_CST);
 	nat_empty(nat->listen_fd, &listener);
-	nat_empty(nat->ways_fd, &prefix);
+	nat_empty(nat->routes_fd, &prefix);
 	for (uint32_t i = 0; i < LB_NAT_RULES_MAX; i++) {
 		nat->rules[i].picks = 0;
 		nat->rules[i].flags = 0;

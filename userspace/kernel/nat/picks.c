@@ -1,6 +1,6 @@
 /* SPDX-License-Identifier: MIT */
 /*
- * See picks.h. The first gap that is large enough is taken: there are few places, one for a rule.
+ * See picks.h. The first gap that is large enough is taken: there are few ranges, one for a rule.
  */
 #include "kernel/nat/picks.h"
 
@@ -8,7 +8,7 @@
 #include <stdlib.h>
 #include <string.h>
 
-static void places_forget_free(struct lb_nat_places *p, uint64_t now_ms)
+static void ranges_forget_free(struct lb_nat_ranges *p, uint64_t now_ms)
 {
 	size_t kept = 0;
 
@@ -18,14 +18,14 @@ static void places_forget_free(struct lb_nat_places *p, uint64_t now_ms)
 	p->count = kept;
 }
 
-int lb_nat_places_take(struct lb_nat_places *p, uint32_t count, uint32_t room, uint64_t now_ms,
+int lb_nat_ranges_take(struct lb_nat_ranges *p, uint32_t count, uint32_t room, uint64_t now_ms,
 		       uint32_t *at)
 {
-	struct lb_nat_place *grown;
+	struct lb_nat_range *grown;
 	uint32_t begin = 0;
 	size_t i = 0;
 
-	places_forget_free(p, now_ms);
+	ranges_forget_free(p, now_ms);
 	while (i < p->count && p->all[i].at - begin < count) {
 		begin = p->all[i].at + p->all[i].count;
 		i++;
@@ -37,21 +37,21 @@ int lb_nat_places_take(struct lb_nat_places *p, uint32_t count, uint32_t room, u
 		return -ENOMEM;
 	p->all = grown;
 	memmove(&p->all[i + 1], &p->all[i], (p->count - i) * sizeof(*p->all));
-	p->all[i] = (struct lb_nat_place){.at = begin, .count = count};
+	p->all[i] = (struct lb_nat_range){.at = begin, .count = count};
 	p->count++;
 	*at = begin;
 	return 0;
 }
 
-void lb_nat_places_leave(struct lb_nat_places *p, uint32_t at, uint64_t free_ms)
+void lb_nat_ranges_leave(struct lb_nat_ranges *p, uint32_t at, uint64_t free_ms)
 {
 	for (size_t i = 0; i < p->count; i++)
 		if (p->all[i].at == at && !p->all[i].free_ms)
 			p->all[i].free_ms = free_ms;
 }
 
-void lb_nat_places_fini(struct lb_nat_places *p)
+void lb_nat_ranges_fini(struct lb_nat_ranges *p)
 {
 	free(p->all);
-	*p = (struct lb_nat_places){};
+	*p = (struct lb_nat_ranges){};
 }

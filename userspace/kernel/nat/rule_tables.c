@@ -105,17 +105,17 @@ void lb_nat_group_picks(struct lb_nat *nat, uint32_t *picks, uint32_t count)
 	}
 }
 
-/* Finds a free place for <count> picks, and adds the chunks that it needs. */
-static int tables_place_picks(struct lb_nat *n, uint32_t count, uint32_t *at)
+/* Finds a free range for <count> picks, and adds the chunks that it needs. */
+static int tables_find_range(struct lb_nat *n, uint32_t count, uint32_t *at)
 {
 	uint64_t now_ms = lb_clock_ms();
-	int r = lb_nat_places_take(&n->places, count, LB_NAT_PICKS_MAX, now_ms, at);
+	int r = lb_nat_ranges_take(&n->ranges, count, LB_NAT_PICKS_MAX, now_ms, at);
 
 	if (r)
 		return r;
 	r = lb_chunks_grow(&n->picks, "lb_pick_chunk", (*at + count - 1) / LB_NAT_PICKS_EACH + 1);
 	if (r)
-		lb_nat_places_leave(&n->places, *at, now_ms);
+		lb_nat_ranges_leave(&n->ranges, *at, now_ms);
 	return r;
 }
 
@@ -130,7 +130,7 @@ int lb_nat_set_picks(struct lb_nat *nat, uint32_t rule, const uint32_t *picks, u
 	struct lb_nat_rule fresh = {.picks_at = count ? old.picks_at : 0, .picks_count = count};
 	bool moves = count != old.picks_count;
 	uint16_t *all = nat->picks.memory;
-	int err = moves && count ? tables_place_picks(nat, count, &fresh.picks_at) : 0;
+	int err = moves && count ? tables_find_range(nat, count, &fresh.picks_at) : 0;
 
 	if (err)
 		return err;
@@ -138,7 +138,7 @@ int lb_nat_set_picks(struct lb_nat *nat, uint32_t rule, const uint32_t *picks, u
 		__atomic_store_n(&all[fresh.picks_at + i], (uint16_t)picks[i], __ATOMIC_RELAXED);
 	__atomic_store_n(&r->picks, fresh.picks, __ATOMIC_SEQ_CST);
 	if (moves && old.picks_count)
-		lb_nat_places_leave(&nat->places, old.picks_at, lb_clock_ms() + REST_MS);
+		lb_nat_ranges_leave(&nat->ranges, old.picks_at, lb_clock_ms() + REST_MS);
 	return 0;
 }
 
@@ -160,7 +160,7 @@ int lb_nat_rule_tables_open(struct lb_nat *n)
 
 void lb_nat_rule_tables_close(struct lb_nat *n)
 {
-	lb_nat_places_fini(&n->places);
+	lb_nat_ranges_fini(&n->ranges);
 	lb_chunks_close(&n->picks);
 	lb_chunks_close(&n->leases);
 	lb_chunks_close(&n->backends);

@@ -62,12 +62,12 @@ static int same_host_refuse(struct lb_same_host_report *report, int err, const c
  */
 static int same_host_step_probe(struct lb_same_host_report *report)
 {
-	struct lb_probe probe;
+	enum lb_why why;
 
-	lb_probe_run(&probe);
-	return lb_probe_check(&probe, report->detail, sizeof(report->detail)) == LB_WHY_NONE
-		       ? 0
-		       : -EOPNOTSUPP;
+	return lb_probe_require(LB_PROBE_NEEDS_SOCKMAP, &why, report->detail,
+				sizeof(report->detail))
+		       ? -EOPNOTSUPP
+		       : 0;
 }
 
 int lb_same_host_find_cgroup(FILE *mounts, char *ret, size_t size)

@@ -136,18 +136,18 @@ static int trial_send_both_ways(int sender, int reader, int peers)
 static int trial_ask_reader(int fd, char *detail, size_t size)
 {
 	char buf[16];
-	int told = 0;
+	int removed = 0;
 	ssize_t n;
 
-	if (ioctl(fd, FIONREAD, &told))
+	if (ioctl(fd, FIONREAD, &removed))
 		return -errno;
 	n = recv(fd, buf, sizeof(buf), MSG_DONTWAIT);
-	if (told == 2 && n == 2)
+	if (removed == 2 && n == 2)
 		return 0;
 	snprintf(detail, size,
 		 "this kernel hides received bytes from programs such as nginx, which would wait "
 		 "for them for ever (of 2 bytes FIONREAD tells of %d, a read returns %zd)",
-		 told, n);
+		 removed, n);
 	return -EOPNOTSUPP;
 }
 

@@ -201,18 +201,6 @@ static int tables_refuse(struct lb_sockmap_tables_report *report, enum lb_why wh
 	return err;
 }
 
-static int tables_step_probe(struct lb_sockmap_tables_report *report)
-{
-	struct lb_probe probe;
-	enum lb_why why;
-
-	lb_probe_run(&probe);
-	why = lb_probe_check(&probe, report->detail, sizeof(report->detail));
-	if (why == LB_WHY_NONE)
-		return 0;
-	return tables_refuse(report, why, why == LB_WHY_NO_CAP ? -EPERM : -EOPNOTSUPP);
-}
-
 static int tables_step_load(struct lb_sockmap_tables *k, uint32_t pairs,
 			    const struct lb_sockmap_tables_opts *opts,
 			    struct lb_sockmap_tables_report *report)
@@ -280,7 +268,8 @@ int lb_sockmap_tables_open(struct lb_sockmap_tables **ret,
 			 LB_PIN_INSTANCE_MAX);
 		return tables_refuse(report, LB_WHY_PINS, r);
 	}
-	r = tables_step_probe(report);
+	r = lb_probe_require(LB_PROBE_NEEDS_SOCKMAP, &report->why, report->detail,
+			     sizeof(report->detail));
 	if (r)
 		return r;
 	k = calloc(1, sizeof(*k));
@@ -333,8 +322,9 @@ void lb_sockmap_tables_take_pins(struct lb_sockmap_tables *k, const char *instan
 		(void)tables_step_pin(k, name, &report);
 }
 
-int lb_sockmap_tables_unload(const char *instance, void (*told)(const char *dir, const char *pin),
-			     char *note, size_t size)
+int lb_sockmap_tables_unload(const char *instance,
+			     void (*removed)(const char *dir, const char *pin), char *note,
+			     size_t size)
 {
 	struct lb_pin_object objects[LB_PIN_OBJECTS_MAX];
 	struct lb_load names = {};
@@ -350,7 +340,7 @@ int lb_sockmap_tables_unload(const char *instance, void (*told)(const char *dir,
 		return r;
 	}
 	count = lb_load_objects(&names, objects);
-	r = lb_pin_remove(LB_PIN_ROOT, dir, objects, count, told, note, size);
+	r = lb_pin_remove(LB_PIN_ROOT, dir, objects, count, removed, note, size);
 	lb_load_close(&names);
 	return r;
 }

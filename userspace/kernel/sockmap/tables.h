@@ -66,11 +66,12 @@ void lb_sockmap_tables_take_pins(struct lb_sockmap_tables *k, const char *instan
 
 /*
  * Removes the sockmap pins that a dead daemon has left, and with them its programs and tables. No
- * daemon of <instance> may run. Calls <told> (may be NULL) for each removed pin. 0, also when there
- * are no pins, or -errno with a <note>.
+ * daemon of <instance> may run. Calls <removed> (may be NULL) for each removed pin. 0, also when
+ * there are no pins, or -errno with a <note>.
  */
-int lb_sockmap_tables_unload(const char *instance, void (*told)(const char *dir, const char *pin),
-			     char *note, size_t size);
+int lb_sockmap_tables_unload(const char *instance,
+			     void (*removed)(const char *dir, const char *pin), char *note,
+			     size_t size);
 
 /* Maximum number of pairs in the tables. */
 uint32_t lb_sockmap_tables_pairs(const struct lb_sockmap_tables *k);
