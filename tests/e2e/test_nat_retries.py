@@ -85,7 +85,7 @@ def test_a_backup_serves_at_once_when_the_only_try_has_failed(net, begin, which,
 
 @pytest.mark.usefixtures("many_clients")
 @pytest.mark.parametrize("balance", ["weighted_round_robin", "source_hash", "random_two",
-                                     "least_connections"])
+                                     "least_connections", "first"])
 def test_a_light_backend_serves_when_the_heavy_one_refuses(net, begin, serve, balance):
     serve(1)
     begin([{"addr": addr(0), "weight": 100}, addr(1)], balance=balance, retries=1)

@@ -92,7 +92,7 @@ def test_a_hundred_rules_with_ten_thousand_backends_stay_on_nat(net, start, farm
 
 
 @pytest.mark.parametrize("balance", ["weighted_round_robin", "least_connections", "random_two",
-                                     "source_hash"])
+                                     "source_hash", "first"])
 def test_no_client_misses_the_path_while_its_rule_changes(net, start, farm, balance):
     steps = [nat_rule(hosts(0, 3), balance=balance), nat_rule(hosts(2, 700), balance=balance),
              nat_rule(hosts(0, 3), balance=balance, deny_list=["192.0.2.0/24"]),
