@@ -131,7 +131,7 @@ static uint32_t pool_limit_of(const struct lb_rule_config *rule, const struct lb
  * Hashes the address in its usual notation, however lb.yaml writes it. A host name with a single
  * address is hashed by its name in lower case: its address may change, or differ between nodes.
  */
-static uint64_t pool_place_of(const char *name, const struct lb_addr *addr, bool shared)
+static uint64_t pool_identity_of(const char *name, const struct lb_addr *addr, bool shared)
 {
 	char text[NAME_BYTES];
 	struct lb_addr same;
@@ -174,7 +174,7 @@ int lb_pool_new_backend(struct lb_pool_entry *entry, const struct lb_rule_config
 	b->entry = entry;
 	b->addr = *addr;
 	b->id = pool_next_id();
-	b->place = pool_place_of(config->addr, addr, shared);
+	b->identity = pool_identity_of(config->addr, addr, shared);
 	b->part = 1;
 	b->whole_weight = b->weight = entry->whole_weight;
 	b->backup = config->backup;

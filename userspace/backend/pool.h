@@ -97,7 +97,7 @@ struct lb_backend {
 	 * Hash of the backend's address or name, for source_hash. It is the same on all nodes,
 	 * however lb.yaml writes the address.
 	 */
-	uint64_t place;
+	uint64_t identity;
 	/*
 	 * Both in LB_WEIGHT_UNITs. <weight> is the current one, which is lower during a slow start.
 	 */
@@ -128,7 +128,7 @@ struct lb_backend {
 	 */
 	struct lb_nat_backend *nat;
 	uint64_t turn;        /* its next turn by weight, in the virtual time of balance/select */
-	uint32_t heap_at;     /* its place in the heap of balance/least_connections */
+	uint32_t heap_at;     /* its index in the heap of balance/least_connections */
 	uint64_t heap_active; /* lb_backend_active() by which that heap is in order */
 	uint64_t full_in; /* the last search of balance/select that found it full beside <nat> */
 	struct lb_backend_counts counts;

@@ -146,7 +146,7 @@ static struct select_table select_install(struct lb_select *sel, const struct se
 }
 
 /* The caller holds <changing>, but not the pool's lock. */
-static void select_tell_observer(struct lb_select *sel)
+static void select_notify_observer(struct lb_select *sel)
 {
 	const struct lb_balance_set set = {sel->pool->backends, sel->pool->count};
 	const struct select_table *t = &sel->table;
@@ -268,7 +268,7 @@ static bool select_by_load(const struct lb_backend *a, const struct lb_backend *
 static bool select_by_client(const struct lb_backend *a, const struct lb_backend *b,
 			     uint64_t source)
 {
-	return lb_hash_mix(source ^ a->place) > lb_hash_mix(source ^ b->place);
+	return lb_hash_mix(source ^ a->identity) > lb_hash_mix(source ^ b->identity);
 }
 
 /*
@@ -486,7 +486,7 @@ static struct lb_waiter *select_next_waiter(struct lb_select *sel)
  * Tells the kernel's program whether clients wait. The caller looks for capacity afterwards: either
  * it sees that a connection of the program has ended, or the program sees that a client waits.
  */
-static void select_tell_queue(struct lb_select *sel)
+static void select_publish_queue(struct lb_select *sel)
 {
 	if (!sel->queued)
 		return;
@@ -501,7 +501,7 @@ static void select_serve_queue(struct lb_select *sel)
 
 	while ((w = select_next_waiter(sel))) {
 		lb_select_queue_serve(&sel->queue, w);
-		select_tell_queue(sel);
+		select_publish_queue(sel);
 		w->state = LB_WAITER_GRANTED;
 		lb_wakeup_queue_add(w->wakeups, w);
 	}
@@ -510,7 +510,7 @@ static void select_serve_queue(struct lb_select *sel)
 /* --- what the kernel's program knows of backends ---------------------------------------------- */
 
 /* Under the lock, after each change of the members of <b> that this function reads. */
-static void select_tell(const struct lb_select *sel, const struct lb_backend *b)
+static void select_publish(const struct lb_select *sel, const struct lb_backend *b)
 {
 	uint32_t out = __atomic_load_n(&b->out, __ATOMIC_RELAXED);
 	uint32_t limit = b->limit ? select_limit(sel, b) : 0;
@@ -531,10 +531,10 @@ static void select_tell(const struct lb_select *sel, const struct lb_backend *b)
 	__atomic_thread_fence(__ATOMIC_SEQ_CST);
 }
 
-static void select_tell_all(const struct lb_select *sel)
+static void select_publish_all(const struct lb_select *sel)
 {
 	for (uint32_t i = 0; i < sel->pool->count && sel->has_nat; i++)
-		select_tell(sel, sel->pool->backends[i]);
+		select_publish(sel, sel->pool->backends[i]);
 }
 
 /* --- changes of the backends ------------------------------------------------------------------ */
@@ -553,7 +553,7 @@ static int select_rebuild(struct lb_select *sel)
 	select_serve_queue(sel);
 	select_unlock(sel);
 	select_table_free(&old);
-	select_tell_observer(sel);
+	select_notify_observer(sel);
 	return 0;
 }
 
@@ -593,7 +593,7 @@ void lb_select_mark_only(struct lb_select *sel, struct lb_backend *b, uint8_t bi
 		__atomic_fetch_or(&b->out, bit, __ATOMIC_RELAXED);
 	else
 		__atomic_fetch_and(&b->out, (uint8_t)~bit, __ATOMIC_RELAXED);
-	select_tell(sel, b);
+	select_publish(sel, b);
 	select_unlock(sel);
 	select_outdate(sel, b);
 	pthread_mutex_unlock(&sel->changing);
@@ -644,7 +644,7 @@ static void select_replace_set(struct lb_select *sel, const struct lb_balance_se
 		__atomic_fetch_or(&b->out, LB_BACKEND_LEFT, __ATOMIC_RELAXED);
 		lb_list_append(&pool->left, &b->node);
 	}
-	select_tell_all(sel);
+	select_publish_all(sel);
 }
 
 /* The caller holds <changing>. */
@@ -663,7 +663,7 @@ static int select_change(struct lb_select *sel, struct lb_backend *const *backen
 		fresh[i] = backends[i];
 	/* lb_pool_settle() may have changed limits, or let a backend drain. */
 	select_lock(sel);
-	select_tell_all(sel);
+	select_publish_all(sel);
 	select_unlock(sel);
 	err = select_build(&table, &set, balance);
 	if (err)
@@ -675,13 +675,13 @@ static int select_change(struct lb_select *sel, struct lb_backend *const *backen
 	select_serve_queue(sel);
 	select_unlock(sel);
 	select_table_free(&old_table);
-	select_tell_observer(sel);
+	select_notify_observer(sel);
 	/* The kernel's program keeps the backends that have left until it has the new ones. */
 	for (uint32_t i = 0; i < old.count; i++) {
 		struct lb_backend *b = old.backends[i];
 
 		select_lock(sel);
-		select_tell(sel, b);
+		select_publish(sel, b);
 		select_unlock(sel);
 		lb_pool_put(&b);
 	}
@@ -741,7 +741,7 @@ static void select_look(struct lb_limits_holder *h, struct lb_limits *l, bool st
 	for (uint32_t i = 0; i < sel->pool->count; i++)
 		if (sel->pool->backends[i]->limit)
 			select_follow(sel, sel->pool->backends[i], l, now_us);
-	select_tell_all(sel); /* the number of nodes may have changed, too */
+	select_publish_all(sel); /* the number of nodes may have changed, too */
 	select_unlock(sel);
 }
 
@@ -767,7 +767,7 @@ static void select_use(struct lb_limits_holder *h, const struct lb_share_label *
 			continue;
 		b->shared = true;
 		b->share = max;
-		select_tell(sel, b);
+		select_publish(sel, b);
 		ret->most = b->limit;
 		ret->used += (uint32_t)lb_backend_active(b);
 	}
@@ -795,7 +795,7 @@ void lb_select_share(struct lb_select *sel, struct lb_limits *limits, const char
 	sel->limits = limits;
 	for (uint32_t i = 0; i < sel->pool->count; i++)
 		sel->pool->backends[i]->shared = false;
-	select_tell_all(sel);
+	select_publish_all(sel);
 	select_serve_queue(sel);
 	select_unlock(sel);
 	if (!limits)
@@ -844,7 +844,7 @@ int lb_select_wait(struct lb_select *sel, struct lb_waiter *w, uint32_t max)
 		err = lb_select_queue_add(&sel->queue, w);
 	if (!err) {
 		w->state = LB_WAITER_QUEUED;
-		select_tell_queue(sel);
+		select_publish_queue(sel);
 		/* A backend may have got capacity since the worker asked. */
 		select_serve_queue(sel);
 	}
@@ -869,7 +869,7 @@ struct lb_backend *lb_select_leave(struct lb_select *sel, struct lb_waiter *w)
 	select_lock(sel);
 	if (w->state == LB_WAITER_QUEUED) {
 		lb_select_queue_remove(&sel->queue, w);
-		select_tell_queue(sel);
+		select_publish_queue(sel);
 	} else if (w->state == LB_WAITER_GRANTED) {
 		lb_wakeup_queue_remove(w->wakeups, w);
 		b = w->backend;
@@ -914,7 +914,7 @@ void lb_select_set_nat(struct lb_select *sel, struct lb_backend *b, struct lb_na
 		__atomic_store_n(&nat->used, (uint32_t)b->active, __ATOMIC_RELAXED);
 	__atomic_store_n(&b->nat, nat, __ATOMIC_RELEASE);
 	sel->has_nat |= nat != NULL;
-	select_tell(sel, b);
+	select_publish(sel, b);
 	select_changed(sel, b);
 	select_unlock(sel);
 }
@@ -923,7 +923,7 @@ void lb_select_observe(struct lb_select *sel, struct lb_select_observer *o)
 {
 	pthread_mutex_lock(&sel->changing);
 	sel->observer = o;
-	select_tell_observer(sel);
+	select_notify_observer(sel);
 	pthread_mutex_unlock(&sel->changing);
 }
 
@@ -933,7 +933,7 @@ void lb_select_share_queue(struct lb_select *sel, uint8_t *queued)
 	if (sel->queued)
 		__atomic_store_n(sel->queued, 0, __ATOMIC_RELAXED);
 	sel->queued = queued;
-	select_tell_queue(sel);
+	select_publish_queue(sel);
 	select_serve_queue(sel);
 	select_unlock(sel);
 }

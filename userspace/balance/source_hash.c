@@ -11,15 +11,15 @@
 static int source_hash_build(void **table, const struct lb_balance_set *set,
 			     const uint32_t *weights)
 {
-	LB_AUTO_FREE uint64_t *places = calloc(set->count + 1, sizeof(*places));
+	LB_AUTO_FREE uint64_t *identities = calloc(set->count + 1, sizeof(*identities));
 	struct lb_maglev *m = NULL;
 	int err;
 
-	if (!places)
+	if (!identities)
 		return -ENOMEM;
 	for (uint32_t i = 0; i < set->count; i++)
-		places[i] = set->backends[i]->place;
-	err = lb_select_maglev_new(&m, places, weights, set->count);
+		identities[i] = set->backends[i]->identity;
+	err = lb_select_maglev_new(&m, identities, weights, set->count);
 	*table = m;
 	return err;
 }

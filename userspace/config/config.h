@@ -539,13 +539,13 @@ const char *lb_config_route_name(const struct lb_sni_config *route);
 char *lb_config_route_title(const struct lb_rule_config *rule, const struct lb_sni_config *sni);
 /*
  * The number of rules and SNI routes together. They share one numbering: all rules first, then all
- * routes. lb_config_place() returns the rule or route with a number.
+ * routes. lb_config_all_at() returns the rule or route with a number.
  */
-static inline size_t lb_config_places(const struct lb_config *config)
+static inline size_t lb_config_all_count(const struct lb_config *config)
 {
 	return config->rules_count + config->routes_count;
 }
-const struct lb_rule_config *lb_config_place(const struct lb_config *config, size_t i);
+const struct lb_rule_config *lb_config_all_at(const struct lb_config *config, size_t i);
 
 /* *config may be NULL, and becomes NULL. No thread may still read the configuration. */
 void lb_config_free(struct lb_config **config);

@@ -20,7 +20,7 @@ struct check {
 };
 
 /* A rule: its index in `rules`, and its node in the tree. */
-struct place {
+struct rule_in_file {
 	size_t index;
 	const struct lb_yaml_node *node;
 };
@@ -29,8 +29,9 @@ struct place {
  * Reports a problem with <key> of the rule, or with <block>.<key> when <block> is given. The
  * message points to the innermost of rule, block and key that is in the file.
  */
-static void check_complain(struct check *c, enum lb_config_severity severity, struct place rule,
-			   const char *block, const char *key, const char *text)
+static void check_complain(struct check *c, enum lb_config_severity severity,
+			   struct rule_in_file rule, const char *block, const char *key,
+			   const char *text)
 {
 	const struct lb_yaml_node *where = rule.node, *home = rule.node, *found;
 	char path[KEY_BYTES];
@@ -47,7 +48,7 @@ static void check_complain(struct check *c, enum lb_config_severity severity, st
 	lb_config_notices_add(c->notices, severity, where->line, where->column, path, "%s", text);
 }
 
-static void check_name(struct check *c, struct place rule)
+static void check_name(struct check *c, struct rule_in_file rule)
 {
 	const char *name = c->config->rules[rule.index].name;
 
@@ -61,7 +62,7 @@ static void check_name(struct check *c, struct place rule)
 	}
 }
 
-static void check_backends(struct check *c, struct place rule)
+static void check_backends(struct check *c, struct rule_in_file rule)
 {
 	const struct lb_rule_config *config = &c->config->rules[rule.index];
 	size_t draining = 0;
@@ -74,7 +75,7 @@ static void check_backends(struct check *c, struct place rule)
 	lb_config_check_backends(config, rule.index, rule.node, c->notices);
 }
 
-static void check_tls(struct check *c, struct place rule)
+static void check_tls(struct check *c, struct rule_in_file rule)
 {
 	const struct lb_tls_config *tls = &c->config->rules[rule.index].tls;
 	const struct lb_backend_tls_config *backend = &c->config->rules[rule.index].backend_tls;
@@ -107,7 +108,7 @@ static bool check_has_service_without_name(const struct lb_rule_config *rule)
 	return false;
 }
 
-static void check_trust(struct check *c, struct place rule)
+static void check_trust(struct check *c, struct rule_in_file rule)
 {
 	const struct lb_tls_config *tls = &c->config->rules[rule.index].tls;
 	const struct lb_backend_tls_config *backend = &c->config->rules[rule.index].backend_tls;
@@ -130,7 +131,7 @@ static void check_trust(struct check *c, struct place rule)
 			       "whoever is in between can read and change everything");
 }
 
-static void check_bytes(struct check *c, struct place rule)
+static void check_bytes(struct check *c, struct rule_in_file rule)
 {
 	const struct lb_health_check_config *health = &c->config->rules[rule.index].health_check;
 
@@ -142,7 +143,7 @@ static void check_bytes(struct check *c, struct place rule)
 			       "expect is given, too; only one of them can be expected");
 }
 
-static void check_health(struct check *c, struct place rule)
+static void check_health(struct check *c, struct rule_in_file rule)
 {
 	const struct lb_health_check_config *health = &c->config->rules[rule.index].health_check;
 
@@ -192,7 +193,7 @@ static bool check_denies_all_families(const struct lb_rule_config *config)
  * prefix. Many small denied prefixes can add up to the same effect. That is hardly a typing error,
  * so it is not searched for. Nor is it in very long lists.
  */
-static void check_access_lists(struct check *c, struct place rule)
+static void check_access_lists(struct check *c, struct rule_in_file rule)
 {
 	const struct lb_rule_config *config = &c->config->rules[rule.index];
 	bool ipv4 = check_listens_to(config, AF_INET), ipv6 = check_listens_to(config, AF_INET6);
@@ -234,7 +235,7 @@ static void check_cluster(struct check *c)
  * Reports limits with `cluster: true` on a node outside a cluster. This node alone would admit as
  * much as all nodes together may.
  */
-static void check_shared_limits(struct check *c, struct place rule)
+static void check_shared_limits(struct check *c, struct rule_in_file rule)
 {
 	static const char why[] = "true, and this node is in no cluster (cluster.enabled)";
 	const struct lb_rule_config *r = &c->config->rules[rule.index];
@@ -286,7 +287,7 @@ int lb_config_check(const struct lb_config *config, const struct lb_yaml_node *r
 	int err;
 
 	for (size_t i = 0; i < config->rules_count; i++) {
-		struct place rule = {i, lb_yaml_at(lb_yaml_get(root, "rules"), i)};
+		struct rule_in_file rule = {i, lb_yaml_at(lb_yaml_get(root, "rules"), i)};
 
 		check_name(&c, rule);
 		check_backends(&c, rule);

@@ -28,16 +28,16 @@ struct check {
 	const struct lb_config *config;
 	const struct lb_yaml_node *rules;
 	struct lb_config_notices *notices;
-	/* Where rules listen; an index of <all> is a place. */
-	struct place {
+	/* Where rules listen. The numbers below are indexes of <all>. */
+	struct listener {
 		struct lb_addr addr;
 		uint32_t rule;
-		uint32_t next;       /* the next place with the same port, or NONE */
+		uint32_t next;       /* the next listener with the same port, or NONE */
 		uint32_t next_alike; /* the same for addresses_bucket_of() */
 	} * all;
 	uint32_t count;
-	uint32_t *first;       /* [port] -> the last entered place with this port, or NONE */
-	uint32_t *first_alike; /* the same by addresses_bucket_of(), without places that collide */
+	uint32_t *first;       /* [port] -> the last entered listener with this port, or NONE */
+	uint32_t *first_alike; /* the same by addresses_bucket_of(), without those that collide */
 	unsigned char *visits; /* for each rule, how far the search for loops is: enum visit */
 };
 
@@ -69,8 +69,8 @@ static bool addresses_is_first_loopback(const struct lb_addr *a)
 }
 
 /*
- * Thousands of places may share a port, and a backend reaches few of them. The bucket of a place
- * that other addresses may reach too is its port. That of any other one is a hash.
+ * Thousands of listeners may share a port, and a backend reaches few of them. The bucket of a
+ * listener that other addresses may reach too is its port. That of any other one is a hash.
  */
 static uint16_t addresses_bucket_of(const struct lb_addr *a)
 {
@@ -139,7 +139,7 @@ static void addresses_check_address(struct check *c, uint32_t rule, const struct
 	}
 	if (c->config->metrics_enabled && addresses_collides(listen, &c->config->metrics_addr))
 		addresses_complain_listen(c, rule, listen, "admin.metrics", "; move one of them");
-	c->all[c->count] = (struct place){*listen, rule, *first, *alike};
+	c->all[c->count] = (struct listener){*listen, rule, *first, *alike};
 	if (i == NONE)
 		*alike = c->count;
 	*first = c->count++;
@@ -180,7 +180,7 @@ static void addresses_complain_backend(struct check *c, enum lb_config_severity 
 
 static void addresses_follow_rule(struct check *c, uint32_t rule);
 
-/* Follows backend number <index>, at <target>, to the places in <bucket> that it reaches. */
+/* Follows backend number <index>, at <target>, to the listeners in <bucket> that it reaches. */
 static void addresses_follow_target(struct check *c, struct origin origin, size_t index,
 				    const struct target *target, uint16_t bucket)
 {
@@ -236,7 +236,7 @@ int lb_config_check_addresses(const struct lb_config *config, const struct lb_ya
 			      struct lb_config_notices *notices)
 {
 	LB_AUTO_FREE uint32_t *first = malloc(sizeof(*first) * PORTS * 2);
-	LB_AUTO_FREE struct place *all = calloc(LB_LISTEN_ALL_MAX, sizeof(*all));
+	LB_AUTO_FREE struct listener *all = calloc(LB_LISTEN_ALL_MAX, sizeof(*all));
 	LB_AUTO_FREE unsigned char *visits = calloc(config->rules_count + 1, 1);
 	struct check c = {
 		.config = config,

@@ -14,8 +14,8 @@
 
 #define KEY_BYTES 96
 /*
- * Most rules and SNI routes in one file. Each has a place in the daemon's table, whose size is
- * LB_RULES_MAX. Some places remain for rules that a reload has removed, but that still have flows.
+ * Most rules and SNI routes in one file. Each has a slot in the daemon's table, whose size is
+ * LB_RULES_MAX. Some slots remain for rules that a reload has removed, but that still have flows.
  */
 #define PLACES_MAX 4096u
 

@@ -15,7 +15,7 @@ const char *lb_config_route_name(const struct lb_sni_config *route)
 	return route->name ? route->name : route->names[0];
 }
 
-const struct lb_rule_config *lb_config_place(const struct lb_config *config, size_t i)
+const struct lb_rule_config *lb_config_all_at(const struct lb_config *config, size_t i)
 {
 	return i < config->rules_count ? &config->rules[i]
 				       : &config->routes[i - config->rules_count];

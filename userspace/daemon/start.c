@@ -108,8 +108,8 @@ static int start_build_rules(struct lb_service *s)
 	err = lb_tls_secrets_new(&s->secrets);
 	if (!err)
 		err = lb_backends_new(&s->backends, &opts);
-	for (size_t i = 0; i < lb_config_places(config) && !err; i++) {
-		const struct lb_rule_config *place = lb_config_place(config, i);
+	for (size_t i = 0; i < lb_config_all_count(config) && !err; i++) {
+		const struct lb_rule_config *place = lb_config_all_at(config, i);
 
 		s->rules[i].config = place;
 		s->rules[i].index = (uint32_t)i;

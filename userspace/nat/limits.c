@@ -1,5 +1,5 @@
 /* SPDX-License-Identifier: MIT */
-/* See nat_limits.h. */
+/* See limits.h. */
 #include "nat/limits.h"
 
 #include <lb/nat_rule.h>

@@ -48,7 +48,7 @@ struct nat_held {
 struct nat_rule {
 	struct lb_select_observer observer;
 	struct lb_nat_rules *n;
-	struct lb_rule *rule;    /* NULL: the place is free */
+	struct lb_rule *rule;    /* NULL: the slot is free */
 	enum lb_nat_limit limit; /* keeps its SYNs with the listeners; LB_NAT_LIMIT_MAX_: none */
 	struct lb_addr *addresses;
 	size_t addresses_count;
@@ -65,7 +65,7 @@ struct lb_nat_rules {
 	struct lb_nat_env *env;
 	pthread_mutex_t lock;
 	enum lb_why why;                     /* what keeps all SYNs with the listeners */
-	size_t count;                        /* places of <all> that were ever looked at */
+	size_t count;                        /* slots of <all> that were ever in use */
 	struct nat_position renew;           /* whose sources are renewed next */
 	uint32_t limited[LB_NAT_LIMIT_MAX_]; /* number of rules by nat_rule.limit */
 	struct lb_nat_rate_target leaving[LB_NAT_RULES_MAX]; /* for nat_leave_rates() */
@@ -131,8 +131,8 @@ static void nat_put_address(const struct lb_addr *a, __be32 ret[4])
 }
 
 /*
- * Finds out how packets from <own> to the backend leave. A way that is missing is closed, with the
- * reason in *obstacle.
+ * Finds out how packets from <own> to the backend leave. A source without a route is closed, with
+ * the reason in *obstacle.
  */
 static struct lb_nat_source nat_source_of(const struct lb_nat_rules *n, const struct lb_backend *b,
 					  const struct lb_addr *own, uint32_t *obstacle)
@@ -197,7 +197,7 @@ static void nat_find_sources(const struct lb_nat_rules *n, const struct nat_held
 	struct lb_source *own[LB_SOURCES_MAX];
 	uint32_t count;
 
-	/* An address may have come or gone a moment ago, and the next look is seconds away. */
+	/* An address may have come or gone a moment ago, and the next check is seconds away. */
 	lb_sources_look_again(h->sources);
 	count = lb_sources_list(h->sources, own);
 	/* The list begins with another one each time. Claims need the same order. */
@@ -288,7 +288,7 @@ static void nat_let_go(const struct lb_nat_rules *n, struct nat_held *held, uint
 	free(held);
 }
 
-/* Moves the entries of backends that are still in <set> from r->held to their places in <to>. */
+/* Moves the entries of backends that are still in <set> from r->held to their indexes in <to>. */
 static void nat_move_held(struct nat_rule *r, const struct lb_balance_set *set, struct nat_held *to)
 {
 	for (uint32_t i = 0; i < r->held_count; i++) {
@@ -335,7 +335,7 @@ static int nat_set_picks(const struct nat_rule *r, const struct lb_select_view *
 
 /* The caller of the next two functions holds the lock. */
 
-static void nat_tell_why(const struct nat_rule *r)
+static void nat_publish_why(const struct nat_rule *r)
 {
 	nat_set_why(r->rule, r->limit == LB_NAT_LIMIT_MAX_ ? r->n->why : LB_WHY_BACKENDS);
 }
@@ -379,7 +379,7 @@ static void nat_on_backends(struct lb_select_observer *o, const struct lb_select
 	if (err)
 		(void)lb_nat_set_picks(r->n->env->nat, r->rule->index, NULL, 0);
 	nat_set_limit(r, nat_limit_of(err));
-	nat_tell_why(r);
+	nat_publish_why(r);
 	nat_let_go(r->n, old, old_count);
 	pthread_mutex_unlock(&r->n->lock);
 }
@@ -523,8 +523,8 @@ void lb_nat_rules_expect(struct lb_nat_rules *n, const struct lb_rule *rule,
 	nat_set_why(leaves, LB_WHY_CHANGING);
 }
 
-/* Follows the rule in place <i>, which the kernel's table has too. */
-static void nat_follow_place(struct lb_nat_rules *n, size_t i, enum lb_why why_not)
+/* Follows the rule at index <i>, which the kernel's table has too. */
+static void nat_follow_index(struct lb_nat_rules *n, size_t i, enum lb_why why_not)
 {
 	struct lb_rule *rule = &n->env->rules[i];
 	bool belongs = nat_belongs_here(n, i);
@@ -551,7 +551,7 @@ void lb_nat_rules_follow(struct lb_nat_rules *n)
 	n->count = count;
 	pthread_mutex_unlock(&n->lock);
 	for (size_t i = 0; i < count; i++)
-		nat_follow_place(n, i, why_not);
+		nat_follow_index(n, i, why_not);
 	nat_leave_rates(n);
 	for (size_t i = count; i < *n->env->rules_count; i++) {
 		bool belongs = nat_belongs_here(n, i);
@@ -633,7 +633,7 @@ void lb_nat_rules_set_why(struct lb_nat_rules *n, enum lb_why why)
 	n->why = why;
 	for (size_t i = 0; i < n->count; i++)
 		if (n->all[i].rule)
-			nat_tell_why(&n->all[i]);
+			nat_publish_why(&n->all[i]);
 	pthread_mutex_unlock(&n->lock);
 }
 

@@ -165,14 +165,14 @@ static int apply_prepare_targets(struct plan *p)
 	const struct lb_config *fresh = p->fresh;
 	int err = 0;
 
-	p->targets = calloc(lb_config_places(fresh) + 1, sizeof(*p->targets));
-	p->changes = calloc(lb_config_places(fresh) + 1, sizeof(*p->changes));
+	p->targets = calloc(lb_config_all_count(fresh) + 1, sizeof(*p->targets));
+	p->changes = calloc(lb_config_all_count(fresh) + 1, sizeof(*p->changes));
 	if (!p->targets || !p->changes)
 		return -ENOMEM;
-	for (size_t i = 0; i < lb_config_places(fresh) && !err; i++) {
+	for (size_t i = 0; i < lb_config_all_count(fresh) && !err; i++) {
 		p->count++;
 		err = apply_prepare_target(p, &p->targets[i], &p->changes[i],
-					   lb_config_place(fresh, i));
+					   lb_config_all_at(fresh, i));
 	}
 	return err;
 }

@@ -18,8 +18,8 @@ struct lb_service;
 /* Builds what <rule>, in a free place, needs to serve <config>. 0, or -errno after a message. */
 int lb_rule_build(struct lb_rule *rule, const struct lb_rule_config *config);
 /*
- * Finds the rule or route of lb_config_place(config, i). For a rule, *sni is where the table of its
- * routes belongs.
+ * Finds the rule or route of lb_config_all_at(config, i). For a rule, *sni is where the table of
+ * its routes belongs.
  */
 typedef const struct lb_rule *(*lb_rule_place_fn)(void *arg, size_t i, struct lb_sni ***sni);
 /*

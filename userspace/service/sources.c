@@ -51,8 +51,8 @@ int lb_sources_check(const struct lb_config *config)
 {
 	int err = 0;
 
-	for (size_t i = 0; i < lb_config_places(config); i++) {
-		const struct lb_rule_config *rule = lb_config_place(config, i);
+	for (size_t i = 0; i < lb_config_all_count(config); i++) {
+		const struct lb_rule_config *rule = lb_config_all_at(config, i);
 		/* A route uses the source addresses of its rule, which are checked once. */
 		int one = rule->of ? 0
 				   : sources_check_list(rule->name, NULL, rule->source,

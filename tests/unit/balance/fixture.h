@@ -37,7 +37,7 @@ static inline void fill(const uint32_t *weights, uint32_t n)
 			.config = &fx.configs[i],
 			.pool = &fx.pool,
 			.id = i + 1,
-			.place = lb_hash(fx.names[i], strlen(fx.names[i])),
+			.identity = lb_hash(fx.names[i], strlen(fx.names[i])),
 			.index = i,
 			.holders = 1,
 			.weight = weights ? weights[i] : 1,

@@ -186,14 +186,14 @@ static void an_address_has_its_place_however_it_is_written(void **state)
 		begin(&b);
 		add(&a, same[i][0], 1, false);
 		add(&b, same[i][1], 1, false);
-		assert_true(a.pool->backends[0]->place == b.pool->backends[0]->place);
+		assert_true(a.pool->backends[0]->identity == b.pool->backends[0]->identity);
 		end(&a);
 		end(&b);
 	}
 }
 
 /*
- * During an upgrade, nodes of two versions serve the same clients. So a backend's place never
+ * During an upgrade, nodes of two versions serve the same clients. So a backend's identity never
  * changes.
  */
 static void the_place_of_a_backend_is_for_ever(void **state)
@@ -202,7 +202,7 @@ static void the_place_of_a_backend_is_for_ever(void **state)
 
 	begin(&n);
 	add(&n, "192.0.2.1:80", 1, false);
-	assert_true(n.pool->backends[0]->place == lb_hash("192.0.2.1:80", 12));
+	assert_true(n.pool->backends[0]->identity == lb_hash("192.0.2.1:80", 12));
 	end(&n);
 }
 
