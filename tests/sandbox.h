@@ -1,9 +1,9 @@
 /* SPDX-License-Identifier: MIT */
 /*
- * What the tests that need the kernel share. It checks for the necessary rights (without them, tests are
- * skipped with the reason). It gives each test program a mount and a network namespace of its own.
- * It opens real TCP connections over loopback, and counts descriptors and mappings to show that
- * none is left behind.
+ * What the tests that need the kernel share. It checks for the necessary rights (without them,
+ * tests are skipped with the reason). It gives each test program a mount and a network namespace of
+ * its own. It opens real TCP connections over loopback, and counts descriptors and mappings to show
+ * that none is left behind.
  */
 #ifndef TESTS_SANDBOX_H
 #define TESTS_SANDBOX_H

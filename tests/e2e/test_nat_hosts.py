@@ -85,7 +85,7 @@ def test_more_connections_than_ports_use_all_own_addresses_and_then_the_daemon(n
         assert 25 <= on_nat <= 30, carriers
         assert d.metric("l4lb_nat_connections_total", what="port") == 40 - on_nat
         status = d.lbctl("status").stdout
-        assert f"port {40 - on_nat}" in status, status
+        assert f"{40 - on_nat}  Left to the daemon: No local port was free." in status, status
     ended = d.wait_flows(40)
     assert {f["reason"] for f in ended} == {"done"}
     assert Counter(f["carrier"] for f in ended)["nat"] == on_nat

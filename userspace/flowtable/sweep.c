@@ -127,6 +127,8 @@ static bool sweep_renew_ways(struct lb_flow_table *ft, uint32_t pair)
 	return true;
 }
 
+/* --- the sweep -------------------------------------------------------------------------------- */
+
 /*
  * Closes an idle flow. If that is not possible, both peers get a RST, unless data has just moved.
  */
