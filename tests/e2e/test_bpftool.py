@@ -113,6 +113,17 @@ def test_every_map_has_types_where_the_kernel_takes_them(daemon):
     d.stop()
 
 
+def test_addresses_of_same_host_bypass_are_legible(daemon):
+    d = start(daemon, lanes.RELAY, same_host_bypass="always")
+    scopes = [number for (_, number), o in d.held.items() if o.get("name") == "lb_same_scope"]
+    if not scopes:
+        d.stop()
+        pytest.skip("this host has no same_host_bypass")
+    keys = [e["formatted"]["key"] for e in bpftool("dump", "id", scopes[0])]
+    assert endpoint(LB_ADDR[4], LISTEN) in [read(k["addr"], str(k["port"]), 4) for k in keys]
+    d.stop()
+
+
 def test_every_map_is_described_in_its_source_and_in_the_manual():
     page = (ROOT / "docs/kernel.md").read_text()
     names = set()

@@ -10,6 +10,7 @@
 #include <fcntl.h>
 #include <stdio.h>
 #include <string.h>
+#include <sys/mman.h>
 #include <sys/param.h>
 #include <unistd.h>
 
@@ -21,15 +22,15 @@
 
 /* --- types that print legibly ----------------------------------------------------------------- */
 
-/* Names each value of a byte or of a port but 0. bpftool compares the values as signed numbers. */
-static int types_add_names(struct btf *btf, bool port)
+/* Names each value of a byte but 0. bpftool compares the values of an enum as signed numbers. */
+static int types_add_hex_byte(struct btf *btf)
 {
-	int id = btf__add_enum(btf, NULL, port ? 2 : 1), r = 0;
-	char name[16];
+	int id = btf__add_enum(btf, NULL, 1), r = 0;
+	char name[8];
 
-	for (uint32_t v = 1; v <= (port ? UINT16_MAX : UINT8_MAX) && id > 0 && !r; v++) {
-		(void)snprintf(name, sizeof(name), port ? "port_%u" : "x%02x", v);
-		r = btf__add_enum_value(btf, name, port ? (int16_t)htons((uint16_t)v) : (int8_t)v);
+	for (uint32_t v = 1; v <= UINT8_MAX && id > 0 && !r; v++) {
+		(void)snprintf(name, sizeof(name), "x%02x", v);
+		r = btf__add_enum_value(btf, name, (int8_t)v);
 	}
 	return r ? r : id;
 }
@@ -65,10 +66,10 @@ static bool types_replace(struct btf *btf, const char *name, int type)
 	return id > 0;
 }
 
-/* False: the object has no addresses. */
-static bool types_replace_all(struct btf *btf)
+/* Replaces the types of all addresses. False: the object has none. */
+static bool types_replace_addresses(struct btf *btf)
 {
-	int byte = btf__add_int(btf, "byte", 1, 0), hex = types_add_names(btf, false);
+	int byte = btf__add_int(btf, "byte", 1, 0), hex = types_add_hex_byte(btf);
 	int ipv4 = btf__add_array(btf, byte, byte, 4), ipv6 = btf__add_array(btf, byte, hex, 16);
 	bool used = types_replace(btf, "lb_ipv4", ipv4);
 
@@ -78,9 +79,41 @@ static bool types_replace_all(struct btf *btf)
 	used |= types_replace(btf, "lb_mac", btf__add_array(btf, byte, hex, 6));
 	used |= types_replace(btf, "lb_acl_ipv4", types_add_hex(btf, 4));
 	used |= types_replace(btf, "lb_acl_half", types_add_hex(btf, 8));
-	if (btf__find_by_name_kind(btf, "lb_port", BTF_KIND_TYPEDEF) > 0)
-		used |= types_replace(btf, "lb_port", types_add_names(btf, true));
 	return used;
+}
+
+/*
+ * Loads the types <raw>, whose last one is an enum without values, with a value for each port but
+ * 0. btf__add_enum_value() would take 40 ms for them, and leave 2 MB of heap behind.
+ */
+static int types_load_with_ports(const void *raw, uint32_t size)
+{
+	const size_t values_bytes = UINT16_MAX * sizeof(struct btf_enum);
+	const size_t bytes = size + values_bytes + UINT16_MAX * sizeof("port_65535");
+	struct btf_header *h =
+		mmap(NULL, bytes, PROT_READ | PROT_WRITE, MAP_PRIVATE | MAP_ANONYMOUS, -1, 0);
+	struct btf_enum *values;
+	char *names;
+	int fd;
+
+	if (h == MAP_FAILED)
+		return -errno;
+	/* The names follow the types (Documentation/bpf/btf.rst), so the values go in between. */
+	memcpy(h, raw, size);
+	values = (void *)((char *)h + h->hdr_len + h->str_off);
+	names = memmove(values + UINT16_MAX, values, h->str_len);
+	((struct btf_type *)values)[-1].info |= UINT16_MAX;
+	for (uint32_t port = 1; port <= UINT16_MAX; port++) {
+		values[port - 1] = (struct btf_enum){h->str_len, (int16_t)htons((uint16_t)port)};
+		h->str_len += (uint32_t)snprintf(names + h->str_len, sizeof("port_65535"),
+						 "port_%u", port) +
+			      1;
+	}
+	h->type_len += (uint32_t)values_bytes;
+	h->str_off += (uint32_t)values_bytes;
+	fd = bpf_btf_load(h, h->hdr_len + h->str_off + h->str_len, NULL);
+	munmap(h, bytes);
+	return fd;
 }
 
 /* Loads the copy of the object's types. Returns its descriptor, or -1. */
@@ -92,9 +125,15 @@ static int types_load_copy(const struct bpf_object *object)
 	struct btf *btf = raw ? btf__new(raw, size) : NULL;
 	int fd = -1;
 
-	raw = btf && types_replace_all(btf) ? btf__raw_data(btf, &size) : NULL;
-	if (raw)
-		fd = bpf_btf_load(raw, size, NULL);
+	if (btf && types_replace_addresses(btf)) {
+		int port = btf__add_enum(btf, NULL, sizeof(uint16_t));
+		bool ports = port > 0 && types_replace(btf, "lb_port", port);
+
+		raw = btf__raw_data(btf, &size);
+		if (raw)
+			fd = ports ? types_load_with_ports(raw, size)
+				   : bpf_btf_load(raw, size, NULL);
+	}
 	btf__free(btf);
 	return MAX(fd, -1);
 }
