@@ -16,7 +16,7 @@ RUN apt-get update \
  && apt-get install -y --no-install-recommends ca-certificates libcap2-bin ncurses-base python3 \
  && scripts/install-deps
 COPY . .
-RUN make -s O=/out && scripts/image-root /out /image
+RUN make -s O=/out && scripts/packaging/image-root /out /image
 
 FROM scratch
 COPY --from=build /image /

@@ -331,9 +331,9 @@ install uninstall: export PREFIX := $(PREFIX)
 install uninstall: export UNITDIR := $(UNITDIR)
 install uninstall: export DESTDIR := $(DESTDIR)
 install: all ## install under DESTDIR and PREFIX (/usr/local)
-	$(Q)scripts/install-files install
+	$(Q)scripts/packaging/install-files install
 uninstall: ## remove what `make install` has installed, with the same DESTDIR and PREFIX
-	$(Q)scripts/install-files uninstall
+	$(Q)scripts/packaging/install-files uninstall
 
 .PHONY: clean distclean
 clean: ## remove build products, but keep downloads of benchmarks and kernels
@@ -348,6 +348,7 @@ help: ## list the targets
 	@printf '%s\n' '' 'Variables: V=1 show commands, SAN=1 sanitizers, O=DIR output folder,' \
 	'DESTDIR, PREFIX and UNITDIR for install, TEST_ARGS for scripts/test.'
 
--include scripts/run.mk scripts/bench.mk scripts/limits.mk scripts/ship.mk tests/fuzz/fuzz.mk vmtest/vmtest.mk
+-include scripts/run.mk scripts/benchmarks/bench.mk scripts/benchmarks/limits.mk
+-include scripts/packaging/ship.mk tests/fuzz/fuzz.mk vmtest/vmtest.mk
 -include $(BPF_OBJ:.o=.d) $(LIB_OBJ:.o=.d) $(MAIN_SRC:%.c=$(O)/%.d) $(TOOL_SRC:%.c=$(O)/%.d) \
 	$(TEST_BIN:=.d)

@@ -80,7 +80,8 @@ def serving(net: nets.Net, carrier: str | None, backends: int = 1,
 
 @contextlib.contextmanager
 def idle_program(net: nets.Net, side: str, folder: str, *words: str) -> Iterator[Process]:
-    process = net.start(side, words[0], ["python3", ROOT / "scripts/bench_idle.py", *words], folder)
+    script = ROOT / "scripts/benchmarks/bench_idle.py"
+    process = net.start(side, words[0], ["python3", script, *words], folder)
     try:
         yield process
     finally:

@@ -24,7 +24,7 @@ ARM64_PACKAGES = $(shell grep -o '[a-z0-9-]*-dev' debian/control) libcmocka-dev 
 .PHONY: vmtest-arm64
 vmtest-arm64: ## cross-compile for arm64, and run unit, BPF and a few end-to-end tests under qemu
 	@scripts/install-deps --arm64
-	@scripts/debian-root $(ARM64_ROOT) arm64 $(ARM64_PACKAGES)
+	@scripts/packaging/debian-root $(ARM64_ROOT) arm64 $(ARM64_PACKAGES)
 	@ln -sf mawk $(ARM64_ROOT)/usr/bin/awk
 	@cp $(ARM64_ROOT)/usr/share/base-passwd/passwd.master $(ARM64_ROOT)/etc/passwd
 	+@$(MAKE) --no-print-directory O=$(O)/arm64 CC='aarch64-linux-gnu-gcc --sysroot=$(ARM64_ROOT)' \

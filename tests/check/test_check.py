@@ -10,7 +10,7 @@ from pathlib import Path
 import pytest
 
 ROOT = Path(__file__).resolve().parents[2]
-PARTS = ("scripts/check", "scripts/check-pyflakes", ".pylintrc", ".mypy.ini")
+PARTS = ("scripts/check", "scripts/checks/check-pyflakes", ".pylintrc", ".mypy.ini")
 TOOLS = "import mypy, pycodestyle, pyflakes, pylint"
 
 GOOD = {
@@ -42,7 +42,7 @@ def check(tmp_path):
     if subprocess.run(["/usr/bin/python3", "-c", TOOLS], capture_output=True).returncode:
         pytest.skip("the linters are not installed: scripts/install-deps --check")
     subprocess.run(["git", "init", "-q", tmp_path], check=True)
-    (tmp_path / "scripts").mkdir()
+    (tmp_path / "scripts/checks").mkdir(parents=True)
     for part in PARTS:
         shutil.copy(ROOT / part, tmp_path / part)
 

@@ -1,6 +1,6 @@
 # SPDX-License-Identifier: MIT
 """
-scripts/check-house is silent for the good sample of each rule, and reports exactly the faults of
+check-house is silent for the good sample of each rule, and reports exactly the faults of
 the bad one. house/<rule>/good and house/<rule>/bad are trees of files, and
 house/<rule>/bad.expected has the output for the bad one.
 """
@@ -10,7 +10,7 @@ from pathlib import Path
 import pytest
 
 HERE = Path(__file__).resolve().parent
-SCRIPT = HERE.parents[1] / "scripts/check-house"
+SCRIPT = HERE.parents[1] / "scripts/checks/check-house"
 
 
 RULES = subprocess.run([SCRIPT, "--rules"], stdout=subprocess.PIPE, text=True,
@@ -38,7 +38,7 @@ MADE = {
 
 
 def sample(rule, kind, tmp_path):
-    """Returns the tree of a sample, and the output that scripts/check-house must print for it."""
+    """Returns the tree of a sample, and the output that check-house must print for it."""
     if rule in MADE:
         name, text, expected = MADE[rule]
         (tmp_path / name).parent.mkdir(parents=True)

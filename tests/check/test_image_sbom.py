@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: MIT
-"""scripts/image-sbom names the packages of an image's files, and notices each difference."""
+"""image-sbom names the packages of an image's files, and notices each difference."""
 import json
 import shutil
 import subprocess
@@ -13,8 +13,8 @@ PROGRAM = "usr/bin/layer4-lb"
 
 
 def sbom(*words):
-    return subprocess.run([ROOT / "scripts/image-sbom", *map(str, words)], capture_output=True,
-                          text=True, check=False)
+    return subprocess.run([ROOT / "scripts/packaging/image-sbom", *map(str, words)],
+                          capture_output=True, text=True, check=False)
 
 
 @pytest.fixture

@@ -16,13 +16,14 @@
 BENCH_ROUNDS  ?= 5
 BENCH_SECONDS ?= 5
 BENCH_ARGS    ?=
+BENCH_OPTIONS = --program $(O)/layer4-lb --out $(O)/bench --rounds $(BENCH_ROUNDS) \
+	--seconds $(BENCH_SECONDS) $(BENCH_PART) $(BENCH_ARGS)
 
 .PHONY: bench
 bench: ## compare the speed with HAProxy, nginx and no load balancer (BENCH_ROUNDS, BENCH_SECONDS)
 	@scripts/install-deps --bench
 	+@$(MAKE) --no-print-directory O=$(O) all $(O)/tests/e2e/few_ports
-	$(Q)LB_BUILD=$(O) $(PYTHON) -B scripts/bench.py --program $(O)/layer4-lb --out $(O)/bench \
-		--rounds $(BENCH_ROUNDS) --seconds $(BENCH_SECONDS) $(BENCH_PART) $(BENCH_ARGS)
+	$(Q)LB_BUILD=$(O) $(PYTHON) -B scripts/benchmarks/bench.py $(BENCH_OPTIONS)
 
 .PHONY: bench-turns
 bench-turns: BENCH_PART = --turns
@@ -32,12 +33,10 @@ bench-turns: bench ## the first part of bench alone: close comparisons, behind a
 bench-tls: ## compare TLS termination with HAProxy (BENCH_ROUNDS, BENCH_SECONDS)
 	@scripts/install-deps --bench
 	+@$(MAKE) --no-print-directory O=$(O) all $(O)/tests/e2e/tls_load
-	$(Q)LB_BUILD=$(O) $(PYTHON) -B scripts/bench_tls.py --program $(O)/layer4-lb \
-		--out $(O)/bench --rounds $(BENCH_ROUNDS) --seconds $(BENCH_SECONDS) $(BENCH_ARGS)
+	$(Q)LB_BUILD=$(O) $(PYTHON) -B scripts/benchmarks/bench_tls.py $(BENCH_OPTIONS)
 
 .PHONY: bench-clients
 bench-clients: ## measure fixed rates, reloads and failing backends (BENCH_ROUNDS, BENCH_SECONDS)
 	@scripts/install-deps --bench
 	+@$(MAKE) --no-print-directory O=$(O) all $(O)/tests/e2e/paced_load
-	$(Q)LB_BUILD=$(O) $(PYTHON) -B scripts/bench_clients.py --program $(O)/layer4-lb \
-		--out $(O)/bench --rounds $(BENCH_ROUNDS) --seconds $(BENCH_SECONDS) $(BENCH_ARGS)
+	$(Q)LB_BUILD=$(O) $(PYTHON) -B scripts/benchmarks/bench_clients.py $(BENCH_OPTIONS)

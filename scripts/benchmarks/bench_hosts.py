@@ -14,8 +14,7 @@ import bench_net
 import bench_peers
 from bench_net import Net, Program
 
-UNIT = os.path.join(os.path.dirname(os.path.dirname(os.path.abspath(__file__))), "systemd",
-                    "layer4-lb.service")
+UNIT = os.path.join(bench_net.ROOT, "systemd", "layer4-lb.service")
 USER = 65534  # nobody
 
 # For iptables-restore. Docker has one container with a published port. ufw denies incoming

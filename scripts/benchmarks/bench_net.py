@@ -17,6 +17,7 @@ import time
 from collections.abc import Iterable
 from typing import Self
 
+ROOT = os.path.dirname(os.path.dirname(os.path.dirname(os.path.abspath(__file__))))
 CLIENT, LB, BACKEND = "client", "lb", "backend"
 LB_ADDR, BACKEND_ADDR = "10.77.1.1", "10.77.2.2"
 # The workload `few-ports`: addresses of its clients, the local ports of each client, and those of

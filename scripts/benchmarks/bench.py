@@ -33,9 +33,9 @@ import bench_report
 import bench_turns
 import bench_turns_report
 from bench_loads import Load
+from bench_net import ROOT
 from bench_peers import Peer
 
-ROOT = os.path.dirname(os.path.dirname(os.path.abspath(__file__)))
 DOCS = os.path.join(ROOT, "docs")
 
 

@@ -8,4 +8,4 @@ LIMITS_ARGS ?=
 limits: ## measure how exact rate and bandwidth limits are (LIMITS_ARGS=--help)
 	@scripts/install-deps --bench
 	+@$(MAKE) --no-print-directory O=$(O) all
-	@LB_BUILD=$(O) $(PYTHON) -B scripts/limits.py $(LIMITS_ARGS)
+	@LB_BUILD=$(O) $(PYTHON) -B scripts/benchmarks/limits.py $(LIMITS_ARGS)

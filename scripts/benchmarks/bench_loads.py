@@ -23,7 +23,7 @@ from bench_net import Net, Program
 from bench_peers import Peer
 
 HERE = os.path.dirname(os.path.abspath(__file__))
-BUILD = os.path.join(os.path.dirname(HERE), os.environ.get("LB_BUILD", "build"))
+BUILD = os.path.join(bench_net.ROOT, os.environ.get("LB_BUILD", "build"))
 GB = 1e9
 # Share of requests that may fail: a client may cut its last requests short when its time is up.
 ERRORS_ALLOWED = 1e-4
