@@ -19,26 +19,28 @@ from lbtest.shipped import AS_USER, USER, flow_on_nat, let_in, private
 
 LISTEN, BACK = ("10.81.0.1", 6905), ("10.81.1.2", 7905)
 CONFIG = {"rules": [rule("r", "%s:%d" % LISTEN, ["%s:%d" % BACK], acceleration="graft")]}
-# The same name as in systemd/layer4-lb.service.
-FOLDER = machine.BPFFS / "layer4-lb_service"
-AS_SERVICE = [*private(f"mount --bind {FOLDER} {machine.BPFFS}"), *AS_USER]
+FOLDER = "layer4-lb_service"  # the same name as in systemd/layer4-lb.service
 
 
 @pytest.fixture
 def service(net, folder, daemon):
-    """A daemon that runs as the service does, with its folders prepared."""
+    """
+    A daemon that runs as the service does, with its folders prepared. A host has one FOLDER, and
+    tests run in parallel. So the instance's own directory stands in for the host's /sys/fs/bpf.
+    """
     if not machine.mount_bpffs():
         pytest.skip("no BPF file system can be mounted here")
-    made = not FOLDER.exists()
-    FOLDER.mkdir(0o700, exist_ok=True)
-    os.chown(FOLDER, USER, USER)
-    d = daemon(CONFIG, wrap=AS_SERVICE)
+    d = daemon(CONFIG)
+    host = d.pin_dir
+    (host / FOLDER).mkdir(0o700, parents=True)
+    os.chown(host / FOLDER, USER, USER)
+    d.command[:0] = [*private(f"mount --bind {host / FOLDER} {machine.BPFFS}"), *AS_USER]
+    d.unload_wrap = private(f"mount --bind {host} {machine.BPFFS}")
+    d.pin_dir = host / FOLDER / host.name
     let_in(d, folder)
-    d.pin_dir = FOLDER / d.pin_dir.name
     yield d
-    shutil.rmtree(d.pin_dir, ignore_errors=True)
-    if made:
-        FOLDER.rmdir()
+    d.kill()
+    shutil.rmtree(host, ignore_errors=True)
 
 
 def capabilities(pid):

@@ -80,6 +80,7 @@ class Daemon:
         # unshare).
         self.command = [*wrap, PROGRAM, "--config", self.config, "--instance", self.instance,
                         *options]
+        self.unload_wrap = []  # a command prefix for unload()
         self.process = None
         self.pid = None
         self.starts = 0
@@ -163,7 +164,7 @@ class Daemon:
     def unload(self):
         """Runs `--unload`, which removes what outlives the daemon for grafts. Its exit code."""
         name = f"{self.name}.unload.{self.starts}"
-        command = [PROGRAM, "--unload", "--instance", self.instance]
+        command = [*self.unload_wrap, PROGRAM, "--unload", "--instance", self.instance]
         return self.net.start(LB, name, command, self.folder).wait(10)
 
     def forget(self):
