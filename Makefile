@@ -237,7 +237,7 @@ histories: ## test the programs of nat with a million random histories of flows 
 	@LB_HISTORIES=$(HISTORIES) $(O)/tests/bpf/tc_nat_histories
 
 .PHONY: test-all test-long
-test-all: ## run all tests (half an hour and more)
+test-all: ## run all tests (45 minutes)
 	+@$(MAKE) --no-print-directory test TEST_ARGS="--all $(TEST_ARGS)"
 test-long: test-all ## the same as test-all
 
@@ -275,7 +275,7 @@ scan-tls: ## scan the default TLS configuration with testssl.sh and sslscan (min
 	@LB_BUILD=$(O) LB_SCAN=full scripts/test --built --e2e -k "testssl or sslscan" -- -s
 
 .PHONY: cluster-sim
-cluster-sim: ## simulate one hour of a cluster of 1000 nodes, as in docs/cluster.md (minutes)
+cluster-sim: ## simulate one hour of a cluster of 1000 nodes (minutes)
 	@scripts/install-deps --test
 	+@$(MAKE) --no-print-directory O=$(O) $(O)/tests/unit/cluster/member_scale
 	@LB_SIM=long $(O)/tests/unit/cluster/member_scale
