@@ -1,7 +1,7 @@
 # SPDX-License-Identifier: MIT
 #
 # `make fuzz`: every tests/fuzz/NAME.c is a target over untrusted input and NAME.seeds/ holds inputs
-# to start from; below, a line each says which sources it is linked with and which words it knows.
+# to start from. A target is found without being registered, and so are the sources that it needs.
 # Each target runs for FUZZ_SECONDS under AddressSanitizer and UBSan; an input that breaks it stays
 # in $(O)/fuzz/NAME.found/ and fails the run.
 #
@@ -13,51 +13,32 @@ FUZZ_TARGETS ?= $(patsubst tests/fuzz/%.c,%,$(wildcard tests/fuzz/*.c))
 FUZZ_CFLAGS  := -std=gnu11 -g -O1 -fno-omit-frame-pointer -fsanitize=fuzzer,address,undefined \
 	-fno-sanitize-recover=undefined $(WARN)
 
-FUZZ_DICT_config := $(O)/fuzz/config.dict
-FUZZ_OBJ_config  := $(patsubst %.c,$(O)/fuzz/%.o,$(wildcard userspace/config/*.c) \
-	$(addprefix userspace/base/,addr.c blank.c hash.c json.c log.c log_queue.c \
-		regular_file.c stream.c words.c))
-$(O)/fuzz/config: $(FUZZ_OBJ_config)
-
-FUZZ_OBJ_answer := $(patsubst %.c,$(O)/fuzz/%.o,$(wildcard userspace/backend/check/*.c))
-$(O)/fuzz/answer: $(FUZZ_OBJ_answer)
-
-FUZZ_OBJ_proxy_protocol := $(O)/fuzz/userspace/session/proxy_protocol.o $(O)/fuzz/userspace/base/addr.o
-$(O)/fuzz/proxy_protocol: $(FUZZ_OBJ_proxy_protocol)
-
-FUZZ_OBJ_client_hello := $(O)/fuzz/userspace/tls/client_hello.o
-$(O)/fuzz/client_hello: $(FUZZ_OBJ_client_hello)
-
-FUZZ_OBJ_pem := $(patsubst %,$(O)/fuzz/userspace/%.o,tls/pem base/blank)
-$(O)/fuzz/pem: $(FUZZ_OBJ_pem)
-
-FUZZ_OBJ_handover := $(patsubst %,$(O)/fuzz/userspace/%.o,session/handover_wire base/addr)
-$(O)/fuzz/handover: $(FUZZ_OBJ_handover)
-
+FUZZ_DICT_config        := $(O)/fuzz/config.dict
 FUZZ_DICT_admin_request := $(O)/fuzz/admin_request.dict
-FUZZ_OBJ_admin_request := $(patsubst %,$(O)/fuzz/userspace/%.o,admin/request config/prefix \
-	config/units base/addr base/json base/log base/log_queue base/stream base/words)
-$(O)/fuzz/admin_request: $(FUZZ_OBJ_admin_request)
-
-FUZZ_OBJ_cluster_wire := $(patsubst %.c,$(O)/fuzz/%.o,$(wildcard userspace/cluster/member*.c) \
-	userspace/cluster/wire.c userspace/base/addr.c userspace/base/hash.c)
-$(O)/fuzz/cluster_wire: $(FUZZ_OBJ_cluster_wire)
-
-FUZZ_OBJ_cluster_cipher := $(patsubst %,$(O)/fuzz/userspace/%.o,cluster/cipher cluster/cipher_keys \
-	base/blank base/hash)
-$(O)/fuzz/cluster_cipher: $(FUZZ_OBJ_cluster_cipher)
-
-FUZZ_OBJ_cluster_share := $(patsubst %.c,$(O)/fuzz/%.o,$(wildcard userspace/cluster/share*.c) \
-	userspace/base/hash.c)
-$(O)/fuzz/cluster_share: $(FUZZ_OBJ_cluster_share)
 
 FUZZ_BIN := $(FUZZ_TARGETS:%=$(O)/fuzz/%)
-FUZZ_OBJ := $(sort $(FUZZ_TARGETS:%=$(O)/fuzz/tests/fuzz/%.o) $(foreach t,$(FUZZ_TARGETS),$(FUZZ_OBJ_$t)))
+FUZZ_OBJ := $(FUZZ_TARGETS:%=$(O)/fuzz/tests/fuzz/%.o) $(LIB_SRC:%.c=$(O)/fuzz/%.o)
 
 $(FUZZ_OBJ): $(O)/fuzz/%.o: %.c $(STAMP)
 	$(call msg,CC,$@)
 	$(call clear,$@)
 	$(Q)$(CLANG) $(LB_CPPFLAGS) $(FUZZ_CFLAGS) -MMD -MP -c $< -o $@
+
+# Only the sources that a target needs are instrumented. The linker names them: it links the target
+# against the ordinary objects on trial, and NAME.mk gets the instrumented twin of each one that it
+# takes. The archive is thin, because only then its members keep their folders.
+$(O)/fuzz/ordinary.a: $(LIB_OBJ) $(O)/.members
+	@mkdir -p $(@D)
+	$(Q)rm -f $@ && $(AR) rcsT $@ $(LIB_OBJ)
+
+$(FUZZ_BIN:=.mk): $(O)/fuzz/%.mk: $(O)/fuzz/tests/fuzz/%.o $(O)/fuzz/ordinary.a
+	$(call msg,NEEDS,$@)
+	$(Q)$(LD) -r --trace --trace -o /dev/null $^ > $@
+	$(Q)sed -i -n 's|.*/\(userspace/.*\.o\).*|$(O)/fuzz/$*: $(O)/fuzz/\1|p' $@
+
+ifneq ($(filter fuzz fuzz-% $(O)/fuzz/%,$(MAKECMDGOALS)),)
+include $(FUZZ_BIN:=.mk)
+endif
 
 $(FUZZ_BIN): $(O)/fuzz/%: $(O)/fuzz/tests/fuzz/%.o
 	$(call msg,FUZZ,$@)
