@@ -1,8 +1,8 @@
 #!/usr/bin/python3
 # SPDX-License-Identifier: MIT
 """
-Measures the figures of docs/production_tuning.md and prints its tables: those that the command line
-names, or all of them. Needs root and a quiet machine. Network and daemon are those of the
+Measures on this host what docs/tuning.md gives advice on, and prints the tables that the command
+line names, or all of them. Needs root and a quiet machine. Network and daemon are those of the
 end-to-end tests. The tables of memory and offloads show the median of three interleaved rounds,
 with the lowest and the highest value.
 

@@ -1,17 +1,18 @@
 # SPDX-License-Identifier: MIT
 #
-# `make bench` writes a report like docs/benchmarks-report.md to $(O)/bench/. Needs root and a quiet
-# machine.
+# `make bench` writes its report to $(O)/bench/. Needs root and a quiet machine.
 #
 #   make bench BENCH_ROUNDS=1 BENCH_SECONDS=2          a quick look
 #   make bench BENCH_ARGS='--only relay,haproxy30 --workloads keepalive'
-#   make bench BENCH_ARGS=--publish                    the report replaces the one in docs/
 #
 # `make bench-turns` is the first part of `make bench` alone: the close comparisons, with and
-# without a firewall, that the README quotes.
+# without a firewall.
 #
 # `make bench-tls` compares TLS termination with HAProxy in the same way. `make bench-clients`
 # measures what clients notice at fixed rates, during reloads and when backends fail.
+#
+# `make bench-docs` measures a selection of all these, and writes it into docs/benchmarks.md and the
+# README.
 
 BENCH_ROUNDS  ?= 5
 BENCH_SECONDS ?= 5
@@ -40,3 +41,9 @@ bench-clients: ## measure fixed rates, reloads and failing backends (BENCH_ROUND
 	@scripts/install-deps --bench
 	+@$(MAKE) --no-print-directory O=$(O) all $(O)/tests/e2e/paced_load
 	$(Q)LB_BUILD=$(O) $(PYTHON) -B scripts/benchmarks/bench_clients.py $(BENCH_OPTIONS)
+
+.PHONY: bench-docs
+bench-docs: ## measure the figures of docs/benchmarks.md and the README, and write them there
+	@scripts/install-deps --bench
+	+@$(MAKE) --no-print-directory O=$(O) all $(O)/tests/e2e/tls_load
+	$(Q)LB_BUILD=$(O) $(PYTHON) -B scripts/benchmarks/bench_docs.py $(BENCH_OPTIONS)

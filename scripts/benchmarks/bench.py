@@ -7,11 +7,13 @@ failed to run. Speed is reported, not judged.
 
 bench_net makes the network namespaces, bench_peers sets up the paths, bench_loads runs the
 workloads, bench_cpu measures CPU time, and bench_report writes the report. bench_turns makes
-the close comparisons, among them those behind a firewall. docs/benchmarks.md explains the method.
+the close comparisons, among them those behind a firewall. bench_docs writes the figures of
+docs/benchmarks.md, the page that explains the method.
 """
 
 import argparse
 import dataclasses
+import functools
 import json
 import os
 import platform
@@ -24,7 +26,6 @@ import sys
 import time
 from collections.abc import Callable, Iterable, Mapping
 
-import bench_chart
 import bench_cpu
 import bench_loads
 import bench_net
@@ -36,14 +37,15 @@ from bench_loads import Load
 from bench_net import ROOT
 from bench_peers import Peer
 
-DOCS = os.path.join(ROOT, "docs")
+ROUNDS, SECONDS = 5, 5  # the defaults of --rounds and --seconds
+PUBLISHED = ("README.md", "docs/benchmarks.md")  # the pages that bench_docs writes to
 
 
 class Suite:
     """
-    The paths and workloads that one run measures, and the goals for them. `name` marks the place in
-    the documents that --publish replaces. `programs` must be installed: (program, Debian package).
-    `versions` are commands that print the versions of the clients.
+    The paths and workloads that one run measures, and the goals for them. `name` is that of the
+    report's files. `programs` must be installed: (program, Debian package). `versions` are commands
+    that print the versions of the clients.
     """
 
     def __init__(self, name: str, peers: Mapping[str, type[Peer]], loads: Mapping[str, Load],
@@ -61,23 +63,19 @@ PLAIN = Suite("report", bench_peers.PEERS, bench_loads.LOADS, bench_report.PLAIN
 
 
 def one_of(known: Iterable[str]) -> Callable[[str], list[str]]:
-    def parse(text: str) -> list[str]:
+    def names_in(text: str) -> list[str]:
         names = [name for name in text.split(",") if name]
         for name in names:
             if name not in known:
                 raise argparse.ArgumentTypeError(f"{name!r} is none of: {', '.join(known)}")
         return names
-    return parse
+    return names_in
 
 
-def options(suite: Suite) -> argparse.Namespace:
-    parser = argparse.ArgumentParser(description="Measures layer4-lb beside other balancers.")
-    parser.add_argument("--rounds", type=int, default=5)
-    parser.add_argument("--seconds", type=int, default=5, help="duration of each measurement")
-    parser.add_argument("--only", type=one_of(suite.peers),
-                        metavar="PATH,..", help="paths: " + ", ".join(suite.peers))
-    parser.add_argument("--workloads", type=one_of(suite.loads),
-                        metavar="NAME,..", help="workloads: " + ", ".join(suite.loads))
+def common_options(description: str) -> argparse.ArgumentParser:
+    parser = argparse.ArgumentParser(description=description)
+    parser.add_argument("--rounds", type=int, default=ROUNDS)
+    parser.add_argument("--seconds", type=int, default=SECONDS, help="duration of each measurement")
     parser.add_argument("--workers", type=int, default=bench_cpu.CORES,
                         help="threads or workers of every path (default: number of cores)")
     parser.add_argument("--program", default=os.path.join(ROOT, "build", "layer4-lb"))
@@ -88,29 +86,43 @@ def options(suite: Suite) -> argparse.Namespace:
                         help="chroot with HAProxy 3.0, created if missing (default: in --out)")
     parser.add_argument("--retries", type=int, default=2,
                         help="how often to repeat a measurement if other programs were busy")
-    parser.add_argument("--publish", action="store_true",
-                        help="put the report into docs/benchmarks-report.md and its headline "
-                             "into docs/benchmarks.md")
-    if suite is PLAIN:
-        parser.add_argument("--turns", type=one_of(bench_turns.COMPARISONS), nargs="?",
-                            const=list(bench_turns.COMPARISONS), metavar="NAME,..",
-                            help="measure only comparisons in turns, all or these: "
-                                 + ", ".join(bench_turns.COMPARISONS))
-    parsed = parser.parse_args(namespace=argparse.Namespace(turns=None))
-    narrowed = parsed.only is not None or parsed.workloads is not None
-    if parsed.turns is not None and narrowed:
-        parser.error("--turns selects its own paths and workloads")
-    parsed.tables = parsed.turns is None
-    if parsed.tables:
-        parsed.turns = list(bench_turns.COMPARISONS) if suite is PLAIN and not narrowed else []
-    parsed.only = list(suite.peers) if parsed.only is None else parsed.only
-    parsed.workloads = list(suite.loads) if parsed.workloads is None else parsed.workloads
+    parser.add_argument("--settle", type=float, default=6, metavar="SECONDS",
+                        help="how long to wait for an idle machine before each measurement")
+    return parser
+
+
+def parse(parser: argparse.ArgumentParser) -> argparse.Namespace:
+    """Reads the command line, and checks and completes the common options."""
+    parsed = parser.parse_args(namespace=argparse.Namespace(turns=None, commit=commit()))
     if parsed.rounds < 1 or parsed.seconds < 1 or parsed.workers < 1:
         parser.error("rounds, seconds and workers start at 1")
     parsed.out = os.path.abspath(parsed.out)
     parsed.program = os.path.abspath(parsed.program)
     parsed.earlier = parsed.earlier and os.path.abspath(parsed.earlier)
     parsed.trixie = os.path.abspath(parsed.trixie or os.path.join(parsed.out, "trixie"))
+    return parsed
+
+
+def options(suite: Suite) -> argparse.Namespace:
+    parser = common_options("Measures layer4-lb beside other balancers.")
+    parser.add_argument("--only", type=one_of(suite.peers),
+                        metavar="PATH,..", help="paths: " + ", ".join(suite.peers))
+    parser.add_argument("--workloads", type=one_of(suite.loads),
+                        metavar="NAME,..", help="workloads: " + ", ".join(suite.loads))
+    if suite is PLAIN:
+        parser.add_argument("--turns", type=one_of(bench_turns.COMPARISONS), nargs="?",
+                            const=bench_turns.USUAL, metavar="NAME,..",
+                            help="measure only comparisons in turns, the usual ones or these: "
+                                 + ", ".join(bench_turns.COMPARISONS))
+    parsed = parse(parser)
+    narrowed = parsed.only is not None or parsed.workloads is not None
+    if parsed.turns is not None and narrowed:
+        parser.error("--turns selects its own paths and workloads")
+    parsed.tables = parsed.turns is None
+    if parsed.tables:
+        parsed.turns = bench_turns.USUAL if suite is PLAIN and not narrowed else []
+    parsed.only = list(suite.peers) if parsed.only is None else parsed.only
+    parsed.workloads = list(suite.loads) if parsed.workloads is None else parsed.workloads
     return parsed
 
 
@@ -224,9 +236,14 @@ def measure_quietly(opt: argparse.Namespace, peer: Peer, load: Load, background:
 
 
 def commit() -> str:
-    git = subprocess.run(["git", "-C", ROOT, "describe", "--always", "--dirty"], check=False,
-                         capture_output=True, text=True)
-    return git.stdout.strip() or "unknown commit"
+    """Returns the commit of the tree. Figures that were published do not make it `-dirty`."""
+    def git(*words: str) -> str:
+        return subprocess.run(["git", "-C", ROOT, *words], check=False, capture_output=True,
+                              text=True).stdout.strip()
+
+    changed = git("status", "--porcelain", "--untracked-files=no", "--", ".",
+                  *(f":!{page}" for page in PUBLISHED))
+    return (git("describe", "--always") or "unknown") + ("-dirty" if changed else "")
 
 
 def describe(suite: Suite, opt: argparse.Namespace, peers: dict[str, Peer],
@@ -255,26 +272,7 @@ def describe(suite: Suite, opt: argparse.Namespace, peers: dict[str, Peer],
             "machine": machine, "sysctls": {**bench_net.SYSCTLS, "congctl": bench_net.CONGESTION}}
 
 
-def replace_between_marks(path: str, name: str, text: str) -> None:
-    """Replaces the text between `<!-- name: begin -->` and `<!-- name: end -->` in a file."""
-    begin, end = f"<!-- {name}: begin -->", f"<!-- {name}: end -->"
-    with open(path, encoding="utf-8") as old:
-        before, _, rest = old.read().partition(begin)
-    _, _, after = rest.partition(end)
-    with open(path, "w", encoding="utf-8") as new:
-        new.write(f"{before}{begin}\n{text}{end}{after}")
-
-
-def publish(suite: Suite, run: bench_report.Run, facts: bench_report.Facts, report: str) -> None:
-    """Writes the run into the documents: the report, its chart and the headline table."""
-    chart = f"benchmarks-{suite.name}.svg"
-    if bench_chart.draw(run, os.path.join(DOCS, chart)):
-        report = f"![every workload, by path]({chart})\n\n{report}"
-    replace_between_marks(os.path.join(DOCS, "benchmarks-report.md"), suite.name, report)
-    replace_between_marks(os.path.join(DOCS, "benchmarks.md"), suite.name,
-                          bench_report.summary(run, facts))
-
-
+@functools.cache
 def idle_machine() -> float | None:
     background = bench_cpu.idle_background()
     print("  the machine is not idle, nothing will be subtracted" if background is None
@@ -282,8 +280,9 @@ def idle_machine() -> float | None:
     return background
 
 
-def run_turns(suite: Suite, opt: argparse.Namespace) -> list[str]:
-    """Measures and reports the comparisons in turns. Returns what has failed."""
+def run_turns(suite: Suite, opt: argparse.Namespace
+              ) -> tuple[bench_turns.Results, bench_report.Facts, list[str]]:
+    """Measures and reports the comparisons in turns. The list says what has failed."""
     groups = [bench_turns.COMPARISONS[key].paths for key in opt.turns]
     wanted = {path for paths in groups for path in paths
               if opt.earlier or not paths[-1].endswith(bench_report.EARLIER)}
@@ -302,14 +301,12 @@ def run_turns(suite: Suite, opt: argparse.Namespace) -> list[str]:
                   out, indent=1, default=dataclasses.asdict)
         out.write("\n")
     print(f"\n{report}\n{summary}")
-    if opt.publish and not failed and not skipped:
-        replace_between_marks(os.path.join(DOCS, "benchmarks-report.md"), "turns", report)
-        replace_between_marks(os.path.join(DOCS, "benchmarks.md"), "turns", summary)
-    return failed
+    return results, facts, failed
 
 
-def run_tables(suite: Suite, opt: argparse.Namespace) -> list[str]:
-    """Measures and reports every workload over every path. Returns what has failed."""
+def run_tables(suite: Suite, opt: argparse.Namespace
+               ) -> tuple[bench_report.Run, bench_report.Facts, list[str]]:
+    """Measures and reports every workload over every path. The list says what has failed."""
     peers, skipped = prepare(suite, opt, opt.only)
     loads = {key: suite.loads[key] for key in opt.workloads}
     background = idle_machine()
@@ -325,21 +322,19 @@ def run_tables(suite: Suite, opt: argparse.Namespace) -> list[str]:
                    "medians": medians(run)}, out, indent=1, default=bench_loads.Cell.record)
         out.write("\n")
     print("\n" + report)
+    import bench_chart  # here, because tests import this module and need no matplotlib
     bench_chart.draw(run, os.path.join(opt.out, f"{suite.name}.svg"))
-    if opt.publish and not failed:
-        publish(suite, run, facts, report)
-    return failed
+    return run, facts, failed
 
 
 def main(suite: Suite) -> int:
     opt = options(suite)
-    opt.commit = commit()  # before --publish changes the tree
     os.makedirs(opt.out, exist_ok=True)
     shutil.rmtree(os.path.join(opt.out, "run"), ignore_errors=True)
     get_ready(suite, opt.out)
-    failed = run_turns(suite, opt) if opt.turns else []
+    failed = run_turns(suite, opt)[2] if opt.turns else []
     if opt.tables:
-        failed += run_tables(suite, opt)
+        failed += run_tables(suite, opt)[2]
     return 1 if failed else 0
 
 

@@ -103,7 +103,7 @@ def idle_background(seconds: float = 20.0, most: float = 0.1) -> float | None:
     return min(looks) if min(looks) <= most else None
 
 
-def settle(background: float, seconds: float = 6.0) -> float:
+def settle(background: float, seconds: float) -> float:
     """
     Waits up to <seconds> until the machine is idle. Returns how many cores were still busy in the
     end, without <background>.

@@ -119,7 +119,7 @@ class Wrk(Load):
                                    f"{self.scheme}://{addr}:{port}/"], 10)
 
     def slice(self, net: Net, peer: Peer, seconds: float) -> Figures:
-        """Runs for <seconds>, a multiple of 0.1. Returns rate, count of requests, and errors."""
+        """Runs for <seconds>, a multiple of 0.1. Returns rate, count, latencies and errors."""
         # wrk takes only whole seconds, but ends on SIGINT. Each of its threads looks for the signal
         # every 0.1 s. Sent between two looks, it ends all threads at the same time.
         argv = ["timeout", "--foreground", "--preserve-status", "--signal=INT",
@@ -128,7 +128,7 @@ class Wrk(Load):
         if not said["requests"]:
             raise RuntimeError(f"wrk: {peer.title} answered no request in {seconds} s")
         return {"rate": said["requests"] / said["seconds"], "count": said["requests"],
-                "errors": said["errors"]}
+                "p50": said["p50_us"], "p99": said["p99_us"], "errors": said["errors"]}
 
     def run(self, net: Net, peer: Peer, proc: Program | None, window: Window,
             seconds: int) -> tuple[Figures, Window]:
@@ -327,7 +327,7 @@ def measure(peer: Peer, load: Load, options: Namespace, background: float, run_d
     Measures one cell. Its figures include those that show how reliable it is, such as the CPU time
     of other programs.
     """
-    restless = bench_cpu.settle(background)
+    restless = bench_cpu.settle(background, options.settle)
     with bench_net.Net(run_dir) as net:
         behind = load.backend(net, options)
         proc = peer.start(net)

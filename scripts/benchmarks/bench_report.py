@@ -1,9 +1,9 @@
 # SPDX-License-Identifier: MIT
 """
-Turns the measurements of a run into Markdown: markdown() writes the full report and headline() the
-short table. A ratio is computed within each round, where both figures were measured under the same
-conditions. The report shows the median of these ratios. This module uses only the measurements of
-the run. It must never drop a path or a round that has bad results.
+Turns the measurements of a run into the report, in Markdown. A ratio is computed within each round,
+where both figures were measured under the same conditions. The report shows the median of these
+ratios. This module uses only the measurements of the run. It must never drop a path or a round that
+has bad results.
 """
 
 import statistics
@@ -136,44 +136,6 @@ def table(run: Run, key: str) -> list[str]:
     return lines
 
 
-def headline(run: Run) -> list[str]:
-    """
-    Returns a table of the first two metrics of each workload: the median for one reference, and a
-    ratio to it for every other path. Counts of failures are shown as they are, because the
-    reference is often 0.
-    """
-    reference = next((name for name in run.judged.references if name in run.peers), None)
-    if reference is None:
-        return []
-    names = [reference] + [name for name, peer in run.peers.items()
-                           if name != reference and not peer.bulk_only]
-    titles = [run.peers[name].title.split(" (")[0] for name in names]
-    lines = ["| workload | metric | " + " | ".join(titles) + " |",
-             "|---|---" + "|---:" * len(names) + "|"]
-    for key, load in run.loads.items():
-        for metric, (heading, unit, digits, more) in list(load.metrics.items())[:2]:
-            is_count = not unit and not more
-            row = []
-            for name in names:
-                values = run.series(key, name, metric)
-                ratios = run.ratios(key, name, metric, reference)
-                if values and (name == reference or is_count):
-                    row.append(f"{statistics.median(values):,.{digits}f}")
-                else:
-                    row.append(f"{statistics.median(ratios):.2f} x" if ratios else "-")
-            what = f"{heading}, {unit}" if unit else heading
-            lines.append(f"| `{key}` | {what} | " + " | ".join(row) + " |")
-    return lines
-
-
-def summary(run: Run, facts: Facts) -> str:
-    """What docs/benchmarks.md shows of a run: its headline with date, version and hardware."""
-    return "\n".join([
-        f"Measured {facts['date']} with layer4-lb {facts['commit']}, {facts['rounds']} rounds of "
-        f"{facts['seconds']} s.", f"Machine: {facts['machine']['CPU']}; Linux "
-        f"{facts['machine']['kernel']}.", "", *headline(run)]) + "\n"
-
-
 def carried(run: Run) -> list[str]:
     """
     Returns a table with the share of bytes in connections that left `relay`, for each path of
@@ -276,7 +238,7 @@ def doubts(run: Run) -> list[str]:
 
 
 def markdown(run: Run, facts: Facts, skipped: dict[str, str], failed: list[str]) -> str:
-    """The report without its appendix: what docs/benchmarks-report.md keeps."""
+    """The report without its appendix."""
     lines = [f"Measured {facts['date']}, layer4-lb {facts['commit']}: {facts['rounds']} "
              f"interleaved rounds of {facts['seconds']} s, median (lowest-highest). GB is 10^9 "
              "bytes.", ""]

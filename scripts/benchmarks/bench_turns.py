@@ -51,6 +51,7 @@ class Comparison:
 
 
 HEADLINE = ("auto", "haproxy30", "direct")
+EVERY_PATH = ("auto", "haproxy30", "nginx", "direct", "relay", "sockmap", "graft")
 COMPARISONS = {
     "firewall-keepalive": Comparison(True, "keepalive", HEADLINE, 0.5, 1),
     "firewall-connections": Comparison(True, "connections", HEADLINE, 0.3, 3,
@@ -65,7 +66,13 @@ COMPARISONS = {
                                       {"relay" + EARLIER: 0.98}, setup_seconds=21),
     "earlier-nat": Comparison(False, "connections", ("auto", "auto" + EARLIER), 0.2, 5,
                               {"auto" + EARLIER: 0.98}, setup_seconds=21),
+    "paths-keepalive": Comparison(False, "keepalive", EVERY_PATH, 0.5, 2.2),
+    "paths-connections": Comparison(False, "connections", EVERY_PATH, 0.3, 2.9),
+    "paths-download1": Comparison(False, "download1", EVERY_PATH, 1, 1.8),
+    "paths-latency": Comparison(False, "latency", EVERY_PATH, 0.2, 1),
 }
+# What runs unless --turns names others. The tables of `make bench` have every path already.
+USUAL = [key for key, comparison in COMPARISONS.items() if comparison.paths != EVERY_PATH]
 
 
 @dataclass

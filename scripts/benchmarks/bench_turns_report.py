@@ -1,7 +1,7 @@
 # SPDX-License-Identifier: MIT
 """
-Turns the rounds of bench_turns into Markdown: summary() for docs/benchmarks.md, and markdown() with
-every figure. A ratio is the median of the ratios within each round. This module uses only the
+Turns the rounds of bench_turns into Markdown: summary() with the goals, and markdown() with every
+figure. A ratio is the median of the ratios within each round. This module uses only the
 measurements of the run, and all of them.
 """
 
@@ -14,17 +14,7 @@ import bench_loads
 import bench_report
 from bench_peers import Peer
 from bench_report import Facts
-from bench_turns import COMPARISONS, HEADLINE, Results, Setup
-
-# The rows of the headline: (text, metric, comparisons).
-ROWS = (
-    ("requests/s over kept connections", "rate", ("firewall-keepalive",)),
-    ("new connections/s", "rate", ("firewall-connections",)),
-    ("one stream, Gbit/s, client sends / receives", "rate",
-     ("firewall-upload1", "firewall-download1")),
-    ("CPU of the whole machine per GB, client sends / receives", "cpu",
-     ("firewall-upload1", "firewall-download1")),
-)
+from bench_turns import COMPARISONS, Results, Setup
 
 
 def series(setups: list[Setup], path: str, metric: str) -> list[float]:
@@ -80,22 +70,6 @@ def name_of(peer: Peer) -> str:
     return peer.title.split(" (")[0]
 
 
-def headline(results: Results, peers: dict[str, Peer]) -> list[str]:
-    """Returns the table of the README: the host with a firewall, as ratios to HAProxy."""
-    ours, rival, direct = HEADLINE
-    lines = []
-    for text, metric, keys in ROWS:
-        if all(key in results for key in keys):
-            cells = [" / ".join(
-                f"{statistics.median(ratios(results[key], path, metric, rival)):.2f} x"
-                for key in keys) for path in (ours, direct)]
-            lines.append(f"| {text} | {' | '.join(cells)} |")
-    if not lines:
-        return []
-    return [f"| behind the firewall, x {name_of(peers[rival])} | `{ours}` | no load balancer |",
-            "|---|---:|---:|", *lines, ""]
-
-
 def goals(results: Results, peers: dict[str, Peer]) -> list[str]:
     lines = []
     for key, setups in results.items():
@@ -120,7 +94,7 @@ def summary(results: Results, peers: dict[str, Peer], facts: Facts) -> str:
     return "\n".join([
         f"Measured {facts['date']} with layer4-lb {facts['commit']}.",
         f"Machine: {facts['machine']['CPU']}; Linux {facts['machine']['kernel']}.", "",
-        *headline(results, peers), *goals(results, peers)])
+        *goals(results, peers)])
 
 
 def details(key: str, setups: list[Setup], peers: dict[str, Peer]) -> list[str]:
@@ -148,11 +122,11 @@ def details(key: str, setups: list[Setup], peers: dict[str, Peer]) -> list[str]:
                          f"{min(values):.2f}-{max(values):.2f} | "
                          f"{', '.join(f'{value:.3f}' for value in each)} |")
     notes = []
-    if peers[ours].chooses:
-        counted = counters(setups, ours)
-        words = ", ".join(f"`{word}` {count:,}" for word, count in counted.most_common()
-                          if word != "nat")
-        notes.append(f"- On `nat`: {on_nat(counted)[1]} connections. Others: {words or 'none'}.")
+    for path in comparison.paths:
+        if peers[path].chooses:
+            words = ", ".join(f"`{word}` {count:,}"
+                              for word, count in counters(setups, path).most_common())
+            notes.append(f"- Connections of {peers[path].title}: {words}.")
     if comparison.firewall:
         notes.append("- Most conntrack entries at the end of a set-up: " + ", ".join(
             f"{path} {max(setup.conntrack[path] for setup in setups):,}"
@@ -175,7 +149,7 @@ def doubts(results: Results) -> list[str]:
 
 def markdown(results: Results, peers: dict[str, Peer], facts: Facts, skipped: dict[str, str],
              failed: list[str]) -> str:
-    """What docs/benchmarks-report.md keeps."""
+    """The report without its summary and its appendix."""
     lines = [f"Measured {facts['date']}, layer4-lb {facts['commit']}.", "",
              *(f"- {key}: {value}" for key, value in facts["machine"].items()),
              f"- layer4-lb runs as user {bench_hosts.USER} with "

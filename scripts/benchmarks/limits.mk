@@ -1,6 +1,6 @@
 # SPDX-License-Identifier: MIT
 #
-# `make limits`: the tables of docs/limits.md. Needs root; takes seven minutes.
+# `make limits`: prints how exact the limits are. Needs root; takes seven minutes.
 
 LIMITS_ARGS ?=
 

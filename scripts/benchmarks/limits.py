@@ -10,7 +10,6 @@ and daemon are those of the end-to-end tests.
 
     make limits                          everything
     make limits LIMITS_ARGS='--carrier sockmap --seconds 2'
-    make limits LIMITS_ARGS=--publish    also writes the summary into docs/limits.md
 """
 import argparse
 import re
@@ -19,7 +18,7 @@ import subprocess
 import sys
 import tempfile
 import time
-from collections.abc import Iterable, Iterator, Sequence
+from collections.abc import Iterator, Sequence
 from pathlib import Path
 from typing import Self
 
@@ -37,8 +36,6 @@ LISTEN, BACK = 6980, 7980
 BULK, MESSAGES = 1000000, 50000  # bytes per second
 MESSAGE = 40
 AMPLE = 10 ** 11  # far above any demand
-DOCUMENT = ROOT / "docs/limits.md"
-MARKS = ("<!-- measured -->", "<!-- /measured -->")
 HOOKS = ("native", "generic", "tc", "off")
 
 Limit = dict[str, dict[str, int]]  # side -> key of bandwidth_limit -> bytes per second
@@ -221,39 +218,6 @@ def table_of_costs(net: nets.Net, carriers: Sequence[str], seconds: float,
             yield f"| {carrier} | {what} | {found} |"
 
 
-def cells(line: str) -> list[str]:
-    return [cell.strip() for cell in line.strip("|").split("|")]
-
-
-def summary(rates: Sequence[str], costs: Sequence[str], seconds: float) -> Iterator[str]:
-    """Returns a table with one row for each measurement and one column for each carrier."""
-    columns: dict[str, dict[str, str]] = {}
-    by_carrier: dict[str, list[list[str]]] = {}
-    for row in map(cells, rates[2:]):
-        by_carrier.setdefault(row[0], []).append(row)
-    for carrier, rows in by_carrier.items():
-        errors = sorted((row[7] for row in rows), key=lambda e: float(e.split()[0]))
-        columns[carrier] = {
-            f"bytes in {seconds:.0f} s, compared with the limit ({len(rows)} cases of 1 to 200 "
-            "connections)": f"{errors[0].split()[0]} to {errors[-1]}",
-            "speed of the slowest connection divided by that of the fastest, after 0.5 s":
-                min(row[8] for row in rows)}
-    for carrier, what, result in map(cells, costs[2:]):
-        columns[carrier][what] = result
-    found = list(columns.values())
-    yield f"| measurement | {' | '.join(columns)} |"
-    yield "|---" * (len(columns) + 1) + "|"
-    for what in found[0]:
-        yield f"| {what} | {' | '.join(column[what] for column in found)} |"
-
-
-def publish(lines: Iterable[str]) -> None:
-    text = DOCUMENT.read_text()
-    head, rest = text.split(MARKS[0] + "\n", 1)
-    tail = rest.split(MARKS[1], 1)[1]
-    DOCUMENT.write_text("\n".join([head + MARKS[0], "", *lines, "", MARKS[1]]) + tail)
-
-
 def main() -> int:
     parser = argparse.ArgumentParser(description=__doc__.strip().splitlines()[0])
     parser.add_argument("--carrier", choices=CARRIERS, action="append")
@@ -261,8 +225,6 @@ def main() -> int:
     parser.add_argument("--rounds", type=int, default=5,
                         help="rounds of requests with and without limits")
     parser.add_argument("--only", choices=("connections", "rates", "costs"))
-    parser.add_argument("--publish", action="store_true",
-                        help="also write the summary into docs/limits.md")
     options = parser.parse_args()
     carriers = options.carrier or CARRIERS
     nets.remove_stale()
@@ -271,20 +233,15 @@ def main() -> int:
     tables = {"connections": table_of_connections(net, options.seconds),
               "rates": table_of_rates(net, carriers, options.seconds),
               "costs": table_of_costs(net, carriers, options.seconds, options.rounds)}
-    found: dict[str, list[str]] = {}
     try:
         for name, rows in tables.items():
             if options.only not in (None, name):
                 continue
-            found[name] = []
             for line in rows:
                 print(line, flush=True)
-                found[name].append(line)
             print(flush=True)
     finally:
         net.close()
-    if options.publish and "rates" in found and "costs" in found:
-        publish(summary(found["rates"], found["costs"], options.seconds))
     return 0
 
 

@@ -1,5 +1,6 @@
 # SPDX-License-Identifier: MIT
-"""The benchmark's turns are in a fair order, and their report draws the right conclusions."""
+"""The benchmark's turns are in a fair order, and reports and pages say what was measured."""
+import re
 import sys
 from collections import Counter
 from pathlib import Path
@@ -9,6 +10,7 @@ import pytest
 
 sys.path.insert(0, str(Path(__file__).resolve().parents[2] / "scripts/benchmarks"))
 
+import bench_docs
 import bench_turns
 import bench_turns_report as report
 
@@ -48,8 +50,54 @@ def test_a_goal_inside_the_interval_is_marked(count, least, said):
                                           (980, "98.00% of 1,000 | | missed")])
 def test_drift_between_rounds_does_not_change_the_verdicts(on_nat, said):
     measured = results([1, 0.5, 2, 0.7, 1.3, 1.1], on_nat)
-    text = "\n".join(report.headline(measured, PEERS) + report.goals(measured, PEERS))
-    assert "| new connections/s | 1.80 x | 2.00 x |" in text
+    text = "\n".join(report.goals(measured, PEERS))
     assert "1.70 x haproxy30 | 1.800 (1.800-1.800) | 6 | met |" in text
     assert "0.95 x direct | 0.900 (0.900-0.900) | 6 | missed |" in text
     assert said in text
+
+
+def measured(part, rounds, failed=()):
+    """The same <rounds>, each {path: value}, for every figure of a part."""
+    metrics = {figure.metric for figure in part.figures}
+    rounds = [{path: dict.fromkeys(metrics, value) for path, value in one.items()}
+              for one in rounds]
+    facts = {"commit": "abc", "date": "day", "machine": {"CPU": "2 cores", "kernel": "6.1"}}
+    return bench_docs.Measured(dict.fromkeys(part.keys, rounds), facts, list(failed))
+
+
+def test_a_table_has_the_ratios_within_each_round_and_their_interval():
+    part = bench_docs.PARTS["firewall"]
+    found = measured(part, [{"haproxy30": 100 * n, "auto": 10 * n * n, "direct": 200 * n}
+                            for n in range(1, 21)])
+    ratios = "1.05 x (0.60-1.50) | 2.00 x (2.00-2.00) |"
+    assert f"| new connections/s | 1,050 (600-1,500) | {ratios} 20 |\n" in \
+        bench_docs.table(part, found)
+    assert f"| new connections/s | {ratios}\n" in bench_docs.headline(found)
+    assert bench_docs.headline(found).endswith("\nCommit abc, day; 2 cores; Linux 6.1.\n")
+
+
+def test_a_table_says_when_a_measurement_is_missing():
+    part = bench_docs.PARTS["clients"]
+    rounds = [dict.fromkeys(part.paths, 1), {"auto": 9}, dict.fromkeys(part.paths, 3)]
+    text = bench_docs.table(part, measured(part, rounds, ["round 2"]))
+    assert "| 2 (1-3) | 2 |\n" in text and "failed and are left out: 1." in text
+    with pytest.raises(RuntimeError, match="no round with all paths"):
+        bench_docs.table(part, measured(part, rounds[1:2]))
+
+
+def test_publishing_replaces_only_what_is_between_the_marks(tmp_path):
+    page = tmp_path / "page.md"
+    page.write_text("a\n<!-- x: begin -->\nold\n<!-- x: end -->\nb\n")
+    with pytest.raises(RuntimeError, match="no marks"):
+        bench_docs.publish(page, "y", "new\n")
+    bench_docs.publish(page, "x", "new\n")
+    assert page.read_text() == "a\n<!-- x: begin -->\nnew\n<!-- x: end -->\nb\n"
+
+
+def test_the_pages_have_a_place_for_every_table_and_figures_of_one_commit():
+    assert bench_docs.around_marks(bench_docs.README, "headline")
+    for name, part in bench_docs.PARTS.items():
+        assert not part.published or bench_docs.around_marks(bench_docs.PAGE, name)
+    text = Path(bench_docs.README).read_text() + Path(bench_docs.PAGE).read_text()
+    commits = set(re.findall(r"^Commit (\S+),", text, re.M))
+    assert len(commits) <= 1 and not any(commit.endswith("-dirty") for commit in commits), commits
