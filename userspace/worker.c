@@ -242,7 +242,7 @@ static void worker_on_stalled_look(struct lb_timer *t)
 	struct lb_worker *w = lb_container_of(t, struct lb_worker, stalled);
 
 	if (worker_wants_stalled_look(w))
-		lb_stalled_look(&w->env);
+		lb_stalled_check(&w->env);
 	lb_timer_start(w->env.carrier.loop, t, LB_STALLED_LOOK_MS);
 }
 

@@ -143,7 +143,7 @@ static unsigned int collect_visit(void *arg, const struct lb_flow_iter_flow *flo
 	if (flow->session)
 		lb_snapshot_take(flow->session, &f);
 	else
-		lb_snapshot_take_graft(flow->env, flow->pair, &f);
+		lb_snapshot_take_graft(flow->env, flow->entry, &f);
 	if (!lb_admin_is_wanted(c->request, &f))
 		return 1;
 	/*

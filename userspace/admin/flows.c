@@ -301,11 +301,11 @@ static bool flows_is_hunted(const struct lb_admin_request *r, const struct lb_fl
 
 	if (r->flow)
 		return r->flow == (f->session ? lb_snapshot_id(f->session)
-					      : lb_snapshot_graft_id(f->env, f->pair));
+					      : lb_snapshot_graft_id(f->env, f->entry));
 	if (f->session)
 		lb_snapshot_take(f->session, &s);
 	else
-		lb_snapshot_take_graft(f->env, f->pair, &s);
+		lb_snapshot_take_graft(f->env, f->entry, &s);
 	return lb_admin_is_wanted(r, &s);
 }
 
@@ -319,7 +319,7 @@ static unsigned int flows_visit(void *arg, const struct lb_flow_iter_flow *f)
 	if (f->session)
 		lb_session_close(f->session, LB_REASON_KILLED, false);
 	else
-		lb_flow_table_end(f->env->flow_table, f->pair, LB_REASON_KILLED);
+		lb_flow_table_end(f->env->flow_table, f->entry, LB_REASON_KILLED);
 	return LB_FLOW_ITER_PRICE_OF_ASKING;
 }
 

@@ -17,28 +17,28 @@ enum foreign {
  * Marks the flow's local port as used, even if no backend has the address of <peer>: one may be
  * added later.
  */
-static void adopt_take_port(struct lb_flow_table *ft, uint32_t pair, const struct lb_addr *peer)
+static void adopt_take_port(struct lb_flow_table *ft, uint32_t entry, const struct lb_addr *peer)
 {
 	const struct lb_graft_config *config = &ft->grafts->config;
-	struct lb_graft_owner *owner = table_owner_of(ft, pair);
+	struct lb_graft_owner *owner = table_owner_of(ft, entry);
 	struct lb_addr own;
 
-	lb_graft_own(table_entry_of(ft, pair), LB_LEG_BACKEND, &own);
+	lb_graft_own(table_entry_of(ft, entry), LB_LEG_BACKEND, &own);
 	if (lb_ports_open_from(ft->opts.ports, &own, peer, config->port_min, config->port_max,
 			       &owner->ports))
 		return;
-	lb_ports_take(owner->ports, lb_graft_port(table_entry_of(ft, pair)));
+	lb_ports_take(owner->ports, lb_graft_port(table_entry_of(ft, entry)));
 }
 
-static void adopt_flow(struct lb_flow_table *ft, uint32_t pair)
+static void adopt_flow(struct lb_flow_table *ft, uint32_t entry)
 {
-	struct lb_graft *g = table_entry_of(ft, pair);
+	struct lb_graft *g = table_entry_of(ft, entry);
 	struct lb_addr peer;
 
-	lb_graft_count_adopt(ft, pair);
-	lb_account_open(ft->opts.account, table_owner_of(ft, pair)->rule, 1);
+	lb_flow_table_enter_unknown(ft, entry);
+	lb_account_open(ft->opts.account, table_owner_of(ft, entry)->rule, 1);
 	lb_graft_peer(g, LB_LEG_BACKEND, &peer);
-	adopt_take_port(ft, pair, &peer);
+	adopt_take_port(ft, entry, &peer);
 	g->due_ns = 0;
 	g->end_reason = 0;
 	g->owner = LB_GRAFT_KEPT;
@@ -59,23 +59,23 @@ static bool adopt_is_orphan(const struct lb_graft *g)
 	       (g->owner == LB_GRAFT_SESSION || g->owner == LB_GRAFT_BY_PROGRAM);
 }
 
-/* Whether the pair belongs to the path of lb/nat.h, with or without a flow. */
+/* Whether the entry belongs to the path of lb/nat.h, with or without a flow. */
 static bool adopt_is_programs(const struct lb_flow_table *ft, const struct lb_graft *g)
 {
 	return g->owner == LB_GRAFT_BY_PROGRAM && ft->opts.source && ft->opts.source->inherits;
 }
 
 /*
- * Frees a pair whose daemon has ended, and the flow's sockets with it. A flow in LB_GRAFT_PASS has
- * ended with its sockets. In LB_GRAFT_SPLIT the sockets may have held data that is lost now, and
- * nothing can tell, so both peers are reset.
+ * Frees an entry whose daemon has ended, and the flow's sockets with it. A flow in LB_GRAFT_PASS
+ * has ended with its sockets. In LB_GRAFT_SPLIT the sockets may have held data that is lost now,
+ * and nothing can tell, so both peers are reset.
  */
-static void adopt_free_dead(struct lb_flow_table *ft, uint32_t pair)
+static void adopt_free_dead(struct lb_flow_table *ft, uint32_t entry)
 {
-	struct lb_graft *g = table_entry_of(ft, pair);
+	struct lb_graft *g = table_entry_of(ft, entry);
 
 	if (g->stage != LB_GRAFT_FREE)
-		lb_graft_unhook(ft->grafts, pair);
+		lb_graft_unhook(ft->grafts, entry);
 	if ((g->stage == LB_GRAFT_SPLIT || g->stage == LB_GRAFT_FULL) &&
 	    g->owner != LB_GRAFT_LINGERS)
 		lb_graft_reset_peers(g);
@@ -83,33 +83,33 @@ static void adopt_free_dead(struct lb_flow_table *ft, uint32_t pair)
 }
 
 /* Adopts a flow that has ended and is logged, but still lingers. */
-static void adopt_lingering(struct lb_flow_table *ft, uint32_t pair)
+static void adopt_lingering(struct lb_flow_table *ft, uint32_t entry)
 {
 	struct lb_addr peer;
 
-	lb_graft_peer(table_entry_of(ft, pair), LB_LEG_BACKEND, &peer);
-	adopt_take_port(ft, pair, &peer);
-	lb_flow_table_queue(ft, pair);
+	lb_graft_peer(table_entry_of(ft, entry), LB_LEG_BACKEND, &peer);
+	adopt_take_port(ft, entry, &peer);
+	lb_flow_table_queue(ft, entry);
 }
 
-static void adopt_take_stock_of(struct lb_flow_table *ft, uint32_t pair)
+static void adopt_take_stock_of(struct lb_flow_table *ft, uint32_t entry)
 {
-	struct lb_graft *g = table_entry_of(ft, pair);
+	struct lb_graft *g = table_entry_of(ft, entry);
 	bool is_free = g->stage == LB_GRAFT_FREE && g->owner != LB_GRAFT_BY_PROGRAM;
 
 	if (is_free || adopt_is_programs(ft, g))
 		return;
 	if (table_has_left_session(g)) {
-		adopt_flow(ft, pair);
+		adopt_flow(ft, entry);
 	} else if (g->owner == LB_GRAFT_LINGERS && g->due_ns) {
-		adopt_lingering(ft, pair);
+		adopt_lingering(ft, entry);
 	} else if (ft->foreign) {
-		ft->foreign[pair] = THEIRS;
+		ft->foreign[entry] = THEIRS;
 		ft->foreign_count++;
 	} else if (adopt_is_orphan(g)) {
-		adopt_flow(ft, pair);
+		adopt_flow(ft, entry);
 	} else {
-		adopt_free_dead(ft, pair);
+		adopt_free_dead(ft, entry);
 	}
 }
 
@@ -120,34 +120,34 @@ void lb_flow_table_take_stock(struct lb_flow_table *ft)
 	lb_grafts_count_free(ft->grafts);
 }
 
-void lb_flow_table_check_foreign(struct lb_flow_table *ft, uint32_t pair, bool gone)
+void lb_flow_table_check_foreign(struct lb_flow_table *ft, uint32_t entry, bool gone)
 {
-	struct lb_graft *g = table_entry_of(ft, pair);
+	struct lb_graft *g = table_entry_of(ft, entry);
 	bool is_free = g->stage == LB_GRAFT_FREE && g->owner != LB_GRAFT_BY_PROGRAM;
 
 	if (!table_has_left_session(g) && !is_free && !gone) {
-		ft->foreign[pair] = THEIRS;
+		ft->foreign[entry] = THEIRS;
 		return;
 	}
-	if (is_free && ft->foreign[pair] != FREED && !gone) {
-		ft->foreign[pair] = FREED;
+	if (is_free && ft->foreign[entry] != FREED && !gone) {
+		ft->foreign[entry] = FREED;
 		return;
 	}
-	ft->foreign[pair] = OURS;
+	ft->foreign[entry] = OURS;
 	ft->foreign_count--;
 	if (table_has_left_session(g) || adopt_is_orphan(g)) {
-		adopt_flow(ft, pair);
+		adopt_flow(ft, entry);
 		return;
 	}
 	if (!is_free)
-		adopt_free_dead(ft, pair);
-	lb_grafts_add_free(ft->grafts, pair);
+		adopt_free_dead(ft, entry);
+	lb_grafts_add_free(ft->grafts, entry);
 }
 
 void lb_flow_table_adopt_rest(struct lb_flow_table *ft)
 {
 	ft->awaits_older = ft->foreign_count;
-	/* When the grafts are lent, the daemon that has them takes over these pairs too. */
+	/* When the grafts are lent, the daemon that has them takes over these entries too. */
 	if (!ft->foreign_count || ft->lent || lb_graft_table_has_other_users(ft->grafts->table))
 		return;
 	for (uint32_t i = 0; i < lb_graft_table_entries(ft->grafts->table); i++)

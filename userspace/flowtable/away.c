@@ -1,7 +1,7 @@
 /* SPDX-License-Identifier: MIT */
 /*
  * See flows_away.h. The other daemon changes the flows' entries at any time, and may use them for
- * other flows. So a place belongs to the flow that was accepted at <accept_ns>.
+ * other flows. So a slot belongs to the flow that was accepted at <accept_ns>.
  */
 #include "flowtable/away.h"
 
@@ -15,12 +15,12 @@
 
 #define LOOK_MS 100u
 
-struct place {
-	uint32_t pair;
-	bool counts_client; /* <client> has a place in the limit of its connections */
+struct slot {
+	uint32_t entry;
+	bool counts_client; /* <client> has a slot in the limit of its connections */
 	uint64_t accept_ns;
 	const struct lb_rule *rule;
-	struct lb_backend *backend; /* held; NULL: no place there */
+	struct lb_backend *backend; /* held; NULL: no slot there */
 	struct lb_addr client;
 };
 
@@ -28,12 +28,12 @@ struct lb_flows_away {
 	struct lb_grafts *grafts;
 	struct lb_loop *loop;
 	struct lb_timer look;
-	pthread_mutex_t lock; /* for the rest; never held while a place is given back */
-	struct place *places;
+	pthread_mutex_t lock; /* for the rest; never held while a slot is given back */
+	struct slot *slots;
 	size_t count, size;
 };
 
-static void away_give_back(struct place *p)
+static void away_give_back(struct slot *p)
 {
 	if (p->backend)
 		lb_select_release(p->rule->select, p->backend);
@@ -42,28 +42,28 @@ static void away_give_back(struct place *p)
 						   &p->client);
 }
 
-static bool away_has_ended(const struct lb_flows_away *a, const struct place *p)
+static bool away_has_ended(const struct lb_flows_away *a, const struct slot *p)
 {
-	const struct lb_graft *g = lb_graft_table_entry(a->grafts->table, p->pair);
+	const struct lb_graft *g = lb_graft_table_entry(a->grafts->table, p->entry);
 
 	return __atomic_load_n(&g->accept_ns, __ATOMIC_RELAXED) != p->accept_ns ||
 	       __atomic_load_n(&g->stage, __ATOMIC_RELAXED) == LB_GRAFT_FREE || lb_graft_is_over(g);
 }
 
-/* Takes a place of a flow that has ended, or any place if <all>. False: there is none. */
-static bool away_take_one(struct lb_flows_away *a, bool all, size_t *at, struct place *ret)
+/* Takes a slot of a flow that has ended, or any slot if <all>. False: there is none. */
+static bool away_take_one(struct lb_flows_away *a, bool all, size_t *at, struct slot *ret)
 {
 	bool found = false;
 
 	pthread_mutex_lock(&a->lock);
 	while (*at < a->count && !found) {
-		found = all || away_has_ended(a, &a->places[*at]);
+		found = all || away_has_ended(a, &a->slots[*at]);
 		if (!found) {
 			++*at;
 			continue;
 		}
-		*ret = a->places[*at];
-		a->places[*at] = a->places[--a->count];
+		*ret = a->slots[*at];
+		a->slots[*at] = a->slots[--a->count];
 	}
 	pthread_mutex_unlock(&a->lock);
 	return found;
@@ -71,7 +71,7 @@ static bool away_take_one(struct lb_flows_away *a, bool all, size_t *at, struct 
 
 static void away_give_all_back(struct lb_flows_away *a, bool all)
 {
-	struct place p;
+	struct slot p;
 	size_t at = 0;
 
 	while (away_take_one(a, all, &at, &p))
@@ -86,26 +86,26 @@ static void away_on_look(struct lb_timer *t)
 	lb_timer_start(a->loop, t, LOOK_MS);
 }
 
-/* Returns where the next place goes; NULL: no memory. The caller holds the lock. */
-static struct place *away_next(struct lb_flows_away *a)
+/* Returns where the next slot goes; NULL: no memory. The caller holds the lock. */
+static struct slot *away_next(struct lb_flows_away *a)
 {
 	size_t size = a->size ? a->size * 2 : 64;
-	struct place *grown;
+	struct slot *grown;
 
 	if (a->count < a->size)
-		return &a->places[a->count++];
-	grown = realloc(a->places, size * sizeof(*grown));
+		return &a->slots[a->count++];
+	grown = realloc(a->slots, size * sizeof(*grown));
 	if (!grown)
 		return NULL;
-	a->places = grown;
+	a->slots = grown;
 	a->size = size;
-	return &a->places[a->count++];
+	return &a->slots[a->count++];
 }
 
-void lb_flows_away_add(struct lb_flows_away *away, uint32_t pair, const struct lb_rule *rule,
+void lb_flows_away_add(struct lb_flows_away *away, uint32_t entry, const struct lb_rule *rule,
 		       struct lb_backend *backend, const struct lb_addr *client)
 {
-	struct place p = {.pair = pair, .rule = rule, .backend = backend}, *to;
+	struct slot p = {.entry = entry, .rule = rule, .backend = backend}, *to;
 
 	if (!backend && !client)
 		return;
@@ -113,7 +113,7 @@ void lb_flows_away_add(struct lb_flows_away *away, uint32_t pair, const struct l
 		p.client = *client;
 		p.counts_client = true;
 	}
-	p.accept_ns = lb_graft_table_entry(away->grafts->table, pair)->accept_ns;
+	p.accept_ns = lb_graft_table_entry(away->grafts->table, entry)->accept_ns;
 	pthread_mutex_lock(&away->lock);
 	to = away_next(away);
 	if (to)
@@ -158,6 +158,6 @@ void lb_flows_away_free(struct lb_flows_away **away)
 	*away = NULL;
 	lb_flows_away_return(a);
 	pthread_mutex_destroy(&a->lock);
-	free(a->places);
+	free(a->slots);
 	free(a);
 }

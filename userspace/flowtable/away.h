@@ -1,6 +1,6 @@
 /* SPDX-License-Identifier: MIT */
 /*
- * Places in the connection limits of flows that another daemon has. During an upgrade, this daemon
+ * Slots in the connection limits of flows that another daemon has. During an upgrade, this daemon
  * lends its grafted flows before the other one accepts clients. Until then, and for the clients
  * that still wait in its queues, the limits here must count the flows that are away.
  */
@@ -17,18 +17,18 @@ struct lb_flows_away;
 
 /* <loop> is that of the flow table's worker, whose thread looks for flows that have ended. */
 int lb_flows_away_new(struct lb_flows_away **ret, struct lb_grafts *grafts, struct lb_loop *loop);
-/* Gives back all places. */
+/* Gives back all slots. */
 void lb_flows_away_free(struct lb_flows_away **away);
 
 /*
- * Keeps the place of graft <pair> at <backend>, with the caller's reference, and the one in the
+ * Keeps the slot of graft <entry> at <backend>, with the caller's reference, and the one in the
  * limit of <client>. Each may be NULL. Any thread.
  */
-void lb_flows_away_add(struct lb_flows_away *away, uint32_t pair, const struct lb_rule *rule,
+void lb_flows_away_add(struct lb_flows_away *away, uint32_t entry, const struct lb_rule *rule,
 		       struct lb_backend *backend, const struct lb_addr *client);
-/* From now on, gives back the places of flows that have ended. The flow table's thread. */
+/* From now on, gives back the slots of flows that have ended. The flow table's thread. */
 void lb_flows_away_watch(struct lb_flows_away *away);
-/* The flows are here again, and counted anew: gives back all places. The flow table's thread. */
+/* The flows are here again, and counted anew: gives back all slots. The flow table's thread. */
 void lb_flows_away_return(struct lb_flows_away *away);
 
 #endif

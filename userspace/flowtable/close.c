@@ -123,12 +123,13 @@ static bool close_has_taken(const struct lb_graft_end ends[2])
 /*
  * Lets the program forward the flow's packets again, because data has moved after all. 0 or -errno.
  */
-static int close_take_up(struct lb_grafts *grafts, uint32_t pair, const struct lb_graft_end ends[2])
+static int close_take_up(struct lb_grafts *grafts, uint32_t entry,
+			 const struct lb_graft_end ends[2])
 {
 	int err = 0;
 
 	for (unsigned int i = 0; i < 2 && !err; i++)
-		err = lb_graft_table_add(grafts->table, &ends[i].tuple, pair * 2 + i);
+		err = lb_graft_table_add(grafts->table, &ends[i].tuple, entry * 2 + i);
 	return err;
 }
 
@@ -146,9 +147,9 @@ void lb_graft_close_ends(const struct lb_graft_end ends[2])
 	}
 }
 
-int lb_graft_close_begin(struct lb_grafts *grafts, uint32_t pair, struct lb_graft_end ends[2])
+int lb_graft_close_begin(struct lb_grafts *grafts, uint32_t entry, struct lb_graft_end ends[2])
 {
-	const struct lb_graft *g = lb_graft_table_entry(grafts->table, pair);
+	const struct lb_graft *g = lb_graft_table_entry(grafts->table, entry);
 	const struct close_position at = close_look(g);
 	struct close_position now;
 	int err = close_is_settled(g) ? 0 : -EBUSY;
@@ -161,11 +162,11 @@ int lb_graft_close_begin(struct lb_grafts *grafts, uint32_t pair, struct lb_graf
 		close_vanish(ends);
 		return err;
 	}
-	lb_graft_unhook(grafts, pair);
+	lb_graft_unhook(grafts, entry);
 	now = close_look(g);
 	if (close_is_same(&at, &now))
 		return 0;
-	err = close_take_up(grafts, pair, ends);
+	err = close_take_up(grafts, entry, ends);
 	if (err || close_has_taken(ends))
 		err = 1;
 	else

@@ -35,7 +35,7 @@ struct lb_graft_end {
  *  - another -errno: this host lacks something, and the flow goes on.
  *  - 1: data has moved and a byte was lost. The caller resets the flow.
  */
-int lb_graft_close_begin(struct lb_grafts *grafts, uint32_t pair, struct lb_graft_end ends[2]);
+int lb_graft_close_begin(struct lb_grafts *grafts, uint32_t entry, struct lb_graft_end ends[2]);
 /* Closes both sockets, which sends each peer a FIN. */
 void lb_graft_close_ends(const struct lb_graft_end ends[2]);
 

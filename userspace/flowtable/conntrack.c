@@ -13,7 +13,7 @@
 
 #include "host/conntrack.h"
 
-/* A value of lb_grafts.told_s: the flow is over, and the client's entry is deleted. */
+/* A value of lb_grafts.conntrack_s: the flow is over, and the client's entry is deleted. */
 #define OVER UINT32_MAX
 /*
  * Lifetimes of held entries, in seconds. Our port has to stay protected until the next daemon
@@ -90,10 +90,10 @@ void lb_graft_conntrack_begin(const struct lb_graft *g)
 	}
 }
 
-void lb_graft_conntrack_leave(struct lb_grafts *grafts, uint32_t pair, uint64_t now_ns)
+void lb_graft_conntrack_leave(struct lb_grafts *grafts, uint32_t entry, uint64_t now_ns)
 {
-	grafts->told_s[pair] = 0;
-	(void)lb_graft_conntrack_renew(grafts, pair, now_ns);
+	grafts->conntrack_s[entry] = 0;
+	(void)lb_graft_conntrack_renew(grafts, entry, now_ns);
 }
 
 bool lb_graft_conntrack_expect(const struct lb_graft *g, unsigned int leg)
@@ -111,17 +111,18 @@ bool lb_graft_conntrack_expect(const struct lb_graft *g, unsigned int leg)
 	return true;
 }
 
-bool lb_graft_conntrack_renew(struct lb_grafts *grafts, uint32_t pair, uint64_t now_ns)
+bool lb_graft_conntrack_renew(struct lb_grafts *grafts, uint32_t entry, uint64_t now_ns)
 {
-	struct lb_graft *g = lb_graft_table_entry(grafts->table, pair);
-	uint32_t now_s = (uint32_t)(now_ns / 1000000000ull) + 1, *told_s = &grafts->told_s[pair];
+	struct lb_graft *g = lb_graft_table_entry(grafts->table, entry);
+	uint32_t now_s = (uint32_t)(now_ns / 1000000000ull) + 1,
+		 *conntrack_s = &grafts->conntrack_s[entry];
 
 	/* A flow that was over goes on when its reset or FIN turns out to be forged. */
-	if (*told_s == OVER ? lb_graft_is_over(g)
-			    : *told_s && now_s - *told_s < LB_CONNTRACK_RENEW_S)
+	if (*conntrack_s == OVER ? lb_graft_is_over(g)
+				 : *conntrack_s && now_s - *conntrack_s < LB_CONNTRACK_RENEW_S)
 		return false;
 	if (!lb_conntrack_is_used()) {
-		*told_s = 0;
+		*conntrack_s = 0;
 		return false;
 	}
 	for (unsigned int i = 0; i < 2; i++)
@@ -129,30 +130,31 @@ bool lb_graft_conntrack_renew(struct lb_grafts *grafts, uint32_t pair, uint64_t 
 			conntrack_hold(g, i);
 	if (conntrack_ends_at_once(g))
 		__atomic_fetch_or(&g->leg[LB_LEG_CLIENT].flags, LB_GRAFT_TRACKED, __ATOMIC_SEQ_CST);
-	*told_s = now_s;
+	*conntrack_s = now_s;
 	return true;
 }
 
-void lb_graft_conntrack_over(struct lb_grafts *grafts, uint32_t pair)
+void lb_graft_conntrack_over(struct lb_grafts *grafts, uint32_t entry)
 {
-	struct lb_graft *g = lb_graft_table_entry(grafts->table, pair);
+	struct lb_graft *g = lb_graft_table_entry(grafts->table, entry);
 
-	if (grafts->told_s[pair] == OVER || !lb_conntrack_is_used() || !conntrack_ends_at_once(g))
+	if (grafts->conntrack_s[entry] == OVER || !lb_conntrack_is_used() ||
+	    !conntrack_ends_at_once(g))
 		return;
 	conntrack_forget_client(g);
 	__atomic_fetch_and(&g->leg[LB_LEG_CLIENT].flags, ~(uint32_t)LB_GRAFT_TRACKED,
 			   __ATOMIC_SEQ_CST);
-	grafts->told_s[pair] = OVER;
+	grafts->conntrack_s[entry] = OVER;
 }
 
-void lb_graft_conntrack_end(struct lb_grafts *grafts, uint32_t pair)
+void lb_graft_conntrack_end(struct lb_grafts *grafts, uint32_t entry)
 {
-	const struct lb_graft *g = lb_graft_table_entry(grafts->table, pair);
+	const struct lb_graft *g = lb_graft_table_entry(grafts->table, entry);
 	struct lb_graft_tuple tuple;
 
-	if (grafts->told_s[pair] != OVER)
+	if (grafts->conntrack_s[entry] != OVER)
 		conntrack_forget_client(g);
-	grafts->told_s[pair] = 0;
+	grafts->conntrack_s[entry] = 0;
 	if (!conntrack_is_held(g, LB_LEG_BACKEND))
 		return;
 	lb_graft_tuple(g, LB_LEG_BACKEND, &tuple);

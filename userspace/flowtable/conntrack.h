@@ -1,7 +1,7 @@
 /* SPDX-License-Identifier: MIT */
 /*
  * Keeps the host's table of connections (host/conntrack.h) right for a graft, from its first
- * forwarded packet until its port is free again. Any thread that has the pair.
+ * forwarded packet until its port is free again. Any thread that has the entry.
  */
 #ifndef LB_FLOWTABLE_CONNTRACK_H
 #define LB_FLOWTABLE_CONNTRACK_H
@@ -14,7 +14,7 @@
 /* To be called when the program begins to forward the flow's packets. */
 void lb_graft_conntrack_begin(const struct lb_graft *g);
 /* To be called when our sockets are closed. */
-void lb_graft_conntrack_leave(struct lb_grafts *grafts, uint32_t pair, uint64_t now_ns);
+void lb_graft_conntrack_leave(struct lb_grafts *grafts, uint32_t entry, uint64_t now_ns);
 /*
  * Makes sure that conntrack knows leg <leg>'s connection, because we are about to send a packet of
  * our own there. True: the entry is not to stay, and the caller calls lb_conntrack_forget().
@@ -24,10 +24,10 @@ bool lb_graft_conntrack_expect(const struct lb_graft *g, unsigned int leg);
  * Renews the held entries of a flow without a session. To be called now and then. True when they
  * were due.
  */
-bool lb_graft_conntrack_renew(struct lb_grafts *grafts, uint32_t pair, uint64_t now_ns);
+bool lb_graft_conntrack_renew(struct lb_grafts *grafts, uint32_t entry, uint64_t now_ns);
 /* To be called when both peers have closed or one has reset: the firewall counts it no longer. */
-void lb_graft_conntrack_over(struct lb_grafts *grafts, uint32_t pair);
+void lb_graft_conntrack_over(struct lb_grafts *grafts, uint32_t entry);
 /* To be called when a flow without a session is removed, before its port is free. */
-void lb_graft_conntrack_end(struct lb_grafts *grafts, uint32_t pair);
+void lb_graft_conntrack_end(struct lb_grafts *grafts, uint32_t entry);
 
 #endif

@@ -19,53 +19,53 @@
 #include "flowtable/record.h"
 
 /*
- * Time between two looks at a pair that ended before its session had left it. The session takes
+ * Time between two looks at an entry that ended before its session had left it. The session takes
  * tens of ms.
  */
 #define EARLY_MS 5u
 
 /* Logs the end of a flow and stops counting it. Its addresses and its port may linger. */
-static void end_write_down(struct lb_flow_table *ft, uint32_t pair)
+static void end_write_down(struct lb_flow_table *ft, uint32_t entry)
 {
-	struct lb_graft *g = table_entry_of(ft, pair);
+	struct lb_graft *g = table_entry_of(ft, entry);
 
-	lb_flow_table_fold_one(ft, pair);
-	lb_graft_account_end(ft->opts.account, table_owner_of(ft, pair), g, table_now_ns(ft));
-	lb_graft_count_out(ft, pair);
+	lb_flow_table_count_bytes(ft, entry);
+	lb_graft_record_end(ft->opts.account, table_owner_of(ft, entry), g, table_now_ns(ft));
+	lb_flow_table_leave(ft, entry);
 	g->owner = LB_GRAFT_LINGERS;
 }
 
-/* Removes the graft, and logs its end if that is not done. The pair is free afterwards. */
-static void end_remove_pair(struct lb_flow_table *ft, uint32_t pair)
+/* Removes the graft, and logs its end if that is not done. The entry is free afterwards. */
+static void end_remove(struct lb_flow_table *ft, uint32_t entry)
 {
-	struct lb_graft_owner *owner = table_owner_of(ft, pair);
-	/* Taken from <owner> first: once the pair is released, another session may become its
+	struct lb_graft_owner *owner = table_owner_of(ft, entry);
+	/* Taken from <owner> first: once the entry is released, another session may become its
 	 * owner. */
 	struct lb_ports *ports;
 
-	if (table_entry_of(ft, pair)->owner == LB_GRAFT_KEPT)
-		end_write_down(ft, pair);
+	if (table_entry_of(ft, entry)->owner == LB_GRAFT_KEPT)
+		end_write_down(ft, entry);
 	lb_failed_tries_free(&owner->failed_tries);
 	ports = LB_TAKE_PTR(owner->ports);
-	lb_grafts_release(ft->grafts, pair, ports);
+	lb_grafts_release(ft->grafts, entry, ports);
 	lb_ports_close(&ports);
 }
 
-static void end_write_off(struct lb_flow_table *ft, uint32_t pair, enum lb_reason reason)
+static void end_write_off(struct lb_flow_table *ft, uint32_t entry, enum lb_reason reason)
 {
-	struct lb_graft *g = table_entry_of(ft, pair);
+	struct lb_graft *g = table_entry_of(ft, entry);
 
 	g->end_reason = (uint8_t)(reason + 1);
-	/* A lingering pair is in the queue <ended>, so end_on_due() removes it. */
+	/* A lingering entry is in the queue <ended>, so end_on_due() removes it. */
 	if (!g->due_ns)
-		end_remove_pair(ft, pair);
+		end_remove(ft, entry);
 }
 
-void lb_flow_table_end(struct lb_flow_table *ft, uint32_t pair, enum lb_reason reason)
+void lb_flow_table_end(struct lb_flow_table *ft, uint32_t entry, enum lb_reason reason)
 {
-	lb_graft_unhook(ft->grafts, pair);
-	lb_graft_reset_peers(table_entry_of(ft, pair));
-	end_write_off(ft, pair, reason);
+	lb_graft_unhook(ft->grafts, entry);
+	lb_graft_reset_peers(table_entry_of(ft, entry));
+	end_write_off(ft, entry, reason);
 }
 
 static void end_arm_due(struct lb_flow_table *ft)
@@ -78,33 +78,33 @@ static void end_arm_due(struct lb_flow_table *ft)
 	lb_timer_start(ft->loop, &ft->due, due > now ? (due - now) / 1000000 + 1 : 0);
 }
 
-void lb_flow_table_queue(struct lb_flow_table *ft, uint32_t pair)
+void lb_flow_table_queue(struct lb_flow_table *ft, uint32_t entry)
 {
-	ft->ended[(ft->ended_at + ft->ended_count++) % ft->ended_size] = pair;
+	ft->ended[(ft->ended_at + ft->ended_count++) % ft->ended_size] = entry;
 	if (ft->ended_count == 1)
 		end_arm_due(ft);
 }
 
-static void end_linger(struct lb_flow_table *ft, uint32_t pair)
+static void end_linger(struct lb_flow_table *ft, uint32_t entry)
 {
-	struct lb_graft *g = table_entry_of(ft, pair);
+	struct lb_graft *g = table_entry_of(ft, entry);
 
 	g->due_ns = table_now_ns(ft) + LB_GRAFT_LINGER_NS;
 	/* When both FINs are acknowledged, the end is certain. A reset may still turn out to be
 	 * forged, so such a flow is logged after its linger. */
 	if (g->owner == LB_GRAFT_KEPT && lb_graft_has_closed(g))
-		end_write_down(ft, pair);
-	lb_flow_table_queue(ft, pair);
+		end_write_down(ft, entry);
+	lb_flow_table_queue(ft, entry);
 }
 
-void lb_flow_table_log_now(struct lb_flow_table *ft, uint32_t pair)
+void lb_flow_table_log_now(struct lb_flow_table *ft, uint32_t entry)
 {
-	struct lb_graft *g = table_entry_of(ft, pair);
+	struct lb_graft *g = table_entry_of(ft, entry);
 
 	if (!g->due_ns)
-		end_linger(ft, pair);
+		end_linger(ft, entry);
 	if (g->owner == LB_GRAFT_KEPT)
-		end_write_down(ft, pair);
+		end_write_down(ft, entry);
 }
 
 /* Whether both peers have closed, and one may still repeat its FIN. */
@@ -129,42 +129,42 @@ static bool end_is_done(const struct lb_graft *g, uint64_t now)
 
 /*
  * Remembers a flow that ended before its session had left it. The program does not report that end
- * again, and the flow's place is free only when it is logged. If <early> is full, the sweep finds
+ * again, and the flow's slot is free only when it is logged. If <early> is full, the sweep finds
  * the flow.
  */
-static void end_look_again_soon(struct lb_flow_table *ft, uint32_t pair)
+static void end_check_soon(struct lb_flow_table *ft, uint32_t entry)
 {
 	if (ft->early_count == ft->ended_size)
 		return;
-	ft->early[ft->early_count++] = pair;
+	ft->early[ft->early_count++] = entry;
 	if (!ft->soon.armed)
 		lb_timer_start(ft->loop, &ft->soon, EARLY_MS);
 }
 
 /*
- * Handles a flow that may be over. When it is, it gives up its places in the limits at once, as a
+ * Handles a flow that may be over. When it is, it gives up its slots in the limits at once, as a
  * relayed flow does. That holds also while a session still has the flow, or while the last
  * acknowledgement is on its way.
  */
-static void end_look_at(struct lb_flow_table *ft, uint32_t pair)
+static void end_check(struct lb_flow_table *ft, uint32_t entry)
 {
-	const struct lb_graft *g = table_entry_of(ft, pair);
+	const struct lb_graft *g = table_entry_of(ft, entry);
 	bool has_session = __atomic_load_n(&g->owner, __ATOMIC_ACQUIRE) == LB_GRAFT_SESSION;
 
 	if (!lb_graft_is_over(g))
 		return;
 	if (has_session) {
-		lb_grafts_leave_places(ft->grafts, pair);
-	} else if (table_is_kept(ft, pair)) {
-		lb_graft_count_leave_limits(ft, pair);
-		lb_graft_conntrack_over(ft->grafts, pair);
+		lb_grafts_release_slots(ft->grafts, entry);
+	} else if (table_is_kept(ft, entry)) {
+		lb_flow_table_leave_limits(ft, entry);
+		lb_graft_conntrack_over(ft->grafts, entry);
 	}
 	if (!lb_graft_has_ended(g))
 		return;
 	if (has_session)
-		end_look_again_soon(ft, pair);
-	else if (table_is_kept(ft, pair) && !g->due_ns)
-		end_linger(ft, pair);
+		end_check_soon(ft, entry);
+	else if (table_is_kept(ft, entry) && !g->due_ns)
+		end_linger(ft, entry);
 }
 
 static void end_on_soon(struct lb_timer *t)
@@ -172,11 +172,11 @@ static void end_on_soon(struct lb_timer *t)
 	struct lb_flow_table *ft = lb_container_of(t, struct lb_flow_table, soon);
 	uint32_t count = ft->early_count;
 
-	/* end_look_at() may add pairs again. They only overwrite entries that the loop has
+	/* end_check() may add entries again. They only overwrite entries that the loop has
 	 * already read. */
 	ft->early_count = 0;
 	for (uint32_t i = 0; i < count; i++)
-		end_look_at(ft, ft->early[i]);
+		end_check(ft, ft->early[i]);
 }
 
 static void end_on_due(struct lb_timer *t)
@@ -185,8 +185,8 @@ static void end_on_due(struct lb_timer *t)
 	uint64_t now = table_now_ns(ft);
 
 	while (ft->ended_count) {
-		uint32_t pair = ft->ended[ft->ended_at];
-		struct lb_graft *g = table_entry_of(ft, pair);
+		uint32_t entry = ft->ended[ft->ended_at];
+		struct lb_graft *g = table_entry_of(ft, entry);
 		bool gone = (g->leg[0].flags | g->leg[1].flags) & LB_GRAFT_GONE;
 
 		if (g->due_ns > now)
@@ -202,9 +202,9 @@ static void end_on_due(struct lb_timer *t)
 			continue;
 		}
 		if (!g->end_reason && end_is_closing(g, now))
-			end_linger(ft, pair);
+			end_linger(ft, entry);
 		else
-			end_remove_pair(ft, pair);
+			end_remove(ft, entry);
 	}
 	end_arm_due(ft);
 }
@@ -214,7 +214,7 @@ static void end_on_event(void *arg, const struct lb_graft_event *e)
 	struct lb_flow_table *ft = arg;
 
 	if (e->entry < lb_graft_table_entries(ft->grafts->table))
-		end_look_at(ft, e->entry);
+		end_check(ft, e->entry);
 }
 
 static void end_on_ring(struct lb_watch *w, uint32_t events)
@@ -225,35 +225,35 @@ static void end_on_ring(struct lb_watch *w, uint32_t events)
 	(void)lb_graft_table_consume(ft->grafts->table, end_on_event, ft);
 }
 
-int lb_flow_table_close(struct lb_flow_table *ft, uint32_t pair, enum lb_reason reason)
+int lb_flow_table_close(struct lb_flow_table *ft, uint32_t entry, enum lb_reason reason)
 {
 	struct lb_graft_end ends[2];
-	int err = lb_graft_close_begin(ft->grafts, pair, ends);
+	int err = lb_graft_close_begin(ft->grafts, entry, ends);
 
 	if (err > 0) {
-		lb_flow_table_end(ft, pair, reason);
+		lb_flow_table_end(ft, entry, reason);
 		return 0;
 	}
 	if (err)
 		return err;
-	end_write_off(ft, pair, reason);
+	end_write_off(ft, entry, reason);
 	lb_graft_close_ends(ends);
 	return 0;
 }
 
-bool lb_flow_table_settle(struct lb_flow_table *ft, uint32_t pair)
+bool lb_flow_table_settle(struct lb_flow_table *ft, uint32_t entry)
 {
-	const struct lb_graft *g = table_entry_of(ft, pair);
+	const struct lb_graft *g = table_entry_of(ft, entry);
 
 	if (lb_graft_is_over(g))
-		end_look_at(ft, pair);
-	else if (table_owner_of(ft, pair)->vacated)
-		lb_graft_count_enter_limits(ft, pair);
+		end_check(ft, entry);
+	else if (table_owner_of(ft, entry)->vacated)
+		lb_flow_table_enter_limits(ft, entry);
 	if (lb_graft_has_ended(g))
 		return true;
 	if (!end_is_done(g, table_now_ns(ft)))
 		return false;
-	lb_flow_table_log_now(ft, pair);
+	lb_flow_table_log_now(ft, entry);
 	return true;
 }
 

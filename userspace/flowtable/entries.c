@@ -1,5 +1,5 @@
 /* SPDX-License-Identifier: MIT */
-/* See grafts.h. A pair must never be handed out while its keys are still in the table. */
+/* See grafts.h. An entry must never be handed out while its keys are still in the table. */
 #include "flowtable/entries.h"
 
 #include <errno.h>
@@ -16,7 +16,9 @@
 #include "flowtable/repair.h"
 #include "host/conntrack.h"
 
-/* Pairs by which the number of used ones is estimated, and how many are taken between two looks. */
+/*
+ * Entries by which the number of used ones is estimated, and how many are taken between two looks.
+ */
 #define SAMPLES    256u
 #define LOOK_EVERY 64u
 
@@ -28,9 +30,9 @@ static void grafts_count_free(struct lb_grafts *g)
 	 * Low numbers are taken first, so that the used part of the table stays compact in dumps.
 	 */
 	for (uint32_t i = g->known; i-- > 0;) {
-		const struct lb_graft *entry = lb_graft_table_entry(g->table, i);
+		const struct lb_graft *e = lb_graft_table_entry(g->table, i);
 
-		if (entry->stage == LB_GRAFT_FREE && entry->owner != LB_GRAFT_BY_PROGRAM &&
+		if (e->stage == LB_GRAFT_FREE && e->owner != LB_GRAFT_BY_PROGRAM &&
 		    !(g->foreign && g->foreign[i]))
 			g->free[g->free_count++] = i;
 	}
@@ -61,7 +63,7 @@ int lb_grafts_new(struct lb_grafts **ret, struct lb_graft_table *table,
 	if (!g)
 		return -ENOMEM;
 	pthread_mutex_init(&g->lock, NULL);
-	pthread_mutex_init(&g->places_lock, NULL);
+	pthread_mutex_init(&g->slots_lock, NULL);
 	lb_graft_trust_init(&g->trust);
 	g->table = table;
 	g->config = *config;
@@ -69,9 +71,9 @@ int lb_grafts_new(struct lb_grafts **ret, struct lb_graft_table *table,
 	g->grow_fd = eventfd(0, EFD_CLOEXEC | EFD_NONBLOCK);
 	g->free = calloc(lb_graft_table_entries(table) + 1, sizeof(*g->free));
 	g->owners = calloc(lb_graft_table_entries(table) + 1, sizeof(*g->owners));
-	g->places = calloc(lb_graft_table_entries(table) + 1, sizeof(*g->places));
-	g->told_s = calloc(lb_graft_table_entries(table) + 1, sizeof(*g->told_s));
-	if (!g->free || !g->owners || !g->places || !g->told_s || g->grow_fd < 0)
+	g->slots = calloc(lb_graft_table_entries(table) + 1, sizeof(*g->slots));
+	g->conntrack_s = calloc(lb_graft_table_entries(table) + 1, sizeof(*g->conntrack_s));
+	if (!g->free || !g->owners || !g->slots || !g->conntrack_s || g->grow_fd < 0)
 		return -ENOMEM;
 	if (err)
 		return err;
@@ -87,9 +89,9 @@ int lb_grafts_new(struct lb_grafts **ret, struct lb_graft_table *table,
 static void grafts_end_lingering(struct lb_grafts *g)
 {
 	for (uint32_t i = 0; !g->lent && i < lb_graft_table_entries(g->table); i++) {
-		const struct lb_graft *entry = lb_graft_table_entry(g->table, i);
+		const struct lb_graft *e = lb_graft_table_entry(g->table, i);
 
-		if (entry->stage != LB_GRAFT_FREE && entry->owner == LB_GRAFT_LINGERS)
+		if (e->stage != LB_GRAFT_FREE && e->owner == LB_GRAFT_LINGERS)
 			lb_graft_conntrack_end(g, i);
 	}
 }
@@ -103,10 +105,10 @@ void lb_grafts_free(struct lb_grafts **grafts)
 		lb_failed_tries_free(&(*grafts)->owners[i].failed_tries);
 	lb_graft_sysctls_close(&(*grafts)->sysctls);
 	lb_cleanup_close(&(*grafts)->grow_fd);
-	free((*grafts)->told_s);
-	free((void *)(*grafts)->places);
+	free((*grafts)->conntrack_s);
+	free((void *)(*grafts)->slots);
 	free((*grafts)->owners);
-	pthread_mutex_destroy(&(*grafts)->places_lock);
+	pthread_mutex_destroy(&(*grafts)->slots_lock);
 	pthread_mutex_destroy(&(*grafts)->lock);
 	free((*grafts)->free);
 	free(*grafts);
@@ -123,7 +125,7 @@ uint32_t lb_grafts_count_unused(struct lb_grafts *g)
 	return count;
 }
 
-/* Whether the table can grow, and about a quarter of its pairs have a flow. */
+/* Whether the table can grow, and about a quarter of its entries have a flow. */
 static bool grafts_are_crowded(const struct lb_grafts *g)
 {
 	uint32_t made = lb_graft_table_entries_made(g->table), used = 0;
@@ -156,15 +158,15 @@ void lb_grafts_grow(struct lb_grafts *g)
 	pthread_mutex_unlock(&g->lock);
 }
 
-/* Takes a free pair back from the path `nat`. The caller holds the lock. */
+/* Takes a free entry back from the path `nat`. The caller holds the lock. */
 static void grafts_refill(struct lb_grafts *g)
 {
-	uint32_t pair;
+	uint32_t entry;
 
-	if (lb_graft_table_take_back(g->table, &pair))
+	if (lb_graft_table_take_back(g->table, &entry))
 		return;
-	memset(lb_graft_table_entry(g->table, pair), 0, sizeof(struct lb_graft));
-	g->free[g->free_count++] = pair;
+	memset(lb_graft_table_entry(g->table, entry), 0, sizeof(struct lb_graft));
+	g->free[g->free_count++] = entry;
 }
 
 int lb_grafts_get(struct lb_grafts *g, uint32_t *ret)
@@ -186,45 +188,45 @@ int lb_grafts_get(struct lb_grafts *g, uint32_t *ret)
 	return err;
 }
 
-void lb_grafts_put(struct lb_grafts *g, uint32_t pair)
+void lb_grafts_put(struct lb_grafts *g, uint32_t entry)
 {
-	struct lb_graft *entry = lb_graft_table_entry(g->table, pair);
+	struct lb_graft *e = lb_graft_table_entry(g->table, entry);
 
 	/*
-	 * All of this happens under the lock, so that a recount of the free pairs finds this one
+	 * All of this happens under the lock, so that a recount of the free entries finds this one
 	 * once.
 	 */
 	pthread_mutex_lock(&g->lock);
-	/* The stage is written first: a packet that has just found the key sees a free pair. */
-	__atomic_store_n(&entry->stage, LB_GRAFT_FREE, __ATOMIC_SEQ_CST);
-	memset(entry, 0, sizeof(*entry));
-	/* While the pairs are lent, the daemon that has them finds this one by itself. */
+	/* The stage is written first: a packet that has just found the key sees a free entry. */
+	__atomic_store_n(&e->stage, LB_GRAFT_FREE, __ATOMIC_SEQ_CST);
+	memset(e, 0, sizeof(*e));
+	/* While the entries are lent, the daemon that has them finds this one by itself. */
 	if (!g->lent)
-		g->free[g->free_count++] = pair;
+		g->free[g->free_count++] = entry;
 	pthread_mutex_unlock(&g->lock);
 }
 
-void lb_grafts_add_free(struct lb_grafts *g, uint32_t pair)
+void lb_grafts_add_free(struct lb_grafts *g, uint32_t entry)
 {
 	pthread_mutex_lock(&g->lock);
-	g->free[g->free_count++] = pair;
+	g->free[g->free_count++] = entry;
 	pthread_mutex_unlock(&g->lock);
 }
 
-void lb_grafts_lend_places(struct lb_grafts *g, uint32_t pair, struct lb_graft_places *places)
+void lb_grafts_lend_slots(struct lb_grafts *g, uint32_t entry, struct lb_graft_slots *slots)
 {
-	pthread_mutex_lock(&g->places_lock);
-	g->places[pair] = places;
-	pthread_mutex_unlock(&g->places_lock);
+	pthread_mutex_lock(&g->slots_lock);
+	g->slots[entry] = slots;
+	pthread_mutex_unlock(&g->slots_lock);
 }
 
-void lb_grafts_leave_places(struct lb_grafts *g, uint32_t pair)
+void lb_grafts_release_slots(struct lb_grafts *g, uint32_t entry)
 {
-	pthread_mutex_lock(&g->places_lock);
-	if (g->places[pair])
-		g->places[pair]->leave(g->places[pair]);
-	g->places[pair] = NULL;
-	pthread_mutex_unlock(&g->places_lock);
+	pthread_mutex_lock(&g->slots_lock);
+	if (g->slots[entry])
+		g->slots[entry]->leave(g->slots[entry]);
+	g->slots[entry] = NULL;
+	pthread_mutex_unlock(&g->slots_lock);
 }
 
 void lb_graft_tuple(const struct lb_graft *g, unsigned int leg, struct lb_graft_tuple *ret)
@@ -375,15 +377,15 @@ bool lb_graft_first_byte(const struct lb_graft *g, uint64_t *us)
 	return true;
 }
 
-void lb_graft_unhook(struct lb_grafts *grafts, uint32_t pair)
+void lb_graft_unhook(struct lb_grafts *grafts, uint32_t entry)
 {
-	const struct lb_graft *g = lb_graft_table_entry(grafts->table, pair);
+	const struct lb_graft *g = lb_graft_table_entry(grafts->table, entry);
 
 	for (unsigned int i = 0; i < 2; i++) {
 		struct lb_graft_tuple tuple;
 
 		lb_graft_tuple(g, i, &tuple);
-		lb_graft_table_remove(grafts->table, &tuple, pair * 2 + i);
+		lb_graft_table_remove(grafts->table, &tuple, entry * 2 + i);
 	}
 }
 
@@ -392,17 +394,17 @@ uint16_t lb_graft_port(const struct lb_graft *g)
 	return ntohs(g->leg[LB_LEG_CLIENT].sport);
 }
 
-void lb_grafts_release(struct lb_grafts *grafts, uint32_t pair, struct lb_ports *ports)
+void lb_grafts_release(struct lb_grafts *grafts, uint32_t entry, struct lb_ports *ports)
 {
-	const struct lb_graft *g = lb_graft_table_entry(grafts->table, pair);
+	const struct lb_graft *g = lb_graft_table_entry(grafts->table, entry);
 	uint16_t port = lb_graft_port(g);
 
-	lb_graft_unhook(grafts, pair);
+	lb_graft_unhook(grafts, entry);
 	/* Conntrack entries are held only for flows that have left their session. */
 	if (g->owner != LB_GRAFT_SESSION)
-		lb_graft_conntrack_end(grafts, pair);
-	lb_grafts_put(grafts, pair);
-	/* The port is freed last, so that its next user finds neither key nor pair. */
+		lb_graft_conntrack_end(grafts, entry);
+	lb_grafts_put(grafts, entry);
+	/* The port is freed last, so that its next user finds neither key nor entry. */
 	if (ports)
 		lb_ports_leave(ports, port);
 }

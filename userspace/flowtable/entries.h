@@ -1,7 +1,7 @@
 /* SPDX-License-Identifier: MIT */
 /*
- * The grafts of all workers: which pairs of the table are taken and by whom, and what a pair's
- * entry says about its connections. Any thread may call these functions, unless their comment says
+ * The grafts of all workers: which entries of the table are taken and by whom, and what an entry
+ * says about its connections. Any thread may call these functions, unless their comment says
  * otherwise.
  */
 #ifndef LB_FLOWTABLE_ENTRIES_H
@@ -26,13 +26,13 @@ struct lb_rule;
 
 /*
  * Rule and backend of a flow without a session (LB_GRAFT_KEPT). The table cannot name them, because
- * it outlives the daemon. The session writes them before it leaves the pair, or adoption does; from
- * then on they belong to the flow table. NULL: the rule or the backend no longer exists.
+ * it outlives the daemon. The session writes them before it leaves the entry, or adoption does;
+ * from then on they belong to the flow table. NULL: the rule or the backend no longer exists.
  */
 struct lb_graft_owner {
 	const struct lb_rule *rule;
 	struct lb_backend *backend; /* held, and the flow counts as its connection */
-	struct lb_ports *ports;     /* held: the port allocator that the pair's port is from */
+	struct lb_ports *ports;     /* held: the port allocator that the entry's port is from */
 	struct lb_failed_tries *failed_tries; /* for the access log; NULL: none is known */
 	/*
 	 * The flow is counted in lb_grafts.kept. A flow that is left to the next daemon never
@@ -48,50 +48,52 @@ struct lb_graft_owner {
 	uint32_t asked; /* the last change of routes that the flow table has handled; 0: none yet */
 };
 
-struct lb_graft_places {
-	void (*leave)(struct lb_graft_places *places);
+struct lb_graft_slots {
+	void (*leave)(struct lb_graft_slots *slots);
 };
 
 struct lb_grafts {
 	struct lb_graft_table *table;
-	struct lb_graft_owner *owners; /* by pair */
+	struct lb_graft_owner *owners; /* by entry */
 	/*
-	 * By pair: places in the connection limits that sessions have lent
-	 * (lb_grafts_lend_places()). <places_lock> protects them, and is taken before the pools'
+	 * By entry: slots in the connection limits that sessions have lent
+	 * (lb_grafts_lend_slots()). <slots_lock> protects them, and is taken before the pools'
 	 * locks.
 	 */
-	struct lb_graft_places **places;
-	pthread_mutex_t places_lock;
-	uint32_t *told_s; /* by pair: when conntrack was last updated; 0: never */
+	struct lb_graft_slots **slots;
+	pthread_mutex_t slots_lock;
+	uint32_t *conntrack_s; /* by entry: when conntrack was last updated; 0: never */
 	struct lb_graft_config config;
 	pthread_mutex_t lock;
-	uint32_t *free; /* stack of pair numbers, under <lock> */
+	uint32_t *free; /* stack of entry numbers, under <lock> */
 	uint32_t free_count;
-	uint32_t known; /* under <lock>: pairs from here on were never on the stack */
-	/* By pair, not 0: an earlier daemon may still use it, however it looks. NULL: none does. */
+	uint32_t known; /* under <lock>: entries from here on were never on the stack */
+	/*
+	 * By entry, not 0: an earlier daemon may still use it, however it looks. NULL: none does.
+	 */
 	const uint8_t *foreign;
 	int grow_fd; /* readable: the main thread is to call lb_grafts_grow() */
 	struct lb_graft_sysctls sysctls;
 	struct lb_graft_trust trust;
-	/* Atomic: another daemon hands out the pairs, and has the flows without a session. */
+	/* Atomic: another daemon hands out the entries, and has the flows without a session. */
 	bool lent;
 	uint64_t kept;              /* atomic: flows without a session */
 	uint64_t kept_of_nat;       /* atomic: those of <kept> that began on the path `nat` */
 	struct lb_flows_away *away; /* flows that another daemon has; the flow table makes it */
 };
 
-/* Prepares the pairs of <table>. Those that are free by their stage can be taken. 0 or -errno. */
+/* Prepares the entries of <table>. Those that are free by their stage can be taken. 0 or -errno. */
 int lb_grafts_new(struct lb_grafts **ret, struct lb_graft_table *table,
 		  const struct lb_graft_config *config);
 /* *grafts may be NULL. */
 void lb_grafts_free(struct lb_grafts **grafts);
 /*
- * Rebuilds the stack of free pairs from their stages. Pairs that belong to the path of lb/nat.h are
- * not on it. After adoption, before workers run.
+ * Rebuilds the stack of free entries from their stages. Entries that belong to the path of lb/nat.h
+ * are not on it. After adoption, before workers run.
  */
 void lb_grafts_count_free(struct lb_grafts *g);
 /*
- * <lent>: another daemon has the pairs from now on. Otherwise they are ours again, and the free
+ * <lent>: another daemon has the entries from now on. Otherwise they are ours again, and the free
  * ones are counted.
  */
 void lb_grafts_lend(struct lb_grafts *g, bool lent);
@@ -99,20 +101,22 @@ static inline bool lb_grafts_are_lent(const struct lb_grafts *g)
 {
 	return __atomic_load_n(&g->lent, __ATOMIC_RELAXED);
 }
-/* Adds <pair> to the free ones: an earlier daemon has put it back. Any thread. */
-void lb_grafts_add_free(struct lb_grafts *g, uint32_t pair);
-/* Returns how many free pairs the daemon has, without those of the path `nat`. Any thread. */
+/* Adds <entry> to the free ones: an earlier daemon has put it back. Any thread. */
+void lb_grafts_add_free(struct lb_grafts *g, uint32_t entry);
+/* Returns how many free entries the daemon has, without those of the path `nat`. Any thread. */
 uint32_t lb_grafts_count_unused(struct lb_grafts *g);
-/* Asks the main thread to let the table grow, if a quarter of its pairs have a flow. Any thread. */
+/*
+ * Asks the main thread to let the table grow, if a quarter of its entries have a flow. Any thread.
+ */
 void lb_grafts_provide(struct lb_grafts *g);
 /* Lets the table grow if that was asked for. Main thread: workers cannot pin the new chunks. */
 void lb_grafts_grow(struct lb_grafts *g);
 /*
- * Takes a free pair, if necessary from the path `nat`. 0; -ENOSPC when all are taken; -EBUSY when
- * they are lent. lb_grafts_put() zeroes a pair before it can be taken again. Any thread.
+ * Takes a free entry, if necessary from the path `nat`. 0; -ENOSPC when all are taken; -EBUSY when
+ * they are lent. lb_grafts_put() zeroes an entry before it can be taken again. Any thread.
  */
 int lb_grafts_get(struct lb_grafts *g, uint32_t *ret);
-void lb_grafts_put(struct lb_grafts *g, uint32_t pair);
+void lb_grafts_put(struct lb_grafts *g, uint32_t entry);
 
 /* The tuple with which packets of leg <leg> arrive; leg[].s/daddr and ports must be set. */
 void lb_graft_tuple(const struct lb_graft *g, unsigned int leg, struct lb_graft_tuple *ret);
@@ -146,29 +150,29 @@ uint64_t lb_graft_last_data_ns(const struct lb_graft *g);
 /* How long after its connect the backend sent its first byte; false: it has not. Any thread. */
 bool lb_graft_first_byte(const struct lb_graft *g, uint64_t *us);
 /*
- * Removes the pair's keys from the table. Packets that come later go to a socket, if there is one.
+ * Removes the entry's keys from the table. Packets that come later go to a socket, if there is one.
  * Harmless when the keys are gone already.
  */
-void lb_graft_unhook(struct lb_grafts *grafts, uint32_t pair);
+void lb_graft_unhook(struct lb_grafts *grafts, uint32_t entry);
 /* Our port of the connection to the backend, host byte order. */
 uint16_t lb_graft_port(const struct lb_graft *g);
 /* The owner of a flow without a session, or of one that is about to leave its session. */
-static inline struct lb_graft_owner *lb_grafts_owner(struct lb_grafts *grafts, uint32_t pair)
+static inline struct lb_graft_owner *lb_grafts_owner(struct lb_grafts *grafts, uint32_t entry)
 {
-	return &grafts->owners[pair];
+	return &grafts->owners[entry];
 }
 
 /*
- * The session that still has <pair> lends its places in the connection limits to the flow table,
+ * The session that still has <entry> lends its slots in the connection limits to the flow table,
  * which learns first that the flow is over. The session takes them back with NULL before it ends.
- * <leave> gives the places back to the limits. It runs in the flow table's thread, and the session
+ * <leave> gives the slots back to the limits. It runs in the flow table's thread, and the session
  * does not end while it runs.
  */
-void lb_grafts_lend_places(struct lb_grafts *g, uint32_t pair, struct lb_graft_places *places);
-/* Calls <leave> of the lent places, once. Harmless when no session has lent any. Any thread. */
-void lb_grafts_leave_places(struct lb_grafts *g, uint32_t pair);
+void lb_grafts_lend_slots(struct lb_grafts *g, uint32_t entry, struct lb_graft_slots *slots);
+/* Calls <leave> of the lent slots, once. Harmless when no session has lent any. Any thread. */
+void lb_grafts_release_slots(struct lb_grafts *g, uint32_t entry);
 
-/* Frees the pair, its keys and its port. <ports>: the backend's port allocator, or NULL. */
-void lb_grafts_release(struct lb_grafts *grafts, uint32_t pair, struct lb_ports *ports);
+/* Frees the entry, its keys and its port. <ports>: the backend's port allocator, or NULL. */
+void lb_grafts_release(struct lb_grafts *grafts, uint32_t entry, struct lb_ports *ports);
 
 #endif

@@ -1,5 +1,5 @@
 /* SPDX-License-Identifier: MIT */
-/* See graft_count.h. This file must never count a graft twice in any of these places. */
+/* See graft_count.h. This file must never count a graft twice in any limit. */
 #include "flowtable/limits.h"
 
 #include "balance/select.h"
@@ -9,29 +9,29 @@
 #include "flowtable/record.h"
 #include "limits/client_connection_limit.h"
 
-static struct lb_client_connection_limit *count_client_limit(const struct lb_graft_owner *owner)
+static struct lb_client_connection_limit *limits_client_limit(const struct lb_graft_owner *owner)
 {
 	return owner->rule ? __atomic_load_n(&lb_rule_whole(owner->rule)->client_connection_limit,
 					     __ATOMIC_ACQUIRE)
 			   : NULL;
 }
 
-static void count_client_of(const struct lb_flow_table *ft, uint32_t pair, struct lb_addr *ret)
+static void limits_client_of(const struct lb_flow_table *ft, uint32_t entry, struct lb_addr *ret)
 {
-	lb_graft_client(lb_graft_table_entry(ft->grafts->table, pair), ret);
+	lb_graft_client(lb_graft_table_entry(ft->grafts->table, entry), ret);
 }
 
 /* The flag is set only after a flow of the program is counted here, and has been claimed. */
-static bool count_began_as_nat(const struct lb_flow_table *ft, uint32_t pair)
+static bool limits_began_as_nat(const struct lb_flow_table *ft, uint32_t entry)
 {
-	const struct lb_graft *g = lb_graft_table_entry(ft->grafts->table, pair);
+	const struct lb_graft *g = lb_graft_table_entry(ft->grafts->table, entry);
 
 	return g->owner == LB_GRAFT_BY_PROGRAM || lb_graft_carrier(g) == LB_CARRIER_NAT;
 }
 
-void lb_graft_count_leave_limits(struct lb_flow_table *ft, uint32_t pair)
+void lb_flow_table_leave_limits(struct lb_flow_table *ft, uint32_t entry)
 {
-	struct lb_graft_owner *owner = lb_grafts_owner(ft->grafts, pair);
+	struct lb_graft_owner *owner = lb_grafts_owner(ft->grafts, entry);
 	struct lb_addr client;
 
 	if (owner->vacated)
@@ -43,33 +43,33 @@ void lb_graft_count_leave_limits(struct lb_flow_table *ft, uint32_t pair)
 	if (!owner->counts_client)
 		return;
 	owner->counts_client = false;
-	count_client_of(ft, pair, &client);
-	lb_client_connection_limit_release(count_client_limit(owner), &client);
+	limits_client_of(ft, entry, &client);
+	lb_client_connection_limit_release(limits_client_limit(owner), &client);
 }
 
-static void count_client_in(struct lb_flow_table *ft, uint32_t pair)
+static void limits_client_in(struct lb_flow_table *ft, uint32_t entry)
 {
-	struct lb_graft_owner *owner = lb_grafts_owner(ft->grafts, pair);
-	struct lb_client_connection_limit *limit = count_client_limit(owner);
+	struct lb_graft_owner *owner = lb_grafts_owner(ft->grafts, entry);
+	struct lb_client_connection_limit *limit = limits_client_limit(owner);
 	struct lb_addr client;
 
-	count_client_of(ft, pair, &client);
+	limits_client_of(ft, entry, &client);
 	owner->counts_client = limit && lb_client_connection_limit_adopt(limit, &client);
 }
 
-void lb_graft_count_enter_limits(struct lb_flow_table *ft, uint32_t pair)
+void lb_flow_table_enter_limits(struct lb_flow_table *ft, uint32_t entry)
 {
-	struct lb_graft_owner *owner = lb_grafts_owner(ft->grafts, pair);
+	struct lb_graft_owner *owner = lb_grafts_owner(ft->grafts, entry);
 	struct lb_backend *hold = owner->backend;
 
 	owner->vacated = false;
 	if (hold)
 		lb_select_adopt(owner->rule->select, hold);
 	lb_pool_put(&hold);
-	count_client_in(ft, pair);
+	limits_client_in(ft, entry);
 }
 
-void lb_graft_count_clients(struct lb_flow_table *ft, const struct lb_rule *rule)
+void lb_flow_table_count_clients(struct lb_flow_table *ft, const struct lb_rule *rule)
 {
 	const struct lb_grafts *grafts = ft->grafts;
 
@@ -80,29 +80,29 @@ void lb_graft_count_clients(struct lb_flow_table *ft, const struct lb_rule *rule
 		/* Until the entry is KEPT, its owner belongs to another worker. */
 		if (__atomic_load_n(&g->owner, __ATOMIC_ACQUIRE) == LB_GRAFT_KEPT && owner->rule &&
 		    lb_rule_whole(owner->rule) == rule && !owner->vacated && !owner->counts_client)
-			count_client_in(ft, i);
+			limits_client_in(ft, i);
 	}
 }
 
-void lb_graft_count_in(struct lb_flow_table *ft, uint32_t pair, const struct lb_rule *rule,
-		       struct lb_backend *backend)
+void lb_flow_table_enter(struct lb_flow_table *ft, uint32_t entry, const struct lb_rule *rule,
+			 struct lb_backend *backend)
 {
-	struct lb_graft_owner *owner = lb_grafts_owner(ft->grafts, pair);
+	struct lb_graft_owner *owner = lb_grafts_owner(ft->grafts, entry);
 
 	owner->rule = rule;
 	owner->backend = backend ? lb_pool_hold(backend) : NULL;
 	owner->counted = true;
 	owner->asked = 0;
 	lb_account_route(ft->opts.account, rule, 1);
-	lb_graft_count_enter_limits(ft, pair);
+	lb_flow_table_enter_limits(ft, entry);
 	__atomic_fetch_add(&ft->grafts->kept, 1, __ATOMIC_RELAXED);
-	if (count_began_as_nat(ft, pair))
+	if (limits_began_as_nat(ft, entry))
 		__atomic_fetch_add(&ft->grafts->kept_of_nat, 1, __ATOMIC_RELAXED);
 }
 
-void lb_graft_count_adopt(struct lb_flow_table *ft, uint32_t pair)
+void lb_flow_table_enter_unknown(struct lb_flow_table *ft, uint32_t entry)
 {
-	struct lb_graft *g = lb_graft_table_entry(ft->grafts->table, pair);
+	struct lb_graft *g = lb_graft_table_entry(ft->grafts->table, entry);
 	const struct lb_rule *rule = lb_flow_table_find_rule(ft, g->rule_hash);
 	struct lb_backend *backend = NULL;
 	char name[LB_ADDR_STR_MAX];
@@ -115,36 +115,36 @@ void lb_graft_count_adopt(struct lb_flow_table *ft, uint32_t pair)
 	if (rule)
 		backend =
 			lb_pool_adopt(rule->pool, rule->config, lb_addr_format(&peer, name), &peer);
-	lb_graft_count_in(ft, pair, rule, backend);
+	lb_flow_table_enter(ft, entry, rule, backend);
 	lb_pool_put(&backend);
 }
 
-void lb_graft_count_away(struct lb_flow_table *ft, uint32_t pair)
+void lb_flow_table_leave_away(struct lb_flow_table *ft, uint32_t entry)
 {
-	struct lb_graft_owner *owner = lb_grafts_owner(ft->grafts, pair);
+	struct lb_graft_owner *owner = lb_grafts_owner(ft->grafts, entry);
 	struct lb_addr client;
 
 	if (!owner->vacated) {
-		count_client_of(ft, pair, &client);
-		lb_flows_away_add(ft->grafts->away, pair, owner->rule, LB_TAKE_PTR(owner->backend),
+		limits_client_of(ft, entry, &client);
+		lb_flows_away_add(ft->grafts->away, entry, owner->rule, LB_TAKE_PTR(owner->backend),
 				  owner->counts_client ? &client : NULL);
 		owner->vacated = true;
 		owner->counts_client = false;
 	}
-	lb_graft_count_out(ft, pair);
+	lb_flow_table_leave(ft, entry);
 }
 
-void lb_graft_count_out(struct lb_flow_table *ft, uint32_t pair)
+void lb_flow_table_leave(struct lb_flow_table *ft, uint32_t entry)
 {
-	struct lb_graft_owner *owner = lb_grafts_owner(ft->grafts, pair);
+	struct lb_graft_owner *owner = lb_grafts_owner(ft->grafts, entry);
 	const struct lb_rule *rule = owner->rule;
 
-	lb_graft_count_leave_limits(ft, pair);
+	lb_flow_table_leave_limits(ft, entry);
 	lb_pool_put(&owner->backend);
 	lb_account_route(ft->opts.account, rule, -1);
 	owner->rule = NULL;
 	owner->counted = false;
-	if (count_began_as_nat(ft, pair))
+	if (limits_began_as_nat(ft, entry))
 		__atomic_fetch_sub(&ft->grafts->kept_of_nat, 1, __ATOMIC_RELAXED);
 	__atomic_fetch_sub(&ft->grafts->kept, 1, __ATOMIC_RELAXED);
 }

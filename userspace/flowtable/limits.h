@@ -10,38 +10,38 @@
 #include "flowtable/table.h"
 
 /*
- * Begins to count the graft <pair>, and fills in its owner. Its connections exist already, so no
+ * Begins to count the graft <entry>, and fills in its owner. Its connections exist already, so no
  * limit refuses it. <rule> and <backend> are NULL when they no longer exist.
  */
-void lb_graft_count_in(struct lb_flow_table *ft, uint32_t pair, const struct lb_rule *rule,
-		       struct lb_backend *backend);
+void lb_flow_table_enter(struct lb_flow_table *ft, uint32_t entry, const struct lb_rule *rule,
+			 struct lb_backend *backend);
 /*
- * Like lb_graft_count_in(), for a flow that another daemon or the kernel began. Its rule is
- * found by the hash of its name. Its backend is found by the address, and is made again if it is in no configuration any more. So it can still be
- * named, and drained.
+ * Like lb_flow_table_enter(), for a flow that another daemon or the kernel began. Its rule is
+ * found by the hash of its name. Its backend is found by the address, and is made again if it is in
+ * no configuration any more. So it can still be named, and drained.
  */
-void lb_graft_count_adopt(struct lb_flow_table *ft, uint32_t pair);
+void lb_flow_table_enter_unknown(struct lb_flow_table *ft, uint32_t entry);
 /* Stops counting the graft, and drops the reference to its backend. */
-void lb_graft_count_out(struct lb_flow_table *ft, uint32_t pair);
+void lb_flow_table_leave(struct lb_flow_table *ft, uint32_t entry);
 
-/* Like lb_graft_count_out(), for a flow that another daemon has from now on (flows_away.h). */
-void lb_graft_count_away(struct lb_flow_table *ft, uint32_t pair);
+/* Like lb_flow_table_leave(), for a flow that another daemon has from now on (flows_away.h). */
+void lb_flow_table_leave_away(struct lb_flow_table *ft, uint32_t entry);
 
 /*
- * A graft gives up its places in the limits when both peers have closed, before the flow is logged.
+ * A graft gives up its slots in the limits when both peers have closed, before the flow is logged.
  * The reference to the backend stays.
  */
-void lb_graft_count_leave_limits(struct lb_flow_table *ft, uint32_t pair);
+void lb_flow_table_leave_limits(struct lb_flow_table *ft, uint32_t entry);
 /*
- * Takes the places again, because the flow lives on: what looked like its end was a forged packet,
+ * Takes the slots again, because the flow lives on: what looked like its end was a forged packet,
  * or a reset that the other peer did not accept.
  */
-void lb_graft_count_enter_limits(struct lb_flow_table *ft, uint32_t pair);
+void lb_flow_table_enter_limits(struct lb_flow_table *ft, uint32_t entry);
 
 /*
  * A reload has given <rule> a limit for the connections of its clients: counts the grafts that the
  * flow table has.
  */
-void lb_graft_count_clients(struct lb_flow_table *ft, const struct lb_rule *rule);
+void lb_flow_table_count_clients(struct lb_flow_table *ft, const struct lb_rule *rule);
 
 #endif

@@ -9,7 +9,7 @@
 
 #include <lb/graft.h>
 
-static uint64_t account_load64(const __u64 *v)
+static uint64_t record_load64(const __u64 *v)
 {
 	return __atomic_load_n(v, __ATOMIC_RELAXED);
 }
@@ -38,8 +38,8 @@ enum lb_why lb_graft_why(const struct lb_graft *g)
 	return why < LB_WHY_MAX_ ? (enum lb_why)why : LB_WHY_NONE;
 }
 
-void lb_graft_account_fold(struct lb_account *a, const struct lb_graft_owner *owner,
-			   struct lb_graft *g)
+void lb_graft_count_bytes(struct lb_account *a, const struct lb_graft_owner *owner,
+			  struct lb_graft *g)
 {
 	uint64_t moved[2], us;
 
@@ -48,14 +48,14 @@ void lb_graft_account_fold(struct lb_account *a, const struct lb_graft_owner *ow
 		lb_account_first_byte(a, owner->rule, owner->backend, us);
 	}
 	for (unsigned int d = 0; d < 2; d++) {
-		moved[d] = account_load64(&g->leg[d].bytes) - g->folded[d];
+		moved[d] = record_load64(&g->leg[d].bytes) - g->folded[d];
 		g->folded[d] += moved[d];
 	}
 	lb_account_bytes(a, owner->rule, owner->backend, lb_graft_carrier(g), moved);
 }
 
 /* Returns why the flow ended. */
-static enum lb_reason account_reason_of(const struct lb_graft *g)
+static enum lb_reason record_reason_of(const struct lb_graft *g)
 {
 	static const enum lb_reason reasons[] = {
 		[LB_GRAFT_DONE] = LB_REASON_DONE,
@@ -68,15 +68,15 @@ static enum lb_reason account_reason_of(const struct lb_graft *g)
 }
 
 /* A flow whose only packet since it was grafted is a reset has no time of a last packet. */
-static uint64_t account_last_ns(const struct lb_graft *g)
+static uint64_t record_last_ns(const struct lb_graft *g)
 {
-	uint64_t a = account_load64(&g->leg[0].last_ns), b = account_load64(&g->leg[1].last_ns);
+	uint64_t a = record_load64(&g->leg[0].last_ns), b = record_load64(&g->leg[1].last_ns);
 
 	return MAX(MAX(a, b), MAX(lb_graft_last_data_ns(g), g->accept_ns));
 }
 
-void lb_graft_account_end(struct lb_account *a, const struct lb_graft_owner *owner,
-			  const struct lb_graft *g, uint64_t now_ns)
+void lb_graft_record_end(struct lb_account *a, const struct lb_graft_owner *owner,
+			 const struct lb_graft *g, uint64_t now_ns)
 {
 	struct lb_addr client, peer;
 	struct lb_flow_record r = {
@@ -84,8 +84,8 @@ void lb_graft_account_end(struct lb_account *a, const struct lb_graft_owner *own
 		.peer = &peer,
 		.carrier = lb_graft_carrier(g),
 		.why = lb_graft_why(g),
-		.reason = account_reason_of(g),
-		.bytes = {account_load64(&g->leg[0].bytes), account_load64(&g->leg[1].bytes)},
+		.reason = record_reason_of(g),
+		.bytes = {record_load64(&g->leg[0].bytes), record_load64(&g->leg[1].bytes)},
 		.duration_ms = (now_ns - g->accept_ns) / 1000000,
 		.connect_us = g->connect_us,
 		.connected = true,
@@ -101,8 +101,8 @@ void lb_graft_account_end(struct lb_account *a, const struct lb_graft_owner *own
 	r.answered = lb_graft_first_byte(g, &r.first_byte_us);
 	/* The flow ended with its last packet, not when the linger was over. */
 	if (!g->end_reason) {
-		r.duration_ms = lb_graft_account_duration_ms(g->accept_ns, account_last_ns(g));
-		r.ago_ms = lb_graft_account_duration_ms(account_last_ns(g), now_ns);
+		r.duration_ms = lb_graft_duration_ms(g->accept_ns, record_last_ns(g));
+		r.ago_ms = lb_graft_duration_ms(record_last_ns(g), now_ns);
 	}
 	lb_graft_client(g, &client);
 	r.id = lb_flow_id(&client, g->accept_ns);

@@ -1,5 +1,5 @@
 /* SPDX-License-Identifier: MIT */
-/* See way.h. This file must never change a leg for which it has found no route. */
+/* See route.h. This file must never change a leg for which it has found no route. */
 #include "flowtable/route.h"
 
 #include <errno.h>
@@ -8,8 +8,8 @@
 #include "host/conntrack.h"
 #include "host/netlink.h"
 
-enum lb_why lb_graft_find_way(struct lb_graft_table *table, const struct lb_graft_tuple *tuple,
-			      struct lb_graft_route *ret)
+enum lb_why lb_graft_find_route(struct lb_graft_table *table, const struct lb_graft_tuple *tuple,
+				struct lb_graft_route *ret)
 {
 	switch (lb_graft_table_route(table, tuple, ret)) {
 	case 0:
@@ -26,7 +26,7 @@ enum lb_why lb_graft_find_way(struct lb_graft_table *table, const struct lb_graf
  * packet in between finds its gateway by itself, and none goes to a gateway of one interface over
  * another interface.
  */
-static void way_set(struct lb_graft_leg *from, const struct lb_graft_route *route)
+static void reroute_set(struct lb_graft_leg *from, const struct lb_graft_route *route)
 {
 	uint32_t hop = __atomic_load_n(&from->flags, __ATOMIC_RELAXED) >> LB_GRAFT_HOP_SHIFT;
 
@@ -37,7 +37,7 @@ static void way_set(struct lb_graft_leg *from, const struct lb_graft_route *rout
 	__atomic_fetch_or(&from->flags, route->hop << LB_GRAFT_HOP_SHIFT, __ATOMIC_SEQ_CST);
 }
 
-enum lb_why lb_graft_renew_way(struct lb_graft_table *table, struct lb_graft *g, unsigned int leg)
+enum lb_why lb_graft_renew_route(struct lb_graft_table *table, struct lb_graft *g, unsigned int leg)
 {
 	struct lb_graft_leg *from = &g->leg[leg];
 	struct lb_graft_tuple tuple;
@@ -47,14 +47,14 @@ enum lb_why lb_graft_renew_way(struct lb_graft_table *table, struct lb_graft *g,
 	if (!from->ifindex)
 		return LB_WHY_NONE;
 	lb_graft_tuple(g, leg ^ 1, &tuple);
-	why = lb_graft_find_way(table, &tuple, &route);
+	why = lb_graft_find_route(table, &tuple, &route);
 	if (why != LB_WHY_NONE)
 		return why;
 	/* The peer would never be told that its packets are too big for this interface. */
 	if (route.mtu < from->mtu)
 		return LB_WHY_MSS;
 	if (route.ifindex)
-		way_set(from, &route);
+		reroute_set(from, &route);
 	return LB_WHY_NONE;
 }
 
@@ -64,7 +64,7 @@ enum lb_why lb_graft_renew_way(struct lb_graft_table *table, struct lb_graft *g,
  * when a graft's packets leave by the interface that the peer's packets come in by: they arrive
  * with or without a mark.
  */
-static bool way_may_depend_on_marks(const struct lb_graft *g, unsigned int leg)
+static bool reroute_may_depend_on_marks(const struct lb_graft *g, unsigned int leg)
 {
 	uint32_t leaves_by = g->leg[leg ^ 1].ifindex;
 
@@ -75,7 +75,7 @@ static bool way_may_depend_on_marks(const struct lb_graft *g, unsigned int leg)
  * Whether netfilter translates leg <leg>'s packets before the program sees them, which it does on
  * bridges. They fit our socket then, but a graft's packets would leave untranslated.
  */
-static bool way_is_translated(const struct lb_graft *g, unsigned int leg)
+static bool reroute_is_translated(const struct lb_graft *g, unsigned int leg)
 {
 	uint32_t leaves_by = g->leg[leg ^ 1].ifindex;
 	struct lb_graft_tuple tuple;
@@ -86,16 +86,16 @@ static bool way_is_translated(const struct lb_graft *g, unsigned int leg)
 	return lb_conntrack_find(&tuple) == LB_CONNTRACK_TRANSLATED;
 }
 
-enum lb_why lb_graft_check_ways(struct lb_graft_table *table, struct lb_graft *g)
+enum lb_why lb_graft_check_routes(struct lb_graft_table *table, struct lb_graft *g)
 {
 	for (unsigned int i = 0; i < 2; i++) {
-		enum lb_why why = lb_graft_renew_way(table, g, i);
+		enum lb_why why = lb_graft_renew_route(table, g, i);
 
 		if (why != LB_WHY_NONE)
 			return why;
-		if (way_is_translated(g, i))
+		if (reroute_is_translated(g, i))
 			return LB_WHY_ALTERED;
 	}
-	return way_may_depend_on_marks(g, 0) || way_may_depend_on_marks(g, 1) ? LB_WHY_ROUTE
-									      : LB_WHY_NONE;
+	return reroute_may_depend_on_marks(g, 0) || reroute_may_depend_on_marks(g, 1) ? LB_WHY_ROUTE
+										      : LB_WHY_NONE;
 }

@@ -9,8 +9,8 @@
  * Finds the route to the peer of <tuple>. LB_WHY_NONE with *ret filled in, or why no graft can use
  * it.
  */
-enum lb_why lb_graft_find_way(struct lb_graft_table *table, const struct lb_graft_tuple *tuple,
-			      struct lb_graft_route *ret);
+enum lb_why lb_graft_find_route(struct lb_graft_table *table, const struct lb_graft_tuple *tuple,
+				struct lb_graft_route *ret);
 
 /*
  * Makes packets that arrive on leg <leg> leave by the route that the kernel would use now. Returns
@@ -18,12 +18,13 @@ enum lb_why lb_graft_find_way(struct lb_graft_table *table, const struct lb_graf
  * LB_WHY_IPSEC or LB_WHY_MSS when the flow may not stay a graft either. When the packets go to a
  * peer on this host, nothing has to change.
  */
-enum lb_why lb_graft_renew_way(struct lb_graft_table *table, struct lb_graft *g, unsigned int leg);
+enum lb_why lb_graft_renew_route(struct lb_graft_table *table, struct lb_graft *g,
+				 unsigned int leg);
 /*
- * Checks both routes shortly before SPLIT. They may have changed while the pair was watched, and
- * the program has seen by now which interfaces the packets come in by. LB_WHY_NONE, or why the pair
- * cannot be grafted.
+ * Checks both routes shortly before SPLIT. They may have changed while the entry was watched, and
+ * the program has seen by now which interfaces the packets come in by. LB_WHY_NONE, or why the
+ * entry cannot be grafted.
  */
-enum lb_why lb_graft_check_ways(struct lb_graft_table *table, struct lb_graft *g);
+enum lb_why lb_graft_check_routes(struct lb_graft_table *table, struct lb_graft *g);
 
 #endif

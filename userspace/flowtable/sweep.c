@@ -72,11 +72,11 @@ static void sweep_follow_host(struct lb_flow_table *ft, unsigned int subjects)
 		return;
 	lb_graft_trust_renew(&ft->grafts->trust, table_now_ns(ft));
 	ft->scopes[++ft->change % LB_FLOW_CHANGES_KEPT] = changes.scope;
-	/* The sweep visits all pairs at once, unless it did so less than HURRY_MS ago. */
+	/* The sweep visits all entries at once, unless it did so less than HURRY_MS ago. */
 	if (table_now_ns(ft) - ft->hurried_ns < HURRY_MS * 1000000ull)
 		return;
 	ft->hurried_ns = table_now_ns(ft);
-	ft->hurry = lb_flow_table_pairs(ft);
+	ft->hurry = lb_flow_table_entries(ft);
 	lb_timer_start(ft->loop, &ft->sweep, 0);
 }
 
@@ -90,10 +90,10 @@ static void sweep_on_netlink(struct lb_watch *w, uint32_t events)
  * Whether routes to the graft's peers may have changed since they were last looked up. Marks these
  * changes as seen.
  */
-static bool sweep_routes_changed(struct lb_flow_table *ft, uint32_t pair)
+static bool sweep_routes_changed(struct lb_flow_table *ft, uint32_t entry)
 {
-	struct lb_graft_owner *owner = table_owner_of(ft, pair);
-	const struct lb_graft *g = table_entry_of(ft, pair);
+	struct lb_graft_owner *owner = table_owner_of(ft, entry);
+	const struct lb_graft *g = table_entry_of(ft, entry);
 	uint32_t last = owner->asked;
 	bool found = !last || ft->change - last > LB_FLOW_CHANGES_KEPT;
 
@@ -113,14 +113,14 @@ static bool sweep_routes_changed(struct lb_flow_table *ft, uint32_t pair)
  * Returns false when the graft had to end: the kernel would now encrypt its packets, or they are
  * too large for the new route.
  */
-static bool sweep_renew_ways(struct lb_flow_table *ft, uint32_t pair)
+static bool sweep_renew_routes(struct lb_flow_table *ft, uint32_t entry)
 {
 	for (unsigned int i = 0; i < 2; i++) {
 		enum lb_why why =
-			lb_graft_renew_way(ft->grafts->table, table_entry_of(ft, pair), i);
+			lb_graft_renew_route(ft->grafts->table, table_entry_of(ft, entry), i);
 
 		if (why == LB_WHY_IPSEC || why == LB_WHY_MSS) {
-			lb_flow_table_end(ft, pair, LB_REASON_ROUTE);
+			lb_flow_table_end(ft, entry, LB_REASON_ROUTE);
 			return false;
 		}
 	}
@@ -132,74 +132,74 @@ static bool sweep_renew_ways(struct lb_flow_table *ft, uint32_t pair)
 /*
  * Closes an idle flow. If that is not possible, both peers get a RST, unless data has just moved.
  */
-static void sweep_close_idle(struct lb_flow_table *ft, uint32_t pair)
+static void sweep_close_idle(struct lb_flow_table *ft, uint32_t entry)
 {
-	int err = lb_flow_table_close(ft, pair, LB_REASON_IDLE);
+	int err = lb_flow_table_close(ft, entry, LB_REASON_IDLE);
 
 	if (err && err != -EAGAIN)
-		lb_flow_table_end(ft, pair, LB_REASON_IDLE);
+		lb_flow_table_end(ft, entry, LB_REASON_IDLE);
 }
 
 /*
  * Ends a living flow whose lifetime, idle time or half-closed time is over. True when the flow has
  * ended.
  */
-static bool sweep_end_in_time(struct lb_flow_table *ft, uint32_t pair,
+static bool sweep_end_in_time(struct lb_flow_table *ft, uint32_t entry,
 			      const struct lb_timeouts_config *t)
 {
-	const struct lb_graft *g = table_entry_of(ft, pair);
+	const struct lb_graft *g = table_entry_of(ft, entry);
 	uint64_t now = table_now_ns(ft), last = lb_graft_last_data_ns(g);
 
 	if (t->max_lifetime_ms && now >= g->accept_ns + t->max_lifetime_ms * 1000000)
-		lb_flow_table_end(ft, pair, LB_REASON_MAX_LIFETIME);
+		lb_flow_table_end(ft, entry, LB_REASON_MAX_LIFETIME);
 	else if (t->idle_ms && now >= last + t->idle_ms * 1000000)
-		sweep_close_idle(ft, pair);
+		sweep_close_idle(ft, entry);
 	else if (t->half_closed_ms && now >= last + t->half_closed_ms * 1000000 &&
 		 lb_graft_is_half_closed(g))
 		/* The flow goes on while data is on its way or a peer takes none: then it cannot be
 		 * closed. */
-		return !lb_flow_table_close(ft, pair, LB_REASON_HALF_CLOSED);
+		return !lb_flow_table_close(ft, entry, LB_REASON_HALF_CLOSED);
 	else
 		return false;
 	return true;
 }
 
 /*
- * Visits one pair of the sweep. True when that took time in the kernel: a look-up of routes, or a
+ * Visits one entry of the sweep. True when that took time in the kernel: a look-up of routes, or a
  * packet that was sent.
  */
-static bool sweep_visit(struct lb_flow_table *ft, uint32_t pair)
+static bool sweep_visit(struct lb_flow_table *ft, uint32_t entry)
 {
-	struct lb_graft *g = table_entry_of(ft, pair);
+	struct lb_graft *g = table_entry_of(ft, entry);
 	const struct lb_timeouts_config *t;
 	bool ask;
 
-	if (ft->foreign && ft->foreign[pair])
-		lb_flow_table_check_foreign(ft, pair, false);
+	if (ft->foreign && ft->foreign[entry])
+		lb_flow_table_check_foreign(ft, entry, false);
 	/* A new route or IPsec policy holds for young flows too. */
-	table_ask_source(ft, pair, ft->hurry ? 0 : NAT_AGE_NS);
-	if (!table_is_kept(ft, pair) || g->due_ns)
-		return ft->opts.source && ft->opts.source->visit(ft->opts.source, pair);
-	if (lb_flow_table_settle(ft, pair))
+	table_ask_source(ft, entry, ft->hurry ? 0 : NAT_AGE_NS);
+	if (!table_is_kept(ft, entry) || g->due_ns)
+		return ft->opts.source && ft->opts.source->visit(ft->opts.source, entry);
+	if (lb_flow_table_settle(ft, entry))
 		return false;
-	/* At the first visit to a graft, the watchdog still remembers an earlier flow of the same
-	 * pair. */
-	if (!table_owner_of(ft, pair)->asked)
-		lb_graft_watchdog_forget(&ft->watchdog, pair);
-	ask = sweep_routes_changed(ft, pair);
-	if (ask && !sweep_renew_ways(ft, pair))
+	/* At the first visit to a graft, the checks still remember an earlier flow of the same
+	 * entry. */
+	if (!table_owner_of(ft, entry)->asked)
+		lb_flow_checks_forget(&ft->checks, entry);
+	ask = sweep_routes_changed(ft, entry);
+	if (ask && !sweep_renew_routes(ft, entry))
 		return true;
-	ask |= lb_graft_conntrack_renew(ft->grafts, pair, table_now_ns(ft));
-	t = &table_timeouts_rule(ft, pair)->config->timeouts;
-	if (sweep_end_in_time(ft, pair, t))
+	ask |= lb_graft_conntrack_renew(ft->grafts, entry, table_now_ns(ft));
+	t = &table_timeouts_rule(ft, entry)->config->timeouts;
+	if (sweep_end_in_time(ft, entry, t))
 		return true;
-	return lb_graft_watchdog_look(&ft->watchdog, pair, t) || ask;
+	return lb_flow_checks_run(&ft->checks, entry, t) || ask;
 }
 
 static void sweep_on_timer(struct lb_timer *t)
 {
 	struct lb_flow_table *ft = lb_container_of(t, struct lb_flow_table, sweep);
-	uint32_t pairs = lb_flow_table_pairs(ft), left = (pairs + SWEEP_PARTS - 1) / SWEEP_PARTS;
+	uint32_t entries = lb_flow_table_entries(ft), left = (entries + SWEEP_PARTS - 1) / SWEEP_PARTS;
 	uint32_t asks = ASKS_MAX;
 
 	if (ft->awaits_older)
@@ -208,7 +208,7 @@ static void sweep_on_timer(struct lb_timer *t)
 		left = ft->hurry = 0;
 	for (; left && asks; left--) {
 		asks -= sweep_visit(ft, ft->at);
-		ft->at = (ft->at + 1) % pairs;
+		ft->at = (ft->at + 1) % entries;
 		ft->hurry -= !!ft->hurry;
 	}
 	lb_timer_start(ft->loop, t, ft->hurry || !asks ? 1 : SWEEP_MS / SWEEP_PARTS);
@@ -232,7 +232,7 @@ int lb_flow_table_start_sweep(struct lb_flow_table *ft)
 void lb_flow_table_stop_sweep(struct lb_flow_table *ft)
 {
 	lb_timer_stop(ft->loop, &ft->sweep);
-	lb_graft_watchdog_stop(&ft->watchdog);
+	lb_flow_checks_stop(&ft->checks);
 	lb_timer_stop(ft->loop, &ft->filters_later);
 	if (ft->netlink.fd >= 0)
 		lb_watch_remove(ft->loop, &ft->netlink);

@@ -3,8 +3,8 @@
  * See table.h. The table has three more parts: end.c notices and logs the end of a flow, sweep.c
  * visits each flow once a second, and adopt.c takes over the flows of another daemon.
  *
- * The flow table must never touch a pair that a session still owns. In lb_graft_owner, such a pair
- * is not <counted>.
+ * The flow table must never touch an entry that a session still owns. In lb_graft_owner, such an
+ * entry is not <counted>.
  */
 #include "flowtable/table.h"
 
@@ -23,9 +23,10 @@
 #include "flowtable/record.h"
 #include "limits/acl.h"
 
-void lb_flow_table_fold_one(struct lb_flow_table *ft, uint32_t pair)
+void lb_flow_table_count_bytes(struct lb_flow_table *ft, uint32_t entry)
 {
-	lb_graft_account_fold(ft->opts.account, table_owner_of(ft, pair), table_entry_of(ft, pair));
+	lb_graft_count_bytes(ft->opts.account, table_owner_of(ft, entry),
+			     table_entry_of(ft, entry));
 }
 
 uint32_t lb_flow_table_hash(const char *name)
@@ -35,16 +36,16 @@ uint32_t lb_flow_table_hash(const char *name)
 
 /* --- counting --------------------------------------------------------------------------------- */
 
-uint32_t lb_flow_table_fold(struct lb_flow_table *ft, uint32_t from)
+uint32_t lb_flow_table_count_slice(struct lb_flow_table *ft, uint32_t from)
 {
-	uint32_t left = lb_flow_table_pairs(ft) - from;
+	uint32_t left = lb_flow_table_entries(ft) - from;
 	uint32_t to = from + (left < LB_FLOW_TABLE_SLICE ? left : LB_FLOW_TABLE_SLICE);
 
 	for (; from < to; from++) {
 		/* The program counts the bytes of its flows only at their end. */
 		table_ask_source(ft, from, 0);
 		if (table_is_kept(ft, from))
-			lb_flow_table_fold_one(ft, from);
+			lb_flow_table_count_bytes(ft, from);
 	}
 	return to;
 }
@@ -64,17 +65,17 @@ const struct lb_rule *lb_flow_table_find_rule(const struct lb_flow_table *ft, ui
 	return NULL;
 }
 
-static bool table_is_one_of(struct lb_flow_table *ft, uint32_t pair, struct lb_flows which)
+static bool table_is_one_of(struct lb_flow_table *ft, uint32_t entry, struct lb_flows which)
 {
-	const struct lb_backend *backend = table_owner_of(ft, pair)->backend;
+	const struct lb_backend *backend = table_owner_of(ft, entry)->backend;
 	struct lb_addr client;
 
 	if (which.denied_by) {
-		lb_graft_client(table_entry_of(ft, pair), &client);
+		lb_graft_client(table_entry_of(ft, entry), &client);
 		if (lb_acl_allows(which.denied_by, &client))
 			return false;
 	}
-	return (!which.rule || lb_rule_is(table_timeouts_rule(ft, pair), which.rule)) &&
+	return (!which.rule || lb_rule_is(table_timeouts_rule(ft, entry), which.rule)) &&
 	       (!which.backend || (backend && backend->id == which.backend));
 }
 
@@ -100,7 +101,7 @@ size_t lb_flow_table_select(struct lb_flow_table *ft, struct lb_flows which, enu
 
 /* --- one by one ------------------------------------------------------------------------------- */
 
-uint32_t lb_flow_table_pairs(const struct lb_flow_table *ft)
+uint32_t lb_flow_table_entries(const struct lb_flow_table *ft)
 {
 	return lb_graft_table_entries(ft->grafts->table);
 }
@@ -146,9 +147,9 @@ void lb_flow_table_hand_over(struct lb_flow_table *ft)
 		struct lb_graft_owner *owner = table_owner_of(ft, i);
 
 		if (table_is_kept(ft, i)) {
-			lb_flow_table_fold_one(ft, i);
+			lb_flow_table_count_bytes(ft, i);
 			lb_account_open(ft->opts.account, owner->rule, -1);
-			lb_graft_count_away(ft, i);
+			lb_flow_table_leave_away(ft, i);
 		}
 		lb_failed_tries_free(&owner->failed_tries);
 		lb_ports_close(&owner->ports);
@@ -192,8 +193,7 @@ int lb_flow_table_new(struct lb_flow_table **ret, const struct lb_flow_table_opt
 			return -ENOMEM;
 	}
 	ft->grafts->foreign = ft->foreign;
-	if (!ft->ended || !ft->early ||
-	    lb_graft_watchdog_init(&ft->watchdog, ft, ft->grafts, ft->loop))
+	if (!ft->ended || !ft->early || lb_flow_checks_init(&ft->checks, ft, ft->grafts, ft->loop))
 		return -ENOMEM;
 	err = lb_flows_away_new(&ft->grafts->away, ft->grafts, ft->loop);
 	if (!err)
@@ -216,7 +216,7 @@ void lb_flow_table_free(struct lb_flow_table **table)
 	table_unwatch(ft);
 	ft->grafts->foreign = NULL;
 	free(ft->foreign);
-	lb_graft_watchdog_fini(&ft->watchdog);
+	lb_flow_checks_fini(&ft->checks);
 	free(ft->early);
 	free(ft->ended);
 	free(ft);

@@ -23,12 +23,17 @@ struct lb_flow_table;
  * path `nat` is one. The flow table asks it for a flow when it needs that flow, or the flow is old.
  */
 struct lb_flow_source {
-	/* Gives the flow of <pair> to the flow table (limits.h), if it has one of that age. */
-	void (*offer)(struct lb_flow_source *s, uint32_t pair, uint64_t min_age_ns);
-	/* Called once a second for a pair that the flow table does not keep. True: it took time. */
-	bool (*visit)(struct lb_flow_source *s, uint32_t pair);
+	/* Gives the flow of <entry> to the flow table (limits.h), if it has one of that age. */
+	void (*offer)(struct lb_flow_source *s, uint32_t entry, uint64_t min_age_ns);
+	/*
+	 * Called once a second for an entry that the flow table does not keep. True: it took time.
+	 */
+	bool (*visit)(struct lb_flow_source *s, uint32_t entry);
 	bool (*has_flows)(struct lb_flow_source *s);
-	/* Pairs that the source of an earlier daemon had (LB_GRAFT_BY_PROGRAM) belong to this one. */
+	/*
+	 * Entries that the source of an earlier daemon had (LB_GRAFT_BY_PROGRAM) belong to this
+	 * one.
+	 */
 	bool inherits;
 };
 
@@ -39,7 +44,7 @@ struct lb_flow_table_opts {
 	const struct lb_rule *rules;
 	size_t rules_count;         /* places in <rules>; a place without config has no rule */
 	struct lb_port_pool *ports; /* the allocator that has the local ports of adopted flows */
-	/* The previous daemon still runs. Pairs that are neither kept nor free belong to it until
+	/* The previous daemon still runs. Entries that are neither kept nor free belong to it until
 	 * it lets go of them. */
 	bool shared;
 };
@@ -54,11 +59,11 @@ int lb_flow_table_new(struct lb_flow_table **ret, const struct lb_flow_table_opt
 void lb_flow_table_free(struct lb_flow_table **table);
 
 /*
- * Brings the byte counters up to date with the living grafts in the next LB_FLOW_TABLE_SLICE places
- * of the table, from place <from> on. Returns where to go on, which is lb_flow_table_pairs() at the
- * end.
+ * Brings the byte counters up to date with the living grafts in the next LB_FLOW_TABLE_SLICE
+ * entries of the table, from <from> on. Returns where to go on, which is lb_flow_table_entries() at
+ * the end.
  */
-uint32_t lb_flow_table_fold(struct lb_flow_table *ft, uint32_t from);
+uint32_t lb_flow_table_count_slice(struct lb_flow_table *ft, uint32_t from);
 #define LB_FLOW_TABLE_SLICE 1024u
 /*
  * Returns how many grafts <which> selects, also those that the kernel's program still has. With
@@ -74,26 +79,26 @@ static inline void lb_flow_table_cut(struct lb_flow_table *ft, struct lb_flows w
 }
 /* --- one by one, see flow_iter.h -------------------------------------------------------------- */
 
-/* Returns the number of places in the table. */
-uint32_t lb_flow_table_pairs(const struct lb_flow_table *ft);
+/* Returns the number of entries in the table. */
+uint32_t lb_flow_table_entries(const struct lb_flow_table *ft);
 /* Whether there is a living flow. It may be one that the kernel's program still has (lb/nat.h). */
 bool lb_flow_table_has_flows(const struct lb_flow_table *ft);
 /*
- * Returns the first place from <from> on with a living graft; <to> when there is none before it. If
+ * Returns the first entry from <from> on with a living graft; <to> when there is none before it. If
  * the kernel's program still has the flow, the flow table takes it over.
  */
 uint32_t lb_flow_table_next(struct lb_flow_table *ft, uint32_t from, uint32_t to);
 
-/* Brings the byte counters up to date with the graft <pair>. */
-void lb_flow_table_fold_one(struct lb_flow_table *ft, uint32_t pair);
-/* Ends the graft <pair> with <reason> and a RST to both peers. */
-void lb_flow_table_end(struct lb_flow_table *ft, uint32_t pair, enum lb_reason reason);
+/* Brings the byte counters up to date with the graft <entry>. */
+void lb_flow_table_count_bytes(struct lb_flow_table *ft, uint32_t entry);
+/* Ends the graft <entry> with <reason> and a RST to both peers. */
+void lb_flow_table_end(struct lb_flow_table *ft, uint32_t entry, enum lb_reason reason);
 /*
- * Ends the living graft <pair> with <reason> and a FIN to both peers. Returns 0, or a negative
+ * Ends the living graft <entry> with <reason> and a FIN to both peers. Returns 0, or a negative
  * value when the graft lives on. -EBUSY: a peer has yet to take data. -EAGAIN: data has just moved.
  * Another -errno: this host lacks something.
  */
-int lb_flow_table_close(struct lb_flow_table *ft, uint32_t pair, enum lb_reason reason);
+int lb_flow_table_close(struct lb_flow_table *ft, uint32_t entry, enum lb_reason reason);
 
 /* --- from one daemon to the next -------------------------------------------------------------- */
 
@@ -109,7 +114,7 @@ void lb_flow_table_hand_over(struct lb_flow_table *ft);
  */
 void lb_flow_table_take_back(struct lb_flow_table *ft);
 /*
- * For a <shared> table: the previous daemon has ended, so this one takes over the pairs that it
+ * For a <shared> table: the previous daemon has ended, so this one takes over the entries that it
  * still had.
  */
 void lb_flow_table_adopt_rest(struct lb_flow_table *ft);

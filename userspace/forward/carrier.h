@@ -257,7 +257,7 @@ struct lb_pair {
 	/* Graft: the pair's way from relay to an entry in the table of grafts. */
 	struct lb_pair_graft_state {
 		enum lb_pair_graft state;
-		uint32_t pair;     /* its number in the table, while WATCHED or CARRIED */
+		uint32_t entry;    /* its number in the table, while WATCHED or CARRIED */
 		uint32_t in[2];    /* by leg: sequence number of the peer's first byte */
 		uint32_t out[2];   /* by leg: sequence number of our first byte */
 		uint64_t since_ns; /* when a probe was last sent; later, when the stage began */
@@ -278,7 +278,7 @@ struct lb_pair {
 /* The table entry of a pair that is WATCHED or CARRIED. */
 static inline struct lb_graft *lb_grafts_entry(const struct lb_pair *p)
 {
-	return lb_graft_table_entry(p->env->grafts->table, p->graft.pair);
+	return lb_graft_table_entry(p->env->grafts->table, p->graft.entry);
 }
 
 /* A tcpi_state. <netinet/tcp.h> has it, but cannot be included together with <linux/tcp.h>. */

@@ -299,7 +299,7 @@ void lb_nat_backends_count_failures(struct lb_nat_backends *all, struct lb_accou
 
 		e->failed[how] = now;
 		if (count && backends_is_owned(e))
-			lb_nat_account_failed(account, &e->owner, how, count);
+			lb_nat_record_failed(account, &e->owner, how, count);
 	}
 }
 

@@ -88,7 +88,7 @@ static void tracking_set_eager(struct lb_nat_conntrack *c)
 			 __ATOMIC_SEQ_CST);
 }
 
-void lb_nat_conntrack_look(struct lb_nat_conntrack *c)
+void lb_nat_conntrack_check(struct lb_nat_conntrack *c)
 {
 	__atomic_store_n(&lb_nat_terms(c->nat)->tracked, lb_conntrack_is_used(), __ATOMIC_SEQ_CST);
 	tracking_set_eager(c);

@@ -44,7 +44,7 @@ struct lb_nat_conntrack {
 void lb_nat_conntrack_notice(struct lb_nat_conntrack *c, const struct lb_nat_notice *n);
 void lb_nat_conntrack_flush(struct lb_nat_conntrack *c);
 /* To be called at regular times. Finds out whether conntrack is in use. */
-void lb_nat_conntrack_look(struct lb_nat_conntrack *c);
+void lb_nat_conntrack_check(struct lb_nat_conntrack *c);
 
 /*
  * `ct count` and connlimit count a connection until its entry is gone, so an end wakes the daemon

@@ -17,7 +17,7 @@
 /* Time between two looks at the ring, while flows end and while none does. */
 #define BUSY_MS 20u
 #define IDLE_MS 125u
-/* Most pairs that are given to the program at a time: each takes a system call. */
+/* Most entries that are given to the program at a time: each takes a system call. */
 #define GIVE_MAX 4096u
 /* Most clients that are prompted in a second: forged SYNs must not keep worker 0 busy. */
 #define PROMPTS_MAX 256u
@@ -39,7 +39,7 @@ struct lb_nat_flows {
 	uint64_t record_ns;        /* when a flow last ended */
 	uint64_t busy_ns;          /* when there was last a flow, or the end of one */
 	uint32_t prompts;          /* since <second_ns> */
-	uint32_t swept;            /* the next pair for lb_nat_sweep() */
+	uint32_t swept;            /* the next entry for lb_nat_sweep() */
 	struct lb_select *waiting; /* clients wait there, and a flow has ended */
 };
 
@@ -50,7 +50,7 @@ static uint64_t nat_now_ns(const struct lb_nat_flows *f)
 
 /* --- flows that have ended -------------------------------------------------------------------- */
 
-/* Lets clients look again that wait where nat_note_place() found a place. */
+/* Lets clients look again that wait where nat_note_slot() found a slot. */
 static void nat_serve_queue(struct lb_nat_flows *f)
 {
 	if (f->waiting)
@@ -58,8 +58,8 @@ static void nat_serve_queue(struct lb_nat_flows *f)
 	f->waiting = NULL;
 }
 
-/* Clients wait for a backend of <sel>, and one may have a place. Many ends are served at once. */
-static void nat_note_place(struct lb_nat_flows *f, struct lb_select *sel)
+/* Clients wait for a backend of <sel>, and one may have a slot. Many ends are served at once. */
+static void nat_note_slot(struct lb_nat_flows *f, struct lb_select *sel)
 {
 	if (f->waiting != sel)
 		nat_serve_queue(f);
@@ -91,13 +91,13 @@ static void nat_on_record(void *arg, const struct lb_nat_record *r)
 		const struct lb_graft_owner lost = {
 			.rule = lb_flow_table_find_rule(f->table, r->rule_hash)};
 
-		lb_nat_account_end(f->account, f->nat, &lost, r);
+		lb_nat_record_end(f->account, f->nat, &lost, r);
 		return;
 	}
 	if (r->end != LB_NAT_END_SLOT)
-		lb_nat_account_end(f->account, f->nat, owner, r);
+		lb_nat_record_end(f->account, f->nat, owner, r);
 	if (nat_is_queued(f, r->rule))
-		nat_note_place(f, owner->rule->select);
+		nat_note_slot(f, owner->rule->select);
 }
 
 static void nat_on_notice(void *arg, const struct lb_nat_notice *n)
@@ -154,14 +154,14 @@ static bool nat_has_flows(struct lb_flow_source *s)
 	return false;
 }
 
-static void nat_count_in(struct lb_nat_flows *f, uint32_t pair, uint32_t backend)
+static void nat_count_in(struct lb_nat_flows *f, uint32_t entry, uint32_t backend)
 {
 	const struct lb_graft_owner *owner = lb_nat_backends_owner(f->backends, backend);
 
 	if (owner)
-		lb_graft_count_in(f->table, pair, owner->rule, owner->backend);
+		lb_flow_table_enter(f->table, entry, owner->rule, owner->backend);
 	else
-		lb_graft_count_adopt(f->table, pair);
+		lb_flow_table_enter_unknown(f->table, entry);
 }
 
 /*
@@ -190,10 +190,10 @@ static bool nat_has_flow(const struct lb_graft *g, const struct lb_nat_side *sid
 }
 
 /*
- * Gives the flow of <pair> to the flow table if the program has it, both peers have completed their
- * handshakes, and it is at least <age_ns> old. True when the flow table has it now.
+ * Gives the flow of <entry> to the flow table if the program has it, both peers have completed
+ * their handshakes, and it is at least <age_ns> old. True when the flow table has it now.
  */
-static bool nat_take(struct lb_nat_flows *f, uint32_t pair, uint64_t age_ns)
+static bool nat_take(struct lb_nat_flows *f, uint32_t entry, uint64_t age_ns)
 {
 	struct lb_graft *g;
 	struct lb_nat_side *side;
@@ -201,36 +201,36 @@ static bool nat_take(struct lb_nat_flows *f, uint32_t pair, uint64_t age_ns)
 
 	if (!f->table)
 		return false;
-	g = lb_graft_table_entry(f->grafts->table, pair);
+	g = lb_graft_table_entry(f->grafts->table, entry);
 	if (g->owner != LB_GRAFT_BY_PROGRAM)
 		return false;
-	side = lb_nat_side(f->nat, pair);
+	side = lb_nat_side(f->nat, entry);
 	accept_ns = g->accept_ns;
 	if (!nat_has_flow(g, side) || nat_now_ns(f) < accept_ns + age_ns)
 		return false;
 	/* The limits must not miss the flow for a moment, so they count it twice for one. */
-	nat_count_in(f, pair, side->backend);
+	nat_count_in(f, entry, side->backend);
 	if (!nat_claim(g, side)) {
-		lb_graft_count_out(f->table, pair);
+		lb_flow_table_leave(f->table, entry);
 		return false;
 	}
-	/* While this thread was not running, the pair may have got another flow. */
+	/* While this thread was not running, the entry may have got another flow. */
 	if (g->accept_ns != accept_ns) {
-		lb_graft_count_out(f->table, pair);
-		nat_count_in(f, pair, side->backend);
+		lb_flow_table_leave(f->table, entry);
+		nat_count_in(f, entry, side->backend);
 	}
 	__atomic_fetch_sub(&lb_nat_backend(f->nat, side->backend)->flows, 1, __ATOMIC_SEQ_CST);
 	__atomic_fetch_or(&g->leg[LB_LEG_CLIENT].flags, LB_GRAFT_BEGAN_AS_NAT, __ATOMIC_RELAXED);
-	lb_nat_account_begin(f->account, lb_grafts_owner(f->grafts, pair), g);
-	lb_nat_account_tries(f->nat, &side->failed,
-			     &lb_grafts_owner(f->grafts, pair)->failed_tries);
-	f->grafts->told_s[pair] = 0;
+	lb_nat_record_begin(f->account, lb_grafts_owner(f->grafts, entry), g);
+	lb_nat_record_tries(f->nat, &side->failed,
+			    &lb_grafts_owner(f->grafts, entry)->failed_tries);
+	f->grafts->conntrack_s[entry] = 0;
 	return true;
 }
 
-static void nat_offer(struct lb_flow_source *s, uint32_t pair, uint64_t min_age_ns)
+static void nat_offer(struct lb_flow_source *s, uint32_t entry, uint64_t min_age_ns)
 {
-	(void)nat_take(nat_of(s), pair, min_age_ns);
+	(void)nat_take(nat_of(s), entry, min_age_ns);
 }
 
 /*
@@ -238,7 +238,7 @@ static void nat_offer(struct lb_flow_source *s, uint32_t pair, uint64_t min_age_
  * repeats its SYN-ACK when the client's ACK is lost. A backend that has sent a SYN
  * cookie does not, and a client that waits for the server's first words would wait for ever.
  */
-static bool nat_prompt(struct lb_flow_source *s, uint32_t pair)
+static bool nat_prompt(struct lb_flow_source *s, uint32_t entry)
 {
 	struct lb_nat_flows *f = nat_of(s);
 	const struct lb_graft *g;
@@ -246,9 +246,9 @@ static bool nat_prompt(struct lb_flow_source *s, uint32_t pair)
 
 	if (!f->table || f->prompts == PROMPTS_MAX)
 		return false;
-	g = lb_graft_table_entry(f->grafts->table, pair);
+	g = lb_graft_table_entry(f->grafts->table, entry);
 	if (g->owner != LB_GRAFT_BY_PROGRAM || g->stage != LB_GRAFT_FULL ||
-	    !(__atomic_load_n(&lb_nat_side(f->nat, pair)->live, __ATOMIC_ACQUIRE) & LB_NAT_HALF))
+	    !(__atomic_load_n(&lb_nat_side(f->nat, entry)->live, __ATOMIC_ACQUIRE) & LB_NAT_HALF))
 		return false;
 	/* In the second, fourth, sixth .. second after the SYN. */
 	if (nat_now_ns(f) < g->accept_ns || (nat_now_ns(f) - g->accept_ns) / SECOND_NS % 2 == 0)
@@ -260,51 +260,51 @@ static bool nat_prompt(struct lb_flow_source *s, uint32_t pair)
 	return !lb_graft_probe_peer(&plain, LB_LEG_CLIENT);
 }
 
-/* Keeps the place of a flow whose backend has not accepted yet. */
-static void nat_keep_place(struct lb_nat_flows *f, uint32_t pair)
+/* Keeps the slot of a flow whose backend has not accepted yet. */
+static void nat_keep_slot(struct lb_nat_flows *f, uint32_t entry)
 {
-	const struct lb_nat_side *side = lb_nat_side(f->nat, pair);
+	const struct lb_nat_side *side = lb_nat_side(f->nat, entry);
 	const struct lb_graft_owner *owner = lb_nat_backends_owner(f->backends, side->backend);
 
-	if (lb_graft_table_entry(f->grafts->table, pair)->owner != LB_GRAFT_BY_PROGRAM ||
+	if (lb_graft_table_entry(f->grafts->table, entry)->owner != LB_GRAFT_BY_PROGRAM ||
 	    !(__atomic_load_n(&side->live, __ATOMIC_ACQUIRE) & LB_NAT_SLOT) || !owner)
 		return;
 	lb_select_adopt(owner->rule->select, owner->backend);
-	lb_flows_away_add(f->grafts->away, pair, owner->rule, owner->backend, NULL);
+	lb_flows_away_add(f->grafts->away, entry, owner->rule, owner->backend, NULL);
 }
 
 void lb_nat_flows_lend(struct lb_nat_flows *f)
 {
 	for (uint32_t i = 0; f && f->table && i < lb_graft_table_entries(f->grafts->table); i++)
 		if (!nat_take(f, i, 0))
-			nat_keep_place(f, i);
+			nat_keep_slot(f, i);
 }
 
-/* --- pairs ------------------------------------------------------------------------------------ */
+/* --- entries ---------------------------------------------------------------------------------- */
 
-/* Gives the program one more pair. False: there is none, or the program can hold no more. */
+/* Gives the program one more entry. False: there is none, or the program can hold no more. */
 static bool nat_give_one(struct lb_nat_flows *f)
 {
 	struct lb_graft *g;
-	uint32_t pair;
+	uint32_t entry;
 
-	if (lb_grafts_get(f->grafts, &pair))
+	if (lb_grafts_get(f->grafts, &entry))
 		return false;
-	g = lb_graft_table_entry(f->grafts->table, pair);
+	g = lb_graft_table_entry(f->grafts->table, entry);
 	__atomic_store_n(&g->owner, LB_GRAFT_BY_PROGRAM, __ATOMIC_SEQ_CST);
-	if (lb_nat_give(f->nat, pair)) {
-		lb_grafts_put(f->grafts, pair);
+	if (lb_nat_give(f->nat, entry)) {
+		lb_grafts_put(f->grafts, entry);
 		return false;
 	}
 	return true;
 }
 
 /*
- * Gives the program the free pairs. The daemon keeps an eighth of the table for its own flows,
- * until the program runs short; it takes pairs back when it runs short itself (lb_grafts_get()).
- * True when more pairs can be given at once.
+ * Gives the program the free entries. The daemon keeps an eighth of the table for its own flows,
+ * until the program runs short; it takes entries back when it runs short itself (lb_grafts_get()).
+ * True when more entries can be given at once.
  */
-static bool nat_give_pairs(struct lb_nat_flows *f)
+static bool nat_give_entries(struct lb_nat_flows *f)
 {
 	uint64_t dry_ns = __atomic_load_n(&lb_nat_config(f->nat)->dry_ns, __ATOMIC_RELAXED);
 	uint32_t kept = lb_graft_table_entries_made(f->grafts->table) / 8, count = 0, unused;
@@ -319,16 +319,16 @@ static bool nat_give_pairs(struct lb_nat_flows *f)
 	return count > GIVE_MAX;
 }
 
-/* Lets the program look at the pairs whose turn has come: at each pair once a second. */
-static void nat_sweep_pairs(struct lb_nat_flows *f, uint64_t passed_ns)
+/* Lets the program look at the entries whose turn has come: at each entry once a second. */
+static void nat_sweep_entries(struct lb_nat_flows *f, uint64_t passed_ns)
 {
-	uint32_t pairs = lb_graft_table_entries(f->grafts->table);
-	uint64_t count = pairs * passed_ns / SECOND_NS + 1;
+	uint32_t entries = lb_graft_table_entries(f->grafts->table);
+	uint64_t count = entries * passed_ns / SECOND_NS + 1;
 
-	if (count > pairs - f->swept)
-		count = pairs - f->swept;
+	if (count > entries - f->swept)
+		count = entries - f->swept;
 	(void)lb_nat_sweep(f->nat, f->swept, (uint32_t)count);
-	f->swept = (f->swept + (uint32_t)count) % pairs;
+	f->swept = (f->swept + (uint32_t)count) % entries;
 }
 
 /* --- looks ------------------------------------------------------------------------------------ */
@@ -338,9 +338,9 @@ static void nat_age_backend(struct lb_nat_flows *f, uint32_t index)
 {
 	const struct lb_graft_owner *owner = lb_nat_backends_owner(f->backends, index);
 
-	/* The program may have refused a client for a moment in which a place was free. */
+	/* The program may have refused a client for a moment in which a slot was free. */
 	if (owner && nat_is_queued(f, owner->rule->index))
-		nat_note_place(f, owner->rule->select);
+		nat_note_slot(f, owner->rule->select);
 	if (lb_nat_backends_age(f->backends, index))
 		f->busy_ns = nat_now_ns(f);
 }
@@ -361,13 +361,13 @@ static void nat_on_look(struct lb_timer *t)
 	}
 	if (f->record_ns > f->busy_ns)
 		f->busy_ns = f->record_ns;
-	lb_nat_timeouts_look(&f->timeouts, now);
-	lb_nat_conntrack_look(&f->conntrack);
-	busy = nat_give_pairs(f) || f->timeouts.count || now - f->record_ns < SECOND_NS;
-	/* Most pairs are free some seconds after their flows have ended. Those that wait for a last
-	 * acknowledgement take minutes. */
-	nat_sweep_pairs(f, (now - f->looked_ns) /
-				   (now - f->busy_ns < LB_NAT_REST_S * SECOND_NS ? 1 : 30));
+	lb_nat_timeouts_check(&f->timeouts, now);
+	lb_nat_conntrack_check(&f->conntrack);
+	busy = nat_give_entries(f) || f->timeouts.count || now - f->record_ns < SECOND_NS;
+	/* Most entries are free some seconds after their flows have ended. Those that wait for a
+	 * last acknowledgement take minutes. */
+	nat_sweep_entries(f, (now - f->looked_ns) /
+				     (now - f->busy_ns < LB_NAT_REST_S * SECOND_NS ? 1 : 30));
 	f->looked_ns = now;
 	lb_timer_start(f->account->loop, t, busy ? BUSY_MS : IDLE_MS);
 }
@@ -391,10 +391,10 @@ int lb_nat_flows_start(struct lb_nat_flows *f, struct lb_flow_table *table,
 	f->table = table;
 	f->account = account;
 	/* The first clients may come before the first look. */
-	(void)nat_give_pairs(f);
+	(void)nat_give_entries(f);
 	f->looked_ns = f->second_ns = f->busy_ns = nat_now_ns(f);
 	f->conntrack.polls = false;
-	lb_nat_conntrack_look(&f->conntrack);
+	lb_nat_conntrack_check(&f->conntrack);
 	lb_timer_init(&f->poll, nat_on_poll);
 	lb_timer_init(&f->look, nat_on_look);
 	lb_timer_start(account->loop, &f->look, 0);

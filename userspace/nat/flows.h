@@ -2,8 +2,8 @@
 /*
  * The daemon's side of flows that began in the kernel (lb/nat.h): it logs and counts those that
  * have ended there, and takes over those that go on. From then on the flow table keeps them like
- * every graft. This part also gives the program pairs of the table, and tells passive health about
- * backends that refuse connections.
+ * every graft. This part also gives the program entries of the table, and tells passive health
+ * about backends that refuse connections.
  */
 #ifndef LB_NAT_FLOWS_H
 #define LB_NAT_FLOWS_H

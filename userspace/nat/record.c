@@ -15,14 +15,14 @@
 #include "kernel/nat/nat.h"
 
 /* What connect(2) would have said. Only flows of earlier versions have LB_NAT_STALE. */
-static const int account_errors[LB_NAT_FAILURE_MAX_] = {
+static const int nat_record_errors[LB_NAT_FAILURE_MAX_] = {
 	[LB_NAT_REFUSED] = ECONNREFUSED,
 	[LB_NAT_SILENT] = ETIMEDOUT,
 	[LB_NAT_UNREACHABLE] = EHOSTUNREACH,
 	[LB_NAT_STALE] = ECONNREFUSED,
 };
 
-static enum lb_reason account_reason_of_end(uint8_t end)
+static enum lb_reason nat_record_reason_of_end(uint8_t end)
 {
 	switch (end) {
 	case LB_NAT_END_RESET_BY_CLIENT:
@@ -39,8 +39,8 @@ static enum lb_reason account_reason_of_end(uint8_t end)
 }
 
 /* Counts a new flow, and its connection to <b> after <us> microseconds unless <b> is NULL. */
-static void account_begin(struct lb_account *a, const struct lb_rule *rule, struct lb_backend *b,
-			  uint64_t us)
+static void nat_record_begin(struct lb_account *a, const struct lb_rule *rule, struct lb_backend *b,
+			     uint64_t us)
 {
 	if (rule)
 		lb_count(&lb_account_of(a, rule)->connections, 1);
@@ -50,7 +50,7 @@ static void account_begin(struct lb_account *a, const struct lb_rule *rule, stru
 	lb_account_connected(a, rule, b, us);
 }
 
-enum lb_why lb_nat_account_why(enum lb_nat_counter left)
+enum lb_why lb_nat_record_why(enum lb_nat_counter left)
 {
 	static const uint8_t whys[LB_NAT_COUNT_MAX_] = {
 		[LB_NAT_COUNT_UP_CLOSED] = LB_WHY_CHANGING,
@@ -78,12 +78,12 @@ enum lb_why lb_nat_account_why(enum lb_nat_counter left)
 	return left < LB_NAT_COUNT_MAX_ && whys[left] ? whys[left] : LB_WHY_UNSEEN;
 }
 
-void lb_nat_account_tries(struct lb_nat *nat, const struct lb_nat_failures *failed,
-			  struct lb_failed_tries **tries)
+void lb_nat_record_tries(struct lb_nat *nat, const struct lb_nat_failures *failed,
+			 struct lb_failed_tries **tries)
 {
 	for (uint32_t i = 0; i < failed->count; i++) {
 		const struct lb_nat_backend *b = lb_nat_backend(nat, failed->backend[i]);
-		int error = account_errors[failed->how[i]];
+		int error = nat_record_errors[failed->how[i]];
 		struct lb_failed_try t = {.failure = lb_try_failure_of(error), .error = error};
 
 		lb_graft_fill_addr(b->ipv6, b->addr, b->port, &t.addr);
@@ -91,8 +91,8 @@ void lb_nat_account_tries(struct lb_nat *nat, const struct lb_nat_failures *fail
 	}
 }
 
-void lb_nat_account_end(struct lb_account *a, struct lb_nat *nat,
-			const struct lb_graft_owner *owner, const struct lb_nat_record *r)
+void lb_nat_record_end(struct lb_account *a, struct lb_nat *nat, const struct lb_graft_owner *owner,
+		       const struct lb_nat_record *r)
 {
 	bool connected = r->end != LB_NAT_END_FAILED;
 	struct lb_backend *b = connected ? owner->backend : NULL;
@@ -103,10 +103,10 @@ void lb_nat_account_end(struct lb_account *a, struct lb_nat *nat,
 		.client = &client,
 		.peer = connected ? &peer : NULL,
 		.carrier = connected ? LB_CARRIER_NAT : LB_CARRIER_NONE,
-		.reason = account_reason_of_end(r->end),
+		.reason = nat_record_reason_of_end(r->end),
 		.bytes = {r->bytes[0], r->bytes[1]},
-		.duration_ms = lb_graft_account_duration_ms(r->accept_ns, r->last_ns),
-		.ago_ms = lb_graft_account_duration_ms(r->last_ns, lb_loop_now_ns(a->loop)),
+		.duration_ms = lb_graft_duration_ms(r->accept_ns, r->last_ns),
+		.ago_ms = lb_graft_duration_ms(r->last_ns, lb_loop_now_ns(a->loop)),
 		.connect_us = r->connect_us,
 		.connected = connected,
 		.answered = connected && r->first_ns,
@@ -115,7 +115,7 @@ void lb_nat_account_end(struct lb_account *a, struct lb_nat *nat,
 		.tries = r->tries,
 	};
 
-	account_begin(a, owner->rule, b, r->connect_us);
+	nat_record_begin(a, owner->rule, b, r->connect_us);
 	if (line.answered)
 		lb_account_first_byte(a, owner->rule, b, line.first_byte_us);
 	if (connected)
@@ -123,25 +123,25 @@ void lb_nat_account_end(struct lb_account *a, struct lb_nat *nat,
 	lb_graft_fill_addr(r->ipv6, r->client, r->client_port, &client);
 	line.id = lb_flow_id(&client, r->accept_ns);
 	lb_graft_fill_addr(r->ipv6, r->server, r->server_port, &peer);
-	lb_nat_account_tries(nat, &r->failed, &failed);
+	lb_nat_record_tries(nat, &r->failed, &failed);
 	line.failed_tries = failed;
 	lb_account_end(a, owner->rule, b, &line);
 }
 
-void lb_nat_account_begin(struct lb_account *a, const struct lb_graft_owner *owner,
-			  const struct lb_graft *g)
+void lb_nat_record_begin(struct lb_account *a, const struct lb_graft_owner *owner,
+			 const struct lb_graft *g)
 {
-	account_begin(a, owner->rule, owner->backend, g->connect_us);
+	nat_record_begin(a, owner->rule, owner->backend, g->connect_us);
 }
 
-void lb_nat_account_failed(struct lb_account *a, const struct lb_graft_owner *owner,
-			   enum lb_nat_failure how, uint32_t count)
+void lb_nat_record_failed(struct lb_account *a, const struct lb_graft_owner *owner,
+			  enum lb_nat_failure how, uint32_t count)
 {
 	struct lb_backend *b = owner->backend;
 
 	/* A session counts each try as a connection to the backend, too. */
 	__atomic_fetch_add(&b->counts.connections, count, __ATOMIC_RELAXED);
 	lb_account_failed(a, owner->rule, b, count);
-	lb_failed_tries_log(owner->rule->config->name, b, lb_try_failure_of(account_errors[how]),
-			    strerror(account_errors[how]), count);
+	lb_failed_tries_log(owner->rule->config->name, b, lb_try_failure_of(nat_record_errors[how]),
+			    strerror(nat_record_errors[how]), count);
 }

@@ -19,15 +19,15 @@ struct lb_nat_timeouts {
 	struct lb_graft_table *table;
 	uint32_t count;
 	struct lb_nat_timeout {
-		uint32_t pair;
-		uint64_t accept_ns;   /* tells the flow from later ones in the same pair */
+		uint32_t entry;
+		uint64_t accept_ns;   /* tells the flow from later ones in the same entry */
 		uint64_t reminded_ns; /* 0: never */
 	} all[LB_NAT_TIMEOUTS_MAX];
 };
 
-/* Watches the flow in <pair>, unless it has been answered already. */
-void lb_nat_timeouts_add(struct lb_nat_timeouts *t, uint32_t pair);
+/* Watches the flow in <entry>, unless it has been answered already. */
+void lb_nat_timeouts_add(struct lb_nat_timeouts *t, uint32_t entry);
 /* Repeats the SYNs whose time is up, and forgets the flows that no longer wait. */
-void lb_nat_timeouts_look(struct lb_nat_timeouts *t, uint64_t now_ns);
+void lb_nat_timeouts_check(struct lb_nat_timeouts *t, uint64_t now_ns);
 
 #endif

@@ -305,7 +305,7 @@ static void apply_count_grafts(struct lb_worker *w, uint32_t index, void *arg)
 
 	for (size_t i = 0; table && i < p->count; i++)
 		if (p->targets[i].change.counts_clients)
-			lb_graft_count_clients(table, p->targets[i].change.rule);
+			lb_flow_table_count_clients(table, p->targets[i].change.rule);
 }
 
 /* Flows whose clients the new lists of a rule deny. */

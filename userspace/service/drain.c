@@ -149,16 +149,16 @@ static unsigned int drain_check_session(struct lb_session *s, struct look *l)
 	return LB_FLOW_ITER_PRICE_OF_ASKING;
 }
 
-static unsigned int drain_check_graft(uint32_t pair, struct look *l)
+static unsigned int drain_check_graft(uint32_t entry, struct look *l)
 {
 	struct lb_flow_snapshot f;
 
-	lb_snapshot_take_graft(l->env, pair, &f);
-	lb_flow_table_fold_one(l->env->flow_table, pair);
+	lb_snapshot_take_graft(l->env, entry, &f);
+	lb_flow_table_count_bytes(l->env->flow_table, entry);
 	if (!drain_is_silent(l, &f) || f.busy)
 		return LB_FLOW_ITER_PRICE_OF_ASKING;
 	/* If this host lacks the resources to close the flow now, the next visit tries again. */
-	if (!l->closes || lb_flow_table_close(l->env->flow_table, pair, LB_REASON_DRAINED)) {
+	if (!l->closes || lb_flow_table_close(l->env->flow_table, entry, LB_REASON_DRAINED)) {
 		drain_count_idle(l);
 		return l->closes ? PRICE_OF_CLOSING : LB_FLOW_ITER_PRICE_OF_ASKING;
 	}
@@ -168,7 +168,7 @@ static unsigned int drain_check_graft(uint32_t pair, struct look *l)
 
 static unsigned int drain_check(const struct lb_flow_iter_flow *f, struct look *l)
 {
-	return f->session ? drain_check_session(f->session, l) : drain_check_graft(f->pair, l);
+	return f->session ? drain_check_session(f->session, l) : drain_check_graft(f->entry, l);
 }
 
 /*
@@ -188,7 +188,7 @@ static unsigned int drain_finish(const struct lb_flow_iter_flow *f, struct look 
 	if (f->session)
 		lb_session_close(f->session, LB_REASON_DRAINED, false);
 	else
-		lb_flow_table_end(f->env->flow_table, f->pair, LB_REASON_DRAINED);
+		lb_flow_table_end(f->env->flow_table, f->entry, LB_REASON_DRAINED);
 	return price;
 }
 
@@ -202,14 +202,14 @@ static unsigned int drain_finish_with_rule(const struct lb_flow_iter_flow *f, ui
 
 static const struct lb_graft_owner *drain_owner_of(const struct lb_flow_iter_flow *f)
 {
-	return lb_grafts_owner(f->env->carrier.grafts, f->pair);
+	return lb_grafts_owner(f->env->carrier.grafts, f->entry);
 }
 
 /* Notes a graft without a rule. Returns whether its time is over; then *drain_ms was that time. */
 static bool drain_is_ruleless_over(struct ruleless *r, const struct lb_flow_iter_flow *f,
 				   uint64_t *drain_ms)
 {
-	uint32_t hash = lb_graft_table_entry(f->env->carrier.grafts->table, f->pair)->rule_hash;
+	uint32_t hash = lb_graft_table_entry(f->env->carrier.grafts->table, f->entry)->rule_hash;
 	uint64_t since_ms = __atomic_load_n(&r->since_ms, __ATOMIC_ACQUIRE);
 	size_t i = 0;
 

@@ -95,12 +95,12 @@ void lb_admit_count_clients(struct lb_flow_env *env, const struct lb_rule *rule)
 		/* A session that has not passed yet will be counted in the admit stage. */
 		if (s->rule != rule || !(s->passed || s->carrying))
 			continue;
-		lb_session_take_places_back(s);
+		lb_session_take_slots_back(s);
 		if (s->vacated)
 			continue;
 		if (!s->admitted)
 			s->admitted = lb_client_connection_limit_adopt(limit, &s->client);
 		if (s->pair.carrier == &lb_graft)
-			lb_session_lend_places(s);
+			lb_session_lend_slots(s);
 	}
 }

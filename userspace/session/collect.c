@@ -24,7 +24,7 @@ struct collect {
 	struct lb_flow_env *env;
 	struct lb_task task;
 	struct lb_walk walk;
-	uint32_t pair;   /* the next place of the graft table to visit */
+	uint32_t entry;  /* the next entry of the graft table to visit */
 	size_t copied;   /* rules whose counters are in <counters> */
 	int holders;     /* atomic */
 	uint64_t slices; /* atomic: slices visited so far */
@@ -74,10 +74,10 @@ static void collect_grafts(struct lb_task *t)
 	struct lb_flow_table *k = c->env->flow_table;
 
 	if (k && lb_flow_table_has_flows(k))
-		c->pair = lb_flow_table_fold(k, c->pair);
+		c->entry = lb_flow_table_count_slice(k, c->entry);
 	else
 		k = NULL;
-	if (k && c->pair < lb_flow_table_pairs(k))
+	if (k && c->entry < lb_flow_table_entries(k))
 		collect_rest(c, collect_grafts);
 	else
 		collect_copy(t);

@@ -373,7 +373,7 @@ static void connect_note_nat_tries(struct lb_session *s, struct lb_nat *nat,
 	s->tries = s->tried_count = (uint8_t)failed->count;
 	s->try_ns = lb_loop_now_ns(s->env->carrier.loop);
 	s->reason = LB_REASON_CONNECT_FAILED;
-	lb_nat_account_tries(nat, failed, &s->failed_tries);
+	lb_nat_record_tries(nat, failed, &s->failed_tries);
 }
 
 /* Goes on where the path `nat` has left the client: HANDED, RETRIES and TIMEOUTS in lb/nat.h. */
@@ -388,7 +388,7 @@ static enum lb_step connect_resume(struct lb_session *s, struct lb_nat *nat)
 	s->nat_why = LB_WHY_UNSEEN;
 	if (!lb_nat_take_handed(nat, s->rule->index, &s->client, lb_loop_now_ns(loop), &handed))
 		return connect_try_next(s);
-	s->nat_why = lb_nat_account_why(handed.why);
+	s->nat_why = lb_nat_record_why(handed.why);
 	s->nat_unanswered = handed.why == LB_NAT_COUNT_UP_SILENT;
 	connect_note_nat_tries(s, nat, &handed.failed);
 	if (handed.backend < LB_NAT_BACKENDS_MAX)

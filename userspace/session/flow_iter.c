@@ -20,7 +20,7 @@ struct part {
 	struct lb_flow_env *env;
 	struct lb_task task;
 	struct lb_walk walk;
-	uint32_t pair;
+	uint32_t entry;
 };
 
 struct lb_flow_iter {
@@ -45,17 +45,18 @@ static void iter_visit_grafts(struct lb_task *t)
 	struct part *part = lb_container_of(t, struct part, task);
 	struct lb_flow_iter *v = part->iter;
 	struct lb_flow_table *k = part->env->flow_table;
-	uint32_t pairs = lb_flow_table_pairs(k);
-	uint32_t to = pairs - part->pair < PAIRS_SLICE ? pairs : part->pair + PAIRS_SLICE;
+	uint32_t entries = lb_flow_table_entries(k);
+	uint32_t to = entries - part->entry < PAIRS_SLICE ? entries : part->entry + PAIRS_SLICE;
 
-	for (unsigned int spent = 0; spent < LB_FLOW_ITER_SLICE; part->pair++) {
-		part->pair = lb_flow_table_next(k, part->pair, to);
-		if (part->pair == to)
+	for (unsigned int spent = 0; spent < LB_FLOW_ITER_SLICE; part->entry++) {
+		part->entry = lb_flow_table_next(k, part->entry, to);
+		if (part->entry == to)
 			break;
-		spent += v->opts.visit(v->opts.arg, &(struct lb_flow_iter_flow){
-							    .env = part->env, .pair = part->pair});
+		spent += v->opts.visit(
+			v->opts.arg,
+			&(struct lb_flow_iter_flow){.env = part->env, .entry = part->entry});
 	}
-	if (part->pair < pairs)
+	if (part->entry < entries)
 		lb_loop_again(part->env->carrier.loop, t, iter_visit_grafts);
 	else
 		iter_finish(v);

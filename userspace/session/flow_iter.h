@@ -16,7 +16,7 @@ struct lb_flow_iter;
 struct lb_flow_iter_flow {
 	struct lb_flow_env *env;
 	struct lb_session *session; /* NULL: a graft, see <pair> */
-	uint32_t pair;              /* a graft's place in env->flow_table */
+	uint32_t entry;             /* a graft's number in env->flow_table */
 };
 
 struct lb_flow_iter_opts {

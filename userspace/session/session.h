@@ -58,10 +58,10 @@ struct lb_session {
 	struct lb_list handshake; /* in env->handshakes while its handshake has to wait */
 	struct lb_list recheck;   /* in env->recheck until the limit is checked again */
 	/*
-	 * The session's places in the connection limits, lent to the flow table while the flow is
+	 * The session's slots in the connection limits, lent to the flow table while the flow is
 	 * being grafted.
 	 */
-	struct lb_graft_places places;
+	struct lb_graft_slots slots;
 	struct lb_half_close half_close;
 	enum lb_reason reason;
 	uint8_t stage;

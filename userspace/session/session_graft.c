@@ -2,7 +2,7 @@
 /*
  * See session_graft.h. While the sockets of a grafted flow are being closed, which takes some 20
  * ms, no event tells the session that its peers have closed. The program reports that to the flow
- * table. So the flow table gives up the session's places in the limits (lb_grafts_leave_places()).
+ * table. So the flow table gives up the session's slots in the limits (lb_grafts_release_slots()).
  */
 #include "session/session_graft.h"
 
@@ -18,12 +18,12 @@
 #include "session/sni_stage.h"
 
 /*
- * Gives up the session's places in the connection limits. Runs in the flow table's thread or in the
+ * Gives up the session's slots in the connection limits. Runs in the flow table's thread or in the
  * session's own; the session cannot end meanwhile.
  */
-static void graft_leave_places(struct lb_graft_places *places)
+static void graft_release_slots(struct lb_graft_slots *slots)
 {
-	struct lb_session *s = lb_container_of(places, struct lb_session, places);
+	struct lb_session *s = lb_container_of(slots, struct lb_session, slots);
 
 	(void)lb_pool_hold(s->backend);
 	lb_select_release(s->route->select, s->backend);
@@ -31,21 +31,21 @@ static void graft_leave_places(struct lb_graft_places *places)
 	s->vacated = true;
 }
 
-void lb_session_lend_places(struct lb_session *s)
+void lb_session_lend_slots(struct lb_session *s)
 {
 	const struct lb_pair *p = &s->pair;
 
-	s->places.leave = graft_leave_places;
-	lb_grafts_lend_places(s->env->carrier.grafts, p->graft.pair, &s->places);
-	/* If the program has reported the flow's end before, no places could be given up yet. */
+	s->slots.leave = graft_release_slots;
+	lb_grafts_lend_slots(s->env->carrier.grafts, p->graft.entry, &s->slots);
+	/* If the program has reported the flow's end before, no slots could be given up yet. */
 	if (lb_graft_is_over(lb_grafts_entry(p)))
-		lb_grafts_leave_places(s->env->carrier.grafts, p->graft.pair);
+		lb_grafts_release_slots(s->env->carrier.grafts, p->graft.entry);
 }
 
-void lb_session_take_places_back(struct lb_session *s)
+void lb_session_take_slots_back(struct lb_session *s)
 {
 	if (s->pair.carrier == &lb_graft)
-		lb_grafts_lend_places(s->env->carrier.grafts, s->pair.graft.pair, NULL);
+		lb_grafts_lend_slots(s->env->carrier.grafts, s->pair.graft.entry, NULL);
 }
 
 /* Microseconds from accept to connected, UINT32_MAX at most. */
@@ -81,16 +81,16 @@ void lb_session_on_promoted(struct lb_pair *p, const struct lb_carrier *to)
 		return;
 	graft_record(s, lb_grafts_entry(p));
 	/* The program has forwarded packets for some microseconds already. */
-	lb_session_lend_places(s);
+	lb_session_lend_slots(s);
 }
 
 static void graft_keep(struct lb_session *s)
 {
 	struct lb_failed_tries *tries = LB_TAKE_PTR(s->failed_tries);
 
-	/* The flow table takes over the session's reference to the backend, and its place in the
+	/* The flow table takes over the session's reference to the backend, and its slot in the
 	 * counts of the backend and of the route. */
-	*lb_grafts_owner(s->env->carrier.grafts, s->pair.graft.pair) =
+	*lb_grafts_owner(s->env->carrier.grafts, s->pair.graft.entry) =
 		(struct lb_graft_owner){.rule = s->route,
 					.backend = s->backend,
 					.ports = lb_ports_hold(s->pair.ports),
@@ -109,7 +109,7 @@ static void graft_hand_on(struct lb_session *s)
 {
 	lb_account_open(&s->env->account, s->rule, -1);
 	if (!s->vacated) {
-		lb_flows_away_add(s->env->carrier.grafts->away, s->pair.graft.pair, s->route,
+		lb_flows_away_add(s->env->carrier.grafts->away, s->pair.graft.entry, s->route,
 				  LB_TAKE_PTR(s->backend), s->admitted ? &s->client : NULL);
 		s->admitted = false;
 	}
@@ -127,7 +127,7 @@ void lb_session_on_left(struct lb_pair *p, struct lb_graft *g)
 	struct lb_flow_env *env = s->env;
 
 	lb_session_count_bytes(s);
-	lb_session_take_places_back(s);
+	lb_session_take_slots_back(s);
 	s->closed = true;
 	lb_carrier_quiesce(p);
 	lb_timer_stop(env->carrier.loop, &s->timer);

@@ -10,15 +10,15 @@ void lb_session_on_promoted(struct lb_pair *p, const struct lb_carrier *to);
 void lb_session_on_left(struct lb_pair *p, struct lb_graft *g);
 
 /*
- * Lends the session's places in the connection limits to the flow table, which learns first that
- * the flow is over. The session is being grafted, and has the places.
+ * Lends the session's slots in the connection limits to the flow table, which learns first that
+ * the flow is over. The session is being grafted, and has the slots.
  */
-void lb_session_lend_places(struct lb_session *s);
+void lb_session_lend_slots(struct lb_session *s);
 /*
- * Takes back the session's places in the connection limits, which it has lent to the flow table. If
+ * Takes back the session's slots in the connection limits, which it has lent to the flow table. If
  * the flow table has already given them up, s->vacated is set. Call it before the session ends, or
  * leaves its flow.
  */
-void lb_session_take_places_back(struct lb_session *s);
+void lb_session_take_slots_back(struct lb_session *s);
 
 #endif

@@ -118,14 +118,14 @@ void lb_snapshot_take(const struct lb_session *s, struct lb_flow_snapshot *ret)
 
 /* --- grafts ----------------------------------------------------------------------------------- */
 
-static struct lb_graft *snapshot_graft_of(const struct lb_flow_env *env, uint32_t pair)
+static struct lb_graft *snapshot_graft_of(const struct lb_flow_env *env, uint32_t entry)
 {
-	return lb_graft_table_entry(env->carrier.grafts->table, pair);
+	return lb_graft_table_entry(env->carrier.grafts->table, entry);
 }
 
-uint64_t lb_snapshot_graft_id(const struct lb_flow_env *env, uint32_t pair)
+uint64_t lb_snapshot_graft_id(const struct lb_flow_env *env, uint32_t entry)
 {
-	const struct lb_graft *g = snapshot_graft_of(env, pair);
+	const struct lb_graft *g = snapshot_graft_of(env, entry);
 	struct lb_addr client;
 
 	lb_graft_client(g, &client);
@@ -142,14 +142,14 @@ static uint64_t snapshot_under_way(const struct lb_graft *g, unsigned int d)
 	return bytes > 0 ? (uint64_t)bytes : 0;
 }
 
-void lb_snapshot_take_graft(const struct lb_flow_env *env, uint32_t pair,
+void lb_snapshot_take_graft(const struct lb_flow_env *env, uint32_t entry,
 			    struct lb_flow_snapshot *ret)
 {
-	const struct lb_graft_owner *owner = lb_grafts_owner(env->carrier.grafts, pair);
-	const struct lb_graft *g = snapshot_graft_of(env, pair);
+	const struct lb_graft_owner *owner = lb_grafts_owner(env->carrier.grafts, entry);
+	const struct lb_graft *g = snapshot_graft_of(env, entry);
 
 	*ret = (struct lb_flow_snapshot){
-		.id = lb_snapshot_graft_id(env, pair),
+		.id = lb_snapshot_graft_id(env, entry),
 		.rule = owner->rule ? owner->rule->config->name : "-",
 		.of = owner->rule && owner->rule->of ? owner->rule->of->config->name : NULL,
 		.backend = owner->backend ? owner->backend->config->addr : NULL,

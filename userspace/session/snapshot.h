@@ -66,12 +66,12 @@ void lb_snapshot_take(const struct lb_session *s, struct lb_flow_snapshot *ret);
  */
 void lb_snapshot_ask(const struct lb_session *s, struct lb_flow_snapshot *ret);
 
-uint64_t lb_snapshot_graft_id(const struct lb_flow_env *env, uint32_t pair);
+uint64_t lb_snapshot_graft_id(const struct lb_flow_env *env, uint32_t entry);
 /*
  * Describes a graft that lb_flow_table_next() has found. The graft table knows all but the
  * round-trip times and retransmissions, so <leg> stays empty.
  */
-void lb_snapshot_take_graft(const struct lb_flow_env *env, uint32_t pair,
+void lb_snapshot_take_graft(const struct lb_flow_env *env, uint32_t entry,
 			    struct lb_flow_snapshot *ret);
 
 #endif

@@ -22,7 +22,7 @@ static bool stalled_has_repeated(const struct lb_session *s)
 	       info.tcpi_retransmits >= TIMEOUTS;
 }
 
-void lb_stalled_look(struct lb_flow_env *env)
+void lb_stalled_check(struct lb_flow_env *env)
 {
 	struct lb_walk *walk = &env->stalled;
 

@@ -8,10 +8,10 @@
 
 #include "session/session.h"
 
-/* Time between two calls of lb_stalled_look(), ms. */
+/* Time between two calls of lb_stalled_check(), ms. */
 #define LB_STALLED_LOOK_MS 250u
 
 /* Checks some of the worker's flows; the next call continues with the others. Worker's thread. */
-void lb_stalled_look(struct lb_flow_env *env);
+void lb_stalled_check(struct lb_flow_env *env);
 
 #endif

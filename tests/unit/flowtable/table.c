@@ -28,8 +28,8 @@ static unsigned int fold_all(void)
 {
 	unsigned int slices = 0;
 
-	for (uint32_t at = 0; at < lb_flow_table_pairs(fx.flows); slices++)
-		at = lb_flow_table_fold(fx.flows, at);
+	for (uint32_t at = 0; at < lb_flow_table_entries(fx.flows); slices++)
+		at = lb_flow_table_count_slice(fx.flows, at);
 	return slices;
 }
 
@@ -294,7 +294,7 @@ static void a_reset_that_is_taken_back_takes_the_place_back(void **state)
 
 static unsigned int left_count;
 
-static void on_leave(struct lb_graft_places *places)
+static void on_leave(struct lb_graft_slots *places)
 {
 	left_count++;
 }
@@ -305,22 +305,22 @@ static void on_leave(struct lb_graft_places *places)
  */
 static void a_session_that_still_has_the_flow_loses_its_places_at_once(void **state)
 {
-	struct lb_graft_places places = {.leave = on_leave};
+	struct lb_graft_slots places = {.leave = on_leave};
 	struct lb_graft *g;
 
 	left_count = 0;
 	start();
 	g = living(0);
 	g->owner = LB_GRAFT_SESSION;
-	lb_grafts_lend_places(fx.grafts, 0, &places);
+	lb_grafts_lend_slots(fx.grafts, 0, &places);
 	tell(0);
 	assert_int_equal(left_count, 0);
 	close_both_ways(g);
 	tell(0);
 	tell(0);
 	assert_int_equal(left_count, 1);
-	lb_grafts_lend_places(fx.grafts, 0, &places);
-	lb_grafts_lend_places(fx.grafts, 0, NULL);
+	lb_grafts_lend_slots(fx.grafts, 0, &places);
+	lb_grafts_lend_slots(fx.grafts, 0, NULL);
 	advance(50);
 	assert_int_equal(left_count, 1);
 }
@@ -400,7 +400,7 @@ static void one_slice_of_the_table_is_folded_at_a_time(void **state)
 	living(0);
 	for (uint32_t i = 1; i < PAIRS; i++)
 		living(i);
-	assert_int_equal(lb_flow_table_fold(fx.flows, 0), LB_FLOW_TABLE_SLICE);
+	assert_int_equal(lb_flow_table_count_slice(fx.flows, 0), LB_FLOW_TABLE_SLICE);
 	assert_int_equal(fx.counters[0].bytes[0], LB_FLOW_TABLE_SLICE * 700);
 	assert_int_equal(fold_all(), PAIRS / LB_FLOW_TABLE_SLICE);
 	assert_int_equal(fx.counters[0].bytes[0], PAIRS * 700);

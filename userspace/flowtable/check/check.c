@@ -1,5 +1,5 @@
 /* SPDX-License-Identifier: MIT */
-/* See graft_watchdog.h. The watchdog must never end a flow that only waits. */
+/* See check.h. A check must never end a flow that only waits. */
 #include "flowtable/check/check.h"
 
 #include <errno.h>
@@ -21,26 +21,26 @@
  */
 #define COMPARE_PAUSE_NS 5000000000ull
 
-static struct lb_graft *watchdog_entry(const struct lb_graft_watchdog *w, uint32_t pair)
+static struct lb_graft *check_entry(const struct lb_flow_checks *c, uint32_t entry)
 {
-	return lb_graft_table_entry(w->grafts->table, pair);
+	return lb_graft_table_entry(c->grafts->table, entry);
 }
 
-static uint64_t watchdog_now_ns(const struct lb_graft_watchdog *w)
+static uint64_t check_now_ns(const struct lb_flow_checks *c)
 {
-	return lb_loop_now_ns(w->loop);
+	return lb_loop_now_ns(c->loop);
 }
 
 /* --- packets that are gone -------------------------------------------------------------------- */
 
-static const char *watchdog_name(uint32_t ifindex, char name[IF_NAMESIZE])
+static const char *check_interface_name(uint32_t ifindex, char name[IF_NAMESIZE])
 {
 	if (!ifindex)
 		return "this host";
 	return if_indextoname(ifindex, name) ? name : "an interface that is gone";
 }
 
-static const char *watchdog_explain(enum lb_graft_stall_cause cause)
+static const char *check_explain(enum lb_graft_stall_cause cause)
 {
 	switch (cause) {
 	case LB_GRAFT_LOST:
@@ -56,11 +56,11 @@ static const char *watchdog_explain(enum lb_graft_stall_cause cause)
 	}
 }
 
-static void watchdog_tell(struct lb_graft_watchdog *w, uint32_t pair,
-			  enum lb_graft_stall_cause cause, uint64_t barred_s)
+static void check_log(struct lb_flow_checks *c, uint32_t entry, enum lb_graft_stall_cause cause,
+		      uint64_t barred_s)
 {
-	const struct lb_graft *g = watchdog_entry(w, pair);
-	const struct lb_rule *rule = lb_grafts_owner(w->grafts, pair)->rule;
+	const struct lb_graft *g = check_entry(c, entry);
+	const struct lb_rule *rule = lb_grafts_owner(c->grafts, entry)->rule;
 	char in[IF_NAMESIZE], out[IF_NAMESIZE], from[LB_ADDR_STR_MAX], to[LB_ADDR_STR_MAX];
 	char more[96] = "";
 	struct lb_addr client, backend;
@@ -74,9 +74,9 @@ static void watchdog_tell(struct lb_graft_watchdog *w, uint32_t pair,
 	lb_log(barred_s ? LB_LOG_WARN : LB_LOG_INFO,
 	       "a grafted flow %s between %s and %s (rule %s, client %s, backend %s): %s%s",
 	       cause == LB_GRAFT_LOSSY ? "loses packets" : "hangs",
-	       watchdog_name(g->leg[LB_LEG_BACKEND].ifindex, in),
-	       watchdog_name(g->leg[LB_LEG_CLIENT].ifindex, out), rule ? rule->config->name : "-",
-	       lb_addr_format(&client, from), lb_addr_format(&backend, to), watchdog_explain(cause),
+	       check_interface_name(g->leg[LB_LEG_BACKEND].ifindex, in),
+	       check_interface_name(g->leg[LB_LEG_CLIENT].ifindex, out), rule ? rule->config->name : "-",
+	       lb_addr_format(&client, from), lb_addr_format(&backend, to), check_explain(cause),
 	       more);
 }
 
@@ -84,12 +84,12 @@ static void watchdog_tell(struct lb_graft_watchdog *w, uint32_t pair,
  * Whether the flow has lost a key in the program's tables. When there are many flows, each second
  * only some of them are looked up, in turn.
  */
-static bool watchdog_is_key_gone(struct lb_graft_watchdog *w, uint32_t pair)
+static bool check_is_key_gone(struct lb_flow_checks *c, uint32_t entry)
 {
-	uint64_t flows = __atomic_load_n(&w->grafts->kept, __ATOMIC_RELAXED);
-	const struct lb_graft *g = watchdog_entry(w, pair);
+	uint64_t flows = __atomic_load_n(&c->grafts->kept, __ATOMIC_RELAXED);
+	const struct lb_graft *g = check_entry(c, entry);
 
-	if ((pair + watchdog_now_ns(w) / 1000000000) % (flows / KEYS_PER_SECOND + 1))
+	if ((entry + check_now_ns(c) / 1000000000) % (flows / KEYS_PER_SECOND + 1))
 		return false;
 	for (unsigned int i = 0; i < 2; i++) {
 		struct lb_graft_tuple tuple;
@@ -97,7 +97,7 @@ static bool watchdog_is_key_gone(struct lb_graft_watchdog *w, uint32_t pair)
 
 		lb_graft_tuple(g, i, &tuple);
 		/* The program removes the keys of a flow that has ended. */
-		if (lb_graft_table_find(w->grafts->table, &tuple, &index) == -ENOENT &&
+		if (lb_graft_table_find(c->grafts->table, &tuple, &index) == -ENOENT &&
 		    !lb_graft_has_ended(g))
 			return true;
 	}
@@ -108,85 +108,83 @@ static bool watchdog_is_key_gone(struct lb_graft_watchdog *w, uint32_t pair)
  * Reports a flow that hangs or loses packets. True when the flow was ended: its peers can connect
  * again, and another forwarding path carries them.
  */
-static bool watchdog_report(struct lb_graft_watchdog *w, uint32_t pair,
-			    enum lb_graft_stall_cause cause)
+static bool check_report(struct lb_flow_checks *c, uint32_t entry, enum lb_graft_stall_cause cause)
 {
 	uint64_t barred_s;
 
-	if (lb_graft_trust_report(&w->grafts->trust, watchdog_entry(w, pair), cause,
-				  watchdog_now_ns(w), &barred_s))
-		watchdog_tell(w, pair, cause, barred_s);
+	if (lb_graft_trust_report(&c->grafts->trust, check_entry(c, entry), cause, check_now_ns(c),
+				  &barred_s))
+		check_log(c, entry, cause, barred_s);
 	/* The flow goes on: a silent host may come back, and a slow flow is better than none. */
 	if (cause == LB_GRAFT_HOST_SILENT || cause == LB_GRAFT_LOSSY)
 		return false;
-	lb_flow_table_end(w->table, pair, LB_REASON_STALLED);
+	lb_flow_table_end(c->table, entry, LB_REASON_STALLED);
 	return true;
 }
 
-static void watchdog_end_comparison(struct lb_graft_watchdog *w,
-				    enum lb_graft_compare_result result)
+static void check_end_comparison(struct lb_flow_checks *c, enum lb_graft_compare_result result)
 {
-	struct lb_graft_stall *stall = &w->stalls[w->compared];
+	struct lb_graft_stall *stall = &c->stalls[c->compared];
 	struct lb_graft_loss *loss = &stall->loss;
 
-	w->compared_ns = watchdog_now_ns(w);
+	c->compared_ns = check_now_ns(c);
 	/* The search for stalls begins anew: it counts packets of the peers, and these have
 	 * answered the comparison's packets. */
 	stall->since_ms = 0;
-	loss->excused_ms = (uint32_t)(watchdog_now_ns(w) / 1000000) | 1;
+	loss->excused_ms = (uint32_t)(check_now_ns(c) / 1000000) | 1;
 	loss->told = result == LB_GRAFT_WORSE;
 	if (result == LB_GRAFT_WORSE)
-		watchdog_report(w, w->compared, LB_GRAFT_LOSSY);
+		check_report(c, c->compared, LB_GRAFT_LOSSY);
 	if (result == LB_GRAFT_CUT_OFF)
-		watchdog_report(w, w->compared, LB_GRAFT_LOST);
+		check_report(c, c->compared, LB_GRAFT_LOST);
 }
 
-static void watchdog_on_step(struct lb_timer *t)
+static void check_on_step(struct lb_timer *t)
 {
-	struct lb_graft_watchdog *w = lb_container_of(t, struct lb_graft_watchdog, compare_step);
+	struct lb_flow_checks *c = lb_container_of(t, struct lb_flow_checks, compare_step);
 	enum lb_graft_compare_result result;
 
-	if (lb_flow_table_next(w->table, w->compared, w->compared + 1) != w->compared) {
-		w->compare.g = NULL;
+	if (lb_flow_table_next(c->table, c->compared, c->compared + 1) != c->compared) {
+		c->compare.g = NULL;
 		return;
 	}
-	result = lb_graft_compare_step(&w->compare, watchdog_now_ns(w));
+	result = lb_graft_compare_step(&c->compare, check_now_ns(c));
 	if (result == LB_GRAFT_COMPARES)
-		lb_timer_start(w->loop, t, LB_GRAFT_COMPARE_STEP_MS);
+		lb_timer_start(c->loop, t, LB_GRAFT_COMPARE_STEP_MS);
 	else
-		watchdog_end_comparison(w, result);
+		check_end_comparison(c, result);
 }
 
 /*
  * Begins to compare the flow's losses with those of our own packets. Where `acceleration: auto`
  * makes no grafts, the cause is already known.
  */
-static void watchdog_compare(struct lb_graft_watchdog *w, uint32_t pair)
+static void check_compare(struct lb_flow_checks *c, uint32_t entry)
 {
-	struct lb_graft *g = watchdog_entry(w, pair);
+	struct lb_graft *g = check_entry(c, entry);
 
-	if (w->compare.g ||
-	    (w->compared_ns && watchdog_now_ns(w) < w->compared_ns + COMPARE_PAUSE_NS) ||
-	    lb_graft_trust_is_barred(&w->grafts->trust, g, watchdog_now_ns(w)))
+	if (c->compare.g ||
+	    (c->compared_ns && check_now_ns(c) < c->compared_ns + COMPARE_PAUSE_NS) ||
+	    lb_graft_trust_is_barred(&c->grafts->trust, g, check_now_ns(c)))
 		return;
-	w->compared = pair;
-	lb_graft_compare_begin(&w->compare, g, watchdog_now_ns(w));
-	lb_timer_init(&w->compare_step, watchdog_on_step);
-	lb_timer_start(w->loop, &w->compare_step, 0);
+	c->compared = entry;
+	lb_graft_compare_begin(&c->compare, g, check_now_ns(c));
+	lb_timer_init(&c->compare_step, check_on_step);
+	lb_timer_start(c->loop, &c->compare_step, 0);
 }
 
-void lb_graft_watchdog_stop(struct lb_graft_watchdog *w)
+void lb_flow_checks_stop(struct lb_flow_checks *c)
 {
-	if (w->compare.g)
-		lb_timer_stop(w->loop, &w->compare_step);
-	w->compare.g = NULL;
+	if (c->compare.g)
+		lb_timer_stop(c->loop, &c->compare_step);
+	c->compare.g = NULL;
 }
 
 /*
  * Whether the backend has sent nothing but its SYN-ACK. A busy server then has no connection yet,
  * and drops the client's data. If it has sent a SYN cookie, it answers a probe with a reset.
  */
-static bool watchdog_awaits_accept(const struct lb_graft *g)
+static bool check_awaits_accept(const struct lb_graft *g)
 {
 	const struct lb_graft_leg *client = &g->leg[LB_LEG_CLIENT],
 				  *backend = &g->leg[LB_LEG_BACKEND];
@@ -196,20 +194,20 @@ static bool watchdog_awaits_accept(const struct lb_graft *g)
 }
 
 /* Checks whether the flow's packets are lost. True when the flow was ended. */
-static bool watchdog_check_packets(struct lb_graft_watchdog *w, uint32_t pair)
+static bool check_packets(struct lb_flow_checks *c, uint32_t entry)
 {
-	struct lb_graft_stall *stall = &w->stalls[pair];
-	const struct lb_graft *g = watchdog_entry(w, pair);
-	bool may_probe = !watchdog_awaits_accept(g);
+	struct lb_graft_stall *stall = &c->stalls[entry];
+	const struct lb_graft *g = check_entry(c, entry);
+	bool may_probe = !check_awaits_accept(g);
 	enum lb_graft_stall_cause cause =
-		may_probe ? lb_graft_look_stalled(g, stall, watchdog_now_ns(w)) : LB_GRAFT_FLOWS;
+		may_probe ? lb_graft_check_stalled(g, stall, check_now_ns(c)) : LB_GRAFT_FLOWS;
 
-	if (cause == LB_GRAFT_FLOWS && watchdog_is_key_gone(w, pair))
+	if (cause == LB_GRAFT_FLOWS && check_is_key_gone(c, entry))
 		cause = LB_GRAFT_KEY_GONE;
 	if (cause != LB_GRAFT_FLOWS)
-		return watchdog_report(w, pair, cause);
-	if (may_probe && lb_graft_look_lossy(g, &stall->loss, watchdog_now_ns(w)))
-		watchdog_compare(w, pair);
+		return check_report(c, entry, cause);
+	if (may_probe && lb_graft_check_lossy(g, &stall->loss, check_now_ns(c)))
+		check_compare(c, entry);
 	return false;
 }
 
@@ -219,56 +217,56 @@ static bool watchdog_check_packets(struct lb_graft_watchdog *w, uint32_t pair)
  * the meantime answers with a reset, which ends the flow. A peer whose packets still bypass the
  * program seems to be silent. True when a probe was sent, or the flow was ended.
  */
-static bool watchdog_check_doubted(struct lb_graft_watchdog *w, uint32_t pair)
+static bool check_doubted(struct lb_flow_checks *c, uint32_t entry)
 {
 	static const struct lb_timeouts_config soon = {.keepalive_ms = 3000};
-	enum lb_graft_life life = lb_graft_look_alive(watchdog_entry(w, pair), &w->pulses[pair],
-						      &soon, watchdog_now_ns(w));
+	enum lb_graft_life life = lb_graft_check_alive(check_entry(c, entry), &c->pulses[entry],
+						       &soon, check_now_ns(c));
 
 	if (life == LB_GRAFT_CLIENT_DEAD || life == LB_GRAFT_BACKEND_DEAD)
-		lb_flow_table_end(w->table, pair, LB_REASON_ROUTE);
+		lb_flow_table_end(c->table, entry, LB_REASON_ROUTE);
 	return life != LB_GRAFT_LIVES;
 }
 
-bool lb_graft_watchdog_look(struct lb_graft_watchdog *w, uint32_t pair,
-			    const struct lb_timeouts_config *timeouts)
+bool lb_flow_checks_run(struct lb_flow_checks *c, uint32_t entry,
+			const struct lb_timeouts_config *timeouts)
 {
 	enum lb_graft_life life;
 
-	if (lb_graft_table_doubts(w->grafts->table, watchdog_entry(w, pair)))
-		return watchdog_check_doubted(w, pair);
-	if (watchdog_check_packets(w, pair))
+	if (lb_graft_table_doubts(c->grafts->table, check_entry(c, entry)))
+		return check_doubted(c, entry);
+	if (check_packets(c, entry))
 		return true;
-	life = lb_graft_look_alive(watchdog_entry(w, pair), &w->pulses[pair], timeouts,
-				   watchdog_now_ns(w));
+	life = lb_graft_check_alive(check_entry(c, entry), &c->pulses[entry], timeouts,
+				    check_now_ns(c));
 	if (life == LB_GRAFT_CLIENT_DEAD || life == LB_GRAFT_BACKEND_DEAD)
-		lb_flow_table_end(w->table, pair,
+		lb_flow_table_end(c->table, entry,
 				  life == LB_GRAFT_CLIENT_DEAD ? LB_REASON_RESET_BY_CLIENT
 							       : LB_REASON_RESET_BY_BACKEND);
 	return life != LB_GRAFT_LIVES;
 }
 
-void lb_graft_watchdog_forget(struct lb_graft_watchdog *w, uint32_t pair)
+void lb_flow_checks_forget(struct lb_flow_checks *c, uint32_t entry)
 {
-	w->pulses[pair] = (struct lb_graft_pulse){};
-	w->stalls[pair] = (struct lb_graft_stall){};
+	c->pulses[entry] = (struct lb_graft_pulse){};
+	c->stalls[entry] = (struct lb_graft_stall){};
 }
 
-int lb_graft_watchdog_init(struct lb_graft_watchdog *w, struct lb_flow_table *table,
-			   struct lb_grafts *grafts, struct lb_loop *loop)
+int lb_flow_checks_init(struct lb_flow_checks *c, struct lb_flow_table *table,
+			struct lb_grafts *grafts, struct lb_loop *loop)
 {
-	uint32_t pairs = lb_graft_table_entries(grafts->table);
+	uint32_t entries = lb_graft_table_entries(grafts->table);
 
-	w->table = table;
-	w->grafts = grafts;
-	w->loop = loop;
-	w->pulses = calloc(pairs, sizeof(*w->pulses));
-	w->stalls = calloc(pairs, sizeof(*w->stalls));
-	return w->pulses && w->stalls ? 0 : -ENOMEM;
+	c->table = table;
+	c->grafts = grafts;
+	c->loop = loop;
+	c->pulses = calloc(entries, sizeof(*c->pulses));
+	c->stalls = calloc(entries, sizeof(*c->stalls));
+	return c->pulses && c->stalls ? 0 : -ENOMEM;
 }
 
-void lb_graft_watchdog_fini(struct lb_graft_watchdog *w)
+void lb_flow_checks_fini(struct lb_flow_checks *c)
 {
-	free(w->stalls);
-	free(w->pulses);
+	free(c->stalls);
+	free(c->pulses);
 }

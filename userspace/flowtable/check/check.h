@@ -1,8 +1,18 @@
 /* SPDX-License-Identifier: MIT */
 /*
- * Finds grafted flows whose peers are dead or whose packets are lost. It ends them, logs the cause,
- * and reports it to flowtable/check/trust.c. The watchdog is a part of the flow table (flow_table.c)
- * and runs in its thread.
+ * No socket watches a flow that the kernel forwards. These checks do what TCP would, and find hosts
+ * that treat forwarded packets differently. They are part of the flow table, and run in its thread.
+ *
+ *  symptom                  probe                         consequence                  file
+ *  a peer is silent         a byte that it already has    reset after three probes     keepalive.c
+ *  nothing is acknowledged  both hosts answer the daemon  reset; the lane is barred    stall.c
+ *  much data is repeated    large packets of the daemon   warning; the lane is barred  loss.c
+ *  a key has left its map   a look-up                     reset; the lane is barred    check.c
+ *  the program was away     keepalive after 3 s           reset if a peer is silent    check.c
+ *  a new route or filter    the next graft is a trial     the others wait in relay     trust.c
+ *
+ * A lane is a pair of interfaces. While one is barred, `auto` makes no grafts there, and no flow
+ * begins on the path `nat`.
  */
 #ifndef LB_FLOWTABLE_CHECK_CHECK_H
 #define LB_FLOWTABLE_CHECK_CHECK_H
@@ -14,33 +24,33 @@
 
 struct lb_flow_table;
 
-struct lb_graft_watchdog {
+struct lb_flow_checks {
 	struct lb_flow_table *table;
 	struct lb_grafts *grafts;
 	struct lb_loop *loop;
-	struct lb_graft_pulse *pulses; /* by pair */
-	struct lb_graft_stall *stalls; /* by pair */
+	struct lb_graft_pulse *pulses; /* by entry */
+	struct lb_graft_stall *stalls; /* by entry */
 	/* One flow at a time is checked for packets that this host may lose. */
 	struct lb_graft_compare compare;
 	struct lb_timer compare_step;
-	uint32_t compared;    /* the pair whose packets <compare> is about */
+	uint32_t compared;    /* the entry whose packets <compare> is about */
 	uint64_t compared_ns; /* when the last comparison ended */
 };
 
 /* 0 or -ENOMEM. */
-int lb_graft_watchdog_init(struct lb_graft_watchdog *w, struct lb_flow_table *table,
-			   struct lb_grafts *grafts, struct lb_loop *loop);
-void lb_graft_watchdog_fini(struct lb_graft_watchdog *w);
+int lb_flow_checks_init(struct lb_flow_checks *c, struct lb_flow_table *table,
+			struct lb_grafts *grafts, struct lb_loop *loop);
+void lb_flow_checks_fini(struct lb_flow_checks *c);
 
-/* Forgets what the watchdog knows about <pair>, because the pair has a new flow. */
-void lb_graft_watchdog_forget(struct lb_graft_watchdog *w, uint32_t pair);
+/* Forgets what is known about <entry>, because it has a new flow. */
+void lb_flow_checks_forget(struct lb_flow_checks *c, uint32_t entry);
 /*
  * Checks whether the peers of a living flow are alive and hear each other, and ends the flow if
  * not. True when the check sent a packet, or the flow has ended.
  */
-bool lb_graft_watchdog_look(struct lb_graft_watchdog *w, uint32_t pair,
-			    const struct lb_timeouts_config *timeouts);
+bool lb_flow_checks_run(struct lb_flow_checks *c, uint32_t entry,
+			const struct lb_timeouts_config *timeouts);
 /* Stops a running comparison. The flow table calls this when it stops checking flows. */
-void lb_graft_watchdog_stop(struct lb_graft_watchdog *w);
+void lb_flow_checks_stop(struct lb_flow_checks *c);
 
 #endif

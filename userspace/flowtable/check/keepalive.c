@@ -141,10 +141,9 @@ static enum lb_graft_life alive_probe(const struct lb_graft *g, unsigned int leg
  * answers. The other peer's window probes become ever rarer, up to 120 s apart, so the daemon sends
  * probes too.
  */
-static enum lb_graft_life alive_look_at_paused(const struct lb_graft *g, unsigned int leg,
-					       struct lb_graft_pulse_leg *p, uint64_t timeout_ms,
-					       uint64_t silent_ms, uint32_t heard_ms,
-					       uint32_t now_ms)
+static enum lb_graft_life alive_check_paused(const struct lb_graft *g, unsigned int leg,
+					     struct lb_graft_pulse_leg *p, uint64_t timeout_ms,
+					     uint64_t silent_ms, uint32_t heard_ms, uint32_t now_ms)
 {
 	if (silent_ms < timeout_ms / 3 || (p->probes && now_ms - p->probed_ms < timeout_ms / 8))
 		return LB_GRAFT_LIVES;
@@ -156,9 +155,9 @@ static enum lb_graft_life alive_look_at_paused(const struct lb_graft *g, unsigne
 /*
  * Checks leg <leg>'s peer. LB_GRAFT_CLIENT_DEAD means here that this peer is dead, on either leg.
  */
-static enum lb_graft_life alive_look_at(const struct lb_graft *g, unsigned int leg,
-					struct lb_graft_pulse_leg *p,
-					const struct lb_timeouts_config *t, uint64_t now_ns)
+static enum lb_graft_life alive_check(const struct lb_graft *g, unsigned int leg,
+				      struct lb_graft_pulse_leg *p,
+				      const struct lb_timeouts_config *t, uint64_t now_ns)
 {
 	uint32_t acked = __atomic_load_n(&g->leg[leg].ack_max, __ATOMIC_RELAXED);
 	uint32_t now_ms = (uint32_t)(now_ns / 1000000);
@@ -177,8 +176,8 @@ static enum lb_graft_life alive_look_at(const struct lb_graft *g, unsigned int l
 	if (heard_ms != p->heard_ms)
 		p->probes = 0;
 	if (paused)
-		return alive_look_at_paused(g, leg, p, t->user_timeout_ms, silent_ms, heard_ms,
-					    now_ms);
+		return alive_check_paused(g, leg, p, t->user_timeout_ms, silent_ms, heard_ms,
+					  now_ms);
 	if (owes)
 		return alive_has_timed_out(p, t->user_timeout_ms, answered, silent_ms, now_ms)
 			       ? LB_GRAFT_CLIENT_DEAD
@@ -193,8 +192,8 @@ static enum lb_graft_life alive_look_at(const struct lb_graft *g, unsigned int l
 	return alive_probe(g, leg, p, heard_ms, now_ms);
 }
 
-enum lb_graft_life lb_graft_look_alive(const struct lb_graft *g, struct lb_graft_pulse *pulse,
-				       const struct lb_timeouts_config *t, uint64_t now_ns)
+enum lb_graft_life lb_graft_check_alive(const struct lb_graft *g, struct lb_graft_pulse *pulse,
+					const struct lb_timeouts_config *t, uint64_t now_ns)
 {
 	enum lb_graft_life ret = LB_GRAFT_LIVES;
 
@@ -204,7 +203,7 @@ enum lb_graft_life lb_graft_look_alive(const struct lb_graft *g, struct lb_graft
 
 		if (!pulse->begun)
 			p->moved_ms = (uint32_t)(now_ns / 1000000);
-		life = alive_look_at(g, i, p, t, now_ns);
+		life = alive_check(g, i, p, t, now_ns);
 		if (life == LB_GRAFT_CLIENT_DEAD)
 			return i == LB_LEG_CLIENT ? LB_GRAFT_CLIENT_DEAD : LB_GRAFT_BACKEND_DEAD;
 		if (life == LB_GRAFT_PROBED)

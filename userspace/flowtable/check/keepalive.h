@@ -34,8 +34,8 @@ enum lb_graft_life {
 };
 
 /* Checks a living flow. To be called about once a second. */
-enum lb_graft_life lb_graft_look_alive(const struct lb_graft *g, struct lb_graft_pulse *pulse,
-				       const struct lb_timeouts_config *t, uint64_t now_ns);
+enum lb_graft_life lb_graft_check_alive(const struct lb_graft *g, struct lb_graft_pulse *pulse,
+					const struct lb_timeouts_config *t, uint64_t now_ns);
 
 /*
  * Sends leg <leg>'s peer a byte that it already has, which it answers. 0, also when the peer's

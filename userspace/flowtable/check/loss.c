@@ -84,7 +84,7 @@ static uint32_t compare_repeated(const struct lb_graft_loss_leg *from,
 
 /* --- suspicion -------------------------------------------------------------------------------- */
 
-bool lb_graft_look_lossy(const struct lb_graft *g, struct lb_graft_loss *l, uint64_t now_ns)
+bool lb_graft_check_lossy(const struct lb_graft *g, struct lb_graft_loss *l, uint64_t now_ns)
 {
 	uint32_t now_ms = (uint32_t)(now_ns / 1000000);
 	bool owes = lb_graft_owes_ack(g, 0) || lb_graft_owes_ack(g, 1);

@@ -25,7 +25,7 @@ struct lb_graft_loss {
 /*
  * Checks a living flow, about once a second. True: it sends so much again that one should compare.
  */
-bool lb_graft_look_lossy(const struct lb_graft *g, struct lb_graft_loss *l, uint64_t now_ns);
+bool lb_graft_check_lossy(const struct lb_graft *g, struct lb_graft_loss *l, uint64_t now_ns);
 
 /* One comparison. It sends packets of our own to both peers. */
 struct lb_graft_compare {

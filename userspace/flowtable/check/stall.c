@@ -115,8 +115,8 @@ static enum lb_graft_stall_cause stall_decide(const struct lb_graft *g, struct l
 	return LB_GRAFT_FLOWS;
 }
 
-enum lb_graft_stall_cause lb_graft_look_stalled(const struct lb_graft *g, struct lb_graft_stall *s,
-						uint64_t now_ns)
+enum lb_graft_stall_cause lb_graft_check_stalled(const struct lb_graft *g, struct lb_graft_stall *s,
+						 uint64_t now_ns)
 {
 	uint32_t now_ms = (uint32_t)(now_ns / 1000000);
 

@@ -40,7 +40,7 @@ enum lb_graft_stall_cause {
 };
 
 /* Checks a living flow, about once a second. May send a probe. */
-enum lb_graft_stall_cause lb_graft_look_stalled(const struct lb_graft *g, struct lb_graft_stall *s,
-						uint64_t now_ns);
+enum lb_graft_stall_cause lb_graft_check_stalled(const struct lb_graft *g, struct lb_graft_stall *s,
+						 uint64_t now_ns);
 
 #endif

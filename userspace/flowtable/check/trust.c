@@ -91,11 +91,11 @@ static bool trust_is_on_trial(const struct lb_graft_lane *l, const struct lb_gra
 	return l->ports[0] == g->leg[0].sport && l->ports[1] == g->leg[1].dport;
 }
 
-static void trust_try(struct lb_graft_lane *l, uint32_t pair, const struct lb_graft *g,
+static void trust_try(struct lb_graft_lane *l, uint32_t entry, const struct lb_graft *g,
 		      uint64_t now_ns)
 {
 	trust_set(l, LB_GRAFT_TRIAL, now_ns);
-	l->pair = pair;
+	l->entry = entry;
 	l->ports[0] = g->leg[0].sport;
 	l->ports[1] = g->leg[1].dport;
 }
@@ -151,17 +151,18 @@ static enum lb_graft_answer trust_decide(const struct lb_graft_lane *l, const st
 	return age > SILENT_NS ? LB_GRAFT_STAY : LB_GRAFT_WAIT;
 }
 
-static enum lb_graft_answer trust_ask_lane(struct lb_grafts *grafts, uint32_t pair, uint64_t now_ns)
+static enum lb_graft_answer trust_ask_lane(struct lb_grafts *grafts, uint32_t entry,
+					   uint64_t now_ns)
 {
-	const struct lb_graft *g = lb_graft_table_entry(grafts->table, pair);
+	const struct lb_graft *g = lb_graft_table_entry(grafts->table, entry);
 	struct lb_graft_lane *l = trust_lane_of(&grafts->trust, g);
 
 	if (l->state == LB_GRAFT_TRUSTED)
 		return LB_GRAFT_GO;
 	if (trust_is_barred(l, now_ns))
 		return LB_GRAFT_STAY;
-	if (l->state == LB_GRAFT_TRIAL && l->pair != pair) {
-		switch (trust_decide(l, lb_graft_table_entry(grafts->table, l->pair), now_ns)) {
+	if (l->state == LB_GRAFT_TRIAL && l->entry != entry) {
+		switch (trust_decide(l, lb_graft_table_entry(grafts->table, l->entry), now_ns)) {
 		case LB_GRAFT_GO:
 			trust_set(l, LB_GRAFT_TRUSTED, now_ns);
 			return LB_GRAFT_GO;
@@ -176,30 +177,30 @@ static enum lb_graft_answer trust_ask_lane(struct lb_grafts *grafts, uint32_t pa
 			break;
 		}
 	}
-	trust_try(l, pair, g, now_ns);
+	trust_try(l, entry, g, now_ns);
 	return LB_GRAFT_GO;
 }
 
-enum lb_graft_answer lb_graft_trust_ask(struct lb_grafts *grafts, uint32_t pair, uint64_t now_ns)
+enum lb_graft_answer lb_graft_trust_ask(struct lb_grafts *grafts, uint32_t entry, uint64_t now_ns)
 {
 	struct lb_graft_trust *t = &grafts->trust;
 	enum lb_graft_answer ret;
 
 	pthread_mutex_lock(&t->lock);
-	ret = trust_ask_lane(grafts, pair, now_ns);
+	ret = trust_ask_lane(grafts, entry, now_ns);
 	pthread_mutex_unlock(&t->lock);
 	return ret;
 }
 
-void lb_graft_trust_begin(struct lb_grafts *grafts, uint32_t pair, uint64_t now_ns)
+void lb_graft_trust_begin(struct lb_grafts *grafts, uint32_t entry, uint64_t now_ns)
 {
 	struct lb_graft_trust *t = &grafts->trust;
-	const struct lb_graft *g = lb_graft_table_entry(grafts->table, pair);
+	const struct lb_graft *g = lb_graft_table_entry(grafts->table, entry);
 	struct lb_graft_lane *l;
 
 	pthread_mutex_lock(&t->lock);
 	l = trust_lane_of(t, g);
-	if (l->state == LB_GRAFT_TRIAL && l->pair == pair) {
+	if (l->state == LB_GRAFT_TRIAL && l->entry == entry) {
 		l->since_ns = now_ns;
 		for (unsigned int i = 0; i < 2; i++) {
 			l->seq_end[i] = __atomic_load_n(&g->leg[i].seq_end, __ATOMIC_RELAXED);

@@ -37,7 +37,7 @@ struct lb_graft_lane {
 	uint32_t crowd, crowd_left;
 	uint64_t told_ns[2]; /* last warning about silent hosts; about lost packets */
 	/* The flow on trial, and where it stood when it was grafted. */
-	uint32_t pair;
+	uint32_t entry;
 	__be16 ports[2];
 	uint32_t seq_end[2], edge[2];
 };
@@ -52,10 +52,10 @@ enum lb_graft_answer { LB_GRAFT_GO, LB_GRAFT_WAIT, LB_GRAFT_STAY };
 
 void lb_graft_trust_init(struct lb_graft_trust *t);
 
-/* Whether the flow of <pair> may be grafted now, later, or not at all. */
-enum lb_graft_answer lb_graft_trust_ask(struct lb_grafts *grafts, uint32_t pair, uint64_t now_ns);
+/* Whether the flow of <entry> may be grafted now, later, or not at all. */
+enum lb_graft_answer lb_graft_trust_ask(struct lb_grafts *grafts, uint32_t entry, uint64_t now_ns);
 /* To be called when SPLIT has begun: notes where the flow on trial stands. */
-void lb_graft_trust_begin(struct lb_grafts *grafts, uint32_t pair, uint64_t now_ns);
+void lb_graft_trust_begin(struct lb_grafts *grafts, uint32_t entry, uint64_t now_ns);
 
 /*
  * Reports a stalled flow: counts it, and keeps `auto` from grafting between its interfaces, unless

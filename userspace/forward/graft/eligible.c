@@ -93,14 +93,14 @@ static uint8_t eligible_wscale(const struct tcp_info *info, uint8_t scale)
 	return info->tcpi_options & TCPI_OPT_WSCALE ? scale : 0;
 }
 
-static enum lb_why eligible_find_ways(struct lb_graft_table *table,
-				      const struct lb_graft_tuple tuple[2], uint32_t ifindex[2])
+static enum lb_why eligible_find_routes(struct lb_graft_table *table,
+					const struct lb_graft_tuple tuple[2], uint32_t ifindex[2])
 {
 	if (tuple[0].ipv6 != tuple[1].ipv6)
 		return LB_WHY_FAMILY;
 	for (unsigned int i = 0; i < 2; i++) {
 		struct lb_graft_route route;
-		enum lb_why why = lb_graft_find_way(table, &tuple[i], &route);
+		enum lb_why why = lb_graft_find_route(table, &tuple[i], &route);
 
 		if (why != LB_WHY_NONE)
 			return why;
@@ -111,7 +111,7 @@ static enum lb_why eligible_find_ways(struct lb_graft_table *table,
 	return LB_WHY_NONE;
 }
 
-enum lb_why lb_graft_eligible(const struct lb_pair *p, struct lb_graft_ways *ret)
+enum lb_why lb_graft_eligible(const struct lb_pair *p, struct lb_graft_routes *ret)
 {
 	enum lb_why why;
 
@@ -138,7 +138,7 @@ enum lb_why lb_graft_eligible(const struct lb_pair *p, struct lb_graft_ways *ret
 		why = LB_WHY_TCP_OPTIONS;
 	return why != LB_WHY_NONE
 		       ? why
-		       : eligible_find_ways(p->env->grafts->table, ret->tuple, ret->ifindex);
+		       : eligible_find_routes(p->env->grafts->table, ret->tuple, ret->ifindex);
 }
 
 static bool eligible_is_graft(struct lb_graft_table *table, const struct lb_graft_tuple *tuple)
@@ -153,13 +153,13 @@ static bool eligible_is_graft(struct lb_graft_table *table, const struct lb_graf
 	return !lb_graft_table_find(table, &reverse, &index);
 }
 
-bool lb_graft_is_chained(struct lb_graft_table *table, const struct lb_graft_ways *w)
+bool lb_graft_is_chained(struct lb_graft_table *table, const struct lb_graft_routes *w)
 {
 	return eligible_is_graft(table, &w->tuple[0]) || eligible_is_graft(table, &w->tuple[1]);
 }
 
 /* The value of lb_graft_leg.mtu for leg <i>. */
-static uint16_t eligible_mtu_for(const struct lb_graft_ways *w, unsigned int i)
+static uint16_t eligible_mtu_for(const struct lb_graft_routes *w, unsigned int i)
 {
 	uint32_t mtu = w->info[i].tcpi_advmss + eligible_option_bytes(&w->info[i]) +
 		       (w->tuple[i].ipv6 ? IPV6_HEADERS : IPV4_HEADERS);
@@ -167,7 +167,7 @@ static uint16_t eligible_mtu_for(const struct lb_graft_ways *w, unsigned int i)
 	return (uint16_t)(mtu < LB_GRAFT_MTU_MAX ? mtu : LB_GRAFT_MTU_MAX);
 }
 
-void lb_graft_fill(struct lb_graft *g, const struct lb_graft_ways *w)
+void lb_graft_fill(struct lb_graft *g, const struct lb_graft_routes *w)
 {
 	for (unsigned int i = 0; i < 2; i++) {
 		const struct lb_graft_tuple *out = &w->tuple[i ^ 1];

@@ -202,7 +202,7 @@ static void graft_pass_fin(struct lb_pair *p, unsigned int d)
 	 * the flow is over.
 	 */
 	if (lb_graft_is_over(lb_grafts_entry(p)))
-		lb_grafts_leave_places(p->env->grafts, p->graft.pair);
+		lb_grafts_release_slots(p->env->grafts, p->graft.entry);
 }
 
 /* Passes on urgent bytes that are next in direction <d>. False when one has to wait. */
@@ -307,7 +307,7 @@ static void graft_leave(struct lb_pair *p)
 	for (unsigned int i = 0; i < 2; i++)
 		if (waiting[i])
 			(void)lb_graft_nudge_peer(lb_grafts_entry(p), i ^ 1);
-	lb_graft_conntrack_leave(p->env->grafts, p->graft.pair, lb_loop_now_ns(p->env->loop));
+	lb_graft_conntrack_leave(p->env->grafts, p->graft.entry, lb_loop_now_ns(p->env->loop));
 	p->left(p, lb_grafts_entry(p));
 }
 
@@ -458,10 +458,10 @@ static void graft_quit(struct lb_pair *p, bool clean)
 	}
 	p->first_ns = graft_first_ns(p);
 	graft_close_both(p);
-	lb_graft_unhook(grafts, p->graft.pair);
+	lb_graft_unhook(grafts, p->graft.entry);
 	if (!clean)
 		lb_graft_reset_peers(lb_grafts_entry(p));
-	lb_grafts_release(grafts, p->graft.pair, p->ports);
+	lb_grafts_release(grafts, p->graft.entry, p->ports);
 }
 
 static void graft_stop(struct lb_pair *p)

@@ -39,13 +39,13 @@
 static int watch_add_keys(struct lb_pair *p, const struct lb_graft_tuple tuple[2])
 {
 	struct lb_graft_table *table = p->env->grafts->table;
-	int err = lb_graft_table_add(table, &tuple[0], p->graft.pair * 2);
+	int err = lb_graft_table_add(table, &tuple[0], p->graft.entry * 2);
 
 	if (err)
 		return err;
-	err = lb_graft_table_add(table, &tuple[1], p->graft.pair * 2 + 1);
+	err = lb_graft_table_add(table, &tuple[1], p->graft.entry * 2 + 1);
 	if (err)
-		lb_graft_table_remove(table, &tuple[0], p->graft.pair * 2);
+		lb_graft_table_remove(table, &tuple[0], p->graft.entry * 2);
 	return err;
 }
 
@@ -91,21 +91,21 @@ static enum lb_why watch_start(struct lb_pair *p)
 {
 	struct lb_grafts *grafts = p->env->grafts;
 	struct lb_graft_position at[2];
-	struct lb_graft_ways ways;
+	struct lb_graft_routes ways;
 	enum lb_why why = lb_graft_eligible(p, &ways);
 	struct lb_graft *g;
 	int err;
 
 	if (why != LB_WHY_NONE)
 		return why;
-	err = lb_grafts_get(grafts, &p->graft.pair);
+	err = lb_grafts_get(grafts, &p->graft.entry);
 	if (err)
 		return err == -EBUSY ? LB_WHY_SUCCESSOR : LB_WHY_MAP_FULL;
 	g = lb_grafts_entry(p);
 	lb_graft_fill(g, &ways);
 	__atomic_store_n(&g->stage, LB_GRAFT_PASS, __ATOMIC_RELEASE);
 	if (watch_add_keys(p, ways.tuple)) {
-		lb_grafts_put(grafts, p->graft.pair);
+		lb_grafts_put(grafts, p->graft.entry);
 		return LB_WHY_MAP_FULL;
 	}
 	lb_ports_take(p->ports, ntohs(ways.tuple[LB_LEG_BACKEND].dport));
@@ -126,7 +126,7 @@ static enum lb_why watch_start(struct lb_pair *p)
 void lb_graft_unwatch(struct lb_pair *p)
 {
 	if (p->graft.state == LB_PAIR_GRAFT_WATCHED)
-		lb_grafts_release(p->env->grafts, p->graft.pair, p->ports);
+		lb_grafts_release(p->env->grafts, p->graft.entry, p->ports);
 	p->graft.state = LB_PAIR_GRAFT_OFF;
 }
 
@@ -211,7 +211,7 @@ static bool watch_is_time(struct lb_pair *p)
 
 	if (lb_loop_now_ns(p->env->loop) < p->graft.next_ns)
 		return false;
-	why = lb_graft_check_ways(p->env->grafts->table, lb_grafts_entry(p));
+	why = lb_graft_check_routes(p->env->grafts->table, lb_grafts_entry(p));
 	if (why != LB_WHY_NONE)
 		watch_refuse(p, why);
 	return why == LB_WHY_NONE;
@@ -234,7 +234,7 @@ static bool watch_is_trusted(struct lb_pair *p)
 
 	if (p->acceleration == LB_ACCELERATION_GRAFT)
 		return true;
-	answer = lb_graft_trust_ask(p->env->grafts, p->graft.pair, lb_loop_now_ns(p->env->loop));
+	answer = lb_graft_trust_ask(p->env->grafts, p->graft.entry, lb_loop_now_ns(p->env->loop));
 	if (answer == LB_GRAFT_WAIT)
 		lb_graft_poll_soon(p);
 	if (answer == LB_GRAFT_STAY)
@@ -271,7 +271,7 @@ static bool watch_take_over(struct lb_pair *p)
 		watch_refuse(p, LB_WHY_NOT_ESTABLISHED);
 		return false;
 	}
-	lb_graft_trust_begin(p->env->grafts, p->graft.pair, lb_loop_now_ns(p->env->loop));
+	lb_graft_trust_begin(p->env->grafts, p->graft.entry, lb_loop_now_ns(p->env->loop));
 	if (p->promoted)
 		p->promoted(p, &lb_graft);
 	p->graft.state = LB_PAIR_GRAFT_CARRIED;
