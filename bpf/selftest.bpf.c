@@ -2,8 +2,8 @@
 /*
  * selftest: redirects everything that arrives on the source socket to the sink, without a gate.
  * That drives the sink's queue into the partial sends that old kernels repeat.
- * userspace/kernel/selftest.c loads the program for a few milliseconds. The program must never see
- * a real flow.
+ * userspace/kernel/sockmap/selftest.c loads the program for a few milliseconds. The program must
+ * never see a real flow.
  */
 #include <linux/bpf.h>
 #include <linux/types.h>

@@ -66,7 +66,7 @@ static void details_add_session(struct details *d, const struct lb_session *s)
 				    lb_table_gate_element(p->env->kernel, p->sockmap.index + i));
 	}
 	if (p->graft.state == LB_PAIR_GRAFT_WATCHED || p->graft.state == LB_PAIR_GRAFT_CARRIED)
-		details_add_entry(d, p->env->grafts->table, p->graft.pair);
+		details_add_entry(d, p->env->grafts->table, p->graft.entry);
 }
 
 static json_t *details_address(const struct lb_addr *a)
@@ -83,7 +83,7 @@ json_t *lb_admin_flow_details(const struct lb_flow_iter_flow *f)
 	if (f->session)
 		details_add_session(&d, f->session);
 	else
-		details_add_entry(&d, f->env->carrier.grafts->table, f->pair);
+		details_add_entry(&d, f->env->carrier.grafts->table, f->entry);
 	return json_pack("{s:o,s:o,s:o,s:o,s:o}", "peer", details_address(&d.peer[LB_LEG_CLIENT]),
 			 "listener", details_address(&d.own[LB_LEG_CLIENT]), "source",
 			 details_address(&d.own[LB_LEG_BACKEND]), "server",

@@ -1,6 +1,6 @@
 /* SPDX-License-Identifier: MIT */
 /*
- * See flows_away.h. The other daemon changes the flows' entries at any time, and may use them for
+ * See away.h. The other daemon changes the flows' entries at any time, and may use them for
  * other flows. So a slot belongs to the flow that was accepted at <accept_ns>.
  */
 #include "flowtable/away.h"

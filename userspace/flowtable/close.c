@@ -1,6 +1,6 @@
 /* SPDX-License-Identifier: MIT */
 /*
- * See graft_close.h. The flow becomes what it was before the graft: two connections, each with a
+ * See close.h. The flow becomes what it was before the graft: two connections, each with a
  * socket of ours at its end (TCP_REPAIR). The daemon closes these sockets like any others, and the
  * kernel does the rest: it sends the FINs again if need be, and answers the peers' own.
  *

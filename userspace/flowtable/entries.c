@@ -1,5 +1,5 @@
 /* SPDX-License-Identifier: MIT */
-/* See grafts.h. An entry must never be handed out while its keys are still in the table. */
+/* See entries.h. An entry must never be handed out while its keys are still in the table. */
 #include "flowtable/entries.h"
 
 #include <errno.h>

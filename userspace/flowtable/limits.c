@@ -1,5 +1,5 @@
 /* SPDX-License-Identifier: MIT */
-/* See graft_count.h. This file must never count a graft twice in any limit. */
+/* See limits.h. This file must never count a graft twice in any limit. */
 #include "flowtable/limits.h"
 
 #include "balance/select.h"

@@ -24,7 +24,7 @@ void lb_flow_table_enter_unknown(struct lb_flow_table *ft, uint32_t entry);
 /* Stops counting the graft, and drops the reference to its backend. */
 void lb_flow_table_leave(struct lb_flow_table *ft, uint32_t entry);
 
-/* Like lb_flow_table_leave(), for a flow that another daemon has from now on (flows_away.h). */
+/* Like lb_flow_table_leave(), for a flow that another daemon has from now on (away.h). */
 void lb_flow_table_leave_away(struct lb_flow_table *ft, uint32_t entry);
 
 /*

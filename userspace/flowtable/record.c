@@ -1,6 +1,6 @@
 /* SPDX-License-Identifier: MIT */
 /*
- * See graft_account.h. No function may ever count a byte twice: <folded> says how many are counted.
+ * See record.h. No function may ever count a byte twice: <folded> says how many are counted.
  */
 #include "flowtable/record.h"
 

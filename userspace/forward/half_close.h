@@ -6,7 +6,7 @@
  *
  * The time runs only while no byte moves and none is in flight: a client that still takes what the
  * backend has sent, however slowly, is never cut off. This file serves connections of relay,
- * sockmap and TLS; flow_table.c does the same for grafts.
+ * sockmap and TLS; flowtable/table.c does the same for grafts.
  */
 #ifndef LB_FORWARD_HALF_CLOSE_H
 #define LB_FORWARD_HALF_CLOSE_H

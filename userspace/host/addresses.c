@@ -1,5 +1,5 @@
 /* SPDX-License-Identifier: MIT */
-/* See own_listeners.h. */
+/* See addresses.h. */
 #include "host/addresses.h"
 
 #include <errno.h>

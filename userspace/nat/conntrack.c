@@ -1,5 +1,5 @@
 /* SPDX-License-Identifier: MIT */
-/* See nat_conntrack.h. This file must never leave another connection without its entry. */
+/* See conntrack.h. This file must never leave another connection without its entry. */
 #include "nat/conntrack.h"
 
 #include <string.h>

@@ -1,6 +1,6 @@
 /* SPDX-License-Identifier: MIT */
 /*
- * See nat_timeouts.h. The program changes a flow while this file reads it. That does no harm: the
+ * See timeouts.h. The program changes a flow while this file reads it. That does no harm: the
  * program checks the time again, and a SYN too many is only a retransmission.
  */
 #include "nat/timeouts.h"

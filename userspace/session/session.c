@@ -42,7 +42,7 @@
  *            half_close.c      ends flows that only the backend closed backend_tls_failed
  *   account  account.c         counters, one access-log line
  *
- * A grafted flow leaves its session: flow_table.c handles its end and its account stage.
+ * A grafted flow leaves its session: flowtable/table.c handles its end and its account stage.
  *
  * This file knows the order of the stages, not what they do; stages never call each other. A stage
  * returns NEXT, WAIT, RETRY or CLOSE, and only session_step() below acts on it. Every session that

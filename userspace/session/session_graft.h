@@ -1,5 +1,8 @@
 /* SPDX-License-Identifier: MIT */
-/* How a session leaves its flow to the flow table (flow_table.h). For the worker's thread only. */
+/*
+ * How a session leaves its flow to the flow table (flowtable/table.h). For the worker's thread
+ * only.
+ */
 #ifndef LB_SESSION_SESSION_GRAFT_H
 #define LB_SESSION_SESSION_GRAFT_H
 

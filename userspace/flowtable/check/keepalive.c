@@ -1,6 +1,6 @@
 /* SPDX-License-Identifier: MIT */
 /*
- * See alive.h. The rules are those of tcp_keepalive_timer() and tcp_retransmit_timer() in
+ * See keepalive.h. The rules are those of tcp_keepalive_timer() and tcp_retransmit_timer() in
  * net/ipv4/tcp_timer.c: a socket probes its peer only when everything is acknowledged; otherwise
  * the retransmissions do that. On a graft the two peers retransmit, and the program sees what they
  * acknowledge.

@@ -1,6 +1,6 @@
 /* SPDX-License-Identifier: MIT */
 /*
- * See compare.h. The program counts all payload that passes it. Payload beyond the stream's
+ * See loss.h. The program counts all payload that passes it. Payload beyond the stream's
  * progress was sent again, because it was lost behind the program, or its acknowledgement was. A
  * packet that is lost before it reaches the program leaves a gap first, and its repetition does not
  * count.

@@ -6,7 +6,7 @@
  *   relay --worth it-> watched --seen--> SPLIT --nothing owed--> FULL
  *     ^                  |                |                       |
  *     |    not eligible  |                |  the flow ends        |  the session is over; the flow
- *     +------------------+                v                       v  goes on: flow_table.c
+ *     +------------------+                v                       v  goes on: flowtable/table.c
  *
  * While a pair is watched, relay still carries it, and its table entry is in stage PASS. This
  * proves that the program sees the packets of both legs before anything depends on it. In SPLIT our

@@ -44,7 +44,7 @@ struct lb_same_host_report {
 int lb_same_host_open(struct lb_same_host **ret, const struct lb_same_host_opts *opts,
 		      struct lb_same_host_report *report);
 /*
- * Tests whether programs on this host find every byte of a bypassed connection (same_host_trial.h).
+ * Tests whether programs on this host find every byte of a bypassed connection (trial.h).
  * Called before the first endpoint is named. 0; -EOPNOTSUPP when this kernel hides some bytes, or
  * -errno, with a sentence in report->detail.
  */
