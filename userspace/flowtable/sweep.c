@@ -199,7 +199,8 @@ static bool sweep_visit(struct lb_flow_table *ft, uint32_t entry)
 static void sweep_on_timer(struct lb_timer *t)
 {
 	struct lb_flow_table *ft = lb_container_of(t, struct lb_flow_table, sweep);
-	uint32_t entries = lb_flow_table_entries(ft), left = (entries + SWEEP_PARTS - 1) / SWEEP_PARTS;
+	uint32_t entries = lb_flow_table_entries(ft),
+		 left = (entries + SWEEP_PARTS - 1) / SWEEP_PARTS;
 	uint32_t asks = ASKS_MAX;
 
 	if (ft->awaits_older)

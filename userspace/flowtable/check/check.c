@@ -75,9 +75,9 @@ static void check_log(struct lb_flow_checks *c, uint32_t entry, enum lb_graft_st
 	       "a grafted flow %s between %s and %s (rule %s, client %s, backend %s): %s%s",
 	       cause == LB_GRAFT_LOSSY ? "loses packets" : "hangs",
 	       check_interface_name(g->leg[LB_LEG_BACKEND].ifindex, in),
-	       check_interface_name(g->leg[LB_LEG_CLIENT].ifindex, out), rule ? rule->config->name : "-",
-	       lb_addr_format(&client, from), lb_addr_format(&backend, to), check_explain(cause),
-	       more);
+	       check_interface_name(g->leg[LB_LEG_CLIENT].ifindex, out),
+	       rule ? rule->config->name : "-", lb_addr_format(&client, from),
+	       lb_addr_format(&backend, to), check_explain(cause), more);
 }
 
 /*

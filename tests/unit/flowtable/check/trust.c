@@ -238,7 +238,8 @@ static void the_log_is_told_once_a_minute(void **state)
 
 static void filters_change(void)
 {
-	fx.filters->fn(fx.filters, EPOLLIN);
+	fx.subjects = LB_CHANGE_FILTERS;
+	fx.netlink->fn(fx.netlink, EPOLLIN);
 }
 
 static void filters_that_change_all_the_time_mean_a_trial_every_ten_seconds(void **state)
