@@ -34,11 +34,6 @@
 #define WARN_MS 60000u
 /* After a change of addresses or routes, others usually follow at once. */
 #define SETTLE_MS 50u
-/* When so many SYNs in a row had no answer although a socket then got one, the path is closed for
- * some time, twice as long each time. */
-#define SILENT_MAX  3u
-#define SHUT_MIN_MS 60000u
-#define SHUT_MAX_MS 960000u
 
 struct lb_nat_service {
 	struct lb_nat_env *env;
@@ -55,11 +50,6 @@ struct lb_nat_service {
 	char obstacle_text[192];
 	uint64_t ports_seen, flows_seen; /* counts at the last warning */
 	uint64_t warned_ms;              /* when that was; 0: never */
-	/* Counts when a backend had last answered, or when the path was last shut. */
-	uint64_t answered;
-	uint32_t silent;
-	uint64_t shut_until_ms;
-	uint32_t shut_ms; /* for how long it was shut the last time; 0: all was well since */
 	struct lb_loop *loop;
 	struct lb_host_subscriber changes;
 	struct lb_timer check, sysctls;
@@ -118,22 +108,11 @@ static int nat_follow_routes(struct lb_nat_service *n)
  */
 static bool nat_loses_packets(struct lb_nat_service *n)
 {
-	uint64_t answered = lb_nat_count(n->nat, LB_NAT_COUNT_ESTABLISHED), now = lb_clock_ms();
-	uint32_t silent = __atomic_load_n(&lb_nat_terms(n->nat)->missed, __ATOMIC_RELAXED);
+	uint32_t missed = __atomic_load_n(&lb_nat_terms(n->nat)->missed, __ATOMIC_RELAXED);
 
-	if (answered != n->answered) {
-		n->shut_ms = 0;
-	} else if (silent - n->silent >= SILENT_MAX) {
-		n->shut_ms = n->shut_ms ? n->shut_ms * 2 : SHUT_MIN_MS;
-		if (n->shut_ms > SHUT_MAX_MS)
-			n->shut_ms = SHUT_MAX_MS;
-		n->shut_until_ms = now + n->shut_ms;
-	}
-	if (answered != n->answered || silent - n->silent >= SILENT_MAX) {
-		n->answered = answered;
-		n->silent = silent;
-	}
-	return now < n->shut_until_ms || lb_graft_trust_barred(n->env->trust, lb_clock_ns());
+	return lb_graft_trust_bars_nat(n->env->trust,
+				       lb_nat_count(n->nat, LB_NAT_COUNT_ESTABLISHED), missed,
+				       lb_clock_ns());
 }
 
 /* What keeps the whole host from the path, with *why set; NULL: nothing. */
@@ -352,7 +331,7 @@ int lb_nat_service_new(struct lb_nat_service **ret, struct lb_nat_env *env)
 	lb_timer_init(&n->sysctls, nat_on_sysctls_timer);
 	n->ports_seen = lb_nat_count(n->nat, LB_NAT_COUNT_UP_PORT);
 	n->flows_seen = lb_nat_count(n->nat, LB_NAT_COUNT_UP_FLOWS);
-	n->answered = lb_nat_count(n->nat, LB_NAT_COUNT_ESTABLISHED);
+	env->trust->nat.answered = lb_nat_count(n->nat, LB_NAT_COUNT_ESTABLISHED);
 	err = lb_nat_rules_new(&n->rules, env);
 	if (!err)
 		err = nat_start(n);

@@ -8,6 +8,7 @@
 #include "flowtable/check/trust.h"
 
 #include <string.h>
+#include <sys/param.h>
 
 #include "flowtable/check/keepalive.h"
 #include "flowtable/entries.h"
@@ -29,6 +30,7 @@
 /* After a change of routes, interfaces or filters the next trial comes this many times earlier. */
 #define BARRED_CHANGED 16u
 #define WARN_NS        60000000000ull
+#define MISSED_MAX     3u /* unanswered SYNs in a row that bar the path `nat` */
 #define CROWD_MAX      65536u
 
 void lb_graft_trust_init(struct lb_graft_trust *t)
@@ -212,24 +214,24 @@ void lb_graft_trust_begin(struct lb_grafts *grafts, uint32_t entry, uint64_t now
 
 /* --- stalls ----------------------------------------------------------------------------------- */
 
+/* For how long to bar a path that was barred for <last_ms> before, or for 0 if all went well. */
+static uint64_t trust_back_off_ms(uint64_t last_ms, uint64_t min_ms)
+{
+	return MIN(MAX(last_ms * 2, min_ms), min_ms * BARRED_DOUBLING);
+}
+
 /*
  * Stops grafts in lane <l>. The time doubles, unless all went well since for as long as it lasted.
  */
 static void trust_bar(struct lb_graft_lane *l, enum lb_graft_stall_cause cause, uint64_t now_ns)
 {
 	uint64_t min_ms = cause == LB_GRAFT_LOSSY ? LOSSY_MIN_MS : BARRED_MIN_MS;
-	uint64_t barred_ms = min_ms;
+	bool again = now_ns < l->barred_ns + 2 * l->barred_ms * 1000000;
 
 	/* Flows that are stalled for the same reason count once. */
 	if (trust_is_barred(l, now_ns))
 		return;
-	if (now_ns < l->barred_ns + 2 * l->barred_ms * 1000000)
-		barred_ms = l->barred_ms * 2;
-	if (barred_ms < min_ms)
-		barred_ms = min_ms;
-	if (barred_ms > min_ms * BARRED_DOUBLING)
-		barred_ms = min_ms * BARRED_DOUBLING;
-	l->barred_ms = barred_ms;
+	l->barred_ms = trust_back_off_ms(again ? l->barred_ms : 0, min_ms);
 	l->barred_ns = now_ns;
 	l->changed = false;
 	trust_set(l, LB_GRAFT_BARRED, now_ns);
@@ -294,4 +296,19 @@ uint32_t lb_graft_trust_barred(struct lb_graft_trust *t, uint64_t now_ns)
 		n += trust_is_barred(&t->lanes[i], now_ns);
 	pthread_mutex_unlock(&t->lock);
 	return n;
+}
+
+bool lb_graft_trust_bars_nat(struct lb_graft_trust *t, uint64_t answered, uint32_t missed,
+			     uint64_t now_ns)
+{
+	if (answered != t->nat.answered) {
+		t->nat.barred_ms = 0;
+		t->nat.answered = answered;
+		t->nat.missed = missed;
+	} else if (missed - t->nat.missed >= MISSED_MAX) {
+		t->nat.barred_ms = trust_back_off_ms(t->nat.barred_ms, BARRED_MIN_MS);
+		t->nat.until_ns = now_ns + t->nat.barred_ms * 1000000;
+		t->nat.missed = missed;
+	}
+	return now_ns < t->nat.until_ns || lb_graft_trust_barred(t, now_ns);
 }

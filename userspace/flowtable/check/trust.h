@@ -45,6 +45,13 @@ struct lb_graft_lane {
 struct lb_graft_trust {
 	pthread_mutex_t lock;
 	struct lb_graft_lane lanes[LB_GRAFT_LANES];
+	/* The path `nat` is barred as a whole. Its thread alone uses this part. */
+	struct {
+		uint64_t answered; /* the counts when a backend last answered, or at the last bar */
+		uint32_t missed;
+		uint64_t until_ns;
+		uint64_t barred_ms; /* the last time; 0: a backend has answered since */
+	} nat;
 	uint64_t stalls[LB_GRAFT_CAUSES_]; /* atomic: stalled flows, by cause */
 };
 
@@ -70,5 +77,11 @@ void lb_graft_trust_renew(struct lb_graft_trust *t, uint64_t now_ns);
 bool lb_graft_trust_is_barred(struct lb_graft_trust *t, const struct lb_graft *g, uint64_t now_ns);
 /* Number of lanes in which `auto` makes no grafts now. */
 uint32_t lb_graft_trust_barred(struct lb_graft_trust *t, uint64_t now_ns);
+/*
+ * Whether the path `nat` must stay closed: a lane is barred, or several of its SYNs in a row had no
+ * answer although a socket then got one. <answered> and <missed> count both kinds of SYNs so far.
+ */
+bool lb_graft_trust_bars_nat(struct lb_graft_trust *t, uint64_t answered, uint32_t missed,
+			     uint64_t now_ns);
 
 #endif

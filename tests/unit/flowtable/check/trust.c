@@ -234,6 +234,28 @@ static void the_log_is_told_once_a_minute(void **state)
 	assert_int_equal(t->stalls[LB_GRAFT_LOST], 3);
 }
 
+static void syns_without_an_answer_bar_nat_for_longer_each_time(void **state)
+{
+	static const uint64_t seconds[] = {60, 120, 240, 480, 960, 960};
+	struct lb_graft_trust *t = &fx.grafts->trust;
+	uint32_t missed = 2;
+
+	assert_false(lb_graft_trust_bars_nat(t, 0, missed, fx.now_ns));
+	for (size_t i = 0; i < LB_ARRAY_SIZE(seconds); i++) {
+		missed += 3;
+		assert_true(lb_graft_trust_bars_nat(t, 0, missed, fx.now_ns));
+		pass(seconds[i] * 1000 - 1);
+		assert_true(lb_graft_trust_bars_nat(t, 0, missed, fx.now_ns));
+		pass(1);
+		assert_false(lb_graft_trust_bars_nat(t, 0, missed, fx.now_ns));
+	}
+	/* After an answer the times begin anew. */
+	assert_false(lb_graft_trust_bars_nat(t, 1, missed + 3, fx.now_ns));
+	assert_true(lb_graft_trust_bars_nat(t, 1, missed + 6, fx.now_ns));
+	pass(60000);
+	assert_false(lb_graft_trust_bars_nat(t, 1, missed + 6, fx.now_ns));
+}
+
 /* --- changes of filters and firewall rules ---------------------------------------------------- */
 
 static void filters_change(void)
@@ -290,6 +312,7 @@ int main(void)
 		TEST(interfaces_and_families_are_judged_pair_by_pair),
 		TEST(of_more_pairs_than_there_is_room_for_the_oldest_is_tried_again),
 		TEST(the_log_is_told_once_a_minute),
+		TEST(syns_without_an_answer_bar_nat_for_longer_each_time),
 		TEST(filters_that_change_all_the_time_mean_a_trial_every_ten_seconds),
 		TEST(the_last_change_of_many_counts),
 	};
