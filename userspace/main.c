@@ -349,11 +349,14 @@ static enum exit_code main_unload_here(const struct options *o)
 /* Root also removes what the service has left, which may run as another user. */
 static enum exit_code main_unload(const struct options *o)
 {
-	bool service = lb_pin_service_exists();
+	bool outside = lb_pin_service_has(o->instance, false);
+	/* The service's user cannot lock an instance that a daemon of root has had. */
+	bool service = lb_pin_service_exists() && (lb_pin_service_has(o->instance, true) ||
+						   !(outside || lb_instance_is_roots(o->instance)));
 	enum exit_code code = EXIT_FINE;
 	int err;
 
-	if (!service || lb_pin_service_is_outside(o->instance))
+	if (!service || outside)
 		code = main_unload_here(o);
 	if (!service || code)
 		return code;

@@ -99,6 +99,28 @@ def test_root_removes_what_the_service_has_left(service):
     assert not d.pins()
 
 
+def test_root_unloads_its_own_daemon_on_a_host_that_has_the_service(daemon):
+    if not machine.mount_bpffs():
+        pytest.skip("no BPF file system can be mounted here")
+    d = daemon(CONFIG)
+    host = d.pin_dir
+    (host / FOLDER).mkdir(0o700, parents=True)
+    try:
+        os.chown(host / FOLDER, USER, USER)
+        d.unload_wrap = private(f"mount --bind {host} {machine.BPFFS}")
+        d.command[:0] = d.unload_wrap
+        d.pin_dir = host / host.name
+        lanes.skip_without(lanes.GRAFT, d.start())
+        assert d.pins(), d.log
+        d.crash()
+        assert d.unload() == 0
+        assert not d.pins()
+        assert d.unload() == 0, "there is nothing left to remove"
+    finally:
+        d.kill()
+        shutil.rmtree(host, ignore_errors=True)
+
+
 def test_nat_serves_without_root_and_its_flows_survive_a_kill(net, service, echo):
     service.configure(config(one()))
     d = service.start()

@@ -30,14 +30,14 @@ bool lb_pin_service_exists(void)
 	return !geteuid() && pin_service_is_dir(FOLDER, &st);
 }
 
-bool lb_pin_service_is_outside(const char *instance)
+bool lb_pin_service_has(const char *instance, bool inside)
 {
-	char name[LB_PIN_NAME_MAX], path[LB_PIN_NAME_MAX + sizeof(LB_PIN_ROOT)];
+	char name[LB_PIN_NAME_MAX], path[LB_PIN_NAME_MAX + sizeof(FOLDER)];
 	struct stat st;
 
 	if (lb_pin_name(instance, name))
 		return false;
-	snprintf(path, sizeof(path), LB_PIN_ROOT "/%s", name);
+	snprintf(path, sizeof(path), "%s/%s", inside ? FOLDER : LB_PIN_ROOT, name);
 	return pin_service_is_dir(path, &st);
 }
 

@@ -15,8 +15,8 @@
 
 /* Whether this process may use the folder of the service, and there is one. */
 bool lb_pin_service_exists(void);
-/* Whether the BPF file system has a directory of instance <name> outside that folder. */
-bool lb_pin_service_is_outside(const char *instance);
+/* Whether instance <name> has a directory of pins: <inside> that folder, or outside it. */
+bool lb_pin_service_has(const char *instance, bool inside);
 /*
  * Makes this process see what the daemon of the service sees: the folder at LB_PIN_ROOT, as its
  * owner. The process keeps its capabilities. There is no way back. 0 or -errno.

@@ -7,6 +7,7 @@
 #include <ctype.h>
 #include <errno.h>
 #include <fcntl.h>
+#include <limits.h>
 #include <string.h>
 #include <sys/file.h>
 #include <sys/stat.h>
@@ -70,6 +71,14 @@ bool lb_instance_path(const char *name, const char *file, char *path, size_t siz
 			 *file ? "/" : "", file);
 
 	return n > 0 && (size_t)n < size;
+}
+
+bool lb_instance_is_roots(const char *name)
+{
+	char path[PATH_MAX];
+	struct stat st;
+
+	return lb_instance_path(name, "", path, sizeof(path)) && !lstat(path, &st) && !st.st_uid;
 }
 
 /*

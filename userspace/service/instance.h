@@ -38,6 +38,8 @@ int lb_instance_adopt(struct lb_instance **ret, const char *name, int fd);
 void lb_instance_set_draining(struct lb_instance *instance);
 /* Whether the daemon of instance <name> runs and drains. */
 bool lb_instance_is_draining(const char *name);
+/* Whether the instance has a run directory that belongs to root. */
+bool lb_instance_is_roots(const char *name);
 /*
  * Notes whether another daemon holds the lock too. If it does, the lock file stays when this one
  * ends.
