@@ -22,7 +22,6 @@
 #include <lb/graft.h>
 
 #include "kernel/chunks.h"
-#include "kernel/directory.h"
 #include "packet.h"
 #include "sandbox.h"
 #include "tc_graft.skel.h"

@@ -78,20 +78,6 @@ static void links_add(struct lb_links *l, const struct lb_link *link)
 	pthread_mutex_unlock(&l->lock);
 }
 
-static void links_set_mtu(struct lb_links *l, struct lb_link *link, uint32_t mtu)
-{
-	pthread_mutex_lock(&l->lock);
-	link->mtu = mtu;
-	pthread_mutex_unlock(&l->lock);
-}
-
-static void links_drop(struct lb_links *l, struct lb_link *link)
-{
-	pthread_mutex_lock(&l->lock);
-	*link = l->links[--l->count];
-	pthread_mutex_unlock(&l->lock);
-}
-
 static void links_on_gone(struct lb_links *l, uint32_t ifindex)
 {
 	struct lb_link *link = links_find(l, ifindex);
@@ -100,7 +86,9 @@ static void links_on_gone(struct lb_links *l, uint32_t ifindex)
 		return;
 	if (link->attached)
 		lb_info("%s: interface %s is gone", l->opts.what, link->name);
-	links_drop(l, link);
+	pthread_mutex_lock(&l->lock);
+	*link = l->links[--l->count];
+	pthread_mutex_unlock(&l->lock);
 }
 
 /* Whether <ifindex> is among the <seen> interfaces that were just read. */
@@ -208,7 +196,9 @@ static int links_attach_one(struct lb_links *l, const struct lb_netlink_iface *i
 	int r;
 
 	if (old && old->attached && !strcmp(old->name, i->name)) {
-		links_set_mtu(l, old, i->mtu);
+		pthread_mutex_lock(&l->lock);
+		old->mtu = i->mtu;
+		pthread_mutex_unlock(&l->lock);
 		return 0;
 	}
 	/*
@@ -302,6 +292,19 @@ void lb_links_each(struct lb_links *l, void (*fn)(void *arg, struct lb_link *lin
 	for (size_t i = 0; i < l->count; i++)
 		if (l->links[i].attached)
 			fn(arg, &l->links[i]);
+}
+
+int lb_links_sweep(int (*fn)(void *arg, const struct lb_netlink_iface *i), void *arg)
+{
+	LB_AUTO_FREE struct lb_netlink_iface *all = calloc(LB_LINKS_MAX, sizeof(*all));
+	int seen = all ? lb_netlink_ifaces(all, LB_LINKS_MAX) : -ENOMEM, r = 0;
+
+	for (int i = 0; i < seen; i++) {
+		int one = fn(arg, &all[i]);
+
+		r = r ? r : one;
+	}
+	return seen < 0 ? seen : r;
 }
 
 void lb_links_lose(struct lb_links *l, struct lb_link *link)

@@ -113,4 +113,7 @@ static inline bool lb_links_is_attached(struct lb_links *l, uint32_t ifindex)
  */
 const char *lb_links_attached(struct lb_links *l, char *buf, size_t size);
 
+/* Calls <fn> for every interface of the host, also after a failure. 0 or the first -errno. */
+int lb_links_sweep(int (*fn)(void *arg, const struct lb_netlink_iface *i), void *arg);
+
 #endif

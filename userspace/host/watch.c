@@ -10,6 +10,7 @@
 #include <stddef.h>
 #include <sys/epoll.h>
 #include <sys/socket.h>
+#include <sys/timerfd.h>
 #include <unistd.h>
 
 #include <linux/filter.h>
@@ -134,7 +135,7 @@ static bool watch_has_nf_tables(void)
 	return !access("/sys/module/nf_tables", F_OK) || access("/proc/modules", F_OK);
 }
 
-int lb_host_watch_add_fd(const struct lb_host_watch *w, int fd)
+static int watch_add_fd(const struct lb_host_watch *w, int fd)
 {
 	struct epoll_event e = {.events = EPOLLIN};
 
@@ -154,7 +155,7 @@ static int watch_open_socket(struct lb_host_watch *w, unsigned int subject)
 	if (!r && firewall)
 		r = watch_spare_us(s);
 	if (!r)
-		r = lb_host_watch_add_fd(w, mnl_socket_get_fd(s));
+		r = watch_add_fd(w, mnl_socket_get_fd(s));
 	if (!r)
 		w->sockets[i] = LB_TAKE_PTR(s);
 	/* A kernel may lack IPsec, and rules of nftables are followed where that is possible. */
@@ -220,4 +221,12 @@ void lb_host_watch_read(struct lb_host_watch *w, void (*fn)(void *arg, const str
 	}
 	/* nf_tables may have been loaded meanwhile, for example with the rules for a container. */
 	(void)watch_open_socket(w, LB_CHANGE_FIREWALL);
+}
+
+int lb_host_watch_add_timer(const struct lb_host_watch *w, unsigned int seconds, int *fd)
+{
+	const struct itimerspec each = {.it_interval.tv_sec = seconds, .it_value.tv_sec = seconds};
+
+	*fd = timerfd_create(CLOCK_MONOTONIC, TFD_CLOEXEC | TFD_NONBLOCK);
+	return *fd < 0 || timerfd_settime(*fd, 0, &each, NULL) ? -errno : watch_add_fd(w, *fd);
 }

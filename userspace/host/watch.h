@@ -55,8 +55,8 @@ struct lb_host_watch {
 /* <w> is all zero. 0 or -errno; lb_host_watch_close() follows in either case. */
 int lb_host_watch_open(struct lb_host_watch *w, unsigned int subjects);
 void lb_host_watch_close(struct lb_host_watch *w);
-/* Makes w->fd readable also when <fd> is, which the caller reads. 0 or -errno. */
-int lb_host_watch_add_fd(const struct lb_host_watch *w, int fd);
+/* Makes w->fd readable every <seconds>, by the timer *fd, which is the caller's. 0 or -errno. */
+int lb_host_watch_add_timer(const struct lb_host_watch *w, unsigned int seconds, int *fd);
 /* Begins to follow neighbours, which most hosts never need. 0 or -errno. Any thread. */
 int lb_host_watch_neighbours(const struct lb_host_watch *w);
 /* Hands all pending changes to <fn>, in the order of the subjects. */

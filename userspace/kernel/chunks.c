@@ -11,7 +11,6 @@
 #include <bpf/libbpf.h>
 
 #include "base/cleanup.h"
-#include "kernel/directory.h"
 
 static size_t chunks_bytes(const struct lb_chunks *c, uint32_t count)
 {
@@ -84,6 +83,15 @@ void lb_chunks_close(struct lb_chunks *c)
 int lb_chunks_make(const struct lb_chunks *c, const char *name)
 {
 	return lb_map_make_array(c->object, name, c->type, c->entries, BPF_F_MMAPABLE);
+}
+
+int lb_directory_put(int directory_fd, uint32_t slot, int fd)
+{
+	uint32_t id;
+
+	if (!bpf_map_lookup_elem(directory_fd, &slot, &id) && lb_map_info(fd).id == id)
+		return 0;
+	return bpf_map_update_elem(directory_fd, &slot, &fd, BPF_ANY);
 }
 
 int lb_chunks_add(struct lb_chunks *c, int fd)

@@ -55,4 +55,10 @@ int lb_chunks_grow(struct lb_chunks *c, const char *name, uint32_t entries);
 /* Where bpftool finds entry <index>. <map> is the name to show. */
 struct lb_map_element lb_chunks_element(const struct lb_chunks *c, const char *map, uint32_t index);
 
+/*
+ * Puts the map <fd> into <slot> of a directory, unless it is there already: each change waits for
+ * an RCU grace period (maybe_wait_bpf_programs()). Returns 0 or -errno.
+ */
+int lb_directory_put(int directory_fd, uint32_t slot, int fd);
+
 #endif

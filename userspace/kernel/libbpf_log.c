@@ -30,20 +30,10 @@ static int libbpf_log_print(enum libbpf_print_level level, const char *fmt, va_l
 		return 0;
 	vsnprintf(line, sizeof(line), fmt, args);
 	line[strcspn(line, "\n")] = '\0';
-	if (level == LIBBPF_WARN) {
-		/*
-		 * The first warning names the cause. Later ones only tell which steps failed
-		 * because of it.
-		 */
-		if (!first_warning[0])
-			snprintf(first_warning, sizeof(first_warning), "%.255s", line);
-		if (quiet_now)
-			lb_debug("%s", line);
-		else
-			lb_info("%s", line);
-	} else {
-		lb_debug("%s", line);
-	}
+	/* The first warning names the cause. Later ones only tell what failed because of it. */
+	if (level == LIBBPF_WARN && !first_warning[0])
+		snprintf(first_warning, sizeof(first_warning), "%.255s", line);
+	lb_log(level == LIBBPF_WARN && !quiet_now ? LB_LOG_INFO : LB_LOG_DEBUG, "%s", line);
 	return 0;
 }
 

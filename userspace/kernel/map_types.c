@@ -221,11 +221,17 @@ int lb_map_make_array_of(const struct lb_map_member *members, const char *name, 
 struct lb_map_element lb_map_element_of(const char *map, int fd, const void *key, size_t bytes)
 {
 	struct lb_map_element e = {.map = map, .key_bytes = (uint32_t)MIN(bytes, sizeof(e.key))};
+
+	e.id = lb_map_info(fd).id;
+	memcpy(e.key, key, e.key_bytes);
+	return e;
+}
+
+struct bpf_map_info lb_map_info(int fd)
+{
 	struct bpf_map_info info = {};
 	uint32_t len = sizeof(info);
 
-	if (!bpf_obj_get_info_by_fd(fd, &info, &len))
-		e.id = info.id;
-	memcpy(e.key, key, e.key_bytes);
-	return e;
+	(void)bpf_obj_get_info_by_fd(fd, &info, &len);
+	return info;
 }

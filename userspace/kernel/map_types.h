@@ -18,6 +18,7 @@
 #include <stddef.h>
 #include <stdint.h>
 
+struct bpf_map_info;
 struct bpf_object;
 struct bpf_object_skeleton;
 
@@ -48,5 +49,8 @@ struct lb_map_element {
 
 /* The element <key> of the map <fd>. */
 struct lb_map_element lb_map_element_of(const char *map, int fd, const void *key, size_t bytes);
+
+/* What the kernel says about map <fd>. All zero if <fd> is not open. */
+struct bpf_map_info lb_map_info(int fd);
 
 #endif

@@ -6,15 +6,6 @@
 #include <errno.h>
 #include <stddef.h>
 #include <sys/mman.h>
-#include <unistd.h>
-
-/* The length of a mapping in bytes. The kernel maps whole pages. */
-static inline size_t lb_mapping_bytes(size_t entries, size_t entry_bytes)
-{
-	size_t page = (size_t)sysconf(_SC_PAGESIZE);
-
-	return (entries * entry_bytes + page - 1) / page * page;
-}
 
 /*
  * Maps array <fd> with <entries>. lb_mapping_close() needs the same numbers. 0, or -errno with *ret
@@ -22,8 +13,7 @@ static inline size_t lb_mapping_bytes(size_t entries, size_t entry_bytes)
  */
 static inline int lb_mapping_open(int fd, size_t entries, size_t entry_bytes, void **ret)
 {
-	void *p = mmap(NULL, lb_mapping_bytes(entries, entry_bytes), PROT_READ | PROT_WRITE,
-		       MAP_SHARED, fd, 0);
+	void *p = mmap(NULL, entries * entry_bytes, PROT_READ | PROT_WRITE, MAP_SHARED, fd, 0);
 
 	if (p == MAP_FAILED)
 		return -errno;
@@ -35,7 +25,7 @@ static inline int lb_mapping_open(int fd, size_t entries, size_t entry_bytes, vo
 static inline void lb_mapping_close(void *mapping, size_t entries, size_t entry_bytes)
 {
 	if (mapping)
-		munmap(mapping, lb_mapping_bytes(entries, entry_bytes));
+		munmap(mapping, entries * entry_bytes);
 }
 
 #endif

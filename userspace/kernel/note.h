@@ -6,6 +6,7 @@
 #include <stdarg.h>
 #include <stddef.h>
 #include <stdio.h>
+#include <string.h>
 
 /* The caller's buffer for the text, of <size> bytes with its terminator. */
 struct lb_note {
@@ -24,5 +25,19 @@ lb_note(struct lb_note note, int err, const char *fmt, ...)
 	va_end(args);
 	return err;
 }
+
+/* Writes the text of <err> into the note, unless the note has a text already. Returns <err>. */
+static inline int lb_note_errno(struct lb_note note, int err)
+{
+	return note.text[0] ? err : lb_note(note, err, "%s", strerror(-err));
+}
+
+/*
+ * For a <report> with the members `why` and `detail`: sets the reason, and makes sure that there is
+ * a detail. Returns <err>.
+ */
+#define LB_REFUSE(report, reason, err) \
+	((report)->why = (reason),     \
+	 lb_note_errno((struct lb_note){(report)->detail, sizeof((report)->detail)}, err))
 
 #endif

@@ -97,9 +97,7 @@ int lb_pin_root_open(const char *root, bool make, int *ret, char *note_text, siz
 	LB_AUTO_CLOSE int fd = pin_open_bpffs(root);
 	struct lb_note note = {note_text, size};
 
-	if (fd < 0)
-		return lb_note(note, pin_absent_or(-fd), "%s: %s", root, strerror(-fd));
-	if (!pin_is_bpffs(fd) && make) {
+	if (fd >= 0 && !pin_is_bpffs(fd) && make) {
 		if (mount("bpf", root, "bpf", MS_NOSUID | MS_NODEV | MS_NOEXEC, "mode=0700"))
 			return lb_note(note, -ENOENT,
 				       "%s is no BPF file system and mounting one failed: %s", root,
@@ -121,7 +119,7 @@ int lb_pin_root_open(const char *root, bool make, int *ret, char *note_text, siz
  */
 static dev_t pin_device_at(const char *root)
 {
-	FILE *f = fopen("/proc/1/mountinfo", "re");
+	LB_AUTO_FCLOSE FILE *f = fopen("/proc/1/mountinfo", "re");
 	char line[4096], at[256];
 	unsigned int major, minor;
 	dev_t found = 0;
@@ -134,8 +132,6 @@ static dev_t pin_device_at(const char *root)
 		if (sscanf(line, "%*u %*u %u:%u %*s %255s", &major, &minor, at) == 3 &&
 		    !strcmp(at, root))
 			found = makedev(major, minor);
-	if (f)
-		fclose(f);
 	return found;
 }
 
@@ -267,19 +263,6 @@ static int pin_check_all(int dir_fd, const struct lb_pin_object *objects, size_t
 	return r;
 }
 
-static int pin_make_pins(const struct lb_pin *pin, struct lb_note note)
-{
-	int r;
-
-	for (size_t i = 0; i < pin->count; i++) {
-		r = lb_pin_put(pin->dir_fd, pin->objects[i].name, pin->objects[i].fd);
-		if (r)
-			return lb_note(note, -ENOENT, "cannot pin %s: %s", pin->objects[i].name,
-				       strerror(-r));
-	}
-	return 0;
-}
-
 static int pin_fill(struct lb_pin *pin, struct lb_note note)
 {
 	int r = pin_check_all(pin->dir_fd, pin->objects, pin->count, note);
@@ -287,12 +270,16 @@ static int pin_fill(struct lb_pin *pin, struct lb_note note)
 	if (r)
 		return r;
 	pin_remove_pins(pin);
-	r = pin_make_pins(pin, note);
-	if (r) {
+	for (size_t i = 0; i < pin->count; i++) {
+		r = lb_pin_put(pin->dir_fd, pin->objects[i].name, pin->objects[i].fd);
+		if (!r)
+			continue;
 		pin_remove_pins(pin);
 		unlinkat(pin->root_fd, pin->name, AT_REMOVEDIR);
+		return lb_note(note, -ENOENT, "cannot pin %s: %s", pin->objects[i].name,
+			       strerror(-r));
 	}
-	return r;
+	return 0;
 }
 
 int lb_pin_open(struct lb_pin *ret, const char *root, const char *name,
@@ -328,9 +315,7 @@ void lb_pin_close(struct lb_pin *pin)
 	pin_remove_pins(pin);
 	/* This fails when another program keeps files there. That program has to remove them. */
 	unlinkat(pin->root_fd, pin->name, AT_REMOVEDIR);
-	close(pin->dir_fd);
-	close(pin->root_fd);
-	*pin = (struct lb_pin){};
+	lb_pin_leave(pin);
 }
 
 void lb_pin_leave(struct lb_pin *pin)
@@ -364,4 +349,20 @@ int lb_pin_remove(const char *root, const char *name, const struct lb_pin_object
 			removed(path, objects[i].name);
 	unlinkat(root_fd, name, AT_REMOVEDIR);
 	return 0;
+}
+
+DIR *lb_pin_walk(int dir_fd)
+{
+	LB_AUTO_CLOSE int fd = openat(dir_fd, ".", O_RDONLY | O_DIRECTORY | O_CLOEXEC);
+	DIR *dir = fd < 0 ? NULL : fdopendir(fd);
+
+	if (dir)
+		(void)LB_TAKE_FD(fd);
+	return dir;
+}
+
+void lb_pin_walk_end(DIR **dir)
+{
+	if (*dir)
+		closedir(*dir);
 }

@@ -17,6 +17,7 @@
 #ifndef LB_KERNEL_PIN_H
 #define LB_KERNEL_PIN_H
 
+#include <dirent.h>
 #include <stdbool.h>
 #include <stddef.h>
 
@@ -114,5 +115,10 @@ int lb_pin_check(int dir_fd, const char *name, char *note, size_t size);
  */
 int lb_pin_put(int dir_fd, const char *name, int fd);
 int lb_pin_get(int dir_fd, const char *name);
+
+/* Opens directory <dir_fd> again, for a walk from its beginning. On failure NULL, with errno. */
+DIR *lb_pin_walk(int dir_fd);
+/* For LB_AUTO(). NULL is fine. */
+void lb_pin_walk_end(DIR **dir);
 
 #endif

@@ -77,14 +77,12 @@ static int port_range_write_reserved(int fd, const struct lb_port_set *s, bool r
 static void port_range_read_range(struct lb_port_set *ret)
 {
 	unsigned int min = 1, max = LB_PORTS_MAX - 1;
-	FILE *f = fopen(RANGE, "re");
+	LB_AUTO_FCLOSE FILE *f = fopen(RANGE, "re");
 
 	if (f && (fscanf(f, "%u %u", &min, &max) != 2 || max >= LB_PORTS_MAX)) {
 		min = 1;
 		max = LB_PORTS_MAX - 1;
 	}
-	if (f)
-		(void)fclose(f);
 	*ret = (struct lb_port_set){0};
 	lb_port_set_add(ret, min, max);
 }
@@ -100,10 +98,9 @@ static unsigned long port_range_own_network(void)
 
 static int port_range_open_dir(int root_fd, const char *name)
 {
-	char note[192];
 	int fd;
 
-	return lb_pin_dir_open(root_fd, name, false, &fd, note, sizeof(note)) ? -1 : fd;
+	return lb_pin_dir_open(root_fd, name, false, &fd, NULL, 0) ? -1 : fd;
 }
 
 /* Adds the ports to <ret> that instance <dir_name> has reserved in this network namespace. */
@@ -154,14 +151,10 @@ static void port_range_write_added(int root_fd, const char *dir_name, const stru
 static void port_range_read_others(int root_fd, const char *own, const struct lb_port_set *range,
 				   struct lb_port_set *ret, char *rival, size_t size)
 {
-	LB_AUTO_CLOSE int fd = openat(root_fd, ".", O_RDONLY | O_DIRECTORY | O_CLOEXEC);
-	DIR *dir = fd < 0 ? NULL : fdopendir(fd);
+	LB_AUTO(lb_pin_walk_end) DIR *dir = lb_pin_walk(root_fd);
 	const struct dirent *d;
 
-	if (!dir)
-		return;
-	(void)LB_TAKE_FD(fd);
-	while ((d = readdir(dir))) {
+	while (dir && (d = readdir(dir))) {
 		struct lb_port_set added = {0}, common;
 
 		if (strncmp(d->d_name, DEFAULT, sizeof(DEFAULT) - 1) || !strcmp(d->d_name, own))
@@ -173,7 +166,6 @@ static void port_range_read_others(int root_fd, const char *own, const struct lb
 		if (lb_port_set_count(&common))
 			snprintf(rival, size, "%s", d->d_name);
 	}
-	closedir(dir);
 }
 
 /* --- the interface ---------------------------------------------------------------------------- */
@@ -186,18 +178,15 @@ struct port_lists {
 
 static void port_range_close_lists(struct port_lists *l)
 {
-	if (l->root_fd >= 0)
-		close(l->root_fd);
+	lb_cleanup_close(&l->root_fd);
 }
 
 static void port_range_open_lists(struct port_lists *l, const char *instance,
 				  const struct lb_port_set *range, char *rival, size_t size)
 {
-	char note[192];
-
 	*l = (struct port_lists){.root_fd = -1, .own = unpinned};
 	if (lb_pin_name(instance, l->name) ||
-	    lb_pin_root_open(LB_PIN_ROOT, false, &l->root_fd, note, sizeof(note)))
+	    lb_pin_root_open(LB_PIN_ROOT, false, &l->root_fd, NULL, 0))
 		return;
 	port_range_read_added(l->root_fd, l->name, &l->own);
 	port_range_read_others(l->root_fd, l->name, range, &l->others, rival, size);

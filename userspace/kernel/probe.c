@@ -16,6 +16,7 @@
 
 #include "base/cleanup.h"
 #include "kernel/libbpf_log.h"
+#include "kernel/note.h"
 
 static const struct {
 	enum lb_probe_cap bit;
@@ -102,50 +103,35 @@ bool lb_probe_may_use_bpf(const struct lb_probe *p)
 	return (have & NEEDED) == NEEDED;
 }
 
-static enum lb_why probe_conclude_bpf(int err, char *detail, size_t size)
-{
-	if (err == ENOSYS) {
-		snprintf(detail, size, "this kernel was built without bpf(2)");
-		return LB_WHY_LOAD;
-	}
-	if (err == EPERM || err == EACCES) {
-		snprintf(detail, size,
-			 "bpf(2) is refused although the capabilities are there: a seccomp filter, "
-			 "a security module or a user namespace stands before it");
-		return LB_WHY_NO_CAP;
-	}
-	snprintf(detail, size, "bpf(2) cannot make a map: %s", strerror(err));
-	return LB_WHY_LOAD;
-}
-
 enum lb_why lb_probe_check(const struct lb_probe *p, char *detail, size_t size)
 {
+	const struct lb_note note = {detail, size};
 	char names[64];
 
-	if (!lb_probe_may_use_bpf(p)) {
-		snprintf(detail, size, "missing %s",
-			 lb_probe_cap_names(NEEDED & ~p->caps, names, sizeof(names)));
-		return LB_WHY_NO_CAP;
-	}
-	if (!p->version_known) {
-		snprintf(detail, size, "cannot read a kernel version from \"%s\"", p->release);
-		return LB_WHY_KERNEL_OLD;
-	}
-	if (!lb_version_keeps_streams(&p->version)) {
-		snprintf(detail, size,
-			 "kernel %u.%u.%u can send redirected bytes twice; fixed in 6.16, 6.12.35, "
-			 "6.6.95 and 6.1.142",
-			 p->version.major, p->version.minor, p->version.patch);
-		return LB_WHY_KERNEL_OLD;
-	}
+	if (!lb_probe_may_use_bpf(p))
+		return lb_note(note, LB_WHY_NO_CAP, "missing %s",
+			       lb_probe_cap_names(NEEDED & ~p->caps, names, sizeof(names)));
+	if (!p->version_known)
+		return lb_note(note, LB_WHY_KERNEL_OLD, "cannot read a kernel version from \"%s\"",
+			       p->release);
+	if (!lb_version_keeps_streams(&p->version))
+		return lb_note(note, LB_WHY_KERNEL_OLD,
+			       "kernel %u.%u.%u can send redirected bytes twice; fixed in 6.16, "
+			       "6.12.35, 6.6.95 and 6.1.142",
+			       p->version.major, p->version.minor, p->version.patch);
+	if (p->bpf_errno == ENOSYS)
+		return lb_note(note, LB_WHY_LOAD, "this kernel was built without bpf(2)");
+	if (p->bpf_errno == EPERM || p->bpf_errno == EACCES)
+		return lb_note(note, LB_WHY_NO_CAP,
+			       "bpf(2) is refused although the capabilities are there: a seccomp "
+			       "filter, a security module or a user namespace stands before it");
 	if (p->bpf_errno)
-		return probe_conclude_bpf(p->bpf_errno, detail, size);
-	if (!p->btf) {
-		snprintf(detail, size,
-			 "no /sys/kernel/btf/vmlinux: the kernel was built without "
-			 "CONFIG_DEBUG_INFO_BTF");
-		return LB_WHY_LOAD;
-	}
+		return lb_note(note, LB_WHY_LOAD, "bpf(2) cannot make a map: %s",
+			       strerror(p->bpf_errno));
+	if (!p->btf)
+		return lb_note(note, LB_WHY_LOAD,
+			       "no /sys/kernel/btf/vmlinux: the kernel was built without "
+			       "CONFIG_DEBUG_INFO_BTF");
 	detail[0] = '\0';
 	return LB_WHY_NONE;
 }

@@ -46,4 +46,22 @@ int lb_tcx_link(int fd, struct lb_tcx_link *ret);
 /* The id of the program <fd>; 0 on failure. */
 uint32_t lb_tcx_program_id(int fd);
 
+/* --- classic TC filters, which a priority and a handle name ----------------------------------- */
+
+/* 0 or -errno. With <replace>, an existing filter gets the new program in one step. */
+int lb_tc_attach(uint32_t ifindex, uint32_t priority, uint32_t handle, int prog_fd, bool replace);
+int lb_tc_detach(uint32_t ifindex, uint32_t priority, uint32_t handle);
+/* The id of the filter's program; 0: there is no such filter. */
+uint32_t lb_tc_program_id(uint32_t ifindex, uint32_t priority, uint32_t handle);
+
+/* A search for the filters of a program whose handles are like <handle> in the bits of <mask>. */
+struct lb_tc_search {
+	const char *program;
+	uint32_t priority, handle, mask;
+	uint32_t found[16]; /* their handles */
+	size_t count;
+};
+/* Fills in s->found and s->count for <ifindex>. 0 or -errno. */
+int lb_tc_search(uint32_t ifindex, struct lb_tc_search *s);
+
 #endif

@@ -21,6 +21,7 @@
 #include "kernel/admission/handle.h"
 #include "kernel/libbpf_log.h"
 #include "kernel/mapping.h"
+#include "kernel/note.h"
 #include "kernel/object.h"
 #include "kernel/pin.h"
 #include "kernel/probe.h"
@@ -55,24 +56,6 @@ static int admit_load(struct lb_admit *a, char *detail, size_t size)
 	return 0;
 }
 
-static int admit_refuse(struct lb_admit_report *report, enum lb_why why, int err)
-{
-	report->why = why;
-	if (!report->detail[0])
-		snprintf(report->detail, sizeof(report->detail), "%s", strerror(-err));
-	return err;
-}
-
-static int admit_step_load(struct lb_admit *a, struct lb_admit_report *report)
-{
-	int r = admit_load(a, report->detail, sizeof(report->detail));
-
-	if (!r)
-		return 0;
-	lb_object_explain("tc_admit", r, report->detail, sizeof(report->detail));
-	return admit_refuse(report, LB_WHY_LOAD, r);
-}
-
 int lb_admit_open(struct lb_admit **ret, const struct lb_admit_opts *opts,
 		  struct lb_admit_report *report)
 {
@@ -82,25 +65,26 @@ int lb_admit_open(struct lb_admit **ret, const struct lb_admit_opts *opts,
 
 	*report = (struct lb_admit_report){};
 	if (!a)
-		return admit_refuse(report, LB_WHY_LOAD, -ENOMEM);
+		return LB_REFUSE(report, LB_WHY_LOAD, -ENOMEM);
 	a->cleanup_fd = a->cards_fd = -1;
 	pthread_mutex_init(&a->lock, NULL);
 	a->mode = opts->mode;
 	a->beside = opts->beside;
 	r = lb_pin_name(opts->instance, name);
 	if (r)
-		return admit_refuse(report, LB_WHY_PINS, r);
+		return LB_REFUSE(report, LB_WHY_PINS, r);
 	a->handle = lb_links_handle(name, LB_ADMIT_ABI);
 	r = lb_probe_require(LB_PROBE_NEEDS_BPF, &report->why, report->detail,
 			     sizeof(report->detail));
 	if (r)
 		return r;
-	r = admit_step_load(a, report);
+	r = admit_load(a, report->detail, sizeof(report->detail));
 	if (r)
-		return r;
-	r = lb_admit_attach_open(a);
+		lb_object_explain("tc_admit", r, report->detail, sizeof(report->detail));
+	else
+		r = lb_admit_attach_open(a);
 	if (r)
-		return admit_refuse(report, LB_WHY_LOAD, r);
+		return LB_REFUSE(report, LB_WHY_LOAD, r);
 	*ret = LB_TAKE_PTR(a);
 	return 0;
 }
@@ -190,55 +174,38 @@ struct batch {
 	struct lb_admit_refusal refusals[BATCH];
 };
 
-/* The clients to remove: those whose refusal has ended by then, or all of a rule. */
-struct forgotten {
-	uint64_t until_ns;
-	uint32_t rule;
-};
 #define NO_RULE UINT32_MAX
 
-/*
- * Removes the clients that match <who> from one batch of entries. True when there are more batches.
- */
-static bool admit_forget_some(struct lb_admit *a, struct batch *b, bool first,
-			      const struct forgotten *who)
-{
-	int fd = bpf_map__fd(a->tc->maps.lb_refused), r;
-	uint32_t count = BATCH;
-
-	r = bpf_map_lookup_batch(fd, first ? NULL : &b->at, &b->at, b->keys, b->refusals, &count,
-				 NULL);
-	if (r && r != -ENOENT)
-		return false;
-	for (uint32_t i = 0; i < count; i++)
-		/*
-		 * This may remove a client that is refused again at this moment. Then the daemon
-		 * refuses it next time.
-		 */
-		if ((b->refusals[i].until_ns <= who->until_ns || b->keys[i].rule == who->rule) &&
-		    !bpf_map_delete_elem(fd, &b->keys[i]))
-			__atomic_fetch_sub(&a->refused, 1, __ATOMIC_RELAXED);
-	return !r;
-}
-
-static void admit_forget(struct lb_admit *a, const struct forgotten *who)
+/* Removes the clients whose refusal has ended by <until_ns>, and all clients of <rule>. */
+static void admit_forget(struct lb_admit *a, uint64_t until_ns, uint32_t rule)
 {
 	/*
-	 * Entries come and go meanwhile, so the number of rounds has a limit: twice the number for
-	 * a full table.
-	 */
-	uint32_t rounds = LB_ADMIT_REFUSED_MAX / BATCH * 2;
+ * Entries come and go meanwhile, so the number of rounds has a limit: twice the number for
+ * a full table.
+ */
+	const uint32_t rounds = LB_ADMIT_REFUSED_MAX / BATCH * 2;
 	LB_AUTO_FREE struct batch *b = malloc(sizeof(*b));
-	bool more = true;
+	int fd = bpf_map__fd(a->tc->maps.lb_refused), r = 0;
 
-	for (uint32_t i = 0; b && more && i < rounds; i++)
-		more = admit_forget_some(a, b, !i, who);
+	for (uint32_t round = 0; b && !r && round < rounds; round++) {
+		uint32_t count = BATCH;
+
+		r = bpf_map_lookup_batch(fd, round ? &b->at : NULL, &b->at, b->keys, b->refusals,
+					 &count, NULL);
+		if (r && r != -ENOENT)
+			return;
+		/* One that is refused again just now may go too: the daemon refuses it then. */
+		for (uint32_t i = 0; i < count; i++)
+			if ((b->refusals[i].until_ns <= until_ns || b->keys[i].rule == rule) &&
+			    !bpf_map_delete_elem(fd, &b->keys[i]))
+				__atomic_fetch_sub(&a->refused, 1, __ATOMIC_RELAXED);
+	}
 }
 
 void lb_admit_forget(struct lb_admit *a, uint64_t now_ns)
 {
 	if (lb_admit_refused(a) > LB_ADMIT_REFUSED_MAX / 4)
-		admit_forget(a, &(struct forgotten){.until_ns = now_ns, .rule = NO_RULE});
+		admit_forget(a, now_ns, NO_RULE);
 }
 
 void lb_admit_reset_clients(struct lb_admit *a, uint32_t rule)
@@ -247,7 +214,7 @@ void lb_admit_reset_clients(struct lb_admit *a, uint32_t rule)
 		return;
 	__atomic_store_n(&a->rules[rule].refused_until_ns, 0, __ATOMIC_RELAXED);
 	if (lb_admit_refused(a))
-		admit_forget(a, &(struct forgotten){.rule = rule});
+		admit_forget(a, 0, rule);
 }
 
 uint32_t lb_admit_refuse_rule(struct lb_admit *a, uint32_t rule, uint64_t until_ns)

@@ -27,6 +27,7 @@
 #include "kernel/admission/handle.h"
 #include "kernel/libbpf_log.h"
 #include "kernel/probe.h"
+#include "kernel/tcx.h"
 #include "tc_admit.skel.h"
 #include "xdp_admit.skel.h"
 
@@ -151,16 +152,6 @@ static bool admit_try_xdp(struct lb_admit *a, const struct lb_netlink_iface *i,
 
 /* --- one interface ---------------------------------------------------------------------------- */
 
-static int admit_attach_tc(const struct lb_admit *a, uint32_t ifindex)
-{
-	LIBBPF_OPTS(bpf_tc_hook, hook, .ifindex = (int)ifindex, .attach_point = BPF_TC_INGRESS);
-	LIBBPF_OPTS(bpf_tc_opts, opts, .prog_fd = bpf_program__fd(a->tc->progs.tc_admit),
-		    .handle = a->handle, .priority = LB_ADMIT_PRIORITY, .flags = BPF_TC_F_REPLACE);
-	int r = lb_netlink_clsact(ifindex);
-
-	return r ? r : bpf_tc_attach(&hook, &opts);
-}
-
 static struct lb_admit_attachment *admit_attachment_of(struct lb_admit *a, uint32_t ifindex)
 {
 	for (size_t i = 0; i < a->attachments_count; i++)
@@ -204,7 +195,8 @@ static int admit_attach_one(void *arg, const struct lb_netlink_iface *i, bool wa
 	*fresh = true;
 	if (!admit_try_xdp(a, i, &attachment)) {
 		attachment.at = LB_ADMIT_AT_TC;
-		r = admit_attach_tc(a, i->ifindex);
+		r = lb_tc_attach(i->ifindex, LB_ADMIT_PRIORITY, a->handle,
+				 bpf_program__fd(a->tc->progs.tc_admit), true);
 	}
 	if (r)
 		return r;
@@ -220,14 +212,11 @@ static int admit_attach_one(void *arg, const struct lb_netlink_iface *i, bool wa
 /* At XDP, the cleanup helper detaches the program. */
 static void admit_detach(void *arg, const struct lb_link *link)
 {
-	LIBBPF_OPTS(bpf_tc_hook, hook, .ifindex = (int)link->ifindex,
-		    .attach_point = BPF_TC_INGRESS);
 	struct lb_admit *a = arg;
-	LIBBPF_OPTS(bpf_tc_opts, opts, .handle = a->handle, .priority = LB_ADMIT_PRIORITY);
 	const struct lb_admit_attachment *attachment = admit_attachment_of(a, link->ifindex);
 
 	if (attachment && attachment->at == LB_ADMIT_AT_TC)
-		(void)bpf_tc_detach(&hook, &opts);
+		(void)lb_tc_detach(link->ifindex, LB_ADMIT_PRIORITY, a->handle);
 }
 
 static const char *admit_explain(int err)
@@ -383,20 +372,6 @@ int lb_admit_attach_open(struct lb_admit *a)
 	return r ? r : lb_links_open(&a->links, &opts);
 }
 
-/* Detaches the filter unless another program has replaced it. */
-static void admit_remove_ours(const struct lb_admit *a, uint32_t ifindex)
-{
-	LIBBPF_OPTS(bpf_tc_hook, hook, .ifindex = (int)ifindex, .attach_point = BPF_TC_INGRESS);
-	LIBBPF_OPTS(bpf_tc_opts, query, .handle = a->handle, .priority = LB_ADMIT_PRIORITY);
-	LIBBPF_OPTS(bpf_tc_opts, opts, .handle = a->handle, .priority = LB_ADMIT_PRIORITY);
-	struct bpf_prog_info info = {};
-	__u32 len = sizeof(info);
-
-	if (!bpf_obj_get_info_by_fd(bpf_program__fd(a->tc->progs.tc_admit), &info, &len) &&
-	    !bpf_tc_query(&hook, &query) && query.prog_id == info.id)
-		(void)bpf_tc_detach(&hook, &opts);
-}
-
 static void admit_finish_cleanup(struct lb_admit *a)
 {
 	if (a->cleanup_fd >= 0)
@@ -406,12 +381,20 @@ static void admit_finish_cleanup(struct lb_admit *a)
 
 void lb_admit_cede(struct lb_admit *a)
 {
+	uint32_t ours;
+
 	if (!a)
 		return;
+	ours = lb_tcx_program_id(bpf_program__fd(a->tc->progs.tc_admit));
 	lb_libbpf_log_quiet(true);
-	for (size_t i = 0; i < a->attachments_count; i++)
-		if (a->attachments[i].at == LB_ADMIT_AT_TC)
-			admit_remove_ours(a, a->attachments[i].ifindex);
+	for (size_t i = 0; i < a->attachments_count && ours; i++) {
+		uint32_t ifindex = a->attachments[i].ifindex;
+
+		/* A filter in which another program has replaced ours stays. */
+		if (a->attachments[i].at == LB_ADMIT_AT_TC &&
+		    lb_tc_program_id(ifindex, LB_ADMIT_PRIORITY, a->handle) == ours)
+			(void)lb_tc_detach(ifindex, LB_ADMIT_PRIORITY, a->handle);
+	}
 	lb_libbpf_log_quiet(false);
 	admit_finish_cleanup(a);
 	a->left = true;

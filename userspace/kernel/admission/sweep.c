@@ -23,10 +23,11 @@
 #include "base/clock.h"
 #include "kernel/admission/handle.h"
 #include "kernel/libbpf_log.h"
+#include "kernel/map_types.h"
 #include "kernel/pin.h"
+#include "kernel/tcx.h"
 
 #define MAPS_MAX         16u
-#define FILTERS_MAX      16u
 #define FINISH_MS        5000u
 #define FINISH_STEP_MS   2u
 #define PROGRAMS_AT_ONCE 16u /* libxdp's dispatcher takes ten */
@@ -42,17 +43,17 @@ struct sweep {
 static bool sweep_read_meta(uint32_t map_id, struct lb_admit_meta *ret)
 {
 	LB_AUTO_CLOSE int fd = bpf_map_get_fd_by_id(map_id);
-	struct bpf_map_info info = {};
-	__u32 len = sizeof(info), zero = 0;
+	const struct bpf_map_info info = lb_map_info(fd);
+	const uint32_t zero = 0;
 
-	return fd >= 0 && !bpf_obj_get_info_by_fd(fd, &info, &len) &&
-	       !strcmp(info.name, LB_ADMIT_META) && info.value_size == sizeof(*ret) &&
+	return !strcmp(info.name, LB_ADMIT_META) && info.value_size == sizeof(*ret) &&
 	       !bpf_map_lookup_elem(fd, &zero, ret);
 }
 
 /* Whether program <id> is one that this sweep may detach. */
-static bool sweep_is_ours(const struct sweep *s, uint32_t id)
+static bool sweep_is_ours(const void *sweep, uint32_t id)
 {
+	const struct sweep *s = sweep;
 	LB_AUTO_CLOSE int fd = bpf_prog_get_fd_by_id(id);
 	uint32_t maps[MAPS_MAX];
 	struct bpf_prog_info info = {.nr_map_ids = MAPS_MAX, .map_ids = (uintptr_t)maps};
@@ -96,52 +97,27 @@ static int sweep_detach_xdp(uint32_t ifindex, bool (*matches)(const void *arg, u
 	return r ? r : (int)count;
 }
 
-static bool sweep_is_swept(const void *arg, uint32_t id)
-{
-	return sweep_is_ours(arg, id);
-}
-
 /* --- TC --------------------------------------------------------------------------------------- */
-
-struct filters {
-	uint32_t handle[FILTERS_MAX];
-	size_t count;
-};
-
-static void sweep_on_filter(void *arg, const struct lb_netlink_filter *f)
-{
-	struct filters *to = arg;
-
-	if (!strcmp(f->program, LB_ADMIT_TC_PROGRAM) && f->priority == LB_ADMIT_PRIORITY &&
-	    to->count < FILTERS_MAX)
-		to->handle[to->count++] = f->handle;
-}
 
 /* Detaches our TC programs from <ifindex>. Returns their number, or -errno. */
 static int sweep_tc(const struct sweep *s, uint32_t ifindex)
 {
-	struct filters all = {};
-	int r = lb_netlink_filters(ifindex, sweep_on_filter, &all), n = 0;
+	struct lb_tc_search all = {.program = LB_ADMIT_TC_PROGRAM, .priority = LB_ADMIT_PRIORITY};
+	int r = lb_tc_search(ifindex, &all), n = 0;
 
 	for (size_t i = 0; i < all.count && !r; i++) {
-		LIBBPF_OPTS(bpf_tc_hook, hook, .ifindex = (int)ifindex,
-			    .attach_point = BPF_TC_INGRESS);
-		LIBBPF_OPTS(bpf_tc_opts, query, .handle = all.handle[i],
-			    .priority = LB_ADMIT_PRIORITY);
-		LIBBPF_OPTS(bpf_tc_opts, opts, .handle = all.handle[i],
-			    .priority = LB_ADMIT_PRIORITY);
-
-		if (bpf_tc_query(&hook, &query) || !sweep_is_ours(s, query.prog_id))
+		if (!sweep_is_ours(s, lb_tc_program_id(ifindex, all.priority, all.found[i])))
 			continue;
-		r = bpf_tc_detach(&hook, &opts);
+		r = lb_tc_detach(ifindex, all.priority, all.found[i]);
 		n += !r;
 	}
 	return r ? r : n;
 }
 
-static int sweep_one(const struct sweep *s, const struct lb_netlink_iface *i)
+static int sweep_one(void *sweep, const struct lb_netlink_iface *i)
 {
-	int xdp = sweep_detach_xdp(i->ifindex, sweep_is_swept, s), tc = sweep_tc(s, i->ifindex);
+	const struct sweep *s = sweep;
+	int xdp = sweep_detach_xdp(i->ifindex, sweep_is_ours, s), tc = sweep_tc(s, i->ifindex);
 
 	if (xdp > 0 && s->removed)
 		s->removed(i->name, LB_ADMIT_XDP_PROGRAM);
@@ -153,21 +129,10 @@ static int sweep_one(const struct sweep *s, const struct lb_netlink_iface *i)
 int lb_admit_sweep(uint32_t instance, bool dead_too,
 		   void (*removed)(const char *interface, const char *program))
 {
-	LB_AUTO_FREE struct lb_netlink_iface *all = calloc(LB_LINKS_MAX, sizeof(*all));
-	const struct sweep s = {instance, dead_too, removed};
-	int seen, r = 0;
+	int r;
 
-	if (!all)
-		return -ENOMEM;
-	seen = lb_netlink_ifaces(all, LB_LINKS_MAX);
-	if (seen < 0)
-		return seen;
 	lb_libbpf_log_quiet(true);
-	for (int i = 0; i < seen; i++) {
-		int one = sweep_one(&s, &all[i]);
-
-		r = r ? r : one;
-	}
+	r = lb_links_sweep(sweep_one, &(struct sweep){instance, dead_too, removed});
 	lb_libbpf_log_quiet(false);
 	return r;
 }

@@ -43,17 +43,12 @@ struct search {
 	enum holder found;
 };
 
-static bool graft_is_ours(const struct lb_netlink_filter *f)
-{
-	return !strcmp(f->program, LB_GRAFT_PROGRAM);
-}
-
 static void graft_on_filter(void *arg, const struct lb_netlink_filter *f)
 {
 	struct search *s = arg;
 
 	if (f->priority == LB_GRAFT_PRIORITY && f->handle == s->handle)
-		s->found = graft_is_ours(f) ? HOLDER_US : HOLDER_OTHER;
+		s->found = strcmp(f->program, LB_GRAFT_PROGRAM) ? HOLDER_OTHER : HOLDER_US;
 }
 
 /* Finds out which program has the filter with our priority and handle at <ifindex>. 0 or -errno. */
@@ -65,28 +60,6 @@ static int graft_find_holder(const struct lb_graft_table *t, uint32_t ifindex, e
 	if (!r)
 		*ret = s.found;
 	return r;
-}
-
-/*
- * Attaches the program with a TC filter. With <replace>, the kernel exchanges the program of our
- * existing filter in one step.
- */
-static int graft_put(const struct lb_graft_table *t, uint32_t ifindex, bool replace)
-{
-	LIBBPF_OPTS(bpf_tc_hook, hook, .ifindex = (int)ifindex, .attach_point = BPF_TC_INGRESS);
-	LIBBPF_OPTS(bpf_tc_opts, opts, .prog_fd = t->load.prog_fd, .handle = t->handle,
-		    .priority = LB_GRAFT_PRIORITY, .flags = replace ? BPF_TC_F_REPLACE : 0);
-	int r = lb_netlink_clsact(ifindex);
-
-	return r ? r : bpf_tc_attach(&hook, &opts);
-}
-
-static int graft_remove(uint32_t ifindex, uint32_t handle)
-{
-	LIBBPF_OPTS(bpf_tc_hook, hook, .ifindex = (int)ifindex, .attach_point = BPF_TC_INGRESS);
-	LIBBPF_OPTS(bpf_tc_opts, opts, .handle = handle, .priority = LB_GRAFT_PRIORITY);
-
-	return bpf_tc_detach(&hook, &opts);
 }
 
 /* --- links ------------------------------------------------------------------------------------ */
@@ -102,12 +75,13 @@ static int graft_try_attach(struct lb_graft_table *t, uint32_t ifindex, enum hol
 			  : lb_graft_tcx_attach(t->tcx, ifindex, t->load.prog_fd, &lasting);
 
 	if (!r && lasting && holder == HOLDER_US)
-		graft_remove(ifindex, t->handle);
+		lb_tc_detach(ifindex, LB_GRAFT_PRIORITY, t->handle);
 	if (r == -ENODEV || (!r && lasting))
 		return r;
 	if (holder == HOLDER_OTHER)
 		return r ? -EEXIST : 0;
-	return graft_put(t, ifindex, holder == HOLDER_US);
+	return lb_tc_attach(ifindex, LB_GRAFT_PRIORITY, t->handle, t->load.prog_fd,
+			    holder == HOLDER_US);
 }
 
 /*
@@ -136,7 +110,7 @@ static void graft_detach(void *arg, const struct lb_link *link)
 
 	lb_graft_tcx_detach(t->tcx, link->ifindex);
 	if (!graft_find_holder(t, link->ifindex, &holder) && holder == HOLDER_US)
-		graft_remove(link->ifindex, t->handle);
+		lb_tc_detach(link->ifindex, LB_GRAFT_PRIORITY, t->handle);
 }
 
 int lb_graft_attach_again(struct lb_graft_table *t, uint32_t ifindex)
@@ -254,33 +228,21 @@ void lb_graft_attach_close(struct lb_graft_table *t, bool keep)
 /* --- sweeping --------------------------------------------------------------------------------- */
 
 struct sweep {
-	uint32_t handle, mask;
-	uint32_t found[16];
-	size_t count;
+	struct lb_tc_search search;
+	void (*removed)(const char *ifname, uint32_t handle);
 };
 
-static void graft_on_swept(void *arg, const struct lb_netlink_filter *f)
+static int graft_sweep_one(void *arg, const struct lb_netlink_iface *i)
 {
 	struct sweep *s = arg;
+	int r = lb_tc_search(i->ifindex, &s->search);
 
-	if (graft_is_ours(f) && f->priority == LB_GRAFT_PRIORITY &&
-	    (f->handle & s->mask) == s->handle && s->count < LB_ARRAY_SIZE(s->found))
-		s->found[s->count++] = f->handle;
-}
+	for (size_t f = 0; f < s->search.count; f++) {
+		int one = lb_tc_detach(i->ifindex, LB_GRAFT_PRIORITY, s->search.found[f]);
 
-static int graft_sweep_one(const struct lb_netlink_iface *i, struct sweep *s,
-			   void (*removed)(const char *ifname, uint32_t handle))
-{
-	int r, one;
-
-	s->count = 0;
-	r = lb_netlink_filters(i->ifindex, graft_on_swept, s);
-	for (size_t f = 0; f < s->count; f++) {
-		one = graft_remove(i->ifindex, s->found[f]);
-		if (!one && removed)
-			removed(i->name, s->found[f]);
-		if (one && !r)
-			r = one;
+		if (!one && s->removed)
+			s->removed(i->name, s->search.found[f]);
+		r = r ? r : one;
 	}
 	return r;
 }
@@ -288,19 +250,7 @@ static int graft_sweep_one(const struct lb_netlink_iface *i, struct sweep *s,
 int lb_graft_attach_sweep(uint32_t handle, uint32_t mask,
 			  void (*removed)(const char *ifname, uint32_t handle))
 {
-	LB_AUTO_FREE struct lb_netlink_iface *all = calloc(LB_LINKS_MAX, sizeof(*all));
-	struct sweep s = {.handle = handle & mask, .mask = mask};
-	int seen, one, r = 0;
+	struct sweep s = {{LB_GRAFT_PROGRAM, LB_GRAFT_PRIORITY, handle, .mask = mask}, removed};
 
-	if (!all)
-		return -ENOMEM;
-	seen = lb_netlink_ifaces(all, LB_LINKS_MAX);
-	if (seen < 0)
-		return seen;
-	for (int i = 0; i < seen; i++) {
-		one = graft_sweep_one(&all[i], &s, removed);
-		if (one && !r)
-			r = one;
-	}
-	return r;
+	return lb_links_sweep(graft_sweep_one, &s);
 }

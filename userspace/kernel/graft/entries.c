@@ -21,33 +21,38 @@
 /* Time until the next try, when the table could not grow. */
 #define PAUSE_MS 1000u
 
-/* Opens the pinned chunk <name>. Returns the descriptor, -ENOENT or another -errno. */
-static int entries_open_chunk(int dir_fd, const char *name)
+/* As lb_graft_table_next_chunk(), with the pins in <dir_fd>. Only with <pin> may it add one. */
+static int entries_next_chunk(int dir_fd, bool pin, const struct lb_chunks *c, const char *name,
+			      bool make)
 {
-	char note[192];
+	LB_AUTO_CLOSE int fd = -ENOENT;
+	char numbered[32];
+	int r = 0;
 
-	if (dir_fd < 0)
-		return -ENOENT;
-	return lb_pin_check(dir_fd, name, note, sizeof(note)) ?: lb_pin_get(dir_fd, name);
+	snprintf(numbered, sizeof(numbered), "%s_%u", name, c->count);
+	if (dir_fd >= 0)
+		fd = lb_pin_check(dir_fd, numbered, NULL, 0) ?: lb_pin_get(dir_fd, numbered);
+	if (fd == -ENOENT && make) {
+		fd = lb_chunks_make(c, name);
+		if (fd >= 0 && pin)
+			r = lb_pin_put(dir_fd, numbered, fd);
+	}
+	return r ? r : LB_TAKE_FD(fd);
+}
+
+int lb_graft_table_next_chunk(const struct lb_graft_table *t, const struct lb_chunks *c,
+			      const char *name, bool make)
+{
+	return entries_next_chunk(t->pin.dir_fd, t->pin.pinned, c, name, make);
 }
 
 /* Gives <g> its next chunk: the pinned one, or with <make> a new one. 0, -ENOENT or -errno. */
 static int entries_add_chunk(int dir_fd, struct lb_chunks *g, enum lb_graft_map first, bool make)
 {
-	LB_AUTO_CLOSE int fd = -1;
-	char name[32];
-	int r = 0;
+	LB_AUTO_CLOSE int fd =
+		entries_next_chunk(dir_fd, dir_fd >= 0, g, lb_graft_map_name(first), make);
 
-	snprintf(name, sizeof(name), "%s_%u", lb_graft_map_name(first), g->count);
-	fd = entries_open_chunk(dir_fd, name);
-	if (fd == -ENOENT && make) {
-		fd = lb_chunks_make(g, lb_graft_map_name(first));
-		if (fd >= 0 && dir_fd >= 0)
-			r = lb_pin_put(dir_fd, name, fd);
-	}
-	if (fd < 0)
-		return fd;
-	return r ? r : lb_chunks_add(g, fd);
+	return fd < 0 ? fd : lb_chunks_add(g, fd);
 }
 
 /* The sides come first: an entry counts as soon as it is in <grafts>. */

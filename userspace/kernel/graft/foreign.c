@@ -9,7 +9,6 @@
 #include <errno.h>
 #include <fcntl.h>
 #include <string.h>
-#include <sys/timerfd.h>
 #include <unistd.h>
 
 #include <bpf/bpf.h>
@@ -27,11 +26,9 @@
 static int foreign_open_count(int dir_fd)
 {
 	LB_AUTO_CLOSE int fd = lb_pin_get(dir_fd, lb_graft_map_name(LB_GRAFT_MAP_COUNT));
-	struct bpf_map_info info = {};
-	__u32 len = sizeof(info);
+	const struct bpf_map_info info = lb_map_info(fd);
 
-	if (fd < 0 || bpf_obj_get_info_by_fd(fd, &info, &len) ||
-	    info.type != BPF_MAP_TYPE_PERCPU_ARRAY || info.value_size != sizeof(uint64_t))
+	if (info.type != BPF_MAP_TYPE_PERCPU_ARRAY || info.value_size != sizeof(uint64_t))
 		return -1;
 	return LB_TAKE_FD(fd);
 }
@@ -39,10 +36,9 @@ static int foreign_open_count(int dir_fd)
 static void foreign_add(struct lb_graft_table *t, const char *name, uint32_t abi)
 {
 	struct lb_graft_foreign f = {.abi = abi, .since_ms = lb_clock_ms()};
-	char note[192];
 
 	if (t->foreign_count == LB_GRAFT_FOREIGN_MAX ||
-	    lb_pin_dir_open(t->pin.dir_fd, name, false, &f.dir_fd, note, sizeof(note)))
+	    lb_pin_dir_open(t->pin.dir_fd, name, false, &f.dir_fd, NULL, 0))
 		return;
 	f.count_fd = foreign_open_count(f.dir_fd);
 	if (f.count_fd >= 0)
@@ -52,34 +48,18 @@ static void foreign_add(struct lb_graft_table *t, const char *name, uint32_t abi
 
 static int foreign_find_all(struct lb_graft_table *t)
 {
-	LB_AUTO_CLOSE int fd = openat(t->pin.dir_fd, ".", O_RDONLY | O_DIRECTORY | O_CLOEXEC);
-	DIR *dir = fd < 0 ? NULL : fdopendir(fd);
+	LB_AUTO(lb_pin_walk_end) DIR *dir = lb_pin_walk(t->pin.dir_fd);
 	const struct dirent *d;
 
 	if (!dir)
 		return -errno;
-	(void)LB_TAKE_FD(fd);
 	while ((d = readdir(dir))) {
 		uint32_t abi = lb_graft_pin_abi_of(d->d_name);
 
 		if (abi && abi != LB_GRAFT_ABI)
 			foreign_add(t, d->d_name, abi);
 	}
-	closedir(dir);
 	return 0;
-}
-
-static int foreign_start_timer(struct lb_graft_table *t)
-{
-	static const struct itimerspec each = {
-		.it_interval.tv_sec = CHECK_MS / 1000,
-		.it_value.tv_sec = CHECK_MS / 1000,
-	};
-
-	t->timer_fd = timerfd_create(CLOCK_MONOTONIC, TFD_CLOEXEC | TFD_NONBLOCK);
-	if (t->timer_fd < 0 || timerfd_settime(t->timer_fd, 0, &each, NULL))
-		return -errno;
-	return lb_host_watch_add_fd(&t->host->watch, t->timer_fd);
 }
 
 void lb_graft_foreign_open(struct lb_graft_table *t)
@@ -90,7 +70,7 @@ void lb_graft_foreign_open(struct lb_graft_table *t)
 		return;
 	r = foreign_find_all(t);
 	if (!r && t->foreign_count)
-		r = foreign_start_timer(t);
+		r = lb_host_watch_add_timer(&t->host->watch, CHECK_MS / 1000, &t->timer_fd);
 	if (r)
 		lb_warn("graft: tables of other versions stay until --unload: %s", strerror(-r));
 }
@@ -102,14 +82,14 @@ void lb_graft_foreign_open(struct lb_graft_table *t)
 static int foreign_remove_one(const struct lb_graft_table *t, const struct lb_graft_foreign *f)
 {
 	struct lb_graft_pin_names names;
-	char name[16], note[192];
+	char name[16];
 	int r;
 
 	r = lb_graft_attach_sweep(lb_links_handle(t->pin.name, f->abi), ~0u, NULL);
 	if (!r)
 		r = lb_graft_tcx_sweep(&t->pin, f->abi, NULL);
 	if (!r)
-		r = lb_graft_pin_names(f->dir_fd, &names, note, sizeof(note));
+		r = lb_graft_pin_names(f->dir_fd, &names, NULL, 0);
 	if (r)
 		return r;
 	for (size_t i = 0; i < names.count; i++)
@@ -124,8 +104,7 @@ static void foreign_release(struct lb_graft_foreign *f)
 	close(f->dir_fd);
 }
 
-static bool foreign_is_done(const struct lb_graft_table *t, struct lb_graft_foreign *f,
-			    uint64_t now_ms)
+static bool foreign_is_done(struct lb_graft_foreign *f, uint64_t now_ms)
 {
 	uint64_t forwarded;
 
@@ -150,11 +129,9 @@ void lb_graft_foreign_check(struct lb_graft_table *t, uint64_t now_ms)
 	t->foreign_checked_ms = now_ms;
 	for (size_t i = t->foreign_count; i--;) {
 		struct lb_graft_foreign *f = &t->foreign[i];
-		bool done;
 		int r;
 
-		done = foreign_is_done(t, f, now_ms);
-		if (!done)
+		if (!foreign_is_done(f, now_ms))
 			continue;
 		r = foreign_remove_one(t, f);
 		if (r)

@@ -9,7 +9,6 @@
 
 #include <errno.h>
 #include <string.h>
-#include <sys/timerfd.h>
 #include <unistd.h>
 
 #include "base/clock.h"
@@ -116,13 +115,5 @@ uint64_t lb_graft_table_lost(const struct lb_graft_table *t)
 
 int lb_graft_guard_open(struct lb_graft_table *t)
 {
-	static const struct itimerspec each = {
-		.it_interval.tv_sec = CHECK_S,
-		.it_value.tv_sec = CHECK_S,
-	};
-
-	t->guard.timer_fd = timerfd_create(CLOCK_MONOTONIC, TFD_CLOEXEC | TFD_NONBLOCK);
-	if (t->guard.timer_fd < 0 || timerfd_settime(t->guard.timer_fd, 0, &each, NULL))
-		return -errno;
-	return lb_host_watch_add_fd(&t->host->watch, t->guard.timer_fd);
+	return lb_host_watch_add_timer(&t->host->watch, CHECK_S, &t->guard.timer_fd);
 }

@@ -23,10 +23,7 @@
 #include "kernel/graft/handle.h"
 #include "kernel/map_types.h"
 #include "kernel/note.h"
-
-#ifndef SO_NETNS_COOKIE
-#define SO_NETNS_COOKIE 71 /* include/uapi/asm-generic/socket.h, 5.14 */
-#endif
+#include "kernel/tcx.h"
 
 /* The value in the map lb_graft_home. */
 struct home {
@@ -70,17 +67,6 @@ static int home_take_census(const char *instance, struct census *ret)
 	return lb_listening_names(home_count, ret);
 }
 
-/*
- * Whether one of our daemons has the socket's name. Any user of the host may take the name, so the
- * owner of the socket counts. True when the owner is unknown.
- */
-static bool home_is_taken_by_us(const char *instance)
-{
-	struct census c;
-
-	return home_take_census(instance, &c) || c.by_us;
-}
-
 bool lb_graft_home_is_taken(const char *instance)
 {
 	struct census c;
@@ -100,6 +86,7 @@ int lb_graft_home_claim(const char *instance, int *ret, char *note_text, size_t 
 	LB_AUTO_CLOSE int fd = socket(AF_UNIX, SOCK_DGRAM | SOCK_CLOEXEC, 0);
 	struct sockaddr_un addr = {.sun_family = AF_UNIX};
 	struct lb_note note = {note_text, size};
+	struct census c;
 	socklen_t len;
 
 	/* A first NUL makes it abstract: unix(7). */
@@ -109,9 +96,10 @@ int lb_graft_home_claim(const char *instance, int *ret, char *note_text, size_t 
 	*ret = -1;
 	if (fd < 0)
 		return 0;
+	/* Any user may take the name, so its owner counts. An unknown owner may be one of ours. */
 	if (!bind(fd, (const struct sockaddr *)&addr, len))
 		*ret = LB_TAKE_FD(fd);
-	else if (errno == EADDRINUSE && home_is_taken_by_us(instance))
+	else if (errno == EADDRINUSE && (home_take_census(instance, &c) || c.by_us))
 		return lb_note(note, -EPERM, TAKEN);
 	return 0;
 }
@@ -137,14 +125,6 @@ static uint64_t home_own_netns(void)
 	return cookie;
 }
 
-static uint32_t home_id_of(int map_fd)
-{
-	struct bpf_map_info info = {};
-	__u32 len = sizeof(info);
-
-	return map_fd >= 0 && !bpf_obj_get_info_by_fd(map_fd, &info, &len) ? info.id : 0;
-}
-
 /*
  * Reads the map lb_graft_home. False: there is none, or it does not belong to the tables in
  * <dir_fd>.
@@ -153,38 +133,28 @@ static bool home_read_home(int dir_fd, struct home *ret)
 {
 	LB_AUTO_CLOSE int fd = lb_pin_get(dir_fd, LB_GRAFT_HOME);
 	LB_AUTO_CLOSE int grafts = lb_pin_get(dir_fd, lb_graft_map_name(LB_GRAFT_MAP_GRAFTS));
-	struct bpf_map_info info = {};
-	__u32 len = sizeof(info), zero = 0;
+	const struct bpf_map_info info = lb_map_info(fd);
+	const uint32_t zero = 0;
 
-	return fd >= 0 && !bpf_obj_get_info_by_fd(fd, &info, &len) &&
-	       info.type == BPF_MAP_TYPE_ARRAY && info.value_size == sizeof(*ret) &&
-	       !bpf_map_lookup_elem(fd, &zero, ret) && ret->grafts_id == home_id_of(grafts);
+	return info.type == BPF_MAP_TYPE_ARRAY && info.value_size == sizeof(*ret) &&
+	       !bpf_map_lookup_elem(fd, &zero, ret) && ret->grafts_id == lb_map_info(grafts).id;
 }
 
-struct search {
-	uint32_t handle; /* of the instance, without a version */
-	uint32_t except; /* a handle that does not count; 0: none */
-	bool found;
-};
-
-static void home_on_filter(void *arg, const struct lb_netlink_filter *f)
-{
-	struct search *s = arg;
-
-	if (f->priority == LB_GRAFT_PRIORITY && !strcmp(f->program, LB_GRAFT_PROGRAM) &&
-	    (f->handle & LB_LINKS_HANDLE_MASK) == s->handle && f->handle != s->except)
-		s->found = true;
-}
-
+/* <except> is a handle that does not count, or 0. */
 static bool home_has_filters(const char *instance, uint32_t except)
 {
 	LB_AUTO_FREE struct lb_netlink_iface *all = calloc(LB_LINKS_MAX, sizeof(*all));
 	int seen = all ? lb_netlink_ifaces(all, LB_LINKS_MAX) : 0;
-	struct search s = {.handle = lb_links_handle(instance, 0), .except = except};
+	struct lb_tc_search s = {LB_GRAFT_PROGRAM, LB_GRAFT_PRIORITY, lb_links_handle(instance, 0),
+				 .mask = LB_LINKS_HANDLE_MASK};
 
-	for (int i = 0; i < seen && !s.found; i++)
-		(void)lb_netlink_filters(all[i].ifindex, home_on_filter, &s);
-	return s.found;
+	for (int i = 0; i < seen; i++) {
+		(void)lb_tc_search(all[i].ifindex, &s);
+		for (size_t f = 0; f < s.count; f++)
+			if (s.found[f] != except)
+				return true;
+	}
+	return false;
 }
 
 bool lb_graft_home_has_filters(const char *instance)
@@ -223,7 +193,8 @@ int lb_graft_home_note(int dir_fd, int grafts_fd)
 		{"grafts_id", offsetof(struct home, grafts_id), sizeof(uint32_t)},
 		{},
 	};
-	const struct home home = {.netns = home_own_netns(), .grafts_id = home_id_of(grafts_fd)};
+	const struct home home = {.netns = home_own_netns(),
+				  .grafts_id = lb_map_info(grafts_fd).id};
 	LB_AUTO_CLOSE int fd = lb_map_make_array_of(members, LB_GRAFT_HOME, sizeof(home), 1, 0);
 	__u32 zero = 0;
 	int r;

@@ -32,16 +32,13 @@
  */
 static bool leftover_is_loaded(void)
 {
-	FILE *f = fopen("/proc/kallsyms", "re");
-	bool found = false;
+	LB_AUTO_FCLOSE FILE *f = fopen("/proc/kallsyms", "re");
 	char line[640];
 
-	if (!f)
-		return false;
-	while (!found && fgets(line, sizeof(line), f))
-		found = strstr(line, "_" LB_GRAFT_PROGRAM "\t[bpf]");
-	fclose(f);
-	return found;
+	while (f && fgets(line, sizeof(line), f))
+		if (strstr(line, "_" LB_GRAFT_PROGRAM "\t[bpf]"))
+			return true;
+	return false;
 }
 
 /* Whether the loopback interface has more tcx programs than other instances account for. */
@@ -73,18 +70,17 @@ static bool leftover_stop_by_pins(const struct lb_graft_pin *pin)
 	const char *name = lb_graft_map_name(LB_GRAFT_MAP_NAT_PROGRAMS);
 	const uint32_t key = LB_NAT_OPEN;
 	LB_AUTO_CLOSE int fd = -1;
-	char note[192];
 	int r;
 
 	if (faccessat(pin->dir_fd, name, F_OK, AT_EACCESS | AT_SYMLINK_NOFOLLOW))
 		return true;
 	/* A locked directory has a living daemon, in another network namespace. */
-	if (lb_graft_home_lock(pin->dir_fd, note, sizeof(note)))
+	if (lb_graft_home_lock(pin->dir_fd, NULL, 0))
 		return true;
-	r = lb_graft_home_check(pin->dir_fd, pin->name, note, sizeof(note));
+	r = lb_graft_home_check(pin->dir_fd, pin->name, NULL, 0);
 	if (r)
 		return r == -ENOENT;
-	if (lb_pin_check(pin->dir_fd, name, note, sizeof(note)))
+	if (lb_pin_check(pin->dir_fd, name, NULL, 0))
 		return false;
 	fd = lb_pin_get(pin->dir_fd, name);
 	r = fd < 0 ? fd : bpf_map_delete_elem(fd, &key);

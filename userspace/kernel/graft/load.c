@@ -17,7 +17,6 @@
 #include <lb/limits.h>
 
 #include "base/cleanup.h"
-#include "kernel/directory.h"
 #include "kernel/libbpf_log.h"
 #include "kernel/mapping.h"
 #include "kernel/object.h"
@@ -68,11 +67,8 @@ int lb_graft_load_map_fd(const struct lb_graft_load *l, const char *name)
 static uint32_t graft_load_chunk_bits(uint32_t entries, int grafts_fd)
 {
 	uint32_t bits = LB_GRAFT_CHUNK_BITS;
-	struct bpf_map_info info = {};
-	__u32 len = sizeof(info);
 
-	if (grafts_fd >= 0 && !bpf_obj_get_info_by_fd(grafts_fd, &info, &len) &&
-	    info.max_entries == entries)
+	if (lb_map_info(grafts_fd).max_entries == entries)
 		return LB_GRAFT_ENTRIES_BITS;
 	while (LB_CHUNKS_MAX << bits < entries)
 		bits++;
@@ -109,11 +105,9 @@ static int graft_load_set_sizes(const struct lb_graft_load *l, const int *adopte
  */
 static bool graft_load_fits(const struct bpf_map *map, int fd)
 {
-	struct bpf_map_info info = {};
-	__u32 len = sizeof(info);
+	const struct bpf_map_info info = lb_map_info(fd);
 
-	return !bpf_obj_get_info_by_fd(fd, &info, &len) && info.type == bpf_map__type(map) &&
-	       info.key_size == bpf_map__key_size(map) &&
+	return info.type == bpf_map__type(map) && info.key_size == bpf_map__key_size(map) &&
 	       info.value_size == bpf_map__value_size(map) &&
 	       info.max_entries == bpf_map__max_entries(map) &&
 	       info.map_flags == bpf_map__map_flags(map);

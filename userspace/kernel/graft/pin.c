@@ -61,26 +61,9 @@ static int graft_pin_add_name(int dir_fd, const char *name, struct lb_graft_pin_
 	return lb_pin_check(dir_fd, name, note.text, note.size);
 }
 
-static void graft_pin_close_dir(DIR **dir)
-{
-	if (*dir)
-		closedir(*dir);
-}
-
-/* Opens the directory again for each walk, so that each walk starts at the beginning. */
-static DIR *graft_pin_walk(int dir_fd)
-{
-	LB_AUTO_CLOSE int fd = openat(dir_fd, ".", O_RDONLY | O_DIRECTORY | O_CLOEXEC);
-	DIR *dir = fd < 0 ? NULL : fdopendir(fd);
-
-	if (dir)
-		(void)LB_TAKE_FD(fd);
-	return dir;
-}
-
 int lb_graft_pin_names(int dir_fd, struct lb_graft_pin_names *ret, char *note_text, size_t size)
 {
-	LB_AUTO(graft_pin_close_dir) DIR *dir = graft_pin_walk(dir_fd);
+	LB_AUTO(lb_pin_walk_end) DIR *dir = lb_pin_walk(dir_fd);
 	struct lb_note note = {note_text, size};
 	struct lb_graft_pin_names names = {};
 	const struct dirent *d;
@@ -151,8 +134,8 @@ static int graft_pin_read_meta(int dir_fd, struct lb_graft_meta *ret, struct lb_
 {
 	LB_AUTO_CLOSE int fd = -1;
 	unsigned char value[META_BYTES_MAX];
-	struct bpf_map_info info = {};
-	__u32 len = sizeof(info), zero = 0;
+	struct bpf_map_info info;
+	const uint32_t zero = 0;
 	int r;
 
 	r = graft_pin_open(dir_fd, META, &fd, note);
@@ -162,8 +145,9 @@ static int graft_pin_read_meta(int dir_fd, struct lb_graft_meta *ret, struct lb_
 	 * If the pin is a program, the kernel returns another struct, which does not pass these
 	 * checks.
 	 */
-	if (bpf_obj_get_info_by_fd(fd, &info, &len) || info.type != BPF_MAP_TYPE_ARRAY ||
-	    info.key_size != sizeof(zero) || info.value_size > sizeof(value) ||
+	info = lb_map_info(fd);
+	if (info.type != BPF_MAP_TYPE_ARRAY || info.key_size != sizeof(zero) ||
+	    info.value_size > sizeof(value) ||
 	    info.value_size < offsetof(struct lb_graft_meta, mark) ||
 	    bpf_map_lookup_elem(fd, &zero, value))
 		return lb_note(note, -EPERM, "pin " META " is not what its name says");
@@ -274,30 +258,22 @@ void lb_graft_found_close(struct lb_graft_found *found)
 
 /* --- committing ------------------------------------------------------------------------------- */
 
-static int graft_pin_rename_all(int from_fd, int to_fd, const struct lb_graft_pin_names *names,
-				size_t *done)
-{
-	for (*done = 0; *done < names->count; ++*done)
-		if (renameat2(from_fd, names->name[*done], to_fd, names->name[*done],
-			      RENAME_NOREPLACE))
-			return -errno;
-	return 0;
-}
-
 /* Moves all pins of grafts, or none. lb_graft_meta is moved last, and moved back first. */
 static int graft_pin_move(int from_fd, int to_fd, struct lb_note note)
 {
 	struct lb_graft_pin_names names = {};
-	size_t done;
+	size_t done = 0;
 	int r;
 
 	r = lb_graft_pin_names(from_fd, &names, note.text, note.size);
 	if (r)
 		return r;
-	r = graft_pin_rename_all(from_fd, to_fd, &names, &done);
-	if (!r)
+	while (done < names.count &&
+	       !renameat2(from_fd, names.name[done], to_fd, names.name[done], RENAME_NOREPLACE))
+		done++;
+	if (done == names.count)
 		return 0;
-	lb_note(note, -EPERM, "cannot move pin %s: %s", names.name[done], strerror(-r));
+	lb_note(note, -EPERM, "cannot move pin %s: %s", names.name[done], strerror(errno));
 	while (done--)
 		renameat(to_fd, names.name[done], from_fd, names.name[done]);
 	return -EPERM;
@@ -329,13 +305,11 @@ static int graft_pin_move_aside(const struct lb_graft_pin *pin, uint32_t abi, bo
  * The pins that every set of tables has are removed even when descriptors have run out. The walk
  * finds the others: tables may have grown.
  */
-/* Removes the pins by their names: tables may have grown, and other versions have other tables. */
 static void graft_pin_remove_tables(const struct lb_graft_pin *pin)
 {
-	LB_AUTO(graft_pin_close_dir) DIR *dir = graft_pin_walk(pin->dir_fd);
+	LB_AUTO(lb_pin_walk_end) DIR *dir = lb_pin_walk(pin->dir_fd);
 	const struct dirent *d;
 
-	/* A new set goes also when no descriptor is left for the walk. */
 	for (unsigned int i = LB_GRAFT_MAP_MAX_; i--;)
 		unlinkat(pin->dir_fd, lb_graft_map_name(i), 0);
 	unlinkat(pin->dir_fd, PROGRAM, 0);
@@ -394,13 +368,6 @@ static int graft_pin_lacking(const struct lb_graft_pin *pin, const struct lb_gra
 	return r;
 }
 
-/* Only earlier versions use these tables. They make them again when they are missing. */
-static void graft_pin_remove_retired(const struct lb_graft_pin *pin)
-{
-	unlinkat(pin->dir_fd, "lb_nat_clients", 0);
-	unlinkat(pin->dir_fd, "lb_nat_picks", 0);
-}
-
 /* Pins our program, and the maps that tables of an earlier version may lack. */
 static int graft_pin_complete(const struct lb_graft_pin *pin, const struct lb_graft_found *found,
 			      const struct lb_graft_load *load, struct lb_note note)
@@ -411,11 +378,14 @@ static int graft_pin_complete(const struct lb_graft_pin *pin, const struct lb_gr
 		r = graft_pin_note_home(pin, load, note);
 	if (!r)
 		r = graft_pin_replace_program(pin, load->prog_fd, note);
-	if (r)
+	if (r) {
 		graft_pin_lacking(pin, found, load, true, note);
-	else
-		graft_pin_remove_retired(pin);
-	return r ? -EPERM : 0;
+		return -EPERM;
+	}
+	/* Only earlier versions use these tables. They make them again when they are missing. */
+	unlinkat(pin->dir_fd, "lb_nat_clients", 0);
+	unlinkat(pin->dir_fd, "lb_nat_picks", 0);
+	return 0;
 }
 
 /*
@@ -498,12 +468,9 @@ int lb_graft_pin_commit(struct lb_graft_pin *pin, const struct lb_graft_found *f
 	return r == -ENOENT ? 0 : r;
 }
 
-int lb_graft_pin_reclaim(const struct lb_graft_pin *pin, const struct lb_graft_load *load,
-			 char *note_text, size_t size)
+int lb_graft_pin_reclaim(const struct lb_graft_pin *pin, const struct lb_graft_load *load)
 {
-	struct lb_note note = {note_text, size};
-
-	return pin->pinned ? graft_pin_replace_program(pin, load->prog_fd, note) : 0;
+	return pin->pinned ? graft_pin_replace_program(pin, load->prog_fd, (struct lb_note){}) : 0;
 }
 
 void lb_graft_pin_remove(struct lb_graft_pin *pin)

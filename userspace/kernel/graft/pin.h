@@ -64,9 +64,8 @@ void lb_graft_found_close(struct lb_graft_found *found);
  */
 int lb_graft_pin_commit(struct lb_graft_pin *pin, const struct lb_graft_found *found,
 			const struct lb_graft_load *load, char *note, size_t size);
-/* Makes the program's pin lead to our program again. 0 or -EPERM with a note. */
-int lb_graft_pin_reclaim(const struct lb_graft_pin *pin, const struct lb_graft_load *load,
-			 char *note, size_t size);
+/* Makes the program's pin lead to our program again. 0 or -EPERM. */
+int lb_graft_pin_reclaim(const struct lb_graft_pin *pin, const struct lb_graft_load *load);
 /* Removes the pins of the tables in use, and the directory when nothing else is in it. */
 void lb_graft_pin_remove(struct lb_graft_pin *pin);
 

@@ -21,26 +21,18 @@
 #include "kernel/graft/handle.h"
 #include "kernel/graft/home.h"
 #include "kernel/graft/leftover.h"
+#include "kernel/note.h"
 #include "kernel/object.h"
 #include "kernel/probe.h"
 
 /* --- open and close --------------------------------------------------------------------------- */
-
-static int table_refuse(struct lb_graft_table_report *report, enum lb_why why, int err)
-{
-	report->why = why;
-	if (!report->detail[0])
-		snprintf(report->detail, sizeof(report->detail), "%s", strerror(-err));
-	return err;
-}
 
 static int table_refuse_pins(struct lb_graft_table_report *report, const struct lb_graft_pin *pin,
 			     const char *note, int err)
 {
 	snprintf(report->detail, sizeof(report->detail), LB_PIN_ROOT "/%.80s: %.140s", pin->name,
 		 note);
-	return table_refuse(report, err == -EPERM || err == -EACCES ? LB_WHY_PINS : LB_WHY_LOAD,
-			    err);
+	return LB_REFUSE(report, err == -EPERM || err == -EACCES ? LB_WHY_PINS : LB_WHY_LOAD, err);
 }
 
 static int table_on_record(void *ctx, void *data, size_t size)
@@ -50,12 +42,6 @@ static int table_on_record(void *ctx, void *data, size_t size)
 	if (size == sizeof(struct lb_graft_event))
 		t->fn(t->arg, data);
 	return 0;
-}
-
-static int table_make_reader(struct lb_graft_table *t)
-{
-	t->records = ring_buffer__new(t->load.fds[LB_GRAFT_MAP_RING], table_on_record, t, NULL);
-	return t->records ? 0 : -errno;
 }
 
 static int table_step_load(struct lb_graft_table *t, uint32_t entries,
@@ -69,10 +55,11 @@ static int table_step_load(struct lb_graft_table *t, uint32_t entries,
 	if (!r && found->adoptable)
 		r = lb_graft_entries_adopt(t, found->dir_fd);
 	if (r == -ESTALE)
-		return table_refuse(report, LB_WHY_PINS, -EPERM);
-	if (!r)
-		r = table_make_reader(t);
-	return r ? table_refuse(report, LB_WHY_LOAD, r) : 0;
+		return LB_REFUSE(report, LB_WHY_PINS, -EPERM);
+	if (r)
+		return LB_REFUSE(report, LB_WHY_LOAD, r);
+	t->records = ring_buffer__new(t->load.fds[LB_GRAFT_MAP_RING], table_on_record, t, NULL);
+	return t->records ? 0 : LB_REFUSE(report, LB_WHY_LOAD, -errno);
 }
 
 /* The command that keeps pins for daemons that `ip netns exec` starts. */
@@ -122,7 +109,7 @@ static int table_nothing_to_adopt(const struct lb_graft_found *found,
 			 "the tables that are there are of version %u", found->foreign_abi);
 	else
 		snprintf(report->detail, sizeof(report->detail), "there are no tables to adopt");
-	return table_refuse(report, LB_WHY_CONFIGURED, -ENOENT);
+	return LB_REFUSE(report, LB_WHY_CONFIGURED, -ENOENT);
 }
 
 /* The pins are made last: after that nothing can fail any more. */
@@ -140,7 +127,7 @@ static int table_bring_up(struct lb_graft_table *t, const struct lb_graft_table_
 	if (t->pin.closed)
 		t->handle = lb_links_handle(t->pin.name, LB_GRAFT_ABI_UNPINNED);
 	if (r)
-		return table_refuse(report, LB_WHY_LOAD, r);
+		return LB_REFUSE(report, LB_WHY_LOAD, r);
 	r = table_step_pin(t, found, report);
 	if (!r)
 		lb_graft_foreign_open(t);
@@ -175,7 +162,7 @@ static int table_check_lost(const struct lb_graft_table *t, const struct lb_graf
 		snprintf(report->detail, sizeof(report->detail),
 			 "their tables are not in " LB_PIN_ROOT "/%.80s: unmount what covers them",
 			 t->pin.name);
-		return table_refuse(report, LB_WHY_PINS, -ESTALE);
+		return LB_REFUSE(report, LB_WHY_PINS, -ESTALE);
 	}
 	if (!opts->create)
 		return 0;
@@ -206,7 +193,7 @@ static int table_claim_name(struct lb_graft_table *t, const struct lb_graft_tabl
 		report->detail[0] = '\0';
 		return 0;
 	}
-	return table_refuse(report, LB_WHY_PINS, r);
+	return LB_REFUSE(report, LB_WHY_PINS, r);
 }
 
 static int table_find_and_bring_up(struct lb_graft_table *t, const struct lb_graft_table_opts *opts,
@@ -235,17 +222,6 @@ static int table_find_and_bring_up(struct lb_graft_table *t, const struct lb_gra
 		r = table_bring_up(t, opts, &found, report);
 	lb_graft_found_close(&found);
 	return r;
-}
-
-static struct lb_graft_table *table_new_table(void)
-{
-	struct lb_graft_table *t = calloc(1, sizeof(*t));
-
-	if (!t)
-		return NULL;
-	t->pin.root_fd = t->pin.dir_fd = t->name_fd = t->timer_fd = -1;
-	t->guard.timer_fd = t->use_fd = -1;
-	return t;
 }
 
 /*
@@ -302,18 +278,18 @@ int lb_graft_table_open(struct lb_graft_table **ret, const struct lb_graft_table
 
 	*report = (struct lb_graft_table_report){};
 	if (!opts->entries || opts->entries > LB_GRAFT_ENTRIES_MAX)
-		return table_refuse(report, LB_WHY_LOAD, -EINVAL);
+		return LB_REFUSE(report, LB_WHY_LOAD, -EINVAL);
 	if (lb_pin_name(opts->instance, name)) {
 		snprintf(report->detail, sizeof(report->detail),
 			 "an instance name has 1 to %d letters, digits, '-' and '_'",
 			 LB_PIN_INSTANCE_MAX);
-		return table_refuse(report, LB_WHY_PINS, -EINVAL);
+		return LB_REFUSE(report, LB_WHY_PINS, -EINVAL);
 	}
-	t = table_new_table();
+	t = calloc(1, sizeof(*t));
 	if (!t)
-		return table_refuse(report, LB_WHY_LOAD, -ENOMEM);
-	if (opts->name_fd > 0)
-		t->name_fd = opts->name_fd;
+		return LB_REFUSE(report, LB_WHY_LOAD, -ENOMEM);
+	t->pin.root_fd = t->pin.dir_fd = t->timer_fd = t->guard.timer_fd = t->use_fd = -1;
+	t->name_fd = opts->name_fd > 0 ? opts->name_fd : -1;
 	r = table_open_pins(t, name, opts, note, sizeof(note));
 	if (r && !t->pin.closed)
 		table_refuse_pins(report, &t->pin, note, r);
@@ -369,8 +345,7 @@ void lb_graft_table_close(struct lb_graft_table *t, bool keep)
 
 int lb_graft_table_reclaim(struct lb_graft_table *t)
 {
-	char note[192];
-	int r = lb_graft_pin_reclaim(&t->pin, &t->load, note, sizeof(note));
+	int r = lb_graft_pin_reclaim(&t->pin, &t->load);
 
 	if (!r)
 		r = lb_graft_entries_adopt(t, t->pin.dir_fd);
@@ -482,16 +457,4 @@ uint64_t lb_graft_table_count(struct lb_graft_table *t, enum lb_graft_counter wh
 int lb_graft_table_map_fd(const struct lb_graft_table *t, const char *name)
 {
 	return lb_graft_load_map_fd(&t->load, name);
-}
-
-int lb_graft_table_open_pin(const struct lb_graft_table *t, const char *name)
-{
-	if (t->pin.dir_fd < 0)
-		return -ENOENT;
-	return lb_pin_check(t->pin.dir_fd, name, NULL, 0) ?: lb_pin_get(t->pin.dir_fd, name);
-}
-
-int lb_graft_table_add_pin(const struct lb_graft_table *t, const char *name, int fd)
-{
-	return t->pin.pinned ? lb_pin_put(t->pin.dir_fd, name, fd) : 0;
 }

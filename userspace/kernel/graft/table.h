@@ -22,6 +22,7 @@
 #include "host/watch.h"
 #include "kernel/map_types.h"
 
+struct lb_chunks;
 struct lb_graft_table;
 struct lb_nat_side;
 
@@ -178,10 +179,12 @@ int lb_graft_table_route(struct lb_graft_table *t, const struct lb_graft_tuple *
 
 /* The descriptor of the map <name>, which belongs to <t>; -1: there is no such map. */
 int lb_graft_table_map_fd(const struct lb_graft_table *t, const char *name);
-/* Opens a map that lb_graft_table_add_pin() has pinned. Returns a new descriptor or -errno. */
-int lb_graft_table_open_pin(const struct lb_graft_table *t, const char *name);
-/* Pins one more map with the tables, if they are pinned. Returns 0 or -errno. */
-int lb_graft_table_add_pin(const struct lb_graft_table *t, const char *name, int fd);
+/*
+ * Opens the next chunk of <c>, which is pinned as <name>_<number>. If there is none, <make> makes
+ * and pins one. Returns a new descriptor, -ENOENT or another -errno.
+ */
+int lb_graft_table_next_chunk(const struct lb_graft_table *t, const struct lb_chunks *c,
+			      const char *name, bool make);
 /* What lb_nat_sides has for each entry, in memory like that of lb_graft_table_entry(). */
 struct lb_nat_side *lb_graft_table_sides(const struct lb_graft_table *t);
 /* The value of graft_chunk_bits for programs that use these tables. */

@@ -44,12 +44,11 @@ static void graft_tcx_pin_name(uint32_t abi, uint32_t ifindex, char ret[32])
 /* Opens the folder of the pins. The descriptor or -errno. */
 static int graft_tcx_open_folder(const struct lb_graft_pin *pin, bool make)
 {
-	char note[192];
 	int fd, r;
 
 	if (pin->dir_fd < 0)
 		return -ENOENT;
-	r = lb_pin_dir_open(pin->dir_fd, FOLDER, make, &fd, note, sizeof(note));
+	r = lb_pin_dir_open(pin->dir_fd, FOLDER, make, &fd, NULL, 0);
 	return r ? r : fd;
 }
 
@@ -142,35 +141,21 @@ bool lb_graft_tcx_has(struct lb_graft_tcx *x, uint32_t ifindex)
 	return graft_tcx_find_any(x, ifindex);
 }
 
-/*
- * Makes the link at <ifindex> hold program <prog_fd>, and returns it. NULL with *err after a
- * failure.
- */
-static struct held *graft_tcx_hold(struct lb_graft_tcx *x, uint32_t ifindex, int prog_fd, int *err)
-{
-	struct held *h = graft_tcx_find_any(x, ifindex);
-	int fd;
-
-	if (h) {
-		*err = bpf_link_update(h->fd, prog_fd, NULL);
-		return *err ? NULL : h;
-	}
-	fd = x->count < LB_LINKS_MAX ? lb_tcx_attach(ifindex, prog_fd) : -ENOSPC;
-	if (fd < 0) {
-		*err = fd;
-		return NULL;
-	}
-	x->held[x->count] = (struct held){ifindex, fd, .pinned = false};
-	return &x->held[x->count++];
-}
-
 int lb_graft_tcx_attach(struct lb_graft_tcx *x, uint32_t ifindex, int prog_fd, bool *lasting)
 {
-	int err = 0;
-	struct held *h = graft_tcx_hold(x, ifindex, prog_fd, &err);
+	struct held *h = graft_tcx_find_any(x, ifindex);
+	int r = -ENOSPC;
 
-	if (!h)
-		return err;
+	if (h)
+		r = bpf_link_update(h->fd, prog_fd, NULL);
+	else if (x->count < LB_LINKS_MAX)
+		r = lb_tcx_attach(ifindex, prog_fd);
+	if (r < 0)
+		return r;
+	if (!h) {
+		h = &x->held[x->count++];
+		*h = (struct held){ifindex, .fd = r, .pinned = false};
+	}
 	if (!h->pinned && x->pin->pinned)
 		h->pinned = graft_tcx_put_pin(x, ifindex, h->fd);
 	*lasting = !x->pin->pinned || (h->pinned && !x->pin->vanish);
@@ -238,8 +223,7 @@ static int graft_tcx_sweep(const struct lb_graft_pin *pin, uint32_t abi, bool al
 			   void (*removed)(const char *ifname))
 {
 	LB_AUTO_CLOSE int folder = graft_tcx_open_folder(pin, false);
-	int again = folder < 0 ? -1 : openat(folder, ".", O_RDONLY | O_DIRECTORY | O_CLOEXEC);
-	DIR *dir = again < 0 ? NULL : fdopendir(again);
+	LB_AUTO(lb_pin_walk_end) DIR *dir = lb_pin_walk(folder);
 	uint32_t of_abi, ifindex;
 	const struct dirent *d;
 	int one, r = 0;
@@ -252,7 +236,6 @@ static int graft_tcx_sweep(const struct lb_graft_pin *pin, uint32_t abi, bool al
 		one = graft_tcx_sweep_one(folder, d->d_name, all, removed);
 		r = r ? r : one;
 	}
-	closedir(dir);
 	/* This fails while there is a pin in the folder. */
 	unlinkat(pin->dir_fd, FOLDER, AT_REMOVEDIR);
 	return r;

@@ -94,20 +94,17 @@ static int unload_remove_aside(int dir_fd, const char *path, uint32_t abi)
 static int unload_remove_all_aside(int dir_fd, const char *path)
 {
 	uint32_t found[LB_GRAFT_FOREIGN_MAX * 2];
-	LB_AUTO_CLOSE int fd = openat(dir_fd, ".", O_RDONLY | O_DIRECTORY | O_CLOEXEC);
-	DIR *dir = fd < 0 ? NULL : fdopendir(fd);
+	LB_AUTO(lb_pin_walk_end) DIR *dir = lb_pin_walk(dir_fd);
 	const struct dirent *d;
 	size_t count = 0;
 	int r = 0, one;
 
 	if (!dir)
 		return unload_complain(-errno, "%s: %s", path, strerror(errno));
-	(void)LB_TAKE_FD(fd);
 	while ((d = readdir(dir)) && count < LB_ARRAY_SIZE(found)) {
 		found[count] = lb_graft_pin_abi_of(d->d_name);
 		count += found[count] != 0;
 	}
-	closedir(dir);
 	while (count--) {
 		one = unload_remove_aside(dir_fd, path, found[count]);
 		r = r ? r : one;

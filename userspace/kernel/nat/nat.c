@@ -390,11 +390,6 @@ int lb_nat_set_route(struct lb_nat *nat, const struct lb_nat_prefix *prefix,
 	return bpf_map_update_elem(nat->routes_fd, prefix, route, BPF_ANY);
 }
 
-void lb_nat_remove_route(struct lb_nat *nat, const struct lb_nat_prefix *prefix)
-{
-	bpf_map_delete_elem(nat->routes_fd, prefix);
-}
-
 /* Removes all keys of a map. <key> has room for one. */
 static void nat_empty(int fd, void *key)
 {

@@ -98,7 +98,6 @@ void lb_nat_unlisten(struct lb_nat *nat, const struct lb_addr *addr);
 /* Adds or changes the route to the clients in a prefix. Returns 0 or -errno. */
 int lb_nat_set_route(struct lb_nat *nat, const struct lb_nat_prefix *prefix,
 		     const struct lb_nat_route *route);
-void lb_nat_remove_route(struct lb_nat *nat, const struct lb_nat_prefix *prefix);
 
 /*
  * Sets the access lists of <rule>. NULL: it has none. Returns 0, or -errno: then the rule must not

@@ -35,7 +35,7 @@ void lb_nat_route_remove(struct lb_nat *nat, const struct lb_prefix_route *w)
 	if (w->listener.port)
 		bpf_map_delete_elem(bpf_map__fd(nat->skel->maps.lb_nat_own_ways), &key);
 	else
-		lb_nat_remove_route(nat, &w->prefix);
+		bpf_map_delete_elem(nat->routes_fd, &w->prefix);
 }
 
 int lb_nat_iface_put(struct lb_nat *nat, const struct lb_routes_iface *i)

@@ -33,19 +33,10 @@ static int tables_add_backends(struct lb_nat *n, int fd)
 /* Adds the next chunk of backends from its pin. If there is none: a new one, or -ENOENT. */
 static int tables_next_backends(struct lb_nat *n, bool make)
 {
-	LB_AUTO_CLOSE int fd = -1;
-	char name[32];
-	int r = 0;
+	LB_AUTO_CLOSE int fd =
+		lb_graft_table_next_chunk(n->grafts, &n->backends, "lb_nat_backends", make);
 
-	(void)snprintf(name, sizeof(name), "lb_nat_backends_%u", n->backends.count);
-	fd = lb_graft_table_open_pin(n->grafts, name);
-	if (fd == -ENOENT && make) {
-		fd = lb_chunks_make(&n->backends, "lb_nat_backends");
-		r = fd < 0 ? 0 : lb_graft_table_add_pin(n->grafts, name, fd);
-	}
-	if (fd < 0)
-		return fd;
-	return r ? r : tables_add_backends(n, fd);
+	return fd < 0 ? fd : tables_add_backends(n, fd);
 }
 
 static uint32_t tables_count_backends(const struct lb_nat *n)

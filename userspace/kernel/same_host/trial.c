@@ -37,20 +37,6 @@
 
 /* --- a connection under watch ----------------------------------------------------------------- */
 
-static int trial_listen_loopback(int *ret, struct lb_addr *addr)
-{
-	LB_AUTO_CLOSE int fd = socket(AF_INET, SOCK_STREAM | SOCK_CLOEXEC, IPPROTO_TCP);
-	struct lb_addr a = {.in4 = {.sin_family = AF_INET}};
-	socklen_t len = sizeof(a.in4);
-
-	a.in4.sin_addr.s_addr = htonl(INADDR_LOOPBACK);
-	if (fd < 0 || bind(fd, &a.sa, len) || listen(fd, 1) || getsockname(fd, &a.sa, &len))
-		return -errno;
-	*addr = a;
-	*ret = LB_TAKE_FD(fd);
-	return 0;
-}
-
 static int trial_connect_ends(int listener, const struct lb_addr *addr, int *sender, int *reader)
 {
 	const struct timeval limit = {.tv_usec = DEADLINE_MS * 1000};
@@ -80,14 +66,15 @@ static int trial_connect_ends(int listener, const struct lb_addr *addr, int *sen
 static int trial_watched_ends(int scope, int *sender, int *reader)
 {
 	struct lb_same_host_endpoint key = {.addr = {0, 0, LB_MAPPED_WORD, htonl(INADDR_LOOPBACK)}};
-	LB_AUTO_CLOSE int listener = -1;
-	struct lb_addr addr;
+	LB_AUTO_CLOSE int listener = socket(AF_INET, SOCK_STREAM | SOCK_CLOEXEC, IPPROTO_TCP);
+	struct lb_addr addr = {.in4 = {.sin_family = AF_INET, .sin_addr.s_addr = key.addr[3]}};
+	socklen_t len = sizeof(addr.in4);
 	uint32_t value = 0;
 	int r;
 
-	r = trial_listen_loopback(&listener, &addr);
-	if (r)
-		return r;
+	if (listener < 0 || bind(listener, &addr.sa, len) || listen(listener, 1) ||
+	    getsockname(listener, &addr.sa, &len))
+		return -errno;
 	key.port = lb_addr_port(&addr);
 	r = bpf_map_update_elem(scope, &key, &value, BPF_ANY);
 	if (r)

@@ -19,7 +19,6 @@
 #include <linux/tcp.h>
 #include <netinet/in.h>
 #include <poll.h>
-#include <stdarg.h>
 #include <stdbool.h>
 #include <stdio.h>
 #include <string.h>
@@ -31,6 +30,7 @@
 #include "base/cleanup.h"
 #include "base/clock.h"
 #include "kernel/libbpf_log.h"
+#include "kernel/note.h"
 #include "kernel/object.h"
 #include "selftest.skel.h"
 
@@ -64,21 +64,9 @@ struct trial {
 	char *pattern;        /* LB_SELFTEST_BYTES */
 	uint64_t deadline_ns; /* moves on while bytes do, until latest_ns */
 	uint64_t latest_ns, patience_ns;
-	char *detail;
-	size_t detail_size;
+	enum lb_selftest_sabotage sabotage;
+	struct lb_note note;
 };
-
-/* Returns <err>, so that a failure and its sentence are one statement. */
-static int __attribute__((format(printf, 3, 4)))
-selftest_fail(struct trial *t, int err, const char *fmt, ...)
-{
-	va_list args;
-
-	va_start(args, fmt);
-	vsnprintf(t->detail, t->detail_size, fmt, args);
-	va_end(args);
-	return err;
-}
 
 static int selftest_remaining_ms(const struct trial *t)
 {
@@ -215,44 +203,43 @@ static int selftest_step_connect(struct trial *t)
 	if (r4 && r4 != -ETIMEDOUT) {
 		r6 = selftest_connect_family(t, AF_INET6);
 		if (r6)
-			return selftest_fail(
-				t, -EADDRNOTAVAIL,
+			return lb_note(
+				t->note, -EADDRNOTAVAIL,
 				"no loopback connection to test with: 127.0.0.1: %s, ::1: %s",
 				strerror(-r4), strerror(-r6));
 	} else if (r4) {
-		return selftest_fail(t, r4,
-				     "a connection over loopback was not established in time");
+		return lb_note(t->note, r4,
+			       "a connection over loopback was not established in time");
 	}
 	setsockopt(t->sink, SOL_SOCKET, SO_SNDBUF, &sndbuf, sizeof(sndbuf));
 	return 0;
 }
 
-static int selftest_step_load(struct trial *t, enum lb_selftest_sabotage sabotage)
+static int selftest_step_load(struct trial *t)
 {
-	char detail[192];
 	int r;
 
 	t->skel = selftest__open();
 	if (!t->skel)
-		return selftest_fail(t, -errno, "open: %s", strerror(errno));
-	t->skel->rodata->lose_second = sabotage == LB_SELFTEST_LOSE;
-	t->skel->rodata->hold_second = sabotage == LB_SELFTEST_HOLD;
-	r = lb_object_load(t->skel->skeleton, detail, sizeof(detail));
+		return lb_note(t->note, -errno, "open: %s", strerror(errno));
+	t->skel->rodata->lose_second = t->sabotage == LB_SELFTEST_LOSE;
+	t->skel->rodata->hold_second = t->sabotage == LB_SELFTEST_HOLD;
+	r = lb_object_load(t->skel->skeleton, t->note.text, t->note.size);
 	if (r) {
-		lb_object_explain("selftest", r, detail, sizeof(detail));
-		return selftest_fail(t, r, "%s", detail);
+		lb_object_explain("selftest", r, t->note.text, t->note.size);
+		return r;
 	}
 	/*
 	 * libbpf loads the program without mapping its counters where it finds that arrays cannot
 	 * be mapped, as before Linux 5.5.
 	 */
 	if (!t->skel->bss)
-		return selftest_fail(t, -EOPNOTSUPP,
-				     "the counters of its program cannot be mapped");
+		return lb_note(t->note, -EOPNOTSUPP,
+			       "the counters of its program cannot be mapped");
 	r = bpf_prog_attach(bpf_program__fd(t->skel->progs.selftest),
 			    bpf_map__fd(t->skel->maps.lb_test_socks), BPF_SK_SKB_STREAM_VERDICT, 0);
 	if (r)
-		return selftest_fail(t, r, "attach: %s", strerror(-r));
+		return lb_note(t->note, r, "attach: %s", strerror(-r));
 	return 0;
 }
 
@@ -263,7 +250,7 @@ static int selftest_insert(struct trial *t, uint32_t slot, int fd)
 
 	r = bpf_map_update_elem(bpf_map__fd(t->skel->maps.lb_test_socks), &slot, &value,
 				BPF_NOEXIST);
-	return r ? selftest_fail(t, r, "a socket was refused by the sockmap: %s", strerror(-r)) : 0;
+	return r ? lb_note(t->note, r, "a socket was refused by the sockmap: %s", strerror(-r)) : 0;
 }
 
 static int selftest_step_insert(struct trial *t)
@@ -292,16 +279,17 @@ static int selftest_step_push(struct trial *t)
 			sent += (size_t)n;
 			selftest_note_progress(t);
 		} else if (errno != EAGAIN && errno != EINTR)
-			return selftest_fail(t, -errno, "send: %s", strerror(errno));
+			return lb_note(t->note, -errno, "send: %s", strerror(errno));
 		else if (selftest_wait_for(t, t->sender, POLLOUT))
-			return selftest_fail(t, -ETIMEDOUT,
-					     "the source took only %zu bytes in time", sent);
+			return lb_note(t->note, -ETIMEDOUT,
+				       "the source took only %zu bytes in time", sent);
 	}
 	while (selftest_counter(&t->skel->bss->redirected) < LB_SELFTEST_BYTES)
 		if (!selftest_sleep(t))
-			return selftest_fail(
-				t, -ETIMEDOUT, "only %llu of %u bytes were redirected in time",
-				selftest_counter(&t->skel->bss->redirected), LB_SELFTEST_BYTES);
+			return lb_note(t->note, -ETIMEDOUT,
+				       "only %llu of %u bytes were redirected in time",
+				       selftest_counter(&t->skel->bss->redirected),
+				       LB_SELFTEST_BYTES);
 	return 0;
 }
 
@@ -327,13 +315,13 @@ static int selftest_step_stall(struct trial *t)
 	do {
 		before = now;
 		if (!selftest_sleep(t))
-			return selftest_fail(t, -ETIMEDOUT,
-					     "the sink did not come to rest in time");
+			return lb_note(t->note, -ETIMEDOUT,
+				       "the sink did not come to rest in time");
 		now = selftest_written(t->sink);
 	} while (!now || now != before);
 	if (now >= LB_SELFTEST_BYTES)
-		return selftest_fail(t, -EINVAL,
-				     "the sink took everything: nothing was put to the test");
+		return lb_note(t->note, -EINVAL,
+			       "the sink took everything: nothing was put to the test");
 	return 0;
 }
 
@@ -347,19 +335,18 @@ static int selftest_step_drain(struct trial *t)
 		ssize_t n = recv(t->reader, buf, left < sizeof(buf) ? left : sizeof(buf), 0);
 
 		if (n > 0 && memcmp(buf, t->pattern + got, (size_t)n))
-			return selftest_fail(t, -EILSEQ,
-					     "the stream differs within %zd bytes after %zu", n,
-					     got);
+			return lb_note(t->note, -EILSEQ,
+				       "the stream differs within %zd bytes after %zu", n, got);
 		if (n > 0) {
 			got += (size_t)n;
 			selftest_note_progress(t);
 		} else if (!n)
-			return selftest_fail(t, -EILSEQ, "the stream ended after %zu bytes", got);
+			return lb_note(t->note, -EILSEQ, "the stream ended after %zu bytes", got);
 		else if (errno != EAGAIN && errno != EINTR)
-			return selftest_fail(t, -errno, "recv: %s", strerror(errno));
+			return lb_note(t->note, -errno, "recv: %s", strerror(errno));
 		else if (selftest_wait_for(t, t->reader, POLLIN))
-			return selftest_fail(t, -ETIMEDOUT, "only %zu of %u bytes arrived in time",
-					     got, LB_SELFTEST_BYTES);
+			return lb_note(t->note, -ETIMEDOUT, "only %zu of %u bytes arrived in time",
+				       got, LB_SELFTEST_BYTES);
 	}
 	return 0;
 }
@@ -373,16 +360,16 @@ static int selftest_step_fin(struct trial *t)
 	char byte;
 
 	if (shutdown(t->sender, SHUT_WR))
-		return selftest_fail(t, -errno, "shutdown: %s", strerror(errno));
+		return lb_note(t->note, -errno, "shutdown: %s", strerror(errno));
 	while (!selftest_counter(&t->skel->bss->empty))
 		if (!selftest_sleep(t))
-			return selftest_fail(t, -ETIMEDOUT,
-					     "the program did not see the FIN in time");
+			return lb_note(t->note, -ETIMEDOUT,
+				       "the program did not see the FIN in time");
 	while (recv(t->source, &byte, 1, 0) != 0) {
 		if (errno != EAGAIN && errno != EINTR)
-			return selftest_fail(t, -errno, "after the FIN: %s", strerror(errno));
+			return lb_note(t->note, -errno, "after the FIN: %s", strerror(errno));
 		if (!selftest_sleep(t))
-			return selftest_fail(t, -ETIMEDOUT, "the FIN was not seen by recv in time");
+			return lb_note(t->note, -ETIMEDOUT, "the FIN was not seen by recv in time");
 	}
 	return 0;
 }
@@ -397,13 +384,13 @@ static int selftest_step_marker(struct trial *t)
 	ssize_t n;
 
 	if (send(t->sink, &sent, 1, MSG_NOSIGNAL) != 1)
-		return selftest_fail(t, -errno, "the sink is dead: %s", strerror(errno));
+		return lb_note(t->note, -errno, "the sink is dead: %s", strerror(errno));
 	if (selftest_wait_for(t, t->reader, POLLIN))
-		return selftest_fail(t, -ETIMEDOUT, "nothing follows the redirected bytes");
+		return lb_note(t->note, -ETIMEDOUT, "nothing follows the redirected bytes");
 	n = recv(t->reader, got, sizeof(got), 0);
 	if (n != 1 || got[0] != sent)
-		return selftest_fail(t, -EILSEQ,
-				     "there were bytes too many at the end of the stream");
+		return lb_note(t->note, -EILSEQ,
+			       "there were bytes too many at the end of the stream");
 	return 0;
 }
 
@@ -422,28 +409,20 @@ static char *selftest_make_pattern(void)
 	return (char *)words;
 }
 
-static int selftest_run_steps(struct trial *t, enum lb_selftest_sabotage sabotage)
+static int selftest_run_steps(struct trial *t)
 {
-	int r;
+	static int (*const steps[])(struct trial * t) = {
+		selftest_step_load, selftest_step_connect, selftest_step_insert,
+		selftest_step_push, selftest_step_stall,   selftest_step_drain,
+		selftest_step_fin,  selftest_step_marker,
+	};
+	int r = 0;
 
 	t->pattern = selftest_make_pattern();
 	if (!t->pattern)
-		return selftest_fail(t, -ENOMEM, "no memory");
-	r = selftest_step_load(t, sabotage);
-	if (!r)
-		r = selftest_step_connect(t);
-	if (!r)
-		r = selftest_step_insert(t);
-	if (!r)
-		r = selftest_step_push(t);
-	if (!r)
-		r = selftest_step_stall(t);
-	if (!r)
-		r = selftest_step_drain(t);
-	if (!r)
-		r = selftest_step_fin(t);
-	if (!r)
-		r = selftest_step_marker(t);
+		return lb_note(t->note, -ENOMEM, "no memory");
+	for (size_t i = 0; i < LB_ARRAY_SIZE(steps) && !r; i++)
+		r = steps[i](t);
 	return r;
 }
 
@@ -471,14 +450,14 @@ int lb_selftest_run(unsigned int deadline_ms, enum lb_selftest_sabotage sabotage
 		.deadline_ns = start_ns + patience_ns,
 		.latest_ns = start_ns + DEADLINES_MAX * patience_ns,
 		.patience_ns = patience_ns,
+		.sabotage = sabotage,
+		.note = {ret->detail, sizeof(ret->detail)},
 	};
 	int r;
 
 	lb_libbpf_log_start();
 	*ret = (struct lb_selftest){};
-	t.detail = ret->detail;
-	t.detail_size = sizeof(ret->detail);
-	r = selftest_run_steps(&t, sabotage);
+	r = selftest_run_steps(&t);
 	selftest_trial_fini(&t);
 	ret->ms = (double)(lb_clock_ns() - start_ns) / 1e6;
 	return r;

@@ -19,6 +19,7 @@
 #include <lb/limits.h>
 
 #include "base/cleanup.h"
+#include "kernel/note.h"
 #include "kernel/pin.h"
 #include "kernel/probe.h"
 #include "kernel/sockmap/handle.h"
@@ -77,7 +78,6 @@ static void tables_close_rings(struct lb_sockmap_tables *k)
 		lb_cleanup_close(&k->rings[i].map_fd);
 	}
 	free(k->rings);
-	k->rings = NULL;
 }
 
 static int tables_open_rings(struct lb_sockmap_tables *k)
@@ -91,8 +91,6 @@ static int tables_open_rings(struct lb_sockmap_tables *k)
 		k->rings[i].map_fd = -1;
 	for (uint32_t i = 0; i < k->load.workers && !r; i++)
 		r = tables_open_ring(k, i);
-	if (r)
-		tables_close_rings(k);
 	return r;
 }
 
@@ -135,16 +133,12 @@ uint32_t lb_sockmap_tables_pairs(const struct lb_sockmap_tables *k)
 
 int lb_table_make_gate(struct lb_sockmap_tables *k, uint32_t index)
 {
-	int r = 0;
+	int r;
 
 	if (index < lb_chunks_entries(&k->load.gates))
 		return 0;
 	pthread_mutex_lock(&k->growth_lock);
-	while (!r && index >= lb_chunks_entries(&k->load.gates)) {
-		LB_AUTO_CLOSE int fd = lb_chunks_make(&k->load.gates, "lb_gates");
-
-		r = fd < 0 ? fd : lb_chunks_add(&k->load.gates, fd);
-	}
+	r = lb_chunks_grow(&k->load.gates, "lb_gates", index + 1);
 	pthread_mutex_unlock(&k->growth_lock);
 	return r ? -ENOSPC : 0;
 }
@@ -193,14 +187,6 @@ void lb_table_forget(struct lb_sockmap_tables *k, uint64_t cookie)
 
 /* --- start and stop --------------------------------------------------------------------------- */
 
-static int tables_refuse(struct lb_sockmap_tables_report *report, enum lb_why why, int err)
-{
-	report->why = why;
-	if (!report->detail[0])
-		snprintf(report->detail, sizeof(report->detail), "%s", strerror(-err));
-	return err;
-}
-
 static int tables_step_load(struct lb_sockmap_tables *k, uint32_t pairs,
 			    const struct lb_sockmap_tables_opts *opts,
 			    struct lb_sockmap_tables_report *report)
@@ -213,7 +199,7 @@ static int tables_step_load(struct lb_sockmap_tables *k, uint32_t pairs,
 			 sizeof(report->detail));
 	if (!r)
 		r = tables_open_rings(k);
-	return r ? tables_refuse(report, LB_WHY_LOAD, r) : 0;
+	return r ? LB_REFUSE(report, LB_WHY_LOAD, r) : 0;
 }
 
 static int tables_step_selftest(struct lb_sockmap_tables_report *report)
@@ -227,7 +213,7 @@ static int tables_step_selftest(struct lb_sockmap_tables_report *report)
 	if (!r)
 		return 0;
 	snprintf(report->detail, sizeof(report->detail), "%s", test.detail);
-	return tables_refuse(report, LB_WHY_SELFTEST, r);
+	return LB_REFUSE(report, LB_WHY_SELFTEST, r);
 }
 
 static int tables_step_pin(struct lb_sockmap_tables *k, const char *name,
@@ -242,7 +228,7 @@ static int tables_step_pin(struct lb_sockmap_tables *k, const char *name,
 	if (r) {
 		snprintf(report->detail, sizeof(report->detail), LB_PIN_ROOT ": %s",
 			 report->pin_note);
-		return tables_refuse(report, LB_WHY_PINS, r);
+		return LB_REFUSE(report, LB_WHY_PINS, r);
 	}
 	if (k->pin.open)
 		snprintf(report->pins, sizeof(report->pins), LB_PIN_ROOT "/%s", name);
@@ -260,13 +246,13 @@ int lb_sockmap_tables_open(struct lb_sockmap_tables **ret,
 
 	*report = (struct lb_sockmap_tables_report){};
 	if (!pairs || !opts->workers || opts->workers > LB_WORKERS_MAX)
-		return tables_refuse(report, LB_WHY_LOAD, -EINVAL);
+		return LB_REFUSE(report, LB_WHY_LOAD, -EINVAL);
 	r = lb_pin_name(opts->instance, name);
 	if (r) {
 		snprintf(report->detail, sizeof(report->detail),
 			 "an instance name has 1 to %d letters, digits, '-' and '_'",
 			 LB_PIN_INSTANCE_MAX);
-		return tables_refuse(report, LB_WHY_PINS, r);
+		return LB_REFUSE(report, LB_WHY_PINS, r);
 	}
 	r = lb_probe_require(LB_PROBE_NEEDS_SOCKMAP, &report->why, report->detail,
 			     sizeof(report->detail));
@@ -274,7 +260,7 @@ int lb_sockmap_tables_open(struct lb_sockmap_tables **ret,
 		return r;
 	k = calloc(1, sizeof(*k));
 	if (!k)
-		return tables_refuse(report, LB_WHY_LOAD, -ENOMEM);
+		return LB_REFUSE(report, LB_WHY_LOAD, -ENOMEM);
 	pthread_mutex_init(&k->growth_lock, NULL);
 	r = tables_step_load(k, pairs, opts, report);
 	if (!r)
