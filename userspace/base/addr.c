@@ -261,6 +261,13 @@ bool lb_addr_is_any(const struct lb_addr *a)
 	return a->sa.sa_family == AF_INET6 && IN6_IS_ADDR_UNSPECIFIED(&a->in6.sin6_addr);
 }
 
+bool lb_addr_overlap(const struct lb_addr *a, const struct lb_addr *b)
+{
+	if (a->sa.sa_family != b->sa.sa_family || lb_addr_port(a) != lb_addr_port(b))
+		return false;
+	return lb_addr_is_any(a) || lb_addr_is_any(b) || lb_addr_equal(a, b);
+}
+
 bool lb_addr_is_loopback(const struct lb_addr *a)
 {
 	struct in_addr v4;

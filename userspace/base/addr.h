@@ -73,6 +73,11 @@ void lb_addr_to_bytes(const struct lb_addr *a, uint8_t bytes[16]);
 void lb_addr_from_bytes(struct lb_addr *ret, const uint8_t bytes[16], uint16_t port);
 /* 0.0.0.0, :: or ::ffff:0.0.0.0 */
 bool lb_addr_is_any(const struct lb_addr *a);
+/*
+ * Whether two listeners cannot both have their address. Our IPv6 listeners do not accept IPv4
+ * (IPV6_V6ONLY), so only listeners of the same family collide.
+ */
+bool lb_addr_overlap(const struct lb_addr *a, const struct lb_addr *b);
 /* 127.0.0.0/8 (v4-mapped too) or ::1 */
 bool lb_addr_is_loopback(const struct lb_addr *a);
 

@@ -19,3 +19,16 @@ int lb_regular_file_open(const char *path)
 		return S_ISDIR(st.st_mode) ? -EISDIR : -ENOTSUP;
 	return LB_TAKE_FD(fd);
 }
+
+int lb_read_all(int fd, char *buf, size_t room, size_t *used)
+{
+	while (*used < room) {
+		ssize_t n = read(fd, buf + *used, room - *used);
+
+		if (n > 0)
+			*used += (size_t)n;
+		else if (!n || errno != EINTR)
+			return n ? -errno : 0;
+	}
+	return -EFBIG;
+}

@@ -10,7 +10,6 @@
 #include <fcntl.h>
 #include <stdlib.h>
 #include <string.h>
-#include <sys/stat.h>
 #include <unistd.h>
 
 #include "base/blank.h"
@@ -45,25 +44,15 @@ static void config_set_workers(struct lb_config *config, const char *num_accepto
 				      num_acceptors);
 }
 
-static bool config_has_backup(const struct lb_backend_config *backends, size_t count)
-{
-	for (size_t i = 0; i < count; i++)
-		if (backends[i].backup)
-			return true;
-	return false;
-}
-
 /*
  * The default of `on_up`. `on_down: reset` is meant to keep all clients on one server. Connections
  * to a backup must then be reset when a regular backend is back.
  */
 static enum lb_on_up config_default_on_up(const struct lb_rule_config *rule)
 {
-	bool backup = config_has_backup(rule->backends, rule->backends_count);
-
-	for (size_t i = 0; i < rule->sni_count; i++)
-		backup |= config_has_backup(rule->sni[i].backends, rule->sni[i].backends_count);
-	return backup && rule->on_down == LB_ON_DOWN_RESET ? LB_ON_UP_RESET_BACKUPS : LB_ON_UP_KEEP;
+	return lb_config_has_backup(rule) && rule->on_down == LB_ON_DOWN_RESET
+		       ? LB_ON_UP_RESET_BACKUPS
+		       : LB_ON_UP_KEEP;
 }
 
 /* Whether checks connect to the port that flows to the backends use, too. */
@@ -233,53 +222,18 @@ int lb_config_parse(struct lb_config **ret, const char *data, size_t size,
 
 /* --- file -> bytes ---------------------------------------------------------------------------- */
 
-static int config_read_all(int fd, char *buf, size_t size, size_t *used)
-{
-	size_t n = 0;
-
-	while (n < size) {
-		ssize_t r = read(fd, buf + n, size - n);
-
-		if (r < 0 && errno == EINTR)
-			continue;
-		if (r < 0)
-			return -errno;
-		if (r == 0)
-			break;
-		n += (size_t)r;
-	}
-	*used = n;
-	return 0;
-}
-
 /*
  * Reads a whole file, or a pipe, whose size is unknown: the size limit holds for both. Free *ret
- * with free(3).
+ * with free(3), also after a failure.
  */
 static int config_read_file(const char *path, char **ret, size_t *size)
 {
-	const size_t room = LB_YAML_BYTES_MAX + 1;
 	LB_AUTO_CLOSE int fd = open(path, O_RDONLY | O_CLOEXEC);
-	LB_AUTO_FREE char *buf = NULL;
-	struct stat st;
-	size_t used = 0;
-	int r;
 
-	if (fd < 0 || fstat(fd, &st) < 0)
+	if (fd < 0)
 		return -errno;
-	if (S_ISDIR(st.st_mode))
-		return -EISDIR;
-	buf = malloc(room);
-	if (!buf)
-		return -ENOMEM;
-	r = config_read_all(fd, buf, room, &used);
-	if (r)
-		return r;
-	if (used == room)
-		return -EFBIG;
-	*ret = LB_TAKE_PTR(buf);
-	*size = used;
-	return 0;
+	*ret = malloc(LB_YAML_BYTES_MAX + 1);
+	return *ret ? lb_read_all(fd, *ret, LB_YAML_BYTES_MAX + 1, size) : -ENOMEM;
 }
 
 /* --- lists in files --------------------------------------------------------------------------- */
@@ -295,12 +249,6 @@ static void config_complain_file(struct lb_config_notices *notices, size_t rule,
 				      line, text);
 	else
 		lb_config_notices_add(notices, LB_CONFIG_ERROR, 0, 0, where, "%s: %s", path, text);
-}
-
-static void config_close_file(FILE **f)
-{
-	if (*f)
-		fclose(*f);
 }
 
 static int config_open_list(FILE **ret, const char *path)
@@ -320,7 +268,7 @@ static int config_open_list(FILE **ret, const char *path)
 static int config_read_list(struct lb_prefixes *ret, const char *path, const char *key, size_t rule,
 			    struct lb_config_notices *notices)
 {
-	LB_AUTO(config_close_file) FILE *in = NULL;
+	LB_AUTO_FCLOSE FILE *in = NULL;
 	char text[256];
 	size_t line = 0;
 	int err;

@@ -9,6 +9,8 @@
 
 #include <string.h>
 
+#include "base/cleanup.h"
+
 #define KEY_BYTES 96
 /* Most pairs of an allowed and a denied prefix that are compared for one rule. */
 #define PREFIX_PAIRS_MAX 65536u
@@ -75,30 +77,6 @@ static void check_backends(struct check *c, struct rule_in_file rule)
 	lb_config_check_backends(config, rule.index, rule.node, c->notices);
 }
 
-static void check_tls(struct check *c, struct rule_in_file rule)
-{
-	const struct lb_tls_config *tls = &c->config->rules[rule.index].tls;
-	const struct lb_backend_tls_config *backend = &c->config->rules[rule.index].backend_tls;
-
-	if (tls->enabled && tls->key && !tls->cert)
-		check_complain(c, LB_CONFIG_ERROR, rule, "tls", "key",
-			       "needs cert, which is missing");
-	else if (tls->enabled && !tls->cert && !tls->certificates_count)
-		check_complain(c, LB_CONFIG_ERROR, rule, "tls", "cert",
-			       "missing; tls needs cert or certificates");
-	if (tls->enabled && tls->ocsp && !tls->cert)
-		check_complain(c, LB_CONFIG_ERROR, rule, "tls", "ocsp",
-			       "says nothing without cert");
-	if (tls->enabled && tls->share_tickets &&
-	    (!c->config->cluster.enabled || !c->config->cluster.key_file))
-		check_complain(
-			c, LB_CONFIG_ERROR, rule, "tls", "share_tickets",
-			"needs a cluster with a key_file: the keys of tickets are derived from it");
-	if (backend->enabled && backend->client_key && !backend->client_cert)
-		check_complain(c, LB_CONFIG_ERROR, rule, "backend_tls", "client_key",
-			       "needs client_cert, which is missing");
-}
-
 /* Whether SRV records tell the servers of a backend that has no `tls_name`. */
 static bool check_has_service_without_name(const struct lb_rule_config *rule)
 {
@@ -108,57 +86,67 @@ static bool check_has_service_without_name(const struct lb_rule_config *rule)
 	return false;
 }
 
-static void check_trust(struct check *c, struct rule_in_file rule)
+/* Reports keys of a rule's blocks that lack another key, or contradict one. */
+static void check_blocks(struct check *c, struct rule_in_file rule)
 {
-	const struct lb_tls_config *tls = &c->config->rules[rule.index].tls;
-	const struct lb_backend_tls_config *backend = &c->config->rules[rule.index].backend_tls;
+	static const char alone[] = "true, and this node is in no cluster (cluster.enabled)";
+	const struct lb_rule_config *r = &c->config->rules[rule.index];
+	const struct lb_tls_config *tls = &r->tls;
+	const struct lb_backend_tls_config *backend = &r->backend_tls;
+	const struct lb_health_check_config *health = &r->health_check;
+	const bool cluster = c->config->cluster.enabled;
+	const struct {
+		bool holds;
+		const char *block, *key, *text;
+	} errors[] = {
+		{tls->enabled && tls->key && !tls->cert, "tls", "key",
+		 "needs cert, which is missing"},
+		{tls->enabled && !tls->key && !tls->cert && !tls->certificates_count, "tls", "cert",
+		 "missing; tls needs cert or certificates"},
+		{tls->enabled && tls->ocsp && !tls->cert, "tls", "ocsp",
+		 "says nothing without cert"},
+		{tls->enabled && tls->share_tickets && (!cluster || !c->config->cluster.key_file),
+		 "tls", "share_tickets",
+		 "needs a cluster with a key_file: the keys of tickets are derived from it"},
+		{backend->enabled && backend->client_key && !backend->client_cert, "backend_tls",
+		 "client_key", "needs client_cert, which is missing"},
+		{tls->enabled && tls->client_crl && !tls->client_ca, "tls", "client_crl",
+		 "says nothing without client_ca"},
+		{tls->enabled && tls->client_auth == LB_CLIENT_AUTH_OPTIONAL && !tls->client_ca,
+		 "tls", "client_auth", "says nothing without client_ca"},
+		{backend->enabled && backend->crl && !backend->ca, "backend_tls", "crl",
+		 "says nothing without ca"},
+		{backend->enabled && !backend->ignore_verify && !backend->name &&
+			 check_has_service_without_name(r),
+		 "backend_tls", "name",
+		 "missing; a name of SRV records is no name for a certificate"},
+		{health->enabled && health->path[0] != '/', "health_check", "path",
+		 "expected a path that starts with /"},
+		{health->enabled && health->share && !cluster, "health_check", "share",
+		 "needs a cluster"},
+		/* Where flows use TLS from their first byte on, checks do so too. */
+		{health->enabled && health->tls && !backend->enabled &&
+			 lb_check_protocols[health->protocol].tls == LB_CHECK_TLS_OWN,
+		 "health_check", "tls",
+		 "is not for a protocol that begins TLS in its own way; the check logs in without "
+		 "it"},
+		{health->enabled && health->send.data && health->send_hex.data, "health_check",
+		 "send_hex", "send is given, too; only one of them can be sent"},
+		{health->enabled && health->expect.data && health->expect_hex.data, "health_check",
+		 "expect_hex", "expect is given, too; only one of them can be expected"},
+		/* This node alone would admit as much as all nodes together may. */
+		{r->rate_limit.enabled && r->rate_limit.cluster && !cluster, "rate_limit",
+		 "cluster", alone},
+		{r->connection_limits.cluster && !cluster, "connection_limits", "cluster", alone},
+	};
 
-	if (tls->enabled && tls->client_crl && !tls->client_ca)
-		check_complain(c, LB_CONFIG_ERROR, rule, "tls", "client_crl",
-			       "says nothing without client_ca");
-	if (tls->enabled && tls->client_auth == LB_CLIENT_AUTH_OPTIONAL && !tls->client_ca)
-		check_complain(c, LB_CONFIG_ERROR, rule, "tls", "client_auth",
-			       "says nothing without client_ca");
-	if (backend->enabled && backend->crl && !backend->ca)
-		check_complain(c, LB_CONFIG_ERROR, rule, "backend_tls", "crl",
-			       "says nothing without ca");
-	if (backend->enabled && !backend->ignore_verify && !backend->name &&
-	    check_has_service_without_name(&c->config->rules[rule.index]))
-		check_complain(c, LB_CONFIG_ERROR, rule, "backend_tls", "name",
-			       "missing; a name of SRV records is no name for a certificate");
+	for (size_t i = 0; i < LB_ARRAY_SIZE(errors); i++)
+		if (errors[i].holds)
+			check_complain(c, LB_CONFIG_ERROR, rule, errors[i].block, errors[i].key,
+				       errors[i].text);
 	if (backend->enabled && backend->ignore_verify)
 		check_complain(c, LB_CONFIG_WARNING, rule, "backend_tls", "ignore_verify",
 			       "whoever is in between can read and change everything");
-}
-
-static void check_bytes(struct check *c, struct rule_in_file rule)
-{
-	const struct lb_health_check_config *health = &c->config->rules[rule.index].health_check;
-
-	if (health->enabled && health->send.data && health->send_hex.data)
-		check_complain(c, LB_CONFIG_ERROR, rule, "health_check", "send_hex",
-			       "send is given, too; only one of them can be sent");
-	if (health->enabled && health->expect.data && health->expect_hex.data)
-		check_complain(c, LB_CONFIG_ERROR, rule, "health_check", "expect_hex",
-			       "expect is given, too; only one of them can be expected");
-}
-
-static void check_health(struct check *c, struct rule_in_file rule)
-{
-	const struct lb_health_check_config *health = &c->config->rules[rule.index].health_check;
-
-	if (health->enabled && health->path[0] != '/')
-		check_complain(c, LB_CONFIG_ERROR, rule, "health_check", "path",
-			       "expected a path that starts with /");
-	if (health->enabled && health->share && !c->config->cluster.enabled)
-		check_complain(c, LB_CONFIG_ERROR, rule, "health_check", "share",
-			       "needs a cluster");
-	/* Where flows use TLS from their first byte on, checks do so too. */
-	if (health->enabled && health->tls && !c->config->rules[rule.index].backend_tls.enabled &&
-	    lb_check_protocols[health->protocol].tls == LB_CHECK_TLS_OWN)
-		check_complain(c, LB_CONFIG_ERROR, rule, "health_check", "tls",
-			       "is not for a protocol that begins TLS in its own way; the check "
-			       "logs in without it");
 }
 
 static bool check_is_denied(const struct lb_rule_config *config, const struct lb_prefix *clients)
@@ -231,23 +219,6 @@ static void check_cluster(struct check *c)
 				      "missing; anybody could join (insecure: true allows that)");
 }
 
-/*
- * Reports limits with `cluster: true` on a node outside a cluster. This node alone would admit as
- * much as all nodes together may.
- */
-static void check_shared_limits(struct check *c, struct rule_in_file rule)
-{
-	static const char why[] = "true, and this node is in no cluster (cluster.enabled)";
-	const struct lb_rule_config *r = &c->config->rules[rule.index];
-
-	if (c->config->cluster.enabled)
-		return;
-	if (r->rate_limit.enabled && r->rate_limit.cluster)
-		check_complain(c, LB_CONFIG_ERROR, rule, "rate_limit", "cluster", why);
-	if (r->connection_limits.cluster)
-		check_complain(c, LB_CONFIG_ERROR, rule, "connection_limits", "cluster", why);
-}
-
 static void check_graft(struct check *c)
 {
 	const struct lb_graft_config *graft = &c->config->graft;
@@ -291,12 +262,8 @@ int lb_config_check(const struct lb_config *config, const struct lb_yaml_node *r
 
 		check_name(&c, rule);
 		check_backends(&c, rule);
-		check_tls(&c, rule);
-		check_trust(&c, rule);
-		check_health(&c, rule);
-		check_bytes(&c, rule);
+		check_blocks(&c, rule);
 		check_access_lists(&c, rule);
-		check_shared_limits(&c, rule);
 		lb_config_check_effect(&config->rules[i], i, rule.node, notices);
 	}
 	check_cluster(&c);

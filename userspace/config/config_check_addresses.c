@@ -98,17 +98,6 @@ static bool addresses_reaches(const struct target *t, const struct lb_addr *list
 	return lb_addr_equal(&t->addr, listen);
 }
 
-/*
- * True when two listeners cannot both have their address. IPv6 listeners do not accept IPv4
- * (IPV6_V6ONLY), so only listeners of the same family collide.
- */
-static bool addresses_collides(const struct lb_addr *a, const struct lb_addr *b)
-{
-	if (a->sa.sa_family != b->sa.sa_family || lb_addr_port(a) != lb_addr_port(b))
-		return false;
-	return lb_addr_is_any(a) || lb_addr_is_any(b) || lb_addr_equal(a, b);
-}
-
 static void addresses_complain_listen(struct check *c, uint32_t rule, const struct lb_addr *listen,
 				      const char *text, const char *name)
 {
@@ -127,7 +116,7 @@ static void addresses_check_address(struct check *c, uint32_t rule, const struct
 	uint32_t *alike = &c->first_alike[addresses_bucket_of(listen)], i;
 
 	for (i = *first; i != NONE; i = c->all[i].next) {
-		if (!addresses_collides(listen, &c->all[i].addr))
+		if (!lb_addr_overlap(listen, &c->all[i].addr))
 			continue;
 		if (c->all[i].rule == rule)
 			addresses_complain_listen(c, rule, listen, "another address of this rule",
@@ -137,20 +126,12 @@ static void addresses_check_address(struct check *c, uint32_t rule, const struct
 						  c->config->rules[c->all[i].rule].name);
 		break;
 	}
-	if (c->config->metrics_enabled && addresses_collides(listen, &c->config->metrics_addr))
+	if (c->config->metrics_enabled && lb_addr_overlap(listen, &c->config->metrics_addr))
 		addresses_complain_listen(c, rule, listen, "admin.metrics", "; move one of them");
 	c->all[c->count] = (struct listener){*listen, rule, *first, *alike};
 	if (i == NONE)
 		*alike = c->count;
 	*first = c->count++;
-}
-
-static void addresses_check_listen(struct check *c, uint32_t rule)
-{
-	const struct lb_rule_config *config = &c->config->rules[rule];
-
-	for (size_t i = 0; i < config->addresses_count; i++)
-		addresses_check_address(c, rule, &config->addresses[i]);
 }
 
 /* A list of backends: that of a rule, or that of one of its SNI routes. */
@@ -252,7 +233,8 @@ int lb_config_check_addresses(const struct lb_config *config, const struct lb_ya
 	c.first_alike = first + PORTS;
 	memset(first, 0xff, sizeof(*first) * PORTS * 2);
 	for (uint32_t i = 0; i < config->rules_count; i++)
-		addresses_check_listen(&c, i);
+		for (size_t j = 0; j < config->rules[i].addresses_count; j++)
+			addresses_check_address(&c, i, &config->rules[i].addresses[j]);
 	for (uint32_t i = 0; i < config->rules_count; i++) {
 		if (c.visits[i] == NOT_SEEN)
 			addresses_follow_rule(&c, i);

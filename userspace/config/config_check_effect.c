@@ -173,23 +173,21 @@ static void effect_check_limits(const struct check *c)
 				  "first gives all connections to one backend" WITHOUT_LIMIT);
 }
 
-static bool effect_any_backup(const struct lb_backend_config *backends, size_t count)
+bool lb_config_has_backup(const struct lb_rule_config *rule)
 {
-	for (size_t i = 0; i < count; i++)
-		if (backends[i].backup)
+	for (size_t i = 0; i < rule->backends_count; i++)
+		if (rule->backends[i].backup)
 			return true;
+	for (size_t i = 0; i < rule->sni_count; i++)
+		for (size_t j = 0; j < rule->sni[i].backends_count; j++)
+			if (rule->sni[i].backends[j].backup)
+				return true;
 	return false;
 }
 
 static void effect_check_backups(const struct check *c)
 {
-	const struct lb_rule_config *config = c->config;
-	bool any = effect_any_backup(config->backends, config->backends_count);
-
-	for (size_t i = 0; i < config->sni_count; i++)
-		any = any ||
-		      effect_any_backup(config->sni[i].backends, config->sni[i].backends_count);
-	if (config->on_up == LB_ON_UP_RESET_BACKUPS && !any)
+	if (c->config->on_up == LB_ON_UP_RESET_BACKUPS && !lb_config_has_backup(c->config))
 		effect_warn_given(c, NULL, "on_up",
 				  "does nothing without a backend with backup: true");
 }

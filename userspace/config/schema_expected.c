@@ -10,6 +10,23 @@
 #include "config/schema.h"
 #include "config/units.h"
 
+/* The types whose description is the same for all keys. */
+static const char *const fixed[] = {
+	[LB_SCHEMA_BOOL] = "true or false",
+	[LB_SCHEMA_ENDPOINT] = "host:port or [IPv6]:port, with a port from 1 to 65535",
+	[LB_SCHEMA_BACKEND] =
+		"host:port or [IPv6]:port, with a port from 1 to 65535; the name of SRV "
+		"records; or a service, NAMESPACE/NAME:PORT",
+	[LB_SCHEMA_ADDRESS] = "IPv4:port or [IPv6]:port, with a port from 1 to 65535",
+	[LB_SCHEMA_LISTEN] =
+		"IPv4:port or [IPv6]:port, with a port from 1 to 65535 or a range like "
+		"8000-8010",
+	[LB_SCHEMA_HOST] = "an IP address of one host, without a port",
+	[LB_SCHEMA_DNS] = "an IP address, or IPv4:port or [IPv6]:port",
+	[LB_SCHEMA_PREFIX] = "an IP address or a prefix like 10.0.0.0/8",
+	[LB_SCHEMA_STATUS] = "a status or a range like 200-299",
+};
+
 static void expected_describe_words(const struct lb_schema_key *key, char *buf, size_t size)
 {
 	size_t used = 0;
@@ -31,22 +48,6 @@ static void expected_describe_path(const struct lb_schema_key *key, char *buf, s
 		(void)snprintf(buf + used, size - used, "the path of a file");
 }
 
-static void expected_describe_ms(const struct lb_schema_key *key, char *buf, size_t size)
-{
-	char lo[LB_UNITS_STR_MAX], hi[LB_UNITS_STR_MAX];
-
-	snprintf(buf, size, "a time from %s to %s", lb_units_format_ms(key->min, lo),
-		 lb_units_format_ms(key->max, hi));
-}
-
-static void expected_describe_bytes(const struct lb_schema_key *key, char *buf, size_t size)
-{
-	char lo[LB_UNITS_STR_MAX], hi[LB_UNITS_STR_MAX];
-
-	snprintf(buf, size, "a size from %s to %s", lb_units_format_bytes(key->min, lo),
-		 lb_units_format_bytes(key->max, hi));
-}
-
 static void expected_describe(const struct lb_schema_key *key, char *buf, size_t size);
 
 const char *lb_schema_block_expected(const struct lb_schema_block *block, char *buf, size_t size)
@@ -63,10 +64,9 @@ const char *lb_schema_block_expected(const struct lb_schema_block *block, char *
 
 static void expected_describe(const struct lb_schema_key *key, char *buf, size_t size)
 {
+	char lo[LB_UNITS_STR_MAX], hi[LB_UNITS_STR_MAX];
+
 	switch (key->type) {
-	case LB_SCHEMA_BOOL:
-		snprintf(buf, size, "true or false");
-		break;
 	case LB_SCHEMA_NUMBER:
 		snprintf(buf, size, "a number from %" PRIu64 " to %" PRIu64, key->min, key->max);
 		break;
@@ -74,10 +74,12 @@ static void expected_describe(const struct lb_schema_key *key, char *buf, size_t
 		snprintf(buf, size, "a port from %" PRIu64 " to %" PRIu64, key->min, key->max);
 		break;
 	case LB_SCHEMA_MS:
-		expected_describe_ms(key, buf, size);
+		snprintf(buf, size, "a time from %s to %s", lb_units_format_ms(key->min, lo),
+			 lb_units_format_ms(key->max, hi));
 		break;
 	case LB_SCHEMA_BYTES:
-		expected_describe_bytes(key, buf, size);
+		snprintf(buf, size, "a size from %s to %s", lb_units_format_bytes(key->min, lo),
+			 lb_units_format_bytes(key->max, hi));
 		break;
 	case LB_SCHEMA_WORD:
 		expected_describe_words(key, buf, size);
@@ -97,37 +99,11 @@ static void expected_describe(const struct lb_schema_key *key, char *buf, size_t
 			 "%" PRIu64 " to %" PRIu64 " pairs of hexadecimal digits like 30 84",
 			 key->min, key->max);
 		break;
-	case LB_SCHEMA_ENDPOINT:
-		snprintf(buf, size, "host:port or [IPv6]:port, with a port from 1 to 65535");
-		break;
-	case LB_SCHEMA_BACKEND:
-		snprintf(buf, size,
-			 "host:port or [IPv6]:port, with a port from 1 to 65535; the name of SRV "
-			 "records; or a service, NAMESPACE/NAME:PORT");
-		break;
-	case LB_SCHEMA_ADDRESS:
-		snprintf(buf, size, "IPv4:port or [IPv6]:port, with a port from 1 to 65535");
-		break;
-	case LB_SCHEMA_LISTEN:
-		snprintf(buf, size,
-			 "IPv4:port or [IPv6]:port, with a port from 1 to 65535 or a range like "
-			 "8000-8010");
-		break;
-	case LB_SCHEMA_HOST:
-		snprintf(buf, size, "an IP address of one host, without a port");
-		break;
-	case LB_SCHEMA_DNS:
-		snprintf(buf, size, "an IP address, or IPv4:port or [IPv6]:port");
-		break;
-	case LB_SCHEMA_PREFIX:
-		snprintf(buf, size, "an IP address or a prefix like 10.0.0.0/8");
-		break;
-	case LB_SCHEMA_STATUS:
-		snprintf(buf, size, "a status or a range like 200-299");
-		break;
 	case LB_SCHEMA_BLOCK:
 		lb_schema_block_expected(key->block, buf, size);
 		break;
+	default:
+		snprintf(buf, size, "%s", fixed[key->type]);
 	}
 }
 

@@ -87,21 +87,13 @@ static int value_parse_port(const struct lb_schema_key *key, const char *text, v
 	return 0;
 }
 
-static int value_parse_ms(const struct lb_schema_key *key, const char *text, void *field)
+static int value_parse_with_unit(const struct lb_schema_key *key, const char *text, void *field)
 {
 	uint64_t n;
+	int r = key->type == LB_SCHEMA_MS ? lb_units_parse_ms(text, &n)
+					  : lb_units_parse_bytes(text, &n);
 
-	if (lb_units_parse_ms(text, &n) || !value_in_range(key, n))
-		return -EINVAL;
-	*(uint64_t *)field = n;
-	return 0;
-}
-
-static int value_parse_bytes(const struct lb_schema_key *key, const char *text, void *field)
-{
-	uint64_t n;
-
-	if (lb_units_parse_bytes(text, &n) || !value_in_range(key, n))
+	if (r || !value_in_range(key, n))
 		return -EINVAL;
 	*(uint64_t *)field = n;
 	return 0;
@@ -429,12 +421,11 @@ static int value_parse_dns(const struct lb_schema_key *key, const char *text, vo
 {
 	struct lb_addr addr;
 
-	if (lb_addr_parse(text, &addr)) {
-		if (lb_addr_parse_host(strchr(text, ':') ? AF_INET6 : AF_INET, text, &addr))
+	if (value_parse_address(key, text, &addr)) {
+		if (value_parse_host(key, text, &addr))
 			return -EINVAL;
 		lb_addr_set_port(&addr, DNS_PORT);
 	}
-	lb_addr_unmap(&addr);
 	if (!value_is_host_address(&addr))
 		return -EINVAL;
 	*(struct lb_addr *)field = addr;
@@ -652,8 +643,8 @@ static const struct type types[] = {
 			      .bare_only = true},
 	[LB_SCHEMA_PORT] = {value_parse_port, value_print_port, sizeof(uint16_t),
 			    .bare_only = true},
-	[LB_SCHEMA_MS] = {value_parse_ms, value_print_long, sizeof(uint64_t)},
-	[LB_SCHEMA_BYTES] = {value_parse_bytes, value_print_long, sizeof(uint64_t)},
+	[LB_SCHEMA_MS] = {value_parse_with_unit, value_print_long, sizeof(uint64_t)},
+	[LB_SCHEMA_BYTES] = {value_parse_with_unit, value_print_long, sizeof(uint64_t)},
 	[LB_SCHEMA_WORD] = {value_parse_word, value_print_word, sizeof(int)},
 	[LB_SCHEMA_STRING] = {value_parse_string, value_print_string, sizeof(char *),
 			      .on_heap = true},

@@ -52,21 +52,6 @@ static int units_parse_digits(const char *text, uint64_t *ret, const char **end)
 	return 0;
 }
 
-int lb_units_parse_number(const char *text, uint64_t *ret)
-{
-	const char *end;
-	uint64_t n;
-	int r;
-
-	r = units_parse_digits(text, &n, &end);
-	if (r)
-		return r;
-	if (*end)
-		return -EINVAL;
-	*ret = n;
-	return 0;
-}
-
 static int units_parse_with_unit(const char *text, const struct unit *units, size_t count,
 				 uint64_t *ret)
 {
@@ -91,6 +76,11 @@ static int units_parse_with_unit(const char *text, const struct unit *units, siz
 	}
 	*ret = n;
 	return 0;
+}
+
+int lb_units_parse_number(const char *text, uint64_t *ret)
+{
+	return units_parse_with_unit(text, byte_units, 0, ret); /* none of the units */
 }
 
 int lb_units_parse_ms(const char *text, uint64_t *ret)

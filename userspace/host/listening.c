@@ -28,16 +28,12 @@ static int listening_on_socket(const struct nlmsghdr *n, void *arg)
 	struct search *s = arg;
 	struct lb_addr at = {.sa.sa_family = m->idiag_family};
 
-	if (m->idiag_family != s->addr->sa.sa_family)
-		return MNL_CB_OK;
 	if (m->idiag_family == AF_INET6)
 		memcpy(&at.in6.sin6_addr, m->id.idiag_src, 16);
 	else
 		memcpy(&at.in4.sin_addr, m->id.idiag_src, 4);
 	lb_addr_set_port(&at, ntohs(m->id.idiag_sport));
-	if (lb_addr_port(&at) == lb_addr_port(s->addr) &&
-	    (lb_addr_is_any(&at) || lb_addr_is_any(s->addr) || lb_addr_equal(&at, s->addr)))
-		s->found = true;
+	s->found |= lb_addr_overlap(&at, s->addr);
 	return MNL_CB_OK;
 }
 

@@ -140,23 +140,6 @@ bool lb_backend_tls_trusts_nobody(const struct lb_backend_tls *tls)
 	       !sk_X509_OBJECT_num(X509_STORE_get0_objects(SSL_CTX_get_cert_store(tls->ctx)));
 }
 
-static int backend_tls_note_expiries(struct lb_backend_tls *tls,
-				     const struct lb_backend_tls_config *config, bool verify)
-{
-	int err = 0;
-
-	if (verify && config->ca)
-		err = lb_expiry_add_authorities(&tls->expiries, tls->ctx, LB_EXPIRY_BACKENDS, "ca",
-						config->ca);
-	if (!err && verify && config->ca && config->crl)
-		err = lb_expiry_add_revocations(&tls->expiries, tls->ctx, LB_EXPIRY_BACKENDS, "crl",
-						config->crl);
-	if (!err && config->client_cert)
-		err = lb_expiry_add_identity(&tls->expiries, tls->ctx, LB_EXPIRY_BACKENDS,
-					     "client_cert", SIZE_MAX, config->client_cert);
-	return err;
-}
-
 int lb_backend_tls_new(struct lb_backend_tls **ret, const struct lb_backend_tls_config *config,
 		       bool verify, struct lb_tls_problem *problem)
 {
@@ -181,8 +164,12 @@ int lb_backend_tls_new(struct lb_backend_tls **ret, const struct lb_backend_tls_
 	err = backend_tls_set_trust(tls, config, verify, problem);
 	if (!err && config->client_cert)
 		err = lb_tls_context_identify(tls->ctx, &own, problem);
-	if (!err)
-		err = backend_tls_note_expiries(tls, config, verify);
+	if (!err && verify)
+		err = lb_expiry_add_trust(&tls->expiries, tls->ctx, LB_EXPIRY_BACKENDS, config->ca,
+					  config->crl);
+	if (!err && config->client_cert)
+		err = lb_expiry_add_identity(&tls->expiries, tls->ctx, LB_EXPIRY_BACKENDS,
+					     "client_cert", SIZE_MAX, config->client_cert);
 	if (err)
 		return err;
 	*ret = LB_TAKE_PTR(tls);

@@ -73,10 +73,8 @@ static void context_pem_close(struct pem *p)
 
 #define AUTO_PEM __attribute__((cleanup(context_pem_close)))
 
-static int context_complain(struct lb_tls_problem *problem, const char *key, const char *fmt, ...)
-	__attribute__((format(printf, 3, 4)));
-
-static int context_complain(struct lb_tls_problem *problem, const char *key, const char *fmt, ...)
+static int __attribute__((format(printf, 3, 4)))
+context_complain(struct lb_tls_problem *problem, const char *key, const char *fmt, ...)
 {
 	va_list args;
 
@@ -96,22 +94,6 @@ static const char *context_openssl_reason(void)
 	return text ? text : "unknown reason";
 }
 
-static int context_read_all(int fd, struct pem *p)
-{
-	while (p->size < FILE_BYTES_MAX) {
-		ssize_t n = read(fd, p->data + p->size, FILE_BYTES_MAX - p->size);
-
-		if (n < 0 && errno == EINTR)
-			continue;
-		if (n < 0)
-			return -errno;
-		if (n == 0)
-			return 0;
-		p->size += (size_t)n;
-	}
-	return -EFBIG;
-}
-
 static int context_file_read(struct pem *p, const char *key, const char *path,
 			     struct lb_tls_problem *problem)
 {
@@ -122,7 +104,7 @@ static int context_file_read(struct pem *p, const char *key, const char *path,
 	if (!p->data)
 		return -ENOMEM;
 	if (!err)
-		err = context_read_all(fd, p);
+		err = lb_read_all(fd, p->data, FILE_BYTES_MAX, &p->size);
 	if (err)
 		return context_complain(problem, key, "%s: cannot be read: %s", path,
 					err == -ENOTSUP ? "not a regular file" : strerror(-err));

@@ -23,7 +23,7 @@
  */
 #define LIFETIME_SHARE 4
 
-static int64_t expiry_seconds(const ASN1_TIME *t)
+int64_t lb_expiry_seconds(const ASN1_TIME *t)
 {
 	struct tm tm;
 
@@ -83,10 +83,10 @@ int lb_expiry_add_identity(struct lb_expiries *list, SSL_CTX *ctx, enum lb_expir
 	struct lb_expiry e = {key, item, (char *)path, NULL, effects[peer], 0, 0};
 	STACK_OF(X509) *chain = NULL;
 
-	e.end = expiry_seconds(X509_get0_notAfter(own));
+	e.end = lb_expiry_seconds(X509_get0_notAfter(own));
 	(void)SSL_CTX_get0_chain_certs(ctx, &chain);
 	for (int i = 0; i < sk_X509_num(chain); i++) {
-		int64_t end = expiry_seconds(X509_get0_notAfter(sk_X509_value(chain, i)));
+		int64_t end = lb_expiry_seconds(X509_get0_notAfter(sk_X509_value(chain, i)));
 
 		if (end && end < e.end) {
 			first = sk_X509_value(chain, i);
@@ -102,8 +102,9 @@ int lb_expiry_add_identity(struct lb_expiries *list, SSL_CTX *ctx, enum lb_expir
 	return expiry_add(list, &e);
 }
 
-int lb_expiry_add_authorities(struct lb_expiries *list, SSL_CTX *ctx, enum lb_expiry_peer peer,
-			      const char *key, const char *path)
+/* Counts when the last of the authorities expires. */
+static int expiry_add_authorities(struct lb_expiries *list, SSL_CTX *ctx, enum lb_expiry_peer peer,
+				  const char *key, const char *path)
 {
 	static const char *const effects[] = {"every client is refused",
 					      "every backend is refused"};
@@ -113,7 +114,7 @@ int lb_expiry_add_authorities(struct lb_expiries *list, SSL_CTX *ctx, enum lb_ex
 
 	for (int i = 0; i < sk_X509_OBJECT_num(objects); i++) {
 		const X509 *cert = X509_OBJECT_get0_X509(sk_X509_OBJECT_value(objects, i));
-		int64_t end = cert ? expiry_seconds(X509_get0_notAfter(cert)) : 0;
+		int64_t end = cert ? lb_expiry_seconds(X509_get0_notAfter(cert)) : 0;
 
 		if (end > e.end) {
 			last = cert;
@@ -186,7 +187,7 @@ static const X509 *expiry_find_without_list(STACK_OF(X509_OBJECT) * objects,
 /* A list that does not name the time of its next update never expires. */
 static int64_t expiry_list_end(const X509_CRL *crl)
 {
-	int64_t end = expiry_seconds(X509_CRL_get0_nextUpdate(crl));
+	int64_t end = lb_expiry_seconds(X509_CRL_get0_nextUpdate(crl));
 
 	return end ? end : INT64_MAX;
 }
@@ -217,8 +218,12 @@ static const X509_CRL *expiry_find_first(STACK_OF(X509_CRL) * lists)
 	return first;
 }
 
-int lb_expiry_add_revocations(struct lb_expiries *list, SSL_CTX *ctx, enum lb_expiry_peer peer,
-			      const char *key, const char *path)
+/*
+ * Counts when the first of the lists expires. Of several lists of one authority the newest counts.
+ * Also notes an authority without a list.
+ */
+static int expiry_add_revocations(struct lb_expiries *list, SSL_CTX *ctx, enum lb_expiry_peer peer,
+				  const char *key, const char *path)
 {
 	static const char *const effects[] = {"clients with its certificates are refused",
 					      "backends with its certificates are refused"};
@@ -241,11 +246,23 @@ int lb_expiry_add_revocations(struct lb_expiries *list, SSL_CTX *ctx, enum lb_ex
 	first = expiry_find_first(lists);
 	if (err || !first)
 		return err;
-	e.end = expiry_seconds(X509_CRL_get0_nextUpdate(first));
-	e.warn = expiry_warn_from(expiry_seconds(X509_CRL_get0_lastUpdate(first)), e.end);
+	e.end = lb_expiry_seconds(X509_CRL_get0_nextUpdate(first));
+	e.warn = expiry_warn_from(lb_expiry_seconds(X509_CRL_get0_lastUpdate(first)), e.end);
 	e.what = expiry_with_name("the revocation list of the authority ",
 				  X509_CRL_get_issuer(first), "");
 	return expiry_add(list, &e);
+}
+
+int lb_expiry_add_trust(struct lb_expiries *list, SSL_CTX *ctx, enum lb_expiry_peer peer,
+			const char *ca, const char *crl)
+{
+	bool clients = peer == LB_EXPIRY_CLIENTS;
+	int err =
+		ca ? expiry_add_authorities(list, ctx, peer, clients ? "client_ca" : "ca", ca) : 0;
+
+	if (err || !ca || !crl)
+		return err;
+	return expiry_add_revocations(list, ctx, peer, clients ? "client_crl" : "crl", crl);
 }
 
 int lb_expiry_add_staple(struct lb_expiries *list, int64_t begin, int64_t end, size_t item,

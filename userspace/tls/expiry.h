@@ -43,15 +43,9 @@ enum lb_expiry_peer {
  */
 int lb_expiry_add_identity(struct lb_expiries *list, SSL_CTX *ctx, enum lb_expiry_peer peer,
 			   const char *key, size_t item, const char *path);
-/* The authorities that <ctx> trusts: counts when the last of them expires. */
-int lb_expiry_add_authorities(struct lb_expiries *list, SSL_CTX *ctx, enum lb_expiry_peer peer,
-			      const char *key, const char *path);
-/*
- * The revocation lists that <ctx> uses: counts when the first of them expires. Of several lists of
- * one authority the newest counts. Also notes an authority without a list.
- */
-int lb_expiry_add_revocations(struct lb_expiries *list, SSL_CTX *ctx, enum lb_expiry_peer peer,
-			      const char *key, const char *path);
+/* The authorities and revocation lists by which <ctx> verifies <peer>. NULL: no such file. */
+int lb_expiry_add_trust(struct lb_expiries *list, SSL_CTX *ctx, enum lb_expiry_peer peer,
+			const char *ca, const char *crl);
 /* An OCSP response that is valid from <begin> to <end>. */
 int lb_expiry_add_staple(struct lb_expiries *list, int64_t begin, int64_t end, size_t item,
 			 const char *path);
@@ -66,5 +60,8 @@ const char *lb_expiry_key(const struct lb_expiry *e, const char *block, char *bu
 bool lb_expiry_is_due(const struct lb_expiry *e, int64_t now);
 /* Writes a sentence: "/etc/lb/shop.pem: a certificate expires in 3 days; ..". Returns <buf>. */
 const char *lb_expiry_describe(const struct lb_expiry *e, int64_t now, char *buf, size_t size);
+
+/* Converts <t> to seconds since 1970. 0: it is NULL, or no valid time. */
+int64_t lb_expiry_seconds(const ASN1_TIME *t);
 
 #endif

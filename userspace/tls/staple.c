@@ -14,15 +14,10 @@
 #include <openssl/ocsp.h>
 
 #include "base/cleanup.h"
+#include "tls/expiry.h"
 
 #define CLOCK_SKEW_S 300
 #define BYTES_MAX    65535 /* a response must fit into a handshake message of reasonable size */
-
-struct lb_tls_staple {
-	unsigned char *data;
-	long size;
-	int64_t begin, expiry;
-};
 
 static void staple_free_response(OCSP_RESPONSE **r)
 {
@@ -95,14 +90,6 @@ static bool staple_is_about(OCSP_CERTID *id, X509 *cert, X509 *issuer)
 	return same;
 }
 
-/* Converts <t> to seconds since 1970. 0: it is not a valid time. */
-static int64_t staple_seconds_of(const ASN1_GENERALIZEDTIME *t)
-{
-	struct tm tm;
-
-	return t && ASN1_TIME_to_tm(t, &tm) == 1 ? (int64_t)timegm(&tm) : 0;
-}
-
 /*
  * Returns what is wrong with the certificate of <ctx> according to <basic>. NULL: the certificate
  * is good.
@@ -119,8 +106,8 @@ static const char *staple_check(struct lb_tls_staple *s, OCSP_BASICRESP *basic, 
 		if (!staple_is_about((OCSP_CERTID *)OCSP_SINGLERESP_get0_id(single), cert, issuer))
 			continue;
 		status = OCSP_single_get0_status(single, NULL, NULL, &begin, &next);
-		s->begin = staple_seconds_of(begin);
-		s->expiry = staple_seconds_of(next);
+		s->begin = lb_expiry_seconds(begin);
+		s->expiry = lb_expiry_seconds(next);
 		if (status == V_OCSP_CERTSTATUS_REVOKED)
 			return "says that the certificate is revoked";
 		if (status != V_OCSP_CERTSTATUS_GOOD)
@@ -187,14 +174,4 @@ void lb_tls_staple_free(struct lb_tls_staple **ps)
 	*ps = NULL;
 	free(s->data);
 	free(s);
-}
-
-int64_t lb_tls_staple_begin(const struct lb_tls_staple *s)
-{
-	return s->begin;
-}
-
-int64_t lb_tls_staple_expiry(const struct lb_tls_staple *s)
-{
-	return s->expiry;
 }

@@ -9,7 +9,13 @@
 
 #include "tls/context.h"
 
-struct lb_tls_staple;
+/* Times are in seconds since 1970. */
+struct lb_tls_staple {
+	unsigned char *data;
+	long size;
+	int64_t begin;  /* when the response was made */
+	int64_t expiry; /* from then on it is no longer sent */
+};
 
 /*
  * Reads the OCSP response in <path> (DER) for the certificate of <ctx>. <ctx> must not outlive the
@@ -21,10 +27,5 @@ int lb_tls_staple_new(struct lb_tls_staple **ret, SSL_CTX *ctx, const char *path
 		      struct lb_tls_problem *problem);
 /* Does nothing if *s is NULL. */
 void lb_tls_staple_free(struct lb_tls_staple **s);
-
-/* When the response was made. Times are in seconds since 1970. */
-int64_t lb_tls_staple_begin(const struct lb_tls_staple *s);
-/* When the response expires and is no longer sent. */
-int64_t lb_tls_staple_expiry(const struct lb_tls_staple *s);
 
 #endif

@@ -113,15 +113,11 @@ static bool tls_set_mac(EVP_MAC_CTX *mac, struct lb_tls_ticket_key *key)
 	return EVP_MAC_CTX_set_params(mac, params) == 1;
 }
 
-static uint64_t tls_wall_s(void)
-{
-	return (uint64_t)time(NULL);
-}
-
 static bool tls_key_to_encrypt(struct lb_tls *tls, struct lb_tls_ticket_key *key)
 {
 	if (tls->secrets)
-		return lb_tls_secrets_encryption_key(tls->secrets, tls_wall_s(), tls->context, key);
+		return lb_tls_secrets_encryption_key(tls->secrets, (uint64_t)time(NULL),
+						     tls->context, key);
 	return lb_tls_tickets_encryption_key(tls->tickets, lb_clock_ms(), key);
 }
 
@@ -129,8 +125,8 @@ static bool tls_key_to_decrypt(struct lb_tls *tls, const unsigned char *name,
 			       struct lb_tls_ticket_key *key, bool *fresh)
 {
 	if (tls->secrets)
-		return lb_tls_secrets_decryption_key(tls->secrets, tls_wall_s(), tls->context, name,
-						     key, fresh);
+		return lb_tls_secrets_decryption_key(tls->secrets, (uint64_t)time(NULL),
+						     tls->context, name, key, fresh);
 	return lb_tls_tickets_decryption_key(tls->tickets, lb_clock_ms(), name, key, fresh);
 }
 
@@ -382,45 +378,22 @@ static int tls_add_names(struct lb_tls *tls, X509 *cert, uint32_t certificate)
 	return err;
 }
 
-static void tls_note_expiry(struct lb_tls *tls, const X509 *cert)
+/* 0 stands for no time, in both arguments. */
+static void tls_keep_earlier(int64_t *earliest, int64_t end)
 {
-	struct tm tm;
-	int64_t end;
-
-	if (ASN1_TIME_to_tm(X509_get0_notAfter(cert), &tm) != 1)
-		return;
-	end = (int64_t)timegm(&tm);
-	if (!tls->expiry || end < tls->expiry)
-		tls->expiry = end;
-}
-
-/* Notes when the authorities and the revocation lists for clients expire. */
-static int tls_note_trust(struct lb_tls *tls, const struct lb_tls_config *config)
-{
-	SSL_CTX *ctx = tls->certificates[0].ctx; /* they are the same in all contexts */
-	int err = 0;
-
-	if (config->client_ca)
-		err = lb_expiry_add_authorities(&tls->expiries, ctx, LB_EXPIRY_CLIENTS, "client_ca",
-						config->client_ca);
-	if (!err && config->client_ca && config->client_crl)
-		err = lb_expiry_add_revocations(&tls->expiries, ctx, LB_EXPIRY_CLIENTS,
-						"client_crl", config->client_crl);
-	return err;
+	if (end && (!*earliest || end < *earliest))
+		*earliest = end;
 }
 
 static int tls_add_staple(struct lb_tls *tls, struct certificate *c, const char *path,
 			  struct lb_tls_problem *problem)
 {
-	int64_t expiry;
 	int err = lb_tls_staple_new(&c->staple, c->ctx, path, problem);
 
 	if (err)
 		return err;
-	expiry = lb_tls_staple_expiry(c->staple);
-	if (!tls->staple_expiry || expiry < tls->staple_expiry)
-		tls->staple_expiry = expiry;
-	return lb_expiry_add_staple(&tls->expiries, lb_tls_staple_begin(c->staple), expiry,
+	tls_keep_earlier(&tls->staple_expiry, c->staple->expiry);
+	return lb_expiry_add_staple(&tls->expiries, c->staple->begin, c->staple->expiry,
 				    problem->item, path);
 }
 
@@ -447,7 +420,7 @@ static int tls_add_certificate(struct lb_tls *tls, const struct lb_rule_config *
 	if (err)
 		return err;
 	own = SSL_CTX_get0_certificate(ctx);
-	tls_note_expiry(tls, own);
+	tls_keep_earlier(&tls->expiry, lb_expiry_seconds(X509_get0_notAfter(own)));
 	err = tls_add_names(tls, own, tls->count - 1);
 	if (err)
 		return err;
@@ -524,8 +497,11 @@ int lb_tls_new(struct lb_tls **ret, const struct lb_rule_config *rule, const str
 		tls_complain(problem, "session_tickets", "no random keys");
 	if (!err)
 		err = tls_add_certificates(tls, rule, problem);
+	/* All contexts trust the same authorities. */
 	if (!err)
-		err = tls_note_trust(tls, &rule->tls);
+		err = lb_expiry_add_trust(&tls->expiries, tls->certificates[0].ctx,
+					  LB_EXPIRY_CLIENTS, rule->tls.client_ca,
+					  rule->tls.client_crl);
 	if (err)
 		return err;
 	lb_tls_names_sort(&tls->names);

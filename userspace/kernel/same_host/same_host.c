@@ -415,13 +415,6 @@ uint64_t lb_same_host_changed_ms(const struct lb_same_host *h)
 	return h->changed_ms;
 }
 
-static bool same_host_overlap(const struct lb_addr *a, const struct lb_addr *b)
-{
-	if (a->sa.sa_family != b->sa.sa_family || lb_addr_port(a) != lb_addr_port(b))
-		return false;
-	return lb_addr_is_any(a) || lb_addr_is_any(b) || lb_addr_equal(a, b);
-}
-
 bool lb_same_host_covers(struct lb_same_host *h, const struct lb_addr *endpoint)
 {
 	struct lb_addr plain = *endpoint;
@@ -430,7 +423,7 @@ bool lb_same_host_covers(struct lb_same_host *h, const struct lb_addr *endpoint)
 	lb_addr_unmap(&plain);
 	pthread_mutex_lock(&h->lock);
 	for (size_t i = 0; i < h->count && !covers; i++)
-		covers = same_host_overlap(&h->endpoints[i].addr, &plain);
+		covers = lb_addr_overlap(&h->endpoints[i].addr, &plain);
 	pthread_mutex_unlock(&h->lock);
 	return covers;
 }
