@@ -6,8 +6,6 @@
  */
 #include "config/schema.h"
 
-#include <stdlib.h>
-
 #include "base/cleanup.h"
 #include "config/config.h"
 #include "config/schema_words.h"

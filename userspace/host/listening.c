@@ -2,7 +2,6 @@
 /* See listening.h. An unknown answer must never count as "no listener". */
 #include "host/listening.h"
 
-#include <errno.h>
 #include <netinet/in.h>
 #include <string.h>
 #include <sys/socket.h>

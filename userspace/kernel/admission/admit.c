@@ -7,7 +7,6 @@
 #include "kernel/admission/admit.h"
 
 #include <errno.h>
-#include <stdio.h>
 #include <stdlib.h>
 #include <string.h>
 
@@ -16,7 +15,6 @@
 
 #include "base/cleanup.h"
 #include "base/clock.h"
-#include "base/log.h"
 #include "kernel/admission/acl_list.h"
 #include "kernel/admission/handle.h"
 #include "kernel/libbpf_log.h"

@@ -16,16 +16,10 @@
  * filter and lose it.
  */
 #include <errno.h>
-#include <stdio.h>
-#include <stdlib.h>
 #include <string.h>
-#include <unistd.h>
-
-#include <bpf/libbpf.h>
 
 #include "base/cleanup.h"
 #include "base/clock.h"
-#include "base/log.h"
 #include "host/conntrack.h"
 #include "kernel/graft/handle.h"
 #include "kernel/tcx.h"

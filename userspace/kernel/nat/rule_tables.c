@@ -7,10 +7,7 @@
  * each chunk has a pin: lb_nat_backends, lb_nat_backends_1, and so on.
  */
 #include <errno.h>
-#include <stdio.h>
 #include <stdlib.h>
-
-#include <bpf/bpf.h>
 
 #include "base/cleanup.h"
 #include "base/clock.h"
