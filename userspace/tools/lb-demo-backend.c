@@ -6,10 +6,9 @@
 #include <errno.h>
 #include <getopt.h>
 #include <stdio.h>
-#include <stdlib.h>
 #include <string.h>
 
-#include "base/cleanup.h"
+#include "base/fd_budget.h"
 #include "tools/common/pattern.h"
 #include "tools/common/tool.h"
 #include "tools/lb-demo-backend/demo.h"
@@ -38,7 +37,7 @@ struct options {
 struct services {
 	struct lb_loop *loop;
 	struct lb_demo_http *http[SERVICES_MAX];
-	struct lb_demo_echo *echo[SERVICES_MAX];
+	struct lb_tool_server echo[SERVICES_MAX];
 };
 
 static int demo_add_addr(const char *text, struct lb_addr addrs[SERVICES_MAX], size_t *count)
@@ -115,11 +114,8 @@ static int demo_say(const char *what, const struct lb_addr *addr, int err)
 
 static int demo_start(struct services *s, const struct options *o)
 {
-	int r;
+	int r = lb_tool_loop_new(&s->loop);
 
-	r = lb_loop_new(&s->loop);
-	if (r == 0)
-		r = lb_tool_stop_on_signal(s->loop);
 	if (r < 0) {
 		fprintf(stderr, "lb-demo-backend: event loop: %s\n", strerror(-r));
 		return r;
@@ -130,7 +126,7 @@ static int demo_start(struct services *s, const struct options *o)
 			return demo_say("cannot serve HTTP on", &o->http[i], r);
 	}
 	for (size_t i = 0; i < o->echos; i++) {
-		r = lb_demo_echo_new(&s->echo[i], s->loop, &o->echo[i]);
+		r = lb_demo_echo_start(&s->echo[i], s->loop, &o->echo[i]);
 		if (r < 0)
 			return demo_say("cannot echo on", &o->echo[i], r);
 	}
@@ -141,7 +137,7 @@ static void demo_stop(struct services *s)
 {
 	for (size_t i = 0; i < SERVICES_MAX; i++) {
 		lb_demo_http_free(s->http[i]);
-		lb_demo_echo_free(s->echo[i]);
+		lb_tool_server_stop(&s->echo[i]);
 	}
 	lb_loop_free(s->loop);
 }
@@ -157,7 +153,7 @@ int main(int argc, char **argv)
 		fputs(usage, stdout);
 	if (r != 0)
 		return r > 0 ? LB_TOOL_OK : LB_TOOL_USAGE;
-	lb_tool_raise_nofile();
+	(void)lb_fds_raise_limit();
 	lb_pattern_init();
 	r = demo_start(&s, &o);
 	if (r == 0) {

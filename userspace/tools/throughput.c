@@ -11,6 +11,7 @@
 #include <stdio.h>
 #include <string.h>
 
+#include "base/fd_budget.h"
 #include "tools/common/pattern.h"
 #include "tools/common/tool.h"
 
@@ -151,7 +152,7 @@ int main(int argc, char **argv)
 	}
 	if (throughput_parse_options(argc - 1, argv + 1, source, &o) < 0)
 		return LB_TOOL_USAGE;
-	lb_tool_raise_nofile();
+	(void)lb_fds_raise_limit();
 	lb_pattern_init();
 	return source ? lb_throughput_source(&o) : lb_throughput_sink(&o);
 }

@@ -8,10 +8,13 @@
 #include <signal.h>
 #include <stdlib.h>
 #include <string.h>
-#include <sys/resource.h>
 #include <sys/signalfd.h>
 
 #include "base/cleanup.h"
+#include "base/shortage.h"
+
+#define ACCEPT_BATCH    64
+#define ACCEPT_PAUSE_MS 100
 
 int lb_tool_listen(const struct lb_addr *addr)
 {
@@ -33,18 +36,6 @@ int lb_tool_listen(const struct lb_addr *addr)
 	return LB_TAKE_FD(fd);
 }
 
-int lb_tool_accept(int fd)
-{
-	const int one = 1;
-	int conn = accept4(fd, NULL, NULL, SOCK_NONBLOCK | SOCK_CLOEXEC);
-
-	if (conn < 0)
-		return -errno;
-	/* A failure is harmless: TCP_NODELAY only affects latency. */
-	(void)setsockopt(conn, IPPROTO_TCP, TCP_NODELAY, &one, sizeof(one));
-	return conn;
-}
-
 void lb_tool_close(struct lb_loop *loop, struct lb_watch *w)
 {
 	int fd = w->fd;
@@ -53,6 +44,94 @@ void lb_tool_close(struct lb_loop *loop, struct lb_watch *w)
 		return;
 	lb_watch_remove(loop, w);
 	close(fd);
+}
+
+static void tool_conn_free(struct lb_task *t)
+{
+	struct lb_tool_conn *c = lb_container_of(t, struct lb_tool_conn, free);
+
+	free(c->buffer);
+	free(c);
+}
+
+void lb_tool_conn_close(struct lb_tool_conn *c)
+{
+	lb_tool_close(c->server->loop, &c->watch);
+	lb_list_remove(&c->node);
+	c->server->open--;
+	/* An event of this loop iteration may still point to the connection. */
+	lb_loop_defer(c->server->loop, &c->free, tool_conn_free);
+}
+
+/* Takes over <fd>. */
+static void tool_conn_new(struct lb_tool_server *s, int fd)
+{
+	struct lb_tool_conn *c = calloc(1, s->conn_size);
+	const int one = 1;
+
+	/* A failure is harmless: TCP_NODELAY only affects latency. */
+	(void)setsockopt(fd, IPPROTO_TCP, TCP_NODELAY, &one, sizeof(one));
+	if (!c || lb_watch_add(s->loop, &c->watch, fd, EPOLLIN, s->on_conn) < 0) {
+		free(c);
+		close(fd);
+		return;
+	}
+	c->server = s;
+	lb_list_append(&s->conns, &c->node);
+	s->open++;
+	s->accepted++;
+}
+
+static void tool_on_listen(struct lb_watch *w, uint32_t events)
+{
+	struct lb_tool_server *s = lb_container_of(w, struct lb_tool_server, watch);
+
+	for (int i = 0; i < ACCEPT_BATCH; i++) {
+		int fd = accept4(w->fd, NULL, NULL, SOCK_NONBLOCK | SOCK_CLOEXEC);
+
+		if (fd < 0 && lb_is_own_shortage(-errno)) {
+			/* The listener stays readable, so the loop would spin. */
+			(void)lb_watch_modify(s->loop, w, 0);
+			lb_timer_start(s->loop, &s->pause, ACCEPT_PAUSE_MS);
+		}
+		if (fd < 0)
+			return;
+		tool_conn_new(s, fd);
+	}
+}
+
+static void tool_on_pause_over(struct lb_timer *t)
+{
+	struct lb_tool_server *s = lb_container_of(t, struct lb_tool_server, pause);
+
+	(void)lb_watch_modify(s->loop, &s->watch, EPOLLIN);
+}
+
+int lb_tool_server_start(struct lb_tool_server *s, struct lb_loop *loop, const struct lb_addr *addr,
+			 size_t conn_size, lb_watch_fn on_conn)
+{
+	int fd = lb_tool_listen(addr), r;
+
+	if (fd < 0)
+		return fd;
+	*s = (struct lb_tool_server){
+		.loop = loop, .watch.fd = -1, .conn_size = conn_size, .on_conn = on_conn};
+	lb_list_init(&s->conns);
+	lb_timer_init(&s->pause, tool_on_pause_over);
+	r = lb_watch_add(loop, &s->watch, fd, EPOLLIN, tool_on_listen);
+	if (r < 0)
+		close(fd);
+	return r;
+}
+
+void lb_tool_server_stop(struct lb_tool_server *s)
+{
+	if (!s->loop)
+		return;
+	lb_timer_stop(s->loop, &s->pause);
+	lb_tool_close(s->loop, &s->watch);
+	while (!lb_list_empty(&s->conns))
+		lb_tool_conn_close(lb_container_of(s->conns.next, struct lb_tool_conn, node));
 }
 
 int lb_tool_parse_number(const char *text, uint64_t min, uint64_t max, uint64_t *ret)
@@ -106,16 +185,6 @@ int lb_tool_parse_size(const char *text, uint64_t *ret)
 	return -EINVAL;
 }
 
-void lb_tool_raise_nofile(void)
-{
-	struct rlimit limit;
-
-	if (getrlimit(RLIMIT_NOFILE, &limit) < 0)
-		return;
-	limit.rlim_cur = limit.rlim_max;
-	(void)setrlimit(RLIMIT_NOFILE, &limit);
-}
-
 static struct lb_loop *stop_loop;
 
 static void tool_on_signal(struct lb_watch *w, uint32_t events)
@@ -126,13 +195,15 @@ static void tool_on_signal(struct lb_watch *w, uint32_t events)
 		lb_loop_stop(stop_loop);
 }
 
-int lb_tool_stop_on_signal(struct lb_loop *loop)
+int lb_tool_loop_new(struct lb_loop **loop)
 {
 	static struct lb_watch watch = {.fd = -1};
 	LB_AUTO_CLOSE int fd = -1;
 	sigset_t set;
-	int r;
+	int r = lb_loop_new(loop);
 
+	if (r < 0)
+		return r;
 	sigemptyset(&set);
 	sigaddset(&set, SIGINT);
 	sigaddset(&set, SIGTERM);
@@ -143,8 +214,8 @@ int lb_tool_stop_on_signal(struct lb_loop *loop)
 	fd = signalfd(-1, &set, SFD_NONBLOCK | SFD_CLOEXEC);
 	if (fd < 0)
 		return -errno;
-	stop_loop = loop;
-	r = lb_watch_add(loop, &watch, fd, EPOLLIN, tool_on_signal);
+	stop_loop = *loop;
+	r = lb_watch_add(*loop, &watch, fd, EPOLLIN, tool_on_signal);
 	if (r < 0)
 		return r;
 	(void)LB_TAKE_FD(fd);

@@ -7,31 +7,23 @@
 #include <errno.h>
 #include <inttypes.h>
 #include <stdio.h>
-#include <stdlib.h>
 #include <string.h>
 #include <sys/socket.h>
-#include <unistd.h>
 
 #include "base/cleanup.h"
 #include "base/clock.h"
 #include "base/plural.h"
-#include "base/shortage.h"
 #include "tools/common/pattern.h"
 #include "tools/common/tool.h"
 #include "tools/throughput/rate.h"
 #include "tools/throughput/throughput.h"
 
-#define ACCEPT_PAUSE_MS 100
-
 struct sink {
 	struct lb_loop *loop;
-	struct lb_watch watch;
-	/* <pause> is armed after accept(2) has run out of descriptors or memory. */
-	struct lb_timer tick, pause;
-	struct lb_list conns;
+	struct lb_tool_server server;
+	struct lb_timer tick;
 	struct lb_rate rate;
-	unsigned int open;
-	uint64_t accepted, broken, mismatches;
+	uint64_t broken, mismatches;
 	bool json;
 };
 
@@ -45,10 +37,7 @@ struct sink {
 enum state { HELLO, RECEIVE, SEND, DISCARD, TRAILER };
 
 struct conn {
-	struct lb_watch watch;
-	struct lb_task free;
-	struct lb_list node;
-	struct sink *sink;
+	struct lb_tool_conn base;
 	enum state state;
 	union {
 		struct lb_throughput_hello hello;
@@ -64,23 +53,15 @@ struct conn {
 /* Shared by all connections: there is one thread, and no data stays here between two events. */
 static uint8_t chunk[LB_THROUGHPUT_CHUNK];
 
-static void sink_conn_free(struct lb_task *t)
+static struct sink *sink_of(const struct conn *c)
 {
-	free(lb_container_of(t, struct conn, free));
-}
-
-static void sink_conn_close(struct conn *c)
-{
-	lb_tool_close(c->sink->loop, &c->watch);
-	lb_list_remove(&c->node);
-	c->sink->open--;
-	lb_loop_defer(c->sink->loop, &c->free, sink_conn_free);
+	return lb_container_of(c->base.server, struct sink, server);
 }
 
 static void sink_count(struct conn *c, size_t bytes)
 {
 	c->bytes += bytes;
-	c->sink->rate.bytes += bytes;
+	sink_of(c)->rate.bytes += bytes;
 }
 
 /*
@@ -90,8 +71,8 @@ static void sink_count(struct conn *c, size_t bytes)
 
 static int sink_send_trailer(struct conn *c)
 {
-	ssize_t n = send(c->watch.fd, c->wire.raw + c->wire_at, sizeof(c->wire.raw) - c->wire_at,
-			 MSG_NOSIGNAL);
+	ssize_t n = send(c->base.watch.fd, c->wire.raw + c->wire_at,
+			 sizeof(c->wire.raw) - c->wire_at, MSG_NOSIGNAL);
 
 	if (n < 0)
 		return errno == EAGAIN || errno == EINTR ? 0 : -errno;
@@ -106,7 +87,7 @@ static int sink_start_trailer(struct conn *c)
 	c->wire.trailer.magic = htobe64(LB_THROUGHPUT_MAGIC);
 	c->wire.trailer.bytes = htobe64(c->bytes);
 	c->wire.trailer.mismatch = htobe64(c->mismatch);
-	return lb_watch_modify(c->sink->loop, &c->watch, EPOLLOUT);
+	return lb_watch_modify(sink_of(c)->loop, &c->base.watch, EPOLLOUT);
 }
 
 /* Starts the transfer that the hello in c->wire asks for. */
@@ -120,19 +101,20 @@ static int sink_start_transfer(struct conn *c)
 		sink_count(c, sizeof(hello));
 		return 0;
 	}
+	c->mismatch = LB_THROUGHPUT_MATCHED;
 	c->phase = be32toh(hello.phase);
 	c->limit = be64toh(hello.bytes);
 	c->verify = flags & LB_THROUGHPUT_VERIFY;
 	c->state = flags & LB_THROUGHPUT_REVERSE ? SEND : RECEIVE;
 	if (c->state == SEND)
-		return lb_watch_modify(c->sink->loop, &c->watch, EPOLLOUT | EPOLLRDHUP);
+		return lb_watch_modify(sink_of(c)->loop, &c->base.watch, EPOLLOUT | EPOLLRDHUP);
 	return 0;
 }
 
 static int sink_receive_hello(struct conn *c)
 {
-	ssize_t n =
-		recv(c->watch.fd, c->wire.raw + c->wire_at, sizeof(c->wire.raw) - c->wire_at, 0);
+	ssize_t n = recv(c->base.watch.fd, c->wire.raw + c->wire_at,
+			 sizeof(c->wire.raw) - c->wire_at, 0);
 
 	if (n < 0)
 		return errno == EAGAIN || errno == EINTR ? 0 : -errno;
@@ -155,7 +137,7 @@ static void sink_check(struct conn *c, size_t len)
 	if (same == len)
 		return;
 	c->mismatch = c->bytes + same;
-	c->sink->mismatches++;
+	sink_of(c)->mismatches++;
 	fprintf(stderr, "throughput: wrong byte at offset %" PRIu64 " of a connection\n",
 		c->mismatch);
 }
@@ -163,7 +145,7 @@ static void sink_check(struct conn *c, size_t len)
 static int sink_receive(struct conn *c)
 {
 	for (int i = 0; i < LB_THROUGHPUT_BATCH; i++) {
-		ssize_t n = recv(c->watch.fd, chunk, sizeof(chunk), 0);
+		ssize_t n = recv(c->base.watch.fd, chunk, sizeof(chunk), 0);
 
 		if (n < 0)
 			return errno == EAGAIN || errno == EINTR ? 0 : -errno;
@@ -185,7 +167,7 @@ static int sink_transmit(struct conn *c, uint32_t events)
 
 		if (rest == 0)
 			return sink_start_trailer(c);
-		n = send(c->watch.fd, lb_pattern_at(c->phase + c->bytes),
+		n = send(c->base.watch.fd, lb_pattern_at(c->phase + c->bytes),
 			 rest < sizeof(chunk) ? (size_t)rest : sizeof(chunk), MSG_NOSIGNAL);
 		if (n < 0)
 			return errno == EAGAIN || errno == EINTR ? 0 : -errno;
@@ -212,65 +194,17 @@ static int sink_step(struct conn *c, uint32_t events)
 
 static void sink_on_conn(struct lb_watch *w, uint32_t events)
 {
-	struct conn *c = lb_container_of(w, struct conn, watch);
+	struct conn *c = lb_container_of(w, struct conn, base.watch);
 	int r = sink_step(c, events);
 
 	if (r == 0)
 		return;
 	if (r != -ENODATA) {
-		c->sink->broken++;
+		sink_of(c)->broken++;
 		fprintf(stderr, "throughput: connection broke after %" PRIu64 " bytes: %s\n",
 			c->bytes, strerror(-r));
 	}
-	sink_conn_close(c);
-}
-
-static int sink_conn_new(struct sink *s, int fd)
-{
-	struct conn *c = calloc(1, sizeof(*c));
-	int r;
-
-	if (!c)
-		return -ENOMEM;
-	c->sink = s;
-	c->state = HELLO;
-	c->mismatch = LB_THROUGHPUT_MATCHED;
-	r = lb_watch_add(s->loop, &c->watch, fd, EPOLLIN, sink_on_conn);
-	if (r < 0) {
-		free(c);
-		return r;
-	}
-	lb_list_append(&s->conns, &c->node);
-	s->open++;
-	s->accepted++;
-	return 0;
-}
-
-static void sink_on_listen(struct lb_watch *w, uint32_t events)
-{
-	struct sink *s = lb_container_of(w, struct sink, watch);
-	int fd = lb_tool_accept(w->fd);
-
-	if (fd >= 0) {
-		if (sink_conn_new(s, fd) < 0)
-			close(fd);
-		return;
-	}
-	if (lb_is_own_shortage(fd)) {
-		/*
-		 * The listener stays readable. Stop watching it for a while, or this loop would
-		 * spin.
-		 */
-		(void)lb_watch_modify(s->loop, w, 0);
-		lb_timer_start(s->loop, &s->pause, ACCEPT_PAUSE_MS);
-	}
-}
-
-static void sink_on_pause_over(struct lb_timer *t)
-{
-	struct sink *s = lb_container_of(t, struct sink, pause);
-
-	(void)lb_watch_modify(s->loop, &s->watch, EPOLLIN);
+	lb_tool_conn_close(&c->base);
 }
 
 static void sink_on_tick(struct lb_timer *t)
@@ -279,7 +213,7 @@ static void sink_on_tick(struct lb_timer *t)
 
 	/* Nothing is printed while no source sends. */
 	if (!s->json && lb_rate_moved(&s->rate))
-		lb_rate_print(&s->rate, lb_clock_ns(), s->open);
+		lb_rate_print(&s->rate, lb_clock_ns(), s->server.open);
 	else
 		s->rate.line_ns = lb_clock_ns();
 	lb_timer_start(s->loop, t, 1000);
@@ -293,57 +227,32 @@ static void sink_print_summary(const struct sink *s)
 	if (s->json)
 		printf("{\"role\":\"sink\",\"connections\":%" PRIu64 ",\"broken\":%" PRIu64
 		       ",\"mismatches\":%" PRIu64 ",\"bytes\":%" PRIu64 ",\"seconds\":%.3f}\n",
-		       s->accepted, s->broken, s->mismatches, s->rate.bytes, seconds);
+		       s->server.accepted, s->broken, s->mismatches, s->rate.bytes, seconds);
 	else
 		printf("%s, %s in %.1f s, %" PRIu64 " broken, %" PRIu64 " with wrong bytes\n",
-		       LB_COUNTED(s->accepted, "connection"),
+		       LB_COUNTED(s->server.accepted, "connection"),
 		       lb_rate_format((double)s->rate.bytes, text), seconds, s->broken,
 		       s->mismatches);
 }
 
-static void sink_stop(struct sink *s)
-{
-	while (!lb_list_empty(&s->conns)) {
-		struct conn *c = lb_container_of(s->conns.next, struct conn, node);
-
-		/* The loop has stopped, so no event can refer to the connection any more. */
-		lb_tool_close(s->loop, &c->watch);
-		lb_list_remove(&c->node);
-		free(c);
-	}
-	lb_tool_close(s->loop, &s->watch);
-	lb_loop_free(s->loop);
-}
-
 static int sink_start(struct sink *s, const struct lb_addr *addr)
 {
-	int fd, r;
+	int r = lb_tool_loop_new(&s->loop);
 
-	lb_list_init(&s->conns);
-	lb_timer_init(&s->tick, sink_on_tick);
-	lb_timer_init(&s->pause, sink_on_pause_over);
-	r = lb_loop_new(&s->loop);
+	if (r == 0)
+		r = lb_tool_server_start(&s->server, s->loop, addr, sizeof(struct conn),
+					 sink_on_conn);
 	if (r < 0)
 		return r;
-	r = lb_tool_stop_on_signal(s->loop);
-	if (r < 0)
-		return r;
-	fd = lb_tool_listen(addr);
-	if (fd < 0)
-		return fd;
-	r = lb_watch_add(s->loop, &s->watch, fd, EPOLLIN, sink_on_listen);
-	if (r < 0) {
-		close(fd);
-		return r;
-	}
 	lb_rate_start(&s->rate, lb_clock_ns());
+	lb_timer_init(&s->tick, sink_on_tick);
 	lb_timer_start(s->loop, &s->tick, 1000);
 	return 0;
 }
 
 int lb_throughput_sink(const struct lb_throughput_opts *o)
 {
-	struct sink s = {.watch = {.fd = -1}, .json = o->json};
+	struct sink s = {.json = o->json};
 	char text[LB_ADDR_STR_MAX];
 	int r;
 
@@ -356,7 +265,8 @@ int lb_throughput_sink(const struct lb_throughput_opts *o)
 		r = lb_loop_run(s.loop);
 		sink_print_summary(&s);
 	}
-	sink_stop(&s);
+	lb_tool_server_stop(&s.server);
+	lb_loop_free(s.loop);
 	if (r < 0)
 		return LB_TOOL_SYSTEM;
 	return s.mismatches ? LB_TOOL_FAILED : LB_TOOL_OK;

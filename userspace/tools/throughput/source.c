@@ -367,9 +367,7 @@ static int source_start(struct source *s)
 		return -ENOMEM;
 	for (uint32_t i = 0; i < s->o->connections; i++)
 		s->conns[i].watch.fd = -1;
-	r = lb_loop_new(&s->loop);
-	if (r == 0)
-		r = lb_tool_stop_on_signal(s->loop);
+	r = lb_tool_loop_new(&s->loop);
 	lb_rate_start(&s->rate, lb_clock_ns());
 	for (uint32_t i = 0; r == 0 && i < s->o->connections; i++)
 		r = source_conn_open(s, i);
