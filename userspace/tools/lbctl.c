@@ -15,17 +15,11 @@
 #include "admin/commands.h"
 #include "base/cleanup.h"
 #include "config/units.h"
+#include "tools/common/tool.h"
 #include "tools/lbctl/ask.h"
 #include "tools/lbctl/explain.h"
 #include "tools/lbctl/show.h"
 #include "tools/lbctl/top.h"
-
-enum exit_code {
-	EXIT_FINE = 0,
-	EXIT_REFUSED = 1,
-	EXIT_USAGE = 2,
-	EXIT_UNREACHABLE = 3,
-};
 
 /* Options of `top`. Their numbers follow those of the words that can be part of a request. */
 enum { WORD_EVERY = LB_WORD_MAX_, WORD_ONCE, WORDS };
@@ -264,19 +258,6 @@ static bool lbctl_is_top(const struct call *c)
 	return !strcmp(c->command->name, "top");
 }
 
-static int lbctl_parse_number(const char *text, size_t most, size_t *ret)
-{
-	unsigned long n;
-	char *end;
-
-	errno = 0;
-	n = strtoul(text, &end, 10);
-	if (errno || *end || *text < '0' || *text > '9' || !n || n > most)
-		return lbctl_refuse(text, ": expected a number of rows");
-	*ret = n;
-	return 0;
-}
-
 /*
  * Parses the options of `top`. With --json, `top` sends a single request and prints the reply as it
  * is.
@@ -284,19 +265,21 @@ static int lbctl_parse_number(const char *text, size_t most, size_t *ret)
 static int lbctl_parse_top(struct call *c)
 {
 	const char *every = c->values[WORD_EVERY], *rows = c->values[LB_WORD_LIMIT];
-	uint64_t ms = TOP_EVERY_MS;
+	uint64_t ms = TOP_EVERY_MS, count = 10;
 
 	for (size_t i = 0; i < WORDS; i++)
 		if (c->values[i] && (c->json || !(c->command->options & 1u << i)))
 			return lbctl_refuse(c->command->name, " does not take such an option");
 	if (every && (lb_units_parse_ms(every, &ms) || ms < TOP_EVERY_MIN || ms > TOP_EVERY_MAX))
 		return lbctl_refuse(every, ": expected a time from 500ms to 10s");
+	if (rows && lb_tool_parse_number(rows, 1, 1000, &count))
+		return lbctl_refuse(rows, ": expected a number of rows");
 	c->top = (struct lb_top_opts){.rule = c->values[LB_WORD_RULE],
 				      .interval_ms = (uint32_t)ms,
 				      .once = c->values[WORD_ONCE],
-				      .rows = 10};
+				      .rows = count};
 	lb_ask_add(&c->ask, "overview");
-	return rows ? lbctl_parse_number(rows, 1000, &c->top.rows) : 0;
+	return 0;
 }
 
 /*
@@ -354,42 +337,28 @@ static int lbctl_parse(struct call *c, int argc, char **argv)
 }
 
 /* Shows a reply and returns the exit code for it. */
-static enum exit_code lbctl_show(const struct call *c, const char *text, size_t len)
+static enum lb_ctl_exit lbctl_show(const struct call *c, const char *text, size_t len)
 {
 	/* Never freed: the process ends soon, and freeing a large reply takes time. */
 	static json_t *reply;
-	enum exit_code code = EXIT_FINE;
+	enum lb_ctl_exit code = LB_CTL_FINE;
 
 	reply = json_loadb(text, len, 0, NULL);
 	if (!json_is_object(reply)) {
 		fputs("lbctl: the daemon's reply is no JSON\n", stderr);
-		code = EXIT_UNREACHABLE;
+		code = LB_CTL_UNREACHABLE;
 	} else if (!json_is_true(json_object_get(reply, "ok"))) {
 		const char *error = json_string_value(json_object_get(reply, "error"));
 
 		fprintf(stderr, "lbctl: %s\n", error ? error : "refused, without a reason");
-		code = EXIT_REFUSED;
+		code = LB_CTL_REFUSED;
 	} else if (!c->json && c->command->show(reply, stdout)) {
 		fputs("lbctl: out of memory\n", stderr);
-		code = EXIT_UNREACHABLE;
+		code = LB_CTL_UNREACHABLE;
 	}
 	if (c->json)
 		printf("%s\n", text);
 	return code;
-}
-
-static enum exit_code lbctl_run_top(const struct call *c, const char *path)
-{
-	static const enum exit_code codes[] = {
-		[LB_TOP_DONE] = EXIT_FINE,
-		[LB_TOP_REFUSED] = EXIT_REFUSED,
-		[LB_TOP_UNREACHABLE] = EXIT_UNREACHABLE,
-		[LB_TOP_NO_TERMINAL] = EXIT_USAGE,
-	};
-	struct lb_top_opts opts = c->top;
-
-	opts.path = path;
-	return codes[lb_top_run(&opts)];
 }
 
 /* Says which daemons can be reached, and how. */
@@ -401,7 +370,7 @@ static void lbctl_name_instances(void)
 		return;
 	for (size_t i = 0; i < found.gl_pathc; i++) {
 		const char *name = found.gl_pathv[i] + strlen(RUN_DIR);
-		int length = (int)strcspn(name, "/") - 1, fd = lb_ask_connect(found.gl_pathv[i]);
+		int length = (int)strcspn(name, "/") - 1, fd = lb_ask_connect(found.gl_pathv[i], 0);
 
 		if (fd < 0)
 			continue;
@@ -415,7 +384,7 @@ static void lbctl_name_instances(void)
 	globfree(&found);
 }
 
-static enum exit_code lbctl_run(struct call *c)
+static enum lb_ctl_exit lbctl_run(struct call *c)
 {
 	LB_AUTO_FREE char *reply = NULL;
 	LB_AUTO_CLOSE int fd = -1;
@@ -428,15 +397,19 @@ static enum exit_code lbctl_run(struct call *c)
 	else
 		(void)snprintf(path, sizeof(path), RUN_DIR "%s%s/admin.sock",
 			       c->instance ? "-" : "", c->instance ? c->instance : "");
-	if (lbctl_is_top(c) && !c->json)
-		return lbctl_run_top(c, path);
-	fd = lb_ask_connect(path);
+	if (lbctl_is_top(c) && !c->json) {
+		struct lb_top_opts top = c->top;
+
+		top.path = path;
+		return lb_top_run(&top);
+	}
+	fd = lb_ask_connect(path, 0);
 	err = fd < 0 ? fd : lb_ask_send(fd, &c->ask, &reply, &len);
 	if (err) {
 		fprintf(stderr, "lbctl: %s: %s\n", path, strerror(-err));
 		if (!c->socket)
 			lbctl_name_instances();
-		return EXIT_UNREACHABLE;
+		return LB_CTL_UNREACHABLE;
 	}
 	return lbctl_show(c, reply, len);
 }
@@ -460,10 +433,10 @@ int main(int argc, char **argv)
 	struct call c = {0};
 
 	if (lbctl_parse(&c, argc, argv))
-		return EXIT_USAGE;
+		return LB_CTL_USAGE;
 	if (c.help) {
 		lbctl_help(c.topic);
-		return EXIT_FINE;
+		return LB_CTL_FINE;
 	}
 	return lbctl_run(&c);
 }

@@ -56,7 +56,7 @@ void lb_ask_add_option(struct lb_ask *a, const char *key, const char *value)
 	ask_put_quoted(a, value);
 }
 
-static int ask_connect_to(const char *path, int flags)
+int lb_ask_connect(const char *path, int flags)
 {
 	const struct timeval patience = {.tv_sec = PATIENCE_S};
 	struct sockaddr_un addr = {.sun_family = AF_UNIX};
@@ -71,16 +71,6 @@ static int ask_connect_to(const char *path, int flags)
 	    connect(fd, (const struct sockaddr *)&addr, sizeof(addr)))
 		return -errno;
 	return LB_TAKE_FD(fd);
-}
-
-int lb_ask_connect(const char *path)
-{
-	return ask_connect_to(path, 0);
-}
-
-int lb_ask_connect_now(const char *path)
-{
-	return ask_connect_to(path, SOCK_NONBLOCK);
 }
 
 static int ask_send_all(int fd, const char *bytes, size_t len)
@@ -98,40 +88,34 @@ static int ask_send_all(int fd, const char *bytes, size_t len)
 	return 0;
 }
 
-/* Reads up to the newline. It is the last byte that a daemon sends before the next request. */
-static int ask_read_line(int fd, char **ret, size_t *ret_len)
+/* The newline is the last byte that a daemon sends before the next request. */
+int lb_ask_read(int fd, struct lb_ask_reply *r, size_t max)
 {
-	LB_AUTO_FREE char *bytes = NULL;
-	size_t len = 0, room = 0;
-
-	while (!len || bytes[len - 1] != '\n') {
+	while (!r->len || r->bytes[r->len - 1] != '\n') {
 		ssize_t n;
 
-		if (len == room) {
-			char *grown = NULL;
+		if (r->len == r->room) {
+			size_t room = r->room ? r->room * 2 : 65536;
+			char *grown = room <= max ? realloc(r->bytes, room) : NULL;
 
-			room = room ? room * 2 : 65536;
-			if (room <= REPLY_MAX)
-				grown = realloc(bytes, room);
 			if (!grown)
 				return -ENOMEM;
-			bytes = grown;
+			r->bytes = grown;
+			r->room = room;
 		}
-		n = recv(fd, bytes + len, room - len, 0);
+		n = recv(fd, r->bytes + r->len, r->room - r->len, 0);
 		if (n < 0 && errno == EINTR)
 			continue;
 		if (n <= 0)
 			return n ? -errno : -EPIPE;
-		len += (size_t)n;
+		r->len += (size_t)n;
 	}
-	bytes[len - 1] = '\0';
-	*ret_len = len - 1;
-	*ret = LB_TAKE_PTR(bytes);
 	return 0;
 }
 
 int lb_ask_send(int fd, struct lb_ask *a, char **reply, size_t *len)
 {
+	struct lb_ask_reply r = {0};
 	int err;
 
 	if (a->failed)
@@ -142,5 +126,14 @@ int lb_ask_send(int fd, struct lb_ask *a, char **reply, size_t *len)
 	 * A daemon with too many clients sends an error message and closes the connection. After
 	 * EPIPE that message can still be read.
 	 */
-	return err && err != -EPIPE ? err : ask_read_line(fd, reply, len);
+	if (!err || err == -EPIPE)
+		err = lb_ask_read(fd, &r, REPLY_MAX);
+	if (err) {
+		free(r.bytes);
+		return err;
+	}
+	r.bytes[--r.len] = '\0';
+	*reply = r.bytes;
+	*len = r.len;
+	return 0;
 }

@@ -18,13 +18,23 @@ void lb_ask_add(struct lb_ask *a, const char *word);
 /* Adds an option, "key=value". */
 void lb_ask_add_option(struct lb_ask *a, const char *key, const char *value);
 
-/* Connects to the socket at <path>. Returns a descriptor or -errno. */
-int lb_ask_connect(const char *path);
 /*
- * Like lb_ask_connect(), but never blocks, and returns a non-blocking descriptor. -EAGAIN: the
- * daemon's backlog is full.
+ * Connects to the socket at <path>. Returns a descriptor or -errno. <flags> may be SOCK_NONBLOCK;
+ * then -EAGAIN means that the daemon's backlog is full.
  */
-int lb_ask_connect_now(const char *path);
+int lb_ask_connect(const char *path, int flags);
+
+/* A reply, as far as it has been received. */
+struct lb_ask_reply {
+	char *bytes; /* owned */
+	size_t len, room;
+};
+/*
+ * Reads up to the newline, at most <max> bytes in all. Returns 0 when the line is complete, or
+ * -errno; -EAGAIN: more must come; -EPIPE: the daemon has closed the connection.
+ */
+int lb_ask_read(int fd, struct lb_ask_reply *r, size_t max);
+
 /*
  * Sends the request and waits for the whole reply line, at most a minute. *reply has no newline;
  * free it with free(3). Returns 0 or -errno; -EPIPE: the daemon closed the connection before the

@@ -16,10 +16,15 @@
 
 #define CELL_MAX 512
 
-/* A column of a table. <cell> writes the text of its cell in <row>. */
+typedef const char *(*format_fn)(uint64_t n, char buf[LB_NUMBER_MAX]);
+
+/* A column of a table. <cell> writes the text of its cell in <row>, from the members below. */
 struct column {
 	struct lb_table_column face;
-	void (*cell)(const json_t *row, char text[CELL_MAX]);
+	void (*cell)(const struct column *c, const json_t *row, char *text);
+	const char *key;
+	format_fn format;
+	const char *second; /* key of a second number, shown as "a/b"; NULL: none */
 };
 
 /* --- values ----------------------------------------------------------------------------------- */
@@ -38,31 +43,31 @@ static bool show_has(const json_t *o, const char *key)
 	return json_is_integer(json_object_get(o, key));
 }
 
-static void show_put_string(const json_t *row, const char *key, char *text)
+/* --- cells: each writes at most CELL_MAX bytes ------------------------------------------------ */
+
+static void show_cell_string(const struct column *c, const json_t *row, char *text)
 {
-	(void)snprintf(text, CELL_MAX, "%s", lb_word_or_dash(row, key));
+	(void)snprintf(text, CELL_MAX, "%s", lb_word_or_dash(row, c->key));
 }
 
-typedef const char *(*format_fn)(uint64_t n, char buf[LB_NUMBER_MAX]);
-
-static void show_put_number(const json_t *row, const char *key, format_fn format, char *text)
-{
-	char buf[LB_NUMBER_MAX];
-
-	(void)snprintf(text, CELL_MAX, "%s",
-		       show_has(row, key) ? format(show_number_of(row, key), buf) : "-");
-}
-
-/* Writes two values: "a/b". */
-static void show_put_both(const json_t *row, const char *a, const char *b, format_fn format,
-			  char *text)
+static void show_cell_number(const struct column *c, const json_t *row, char *text)
 {
 	char first[LB_NUMBER_MAX], second[LB_NUMBER_MAX];
 
-	if (show_has(row, a) && show_has(row, b))
-		(void)snprintf(text, CELL_MAX, "%s/%s", format(show_number_of(row, a), first),
-			       format(show_number_of(row, b), second));
+	if (!show_has(row, c->key) || (c->second && !show_has(row, c->second)))
+		(void)snprintf(text, CELL_MAX, "-");
+	else if (c->second)
+		(void)snprintf(text, CELL_MAX, "%s/%s",
+			       c->format(show_number_of(row, c->key), first),
+			       c->format(show_number_of(row, c->second), second));
 	else
+		c->format(show_number_of(row, c->key), text);
+}
+
+static void show_cell_why(const struct column *c, const json_t *row, char *text)
+{
+	show_cell_string(c, row, text);
+	if (!strcmp(text, "none"))
 		(void)snprintf(text, CELL_MAX, "-");
 }
 
@@ -88,58 +93,27 @@ static int show_print_rows(const json_t *rows, const struct column *columns, siz
 	json_array_foreach(rows, index, row)
 	{
 		for (size_t i = 0; i < count; i++) {
-			columns[i].cell(row, text);
+			columns[i].cell(&columns[i], row, text);
 			lb_table_add(t, text);
 		}
 	}
 	return lb_table_print(t, out);
 }
 
-#define STRING_CELL(name, key)                          \
-	static void name(const json_t *row, char *text) \
-	{                                               \
-		show_put_string(row, key, text);        \
-	}
-#define NUMBER_CELL(name, key, format)                   \
-	static void name(const json_t *row, char *text)  \
-	{                                                \
-		show_put_number(row, key, format, text); \
-	}
-#define BOTH_CELL(name, a, b, format)                   \
-	static void name(const json_t *row, char *text) \
-	{                                               \
-		show_put_both(row, a, b, format, text); \
-	}
-
-STRING_CELL(cell_rule, "rule")
-STRING_CELL(cell_backend, "backend")
-NUMBER_CELL(cell_up, "bytes_up", lb_number_count)
-NUMBER_CELL(cell_down, "bytes_down", lb_number_count)
-NUMBER_CELL(cell_flows, "flows", lb_number_count)
-NUMBER_CELL(cell_connections, "connections", lb_number_count)
-
-static void show_cell_why(const json_t *row, char *text)
-{
-	show_put_string(row, "why", text);
-	if (!strcmp(text, "none"))
-		(void)snprintf(text, CELL_MAX, "-");
-}
-
 /* --- status ----------------------------------------------------------------------------------- */
 
-STRING_CELL(cell_listen, "listen")
-STRING_CELL(cell_path, "carrier")
-NUMBER_CELL(cell_queued, "queued", lb_number_count)
-NUMBER_CELL(cell_unserved, "unserved", lb_number_count)
-BOTH_CELL(cell_eligible, "backends_eligible", "backends", lb_number_count)
-
 static const struct column status_columns[] = {
-	{{"RULE", false}, cell_rule},        {{"LISTEN", false}, cell_listen},
-	{{"BACKENDS", true}, cell_eligible}, {{"FLOWS", true}, cell_flows},
-	{{"QUEUED", true}, cell_queued},     {{"CONNECTIONS", true}, cell_connections},
-	{{"UNSERVED", true}, cell_unserved}, {{"UP", true}, cell_up},
-	{{"DOWN", true}, cell_down},         {{"CARRIER", false}, cell_path},
-	{{"WHY", false}, show_cell_why},
+	{{"RULE", false}, show_cell_string, "rule"},
+	{{"LISTEN", false}, show_cell_string, "listen"},
+	{{"BACKENDS", true}, show_cell_number, "backends_eligible", lb_number_count, "backends"},
+	{{"FLOWS", true}, show_cell_number, "flows", lb_number_count},
+	{{"QUEUED", true}, show_cell_number, "queued", lb_number_count},
+	{{"CONNECTIONS", true}, show_cell_number, "connections", lb_number_count},
+	{{"UNSERVED", true}, show_cell_number, "unserved", lb_number_count},
+	{{"UP", true}, show_cell_number, "bytes_up", lb_number_count},
+	{{"DOWN", true}, show_cell_number, "bytes_down", lb_number_count},
+	{{"CARRIER", false}, show_cell_string, "carrier"},
+	{{"WHY", false}, show_cell_why, "why"},
 };
 
 static void show_print_carrier(const json_t *reply, const char *name, FILE *out)
@@ -235,7 +209,7 @@ static void show_print_paths(const json_t *rules, FILE *out)
 		if (strcmp(why, "none") != 0)
 			(void)snprintf(key, sizeof(key), "%s (%s)", lb_word(rule, "carrier"), why);
 		else
-			cell_path(rule, key);
+			(void)snprintf(key, sizeof(key), "%s", lb_word_or_dash(rule, "carrier"));
 		json_object_set_new(counts, key,
 				    json_integer((json_int_t)show_number_of(counts, key) + 1));
 	}
@@ -277,22 +251,18 @@ int lb_show_status(const json_t *reply, FILE *out)
 
 /* --- backends --------------------------------------------------------------------------------- */
 
-STRING_CELL(cell_state, "state")
-NUMBER_CELL(cell_failures, "connect_failures", lb_number_count)
-BOTH_CELL(cell_checks, "check_failures", "checks", lb_number_count)
-
-static void show_cell_weight(const json_t *row, char *text)
+static void show_cell_weight(const struct column *c, const json_t *row, char *text)
 {
-	show_put_number(row, "weight", lb_number_count, text);
+	show_cell_number(c, row, text);
 	if (show_has(row, "share_percent") && show_number_of(row, "share_percent") < 100)
 		(void)snprintf(text + strlen(text), CELL_MAX - strlen(text), " (%" PRIu64 "%%)",
 			       show_number_of(row, "share_percent"));
 }
 
-static void show_cell_limit(const json_t *row, char *text)
+static void show_cell_limit(const struct column *c, const json_t *row, char *text)
 {
 	if (show_number_of(row, "limit"))
-		show_put_number(row, "limit", lb_number_count, text);
+		show_cell_number(c, row, text);
 	else
 		(void)snprintf(text, CELL_MAX, "-");
 }
@@ -316,7 +286,7 @@ static void show_put_drain(const json_t *drain, char *text)
 			       lb_number_ms(show_number_of(drain, "gone_in_ms"), time));
 }
 
-static void show_cell_drain(const json_t *row, char *text)
+static void show_cell_drain(const struct column *c, const json_t *row, char *text)
 {
 	const json_t *drain = json_object_get(row, "drain");
 
@@ -328,26 +298,23 @@ static void show_cell_drain(const json_t *row, char *text)
 		show_put_drain(drain, text);
 }
 
-static void show_cell_checked_by(const json_t *row, char *text)
-{
-	const char *by = json_string_value(json_object_get(row, "checked_by"));
-
-	(void)snprintf(text, CELL_MAX, "%s", by ? by : "-");
-}
-
 static const struct column backends_columns[] = {
-	{{"RULE", false}, cell_rule},
-	{{"BACKEND", false}, cell_backend},
-	{{"STATE", false}, cell_state},
-	{{"WEIGHT", true}, show_cell_weight},
-	{{"FLOWS", true}, cell_flows},
-	{{"LIMIT", true}, show_cell_limit},
-	{{"CONNECTIONS", true}, cell_connections},
-	{{"FAILED", true}, cell_failures},
-	{{"CHECKS FAILED/ALL", true}, cell_checks},
-	{{"CHECKED BY", false}, show_cell_checked_by},
-	{{"UP", true}, cell_up},
-	{{"DOWN", true}, cell_down},
+	{{"RULE", false}, show_cell_string, "rule"},
+	{{"BACKEND", false}, show_cell_string, "backend"},
+	{{"STATE", false}, show_cell_string, "state"},
+	{{"WEIGHT", true}, show_cell_weight, "weight", lb_number_count},
+	{{"FLOWS", true}, show_cell_number, "flows", lb_number_count},
+	{{"LIMIT", true}, show_cell_limit, "limit", lb_number_count},
+	{{"CONNECTIONS", true}, show_cell_number, "connections", lb_number_count},
+	{{"FAILED", true}, show_cell_number, "connect_failures", lb_number_count},
+	{{"CHECKS FAILED/ALL", true},
+	 show_cell_number,
+	 "check_failures",
+	 lb_number_count,
+	 "checks"},
+	{{"CHECKED BY", false}, show_cell_string, "checked_by"},
+	{{"UP", true}, show_cell_number, "bytes_up", lb_number_count},
+	{{"DOWN", true}, show_cell_number, "bytes_down", lb_number_count},
 	{{"DRAIN", false}, show_cell_drain},
 };
 
@@ -359,40 +326,34 @@ int lb_show_backends(const json_t *reply, FILE *out)
 
 /* --- flows ------------------------------------------------------------------------------------ */
 
-STRING_CELL(cell_client, "client")
-STRING_CELL(cell_id, "id")
-NUMBER_CELL(cell_age, "age_ms", lb_number_ms)
-NUMBER_CELL(cell_idle, "idle_ms", lb_number_ms)
-NUMBER_CELL(cell_rate_up, "rate_up", lb_number_count)
-NUMBER_CELL(cell_rate_down, "rate_down", lb_number_count)
-BOTH_CELL(cell_rtt, "rtt_client_us", "rtt_backend_us", lb_number_us)
-BOTH_CELL(cell_retransmissions, "retransmissions_client", "retransmissions_backend",
-	  lb_number_count)
-BOTH_CELL(cell_backlog, "backlog_up", "backlog_down", lb_number_count)
-
 /* A flow that is not forwarded yet has no forwarding path, so its state is shown. */
-static void show_cell_carrier(const json_t *row, char *text)
+static void show_cell_carrier(const struct column *c, const json_t *row, char *text)
 {
-	show_put_string(row, json_is_string(json_object_get(row, "carrier")) ? "carrier" : "state",
-			text);
+	const char *key = json_is_string(json_object_get(row, "carrier")) ? "carrier" : "state";
+
+	(void)snprintf(text, CELL_MAX, "%s", lb_word_or_dash(row, key));
 }
 
 static const struct column flows_columns[] = {
-	{{"CLIENT", false}, cell_client},
-	{{"BACKEND", false}, cell_backend},
-	{{"RULE", false}, cell_rule},
+	{{"CLIENT", false}, show_cell_string, "client"},
+	{{"BACKEND", false}, show_cell_string, "backend"},
+	{{"RULE", false}, show_cell_string, "rule"},
 	{{"CARRIER", false}, show_cell_carrier},
-	{{"WHY", false}, show_cell_why},
-	{{"AGE", true}, cell_age},
-	{{"IDLE", true}, cell_idle},
-	{{"UP", true}, cell_up},
-	{{"DOWN", true}, cell_down},
-	{{"UP/S", true}, cell_rate_up},
-	{{"DOWN/S", true}, cell_rate_down},
-	{{"RTT", true}, cell_rtt},
-	{{"RETR", true}, cell_retransmissions},
-	{{"BACKLOG", true}, cell_backlog},
-	{{"FLOW", false}, cell_id},
+	{{"WHY", false}, show_cell_why, "why"},
+	{{"AGE", true}, show_cell_number, "age_ms", lb_number_ms},
+	{{"IDLE", true}, show_cell_number, "idle_ms", lb_number_ms},
+	{{"UP", true}, show_cell_number, "bytes_up", lb_number_count},
+	{{"DOWN", true}, show_cell_number, "bytes_down", lb_number_count},
+	{{"UP/S", true}, show_cell_number, "rate_up", lb_number_count},
+	{{"DOWN/S", true}, show_cell_number, "rate_down", lb_number_count},
+	{{"RTT", true}, show_cell_number, "rtt_client_us", lb_number_us, "rtt_backend_us"},
+	{{"RETR", true},
+	 show_cell_number,
+	 "retransmissions_client",
+	 lb_number_count,
+	 "retransmissions_backend"},
+	{{"BACKLOG", true}, show_cell_number, "backlog_up", lb_number_count, "backlog_down"},
+	{{"FLOW", false}, show_cell_string, "id"},
 };
 
 /* Prints one flow: a line for each column, its connections, and its elements in the maps. */
@@ -402,7 +363,7 @@ static int show_print_flow(const json_t *flow, FILE *out)
 	char text[CELL_MAX];
 
 	for (size_t i = 0; i < LB_ARRAY_SIZE(flows_columns); i++) {
-		flows_columns[i].cell(flow, text);
+		flows_columns[i].cell(&flows_columns[i], flow, text);
 		fprintf(out, "%-8s %s\n", flows_columns[i].face.head, text);
 	}
 	fprintf(out, "\nclient side   %s -> %s\nbackend side  %s -> %s\n\n",
@@ -474,7 +435,6 @@ int lb_show_drain(const json_t *reply, FILE *out)
 #define SHOW_STATE(name, state)                                                            \
 	static void show_print_##name(const json_t *reply, const json_t *row, FILE *out)   \
 	{                                                                                  \
-		(void)reply;                                                               \
 		fprintf(out, "%s of rule %s " state "\n", lb_word_or_dash(row, "backend"), \
 			lb_word_or_dash(row, "rule"));                                     \
 	}                                                                                  \
@@ -534,68 +494,48 @@ int lb_show_upgrade(const json_t *reply, FILE *out)
 
 /* --- cluster ---------------------------------------------------------------------------------- */
 
-STRING_CELL(cell_addr, "addr")
-STRING_CELL(cell_node_state, "state")
-STRING_CELL(cell_version, "version")
-STRING_CELL(cell_config, "config")
-NUMBER_CELL(cell_since, "since_ms", lb_number_ms)
-NUMBER_CELL(cell_node_rtt, "rtt_us", lb_number_us)
-
-static void show_cell_node(const json_t *row, char *text)
+static void show_cell_node(const struct column *c, const json_t *row, char *text)
 {
 	(void)snprintf(text, CELL_MAX, "%s%s", lb_word_or_dash(row, "node"),
 		       json_is_true(json_object_get(row, "self")) ? " *" : "");
 }
 
 static const struct column cluster_columns[] = {
-	{{"NODE", false}, show_cell_node},       {{"ADDRESS", false}, cell_addr},
-	{{"STATE", false}, cell_node_state},     {{"SINCE", true}, cell_since},
-	{{"RTT", true}, cell_node_rtt},          {{"VERSION", false}, cell_version},
-	{{"CONFIGURATION", false}, cell_config},
+	{{"NODE", false}, show_cell_node},
+	{{"ADDRESS", false}, show_cell_string, "addr"},
+	{{"STATE", false}, show_cell_string, "state"},
+	{{"SINCE", true}, show_cell_number, "since_ms", lb_number_ms},
+	{{"RTT", true}, show_cell_number, "rtt_us", lb_number_us},
+	{{"VERSION", false}, show_cell_string, "version"},
+	{{"CONFIGURATION", false}, show_cell_string, "config"},
 };
 
 /* Writes a number of connections, or of connections per second. */
-static void show_put_rate(const json_t *row, const char *key, char *text)
+static void show_cell_rate(const struct column *c, const json_t *row, char *text)
 {
-	double rate = json_real_value(json_object_get(row, key));
+	double rate = json_real_value(json_object_get(row, c->key));
 
 	(void)snprintf(text, CELL_MAX, "%.*f", rate < 10 && rate > 0, rate);
 }
 
-#define RATE_CELL(name, key)                            \
-	static void name(const json_t *row, char *text) \
-	{                                               \
-		show_put_rate(row, key, text);          \
-	}
-
-STRING_CELL(cell_of, "of")
-
-static void show_cell_whose(const json_t *row, char *text)
+static void show_cell_whose(const struct column *c, const json_t *row, char *text)
 {
-	if (json_object_get(row, "backend"))
-		cell_backend(row, text);
-	else
-		cell_client(row, text);
+	const char *key = json_object_get(row, "backend") ? "backend" : "client";
+
+	(void)snprintf(text, CELL_MAX, "%s", lb_word_or_dash(row, key));
 }
 
-RATE_CELL(cell_demand, "demand")
-RATE_CELL(cell_share, "share")
-RATE_CELL(cell_safe, "safe")
-RATE_CELL(cell_lent, "lent")
-RATE_CELL(cell_borrowed, "borrowed")
-RATE_CELL(cell_overshoot, "overshoot")
-
 static const struct column limit_columns[] = {
-	{{"RULE", false}, cell_rule},
+	{{"RULE", false}, show_cell_string, "rule"},
 	{{"WHOSE", false}, show_cell_whose},
-	{{"OF", false}, cell_of},
-	{{"LIMIT", true}, show_cell_limit},
-	{{"DEMAND", true}, cell_demand},
-	{{"SHARE", true}, cell_share},
-	{{"OWN", true}, cell_safe},
-	{{"LENT", true}, cell_lent},
-	{{"BORROWED", true}, cell_borrowed},
-	{{"OVERSHOOT", true}, cell_overshoot},
+	{{"OF", false}, show_cell_string, "of"},
+	{{"LIMIT", true}, show_cell_limit, "limit", lb_number_count},
+	{{"DEMAND", true}, show_cell_rate, "demand"},
+	{{"SHARE", true}, show_cell_rate, "share"},
+	{{"OWN", true}, show_cell_rate, "safe"},
+	{{"LENT", true}, show_cell_rate, "lent"},
+	{{"BORROWED", true}, show_cell_rate, "borrowed"},
+	{{"OVERSHOOT", true}, show_cell_rate, "overshoot"},
 };
 
 static int show_print_limits(const json_t *reply, FILE *out)
@@ -645,7 +585,5 @@ int lb_show_version(const json_t *reply, FILE *out)
 
 int lb_show_nothing(const json_t *reply, FILE *out)
 {
-	(void)reply;
-	(void)out;
 	return 0;
 }

@@ -31,15 +31,15 @@ struct run {
 	bool over;
 };
 
-static enum lb_top_end top_tell(const struct run *r)
+static enum lb_ctl_exit top_tell(const struct run *r)
 {
 	fprintf(stderr, "lbctl: %s: %s\n", r->opts->path, r->talk.trouble);
-	return r->talk.refused ? LB_TOP_REFUSED : LB_TOP_UNREACHABLE;
+	return r->talk.refused ? LB_CTL_REFUSED : LB_CTL_UNREACHABLE;
 }
 
 /* --- as text ---------------------------------------------------------------------------------- */
 
-static enum lb_top_end top_print(struct run *r)
+static enum lb_ctl_exit top_print(struct run *r)
 {
 	struct lb_top_frame frame;
 	int err = lb_top_frame_draw_all(&frame, &r->top, ONCE_WIDTH, r->opts->rows);
@@ -55,10 +55,10 @@ static enum lb_top_end top_print(struct run *r)
 	lb_top_frame_fini(&frame);
 	if (err)
 		fputs("lbctl: out of memory\n", stderr);
-	return err ? LB_TOP_UNREACHABLE : LB_TOP_DONE;
+	return err ? LB_CTL_UNREACHABLE : LB_CTL_FINE;
 }
 
-static enum lb_top_end top_run_once(struct run *r)
+static enum lb_ctl_exit top_run_once(struct run *r)
 {
 	unsigned int overviews = 0;
 
@@ -155,13 +155,13 @@ static int top_open_signals(struct run *r)
 	return r->signals < 0 ? -errno : 0;
 }
 
-static enum lb_top_end top_run_on_terminal(struct run *r)
+static enum lb_ctl_exit top_run_on_terminal(struct run *r)
 {
 	int err;
 
 	if (!isatty(STDIN_FILENO) || !isatty(STDOUT_FILENO)) {
 		fputs("lbctl: top needs a terminal; --once prints one frame without\n", stderr);
-		return LB_TOP_NO_TERMINAL;
+		return LB_CTL_USAGE;
 	}
 	/*
 	 * If the daemon cannot be reached at the start, end before the terminal is switched to full
@@ -175,19 +175,19 @@ static enum lb_top_end top_run_on_terminal(struct run *r)
 		err = lb_top_screen_open();
 	if (err) {
 		fprintf(stderr, "lbctl: the terminal cannot be used: %s\n", strerror(-err));
-		return LB_TOP_NO_TERMINAL;
+		return LB_CTL_USAGE;
 	}
 	top_draw(r);
 	while (!r->over && !r->top.quit)
 		top_look(r);
 	lb_top_screen_close();
-	return LB_TOP_DONE;
+	return LB_CTL_FINE;
 }
 
-enum lb_top_end lb_top_run(const struct lb_top_opts *opts)
+enum lb_ctl_exit lb_top_run(const struct lb_top_opts *opts)
 {
 	struct run r = {.opts = opts, .signals = -1};
-	enum lb_top_end end;
+	enum lb_ctl_exit end;
 
 	/* Names are shown in the character encoding of the user's terminal. */
 	setlocale(LC_CTYPE, "");

@@ -15,15 +15,15 @@ struct lb_top_opts {
 	size_t rows; /* with <once>: most rows of each table */
 };
 
-enum lb_top_end {
-	LB_TOP_DONE,
-	/* The daemon refused the request; a message is on standard error, as for the ends below. */
-	LB_TOP_REFUSED,
-	LB_TOP_UNREACHABLE, /* the daemon cannot be reached, or its reply is invalid */
-	LB_TOP_NO_TERMINAL,
+/* Exit codes of lbctl. With all but the first, a message is on standard error. */
+enum lb_ctl_exit {
+	LB_CTL_FINE = 0,
+	LB_CTL_REFUSED = 1,     /* the daemon refused the request */
+	LB_CTL_USAGE = 2,       /* also: `top` has no terminal */
+	LB_CTL_UNREACHABLE = 3, /* the daemon cannot be reached, or its reply is invalid */
 };
 
 /* Runs until the user quits, or SIGTERM, SIGINT or SIGHUP arrives. Restores the terminal. */
-enum lb_top_end lb_top_run(const struct lb_top_opts *opts);
+enum lb_ctl_exit lb_top_run(const struct lb_top_opts *opts);
 
 #endif

@@ -17,7 +17,7 @@ void lb_top_init(struct lb_top *t)
 		t->sort[v] = lb_top_sort_by_default((enum lb_top_view)v);
 }
 
-static void top_model_drop_before(struct lb_top *t)
+void lb_top_forget(struct lb_top *t)
 {
 	json_decref(t->rows_before);
 	json_decref(t->before);
@@ -26,7 +26,7 @@ static void top_model_drop_before(struct lb_top *t)
 
 void lb_top_fini(struct lb_top *t)
 {
-	top_model_drop_before(t);
+	lb_top_forget(t);
 	json_decref(t->now);
 	json_decref(t->flows);
 	json_decref(t->clients);
@@ -65,7 +65,7 @@ static int top_model_remember(struct lb_top *t, json_t *sample)
 {
 	json_t *index = json_object();
 
-	top_model_drop_before(t);
+	lb_top_forget(t);
 	if (!index || top_model_index_list(index, sample, "rules", LB_TOP_RULES) ||
 	    top_model_index_list(index, sample, "backends", LB_TOP_BACKENDS) ||
 	    top_model_index_list(index, sample, "carriers", LB_TOP_CARRIERS) ||
@@ -104,7 +104,7 @@ int lb_top_take_overview(struct lb_top *t, json_t *reply)
 	json_decref(t->now);
 	t->now = reply;
 	if (top_model_elapsed_ms(t) <= 0)
-		top_model_drop_before(t);
+		lb_top_forget(t);
 	json_decref(t->refusals);
 	t->refusals = lb_top_refusals_of(reply);
 	return err || !t->refusals ? -ENOMEM : 0;
@@ -121,11 +121,6 @@ int lb_top_take_flows(struct lb_top *t, json_t *reply)
 	json_decref(t->clients);
 	t->clients = lb_top_clients_of(json_object_get(reply, "flows"));
 	return t->clients ? 0 : -ENOMEM;
-}
-
-void lb_top_forget(struct lb_top *t)
-{
-	top_model_drop_before(t);
 }
 
 void lb_top_ask_flows(const struct lb_top *t, struct lb_ask *ask, uint32_t over_ms)

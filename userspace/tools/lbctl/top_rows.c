@@ -10,21 +10,6 @@
 #include "base/cleanup.h"
 #include "tools/lbctl/word.h"
 
-static struct lb_top_cell top_rows_text(const json_t *row, const char *key)
-{
-	return (struct lb_top_cell){.text = lb_word(row, key)};
-}
-
-static struct lb_top_cell top_rows_number(double n)
-{
-	return (struct lb_top_cell){.n = n};
-}
-
-static struct lb_top_cell top_rows_both(const json_t *row, const char *a, const char *b)
-{
-	return (struct lb_top_cell){.n = lb_top_number(row, a), .m = lb_top_number(row, b)};
-}
-
 const char *lb_top_row_key(enum lb_top_view view, const json_t *row, char *key)
 {
 	static const char *const of[LB_TOP_TABLES_][4] = {
@@ -60,64 +45,55 @@ double lb_top_refused_rate(const struct lb_top *t, const char *name, const json_
 /* --- tables ----------------------------------------------------------------------------------- */
 
 static const struct lb_top_column rules_columns[] = {
-	{"RULE", LB_TOP_TEXT, 16, 0},      {"LISTEN", LB_TOP_TEXT, 21, 4},
-	{"BACKENDS", LB_TOP_COUNTS, 8, 0}, {"FLOWS", LB_TOP_COUNT, 5, 0},
-	{"QUEUE", LB_TOP_COUNT, 5, 1},     {"CONN/S", LB_TOP_RATE, 6, 0},
-	{"REFUSED/S", LB_TOP_RATE, 9, 0},  {"UP/S", LB_TOP_RATE, 6, 0},
-	{"DOWN/S", LB_TOP_RATE, 6, 0},     {"CONNS", LB_TOP_COUNT, 6, 5},
-	{"CARRIER", LB_TOP_TEXT, 7, 2},    {"WHY", LB_TOP_TEXT, 14, 3},
+	{"RULE", LB_TOP_TEXT, 16, 0, LB_TOP_MEMBER, "rule"},
+	{"LISTEN", LB_TOP_TEXT, 21, 4, LB_TOP_MEMBER, "listen"},
+	{"BACKENDS", LB_TOP_COUNTS, 8, 0, LB_TOP_MEMBER, "backends_eligible", "backends"},
+	{"FLOWS", LB_TOP_COUNT, 5, 0, LB_TOP_MEMBER, "flows"},
+	{"QUEUE", LB_TOP_COUNT, 5, 1, LB_TOP_MEMBER, "queued"},
+	{"CONN/S", LB_TOP_RATE, 6, 0, LB_TOP_GROWTH, "connections"},
+	{"REFUSED/S", LB_TOP_RATE, 9, 0, LB_TOP_COMPUTED},
+	{"UP/S", LB_TOP_RATE, 6, 0, LB_TOP_GROWTH, "bytes_up"},
+	{"DOWN/S", LB_TOP_RATE, 6, 0, LB_TOP_GROWTH, "bytes_down"},
+	{"CONNS", LB_TOP_COUNT, 6, 5, LB_TOP_MEMBER, "connections"},
+	{"CARRIER", LB_TOP_TEXT, 7, 2, LB_TOP_MEMBER, "carrier"},
+	{"WHY", LB_TOP_TEXT, 14, 3, LB_TOP_MEMBER, "why"},
 };
 
 static void rules_cells(const struct lb_top *t, const json_t *row, const char *key,
 			struct lb_top_cell *cells)
 {
-	cells[0] = top_rows_text(row, "rule");
-	cells[1] = top_rows_text(row, "listen");
-	cells[2] = top_rows_both(row, "backends_eligible", "backends");
-	cells[3] = top_rows_number(lb_top_number(row, "flows"));
-	cells[4] = top_rows_number(lb_top_number(row, "queued"));
-	cells[5] = top_rows_number(lb_top_rate(t, key, row, "connections"));
-	cells[6] = top_rows_number(lb_top_refused_rate(t, key, row));
-	cells[7] = top_rows_number(lb_top_rate(t, key, row, "bytes_up"));
-	cells[8] = top_rows_number(lb_top_rate(t, key, row, "bytes_down"));
-	cells[9] = top_rows_number(lb_top_number(row, "connections"));
-	cells[10] = top_rows_text(row, "carrier");
-	cells[11] = top_rows_text(row, "why");
+	cells[6].n = lb_top_refused_rate(t, key, row);
 }
 
 static const struct lb_top_column backends_columns[] = {
-	{"BACKEND", LB_TOP_TEXT, 21, 0},  {"RULE", LB_TOP_TEXT, 8, 1},
-	{"STATE", LB_TOP_TEXT, 8, 0},     {"ADDRESS", LB_TOP_TEXT, 21, 6},
-	{"WEIGHT", LB_TOP_COUNT, 6, 5},   {"FLOWS", LB_TOP_COUNT, 5, 0},
-	{"CONN/S", LB_TOP_RATE, 6, 0},    {"FAILED/S", LB_TOP_RATE, 8, 2},
-	{"UP/S", LB_TOP_RATE, 6, 0},      {"DOWN/S", LB_TOP_RATE, 6, 0},
-	{"CHECKS", LB_TOP_COUNTS, 11, 7}, {"LIMIT", LB_TOP_COUNT, 5, 8},
+	{"BACKEND", LB_TOP_TEXT, 21, 0, LB_TOP_MEMBER, "backend"},
+	{"RULE", LB_TOP_TEXT, 8, 1, LB_TOP_MEMBER, "rule"},
+	{"STATE", LB_TOP_TEXT, 8, 0, LB_TOP_MEMBER, "state"},
+	{"ADDRESS", LB_TOP_TEXT, 21, 6, LB_TOP_MEMBER, "address"},
+	{"WEIGHT", LB_TOP_COUNT, 6, 5, LB_TOP_MEMBER, "weight"},
+	{"FLOWS", LB_TOP_COUNT, 5, 0, LB_TOP_MEMBER, "flows"},
+	{"CONN/S", LB_TOP_RATE, 6, 0, LB_TOP_GROWTH, "connections"},
+	{"FAILED/S", LB_TOP_RATE, 8, 2, LB_TOP_GROWTH, "connect_failures"},
+	{"UP/S", LB_TOP_RATE, 6, 0, LB_TOP_GROWTH, "bytes_up"},
+	{"DOWN/S", LB_TOP_RATE, 6, 0, LB_TOP_GROWTH, "bytes_down"},
+	{"CHECKS", LB_TOP_COUNTS, 11, 7, LB_TOP_MEMBER, "check_failures", "checks"},
+	{"LIMIT", LB_TOP_COUNT, 5, 8, LB_TOP_MEMBER, "limit"},
 };
 
-static void backends_cells(const struct lb_top *t, const json_t *row, const char *key,
-			   struct lb_top_cell *cells)
-{
-	cells[0] = top_rows_text(row, "backend");
-	cells[1] = top_rows_text(row, "rule");
-	cells[2] = top_rows_text(row, "state");
-	cells[3] = top_rows_text(row, "address");
-	cells[4] = top_rows_number(lb_top_number(row, "weight"));
-	cells[5] = top_rows_number(lb_top_number(row, "flows"));
-	cells[6] = top_rows_number(lb_top_rate(t, key, row, "connections"));
-	cells[7] = top_rows_number(lb_top_rate(t, key, row, "connect_failures"));
-	cells[8] = top_rows_number(lb_top_rate(t, key, row, "bytes_up"));
-	cells[9] = top_rows_number(lb_top_rate(t, key, row, "bytes_down"));
-	cells[10] = top_rows_both(row, "check_failures", "checks");
-	cells[11] = top_rows_number(lb_top_number(row, "limit"));
-}
-
 static const struct lb_top_column flows_columns[] = {
-	{"CLIENT", LB_TOP_TEXT, 21, 0}, {"BACKEND", LB_TOP_TEXT, 14, 1},
-	{"RULE", LB_TOP_TEXT, 8, 5},    {"CARRIER", LB_TOP_TEXT, 8, 0},
-	{"WHY", LB_TOP_TEXT, 10, 6},    {"AGE", LB_TOP_MS, 6, 2},
-	{"IDLE", LB_TOP_MS, 6, 7},      {"UP/S", LB_TOP_RATE, 6, 0},
-	{"DOWN/S", LB_TOP_RATE, 6, 0},  {"RTT", LB_TOP_TIMES, 11, 3},
-	{"RETR", LB_TOP_COUNTS, 7, 8},  {"BACKLOG", LB_TOP_COUNTS, 9, 4},
+	{"CLIENT", LB_TOP_TEXT, 21, 0, LB_TOP_MEMBER, "client"},
+	{"BACKEND", LB_TOP_TEXT, 14, 1, LB_TOP_MEMBER, "backend"},
+	{"RULE", LB_TOP_TEXT, 8, 5, LB_TOP_MEMBER, "rule"},
+	{"CARRIER", LB_TOP_TEXT, 8, 0, LB_TOP_COMPUTED},
+	{"WHY", LB_TOP_TEXT, 10, 6, LB_TOP_COMPUTED},
+	{"AGE", LB_TOP_MS, 6, 2, LB_TOP_MEMBER, "age_ms"},
+	{"IDLE", LB_TOP_MS, 6, 7, LB_TOP_MEMBER, "idle_ms"},
+	{"UP/S", LB_TOP_RATE, 6, 0, LB_TOP_MEMBER, "rate_up"},
+	{"DOWN/S", LB_TOP_RATE, 6, 0, LB_TOP_MEMBER, "rate_down"},
+	{"RTT", LB_TOP_TIMES, 11, 3, LB_TOP_MEMBER, "rtt_client_us", "rtt_backend_us"},
+	{"RETR", LB_TOP_COUNTS, 7, 8, LB_TOP_MEMBER, "retransmissions_client",
+	 "retransmissions_backend"},
+	{"BACKLOG", LB_TOP_COUNTS, 9, 4, LB_TOP_MEMBER, "backlog_up", "backlog_down"},
 };
 
 static void flows_cells(const struct lb_top *t, const json_t *row, const char *key,
@@ -126,45 +102,30 @@ static void flows_cells(const struct lb_top *t, const json_t *row, const char *k
 	const char *why = lb_word(row, "why");
 	bool carried = *lb_word(row, "carrier");
 
-	cells[0] = top_rows_text(row, "client");
-	cells[1] = top_rows_text(row, "backend");
-	cells[2] = top_rows_text(row, "rule");
-	cells[3] = top_rows_text(row, carried ? "carrier" : "state");
+	cells[3].text = lb_word(row, carried ? "carrier" : "state");
 	cells[4].text = strcmp(why, "none") ? why : "";
-	cells[5] = top_rows_number(lb_top_number(row, "age_ms"));
-	cells[6] = top_rows_number(lb_top_number(row, "idle_ms"));
-	cells[7] = top_rows_number(lb_top_number(row, "rate_up"));
-	cells[8] = top_rows_number(lb_top_number(row, "rate_down"));
-	cells[9] = top_rows_both(row, "rtt_client_us", "rtt_backend_us");
-	cells[10] = top_rows_both(row, "retransmissions_client", "retransmissions_backend");
-	cells[11] = top_rows_both(row, "backlog_up", "backlog_down");
 }
 
 static const struct lb_top_column clients_columns[] = {
-	{"CLIENT", LB_TOP_TEXT, 21, 0},  {"FLOWS", LB_TOP_COUNT, 6, 0},
-	{"UP/S", LB_TOP_RATE, 6, 0},     {"DOWN/S", LB_TOP_RATE, 6, 0},
-	{"UP", LB_TOP_COUNT, 6, 1},      {"DOWN", LB_TOP_COUNT, 6, 1},
-	{"BACKLOG", LB_TOP_COUNT, 7, 2}, {"OLDEST", LB_TOP_MS, 7, 3},
+	{"CLIENT", LB_TOP_TEXT, 21, 0, LB_TOP_MEMBER, "client"},
+	{"FLOWS", LB_TOP_COUNT, 6, 0, LB_TOP_MEMBER, "flows"},
+	{"UP/S", LB_TOP_RATE, 6, 0, LB_TOP_MEMBER, "rate_up"},
+	{"DOWN/S", LB_TOP_RATE, 6, 0, LB_TOP_MEMBER, "rate_down"},
+	{"UP", LB_TOP_COUNT, 6, 1, LB_TOP_MEMBER, "bytes_up"},
+	{"DOWN", LB_TOP_COUNT, 6, 1, LB_TOP_MEMBER, "bytes_down"},
+	{"BACKLOG", LB_TOP_COUNT, 7, 2, LB_TOP_MEMBER, "backlog"},
+	{"OLDEST", LB_TOP_MS, 7, 3, LB_TOP_MEMBER, "age_ms"},
 };
 
-static void clients_cells(const struct lb_top *t, const json_t *row, const char *key,
-			  struct lb_top_cell *cells)
-{
-	cells[0] = top_rows_text(row, "client");
-	cells[1] = top_rows_number(lb_top_number(row, "flows"));
-	cells[2] = top_rows_number(lb_top_number(row, "rate_up"));
-	cells[3] = top_rows_number(lb_top_number(row, "rate_down"));
-	cells[4] = top_rows_number(lb_top_number(row, "bytes_up"));
-	cells[5] = top_rows_number(lb_top_number(row, "bytes_down"));
-	cells[6] = top_rows_number(lb_top_number(row, "backlog"));
-	cells[7] = top_rows_number(lb_top_number(row, "age_ms"));
-}
-
 static const struct lb_top_column carriers_columns[] = {
-	{"CARRIER", LB_TOP_TEXT, 8, 0}, {"SERVICE", LB_TOP_TEXT, 10, 0},
-	{"FLOWS", LB_TOP_COUNT, 6, 0},  {"CAPACITY", LB_TOP_COUNT, 8, 1},
-	{"BYTES/S", LB_TOP_RATE, 7, 0}, {"SHARE", LB_TOP_PERCENT, 6, 0},
-	{"BYTES", LB_TOP_COUNT, 6, 0},  {"OF ALL", LB_TOP_PERCENT, 6, 2},
+	{"CARRIER", LB_TOP_TEXT, 8, 0, LB_TOP_MEMBER, "carrier"},
+	{"SERVICE", LB_TOP_TEXT, 10, 0, LB_TOP_COMPUTED},
+	{"FLOWS", LB_TOP_COUNT, 6, 0, LB_TOP_MEMBER, "flows"},
+	{"CAPACITY", LB_TOP_COUNT, 8, 1, LB_TOP_MEMBER, "flows_max"},
+	{"BYTES/S", LB_TOP_RATE, 7, 0, LB_TOP_GROWTH, "bytes"},
+	{"SHARE", LB_TOP_PERCENT, 6, 0, LB_TOP_COMPUTED},
+	{"BYTES", LB_TOP_COUNT, 6, 0, LB_TOP_MEMBER, "bytes"},
+	{"OF ALL", LB_TOP_PERCENT, 6, 2, LB_TOP_COMPUTED},
 };
 
 static double top_rows_share(double part, double whole)
@@ -188,22 +149,17 @@ static void carriers_cells(const struct lb_top *t, const json_t *row, const char
 		rate = lb_top_sum(rate, lb_top_rate(t, lb_top_row_key(LB_TOP_CARRIERS, one, name),
 						    one, "bytes"));
 	}
-	cells[0] = top_rows_text(row, "carrier");
 	cells[1].text =
 		json_is_true(json_object_get(row, "in_service")) ? "yes" : lb_word(row, "why");
-	cells[2] = top_rows_number(lb_top_number(row, "flows"));
-	cells[3] = top_rows_number(lb_top_number(row, "flows_max"));
-	cells[4] = top_rows_number(lb_top_rate(t, key, row, "bytes"));
-	cells[5] = top_rows_number(top_rows_share(cells[4].n, rate));
-	cells[6] = top_rows_number(lb_top_number(row, "bytes"));
-	cells[7] = top_rows_number(top_rows_share(cells[6].n, bytes));
+	cells[5].n = top_rows_share(cells[4].n, rate);
+	cells[7].n = top_rows_share(cells[6].n, bytes);
 }
 
 static const struct lb_top_column refusals_columns[] = {
-	{"REASON", LB_TOP_TEXT, 20, 0},
-	{"RULE", LB_TOP_TEXT, 16, 0},
-	{"PER S", LB_TOP_RATE, 8, 0},
-	{"IN ALL", LB_TOP_COUNT, 8, 0},
+	{"REASON", LB_TOP_TEXT, 20, 0, LB_TOP_MEMBER, "reason"},
+	{"RULE", LB_TOP_TEXT, 16, 0, LB_TOP_MEMBER, "rule"},
+	{"PER S", LB_TOP_RATE, 8, 0, LB_TOP_COMPUTED},
+	{"IN ALL", LB_TOP_COUNT, 8, 0, LB_TOP_MEMBER, "count"},
 };
 
 static void refusals_cells(const struct lb_top *t, const json_t *row, const char *key,
@@ -212,26 +168,46 @@ static void refusals_cells(const struct lb_top *t, const json_t *row, const char
 	const json_t *rule = json_object_get(row, "of");
 	char name[LB_TOP_KEY_BYTES];
 
-	cells[0] = top_rows_text(row, "reason");
-	cells[1] = top_rows_text(row, "rule");
-	cells[2] = top_rows_number(lb_top_rate_in(t, lb_top_row_key(LB_TOP_RULES, rule, name), rule,
-						  "refusals", cells[0].text));
-	cells[3] = top_rows_number(lb_top_number(row, "count"));
+	cells[2].n = lb_top_rate_in(t, lb_top_row_key(LB_TOP_RULES, rule, name), rule, "refusals",
+				    cells[0].text);
 }
 
 static const struct {
 	const struct lb_top_column *columns;
 	size_t count;
 	uint8_t sort; /* column to sort by, unless the user chooses another one */
-	void (*cells)(const struct lb_top *t, const json_t *row, const char *key,
-		      struct lb_top_cell *cells);
+	/* Fills the cells of LB_TOP_COMPUTED, after the others. NULL: there are none. */
+	void (*compute)(const struct lb_top *t, const json_t *row, const char *key,
+			struct lb_top_cell *cells);
 } tables[] = {
-#define TABLE(name, sort) name##_columns, LB_ARRAY_SIZE(name##_columns), sort, name##_cells
-	[LB_TOP_RULES] = {TABLE(rules, 8)},       [LB_TOP_BACKENDS] = {TABLE(backends, 9)},
-	[LB_TOP_FLOWS] = {TABLE(flows, 8)},       [LB_TOP_CLIENTS] = {TABLE(clients, 3)},
-	[LB_TOP_CARRIERS] = {TABLE(carriers, 4)}, [LB_TOP_REFUSALS] = {TABLE(refusals, 2)},
-#undef TABLE
+#define COLUMNS(name) name##_columns, LB_ARRAY_SIZE(name##_columns)
+	[LB_TOP_RULES] = {COLUMNS(rules), 8, rules_cells},
+	[LB_TOP_BACKENDS] = {COLUMNS(backends), 9},
+	[LB_TOP_FLOWS] = {COLUMNS(flows), 8, flows_cells},
+	[LB_TOP_CLIENTS] = {COLUMNS(clients), 3},
+	[LB_TOP_CARRIERS] = {COLUMNS(carriers), 4, carriers_cells},
+	[LB_TOP_REFUSALS] = {COLUMNS(refusals), 2, refusals_cells},
+#undef COLUMNS
 };
+
+static void top_rows_fill(const struct lb_top *t, enum lb_top_view view, struct lb_top_row *r)
+{
+	lb_top_row_key(view, r->json, r->key);
+	for (size_t i = 0; i < tables[view].count; i++) {
+		const struct lb_top_column *c = &tables[view].columns[i];
+
+		if (c->source == LB_TOP_GROWTH)
+			r->cells[i].n = lb_top_rate(t, r->key, r->json, c->key);
+		else if (c->source == LB_TOP_MEMBER && c->format == LB_TOP_TEXT)
+			r->cells[i].text = lb_word(r->json, c->key);
+		else if (c->source == LB_TOP_MEMBER)
+			r->cells[i].n = lb_top_number(r->json, c->key);
+		if (c->second)
+			r->cells[i].m = lb_top_number(r->json, c->second);
+	}
+	if (tables[view].compute)
+		tables[view].compute(t, r->json, r->key, r->cells);
+}
 
 size_t lb_top_columns(enum lb_top_view view, const struct lb_top_column **ret)
 {
@@ -363,7 +339,7 @@ int lb_top_rows_of(const struct lb_top *t, struct lb_top_rows *ret)
 		if (!top_rows_belongs(here, row))
 			continue;
 		r->json = row;
-		tables[here->view].cells(t, row, lb_top_row_key(here->view, row, r->key), r->cells);
+		top_rows_fill(t, here->view, r);
 		ret->count++;
 	}
 	qsort_r(ret->rows, ret->count, sizeof(*ret->rows), top_rows_compare, &order);

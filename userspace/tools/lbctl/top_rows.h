@@ -22,6 +22,13 @@ struct lb_top_cell {
 	double n, m;      /* LB_TOP_UNKNOWN: the value is missing */
 };
 
+/* Where the value of a cell comes from. */
+enum lb_top_source {
+	LB_TOP_MEMBER,   /* the member <key> of the row, and <second> for the other side */
+	LB_TOP_GROWTH,   /* the rate of the counter <key> */
+	LB_TOP_COMPUTED, /* a function of the table */
+};
+
 struct lb_top_column {
 	const char *head;
 	enum lb_top_format format;
@@ -31,6 +38,8 @@ struct lb_top_column {
 	 * terminal.
 	 */
 	uint8_t rank;
+	enum lb_top_source source;
+	const char *key, *second;
 };
 
 struct lb_top_row {

@@ -9,8 +9,6 @@
 #include <sys/socket.h>
 #include <unistd.h>
 
-#include "base/cleanup.h"
-
 #define AGAIN_MS 1000u
 /* Time limit for a reply, in addition to the time that the request itself takes. */
 #define PATIENCE_MS 10000u
@@ -28,16 +26,15 @@ static void top_talk_hang_up(struct lb_top_talk *k)
 	if (k->fd >= 0)
 		close(k->fd);
 	k->fd = -1;
-	k->len = 0;
+	k->reply.len = 0;
 	k->state = LB_TOP_TALK_GONE;
 }
 
 void lb_top_talk_fini(struct lb_top_talk *k)
 {
 	top_talk_hang_up(k);
-	free(k->bytes);
-	k->bytes = NULL;
-	k->room = 0;
+	free(k->reply.bytes);
+	k->reply = (struct lb_ask_reply){0};
 }
 
 /* Closes the connection. The last values stay on the screen, with a message. */
@@ -90,7 +87,7 @@ static void top_talk_ask_flows(struct lb_top_talk *k, struct lb_top *t, uint64_t
 
 static void top_talk_connect_now(struct lb_top_talk *k, struct lb_top *t, uint64_t now_ms)
 {
-	int fd = lb_ask_connect_now(k->path);
+	int fd = lb_ask_connect(k->path, SOCK_NONBLOCK);
 
 	if (fd < 0) {
 		top_talk_give_up(k, t, now_ms, strerror(-fd));
@@ -102,41 +99,6 @@ static void top_talk_connect_now(struct lb_top_talk *k, struct lb_top *t, uint64
 }
 
 /* --- replies ---------------------------------------------------------------------------------- */
-
-static bool top_talk_make_room(struct lb_top_talk *k)
-{
-	size_t room = k->room ? k->room * 2 : 65536;
-	char *grown;
-
-	if (k->len < k->room)
-		return true;
-	grown = room <= REPLY_MAX ? realloc(k->bytes, room) : NULL;
-	if (!grown)
-		return false;
-	k->bytes = grown;
-	k->room = room;
-	return true;
-}
-
-/* Reads the reply. Returns 1 when the line is complete, 0 when more must come, or -errno. */
-static int top_talk_read_line(struct lb_top_talk *k)
-{
-	while (top_talk_make_room(k)) {
-		ssize_t n = recv(k->fd, k->bytes + k->len, k->room - k->len, MSG_DONTWAIT);
-
-		if (n < 0 && errno == EINTR)
-			continue;
-		if (n < 0)
-			return errno == EAGAIN ? 0 : -errno;
-		if (!n)
-			return -EPIPE;
-		k->len += (size_t)n;
-		/* The newline is the last byte that a daemon sends before the next request. */
-		if (k->bytes[k->len - 1] == '\n')
-			return 1;
-	}
-	return -EMSGSIZE;
-}
 
 static void top_talk_note_refusal(struct lb_top_talk *k, const json_t *reply)
 {
@@ -167,7 +129,7 @@ static bool top_talk_take(struct lb_top_talk *k, struct lb_top *t, json_t *reply
 /* Pauses. The reply that has just come is dropped, because the screen must not change any more. */
 static bool top_talk_go_to_rest(struct lb_top_talk *k)
 {
-	k->len = 0;
+	k->reply.len = 0;
 	k->resting = true;
 	k->due_ms = UINT64_MAX;
 	*k->trouble = '\0';
@@ -176,10 +138,10 @@ static bool top_talk_go_to_rest(struct lb_top_talk *k)
 
 static bool top_talk_on_reply(struct lb_top_talk *k, struct lb_top *t, uint64_t now_ms)
 {
-	json_t *reply = json_loadb(k->bytes, k->len, 0, NULL);
+	json_t *reply = json_loadb(k->reply.bytes, k->reply.len, 0, NULL);
 	bool drawn = k->state == LB_TOP_TALK_OVERVIEW;
 
-	k->len = 0;
+	k->reply.len = 0;
 	if (!top_talk_take(k, t, reply)) {
 		top_talk_hang_up(k);
 		k->due_ms = now_ms + AGAIN_MS;
@@ -203,7 +165,7 @@ static bool top_talk_on_reply(struct lb_top_talk *k, struct lb_top *t, uint64_t 
 static bool top_talk_rest(struct lb_top_talk *k, struct lb_top *t, uint64_t now_ms)
 {
 	if (t->paused) {
-		if (k->fd >= 0 && top_talk_read_line(k)) {
+		if (k->fd >= 0 && lb_ask_read(k->fd, &k->reply, REPLY_MAX) != -EAGAIN) {
 			top_talk_hang_up(k);
 			lb_top_forget(t);
 		}
@@ -219,7 +181,7 @@ static bool top_talk_rest(struct lb_top_talk *k, struct lb_top *t, uint64_t now_
 
 bool lb_top_talk_step(struct lb_top_talk *k, struct lb_top *t, uint64_t now_ms)
 {
-	int got;
+	int err;
 
 	if (k->resting)
 		return top_talk_rest(k, t, now_ms);
@@ -229,11 +191,12 @@ bool lb_top_talk_step(struct lb_top_talk *k, struct lb_top *t, uint64_t now_ms)
 		top_talk_connect_now(k, t, now_ms);
 		return k->state == LB_TOP_TALK_GONE;
 	}
-	got = top_talk_read_line(k);
-	if (got > 0)
+	err = lb_ask_read(k->fd, &k->reply, REPLY_MAX);
+	if (!err)
 		return t->paused ? top_talk_go_to_rest(k) : top_talk_on_reply(k, t, now_ms);
-	if (got || now_ms >= k->due_ms) {
-		top_talk_give_up(k, t, now_ms, got ? "it hung up" : "it does not answer");
+	if (err != -EAGAIN || now_ms >= k->due_ms) {
+		top_talk_give_up(k, t, now_ms,
+				 err != -EAGAIN ? "it hung up" : "it does not answer");
 		return true;
 	}
 	return false;

@@ -22,8 +22,7 @@ struct lb_top_talk {
 	int fd;
 	enum lb_top_talk_state state;
 	uint64_t due_ms; /* GONE: time of the next attempt; else the time limit for the reply */
-	char *bytes;     /* the reply as far as received; owned */
-	size_t len, room;
+	struct lb_ask_reply reply;
 	unsigned int looks; /* number of replies with flows on this connection */
 	/* Interval of the first request for flows, unless <interval_ms> of the model is shorter. */
 	uint32_t first_ms;
