@@ -166,6 +166,8 @@ static void admin_job_free(struct lb_admin_job *job)
 {
 	if (job->drop)
 		job->drop(job);
+	free(job->work);
+	lb_timer_stop(job->loop, &job->timer);
 	lb_list_remove(&job->node);
 	lb_admin_text_fini(&job->reply);
 	free(job);
@@ -191,6 +193,32 @@ static void admin_on_back(void *arg)
 		next = node->next;
 		admin_job_next(lb_container_of(node, struct lb_admin_job, node));
 	}
+}
+
+void *lb_admin_job_work(struct lb_admin_job *job, size_t size,
+			void (*drop)(struct lb_admin_job *job))
+{
+	job->work = calloc(1, size);
+	if (!job->work) {
+		lb_admin_job_refuse(job, "out of memory");
+		return NULL;
+	}
+	job->drop = drop;
+	return job->work;
+}
+
+static void admin_on_waited(struct lb_timer *t)
+{
+	struct lb_admin_job *job = lb_container_of(t, struct lb_admin_job, timer);
+
+	job->next(job);
+}
+
+void lb_admin_job_wait(struct lb_admin_job *job, uint64_t ms,
+		       void (*next)(struct lb_admin_job *job))
+{
+	job->next = next;
+	lb_timer_start(job->loop, &job->timer, ms);
 }
 
 void lb_admin_job_leave(struct lb_admin_job *job, void (*next)(struct lb_admin_job *job))
@@ -262,6 +290,8 @@ static void admin_answer_line(struct lb_admin_client *c, const char *line, size_
 	job->opts = &a->opts;
 	job->loop = a->loop;
 	job->client = c;
+	job->begin_ms = lb_loop_now_ms(a->loop);
+	lb_timer_init(&job->timer, admin_on_waited);
 	c->job = job;
 	lb_list_append(&a->jobs, &job->node);
 	admin_enter(c, BUSY);

@@ -4,9 +4,6 @@
  * This file must never change a flow or a backend itself.
  */
 #include <errno.h>
-#include <inttypes.h>
-#include <stdlib.h>
-#include <string.h>
 #include <unistd.h>
 
 #include "admin/job.h"
@@ -140,8 +137,8 @@ void lb_admin_answer_status(struct lb_admin_job *job)
 
 	lb_service_hold(s);
 	count = lb_service_rules(s, &rules);
-	sums = calloc(count + 1, sizeof(*sums));
-	if (!sums || lb_service_collect(s, sums)) {
+	sums = lb_service_collect(s);
+	if (!sums) {
 		lb_service_let_go(s);
 		json_decref(head);
 		lb_admin_job_refuse(job, "out of memory");

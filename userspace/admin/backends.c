@@ -5,7 +5,6 @@
  * that stands for several addresses means all of them, including addresses that are resolved later.
  */
 #include <errno.h>
-#include <stdlib.h>
 #include <string.h>
 
 #include "admin/backend_row.h"
@@ -15,6 +14,7 @@
 #include "service/backends.h"
 #include "service/drain.h"
 #include "service/health.h"
+#include "service/rebalance.h"
 #include "service/service.h"
 
 /* --- the list --------------------------------------------------------------------------------- */
@@ -267,13 +267,6 @@ static void backends_undrain(struct change *c, struct target *t)
 		c->why = "it does not drain";
 }
 
-static void backends_tell_uneven(const struct target *t, int err)
-{
-	if (err)
-		lb_warn("rule %s: could not rebalance the weights: %s", t->rule->config->name,
-			strerror(-err));
-}
-
 static void backends_disable(struct change *c, struct target *t)
 {
 	bool on = c->job->request.verb == LB_ADMIN_DISABLE, any = false;
@@ -285,8 +278,8 @@ static void backends_disable(struct change *c, struct target *t)
 		if (!backends_is_meant(t, b) || !!(b->out & LB_BACKEND_DISABLED) == on)
 			continue;
 		any = true;
-		backends_tell_uneven(t,
-				     lb_select_mark(t->rule->select, b, LB_BACKEND_DISABLED, on));
+		lb_select_mark_only(t->rule->select, b, LB_BACKEND_DISABLED, on);
+		lb_rebalance_now(t->rule);
 		if (!on)
 			lb_backends_came_up(c->job->opts->backends, t->rule, b);
 	}
@@ -483,14 +476,11 @@ static void backends_do_it(void *arg)
 static int backends_bring_up_to_date(struct lb_service *s)
 {
 	LB_AUTO_FREE struct lb_counters *sums = NULL;
-	const struct lb_rule *rules;
-	int err;
 
 	lb_service_hold(s);
-	sums = calloc(lb_service_rules(s, &rules) + 1, sizeof(*sums));
-	err = sums ? lb_service_collect(s, sums) : -ENOMEM;
+	sums = lb_service_collect(s);
 	lb_service_let_go(s);
-	return err;
+	return sums ? 0 : -ENOMEM;
 }
 
 void lb_admin_answer_backends(struct lb_admin_job *job)

@@ -11,7 +11,6 @@
 #include <string.h>
 
 #include "admin/flow_details.h"
-#include "base/cleanup.h"
 #include "session/flow_iter.h"
 #include "session/session.h"
 

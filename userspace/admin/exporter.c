@@ -68,10 +68,7 @@ struct lb_exporter {
 	uint32_t counts[STATES]; /* atomic: number of clients in each state */
 	bool paused;             /* atomic: clients with an answered request must reconnect */
 	struct lb_addr addr;
-	lb_exporter_render_fn render;
-	lb_exporter_state_fn alive, ready;
-	lb_exporter_overview_fn overview;
-	void *arg;
+	struct lb_exporter_opts opts; /* its address is <addr> above, its descriptor <fd> */
 	char policy[LB_PAGE_POLICY_MAX];
 };
 
@@ -108,7 +105,7 @@ static enum MHD_Result exporter_send(struct MHD_Connection *c, const struct lb_e
 
 	if (result == MHD_YES && status == MHD_HTTP_METHOD_NOT_ALLOWED)
 		result = MHD_add_response_header(response, MHD_HTTP_HEADER_ALLOW, "GET, HEAD");
-	if (result == MHD_YES && e->overview)
+	if (result == MHD_YES && e->opts.overview)
 		result = exporter_add_headers(response, e);
 	if (result == MHD_YES)
 		result = MHD_queue_response(c, status, response);
@@ -164,7 +161,7 @@ static int exporter_render(FILE *out, void *arg)
 	const struct scrape *s = arg;
 	const struct lb_metrics_selection selection = {s->rules, s->count};
 
-	return s->exporter->render(out, &selection, s->exporter->arg);
+	return s->exporter->opts.render(out, &selection, s->exporter->opts.arg);
 }
 
 /* Whether an Accept-Encoding header names gzip, and not with the weight 0. */
@@ -269,14 +266,14 @@ static enum MHD_Result exporter_answer_metrics(struct MHD_Connection *c,
 
 static enum MHD_Result exporter_answer_alive(struct MHD_Connection *c, const struct lb_exporter *e)
 {
-	if (e->alive(e->arg))
+	if (e->opts.alive(e->opts.arg))
 		return exporter_answer_text(c, e, MHD_HTTP_OK, "ok\n");
 	return exporter_answer_text(c, e, MHD_HTTP_SERVICE_UNAVAILABLE, "a worker stands still\n");
 }
 
 static enum MHD_Result exporter_answer_ready(struct MHD_Connection *c, const struct lb_exporter *e)
 {
-	if (e->ready(e->arg))
+	if (e->opts.ready(e->opts.arg))
 		return exporter_answer_text(c, e, MHD_HTTP_OK, "ready\n");
 	return exporter_answer_text(c, e, MHD_HTTP_SERVICE_UNAVAILABLE, "not ready\n");
 }
@@ -287,7 +284,7 @@ static enum MHD_Result exporter_answer_overview(struct MHD_Connection *c,
 	char *body = NULL;
 	size_t len = 0;
 
-	if (e->overview(&body, &len, e->arg))
+	if (e->opts.overview(&body, &len, e->opts.arg))
 		return exporter_answer_text(c, e, MHD_HTTP_INTERNAL_SERVER_ERROR,
 					    "The overview could not be written.\n");
 	return exporter_answer(c, e, MHD_HTTP_OK, TYPE_JSON, body, len);
@@ -449,7 +446,7 @@ static enum MHD_Result exporter_on_request(void *cls, struct MHD_Connection *c, 
 		return exporter_answer_alive(c, e);
 	if (!strcmp(url, "/readyz"))
 		return exporter_answer_ready(c, e);
-	if (e->overview && (!strcmp(url, "/") || !strcmp(url, "/overview.json")))
+	if (e->opts.overview && (!strcmp(url, "/") || !strcmp(url, "/overview.json")))
 		return exporter_answer_dashboard(c, e, url);
 	if (!strcmp(url, "/"))
 		return exporter_answer_text(c, e, MHD_HTTP_OK,
@@ -496,30 +493,19 @@ static struct MHD_Daemon *exporter_start_daemon(struct lb_exporter *e, int fd)
 	return daemon;
 }
 
-/* Computes the Content-Security-Policy if the dashboard is enabled. Returns 0 or -errno. */
-static int exporter_prepare_page(struct lb_exporter *e)
-{
-	size_t len;
-	const char *html = lb_page_html(&len);
-
-	return e->overview ? lb_page_policy(html, len, e->policy) : 0;
-}
-
 int lb_exporter_open(struct lb_exporter **ret, const struct lb_exporter_opts *opts)
 {
 	LB_AUTO_FREE struct lb_exporter *e = calloc(1, sizeof(*e));
+	size_t len;
+	const char *html = lb_page_html(&len);
 	int fd, err;
 
 	if (!e)
 		return -ENOMEM;
 	e->addr = *opts->addr;
 	lb_list_init(&e->clients);
-	e->render = opts->render;
-	e->alive = opts->alive;
-	e->ready = opts->ready;
-	e->overview = opts->overview;
-	e->arg = opts->arg;
-	err = exporter_prepare_page(e);
+	e->opts = *opts;
+	err = opts->overview ? lb_page_policy(html, len, e->policy) : 0;
 	if (err)
 		return err;
 	fd = opts->fd >= 0 ? opts->fd : exporter_listen_on(&e->addr);

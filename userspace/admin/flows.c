@@ -6,13 +6,10 @@
  * The rate of a flow comes from two collections that are over_ms apart. Without over_ms there is
  * one collection, and the rate is the average over the flow's life.
  */
-#include <errno.h>
 #include <stdlib.h>
-#include <string.h>
 
 #include "admin/collect.h"
 #include "admin/job.h"
-#include "base/cleanup.h"
 #include "base/clock.h"
 #include "base/log.h"
 #include "base/plural.h"
@@ -32,8 +29,6 @@ struct listing {
 	struct earlier *earlier;
 	size_t earlier_count;
 	uint64_t looked_ns; /* time of the first collection, when there are two */
-	struct lb_timer timer;
-	struct lb_admin_job *job;
 };
 
 struct line {
@@ -46,10 +41,8 @@ static void flows_drop(struct lb_admin_job *job)
 {
 	struct listing *l = job->work;
 
-	lb_timer_stop(job->loop, &l->timer);
 	lb_collection_free(&l->collection);
 	free(l->earlier);
-	free(l);
 }
 
 /* --- rates and order -------------------------------------------------------------------------- */
@@ -239,11 +232,9 @@ static void flows_look(struct lb_admin_job *job, bool legs, void (*next)(struct 
 		lb_admin_job_refuse(job, "out of memory");
 }
 
-static void flows_on_over(struct lb_timer *t)
+static void flows_look_last(struct lb_admin_job *job)
 {
-	struct listing *l = lb_container_of(t, struct listing, timer);
-
-	flows_look(l->job, true, flows_on_collected);
+	flows_look(job, true, flows_on_collected);
 }
 
 static void flows_on_first_look(struct lb_admin_job *job)
@@ -252,11 +243,8 @@ static void flows_on_first_look(struct lb_admin_job *job)
 	struct lb_flow_snapshot **flows;
 	uint64_t missing;
 
-	if (lb_collection_flows(l->collection, &flows, &l->earlier_count, &missing)) {
-		lb_admin_job_refuse(job, "out of memory");
-		return;
-	}
-	l->earlier = calloc(l->earlier_count + 1, sizeof(*l->earlier));
+	if (!lb_collection_flows(l->collection, &flows, &l->earlier_count, &missing))
+		l->earlier = calloc(l->earlier_count + 1, sizeof(*l->earlier));
 	if (!l->earlier) {
 		lb_admin_job_refuse(job, "out of memory");
 		return;
@@ -266,25 +254,17 @@ static void flows_on_first_look(struct lb_admin_job *job)
 						 .bytes = {flows[i]->bytes[0], flows[i]->bytes[1]}};
 	l->looked_ns = lb_clock_ns();
 	lb_collection_free(&l->collection);
-	lb_timer_start(job->loop, &l->timer, job->request.over_ms);
+	lb_admin_job_wait(job, job->request.over_ms, flows_look_last);
 }
 
 void lb_admin_answer_flows(struct lb_admin_job *job)
 {
-	struct listing *l = calloc(1, sizeof(*l));
-
-	if (!l) {
-		lb_admin_job_refuse(job, "out of memory");
+	if (!lb_admin_job_work(job, sizeof(struct listing), flows_drop))
 		return;
-	}
-	l->job = job;
-	lb_timer_init(&l->timer, flows_on_over);
-	job->work = l;
-	job->drop = flows_drop;
 	if (job->request.over_ms)
 		flows_look(job, false, flows_on_first_look);
 	else
-		flows_look(job, true, flows_on_collected);
+		flows_look_last(job);
 }
 
 /* --- kill ------------------------------------------------------------------------------------- */
@@ -342,10 +322,8 @@ static void flows_on_hunted(struct lb_admin_job *job)
 		lb_info("flow %016llx: killed by lbctl", (unsigned long long)job->request.flow);
 	else
 		lb_info("%s: killed by lbctl", LB_COUNTED(h->found, "flow"));
-	lb_admin_text_begin(&job->reply,
-			    job->request.flow ? NULL : json_pack("{s:i}", "killed", (int)h->found));
-	lb_admin_text_end(&job->reply);
-	lb_admin_job_end(job);
+	lb_admin_job_answer(job, job->request.flow ? json_object()
+						   : json_pack("{s:i}", "killed", (int)h->found));
 }
 
 static void flows_drop_hunt(struct lb_admin_job *job)
@@ -353,21 +331,16 @@ static void flows_drop_hunt(struct lb_admin_job *job)
 	struct hunt *h = job->work;
 
 	lb_flow_iter_free(&h->iter);
-	free(h);
 }
 
 void lb_admin_answer_kill(struct lb_admin_job *job)
 {
-	struct hunt *h = calloc(1, sizeof(*h));
+	struct hunt *h = lb_admin_job_work(job, sizeof(*h), flows_drop_hunt);
 	const struct lb_flow_iter_opts opts = {.visit = flows_visit, .done = flows_done, .arg = h};
 
-	if (!h) {
-		lb_admin_job_refuse(job, "out of memory");
+	if (!h)
 		return;
-	}
 	h->job = job;
-	job->work = h;
-	job->drop = flows_drop_hunt;
 	lb_admin_job_leave(job, flows_on_hunted);
 	if (lb_flow_iter_start(&h->iter, job->opts->envs, job->opts->envs_count, &opts) &&
 	    !h->iter) {

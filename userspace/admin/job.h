@@ -26,16 +26,28 @@ struct lb_admin_job {
 	struct lb_loop *loop;           /* the event loop of the admin thread */
 	struct lb_admin_client *client; /* NULL: the client has disconnected */
 	struct lb_admin_request request;
-	/* Called in the admin thread when the job is back. */
+	/* Called in the admin thread when the job is back, or has waited. */
 	void (*next)(struct lb_admin_job *job);
 	bool woken; /* atomic: the job is back, but next() has not been called */
 	struct lb_admin_text reply;
-	/* Private data of the function that answers the request. */
+	struct lb_timer timer; /* of lb_admin_job_wait() */
+	uint64_t begin_ms;     /* when the request came */
+
+	/* Private data of the function that answers the request: lb_admin_job_work(). */
 	void *work;
-	/* Frees <work>; never called while the job is away. */
+	/* Frees what <work> owns, or is NULL; never called while the job is away. */
 	void (*drop)(struct lb_admin_job *job);
 };
 
+/*
+ * Returns job->work: <size> bytes of zeros, which are freed with the job. NULL: out of memory, and
+ * the job has been refused. Admin thread.
+ */
+void *lb_admin_job_work(struct lb_admin_job *job, size_t size,
+			void (*drop)(struct lb_admin_job *job));
+/* Calls <next> after <ms>. Admin thread. */
+void lb_admin_job_wait(struct lb_admin_job *job, uint64_t ms,
+		       void (*next)(struct lb_admin_job *job));
 /*
  * Marks the job as away, before another thread gets it. <next> is called when it is back. Admin
  * thread.

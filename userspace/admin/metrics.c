@@ -45,7 +45,9 @@ static const char *const directions[] = {"up", "down"};
 #define for_each_place(v, p) \
 	for (const struct place *p = (v)->places; p < (v)->places + (v)->count; p++)
 
-#define for_each_rule(v, p) for_each_place(v, p) if (!p->rule->of)
+#define for_each_rule(v, p)   \
+	for_each_place (v, p) \
+		if (!p->rule->of)
 
 /*
  * Whether the page has a series with this value. Most series of a large configuration are 0 for
@@ -126,8 +128,7 @@ static const char *metrics_side(unsigned int i)
 static void metrics_queues(const struct view *v)
 {
 	lb_metric_head(v->out, LB_METRIC_QUEUE);
-	for_each_place(v, p)
-	{
+	for_each_place (v, p) {
 		uint32_t waiting = lb_select_waiting(p->rule->select);
 
 		if (p->rule->config->queue.max || metrics_shows(v, waiting))
@@ -312,9 +313,10 @@ static void metrics_files(const struct view *v)
 
 /* --- backends --------------------------------------------------------------------------------- */
 
-#define for_each_backend(p, b)                                                                     \
-	for (const struct lb_pool_row *b = (p)->backends; b < (p)->backends + (p)->backends_count; \
-	     b++)
+#define for_each_backend(v, p, b)                               \
+	for_each_place (v, p)                                   \
+		for (const struct lb_pool_row *b = p->backends; \
+		     b < p->backends + p->backends_count; b++)
 
 static const char *metrics_backend(const struct lb_pool_row *b)
 {
@@ -326,8 +328,7 @@ static void metrics_by_backend(const struct view *v, enum lb_metric m,
 			       uint64_t (*read)(const struct lb_pool_row *b), bool always)
 {
 	lb_metric_head(v->out, m);
-	for_each_place(v, p) for_each_backend(p, b)
-	{
+	for_each_backend (v, p, b) {
 		uint64_t value = read(b);
 
 		if (always || metrics_shows(v, value))
@@ -355,8 +356,8 @@ READ(draining, b->draining)
 static void metrics_backend_active(const struct view *v)
 {
 	lb_metric_head(v->out, LB_METRIC_BACKEND_ACTIVE);
-	for_each_place(v, p)
-		for_each_backend(p, b) if (metrics_shows(v, b->counts.connections | b->active))
+	for_each_backend (v, p, b)
+		if (metrics_shows(v, b->counts.connections | b->active))
 			lb_metric_sample(v->out, LB_METRIC_BACKEND_ACTIVE, b->active,
 					 metrics_name(p), metrics_backend(b));
 }
@@ -365,18 +366,21 @@ static void metrics_backend_active(const struct view *v)
 static void metrics_backend_addresses(const struct view *v)
 {
 	lb_metric_head(v->out, LB_METRIC_BACKEND_ADDRESSES);
-	for_each_place(v, p) for_each_backend(p, b) if (metrics_shows(v, metrics_read_lookups(b)))
-		lb_metric_sample(v->out, LB_METRIC_BACKEND_ADDRESSES, b->backends, metrics_name(p),
-				 metrics_backend(b));
+	for_each_backend (v, p, b)
+		if (metrics_shows(v, metrics_read_lookups(b)))
+			lb_metric_sample(v->out, LB_METRIC_BACKEND_ADDRESSES, b->backends,
+					 metrics_name(p), metrics_backend(b));
 }
 
 static void metrics_backend_traffic(const struct view *v)
 {
 	lb_metric_head(v->out, LB_METRIC_BACKEND_TRAFFIC);
-	for_each_place(v, p) for_each_backend(
-		p, b) for (unsigned int d = 0; d < 2; d++) if (metrics_shows(v, b->counts.bytes[d]))
-		lb_metric_sample(v->out, LB_METRIC_BACKEND_TRAFFIC, b->counts.bytes[d],
-				 metrics_name(p), metrics_backend(b), directions[d]);
+	for_each_backend (v, p, b)
+		for (unsigned int d = 0; d < 2; d++)
+			if (metrics_shows(v, b->counts.bytes[d]))
+				lb_metric_sample(v->out, LB_METRIC_BACKEND_TRAFFIC,
+						 b->counts.bytes[d], metrics_name(p),
+						 metrics_backend(b), directions[d]);
 }
 
 static void metrics_backend_durations(const struct view *v)
@@ -386,11 +390,12 @@ static void metrics_backend_durations(const struct view *v)
 	lb_metric_head(v->out, LB_METRIC_BACKEND_CONNECT_DURATION);
 	if (v->detail < least)
 		return;
-	for_each_place(v, p) for_each_backend(p, b) metrics_histogram(
-		v, LB_METRIC_BACKEND_CONNECT_DURATION, least, &connect_buckets, b->counts.connects,
-		b->counts.connect_sum_us, metrics_name(p), metrics_backend(b));
+	for_each_backend (v, p, b)
+		metrics_histogram(v, LB_METRIC_BACKEND_CONNECT_DURATION, least, &connect_buckets,
+				  b->counts.connects, b->counts.connect_sum_us, metrics_name(p),
+				  metrics_backend(b));
 	lb_metric_head(v->out, LB_METRIC_BACKEND_FIRST_BYTE_DURATION);
-	for_each_place(v, p) for_each_backend(p, b)
+	for_each_backend (v, p, b)
 		metrics_histogram(v, LB_METRIC_BACKEND_FIRST_BYTE_DURATION, least,
 				  &first_byte_buckets, b->counts.first_bytes,
 				  b->counts.first_byte_sum_us, metrics_name(p), metrics_backend(b));
@@ -402,8 +407,7 @@ static void metrics_drain_deadlines(const struct view *v)
 	uint64_t now = lb_clock_ms();
 
 	lb_metric_head(v->out, LB_METRIC_BACKEND_DRAIN_DEADLINE);
-	for_each_place(v, p) for_each_backend(p, b)
-	{
+	for_each_backend (v, p, b) {
 		uint64_t until = b->drain_until_ms;
 
 		if (until)
@@ -600,7 +604,8 @@ static enum lb_metrics_detail metrics_choose_detail(const struct view *v)
 {
 	size_t backends = 0;
 
-	for_each_place(v, p) backends += p->backends_count;
+	for_each_place (v, p)
+		backends += p->backends_count;
 	if (backends <= LB_METRICS_BACKENDS_ALL)
 		return LB_METRICS_DETAIL_ALL;
 	return v->count <= LB_METRICS_RULES_HISTOGRAMS ? LB_METRICS_DETAIL_RULES
@@ -612,14 +617,12 @@ static int metrics_write_rules(FILE *out, struct lb_service *s,
 {
 	const struct lb_rule *rules;
 	size_t count = lb_service_rules(s, &rules);
-	LB_AUTO_FREE struct lb_counters *sums = calloc(count + 1, sizeof(*sums));
+	LB_AUTO_FREE struct lb_counters *sums = lb_service_collect(s);
 	LB_AUTO_FREE struct place *places = calloc(count + 1, sizeof(*places));
 	struct view v = {
 		.out = out, .service = s, .places = places, .detail = lb_service_metrics_detail(s)};
-	int err = sums && places ? lb_service_collect(s, sums) : -ENOMEM;
+	int err = sums && places ? metrics_find_places(&v, s, selection, sums) : -ENOMEM;
 
-	if (!err)
-		err = metrics_find_places(&v, s, selection, sums);
 	if (!err && !v.count && !metrics_is_selected(selection, ""))
 		err = -ENOENT;
 	if (v.detail == LB_METRICS_DETAIL_AUTO)

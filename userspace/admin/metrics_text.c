@@ -5,7 +5,6 @@
  */
 #include "admin/metrics_text.h"
 
-#include <inttypes.h>
 #include <stdarg.h>
 #include <string.h>
 

@@ -271,11 +271,9 @@ int lb_overview_write(struct lb_admin_text *t, struct lb_service *s,
 	lb_admin_text_begin(t, first);
 	lb_service_hold(s);
 	v.rules_count = lb_service_rules(s, &v.rules);
-	v.sums = sums = calloc(v.rules_count + 1, sizeof(*sums));
+	v.sums = sums = lb_service_collect(s);
 	v.refusals = words = calloc(v.rules_count + 1, sizeof(json_t *));
 	if (sums && words)
-		err = lb_service_collect(s, sums);
-	if (!err)
 		err = overview_write_all(&v);
 	for (size_t i = 0; words && i < v.rules_count; i++)
 		json_decref(words[i]);

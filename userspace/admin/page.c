@@ -14,8 +14,6 @@
 
 #include <openssl/evp.h>
 
-#include "base/cleanup.h"
-
 /* The Makefile rebuilds this file when page.html changes. */
 __asm__(".pushsection .rodata\n"
 	".global lb_page_html_begin\n"

@@ -20,10 +20,7 @@
 static const char draining[] = "the daemon is going down";
 
 struct work {
-	struct lb_timer timer;
-	struct lb_admin_job *job;
 	uint64_t awaited; /* number of the reload that was requested: the next one to begin */
-	uint64_t begin_ms;
 	char *changes;
 };
 
@@ -31,9 +28,7 @@ static void reload_drop(struct lb_admin_job *job)
 {
 	struct work *w = job->work;
 
-	lb_timer_stop(job->loop, &w->timer);
 	free(w->changes);
-	free(w);
 }
 
 static void reload_refuse(struct lb_admin_job *job, const char *what, const char *changes)
@@ -70,32 +65,24 @@ static void reload_refuse_reload(struct lb_admin_job *job, const char *why, cons
 	reload_refuse(job, what, changes);
 }
 
-static void reload_on_look(struct lb_timer *t)
+static void reload_on_look(struct lb_admin_job *job)
 {
-	struct work *w = lb_container_of(t, struct work, timer);
-	struct lb_reload_report now = lb_service_reloads(w->job->opts->service);
+	const struct work *w = job->work;
+	struct lb_reload_report now = lb_service_reloads(job->opts->service);
 	uint64_t ended = now.applied + now.refused;
 
-	if (!w->job->client) {
-		lb_admin_job_end(w->job);
-		return;
-	}
-	if (ended >= w->awaited) {
-		if (now.results >> (ended - w->awaited) & 1)
-			reload_answer(w->job, true, now.generation, w->changes);
-		else
-			reload_refuse_reload(w->job, now.why, w->changes);
-		return;
-	}
-	if (lb_service_is_draining(w->job->opts->service)) {
-		lb_admin_job_refuse(w->job, draining);
-		return;
-	}
-	if (lb_loop_now_ms(w->job->loop) - w->begin_ms > MOST_MS) {
-		lb_admin_job_refuse(w->job, "the reload is still running: see the daemon's log");
-		return;
-	}
-	lb_timer_start(w->job->loop, t, LOOK_MS);
+	if (!job->client)
+		lb_admin_job_end(job);
+	else if (ended >= w->awaited && now.results >> (ended - w->awaited) & 1)
+		reload_answer(job, true, now.generation, w->changes);
+	else if (ended >= w->awaited)
+		reload_refuse_reload(job, now.why, w->changes);
+	else if (lb_service_is_draining(job->opts->service))
+		lb_admin_job_refuse(job, draining);
+	else if (lb_loop_now_ms(job->loop) - job->begin_ms > MOST_MS)
+		lb_admin_job_refuse(job, "the reload is still running: see the daemon's log");
+	else
+		lb_admin_job_wait(job, LOOK_MS, reload_on_look);
 }
 
 /*
@@ -116,24 +103,16 @@ static int reload_explain(struct lb_admin_job *job, char **ret)
 
 static void reload_ask_main(struct lb_admin_job *job, char **changes)
 {
-	struct work *w = calloc(1, sizeof(*w));
+	struct work *w = lb_admin_job_work(job, sizeof(*w), reload_drop);
 
-	if (!w) {
-		lb_admin_job_refuse(job, "out of memory");
+	if (!w)
 		return;
-	}
-	w->job = job;
 	w->awaited = lb_service_reloads(job->opts->service).begun + 1;
-	w->begin_ms = lb_loop_now_ms(job->loop);
 	w->changes = LB_TAKE_PTR(*changes);
-	lb_timer_init(&w->timer, reload_on_look);
-	job->work = w;
-	job->drop = reload_drop;
-	if (kill(getpid(), SIGHUP)) {
+	if (kill(getpid(), SIGHUP))
 		lb_admin_job_refuse(job, strerror(errno));
-		return;
-	}
-	lb_timer_start(job->loop, &w->timer, LOOK_MS);
+	else
+		lb_admin_job_wait(job, LOOK_MS, reload_on_look);
 }
 
 void lb_admin_answer_reload(struct lb_admin_job *job)

@@ -5,8 +5,6 @@
 #include <stdlib.h>
 #include <string.h>
 
-#include "base/cleanup.h"
-
 #define FIRST_ROOM 4096u
 
 /* Makes space for <len> more bytes. False: the text has failed. */

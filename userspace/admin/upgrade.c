@@ -24,22 +24,10 @@
 #define ENV_MAX      4096u
 
 struct work {
-	struct lb_timer timer;
-	struct lb_admin_job *job;
 	pid_t pid;
-	uint64_t begin_ms;
-	uint64_t most_ms;
 	int status; /* exit status of the new daemon, when <ended> */
 	bool ended;
 };
-
-static void upgrade_drop(struct lb_admin_job *job)
-{
-	struct work *w = job->work;
-
-	lb_timer_stop(job->loop, &w->timer);
-	free(w);
-}
 
 /* --- starting the new daemon ------------------------------------------------------------------ */
 
@@ -127,34 +115,31 @@ static int upgrade_spawn(const char *binary, char *const *argv, pid_t *ret)
 
 /* --- the result ------------------------------------------------------------------------------- */
 
-static void upgrade_succeed(struct work *w)
+static void upgrade_succeed(struct lb_admin_job *job, pid_t pid)
 {
 	json_t *head =
-		json_pack("{s:i,s:i,s:I}", "pid", (int)w->pid, "before", (int)getpid(), "took_ms",
-			  (json_int_t)(lb_loop_now_ms(w->job->loop) - w->begin_ms));
+		json_pack("{s:i,s:i,s:I}", "pid", (int)pid, "before", (int)getpid(), "took_ms",
+			  (json_int_t)(lb_loop_now_ms(job->loop) - job->begin_ms));
 
-	if (!head) {
-		lb_admin_job_refuse(w->job, "it has been taken over, and there is no memory to say "
-					    "more");
-		return;
-	}
-	lb_admin_text_begin(&w->job->reply, head);
-	lb_admin_text_end(&w->job->reply);
-	lb_admin_job_end(w->job);
+	if (head)
+		lb_admin_job_answer(job, head);
+	else
+		lb_admin_job_refuse(job,
+				    "it has been taken over, and there is no memory to say more");
 }
 
-static void upgrade_fail_with(struct work *w, const char *what)
+static void upgrade_fail_with(struct lb_admin_job *job, const char *what)
 {
 	char why[LB_ADMIN_WHY_MAX + 64];
 
 	(void)snprintf(why, sizeof(why), "the new daemon %s; this one serves on", what);
 	lb_err("upgrade: %s", why);
-	lb_admin_job_refuse(w->job, why);
+	lb_admin_job_refuse(job, why);
 }
 
-static void upgrade_tell_end(struct work *w, int status)
+static void upgrade_tell_end(struct lb_admin_job *job, int status)
 {
-	const char *reason = lb_service_takeover_failure(w->job->opts->service);
+	const char *reason = lb_service_takeover_failure(job->opts->service);
 	char what[LB_ADMIN_WHY_MAX];
 
 	if (WIFSIGNALED(status))
@@ -164,41 +149,36 @@ static void upgrade_tell_end(struct work *w, int status)
 	else
 		(void)snprintf(what, sizeof(what), "has ended with exit code %d: %s",
 			       WEXITSTATUS(status), *reason ? reason : "the log tells why");
-	upgrade_fail_with(w, what);
+	upgrade_fail_with(job, what);
 }
 
-static void upgrade_on_look(struct lb_timer *t)
+static void upgrade_on_look(struct lb_admin_job *job)
 {
-	struct work *w = lb_container_of(t, struct work, timer);
-	int status;
+	uint64_t most_ms = job->request.timeout_ms ? job->request.timeout_ms : MOST_MS;
+	struct lb_service *s = job->opts->service;
+	struct work *w = job->work;
 
-	if (lb_service_successor(w->job->opts->service) == w->pid) {
-		upgrade_succeed(w);
-		return;
-	}
-	if (w->ended) {
-		upgrade_tell_end(w, w->status);
-		return;
-	}
-	if (waitpid(w->pid, &w->status, WNOHANG) == w->pid) {
+	if (lb_service_successor(s) == w->pid) {
+		upgrade_succeed(job, w->pid);
+	} else if (w->ended) {
+		upgrade_tell_end(job, w->status);
+	} else if (waitpid(w->pid, &w->status, WNOHANG) == w->pid) {
 		/* The reason why it ended may still be on its way to the main thread. */
 		w->ended = true;
-		lb_timer_start(w->job->loop, t, LAST_WORD_MS);
-		return;
-	}
-	/*
-	 * After the time limit, the new daemon is killed, unless the takeover is just being
-	 * committed. The claim makes sure that only one of the two happens.
-	 */
-	if (lb_loop_now_ms(w->job->loop) - w->begin_ms >= w->most_ms &&
-	    lb_service_claim_commit(w->job->opts->service)) {
+		lb_admin_job_wait(job, LAST_WORD_MS, upgrade_on_look);
+	} else if (lb_loop_now_ms(job->loop) - job->begin_ms >= most_ms &&
+		   lb_service_claim_commit(s)) {
+		/*
+		 * After the time limit, the new daemon is killed, unless the takeover is just being
+		 * committed. The claim makes sure that only one of the two happens.
+		 */
 		kill(w->pid, SIGKILL);
-		(void)waitpid(w->pid, &status, 0);
-		lb_service_unclaim_commit(w->job->opts->service);
-		upgrade_fail_with(w, "took too long");
-		return;
+		(void)waitpid(w->pid, &w->status, 0);
+		lb_service_unclaim_commit(s);
+		upgrade_fail_with(job, "took too long");
+	} else {
+		lb_admin_job_wait(job, LOOK_MS, upgrade_on_look);
 	}
-	lb_timer_start(w->job->loop, t, LOOK_MS);
 }
 
 void lb_admin_answer_upgrade(struct lb_admin_job *job)
@@ -215,17 +195,9 @@ void lb_admin_answer_upgrade(struct lb_admin_job *job)
 		lb_admin_job_refuse(job, refusal ? refusal : "it does not know how it was started");
 		return;
 	}
-	w = calloc(1, sizeof(*w));
-	if (!w) {
-		lb_admin_job_refuse(job, "out of memory");
+	w = lb_admin_job_work(job, sizeof(*w), NULL);
+	if (!w)
 		return;
-	}
-	w->job = job;
-	w->begin_ms = lb_loop_now_ms(job->loop);
-	w->most_ms = job->request.timeout_ms ? job->request.timeout_ms : MOST_MS;
-	lb_timer_init(&w->timer, upgrade_on_look);
-	job->work = w;
-	job->drop = upgrade_drop;
 	err = upgrade_spawn(binary, self->argv, &w->pid);
 	if (err) {
 		char why[LB_ADMIN_WHY_MAX];
@@ -236,5 +208,5 @@ void lb_admin_answer_upgrade(struct lb_admin_job *job)
 		return;
 	}
 	lb_info("upgrade: %s is started, as process %d", binary, w->pid);
-	lb_timer_start(job->loop, &w->timer, LOOK_MS);
+	lb_admin_job_wait(job, LOOK_MS, upgrade_on_look);
 }

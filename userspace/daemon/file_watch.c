@@ -115,8 +115,7 @@ static int file_watch_set_up(struct lb_file_watch *w)
 	file_watch_watch_parent(fd, path);
 	/* The file may be a mount of its own. Writes to it then cause no event in its directory. */
 	(void)inotify_add_watch(fd, path, IN_CLOSE_WRITE);
-	if (w->fd >= 0)
-		close(w->fd);
+	lb_cleanup_close(&w->fd);
 	w->fd = LB_TAKE_FD(fd);
 	return 0;
 }
@@ -147,8 +146,7 @@ void lb_file_watch_close(struct lb_file_watch **pw)
 	if (!w)
 		return;
 	*pw = NULL;
-	if (w->fd >= 0)
-		close(w->fd);
+	lb_cleanup_close(&w->fd);
 	free(w->path);
 	free(w);
 }

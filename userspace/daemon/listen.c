@@ -150,25 +150,13 @@ static int listen_take_rest(struct listening *l)
 	return err;
 }
 
-static int listen_open_address(struct lb_pending_listeners *pending, struct lb_service *s,
-			       const struct lb_rule *rule, const struct lb_addr *at, int mss,
-			       struct lb_listen_fds *handed, struct lb_takeover *before)
+static int listen_open_address(struct listening l, struct lb_takeover *before)
 {
-	struct listening l = {
-		.pending = pending,
-		.s = s,
-		.rule = rule,
-		.addr = at,
-		.handed = handed,
-		.takeover = before,
-		.mss = mss,
-		.first = pending->count,
-	};
 	char addr[LB_ADDR_STR_MAX];
 	int err = 0;
 
-	for (uint32_t w = 0; w < s->workers_count && !err; w++) {
-		bool there = lb_listen_fds_has(handed, at);
+	for (uint32_t w = 0; w < l.s->workers_count && !err; w++) {
+		bool there = lb_listen_fds_has(l.handed, l.addr);
 
 		err = listen_add(&l, w, listen_find_socket(&l, w));
 		l.adopted += there;
@@ -176,34 +164,30 @@ static int listen_open_address(struct lb_pending_listeners *pending, struct lb_s
 	if (!err)
 		err = listen_take_rest(&l);
 	if (err)
-		listen_log_refused(rule, at, err);
+		listen_log_refused(l.rule, l.addr, err);
 	else if (l.adopted && !before)
-		lb_info("rule %s: the listener at %s was handed in", rule->config->name,
-			lb_addr_format(at, addr));
+		lb_info("rule %s: the listener at %s was handed in", l.rule->config->name,
+			lb_addr_format(l.addr, addr));
 	else if (l.adopted)
-		err = lb_takeover_keep(before, at);
-	return err;
-}
-
-static int listen_open_rule(struct lb_pending_listeners *pending, struct lb_service *s,
-			    const struct lb_rule *rule, struct lb_listen_fds *handed,
-			    struct lb_takeover *before)
-{
-	int mss = lb_rule_segment(s, rule), err = 0;
-
-	for (size_t i = 0; i < rule->config->addresses_count && !err; i++)
-		err = listen_open_address(pending, s, rule, &rule->config->addresses[i], mss,
-					  handed, before);
+		err = lb_takeover_keep(before, l.addr);
 	return err;
 }
 
 int lb_listen_open(struct lb_pending_listeners *pending, struct lb_service *s,
 		   struct lb_listen_fds *handed, struct lb_takeover *before)
 {
+	struct listening l = {.pending = pending, .s = s, .handed = handed, .takeover = before};
 	int err = 0;
 
-	for (size_t r = 0; r < s->config->rules_count && !err; r++)
-		err = listen_open_rule(pending, s, &s->rules[r], handed, before);
+	for (size_t r = 0; r < s->config->rules_count && !err; r++) {
+		l.rule = &s->rules[r];
+		l.mss = lb_rule_segment(s, l.rule);
+		for (size_t i = 0; i < l.rule->config->addresses_count && !err; i++) {
+			l.addr = &l.rule->config->addresses[i];
+			l.first = pending->count;
+			err = listen_open_address(l, before);
+		}
+	}
 	return err;
 }
 

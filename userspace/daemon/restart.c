@@ -5,7 +5,6 @@
  */
 #include "daemon/restart.h"
 
-#include <inttypes.h>
 #include <stdio.h>
 #include <stdlib.h>
 #include <string.h>

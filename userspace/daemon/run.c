@@ -145,12 +145,6 @@ static bool run_poll_offer(struct lb_run *r)
 	return lb_takeover_offer_timeout(r->offer) >= 0;
 }
 
-/* Whether a client of the admin socket waits for an answer, or has not read all of it. */
-static bool run_is_answering(const struct lb_service *s)
-{
-	return s->admin && lb_admin_is_answering(s->admin);
-}
-
 static void run_drain(struct lb_run *r)
 {
 	const struct timespec step = {.tv_nsec = DRAIN_STEP_MS * 1000000L};
@@ -182,8 +176,8 @@ static void run_drain(struct lb_run *r)
 		if (lb_stop_drain_step(service, lb_clock_ms() - begin) || wanted)
 			continue;
 		/* `lbctl upgrade` may still wait for its answer. */
-		if (!lb_takeover_offer_successor(r->offer) || !run_is_answering(service) ||
-		    lb_clock_ms() - begin > ANSWERS_MS)
+		if (!lb_takeover_offer_successor(r->offer) || !service->admin ||
+		    !lb_admin_is_answering(service->admin) || lb_clock_ms() - begin > ANSWERS_MS)
 			return;
 	}
 }
@@ -398,6 +392,5 @@ void lb_run_close(struct lb_run *r)
 	lb_takeover_free(&r->before);
 	lb_file_watch_close(&r->watch);
 	lb_path_watch_free(&r->paths);
-	if (r->signals_fd >= 0)
-		close(r->signals_fd);
+	lb_cleanup_close(&r->signals_fd);
 }

@@ -13,7 +13,6 @@
 #include <time.h>
 
 #include "base/cleanup.h"
-#include "base/clock.h"
 #include "base/log.h"
 #include "base/plural.h"
 #include "flowtable/limits.h"

@@ -68,6 +68,14 @@ static bool difference_is_one_of(const char *name, const char *const *names, siz
 	return false;
 }
 
+static void difference_report_entry(struct walk *w, const char *key, const char *was,
+				    const char *is)
+{
+	w->tell(w->arg,
+		&(struct lb_difference){
+			.kind = w->kind, .rule = w->rule, .key = key, .was = was, .is = is});
+}
+
 /* --- values ----------------------------------------------------------------------------------- */
 
 /* Prints all items of a list. Use it for short lists. */
@@ -116,11 +124,9 @@ static void difference_report_value(struct walk *w, const struct lb_schema_key *
 {
 	LB_AUTO_FREE char *before = difference_text_of(key, was);
 	LB_AUTO_FREE char *after = difference_text_of(key, is);
-	const struct lb_difference d = {
-		.kind = w->kind, .rule = w->rule, .key = path, .was = before, .is = after};
 
 	if (before && after)
-		w->tell(w->arg, &d);
+		difference_report_entry(w, path, before, after);
 	else
 		w->err = -ENOMEM;
 }
@@ -165,14 +171,6 @@ static const struct lb_backend_config *difference_find_backend(const struct list
 		if (!strcmp(list->all[i].addr, addr))
 			return &list->all[i];
 	return NULL;
-}
-
-static void difference_report_entry(struct walk *w, const char *key, const char *was,
-				    const char *is)
-{
-	w->tell(w->arg,
-		&(struct lb_difference){
-			.kind = w->kind, .rule = w->rule, .key = key, .was = was, .is = is});
 }
 
 static void difference_walk_backends(struct walk *w, const char *key, struct list was,
@@ -286,9 +284,7 @@ static void difference_walk_list_file(struct walk *w, const char *key,
 	snprintf(after, sizeof(after), "%zu %s (changed)", is->count,
 		 lb_plural(is->count, "entry", "entries"));
 	w->kind = LB_DIFFERENCE_CHANGED;
-	w->tell(w->arg,
-		&(struct lb_difference){
-			.kind = w->kind, .rule = w->rule, .key = key, .was = before, .is = after});
+	difference_report_entry(w, key, before, after);
 }
 
 static bool difference_has_file(const struct lb_dated_files *files,

@@ -8,7 +8,6 @@
 
 #include <errno.h>
 #include <stdlib.h>
-#include <string.h>
 
 #include "base/cleanup.h"
 #include "base/clock.h"
@@ -16,6 +15,7 @@
 #include "base/plural.h"
 #include "flowtable/entries.h"
 #include "flowtable/table.h"
+#include "service/rebalance.h"
 #include "session/flow_iter.h"
 #include "session/session.h"
 #include "session/snapshot.h"
@@ -281,11 +281,6 @@ static void drain_done(void *arg)
 
 /* --- in the watching thread ------------------------------------------------------------------- */
 
-static uint64_t drain_flows_of(const struct lb_backend *b)
-{
-	return lb_backend_active(b);
-}
-
 static uint64_t drain_bytes_of(const struct lb_backend *b)
 {
 	return __atomic_load_n(&b->counts.bytes[0], __ATOMIC_RELAXED) +
@@ -325,7 +320,7 @@ static void drain_log_done(const struct lb_drain *drain)
 static void drain_update(struct lb_drain *drain)
 {
 	struct lb_backend *b = drain->backend;
-	uint64_t flows = drain_flows_of(b), now = lb_clock_ms();
+	uint64_t flows = lb_backend_active(b), now = lb_clock_ms();
 
 	/*
 	 * The bytes are complete only if the flow iterator has counted the backend from begin to
@@ -400,6 +395,15 @@ static void drain_visit_flows(struct lb_drains *d)
 	(void)lb_flow_iter_start(&d->iter, d->envs, d->opts.workers_count, &opts);
 }
 
+static void drain_visit_now(void *arg)
+{
+	struct lb_drains *d = arg;
+
+	if (!d->iter)
+		drain_visit_flows(d);
+	drain_schedule(d);
+}
+
 static void drain_on_look(struct lb_timer *t)
 {
 	struct lb_drains *d = lb_container_of(t, struct lb_drains, look);
@@ -471,15 +475,6 @@ static int drain_add(struct lb_drains *d, const struct lb_rule *rule, struct lb_
 	return 0;
 }
 
-static void drain_mark(const struct lb_rule *rule, struct lb_backend *b, bool on)
-{
-	int err = lb_select_mark(rule->select, b, LB_BACKEND_DRAINS, on);
-
-	if (err)
-		lb_warn("rule %s: could not rebalance the weights: %s", rule->config->name,
-			strerror(-err));
-}
-
 static void drain_log_begin(const struct lb_drain *drain, uint64_t ms)
 {
 	char when[64] = "none is ever cut";
@@ -501,22 +496,21 @@ int lb_drain_begin(struct lb_drains *d, const struct lb_rule *rule, struct lb_ba
 
 	if (err)
 		return err;
-	drain_mark(rule, b, true);
+	lb_select_mark_only(rule->select, b, LB_BACKEND_DRAINS, true);
+	lb_rebalance_now(rule);
 	/*
 	 * Count the flows after the mark: from here on there are no new ones. Flows that this drain
 	 * has closed or cut before count too.
 	 */
-	if (drain->had < drain_flows_of(b) + drain_closed_of(drain) + drain_cut_of(drain))
-		drain->had = drain_flows_of(b) + drain_closed_of(drain) + drain_cut_of(drain);
-	drain->done = !drain_flows_of(b);
+	if (drain->had < lb_backend_active(b) + drain_closed_of(drain) + drain_cut_of(drain))
+		drain->had = lb_backend_active(b) + drain_closed_of(drain) + drain_cut_of(drain);
+	drain->done = !lb_backend_active(b);
 	__atomic_store_n(&drain->at_once, !ms, __ATOMIC_RELAXED);
 	__atomic_store_n(&drain->until_ms, until, __ATOMIC_RELAXED);
 	__atomic_store_n(&b->drain_until_ms, until >= LB_DRAIN_OPEN ? 0 : until, __ATOMIC_RELAXED);
 	if (!quietly)
 		drain_log_begin(drain, ms);
-	if (!d->iter)
-		drain_visit_flows(d);
-	drain_schedule(d);
+	drain_visit_now(d);
 	return 0;
 }
 
@@ -527,10 +521,11 @@ bool lb_drain_end(struct lb_drains *d, const struct lb_rule *rule, struct lb_bac
 	if (!drain)
 		return false;
 	drain_detach(drain);
-	drain_mark(rule, b, false);
+	lb_select_mark_only(rule->select, b, LB_BACKEND_DRAINS, false);
+	lb_rebalance_now(rule);
 	lb_info("rule %s: backend %s drains no more, after %.1f s; it has %s", rule->config->name,
 		b->config->addr, (double)(lb_clock_ms() - drain->begun_ms) / 1000,
-		LB_COUNTED(drain_flows_of(b), "flow"));
+		LB_COUNTED(lb_backend_active(b), "flow"));
 	if (!d->iter)
 		drain_free(drain);
 	drain_schedule(d);
@@ -549,7 +544,7 @@ int lb_drain_follow(struct lb_drains *d, const struct lb_rule *rule, struct lb_b
 	 * left the pool and came back. Without flows the drain is not worth a line in the log.
 	 */
 	return lb_drain_begin(d, rule, b, t->has_drain_ms ? t->drain_ms : LB_DRAIN_OPEN,
-			      !drain_flows_of(b));
+			      !lb_backend_active(b));
 }
 
 void lb_drain_leave(struct lb_drains *d, struct lb_backend *b)
@@ -561,15 +556,6 @@ void lb_drain_leave(struct lb_drains *d, struct lb_backend *b)
 	drain_detach(drain);
 	if (!d->iter)
 		drain_free(drain);
-}
-
-static void drain_visit_now(void *arg)
-{
-	struct lb_drains *d = arg;
-
-	if (!d->iter)
-		drain_visit_flows(d);
-	drain_schedule(d);
 }
 
 void lb_drains_all(struct lb_drains *d)
@@ -622,7 +608,7 @@ bool lb_drain_report(const struct lb_drains *d, const struct lb_backend *b,
 	if (!drain)
 		return false;
 	*ret = (struct lb_drain_report){
-		.flows = drain_flows_of(b),
+		.flows = lb_backend_active(b),
 		.forecast = drain->forecast,
 		.since_ms = now - drain->begun_ms,
 		.cut_in_ms = drain_left_ms(drain, now),

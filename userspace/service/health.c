@@ -322,7 +322,7 @@ static void health_weigh(struct watched *w, uint32_t weight)
 static void health_step(struct watched *w)
 {
 	uint64_t all = w->rule->config->health_check.slow_start_ms;
-	uint64_t up = lb_loop_now_ms(w->health->opts.loop) - w->slow_from_ms;
+	uint64_t up = health_now_ms(w) - w->slow_from_ms;
 	uint32_t whole = w->backend->whole_weight, now = whole;
 
 	if (up < all) {
@@ -364,7 +364,7 @@ static void health_on_change(const struct lb_health_change *c)
 
 	/* With a slow start, the backend's share begins at next to nothing. */
 	if (c->up && w->rule->config->health_check.slow_start_ms) {
-		w->slow_from_ms = lb_loop_now_ms(w->health->opts.loop);
+		w->slow_from_ms = health_now_ms(w);
 		health_step(w);
 	}
 	health_mark(w, LB_BACKEND_DOWN, !c->up);
@@ -432,7 +432,7 @@ static void health_on_return(struct lb_timer *t)
 		health_look_for_proof(w);
 		return;
 	}
-	lb_passive_return(&w->passive, &w->passive_config, lb_loop_now_ms(w->health->opts.loop));
+	lb_passive_return(&w->passive, &w->passive_config, health_now_ms(w));
 	health_mark(w, LB_BACKEND_EJECTED, false);
 	health_log_returned(w->rule, w->backend);
 	health_await_proof(w);
@@ -453,7 +453,7 @@ static void health_on_failures(void *arg)
 {
 	struct watched *w = arg;
 	struct lb_backend *held = w->backend;
-	uint64_t now = lb_loop_now_ms(w->health->opts.loop);
+	uint64_t now = health_now_ms(w);
 	LB_AUTO(lb_failures_free) struct lb_failure *all = lb_failures_take(&w->failures);
 	bool own = false; /* a failure that no client can have caused */
 
@@ -525,8 +525,7 @@ static void health_forget(struct watched *w)
 	bool unknown = check->enabled && check->initial == LB_HEALTH_CHECK_INITIAL_UNKNOWN;
 
 	if (w->passive.out)
-		lb_passive_return(&w->passive, &w->passive_config,
-				  lb_loop_now_ms(w->health->opts.loop));
+		lb_passive_return(&w->passive, &w->passive_config, health_now_ms(w));
 	if (w->backend->out & LB_BACKEND_EJECTED)
 		health_mark(w, LB_BACKEND_EJECTED, false);
 	if (!!(w->backend->out & LB_BACKEND_DOWN) != unknown)
@@ -683,7 +682,7 @@ struct lb_health_known lb_health_known(const struct lb_backend *b)
 
 	if (!w || w->away)
 		return known;
-	now = lb_loop_now_ms(w->health->opts.loop);
+	now = health_now_ms(w);
 	if (w->check)
 		known.asked = lb_health_check_known(w->check, &known.up);
 	if (w->passive.out && w->passive.until_ms > now)
@@ -697,7 +696,7 @@ struct lb_health_known lb_health_known(const struct lb_backend *b)
 
 static void health_restore_passive(struct watched *w, const struct lb_health_known *known)
 {
-	uint64_t now = lb_loop_now_ms(w->health->opts.loop);
+	uint64_t now = health_now_ms(w);
 	uint64_t most = w->passive_config.eject_ms * 64;
 
 	if (!known->ejected_ms || !w->passive.last || w->passive.out)
@@ -717,7 +716,7 @@ void lb_health_restore(struct lb_backend *b, const struct lb_health_known *known
 		return;
 	if (known->asked && w->check && lb_health_check_restore(w->check, known->up))
 		health_mark(w, LB_BACKEND_DOWN, !known->up);
-	now = lb_loop_now_ms(w->health->opts.loop);
+	now = health_now_ms(w);
 	if (known->slow_ms && known->slow_ms < now && w->rule->config->health_check.slow_start_ms) {
 		w->slow_from_ms = now - known->slow_ms;
 		health_step(w);

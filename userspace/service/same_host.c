@@ -150,10 +150,6 @@ static void same_host_tell_hidden(const struct lb_same_host *h, const struct rul
 			lb_same_host_hides(h));
 }
 
-static void same_host_do_nothing(struct lb_worker *w, uint32_t index, void *arg)
-{
-}
-
 /*
  * Opens the kernel's part, and finds out with which value of same_host_bypass a rule gets the
  * bypass on this kernel. Returns NULL when no rule does, or after an error, which is logged.
@@ -205,7 +201,7 @@ static void same_host_bring(struct lb_same_host *h, const struct rules *r,
 	int unmarked = same_host_mark_rules(h, r, same_host_least(h)), uncommitted;
 
 	/* Each worker must see the marks before the kernel watches the first connection. */
-	lb_workers_do(workers, workers_count, same_host_do_nothing, NULL);
+	lb_workers_sync(workers, workers_count);
 	if (unmarked)
 		lb_same_host_begin_change(h);
 	uncommitted = lb_same_host_commit(h);

@@ -11,7 +11,6 @@
 #include "balance/select.h"
 #include "base/cleanup.h"
 #include "base/clock.h"
-#include "base/log.h"
 #include "flowtable/entries.h"
 #include "forward/sockmap/slots.h"
 #include "nat/backends.h"
@@ -321,18 +320,19 @@ uint64_t lb_service_log_dropped(const struct lb_service *s)
 	return s->access_log ? lb_access_log_dropped(s->access_log) : 0;
 }
 
-int lb_service_collect(struct lb_service *s, struct lb_counters *sums)
+struct lb_counters *lb_service_collect(struct lb_service *s)
 {
+	LB_AUTO_FREE struct lb_counters *sums = calloc(s->rules_count + 1, sizeof(*sums));
+
+	if (!sums)
+		return NULL;
 	for (size_t i = 0; s->before_counters && i < s->rules_count; i++)
 		lb_account_add(&sums[i], &s->before_counters[i]);
-	for (uint32_t i = 0; i < s->workers_count; i++) {
-		int err = lb_worker_collect(s->workers[i], sums);
-
-		if (err)
-			return err;
-	}
+	for (uint32_t i = 0; i < s->workers_count; i++)
+		if (lb_worker_collect(s->workers[i], sums))
+			return NULL;
 	lb_nat_backends_add_active(s->nat.backends, sums, s->rules_count);
-	return 0;
+	return LB_TAKE_PTR(sums);
 }
 
 uint64_t lb_service_flows(const struct lb_service *s)

@@ -91,10 +91,10 @@ struct lb_service_pools {
 /* <rule> must not be a route. The service is held. */
 struct lb_service_pools lb_service_pools(const struct lb_service *s, const struct lb_rule *rule);
 /*
- * Adds the counters of all workers, open flows included, to <sums>, which has an element for each
- * place. Returns 0 or -ENOMEM. The service is held. Not from a worker's thread.
+ * Returns the counters of all workers, open flows included, with an element for each place; free
+ * them with free(3). NULL: out of memory. The service is held. Not from a worker's thread.
  */
-int lb_service_collect(struct lb_service *s, struct lb_counters *sums);
+struct lb_counters *lb_service_collect(struct lb_service *s);
 
 /* --- flows, and what carries them ------------------------------------------------------------- */
 

@@ -6,17 +6,11 @@
  */
 #include "upgrade/backends.h"
 
-#include <stdlib.h>
-#include <string.h>
-
-#include "base/cleanup.h"
 #include "base/log.h"
 #include "service/backends.h"
 #include "service/drain.h"
 #include "service/health.h"
 #include "service/rebalance.h"
-
-#define NAME_BYTES 512u
 
 struct work {
 	struct lb_backends *backends;
@@ -24,10 +18,11 @@ struct work {
 	void (*fn)(struct work *w, struct lb_rule *rule, json_t *entries);
 };
 
-static const char *takeover_backends_name_of(const struct lb_rule *rule, char name[NAME_BYTES])
+const char *lb_takeover_full_name(const struct lb_rule *rule, char name[LB_TAKEOVER_FULL_NAME_MAX])
 {
-	(void)snprintf(name, NAME_BYTES, "%s%s%s", rule->of ? rule->of->config->name : "",
-		       rule->of ? "/" : "", rule->config->name);
+	(void)snprintf(name, LB_TAKEOVER_FULL_NAME_MAX, "%s%s%s",
+		       rule->of ? rule->of->config->name : "", rule->of ? "/" : "",
+		       rule->config->name);
 	return name;
 }
 
@@ -189,7 +184,7 @@ static void takeover_backends_read_rule(struct work *w, struct lb_rule *rule, js
 static void takeover_backends_do_all(void *arg)
 {
 	struct work *w = arg;
-	char name[NAME_BYTES];
+	char name[LB_TAKEOVER_FULL_NAME_MAX];
 	struct lb_rule *rules;
 	size_t count = lb_backends_rules(w->backends, &rules);
 
@@ -198,7 +193,7 @@ static void takeover_backends_do_all(void *arg)
 
 		if (!lb_backends_is_served(w->backends, i))
 			continue;
-		entries = json_object_get(w->all, takeover_backends_name_of(&rules[i], name));
+		entries = json_object_get(w->all, lb_takeover_full_name(&rules[i], name));
 		if (!entries && w->fn == takeover_backends_write_rule) {
 			entries = json_object();
 			json_object_set_new(w->all, name, entries);

@@ -10,6 +10,11 @@
 #include <jansson.h>
 
 struct lb_backends;
+struct lb_rule;
+
+#define LB_TAKEOVER_FULL_NAME_MAX 512u
+/* Writes the name by which the next daemon finds <rule>: "RULE" or "RULE/ROUTE". Returns <name>. */
+const char *lb_takeover_full_name(const struct lb_rule *rule, char name[LB_TAKEOVER_FULL_NAME_MAX]);
 
 /*
  * Returns a new object with what is known of the backends of all rules that are served; NULL: out

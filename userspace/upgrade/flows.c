@@ -8,12 +8,9 @@
 #include "upgrade/flows.h"
 
 #include <errno.h>
-#include <fcntl.h>
 #include <stdlib.h>
 #include <string.h>
 #include <sys/mman.h>
-#include <sys/stat.h>
-#include <unistd.h>
 
 #include "base/cleanup.h"
 #include "base/clock.h"
@@ -29,15 +26,14 @@
 #define BATCH 16u
 /* How many rules are remembered whose flows the other daemon does not take. */
 #define REFUSED_MAX 64u
-#define SEALS       (F_SEAL_WRITE | F_SEAL_SHRINK | F_SEAL_GROW)
 
 struct lb_takeover_flows {
 	struct lb_service *s;
 	int fd;
-	struct lb_handover_sweep *sweeps; /* one for each worker */
-	uint64_t refused[REFUSED_MAX];    /* ids of rules and routes whose flows are not taken */
+	uint64_t refused[REFUSED_MAX]; /* ids of rules and routes whose flows are not taken */
 	size_t refused_count;
-	bool over; /* the other daemon has ended, or does not answer */
+	bool over;                         /* the other daemon has ended, or does not answer */
+	struct lb_handover_sweep sweeps[]; /* one for each worker */
 };
 
 /* --- out -------------------------------------------------------------------------------------- */
@@ -84,43 +80,21 @@ static void takeover_flows_end_sweep(struct lb_worker *w, uint32_t index, void *
 	lb_handover_sweep_end(&f->sweeps[index]);
 }
 
-/*
- * Writes a record that is too large for a message to sealed memory (memfd). Returns its descriptor
- * or -errno.
- */
-static int takeover_flows_memory_of(const uint8_t *record, size_t size)
-{
-	LB_AUTO_CLOSE int fd = memfd_create("l4lb-flow", MFD_CLOEXEC | MFD_ALLOW_SEALING);
-
-	if (fd < 0 || write(fd, record, size) != (ssize_t)size || fcntl(fd, F_ADD_SEALS, SEALS))
-		return -EIO;
-	return LB_TAKE_FD(fd);
-}
-
-static int takeover_flows_send_record(const struct lb_takeover_flows *f,
-				      const struct lb_handover *h, const uint8_t *record,
-				      size_t size)
-{
-	LB_AUTO_CLOSE int memory = -1;
-	int fds[3] = {h->leg[0].fd, h->leg[1].fd, -1};
-
-	if (size <= LB_TAKEOVER_BODY_MAX)
-		return lb_takeover_send(f->fd, LB_TAKEOVER_FLOW, record, size, fds, 2);
-	memory = fds[2] = takeover_flows_memory_of(record, size);
-	if (memory < 0)
-		return memory;
-	return lb_takeover_send(f->fd, LB_TAKEOVER_FLOW, NULL, 0, fds, 3);
-}
-
 static int takeover_flows_send_flow(const struct lb_takeover_flows *f, const struct lb_handover *h)
 {
 	size_t size = lb_handover_size(h);
 	LB_AUTO_FREE uint8_t *record = malloc(size);
+	LB_AUTO_CLOSE int memory = -1;
+	int fds[3] = {h->leg[0].fd, h->leg[1].fd, -1};
 
 	if (!record)
 		return -ENOMEM;
 	lb_handover_encode(h, record);
-	return takeover_flows_send_record(f, h, record, size);
+	if (size <= LB_TAKEOVER_BODY_MAX)
+		return lb_takeover_send(f->fd, LB_TAKEOVER_FLOW, record, size, fds, 2);
+	/* The record is too large for a message. */
+	memory = fds[2] = lb_takeover_seal("l4lb-flow", record, size);
+	return memory < 0 ? memory : lb_takeover_send(f->fd, LB_TAKEOVER_FLOW, NULL, 0, fds, 3);
 }
 
 static struct lb_handover *takeover_flows_first_of(const struct lb_list *batch)
@@ -245,46 +219,34 @@ void lb_takeover_flows_step(struct lb_takeover_flows *f, unsigned int ms)
 
 int lb_takeover_flows_new(struct lb_takeover_flows **ret, struct lb_service *s, int fd)
 {
-	struct lb_takeover_flows *f = calloc(1, sizeof(*f));
+	struct lb_takeover_flows *f =
+		calloc(1, sizeof(*f) + s->workers_count * sizeof(f->sweeps[0]));
 
 	if (!f)
 		return -ENOMEM;
 	f->s = s;
 	f->fd = fd;
-	f->sweeps = calloc(s->workers_count, sizeof(*f->sweeps));
-	if (!f->sweeps) {
-		free(f);
-		return -ENOMEM;
-	}
 	*ret = f;
 	return 0;
 }
 
 void lb_takeover_flows_free(struct lb_takeover_flows **pf)
 {
-	if (!*pf)
-		return;
-	free((*pf)->sweeps);
-	free(*pf);
-	*pf = NULL;
+	free(LB_TAKE_PTR(*pf));
 }
 
 /* --- in --------------------------------------------------------------------------------------- */
 
 static int takeover_flows_decode_memory(int fd, struct lb_handover **ret)
 {
-	struct stat st;
-	void *record;
+	size_t size;
+	void *record = lb_takeover_map(fd, LB_HANDOVER_BYTES_MAX, &size);
 	int err;
 
-	if ((fcntl(fd, F_GET_SEALS) & SEALS) != SEALS || fstat(fd, &st) || st.st_size <= 0 ||
-	    st.st_size > LB_HANDOVER_BYTES_MAX)
+	if (!record)
 		return -EPROTO;
-	record = mmap(NULL, (size_t)st.st_size, PROT_READ, MAP_PRIVATE, fd, 0);
-	if (record == MAP_FAILED)
-		return -errno;
-	err = lb_handover_decode(record, (size_t)st.st_size, ret);
-	munmap(record, (size_t)st.st_size);
+	err = lb_handover_decode(record, size, ret);
+	munmap(record, size);
 	return err;
 }
 

@@ -72,8 +72,7 @@ static void offer_enter(struct lb_takeover_offer *o, enum state state)
 
 static void offer_hang_up(struct lb_takeover_offer *o)
 {
-	if (o->peer >= 0)
-		close(o->peer);
+	lb_cleanup_close(&o->peer);
 	o->peer = -1;
 	free(o->keeps);
 	o->keeps = NULL;
@@ -312,7 +311,8 @@ static void offer_on_taken(struct lb_takeover_offer *o)
 	 * Pause the metrics before the counters are written. Otherwise a scrape could show more
 	 * than the other daemon begins with.
 	 */
-	lb_release_pause_metrics(o->service);
+	if (o->service->exporter)
+		lb_exporter_pause(o->service->exporter);
 	state = lb_takeover_state_write(o->service, false);
 	err = state < 0 ? state : 0;
 	/* If the other daemon has ended by now, sending fails, and nothing has changed. */

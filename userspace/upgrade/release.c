@@ -60,12 +60,6 @@ void lb_release_begin(struct lb_service *s)
 	s->released = true;
 }
 
-void lb_release_pause_metrics(struct lb_service *s)
-{
-	if (s->exporter)
-		lb_exporter_pause(s->exporter);
-}
-
 void lb_release_undo(struct lb_service *s)
 {
 	int err;

@@ -21,8 +21,6 @@ void lb_release_grafts(struct lb_service *s);
  * same_host_bypass. Flows go on, and new clients are accepted.
  */
 void lb_release_begin(struct lb_service *s);
-/* Answers no more scrapes: what is counted from now on is in the other daemon's metrics alone. */
-void lb_release_pause_metrics(struct lb_service *s);
 /* Call this when the takeover has failed: everything is as it was before lb_release_begin(). */
 void lb_release_undo(struct lb_service *s);
 /*

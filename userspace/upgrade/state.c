@@ -6,13 +6,10 @@
 #include "upgrade/state.h"
 
 #include <errno.h>
-#include <fcntl.h>
 #include <jansson.h>
 #include <stdlib.h>
 #include <string.h>
 #include <sys/mman.h>
-#include <sys/stat.h>
-#include <unistd.h>
 
 #include "account/account.h"
 #include "base/cleanup.h"
@@ -23,9 +20,7 @@
 #include "upgrade/backends.h"
 #include "upgrade/wire.h"
 
-#define SEALS     (F_SEAL_WRITE | F_SEAL_SHRINK | F_SEAL_GROW)
-#define NAME_MAX_ 512u
-#define KEY_MAX   640u
+#define KEY_MAX 640u
 
 static void takeover_state_release(json_t **j)
 {
@@ -174,7 +169,7 @@ static void takeover_state_read_fields(const struct field *fields, size_t count,
  */
 static void takeover_state_key_of(const json_t *used, const char *addr, char key[KEY_MAX])
 {
-	size_t len = (size_t)snprintf(key, KEY_MAX, "%.*s", (int)NAME_MAX_, addr);
+	size_t len = (size_t)snprintf(key, KEY_MAX, "%.*s", (int)LB_TAKEOVER_FULL_NAME_MAX, addr);
 
 	while (json_object_get(used, key) && len + 1 < KEY_MAX) {
 		key[len++] = '#';
@@ -300,13 +295,6 @@ static int takeover_state_read_backends(const json_t *is, const json_t *was, str
 
 /* --- rules ------------------------------------------------------------------------------------ */
 
-static const char *takeover_state_name_of(const struct lb_rule *rule, char name[NAME_MAX_])
-{
-	(void)snprintf(name, NAME_MAX_, "%s%s%s", rule->of ? rule->of->config->name : "",
-		       rule->of ? "/" : "", rule->config->name);
-	return name;
-}
-
 static json_t *takeover_state_write_rule(const struct lb_rule *rule, struct lb_counters *c)
 {
 	struct lb_pool_row *rows = NULL;
@@ -328,15 +316,13 @@ static json_t *takeover_state_write_rule(const struct lb_rule *rule, struct lb_c
 /* Writes the counters of all rules in the configuration. The service is held. */
 static json_t *takeover_state_write_rules(struct lb_service *s)
 {
-	LB_AUTO_FREE struct lb_counters *sums = calloc(s->rules_count + 1, sizeof(*sums));
+	LB_AUTO_FREE struct lb_counters *sums = lb_service_collect(s);
 	json_t *j = json_object();
-	char name[NAME_MAX_];
+	char name[LB_TAKEOVER_FULL_NAME_MAX];
 
-	if (!sums || lb_service_collect(s, sums))
-		return j;
-	for (size_t i = 0; i < s->rules_count; i++)
+	for (size_t i = 0; sums && i < s->rules_count; i++)
 		if (s->rules[i].config && !lb_service_is_gone(s, i))
-			json_object_set_new(j, takeover_state_name_of(&s->rules[i], name),
+			json_object_set_new(j, lb_takeover_full_name(&s->rules[i], name),
 					    takeover_state_write_rule(&s->rules[i], &sums[i]));
 	return j;
 }
@@ -344,7 +330,7 @@ static json_t *takeover_state_write_rules(struct lb_service *s)
 /* Reads the counters of all rules in the configuration. The service is held. */
 static int takeover_state_read_rules(struct lb_service *s, const json_t *is, const json_t *was)
 {
-	char name[NAME_MAX_];
+	char name[LB_TAKEOVER_FULL_NAME_MAX];
 	int err = 0;
 
 	if (!s->before_counters)
@@ -357,7 +343,7 @@ static int takeover_state_read_rules(struct lb_service *s, const json_t *is, con
 
 		if (!rule->config || lb_service_is_gone(s, i))
 			continue;
-		j = json_object_get(is, takeover_state_name_of(rule, name));
+		j = json_object_get(is, lb_takeover_full_name(rule, name));
 		if (!j)
 			continue;
 		takeover_state_read_fields(rule_fields, LB_ARRAY_SIZE(rule_fields),
@@ -379,14 +365,14 @@ static void takeover_state_drop_rules(struct lb_service *s, json_t *rules)
 	LB_AUTO(takeover_state_release) json_t *dropped = json_copy(rules);
 	struct lb_former_rule *former = calloc(json_object_size(rules) + 1, sizeof(*former));
 	uint64_t first_ms = s->config->rules[0].timeouts.drain_ms;
-	char own[NAME_MAX_];
+	char own[LB_TAKEOVER_FULL_NAME_MAX];
 	size_t count = 0;
 	const char *name;
 	json_t *rule;
 
 	for (size_t i = 0; i < s->rules_count; i++)
 		if (s->rules[i].config)
-			json_object_del(dropped, takeover_state_name_of(&s->rules[i], own));
+			json_object_del(dropped, lb_takeover_full_name(&s->rules[i], own));
 	json_object_foreach(dropped, name, rule)
 	{
 		const json_t *ms = json_object_get(rule, "drain_ms");
@@ -431,33 +417,22 @@ static void takeover_state_read_reloads(const json_t *j, struct lb_reload_report
 
 static int takeover_state_put(const json_t *root)
 {
-	LB_AUTO_CLOSE int fd = memfd_create("l4lb-takeover", MFD_CLOEXEC | MFD_ALLOW_SEALING);
+	LB_AUTO_FREE char *text = json_dumps(root, JSON_COMPACT);
 
-	if (fd < 0)
-		return -errno;
-	if (json_dumpfd(root, fd, JSON_COMPACT))
-		return -ENOMEM;
-	if (fcntl(fd, F_ADD_SEALS, SEALS))
-		return -errno;
-	return LB_TAKE_FD(fd);
+	return text ? lb_takeover_seal("l4lb-takeover", text, strlen(text)) : -ENOMEM;
 }
 
 /* Returns the JSON object in <fd>; NULL: <fd> is not sealed, or holds something else. */
 static json_t *takeover_state_get(int fd)
 {
-	struct stat st;
+	size_t size;
+	void *text = lb_takeover_map(fd, LB_TAKEOVER_STATE_MAX, &size);
 	json_t *root;
-	void *text;
 
-	/* The seals keep the memory as it is while this reads it. */
-	if ((fcntl(fd, F_GET_SEALS) & SEALS) != SEALS || fstat(fd, &st) || st.st_size <= 0 ||
-	    st.st_size > LB_TAKEOVER_STATE_MAX)
+	if (!text)
 		return NULL;
-	text = mmap(NULL, (size_t)st.st_size, PROT_READ, MAP_PRIVATE, fd, 0);
-	if (text == MAP_FAILED)
-		return NULL;
-	root = json_loadb(text, (size_t)st.st_size, 0, NULL);
-	munmap(text, (size_t)st.st_size);
+	root = json_loadb(text, size, 0, NULL);
+	munmap(text, size);
 	return root;
 }
 

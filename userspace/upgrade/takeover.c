@@ -6,7 +6,6 @@
 #include "upgrade/takeover.h"
 
 #include <errno.h>
-#include <stdio.h>
 #include <stdlib.h>
 #include <string.h>
 #include <sys/socket.h>

@@ -3,14 +3,19 @@
 #include "upgrade/wire.h"
 
 #include <errno.h>
-#include <stdbool.h>
+#include <fcntl.h>
 #include <stdio.h>
 #include <string.h>
+#include <sys/mman.h>
 #include <sys/socket.h>
+#include <sys/stat.h>
 #include <sys/uio.h>
 #include <unistd.h>
 
+#include "base/cleanup.h"
+
 #define MAGIC 0x6b34626cu
+#define SEALS (F_SEAL_WRITE | F_SEAL_SHRINK | F_SEAL_GROW)
 
 struct head {
 	uint32_t magic;
@@ -199,4 +204,32 @@ const char *lb_takeover_check_hello(const struct lb_takeover_hello *us,
 	else
 		return NULL;
 	return text;
+}
+
+int lb_takeover_seal(const char *name, const void *bytes, size_t size)
+{
+	LB_AUTO_CLOSE int fd = memfd_create(name, MFD_CLOEXEC | MFD_ALLOW_SEALING);
+
+	for (size_t at = 0; fd >= 0 && at < size;) {
+		ssize_t n = write(fd, (const char *)bytes + at, size - at);
+
+		if (n <= 0)
+			return -ENOMEM;
+		at += (size_t)n;
+	}
+	return fd < 0 || fcntl(fd, F_ADD_SEALS, SEALS) ? -errno : LB_TAKE_FD(fd);
+}
+
+void *lb_takeover_map(int fd, size_t max, size_t *size)
+{
+	struct stat st;
+	void *bytes;
+
+	/* The seals keep the memory as it is while the caller reads it. */
+	if ((fcntl(fd, F_GET_SEALS) & SEALS) != SEALS || fstat(fd, &st) || st.st_size <= 0 ||
+	    (size_t)st.st_size > max)
+		return NULL;
+	*size = (size_t)st.st_size;
+	bytes = mmap(NULL, *size, PROT_READ, MAP_PRIVATE, fd, 0);
+	return bytes == MAP_FAILED ? NULL : bytes;
 }

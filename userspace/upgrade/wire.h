@@ -159,4 +159,12 @@ const char *lb_takeover_check_hello(const struct lb_takeover_hello *us,
 /* Sets how long a send or a receive may wait; 0: without limit. Returns 0 or -errno. */
 int lb_takeover_set_timeout(int fd, uint32_t ms);
 
+/* Copies <bytes> to sealed memory (memfd) called <name>. Returns its descriptor or -errno. */
+int lb_takeover_seal(const char *name, const void *bytes, size_t size);
+/*
+ * Maps the memory of lb_takeover_seal() for reading, until munmap(2). NULL: it is not sealed, is
+ * empty or larger than <max>, or cannot be mapped.
+ */
+void *lb_takeover_map(int fd, size_t max, size_t *size);
+
 #endif

@@ -5,7 +5,6 @@
  */
 #include "tools/lbctl/show.h"
 
-#include <errno.h>
 #include <inttypes.h>
 #include <string.h>
 
