@@ -58,32 +58,16 @@ static json_t *backends_json_of(const struct lb_drains *drains, const struct lb_
 	return row;
 }
 
-static void backends_list_all(struct lb_admin_job *job, const struct lb_rule *rule,
-			      struct lb_backend *const *all, uint32_t count)
+/* Adds the backends of <rule> to the reply: those in its pool, or those that have <left> it. */
+static int backends_list_rule(struct lb_admin_job *job, const struct lb_rule *rule, bool left)
 {
 	const struct lb_drains *drains = lb_backends_drains(job->opts->backends);
+	struct lb_backend **all = NULL;
+	uint32_t count = 0;
+	int err = (left ? lb_pool_snapshot_left : lb_pool_snapshot)(rule->pool, &all, &count);
 
-	for (uint32_t i = 0; i < count; i++)
+	for (uint32_t i = 0; i < count && !err; i++)
 		lb_admin_text_add(&job->reply, backends_json_of(drains, rule, all[i]));
-}
-
-/*
- * Lists the backends of a rule. Backends that a reload has removed come last, while they have
- * flows.
- */
-static int backends_list_rule(struct lb_admin_job *job, const struct lb_rule *rule)
-{
-	struct lb_backend **all = NULL, **left = NULL;
-	uint32_t count = 0, left_count = 0;
-	int err = lb_pool_snapshot(rule->pool, &all, &count);
-
-	if (!err)
-		err = lb_pool_snapshot_left(rule->pool, &left, &left_count);
-	if (!err) {
-		backends_list_all(job, rule, all, count);
-		backends_list_all(job, rule, left, left_count);
-	}
-	lb_pool_snapshot_free(&left, left_count);
 	lb_pool_snapshot_free(&all, count);
 	return err;
 }
@@ -101,24 +85,19 @@ static struct lb_rule *backends_find_rule(const struct lb_admin_job *job, const 
 	return NULL;
 }
 
-static void backends_list(struct lb_admin_job *job)
+static void backends_list(struct lb_admin_job *job, const struct lb_rule *only)
 {
-	struct lb_rule *rules, *only = NULL;
+	struct lb_rule *rules;
 	size_t count = lb_backends_rules(job->opts->backends, &rules);
 	int err = 0;
 
-	if (job->request.rule) {
-		only = backends_find_rule(job, job->request.rule);
-		if (!only) {
-			lb_admin_text_refuse(&job->reply, "no such rule");
-			return;
-		}
-	}
 	lb_admin_text_begin(&job->reply, NULL);
 	lb_admin_text_begin_list(&job->reply, "backends");
+	/* Backends that a reload has removed come last in their rule, while they have flows. */
 	for (size_t i = 0; i < count && !err; i++)
 		if (lb_backends_is_served(job->opts->backends, i) && (!only || only == &rules[i]))
-			err = backends_list_rule(job, &rules[i]);
+			err = backends_list_rule(job, &rules[i], false) ||
+			      backends_list_rule(job, &rules[i], true);
 	lb_admin_text_end_list(&job->reply);
 	lb_admin_text_end(&job->reply);
 	if (err)
@@ -423,16 +402,12 @@ static void backends_reply(struct lb_admin_job *job, const struct change *c)
 	lb_admin_text_end(&job->reply);
 }
 
-static void backends_change(struct lb_admin_job *job)
+static void backends_change(struct lb_admin_job *job, const struct lb_rule *only)
 {
-	struct lb_rule *rules, *only = backends_find_rule(job, job->request.rule);
+	struct lb_rule *rules;
 	size_t count = lb_backends_rules(job->opts->backends, &rules);
 	struct change c = {.job = job};
 
-	if (job->request.rule && !only) {
-		lb_admin_text_refuse(&job->reply, "no such rule");
-		return;
-	}
 	/* A rule is often named after its servers: `drain web` may just lack its backend. */
 	if (!only && backends_find_rule(job, job->request.backend)) {
 		lb_admin_text_refuse(&job->reply, "that is the name of a rule: add a backend, or "
@@ -461,11 +436,15 @@ static void backends_change(struct lb_admin_job *job)
 static void backends_do_it(void *arg)
 {
 	struct lb_admin_job *job = arg;
+	const struct lb_rule *only =
+		backends_find_rule(job, job->request.rule); /* NULL: all rules */
 
-	if (job->request.verb == LB_ADMIN_BACKENDS)
-		backends_list(job);
+	if (job->request.rule && !only)
+		lb_admin_text_refuse(&job->reply, "no such rule");
+	else if (job->request.verb == LB_ADMIN_BACKENDS)
+		backends_list(job, only);
 	else
-		backends_change(job);
+		backends_change(job, only);
 	lb_admin_job_back(job);
 }
 

@@ -264,18 +264,13 @@ static enum MHD_Result exporter_answer_metrics(struct MHD_Connection *c,
 
 /* --- other answers ---------------------------------------------------------------------------- */
 
-static enum MHD_Result exporter_answer_alive(struct MHD_Connection *c, const struct lb_exporter *e)
+static enum MHD_Result exporter_answer_state(struct MHD_Connection *c, const struct lb_exporter *e,
+					     lb_exporter_state_fn state, const char *yes,
+					     const char *no)
 {
-	if (e->opts.alive(e->opts.arg))
-		return exporter_answer_text(c, e, MHD_HTTP_OK, "ok\n");
-	return exporter_answer_text(c, e, MHD_HTTP_SERVICE_UNAVAILABLE, "a worker stands still\n");
-}
-
-static enum MHD_Result exporter_answer_ready(struct MHD_Connection *c, const struct lb_exporter *e)
-{
-	if (e->opts.ready(e->opts.arg))
-		return exporter_answer_text(c, e, MHD_HTTP_OK, "ready\n");
-	return exporter_answer_text(c, e, MHD_HTTP_SERVICE_UNAVAILABLE, "not ready\n");
+	if (state(e->opts.arg))
+		return exporter_answer_text(c, e, MHD_HTTP_OK, yes);
+	return exporter_answer_text(c, e, MHD_HTTP_SERVICE_UNAVAILABLE, no);
 }
 
 static enum MHD_Result exporter_answer_overview(struct MHD_Connection *c,
@@ -443,9 +438,10 @@ static enum MHD_Result exporter_on_request(void *cls, struct MHD_Connection *c, 
 	if (!strcmp(url, "/metrics"))
 		return exporter_answer_metrics(c, e);
 	if (!strcmp(url, "/healthz"))
-		return exporter_answer_alive(c, e);
+		return exporter_answer_state(c, e, e->opts.alive, "ok\n",
+					     "a worker stands still\n");
 	if (!strcmp(url, "/readyz"))
-		return exporter_answer_ready(c, e);
+		return exporter_answer_state(c, e, e->opts.ready, "ready\n", "not ready\n");
 	if (e->opts.overview && (!strcmp(url, "/") || !strcmp(url, "/overview.json")))
 		return exporter_answer_dashboard(c, e, url);
 	if (!strcmp(url, "/"))

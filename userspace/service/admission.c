@@ -31,7 +31,7 @@ struct lb_admission_service {
 	struct lb_admission_opts opts;
 	struct lb_admit *admit;
 	struct lb_own_listeners listeners; /* those that are in the kernel's tables */
-	struct lb_admission_log *log;      /* NULL: there was no memory */
+	struct lb_admission_log log;
 	struct lb_loop *loop;
 	struct lb_watch changes;
 	struct lb_timer renew;
@@ -347,7 +347,7 @@ static void admission_on_renew(struct lb_timer *t)
 
 	lb_admit_lease(a->admit, now + LEASE_MS * 1000000ull);
 	lb_admit_forget(a->admit, now);
-	lb_admission_log_tick(a->log, a->opts.service, now);
+	lb_admission_log_tick(&a->log, a->opts.service, now);
 	if (__atomic_load_n(&a->stale, __ATOMIC_RELAXED))
 		admission_follow_addresses(a);
 	lb_timer_start(a->loop, t, RENEW_MS);
@@ -454,7 +454,6 @@ static int admission_build(struct lb_admission_service *a)
 
 	if (err)
 		return err;
-	a->log = lb_admission_log_new(lb_clock_ns());
 	lb_timer_init(&a->renew, admission_on_renew);
 	err = lb_watch_add(a->loop, &a->changes, lb_admit_fd(a->admit), EPOLLIN,
 			   admission_on_changes);
@@ -545,11 +544,9 @@ void lb_admission_free(struct lb_admission_service **pa)
 		a->opts.rules[i].admit = NULL;
 	if (a->loop && a->changes.fd >= 0)
 		lb_watch_remove(a->loop, &a->changes);
-	if (a->loop)
-		lb_loop_free(a->loop);
+	lb_loop_free(a->loop);
 	lb_admit_close(&a->admit);
 	lb_own_listeners_free(&a->listeners);
-	lb_admission_log_free(&a->log);
 	free(a);
 }
 

@@ -3,28 +3,17 @@
 #include "service/admission_log.h"
 
 #include <inttypes.h>
-#include <stdlib.h>
 
 #include "base/log.h"
 #include "base/plural.h"
-#include "kernel/admission/admit.h"
 #include "service/service.h"
 
 #define SECOND   1000000000ull
 #define PERIOD_S 60u
 
-struct seen {
-	uint64_t refused, resets;
-};
-
-struct lb_admission_log {
-	uint64_t next_ns;
-	struct seen seen[LB_ADMIT_RULES_MAX]; /* by rule: totals at the last look */
-};
-
-static struct seen admission_log_sum(const struct lb_rule *rule)
+static struct lb_admission_seen admission_log_sum(const struct lb_rule *rule)
 {
-	struct seen sum = {};
+	struct lb_admission_seen sum = {};
 
 	for (int h = 0; h < LB_ADMIT_HOOK_MAX_; h++) {
 		struct lb_admit_counts c;
@@ -40,7 +29,7 @@ static struct seen admission_log_sum(const struct lb_rule *rule)
 
 static void admission_log_look(struct lb_admission_log *l, const struct lb_rule *rule)
 {
-	struct seen now = admission_log_sum(rule), *last = &l->seen[rule->index];
+	struct lb_admission_seen now = admission_log_sum(rule), *last = &l->seen[rule->index];
 	uint64_t refused = now.refused - last->refused, resets = now.resets - last->resets;
 
 	*last = now;
@@ -56,7 +45,9 @@ void lb_admission_log_tick(struct lb_admission_log *l, struct lb_service *servic
 	const struct lb_rule *rules;
 	size_t count;
 
-	if (!l || now_ns < l->next_ns)
+	if (!l->next_ns)
+		l->next_ns = now_ns + PERIOD_S * SECOND;
+	if (now_ns < l->next_ns)
 		return;
 	l->next_ns = now_ns + PERIOD_S * SECOND;
 	lb_service_hold(service);
@@ -66,19 +57,4 @@ void lb_admission_log_tick(struct lb_admission_log *l, struct lb_service *servic
 		    !lb_service_is_gone(service, i))
 			admission_log_look(l, &rules[i]);
 	lb_service_let_go(service);
-}
-
-struct lb_admission_log *lb_admission_log_new(uint64_t now_ns)
-{
-	struct lb_admission_log *l = calloc(1, sizeof(*l));
-
-	if (l)
-		l->next_ns = now_ns + PERIOD_S * SECOND;
-	return l;
-}
-
-void lb_admission_log_free(struct lb_admission_log **l)
-{
-	free(*l);
-	*l = NULL;
 }

@@ -6,19 +6,22 @@
 #ifndef LB_SERVICE_ADMISSION_LOG_H
 #define LB_SERVICE_ADMISSION_LOG_H
 
-#include <stdint.h>
+#include "kernel/admission/admit.h"
 
-struct lb_admission_log;
 struct lb_service;
 
-/* Returns NULL without memory. */
-struct lb_admission_log *lb_admission_log_new(uint64_t now_ns);
+/* All zero at first. */
+struct lb_admission_log {
+	uint64_t next_ns;
+	struct lb_admission_seen {
+		uint64_t refused, resets;
+	} seen[LB_ADMIT_RULES_MAX]; /* by rule: totals at the last look */
+};
+
 /*
  * To be called every second or so, by one thread. Holds <service> for a moment when a minute is
  * over.
  */
 void lb_admission_log_tick(struct lb_admission_log *l, struct lb_service *service, uint64_t now_ns);
-/* NULL inside is fine. */
-void lb_admission_log_free(struct lb_admission_log **l);
 
 #endif

@@ -219,11 +219,14 @@ static void top_model_step_view(struct lb_top *t, int by)
 
 static void top_model_step_sort(struct lb_top *t, int by)
 {
+	const struct lb_top_column *columns;
+	int count;
 	enum lb_top_view view = lb_top_here(t)->view;
 
 	if (view >= LB_TOP_TABLES_)
 		return;
-	t->sort[view] = lb_top_next_sort(view, t->sort[view], by);
+	count = (int)lb_top_columns(view, &columns);
+	t->sort[view] = (uint8_t)((t->sort[view] + count + by) % count);
 	t->upside_down[view] = false;
 }
 

@@ -220,11 +220,6 @@ uint8_t lb_top_sort_by_default(enum lb_top_view view)
 	return tables[view].sort;
 }
 
-uint8_t lb_top_next_sort(enum lb_top_view view, uint8_t sort, int by)
-{
-	return (uint8_t)((sort + (int)tables[view].count + by) % (int)tables[view].count);
-}
-
 /* --- rows ------------------------------------------------------------------------------------- */
 
 static bool top_rows_is(const json_t *row, const char *key, const char *wanted)

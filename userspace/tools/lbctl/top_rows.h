@@ -57,11 +57,6 @@ struct lb_top_rows {
 
 size_t lb_top_columns(enum lb_top_view view, const struct lb_top_column **ret);
 uint8_t lb_top_sort_by_default(enum lb_top_view view);
-/*
- * Returns the column after <sort> (by > 0) or before it (by < 0). After the last column comes the
- * first.
- */
-uint8_t lb_top_next_sort(enum lb_top_view view, uint8_t sort, int by);
 
 /*
  * Returns the rows of the current place, which must not be LB_TOP_FLOW. They are valid until the

@@ -70,28 +70,19 @@ void lb_top_screen_size(size_t *width, size_t *height)
 	*height = (size_t)getmaxy(stdscr);
 }
 
-static attr_t top_screen_attributes_of(enum lb_top_look look)
-{
-	switch (look) {
-	case LB_TOP_BOLD:
-		return A_BOLD;
-	case LB_TOP_HEAD:
-		return A_BOLD | A_UNDERLINE;
-	case LB_TOP_SELECTED:
-		return A_REVERSE;
-	case LB_TOP_ALARM:
-		return A_BOLD | (has_colors() ? COLOR_PAIR(1) : 0);
-	case LB_TOP_PLAIN:
-		break;
-	}
-	return A_NORMAL;
-}
-
 void lb_top_screen_draw(const struct lb_top_frame *frame)
 {
+	const attr_t looks[] = {
+		[LB_TOP_PLAIN] = A_NORMAL,
+		[LB_TOP_BOLD] = A_BOLD,
+		[LB_TOP_HEAD] = A_BOLD | A_UNDERLINE,
+		[LB_TOP_SELECTED] = A_REVERSE,
+		[LB_TOP_ALARM] = A_BOLD | (has_colors() ? COLOR_PAIR(1) : 0),
+	};
+
 	erase();
 	for (size_t i = 0; i < frame->count; i++) {
-		attr_t attributes = top_screen_attributes_of(frame->lines[i].look);
+		attr_t attributes = looks[frame->lines[i].look];
 
 		attron(attributes);
 		mvaddstr((int)i, 0, frame->lines[i].text);
