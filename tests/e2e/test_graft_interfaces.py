@@ -7,6 +7,7 @@ import contextlib
 import json
 import os
 import re
+import resource
 import shutil
 import socket
 
@@ -111,6 +112,19 @@ def test_flows_over_an_interface_added_after_the_start_are_grafted(net, daemon):
         wait_until(lambda: own_filters(net, d, "lb9"), 3, "lb9 has the filter")
         with graft.Site(d, LISTEN, SPARE) as to:
             assert ended(d, to.graft())["carrier"] == "graft"
+        d.stop()
+
+
+def test_an_interface_that_comes_while_descriptors_are_short_gets_the_program_later(net, daemon):
+    with spare(net) as make:
+        d = start(daemon, SPARE)
+        limit = resource.prlimit(d.pid, resource.RLIMIT_NOFILE)
+        resource.prlimit(d.pid, resource.RLIMIT_NOFILE, (8, limit[1]))
+        make()
+        wait_until(lambda: "tentative" not in net.ip(LB, "addr").stdout, 5, "nothing more changes")
+        wait_until(lambda: d.count_log("cannot read the interfaces"), 3, "the daemon has tried")
+        resource.prlimit(d.pid, resource.RLIMIT_NOFILE, limit)
+        wait_until(lambda: own_filters(net, d, "lb9"), 5, "lb9 has the program")
         d.stop()
 
 

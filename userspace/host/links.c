@@ -233,6 +233,8 @@ static int links_reconcile(struct lb_links *l, bool first)
 
 	if (seen < 0) {
 		lb_warn("%s: cannot read the interfaces: %s", l->opts.what, strerror(-seen));
+		l->new_routes = true; /* so lb_links_follow() tries again in ROUTES_MS */
+		l->routes_ms = lb_clock_ms();
 		return seen;
 	}
 	links_drop_gone(l, (size_t)seen);
