@@ -49,6 +49,17 @@ static __always_inline __u32 nat_mss(bool ipv6, __u32 mtu)
 	return mtu > headers ? mtu - headers : 0;
 }
 
+/* The MTU that the MSS in the options <opt> of a SYN needs. 0: they begin with another option. */
+static __always_inline __u16 nat_mtu_for(bool ipv6, const __u8 *opt)
+{
+	__u32 mtu = ((__u32)opt[2] << 8 | opt[3]) + (ipv6 ? sizeof(struct ipv6hdr) : IP_HDR_MIN) +
+		    sizeof(struct tcphdr);
+
+	if (opt[0] != OPT_MSS)
+		return 0;
+	return mtu < LB_GRAFT_MTU_MAX ? mtu : LB_GRAFT_MTU_MAX;
+}
+
 struct nat_walk {
 	struct nat_options *o;
 	__u8 opt[64]; /* a power of two, so that a mask keeps every offset inside */

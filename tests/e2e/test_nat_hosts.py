@@ -211,6 +211,34 @@ def test_both_sides_may_have_different_mtus(net, start, folder, large, family):
         d.stop()
 
 
+@pytest.mark.parametrize("family", [4, 6])
+@pytest.mark.parametrize("side", [CLIENT, BACKEND])
+def test_a_flow_ends_when_the_mtu_becomes_too_small(net, start, serve, side, family):
+    serve(0, echoes, BACKEND_ADDR[family])
+    d = start({**nat_rule([endpoint(BACKEND_ADDR[family], BACK)]),
+               "listen": endpoint(LB_ADDR[family], LISTEN)})
+    with talk(net, (LB_ADDR[family], LISTEN)) as client:
+        echo(client, 20000)
+        with mtu(net, [side], 1300):
+            flow, = d.wait_flows(1)
+    assert (flow["reason"], flow["carrier"]) == ("route", "nat"), flow
+    d.stop()
+
+
+def test_a_flow_with_small_segments_survives_a_smaller_mtu(net, start, serve):
+    serve(0, echoes)
+    with mtu(net, [CLIENT], 1300):
+        d = start(nat_rule([addr()]))
+        with talk(net) as client:
+            echo(client, 20000)
+            with mtu(net, [BACKEND], 1300):
+                wait_until(lambda: d.metric("l4lb_kernel_flows", carrier="nat") == 1, 5, "on nat")
+                time.sleep(1.5)  # the flow table visits each flow once a second
+                echo(client, 20000)
+    assert d.wait_flows(1)[0]["reason"] == "done"
+    d.stop()
+
+
 def test_clients_may_lack_timestamps_and_ask_for_multipath(net, start, folder):
     d = start(nat_rule([addr()]))
     carry(d, net, folder, mptcp=1)
