@@ -21,3 +21,11 @@ rules:
     listen: "0.0.0.0:84"
     backends: ["10.0.0.1:80", "10.0.0.2:80"]
     balance: first
+  - name: first-with-a-late-limit
+    listen: "0.0.0.0:85"
+    backends: ["10.0.0.1:80", {addr: "10.0.0.2:80", max_connections: 2}]
+    balance: first
+  - name: first-with-an-overflow
+    listen: "0.0.0.0:86"
+    backends: [{addr: "10.0.0.1:80", max_connections: 2}, "10.0.0.2:80"]
+    balance: first

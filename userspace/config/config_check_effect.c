@@ -161,16 +161,32 @@ static bool effect_has_backend_limit(const struct lb_rule_config *config)
 
 #define WITHOUT_LIMIT " without backend_connection_limit, or max_connections of backends"
 
+/* Whether a backend without a limit stands before another one of its kind, regular or backup. */
+static bool effect_hides_backends(const struct lb_rule_config *config)
+{
+	bool unlimited[2] = {};
+
+	for (size_t i = 0; i < config->backends_count && !config->backend_connection_limit; i++) {
+		const struct lb_backend_config *b = &config->backends[i];
+
+		if (unlimited[b->backup])
+			return true;
+		unlimited[b->backup] = !b->max_connections;
+	}
+	return false;
+}
+
 /* Warns about keys that act only while a backend is at its connection limit. */
 static void effect_check_limits(const struct check *c)
 {
-	if (effect_has_backend_limit(c->config))
-		return;
-	if (c->config->queue.max)
+	bool limited = effect_has_backend_limit(c->config);
+
+	if (c->config->queue.max && !limited)
 		effect_warn_given(c, "queue", "max", "does nothing" WITHOUT_LIMIT);
-	if (c->config->balance == LB_BALANCE_FIRST)
+	if (c->config->balance == LB_BALANCE_FIRST &&
+	    (!limited || effect_hides_backends(c->config)))
 		effect_warn_given(c, NULL, "balance",
-				  "first gives all connections to one backend" WITHOUT_LIMIT);
+				  "first never gets beyond a backend" WITHOUT_LIMIT);
 }
 
 bool lb_config_has_backup(const struct lb_rule_config *rule)
