@@ -1,6 +1,8 @@
 /* SPDX-License-Identifier: MIT */
 /*
- * tcx: programs at an interface's ingress that a BPF link holds there (Linux 6.6). They run before
+ * Attaches programs at an interface's ingress: as classic TC filters, or by tcx.
+ *
+ * With tcx a BPF link holds a program there (Linux 6.6). Such programs run before
  * the classic TC filters, and no tc(8) command removes them. The headers and the libbpf of Debian
  * 12 do not know them by name; the system calls are the same.
  */

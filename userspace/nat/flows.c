@@ -193,7 +193,7 @@ static bool nat_has_flow(const struct lb_graft *g, const struct lb_nat_side *sid
  * Gives the flow of <entry> to the flow table if the program has it, both peers have completed
  * their handshakes, and it is at least <age_ns> old. True when the flow table has it now.
  */
-static bool nat_take(struct lb_nat_flows *f, uint32_t entry, uint64_t age_ns)
+static bool nat_give_flow(struct lb_nat_flows *f, uint32_t entry, uint64_t age_ns)
 {
 	struct lb_graft *g;
 	struct lb_nat_side *side;
@@ -230,7 +230,7 @@ static bool nat_take(struct lb_nat_flows *f, uint32_t entry, uint64_t age_ns)
 
 static void nat_offer(struct lb_flow_source *s, uint32_t entry, uint64_t min_age_ns)
 {
-	(void)nat_take(nat_of(s), entry, min_age_ns);
+	(void)nat_give_flow(nat_of(s), entry, min_age_ns);
 }
 
 /*
@@ -276,7 +276,7 @@ static void nat_keep_slot(struct lb_nat_flows *f, uint32_t entry)
 void lb_nat_flows_lend(struct lb_nat_flows *f)
 {
 	for (uint32_t i = 0; f && f->table && i < lb_graft_table_entries(f->grafts->table); i++)
-		if (!nat_take(f, i, 0))
+		if (!nat_give_flow(f, i, 0))
 			nat_keep_slot(f, i);
 }
 

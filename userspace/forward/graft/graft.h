@@ -30,7 +30,7 @@ bool lb_graft_consider(struct lb_pair *p);
 void lb_graft_unwatch(struct lb_pair *p);
 
 /*
- * Starts the pair's timer for the next check, each time later (p->poll_ms). For watch.c and
+ * Starts the pair's timer for the next check, each time later (p->poll_ms). For pass.c and
  * graft.c.
  */
 void lb_graft_poll_soon(struct lb_pair *p);
