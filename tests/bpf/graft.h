@@ -179,20 +179,20 @@ static inline uint32_t pinned_program(void)
 	return program_of(fd);
 }
 
-static inline struct lb_graft_tuple tuple4(const char *saddr, const char *daddr, uint16_t sport,
-					   uint16_t dport)
+static inline struct lb_tuple tuple4(const char *saddr, const char *daddr, uint16_t sport,
+				     uint16_t dport)
 {
-	struct lb_graft_tuple t = {.sport = htons(sport), .dport = htons(dport)};
+	struct lb_tuple t = {.sport = htons(sport), .dport = htons(dport)};
 
 	assert_int_equal(inet_pton(AF_INET, saddr, t.saddr), 1);
 	assert_int_equal(inet_pton(AF_INET, daddr, t.daddr), 1);
 	return t;
 }
 
-static inline struct lb_graft_tuple tuple6(const char *saddr, const char *daddr, uint16_t sport,
-					   uint16_t dport)
+static inline struct lb_tuple tuple6(const char *saddr, const char *daddr, uint16_t sport,
+				     uint16_t dport)
 {
-	struct lb_graft_tuple t = {.ipv6 = true, .sport = htons(sport), .dport = htons(dport)};
+	struct lb_tuple t = {.ipv6 = true, .sport = htons(sport), .dport = htons(dport)};
 
 	assert_int_equal(inet_pton(AF_INET6, saddr, t.saddr), 1);
 	assert_int_equal(inet_pton(AF_INET6, daddr, t.daddr), 1);
@@ -200,7 +200,7 @@ static inline struct lb_graft_tuple tuple6(const char *saddr, const char *daddr,
 }
 
 /* The addresses of a graft that must survive the end of its daemon. */
-static inline struct lb_graft_tuple kept_tuple(void)
+static inline struct lb_tuple kept_tuple(void)
 {
 	return tuple6("2001:db8::5", "2001:db8::6", 4000, 443);
 }
@@ -211,7 +211,7 @@ static inline struct lb_graft_tuple kept_tuple(void)
  */
 static inline bool die_with_a_graft_at(bool no_tcx)
 {
-	struct lb_graft_tuple tuple = kept_tuple();
+	struct lb_tuple tuple = kept_tuple();
 	struct lb_graft_table_report report;
 	struct lb_graft_table *t = NULL;
 

@@ -213,10 +213,10 @@ static void interfaces_without_an_ethernet_header_are_not_attached(void **state)
 
 /* --- routes ----------------------------------------------------------------------------------- */
 
-static void expect_route(struct lb_graft_table *t, struct lb_graft_tuple tuple, int err,
+static void expect_route(struct lb_graft_table *t, struct lb_tuple tuple, int err,
 			 const char *ifname)
 {
-	struct lb_graft_route route = {.ifindex = 4711};
+	struct lb_route route = {.ifindex = 4711};
 
 	assert_int_equal(lb_graft_table_route(t, &tuple, &route), err);
 	assert_int_equal(route.ifindex, err ? 4711 : ifname ? index_of(ifname) : 0);
@@ -265,10 +265,10 @@ static void routes_are_the_kernels_own(void **state)
 }
 
 /* Asserts the gateway that the program is told for <tuple>. NULL: the kernel finds it. */
-static void expect_gateway(struct lb_graft_table *t, struct lb_graft_tuple tuple, const char *want)
+static void expect_gateway(struct lb_graft_table *t, struct lb_tuple tuple, const char *want)
 {
 	struct lb_graft_gateway gateway = {.family = tuple.ipv6 ? AF_INET6 : AF_INET};
-	struct lb_graft_route route;
+	struct lb_route route;
 
 	assert_int_equal(lb_graft_table_route(t, &tuple, &route), 0);
 	assert_true(!want || inet_pton((int)gateway.family, want, gateway.addr) == 1);
@@ -319,8 +319,8 @@ static void a_rule_that_looks_at_marks_is_found(void **state)
 
 static void a_route_says_what_its_interface_takes(void **state)
 {
-	struct lb_graft_tuple tuple = tuple4("10.9.0.2", "10.9.0.1", 1, 2);
-	struct lb_graft_route route;
+	struct lb_tuple tuple = tuple4("10.9.0.2", "10.9.0.1", 1, 2);
+	struct lb_route route;
 	struct lb_graft_table *t;
 
 	sandbox_required();
@@ -350,7 +350,7 @@ static struct lb_scope scope_of(struct lb_graft_table *t, const char *command)
 
 static bool has(const struct lb_scope *scope, const char *addr)
 {
-	struct lb_graft_tuple tuple =
+	struct lb_tuple tuple =
 		strchr(addr, ':') ? tuple6(addr, "::", 1, 1) : tuple4(addr, "0.0.0.0", 1, 1);
 
 	return lb_scope_has(scope, tuple.ipv6, tuple.saddr);
@@ -425,8 +425,8 @@ static void what_an_ipsec_policy_may_be_for_is_refused(void **state)
 	assert_int_equal(lb_graft_table_attach(t, NULL, 0), 0);
 	for (size_t i = 0; i < LB_ARRAY_SIZE(cases); i++) {
 		bool ipv6 = strchr(cases[i].selector, ':');
-		struct lb_graft_tuple tuple = ipv6 ? tuple6("2001:db8::2", "2001:db8::1", 1, 443)
-						   : tuple4("10.9.0.2", "10.9.0.1", 1, 443);
+		struct lb_tuple tuple = ipv6 ? tuple6("2001:db8::2", "2001:db8::1", 1, 443)
+					     : tuple4("10.9.0.2", "10.9.0.1", 1, 443);
 
 		snprintf(command, sizeof(command), "ip xfrm policy add %s dir %s",
 			 cases[i].selector, cases[i].rest);
@@ -448,7 +448,7 @@ static void what_an_ipsec_policy_may_be_for_is_refused(void **state)
 
 static void policies_of_before_count_and_so_does_the_default(void **state)
 {
-	struct lb_graft_tuple tuple = tuple4("10.9.0.2", "10.9.0.1", 1, 443);
+	struct lb_tuple tuple = tuple4("10.9.0.2", "10.9.0.1", 1, 443);
 	struct lb_graft_table *t;
 
 	sandbox_required();
@@ -491,8 +491,8 @@ static void a_local_peer_needs_loopback_attached(void **state)
 /* Prints the time of a look-up. No time fails the test, because the machine may be busy. */
 static void a_route_takes_microseconds(void **state)
 {
-	struct lb_graft_tuple tuple = tuple4("10.9.0.2", "10.9.0.1", 1, 2);
-	struct lb_graft_route route;
+	struct lb_tuple tuple = tuple4("10.9.0.2", "10.9.0.1", 1, 2);
+	struct lb_route route;
 	struct lb_graft_table *t;
 	uint64_t start;
 

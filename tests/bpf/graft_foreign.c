@@ -39,7 +39,7 @@ static void tables_of_another_version_are_set_aside_and_go_on(void **state)
 
 static void a_version_that_comes_back_finds_its_own_tables(void **state)
 {
-	struct lb_graft_tuple tuple = kept_tuple();
+	struct lb_tuple tuple = kept_tuple();
 	struct lb_graft_table_report report;
 	struct lb_graft_table_opts o = opts;
 	struct lb_graft_table *t;

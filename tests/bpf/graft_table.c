@@ -13,7 +13,7 @@
 static void new_tables_are_pinned_described_and_empty(void **state)
 {
 	struct lb_graft_table_report report;
-	struct lb_graft_tuple tuple = tuple4("10.0.0.1", "10.0.0.2", 1, 2);
+	struct lb_tuple tuple = tuple4("10.0.0.1", "10.0.0.2", 1, 2);
 	struct lb_graft_table *t;
 	uint32_t index;
 
@@ -101,7 +101,7 @@ static void nothing_new_is_made_unless_asked_for(void **state)
 
 static void a_key_leads_to_one_graft_and_only_that_one_removes_it(void **state)
 {
-	struct lb_graft_tuple tuples[] = {
+	struct lb_tuple tuples[] = {
 		tuple4("10.0.0.1", "10.0.0.2", 1000, 80),
 		tuple6("2001:db8::5", "2001:db8::6", 1000, 80),
 	};
@@ -130,7 +130,7 @@ static void a_full_table_says_so(void **state)
 	sandbox_required();
 	t = open_or_fail();
 	for (uint16_t i = 0; i <= PAIRS * 2 && !r; i++) {
-		struct lb_graft_tuple tuple = tuple4("10.0.0.1", "10.0.0.2", i, 80);
+		struct lb_tuple tuple = tuple4("10.0.0.1", "10.0.0.2", i, 80);
 
 		r = lb_graft_table_add(t, &tuple, i);
 		assert_int_equal(r, i < PAIRS * 2 ? 0 : -ENOSPC);
@@ -178,7 +178,7 @@ static void counters_are_summed_over_the_cpus(void **state)
 
 static void grafts_of_a_killed_daemon_go_on_with_the_program_of_the_next(void **state)
 {
-	struct lb_graft_tuple tuple = kept_tuple();
+	struct lb_tuple tuple = kept_tuple();
 	struct lb_graft_table_report report;
 	uint32_t index = 0, old_program;
 	struct lb_graft_table *t;
@@ -260,7 +260,7 @@ static void adopted_tables_keep_their_size_and_their_mark(void **state)
 
 static void keeping_leaves_pins_filters_and_grafts(void **state)
 {
-	struct lb_graft_tuple tuple = kept_tuple();
+	struct lb_tuple tuple = kept_tuple();
 	struct lb_graft_table *t;
 	uint32_t index = 0;
 
@@ -531,10 +531,10 @@ static void without_a_bpf_file_system_it_works_and_nothing_is_kept(void **state)
 
 static bool works_after_drop(void)
 {
-	struct lb_graft_tuple tuple = tuple4("10.0.0.1", "10.0.0.2", 1, 2);
+	struct lb_tuple tuple = tuple4("10.0.0.1", "10.0.0.2", 1, 2);
 	struct lb_graft_table_report report;
 	struct lb_graft_table *t = NULL;
-	struct lb_graft_route route;
+	struct lb_route route;
 	bool good;
 
 	leave_foreign_tables();

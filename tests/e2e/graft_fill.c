@@ -61,13 +61,13 @@ static void fill(struct lb_graft *g, uint32_t i, uint32_t rule_hash)
 
 static int add(struct lb_graft_table *table, uint32_t pair, uint32_t rule_hash)
 {
-	const struct lb_graft_tuple from_client = {
+	const struct lb_tuple from_client = {
 		.saddr = {htonl(CLIENTS + pair)},
 		.daddr = {htonl(FRONT)},
 		.sport = htons(40000),
 		.dport = htons(FRONT_PORT),
 	};
-	const struct lb_graft_tuple from_backend = {
+	const struct lb_tuple from_backend = {
 		.saddr = {htonl(BACKEND)},
 		.daddr = {htonl(OWN)},
 		.sport = backend_port(pair),

@@ -32,7 +32,7 @@ static void details_add_entry(struct details *d, struct lb_graft_table *t, uint3
 	const struct lb_graft *g = lb_graft_table_entry(t, entry);
 
 	for (unsigned int i = 0; i < 2; i++) {
-		struct lb_graft_tuple in;
+		struct lb_tuple in;
 
 		lb_graft_tuple(g, i, &in);
 		lb_graft_fill_addr(in.ipv6, in.saddr, in.sport, &d->peer[i]);

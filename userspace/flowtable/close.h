@@ -22,7 +22,7 @@ bool lb_graft_is_busy(const struct lb_graft *g);
 
 /* One of the two sockets with which the daemon closes a grafted flow, and its connection. */
 struct lb_graft_end {
-	struct lb_graft_tuple tuple;
+	struct lb_tuple tuple;
 	int fd;
 };
 

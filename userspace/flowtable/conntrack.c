@@ -37,10 +37,9 @@ static bool conntrack_is_held(const struct lb_graft *g, unsigned int i)
 /*
  * The tuple of leg <i>'s first packet, the SYN: from the client to us, or from us to the backend.
  */
-static void conntrack_first_tuple(const struct lb_graft *g, unsigned int i,
-				  struct lb_graft_tuple *ret)
+static void conntrack_first_tuple(const struct lb_graft *g, unsigned int i, struct lb_tuple *ret)
 {
-	struct lb_graft_tuple back;
+	struct lb_tuple back;
 
 	lb_graft_tuple(g, i, &back);
 	*ret = back;
@@ -54,7 +53,7 @@ static void conntrack_first_tuple(const struct lb_graft *g, unsigned int i,
 
 static void conntrack_hold(const struct lb_graft *g, unsigned int i)
 {
-	struct lb_graft_tuple first;
+	struct lb_tuple first;
 
 	conntrack_first_tuple(g, i, &first);
 	lb_conntrack_hold(&first, i == LB_LEG_CLIENT ? CLIENT_HOLD_S : BACKEND_HOLD_S);
@@ -71,7 +70,7 @@ static bool conntrack_ends_at_once(const struct lb_graft *g)
 /* Deletes the client's entry, unless a new connection from the same port has it by now. */
 static void conntrack_forget_client(const struct lb_graft *g)
 {
-	struct lb_graft_tuple tuple;
+	struct lb_tuple tuple;
 
 	if (!conntrack_is_held(g, LB_LEG_CLIENT) ||
 	    __atomic_load_n(&g->leg[LB_LEG_CLIENT].flags, __ATOMIC_ACQUIRE) & LB_GRAFT_GONE)
@@ -83,7 +82,7 @@ static void conntrack_forget_client(const struct lb_graft *g)
 void lb_graft_conntrack_begin(const struct lb_graft *g)
 {
 	for (unsigned int i = 0; i < 2 && !g->leg[0].ifindex && !g->leg[1].ifindex; i++) {
-		struct lb_graft_tuple tuple;
+		struct lb_tuple tuple;
 
 		lb_graft_tuple(g, i, &tuple);
 		lb_conntrack_relax(&tuple);
@@ -98,7 +97,7 @@ void lb_graft_conntrack_leave(struct lb_grafts *grafts, uint32_t entry, uint64_t
 
 bool lb_graft_conntrack_expect(const struct lb_graft *g, unsigned int leg)
 {
-	struct lb_graft_tuple tuple;
+	struct lb_tuple tuple;
 
 	if (!conntrack_is_held(g, leg))
 		return false;
@@ -150,7 +149,7 @@ void lb_graft_conntrack_over(struct lb_grafts *grafts, uint32_t entry)
 void lb_graft_conntrack_end(struct lb_grafts *grafts, uint32_t entry)
 {
 	const struct lb_graft *g = lb_graft_table_entry(grafts->table, entry);
-	struct lb_graft_tuple tuple;
+	struct lb_tuple tuple;
 
 	if (grafts->conntrack_s[entry] != OVER)
 		conntrack_forget_client(g);

@@ -229,12 +229,12 @@ void lb_grafts_release_slots(struct lb_grafts *g, uint32_t entry)
 	pthread_mutex_unlock(&g->slots_lock);
 }
 
-void lb_graft_tuple(const struct lb_graft *g, unsigned int leg, struct lb_graft_tuple *ret)
+void lb_graft_tuple(const struct lb_graft *g, unsigned int leg, struct lb_tuple *ret)
 {
 	/* Packets that leave towards this leg have arrived on the other one. */
 	const struct lb_graft_leg *out = &g->leg[leg ^ 1];
 
-	*ret = (struct lb_graft_tuple){
+	*ret = (struct lb_tuple){
 		.ipv6 = out->fixed & LB_GRAFT_IPV6, .sport = out->dport, .dport = out->sport};
 	memcpy(ret->saddr, out->daddr, sizeof(ret->saddr));
 	memcpy(ret->daddr, out->saddr, sizeof(ret->daddr));
@@ -294,7 +294,7 @@ void lb_graft_own(const struct lb_graft *g, unsigned int leg, struct lb_addr *re
 void lb_graft_reset_peers(const struct lb_graft *g)
 {
 	for (unsigned int i = 0; i < 2; i++) {
-		struct lb_graft_tuple tuple;
+		struct lb_tuple tuple;
 		struct lb_addr own, peer;
 
 		lb_graft_tuple(g, i, &tuple);
@@ -382,7 +382,7 @@ void lb_graft_unhook(struct lb_grafts *grafts, uint32_t entry)
 	const struct lb_graft *g = lb_graft_table_entry(grafts->table, entry);
 
 	for (unsigned int i = 0; i < 2; i++) {
-		struct lb_graft_tuple tuple;
+		struct lb_tuple tuple;
 
 		lb_graft_tuple(g, i, &tuple);
 		lb_graft_table_remove(grafts->table, &tuple, entry * 2 + i);

@@ -119,7 +119,7 @@ int lb_grafts_get(struct lb_grafts *g, uint32_t *ret);
 void lb_grafts_put(struct lb_grafts *g, uint32_t entry);
 
 /* The tuple with which packets of leg <leg> arrive; leg[].s/daddr and ports must be set. */
-void lb_graft_tuple(const struct lb_graft *g, unsigned int leg, struct lb_graft_tuple *ret);
+void lb_graft_tuple(const struct lb_graft *g, unsigned int leg, struct lb_tuple *ret);
 /* Fills in an address as the tables have it: IPv4 in addr[0], <port> in network order. */
 void lb_graft_fill_addr(bool ipv6, const __be32 *addr, __be16 port, struct lb_addr *ret);
 /* The address of leg <leg>'s peer. */

@@ -8,8 +8,8 @@
 #include "host/conntrack.h"
 #include "host/netlink.h"
 
-enum lb_why lb_graft_find_route(struct lb_graft_table *table, const struct lb_graft_tuple *tuple,
-				struct lb_graft_route *ret)
+enum lb_why lb_graft_find_route(struct lb_graft_table *table, const struct lb_tuple *tuple,
+				struct lb_route *ret)
 {
 	switch (lb_graft_table_route(table, tuple, ret)) {
 	case 0:
@@ -26,7 +26,7 @@ enum lb_why lb_graft_find_route(struct lb_graft_table *table, const struct lb_gr
  * packet in between finds its gateway by itself, and none goes to a gateway of one interface over
  * another interface.
  */
-static void reroute_set(struct lb_graft_leg *from, const struct lb_graft_route *route)
+static void reroute_set(struct lb_graft_leg *from, const struct lb_route *route)
 {
 	uint32_t hop = __atomic_load_n(&from->flags, __ATOMIC_RELAXED) >> LB_GRAFT_HOP_SHIFT;
 
@@ -40,8 +40,8 @@ static void reroute_set(struct lb_graft_leg *from, const struct lb_graft_route *
 enum lb_why lb_graft_renew_route(struct lb_graft_table *table, struct lb_graft *g, unsigned int leg)
 {
 	struct lb_graft_leg *from = &g->leg[leg];
-	struct lb_graft_tuple tuple;
-	struct lb_graft_route route;
+	struct lb_tuple tuple;
+	struct lb_route route;
 	enum lb_why why;
 
 	if (!from->ifindex)
@@ -78,7 +78,7 @@ static bool reroute_may_depend_on_marks(const struct lb_graft *g, unsigned int l
 static bool reroute_is_translated(const struct lb_graft *g, unsigned int leg)
 {
 	uint32_t leaves_by = g->leg[leg ^ 1].ifindex;
-	struct lb_graft_tuple tuple;
+	struct lb_tuple tuple;
 
 	if (!leaves_by || !lb_conntrack_sees_bridge(leaves_by))
 		return false;

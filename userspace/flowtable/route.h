@@ -9,8 +9,8 @@
  * Finds the route to the peer of <tuple>. LB_WHY_NONE with *ret filled in, or why no graft can use
  * it.
  */
-enum lb_why lb_graft_find_route(struct lb_graft_table *table, const struct lb_graft_tuple *tuple,
-				struct lb_graft_route *ret);
+enum lb_why lb_graft_find_route(struct lb_graft_table *table, const struct lb_tuple *tuple,
+				struct lb_route *ret);
 
 /*
  * Makes packets that arrive on leg <leg> leave by the route that the kernel would use now. Returns

@@ -105,7 +105,7 @@ static void conntrack_begin(struct request *r, bool ipv6, uint16_t type, uint16_
 	m->version = NFNETLINK_V0;
 }
 
-static void conntrack_put_tuple(struct request *r, uint16_t type, const struct lb_graft_tuple *t)
+static void conntrack_put_tuple(struct request *r, uint16_t type, const struct lb_tuple *t)
 {
 	size_t len = t->ipv6 ? sizeof(t->saddr) : sizeof(t->saddr[0]);
 	struct nlattr *tuple = mnl_attr_nest_start(r->n, type), *part;
@@ -136,9 +136,9 @@ static void conntrack_put_liberal(struct request *r, uint8_t state)
 	mnl_attr_nest_end(r->n, info);
 }
 
-static struct lb_graft_tuple conntrack_reverse_of(const struct lb_graft_tuple *t)
+static struct lb_tuple conntrack_reverse_of(const struct lb_tuple *t)
 {
-	struct lb_graft_tuple back = {.ipv6 = t->ipv6, .sport = t->dport, .dport = t->sport};
+	struct lb_tuple back = {.ipv6 = t->ipv6, .sport = t->dport, .dport = t->sport};
 
 	memcpy(back.saddr, t->daddr, sizeof(back.saddr));
 	memcpy(back.daddr, t->saddr, sizeof(back.daddr));
@@ -150,9 +150,9 @@ static struct lb_graft_tuple conntrack_reverse_of(const struct lb_graft_tuple *t
  * packets that we send. The tuple of the other direction may belong to another connection, which
  * NAT has put on our port, and we must not remove that one.
  */
-static void conntrack_build_forget(struct request *r, const struct lb_graft_tuple *t)
+static void conntrack_build_forget(struct request *r, const struct lb_tuple *t)
 {
-	const struct lb_graft_tuple ours = conntrack_reverse_of(t);
+	const struct lb_tuple ours = conntrack_reverse_of(t);
 
 	conntrack_begin(r, t->ipv6, IPCTNL_MSG_CT_DELETE, 0);
 	conntrack_put_tuple(r, CTA_TUPLE_ORIG, &ours);
@@ -162,10 +162,10 @@ static void conntrack_build_forget(struct request *r, const struct lb_graft_tupl
  * Builds a request to change a connection's entry, or to make one. <first> is the tuple of the
  * connection's first packet. <flags>: 0, or NLM_F_EXCL to change none.
  */
-static void conntrack_build_new(struct request *r, const struct lb_graft_tuple *first,
-				uint16_t flags, uint32_t timeout_s, uint8_t state)
+static void conntrack_build_new(struct request *r, const struct lb_tuple *first, uint16_t flags,
+				uint32_t timeout_s, uint8_t state)
 {
-	const struct lb_graft_tuple back = conntrack_reverse_of(first);
+	const struct lb_tuple back = conntrack_reverse_of(first);
 
 	conntrack_begin(r, first->ipv6, IPCTNL_MSG_CT_NEW, NLM_F_CREATE | flags);
 	conntrack_put_tuple(r, CTA_TUPLE_ORIG, first);
@@ -175,7 +175,7 @@ static void conntrack_build_new(struct request *r, const struct lb_graft_tuple *
 }
 
 /* The same for the entry of a connection that was answered. */
-static void conntrack_build_entry(struct request *r, const struct lb_graft_tuple *first,
+static void conntrack_build_entry(struct request *r, const struct lb_tuple *first,
 				  uint32_t timeout_s)
 {
 	conntrack_build_new(r, first, 0, timeout_s, TCP_CONNTRACK_ESTABLISHED);
@@ -183,16 +183,15 @@ static void conntrack_build_entry(struct request *r, const struct lb_graft_tuple
 }
 
 /* The same for a claim. */
-static void conntrack_build_claim(struct request *r, const struct lb_graft_tuple *answers,
-				  uint16_t flags)
+static void conntrack_build_claim(struct request *r, const struct lb_tuple *answers, uint16_t flags)
 {
-	const struct lb_graft_tuple first = conntrack_reverse_of(answers);
+	const struct lb_tuple first = conntrack_reverse_of(answers);
 
 	conntrack_build_new(r, &first, flags, LB_CONNTRACK_CLAIM_S, TCP_CONNTRACK_TIME_WAIT);
 }
 
 /* The kernel finds an entry by the tuple of either direction, as it is before translation. */
-static void conntrack_build_find(struct request *r, const struct lb_graft_tuple *tuple)
+static void conntrack_build_find(struct request *r, const struct lb_tuple *tuple)
 {
 	conntrack_begin(r, tuple->ipv6, IPCTNL_MSG_CT_GET, 0);
 	conntrack_put_tuple(r, CTA_TUPLE_REPLY, tuple);
@@ -206,7 +205,7 @@ static void conntrack_build_find(struct request *r, const struct lb_graft_tuple 
  */
 static bool conntrack_is_served(int fd)
 {
-	const struct lb_graft_tuple nobody = {0};
+	const struct lb_tuple nobody = {0};
 	struct {
 		struct nlmsghdr n;
 		struct nlmsgerr err;
@@ -423,7 +422,7 @@ void lb_conntrack_open(void)
 	(void)conntrack_ask_use();
 }
 
-void lb_conntrack_forget_all(const struct lb_graft_tuple *tuples, size_t count)
+void lb_conntrack_forget_all(const struct lb_tuple *tuples, size_t count)
 {
 	REQUEST(r, LB_CONNTRACK_BATCH);
 
@@ -432,12 +431,12 @@ void lb_conntrack_forget_all(const struct lb_graft_tuple *tuples, size_t count)
 	conntrack_report(&r);
 }
 
-void lb_conntrack_forget(const struct lb_graft_tuple *tuple)
+void lb_conntrack_forget(const struct lb_tuple *tuple)
 {
 	lb_conntrack_forget_all(tuple, 1);
 }
 
-void lb_conntrack_restore(const struct lb_graft_tuple *tuple)
+void lb_conntrack_restore(const struct lb_tuple *tuple)
 {
 	REQUEST(r, 1);
 
@@ -445,7 +444,7 @@ void lb_conntrack_restore(const struct lb_graft_tuple *tuple)
 	conntrack_report(&r);
 }
 
-void lb_conntrack_relax(const struct lb_graft_tuple *tuple)
+void lb_conntrack_relax(const struct lb_tuple *tuple)
 {
 	REQUEST(r, 1);
 
@@ -455,7 +454,7 @@ void lb_conntrack_relax(const struct lb_graft_tuple *tuple)
 	conntrack_report(&r);
 }
 
-void lb_conntrack_expect(const struct lb_graft_tuple *tuple)
+void lb_conntrack_expect(const struct lb_tuple *tuple)
 {
 	REQUEST(r, 2);
 
@@ -528,7 +527,7 @@ static void conntrack_note_found(const struct nlmsghdr *n, void *arg)
 		*found = LB_CONNTRACK_OPEN;
 }
 
-static enum lb_conntrack_entry conntrack_find_by(const struct lb_graft_tuple *tuple)
+static enum lb_conntrack_entry conntrack_find_by(const struct lb_tuple *tuple)
 {
 	enum lb_conntrack_entry found[LB_CONNTRACK_BATCH] = {LB_CONNTRACK_NONE};
 	REQUEST(r, 1);
@@ -538,9 +537,9 @@ static enum lb_conntrack_entry conntrack_find_by(const struct lb_graft_tuple *tu
 	return found[0];
 }
 
-enum lb_conntrack_entry lb_conntrack_find(const struct lb_graft_tuple *tuple)
+enum lb_conntrack_entry lb_conntrack_find(const struct lb_tuple *tuple)
 {
-	const struct lb_graft_tuple sent = conntrack_reverse_of(tuple);
+	const struct lb_tuple sent = conntrack_reverse_of(tuple);
 	enum lb_conntrack_entry own = conntrack_find_by(&sent);
 
 	return own != LB_CONNTRACK_NONE ? own : conntrack_find_by(tuple);
@@ -560,7 +559,7 @@ static void conntrack_note_failed(const struct nlmsghdr *n, void *set)
  * claimed. The entry of an ended connection needs all that a new claim has: conntrack sees the
  * answers of a backend behind a bridge, and must not judge them by old sequence numbers.
  */
-static uint64_t conntrack_claim_set(const struct lb_graft_tuple *tuples, uint64_t set,
+static uint64_t conntrack_claim_set(const struct lb_tuple *tuples, uint64_t set,
 				    const enum lb_conntrack_entry *found)
 {
 	uint64_t failed = 0;
@@ -581,7 +580,7 @@ static uint64_t conntrack_claim_set(const struct lb_graft_tuple *tuples, uint64_
 }
 
 /* Fills in <found> for <set>. A lookup also removes an expired entry, which would block a claim. */
-static void conntrack_find_set(const struct lb_graft_tuple *tuples, uint64_t set,
+static void conntrack_find_set(const struct lb_tuple *tuples, uint64_t set,
 			       enum lb_conntrack_entry *found)
 {
 	REQUEST(r, LB_CONNTRACK_BATCH);
@@ -595,7 +594,7 @@ static void conntrack_find_set(const struct lb_graft_tuple *tuples, uint64_t set
 	(void)conntrack_ask(&r, conntrack_note_found, found);
 }
 
-uint64_t lb_conntrack_claim(const struct lb_graft_tuple *tuples, size_t count)
+uint64_t lb_conntrack_claim(const struct lb_tuple *tuples, size_t count)
 {
 	enum lb_conntrack_entry found[LB_CONNTRACK_BATCH] = {LB_CONNTRACK_NONE};
 	uint64_t set = count < 64 ? (1ull << count) - 1 : UINT64_MAX;
@@ -609,7 +608,7 @@ uint64_t lb_conntrack_claim(const struct lb_graft_tuple *tuples, size_t count)
 	return conntrack_claim_set(tuples, set, found);
 }
 
-void lb_conntrack_retire(const struct lb_graft_tuple *tuple)
+void lb_conntrack_retire(const struct lb_tuple *tuple)
 {
 	REQUEST(r, 1);
 
@@ -617,9 +616,9 @@ void lb_conntrack_retire(const struct lb_graft_tuple *tuple)
 	conntrack_report(&r);
 }
 
-void lb_conntrack_hold(const struct lb_graft_tuple *first, uint32_t seconds)
+void lb_conntrack_hold(const struct lb_tuple *first, uint32_t seconds)
 {
-	const struct lb_graft_tuple back = conntrack_reverse_of(first);
+	const struct lb_tuple back = conntrack_reverse_of(first);
 	REQUEST(r, 1);
 
 	if (conntrack_get_use() == CROWDED)

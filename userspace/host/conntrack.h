@@ -26,26 +26,26 @@
 void lb_conntrack_open(void);
 
 /* Deletes the entry of a connection: conntrack sees no packets of it any more. */
-void lb_conntrack_forget(const struct lb_graft_tuple *tuple);
+void lb_conntrack_forget(const struct lb_tuple *tuple);
 /* The same for <count> connections, LB_CONNTRACK_BATCH at most, with one system call. */
 #define LB_CONNTRACK_BATCH 64u
-void lb_conntrack_forget_all(const struct lb_graft_tuple *tuples, size_t count);
+void lb_conntrack_forget_all(const struct lb_tuple *tuples, size_t count);
 /*
  * Makes an entry for a client's connection, unless there is one: we may have deleted it by mistake.
  * It counts as new until we answer, so firewall rules still judge the client.
  */
-void lb_conntrack_restore(const struct lb_graft_tuple *tuple);
+void lb_conntrack_restore(const struct lb_tuple *tuple);
 /*
  * Makes conntrack accept any sequence number of this connection, because from now on it sees only
  * one direction.
  */
-void lb_conntrack_relax(const struct lb_graft_tuple *tuple);
+void lb_conntrack_relax(const struct lb_tuple *tuple);
 /*
  * Makes a new entry for this connection, whatever conntrack knows about it. We are about to send a
  * reset to <tuple>'s saddr, and with the entry conntrack takes the reset for a part of the
  * connection. The caller calls lb_conntrack_forget() afterwards.
  */
-void lb_conntrack_expect(const struct lb_graft_tuple *tuple);
+void lb_conntrack_expect(const struct lb_tuple *tuple);
 
 /*
  * Whether a firewall rule or NAT of this host seems to use conntrack: the table has entries. Cheap.
@@ -66,7 +66,7 @@ enum lb_conntrack_entry {
  * Looks up the connection of a socket whose packets arrive with <tuple>, or else another connection
  * that masquerading has given these addresses.
  */
-enum lb_conntrack_entry lb_conntrack_find(const struct lb_graft_tuple *tuple);
+enum lb_conntrack_entry lb_conntrack_find(const struct lb_tuple *tuple);
 
 /*
  * Claims our ports of <count> connections that we may soon begin, LB_CONNTRACK_BATCH at most. Their
@@ -75,9 +75,9 @@ enum lb_conntrack_entry lb_conntrack_find(const struct lb_graft_tuple *tuple);
  * result, bit i is set if the port of tuples[i] is not claimed: usually another connection has it.
  */
 #define LB_CONNTRACK_CLAIM_S 45u
-uint64_t lb_conntrack_claim(const struct lb_graft_tuple *tuples, size_t count);
+uint64_t lb_conntrack_claim(const struct lb_tuple *tuples, size_t count);
 /* Turns the entry of our own connection, which is over, into such a claim. */
-void lb_conntrack_retire(const struct lb_graft_tuple *tuple);
+void lb_conntrack_retire(const struct lb_tuple *tuple);
 
 /* Interval in seconds at which lb_conntrack_hold() must be repeated. */
 #define LB_CONNTRACK_RENEW_S 240u
@@ -90,7 +90,7 @@ void lb_conntrack_retire(const struct lb_graft_tuple *tuple);
  * A table that is nearly full would soon refuse new connections. In that case the entry is deleted
  * instead.
  */
-void lb_conntrack_hold(const struct lb_graft_tuple *first, uint32_t seconds);
+void lb_conntrack_hold(const struct lb_tuple *first, uint32_t seconds);
 
 /*
  * Whether packets that arrive over <ifindex> pass netfilter before TC: it is a bridge, and

@@ -19,7 +19,7 @@
 #define BY_PORTS (1u << 3 | 1u << 4 | 1u << 5)
 
 struct zone_search {
-	const struct lb_graft_tuple *tuple;
+	const struct lb_tuple *tuple;
 	bool found;
 };
 
@@ -49,7 +49,7 @@ static bool zone_is_address(const struct nlattr *a, const void *addr, bool ipv6)
 static int zone_on_entry(const struct nlmsghdr *n, void *arg)
 {
 	struct zone_search *s = arg;
-	const struct lb_graft_tuple *t = s->tuple;
+	const struct lb_tuple *t = s->tuple;
 	const struct nlattr *a, *ip = NULL, *from, *to;
 
 	mnl_attr_for_each(a, n, sizeof(struct nfgenmsg))
@@ -64,7 +64,7 @@ static int zone_on_entry(const struct nlmsghdr *n, void *arg)
 	return MNL_CB_OK;
 }
 
-static bool zone_search(const struct lb_graft_tuple *t)
+static bool zone_search(const struct lb_tuple *t)
 {
 	LB_NETLINK_REQUEST buf[128] = {0};
 	struct nlmsghdr *n =
@@ -87,7 +87,7 @@ static bool zone_search(const struct lb_graft_tuple *t)
 	return s.found;
 }
 
-bool lb_conntrack_zone_has(const struct lb_graft_tuple *tuple)
+bool lb_conntrack_zone_has(const struct lb_tuple *tuple)
 {
 	/* Both atomic. It does no harm when two threads search at once. */
 	static uint64_t pause_until_ns;

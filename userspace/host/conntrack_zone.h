@@ -15,6 +15,6 @@
  * has to walk its whole table for this. So a search is followed by a pause of 200 times its length,
  * in which every connection gets the same answer.
  */
-bool lb_conntrack_zone_has(const struct lb_graft_tuple *tuple);
+bool lb_conntrack_zone_has(const struct lb_tuple *tuple);
 
 #endif

@@ -24,7 +24,7 @@
  * has chosen: the kernel then looks for a route over that interface, and knows neither ports nor
  * user (__bpf_redirect_neigh_v4).
  */
-static size_t route_build(void *buf, const struct lb_graft_tuple *t, uint32_t by)
+static size_t route_build(void *buf, const struct lb_tuple *t, uint32_t by)
 {
 	size_t len = t->ipv6 ? sizeof(t->saddr) : sizeof(t->saddr[0]);
 	struct nlmsghdr *n = lb_netlink_request(buf, RTM_GETROUTE, 0);
@@ -59,7 +59,7 @@ static size_t route_build(void *buf, const struct lb_graft_tuple *t, uint32_t by
  * is the one of connect(2), which differs for each kind of refusal, or EINVAL when our own address
  * was removed.
  */
-static int route_ask(struct mnl_socket *s, const struct lb_graft_tuple *tuple, uint32_t by,
+static int route_ask(struct mnl_socket *s, const struct lb_tuple *tuple, uint32_t by,
 		     struct lb_route_message *ret)
 {
 	LB_NETLINK_REQUEST buf[8192];
@@ -76,7 +76,7 @@ static int route_ask(struct mnl_socket *s, const struct lb_graft_tuple *tuple, u
 	return 0;
 }
 
-static int route_ask_host(struct lb_host *h, const struct lb_graft_tuple *tuple, uint32_t by,
+static int route_ask_host(struct lb_host *h, const struct lb_tuple *tuple, uint32_t by,
 			  struct lb_route_message *ret)
 {
 	int r;
@@ -106,7 +106,7 @@ static bool route_leads_over(const struct lb_route_message *m, uint32_t ifindex)
  * first next hop of its interface (IPv4, fib_select_path), or one that depends on the peer's flow
  * label (IPv6, rt6_multipath_hash). That is the one of <ours> for sure only when there is just one.
  */
-static unsigned int route_find_hop(struct lb_host *h, const struct lb_graft_tuple *tuple,
+static unsigned int route_find_hop(struct lb_host *h, const struct lb_tuple *tuple,
 				   const struct lb_route_message *ours, uint32_t *hop)
 {
 	const struct lb_next_hop *chosen = &ours->hops[0];
@@ -133,12 +133,12 @@ static unsigned int route_find_hop(struct lb_host *h, const struct lb_graft_tupl
 	return 0;
 }
 
-int lb_host_route(struct lb_host *h, const struct lb_graft_tuple *tuple, struct lb_graft_route *ret)
+int lb_host_route(struct lb_host *h, const struct lb_tuple *tuple, struct lb_route *ret)
 {
 	const struct lb_nat_prefix peer = lb_prefix_of_one(tuple->ipv6, tuple->saddr);
 	const struct lb_nat_prefix own = lb_prefix_of_one(tuple->ipv6, tuple->daddr);
 	unsigned int obstacles = lb_obstacles_of_peers(&peer) | lb_obstacles_of_peers(&own);
-	struct lb_graft_route route = {};
+	struct lb_route route = {};
 	struct lb_route_message ours;
 	bool local;
 	int err;
@@ -172,8 +172,8 @@ int lb_host_route(struct lb_host *h, const struct lb_graft_tuple *tuple, struct 
 static int route_ask_to(const struct lb_addr *to, struct lb_route_message *ret)
 {
 	LB_AUTO(lb_netlink_close) struct mnl_socket *s = NULL;
-	struct lb_graft_tuple tuple = {.ipv6 = to->sa.sa_family == AF_INET6,
-				       .sport = htons(lb_addr_port(to))};
+	struct lb_tuple tuple = {.ipv6 = to->sa.sa_family == AF_INET6,
+				 .sport = htons(lb_addr_port(to))};
 
 	if (tuple.ipv6)
 		memcpy(tuple.saddr, &to->in6.sin6_addr, sizeof(tuple.saddr));

@@ -9,7 +9,7 @@
 
 struct lb_host;
 
-struct lb_graft_route {
+struct lb_route {
 	uint32_t ifindex; /* interface to the peer; 0: the peer is this host */
 	uint32_t mtu;     /* the MTU of that interface */
 	uint32_t hop;     /* next hop, for LB_GRAFT_HOP_MASK; 0: the kernel finds it by itself */
@@ -24,8 +24,7 @@ struct lb_graft_route {
  * -EPERM: an IPsec policy may apply to the packets, or to those of the peer. -EHOSTUNREACH: there
  * is no route. -EOPNOTSUPP: a BPF program cannot follow the route; obstacles.h has the reasons.
  */
-int lb_host_route(struct lb_host *h, const struct lb_graft_tuple *tuple,
-		  struct lb_graft_route *ret);
+int lb_host_route(struct lb_host *h, const struct lb_tuple *tuple, struct lb_route *ret);
 
 /*
  * Whether <addr> belongs to this host now, also as part of a local prefix (`ip route add local`).

@@ -8,7 +8,7 @@
 #include <linux/types.h>
 
 /* The addresses and ports of a packet as it arrives: saddr and sport are the peer's. */
-struct lb_graft_tuple {
+struct lb_tuple {
 	bool ipv6;
 	__be32 saddr[4], daddr[4]; /* IPv4 in [0] */
 	__be16 sport, dport;

@@ -42,9 +42,9 @@ static void tracking_on_closed(struct lb_nat_conntrack *c, const struct lb_nat_n
 		lb_nat_conntrack_flush(c);
 }
 
-static struct lb_graft_tuple tracking_tuple_of(const struct lb_nat_notice *n)
+static struct lb_tuple tracking_tuple_of(const struct lb_nat_notice *n)
 {
-	struct lb_graft_tuple t = {.ipv6 = n->ipv6, .sport = n->client_port, .dport = n->own_port};
+	struct lb_tuple t = {.ipv6 = n->ipv6, .sport = n->client_port, .dport = n->own_port};
 
 	memcpy(t.saddr, n->client, sizeof(t.saddr));
 	memcpy(t.daddr, n->own, sizeof(t.daddr));
@@ -60,7 +60,7 @@ static struct lb_graft_tuple tracking_tuple_of(const struct lb_nat_notice *n)
  */
 void lb_nat_conntrack_flush(struct lb_nat_conntrack *c)
 {
-	struct lb_graft_tuple tuples[LB_CONNTRACK_BATCH];
+	struct lb_tuple tuples[LB_CONNTRACK_BATCH];
 	size_t closed = c->closed_count, count = 0;
 
 	for (size_t i = 0; i < c->doubtful_count; i++)
@@ -110,7 +110,7 @@ bool lb_nat_conntrack_polls(struct lb_nat_conntrack *c)
 
 /* Ports that are claimed together, each with the number of its own address. */
 struct tracking_batch {
-	struct lb_graft_tuple tuples[LB_CONNTRACK_BATCH];
+	struct lb_tuple tuples[LB_CONNTRACK_BATCH];
 	uint32_t sources[LB_CONNTRACK_BATCH];
 	size_t count;
 };
@@ -137,12 +137,11 @@ static void tracking_claim(struct lb_nat *nat, uint32_t backend, uint32_t source
 	for (; count; count--, turn++) {
 		uint16_t port = lb_nat_port_of(turn, sources, lb_nat_config(nat)->port_min, ports);
 		uint32_t source = lb_nat_source_of(turn, sources);
-		struct lb_graft_tuple *t = &batch.tuples[batch.count];
+		struct lb_tuple *t = &batch.tuples[batch.count];
 
 		if (b->source[source].closed)
 			continue;
-		*t = (struct lb_graft_tuple){
-			.ipv6 = b->ipv6, .sport = b->port, .dport = htons(port)};
+		*t = (struct lb_tuple){.ipv6 = b->ipv6, .sport = b->port, .dport = htons(port)};
 		memcpy(t->saddr, b->addr, sizeof(t->saddr));
 		memcpy(t->daddr, b->source[source].addr, sizeof(t->daddr));
 		batch.sources[batch.count++] = source;

@@ -32,7 +32,7 @@ struct lb_nat_conntrack {
 	struct lb_nat_notice closed[LB_CONNTRACK_BATCH];
 	size_t closed_count;
 	/* New connections whose entries the last flush may have deleted by mistake. */
-	struct lb_graft_tuple doubtful[LB_CONNTRACK_BATCH];
+	struct lb_tuple doubtful[LB_CONNTRACK_BATCH];
 	size_t doubtful_count;
 	uint64_t spare_ns; /* when the budget for claims beyond the need will be whole again */
 	bool ended;        /* a connection has ended since the last poll */

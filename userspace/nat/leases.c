@@ -18,14 +18,14 @@
 #include "host/netlink.h"
 
 /* The addresses of packets that arrive for the socket <fd> from <shared>. */
-static bool lease_tuple_of(int fd, const struct lb_nat_backend *shared, struct lb_graft_tuple *ret)
+static bool lease_tuple_of(int fd, const struct lb_nat_backend *shared, struct lb_tuple *ret)
 {
 	struct lb_addr own = {};
 	socklen_t len = sizeof(own);
 
 	if (getsockname(fd, &own.sa, &len))
 		return false;
-	*ret = (struct lb_graft_tuple){
+	*ret = (struct lb_tuple){
 		.ipv6 = shared->ipv6, .sport = shared->port, .dport = htons(lb_addr_port(&own))};
 	memcpy(ret->saddr, shared->addr, shared->ipv6 ? sizeof(ret->saddr) : sizeof(ret->saddr[0]));
 	if (shared->ipv6)
@@ -48,7 +48,7 @@ static bool lease_may_depend_on_marks(const struct lb_nat_backend *shared, uint3
 }
 
 static bool lease_is_untranslated(struct lb_nat *nat, const struct lb_nat_backend *shared,
-				  const struct lb_graft_tuple *tuple, uint64_t began_ns)
+				  const struct lb_tuple *tuple, uint64_t began_ns)
 {
 	struct lb_nat_answer answer = lb_nat_take_answer(nat, tuple);
 	enum lb_conntrack_entry entry;
@@ -89,7 +89,7 @@ void lb_nat_lease_earn(struct lb_nat *nat, const struct lb_backend *b, int fd, u
 {
 	const struct lb_nat_backend *shared = __atomic_load_n(&b->nat, __ATOMIC_ACQUIRE);
 	const struct lb_nat_terms *terms = lb_nat_terms(nat);
-	struct lb_graft_tuple tuple;
+	struct lb_tuple tuple;
 	struct lb_nat_lease *lease;
 	uint64_t granted, earned;
 

@@ -137,12 +137,12 @@ static void nat_put_address(const struct lb_addr *a, __be32 ret[4])
 static struct lb_nat_source nat_source_of(const struct lb_nat_rules *n, const struct lb_backend *b,
 					  const struct lb_addr *own, uint32_t *obstacle)
 {
-	struct lb_graft_tuple tuple = {.ipv6 = b->addr.sa.sa_family == AF_INET6,
-				       .sport = htons(lb_addr_port(&b->addr)),
-				       .dport = htons(lb_nat_config(n->env->nat)->port_min)};
+	struct lb_tuple tuple = {.ipv6 = b->addr.sa.sa_family == AF_INET6,
+				 .sport = htons(lb_addr_port(&b->addr)),
+				 .dport = htons(lb_nat_config(n->env->nat)->port_min)};
 	struct lb_nat_source source = {.closed = 1};
 	struct lb_addr picked = *own;
-	struct lb_graft_route route;
+	struct lb_route route;
 	int err;
 
 	*obstacle = LB_NAT_COUNT_UP_ROUTE;

@@ -78,7 +78,7 @@ struct fixture {
 	 * a route change concerns.
 	 */
 	int route_err;
-	struct lb_graft_route route;
+	struct lb_route route;
 	unsigned int asks;
 	unsigned int subjects; /* of the changes that are pending */
 	struct lb_scope scope;
@@ -87,7 +87,7 @@ struct fixture {
 	unsigned int held, forgotten, retired, claimed, restored;
 	bool returns; /* the client of pair 0 sends its next SYN while its entry is deleted */
 	uint16_t taken_port; /* another connection has it */
-	struct lb_graft_tuple last_held, last_forgotten;
+	struct lb_tuple last_held, last_forgotten;
 };
 
 static struct fixture fx;
@@ -222,20 +222,18 @@ struct lb_graft *lb_graft_table_entry(struct lb_graft_table *t, uint32_t pair)
 	return &fx.table[pair];
 }
 
-int lb_graft_table_add(struct lb_graft_table *t, const struct lb_graft_tuple *tuple, uint32_t index)
+int lb_graft_table_add(struct lb_graft_table *t, const struct lb_tuple *tuple, uint32_t index)
 {
 	fx.hooked[index] = true;
 	return 0;
 }
 
-void lb_graft_table_remove(struct lb_graft_table *t, const struct lb_graft_tuple *tuple,
-			   uint32_t index)
+void lb_graft_table_remove(struct lb_graft_table *t, const struct lb_tuple *tuple, uint32_t index)
 {
 	fx.hooked[index] = false;
 }
 
-int lb_graft_table_find(struct lb_graft_table *t, const struct lb_graft_tuple *tuple,
-			uint32_t *index)
+int lb_graft_table_find(struct lb_graft_table *t, const struct lb_tuple *tuple, uint32_t *index)
 {
 	return fx.find_err;
 }
@@ -272,8 +270,8 @@ struct lb_changes lb_graft_table_follow(struct lb_graft_table *t)
 	return changes;
 }
 
-int lb_graft_table_route(struct lb_graft_table *t, const struct lb_graft_tuple *tuple,
-			 struct lb_graft_route *ret)
+int lb_graft_table_route(struct lb_graft_table *t, const struct lb_tuple *tuple,
+			 struct lb_route *ret)
 {
 	fx.asks++;
 	*ret = fx.route;
@@ -294,19 +292,19 @@ bool lb_conntrack_is_crowded(void)
 	return false;
 }
 
-void lb_conntrack_hold(const struct lb_graft_tuple *first, uint32_t seconds)
+void lb_conntrack_hold(const struct lb_tuple *first, uint32_t seconds)
 {
 	fx.held++;
 	fx.last_held = *first;
 }
 
-void lb_conntrack_forget(const struct lb_graft_tuple *tuple)
+void lb_conntrack_forget(const struct lb_tuple *tuple)
 {
 	fx.forgotten++;
 	fx.last_forgotten = *tuple;
 }
 
-void lb_conntrack_forget_all(const struct lb_graft_tuple *tuples, size_t count)
+void lb_conntrack_forget_all(const struct lb_tuple *tuples, size_t count)
 {
 	for (size_t i = 0; i < count; i++)
 		lb_conntrack_forget(&tuples[i]);
@@ -314,17 +312,17 @@ void lb_conntrack_forget_all(const struct lb_graft_tuple *tuples, size_t count)
 		fx.table[0].leg[LB_LEG_CLIENT].flags |= LB_GRAFT_GONE;
 }
 
-void lb_conntrack_restore(const struct lb_graft_tuple *tuple)
+void lb_conntrack_restore(const struct lb_tuple *tuple)
 {
 	fx.restored++;
 }
 
-enum lb_conntrack_entry lb_conntrack_find(const struct lb_graft_tuple *tuple)
+enum lb_conntrack_entry lb_conntrack_find(const struct lb_tuple *tuple)
 {
 	return LB_CONNTRACK_OPEN;
 }
 
-uint64_t lb_conntrack_claim(const struct lb_graft_tuple *tuples, size_t count)
+uint64_t lb_conntrack_claim(const struct lb_tuple *tuples, size_t count)
 {
 	uint64_t taken = 0;
 
@@ -335,16 +333,16 @@ uint64_t lb_conntrack_claim(const struct lb_graft_tuple *tuples, size_t count)
 	return taken;
 }
 
-void lb_conntrack_retire(const struct lb_graft_tuple *tuple)
+void lb_conntrack_retire(const struct lb_tuple *tuple)
 {
 	fx.retired++;
 }
 
-void lb_conntrack_relax(const struct lb_graft_tuple *tuple)
+void lb_conntrack_relax(const struct lb_tuple *tuple)
 {
 }
 
-void lb_conntrack_expect(const struct lb_graft_tuple *tuple)
+void lb_conntrack_expect(const struct lb_tuple *tuple)
 {
 }
 

@@ -27,7 +27,7 @@ static struct lb_graft *with_a_way(void)
 {
 	struct lb_graft *g;
 
-	fx.route = (struct lb_graft_route){.ifindex = 2, .mtu = 1500};
+	fx.route = (struct lb_route){.ifindex = 2, .mtu = 1500};
 	start();
 	g = living(0);
 	g->leg[LB_LEG_CLIENT].ifindex = 2;
@@ -114,7 +114,7 @@ static void news_of_routes_make_no_turn_long(void **state)
 	const unsigned int grafts = 600;
 	unsigned int most = 0;
 
-	fx.route = (struct lb_graft_route){.ifindex = 2, .mtu = 1500};
+	fx.route = (struct lb_route){.ifindex = 2, .mtu = 1500};
 	start();
 	for (uint32_t i = 0; i < grafts; i++)
 		living(i)->leg[LB_LEG_CLIENT].ifindex = 2;

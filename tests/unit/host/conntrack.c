@@ -14,7 +14,7 @@
 /* Nobody has made claims from here on. Each test takes what it needs. */
 static uint16_t next_port = 20000;
 
-static struct lb_graft_tuple tuples[LB_CONNTRACK_BATCH];
+static struct lb_tuple tuples[LB_CONNTRACK_BATCH];
 static int listener = -1;
 
 static struct sockaddr_in at(const char *addr, uint16_t port)
@@ -38,11 +38,11 @@ static void begin(bool ipv6)
 		assert_int_equal(listen(listener, 16), 0);
 	}
 	for (size_t i = 0; i < LB_CONNTRACK_BATCH; i++)
-		tuples[i] = (struct lb_graft_tuple){.ipv6 = ipv6,
-						    .saddr = {inet_addr(BACKEND)},
-						    .daddr = {inet_addr(OURS)},
-						    .sport = htons(PORT),
-						    .dport = htons(next_port++)};
+		tuples[i] = (struct lb_tuple){.ipv6 = ipv6,
+					      .saddr = {inet_addr(BACKEND)},
+					      .daddr = {inet_addr(OURS)},
+					      .sport = htons(PORT),
+					      .dport = htons(next_port++)};
 }
 
 /* Connects from <source> and the port of tuples[i]. close() resets the connection. */
@@ -153,7 +153,7 @@ static void the_entry_of_an_ended_connection_becomes_a_claim(void **state)
 
 static void a_restored_entry_lets_a_connection_go_on_but_passes_no_ban(void **state)
 {
-	struct lb_graft_tuple first = {
+	struct lb_tuple first = {
 		.saddr = {inet_addr(OURS)}, .daddr = {inet_addr(BACKEND)}, .dport = htons(PORT)};
 	struct pollfd server = {.events = POLLIN};
 

@@ -58,10 +58,10 @@ static void subscribers_get_the_sum_of_the_changes(void **state)
 
 static void of_neighbours_only_the_gateways_of_a_flow_count(void **state)
 {
-	const struct lb_graft_tuple flow = {.saddr = {inet_addr("192.0.2.7")},
-					    .daddr = {inet_addr("10.9.0.1")}};
+	const struct lb_tuple flow = {.saddr = {inet_addr("192.0.2.7")},
+				      .daddr = {inet_addr("10.9.0.1")}};
 	LB_AUTO(close_host) struct lb_host *host = NULL;
-	struct lb_graft_route route;
+	struct lb_route route;
 
 	sandbox_required();
 	begin();

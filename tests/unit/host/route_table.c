@@ -434,10 +434,10 @@ static void a_policy_concerns_only_its_connections(void **state)
 static const char *word_for_flow(int on, const char *client)
 {
 	LB_AUTO(close_host) struct lb_host *host = open_host();
-	struct lb_graft_tuple t = {
+	struct lb_tuple t = {
 		.ipv6 = on == ON_IPV6, .sport = htons(40000), .dport = listeners[on].port};
 	static char name[IF_NAMESIZE];
-	struct lb_graft_route route;
+	struct lb_route route;
 	int err;
 
 	assert_int_equal(inet_pton(t.ipv6 ? AF_INET6 : AF_INET, client, t.saddr), 1);

@@ -92,7 +92,7 @@ static bool check_is_key_gone(struct lb_flow_checks *c, uint32_t entry)
 	if ((entry + check_now_ns(c) / 1000000000) % (flows / KEYS_PER_SECOND + 1))
 		return false;
 	for (unsigned int i = 0; i < 2; i++) {
-		struct lb_graft_tuple tuple;
+		struct lb_tuple tuple;
 		uint32_t index;
 
 		lb_graft_tuple(g, i, &tuple);

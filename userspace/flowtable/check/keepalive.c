@@ -92,7 +92,7 @@ static bool alive_is_our_lack(int err)
 int lb_graft_probe_peer(const struct lb_graft *g, unsigned int leg)
 {
 	bool forgotten = lb_graft_conntrack_expect(g, leg);
-	struct lb_graft_tuple tuple;
+	struct lb_tuple tuple;
 	int err;
 
 	lb_graft_tuple(g, leg, &tuple);

@@ -128,7 +128,7 @@ bool lb_graft_check_lossy(const struct lb_graft *g, struct lb_graft_loss *l, uin
 static void compare_send(struct lb_graft_compare *c, unsigned int i, uint64_t now_ns)
 {
 	bool forgotten = lb_graft_conntrack_expect(c->g, i);
-	struct lb_graft_tuple tuple;
+	struct lb_tuple tuple;
 
 	__atomic_fetch_and(&c->g->leg[i].flags, ~(uint32_t)LB_GRAFT_ECHO, __ATOMIC_RELAXED);
 	lb_graft_tuple(c->g, i, &tuple);

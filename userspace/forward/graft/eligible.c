@@ -28,7 +28,7 @@
 /* TCPI_OPT_USEC_TS of Linux 6.7: microsecond timestamps, which have another unit. */
 #define OPT_USEC_TS 64
 
-static bool eligible_tuple_of(int fd, struct lb_graft_tuple *ret)
+static bool eligible_tuple_of(int fd, struct lb_tuple *ret)
 {
 	struct lb_addr own, peer;
 	socklen_t own_len = sizeof(own), peer_len = sizeof(peer);
@@ -94,12 +94,12 @@ static uint8_t eligible_wscale(const struct tcp_info *info, uint8_t scale)
 }
 
 static enum lb_why eligible_find_routes(struct lb_graft_table *table,
-					const struct lb_graft_tuple tuple[2], uint32_t ifindex[2])
+					const struct lb_tuple tuple[2], uint32_t ifindex[2])
 {
 	if (tuple[0].ipv6 != tuple[1].ipv6)
 		return LB_WHY_FAMILY;
 	for (unsigned int i = 0; i < 2; i++) {
-		struct lb_graft_route route;
+		struct lb_route route;
 		enum lb_why why = lb_graft_find_route(table, &tuple[i], &route);
 
 		if (why != LB_WHY_NONE)
@@ -141,9 +141,9 @@ enum lb_why lb_graft_eligible(const struct lb_pair *p, struct lb_graft_routes *r
 		       : eligible_find_routes(p->env->grafts->table, ret->tuple, ret->ifindex);
 }
 
-static bool eligible_is_graft(struct lb_graft_table *table, const struct lb_graft_tuple *tuple)
+static bool eligible_is_graft(struct lb_graft_table *table, const struct lb_tuple *tuple)
 {
-	struct lb_graft_tuple reverse = *tuple;
+	struct lb_tuple reverse = *tuple;
 	uint32_t index;
 
 	memcpy(reverse.saddr, tuple->daddr, sizeof(reverse.saddr));
@@ -170,7 +170,7 @@ static uint16_t eligible_mtu_for(const struct lb_graft_routes *w, unsigned int i
 void lb_graft_fill(struct lb_graft *g, const struct lb_graft_routes *w)
 {
 	for (unsigned int i = 0; i < 2; i++) {
-		const struct lb_graft_tuple *out = &w->tuple[i ^ 1];
+		const struct lb_tuple *out = &w->tuple[i ^ 1];
 		struct lb_graft_leg *leg = &g->leg[i];
 
 		memcpy(leg->saddr, out->daddr, sizeof(leg->saddr));

@@ -10,7 +10,7 @@
 
 /* What lb_graft_eligible() has found out about both legs, by leg. */
 struct lb_graft_routes {
-	struct lb_graft_tuple tuple[2]; /* addresses and ports as packets of the leg arrive */
+	struct lb_tuple tuple[2]; /* addresses and ports as packets of the leg arrive */
 	struct tcp_info info[2];
 	uint32_t ifindex[2]; /* the interface towards the leg's peer; 0: the peer is on this host */
 };

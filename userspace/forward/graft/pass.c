@@ -36,7 +36,7 @@
 /* Added to our clock, so that the two peers' jitter never looks like time going backwards. */
 #define TS_MARGIN_MS 100u
 
-static int watch_add_keys(struct lb_pair *p, const struct lb_graft_tuple tuple[2])
+static int watch_add_keys(struct lb_pair *p, const struct lb_tuple tuple[2])
 {
 	struct lb_graft_table *table = p->env->grafts->table;
 	int err = lb_graft_table_add(table, &tuple[0], p->graft.entry * 2);

@@ -182,8 +182,8 @@ const char *lb_graft_table_attached(struct lb_graft_table *t, char *buf, size_t 
 	return lb_links_attached(t->host->links, buf, size);
 }
 
-int lb_graft_table_route(struct lb_graft_table *t, const struct lb_graft_tuple *tuple,
-			 struct lb_graft_route *ret)
+int lb_graft_table_route(struct lb_graft_table *t, const struct lb_tuple *tuple,
+			 struct lb_route *ret)
 {
 	return lb_host_route(t->host, tuple, ret);
 }

@@ -359,7 +359,7 @@ union key {
 };
 
 /* Fills in <key>; returns the descriptor of its table. */
-static int table_key_of(const struct lb_graft_table *t, const struct lb_graft_tuple *tuple,
+static int table_key_of(const struct lb_graft_table *t, const struct lb_tuple *tuple,
 			union key *key)
 {
 	if (!tuple->ipv6) {
@@ -374,7 +374,7 @@ static int table_key_of(const struct lb_graft_table *t, const struct lb_graft_tu
 	return t->load.fds[LB_GRAFT_MAP_V6];
 }
 
-int lb_graft_table_add(struct lb_graft_table *t, const struct lb_graft_tuple *tuple, uint32_t index)
+int lb_graft_table_add(struct lb_graft_table *t, const struct lb_tuple *tuple, uint32_t index)
 {
 	union key key;
 	int fd = table_key_of(t, tuple, &key), r;
@@ -383,8 +383,7 @@ int lb_graft_table_add(struct lb_graft_table *t, const struct lb_graft_tuple *tu
 	return r == -E2BIG ? -ENOSPC : r;
 }
 
-int lb_graft_table_find(struct lb_graft_table *t, const struct lb_graft_tuple *tuple,
-			uint32_t *index)
+int lb_graft_table_find(struct lb_graft_table *t, const struct lb_tuple *tuple, uint32_t *index)
 {
 	union key key;
 	int fd = table_key_of(t, tuple, &key);
@@ -393,7 +392,7 @@ int lb_graft_table_find(struct lb_graft_table *t, const struct lb_graft_tuple *t
 }
 
 struct lb_map_element lb_graft_table_key_element(const struct lb_graft_table *t,
-						 const struct lb_graft_tuple *tuple)
+						 const struct lb_tuple *tuple)
 {
 	union key key;
 	int fd = table_key_of(t, tuple, &key);
@@ -402,8 +401,7 @@ struct lb_map_element lb_graft_table_key_element(const struct lb_graft_table *t,
 				 fd, &key, tuple->ipv6 ? sizeof(key.v6) : sizeof(key.v4));
 }
 
-void lb_graft_table_remove(struct lb_graft_table *t, const struct lb_graft_tuple *tuple,
-			   uint32_t index)
+void lb_graft_table_remove(struct lb_graft_table *t, const struct lb_tuple *tuple, uint32_t index)
 {
 	union key key;
 	int fd = table_key_of(t, tuple, &key);

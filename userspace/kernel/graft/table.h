@@ -113,17 +113,14 @@ struct lb_graft *lb_graft_table_entry(struct lb_graft_table *t, uint32_t entry);
  * Makes packets of <tuple> lead to <index> (entry * 2 + leg). 0; -EEXIST when <tuple> leads to a
  * graft already; -ENOSPC when the table is full; -errno.
  */
-int lb_graft_table_add(struct lb_graft_table *t, const struct lb_graft_tuple *tuple,
-		       uint32_t index);
+int lb_graft_table_add(struct lb_graft_table *t, const struct lb_tuple *tuple, uint32_t index);
 /* Removes <tuple> from the table if it still leads to <index>. */
-void lb_graft_table_remove(struct lb_graft_table *t, const struct lb_graft_tuple *tuple,
-			   uint32_t index);
+void lb_graft_table_remove(struct lb_graft_table *t, const struct lb_tuple *tuple, uint32_t index);
 /* Finds the index to which <tuple> leads. 0 with *index; -ENOENT. */
-int lb_graft_table_find(struct lb_graft_table *t, const struct lb_graft_tuple *tuple,
-			uint32_t *index);
+int lb_graft_table_find(struct lb_graft_table *t, const struct lb_tuple *tuple, uint32_t *index);
 /* Where bpftool finds the key <tuple>, and an entry or its struct lb_nat_side. */
 struct lb_map_element lb_graft_table_key_element(const struct lb_graft_table *t,
-						 const struct lb_graft_tuple *tuple);
+						 const struct lb_tuple *tuple);
 struct lb_map_element lb_graft_table_entry_element(const struct lb_graft_table *t, uint32_t entry,
 						   bool side);
 
@@ -172,8 +169,8 @@ uint64_t lb_graft_table_lost(const struct lb_graft_table *t);
 
 /* The host as the program sees it, which belongs to <t>, and lb_host_route() for it. */
 struct lb_host *lb_graft_table_host(const struct lb_graft_table *t);
-int lb_graft_table_route(struct lb_graft_table *t, const struct lb_graft_tuple *tuple,
-			 struct lb_graft_route *ret);
+int lb_graft_table_route(struct lb_graft_table *t, const struct lb_tuple *tuple,
+			 struct lb_route *ret);
 
 /* --- for kernel/nat --------------------------------------------------------------------------- */
 

@@ -471,7 +471,7 @@ bool lb_nat_take_handed(struct lb_nat *nat, uint32_t rule, const struct lb_addr 
 	return ret->rule == rule;
 }
 
-struct lb_nat_answer lb_nat_take_answer(struct lb_nat *nat, const struct lb_graft_tuple *tuple)
+struct lb_nat_answer lb_nat_take_answer(struct lb_nat *nat, const struct lb_tuple *tuple)
 {
 	struct lb_nat_answer_key key = {.sport = tuple->sport, .dport = tuple->dport};
 	struct lb_nat_answer answer = {};

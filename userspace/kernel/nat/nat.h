@@ -133,7 +133,7 @@ void lb_nat_remind(struct lb_nat *nat, uint32_t entry);
 bool lb_nat_take_handed(struct lb_nat *nat, uint32_t rule, const struct lb_addr *client,
 			uint64_t now_ns, struct lb_nat_handed *ret);
 /* Takes the note: a SYN-ACK with <tuple> arrived as its socket expected it; zeros: none did. */
-struct lb_nat_answer lb_nat_take_answer(struct lb_nat *nat, const struct lb_graft_tuple *tuple);
+struct lb_nat_answer lb_nat_take_answer(struct lb_nat *nat, const struct lb_tuple *tuple);
 /* Keeps the program from <port> of the backend's <source>, until its claims are made anew. */
 void lb_nat_note_taken(struct lb_nat *nat, uint32_t backend, uint32_t source, uint16_t port);
 

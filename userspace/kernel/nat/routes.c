@@ -56,7 +56,7 @@ int lb_nat_sysctls_put(struct lb_nat *nat, const struct lb_nat_sysctls *h)
 	return bpf_map_update_elem(bpf_map__fd(nat->skel->maps.lb_nat_sysctls), &zero, h, BPF_ANY);
 }
 
-uint32_t lb_nat_route_to_backend(struct lb_nat *nat, const struct lb_graft_route *route, bool ipv6,
+uint32_t lb_nat_route_to_backend(struct lb_nat *nat, const struct lb_route *route, bool ipv6,
 				 struct lb_nat_source *source)
 {
 	int ifaces = bpf_map__fd(nat->skel->maps.lb_nat_ifaces);

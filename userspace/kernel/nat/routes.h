@@ -16,7 +16,7 @@ int lb_nat_sysctls_put(struct lb_nat *nat, const struct lb_nat_sysctls *h);
  * Opens <source> for packets over <route>, and returns 0. Or returns the enum lb_nat_counter that
  * says why only the daemon may use the route.
  */
-uint32_t lb_nat_route_to_backend(struct lb_nat *nat, const struct lb_graft_route *route, bool ipv6,
+uint32_t lb_nat_route_to_backend(struct lb_nat *nat, const struct lb_route *route, bool ipv6,
 				 struct lb_nat_source *source);
 
 #endif
