@@ -98,9 +98,9 @@ static __always_inline void nat_fill(struct lb_graft *g, const struct nat_scratc
 	back->flags = r->route.hop << LB_GRAFT_HOP_SHIFT;
 	back->ts_shift = 1; /* 0 would mean that it is not yet fixed */
 	g->leg[0].fixed = back->fixed = p->ipv6 ? LB_GRAFT_IPV6 : 0;
-	g->folded[0] = g->folded[1] = g->due_ns = 0;
+	g->counted_bytes[0] = g->counted_bytes[1] = g->due_ns = 0;
 	g->connect_us = 0;
-	g->first_told = g->end_reason = 0;
+	g->first_counted = g->end_reason = 0;
 	for (int i = 0; i < 4; i++)
 		g->client[i] = 0;
 }

@@ -257,15 +257,15 @@ struct lb_graft {
 	__u32 stage; /* enum lb_graft_stage */
 	/* The program does not read the members below: they are the flow's record while it has no
 	 * session. */
-	__u32 rule_hash;  /* hash of the rule's name: finds the rule again after a restart */
-	__u64 accept_ns;  /* CLOCK_MONOTONIC */
-	__u64 folded[2];  /* how much of each leg's <bytes> is in the daemon's counters */
+	__u32 rule_hash;        /* hash of the rule's name: finds the rule again after a restart */
+	__u64 accept_ns;        /* CLOCK_MONOTONIC */
+	__u64 counted_bytes[2]; /* how much of each leg's <bytes> is in the daemon's counters */
 	__u64 due_ns;     /* CLOCK_MONOTONIC when the ended flow is removed; 0: it has not ended */
 	__u32 connect_us; /* microseconds that the successful connect took */
 	__u8 tries;
-	__u8 first_told; /* 1: leg[1].first_ns is in the daemon's counters */
-	__u8 end_reason; /* enum lb_reason + 1: why the daemon ended the flow; 0: it did not */
-	__u8 owner;      /* enum lb_graft_owner_kind */
+	__u8 first_counted; /* 1: leg[1].first_ns is in the daemon's counters */
+	__u8 end_reason;    /* enum lb_reason + 1: why the daemon ended the flow; 0: it did not */
+	__u8 owner;         /* enum lb_graft_owner_kind */
 	/*
 	 * The client that a PROXY header named; limits and the log use it. Leg 0's peer is then the
 	 * proxy that sent the header. Leg 0 has the port and the version.

@@ -1,6 +1,6 @@
 /* SPDX-License-Identifier: MIT */
 /*
- * See record.h. No function may ever count a byte twice: <folded> says how many are counted.
+ * See record.h. No function may ever count a byte twice: <counted_bytes> says how many are counted.
  */
 #include "flowtable/record.h"
 
@@ -43,13 +43,13 @@ void lb_graft_count_bytes(struct lb_account *a, const struct lb_graft_owner *own
 {
 	uint64_t moved[2], us;
 
-	if (!g->first_told && lb_graft_first_byte(g, &us)) {
-		g->first_told = true;
+	if (!g->first_counted && lb_graft_first_byte(g, &us)) {
+		g->first_counted = true;
 		lb_account_first_byte(a, owner->rule, owner->backend, us);
 	}
 	for (unsigned int d = 0; d < 2; d++) {
-		moved[d] = record_load64(&g->leg[d].bytes) - g->folded[d];
-		g->folded[d] += moved[d];
+		moved[d] = record_load64(&g->leg[d].bytes) - g->counted_bytes[d];
+		g->counted_bytes[d] += moved[d];
 	}
 	lb_account_bytes(a, owner->rule, owner->backend, lb_graft_carrier(g), moved);
 }

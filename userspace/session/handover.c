@@ -277,7 +277,7 @@ static void handover_fill(struct lb_session *s, struct lb_handover *h)
 	s->try_ns = h->try_ns;
 	s->connected_ns = h->connected_ns;
 	for (unsigned int d = 0; d < 2; d++)
-		s->folded[d] = h->dir[d].bytes;
+		s->counted_bytes[d] = h->dir[d].bytes;
 }
 
 int lb_handover_resume(struct lb_flow_env *env, const struct lb_rule *rule, struct lb_handover **ph)

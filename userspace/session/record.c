@@ -44,8 +44,9 @@ void lb_session_count_bytes(struct lb_session *s)
 		lb_account_first_byte(&s->env->account, s->route, s->backend, us);
 	}
 	for (unsigned int d = 0; d < 2; d++) {
-		moved[d] = (s->closed ? p->dir[d].bytes : p->carrier->bytes(p, d)) - s->folded[d];
-		s->folded[d] += moved[d];
+		moved[d] = (s->closed ? p->dir[d].bytes : p->carrier->bytes(p, d)) -
+			   s->counted_bytes[d];
+		s->counted_bytes[d] += moved[d];
 		record_count_waits(s, d);
 	}
 	lb_account_bytes(&s->env->account, s->route, s->backend, lb_carrier_of(p), moved);

@@ -51,7 +51,7 @@ struct lb_session {
 	uint64_t came_ns;           /* when the session began in this daemon */
 	uint64_t try_ns;            /* start of the current connect */
 	uint64_t connected_ns;      /* 0: never */
-	uint64_t folded[2];         /* bytes already in the counters */
+	uint64_t counted_bytes[2];  /* bytes already in the counters */
 	struct lb_bandwidth_share *bandwidth; /* NULL: no limit */
 	struct lb_tls *tls;                   /* held until the handshake with the client is over */
 	struct lb_backend_tls *backend_tls;   /* held until the session ends */

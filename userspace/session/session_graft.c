@@ -131,9 +131,9 @@ void lb_session_on_left(struct lb_pair *p, struct lb_graft *g)
 	s->closed = true;
 	lb_carrier_quiesce(p);
 	lb_timer_stop(env->carrier.loop, &s->timer);
-	g->first_told = s->first_counted;
-	g->folded[0] = s->folded[0];
-	g->folded[1] = s->folded[1];
+	g->first_counted = s->first_counted;
+	g->counted_bytes[0] = s->counted_bytes[0];
+	g->counted_bytes[1] = s->counted_bytes[1];
 	if (lb_grafts_are_lent(env->carrier.grafts))
 		graft_hand_on(s);
 	else

@@ -213,7 +213,7 @@ static void an_escape_with_x_can_be_read_as_one_byte(void **state)
 				     "a: [\"\\xe9\", \"\xc3\xa9\"]\r\n"
 				     "b: \"\xc3\xa9\\xe9\\u00e9\\U000000e9\\_\\N\\\\xe9 \\xC3\"\r\n"
 				     "nul: \"0\\0\\x84\\x00\"\n"
-				     "folded: \"\xc2\x85 \\\n \\x85\"\n"
+				     "counted_bytes: \"\xc2\x85 \\\n \\x85\"\n"
 				     "same: \"\\x41\xc3\xa9\\r\"\n"
 				     "single: '\\xe9'\n");
 	const struct lb_yaml_node *list = lb_yaml_get(doc->root, "a");
@@ -224,7 +224,7 @@ static void an_escape_with_x_can_be_read_as_one_byte(void **state)
 		    "é\xe9éé\xc2\xa0\xc2\x85\\xe9 \xc3", 17);
 	check_bytes(doc->root, "nul", "0\x01\xc2\x84\x01", "0\0\x84\0", 4);
 	assert_true(lb_yaml_get(doc->root, "nul")->has_nul);
-	check_bytes(doc->root, "folded", " \xc2\x85", " \x85", 2);
+	check_bytes(doc->root, "counted_bytes", " \xc2\x85", " \x85", 2);
 	check_bytes(doc->root, "same", "Aé\r", NULL, 0);
 	check_bytes(doc->root, "single", "\\xe9", NULL, 0);
 	assert_false(lb_yaml_get(doc->root, "single")->escapes);

@@ -382,7 +382,7 @@ static void bytes_are_folded_once(void **state)
 
 	start();
 	g = living(0);
-	g->folded[0] = 100; /* bytes that the session has already counted */
+	g->counted_bytes[0] = 100; /* bytes that the session has already counted */
 	fold_all();
 	fold_all();
 	assert_int_equal(fx.counters[0].bytes[0], 600);
@@ -428,7 +428,7 @@ static void a_first_byte_is_counted_once_if_the_session_has_not(void **state)
 
 	g = living(1);
 	g->leg[1].first_ns = g->accept_ns;
-	g->first_told = true;
+	g->first_counted = true;
 	fold_all();
 	assert_int_equal(fx.counters[0].first_byte_sum_us, 30000);
 	assert_int_equal(fx.counters[0].first_bytes[0], 0);
