@@ -33,7 +33,6 @@
 #include "kernel/report.h"
 #include "service/files.h"
 #include "service/instance.h"
-#include "service/service.h"
 #include "tls/check.h"
 #include "upgrade/takeover.h"
 

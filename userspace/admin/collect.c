@@ -12,7 +12,6 @@
 
 #include "admin/flow_details.h"
 #include "session/flow_iter.h"
-#include "session/session.h"
 
 #define CHUNK_FLOWS 256u
 

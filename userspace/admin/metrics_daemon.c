@@ -16,7 +16,6 @@
 #include "kernel/graft/table.h"
 #include "kernel/nat/nat.h"
 #include "kernel/same_host/same_host.h"
-#include "limits/bandwidth_limit.h"
 #include "limits/rate_limit.h"
 #include "service/cluster.h"
 #include "service/service.h"

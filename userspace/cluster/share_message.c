@@ -9,7 +9,6 @@
  *
  * A message that is older than the last one never prolongs a loan.
  */
-#include <string.h>
 
 #include "cluster/share_state.h"
 

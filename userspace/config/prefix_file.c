@@ -12,7 +12,6 @@
 #include <string.h>
 
 #include "base/blank.h"
-#include "base/cleanup.h"
 
 #define FIRST_ROOM 1024u
 /* Longer than any valid line. The limit keeps a file without newlines from filling the memory. */

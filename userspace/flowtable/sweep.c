@@ -4,7 +4,6 @@
  * checks of check/check.h, and follows changes of the host's routes and filters.
  */
 #include <errno.h>
-#include <string.h>
 
 #include "base/cleanup.h"
 #include "base/log.h"

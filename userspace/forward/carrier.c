@@ -11,9 +11,7 @@
 #include <sys/socket.h>
 
 #include "base/cleanup.h"
-#include "flowtable/entries.h"
 #include "forward/graft/graft.h"
-#include "forward/sockmap/sockmap.h"
 #include "forward/throttle.h"
 
 /*

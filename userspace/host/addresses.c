@@ -6,7 +6,6 @@
 #include <stdlib.h>
 #include <string.h>
 
-#include "base/cleanup.h"
 #include "host/netlink.h"
 
 #define NO_RULE UINT32_MAX

@@ -11,7 +11,6 @@
 #include "balance/select.h"
 #include "base/cleanup.h"
 #include "base/clock.h"
-#include "flowtable/entries.h"
 #include "forward/sockmap/slots.h"
 #include "nat/backends.h"
 #include "service/admission.h"

@@ -14,7 +14,6 @@
 #include "base/cleanup.h"
 #include "base/log.h"
 #include "base/shortage.h"
-#include "flowtable/entries.h"
 #include "host/listening.h"
 #include "kernel/migrate.h"
 

@@ -12,7 +12,6 @@
 #include "base/cleanup.h"
 #include "base/clock.h"
 #include "session/handover.h"
-#include "session/session.h"
 
 /* Largest number of tries in a record: older daemons refuse a record with more. */
 #define TRIES_MAX 16

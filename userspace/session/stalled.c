@@ -4,7 +4,6 @@
 
 #include <linux/tcp.h>
 
-#include "base/cleanup.h"
 #include "flowtable/repair.h"
 
 #define SESSIONS_MAX 512

@@ -10,7 +10,6 @@
 
 #include <openssl/x509v3.h>
 
-#include "base/cleanup.h"
 #include "base/plural.h"
 
 #define HOUR_S 3600

@@ -15,7 +15,6 @@
 #include <openssl/evp.h>
 #include <openssl/hmac.h>
 
-#include "base/cleanup.h"
 #include "cluster/cipher_keys.h"
 
 /* Number of past hours whose keys still decrypt. */

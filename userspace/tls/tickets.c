@@ -10,8 +10,6 @@
 #include <openssl/crypto.h>
 #include <openssl/rand.h>
 
-#include "base/cleanup.h"
-
 struct lb_tls_tickets {
 	uint32_t holders; /* number of references; atomic */
 	pthread_mutex_t lock;

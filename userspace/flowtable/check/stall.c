@@ -10,7 +10,6 @@
 #include "flowtable/check/stall.h"
 
 #include "flowtable/check/keepalive.h"
-#include "flowtable/entries.h"
 
 /* TCP retransmits after 0.2, 0.6, 1.4 and 3 seconds. */
 #define ASK_AFTER_MS  1500u

@@ -6,14 +6,11 @@
  */
 #include "forward/graft/eligible.h"
 
-#include <errno.h>
 #include <netinet/in.h>
 #include <string.h>
 #include <sys/socket.h>
 
 #include "backend/ports.h"
-#include "base/cleanup.h"
-#include "flowtable/entries.h"
 #include "flowtable/repair.h"
 #include "flowtable/route.h"
 #include "forward/segments.h"

@@ -34,7 +34,6 @@
 #include <sys/ioctl.h>
 #include <sys/socket.h>
 
-#include "base/cleanup.h"
 #include "flowtable/conntrack.h"
 #include "flowtable/entries.h"
 #include "flowtable/repair.h"

@@ -13,7 +13,6 @@
 #include <sys/socket.h>
 
 #include "backend/ports.h"
-#include "base/cleanup.h"
 #include "flowtable/entries.h"
 #include "flowtable/repair.h"
 #include "flowtable/route.h"

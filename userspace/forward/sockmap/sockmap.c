@@ -62,7 +62,6 @@
 #include <string.h>
 #include <sys/socket.h>
 
-#include "base/cleanup.h"
 #include "forward/peer_reset.h"
 #include "forward/sockmap/leave.h"
 #include "forward/sockmap/memory.h"
