@@ -12,7 +12,8 @@
  *  a new route or filter    the next graft is a trial     the others wait in relay     trust.c
  *
  * A lane is a pair of interfaces. While one is barred, `auto` makes no grafts there, and no flow
- * begins on the path `nat`.
+ * begins on the path `nat`. The bar lasts a minute, or 16 for losses, and longer each time. Losses
+ * count from a twentieth of the data, and can be compared only with D-SACK (RFC 2883).
  */
 #ifndef LB_FLOWTABLE_CHECK_CHECK_H
 #define LB_FLOWTABLE_CHECK_CHECK_H
