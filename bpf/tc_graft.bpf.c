@@ -92,7 +92,7 @@ int tc_graft(struct __sk_buff *skb)
 	}
 	/* The handshake of a flow that began in the kernel may not be complete (lb/nat.h). */
 	if (stage == LB_GRAFT_OPENING ||
-	    (stage == LB_GRAFT_FULL && !g->leg[0].packets && !nat_passes(&p))) {
+	    (stage == LB_GRAFT_FULL && !g->leg[0].came.packets && !nat_passes(&p))) {
 		bpf_tail_call(skb, &lb_nat_programs, LB_NAT_ANSWER);
 		/* Without that program our stack answers an opening flow. */
 		return stage == LB_GRAFT_OPENING ? TC_ACT_UNSPEC : TC_ACT_SHOT;

@@ -117,7 +117,7 @@ static __always_inline void nat_record(const struct lb_graft *g, struct lb_nat_s
 	r->bytes[0] = g->leg[0].bytes;
 	r->bytes[1] = g->leg[1].bytes;
 	r->connect_us = g->connect_us;
-	r->connected_us = g->leg[1].connected_us;
+	r->connected_us = g->leg[1].start.connected_us;
 	r->failed = s->failed;
 	bpf_ringbuf_submit(r, rule && rule->queued ? BPF_RB_FORCE_WAKEUP : BPF_RB_NO_WAKEUP);
 }

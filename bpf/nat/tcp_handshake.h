@@ -207,8 +207,8 @@ static __always_inline void nat_establish(struct lb_graft *g, const struct lb_na
 	/* Each peer sends segments of the size that the other one has announced. */
 	client->mtu = r->p.tcp_len > sizeof(struct tcphdr) ? nat_mtu_for(r->p.ipv6, r->p.f.opt) : 0;
 	backend->mtu = s->option_len ? nat_mtu_for(r->p.ipv6, s->options) : 0;
-	backend->connected_us = (__u32)((now - g->accept_ns) / 1000) ?: 1;
-	backend->packets = 1;
+	backend->start.connected_us = (__u32)((now - g->accept_ns) / 1000) ?: 1;
+	backend->came.packets = 1;
 	g->connect_us = (__u32)((now - s->sent_ns) / 1000) ?: 1;
 	nat_set_stage(g, LB_GRAFT_FULL);
 	nat_count(LB_NAT_COUNT_ESTABLISHED);

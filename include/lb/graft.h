@@ -202,13 +202,13 @@ struct lb_graft_leg {
 			__u8 pad0;
 		};
 		__u32 connected_us; /* leg 1: us from accept to connected, 71 minutes at most */
-	};
+	} start;
 	/*
 	 * The program writes this cache line from LB_GRAFT_SPLIT on. Before that, the daemon fills
 	 * it in. Sequence numbers are as they arrive on this leg.
 	 */
-	union {
-		__u64 came; /* <packets> and <payload>, so that one atomic addition changes both */
+	union lb_graft_came {
+		__u64 both; /* <packets> and <payload>, so that one atomic addition changes both */
 		struct {
 #if __BYTE_ORDER__ == __ORDER_LITTLE_ENDIAN__
 			__u32 packets, payload; /* payload in bytes, with retransmissions */
@@ -216,7 +216,7 @@ struct lb_graft_leg {
 			__u32 payload, packets;
 #endif
 		};
-	};
+	} came;
 	__u64 bytes; /* the peer's payload since it was connected, retransmissions not counted */
 	/* CLOCK_MONOTONIC of the peer's first payload; 0: none yet. Leg 1 has it for the whole
 	 * connection, leg 0 only for payload that the program saw. */

@@ -352,7 +352,7 @@ static void what_is_not_ours_is_left_alone(void **state)
 		put16(f.b + 12, 0x8100); /* a VLAN tag that is still in the frame */
 		assert_untouched("VLAN", &f);
 	}
-	assert_int_equal(grafts[PAIR].leg[0].packets, 0);
+	assert_int_equal(grafts[PAIR].leg[0].came.packets, 0);
 }
 
 static void a_free_pair_is_left_alone(void **state)
@@ -447,7 +447,7 @@ static void before_the_graft_packets_are_left_alone(void **state)
 		assert_untouched("PASS", &f);
 		assert_int_equal(g->leg[i & 1].flags, 0);
 		assert_int_equal(g->leg[!(i & 1)].flags, 0);
-		assert_int_equal(g->leg[i & 1].packets, 0);
+		assert_int_equal(g->leg[i & 1].came.packets, 0);
 	}
 }
 

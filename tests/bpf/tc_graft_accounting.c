@@ -75,7 +75,7 @@ static void every_byte_is_counted_once(void **state)
 			s.seq = in_of[0] + rows[i].offset;
 			forward_segment(&s);
 			assert_int_equal(g->leg[0].bytes, rows[i].bytes);
-			assert_int_equal(g->leg[0].packets, i + 1);
+			assert_int_equal(g->leg[0].came.packets, i + 1);
 		}
 		assert_int_equal(g->leg[0].seq_end, in_of[0] + 5000);
 		assert_int_equal(g->leg[1].bytes, 1000);
@@ -90,8 +90,8 @@ static void what_is_sent_again_counts_as_payload_each_time(void **state)
 	g = pair_open(false, LB_GRAFT_FULL);
 	for (uint32_t i = 1; i <= 3; i++) {
 		send_data(0, 1000, 100, 0);
-		assert_int_equal(g->leg[0].payload, i * 100);
-		assert_int_equal(g->leg[0].packets, i);
+		assert_int_equal(g->leg[0].came.payload, i * 100);
+		assert_int_equal(g->leg[0].came.packets, i);
 	}
 	assert_int_equal(g->leg[0].bytes, 1100);
 }
@@ -134,7 +134,7 @@ static void segments_the_card_has_merged_count_as_many(void **state)
 	opts.data_size_in = (uint32_t)f.n;
 	g = pair_open(false, LB_GRAFT_FULL);
 	assert_int_equal(bpf_prog_test_run_opts(bpf_program__fd(skel->progs.tc_graft), &opts), 0);
-	assert_int_equal(g->leg[0].packets, 3);
+	assert_int_equal(g->leg[0].came.packets, 3);
 	assert_int_equal(g->leg[0].bytes, 2000);
 }
 
@@ -153,7 +153,7 @@ static void data_outside_the_window_is_not_believed(void **state)
 		assert_int_equal(g->leg[0].seq_end, in_of[0] + 1000);
 		assert_int_equal(g->leg[0].flags, 0);
 	}
-	assert_int_equal(g->leg[0].packets, 2 * sizeof(offsets) / sizeof(*offsets));
+	assert_int_equal(g->leg[0].came.packets, 2 * sizeof(offsets) / sizeof(*offsets));
 }
 
 /* The receiver has opened its window with a packet that was lost, and takes the data. */

@@ -57,7 +57,7 @@ static void a_copy_is_an_acknowledgement_and_nothing_else(void **state)
 		}
 		assert_true(counted(LB_GRAFT_COUNT_COPIED) >= copied + 45);
 		/* Copies do not count as packets of the flow. */
-		assert_int_equal(grafts[PAIR].leg[0].packets, 0);
+		assert_int_equal(grafts[PAIR].leg[0].came.packets, 0);
 		assert_int_equal(grafts[PAIR].leg[0].bytes, 1000);
 		assert_int_equal(grafts[PAIR].leg[0].flags, 0);
 		connection_close(&c);
@@ -175,7 +175,7 @@ static void when_the_sockets_are_gone_no_copy_goes_up(void **state)
 		struct frame_bytes in = marked(&s), out;
 
 		assert_int_equal(run_raw(&in, &out, 0, 1), TC_ACT_SHOT);
-		assert_int_equal(grafts[PAIR].leg[0].packets, 0);
+		assert_int_equal(grafts[PAIR].leg[0].came.packets, 0);
 		connection_close(&c);
 	}
 }
@@ -200,7 +200,7 @@ static void every_packet_but_syn_and_rst_has_a_copy(void **state)
 		w = rows[i].copy ? marked(&want) : build(&want);
 		assert_int_equal(run_raw(&in, &out, 0, 1), TC_ACT_REDIRECT);
 		assert_frame("split", &out, &w, 0);
-		assert_int_equal(grafts[PAIR].leg[0].packets, rows[i].flags != SYN);
+		assert_int_equal(grafts[PAIR].leg[0].came.packets, rows[i].flags != SYN);
 	}
 }
 

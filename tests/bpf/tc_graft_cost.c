@@ -58,8 +58,9 @@ static void measure(const char *name, const struct segment *s, int code)
 		assert_int_equal(
 			bpf_prog_test_run_opts(bpf_program__fd(skel->progs.tc_graft), &opts), 0);
 		assert_int_equal((int)opts.retval, code);
-		assert_int_equal(g->leg[0].packets, code == TC_ACT_REDIRECT ? ROUND : 0);
-		assert_int_equal(g->leg[0].bytes, 1000 + g->leg[0].packets * (uint32_t)s->payload);
+		assert_int_equal(g->leg[0].came.packets, code == TC_ACT_REDIRECT ? ROUND : 0);
+		assert_int_equal(g->leg[0].bytes,
+				 1000 + g->leg[0].came.packets * (uint32_t)s->payload);
 		ns[i] = opts.duration;
 	}
 	qsort(ns, ROUNDS, sizeof(*ns), by_value);

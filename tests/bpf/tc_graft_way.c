@@ -156,7 +156,7 @@ static void a_packet_leaves_for_the_neighbour(void **state)
 	pair_on_tap(LB_GRAFT_FULL);
 	want = forwarded(&s, 0);
 	assert_leaves("FULL", &f, &want);
-	assert_int_equal(grafts[PAIR].leg[0].packets, 1);
+	assert_int_equal(grafts[PAIR].leg[0].came.packets, 1);
 }
 
 /*
@@ -202,7 +202,7 @@ static void a_tagged_frame_is_its_vlans_business(void **state)
 	pair_on_tap(LB_GRAFT_FULL);
 	put_frame(&f);
 	assert_false(take_frame(&out, SILENCE_MS));
-	assert_int_equal(grafts[PAIR].leg[0].packets, 0);
+	assert_int_equal(grafts[PAIR].leg[0].came.packets, 0);
 }
 
 /*
@@ -219,7 +219,7 @@ static void while_it_is_split_a_packet_leaves_once(void **state)
 	want = forwarded(&s, 0);
 	assert_leaves("SPLIT", &f, &want);
 	assert_false(take_frame(&out, SILENCE_MS));
-	assert_int_equal(grafts[PAIR].leg[0].packets, 1);
+	assert_int_equal(grafts[PAIR].leg[0].came.packets, 1);
 }
 
 static void a_packet_for_this_host_goes_to_loopback(void **state)

@@ -29,8 +29,14 @@ def start(daemon, path, family=4, **keys):
     return d
 
 
+def members(pairs):
+    """bpftool calls every unnamed union "", and a JSON parser keeps only the last of them."""
+    assert len(dict(pairs)) == len(pairs), [name for name, _ in pairs]
+    return dict(pairs)
+
+
 def bpftool(*words):
-    return json.loads(run("bpftool", "-j", "map", *words).stdout)
+    return json.loads(run("bpftool", "-j", "map", *words).stdout, object_pairs_hook=members)
 
 
 def read(address, port, family):

@@ -263,9 +263,9 @@ void lb_graft_peer(const struct lb_graft *g, unsigned int leg, struct lb_addr *r
 
 void lb_graft_client(const struct lb_graft *g, struct lb_addr *ret)
 {
-	if (g->leg[LB_LEG_CLIENT].named_version)
-		lb_graft_fill_addr(g->leg[LB_LEG_CLIENT].named_version == 6, g->client,
-				   g->leg[LB_LEG_CLIENT].named_port, ret);
+	if (g->leg[LB_LEG_CLIENT].start.named_version)
+		lb_graft_fill_addr(g->leg[LB_LEG_CLIENT].start.named_version == 6, g->client,
+				   g->leg[LB_LEG_CLIENT].start.named_port, ret);
 	else
 		lb_graft_peer(g, LB_LEG_CLIENT, ret);
 }
@@ -275,12 +275,12 @@ void lb_graft_set_client(struct lb_graft *g, const struct lb_addr *client)
 	memset(g->client, 0, sizeof(g->client));
 	if (client->sa.sa_family == AF_INET6) {
 		memcpy(g->client, &client->in6.sin6_addr, sizeof(g->client));
-		g->leg[LB_LEG_CLIENT].named_port = client->in6.sin6_port;
-		g->leg[LB_LEG_CLIENT].named_version = 6;
+		g->leg[LB_LEG_CLIENT].start.named_port = client->in6.sin6_port;
+		g->leg[LB_LEG_CLIENT].start.named_version = 6;
 	} else {
 		g->client[0] = client->in4.sin_addr.s_addr;
-		g->leg[LB_LEG_CLIENT].named_port = client->in4.sin_port;
-		g->leg[LB_LEG_CLIENT].named_version = 4;
+		g->leg[LB_LEG_CLIENT].start.named_port = client->in4.sin_port;
+		g->leg[LB_LEG_CLIENT].start.named_version = 4;
 	}
 }
 
@@ -369,7 +369,7 @@ uint64_t lb_graft_last_data_ns(const struct lb_graft *g)
 bool lb_graft_first_byte(const struct lb_graft *g, uint64_t *us)
 {
 	uint64_t first = __atomic_load_n(&g->leg[LB_LEG_BACKEND].first_ns, __ATOMIC_RELAXED);
-	uint64_t connected = g->accept_ns + g->leg[LB_LEG_BACKEND].connected_us * 1000ull;
+	uint64_t connected = g->accept_ns + g->leg[LB_LEG_BACKEND].start.connected_us * 1000ull;
 
 	if (!first)
 		return false;

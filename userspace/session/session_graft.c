@@ -60,7 +60,7 @@ static uint32_t graft_connected_us(const struct lb_session *s)
 static void graft_record(const struct lb_session *s, struct lb_graft *g)
 {
 	g->connect_us = (uint32_t)((s->connected_ns - s->try_ns) / 1000);
-	g->leg[LB_LEG_BACKEND].connected_us = graft_connected_us(s);
+	g->leg[LB_LEG_BACKEND].start.connected_us = graft_connected_us(s);
 	g->tries = s->tries;
 	g->rule_hash = lb_flow_table_hash(s->route->config->name);
 	if (s->nat_why != LB_WHY_CONFIGURED)

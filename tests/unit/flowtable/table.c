@@ -413,7 +413,7 @@ static void a_first_byte_is_counted_once_if_the_session_has_not(void **state)
 
 	start();
 	g = living(0);
-	g->leg[1].connected_us = 2000000;
+	g->leg[1].start.connected_us = 2000000;
 	fold_all();
 	assert_int_equal(fx.counters[0].first_byte_sum_us, 0);
 	g->leg[1].first_ns = g->accept_ns + 2 * SECOND + 30000000;

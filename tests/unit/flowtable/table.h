@@ -431,7 +431,7 @@ int lb_graft_socket_nudge(const struct lb_addr *from, const struct lb_addr *to, 
 	fx.probes[leg]++;
 	if (fx.answers[leg]) {
 		fx.table[0].leg[leg].last_ns = fx.now_ns;
-		fx.table[0].leg[leg].packets++;
+		fx.table[0].leg[leg].came.packets++;
 	}
 	return fx.probe_err;
 }

@@ -179,7 +179,7 @@ static void a_flow_comes_to_the_flow_table_when_it_is_a_second_old(void **state)
 	struct lb_graft *g = flow_of(0, 0);
 
 	g->leg[1].first_ns = g->accept_ns + 5000000;
-	g->leg[1].connected_us = 3000;
+	g->leg[1].start.connected_us = 3000;
 	advance(900);
 	assert_int_equal(g->owner, LB_GRAFT_BY_PROGRAM);
 	assert_true(shared->flows == 1 && !fx.counters[0].connections);

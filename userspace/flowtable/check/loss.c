@@ -63,8 +63,7 @@ static struct lb_graft_loss_leg compare_read(const struct lb_graft *g, unsigned 
 	 * <came> is read before <seq_end>: a packet in between looks like a gap, not like a
 	 * repetition.
 	 */
-	const struct lb_graft_leg came = {
-		.came = __atomic_load_n(&g->leg[i].came, __ATOMIC_ACQUIRE)};
+	const union lb_graft_came came = {__atomic_load_n(&g->leg[i].came.both, __ATOMIC_ACQUIRE)};
 
 	return (struct lb_graft_loss_leg){came.packets, came.payload,
 					  compare_load(&g->leg[i].seq_end)};

@@ -39,8 +39,8 @@ static void stall_begin(const struct lb_graft *g, struct lb_graft_stall *s, uint
 		s->leg[i] = (struct lb_graft_stall_leg){
 			.seq_end = g->leg[i].seq_end,
 			.ack_max = g->leg[i].ack_max,
-			.packets = g->leg[i].packets,
-			.looked = g->leg[i].packets,
+			.packets = g->leg[i].came.packets,
+			.looked = g->leg[i].came.packets,
 			.data_ms = stall_data_ms(g, i),
 		};
 }
@@ -53,7 +53,7 @@ static void stall_count(const struct lb_graft *g, struct lb_graft_stall *s)
 {
 	for (unsigned int i = 0; i < 2; i++) {
 		struct lb_graft_stall_leg *leg = &s->leg[i];
-		uint32_t data_ms = stall_data_ms(g, i), packets = g->leg[i].packets;
+		uint32_t data_ms = stall_data_ms(g, i), packets = g->leg[i].came.packets;
 		bool repeated = data_ms != leg->data_ms;
 
 		if (repeated && leg->repeats < REPEATS_MAX)
@@ -73,7 +73,7 @@ static void stall_count(const struct lb_graft *g, struct lb_graft_stall *s)
 static uint32_t stall_answers(const struct lb_graft *g, const struct lb_graft_stall *s,
 			      unsigned int i)
 {
-	return s->leg[i].repeats ? s->leg[i].answers : g->leg[i].packets - s->leg[i].packets;
+	return s->leg[i].repeats ? s->leg[i].answers : g->leg[i].came.packets - s->leg[i].packets;
 }
 
 /*

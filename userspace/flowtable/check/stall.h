@@ -18,8 +18,8 @@ struct lb_graft_stall {
 	uint32_t since_ms; /* last progress of the flow; 0: nothing is unacknowledged */
 	struct lb_graft_stall_leg {
 		uint32_t seq_end, ack_max;
-		uint32_t packets; /* leg[].packets at <since_ms> */
-		uint32_t looked;  /* leg[].packets at the last check */
+		uint32_t packets; /* leg[].came.packets at <since_ms> */
+		uint32_t looked;  /* leg[].came.packets at the last check */
 		uint32_t answers; /* packets without payload since the first probe */
 		uint32_t data_ms; /* time of the last payload, at the last check */
 		uint8_t repeats;  /* checks that found payload again, and no progress */

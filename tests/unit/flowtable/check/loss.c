@@ -40,8 +40,8 @@ static void pass_segment(struct lb_graft *g, uint32_t progress)
 {
 	struct lb_graft_leg *from = &g->leg[LB_LEG_CLIENT], *to = &g->leg[LB_LEG_BACKEND];
 
-	from->packets++;
-	from->payload += SEGMENT;
+	from->came.packets++;
+	from->came.payload += SEGMENT;
 	from->seq_end += progress;
 	from->data_ns = from->last_ns = to->last_ns = fx.now_ns;
 	to->ack_max = from->seq_end;
@@ -139,8 +139,8 @@ static void repeat(struct lb_graft *g, uint32_t bytes)
 
 	for (unsigned int i = 0; i < LB_ARRAY_SIZE(waits_ms) && g->stage; i++) {
 		advance(waits_ms[i]);
-		g->leg[LB_LEG_CLIENT].packets++;
-		g->leg[LB_LEG_CLIENT].payload += bytes;
+		g->leg[LB_LEG_CLIENT].came.packets++;
+		g->leg[LB_LEG_CLIENT].came.payload += bytes;
 		g->leg[LB_LEG_CLIENT].data_ns = g->leg[LB_LEG_CLIENT].last_ns = fx.now_ns;
 	}
 }

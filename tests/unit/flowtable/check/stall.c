@@ -31,8 +31,8 @@ static void repeat(struct lb_graft *g, bool echo)
 	for (unsigned int i = 0; i < LB_ARRAY_SIZE(waits_ms) && !fx.lines; i++) {
 		advance(waits_ms[i]);
 		g->leg[LB_LEG_CLIENT].data_ns = g->leg[LB_LEG_CLIENT].last_ns = fx.now_ns;
-		g->leg[LB_LEG_CLIENT].packets++;
-		g->leg[LB_LEG_BACKEND].packets += echo;
+		g->leg[LB_LEG_CLIENT].came.packets++;
+		g->leg[LB_LEG_BACKEND].came.packets += echo;
 	}
 }
 
@@ -102,9 +102,9 @@ static void repeat_both(struct lb_graft *g)
 		advance(waits_ms[i]);
 		for (unsigned int leg = 0; leg < 2; leg++) {
 			g->leg[leg].data_ns = g->leg[leg].last_ns = fx.now_ns;
-			g->leg[leg].packets++;
+			g->leg[leg].came.packets++;
 		}
-		g->leg[LB_LEG_BACKEND].packets++;
+		g->leg[LB_LEG_BACKEND].came.packets++;
 	}
 }
 
