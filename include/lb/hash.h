@@ -23,8 +23,11 @@ static inline __u64 lb_hash(const void *bytes, __u64 len)
 	__u64 h = 0x9e3779b97f4a7c15ull ^ len;
 	const __u8 *p = bytes;
 
-	for (__u64 i = 0; i < len; i++)
+	for (__u64 i = 0; i < len; i++) {
+		/* The analyzer takes the single bytes of an initialized integer for garbage. */
+		/* NOLINTNEXTLINE(clang-analyzer-core.UndefinedBinaryOperatorResult) */
 		h = (h ^ p[i]) * 0x100000001b3ull;
+	}
 	return lb_hash_mix(h);
 }
 

@@ -15,12 +15,12 @@ static const char *const fixed[] = {
 	[LB_SCHEMA_BOOL] = "true or false",
 	[LB_SCHEMA_ENDPOINT] = "host:port or [IPv6]:port, with a port from 1 to 65535",
 	[LB_SCHEMA_BACKEND] =
-		"host:port or [IPv6]:port, with a port from 1 to 65535; the name of SRV "
-		"records; or a service, NAMESPACE/NAME:PORT",
+		("host:port or [IPv6]:port, with a port from 1 to 65535; the name of SRV "
+		 "records; or a service, NAMESPACE/NAME:PORT"),
 	[LB_SCHEMA_ADDRESS] = "IPv4:port or [IPv6]:port, with a port from 1 to 65535",
 	[LB_SCHEMA_LISTEN] =
-		"IPv4:port or [IPv6]:port, with a port from 1 to 65535 or a range like "
-		"8000-8010",
+		("IPv4:port or [IPv6]:port, with a port from 1 to 65535 or a range like "
+		 "8000-8010"),
 	[LB_SCHEMA_HOST] = "an IP address of one host, without a port",
 	[LB_SCHEMA_DNS] = "an IP address, or IPv4:port or [IPv6]:port",
 	[LB_SCHEMA_PREFIX] = "an IP address or a prefix like 10.0.0.0/8",

@@ -263,7 +263,7 @@ static void the_program_gets_all_pairs_when_it_runs_short(void **state)
 	begin();
 	advance(200);
 	assert_int_equal(nat.given, PAIRS - PAIRS / 8);
-	nat.config.dry_ns = lb_loop_now_ns(NULL);
+	nat.config.dry_ns = fx.now_ns;
 	advance(200);
 	assert_int_equal(nat.given, PAIRS);
 }
