@@ -203,7 +203,8 @@ def test_a_connection_that_the_old_daemon_hands_over_has_a_reason(net, start, se
     serve()
     old = start(nat_rule([addr()], acceleration="relay"))
     with talk(net):
-        new = successor(old, config(nat_rule([addr()]))).start()
+        # A failed graft would give the flow another reason.
+        new = successor(old, config(nat_rule([addr()]), after_ms=60000)).start()
         takeover.wait_ended(old)
     assert new.wait_flows(1)[0]["why"] == "changing"
 

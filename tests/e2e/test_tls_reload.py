@@ -120,7 +120,7 @@ def test_files_that_do_not_belong_together_keep_the_old_ones_in_force(net, start
     assert served() == "second"
     # The files have not changed since, so a reload does not load them again.
     reload(d)
-    assert d.count_log("files that have changed") == 1
+    assert d.count_log("has changed, and expires on") == 1
     d.stop()
 
 
