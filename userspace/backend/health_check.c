@@ -352,7 +352,8 @@ static struct lb_addr check_other_source(const struct lb_backend *b,
 	for (size_t i = 0; i < rule->backends_count; i++) {
 		const struct lb_backend_config *entry = &rule->backends[i];
 
-		if (entry->source_count && !strcmp(entry->addr, b->config->addr)) {
+		if ((entry->source_count || entry->source_client) &&
+		    !strcmp(entry->addr, b->config->addr)) {
 			all = entry->source;
 			count = entry->source_count;
 		}

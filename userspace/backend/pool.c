@@ -46,6 +46,7 @@ static int pool_copy_config(struct lb_backend_config *to, const struct lb_backen
 	/* Each backend has its own sources: see lb_sources_set(). */
 	to->source = NULL;
 	to->source_count = 0;
+	to->source_client = false;
 	/* Health checks read the other keys from the rule. */
 	to->check = (struct lb_backend_check_config){.enabled = from->check.enabled};
 	if (pool_copy_string(&to->addr, from->addr) || pool_copy_string(&to->host, from->host) ||

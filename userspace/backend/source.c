@@ -90,18 +90,19 @@ static int source_new(struct lb_sources **ret, const struct lb_backend *b,
 }
 
 int lb_sources_set(struct lb_backend *b, const struct lb_sources_env *env,
-		   const struct lb_addr *own, size_t count)
+		   const struct lb_addr *own, size_t count, bool client)
 {
 	struct lb_sources *s = b->sources_made;
 	int err;
 
 	/* Reuse an earlier struct with the same addresses, if there is one. */
-	while (s && !source_is_same(s, b, own, count))
+	while (s && (s->client != client || !source_is_same(s, b, own, count)))
 		s = s->older;
 	if (!s) {
 		err = source_new(&s, b, env, own, count);
 		if (err)
 			return err;
+		s->client = client;
 		s->older = b->sources_made;
 		b->sources_made = s;
 	}

@@ -42,6 +42,7 @@ struct lb_source {
 struct lb_sources {
 	/* the struct that was made before this one for the same backend */
 	struct lb_sources *older;
+	bool client;            /* `source: client`: connections leave from the client's address */
 	uint32_t turn;          /* atomic: round-robin position in <all> */
 	uint32_t count;         /* sources with an address; 0: none is configured */
 	struct lb_source all[]; /* <count> sources with an address, then one without */
@@ -55,11 +56,11 @@ struct lb_sources_env {
 
 /*
  * Sets the source addresses of new connections to <b>: those of the <count> addresses <own> that
- * have the address family of <b>. <count> is at most LB_SOURCES_MAX. Returns 0 or -ENOMEM. One
- * thread at a time may call it, while others connect.
+ * have the address family of <b>. <count> is at most LB_SOURCES_MAX. <client>: see struct
+ * lb_sources. Returns 0 or -ENOMEM. One thread at a time may call it, while others connect.
  */
 int lb_sources_set(struct lb_backend *b, const struct lb_sources_env *env,
-		   const struct lb_addr *own, size_t count);
+		   const struct lb_addr *own, size_t count, bool client);
 /* Frees all sources that were ever set for <b>. No thread may connect to <b> any more. */
 void lb_sources_free(struct lb_backend *b);
 

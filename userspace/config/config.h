@@ -237,6 +237,7 @@ struct lb_backend_config {
 	char *tls_name;
 	struct lb_addr *source; /* local addresses to connect from, port 0; none: the rule's */
 	size_t source_count;
+	bool source_client; /* `source` has the word `client`, which <source> leaves out */
 	struct lb_backend_check_config check;
 	bool has_check; /* lb.yaml has `check` */
 };
@@ -449,6 +450,7 @@ struct lb_rule_config {
 	/* Local addresses to connect to backends from, port 0; none: the kernel picks. */
 	struct lb_addr *source;
 	size_t source_count;
+	bool source_client; /* `source` has the word `client`, which <source> leaves out */
 	enum lb_proxy_protocol proxy_protocol; /* the version of the header that backends get */
 	/* Clients from which a PROXY protocol header is accepted. */
 	struct lb_prefix *accept_proxy_protocol;

@@ -56,7 +56,7 @@ static bool backends_is_same_string(const char *a, const char *b)
 static bool backends_is_same_source(const struct lb_backend_config *a,
 				    const struct lb_backend_config *b)
 {
-	if (a->source_count != b->source_count)
+	if (a->source_count != b->source_count || a->source_client != b->source_client)
 		return false;
 	for (size_t i = 0; i < a->source_count; i++)
 		if (!lb_addr_equal(&a->source[i], &b->source[i]))

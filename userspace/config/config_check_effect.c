@@ -6,6 +6,7 @@
 #include <string.h>
 
 #include "config/config_check.h"
+#include "config/config_source.h"
 #include "config/schema.h"
 
 #define KEY_BYTES 96
@@ -159,11 +160,10 @@ static void effect_check_sources(const struct check *c)
 
 	for (size_t i = 0; i < c->config->backends_count; i++) {
 		const struct lb_backend_config *b = &c->config->backends[i];
-		const struct lb_addr *all = b->source_count ? b->source : c->config->source;
-		size_t count = b->source_count ? b->source_count : c->config->source_count;
+		const struct lb_source_config source = lb_config_source(c->config, b);
 
 		snprintf(item, sizeof(item), "backends[%zu]", i);
-		if (!effect_has_source_for(b, all, count))
+		if (!effect_has_source_for(b, source.own, source.count))
 			effect_warn(c, lb_yaml_at(backends, i), NULL, item,
 				    "no `source` is of its address family: the kernel picks one");
 	}

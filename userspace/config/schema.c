@@ -35,12 +35,13 @@
 #define LIST(s, f, T)                                                                          \
 	.list = true, .offset = FIELD(s, f, T *), .count_offset = FIELD(s, f##_count, size_t), \
 	.item_size = sizeof(T)
-#define HOST(s, f)    .type = LB_SCHEMA_HOST, .offset = FIELD(s, f, struct lb_addr)
-#define HOSTS(s, f)   .type = LB_SCHEMA_HOST, LIST(s, f, struct lb_addr), .or_one = true
-#define GIVEN(s, f)   .given_offset = FIELD(s, f, bool)
-#define RANGE(lo, hi) .min = (lo), .max = (hi)
-#define ITEMS(lo, hi) .items_min = (lo), .items_max = (hi)
-#define KEYS(array)   .keys = (array), .count = LB_ARRAY_SIZE(array)
+#define HOST(s, f)     .type = LB_SCHEMA_HOST, .offset = FIELD(s, f, struct lb_addr)
+#define HOSTS(s, f)    .type = LB_SCHEMA_HOST, LIST(s, f, struct lb_addr), .or_one = true
+#define GIVEN(s, f)    .given_offset = FIELD(s, f, bool)
+#define OR(word, s, f) .flag = (word), .flag_offset = FIELD(s, f, bool)
+#define RANGE(lo, hi)  .min = (lo), .max = (hi)
+#define ITEMS(lo, hi)  .items_min = (lo), .items_max = (hi)
+#define KEYS(array)    .keys = (array), .count = LB_ARRAY_SIZE(array)
 
 #define REQUIRED .required = true
 #define SECRET   .secret = true
@@ -132,8 +133,10 @@ static const struct lb_schema_key backend_keys[] = {
 	 .def = "0", EVERY_PATH,
 	 .help = "Largest number of open connections to this backend. 0 means no limit."},
 	{"source", HOSTS(lb_backend_config, source), ITEMS(0, 64),
-	 .otherwise = "the rule's `source`", EVERY_PATH,
-	 .help = "IP addresses of this host from which connections to this backend leave."},
+	 OR("client", lb_backend_config, source_client), .otherwise = "the rule's `source`",
+	 EVERY_PATH,
+	 .help = "IP addresses of this host from which connections to this backend leave, or "
+		 "`client`."},
 	{"tls_name", STRING(lb_backend_config, tls_name), RANGE(1, 253),
 	 .otherwise = "the host in `addr`", EVERY_PATH,
 	 .help = "Host name that the backend's certificate must have, also sent as SNI. `tls_name` "
@@ -570,11 +573,12 @@ static const struct lb_schema_key rule_keys[] = {
 		 "or an IPv6 /64 network. 0 means no limit."},
 	{"connection_limits", BLOCK(lb_rule_config, connection_limits, connection_limits_block),
 	 .help = "Scope of the connection limits: this node or the whole cluster."},
-	{"source", HOSTS(lb_rule_config, source), ITEMS(0, 64), .otherwise = "the kernel chooses",
-	 EVERY_PATH,
+	{"source", HOSTS(lb_rule_config, source), ITEMS(0, 64),
+	 OR("client", lb_rule_config, source_client), .otherwise = "the kernel chooses", EVERY_PATH,
 	 .help = "IP addresses of this host from which connections to backends leave, used in "
 		 "turn. Each address has its own local ports, so more addresses allow more "
-		 "connections to one backend."},
+		 "connections to one backend. With `client`, connections leave from the client's "
+		 "own address, and backends must route their answers through this host."},
 	{"proxy_protocol", WORD(lb_rule_config, proxy_protocol, proxy_protocol_words), .def = "off",
 	 UP_TO(GRAFT, PROXY_PROTOCOL),
 	 .help = "Send each backend a PROXY header with the client's address, in version 1 or 2. "

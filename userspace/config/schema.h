@@ -62,7 +62,10 @@ struct lb_schema_key {
 	size_t given_offset;
 	size_t count_offset; /* list: offset of the size_t that holds the number of items */
 	size_t item_size;    /* list: size of one item */
-	uint64_t min, max;   /* range of a number, or of a string's length in bytes */
+	/* list: a word that may stand among the items, and the offset of the bool that it sets */
+	const char *flag;
+	size_t flag_offset;
+	uint64_t min, max; /* range of a number, or of a string's length in bytes */
 	uint32_t items_min, items_max;
 	const char *def; /* default, as it would be written in lb.yaml; NULL: zero, none or empty */
 	/* Text for the docs: what a missing value means, when <def> cannot express it. */
@@ -116,6 +119,8 @@ bool lb_schema_is_disabled(const struct lb_schema_block *block, const void *base
 /* The number of items of a list, and its <i>th item. <base> is the struct that holds the list. */
 size_t lb_schema_list_count(const struct lb_schema_key *key, const void *base);
 void *lb_schema_list_item(const struct lb_schema_key *key, const void *base, size_t i);
+/* True when the key's word <flag> stands in its list. It does not count as an item. */
+bool lb_schema_list_has_flag(const struct lb_schema_key *key, const void *base);
 
 /* --- schema_value.c: one scalar --------------------------------------------------------------- */
 

@@ -23,7 +23,8 @@ bool lb_schema_is_key_equal(const struct lb_schema_key *key, const void *a, cons
 	if (!key->list)
 		return equal_items(key, equal_field_of(key, a), equal_field_of(key, b));
 	count = lb_schema_list_count(key, a);
-	if (count != lb_schema_list_count(key, b))
+	if (count != lb_schema_list_count(key, b) ||
+	    lb_schema_list_has_flag(key, a) != lb_schema_list_has_flag(key, b))
 		return false;
 	for (size_t i = 0; i < count; i++)
 		if (!equal_items(key, lb_schema_list_item(key, a, i),

@@ -116,8 +116,8 @@ const char *lb_schema_value_expected(const struct lb_schema_key *key, char *buf,
 	if (key->type == LB_SCHEMA_NUMBER && key->words && used + 6 < size) {
 		used += (size_t)snprintf(buf + used, size - used, ", or ");
 		expected_describe_words(key, buf + used, size - used);
-	} else if (key->nothing) {
-		snprintf(buf + used, size - used, ", or %s", key->nothing);
+	} else if (key->nothing || key->flag) {
+		snprintf(buf + used, size - used, ", or %s", key->flag ? key->flag : key->nothing);
 	}
 	return buf;
 }

@@ -24,6 +24,11 @@ bool lb_schema_is_disabled(const struct lb_schema_block *block, const void *base
 	return key && !*(const bool *)((const char *)base + key->offset);
 }
 
+bool lb_schema_list_has_flag(const struct lb_schema_key *key, const void *base)
+{
+	return key->flag && *(const bool *)((const char *)base + key->flag_offset);
+}
+
 size_t lb_schema_list_count(const struct lb_schema_key *key, const void *base)
 {
 	return *(const size_t *)(const void *)((const char *)base + key->count_offset);

@@ -121,6 +121,9 @@ static json_t *editor_of_value(const struct lb_schema_key *key)
 	case LB_SCHEMA_BLOCK:
 		return editor_of_block(key->block);
 	default:
+		if (key->flag)
+			return editor_either(json_pack("{s:s}", "const", key->flag),
+					     editor_of_pattern(key->type));
 		return editor_of_pattern(key->type);
 	}
 }

@@ -25,7 +25,7 @@ bool lb_schema_is_default(const struct lb_schema_key *key, const void *base)
 	bool equal;
 
 	if (key->list)
-		return lb_schema_list_count(key, base) == 0;
+		return lb_schema_list_count(key, base) == 0 && !lb_schema_list_has_flag(key, base);
 	if (key->type == LB_SCHEMA_BLOCK) {
 		for (size_t i = 0; i < key->block->count; i++) {
 			if (!lb_schema_is_default(&key->block->keys[i], print_field_of(key, base)))
@@ -80,9 +80,11 @@ static void print_list(const struct lb_schema_key *key, const void *base, FILE *
 		fputc('\n', out);
 		return;
 	}
-	if (!count)
+	if (!count && !lb_schema_list_has_flag(key, base))
 		fprintf(out, " %s", key->nothing ? key->nothing : "[]");
 	fputc('\n', out);
+	if (lb_schema_list_has_flag(key, base))
+		fprintf(out, "%*s- %s\n", indent + 2, "", key->flag);
 	for (size_t i = 0; i < count; i++) {
 		const void *item = lb_schema_list_item(key, base, i);
 

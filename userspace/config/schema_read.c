@@ -226,6 +226,26 @@ static void read_set_default(struct reader *r, const struct lb_schema_key *key, 
 		r->err = -ENOMEM;
 }
 
+static bool read_is_flag(const struct lb_schema_key *key, const struct lb_yaml_node *node)
+{
+	return key->flag && node->kind == LB_YAML_SCALAR && !node->has_nul &&
+	       !strcasecmp(node->text, key->flag);
+}
+
+/* Reads one entry of a list, for which there is room: the next item, or the key's flag. */
+static void read_entry(struct reader *r, const struct lb_schema_key *key,
+		       const struct lb_yaml_node *node, void *base, bool active)
+{
+	size_t *count = read_at(base, key->count_offset);
+
+	if (read_is_flag(key, node))
+		*(bool *)read_at(base, key->flag_offset) = true;
+	else if (key->type == LB_SCHEMA_BLOCK)
+		read_block(r, key->block, node, lb_schema_list_item(key, base, (*count)++), active);
+	else
+		read_parse_value(r, key, node, lb_schema_list_item(key, base, (*count)++));
+}
+
 static void read_list(struct reader *r, const struct lb_schema_key *key,
 		      const struct lb_yaml_node *node, void *base, bool active)
 {
@@ -259,18 +279,11 @@ static void read_list(struct reader *r, const struct lb_schema_key *key,
 		return;
 	}
 	memcpy(read_at(base, key->offset), &items, sizeof(items));
-	*(size_t *)read_at(base, key->count_offset) = count;
 
 	for (size_t i = 0; i < count && !r->err; i++) {
-		void *item = lb_schema_list_item(key, base, i);
 		size_t used = one ? strlen(r->path) : read_enter_item(r, i);
 
-		if (one)
-			read_parse_value(r, key, node, item);
-		else if (key->type == LB_SCHEMA_BLOCK)
-			read_block(r, key->block, node->items[i], item, active);
-		else
-			read_parse_value(r, key, node->items[i], item);
+		read_entry(r, key, one ? node : node->items[i], base, active);
 		read_leave(r, used);
 	}
 }

@@ -9,6 +9,7 @@
 #include "backend/source.h"
 #include "base/cleanup.h"
 #include "base/log.h"
+#include "config/config_source.h"
 #include "kernel/same_host/same_host.h"
 #include "service/drain.h"
 #include "service/standby.h"
@@ -81,11 +82,9 @@ static int backend_set_choose_sources(const struct lb_backend_set *r, const stru
 	const struct lb_sources_env env = {.ports = r->env->ports,
 					   .port_min = r->env->graft.port_min,
 					   .port_max = r->env->graft.port_max};
-	const struct lb_backend_config *own = p->config;
+	const struct lb_source_config source = lb_config_source(r->config, p->config);
 
-	if (own->source_count)
-		return lb_sources_set(b, &env, own->source, own->source_count);
-	return lb_sources_set(b, &env, r->config->source, r->config->source_count);
+	return lb_sources_set(b, &env, source.own, source.count, source.client);
 }
 
 /*

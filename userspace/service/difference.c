@@ -85,8 +85,11 @@ static void difference_report_entry(struct walk *w, const char *key, const char 
 /* Prints all items of a list. Use it for short lists. */
 static void difference_print_items(const struct lb_schema_key *key, const void *base, FILE *out)
 {
+	const bool flag = lb_schema_list_has_flag(key, base);
+
+	fputs(flag ? key->flag : "", out);
 	for (size_t i = 0; i < lb_schema_list_count(key, base); i++) {
-		fputs(i ? ", " : "", out);
+		fputs(i || flag ? ", " : "", out);
 		lb_schema_value_print(key, lb_schema_list_item(key, base, i), out);
 	}
 }
@@ -95,7 +98,7 @@ static void difference_print_value(const struct lb_schema_key *key, const void *
 {
 	const void *field = (const char *)base + key->offset;
 
-	if (key->or_one && lb_schema_list_count(key, base))
+	if (key->or_one && !lb_schema_is_default(key, base))
 		difference_print_items(key, base, out);
 	else if (key->list)
 		fprintf(out, "%zu %s", lb_schema_list_count(key, base),
