@@ -7,8 +7,8 @@ failed to run. Speed is reported, not judged.
 
 bench_net makes the network namespaces, bench_peers sets up the paths, bench_loads runs the
 workloads, bench_cpu measures CPU time, and bench_report writes the report. bench_turns makes
-the close comparisons, among them those behind a firewall. bench_docs writes the figures of
-docs/benchmarks.md, the page that explains the method.
+the close comparisons, among them those behind a firewall and those of bench_jobs. bench_docs writes
+the figures of docs/benchmarks.md, the page that explains the method.
 """
 
 import argparse
@@ -297,7 +297,7 @@ def run_turns(suite: Suite, opt: argparse.Namespace
     report = bench_turns_report.markdown(results, peers, facts, skipped, failed)
     with open(os.path.join(opt.out, "turns.md"), "w", encoding="utf-8") as out:
         out.write(f"# Paths in turns\n\n{summary}\n## All figures\n\n{report}"
-                  + bench_turns_report.appendix(peers))
+                  + bench_turns_report.appendix(results, peers))
     with open(os.path.join(opt.out, "turns.json"), "w", encoding="utf-8") as out:
         json.dump({"facts": facts, "skipped": skipped, "failed": failed, "comparisons": results},
                   out, indent=1, default=dataclasses.asdict)

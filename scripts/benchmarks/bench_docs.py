@@ -16,10 +16,11 @@ import sys
 import time
 import traceback
 from argparse import Namespace
-from dataclasses import dataclass
+from dataclasses import dataclass, field, replace
 
 import bench
 import bench_clients
+import bench_jobs
 import bench_tls
 import bench_turns
 import bench_turns_report
@@ -66,6 +67,7 @@ class Measured:
     facts: Facts
     failed: list[str]
     remark: str = ""
+    on_nat: dict[str, float] = field(default_factory=dict)  # Figure.key -> share of connections
 
 
 HEADLINE = (
@@ -81,6 +83,8 @@ PARTS = {
         Figure("CPU per connection, µs", "firewall-connections", "cpu"),
         Figure("CPU per GB, client sends, s", "firewall-upload1", "cpu", 2),
         Figure("CPU per GB, client receives, s", "firewall-download1", "cpu", 2)), 5, 5),
+    "jobs": Part(bench.PLAIN, ("haproxy30", "auto"), tuple(
+        Figure(job.title, f"jobs-{name}", "rate") for name, job in bench_jobs.JOBS.items()), 5, 5),
     # Only with --earlier. The page has the figures of one commit, so these are only printed.
     "earlier": Part(bench.PLAIN, ("auto", "relay"), (
         Figure("nat", "earlier-nat", "rate"),
@@ -151,7 +155,11 @@ def markdown(rows: list[list[str]], measured: Measured) -> str:
 def table(part: Part, measured: Measured) -> str:
     rows = [["", *map(title, part.paths), "rounds"],
             *([figure.title, *cells(part, figure, measured)] for figure in part.figures)]
-    if len(part.paths) > len(part.figures):
+    if measured.on_nat:
+        rows[0].append("on `nat`")
+        for row, figure in zip(rows[1:], part.figures):
+            row.append(f"{measured.on_nat[figure.key]:.2%}")
+    elif len(part.paths) > len(part.figures):
         rows = [list(column) for column in zip(*rows)]
     return markdown(rows, measured) + measured.remark
 
@@ -183,13 +191,22 @@ def publish(path: str, name: str, text: str) -> None:
 # --- measuring ------------------------------------------------------------------------------------
 
 
+def selected(name: str, opt: Namespace) -> Part:
+    """Returns a part, or the rows that --jobs selects of it. Only whole tables are published."""
+    part = PARTS[name]
+    if name != "jobs" or not opt.jobs:
+        return part
+    return replace(part, published=False, figures=tuple(
+        figure for figure in part.figures if figure.key.removeprefix("jobs-") in opt.jobs))
+
+
 def settings(name: str, opt: Namespace) -> Namespace:
     """Returns the options with which bench.py measures a part."""
-    part = PARTS[name]
+    part = selected(name, opt)
     return Namespace(**{
         **vars(opt), "out": os.path.join(opt.out, "docs", name), "only": list(part.paths),
         "workloads": part.keys, "turns": part.keys,
-        "earlier": None if part.published else opt.earlier,
+        "earlier": opt.earlier if name == "earlier" else None,
         "rounds": max(1, round(part.rounds * opt.rounds / bench.ROUNDS)),
         "seconds": max(1, round(part.seconds * opt.seconds / bench.SECONDS))})
 
@@ -218,6 +235,9 @@ def measure(part: Part, opt: Namespace) -> Measured:
     if setups := results.get("firewall-connections"):
         share = bench_turns_report.on_nat(bench_turns_report.counters(setups, "auto"))[1]
         measured.remark = f"With `auto`, {share} new connections took the path `nat`.\n"
+    measured.on_nat = {
+        key: bench_turns_report.on_nat(bench_turns_report.counters(setups, "auto"))[0]
+        for key, setups in results.items() if bench_turns.COMPARISONS[key].job}
     return measured
 
 
@@ -233,12 +253,13 @@ def against_earlier(part: Part, measured: Measured) -> str:
 
 def run_part(name: str, opt: Namespace) -> tuple[str, list[str]]:
     """Measures and publishes a part. Returns its table, and what has failed."""
-    part = PARTS[name]
+    part = selected(name, opt)
     measured = measure(part, opt)
-    if not part.published:
+    if name == "earlier":
         return against_earlier(part, measured), measured.failed
     text = table(part, measured)
-    publish(PAGE, name, text)
+    if part.published:
+        publish(PAGE, name, text)
     if name == "firewall":
         publish(README, "headline", headline(measured))
     return text, measured.failed
@@ -249,12 +270,15 @@ def main() -> int:
                                   "and writes them there.")
     parser.add_argument("--parts", type=bench.one_of(PARTS), metavar="NAME,..",
                         help="only these: " + ", ".join(PARTS))
+    parser.add_argument("--jobs", type=bench.one_of(bench_jobs.JOBS), metavar="NAME,..",
+                        help="only these rows of the part `jobs`, printed and not written: "
+                             + ", ".join(bench_jobs.JOBS))
     parser.set_defaults(retries=0, settle=1)  # so that the duration is known beforehand
     opt = bench.parse(parser)
     if "earlier" in (opt.parts or ()) and not opt.earlier:
         parser.error("the part `earlier` needs --earlier")
-    chosen = {name: settings(name, opt) for name in opt.parts or PARTS
-              if PARTS[name].published or opt.earlier}
+    names = opt.parts or (["jobs"] if opt.jobs else PARTS)
+    chosen = {name: settings(name, opt) for name in names if PARTS[name].published or opt.earlier}
     try:
         for name, own in chosen.items():
             get_ready(name, own)

@@ -9,6 +9,7 @@ mounts into a mount namespace that ends with the daemon.
 
 import os
 import re
+import secrets
 
 import bench_net
 import bench_peers
@@ -16,6 +17,8 @@ from bench_net import Net, Program
 
 UNIT = os.path.join(bench_net.ROOT, "systemd", "layer4-lb.service")
 USER = 65534  # nobody
+KEY = secrets.token_hex(32)  # of the clusters of this run
+KEY_FILE = "/run/layer4-lb/cluster.key"  # as the daemon sees it
 
 # For iptables-restore. Docker has one container with a published port. ufw denies incoming
 # connections, limits SSH, and allows the web ports and then those of the load balancer. The router
@@ -98,13 +101,14 @@ COMMIT
            listeners=",".join(str(port) for port, _ in bench_peers.SERVICES.values()),
            backends=",".join(str(port) for _, port in bench_peers.SERVICES.values()))
 
-# Arguments: program, configuration, capabilities. The daemon gets copies of the first two, because
-# its user may not be able to enter the folders that they are in.
+# Arguments: program, configuration, capabilities, a cluster's key. The daemon gets copies of the
+# first two, because its user may not be able to enter the folders that they are in.
 AS_SERVICE = f"""
 mount -t tmpfs -o mode=755 run /run
 install -d -o {USER} /run/layer4-lb
 install -m 755 "$1" /run/layer4-lb/layer4-lb
 install -m 644 "$2" /run/layer4-lb/lb.yaml
+echo "$4" | install -m 600 -o {USER} /dev/stdin {KEY_FILE}
 mount -t bpf -o mode=700 bpf /sys/fs/bpf
 chown {USER} /sys/fs/bpf
 exec setpriv --reuid={USER} --regid={USER} --clear-groups --no-new-privs --inh-caps="-all,$3" \
@@ -141,8 +145,30 @@ def capabilities() -> list[str]:
 def start_as_service(net: Net, peer: bench_peers.Peer) -> Program:
     """Starts a path of layer4-lb without root, and waits until it listens."""
     granted = ",".join("+" + name.removeprefix("CAP_").lower() for name in capabilities())
-    proc = net.start(bench_net.LB, ["unshare", "--mount", "sh", "-ec", AS_SERVICE, "sh",
-                                    peer.options.program, peer.write_config(net), granted],
+    proc = net.start(peer.role, ["unshare", "--mount", "sh", "-ec", AS_SERVICE, "sh",
+                                 peer.options.program, peer.write_config(net), granted, KEY],
                      peer.key)
     peer.await_ready(net, proc)
     return proc
+
+
+def start(net: Net, peer: bench_peers.Peer) -> Program | None:
+    """Starts any path: layer4-lb as the service, and the others as they start themselves."""
+    return start_as_service(net, peer) if peer.ours else peer.start(net)
+
+
+def service_folder(net: Net, peer: bench_peers.Peer) -> str:
+    """Returns the folder with the files of a running service, which is in its mount namespace."""
+    daemon = next(proc for proc in net.started if proc.label == peer.key)
+    return f"/proc/{daemon.pid}/root/run/layer4-lb"
+
+
+def lbctl(net: Net, peer: bench_peers.Peer, *words: str) -> str:
+    return bench_net.must([os.path.join(os.path.dirname(peer.options.program), "lbctl"),
+                           "--socket", f"{service_folder(net, peer)}/admin.sock", *words])
+
+
+def reload_service(net: Net, peer: bench_peers.Peer, text: str) -> None:
+    with open(f"{service_folder(net, peer)}/lb.yaml", "w", encoding="ascii") as conf:
+        conf.write(text)
+    lbctl(net, peer, "reload")

@@ -20,6 +20,7 @@ from typing import Self
 ROOT = os.path.dirname(os.path.dirname(os.path.dirname(os.path.abspath(__file__))))
 CLIENT, LB, BACKEND = "client", "lb", "backend"
 LB_ADDR, BACKEND_ADDR = "10.77.1.1", "10.77.2.2"
+CLIENT_ADDR, LB_BACKEND_ADDR = "10.77.1.2", "10.77.2.1"  # the source addresses towards these two
 # The workload `few-ports`: addresses of its clients, the local ports of each client, and those of
 # the load balancer towards the backend (first and last).
 CLIENT_ADDRS = tuple(f"10.77.1.{host}" for host in range(11, 19))

@@ -15,6 +15,7 @@ import re
 import shutil
 import subprocess
 from argparse import Namespace
+from dataclasses import dataclass
 
 import bench_net
 from bench_net import Net, Program
@@ -45,6 +46,17 @@ def first_line(argv: list[str]) -> str:
     return ((done.stdout or done.stderr).strip().splitlines() or ["unknown"])[0]
 
 
+@dataclass(frozen=True)
+class Added:
+    """Lines that a job of bench_jobs adds to the configuration of HAProxy or layer4-lb."""
+    top: str = ""  # at the top level; for HAProxy, at the end of the section `global`
+    rule: tuple[str, ...] = ()  # to each `listen` section or rule
+
+    @property
+    def in_rule(self) -> str:
+        return "".join(f"\n    {line}" for line in self.rule)
+
+
 class Peer:
     """
     One path from the client to the backend. prepare() is called once for each run of the benchmark,
@@ -56,6 +68,8 @@ class Peer:
     has_program = True
     chooses = False  # whether connections may leave the forwarding path `relay`
     services = SERVICES
+    role, address = bench_net.LB, bench_net.LB_ADDR  # where its program runs and listens
+    added = Added()
     title = ""
     text = ""
     command: list[str] = []
@@ -68,13 +82,17 @@ class Peer:
     def prepare(self) -> None:
         pass
 
+    def config(self) -> str:
+        """Returns the configuration of the path's program."""
+        return self.text
+
     def carriers(self, net: Net) -> dict[str, float]:
         """Returns {forwarding path of layer4-lb: bytes it carried}, and {} for other programs."""
         return {}
 
     def target(self, service: str) -> tuple[str, int]:
         """Returns the address and the port that clients connect to."""
-        return bench_net.LB_ADDR, self.services[service][0]
+        return self.address, self.services[service][0]
 
     def few_ports_text(self) -> str:
         """
@@ -95,7 +113,7 @@ class Peer:
         Starts the path's program and waits until it listens. Returns None if the path has no
         program.
         """
-        proc = net.start(bench_net.LB, [*self.command, self.write_config(net)], self.key)
+        proc = net.start(self.role, [*self.command, self.write_config(net)], self.key)
         self.await_ready(net, proc)
         return proc
 
@@ -176,15 +194,15 @@ class Haproxy(Peer):
     def config(self) -> str:
         listens = "".join(f"""
 listen {name}
-    bind {bench_net.LB_ADDR}:{listen}
+    bind {self.address}:{listen}{self.added.in_rule}
     server backend {bench_net.BACKEND_ADDR}:{port}
-""" for name, (listen, port) in SERVICES.items())
+""" for name, (listen, port) in self.services.items())
         splice = "\n    ".join(self.splice)
         return f"""global
     nbthread {self.options.workers}
     maxconn {MAXCONN}
     log stdout format raw local0
-
+{self.added.top}
 defaults
     mode tcp
     log global
@@ -241,7 +259,7 @@ class HaproxyTrixie(Haproxy):
         with open(path, "w", encoding="ascii") as conf:
             conf.write(self.text)
         try:
-            proc = net.start(bench_net.LB, [*self.command, inside], self.key)
+            proc = net.start(self.role, [*self.command, inside], self.key)
             self.await_ready(net, proc)
         finally:
             os.unlink(path)
@@ -364,10 +382,11 @@ class Layer4Lb(Peer):
     def config(self) -> str:
         rules = "".join(f"""
   - name: {name}
-    listen: "{bench_net.LB_ADDR}:{listen}"
-    acceleration: {self.key}
-    backends: ["{bench_net.BACKEND_ADDR}:{port}"]""" for name, (listen, port) in SERVICES.items())
-        return f"""workers: {self.options.workers}
+    listen: "{self.address}:{listen}"
+    acceleration: {self.key}{self.added.in_rule}
+    backends: ["{bench_net.BACKEND_ADDR}:{port}"]"""
+                        for name, (listen, port) in self.services.items())
+        return f"""{self.added.top}workers: {self.options.workers}
 access_log: stdout
 admin:
   metrics: {METRICS}
@@ -385,8 +404,8 @@ rules:{rules}
 
     def metrics(self, net: Net) -> str:
         # The kernel may have no port to assign: see few_ports_text().
-        return net.run(bench_net.LB, ["curl", "-fsS", "--local-port", "30000-30999",
-                                      f"http://{METRICS}/metrics"], 10)
+        return net.run(self.role, ["curl", "-fsS", "--local-port", "30000-30999",
+                                   f"http://{METRICS}/metrics"], 10)
 
     def carriers(self, net: Net) -> dict[str, float]:
         """
@@ -429,10 +448,10 @@ def start_http(net: Net, workers: int, label: str = "backend",
     return proc
 
 
-def backend_http(workers: int, port: int) -> str:
+def backend_http(workers: int, port: int, listen: str = "", first: str = "") -> str:
     """
     Returns the configuration of the HTTP backend: a small static answer, and connections that stay
-    open.
+    open. <listen> has further options of the listener, and <first> runs before each answer.
     """
     return f"""user root;
 daemon off;
@@ -449,8 +468,8 @@ http {{
     keepalive_requests 1000000000;
     keepalive_timeout 10m;
     server {{
-        listen {bench_net.BACKEND_ADDR}:{port} reuseport backlog=16384;
-        location / {{
+        listen {bench_net.BACKEND_ADDR}:{port} reuseport backlog=16384{listen};
+        location / {{{first}
             default_type text/plain;
             return 200 "{'layer4-lb ' * 12}";
         }}

@@ -20,10 +20,11 @@ from dataclasses import dataclass, field
 
 import bench_cpu
 import bench_hosts
+import bench_jobs
 import bench_loads
 import bench_net
 from bench_loads import Figures
-from bench_net import Net, Program
+from bench_net import Net
 from bench_peers import Peer, Unavailable
 from bench_report import BARE_GOAL, EARLIER
 
@@ -48,6 +49,7 @@ class Comparison:
     goals: dict[str, float] = field(default_factory=dict)  # reference -> least ratio of the rates
     nat_goal: float = 0  # least share of the connections on the path nat
     setup_seconds: float = SETUP_SECONDS
+    job: bench_jobs.Job | None = None  # what the load balancers do besides forwarding
 
 
 HEADLINE = ("auto", "haproxy30", "direct")
@@ -60,6 +62,10 @@ COMPARISONS = {
     "firewall-download1": Comparison(True, "download1", HEADLINE, 1, 1.2),
     "bare-connections": Comparison(False, "connections", ("auto", "direct"), 0.3, 1.8,
                                    {"direct": BARE_GOAL}, 0.99),
+    # With only two paths, each makes more connections in a set-up. Conntrack must hold them all.
+    **{f"jobs-{name}": Comparison(True, "connections", ("auto", "haproxy30"), 0.3, 1.8,
+                                  {"haproxy30": job.goal}, 0.99, setup_seconds=24, job=job)
+       for name, job in bench_jobs.JOBS.items()},
     # One process can be a little faster than another of the same program for all its life. This
     # comparison looks for a small difference, so it starts its processes more often.
     "earlier-connections": Comparison(False, "connections", ("relay", "relay" + EARLIER), 0.2, 5,
@@ -93,15 +99,18 @@ class Contestant:
     """One path with its namespaces, its backend and its program, ready for slices."""
 
     def __init__(self, net: Net, peer: Peer, comparison: Comparison) -> None:
-        self.net, self.peer = net, peer
+        self.job = comparison.job
+        self.net, self.peer = net, self.job.given_to(peer) if self.job else peer
         load = bench_loads.LOADS[comparison.workload]
         assert isinstance(load, (bench_loads.Wrk, bench_loads.Iperf))
         self.load = load
         if comparison.firewall:
             bench_hosts.raise_firewall(net)
-        load.backend(net, peer.options)
-        self.proc: Program | None = (bench_hosts.start_as_service(net, peer) if peer.ours
-                                     else peer.start(net))
+        if self.job:
+            self.proc = self.job.start(net, self.peer)
+        else:
+            load.backend(net, peer.options)
+            self.proc = bench_hosts.start(net, peer)
 
     def turn(self, seconds: float, background: float) -> Figures:
         self.load.prime(self.net, self.peer)
@@ -179,6 +188,9 @@ def measure_setup(comparison: Comparison, contestants: dict[str, Contestant], se
         raise RuntimeError("layer4-lb wrote no access log")
     conntrack = {name: bench_hosts.tracked(one.net) for name, one in contestants.items()
                  if comparison.firewall}
+    for one in contestants.values():
+        if one.job:
+            one.job.verify(one.net, one.peer)
     return Setup(rounds, connections, conntrack, sum(map(bench_cpu.tcp_trouble, programs)),
                  window.foreign / (window.wall * bench_cpu.CORES), window.steal / window.wall)
 

@@ -76,6 +76,7 @@ def goals(results: Results, peers: dict[str, Peer]) -> list[str]:
         comparison = COMPARISONS[key]
         ours = comparison.paths[0]
         where = f"`{ours}`, {'firewall' if comparison.firewall else 'bare host'}"
+        where += f", {comparison.job.title}" if comparison.job else ""
         for reference, least in comparison.goals.items():
             values = ratios(setups, ours, "rate", reference)
             lines.append(f"| {where}: at least {least:.2f} x {name_of(peers[reference])} | "
@@ -163,9 +164,13 @@ def markdown(results: Results, peers: dict[str, Peer], facts: Facts, skipped: di
     return "\n".join(lines)
 
 
-def appendix(peers: dict[str, Peer]) -> str:
+def appendix(results: Results, peers: dict[str, Peer]) -> str:
     """Returns the firewall's rules and the configurations."""
     texts = {"The firewall": bench_hosts.RULES,
              **{peer.title: peer.text for peer in peers.values() if peer.text}}
+    for key in results:
+        if job := COMPARISONS[key].job:
+            texts |= {f"{peers[path].title}, {job.title}": job.given_to(peers[path]).text
+                      for path in COMPARISONS[key].paths}
     return "\n## Configurations\n" + "".join(f"\n{title}:\n\n```\n{text.rstrip()}\n```\n"
                                              for title, text in texts.items())

@@ -85,6 +85,15 @@ def test_a_table_says_when_a_measurement_is_missing():
         bench_docs.table(part, measured(part, rounds[1:2]))
 
 
+def test_selected_jobs_have_their_rows_with_the_share_on_nat_and_are_not_published():
+    part = bench_docs.selected("jobs", SimpleNamespace(jobs=["header"]))
+    found = measured(part, [{"haproxy30": 100, "auto": 180}])
+    found.on_nat = {"jobs-header": 0.9995}
+    assert bench_docs.table(part, found).splitlines()[2:4] == [
+        "| PROXY header | 100 (100-100) | 1.80 x (1.80-1.80) | 1 | 99.95% |", ""]
+    assert not part.published
+
+
 def test_publishing_replaces_only_what_is_between_the_marks(tmp_path):
     page = tmp_path / "page.md"
     page.write_text("a\n<!-- x: begin -->\nold\n<!-- x: end -->\nb\n")
