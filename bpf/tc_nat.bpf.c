@@ -111,6 +111,8 @@ __noinline int nat_may_pass(struct nat_scratch *r, __u32 index, __u64 now)
 	nat_client_key_of(rule, addr, &key);
 	r->client = key;
 	r->rated = true;
+	if (rule->flags & LB_NAT_RULE_SHARED_RATES)
+		return nat_may_take_shares(rule, index, &key, now);
 	return nat_may_take(rule, &key, now);
 }
 
@@ -139,6 +141,8 @@ static __always_inline __u32 nat_check_syn(struct __sk_buff *skb, struct nat_scr
 		return LB_NAT_COUNT_UP_OPTIONS;
 	if (lb_nat_has_waiters(rule))
 		return LB_NAT_COUNT_UP_QUEUED;
+	if (nat_has_stale_slots(rule, now))
+		return LB_NAT_COUNT_UP_QUOTA;
 	why = rule->limit ? nat_check_rule_limit(index, 1) : 0;
 	if (why)
 		return why;

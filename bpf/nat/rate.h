@@ -85,15 +85,21 @@ static __always_inline enum lb_nat_token nat_take_from(struct lb_nat_rule *rule,
 	return LB_NAT_TOKEN_RULE;
 }
 
-/* As nat_take_from(), for a client that has passed nat_may_take(). */
-static __always_inline enum lb_nat_token nat_take_both(struct lb_nat_rule *rule,
-						       const struct lb_nat_client_key *key,
-						       __u64 now, __u64 *until)
+/* The entry of a client whose SYN has come, which may be new. NULL: the daemon has to decide. */
+static __always_inline const struct lb_nat_client *
+nat_client_to_come(const struct lb_nat_rule *rule, const struct lb_nat_client_key *key, __u64 now)
 {
-	struct lb_nat_client *c = nat_client_of(key, 0);
+	const struct lb_nat_client *c = bpf_map_lookup_elem(&lb_nat_buckets, key);
 
-	*until = now;
-	return c ? nat_take_from(rule, &c->full_ns, now, until) : LB_NAT_TOKEN_CLIENT;
+	return c || rule->spilled_ns > now ? c : nat_add_client(key, 0);
+}
+
+/* The client's handshakes that will need a token. */
+static __always_inline __u32 nat_others(const struct lb_nat_client *c)
+{
+	__s32 half = c->half;
+
+	return half > 0 ? half : 0;
 }
 
 /*
@@ -103,17 +109,12 @@ static __always_inline enum lb_nat_token nat_take_both(struct lb_nat_rule *rule,
 static __always_inline bool nat_may_take(const struct lb_nat_rule *rule,
 					 const struct lb_nat_client_key *key, __u64 now)
 {
-	const struct lb_nat_client *c = bpf_map_lookup_elem(&lb_nat_buckets, key);
-	__s32 others;
+	const struct lb_nat_client *c;
 
 	if (!nat_has_tokens(&rule->rule_rate, rule->full_ns, 0, now))
 		return false;
-	if (!c && rule->spilled_ns <= now)
-		c = nat_add_client(key, 0);
-	if (!c)
-		return false;
-	others = c->half;
-	return nat_has_tokens(&rule->client_rate, c->full_ns, others > 0 ? others : 0, now);
+	c = nat_client_to_come(rule, key, now);
+	return c && nat_has_tokens(&rule->client_rate, c->full_ns, nat_others(c), now);
 }
 
 /*

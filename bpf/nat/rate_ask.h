@@ -4,7 +4,7 @@
 #define LB_BPF_NAT_RATE_ASK_H
 
 #include "nat/maps.h"
-#include "nat/rate.h"
+#include "nat/rate_shared.h"
 
 struct bpf_map;
 
@@ -72,11 +72,77 @@ static __always_inline struct lb_nat_client *nat_make_client(const struct lb_nat
 	return nat_client_of(key, full_ns);
 }
 
-/* LB_NAT_TAKE and LB_NAT_SPENT for a client: see SPILLING in lb/nat_rate.h. */
+/* The tokens in a bucket of nat/rate.h, in the unit of lb/quota.h. */
+static __always_inline __u64 nat_tokens_in(const struct lb_rate *r, __u64 full_ns, __u64 now)
+{
+	__u64 lacks_ns = full_ns > now ? full_ns - now : 0;
+	__u64 has_ns = lacks_ns < r->burst_ns ? r->burst_ns - lacks_ns : 0;
+
+	return has_ns / r->token_ns * LB_SHARE_TOKEN +
+	       has_ns % r->token_ns * 1000 / r->token_ns * (LB_SHARE_TOKEN / 1000);
+}
+
+/*
+ * Seeds the quota of <client> from the own bucket <full_ns>, if that is due: see NAMES in
+ * lb/quota.h. Returns whether the daemon is to name the key: another node has told of it, or the
+ * own quota is used up. Not static: the verifier checks it once.
+ */
+__noinline int nat_seed_share(__u32 index, const struct nat_quota_addr *client,
+			      const __u64 *full_ns, __u64 now)
+{
+	const struct lb_nat_rule *rule = nat_rule_of(index);
+	struct nat_share share = {};
+	enum nat_standing standing;
+	struct lb_quota *q;
+	struct lb_rate own;
+
+	if (!rule || !full_ns)
+		return false;
+	own = nat_own_rate(rule, client);
+	if (!own.token_ns)
+		return false;
+	standing = nat_find_share(rule, index, client, now, &share);
+	if (standing == NAT_UNTRACKED)
+		return !nat_has_tokens(&own, *full_ns, 0, now);
+	q = nat_quota_at(share.at);
+	/* Another CPU that takes a token meanwhile makes the trim fail. */
+	for (int i = 0; q && standing == NAT_UNSEEDED && i < LB_QUOTA_READS; i++) {
+		__u64 most = nat_tokens_in(&own, *(volatile __u64 *)full_ns, now);
+
+		(void)lb_quota_trim(q, &share.now, most);
+		if ((__s64)(share.now.minted - *(volatile __u64 *)&q->spent) > (__s64)most)
+			continue;
+		*(volatile __u32 *)&q->seeded = 1;
+		break;
+	}
+	return standing == NAT_UNNAMED;
+}
+
+/* LB_NAT_TAKE and LB_NAT_TRY, with the client's bucket <full_ns>. */
+static __always_inline void nat_ask_take(struct lb_nat_ask *ask, struct lb_nat_rule *rule,
+					 const struct lb_nat_client_key *key, __u64 *full_ns,
+					 __u64 now)
+{
+	__u32 index = ask->rule, unnamed = 0;
+	__u64 until = 0;
+
+	if (rule->flags & LB_NAT_RULE_SHARED_RATES) {
+		if (nat_seed_share(index, (const void *)key->addr, full_ns, now))
+			unnamed |= 1 << LB_NAT_TOKEN_CLIENT;
+		if (nat_seed_share(index, NULL, &rule->full_ns, now))
+			unnamed |= 1 << LB_NAT_TOKEN_RULE;
+	}
+	ask->unnamed = unnamed;
+	if (!unnamed || ask->what == LB_NAT_TAKE)
+		ask->answer = nat_take_tokens(rule, index, key, full_ns, now, &until);
+	ask->ns = until;
+}
+
+/* LB_NAT_TAKE, LB_NAT_TRY and LB_NAT_SPENT for a client: see SPILLING in lb/nat_rate.h. */
 static __always_inline void nat_ask_for_client(struct lb_nat_ask *ask, struct lb_nat_rule *rule,
 					       __u64 now)
 {
-	__u64 full_ns = ask->full_ns, until = 0;
+	__u64 full_ns = ask->full_ns;
 	struct lb_nat_client_key key;
 	struct lb_nat_client *c;
 
@@ -86,13 +152,12 @@ static __always_inline void nat_ask_for_client(struct lb_nat_ask *ask, struct lb
 		nat_spend(&c->full_ns, full_ns);
 		full_ns = 0;
 	}
-	if (ask->what == LB_NAT_TAKE && c)
-		ask->answer = nat_take_from(rule, &c->full_ns, now, &until);
-	else if (ask->what == LB_NAT_TAKE)
-		ask->answer = nat_take_from(rule, &full_ns, now, &until);
+	if (ask->what != LB_NAT_SPENT && c)
+		nat_ask_take(ask, rule, &key, &c->full_ns, now);
+	else if (ask->what != LB_NAT_SPENT)
+		nat_ask_take(ask, rule, &key, &full_ns, now);
 	nat_spend(&rule->spilled_ns, full_ns);
 	ask->full_ns = full_ns;
-	ask->ns = until;
 }
 
 /* See enum lb_nat_ask_for. */

@@ -5,6 +5,7 @@
 
 #include "graft/packet.h"
 #include "nat/debts.h"
+#include "nat/rate_shared.h"
 
 /*
  * Whether the client's packet acknowledges a SYN-ACK (RFC 9293, 3.10.7.4). It may have got the one
@@ -24,10 +25,15 @@ static __always_inline bool nat_acknowledges(const struct lb_graft *g, const str
 static __always_inline bool nat_admits(struct lb_nat_side *s)
 {
 	struct lb_nat_rule *rule = s->rated ? nat_rule_of(s->rule) : NULL;
+	struct lb_nat_client *c;
 	__u64 until;
 
-	if (rule && !s->refused)
-		s->refused = nat_take_both(rule, &s->client, bpf_ktime_get_ns(), &until);
+	if (!rule || s->refused)
+		return !s->refused;
+	c = nat_client_of(&s->client, 0);
+	s->refused = c ? nat_take_tokens(rule, s->rule, &s->client, &c->full_ns, bpf_ktime_get_ns(),
+					 &until)
+		       : LB_NAT_TOKEN_CLIENT;
 	return !s->refused;
 }
 

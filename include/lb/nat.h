@@ -66,6 +66,7 @@
  *	lb_nat_programs  the programs that tc_graft calls, enum lb_nat_program
  *	lb_nat_up        SYNs that were left to the listener: hash of the SYN -> time
  *	lb_nat_buckets   token buckets of clients: see lb/nat_rate.h
+ *	lb_nat_quotas    and lb_nat_keys: limits of a cluster, see lb/quota.h. Not pinned
  *	lb_nat_sticky    the backends of sticky clients: see lb/sticky.h. Not pinned
  *	lb_nat_handed    a client's address and port (struct lb_nat_listener) ->
  *	                 struct lb_nat_handed. Not pinned: each daemon has its own

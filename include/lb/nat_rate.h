@@ -45,6 +45,7 @@ enum lb_nat_ask_for {
 	LB_NAT_COUNT, /* count the rule's clients whose bucket is not full */
 	/* The rule's rate has changed; a token took <ns> before. Clients lack as many as before. */
 	LB_NAT_CONVERT,
+	LB_NAT_TRY, /* as LB_NAT_TAKE, but take none if <unnamed> is not 0 */
 };
 
 enum lb_nat_token {
@@ -65,10 +66,13 @@ struct lb_nat_ask {
 	 * call. It becomes 0 when the kernel has the bucket.
 	 */
 	__u64 full_ns;
+	/* LB_NAT_TRY: bits, by enum lb_nat_token, of shared rates that the daemon is to name. */
+	__u32 unnamed;
+	__u32 pad;
 };
 
 _Static_assert(sizeof(struct lb_nat_client_key) == 20, "no holes: it is hashed");
 _Static_assert(sizeof(struct lb_nat_client) == 16, "no holes");
-_Static_assert(sizeof(struct lb_nat_ask) == 48, "no holes");
+_Static_assert(sizeof(struct lb_nat_ask) == 56, "no holes");
 
 #endif

@@ -64,6 +64,9 @@ enum lb_nat_rule_flag {
 	LB_NAT_RULE_LISTS = 1 << 1,
 	LB_NAT_RULE_RATES = 1 << 2,  /* its clients need tokens */
 	LB_NAT_RULE_STICKY = 1 << 5, /* the programs select no backend: see lb/sticky.h */
+	/* A cluster shares its rates (lb/quota.h). They are those of all nodes together. */
+	LB_NAT_RULE_SHARED_RATES = 1 << 4,
+	LB_NAT_RULE_SHARED_SLOTS = 1 << 6, /* a cluster shares its limits of connections */
 };
 
 struct lb_nat_rule {
@@ -82,9 +85,9 @@ struct lb_nat_rule {
 	/* atomic: 1 while clients wait in the rule's queue. SYNs then go to the listener, so that
 	 * no new client overtakes them. */
 	__u8 queued;
-	__u8 flags;      /* atomic: enum lb_nat_rule_flag */
-	__u32 silent_ms; /* a backend that has not answered after this time counts as failed */
-	__u64 pad;
+	__u8 flags;        /* atomic: enum lb_nat_rule_flag */
+	__u32 silent_ms;   /* a backend that has not answered after this time counts as failed */
+	__u64 shared_name; /* for lb_quota_key() */
 	/* Not 0: a backup, an ejected backend or the queue may serve a client out of tries. */
 	__u32 backups;
 	/* The rule's own limit: see LIMITS. All are atomic. */
@@ -94,13 +97,14 @@ struct lb_nat_rule {
 	__u8 limit_pad[3];
 	__u32 first;   /* 1 + its first backend; 0: it has none */
 	__u32 changes; /* counts on when a walk over its backends may go wrong */
-	__u32 pads[2];
+	__u32 pads[1];
+	__u32 client_limit_id; /* lb_quota_limit() of <client_rate> */
 	/* With LB_NAT_RULE_RATES. */
 	struct lb_rate client_rate, rule_rate;
-	__u64 full_ns;     /* atomic: the bucket of all clients together */
-	__u32 ipv6_prefix; /* IPv6 clients that share a prefix of this many bits count as one */
-	__u32 more_pad;
-	__u64 spilled_ns; /* atomic: the daemon has buckets that are not full before this time */
+	__u64 full_ns;       /* atomic: the bucket of all clients together */
+	__u32 ipv6_prefix;   /* IPv6 clients that share a prefix of this many bits count as one */
+	__u32 rule_limit_id; /* lb_quota_limit() of <rule_rate> */
+	__u64 spilled_ns;    /* atomic: the daemon has buckets that are not full before this time */
 	union lb_sticky_rule sticky; /* with LB_NAT_RULE_STICKY */
 };
 

@@ -95,8 +95,11 @@ simple("least_connections", "A A A B B B", {"keep": True, **ANY}, backends=[A, B
 simple("random_two", "A A A B B B", {"keep": True, **ANY}, backends=[A, B], balance="random_two")
 simple("client_connection_limit", "A A reset", {"keep": True, "reason": "client_limit"},
        path="client_limit", client_connection_limit=2)
-simple("cluster_limits", "A A", path="cluster", top=CLUSTER, backend_connection_limit=100,
+SHARES = {"top": {"cluster": {**CLUSTER["cluster"], "nodes": 2}}}  # the other node is missing
+simple("cluster_limits", "A A A reset", FULL, **SHARES, backend_connection_limit=6,
        connection_limits={"cluster": True})
+simple("cluster_rule_limit", "A A A reset", {"keep": True, "reason": "rule_limit"}, **SHARES,
+       max_connections=6, connection_limits={"cluster": True})
 simple("same_host_bypass", "A A", path="same_host", graft=None, same_host_bypass=True)
 
 
@@ -298,8 +301,11 @@ row(rate_limit={"enabled": True, "connections_per_second": 1, "burst": 20, "ipv6
                 "refuse": "reset"})(limited, "rate_limit")
 row(rate_limit={"requests_per_second": 1000, "rule_connections_per_second": 1, "rule_burst": 20,
                 "refuse": "reset"})(limited, "rule_rate_limit")
-simple("cluster_rate_limit", "A A", path="cluster", top=CLUSTER, rate_limit={
-    "connections_per_second": 1000, "rule_requests_per_second": 1000, "cluster": True})
+row(**SHARES, rate_limit={"connections_per_second": 2, "burst": 40, "refuse": "reset",
+                          "cluster": True})(limited, "cluster_rate_limit")
+row(**SHARES, rate_limit={"connections_per_second": 1000, "rule_requests_per_second": 2,
+                          "rule_burst": 40, "refuse": "reset",
+                          "cluster": True})(limited, "cluster_rule_rate_limit")
 RATES = {"upload_per_sec": 100000, "download_per_sec": 100000}
 
 

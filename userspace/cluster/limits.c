@@ -61,6 +61,13 @@ size_t lb_limits_take(struct lb_limits *l, const struct lb_limits_ask *asks, siz
 	return i;
 }
 
+void lb_limits_name(struct lb_limits *l, const struct lb_share_ask *ask, uint64_t now_us)
+{
+	pthread_mutex_lock(&l->lock);
+	lb_share_name(l->share, ask, now_us);
+	pthread_mutex_unlock(&l->lock);
+}
+
 void lb_limits_missed(struct lb_limits *l, const struct lb_share_ask *ask, uint32_t count)
 {
 	pthread_mutex_lock(&l->lock);
@@ -263,6 +270,13 @@ void lb_limits_free(struct lb_limits **pl)
 	lb_share_free(&l->share);
 	pthread_mutex_destroy(&l->lock);
 	free(l);
+}
+
+void lb_limits_move(struct lb_limits *l, const struct lb_share_home *to)
+{
+	pthread_mutex_lock(&l->lock);
+	lb_share_move(l->share, to);
+	pthread_mutex_unlock(&l->lock);
 }
 
 void lb_limits_look(struct lb_limits *l, uint64_t now_us, struct lb_limits_report *report,

@@ -14,7 +14,7 @@
 #include "cluster/share.h"
 
 /* Maximum number of shared keys. Clients beyond it get this node's own quota. */
-#define LB_LIMITS_KEYS_MAX 256u
+#define LB_LIMITS_KEYS_MAX LB_QUOTAS_MAX
 
 struct lb_limits;
 
@@ -31,6 +31,9 @@ int lb_limits_new(struct lb_limits **ret, const struct lb_limits_params *params,
 /* No thread may use *l any more. Does nothing if *l is NULL. */
 void lb_limits_free(struct lb_limits **l);
 
+/* See lb_share_move(). */
+void lb_limits_move(struct lb_limits *l, const struct lb_share_home *to);
+
 /* Number of nodes that limits are divided by. Takes no lock. */
 uint32_t lb_limits_size(const struct lb_limits *l);
 
@@ -46,6 +49,8 @@ struct lb_limits_ask {
 size_t lb_limits_take(struct lb_limits *l, const struct lb_limits_ask *asks, size_t count,
 		      uint64_t now_us, uint64_t *until_us);
 
+/* See lb_share_name(). */
+void lb_limits_name(struct lb_limits *l, const struct lb_share_ask *ask, uint64_t now_us);
 /* See lb_share_missed(). */
 void lb_limits_missed(struct lb_limits *l, const struct lb_share_ask *ask, uint32_t count);
 

@@ -119,16 +119,7 @@ uint64_t share_need(const struct lb_share *s, const struct key *k)
 
 /* --- buckets ---------------------------------------------------------------------------------- */
 
-static uint64_t share_burst(const struct key *k)
-{
-	unsigned __int128 all = (unsigned __int128)k->limit.burst * TOKEN * k->share;
-	unsigned __int128 whole = (unsigned __int128)k->limit.most * 1000;
-	uint64_t tokens = whole ? (uint64_t)(all / whole) : 0;
-
-	return tokens > TOKEN ? tokens : TOKEN;
-}
-
-static void share_count_share(struct lb_share *s, struct key *k, uint64_t now_us)
+void share_refill(struct lb_share *s, struct key *k, uint64_t now_us)
 {
 	uint64_t safe = share_safe(s, k), away = 0, borrowed = 0;
 
@@ -144,51 +135,32 @@ static void share_count_share(struct lb_share *s, struct key *k, uint64_t now_us
 		borrowed += p->borrowed;
 		k->share_us = share_smaller(k->share_us, p->borrowed_us);
 	}
-	k->share = (safe > away ? safe - away : 0) + borrowed;
-}
-
-/* Adds the tokens up to now. When a loan ends, the share changes: the new one counts from now. */
-static void share_accrue(struct key *k, uint64_t now_us)
-{
-	uint64_t until = share_smaller(now_us, k->share_us);
-	unsigned __int128 tokens = k->tokens, burst;
-
-	if (until > k->refilled_us) {
-		burst = share_burst(k);
-		tokens += (unsigned __int128)k->share * (until - k->refilled_us);
-		k->tokens = (uint64_t)(tokens < burst ? tokens : burst);
-	}
-	if (now_us > k->refilled_us)
-		k->refilled_us = now_us;
-}
-
-void share_refill(struct lb_share *s, struct key *k, uint64_t now_us)
-{
-	share_accrue(k, now_us);
-	share_count_share(s, k, now_us);
-	k->tokens = share_smaller(k->tokens, share_burst(k));
+	k->share = share_less(safe, away) + borrowed;
+	if (!k->held)
+		share_set_terms(s, k, share_less(safe, away), away, now_us);
+	else if (k->share_us < s->home.node->slots_until_us)
+		share_set_slots_until(s, k->share_us);
 }
 
 static void share_begin(struct lb_share *s, struct key *k, uint64_t now_us)
 {
-	k->refilled_us = k->since_us = now_us;
+	k->since_us = now_us;
 	k->young = true;
-	share_count_share(s, k, now_us);
+	share_refill(s, k, now_us);
+	share_list(s, k);
 }
 
 void share_set_limit(struct lb_share *s, struct key *k, uint32_t most, uint64_t now_us)
 {
 	/* Count quota leased under the old limit as still in use. */
-	share_refill(s, k, now_us);
 	k->limit.most = most;
-	share_count_share(s, k, now_us);
+	share_refill(s, k, now_us);
 }
 
 static void share_resize(struct lb_share *s, uint32_t known, uint64_t now_us)
 {
-	for (uint32_t i = 0; i < s->keys_count; i++)
-		share_refill(s, &s->keys[i], now_us);
 	s->known = known;
+	share_set_sizes(s);
 	for (uint32_t i = 0; i < s->keys_count; i++)
 		share_refill(s, &s->keys[i], now_us);
 }
@@ -240,7 +212,10 @@ static void share_held_cover(const struct lb_share *s, struct key *k, uint64_t n
 static void share_held_use(const struct lb_share *s, const struct key *k, uint64_t max,
 			   struct lb_share_use *use)
 {
-	if (k->label.rule[0] && s->params.use)
+	if (!k->label.rule[0])
+		return;
+	share_set_slots(s, k, share_held_max(k, max));
+	if (s->params.use)
 		s->params.use(s->params.arg, &k->label, share_held_max(k, max), use);
 }
 
@@ -403,7 +378,6 @@ void share_lend(struct lb_share *s, struct key *k, uint32_t node, uint64_t amoun
 	struct pair *p = &k->pairs[node];
 	uint64_t loan_us = share_loan_us(s);
 
-	share_refill(s, k, now_us);
 	if (amount < p->lent)
 		p->lowered_us = stamp_us;
 	p->lent = amount;
@@ -422,7 +396,6 @@ void share_heard(struct lb_share *s, uint32_t node, uint64_t stamp_us, uint64_t 
 
 		if (k->held || p->feared <= p->lent || stamp_us < p->lowered_us)
 			continue;
-		share_refill(s, k, now_us);
 		p->feared = p->lent;
 		share_refill(s, k, now_us);
 	}
@@ -456,6 +429,9 @@ static void share_unlink_key(struct lb_share *s, const struct key *k)
 /* Whether the key can be removed: its bucket is full, and there are no open loans. */
 static bool share_idle(struct lb_share *s, struct key *k, uint64_t now_us)
 {
+	struct lb_quota_now now;
+
+	share_collect(s, k);
 	if (k->demand || k->asked)
 		return false;
 	share_refill(s, k, now_us);
@@ -465,7 +441,9 @@ static bool share_idle(struct lb_share *s, struct key *k, uint64_t now_us)
 		if (p->feared || (p->borrowed && now_us < p->borrowed_us) || now_us < p->wanted_us)
 			return false;
 	}
-	return k->held ? share_held_idle(s, k) : k->tokens == share_burst(k);
+	if (k->held)
+		return share_held_idle(s, k);
+	return share_tokens(s, k, now_us, &now) >= (int64_t)now.flow.burst;
 }
 
 /* Returns an unused key with memory for its pairs. NULL: there is none. */
@@ -486,6 +464,7 @@ static struct key *share_new_key(struct lb_share *s, uint64_t now_us)
 		if (!share_idle(s, k, now_us))
 			continue;
 		share_unlink_key(s, k);
+		share_unlist(s, k);
 		memset(k->pairs, 0, s->pairs_capacity * sizeof(*k->pairs));
 		return k;
 	}
@@ -577,8 +556,8 @@ void lb_share_leave(struct lb_share *s, uint64_t id, uint64_t now_us)
 		return;
 	at = (uint32_t)(n - s->nodes);
 	for (uint32_t i = 0; i < s->keys_count; i++) {
-		share_refill(s, &s->keys[i], now_us);
 		s->keys[i].pairs[at] = (struct pair){};
+		share_refill(s, &s->keys[i], now_us);
 	}
 	*n = (struct node){};
 	/*
@@ -595,17 +574,18 @@ void lb_share_leave(struct lb_share *s, uint64_t id, uint64_t now_us)
 static void share_apply(struct lb_share *s, struct key *k, const struct lb_share_ask *ask,
 			uint64_t now_us)
 {
-	uint64_t full;
+	bool first = !k->label.rule[0];
 
-	if (k->limit.most != ask->limit.most)
-		share_set_limit(s, k, ask->limit.most, now_us);
-	if (!k->limit.burst) {
-		k->limit.burst = ask->limit.burst;
+	if (k->limit.most == ask->limit.most && k->limit.burst == ask->limit.burst && !first)
+		return;
+	if (first) {
 		k->label = *ask->label;
-		full = share_burst(k);
-		k->tokens = full > ask->lacks ? full - ask->lacks : 0;
+		memcpy(share_quota(s, k)->addr, k->label.addr, sizeof(k->label.addr));
 	}
-	k->limit.burst = ask->limit.burst;
+	k->limit = ask->limit;
+	share_refill(s, k, now_us);
+	if (first && !k->held)
+		share_fill(s, k, ask->lacks, now_us);
 }
 
 static bool share_is_same(const struct lb_share_label *a, const struct lb_share_label *b)
@@ -616,11 +596,8 @@ static bool share_is_same(const struct lb_share_label *a, const struct lb_share_
 
 uint64_t lb_share_key(const struct lb_share_label *label)
 {
-	const uint64_t parts[] = {lb_hash(label->rule, strlen(label->rule)),
-				  lb_hash(label->addr, sizeof(label->addr)),
-				  (uint64_t)label->kind << 16 | label->port};
-
-	return lb_hash(parts, sizeof(parts));
+	return lb_quota_key(lb_hash(label->rule, strlen(label->rule)), label->kind, label->addr,
+			    label->port);
 }
 
 /* NULL: the key is not tracked, or another label has the same key. */
@@ -637,21 +614,20 @@ enum lb_share_verdict lb_share_look(struct lb_share *s, const struct lb_share_as
 				    uint64_t now_us, uint64_t *until_us)
 {
 	struct key *k = share_key_of(s, ask);
-	uint64_t wait_us = 1000 * LB_SHARE_TICK_MS;
+	struct lb_quota_now now;
+	int64_t tokens;
 
 	if (!k)
 		return LB_SHARE_UNTRACKED;
 	share_apply(s, k, ask, now_us);
 	k->asked++;
-	share_accrue(k, now_us);
 	if (now_us >= k->share_us)
 		share_refill(s, k, now_us);
-	if (k->tokens >= TOKEN)
+	tokens = share_tokens(s, k, now_us, &now);
+	if (tokens >= (int64_t)TOKEN)
 		return LB_SHARE_HAS;
 	/* The share may change at the next tick, so wait no longer than that. */
-	if (k->share)
-		wait_us = share_smaller(wait_us, (TOKEN - k->tokens + k->share - 1) / k->share);
-	*until_us = now_us + wait_us;
+	*until_us = now_us + lb_quota_wait_us(&now, tokens, 1000ull * LB_SHARE_TICK_MS);
 	return LB_SHARE_REFUSED;
 }
 
@@ -668,7 +644,7 @@ void lb_share_spend(struct lb_share *s, const struct lb_share_ask *ask)
 	struct key *k = share_key_of(s, ask);
 
 	if (k)
-		k->tokens -= share_smaller(k->tokens, TOKEN);
+		__atomic_fetch_add(&share_quota(s, k)->spent, TOKEN, __ATOMIC_SEQ_CST);
 }
 
 bool lb_share_max(struct lb_share *s, const struct lb_share_ask *ask, uint64_t now_us,
@@ -681,6 +657,7 @@ bool lb_share_max(struct lb_share *s, const struct lb_share_ask *ask, uint64_t n
 	share_apply(s, k, ask, now_us);
 	share_refill(s, k, now_us);
 	*max = share_held_max(k, k->share);
+	share_set_slots(s, k, *max);
 	return true;
 }
 
@@ -709,6 +686,16 @@ int lb_share_track(struct lb_share *s, const struct lb_share_ask *ask, uint64_t 
 	}
 	share_apply(s, k, ask, now_us);
 	return 0;
+}
+
+void lb_share_name(struct lb_share *s, const struct lb_share_ask *ask, uint64_t now_us)
+{
+	struct key *k = share_key_of(s, ask);
+
+	if (k)
+		share_apply(s, k, ask, now_us);
+	else
+		(void)lb_share_track(s, ask, now_us);
 }
 
 /* --- time ------------------------------------------------------------------------------------- */
@@ -750,19 +737,32 @@ bool lb_share_has_strangers(const struct lb_share *s)
 	return s->strangers;
 }
 
+static void share_tick_keys(struct lb_share *s, uint64_t now_us)
+{
+	uint64_t slots_until_us = UINT64_MAX;
+
+	for (uint32_t i = 0; i < s->keys_count; i++) {
+		struct key *k = &s->keys[i];
+
+		share_collect(s, k);
+		if (k->held)
+			share_held_tick(s, k, now_us);
+		else
+			share_estimate(k, now_us);
+		share_refill(s, k, now_us);
+		if (k->held)
+			slots_until_us = share_smaller(slots_until_us, k->share_us);
+	}
+	share_set_slots_until(s, slots_until_us);
+}
+
 void lb_share_tick(struct lb_share *s, uint64_t now_us)
 {
 	uint32_t told = 0;
 
 	if (now_us <= s->tick_us)
 		return;
-	for (uint32_t i = 0; i < s->keys_count; i++) {
-		if (s->keys[i].held)
-			share_held_tick(s, &s->keys[i], now_us);
-		else
-			share_estimate(&s->keys[i], now_us);
-		share_refill(s, &s->keys[i], now_us);
-	}
+	share_tick_keys(s, now_us);
 	s->tick_us = now_us;
 	s->strangers = false;
 	if (s->leaving && now_us >= s->left_us) {
@@ -859,8 +859,12 @@ int lb_share_new(struct lb_share **ret, const struct lb_share_params *params, ui
 	s->nodes = calloc(params->nodes_max, sizeof(*s->nodes));
 	s->keys = calloc(params->keys_max, sizeof(*s->keys));
 	s->heads = calloc(params->keys_max, sizeof(*s->heads));
-	if (!s->nodes || !s->keys || !s->heads)
+	s->own_quotas = calloc(params->keys_max, sizeof(*s->own_quotas));
+	if (!s->nodes || !s->keys || !s->heads || !s->own_quotas)
 		return -ENOMEM;
+	s->home = (struct lb_share_home){.node = &s->own_node, .quotas = s->own_quotas};
+	share_set_sizes(s);
+	share_set_slots_until(s, UINT64_MAX);
 	*ret = LB_TAKE_PTR(s);
 	return 0;
 }
@@ -874,6 +878,7 @@ void lb_share_free(struct lb_share **ps)
 	*ps = NULL;
 	for (uint32_t i = 0; i < s->keys_count; i++)
 		free(s->keys[i].pairs);
+	free(s->own_quotas);
 	free(s->heads);
 	free(s->keys);
 	free(s->nodes);

@@ -60,6 +60,9 @@
  *	- While clients of several nodes want more than the own quota there, the node with the
  *	  flood gets a larger part of what is left.
  *
+ * What this node may spend is kept as in lb/quota.h, so that the kernel's programs can spend it too
+ * (lb_share_move()). Their requests count as demand.
+ *
  * Deterministic: time and the network are arguments. Time is that of a clock that is never set.
  * Only one thread at a time may use a struct lb_share. Memory is limited to keys_max keys, each
  * with an entry per node.
@@ -71,6 +74,8 @@
 #include <stddef.h>
 #include <stdint.h>
 
+#include <lb/quota.h>
+
 #define LB_SHARE_TICK_MS  100u
 #define LB_SHARE_FANOUT   8u
 #define LB_SHARE_LOAN_MS  1000u /* shortest duration of a loan */
@@ -79,18 +84,9 @@
 #define LB_SHARE_MISSED_MAX 16u
 /* Largest limit that can be shared. */
 #define LB_SHARE_LIMIT_MAX 1000000000u
-/* One token, in the unit of buckets. */
-#define LB_SHARE_TOKEN    1000000000ull
-#define LB_SHARE_RULE_MAX 129u
+#define LB_SHARE_RULE_MAX  129u
 
 struct lb_share;
-
-enum lb_share_kind {
-	LB_SHARE_RATE,                /* new connections per second, counted as tokens */
-	LB_SHARE_CLIENT_CONNECTIONS,  /* connections of a client at a time */
-	LB_SHARE_BACKEND_CONNECTIONS, /* connections of a backend at a time */
-	LB_SHARE_RULE_CONNECTIONS,    /* connections of a whole rule at a time */
-};
 
 /* A limit for all nodes together. */
 struct lb_share_limit {
@@ -132,6 +128,16 @@ struct lb_share_params {
 	size_t section_max;
 };
 
+/* Memory for the quotas that others use, too. */
+struct lb_share_home {
+	struct lb_quota_node *node;
+	struct lb_quota *quotas; /* keys_max of them, all zero */
+	/* The quota of <key> is now at <index>, or gone. Must not call functions of this file. */
+	void (*add)(void *arg, uint64_t key, uint32_t index);
+	void (*remove)(void *arg, uint64_t key);
+	void *arg;
+};
+
 /* A request for one token or connection. */
 struct lb_share_ask {
 	uint64_t key;
@@ -170,6 +176,8 @@ struct lb_share_view {
 int lb_share_new(struct lb_share **ret, const struct lb_share_params *params, uint64_t now_us);
 /* Does nothing if *s is NULL. */
 void lb_share_free(struct lb_share **s);
+/* Keeps the quotas in <to> from now on, or with NULL in its own memory. Copies <to>. */
+void lb_share_move(struct lb_share *s, const struct lb_share_home *to);
 
 /*
  * Node <id> is present, or present again. Returns 0, -ENOSPC beyond nodes_max, or -ENOMEM. After an
@@ -207,6 +215,8 @@ bool lb_share_max(struct lb_share *s, const struct lb_share_ask *ask, uint64_t n
 void lb_share_want(struct lb_share *s, const struct lb_share_ask *ask);
 /* Starts to track the key of <ask>. Returns 0 or -ENOSPC. */
 int lb_share_track(struct lb_share *s, const struct lb_share_ask *ask, uint64_t now_us);
+/* Tracks the key of <ask> if possible, and gives it its label and limit. Counts no demand. */
+void lb_share_name(struct lb_share *s, const struct lb_share_ask *ask, uint64_t now_us);
 /*
  * Whether other nodes have reported, since the last tick, keys of connections that were unknown
  * here. A caller that has connections of such a key calls lb_share_max() before the next tick.

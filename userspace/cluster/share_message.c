@@ -176,7 +176,6 @@ static void share_new_life(struct lb_share *s, uint32_t node, uint32_t session, 
 	s->nodes[node].session = session;
 	s->nodes[node].stamp_us = s->nodes[node].heard_us = 0;
 	for (uint32_t i = 0; i < s->keys_count; i++) {
-		share_refill(s, &s->keys[i], now_us);
 		s->keys[i].pairs[node].borrowed = 0;
 		share_held_new_life(&s->keys[i], node);
 		share_refill(s, &s->keys[i], now_us);
@@ -212,7 +211,6 @@ static void share_read_entry(struct lb_share *s, uint32_t node, const struct mes
 	p = &k->pairs[node];
 	p->demand = demand;
 	p->wanted_us = now_us + m->loan_us;
-	share_refill(s, k, now_us);
 	/*
 	 * The loan runs from the time when this node sent the message that the lender had received
 	 * last. Before it has received one, it lends nothing.

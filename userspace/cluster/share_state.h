@@ -1,8 +1,8 @@
 /* SPDX-License-Identifier: MIT */
 /*
- * Types and functions of share.c and share_message.c, for these two files only. Rates are in
- * thousandths of a token per second, and tokens in billionths, so a rate times microseconds gives
- * tokens. Connections are counted in thousandths, too, but always whole ones.
+ * Types and functions of the files share*.c, for these files only. Rates are in thousandths of a
+ * token per second, and tokens in billionths, so a rate times microseconds gives tokens.
+ * Connections are counted in thousandths, too, but always whole ones.
  */
 #ifndef LB_CLUSTER_SHARE_STATE_H
 #define LB_CLUSTER_SHARE_STATE_H
@@ -39,7 +39,6 @@ struct key {
 	uint64_t key;
 	struct lb_share_label label;
 	struct lb_share_limit limit; /* burst 0: no caller on this node has asked for it */
-	uint64_t tokens, refilled_us;
 	/* What this node may spend per second, valid until <share_us>. */
 	uint64_t share, share_us;
 	uint64_t demand;
@@ -81,6 +80,10 @@ struct lb_share {
 	uint64_t tick_us, stamp_us;
 	bool strangers; /* other nodes have reported unknown keys of connections */
 	struct lb_share_counts counts;
+	struct lb_share_home home; /* has a quota for each entry of <keys> */
+	/* The home while there is no other. */
+	struct lb_quota_node own_node;
+	struct lb_quota *own_quotas;
 };
 
 /* --- share.c ---------------------------------------------------------------------------------- */
@@ -99,8 +102,8 @@ uint64_t share_safe(const struct lb_share *s, const struct key *k);
 uint64_t share_need(const struct lb_share *s, const struct key *k);
 void share_set_limit(struct lb_share *s, struct key *k, uint32_t most, uint64_t now_us);
 /*
- * Adds the tokens up to now, then computes the share again. To be called before and after a change
- * of anything that the share depends on.
+ * Computes the share again, at which the bucket fills from now on. To be called after a change of
+ * anything that the share depends on.
  */
 void share_refill(struct lb_share *s, struct key *k, uint64_t now_us);
 
@@ -147,6 +150,27 @@ void share_lend(struct lb_share *s, struct key *k, uint32_t node, uint64_t amoun
 		uint64_t stamp_us, uint64_t now_us);
 /* Rates only. <node> has received the messages up to <stamp_us>. */
 void share_heard(struct lb_share *s, uint32_t node, uint64_t stamp_us, uint64_t now_us);
+
+/* --- share_quota.c ---------------------------------------------------------------------------- */
+struct lb_quota *share_quota(const struct lb_share *s, const struct key *k);
+/* Returns the tokens in the bucket of <k>, and its terms in *ret. */
+int64_t share_tokens(const struct lb_share *s, const struct key *k, uint64_t now_us,
+		     struct lb_quota_now *ret);
+/* Lets the bucket fill at the share of <k>, and at <alone> once a loan has ended. */
+void share_set_terms(struct lb_share *s, const struct key *k, uint64_t alone, bool lent,
+		     uint64_t now_us);
+/* Fills the bucket, except for <lacks>. */
+void share_fill(struct lb_share *s, const struct key *k, uint64_t lacks, uint64_t now_us);
+/* Adds the requests of the kernel's programs to those of <k>. */
+void share_collect(struct lb_share *s, struct key *k);
+/* The next three set the members of lb/quota.h with these names. */
+void share_set_slots(const struct lb_share *s, const struct key *k, uint32_t slots);
+void share_set_slots_until(struct lb_share *s, uint64_t until_us);
+void share_set_sizes(struct lb_share *s);
+/* Lets the programs find the quota of <k>. */
+void share_list(struct lb_share *s, const struct key *k);
+/* Takes the quota of <k> from the programs, and clears it. */
+void share_unlist(struct lb_share *s, const struct key *k);
 
 /* --- share_message.c -------------------------------------------------------------------------- */
 /* Sends a message to <node>. Returns false if there is nothing to say. */

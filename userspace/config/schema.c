@@ -245,8 +245,7 @@ static const struct lb_schema_key sticky_keys[] = {
 static const struct lb_schema_block sticky_block = {KEYS(sticky_keys)};
 
 static const struct lb_schema_key connection_limits_keys[] = {
-	{"cluster", BOOL(lb_connection_limits_config, cluster), .def = "false",
-	 UP_TO(GRAFT, CLUSTER),
+	{"cluster", BOOL(lb_connection_limits_config, cluster), .def = "false", EVERY_PATH,
 	 .help = "Apply `client_connection_limit`, `backend_connection_limit` and every "
 		 "`max_connections` to the whole cluster, instead of to each node. See "
 		 "docs/cluster.md."},
@@ -348,7 +347,7 @@ static const struct lb_schema_key rate_limit_keys[] = {
 	{"rule_burst", NUMBER(lb_rate_limit_config, rule_burst), RANGE(0, 100000000),
 	 .otherwise = "`rule_connections_per_second`", EVERY_PATH,
 	 .help = "New connections that all clients together may open at once after a pause."},
-	{"cluster", BOOL(lb_rate_limit_config, cluster), .def = "false", UP_TO(GRAFT, CLUSTER),
+	{"cluster", BOOL(lb_rate_limit_config, cluster), .def = "false", EVERY_PATH,
 	 .help = "Apply these limits to the whole cluster, instead of to each node. See "
 		 "docs/cluster.md."},
 	{"refuse", WORD(lb_rate_limit_config, refuse, refuse_words), .def = "auto", EVERY_PATH,

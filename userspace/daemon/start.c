@@ -654,6 +654,7 @@ static int start_bring_up(struct start *start, struct lb_listen_fds *listen_fds)
 	if (err)
 		return err;
 	err = lb_cluster_open(&s->cluster, s->config, !takeover);
+	s->nat.shared = lb_cluster_limits(s->cluster);
 	for (size_t i = 0; i < s->rules_count && !err; i++)
 		err = lb_admission_share(&s->rules[i], s->rules[i].config,
 					 lb_cluster_limits(s->cluster));

@@ -116,11 +116,16 @@ static uint64_t rate_lacks(const struct lb_rate *r, uint64_t full_ns, uint64_t n
 	return (uint64_t)((unsigned __int128)(full_ns - now_ns) * LB_SHARE_TOKEN / r->token_ns);
 }
 
+static struct lb_share_limit rate_limit_of(uint32_t per_second, uint32_t burst)
+{
+	return (struct lb_share_limit){per_second, burst ? burst : per_second};
+}
+
 static struct lb_limits_ask rate_ask_of(uint32_t per_second, uint32_t burst,
 					const struct lb_rate *r, uint64_t full_ns, uint64_t now_ns)
 {
 	return (struct lb_limits_ask){
-		.share.limit = {per_second, burst ? burst : per_second},
+		.share.limit = rate_limit_of(per_second, burst),
 		.share.lacks = rate_lacks(r, full_ns, now_ns),
 		.has = lb_rate_next_ns(r, full_ns, now_ns) == now_ns,
 	};
@@ -192,6 +197,24 @@ void lb_rate_limit_missed(struct lb_rate_limit *l, const struct lb_addr *client,
 	rate_name(&ask, &label);
 	if (l->limits)
 		lb_limits_missed(l->limits, &ask.share, count);
+	pthread_mutex_unlock(&l->lock);
+}
+
+void lb_rate_limit_name(struct lb_rate_limit *l, const uint8_t key[16], uint64_t now_ns)
+{
+	const struct lb_rate_limit_config *c = &l->config;
+	struct lb_share_label label;
+	struct lb_limits_ask ask = {};
+
+	pthread_mutex_lock(&l->lock);
+	label = l->label;
+	if (key)
+		memcpy(label.addr, key, sizeof(label.addr));
+	rate_name(&ask, &label);
+	ask.share.limit = key ? rate_limit_of(c->connections_per_second, c->burst)
+			      : rate_limit_of(c->rule_connections_per_second, c->rule_burst);
+	if (l->limits && ask.share.limit.most)
+		lb_limits_name(l->limits, &ask.share, now_ns / 1000);
 	pthread_mutex_unlock(&l->lock);
 }
 
@@ -310,8 +333,8 @@ enum lb_rate_limit_verdict lb_rate_limit_take(struct lb_rate_limit *l, const str
 void lb_rate_limit_rates(struct lb_rate_limit *l, struct lb_rate *client, struct lb_rate *rule)
 {
 	pthread_mutex_lock(&l->lock);
-	*client = l->client_rate;
-	*rule = l->rule_rate;
+	*client = rate_of(l->config.connections_per_second, l->config.burst, 1);
+	*rule = rate_of(l->config.rule_connections_per_second, l->config.rule_burst, 1);
 	pthread_mutex_unlock(&l->lock);
 }
 

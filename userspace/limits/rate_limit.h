@@ -69,7 +69,16 @@ enum lb_rate_limit_verdict lb_rate_limit_take(struct lb_rate_limit *l, const str
 void lb_rate_limit_missed(struct lb_rate_limit *l, const struct lb_addr *client,
 			  enum lb_rate_limit_verdict verdict, uint32_t count);
 
-/* Returns the rates that are in force for each client, and for all clients together. */
+/*
+ * Starts to share the rate of the client <key>, or with NULL that of the whole rule, for a caller
+ * that has the buckets itself: see NAMES in lb/quota.h. Does nothing if the limits are not shared.
+ */
+void lb_rate_limit_name(struct lb_rate_limit *l, const uint8_t key[16], uint64_t now_ns);
+
+/*
+ * Returns the rates that are in force for each client, and for all clients together. Shared ones
+ * are those of all nodes together.
+ */
 void lb_rate_limit_rates(struct lb_rate_limit *l, struct lb_rate *client, struct lb_rate *rule);
 
 /* A bucket that is not full, for another daemon. The bucket of all clients together has key 0. */

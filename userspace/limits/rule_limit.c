@@ -54,13 +54,18 @@ static uint32_t rule_limit_slots(const struct lb_rule_limit *l)
 	return l->shared ? l->share : lb_limits_own(l->limits, l->max);
 }
 
-/* Tells the kernel's program. A rule that shares its limit with other nodes is not on that path. */
+/*
+ * Tells the kernel's program. To it a limit of 0 means that there is none, so a node without any
+ * slot has one that is taken.
+ */
 static void rule_limit_publish(const struct lb_rule_limit *l)
 {
+	uint32_t slots = rule_limit_slots(l);
+
 	if (!l->nat)
 		return;
-	__atomic_store_n(&l->nat->entry->used, rule_limit_used(l), __ATOMIC_RELEASE);
-	__atomic_store_n(&l->nat->entry->limit, l->max, __ATOMIC_RELEASE);
+	__atomic_store_n(&l->nat->entry->used, rule_limit_used(l) + !slots, __ATOMIC_RELEASE);
+	__atomic_store_n(&l->nat->entry->limit, l->max ? MAX(slots, 1) : 0, __ATOMIC_RELEASE);
 	__atomic_store_n(&l->nat->entry->limit_queued, l->queue.count > 0, __ATOMIC_RELAXED);
 	__atomic_thread_fence(__ATOMIC_SEQ_CST);
 }
@@ -223,6 +228,7 @@ static void rule_limit_use(struct lb_limits_holder *h, const struct lb_share_lab
 	pthread_mutex_lock(&l->lock);
 	l->shared = true;
 	l->share = max;
+	rule_limit_publish(l);
 	ret->most = l->max;
 	ret->used += (uint32_t)rule_limit_count(l);
 	ret->wanted = l->refused_before;

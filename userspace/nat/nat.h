@@ -18,6 +18,7 @@
 struct lb_config;
 struct lb_graft_table;
 struct lb_graft_trust;
+struct lb_limits;
 struct lb_nat;
 struct lb_nat_backends;
 struct lb_nat_flows;
@@ -34,7 +35,8 @@ struct lb_nat_env {
 	struct lb_nat_flows *flows;
 	struct lb_graft_table *table;
 	struct lb_graft_trust *trust;
-	bool lacks_ports; /* no local port of the path could be reserved */
+	struct lb_limits *shared; /* the limits of the cluster; NULL: the node is in none */
+	bool lacks_ports;         /* no local port of the path could be reserved */
 
 	/* The rules in service, by lb_rule.index. Only the main thread uses these five members. */
 	const struct lb_config *const *config;

@@ -1,5 +1,5 @@
 /* SPDX-License-Identifier: MIT */
-/* See nat_rate.h. */
+/* See rates.h. */
 #include "nat/rates.h"
 
 #include <stdlib.h>
@@ -176,11 +176,19 @@ enum lb_rate_limit_verdict lb_nat_rate_take(struct lb_nat *nat, uint32_t rule,
 		[LB_NAT_TOKEN_CLIENT] = LB_RATE_LIMIT_CLIENT,
 		[LB_NAT_TOKEN_RULE] = LB_RATE_LIMIT_RULE,
 	};
-	struct question q = {nat, {.what = LB_NAT_TAKE, .rule = rule}};
+	struct question q = {nat, {.what = LB_NAT_TRY, .rule = rule}};
 	uint8_t *key = (uint8_t *)q.ask.addr;
 
 	lb_client_key(client, lb_nat_rule(nat, rule)->ipv6_prefix, key);
 	lb_rate_limit_lend(limit, key, now_ns, nat_rate_ask, &q);
+	if (!q.err && q.ask.unnamed) {
+		if (q.ask.unnamed & 1u << LB_NAT_TOKEN_CLIENT)
+			lb_rate_limit_name(limit, key, now_ns);
+		if (q.ask.unnamed & 1u << LB_NAT_TOKEN_RULE)
+			lb_rate_limit_name(limit, NULL, now_ns);
+		q.ask.what = LB_NAT_TAKE;
+		lb_rate_limit_lend(limit, key, now_ns, nat_rate_ask, &q);
+	}
 	*until_ns = q.ask.ns;
 	/* A connection that cannot be counted must never be allowed. */
 	return q.err ? LB_RATE_LIMIT_CLIENT : verdicts[q.ask.answer];

@@ -30,6 +30,7 @@
 #include "nat/backends.h"
 #include "nat/limits.h"
 #include "nat/nat.h"
+#include "nat/quotas.h"
 #include "nat/rates.h"
 #include "nat/sticky.h"
 #include "rule/paths.h"
@@ -468,6 +469,7 @@ static int nat_follow_rule(struct lb_nat_rules *n, struct lb_rule *rule)
 	if (err)
 		return err;
 	entry->name_hash = lb_hash_name(c->name);
+	lb_nat_quotas_follow(n->env->nat, rule->index, c);
 	nat_enter_rate(n, rule);
 	entry->tries = (uint8_t)MIN(c->retries + 1, UINT8_MAX);
 	entry->silent_ms = (uint32_t)c->timeouts.connect_ms;
@@ -674,6 +676,7 @@ int lb_nat_rules_new(struct lb_nat_rules **ret, struct lb_nat_env *env)
 		return -ENOMEM;
 	n->env = env;
 	pthread_mutex_init(&n->lock, NULL);
+	lb_nat_quotas_move(env->shared, env->nat);
 	*ret = n;
 	return 0;
 }
@@ -683,6 +686,7 @@ void lb_nat_rules_free(struct lb_nat_rules **n)
 	if (!*n)
 		return;
 	lb_nat_rules_leave(*n);
+	lb_nat_quotas_move((*n)->env->shared, NULL);
 	pthread_mutex_destroy(&(*n)->lock);
 	free(*n);
 	*n = NULL;

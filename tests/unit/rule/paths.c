@@ -90,7 +90,7 @@ static void a_key_keeps_the_rule_off_the_paths_that_ignore_it(void **state)
 	assert_whys("bandwidth_limit: {backend: {download_per_sec: 1MB}},", "none limited limited");
 	assert_whys("bandwidth_limit: {enabled: true},", "none none limited");
 	assert_whys("accept_proxy_protocol: [10.0.0.0/8],", "none none proxy_protocol");
-	assert_whys("rate_limit: {connections_per_second: 9, cluster: true},", "none none cluster");
+	assert_whys("rate_limit: {connections_per_second: 9, cluster: true},", "none none none");
 }
 
 static void defaults_and_disabled_blocks_are_no_obstacle(void **state)
@@ -105,7 +105,7 @@ static void defaults_and_disabled_blocks_are_no_obstacle(void **state)
 
 static void the_reasons_have_an_order(void **state)
 {
-	assert_whys(CLUSTER, "none none cluster");
+	assert_whys(CLUSTER, "none none none");
 	assert_whys(CLUSTER CLIENTS, "none none client_limit");
 	assert_whys(CLUSTER CLIENTS PROXY, "none none proxy_protocol");
 	assert_whys(CLUSTER CLIENTS PROXY SNI, "none none sni");
@@ -119,7 +119,7 @@ static void a_method_that_says_nothing_stays_off_nat(void **state)
 {
 	assert_whys("balance: source_hash,", "none none none");
 	assert_whys("balance: random_two,", "none none balance");
-	assert_whys("balance: random_two," CLUSTER, "none none cluster");
+	assert_whys("balance: random_two," SNI, "none none sni");
 }
 
 int main(void)

@@ -17,6 +17,7 @@ struct lb_nat {
 	struct lb_chunks backends, leases, picks;
 	struct lb_nat_ranges ranges; /* in <picks> */
 	struct lb_nat_terms *terms;
+	struct lb_quotas *quotas;
 	uint32_t entries;
 	bool adopted;
 	struct lb_nat_config own; /* <config> as this daemon has set it */

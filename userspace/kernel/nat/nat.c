@@ -98,6 +98,9 @@ static int nat_map_memory(struct lb_nat *n)
 		r = lb_mapping_open(bpf_map__fd(n->skel->maps.lb_nat_terms), 1, sizeof(*n->terms),
 				    (void **)&n->terms);
 	if (!r)
+		r = lb_mapping_open(bpf_map__fd(n->skel->maps.lb_nat_quotas), 1, sizeof(*n->quotas),
+				    (void **)&n->quotas);
+	if (!r)
 		r = lb_nat_rule_tables_open(n);
 	return r;
 }
@@ -248,6 +251,7 @@ static void nat_free(struct lb_nat *n)
 	ring_buffer__free(n->records);
 	lb_cleanup_close(&n->notes_fd);
 	lb_nat_rule_tables_close(n);
+	lb_mapping_close(n->quotas, 1, sizeof(*n->quotas));
 	lb_mapping_close(n->terms, 1, sizeof(*n->terms));
 	lb_mapping_close(n->rules, LB_NAT_RULES_MAX, sizeof(*n->rules));
 	lb_mapping_close(n->config, 1, sizeof(*n->config));
@@ -491,6 +495,21 @@ void lb_nat_note_taken(struct lb_nat *nat, uint32_t backend, uint32_t source, ui
 
 	(void)bpf_map_update_elem(bpf_map__fd(nat->skel->maps.lb_nat_taken), &key, &now, BPF_ANY);
 	__atomic_store_n(&lb_nat_lease(nat, backend)->taken_ns, now, __ATOMIC_SEQ_CST);
+}
+
+struct lb_quotas *lb_nat_quotas(struct lb_nat *nat)
+{
+	return nat->quotas;
+}
+
+void lb_nat_add_key(struct lb_nat *nat, uint64_t key, uint32_t index)
+{
+	(void)bpf_map_update_elem(bpf_map__fd(nat->skel->maps.lb_nat_keys), &key, &index, BPF_ANY);
+}
+
+void lb_nat_remove_key(struct lb_nat *nat, uint64_t key)
+{
+	(void)bpf_map_delete_elem(bpf_map__fd(nat->skel->maps.lb_nat_keys), &key);
 }
 
 int lb_nat_ask(struct lb_nat *nat, struct lb_nat_ask *ask)

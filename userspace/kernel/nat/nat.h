@@ -15,6 +15,7 @@
 #include <lb/admit.h>
 #include <lb/nat.h>
 #include <lb/nat_lease.h>
+#include <lb/quota.h>
 
 #include "base/addr.h"
 #include "kernel/graft/table.h"
@@ -70,6 +71,7 @@ int lb_nat_make_backend(struct lb_nat *nat, uint32_t backend);
 /* <entry> is an index into the table of grafts. */
 struct lb_nat_side *lb_nat_side(struct lb_nat *nat, uint32_t entry);
 struct lb_nat_terms *lb_nat_terms(struct lb_nat *nat);
+struct lb_quotas *lb_nat_quotas(struct lb_nat *nat);
 struct lb_nat_lease *lb_nat_lease(struct lb_nat *nat, uint32_t backend);
 /* Ends all leases and claims, because rules, routes or addresses of the host have changed. */
 void lb_nat_void_leases(struct lb_nat *nat);
@@ -136,6 +138,10 @@ bool lb_nat_take_handed(struct lb_nat *nat, uint32_t rule, const struct lb_addr 
 struct lb_nat_answer lb_nat_take_answer(struct lb_nat *nat, const struct lb_tuple *tuple);
 /* Keeps the program from <port> of the backend's <source>, until its claims are made anew. */
 void lb_nat_note_taken(struct lb_nat *nat, uint32_t backend, uint32_t source, uint16_t port);
+
+/* Lets the programs find the quota of <key> at <index> (lb/quota.h). There is room for all. */
+void lb_nat_add_key(struct lb_nat *nat, uint64_t key, uint32_t index);
+void lb_nat_remove_key(struct lb_nat *nat, uint64_t key);
 
 /*
  * Runs tc_nat_ask (lb/nat.h), which changes token buckets or answers in <ask>. Returns 0 or -errno.
