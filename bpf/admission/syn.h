@@ -65,7 +65,7 @@ struct tag {
 /* The fields of a SYN that admission needs. IPv4 addresses are mapped (::ffff:a.b.c.d). */
 struct syn {
 	__be32 saddr[4], daddr[4];
-	struct reset_syn reset;
+	struct reset_cause reset; /* its ip_at is 0 if the SYN cannot be answered */
 };
 
 /*
@@ -85,6 +85,7 @@ static __always_inline int admit_parse_tcp(const __u8 *pos, const __u8 *end, __s
 		return PARSED_OTHER;
 	s->reset.sport = th->source;
 	s->reset.dport = th->dest;
+	s->reset.acknowledges = false;
 	s->reset.seq = th->seq;
 	s->reset.check = th->check;
 	return PARSED_SYN;
