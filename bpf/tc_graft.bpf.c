@@ -15,6 +15,8 @@
  *    same: the endpoint checks it, as it would on a direct connection,
  *  - believe a sequence or acknowledgement number that no honest peer could have sent.
  */
+#include <lb/steer.h>
+
 #include "graft/fragments.h"
 #include "graft/icmp.h"
 #include "graft/key.h"
@@ -64,6 +66,9 @@ int tc_graft(struct __sk_buff *skb)
 
 	/* The VLAN's own interface handles a tagged frame; the program is attached there too. */
 	if (skb->vlan_present && (skb->vlan_tci & 0xfff))
+		return TC_ACT_UNSPEC;
+	/* The program has seen this packet at its real interface, or it is from this host. */
+	if (lb_steer_has_taken(skb->tc_index))
 		return TC_ACT_UNSPEC;
 	r = graft_read_packet(skb, &p);
 	if (r == PARSED_ICMP) {

@@ -31,6 +31,7 @@
 #include "kernel/pin_service.h"
 #include "kernel/port_range.h"
 #include "kernel/report.h"
+#include "kernel/steer/steer.h"
 #include "service/files.h"
 #include "service/instance.h"
 #include "tls/check.h"
@@ -324,6 +325,11 @@ static int main_unload_all(const char *instance)
 	r = lb_sockmap_tables_unload(instance, main_print_pin, note, sizeof(note));
 	if (r) {
 		fprintf(stderr, "layer4-lb: %s\n", note);
+		return r;
+	}
+	r = lb_steer_unload(instance, true);
+	if (r) {
+		fprintf(stderr, "layer4-lb: source: client: %s\n", strerror(-r));
 		return r;
 	}
 	r = lb_admit_unload(instance);

@@ -332,6 +332,21 @@ void lb_ports_skip(struct lb_ports *p)
 	__atomic_fetch_add(&p->cursor, p->count / 7, __ATOMIC_RELAXED);
 }
 
+uint32_t lb_ports_count(const struct lb_ports *p)
+{
+	return p->count;
+}
+
+uint16_t lb_ports_next_of_all(struct lb_ports *p)
+{
+	return (uint16_t)(p->min + __atomic_fetch_add(&p->cursor, 1, __ATOMIC_RELAXED) % p->count);
+}
+
+uint16_t lb_ports_after(const struct lb_ports *p, uint16_t port, uint32_t step)
+{
+	return (uint16_t)(p->min + ((uint32_t)(port - p->min) + step) % p->count);
+}
+
 uint16_t lb_ports_next_shared(const struct lb_ports *p, uint16_t port)
 {
 	const uint64_t *shared = p->group->port_pool->shared.words;

@@ -48,6 +48,7 @@
 #include "service/rule.h"
 #include "service/same_host.h"
 #include "service/sources.h"
+#include "service/steering.h"
 #include "service/tls.h"
 #include "session/accept.h"
 #include "tls/shared_tickets.h"
@@ -626,7 +627,7 @@ static int start_bring_up(struct start *start, struct lb_listen_fds *listen_fds)
 	start_open_graft(start);
 	start_open_nat(start, nat_port_min);
 	lb_graft_ports_share(s->ports);
-	err = start_check_grafts(s);
+	err = start_check_grafts(s) ?: lb_steering_prepare(s, s->config);
 	if (err)
 		return err;
 	start_log_missing(s);

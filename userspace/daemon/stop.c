@@ -17,6 +17,7 @@
 #include "kernel/graft/table.h"
 #include "kernel/nat/nat.h"
 #include "kernel/port_range.h"
+#include "kernel/steer/steer.h"
 #include "nat/flows.h"
 #include "nat/nat.h"
 #include "service/admission.h"
@@ -115,6 +116,10 @@ void lb_stop_free(struct lb_service **ps)
 		(void)lb_port_range_release(s->name);
 	lb_nat_close(&s->nat.nat, keep);
 	lb_graft_table_close(s->graft_table, keep);
+	/* A successor that was killed may have attached the programs, although we need none. */
+	if (!s->steer && s->up && lb_steer_is_there(s->name))
+		(void)lb_steer_unload(s->name, false);
+	lb_steer_close(&s->steer);
 	lb_same_host_close(s->same_host);
 	lb_sockmap_slots_free(&s->slots);
 	lb_sockmap_tables_close(s->kernel);

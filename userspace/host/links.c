@@ -112,7 +112,7 @@ static void links_drop_gone(struct lb_links *l, size_t seen)
 static bool links_is_wanted(const struct lb_links *l, const struct lb_netlink_iface *i)
 {
 	if (!l->wish_count)
-		return i->framed && (i->loopback || i->addressed);
+		return (i->framed || l->opts.unframed) && (i->loopback || i->addressed);
 	for (size_t w = 0; w < l->wish_count; w++)
 		if (!strcmp(l->wishes[w].name, i->name))
 			return true;
@@ -158,7 +158,7 @@ static void links_add_routed(struct lb_links *l, size_t seen)
 	l->new_routes = false;
 	l->routes_ms = lb_clock_ms();
 	for (struct lb_netlink_iface *i = l->seen; u.all && i < l->seen + seen; i++)
-		if (i->framed && !i->addressed && !i->loopback &&
+		if ((i->framed || l->opts.unframed) && !i->addressed && !i->loopback &&
 		    !lb_links_is_attached(l, i->ifindex))
 			u.all[u.count++] = i;
 	/* A dump that changes interrupt is good enough, because their notifications follow. */

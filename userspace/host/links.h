@@ -54,6 +54,7 @@ struct lb_link {
 struct lb_links_opts {
 	const char *what; /* first word of log lines */
 	bool routed;      /* an interface without an address counts when a route leads over it */
+	bool unframed;    /* interfaces without Ethernet framing count too */
 	void *arg;        /* first argument of the functions below */
 	/*
 	 * Attaches the program to <i>, or makes sure that it is attached. When the interface is not
@@ -61,7 +62,7 @@ struct lb_links_opts {
 	 * when no program of ours was there; LB_LINKS_NOT_THERE; or -errno.
 	 */
 	int (*attach)(void *arg, const struct lb_netlink_iface *i, bool wanted, bool *fresh);
-	void (*detach)(void *arg, const struct lb_link *link);
+	void (*detach)(void *arg, const struct lb_link *link); /* NULL: always closed with <keep> */
 	const char *(*explain)(int err);
 };
 

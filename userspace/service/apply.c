@@ -27,6 +27,7 @@
 #include "service/rule.h"
 #include "service/same_host.h"
 #include "service/sources.h"
+#include "service/steering.h"
 #include "service/tls.h"
 #include "session/admit.h"
 #include "session/session.h"
@@ -470,7 +471,7 @@ static int apply_load(struct lb_service *s, const char *path)
 		err = -EINVAL;
 	if (err)
 		return err;
-	err = lb_sources_check(p.fresh);
+	err = lb_sources_check(p.fresh) ?: lb_steering_prepare(s, p.fresh);
 	if (err)
 		return err;
 	err = apply_prepare(&p);

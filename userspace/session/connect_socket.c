@@ -6,8 +6,9 @@
 #include <netinet/tcp.h>
 #include <sys/socket.h>
 
-#include "backend/source.h"
+#include "backend/source_client.h"
 #include "base/clock.h"
+#include "flowtable/entries.h"
 #include "forward/keepalive.h"
 #include "forward/segments.h"
 
@@ -63,15 +64,21 @@ static int connect_socket_graft(struct lb_session *s, struct lb_source *from)
 	return fd;
 }
 
-static void connect_socket_tell(const struct lb_session *s, struct lb_source *from)
+/* Counts a connection that found no port. Returns whether the log is to say so. */
+static bool connect_socket_count_no_port(const struct lb_session *s, struct lb_source *from)
 {
 	uint64_t now = lb_clock_ns(), told = __atomic_load_n(&from->told_ns, __ATOMIC_RELAXED);
+
+	__atomic_fetch_add(&s->backend->counts.no_ports, 1, __ATOMIC_RELAXED);
+	return (!told || now >= told + TELL_NS) &&
+	       __atomic_compare_exchange_n(&from->told_ns, &told, now, false, __ATOMIC_RELAXED,
+					   __ATOMIC_RELAXED);
+}
+
+static void connect_socket_tell(const struct lb_session *s, struct lb_source *from)
+{
 	char backend[LB_BACKEND_NAME_MAX], own[LB_ADDR_STR_MAX] = "this host";
 
-	if ((told && now < told + TELL_NS) ||
-	    !__atomic_compare_exchange_n(&from->told_ns, &told, now, false, __ATOMIC_RELAXED,
-					 __ATOMIC_RELAXED))
-		return;
 	if (from->own.sa.sa_family != AF_UNSPEC)
 		lb_addr_format_host(&from->own, own);
 	lb_warn("rule %s: no local port is left from %s to backend %s: its connections use all %u "
@@ -80,6 +87,47 @@ static void connect_socket_tell(const struct lb_session *s, struct lb_source *fr
 		"the range",
 		s->route->config->name, own, lb_backend_describe(s->backend, backend),
 		lb_ports_shared_count(from->ports));
+}
+
+/* Whether the connection leaves from the client's address. */
+static bool connect_socket_is_from_client(const struct lb_session *s,
+					  const struct lb_sources *sources)
+{
+	return sources->client;
+}
+
+static void connect_socket_tell_client(const struct lb_session *s, const struct lb_ports *ports)
+{
+	char backend[LB_BACKEND_NAME_MAX], client[LB_ADDR_STR_MAX];
+
+	lb_warn("rule %s: no local port is left from client %s to backend %s: with `source: "
+		"client`, the daemon has %u ports for each client address; its connections go to "
+		"other backends or are refused (reason=no_port); widen graft.port_min to "
+		"graft.port_max",
+		s->route->config->name, lb_addr_format_host(&s->client, client),
+		lb_backend_describe(s->backend, backend), lb_ports_count(ports));
+}
+
+static int connect_socket_from_client(struct lb_session *s, struct lb_sources *sources)
+{
+	const bool graftable = s->pair.graft.state == LB_PAIR_GRAFT_OPEN;
+	const struct lb_grafts *grafts = s->pair.env->grafts;
+	const struct lb_client_source from = {
+		.client = &s->client,
+		.sources = sources,
+		.grafts = grafts ? grafts->table : NULL,
+		.prepare = graftable ? connect_socket_prepare_graft : connect_socket_prepare,
+		.arg = s,
+	};
+	struct lb_ports *ports = lb_source_client_ports(sources);
+	uint16_t port = 0;
+	int fd = lb_source_client_connect(&from, &s->backend->addr, &port);
+
+	if (fd >= 0 && graftable && lb_ports_may_graft(ports, port))
+		s->pair.ports = ports;
+	if (fd == -EADDRNOTAVAIL && connect_socket_count_no_port(s, &sources->all[sources->count]))
+		connect_socket_tell_client(s, ports);
+	return fd;
 }
 
 /*
@@ -98,6 +146,8 @@ int lb_connect_socket(struct lb_session *s)
 	/* No source addresses were set for this backend: the kernel picks address and port. */
 	if (!sources)
 		return lb_source_connect_port(&any, 0, &b->addr, connect_socket_prepare, s);
+	if (connect_socket_is_from_client(s, sources))
+		return connect_socket_from_client(s, sources);
 	count = lb_sources_list(sources, from);
 	for (uint32_t i = 0;
 	     i < count && s->pair.graft.state == LB_PAIR_GRAFT_OPEN && connect_socket_goes_on(fd);
@@ -109,10 +159,8 @@ int lb_connect_socket(struct lb_session *s)
 	if (fd == -ENXIO)
 		fd = lb_source_connect(&sources->all[sources->count], &b->addr,
 				       connect_socket_prepare, s);
-	if (fd != -EADDRNOTAVAIL)
-		return fd;
-	__atomic_fetch_add(&b->counts.no_ports, 1, __ATOMIC_RELAXED);
-	connect_socket_tell(s, from[0]);
+	if (fd == -EADDRNOTAVAIL && connect_socket_count_no_port(s, from[0]))
+		connect_socket_tell(s, from[0]);
 	return fd;
 }
 

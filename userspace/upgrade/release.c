@@ -11,6 +11,7 @@
 #include "base/log.h"
 #include "flowtable/entries.h"
 #include "kernel/nat/nat.h"
+#include "kernel/steer/steer.h"
 #include "nat/nat.h"
 #include "nat/rules.h"
 #include "service/admission.h"
@@ -82,6 +83,7 @@ void lb_release_undo(struct lb_service *s)
 	release_move_grafts(s, false);
 	lb_nat_service_open_path(s->nat_service, &s->nat);
 	lb_admission_reclaim(s->admission);
+	lb_steer_reclaim(s->steer);
 }
 
 struct leaving {

@@ -1,0 +1,55 @@
+/* SPDX-License-Identifier: MIT */
+/*
+ * Steering, for `source: client`. A socket of the daemon that connects from its client's address
+ * (IP_TRANSPARENT) never gets an answer by itself: the answers are addressed to the client, so this
+ * host routes them on or drops them. The programs of tc_steer take them to the local stack, with no
+ * firewall rule, mark or route:
+ *
+ *	TC ingress	A packet for such a socket is sent to lo. It gets the route of the loopback
+ *			address on the way, so the stack does not look for another one.
+ *	TC egress	The same for packets of this host itself: ICMP errors, and the answers of a
+ *			local backend.
+ *
+ * They are TC filters behind tc_graft, and see what that program lets go up. They are attached only
+ * where a configuration asks for the client's address.
+ *
+ * A packet for a socket that has ended is answered with a reset. It must not reach the client: it
+ * may carry what a rule with `tls` would have encrypted.
+ */
+#ifndef LB_STEER_H
+#define LB_STEER_H
+
+#include <linux/types.h>
+
+#include <lb/address.h>
+
+/* Number of connections that are remembered. The least recently used ones are forgotten. */
+#define LB_STEER_KNOWN_MAX 65536u
+
+/* Values of skb->tc_index for packets on their way over lo. Other programs leave them alone. */
+#define LB_STEER_TURNED    0x4c36u /* it was about to leave this host */
+#define LB_STEER_DELIVERED 0x4c37u /* it has the route to the local stack */
+
+static inline int lb_steer_has_taken(__u32 tc_index)
+{
+	return (tc_index | 1) == LB_STEER_DELIVERED;
+}
+
+/* A connection to a backend, as its answers show it: the key of lb_steer_known. */
+struct lb_steer_key {
+	lb_mapped_ip backend, client;
+	lb_port backend_port, port;
+};
+
+/* The one element of lb_steer_state. */
+struct lb_steer_state {
+	__u64 used_ns; /* CLOCK_MONOTONIC_COARSE of the last packet that was steered or reset */
+	/* The local ports of such sockets, those of earlier daemons included. 0: not set yet. */
+	__u16 port_min, port_max;
+	__u32 pad;
+};
+
+_Static_assert(sizeof(struct lb_steer_key) == 36, "no holes");
+_Static_assert(sizeof(struct lb_steer_state) == 16, "no holes");
+
+#endif

@@ -1,0 +1,362 @@
+/* SPDX-License-Identifier: MIT */
+/*
+ * See steer.h. This file must never leave an interface without the programs while a socket of any
+ * daemon of the instance may need them.
+ */
+#include "kernel/steer/steer.h"
+
+#include <errno.h>
+#include <net/if_arp.h>
+#include <stdio.h>
+#include <stdlib.h>
+#include <string.h>
+#include <sys/param.h>
+#include <time.h>
+
+#include <lb/steer.h>
+
+#include "base/cleanup.h"
+#include "base/clock.h"
+#include "base/log.h"
+#include "host/links.h"
+#include "kernel/libbpf_log.h"
+#include "kernel/map_types.h"
+#include "kernel/mapping.h"
+#include "kernel/object.h"
+#include "kernel/pin.h"
+#include "kernel/probe.h"
+#include "kernel/steer/filters.h"
+#include "kernel/steer/users.h"
+#include "tc_steer.skel.h"
+
+#define WHAT     "source: client"
+#define LOOPBACK 1 /* ifindex of lo in every namespace */
+/* The programs are removed when they have had no work for QUIET_MS, or after LINGER_MS. */
+#define QUIET_MS  250u
+#define LINGER_MS 2000u
+#define STEP_MS   10
+
+static const struct lb_pin_object steer_pins[] = {{"lb_steer_known", -1}, {"lb_steer_state", -1}};
+
+struct lb_steer {
+	char name[LB_PIN_NAME_MAX];
+	uint32_t handle; /* of the filters */
+	int user_fd;     /* lb_steer_users_join() */
+	struct tc_steer *skel;
+	struct lb_steer_state *state; /* shared with the programs */
+	struct lb_host_watch watch;
+	struct lb_links *links;
+	bool doubted; /* filters have changed, and ours may be among them */
+};
+
+static uint32_t steer_handle(const char *name)
+{
+	return lb_links_handle(name, 1);
+}
+
+/* --- programs and maps ------------------------------------------------------------------------ */
+
+/* Opens the instance's directory of pins. Returns -1 where there can be none. */
+static int steer_open_pins(const char *name)
+{
+	LB_AUTO_CLOSE int root_fd = -1;
+	char note[192];
+	int dir_fd = -1;
+
+	if (lb_pin_root_open(LB_PIN_ROOT, true, &root_fd, note, sizeof(note)) ||
+	    lb_pin_dir_open(root_fd, name, true, &dir_fd, note, sizeof(note)))
+		lb_debug(WHAT ": no pins: %s", note);
+	return dir_fd;
+}
+
+/* Lets <map> be the one that an earlier daemon has pinned, if there is one of the same kind. */
+static int steer_adopt(struct bpf_map *map, int dir_fd)
+{
+	const char *name = bpf_map__name(map);
+	LB_AUTO_CLOSE int fd = -1;
+	struct bpf_map_info info;
+	char note[192];
+
+	if (lb_pin_check(dir_fd, name, note, sizeof(note)))
+		return 0;
+	fd = lb_pin_get(dir_fd, name);
+	info = lb_map_info(fd);
+	if (info.type != bpf_map__type(map) || info.key_size != bpf_map__key_size(map) ||
+	    info.value_size != bpf_map__value_size(map) ||
+	    info.map_flags != bpf_map__map_flags(map))
+		return 0;
+	return bpf_map__reuse_fd(map, fd);
+}
+
+/* Without pins, the next daemon only lacks the memory of connections that have ended. */
+static int steer_load(struct lb_steer *s, char *detail, size_t size)
+{
+	LB_AUTO_CLOSE int dir_fd = steer_open_pins(s->name);
+	struct bpf_map *maps[LB_ARRAY_SIZE(steer_pins)];
+	int r = 0;
+
+	s->skel = tc_steer__open();
+	if (!s->skel)
+		return -errno;
+	for (size_t i = 0; i < LB_ARRAY_SIZE(maps) && !r; i++) {
+		maps[i] = bpf_object__find_map_by_name(s->skel->obj, steer_pins[i].name);
+		r = dir_fd < 0 ? 0 : steer_adopt(maps[i], dir_fd);
+	}
+	if (!r)
+		r = lb_object_load(s->skel->skeleton, detail, size);
+	if (r)
+		return r;
+	for (size_t i = 0; i < LB_ARRAY_SIZE(maps) && dir_fd >= 0; i++)
+		(void)lb_pin_put(dir_fd, steer_pins[i].name, bpf_map__fd(maps[i]));
+	return lb_mapping_open(bpf_map__fd(s->skel->maps.lb_steer_state), 1, sizeof(*s->state),
+			       (void **)&s->state);
+}
+
+/* The range only grows: sockets of an earlier daemon keep their ports. */
+static void steer_add_ports(struct lb_steer_state *state, uint16_t min, uint16_t max)
+{
+	state->port_min = state->port_min ? MIN(state->port_min, min) : min;
+	state->port_max = MAX(state->port_max, max);
+}
+
+/* --- interfaces ------------------------------------------------------------------------------- */
+
+/* Whether TC sees the packets of <i> from their IP header on. Not so at GRE, for example. */
+static bool steer_is_bare_ip(const struct lb_netlink_iface *i)
+{
+	return i->type == ARPHRD_NONE || i->type == ARPHRD_RAWIP || i->type == ARPHRD_PPP ||
+	       i->type == ARPHRD_TUNNEL || i->type == ARPHRD_TUNNEL6 || i->type == ARPHRD_SIT;
+}
+
+static int steer_attach_pair(const struct lb_steer *s, uint32_t ifindex,
+			     const struct bpf_program *in, const struct bpf_program *out)
+{
+	const int fds[LB_STEER_SIDES] = {bpf_program__fd(in), bpf_program__fd(out)};
+
+	return lb_steer_filters_attach(ifindex, s->handle, fds);
+}
+
+static int steer_attach_one(void *arg, const struct lb_netlink_iface *i, bool wanted, bool *fresh)
+{
+	const struct lb_steer *s = arg;
+	const __typeof__(s->skel->progs) *p = &s->skel->progs;
+
+	*fresh = !lb_steer_filters_count(i->ifindex, s->handle);
+	if (i->loopback)
+		return steer_attach_pair(s, i->ifindex, p->tc_steer_lo_in, p->tc_steer_lo_out);
+	if (!wanted && *fresh)
+		return LB_LINKS_NOT_THERE;
+	if (i->framed)
+		return steer_attach_pair(s, i->ifindex, p->tc_steer_in, p->tc_steer_out);
+	if (steer_is_bare_ip(i))
+		return steer_attach_pair(s, i->ifindex, p->tc_steer_ip_in, p->tc_steer_ip_out);
+	return -EPROTONOSUPPORT;
+}
+
+static const char *steer_explain(int err)
+{
+	return err == -EPROTONOSUPPORT
+		       ? "its packets begin with neither an Ethernet nor an IP header, so backends "
+			 "behind it need another `source`"
+		       : strerror(-err);
+}
+
+static int steer_attach(struct lb_steer *s, const struct lb_steer_opts *opts)
+{
+	const struct lb_links_opts links = {
+		.what = WHAT,
+		.routed = true,
+		.unframed = true,
+		.arg = s,
+		.attach = steer_attach_one,
+		.explain = steer_explain,
+	};
+	int r = lb_host_watch_open(&s->watch, LB_CHANGE_LINKS | LB_CHANGE_ROUTES | LB_CHANGE_TC);
+
+	if (!r)
+		r = lb_links_open(&s->links, &links);
+	if (!r)
+		r = lb_links_attach(s->links, opts->interfaces, opts->interfaces_count);
+	/* Every packet goes by lo. */
+	return r || lb_links_is_attached(s->links, LOOPBACK) ? r : -ENODEV;
+}
+
+static void steer_on_change(void *arg, const struct lb_change *c)
+{
+	struct lb_steer *s = arg;
+
+	s->doubted |= c->subject == LB_CHANGE_TC;
+	lb_links_note(s->links, c);
+}
+
+static void steer_check_link(void *arg, struct lb_link *link)
+{
+	struct lb_steer *s = arg;
+
+	if (lb_steer_filters_count(link->ifindex, s->handle) == LB_STEER_SIDES)
+		return;
+	lb_links_lose(s->links, link);
+	lb_links_note(s->links, &(struct lb_change){.subject = LB_CHANGE_LINKS});
+}
+
+int lb_steer_fd(const struct lb_steer *s)
+{
+	return s ? s->watch.fd : -1;
+}
+
+void lb_steer_follow(struct lb_steer *s)
+{
+	if (!s)
+		return;
+	lb_host_watch_read(&s->watch, steer_on_change, s);
+	if (s->doubted)
+		lb_links_each(s->links, steer_check_link, s);
+	s->doubted = false;
+	(void)lb_links_follow(s->links);
+}
+
+void lb_steer_reclaim(struct lb_steer *s)
+{
+	if (s)
+		(void)lb_links_attach_again(s->links);
+}
+
+bool lb_steer_covers(const struct lb_steer *s, uint32_t ifindex)
+{
+	return lb_links_is_attached(s->links, ifindex);
+}
+
+const char *lb_steer_attached(const struct lb_steer *s, char *buf, size_t size)
+{
+	return lb_links_attached(s->links, buf, size);
+}
+
+/* --- removal ---------------------------------------------------------------------------------- */
+
+struct sweep {
+	uint32_t handle;
+	bool tell;
+};
+
+static int steer_sweep_one(void *arg, const struct lb_netlink_iface *i)
+{
+	const struct sweep *sweep = arg;
+	int r = lb_steer_filters_detach(i->ifindex, sweep->handle);
+
+	if (r > 0 && sweep->tell)
+		printf("removed filters tc_steer (handle 0x%x) from %s\n", sweep->handle, i->name);
+	return MIN(r, 0);
+}
+
+static void steer_print_pin(const char *dir, const char *pin)
+{
+	printf("removed pin %s/%s\n", dir, pin);
+}
+
+static int steer_remove(const char *name, bool tell)
+{
+	struct sweep sweep = {steer_handle(name), tell};
+	int r = lb_links_sweep(steer_sweep_one, &sweep);
+	char note[192];
+
+	return r ? r
+		 : lb_pin_remove(LB_PIN_ROOT, name, steer_pins, LB_ARRAY_SIZE(steer_pins),
+				 tell ? steer_print_pin : NULL, note, sizeof(note));
+}
+
+int lb_steer_unload(const char *instance, bool tell)
+{
+	char name[LB_PIN_NAME_MAX];
+	int r = lb_pin_name(instance, name);
+
+	return r || lb_steer_users_exist(name) ? r : steer_remove(name, tell);
+}
+
+/* Sockets that were just closed still get acknowledgements, and data that was in flight. */
+static void steer_linger(const struct lb_steer_state *state)
+{
+	const struct timespec step = {.tv_nsec = STEP_MS * 1000000L};
+	const uint64_t begin_ms = lb_clock_ms();
+
+	for (uint64_t now = begin_ms; now < begin_ms + LINGER_MS; now = lb_clock_ms()) {
+		uint64_t used_ms = __atomic_load_n(&state->used_ns, __ATOMIC_RELAXED) / 1000000;
+
+		if (!used_ms || now >= MAX(used_ms, begin_ms) + QUIET_MS)
+			return;
+		(void)nanosleep(&step, NULL);
+	}
+}
+
+/* --- life ------------------------------------------------------------------------------------- */
+
+bool lb_steer_is_there(const char *instance)
+{
+	char name[LB_PIN_NAME_MAX];
+
+	lb_libbpf_log_start();
+	return !lb_pin_name(instance, name) && lb_steer_filters_count(LOOPBACK, steer_handle(name));
+}
+
+static int steer_bring_up(struct lb_steer *s, const struct lb_steer_opts *opts, char *detail,
+			  size_t size)
+{
+	int r = lb_pin_name(opts->instance, s->name);
+
+	if (r)
+		return r;
+	s->handle = steer_handle(s->name);
+	s->user_fd = lb_steer_users_join(s->name);
+	if (s->user_fd < 0)
+		return s->user_fd;
+	r = steer_load(s, detail, size);
+	if (r)
+		return r;
+	steer_add_ports(s->state, opts->port_min, opts->port_max);
+	r = steer_attach(s, opts);
+	if (r)
+		(void)snprintf(detail, size, "tc_steer cannot be attached: %s", strerror(-r));
+	return r;
+}
+
+int lb_steer_open(struct lb_steer **ret, const struct lb_steer_opts *opts, char *detail,
+		  size_t size)
+{
+	LB_AUTO(lb_steer_close) struct lb_steer *s = NULL;
+	enum lb_why why;
+	int r = lb_probe_require(LB_PROBE_NEEDS_BPF, &why, detail, size);
+
+	if (r)
+		return r;
+	lb_libbpf_log_start();
+	s = calloc(1, sizeof(*s));
+	if (s)
+		s->user_fd = -1;
+	r = s ? steer_bring_up(s, opts, detail, size) : -ENOMEM;
+	if (r)
+		lb_object_explain("tc_steer", r, detail, size);
+	else
+		*ret = LB_TAKE_PTR(s);
+	return r;
+}
+
+void lb_steer_close(struct lb_steer **steer)
+{
+	struct lb_steer *s = *steer;
+	bool joined;
+
+	if (!s)
+		return;
+	*steer = NULL;
+	joined = s->user_fd >= 0;
+	lb_cleanup_close(&s->user_fd);
+	if (s->state && !lb_steer_users_exist(s->name))
+		steer_linger(s->state);
+	/* A new daemon may have come meanwhile. */
+	if (joined && !lb_steer_users_exist(s->name))
+		(void)steer_remove(s->name, false);
+	lb_links_close(&s->links, true);
+	lb_host_watch_close(&s->watch);
+	lb_mapping_close(s->state, 1, sizeof(*s->state));
+	tc_steer__destroy(s->skel);
+	free(s);
+}

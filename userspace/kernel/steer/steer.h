@@ -1,0 +1,59 @@
+/* SPDX-License-Identifier: MIT */
+/*
+ * The programs that take a backend's answers to sockets with a client's address (lb/steer.h): loads
+ * them, and keeps them at the interfaces. Only the main thread calls these functions.
+ *
+ * All daemons of an instance share the filters and the maps. A new daemon replaces each filter's
+ * program in one step, and the last daemon to end removes everything. After kill -9 everything
+ * stays, and resets what the backends still send.
+ */
+#ifndef LB_KERNEL_STEER_STEER_H
+#define LB_KERNEL_STEER_STEER_H
+
+#include <stdbool.h>
+#include <stddef.h>
+#include <stdint.h>
+
+/* Longest time between two calls of lb_steer_follow(). */
+#define LB_STEER_FOLLOW_MS 1000
+
+struct lb_steer;
+
+struct lb_steer_opts {
+	const char *instance;        /* NULL: the default */
+	uint16_t port_min, port_max; /* the local ports of the sockets */
+	char *const *interfaces;
+	size_t interfaces_count; /* 0: every interface with an address or a route */
+};
+
+/* 0, or -errno with the reason in <detail>. */
+int lb_steer_open(struct lb_steer **ret, const struct lb_steer_opts *opts, char *detail,
+		  size_t size);
+/*
+ * The last daemon of the instance waits here, for up to 2 s, until the last connections have
+ * exchanged their last packets. Does nothing for NULL inside.
+ */
+void lb_steer_close(struct lb_steer **steer);
+
+/* Whether an earlier daemon of <instance> has attached the programs. Its sockets may need them. */
+bool lb_steer_is_there(const char *instance);
+
+/* Readable when lb_steer_follow() has work; -1 for NULL. */
+int lb_steer_fd(const struct lb_steer *steer);
+/* Attaches the programs to new interfaces, and where others have removed them. NULL is fine. */
+void lb_steer_follow(struct lb_steer *steer);
+/* Attaches our programs again after a takeover has failed. NULL is fine. */
+void lb_steer_reclaim(struct lb_steer *steer);
+
+/* Whether answers that arrive at <ifindex> are steered. */
+bool lb_steer_covers(const struct lb_steer *steer, uint32_t ifindex);
+/* Writes the names of these interfaces, such as "lo, eth0". Returns <buf>. */
+const char *lb_steer_attached(const struct lb_steer *steer, char *buf, size_t size);
+
+/*
+ * Removes the filters and pins of <instance>, unless one of its daemons uses them. With <tell>,
+ * prints a line to stdout for each. 0 or -errno.
+ */
+int lb_steer_unload(const char *instance, bool tell);
+
+#endif

@@ -1,0 +1,74 @@
+/* SPDX-License-Identifier: MIT */
+/* See steering.h. Backends trust the address, so it must never silently become our own. */
+#include "service/steering.h"
+
+#include <errno.h>
+
+#include "base/log.h"
+#include "config/config_routes.h"
+#include "config/config_source.h"
+#include "kernel/steer/steer.h"
+#include "service/internal.h"
+
+/* The kernel sends nothing from a loopback address to another host, so there is no answer. */
+static int steering_check_backends(const struct lb_rule_config *rule)
+{
+	int err = 0;
+
+	for (size_t i = 0; i < rule->backends_count; i++) {
+		const struct lb_backend_config *b = &rule->backends[i];
+		struct lb_addr addr;
+
+		if (!lb_config_source(rule, b).client || lb_addr_parse(b->addr, &addr))
+			continue;
+		lb_addr_unmap(&addr);
+		if (!lb_addr_is_loopback(&addr))
+			continue;
+		lb_err("rule %s, backend %s: `source: client` does not work with a loopback "
+		       "address; use another address of this host, or give the backend a `source` "
+		       "of its own",
+		       rule->name, b->addr);
+		err = -EINVAL;
+	}
+	return err;
+}
+
+static int steering_open(struct lb_service *s, const struct lb_rule_config *user)
+{
+	const struct lb_steer_opts opts = {
+		.instance = s->name,
+		.port_min = s->graft.port_min,
+		.port_max = s->graft.port_max,
+		.interfaces = s->config->interfaces,
+		.interfaces_count = s->config->interfaces_count,
+	};
+	char text[256];
+	int err = lb_steer_open(&s->steer, &opts, text, sizeof(text));
+
+	if (!err) {
+		lb_info("source: client is in service on %s",
+			lb_steer_attached(s->steer, text, sizeof(text)));
+		return 0;
+	}
+	if (!user) {
+		lb_warn("source: client: the programs of the previous daemon cannot be taken over: "
+			"%s",
+			text);
+		return 0;
+	}
+	lb_err("rule %s: `source: client` needs a BPF program for the backends' answers: %s",
+	       user->name, text);
+	return err;
+}
+
+int lb_steering_prepare(struct lb_service *s, const struct lb_config *config)
+{
+	const struct lb_rule_config *user = lb_config_first_source_client(config);
+	int err = 0;
+
+	for (size_t i = 0; i < lb_config_all_count(config); i++)
+		err = steering_check_backends(lb_config_all_at(config, i)) ?: err;
+	if (err || s->steer || (!user && !lb_steer_is_there(s->name)))
+		return err;
+	return steering_open(s, user);
+}
