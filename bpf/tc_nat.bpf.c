@@ -210,7 +210,9 @@ static __always_inline __u32 nat_select(struct nat_ticket *ticket, const struct 
 	bool sticky = nat_is_sticky(nat_rule_of(ticket->rule));
 	struct lb_nat_config *c = nat_config_of();
 	__u64 now = bpf_ktime_get_ns();
+	struct lb_nat_lease *own;
 	struct lb_nat_backend *b;
+	struct nat_origin from;
 	__u32 why;
 
 	*backend = sticky ? nat_pick_sticky(ticket->rule, id, now)
@@ -221,12 +223,18 @@ static __always_inline __u32 nat_select(struct nat_ticket *ticket, const struct 
 	/* The copy takes the slot again. It may get lost, and must hold nothing then. */
 	nat_drop_slot(b);
 	ticket->load = nat_load(b);
-	why = nat_find_obstacle(*backend, ipv6, now);
+	own = nat_lease_of(*backend);
+	if (own && !own->transparent)
+		own = NULL;
+	nat_origin_of(id->client, &ticket->route, &from);
+	why = own ? nat_check_origin(&from, *backend) : 0;
+	if (!why)
+		why = nat_find_obstacle(*backend, ipv6, now);
 	if (why)
 		return why;
 	if (nat_is_renewal(*backend, now))
 		return LB_NAT_COUNT_UP_LEASE;
-	return !c || nat_is_in_doubt(c, now) ? LB_NAT_COUNT_UP_DOUBT : 0;
+	return !c || nat_is_in_doubt(c, own, now) ? LB_NAT_COUNT_UP_DOUBT : 0;
 }
 
 SEC("socket")
@@ -343,6 +351,8 @@ static __always_inline __u32 nat_take_entry(struct __sk_buff *skb, struct nat_sc
 	r->aim.now = now;
 	r->aim.backend = r->stamp.backend;
 	r->aim.entry = entry;
+	nat_map_address(&r->p, true, r->aim.from.addr);
+	nat_origin_of(r->aim.from.addr, &r->route, &r->aim.from);
 	why = nat_take_port(skb, r);
 	if (why)
 		nat_put_free(g, entry);
@@ -402,7 +412,7 @@ static __always_inline int nat_begin(struct __sk_buff *skb, struct nat_scratch *
 	nat_count(LB_NAT_COUNT_BEGUN);
 	if (of->silent_ms < LB_NAT_REPEAT_MS)
 		nat_publish(s, entry, LB_NAT_END_OPENING, BPF_RB_NO_WAKEUP);
-	nat_note_question(c, now);
+	nat_note_question(nat_question_of(c, g, s->backend), now);
 	verdict = nat_send(skb, &r->p, &g->leg[0]);
 	nat_unlock(s);
 	return verdict;
@@ -504,7 +514,7 @@ int tc_nat_answer(struct __sk_buff *skb)
 		return TC_ACT_SHOT;
 	now = bpf_ktime_get_ns();
 	if (r->p.leg) {
-		nat_note_answer(c);
+		nat_note_answer(c, g, s->backend);
 		verdict = nat_on_backend(skb, r, g, s, c, now);
 		nat_exit(r, s);
 		return verdict;
@@ -612,7 +622,7 @@ int tc_nat_icmp(struct __sk_buff *skb)
 		return TC_ACT_UNSPEC;
 	if (g->stage == LB_GRAFT_OPENING &&
 	    bpf_ntohl(r->p.f.th.seq) == s->isn + g->leg[0].seq_shift) {
-		nat_note_answer(c);
+		nat_note_answer(c, g, s->backend);
 		verdict = nat_fail_over(skb, r, g, s, c, bpf_ktime_get_ns(), LB_NAT_UNREACHABLE);
 	}
 	nat_exit(r, s);

@@ -77,13 +77,13 @@ static __always_inline bool nat_is_renewal(__u32 backend, __u64 now)
 {
 	const struct lb_nat_terms *t = nat_terms_of();
 	struct lb_nat_lease *l = nat_lease_of(backend);
-	__u64 part, last;
+	__u64 length = t && l ? lb_nat_lease_ns(t, l) : 0, part, last;
 
-	if (!t || !l || !t->lease_ns)
+	if (!l || !length)
 		return false;
-	part = t->lease_ns / NAT_LEASE_PARTS;
+	part = length / NAT_LEASE_PARTS;
 	last = *(volatile __u64 *)&l->renewal_ns;
-	return now > l->granted_ns + t->lease_ns - part && now > last + part / NAT_RENEWALS &&
+	return now > l->granted_ns + length - part && now > last + part / NAT_RENEWALS &&
 	       __sync_val_compare_and_swap(&l->renewal_ns, last, now) == last;
 }
 
@@ -173,6 +173,7 @@ __noinline int nat_find_obstacle(__u32 backend, int ipv6, __u64 now)
 	const struct lb_nat_config *c = nat_config_of();
 	const struct lb_nat_terms *t = nat_terms_of();
 	struct lb_nat_lease *l = nat_lease_of(backend);
+	__u64 length;
 	bool claimed;
 
 	if (!b || !c || !t || !l)
@@ -186,8 +187,9 @@ __noinline int nat_find_obstacle(__u32 backend, int ipv6, __u64 now)
 	if (t->tracked && l->local)
 		return LB_NAT_COUNT_UP_CONNTRACK;
 	/* This comes first, so that the daemon claims ports while it earns the lease. */
-	claimed = !t->tracked || nat_has_claims(t, l, b, backend, now);
-	if (t->lease_ns && !lb_nat_holds(t, l->granted_ns, t->lease_ns, now))
+	claimed = !t->tracked || l->transparent || nat_has_claims(t, l, b, backend, now);
+	length = lb_nat_lease_ns(t, l);
+	if (length && !lb_nat_holds(t, l->granted_ns, length, now))
 		return LB_NAT_COUNT_UP_LEASE;
 	if (!claimed)
 		return LB_NAT_COUNT_UP_CONNTRACK;

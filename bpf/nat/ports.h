@@ -1,7 +1,8 @@
 /* SPDX-License-Identifier: GPL-2.0-only OR MIT */
 /*
  * Finds a local port towards a backend. lb_nat_backend.cursor goes round all ports of all its own
- * addresses.
+ * addresses. A transparent backend has the client's address instead, so each client can have all
+ * ports.
  *
  * The key of the packets that come back from the backend makes a port a flow's own: of two flows
  * that want the same port, the hash table accepts one (BPF_NOEXIST). The key of a flow that is over
@@ -11,7 +12,7 @@
 #define LB_BPF_NAT_PORTS_H
 
 #include "nat/entries.h"
-#include "nat/lease.h"
+#include "nat/source.h"
 #include "nat/tcp_options.h"
 #include "nat/tcp_socket.h"
 
@@ -49,6 +50,8 @@ static __always_inline bool nat_aim(struct nat_scratch *r, const struct lb_nat_c
 		leg->saddr[i] = from->addr[i];
 		leg->daddr[i] = b->addr[i];
 	}
+	if (r->aim.transparent)
+		nat_take_address(leg, &r->aim.from, b->ipv6);
 	leg->dport = b->port;
 	leg->sport = bpf_htons(lb_nat_port_of(turn, sources, c->port_min, ports));
 	leg->ifindex = from->ifindex;
@@ -88,9 +91,9 @@ __noinline int nat_try_port(struct __sk_buff *skb, struct nat_scratch *r)
 	if (!nat_aim(r, c, b))
 		return ++r->aim.unfit < LB_NAT_SOURCES_MAX ? NAT_NEXT_PORT : LB_NAT_COUNT_UP_ROUTE;
 	r->aim.unfit = 0;
-	if (nat_is_beyond_claims(r->aim.backend, r->aim.turn, r->aim.now))
+	if (!r->aim.transparent && nat_is_beyond_claims(r->aim.backend, r->aim.turn, r->aim.now))
 		return LB_NAT_COUNT_UP_CONNTRACK;
-	if (!nat_is_claimed(r, r->aim.backend))
+	if (!r->aim.transparent && !nat_is_claimed(r, r->aim.backend))
 		return NAT_NEXT_PORT;
 	ipv6 = b->ipv6;
 	if (!ipv6 && nat_refuses_silently(skb, &r->leg, &key))
@@ -136,6 +139,13 @@ __noinline int nat_take_port(struct __sk_buff *skb, struct nat_scratch *r)
 	l = nat_lease_of(r->aim.backend);
 	if (!b || !l)
 		return LB_NAT_COUNT_UP_FULL;
+	r->aim.transparent = *(volatile __u8 *)&l->transparent;
+	if (r->aim.transparent) {
+		int why = nat_check_origin(&r->aim.from, r->aim.backend);
+
+		if (why)
+			return why;
+	}
 	all = ((__u32)c->port_max - c->port_min + 1) * b->source_count;
 	most = r->aim.now < l->rested_ns ? NAT_SEARCH_SHORT : NAT_SEARCH_MAX;
 	if (bpf_loop(all < most ? all : most, nat_try_next_port, &s, 0) > NAT_SEARCH_SHORT)

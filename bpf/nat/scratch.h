@@ -22,6 +22,12 @@ struct nat_options {
 	__u8 fixed; /* an option must not be changed, or its connection not be forwarded */
 };
 
+/* Where a client is. */
+struct nat_origin {
+	lb_mapped_ip addr;
+	__u32 ifindex, hop; /* of its route: see struct lb_nat_route */
+};
+
 /* What does not fit on a program's stack, one for each CPU. */
 struct nat_scratch {
 	struct packet p;
@@ -31,6 +37,8 @@ struct nat_scratch {
 		__u32 backend, entry, mss; /* what it is for; <mss> has to fit on the route */
 		__u32 turn, source, mtu;   /* what it has found beside <leg> */
 		__u32 unfit;               /* sources in a row that were of no use */
+		struct nat_origin from;    /* the client that it is for */
+		bool transparent;          /* <leg> leaves from the client's address */
 	} aim;
 	struct { /* from the ticket */
 		__u32 rule, backend, load;

@@ -76,6 +76,15 @@ static __always_inline bool nat_time_out(struct __sk_buff *skb, struct nat_scrat
 	return true;
 }
 
+/* For how long repeated SYNs go to the same backend. */
+static __always_inline __u32 nat_patience_ms(const struct lb_nat_rule *rule)
+{
+	if (rule->silent_ms < LB_NAT_REPEAT_MS)
+		return rule->silent_ms;
+	/* The second repetition may come after three seconds, when a shorter timeout is over. */
+	return (rule->silent_ms < 3000 ? 1 : 2) * LB_NAT_REPEAT_MS;
+}
+
 /*
  * The client repeats a SYN that the backend has not answered: see TIMEOUTS in lb/nat.h. True: the
  * SYN is for the listener.
@@ -88,11 +97,11 @@ static __always_inline bool nat_is_silent(struct __sk_buff *skb, struct nat_scra
 
 	if (!rule)
 		return false;
-	if (rule->silent_ms < LB_NAT_REPEAT_MS)
-		return waited_ms >= rule->silent_ms && nat_time_out(skb, r, g, s, now);
-	/* The second repetition may come after three seconds, when a shorter timeout is over. */
-	if (waited_ms < (rule->silent_ms < 3000 ? 1 : 2) * LB_NAT_REPEAT_MS)
+	if (waited_ms < nat_patience_ms(rule))
 		return false;
+	/* Only the daemon can tell a silent backend from one whose answers go another way. */
+	if (rule->silent_ms < LB_NAT_REPEAT_MS && !(g->leg[1].flags & LB_GRAFT_TRANSPARENT))
+		return nat_time_out(skb, r, g, s, now);
 	nat_leave_packet(&r->p, s->rule, LB_NAT_COUNT_UP_SILENT, s->backend, r->p.entry);
 	return true;
 }
@@ -143,7 +152,7 @@ static __always_inline int nat_on_client(struct __sk_buff *skb, struct nat_scrat
 	if (th->rst && seq == s->isn + 1) {
 		/* The backend's answer will find no flow, so its absence says nothing. */
 		if (opening && c->proven)
-			c->asked_ms = 0;
+			*nat_question_of(c, g, s->backend) = 0;
 		return nat_pass_reset(skb, r, g, s, &g->leg[0]);
 	}
 	if (!th->syn || th->ack || th->rst)
@@ -279,14 +288,17 @@ static __always_inline int nat_on_stale(struct __sk_buff *skb, struct nat_scratc
 	struct lb_nat_backend *b = nat_backend_of(s->backend);
 	const struct lb_nat_terms *t = nat_terms_of();
 	bool again = s->tries <= s->failed.count + NAT_STALE_MAX;
+	bool ours = !(g->leg[1].flags & LB_GRAFT_TRANSPARENT);
 
 	nat_count(LB_NAT_COUNT_STALE);
 	/* After a crash of this host, a backend has many old connections next to each other. */
 	if (b && t && !t->tracked && s->tries > s->failed.count + 1)
 		__sync_fetch_and_add(&b->cursor, ((__u32)c->port_max - c->port_min) / 7);
 	again = again && nat_change_port(skb, r, s->backend, now);
-	/* The answer comes once more and finds no flow, so our stack resets the old connection. */
-	graft_clone_back(skb);
+	/* The answer comes once more and finds no flow, so our stack resets the old connection. One
+	 * with the client's address may be the client's own, and alive. */
+	if (ours)
+		graft_clone_back(skb);
 	if (!again)
 		return nat_hand_over(skb, r, g, s, s->backend);
 	nat_compose_next(r, g, s, nat_clock(c, now));

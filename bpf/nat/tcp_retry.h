@@ -53,6 +53,7 @@ __noinline int nat_change_port(struct __sk_buff *skb, struct nat_scratch *r, __u
 	r->aim.entry = entry;
 	/* The SYN's options are fixed, so its segments have to fit on the new route too. */
 	r->aim.mss = s->mss;
+	nat_origin_of_leg(&g->leg[1], &r->aim.from);
 	if (nat_take_port(skb, r))
 		return false;
 	nat_unhook(&g->leg[0], entry * 2 + 1);
@@ -64,6 +65,10 @@ __noinline int nat_change_port(struct __sk_buff *skb, struct nat_scratch *r, __u
 	g->leg[0].dport = r->leg.dport;
 	g->leg[0].ifindex = r->leg.ifindex;
 	g->leg[0].flags = r->leg.flags;
+	if (r->aim.transparent)
+		graft_set_flag(&g->leg[1], LB_GRAFT_TRANSPARENT);
+	else
+		__sync_fetch_and_and(&g->leg[1].flags, ~LB_GRAFT_TRANSPARENT);
 	s->tries++;
 	s->sent_ns = now;
 	nat_set_numbers(g, c, s->isn, now);

@@ -95,7 +95,8 @@ static __always_inline void nat_fill(struct lb_graft *g, const struct nat_scratc
 	back->sport = p->f.th.dest;
 	back->dport = p->f.th.source;
 	back->ifindex = r->route.ifindex;
-	back->flags = r->route.hop << LB_GRAFT_HOP_SHIFT;
+	back->flags = r->route.hop << LB_GRAFT_HOP_SHIFT |
+		      (r->aim.transparent ? LB_GRAFT_TRANSPARENT : 0);
 	back->ts_shift = 1; /* 0 would mean that it is not yet fixed */
 	g->leg[0].fixed = back->fixed = p->ipv6 ? LB_GRAFT_IPV6 : 0;
 	g->counted_bytes[0] = g->counted_bytes[1] = g->due_ns = 0;

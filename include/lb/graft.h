@@ -121,6 +121,8 @@ enum {
 	/* Leg 0: the flow began on the path of lb/nat.h, and is logged and counted as one of that
 	 * path. The daemon sets the flag when it takes the flow over. */
 	LB_GRAFT_BEGAN_AS_NAT = 1 << 10,
+	/* Leg 1: our end of this connection has the client's address (`source: client`). */
+	LB_GRAFT_TRANSPARENT = 1 << 16,
 	/* Leg 0: the daemon holds the client's entry in conntrack, and deletes it as soon as the
 	 * flow is over. It sets and clears the flag. */
 	LB_GRAFT_TRACKED = 1 << 19,

@@ -13,6 +13,12 @@
  * conntrack is in use, the daemon makes entries for the ports that the program will take next. It
  * lists the ports that other connections have. The program asks for more before they run out.
  *
+ * TRANSPARENT. With `source: client` a flow leaves from its client's address and a port of ours.
+ * Only a socket with a client's address earns the lease, which so proves that the backend's answers
+ * come back. Masquerading never uses a client's address, so there are no claims. The backend has
+ * one source, for its route. Its answers may be missing for some clients only, so it has a DOUBT
+ * (lb/nat.h) of its own, which stops no other backend.
+ *
  * Tables
  *	lb_nat_terms    struct lb_nat_terms, one
  *	lb_nat_leases   chunks of struct lb_nat_lease, by backend
@@ -32,6 +38,9 @@
 /* The program uses claims for so long, and asks for new ones from LB_NAT_CLAIM_OLD_NS on. */
 #define LB_NAT_CLAIM_NS     30000000000ull
 #define LB_NAT_CLAIM_OLD_NS 20000000000ull
+
+/* The lease of a transparent backend where others need none. */
+#define LB_NAT_WAY_BACK_NS 1000000000ull
 
 /* The daemon writes it. */
 struct lb_nat_terms {
@@ -61,15 +70,24 @@ struct lb_nat_lease {
 	__u64 taken_ns;   /* when a port was last added to lb_nat_taken */
 	__u32 claimed;    /* ports are claimed for the values of lb_nat_backend.cursor below this */
 	__u32 running_out; /* from this value on, the program asks for more */
-	__u32 obstacle; /* enum lb_nat_counter: why no packet can go to the backend; 0: they can */
-	__u32 local;    /* 1: the backend is on this host */
+	__u8 obstacle; /* enum lb_nat_counter: why no packet can go to the backend; 0: they can */
+	__u8 local;    /* 1: the backend is on this host */
+	__u8 transparent; /* 1: flows leave from the client's address, see TRANSPARENT */
 	/* The program writes these. The daemon clears <asked_ns> when it has answered. */
-	__u64 renewal_ns; /* when a SYN last stayed with the listener to renew the lease */
-	__u64 asked_ns;   /* when it last asked for claims */
-	__u64 rested_ns;  /* when the next long search for a port may begin */
+	__u8 doubted;      /* with <transparent>: the opposite of lb_nat_config.proven */
+	__u32 question_ms; /* with <transparent>: like lb_nat_config.asked_ms */
+	__u64 renewal_ns;  /* when a SYN last stayed with the listener to renew the lease */
+	__u64 asked_ns;    /* when it last asked for claims */
+	__u64 rested_ns;   /* when the next long search for a port may begin */
 	/* For the daemon: like <granted_ns>, for each of lb_nat_backend.source. */
 	__u64 reached_ns[LB_NAT_SOURCES_MAX];
 };
+
+/* How long the lease <l> lasts; 0: its backend needs none. */
+static inline __u64 lb_nat_lease_ns(const struct lb_nat_terms *t, const struct lb_nat_lease *l)
+{
+	return t->lease_ns || !l->transparent ? t->lease_ns : LB_NAT_WAY_BACK_NS;
+}
 
 /* Whether something that was granted at <since_ns> for <length_ns> still holds. */
 static inline bool lb_nat_holds(const struct lb_nat_terms *t, __u64 since_ns, __u64 length_ns,

@@ -2,10 +2,11 @@
 /*
  * How the path `nat` (lb/nat.h) finds the route of answers to a new client. The daemon works out
  * the kernel's decision ahead of time, for each prefix of clients, and writes it to lb_nat_ways.
- * Three more tables are not pinned, so each daemon has its own:
+ * Four more tables are not pinned, so each daemon has its own:
  *
  *	lb_nat_own_ways  struct lb_nat_own_prefix -> struct lb_nat_route, where listeners differ
  *	lb_nat_ifaces    ifindex -> struct lb_nat_iface
+ *	lb_nat_singled   struct lb_nat_prefix -> 1 for IPv6, else 0: see host/singled_out.h
  *	lb_nat_sysctls   struct lb_nat_sysctls, one
  */
 #ifndef LB_NAT_ROUTE_H
@@ -13,7 +14,8 @@
 
 #include <lb/nat.h>
 
-#define LB_NAT_IFACES_MAX 4096u
+#define LB_NAT_IFACES_MAX  4096u
+#define LB_NAT_SINGLED_MAX 4096u
 
 /* Values of lb_nat_route.closed. Programs of earlier versions take all but the first for closed. */
 enum lb_nat_route_state {

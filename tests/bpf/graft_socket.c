@@ -24,7 +24,7 @@
 
 struct connection {
 	int peer, ours;
-	struct lb_addr peer_addr, our_addr;
+	struct lb_graft_connection ends;
 	uint32_t expected; /* the sequence number that the peer expects next */
 	uint32_t sent;     /* the sequence number after the last byte of the peer */
 	uint32_t ts_clock; /* our TSval minus CLOCK_MONOTONIC, in ms */
@@ -61,17 +61,18 @@ static void open_connection(struct connection *c, bool ipv6)
 {
 	static const char bytes[BYTES];
 	char back[BYTES];
-	socklen_t len = sizeof(c->our_addr);
+	socklen_t len = sizeof(c->ends.own);
 	struct lb_graft_position at;
 	uint32_t before;
 
+	c->ends.transparent = false;
 	if (ipv6)
 		sandbox_connect_v6(&c->peer, &c->ours);
 	else
 		sandbox_connect(65536, &c->peer, &c->ours);
-	assert_int_equal(getsockname(c->ours, &c->our_addr.sa, &len), 0);
-	len = sizeof(c->peer_addr);
-	assert_int_equal(getpeername(c->ours, &c->peer_addr.sa, &len), 0);
+	assert_int_equal(getsockname(c->ours, &c->ends.own.sa, &len), 0);
+	len = sizeof(c->ends.peer);
+	assert_int_equal(getpeername(c->ours, &c->ends.peer.sa, &len), 0);
 	assert_int_equal(send(c->ours, bytes, BYTES, 0), BYTES);
 	assert_int_equal(recv(c->peer, back, BYTES, MSG_WAITALL), BYTES);
 	wait_for(unacked, c->ours, 0);
@@ -149,8 +150,7 @@ static void a_reset_in_its_name_is_believed_at_once(void **state)
 	for (int ipv6 = 0; ipv6 < 2; ipv6++) {
 		open_connection(&c, ipv6);
 		lb_graft_socket_vanish(c.ours);
-		assert_int_equal(
-			lb_graft_socket_reset(&c.our_addr, &c.peer_addr, c.expected, c.sent), 0);
+		assert_int_equal(lb_graft_socket_reset(&c.ends, c.expected, c.sent), 0);
 		assert_peer_reset(&c);
 		close(c.peer);
 		assert_int_equal(sandbox_count_fds(), fds);
@@ -176,7 +176,7 @@ static void assert_closed_well(const struct connection *c)
 /* Closes the connection with a new socket that takes the place of the vanished one. */
 static void close_again(const struct connection *c, uint32_t ack)
 {
-	int fd = lb_graft_socket_return(&c->our_addr, &c->peer_addr, c->expected, ack, NULL);
+	int fd = lb_graft_socket_return(&c->ends, c->expected, ack, NULL);
 
 	assert_true(fd >= 0);
 	lb_graft_socket_part(fd);
@@ -246,8 +246,7 @@ static void a_socket_that_returns_closes_in_good_order(void **state)
 		/* The clock of the other peer may have been faster. Then a FIN with the time of our
 		 * clock would look old. */
 		tsval = c.ts_clock + (uint32_t)lb_clock_ms() + (1u << 30);
-		fd = lb_graft_socket_return(&c.our_addr, &c.peer_addr, c.expected + BYTES, c.sent,
-					    &tsval);
+		fd = lb_graft_socket_return(&c.ends, c.expected + BYTES, c.sent, &tsval);
 		assert_true(fd >= 0);
 		usleep(20000);
 		assert_int_equal(sandbox_tcp_info(c.peer).tcpi_state, LB_TCP_ESTABLISHED);
@@ -283,9 +282,7 @@ static void a_nudge_is_answered_where_a_probe_is_not(void **state)
 		wait_for(heard, c.peer, probes + 1);
 		assert_int_equal(answers(c.peer), before);
 		lb_graft_socket_vanish(c.ours);
-		assert_int_equal(
-			lb_graft_socket_nudge(&c.our_addr, &c.peer_addr, c.expected, c.sent, NULL),
-			0);
+		assert_int_equal(lb_graft_socket_nudge(&c.ends, c.expected, c.sent, NULL), 0);
 		wait_for(answers, c.peer, before + 1);
 		/* The peer does not count the byte as new data. Its answer finds no socket, so our
 		 * kernel may reset it. */
@@ -351,11 +348,9 @@ static void a_nudge_carries_the_timestamp_it_is_told(void **state)
 	for (int ipv6 = 0; ipv6 < 2; ipv6++) {
 		open_connection(&c, ipv6);
 		lb_graft_socket_vanish(c.ours);
-		assert_int_equal(lb_graft_socket_nudge(&c.our_addr, &c.peer_addr, c.expected,
-						       c.sent, &tsval),
-				 0);
+		assert_int_equal(lb_graft_socket_nudge(&c.ends, c.expected, c.sent, &tsval), 0);
 		/* The TSval comes from a clock, which may have ticked in between. */
-		assert_in_range(sniff_tsval(sniffer, &c.our_addr) - tsval, 0, 1000);
+		assert_in_range(sniff_tsval(sniffer, &c.ends.own) - tsval, 0, 1000);
 		close(c.peer);
 	}
 	close(sniffer);
@@ -396,10 +391,8 @@ static void a_peer_tells_of_an_echo_by_its_length(void **state)
 	for (int ipv6 = 0; ipv6 < 2; ipv6++) {
 		open_connection(&c, ipv6);
 		lb_graft_socket_vanish(c.ours);
-		assert_int_equal(
-			lb_graft_socket_echo(&c.our_addr, &c.peer_addr, c.expected, c.sent, &tsval),
-			0);
-		assert_int_equal(sniff_twice(sniffer, &c.peer_addr), LB_GRAFT_ECHO_BYTES);
+		assert_int_equal(lb_graft_socket_echo(&c.ends, c.expected, c.sent, &tsval), 0);
+		assert_int_equal(sniff_twice(sniffer, &c.ends.peer), LB_GRAFT_ECHO_BYTES);
 		assert_int_equal(sandbox_tcp_info(c.peer).tcpi_bytes_received, BYTES);
 		close(c.peer);
 	}
@@ -414,10 +407,8 @@ static void where_a_socket_is_nobody_stands_in(void **state)
 	sandbox_required();
 	for (int ipv6 = 0; ipv6 < 2; ipv6++) {
 		open_connection(&c, ipv6);
-		assert_true(lb_graft_socket_nudge(&c.our_addr, &c.peer_addr, c.expected, c.sent,
-						  NULL) < 0);
-		assert_true(lb_graft_socket_reset(&c.our_addr, &c.peer_addr, c.expected, c.sent) <
-			    0);
+		assert_true(lb_graft_socket_nudge(&c.ends, c.expected, c.sent, NULL) < 0);
+		assert_true(lb_graft_socket_reset(&c.ends, c.expected, c.sent) < 0);
 		assert_false(sandbox_readable(c.peer, 50));
 		assert_int_equal(sandbox_tcp_info(c.peer).tcpi_state, LB_TCP_ESTABLISHED);
 		close(c.peer);

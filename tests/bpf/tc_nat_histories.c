@@ -20,7 +20,8 @@
 #define STEPS        70u
 #define CLIENT_PORTS 3u
 #define PORTS        (PORT_MAX - PORT_MIN + 1)
-#define GIVEN        12u /* pairs that the programs have */
+#define PLACES       (2 * PORTS) /* each port under our address, and under the client's */
+#define GIVEN        12u         /* pairs that the programs have */
 #define FLYING_MAX   48u
 #define FIRST_PORT   40000u
 #define FIRST_TAG    30000u
@@ -34,6 +35,7 @@ enum law {
 	LAW_BLAME,
 	LAW_COUNTS,
 	LAW_ENTRIES,
+	LAW_SOURCE,
 	LAW_MAX_
 };
 
@@ -46,6 +48,7 @@ static const char *const laws[LAW_MAX_] = {
 	[LAW_BLAME] = "a backend is charged only with its own failures",
 	[LAW_COUNTS] = "the counts of a backend come back",
 	[LAW_ENTRIES] = "ports and pairs come back, each once",
+	[LAW_SOURCE] = "a backend sees the client's address if it has `source: client`, else ours",
 };
 
 /* How a backend treats a SYN. */
@@ -77,10 +80,11 @@ static struct history {
 	uint64_t seed, random;
 	bool ipv6;
 	uint32_t loss, forgery, races; /* in percent */
+	bool sources_change;           /* reloads switch `source: client` on and off */
 	uint32_t next_isn;
 	uint64_t passed_ns;
-	struct peer clients[CLIENT_PORTS], servers[BACKENDS][PORTS];
-	uint16_t opened_by[BACKENDS][PORTS]; /* tag of the last SYN that the program sent there */
+	struct peer clients[CLIENT_PORTS], servers[BACKENDS][PLACES];
+	uint16_t opened_by[BACKENDS][PLACES]; /* tag of the last SYN that the program sent there */
 	enum temper tempers[BACKENDS];
 	uint32_t failures[BACKENDS][LB_NAT_FAILURE_MAX_]; /* that it has really had */
 	struct connection connections[STEPS];
@@ -161,6 +165,17 @@ static uint32_t backend_at(const struct end *e)
 	return e->addr[15] - backend(h.ipv6, 0).addr[15];
 }
 
+static bool has_clients_address(const struct end *e)
+{
+	return !memcmp(e->addr, client(h.ipv6, 0).addr, sizeof(e->addr));
+}
+
+/* Which of a backend's connections comes from <e>. */
+static uint32_t place_of(const struct end *e)
+{
+	return e->port - PORT_MIN + (has_clients_address(e) ? PORTS : 0);
+}
+
 static struct connection *connection_of(const struct segment *s)
 {
 	uint32_t index = s->window - FIRST_TAG;
@@ -204,7 +219,7 @@ static void arrive(const struct segment *s)
 {
 	bool to_client = is_client(&s->to);
 	struct peer *p = to_client ? &h.clients[s->to.port - FIRST_PORT]
-				   : &h.servers[backend_at(&s->to)][s->from.port - PORT_MIN];
+				   : &h.servers[backend_at(&s->to)][place_of(&s->from)];
 
 	if (!to_client && s->flags == SYN && server_takes_syn(p, h.tempers[backend_at(&s->to)])) {
 		server_on_syn(p, s);
@@ -231,14 +246,22 @@ static void client_connect(uint32_t port)
 	peer_repeat(&h.clients[port]);
 }
 
+/* Mostly one at the kind of address that its backend gets now. */
+static struct peer *some_server(void)
+{
+	uint32_t b = below(BACKENDS);
+	bool transparent = lb_nat_lease(nat, b)->transparent ^ (h.sources_change && chance(20));
+
+	return &h.servers[b][below(PORTS) + (transparent ? PORTS : 0)];
+}
+
 /* Returns a peer that has a connection, if a few draws find one. */
 static struct peer *some_peer(void)
 {
 	struct peer *p = NULL;
 
 	for (int i = 0; i < 8 && (!p || p->state == PEER_CLOSED); i++)
-		p = chance(25) ? &h.clients[below(CLIENT_PORTS)]
-			       : &h.servers[below(BACKENDS)][below(PORTS)];
+		p = chance(25) ? &h.clients[below(CLIENT_PORTS)] : some_server();
 	return p;
 }
 
@@ -288,6 +311,8 @@ static void run_prepare(struct run *r, const struct packet *p)
 	r->in = p->way == ICMP ? unreachable(&p->s) : build(&p->s);
 	/* How long this machine takes must not matter. */
 	lb_nat_config(nat)->asked_ms = 0;
+	for (uint32_t i = 0; i < BACKENDS; i++)
+		lb_nat_lease(nat, i)->question_ms = 0;
 }
 
 static void run_now(void *arg)
@@ -310,12 +335,30 @@ static void judge_output(const struct segment *s)
 	if (is_client(&s->to))
 		own = c && c->port == s->to.port - FIRST_PORT;
 	else
-		own = c && h.opened_by[backend_at(&s->to)][s->from.port - PORT_MIN] == s->window;
+		own = c && h.opened_by[backend_at(&s->to)][place_of(&s->from)] == s->window;
 	require(LAW_STRANGER, own || !s->payload);
 	if (own && !is_client(&s->to) && (s->flags & (SYN | RST | ACK)) == ACK)
 		c->completed = true;
 	if (own && s->flags == (SYN | ACK) && !c->completed)
 		c->awaited = s->seq + 1;
+}
+
+/* Judges the addresses of a flow whose SYN <s> goes to a backend. A repetition keeps its own. */
+static void judge_source(const struct segment *s)
+{
+	uint32_t b = backend_at(&s->to);
+
+	if (h.opened_by[b][place_of(&s->from)] != s->window)
+		require(LAW_SOURCE,
+			has_clients_address(&s->from) == lb_nat_lease(nat, b)->transparent);
+	for (uint32_t pair = 0; pair < GIVEN; pair++) {
+		const struct lb_graft *g = lb_graft_table_entry(table, pair);
+
+		if (g->stage != LB_GRAFT_FREE)
+			require(LAW_SOURCE,
+				!(g->leg[1].flags & LB_GRAFT_TRANSPARENT) ==
+					!!memcmp(g->leg[0].saddr, g->leg[1].daddr, sizeof(lb_ip)));
+	}
 }
 
 /* Judges a run that had the programs to itself. Handshakes may expire after some seconds. */
@@ -371,8 +414,10 @@ static void run_finish(const struct run *r, bool syns)
 		return;
 	}
 	show("  out", &out);
-	if (out.flags == SYN)
-		h.opened_by[backend_at(&out.to)][out.from.port - PORT_MIN] = out.window;
+	if (out.flags == SYN) {
+		judge_source(&out);
+		h.opened_by[backend_at(&out.to)][place_of(&out.from)] = out.window;
+	}
 	judge_output(&out);
 	fly(&out, TO_PEER);
 }
@@ -465,6 +510,7 @@ static void change_rule(void)
 
 	h.tempers[b] = chance(40) ? WELL : below(TEMPER_MAX_);
 	lb_nat_backend(nat, b)->out = chance(20);
+	lb_nat_lease(nat, b)->transparent = h.sources_change && chance(60);
 	lb_nat_backend(nat, b)->limit = chance(20) ? 1 + below(16) : 0;
 	lb_nat_rule(nat, RULE)->method = (uint8_t)below(LB_NAT_BY_ORDER + 1);
 	lb_nat_rule(nat, RULE)->tries = (uint8_t)(1 + below(4));
@@ -605,6 +651,7 @@ static void history_begin(uint64_t seed)
 	h.loss = below(4) * 6;
 	h.forgery = below(2) * 8;
 	h.races = chance(25) ? 15 : 0;
+	h.sources_change = chance(50);
 	h.next_isn = below(UINT32_MAX) * 2;
 	for (uint32_t pair = 0; pair < GIVEN; pair++)
 		assert_int_equal(lb_nat_give(nat, pair), 0);
@@ -613,6 +660,8 @@ static void history_begin(uint64_t seed)
 
 		b->out = b->limit = b->cursor = 0;
 		memset(b->failed, 0, sizeof(b->failed));
+		/* A lease that does not end. */
+		*lb_nat_lease(nat, i) = (struct lb_nat_lease){.granted_ns = INT64_MAX};
 	}
 	lb_nat_rule(nat, RULE)->turn = 0;
 	lb_nat_rule(nat, RULE)->silent_ms = chance(30) ? 200 : 5000;

@@ -29,11 +29,6 @@ void lb_schema_find_obstacles(const struct lb_schema_block *block, const void *b
 			continue;
 		if (key->why && !lb_schema_is_default(key, base))
 			paths_note(key, ret);
-		/* The paths `graft` and `nat` cannot keep the client's address. */
-		if (lb_schema_list_has_flag(key, base))
-			paths_note(&(struct lb_schema_key){.paths = LB_CARRIER_SOCKMAP + 1,
-							   .why = LB_WHY_ROUTE},
-				   ret);
 		if (is_mapping)
 			lb_schema_find_obstacles(key->block, field, ret);
 		else if (key->block)

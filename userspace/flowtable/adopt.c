@@ -23,11 +23,13 @@ static void adopt_take_port(struct lb_flow_table *ft, uint32_t entry, const stru
 {
 	const struct lb_graft_config *config = &ft->grafts->config;
 	struct lb_graft_owner *owner = table_owner_of(ft, entry);
-	struct lb_addr own;
+	struct lb_addr own = {.sa.sa_family = AF_UNSPEC};
 
 	if (owner->ports)
 		return;
-	lb_graft_own(table_entry_of(ft, entry), LB_LEG_BACKEND, &own);
+	/* Connections from the addresses of clients share the ports that have no address. */
+	if (!lb_graft_is_transparent(table_entry_of(ft, entry), LB_LEG_BACKEND))
+		lb_graft_own(table_entry_of(ft, entry), LB_LEG_BACKEND, &own);
 	if (lb_ports_open_from(ft->opts.ports, &own, peer, config->port_min, config->port_max,
 			       &owner->ports))
 		return;

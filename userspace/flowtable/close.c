@@ -92,12 +92,11 @@ static int close_take_back(const struct lb_graft *g, unsigned int i,
 	uint32_t tsval = out->ts_clock + (uint32_t)lb_clock_ms() + CLOCK_AHEAD;
 	uint32_t heard = at->seq_end[i] + !!(at->flags[i] & LB_GRAFT_FIN);
 	uint32_t next = at->ack_max[i] - !!(at->flags[i ^ 1] & LB_GRAFT_FIN);
-	struct lb_addr own, peer;
+	struct lb_graft_connection c;
 
 	lb_graft_tuple(g, i, &end->tuple);
-	lb_graft_own(g, i, &own);
-	lb_graft_peer(g, i, &peer);
-	end->fd = lb_graft_socket_return(&own, &peer, next, heard,
+	lb_graft_connection_of(g, i, &c);
+	end->fd = lb_graft_socket_return(&c, next, heard,
 					 out->fixed & LB_GRAFT_TIMESTAMPS ? &tsval : NULL);
 	return end->fd < 0 ? end->fd : 0;
 }

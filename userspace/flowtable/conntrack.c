@@ -3,7 +3,8 @@
  * Decides for each connection of a graft whether the daemon holds its entry in conntrack, the
  * host's table of connections. `ct count` and connlimit count the client's entry. NAT looks at
  * nothing but that table, and would give our port towards the backend to a container
- * (nf_nat_used_tuple()). This file must never remove entries of other connections.
+ * (nf_nat_used_tuple()). It never uses a client's address, so a transparent connection has an entry
+ * only while the daemon sends a packet. This file must never remove entries of other connections.
  */
 #include "flowtable/conntrack.h"
 
@@ -31,7 +32,7 @@ _Static_assert(LB_CONNTRACK_CLAIM_S * 1000000000ull > LB_NAT_CLAIM_NS + 10000000
  */
 static bool conntrack_is_held(const struct lb_graft *g, unsigned int i)
 {
-	return g->leg[i ^ 1].ifindex || !g->leg[i].ifindex;
+	return (g->leg[i ^ 1].ifindex || !g->leg[i].ifindex) && !lb_graft_is_transparent(g, i);
 }
 
 /*
@@ -91,17 +92,23 @@ void lb_graft_conntrack_begin(const struct lb_graft *g)
 
 void lb_graft_conntrack_leave(struct lb_grafts *grafts, uint32_t entry, uint64_t now_ns)
 {
+	struct lb_tuple tuple;
+
+	lb_graft_tuple(lb_graft_table_entry(grafts->table, entry), LB_LEG_BACKEND, &tuple);
+	if (tuple.transparent)
+		lb_conntrack_forget(&tuple);
 	grafts->conntrack_s[entry] = 0;
 	(void)lb_graft_conntrack_renew(grafts, entry, now_ns);
 }
 
 bool lb_graft_conntrack_expect(const struct lb_graft *g, unsigned int leg)
 {
+	bool held = conntrack_is_held(g, leg);
 	struct lb_tuple tuple;
 
-	if (!conntrack_is_held(g, leg))
+	if (!held && !lb_graft_is_transparent(g, leg))
 		return false;
-	if (lb_conntrack_is_used() && !lb_conntrack_is_crowded()) {
+	if (held && lb_conntrack_is_used() && !lb_conntrack_is_crowded()) {
 		conntrack_hold(g, leg);
 		return false;
 	}

@@ -229,13 +229,21 @@ void lb_grafts_release_slots(struct lb_grafts *g, uint32_t entry)
 	pthread_mutex_unlock(&g->slots_lock);
 }
 
+bool lb_graft_is_transparent(const struct lb_graft *g, unsigned int leg)
+{
+	return leg == LB_LEG_BACKEND &&
+	       __atomic_load_n(&g->leg[leg].flags, __ATOMIC_RELAXED) & LB_GRAFT_TRANSPARENT;
+}
+
 void lb_graft_tuple(const struct lb_graft *g, unsigned int leg, struct lb_tuple *ret)
 {
 	/* Packets that leave towards this leg have arrived on the other one. */
 	const struct lb_graft_leg *out = &g->leg[leg ^ 1];
 
-	*ret = (struct lb_tuple){
-		.ipv6 = out->fixed & LB_GRAFT_IPV6, .sport = out->dport, .dport = out->sport};
+	*ret = (struct lb_tuple){.ipv6 = out->fixed & LB_GRAFT_IPV6,
+				 .sport = out->dport,
+				 .dport = out->sport,
+				 .transparent = lb_graft_is_transparent(g, leg)};
 	memcpy(ret->saddr, out->daddr, sizeof(ret->saddr));
 	memcpy(ret->daddr, out->saddr, sizeof(ret->daddr));
 }
@@ -291,21 +299,28 @@ void lb_graft_own(const struct lb_graft *g, unsigned int leg, struct lb_addr *re
 	lb_graft_fill_addr(out->fixed & LB_GRAFT_IPV6, out->saddr, out->sport, ret);
 }
 
+void lb_graft_connection_of(const struct lb_graft *g, unsigned int leg,
+			    struct lb_graft_connection *ret)
+{
+	lb_graft_own(g, leg, &ret->own);
+	lb_graft_peer(g, leg, &ret->peer);
+	ret->transparent = lb_graft_is_transparent(g, leg);
+}
+
 void lb_graft_reset_peers(const struct lb_graft *g)
 {
 	for (unsigned int i = 0; i < 2; i++) {
+		struct lb_graft_connection c;
 		struct lb_tuple tuple;
-		struct lb_addr own, peer;
 
 		lb_graft_tuple(g, i, &tuple);
 		lb_conntrack_expect(&tuple);
-		lb_graft_own(g, i, &own);
-		lb_graft_peer(g, i, &peer);
+		lb_graft_connection_of(g, i, &c);
 		/*
 		 * Best effort: a peer that missed the RST gets another one when it sends its next
 		 * packet, once the keys are removed.
 		 */
-		(void)lb_graft_socket_reset(&own, &peer, g->leg[i].ack_max, g->leg[i].seq_end);
+		(void)lb_graft_socket_reset(&c, g->leg[i].ack_max, g->leg[i].seq_end);
 		lb_conntrack_forget(&tuple);
 	}
 }
@@ -322,17 +337,15 @@ static bool grafts_read_tsval(const struct lb_graft *g, unsigned int leg, uint32
 }
 
 static int grafts_send_old_data(const struct lb_graft *g, unsigned int leg,
-				int (*send)(const struct lb_addr *from, const struct lb_addr *to,
-					    uint32_t seq, uint32_t ack, const uint32_t *tsval))
+				int (*send)(const struct lb_graft_connection *c, uint32_t seq,
+					    uint32_t ack, const uint32_t *tsval))
 {
-	struct lb_addr own, peer;
+	struct lb_graft_connection c;
 	uint32_t tsval;
 	bool has_tsval = grafts_read_tsval(g, leg, &tsval);
 
-	lb_graft_own(g, leg, &own);
-	lb_graft_peer(g, leg, &peer);
-	return send(&own, &peer, g->leg[leg].ack_max, g->leg[leg].seq_end,
-		    has_tsval ? &tsval : NULL);
+	lb_graft_connection_of(g, leg, &c);
+	return send(&c, g->leg[leg].ack_max, g->leg[leg].seq_end, has_tsval ? &tsval : NULL);
 }
 
 int lb_graft_nudge_peer(const struct lb_graft *g, unsigned int leg)

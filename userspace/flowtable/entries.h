@@ -131,6 +131,12 @@ void lb_graft_client(const struct lb_graft *g, struct lb_addr *ret);
 void lb_graft_set_client(struct lb_graft *g, const struct lb_addr *client);
 /* Our own address on leg <leg>. */
 void lb_graft_own(const struct lb_graft *g, unsigned int leg, struct lb_addr *ret);
+/* Whether that address is the client's (`source: client`). */
+bool lb_graft_is_transparent(const struct lb_graft *g, unsigned int leg);
+/* Both ends of leg <leg>, for a socket of flowtable/repair.h. */
+struct lb_graft_connection;
+void lb_graft_connection_of(const struct lb_graft *g, unsigned int leg,
+			    struct lb_graft_connection *ret);
 /* Sends a RST to both peers, with the sequence numbers they expect. Any thread. */
 void lb_graft_reset_peers(const struct lb_graft *g);
 /* Makes leg <leg>'s peer tell its acknowledgement and its window. 0 or -errno. Any thread. */

@@ -59,6 +59,15 @@ static int socket_get_u32(int fd, int option, uint32_t *ret)
 	return getsockopt(fd, IPPROTO_TCP, option, ret, &len) ? -errno : 0;
 }
 
+bool lb_graft_socket_is_transparent(int fd)
+{
+	int on = 0;
+	socklen_t len = sizeof(on);
+
+	/* IPV6_TRANSPARENT is the same flag of the socket. */
+	return !getsockopt(fd, IPPROTO_IP, IP_TRANSPARENT, &on, &len) && on;
+}
+
 /*
  * tcp_get_info() reads the state before it takes the lock under which it reads the rest. When a FIN
  * comes in between, the FIN counts as a received byte of a socket that looks ESTABLISHED. So the
@@ -297,18 +306,20 @@ static int socket_claim_nothing_of_the_gateway(int fd)
 }
 
 /*
- * Creates a socket in repair mode that stands in the connection <from>..<to> as if it had always
+ * Creates a socket in repair mode that stands in the connection <c> as if it had always
  * been there. It sends <seq> next, in segments of up to <mss> bytes (0: 536). No other socket may
  * be in the connection. Returns a descriptor or -errno.
  */
-static int socket_stand_in(const struct lb_addr *from, const struct lb_addr *to, uint32_t seq,
-			   uint32_t ack, int mss)
+static int socket_stand_in(const struct lb_graft_connection *c, uint32_t seq, uint32_t ack, int mss)
 {
 	LB_AUTO_CLOSE int fd = -1;
+	const int one = 1;
 	int err;
 
-	fd = socket(to->sa.sa_family, SOCK_STREAM | SOCK_NONBLOCK | SOCK_CLOEXEC, 0);
+	fd = socket(c->peer.sa.sa_family, SOCK_STREAM | SOCK_NONBLOCK | SOCK_CLOEXEC, 0);
 	if (fd < 0)
+		return -errno;
+	if (c->transparent && setsockopt(fd, IPPROTO_IP, IP_TRANSPARENT, &one, sizeof(one)))
 		return -errno;
 	/*
 	 * In repair mode bind(2) allows an address in use (SK_FORCE_REUSE): the listening socket
@@ -321,20 +332,19 @@ static int socket_stand_in(const struct lb_addr *from, const struct lb_addr *to,
 		err = socket_set_queue(fd, TCP_SEND_QUEUE, seq);
 	if (!err)
 		err = socket_set_queue(fd, TCP_RECV_QUEUE, ack);
-	if (!err && bind(fd, &from->sa, lb_addr_len(from)))
+	if (!err && bind(fd, &c->own.sa, lb_addr_len(&c->own)))
 		err = -errno;
 	/* In repair mode connect(2) establishes the connection at once, without a packet. */
-	if (!err && connect(fd, &to->sa, lb_addr_len(to)))
+	if (!err && connect(fd, &c->peer.sa, lb_addr_len(&c->peer)))
 		err = -errno;
 	if (!err)
 		err = socket_claim_nothing_of_the_gateway(fd);
 	return err ? err : LB_TAKE_FD(fd);
 }
 
-int lb_graft_socket_reset(const struct lb_addr *from, const struct lb_addr *to, uint32_t seq,
-			  uint32_t ack)
+int lb_graft_socket_reset(const struct lb_graft_connection *c, uint32_t seq, uint32_t ack)
 {
-	LB_AUTO_CLOSE int fd = socket_stand_in(from, to, seq, ack, 0);
+	LB_AUTO_CLOSE int fd = socket_stand_in(c, seq, ack, 0);
 
 	if (fd < 0)
 		return fd;
@@ -372,15 +382,15 @@ static int socket_equip(int fd, uint32_t ack, uint32_t len, const uint32_t *tsva
 }
 
 /*
- * Sends <len> bytes that <to> already has. <seq> is what <to> expects next. The bytes end before
- * what it has acknowledged, so they change nothing there (tcp_sequence).
+ * Sends <len> bytes that the peer already has. <seq> is what the peer expects next. The bytes end
+ * before what it has acknowledged, so they change nothing there (tcp_sequence).
  */
-static int socket_send_old(const struct lb_addr *from, const struct lb_addr *to, uint32_t seq,
-			   uint32_t ack, const uint32_t *tsval, uint32_t len)
+static int socket_send_old(const struct lb_graft_connection *c, uint32_t seq, uint32_t ack,
+			   const uint32_t *tsval, uint32_t len)
 {
 	static const char old[LB_GRAFT_ECHO_BYTES];
 	int mss = len > 1 ? (int)len + OPTION_BYTES : 0;
-	int fd = socket_stand_in(from, to, seq - 1 - len, ack, mss), err;
+	int fd = socket_stand_in(c, seq - 1 - len, ack, mss), err;
 
 	if (fd < 0)
 		return fd;
@@ -393,22 +403,22 @@ static int socket_send_old(const struct lb_addr *from, const struct lb_addr *to,
 	return err;
 }
 
-int lb_graft_socket_nudge(const struct lb_addr *from, const struct lb_addr *to, uint32_t seq,
-			  uint32_t ack, const uint32_t *tsval)
+int lb_graft_socket_nudge(const struct lb_graft_connection *c, uint32_t seq, uint32_t ack,
+			  const uint32_t *tsval)
 {
-	return socket_send_old(from, to, seq, ack, tsval, 1);
+	return socket_send_old(c, seq, ack, tsval, 1);
 }
 
-int lb_graft_socket_echo(const struct lb_addr *from, const struct lb_addr *to, uint32_t seq,
-			 uint32_t ack, const uint32_t *tsval)
+int lb_graft_socket_echo(const struct lb_graft_connection *c, uint32_t seq, uint32_t ack,
+			 const uint32_t *tsval)
 {
-	return socket_send_old(from, to, seq, ack, tsval, LB_GRAFT_ECHO_BYTES);
+	return socket_send_old(c, seq, ack, tsval, LB_GRAFT_ECHO_BYTES);
 }
 
-int lb_graft_socket_return(const struct lb_addr *from, const struct lb_addr *to, uint32_t seq,
-			   uint32_t ack, const uint32_t *tsval)
+int lb_graft_socket_return(const struct lb_graft_connection *c, uint32_t seq, uint32_t ack,
+			   const uint32_t *tsval)
 {
-	int fd = socket_stand_in(from, to, seq, ack, 0),
+	int fd = socket_stand_in(c, seq, ack, 0),
 	    err = fd < 0 ? fd : socket_equip(fd, ack, WINDOW, tsval);
 
 	if (fd >= 0 && err)

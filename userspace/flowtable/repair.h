@@ -20,6 +20,15 @@ struct lb_graft_position {
 	uint32_t window;   /* largest window that the peer has announced so far, bytes */
 };
 
+/* A connection that has no socket any more. */
+struct lb_graft_connection {
+	struct lb_addr own, peer;
+	bool transparent; /* <own> has a client's address */
+};
+
+/* Whether the socket has a client's address (IP_TRANSPARENT). */
+bool lb_graft_socket_is_transparent(int fd);
+
 /*
  * Reads TCP_INFO. Fields that the kernel does not know are 0, and tcpi_state is not older than the
  * other fields. 0 or -errno.
@@ -72,35 +81,34 @@ void lb_graft_socket_resume(int fd);
 void lb_graft_socket_vanish(int fd);
 
 /*
- * Sends a RST from <from> to <to> with sequence number <seq>, which must be what <to> expects next,
- * and acknowledgement <ack>. No socket may own the connection any more. 0 or -errno.
+ * Sends a RST on <c> with sequence number <seq>, which must be what the peer expects next, and
+ * acknowledgement <ack>. No socket may own the connection any more. 0 or -errno.
  */
-int lb_graft_socket_reset(const struct lb_addr *from, const struct lb_addr *to, uint32_t seq,
-			  uint32_t ack);
+int lb_graft_socket_reset(const struct lb_graft_connection *c, uint32_t seq, uint32_t ack);
 
 /*
- * Makes <to> tell at once what it acknowledges: sends it a byte that it already has. Its kernel
+ * Makes the peer tell at once what it acknowledges: sends it a byte that it already has. Its kernel
  * answers that without a rate limit. <tsval>: the timestamp; NULL when the connection has none. A
  * peer may drop a packet that lacks it (RFC 7323, 3.2). For the other arguments see
  * lb_graft_socket_reset().
  */
-int lb_graft_socket_nudge(const struct lb_addr *from, const struct lb_addr *to, uint32_t seq,
-			  uint32_t ack, const uint32_t *tsval);
+int lb_graft_socket_nudge(const struct lb_graft_connection *c, uint32_t seq, uint32_t ack,
+			  const uint32_t *tsval);
 /*
  * Like lb_graft_socket_nudge(), with LB_GRAFT_ECHO_BYTES bytes: a packet as large as those of a
  * stream. A peer with SACK reports that it got that many bytes twice (RFC 2883).
  */
-int lb_graft_socket_echo(const struct lb_addr *from, const struct lb_addr *to, uint32_t seq,
-			 uint32_t ack, const uint32_t *tsval);
+int lb_graft_socket_echo(const struct lb_graft_connection *c, uint32_t seq, uint32_t ack,
+			 const uint32_t *tsval);
 
 /*
- * Creates a socket of ours in the connection <from>..<to>, as if it had always been there. It sends
+ * Creates a socket of ours in the connection <c>, as if it had always been there. It sends
  * nothing of its own until lb_graft_socket_part(). <ack>: the sequence number behind the last byte
- * that <to> has sent. For the other arguments see lb_graft_socket_nudge(). Returns a descriptor or
- * -errno.
+ * that the peer has sent. For the other arguments see lb_graft_socket_nudge(). Returns a descriptor
+ * or -errno.
  */
-int lb_graft_socket_return(const struct lb_addr *from, const struct lb_addr *to, uint32_t seq,
-			   uint32_t ack, const uint32_t *tsval);
+int lb_graft_socket_return(const struct lb_graft_connection *c, uint32_t seq, uint32_t ack,
+			   const uint32_t *tsval);
 /*
  * Closes a socket of lb_graft_socket_return() in good order. The kernel sends a FIN with the <seq>
  * given there, and repeats it until the peer acknowledges it. What the peer sends afterwards is

@@ -15,8 +15,20 @@
 #include "host/netlink_ask.h"
 #include "host/obstacles.h"
 #include "host/prefix.h"
+#include "host/singled_out.h"
 
 /* --- the question ----------------------------------------------------------------------------- */
+
+static bool route_has_source(const struct lb_tuple *t)
+{
+	return t->daddr[0] | t->daddr[1] | t->daddr[2] | t->daddr[3];
+}
+
+/* For IPv4 the kernel answers only questions whose source is an own address. */
+static bool route_hides_source(const struct lb_tuple *t)
+{
+	return t->transparent && !t->ipv6;
+}
 
 /*
  * Writes a request for a route into <buf>. With <by> 0 it asks for the route of a socket of ours;
@@ -38,7 +50,7 @@ static size_t route_build(void *buf, const struct lb_tuple *t, uint32_t by)
 	 */
 	m->rtm_flags = RTM_F_LOOKUP_TABLE | (by ? RTM_F_FIB_MATCH : 0);
 	mnl_attr_put(n, RTA_DST, len, t->saddr);
-	if (t->daddr[0] | t->daddr[1] | t->daddr[2] | t->daddr[3]) {
+	if (route_has_source(t) && !route_hides_source(t)) {
 		m->rtm_src_len = m->rtm_dst_len;
 		mnl_attr_put(n, RTA_SRC, len, t->daddr);
 	}
@@ -137,12 +149,16 @@ int lb_host_route(struct lb_host *h, const struct lb_tuple *tuple, struct lb_rou
 {
 	const struct lb_nat_prefix peer = lb_prefix_of_one(tuple->ipv6, tuple->saddr);
 	const struct lb_nat_prefix own = lb_prefix_of_one(tuple->ipv6, tuple->daddr);
-	unsigned int obstacles = lb_obstacles_of_peers(&peer) | lb_obstacles_of_peers(&own);
+	unsigned int obstacles = lb_obstacles_of_peers(&peer);
 	struct lb_route route = {};
 	struct lb_route_message ours;
 	bool local;
 	int err;
 
+	if (!tuple->transparent || route_has_source(tuple))
+		obstacles |= lb_obstacles_of_peers(&own);
+	if (route_hides_source(tuple) && route_has_source(tuple) && lb_singled_out_by_rule(&own))
+		obstacles |= LB_OBSTACLE_POLICY_RULE;
 	if (lb_ipsec_may_guard(&h->ipsec, &own, tuple->dport, &peer, tuple->sport))
 		obstacles |= LB_OBSTACLE_IPSEC;
 	if (route_ask_host(h, tuple, 0, &ours))

@@ -19,7 +19,8 @@ struct lb_route {
 };
 /*
  * Finds the route of our packets from <tuple>'s daddr to its saddr, as the kernel sees it now. 0
- * with *ret.
+ * with *ret. A transparent tuple without a daddr stands for all clients that this host does not
+ * single out (singled_out.h).
  *
  * -EPERM: an IPsec policy may apply to the packets, or to those of the peer. -EHOSTUNREACH: there
  * is no route. -EOPNOTSUPP: a BPF program cannot follow the route; obstacles.h has the reasons.

@@ -71,6 +71,7 @@ struct host {
 	size_t before_routes;
 	struct lb_routes routes;
 	size_t routes_room, own_routes;
+	bool by_source; /* an IPv6 route is for some source addresses only */
 	int err;
 };
 
@@ -246,6 +247,7 @@ static bool routes_on_route(void *arg, const struct lb_route_message *m)
 	if (m->header.rtm_flags & (RTNH_F_DEAD | RTM_F_CLONED) || !r.table ||
 	    routes_is_ipv6(&r.prefix) != ipv6)
 		return true;
+	h->by_source |= m->header.rtm_src_len != 0;
 	r.metric = r.partial ? 0 : m->priority;
 	r.throws = m->header.rtm_type == RTN_THROW && !r.partial;
 	/* A route without a next hop has a group of them. */
@@ -578,6 +580,8 @@ int lb_host_routes(struct lb_host *host, const struct lb_listeners *listeners,
 	if (!r)
 		r = routes_sweep(h);
 	if (!r)
+		r = lb_singled_out_read(&host->ipsec, h->by_source, &h->routes.singled_out);
+	if (!r)
 		routes_complete(host, &h->routes);
 	if (r)
 		lb_routes_free(&h->routes);
@@ -592,5 +596,6 @@ void lb_routes_free(struct lb_routes *w)
 {
 	free(w->all);
 	free(w->ifaces);
+	lb_singled_out_free(&w->singled_out);
 	*w = (struct lb_routes){};
 }

@@ -14,6 +14,7 @@
 #include <lb/nat_route.h>
 
 #include "host/ip_rules.h"
+#include "host/singled_out.h"
 #include "host/tcp_settings.h"
 
 struct lb_host;
@@ -32,6 +33,7 @@ struct lb_routes {
 		struct lb_nat_iface iface;
 	} * ifaces; /* sorted */
 	size_t ifaces_count;
+	struct lb_singled_out singled_out;
 	bool asks[2];  /* a route of IPv4, of IPv6 is LB_NAT_ROUTE_ASK */
 	bool too_many; /* the host has more than LB_NAT_ROUTES_MAX routes */
 	struct lb_tcp_settings tcp;

@@ -12,6 +12,7 @@ struct lb_tuple {
 	bool ipv6;
 	__be32 saddr[4], daddr[4]; /* IPv4 in [0] */
 	__be16 sport, dport;
+	bool transparent; /* daddr is a client's address, which this host only uses */
 };
 
 #endif

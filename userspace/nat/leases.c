@@ -7,12 +7,15 @@
  *    the SYN-ACK arrives.
  * A backend whose connections are in another conntrack zone than 0 gets no lease either: claims of
  * ports would protect nothing there.
+ *
+ * Only a socket that uses the same kind of address as the path, a client's or our own, counts.
  */
 #include "nat/leases.h"
 
 #include <string.h>
 #include <sys/socket.h>
 
+#include "flowtable/repair.h"
 #include "host/conntrack.h"
 #include "host/conntrack_zone.h"
 #include "host/netlink.h"
@@ -25,8 +28,10 @@ static bool lease_tuple_of(int fd, const struct lb_nat_backend *shared, struct l
 
 	if (getsockname(fd, &own.sa, &len))
 		return false;
-	*ret = (struct lb_tuple){
-		.ipv6 = shared->ipv6, .sport = shared->port, .dport = htons(lb_addr_port(&own))};
+	*ret = (struct lb_tuple){.ipv6 = shared->ipv6,
+				 .sport = shared->port,
+				 .dport = htons(lb_addr_port(&own)),
+				 .transparent = lb_graft_socket_is_transparent(fd)};
 	memcpy(ret->saddr, shared->addr, shared->ipv6 ? sizeof(ret->saddr) : sizeof(ret->saddr[0]));
 	if (shared->ipv6)
 		memcpy(ret->daddr, &own.in6.sin6_addr, sizeof(ret->daddr));
@@ -91,17 +96,26 @@ void lb_nat_lease_earn(struct lb_nat *nat, const struct lb_backend *b, int fd, u
 	const struct lb_nat_terms *terms = lb_nat_terms(nat);
 	struct lb_tuple tuple;
 	struct lb_nat_lease *lease;
-	uint64_t granted, earned;
+	uint64_t granted, earned, length;
 
-	if (!shared || !terms->lease_ns)
+	if (!shared)
 		return;
 	lease = lb_nat_lease(nat, (uint32_t)(shared - lb_nat_backend(nat, 0)));
 	granted = __atomic_load_n(&lease->granted_ns, __ATOMIC_RELAXED);
-	if (lb_nat_holds(terms, granted, terms->lease_ns / 2, began_ns) ||
+	length = lb_nat_lease_ns(terms, lease);
+	if (!length || lb_nat_holds(terms, granted, length / 2, began_ns) ||
 	    !lease_tuple_of(fd, shared, &tuple) ||
+	    tuple.transparent != __atomic_load_n(&lease->transparent, __ATOMIC_SEQ_CST) ||
 	    !lease_is_untranslated(nat, shared, &tuple, began_ns))
 		return;
-	earned = lease_note_source(lease, shared, tuple.daddr, began_ns);
+	earned = tuple.transparent ? began_ns
+				   : lease_note_source(lease, shared, tuple.daddr, began_ns);
 	if (earned > granted)
 		__atomic_store_n(&lease->granted_ns, earned, __ATOMIC_SEQ_CST);
+	/*
+	 * A reload may have changed the kind meanwhile, and ended the lease before this thread
+	 * wrote.
+	 */
+	if (tuple.transparent != __atomic_load_n(&lease->transparent, __ATOMIC_SEQ_CST))
+		__atomic_store_n(&lease->granted_ns, 0, __ATOMIC_SEQ_CST);
 }

@@ -77,6 +77,7 @@ enum lb_why lb_nat_record_why(enum lb_nat_counter left)
 		[LB_NAT_COUNT_UP_SETTINGS] = LB_WHY_TCP_SETTINGS,
 		[LB_NAT_COUNT_UP_FRAGMENTS] = LB_WHY_IRREGULAR,
 		[LB_NAT_COUNT_UP_STICKY] = LB_WHY_STICKY,
+		[LB_NAT_COUNT_UP_SOURCE] = LB_WHY_SOURCE,
 	};
 
 	return left < LB_NAT_COUNT_MAX_ && whys[left] ? whys[left] : LB_WHY_UNSEEN;

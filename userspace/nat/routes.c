@@ -88,6 +88,24 @@ static void nat_routes_change_ifaces(struct lb_nat *nat, const struct lb_routes 
 		lb_nat_iface_remove(nat, old[i++].ifindex);
 }
 
+/* New prefixes come first, so that no address is missing for a moment. <to> keeps those written. */
+static int nat_routes_change_singled(struct lb_nat *nat, const struct lb_singled_out *from,
+				     struct lb_singled_out *to)
+{
+	int err = 0;
+
+	for (size_t i = 0; i < to->count; i++) {
+		if (!lb_singled_out_lists(from, &to->all[i]))
+			err = lb_nat_singled_put(nat, &to->all[i]);
+		if (err)
+			to->count = i;
+	}
+	for (size_t i = 0; i < from->count; i++)
+		if (!lb_singled_out_lists(to, &from->all[i]))
+			lb_nat_singled_remove(nat, &from->all[i]);
+	return err;
+}
+
 static void nat_routes_log_sysctl(struct lb_nat_route_tables *w, bool ipv6)
 {
 	LB_AUTO_CLOSE int fd = -1;
@@ -115,7 +133,8 @@ int lb_nat_routes_follow(struct lb_nat_route_tables *w, struct lb_nat *nat, stru
 	if (err)
 		return err;
 	nat_routes_change_ifaces(nat, &w->now, &fresh);
-	err = nat_routes_change(nat, &w->now, &fresh);
+	err = nat_routes_change_singled(nat, &w->now.singled_out, &fresh.singled_out);
+	err = nat_routes_change(nat, &w->now, &fresh) ?: err;
 	if (!err)
 		err = lb_nat_sysctls_put(nat, &fresh.tcp.handshake);
 	if (fresh.tcp.handshake.ecn == LB_NAT_ECN_WANTED &&

@@ -137,26 +137,29 @@ static void nat_put_address(const struct lb_addr *a, __be32 ret[4])
 }
 
 /*
- * Finds out how packets from <own> to the backend leave. A source without a route is closed, with
- * the reason in *obstacle.
+ * Finds out how packets from <own> to the backend leave; NULL: from the addresses of clients. A
+ * source without a route is closed, with the reason in *obstacle.
  */
 static struct lb_nat_source nat_source_of(const struct lb_nat_rules *n, const struct lb_backend *b,
 					  const struct lb_addr *own, uint32_t *obstacle)
 {
 	struct lb_tuple tuple = {.ipv6 = b->addr.sa.sa_family == AF_INET6,
 				 .sport = htons(lb_addr_port(&b->addr)),
-				 .dport = htons(lb_nat_config(n->env->nat)->port_min)};
+				 .dport = htons(lb_nat_config(n->env->nat)->port_min),
+				 .transparent = !own};
 	struct lb_nat_source source = {.closed = 1};
-	struct lb_addr picked = *own;
+	struct lb_addr picked = own ? *own : (struct lb_addr){.sa.sa_family = AF_UNSPEC};
 	struct lb_route route;
 	int err;
 
 	*obstacle = LB_NAT_COUNT_UP_ROUTE;
-	if (own->sa.sa_family == AF_UNSPEC && !lb_own_address_for(&b->addr, &picked))
+	if (picked.sa.sa_family == AF_UNSPEC && !lb_own_address_for(&b->addr, &picked))
 		return source;
 	nat_put_address(&b->addr, tuple.saddr);
-	nat_put_address(&picked, tuple.daddr);
-	memcpy(source.addr, tuple.daddr, sizeof(source.addr));
+	/* Programs of earlier versions know no transparent backend, so it has an address too. */
+	nat_put_address(&picked, source.addr);
+	if (own)
+		memcpy(tuple.daddr, source.addr, sizeof(tuple.daddr));
 	err = lb_graft_table_route(n->env->table, &tuple, &route);
 	if (err == -EPERM)
 		*obstacle = LB_NAT_COUNT_UP_IPSEC;
@@ -193,7 +196,8 @@ static int nat_compare_sources(const void *one, const void *other)
 struct nat_sources {
 	struct lb_nat_source all[LB_NAT_SOURCES_MAX];
 	uint32_t count;
-	uint32_t obstacle, local; /* see lb_nat_lease */
+	uint32_t obstacle; /* for this member and the next two, see lb_nat_lease */
+	bool local, transparent;
 };
 
 /* Asks the kernel for the routes. Needs no lock. */
@@ -208,12 +212,15 @@ static void nat_find_sources(const struct lb_nat_rules *n, const struct nat_held
 	count = lb_sources_list(h->sources, own);
 	/* The list begins with another one each time. Claims need the same order. */
 	qsort((void *)own, count, sizeof(struct lb_source *), nat_compare_sources);
-	*ret = (struct nat_sources){.count = MIN(count, LB_NAT_SOURCES_MAX),
-				    .obstacle = LB_NAT_COUNT_UP_ROUTE};
+	*ret = (struct nat_sources){.count =
+					    h->sources->client ? 1 : MIN(count, LB_NAT_SOURCES_MAX),
+				    .obstacle = LB_NAT_COUNT_UP_ROUTE,
+				    .transparent = h->sources->client};
 	for (uint32_t i = 0; i < ret->count; i++) {
 		uint32_t its;
 
-		ret->all[i] = nat_source_of(n, h->backend, &own[i]->own, &its);
+		ret->all[i] =
+			nat_source_of(n, h->backend, ret->transparent ? NULL : &own[i]->own, &its);
 		ret->obstacle = ret->obstacle ? its : 0;
 		ret->local |= !its && !ret->all[i].ifindex;
 	}
@@ -226,8 +233,9 @@ static void nat_set_sources(struct lb_nat *nat, uint32_t index, const struct nat
 
 	for (uint32_t i = 0; i < sources->count; i++)
 		nat_set_source(&entry->source[i], &sources->all[i]);
-	__atomic_store_n(&lease->obstacle, sources->obstacle, __ATOMIC_SEQ_CST);
+	__atomic_store_n(&lease->obstacle, (uint8_t)sources->obstacle, __ATOMIC_SEQ_CST);
 	__atomic_store_n(&lease->local, sources->local, __ATOMIC_SEQ_CST);
+	__atomic_store_n(&lease->transparent, sources->transparent, __ATOMIC_SEQ_CST);
 	__atomic_store_n(&entry->source_count, sources->count, __ATOMIC_SEQ_CST);
 }
 

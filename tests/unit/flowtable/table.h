@@ -404,10 +404,10 @@ void lb_graft_socket_vanish(int fd)
 	fx.vanished++;
 }
 
-int lb_graft_socket_return(const struct lb_addr *from, const struct lb_addr *to, uint32_t seq,
-			   uint32_t ack, const uint32_t *tsval)
+int lb_graft_socket_return(const struct lb_graft_connection *c, uint32_t seq, uint32_t ack,
+			   const uint32_t *tsval)
 {
-	unsigned int leg = ntohs(to->in4.sin_port) == 80 ? LB_LEG_BACKEND : LB_LEG_CLIENT;
+	unsigned int leg = ntohs(c->peer.in4.sin_port) == 80 ? LB_LEG_BACKEND : LB_LEG_CLIENT;
 
 	fx.returned[leg].seq = seq;
 	fx.returned[leg].ack = ack;
@@ -420,19 +420,18 @@ void lb_graft_socket_part(int fd)
 	fx.parted++;
 }
 
-int lb_graft_socket_reset(const struct lb_addr *from, const struct lb_addr *to, uint32_t seq,
-			  uint32_t ack)
+int lb_graft_socket_reset(const struct lb_graft_connection *c, uint32_t seq, uint32_t ack)
 {
 	assert_true(fx.resets_count < RESETS_MAX);
-	fx.resets[fx.resets_count].to = *to;
+	fx.resets[fx.resets_count].to = c->peer;
 	fx.resets[fx.resets_count++].seq = seq;
 	return 0;
 }
 
-int lb_graft_socket_nudge(const struct lb_addr *from, const struct lb_addr *to, uint32_t seq,
-			  uint32_t ack, const uint32_t *tsval)
+int lb_graft_socket_nudge(const struct lb_graft_connection *c, uint32_t seq, uint32_t ack,
+			  const uint32_t *tsval)
 {
-	unsigned int leg = ntohs(to->in4.sin_port) == 80 ? LB_LEG_BACKEND : LB_LEG_CLIENT;
+	unsigned int leg = ntohs(c->peer.in4.sin_port) == 80 ? LB_LEG_BACKEND : LB_LEG_CLIENT;
 
 	fx.probes[leg]++;
 	if (fx.answers[leg]) {
@@ -442,10 +441,10 @@ int lb_graft_socket_nudge(const struct lb_addr *from, const struct lb_addr *to, 
 	return fx.probe_err;
 }
 
-int lb_graft_socket_echo(const struct lb_addr *from, const struct lb_addr *to, uint32_t seq,
-			 uint32_t ack, const uint32_t *tsval)
+int lb_graft_socket_echo(const struct lb_graft_connection *c, uint32_t seq, uint32_t ack,
+			 const uint32_t *tsval)
 {
-	unsigned int leg = ntohs(to->in4.sin_port) == 80 ? LB_LEG_BACKEND : LB_LEG_CLIENT;
+	unsigned int leg = ntohs(c->peer.in4.sin_port) == 80 ? LB_LEG_BACKEND : LB_LEG_CLIENT;
 
 	fx.echoes[leg]++;
 	if (fx.echo_loss[leg] && fx.echoes[leg] % fx.echo_loss[leg] == 0)

@@ -116,6 +116,8 @@ enum lb_why lb_graft_eligible(const struct lb_pair *p, struct lb_graft_routes *r
 		if (lb_graft_socket_info(p->leg[i].watch.fd, &ret->info[i]) ||
 		    !eligible_tuple_of(p->leg[i].watch.fd, &ret->tuple[i]))
 			return LB_WHY_NOT_ESTABLISHED;
+	ret->tuple[LB_LEG_BACKEND].transparent =
+		lb_graft_socket_is_transparent(p->leg[LB_LEG_BACKEND].watch.fd);
 	if (!p->ports || !lb_ports_may_graft(p->ports, ntohs(ret->tuple[LB_LEG_BACKEND].dport)))
 		return LB_WHY_PORT;
 	if (lb_graft_sysctls_are_set(&p->env->grafts->sysctls))
@@ -182,6 +184,8 @@ void lb_graft_fill(struct lb_graft *g, const struct lb_graft_routes *w)
 			leg->fixed |= LB_GRAFT_IPV6;
 		if (w->info[i].tcpi_options & TCPI_OPT_TIMESTAMPS)
 			leg->fixed |= LB_GRAFT_TIMESTAMPS;
+		if (w->tuple[i].transparent)
+			leg->flags |= LB_GRAFT_TRANSPARENT;
 		leg->mtu = eligible_mtu_for(w, i) & LB_GRAFT_MTU_MAX;
 	}
 }

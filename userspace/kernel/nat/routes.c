@@ -49,6 +49,18 @@ void lb_nat_iface_remove(struct lb_nat *nat, uint32_t ifindex)
 	bpf_map_delete_elem(bpf_map__fd(nat->skel->maps.lb_nat_ifaces), &ifindex);
 }
 
+int lb_nat_singled_put(struct lb_nat *nat, const struct lb_nat_prefix *p)
+{
+	const uint32_t ipv6 = !lb_ip_is_mapped(p->addr);
+
+	return bpf_map_update_elem(bpf_map__fd(nat->skel->maps.lb_nat_singled), p, &ipv6, BPF_ANY);
+}
+
+void lb_nat_singled_remove(struct lb_nat *nat, const struct lb_nat_prefix *p)
+{
+	bpf_map_delete_elem(bpf_map__fd(nat->skel->maps.lb_nat_singled), p);
+}
+
 int lb_nat_sysctls_put(struct lb_nat *nat, const struct lb_nat_sysctls *h)
 {
 	const uint32_t zero = 0;

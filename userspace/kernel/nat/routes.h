@@ -10,6 +10,8 @@ int lb_nat_route_put(struct lb_nat *nat, const struct lb_prefix_route *w);
 void lb_nat_route_remove(struct lb_nat *nat, const struct lb_prefix_route *w);
 int lb_nat_iface_put(struct lb_nat *nat, const struct lb_routes_iface *i);
 void lb_nat_iface_remove(struct lb_nat *nat, uint32_t ifindex);
+int lb_nat_singled_put(struct lb_nat *nat, const struct lb_nat_prefix *p);
+void lb_nat_singled_remove(struct lb_nat *nat, const struct lb_nat_prefix *p);
 int lb_nat_sysctls_put(struct lb_nat *nat, const struct lb_nat_sysctls *h);
 
 /*
