@@ -12,9 +12,10 @@
 
 #include "lib/reset.h"
 #include "steer/deliver.h"
+#include "steer/read.h"
 #include "steer/socket.h"
 
-/* The connections for which a packet has been steered. */
+/* The connections that such sockets have or had. */
 struct {
 	__uint(type, BPF_MAP_TYPE_LRU_HASH);
 	__uint(max_entries, LB_STEER_KNOWN_MAX);
@@ -42,14 +43,27 @@ static __always_inline bool steer_is_our_port(const struct lb_steer_state *state
 	return bpf_ntohs(port) >= state->port_min && bpf_ntohs(port) <= state->port_max;
 }
 
-/* A client connects to the backend itself, from a port that a socket of ours may have had. */
-static __always_inline void steer_forget(const struct steer_packet *syn)
+static __always_inline void steer_remember(const struct lb_steer_key *key)
+{
+	const __u8 nothing = 0;
+
+	bpf_map_update_elem(&lb_steer_known, key, &nothing, BPF_NOEXIST);
+}
+
+/*
+ * A SYN from one of our ports says whose connection this is from now on. One that arrives is from a
+ * client that connects to the backend itself.
+ */
+static __always_inline void steer_note_syn(struct __sk_buff *skb, const struct steer_packet *syn)
 {
 	struct lb_steer_key key = {.backend_port = syn->th.dest, .port = syn->th.source};
 
 	__builtin_memcpy(key.backend, syn->key.client, sizeof(key.backend));
 	__builtin_memcpy(key.client, syn->key.backend, sizeof(key.client));
-	bpf_map_delete_elem(&lb_steer_known, &key);
+	if (skb->ingress_ifindex)
+		bpf_map_delete_elem(&lb_steer_known, &key);
+	else if (steer_find_socket(skb, syn->ipv6, &key) == STEER_TRANSPARENT_SOCKET)
+		steer_remember(&key);
 }
 
 static __always_inline enum steer_verdict steer_judge(struct __sk_buff *skb, __u32 at,
@@ -63,19 +77,19 @@ static __always_inline enum steer_verdict steer_judge(struct __sk_buff *skb, __u
 	if (!state || !steer_read(skb, at, p))
 		return STEER_NOT_OURS;
 	if (p->th.syn && !p->th.ack) {
-		if (skb->ingress_ifindex && steer_is_our_port(state, p->th.source))
-			steer_forget(p);
+		if (steer_is_our_port(state, p->th.source))
+			steer_note_syn(skb, p);
 		return STEER_NOT_OURS;
 	}
 	if (!steer_is_our_port(state, p->key.port))
 		return STEER_NOT_OURS;
-	socket = steer_find_socket(skb, p);
+	socket = steer_find_socket(skb, p->ipv6, &p->key);
 	if (socket == STEER_PLAIN_SOCKET)
 		return STEER_NOT_OURS;
 	if (!bpf_map_lookup_elem(&lb_steer_known, &p->key)) {
 		if (socket == STEER_NO_SOCKET)
 			return STEER_NOT_OURS;
-		bpf_map_update_elem(&lb_steer_known, &p->key, &zero, BPF_NOEXIST);
+		steer_remember(&p->key);
 	}
 	/* All CPUs read this cache line, so it is written only once in a tick. */
 	now = bpf_ktime_get_coarse_ns();
@@ -166,7 +180,10 @@ int tc_steer_ip_out(struct __sk_buff *skb)
 SEC("tc")
 int tc_steer_lo_in(struct __sk_buff *skb)
 {
-	return skb->tc_index == LB_STEER_TURNED ? steer_deliver(skb) : TC_ACT_UNSPEC;
+	if (skb->tc_index != LB_STEER_TURNED)
+		return TC_ACT_UNSPEC;
+	/* The frame was addressed to another host, and the stack would drop it for that. */
+	return bpf_skb_change_type(skb, PACKET_HOST) ? TC_ACT_SHOT : steer_deliver(skb);
 }
 
 SEC("tc")

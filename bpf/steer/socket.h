@@ -3,12 +3,16 @@
 #ifndef LB_BPF_STEER_SOCKET_H
 #define LB_BPF_STEER_SOCKET_H
 
+#include <linux/bpf.h>
+#include <stdbool.h>
+
 #include <bpf/bpf_helpers.h>
 
 #include <bpf/bpf_core_read.h>
 
+#include <lb/steer.h>
+
 #include "lib/kernel.h"
-#include "steer/read.h"
 
 #pragma clang attribute push(__attribute__((preserve_access_index)), apply_to = record)
 
@@ -51,23 +55,23 @@ static __always_inline bool steer_is_transparent(struct bpf_sock *sk)
 	return BPF_CORE_READ_BITFIELD_PROBED((struct inet_sock___before_6_6 *)inet, transparent);
 }
 
-/* Looks for the socket of the connection that <p> belongs to. A listener does not count. */
-static __always_inline enum steer_socket steer_find_socket(struct __sk_buff *skb,
-							   const struct steer_packet *p)
+/* Looks for the socket of the connection <key>. A listener does not count. */
+static __always_inline enum steer_socket steer_find_socket(struct __sk_buff *skb, bool ipv6,
+							   struct lb_steer_key *key)
 {
 	enum steer_socket found = STEER_NO_SOCKET;
 	struct bpf_sock_tuple t = {};
 	struct bpf_sock *sk;
 
-	if (p->ipv6) {
+	if (ipv6) {
 		/* The members of the key have the order of those of struct bpf_sock_tuple. */
-		sk = bpf_skc_lookup_tcp(skb, (struct bpf_sock_tuple *)&p->key, sizeof(t.ipv6),
+		sk = bpf_skc_lookup_tcp(skb, (struct bpf_sock_tuple *)key, sizeof(t.ipv6),
 					BPF_F_CURRENT_NETNS, 0);
 	} else {
-		t.ipv4.saddr = p->key.backend[3];
-		t.ipv4.daddr = p->key.client[3];
-		t.ipv4.sport = p->key.backend_port;
-		t.ipv4.dport = p->key.port;
+		t.ipv4.saddr = key->backend[3];
+		t.ipv4.daddr = key->client[3];
+		t.ipv4.sport = key->backend_port;
+		t.ipv4.dport = key->port;
 		sk = bpf_skc_lookup_tcp(skb, &t, sizeof(t.ipv4), BPF_F_CURRENT_NETNS, 0);
 	}
 	if (!sk)
