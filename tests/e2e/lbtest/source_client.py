@@ -27,6 +27,9 @@ def routed_net(tag="kept"):
     try:
         run(*made.inside(LB), "sysctl", "-qw", "net.ipv4.ip_forward=0",
             "net.ipv6.conf.all.forwarding=0", "net.ipv4.conf.all.rp_filter=1")
+        # For a foreign address, neighbours are asked from a link-local one, which must be ready.
+        for device in ("lb0", "lb1"):
+            made.ip(LB, f"addr add fe80::1/64 dev {device} nodad")
         made.ip(BACKEND, f"-6 route add default via {OWN_ADDR[6]}")
         made.ip(CLIENT, f"-6 route add default via {LB_ADDR[6]}")
         made.ip(CLIENT, f"addr add {SECOND_CLIENT[4]}/24 dev eth0")
