@@ -43,7 +43,8 @@ static ssize_t ask_receive(struct mnl_socket *s, void *buf, size_t size)
 	return n;
 }
 
-int lb_netlink_ask(int bus, const struct nlmsghdr *request, mnl_cb_t fn, void *arg)
+/* Only with <strict> does the kernel filter a dump. */
+static int ask_once(int bus, int strict, const struct nlmsghdr *request, mnl_cb_t fn, void *arg)
 {
 	LB_AUTO(lb_netlink_close)
 	struct mnl_socket *s = mnl_socket_open2(bus, SOCK_CLOEXEC);
@@ -52,6 +53,7 @@ int lb_netlink_ask(int bus, const struct nlmsghdr *request, mnl_cb_t fn, void *a
 	int r;
 
 	if (!s || mnl_socket_bind(s, 0, MNL_SOCKET_AUTOPID) ||
+	    (strict && mnl_socket_setsockopt(s, NETLINK_GET_STRICT_CHK, &strict, sizeof(strict))) ||
 	    mnl_socket_sendto(s, request, request->nlmsg_len) < 0)
 		return -errno;
 	do {
@@ -63,6 +65,16 @@ int lb_netlink_ask(int bus, const struct nlmsghdr *request, mnl_cb_t fn, void *a
 			       arg);
 	} while (r > 0);
 	return r ? -errno : 0;
+}
+
+int lb_netlink_ask(int bus, const struct nlmsghdr *request, mnl_cb_t fn, void *arg)
+{
+	return ask_once(bus, false, request, fn, arg);
+}
+
+int lb_netlink_ask_filtered(int bus, const struct nlmsghdr *request, mnl_cb_t fn, void *arg)
+{
+	return ask_once(bus, true, request, fn, arg);
 }
 
 int lb_netlink_dump(int bus, const struct nlmsghdr *request, mnl_cb_t fn,

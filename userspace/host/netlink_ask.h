@@ -25,6 +25,8 @@ struct nlmsghdr *lb_netlink_request(void *buf, uint16_t type, uint16_t flags);
  * answered.
  */
 int lb_netlink_ask(int bus, const struct nlmsghdr *request, mnl_cb_t fn, void *arg);
+/* Like lb_netlink_ask(), for a dump that the kernel is to filter by the request's header. */
+int lb_netlink_ask_filtered(int bus, const struct nlmsghdr *request, mnl_cb_t fn, void *arg);
 /*
  * Like lb_netlink_ask(), for a dump. When a change interrupts the dump, the request is sent again,
  * a few times. <restart> (may be NULL) runs before each attempt, to discard the entries of the

@@ -1,0 +1,198 @@
+/* SPDX-License-Identifier: MIT */
+/* See networks.h. This file never reads the main table, which may have a million routes. */
+#include "host/networks.h"
+
+#include <pthread.h>
+#include <stdlib.h>
+#include <string.h>
+#include <sys/param.h>
+
+#include "base/clock.h"
+#include "host/netlink_ask.h"
+#include "host/route_message.h"
+
+/* The copy is used for so long, or for REST times as long as it took to make. */
+#define FRESH_NS 1000000000ull
+#define REST     200u
+/* A shorter prefix without a gateway is the way into a tunnel, and not a network of neighbours. */
+#define NETWORK_BITS_MIN 8u
+
+struct local_route {
+	struct lb_scope to;
+	enum lb_host_place place;
+};
+
+struct local_table {
+	struct local_route *all; /* <wide> prefixes, then single addresses in ascending order */
+	size_t count, room, wide;
+};
+
+static struct {
+	pthread_mutex_t reading; /* held by the thread that makes a new copy */
+	pthread_rwlock_t lock;   /* protects <table> */
+	struct local_table table;
+	uint64_t due_ns; /* atomic: when the next copy is made; 0: there is none yet */
+} local = {.reading = PTHREAD_MUTEX_INITIALIZER,
+	   .lock = PTHREAD_RWLOCK_WRITER_NONRECURSIVE_INITIALIZER_NP};
+
+static struct lb_scope networks_scope_of(const struct lb_addr *addr)
+{
+	struct lb_scope s = {.family = (uint8_t)addr->sa.sa_family};
+
+	s.bits = s.family == AF_INET6 ? 128 : 32;
+	if (s.family == AF_INET6)
+		memcpy(s.addr, &addr->in6.sin6_addr, sizeof(s.addr));
+	else
+		s.addr[0] = addr->in4.sin_addr.s_addr;
+	return s;
+}
+
+bool lb_network_has(const struct lb_scope *network, const struct lb_addr *addr)
+{
+	const struct lb_scope one = networks_scope_of(addr);
+
+	return network->family && lb_scope_has(network, one.family == AF_INET6, one.addr);
+}
+
+/* --- the local table -------------------------------------------------------------------------- */
+
+static bool networks_is_single(const struct lb_scope *s)
+{
+	return s->bits == (s->family == AF_INET6 ? 128 : 32);
+}
+
+static int networks_compare(const void *pa, const void *pb)
+{
+	const struct lb_scope *a = &((const struct local_route *)pa)->to;
+	const struct lb_scope *b = &((const struct local_route *)pb)->to;
+
+	if (networks_is_single(a) != networks_is_single(b))
+		return networks_is_single(a) ? 1 : -1;
+	if (a->family != b->family)
+		return a->family - b->family;
+	return memcmp(a->addr, b->addr, sizeof(a->addr));
+}
+
+static int networks_on_local_route(const struct nlmsghdr *n, void *arg)
+{
+	struct local_table *t = arg;
+	struct lb_route_message m;
+
+	if (n->nlmsg_type != RTM_NEWROUTE)
+		return MNL_CB_OK;
+	lb_route_message_parse(n, &m);
+	if (m.header.rtm_type != RTN_LOCAL && m.header.rtm_type != RTN_BROADCAST)
+		return MNL_CB_OK;
+	if (t->count == t->room) {
+		struct local_route *more = reallocarray(t->all, 2 * t->room + 16, sizeof(*more));
+
+		if (!more)
+			return MNL_CB_ERROR;
+		t->all = more;
+		t->room = 2 * t->room + 16;
+	}
+	t->all[t->count++] = (struct local_route){
+		m.to, m.header.rtm_type == RTN_LOCAL ? LB_HOST_HERE : LB_HOST_BROADCAST};
+	t->wide += !networks_is_single(&m.to);
+	return MNL_CB_OK;
+}
+
+/* Adds the local routes of both families to <t>. Returns 0 or -errno. */
+static int networks_read_local(struct local_table *t)
+{
+	LB_NETLINK_REQUEST buf[64];
+	struct nlmsghdr *n = lb_netlink_request(buf, RTM_GETROUTE, NLM_F_DUMP);
+	struct rtmsg *header = mnl_nlmsg_put_extra_header(n, sizeof(*header));
+
+	header->rtm_table = RT_TABLE_LOCAL;
+	return lb_netlink_ask_filtered(NETLINK_ROUTE, n, networks_on_local_route, t);
+}
+
+/* The caller holds local.reading. After an error the previous copy stays. */
+static void networks_renew(uint64_t now_ns)
+{
+	uint64_t began_ns = lb_clock_ns();
+	struct local_table fresh = {0}, unused;
+	int err = networks_read_local(&fresh);
+
+	unused = fresh;
+	if (!err && fresh.count) {
+		qsort(fresh.all, fresh.count, sizeof(*fresh.all), networks_compare);
+		pthread_rwlock_wrlock(&local.lock);
+		unused = local.table;
+		local.table = fresh;
+		pthread_rwlock_unlock(&local.lock);
+	}
+	free(unused.all);
+	__atomic_store_n(&local.due_ns, now_ns + MAX(FRESH_NS, REST * (lb_clock_ns() - began_ns)),
+			 __ATOMIC_RELEASE);
+}
+
+static void networks_keep_fresh(uint64_t now_ns)
+{
+	uint64_t due_ns = __atomic_load_n(&local.due_ns, __ATOMIC_ACQUIRE);
+
+	if (now_ns < due_ns)
+		return;
+	/* Threads wait only for the first copy. */
+	if (due_ns ? pthread_mutex_trylock(&local.reading) : pthread_mutex_lock(&local.reading))
+		return;
+	if (__atomic_load_n(&local.due_ns, __ATOMIC_RELAXED) == due_ns)
+		networks_renew(now_ns);
+	pthread_mutex_unlock(&local.reading);
+}
+
+static enum lb_host_place networks_find(const struct local_table *t, const struct lb_addr *addr)
+{
+	const struct local_route key = {.to = networks_scope_of(addr)}, *found = NULL;
+
+	if (t->count)
+		found = bsearch(&key, t->all + t->wide, t->count - t->wide, sizeof(key),
+				networks_compare);
+	for (size_t i = 0; i < t->wide && !found; i++)
+		if (lb_network_has(&t->all[i].to, addr))
+			found = &t->all[i];
+	return found ? found->place : LB_HOST_ELSEWHERE;
+}
+
+enum lb_host_place lb_host_place_of(const struct lb_addr *addr, uint64_t now_ns)
+{
+	enum lb_host_place place;
+
+	networks_keep_fresh(now_ns);
+	pthread_rwlock_rdlock(&local.lock);
+	place = networks_find(&local.table, addr);
+	pthread_rwlock_unlock(&local.lock);
+	return place;
+}
+
+/* --- the network of a peer -------------------------------------------------------------------- */
+
+static int networks_on_match(const struct nlmsghdr *n, void *network)
+{
+	struct lb_route_message m;
+
+	if (n->nlmsg_type != RTM_NEWROUTE)
+		return MNL_CB_STOP;
+	lb_route_message_parse(n, &m);
+	if (m.header.rtm_type == RTN_UNICAST && m.hops_count && !m.hops[0].gateway.family &&
+	    m.to.bits >= NETWORK_BITS_MIN)
+		*(struct lb_scope *)network = m.to;
+	return MNL_CB_STOP;
+}
+
+bool lb_host_network_of(const struct lb_addr *peer, struct lb_scope *ret)
+{
+	const struct lb_scope one = networks_scope_of(peer);
+	LB_NETLINK_REQUEST buf[128];
+	struct nlmsghdr *n = lb_netlink_request(buf, RTM_GETROUTE, 0);
+	struct rtmsg *header = mnl_nlmsg_put_extra_header(n, sizeof(*header));
+
+	header->rtm_family = one.family;
+	header->rtm_dst_len = one.bits;
+	header->rtm_flags = RTM_F_FIB_MATCH;
+	mnl_attr_put(n, RTA_DST, one.bits / 8u, one.addr);
+	*ret = (struct lb_scope){0};
+	(void)lb_netlink_ask(NETLINK_ROUTE, n, networks_on_match, ret);
+	return ret->family;
+}

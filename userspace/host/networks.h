@@ -1,0 +1,28 @@
+/* SPDX-License-Identifier: MIT */
+/* Tells where an address is, as the routes of this host say. Any thread. */
+#ifndef LB_HOST_NETWORKS_H
+#define LB_HOST_NETWORKS_H
+
+#include "base/addr.h"
+#include "host/scope.h"
+
+enum lb_host_place {
+	LB_HOST_ELSEWHERE,
+	LB_HOST_HERE,      /* an address of this host, also as part of a local prefix */
+	LB_HOST_BROADCAST, /* the broadcast address of one of its networks */
+};
+
+/*
+ * Looks <addr> up in a copy of the local routing table. That needs no system call, except when the
+ * copy is a second old at <now_ns>, which is of lb_clock_ns().
+ */
+enum lb_host_place lb_host_place_of(const struct lb_addr *addr, uint64_t now_ns);
+
+/*
+ * Asks the kernel for the network that this host shares with <peer>. False: there is none, because
+ * <peer> is behind a gateway, has no route, or is this host.
+ */
+bool lb_host_network_of(const struct lb_addr *peer, struct lb_scope *ret);
+bool lb_network_has(const struct lb_scope *network, const struct lb_addr *addr);
+
+#endif
