@@ -260,6 +260,7 @@ int lb_config_check(const struct lb_config *config, const struct lb_yaml_node *r
 		check_access_lists(&c, rule);
 		lb_config_check_probe(&config->rules[i], i, rule.node, notices);
 		lb_config_check_effect(&config->rules[i], i, rule.node, notices);
+		lb_config_check_source(&config->rules[i], i, rule.node, notices);
 	}
 	check_cluster(&c);
 	check_graft(&c);

@@ -36,6 +36,12 @@ void lb_config_check_effect(const struct lb_rule_config *rule, size_t index,
  */
 void lb_config_check_probe(const struct lb_rule_config *rule, size_t index,
 			   const struct lb_yaml_node *node, struct lb_config_notices *notices);
+/*
+ * Finds address families that `source: client` keeps apart. Implemented in config_check_source.c;
+ * called by lb_config_check().
+ */
+void lb_config_check_source(const struct lb_rule_config *rule, size_t index,
+			    const struct lb_yaml_node *node, struct lb_config_notices *notices);
 /* Checks the SNI routes. Implemented in config_check_sni.c; called by lb_config_check(). */
 int lb_config_check_sni(const struct lb_config *config, const struct lb_yaml_node *root,
 			struct lb_config_notices *notices);
