@@ -18,7 +18,7 @@ groups:
 
       - alert: ClientsNotServed
         expr: |
-          sum by (job, instance, rule) (rate(l4lb_ends_total{reason=~"no_backend|no_port|connect_failed|connect_timeout|backend_tls_failed|backend_limit|rule_limit|queue_full|queue_timeout"}[5m]))
+          sum by (job, instance, rule) (rate(l4lb_ends_total{reason=~"no_backend|no_port|no_source|no_way_back|client_no_way_back|connect_failed|connect_timeout|backend_tls_failed|backend_limit|rule_limit|queue_full|queue_timeout"}[5m]))
             / sum by (job, instance, rule) (rate(l4lb_connections_total[5m])) > 0.01
         for: 2m
         labels: {severity: warning}

@@ -164,6 +164,7 @@ int lb_worker_new(struct lb_worker **ret, const struct lb_worker_opts *opts)
 	lb_list_init(&w->listeners);
 	lb_list_init(&env->sessions);
 	lb_list_init(&env->walks);
+	lb_list_init(&env->probes.backends);
 	lb_handshake_row_init(&env->handshakes);
 	lb_recheck_init(env);
 	lb_slab_init(&env->slab, sizeof(struct lb_session));
@@ -474,6 +475,7 @@ void lb_worker_free(struct lb_worker **pw)
 	*pw = NULL;
 	if (w->env.carrier.loop) {
 		lb_listeners_stop(&w->listeners, false);
+		lb_way_back_probes_fini(&w->env);
 		lb_nat_flows_stop(w->env.nat_flows);
 		lb_flow_table_free(&w->env.flow_table);
 		if (w->ring.fd >= 0)

@@ -89,6 +89,12 @@ void lb_account_failed(struct lb_account *a, const struct lb_rule *rule, struct 
 		lb_rule_failed(rule, b, LB_FAILURE_CONNECT, 0);
 }
 
+void lb_account_unanswered(struct lb_account *a, const struct lb_rule *rule, struct lb_backend *b)
+{
+	lb_count(&lb_account_of(a, rule)->connect_failures, 1);
+	account_share(&b->counts.connect_failures, 1);
+}
+
 void lb_account_connected(struct lb_account *a, const struct lb_rule *rule, struct lb_backend *b,
 			  uint64_t us)
 {

@@ -391,6 +391,8 @@ READ(eligible, b->eligible)
 READ(lookups, __atomic_load_n(&b->entry->lookups, __ATOMIC_RELAXED))
 READ(lookup_failures, __atomic_load_n(&b->entry->lookup_failures, __ATOMIC_RELAXED))
 READ(draining, b->draining)
+READ(no_way_back, b->no_way_back)
+READ(masqueraded, b->masqueraded)
 READ(last_change, lb_causes_changed_s(b->entry))
 
 /* Writes the gauge of open flows, which stays once the backend has had one. */
@@ -488,6 +490,8 @@ static void metrics_backends(const struct view *v)
 	metrics_by_backend(v, LB_METRIC_BACKEND_DRAINING, metrics_read_draining, false);
 	metrics_drain_deadlines(v);
 	metrics_by_backend(v, LB_METRIC_BACKEND_LAST_CHANGE, metrics_read_last_change, true);
+	metrics_by_backend(v, LB_METRIC_BACKEND_NO_WAY_BACK, metrics_read_no_way_back, false);
+	metrics_by_backend(v, LB_METRIC_BACKEND_MASQUERADED, metrics_read_masqueraded, false);
 	metrics_backend_names(v);
 }
 

@@ -21,6 +21,8 @@ static const struct {
 	[LB_TROUBLE_DOWN] = {"down", LB_BACKEND_DOWN},
 	[LB_TROUBLE_EJECTED] = {"ejected", LB_BACKEND_EJECTED},
 	[LB_TROUBLE_REMOVED] = {"removed", LB_BACKEND_LEFT},
+	[LB_TROUBLE_NO_WAY_BACK] = {"no_way_back"},
+	[LB_TROUBLE_MASQUERADED] = {"masqueraded"},
 	[LB_TROUBLE_FAILING] = {"failing"},
 	[LB_TROUBLE_UNRESOLVED] = {"unresolved"},
 };
@@ -154,6 +156,32 @@ void lb_causes_flow_failed(struct lb_backend *b, const char *cause)
 	causes_end(c, b->entry, before);
 }
 
+/* Under the lock. <bit> is that of one of LB_TROUBLES_OF_SOURCE, or 0. */
+static void causes_set_source(struct lb_causes *c, unsigned int bit, const char *cause)
+{
+	for (enum lb_trouble t = 0; t < LB_TROUBLES_MAX_; t++)
+		if (BIT(t) & LB_TROUBLES_OF_SOURCE)
+			causes_set(c, t, BIT(t) == bit);
+	causes_copy_text(c->record.source, bit ? cause : "");
+	__atomic_store_n(&c->source, bit, __ATOMIC_RELAXED);
+}
+
+bool lb_causes_source(struct lb_backend *b, enum lb_trouble trouble, const char *cause)
+{
+	struct lb_causes *c = &b->causes;
+	unsigned int before;
+	bool had;
+
+	if (!cause && !lb_causes_has_source(c, trouble))
+		return false;
+	before = causes_begin(c);
+	had = lb_causes_has_source(c, trouble);
+	if (cause || had)
+		causes_set_source(c, cause ? BIT(trouble) : 0, cause);
+	causes_end(c, b->entry, before);
+	return had != (cause != NULL);
+}
+
 void lb_causes_looked_up(struct lb_pool_entry *e, uint32_t addresses, const char *cause)
 {
 	struct lb_causes *c = &e->causes;
@@ -182,12 +210,16 @@ void lb_causes_read(const struct lb_causes *c, struct lb_causes_record *ret)
 
 unsigned int lb_causes_shown(const struct lb_causes_record *r)
 {
-	unsigned int all = 0, others;
+	unsigned int all = 0;
 
 	for (enum lb_trouble t = 0; t < LB_TROUBLES_MAX_; t++)
 		all |= r->since_ms[t] ? BIT(t) : 0;
-	others = all & ~BIT(LB_TROUBLE_FAILING);
-	return others ? others : all;
+	return all & ~LB_TROUBLES_IN_SERVICE ? all & ~BIT(LB_TROUBLE_FAILING) : all;
+}
+
+bool lb_causes_has_source(const struct lb_causes *c, enum lb_trouble trouble)
+{
+	return __atomic_load_n(&c->source, __ATOMIC_RELAXED) & BIT(trouble);
 }
 
 uint64_t lb_causes_changed_s(const struct lb_pool_entry *e)
@@ -232,6 +264,8 @@ void lb_causes_restore(struct lb_backend *b, const struct lb_causes_record *was)
 	pthread_mutex_lock(&c->lock);
 	if (was->since_ms[LB_TROUBLE_FAILING] && !was->since_ms[LB_TROUBLE_DOWN])
 		causes_set_failing(c, true);
+	if (lb_backend_keeps_clients(b) && !c->source)
+		causes_set_source(c, lb_causes_shown(was) & LB_TROUBLES_OF_SOURCE, was->source);
 	if (!causes_restore(&c->record, was))
 		causes_date_entry(b->entry, (uint64_t)time(NULL));
 	pthread_mutex_unlock(&c->lock);

@@ -28,10 +28,17 @@ enum lb_trouble {
 	LB_TROUBLE_DOWN,
 	LB_TROUBLE_EJECTED,
 	LB_TROUBLE_REMOVED,
-	LB_TROUBLE_FAILING,    /* the last connect has failed */
-	LB_TROUBLE_UNRESOLVED, /* of an entry: its name stands for no address */
+	LB_TROUBLE_NO_WAY_BACK, /* its answers to clients' addresses do not come back: way_back.h */
+	LB_TROUBLE_MASQUERADED, /* NAT of this host hides the clients' addresses from it */
+	LB_TROUBLE_FAILING,     /* the last connect has failed */
+	LB_TROUBLE_UNRESOLVED,  /* of an entry: its name stands for no address */
 	LB_TROUBLES_MAX_
 };
+
+/* The troubles of `source: client`, as bits. A backend has one of them at most. */
+#define LB_TROUBLES_OF_SOURCE (1u << LB_TROUBLE_NO_WAY_BACK | 1u << LB_TROUBLE_MASQUERADED)
+/* The troubles with which a backend stays in service. */
+#define LB_TROUBLES_IN_SERVICE (LB_TROUBLES_OF_SOURCE | 1u << LB_TROUBLE_FAILING)
 
 struct lb_causes_record {
 	uint64_t since_ms[LB_TROUBLES_MAX_]; /* lb_clock_ms(); 0: it does not have this trouble */
@@ -39,15 +46,17 @@ struct lb_causes_record {
 	bool recovering;                     /* the last check has passed */
 	char asked[LB_CAUSE_MAX];            /* why the last failed check or look-up failed */
 	char flow[LB_CAUSE_MAX];             /* why the last failed connection failed */
+	char source[LB_CAUSE_MAX];           /* the cause of its trouble with `source: client` */
 };
 
 /* Of a backend or an entry. The members belong to causes.c. */
 struct lb_causes {
 	pthread_mutex_t lock;
 	struct lb_causes_record record;
-	uint64_t failed_ns; /* atomic: when the last connect failed; 0: one has succeeded since */
-	bool failed_in_tls; /* that connect failed after TCP's handshake */
-	uint64_t changed_s; /* atomic, of an entry: lb_causes_changed_s() */
+	uint64_t failed_ns;  /* atomic: when the last connect failed; 0: one has succeeded since */
+	bool failed_in_tls;  /* that connect failed after TCP's handshake */
+	unsigned int source; /* atomic: its bit of LB_TROUBLES_OF_SOURCE */
+	uint64_t changed_s;  /* atomic, of an entry: lb_causes_changed_s() */
 };
 
 void lb_causes_init(struct lb_causes *c);
@@ -70,6 +79,11 @@ void lb_causes_connect_failed(struct lb_backend *b, bool in_tls, const char *cau
 void lb_causes_connected(struct lb_backend *b, uint64_t ns);
 /* An open connection has failed in a way that counts for passive health. */
 void lb_causes_flow_failed(struct lb_backend *b, const char *cause);
+/*
+ * <b> has <trouble>, one of LB_TROUBLES_OF_SOURCE, because of <cause>; NULL: it does not have it.
+ * Returns whether that is news. Takes no lock to confirm that all is well.
+ */
+bool lb_causes_source(struct lb_backend *b, enum lb_trouble trouble, const char *cause);
 /* A look-up has left <e> with so many <addresses>. <cause>: why it failed; NULL: it did not. */
 void lb_causes_looked_up(struct lb_pool_entry *e, uint32_t addresses, const char *cause);
 
@@ -83,6 +97,8 @@ void lb_causes_read(const struct lb_causes *c, struct lb_causes_record *ret);
  * gets no clients, because none could show that it works again.
  */
 unsigned int lb_causes_shown(const struct lb_causes_record *r);
+/* Whether <c> has <trouble>, one of LB_TROUBLES_OF_SOURCE. Takes no lock. */
+bool lb_causes_has_source(const struct lb_causes *c, enum lb_trouble trouble);
 /* Returns when <e> or one of its backends last changed, in seconds since 1970. */
 uint64_t lb_causes_changed_s(const struct lb_pool_entry *e);
 

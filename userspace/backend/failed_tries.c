@@ -19,6 +19,7 @@ static const char *const tries_words[LB_TRY_FAILURES_MAX_] = {
 	[LB_TRY_REFUSED] = "refused",         [LB_TRY_TIMEOUT] = "timeout",
 	[LB_TRY_UNREACHABLE] = "unreachable", [LB_TRY_RESET] = "reset",
 	[LB_TRY_NO_PORT] = "no_port",         [LB_TRY_TLS] = "tls",
+	[LB_TRY_NO_WAY_BACK] = "no_way_back",
 };
 
 enum lb_try_failure lb_try_failure_of(int error)

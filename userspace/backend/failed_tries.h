@@ -21,7 +21,8 @@ enum lb_try_failure {
 	LB_TRY_RESET,
 	LB_TRY_NO_PORT, /* this host had no local port left */
 	LB_TRY_TLS,
-	LB_TRY_OTHER, /* another error of the system */
+	LB_TRY_NO_WAY_BACK, /* see way_back.h */
+	LB_TRY_OTHER,       /* another error of the system */
 	LB_TRY_FAILURES_MAX_
 };
 

@@ -200,6 +200,8 @@ int lb_pool_new_backend(struct lb_pool_entry *entry, const struct lb_rule_config
 	b->out = pool_first_state(rule, entry);
 	b->holders = 1;
 	lb_list_init(&b->node);
+	pthread_mutex_init(&b->network.lock, NULL);
+	lb_way_back_init(&b->way_back);
 	lb_causes_init(&b->causes);
 	lb_causes_follow(b);
 	pthread_mutex_lock(&b->pool->lock);
@@ -399,6 +401,8 @@ int lb_pool_new(struct lb_pool **ret)
 	if (!pool)
 		return -ENOMEM;
 	pthread_mutex_init(&pool->lock, NULL);
+	for (size_t i = 0; i < LB_ARRAY_SIZE(pool->witnesses); i++)
+		pthread_mutex_init(&pool->witnesses[i].lock, NULL);
 	lb_list_init(&pool->left);
 	lb_list_init(&pool->entries);
 	*ret = pool;
@@ -623,6 +627,8 @@ static void pool_add_to_row(struct lb_pool_row *rows, const struct lb_backend *b
 		return;
 	row->backends += in_set;
 	row->eligible += in_set && lb_backend_is_eligible(b);
+	row->no_way_back += in_set && lb_causes_has_source(&b->causes, LB_TROUBLE_NO_WAY_BACK);
+	row->masqueraded += in_set && lb_causes_has_source(&b->causes, LB_TROUBLE_MASQUERADED);
 	if (in_set && (__atomic_load_n(&b->out, __ATOMIC_RELAXED) & LB_BACKEND_DRAINS))
 		pool_add_drain(row, __atomic_load_n(&b->drain_until_ms, __ATOMIC_RELAXED));
 	row->active += lb_backend_active(b);

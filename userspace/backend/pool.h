@@ -36,6 +36,7 @@
 #include "backend/failures.h"
 #include "backend/label.h"
 #include "backend/times.h"
+#include "backend/way_back.h"
 #include "base/addr.h"
 #include "base/list.h"
 #include "config/config.h"
@@ -155,6 +156,9 @@ struct lb_backend {
 	struct lb_drain *drain;
 	uint64_t drain_until_ms; /* when its flows are cut, lb_clock_ms(); 0: never */
 	struct lb_causes causes;
+	/* Only for `source: client`. */
+	struct lb_origin_network network;
+	struct lb_way_back way_back;
 };
 
 struct lb_pool {
@@ -164,6 +168,9 @@ struct lb_pool {
 	uint32_t count;
 	struct lb_list left;    /* struct lb_backend: not in the set, but still referenced */
 	struct lb_list entries; /* struct lb_pool_entry, in the order of lb.yaml */
+	bool keeps_clients;     /* atomic: an entry has `source: client` */
+	/* Clients that any of its backends has answered at their own address; [1]: IPv6. */
+	struct lb_witnesses witnesses[2];
 };
 
 /* Makes an empty pool. Returns 0 or -ENOMEM. */
@@ -255,6 +262,8 @@ struct lb_pool_row {
 	uint32_t backends;           /* in the set */
 	uint32_t eligible;           /* in the set, and get new flows */
 	uint32_t draining;           /* in the set, and drain */
+	uint32_t no_way_back;        /* in the set, and have LB_TROUBLE_NO_WAY_BACK */
+	uint32_t masqueraded;        /* in the set, and have LB_TROUBLE_MASQUERADED */
 	/* when the first draining backend is cut, lb_clock_ms(); 0: never */
 	uint64_t drain_until_ms;
 	uint64_t active;

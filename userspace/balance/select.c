@@ -21,6 +21,8 @@
 #define SKIPPED_STICKY_MAX 4096u
 /* For so many backends, each search reads anew how many connections the kernel's program has. */
 #define REREAD_MAX 8u
+/* A client passes over at most so many turns of backends that its address cannot reach. */
+#define PASSED_MAX 512u
 
 /* --- picks, all under the lock ---------------------------------------------------------------- */
 
@@ -58,7 +60,7 @@ static bool select_suits(const struct lb_backend *b, const struct lb_select_ask 
 {
 	if (ask->ejected ? !select_is_last_resort(b, ask) : !select_is_eligible(b))
 		return false;
-	return !lb_tried_has(ask->tried, ask->tried_count, b->id);
+	return !lb_tried_has(ask->tried, ask->tried_count, b->id) && select_is_reachable(b, ask);
 }
 
 /* Whether <b> can take the connection of <ask> now. */
@@ -72,6 +74,28 @@ static struct lb_backend *select_next(struct lb_select *sel, const struct lb_sel
 				      uint32_t attempt)
 {
 	return sel->table.ops.next(sel->table.data, &sel->state, ask->source, attempt);
+}
+
+/*
+ * Returns the method's own pick. Where backends take turns, each address family goes through the
+ * turns by itself, so that the weights hold among the backends that its clients can reach.
+ */
+static struct lb_backend *select_own_pick(struct lb_select *sel, const struct lb_select_ask *ask)
+{
+	struct lb_balance_state state;
+	struct lb_backend *b;
+	uint32_t passed = 0;
+	uint64_t *turn;
+
+	if (!ask->origin || !sel->table.ops.has_own_turns || ask->backups == LB_SELECT_BACKUPS_ONLY)
+		return select_next(sel, ask, 0);
+	state = sel->state;
+	turn = &sel->family_turn[ask->origin->addr.sa.sa_family == AF_INET6];
+	do {
+		state.turn = (*turn)++;
+		b = sel->table.ops.next(sel->table.data, &state, ask->source, 0);
+	} while (b && !select_is_reachable(b, ask) && ++passed < PASSED_MAX);
+	return b;
 }
 
 static bool select_by_turn(const struct lb_backend *a, const struct lb_backend *b, uint64_t source)
@@ -221,12 +245,31 @@ static uint32_t select_tier_after(const struct lb_select *sel, uint32_t tier,
 	return lowest;
 }
 
+/* Whether <tier> has an eligible backend that the client's address can reach. */
+static bool select_reaches_tier(const struct lb_select *sel, uint32_t tier,
+				const struct lb_select_ask *ask)
+{
+	for (uint32_t i = 0; i < sel->pool->count; i++) {
+		const struct lb_backend *b = sel->pool->backends[i];
+
+		if (b->tier == tier && select_is_eligible(b) && select_is_reachable(b, ask))
+			return true;
+	}
+	return false;
+}
+
 /* Returns the tier that is to serve <ask>. */
 static uint32_t select_tier_for(const struct lb_select *sel, const struct lb_select_ask *ask)
 {
+	uint32_t tier;
+
 	if (ask->backups == LB_SELECT_BACKUPS_ONLY)
 		return select_tier_after(sel, 0, ask, true);
-	return lb_select_serving_tier(sel);
+	tier = lb_select_serving_tier(sel);
+	if (ask->origin && sel->table.backups == LB_BACKUPS_ALL &&
+	    !select_reaches_tier(sel, tier, ask))
+		return select_tier_after(sel, tier, ask, true);
+	return tier;
 }
 
 /* Whether <ask> goes on to a later tier, because <tier> has no capacity for it. */
@@ -254,7 +297,7 @@ static struct lb_backend *select_search(struct lb_select *sel, struct lb_backend
 
 static struct lb_backend *select_pick(struct lb_select *sel, const struct lb_select_ask *ask)
 {
-	struct lb_backend *first = select_next(sel, ask, 0), *b = first;
+	struct lb_backend *first = select_own_pick(sel, ask), *b = first;
 
 	if (first && (ask->backups == LB_SELECT_BACKUPS_ONLY || !select_can_take(sel, first, ask)))
 		b = select_search(sel, first, ask);
@@ -347,7 +390,7 @@ static struct lb_waiter *select_next_waiter(struct lb_select *sel)
 		w->backend = select_take(sel, &w->ask);
 		if (w->backend)
 			return w;
-		if (!w->ask.sticky && !w->ask.tried_count &&
+		if (!w->ask.sticky && !w->ask.tried_count && !w->ask.origin &&
 		    w->ask.backups != LB_SELECT_BACKUPS_ONLY)
 			return NULL;
 		if (w->ask.sticky && lb_select_sticky_backend(sel, &w->ask))
@@ -459,6 +502,17 @@ struct lb_backend *lb_select_take_ejected(struct lb_select *sel, const struct lb
 	}
 	select_unlock(sel);
 	return b;
+}
+
+bool lb_select_accepts_any(struct lb_select *sel, const struct lb_select_ask *ask)
+{
+	bool any;
+
+	select_lock(sel);
+	any = !(ask->sticky && lb_select_sticky_is_tied(sel, ask)) &&
+	      select_reaches_tier(sel, select_tier_for(sel, ask), ask);
+	select_unlock(sel);
+	return any;
 }
 
 bool lb_select_has_full(struct lb_select *sel, const struct lb_select_ask *ask)

@@ -64,6 +64,14 @@ struct lb_select_ask {
 	 * or waits for it. A backend that is selected instead becomes its own.
 	 */
 	struct lb_sticky_client *sticky;
+	/*
+	 * Where the client comes from; NULL: no backend has `source: client`. The connection gets
+	 * no backend that no address can be used for (backend/origin.h). Unless it <insists>, it
+	 * gets none without a way back to it either (backend/way_back.h). If that leaves none of
+	 * the tier that serves, it gets one of a later tier, but not with `backups: first`.
+	 */
+	const struct lb_origin *origin;
+	bool insists;
 };
 
 /* Starts with the current backends of <pool>, which must live longer. Returns 0 or -errno. */
@@ -135,6 +143,8 @@ void lb_select_sticky_failed(struct lb_select *sel, struct lb_sticky_client *c, 
  */
 struct lb_backend *lb_select_take_ejected(struct lb_select *sel, const struct lb_select_ask *ask,
 					  bool later, uint64_t now_ms);
+/* Whether <ask> accepts any backend of the tier that is to serve it, even a full one. */
+bool lb_select_accepts_any(struct lb_select *sel, const struct lb_select_ask *ask);
 /* Whether a backend that <ask> accepts is full. Any thread. */
 bool lb_select_has_full(struct lb_select *sel, const struct lb_select_ask *ask);
 /* Whether a backend is eligible whose tier comes after the one that serves. Any thread. */

@@ -40,6 +40,7 @@ struct lb_select {
 	struct select_table table;
 	struct lb_select_queue queue;
 	struct lb_balance_state state;
+	uint64_t family_turn[2];  /* replace state.turn for IPv4 and IPv6 clients with an origin */
 	uint64_t clock;           /* virtual time, see select_take_turn() */
 	struct lb_limits *limits; /* NULL: this node does not share its limits */
 	/*
@@ -83,6 +84,16 @@ static inline uint32_t select_limit(const struct lb_select *sel, const struct lb
 static inline bool select_is_eligible(const struct lb_backend *b)
 {
 	return lb_backend_is_eligible(b) && b->weight;
+}
+
+/* Whether the address of the client allows it to have <b>: see lb_select_ask.origin. */
+static inline bool select_is_reachable(const struct lb_backend *b, const struct lb_select_ask *ask)
+{
+	enum lb_origin_choice from = ask->origin ? lb_origin_foresee(ask->origin, b) : LB_FROM_OWN;
+
+	if (from != LB_FROM_CLIENT)
+		return from == LB_FROM_OWN;
+	return ask->insists || lb_way_back_verdict(&b->way_back, ask->origin) == LB_WAY_BACK_OPEN;
 }
 
 /* Whether <b> waits behind the tier of the table. */

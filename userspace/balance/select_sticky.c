@@ -11,7 +11,7 @@ static bool select_sticky_stays(const struct lb_select *sel, const struct lb_bac
 	/* A drain ends when the clients have left by themselves, or at its deadline. */
 	if (__atomic_load_n(&b->out, __ATOMIC_RELAXED) & ~LB_BACKEND_DRAINS)
 		return false;
-	if (lb_tried_has(ask->tried, ask->tried_count, b->id))
+	if (lb_tried_has(ask->tried, ask->tried_count, b->id) || !select_is_reachable(b, ask))
 		return false;
 	if (ask->backups == LB_SELECT_BACKUPS_ONLY)
 		return b->backup;
@@ -45,15 +45,33 @@ static bool select_sticky_ties(const struct lb_sticky_client *c, const struct lb
 	       b->config->check.enabled && lb_backend_active(b);
 }
 
+/*
+ * The client's address cannot reach <own>. That is no reason to move all clients to another server,
+ * unless none of them can. Only health checks move them off the one server that writes.
+ */
+static bool select_sticky_ties_address(const struct lb_backend *own,
+				       const struct lb_select_ask *ask)
+{
+	const struct lb_sticky *table = ask->sticky->table;
+
+	return lb_sticky_is_one_writer(table) ||
+	       (lb_sticky_is_one_client(table) &&
+		lb_way_back_verdict(&own->way_back, ask->origin) != LB_WAY_BACK_BACKEND);
+}
+
 bool lb_select_sticky_is_tied(const struct lb_select *sel, const struct lb_select_ask *ask)
 {
 	const struct lb_select_ask untried = {.sticky = ask->sticky};
 	const struct lb_backend *own;
 
-	if (!ask->tried_count)
+	if (!ask->tried_count && !ask->origin)
 		return false;
 	own = lb_select_sticky_backend(sel, &untried);
-	return own && select_sticky_ties(ask->sticky, own);
+	if (!own)
+		return false;
+	if (!select_is_reachable(own, ask))
+		return select_sticky_ties_address(own, ask);
+	return ask->tried_count && select_sticky_ties(ask->sticky, own);
 }
 
 void lb_select_sticky_failed(struct lb_select *sel, struct lb_sticky_client *c, uint64_t id)

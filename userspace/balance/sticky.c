@@ -25,6 +25,7 @@ struct lb_sticky {
 	struct lb_sticky_config config;
 	bool leaves_backups; /* atomic */
 	bool one_writer;     /* atomic */
+	bool one_client;     /* atomic */
 	uint64_t seed;       /* secret, so that no client can make the chains of others long */
 	struct lb_sticky_client **chains;
 	size_t chains_count; /* a power of two; it never shrinks */
@@ -237,6 +238,7 @@ void lb_sticky_configure(struct lb_sticky *t, const struct lb_rule_config *rule,
 	t->config = *fresh;
 	__atomic_store_n(&t->leaves_backups, leaves_backups, __ATOMIC_RELAXED);
 	__atomic_store_n(&t->one_writer, one_writer, __ATOMIC_RELAXED);
+	__atomic_store_n(&t->one_client, lb_sticky_joins_all(fresh), __ATOMIC_RELAXED);
 	pthread_mutex_unlock(&t->lock);
 	sticky_expire_all(t, now_ms);
 }
@@ -244,6 +246,11 @@ void lb_sticky_configure(struct lb_sticky *t, const struct lb_rule_config *rule,
 bool lb_sticky_leaves_backups(const struct lb_sticky *t)
 {
 	return __atomic_load_n(&t->leaves_backups, __ATOMIC_RELAXED);
+}
+
+bool lb_sticky_is_one_client(const struct lb_sticky *t)
+{
+	return __atomic_load_n(&t->one_client, __ATOMIC_RELAXED);
 }
 
 bool lb_sticky_is_one_writer(const struct lb_sticky *t)

@@ -51,6 +51,8 @@ bool lb_sticky_leaves_backups(const struct lb_sticky *t);
  * backend that has connections: a failed connect does not move them, or two servers would serve.
  */
 bool lb_sticky_is_one_writer(const struct lb_sticky *t);
+/* Whether the prefixes make all clients one sticky client. */
+bool lb_sticky_is_one_client(const struct lb_sticky *t);
 
 /* --- flows ------------------------------------------------------------------------------------ */
 

@@ -545,6 +545,65 @@ enum lb_conntrack_entry lb_conntrack_find(const struct lb_tuple *tuple)
 	return own != LB_CONNTRACK_NONE ? own : conntrack_find_by(tuple);
 }
 
+/* Returns the attribute of <type> among the <size> bytes of attributes at <all>, or NULL. */
+static const struct nlattr *conntrack_find_attribute(const void *all, size_t size, uint16_t type)
+{
+	const struct nlattr *attr = NULL; /* the name that the macro uses */
+
+	mnl_attr_for_each_payload(all, size)
+	{
+		if (mnl_attr_get_type(attr) == type)
+			return attr;
+	}
+	return NULL;
+}
+
+static const struct nlattr *conntrack_find_nested(const struct nlattr *in, uint16_t type)
+{
+	if (!in)
+		return NULL;
+	return conntrack_find_attribute(mnl_attr_get_payload(in), mnl_attr_get_payload_len(in),
+					type);
+}
+
+/* Sets the daddr of the struct lb_tuple <arg> to the address that the entry expects answers at. */
+static void conntrack_note_answered(const struct nlmsghdr *n, void *arg)
+{
+	const size_t skipped = sizeof(struct nfgenmsg);
+	struct lb_tuple *answers = arg;
+	const struct nlattr *a;
+
+	if (conntrack_error_of(n) || mnl_nlmsg_get_payload_len(n) < skipped)
+		return;
+	a = conntrack_find_attribute(mnl_nlmsg_get_payload_offset(n, skipped),
+				     mnl_nlmsg_get_payload_len(n) - skipped, CTA_TUPLE_REPLY);
+	a = conntrack_find_nested(conntrack_find_nested(a, CTA_TUPLE_IP),
+				  answers->ipv6 ? CTA_IP_V6_DST : CTA_IP_V4_DST);
+	if (a && mnl_attr_get_payload_len(a) <= sizeof(answers->daddr))
+		memcpy(answers->daddr, mnl_attr_get_payload(a), mnl_attr_get_payload_len(a));
+}
+
+bool lb_conntrack_rewrites_source(const struct lb_addr *own, const struct lb_addr *peer,
+				  struct lb_addr *ret)
+{
+	const bool ipv6 = own->sa.sa_family == AF_INET6;
+	const size_t size = ipv6 ? sizeof(own->in6.sin6_addr) : sizeof(own->in4.sin_addr);
+	struct lb_tuple sent = {.ipv6 = ipv6,
+				.sport = htons(lb_addr_port(own)),
+				.dport = htons(lb_addr_port(peer))};
+	struct lb_tuple answers;
+	REQUEST(r, 1);
+
+	memcpy(sent.saddr, ipv6 ? (const void *)&own->in6.sin6_addr : &own->in4.sin_addr, size);
+	memcpy(sent.daddr, ipv6 ? (const void *)&peer->in6.sin6_addr : &peer->in4.sin_addr, size);
+	answers = conntrack_reverse_of(&sent);
+	conntrack_build_find(&r, &sent);
+	(void)conntrack_ask(&r, conntrack_note_answered, &answers);
+	*ret = (struct lb_addr){.sa.sa_family = own->sa.sa_family};
+	memcpy(ipv6 ? (void *)&ret->in6.sin6_addr : &ret->in4.sin_addr, answers.daddr, size);
+	return memcmp(answers.daddr, sent.saddr, size) != 0;
+}
+
 /* Below, a set of connections has bit i for tuples[i]. */
 _Static_assert(LB_CONNTRACK_BATCH <= 64, "a set has a bit for each connection");
 

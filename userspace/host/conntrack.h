@@ -16,6 +16,7 @@
 #include <stddef.h>
 #include <stdint.h>
 
+#include "base/addr.h"
 #include "host/tuple.h"
 
 /*
@@ -67,6 +68,9 @@ enum lb_conntrack_entry {
  * that masquerading has given these addresses.
  */
 enum lb_conntrack_entry lb_conntrack_find(const struct lb_tuple *tuple);
+/* Whether NAT gives our connection from <own> to <peer> another source address: *ret, port 0. */
+bool lb_conntrack_rewrites_source(const struct lb_addr *own, const struct lb_addr *peer,
+				  struct lb_addr *ret);
 
 /*
  * Claims our ports of <count> connections that we may soon begin, LB_CONNTRACK_BATCH at most. Their

@@ -84,6 +84,10 @@ static int backend_set_choose_sources(const struct lb_backend_set *r, const stru
 					   .port_max = r->env->graft.port_max};
 	const struct lb_source_config source = lb_config_source(r->config, p->config);
 
+	if (!source.client) {
+		(void)lb_causes_source(b, LB_TROUBLE_NO_WAY_BACK, NULL);
+		(void)lb_causes_source(b, LB_TROUBLE_MASQUERADED, NULL);
+	}
 	return lb_sources_set(b, &env, source.own, source.count, source.client);
 }
 
@@ -544,6 +548,8 @@ int lb_backend_set_commit(struct lb_backend_set *r, struct lb_backend_set **old,
 			lb_pool_list_entry(r->places[i]->entry);
 	}
 	lb_select_set_backups(r->rule->select, config->backups);
+	__atomic_store_n(&r->rule->pool->keeps_clients, lb_config_rule_has_source_client(config),
+			 __ATOMIC_RELAXED);
 	r->in_force = true;
 	if (r->env->health)
 		one = backend_set_renew_all(r, checks_changed);

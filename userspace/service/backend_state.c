@@ -65,6 +65,10 @@ static void state_append_cause(struct lb_backend_state *s, enum lb_trouble troub
 	case LB_TROUBLE_REMOVED:
 		APPEND(s->cause, "a reload or a look-up has removed it");
 		break;
+	case LB_TROUBLE_NO_WAY_BACK:
+	case LB_TROUBLE_MASQUERADED:
+		APPEND(s->cause, "%s", r->source);
+		break;
 	case LB_TROUBLE_FAILING:
 		APPEND(s->cause, "%s", *r->flow ? r->flow : "cannot connect");
 		break;
@@ -84,7 +88,7 @@ void lb_backend_state_of(const struct lb_causes_record *record, bool drains_by_f
 	for (enum lb_trouble t = 0; t < LB_TROUBLES_MAX_; t++) {
 		if (!(shown & 1u << t))
 			continue;
-		if (t != LB_TROUBLE_FAILING)
+		if (!(LB_TROUBLES_IN_SERVICE & 1u << t))
 			APPEND(ret->state, "%s%s", *ret->state ? "+" : "", lb_trouble_word(t));
 		if (shown != 1u << t)
 			state_append_title(ret, t, state_age_ms(record->since_ms[t], now_ms));
@@ -95,7 +99,8 @@ void lb_backend_state_of(const struct lb_causes_record *record, bool drains_by_f
 	if (!*ret->state)
 		APPEND(ret->state, "up");
 	memcpy(ret->condition, ret->state, sizeof(ret->condition));
-	if (shown & 1u << LB_TROUBLE_FAILING)
-		APPEND(ret->condition, "+%s", lb_trouble_word(LB_TROUBLE_FAILING));
+	for (enum lb_trouble t = 0; t < LB_TROUBLES_MAX_; t++)
+		if (shown & LB_TROUBLES_IN_SERVICE & 1u << t)
+			APPEND(ret->condition, "+%s", lb_trouble_word(t));
 	ret->since_ms = state_age_ms(newest_ms, now_ms);
 }

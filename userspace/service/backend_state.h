@@ -11,7 +11,7 @@
 struct lb_backend_state {
 	/* "up", or all reasons why it gets no new flows: "draining+down" */
 	char state[LB_BACKEND_STATE_MAX];
-	/* the same, or "up+failing": it gets flows, but the last connect has failed */
+	/* the same, followed by the troubles with which it still gets flows: "up+failing" */
 	char condition[LB_BACKEND_STATE_MAX];
 	char cause[4 * LB_CAUSE_MAX]; /* printable ASCII; "": nothing is wrong */
 	uint64_t since_ms;            /* how long the condition has lasted */

@@ -30,11 +30,14 @@
 #include "nat/record.h"
 #include "rule/sticky.h"
 #include "session/connect_socket.h"
+#include "session/connect_source.h"
 
 /* Tries that fail at once make no event. After so many, the worker's other flows get a turn. */
 #define TRIES_AT_ONCE 32u
 /* Time between two looks of a session that is held back. */
 #define HELD_MS 5u
+/* The error for a backend that no address can be used for. No connect(2) of TCP returns it. */
+#define NO_SOURCE EDESTADDRREQ
 
 /* Makes <b>, which lb_select has just selected, the backend of this session, and counts the try. */
 static void connect_backend_set(struct lb_session *s, struct lb_backend *b)
@@ -106,7 +109,7 @@ static int connect_start_connect(struct lb_session *s, uint64_t ms)
 {
 	struct lb_loop *loop = s->env->carrier.loop;
 	struct lb_leg *leg = &s->pair.leg[LB_LEG_BACKEND];
-	LB_AUTO_CLOSE int fd = lb_connect_socket(s);
+	LB_AUTO_CLOSE int fd = lb_connect_source_choose(s) ? lb_connect_socket(s) : -NO_SOURCE;
 	int err;
 
 	if (fd < 0)
@@ -115,7 +118,7 @@ static int connect_start_connect(struct lb_session *s, uint64_t ms)
 	if (err)
 		return err;
 	(void)LB_TAKE_FD(fd); /* leg->watch has it now */
-	lb_timer_start(loop, &s->timer, ms);
+	lb_connect_source_wait(s, ms, 0);
 	return 0;
 }
 
@@ -179,6 +182,13 @@ static int connect_start_when_free(struct lb_session *s, uint64_t ms)
 /* The connect to s->backend could not begin. LB_STEP_NEXT: the caller should try the next one. */
 static enum lb_step connect_on_start_failed(struct lb_session *s, int err)
 {
+	/* The selection passes over such backends, unless a reload has just changed them. */
+	if (err == -NO_SOURCE) {
+		connect_backend_drop(s, true);
+		s->plan.uncounted++;
+		s->reason = LB_REASON_NO_SOURCE;
+		return LB_STEP_NEXT;
+	}
 	/*
 	 * If no local port is left towards this backend, another backend may still be reachable.
 	 * The backend is not to blame for that.
@@ -315,6 +325,7 @@ static enum lb_step connect_resume(struct lb_session *s, struct lb_nat *nat)
 	uint64_t ms = s->rule->config->timeouts.connect_ms, selected = 0;
 	struct lb_loop *loop = s->env->carrier.loop;
 	struct lb_nat_handed handed;
+	uint64_t waited_ms;
 	enum lb_step step;
 
 	/* The program has not seen the SYN as the listener got it. */
@@ -327,16 +338,18 @@ static enum lb_step connect_resume(struct lb_session *s, struct lb_nat *nat)
 	if (handed.backend < LB_NAT_BACKENDS_MAX)
 		selected = lb_nat_backend(nat, handed.backend)->id;
 	step = connect_try_from(s, selected);
+	waited_ms = handed.waited_ns / 1000000;
 	/* The try goes on. The socket gets half of its time at least: the path may be at fault. */
 	if (step == LB_STEP_WAIT && s->nat_unanswered && !s->held && s->backend &&
 	    s->backend->id == selected)
-		lb_timer_start(loop, &s->timer, ms - MIN(handed.waited_ns / 1000000, ms / 2));
+		lb_connect_source_wait(s, ms - MIN(waited_ms, ms / 2), waited_ms);
 	return step;
 }
 
 enum lb_step lb_connect_enter(struct lb_session *s)
 {
 	s->reason = LB_REASON_NO_BACKEND;
+	lb_connect_source_enter(s);
 	if (!s->sticky)
 		s->sticky = lb_rule_hold_client(s->route, &s->client, NULL);
 	/* A session that a limit has refused may enter a second time: see recheck.h. */
@@ -386,6 +399,7 @@ enum lb_step lb_connect_event(struct lb_session *s, unsigned int leg, uint32_t e
 	s->connected_ns = lb_loop_now_ns(s->env->carrier.loop);
 	lb_account_connected(&s->env->account, s->route, s->backend,
 			     (s->connected_ns - s->try_ns) / 1000);
+	lb_connect_source_connected(s);
 	if (s->env->limits->nat)
 		lb_nat_lease_earn(s->env->limits->nat, s->backend, backend->watch.fd, s->try_ns);
 	if (s->sticky)
@@ -428,6 +442,37 @@ static enum lb_step connect_on_held_timeout(struct lb_session *s)
 	return step == LB_STEP_NEXT ? connect_try_next(s) : step;
 }
 
+/*
+ * The backend has not answered. If it answers our own address, passive health must not eject it:
+ * it may serve other clients, and it has to return as soon as its routes are right.
+ */
+static enum lb_step connect_on_silence(struct lb_session *s, enum lb_silence silence)
+{
+	switch (silence) {
+	case LB_SILENCE_GOES_ON:
+		return LB_STEP_WAIT;
+	case LB_SILENCE_TIMEOUT:
+		connect_note_error(s, ETIMEDOUT);
+		s->reason = LB_REASON_CONNECT_TIMEOUT;
+		break;
+	case LB_SILENCE_UNEXPLAINED:
+		connect_note_failure(s, LB_TRY_TIMEOUT, ETIMEDOUT, NULL);
+		s->reason = LB_REASON_CONNECT_TIMEOUT;
+		break;
+	case LB_SILENCE_BACKEND:
+		connect_note_failure(s, LB_TRY_NO_WAY_BACK, 0, NULL);
+		lb_account_unanswered(&s->env->account, s->route, s->backend);
+		s->reason = LB_REASON_NO_WAY_BACK;
+		break;
+	case LB_SILENCE_CLIENT:
+		connect_note_failure(s, LB_TRY_NO_WAY_BACK, 0, NULL);
+		s->reason = LB_REASON_CLIENT_NO_WAY_BACK;
+		break;
+	}
+	connect_backend_drop(s, silence != LB_SILENCE_TIMEOUT);
+	return connect_try_next(s);
+}
+
 enum lb_step lb_connect_timeout(struct lb_session *s)
 {
 	if (s->held)
@@ -438,8 +483,5 @@ enum lb_step lb_connect_timeout(struct lb_session *s)
 		s->pausing = false;
 		return connect_try_next(s);
 	}
-	connect_note_error(s, ETIMEDOUT);
-	connect_backend_drop(s, false);
-	s->reason = LB_REASON_CONNECT_TIMEOUT;
-	return connect_try_next(s);
+	return connect_on_silence(s, lb_connect_source_timeout(s));
 }

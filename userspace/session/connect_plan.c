@@ -66,11 +66,19 @@ static bool plan_can_wait(const struct lb_session *s)
 	return s->rule->config->queue.max || lb_recheck_is_left(s);
 }
 
+/* Whether the last try has shown that its backend has no way back to the client. */
+static bool plan_found_no_way_back(const struct lb_session *s)
+{
+	return s->reason == LB_REASON_NO_WAY_BACK || s->reason == LB_REASON_CLIENT_NO_WAY_BACK;
+}
+
 static struct lb_select_ask plan_ask_of(const struct lb_session *s)
 {
 	return (struct lb_select_ask){
 		.source = plan_source_of(&s->client),
 		.sticky = s->sticky,
+		.origin = s->origin.kind != LB_ORIGIN_UNKNOWN ? &s->origin : NULL,
+		.insists = s->plan.insists,
 		.tried = lb_tried_ids(&s->plan.tried),
 		.tried_count = s->plan.tried.count,
 		.backups = plan_can_wait(s) ? LB_SELECT_BACKUPS_WHEN_DOWN
@@ -159,6 +167,11 @@ static struct lb_plan_step plan_backup(struct lb_session *s)
 	struct lb_select_standing failed = plan_standing(s);
 	bool checked = plan_is_checked(s, failed);
 
+	/* Checks will not find that out. The selection goes to a backup if nothing else is left. */
+	if (plan_found_no_way_back(s))
+		return failed.has_later && plan_retried(s) <= s->rule->config->retries
+			       ? plan_take(s, plan_ask_of(s))
+			       : plan_refusal;
 	if (checked && failed.serves && failed.has_later)
 		return plan_await_checks(s);
 	if (!plan_gets_extra_try(s, failed))
@@ -245,9 +258,20 @@ static struct lb_plan_step plan_last_resort(struct lb_session *s)
 
 /* --- the phases ------------------------------------------------------------------------------- */
 
+/* Whether the session would find a backend in another round. */
+static bool plan_has_next_round(const struct lb_session *s)
+{
+	struct lb_select_ask ask = plan_ask_of(s);
+
+	ask.tried_count = 0;
+	return !ask.origin || lb_select_accepts_any(s->route->select, &ask);
+}
+
 /* All backends that may serve the session have failed, and it has tries left. */
 static struct lb_plan_step plan_end_round(struct lb_session *s)
 {
+	if (plan_found_no_way_back(s) && !plan_has_next_round(s))
+		return plan_refusal;
 	/* A backend whose certificate was refused will not have a better one after a pause. */
 	if (plan_tries_each(s) || s->reason == LB_REASON_BACKEND_TLS_FAILED)
 		return plan_backup(s);
@@ -266,6 +290,22 @@ static struct lb_plan_step plan_end_round(struct lb_session *s)
 	return plan_continue_pause(s);
 }
 
+/*
+ * A client whose address matters has found no backend to try in this round. Routes may have changed
+ * since it began to avoid one, so it tries that rather than none.
+ */
+static struct lb_plan_step plan_insist(struct lb_session *s)
+{
+	struct lb_plan_step step;
+
+	s->plan.insists = true;
+	step = plan_take(s, plan_ask_of(s));
+	if (step.action == LB_PLAN_REFUSE && !s->tries &&
+	    lb_select_serving(s->route->select).tier != LB_SELECT_NO_TIER)
+		s->reason = LB_REASON_NO_SOURCE;
+	return step;
+}
+
 static struct lb_plan_step plan_retry(struct lb_session *s, uint64_t selected)
 {
 	struct lb_select_ask ask = plan_ask_of(s);
@@ -277,7 +317,11 @@ static struct lb_plan_step plan_retry(struct lb_session *s, uint64_t selected)
 		return plan_backup(s);
 	ask.selected = selected;
 	step = plan_take(s, ask);
-	return step.action == LB_PLAN_REFUSE && ask.tried_count ? plan_end_round(s) : step;
+	if (step.action != LB_PLAN_REFUSE)
+		return step;
+	if (ask.tried_count)
+		return plan_end_round(s);
+	return ask.origin && !plan_found_no_way_back(s) ? plan_insist(s) : step;
 }
 
 struct lb_plan_step lb_plan_next(struct lb_session *s, uint64_t selected)
@@ -287,6 +331,8 @@ struct lb_plan_step lb_plan_next(struct lb_session *s, uint64_t selected)
 
 	if (s->tries >= TRIES_MAX)
 		return plan_refusal;
+	if (plan_found_no_way_back(s))
+		p->insists = false;
 	if (p->pause_until_ms)
 		return plan_continue_pause(s);
 	if (p->phase == LB_PLAN_RETRIES) {

@@ -13,6 +13,9 @@
  * A pause is also spent on backends that were ejected for failed connects: these cannot harm the
  * client. A backend that accepts and then resets can, so it only serves as the last resort.
  *
+ * With `source: client`, a client passes over backends that cannot be reached from its address, and
+ * over those without a way back to it. If these are all it has, it insists on one of the latter.
+ *
  * This file never touches a descriptor or a timer. Worker's thread only.
  */
 #ifndef LB_SESSION_CONNECT_PLAN_H
@@ -37,6 +40,7 @@ struct lb_plan {
 	enum lb_reason reason;   /* the session's reason before those tries */
 	enum lb_plan_phase phase;
 	bool met_full; /* a backend that the client has not tried was full */
+	bool insists;  /* it accepts backends that it would avoid: lb_select_ask.insists */
 };
 
 struct lb_plan_step {

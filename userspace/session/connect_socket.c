@@ -89,13 +89,6 @@ static void connect_socket_tell(const struct lb_session *s, struct lb_source *fr
 		lb_ports_shared_count(from->ports));
 }
 
-/* Whether the connection leaves from the client's address. */
-static bool connect_socket_is_from_client(const struct lb_session *s,
-					  const struct lb_sources *sources)
-{
-	return sources->client;
-}
-
 static void connect_socket_tell_client(const struct lb_session *s, const struct lb_ports *ports)
 {
 	char backend[LB_BACKEND_NAME_MAX], client[LB_ADDR_STR_MAX];
@@ -146,7 +139,7 @@ int lb_connect_socket(struct lb_session *s)
 	/* No source addresses were set for this backend: the kernel picks address and port. */
 	if (!sources)
 		return lb_source_connect_port(&any, 0, &b->addr, connect_socket_prepare, s);
-	if (connect_socket_is_from_client(s, sources))
+	if (s->from_client)
 		return connect_socket_from_client(s, sources);
 	count = lb_sources_list(sources, from);
 	for (uint32_t i = 0;

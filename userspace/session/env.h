@@ -13,6 +13,7 @@
 #include "session/handshake_row.h"
 #include "session/recheck.h"
 #include "session/walk.h"
+#include "session/way_back_probes.h"
 
 struct lb_flow_table;
 struct lb_nat_flows;
@@ -44,6 +45,7 @@ struct lb_flow_env {
 	struct lb_slab shares; /* struct lb_bandwidth_share, for flows with a bandwidth limit */
 	struct lb_handshake_row handshakes;
 	struct lb_recheck recheck;
+	struct lb_way_back_probes probes;
 	struct lb_list sessions;          /* struct lb_session, oldest first */
 	struct lb_list walks;             /* struct lb_walk: all walks over <sessions> */
 	struct lb_walk stalled;           /* how far stalled.c has looked */

@@ -28,6 +28,8 @@
  *            recheck.c         checks a limit again before it refuses
  *   connect  connect.c         connects to the backend; after a        connect_failed,
  *            connect_plan.c    failure it tries again                  connect_timeout,
+ *            connect_source.c  chooses the address for                 no_source, no_way_back,
+ *                              `source: client`                        client_no_way_back,
  *                                                                      reset_by_client, full
  *   header   proxy_protocol    tells the backend in a PROXY header who reset_by_client,
  *   out      _stage.c          the client is                           reset_by_backend,

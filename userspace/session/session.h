@@ -28,6 +28,13 @@ enum lb_step {
 /* What a session has of its rule's `max_connections`. */
 enum lb_slot { LB_SLOT_NONE, LB_SLOT_AWAITED, LB_SLOT_HELD };
 
+/* The wait for an answer to the client's own address: see connect_source.h. In milliseconds. */
+struct lb_session_silence {
+	uint64_t since_ms; /* when the first SYN left */
+	uint64_t until_ms; /* when the try times out */
+	uint64_t ask_ms;   /* when it asks for probes again */
+};
+
 struct lb_session {
 	struct lb_pair pair;
 	struct lb_list node; /* in env->sessions */
@@ -45,16 +52,19 @@ struct lb_session {
 	struct lb_addr client;      /* its peer's address, or the source in the PROXY header */
 	struct lb_addr destination; /* the PROXY header's destination; no family: our listener */
 	bool client_named;          /* <client> is from a PROXY header */
-	struct lb_waiter waiter;    /* for the queue, while the rule or all backends are full */
-	bool waiting;               /* <waiter> waits for a backend */
-	uint64_t wait_until_ms;     /* when the wait in the queue times out */
-	bool pausing;               /* all backends failed: pause before trying again */
-	bool held;                  /* it has a backend, and waits while lb_select_is_held() */
-	uint64_t accept_ns;         /* when this daemon or an earlier one accepted the client */
-	uint64_t came_ns;           /* when the session began in this daemon */
-	uint64_t try_ns;            /* start of the current connect */
-	uint64_t connected_ns;      /* 0: never */
-	uint64_t counted_bytes[2];  /* bytes already in the counters */
+	bool from_client;           /* the current try leaves from origin.addr */
+	struct lb_origin origin; /* of <client>; only known where a backend has `source: client` */
+	struct lb_session_silence silence;
+	struct lb_waiter waiter;   /* for the queue, while the rule or all backends are full */
+	bool waiting;              /* <waiter> waits for a backend */
+	uint64_t wait_until_ms;    /* when the wait in the queue times out */
+	bool pausing;              /* all backends failed: pause before trying again */
+	bool held;                 /* it has a backend, and waits while lb_select_is_held() */
+	uint64_t accept_ns;        /* when this daemon or an earlier one accepted the client */
+	uint64_t came_ns;          /* when the session began in this daemon */
+	uint64_t try_ns;           /* start of the current connect */
+	uint64_t connected_ns;     /* 0: never */
+	uint64_t counted_bytes[2]; /* bytes already in the counters */
 	struct lb_bandwidth_share *bandwidth; /* NULL: no limit */
 	struct lb_tls *tls;                   /* held until the handshake with the client is over */
 	struct lb_backend_tls *backend_tls;   /* held until the session ends */

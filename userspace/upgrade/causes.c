@@ -13,8 +13,9 @@ static json_t *takeover_causes_pack(const struct lb_causes *causes)
 	json_t *j;
 
 	lb_causes_read(causes, &r);
-	j = json_pack("{s:I,s:s*,s:s*}", "changed_ms", (json_int_t)r.changed_ms, "asked",
-		      *r.asked ? r.asked : NULL, "flow", *r.flow ? r.flow : NULL);
+	j = json_pack("{s:I,s:s*,s:s*,s:s*}", "changed_ms", (json_int_t)r.changed_ms, "asked",
+		      *r.asked ? r.asked : NULL, "flow", *r.flow ? r.flow : NULL, "source",
+		      *r.source ? r.source : NULL);
 	for (enum lb_trouble t = 0; t < LB_TROUBLES_MAX_; t++)
 		if (r.since_ms[t])
 			json_object_set_new(j, lb_trouble_word(t),
@@ -42,6 +43,7 @@ static const struct lb_causes_record *takeover_causes_unpack(const json_t *j,
 	*r = (struct lb_causes_record){.changed_ms = takeover_causes_number(j, "changed_ms")};
 	takeover_causes_unpack_text(j, "asked", r->asked);
 	takeover_causes_unpack_text(j, "flow", r->flow);
+	takeover_causes_unpack_text(j, "source", r->source);
 	for (enum lb_trouble t = 0; t < LB_TROUBLES_MAX_; t++)
 		r->since_ms[t] = takeover_causes_number(j, lb_trouble_word(t));
 	return r;

@@ -22,6 +22,16 @@ static const struct meaning {
 	 "The kernel has selected the backend, and forwards the connection from its first packet "
 	 "on.",
 	 ""},
+	{"state", "failing", "The backend still gets clients, but the last connect has failed.",
+	 ""},
+	{"state", "no_way_back",
+	 "The backend has `source: client`, and its answers to clients do not come back through "
+	 "this host. Clients avoid it while they have another one.",
+	 "Add the route that `lbctl backends` names. The backend then returns by itself."},
+	{"state", "masqueraded",
+	 "The backend has `source: client`, but a NAT rule of this host replaces the clients' "
+	 "addresses.",
+	 "Exempt connections to the backend from that rule."},
 #define LB_WHY(symbol, word, help, advice) {"why", #word, help, advice},
 #include <lb/whys.def>
 #undef LB_WHY
