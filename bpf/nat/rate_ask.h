@@ -101,7 +101,7 @@ __noinline int nat_seed_share(__u32 index, const struct nat_quota_addr *client,
 	own = nat_own_rate(rule, client);
 	if (!own.token_ns)
 		return false;
-	standing = nat_find_share(rule, index, client, now, &share);
+	standing = nat_find_share(rule, client, now, &share);
 	if (standing == NAT_UNTRACKED)
 		return !nat_has_tokens(&own, *full_ns, 0, now);
 	q = nat_quota_at(share.at);

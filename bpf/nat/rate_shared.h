@@ -47,49 +47,49 @@ static __always_inline struct lb_rate nat_own_rate(const struct lb_nat_rule *rul
 	return own;
 }
 
-/* Reads the terms in force. The atomic additions are full barriers. */
-static __always_inline void nat_read_terms(struct lb_quota *q, __u64 now, struct lb_quota_now *ret)
+/*
+ * Reads the terms of the quota <at>. The atomic additions are full barriers. False: they keep
+ * changing, and *ret has no token. Not static: the verifier checks it once.
+ */
+__noinline int nat_read_terms(__u32 at, __u64 now, struct lb_quota_now *ret)
 {
-	__u32 version = __sync_fetch_and_add(&q->version, 0), before;
+	struct lb_quota *q = nat_quota_at(at);
 
+	if (!q || !ret)
+		return false;
 	for (int i = 0; i < LB_QUOTA_READS; i++) {
+		__u32 version = __sync_fetch_and_add(&q->version, 0);
+
 		lb_quota_at(&q->terms[version & 1], now / 1000, ret);
-		before = version;
-		version = __sync_fetch_and_add(&q->version, 0);
-		if (version == before)
-			return;
+		if (__sync_fetch_and_add(&q->version, 0) == version)
+			return true;
 	}
 	*ret = (struct lb_quota_now){.minted = q->spent, .lent = 1};
+	return false;
 }
 
-/* Fills in <share> from its <at>. Returns enum nat_standing. Not static: it is checked once. */
-__noinline int nat_read_share(__u32 index, const struct nat_quota_addr *client, __u64 now,
-			      struct nat_share *share)
+/* Finds the key of <client>, and fills in <ret>. */
+static __always_inline enum nat_standing nat_find_share(const struct lb_nat_rule *rule,
+							const struct nat_quota_addr *client,
+							__u64 now, struct nat_share *ret)
 {
-	const struct lb_nat_rule *rule = nat_rule_of(index);
-	struct lb_quota *q = share ? nat_quota_at(share->at) : NULL;
+	struct lb_quota *q;
 	__u32 differs = 0;
 
-	if (!rule || !share || !q)
+	ret->at = nat_find_quota(rule->shared_name, LB_SHARE_RATE, client);
+	q = nat_quota_at(ret->at);
+	if (!q)
 		return NAT_UNTRACKED;
-	nat_read_terms(q, now, &share->now);
-	if (!share->now.limit)
+	nat_read_terms(ret->at, now, &ret->now);
+	if (!ret->now.limit)
 		return NAT_UNNAMED;
 	for (int i = 0; i < 4; i++)
 		differs |= q->addr[i] ^ (client ? client->addr[i] : 0);
 	if (differs)
 		return NAT_UNTRACKED;
-	if (share->now.limit != (client ? rule->client_limit_id : rule->rule_limit_id))
+	if (ret->now.limit != (client ? rule->client_limit_id : rule->rule_limit_id))
 		return NAT_UNNAMED;
 	return *(volatile __u32 *)&q->seeded ? NAT_SEEDED : NAT_UNSEEDED;
-}
-
-static __always_inline enum nat_standing nat_find_share(const struct lb_nat_rule *rule, __u32 index,
-							const struct nat_quota_addr *client,
-							__u64 now, struct nat_share *ret)
-{
-	ret->at = nat_find_quota(rule->shared_name, LB_SHARE_RATE, client);
-	return ret->at == NAT_NO_QUOTA ? NAT_UNTRACKED : nat_read_share(index, client, now, ret);
 }
 
 /* --- a SYN ------------------------------------------------------------------------------------ */
@@ -109,7 +109,7 @@ __noinline int nat_has_share(__u32 index, const struct nat_quota_addr *client, _
 	own = nat_own_rate(rule, client);
 	if (!own.token_ns)
 		return true;
-	standing = nat_find_share(rule, index, client, now, &share);
+	standing = nat_find_share(rule, client, now, &share);
 	if (standing == NAT_UNTRACKED)
 		return nat_has_tokens(&own, full_ns, others, now);
 	q = nat_quota_at(share.at);
@@ -163,7 +163,7 @@ __noinline __u64 nat_take_share(__u32 index, const struct nat_quota_addr *client
 
 	if (!rule || !full_ns || !taken)
 		return now;
-	standing = nat_find_share(rule, index, client, now, &share);
+	standing = nat_find_share(rule, client, now, &share);
 	own = nat_own_rate(rule, client);
 	own_until = nat_take(&own, full_ns, now);
 	*taken = (struct nat_receipt){.at = NAT_NO_QUOTA, .own = !own_until};

@@ -102,6 +102,13 @@ class Cluster:
         wait_until(lambda: sum(len(d.live_flows("--carrier", carrier)) for d in self.daemons) ==
                    len(self.all()), 5 * PATIENCE, lambda: f"all are on {carrier}")
 
+    def assert_began(self, carrier, count):
+        """On `nat`, the kernels have begun at least <count> connections."""
+        on_nat = sum(d.metric("l4lb_nat_connections_total", what="established")
+                     for d in self.daemons)
+        print(f"{on_nat:.0f} on nat")
+        assert on_nat >= count if carrier == "nat" else not on_nat
+
     def all(self):
         return [s for held in self.held for s in held]
 
@@ -159,7 +166,7 @@ def test_a_client_may_use_its_whole_limit_at_any_node(cluster, carrier):
     assert cluster.echoes[0].most == LIMIT, cluster.echoes[0].most
 
 
-@pytest.mark.parametrize("carrier", lanes.CARRIERS)
+@pytest.mark.parametrize("carrier", [*lanes.CARRIERS, "nat"])
 def test_a_backend_limit_holds_under_a_storm_of_clients(cluster, carrier):
     """100 clients, most of them at the first node. All wait in the queue and are served."""
     cluster.start(carrier, backends=2, backend_connection_limit=LIMIT,
@@ -190,15 +197,45 @@ def test_a_backend_limit_holds_under_a_storm_of_clients(cluster, carrier):
     most = [e.most for e in cluster.echoes]
     print(f"served {served}, at most {most}")
     assert most == [LIMIT, LIMIT], most
+    # Clients that have waited are the daemon's. Those that come one by one are the kernel's.
+    cluster.fill(0, LIMIT)
+    cluster.assert_began(carrier, 2)
 
 
-def test_nodes_share_the_limit_of_a_whole_rule(cluster):
-    cluster.start("relay", backends=2, max_connections=LIMIT)
+@pytest.mark.parametrize("carrier", ["relay", "nat"])
+def test_nodes_share_the_limit_of_a_whole_rule(cluster, carrier):
+    cluster.start(carrier, backends=2, max_connections=LIMIT)
     cluster.fill(0, LIMIT)
     assert not any(cluster.open(node) for node in range(NODES))
     cluster.close_connections(0, 2)
     cluster.fill(1, 2)
     assert not any(cluster.open(node) for node in range(NODES))
+    cluster.assert_began(carrier, 3)
+
+
+@pytest.mark.parametrize("key", ["backend_connection_limit", "max_connections"])
+def test_connections_of_the_kernel_count_through_an_upgrade_and_a_crash(cluster, key):
+    cluster.start("nat", **{key: LIMIT})
+    cluster.fill(0, LIMIT)
+    cluster.assert_began("nat", 4)
+    assert_full(cluster)
+    wait_until(lambda: not cluster.daemons[0].live_flows("--carrier", "relay"), 5 * PATIENCE,
+               "the daemon's connections are grafted")
+    old = cluster.daemons[0]
+    cluster.daemons[0] = takeover.take_over(old)
+    takeover.wait_ended(old)
+    cluster.daemons[1].crash()
+    cluster.daemons[1].start()
+    cluster.wait_all_alive()
+
+    def all_is_lent():
+        return sum(r["lent"] for d in cluster.daemons[1:] for r in d.ctl("cluster")["limits"]) == 6
+    wait_until(all_is_lent, MOVES * PATIENCE, cluster.tables)
+    assert_full(cluster)
+    cluster.close_connections(0, 4)
+    cluster.fill(1, 4)
+    assert_full(cluster)
+    assert cluster.echoes[0].most == LIMIT
 
 
 def test_lbctl_cluster_shows_the_limit_of_a_backend(cluster):

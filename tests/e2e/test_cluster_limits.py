@@ -6,13 +6,15 @@ connect, also during a network partition and while daemons change.
 import json
 import os
 import re
+import signal
 import time
+from pathlib import Path
 
 import pytest
 
-from lbtest import takeover
+from lbtest import lane as lanes, takeover
 from lbtest.crowd import Crowd, Insistent, best_share, excess
-from lbtest.daemon import rule
+from lbtest.daemon import PROGRAM, rule
 from lbtest.nodes import OUTSIDE, Nodes
 from lbtest.process import BUILD, PATIENCE, wait_until
 
@@ -24,6 +26,8 @@ RATE = int(os.environ.get("LB_CLUSTER_RATE", "300"))
 BURST = RATE // 4
 SECONDS = 10
 SOURCES = [f"10.82.0.{110 + i}" for i in range(40)]
+PATHS = ["nat", pytest.param("relay", marks=pytest.mark.long)]
+OLD = os.environ.get("LB_OLD_BUILD")
 LIMITS = {
     "client": ({"requests_per_second": RATE, "burst": BURST}, [OUTSIDE]),
     "rule": ({"requests_per_second": RATE, "rule_requests_per_second": RATE, "rule_burst": BURST},
@@ -34,8 +38,8 @@ LIMITS = {
 class Cluster:
     """Nodes with one rule each, one backend for all of them, and clients."""
 
-    def __init__(self, folder, count=NODES):
-        self.nodes, self.folder, self.count = Nodes(count), folder, count
+    def __init__(self, folder, path, count=NODES):
+        self.nodes, self.folder, self.path, self.count = Nodes(count), folder, path, count
         self.daemons, self.crowd = [], None
         for s in SOURCES:
             self.nodes.outside.ip(None, f"addr add {s}/24 dev br0")
@@ -45,18 +49,25 @@ class Cluster:
 
     def rules(self, i, **limit):
         return [rule("r", f"{self.targets[i][0]}:{LISTEN}", [f"{OUTSIDE}:{BACK}"],
-                     acceleration="relay",
+                     acceleration=self.path,
                      rate_limit={"enabled": True, "cluster": True, **limit})]
 
-    def start(self, limit):
+    def start(self, limit, old=()):
+        """The nodes with the numbers in <old> run the build OLD."""
         key = self.folder / "cluster.key"
         key.write_text("33" * 32)
         key.chmod(0o600)
         self.daemons = [self.nodes.daemon(i, self.folder, self.rules(i, **limit),
                                           key_file=str(key), nodes=self.count)
                         for i in range(self.count)]
+        for d in (self.daemons[i] for i in old):
+            d.command[d.command.index(PROGRAM)] = Path(OLD).resolve() / "layer4-lb"
         for d in self.daemons:
             d.start()
+        lanes.skip_without(self.path, self.daemons[0])
+        self.wait_all_alive()
+
+    def wait_all_alive(self):
         wait_until(lambda: all(d.ctl("cluster")["cluster"]["alive"] == self.count
                                for d in self.daemons), 20 * PATIENCE, "all nodes are alive")
 
@@ -77,6 +88,19 @@ class Cluster:
                 for d in self.daemons]
         return min(r["burst"] + r["overshoot"] for r in rows if r)
 
+    def on_nat(self, node):
+        """How many connections the kernel of a node has begun."""
+        return self.daemons[node].metric("l4lb_nat_connections_total", what="established")
+
+    def assert_path(self, served):
+        """Clients that ask for more than the limit also get some tokens from the daemon."""
+        on_nat = sum(self.on_nat(i) for i in range(self.count))
+        print(f"{on_nat:.0f} of {served} on nat")
+        assert on_nat > served / 2 if self.path == "nat" else not on_nat
+
+    def borrowed(self, node):
+        return sum(r["borrowed"] for r in self.daemons[node].ctl("cluster")["limits"])
+
     def close(self):
         if self.crowd:
             self.crowd.stop()
@@ -86,9 +110,16 @@ class Cluster:
         self.nodes.close()
 
 
+@pytest.fixture(params=PATHS)
+def cluster(ready_to_test, folder, request):
+    f = Cluster(folder, request.param)
+    yield f
+    f.close()
+
+
 @pytest.fixture
-def cluster(ready_to_test, folder):
-    f = Cluster(folder)
+def three(ready_to_test, folder):
+    f = Cluster(folder, "nat", 3)
     yield f
     f.close()
 
@@ -114,6 +145,7 @@ def test_clients_get_the_whole_limit_at_all_nodes_and_at_one(cluster, of):
     allowed = cluster.allowed()
     table = cluster.daemons[3].lbctl("cluster").stdout
     crowd.stop()
+    cluster.assert_path(len(crowd.served))
     within(crowd.count(begin, moved), moved - begin)
     within(crowd.count(moved, end), end - moved)
     excess = crowd.excess(RATE)
@@ -126,15 +158,17 @@ def test_clients_get_the_whole_limit_at_all_nodes_and_at_one(cluster, of):
     assert float(found[4]) > RATE * 0.8 and float(found[7]) > RATE * 0.6, table
 
 
+@pytest.mark.parametrize("path", PATHS)
 @pytest.mark.parametrize("more", [{}, {"burst": 8}])
-def test_a_client_of_one_node_gets_its_limit(ready_to_test, folder, more):
+def test_a_client_of_one_node_gets_its_limit(ready_to_test, folder, more, path):
     """The kernel refuses most of the client's SYNs. It opens eight at a time and retries."""
     rate, nodes = 80, 4
-    cluster = Cluster(folder, nodes)
+    cluster = Cluster(folder, path, nodes)
     try:
         cluster.start({"connections_per_second": rate, **more})
         client = Insistent(cluster.targets[1], 8)
         served, refused = cluster.nodes.outside.call(None, lambda: client.run(12))
+        cluster.assert_path(len(served))
     finally:
         cluster.close()
     # In the first seconds, the node leases quota, and the client uses up its burst.
@@ -169,6 +203,7 @@ def test_a_partition_stays_within_the_reported_overshoot(cluster):
     end = time.monotonic()
     allowed = min(allowed, cluster.allowed())
     crowd.stop()
+    cluster.assert_path(len(crowd.served))
     # All nodes need more than their own quota, so none leases any to another.
     assert all(abs(s - RATE / NODES) < RATE / 1000 for s in shares), shares
     within(crowd.count(begin, apart), apart - begin)
@@ -206,12 +241,65 @@ def test_the_limit_holds_through_a_reload_and_an_upgrade(cluster):
     time.sleep(5)
     last = time.monotonic()
     crowd.stop()
+    cluster.assert_path(len(crowd.served))
     within(crowd.count(begin, changed), changed - begin, RATE // 2)
     within(crowd.count(changed, taken), taken - changed, RATE // 2)
     within(crowd.count(taken, end), end - taken, RATE // 2)
     assert lent > RATE / 2 / NODES * 0.9
     own = crowd.count(alone, last)
     assert RATE * (last - alone) * 0.95 <= own <= RATE * (last - alone) * 1.05 + RATE, own
+
+
+def borrow(cluster, rate):
+    """Clients of the first node, which owns a third of RATE, connect at <rate>."""
+    crowd = cluster.connect([OUTSIDE], rate, 0, 0)
+    wait_until(lambda: cluster.borrowed(0) >= min(rate, RATE * 0.95) - RATE / 3, 10 * PATIENCE,
+               "the first node has borrowed what it lacks")
+    return crowd
+
+
+def wait_served(crowd, count):
+    """Waits for <count> more connections. Returns how many it has seen."""
+    before = len(crowd.served)
+    wait_until(lambda: len(crowd.served) >= before + count, 20 * PATIENCE, "clients are served")
+    return len(crowd.served) - before
+
+
+@pytest.mark.parametrize("old", [(), pytest.param((1, 2), marks=pytest.mark.skipif(
+    not OLD, reason="LB_OLD_BUILD names no build of another version"))], ids=["alike", "old_build"])
+def test_the_kernel_spends_borrowed_quota(three, old):
+    three.start(LIMITS["client"][0], old)
+    crowd = borrow(three, RATE * 0.7)
+    wait_served(crowd, RATE)
+    before = three.on_nat(0)
+    served = wait_served(crowd, 2 * RATE)
+    on_nat = three.on_nat(0) - before
+    row, = three.daemons[0].ctl("cluster")["limits"]
+    print(f"{on_nat:.0f} of {served} on nat; {row}")
+    assert on_nat >= 0.9 * served
+    assert row["client"] == OUTSIDE and row["demand"] > RATE / 3, row
+
+
+def test_the_limit_holds_while_a_borrower_hangs_and_after_it_is_killed(three):
+    three.start(LIMITS["client"][0])
+    crowd = borrow(three, 2 * RATE)
+    allowed, first = three.allowed(), three.daemons[0]
+    first.process.signal(signal.SIGSTOP)
+    crowd.set_rates(RATE, RATE, RATE)
+    wait_until(lambda: not any(r["lent"] for d in three.daemons[1:]
+                               for r in d.ctl("cluster")["limits"]), 10 * PATIENCE,
+               "the leases have ended")
+    wait_served(crowd, 2 * RATE)
+    # The kernel's buckets outlive the daemon, so the next one has no burst to give.
+    first.crash()
+    first.start()
+    three.wait_all_alive()
+    wait_served(crowd, RATE)
+    crowd.stop()
+    excess = crowd.excess(RATE)
+    print(f"at most {excess:.1f} beyond the rate in any time, {allowed:.1f} allowed")
+    assert excess <= allowed
+    assert three.on_nat(0) > RATE / 3
 
 
 @pytest.mark.parametrize("key, more", [
