@@ -21,12 +21,11 @@
 
 /* Time for the probe from our own address. It is enough for three SYNs. */
 #define OWN_MS 4000u
-/* The others get half as long again as that one took, and a part of connect_ms within bounds. */
-#define GRACE_PARTS  20u
-#define GRACE_MIN_MS 10u
-#define GRACE_MAX_MS 100u
-/* Time between two looks for new suspects, and after a round that found the backend dead. */
-#define IDLE_MS 100u
+/* The shortest round, and the time between looks for new suspects: a part of connect_ms. */
+#define STEP_PARTS  20u
+#define STEP_MIN_MS 10u
+#define STEP_MAX_MS 100u
+/* Time after a round that found the backend dead. */
 #define DEAD_MS 1000u
 /* A backend without a way back gets EAGER_ROUNDS at the short interval, then the long one. */
 #define EAGER_ROUNDS 60u
@@ -144,12 +143,17 @@ static void prober_close(struct probe *one)
 	one->of->env->probes.sockets--;
 }
 
+static uint64_t prober_step_ms(const struct prober *p)
+{
+	uint64_t part = p->route->config->timeouts.connect_ms / STEP_PARTS;
+
+	return MIN(MAX(part, STEP_MIN_MS), STEP_MAX_MS);
+}
+
+/* How long the other probes still have when our own has just been accepted. */
 static uint64_t prober_grace_ms(const struct prober *p)
 {
-	uint64_t part = p->route->config->timeouts.connect_ms / GRACE_PARTS;
-
-	return (lb_loop_now_ms(prober_loop(p)) - p->began_ms) / 2 +
-	       MIN(MAX(part, GRACE_MIN_MS), GRACE_MAX_MS);
+	return (lb_loop_now_ms(prober_loop(p)) - p->began_ms) / 2 + prober_step_ms(p);
 }
 
 static void prober_on_event(struct lb_watch *w, uint32_t events)
@@ -307,7 +311,6 @@ static void prober_on_timer(struct lb_timer *t)
 	bool retries;
 
 	if (p->in_round) {
-		/* The next iteration is free of events for the sockets of this round. */
 		lb_timer_start(loop, t, prober_end_round(p) ? 0 : DEAD_MS);
 		return;
 	}
@@ -323,7 +326,7 @@ static void prober_on_timer(struct lb_timer *t)
 	if ((p->work.count || retries) && p->env->probes.sockets < SOCKETS_MAX)
 		prober_begin_round(p, retries);
 	else
-		lb_timer_start(loop, t, IDLE_MS);
+		lb_timer_start(loop, t, prober_step_ms(p));
 }
 
 void lb_way_back_probe(struct lb_flow_env *env, const struct lb_rule *route, struct lb_backend *b,
