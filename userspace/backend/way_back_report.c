@@ -18,7 +18,8 @@
 #define ASK_MS 1000u
 /* A rule may rewrite only some clients. So others disprove it only after this time. */
 #define MASQUERADED_MS 60000u
-#define TEXT_MAX       512
+/* Room for a sentence with four addresses. */
+#define TEXT_MAX (256 + 4 * LB_ADDR_STR_MAX)
 
 /* Whether <ms> have passed since *last_ms. Of several threads that ask at once, one gets true. */
 static bool report_is_due(uint64_t *last_ms, uint64_t ms, uint64_t now_ms)
