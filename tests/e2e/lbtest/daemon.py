@@ -35,10 +35,10 @@ _START_SECONDS = 60
 LOSSY = {"connect_ms": 15000 * PATIENCE, "handshake_ms": 10000 * PATIENCE}
 
 
-# With `auto`, the kernel begins most connections. It leaves them to the daemon when a rule limits
-# the connections of each client. No test reaches this limit.
-ACCEPTED = {"acceleration": "auto", "client_connection_limit": 100000}
-ACCEPTED_WHY = "client_limit"  # what their flows say in place of `none` and `short`
+# With `auto`, the kernel begins most connections. It leaves them to the daemon when a rule has
+# `bandwidth_limit`. Without a rate, nothing is slowed down, and the other paths stay open.
+ACCEPTED = {"acceleration": "auto", "bandwidth_limit": {"enabled": True}}
+ACCEPTED_WHY = "limited"  # what their flows say in place of `none` and `short`
 
 # For the section `graft`. By default the daemon makes the first connection to a backend, and one
 # more for each lease. With this, the path `nat` takes them all.
