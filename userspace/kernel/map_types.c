@@ -197,20 +197,32 @@ int lb_map_make_array(const struct bpf_object *object, const char *name, const c
 				entries, flags);
 }
 
-int lb_map_make_lru(const struct bpf_object *object, const char *name, const char *key,
-		    const char *value, uint32_t entries)
+static int types_make_keyed(const struct bpf_object *object, enum bpf_map_type type, uint32_t flags,
+			    const char *name, const char *key, const char *value, uint32_t entries)
 {
 	const struct btf *btf = bpf_object__btf(object);
 	int key_id = btf__find_by_name_kind(btf, key, BTF_KIND_STRUCT);
 	int value_id = btf__find_by_name_kind(btf, value, BTF_KIND_STRUCT);
-	LIBBPF_OPTS(bpf_map_create_opts, opts, .btf_fd = (uint32_t)btf__fd(btf),
+	LIBBPF_OPTS(bpf_map_create_opts, opts, .map_flags = flags, .btf_fd = (uint32_t)btf__fd(btf),
 		    .btf_key_type_id = (uint32_t)key_id, .btf_value_type_id = (uint32_t)value_id);
 
 	if (key_id < 0 || value_id < 0)
 		return MIN(key_id, value_id);
-	return bpf_map_create(BPF_MAP_TYPE_LRU_HASH, name,
-			      (uint32_t)btf__resolve_size(btf, (uint32_t)key_id),
+	return bpf_map_create(type, name, (uint32_t)btf__resolve_size(btf, (uint32_t)key_id),
 			      (uint32_t)btf__resolve_size(btf, (uint32_t)value_id), entries, &opts);
+}
+
+int lb_map_make_lru(const struct bpf_object *object, const char *name, const char *key,
+		    const char *value, uint32_t entries)
+{
+	return types_make_keyed(object, BPF_MAP_TYPE_LRU_HASH, 0, name, key, value, entries);
+}
+
+int lb_map_make_hash(const struct bpf_object *object, const char *name, const char *key,
+		     const char *value, uint32_t entries)
+{
+	return types_make_keyed(object, BPF_MAP_TYPE_HASH, BPF_F_NO_PREALLOC, name, key, value,
+				entries);
 }
 
 int lb_map_make_array_of(const struct lb_map_member *members, const char *name, uint32_t bytes,

@@ -33,6 +33,10 @@ int lb_map_make_array(const struct bpf_object *object, const char *name, const c
 int lb_map_make_lru(const struct bpf_object *object, const char *name, const char *key,
 		    const char *value, uint32_t entries);
 
+/* The same for a hash whose entries are allocated as they come. */
+int lb_map_make_hash(const struct bpf_object *object, const char *name, const char *key,
+		     const char *value, uint32_t entries);
+
 /* An unsigned number of 4 or 8 bytes in a struct. */
 struct lb_map_member {
 	const char *name; /* NULL: the list ends */
