@@ -13,6 +13,7 @@
  *	tc_nat_remind	no packet: the daemon lets it repeat a client's SYN
  *	tc_nat_sweep	no packet: the daemon lets it free the entries of flows that are over
  *	tc_nat_ask	no packet: token buckets for the daemon
+ *	tc_nat_conns	no packet: the daemon counts a client's connections
  *
  * The programs must never
  *  - begin a flow whose SYN has not reached the rule's listener (nat/tcp_ticket.h),
@@ -26,6 +27,7 @@
 #include "graft/icmp.h"
 #include "graft/read.h"
 #include "lib/acl.h"
+#include "nat/conns_ask.h"
 #include "nat/rate_ask.h"
 #include "nat/route.h"
 #include "nat/rule_limit.h"
@@ -146,7 +148,9 @@ static __always_inline __u32 nat_check_syn(struct __sk_buff *skb, struct nat_scr
 	why = rule->limit ? nat_check_rule_limit(index, 1) : 0;
 	if (why)
 		return why;
-	/* The daemon refuses the client, unless it has a token by then. */
+	/* The daemon refuses the client, unless it has a slot and a token by then. */
+	if (!nat_conns_has_room(&r->p, index))
+		return LB_NAT_COUNT_UP_CLIENT;
 	if (!nat_may_pass(r, index, now))
 		return LB_NAT_COUNT_UP_RATE;
 	return nat_find_route(skb, r);
@@ -399,14 +403,19 @@ static __always_inline int nat_begin(struct __sk_buff *skb, struct nat_scratch *
 	*(volatile __u32 *)&s->live = NAT_ALL_DEBTS | LB_NAT_BUSY;
 	nat_set_stage(g, LB_GRAFT_OPENING);
 	graft_key_of_answers(&g->leg[1], r->p.ipv6, &key);
-	if (r->o.fixed || graft_key_add(r->p.ipv6, &key, entry * 2, BPF_NOEXIST)) {
+	if (r->o.fixed)
+		why = LB_NAT_COUNT_UP_OPTIONS;
+	else if (graft_key_add(r->p.ipv6, &key, entry * 2, BPF_NOEXIST))
+		why = LB_NAT_COUNT_UP_FLOWS;
+	else if (!nat_conns_allow(s, entry, NAT_CONNS_BEGIN))
+		why = LB_NAT_COUNT_UP_CLIENT;
+	if (why) {
 		nat_give_up(g, s, entry);
 		nat_free_entry(entry);
 		/* Another CPU works on the same SYN, which the client has sent twice. */
 		if (graft_key_find(r->p.ipv6, &key))
 			return TC_ACT_SHOT;
-		return nat_give_back(skb, r,
-				     r->o.fixed ? LB_NAT_COUNT_UP_OPTIONS : LB_NAT_COUNT_UP_FLOWS);
+		return nat_give_back(skb, r, why);
 	}
 	__sync_fetch_and_add(&b->begun, 1);
 	nat_count(LB_NAT_COUNT_BEGUN);

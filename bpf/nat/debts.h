@@ -7,6 +7,7 @@
 #ifndef LB_BPF_NAT_DEBTS_H
 #define LB_BPF_NAT_DEBTS_H
 
+#include "nat/conns.h"
 #include "nat/maps.h"
 #include "nat/rate.h"
 
@@ -77,10 +78,14 @@ static __always_inline void nat_unlock(struct lb_nat_side *s)
 	__sync_fetch_and_and(&s->live, ~LB_NAT_BUSY);
 }
 
-static __always_inline __u32 nat_end_of(const struct lb_graft *g)
+static __always_inline __u32 nat_end_of(const struct lb_graft *g, const struct lb_nat_side *s)
 {
 	__u32 end = lb_graft_outcome_of(g);
 
+	if (s->refused == LB_NAT_REFUSED_CLIENT)
+		return LB_NAT_END_CLIENT_LIMIT;
+	if (s->refused)
+		return LB_NAT_END_RATE_LIMITED;
 	return end == LB_GRAFT_RESET_BY_BACKEND && !g->connect_us ? LB_NAT_END_FAILED : end;
 }
 
@@ -109,7 +114,7 @@ static __always_inline void nat_record(const struct lb_graft *g, struct lb_nat_s
 	r->rule_hash = g->rule_hash;
 	r->ipv6 = g->leg[0].fixed & LB_GRAFT_IPV6;
 	r->tries = g->tries;
-	r->end = s->refused ? LB_NAT_END_RATE_LIMITED : nat_end_of(g);
+	r->end = nat_end_of(g, s);
 	r->pad = 0;
 	r->accept_ns = g->accept_ns;
 	r->last_ns = g->leg[0].last_ns > g->leg[1].last_ns ? g->leg[0].last_ns : g->leg[1].last_ns;
@@ -143,6 +148,8 @@ __noinline __u32 nat_pay(__u32 entry, __u32 bits)
 		nat_leave_half(b, s);
 	if (b && owed & LB_NAT_SLOT)
 		nat_drop_slot(b);
+	if (owed & LB_NAT_SLOT)
+		nat_conns_pay(entry);
 	if (owed & LB_NAT_RECORD)
 		nat_record(g, s);
 	return live;

@@ -54,7 +54,7 @@ static __always_inline bool nat_is_over(const struct lb_graft *g, const struct l
 
 /*
  * Ends a handshake whose LB_NAT_BUSY the caller holds. The caller then has the entry, in stage
- * LB_GRAFT_TAKEN. There was no connection, so only a refusal for lack of a token is recorded.
+ * LB_GRAFT_TAKEN. There was no connection, so only a refusal by a limit is recorded.
  */
 static __always_inline void nat_give_up(struct lb_graft *g, struct lb_nat_side *s, __u32 entry)
 {
@@ -151,24 +151,40 @@ struct nat_sweep {
 	bool needed; /* a new flow waits for an entry */
 };
 
+/* Whether the first sweep that found the flow's reset was LB_GRAFT_LINGER_NS ago. */
+static __always_inline bool nat_reset_is_old(struct lb_graft *g, __u64 now)
+{
+	if (!g->due_ns)
+		g->due_ns = now + LB_GRAFT_LINGER_NS;
+	return g->due_ns <= now;
+}
+
 /*
  * Whether a reset was forged: its sender has gone on. It then counts no longer, and the flow takes
- * its slot at the backend again, unless another CPU has just recorded it.
+ * its slots in the limits again, unless another CPU has just recorded it.
  */
-static __always_inline bool nat_was_forged(struct lb_graft *g, struct lb_nat_side *s, __u64 now)
+static __always_inline bool nat_was_forged(struct lb_graft *g, struct lb_nat_side *s, __u32 entry,
+					   __u64 now)
 {
 	struct lb_nat_backend *b = nat_backend_of(s->backend);
+	__u32 live;
 
-	if (!lb_graft_reset_was_forged(g, now) || !b || !(s->live & LB_NAT_RECORD))
+	if (s->live != LB_NAT_RECORD || !b || !nat_reset_is_old(g, now) ||
+	    !lb_graft_reset_was_forged(g, now))
 		return false;
+	g->due_ns = 0;
 	for (int i = 0; i < 2; i++)
 		__sync_fetch_and_and(&g->leg[i].flags, ~LB_GRAFT_RST);
 	if (lb_graft_both_have(g, LB_GRAFT_FIN))
 		return true;
 	__sync_fetch_and_add(&b->flows, 1);
-	if (__sync_val_compare_and_swap(&s->live, LB_NAT_RECORD, LB_NAT_RECORD | LB_NAT_SLOT) !=
-	    LB_NAT_RECORD)
-		nat_drop_slot(b);
+	nat_conns_allow(s, entry, NAT_CONNS_RESUME);
+	live = __sync_val_compare_and_swap(&s->live, LB_NAT_RECORD, LB_NAT_RECORD | LB_NAT_SLOT);
+	if (live == LB_NAT_RECORD)
+		return true;
+	nat_drop_slot(b);
+	if (!(live & LB_NAT_SLOT))
+		nat_conns_pay(entry);
 	return true;
 }
 
@@ -196,7 +212,7 @@ static long nat_sweep_one(__u32 n, void *ctx)
 	if (g->owner != LB_GRAFT_BY_PROGRAM || g->stage == LB_GRAFT_FREE)
 		return 0;
 	if (lb_graft_has_ended(g)) {
-		if (nat_lingers(g, w) || nat_was_forged(g, s, w->now))
+		if (nat_was_forged(g, s, entry, w->now) || nat_lingers(g, w))
 			return 0;
 	} else if (s->live == LB_NAT_RECORD && nat_silence(g, w->now) > LB_GRAFT_LINGER_NS / 10) {
 		/* Both peers have closed. Relay does not wait for the last ACK either. */

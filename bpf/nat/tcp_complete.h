@@ -21,13 +21,15 @@ static __always_inline bool nat_acknowledges(const struct lb_graft *g, const str
 	       seq == backend->ack_max;
 }
 
-/* Whether the client has its token. It gets one only now, so that forged SYNs cost none. */
-static __always_inline bool nat_admits(struct lb_nat_side *s)
+/* Whether the client has its slot and its token. It gets them now, so that forged SYNs get none. */
+static __always_inline bool nat_admits(struct lb_nat_side *s, __u32 entry)
 {
 	struct lb_nat_rule *rule = s->rated ? nat_rule_of(s->rule) : NULL;
 	struct lb_nat_client *c;
 	__u64 until;
 
+	if (!s->refused && !nat_conns_allow(s, entry, NAT_CONNS_COMPLETE))
+		s->refused = LB_NAT_REFUSED_CLIENT;
 	if (!rule || s->refused)
 		return !s->refused;
 	c = nat_client_of(&s->client, 0);
@@ -58,7 +60,7 @@ __noinline int nat_passes(const struct packet *p)
 		return p->f.th.syn && !p->f.th.ack && !p->leg;
 	if (p->leg || !p->f.th.ack || p->f.th.syn || p->f.th.rst || !nat_lock(entry))
 		return !nat_is_half(entry) && *(volatile __u32 *)&g->stage == LB_GRAFT_FULL;
-	if (!nat_acknowledges(g, &p->f.th) || !nat_admits(s)) {
+	if (!nat_acknowledges(g, &p->f.th) || !nat_admits(s, entry)) {
 		nat_unlock(s);
 		return false;
 	}

@@ -107,7 +107,7 @@ static __always_inline bool nat_is_silent(struct __sk_buff *skb, struct nat_scra
 }
 
 /*
- * The client has completed the handshake without a token. Our stack knows no such connection, and
+ * The client has completed the handshake beyond a limit. Our stack knows no such connection, and
  * resets the backend when that repeats its SYN-ACK. It cannot reset a client of another host:
  * conntrack has seen only the SYN, so a firewall drops the client's packets as invalid.
  */

@@ -16,7 +16,8 @@
  *
  * ADMISSION. A flow begins only when its SYN has gone through this host's stack and has reached the
  * rule's listener: see bpf/nat/tcp_ticket.h. lb/nat_lease.h says when a backend may be used,
- * lb/nat_rule.h how its limit is kept, and lb/nat_rate.h how clients get tokens.
+ * lb/nat_rule.h how its limit is kept, and lb/nat_rate.h how clients get tokens. lb/nat_conns.h has
+ * the limit of each client's connections.
  *
  * HANDED. The listener keeps a SYN that the programs do not take, as without this path. The reason
  * is counted (enum lb_nat_counter), and lb_nat_handed tells it to the daemon. If the SYN has taken
@@ -141,6 +142,9 @@ enum {
 	LB_NAT_BUSY = 1 << 3    /* no debt: a program works on the handshake */
 };
 
+/* In lb_nat_side.refused: the client has as many connections as it may have. */
+#define LB_NAT_REFUSED_CLIENT 0x80u
+
 /* What a flow needs while it opens, and at its end. Two cache lines. */
 struct lb_nat_side {
 	__u32 live; /* atomic */
@@ -158,7 +162,7 @@ struct lb_nat_side {
 	__u8 option_len;  /* a multiple of 4 */
 	__u8 ecn;         /* bits of the SYN that ask for ECN: 1 ECE, 2 CWR, 4 AE */
 	__u8 rated;       /* 1: the connection needs a token of <client> */
-	__u8 refused;     /* enum lb_nat_token: the one that was missing */
+	__u8 refused;     /* the enum lb_nat_token that was missing, or LB_NAT_REFUSED_CLIENT */
 	__u8 options[40]; /* of the SYN, as the backend gets them */
 	struct lb_nat_failures failed;
 	struct lb_nat_client_key client;
@@ -174,6 +178,7 @@ enum lb_nat_end {
 	LB_NAT_END_SLOT,
 	LB_NAT_END_RATE_LIMITED, /* the client had no token when it completed the handshake */
 	LB_NAT_END_OPENING,      /* no end: a flow has begun in <entry>, see TIMEOUTS */
+	LB_NAT_END_CLIENT_LIMIT, /* the client was at its limit when it completed the handshake */
 	LB_NAT_END_MAX_
 };
 

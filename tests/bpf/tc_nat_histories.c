@@ -10,6 +10,7 @@
  * prints their packets. A history repeats exactly, except for who wins when two CPUs meet.
  */
 #include <inttypes.h>
+#include <sys/param.h>
 
 #include "base/hash.h"
 #include "other_cpu.h"
@@ -36,6 +37,7 @@ enum law {
 	LAW_COUNTS,
 	LAW_ENTRIES,
 	LAW_SOURCE,
+	LAW_CLIENT,
 	LAW_MAX_
 };
 
@@ -49,6 +51,7 @@ static const char *const laws[LAW_MAX_] = {
 	[LAW_COUNTS] = "the counts of a backend come back",
 	[LAW_ENTRIES] = "ports and pairs come back, each once",
 	[LAW_SOURCE] = "a backend sees the client's address if it has `source: client`, else ours",
+	[LAW_CLIENT] = "the client's count is that of its connections, within its limit",
 };
 
 /* How a backend treats a SYN. */
@@ -79,6 +82,7 @@ struct connection {
 static struct history {
 	uint64_t seed, random;
 	bool ipv6;
+	bool limited; /* the rule has `client_connection_limit`, at least at first */
 	uint32_t loss, forgery, races; /* in percent */
 	bool sources_change;           /* reloads switch `source: client` on and off */
 	uint32_t next_isn;
@@ -95,7 +99,9 @@ static struct history {
 		uint32_t records;
 		uint64_t bytes[2];
 	} logged[CLIENT_PORTS];
-	uint32_t broken; /* bits of enum law */
+	uint32_t accepted; /* connections that the client has in the daemon */
+	uint32_t most;     /* its highest limit so far; 0: it was without one */
+	uint32_t broken;   /* bits of enum law */
 } h;
 
 static bool trace;
@@ -286,7 +292,8 @@ static void on_record(void *arg, const struct lb_nat_record *r)
 {
 	uint32_t port = ntohs(r->client_port) - FIRST_PORT;
 
-	if (r->end == LB_NAT_END_OPENING || r->end == LB_NAT_END_FAILED)
+	if (r->end == LB_NAT_END_OPENING || r->end == LB_NAT_END_FAILED ||
+	    r->end == LB_NAT_END_CLIENT_LIMIT)
 		return;
 	require(LAW_RECORDS, port < CLIENT_PORTS);
 	h.logged[port % CLIENT_PORTS].records++;
@@ -361,12 +368,22 @@ static void judge_source(const struct segment *s)
 	}
 }
 
+/* Whether the program has answered a client's acknowledgement with a reset. */
+static bool is_refusal(const struct run *r)
+{
+	return r->code == TC_ACT_REDIRECT && is_client(&r->packet.s.from) &&
+	       !(r->packet.s.flags & RST) && read_frame(&r->out).flags & RST;
+}
+
 /* Judges a run that had the programs to itself. Handshakes may expire after some seconds. */
 static void judge_input(const struct run *r)
 {
 	const struct segment *s = &r->packet.s;
 	const struct connection *c = connection_of(s);
+	uint32_t limit = lb_nat_conns_rule(nat, RULE)->limit;
 
+	if (is_refusal(r))
+		require(LAW_HANDSHAKE, limit && SUM(flows) - SUM(half) + h.accepted >= limit);
 	if (c && c->awaited && !c->completed && is_client(&s->from) && s->flags == ACK &&
 	    s->ack == c->awaited && s->seq == c->first && h.passed_ns < 5 * SECOND)
 		require(LAW_HANDSHAKE, r->code == TC_ACT_REDIRECT);
@@ -470,7 +487,7 @@ static void deliver(void)
 	}
 	run_now(&r);
 	judge_input(&r);
-	if (p.s.flags & RST)
+	if (p.s.flags & RST || is_refusal(&r))
 		forget_awaited();
 	run_finish(&r, false);
 	run_finish(&r, true);
@@ -516,6 +533,48 @@ static void change_rule(void)
 	lb_nat_rule(nat, RULE)->tries = (uint8_t)(1 + below(4));
 }
 
+/* --- the client's limit ----------------------------------------------------------------------- */
+
+static int ask_about_client(struct lb_nat_conns_ask ask)
+{
+	struct end from = client(h.ipv6, 0);
+	struct lb_addr addr = addr_of(h.ipv6, &from);
+	lb_mapped_ip words;
+
+	lb_addr_to_bytes(&addr, (uint8_t *)words);
+	lb_nat_conns_key_of(RULE, words, &ask.key);
+	return lb_nat_conns_ask(nat, &ask);
+}
+
+/* A reload changes or removes the limit, or the client's connections in the daemon come and go. */
+static void change_client(void)
+{
+	__u32 *limit = &lb_nat_conns_rule(nat, RULE)->limit;
+
+	if (chance(30)) {
+		*limit = below(CLIENT_PORTS + 2);
+		h.most = *limit && h.most ? MAX(*limit, h.most) : 0;
+	} else if (h.accepted && chance(60)) {
+		ask_about_client((struct lb_nat_conns_ask){LB_NAT_CONNS_REMOVE, .count = 1});
+		h.accepted--;
+	} else {
+		h.accepted += ask_about_client((struct lb_nat_conns_ask){
+				      LB_NAT_CONNS_ADD, .count = 1, .max = *limit}) > 0;
+	}
+}
+
+/* Flows that began without a limit may be missing. */
+static void check_client(void)
+{
+	uint32_t open = (uint32_t)ask_about_client((struct lb_nat_conns_ask){LB_NAT_CONNS_READ});
+	uint32_t real = SUM(flows) - SUM(half) + h.accepted;
+
+	require(LAW_CLIENT, h.most ? open == real : open <= real);
+	require(LAW_CLIENT, !h.most || open <= h.most);
+}
+
+/* --- steps ------------------------------------------------------------------------------------ */
+
 static void pass_time(uint64_t ns)
 {
 	grow_older(ns);
@@ -532,11 +591,15 @@ static void step(void)
 		pass_time(times[below(sizeof(times) / sizeof(*times))]);
 	else if (chance(2))
 		change_rule();
+	else if (h.limited && chance(5))
+		change_client();
 	else if (!h.flying_count || chance(25))
 		peer_acts();
 	/* Most packets are quicker than the peers and the clock. */
 	for (uint32_t n = below(3); n && h.flying_count; n--)
 		deliver();
+	if (h.limited)
+		check_client();
 }
 
 /* --- the books -------------------------------------------------------------------------------- */
@@ -553,6 +616,9 @@ static int daemon_takes(uint32_t pair)
 	if (g->stage != LB_GRAFT_FULL || side->live != (LB_NAT_SLOT | LB_NAT_RECORD))
 		return -1;
 	side->live = 0;
+	h.accepted += ask_about_client(
+			      (struct lb_nat_conns_ask){LB_NAT_CONNS_INHERIT, .entry = pair}) > 0;
+	ask_about_client((struct lb_nat_conns_ask){LB_NAT_CONNS_PAY, .entry = pair});
 	lb_nat_backend(nat, side->backend)->flows--;
 	g->leg[0].flags |= LB_GRAFT_RST;
 	return ntohs(g->leg[1].dport) - (int)FIRST_PORT;
@@ -629,6 +695,9 @@ static void check_books(void)
 	for (uint32_t i = 0; i < BACKENDS; i++)
 		check_backend(i);
 	check_entries();
+	ask_about_client((struct lb_nat_conns_ask){LB_NAT_CONNS_REMOVE, .count = h.accepted});
+	require(LAW_CLIENT,
+		bpf_map_get_next_key(nat->conns_fd, NULL, &(struct lb_nat_conns_key){}) == -ENOENT);
 }
 
 /* --- histories -------------------------------------------------------------------------------- */
@@ -636,6 +705,8 @@ static void check_books(void)
 static void tables_clear(bool ipv6)
 {
 	nat_begin_test(ipv6);
+	lb_nat_conns_drop_tables(nat);
+	assert_int_equal(lb_nat_conns_open_tables(nat), 0);
 	while (!bpf_map_lookup_and_delete_elem(nat->free_fd, NULL, &(uint32_t){0}))
 		;
 }
@@ -653,6 +724,10 @@ static void history_begin(uint64_t seed)
 	h.races = chance(25) ? 15 : 0;
 	h.sources_change = chance(50);
 	h.next_isn = below(UINT32_MAX) * 2;
+	h.limited = chance(40);
+	h.most = h.limited ? 1 + below(CLIENT_PORTS) : 0;
+	*lb_nat_conns_rule(nat, RULE) =
+		(struct lb_nat_conns_rule){h.most, lb_nat_rule(nat, RULE)->name_hash};
 	for (uint32_t pair = 0; pair < GIVEN; pair++)
 		assert_int_equal(lb_nat_give(nat, pair), 0);
 	for (uint32_t i = 0; i < BACKENDS; i++) {

@@ -94,13 +94,19 @@ simple("least_connections", "A A A B B B", {"keep": True, **ANY}, backends=[A, B
        balance="least_connections")
 simple("random_two", "A A A B B B", {"keep": True, **ANY}, backends=[A, B], balance="random_two")
 simple("client_connection_limit", "A A reset", {"keep": True, "reason": "client_limit"},
-       path="client_limit", client_connection_limit=2)
+       client_connection_limit=2)
 SHARES = {"top": {"cluster": {**CLUSTER["cluster"], "nodes": 2}}}  # the other node is missing
 simple("cluster_limits", "A A A reset", FULL, **SHARES, backend_connection_limit=6,
        connection_limits={"cluster": True})
 simple("cluster_rule_limit", "A A A reset", {"keep": True, "reason": "rule_limit"}, **SHARES,
        max_connections=6, connection_limits={"cluster": True})
 simple("same_host_bypass", "A A", path="same_host", graft=None, same_host_bypass=True)
+
+
+@row(**SHARES, client_connection_limit=12, connection_limits={"cluster": True})
+def cluster_client_limit(s):
+    s.also = {"client_limit"}  # beyond half of the node's quota, until the daemon shares the client
+    s.expect("A A A A A A reset", keep=True, reason="client_limit")
 
 
 @row(backends=[A, B, C], balance="source_hash")

@@ -567,7 +567,7 @@ static const struct lb_schema_key rule_keys[] = {
 	 RANGE(0, CONNECTIONS), .def = "0", EVERY_PATH,
 	 .help = "Largest number of open connections to each backend. 0 means no limit."},
 	{"client_connection_limit", NUMBER(lb_rule_config, client_connection_limit),
-	 RANGE(0, CONNECTIONS), .def = "0", UP_TO(GRAFT, CLIENT_LIMIT),
+	 RANGE(0, CONNECTIONS), .def = "0", EVERY_PATH,
 	 .help = "Largest number of open connections from each client. A client is an IPv4 address "
 		 "or an IPv6 /64 network. 0 means no limit."},
 	{"connection_limits", BLOCK(lb_rule_config, connection_limits, connection_limits_block),

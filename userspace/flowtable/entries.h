@@ -47,6 +47,7 @@ struct lb_graft_owner {
 	 */
 	bool vacated;
 	bool counts_client; /* the flow counts as a connection of its client */
+	bool client_waits;  /* its client is left to lb_flow_table_inherit_client() */
 	uint32_t asked; /* the last change of routes that the flow table has handled; 0: none yet */
 };
 

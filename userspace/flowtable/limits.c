@@ -61,6 +61,17 @@ static void limits_client_in(struct lb_flow_table *ft, uint32_t entry)
 	owner->counts_client = limit && lb_client_connection_limit_adopt(limit, &client);
 }
 
+void lb_flow_table_inherit_client(struct lb_flow_table *ft, uint32_t entry)
+{
+	struct lb_graft_owner *owner = lb_grafts_owner(ft->grafts, entry);
+	struct lb_client_connection_limit *limit = limits_client_limit(owner);
+	struct lb_addr client;
+
+	limits_client_of(ft, entry, &client);
+	owner->client_waits = false;
+	owner->counts_client = limit && lb_client_connection_limit_inherit(limit, &client, entry);
+}
+
 void lb_flow_table_enter_limits(struct lb_flow_table *ft, uint32_t entry)
 {
 	struct lb_graft_owner *owner = lb_grafts_owner(ft->grafts, entry);
@@ -72,7 +83,8 @@ void lb_flow_table_enter_limits(struct lb_flow_table *ft, uint32_t entry)
 	lb_pool_put(&hold);
 	if (owner->rule)
 		lb_rule_limit_adopt(owner->rule->limit);
-	limits_client_in(ft, entry);
+	if (!owner->client_waits)
+		limits_client_in(ft, entry);
 }
 
 void lb_flow_table_count_clients(struct lb_flow_table *ft, const struct lb_rule *rule)
@@ -160,7 +172,7 @@ void lb_flow_table_leave(struct lb_flow_table *ft, uint32_t entry)
 	lb_rule_release_client(&owner->sticky);
 	lb_account_route(ft->opts.account, rule, -1);
 	owner->rule = NULL;
-	owner->counted = false;
+	owner->counted = owner->client_waits = false;
 	if (limits_began_as_nat(ft, entry))
 		__atomic_fetch_sub(&ft->grafts->kept_of_nat, 1, __ATOMIC_RELAXED);
 	__atomic_fetch_sub(&ft->grafts->kept, 1, __ATOMIC_RELAXED);

@@ -21,6 +21,11 @@ void lb_flow_table_enter(struct lb_flow_table *ft, uint32_t entry, const struct 
  * no configuration any more. So it can still be named, and drained.
  */
 void lb_flow_table_enter_unknown(struct lb_flow_table *ft, uint32_t entry);
+/*
+ * Counts a flow for its client that has entered with lb_graft_owner.client_waits, and was claimed
+ * from the path `nat` since. The client's count never has the flow twice.
+ */
+void lb_flow_table_inherit_client(struct lb_flow_table *ft, uint32_t entry);
 /* Stops counting the graft, and drops the reference to its backend. */
 void lb_flow_table_leave(struct lb_flow_table *ft, uint32_t entry);
 

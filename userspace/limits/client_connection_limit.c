@@ -9,23 +9,13 @@
 #include <string.h>
 
 #include "base/cleanup.h"
+#include "limits/client_counts.h"
 #include "limits/client_key.h"
-#include "limits/client_table.h"
-
-struct client {
-	struct lb_client client;
-	uint32_t connections;
-	/*
-	 * If nodes share the limit: the connections that this client may have here. Valid only
-	 * while <sharing> equals that of the limit.
-	 */
-	uint32_t max, sharing;
-};
 
 struct lb_client_connection_limit {
 	pthread_mutex_t lock; /* protects the members below; taken after the lock of <limits> */
 	uint32_t max;         /* atomic; UINT32_MAX: no limit */
-	struct lb_client_table table;
+	struct lb_client_counts counts;
 	struct lb_limits *limits; /* atomic; NULL: the limit is not shared */
 	uint32_t sharing;         /* how often sharing has begun */
 	/*
@@ -35,27 +25,6 @@ struct lb_client_connection_limit {
 	uint32_t told_size;
 	struct lb_limits_holder holder;
 };
-
-static struct client *client_limit_find(struct lb_client_connection_limit *l,
-					const struct lb_addr *addr)
-{
-	struct lb_client *c = lb_client_table_find(&l->table, addr);
-
-	return c ? lb_container_of(c, struct client, client) : NULL;
-}
-
-/* Adds a client with its first connection. NULL: no memory. */
-static struct client *client_limit_add(struct lb_client_connection_limit *l,
-				       const struct lb_addr *addr)
-{
-	struct client *c = calloc(1, sizeof(*c));
-
-	if (!c)
-		return NULL;
-	c->connections = 1;
-	lb_client_table_add(&l->table, &c->client, addr);
-	return c;
-}
 
 static struct lb_limits *client_limit_limits_of(const struct lb_client_connection_limit *l)
 {
@@ -75,13 +44,13 @@ static bool client_limit_is_limit(uint32_t max)
 }
 
 /*
- * Whether <c> uses more than half of <max>, so that sharing must begin. The rest leaves time to get
- * quota from other nodes. Half of <max> is also within this node's own quota after one more node
- * has joined.
+ * Whether a client's <connections> are more than half of <max>, so that sharing must begin. The
+ * rest leaves time to get quota from other nodes. Half of <max> is also within this node's own
+ * quota after one more node has joined.
  */
-static bool client_limit_is_near(const struct client *c, uint32_t max)
+static bool client_limit_is_near(uint32_t connections, uint32_t max)
 {
-	return c->connections > max / 2;
+	return connections > max / 2;
 }
 
 static struct lb_client_connection_limit *client_limit_owner_of(struct lb_limits_holder *h)
@@ -99,9 +68,13 @@ static struct lb_share_label client_limit_label_of(const struct lb_client_connec
 	return label;
 }
 
-static void client_limit_set_share(const struct lb_client_connection_limit *l, struct client *c,
-				   uint32_t max)
+static void client_limit_set_share(const struct lb_client_connection_limit *l,
+				   const struct lb_addr *client, uint32_t max)
 {
+	struct lb_client_count *c = lb_client_counts_find(&l->counts, client);
+
+	if (!c)
+		return;
 	c->max = max;
 	c->sharing = l->sharing;
 }
@@ -111,16 +84,12 @@ static void client_limit_use(struct lb_limits_holder *h, const struct lb_share_l
 {
 	struct lb_client_connection_limit *l = client_limit_owner_of(h);
 	struct lb_addr addr;
-	struct client *c;
 
 	lb_addr_from_bytes(&addr, label->addr, 0);
 	ret->most = client_limit_is_limit(client_limit_max_of(l)) ? client_limit_max_of(l) : 0;
 	pthread_mutex_lock(&l->lock);
-	c = client_limit_find(l, &addr);
-	if (c) {
-		client_limit_set_share(l, c, max);
-		ret->used = c->connections;
-	}
+	client_limit_set_share(l, &addr, max);
+	ret->used = lb_client_counts_read(&l->counts, &addr);
 	pthread_mutex_unlock(&l->lock);
 }
 
@@ -130,18 +99,18 @@ struct announcement {
 	uint64_t now_us;
 };
 
-static void client_limit_announce(struct lb_client *client, void *arg)
+static void client_limit_announce(void *arg, const uint8_t key[16], uint32_t connections)
 {
-	const struct client *c = lb_container_of(client, struct client, client);
 	struct announcement *a = arg;
-	struct lb_share_label label = client_limit_label_of(a->l, client->key);
+	struct lb_share_label label = client_limit_label_of(a->l, key);
 	const struct lb_share_ask ask = {.key = lb_share_key(&label),
 					 .limit.most = client_limit_max_of(a->l),
 					 .label = &label};
 
-	(void)lb_limits_follow(a->limits, &ask,
-			       client_limit_is_near(c, lb_limits_own(a->limits, ask.limit.most)),
-			       a->now_us);
+	(void)lb_limits_follow(
+		a->limits, &ask,
+		client_limit_is_near(connections, lb_limits_own(a->limits, ask.limit.most)),
+		a->now_us);
 }
 
 static void client_limit_announce_soon(struct lb_client_connection_limit *l)
@@ -165,7 +134,7 @@ static void client_limit_look(struct lb_limits_holder *h, struct lb_limits *limi
 
 	pthread_mutex_lock(&l->lock);
 	if ((strangers || l->told_size != size) && client_limit_is_limit(client_limit_max_of(l)))
-		lb_client_table_each(&l->table, client_limit_announce, &a);
+		lb_client_counts_each(&l->counts, client_limit_announce, &a);
 	l->told_size = size;
 	pthread_mutex_unlock(&l->lock);
 }
@@ -177,24 +146,17 @@ struct entry {
 
 static enum lb_limits_verdict client_limit_take_shared(void *arg, uint32_t max, bool shared)
 {
-	enum lb_limits_verdict v = LB_LIMITS_REFUSED;
 	struct entry *e = arg;
-	struct client *c;
+	uint32_t connections;
 
 	pthread_mutex_lock(&e->l->lock);
-	c = client_limit_find(e->l, e->client);
-	if (!c && max)
-		c = client_limit_add(e->l, e->client);
-	else if (c && c->connections < max)
-		c->connections++;
-	else
-		c = NULL;
-	if (c)
-		v = client_limit_is_near(c, max) ? LB_LIMITS_NEAR : LB_LIMITS_TAKEN;
-	if (c && shared)
-		client_limit_set_share(e->l, c, max);
+	connections = lb_client_counts_add(&e->l->counts, e->client, max);
+	if (connections && shared)
+		client_limit_set_share(e->l, e->client, max);
 	pthread_mutex_unlock(&e->l->lock);
-	return v;
+	if (!connections)
+		return LB_LIMITS_REFUSED;
+	return client_limit_is_near(connections, max) ? LB_LIMITS_NEAR : LB_LIMITS_TAKEN;
 }
 
 /*
@@ -204,17 +166,14 @@ static enum lb_limits_verdict client_limit_take_shared(void *arg, uint32_t max, 
 static bool client_limit_take_own(struct lb_client_connection_limit *l, struct lb_limits *limits,
 				  const struct lb_addr *client)
 {
-	struct client *c;
+	uint32_t half = lb_limits_own(limits, client_limit_max_of(l)) / 2;
+	const struct lb_client_count *c;
 	bool ok;
 
 	pthread_mutex_lock(&l->lock);
-	c = client_limit_find(l, client);
-	if (c && c->sharing == l->sharing)
-		ok = c->connections < c->max;
-	else
-		ok = c && c->connections < lb_limits_own(limits, client_limit_max_of(l)) / 2;
-	if (ok)
-		c->connections++;
+	c = lb_client_counts_find(&l->counts, client);
+	ok = c &&
+	     lb_client_counts_add(&l->counts, client, c->sharing == l->sharing ? c->max : half);
 	pthread_mutex_unlock(&l->lock);
 	return ok;
 }
@@ -263,11 +222,6 @@ void lb_client_connection_limit_share(struct lb_client_connection_limit *l,
 
 /* --- the interface ---------------------------------------------------------------------------- */
 
-static void client_limit_free_client(struct lb_client *c)
-{
-	free(lb_container_of(c, struct client, client));
-}
-
 int lb_client_connection_limit_new(struct lb_client_connection_limit **ret, uint32_t max)
 {
 	LB_AUTO(lb_client_connection_limit_free)
@@ -278,7 +232,7 @@ int lb_client_connection_limit_new(struct lb_client_connection_limit **ret, uint
 		return -ENOMEM;
 	pthread_mutex_init(&l->lock, NULL);
 	l->max = max;
-	err = lb_client_table_init(&l->table);
+	err = lb_client_counts_init(&l->counts);
 	if (err)
 		return err;
 	*ret = LB_TAKE_PTR(l);
@@ -293,7 +247,7 @@ void lb_client_connection_limit_free(struct lb_client_connection_limit **pl)
 		return;
 	*pl = NULL;
 	lb_client_connection_limit_share(l, NULL, NULL);
-	lb_client_table_fini(&l->table, client_limit_free_client);
+	lb_client_counts_fini(&l->counts);
 	pthread_mutex_destroy(&l->lock);
 	free(l);
 }
@@ -301,23 +255,27 @@ void lb_client_connection_limit_free(struct lb_client_connection_limit **pl)
 void lb_client_connection_limit_set(struct lb_client_connection_limit *l, uint32_t max)
 {
 	__atomic_store_n(&l->max, max ? max : UINT32_MAX, __ATOMIC_RELAXED);
-	client_limit_announce_soon(l);
+	pthread_mutex_lock(&l->lock);
+	lb_client_counts_set_limit(&l->counts, max);
+	l->told_size = 0;
+	pthread_mutex_unlock(&l->lock);
+}
+
+void lb_client_connection_limit_set_nat(struct lb_client_connection_limit *l, struct lb_nat *nat,
+					uint32_t rule)
+{
+	pthread_mutex_lock(&l->lock);
+	lb_client_counts_set_nat(&l->counts, nat, rule, client_limit_max_of(l));
+	pthread_mutex_unlock(&l->lock);
 }
 
 static bool client_limit_take(struct lb_client_connection_limit *l, const struct lb_addr *client,
 			      uint32_t max)
 {
-	struct client *c;
 	bool ok;
 
 	pthread_mutex_lock(&l->lock);
-	c = client_limit_find(l, client);
-	if (!c) {
-		ok = client_limit_add(l, client) != NULL;
-	} else {
-		ok = c->connections < max;
-		c->connections += ok;
-	}
+	ok = lb_client_counts_add(&l->counts, client, max);
 	pthread_mutex_unlock(&l->lock);
 	return ok;
 }
@@ -340,17 +298,38 @@ bool lb_client_connection_limit_adopt(struct lb_client_connection_limit *l,
 	return client_limit_take(l, client, UINT32_MAX);
 }
 
+/*
+ * Whether the cluster has yet to hear of <client>. The kernel may have admitted it by the whole
+ * limit, just before sharing began. The caller holds the lock.
+ */
+static bool client_limit_is_unannounced(const struct lb_client_connection_limit *l,
+					const struct lb_addr *client)
+{
+	const struct lb_client_count *c = lb_client_counts_find(&l->counts, client);
+	const struct lb_limits *limits = client_limit_limits_of(l);
+
+	return limits && c && c->sharing != l->sharing &&
+	       client_limit_is_near(c->connections, lb_limits_own(limits, client_limit_max_of(l)));
+}
+
+bool lb_client_connection_limit_inherit(struct lb_client_connection_limit *l,
+					const struct lb_addr *client, uint32_t entry)
+{
+	bool inherited;
+
+	pthread_mutex_lock(&l->lock);
+	inherited = lb_client_counts_inherit(&l->counts, client, entry);
+	if (inherited && client_limit_is_unannounced(l, client))
+		l->told_size = 0;
+	pthread_mutex_unlock(&l->lock);
+	return inherited || lb_client_connection_limit_adopt(l, client);
+}
+
 void lb_client_connection_limit_release(struct lb_client_connection_limit *l,
 					const struct lb_addr *client)
 {
-	struct client *c;
-
 	pthread_mutex_lock(&l->lock);
-	c = client_limit_find(l, client);
-	if (c && !--c->connections) {
-		lb_client_table_remove(&l->table, &c->client);
-		free(c);
-	}
+	lb_client_counts_remove(&l->counts, client);
 	pthread_mutex_unlock(&l->lock);
 }
 
@@ -359,7 +338,7 @@ size_t lb_client_connection_limit_clients(struct lb_client_connection_limit *l)
 	size_t n;
 
 	pthread_mutex_lock(&l->lock);
-	n = l->table.count;
+	n = l->counts.table.count;
 	pthread_mutex_unlock(&l->lock);
 	return n;
 }

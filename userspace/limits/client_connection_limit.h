@@ -6,6 +6,9 @@
  * The nodes of a cluster may share the limit (cluster/limits). Then this node has its own quota,
  * and quota that it leases from others.
  *
+ * For a rule on the path `nat`, the kernel has the sum of each client's connections there and here
+ * (lb/nat_conns.h), and each change is a system call.
+ *
  * This file knows no descriptor, session or clock. Any thread may call these functions.
  */
 #ifndef LB_LIMITS_CLIENT_CONNECTION_LIMIT_H
@@ -19,6 +22,7 @@
 #include "cluster/limits.h"
 
 struct lb_client_connection_limit;
+struct lb_nat;
 
 /* Makes a limit of <max> connections for each client. Returns 0 or -errno. */
 int lb_client_connection_limit_new(struct lb_client_connection_limit **ret, uint32_t max);
@@ -36,6 +40,13 @@ void lb_client_connection_limit_share(struct lb_client_connection_limit *l,
 				      struct lb_limits *limits, const char *rule);
 
 /*
+ * Keeps the limit together with the programs of <nat>, for their rule <rule>. NULL: alone again.
+ * <nat> must live until then, or until <l> is freed. One thread at a time.
+ */
+void lb_client_connection_limit_set_nat(struct lb_client_connection_limit *l, struct lb_nat *nat,
+					uint32_t rule);
+
+/*
  * Counts a new connection of <client>. Returns false if the client has reached the limit or memory
  * is exhausted: the connection must be refused. Else lb_client_connection_limit_release() must be
  * called when the connection ends. <now_us> is CLOCK_MONOTONIC.
@@ -45,10 +56,13 @@ bool lb_client_connection_limit_take(struct lb_client_connection_limit *l,
 /* Counts an existing connection, whatever the limit. Returns false without memory. */
 bool lb_client_connection_limit_adopt(struct lb_client_connection_limit *l,
 				      const struct lb_addr *client);
+/* The same for the flow in <entry> of the path `nat`, which the kernel may have counted so far. */
+bool lb_client_connection_limit_inherit(struct lb_client_connection_limit *l,
+					const struct lb_addr *client, uint32_t entry);
 void lb_client_connection_limit_release(struct lb_client_connection_limit *l,
 					const struct lb_addr *client);
 
-/* Number of clients that have a connection. */
+/* Number of clients that have a connection in the daemon. */
 size_t lb_client_connection_limit_clients(struct lb_client_connection_limit *l);
 
 #endif

@@ -10,6 +10,7 @@
 #include "flowtable/away.h"
 #include "flowtable/check/keepalive.h"
 #include "flowtable/limits.h"
+#include "kernel/nat/conns.h"
 #include "limits/rule_limit.h"
 #include "nat/conntrack.h"
 #include "nat/record.h"
@@ -161,6 +162,7 @@ static void nat_count_in(struct lb_nat_flows *f, uint32_t entry, uint32_t backen
 {
 	const struct lb_graft_owner *owner = lb_nat_backends_owner(f->backends, backend);
 
+	lb_grafts_owner(f->grafts, entry)->client_waits = true;
 	if (owner)
 		lb_flow_table_enter(f->table, entry, owner->rule, owner->backend);
 	else
@@ -209,7 +211,7 @@ static bool nat_give_flow(struct lb_nat_flows *f, uint32_t entry, uint64_t age_n
 		return false;
 	side = lb_nat_side(f->nat, entry);
 	accept_ns = g->accept_ns;
-	if (!nat_has_flow(g, side) || nat_now_ns(f) < accept_ns + age_ns)
+	if (!nat_has_flow(g, side) || (age_ns && nat_now_ns(f) < accept_ns + age_ns))
 		return false;
 	/* The limits must not miss the flow for a moment, so they count it twice for one. */
 	nat_count_in(f, entry, side->backend);
@@ -222,12 +224,17 @@ static bool nat_give_flow(struct lb_nat_flows *f, uint32_t entry, uint64_t age_n
 		lb_flow_table_leave(f->table, entry);
 		nat_count_in(f, entry, side->backend);
 	}
+	lb_flow_table_inherit_client(f->table, entry);
+	/* The flow keeps its mark if its rule has lost the limit. */
+	(void)lb_nat_conns_ask(f->nat,
+			       &(struct lb_nat_conns_ask){LB_NAT_CONNS_PAY, .entry = entry});
 	__atomic_fetch_sub(&lb_nat_backend(f->nat, side->backend)->flows, 1, __ATOMIC_SEQ_CST);
 	__atomic_fetch_or(&g->leg[LB_LEG_CLIENT].flags, LB_GRAFT_BEGAN_AS_NAT, __ATOMIC_RELAXED);
 	lb_nat_record_begin(f->account, lb_grafts_owner(f->grafts, entry), g);
 	lb_nat_record_tries(f->nat, &side->failed,
 			    &lb_grafts_owner(f->grafts, entry)->failed_tries);
 	f->grafts->conntrack_s[entry] = 0;
+	g->due_ns = 0;
 	return true;
 }
 
@@ -261,6 +268,20 @@ static bool nat_prompt(struct lb_flow_source *s, uint32_t entry)
 	plain.leg[LB_LEG_BACKEND].fixed &= LB_GRAFT_IPV6;
 	f->prompts++;
 	return !lb_graft_probe_peer(&plain, LB_LEG_CLIENT);
+}
+
+void lb_nat_flows_take_limited(struct lb_nat_flows *f)
+{
+	for (uint32_t i = 0; f && f->table && i < lb_graft_table_entries(f->grafts->table); i++) {
+		const struct lb_graft *g = lb_graft_table_entry(f->grafts->table, i);
+		const struct lb_rule *rule;
+
+		if (!nat_has_flow(g, lb_nat_side(f->nat, i)))
+			continue;
+		rule = lb_flow_table_find_rule(f->table, g->rule_hash);
+		if (rule && rule->client_connection_limit)
+			(void)nat_give_flow(f, i, 0);
+	}
 }
 
 /* Keeps the slot of a flow whose backend has not accepted yet. */

@@ -38,6 +38,8 @@ void lb_nat_flows_stop(struct lb_nat_flows *f);
 
 /* Counts and logs the flows that have ended since the last call. */
 void lb_nat_flows_read(struct lb_nat_flows *f);
+/* Gives the flow table the established flows of rules with a `client_connection_limit`. */
+void lb_nat_flows_take_limited(struct lb_nat_flows *f);
 /*
  * Gives all established flows to the flow table, before another daemon gets them: it may
  * be of an older version, which knows nothing of this path. The limits here go on counting those

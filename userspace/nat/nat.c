@@ -23,6 +23,7 @@
 #include "host/host.h"
 #include "kernel/nat/nat.h"
 #include "loop/loop.h"
+#include "nat/clients.h"
 #include "nat/routes.h"
 #include "nat/rules.h"
 
@@ -278,6 +279,7 @@ void lb_nat_service_open_path(struct lb_nat_service *n, struct lb_nat_env *env)
 		return;
 	}
 	n->begun = true;
+	lb_nat_clients_follow(env);
 	lb_nat_rules_follow(n->rules);
 	pthread_mutex_lock(&n->lock);
 	n->open = true;
@@ -305,6 +307,12 @@ void lb_nat_service_close_path(struct lb_nat_service *n)
 		__atomic_store_n(&lb_nat_config(n->nat)->closed, 1, __ATOMIC_SEQ_CST);
 	n->open = false;
 	pthread_mutex_unlock(&n->lock);
+}
+
+void lb_nat_service_recount(struct lb_nat_service *n)
+{
+	if (n)
+		lb_nat_clients_forget(n->env);
 }
 
 void lb_nat_service_leave(struct lb_nat_service *n)
@@ -353,6 +361,7 @@ void lb_nat_service_free(struct lb_nat_service **pn)
 	}
 	if (n->rules)
 		lb_nat_service_leave(n);
+	lb_nat_clients_forget(n->env);
 	lb_host_unsubscribe(n->host, &n->changes);
 	lb_loop_free(n->loop);
 	lb_own_listeners_free(&n->listeners);

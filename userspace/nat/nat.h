@@ -38,7 +38,7 @@ struct lb_nat_env {
 	struct lb_limits *shared; /* the limits of the cluster; NULL: the node is in none */
 	bool lacks_ports;         /* no local port of the path could be reserved */
 
-	/* The rules in service, by lb_rule.index. Only the main thread uses these five members. */
+	/* The rules in service, by lb_rule.index. Only the main thread uses these six members. */
 	const struct lb_config *const *config;
 	struct lb_rule *rules;
 	const size_t *rules_count;
@@ -46,6 +46,8 @@ struct lb_nat_env {
 	bool (*is_gone)(const struct lb_nat_env *env, size_t index);
 	/* Calls <fn> for each listener, in the thread of its worker, and waits for all. */
 	void (*visit_listeners)(const struct lb_nat_env *env, lb_nat_listener_fn *fn, void *arg);
+	/* Calls lb_nat_flows_take_limited() in the thread of the flow table, and waits for it. */
+	void (*take_flows)(const struct lb_nat_env *env);
 
 	enum lb_why why;                /* atomic: why all SYNs go to the listeners */
 	bool limits[LB_NAT_LIMIT_MAX_]; /* atomic: those that are reached */
@@ -72,6 +74,8 @@ void lb_nat_service_expect(struct lb_nat_service *n, const struct lb_rule *rule,
  * a drain, and before another daemon takes over.
  */
 void lb_nat_service_close_path(struct lb_nat_service *n);
+/* The programs of another daemon have served: the next opening counts the clients anew. */
+void lb_nat_service_recount(struct lb_nat_service *n);
 /* Lets go of all rules: their backends may be freed, and another daemon may use the tables. */
 void lb_nat_service_leave(struct lb_nat_service *n);
 

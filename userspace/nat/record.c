@@ -78,6 +78,7 @@ enum lb_why lb_nat_record_why(enum lb_nat_counter left)
 		[LB_NAT_COUNT_UP_FRAGMENTS] = LB_WHY_IRREGULAR,
 		[LB_NAT_COUNT_UP_STICKY] = LB_WHY_STICKY,
 		[LB_NAT_COUNT_UP_SOURCE] = LB_WHY_SOURCE,
+		[LB_NAT_COUNT_UP_CLIENT] = LB_WHY_CLIENT_LIMIT,
 	};
 
 	return left < LB_NAT_COUNT_MAX_ && whys[left] ? whys[left] : LB_WHY_UNSEEN;
@@ -94,6 +95,24 @@ void lb_nat_record_tries(struct lb_nat *nat, const struct lb_nat_failures *faile
 		lb_graft_fill_addr(b->ipv6, b->addr, b->port, &t.addr);
 		lb_failed_tries_add(tries, &t);
 	}
+}
+
+/* The backend has accepted no connection, so the line is that of a session which is refused. */
+static void nat_record_refusal(struct lb_account *a, const struct lb_rule *rule,
+			       const struct lb_nat_record *r)
+{
+	struct lb_addr client;
+	struct lb_flow_record line = {
+		.client = &client,
+		.carrier = LB_CARRIER_NONE,
+		.reason = LB_REASON_CLIENT_LIMIT,
+		.ago_ms = lb_graft_duration_ms(r->last_ns, lb_loop_now_ns(a->loop)),
+	};
+
+	lb_graft_fill_addr(r->ipv6, r->client, r->client_port, &client);
+	line.id = lb_flow_id(&client, r->accept_ns);
+	nat_record_begin(a, rule, NULL, 0, 0);
+	lb_account_end(a, rule, NULL, &line);
 }
 
 void lb_nat_record_end(struct lb_account *a, struct lb_nat *nat, const struct lb_graft_owner *owner,
@@ -120,6 +139,10 @@ void lb_nat_record_end(struct lb_account *a, struct lb_nat *nat, const struct lb
 		.tries = r->tries,
 	};
 
+	if (r->end == LB_NAT_END_CLIENT_LIMIT) {
+		nat_record_refusal(a, owner->rule, r);
+		return;
+	}
 	nat_record_begin(a, owner->rule, b, r->connect_us, connected_ns);
 	if (line.answered)
 		lb_account_first_byte(a, owner->rule, b, line.first_byte_us);

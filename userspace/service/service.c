@@ -14,6 +14,7 @@
 #include "forward/sockmap/slots.h"
 #include "limits/rule_limit.h"
 #include "nat/backends.h"
+#include "nat/flows.h"
 #include "service/admission.h"
 #include "service/backends.h"
 #include "service/internal.h"
@@ -77,6 +78,18 @@ static void service_visit_listeners(const struct lb_nat_env *env, lb_nat_listene
 		      &(struct service_visit){fn, arg});
 }
 
+static void service_take_in_worker(struct lb_worker *w, uint32_t index, void *arg)
+{
+	lb_nat_flows_take_limited(lb_worker_env(w)->nat_flows);
+}
+
+static void service_take_flows(const struct lb_nat_env *env)
+{
+	const struct lb_service *s = lb_container_of(env, struct lb_service, nat);
+
+	lb_workers_do(s->workers, 1, service_take_in_worker, NULL);
+}
+
 void lb_service_init_nat(struct lb_service *s)
 {
 	s->nat.config = &s->config;
@@ -84,6 +97,7 @@ void lb_service_init_nat(struct lb_service *s)
 	s->nat.rules_count = &s->rules_count;
 	s->nat.is_gone = service_is_gone;
 	s->nat.visit_listeners = service_visit_listeners;
+	s->nat.take_flows = service_take_flows;
 }
 
 int lb_service_open_admission(struct lb_service *s, bool beside)

@@ -80,6 +80,7 @@ void lb_release_undo(struct lb_service *s)
 	err = s->nat.nat ? lb_nat_reclaim(s->nat.nat) : 0;
 	if (err)
 		lb_warn("nat: the programs are not in service again: %s", strerror(-err));
+	lb_nat_service_recount(s->nat_service);
 	release_move_grafts(s, false);
 	lb_nat_service_open_path(s->nat_service, &s->nat);
 	lb_admission_reclaim(s->admission);

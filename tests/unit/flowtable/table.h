@@ -19,6 +19,7 @@
 #include "flowtable/table.h"
 #include "host/conntrack.h"
 #include "host/watch.h"
+#include "kernel/nat/conns.h"
 #include "kernel/nat/nat.h"
 
 #define PAIRS      2048u
@@ -523,6 +524,24 @@ int lb_nat_sweep(struct lb_nat *n, uint32_t from, uint32_t count)
 void lb_nat_remind(struct lb_nat *n, uint32_t pair)
 {
 	nat.reminded++;
+}
+
+/* No rule shares the limit of its clients with the kernel. */
+int lb_nat_conns_ask(struct lb_nat *n, const struct lb_nat_conns_ask *ask)
+{
+	assert_int_equal(ask->what, LB_NAT_CONNS_PAY);
+	return LB_NAT_CONNS_NO_ROOM;
+}
+
+struct lb_nat_conns_rule *lb_nat_conns_rule(struct lb_nat *n, uint32_t rule)
+{
+	fail();
+	return NULL;
+}
+
+void lb_nat_conns_each(struct lb_nat *n, uint32_t rule, lb_nat_conns_fn *fn, void *arg)
+{
+	fail();
 }
 
 int lb_nat_ring_fd(const struct lb_nat *n)

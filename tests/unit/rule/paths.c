@@ -106,7 +106,7 @@ static void defaults_and_disabled_blocks_are_no_obstacle(void **state)
 static void the_reasons_have_an_order(void **state)
 {
 	assert_whys(CLUSTER, "none none none");
-	assert_whys(CLUSTER CLIENTS, "none none client_limit");
+	assert_whys(CLUSTER CLIENTS, "none none none");
 	assert_whys(CLUSTER CLIENTS PROXY, "none none proxy_protocol");
 	assert_whys(CLUSTER CLIENTS PROXY SNI, "none none sni");
 	assert_whys(CLUSTER CLIENTS PROXY SNI BYPASS, "none none same_host");

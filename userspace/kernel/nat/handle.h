@@ -4,6 +4,7 @@
 #define LB_KERNEL_NAT_HANDLE_H
 
 #include "kernel/chunks.h"
+#include "kernel/nat/conns.h"
 #include "kernel/nat/nat.h"
 #include "kernel/nat/picks.h"
 #include "tc_nat.skel.h"
@@ -27,6 +28,8 @@ struct lb_nat {
 	int listen_fd, routes_fd, free_fd, programs_fd, clients_fd;
 	int notes_fd; /* owned: the map in lb_nat_sticky; -1: there is none yet */
 	uint32_t notes_epoch;
+	struct lb_nat_conns_rule *conns_rules;
+	int conns_fd; /* owned, atomic: the map in lb_nat_conns; -1: there is none */
 };
 
 /* rule_tables.c. Returns 0 or -errno; lb_nat_rule_tables_close() follows in either case. */

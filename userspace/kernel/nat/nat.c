@@ -101,6 +101,9 @@ static int nat_map_memory(struct lb_nat *n)
 		r = lb_mapping_open(bpf_map__fd(n->skel->maps.lb_nat_quotas), 1, sizeof(*n->quotas),
 				    (void **)&n->quotas);
 	if (!r)
+		r = lb_mapping_open(lb_graft_table_map_fd(t, "lb_nat_conn_max"), LB_NAT_RULES_MAX,
+				    sizeof(*n->conns_rules), (void **)&n->conns_rules);
+	if (!r)
 		r = lb_nat_rule_tables_open(n);
 	return r;
 }
@@ -250,6 +253,8 @@ static void nat_free(struct lb_nat *n)
 {
 	ring_buffer__free(n->records);
 	lb_cleanup_close(&n->notes_fd);
+	lb_cleanup_close(&n->conns_fd);
+	lb_mapping_close(n->conns_rules, LB_NAT_RULES_MAX, sizeof(*n->conns_rules));
 	lb_nat_rule_tables_close(n);
 	lb_mapping_close(n->quotas, 1, sizeof(*n->quotas));
 	lb_mapping_close(n->terms, 1, sizeof(*n->terms));
@@ -272,7 +277,7 @@ int lb_nat_open(struct lb_nat **ret, struct lb_graft_table *grafts, const struct
 		return -ENOMEM;
 	}
 	n->grafts = grafts;
-	n->notes_fd = -1;
+	n->notes_fd = n->conns_fd = -1;
 	lb_libbpf_log_start();
 	r = nat_bring_up(n, opts, detail, size);
 	if (!r) {
