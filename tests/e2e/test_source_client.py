@@ -340,7 +340,10 @@ def assert_late_data_is_reset(net, side, family, listener, meanwhile):
 @pytest.mark.parametrize("where", ["ethernet", "no offloads", "tunnel", "this host"])
 def test_answers_arrive_and_late_ones_are_reset_here(net, daemon, where):
     before = bad_checksums(net)
-    with place(net, where) as (side, addrs), daemon(rules_for(addrs)), nothing_leaks(net):
+    with contextlib.ExitStack() as stack:
+        side, addrs = stack.enter_context(place(net, where))
+        stack.enter_context(daemon(rules_for(addrs)))
+        stack.enter_context(nothing_leaks(net))
         for family in FAMILIES:
             with listener_at(net, side, addrs[family]) as listener:
                 assert_reaches(net, family, listener)

@@ -80,4 +80,7 @@ def seen_as(client):
     with contextlib.suppress(ConnectionResetError):
         while not line.endswith(b"\n") and (more := client.recv(1)):
             line += more
-    return (line.split()[0].decode(), int(line.split()[1])) if line else None
+    if not line:
+        return None
+    addr, port = line.split()[:2]
+    return addr.decode(), int(port)
