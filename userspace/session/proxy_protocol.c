@@ -6,8 +6,9 @@
 #include "session/proxy_protocol.h"
 
 #include <errno.h>
-#include <stdio.h>
 #include <string.h>
+
+#include <lb/proxy_header.h>
 
 #include "base/cleanup.h"
 
@@ -110,16 +111,8 @@ static int proxy_read_v1(const uint8_t *data, size_t len, struct lb_proxy_header
 
 /* --- version 2: binary ------------------------------------------------------------------------ */
 
-static const uint8_t v2_signature[12] = {'\r', '\n', '\r', '\n', '\0', '\r',
-					 '\n', 'Q',  'U',  'I',  'T',  '\n'};
-
-#define V2_LOCAL 0x20
-#define V2_PROXY 0x21
-#define V2_TCP4  0x11
-#define V2_TCP6  0x21
-#define V2_HEAD  16u
-#define V2_IP4   12u /* bytes of two addresses and two ports */
-#define V2_IP6   36u
+#define V2_LOCAL  0x20 /* a command */
+#define V2_UNSPEC 0x00 /* a family */
 
 #define TLV_ALPN         0x01
 #define TLV_AUTHORITY    0x02
@@ -133,7 +126,8 @@ static const uint8_t v2_signature[12] = {'\r', '\n', '\r', '\n', '\0', '\r',
 #define TEXT_MAX         255u
 
 /* The longest header has addresses, ALPN, authority, and the SSL block with its three texts. */
-_Static_assert(V2_HEAD + V2_IP6 + 3 + 255 + 3 + TEXT_MAX + 3 + 5 + 3 * (3 + TEXT_MAX) <=
+_Static_assert(LB_PROXY_V2_HEAD + LB_PROXY_V2_IP6 + 3 + 255 + 3 + TEXT_MAX + 3 + 5 +
+			       3 * (3 + TEXT_MAX) <=
 		       LB_PROXY_PROTOCOL_OUT_MAX,
 	       "everything at once fits");
 
@@ -186,7 +180,7 @@ static bool proxy_are_tlvs(const uint8_t *p, size_t len)
 /* Returns the size of the addresses in a header of <family>, or -1 if there is no such family. */
 static int proxy_address_bytes(uint8_t family)
 {
-	static const int bytes[] = {0, V2_IP4, V2_IP6, 216};
+	static const int bytes[] = {0, LB_PROXY_V2_IP4, LB_PROXY_V2_IP6, 216};
 
 	/* The lower four bits are the transport: unspecified, stream, datagram. */
 	if ((family >> 4) >= (int)LB_ARRAY_SIZE(bytes) || (family & 0xf) > 2)
@@ -195,8 +189,8 @@ static int proxy_address_bytes(uint8_t family)
 }
 
 /*
- * Parses what follows the first V2_HEAD bytes. Only a TCP family says who the client is. With any
- * other family, the client is the peer of the connection.
+ * Parses what follows the head. Only a TCP family says who the client is. With any other family, the
+ * client is the peer of the connection.
  */
 static int proxy_parse_v2(uint8_t family, const uint8_t *body, size_t len,
 			  struct lb_proxy_header *ret)
@@ -205,10 +199,10 @@ static int proxy_parse_v2(uint8_t family, const uint8_t *body, size_t len,
 
 	if (skip < 0 || len < (size_t)skip || !proxy_are_tlvs(body + skip, len - (size_t)skip))
 		return -EPROTO;
-	if (family == V2_TCP4) {
+	if (family == LB_PROXY_V2_TCP4) {
 		ret->source = proxy_ip4_addr(body, body + 8);
 		ret->destination = proxy_ip4_addr(body + 4, body + 10);
-	} else if (family == V2_TCP6) {
+	} else if (family == LB_PROXY_V2_TCP6) {
 		ret->source = proxy_ip6_addr(body, body + 32);
 		ret->destination = proxy_ip6_addr(body + 16, body + 34);
 	}
@@ -217,22 +211,23 @@ static int proxy_parse_v2(uint8_t family, const uint8_t *body, size_t len,
 
 static int proxy_read_v2(const uint8_t *data, size_t len, struct lb_proxy_header *ret)
 {
-	const size_t signature = sizeof(v2_signature);
+	const size_t signature = sizeof(LB_PROXY_V2_SIGNATURE) - 1;
 	size_t size;
 
-	if (memcmp(data, v2_signature, len < signature ? len : signature) != 0)
+	if (memcmp(data, LB_PROXY_V2_SIGNATURE, len < signature ? len : signature) != 0)
 		return -EPROTO;
-	if (len > signature && data[12] != V2_LOCAL && data[12] != V2_PROXY)
+	if (len > signature && data[12] != V2_LOCAL && data[12] != LB_PROXY_V2_PROXY)
 		return -EPROTO;
-	if (len < V2_HEAD)
+	if (len < LB_PROXY_V2_HEAD)
 		return 0;
-	size = V2_HEAD + proxy_get16(data + 14);
+	size = LB_PROXY_V2_HEAD + proxy_get16(data + 14);
 	if (size > LB_PROXY_PROTOCOL_IN_MAX)
 		return -EPROTO;
 	if (len < size)
 		return 0;
 	/* The specification demands that the rest of a LOCAL header is ignored. */
-	if (data[12] == V2_PROXY && proxy_parse_v2(data[13], data + V2_HEAD, size - V2_HEAD, ret))
+	if (data[12] == LB_PROXY_V2_PROXY &&
+	    proxy_parse_v2(data[13], data + LB_PROXY_V2_HEAD, size - LB_PROXY_V2_HEAD, ret))
 		return -EPROTO;
 	return (int)size;
 }
@@ -255,23 +250,34 @@ int lb_proxy_protocol_read(const uint8_t *data, size_t len, struct lb_proxy_head
 	return size;
 }
 
+/* Fills in the connection of <t>. False: <h> names none. */
+static bool proxy_describe(const struct lb_proxy_header *h, struct lb_proxy_text *t)
+{
+	const struct lb_addr *ends[2] = {&h->source, &h->destination};
+
+	t->ipv6 = h->source.sa.sa_family == AF_INET6;
+	for (int i = 0; i < 2; i++) {
+		if (t->ipv6)
+			memcpy(t->addr[i], &ends[i]->in6.sin6_addr, sizeof(t->addr[i]));
+		else
+			t->addr[i][0] = ends[i]->in4.sin_addr.s_addr;
+		t->port[i] = htons(lb_addr_port(ends[i]));
+	}
+	return t->ipv6 || h->source.sa.sa_family == AF_INET;
+}
+
 static size_t proxy_write_v1(const struct lb_proxy_header *h, uint8_t *buf)
 {
-	char source[LB_ADDR_STR_MAX], destination[LB_ADDR_STR_MAX];
-	/* One byte longer than the header, for snprintf()'s NUL. */
-	char line[V1_MAX + 1];
-	int n;
+	static const char unknown[] = V1_PREFIX "UNKNOWN\r\n";
+	struct lb_proxy_text t = {};
 
-	if (!h->source.sa.sa_family)
-		n = snprintf(line, sizeof(line), V1_PREFIX "UNKNOWN\r\n");
-	else
-		n = snprintf(line, sizeof(line), V1_PREFIX "TCP%c %s %s %u %u\r\n",
-			     h->source.sa.sa_family == AF_INET6 ? '6' : '4',
-			     lb_addr_format_host(&h->source, source),
-			     lb_addr_format_host(&h->destination, destination),
-			     lb_addr_port(&h->source), lb_addr_port(&h->destination));
-	memcpy(buf, line, (size_t)n);
-	return (size_t)n;
+	if (!proxy_describe(h, &t)) {
+		memcpy(buf, unknown, sizeof(unknown) - 1);
+		return sizeof(unknown) - 1;
+	}
+	lb_proxy_write_v1(&t);
+	memcpy(buf, t.bytes, t.len);
+	return t.len;
 }
 
 /* Writes a type-length-value at <at>. Returns the place after it. */
@@ -313,31 +319,20 @@ static uint8_t *proxy_put_tls(uint8_t *at, const struct lb_proxy_tls *tls)
 
 static size_t proxy_write_v2(const struct lb_proxy_header *h, uint8_t *buf)
 {
-	size_t size = 0;
-	uint8_t *body = buf + V2_HEAD;
+	struct lb_proxy_text t = {};
+	bool named = proxy_describe(h, &t);
+	uint8_t *body = buf + LB_PROXY_V2_HEAD;
+	size_t size;
 
-	memcpy(buf, v2_signature, sizeof(v2_signature));
-	buf[12] = V2_PROXY;
-	buf[13] = 0;
-	if (h->source.sa.sa_family == AF_INET) {
-		buf[13] = V2_TCP4;
-		size = V2_IP4;
-		memcpy(body, &h->source.in4.sin_addr, 4);
-		memcpy(body + 4, &h->destination.in4.sin_addr, 4);
-	} else if (h->source.sa.sa_family == AF_INET6) {
-		buf[13] = V2_TCP6;
-		size = V2_IP6;
-		memcpy(body, &h->source.in6.sin6_addr, 16);
-		memcpy(body + 16, &h->destination.in6.sin6_addr, 16);
-	}
-	if (size) {
-		proxy_put16(body + size - 4, lb_addr_port(&h->source));
-		proxy_put16(body + size - 2, lb_addr_port(&h->destination));
-	}
+	lb_proxy_write_v2(&t);
+	size = named ? t.len - LB_PROXY_V2_HEAD : 0;
+	memcpy(buf, t.bytes, LB_PROXY_V2_HEAD + size);
+	if (!named)
+		buf[13] = V2_UNSPEC;
 	if (h->tls)
 		size = (size_t)(proxy_put_tls(body + size, h->tls) - body);
 	proxy_put16(buf + 14, (uint16_t)size);
-	return V2_HEAD + size;
+	return LB_PROXY_V2_HEAD + size;
 }
 
 size_t lb_proxy_protocol_write(enum lb_proxy_protocol version, const struct lb_proxy_header *h,

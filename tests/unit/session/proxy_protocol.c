@@ -1,6 +1,7 @@
 /* SPDX-License-Identifier: MIT */
 #include "session/proxy_protocol.h"
 
+#include <arpa/inet.h>
 #include <errno.h>
 #include <setjmp.h>
 #include <stdarg.h>
@@ -266,6 +267,27 @@ static void what_is_written_is_read_again(void **state)
 	}
 }
 
+/* Every pattern of groups that are zero, with other groups of each length. */
+static void a_line_has_the_addresses_of_inet_ntop(void **state)
+{
+	static const uint16_t groups[] = {0x1, 0xa0, 0x10b, 0x9c00, 0xffff};
+
+	for (unsigned int n = 0; n < 256 * LB_ARRAY_SIZE(groups); n++) {
+		struct lb_proxy_header h = {addr("[::]:9"), addr("[2001:db8::2]:10000"), NULL};
+		char host[INET6_ADDRSTRLEN], want[LB_PROXY_PROTOCOL_OUT_MAX];
+		uint8_t buf[LB_PROXY_PROTOCOL_OUT_MAX];
+		int len;
+
+		for (unsigned int i = 0; i < 8; i++)
+			h.source.in6.sin6_addr.s6_addr16[i] =
+				htons(n >> i & 1 ? groups[n >> 8] : 0);
+		inet_ntop(AF_INET6, &h.source.in6.sin6_addr, host, sizeof(host));
+		len = snprintf(want, sizeof(want), "PROXY TCP6 %s 2001:db8::2 9 10000\r\n", host);
+		assert_int_equal(lb_proxy_protocol_write(LB_PROXY_PROTOCOL_V1, &h, buf), len);
+		assert_memory_equal(buf, want, len);
+	}
+}
+
 static void what_is_known_of_tls_goes_into_version_2(void **state)
 {
 	static const char want[] =
@@ -327,6 +349,7 @@ int main(void)
 		cmocka_unit_test(a_binary_header_that_is_not_to_the_letter_is_refused),
 		cmocka_unit_test(a_binary_header_is_bounded),
 		cmocka_unit_test(what_is_written_is_read_again),
+		cmocka_unit_test(a_line_has_the_addresses_of_inet_ntop),
 		cmocka_unit_test(what_is_known_of_tls_goes_into_version_2),
 	};
 
