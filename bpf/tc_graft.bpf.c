@@ -126,6 +126,13 @@ int tc_graft(struct __sk_buff *skb)
 	}
 	if (p.payload && g->owner == LB_GRAFT_BY_PROGRAM && graft_is_stray(&p, leg, other))
 		return TC_ACT_SHOT;
+	if (g->leg[1].flags & LB_GRAFT_HEADER_PENDING) {
+		r = nat_header_judge(&p);
+		if (r == NAT_HEADER_SEND)
+			bpf_tail_call(skb, &lb_nat_programs, LB_NAT_ANSWER);
+		if (r != NAT_HEADER_FORWARD)
+			return TC_ACT_SHOT;
+	}
 	return graft_forward(skb, &p, leg, other, stage);
 }
 

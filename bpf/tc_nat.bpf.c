@@ -4,7 +4,7 @@
  * ingress, for packets that it does not forward itself:
  *
  *	tc_nat_open	a SYN or SYN-ACK of no flow; calls tc_nat_syn while the daemon lives
- *	tc_nat_answer	everything that comes while a handshake is not complete
+ *	tc_nat_answer	everything that comes while a handshake is not complete, and PROXY headers
  *	tc_nat_icmp	ICMP messages that may be about a SYN to a backend
  *
  * The others:
@@ -389,6 +389,7 @@ static __always_inline int nat_begin(struct __sk_buff *skb, struct nat_scratch *
 	r->o.clock = nat_clock(c, now) ?: 1;
 	nat_change_options(&r->p, &r->o);
 	nat_fill(g, r);
+	nat_header_order(g, of);
 	nat_set_numbers(g, c, isn, now);
 	if (r->o.ts_at)
 		g->leg[0].ts_shift = r->o.clock - r->o.tsval;
@@ -518,8 +519,11 @@ int tc_nat_answer(struct __sk_buff *skb)
 	s = nat_side_of(entry);
 	if (!g || !s)
 		return TC_ACT_UNSPEC;
-	if (r->p.irregular || !nat_read_tcp(skb, &r->p) ||
-	    !nat_enter(r, r->p.leg ? &g->leg[0] : &g->leg[1], s))
+	if (r->p.irregular || !nat_read_tcp(skb, &r->p))
+		return TC_ACT_SHOT;
+	if (g->leg[1].flags & LB_GRAFT_HEADER_PENDING)
+		return nat_header_send(skb, r);
+	if (!nat_enter(r, r->p.leg ? &g->leg[0] : &g->leg[1], s))
 		return TC_ACT_SHOT;
 	now = bpf_ktime_get_ns();
 	if (r->p.leg) {

@@ -6,6 +6,7 @@
 #include "graft/packet.h"
 #include "nat/debts.h"
 #include "nat/rate_shared.h"
+#include "nat/tcp_header.h"
 
 /*
  * Whether the client's packet acknowledges a SYN-ACK (RFC 9293, 3.10.7.4). It may have got the one
@@ -67,6 +68,7 @@ __noinline int nat_passes(const struct packet *p)
 	ack = bpf_ntohl(p->f.th.ack_seq);
 	g->leg[1].seq_end = g->leg[0].ack_max = ack;
 	g->leg[0].edge = ack + bpf_ntohs(s->window);
+	nat_header_begin(g, s);
 	nat_pay(entry, LB_NAT_HALF | LB_NAT_BUSY);
 	return true;
 }

@@ -10,13 +10,22 @@
 #include "graft/send.h"
 #include "nat/tcp_options.h"
 
+/* Begins a segment without flags, options and payload. */
+static __always_inline void nat_compose_empty(struct packet *p)
+{
+	__builtin_memset(&p->f, 0, sizeof(p->f));
+	p->tcp_len = sizeof(p->f.th);
+	p->payload = 0;
+	p->diff = 0;
+}
+
 static __always_inline void nat_compose_syn(struct packet *p, const struct lb_nat_side *s,
 					    __u32 seq, __u32 tsval)
 {
 	struct tcphdr *th = &p->f.th;
 	__u32 at = s->ts_at;
 
-	__builtin_memset(&p->f, 0, sizeof(p->f));
+	nat_compose_empty(p);
 	__builtin_memcpy(p->f.opt, s->options, sizeof(s->options));
 	if (at && at <= OPT_MAX - 4) {
 		/* The compiler checks another register than it uses, but the verifier needs bounds
@@ -31,7 +40,7 @@ static __always_inline void nat_compose_syn(struct packet *p, const struct lb_na
 	tcp_flag_word(th) = TCP_FLAG_SYN | bpf_htonl((__u32)s->ecn << NAT_ECN_SHIFT);
 	th->seq = bpf_htonl(seq);
 	th->window = s->window;
-	p->tcp_len = sizeof(*th) + s->option_len;
+	p->tcp_len += s->option_len;
 }
 
 /* Composes the SYN to the backend that the flow has just moved to. <tsval> is our clock. */
@@ -74,23 +83,23 @@ static __always_inline void nat_compose_reset(struct nat_scratch *r,
 	struct tcphdr *th = &r->p.f.th;
 	__be32 ack = th->ack_seq;
 
-	__builtin_memset(&r->p.f, 0, sizeof(r->p.f));
+	nat_compose_empty(&r->p);
 	th->seq = ack;
 	th->rst = 1;
-	r->p.tcp_len = sizeof(*th);
 	r->leg = *back;
 }
 
 /* Fills in the IP header. Returns the sum of TCP's pseudo header. */
 static __always_inline __u16 nat_fill_ip(struct packet *p, const struct lb_graft_leg *leg)
 {
-	__u64 sum = (__u64)bpf_htonl(p->tcp_len) + bpf_htonl(IPPROTO_TCP);
+	__u32 len = p->tcp_len + p->payload;
+	__u64 sum = (__u64)bpf_htonl(len) + bpf_htonl(IPPROTO_TCP);
 	struct ipv6hdr *ip6 = &p->f.ip6;
 	struct iphdr *ip = &p->f.ip4;
 
 	if (p->ipv6) {
 		ip6->version = 6;
-		ip6->payload_len = bpf_htons((__u16)p->tcp_len);
+		ip6->payload_len = bpf_htons((__u16)len);
 		ip6->nexthdr = IPPROTO_TCP;
 		ip6->hop_limit = HOP_LIMIT;
 		for (int i = 0; i < 4; i++) {
@@ -102,7 +111,7 @@ static __always_inline __u16 nat_fill_ip(struct packet *p, const struct lb_graft
 	}
 	ip->version = 4;
 	ip->ihl = 5;
-	ip->tot_len = bpf_htons((__u16)(IP_HDR_MIN + p->tcp_len));
+	ip->tot_len = bpf_htons((__u16)(IP_HDR_MIN + len));
 	ip->frag_off = bpf_htons(0x4000); /* do not fragment */
 	ip->ttl = HOP_LIMIT;
 	ip->protocol = IPPROTO_TCP;
@@ -128,7 +137,7 @@ static __always_inline int nat_store(struct __sk_buff *skb, const struct packet 
 
 	if (bpf_skb_change_tail(skb, ETH_HLEN + ip_len + TCP_HDR_MAX, 0) ||
 	    bpf_skb_store_bytes(skb, ETH_HLEN, ip, ip_len + TCP_HDR_MAX, BPF_F_RECOMPUTE_CSUM) ||
-	    bpf_skb_change_tail(skb, ETH_HLEN + ip_len + p->tcp_len, 0) ||
+	    bpf_skb_change_tail(skb, ETH_HLEN + ip_len + p->tcp_len + p->payload, 0) ||
 	    bpf_l4_csum_replace(skb, check, 0, diff, BPF_F_PSEUDO_HDR))
 		return -1;
 	bpf_csum_update(skb, diff); /* the first call took it from a CHECKSUM_COMPLETE */
@@ -136,8 +145,9 @@ static __always_inline int nat_store(struct __sk_buff *skb, const struct packet 
 }
 
 /*
- * Turns the packet into the one that was composed. Returns 0, or a negative number on failure. Not
- * static, so that the verifier checks it once.
+ * Turns the packet into the one that was composed. It ends with room for p.payload bytes, whose
+ * sum is p.diff. Returns 0, or a negative number on failure. Not static, so that the verifier
+ * checks it once.
  */
 __noinline int nat_overwrite(struct __sk_buff *skb, struct nat_scratch *r)
 {
@@ -155,8 +165,8 @@ __noinline int nat_overwrite(struct __sk_buff *skb, struct nat_scratch *r)
 	th->dest = r->leg.dport;
 	th->doff = p->tcp_len / 4;
 	/* What is behind the options is zero and adds nothing. */
-	th->check =
-		~checksum_fold((__u32)bpf_csum_diff(NULL, 0, (__be32 *)th, TCP_HDR_MAX, pseudo));
+	th->check = ~checksum_fold(
+		p->diff + (__u32)bpf_csum_diff(NULL, 0, (__be32 *)th, TCP_HDR_MAX, pseudo));
 	return p->ipv6 ? nat_store(skb, p, &p->f.ip6, sizeof(p->f.ip6), pseudo)
 		       : nat_store(skb, p, &p->f.ip4, sizeof(p->f.ip4), pseudo);
 }

@@ -8,6 +8,7 @@
 
 #include "nat/doubt.h"
 #include "nat/tcp_compose.h"
+#include "nat/tcp_header_send.h"
 #include "nat/tcp_retry.h"
 #include "nat/tcp_ticket.h"
 
@@ -318,6 +319,8 @@ static __always_inline int nat_on_backend(struct __sk_buff *skb, struct nat_scra
 		r->o.ecr_shift = g->leg[0].ts_shift;
 		nat_change_options(&r->p, &r->o);
 		nat_establish(g, s, r, c, now);
+		if (g->leg[1].flags & LB_GRAFT_HEADER_ANY)
+			nat_header_reserve(&r->p);
 		return nat_send(skb, &r->p, &g->leg[1]);
 	}
 	if (g->stage == LB_GRAFT_OPENING) {

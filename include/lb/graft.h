@@ -121,6 +121,12 @@ enum {
 	/* Leg 0: the flow began on the path of lb/nat.h, and is logged and counted as one of that
 	 * path. The daemon sets the flag when it takes the flow over. */
 	LB_GRAFT_BEGAN_AS_NAT = 1 << 10,
+	/* Leg 1: the program sends the backend a PROXY header of this version (lb/nat.h). */
+	LB_GRAFT_HEADER_V1 = 1 << 11,
+	LB_GRAFT_HEADER_V2 = 1 << 12,
+	LB_GRAFT_HEADER_ANY = LB_GRAFT_HEADER_V1 | LB_GRAFT_HEADER_V2,
+	/* Leg 1: the handshake is complete, and the backend has yet to acknowledge that header. */
+	LB_GRAFT_HEADER_PENDING = 1 << 13,
 	/* Leg 1: our end of this connection has the client's address (`source: client`). */
 	LB_GRAFT_TRANSPARENT = 1 << 16,
 	/* Leg 0: the daemon holds the client's entry in conntrack, and deletes it as soon as the

@@ -45,6 +45,12 @@
  * ends before the first repetition, the program reports each new flow (LB_NAT_END_OPENING). The
  * daemon then repeats the SYN in time, by tc_nat_remind, and it goes to the next backend.
  *
+ * HEADER. A rule may want a PROXY header. When the client completes the handshake, its sequence
+ * numbers move up by the header's length, and its ACK becomes the header. From then on the header
+ * counts as data that the backend has to acknowledge, but not in lb_graft_leg.bytes. Packets of
+ * both peers make the programs repeat it (bpf/nat/tcp_header.h), also when the daemon has taken the
+ * flow over. If both are silent, the daemon prompts the client.
+ *
  * DOUBT. Something on the way may drop packets that are forwarded, while those of the daemon's own
  * sockets arrive. So SYNs go to the listener when no backend has answered for a moment
  * (lb_nat_config.asked_ms). One SYN a second is still sent this way, until a backend answers it.
@@ -90,7 +96,7 @@
 
 enum lb_nat_program {
 	LB_NAT_OPEN,   /* tc_nat_open: a SYN or SYN-ACK that belongs to no flow */
-	LB_NAT_ANSWER, /* tc_nat_answer: packets of a flow whose handshake is not complete */
+	LB_NAT_ANSWER, /* tc_nat_answer: packets of an open handshake, and PROXY headers */
 	LB_NAT_ICMP,   /* tc_nat_icmp: ICMP messages that are not about an established graft */
 	LB_NAT_PROGRAM_MAX_
 };
@@ -145,12 +151,23 @@ enum {
 /* In lb_nat_side.refused: the client has as many connections as it may have. */
 #define LB_NAT_REFUSED_CLIENT 0x80u
 
+/* What a flow needs until its backend has acknowledged the PROXY header: see HEADER. */
+struct lb_nat_header {
+	__be32 timestamps[2]; /* TSval and TSecr of the client, as the backend gets them */
+	__be16 window;        /* the field of the client's packet */
+	__u8 has_timestamps;
+	__u8 len;    /* of the header, in bytes */
+	__u8 sends;  /* segments with the header or a piece of it, up to 255 */
+	__u8 narrow; /* 1: the window of the SYN-ACK was small */
+	__u8 pad[2];
+};
+
 /* What a flow needs while it opens, and at its end. Two cache lines. */
 struct lb_nat_side {
 	__u32 live; /* atomic */
 	__u16 rule;
 	__u16 backend;
-	__u64 sent_ns; /* CLOCK_MONOTONIC: when the SYN went to this backend */
+	__u64 sent_ns; /* CLOCK_MONOTONIC: when the SYN or the header went to this backend */
 	__u32 isn;     /* the client's first sequence number */
 	__u32 tsval;   /* TSval of the SYN that went to the backend */
 	__u16 mss;     /* largest segment that fits on both routes */
@@ -158,12 +175,15 @@ struct lb_nat_side {
 	__u8 tries;    /* local ports that were tried, this one included */
 	__u8 wscale;
 	__u8 has_wscale;
-	__u8 ts_at;       /* where TSval is in <options>; 0: there is none */
-	__u8 option_len;  /* a multiple of 4 */
-	__u8 ecn;         /* bits of the SYN that ask for ECN: 1 ECE, 2 CWR, 4 AE */
-	__u8 rated;       /* 1: the connection needs a token of <client> */
-	__u8 refused;     /* the enum lb_nat_token that was missing, or LB_NAT_REFUSED_CLIENT */
-	__u8 options[40]; /* of the SYN, as the backend gets them */
+	__u8 ts_at;      /* where TSval is in <options>; 0: there is none */
+	__u8 option_len; /* a multiple of 4 */
+	__u8 ecn;        /* bits of the SYN that ask for ECN: 1 ECE, 2 CWR, 4 AE */
+	__u8 rated;      /* 1: the connection needs a token of <client> */
+	__u8 refused;    /* the enum lb_nat_token that was missing, or LB_NAT_REFUSED_CLIENT */
+	union {
+		__u8 options[40];            /* of the SYN, as the backend gets them */
+		struct lb_nat_header header; /* once the backend has accepted */
+	};
 	struct lb_nat_failures failed;
 	struct lb_nat_client_key client;
 };

@@ -291,10 +291,10 @@ def test_auto_leaves_clients_to_the_daemon_while_forwarded_packets_are_lost(net,
 
 
 @pytest.mark.parametrize("keys, why, path", [
-    ({"proxy_protocol": "v1"}, "proxy_protocol", "graft"),
+    ({"same_host_bypass": True}, "same_host", "graft"),
     ({"bandwidth_limit": {"enabled": True, "client": {"upload_per_sec": "1GiB"}}}, "limited",
      "sockmap"),
-], ids=["proxy_protocol", "limited"])
+], ids=["same_host", "limited"])
 def test_rules_that_need_the_daemon_work_as_with_auto(net, start, serve, keys, why, path):
     serve(0)
     d = start(nat_rule([addr()], **keys), nat_rule([addr()], "free", LISTEN + 1))

@@ -4,7 +4,6 @@ The PROXY protocol on every forwarding path: backends learn the client's address
 of trusted proxies are accepted. Clients that never complete a header do not delay others.
 """
 import contextlib
-import ipaddress
 import shutil
 import socket
 import struct
@@ -15,33 +14,18 @@ import pytest
 from lbtest import graft, lane as lanes, machine
 from lbtest.backends import Backend
 from lbtest.daemon import rule
+from lbtest.headers import HEADERS, SIGNATURE, v1, v2
 from lbtest.net import BACKEND, BACKEND_ADDR, CLIENT, CLIENT_ADDR, LB_ADDR
 from lbtest.process import PATIENCE, run, wait_until
 from lbtest.talk import Talk, assert_receives
 
 LISTEN, BACK = 6950, 7950
 FAMILIES = (4, 6)
-SIGNATURE = b"\r\n\r\n\0\r\nQUIT\n"
 NAMED = {4: ("192.0.2.77", "198.51.100.5"), 6: ("2001:db8::77", "2001:db8:5::5")}
 
 
 def endpoint(addr, port):
     return f"[{addr}]:{port}" if ":" in addr else f"{addr}:{port}"
-
-
-def v1(source, destination, sport, dport):
-    name = "TCP6" if ":" in source else "TCP4"
-    return f"PROXY {name} {source} {destination} {sport} {dport}\r\n".encode()
-
-
-def v2(source, destination, sport, dport, tlvs=b"", command=0x21):
-    ends = b"".join(ipaddress.ip_address(a).packed for a in (source, destination))
-    body = ends + struct.pack("!HH", sport, dport) + tlvs
-    return SIGNATURE + struct.pack("!BBH", command, 0x21 if ":" in source else 0x11,
-                                   len(body)) + body
-
-
-HEADERS = {"v1": v1, "v2": v2}
 
 
 @pytest.fixture

@@ -10,6 +10,7 @@ import pytest
 
 from lbtest import dns, keys, tls
 from lbtest.certs import Authority
+from lbtest.headers import HEADERS
 from lbtest.net import BACKEND_ADDR, CLIENT, CLIENT_ADDR, LB_ADDR
 from lbtest.process import PATIENCE, ROOT, wait_until
 from lbtest.scene import A, B, C, PORT, PORTS, PROBE, WAIT
@@ -324,12 +325,22 @@ def bandwidth_limit(s):
 # --- PROXY headers and TLS ------------------------------------------------------------------------
 
 
-@row("proxy_protocol", proxy_protocol="v1")
-def proxy_protocol(s):
+def expect_header(s, version):
     for client in s.expect("A A"):
-        port = client.address.split(":")[1]
-        assert s.visits[client.token].header == \
-            f"PROXY TCP4 {P} {LB_ADDR[4]} {port} {PORT}\r\n".encode()
+        port = int(client.address.split(":")[1])
+        assert s.visits[client.token].header == HEADERS[version](P, LB_ADDR[4], port, PORT)
+
+
+@row(proxy_protocol="v1")
+def proxy_protocol(s):
+    expect_header(s, "v1")
+
+
+@row(proxy_protocol="v2", rate_limit={"connections_per_second": 1000})
+def proxy_protocol_v2(s):
+    expect_header(s, "v2")
+    s.reload(proxy_protocol="v1")
+    expect_header(s, "v1")
 
 
 @row("proxy_protocol", accept_proxy_protocol=[P], timeouts={"handshake_ms": SOON})

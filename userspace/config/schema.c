@@ -579,7 +579,7 @@ static const struct lb_schema_key rule_keys[] = {
 		 "connections to one backend. With `client`, connections leave from the client's "
 		 "own address, and backends must route their answers through this host."},
 	{"proxy_protocol", WORD(lb_rule_config, proxy_protocol, proxy_protocol_words), .def = "off",
-	 UP_TO(GRAFT, PROXY_PROTOCOL),
+	 EVERY_PATH,
 	 .help = "Send each backend a PROXY header with the client's address, in version 1 or 2. "
 		 "`true` means `v2`."},
 	{"accept_proxy_protocol", .type = LB_SCHEMA_PREFIX, ITEMS(0, 4096),

@@ -252,7 +252,6 @@ static bool nat_prompt(struct lb_flow_source *s, uint32_t entry)
 {
 	struct lb_nat_flows *f = nat_of(s);
 	const struct lb_graft *g;
-	struct lb_graft plain;
 
 	if (!f->table || f->prompts == PROMPTS_MAX)
 		return false;
@@ -263,11 +262,8 @@ static bool nat_prompt(struct lb_flow_source *s, uint32_t entry)
 	/* In the second, fourth, sixth .. second after the SYN. */
 	if (nat_now_ns(f) < g->accept_ns || (nat_now_ns(f) - g->accept_ns) / SECOND_NS % 2 == 0)
 		return false;
-	/* The client has to echo the backend's timestamp: a cookie keeps its options there. */
-	plain = *g;
-	plain.leg[LB_LEG_BACKEND].fixed &= LB_GRAFT_IPV6;
 	f->prompts++;
-	return !lb_graft_probe_peer(&plain, LB_LEG_CLIENT);
+	return !lb_graft_prompt_client(g);
 }
 
 void lb_nat_flows_take_limited(struct lb_nat_flows *f)

@@ -39,6 +39,8 @@
 /* Backends whose routes are looked up again in one round, when no change of routes is known. */
 #define RENEW_MAX 2048u
 
+_Static_assert(LB_PROXY_PROTOCOL_V1 == 1 && LB_PROXY_PROTOCOL_V2 == 2, "lb_nat_rule.header");
+
 /* A backend's entry in the kernel's table. */
 struct nat_held {
 	struct lb_backend *backend; /* with a reference; NULL: the backend has no entry */
@@ -477,6 +479,7 @@ static int nat_follow_rule(struct lb_nat_rules *n, struct lb_rule *rule)
 	if (err)
 		return err;
 	entry->name_hash = lb_hash_name(c->name);
+	entry->header = (uint8_t)c->proxy_protocol;
 	lb_nat_quotas_follow(n->env->nat, rule->index, c);
 	nat_enter_rate(n, rule);
 	entry->tries = (uint8_t)MIN(c->retries + 1, UINT8_MAX);
@@ -543,9 +546,11 @@ void lb_nat_rules_expect(struct lb_nat_rules *n, const struct lb_rule *rule,
 			 const struct lb_rule_config *config)
 {
 	struct nat_rule *r = rule->index < n->count ? &n->all[rule->index] : NULL;
-	struct lb_rule *leaves = r && lb_rule_why_not(config, LB_CARRIER_NAT) ? r->rule : NULL;
+	struct lb_rule *leaves = r ? r->rule : NULL;
 
-	if (!leaves)
+	/* The backends of <config> must not get a connection with the old rule's PROXY header. */
+	if (!leaves || (!lb_rule_why_not(config, LB_CARRIER_NAT) &&
+			config->proxy_protocol == leaves->config->proxy_protocol))
 		return;
 	nat_remove_rule(n, r);
 	nat_set_why(leaves, LB_WHY_CHANGING);

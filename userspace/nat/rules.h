@@ -35,7 +35,10 @@ int lb_nat_rules_new(struct lb_nat_rules **ret, struct lb_nat_env *env);
 /* Does nothing for NULL inside. */
 void lb_nat_rules_free(struct lb_nat_rules **n);
 
-/* Takes <rule> off the path if <config>, which it will get, needs the daemon. Main thread. */
+/*
+ * Takes <rule> off the path if <config>, which it will get, needs the daemon or has another PROXY
+ * header. Main thread.
+ */
 void lb_nat_rules_expect(struct lb_nat_rules *n, const struct lb_rule *rule,
 			 const struct lb_rule_config *config);
 /*

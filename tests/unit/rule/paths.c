@@ -16,7 +16,7 @@
 #define BANDWIDTH "bandwidth_limit: {client: {upload_per_sec: 1MB}}, "
 #define BYPASS    "same_host_bypass: true, "
 #define SNI       "sni: [{names: [a.test], backends: ['10.0.0.2:80']}], "
-#define PROXY     "proxy_protocol: v2, "
+#define PROXY     "accept_proxy_protocol: [10.0.0.9], "
 #define CLIENTS   "client_connection_limit: 5, "
 #define CLUSTER   "backend_connection_limit: 5, connection_limits: {cluster: true}, "
 

@@ -11,6 +11,7 @@
 #include "base/cleanup.h"
 #include "base/log.h"
 #include "flowtable/entries.h"
+#include "flowtable/record.h"
 #include "flowtable/table.h"
 
 /* Most flows whose keys are looked up in a second. A look-up takes a microsecond. */
@@ -20,6 +21,8 @@
  * each gets one.
  */
 #define COMPARE_PAUSE_NS 5000000000ull
+/* A pending PROXY header is repeated each second for so many seconds, and then at this distance. */
+#define HEADER_PAUSE_S 8u
 
 static struct lb_graft *check_entry(const struct lb_flow_checks *c, uint32_t entry)
 {
@@ -181,6 +184,20 @@ void lb_flow_checks_stop(struct lb_flow_checks *c)
 }
 
 /*
+ * Repeats a PROXY header that the backend has not acknowledged: the program turns the client's
+ * answer into it (lb/nat.h). A backend that has sent a SYN cookie repeats nothing, and neither does
+ * a client that waits for the server's first words. True when a packet was sent.
+ */
+static bool check_repeat_header(const struct lb_flow_checks *c, const struct lb_graft *g)
+{
+	uint64_t age_s = lb_graft_duration_ms(g->accept_ns, check_now_ns(c)) / 1000;
+
+	if (!lb_graft_lacks_header(g) || (age_s > HEADER_PAUSE_S && age_s % HEADER_PAUSE_S))
+		return false;
+	return !lb_graft_prompt_client(g);
+}
+
+/*
  * Whether the backend has sent nothing but its SYN-ACK. A busy server then has no connection yet,
  * and drops the client's data. If it has sent a SYN cookie, it answers a probe with a reset.
  */
@@ -198,7 +215,7 @@ static bool check_packets(struct lb_flow_checks *c, uint32_t entry)
 {
 	struct lb_graft_stall *stall = &c->stalls[entry];
 	const struct lb_graft *g = check_entry(c, entry);
-	bool may_probe = !check_awaits_accept(g);
+	bool may_probe = !lb_graft_lacks_header(g) && !check_awaits_accept(g);
 	enum lb_graft_stall_cause cause =
 		may_probe ? lb_graft_check_stalled(g, stall, check_now_ns(c)) : LB_GRAFT_FLOWS;
 
@@ -231,10 +248,11 @@ static bool check_doubted(struct lb_flow_checks *c, uint32_t entry)
 bool lb_flow_checks_run(struct lb_flow_checks *c, uint32_t entry,
 			const struct lb_timeouts_config *timeouts)
 {
+	bool prompted = check_repeat_header(c, check_entry(c, entry));
 	enum lb_graft_life life;
 
 	if (lb_graft_table_doubts(c->grafts->table, check_entry(c, entry)))
-		return check_doubted(c, entry);
+		return check_doubted(c, entry) || prompted;
 	if (check_packets(c, entry))
 		return true;
 	life = lb_graft_check_alive(check_entry(c, entry), &c->pulses[entry], timeouts,
@@ -243,7 +261,7 @@ bool lb_flow_checks_run(struct lb_flow_checks *c, uint32_t entry,
 		lb_flow_table_end(c->table, entry,
 				  life == LB_GRAFT_CLIENT_DEAD ? LB_REASON_RESET_BY_CLIENT
 							       : LB_REASON_RESET_BY_BACKEND);
-	return life != LB_GRAFT_LIVES;
+	return life != LB_GRAFT_LIVES || prompted;
 }
 
 void lb_flow_checks_forget(struct lb_flow_checks *c, uint32_t entry)

@@ -64,6 +64,11 @@ bool lb_graft_owes_ack(const struct lb_graft *g, unsigned int leg)
 	return (int32_t)(sent - acked) > 0;
 }
 
+bool lb_graft_lacks_header(const struct lb_graft *g)
+{
+	return LB_GRAFT_READ(g->leg[LB_LEG_BACKEND].flags) & LB_GRAFT_HEADER_PENDING;
+}
+
 /*
  * When leg <leg>'s peer was last heard. Before its first packet on the graft, relay has heard it.
  */
@@ -100,6 +105,15 @@ int lb_graft_probe_peer(const struct lb_graft *g, unsigned int leg)
 	if (forgotten)
 		lb_conntrack_forget(&tuple);
 	return alive_is_our_lack(err) ? err : 0;
+}
+
+int lb_graft_prompt_client(const struct lb_graft *g)
+{
+	struct lb_graft plain = *g;
+
+	/* The client has to echo the backend's timestamp: a cookie keeps its options there. */
+	plain.leg[LB_LEG_BACKEND].fixed &= LB_GRAFT_IPV6;
+	return lb_graft_probe_peer(&plain, LB_LEG_CLIENT);
 }
 
 /*
@@ -166,7 +180,9 @@ static enum lb_graft_life alive_check(const struct lb_graft *g, unsigned int leg
 	uint64_t silent_ms = now_ns > heard_ns ? (now_ns - heard_ns) / 1000000 : 0;
 	bool owes = lb_graft_owes_ack(g, leg);
 
-	bool answered = heard_ns >= __atomic_load_n(&g->leg[leg ^ 1].data_ns, __ATOMIC_RELAXED);
+	/* A PROXY header leaves no trace in data_ns. */
+	bool answered = heard_ns >= __atomic_load_n(&g->leg[leg ^ 1].data_ns, __ATOMIC_RELAXED) &&
+			!lb_graft_lacks_header(g);
 	bool paused = t->user_timeout_ms && alive_is_awaited(g, leg, owes);
 
 	if (!owes || acked != p->acked || paused) {

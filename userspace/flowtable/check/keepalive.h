@@ -42,9 +42,13 @@ enum lb_graft_life lb_graft_check_alive(const struct lb_graft *g, struct lb_graf
  * network cannot be reached; -errno when this host lacks memory, descriptors or a permission.
  */
 int lb_graft_probe_peer(const struct lb_graft *g, unsigned int leg);
+/* The same for a client whose backend may have nothing but a SYN cookie of the connection. */
+int lb_graft_prompt_client(const struct lb_graft *g);
 
 /* Whether leg <leg>'s peer has yet to acknowledge something that the other peer has sent. */
 bool lb_graft_owes_ack(const struct lb_graft *g, unsigned int leg);
+/* Whether the backend has yet to acknowledge a PROXY header of the program (lb/nat.h). */
+bool lb_graft_lacks_header(const struct lb_graft *g);
 /*
  * Whether leg <leg>'s peer takes so few bytes at the moment that the other peer may hold data back.
  * Any thread.
