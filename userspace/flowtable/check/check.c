@@ -23,6 +23,8 @@
 #define COMPARE_PAUSE_NS 5000000000ull
 /* A pending PROXY header is repeated each second for so many seconds, and then at this distance. */
 #define HEADER_PAUSE_S 8u
+/* Pause between two bursts of probes, which bounds their cost when all flows stall at once. */
+#define BURST_PAUSE_NS 50000000ull
 
 static struct lb_graft *check_entry(const struct lb_flow_checks *c, uint32_t entry)
 {
@@ -210,6 +212,26 @@ static bool check_awaits_accept(const struct lb_graft *g)
 	       backend->ack_max == client->seq_end + client->seq_shift - (uint32_t)client->bytes;
 }
 
+/*
+ * Whether a flow that seems to be LB_GRAFT_LOST is so. Of many flows in a bad network, some lose
+ * several repetitions in a row by chance. In a barred lane the cause is already known.
+ */
+static bool check_is_lost(struct lb_flow_checks *c, uint32_t entry)
+{
+	struct lb_graft_stall *stall = &c->stalls[entry];
+	const struct lb_graft *g = check_entry(c, entry);
+
+	if (lb_graft_trust_is_barred(&c->grafts->trust, g, check_now_ns(c)))
+		return true;
+	if (stall->burst != LB_GRAFT_BURST_DUE)
+		return lb_graft_stall_is_proven(g, stall);
+	if (check_now_ns(c) >= c->burst_ns + BURST_PAUSE_NS) {
+		c->burst_ns = check_now_ns(c);
+		lb_graft_stall_send_burst(g, stall);
+	}
+	return false;
+}
+
 /* Checks whether the flow's packets are lost. True when the flow was ended. */
 static bool check_packets(struct lb_flow_checks *c, uint32_t entry)
 {
@@ -219,6 +241,8 @@ static bool check_packets(struct lb_flow_checks *c, uint32_t entry)
 	enum lb_graft_stall_cause cause =
 		may_probe ? lb_graft_check_stalled(g, stall, check_now_ns(c)) : LB_GRAFT_FLOWS;
 
+	if (cause == LB_GRAFT_LOST && !check_is_lost(c, entry))
+		cause = LB_GRAFT_FLOWS;
 	if (cause == LB_GRAFT_FLOWS && check_is_key_gone(c, entry))
 		cause = LB_GRAFT_KEY_GONE;
 	if (cause != LB_GRAFT_FLOWS)

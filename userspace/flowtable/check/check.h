@@ -36,6 +36,7 @@ struct lb_flow_checks {
 	struct lb_timer compare_step;
 	uint32_t compared;    /* the entry whose packets <compare> is about */
 	uint64_t compared_ns; /* when the last comparison ended */
+	uint64_t burst_ns;    /* when the last stalled flow got a burst of probes */
 };
 
 /* 0 or -ENOMEM. */

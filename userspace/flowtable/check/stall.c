@@ -17,6 +17,10 @@
 #define ANSWERS       2u
 #define UNANSWERED    4u
 #define REPEATS_MAX   100u
+/* A network that loses a twentieth in each direction answers them all once in 700 bursts. */
+#define BURST 64u
+/* Further repetitions that must be lost in a network that loses our packets too. */
+#define REPEATS_IF_LOSSY 3u
 
 static uint32_t stall_data_ms(const struct lb_graft *g, unsigned int leg)
 {
@@ -103,8 +107,11 @@ static enum lb_graft_stall_cause stall_decide(const struct lb_graft *g, struct l
 	if (came > leg->probes)
 		return LB_GRAFT_FLOWS;
 	stall_note_answer(s, i, came);
-	if (repeated && came >= ANSWERS && s->leg[i ^ 1].repeats >= leg->enough)
+	if (repeated && came >= ANSWERS && s->leg[i ^ 1].repeats >= leg->enough) {
+		if (s->burst == LB_GRAFT_BURST_DUE)
+			s->deaf = (uint8_t)i;
 		return LB_GRAFT_LOST;
+	}
 	if (repeated && !came && leg->probes >= UNANSWERED && !s->told) {
 		s->told = true;
 		return LB_GRAFT_HOST_SILENT;
@@ -142,4 +149,33 @@ enum lb_graft_stall_cause lb_graft_check_stalled(const struct lb_graft *g, struc
 			return cause;
 	}
 	return LB_GRAFT_FLOWS;
+}
+
+static uint32_t stall_unanswered(const struct lb_graft *g, const struct lb_graft_stall *s)
+{
+	uint32_t came = stall_answers(g, s, s->deaf), probes = s->leg[s->deaf].probes;
+
+	return came < probes ? probes - came : 0;
+}
+
+void lb_graft_stall_send_burst(const struct lb_graft *g, struct lb_graft_stall *s)
+{
+	struct lb_graft_stall_leg *leg = &s->leg[s->deaf];
+
+	s->unanswered = (uint8_t)stall_unanswered(g, s);
+	s->burst = LB_GRAFT_BURST_SENT;
+	for (unsigned int i = 0; i < BURST && leg->probes < UINT8_MAX; i++)
+		leg->probes += !lb_graft_probe_peer(g, s->deaf);
+}
+
+bool lb_graft_stall_is_proven(const struct lb_graft *g, struct lb_graft_stall *s)
+{
+	if (s->burst == LB_GRAFT_BURST_COUNTED)
+		return true;
+	s->burst = LB_GRAFT_BURST_COUNTED;
+	if (stall_unanswered(g, s) <= s->unanswered)
+		return true;
+	for (unsigned int i = 0; i < 2; i++)
+		s->leg[i].enough = s->leg[i ^ 1].repeats + REPEATS_IF_LOSSY;
+	return false;
 }

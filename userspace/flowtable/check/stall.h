@@ -13,6 +13,9 @@
 
 #include "flowtable/check/loss.h"
 
+/* The burst of probes that tells LB_GRAFT_LOST from a network that loses packets of all kinds. */
+enum lb_graft_burst { LB_GRAFT_BURST_DUE, LB_GRAFT_BURST_SENT, LB_GRAFT_BURST_COUNTED };
+
 /* State of a flow with unacknowledged data. Without such data all members but <loss> are zero. */
 struct lb_graft_stall {
 	uint32_t since_ms; /* last progress of the flow; 0: nothing is unacknowledged */
@@ -26,7 +29,10 @@ struct lb_graft_stall {
 		uint8_t probes;
 		uint8_t enough; /* repeats of the other peer that prove a loss; 0: no answer yet */
 	} leg[2];
-	bool told; /* a silent host was reported */
+	bool told;          /* a silent host was reported */
+	uint8_t deaf;       /* the leg whose peer seems to receive only our packets */
+	uint8_t burst;      /* enum lb_graft_burst */
+	uint8_t unanswered; /* probes of that leg, before the burst */
 	struct lb_graft_loss loss;
 };
 
@@ -42,5 +48,13 @@ enum lb_graft_stall_cause {
 /* Checks a living flow, about once a second. May send a probe. */
 enum lb_graft_stall_cause lb_graft_check_stalled(const struct lb_graft *g, struct lb_graft_stall *s,
 						 uint64_t now_ns);
+
+/* After LB_GRAFT_LOST: sends the burst, which takes some 3 milliseconds. */
+void lb_graft_stall_send_burst(const struct lb_graft *g, struct lb_graft_stall *s);
+/*
+ * After the burst and another LB_GRAFT_LOST: whether chance is ruled out. If the burst has lost a packet, the
+ * flow first gets more time.
+ */
+bool lb_graft_stall_is_proven(const struct lb_graft *g, struct lb_graft_stall *s);
 
 #endif

@@ -49,6 +49,36 @@ static void packets_that_are_lost_between_living_hosts_end_the_flow(void **state
 	assert_int_equal(lb_graft_trust_barred(&fx.grafts->trust, fx.now_ns + 61 * SECOND), 0);
 }
 
+/* The client repeats its request once more after <ms>, and the backend loses every tenth probe. */
+static void repeat_in_a_bad_network(struct lb_graft *g, unsigned int ms)
+{
+	struct lb_graft_leg *client = &g->leg[LB_LEG_CLIENT], *backend = &g->leg[LB_LEG_BACKEND];
+
+	for (unsigned int waited = 0; waited < ms && !fx.lines; waited += 100) {
+		uint32_t before = backend->came.packets;
+
+		advance(100);
+		backend->came.packets -= (backend->came.packets - before) / 10;
+	}
+	client->data_ns = client->last_ns = fx.now_ns;
+	client->came.packets++;
+}
+
+static void a_network_that_loses_our_packets_too_gives_the_flow_more_time(void **state)
+{
+	struct lb_graft *g = with_a_question();
+	unsigned int ms = 200;
+
+	fx.answers[LB_LEG_BACKEND] = true;
+	for (; ms <= 12800; ms *= 2)
+		repeat_in_a_bad_network(g, ms);
+	assert_int_equal(fx.lines, 0);
+	assert_int_equal(lb_graft_trust_barred(&fx.grafts->trust, fx.now_ns), 0);
+	for (; ms <= 102400 && !fx.lines; ms *= 2)
+		repeat_in_a_bad_network(g, ms);
+	assert_counted_out(LB_REASON_STALLED);
+}
+
 static void a_receiver_that_answers_and_takes_nothing_is_waited_for(void **state)
 {
 	fx.answers[LB_LEG_BACKEND] = true;
@@ -152,6 +182,7 @@ int main(void)
 {
 	const struct CMUnitTest tests[] = {
 		TEST(packets_that_are_lost_between_living_hosts_end_the_flow),
+		TEST(a_network_that_loses_our_packets_too_gives_the_flow_more_time),
 		TEST(a_receiver_that_answers_and_takes_nothing_is_waited_for),
 		TEST(a_silent_host_is_counted_and_bars_nobody),
 		TEST(a_host_that_comes_back_has_time_to_hear_of_the_question),
