@@ -166,6 +166,20 @@ def test_a_client_may_use_its_whole_limit_at_any_node(cluster, carrier):
     assert cluster.echoes[0].most == LIMIT, cluster.echoes[0].most
 
 
+def test_the_kernels_spend_the_share_of_a_client(cluster):
+    cluster.start("nat", client_connection_limit=LIMIT)
+    cluster.fill(0, LIMIT)
+    assert_full(cluster)
+    row = cluster.row(0)
+    assert (row["client"], row["used"], row["overshoot"]) == (OUTSIDE, LIMIT, 0), row
+    cluster.close_connections(0, 5)
+    cluster.fill(2, 3)
+    cluster.fill(1, 2)
+    assert_full(cluster)
+    cluster.assert_began("nat", LIMIT // 2)
+    assert cluster.echoes[0].most == LIMIT, cluster.echoes[0].most
+
+
 @pytest.mark.parametrize("carrier", [*lanes.CARRIERS, "nat"])
 def test_a_backend_limit_holds_under_a_storm_of_clients(cluster, carrier):
     """100 clients, most of them at the first node. All wait in the queue and are served."""
@@ -213,7 +227,8 @@ def test_nodes_share_the_limit_of_a_whole_rule(cluster, carrier):
     cluster.assert_began(carrier, 3)
 
 
-@pytest.mark.parametrize("key", ["backend_connection_limit", "max_connections"])
+@pytest.mark.parametrize("key", ["backend_connection_limit", "max_connections",
+                                 "client_connection_limit"])
 def test_connections_of_the_kernel_count_through_an_upgrade_and_a_crash(cluster, key):
     cluster.start("nat", **{key: LIMIT})
     cluster.fill(0, LIMIT)
