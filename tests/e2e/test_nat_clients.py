@@ -9,8 +9,9 @@ from pathlib import Path
 
 import pytest
 
-from lbtest import machine, takeover
+from lbtest import machine, shipped, takeover
 from lbtest.daemon import NO_LEASE, PROGRAM
+from lbtest.grafting import SYN, forge
 from lbtest.nat import CLIENTS, LISTEN, TO, addr, ask, echoes, names, nat_rule
 from lbtest.nat import many_clients, serve, start  # fixtures
 from lbtest.net import CLIENT, LB, LB_ADDR
@@ -58,10 +59,10 @@ class Held:
     def __init__(self, net):
         self.net, self.all = net, []
 
-    def fill(self, most=20):
+    def fill(self, most=20, source=""):
         """Connects until the client is refused. Returns how many more connections it has got."""
         before = len(self.all)
-        while len(self.all) < before + most and (s := self.net.call(CLIENT, connect)):
+        while len(self.all) < before + most and (s := self.net.call(CLIENT, connect, source)):
             self.all.append(s)
         return len(self.all) - before
 
@@ -171,6 +172,20 @@ def test_simultaneous_connections_get_exactly_the_limit(net, start, serve):
     assert counted(d, "begun") >= rounds
 
 
+def test_forged_syns_do_not_lock_out_the_real_client(net, start, held):
+    d = start(limited(3))
+    victim = "10.81.0.99"  # its host has no such address yet, so nobody resets the handshakes
+    for port in range(1000, 1050):
+        forge(net, CLIENT, (victim, port), TO, SYN, 1)
+    wait_until(lambda: counted(d, "client_limit") == 47, 5, "the listener has the other SYNs")
+    assert counted(d, "begun") == 3
+    net.ip(CLIENT, f"route add local {victim} dev lo")
+    try:
+        assert held.fill(source=victim) == 3
+    finally:
+        net.ip(CLIENT, f"route del local {victim} dev lo")
+
+
 @pytest.mark.parametrize("how", ["closed", "reset", "idle", "killed", "drained"])
 def test_a_flow_in_the_flow_table_gives_its_slot_back(start, held, how):
     d = start(limited(2, timeouts={"idle_ms": 2500} if how == "idle" else {}))
@@ -229,6 +244,17 @@ def test_reloads_set_lower_raise_and_remove_the_limit(start, held):
     assert held.fill() == 1
     held.end(8)
     wait_no_client(d)
+
+
+def test_the_services_user_gets_the_limit_by_a_reload(daemon, folder, held):
+    d = daemon(config(limited(0)), wrap=shipped.AS_USER)
+    shipped.let_in(d, folder)
+    with d:
+        assert held.fill(1) == 1
+        reload(d, limited(3))
+        assert held.fill() == 2
+        assert counted(d, "begun") == 3
+        held.end(3)
 
 
 def assert_goes_on(d, held):
