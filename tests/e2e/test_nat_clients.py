@@ -10,11 +10,11 @@ from pathlib import Path
 import pytest
 
 from lbtest import machine, shipped, takeover
-from lbtest.daemon import NO_LEASE, PROGRAM
-from lbtest.grafting import SYN, forge
-from lbtest.nat import CLIENTS, LISTEN, TO, addr, ask, echoes, names, nat_rule
-from lbtest.nat import many_clients, serve, start  # fixtures
-from lbtest.net import CLIENT, LB, LB_ADDR
+from lbtest.daemon import NO_LEASE, PROGRAM, rule
+from lbtest.grafting import SYN, endpoint, forge
+from lbtest.nat import BACK, CLIENTS, LISTEN, TO, addr, ask, echoes, names, nat_rule
+from lbtest.nat import many_clients, serve, start  # pylint: disable=unused-import
+from lbtest.net import BACKEND_ADDR, CLIENT, LB, LB_ADDR
 from lbtest.process import PATIENCE, wait_until
 
 OLD = os.environ.get("LB_OLD_BUILD")
@@ -33,13 +33,13 @@ def reload(d, *rules):
     assert d.lbctl("reload").returncode == 0, d.log
 
 
-def connect(source=""):
+def connect(source="", to=TO):
     """A connection that its backend has answered; None: it was reset."""
-    s = socket.socket()
+    s = socket.socket(socket.AF_INET6 if ":" in to[0] else socket.AF_INET)
     try:
         s.settimeout(5 * PATIENCE)
         s.bind((source, 0))
-        s.connect(TO)
+        s.connect(to)
         s.sendall(b"?")
         assert s.recv(100).isdigit()
         return s
@@ -142,6 +142,19 @@ def test_many_clients_have_a_connection_each(net, start, serve, many_clients):
         assert not any(net.call(CLIENT, connect, source) for source in CLIENTS)
         assert counted(d, "client_limit") == len(CLIENTS)
         assert d.metric("l4lb_refusals_total", reason="client_limit") == len(CLIENTS)
+    wait_no_client(d)
+
+
+def test_both_ways_in_know_the_same_ipv6_client(net, start, serve):
+    serve(kind=echoes, host=BACKEND_ADDR[6])
+    to = (LB_ADDR[6], LISTEN)
+    d = start(rule("r", endpoint(*to), [endpoint(BACKEND_ADDR[6], BACK)], acceleration="nat",
+                   client_connection_limit=2))
+    with net.call(CLIENT, connect, "", to), net.call(CLIENT, connect, "", to):
+        assert counted(d, "begun") >= 1  # the first one may wait for a neighbour
+        assert not net.call(CLIENT, connect, "", to)
+        wait_in_flow_table(d, 2)
+        assert not net.call(CLIENT, connect, "", to)
     wait_no_client(d)
 
 
