@@ -12,8 +12,11 @@
 #include <inttypes.h>
 #include <sys/param.h>
 
+#include <lb/proxy_header.h>
+
 #include "base/hash.h"
 #include "other_cpu.h"
+#include "session/proxy_protocol.h"
 #include "tc_nat.h"
 #include "tcp_peer.h"
 
@@ -26,6 +29,7 @@
 #define FLYING_MAX   48u
 #define FIRST_PORT   40000u
 #define FIRST_TAG    30000u
+#define TAG_STEP     128u /* more than a PROXY header takes from the window of a SYN-ACK */
 
 enum law {
 	LAW_BLIND,
@@ -37,6 +41,8 @@ enum law {
 	LAW_COUNTS,
 	LAW_ENTRIES,
 	LAW_SOURCE,
+	LAW_HEADER,
+	LAW_REPEAT,
 	LAW_CLIENT,
 	LAW_MAX_
 };
@@ -51,6 +57,8 @@ static const char *const laws[LAW_MAX_] = {
 	[LAW_COUNTS] = "the counts of a backend come back",
 	[LAW_ENTRIES] = "ports and pairs come back, each once",
 	[LAW_SOURCE] = "a backend sees the client's address if it has `source: client`, else ours",
+	[LAW_HEADER] = "a backend's stream is the PROXY header, and then the client's bytes",
+	[LAW_REPEAT] = "after a pause, the client's ACK repeats a PROXY header that is missing",
 	[LAW_CLIENT] = "the client's count is that of its connections, within its limit",
 };
 
@@ -77,6 +85,16 @@ struct connection {
 	uint32_t bytes[2]; /* by leg: payload that has */
 	uint32_t first;    /* the sequence number behind the SYN */
 	uint32_t awaited;  /* acknowledges the last SYN-ACK; 0: none, or a reset came since */
+	uint32_t sent;     /* payload that the client has sent */
+	bool began;        /* a backend has got its SYN */
+	uint8_t header;    /* the version of its PROXY header */
+};
+
+/* What a backend must get behind a SYN of the programs. */
+struct stream {
+	uint32_t first; /* the sequence number behind the SYN */
+	uint32_t header_len;
+	uint8_t header[LB_PROXY_TEXT_MAX];
 };
 
 static struct history {
@@ -85,10 +103,12 @@ static struct history {
 	bool limited; /* the rule has `client_connection_limit`, at least at first */
 	uint32_t loss, forgery, races; /* in percent */
 	bool sources_change;           /* reloads switch `source: client` on and off */
+	bool headers_change;           /* reloads change `proxy_protocol` */
 	uint32_t next_isn;
 	uint64_t passed_ns;
 	struct peer clients[CLIENT_PORTS], servers[BACKENDS][PLACES];
 	uint16_t opened_by[BACKENDS][PLACES]; /* tag of the last SYN that the program sent there */
+	struct stream streams[BACKENDS][PLACES];
 	enum temper tempers[BACKENDS];
 	uint32_t failures[BACKENDS][LB_NAT_FAILURE_MAX_]; /* that it has really had */
 	struct connection connections[STEPS];
@@ -106,7 +126,7 @@ static struct history {
 
 static bool trace;
 static struct {
-	uint64_t broken[LAW_MAX_], completed, closed, races;
+	uint64_t broken[LAW_MAX_], completed, closed, races, headers, repeated;
 } total;
 
 static uint32_t below(uint32_t n)
@@ -144,11 +164,6 @@ static void fly(const struct segment *s, int way)
 		h.flying[h.flying_count++] = (struct packet){*s, way};
 }
 
-static void peer_output(const struct segment *s)
-{
-	fly(s, TO_PROGRAM);
-}
-
 /* Takes a packet off the network: mostly the oldest. It may stay there, to come once more. */
 static struct packet take_packet(void)
 {
@@ -184,9 +199,18 @@ static uint32_t place_of(const struct end *e)
 
 static struct connection *connection_of(const struct segment *s)
 {
-	uint32_t index = s->window - FIRST_TAG;
+	uint32_t index = (s->window - FIRST_TAG + TAG_STEP - 1) / TAG_STEP;
 
 	return index < h.connection_count ? &h.connections[index] : NULL;
+}
+
+static void peer_output(const struct segment *s)
+{
+	struct connection *c = connection_of(s);
+
+	if (c && s->payload && is_client(&s->from))
+		c->sent = s->seq + (uint32_t)s->payload - c->first;
+	fly(s, TO_PROGRAM);
 }
 
 /* First numbers are far apart, so that no segment of one connection fits another by chance. */
@@ -233,8 +257,10 @@ static void arrive(const struct segment *s)
 	}
 	peer_input(p, s);
 	if (p->got_fin) {
-		h.connections[p->tag - FIRST_TAG].fin[to_client] = true;
-		h.connections[p->tag - FIRST_TAG].bytes[to_client] = p->got;
+		struct connection *c = &h.connections[(p->tag - FIRST_TAG) / TAG_STEP];
+
+		c->fin[to_client] = true;
+		c->bytes[to_client] = to_client ? p->got : c->sent;
 	}
 }
 
@@ -245,7 +271,7 @@ static void client_connect(uint32_t port)
 					h.ipv6,
 					client(h.ipv6, (uint16_t)(FIRST_PORT + port)),
 					listener(h.ipv6),
-					(uint16_t)(FIRST_TAG + h.connection_count),
+					(uint16_t)(FIRST_TAG + h.connection_count * TAG_STEP),
 					new_isn()};
 	h.connections[h.connection_count++] =
 		(struct connection){.port = port, .first = h.clients[port].iss + 1};
@@ -280,6 +306,8 @@ static void peer_acts(void)
 		client_connect(port);
 	else if (what < 6)
 		peer_abort(p);
+	else if (what == 6 && p->state == PEER_OPEN)
+		peer_say(p, ACK); /* it answers a probe of the daemon */
 	else if (what < 10 || p->state != PEER_OPEN)
 		peer_repeat(p);
 	else
@@ -375,6 +403,72 @@ static bool is_refusal(const struct run *r)
 	       !(r->packet.s.flags & RST) && read_frame(&r->out).flags & RST;
 }
 
+/* A flow has the version of its rule, or the one that it has had before a reload. */
+static void note_version(struct connection *c)
+{
+	for (uint32_t pair = 0; pair < GIVEN; pair++) {
+		const struct lb_graft *g = lb_graft_table_entry(table, pair);
+		uint8_t version = (g->leg[1].flags & LB_GRAFT_HEADER_ANY) / LB_GRAFT_HEADER_V1;
+
+		if (g->stage == LB_GRAFT_FREE || lb_graft_has_ended(g) ||
+		    lb_nat_side(nat, pair)->isn + 1 != c->first)
+			continue;
+		require(LAW_HEADER, version == lb_nat_rule(nat, RULE)->header ||
+					    (c->began && version == c->header));
+		c->began = true;
+		c->header = version;
+	}
+}
+
+/* The SYN <s> goes to a backend, which must get the header that the daemon would write. */
+static void expect_header(const struct segment *s)
+{
+	struct stream *stream = &h.streams[backend_at(&s->to)][place_of(&s->from)];
+	struct connection *c = connection_of(s);
+	const struct peer *p = &h.clients[c->port];
+	const struct lb_proxy_header of = {addr_of(h.ipv6, &p->own), addr_of(h.ipv6, &p->other)};
+	uint8_t text[LB_PROXY_PROTOCOL_OUT_MAX];
+
+	note_version(c);
+	*stream = (struct stream){.first = s->seq + 1};
+	if (c->header)
+		stream->header_len = (uint32_t)lb_proxy_protocol_write(c->header, &of, text);
+	memcpy(stream->header, text, stream->header_len);
+}
+
+/* Judges the place and the bytes of <out> in a backend's stream. True: it is of the header. */
+static bool judge_stream(const struct run *r, const struct segment *out)
+{
+	const struct stream *stream = &h.streams[backend_at(&out->to)][place_of(&out->from)];
+	const struct segment *in = &r->packet.s;
+	uint32_t at = out->seq - stream->first;
+
+	if (!out->payload && !(out->flags & FIN))
+		return false;
+	if (h.opened_by[backend_at(&out->to)][place_of(&out->from)] != out->window)
+		return false;
+	if (at >= stream->header_len) {
+		require(LAW_HEADER,
+			at - stream->header_len == in->seq - connection_of(out)->first &&
+				out->payload == in->payload);
+		return false;
+	}
+	require(LAW_HEADER, at + out->payload == stream->header_len && !(out->flags & FIN) &&
+				    !memcmp(r->out.b + r->out.n - out->payload, stream->header + at,
+					    out->payload));
+	total.headers++;
+	return true;
+}
+
+/* A backend's <s> goes to the client, which must not see that a header takes sequence numbers. */
+static void judge_ack(const struct segment *s)
+{
+	const struct connection *c = connection_of(s);
+
+	if (c && c->completed && c->port == s->to.port - FIRST_PORT && s->payload)
+		require(LAW_HEADER, s->ack - c->first <= c->sent + 1);
+}
+
 /* Judges a run that had the programs to itself. Handshakes may expire after some seconds. */
 static void judge_input(const struct run *r)
 {
@@ -433,8 +527,15 @@ static void run_finish(const struct run *r, bool syns)
 	show("  out", &out);
 	if (out.flags == SYN) {
 		judge_source(&out);
+		expect_header(&out);
 		h.opened_by[backend_at(&out.to)][place_of(&out.from)] = out.window;
 	}
+	if (is_client(&out.to) && !is_client(&in->from))
+		judge_ack(&out);
+	/* The program's copy of a packet that has become the header. */
+	if (!is_client(&out.to) && judge_stream(r, &out) && is_client(&in->from) &&
+	    (in->payload || in->flags & FIN))
+		fly(in, TO_PROGRAM);
 	judge_output(&out);
 	fly(&out, TO_PEER);
 }
@@ -530,6 +631,7 @@ static void change_rule(void)
 	lb_nat_lease(nat, b)->transparent = h.sources_change && chance(60);
 	lb_nat_backend(nat, b)->limit = chance(20) ? 1 + below(16) : 0;
 	lb_nat_rule(nat, RULE)->method = (uint8_t)below(LB_NAT_BY_ORDER + 1);
+	lb_nat_rule(nat, RULE)->header = h.headers_change ? (uint8_t)below(3) : 0;
 	lb_nat_rule(nat, RULE)->tries = (uint8_t)(1 + below(4));
 }
 
@@ -624,15 +726,41 @@ static int daemon_takes(uint32_t pair)
 	return ntohs(g->leg[1].dport) - (int)FIRST_PORT;
 }
 
+/* Does what the daemon does with a flow whose header is missing: it prompts the client. */
+static void check_repetition(uint32_t pair)
+{
+	const struct lb_graft *g = lb_graft_table_entry(table, pair);
+	static struct run r;
+	const struct peer *p;
+	struct segment out;
+
+	if (g->stage != LB_GRAFT_FULL || lb_graft_has_ended(g) ||
+	    !(g->leg[1].flags & LB_GRAFT_HEADER_PENDING))
+		return;
+	p = &h.clients[ntohs(g->leg[1].dport) - FIRST_PORT];
+	if (p->state != PEER_OPEN || p->iss != lb_nat_side(nat, pair)->isn ||
+	    peer_expects(p) != g->leg[0].ack_max)
+		return;
+	run_prepare(&r, &(struct packet){peer_segment(p, ACK), TO_PROGRAM});
+	run_now(&r);
+	require(LAW_REPEAT, r.code == TC_ACT_REDIRECT);
+	if (r.code != TC_ACT_REDIRECT)
+		return;
+	out = read_frame(&r.out);
+	require(LAW_REPEAT, judge_stream(&r, &out));
+	total.repeated++;
+}
+
 static void check_records(uint32_t port, uint32_t taken)
 {
 	uint32_t completed = 0, closed = 0;
-	uint64_t bytes[2] = {};
+	uint64_t bytes[2] = {}, sent = 0;
 
 	for (uint32_t i = 0; i < h.connection_count; i++) {
 		const struct connection *c = &h.connections[i];
 
 		completed += c->port == port && c->completed;
+		sent += c->port == port ? c->sent : 0;
 		if (c->port != port || !c->fin[0] || !c->fin[1])
 			continue;
 		closed++;
@@ -643,6 +771,7 @@ static void check_records(uint32_t port, uint32_t taken)
 	require(LAW_BYTES, h.logged[port].records >= closed &&
 				   h.logged[port].bytes[0] >= bytes[0] &&
 				   h.logged[port].bytes[1] >= bytes[1]);
+	require(LAW_HEADER, h.logged[port].bytes[0] <= sent);
 	total.completed += completed;
 	total.closed += closed;
 }
@@ -681,6 +810,8 @@ static void check_books(void)
 	uint32_t taken[CLIENT_PORTS] = {};
 
 	pass_time(3 * SECOND);
+	for (uint32_t pair = 0; pair < GIVEN; pair++)
+		check_repetition(pair);
 	pass_time(300 * SECOND);
 	for (uint32_t pair = 0; pair < GIVEN; pair++) {
 		int port = daemon_takes(pair);
@@ -723,6 +854,7 @@ static void history_begin(uint64_t seed)
 	h.forgery = below(2) * 8;
 	h.races = chance(25) ? 15 : 0;
 	h.sources_change = chance(50);
+	h.headers_change = chance(50);
 	h.next_isn = below(UINT32_MAX) * 2;
 	h.limited = chance(40);
 	h.most = h.limited ? 1 + below(CLIENT_PORTS) : 0;
@@ -773,12 +905,15 @@ static void the_laws_hold_in_every_history(void **state)
 	print_message("%" PRIu64 " histories: %" PRIu64 " connections, %" PRIu64
 		      " closed by both peers, %" PRIu64 " meetings of two CPUs\n",
 		      count, total.completed, total.closed, total.races);
+	print_message("%" PRIu64 " PROXY headers, %" PRIu64 " of them after a pause\n",
+		      total.headers, total.repeated);
 	for (int law = 0; law < LAW_MAX_; law++)
 		if (total.broken[law])
 			print_message("%" PRIu64 " break: %s\n", total.broken[law], laws[law]);
 	assert_int_equal(broken, 0);
 	/* Laws about connections hold easily where there is none. */
 	assert_true(total.completed >= count / 2 && total.closed >= count / 20);
+	assert_true(total.headers >= count / 4 && total.repeated >= count / 100);
 }
 
 int main(void)

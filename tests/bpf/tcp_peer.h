@@ -3,8 +3,8 @@
  * One end of a TCP connection (RFC 9293, RFC 5961), as small as a model needs it. It has no timers:
  * peer_repeat() stands for a timeout. Each segment carries all that is unacknowledged.
  *
- * The window of every segment is the tag of the client's connection. The programs never change it,
- * so it tells whose segment has arrived somewhere.
+ * The window of every segment is the tag of the client's connection. It tells whose segment has
+ * arrived somewhere: the programs only take the length of a PROXY header from that of a SYN-ACK.
  */
 #ifndef TESTS_BPF_TCP_PEER_H
 #define TESTS_BPF_TCP_PEER_H
