@@ -19,8 +19,9 @@ from lbtest.grafting import bad_checksums, endpoint, offloads, sysctls
 from lbtest.headers import HEADERS
 from lbtest.nat import BACK, LISTEN, assert_on_nat
 from lbtest.nat import start  # fixture
-from lbtest.net import BACKEND, BACKEND_ADDR, CLIENT, LB, LB_ADDR
+from lbtest.net import BACKEND, BACKEND_ADDR, CLIENT, CLIENT_ADDR, LB, LB_ADDR
 from lbtest.process import PATIENCE, run, wait_until
+from lbtest.source_client import net  # fixture
 
 WAIT = 10 * PATIENCE
 REQUEST, GREETING = os.urandom(30000), b"220 hello\r\n"
@@ -181,16 +182,16 @@ def test_the_header_arrives_once_and_first(net, start, version, family, listens)
 # --- addresses, sizes and checksums ---------------------------------------------------------------
 
 
-@pytest.mark.parametrize("version", HEADERS)
-def test_a_wildcard_listener_names_the_address_that_was_called(net, start, version):
+def test_a_wildcard_listener_names_the_address_that_was_called(net, start):
     """Client and backend may also be on this host."""
-    places = [(4, "0.0.0.0", None), (6, "::", None),
-              (4, "0.0.0.0", ("127.0.0.5", "127.0.0.1")), (6, "::", ("::1", "::1"))]
+    places = [(version, *place) for version in HEADERS for place in (
+        (4, "0.0.0.0", None), (6, "::", None),
+        (4, "0.0.0.0", ("127.0.0.1", "127.0.0.1")), (6, "::", ("::1", "::1")))]
     d = start(*(rule(f"r{number}", endpoint(wildcard, LISTEN + number),
                      [endpoint(hosts[1] if hosts else BACKEND_ADDR[family], BACK + number)],
                      acceleration="nat", proxy_protocol=version)
-                for number, (family, wildcard, hosts) in enumerate(places)))
-    for number, (family, _, hosts) in enumerate(places):
+                for number, (version, family, wildcard, hosts) in enumerate(places)))
+    for number, (version, family, _, hosts) in enumerate(places):
         with Ends(net, version, family, number, sides=(LB, LB) if hosts else (CLIENT, BACKEND),
                   hosts=hosts) as e:
             assert_logged(d, e.connect(bare_ack=False).talk(), number)
@@ -252,6 +253,24 @@ def test_the_next_backend_gets_the_header(net, start):
                "backends": [refuses, accepts]})
     with Ends(net, "v1") as e:
         assert_logged(d, {**e.connect().talk(), "tries": "2"})
+    d.stop()
+
+
+def test_the_header_goes_together_with_the_clients_address_and_limit(net, start):
+    """Every other header is lost. A connection through the daemon earns the backend its lease."""
+    cases = [("v1", 4), ("v2", 6)]
+    d = start(*(header_rule(*case, number, source="client", client_connection_limit=2)
+                for number, case in enumerate(cases)))
+    with net.nft(BACKEND, chain("input", ["tcp flags & psh != 0 numgen inc mod 2 0 counter drop"])):
+        for number, (version, family) in enumerate(cases):
+            for count in range(1, 11):
+                with Ends(net, version, family, number) as e:
+                    assert e.connect().accept().getpeername()[0] == CLIENT_ADDR[family]
+                flow = d.wait_flows(count, f"r{number}")[-1]
+                if flow["carrier"] == "nat":
+                    break
+            assert (flow["carrier"], flow["up"]) == ("nat", "0"), flow
+        assert dropped(net, BACKEND)[0] >= len(cases)
     d.stop()
 
 
