@@ -134,10 +134,14 @@ static __always_inline void nat_header_compose(struct nat_scratch *r, const stru
 __noinline int nat_header_emit(struct __sk_buff *skb, struct nat_scratch *r,
 			       struct lb_proxy_text *t, __u32 from, __u64 len)
 {
+	__u64 last = len - 1;
 	__u8 *piece;
 
-	if (!r || !t || len < 1 || len > LB_PROXY_TEXT_MAX)
+	/* Linux 6.1 knows the bounds only of the very register that is compared. */
+	asm volatile("" : "+r"(last));
+	if (!r || !t || last >= LB_PROXY_TEXT_MAX)
 		return TC_ACT_SHOT;
+	len = last + 1;
 	piece = &t->bytes[from & LB_PROXY_TEXT_MASK];
 	/* The sum is over whole words. */
 	piece[len] = piece[len + 1] = piece[len + 2] = 0;

@@ -189,8 +189,8 @@ static int proxy_address_bytes(uint8_t family)
 }
 
 /*
- * Parses what follows the head. Only a TCP family says who the client is. With any other family, the
- * client is the peer of the connection.
+ * Parses what follows the head. Only a TCP family says who the client is. With any other family,
+ * the client is the peer of the connection.
  */
 static int proxy_parse_v2(uint8_t family, const uint8_t *body, size_t len,
 			  struct lb_proxy_header *ret)
