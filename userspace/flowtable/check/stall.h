@@ -52,8 +52,8 @@ enum lb_graft_stall_cause lb_graft_check_stalled(const struct lb_graft *g, struc
 /* After LB_GRAFT_LOST: sends the burst, which takes some 3 milliseconds. */
 void lb_graft_stall_send_burst(const struct lb_graft *g, struct lb_graft_stall *s);
 /*
- * After the burst and another LB_GRAFT_LOST: whether chance is ruled out. If the burst has lost a packet, the
- * flow first gets more time.
+ * After the burst and another LB_GRAFT_LOST: whether chance is ruled out. If the burst has lost a
+ * packet, the flow first gets more time.
  */
 bool lb_graft_stall_is_proven(const struct lb_graft *g, struct lb_graft_stall *s);
 
