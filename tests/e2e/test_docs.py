@@ -39,6 +39,7 @@ NOT_RUN = {
     r"|useradd|chmod o\+x /sys/":
         "changes the host",
     r"ip addr add": "test_ha.py does it",
+    r"ip (route|rule) (add|replace)": "test_client_address.py runs them on a backend",
     r"ssh |kubectl |helm ": "asks another machine",
     r"docker |podman |buildah ": "an image's own test builds and runs it",
     r"make (-j\d+$|check$)|scripts/check ": "they build and check what this test runs",
