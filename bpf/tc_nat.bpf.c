@@ -308,6 +308,8 @@ __noinline int nat_take_stamped(struct nat_scratch *r, __u64 now)
 	b = nat_backend_of(r->stamp.backend);
 	if (!rule || !b)
 		return LB_NAT_COUNT_UP_FULL;
+	if (nat_has_stale_slots(rule, now))
+		return LB_NAT_COUNT_UP_QUOTA;
 	outdated = (rule->method == LB_NAT_BY_LOAD || rule->method == LB_NAT_BY_TWO) &&
 		   nat_load(b) > r->stamp.load;
 	if (nat_is_sticky(rule)) {
