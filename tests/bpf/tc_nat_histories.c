@@ -15,6 +15,7 @@
 #include <lb/proxy_header.h>
 
 #include "base/hash.h"
+#include "history_share.h"
 #include "other_cpu.h"
 #include "session/proxy_protocol.h"
 #include "tc_nat.h"
@@ -44,6 +45,7 @@ enum law {
 	LAW_HEADER,
 	LAW_REPEAT,
 	LAW_CLIENT,
+	LAW_SHARE,
 	LAW_MAX_
 };
 
@@ -60,6 +62,7 @@ static const char *const laws[LAW_MAX_] = {
 	[LAW_HEADER] = "a backend's stream is the PROXY header, and then the client's bytes",
 	[LAW_REPEAT] = "after a pause, the client's ACK repeats a PROXY header that is missing",
 	[LAW_CLIENT] = "the client's count is that of its connections, within its limit",
+	[LAW_SHARE] = "a connection costs one token of the node's share, and none comes without",
 };
 
 /* How a backend treats a SYN. */
@@ -104,6 +107,7 @@ static struct history {
 	uint32_t loss, forgery, races; /* in percent */
 	bool sources_change;           /* reloads switch `source: client` on and off */
 	bool headers_change;           /* reloads change `proxy_protocol` */
+	bool shares;                   /* a cluster shares the limits, at least at first */
 	uint32_t next_isn;
 	uint64_t passed_ns;
 	struct peer clients[CLIENT_PORTS], servers[BACKENDS][PLACES];
@@ -321,7 +325,7 @@ static void on_record(void *arg, const struct lb_nat_record *r)
 	uint32_t port = ntohs(r->client_port) - FIRST_PORT;
 
 	if (r->end == LB_NAT_END_OPENING || r->end == LB_NAT_END_FAILED ||
-	    r->end == LB_NAT_END_CLIENT_LIMIT)
+	    r->end == LB_NAT_END_CLIENT_LIMIT || r->end == LB_NAT_END_RATE_LIMITED)
 		return;
 	require(LAW_RECORDS, port < CLIENT_PORTS);
 	h.logged[port % CLIENT_PORTS].records++;
@@ -476,8 +480,9 @@ static void judge_input(const struct run *r)
 	const struct connection *c = connection_of(s);
 	uint32_t limit = lb_nat_conns_rule(nat, RULE)->limit;
 
-	if (is_refusal(r))
-		require(LAW_HANDSHAKE, limit && SUM(flows) - SUM(half) + h.accepted >= limit);
+	if (is_refusal(r) && !share_is_used_up())
+		require(LAW_HANDSHAKE,
+			limit && SUM(flows) - SUM(half) + h.accepted >= share_of(limit));
 	if (c && c->awaited && !c->completed && is_client(&s->from) && s->flags == ACK &&
 	    s->ack == c->awaited && s->seq == c->first && h.passed_ns < 5 * SECOND)
 		require(LAW_HANDSHAKE, r->code == TC_ACT_REDIRECT);
@@ -675,6 +680,34 @@ static void check_client(void)
 	require(LAW_CLIENT, !h.most || open <= h.most);
 }
 
+/* --- limits of a cluster ---------------------------------------------------------------------- */
+
+/* The daemon spends the node's share too, and trades it with other nodes. */
+static void change_share(void)
+{
+	uint32_t what = below(10);
+
+	if (what < 4)
+		share_mint(below(SHARE_KEYS), 1 + below(3));
+	else if (what < 5)
+		share_lend(below(SHARE_KEYS));
+	else if (what < 7)
+		require(LAW_SHARE, share_take());
+	else if (what < 9)
+		share_set_loan(chance(30));
+	else
+		share_switch();
+}
+
+static void check_share(void)
+{
+	uint32_t completed = 0;
+
+	for (uint32_t i = 0; i < h.connection_count; i++)
+		completed += h.connections[i].completed;
+	require(LAW_SHARE, share_is_kept(completed));
+}
+
 /* --- steps ------------------------------------------------------------------------------------ */
 
 static void pass_time(uint64_t ns)
@@ -695,6 +728,8 @@ static void step(void)
 		change_rule();
 	else if (h.limited && chance(5))
 		change_client();
+	else if (h.shares && chance(12))
+		change_share();
 	else if (!h.flying_count || chance(25))
 		peer_acts();
 	/* Most packets are quicker than the peers and the clock. */
@@ -702,6 +737,8 @@ static void step(void)
 		deliver();
 	if (h.limited)
 		check_client();
+	if (h.shares)
+		check_share();
 }
 
 /* --- the books -------------------------------------------------------------------------------- */
@@ -826,6 +863,7 @@ static void check_books(void)
 	for (uint32_t i = 0; i < BACKENDS; i++)
 		check_backend(i);
 	check_entries();
+	require(LAW_SHARE, !h.shares || share_is_settled());
 	ask_about_client((struct lb_nat_conns_ask){LB_NAT_CONNS_REMOVE, .count = h.accepted});
 	require(LAW_CLIENT,
 		bpf_map_get_next_key(nat->conns_fd, NULL, &(struct lb_nat_conns_key){}) == -ENOENT);
@@ -846,6 +884,8 @@ static void history_begin(uint64_t seed)
 {
 	bool ipv6 = seed >> 8 & 1;
 
+	if (h.shares)
+		share_end();
 	if (!h.random || h.broken || ipv6 != h.ipv6)
 		tables_clear(ipv6);
 	h = (struct history){
@@ -856,6 +896,9 @@ static void history_begin(uint64_t seed)
 	h.sources_change = chance(50);
 	h.headers_change = chance(50);
 	h.next_isn = below(UINT32_MAX) * 2;
+	h.shares = chance(30);
+	if (h.shares)
+		share_begin(ipv6, 1 + below(3));
 	h.limited = chance(40);
 	h.most = h.limited ? 1 + below(CLIENT_PORTS) : 0;
 	*lb_nat_conns_rule(nat, RULE) =
