@@ -1,6 +1,7 @@
 # SPDX-License-Identifier: MIT
 """Connection limits for a whole cluster: never exceeded, whichever nodes clients connect to."""
 import contextlib
+import json
 import socket
 import threading
 import time
@@ -12,6 +13,7 @@ from lbtest.backends import Backend
 from lbtest.daemon import rule
 from lbtest.nodes import OUTSIDE, Nodes
 from lbtest.process import PATIENCE, wait_until
+from lbtest.versions import NEEDS_OLD, with_version
 
 NODES = 3
 LISTEN, BACK = 7370, 8370
@@ -50,17 +52,26 @@ class Cluster:
         self.daemons, self.held = [], [[] for _ in range(NODES)]
         self.echoes = [Echo(self.nodes.outside, BACK + i) for i in range(2)]
 
-    def start(self, carrier, backends=1, **keys):
+    def start(self, carrier, backends=1, old=(), **keys):
+        """The nodes with the numbers in <old> run another version."""
         key = self.folder / "cluster.key"
         key.write_text("44" * 32)
         key.chmod(0o600)
         for i, n in enumerate(self.nodes.nodes):
             r = rule("r", f"{n.addr}:{LISTEN}", [f"{OUTSIDE}:{BACK + b}" for b in range(backends)],
-                     acceleration=carrier, connection_limits={"cluster": True}, **keys)
+                     acceleration="auto" if i in old else carrier,
+                     connection_limits={"cluster": True}, **keys)
             d = self.nodes.daemon(i, self.folder, [r], key_file=str(key), nodes=NODES)
-            self.daemons.append(d.start())
+            self.daemons.append(with_version(d, i in old).start())
         lanes.skip_without(carrier, self.daemons[0])
         self.wait_all_alive()
+
+    def reload(self, node, **keys):
+        d = self.daemons[node]
+        config = json.loads(d.config.read_text())
+        config["rules"][0].update(keys)
+        d.configure(config)
+        assert d.ctl("reload")["ok"]
 
     def wait_all_alive(self):
         wait_until(lambda: all(d.ctl("cluster")["cluster"]["alive"] == NODES
@@ -108,6 +119,12 @@ class Cluster:
                      for d in self.daemons)
         print(f"{on_nat:.0f} on nat")
         assert on_nat >= count if carrier == "nat" else not on_nat
+
+    def wait_lent(self, node, count):
+        """Waits until the nodes other than <node> have leased out <count> connections."""
+        others = [d for d in self.daemons if d is not self.daemons[node]]
+        wait_until(lambda: sum(r["lent"] for d in others for r in d.ctl("cluster")["limits"]) ==
+                   count, MOVES * PATIENCE, self.tables)
 
     def all(self):
         return [s for held in self.held for s in held]
@@ -227,8 +244,8 @@ def test_nodes_share_the_limit_of_a_whole_rule(cluster, carrier):
     cluster.assert_began(carrier, 3)
 
 
-@pytest.mark.parametrize("key", ["backend_connection_limit", "max_connections",
-                                 "client_connection_limit"])
+@pytest.mark.parametrize("key", ["backend_connection_limit", "client_connection_limit",
+                                 pytest.param("max_connections", marks=pytest.mark.long)])
 def test_connections_of_the_kernel_count_through_an_upgrade_and_a_crash(cluster, key):
     cluster.start("nat", **{key: LIMIT})
     cluster.fill(0, LIMIT)
@@ -242,13 +259,40 @@ def test_connections_of_the_kernel_count_through_an_upgrade_and_a_crash(cluster,
     cluster.daemons[1].crash()
     cluster.daemons[1].start()
     cluster.wait_all_alive()
-
-    def all_is_lent():
-        return sum(r["lent"] for d in cluster.daemons[1:] for r in d.ctl("cluster")["limits"]) == 6
-    wait_until(all_is_lent, MOVES * PATIENCE, cluster.tables)
+    cluster.wait_lent(0, LIMIT - LIMIT // NODES)
     assert_full(cluster)
     cluster.close_connections(0, 4)
     cluster.fill(1, 4)
+    assert_full(cluster)
+    assert cluster.echoes[0].most == LIMIT
+
+
+def test_reloads_change_a_shared_limit_while_the_kernel_has_connections(cluster):
+    cluster.start("nat", backend_connection_limit=LIMIT)
+    for node in range(NODES):
+        cluster.reload(node, connection_limits={"cluster": False})
+    cluster.fill(0, LIMIT)
+    cluster.fill(1, 1)
+    cluster.assert_began("nat", LIMIT // 2)
+    cluster.close_connections(1, 1)
+    for node in range(NODES):
+        cluster.reload(node, connection_limits={"cluster": True})
+    cluster.wait_lent(0, LIMIT - LIMIT // NODES)
+    assert_full(cluster)
+    for node in range(NODES):
+        cluster.reload(node, backend_connection_limit=LIMIT + 3)
+    cluster.fill(0, 3)
+    assert_full(cluster)
+
+
+@NEEDS_OLD
+def test_old_builds_share_connections_with_the_kernel(cluster):
+    cluster.start("nat", old=(1, 2), backend_connection_limit=LIMIT)
+    cluster.fill(0, LIMIT)
+    assert cluster.daemons[0].metric("l4lb_nat_connections_total", what="established") >= 4
+    assert_full(cluster)
+    cluster.close_connections(0, LIMIT - 1)
+    cluster.fill(1, LIMIT - 1)
     assert_full(cluster)
     assert cluster.echoes[0].most == LIMIT
 
@@ -288,8 +332,10 @@ def test_the_limit_holds_through_an_upgrade_and_a_crash(cluster):
     assert cluster.echoes[0].most == LIMIT, cluster.echoes[0].most
 
 
-def test_the_limit_holds_during_a_network_partition(cluster):
-    cluster.start("relay", client_connection_limit=LIMIT)
+@pytest.mark.parametrize("carrier, key", [("relay", "client_connection_limit"), pytest.param(
+    "nat", "backend_connection_limit", marks=pytest.mark.long)])
+def test_the_limit_holds_during_a_network_partition(cluster, carrier, key):
+    cluster.start(carrier, **{key: LIMIT})
     cluster.fill(0, 5)
     cluster.nodes.silence(2)
     wait_until(lambda: cluster.daemons[2].ctl("cluster")["cluster"]["dead"] == 2, 30 * PATIENCE,
@@ -305,4 +351,5 @@ def test_the_limit_holds_during_a_network_partition(cluster):
                60 * PATIENCE, "all nodes are alive again")
     cluster.fill(1, LIMIT - len(cluster.all()))
     assert_full(cluster)
+    cluster.assert_began(carrier, 3)
     assert cluster.echoes[0].most == LIMIT

@@ -8,15 +8,15 @@ import os
 import re
 import signal
 import time
-from pathlib import Path
 
 import pytest
 
 from lbtest import lane as lanes, takeover
 from lbtest.crowd import Crowd, Insistent, best_share, excess
-from lbtest.daemon import PROGRAM, rule
+from lbtest.daemon import rule
 from lbtest.nodes import OUTSIDE, Nodes
 from lbtest.process import BUILD, PATIENCE, wait_until
+from lbtest.versions import NEEDS_OLD, with_version
 
 NODES = 5
 LISTEN, BACK = 7350, 8350
@@ -27,7 +27,6 @@ BURST = RATE // 4
 SECONDS = 10
 SOURCES = [f"10.82.0.{110 + i}" for i in range(40)]
 PATHS = ["nat", pytest.param("relay", marks=pytest.mark.long)]
-OLD = os.environ.get("LB_OLD_BUILD")
 LIMITS = {
     "client": ({"requests_per_second": RATE, "burst": BURST}, [OUTSIDE]),
     "rule": ({"requests_per_second": RATE, "rule_requests_per_second": RATE, "rule_burst": BURST},
@@ -40,7 +39,7 @@ class Cluster:
 
     def __init__(self, folder, path, count=NODES):
         self.nodes, self.folder, self.path, self.count = Nodes(count), folder, path, count
-        self.daemons, self.crowd = [], None
+        self.daemons, self.crowd, self.old = [], None, ()
         for s in SOURCES:
             self.nodes.outside.ip(None, f"addr add {s}/24 dev br0")
         self.backend = self.nodes.outside.start(
@@ -49,22 +48,20 @@ class Cluster:
 
     def rules(self, i, **limit):
         return [rule("r", f"{self.targets[i][0]}:{LISTEN}", [f"{OUTSIDE}:{BACK}"],
-                     acceleration=self.path,
+                     acceleration="auto" if i in self.old else self.path,
                      rate_limit={"enabled": True, "cluster": True, **limit})]
 
-    def start(self, limit, old=()):
-        """The nodes with the numbers in <old> run the build OLD."""
-        key = self.folder / "cluster.key"
+    def start(self, limit, old=(), least=None):
+        """The nodes with the numbers in <old> run another version. <least> is `cluster.nodes`."""
+        self.old, key = old, self.folder / "cluster.key"
         key.write_text("33" * 32)
         key.chmod(0o600)
         self.daemons = [self.nodes.daemon(i, self.folder, self.rules(i, **limit),
-                                          key_file=str(key), nodes=self.count)
+                                          key_file=str(key), nodes=least or self.count)
                         for i in range(self.count)]
-        for d in (self.daemons[i] for i in old):
-            d.command[d.command.index(PROGRAM)] = Path(OLD).resolve() / "layer4-lb"
-        for d in self.daemons:
-            d.start()
-        lanes.skip_without(self.path, self.daemons[0])
+        for i, d in enumerate(self.daemons):
+            with_version(d, i in old).start()
+        lanes.skip_without(self.path, next(d for i, d in enumerate(self.daemons) if i not in old))
         self.wait_all_alive()
 
     def wait_all_alive(self):
@@ -265,10 +262,15 @@ def wait_served(crowd, count):
     return len(crowd.served) - before
 
 
-@pytest.mark.parametrize("old", [(), pytest.param((1, 2), marks=pytest.mark.skipif(
-    not OLD, reason="LB_OLD_BUILD names no build of another version"))], ids=["alike", "old_build"])
-def test_the_kernel_spends_borrowed_quota(three, old):
-    three.start(LIMITS["client"][0], old)
+def assert_within(crowd, allowed):
+    crowd.stop()
+    excess = crowd.excess(RATE)
+    print(f"at most {excess:.1f} beyond the rate in any time, {allowed:.1f} allowed")
+    assert excess <= allowed
+
+
+def test_the_kernel_spends_borrowed_quota(three):
+    three.start(LIMITS["client"][0])
     crowd = borrow(three, RATE * 0.7)
     wait_served(crowd, RATE)
     before = three.on_nat(0)
@@ -295,11 +297,42 @@ def test_the_limit_holds_while_a_borrower_hangs_and_after_it_is_killed(three):
     first.start()
     three.wait_all_alive()
     wait_served(crowd, RATE)
-    crowd.stop()
-    excess = crowd.excess(RATE)
-    print(f"at most {excess:.1f} beyond the rate in any time, {allowed:.1f} allowed")
-    assert excess <= allowed
+    assert_within(crowd, allowed)
     assert three.on_nat(0) > RATE / 3
+
+
+@pytest.mark.long
+def test_the_kernel_follows_when_a_node_leaves_and_returns(three):
+    three.start(LIMITS["client"][0], least=2)
+    crowd = borrow(three, 2 * RATE)
+    allowed, first, last = three.allowed(), three.daemons[0], three.daemons[2]
+    for change, nodes in (last.stop, 2), (last.start, 3):
+        change()
+        wait_until(lambda nodes=nodes: first.metric("l4lb_cluster_share_nodes") == nodes and
+                   three.borrowed(0) >= RATE * 0.95 - RATE / nodes, 20 * PATIENCE,
+                   f"the first of {nodes} nodes has the whole limit")
+        before = three.on_nat(0)
+        served = wait_served(crowd, RATE)
+        assert three.on_nat(0) - before > served / 2
+    assert_within(crowd, allowed)
+
+
+@NEEDS_OLD
+def test_old_builds_share_a_rate_with_the_kernel(three):
+    """Quota moves in both directions between the versions. Then an old node is upgraded."""
+    three.start(LIMITS["client"][0], old=(1, 2))
+    crowd = borrow(three, 2 * RATE)
+    allowed, old = three.allowed(), three.daemons[1]
+    wait_served(crowd, RATE)
+    assert three.on_nat(0) > len(crowd.served) / 2
+    crowd.set_rates(RATE / 10, 2 * RATE, 0)
+    wait_until(lambda: three.borrowed(1) > RATE / 2, 10 * PATIENCE, "an old node has borrowed")
+    wait_served(crowd, RATE)
+    three.daemons[1] = takeover.take_over(old)
+    takeover.wait_ended(old)
+    wait_until(lambda: three.borrowed(1) > RATE / 2 and three.on_nat(1) > RATE, 20 * PATIENCE,
+               "the kernel of the upgraded node spends borrowed quota")
+    assert_within(crowd, allowed)
 
 
 @pytest.mark.parametrize("key, more", [

@@ -19,17 +19,10 @@ from lbtest.process import wait_until
 from lbtest.reloading import Flow, config, echo, one, wait_carried  # echo is a fixture
 from lbtest.shipped import flow_on_nat
 from lbtest.takeover import successor, wait_ended
+from lbtest.versions import NEEDS_OLD, OLD, with_version
 
 FLOWS = 8
-OLD = os.environ.get("LB_OLD_BUILD")
-pytestmark = pytest.mark.skipif(not OLD, reason="LB_OLD_BUILD names no build of another version")
-
-
-def with_version(d, old):
-    """Lets <d> run the other version (old) or this one."""
-    if old:
-        d.command[d.command.index(PROGRAM)] = Path(OLD).resolve() / "layer4-lb"
-    return d
+pytestmark = NEEDS_OLD
 
 
 def stop(d, old):
