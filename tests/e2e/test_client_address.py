@@ -12,6 +12,7 @@ import asyncio
 import contextlib
 import ipaddress
 import os
+import re
 import socket
 import time
 from collections import Counter
@@ -27,6 +28,7 @@ from lbtest.logging_servers import CONNECTIONS, PLAIN, SERVERS, WAIT_SECONDS
 from lbtest.net import BACKEND, BACKEND_ADDR, CLIENT, CLIENT_ADDR, LB, LB_ADDR, Net
 from lbtest.process import PATIENCE, ROOT, run, wait_until
 from lbtest.soak.changes import loss
+from lbtest.source_client import PORT, connect, kept_rule, routed_net, seen_as, tell
 
 COUNT = int(os.environ.get("LB_CLIENTS") or 100)
 WAYS = {"v1": {"proxy_protocol": "v1"}, "v2": {"proxy_protocol": "v2"},
@@ -148,6 +150,33 @@ def test_a_real_server_logs_the_address_of_each_client_despite_loss(net, daemon,
             print(f"{name}, {way}, IPv{family}: {dict(paths)}; {dict(ends)}; seconds: 99 % within "
                   f"{seconds[len(own) * 99 // 100]:.1f}, longest {seconds[-1]:.1f}")
             assert paths["nat"] > len(own) * 3 / 4, (way, family, paths)
+
+
+def test_a_server_that_speaks_first_is_reached_although_all_acks_were_lost(ready_to_test, folder):
+    """After the backend's last SYN-ACK, neither peer would send anything again."""
+    def backend_sockets():
+        return run(*net.inside(BACKEND), "ss", "-Htno", "state", "syn-recv").stdout
+
+    def on_nat():
+        with connect(net) as client:
+            assert seen_as(client)
+        return any(f["carrier"] == "nat" for f in d.flows())
+
+    with contextlib.closing(routed_net("ack")) as net, \
+            contextlib.closing(Backend(net, PORT, tell, BACKEND_ADDR[4])), \
+            Daemon(net, folder, {"graft": LEASES, "rules": [kept_rule()]}) as d:
+        lanes.skip_without(lanes.NAT, d)
+        run(*net.inside(BACKEND), "sysctl", "-qw", "net.ipv4.tcp_synack_retries=3")
+        wait_until(on_nat, 10, "a connection takes nat")
+        with net.nft(BACKEND, "chain c { type filter hook input priority 0; "
+                              "tcp flags == ack drop; }"):
+            client = connect(net)
+            # The third repetition is the last. Eight seconds later the backend gives up.
+            wait_until(lambda: re.search(r"on,[1-6]\.\w+,3", backend_sockets()), 15,
+                       backend_sockets, every=0.1)
+        with client:
+            assert seen_as(client)[0] == CLIENT_ADDR[4]
+            assert "nat" in [f["carrier"] for f in d.live_flows()]
 
 
 # --- the routes in docs/client_address.md ---------------------------------------------------------

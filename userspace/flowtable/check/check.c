@@ -23,6 +23,9 @@
 #define COMPARE_PAUSE_NS 5000000000ull
 /* A pending PROXY header is repeated each second for so many seconds, and then at this distance. */
 #define HEADER_PAUSE_S 8u
+/* A backend repeats its SYN-ACK after 1, 3, 7, 15 and 31 seconds, and forgets it after 63. */
+#define SYN_ACKS_SUSPECT 3u
+#define SYN_ACK_LIFE_MS  63000u
 /* Pause between two bursts of probes, which bounds their cost when all flows stall at once. */
 #define BURST_PAUSE_NS 50000000ull
 
@@ -213,6 +216,22 @@ static bool check_awaits_accept(const struct lb_graft *g)
 }
 
 /*
+ * Has the client repeat the last ACK of its handshake, if the backend keeps repeating its SYN-ACK.
+ * Once the backend gave up, a client that waits for the server's first words would wait in vain.
+ * True when a packet was sent.
+ */
+static bool check_repeat_ack(const struct lb_flow_checks *c, const struct lb_graft *g)
+{
+	const struct lb_graft_leg *client = &g->leg[LB_LEG_CLIENT];
+
+	if (client->bytes || !client->came.packets || lb_graft_lacks_header(g) ||
+	    !check_awaits_accept(g) || g->leg[LB_LEG_BACKEND].came.packets < SYN_ACKS_SUSPECT ||
+	    lb_graft_duration_ms(g->accept_ns, check_now_ns(c)) >= SYN_ACK_LIFE_MS)
+		return false;
+	return !lb_graft_prompt_client(g);
+}
+
+/*
  * Whether a flow that seems to be LB_GRAFT_LOST is so. Of many flows in a bad network, some lose
  * several repetitions in a row by chance. In a barred lane the cause is already known.
  */
@@ -272,7 +291,8 @@ static bool check_doubted(struct lb_flow_checks *c, uint32_t entry)
 bool lb_flow_checks_run(struct lb_flow_checks *c, uint32_t entry,
 			const struct lb_timeouts_config *timeouts)
 {
-	bool prompted = check_repeat_header(c, check_entry(c, entry));
+	bool prompted = check_repeat_header(c, check_entry(c, entry)) ||
+			check_repeat_ack(c, check_entry(c, entry));
 	enum lb_graft_life life;
 
 	if (lb_graft_table_doubts(c->grafts->table, check_entry(c, entry)))
