@@ -24,11 +24,12 @@
 #include "graft/send.h"
 #include "graft/split.h"
 #include "graft/tcp.h"
+#include "graft/transparent.h"
 #include "nat/tcp_complete.h"
 
 static __always_inline int graft_forward(struct __sk_buff *skb, struct packet *p,
-					 struct lb_graft_leg *leg, struct lb_graft_leg *other,
-					 __u32 stage)
+					 const struct lb_graft *g, struct lb_graft_leg *leg,
+					 struct lb_graft_leg *other, __u32 stage)
 {
 	bool split = stage == LB_GRAFT_SPLIT;
 
@@ -50,6 +51,8 @@ static __always_inline int graft_forward(struct __sk_buff *skb, struct packet *p
 		graft_account(p, leg, other, skb->gso_segs ?: 1, split);
 		if (graft_is_probe(p, leg, other))
 			graft_set_flag(leg, LB_GRAFT_PROBES);
+		if (!p->leg)
+			graft_mind_transparent(skb, g, p->f.th.rst);
 	}
 	graft_rewrite_tcp(p, leg, other, split);
 	return graft_send_rewritten(skb, p, leg);
@@ -133,7 +136,7 @@ int tc_graft(struct __sk_buff *skb)
 		if (r != NAT_HEADER_FORWARD)
 			return TC_ACT_SHOT;
 	}
-	return graft_forward(skb, &p, leg, other, stage);
+	return graft_forward(skb, &p, g, leg, other, stage);
 }
 
 char _license[] SEC("license") = "Dual MIT/GPL";

@@ -425,6 +425,7 @@ static __always_inline int nat_begin(struct __sk_buff *skb, struct nat_scratch *
 	if (of->silent_ms < LB_NAT_REPEAT_MS)
 		nat_publish(s, entry, LB_NAT_END_OPENING, BPF_RB_NO_WAKEUP);
 	nat_note_question(nat_question_of(c, g, s->backend), now);
+	graft_mind_transparent(skb, g, false);
 	verdict = nat_send(skb, &r->p, &g->leg[0]);
 	nat_unlock(s);
 	return verdict;

@@ -50,20 +50,47 @@ static __always_inline void steer_remember(const struct lb_steer_key *key)
 	bpf_map_update_elem(&lb_steer_known, key, &nothing, BPF_NOEXIST);
 }
 
+/* The key of the answers to <p>. */
+static __always_inline void steer_key_of_answers(const struct steer_packet *p,
+						 struct lb_steer_key *ret)
+{
+	__builtin_memcpy(ret->backend, p->key.client, sizeof(ret->backend));
+	__builtin_memcpy(ret->client, p->key.backend, sizeof(ret->client));
+	ret->backend_port = p->th.dest;
+	ret->port = p->th.source;
+}
+
 /*
  * A SYN from one of our ports says whose connection this is from now on. One that arrives is from a
  * client that connects to the backend itself.
  */
 static __always_inline void steer_note_syn(struct __sk_buff *skb, const struct steer_packet *syn)
 {
-	struct lb_steer_key key = {.backend_port = syn->th.dest, .port = syn->th.source};
+	struct lb_steer_key key;
 
-	__builtin_memcpy(key.backend, syn->key.client, sizeof(key.backend));
-	__builtin_memcpy(key.client, syn->key.backend, sizeof(key.client));
+	steer_key_of_answers(syn, &key);
 	if (skb->ingress_ifindex)
 		bpf_map_delete_elem(&lb_steer_known, &key);
 	else if (steer_find_socket(skb, syn->ipv6, &key) == STEER_TRANSPARENT_SOCKET)
 		steer_remember(&key);
+}
+
+/*
+ * Remembers a flow without sockets when <reset> ends it. That comes from tc_graft or tc_nat, or
+ * from a socket that the daemon has made for this one packet.
+ */
+static __always_inline void steer_note_reset(struct __sk_buff *skb,
+					     const struct steer_packet *reset)
+{
+	struct bpf_sock *sk = skb->sk;
+	struct lb_steer_key key;
+
+	if (skb->tc_index == LB_STEER_ENDING)
+		skb->tc_index = 0;
+	else if (skb->ingress_ifindex || !sk || !steer_is_transparent(sk))
+		return;
+	steer_key_of_answers(reset, &key);
+	steer_remember(&key);
 }
 
 static __always_inline enum steer_verdict steer_judge(struct __sk_buff *skb, __u32 at,
@@ -81,6 +108,8 @@ static __always_inline enum steer_verdict steer_judge(struct __sk_buff *skb, __u
 			steer_note_syn(skb, p);
 		return STEER_NOT_OURS;
 	}
+	if (p->th.rst && steer_is_our_port(state, p->th.source))
+		steer_note_reset(skb, p);
 	if (!steer_is_our_port(state, p->key.port))
 		return STEER_NOT_OURS;
 	socket = steer_find_socket(skb, p->ipv6, &p->key);
@@ -140,7 +169,7 @@ static __always_inline int steer_leaving(struct __sk_buff *skb, __u32 at)
 	enum steer_verdict verdict;
 
 	/* A packet that this host forwards was judged when it arrived. */
-	if (skb->ingress_ifindex)
+	if (skb->ingress_ifindex && skb->tc_index != LB_STEER_ENDING)
 		return TC_ACT_UNSPEC;
 	verdict = steer_judge(skb, at, &p);
 	if (verdict == STEER_NOT_OURS)

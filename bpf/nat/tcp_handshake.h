@@ -6,6 +6,7 @@
 #ifndef LB_BPF_NAT_TCP_HANDSHAKE_H
 #define LB_BPF_NAT_TCP_HANDSHAKE_H
 
+#include "graft/transparent.h"
 #include "nat/doubt.h"
 #include "nat/tcp_compose.h"
 #include "nat/tcp_header_send.h"
@@ -154,6 +155,7 @@ static __always_inline int nat_on_client(struct __sk_buff *skb, struct nat_scrat
 		/* The backend's answer will find no flow, so its absence says nothing. */
 		if (opening && c->proven)
 			*nat_question_of(c, g, s->backend) = 0;
+		graft_mind_transparent(skb, g, true);
 		return nat_pass_reset(skb, r, g, s, &g->leg[0]);
 	}
 	if (!th->syn || th->ack || th->rst)
@@ -175,6 +177,7 @@ static __always_inline int nat_on_client(struct __sk_buff *skb, struct nat_scrat
 	r->o.mss_max = s->mss;
 	r->o.ts_shift = g->leg[0].ts_shift;
 	nat_change_options(&r->p, &r->o);
+	graft_mind_transparent(skb, g, false);
 	return nat_send(skb, &r->p, &g->leg[0]);
 }
 
@@ -266,6 +269,7 @@ static __always_inline int nat_fail_over(struct __sk_buff *skb, struct nat_scrat
 	nat_count(LB_NAT_COUNT_REFUSED);
 	if (nat_move(skb, r, g, s, now, how) == NAT_MOVED) {
 		nat_compose_next(r, g, s, nat_clock(c, now));
+		graft_mind_transparent(skb, g, false);
 		return nat_send_composed(skb, r);
 	}
 	nat_note_failure(s, how);
@@ -303,6 +307,7 @@ static __always_inline int nat_on_stale(struct __sk_buff *skb, struct nat_scratc
 	if (!again)
 		return nat_hand_over(skb, r, g, s, s->backend);
 	nat_compose_next(r, g, s, nat_clock(c, now));
+	graft_mind_transparent(skb, g, false);
 	return nat_send_composed(skb, r);
 }
 

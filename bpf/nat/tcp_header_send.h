@@ -9,6 +9,7 @@
 #include <lb/proxy_header.h>
 
 #include "graft/split.h"
+#include "graft/transparent.h"
 #include "nat/tcp_compose.h"
 #include "nat/tcp_header.h"
 
@@ -185,6 +186,7 @@ __noinline int nat_header_send(struct __sk_buff *skb, struct nat_scratch *r)
 	if (!missing || missing > s->header.len)
 		return TC_ACT_SHOT;
 	nat_header_compose(r, g, &s->header, acked);
+	graft_mind_transparent(skb, g, false);
 	return nat_header_emit(skb, r, nat_header_write(&g->leg[1]), s->header.len - missing,
 			       nat_header_piece(g, acked, missing));
 }

@@ -14,7 +14,8 @@
  * where a configuration asks for the client's address.
  *
  * A packet for a socket that has ended is answered with a reset. It must not reach the client: it
- * may carry what a rule with `tls` would have encrypted.
+ * may carry what a rule with `tls` would have encrypted. A flow without sockets becomes known by
+ * the reset that ends it, which its backend may miss.
  */
 #ifndef LB_STEER_H
 #define LB_STEER_H
@@ -30,6 +31,17 @@
 #define LB_STEER_TURNED    0x4c36u /* it was about to leave this host */
 #define LB_STEER_DELIVERED 0x4c37u /* it has the route to the local stack */
 
+/* The value for a reset to a backend, of a flow that has a client's address and no socket. */
+#define LB_STEER_ENDING 0x4c38u
+
+/* False for "this network" and link-local addresses (RFC 6890): no backend can answer them. */
+static inline bool lb_steer_may_keep_ipv4(lb_ipv4 client)
+{
+	__u32 number = LB_BE32(client);
+
+	return number >> 24 != 0 && number >> 16 != 0xa9fe;
+}
+
 static inline int lb_steer_has_taken(__u32 tc_index)
 {
 	return (tc_index | 1) == LB_STEER_DELIVERED;
@@ -44,7 +56,7 @@ struct lb_steer_key {
 /* The one element of lb_steer_state. */
 struct lb_steer_state {
 	__u64 used_ns; /* CLOCK_MONOTONIC_COARSE of the last packet that was steered or reset */
-	/* The local ports of such sockets, those of earlier daemons included. 0: not set yet. */
+	/* The local ports of such sockets and flows, also of earlier daemons. 0: not set yet. */
 	__u16 port_min, port_max;
 	__u32 pad;
 };

@@ -609,6 +609,7 @@ static int start_bring_up(struct start *start, struct lb_listen_fds *listen_fds)
 	if (err)
 		return err;
 	s->graft = start->graft;
+	s->last_port = start->graft.port_max;
 	s->nat.why = lb_nat_is_wanted(s->config) ? LB_WHY_NONE : LB_WHY_CONFIGURED;
 	if (s->nat.why == LB_WHY_NONE)
 		s->graft = lb_nat_split_ports(&start->graft, &nat_port_min);

@@ -72,6 +72,7 @@ struct lb_service {
 	struct lb_grafts *grafts; /* NULL: there is no <graft_table> */
 	/* The ports and limits of grafts, without the ports that the path `nat` has. */
 	struct lb_graft_config graft;
+	uint16_t last_port; /* of all local ports: those of the path `nat` follow graft.port_max */
 	struct lb_nat_env nat;              /* the path `nat`: lb_service_init_nat() */
 	struct lb_nat_service *nat_service; /* NULL: that path is not in service */
 	struct lb_port_pool *ports;

@@ -38,7 +38,7 @@ static int steering_open(struct lb_service *s, const struct lb_rule_config *user
 	const struct lb_steer_opts opts = {
 		.instance = s->name,
 		.port_min = s->graft.port_min,
-		.port_max = s->graft.port_max,
+		.port_max = s->last_port,
 		.interfaces = s->config->interfaces,
 		.interfaces_count = s->config->interfaces_count,
 	};
