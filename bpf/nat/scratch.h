@@ -25,7 +25,7 @@ struct nat_options {
 /* Where a client is. */
 struct nat_origin {
 	lb_mapped_ip addr;
-	__u32 ifindex, hop; /* of its route: see struct lb_nat_route */
+	__u32 ifindex; /* of its route: see struct lb_nat_route */
 };
 
 /* What does not fit on a program's stack, one for each CPU. */

@@ -4,6 +4,7 @@
 #define LB_BPF_NAT_SOURCE_H
 
 #include <lb/nat_route.h>
+#include <lb/steer.h>
 
 #include "nat/lease.h"
 
@@ -31,7 +32,6 @@ static __always_inline void nat_origin_of_leg(const struct lb_graft_leg *back,
 {
 	nat_map_leg_address(back->fixed & LB_GRAFT_IPV6, back->daddr, ret->addr);
 	ret->ifindex = back->ifindex;
-	ret->hop = back->flags >> LB_GRAFT_HOP_SHIFT;
 }
 
 /* The origin of <client>, whose answers leave by <route>. */
@@ -41,7 +41,6 @@ static __always_inline void nat_origin_of(const __be32 client[4], const struct l
 	for (int i = 0; i < 4; i++)
 		ret->addr[i] = client[i];
 	ret->ifindex = route->ifindex;
-	ret->hop = route->hop;
 }
 
 /*
@@ -53,23 +52,20 @@ __noinline int nat_check_origin(const struct nat_origin *from, __u32 backend)
 	const struct lb_nat_backend *b = nat_backend_of(backend);
 	const struct lb_nat_lease *l = nat_lease_of(backend);
 	struct lb_nat_prefix key = {.bits = 128};
-	const struct lb_nat_source *way;
 	const __u32 *ipv6;
 	__u32 differs = 0;
 
 	if (!from || !b || !l)
 		return LB_NAT_COUNT_UP_FULL;
-	way = &b->source[0];
 	if (!from->ifindex || l->local)
+		return LB_NAT_COUNT_UP_SOURCE;
+	if (!b->ipv6 && !lb_steer_may_keep_ipv4(from->addr[3]))
 		return LB_NAT_COUNT_UP_SOURCE;
 	/* The backend would answer itself, and a neighbour directly. */
 	nat_map_leg_address(b->ipv6, b->addr, key.addr);
 	for (int i = 0; i < 4; i++)
-		differs |= key.addr[i] ^ from->addr[i];
+		differs |= (key.addr[i] ^ from->addr[i]) & lb_ip_mask(128 - b->host_bits, i);
 	if (!differs)
-		return LB_NAT_COUNT_UP_SOURCE;
-	if (from->ifindex == way->ifindex && from->hop == LB_GRAFT_HOP_PEER &&
-	    way->hop == LB_GRAFT_HOP_PEER)
 		return LB_NAT_COUNT_UP_SOURCE;
 	__builtin_memcpy(key.addr, from->addr, sizeof(key.addr));
 	ipv6 = bpf_map_lookup_elem(&lb_nat_singled, &key);

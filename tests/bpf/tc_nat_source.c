@@ -13,6 +13,7 @@ static void begin(bool ipv6, uint32_t transparent)
 	empty_map(nat->skel->maps.lb_nat_singled);
 	lb_nat_terms(nat)->lease_ns = 3600 * SECOND;
 	for (uint32_t i = 0; i < BACKENDS; i++) {
+		lb_nat_backend(nat, i)->host_bits = 0;
 		lb_nat_lease(nat, i)->transparent = transparent >> i & 1;
 		lb_nat_lease(nat, i)->granted_ns = lb_clock_ns();
 	}
@@ -158,16 +159,22 @@ static void a_retry_takes_the_address_that_its_backend_wants(void **state)
 	}
 }
 
-/* Lets clients and backends be neighbours on one interface. */
-static void share_a_network(void)
+/* Lets the network of each backend have <host_bits>. */
+static void set_networks(uint32_t host_bits)
 {
-	const struct lb_nat_route way = {.ifindex = clients, .hop = LB_GRAFT_HOP_PEER, .mtu = MTU};
+	for (uint32_t i = 0; i < BACKENDS; i++)
+		lb_nat_backend(nat, i)->host_bits = host_bits;
+}
 
-	assert_int_equal(lb_nat_set_route(nat, &(struct lb_nat_prefix){}, &way), 0);
-	for (uint32_t i = 0; i < BACKENDS; i++) {
-		lb_nat_backend(nat, i)->source[0].ifindex = clients;
-		lb_nat_backend(nat, i)->source[0].hop = LB_GRAFT_HOP_PEER;
-	}
+/* The fewest host bits with which clients are neighbours of the backends. */
+static uint32_t bits_to_share(bool ipv6)
+{
+	const struct end a = client(ipv6, 0), b = backend(ipv6, 0);
+	uint32_t same = 0;
+
+	while (!((a.addr[same / 8] ^ b.addr[same / 8]) & 0x80 >> same % 8))
+		same++;
+	return 128 - same;
 }
 
 static void the_daemon_decides_for_a_neighbour_of_the_backend(void **state)
@@ -176,7 +183,7 @@ static void the_daemon_decides_for_a_neighbour_of_the_backend(void **state)
 		struct segment syn = syn_of(ipv6, 40000), out, refusal;
 
 		begin(ipv6, 1 | 4);
-		share_a_network();
+		set_networks(bits_to_share(ipv6));
 		assert_stays(&syn, LB_NAT_COUNT_UP_SOURCE);
 
 		/* Also when that backend is the second one that the client tries. */
@@ -187,12 +194,9 @@ static void the_daemon_decides_for_a_neighbour_of_the_backend(void **state)
 		assert_int_equal(assert_handed(&syn, LB_NAT_COUNT_UP_RETRY).failed.count, 1);
 		assert_int_equal(SUM(flows), 0);
 
-		/* A client behind a router on that interface is no neighbour. */
+		/* A client just outside of that network is no neighbour. */
 		use_only(0);
-		assert_int_equal(
-			lb_nat_set_route(nat, &(struct lb_nat_prefix){},
-					 &(struct lb_nat_route){.ifindex = clients, .mtu = MTU}),
-			0);
+		set_networks(bits_to_share(ipv6) - 1);
 		syn = syn_of(ipv6, 40002);
 		out = forward(&syn);
 		assert_address(&out.from, syn.from);

@@ -2,6 +2,8 @@
 /* See origin.h. */
 #include "backend/origin.h"
 
+#include <lb/steer.h>
+
 #include "backend/pool.h"
 #include "backend/source.h"
 #include "base/hash.h"
@@ -19,7 +21,7 @@ static bool origin_is_routable(const struct lb_addr *a)
 	if (a->sa.sa_family == AF_INET6)
 		return !IN6_IS_ADDR_UNSPECIFIED(six) && !IN6_IS_ADDR_MULTICAST(six) &&
 		       !IN6_IS_ADDR_LINKLOCAL(six);
-	return a->sa.sa_family == AF_INET && four >> 24 != 0 && four >> 16 != 0xa9fe &&
+	return a->sa.sa_family == AF_INET && lb_steer_may_keep_ipv4(a->in4.sin_addr.s_addr) &&
 	       !IN_MULTICAST(four) && four != INADDR_BROADCAST;
 }
 

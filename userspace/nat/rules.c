@@ -23,6 +23,7 @@
 #include "base/clock.h"
 #include "base/hash.h"
 #include "base/log.h"
+#include "host/networks.h"
 #include "host/route.h"
 #include "kernel/nat/nat.h"
 #include "kernel/nat/routes.h"
@@ -200,7 +201,17 @@ struct nat_sources {
 	uint32_t count;
 	uint32_t obstacle; /* for this member and the next two, see lb_nat_lease */
 	bool local, transparent;
+	uint32_t host_bits; /* see lb_nat_backend */
 };
+
+static uint32_t nat_host_bits_of(const struct lb_backend *b)
+{
+	struct lb_scope network;
+
+	if (!lb_host_network_of(&b->addr, &network))
+		return 0;
+	return (network.family == AF_INET6 ? 128u : 32u) - network.bits;
+}
 
 /* Asks the kernel for the routes. Needs no lock. */
 static void nat_find_sources(const struct lb_nat_rules *n, const struct nat_held *h,
@@ -218,6 +229,8 @@ static void nat_find_sources(const struct lb_nat_rules *n, const struct nat_held
 					    h->sources->client ? 1 : MIN(count, LB_NAT_SOURCES_MAX),
 				    .obstacle = LB_NAT_COUNT_UP_ROUTE,
 				    .transparent = h->sources->client};
+	if (ret->transparent)
+		ret->host_bits = nat_host_bits_of(h->backend);
 	for (uint32_t i = 0; i < ret->count; i++) {
 		uint32_t its;
 
@@ -235,6 +248,7 @@ static void nat_set_sources(struct lb_nat *nat, uint32_t index, const struct nat
 
 	for (uint32_t i = 0; i < sources->count; i++)
 		nat_set_source(&entry->source[i], &sources->all[i]);
+	__atomic_store_n(&entry->host_bits, sources->host_bits, __ATOMIC_SEQ_CST);
 	__atomic_store_n(&lease->obstacle, (uint8_t)sources->obstacle, __ATOMIC_SEQ_CST);
 	__atomic_store_n(&lease->local, sources->local, __ATOMIC_SEQ_CST);
 	__atomic_store_n(&lease->transparent, sources->transparent, __ATOMIC_SEQ_CST);

@@ -101,6 +101,9 @@ static enum lb_why eligible_find_routes(struct lb_graft_table *table,
 
 		if (why != LB_WHY_NONE)
 			return why;
+		/* The answers of a backend on this host would leave towards the client. */
+		if (tuple[i].transparent && !route.ifindex)
+			return LB_WHY_SOURCE;
 		if (route.metrics.needs_socket)
 			return LB_WHY_TCP_SETTINGS;
 		ifindex[i] = route.ifindex;
