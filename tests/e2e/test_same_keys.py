@@ -183,6 +183,13 @@ def source(s):
     assert seen == {("A", "10.81.1.8"), ("B", "10.81.1.9")}
 
 
+@row(source="client", backends=[A, {"addr": B, "source": "10.81.1.1"}])
+def source_client(s):
+    seen = {(c.got, s.visits[c.token].source) for c in s.expect("A B " * 3, **ANY)}
+    assert seen == {("A", P), ("B", "10.81.1.1")}
+    assert s.acceleration != "auto" or any(c.got == "A" and c.carrier == "nat" for c in s.clients)
+
+
 def zone(s):
     records = {"web.shop.svc.cluster.test": [("A", 60, BACK)], "db.test": [("A", 60, BACK)]}
     s.stack.callback(dns.Zone(s.net, records).close)

@@ -5,9 +5,7 @@ reach us with no rule, mark or route on this host. Covers the kinds of rules and
 ICMP, packets that come too late, rights, reloads, upgrades and kill -9.
 """
 import contextlib
-import fcntl
 import os
-import re
 import select
 import signal
 import socket
@@ -23,7 +21,8 @@ from lbtest.net import BACKEND, BACKEND_ADDR, CLIENT, CLIENT_ADDR, LB, LB_ADDR
 from lbtest.process import PATIENCE, run, wait_until
 from lbtest.reloading import reload
 from lbtest.source_client import (FORWARDING, LISTEN, OWN_ADDR, PORT, SECOND_CLIENT, connect,
-                                  kept_rule, net, seen_as, tell, tellers)  # two are fixtures
+                                  kept_rule, net, nothing_leaks, seen_as, tell, tellers,
+                                  tunnel)  # `net` and `tellers` are fixtures
 from lbtest.takeover import successor, take_over, wait_ended
 from lbtest.tls_rule import ca, pair  # fixtures
 
@@ -100,22 +99,6 @@ def filters(net, device="lb1"):
     shown = [run(*net.inside(LB), "tc", "filter", "show", "dev", device, side).stdout
              for side in ("ingress", "egress")]
     return sum("tc_steer" in line for line in "".join(shown).splitlines())
-
-
-@contextlib.contextmanager
-def nothing_leaks(net):
-    """This host forwards meanwhile. No packet of a backend and no ICMP error reaches a client."""
-    rules = f"""chain c {{
-        type filter hook prerouting priority -300
-        ip saddr {{ {BACKEND_ADDR[4]}, {OWN_ADDR[4]} }} counter
-        ip6 saddr {{ {BACKEND_ADDR[6]}, {OWN_ADDR[6]} }} counter
-        icmp type destination-unreachable counter
-        icmpv6 type {{ destination-unreachable, packet-too-big }} counter
-    }}"""
-    with sysctls(net, FORWARDING), net.nft(CLIENT, rules):
-        yield
-        counted = run(*net.inside(CLIENT), "nft", "list", "table", "inet", "l4e").stdout
-        assert re.findall(r"packets (\d+)", counted) == ["0"] * 4, counted
 
 
 # --- kinds of rules -------------------------------------------------------------------------------
@@ -271,38 +254,6 @@ def test_a_container_behind_a_bridge_that_comes_later(net, daemon):
 
 
 @contextlib.contextmanager
-def tunnel(net):
-    """The devices tun0 of load balancer and backend, in network 7. It is the backend's way back."""
-    def open_tun():
-        fd = os.open("/dev/net/tun", os.O_RDWR)
-        fcntl.ioctl(fd, 0x400454ca, struct.pack("16sH22x", b"tun0", 0x1001))  # TUNSETIFF, no header
-        return fd
-
-    def carry():
-        while not done.is_set():
-            for fd in select.select(ends, [], [], 0.05)[0]:
-                with contextlib.suppress(OSError):
-                    os.write(ends[fd == ends[0]], os.read(fd, 65536))
-    if not os.path.exists("/dev/net/tun"):
-        pytest.skip("this kernel has no tun")
-    ends, done = [net.call(side, open_tun) for side in (LB, BACKEND)], threading.Event()
-    thread = threading.Thread(target=carry)
-    thread.start()
-    try:
-        for side, host in ((LB, 1), (BACKEND, 2)):
-            for text in addresses("tun0", host, 7):
-                net.ip(side, text)
-        for family in FAMILIES:
-            net.ip(BACKEND, f"route add {CLIENT_ADDR[family]} dev tun0")
-        yield {4: "10.82.7.2", 6: "fd82:7::2"}
-    finally:
-        done.set()
-        thread.join()
-        for fd in ends:
-            os.close(fd)
-
-
-@contextlib.contextmanager
 def place(net, where):
     """(namespace, {family: address}) of a backend."""
     if where == "tunnel":
@@ -321,6 +272,11 @@ def rules_for(addrs):
 
 def assert_late_data_is_reset(net, side, family, listener, meanwhile):
     """Our socket ends in meanwhile(), and the backend does not learn of it until it sends."""
+    def ours():
+        """Sockets of earlier tests may have the same port in TIME_WAIT, with other addresses."""
+        return run(*net.inside(LB), "ss", "-Htn", "state", "connected",
+                   "src", endpoint(*conn.getpeername()[:2]),
+                   "dst", endpoint(*conn.getsockname()[:2])).stdout
     client = connect(net, family)
     with accept(listener, CLIENT_ADDR[family]) as conn:
         conn.sendall(b"x")
@@ -328,9 +284,7 @@ def assert_late_data_is_reset(net, side, family, listener, meanwhile):
         deaf = f"chain c {{ type filter hook input priority 0; tcp dport {PORT} drop; }}"
         with net.nft(side, deaf):
             reset(client)
-            wait_until(lambda: not run(*net.inside(LB), "ss", "-Htn", "state", "connected",
-                                       f"sport = :{conn.getpeername()[1]}").stdout, 5,
-                       "our socket has ended")
+            wait_until(lambda: not ours(), 5, lambda: f"our socket has ended: {ours()}")
             meanwhile()
         conn.sendall(b"secret" * 1000)
         with pytest.raises(ConnectionResetError):
