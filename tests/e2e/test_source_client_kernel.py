@@ -131,13 +131,13 @@ def a_backend_leaves_the_network(s):
     extra = f"{gone}/{24 if s.family == 4 else '64'} dev eth0"
     s.run(f"ip addr add {extra} {'nodad' * (s.family == 6)}", BACKEND)
     s.run(f"sysctl -qw net.ipv{s.family}.neigh.lb1.retrans_time_ms=30")
+    s.stack.enter_context(nothing_leaks(s.net))
     s.start(LEASED, source="client", balance="first", backend_connection_limit=100,
             backends=[at(s, "A", gone), at(s, "B")], timeouts={"connect_ms": 600_000})
-    with nothing_leaks(s.net):
-        s.warm()
-        s.run(f"ip addr del {extra}", BACKEND)
-        s.run("ip neigh flush dev lb1")
-        client = one(s)
+    s.warm()
+    s.run(f"ip addr del {extra}", BACKEND)
+    s.run("ip neigh flush dev lb1")
+    client = one(s)
     assert (client.got, seen(s, client), s.line_of(client)["tries"]) == ("B", PROBE[s.family], "2")
     assert client.why == "stalled"
 
@@ -289,6 +289,8 @@ def the_daemon_ends_flows_behind_a_firewall(s):
     s.ends(kept(s), "closed", "idle")
     wait_until(lambda: not sockets(s, BACKEND, "state last-ack"), 5, "the last ACK has arrived")
     client = kept(s)
+    # The reset has the number that the client has acknowledged last.
+    wait_until(lambda: "unacked" not in sockets(s, BACKEND, "-i"), 5, "the client's ACK has come")
     s.reload(deny_list=[PROBE[s.family]])
     s.ends(client, "reset", "acl_denied")
 
@@ -351,10 +353,10 @@ def a_backend_misses_the_reset(s):
         assert client.wait_end() == "reset"
         client.conn.close()
         client.reason = "acl_denied"
+    s.stack.enter_context(nothing_leaks(s.net))
     s.start(LEASED, source="client", acl_cut_existing=True)
-    with nothing_leaks(s.net):
-        assert_late_data_is_reset(s, by_client)
-        assert_late_data_is_reset(s, by_daemon)
+    assert_late_data_is_reset(s, by_client)
+    assert_late_data_is_reset(s, by_daemon)
 
 
 @row("auto4")
