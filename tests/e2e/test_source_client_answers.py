@@ -279,6 +279,18 @@ def test_addresses_that_a_proxy_forges_take_no_backend_away(s):
     assert named(s, "10.81.0.7") == "10.81.0.7"
 
 
+@pytest.mark.parametrize("sends", [0, 1])
+def test_redirects_of_this_host_are_named(s, sends):
+    """The gateway to the client is on the backend's network."""
+    s.run(f"ip route add 10.82.0.0/16 via {NEIGHBOUR}; sysctl -qw net.ipv4.ip_forward=1 "
+          f"net.ipv4.conf.all.send_redirects=0 net.ipv4.conf.lb1.send_redirects={sends}")
+    s.run("ip route add blackhole 10.82.0.0/16", BACKEND)
+    s.start(source="client", accept_proxy_protocol=[CLIENT_ADDR[4]], timeouts=LONG)
+    assert named(s, "10.82.0.1") == "client_no_way_back"
+    wait_until(lambda: s.daemon.count_log("no way back to one client"), 5, "the verdict")
+    assert s.daemon.count_log(f"can make backend {GOOD} answer client 10.82.0.1 by") == sends
+
+
 # --- NAT on this host ---
 
 MASQUERADE = "chain c { type nat hook postrouting priority 100; oifname lb1 masquerade; }"

@@ -73,6 +73,7 @@ struct lb_way_back {
 	uint64_t masquerade_ms; /* when conntrack was last asked about a connection */
 	uint64_t masqueraded;   /* hash of the client whose address was last found rewritten */
 	uint64_t masqueraded_ms;
+	uint64_t redirects_ms; /* when the kernel was last asked whether it sends redirects */
 };
 
 void lb_way_back_init(struct lb_way_back *w);

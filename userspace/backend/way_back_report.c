@@ -122,12 +122,28 @@ static void report_client(const char *rule, struct lb_backend *b, const char *cl
 			  "backend's firewall; ");
 }
 
+/* A backend that has the right route loses it by a redirect. */
+static void report_redirects(const char *rule, struct lb_backend *b, const struct lb_addr *client)
+{
+	char name[LB_BACKEND_NAME_MAX], host[LB_ADDR_STR_MAX];
+
+	if (!report_is_due(&b->way_back.redirects_ms, TELL_MS, lb_clock_ms()) ||
+	    !lb_host_redirects(&b->addr, client))
+		return;
+	lb_warn("rule %s: ICMP redirects of this host can make backend %s answer client %s by "
+		"another gateway; set net.ipv4.conf.*.send_redirects=0 here, then run on the "
+		"backend: ip route flush cache",
+		rule, lb_backend_describe(b, name), lb_addr_format_host(client, host));
+}
+
 void lb_way_back_report_missing(const char *rule, struct lb_backend *b,
 				const struct lb_suspect *suspect, enum lb_way_back_verdict verdict,
 				int fd)
 {
 	char client[LB_ADDR_STR_MAX];
 
+	if (!suspect->neighbour)
+		report_redirects(rule, b, &suspect->client.addr);
 	lb_addr_format_host(&suspect->client.addr, client);
 	if (verdict == LB_WAY_BACK_BACKEND)
 		report_backend(rule, b, client, fd);

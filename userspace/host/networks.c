@@ -2,6 +2,7 @@
 /* See networks.h. This file never reads the main table, which may have a million routes. */
 #include "host/networks.h"
 
+#include <linux/in_route.h>
 #include <pthread.h>
 #include <stdlib.h>
 #include <string.h>
@@ -195,4 +196,46 @@ bool lb_host_network_of(const struct lb_addr *peer, struct lb_scope *ret)
 	*ret = (struct lb_scope){0};
 	(void)lb_netlink_ask(NETLINK_ROUTE, n, networks_on_match, ret);
 	return ret->family;
+}
+
+/* --- redirects -------------------------------------------------------------------------------- */
+
+static int networks_on_route(const struct nlmsghdr *n, void *ret)
+{
+	if (n->nlmsg_type == RTM_NEWROUTE)
+		lb_route_message_parse(n, ret);
+	return MNL_CB_STOP;
+}
+
+/* The IPv4 route to <to>: of this host's packets, or of those from <sender> at <ifindex>. */
+static void networks_ask_route(const struct lb_addr *to, const struct lb_addr *sender,
+			       uint32_t ifindex, struct lb_route_message *ret)
+{
+	LB_NETLINK_REQUEST buf[128];
+	struct nlmsghdr *n = lb_netlink_request(buf, RTM_GETROUTE, 0);
+	struct rtmsg *header = mnl_nlmsg_put_extra_header(n, sizeof(*header));
+
+	header->rtm_family = AF_INET;
+	header->rtm_dst_len = 32;
+	mnl_attr_put_u32(n, RTA_DST, to->in4.sin_addr.s_addr);
+	if (sender) {
+		header->rtm_src_len = 32;
+		mnl_attr_put_u32(n, RTA_SRC, sender->in4.sin_addr.s_addr);
+		mnl_attr_put_u32(n, RTA_IIF, ifindex);
+	}
+	memset(ret, 0, sizeof(*ret));
+	(void)lb_netlink_ask(NETLINK_ROUTE, n, networks_on_route, ret);
+}
+
+bool lb_host_redirects(const struct lb_addr *sender, const struct lb_addr *to)
+{
+	struct lb_route_message m;
+
+	if (sender->sa.sa_family != AF_INET || to->sa.sa_family != AF_INET)
+		return false;
+	networks_ask_route(sender, NULL, 0, &m);
+	if (!m.hops_count || m.hops[0].gateway.family)
+		return false;
+	networks_ask_route(to, sender, m.hops[0].ifindex, &m);
+	return m.header.rtm_flags & RTCF_DOREDIRECT;
 }

@@ -25,4 +25,10 @@ enum lb_host_place lb_host_place_of(const struct lb_addr *addr, uint64_t now_ns)
 bool lb_host_network_of(const struct lb_addr *peer, struct lb_scope *ret);
 bool lb_network_has(const struct lb_scope *network, const struct lb_addr *addr);
 
+/*
+ * Whether this host answers a packet that it forwards from <sender> to <to> with an ICMP redirect.
+ * False for IPv6, where a host takes redirects only from a gateway with a link-local address.
+ */
+bool lb_host_redirects(const struct lb_addr *sender, const struct lb_addr *to);
+
 #endif
