@@ -20,7 +20,7 @@ struct {
 	__uint(type, BPF_MAP_TYPE_LRU_HASH);
 	__uint(max_entries, LB_STEER_KNOWN_MAX);
 	__type(key, struct lb_steer_key);
-	__type(value, __u8); /* 0 */
+	__type(value, __u64); /* CLOCK_MONOTONIC_COARSE of our SYN, or a later time */
 } lb_steer_known SEC(".maps");
 
 /* The range of local ports, and when the programs last had work. */
@@ -45,9 +45,9 @@ static __always_inline bool steer_is_our_port(const struct lb_steer_state *state
 
 static __always_inline void steer_remember(const struct lb_steer_key *key)
 {
-	const __u8 nothing = 0;
+	const __u64 now = bpf_ktime_get_coarse_ns();
 
-	bpf_map_update_elem(&lb_steer_known, key, &nothing, BPF_NOEXIST);
+	bpf_map_update_elem(&lb_steer_known, key, &now, BPF_ANY);
 }
 
 /* The key of the answers to <p>. */
@@ -99,6 +99,7 @@ static __always_inline enum steer_verdict steer_judge(struct __sk_buff *skb, __u
 	const __u32 zero = 0;
 	struct lb_steer_state *state = bpf_map_lookup_elem(&lb_steer_state, &zero);
 	enum steer_socket socket;
+	const __u64 *known_ns;
 	__u64 now;
 
 	if (!state || !steer_read(skb, at, p))
@@ -115,13 +116,19 @@ static __always_inline enum steer_verdict steer_judge(struct __sk_buff *skb, __u
 	socket = steer_find_socket(skb, p->ipv6, &p->key);
 	if (socket == STEER_PLAIN_SOCKET)
 		return STEER_NOT_OURS;
-	if (!bpf_map_lookup_elem(&lb_steer_known, &p->key)) {
+	known_ns = bpf_map_lookup_elem(&lb_steer_known, &p->key);
+	now = bpf_ktime_get_coarse_ns();
+	if (!known_ns) {
 		if (socket == STEER_NO_SOCKET)
 			return STEER_NOT_OURS;
 		steer_remember(&p->key);
+	} else if (socket == STEER_NO_SOCKET && p->th.syn && !p->icmp &&
+		   now > *known_ns + LB_STEER_SYN_ACK_NS) {
+		/* The client itself connects, and its SYN has taken another way. */
+		bpf_map_delete_elem(&lb_steer_known, &p->key);
+		return STEER_NOT_OURS;
 	}
 	/* All CPUs read this cache line, so it is written only once in a tick. */
-	now = bpf_ktime_get_coarse_ns();
 	if (state->used_ns != now)
 		state->used_ns = now;
 	return socket == STEER_NO_SOCKET ? STEER_TOO_LATE : STEER_TO_SOCKET;

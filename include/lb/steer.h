@@ -26,6 +26,8 @@
 
 /* Number of connections that are remembered. The least recently used ones are forgotten. */
 #define LB_STEER_KNOWN_MAX 65536u
+/* A later SYN-ACK cannot answer our SYN. Linux repeats one for 31 seconds. */
+#define LB_STEER_SYN_ACK_NS 64000000000ull
 
 /* Values of skb->tc_index for packets on their way over lo. Other programs leave them alone. */
 #define LB_STEER_TURNED    0x4c36u /* it was about to leave this host */

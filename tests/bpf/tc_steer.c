@@ -11,6 +11,7 @@
 
 #include "backend/source_client.h"
 #include "base/cleanup.h"
+#include "base/clock.h"
 #include "tc_steer.skel.h"
 
 #include "packet.h"
@@ -215,6 +216,41 @@ static void a_syn_of_the_client_makes_the_connection_its_own(void **state)
 	}
 }
 
+/* Makes all known connections older than any SYN-ACK. */
+static void let_time_pass(void)
+{
+	int fd = bpf_map__fd(skel->maps.lb_steer_known);
+	struct lb_steer_key keys[64];
+	const uint64_t boot = 0;
+	size_t n = 0;
+
+	while (lb_clock_ms() <= LB_STEER_SYN_ACK_NS / 1000000 + 100)
+		usleep(100000);
+	/* An update changes the order of the keys. */
+	while (!bpf_map_get_next_key(fd, n ? &keys[n - 1] : NULL, &keys[n]))
+		assert_true(++n < LB_ARRAY_SIZE(keys));
+	while (n--)
+		assert_int_equal(bpf_map_update_elem(fd, &keys[n], &boot, BPF_EXIST), 0);
+}
+
+static void a_much_later_syn_ack_is_for_the_client_whose_syn_took_another_way(void **state)
+{
+	sandbox_required();
+	for (int ipv6 = 0; ipv6 < 2; ipv6++) {
+		struct connection c = connect_as_client(ipv6);
+		struct segment syn_ack = c.answer;
+
+		syn_ack.flags = SYN | ACK;
+		syn_ack.payload = 0;
+		assert_delivered(&c.answer);
+		close(c.fd);
+		let_time_pass();
+		assert_reset(&c.answer);
+		assert_passes(&syn_ack);
+		assert_passes(&c.answer);
+	}
+}
+
 static void a_packet_that_ends_within_its_headers_passes(void **state)
 {
 	sandbox_required();
@@ -286,6 +322,7 @@ int main(void)
 		cmocka_unit_test(a_packet_for_a_socket_that_has_ended_is_reset),
 		cmocka_unit_test(a_syn_ack_that_comes_after_the_timeout_is_reset),
 		cmocka_unit_test(a_syn_of_the_client_makes_the_connection_its_own),
+		cmocka_unit_test(a_much_later_syn_ack_is_for_the_client_whose_syn_took_another_way),
 		cmocka_unit_test(a_packet_that_ends_within_its_headers_passes),
 		cmocka_unit_test(no_socket_is_made_that_would_have_our_own_address),
 	};
