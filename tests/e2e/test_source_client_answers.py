@@ -194,6 +194,18 @@ def test_a_backup_serves_and_the_cause_lasts_until_a_reload_removes_the_key(s):
     assert s.connect().got == "B"
 
 
+@pytest.mark.parametrize("family", [4, 6])
+def test_the_probes_go_on_after_an_upgrade(s, family):
+    s.family, bad = family, endpoint(ASTRAY[family], PORTS["B"])
+    way_back(s, False, family)
+    s.start(backends=[bad], source="client", timeouts=LONG, retries=0)
+    assert visit(s) == "no_way_back"
+    s.upgrade()
+    assert row_of(s, bad)["condition"] == "up+no_way_back"
+    way_back(s, True, family)
+    wait_condition(s, bad, "up")
+
+
 def test_the_daemon_stops_cleanly_while_it_probes(s):
     way_back(s, False)
     s.start(backends=[BAD], source="client", timeouts={"connect_ms": 400 * PATIENCE})

@@ -83,6 +83,30 @@ bool lb_way_back_worked(struct lb_way_back *w, const struct lb_origin *client, b
 	return ends;
 }
 
+bool lb_way_back_missed(struct lb_way_back *w, struct lb_origin *ret)
+{
+	bool missing;
+
+	pthread_mutex_lock(&w->lock);
+	missing = w->missing;
+	*ret = w->missed;
+	pthread_mutex_unlock(&w->lock);
+	return missing;
+}
+
+bool lb_way_back_inherit(struct lb_way_back *w, const struct lb_origin *missed)
+{
+	bool begins;
+
+	pthread_mutex_lock(&w->lock);
+	w->missed = *missed;
+	STORE(w->missing, true);
+	begins = !w->probed;
+	STORE(w->probed, true);
+	pthread_mutex_unlock(&w->lock);
+	return begins;
+}
+
 /* --- rounds ----------------------------------------------------------------------------------- */
 
 bool lb_way_back_next(struct lb_way_back *w, uint64_t now_ms, struct lb_way_back_work *ret)

@@ -91,6 +91,11 @@ bool lb_way_back_suspect(struct lb_way_back *w, const struct lb_suspect *suspect
  */
 bool lb_way_back_worked(struct lb_way_back *w, const struct lb_origin *client, bool neighbour);
 
+/* Whether the verdict BACKEND holds. Then *ret is its client. */
+bool lb_way_back_missed(struct lb_way_back *w, struct lb_origin *ret);
+/* Takes over that verdict from the previous daemon. True: the caller must begin the rounds. */
+bool lb_way_back_inherit(struct lb_way_back *w, const struct lb_origin *missed);
+
 /* --- for the worker that runs the rounds ------------------------------------------------------ */
 
 /* What a round has to probe. */

@@ -329,22 +329,39 @@ static void prober_on_timer(struct lb_timer *t)
 		lb_timer_start(loop, t, prober_step_ms(p));
 }
 
-void lb_way_back_probe(struct lb_flow_env *env, const struct lb_rule *route, struct lb_backend *b,
-		       const struct lb_suspect *suspect)
+static void prober_start(struct prober *p, struct lb_flow_env *env, const struct lb_rule *route,
+			 struct lb_backend *b)
 {
-	/* Allocated first: once this worker is to run the rounds, it must not fail. */
-	struct prober *p = calloc(1, sizeof(*p));
-
-	if (!p || !lb_way_back_suspect(&b->way_back, suspect)) {
-		free(p);
-		return;
-	}
 	p->env = env;
 	p->route = route;
 	p->backend = lb_pool_hold(b);
 	lb_list_append(&env->probes.backends, &p->node);
 	lb_timer_init(&p->timer, prober_on_timer);
 	lb_timer_start(prober_loop(p), &p->timer, 0);
+}
+
+void lb_way_back_probe(struct lb_flow_env *env, const struct lb_rule *route, struct lb_backend *b,
+		       const struct lb_suspect *suspect)
+{
+	/* Allocated first: once this worker is to run the rounds, it must not fail. */
+	struct prober *p = calloc(1, sizeof(*p));
+
+	if (p && lb_way_back_suspect(&b->way_back, suspect))
+		prober_start(p, env, route, b);
+	else
+		free(p);
+}
+
+void lb_way_back_resume(struct lb_flow_env *env, const struct lb_rule *route, struct lb_backend *b,
+			const struct lb_addr *client)
+{
+	const struct lb_origin missed = lb_origin_of(client, lb_loop_now_ns(env->carrier.loop));
+	struct prober *p = calloc(1, sizeof(*p));
+
+	if (p && lb_way_back_inherit(&b->way_back, &missed))
+		prober_start(p, env, route, b);
+	else
+		free(p);
 }
 
 void lb_way_back_probes_fini(struct lb_flow_env *env)

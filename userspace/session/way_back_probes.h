@@ -25,6 +25,9 @@ struct lb_way_back_probes {
 /* Has the way back from <b>, a backend of <route>, probed for <suspect>. */
 void lb_way_back_probe(struct lb_flow_env *env, const struct lb_rule *route, struct lb_backend *b,
 		       const struct lb_suspect *suspect);
+/* The previous daemon has found no way back from <b> to <client>. Goes on with its probes. */
+void lb_way_back_resume(struct lb_flow_env *env, const struct lb_rule *route, struct lb_backend *b,
+			const struct lb_addr *client);
 /* <b> has accepted a connect from the address of <client>. */
 void lb_way_back_note_answer(const struct lb_rule *route, struct lb_backend *b,
 			     const struct lb_origin *client, uint64_t now_ns);

@@ -6,6 +6,7 @@
 
 #include "backend/pool.h"
 #include "rule/rule.h"
+#include "session/way_back_probes.h"
 
 static json_t *takeover_causes_pack(const struct lb_causes *causes)
 {
@@ -20,6 +21,19 @@ static json_t *takeover_causes_pack(const struct lb_causes *causes)
 		if (r.since_ms[t])
 			json_object_set_new(j, lb_trouble_word(t),
 					    json_integer((json_int_t)r.since_ms[t]));
+	return j;
+}
+
+/* With the client to which <b> has no way back, if there is one. */
+static json_t *takeover_causes_pack_backend(struct lb_backend *b)
+{
+	json_t *j = takeover_causes_pack(&b->causes);
+	char client[LB_ADDR_STR_MAX];
+	struct lb_origin missed;
+
+	if (lb_way_back_missed(&b->way_back, &missed))
+		json_object_set_new(j, "missed",
+				    json_string(lb_addr_format_host(&missed.addr, client)));
 	return j;
 }
 
@@ -90,12 +104,25 @@ json_t *lb_takeover_causes_write(const struct lb_rule *rule)
 	for (uint32_t i = 0; i < h.backends_count; i++)
 		json_object_set_new(json_object_get(entries, h.backends[i]->config->addr),
 				    lb_addr_format(&h.backends[i]->addr, addr),
-				    takeover_causes_pack(&h.backends[i]->causes));
+				    takeover_causes_pack_backend(h.backends[i]));
 	takeover_causes_let_go(&h);
 	return entries;
 }
 
-void lb_takeover_causes_read(const struct lb_rule *rule, const json_t *entries)
+/* Without probes, a backend that gets no client would never show that it has a way back again. */
+static void takeover_causes_resume(struct lb_flow_env *env, const struct lb_rule *rule,
+				   struct lb_backend *b, const json_t *j)
+{
+	const char *missed = json_string_value(json_object_get(j, "missed"));
+	struct lb_addr client;
+
+	if (missed && lb_causes_has_source(&b->causes, LB_TROUBLE_NO_WAY_BACK) &&
+	    !lb_addr_parse_host(b->addr.sa.sa_family, missed, &client))
+		lb_way_back_resume(env, rule, b, &client);
+}
+
+void lb_takeover_causes_read(struct lb_flow_env *env, const struct lb_rule *rule,
+			     const json_t *entries)
 {
 	struct held h = takeover_causes_hold(rule);
 	struct lb_causes_record was;
@@ -115,6 +142,7 @@ void lb_takeover_causes_read(const struct lb_rule *rule, const json_t *entries)
 
 		if (j)
 			lb_causes_restore(b, takeover_causes_unpack(j, &was));
+		takeover_causes_resume(env, rule, b, j);
 	}
 	takeover_causes_let_go(&h);
 }

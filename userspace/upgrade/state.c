@@ -403,16 +403,33 @@ static json_t *takeover_state_write_causes(const struct lb_service *s)
 	return j;
 }
 
-static void takeover_state_read_causes(struct lb_service *s, const json_t *j)
+struct told_causes {
+	const struct lb_service *service;
+	const json_t *rules;
+};
+
+static void takeover_state_restore_causes(struct lb_worker *w, uint32_t index, void *arg)
 {
+	const struct told_causes *told = arg;
+	const struct lb_service *s = told->service;
 	char name[LB_TAKEOVER_FULL_NAME_MAX];
 
-	lb_service_hold(s);
-	for (size_t i = 0; i < s->rules_count; i++)
-		if (s->rules[i].config && !lb_service_is_gone(s, i))
+	for (size_t i = 0; i < s->rules_count; i++) {
+		const struct lb_rule *rule = &s->rules[i];
+
+		if (rule->config && !lb_service_is_gone(s, i))
 			lb_takeover_causes_read(
-				&s->rules[i],
-				json_object_get(j, lb_takeover_full_name(&s->rules[i], name)));
+				lb_worker_env(w), rule,
+				json_object_get(told->rules, lb_takeover_full_name(rule, name)));
+	}
+}
+
+static void takeover_state_read_causes(struct lb_service *s, const json_t *j)
+{
+	struct told_causes told = {.service = s, .rules = j};
+
+	lb_service_hold(s);
+	lb_workers_do(s->workers, 1, takeover_state_restore_causes, &told);
 	lb_service_let_go(s);
 }
 
