@@ -206,6 +206,14 @@ def test_the_probes_go_on_after_an_upgrade(s, family):
     wait_condition(s, bad, "up")
 
 
+def test_an_interface_that_is_left_out_is_named(s):
+    s.start({"interfaces": ["lb0"]}, backends=[GOOD], source="client", timeouts=LONG, retries=0)
+    assert visit(s) == "no_way_back"
+    cause = row_of(s, GOOD)["cause"]
+    assert "add lb1 to `interfaces`" in cause and cause in s.daemon.log
+    assert "ip route" not in s.daemon.log
+
+
 def test_the_daemon_stops_cleanly_while_it_probes(s):
     way_back(s, False)
     s.start(backends=[BAD], source="client", timeouts={"connect_ms": 400 * PATIENCE})

@@ -2,6 +2,7 @@
 /* See way_back_report.h. A text for the views must fit into LB_CAUSE_MAX with IPv6 addresses. */
 #include "backend/way_back_report.h"
 
+#include <net/if.h>
 #include <stdio.h>
 #include <string.h>
 
@@ -11,6 +12,7 @@
 #include "host/conntrack.h"
 #include "host/networks.h"
 #include "host/route.h"
+#include "kernel/steer/steer.h"
 
 /* Time between two lines about single clients of a backend. */
 #define TELL_MS 60000u
@@ -48,6 +50,22 @@ static bool report_find_masquerade(const struct lb_backend *b, int fd, char text
 	return true;
 }
 
+/* Whether the answers of <b> arrive where nothing steers them. Then <text> says so. */
+static bool report_find_interface(const struct lb_backend *b, const struct lb_steer *steer,
+				  char text[TEXT_MAX])
+{
+	uint32_t ifindex = lb_own_interface_for(&b->addr);
+	char name[IF_NAMESIZE];
+
+	if (!steer || !ifindex || lb_steer_covers(steer, ifindex) || !if_indextoname(ifindex, name))
+		return false;
+	(void)snprintf(text, TEXT_MAX,
+		       "it is behind %s, where `source: client` is not in service; add %s to "
+		       "`interfaces` and run lbctl upgrade, or give the backend another `source`",
+		       name, name);
+	return true;
+}
+
 /* Says what is missing, and what to do. <to> is the destination of the route that would help. */
 static void report_describe(const struct lb_backend *b, const char *client, const char *to,
 			    char text[TEXT_MAX])
@@ -76,11 +94,12 @@ static void report_describe(const struct lb_backend *b, const char *client, cons
 			       own);
 }
 
-static void report_backend(const char *rule, struct lb_backend *b, const char *client, int fd)
+static void report_backend(const char *rule, struct lb_backend *b, const char *client, int fd,
+			   const struct lb_steer *steer)
 {
 	char name[LB_BACKEND_NAME_MAX], text[TEXT_MAX];
 
-	if (!report_find_masquerade(b, fd, text))
+	if (!report_find_interface(b, steer, text) && !report_find_masquerade(b, fd, text))
 		report_describe(b, client, "default", text);
 	lb_causes_source(b, LB_TROUBLE_NO_WAY_BACK, text);
 	lb_warn("rule %s: backend %s has no way back: %s (it answers this host's own address; "
@@ -138,7 +157,7 @@ static void report_redirects(const char *rule, struct lb_backend *b, const struc
 
 void lb_way_back_report_missing(const char *rule, struct lb_backend *b,
 				const struct lb_suspect *suspect, enum lb_way_back_verdict verdict,
-				int fd)
+				int fd, const struct lb_steer *steer)
 {
 	char client[LB_ADDR_STR_MAX];
 
@@ -146,7 +165,7 @@ void lb_way_back_report_missing(const char *rule, struct lb_backend *b,
 		report_redirects(rule, b, &suspect->client.addr);
 	lb_addr_format_host(&suspect->client.addr, client);
 	if (verdict == LB_WAY_BACK_BACKEND)
-		report_backend(rule, b, client, fd);
+		report_backend(rule, b, client, fd, steer);
 	else
 		report_client(rule, b, client, suspect->neighbour, fd);
 }

@@ -8,10 +8,12 @@
 
 #include "backend/way_back.h"
 
+struct lb_steer;
+
 /* <suspect> has got <verdict>. <fd> is its probe, which is still without an answer. */
 void lb_way_back_report_missing(const char *rule, struct lb_backend *b,
 				const struct lb_suspect *suspect, enum lb_way_back_verdict verdict,
-				int fd);
+				int fd, const struct lb_steer *steer);
 /* <b> has answered a client of another network. Costs next to nothing unless that is news. */
 void lb_way_back_report_found(const char *rule, struct lb_backend *b);
 /*

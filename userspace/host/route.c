@@ -220,3 +220,10 @@ bool lb_own_address_for(const struct lb_addr *to, struct lb_addr *ret)
 		ret->in4.sin_addr.s_addr = m.source[0];
 	return true;
 }
+
+uint32_t lb_own_interface_for(const struct lb_addr *to)
+{
+	struct lb_route_message m;
+
+	return route_ask_to(to, &m) ? 0 : m.hops[0].ifindex;
+}

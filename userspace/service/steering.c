@@ -46,6 +46,7 @@ static int steering_open(struct lb_service *s, const struct lb_rule_config *user
 	int err = lb_steer_open(&s->steer, &opts, text, sizeof(text));
 
 	if (!err) {
+		__atomic_store_n(&s->limits.steer, s->steer, __ATOMIC_RELEASE);
 		lb_info("source: client is in service on %s",
 			lb_steer_attached(s->steer, text, sizeof(text)));
 		return 0;

@@ -17,6 +17,7 @@
 
 struct lb_flow_table;
 struct lb_nat_flows;
+struct lb_steer;
 
 /* Whether the kernel can encrypt what is sent over TLS (kTLS). */
 enum lb_ktls { LB_KTLS_UNTRIED, LB_KTLS_MISSING, LB_KTLS_IN_SERVICE };
@@ -28,6 +29,8 @@ struct lb_flow_limits {
 	struct lb_nat *nat; /* the tables of the path `nat`; NULL: it is off */
 	uint32_t paused;    /* atomic: listeners that have paused accepting */
 	enum lb_ktls ktls;  /* atomic */
+	/* Atomic. NULL: no configuration has had `source: client`. */
+	const struct lb_steer *steer;
 	/*
 	 * The environments of all workers, set when the workers start. <envs_count> is 0 when
 	 * workers do not ask each other before a limit refuses a client (recheck.h).

@@ -249,6 +249,7 @@ static void prober_begin_round(struct prober *p, bool with_recent)
 
 static void prober_judge(struct prober *p, uint32_t slot)
 {
+	const struct lb_steer *steer = __atomic_load_n(&p->env->limits->steer, __ATOMIC_ACQUIRE);
 	const struct probe *one = &p->probes[SUSPECTS + slot];
 	uint64_t now_ms = lb_loop_now_ms(prober_loop(p));
 	enum lb_way_back_verdict verdict =
@@ -256,7 +257,7 @@ static void prober_judge(struct prober *p, uint32_t slot)
 
 	if (verdict != LB_WAY_BACK_OPEN)
 		lb_way_back_report_missing(p->route->config->name, p->backend,
-					   &p->work.suspects[slot], verdict, one->watch.fd);
+					   &p->work.suspects[slot], verdict, one->watch.fd, steer);
 	if (verdict == LB_WAY_BACK_BACKEND) {
 		p->retries = 0;
 		p->retry_ms = now_ms + EAGER_MS;

@@ -1,7 +1,7 @@
 /* SPDX-License-Identifier: MIT */
 /*
  * The programs that take a backend's answers to sockets with a client's address (lb/steer.h): loads
- * them, and keeps them at the interfaces. Only the main thread calls these functions.
+ * them, and keeps them at the interfaces. The main thread only, unless noted.
  *
  * All daemons of an instance share the filters and the maps. A new daemon replaces each filter's
  * program in one step, and the last daemon to end removes everything. After kill -9 everything
@@ -45,7 +45,7 @@ void lb_steer_follow(struct lb_steer *steer);
 /* Attaches our programs again after a takeover has failed. NULL is fine. */
 void lb_steer_reclaim(struct lb_steer *steer);
 
-/* Whether answers that arrive at <ifindex> are steered. */
+/* Whether answers that arrive at <ifindex> are steered. Any thread. */
 bool lb_steer_covers(const struct lb_steer *steer, uint32_t ifindex);
 /* Writes the names of these interfaces, such as "lo, eth0". Returns <buf>. */
 const char *lb_steer_attached(const struct lb_steer *steer, char *buf, size_t size);
