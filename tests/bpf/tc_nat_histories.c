@@ -431,7 +431,7 @@ static void expect_header(const struct segment *s)
 	struct connection *c = connection_of(s);
 	const struct peer *p = &h.clients[c->port];
 	const struct lb_proxy_header of = {addr_of(h.ipv6, &p->own), addr_of(h.ipv6, &p->other)};
-	uint8_t text[LB_PROXY_PROTOCOL_OUT_MAX];
+	uint8_t text[LB_PROXY_PROTOCOL_OUT_MAX] = {0};
 
 	note_version(c);
 	*stream = (struct stream){.first = s->seq + 1};

@@ -128,13 +128,14 @@ int lb_nat_routes_follow(struct lb_nat_route_tables *w, struct lb_nat *nat, stru
 			 const struct lb_own_listeners *listeners)
 {
 	struct lb_routes fresh = {};
-	int err = nat_routes_read(host, listeners, &fresh);
+	int singled, err = nat_routes_read(host, listeners, &fresh);
 
 	if (err)
 		return err;
 	nat_routes_change_ifaces(nat, &w->now, &fresh);
-	err = nat_routes_change_singled(nat, &w->now.singled_out, &fresh.singled_out);
-	err = nat_routes_change(nat, &w->now, &fresh) ?: err;
+	singled = nat_routes_change_singled(nat, &w->now.singled_out, &fresh.singled_out);
+	err = nat_routes_change(nat, &w->now, &fresh);
+	err = err ? err : singled;
 	if (!err)
 		err = lb_nat_sysctls_put(nat, &fresh.tcp.handshake);
 	if (fresh.tcp.handshake.ecn == LB_NAT_ECN_WANTED &&

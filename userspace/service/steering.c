@@ -67,8 +67,11 @@ int lb_steering_prepare(struct lb_service *s, const struct lb_config *config)
 	const struct lb_rule_config *user = lb_config_first_source_client(config);
 	int err = 0;
 
-	for (size_t i = 0; i < lb_config_all_count(config); i++)
-		err = steering_check_backends(lb_config_all_at(config, i)) ?: err;
+	for (size_t i = 0; i < lb_config_all_count(config); i++) {
+		int one = steering_check_backends(lb_config_all_at(config, i));
+
+		err = err ? err : one;
+	}
 	if (err || s->steer || (!user && !lb_steer_is_there(s->name)))
 		return err;
 	return steering_open(s, user);
