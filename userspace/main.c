@@ -301,6 +301,7 @@ static enum exit_code main_run(const struct lb_config *config, const struct opti
 		main_log_failure(err);
 		return EXIT_SYSTEM;
 	}
+	lb_listen_fds_tell_unwanted(handed);
 	lb_listen_fds_free(&handed);
 	return lb_run_serve(&r) ? EXIT_FINE : EXIT_CUT;
 }

@@ -153,19 +153,21 @@ static void fds_tell_unwanted(const struct entry *e)
 		lb_warn("descriptor %s, handed in: no TCP socket that listens; closed", e->name);
 }
 
+void lb_listen_fds_tell_unwanted(const struct lb_listen_fds *l)
+{
+	for (size_t i = 0; i < l->count; i++)
+		if (l->entries[i].fd >= 0)
+			fds_tell_unwanted(&l->entries[i]);
+}
+
 void lb_listen_fds_free(struct lb_listen_fds **pl)
 {
 	struct lb_listen_fds *l = *pl;
 
 	*pl = NULL;
-	for (size_t i = 0; l && i < l->count; i++) {
-		struct entry *e = &l->entries[i];
-
-		if (e->fd < 0)
-			continue;
-		fds_tell_unwanted(e);
-		close(e->fd);
-	}
+	for (size_t i = 0; l && i < l->count; i++)
+		if (l->entries[i].fd >= 0)
+			close(l->entries[i].fd);
 	if (l)
 		free(l->entries);
 	free(l);

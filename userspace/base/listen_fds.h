@@ -36,7 +36,9 @@ int lb_listen_fds_get(struct lb_listen_fds *l, const struct lb_addr *addr);
 /* Whether lb_listen_fds_get() would find a socket for <addr>. NULL is fine. */
 bool lb_listen_fds_has(const struct lb_listen_fds *l, const struct lb_addr *addr);
 
-/* Logs and closes the sockets that no rule has taken. NULL inside is fine. */
+/* Logs the sockets that no rule has taken. After a failed start that would blame the rules. */
+void lb_listen_fds_tell_unwanted(const struct lb_listen_fds *l);
+/* Closes these sockets. NULL inside is fine. */
 void lb_listen_fds_free(struct lb_listen_fds **pl);
 
 #endif
