@@ -214,6 +214,19 @@ def test_an_interface_that_is_left_out_is_named(s):
     assert "ip route" not in s.daemon.log
 
 
+@pytest.mark.parametrize("family", [4, 6])
+def test_a_firewall_that_drops_foreign_sources_is_named(s, family):
+    s.family, backend = family, endpoint(BACKEND_ADDR[family], PORTS["A"])
+    s.start(source="client", timeouts=LONG, retries=0)
+    with s.net.nft(LB, "chain c { type filter hook output priority 0; oifname lb1 "
+                       f"{'ip' if family == 4 else 'ip6'} saddr {PROBE[family]} drop; }}"):
+        assert visit(s) == "no_way_back"
+        cause = row_of(s, backend)["cause"]
+        assert f"client {PROBE[family]} do not leave this host" in cause and cause in s.daemon.log
+        assert "ip route" not in s.daemon.log
+    wait_condition(s, backend, "up")
+
+
 def test_the_daemon_stops_cleanly_while_it_probes(s):
     way_back(s, False)
     s.start(backends=[BAD], source="client", timeouts={"connect_ms": 400 * PATIENCE})

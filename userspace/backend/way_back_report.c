@@ -5,6 +5,7 @@
 #include <net/if.h>
 #include <stdio.h>
 #include <string.h>
+#include <sys/param.h>
 
 #include "backend/pool.h"
 #include "base/clock.h"
@@ -20,6 +21,8 @@
 #define ASK_MS 1000u
 /* A rule may rewrite only some clients. So others disprove it only after this time. */
 #define MASQUERADED_MS 60000u
+/* No probe is older when it gets its verdict. */
+#define PROBE_AGE_NS 10000000000ull
 /* Room for a sentence with four addresses. */
 #define TEXT_MAX (256 + 4 * LB_ADDR_STR_MAX)
 
@@ -66,6 +69,33 @@ static bool report_find_interface(const struct lb_backend *b, const struct lb_st
 	return true;
 }
 
+/* Whether the SYN of <fd>, which connects to <b>, has not left this host. Then <text> says so. */
+static bool report_find_filter(const struct lb_backend *b, int fd, const struct lb_steer *steer,
+			       char text[TEXT_MAX])
+{
+	uint64_t now_ns = lb_clock_ns();
+	char client[LB_ADDR_STR_MAX];
+	struct lb_addr own = {0};
+	socklen_t len = sizeof(own);
+
+	if (!steer || getsockname(fd, &own.sa, &len) || lb_own_address_is_here(&b->addr) ||
+	    lb_steer_saw_syn(steer, &own, &b->addr, now_ns - MIN(now_ns, PROBE_AGE_NS)))
+		return false;
+	(void)snprintf(text, TEXT_MAX,
+		       "packets from client %s do not leave this host; let its firewall and routes "
+		       "pass the clients' addresses to this backend",
+		       lb_addr_format_host(&own, client));
+	return true;
+}
+
+/* Whether this host is to blame for the probe <fd>. Then <text> says how. */
+static bool report_find_own_fault(const struct lb_backend *b, int fd, const struct lb_steer *steer,
+				  char text[TEXT_MAX])
+{
+	return report_find_interface(b, steer, text) || report_find_masquerade(b, fd, text) ||
+	       report_find_filter(b, fd, steer, text);
+}
+
 /* Says what is missing, and what to do. <to> is the destination of the route that would help. */
 static void report_describe(const struct lb_backend *b, const char *client, const char *to,
 			    char text[TEXT_MAX])
@@ -99,7 +129,7 @@ static void report_backend(const char *rule, struct lb_backend *b, const char *c
 {
 	char name[LB_BACKEND_NAME_MAX], text[TEXT_MAX];
 
-	if (!report_find_interface(b, steer, text) && !report_find_masquerade(b, fd, text))
+	if (!report_find_own_fault(b, fd, steer, text))
 		report_describe(b, client, "default", text);
 	lb_causes_source(b, LB_TROUBLE_NO_WAY_BACK, text);
 	lb_warn("rule %s: backend %s has no way back: %s (it answers this host's own address; "
@@ -122,7 +152,7 @@ static void report_neighbour(const struct lb_backend *b, const char *client, cha
 }
 
 static void report_client(const char *rule, struct lb_backend *b, const char *client,
-			  bool neighbour, int fd)
+			  bool neighbour, int fd, const struct lb_steer *steer)
 {
 	char name[LB_BACKEND_NAME_MAX], text[TEXT_MAX];
 
@@ -130,7 +160,7 @@ static void report_client(const char *rule, struct lb_backend *b, const char *cl
 		return;
 	if (neighbour)
 		report_neighbour(b, client, text);
-	else if (!report_find_masquerade(b, fd, text))
+	else if (!report_find_own_fault(b, fd, steer, text))
 		report_describe(b, client, client, text);
 	lb_warn("rule %s: backend %s has no way back to one client: %s "
 		"(%sreason=client_no_way_back)",
@@ -167,7 +197,7 @@ void lb_way_back_report_missing(const char *rule, struct lb_backend *b,
 	if (verdict == LB_WAY_BACK_BACKEND)
 		report_backend(rule, b, client, fd, steer);
 	else
-		report_client(rule, b, client, suspect->neighbour, fd);
+		report_client(rule, b, client, suspect->neighbour, fd, steer);
 }
 
 void lb_way_back_report_found(const char *rule, struct lb_backend *b)

@@ -13,6 +13,8 @@
 #include <sys/param.h>
 #include <time.h>
 
+#include <bpf/bpf.h>
+
 #include <lb/steer.h>
 
 #include "base/cleanup.h"
@@ -224,6 +226,19 @@ void lb_steer_reclaim(struct lb_steer *s)
 bool lb_steer_covers(const struct lb_steer *s, uint32_t ifindex)
 {
 	return lb_links_is_attached(s->links, ifindex);
+}
+
+bool lb_steer_saw_syn(const struct lb_steer *s, const struct lb_addr *own,
+		      const struct lb_addr *backend, uint64_t since_ns)
+{
+	struct lb_steer_key key = {.backend_port = htons(lb_addr_port(backend)),
+				   .port = htons(lb_addr_port(own))};
+	uint64_t ns;
+
+	lb_addr_to_bytes(backend, (uint8_t *)key.backend);
+	lb_addr_to_bytes(own, (uint8_t *)key.client);
+	return !bpf_map_lookup_elem(bpf_map__fd(s->skel->maps.lb_steer_known), &key, &ns) &&
+	       ns >= since_ns;
 }
 
 const char *lb_steer_attached(const struct lb_steer *s, char *buf, size_t size)

@@ -14,6 +14,8 @@
 #include <stddef.h>
 #include <stdint.h>
 
+#include "base/addr.h"
+
 /* Longest time between two calls of lb_steer_follow(). */
 #define LB_STEER_FOLLOW_MS 1000
 
@@ -47,6 +49,11 @@ void lb_steer_reclaim(struct lb_steer *steer);
 
 /* Whether answers that arrive at <ifindex> are steered. Any thread. */
 bool lb_steer_covers(const struct lb_steer *steer, uint32_t ifindex);
+/*
+ * Whether a SYN from <own> to <backend> has left by such an interface since <since_ns>. Any thread.
+ */
+bool lb_steer_saw_syn(const struct lb_steer *steer, const struct lb_addr *own,
+		      const struct lb_addr *backend, uint64_t since_ns);
 /* Writes the names of these interfaces, such as "lo, eth0". Returns <buf>. */
 const char *lb_steer_attached(const struct lb_steer *steer, char *buf, size_t size);
 
