@@ -106,15 +106,16 @@ static __always_inline bool graft_read_tcp(struct __sk_buff *skb, struct packet 
 	if (head < sizeof(struct tcphdr) || p->ip_len + head > total || total > skb->len - ETH_HLEN)
 		return false;
 	options = head - sizeof(struct tcphdr);
-	asm volatile("" : "+r"(options));
-	if (options > sizeof(p->f.opt))
-		return false;
-	/* Options are whole words, so `> 3` means `!= 0`. A verifier before 6.8 does not
-	 * conclude from `!= 0` that the size is at least 1 (d028f87517d6, "tracks the 'not
-	 * equal' for regs"), and none accepts a size that may be 0. */
-	if (options > 3) {
-		if (bpf_skb_load_bytes(skb, ETH_HLEN + p->ip_len + sizeof(struct tcphdr), p->f.opt,
-				       options))
+	if (options) {
+		/* The verifier of 6.1 forgets the bounds of a value that was stored on the stack,
+		 * and takes no size that may be 0. So the size gets its bounds just before the
+		 * call. Options are whole words. */
+		__u32 more = options - 4;
+
+		asm volatile("" : "+r"(more));
+		if (more > sizeof(p->f.opt) - 4 ||
+		    bpf_skb_load_bytes(skb, ETH_HLEN + p->ip_len + sizeof(struct tcphdr), p->f.opt,
+				       more + 4))
 			return false;
 	}
 	p->tcp_len = sizeof(struct tcphdr) + options;
