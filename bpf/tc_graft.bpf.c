@@ -26,6 +26,7 @@
 #include "graft/tcp.h"
 #include "graft/transparent.h"
 #include "nat/tcp_complete.h"
+#include "nat/tcp_header_cookie.h"
 
 static __always_inline int graft_forward(struct __sk_buff *skb, struct packet *p,
 					 const struct lb_graft *g, struct lb_graft_leg *leg,
@@ -136,6 +137,8 @@ int tc_graft(struct __sk_buff *skb)
 		if (r != NAT_HEADER_FORWARD)
 			return TC_ACT_SHOT;
 	}
+	if (g->leg[1].flags & LB_GRAFT_HEADER_ANY && !nat_guard_cookie(&p, g))
+		return TC_ACT_SHOT;
 	return graft_forward(skb, &p, g, leg, other, stage);
 }
 

@@ -170,6 +170,9 @@ static __always_inline int nat_on_client(struct __sk_buff *skb, struct nat_scrat
 		bpf_tail_call(skb, &lb_nat_programs, LB_NAT_OPEN);
 		return TC_ACT_UNSPEC;
 	}
+	/* The first SYN had no data. These bytes would lie where a PROXY header belongs. */
+	if (r->p.payload)
+		return TC_ACT_SHOT;
 	if (opening && nat_is_silent(skb, r, g, s, now)) {
 		nat_abandon(r, g, s);
 		return TC_ACT_UNSPEC;

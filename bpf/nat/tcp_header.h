@@ -8,7 +8,8 @@
  * header (nat/tcp_header_send.h): when the header is lost, one of them repeats something.
  *
  * Until the header is acknowledged, the client gets nothing from the backend but resets. All other
- * packets acknowledge a number in front of the client's first byte.
+ * packets acknowledge a number in front of the client's first byte. The backend gets nothing from
+ * the client that could take the header's place: it would believe any address there.
  */
 #ifndef LB_BPF_NAT_TCP_HEADER_H
 #define LB_BPF_NAT_TCP_HEADER_H
@@ -45,6 +46,7 @@ static __always_inline void nat_header_begin(struct lb_graft *g, struct lb_nat_s
 	g->leg[0].seq_shift += s->header.len;
 	backend->ack_shift -= s->header.len;
 	s->header.sends = 0;
+	s->header.backend_first = backend->seq_end;
 	s->header.narrow = backend->edge - backend->ack_max < NAT_HEADER_NARROW;
 	graft_set_flag(backend, LB_GRAFT_HEADER_PENDING);
 }
@@ -61,12 +63,16 @@ static __always_inline bool nat_header_is_from_client(const struct packet *p,
 
 /*
  * Whether the client's packet has something for the backend. What begins beyond the window is not
- * counted (graft_account_data), so an acknowledgement that covers it would not be believed.
+ * counted (graft_account_data), so an acknowledgement that covers it would not be believed. What
+ * begins before the client's first byte would be read as the header.
  */
-static __always_inline bool nat_header_has_content(const struct packet *p, const struct lb_graft *g)
+static __always_inline bool nat_header_has_content(const struct packet *p, const struct lb_graft *g,
+						   const struct lb_nat_side *s)
 {
-	return (p->payload || p->f.th.fin) &&
-	       (__s32)(bpf_ntohl(p->f.th.seq) + g->leg[0].seq_shift - g->leg[1].edge) <= 0;
+	__u32 seq = bpf_ntohl(p->f.th.seq) + g->leg[0].seq_shift;
+
+	return (p->payload || p->f.th.fin) && (__s32)(seq - nat_header_end(g, s)) >= 0 &&
+	       (__s32)(seq - g->leg[1].edge) <= 0;
 }
 
 static __always_inline bool nat_header_is_due(const struct lb_nat_side *s)
@@ -80,12 +86,16 @@ static __always_inline int nat_header_on_client(const struct packet *p, struct l
 	/* The checksum of a packet with a jumbo header lies where that of the header would not. */
 	bool fits = !p->ipv6 || p->ip_len == sizeof(p->f.ip6);
 
-	if (!nat_header_is_from_client(p, g))
+	/* A SYN only gets a challenge. */
+	if (p->f.th.rst || (p->f.th.syn && !p->f.th.ack))
 		return NAT_HEADER_FORWARD;
+	/* With another acknowledgement, a SYN cookie would fit a segment behind the header. */
+	if (!nat_header_is_from_client(p, g))
+		return NAT_HEADER_DROP;
 	g->leg[0].last_ns = bpf_ktime_get_coarse_ns();
 	if (fits && (!s->header.sends || nat_header_is_due(s)))
 		return NAT_HEADER_SEND;
-	return nat_header_has_content(p, g) ? NAT_HEADER_FORWARD : NAT_HEADER_DROP;
+	return nat_header_has_content(p, g, s) ? NAT_HEADER_FORWARD : NAT_HEADER_DROP;
 }
 
 /*

@@ -178,7 +178,7 @@ __noinline int nat_header_send(struct __sk_buff *skb, struct nat_scratch *r)
 	s->sent_ns = bpf_ktime_get_ns();
 	s->header.sends += s->header.sends < 0xff;
 	/* The client's data or FIN waits in the CPU's backlog, and follows the header. */
-	if (from_client && nat_header_has_content(&r->p, g))
+	if (from_client && nat_header_has_content(&r->p, g, s))
 		graft_clone_back(skb);
 	acked = *(volatile __u32 *)&g->leg[1].ack_max;
 	missing = nat_header_end(g, s) - acked;

@@ -127,6 +127,8 @@ enum {
 	LB_GRAFT_HEADER_ANY = LB_GRAFT_HEADER_V1 | LB_GRAFT_HEADER_V2,
 	/* Leg 1: the handshake is complete, and the backend has yet to acknowledge that header. */
 	LB_GRAFT_HEADER_PENDING = 1 << 13,
+	/* Leg 1: a flow with that header has forwarded a reset, whether believed or not. */
+	LB_GRAFT_HEADER_RESET = 1 << 14,
 	/* Leg 1: our end of this connection has the client's address (`source: client`). */
 	LB_GRAFT_TRANSPARENT = 1 << 16,
 	/* Leg 0: the daemon holds the client's entry in conntrack, and deletes it as soon as the

@@ -151,7 +151,7 @@ enum {
 /* In lb_nat_side.refused: the client has as many connections as it may have. */
 #define LB_NAT_REFUSED_CLIENT 0x80u
 
-/* What a flow needs until its backend has acknowledged the PROXY header: see HEADER. */
+/* What a flow needs for its PROXY header: see HEADER. */
 struct lb_nat_header {
 	__be32 timestamps[2]; /* TSval and TSecr of the client, as the backend gets them */
 	__be16 window;        /* the field of the client's packet */
@@ -160,6 +160,7 @@ struct lb_nat_header {
 	__u8 sends;  /* segments with the header or a piece of it, up to 255 */
 	__u8 narrow; /* 1: the window of the SYN-ACK was small */
 	__u8 pad[2];
+	__u32 backend_first; /* the sequence number of the backend's first byte */
 };
 
 /* What a flow needs while it opens, and at its end. Two cache lines. */

@@ -15,7 +15,7 @@ import pytest
 
 from lbtest import takeover, urgent
 from lbtest.daemon import NO_LEASE, rule
-from lbtest.grafting import bad_checksums, endpoint, offloads, sysctls
+from lbtest.grafting import ACK, FIN, RST, SYN, bad_checksums, endpoint, forge, offloads, sysctls
 from lbtest.headers import HEADERS
 from lbtest.nat import BACK, LISTEN, assert_on_nat
 from lbtest.nat import start  # fixture
@@ -374,3 +374,86 @@ def test_a_backend_that_is_gone_resets_the_client(net, start, cookies, says):
             e.client.recv(1)
     assert_on_nat(d, 1, reason="reset_by_backend")
     d.stop()
+
+
+# --- a client that writes a header of its own -----------------------------------------------------
+
+
+class ByHand(contextlib.ExitStack):
+    """A client without a socket, which has its SYN-ACK. Numbers count from each first byte."""
+    ports = itertools.count(20000)
+
+    def __init__(self, net):
+        super().__init__()
+        self.net, self.own, self.to = net, (CLIENT_ADDR[4], next(self.ports)), (LB_ADDR[4], LISTEN)
+        self.header = HEADERS["v2"](self.own[0], self.to[0], self.own[1], self.to[1])
+        self.false_header = HEADERS["v2"]("192.0.2.1", self.to[0], self.own[1], self.to[1])
+        self.first, self.wire = 0, None
+
+    def __enter__(self):
+        unheard = chain("input", [f"tcp dport {self.own[1]} drop"])  # or the stack would reset it
+        self.enter_context(self.net.nft(CLIENT, unheard))
+        self.wire = self.enter_context(self.net.call(
+            CLIENT, socket.socket, socket.AF_PACKET, socket.SOCK_DGRAM, socket.htons(0x800)))
+        self.wire.settimeout(WAIT)
+        self.send(SYN, -1, 0)
+        self.first = self.receive(SYN) + 1
+        return self
+
+    def send(self, flags, seq, ack, payload=b""):
+        forge(self.net, CLIENT, self.own, self.to, flags, 1000 + seq, self.first + ack, payload)
+
+    def receive(self, flag):
+        """Waits for a segment with <flag>, and returns its sequence number."""
+        while True:
+            packet = self.wire.recv(100)
+            _, port, seq, _, _, flags = struct.unpack("!HHIIBB", packet[20:34])
+            if packet[9] == socket.IPPROTO_TCP and port == self.own[1] and flags & flag:
+                return seq
+
+
+def first_bytes(listener, count):
+    with listener.accept()[0] as server:
+        server.settimeout(WAIT)
+        return receive(server, count)
+
+
+@pytest.mark.parametrize("place", ["in_front_of_its_stream", "with_a_shifted_cookie"])
+def test_a_client_cannot_replace_a_lost_header(net, start, place):
+    """A client can also cause the loss, by a timestamp that the backend refuses."""
+    start(header_rule())
+    lost = chain("input", [f"tcp dport {BACK} numgen inc mod 100000 1 counter drop"])
+    shifted = place == "with_a_shifted_cookie"
+    with sysctls(net, COOKIES if shifted else []), net.nft(BACKEND, lost), Ends(net) as e, \
+            ByHand(net) as client:
+        size = len(client.header)
+        client.send(ACK, 0, 0)
+        client.send(ACK, *((0, size) if shifted else (-size, 0)), client.false_header)
+        wait_until(lambda: client.send(ACK, 0, 0) or select.select([e.listener], [], [], 0)[0],
+                   5, "the backend has a connection")
+        assert first_bytes(e.listener, size) == client.header
+        assert dropped(net, BACKEND) == [1]
+
+
+@pytest.mark.parametrize("end", ["reset", "close"])
+def test_a_client_cannot_use_its_cookie_again_without_a_header(net, start, cookies, end):
+    start(header_rule())
+    with Ends(net) as e, ByHand(net) as client:
+        size = len(client.header)
+        client.send(ACK, 0, 0)
+        with e.listener.accept()[0] as server:
+            server.settimeout(WAIT)
+            assert receive(server, size) == client.header
+            server.sendall(bytes(100))
+            client.receive(ACK)
+            client.send(RST if end == "reset" else FIN | ACK, 0, 100)
+            with contextlib.suppress(ConnectionResetError):
+                assert server.recv(1) == b""
+        if end == "close":
+            client.receive(FIN)
+            client.send(ACK, 1, 101)
+        wait_until(lambda: not net.tcp_flows(BACKEND, "state", "last-ack", f"sport = {BACK}"), 5,
+                   "the backend has no socket")
+        for seq, ack in (-size, 0), (0, size), (1, size - 1):
+            client.send(ACK, seq, ack, client.false_header)
+        e.connect().accept()  # the next connection in the queue is an honest one
