@@ -32,6 +32,7 @@
 #include "service/rule.h"
 #include "upgrade/offer.h"
 #include "upgrade/takeover.h"
+#include "worker.h"
 
 /* How many messages of the previous daemon run_poll_before() reads at once. */
 #define MESSAGES_MAX 64
@@ -190,11 +191,14 @@ static void run_drain(struct lb_run *r)
 /* Drains the service and frees it. Returns true when no flow was cut. */
 static bool run_stop(struct lb_run *r)
 {
-	struct lb_ends before = lb_stop_count_ends(r->service), after;
 	uint64_t begin_ms = lb_clock_ms();
+	struct lb_ends before, after;
 	char told[256];
 	bool uncut;
 
+	/* A flow that a worker is cutting just now does not belong to this stop. */
+	lb_workers_sync(r->service->workers, r->service->workers_count);
+	before = lb_stop_count_ends(r->service);
 	r->told = !lb_takeover_offer_successor(r->offer);
 	if (!r->told)
 		(void)lb_notify("MAINPID=%d", lb_takeover_offer_successor(r->offer));
