@@ -125,7 +125,7 @@ static __always_inline void graft_account(const struct packet *p, struct lb_graf
 {
 	__u64 now = bpf_ktime_get_coarse_ns();
 
-	__sync_fetch_and_add(&leg->came.both, (__u64)p->payload << 32 | segments);
+	__sync_fetch_and_add(&leg->came.both, p->payload * (1ull << 32) | segments);
 	if (p->f.th.rst) {
 		graft_account_reset(p, leg, other);
 		return;

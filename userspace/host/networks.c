@@ -145,15 +145,17 @@ static void networks_keep_fresh(uint64_t now_ns)
 
 static enum lb_host_place networks_find(const struct local_table *t, const struct lb_addr *addr)
 {
-	const struct local_route key = {.to = networks_scope_of(addr)}, *found = NULL;
+	const struct local_route key = {.to = networks_scope_of(addr)}, *found;
 
-	if (t->count)
-		found = bsearch(&key, t->all + t->wide, t->count - t->wide, sizeof(key),
-				networks_compare);
-	for (size_t i = 0; i < t->wide && !found; i++)
+	if (!t->all)
+		return LB_HOST_ELSEWHERE;
+	found = bsearch(&key, t->all + t->wide, t->count - t->wide, sizeof(key), networks_compare);
+	if (found)
+		return found->place;
+	for (size_t i = 0; i < t->wide; i++)
 		if (lb_network_has(&t->all[i].to, addr))
-			found = &t->all[i];
-	return found ? found->place : LB_HOST_ELSEWHERE;
+			return t->all[i].place;
+	return LB_HOST_ELSEWHERE;
 }
 
 enum lb_host_place lb_host_place_of(const struct lb_addr *addr, uint64_t now_ns)
