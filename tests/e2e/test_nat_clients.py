@@ -13,7 +13,7 @@ from lbtest import machine, shipped, takeover
 from lbtest.daemon import NO_LEASE, PROGRAM, rule
 from lbtest.grafting import SYN, endpoint, forge
 from lbtest.nat import BACK, CLIENTS, LISTEN, TO, addr, ask, echoes, names, nat_rule
-from lbtest.nat import many_clients, serve, start  # pylint: disable=unused-import
+from lbtest.nat import many_clients, serve, start, successor  # pylint: disable=unused-import
 from lbtest.net import BACKEND_ADDR, CLIENT, LB, LB_ADDR
 from lbtest.process import PATIENCE, wait_until
 
@@ -81,19 +81,6 @@ def held(net, serve):
     yield h
     for s in h.all:
         s.close()
-
-
-@pytest.fixture
-def successor():
-    """takeover.successor(), for daemons that end with the test."""
-    made = []
-
-    def make(*args):
-        made.append(takeover.successor(*args))
-        return made[-1]
-    yield make
-    for d in made:
-        d.kill()
 
 
 def tables(d):

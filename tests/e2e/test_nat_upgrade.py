@@ -17,7 +17,7 @@ import pytest
 from lbtest import lane as lanes, takeover
 from lbtest.daemon import NO_LEASE
 from lbtest.nat import LISTEN, TO, addr, ask, echo, echoes, names, nat_rule, talk
-from lbtest.nat import serve, start  # fixtures
+from lbtest.nat import serve, start, successor  # fixtures
 from lbtest.net import CLIENT, LB, LB_ADDR
 from lbtest.process import PATIENCE, wait_until
 
@@ -26,19 +26,6 @@ PORTS = {"port_min": 20000, "port_max": 20999}
 
 def config(*rules, **graft):
     return {"graft": {"max_flows": 4096, **NO_LEASE, **PORTS, **graft}, "rules": list(rules)}
-
-
-@pytest.fixture
-def successor():
-    """takeover.successor(), for daemons that end with the test."""
-    made = []
-
-    def make(*args):
-        made.append(takeover.successor(*args))
-        return made[-1]
-    yield make
-    for d in made:
-        d.kill()
 
 
 def assert_path_is_open(net, d):

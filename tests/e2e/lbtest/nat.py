@@ -17,7 +17,7 @@ from typing import Any, NamedTuple
 
 import pytest
 
-from . import lane as lanes
+from . import lane as lanes, takeover
 from .backends import Backend
 from .daemon import NO_LEASE, Daemon, rule
 from .grafting import endpoint
@@ -48,6 +48,19 @@ def _begin(daemon: Callable[..., Daemon], *rules: dict[str, Any], **graft: Any) 
     if any(r["acceleration"] != lanes.RELAY for r in rules):
         lanes.skip_without(lanes.NAT, d)
     return d
+
+
+@pytest.fixture
+def successor():
+    """takeover.successor(), for daemons that end with the test."""
+    made = []
+
+    def make(*args):
+        made.append(takeover.successor(*args))
+        return made[-1]
+    yield make
+    for d in made:
+        d.kill()
 
 
 @pytest.fixture
