@@ -723,9 +723,10 @@ static const struct lb_schema_key graft_keys[] = {
 	 .help = "Largest number of open connections on `nat` and `graft` together. The kernel's "
 		 "tables grow with their use."},
 	{"port_min", PORT(lb_graft_config, port_min), RANGE(1024, 65535), .def = "10240",
-	 .help = "First local port for connections to backends on `nat` and `graft`."},
+	 .help = "First local port for connections to backends on `nat` and `graft`, or with "
+		 "`source: client`."},
 	{"port_max", PORT(lb_graft_config, port_max), RANGE(1024, 65535), .def = "29999",
-	 .help = "Last local port for `nat` and `graft`. The daemon reserves the range. See "
+	 .help = "Last local port for these connections. The daemon reserves the range. See "
 		 "docs/tuning.md."},
 };
 static const struct lb_schema_block graft_block = {KEYS(graft_keys)};
