@@ -164,10 +164,13 @@ static bool account_shows_failing_backend(const struct lb_flow_record *r)
 	       (r->error == ETIMEDOUT || !r->bytes[LB_LEG_BACKEND]);
 }
 
-static bool account_is_refusal(enum lb_reason reason)
+static bool account_is_refusal(const struct lb_flow_record *r)
 {
-	return reason == LB_REASON_ACL_DENIED || reason == LB_REASON_RATE_LIMITED ||
-	       reason == LB_REASON_CLIENT_LIMIT || reason == LB_REASON_PROXY_UNTRUSTED;
+	/* Each datagram of a refused UDP client is refused anew, whatever the reason. */
+	if (r->udp)
+		return r->carrier == LB_CARRIER_NONE;
+	return r->reason == LB_REASON_ACL_DENIED || r->reason == LB_REASON_RATE_LIMITED ||
+	       r->reason == LB_REASON_CLIENT_LIMIT || r->reason == LB_REASON_PROXY_UNTRUSTED;
 }
 
 /*
@@ -200,7 +203,7 @@ static void account_write(struct lb_account *a, const struct lb_rule *rule,
 {
 	char line[LB_FLOW_LINE_MAX], peer[LB_ADDR_STR_MAX];
 
-	if (account_is_refusal(r.reason) && !account_may_log_refusal(a, rule, &r))
+	if (account_is_refusal(&r) && !account_may_log_refusal(a, rule, &r))
 		return;
 	r.rule = rule ? rule->config->name : "-";
 	if (b || r.peer)

@@ -29,6 +29,13 @@ enum lb_handshake {
 	LB_HANDSHAKE_MAX_
 };
 
+enum lb_udp_drop {
+#define LB_UDP_DROP(symbol, word, help) LB_UDP_DROP_##symbol,
+#include <lb/udp_drops.def>
+#undef LB_UDP_DROP
+	LB_UDP_DROP_MAX_
+};
+
 /* All members are uint64_t: lb_account_add() relies on it. */
 struct lb_counters {
 	uint64_t connections; /* accepted */
@@ -51,6 +58,7 @@ struct lb_counters {
 	uint64_t first_byte_sum_us;
 	uint64_t bandwidth_waits[2]; /* how often a flow had to wait for bandwidth, by direction */
 	uint64_t bandwidth_wait_ns[2]; /* duration of these waits, by direction */
+	uint64_t datagrams[2];         /* like <bytes>, for UDP */
 	/* For service/path_watch.c. The next daemon does not get these two. */
 	uint64_t sessions;              /* <connections> that did not begin on the path `nat` */
 	uint64_t nat_whys[LB_WHY_MAX_]; /* sessions that came to connect, by lb_session.nat_why */
@@ -68,7 +76,8 @@ struct lb_ends {
 	 * counts flows that were not carried yet.
 	 */
 	uint64_t cut[LB_CARRIER_MAX_ + 1];
-	uint64_t idle[LB_CARRIER_MAX_]; /* flows in <cut> that had been silent for seconds */
+	uint64_t idle[LB_CARRIER_MAX_];     /* flows in <cut> that had been silent for seconds */
+	uint64_t dropped[LB_UDP_DROP_MAX_]; /* datagrams that the daemon did not forward */
 };
 
 struct lb_account {

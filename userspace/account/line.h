@@ -33,6 +33,8 @@ struct lb_flow_record {
 	int error;          /* positive errno; 0: none */
 	const char *detail; /* explains a TLS error; NULL: nothing to add */
 	uint64_t bytes[2];
+	bool udp;
+	uint64_t datagrams[2]; /* with <udp> */
 	uint64_t duration_ms;
 	uint64_t ago_ms; /* the flow ended so long before now */
 	uint64_t connect_us;

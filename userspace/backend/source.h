@@ -36,6 +36,9 @@ struct lb_source {
 	uint64_t looked_ns; /* when <absent> was last determined */
 	bool absent;        /* this host does not have the address <own> */
 	uint64_t told_ns;   /* when the log last reported that no port is left */
+	/* For UDP's worker: the address that the kernel has picked if <own> has no family. */
+	struct lb_addr picked;
+	uint64_t picked_ns;
 };
 
 /* The sources of a backend. Their addresses never change: a reload makes a new struct. */

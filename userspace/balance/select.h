@@ -17,6 +17,7 @@
 #include <stddef.h>
 
 #include "backend/pool.h"
+#include "base/hash.h"
 #include "cluster/limits.h"
 #include "config/config.h"
 
@@ -44,7 +45,7 @@ enum lb_select_ejected {
 
 /* A connection that asks for a backend. */
 struct lb_select_ask {
-	uint64_t source;       /* lb_hash() of the client's address */
+	uint64_t source;       /* lb_select_source_of() the client */
 	const uint64_t *tried; /* ids of backends that it has tried in vain, ascending */
 	size_t tried_count;
 	enum lb_select_backups backups;
@@ -73,6 +74,21 @@ struct lb_select_ask {
 	const struct lb_origin *origin;
 	bool insists;
 };
+
+/*
+ * Hashes the client's address for `balance: source_hash`. The port does not matter, nor whether
+ * this node listens on 0.0.0.0 and another one on [::]. The hash covers the whole address, so hosts
+ * of one network may get different backends.
+ */
+static inline uint64_t lb_select_source_of(const struct lb_addr *client)
+{
+	struct lb_addr own = *client;
+
+	lb_addr_unmap(&own);
+	if (own.sa.sa_family == AF_INET6)
+		return lb_hash(&own.in6.sin6_addr, sizeof(own.in6.sin6_addr));
+	return lb_hash(&own.in4.sin_addr, sizeof(own.in4.sin_addr));
+}
 
 /* Starts with the current backends of <pool>, which must live longer. Returns 0 or -errno. */
 int lb_select_new(struct lb_select **ret, struct lb_pool *pool, enum lb_balance balance);

@@ -70,7 +70,7 @@ static uint64_t budget_min(uint64_t a, uint64_t b)
 /* The pairs that are open in this process. */
 static uint64_t budget_held(const struct lb_fd_budget *b)
 {
-	return budget_read(&b->sessions) + budget_read(&b->pipes);
+	return budget_read(&b->sessions) + budget_read(&b->pipes) + budget_read(&b->ports) / 2;
 }
 
 static uint64_t budget_free(const struct lb_fd_budget *b)
@@ -106,6 +106,13 @@ bool lb_fd_budget_allows_client(const struct lb_fd_budget *b, uint64_t sessions)
 bool lb_fd_budget_allows_pipe(const struct lb_fd_budget *b)
 {
 	return budget_free(b) > budget_read(&b->max) / 4;
+}
+
+bool lb_fd_budget_allows_port(const struct lb_fd_budget *b, bool needs)
+{
+	uint64_t quarter = budget_read(&b->max) / 4;
+
+	return budget_free(b) && budget_read(&b->ports) / 2 < (needs ? 3 * quarter : quarter);
 }
 
 bool lb_fd_budget_arrive(struct lb_fd_budget *b)

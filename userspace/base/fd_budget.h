@@ -17,8 +17,9 @@
 struct lb_fd_budget {
 	uint64_t sessions; /* open sessions of all workers */
 	uint64_t pipes;    /* open pipes for splice(2), pooled ones too */
+	uint64_t ports;    /* sockets of UDP's local ports; two of them count as a pair */
 	uint64_t coming;   /* sessions that the previous daemon may still hand over */
-	uint64_t max;      /* limit for the sum of these three */
+	uint64_t max;      /* limit for the sum of these four */
 	uint64_t kept;     /* the last part of <max>, kept for rules with few sessions */
 	uint64_t few;      /* a rule with less sessions in a worker has few */
 	uint64_t slack;    /* sessions that are handed over may exceed <max> by this number */
@@ -46,6 +47,11 @@ void lb_fd_budget_set(struct lb_fd_budget *b, uint64_t limit, uint64_t open,
 bool lb_fd_budget_allows_client(const struct lb_fd_budget *b, uint64_t sessions);
 /* Whether a worker may open a pipe. Flows can do without, so pipes are refused before clients. */
 bool lb_fd_budget_allows_pipe(const struct lb_fd_budget *b);
+/*
+ * Whether UDP may open the socket of another port. It leaves a quarter of the budget to TCP if a
+ * flow <needs> the port, and otherwise three quarters.
+ */
+bool lb_fd_budget_allows_port(const struct lb_fd_budget *b, bool needs);
 /* Notes that a session of the previous daemon has come. Returns whether it may stay. */
 bool lb_fd_budget_arrive(struct lb_fd_budget *b);
 

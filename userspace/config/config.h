@@ -28,6 +28,7 @@ struct lb_yaml_node;
 
 enum lb_protocol {
 	LB_PROTOCOL_TCP = 0,
+	LB_PROTOCOL_UDP,
 };
 
 enum lb_acceleration {
@@ -421,6 +422,15 @@ struct lb_listen_config {
 	uint32_t port_max; /* the last port; that of <addr>: there is one */
 };
 
+/* `udp.answers: any`: only the idle time ends a flow. */
+#define LB_ANSWERS_ANY INT32_MAX
+
+struct lb_rule_udp_config {
+	uint32_t answers; /* for each datagram of a client, or LB_ANSWERS_ANY */
+	bool per_datagram;
+	uint64_t rest_ms;
+};
+
 /* `retries: each`: a client tries each backend once. */
 #define LB_RETRIES_EACH INT32_MAX
 
@@ -433,6 +443,7 @@ struct lb_rule_config {
 	struct lb_addr listen; /* the first of <addresses> */
 	char *listen_text;     /* for people: "10.0.0.1:80, [::]:80, 10.0.0.1:8000-8010" */
 	enum lb_protocol protocol;
+	struct lb_rule_udp_config udp;
 	struct lb_backend_config *backends;
 	size_t backends_count;
 	struct lb_resolve_config resolve;
@@ -485,6 +496,11 @@ struct lb_rule_config {
 	const char *server_name;
 };
 
+static inline bool lb_config_is_udp(const struct lb_rule_config *rule)
+{
+	return rule->protocol == LB_PROTOCOL_UDP;
+}
+
 /* Whether health checks watch the backend <b> of <rule>. */
 static inline bool lb_config_is_checked(const struct lb_rule_config *rule,
 					const struct lb_backend_config *b)
@@ -507,6 +523,12 @@ struct lb_graft_config {
 		lease_ms; /* how long a backend's lease on the path `nat` lasts; 0: it needs none */
 	uint32_t max_flows;
 	uint16_t port_min, port_max; /* local ports for connections to backends */
+};
+
+/* What the rules with `protocol: udp` share. */
+struct lb_udp_config {
+	uint32_t max_flows;
+	uint16_t port_min, port_max; /* local ports towards backends */
 };
 
 /* Which series the metrics have. Each detail has all of those before it. */
@@ -558,6 +580,7 @@ struct lb_config {
 	size_t interfaces_count;
 	enum lb_admission admission;
 	struct lb_graft_config graft;
+	struct lb_udp_config udp;
 	struct lb_access_log_config access_log;
 	struct lb_admin_config admin;
 	bool metrics_enabled;

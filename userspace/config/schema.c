@@ -185,6 +185,21 @@ static const struct lb_schema_key resolve_keys[] = {
 };
 static const struct lb_schema_block resolve_block = {KEYS(resolve_keys)};
 
+static const struct lb_schema_key rule_udp_keys[] = {
+	{"answers", NUMBER(lb_rule_udp_config, answers), RANGE(0, 1000), .words = answers_words,
+	 .def = "any", EVERY_PATH,
+	 .help = "Number of answers to each datagram of a client: 1 for DNS, 0 for syslog. A flow "
+		 "ends when all have come, or with 0 when its client pauses."},
+	{"per_datagram", BOOL(lb_rule_udp_config, per_datagram), .def = "false",
+	 UP_TO(RELAY, PER_DATAGRAM),
+	 .help = "Select a backend for each datagram. A client then has one flow for each "
+		 "backend."},
+	{"rest_ms", MS(lb_rule_udp_config, rest_ms), RANGE(10, HOUR), .def = "1s", EVERY_PATH,
+	 .help = "Time for which the local port of an ended flow stays with its client. Late "
+		 "answers still reach that client."},
+};
+static const struct lb_schema_block rule_udp_block = {KEYS(rule_udp_keys)};
+
 static const struct lb_schema_key timeouts_keys[] = {
 	{"connect_ms", MS(lb_timeouts_config, connect_ms), RANGE(1, HOUR), .def = "5s", EVERY_PATH,
 	 .help = "Time limit for connecting to a backend, and again for the TLS handshake with it. "
@@ -533,6 +548,8 @@ static const struct lb_schema_key rule_keys[] = {
 		 "`10.0.0.1:8000-8010` stands for eleven ports."},
 	{"protocol", WORD(lb_rule_config, protocol, protocol_words), .def = "tcp", EVERY_PATH,
 	 .help = "Transport protocol."},
+	{"udp", BLOCK(lb_rule_config, udp, rule_udp_block), .rare = true,
+	 .help = "Flows of a rule with `protocol: udp`."},
 	{BACKENDS(lb_rule_config),
 	 .help = "Servers that get the connections. An entry may be just an address, `- "
 		 "\"10.0.0.1:80\"`, or a mapping with more keys."},
@@ -731,6 +748,16 @@ static const struct lb_schema_key graft_keys[] = {
 };
 static const struct lb_schema_block graft_block = {KEYS(graft_keys)};
 
+static const struct lb_schema_key udp_keys[] = {
+	{"max_flows", NUMBER(lb_udp_config, max_flows), RANGE(1, 4194304), .def = "262144",
+	 .help = "Largest number of UDP flows of all rules together, with those whose port rests."},
+	{"port_min", PORT(lb_udp_config, port_min), RANGE(1024, 65535), .def = "10240",
+	 .help = "First local port for datagrams to backends."},
+	{"port_max", PORT(lb_udp_config, port_max), RANGE(1024, 65535), .def = "29999",
+	 .help = "Last such port. Ports that other programs have are left out."},
+};
+static const struct lb_schema_block udp_block = {KEYS(udp_keys)};
+
 static const struct lb_schema_key root_keys[] = {
 	{"log", SAME_STRUCT(log_block), .help = "Log of the daemon itself, on standard error."},
 	{"access_log", SAME_STRUCT(access_log_block),
@@ -758,6 +785,8 @@ static const struct lb_schema_key root_keys[] = {
 		 "`native` where it pays, otherwise `tc`. `off`: the daemon. See docs/limits.md."},
 	{"graft", BLOCK(lb_config, graft, graft_block),
 	 .help = "Thresholds and resources for the forwarding paths `graft` and `nat`."},
+	{"udp", BLOCK(lb_config, udp, udp_block), .rare = true,
+	 .help = "Resources of the rules with `protocol: udp`."},
 	{"admin", SAME_STRUCT(admin_block), .help = "Access for `lbctl`, monitoring and browsers."},
 	{"cluster", BLOCK(lb_config, cluster, cluster_block),
 	 .help = "Connection to other load balancers, for shared limits and health checks."},

@@ -13,6 +13,12 @@
 
 static const struct lb_schema_word protocol_words[] = {
 	{"tcp", LB_PROTOCOL_TCP},
+	{"udp", LB_PROTOCOL_UDP},
+	{0},
+};
+
+static const struct lb_schema_word answers_words[] = {
+	{"any", LB_ANSWERS_ANY},
 	{0},
 };
 

@@ -4,7 +4,6 @@
 
 #include <sys/param.h>
 
-#include "base/hash.h"
 #include "session/recheck.h"
 #include "session/session.h"
 
@@ -42,21 +41,6 @@ static uint64_t plan_pause_ms(const struct lb_session *s)
 }
 
 /*
- * Hashes the client's address for `balance: source_hash`. The port does not matter, nor whether
- * this node listens on 0.0.0.0 and another one on [::]. The hash covers the whole address, so hosts
- * of one network may get different backends.
- */
-static uint64_t plan_source_of(const struct lb_addr *client)
-{
-	struct lb_addr own = *client;
-
-	lb_addr_unmap(&own);
-	if (own.sa.sa_family == AF_INET6)
-		return lb_hash(&own.in6.sin6_addr, sizeof(own.in6.sin6_addr));
-	return lb_hash(&own.in4.sin_addr, sizeof(own.in4.sin_addr));
-}
-
-/*
  * Whether the session may wait when backends are full: in the queue, or for the second look at the
  * limit that every client gets (recheck.h). A session that may not wait is better off with a
  * backup.
@@ -75,7 +59,7 @@ static bool plan_found_no_way_back(const struct lb_session *s)
 static struct lb_select_ask plan_ask_of(const struct lb_session *s)
 {
 	return (struct lb_select_ask){
-		.source = plan_source_of(&s->client),
+		.source = lb_select_source_of(&s->client),
 		.sticky = s->sticky,
 		.origin = s->origin.kind != LB_ORIGIN_UNKNOWN ? &s->origin : NULL,
 		.insists = s->plan.insists,

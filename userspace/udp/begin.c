@@ -1,0 +1,351 @@
+/* SPDX-License-Identifier: MIT */
+/*
+ * Begins flows. Access lists and limits come first, in the order of TCP: a source address proves
+ * nothing, so a refused datagram takes neither an entry nor a port, and gets no answer.
+ */
+#include <string.h>
+
+#include <lb/flow.h>
+
+#include "backend/source.h"
+#include "balance/select.h"
+#include "base/cleanup.h"
+#include "host/route.h"
+#include "limits/acl.h"
+#include "limits/client_connection_limit.h"
+#include "limits/rate_limit.h"
+#include "limits/rule_limit.h"
+#include "rule/paths.h"
+#include "rule/sticky.h"
+#include "udp/internal.h"
+
+/* Most backends that a client passes because they have no port or route for it. */
+#define PASSED_MAX 64u
+/* So long the address that the kernel has picked for a backend is taken as it is. */
+#define PICKED_NS 1000000000ull
+
+/* A client on its way to a flow, and what it holds so far. */
+struct begin {
+	struct lb_udp *udp;
+	const struct lb_udp_client *client;
+	struct lb_tried *tried;
+	struct lb_sticky_client *sticky;
+	struct lb_backend *backend;
+	struct lb_udp_entry *entry;
+	bool has_client_slot, has_rule_slot;
+	enum lb_reason reason; /* why it has not got further */
+};
+
+static bool begin_refuse(struct begin *b, enum lb_reason reason)
+{
+	b->reason = reason;
+	return false;
+}
+
+/* --- admission -------------------------------------------------------------------------------- */
+
+static bool begin_is_allowed(struct begin *b)
+{
+	const struct lb_acl *acl = __atomic_load_n(&b->client->rule->acl, __ATOMIC_ACQUIRE);
+
+	return !acl || lb_acl_allows(acl, &b->client->addr) ||
+	       begin_refuse(b, LB_REASON_ACL_DENIED);
+}
+
+static bool begin_admit(struct begin *b)
+{
+	const struct lb_udp_client *c = b->client;
+	struct lb_client_connection_limit *limit =
+		__atomic_load_n(&c->rule->client_connection_limit, __ATOMIC_ACQUIRE);
+	struct lb_rate_limit *rate = __atomic_load_n(&c->rule->rate_limit, __ATOMIC_ACQUIRE);
+	uint64_t now_ns = lb_loop_now_ns(b->udp->loop), until_ns;
+
+	if (limit && !lb_client_connection_limit_take(limit, &c->addr, now_ns / 1000))
+		return begin_refuse(b, LB_REASON_CLIENT_LIMIT);
+	b->has_client_slot = limit;
+	if (rate && !c->history &&
+	    lb_rate_limit_take(rate, &c->addr, now_ns, &until_ns) != LB_RATE_LIMIT_TAKEN)
+		return begin_refuse(b, LB_REASON_RATE_LIMITED);
+	b->has_rule_slot = lb_rule_limit_take(c->rule->limit);
+	return b->has_rule_slot || begin_refuse(b, LB_REASON_RULE_LIMIT);
+}
+
+/* --- a backend and a port --------------------------------------------------------------------- */
+
+/* As for TCP: the tier that serves, then backups that no check decides on, then ejected ones. */
+static bool begin_select(struct begin *b)
+{
+	const struct lb_rule *rule = b->client->rule;
+	bool checked = rule->config->health_check.enabled, full;
+	struct lb_select_ask ask = {
+		.source = lb_select_source_of(&b->client->addr),
+		.tried = lb_tried_ids(b->tried),
+		.tried_count = b->tried->count,
+		.backups = LB_SELECT_BACKUPS_WHEN_FULL,
+		.sticky = b->sticky,
+	};
+
+	b->backend = lb_select_take(rule->select, &ask, &full);
+	if (!b->backend && full)
+		return begin_refuse(b, LB_REASON_BACKEND_LIMIT);
+	if (!b->backend && ask.tried_count && !checked) {
+		struct lb_select_ask backup = ask;
+
+		backup.backups = LB_SELECT_BACKUPS_ONLY;
+		b->backend = lb_select_take(rule->select, &backup, NULL);
+	}
+	if (!b->backend && rule->config->passive_health.enabled) {
+		ask.ejected = LB_SELECT_EJECTED_ANY;
+		ask.since_ms = lb_loop_now_ms(b->udp->loop);
+		b->backend = lb_select_take_ejected(rule->select, &ask, !checked, ask.since_ms);
+	}
+	return b->backend;
+}
+
+/* Returns the address that datagrams of <s> leave from. It has no family if there is no route. */
+static const struct lb_addr *begin_own_address(struct begin *b, struct lb_source *s)
+{
+	uint64_t now_ns = lb_loop_now_ns(b->udp->loop);
+
+	if (s->own.sa.sa_family)
+		return &s->own;
+	if (!s->picked_ns || now_ns - s->picked_ns > PICKED_NS) {
+		if (!lb_own_address_for(&b->backend->addr, &s->picked))
+			s->picked = (struct lb_addr){0};
+		s->picked_ns = now_ns;
+	}
+	return &s->picked;
+}
+
+/* Gives the entry its side towards the backend, from the first source that has a port. */
+static bool begin_draw_port(struct begin *b)
+{
+	struct lb_udp_key *key = &lb_udp_flow_of(b->entry)->side[LB_LEG_BACKEND].key;
+	struct lb_source *sources[LB_SOURCES_MAX];
+	uint32_t count =
+		lb_sources_list(__atomic_load_n(&b->backend->sources, __ATOMIC_ACQUIRE), sources);
+
+	for (uint32_t i = 0; i < count; i++) {
+		const struct lb_addr *own = begin_own_address(b, sources[i]);
+
+		if (!own->sa.sa_family) {
+			lb_failed_tries_log(b->client->rule->config->name, b->backend,
+					    LB_TRY_UNREACHABLE, "this host has no route to it", 1);
+			lb_account_failed(b->udp->opts.account, b->client->rule, b->backend, 1);
+			return begin_refuse(b, LB_REASON_CONNECT_FAILED);
+		}
+		*key = lb_udp_key_of(&b->backend->addr, own);
+		b->entry->port = lb_udp_ports_draw(b->udp->ports, key);
+		if (b->entry->port)
+			return true;
+	}
+	__atomic_fetch_add(&b->backend->counts.no_ports, 1, __ATOMIC_RELAXED);
+	return begin_refuse(b, LB_REASON_NO_PORT);
+}
+
+static void begin_release_backend(struct begin *b)
+{
+	if (b->backend)
+		lb_select_release(b->client->rule->select, LB_TAKE_PTR(b->backend));
+}
+
+/* Finds a backend with a port. The first to be tried is b->backend, if there is one. */
+static bool begin_place(struct begin *b)
+{
+	for (uint32_t i = 0; i < PASSED_MAX && (b->backend || begin_select(b)); i++) {
+		uint64_t id = b->backend->id;
+
+		if (begin_draw_port(b))
+			return true;
+		begin_release_backend(b);
+		if (lb_tried_add(b->tried, id))
+			break;
+	}
+	return false;
+}
+
+/* --- the flow --------------------------------------------------------------------------------- */
+
+/* The client's key for its flow with the selected backend. */
+static struct lb_udp_key begin_key(const struct begin *b)
+{
+	const struct lb_addr *client = &b->client->addr;
+	struct lb_udp_key key = b->client->key;
+
+	key.variant = client->sa.sa_family == AF_INET6 ? client->in6.sin6_scope_id : 0;
+	if (b->client->rule->config->udp.per_datagram)
+		key.variant ^= (uint32_t)b->backend->identity | 1u << 31;
+	return key;
+}
+
+/* Gives b->entry a backend and both keys. Its flow is not OPEN yet. */
+static bool begin_fill(struct begin *b)
+{
+	const struct lb_rule_config *config = b->client->rule->config;
+	const struct lb_udp_table *table = &b->udp->opts.table;
+	const struct lb_addr *client = &b->client->addr;
+	struct lb_udp_flow *f;
+
+	b->entry = lb_udp_entry_take(b->udp);
+	if (!b->entry)
+		return begin_refuse(b, LB_REASON_FULL);
+	if (!begin_place(b))
+		return false;
+	f = lb_udp_flow_of(b->entry);
+	f->side[LB_LEG_CLIENT].key = begin_key(b);
+	f->scope = client->sa.sa_family == AF_INET6 ? client->in6.sin6_scope_id : 0;
+	f->answers = config->udp.answers == LB_ANSWERS_ANY ? 0 : config->udp.answers;
+	f->rule = lb_hash_name(config->name);
+	f->begin_ns = f->side[LB_LEG_CLIENT].last_ns = lb_loop_now_ns(b->udp->loop);
+	if (!lb_udp_table_link(table, LB_LEG_BACKEND, lb_udp_number(b->entry)) ||
+	    !lb_udp_table_link(table, LB_LEG_CLIENT, lb_udp_number(b->entry)))
+		return begin_refuse(b, LB_REASON_FULL);
+	return true;
+}
+
+/* Makes the flow OPEN. Its entry takes over all that <b> holds. */
+static struct lb_udp_entry *begin_open(struct begin *b, struct lb_udp_history **history)
+{
+	struct lb_udp_entry *e = b->entry;
+
+	e->rule = b->client->rule;
+	e->backend = b->backend;
+	e->sticky = b->sticky;
+	e->history = LB_TAKE_PTR(*history);
+	e->has_client_slot = b->has_client_slot;
+	e->carrier = LB_CARRIER_RELAY;
+	e->why = lb_rule_why_not(e->rule->config, LB_CARRIER_GRAFT);
+	__atomic_fetch_add(&e->backend->counts.connections, 1, __ATOMIC_RELAXED);
+	lb_udp_set_stage(lb_udp_flow_of(e), LB_UDP_OPEN);
+	lb_udp_watch(e);
+	return e;
+}
+
+static void begin_count(struct begin *b)
+{
+	lb_count(&lb_account_of(b->udp->opts.account, b->client->rule)->connections, 1);
+	lb_account_open(b->udp->opts.account, b->client->rule, 1);
+}
+
+static void begin_give_up(struct begin *b)
+{
+	const struct lb_udp_client *c = b->client;
+	const struct lb_flow_record r = {
+		.udp = true,
+		.client = &c->addr,
+		.carrier = LB_CARRIER_NONE,
+		.reason = b->reason,
+		.id = lb_flow_id(&c->addr, lb_loop_now_ns(b->udp->loop)),
+	};
+
+	if (b->entry)
+		lb_udp_entry_give_back(b->entry);
+	begin_release_backend(b);
+	lb_rule_release_client(&b->sticky);
+	if (b->has_rule_slot)
+		lb_rule_limit_release(c->rule->limit);
+	if (b->has_client_slot)
+		lb_client_connection_limit_release(c->rule->client_connection_limit, &c->addr);
+	begin_count(b);
+	lb_account_end(b->udp->opts.account, c->rule, NULL, &r);
+}
+
+/* Returns the client's open flow. One that may not go on is ended first. */
+static struct lb_udp_entry *begin_find(const struct begin *b, const struct lb_udp_key *key)
+{
+	struct lb_udp_entry *e = lb_udp_find(b->udp, LB_LEG_CLIENT, key);
+	enum lb_reason reason = LB_REASON_DRAINED;
+
+	if (!e || (e->rule == b->client->rule && !lb_udp_lost_backend(e, &reason)))
+		return e;
+	lb_udp_end(e, reason, 0);
+	return NULL;
+}
+
+/* With `udp.per_datagram`, the selected backend says which of its flows the client needs. */
+static bool begin_look(struct begin *b, struct lb_udp_entry **ret)
+{
+	struct lb_udp_key key;
+
+	if (!b->client->rule->config->udp.per_datagram) {
+		*ret = begin_find(b, &b->client->key);
+		return *ret || begin_is_allowed(b);
+	}
+	if (!begin_is_allowed(b) || !begin_select(b))
+		return false;
+	key = begin_key(b);
+	*ret = begin_find(b, &key);
+	if (*ret)
+		begin_release_backend(b);
+	return true;
+}
+
+static struct lb_udp_entry *begin_flow(struct begin *b, struct lb_udp_history **history)
+{
+	struct lb_udp_entry *e = NULL;
+
+	if (begin_look(b, &e) && (e || begin_admit(b))) {
+		if (e)
+			return e;
+		b->sticky = lb_rule_hold_client(b->client->rule, &b->client->addr, NULL);
+		if (begin_fill(b)) {
+			begin_count(b);
+			return begin_open(b, history);
+		}
+	}
+	begin_give_up(b);
+	return NULL;
+}
+
+struct lb_udp_entry *lb_udp_flow_for(struct lb_udp *u, struct lb_udp_client *c)
+{
+	struct lb_tried tried = {0};
+	struct begin b = {
+		.udp = u,
+		.client = c,
+		.tried = c->history ? &c->history->tried : &tried,
+		.reason = c->history ? LB_REASON_CONNECT_FAILED : LB_REASON_NO_BACKEND,
+	};
+	struct lb_udp_entry *e = begin_flow(&b, &c->history);
+
+	lb_tried_clear(&tried);
+	lb_udp_history_free(&c->history);
+	return e;
+}
+
+struct lb_udp_entry *lb_udp_move(struct lb_udp_entry *e)
+{
+	const struct lb_udp_flow *from = lb_udp_flow_of(e);
+	const struct lb_udp_client c = {
+		.rule = e->rule,
+		.addr = lb_udp_client_of(from),
+		.key = from->side[LB_LEG_CLIENT].key,
+	};
+	struct begin b = {
+		.udp = e->udp,
+		.client = &c,
+		.tried = &e->history->tried,
+		.sticky = e->sticky,
+		.has_client_slot = e->has_client_slot,
+	};
+	struct lb_udp_flow *to;
+
+	if (!begin_fill(&b)) {
+		if (b.entry)
+			lb_udp_entry_give_back(b.entry);
+		begin_release_backend(&b);
+		return NULL;
+	}
+	lb_udp_rest(e);
+	to = lb_udp_flow_of(b.entry);
+	to->begin_ns = from->begin_ns;
+	to->side[LB_LEG_CLIENT].bytes = from->counted_bytes[LB_LEG_CLIENT];
+	to->side[LB_LEG_CLIENT].datagrams = from->counted_datagrams[LB_LEG_CLIENT];
+	to->counted_bytes[LB_LEG_CLIENT] = from->counted_bytes[LB_LEG_CLIENT];
+	to->counted_datagrams[LB_LEG_CLIENT] = from->counted_datagrams[LB_LEG_CLIENT];
+	lb_select_release(c.rule->select, LB_TAKE_PTR(e->backend));
+	e->rule = NULL;
+	e->sticky = NULL;
+	e->moved = true;
+	return begin_open(&b, &e->history);
+}

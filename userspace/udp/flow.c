@@ -1,0 +1,282 @@
+/* SPDX-License-Identifier: MIT */
+/*
+ * The life of an entry. Its timer visits an open flow at least once a second, so counters and
+ * reloaded timeouts need no sweep. The same timer then ends the rest of its port.
+ */
+#include <sys/param.h>
+
+#include <lb/flow.h>
+
+#include "balance/select.h"
+#include "base/cleanup.h"
+#include "limits/acl.h"
+#include "limits/client_connection_limit.h"
+#include "limits/rule_limit.h"
+#include "rule/sticky.h"
+#include "udp/internal.h"
+
+#define VISIT_MS  1000u
+#define NS_PER_MS 1000000ull
+
+struct lb_addr lb_udp_client_of(const struct lb_udp_flow *f)
+{
+	struct lb_addr client = lb_udp_key_peer(&f->side[LB_LEG_CLIENT].key);
+
+	if (client.sa.sa_family == AF_INET6)
+		client.in6.sin6_scope_id = f->scope;
+	return client;
+}
+
+static uint64_t flow_read(const __u64 *shared)
+{
+	return __atomic_load_n(shared, __ATOMIC_RELAXED);
+}
+
+static uint64_t flow_last_ns(const struct lb_udp_flow *f)
+{
+	uint64_t asked = flow_read(&f->side[LB_LEG_CLIENT].last_ns);
+	uint64_t answered = flow_read(&f->side[LB_LEG_BACKEND].last_ns);
+
+	return MAX(asked, answered);
+}
+
+/* The kernel's times may be later than that of this iteration. */
+static uint64_t flow_between(uint64_t from_ns, uint64_t to_ns)
+{
+	return to_ns > from_ns ? to_ns - from_ns : 0;
+}
+
+/* --- entries ---------------------------------------------------------------------------------- */
+
+static void flow_on_timer(struct lb_timer *t);
+
+struct lb_udp_entry *lb_udp_entry_take(struct lb_udp *u)
+{
+	struct lb_udp_meta *meta = u->opts.table.meta;
+	struct lb_udp_entry *e;
+
+	if (!lb_list_empty(&u->free)) {
+		e = lb_container_of(u->free.prev, struct lb_udp_entry, node);
+		lb_list_remove(&e->node);
+	} else if (meta->used < meta->entries) {
+		e = &u->entries[meta->used++];
+	} else {
+		return NULL;
+	}
+	*e = (struct lb_udp_entry){.udp = u};
+	lb_list_init(&e->node);
+	lb_timer_init(&e->timer, flow_on_timer);
+	return e;
+}
+
+void lb_udp_entry_give_back(struct lb_udp_entry *e)
+{
+	lb_udp_table_unlink(&e->udp->opts.table, LB_LEG_BACKEND, lb_udp_number(e));
+	lb_udp_clear(lb_udp_flow_of(e));
+	lb_udp_ports_leave(&e->port);
+	lb_list_append(&e->udp->free, &e->node);
+}
+
+/* --- counting --------------------------------------------------------------------------------- */
+
+static uint64_t flow_first_answer_us(const struct lb_udp_flow *f)
+{
+	return flow_between(f->begin_ns, flow_read(&f->first_ns)) / 1000;
+}
+
+/* An answer is all that shows that a backend works. */
+static void flow_account_first_answer(struct lb_udp_entry *e, const struct lb_udp_flow *f)
+{
+	e->answered = true;
+	lb_account_first_byte(e->udp->opts.account, e->rule, e->backend, flow_first_answer_us(f));
+	lb_causes_connected(e->backend, flow_read(&f->first_ns));
+	if (lb_backend_is_only_ejected(e->backend))
+		lb_rule_recovered(e->rule, e->backend);
+}
+
+void lb_udp_account(struct lb_udp_entry *e)
+{
+	struct lb_counters *counters = lb_account_of(e->udp->opts.account, e->rule);
+	struct lb_udp_flow *f = lb_udp_flow_of(e);
+	uint64_t moved[2];
+
+	for (unsigned int d = 0; d < 2; d++) {
+		uint64_t datagrams = flow_read(&f->side[d].datagrams) - f->counted_datagrams[d];
+
+		moved[d] = flow_read(&f->side[d].bytes) - f->counted_bytes[d];
+		f->counted_bytes[d] += moved[d];
+		f->counted_datagrams[d] += datagrams;
+		lb_count(&counters->datagrams[d], datagrams);
+	}
+	lb_account_bytes(e->udp->opts.account, e->rule, e->backend, e->carrier, moved);
+	if (!e->answered && flow_read(&f->first_ns))
+		flow_account_first_answer(e, f);
+}
+
+/* --- the end ---------------------------------------------------------------------------------- */
+
+void lb_udp_rest(struct lb_udp_entry *e)
+{
+	struct lb_udp_flow *f = lb_udp_flow_of(e);
+	uint64_t rest_ms = e->rule->config->udp.rest_ms;
+
+	f->rest_until_ns = lb_loop_now_ns(e->udp->loop) + rest_ms * NS_PER_MS;
+	lb_udp_set_stage(f, LB_UDP_RESTING);
+	lb_udp_table_unlink(&e->udp->opts.table, LB_LEG_CLIENT, lb_udp_number(e));
+	lb_udp_account(e);
+	lb_list_remove(&e->node);
+	lb_timer_start(e->udp->loop, &e->timer, rest_ms + 1);
+}
+
+static void flow_record_end(const struct lb_udp_entry *e, const struct lb_addr *client,
+			    enum lb_reason reason, int error)
+{
+	const struct lb_udp_flow *f = lb_udp_flow_of(e);
+	uint64_t now_ns = lb_loop_now_ns(e->udp->loop);
+	uint64_t end_ns = reason == LB_REASON_DONE ? flow_last_ns(f) : now_ns;
+	const struct lb_flow_record r = {
+		.udp = true,
+		.client = client,
+		.carrier = e->carrier,
+		.why = e->why,
+		.why_sockets = e->why,
+		.reason = reason,
+		.error = error,
+		.bytes = {f->counted_bytes[0], f->counted_bytes[1]},
+		.datagrams = {f->counted_datagrams[0], f->counted_datagrams[1]},
+		.duration_ms = flow_between(f->begin_ns, end_ns) / NS_PER_MS,
+		.ago_ms = flow_between(end_ns, now_ns) / NS_PER_MS,
+		.answered = e->answered,
+		.first_byte_us = flow_first_answer_us(f),
+		.tries = e->history ? e->history->tries + 1 : 1,
+		.failed_tries = e->history ? e->history->failed : NULL,
+		.id = lb_flow_id(client, f->begin_ns),
+	};
+
+	lb_account_end(e->udp->opts.account, e->rule, e->backend, &r);
+}
+
+void lb_udp_end(struct lb_udp_entry *e, enum lb_reason reason, int error)
+{
+	const struct lb_addr client = lb_udp_client_of(lb_udp_flow_of(e));
+	const struct lb_rule *rule = e->rule;
+
+	lb_udp_rest(e);
+	flow_record_end(e, &client, reason, error);
+	lb_select_release(rule->select, LB_TAKE_PTR(e->backend));
+	lb_rule_release_client(&e->sticky);
+	lb_rule_limit_release(rule->limit);
+	if (e->has_client_slot)
+		lb_client_connection_limit_release(rule->client_connection_limit, &client);
+	lb_udp_history_free(&e->history);
+	e->rule = NULL;
+}
+
+/* --- visits ----------------------------------------------------------------------------------- */
+
+bool lb_udp_lost_backend(const struct lb_udp_entry *e, enum lb_reason *ret)
+{
+	uint8_t out = __atomic_load_n(&e->backend->out, __ATOMIC_RELAXED);
+
+	if (!(out & (LB_BACKEND_LEFT | LB_BACKEND_DOWN | LB_BACKEND_EJECTED)))
+		return false;
+	*ret = out & LB_BACKEND_LEFT ? LB_REASON_DRAINED : LB_REASON_BACKEND_DOWN;
+	/* An ejected backend is the last resort while no other is eligible. */
+	return out & (LB_BACKEND_LEFT | LB_BACKEND_DOWN) ||
+	       lb_select_serving(e->rule->select).tier != LB_SELECT_NO_TIER;
+}
+
+/* The milliseconds that are left of <limit_ms>, which began at <since_ns>. A limit of 0 is none. */
+static uint64_t flow_left_ms(const struct lb_udp_entry *e, uint64_t since_ns, uint64_t limit_ms)
+{
+	uint64_t over_ms = flow_between(since_ns, lb_loop_now_ns(e->udp->loop)) / NS_PER_MS;
+
+	return limit_ms ? limit_ms - MIN(over_ms, limit_ms) : UINT64_MAX;
+}
+
+/* Returns the milliseconds until the next visit. 0: the flow must end with *reason. */
+static uint64_t flow_next_visit_ms(const struct lb_udp_entry *e, enum lb_reason *reason)
+{
+	const struct lb_rule_config *config = e->rule->config;
+	const struct lb_udp_flow *f = lb_udp_flow_of(e);
+	uint64_t idle_ms = flow_left_ms(e, flow_last_ns(f), config->timeouts.idle_ms);
+	uint64_t life_ms = flow_left_ms(e, f->begin_ns, config->timeouts.max_lifetime_ms);
+
+	*reason = LB_REASON_DONE;
+	if (lb_udp_stage_of(lb_udp_state(f)) == LB_UDP_ANSWERED)
+		return 0;
+	if (!life_ms)
+		*reason = LB_REASON_MAX_LIFETIME;
+	else if (config->udp.answers)
+		*reason = LB_REASON_IDLE;
+	return MIN(MIN(idle_ms, life_ms), VISIT_MS);
+}
+
+static void flow_visit(struct lb_udp_entry *e)
+{
+	enum lb_reason reason;
+	uint64_t ms = flow_next_visit_ms(e, &reason);
+
+	if (!ms || lb_udp_lost_backend(e, &reason)) {
+		lb_udp_end(e, reason, 0);
+		return;
+	}
+	lb_udp_account(e);
+	lb_timer_start(e->udp->loop, &e->timer, ms);
+}
+
+static void flow_on_timer(struct lb_timer *t)
+{
+	struct lb_udp_entry *e = lb_container_of(t, struct lb_udp_entry, timer);
+
+	if (e->rule)
+		flow_visit(e);
+	else
+		lb_udp_entry_give_back(e);
+}
+
+void lb_udp_watch(struct lb_udp_entry *e)
+{
+	enum lb_reason reason;
+
+	lb_list_append(&e->udp->open, &e->node);
+	lb_timer_start(e->udp->loop, &e->timer, flow_next_visit_ms(e, &reason));
+}
+
+void lb_udp_visit_all(struct lb_udp *u)
+{
+	for (struct lb_list *node = u->open.next; node != &u->open;) {
+		struct lb_udp_entry *e = lb_container_of(node, struct lb_udp_entry, node);
+
+		node = node->next;
+		flow_visit(e);
+	}
+}
+
+static bool flow_is_among(const struct lb_udp_entry *e, struct lb_flows which)
+{
+	struct lb_addr client;
+
+	if ((which.rule && !lb_rule_is(e->rule, which.rule)) ||
+	    (which.backend && e->backend->id != which.backend))
+		return false;
+	client = lb_udp_client_of(lb_udp_flow_of(e));
+	return !which.denied_by || !lb_acl_allows(which.denied_by, &client);
+}
+
+size_t lb_udp_select(struct lb_udp *u, struct lb_flows which, enum lb_reason reason, bool cut)
+{
+	size_t count = 0;
+
+	for (struct lb_list *node = u->open.next; node != &u->open;) {
+		struct lb_udp_entry *e = lb_container_of(node, struct lb_udp_entry, node);
+
+		node = node->next;
+		if (!flow_is_among(e, which))
+			continue;
+		count++;
+		if (cut)
+			lb_udp_end(e, reason, 0);
+	}
+	return count;
+}

@@ -1,0 +1,169 @@
+/* SPDX-License-Identifier: MIT */
+/* The way of a datagram through the daemon's sockets. Each socket gets one batch at a time. */
+#include <errno.h>
+
+#include <lb/flow.h>
+
+#include "base/cleanup.h"
+#include "udp/internal.h"
+
+/* The tag of a queued question is its flow's generation plus its entry. */
+#define TAG_OF_ANSWERS UINT64_MAX
+
+static uint64_t forward_tag(const struct lb_udp_entry *e)
+{
+	return (lb_udp_state(lb_udp_flow_of(e)) & ~(LB_UDP_GENERATION - 1)) | lb_udp_number(e);
+}
+
+static void forward_drop(struct lb_udp *u, enum lb_udp_drop why, const struct lb_udp_message *m)
+{
+	lb_count(&u->opts.account->ends.dropped[why], lb_udp_message_count(m));
+}
+
+static void forward_on_flush(struct lb_task *t)
+{
+	lb_udp_io_flush(lb_container_of(t, struct lb_udp, flush)->io);
+}
+
+/* Datagrams of all sockets leave at the end of the iteration, so that few calls send them. */
+static void forward_send(struct lb_udp *u, struct lb_udp_socket s, const struct lb_udp_message *m,
+			 uint64_t tag)
+{
+	if (!u->flush.queued)
+		lb_loop_defer(u->loop, &u->flush, forward_on_flush);
+	lb_udp_io_send(u->io, s, m, tag);
+}
+
+/* Notes in the flow that <m> has come from <side>. */
+static enum lb_udp_verdict forward_note(struct lb_udp_entry *e, unsigned int side,
+					const struct lb_udp_message *m)
+{
+	struct lb_udp_flow *f = lb_udp_flow_of(e);
+	uint32_t count = lb_udp_message_count(m);
+	enum lb_udp_verdict verdict;
+
+	do
+		verdict = lb_udp_pass(f, lb_udp_state(f), side, count);
+	while (verdict == LB_UDP_MISSED && lb_udp_takes(lb_udp_state(f), side));
+	if (verdict != LB_UDP_MISSED)
+		lb_udp_count(f, side, count, m->bytes, m->size, lb_loop_now_ns(e->udp->loop));
+	return verdict;
+}
+
+/* --- questions -------------------------------------------------------------------------------- */
+
+bool lb_udp_ask(struct lb_udp_entry *e, const struct lb_udp_message *m)
+{
+	struct lb_udp_message out = *m;
+
+	if (forward_note(e, LB_LEG_CLIENT, m) == LB_UDP_MISSED)
+		return false;
+	out.peer = e->backend->addr;
+	out.own = lb_udp_key_own(&lb_udp_flow_of(e)->side[LB_LEG_BACKEND].key);
+	forward_send(e->udp, e->port->socket, &out, forward_tag(e));
+	return true;
+}
+
+static void forward_question(struct lb_udp_listener *l, const struct lb_udp_message *m)
+{
+	struct lb_udp_client c = {.rule = l->rule, .addr = m->peer};
+	struct lb_udp_entry *e;
+
+	c.key = lb_udp_key_of(&m->peer, &m->own);
+	c.key.own_port = htons(lb_addr_port(&l->addr));
+	/* The kernel may forward the last answer in between. The next flow has no question yet. */
+	do
+		e = lb_udp_flow_for(l->udp, &c);
+	while (e && !lb_udp_ask(e, m));
+}
+
+/* Whether the answer to <m> would come to one of our listeners, and so go round for ever. */
+static bool forward_is_own(struct lb_udp *u, const struct lb_udp_message *m)
+{
+	const struct lb_udp_listener *l = lb_udp_listener_at(u, &m->peer);
+	struct lb_addr host = m->peer;
+
+	lb_addr_set_port(&host, 0);
+	return l && (!lb_addr_is_any(&l->addr) || lb_addr_equal(&host, &m->own));
+}
+
+void lb_udp_on_listener(struct lb_watch *w, uint32_t events)
+{
+	struct lb_udp_listener *l = lb_container_of(w, struct lb_udp_listener, watch);
+	struct lb_udp_message batch[LB_UDP_BATCH];
+	uint32_t count = lb_udp_io_receive(l->udp->io, l->socket, batch);
+
+	for (const struct lb_udp_message *m = batch; m < batch + count; m++) {
+		if (!m->own.sa.sa_family || forward_is_own(l->udp, m)) {
+			forward_drop(l->udp, LB_UDP_DROP_ADDRESS, m);
+		} else if (l->rule->config->udp.per_datagram) {
+			for (uint32_t i = 0; i < lb_udp_message_count(m); i++) {
+				const struct lb_udp_message one = lb_udp_message_at(m, i);
+
+				forward_question(l, &one);
+			}
+		} else {
+			forward_question(l, m);
+		}
+	}
+}
+
+/* --- answers ---------------------------------------------------------------------------------- */
+
+static void forward_answer(struct lb_udp_entry *e, const struct lb_udp_message *m)
+{
+	const struct lb_udp_flow *f = lb_udp_flow_of(e);
+	struct lb_udp_message out = *m;
+	const struct lb_udp_listener *l;
+
+	out.peer = lb_udp_client_of(f);
+	out.own = lb_udp_key_own(&f->side[LB_LEG_CLIENT].key);
+	if (out.own.sa.sa_family == AF_INET6 && IN6_IS_ADDR_LINKLOCAL(&out.own.in6.sin6_addr))
+		out.own.in6.sin6_scope_id = f->scope;
+	if (forward_note(e, LB_LEG_BACKEND, m) == LB_UDP_PASSED_LAST)
+		lb_udp_end(e, LB_REASON_DONE, 0);
+	l = lb_udp_listener_at(e->udp, &out.own);
+	if (l)
+		forward_send(e->udp, l->socket, &out, TAG_OF_ANSWERS);
+	else
+		forward_drop(e->udp, LB_UDP_DROP_UNSENT, m);
+}
+
+void lb_udp_on_port(void *arg, struct lb_udp_port *port, uint32_t events)
+{
+	struct lb_udp_message batch[LB_UDP_BATCH];
+	struct lb_udp *u = arg;
+	uint32_t count;
+
+	if (events & EPOLLERR)
+		lb_udp_read_errors(u, port);
+	count = lb_udp_io_receive(u->io, port->socket, batch);
+	for (const struct lb_udp_message *m = batch; m < batch + count; m++) {
+		struct lb_udp_key key = lb_udp_key_of(&m->peer, &m->own);
+		struct lb_udp_entry *e;
+
+		key.own_port = htons(port->number);
+		e = lb_udp_find(u, LB_LEG_BACKEND, &key);
+		if (e)
+			forward_answer(e, m);
+		else
+			forward_drop(u, LB_UDP_DROP_NO_FLOW, m);
+	}
+}
+
+/* Whether <error> of sendmsg(2) is about this datagram or this host, and not about the backend. */
+static bool forward_is_passing(int error)
+{
+	return error == EAGAIN || error == ENOBUFS || error == ENOMEM || error == EMSGSIZE;
+}
+
+void lb_udp_on_unsent(void *arg, uint64_t tag, const struct lb_udp_message *m, int error)
+{
+	struct lb_udp *u = arg;
+
+	if (tag != TAG_OF_ANSWERS && !forward_is_passing(error) &&
+	    forward_tag(&u->entries[(uint32_t)tag]) == tag)
+		lb_udp_refused(&u->entries[(uint32_t)tag], m, error);
+	else
+		forward_drop(u, LB_UDP_DROP_UNSENT, m);
+}

@@ -1,0 +1,153 @@
+/* SPDX-License-Identifier: MIT */
+/*
+ * What the files of udp/ share.
+ *
+ *   listener.c  the sockets that clients send to
+ *   forward.c   finds the flow of each datagram, and sends it on
+ *   begin.c     admits a client, and gives it a backend and a port
+ *   retry.c     a backend has refused a datagram
+ *   flow.c      counts, times and ends a flow, and lets its port rest
+ */
+#ifndef LB_UDP_INTERNAL_H
+#define LB_UDP_INTERNAL_H
+
+#include "backend/failed_tries.h"
+#include "balance/tried.h"
+#include "udp/io.h"
+#include "udp/ports.h"
+#include "udp/udp.h"
+
+struct lb_udp_listener {
+	struct lb_watch watch;
+	struct lb_list node;          /* in lb_udp.listeners */
+	struct lb_udp_listener *next; /* with the same port */
+	struct lb_udp *udp;
+	const struct lb_rule *rule;
+	struct lb_addr addr;
+	struct lb_udp_socket socket;
+};
+
+/* The backends that have failed a client. */
+struct lb_udp_history {
+	struct lb_tried tried;
+	struct lb_failed_tries *failed;
+	uint32_t tries;
+};
+
+/* What the daemon alone knows of an entry. It has the number of its struct lb_udp_flow. */
+struct lb_udp_entry {
+	struct lb_list node; /* in lb_udp.open or lb_udp.free */
+	struct lb_timer timer;
+	struct lb_udp *udp;
+	struct lb_udp_port *port;
+	/* The flow holds these four while it is open. They are NULL while it rests. */
+	const struct lb_rule *rule;
+	struct lb_backend *backend;
+	struct lb_sticky_client *sticky;
+	struct lb_udp_history *history; /* NULL: no backend has failed it */
+	enum lb_carrier_id carrier;
+	enum lb_why why;
+	bool has_client_slot; /* `client_connection_limit` counts it */
+	bool answered;        /* the first answer is counted */
+	bool moved;           /* it rests, and its flow goes on in another entry */
+};
+
+struct lb_udp {
+	struct lb_udp_opts opts;
+	struct lb_loop *loop;
+	struct lb_udp_io *io;
+	struct lb_task flush;
+	struct lb_udp_ports *ports;
+	struct lb_udp_entry *entries;
+	struct lb_list open; /* struct lb_udp_entry, oldest first */
+	struct lb_list free; /* those below lb_udp_meta.used that are FREE */
+	struct lb_list listeners;
+	struct lb_list closed; /* listeners that events of this iteration may still point to */
+	struct lb_task free_closed;
+	struct lb_udp_listener *by_port[UINT16_MAX + 1];
+};
+
+static inline uint32_t lb_udp_number(const struct lb_udp_entry *e)
+{
+	return (uint32_t)(e - e->udp->entries);
+}
+
+static inline struct lb_udp_flow *lb_udp_flow_of(const struct lb_udp_entry *e)
+{
+	return &e->udp->opts.table.flows[lb_udp_number(e)];
+}
+
+/* Returns the entry that takes datagrams with <key> from <side>; NULL: there is none. */
+static inline struct lb_udp_entry *lb_udp_find(struct lb_udp *u, unsigned int side,
+					       const struct lb_udp_key *key)
+{
+	uint32_t entry = lb_udp_table_find(&u->opts.table, side, key);
+
+	return entry == LB_UDP_NO_ENTRY ? NULL : &u->entries[entry];
+}
+
+/* --- listener.c ------------------------------------------------------------------------------- */
+
+/* Returns the listener that gets datagrams to <own>; NULL: there is none. */
+struct lb_udp_listener *lb_udp_listener_at(struct lb_udp *u, const struct lb_addr *own);
+/* Closes and frees all listeners, outside of an event-loop iteration. */
+void lb_udp_listeners_fini(struct lb_udp *u);
+
+/* --- forward.c -------------------------------------------------------------------------------- */
+
+void lb_udp_on_listener(struct lb_watch *w, uint32_t events);
+void lb_udp_on_port(void *arg, struct lb_udp_port *port, uint32_t events);
+void lb_udp_on_unsent(void *arg, uint64_t tag, const struct lb_udp_message *m, int error);
+/* Sends the payload of <m> to the backend of <e>, as a question. False: <e> has just ended. */
+bool lb_udp_ask(struct lb_udp_entry *e, const struct lb_udp_message *m);
+
+/* --- begin.c ---------------------------------------------------------------------------------- */
+
+/* A client whose datagram needs a flow. */
+struct lb_udp_client {
+	const struct lb_rule *rule;
+	struct lb_addr addr;
+	struct lb_udp_key key;
+	/* Owned, and the flow takes it over. With a history the client pays no token again. */
+	struct lb_udp_history *history;
+};
+
+/* Returns the client's open flow, which may be new. NULL: it was refused, and that is counted. */
+struct lb_udp_entry *lb_udp_flow_for(struct lb_udp *u, struct lb_udp_client *c);
+/*
+ * Gives the flow <e> a backend that is not in its history. Returns its new entry, and <e> rests.
+ * NULL: there is none, and <e> is unchanged.
+ */
+struct lb_udp_entry *lb_udp_move(struct lb_udp_entry *e);
+
+/* --- retry.c ---------------------------------------------------------------------------------- */
+
+/*
+ * A datagram of <e> did not reach a backend's program, because of the positive errno <error>. <m>
+ * is that datagram; NULL: it is lost.
+ */
+void lb_udp_refused(struct lb_udp_entry *e, const struct lb_udp_message *m, int error);
+/* Acts on the ICMP errors that <port> has got. */
+void lb_udp_read_errors(struct lb_udp *u, struct lb_udp_port *port);
+/* Does nothing for NULL inside. */
+void lb_udp_history_free(struct lb_udp_history **h);
+
+/* --- flow.c ----------------------------------------------------------------------------------- */
+
+/* Takes a FREE entry, with nothing filled in. NULL: the table is full. */
+struct lb_udp_entry *lb_udp_entry_take(struct lb_udp *u);
+/* Gives back <e> and its port. It holds nothing else. */
+void lb_udp_entry_give_back(struct lb_udp_entry *e);
+/* Begins to time <e>, whose flow is OPEN. */
+void lb_udp_watch(struct lb_udp_entry *e);
+struct lb_addr lb_udp_client_of(const struct lb_udp_flow *f);
+/* Whether the backend of <e> may get no further datagram. *ret is then the reason. */
+bool lb_udp_lost_backend(const struct lb_udp_entry *e, enum lb_reason *ret);
+/* Adds the flow's traffic since the last call to the counters. */
+void lb_udp_account(struct lb_udp_entry *e);
+/* Takes the flow from its client, and lets its port rest. <e> still holds its rule and backend. */
+void lb_udp_rest(struct lb_udp_entry *e);
+/* Ends the open flow <e>: counts and logs it, frees what it holds, and lets its port rest. */
+void lb_udp_end(struct lb_udp_entry *e, enum lb_reason reason, int error);
+
+#endif

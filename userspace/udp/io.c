@@ -1,0 +1,338 @@
+/* SPDX-License-Identifier: MIT */
+/* See io.h. */
+#include "udp/io.h"
+
+#include <errno.h>
+#include <netinet/udp.h>
+#include <stdlib.h>
+#include <string.h>
+#include <sys/param.h>
+#include <time.h>
+
+#include <linux/errqueue.h>
+
+#include "base/cleanup.h"
+
+#define BUFFERS (2 * LB_UDP_BATCH)
+/* The largest datagram fits. The cache line more keeps the buffers in different cache sets. */
+#define BUFFER_BYTES (65536u + 64u)
+#define QUEUE_MAX    BUFFERS
+
+union io_control {
+	struct cmsghdr align;
+	char bytes[256];
+};
+
+struct io_item {
+	struct lb_udp_socket socket;
+	struct lb_udp_message message;
+	uint64_t tag;
+	int error; /* positive errno */
+	bool done;
+};
+
+/* The memory that one struct mmsghdr points to. */
+struct io_frame {
+	struct iovec iov;
+	struct lb_addr name;
+	union io_control control;
+};
+
+struct lb_udp_io {
+	lb_udp_unsent_fn unsent;
+	void *arg;
+	uint32_t used; /* buffers that may hold a payload */
+	uint32_t queued;
+	struct io_item queue[QUEUE_MAX];
+	struct mmsghdr headers[QUEUE_MAX];
+	struct io_frame frames[QUEUE_MAX];
+	uint8_t buffers[BUFFERS][BUFFER_BYTES];
+};
+
+struct lb_udp_message lb_udp_message_at(const struct lb_udp_message *m, uint32_t i)
+{
+	struct lb_udp_message one = *m;
+
+	one.data += (size_t)i * m->size;
+	one.bytes = MIN(m->bytes - i * m->size, m->size);
+	one.size = (uint16_t)one.bytes;
+	return one;
+}
+
+static int io_turn_on(int fd, int level, int name)
+{
+	return setsockopt(fd, level, name, &(int){1}, sizeof(int)) ? -errno : 0;
+}
+
+int lb_udp_socket_prepare(struct lb_udp_socket s)
+{
+	int err = io_turn_on(s.fd, SOL_IP, IP_RECVTOS);
+
+	/* Without GRO the kernel splits the datagrams itself. */
+	(void)io_turn_on(s.fd, SOL_UDP, UDP_GRO);
+	if (err)
+		return err;
+	if (s.family == AF_INET)
+		return io_turn_on(s.fd, SOL_IP, IP_PKTINFO);
+	err = io_turn_on(s.fd, SOL_IPV6, IPV6_RECVPKTINFO);
+	return err ? err : io_turn_on(s.fd, SOL_IPV6, IPV6_RECVTCLASS);
+}
+
+int lb_udp_io_new(struct lb_udp_io **ret, lb_udp_unsent_fn unsent, void *arg)
+{
+	struct lb_udp_io *io = calloc(1, sizeof(*io));
+
+	if (!io)
+		return -ENOMEM;
+	io->unsent = unsent;
+	io->arg = arg;
+	*ret = io;
+	return 0;
+}
+
+void lb_udp_io_free(struct lb_udp_io **io)
+{
+	free(LB_TAKE_PTR(*io));
+}
+
+/* --- receiving -------------------------------------------------------------------------------- */
+
+/* Prepares <count> headers, each with a buffer that no queued message needs. */
+static void io_expect(struct lb_udp_io *io, uint32_t count)
+{
+	if (io->used + count > BUFFERS)
+		lb_udp_io_flush(io);
+	if (!io->queued)
+		io->used = 0;
+	for (uint32_t i = 0; i < count; i++) {
+		struct io_frame *f = &io->frames[i];
+
+		f->iov = (struct iovec){io->buffers[io->used + i], BUFFER_BYTES};
+		io->headers[i].msg_hdr = (struct msghdr){
+			.msg_name = &f->name,
+			.msg_namelen = sizeof(f->name),
+			.msg_iov = &f->iov,
+			.msg_iovlen = 1,
+			.msg_control = &f->control,
+			.msg_controllen = sizeof(f->control),
+		};
+	}
+}
+
+static void io_read_own_v4(const struct cmsghdr *c, struct lb_addr *own)
+{
+	struct in_pktinfo info;
+
+	memcpy(&info, CMSG_DATA(c), sizeof(info));
+	/* The kernel suggests another source for an answer to a broadcast (ip(7)). */
+	if (!info.ipi_spec_dst.s_addr || info.ipi_spec_dst.s_addr == info.ipi_addr.s_addr)
+		own->in4 = (struct sockaddr_in){.sin_family = AF_INET, .sin_addr = info.ipi_addr};
+}
+
+static void io_read_own_v6(const struct cmsghdr *c, struct lb_addr *own)
+{
+	struct in6_pktinfo info;
+
+	memcpy(&info, CMSG_DATA(c), sizeof(info));
+	if (!IN6_IS_ADDR_MULTICAST(&info.ipi6_addr))
+		lb_addr_from_bytes(own, info.ipi6_addr.s6_addr, 0);
+}
+
+static int io_read_int(const struct cmsghdr *c)
+{
+	int value;
+
+	memcpy(&value, CMSG_DATA(c), sizeof(value));
+	return value;
+}
+
+static bool io_is(const struct cmsghdr *c, int level, int type)
+{
+	return c->cmsg_level == level && c->cmsg_type == type;
+}
+
+static struct lb_udp_message io_read_message(struct mmsghdr *h)
+{
+	struct msghdr *msg = &h->msg_hdr;
+	struct lb_udp_message m = {
+		.data = msg->msg_iov->iov_base,
+		.bytes = h->msg_len,
+		.size = (uint16_t)h->msg_len,
+	};
+
+	memcpy(&m.peer, msg->msg_name, MIN(msg->msg_namelen, sizeof(m.peer)));
+	lb_addr_unmap(&m.peer);
+	for (struct cmsghdr *c = CMSG_FIRSTHDR(msg); c; c = CMSG_NXTHDR(msg, c)) {
+		if (io_is(c, SOL_IP, IP_PKTINFO))
+			io_read_own_v4(c, &m.own);
+		else if (io_is(c, SOL_IPV6, IPV6_PKTINFO))
+			io_read_own_v6(c, &m.own);
+		else if (io_is(c, SOL_IP, IP_TOS))
+			m.tos = *CMSG_DATA(c);
+		else if (io_is(c, SOL_IPV6, IPV6_TCLASS))
+			m.tos = (uint8_t)io_read_int(c);
+		else if (io_is(c, SOL_UDP, UDP_GRO))
+			m.size = (uint16_t)io_read_int(c);
+	}
+	return m;
+}
+
+uint32_t lb_udp_io_receive(struct lb_udp_io *io, struct lb_udp_socket s,
+			   struct lb_udp_message ret[LB_UDP_BATCH])
+{
+	int count;
+
+	io_expect(io, LB_UDP_BATCH);
+	count = recvmmsg(s.fd, io->headers, LB_UDP_BATCH, MSG_DONTWAIT, NULL);
+	if (count <= 0)
+		return 0;
+	for (int i = 0; i < count; i++)
+		ret[i] = io_read_message(&io->headers[i]);
+	io->used += (uint32_t)count;
+	return (uint32_t)count;
+}
+
+bool lb_udp_io_receive_error(struct lb_udp_io *io, struct lb_udp_socket s, struct lb_udp_error *ret)
+{
+	struct mmsghdr *h = &io->headers[0];
+	struct msghdr *msg = &h->msg_hdr;
+
+	io_expect(io, 1);
+	if (recvmmsg(s.fd, h, 1, MSG_DONTWAIT | MSG_ERRQUEUE, NULL) != 1)
+		return false;
+	io->used++;
+	*ret = (struct lb_udp_error){.quoted = io_read_message(h)};
+	for (struct cmsghdr *c = CMSG_FIRSTHDR(msg); c; c = CMSG_NXTHDR(msg, c)) {
+		struct sock_extended_err e;
+
+		if (!io_is(c, SOL_IP, IP_RECVERR) && !io_is(c, SOL_IPV6, IPV6_RECVERR))
+			continue;
+		memcpy(&e, CMSG_DATA(c), sizeof(e));
+		if (e.ee_origin != SO_EE_ORIGIN_ICMP && e.ee_origin != SO_EE_ORIGIN_ICMP6)
+			continue;
+		ret->error = (int)e.ee_errno;
+		ret->mtu = e.ee_info;
+	}
+	return true;
+}
+
+/* --- sending ---------------------------------------------------------------------------------- */
+
+static void io_add_control(struct msghdr *msg, int level, int type, const void *data, size_t size)
+{
+	struct cmsghdr *c = (void *)((char *)msg->msg_control + msg->msg_controllen);
+
+	memset(c, 0, CMSG_SPACE(size));
+	c->cmsg_len = CMSG_LEN(size);
+	c->cmsg_level = level;
+	c->cmsg_type = type;
+	memcpy(CMSG_DATA(c), data, size);
+	msg->msg_controllen += CMSG_SPACE(size);
+}
+
+/* An IPv6 socket passes a message for an AF_INET address on to IPv4 (udpv6_sendmsg). */
+static struct msghdr io_compose(struct io_frame *f, const struct lb_udp_message *m)
+{
+	struct msghdr msg = {
+		.msg_name = &f->name,
+		.msg_namelen = lb_addr_len(&m->peer),
+		.msg_iov = &f->iov,
+		.msg_iovlen = 1,
+		.msg_control = &f->control,
+	};
+	bool v4 = m->peer.sa.sa_family == AF_INET;
+	int tos = m->tos;
+
+	f->name = m->peer;
+	f->iov = (struct iovec){(void *)m->data, m->bytes};
+	if (v4) {
+		struct in_pktinfo info = {.ipi_spec_dst = m->own.in4.sin_addr};
+
+		io_add_control(&msg, SOL_IP, IP_PKTINFO, &info, sizeof(info));
+	} else {
+		struct in6_pktinfo info = {m->own.in6.sin6_addr, m->peer.in6.sin6_scope_id};
+
+		io_add_control(&msg, SOL_IPV6, IPV6_PKTINFO, &info, sizeof(info));
+	}
+	if (tos)
+		io_add_control(&msg, v4 ? SOL_IP : SOL_IPV6, v4 ? IP_TOS : IPV6_TCLASS, &tos,
+			       sizeof(tos));
+	if (m->bytes > m->size)
+		io_add_control(&msg, SOL_UDP, UDP_SEGMENT, &m->size, sizeof(m->size));
+	return msg;
+}
+
+/*
+ * Sends a message that sendmmsg(2) has not taken. Returns 0, or a positive errno with <m> reduced
+ * to what is left.
+ *
+ * The error may have been that of an earlier datagram, which ICMP has left in the socket. Or the
+ * kernel may refuse to segment: a datagram needs fragments, or the route has IPsec (udp_send_skb).
+ */
+static int io_send_singly(int fd, struct lb_udp_message *m)
+{
+	for (uint32_t left = lb_udp_message_count(m); left; left--) {
+		struct lb_udp_message one = lb_udp_message_at(m, 0);
+		struct io_frame frame;
+		struct msghdr msg = io_compose(&frame, &one);
+
+		/* The second call is for an error that ICMP has left since the batch. */
+		if (sendmsg(fd, &msg, MSG_DONTWAIT) < 0 &&
+		    (errno == EAGAIN || sendmsg(fd, &msg, MSG_DONTWAIT) < 0))
+			return errno;
+		m->data += one.bytes;
+		m->bytes -= one.bytes;
+	}
+	return 0;
+}
+
+/* Sends those of the <count> <items> that have the socket of the first. */
+static void io_send_group(struct lb_udp_io *io, struct io_item *items, uint32_t count)
+{
+	struct io_item *group[QUEUE_MAX];
+	int fd = items[0].socket.fd;
+	uint32_t n = 0;
+
+	for (uint32_t i = 0; i < count; i++) {
+		if (items[i].socket.fd != fd)
+			continue;
+		items[i].done = true;
+		io->headers[n].msg_hdr = io_compose(&io->frames[n], &items[i].message);
+		group[n++] = &items[i];
+	}
+	for (uint32_t i = 0; i < n;) {
+		int sent = sendmmsg(fd, &io->headers[i], n - i, MSG_DONTWAIT);
+
+		i += (uint32_t)MAX(sent, 0);
+		if (i < n) {
+			group[i]->error = io_send_singly(fd, &group[i]->message);
+			i++;
+		}
+	}
+}
+
+void lb_udp_io_flush(struct lb_udp_io *io)
+{
+	while (io->queued) {
+		struct io_item failed[QUEUE_MAX];
+		uint32_t count = 0;
+
+		for (uint32_t i = 0; i < io->queued; i++) {
+			if (!io->queue[i].done)
+				io_send_group(io, &io->queue[i], io->queued - i);
+			if (io->queue[i].error)
+				failed[count++] = io->queue[i];
+		}
+		io->queued = 0;
+		for (uint32_t i = 0; i < count; i++)
+			io->unsent(io->arg, failed[i].tag, &failed[i].message, failed[i].error);
+	}
+}
+
+void lb_udp_io_send(struct lb_udp_io *io, struct lb_udp_socket s, const struct lb_udp_message *m,
+		    uint64_t tag)
+{
+	io->queue[io->queued++] = (struct io_item){.socket = s, .message = *m, .tag = tag};
+	if (io->queued == QUEUE_MAX)
+		lb_udp_io_flush(io);
+}

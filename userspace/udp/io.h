@@ -1,0 +1,84 @@
+/* SPDX-License-Identifier: MIT */
+/*
+ * Receives and sends datagrams in batches: recvmmsg(2) and sendmmsg(2), with UDP_GRO and
+ * UDP_SEGMENT. A payload stays in the buffer that received it until it is sent. This file knows no
+ * flow. One thread.
+ */
+#ifndef LB_UDP_IO_H
+#define LB_UDP_IO_H
+
+#include <stdint.h>
+
+#include "base/addr.h"
+
+/* Most messages that one call receives. */
+#define LB_UDP_BATCH 32u
+
+/* A datagram, or several of one peer that the kernel has joined. */
+struct lb_udp_message {
+	struct lb_addr peer; /* its sender or its receiver */
+	struct lb_addr own;  /* this host's address, without a port; no family: broadcast */
+	const uint8_t *data;
+	uint32_t bytes;
+	uint16_t size; /* of each datagram; the last one may be shorter */
+	uint8_t tos;   /* DSCP and ECN */
+};
+
+static inline uint32_t lb_udp_message_count(const struct lb_udp_message *m)
+{
+	return m->bytes > m->size ? (m->bytes + m->size - 1) / m->size : 1;
+}
+
+/* Returns the datagram of <m> with the number <i>. */
+struct lb_udp_message lb_udp_message_at(const struct lb_udp_message *m, uint32_t i);
+
+/* A socket. One of AF_INET6 may serve IPv4 too. */
+struct lb_udp_socket {
+	int fd;
+	int family;
+};
+
+/* Makes a socket report what struct lb_udp_message needs. Returns 0 or -errno. Any thread. */
+int lb_udp_socket_prepare(struct lb_udp_socket s);
+
+struct lb_udp_io;
+
+/*
+ * Is told of a message that the kernel did not take. <tag> is that of lb_udp_io_send(), and <error>
+ * a positive errno. It may send <m> elsewhere.
+ */
+typedef void (*lb_udp_unsent_fn)(void *arg, uint64_t tag, const struct lb_udp_message *m,
+				 int error);
+
+/* Returns 0 or -ENOMEM. */
+int lb_udp_io_new(struct lb_udp_io **ret, lb_udp_unsent_fn unsent, void *arg);
+/* Does nothing for NULL inside. */
+void lb_udp_io_free(struct lb_udp_io **io);
+
+/*
+ * Receives up to LB_UDP_BATCH messages, and returns their number. Their payloads are valid until
+ * the next call that receives, or until they are sent if that is later.
+ */
+uint32_t lb_udp_io_receive(struct lb_udp_io *io, struct lb_udp_socket s,
+			   struct lb_udp_message ret[LB_UDP_BATCH]);
+
+/* What ICMP has said about a datagram that a socket has sent. */
+struct lb_udp_error {
+	struct lb_udp_message quoted; /* its addresses, and the beginning of its payload */
+	int error;                    /* positive errno; 0: the report is not from ICMP */
+	uint32_t mtu;                 /* with EMSGSIZE */
+};
+/* Takes a report from the error queue of a socket with IP_RECVERR. False: there is none. */
+bool lb_udp_io_receive_error(struct lb_udp_io *io, struct lb_udp_socket s,
+			     struct lb_udp_error *ret);
+
+/*
+ * Queues <m> for <s>. A full queue is flushed, so <unsent> may be called. The messages of one
+ * socket leave in their order.
+ */
+void lb_udp_io_send(struct lb_udp_io *io, struct lb_udp_socket s, const struct lb_udp_message *m,
+		    uint64_t tag);
+/* Sends all that is queued. Call this before a socket is closed. */
+void lb_udp_io_flush(struct lb_udp_io *io);
+
+#endif

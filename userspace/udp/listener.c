@@ -1,0 +1,126 @@
+/* SPDX-License-Identifier: MIT */
+/* The sockets that clients send to. See udp.h. */
+#include <errno.h>
+#include <stdlib.h>
+#include <unistd.h>
+
+#include "base/cleanup.h"
+#include "udp/internal.h"
+
+/* All clients of a listener share its buffers. These hold some thousand small datagrams. */
+#define BUFFER_BYTES (4 << 20)
+
+/* With CAP_NET_ADMIN, <forced> exceeds net.core.rmem_max or wmem_max. */
+static void listener_widen(int fd, int forced, int capped)
+{
+	const int bytes = BUFFER_BYTES;
+
+	if (setsockopt(fd, SOL_SOCKET, forced, &bytes, sizeof(bytes)))
+		(void)setsockopt(fd, SOL_SOCKET, capped, &bytes, sizeof(bytes));
+}
+
+int lb_udp_listener_new(struct lb_udp_listener **ret, const struct lb_rule *rule,
+			const struct lb_addr *addr, int fd)
+{
+	const struct lb_udp_socket socket = {fd, addr->sa.sa_family};
+	int err = lb_udp_socket_prepare(socket);
+	struct lb_udp_listener *l;
+
+	if (err)
+		return err;
+	l = calloc(1, sizeof(*l));
+	if (!l)
+		return -ENOMEM;
+	listener_widen(fd, SO_RCVBUFFORCE, SO_RCVBUF);
+	listener_widen(fd, SO_SNDBUFFORCE, SO_SNDBUF);
+	l->rule = rule;
+	l->addr = *addr;
+	l->socket = socket;
+	*ret = l;
+	return 0;
+}
+
+void lb_udp_listener_free(struct lb_udp_listener **pl)
+{
+	if (*pl)
+		close((*pl)->socket.fd);
+	free(LB_TAKE_PTR(*pl));
+}
+
+int lb_udp_listen(struct lb_udp *u, struct lb_udp_listener **pl)
+{
+	struct lb_udp_listener *l = *pl, **first = &u->by_port[lb_addr_port(&l->addr)];
+	int err = lb_watch_add(u->loop, &l->watch, l->socket.fd, EPOLLIN, lb_udp_on_listener);
+
+	if (err)
+		return err;
+	l->udp = u;
+	l->next = *first;
+	*first = LB_TAKE_PTR(*pl);
+	lb_list_append(&u->listeners, &l->node);
+	return 0;
+}
+
+static void listener_free_closed(struct lb_task *t)
+{
+	struct lb_udp *u = lb_container_of(t, struct lb_udp, free_closed);
+
+	for (struct lb_list *node = u->closed.next; node != &u->closed;) {
+		struct lb_udp_listener *l = lb_container_of(node, struct lb_udp_listener, node);
+
+		node = node->next;
+		free(l);
+	}
+	lb_list_init(&u->closed);
+}
+
+static void listener_close(struct lb_udp_listener *l)
+{
+	struct lb_udp_listener **link = &l->udp->by_port[lb_addr_port(&l->addr)];
+
+	while (*link != l)
+		link = &(*link)->next;
+	*link = l->next;
+	lb_list_remove(&l->node);
+	lb_watch_remove(l->udp->loop, &l->watch);
+	close(l->socket.fd);
+	lb_list_append(&l->udp->closed, &l->node);
+	lb_loop_defer(l->udp->loop, &l->udp->free_closed, listener_free_closed);
+}
+
+void lb_udp_hand_listeners(struct lb_udp *u,
+			   const struct lb_rule *(*next)(const struct lb_addr *addr, void *arg),
+			   void *arg)
+{
+	lb_udp_io_flush(u->io);
+	for (struct lb_list *node = u->listeners.next; node != &u->listeners;) {
+		struct lb_udp_listener *l = lb_container_of(node, struct lb_udp_listener, node);
+
+		node = node->next;
+		l->rule = next(&l->addr, arg);
+		if (!l->rule)
+			listener_close(l);
+	}
+}
+
+void lb_udp_listeners_fini(struct lb_udp *u)
+{
+	lb_udp_io_flush(u->io);
+	while (!lb_list_empty(&u->listeners))
+		listener_close(lb_container_of(u->listeners.next, struct lb_udp_listener, node));
+	lb_loop_again_cancel(u->loop, &u->free_closed);
+	listener_free_closed(&u->free_closed);
+}
+
+struct lb_udp_listener *lb_udp_listener_at(struct lb_udp *u, const struct lb_addr *own)
+{
+	struct lb_udp_listener *any = NULL;
+
+	for (struct lb_udp_listener *l = u->by_port[lb_addr_port(own)]; l; l = l->next) {
+		if (lb_addr_equal(&l->addr, own))
+			return l;
+		if (l->addr.sa.sa_family == own->sa.sa_family && lb_addr_is_any(&l->addr))
+			any = l;
+	}
+	return any;
+}

@@ -1,0 +1,50 @@
+/* SPDX-License-Identifier: MIT */
+/*
+ * The local ports of UDP flows. Each port in use has one socket, bound to all addresses, which the
+ * flows to different backends share. So the kernel decides whether another program has a port, and
+ * fragments and ICMP errors of any flow find a socket.
+ *
+ * Ports are drawn at random (RFC 5452). Sockets without flows are closed bit by bit.
+ */
+#ifndef LB_UDP_PORTS_H
+#define LB_UDP_PORTS_H
+
+#include "base/fd_budget.h"
+#include "loop/loop.h"
+#include "udp/io.h"
+#include "udp/table.h"
+
+struct lb_udp_ports;
+
+struct lb_udp_port {
+	struct lb_watch watch;
+	struct lb_udp_ports *ports;
+	struct lb_udp_socket socket;
+	uint32_t flows; /* resting ones too */
+	uint16_t number;
+};
+
+struct lb_udp_ports_opts {
+	struct lb_loop *loop;
+	struct lb_udp_table table;
+	struct lb_fd_budget *fds;
+	uint16_t min, max;
+	/* Is called when the socket of <port> has datagrams or errors. */
+	void (*ready)(void *arg, struct lb_udp_port *port, uint32_t events);
+	void *arg;
+};
+
+/* Returns 0 or -errno. */
+int lb_udp_ports_new(struct lb_udp_ports **ret, const struct lb_udp_ports_opts *opts);
+/* Closes all sockets. Does nothing for NULL inside. */
+void lb_udp_ports_free(struct lb_udp_ports **p);
+
+/*
+ * Sets key->own_port so that no flow has <key> at its side 1, and counts a flow at that port.
+ * Returns NULL if there is no such port, or no descriptor for it.
+ */
+struct lb_udp_port *lb_udp_ports_draw(struct lb_udp_ports *p, struct lb_udp_key *key);
+/* The flow has given up its port. Does nothing for NULL inside. */
+void lb_udp_ports_leave(struct lb_udp_port **port);
+
+#endif

@@ -1,0 +1,125 @@
+/* SPDX-License-Identifier: MIT */
+/* See table.h. */
+#include "udp/table.h"
+
+#include <errno.h>
+#include <string.h>
+#include <sys/random.h>
+
+uint32_t lb_udp_table_buckets(uint32_t entries)
+{
+	uint32_t buckets = 1;
+
+	while (buckets * LB_UDP_BUCKET_LOAD < entries)
+		buckets *= 2;
+	return buckets;
+}
+
+int lb_udp_table_format(const struct lb_udp_table *t, uint32_t entries)
+{
+	if (getrandom(&t->meta->secret, sizeof(t->meta->secret), 0) < 0)
+		return -errno;
+	t->meta->entries = entries;
+	t->meta->buckets = lb_udp_table_buckets(entries);
+	__atomic_store_n(&t->meta->abi, LB_UDP_ABI, __ATOMIC_RELEASE);
+	return 0;
+}
+
+/* Returns the slots among which <key> belongs, and its tag in *tag. */
+static uint32_t *table_slots(const struct lb_udp_table *t, unsigned int side,
+			     const struct lb_udp_key *key, uint32_t *tag)
+{
+	uint64_t hash = lb_udp_hash(key, t->meta->secret);
+
+	*tag = lb_udp_tag(hash);
+	return t->index[lb_udp_bucket_of(hash, t->meta->buckets, side)].slot;
+}
+
+uint32_t lb_udp_table_find(const struct lb_udp_table *t, unsigned int side,
+			   const struct lb_udp_key *key)
+{
+	uint32_t tag;
+	const uint32_t *slots = table_slots(t, side, key, &tag);
+
+	for (uint32_t i = 0; i < LB_UDP_SLOTS; i++) {
+		uint32_t slot = __atomic_load_n(&slots[i], __ATOMIC_ACQUIRE), entry = slot ^ tag;
+
+		if (lb_udp_slot_has(slot, tag) && entry < t->meta->entries &&
+		    lb_udp_takes(lb_udp_state(&t->flows[entry]), side) &&
+		    lb_udp_key_equal(&t->flows[entry].side[side].key, key))
+			return entry;
+	}
+	return LB_UDP_NO_ENTRY;
+}
+
+static bool table_replace(uint32_t *slots, uint32_t old, uint32_t new)
+{
+	for (uint32_t i = 0; i < LB_UDP_SLOTS; i++)
+		if (__atomic_load_n(&slots[i], __ATOMIC_RELAXED) == old &&
+		    __sync_bool_compare_and_swap(&slots[i], old, new))
+			return true;
+	return false;
+}
+
+bool lb_udp_table_link(const struct lb_udp_table *t, unsigned int side, uint32_t entry)
+{
+	uint32_t tag;
+	uint32_t *slots = table_slots(t, side, &t->flows[entry].side[side].key, &tag);
+
+	return table_replace(slots, 0, tag | entry);
+}
+
+void lb_udp_table_unlink(const struct lb_udp_table *t, unsigned int side, uint32_t entry)
+{
+	uint32_t tag;
+	uint32_t *slots = table_slots(t, side, &t->flows[entry].side[side].key, &tag);
+
+	table_replace(slots, tag | entry, 0);
+}
+
+enum lb_udp_stage lb_udp_set_stage(struct lb_udp_flow *f, enum lb_udp_stage stage)
+{
+	uint64_t state;
+
+	do
+		state = lb_udp_state(f);
+	while (!__sync_bool_compare_and_swap(&f->state, state, lb_udp_in_stage(state, stage)));
+	return lb_udp_stage_of(state);
+}
+
+void lb_udp_clear(struct lb_udp_flow *f)
+{
+	uint64_t next = (lb_udp_state(f) | (LB_UDP_GENERATION - 1)) + 1;
+
+	__atomic_exchange_n(&f->state, next, __ATOMIC_SEQ_CST);
+	memset((char *)f + sizeof(f->state), 0, sizeof(*f) - sizeof(f->state));
+}
+
+struct lb_udp_key lb_udp_key_of(const struct lb_addr *peer, const struct lb_addr *own)
+{
+	struct lb_udp_key key = {
+		.peer_port = htons(lb_addr_port(peer)),
+		.own_port = htons(lb_addr_port(own)),
+		.variant = peer->sa.sa_family == AF_INET6 ? peer->in6.sin6_scope_id : 0,
+	};
+
+	lb_addr_to_bytes(peer, (uint8_t *)key.peer);
+	lb_addr_to_bytes(own, (uint8_t *)key.own);
+	return key;
+}
+
+struct lb_addr lb_udp_key_peer(const struct lb_udp_key *key)
+{
+	struct lb_addr addr;
+
+	lb_addr_from_bytes(&addr, (const uint8_t *)key->peer, ntohs(key->peer_port));
+	return addr;
+}
+
+struct lb_addr lb_udp_key_own(const struct lb_udp_key *key)
+{
+	struct lb_addr addr;
+
+	lb_addr_from_bytes(&addr, (const uint8_t *)key->own, ntohs(key->own_port));
+	return addr;
+}

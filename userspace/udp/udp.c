@@ -1,0 +1,66 @@
+/* SPDX-License-Identifier: MIT */
+/* Builds and frees what the files of udp/ share. See udp.h. */
+#include <errno.h>
+#include <stdlib.h>
+
+#include "base/cleanup.h"
+#include "udp/internal.h"
+
+int lb_udp_new(struct lb_udp **ret, const struct lb_udp_opts *opts)
+{
+	LB_AUTO(lb_udp_free) struct lb_udp *u = calloc(1, sizeof(*u));
+	const struct lb_udp_ports_opts ports = {
+		.loop = opts->account->loop,
+		.table = opts->table,
+		.fds = opts->fds,
+		.min = opts->port_min,
+		.max = opts->port_max,
+		.ready = lb_udp_on_port,
+		.arg = u,
+	};
+	int err;
+
+	if (!u)
+		return -ENOMEM;
+	u->opts = *opts;
+	u->loop = opts->account->loop;
+	lb_list_init(&u->open);
+	lb_list_init(&u->free);
+	lb_list_init(&u->listeners);
+	lb_list_init(&u->closed);
+	/* calloc() does not touch the pages of unused entries, so those cost no memory. */
+	u->entries = calloc(opts->table.meta->entries, sizeof(*u->entries));
+	if (!u->entries)
+		return -ENOMEM;
+	err = lb_udp_io_new(&u->io, lb_udp_on_unsent, u);
+	if (!err)
+		err = lb_udp_ports_new(&u->ports, &ports);
+	if (err)
+		return err;
+	*ret = LB_TAKE_PTR(u);
+	return 0;
+}
+
+static void udp_stop(struct lb_udp *u)
+{
+	lb_udp_listeners_fini(u);
+	lb_udp_select(u, LB_FLOWS_ALL, LB_REASON_DRAINED, true);
+	lb_loop_again_cancel(u->loop, &u->flush);
+	for (uint32_t i = 0; i < u->opts.table.meta->used; i++)
+		if (u->entries[i].udp)
+			lb_timer_stop(u->loop, &u->entries[i].timer);
+}
+
+void lb_udp_free(struct lb_udp **pu)
+{
+	struct lb_udp *u = LB_TAKE_PTR(*pu);
+
+	if (!u)
+		return;
+	if (u->ports)
+		udp_stop(u);
+	lb_udp_ports_free(&u->ports);
+	lb_udp_io_free(&u->io);
+	free(u->entries);
+	free(u);
+}
