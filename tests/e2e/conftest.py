@@ -4,6 +4,7 @@ Fixtures of the end-to-end tests, and what they check in every test: the kernel 
 daemon gives back descriptors, memory and BPF objects, it needs no CPU without work, and nothing is
 left after the run.
 """
+import contextlib
 import shutil
 import signal
 import threading
@@ -12,7 +13,7 @@ from collections import Counter
 import pytest
 
 from lbtest import lane as lanes
-from lbtest import machine, net as nets
+from lbtest import machine, net as nets, udp as udps
 from lbtest.certs import Authority
 from lbtest.daemon import LOSSY, NO_LEASE, PROGRAM, Daemon, rule
 from lbtest.grafting import Grafting, bad_checksums
@@ -181,6 +182,22 @@ def grafting(daemon, net, folder):
     for g in made:
         if g.daemon.process.alive():
             g.daemon.stop()
+
+
+@pytest.fixture(params=udps.PATHS)
+def udp_path(request):
+    """A test selects some of the paths with `parametrize("udp_path", ..)`."""
+    return request.param
+
+
+@pytest.fixture
+def udp(udp_path, daemon, net):
+    """A Site of lbtest/udp.py. All checksums must hold, and the daemon must end well."""
+    site = udps.Site(net, daemon, udp_path)
+    with udps.real_checksums(net), contextlib.closing(site):
+        yield site
+        if site.daemon in Daemon.live:
+            site.daemon.stop()
 
 
 # --- lanes: one daemon per carrier serves all integrity tests -----------------------------------
