@@ -2,6 +2,7 @@
 log: {level: debug, format: json}
 access_log: {path: /var/log/layer4-lb/access.log, format: json, facility: local7}
 workers: 4
+udp: {max_flows: 1000, port_min: 20000, port_max: 20999}
 acceleration: relay
 interfaces: [eth0, "eth1.100"]
 admin: {socket: /tmp/admin.sock, metrics: "[::1]:9100", metrics_detail: backends, page: true}
@@ -125,3 +126,8 @@ rules:
         names: ["*"]
         alpn: [h2, h2c]
         backends: ["10.0.2.3:443"]
+  - name: datagrams
+    listen: "0.0.0.0:8053"
+    protocol: udp
+    udp: {answers: 2, per_datagram: true, rest_ms: 5s}
+    backends: ["10.0.3.1:53"]

@@ -565,18 +565,19 @@ static void resolve_find_domain(const struct lb_resolve_config *config, char *do
 }
 
 /*
- * Writes the DNS name of the service: NAME.NAMESPACE.svc.DOMAIN, before it _PORT._tcp if the port
- * has a name.
+ * Writes the DNS name of the service: NAME.NAMESPACE.svc.DOMAIN, before it _PORT._tcp or
+ * _PORT._udp if the port has a name.
  */
 static void resolve_name_service(struct lb_resolve *r)
 {
 	const char *space = r->ask.host, *slash = strchr(space, '/'), *port = strchr(slash, ':');
 	int name_len = port ? (int)(port - slash - 1) : (int)strlen(slash + 1);
+	const char *protocol = r->ask.config.udp ? "._udp." : "._tcp.";
 	char domain[NAME_BYTES / 2];
 
 	resolve_find_domain(&r->ask.config, domain, sizeof(domain));
 	snprintf(r->service, sizeof(r->service), "%s%s%s%.*s.%.*s.svc.%s", port ? "_" : "",
-		 port ? port + 1 : "", port ? "._tcp." : "", name_len, slash + 1,
+		 port ? port + 1 : "", port ? protocol : "", name_len, slash + 1,
 		 (int)(slash - space), space, domain);
 }
 

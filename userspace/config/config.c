@@ -17,6 +17,7 @@
 #include "config/config_check.h"
 #include "config/config_listen.h"
 #include "config/config_probe.h"
+#include "config/config_protocol.h"
 #include "config/config_questions.h"
 #include "config/config_routes.h"
 #include "config/config_secrets.h"
@@ -88,6 +89,7 @@ static void config_fill_in(struct lb_config *config, const struct lb_yaml_node *
 
 		if (!lb_yaml_get(node, "acceleration"))
 			rule->acceleration = config->acceleration;
+		lb_config_protocol_apply(rule, i, node, notices);
 		if (!lb_yaml_get(node, "on_up"))
 			rule->on_up = config_default_on_up(rule);
 		if (rule->rate_limit.enabled && !rule->rate_limit.burst)

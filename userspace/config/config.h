@@ -169,6 +169,7 @@ struct lb_resolve_config {
 	uint64_t timeout_ms;
 	bool required;        /* the daemon does not start without an address */
 	char *cluster_domain; /* of Kubernetes services; NULL: resolv.conf says it */
+	bool udp;             /* the rule is one for UDP, and so are the ports of its services */
 };
 
 /*

@@ -213,20 +213,21 @@ static void check_cluster(struct check *c)
 				      "missing; anybody could join (insecure: true allows that)");
 }
 
-static void check_graft(struct check *c)
+/* Checks the range of local ports in the top-level block <name>. */
+static void check_ports(struct check *c, const char *name, unsigned int min, unsigned int max)
 {
-	const struct lb_graft_config *graft = &c->config->graft;
-	const struct lb_yaml_node *block = lb_yaml_get(c->root, "graft");
+	const struct lb_yaml_node *block = lb_yaml_get(c->root, name);
 	const struct lb_yaml_node *where;
+	char path[KEY_BYTES];
 
-	if (graft->port_min <= graft->port_max)
+	if (min <= max)
 		return;
 	where = lb_yaml_get_key(block, "port_max");
 	if (!where)
 		where = lb_yaml_get_key(block, "port_min");
-	lb_config_notices_add(c->notices, LB_CONFIG_ERROR, where->line, where->column,
-			      "graft.port_max", "is below port_min (%u > %u)",
-			      (unsigned int)graft->port_min, (unsigned int)graft->port_max);
+	snprintf(path, sizeof(path), "%s.port_max", name);
+	lb_config_notices_add(c->notices, LB_CONFIG_ERROR, where->line, where->column, path,
+			      "is below port_min (%u > %u)", min, max);
 }
 
 static void check_page(struct check *c)
@@ -263,7 +264,8 @@ int lb_config_check(const struct lb_config *config, const struct lb_yaml_node *r
 		lb_config_check_source(&config->rules[i], i, rule.node, notices);
 	}
 	check_cluster(&c);
-	check_graft(&c);
+	check_ports(&c, "graft", config->graft.port_min, config->graft.port_max);
+	check_ports(&c, "udp", config->udp.port_min, config->udp.port_max);
 	check_page(&c);
 	err = lb_config_check_sni(config, root, notices);
 	return err ? err : lb_config_check_addresses(config, root, notices);

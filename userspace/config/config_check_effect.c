@@ -71,7 +71,7 @@ static void effect_check_health(const struct check *c)
 	for (size_t i = 0; i < block->count && health->enabled; i++)
 		effect_check_protocol(c, block->keys[i].name);
 	if (!health->enabled && !c->config->passive_health.enabled &&
-	    c->config->on_down == LB_ON_DOWN_RESET)
+	    c->config->on_down == LB_ON_DOWN_RESET && !lb_config_is_udp(c->config))
 		effect_warn_given(c, NULL, "on_down",
 				  "does nothing without health_check or passive_health");
 }

@@ -57,6 +57,15 @@
 #define EVERY_PATH        .paths = LB_CARRIER_MAX_
 #define UP_TO(path, word) .paths = LB_CARRIER_##path + 1, .why = LB_WHY_##word
 
+/*
+ * Each key of a rule also has one of these, or stands in a block that has one. They say whether it
+ * holds for TCP, for UDP, or for both. HARMLESS: the other protocol can ignore it.
+ */
+#define TCP_UDP        .holds = LB_SCHEMA_BOTH
+#define TCP_ONLY(text) .holds = LB_SCHEMA_TCP_ONLY, .instead = (text)
+#define UDP_ONLY(text) .holds = LB_SCHEMA_UDP_ONLY, .instead = (text)
+#define HARMLESS       .harmless = true
+
 #define SECOND      1000ull
 #define HOUR        (3600ull * SECOND)
 #define DAY         (24ull * HOUR)
@@ -113,36 +122,37 @@ static const struct lb_schema_block backend_check_block = {KEYS(backend_check_ke
 
 static const struct lb_schema_key backend_keys[] = {
 	{"addr", .type = LB_SCHEMA_BACKEND, .offset = FIELD(lb_backend_config, addr, char *),
-	 .old_name = "service", REQUIRED, EVERY_PATH,
+	 .old_name = "service", REQUIRED, EVERY_PATH, TCP_UDP,
 	 .help = "Address or host name, and port: `10.0.0.11:8080` or `app.internal:8080`. A name "
 		 "like `_web._tcp.service.consul` stands for its SRV records. `service: "
 		 "shop/web:80` in place of `addr` names a Kubernetes service. See "
 		 "docs/backends.md."},
 	{"name", STRING(lb_backend_config, name), RANGE(1, LB_BACKEND_NAME_BYTES - 1), EVERY_PATH,
+	 TCP_UDP,
 	 .help = "Name in logs, views and `lbctl`, unique in its rule: letters, digits, `.`, `_` "
 		 "and `-`."},
 	{"weight", NUMBER(lb_backend_config, weight), RANGE(1, 256), .def = "1", EVERY_PATH,
-	 .help = "Share of the rule's new connections, relative to its other backends."},
-	{"drain", BOOL(lb_backend_config, drain), .def = "false", EVERY_PATH,
+	 TCP_UDP, .help = "Share of the rule's new connections, relative to its other backends."},
+	{"drain", BOOL(lb_backend_config, drain), .def = "false", EVERY_PATH, TCP_UDP,
 	 .help = "Take the backend out of service, so that it gets no new connections. Open "
 		 "connections continue and are closed when they become idle, or reset after "
 		 "`timeouts.drain_ms` if the file sets that key."},
-	{"backup", BOOL(lb_backend_config, backup), .def = "false", EVERY_PATH,
+	{"backup", BOOL(lb_backend_config, backup), .def = "false", EVERY_PATH, TCP_UDP,
 	 .help = "Use this backend only while no other backend of the rule is up."},
 	{"max_connections", NUMBER(lb_backend_config, max_connections), RANGE(0, CONNECTIONS),
-	 .def = "0", EVERY_PATH,
+	 .def = "0", EVERY_PATH, TCP_UDP,
 	 .help = "Largest number of open connections to this backend. 0 means no limit."},
 	{"source", HOSTS(lb_backend_config, source), ITEMS(0, 64),
 	 OR("client", lb_backend_config, source_client), .otherwise = "the rule's `source`",
-	 EVERY_PATH,
+	 EVERY_PATH, TCP_UDP,
 	 .help = "IP addresses of this host from which connections to this backend leave, or "
 		 "`client`."},
 	{"tls_name", STRING(lb_backend_config, tls_name), RANGE(1, 253),
-	 .otherwise = "the host in `addr`", EVERY_PATH,
+	 .otherwise = "the host in `addr`", EVERY_PATH, TCP_UDP,
 	 .help = "Host name that the backend's certificate must have, also sent as SNI. `tls_name` "
 		 "applies when `backend_tls` is enabled without a `name`."},
 	{"check", BLOCK(lb_backend_config, check, backend_check_block),
-	 GIVEN(lb_backend_config, has_check), .otherwise = "none", RARE, EVERY_PATH,
+	 GIVEN(lb_backend_config, has_check), .otherwise = "none", RARE, EVERY_PATH, TCP_UDP,
 	 .help = "Exceptions from `health_check` for this backend."},
 };
 static const struct lb_schema_block backend_block = {KEYS(backend_keys), .shorthand = "addr",
@@ -202,35 +212,38 @@ static const struct lb_schema_block rule_udp_block = {KEYS(rule_udp_keys)};
 
 static const struct lb_schema_key timeouts_keys[] = {
 	{"connect_ms", MS(lb_timeouts_config, connect_ms), RANGE(1, HOUR), .def = "5s", EVERY_PATH,
+	 TCP_ONLY("UDP has no connect; health_check finds silent backends"), HARMLESS,
 	 .help = "Time limit for connecting to a backend, and again for the TLS handshake with it. "
 		 "After this time, the next backend is tried."},
 	{"idle_ms", MS(lb_timeouts_config, idle_ms), RANGE(0, 365 * DAY), .def = "10min",
-	 EVERY_PATH,
+	 EVERY_PATH, TCP_UDP,
 	 .help = "A connection is closed when it has carried no byte in either direction for this "
-		 "time. 0 means never."},
+		 "time. 0 means never. UDP's default is `3min`; `10s` with `udp.answers`, `1s` if "
+		 "that is 0."},
 	{"half_closed_ms", MS(lb_timeouts_config, half_closed_ms), RANGE(0, 365 * DAY),
-	 .def = "10s", EVERY_PATH,
+	 .def = "10s", EVERY_PATH, TCP_ONLY("UDP has no close; idle_ms or udp.answers ends a flow"),
+	 HARMLESS,
 	 .help = "Idle time limit once the backend has closed its side and the client has not. 0 "
 		 "means that only `idle_ms` applies."},
 	{"handshake_ms", MS(lb_timeouts_config, handshake_ms), RANGE(1, HOUR), .def = "10s",
-	 EVERY_PATH,
+	 EVERY_PATH, TCP_ONLY("UDP has no handshake; idle_ms ends a silent flow"), HARMLESS,
 	 .help = "Time limit for a new client to complete its PROXY header and its TLS handshake."},
 	{"max_lifetime_ms", MS(lb_timeouts_config, max_lifetime_ms), RANGE(0, 365 * DAY),
-	 .def = "0", EVERY_PATH,
+	 .def = "0", EVERY_PATH, TCP_UDP,
 	 .help = "A connection is closed at this age, even if it is busy. 0 means no limit."},
 	{"drain_ms", MS(lb_timeouts_config, drain_ms), GIVEN(lb_timeouts_config, has_drain_ms),
-	 RANGE(0, 7 * DAY), .def = "30s", EVERY_PATH,
+	 RANGE(0, 7 * DAY), .def = "30s", EVERY_PATH, TCP_UDP,
 	 .help = "Grace period for open connections at shutdown, or when a reload removes their "
 		 "rule. Connections that are still open after this time are reset. If the file "
 		 "sets `drain_ms`, this time also applies to backends with `drain: true`."},
 	{"keepalive_ms", MS(lb_timeouts_config, keepalive_ms), RANGE(0, 9 * HOUR), .def = "0",
-	 EVERY_PATH,
+	 EVERY_PATH, TCP_ONLY("UDP has no probes; idle_ms ends a silent flow"), HARMLESS,
 	 .help = "TCP keepalive: idle time before the first of three probes, which are sent a "
 		 "third of that time apart. The connection fails when none is answered. Rounded up "
 		 "to "
 		 "whole seconds; 0 turns it off."},
 	{"user_timeout_ms", MS(lb_timeouts_config, user_timeout_ms), RANGE(0, DAY), .def = "0",
-	 EVERY_PATH,
+	 EVERY_PATH, TCP_ONLY("UDP has no acknowledgements; idle_ms ends a silent flow"), HARMLESS,
 	 .help = "A connection fails when its peer has not acknowledged sent data for this time. 0 "
 		 "leaves the decision to the kernel."},
 };
@@ -344,28 +357,31 @@ static const struct lb_schema_key sni_keys[] = {
 static const struct lb_schema_block sni_block = {KEYS(sni_keys)};
 
 static const struct lb_schema_key rate_limit_keys[] = {
-	{SWITCH(lb_rate_limit_config), EVERY_PATH,
+	{SWITCH(lb_rate_limit_config), EVERY_PATH, TCP_UDP,
 	 .help = "Limit how many new connections clients may open per second."},
 	{"connections_per_second", NUMBER(lb_rate_limit_config, connections_per_second),
-	 .old_name = "requests_per_second", RANGE(1, 100000000), REQUIRED, EVERY_PATH,
+	 .old_name = "requests_per_second", RANGE(1, 100000000), REQUIRED, EVERY_PATH, TCP_UDP,
 	 .help = "New connections per second that each client may open. `requests_per_second` is "
 		 "an alias."},
 	{"burst", NUMBER(lb_rate_limit_config, burst), RANGE(1, 100000000),
-	 .otherwise = "`connections_per_second`", EVERY_PATH,
+	 .otherwise = "`connections_per_second`", EVERY_PATH, TCP_UDP,
 	 .help = "New connections that a client may open at once after a pause."},
 	{"ipv6_prefix", NUMBER(lb_rate_limit_config, ipv6_prefix), RANGE(1, 128), .def = "64",
-	 EVERY_PATH, .help = "Number of leading address bits that identify an IPv6 client."},
+	 EVERY_PATH, TCP_UDP,
+	 .help = "Number of leading address bits that identify an IPv6 client."},
 	{"rule_connections_per_second", NUMBER(lb_rate_limit_config, rule_connections_per_second),
 	 .old_name = "rule_requests_per_second", RANGE(0, 100000000), .def = "0", EVERY_PATH,
+	 TCP_UDP,
 	 .help = "New connections per second that all clients of the rule may open together. 0 "
 		 "means no limit. `rule_requests_per_second` is an alias."},
 	{"rule_burst", NUMBER(lb_rate_limit_config, rule_burst), RANGE(0, 100000000),
-	 .otherwise = "`rule_connections_per_second`", EVERY_PATH,
+	 .otherwise = "`rule_connections_per_second`", EVERY_PATH, TCP_UDP,
 	 .help = "New connections that all clients together may open at once after a pause."},
-	{"cluster", BOOL(lb_rate_limit_config, cluster), .def = "false", EVERY_PATH,
+	{"cluster", BOOL(lb_rate_limit_config, cluster), .def = "false", EVERY_PATH, TCP_UDP,
 	 .help = "Apply these limits to the whole cluster, instead of to each node. See "
 		 "docs/cluster.md."},
 	{"refuse", WORD(lb_rate_limit_config, refuse, refuse_words), .def = "auto", EVERY_PATH,
+	 TCP_UDP,
 	 .help = "How the kernel refuses clients that exceed a limit: `reset` answers at once, "
 		 "`drop` never, and `auto` all but floods. See docs/limits.md."},
 };
@@ -537,124 +553,144 @@ static const struct lb_schema_block passive_health_block = {KEYS(passive_health_
 static const struct lb_schema_word retries_words[] = {{"each", LB_RETRIES_EACH}, {NULL, 0}};
 
 static const struct lb_schema_key rule_keys[] = {
-	{"name", STRING(lb_rule_config, name), RANGE(1, 128), REQUIRED, EVERY_PATH,
+	{"name", STRING(lb_rule_config, name), RANGE(1, 128), REQUIRED, EVERY_PATH, TCP_UDP,
 	 .help = "Name of the rule in logs, metrics and `lbctl`. Each rule needs a name of its "
 		 "own."},
 	{"listen", .type = LB_SCHEMA_LISTEN,
 	 LIST(lb_rule_config, listen_on, struct lb_listen_config), .or_one = true, ITEMS(1, 64),
-	 REQUIRED, EVERY_PATH,
+	 REQUIRED, EVERY_PATH, TCP_UDP,
 	 .help = "Address and port where clients connect, or a list of them. `:80` stands for port "
 		 "80 on every IPv4 address. An IPv6 address accepts IPv6 clients only. "
 		 "`10.0.0.1:8000-8010` stands for eleven ports."},
 	{"protocol", WORD(lb_rule_config, protocol, protocol_words), .def = "tcp", EVERY_PATH,
-	 .help = "Transport protocol."},
+	 TCP_UDP, .help = "Transport protocol."},
 	{"udp", BLOCK(lb_rule_config, udp, rule_udp_block), .rare = true,
-	 .help = "Flows of a rule with `protocol: udp`."},
+	 UDP_ONLY(
+		 "a connection ends when its peers close it; set protocol: udp, or remove the key"),
+	 HARMLESS, .help = "Flows of a rule with `protocol: udp`."},
 	{BACKENDS(lb_rule_config),
 	 .help = "Servers that get the connections. An entry may be just an address, `- "
 		 "\"10.0.0.1:80\"`, or a mapping with more keys."},
-	{"resolve", BLOCK(lb_rule_config, resolve, resolve_block),
+	{"resolve", BLOCK(lb_rule_config, resolve, resolve_block), TCP_UDP,
 	 .help = "DNS settings for backends that are given by host name."},
 	{"balance", WORD(lb_rule_config, balance, balance_words), .def = "weighted_round_robin",
-	 EVERY_PATH, .help = balance_help},
-	{"sticky", BLOCK(lb_rule_config, sticky, sticky_block),
+	 EVERY_PATH, TCP_UDP, .help = balance_help},
+	{"sticky", BLOCK(lb_rule_config, sticky, sticky_block), TCP_UDP,
 	 .help = "Clients stay with their backend. See docs/sticky.md."},
 	{"acceleration", WORD(lb_rule_config, acceleration, acceleration_words),
-	 .otherwise = "the top-level `acceleration`", EVERY_PATH,
+	 .otherwise = "the top-level `acceleration`", EVERY_PATH, TCP_UDP,
 	 .help = "Forwarding path for this rule's connections."},
 	/* Connections whose bytes do skip TCP stay in relay: see lb_rule.same_host. */
 	{"same_host_bypass", WORD(lb_rule_config, same_host_bypass, same_host_bypass_words),
 	 .def = "false", UP_TO(GRAFT, SAME_HOST),
+	 TCP_ONLY("it shortens the way of TCP alone; remove the key"), HARMLESS,
 	 .help = "Skip TCP for traffic between the daemon and processes on this host. `true` has "
 		 "no effect on kernels where programs such as nginx would miss received data; "
 		 "`always` skips TCP on these kernels, too. See docs/kernel.md."},
 	{"timeouts", BLOCK(lb_rule_config, timeouts, timeouts_block),
 	 .help = "Time limits for this rule's connections."},
 	{"retries", NUMBER(lb_rule_config, retries), RANGE(0, 255), .words = retries_words,
-	 .def = "2", EVERY_PATH,
+	 .def = "2", EVERY_PATH, TCP_UDP,
 	 .help = "Number of further attempts after a connect to a backend has failed: 2 means up "
 		 "to "
 		 "three attempts. `each` tries every backend once."},
 	{"queue", BLOCK(lb_rule_config, queue, queue_block),
+	 TCP_ONLY("datagrams are not held back, and clients repeat them; raise the limits instead"),
+	 HARMLESS,
 	 .help = "Queue for clients while the rule or all backends are at their connection limit."},
 	{"max_connections", NUMBER(lb_rule_config, max_connections), RANGE(0, CONNECTIONS),
-	 .def = "0", EVERY_PATH,
+	 .def = "0", EVERY_PATH, TCP_UDP,
 	 .help = "Largest number of open connections of the whole rule. 0 means no limit."},
 	{"backend_connection_limit", NUMBER(lb_rule_config, backend_connection_limit),
-	 RANGE(0, CONNECTIONS), .def = "0", EVERY_PATH,
+	 RANGE(0, CONNECTIONS), .def = "0", EVERY_PATH, TCP_UDP,
 	 .help = "Largest number of open connections to each backend. 0 means no limit."},
 	{"client_connection_limit", NUMBER(lb_rule_config, client_connection_limit),
-	 RANGE(0, CONNECTIONS), .def = "0", EVERY_PATH,
+	 RANGE(0, CONNECTIONS), .def = "0", EVERY_PATH, TCP_UDP,
 	 .help = "Largest number of open connections from each client. A client is an IPv4 address "
 		 "or an IPv6 /64 network. 0 means no limit."},
 	{"connection_limits", BLOCK(lb_rule_config, connection_limits, connection_limits_block),
-	 .help = "Scope of the connection limits: this node or the whole cluster."},
+	 TCP_UDP, .help = "Scope of the connection limits: this node or the whole cluster."},
 	{"source", HOSTS(lb_rule_config, source), ITEMS(0, 64),
 	 OR("client", lb_rule_config, source_client), .otherwise = "the kernel chooses", EVERY_PATH,
+	 TCP_UDP,
 	 .help = "IP addresses of this host from which connections to backends leave, used in "
 		 "turn. Each address has its own local ports, so more addresses allow more "
 		 "connections to one backend. With `client`, connections leave from the client's "
 		 "own address, and backends must route their answers through this host."},
 	{"proxy_protocol", WORD(lb_rule_config, proxy_protocol, proxy_protocol_words), .def = "off",
 	 EVERY_PATH,
+	 TCP_ONLY("datagrams get no PROXY header; source: client shows backends the client's "
+		  "address"),
 	 .help = "Send each backend a PROXY header with the client's address, in version 1 or 2. "
 		 "`true` means `v2`."},
 	{"accept_proxy_protocol", .type = LB_SCHEMA_PREFIX, ITEMS(0, 4096),
 	 LIST(lb_rule_config, accept_proxy_protocol, struct lb_prefix),
 	 UP_TO(GRAFT, PROXY_PROTOCOL),
+	 TCP_ONLY("no PROXY header is read from datagrams; let the proxy in front keep the "
+		  "client's address"),
 	 .help = "Proxies in front of this rule. These proxies must send a PROXY header, which "
 		 "names the real client; connections from any other address are refused. If the "
 		 "list is empty, no header is read."},
 	{"tls", BLOCK(lb_rule_config, tls, tls_block), UP_TO(RELAY, TLS),
+	 TCP_ONLY("DTLS and QUIC pass through encrypted; give the certificate to the backends"),
 	 .help = "TLS between clients and the load balancer."},
 	{"backend_tls", BLOCK(lb_rule_config, backend_tls, backend_tls_block), UP_TO(RELAY, TLS),
+	 TCP_ONLY("datagrams are forwarded as they are; for checks over TLS, set "
+		  "health_check.tls_settings"),
 	 .help = "TLS between the load balancer and backends."},
 	{"missing_close_notify",
 	 WORD(lb_rule_config, missing_close_notify, missing_close_notify_words), .def = "reset",
-	 EVERY_PATH,
+	 EVERY_PATH, TCP_ONLY("the rule has no TLS; remove the key"), HARMLESS,
 	 .help = "How to end the other side's connection when a TLS stream ends without the "
 		 "closing message `close_notify`, and so may be incomplete. `reset`: with a TCP "
 		 "reset. `fin`: like a normal end."},
 	{"sni", .type = LB_SCHEMA_BLOCK, .block = &sni_block, ITEMS(0, 1024),
 	 LIST(lb_rule_config, sni, struct lb_sni_config), UP_TO(GRAFT, SNI),
+	 TCP_ONLY("names in DTLS and QUIC are not read; give each name an address and a rule of "
+		  "its own"),
 	 .help = "Routes for TLS clients by the host name they ask for, without decrypting "
 		 "anything. Clients that match no route go to `backends`."},
 	{"rate_limit", BLOCK(lb_rule_config, rate_limit, rate_limit_block),
 	 .help = "Limits for new connections per second."},
 	{"bandwidth_limit", BLOCK(lb_rule_config, bandwidth_limit, bandwidth_limit_block),
+	 TCP_ONLY("UDP cannot slow a sender down; rate_limit limits new flows, and tc(8) limits "
+		  "bytes"),
 	 .help = "Limits for bytes per second."},
-	{"health_check", BLOCK(lb_rule_config, health_check, health_check_block),
+	{"health_check", BLOCK(lb_rule_config, health_check, health_check_block), TCP_UDP,
 	 .help = "Regular checks of the backends."},
-	{"passive_health", BLOCK(lb_rule_config, passive_health, passive_health_block),
+	{"passive_health", BLOCK(lb_rule_config, passive_health, passive_health_block), TCP_UDP,
 	 .help = "Detection of failing backends from client traffic."},
-	{"backups", WORD(lb_rule_config, backups, backups_words), .def = "all", EVERY_PATH,
+	{"backups", WORD(lb_rule_config, backups, backups_words), .def = "all", EVERY_PATH, TCP_UDP,
 	 .help = "Which backups get clients. `all`: they share them. `first`: only the first one "
 		 "in service."},
 	{"on_down", WORD(lb_rule_config, on_down, on_down_words), .def = "keep", EVERY_PATH,
+	 TCP_UDP,
 	 .help = "What happens to open connections of a backend that goes down. `keep`: they "
-		 "continue. `reset`: client and backend get a TCP reset."},
+		 "continue. `reset`: client and backend get a TCP reset. UDP always has `reset`."},
 	{"on_up", WORD(lb_rule_config, on_up, on_up_words),
 	 .otherwise = "`reset_backups` with `on_down: reset`, else `keep`; for `sticky` see "
 		      "docs/sticky.md",
-	 EVERY_PATH,
+	 EVERY_PATH, TCP_UDP,
 	 .help = "What happens to connections of backups when a backend before them is up again. "
 		 "`keep`: they continue. `reset_backups`: they are reset, so that clients "
 		 "reconnect."},
 	{"allow_list", .type = LB_SCHEMA_PREFIX, ITEMS(0, ITEMS_ACL),
-	 LIST(lb_rule_config, allow_list, struct lb_prefix), EVERY_PATH,
+	 LIST(lb_rule_config, allow_list, struct lb_prefix), EVERY_PATH, TCP_UDP,
 	 .help = "Clients that may connect, as addresses or networks. If the list is empty, every "
 		 "client may."},
 	{"deny_list", .type = LB_SCHEMA_PREFIX, ITEMS(0, ITEMS_ACL),
-	 LIST(lb_rule_config, deny_list, struct lb_prefix), EVERY_PATH,
+	 LIST(lb_rule_config, deny_list, struct lb_prefix), EVERY_PATH, TCP_UDP,
 	 .help = "Clients that may not connect, even if `allow_list` has them."},
 	{"allow_list_file", STRING(lb_rule_config, allow_list_file), RANGE(1, PATH_BYTES),
-	 EVERY_PATH,
+	 EVERY_PATH, TCP_UDP,
 	 .help = "File with more entries for `allow_list`, one per line. `#` and `;` begin a "
 		 "comment."},
 	{"deny_list_file", STRING(lb_rule_config, deny_list_file), RANGE(1, PATH_BYTES), EVERY_PATH,
+	 TCP_UDP,
 	 .help = "File with more entries for `deny_list`, one per line. `#` and `;` begin a "
 		 "comment."},
 	{"acl_cut_existing", BOOL(lb_rule_config, acl_cut_existing), .def = "false", EVERY_PATH,
+	 TCP_UDP,
 	 .help = "When a reload denies a client, also reset its open connections. With `false` "
 		 "they continue."},
 };

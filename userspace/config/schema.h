@@ -41,6 +41,14 @@ enum lb_schema_type {
 /* What is printed for the value of a secret key. Every such key accepts it, with a warning. */
 #define LB_SCHEMA_HIDDEN "(hidden)"
 
+/* The rules for which a key holds, by their `protocol`. */
+enum lb_schema_holds {
+	LB_SCHEMA_UNSAID = 0, /* the block around the key says so, or its own keys */
+	LB_SCHEMA_BOTH,
+	LB_SCHEMA_TCP_ONLY,
+	LB_SCHEMA_UDP_ONLY,
+};
+
 struct lb_schema_word {
 	const char *word; /* when several words have the same value, the first one is printed */
 	int value;
@@ -80,8 +88,17 @@ struct lb_schema_key {
 	 */
 	uint8_t paths;
 	enum lb_why why;
+	enum lb_schema_holds holds;
+	bool harmless;       /* a rule of the other protocol can ignore the key without a danger */
+	const char *instead; /* tells such a rule why the key cannot hold, and what to do */
 	const char *help;
 };
+
+/* Whether a rule, which is one for UDP if <udp>, cannot have <key>. */
+static inline bool lb_schema_is_foreign(const struct lb_schema_key *key, bool udp)
+{
+	return key->holds == (udp ? LB_SCHEMA_TCP_ONLY : LB_SCHEMA_UDP_ONLY);
+}
 
 struct lb_schema_block {
 	const struct lb_schema_key *keys;

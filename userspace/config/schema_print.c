@@ -5,6 +5,7 @@
  */
 #include <string.h>
 
+#include "config/config.h"
 #include "config/schema.h"
 
 /* Space for a field of any scalar type. */
@@ -64,12 +65,15 @@ static bool print_is_wanted(const struct lb_schema_key *key, const void *base, b
 	return !lb_schema_value_is_nothing(key, print_field_of(key, base));
 }
 
-/* Writes the keys of a block. <after_dash>: the first key continues the line of a list's "- ". */
+/*
+ * Writes the keys of a block. <after_dash>: the first key continues the line of a list's "- ".
+ * <udp>: the block is part of a rule for UDP.
+ */
 static void print_block(const struct lb_schema_block *block, const void *base, FILE *out,
-			int indent, bool after_dash, bool active);
+			int indent, bool after_dash, bool active, bool udp);
 
 static void print_list(const struct lb_schema_key *key, const void *base, FILE *out, int indent,
-		       bool active)
+		       bool active, bool udp)
 {
 	size_t count = lb_schema_list_count(key, base);
 
@@ -90,7 +94,7 @@ static void print_list(const struct lb_schema_key *key, const void *base, FILE *
 
 		fprintf(out, "%*s- ", indent + 2, "");
 		if (key->type == LB_SCHEMA_BLOCK) {
-			print_block(key->block, item, out, indent + 4, true, active);
+			print_block(key->block, item, out, indent + 4, true, active, udp);
 		} else {
 			lb_schema_value_print(key, item, out);
 			fputc('\n', out);
@@ -99,25 +103,27 @@ static void print_list(const struct lb_schema_key *key, const void *base, FILE *
 }
 
 static void print_block(const struct lb_schema_block *block, const void *base, FILE *out,
-			int indent, bool after_dash, bool active)
+			int indent, bool after_dash, bool active, bool udp)
 {
 	bool first = true;
 
 	if (lb_schema_is_disabled(block, base))
 		active = false;
+	if (block == &lb_schema_rule)
+		udp = lb_config_is_udp(base);
 	for (size_t i = 0; i < block->count; i++) {
 		const struct lb_schema_key *key = &block->keys[i];
 
-		if (!print_is_wanted(key, base, active))
+		if (lb_schema_is_foreign(key, udp) || !print_is_wanted(key, base, active))
 			continue;
 		fprintf(out, "%*s%s:", first && after_dash ? 0 : indent, "", key->name);
 		first = false;
 		if (key->list) {
-			print_list(key, base, out, indent, active);
+			print_list(key, base, out, indent, active, udp);
 		} else if (key->type == LB_SCHEMA_BLOCK) {
 			fputc('\n', out);
 			print_block(key->block, print_field_of(key, base), out, indent + 2, false,
-				    active);
+				    active, udp);
 		} else {
 			fputc(' ', out);
 			lb_schema_value_print(key, print_field_of(key, base), out);
@@ -130,5 +136,5 @@ static void print_block(const struct lb_schema_block *block, const void *base, F
 
 void lb_schema_print(const struct lb_schema_block *block, const void *base, FILE *out)
 {
-	print_block(block, base, out, 0, false, true);
+	print_block(block, base, out, 0, false, true, false);
 }

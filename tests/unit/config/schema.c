@@ -153,6 +153,27 @@ static void the_keys_of_check_protocols_exist(void **state)
 	}
 }
 
+/* A block that names its protocols speaks for all keys in it. */
+static void assert_keys_name_protocols(const struct lb_schema_block *block)
+{
+	for (size_t i = 0; i < block->count; i++) {
+		const struct lb_schema_key *key = &block->keys[i];
+
+		if (key->block && !key->holds)
+			assert_keys_name_protocols(key->block);
+		else if (!key->holds)
+			fail_msg("`%s` needs TCP_UDP, TCP_ONLY() or UDP_ONLY() in config/schema.c",
+				 key->name);
+		else if (key->harmless && key->list)
+			fail_msg("`%s` is a list, which cannot be ignored", key->name);
+	}
+}
+
+static void every_key_of_a_rule_says_whether_it_holds_for_udp(void **state)
+{
+	assert_keys_name_protocols(&lb_schema_rule);
+}
+
 int main(void)
 {
 	const struct CMUnitTest tests[] = {
@@ -163,6 +184,7 @@ int main(void)
 		cmocka_unit_test(a_key_is_found_where_it_belongs),
 		cmocka_unit_test(expectations_read_like_sentences),
 		cmocka_unit_test(the_keys_of_check_protocols_exist),
+		cmocka_unit_test(every_key_of_a_rule_says_whether_it_holds_for_udp),
 	};
 
 	return cmocka_run_group_tests(tests, NULL, NULL);
