@@ -17,6 +17,7 @@
 #include "nat/flows.h"
 #include "session/collect.h"
 #include "session/stalled.h"
+#include "udp/udp.h"
 
 struct lb_worker {
 	struct lb_worker_opts opts;
@@ -212,6 +213,8 @@ void lb_worker_visit_listeners(struct lb_worker *w,
 			       void (*fn)(void *arg, const struct lb_addr *addr, int fd), void *arg)
 {
 	lb_listeners_visit(&w->listeners, fn, arg);
+	if (w->env.udp)
+		lb_udp_visit_listeners(w->env.udp, fn, arg);
 }
 
 void lb_worker_visit_rules(struct lb_worker *w,
@@ -392,6 +395,8 @@ static void worker_cut_sessions(struct lb_worker *w, uint32_t index, void *arg)
 	const struct worker_cut *cut = arg;
 
 	lb_session_close_all(&w->env, cut->which, cut->reason);
+	if (w->env.udp)
+		lb_udp_select(w->env.udp, cut->which, cut->reason, true);
 }
 
 static void worker_cut_grafts(struct lb_worker *w, uint32_t index, void *arg)
@@ -433,7 +438,7 @@ size_t lb_worker_check_sessions(struct lb_worker *w, struct lb_flows which, enum
 
 	if (cut && n)
 		lb_session_close_all(&w->env, which, reason);
-	return n;
+	return n + (w->env.udp ? lb_udp_select(w->env.udp, which, reason, cut) : 0);
 }
 
 size_t lb_worker_check_grafts(struct lb_worker *w, struct lb_flows which, enum lb_reason reason,
@@ -453,6 +458,8 @@ static void worker_do_stop(void *arg)
 	if (w->env.flow_table)
 		lb_flow_table_cut(w->env.flow_table, LB_FLOWS_ALL, LB_REASON_DRAINED);
 	worker_stop_nat(w);
+	if (w->env.udp)
+		lb_udp_stop(w->env.udp);
 	lb_loop_stop(w->env.carrier.loop);
 }
 
@@ -475,6 +482,7 @@ void lb_worker_free(struct lb_worker **pw)
 	*pw = NULL;
 	if (w->env.carrier.loop) {
 		lb_listeners_stop(&w->listeners, false);
+		lb_udp_free(&w->env.udp);
 		lb_way_back_probes_fini(&w->env);
 		lb_nat_flows_stop(w->env.nat_flows);
 		lb_flow_table_free(&w->env.flow_table);

@@ -146,6 +146,8 @@ size_t lb_flow_line(const struct lb_flow_record *r, enum lb_log_format format, c
 
 	line_add_time(&t, r->ago_ms);
 	line_add_string(&t, "rule", r->rule);
+	if (r->udp)
+		line_add_string(&t, "protocol", "udp");
 	line_add_string(&t, "client", lb_addr_format(r->client, addr));
 	if (r->sni && *r->sni)
 		line_add_string(&t, "sni", r->sni);
@@ -165,6 +167,10 @@ size_t lb_flow_line(const struct lb_flow_record *r, enum lb_log_format format, c
 		line_add_string(&t, "detail", r->detail);
 	line_add_number(&t, "up", r->bytes[0]);
 	line_add_number(&t, "down", r->bytes[1]);
+	if (r->udp) {
+		line_add_number(&t, "datagrams_up", r->datagrams[0]);
+		line_add_number(&t, "datagrams_down", r->datagrams[1]);
+	}
 	line_add_number(&t, "duration_ms", r->duration_ms);
 	line_add_ms(&t, "connect_ms", r->connected, r->connect_us);
 	line_add_ms(&t, "first_byte_ms", r->answered, r->first_byte_us);

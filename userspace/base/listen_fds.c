@@ -21,8 +21,8 @@
 #define NAME_BYTES 64
 
 struct entry {
-	int fd; /* -1: lb_listen_fds_get() has returned it */
-	bool listens;
+	int fd;              /* -1: lb_listen_fds_get() has returned it */
+	int protocol;        /* IPPROTO_TCP or IPPROTO_UDP; 0: it is no listener */
 	struct lb_addr addr; /* where it listens */
 	char name[NAME_BYTES];
 };
@@ -52,15 +52,21 @@ static bool fds_has_option(int fd, int option, int wanted)
 	return !getsockopt(fd, SOL_SOCKET, option, &value, &len) && value == wanted;
 }
 
-/* Whether <fd> is a TCP socket that listens; *addr is then its address. */
-static bool fds_listens_at(int fd, struct lb_addr *addr)
+/* Returns the protocol of <fd> if it is a listener, else 0. *addr is then its address. */
+static int fds_listens_at(int fd, struct lb_addr *addr)
 {
 	socklen_t len = sizeof(*addr);
 
 	memset(addr, 0, sizeof(*addr));
-	return fds_has_option(fd, SO_TYPE, SOCK_STREAM) && fds_has_option(fd, SO_ACCEPTCONN, 1) &&
-	       fds_has_option(fd, SO_PROTOCOL, IPPROTO_TCP) && !getsockname(fd, &addr->sa, &len) &&
-	       (addr->sa.sa_family == AF_INET || addr->sa.sa_family == AF_INET6);
+	if (getsockname(fd, &addr->sa, &len) ||
+	    (addr->sa.sa_family != AF_INET && addr->sa.sa_family != AF_INET6))
+		return 0;
+	if (fds_has_option(fd, SO_TYPE, SOCK_DGRAM) && fds_has_option(fd, SO_PROTOCOL, IPPROTO_UDP))
+		return lb_addr_port(addr) ? IPPROTO_UDP : 0;
+	if (fds_has_option(fd, SO_TYPE, SOCK_STREAM) &&
+	    fds_has_option(fd, SO_PROTOCOL, IPPROTO_TCP))
+		return fds_has_option(fd, SO_ACCEPTCONN, 1) ? IPPROTO_TCP : 0;
+	return 0;
 }
 
 int lb_listen_fds_add(struct lb_listen_fds *l, int fd, const char *name)
@@ -73,7 +79,7 @@ int lb_listen_fds_add(struct lb_listen_fds *l, int fd, const char *name)
 	e = &grown[l->count++];
 	*e = (struct entry){.fd = fd};
 	(void)snprintf(e->name, sizeof(e->name), "%s", name);
-	e->listens = fds_listens_at(fd, &e->addr);
+	e->protocol = fds_listens_at(fd, &e->addr);
 	return 0;
 }
 
@@ -119,12 +125,13 @@ bool lb_listen_fds_were_stored(void)
 	return any_stored;
 }
 
-static struct entry *fds_find(const struct lb_listen_fds *l, const struct lb_addr *addr)
+static struct entry *fds_find(const struct lb_listen_fds *l, int protocol,
+			      const struct lb_addr *addr)
 {
 	for (size_t i = 0; l && i < l->count; i++) {
 		struct entry *e = &l->entries[i];
 
-		if (e->fd >= 0 && e->listens && lb_addr_equal(&e->addr, addr))
+		if (e->fd >= 0 && e->protocol == protocol && lb_addr_equal(&e->addr, addr))
 			return e;
 	}
 	return NULL;
@@ -132,22 +139,30 @@ static struct entry *fds_find(const struct lb_listen_fds *l, const struct lb_add
 
 int lb_listen_fds_get(struct lb_listen_fds *l, const struct lb_addr *addr)
 {
-	struct entry *e = fds_find(l, addr);
+	struct entry *e = fds_find(l, IPPROTO_TCP, addr);
+
+	return e ? LB_TAKE_FD(e->fd) : -ENOENT;
+}
+
+int lb_listen_fds_get_udp(struct lb_listen_fds *l, const struct lb_addr *addr)
+{
+	struct entry *e = fds_find(l, IPPROTO_UDP, addr);
 
 	return e ? LB_TAKE_FD(e->fd) : -ENOENT;
 }
 
 bool lb_listen_fds_has(const struct lb_listen_fds *l, const struct lb_addr *addr)
 {
-	return fds_find(l, addr);
+	return fds_find(l, IPPROTO_TCP, addr);
 }
 
 static void fds_tell_unwanted(const struct entry *e)
 {
 	char addr[LB_ADDR_STR_MAX];
 
-	if (e->listens)
-		lb_warn("listener %s, handed in at %s: no rule listens there; closed", e->name,
+	if (e->protocol)
+		lb_warn("%slistener %s, handed in at %s: no rule listens there; closed",
+			e->protocol == IPPROTO_UDP ? "UDP " : "", e->name,
 			lb_addr_format(&e->addr, addr));
 	else
 		lb_warn("descriptor %s, handed in: no TCP socket that listens; closed", e->name);

@@ -33,6 +33,9 @@ int lb_listen_fds_add(struct lb_listen_fds *l, int fd, const char *name);
  */
 int lb_listen_fds_get(struct lb_listen_fds *l, const struct lb_addr *addr);
 
+/* The same for a UDP socket that is bound to <addr>. */
+int lb_listen_fds_get_udp(struct lb_listen_fds *l, const struct lb_addr *addr);
+
 /* Whether lb_listen_fds_get() would find a socket for <addr>. NULL is fine. */
 bool lb_listen_fds_has(const struct lb_listen_fds *l, const struct lb_addr *addr);
 

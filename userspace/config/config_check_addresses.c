@@ -109,6 +109,11 @@ static void addresses_complain_listen(struct check *c, uint32_t rule, const stru
 			      "%s is taken by %s%s", lb_addr_format(listen, addr), text, name);
 }
 
+static bool addresses_share_protocol(const struct check *c, uint32_t rule, uint32_t other)
+{
+	return c->config->rules[rule].protocol == c->config->rules[other].protocol;
+}
+
 /* Compares an address of <rule> with those that are in the index, then adds it to the index. */
 static void addresses_check_address(struct check *c, uint32_t rule, const struct lb_addr *listen)
 {
@@ -116,7 +121,8 @@ static void addresses_check_address(struct check *c, uint32_t rule, const struct
 	uint32_t *alike = &c->first_alike[addresses_bucket_of(listen)], i;
 
 	for (i = *first; i != NONE; i = c->all[i].next) {
-		if (!lb_addr_overlap(listen, &c->all[i].addr))
+		if (!lb_addr_overlap(listen, &c->all[i].addr) ||
+		    !addresses_share_protocol(c, rule, c->all[i].rule))
 			continue;
 		if (c->all[i].rule == rule)
 			addresses_complain_listen(c, rule, listen, "another address of this rule",
@@ -126,7 +132,8 @@ static void addresses_check_address(struct check *c, uint32_t rule, const struct
 						  c->config->rules[c->all[i].rule].name);
 		break;
 	}
-	if (c->config->metrics_enabled && lb_addr_overlap(listen, &c->config->metrics_addr))
+	if (c->config->metrics_enabled && !lb_config_is_udp(&c->config->rules[rule]) &&
+	    lb_addr_overlap(listen, &c->config->metrics_addr))
 		addresses_complain_listen(c, rule, listen, "admin.metrics", "; move one of them");
 	c->all[c->count] = (struct listener){*listen, rule, *first, *alike};
 	if (i == NONE)
@@ -168,7 +175,8 @@ static void addresses_follow_target(struct check *c, struct origin origin, size_
 	for (uint32_t at = c->first_alike[bucket]; at != NONE; at = c->all[at].next_alike) {
 		uint32_t to = c->all[at].rule;
 
-		if (!addresses_reaches(target, &c->all[at].addr))
+		if (!addresses_reaches(target, &c->all[at].addr) ||
+		    !addresses_share_protocol(c, origin.rule, to))
 			continue;
 		if (to == origin.rule)
 			addresses_complain_backend(c, LB_CONFIG_ERROR, origin, index,

@@ -19,8 +19,10 @@
 #include "base/log.h"
 #include "service/internal.h"
 #include "service/rule.h"
+#include "service/udp.h"
 #include "session/accept.h"
 #include "session/listener.h"
+#include "udp/udp.h"
 #include "upgrade/takeover.h"
 #include "worker.h"
 
@@ -88,23 +90,25 @@ static int listen_find_socket(const struct listening *l, uint32_t worker)
 static int listen_add(struct listening *of, uint32_t worker, int fd)
 {
 	struct lb_pending_listeners *p = of->pending;
-	struct lb_pending_listener *grown;
-	struct lb_listener *l;
-	int err;
+	struct lb_pending_listener *grown, l = {.worker = worker};
+	int err = -ENOMEM;
 
 	if (fd < 0)
 		return fd;
 	grown = realloc(p->all, (p->count + 1) * sizeof(*grown));
 	if (grown)
 		p->all = grown;
-	err = grown ? lb_listener_new(&l, of->rule, of->addr, fd) : -ENOMEM;
+	if (grown && lb_config_is_udp(of->rule->config))
+		err = lb_udp_listener_new(&l.udp, of->rule, of->addr, fd);
+	else if (grown)
+		err = lb_listener_new(&l.listener, of->rule, of->addr, fd);
 	if (err) {
 		close(fd);
 		return err;
 	}
 	if (of->mss)
-		lb_listener_limit_segments(l, of->mss);
-	p->all[p->count++] = (struct lb_pending_listener){worker, l};
+		lb_listener_limit_segments(l.listener, of->mss);
+	p->all[p->count++] = l;
 	return 0;
 }
 
@@ -173,6 +177,25 @@ static int listen_open_address(struct listening l, struct lb_takeover *before)
 	return err;
 }
 
+static int listen_open_udp(struct listening l)
+{
+	LB_AUTO_CLOSE int fd = lb_listen_fds_get_udp(l.handed, l.addr);
+	char addr[LB_ADDR_STR_MAX];
+	bool handed = fd >= 0;
+	int err = handed ? lb_accept_adopt_any(fd) : 0;
+
+	if (!handed)
+		fd = lb_udp_bind(l.addr, l.s->shares);
+	if (!err)
+		err = listen_add(&l, lb_service_udp_worker(l.s), LB_TAKE_FD(fd));
+	if (err)
+		listen_log_refused(l.rule, l.addr, err);
+	else if (handed && !l.takeover)
+		lb_info("rule %s: the listener at %s was handed in", l.rule->config->name,
+			lb_addr_format(l.addr, addr));
+	return err;
+}
+
 int lb_listen_open(struct lb_pending_listeners *pending, struct lb_service *s,
 		   struct lb_listen_fds *handed, struct lb_takeover *before)
 {
@@ -185,7 +208,8 @@ int lb_listen_open(struct lb_pending_listeners *pending, struct lb_service *s,
 		for (size_t i = 0; i < l.rule->config->addresses_count && !err; i++) {
 			l.addr = &l.rule->config->addresses[i];
 			l.first = pending->count;
-			err = listen_open_address(l, before);
+			err = lb_config_is_udp(l.rule->config) ? listen_open_udp(l)
+							       : listen_open_address(l, before);
 		}
 	}
 	return err;
@@ -203,7 +227,10 @@ static void listen_start(struct lb_worker *w, uint32_t index, void *arg)
 
 		if (pending->all[i].worker != index)
 			continue;
-		err = lb_worker_listen(w, &pending->all[i].listener);
+		if (pending->all[i].udp)
+			err = lb_udp_listen(lb_worker_env(w)->udp, &pending->all[i].udp);
+		else
+			err = lb_worker_listen(w, &pending->all[i].listener);
 		if (err)
 			lb_err("worker %u cannot listen: %s", index, strerror(-err));
 	}
@@ -219,15 +246,17 @@ int lb_listen_accept(struct lb_pending_listeners *pending, struct lb_service *s,
 		for (uint32_t i = 0; i < s->workers_count; i++)
 			listen_start(s->workers[i], i, pending);
 	for (size_t i = 0; i < pending->count; i++)
-		err = pending->all[i].listener ? -ENOMEM : err;
+		err = pending->all[i].listener || pending->all[i].udp ? -ENOMEM : err;
 	lb_listen_close(pending);
 	return err;
 }
 
 void lb_listen_close(struct lb_pending_listeners *pending)
 {
-	for (size_t i = 0; i < pending->count; i++)
+	for (size_t i = 0; i < pending->count; i++) {
 		lb_listener_free(&pending->all[i].listener);
+		lb_udp_listener_free(&pending->all[i].udp);
+	}
 	free(pending->all);
 	*pending = (struct lb_pending_listeners){0};
 }

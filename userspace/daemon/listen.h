@@ -1,8 +1,8 @@
 /* SPDX-License-Identifier: MIT */
 /*
  * Opens the listening sockets when the daemon starts. Each worker has a socket of its own at every
- * rule's address. Sockets that were handed to this process are used first. All sockets are open
- * before any worker accepts clients. Main thread.
+ * TCP rule's address; a UDP rule's address has one socket. Sockets that were handed to this process
+ * are used first. All sockets are open before any worker accepts clients. Main thread.
  */
 #ifndef LB_DAEMON_LISTEN_H
 #define LB_DAEMON_LISTEN_H
@@ -15,12 +15,14 @@ struct lb_listen_fds;
 struct lb_listener;
 struct lb_service;
 struct lb_takeover;
+struct lb_udp_listener;
 
 /* Sockets that listen while their workers do not accept clients yet. All zero: an empty list. */
 struct lb_pending_listeners {
 	struct lb_pending_listener {
 		uint32_t worker;
 		struct lb_listener *listener; /* owned; NULL: the worker has it */
+		struct lb_udp_listener *udp;  /* the same, for a UDP rule */
 	} * all;
 	size_t count;
 };

@@ -50,6 +50,7 @@
 #include "service/sources.h"
 #include "service/steering.h"
 #include "service/tls.h"
+#include "service/udp.h"
 #include "session/accept.h"
 #include "tls/shared_tickets.h"
 #include "upgrade/release.h"
@@ -126,10 +127,12 @@ static int start_build_rules(struct lb_service *s)
 
 /* --- the kernel's part ------------------------------------------------------------------------ */
 
+/* Whether a TCP rule asks for <path>. */
 static bool start_asks_for(const struct lb_config *config, enum lb_carrier_id path)
 {
 	for (size_t i = 0; i < config->rules_count; i++)
-		if (lb_rule_paths(&config->rules[i]).asked >= path)
+		if (!lb_config_is_udp(&config->rules[i]) &&
+		    lb_rule_paths(&config->rules[i]).asked >= path)
 			return true;
 	return false;
 }
@@ -646,7 +649,11 @@ static int start_bring_up(struct start *start, struct lb_listen_fds *listen_fds)
 	err = start_open_log(s);
 	if (err)
 		return err;
-	err = start_build_workers(start);
+	err = lb_service_open_udp(s, s->config);
+	if (!err)
+		err = start_build_workers(start);
+	if (!err)
+		err = lb_service_run_udp(s);
 	if (err)
 		return err;
 	err = lb_listen_open(&start->listeners, s, listen_fds, takeover);

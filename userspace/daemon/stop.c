@@ -28,6 +28,7 @@
 #include "service/internal.h"
 #include "service/rule.h"
 #include "tls/shared_tickets.h"
+#include "udp/store.h"
 #include "upgrade/state.h"
 #include "worker.h"
 
@@ -106,6 +107,7 @@ void lb_stop_free(struct lb_service **ps)
 		lb_worker_free(&s->workers[i]);
 	free(s->workers);
 	free(s->envs);
+	lb_udp_store_close(&s->udp_store);
 	lb_access_log_close(&s->access_log);
 	lb_nat_flows_free(&s->nat.flows);
 	lb_nat_backends_free(&s->nat.backends);

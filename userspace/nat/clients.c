@@ -18,7 +18,7 @@ static bool clients_need_kernel(const struct lb_nat_env *env, const struct lb_ru
 {
 	if (!rule->config || !rule->config->client_connection_limit)
 		return false;
-	return lb_rule_why_not(rule->config, LB_CARRIER_NAT) == LB_WHY_NONE ||
+	return lb_rule_suits_tcp_nat(rule->config) ||
 	       __atomic_load_n(&lb_nat_rule(env->nat, rule->index)->first, __ATOMIC_RELAXED);
 }
 

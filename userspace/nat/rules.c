@@ -86,7 +86,8 @@ struct lb_nat_rules {
 bool lb_nat_is_named(const struct lb_config *config)
 {
 	for (size_t i = 0; i < config->rules_count; i++)
-		if (config->rules[i].acceleration == LB_ACCELERATION_NAT)
+		if (config->rules[i].acceleration == LB_ACCELERATION_NAT &&
+		    !lb_config_is_udp(&config->rules[i]))
 			return true;
 	return false;
 }
@@ -94,7 +95,7 @@ bool lb_nat_is_named(const struct lb_config *config)
 bool lb_nat_is_wanted(const struct lb_config *config)
 {
 	for (size_t i = 0; i < config->rules_count; i++)
-		if (lb_rule_why_not(&config->rules[i], LB_CARRIER_NAT) == LB_WHY_NONE)
+		if (lb_rule_suits_tcp_nat(&config->rules[i]))
 			return true;
 	return lb_nat_is_named(config);
 }
@@ -539,8 +540,7 @@ static bool nat_belongs_here(const struct lb_nat_rules *n, size_t i)
 
 	/* Without ports of its own, the path is only there to end the flows that it has. */
 	return lb_nat_config(n->env->nat)->port_min && rule->config && !rule->of &&
-	       !n->env->is_gone(n->env, i) &&
-	       lb_rule_why_not(rule->config, LB_CARRIER_NAT) == LB_WHY_NONE;
+	       !n->env->is_gone(n->env, i) && lb_rule_suits_tcp_nat(rule->config);
 }
 
 /* Other listeners have no witness, so that their connections pay nothing for it. */

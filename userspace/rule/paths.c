@@ -26,3 +26,8 @@ enum lb_why lb_rule_why_not(const struct lb_rule_config *config, enum lb_carrier
 
 	return path > paths.asked ? LB_WHY_CONFIGURED : paths.obstacle[path];
 }
+
+bool lb_rule_suits_tcp_nat(const struct lb_rule_config *config)
+{
+	return !lb_config_is_udp(config) && lb_rule_why_not(config, LB_CARRIER_NAT) == LB_WHY_NONE;
+}

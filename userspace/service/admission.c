@@ -188,11 +188,12 @@ void lb_admission_change_fini(struct lb_admission_change *c)
 
 /*
  * Whether the kernel may check the clients of a rule. Behind a proxy it may not: the packets have
- * the address of the proxy, not of the client.
+ * the address of the proxy, not of the client. It checks SYNs only, so not those of UDP either.
  */
 static bool admission_may_use_kernel(const struct lb_rule_config *c)
 {
-	return !c->accept_proxy_protocol_count && (c->rate_limit.enabled || admission_has_lists(c));
+	return !c->accept_proxy_protocol_count && !lb_config_is_udp(c) &&
+	       (c->rate_limit.enabled || admission_has_lists(c));
 }
 
 /*

@@ -184,10 +184,13 @@ static int apply_index_addresses(struct plan *p)
 	int err = 0;
 
 	for (size_t i = 0; i < s->rules_count && !err; i++)
-		if (s->rules[i].config && !s->states[i].gone_ms)
+		if (s->rules[i].config && !s->states[i].gone_ms &&
+		    !lb_config_is_udp(s->rules[i].config))
 			err = lb_addresses_add(&p->was, s->rules[i].config, &s->rules[i]);
 	for (size_t i = 0; i < p->fresh->rules_count && !err; i++)
-		err = lb_addresses_add(&p->is, &p->fresh->rules[i], p->targets[i].change.rule);
+		if (!lb_config_is_udp(&p->fresh->rules[i]))
+			err = lb_addresses_add(&p->is, &p->fresh->rules[i],
+					       p->targets[i].change.rule);
 	lb_addresses_sort(&p->was);
 	lb_addresses_sort(&p->is);
 	return err;
@@ -250,7 +253,8 @@ static int apply_prepare(struct plan *p)
 	p->prepared = true;
 	err = lb_backends_prepare(p->s->backends, p->changes, p->count);
 	for (size_t i = 0; i < p->fresh->rules_count && !err; i++)
-		err = apply_prepare_listeners(p, &p->targets[i], &p->fresh->rules[i]);
+		if (!lb_config_is_udp(&p->fresh->rules[i]))
+			err = apply_prepare_listeners(p, &p->targets[i], &p->fresh->rules[i]);
 	return err;
 }
 

@@ -25,6 +25,7 @@ struct lb_tls_secrets;
 struct lb_port_pool;
 struct lb_sockmap_slots;
 struct lb_steer;
+struct lb_udp_store;
 struct lb_worker;
 
 /* How many rules and routes there may be, retired ones that still have flows included. */
@@ -80,6 +81,7 @@ struct lb_service {
 	struct lb_buckets *buckets;     /* NULL: no rule limits the bandwidth */
 	struct lb_same_host *same_host; /* NULL: same_host_bypass is not in service */
 	struct lb_steer *steer;         /* NULL: no configuration has had `source: client` */
+	struct lb_udp_store *udp_store; /* NULL: no configuration has had a UDP rule */
 	struct lb_flow_limits limits;
 	struct lb_tls_secrets *secrets;
 	struct lb_access_log *access_log;       /* NULL: there is no access log */

@@ -152,7 +152,8 @@ void lb_path_watch_tell(struct lb_path_watch *w, const struct lb_service *s)
 
 		if (!r)
 			continue;
-		w->wanted |= lb_rule_paths(s->rules[i].config).asked == LB_CARRIER_NAT;
+		w->wanted |= !lb_config_is_udp(s->rules[i].config) &&
+			     lb_rule_paths(s->rules[i].config).asked == LB_CARRIER_NAT;
 		path = lb_rule_path(s, &s->rules[i]);
 		if (path.why == LB_WHY_CHANGING ||
 		    (r->has_told && path.carrier == r->told.carrier && path.why == r->told.why))

@@ -109,7 +109,8 @@ int lb_rule_segment(const struct lb_service *s, const struct lb_rule *rule)
 {
 	const struct lb_rule_config *config = rule->config;
 
-	if (!s->grafts || lb_rule_paths(config).asked < LB_CARRIER_GRAFT)
+	if (!s->grafts || lb_config_is_udp(config) ||
+	    lb_rule_paths(config).asked < LB_CARRIER_GRAFT)
 		return 0;
 	return rule_least_segment(s, rule, config->sni_count);
 }
@@ -194,6 +195,9 @@ int lb_rule_prepare(struct lb_service *s, struct lb_rule_change *c, const struct
 	struct lb_rule *rule = rule_find(s, config->name, of);
 	int err;
 
+	/* Flows cannot change their protocol, so that makes it another rule. */
+	if (rule && rule->config->protocol != config->protocol)
+		rule = NULL;
 	c->config = config;
 	c->rule = rule;
 	c->admission.limits = lb_cluster_limits(s->cluster);

@@ -35,7 +35,8 @@ struct rules {
 
 static bool same_host_is_served(const struct rules *r, size_t i)
 {
-	return r->all[i].config && r->all[i].pool && !(r->states && r->states[i].gone_ms);
+	return r->all[i].config && r->all[i].pool && !lb_config_is_udp(r->all[i].config) &&
+	       !(r->states && r->states[i].gone_ms);
 }
 
 /* Counts listeners and backends of the rules whose key says <least> or more. */
@@ -84,7 +85,7 @@ static int same_host_name_rules(struct lb_same_host *h, const struct rules *r,
 
 bool lb_same_host_covers_rule(struct lb_same_host *h, const struct lb_rule_config *config)
 {
-	for (size_t i = 0; i < config->addresses_count; i++)
+	for (size_t i = 0; i < config->addresses_count && !lb_config_is_udp(config); i++)
 		if (lb_same_host_covers(h, &config->addresses[i]))
 			return true;
 	return false;
@@ -121,7 +122,7 @@ static int same_host_mark_rules(struct lb_same_host *h, const struct rules *r,
 		struct lb_rule *rule = &r->all[i];
 		bool fresh = false;
 
-		if (rule->config && rule->pool)
+		if (rule->config && rule->pool && !lb_config_is_udp(rule->config))
 			err = same_host_mark_rule(h, rule, &fresh);
 		if (fresh && rule->config->same_host_bypass < least)
 			lb_info("rule %s shares an address with same_host_bypass of another rule",

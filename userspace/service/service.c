@@ -48,8 +48,12 @@ void lb_service_set_limits(struct lb_service *s)
 	};
 
 	/* Removed rules and routes have no listeners. */
-	for (size_t i = 0; i < s->config->rules_count; i++)
-		needs.listeners += (uint64_t)s->workers_count * s->config->rules[i].addresses_count;
+	for (size_t i = 0; i < s->config->rules_count; i++) {
+		const struct lb_rule_config *rule = &s->config->rules[i];
+
+		needs.listeners +=
+			rule->addresses_count * (lb_config_is_udp(rule) ? 1 : s->workers_count);
+	}
 	lb_fd_budget_set(&s->limits.fds, lb_fds_raise_limit(), lb_fds_open(), &needs);
 }
 

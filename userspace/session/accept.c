@@ -105,20 +105,30 @@ static bool accept_takes_both_families(int fd)
 	       (getsockopt(fd, IPPROTO_IPV6, IPV6_V6ONLY, &only, &size) || !only);
 }
 
-int lb_accept_adopt(int fd)
+int lb_accept_adopt_any(int fd)
 {
-	const int one = 1;
 	int flags = fcntl(fd, F_GETFL);
 
 	if (accept_takes_both_families(fd))
 		return -EAFNOSUPPORT;
+	if (flags < 0 || fcntl(fd, F_SETFL, flags | O_NONBLOCK) || fcntl(fd, F_SETFD, FD_CLOEXEC))
+		return -errno;
+	return 0;
+}
+
+int lb_accept_adopt(int fd)
+{
+	const int one = 1;
+	int err = lb_accept_adopt_any(fd);
+
+	if (err)
+		return err;
 	/*
 	 * SO_REUSEPORT is set after bind(2), but the other workers' sockets can still be bound
 	 * beside this one. The kernel checks the option's current value, and creates the reuseport
 	 * group when the second socket is added (6.1: inet_csk_bind_conflict, reuseport_add_sock).
 	 */
-	if (flags < 0 || fcntl(fd, F_SETFL, flags | O_NONBLOCK) || fcntl(fd, F_SETFD, FD_CLOEXEC) ||
-	    setsockopt(fd, IPPROTO_TCP, TCP_NODELAY, &one, sizeof(one)) ||
+	if (setsockopt(fd, IPPROTO_TCP, TCP_NODELAY, &one, sizeof(one)) ||
 	    setsockopt(fd, SOL_SOCKET, SO_OOBINLINE, &one, sizeof(one)) ||
 	    setsockopt(fd, SOL_SOCKET, SO_REUSEADDR, &one, sizeof(one)) ||
 	    setsockopt(fd, SOL_SOCKET, SO_REUSEPORT, &one, sizeof(one)))

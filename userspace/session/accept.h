@@ -43,6 +43,8 @@ int lb_accept_open(const struct lb_addr *addr, bool exclusive);
  * Returns 0 or -errno; -EAFNOSUPPORT: the socket would accept IPv4 clients at an IPv6 address.
  */
 int lb_accept_adopt(int fd);
+/* The part of that which a UDP socket needs too. */
+int lb_accept_adopt_any(int fd);
 
 /*
  * Begins to accept connections from <fd>, which listens at <port> and which it takes over. Returns

@@ -18,6 +18,7 @@
 struct lb_flow_table;
 struct lb_nat_flows;
 struct lb_steer;
+struct lb_udp;
 
 /* Whether the kernel can encrypt what is sent over TLS (kTLS). */
 enum lb_ktls { LB_KTLS_UNTRIED, LB_KTLS_MISSING, LB_KTLS_IN_SERVICE };
@@ -54,6 +55,7 @@ struct lb_flow_env {
 	struct lb_walk stalled;           /* how far stalled.c has looked */
 	struct lb_flow_table *flow_table; /* one worker has it; NULL in the others */
 	struct lb_nat_flows *nat_flows;   /* the same worker has it; NULL: the path is off */
+	struct lb_udp *udp;               /* the last worker may have it; NULL in the others */
 	struct lb_wakeup_queue wakeups;   /* sessions whose wait for a backend is over */
 };
 

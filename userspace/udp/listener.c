@@ -19,6 +19,26 @@ static void listener_widen(int fd, int forced, int capped)
 		(void)setsockopt(fd, SOL_SOCKET, capped, &bytes, sizeof(bytes));
 }
 
+static int listener_set(int fd, int level, int name, int value)
+{
+	return setsockopt(fd, level, name, &value, sizeof(value)) ? -errno : 0;
+}
+
+int lb_udp_bind(const struct lb_addr *addr, bool shared)
+{
+	LB_AUTO_CLOSE int fd =
+		socket(addr->sa.sa_family, SOCK_DGRAM | SOCK_NONBLOCK | SOCK_CLOEXEC, 0);
+	const struct lb_udp_socket s = {fd, addr->sa.sa_family};
+
+	/* A datagram that comes before the socket is prepared would lack its destination. */
+	if (fd < 0 || lb_udp_socket_prepare(s) ||
+	    (shared && listener_set(fd, SOL_SOCKET, SO_REUSEPORT, 1)) ||
+	    (s.family == AF_INET6 && listener_set(fd, SOL_IPV6, IPV6_V6ONLY, 1)) ||
+	    bind(fd, &addr->sa, lb_addr_len(addr)))
+		return -errno;
+	return LB_TAKE_FD(fd);
+}
+
 int lb_udp_listener_new(struct lb_udp_listener **ret, const struct lb_rule *rule,
 			const struct lb_addr *addr, int fd)
 {
@@ -59,6 +79,17 @@ int lb_udp_listen(struct lb_udp *u, struct lb_udp_listener **pl)
 	*first = LB_TAKE_PTR(*pl);
 	lb_list_append(&u->listeners, &l->node);
 	return 0;
+}
+
+void lb_udp_visit_listeners(struct lb_udp *u,
+			    void (*fn)(void *arg, const struct lb_addr *addr, int fd), void *arg)
+{
+	lb_list_for_each (node, &u->listeners) {
+		const struct lb_udp_listener *l =
+			lb_container_of(node, struct lb_udp_listener, node);
+
+		fn(arg, &l->addr, l->socket.fd);
+	}
 }
 
 static void listener_free_closed(struct lb_task *t)

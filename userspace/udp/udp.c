@@ -41,7 +41,7 @@ int lb_udp_new(struct lb_udp **ret, const struct lb_udp_opts *opts)
 	return 0;
 }
 
-static void udp_stop(struct lb_udp *u)
+void lb_udp_stop(struct lb_udp *u)
 {
 	lb_udp_listeners_fini(u);
 	lb_udp_select(u, LB_FLOWS_ALL, LB_REASON_DRAINED, true);
@@ -58,7 +58,7 @@ void lb_udp_free(struct lb_udp **pu)
 	if (!u)
 		return;
 	if (u->ports)
-		udp_stop(u);
+		lb_udp_stop(u);
 	lb_udp_ports_free(&u->ports);
 	lb_udp_io_free(&u->io);
 	free(u->entries);

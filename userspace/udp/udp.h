@@ -23,13 +23,20 @@ struct lb_udp_opts {
 
 /* Returns 0 or -errno. It may be called before the worker runs. */
 int lb_udp_new(struct lb_udp **ret, const struct lb_udp_opts *opts);
-/* Closes all sockets, and ends the flows as `drained`. Does nothing for NULL inside. */
+/* Closes the listeners, and ends the flows as `drained`. */
+void lb_udp_stop(struct lb_udp *u);
+/* Stops <u> and closes all sockets. Does nothing for NULL inside. */
 void lb_udp_free(struct lb_udp **u);
 
 /* --- listeners -------------------------------------------------------------------------------- */
 
 struct lb_udp_listener;
 
+/*
+ * Returns a datagram socket that is bound to <addr>, or -errno. Unless it is <shared>, no other
+ * socket can have that address. Any thread.
+ */
+int lb_udp_bind(const struct lb_addr *addr, bool shared);
 /*
  * Makes a listener of <rule> with the datagram socket <fd>, which is bound to <addr>. It takes the
  * socket over on success. Returns 0 or -errno. Any thread.
@@ -40,6 +47,9 @@ int lb_udp_listener_new(struct lb_udp_listener **ret, const struct lb_rule *rule
 void lb_udp_listener_free(struct lb_udp_listener **pl);
 /* Reads the listener from now on. On success <u> owns it, and *pl becomes NULL. 0 or -errno. */
 int lb_udp_listen(struct lb_udp *u, struct lb_udp_listener **pl);
+/* Calls fn(arg, addr, fd) for each listener. */
+void lb_udp_visit_listeners(struct lb_udp *u,
+			    void (*fn)(void *arg, const struct lb_addr *addr, int fd), void *arg);
 /* Gives each listener to the rule that <next> returns for its address. NULL closes it. */
 void lb_udp_hand_listeners(struct lb_udp *u,
 			   const struct lb_rule *(*next)(const struct lb_addr *addr, void *arg),

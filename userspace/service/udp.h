@@ -1,0 +1,25 @@
+/* SPDX-License-Identifier: MIT */
+/*
+ * Brings udp/ into service: its table, and its part of the last worker. A daemon has neither until
+ * a configuration has a rule with `protocol: udp`. Main thread.
+ */
+#ifndef LB_SERVICE_UDP_H
+#define LB_SERVICE_UDP_H
+
+#include "service/internal.h"
+
+/* Worker 0 has the grafted flows of TCP, so UDP takes the other end. */
+static inline uint32_t lb_service_udp_worker(const struct lb_service *s)
+{
+	return s->workers_count - 1;
+}
+
+/*
+ * Opens the table if <config> is the first to need it. Workers need not be there yet. Returns 0, or
+ * -errno after a message.
+ */
+int lb_service_open_udp(struct lb_service *s, const struct lb_config *config);
+/* Gives the table, if there is one, to its worker. Returns 0, or -errno after a message. */
+int lb_service_run_udp(struct lb_service *s);
+
+#endif
