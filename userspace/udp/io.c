@@ -17,6 +17,8 @@
 /* The largest datagram fits. The cache line more keeps the buffers in different cache sets. */
 #define BUFFER_BYTES (65536u + 64u)
 #define QUEUE_MAX    BUFFERS
+/* Many flows share the buffers of a socket. These hold some thousand small datagrams. */
+#define SOCKET_BYTES (4 << 20)
 
 union io_control {
 	struct cmsghdr align;
@@ -64,10 +66,21 @@ static int io_turn_on(int fd, int level, int name)
 	return setsockopt(fd, level, name, &(int){1}, sizeof(int)) ? -errno : 0;
 }
 
+/* With CAP_NET_ADMIN, <forced> exceeds net.core.rmem_max or wmem_max. */
+static void io_widen(int fd, int forced, int capped)
+{
+	const int bytes = SOCKET_BYTES;
+
+	if (setsockopt(fd, SOL_SOCKET, forced, &bytes, sizeof(bytes)))
+		(void)setsockopt(fd, SOL_SOCKET, capped, &bytes, sizeof(bytes));
+}
+
 int lb_udp_socket_prepare(struct lb_udp_socket s)
 {
 	int err = io_turn_on(s.fd, SOL_IP, IP_RECVTOS);
 
+	io_widen(s.fd, SO_RCVBUFFORCE, SO_RCVBUF);
+	io_widen(s.fd, SO_SNDBUFFORCE, SO_SNDBUF);
 	/* Without GRO the kernel splits the datagrams itself. */
 	(void)io_turn_on(s.fd, SOL_UDP, UDP_GRO);
 	if (err)

@@ -38,7 +38,10 @@ struct lb_udp_socket {
 	int family;
 };
 
-/* Makes a socket report what struct lb_udp_message needs. Returns 0 or -errno. Any thread. */
+/*
+ * Gives a socket large buffers, and makes it report what struct lb_udp_message needs. Returns 0 or
+ * -errno. Any thread.
+ */
 int lb_udp_socket_prepare(struct lb_udp_socket s);
 
 struct lb_udp_io;

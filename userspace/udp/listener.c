@@ -7,18 +7,6 @@
 #include "base/cleanup.h"
 #include "udp/internal.h"
 
-/* All clients of a listener share its buffers. These hold some thousand small datagrams. */
-#define BUFFER_BYTES (4 << 20)
-
-/* With CAP_NET_ADMIN, <forced> exceeds net.core.rmem_max or wmem_max. */
-static void listener_widen(int fd, int forced, int capped)
-{
-	const int bytes = BUFFER_BYTES;
-
-	if (setsockopt(fd, SOL_SOCKET, forced, &bytes, sizeof(bytes)))
-		(void)setsockopt(fd, SOL_SOCKET, capped, &bytes, sizeof(bytes));
-}
-
 static int listener_set(int fd, int level, int name, int value)
 {
 	return setsockopt(fd, level, name, &value, sizeof(value)) ? -errno : 0;
@@ -51,8 +39,6 @@ int lb_udp_listener_new(struct lb_udp_listener **ret, const struct lb_rule *rule
 	l = calloc(1, sizeof(*l));
 	if (!l)
 		return -ENOMEM;
-	listener_widen(fd, SO_RCVBUFFORCE, SO_RCVBUF);
-	listener_widen(fd, SO_SNDBUFFORCE, SO_SNDBUF);
 	l->rule = rule;
 	l->addr = *addr;
 	l->socket = socket;
