@@ -3,7 +3,9 @@
 #include "udp/ports.h"
 
 #include <errno.h>
+#include <fcntl.h>
 #include <stdlib.h>
+#include <sys/param.h>
 #include <sys/random.h>
 #include <unistd.h>
 
@@ -12,11 +14,15 @@
 
 /* With this many sockets, a flow first tries their ports. Each costs the kernel about 3 KB. */
 #define OPEN_ENOUGH 4096u
-/* Random ports that a flow tries before it searches the whole range. */
+/* How many of those a flow tries before it searches the whole range. */
 #define DRAWS 16u
 /* After a search in vain, flows between the same addresses are refused for this time. */
 #define EXHAUSTED_MS    20u
 #define EXHAUSTED_SLOTS 256u
+/* A port that another program has is not tried again for this time. */
+#define FOREIGN_MS 1000u
+/* Most such ports that one search finds out about. Each costs some system calls. */
+#define FOREIGN_MAX 256u
 /* So often the sockets without flows are closed, and so many at a time. */
 #define TRIM_MS  250u
 #define TRIM_MAX 256u
@@ -24,6 +30,7 @@
 struct lb_udp_ports {
 	struct lb_udp_ports_opts opts;
 	int family; /* of the sockets: AF_INET6 serves both */
+	bool paused;
 	struct lb_timer trim;
 	uint32_t randoms_left;
 	uint32_t randoms[256];
@@ -53,7 +60,10 @@ static void ports_on_event(struct lb_watch *w, uint32_t events)
 {
 	struct lb_udp_port *port = lb_container_of(w, struct lb_udp_port, watch);
 
-	port->ports->opts.ready(port->ports->opts.arg, port, events);
+	if (port->ports->paused)
+		lb_udp_watch_pause(port->ports->opts.loop, w);
+	else
+		port->ports->opts.ready(port->ports->opts.arg, port, events);
 }
 
 static int ports_set(int fd, int level, int name, int value)
@@ -76,29 +86,49 @@ static int ports_bind(struct lb_udp_socket s, uint16_t number)
 	return 0;
 }
 
+int lb_udp_ports_add(struct lb_udp_ports *p, struct lb_udp_port_fd socket)
+{
+	struct lb_udp_port *port = &p->by_number[socket.number];
+	int err = lb_watch_add(p->opts.loop, &port->watch, socket.fd, EPOLLIN, ports_on_event);
+
+	if (err) {
+		close(socket.fd);
+		return err;
+	}
+	port->ports = p;
+	port->number = socket.number;
+	port->socket = (struct lb_udp_socket){socket.fd, p->family};
+	p->open[p->open_count++] = socket.number;
+	__atomic_store_n(&p->opts.fds->ports, p->open_count, __ATOMIC_RELAXED);
+	if (!p->trim.armed)
+		lb_timer_start(p->opts.loop, &p->trim, TRIM_MS);
+	return 0;
+}
+
+static bool ports_is_foreign(const struct lb_udp_ports *p, uint16_t number)
+{
+	uint64_t until_ms = p->by_number[number].foreign_until_ms;
+
+	return until_ms && lb_loop_now_ms(p->opts.loop) < until_ms;
+}
+
 /* Opens the socket of a port that has none. Returns 0 or -errno. */
 static int ports_open(struct lb_udp_ports *p, uint16_t number)
 {
 	LB_AUTO_CLOSE int fd = socket(p->family, SOCK_DGRAM | SOCK_NONBLOCK | SOCK_CLOEXEC, 0);
-	struct lb_udp_port *port = &p->by_number[number];
+	struct lb_udp_port_fd made = {.number = number};
 	int err;
 
 	if (fd < 0)
 		return -errno;
 	err = ports_bind((struct lb_udp_socket){fd, p->family}, number);
-	if (!err)
-		err = lb_watch_add(p->opts.loop, &port->watch, fd, EPOLLIN, ports_on_event);
+	/* EACCES: the port is below net.ipv4.ip_unprivileged_port_start, or a policy forbids it. */
+	if (err == -EADDRINUSE || err == -EACCES)
+		p->by_number[number].foreign_until_ms = lb_loop_now_ms(p->opts.loop) + FOREIGN_MS;
 	if (err)
 		return err;
-	port->ports = p;
-	port->number = number;
-	port->socket.family = p->family;
-	port->socket.fd = LB_TAKE_FD(fd);
-	p->open[p->open_count++] = number;
-	__atomic_store_n(&p->opts.fds->ports, p->open_count, __ATOMIC_RELAXED);
-	if (!p->trim.armed)
-		lb_timer_start(p->opts.loop, &p->trim, TRIM_MS);
-	return 0;
+	made.fd = LB_TAKE_FD(fd);
+	return lb_udp_ports_add(p, made);
 }
 
 /* Closes the socket of the port p->open[at]. */
@@ -118,14 +148,29 @@ static void ports_on_trim(struct lb_timer *t)
 	struct lb_udp_ports *p = lb_container_of(t, struct lb_udp_ports, trim);
 	uint32_t closed = 0;
 
-	for (uint32_t at = 0; at < p->open_count && closed < TRIM_MAX; at++) {
-		if (p->by_number[p->open[at]].flows)
+	for (uint32_t at = 0; at < p->open_count && closed < TRIM_MAX && !p->paused;) {
+		if (p->by_number[p->open[at]].flows) {
+			at++;
 			continue;
+		}
 		ports_close(p, at);
 		closed++;
 	}
 	if (p->open_count)
 		lb_timer_start(p->opts.loop, t, TRIM_MS);
+}
+
+/*
+ * Makes room for the sockets in the table of descriptors. Each time that it grows, a process with
+ * threads waits for an RCU grace period (expand_fdtable), and datagrams would wait with it.
+ */
+static void ports_grow_descriptors(const struct lb_udp_ports *p)
+{
+	LB_AUTO_CLOSE int any = socket(AF_UNIX, SOCK_DGRAM | SOCK_CLOEXEC, 0);
+	uint64_t budget = 2 * __atomic_load_n(&p->opts.fds->max, __ATOMIC_RELAXED);
+	int last = fcntl(any, F_DUPFD_CLOEXEC, (int)MIN(budget, p->opts.max - p->opts.min + 1u));
+
+	lb_cleanup_close(&last);
 }
 
 int lb_udp_ports_new(struct lb_udp_ports **ret, const struct lb_udp_ports_opts *opts)
@@ -139,51 +184,89 @@ int lb_udp_ports_new(struct lb_udp_ports **ret, const struct lb_udp_ports_opts *
 	p->opts = *opts;
 	p->family = family;
 	lb_timer_init(&p->trim, ports_on_trim);
+	ports_grow_descriptors(p);
 	*ret = p;
 	return 0;
 }
 
-void lb_udp_ports_free(struct lb_udp_ports **pp)
+void lb_udp_ports_close_all(struct lb_udp_ports *p)
 {
-	struct lb_udp_ports *p = LB_TAKE_PTR(*pp);
-
-	if (!p)
-		return;
 	while (p->open_count)
 		ports_close(p, 0);
 	lb_timer_stop(p->opts.loop, &p->trim);
-	free(p);
+}
+
+void lb_udp_ports_free(struct lb_udp_ports **p)
+{
+	if (*p)
+		lb_udp_ports_close_all(*p);
+	free(LB_TAKE_PTR(*p));
+}
+
+/* --- from one daemon to the next -------------------------------------------------------------- */
+
+void lb_udp_ports_pause(struct lb_udp_ports *p, bool on)
+{
+	p->paused = on;
+	for (uint32_t at = 0; !on && at < p->open_count; at++)
+		lb_udp_watch_resume(p->opts.loop, &p->by_number[p->open[at]].watch);
+}
+
+uint32_t lb_udp_ports_list(const struct lb_udp_ports *p, struct lb_udp_port_fd *ret)
+{
+	uint32_t count = 0;
+
+	for (uint32_t at = 0; at < p->open_count; at++) {
+		const struct lb_udp_port *port = &p->by_number[p->open[at]];
+
+		if (port->flows)
+			ret[count++] = (struct lb_udp_port_fd){port->socket.fd, port->number};
+	}
+	return count;
+}
+
+struct lb_udp_port *lb_udp_ports_adopt(struct lb_udp_ports *p, uint16_t number)
+{
+	struct lb_udp_port *port = &p->by_number[number];
+
+	if (!port->ports && (ports_is_foreign(p, number) ||
+			     !lb_fd_budget_allows_port(p->opts.fds, true) || ports_open(p, number)))
+		return NULL;
+	port->flows++;
+	return port;
 }
 
 /* --- drawing ---------------------------------------------------------------------------------- */
 
-/*
- * Whether a flow with <key> can have the port <number>. Opens its socket if *may_open, and clears
- * that when this host has no more sockets to give.
- */
+/* Whether a flow with <key> can have the port <number>. *binds: how many it may still try. */
 static bool ports_try(struct lb_udp_ports *p, struct lb_udp_key *key, uint16_t number,
-		      bool *may_open)
+		      uint32_t *binds)
 {
 	bool is_open = p->by_number[number].ports;
-	int err;
 
 	key->own_port = htons(number);
-	if ((!is_open && !*may_open) ||
+	if ((!is_open && (!*binds || ports_is_foreign(p, number))) ||
 	    lb_udp_table_find(&p->opts.table, 1, key) != LB_UDP_NO_ENTRY)
 		return false;
-	err = is_open ? 0 : ports_open(p, number);
-	if (err && err != -EADDRINUSE)
-		*may_open = false;
-	return !err;
+	if (is_open || !ports_open(p, number))
+		return true;
+	/* After any other error, this host has no more sockets to give. */
+	*binds = ports_is_foreign(p, number) ? *binds - 1 : 0;
+	return false;
 }
 
 static bool ports_find_among_open(struct lb_udp_ports *p, struct lb_udp_key *key)
 {
-	bool may_open = false;
+	uint32_t binds = 0;
 
-	for (uint32_t i = 0; i < DRAWS && p->open_count; i++)
-		if (ports_try(p, key, p->open[ports_random_below(p, p->open_count)], &may_open))
+	for (uint32_t i = 0; i < DRAWS && p->open_count; i++) {
+		uint16_t number = p->open[ports_random_below(p, p->open_count)];
+
+		/* An adopted flow may have a port of an earlier range. */
+		if (number >= p->opts.min && number <= p->opts.max &&
+		    ports_try(p, key, number, &binds))
 			return true;
+	}
 	return false;
 }
 
@@ -192,12 +275,12 @@ static bool ports_find_in_range(struct lb_udp_ports *p, struct lb_udp_key *key)
 {
 	uint32_t count = p->opts.max - p->opts.min + 1u;
 	uint32_t at = ports_random_below(p, count), step = ports_random_below(p, count) + 1;
-	bool may_open = lb_fd_budget_allows_port(p->opts.fds, true);
+	uint32_t binds = lb_fd_budget_allows_port(p->opts.fds, true) ? FOREIGN_MAX : 0;
 
 	while (lb_gcd(step, count) != 1)
 		step++;
 	for (uint32_t i = 0; i < count; i++, at = (at + step) % count)
-		if (ports_try(p, key, (uint16_t)(p->opts.min + at), &may_open))
+		if (ports_try(p, key, (uint16_t)(p->opts.min + at), &binds))
 			return true;
 	return false;
 }

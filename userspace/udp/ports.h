@@ -20,9 +20,17 @@ struct lb_udp_port {
 	struct lb_watch watch;
 	struct lb_udp_ports *ports;
 	struct lb_udp_socket socket;
-	uint32_t flows; /* resting ones too */
+	uint64_t foreign_until_ms; /* so long it counts as the port of another program */
+	uint32_t flows;            /* resting ones too */
 	uint16_t number;
 };
+
+/* The socket of a port, on its way from one daemon to the next. */
+struct lb_udp_port_fd {
+	int fd;
+	uint16_t number;
+};
+#define LB_UDP_PORTS_MAX (UINT16_MAX + 1u)
 
 struct lb_udp_ports_opts {
 	struct lb_loop *loop;
@@ -46,5 +54,37 @@ void lb_udp_ports_free(struct lb_udp_ports **p);
 struct lb_udp_port *lb_udp_ports_draw(struct lb_udp_ports *p, struct lb_udp_key *key);
 /* The flow has given up its port. Does nothing for NULL inside. */
 void lb_udp_ports_leave(struct lb_udp_port **port);
+
+/* --- from one daemon to the next -------------------------------------------------------------- */
+
+/* While the ports are paused, no socket is read or closed. */
+void lb_udp_ports_pause(struct lb_udp_ports *p, bool on);
+/* Writes the sockets that have flows to <ret>, and returns their number. They stay ours. */
+uint32_t lb_udp_ports_list(const struct lb_udp_ports *p, struct lb_udp_port_fd *ret);
+/* Closes all sockets, with flows or not. */
+void lb_udp_ports_close_all(struct lb_udp_ports *p);
+/* Takes <socket> over, or closes it on failure. Returns 0; -EEXIST: the port has one; or -errno. */
+int lb_udp_ports_add(struct lb_udp_ports *p, struct lb_udp_port_fd socket);
+/*
+ * Counts a flow that already has the port <number>, which may be outside of the range. Returns NULL
+ * if another program has the port now, or if there is no descriptor for it.
+ */
+struct lb_udp_port *lb_udp_ports_adopt(struct lb_udp_ports *p, uint16_t number);
+
+/*
+ * Silences a socket that has become ready during a pause. So a pause begins at once, however many
+ * sockets there are. EPOLLERR cannot be masked, but with EPOLLET each error is reported once.
+ */
+static inline void lb_udp_watch_pause(struct lb_loop *loop, struct lb_watch *w)
+{
+	if (w->events == EPOLLIN)
+		(void)lb_watch_modify(loop, w, EPOLLET);
+}
+
+static inline void lb_udp_watch_resume(struct lb_loop *loop, struct lb_watch *w)
+{
+	if (w->events != EPOLLIN)
+		(void)lb_watch_modify(loop, w, EPOLLIN);
+}
 
 #endif

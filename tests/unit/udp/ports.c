@@ -1,0 +1,253 @@
+/* SPDX-License-Identifier: MIT */
+/* The ports are those of the host, so no test counts on a certain one being free. */
+#include "udp/ports.h"
+
+#include <errno.h>
+#include <setjmp.h>
+#include <stdarg.h>
+#include <stdlib.h>
+#include <string.h>
+#include <unistd.h>
+
+#include <cmocka.h>
+
+#define ENTRIES 1024u
+#define FIRST   61100u
+
+static struct lb_udp_meta meta;
+static struct lb_udp_bucket buckets[2 * ENTRIES / LB_UDP_BUCKET_LOAD];
+static struct lb_udp_flow flows[ENTRIES];
+static const struct lb_udp_table table = {&meta, buckets, flows};
+
+static struct lb_loop *loop;
+static struct lb_fd_budget fds;
+static struct lb_udp_ports *ports;
+static uint32_t readable;
+
+static int setup(void **state)
+{
+	memset(&meta, 0, sizeof(meta));
+	memset(buckets, 0, sizeof(buckets));
+	memset(flows, 0, sizeof(flows));
+	fds = (struct lb_fd_budget){.max = 400};
+	readable = 0;
+	return lb_udp_table_format(&table, ENTRIES) || lb_loop_new(&loop);
+}
+
+static int teardown(void **state)
+{
+	lb_udp_ports_free(&ports);
+	lb_loop_free(loop);
+	return (int)fds.ports;
+}
+
+static void on_ready(void *arg, struct lb_udp_port *port, uint32_t events)
+{
+	readable += recv(port->socket.fd, NULL, 0, MSG_DONTWAIT) == 0;
+}
+
+static void make(uint16_t min, uint16_t max)
+{
+	const struct lb_udp_ports_opts opts = {loop, table, &fds, min, max, on_ready, NULL};
+
+	assert_int_equal(lb_udp_ports_new(&ports, &opts), 0);
+}
+
+/* Makes an open flow to the backend with this port. NULL: it has got no local port. */
+static struct lb_udp_port *draw(uint16_t backend)
+{
+	struct lb_udp_flow *f = &flows[meta.used];
+	struct lb_udp_port *port;
+
+	f->side[1].key = (struct lb_udp_key){.peer_port = htons(backend)};
+	port = lb_udp_ports_draw(ports, &f->side[1].key);
+	if (!port)
+		return NULL;
+	assert_int_equal(ntohs(f->side[1].key.own_port), port->number);
+	assert_true(lb_udp_table_link(&table, 1, meta.used++));
+	lb_udp_set_stage(f, LB_UDP_OPEN);
+	return port;
+}
+
+/* Returns a socket of another program at a port of the loopback address, which is in *addr. */
+static int foreign(struct lb_addr *addr)
+{
+	int fd = socket(AF_INET, SOCK_DGRAM | SOCK_CLOEXEC, 0);
+	socklen_t len = sizeof(*addr);
+
+	assert_int_equal(lb_addr_parse("127.0.0.1:1", addr), 0);
+	lb_addr_set_port(addr, 0);
+	assert_int_equal(bind(fd, &addr->sa, lb_addr_len(addr)), 0);
+	assert_int_equal(getsockname(fd, &addr->sa, &len), 0);
+	return fd;
+}
+
+static uint16_t free_port(void)
+{
+	struct lb_addr addr;
+
+	close(foreign(&addr));
+	return lb_addr_port(&addr);
+}
+
+static void on_time(struct lb_timer *t)
+{
+	lb_loop_stop(loop);
+}
+
+static void run_for(uint64_t ms)
+{
+	struct lb_timer t;
+
+	lb_timer_init(&t, on_time);
+	lb_timer_start(loop, &t, ms);
+	assert_int_equal(lb_loop_run(loop), 0);
+}
+
+static void ports_are_drawn_from_all_of_the_range_in_no_order(void **state)
+{
+	uint32_t quarters[4] = {0}, rises = 0, last = 0;
+
+	make(FIRST, FIRST + 3999);
+	for (int i = 0; i < 190; i++) {
+		uint32_t number = draw(53)->number;
+
+		assert_in_range(number, FIRST, FIRST + 3999);
+		quarters[(number - FIRST) / 1000]++;
+		rises += number > last;
+		last = number;
+	}
+	for (int i = 0; i < 4; i++)
+		assert_in_range(quarters[i], 12, 90);
+	assert_in_range(rises, 65, 125);
+}
+
+static void a_port_has_one_flow_for_each_backend(void **state)
+{
+	uint16_t number = free_port();
+	struct lb_udp_port *port;
+
+	make(number, number);
+	port = draw(53);
+	assert_non_null(port);
+	assert_null(draw(53));
+	assert_ptr_equal(draw(54), port);
+	assert_int_equal(port->flows, 2);
+	assert_int_equal(fds.ports, 1);
+}
+
+static void a_port_stays_taken_while_it_rests(void **state)
+{
+	uint16_t number = free_port();
+
+	make(number, number);
+	assert_non_null(draw(53));
+	lb_udp_set_stage(&flows[0], LB_UDP_RESTING);
+	assert_null(draw(53));
+	lb_udp_clear(&flows[0]);
+	run_for(25);
+	assert_non_null(draw(53));
+}
+
+static void the_port_of_another_program_is_neither_drawn_nor_adopted(void **state)
+{
+	struct lb_addr addr;
+	int fd = foreign(&addr);
+
+	make(lb_addr_port(&addr), lb_addr_port(&addr));
+	assert_null(draw(53));
+	assert_null(lb_udp_ports_adopt(ports, lb_addr_port(&addr)));
+	close(fd);
+	run_for(1001);
+	assert_non_null(draw(53));
+}
+
+static void sockets_leave_a_quarter_of_the_descriptors_to_tcp(void **state)
+{
+	uint32_t count = 0;
+
+	fds.max = 8;
+	make(FIRST, FIRST + 99);
+	while (draw(53))
+		count++;
+	assert_int_equal(count, 12);
+	assert_non_null(draw(54));
+	assert_int_equal(fds.ports, 12);
+}
+
+static void an_adopted_port_outside_of_the_range_gets_no_new_flow(void **state)
+{
+	uint16_t number = free_port();
+
+	fds.max = 4;
+	make(FIRST, FIRST + 99);
+	assert_int_equal(lb_udp_ports_adopt(ports, number)->number, number);
+	for (uint16_t backend = 1; backend < 100; backend++)
+		assert_in_range(draw(backend)->number, FIRST, FIRST + 99);
+}
+
+static void only_sockets_without_flows_are_closed(void **state)
+{
+	struct lb_udp_port_fd listed[3];
+	struct lb_udp_port *all[3];
+
+	make(FIRST, FIRST + 99);
+	for (int i = 0; i < 3; i++)
+		all[i] = draw(53);
+	lb_udp_ports_leave(&all[0]);
+	lb_udp_ports_leave(&all[2]);
+	run_for(300);
+	assert_int_equal(fds.ports, 1);
+	assert_int_equal(lb_udp_ports_list(ports, listed), 1);
+	assert_int_equal(listed[0].number, all[1]->number);
+}
+
+static void a_datagram_waits_in_its_socket_during_a_pause(void **state)
+{
+	struct lb_addr addr;
+	int fd = foreign(&addr);
+
+	make(FIRST, FIRST + 99);
+	lb_addr_set_port(&addr, draw(53)->number);
+	lb_udp_ports_pause(ports, true);
+	assert_int_equal(sendto(fd, NULL, 0, 0, &addr.sa, lb_addr_len(&addr)), 0);
+	run_for(20);
+	assert_int_equal(readable, 0);
+	lb_udp_ports_pause(ports, false);
+	for (int i = 0; i < 500 && !readable; i++)
+		run_for(10);
+	assert_int_equal(readable, 1);
+	close(fd);
+}
+
+static void a_second_socket_for_a_port_is_closed(void **state)
+{
+	struct lb_udp_port_fd second;
+	struct lb_addr addr;
+
+	make(FIRST, FIRST + 99);
+	second.number = draw(53)->number;
+	second.fd = foreign(&addr);
+	assert_int_equal(lb_udp_ports_add(ports, second), -EEXIST);
+	assert_int_equal(close(second.fd), -1);
+	assert_int_equal(fds.ports, 1);
+}
+
+#define TEST(name) cmocka_unit_test_setup_teardown(name, setup, teardown)
+
+int main(void)
+{
+	const struct CMUnitTest tests[] = {
+		TEST(ports_are_drawn_from_all_of_the_range_in_no_order),
+		TEST(a_port_has_one_flow_for_each_backend),
+		TEST(a_port_stays_taken_while_it_rests),
+		TEST(the_port_of_another_program_is_neither_drawn_nor_adopted),
+		TEST(sockets_leave_a_quarter_of_the_descriptors_to_tcp),
+		TEST(an_adopted_port_outside_of_the_range_gets_no_new_flow),
+		TEST(only_sockets_without_flows_are_closed),
+		TEST(a_datagram_waits_in_its_socket_during_a_pause),
+		TEST(a_second_socket_for_a_port_is_closed),
+	};
+
+	return cmocka_run_group_tests(tests, NULL, NULL);
+}
