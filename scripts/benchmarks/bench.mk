@@ -23,7 +23,7 @@ BENCH_OPTIONS = --program $(O)/layer4-lb --out $(O)/bench --rounds $(BENCH_ROUND
 .PHONY: bench
 bench: ## compare the speed with HAProxy, nginx and no load balancer (BENCH_ROUNDS, BENCH_SECONDS)
 	@scripts/install-deps --bench
-	+@$(MAKE) --no-print-directory O=$(O) all $(O)/tests/e2e/few_ports
+	+@$(MAKE) --no-print-directory O=$(O) all $(O)/tests/e2e/few_ports $(O)/tests/e2e/dns_load
 	$(Q)LB_BUILD=$(O) $(PYTHON) -B scripts/benchmarks/bench.py $(BENCH_OPTIONS)
 
 .PHONY: bench-turns
@@ -45,5 +45,5 @@ bench-clients: ## measure fixed rates, reloads and failing backends (BENCH_ROUND
 .PHONY: bench-docs
 bench-docs: ## measure the figures of docs/benchmarks.md and the README, and write them there
 	@scripts/install-deps --bench
-	+@$(MAKE) --no-print-directory O=$(O) all $(O)/tests/e2e/tls_load
+	+@$(MAKE) --no-print-directory O=$(O) all $(O)/tests/e2e/tls_load $(O)/tests/e2e/dns_load
 	$(Q)LB_BUILD=$(O) $(PYTHON) -B scripts/benchmarks/bench_docs.py $(BENCH_OPTIONS)

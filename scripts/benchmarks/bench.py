@@ -7,8 +7,8 @@ failed to run. Speed is reported, not judged.
 
 bench_net makes the network namespaces, bench_peers sets up the paths, bench_loads runs the
 workloads, bench_cpu measures CPU time, and bench_report writes the report. bench_turns makes
-the close comparisons, among them those behind a firewall and those of bench_jobs. bench_docs writes
-the figures of docs/benchmarks.md, the page that explains the method.
+the close comparisons, among them those behind a firewall and those of bench_jobs and bench_udp.
+bench_docs writes the figures of docs/benchmarks.md, the page that explains the method.
 """
 
 import argparse
@@ -58,7 +58,8 @@ class Suite:
 
 
 PLAIN = Suite("report", bench_peers.PEERS, bench_loads.LOADS, bench_report.PLAIN,
-              (("wrk", "wrk"), ("iperf3", "iperf3"), ("nginx", "nginx"), ("curl", "curl")),
+              (("wrk", "wrk"), ("iperf3", "iperf3"), ("nginx", "nginx"), ("curl", "curl"),
+               ("dnsperf", "dnsperf"), ("nsd", "nsd")),
               (["wrk", "-v"], ["iperf3", "-v"]))
 
 

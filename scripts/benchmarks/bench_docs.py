@@ -96,6 +96,9 @@ PARTS = {
         Figure("Gbit/s", "paths-download1", "rate", 1),
         Figure("CPU per GB, s", "paths-download1", "cpu", 2),
         Figure("median latency, µs", "paths-latency", "p50")), 5, 5),
+    "udp": Part(bench.PLAIN, ("direct", "masquerade", "nginx", "relay", "graft", "auto"), (
+        Figure("kept sockets, answers/s", "udp-kept", "rate"),
+        Figure("new ports, answers/s", "udp-new", "rate")), 5, 5),
     "memory": Part(bench.PLAIN, ("haproxy30", "nginx", "relay", "sockmap", "graft", "auto"), (
         Figure("bytes per connection", "idle", "memory"),
         Figure("whole program, MiB", "idle", "resident", 1)), 2, 1, ratios=False),
@@ -112,7 +115,7 @@ PARTS = {
         Figure("backend silent: longest request, ms", "silent", "longest")), 3, 4, ratios=False),
 }
 TITLES = {"haproxy": "HAProxy 2.6", "haproxy30": "HAProxy 3.0", "nginx": "nginx",
-          "direct": "no load balancer", "layer4-lb": "layer4-lb"}
+          "direct": "no load balancer", "layer4-lb": "layer4-lb", "masquerade": "nftables"}
 
 
 # --- writing --------------------------------------------------------------------------------------
@@ -170,6 +173,16 @@ def headline(measured: Measured) -> str:
     return markdown([[f"ratio to {reference} (95 % interval)", *others],
                      *([figure.title, *cells(part, figure, measured)[1:-1]]
                        for figure in HEADLINE)], measured)
+
+
+def udp_remark(part: Part, results: bench_turns.Results) -> str:
+    """Says how many questions each path has lost, and which paths the flows of `auto` took."""
+    setups = [setup for key in part.keys for setup in results.get(key, [])]
+    lost = [f"{title(path)} {count:,}" for path in part.paths
+            if (count := bench_turns_report.lost(setups, path))]
+    flows = bench_turns_report.counters(setups, "auto")
+    shares = [f"`{path}` {count / flows.total():.2%}" for path, count in flows.most_common()]
+    return f"Lost answers: {', '.join(lost) or 'none'}. Flows of `auto`: {', '.join(shares)}.\n"
 
 
 def around_marks(path: str, name: str) -> tuple[str, str]:
@@ -235,6 +248,8 @@ def measure(part: Part, opt: Namespace) -> Measured:
     if setups := results.get("firewall-connections"):
         share = bench_turns_report.on_nat(bench_turns_report.counters(setups, "auto"))[1]
         measured.remark = f"With `auto`, {share} new connections took the path `nat`.\n"
+    if bench_turns.COMPARISONS[part.keys[0]].udp:
+        measured.remark = udp_remark(part, results)
     measured.on_nat = {
         key: bench_turns_report.on_nat(bench_turns_report.counters(setups, "auto"))[0]
         for key, setups in results.items() if bench_turns.COMPARISONS[key].job}

@@ -317,12 +317,7 @@ class Nginx(Peer):
         self.version = first_line([need("nginx", "nginx"), "-v"])
         self.text = self.config()
 
-    def config(self) -> str:
-        servers = "".join(f"""
-    server {{
-        listen {bench_net.LB_ADDR}:{listen} reuseport;
-        proxy_pass {bench_net.BACKEND_ADDR}:{port};
-    }}""" for listen, port in SERVICES.values())
+    def preamble(self) -> str:
         return f"""load_module {self.module};
 user root;
 daemon off;
@@ -333,7 +328,15 @@ error_log stderr crit;
 events {{
     worker_connections {2 * MAXCONN};
 }}
-stream {{
+"""
+
+    def config(self) -> str:
+        servers = "".join(f"""
+    server {{
+        listen {bench_net.LB_ADDR}:{listen} reuseport;
+        proxy_pass {bench_net.BACKEND_ADDR}:{port};
+    }}""" for listen, port in SERVICES.values())
+        return f"""{self.preamble()}stream {{
     log_format line '$time_iso8601 $remote_addr:$remote_port $upstream_addr $status '
                     '$bytes_received $bytes_sent $session_time $upstream_connect_time';
     access_log /dev/stdout line buffer=64k flush=1s;

@@ -23,6 +23,7 @@ import bench_hosts
 import bench_jobs
 import bench_loads
 import bench_net
+import bench_udp
 from bench_loads import Figures
 from bench_net import Net
 from bench_peers import Peer, Unavailable
@@ -50,10 +51,26 @@ class Comparison:
     nat_goal: float = 0  # least share of the connections on the path nat
     setup_seconds: float = SETUP_SECONDS
     job: bench_jobs.Job | None = None  # what the load balancers do besides forwarding
+    relay_goals: dict[str, float] = field(default_factory=dict)  # as goals, for the path relay
+
+    @property
+    def load(self) -> bench_loads.Load:
+        return {**bench_loads.LOADS, **bench_udp.LOADS}[self.workload]
+
+    @property
+    def udp(self) -> bool:
+        return self.workload in bench_udp.LOADS
+
+    def given_to(self, peer: Peer) -> Peer:
+        """Returns a prepared path with its configuration for this comparison."""
+        if isinstance(self.load, bench_udp.Dns):
+            return self.load.given_to(peer)
+        return self.job.given_to(peer) if self.job else peer
 
 
 HEADLINE = ("auto", "haproxy30", "direct")
 EVERY_PATH = ("auto", "haproxy30", "nginx", "direct", "relay", "sockmap", "graft")
+UDP_PATHS = ("auto", "direct", "masquerade", "nginx", "relay", "graft")
 COMPARISONS = {
     "firewall-keepalive": Comparison(True, "keepalive", HEADLINE, 0.5, 1),
     "firewall-connections": Comparison(True, "connections", HEADLINE, 0.3, 3,
@@ -76,6 +93,12 @@ COMPARISONS = {
     "paths-connections": Comparison(False, "connections", EVERY_PATH, 0.3, 2.9),
     "paths-download1": Comparison(False, "download1", EVERY_PATH, 1, 1.8),
     "paths-latency": Comparison(False, "latency", EVERY_PATH, 0.2, 1),
+    # UDP leaves no TIME_WAIT, so one set-up is enough. A slice of new ports outlasts a port's rest.
+    "udp-kept": Comparison(False, "dns-kept", UDP_PATHS, 0.4, 2, {"direct": 0.85, "masquerade": 1},
+                           setup_seconds=150, relay_goals={"nginx": 1}),
+    "udp-new": Comparison(False, "dns-new", UDP_PATHS, 1.3, 5.4,
+                          {"direct": 0.85, "masquerade": 1, "nginx": 1.7},
+                          setup_seconds=150, relay_goals={"nginx": 1}),
 }
 # What runs unless --turns names others. The tables of `make bench` have every path already.
 USUAL = [key for key, comparison in COMPARISONS.items() if comparison.paths != EVERY_PATH]
@@ -100,9 +123,9 @@ class Contestant:
 
     def __init__(self, net: Net, peer: Peer, comparison: Comparison) -> None:
         self.job = comparison.job
-        self.net, self.peer = net, self.job.given_to(peer) if self.job else peer
-        load = bench_loads.LOADS[comparison.workload]
-        assert isinstance(load, (bench_loads.Wrk, bench_loads.Iperf))
+        self.net, self.peer = net, comparison.given_to(peer)
+        load = comparison.load
+        assert isinstance(load, (bench_loads.Wrk, bench_loads.Iperf, bench_udp.Dns))
         self.load = load
         if comparison.firewall:
             bench_hosts.raise_firewall(net)
@@ -110,7 +133,9 @@ class Contestant:
             self.proc = self.job.start(net, self.peer)
         else:
             load.backend(net, peer.options)
-            self.proc = bench_hosts.start(net, peer)
+            self.proc = bench_hosts.start(net, self.peer)
+        if isinstance(load, bench_udp.Dns):
+            load.await_answers(net, self.peer)
 
     def turn(self, seconds: float, background: float) -> Figures:
         self.load.prime(self.net, self.peer)
@@ -132,8 +157,11 @@ class Contestant:
     def logged(self) -> Counter[str]:
         """
         Counts the connections in layer4-lb's access log: as `nat`, or by the word that says why
-        they took another path. (The metrics count open connections on nat late.)
+        they took another path. (The metrics count open connections on nat late.) Flows of UDP
+        count by their path alone.
         """
+        if isinstance(self.load, bench_udp.Dns):
+            return self.load.flows(self.net, self.peer)
         assert self.proc
         with open(self.proc.log_path, encoding="utf-8", errors="replace") as log:
             found = re.findall(r" carrier=(\w+) why=(\w+)", log.read())
@@ -185,7 +213,7 @@ def measure_setup(comparison: Comparison, contestants: dict[str, Contestant], se
     time.sleep(LOG_SECONDS)
     connections = {name: dict(contestants[name].logged() - old) for name, old in before.items()}
     if not all(connections.values()):
-        raise RuntimeError("layer4-lb wrote no access log")
+        raise RuntimeError("layer4-lb reported no connection")
     conntrack = {name: bench_hosts.tracked(one.net) for name, one in contestants.items()
                  if comparison.firewall}
     for one in contestants.values():

@@ -10,7 +10,6 @@ import statistics
 from collections import Counter
 
 import bench_hosts
-import bench_loads
 import bench_report
 from bench_peers import Peer
 from bench_report import Facts
@@ -66,6 +65,10 @@ def on_nat(counted: Counter[str]) -> tuple[float, str]:
     return share, f"{share:.2%} of {counted.total():,}"
 
 
+def lost(setups: list[Setup], path: str) -> int:
+    return round(sum(series(setups, path, "lost")))
+
+
 def name_of(peer: Peer) -> str:
     return peer.title.split(" (")[0]
 
@@ -75,19 +78,22 @@ def goals(results: Results, peers: dict[str, Peer]) -> list[str]:
     for key, setups in results.items():
         comparison = COMPARISONS[key]
         ours = comparison.paths[0]
-        where = f"`{ours}`, {'firewall' if comparison.firewall else 'bare host'}"
+        where = "firewall" if comparison.firewall else "bare host"
         where += f", {comparison.job.title}" if comparison.job else ""
-        for reference, least in comparison.goals.items():
-            values = ratios(setups, ours, "rate", reference)
-            lines.append(f"| {where}: at least {least:.2f} x {name_of(peers[reference])} | "
-                         f"{with_interval(values)} | {len(values)} | {verdict(values, least)} |")
+        where += f", {comparison.workload}" if comparison.udp else ""
+        for path, wanted in ((ours, comparison.goals), ("relay", comparison.relay_goals)):
+            for reference, least in wanted.items():
+                values = ratios(setups, path, "rate", reference)
+                lines.append(f"| `{path}`, {where}: at least {least:.2f} x "
+                             f"{name_of(peers[reference])} | {with_interval(values)} | "
+                             f"{len(values)} | {verdict(values, least)} |")
         if comparison.nat_goal:
             share, text = on_nat(counters(setups, ours))
-            lines.append(f"| {where}: at least {comparison.nat_goal:.0%} on `nat` | {text} | | "
-                         f"{'met' if share >= comparison.nat_goal else 'missed'} |")
+            lines.append(f"| `{ours}`, {where}: at least {comparison.nat_goal:.0%} on `nat` | "
+                         f"{text} | | {'met' if share >= comparison.nat_goal else 'missed'} |")
     if not lines:
         return []
-    return ["| goal for new connections | median (95 % interval) | rounds | |",
+    return ["| goal for the rate | median (95 % interval) | rounds | |",
             "|---|---:|---:|---|", *lines, ""]
 
 
@@ -100,7 +106,7 @@ def summary(results: Results, peers: dict[str, Peer], facts: Facts) -> str:
 
 def details(key: str, setups: list[Setup], peers: dict[str, Peer]) -> list[str]:
     comparison = COMPARISONS[key]
-    load = bench_loads.LOADS[comparison.workload]
+    load = comparison.load
     ours, *references = comparison.paths
     headings = {metric: f"{heading}, {unit}" if unit else heading
                 for metric, (heading, unit, *_) in load.metrics.items()}
@@ -128,6 +134,9 @@ def details(key: str, setups: list[Setup], peers: dict[str, Peer]) -> list[str]:
             words = ", ".join(f"`{word}` {count:,}"
                               for word, count in counters(setups, path).most_common())
             notes.append(f"- Connections of {peers[path].title}: {words}.")
+    if comparison.udp:
+        notes.append("- Questions without an answer: " + ", ".join(
+            f"{path} {lost(setups, path):,}" for path in comparison.paths) + ".")
     if comparison.firewall:
         notes.append("- Most conntrack entries at the end of a set-up: " + ", ".join(
             f"{path} {max(setup.conntrack[path] for setup in setups):,}"
@@ -169,8 +178,10 @@ def appendix(results: Results, peers: dict[str, Peer]) -> str:
     texts = {"The firewall": bench_hosts.RULES,
              **{peer.title: peer.text for peer in peers.values() if peer.text}}
     for key in results:
-        if job := COMPARISONS[key].job:
-            texts |= {f"{peers[path].title}, {job.title}": job.given_to(peers[path]).text
-                      for path in COMPARISONS[key].paths}
+        comparison = COMPARISONS[key]
+        if comparison.job or comparison.udp:
+            case = comparison.job.title if comparison.job else comparison.workload
+            texts |= {f"{peers[path].title}, {case}": comparison.given_to(peers[path]).text
+                      for path in comparison.paths if peers[path].text}
     return "\n## Configurations\n" + "".join(f"\n{title}:\n\n```\n{text.rstrip()}\n```\n"
                                              for title, text in texts.items())

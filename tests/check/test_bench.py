@@ -13,6 +13,7 @@ sys.path.insert(0, str(Path(__file__).resolve().parents[2] / "scripts/benchmarks
 import bench_docs
 import bench_turns
 import bench_turns_report as report
+import bench_udp
 
 PEERS = {name: SimpleNamespace(title=name) for name in bench_turns.HEADLINE}
 
@@ -92,6 +93,36 @@ def test_selected_jobs_have_their_rows_with_the_share_on_nat_and_are_not_publish
     assert bench_docs.table(part, found).splitlines()[2:4] == [
         "| PROXY header | 100 (100-100) | 1.80 x (1.80-1.80) | 1 | 99.95% |", ""]
     assert not part.published
+
+
+def dns_results(key):
+    rates = {"direct": 100, "masquerade": 80, "nginx": 50, "relay": 45, "graft": 70, "auto": 90}
+    rounds = [{path: {"rate": rate, "lost": 2 * (path == "nginx")} for path, rate in rates.items()}]
+    return {key: [bench_turns.Setup(rounds * 6, {"auto": {"nat": 99, "graft": 1}}, {}, 0, 0, 0)]}
+
+
+def test_udp_has_goals_for_the_kernel_and_for_sockets():
+    peers = {name: SimpleNamespace(title=name) for name in bench_turns.UDP_PATHS}
+    lines = report.goals(dns_results("udp-new"), peers)[2:-1]
+    assert [re.findall(r"`(\w+)`.* least (.*?) \| (\S+) .*\| (\w+) \|", line)[0]
+            for line in lines] == [
+        ("auto", "0.85 x direct", "0.900", "met"), ("auto", "1.00 x masquerade", "1.125", "met"),
+        ("auto", "1.70 x nginx", "1.800", "met"), ("relay", "1.00 x nginx", "0.900", "missed")]
+
+
+def test_the_table_of_udp_names_lost_answers_and_the_paths_of_flows():
+    found = dns_results("udp-kept") | dns_results("udp-new")
+    assert bench_docs.udp_remark(bench_docs.PARTS["udp"], found) == \
+        "Lost answers: nginx 24. Flows of `auto`: `nat` 99.00%, `graft` 1.00%.\n"
+
+
+def test_a_refused_question_is_an_error_and_no_answer():
+    assert bench_udp.Kept.parse("""
+  Queries completed:    90 (90.00%)
+  Queries lost:         10 (10.00%)
+  Response codes:       NOERROR 60 (66.67%), REFUSED 30 (33.33%)
+  Run time (s):         0.500000
+""") == {"count": 60, "errors": 30, "lost": 10, "seconds": 0.5}
 
 
 def test_publishing_replaces_only_what_is_between_the_marks(tmp_path):
