@@ -4,6 +4,7 @@
  * namespace.
  */
 #include "kernel/graft/home.h"
+#include "host/netns.h"
 
 #include <errno.h>
 #include <stddef.h>
@@ -113,18 +114,6 @@ int lb_graft_home_lock(int dir_fd, char *note_text, size_t size)
 	return lb_note(note, -EPERM, TAKEN);
 }
 
-/* The cookie of our network namespace; 0: it is unknown. */
-static uint64_t home_own_netns(void)
-{
-	LB_AUTO_CLOSE int fd = socket(AF_UNIX, SOCK_DGRAM | SOCK_CLOEXEC, 0);
-	uint64_t cookie = 0;
-	socklen_t len = sizeof(cookie);
-
-	if (fd < 0 || getsockopt(fd, SOL_SOCKET, SO_NETNS_COOKIE, &cookie, &len))
-		return 0;
-	return cookie;
-}
-
 /*
  * Reads the map lb_graft_home. False: there is none, or it does not belong to the tables in
  * <dir_fd>.
@@ -170,7 +159,7 @@ bool lb_graft_home_has_pinned_filters(const char *instance)
 int lb_graft_home_check(int dir_fd, const char *instance, char *note_text, size_t size)
 {
 	struct lb_note note = {note_text, size};
-	uint64_t here = home_own_netns();
+	uint64_t here = lb_netns_cookie();
 	struct home home;
 
 	if (home_read_home(dir_fd, &home))
@@ -193,7 +182,7 @@ int lb_graft_home_note(int dir_fd, int grafts_fd)
 		{"grafts_id", offsetof(struct home, grafts_id), sizeof(uint32_t)},
 		{},
 	};
-	const struct home home = {.netns = home_own_netns(),
+	const struct home home = {.netns = lb_netns_cookie(),
 				  .grafts_id = lb_map_info(grafts_fd).id};
 	LB_AUTO_CLOSE int fd = lb_map_make_array_of(members, LB_GRAFT_HOME, sizeof(home), 1, 0);
 	__u32 zero = 0;
