@@ -35,6 +35,7 @@
 #include "service/files.h"
 #include "service/instance.h"
 #include "tls/check.h"
+#include "udp/store.h"
 #include "upgrade/takeover.h"
 
 enum exit_code {
@@ -347,6 +348,8 @@ static enum exit_code main_unload_here(const struct options *o)
 	/* While a daemon runs as this instance, the lock cannot be had, and the log says so. */
 	if (lb_instance_lock_for_unload(&instance, o->instance))
 		return EXIT_SYSTEM;
+	if (lb_udp_store_unload(lb_instance_dir(instance)))
+		printf("removed the table of UDP flows\n");
 	code = main_unload_all(o->instance) ? EXIT_SYSTEM : EXIT_FINE;
 	lb_instance_unlock(&instance);
 	return code;

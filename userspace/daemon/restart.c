@@ -83,6 +83,8 @@ void lb_restart_keep_listeners(struct lb_service *s)
 
 void lb_restart_end(void)
 {
+	/* A daemon that was killed during the restart has left the sign for it. */
+	(void)lb_restart_is_coming();
 	if (lb_listen_fds_were_stored())
 		(void)lb_notify("FDSTOREREMOVE=1\nFDNAME=" LB_LISTEN_FDS_STORED);
 }

@@ -271,6 +271,13 @@ static void start_open_nat(struct start *start, uint16_t port_min)
 		*detail ? detail : strerror(-err));
 }
 
+static int start_open_udp(struct start *start)
+{
+	LB_AUTO_CLOSE int fd = lb_takeover_take(start->takeover, LB_TAKEOVER_UDP_TABLE);
+
+	return lb_service_find_udp(start->s, start->takeover, fd);
+}
+
 /*
  * Logs which of the forwarding paths that the rules ask for are missing. When graft and sockmap are
  * missing for the same reason, the reason is logged once.
@@ -553,6 +560,7 @@ static int start_commit(struct start *start)
 		(void)start_open_exporter(start);
 	/* Clients that have connected meanwhile wait in the backlogs. */
 	(void)lb_listen_accept(&start->listeners, s, true);
+	lb_takeover_adopt_udp(start->takeover, s);
 	lb_instance_share(s->instance, false);
 	if (s->admin)
 		lb_admin_share(s->admin, false);
@@ -649,7 +657,7 @@ static int start_bring_up(struct start *start, struct lb_listen_fds *listen_fds)
 	err = start_open_log(s);
 	if (err)
 		return err;
-	err = lb_service_open_udp(s, s->config);
+	err = start_open_udp(start);
 	if (!err)
 		err = start_build_workers(start);
 	if (!err)
@@ -713,6 +721,8 @@ static int start_bring_up(struct start *start, struct lb_listen_fds *listen_fds)
 	/* After a takeover the other daemon accepts no clients any more: nothing may fail now. */
 	lb_admin_start(s->admin);
 	err = lb_cluster_start(s->cluster);
+	if (!takeover && !err)
+		lb_service_adopt_udp(s, NULL, 0);
 	return takeover ? 0 : err;
 }
 

@@ -248,6 +248,11 @@ int lb_instance_fd(const struct lb_instance *instance)
 	return instance->fd;
 }
 
+int lb_instance_dir(const struct lb_instance *instance)
+{
+	return instance ? instance->dir : -1;
+}
+
 void lb_instance_unlock(struct lb_instance **instance)
 {
 	if (!*instance)

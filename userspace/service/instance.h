@@ -47,6 +47,8 @@ bool lb_instance_is_roots(const char *name);
 void lb_instance_share(struct lb_instance *instance, bool shared);
 /* Returns the descriptor of the lock, so that another daemon can share it. */
 int lb_instance_fd(const struct lb_instance *instance);
+/* Returns the descriptor of the run directory; -1 for NULL. */
+int lb_instance_dir(const struct lb_instance *instance);
 /* Removes the lock file, unless it is shared. NULL inside is fine. */
 void lb_instance_unlock(struct lb_instance **instance);
 

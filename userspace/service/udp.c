@@ -5,6 +5,9 @@
 #include <string.h>
 
 #include "base/log.h"
+#include "base/plural.h"
+#include "service/instance.h"
+#include "udp/adopt.h"
 #include "udp/store.h"
 #include "udp/udp.h"
 #include "worker.h"
@@ -17,16 +20,37 @@ static bool udp_is_wanted(const struct lb_config *config)
 	return false;
 }
 
+static int udp_open(struct lb_service *s, const struct lb_config *config, bool fresh, int handed_fd)
+{
+	const struct lb_udp_store_opts opts = {
+		.entries = udp_is_wanted(config) ? config->udp.max_flows : 0,
+		.dir_fd = lb_instance_dir(s->instance),
+		.fresh = fresh,
+		.handed_fd = handed_fd,
+	};
+	int err = lb_udp_store_open(&s->udp_store, &opts);
+
+	if (err)
+		lb_err("udp.max_flows: no table for %u flows: %s", config->udp.max_flows,
+		       strerror(-err));
+	return err;
+}
+
+int lb_service_find_udp(struct lb_service *s, bool beside, int handed_fd)
+{
+	/* The daemon that serves ends the flows that we do not want. A dead one cannot. */
+	return beside && !udp_is_wanted(s->config) ? 0 : udp_open(s, s->config, false, handed_fd);
+}
+
 int lb_service_open_udp(struct lb_service *s, const struct lb_config *config)
 {
 	int err;
 
 	if (s->udp_store || !udp_is_wanted(config))
 		return 0;
-	err = lb_udp_store_open(&s->udp_store, config->udp.max_flows);
-	if (err)
-		lb_err("udp.max_flows: no table for %u flows: %s", config->udp.max_flows,
-		       strerror(-err));
+	err = udp_open(s, config, true, -1);
+	if (!err)
+		lb_udp_store_claim(s->udp_store);
 	return err;
 }
 
@@ -44,8 +68,31 @@ int lb_service_run_udp(struct lb_service *s)
 	if (!s->udp_store || env->udp)
 		return 0;
 	opts.table = s->udp_store->table;
+	opts.paused = !s->udp_store->is_claimed;
 	err = lb_udp_new(&env->udp, &opts);
 	if (err)
 		lb_err("udp: %s", strerror(-err));
 	return err;
+}
+
+static void udp_adopt_in_worker(struct lb_worker *w, uint32_t index, void *arg)
+{
+	lb_udp_adopt(lb_worker_env(w)->udp, arg);
+}
+
+void lb_service_adopt_udp(struct lb_service *s, const struct lb_udp_port_fd *ports, uint32_t count)
+{
+	struct lb_udp_adoption a = {.ports = ports, .ports_count = count, .orderly = count > 0};
+
+	if (!s->udp_store)
+		return;
+	lb_udp_store_claim(s->udp_store);
+	lb_workers_do(&s->workers[lb_service_udp_worker(s)], 1, udp_adopt_in_worker, &a);
+	lb_udp_store_tidy(s->udp_store);
+	if (a.adopted || a.ended)
+		lb_info("udp: adopted %s; %u more had lost their rule, backend or port",
+			LB_COUNTED(a.adopted, "flow"), a.ended);
+	if (a.damaged)
+		lb_warn("udp: the table of an earlier daemon is damaged: %s lost",
+			LB_COUNTED(a.damaged, "flow"));
 }

@@ -8,6 +8,8 @@
 
 #include "service/internal.h"
 
+struct lb_udp_port_fd;
+
 /* Worker 0 has the grafted flows of TCP, so UDP takes the other end. */
 static inline uint32_t lb_service_udp_worker(const struct lb_service *s)
 {
@@ -15,9 +17,16 @@ static inline uint32_t lb_service_udp_worker(const struct lb_service *s)
 }
 
 /*
- * Opens the table if <config> is the first to need it. Workers need not be there yet. Returns 0, or
- * -errno after a message.
+ * Opens the table at the start, if a rule needs it or a killed daemon has left one. <beside>: another
+ * daemon still serves, and <handed_fd> is its lb_udp_store_fd(). Returns 0, or -errno after a message.
  */
+int lb_service_find_udp(struct lb_service *s, bool beside, int handed_fd);
+/*
+ * Lets the worker serve UDP, with the flows of the earlier daemon and the <count> sockets that this
+ * has handed over. Call it when the workers run and listen, and the start cannot fail any more.
+ */
+void lb_service_adopt_udp(struct lb_service *s, const struct lb_udp_port_fd *ports, uint32_t count);
+/* Opens the table if a reload's <config> is the first to need it. 0, or -errno after a message. */
 int lb_service_open_udp(struct lb_service *s, const struct lb_config *config);
 /* Gives the table, if there is one, to its worker. Returns 0, or -errno after a message. */
 int lb_service_run_udp(struct lb_service *s);

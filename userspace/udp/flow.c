@@ -17,6 +17,8 @@
 
 #define VISIT_MS  1000u
 #define NS_PER_MS 1000000ull
+/* The table does not tell `udp.rest_ms` of a rule that is gone, so this is ample. */
+#define ORPHAN_REST_MS 10000u
 
 struct lb_addr lb_udp_client_of(const struct lb_udp_flow *f)
 {
@@ -50,23 +52,26 @@ static uint64_t flow_between(uint64_t from_ns, uint64_t to_ns)
 
 static void flow_on_timer(struct lb_timer *t);
 
+struct lb_udp_entry *lb_udp_entry_init(struct lb_udp *u, uint32_t entry)
+{
+	struct lb_udp_entry *e = &u->entries[entry];
+
+	*e = (struct lb_udp_entry){.udp = u};
+	lb_list_init(&e->node);
+	lb_timer_init(&e->timer, flow_on_timer);
+	return e;
+}
+
 struct lb_udp_entry *lb_udp_entry_take(struct lb_udp *u)
 {
 	struct lb_udp_meta *meta = u->opts.table.meta;
 	struct lb_udp_entry *e;
 
-	if (!lb_list_empty(&u->free)) {
-		e = lb_container_of(u->free.prev, struct lb_udp_entry, node);
-		lb_list_remove(&e->node);
-	} else if (meta->used < meta->entries) {
-		e = &u->entries[meta->used++];
-	} else {
-		return NULL;
-	}
-	*e = (struct lb_udp_entry){.udp = u};
-	lb_list_init(&e->node);
-	lb_timer_init(&e->timer, flow_on_timer);
-	return e;
+	if (lb_list_empty(&u->free))
+		return meta->used < meta->entries ? lb_udp_entry_init(u, meta->used++) : NULL;
+	e = lb_container_of(u->free.prev, struct lb_udp_entry, node);
+	lb_list_remove(&e->node);
+	return lb_udp_entry_init(u, lb_udp_number(e));
 }
 
 void lb_udp_entry_give_back(struct lb_udp_entry *e)
@@ -115,17 +120,21 @@ void lb_udp_account(struct lb_udp_entry *e)
 
 /* --- the end ---------------------------------------------------------------------------------- */
 
-void lb_udp_rest(struct lb_udp_entry *e)
+static void flow_rest(struct lb_udp_entry *e, uint64_t rest_ms)
 {
 	struct lb_udp_flow *f = lb_udp_flow_of(e);
-	uint64_t rest_ms = e->rule->config->udp.rest_ms;
 
 	f->rest_until_ns = lb_loop_now_ns(e->udp->loop) + rest_ms * NS_PER_MS;
 	lb_udp_set_stage(f, LB_UDP_RESTING);
 	lb_udp_table_unlink(&e->udp->opts.table, LB_LEG_CLIENT, lb_udp_number(e));
+	lb_timer_start(e->udp->loop, &e->timer, rest_ms + 1);
+}
+
+void lb_udp_rest(struct lb_udp_entry *e)
+{
+	flow_rest(e, e->rule->config->udp.rest_ms);
 	lb_udp_account(e);
 	lb_list_remove(&e->node);
-	lb_timer_start(e->udp->loop, &e->timer, rest_ms + 1);
 }
 
 static void flow_record_end(const struct lb_udp_entry *e, const struct lb_addr *client,
@@ -134,9 +143,11 @@ static void flow_record_end(const struct lb_udp_entry *e, const struct lb_addr *
 	const struct lb_udp_flow *f = lb_udp_flow_of(e);
 	uint64_t now_ns = lb_loop_now_ns(e->udp->loop);
 	uint64_t end_ns = reason == LB_REASON_DONE ? flow_last_ns(f) : now_ns;
+	const struct lb_addr peer = lb_udp_key_peer(&f->side[LB_LEG_BACKEND].key);
 	const struct lb_flow_record r = {
 		.udp = true,
 		.client = client,
+		.peer = &peer,
 		.carrier = e->carrier,
 		.why = e->why,
 		.why_sockets = e->why,
@@ -170,6 +181,19 @@ void lb_udp_end(struct lb_udp_entry *e, enum lb_reason reason, int error)
 		lb_client_connection_limit_release(rule->client_connection_limit, &client);
 	lb_udp_history_free(&e->history);
 	e->rule = NULL;
+}
+
+void lb_udp_end_orphan(struct lb_udp_entry *e)
+{
+	struct lb_udp_flow *f = lb_udp_flow_of(e);
+	const struct lb_addr client = lb_udp_client_of(f);
+
+	flow_rest(e, ORPHAN_REST_MS);
+	for (unsigned int d = 0; d < 2; d++) {
+		f->counted_bytes[d] = flow_read(&f->side[d].bytes);
+		f->counted_datagrams[d] = flow_read(&f->side[d].datagrams);
+	}
+	flow_record_end(e, &client, LB_REASON_DRAINED, 0);
 }
 
 /* --- visits ----------------------------------------------------------------------------------- */
@@ -229,7 +253,9 @@ static void flow_on_timer(struct lb_timer *t)
 {
 	struct lb_udp_entry *e = lb_container_of(t, struct lb_udp_entry, timer);
 
-	if (e->rule)
+	if (e->udp->paused)
+		lb_timer_start(e->udp->loop, t, LB_UDP_PAUSE_MS);
+	else if (e->rule)
 		flow_visit(e);
 	else
 		lb_udp_entry_give_back(e);
@@ -245,7 +271,7 @@ void lb_udp_watch(struct lb_udp_entry *e)
 
 void lb_udp_visit_all(struct lb_udp *u)
 {
-	for (struct lb_list *node = u->open.next; node != &u->open;) {
+	for (struct lb_list *node = u->open.next; node != &u->open && !u->paused;) {
 		struct lb_udp_entry *e = lb_container_of(node, struct lb_udp_entry, node);
 
 		node = node->next;
@@ -268,7 +294,7 @@ size_t lb_udp_select(struct lb_udp *u, struct lb_flows which, enum lb_reason rea
 {
 	size_t count = 0;
 
-	for (struct lb_list *node = u->open.next; node != &u->open;) {
+	for (struct lb_list *node = u->open.next; node != &u->open && !u->paused;) {
 		struct lb_udp_entry *e = lb_container_of(node, struct lb_udp_entry, node);
 
 		node = node->next;

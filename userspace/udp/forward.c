@@ -91,8 +91,13 @@ void lb_udp_on_listener(struct lb_watch *w, uint32_t events)
 {
 	struct lb_udp_listener *l = lb_container_of(w, struct lb_udp_listener, watch);
 	struct lb_udp_message batch[LB_UDP_BATCH];
-	uint32_t count = lb_udp_io_receive(l->udp->io, l->socket, batch);
+	uint32_t count;
 
+	if (l->udp->paused) {
+		lb_udp_watch_pause(l->udp->loop, w);
+		return;
+	}
+	count = lb_udp_io_receive(l->udp->io, l->socket, batch);
 	for (const struct lb_udp_message *m = batch; m < batch + count; m++) {
 		if (!m->own.sa.sa_family || forward_is_own(l->udp, m)) {
 			forward_drop(l->udp, LB_UDP_DROP_ADDRESS, m);

@@ -7,6 +7,7 @@
  *   begin.c     admits a client, and gives it a backend and a port
  *   retry.c     a backend has refused a datagram
  *   flow.c      counts, times and ends a flow, and lets its port rest
+ *   adopt.c     takes the flows of an earlier daemon, and leaves them to the next
  */
 #ifndef LB_UDP_INTERNAL_H
 #define LB_UDP_INTERNAL_H
@@ -16,6 +17,9 @@
 #include "udp/io.h"
 #include "udp/ports.h"
 #include "udp/udp.h"
+
+/* A timer that fires during a pause is put off by this time. */
+#define LB_UDP_PAUSE_MS 100u
 
 struct lb_udp_listener {
 	struct lb_watch watch;
@@ -55,6 +59,7 @@ struct lb_udp_entry {
 struct lb_udp {
 	struct lb_udp_opts opts;
 	struct lb_loop *loop;
+	bool paused; /* another daemon may write the table and read the sockets: see adopt.h */
 	struct lb_udp_io *io;
 	struct lb_task flush;
 	struct lb_udp_ports *ports;
@@ -134,6 +139,8 @@ void lb_udp_history_free(struct lb_udp_history **h);
 
 /* --- flow.c ----------------------------------------------------------------------------------- */
 
+/* Returns the entry with the number <entry>, which holds nothing and is in no list. */
+struct lb_udp_entry *lb_udp_entry_init(struct lb_udp *u, uint32_t entry);
 /* Takes a FREE entry, with nothing filled in. NULL: the table is full. */
 struct lb_udp_entry *lb_udp_entry_take(struct lb_udp *u);
 /* Gives back <e> and its port. It holds nothing else. */
@@ -149,5 +156,7 @@ void lb_udp_account(struct lb_udp_entry *e);
 void lb_udp_rest(struct lb_udp_entry *e);
 /* Ends the open flow <e>: counts and logs it, frees what it holds, and lets its port rest. */
 void lb_udp_end(struct lb_udp_entry *e, enum lb_reason reason, int error);
+/* Ends an earlier daemon's flow whose rule is gone. <e> holds only its port. */
+void lb_udp_end_orphan(struct lb_udp_entry *e);
 
 #endif

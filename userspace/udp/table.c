@@ -25,6 +25,12 @@ int lb_udp_table_format(const struct lb_udp_table *t, uint32_t entries)
 	return 0;
 }
 
+bool lb_udp_table_is_sound(const struct lb_udp_meta *meta)
+{
+	return meta->entries && meta->entries <= LB_UDP_FLOWS_MAX && meta->used <= meta->entries &&
+	       meta->buckets == lb_udp_table_buckets(meta->entries);
+}
+
 /* Returns the slots among which <key> belongs, and its tag in *tag. */
 static uint32_t *table_slots(const struct lb_udp_table *t, unsigned int side,
 			     const struct lb_udp_key *key, uint32_t *tag)
@@ -93,6 +99,37 @@ void lb_udp_clear(struct lb_udp_flow *f)
 
 	__atomic_exchange_n(&f->state, next, __ATOMIC_SEQ_CST);
 	memset((char *)f + sizeof(f->state), 0, sizeof(*f) - sizeof(f->state));
+}
+
+/* The kernel's program may see <to>, so the state comes last. */
+static bool table_copy_flow(const struct lb_udp_table *to, const struct lb_udp_flow *from)
+{
+	uint32_t entry = to->meta->used;
+	struct lb_udp_flow f = *from;
+
+	if (entry == to->meta->entries)
+		return false;
+	f.state = 0;
+	to->meta->used++;
+	to->flows[entry] = f;
+	if (lb_udp_table_link(to, 1, entry) &&
+	    (!lb_udp_takes(from->state, 0) || lb_udp_table_link(to, 0, entry))) {
+		__atomic_store_n(&to->flows[entry].state, from->state, __ATOMIC_RELEASE);
+		return true;
+	}
+	lb_udp_table_unlink(to, 1, entry);
+	lb_udp_clear(&to->flows[entry]);
+	return false;
+}
+
+uint32_t lb_udp_table_copy(const struct lb_udp_table *to, const struct lb_udp_table *from)
+{
+	uint32_t lost = 0;
+
+	for (uint32_t i = 0; i < from->meta->used; i++)
+		if (lb_udp_takes(from->flows[i].state, 1))
+			lost += !table_copy_flow(to, &from->flows[i]);
+	return lost;
 }
 
 struct lb_udp_key lb_udp_key_of(const struct lb_addr *peer, const struct lb_addr *own)

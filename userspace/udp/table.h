@@ -26,6 +26,13 @@ struct lb_udp_table {
 uint32_t lb_udp_table_buckets(uint32_t entries);
 /* Makes zeroed memory an empty table. Returns 0 or -errno. */
 int lb_udp_table_format(const struct lb_udp_table *t, uint32_t entries);
+/* Whether the numbers of an earlier daemon's table fit each other. */
+bool lb_udp_table_is_sound(const struct lb_udp_meta *meta);
+/*
+ * Copies the flows and resting ports of <from> to entries of <to> that were never used. Returns for
+ * how many there was no room.
+ */
+uint32_t lb_udp_table_copy(const struct lb_udp_table *to, const struct lb_udp_table *from);
 
 /* Returns the entry that takes datagrams with <key> from <side>, or LB_UDP_NO_ENTRY. */
 uint32_t lb_udp_table_find(const struct lb_udp_table *t, unsigned int side,

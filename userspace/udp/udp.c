@@ -2,8 +2,10 @@
 /* Builds and frees what the files of udp/ share. See udp.h. */
 #include <errno.h>
 #include <stdlib.h>
+#include <string.h>
 
 #include "base/cleanup.h"
+#include "udp/adopt.h"
 #include "udp/internal.h"
 
 int lb_udp_new(struct lb_udp **ret, const struct lb_udp_opts *opts)
@@ -37,6 +39,10 @@ int lb_udp_new(struct lb_udp **ret, const struct lb_udp_opts *opts)
 		err = lb_udp_ports_new(&u->ports, &ports);
 	if (err)
 		return err;
+	/* An adoption keeps datagrams waiting, so its page faults come now. */
+	memset(u->entries, 0, opts->table.meta->used * sizeof(*u->entries));
+	if (opts->paused)
+		lb_udp_pause(u);
 	*ret = LB_TAKE_PTR(u);
 	return 0;
 }

@@ -19,6 +19,7 @@ struct lb_udp_opts {
 	struct lb_udp_table table;
 	struct lb_fd_budget *fds;
 	uint16_t port_min, port_max; /* local ports towards backends */
+	bool paused;                 /* it waits for lb_udp_adopt() */
 };
 
 /* Returns 0 or -errno. It may be called before the worker runs. */

@@ -25,11 +25,13 @@
 #include "base/log.h"
 #include "service/instance.h"
 #include "service/internal.h"
+#include "udp/store.h"
 #include "upgrade/flows.h"
 #include "upgrade/rates.h"
 #include "upgrade/release.h"
 #include "upgrade/state.h"
 #include "upgrade/sticky.h"
+#include "upgrade/udp.h"
 #include "upgrade/wire.h"
 #include "worker.h"
 
@@ -193,6 +195,8 @@ static int offer_find_own(const struct lb_takeover_offer *o, enum lb_takeover_wh
 				      : -1;
 	case LB_TAKEOVER_GRAFTS:
 		return s->graft_table ? lb_graft_table_name_fd(s->graft_table) : -1;
+	case LB_TAKEOVER_UDP_TABLE:
+		return lb_udp_store_fd(s->udp_store);
 	default:
 		return -1;
 	}
@@ -297,6 +301,26 @@ static void offer_on_keeps(struct lb_takeover_offer *o)
 	o->keeps_count += count;
 }
 
+/* Sends what must not change any more, and then YOURS. On failure, it may change again. */
+static int offer_send_rest(struct lb_takeover_offer *o, bool takes_udp, int state)
+{
+	int err = 0;
+
+	lb_takeover_sticky_freeze(o->service, true);
+	lb_takeover_udp_pause(o->service, takes_udp);
+	if (o->them.knows_sticky)
+		err = lb_takeover_sticky_send(o->service, o->peer);
+	if (!err && takes_udp)
+		err = lb_takeover_udp_send(o->service, o->peer);
+	if (!err)
+		err = lb_takeover_send(o->peer, LB_TAKEOVER_YOURS, NULL, 0, &state, 1);
+	if (err) {
+		lb_takeover_udp_pause(o->service, false);
+		lb_takeover_sticky_freeze(o->service, false);
+	}
+	return err;
+}
+
 static void offer_on_taken(struct lb_takeover_offer *o)
 {
 	LB_AUTO_CLOSE int state = -1;
@@ -319,13 +343,9 @@ static void offer_on_taken(struct lb_takeover_offer *o)
 	/* If the other daemon has ended by now, sending fails, and nothing has changed. */
 	if (!err)
 		err = lb_takeover_rates_send(o->service, o->peer);
-	lb_takeover_sticky_freeze(o->service, true);
-	if (!err && o->them.knows_sticky)
-		err = lb_takeover_sticky_send(o->service, o->peer);
 	if (!err)
-		err = lb_takeover_send(o->peer, LB_TAKEOVER_YOURS, NULL, 0, &state, 1);
+		err = offer_send_rest(o, taken.has[LB_TAKEOVER_UDP_FLOWS], state);
 	if (err) {
-		lb_takeover_sticky_freeze(o->service, false);
 		lb_service_unclaim_commit(o->service);
 		offer_give_up_for(o, err);
 		return;

@@ -18,6 +18,7 @@
 #include "service/cluster.h"
 #include "service/instance.h"
 #include "service/internal.h"
+#include "upgrade/udp.h"
 #include "upgrade/wire.h"
 #include "worker.h"
 
@@ -124,6 +125,7 @@ void lb_release_finish(struct lb_service *s, pid_t successor, const struct lb_ta
 	lb_cluster_silence(s->cluster);
 	if (s->exporter)
 		lb_exporter_leave(s->exporter);
+	lb_takeover_udp_leave(s, taken->has[LB_TAKEOVER_UDP_FLOWS]);
 	lb_instance_share(s->instance, true);
 	/* If the successor dies, the daemon after it need not wait for the flows here. */
 	lb_instance_unlock(&s->instance);

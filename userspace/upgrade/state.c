@@ -302,6 +302,9 @@ static json_t *takeover_state_write_rule(const struct lb_rule *rule, struct lb_c
 	json_t *j = json_object();
 	uint32_t count = 0;
 
+	/* No UDP flow stays here, and the next daemon counts those that it adopts. */
+	if (lb_config_is_udp(rule->config))
+		c->active = 0;
 	json_object_set_new(
 		j, "counters",
 		takeover_state_write_fields(rule_fields, LB_ARRAY_SIZE(rule_fields), c));

@@ -18,10 +18,12 @@
 #include "base/log.h"
 #include "service/instance.h"
 #include "service/internal.h"
+#include "service/udp.h"
 #include "upgrade/flows.h"
 #include "upgrade/rates.h"
 #include "upgrade/state.h"
 #include "upgrade/sticky.h"
+#include "upgrade/udp.h"
 #include "worker.h"
 
 /* The other daemon's main thread may be busy with a reload before it answers. */
@@ -38,6 +40,7 @@ struct lb_takeover {
 	struct lb_takeover_taken taken;
 	struct lb_addr *keeps;
 	size_t keeps_count;
+	struct lb_takeover_ports ports;
 	bool ours; /* the commit is complete: this daemon serves */
 	int state; /* owned: the last state that has come; -1: nothing new */
 	struct lb_takeover_drains drains;
@@ -264,14 +267,14 @@ static int takeover_send_keeps(struct lb_takeover *t)
 }
 
 /*
- * Takes over the tokens and backends of clients until a message of another kind comes, which is in
- * t->message then.
+ * Takes over the tokens and backends of clients, and the ports of UDP, until a message of another
+ * kind comes, which is in t->message then.
  */
 static int takeover_take_clients(struct lb_takeover *t, struct lb_service *s)
 {
 	int err = 0;
 
-	for (uint32_t i = 0; i < 2 * RULES_MAX && !err; i++) {
+	for (uint32_t i = 0; i < 2 * RULES_MAX + LB_UDP_PORTS_MAX && !err; i++) {
 		err = lb_takeover_recv(t->fd, &t->message);
 		if (err)
 			return takeover_complain(err, "committing");
@@ -279,6 +282,8 @@ static int takeover_take_clients(struct lb_takeover *t, struct lb_service *s)
 			lb_takeover_rates_take(s, &t->message);
 		else if (t->message.kind == LB_TAKEOVER_STICKY)
 			lb_takeover_sticky_take(s, &t->message);
+		else if (t->message.kind == LB_TAKEOVER_PORTS && s->udp_store)
+			lb_takeover_udp_take(&t->ports, s, &t->message);
 		else
 			break;
 		lb_takeover_message_fini(&t->message);
@@ -307,6 +312,7 @@ int lb_takeover_commit(struct lb_takeover *t, struct lb_service *s)
 {
 	int err = takeover_send_keeps(t);
 
+	t->taken.has[LB_TAKEOVER_UDP_FLOWS] = s->udp_store != NULL;
 	if (!err)
 		err = lb_takeover_send(t->fd, LB_TAKEOVER_TAKEN, &t->taken, sizeof(t->taken), NULL,
 				       0);
@@ -324,6 +330,13 @@ int lb_takeover_commit(struct lb_takeover *t, struct lb_service *s)
 }
 
 /* --- after the commit ------------------------------------------------------------------------- */
+
+void lb_takeover_adopt_udp(struct lb_takeover *t, struct lb_service *s)
+{
+	lb_service_adopt_udp(s, t->ports.all, t->ports.count);
+	t->ports.count = 0;
+	lb_takeover_udp_fini(&t->ports);
+}
 
 int lb_takeover_fd(const struct lb_takeover *t)
 {
@@ -414,6 +427,7 @@ void lb_takeover_free(struct lb_takeover **pt)
 	lb_cleanup_close(&t->state);
 	if (t->fd >= 0)
 		close(t->fd);
+	lb_takeover_udp_fini(&t->ports);
 	free(t->keeps);
 	free(t);
 }

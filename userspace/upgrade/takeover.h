@@ -62,6 +62,8 @@ void lb_takeover_read_state(struct lb_takeover *t, struct lb_service *s, bool co
 
 /* --- after the commit: the daemon that drains ------------------------------------------------- */
 
+/* lb_service_adopt_udp(), with the sockets that the commit has brought. */
+void lb_takeover_adopt_udp(struct lb_takeover *t, struct lb_service *s);
 /*
  * Returns a descriptor for poll(2), readable when the other daemon has sent something; -1: it has
  * ended.

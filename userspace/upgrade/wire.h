@@ -10,7 +10,7 @@
  *          ---- READY ------------------------->  grafts, pins and links are released
  *          <--- FROZEN -------------------------
  *          ---- KEEPS*, TAKEN ----------------->  the commit: from here on the new daemon serves
- *          <--- RATES*, STICKY* ----------------
+ *          <--- RATES*, STICKY*, PORTS* --------  UDP is paused
  *          <--- YOURS, with the state ----------
  *          <--- FLOW* --------------------------  flows that can go over
  *          ---- TOOK* ------------------------->
@@ -65,6 +65,8 @@ enum lb_takeover_kind {
 	LB_TAKEOVER_TOOK, /* struct lb_takeover_took: the answer to each FLOW */
 	/* struct lb_takeover_rule; many struct lb_sticky_record in a sealed memfd */
 	LB_TAKEOVER_STICKY,
+	/* struct lb_takeover_port, one for each descriptor; only after LB_TAKEOVER_UDP_FLOWS */
+	LB_TAKEOVER_PORTS,
 	LB_TAKEOVER_KIND_MAX_
 };
 
@@ -82,14 +84,20 @@ struct lb_takeover_address {
 	struct lb_addr addr;
 };
 
+/* A local port of UDP flows. */
+struct lb_takeover_port {
+	uint16_t number;
+};
+
 #define LB_TAKEOVER_RULE_MAX 384u
 struct lb_takeover_rule {
 	char name[LB_TAKEOVER_RULE_MAX];
 };
 
 enum lb_takeover_what {
-	LB_TAKEOVER_LOCK = 1, /* the lock of the instance */
-	LB_TAKEOVER_ADMIN,    /* listening socket of the admin interface */
+	LB_TAKEOVER_UDP_FLOWS, /* in struct lb_takeover_taken only; older daemons leave it 0 */
+	LB_TAKEOVER_LOCK,      /* the lock of the instance */
+	LB_TAKEOVER_ADMIN,     /* listening socket of the admin interface */
 	LB_TAKEOVER_METRICS,
 	LB_TAKEOVER_SOCKET, /* the listening socket for takeovers */
 	/*
@@ -100,6 +108,7 @@ enum lb_takeover_what {
 	LB_TAKEOVER_PINS,      /* the directory of this instance in it, with the lock on it */
 	/* the socket that shows others that grafts of this instance are served */
 	LB_TAKEOVER_GRAFTS,
+	LB_TAKEOVER_UDP_TABLE, /* lb_udp_store_fd(); not in struct lb_takeover_taken */
 	LB_TAKEOVER_WHAT_MAX_
 };
 struct lb_takeover_own {

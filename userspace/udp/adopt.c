@@ -1,0 +1,327 @@
+/* SPDX-License-Identifier: MIT */
+/*
+ * See adopt.h. A daemon may be killed between any two writes, so the stage of an entry alone says
+ * what it is. The kernel's program may forward all the time: this file never changes a flow that
+ * goes on.
+ */
+#include "udp/adopt.h"
+
+#include <sys/param.h>
+
+#include <lb/flow.h>
+
+#include "balance/select.h"
+#include "base/cleanup.h"
+#include "base/clock.h"
+#include "limits/client_connection_limit.h"
+#include "limits/rule_limit.h"
+#include "rule/paths.h"
+#include "rule/sticky.h"
+#include "udp/internal.h"
+
+#define NS_PER_MS 1000000ull
+/* The first visits are spread over this time, so that no iteration has all of them. */
+#define SPREAD_MS 900u
+/* No daemon writes a time that is further in the future. */
+#define AHEAD_MAX_NS (24 * 3600 * 1000 * NS_PER_MS)
+#define OWNERS       1024u
+
+/* What flows with the same listener, rule and backend have in common. */
+struct owner {
+	bool known;
+	const struct lb_udp_listener *listener;
+	uint32_t hash; /* of the rule's name */
+	struct lb_addr addr;
+	const struct lb_rule *rule; /* NULL: it is gone */
+	struct lb_backend *backend; /* with a reference; NULL: no rule, or no memory */
+};
+
+struct adopt {
+	struct lb_udp *udp;
+	const struct lb_udp_table *table;
+	struct lb_udp_adoption *result;
+	uint64_t now_ns;
+	struct owner owners[OWNERS]; /* a cache */
+};
+
+/* --- after a kill ----------------------------------------------------------------------------- */
+
+static bool adopt_makes_sense(const struct lb_udp_flow *f, uint64_t now_ns)
+{
+	for (unsigned int d = 0; d < 2; d++)
+		if (!f->side[d].key.own_port || f->counted_bytes[d] > f->side[d].bytes ||
+		    f->counted_datagrams[d] > f->side[d].datagrams ||
+		    f->side[d].last_ns > now_ns + AHEAD_MAX_NS)
+			return false;
+	return f->begin_ns <= now_ns && f->rest_until_ns <= now_ns + AHEAD_MAX_NS;
+}
+
+/* Whether the entry has a flow or a resting port. Otherwise it is FREE from now on. */
+static bool adopt_is_in_use(struct lb_udp_flow *f)
+{
+	uint64_t state;
+
+	do {
+		state = lb_udp_state(f);
+		if (lb_udp_takes(state, LB_LEG_BACKEND))
+			return true;
+	} while (lb_udp_stage_of(state) != LB_UDP_FREE &&
+		 !__sync_bool_compare_and_swap(&f->state, state,
+					       lb_udp_in_stage(state, LB_UDP_FREE)));
+	return false;
+}
+
+static void adopt_clear(const struct adopt *a, uint32_t entry)
+{
+	lb_udp_table_unlink(a->table, LB_LEG_CLIENT, entry);
+	lb_udp_table_unlink(a->table, LB_LEG_BACKEND, entry);
+	lb_udp_clear(&a->table->flows[entry]);
+}
+
+/* Whether the slot <at> of <bucket> is the first that leads to a key which belongs there. */
+static bool adopt_slot_is_right(const struct lb_udp_table *t, uint32_t bucket, uint32_t at)
+{
+	const uint32_t *slots = t->index[bucket].slot;
+	uint32_t entry = slots[at] % LB_UDP_FLOWS_MAX, side = bucket % 2;
+	uint64_t hash;
+
+	if (entry >= t->meta->used || !lb_udp_takes(lb_udp_state(&t->flows[entry]), side))
+		return false;
+	for (uint32_t i = 0; i < at; i++)
+		if (slots[i] == slots[at])
+			return false;
+	hash = lb_udp_hash(&t->flows[entry].side[side].key, t->meta->secret);
+	return lb_udp_slot_has(slots[at], lb_udp_tag(hash)) &&
+	       lb_udp_bucket_of(hash, t->meta->buckets, side) == bucket;
+}
+
+/* Makes the index lead to <entry> from each side that it takes. False: another has its key. */
+static bool adopt_link(const struct lb_udp_table *t, uint32_t entry)
+{
+	const struct lb_udp_flow *f = &t->flows[entry];
+
+	for (unsigned int side = 0; side < 2; side++) {
+		uint32_t found = lb_udp_table_find(t, side, &f->side[side].key);
+
+		if (found != entry && lb_udp_takes(lb_udp_state(f), side) &&
+		    (found != LB_UDP_NO_ENTRY || !lb_udp_table_link(t, side, entry)))
+			return false;
+	}
+	return true;
+}
+
+static void adopt_repair(struct adopt *a)
+{
+	const struct lb_udp_table *t = a->table;
+
+	for (uint32_t i = 0; i < t->meta->used; i++) {
+		bool in_use = adopt_is_in_use(&t->flows[i]);
+
+		if (in_use && adopt_makes_sense(&t->flows[i], a->now_ns))
+			continue;
+		a->result->damaged += in_use;
+		adopt_clear(a, i);
+	}
+	for (uint32_t b = 0; b < 2 * t->meta->buckets; b++)
+		for (uint32_t at = 0; at < LB_UDP_SLOTS; at++)
+			if (t->index[b].slot[at] && !adopt_slot_is_right(t, b, at))
+				__atomic_store_n(&t->index[b].slot[at], 0, __ATOMIC_RELAXED);
+	for (uint32_t i = 0; i < t->meta->used; i++) {
+		if (!adopt_is_in_use(&t->flows[i]) || adopt_link(t, i))
+			continue;
+		a->result->damaged++;
+		adopt_clear(a, i);
+	}
+}
+
+/* --- rule and backend ------------------------------------------------------------------------- */
+
+/* Two names may have one hash, so the rule of the flow's listener comes first. */
+static const struct lb_rule *adopt_find_rule(const struct adopt *a, const struct owner *o)
+{
+	if (o->listener && lb_hash_name(o->listener->rule->config->name) == o->hash)
+		return o->listener->rule;
+	lb_list_for_each (node, &a->udp->listeners) {
+		const struct lb_rule *rule =
+			lb_container_of(node, struct lb_udp_listener, node)->rule;
+
+		if (lb_hash_name(rule->config->name) == o->hash)
+			return rule;
+	}
+	return NULL;
+}
+
+static const struct owner *adopt_owner_of(struct adopt *a, const struct lb_udp_flow *f)
+{
+	const struct lb_udp_key *key = &f->side[LB_LEG_BACKEND].key;
+	const struct lb_addr own = lb_udp_key_own(&f->side[LB_LEG_CLIENT].key);
+	const struct lb_addr addr = lb_udp_key_peer(key);
+	const struct lb_udp_listener *l = lb_udp_listener_at(a->udp, &own);
+	uint64_t hash =
+		lb_hash_mix(lb_udp_pair(key->peer[3], key->peer_port ^ f->rule) ^ (uintptr_t)l);
+	struct owner *o = &a->owners[hash % OWNERS];
+	char name[LB_ADDR_STR_MAX];
+
+	if (o->known && o->listener == l && o->hash == f->rule && lb_addr_equal(&o->addr, &addr))
+		return o;
+	lb_pool_put(&o->backend);
+	*o = (struct owner){.known = true, .listener = l, .hash = f->rule, .addr = addr};
+	o->rule = adopt_find_rule(a, o);
+	if (o->rule)
+		o->backend = lb_pool_adopt(o->rule->pool, o->rule->config,
+					   lb_addr_format(&addr, name), &addr);
+	return o;
+}
+
+/* --- entries ---------------------------------------------------------------------------------- */
+
+/* Counts the flow of <e> wherever begin.c would have, whatever the limits are. */
+static void adopt_enter(struct lb_udp_entry *e, const struct owner *o)
+{
+	const struct lb_addr client = lb_udp_client_of(lb_udp_flow_of(e));
+	struct lb_client_connection_limit *limit =
+		__atomic_load_n(&o->rule->client_connection_limit, __ATOMIC_ACQUIRE);
+
+	e->rule = o->rule;
+	e->backend = o->backend;
+	lb_select_adopt(e->rule->select, e->backend);
+	lb_rule_limit_adopt(e->rule->limit);
+	e->has_client_slot = limit && lb_client_connection_limit_adopt(limit, &client);
+	e->sticky = lb_rule_hold_client(e->rule, &client, e->backend);
+	e->why = lb_rule_why_not(e->rule->config, LB_CARRIER_GRAFT);
+	lb_account_open(e->udp->opts.account, e->rule, 1);
+	lb_udp_watch(e);
+}
+
+/* Whether the flow of <e> cannot go on here. *ret is then the reason. */
+static bool adopt_must_end(const struct lb_udp_entry *e, const struct owner *o, enum lb_reason *ret)
+{
+	*ret = LB_REASON_DRAINED;
+	if (!o->listener || o->listener->rule != e->rule || lb_udp_lost_backend(e, ret))
+		return true;
+	*ret = LB_REASON_NO_PORT;
+	return !e->port;
+}
+
+/* Returns whether the flow goes on. */
+static bool adopt_flow(struct adopt *a, struct lb_udp_entry *e)
+{
+	const struct lb_udp_flow *f = lb_udp_flow_of(e);
+	const struct owner *o = adopt_owner_of(a, f);
+	uint64_t spread_ms = LB_UDP_PAUSE_MS + lb_udp_number(e) % SPREAD_MS;
+	enum lb_reason reason;
+
+	e->carrier = LB_CARRIER_RELAY;
+	e->answered = f->first_ns && f->counted_datagrams[LB_LEG_BACKEND];
+	if (!o->backend) {
+		lb_udp_end_orphan(e);
+		return false;
+	}
+	adopt_enter(e, o);
+	if (adopt_must_end(e, o, &reason)) {
+		lb_udp_end(e, reason, 0);
+		return false;
+	}
+	if (e->timer.due_ms > lb_loop_now_ms(e->udp->loop) + spread_ms)
+		lb_timer_start(e->udp->loop, &e->timer, spread_ms);
+	return true;
+}
+
+/* An answer that has come in time may still wait in the socket, so each port rests a bit more. */
+static void adopt_rest(const struct adopt *a, struct lb_udp_entry *e)
+{
+	uint64_t until_ns = MAX(lb_udp_flow_of(e)->rest_until_ns, a->now_ns);
+
+	lb_timer_start(e->udp->loop, &e->timer,
+		       (until_ns - lb_loop_now_ns(e->udp->loop)) / NS_PER_MS + LB_UDP_PAUSE_MS);
+}
+
+static void adopt_entry(struct adopt *a, uint32_t entry)
+{
+	struct lb_udp_entry *e = lb_udp_entry_init(a->udp, entry);
+	struct lb_udp_flow *f = &a->table->flows[entry];
+	bool is_free = lb_udp_stage_of(lb_udp_state(f)) == LB_UDP_FREE;
+
+	if (!adopt_is_in_use(f)) {
+		if (!is_free)
+			adopt_clear(a, entry);
+		lb_list_append(&a->udp->free, &e->node);
+		return;
+	}
+	e->port = lb_udp_ports_adopt(a->udp->ports, ntohs(f->side[LB_LEG_BACKEND].key.own_port));
+	if (lb_udp_stage_of(lb_udp_state(f)) == LB_UDP_RESTING)
+		adopt_rest(a, e);
+	else if (adopt_flow(a, e))
+		a->result->adopted++;
+	else
+		a->result->ended++;
+}
+
+void lb_udp_adopt(struct lb_udp *u, struct lb_udp_adoption *adoption)
+{
+	struct adopt a = {u, &u->opts.table, adoption, lb_clock_ns(), {{0}}};
+
+	for (uint32_t i = 0; i < adoption->ports_count; i++)
+		(void)lb_udp_ports_add(u->ports, adoption->ports[i]);
+	if (!adoption->orderly)
+		adopt_repair(&a);
+	for (uint32_t i = 0; i < a.table->meta->used; i++)
+		adopt_entry(&a, i);
+	for (uint32_t i = 0; i < OWNERS; i++)
+		lb_pool_put(&a.owners[i].backend);
+	lb_udp_resume(u);
+}
+
+/* --- towards the next daemon ------------------------------------------------------------------ */
+
+void lb_udp_pause(struct lb_udp *u)
+{
+	lb_udp_io_flush(u->io);
+	u->paused = true;
+	lb_udp_ports_pause(u->ports, true);
+}
+
+void lb_udp_resume(struct lb_udp *u)
+{
+	u->paused = false;
+	lb_udp_ports_pause(u->ports, false);
+	lb_list_for_each (node, &u->listeners)
+		lb_udp_watch_resume(u->loop,
+				    &lb_container_of(node, struct lb_udp_listener, node)->watch);
+}
+
+uint32_t lb_udp_list_ports(const struct lb_udp *u, struct lb_udp_port_fd *ret)
+{
+	return lb_udp_ports_list(u->ports, ret);
+}
+
+static const struct lb_rule *adopt_no_rule(const struct lb_addr *addr, void *arg)
+{
+	return NULL;
+}
+
+/*
+ * The table may have other clients by now, so `client_connection_limit` keeps the old ones. No
+ * client comes to the rule any more.
+ */
+static void adopt_forget(struct lb_udp_entry *e)
+{
+	lb_timer_stop(e->udp->loop, &e->timer);
+	if (!e->rule)
+		return;
+	lb_list_remove(&e->node);
+	lb_account_open(e->udp->opts.account, e->rule, -1);
+	lb_select_release(e->rule->select, LB_TAKE_PTR(e->backend));
+	lb_rule_release_client(&e->sticky);
+	lb_rule_limit_release(e->rule->limit);
+	lb_udp_history_free(&e->history);
+	e->rule = NULL;
+}
+
+void lb_udp_leave(struct lb_udp *u)
+{
+	lb_udp_hand_listeners(u, adopt_no_rule, NULL);
+	for (uint32_t i = 0; i < u->opts.table.meta->entries && u->entries[i].udp; i++)
+		adopt_forget(&u->entries[i]);
+	lb_udp_ports_close_all(u->ports);
+}
