@@ -19,7 +19,6 @@ from collections import namedtuple
 from pathlib import Path
 
 from . import reloading, takeover
-from .daemon import rule
 from .grafting import endpoint, offloads
 from .net import BACKEND, BACKEND_ADDR, CLIENT, LB, LB_ADDR
 from .process import PATIENCE, wait_until
@@ -31,7 +30,7 @@ PATHS = [RELAY]
 LISTEN, BACK = 7700, 8700
 FAMILY = {4: socket.AF_INET, 6: socket.AF_INET6}
 WAIT = 5
-_SO_RCVBUFFORCE = 33
+_SO_RCVBUFFORCE, _IP_FREEBIND = 33, 15
 _serials = itertools.count()
 
 # A datagram at a backend: the backend's number, the sender's (address, port), and the payload.
@@ -52,6 +51,7 @@ def open_socket(net, side, addr, port=0):
     """A UDP socket in a namespace, with room for thousands of datagrams."""
     made = net.call(side, socket.socket, FAMILY[family_of(addr)], socket.SOCK_DGRAM)
     made.setsockopt(socket.SOL_SOCKET, _SO_RCVBUFFORCE, 8 << 20)
+    made.setsockopt(socket.IPPROTO_IP, _IP_FREEBIND, 1)
     made.bind((addr, port))
     return made
 
@@ -71,14 +71,15 @@ def counter(net, side, name):
 def real_checksums(net):
     """
     A veth device neither computes nor verifies checksums. In this context all senders and receivers
-    do, and none may find a bad one.
+    do, and none may find a bad one. A test appends to the yielded list what it damages on purpose.
     """
     def bad():
         return {side: counter(net, side, "InCsumErrors") for side in (CLIENT, LB, BACKEND)}
-    before = bad()
+    before, damaged = bad(), []
     with offloads(net, "off", "rx", "tx"):
-        yield
-    assert bad() == before, f"bad UDP checksums: {before} before, now {bad()}"
+        yield damaged
+    assert sum(bad().values()) == sum(before.values()) + len(damaged), \
+        f"bad UDP checksums: {before} before, now {bad()}"
 
 
 def echo(seen):
@@ -171,12 +172,17 @@ class Site:
         self.net, self.path, self._make_daemon = net, path, make_daemon
         self.daemon = None
         self.seen = []  # of all backends, in the order of arrival
+        self.servers = {}  # by number
         self._top = {}
         self._stack = contextlib.ExitStack()
+        self.damaged = self.enter(real_checksums(net))
 
     def enter(self, context):
         """Enters a context that lasts as long as the site."""
         return self._stack.enter_context(context)
+
+    def at_end(self, function, *args):
+        self._stack.callback(function, *args)
 
     def close(self):
         self._stack.close()
@@ -185,7 +191,8 @@ class Site:
 
     def server(self, number=0, family=4, answer=echo, addr=None):
         sock = open_socket(self.net, BACKEND, addr or BACKEND_ADDR[family], BACK + number)
-        return self.enter(contextlib.closing(Server(sock, number, self.seen, answer)))
+        self.servers[number] = Server(sock, number, self.seen, answer)
+        return self.enter(contextlib.closing(self.servers[number]))
 
     def serve(self, count=1, family=4, answer=echo):
         """Starts the backends 0 to <count> - 1."""
@@ -213,8 +220,9 @@ class Site:
             listen = endpoint(LB_ADDR[family], LISTEN + listen)
         backends = [self.backend(b, family) if isinstance(b, int) else b for b in back]
         acceleration = "auto" if self.path == NAT else self.path
-        return rule(name, listen, backends,
-                    **{"protocol": "udp", "acceleration": acceleration, **keys})
+        return {"name": name, "protocol": "udp", "listen": listen, "backends": backends,
+                "acceleration": acceleration, **keys,
+                "timeouts": {"drain_ms": 100, **keys.get("timeouts", {})}}
 
     def config(self, *rules, **top):
         """Small tables make the start quick. Keys at the top stay those of the last start()."""
@@ -233,7 +241,7 @@ class Site:
     def upgrade(self):
         """Lets a new process take over, and waits for the end of the old one."""
         old, new = self.daemon, takeover.successor(self.daemon)
-        self._stack.callback(new.kill)
+        self.at_end(new.kill)
         self.daemon = new.start()
         takeover.wait_ended(old)
         return new
@@ -243,6 +251,24 @@ class Site:
         wait_until(lambda: self.daemon.metric(name, **labels) == value, WAIT,
                    lambda: f"{name} {labels} is {value}, not {self.daemon.metric(name, **labels)}",
                    every=0.05)
+
+    def wait_ends(self, reason, count):
+        """Waits until exactly <count> flows have ended, or datagrams were refused, for <reason>."""
+        self.wait_metric("l4lb_ends_total", count, reason=reason)
+
+    def check_refused(self, client, reason):
+        """Fails unless <client>'s next datagram is refused for <reason>, without an answer."""
+        before = self.daemon.metric("l4lb_ends_total", reason=reason)
+        data = client.send()
+        self.wait_ends(reason, before + 1)
+        assert not client.has_mail() and data not in [s.data for s in self.seen]
+
+    def line_of(self, client):
+        """Waits for the first line of the access log that has <client>'s port."""
+        def line():
+            return next((f for f in self.daemon.flows()
+                         if f["client"].endswith(f":{client.port}")), None)
+        return wait_until(line, WAIT, f"the access log has the client's port {client.port}")
 
     # --- which way the datagrams take --------------------------------------------------------
 
