@@ -253,12 +253,14 @@ static void flow_on_timer(struct lb_timer *t)
 {
 	struct lb_udp_entry *e = lb_container_of(t, struct lb_udp_entry, timer);
 
-	if (e->udp->paused)
+	if (e->udp->paused) {
 		lb_timer_start(e->udp->loop, t, LB_UDP_PAUSE_MS);
-	else if (e->rule)
+	} else if (e->rule) {
 		flow_visit(e);
-	else
+	} else {
+		lb_udp_catch_up(e);
 		lb_udp_entry_give_back(e);
+	}
 }
 
 void lb_udp_watch(struct lb_udp_entry *e)

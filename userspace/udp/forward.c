@@ -9,6 +9,12 @@
 
 /* The tag of a queued question is its flow's generation plus its entry. */
 #define TAG_OF_ANSWERS UINT64_MAX
+/* A timer that fires later than this shows that the worker was held up. */
+#define PUNCTUAL_NS 3000000ull
+/* An iteration with this many events may have left other sockets for the next one. */
+#define BUSY_LOAD 128u
+/* More than the buffer of a port holds. */
+#define CATCH_UP_BATCHES 512u
 
 static uint64_t forward_tag(const struct lb_udp_entry *e)
 {
@@ -143,6 +149,7 @@ void lb_udp_on_port(void *arg, struct lb_udp_port *port, uint32_t events)
 	if (events & EPOLLERR)
 		lb_udp_read_errors(u, port);
 	count = lb_udp_io_receive(u->io, port->socket, batch);
+	port->behind = count == LB_UDP_BATCH;
 	for (const struct lb_udp_message *m = batch; m < batch + count; m++) {
 		struct lb_udp_key key = lb_udp_key_of(&m->peer, &m->own);
 		struct lb_udp_entry *e;
@@ -154,6 +161,20 @@ void lb_udp_on_port(void *arg, struct lb_udp_port *port, uint32_t events)
 		else
 			forward_drop(u, LB_UDP_DROP_NO_FLOW, m);
 	}
+}
+
+void lb_udp_catch_up(struct lb_udp_entry *e)
+{
+	const struct lb_loop *loop = e->udp->loop;
+
+	if (!e->port)
+		return;
+	/* Otherwise this iteration has just emptied the socket, or found it empty. */
+	if (lb_loop_now_ns(loop) > lb_udp_flow_of(e)->rest_until_ns + PUNCTUAL_NS ||
+	    lb_loop_load(loop) >= BUSY_LOAD)
+		e->port->behind = true;
+	for (uint32_t i = 0; i < CATCH_UP_BATCHES && e->port->behind; i++)
+		lb_udp_on_port(e->udp, e->port, EPOLLIN);
 }
 
 /* Whether <error> of sendmsg(2) is about this datagram or this host, and not about the backend. */

@@ -102,6 +102,11 @@ void lb_udp_listeners_fini(struct lb_udp *u);
 
 void lb_udp_on_listener(struct lb_watch *w, uint32_t events);
 void lb_udp_on_port(void *arg, struct lb_udp_port *port, uint32_t events);
+/*
+ * Forwards the answers that still wait at the port of <e>, whose rest is over. They have come in
+ * time, and must not go to the port's next client.
+ */
+void lb_udp_catch_up(struct lb_udp_entry *e);
 void lb_udp_on_unsent(void *arg, uint64_t tag, const struct lb_udp_message *m, int error);
 /* Sends the payload of <m> to the backend of <e>, as a question. False: <e> has just ended. */
 bool lb_udp_ask(struct lb_udp_entry *e, const struct lb_udp_message *m);

@@ -23,6 +23,7 @@ struct lb_udp_port {
 	uint64_t foreign_until_ms; /* so long it counts as the port of another program */
 	uint32_t flows;            /* resting ones too */
 	uint16_t number;
+	bool behind; /* the last batch may have left datagrams in the socket */
 };
 
 /* The socket of a port, on its way from one daemon to the next. */
