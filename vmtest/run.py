@@ -33,7 +33,8 @@ KERNELS = {"6.1": "linux-image-amd64", "6.12": "linux-image-6.12-amd64"}
 EARLY = ("virtio_pci", "9pnet_virtio", "9p", "overlay")
 # The tests with two hundred connections are left out. They move 8 GB over each forwarding path,
 # which takes an emulated processor a quarter of an hour.
-E2E = "(integrity or test_same_host.py or qdisc) and not two_hundred"
+E2E = ("(integrity or test_same_host.py or qdisc or test_udp_situations.py "
+       "or test_udp_situations_packets.py) and not two_hundred")
 # The rows of tests/core.txt that compare the forwarding paths behind firewalls and filters.
 HOSTS = " or ".join(re.findall(r"^test_same_hosts\.py::\w+(\[\w+-)",
                                (ROOT / "tests/core.txt").read_text(), re.M))

@@ -1,0 +1,233 @@
+# SPDX-License-Identifier: MIT
+"""
+The situations 6 to 11 (see test_udp_situations.py): fragments, checksums, empty datagrams, and many
+datagrams in one packet. Each is tried in both directions, on every path and with both families.
+"""
+import itertools
+import socket
+import struct
+import sys
+
+import pytest
+
+from lbtest.grafting import mtu, offloads
+from lbtest.net import BACKEND, BACKEND_ADDR, CLIENT, CLIENT_ADDR, LB
+from lbtest.process import PATIENCE, wait_until
+from lbtest.udp import BACK, WAIT, echo, open_socket, silent, unique
+from lbtest.udp_wire import Tap, Wire, summing_to_zero
+
+pytestmark = pytest.mark.parametrize("family", [4, 6])
+LARGEST = {4: 65507, 6: 65527}
+UNFRAGMENTED = {4: 1472, 6: 1452}
+UDP_SEGMENT = 103
+
+
+class Way:
+    """One direction of an open flow. <leaving> are the addresses behind the load balancer."""
+
+    def __init__(self, wire, sock, to_side, leaving, receive):
+        self.wire, self.socket, self.to_side = wire, sock, to_side
+        self.leaving, self.receive = leaving, receive
+
+    def check_nothing_came(self):
+        data = unique()
+        self.wire.send(data)
+        assert self.receive() == data
+
+
+class Flow:
+    """An open flow to a silent backend, with both of its <ways>."""
+
+    def __init__(self, udp, family, **keys):
+        self.udp, self._taken = udp, 1
+        server, = udp.serve(1, family, silent)
+        udp.start(udp.rule(family=family, **keys))
+        self.client = client = udp.client(family)
+        self.peer = client.tell().peer
+        front, back = (CLIENT_ADDR[family], client.port), (BACKEND_ADDR[family], BACK)
+        self.ways = [Way(Wire(udp, CLIENT, front, client.to), client.socket, BACKEND,
+                         (self.peer, back), self._at_backend),
+                     Way(Wire(udp, BACKEND, back, self.peer), server.socket, CLIENT,
+                         (client.to, front), client.receive)]
+
+    def _at_backend(self):
+        wait_until(lambda: len(self.udp.seen) > self._taken, WAIT, "the backend gets a datagram",
+                   every=0.001)
+        seen = self.udp.seen[self._taken]
+        self._taken += 1
+        assert seen.peer == self.peer
+        return seen.data
+
+    def check_path(self):
+        """Nothing has taken the flow off its path."""
+        self.udp.servers[0].answer = echo
+        assert self.client.ask().peer == self.peer
+        self.udp.check_path(self.client)
+
+
+def test_6_datagrams_of_every_size_arrive_whole_and_from_one_port(udp, family):
+    udp.serve(1, family)
+    udp.start(udp.rule(family=family))
+    edge = UNFRAGMENTED[family]
+    for first in 1, LARGEST[family]:
+        client = udp.client(family)
+        sizes = first, edge, edge + 1, 4000, 20, 32768, LARGEST[family], 21
+        assert len({client.ask(unique(size)).peer for size in sizes}) == 1
+        udp.check_path(client)
+
+
+def test_6_a_datagram_that_lacks_a_fragment_does_not_arrive_at_all(udp, family):
+    flow = Flow(udp, family)
+    for way in flow.ways:
+        for order in (0, 1), (0, 2), (1, 2):
+            way.wire.send_fragments(unique(3000), 1200, order)
+        way.check_nothing_came()
+    flow.check_path()
+
+
+def test_6_a_datagram_that_is_too_large_for_ipv4_is_dropped_and_not_cut(udp, family):
+    """The client has <family>, and the backend the other one."""
+    server, = udp.serve(1, 10 - family)
+    udp.start(udp.rule(family=family, back=(udp.backend(0, 10 - family),)))
+    client = udp.client(family)
+    peer = client.ask(unique(LARGEST[4])).peer
+    if family == 6:
+        client.send(unique(LARGEST[4] + 1))
+    else:
+        server.socket.sendto(unique(LARGEST[4] + 1), peer)
+    udp.wait_metric("l4lb_udp_dropped_total", 1, reason="unsent")
+    assert client.ask().peer == peer and len(udp.seen) == 2
+
+
+def test_7_fragments_arrive_in_any_order_and_with_a_tiny_last_one(udp, family):
+    flow = Flow(udp, family)
+    for way in flow.ways:
+        for last, order in itertools.product((1, 2, 3), itertools.permutations(range(3))):
+            data = unique(2 * 1200 - 8 + last)
+            way.wire.send_fragments(data, 1200, order)
+            assert way.receive() == data
+    flow.check_path()
+
+
+def test_7_a_later_fragment_that_looks_like_a_datagram_of_the_flow_is_none(udp, family):
+    flow = Flow(udp, family)
+    for way in flow.ways:
+        for order in (0, 1), (1, 0):
+            data = unique(1200 - 8) + way.wire.datagram(b"payload, and no datagram")
+            way.wire.send_fragments(data, 1200, order)
+            assert way.receive() == data
+        way.check_nothing_came()
+
+
+@pytest.mark.parametrize("side", [BACKEND, CLIENT])
+def test_8_a_datagram_is_fragmented_for_a_smaller_mtu_towards_the(udp, family, side):
+    udp.serve(1, family)
+    udp.start(udp.rule(family=family))
+    client = udp.client(family)
+    peer = client.ask().peer
+    edge = UNFRAGMENTED[family] - 200
+    with mtu(udp.net, [side], 1300):
+        for size in edge, edge + 1, UNFRAGMENTED[family], 5000:
+            assert client.ask(unique(size)).peer == peer
+        udp.check_path(client)
+
+
+def test_9_a_sum_that_comes_out_as_0_is_sent_as_ffff(udp, family):
+    flow = Flow(udp, family)
+    for way in flow.ways:
+        tap, data = Tap(udp, way.to_side, family), summing_to_zero(*way.leaving)
+        way.wire.send(data)
+        assert tap.checksum_of(data) == 0xffff and way.receive() == data
+        data = summing_to_zero(way.wire.source, way.wire.to)
+        way.wire.send(data)
+        assert way.receive() == data
+    flow.check_path()
+
+
+def test_9_a_datagram_without_a_checksum_passes_in_ipv4_only(udp, family):
+    """It leaves with 0 or with the right sum: its receiver takes no other."""
+    flow = Flow(udp, family)
+    for way in flow.ways:
+        data = unique()
+        way.wire.send(data, checksum=0)
+        if family == 4:
+            assert way.receive() == data
+        else:
+            udp.damaged.append(data)
+        way.check_nothing_came()
+    flow.check_path()
+
+
+def test_9_a_damaged_datagram_does_not_get_a_right_checksum(udp, family):
+    flow = Flow(udp, family)
+    for way in flow.ways:
+        for size in 20, 1000:
+            data = unique(size)
+            right, = struct.unpack_from("!H", way.wire.datagram(data), 6)
+            udp.damaged.append(b"?" + data[1:])
+            way.wire.send(udp.damaged[-1], checksum=right)
+        way.check_nothing_came()
+    flow.check_path()
+
+
+def test_10_an_empty_datagram_begins_a_flow_and_passes_both_ways(udp, family):
+    udp.serve(1, family)
+    udp.start(udp.rule(family=family))
+    client = udp.client(family)
+    assert len({client.ask(data).peer for data in (b"", b"", b"x", b"")}) == 1
+    udp.check_path(client)
+
+
+GRO = {"segment": (), "gro": ("gro", "rx-udp-gro-forwarding"), "gro_list": ("gro", "rx-gro-list")}
+
+
+@pytest.mark.parametrize("how", GRO)
+def test_11_datagrams_in_one_packet_keep_their_borders_and_are_counted(udp, family, how):
+    # The senders may use UDP_SEGMENT. The load balancer's devices still compute each checksum.
+    udp.enter(offloads(udp.net, "on", "tx", sides=(CLIENT, BACKEND)))
+    if GRO[how]:
+        udp.enter(offloads(udp.net, "off", "tx-udp-segmentation", sides=(CLIENT, BACKEND)))
+        udp.enter(offloads(udp.net, "on", *GRO[how], sides=(LB,)))
+    flow = Flow(udp, family)
+    bursts = [[unique(size) for _ in range(count)] + [unique(last)]
+              for size, count, last in ((1200, 40, 1200), (1200, 9, 17), (33, 20, 1))]
+    for way in flow.ways:
+        for burst in bursts:
+            way.socket.sendmsg(burst, [(socket.IPPROTO_UDP, UDP_SEGMENT,
+                                        struct.pack("H", len(burst[0])))], 0, way.wire.to)
+            assert [way.receive() for _ in burst] == burst
+    udp.daemon.ctl("kill", "--rule", "u")
+    line, sent = udp.line_of(flow.client), sum(bursts, [])
+    size = len(b"".join(sent))
+    assert (int(line["up"]), int(line["down"])) == (size + len(udp.seen[0].data), size)
+    assert (int(line["datagrams_up"]), int(line["datagrams_down"])) == (len(sent) + 1, len(sent))
+
+
+def test_a_datagram_with_its_last_hop_used_up_arrives(udp, family):
+    """It has reached the address that it was sent to."""
+    flow = Flow(udp, family)
+    option = {4: (socket.IPPROTO_IP, socket.IP_TTL),
+              6: (socket.IPPROTO_IPV6, socket.IPV6_UNICAST_HOPS)}[family]
+    for way in flow.ways:
+        way.socket.setsockopt(*option, 1)
+        way.socket.sendto(b"near", way.wire.to)
+        assert way.receive() == b"near"
+
+
+def test_traffic_class_and_ecn_pass_both_ways(udp, family):
+    """QUIC needs the ECN bits (RFC 9000, 13.4)."""
+    level, name, ask = {4: (socket.IPPROTO_IP, socket.IP_TOS, socket.IP_RECVTOS),
+                        6: (socket.IPPROTO_IPV6, socket.IPV6_TCLASS, socket.IPV6_RECVTCLASS)}[family]
+    back = udp.enter(open_socket(udp.net, BACKEND, BACKEND_ADDR[family], BACK))
+    udp.start(udp.rule(family=family))
+    client = udp.client(family)
+    for sock in back, client.socket:
+        sock.setsockopt(level, ask, 1)
+        sock.settimeout(WAIT * PATIENCE)
+    for tos in 0xba, 0x01, 0x03, 0:
+        to = client.to
+        for sender, receiver in (client.socket, back), (back, client.socket):
+            sender.setsockopt(level, name, tos)
+            sender.sendto(b"marked", to)
+            _, control, _, to = receiver.recvmsg(100, 100)
+            assert int.from_bytes(control[0][2], sys.byteorder) == tos
