@@ -230,6 +230,16 @@ churn: ## test grafts with a million short connections that reuse few client por
 	+@$(MAKE) --no-print-directory $(if $(filter 1,$(SAN)),SAN=1) O=$(O) all tests
 	@LB_BUILD=$(O) LB_CHURN=$(CHURN) scripts/test --built --e2e -k churn -- -s
 
+QUESTIONS ?= 5000000
+UDP_FLOWS ?= 100000
+UDP_SEED  ?= 1
+.PHONY: udp-load
+udp-load: ## test UDP with five million questions and 100,000 flows (QUESTIONS=N UDP_FLOWS=N)
+	@scripts/install-deps --test
+	+@$(MAKE) --no-print-directory $(if $(filter 1,$(SAN)),SAN=1) O=$(O) all tests
+	@LB_BUILD=$(O) LB_QUESTIONS=$(QUESTIONS) LB_UDP_FLOWS=$(UDP_FLOWS) LB_UDP_SEED=$(UDP_SEED) \
+		scripts/test --built --e2e -k "udp and (many_questions or many_flows_take)" -- -s
+
 HISTORIES ?= 1000000
 .PHONY: histories
 histories: ## test the programs of nat with a million random histories of flows (HISTORIES=N)

@@ -61,6 +61,7 @@ ALONE = {
     "test_syn_flood": [],
     "test_tls_abuse": [],
     "test_tls_programs": ["test_psql"],
+    "test_udp_situations_floods": [],
 }
 
 
