@@ -8,6 +8,7 @@ import os
 import re
 import select
 import signal
+import socket
 import struct
 import threading
 
@@ -27,6 +28,7 @@ ONE_PORT = {"port_min": 20000, "port_max": 20000}
 # Places in the file of the table: see userspace/udp/table_file.c and include/lb/udp.h.
 BOOT, NETNS, ABI, USED, INDEX = 16, 56, 64, 76, 128
 FLOWS, FLOW_BYTES = INDEX + 2 * 1024 * 64, 256
+PORTS, SYNC = 18, 19  # messages of userspace/upgrade/wire.h
 
 
 def table_of(d):
@@ -330,8 +332,9 @@ def test_a_start_that_fails_after_a_kill_leaves_the_flows_alone(udp):
     assert not d.flows()
 
 
-def test_flows_go_on_when_the_commit_fails_during_the_pause(udp):
-    """The other side reads nothing from the commit on, so the daemon cannot send the ports."""
+@pytest.mark.parametrize("paused", [False, True])
+def test_flows_go_on_when_the_commit_fails(udp, paused):
+    """The other side leaves when it has the ports, or reads nothing after it has said so."""
     udp.serve()
     d = udp.start(udp.rule())
     clients = [udp.client() for _ in range(4)]
@@ -342,8 +345,11 @@ def test_flows_go_on_when_the_commit_fails_during_the_pause(udp):
             assert peer.take_offer()[-1] == takeover.OFFERED
             peer.send(takeover.READY)
             assert peer.recv()[0] == takeover.FROZEN
-            peer.socket.shutdown(0)
             peer.send(takeover.TAKEN, struct.pack("8s", b"\1"))
+            assert [peer.recv()[0], peer.recv()[0]] == [PORTS, SYNC]
+            if paused:
+                peer.socket.shutdown(socket.SHUT_RD)
+                peer.send(SYNC)
         wait_until(lambda: d.count_log("this one serves on"), 2 * WAIT, "the old daemon knows")
     assert {s[:2] for s in udp.seen} == set(before)
     udp.check_path(clients[0])

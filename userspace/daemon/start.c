@@ -722,7 +722,7 @@ static int start_bring_up(struct start *start, struct lb_listen_fds *listen_fds)
 	lb_admin_start(s->admin);
 	err = lb_cluster_start(s->cluster);
 	if (!takeover && !err)
-		lb_service_adopt_udp(s, NULL, 0);
+		lb_service_adopt_udp(s, false);
 	return takeover ? 0 : err;
 }
 

@@ -80,9 +80,9 @@ static void udp_adopt_in_worker(struct lb_worker *w, uint32_t index, void *arg)
 	lb_udp_adopt(lb_worker_env(w)->udp, arg);
 }
 
-void lb_service_adopt_udp(struct lb_service *s, const struct lb_udp_port_fd *ports, uint32_t count)
+void lb_service_adopt_udp(struct lb_service *s, bool orderly)
 {
-	struct lb_udp_adoption a = {.ports = ports, .ports_count = count, .orderly = count > 0};
+	struct lb_udp_adoption a = {.orderly = orderly};
 
 	if (!s->udp_store)
 		return;

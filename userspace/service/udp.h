@@ -8,8 +8,6 @@
 
 #include "service/internal.h"
 
-struct lb_udp_port_fd;
-
 /* Worker 0 has the grafted flows of TCP, so UDP takes the other end. */
 static inline uint32_t lb_service_udp_worker(const struct lb_service *s)
 {
@@ -22,10 +20,10 @@ static inline uint32_t lb_service_udp_worker(const struct lb_service *s)
  */
 int lb_service_find_udp(struct lb_service *s, bool beside, int handed_fd);
 /*
- * Lets the worker serve UDP, with the flows of the earlier daemon and the <count> sockets that this
- * has handed over. Call it when the workers run and listen, and the start cannot fail any more.
+ * Lets the worker serve UDP, with the flows of the earlier daemon. <orderly>: that one has handed
+ * them over. Call this when the workers run and listen, and the start cannot fail any more.
  */
-void lb_service_adopt_udp(struct lb_service *s, const struct lb_udp_port_fd *ports, uint32_t count);
+void lb_service_adopt_udp(struct lb_service *s, bool orderly);
 /* Opens the table if a reload's <config> is the first to need it. 0, or -errno after a message. */
 int lb_service_open_udp(struct lb_service *s, const struct lb_config *config);
 /* Gives the table, if there is one, to its worker. Returns 0, or -errno after a message. */

@@ -257,12 +257,16 @@ static void adopt_entry(struct adopt *a, uint32_t entry)
 		a->result->ended++;
 }
 
+void lb_udp_add_ports(struct lb_udp *u, const struct lb_udp_port_fd *ports, uint32_t count)
+{
+	for (uint32_t i = 0; i < count; i++)
+		(void)lb_udp_ports_add(u->ports, ports[i]);
+}
+
 void lb_udp_adopt(struct lb_udp *u, struct lb_udp_adoption *adoption)
 {
 	struct adopt a = {u, &u->opts.table, adoption, lb_clock_ns(), {{0}}};
 
-	for (uint32_t i = 0; i < adoption->ports_count; i++)
-		(void)lb_udp_ports_add(u->ports, adoption->ports[i]);
 	if (!adoption->orderly)
 		adopt_repair(&a);
 	for (uint32_t i = 0; i < a.table->meta->used; i++)
@@ -290,9 +294,9 @@ void lb_udp_resume(struct lb_udp *u)
 				    &lb_container_of(node, struct lb_udp_listener, node)->watch);
 }
 
-uint32_t lb_udp_list_ports(const struct lb_udp *u, struct lb_udp_port_fd *ret)
+uint32_t lb_udp_list_ports(struct lb_udp *u, uint32_t skip, struct lb_udp_port_fd *ret)
 {
-	return lb_udp_ports_list(u->ports, ret);
+	return lb_udp_ports_list(u->ports, skip, ret);
 }
 
 static const struct lb_rule *adopt_no_rule(const struct lb_addr *addr, void *arg)

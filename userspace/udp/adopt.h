@@ -15,24 +15,23 @@
 #include "udp/udp.h"
 
 struct lb_udp_adoption {
-	/* The sockets that the previous daemon has handed over. lb_udp_adopt() takes them. */
-	const struct lb_udp_port_fd *ports;
-	uint32_t ports_count;
-	bool orderly; /* that daemon has paused, so nothing is half written */
+	bool orderly; /* the previous daemon has paused, so nothing is half written */
 	/* Results. */
 	uint32_t adopted; /* flows that go on */
 	uint32_t ended;   /* flows that have lost their listener, backend or port */
 	uint32_t damaged; /* entries that made no sense */
 };
 
+/* Takes the <count> sockets that the previous daemon has handed over. <u> stays paused. */
+void lb_udp_add_ports(struct lb_udp *u, const struct lb_udp_port_fd *ports, uint32_t count);
 /* Takes over all that the table holds, and begins to serve. The listeners must be started. */
 void lb_udp_adopt(struct lb_udp *u, struct lb_udp_adoption *a);
 
 /* Both are harmless if <u> is in that state already. Datagrams wait in their sockets. */
 void lb_udp_pause(struct lb_udp *u);
 void lb_udp_resume(struct lb_udp *u);
-/* lb_udp_ports_list(). The sockets stay open while <u> is paused. */
-uint32_t lb_udp_list_ports(const struct lb_udp *u, struct lb_udp_port_fd *ret);
+/* lb_udp_ports_list(). The sockets stay open until lb_udp_resume(). */
+uint32_t lb_udp_list_ports(struct lb_udp *u, uint32_t skip, struct lb_udp_port_fd *ret);
 /* Forgets all flows, which the next daemon has now, and closes all sockets. */
 void lb_udp_leave(struct lb_udp *u);
 

@@ -29,8 +29,9 @@
 
 struct lb_udp_ports {
 	struct lb_udp_ports_opts opts;
-	int family; /* of the sockets: AF_INET6 serves both */
-	bool paused;
+	int family;  /* of the sockets: AF_INET6 serves both */
+	bool paused; /* no socket is read */
+	bool held;   /* no socket is closed */
 	struct lb_timer trim;
 	uint32_t randoms_left;
 	uint32_t randoms[256];
@@ -148,7 +149,7 @@ static void ports_on_trim(struct lb_timer *t)
 	struct lb_udp_ports *p = lb_container_of(t, struct lb_udp_ports, trim);
 	uint32_t closed = 0;
 
-	for (uint32_t at = 0; at < p->open_count && closed < TRIM_MAX && !p->paused;) {
+	for (uint32_t at = 0; at < p->open_count && closed < TRIM_MAX && !p->held;) {
 		if (p->by_number[p->open[at]].flows) {
 			at++;
 			continue;
@@ -207,20 +208,20 @@ void lb_udp_ports_free(struct lb_udp_ports **p)
 
 void lb_udp_ports_pause(struct lb_udp_ports *p, bool on)
 {
-	p->paused = on;
+	p->paused = p->held = on;
 	for (uint32_t at = 0; !on && at < p->open_count; at++)
 		lb_udp_watch_resume(p->opts.loop, &p->by_number[p->open[at]].watch);
 }
 
-uint32_t lb_udp_ports_list(const struct lb_udp_ports *p, struct lb_udp_port_fd *ret)
+uint32_t lb_udp_ports_list(struct lb_udp_ports *p, uint32_t skip, struct lb_udp_port_fd *ret)
 {
 	uint32_t count = 0;
 
-	for (uint32_t at = 0; at < p->open_count; at++) {
+	p->held = true;
+	for (uint32_t at = skip; at < p->open_count; at++) {
 		const struct lb_udp_port *port = &p->by_number[p->open[at]];
 
-		if (port->flows)
-			ret[count++] = (struct lb_udp_port_fd){port->socket.fd, port->number};
+		ret[count++] = (struct lb_udp_port_fd){port->socket.fd, port->number};
 	}
 	return count;
 }

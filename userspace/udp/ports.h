@@ -60,8 +60,11 @@ void lb_udp_ports_leave(struct lb_udp_port **port);
 
 /* While the ports are paused, no socket is read or closed. */
 void lb_udp_ports_pause(struct lb_udp_ports *p, bool on);
-/* Writes the sockets that have flows to <ret>, and returns their number. They stay ours. */
-uint32_t lb_udp_ports_list(const struct lb_udp_ports *p, struct lb_udp_port_fd *ret);
+/*
+ * Writes the sockets to <ret>, without the first <skip>, and returns their number. They stay ours.
+ * Until lb_udp_ports_pause(false), none is closed, and new ones come last.
+ */
+uint32_t lb_udp_ports_list(struct lb_udp_ports *p, uint32_t skip, struct lb_udp_port_fd *ret);
 /* Closes all sockets, with flows or not. */
 void lb_udp_ports_close_all(struct lb_udp_ports *p);
 /* Takes <socket> over, or closes it on failure. Returns 0; -EEXIST: the port has one; or -errno. */

@@ -43,6 +43,8 @@
 /* Time for each message of the offer: the other daemon does nothing else than to read them. */
 #define SEND_MS   2000u
 #define KEEPS_MAX 8192u
+/* Time for the other daemon to take the sockets of UDP's ports. */
+#define SYNC_MS 10000u
 /* Time for the answer to a flow. A reload may be under way in the other daemon. */
 #define FLOWS_MS 20000u
 #define MOVE_MS  100u
@@ -99,6 +101,8 @@ static void offer_give_up(struct lb_takeover_offer *o, const char *why)
 {
 	bool known = o->state > GREETED;
 
+	/* The other daemon leaves UDP alone until it has got YOURS. */
+	lb_takeover_udp_pause(o->service, false);
 	if (o->state == FROZEN)
 		offer_wait_for_close(o);
 	offer_hang_up(o);
@@ -301,23 +305,38 @@ static void offer_on_keeps(struct lb_takeover_offer *o)
 	o->keeps_count += count;
 }
 
-/* Sends what must not change any more, and then YOURS. On failure, it may change again. */
-static int offer_send_rest(struct lb_takeover_offer *o, bool takes_udp, int state)
+/* Thousands of sockets take longer than datagrams can wait, so they go while UDP is served. */
+static int offer_send_ports_ahead(struct lb_takeover_offer *o, uint32_t *sent)
+{
+	int err = lb_takeover_udp_send(o->service, o->peer, sent);
+
+	if (!err)
+		err = lb_takeover_send(o->peer, LB_TAKEOVER_SYNC, NULL, 0, NULL, 0);
+	if (!err)
+		err = lb_takeover_set_timeout(o->peer, SYNC_MS);
+	if (!err)
+		err = lb_takeover_recv(o->peer, &o->message);
+	if (!err && o->message.kind != LB_TAKEOVER_SYNC)
+		err = -EPROTO;
+	return err ? err : lb_takeover_set_timeout(o->peer, SEND_MS);
+}
+
+/* Sends what must not change any more, and then YOURS. <ports>: how many are sent. */
+static int offer_send_rest(struct lb_takeover_offer *o, bool takes_udp, uint32_t ports, int state)
 {
 	int err = 0;
 
 	lb_takeover_sticky_freeze(o->service, true);
-	lb_takeover_udp_pause(o->service, takes_udp);
+	if (takes_udp)
+		lb_takeover_udp_pause(o->service, true);
 	if (o->them.knows_sticky)
 		err = lb_takeover_sticky_send(o->service, o->peer);
 	if (!err && takes_udp)
-		err = lb_takeover_udp_send(o->service, o->peer);
+		err = lb_takeover_udp_send(o->service, o->peer, &ports);
 	if (!err)
 		err = lb_takeover_send(o->peer, LB_TAKEOVER_YOURS, NULL, 0, &state, 1);
-	if (err) {
-		lb_takeover_udp_pause(o->service, false);
+	if (err)
 		lb_takeover_sticky_freeze(o->service, false);
-	}
 	return err;
 }
 
@@ -325,9 +344,17 @@ static void offer_on_taken(struct lb_takeover_offer *o)
 {
 	LB_AUTO_CLOSE int state = -1;
 	struct lb_takeover_taken taken;
+	uint32_t ports = 0;
+	bool takes_udp;
 	int err;
 
 	memcpy(&taken, o->message.body, sizeof(taken));
+	takes_udp = taken.has[LB_TAKEOVER_UDP_FLOWS] && o->service->udp_store;
+	err = takes_udp ? offer_send_ports_ahead(o, &ports) : 0;
+	if (err) {
+		offer_give_up_for(o, err);
+		return;
+	}
 	if (!lb_service_claim_commit(o->service)) {
 		offer_give_up(o, "it took too long for `lbctl upgrade`");
 		return;
@@ -344,7 +371,7 @@ static void offer_on_taken(struct lb_takeover_offer *o)
 	if (!err)
 		err = lb_takeover_rates_send(o->service, o->peer);
 	if (!err)
-		err = offer_send_rest(o, taken.has[LB_TAKEOVER_UDP_FLOWS], state);
+		err = offer_send_rest(o, takes_udp, ports, state);
 	if (err) {
 		lb_service_unclaim_commit(o->service);
 		offer_give_up_for(o, err);

@@ -41,8 +41,9 @@ struct lb_takeover {
 	struct lb_addr *keeps;
 	size_t keeps_count;
 	struct lb_takeover_ports ports;
-	bool ours; /* the commit is complete: this daemon serves */
-	int state; /* owned: the last state that has come; -1: nothing new */
+	bool has_udp; /* the other daemon hands over its UDP flows */
+	bool ours;    /* the commit is complete: this daemon serves */
+	int state;    /* owned: the last state that has come; -1: nothing new */
 	struct lb_takeover_drains drains;
 	uint64_t told_ms; /* when <drains> came */
 	struct lb_takeover_message message;
@@ -266,6 +267,16 @@ static int takeover_send_keeps(struct lb_takeover *t)
 	return err;
 }
 
+static int takeover_sync(struct lb_takeover *t, struct lb_service *s)
+{
+	int err;
+
+	t->has_udp = true;
+	lb_takeover_udp_add(&t->ports, s);
+	err = lb_takeover_send(t->fd, LB_TAKEOVER_SYNC, NULL, 0, NULL, 0);
+	return err ? takeover_complain(err, "committing") : 0;
+}
+
 /*
  * Takes over the tokens and backends of clients, and the ports of UDP, until a message of another
  * kind comes, which is in t->message then.
@@ -284,6 +295,8 @@ static int takeover_take_clients(struct lb_takeover *t, struct lb_service *s)
 			lb_takeover_sticky_take(s, &t->message);
 		else if (t->message.kind == LB_TAKEOVER_PORTS && s->udp_store)
 			lb_takeover_udp_take(&t->ports, s, &t->message);
+		else if (t->message.kind == LB_TAKEOVER_SYNC)
+			err = takeover_sync(t, s);
 		else
 			break;
 		lb_takeover_message_fini(&t->message);
@@ -333,9 +346,8 @@ int lb_takeover_commit(struct lb_takeover *t, struct lb_service *s)
 
 void lb_takeover_adopt_udp(struct lb_takeover *t, struct lb_service *s)
 {
-	lb_service_adopt_udp(s, t->ports.all, t->ports.count);
-	t->ports.count = 0;
-	lb_takeover_udp_fini(&t->ports);
+	lb_takeover_udp_add(&t->ports, s);
+	lb_service_adopt_udp(s, t->has_udp);
 }
 
 int lb_takeover_fd(const struct lb_takeover *t)

@@ -38,11 +38,16 @@ void lb_takeover_udp_pause(struct lb_service *s, bool on)
 	takeover_udp_do(s, takeover_udp_pause_worker, &on);
 }
 
+struct listing {
+	uint32_t skip, count;
+	struct lb_udp_port_fd *all;
+};
+
 static void takeover_udp_list_ports(struct lb_worker *w, uint32_t index, void *arg)
 {
-	struct lb_takeover_ports *ports = arg;
+	struct listing *ports = arg;
 
-	ports->count = lb_udp_list_ports(lb_worker_env(w)->udp, ports->all);
+	ports->count = lb_udp_list_ports(lb_worker_env(w)->udp, ports->skip, ports->all);
 }
 
 static int takeover_udp_send_some(int to, const struct lb_udp_port_fd *ports, uint32_t count)
@@ -58,11 +63,11 @@ static int takeover_udp_send_some(int to, const struct lb_udp_port_fd *ports, ui
 				count);
 }
 
-int lb_takeover_udp_send(struct lb_service *s, int fd)
+int lb_takeover_udp_send(struct lb_service *s, int fd, uint32_t *sent)
 {
 	LB_AUTO_FREE struct lb_udp_port_fd *all = calloc(LB_UDP_PORTS_MAX, sizeof(*all));
 	const struct timespec step = {.tv_nsec = 1000000};
-	struct lb_takeover_ports ports = {.all = all};
+	struct listing ports = {.skip = *sent, .all = all};
 	uint32_t waited_ms = 0;
 
 	if (!all)
@@ -80,6 +85,7 @@ int lb_takeover_udp_send(struct lb_service *s, int fd)
 		else
 			at += count;
 	}
+	*sent += ports.count;
 	return 0;
 }
 
@@ -109,13 +115,28 @@ void lb_takeover_udp_take(struct lb_takeover_ports *ports, const struct lb_servi
 
 	if (!ports->all)
 		ports->all = calloc(LB_UDP_PORTS_MAX, sizeof(*ports->all));
-	for (uint32_t i = 0; i < m->fds_count && ports->all && ports->count < most; i++) {
+	for (uint32_t i = 0; i < m->fds_count && ports->all && ports->taken < most; i++) {
 		struct lb_takeover_port port;
 
 		memcpy(&port, m->body + i * sizeof(port), sizeof(port));
+		ports->taken++;
 		ports->all[ports->count].number = port.number;
 		ports->all[ports->count++].fd = LB_TAKE_FD(m->fds[i]);
 	}
+}
+
+static void takeover_udp_add_worker(struct lb_worker *w, uint32_t index, void *arg)
+{
+	struct lb_takeover_ports *ports = arg;
+
+	lb_udp_add_ports(lb_worker_env(w)->udp, ports->all, ports->count);
+	ports->count = 0;
+}
+
+void lb_takeover_udp_add(struct lb_takeover_ports *ports, struct lb_service *s)
+{
+	if (ports->count)
+		takeover_udp_do(s, takeover_udp_add_worker, ports);
 }
 
 void lb_takeover_udp_fini(struct lb_takeover_ports *ports)

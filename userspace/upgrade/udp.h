@@ -15,8 +15,11 @@ struct lb_service;
 
 /* While UDP is paused, this daemon does not write the table, and datagrams wait. */
 void lb_takeover_udp_pause(struct lb_service *s, bool on);
-/* Sends the sockets of the ports to <fd>. UDP must be paused. Returns 0 or -errno. */
-int lb_takeover_udp_send(struct lb_service *s, int fd);
+/*
+ * Sends the sockets of the ports to <fd>, without the *sent of earlier calls, and adds them to that
+ * number. No socket is closed until lb_takeover_udp_pause(false). Returns 0 or -errno.
+ */
+int lb_takeover_udp_send(struct lb_service *s, int fd, uint32_t *sent);
 /* After the commit: forgets the flows if the new daemon has <taken> them, and else ends them. */
 void lb_takeover_udp_leave(struct lb_service *s, bool taken);
 
@@ -25,13 +28,16 @@ void lb_takeover_udp_leave(struct lb_service *s, bool taken);
 /* The sockets that have come. All zero: none. */
 struct lb_takeover_ports {
 	struct lb_udp_port_fd *all;
-	uint32_t count;
+	uint32_t count; /* in <all> */
+	uint32_t taken; /* with those that the worker has */
 };
 
 /* Takes the sockets of the message PORTS, as far as <s> has descriptors for them. */
 void lb_takeover_udp_take(struct lb_takeover_ports *ports, const struct lb_service *s,
 			  struct lb_takeover_message *m);
-/* Closes the sockets. */
+/* Gives them to the worker. */
+void lb_takeover_udp_add(struct lb_takeover_ports *ports, struct lb_service *s);
+/* Closes the sockets that the worker has not got. */
 void lb_takeover_udp_fini(struct lb_takeover_ports *ports);
 
 #endif

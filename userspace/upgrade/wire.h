@@ -10,7 +10,9 @@
  *          ---- READY ------------------------->  grafts, pins and links are released
  *          <--- FROZEN -------------------------
  *          ---- KEEPS*, TAKEN ----------------->  the commit: from here on the new daemon serves
- *          <--- RATES*, STICKY*, PORTS* --------  UDP is paused
+ *          <--- PORTS*, SYNC -------------------  only if both daemons have UDP
+ *          ---- SYNC -------------------------->
+ *          <--- RATES*, STICKY*, PORTS* --------  UDP is paused; the ports that are new
  *          <--- YOURS, with the state ----------
  *          <--- FLOW* --------------------------  flows that can go over
  *          ---- TOOK* ------------------------->
@@ -67,6 +69,7 @@ enum lb_takeover_kind {
 	LB_TAKEOVER_STICKY,
 	/* struct lb_takeover_port, one for each descriptor; only after LB_TAKEOVER_UDP_FLOWS */
 	LB_TAKEOVER_PORTS,
+	LB_TAKEOVER_SYNC, /* the new daemon sends it back when it has taken the ports so far */
 	LB_TAKEOVER_KIND_MAX_
 };
 

@@ -198,8 +198,26 @@ static void only_sockets_without_flows_are_closed(void **state)
 	lb_udp_ports_leave(&all[2]);
 	run_for(300);
 	assert_int_equal(fds.ports, 1);
-	assert_int_equal(lb_udp_ports_list(ports, listed), 1);
+	assert_int_equal(lb_udp_ports_list(ports, 0, listed), 1);
 	assert_int_equal(listed[0].number, all[1]->number);
+}
+
+static void listed_sockets_stay_open_and_new_ones_come_last(void **state)
+{
+	struct lb_udp_port_fd listed[2];
+	struct lb_udp_port *port;
+
+	make(FIRST, FIRST + 99);
+	port = draw(53);
+	assert_int_equal(lb_udp_ports_list(ports, 0, listed), 1);
+	lb_udp_ports_leave(&port);
+	run_for(300);
+	port = draw(53);
+	assert_int_equal(lb_udp_ports_list(ports, 1, listed), 1);
+	assert_int_equal(listed[0].number, port->number);
+	lb_udp_ports_pause(ports, false);
+	run_for(300);
+	assert_int_equal(fds.ports, 1);
 }
 
 static void a_datagram_waits_in_its_socket_during_a_pause(void **state)
@@ -245,6 +263,7 @@ int main(void)
 		TEST(sockets_leave_a_quarter_of_the_descriptors_to_tcp),
 		TEST(an_adopted_port_outside_of_the_range_gets_no_new_flow),
 		TEST(only_sockets_without_flows_are_closed),
+		TEST(listed_sockets_stay_open_and_new_ones_come_last),
 		TEST(a_datagram_waits_in_its_socket_during_a_pause),
 		TEST(a_second_socket_for_a_port_is_closed),
 	};
