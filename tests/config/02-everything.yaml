@@ -131,3 +131,10 @@ rules:
     protocol: udp
     udp: {answers: 2, per_datagram: true, rest_ms: 5s}
     backends: ["10.0.3.1:53"]
+    health_check: {protocol: dns, dns_name: example.org, dns_type: AAAA,
+                   expect_rcode: [noerror, nxdomain]}
+  - name: one way
+    listen: "0.0.0.0:8514"
+    protocol: udp
+    backends: ["10.0.3.1:514"]
+    health_check: {protocol: udp, allow_silence: true}

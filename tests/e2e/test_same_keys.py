@@ -543,7 +543,11 @@ def paths_in(value, path=""):
 
 
 def test_every_key_of_a_rule_has_a_row():
-    covered = {"acceleration", *(path for rule in KEYS.values() for path in paths_in(rule))}
+    # The rows are TCP. The files test_udp_*.py run the keys for datagrams on each path.
+    of_udp = {"udp.answers", "udp.per_datagram", "udp.rest_ms", "health_check.allow_silence",
+              "health_check.dns_name", "health_check.dns_type", "health_check.expect_rcode"}
+    covered = {"acceleration", *of_udp,
+               *(path for rule in KEYS.values() for path in paths_in(rule))}
     assert not [key.path for key in keys.of_rules() if key.path not in covered]
 
 

@@ -29,6 +29,11 @@ static enum lb_verdict fed(struct lb_answer *a, const struct lb_health_check_con
 	enum lb_verdict verdict = LB_VERDICT_MORE;
 
 	lb_answer_init(a, config);
+	/* The id of a DNS question is random, and the input must give the same run each time. */
+	if (config->protocol == LB_HEALTH_CHECK_DNS)
+		a->number = 0;
+	if (!lb_check_ops_of(config)->feed)
+		return lb_answer_take(a, bytes, size);
 	for (size_t at = 0; at < size && verdict == LB_VERDICT_MORE; at += piece)
 		verdict = lb_answer_feed(a, bytes + at, piece < size - at ? piece : size - at);
 	lb_answer_fini(a);

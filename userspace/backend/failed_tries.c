@@ -43,6 +43,11 @@ enum lb_try_failure lb_try_failure_of(int error)
 	}
 }
 
+const char *lb_try_udp_cause(int error)
+{
+	return error == ECONNREFUSED ? "the UDP port is closed" : strerror(error);
+}
+
 /* --- the access log --------------------------------------------------------------------------- */
 
 static const char *tries_word_of(const struct lb_failed_try *t)

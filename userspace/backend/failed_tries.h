@@ -49,6 +49,8 @@ struct lb_failures_told {
 
 /* Returns what an error of connect(2) or of the socket means. <error> is a positive errno. */
 enum lb_try_failure lb_try_failure_of(int error);
+/* Says for people why a datagram has failed with the positive errno <error>. */
+const char *lb_try_udp_cause(int error);
 
 /* Adds <failed> to *tries, which is allocated if it is NULL. Without memory nothing is added. */
 void lb_failed_tries_add(struct lb_failed_tries **tries, const struct lb_failed_try *failed);

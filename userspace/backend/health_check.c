@@ -29,6 +29,7 @@ struct lb_health_check {
 	bool lacks_tls;    /* a reload has replaced the TLS contexts, and not yet the rule */
 	uint64_t since_ms; /* when the state last changed; 0: it never has */
 	void *watcher;
+	bool of_udp; /* its rule is one for UDP */
 	bool running;
 	bool trusts;       /* no check is needed: other nodes report the same state */
 	bool doubted;      /* flows to the backend have failed since the last check */
@@ -226,7 +227,8 @@ static void check_note(struct lb_health_check *c, bool good, const char *cause)
 	struct lb_health_change change;
 
 	lb_causes_checked(c->backend, good ? NULL : cause,
-			  lb_addr_equal(&c->probe.addr, &c->backend->addr));
+			  lb_addr_equal(&c->probe.addr, &c->backend->addr) &&
+				  c->config->by_datagram == c->of_udp);
 	__atomic_fetch_add(&c->backend->counts.checks, 1, __ATOMIC_RELAXED);
 	if (!good)
 		__atomic_fetch_add(&c->backend->counts.check_failures, 1, __ATOMIC_RELAXED);
@@ -423,6 +425,7 @@ int lb_health_checks_add(struct lb_health_checks *h, const struct lb_rule_config
 	c->watcher = watcher;
 	c->backend = b;
 	c->config = &rule->health_check;
+	c->of_udp = lb_config_is_udp(rule);
 	c->probe = (struct lb_probe){.loop = h->opts.loop, .config = c->config};
 	c->probe.hang_ups = &h->hang_ups;
 	c->probe.done = check_on_done;

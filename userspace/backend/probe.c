@@ -14,6 +14,7 @@
 #include <openssl/err.h>
 
 #include "backend/check/login_rest.h"
+#include "backend/failed_tries.h"
 #include "backend/pool.h"
 #include "backend/source.h"
 #include "base/cleanup.h"
@@ -80,6 +81,11 @@ static void probe_hang_up(struct lb_probe *p)
 	bool given_up = c.fd >= 0 && (p->silent || shaking) && !p->answered && !p->broken;
 
 	lb_timer_stop(p->loop, &p->timer);
+	if (p->by_datagram && c.fd >= 0) {
+		lb_watch_remove(p->loop, &p->watch);
+		close(c.fd);
+		return;
+	}
 	if (given_up) {
 		lb_answer_leave(&p->answer);
 		probe_reply(p);
@@ -134,6 +140,16 @@ static void probe_end_with_error(struct lb_probe *p, int err)
 		probe_end_explained(p, cause);
 	else
 		probe_end(p, cause);
+}
+
+static void probe_end_with_udp_error(struct lb_probe *p, int err)
+{
+	if (!lb_is_own_shortage(-err) && err != EAGAIN) {
+		probe_end(p, lb_try_udp_cause(err));
+		return;
+	}
+	probe_hang_up(p);
+	p->done(p, LB_PROBE_SKIPPED, strerror(err));
 }
 
 static void probe_take_verdict(struct lb_probe *p, enum lb_verdict verdict)
@@ -392,14 +408,66 @@ static void probe_on_failed(struct lb_timer *t)
 
 	if (lb_is_own_shortage(-p->error) || p->error == EADDRNOTAVAIL || p->error == ENXIO)
 		p->done(p, LB_PROBE_SKIPPED, strerror(p->error));
+	else if (p->by_datagram)
+		probe_end_with_udp_error(p, p->error);
 	else
 		probe_end_with_error(p, p->error);
 }
+
+/* --- by datagram ------------------------------------------------------------------------------ */
+
+static void probe_on_datagram(struct lb_watch *w, uint32_t events)
+{
+	struct lb_probe *p = lb_container_of(w, struct lb_probe, watch);
+	char datagram[UINT16_MAX];
+	ssize_t n = recv(w->fd, datagram, sizeof(datagram), 0);
+	int err = n < 0 ? errno : 0;
+	enum lb_verdict verdict;
+
+	/* An entry in the error queue would keep the socket ready. */
+	if (events & EPOLLERR)
+		(void)recv(w->fd, NULL, 0, MSG_ERRQUEUE);
+	/* After EMSGSIZE the kernel knows the path's MTU, and the second datagram fits. */
+	if (err && err != EAGAIN && err != EMSGSIZE)
+		probe_end_with_udp_error(p, err);
+	if (err)
+		return;
+	verdict = lb_answer_take(&p->answer, datagram, (size_t)n);
+	if (verdict == LB_VERDICT_GOOD)
+		probe_end(p, NULL);
+	else if (verdict == LB_VERDICT_BAD)
+		probe_end_explained(p, p->answer.cause);
+}
+
+/* Sends the question, at first and again at half time: one lost datagram fails no check. */
+static void probe_on_ask(struct lb_timer *t)
+{
+	struct lb_probe *p = lb_container_of(t, struct lb_probe, timer);
+	struct iovec parts[] = {{(void *)p->request, p->request_len},
+				{p->answer.reply, p->answer.reply_len}};
+	const struct msghdr msg = {.msg_iov = parts, .msg_iovlen = LB_ARRAY_SIZE(parts)};
+
+	if (sendmsg(p->watch.fd, &msg, 0) < 0) {
+		probe_end_with_udp_error(p, errno);
+		return;
+	}
+	t->fn = p->silent ? probe_on_timeout : probe_on_ask;
+	p->silent = true;
+	lb_timer_start(p->loop, t, (p->config->timeout_ms + 1) / 2);
+}
+
+/* --- starting --------------------------------------------------------------------------------- */
 
 void lb_probe_init(struct lb_probe *p)
 {
 	p->watch.fd = -1;
 	lb_timer_init(&p->timer, probe_on_timeout);
+}
+
+static int probe_connect(const struct lb_probe *p, struct lb_source *from)
+{
+	return p->by_datagram ? lb_source_connect_udp(from, &p->addr)
+			      : lb_source_connect_port(from, 0, &p->addr, NULL, NULL);
 }
 
 /*
@@ -417,11 +485,13 @@ static int probe_open_socket(struct lb_probe *p)
 		other.ports = from->ports;
 		from = &other;
 	}
-	fd = lb_source_connect_port(from, 0, &p->addr, NULL, NULL);
+	fd = probe_connect(p, from);
 	if (fd == -ENXIO && from == &other) {
 		other.own.sa.sa_family = AF_UNSPEC;
-		fd = lb_source_connect_port(from, 0, &p->addr, NULL, NULL);
+		fd = probe_connect(p, from);
 	}
+	if (p->by_datagram)
+		return fd;
 	return fd == -EADDRNOTAVAIL && sources ? lb_source_connect(from, &p->addr, NULL, NULL) : fd;
 }
 
@@ -432,7 +502,10 @@ static int probe_open_connection(struct lb_probe *p)
 
 	if (fd < 0)
 		return LB_TAKE_FD(fd);
-	err = lb_watch_add(p->loop, &p->watch, fd, EPOLLIN | EPOLLOUT, probe_on_event);
+	if (p->by_datagram)
+		err = lb_watch_add(p->loop, &p->watch, fd, EPOLLIN, probe_on_datagram);
+	else
+		err = lb_watch_add(p->loop, &p->watch, fd, EPOLLIN | EPOLLOUT, probe_on_event);
 	if (!err)
 		(void)LB_TAKE_FD(fd);
 	return err;
@@ -444,11 +517,12 @@ void lb_probe_start(struct lb_probe *p)
 
 	p->sent = p->header_len = 0;
 	p->connected = p->shaken = p->silent = p->answered = p->broken = false;
+	p->by_datagram = p->config->by_datagram;
 	lb_answer_init(&p->answer, p->config);
 	p->answer.wants_tls = p->tls && p->tls_within;
 	err = probe_open_connection(p);
 	p->error = -err;
-	/* Set this at each start, because the last start may have set the other function. */
-	p->timer.fn = err ? probe_on_failed : probe_on_timeout;
-	lb_timer_start(p->loop, &p->timer, err ? 0 : p->config->timeout_ms);
+	/* Set this at each start, because the last start may have set another function. */
+	p->timer.fn = err ? probe_on_failed : p->by_datagram ? probe_on_ask : probe_on_timeout;
+	lb_timer_start(p->loop, &p->timer, err || p->by_datagram ? 0 : p->config->timeout_ms);
 }

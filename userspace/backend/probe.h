@@ -61,7 +61,8 @@ struct lb_probe {
 	struct ssl_st *ssl; /* NULL: the TLS handshake has not begun, or there is no TLS */
 	char header[LB_PROBE_HEADER_MAX];
 	size_t header_len;
-	size_t sent; /* bytes of header and request together */
+	size_t sent;      /* bytes of header and request together */
+	bool by_datagram; /* the socket is one of UDP */
 	bool connected;
 	bool shaken;   /* the TLS handshake is complete */
 	bool silent;   /* the request is sent; only replies to the backend's messages may follow */

@@ -234,6 +234,27 @@ int lb_source_connect_port(struct lb_source *s, uint16_t port, const struct lb_a
 	return LB_TAKE_FD(fd);
 }
 
+int lb_source_connect_udp(struct lb_source *s, const struct lb_addr *to)
+{
+	LB_AUTO_CLOSE int fd =
+		socket(to->sa.sa_family, SOCK_DGRAM | SOCK_NONBLOCK | SOCK_CLOEXEC, 0);
+	const int one = 1;
+	int err;
+
+	if (fd < 0)
+		return -errno;
+	/* Without these options a socket hears of a closed port, but not of a missing host. */
+	if (setsockopt(fd, SOL_IP, IP_RECVERR, &one, sizeof(one)) ||
+	    (to->sa.sa_family == AF_INET6 &&
+	     setsockopt(fd, SOL_IPV6, IPV6_RECVERR, &one, sizeof(one))) ||
+	    (s->own.sa.sa_family && bind(fd, &s->own.sa, lb_addr_len(&s->own))) ||
+	    connect(fd, &to->sa, lb_addr_len(to))) {
+		err = -errno;
+		return source_has_gone(s, err) ? -ENXIO : err;
+	}
+	return LB_TAKE_FD(fd);
+}
+
 static bool source_is_taken(int err)
 {
 	return err == -EADDRINUSE || err == -EADDRNOTAVAIL;

@@ -103,5 +103,10 @@ int lb_source_connect_port(struct lb_source *s, uint16_t port, const struct lb_a
  */
 int lb_source_connect(struct lb_source *s, const struct lb_addr *to, lb_source_prepare prepare,
 		      void *arg);
+/*
+ * Returns a non-blocking UDP socket that is connected to <to> and reports all ICMP errors, or
+ * -errno like lb_source_connect_port().
+ */
+int lb_source_connect_udp(struct lb_source *s, const struct lb_addr *to);
 
 #endif

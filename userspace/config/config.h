@@ -371,10 +371,16 @@ struct lb_health_check_config {
 	enum lb_check_role role;
 	char *password; /* see lb_health_check_password() */
 	char *password_file;
-	char *password_in_file; /* only lb_config_load() reads it */
-	char *user;             /* NULL: http or redis with a password alone */
-	char *database;         /* for pgsql; NULL: see backend/check/pgsql.c */
-	char *query;            /* for mysql and pgsql; NULL: their default; "": none */
+	char *password_in_file;          /* only lb_config_load() reads it */
+	char *user;                      /* NULL: http or redis with a password alone */
+	char *database;                  /* for pgsql; NULL: see backend/check/pgsql.c */
+	char *query;                     /* for mysql and pgsql; NULL: their default; "": none */
+	char *dns_name;                  /* NULL: the root */
+	int dns_type;                    /* its number in DNS */
+	enum lb_dns_rcode *expect_rcode; /* none: see backend/check/dns.c */
+	size_t expect_rcode_count;
+	bool allow_silence;
+	bool by_datagram;       /* checks use UDP: `protocol` is udp, or dns in a rule for UDP */
 	uint64_t slow_start_ms; /* 0: full weight at once */
 	bool share;             /* share results with the other nodes of the cluster */
 };

@@ -49,6 +49,9 @@ static void probes_check_timeout(const struct check *c, struct block in)
 	bool given = lb_yaml_get(in.node, "timeout_ms");
 	char text[256];
 
+	/* Here a longer time finds more failures, and questions_build_udp() has seen to it. */
+	if (check->protocol == LB_HEALTH_CHECK_UDP && check->allow_silence)
+		return;
 	if (given ? check->timeout_ms > SHORT_TIMEOUT_MS ||
 			    check->timeout_ms * SHORT_TIMEOUT_TIMES > check->interval_ms
 		  : !lb_yaml_get(in.node, "interval_ms") || check->interval_ms < LONG_INTERVAL_MS)
@@ -103,6 +106,21 @@ static void probes_check_names(const struct check *c, struct block in)
 	}
 }
 
+#define NOT_BY_DATAGRAM \
+	"cannot hold for a check by UDP; remove the key, or check with protocol: tcp"
+
+static void probes_check_datagram(const struct check *c, struct block in, bool tls, bool proxy)
+{
+	if (!c->rule->health_check.by_datagram)
+		return;
+	if (tls)
+		probes_complain(c, LB_CONFIG_ERROR, in,
+				lb_yaml_get(in.node, "tls") ? "tls" : "tls_settings",
+				NOT_BY_DATAGRAM);
+	if (proxy)
+		probes_complain(c, LB_CONFIG_ERROR, in, "send_proxy", NOT_BY_DATAGRAM);
+}
+
 static void probes_check_backend(void *arg, const struct lb_own_check *own)
 {
 	struct check *c = arg;
@@ -119,6 +137,8 @@ static void probes_check_backend(void *arg, const struct lb_own_check *own)
 	}
 	c->settings_used = c->settings_used || (check->tls && !check->tls_settings.enabled);
 	probes_check_settings(c, in, &check->tls_settings, check->tls);
+	probes_check_datagram(c, in, check->tls && !rule->tls,
+			      check->send_proxy && !rule->send_proxy);
 	if (check->tls_name && !check->tls)
 		probes_complain(c, LB_CONFIG_WARNING, in, "tls_name",
 				"does nothing without tls: true");
@@ -135,6 +155,7 @@ void lb_config_check_probe(const struct lb_rule_config *rule, size_t index,
 	if (!check->enabled)
 		return;
 	probes_check_timeout(&c, in);
+	probes_check_datagram(&c, in, check->tls, check->send_proxy);
 	probes_check_settings(&c, in, &check->tls_settings, check->tls || c.settings_used);
 	probes_check_names(&c, in);
 }

@@ -52,7 +52,8 @@ static bool target_sends_proxy(const struct lb_rule_config *rule, bool of_flows)
 {
 	if (rule->health_check.has_send_proxy)
 		return rule->health_check.send_proxy;
-	return of_flows && rule->proxy_protocol != LB_PROXY_PROTOCOL_OFF;
+	return of_flows && rule->proxy_protocol != LB_PROXY_PROTOCOL_OFF &&
+	       !rule->health_check.by_datagram;
 }
 
 static bool target_uses_tls(const struct lb_rule_config *rule, bool of_flows)
@@ -63,7 +64,8 @@ static bool target_uses_tls(const struct lb_rule_config *rule, bool of_flows)
 	if (check->has_tls)
 		return check->tls;
 	return check->tls_settings.enabled ||
-	       (of_flows && (rule->backend_tls.enabled || (for_sni && rule->sni_count)));
+	       (of_flows && !check->by_datagram &&
+		(rule->backend_tls.enabled || (for_sni && rule->sni_count)));
 }
 
 static void target_fill_in_backends(const struct lb_rule_config *rule,

@@ -238,6 +238,9 @@ void lb_config_protocol_apply(struct lb_rule_config *rule, size_t index,
 
 	snprintf(at.path, sizeof(at.path), "rules[%zu]", index);
 	protocol_check_keys(&at, &lb_schema_rule, rule);
+	rule->health_check.by_datagram =
+		rule->health_check.protocol == LB_HEALTH_CHECK_UDP ||
+		(rule->health_check.protocol == LB_HEALTH_CHECK_DNS && at.udp);
 	if (!at.udp)
 		return;
 	rule->resolve.udp = true;

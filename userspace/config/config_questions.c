@@ -12,8 +12,11 @@
 #include "base/regular_file.h"
 #include "config/schema.h"
 
-#define KEY_BYTES  96
-#define TEXT_BYTES 256
+#define KEY_BYTES     96
+#define TEXT_BYTES    256
+#define DNS_LABEL_MAX 63u
+/* The default timeout with `allow_silence`. ARP and NDP give a neighbour up after 3 seconds. */
+#define SILENCE_MS 4000u
 /* The characters of an HTTP method, and of the name of a header (RFC 9110, 5.6.2). */
 #define TOKEN "!#$%&'*+-.^_`|~0123456789ABCDEFGHIJKLMNOPQRSTUVWXYZabcdefghijklmnopqrstuvwxyz"
 
@@ -261,7 +264,8 @@ static void questions_build_login(struct lb_health_check_config *check, const st
 
 	if (check->password && check->password_file)
 		questions_refuse(block, "password_file", "password is given, too; remove one");
-	if (check->protocol == LB_HEALTH_CHECK_TCP && !questions_use_password(block->node))
+	if ((check->protocol == LB_HEALTH_CHECK_TCP || check->protocol == LB_HEALTH_CHECK_UDP) &&
+	    !questions_use_password(block->node))
 		questions_warn(block, key,
 			       "does nothing without " LB_CHECK_PASSWORD_MARK " in send");
 	if (!http && check->protocol != LB_HEALTH_CHECK_REDIS)
@@ -277,6 +281,38 @@ static void questions_build_login(struct lb_health_check_config *check, const st
 			       " in headers or body");
 }
 
+static void questions_check_dns_name(const char *name, const struct place *block)
+{
+	bool good = !strchr(name, ' ') &&
+		    (strlen(name) < LB_DNS_NAME_MAX || name[LB_DNS_NAME_MAX - 1] == '.');
+
+	for (const char *label = name; *label && strcmp(name, ".") != 0;) {
+		size_t len = strcspn(label, ".");
+
+		good = good && len && len <= DNS_LABEL_MAX;
+		label += len + (label[len] == '.');
+	}
+	if (!good)
+		questions_refuse(block, "dns_name", "expected a name such as example.org");
+}
+
+static void questions_build_udp(struct lb_health_check_config *check, const struct place *block)
+{
+	if (!check->allow_silence && !lb_health_check_expect(check)->data &&
+	    !lb_check_search_is_given(&check->search))
+		questions_refuse(
+			block, "expect",
+			"missing; say what the backend answers, or set allow_silence if it "
+			"never does");
+	if (!check->allow_silence)
+		return;
+	if (!lb_yaml_get(block->node, "timeout_ms"))
+		check->timeout_ms = SILENCE_MS;
+	if (check->timeout_ms < SILENCE_MS)
+		questions_warn(block, "timeout_ms",
+			       "a host that is off passes: ICMP reports it only after 3 s; set 4s");
+}
+
 void lb_config_questions_build(struct lb_health_check_config *check, size_t index,
 			       const struct lb_yaml_node *rule, struct lb_config_notices *notices)
 {
@@ -289,6 +325,10 @@ void lb_config_questions_build(struct lb_health_check_config *check, size_t inde
 	questions_compile(&check->search, &block);
 	questions_build_steps(check, &block);
 	questions_check_http(check, &block);
+	if (check->dns_name)
+		questions_check_dns_name(check->dns_name, &block);
+	if (check->protocol == LB_HEALTH_CHECK_UDP)
+		questions_build_udp(check, &block);
 }
 
 static bool questions_is_within(const struct lb_yaml_node *node, const struct lb_yaml_node *tree)

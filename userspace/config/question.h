@@ -29,6 +29,19 @@ enum lb_check_role {
 	LB_CHECK_ROLE_REPLICA,
 };
 
+/* Longest name in a DNS question as text, with a dot at its end (RFC 1035). */
+#define LB_DNS_NAME_MAX 254u
+
+/* The response codes of DNS that have a word in lb.yaml. */
+enum lb_dns_rcode {
+	LB_DNS_NOERROR = 0,
+	LB_DNS_FORMERR,
+	LB_DNS_SERVFAIL,
+	LB_DNS_NXDOMAIN,
+	LB_DNS_NOTIMP,
+	LB_DNS_REFUSED,
+};
+
 /* What a check looks for anywhere in an answer. All that is given must hold. */
 struct lb_check_search {
 	struct lb_text contains;

@@ -483,13 +483,13 @@ static const struct lb_schema_key health_check_keys[] = {
 	 .help = "Begin each check with a PROXY header, in version 2 with `proxy_protocol: v2` and "
 		 "otherwise in version 1."},
 	{"send", TEXT(lb_health_check_config, send), RANGE(1, 4096), EVERY_PATH,
-	 .help = "For `tcp`: text to send after connecting, `\"PING\\r\\n\"` for example. In "
+	 .help = "For `tcp` and `udp`: text to send, `\"PING\\r\\n\"` for example. In "
 		 "double quotes `\\r`, `\\n` and `\\0` are single characters, and `\\x84` is the "
 		 "byte 0x84."},
 	{"send_hex", HEX(lb_health_check_config, send_hex), RANGE(1, 4096), EVERY_PATH,
 	 .help = "`send` as pairs of hexadecimal digits, `30 84 00` for example."},
 	{"expect", TEXT(lb_health_check_config, expect), RANGE(1, 4096), EVERY_PATH,
-	 .help = "For `tcp`: text with which the backend's answer must begin, `+PONG` for "
+	 .help = "Text with which the backend's answer must begin, `+PONG` for "
 		 "example. It is written like `send`."},
 	{"expect_hex", HEX(lb_health_check_config, expect_hex), RANGE(1, 4096), EVERY_PATH,
 	 .help = "`expect` as pairs of hexadecimal digits."},
@@ -520,6 +520,16 @@ static const struct lb_schema_key health_check_keys[] = {
 	 .help = "For `mysql` and `pgsql`: query to send after the login, if the server has "
 		 "accepted it. The check fails when the server answers with an error. `\"\"` sends "
 		 "none."},
+	{"dns_name", STRING(lb_health_check_config, dns_name), RANGE(1, LB_DNS_NAME_MAX),
+	 .otherwise = "the root", EVERY_PATH, .help = "For `dns`: name to ask for."},
+	{"dns_type", WORD(lb_health_check_config, dns_type, dns_type_words), .def = "ns", RARE,
+	 EVERY_PATH, .help = "Its record type."},
+	{"expect_rcode", .type = LB_SCHEMA_WORD, .words = rcode_words, .or_one = true, ITEMS(0, 6),
+	 LIST(lb_health_check_config, expect_rcode, enum lb_dns_rcode), RARE,
+	 .otherwise = "`noerror`; without `dns_name` also `nxdomain` and `refused`", EVERY_PATH,
+	 .help = "Response codes that pass."},
+	{"allow_silence", BOOL(lb_health_check_config, allow_silence), .def = "false", RARE,
+	 EVERY_PATH, .help = "For `udp`: pass without an answer."},
 	{"slow_start_ms", MS(lb_health_check_config, slow_start_ms), RANGE(0, HOUR), .def = "0",
 	 EVERY_PATH,
 	 .help = "Time over which a backend that has come up returns to its full share of new "

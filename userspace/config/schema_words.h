@@ -115,6 +115,21 @@ static const struct lb_schema_word role_words[] = {
 	{"slave", LB_CHECK_ROLE_REPLICA},  {0},
 };
 
+static const struct lb_schema_word dns_type_words[] = {
+	{"a", 1},   {"aaaa", 28}, {"ns", 2},   {"soa", 6}, {"ptr", 12},
+	{"mx", 15}, {"txt", 16},  {"srv", 33}, {0},
+};
+
+static const struct lb_schema_word rcode_words[] = {
+	{"noerror", LB_DNS_NOERROR},
+	{"formerr", LB_DNS_FORMERR},
+	{"servfail", LB_DNS_SERVFAIL},
+	{"nxdomain", LB_DNS_NXDOMAIN},
+	{"notimp", LB_DNS_NOTIMP},
+	{"refused", LB_DNS_REFUSED},
+	{0},
+};
+
 static const struct lb_schema_word initial_words[] = {
 	{"up", LB_HEALTH_CHECK_INITIAL_UP},
 	{"unknown", LB_HEALTH_CHECK_INITIAL_UNKNOWN},

@@ -129,6 +129,8 @@ static int health_name_subject(const struct watched *w, uint64_t *ret)
 	for (size_t i = 0; i < check->expect_status_count; i++)
 		fprintf(out, "%u-%u\n", (unsigned int)check->expect_status[i].from,
 			(unsigned int)check->expect_status[i].to);
+	if (lb_config_is_udp(rule))
+		fputs("udp\n", out);
 	health_write_target(rule, &to, out);
 	if (fclose(out))
 		return -ENOMEM;

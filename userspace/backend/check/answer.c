@@ -43,6 +43,17 @@ enum lb_verdict lb_answer_feed(struct lb_answer *a, const char *bytes, size_t n)
 	return verdict;
 }
 
+enum lb_verdict lb_answer_take(struct lb_answer *a, const char *datagram, size_t n)
+{
+	enum lb_verdict verdict;
+
+	a->seen_count = 0;
+	lb_answer_see(a, datagram, n);
+	verdict = lb_check_ops_of(a->config)->take(a, datagram, n);
+	lb_answer_fini(a);
+	return verdict;
+}
+
 static enum lb_verdict answer_finish(struct lb_answer *a, bool closed)
 {
 	const struct lb_check_ops *ops = lb_check_ops_of(a->config);

@@ -72,8 +72,13 @@ struct lb_check_ops {
 	void (*request)(const struct lb_health_check_config *config, const char *host, FILE *out);
 	/* Begins a conversation, as with lb_answer_say(). May be NULL. */
 	void (*begin)(struct lb_answer *a);
-	/* See lb_answer_feed(). It must come to a verdict within a bounded number of bytes. */
+	/*
+	 * See lb_answer_feed(). It must come to a verdict within a bounded number of bytes. NULL:
+	 * the protocol works only by datagram.
+	 */
 	enum lb_verdict (*feed)(struct lb_answer *a, const char *bytes, size_t n);
+	/* See lb_answer_take(). Only protocols that work by datagram have it. */
+	enum lb_verdict (*take)(struct lb_answer *a, const char *datagram, size_t n);
 	/*
 	 * No more bytes will come: the backend has <closed> the connection, or the time is over.
 	 * MORE, or no function: the check fails for just that cause.
@@ -101,6 +106,8 @@ void lb_answer_fini(struct lb_answer *a);
  * if no answer is needed.
  */
 enum lb_verdict lb_answer_feed(struct lb_answer *a, const char *bytes, size_t n);
+/* The same for a check by datagram. MORE: this one is no answer to the check. */
+enum lb_verdict lb_answer_take(struct lb_answer *a, const char *datagram, size_t n);
 /* The backend has closed the connection. Returns GOOD, or BAD and sets a->cause. */
 enum lb_verdict lb_answer_end(struct lb_answer *a);
 /* The same when `timeout_ms` is over, and the request has been sent. */

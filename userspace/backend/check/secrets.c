@@ -153,6 +153,12 @@ void lb_check_write_question(const struct lb_health_check_config *config, FILE *
 	bool password = lb_health_check_password(config);
 	uint64_t digest = 0;
 
+	if (config->protocol == LB_HEALTH_CHECK_DNS)
+		fprintf(out, "%s %d\n", config->dns_name ? config->dns_name : "", config->dns_type);
+	for (size_t i = 0; i < config->expect_rcode_count; i++)
+		fprintf(out, "rcode %d\n", (int)config->expect_rcode[i]);
+	if (config->allow_silence)
+		fputs("silence\n", out);
 	if (!password && !config->role && !config->method && !config->headers_count &&
 	    !config->body.data && !config->steps_count &&
 	    !lb_check_search_is_given(&config->search)) {
