@@ -305,6 +305,8 @@ static void worker_do_drain(void *arg)
 	struct lb_worker *w = arg;
 
 	lb_listeners_stop(&w->listeners, true);
+	if (w->env.udp)
+		lb_udp_drain(w->env.udp);
 }
 
 void lb_worker_drain(struct lb_worker *w)
@@ -395,8 +397,6 @@ static void worker_cut_sessions(struct lb_worker *w, uint32_t index, void *arg)
 	const struct worker_cut *cut = arg;
 
 	lb_session_close_all(&w->env, cut->which, cut->reason);
-	if (w->env.udp)
-		lb_udp_select(w->env.udp, cut->which, cut->reason, true);
 }
 
 static void worker_cut_grafts(struct lb_worker *w, uint32_t index, void *arg)
@@ -405,6 +405,29 @@ static void worker_cut_grafts(struct lb_worker *w, uint32_t index, void *arg)
 
 	if (w->env.flow_table)
 		lb_flow_table_cut(w->env.flow_table, cut->which, cut->reason);
+}
+
+struct worker_udp_check {
+	struct lb_udp_selection selection;
+	bool more;
+};
+
+static void worker_check_udp(struct lb_worker *w, uint32_t index, void *arg)
+{
+	struct worker_udp_check *c = arg;
+
+	c->more = lb_udp_select_slice(w->env.udp, &c->selection);
+}
+
+size_t lb_workers_check_udp(struct lb_worker *const *workers, uint32_t count, struct lb_flows which,
+			    enum lb_reason reason, bool cut)
+{
+	struct worker_udp_check c = {.selection = {.which = which, .reason = reason, .cut = cut}};
+
+	c.more = count && __atomic_load_n(&workers[count - 1]->env.udp, __ATOMIC_ACQUIRE);
+	while (c.more)
+		lb_workers_do(&workers[count - 1], 1, worker_check_udp, &c);
+	return c.selection.count;
 }
 
 void lb_workers_cut(struct lb_worker *const *workers, uint32_t count, struct lb_flows which,
@@ -418,6 +441,7 @@ void lb_workers_cut(struct lb_worker *const *workers, uint32_t count, struct lb_
 	 * table of grafted flows.
 	 */
 	lb_workers_do(workers, 1, worker_cut_grafts, &cut);
+	(void)lb_workers_check_udp(workers, count, which, reason, true);
 }
 
 static void worker_look_again(struct lb_worker *w, uint32_t index, void *arg)
@@ -438,7 +462,7 @@ size_t lb_worker_check_sessions(struct lb_worker *w, struct lb_flows which, enum
 
 	if (cut && n)
 		lb_session_close_all(&w->env, which, reason);
-	return n + (w->env.udp ? lb_udp_select(w->env.udp, which, reason, cut) : 0);
+	return n;
 }
 
 size_t lb_worker_check_grafts(struct lb_worker *w, struct lb_flows which, enum lb_reason reason,

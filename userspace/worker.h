@@ -112,6 +112,12 @@ void lb_workers_sync(struct lb_worker *const *workers, uint32_t count);
 void lb_workers_cut(struct lb_worker *const *workers, uint32_t count, struct lb_flows which,
 		    enum lb_reason reason);
 /*
+ * Counts the UDP flows of <which>. With <cut> it also ends them with <reason>. Their worker serves
+ * between the slices.
+ */
+size_t lb_workers_check_udp(struct lb_worker *const *workers, uint32_t count, struct lb_flows which,
+			    enum lb_reason reason, bool cut);
+/*
  * Makes flows of <rule> that wait for bandwidth ask for it again, because the limits have changed.
  */
 void lb_workers_look_again(struct lb_worker *const *workers, uint32_t count,

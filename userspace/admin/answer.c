@@ -10,6 +10,7 @@
 #include "admin/metrics.h"
 #include "admin/overview.h"
 #include "admin/trouble.h"
+#include "admin/udp.h"
 #include "base/cleanup.h"
 #include "base/clock.h"
 #include "base/log.h"
@@ -156,10 +157,15 @@ void lb_admin_answer_status(struct lb_admin_job *job)
 	lb_admin_text_begin_list(&job->reply, "rules");
 	for (size_t i = 0; i < count; i++)
 		if (rules[i].config && !rules[i].of && !lb_service_is_gone(s, i))
-			lb_admin_text_add(&job->reply,
-					  answer_rule_of_status(s, &rules[i], &sums[i]));
+			lb_admin_text_add(
+				&job->reply,
+				lb_admin_mark_udp(answer_rule_of_status(s, &rules[i], &sums[i]),
+						  &rules[i], &sums[i]));
 	lb_service_let_go(s);
 	lb_admin_text_end_list(&job->reply);
+	if (lb_service_udp(s))
+		lb_admin_text_add_member(&job->reply, "udp",
+					 lb_admin_udp_status(lb_service_udp(s)));
 	lb_admin_text_add_member(&job->reply, "trouble", trouble.rows);
 	lb_admin_text_add_member(&job->reply, "trouble_count",
 				 json_integer((json_int_t)trouble.count));

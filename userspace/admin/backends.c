@@ -251,7 +251,9 @@ static void backends_drain(struct change *c, struct target *t)
 	}
 	backends_note_in_entry(t, LB_BACKEND_DRAINS, true);
 	c->flows += flows;
-	backends_changed(c, t, json_pack("{s:I}", "flows", (json_int_t)flows));
+	backends_changed(c, t,
+			 json_pack("{s:I,s:s*}", "flows", (json_int_t)flows, "protocol",
+				   lb_config_is_udp(t->rule->config) ? "udp" : NULL));
 }
 
 static void backends_undrain(struct change *c, struct target *t)

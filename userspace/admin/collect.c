@@ -150,6 +150,8 @@ static unsigned int collect_visit(void *arg, const struct lb_flow_iter_flow *flo
 
 	if (flow->session)
 		lb_snapshot_take(flow->session, &f);
+	else if (flow->udp)
+		lb_snapshot_take_udp(flow->env, flow->udp, &f);
 	else
 		lb_snapshot_take_graft(flow->env, flow->entry, &f);
 	if (!lb_admin_is_wanted(c->request, &f))

@@ -9,6 +9,7 @@
 #include "kernel/map_types.h"
 #include "kernel/sockmap/tables.h"
 #include "session/session.h"
+#include "udp/report.h"
 
 struct details {
 	struct lb_addr peer[2], own[2]; /* by leg; no family: unknown */
@@ -69,6 +70,16 @@ static void details_add_session(struct details *d, const struct lb_session *s)
 		details_add_entry(d, p->env->grafts->table, p->graft.entry);
 }
 
+static void details_add_udp(struct details *d, struct lb_udp_entry *e)
+{
+	const struct lb_udp_view v = lb_udp_view(e);
+
+	for (unsigned int i = 0; i < 2; i++) {
+		d->peer[i] = v.peer[i];
+		d->own[i] = v.own[i];
+	}
+}
+
 static json_t *details_address(const struct lb_addr *a)
 {
 	char text[LB_ADDR_STR_MAX];
@@ -82,6 +93,8 @@ json_t *lb_admin_flow_details(const struct lb_flow_iter_flow *f)
 
 	if (f->session)
 		details_add_session(&d, f->session);
+	else if (f->udp)
+		details_add_udp(&d, f->udp);
 	else
 		details_add_entry(&d, f->env->carrier.grafts->table, f->entry);
 	return json_pack("{s:o,s:o,s:o,s:o,s:o}", "peer", details_address(&d.peer[LB_LEG_CLIENT]),

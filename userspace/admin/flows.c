@@ -10,12 +10,14 @@
 
 #include "admin/collect.h"
 #include "admin/job.h"
+#include "admin/udp.h"
 #include "base/clock.h"
 #include "base/log.h"
 #include "base/plural.h"
 #include "flowtable/table.h"
 #include "session/flow_iter.h"
 #include "session/session.h"
+#include "udp/udp.h"
 
 #define NO_SUCH_FLOW "no such flow, or it has just ended"
 
@@ -127,7 +129,7 @@ static json_t *flows_json_of(const struct line *line, uint64_t now_ns)
 {
 	const struct lb_flow_snapshot *f = line->flow;
 	char id[17], client[LB_ADDR_STR_MAX];
-	bool legs = f->has_legs;
+	bool legs = f->has_legs, backlog = f->state == LB_FLOW_CARRIED && !f->udp;
 
 	snprintf(id, sizeof(id), "%016llx", (unsigned long long)f->id);
 	return json_pack(
@@ -141,12 +143,10 @@ static json_t *flows_json_of(const struct line *line, uint64_t now_ns)
 		(json_int_t)((now_ns - f->last_ns) / 1000000), "bytes_up", (json_int_t)f->bytes[0],
 		"bytes_down", (json_int_t)f->bytes[1], "rate_up", (json_int_t)line->rate[0],
 		"rate_down", (json_int_t)line->rate[1], "backlog_up",
-		f->state == LB_FLOW_CARRIED ? flows_number(f->backlog[0]) : json_null(),
-		"backlog_down",
-		f->state == LB_FLOW_CARRIED ? flows_number(f->backlog[1]) : json_null(),
-		"rtt_client_us", legs ? flows_number(f->leg[0].rtt_us) : json_null(),
-		"rtt_backend_us", legs ? flows_number(f->leg[1].rtt_us) : json_null(),
-		"retransmissions_client",
+		backlog ? flows_number(f->backlog[0]) : json_null(), "backlog_down",
+		backlog ? flows_number(f->backlog[1]) : json_null(), "rtt_client_us",
+		legs ? flows_number(f->leg[0].rtt_us) : json_null(), "rtt_backend_us",
+		legs ? flows_number(f->leg[1].rtt_us) : json_null(), "retransmissions_client",
 		legs ? flows_number(f->leg[0].retransmissions) : json_null(),
 		"retransmissions_backend",
 		legs ? flows_number(f->leg[1].retransmissions) : json_null());
@@ -167,6 +167,9 @@ static void flows_write_lines(struct lb_admin_job *job, const struct line *lines
 	for (size_t i = 0; i < shown && !job->reply.failed; i++) {
 		json_t *row = flows_json_of(&lines[i], now_ns);
 
+		if (lines[i].flow->udp)
+			(void)json_object_update_new(
+				row, lb_admin_udp_members(lines[i].flow->datagrams));
 		if (details)
 			(void)json_object_update(row, details);
 		lb_admin_text_add(&job->reply, row);
@@ -279,11 +282,13 @@ static bool flows_is_hunted(const struct lb_admin_request *r, const struct lb_fl
 {
 	struct lb_flow_snapshot s;
 
-	if (r->flow)
+	if (r->flow && !f->udp)
 		return r->flow == (f->session ? lb_snapshot_id(f->session)
 					      : lb_snapshot_graft_id(f->env, f->entry));
 	if (f->session)
 		lb_snapshot_take(f->session, &s);
+	else if (f->udp)
+		lb_snapshot_take_udp(f->env, f->udp, &s);
 	else
 		lb_snapshot_take_graft(f->env, f->entry, &s);
 	return lb_admin_is_wanted(r, &s);
@@ -298,6 +303,8 @@ static unsigned int flows_visit(void *arg, const struct lb_flow_iter_flow *f)
 	__atomic_fetch_add(&h->found, 1, __ATOMIC_RELAXED);
 	if (f->session)
 		lb_session_close(f->session, LB_REASON_KILLED, false);
+	else if (f->udp)
+		lb_udp_end(f->udp, LB_REASON_KILLED, 0);
 	else
 		lb_flow_table_end(f->env->flow_table, f->entry, LB_REASON_KILLED);
 	return LB_FLOW_ITER_PRICE_OF_ASKING;

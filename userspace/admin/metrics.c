@@ -190,6 +190,17 @@ static void metrics_connections(const struct view *v)
 			metrics_carrier);
 }
 
+static void metrics_datagrams(const struct view *v)
+{
+	if (!lb_service_udp(v->service))
+		return;
+	lb_metric_head(v->out, LB_METRIC_UDP_DATAGRAMS);
+	for_each_rule (v, p)
+		for (unsigned int d = 0; d < 2 && lb_config_is_udp(p->rule->config); d++)
+			lb_metric_sample(v->out, LB_METRIC_UDP_DATAGRAMS, p->sums->datagrams[d],
+					 metrics_name(p), directions[d]);
+}
+
 static void metrics_flows(const struct view *v)
 {
 	metrics_by_word(v, LB_METRIC_FLOWS, AT(flows), 0, LB_CARRIER_MAX_, metrics_carrier);
@@ -607,6 +618,7 @@ static void metrics_rate_limits(const struct view *v)
 static void metrics_write(const struct view *v)
 {
 	metrics_connections(v);
+	metrics_datagrams(v);
 	metrics_flows(v);
 	metrics_durations(v);
 	metrics_bandwidth(v);

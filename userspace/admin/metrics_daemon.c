@@ -9,6 +9,7 @@
 
 #include "admin/metrics_text.h"
 #include "admin/process_usage.h"
+#include "admin/udp.h"
 #include "base/cleanup.h"
 #include "base/clock.h"
 #include "base/log_queue.h"
@@ -19,6 +20,7 @@
 #include "limits/rate_limit.h"
 #include "service/cluster.h"
 #include "service/service.h"
+#include "udp/report.h"
 
 #define ADMIT_LINKS_MAX 256u
 
@@ -108,6 +110,24 @@ static void metrics_nat(struct lb_service *s, FILE *out)
 	for (unsigned int i = 0; i < LB_NAT_COUNT_MAX_; i++)
 		lb_metric_sample(out, LB_METRIC_NAT_CONNECTIONS,
 				 lb_nat_count(nat, (enum lb_nat_counter)i), words[i]);
+}
+
+/* --- UDP -------------------------------------------------------------------------------------- */
+
+static void metrics_udp(const struct lb_udp *udp, FILE *out)
+{
+	struct lb_udp_report r;
+
+	if (!udp)
+		return;
+	r = lb_udp_report(udp);
+	lb_metric_head(out, LB_METRIC_UDP_DROPPED);
+	for (enum lb_udp_drop i = 0; i < LB_UDP_DROP_MAX_; i++)
+		lb_metric_sample(out, LB_METRIC_UDP_DROPPED, r.dropped[i], lb_admin_drop_word(i));
+	metrics_single(out, LB_METRIC_UDP_LATE, r.late);
+	metrics_single(out, LB_METRIC_UDP_FLOWS, r.entries);
+	metrics_single(out, LB_METRIC_UDP_FLOWS_MAX, r.entries_max);
+	metrics_single(out, LB_METRIC_UDP_PORTS, r.ports);
 }
 
 /* --- admission -------------------------------------------------------------------------------- */
@@ -280,6 +300,7 @@ void lb_metrics_write_daemon(FILE *out, struct lb_service *s,
 	metrics_buckets(lb_service_buckets(s), out);
 	metrics_graft(s, out);
 	metrics_nat(s, out);
+	metrics_udp(lb_service_udp(s), out);
 	metrics_admission(lb_service_admit(s), out);
 	metrics_same_host(lb_service_same_host(s), out);
 	metrics_cluster(lb_service_cluster(s), out);

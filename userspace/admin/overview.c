@@ -11,6 +11,7 @@
 
 #include "admin/backend_row.h"
 #include "admin/trouble.h"
+#include "admin/udp.h"
 #include "base/cleanup.h"
 #include "base/clock.h"
 #include "kernel/admission/admit.h"
@@ -208,7 +209,7 @@ static json_t *overview_rule(const struct view *v, size_t i)
 		json_decref(row);
 		return NULL;
 	}
-	return row;
+	return lb_admin_mark_udp(row, rule, c);
 }
 
 /* --- writing the overview --------------------------------------------------------------------- */

@@ -83,32 +83,37 @@ static int listen_find_socket(const struct listening *l, uint32_t worker)
 	return err ? err : LB_TAKE_FD(fd);
 }
 
+/* Returns a new element of <p>, without a listener. NULL: out of memory. */
+static struct lb_pending_listener *listen_append(struct lb_pending_listeners *p, uint32_t worker)
+{
+	struct lb_pending_listener *grown = realloc(p->all, (p->count + 1) * sizeof(*grown));
+
+	if (!grown)
+		return NULL;
+	p->all = grown;
+	grown[p->count] = (struct lb_pending_listener){.worker = worker};
+	return &grown[p->count++];
+}
+
 /*
  * Adds a listener with the socket <fd> for <worker>, and closes <fd> on failure. If <fd> is an
  * -errno, this returns it.
  */
 static int listen_add(struct listening *of, uint32_t worker, int fd)
 {
-	struct lb_pending_listeners *p = of->pending;
-	struct lb_pending_listener *grown, l = {.worker = worker};
-	int err = -ENOMEM;
+	struct lb_pending_listener *l;
+	int err;
 
 	if (fd < 0)
 		return fd;
-	grown = realloc(p->all, (p->count + 1) * sizeof(*grown));
-	if (grown)
-		p->all = grown;
-	if (grown && lb_config_is_udp(of->rule->config))
-		err = lb_udp_listener_new(&l.udp, of->rule, of->addr, fd);
-	else if (grown)
-		err = lb_listener_new(&l.listener, of->rule, of->addr, fd);
+	l = listen_append(of->pending, worker);
+	err = l ? lb_listener_new(&l->listener, of->rule, of->addr, fd) : -ENOMEM;
 	if (err) {
 		close(fd);
 		return err;
 	}
 	if (of->mss)
-		lb_listener_limit_segments(l.listener, of->mss);
-	p->all[p->count++] = l;
+		lb_listener_limit_segments(l->listener, of->mss);
 	return 0;
 }
 
@@ -179,15 +184,20 @@ static int listen_open_address(struct listening l, struct lb_takeover *before)
 
 static int listen_open_udp(struct listening l)
 {
+	struct lb_pending_listener *to = listen_append(l.pending, lb_service_udp_worker(l.s));
 	LB_AUTO_CLOSE int fd = lb_listen_fds_get_udp(l.handed, l.addr);
 	char addr[LB_ADDR_STR_MAX];
 	bool handed = fd >= 0;
 	int err = handed ? lb_accept_adopt_any(fd) : 0;
 
+	if (!to)
+		return -ENOMEM;
 	if (!handed)
-		fd = lb_udp_bind(l.addr, l.s->shares);
+		err = lb_udp_listener_open(&to->udp, NULL, l.rule, l.addr, l.s->shares);
+	else if (!err)
+		err = lb_udp_listener_new(&to->udp, l.rule, l.addr, fd);
 	if (!err)
-		err = listen_add(&l, lb_service_udp_worker(l.s), LB_TAKE_FD(fd));
+		(void)LB_TAKE_FD(fd);
 	if (err)
 		listen_log_refused(l.rule, l.addr, err);
 	else if (handed && !l.takeover)

@@ -706,6 +706,7 @@ static int start_bring_up(struct start *start, struct lb_listen_fds *listen_fds)
 		return err;
 	/* The BPF objects and event loops are open by now, and flows get what is left. */
 	lb_service_set_limits(s);
+	lb_service_observe_udp(s, true);
 	err = start_run_workers(start);
 	if (!err)
 		err = lb_backends_start(s->backends, s->same_host, lb_cluster_opinions(s->cluster),

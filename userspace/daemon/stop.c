@@ -27,6 +27,7 @@
 #include "service/instance.h"
 #include "service/internal.h"
 #include "service/rule.h"
+#include "service/udp.h"
 #include "tls/shared_tickets.h"
 #include "udp/store.h"
 #include "upgrade/state.h"
@@ -79,6 +80,7 @@ void lb_stop_halt(struct lb_service *s)
 	lb_admin_close(&s->admin);
 	lb_nat_service_free(&s->nat_service);
 	lb_backends_stop(s->backends);
+	lb_service_observe_udp(s, false);
 	lb_admission_stop(s->admission);
 	/*
 	 * Worker 0 keeps the table of grafted flows and ends last: the other workers may still add

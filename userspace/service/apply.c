@@ -29,6 +29,7 @@
 #include "service/sources.h"
 #include "service/steering.h"
 #include "service/tls.h"
+#include "service/udp_reload.h"
 #include "session/admit.h"
 #include "session/session.h"
 #include "tls/check.h"
@@ -54,7 +55,8 @@ struct plan {
 	struct lb_backends_change *changes;
 	size_t count;                /* number of <targets> and of <changes> */
 	bool prepared;               /* lb_backends_prepare() has been called */
-	struct lb_addresses was, is; /* where the rules listen before and after the reload */
+	struct lb_addresses was, is; /* where TCP rules listen before and after the reload */
+	struct lb_udp_change udp;
 	unsigned int changed, added, removed, refused;
 };
 
@@ -188,9 +190,8 @@ static int apply_index_addresses(struct plan *p)
 		    !lb_config_is_udp(s->rules[i].config))
 			err = lb_addresses_add(&p->was, s->rules[i].config, &s->rules[i]);
 	for (size_t i = 0; i < p->fresh->rules_count && !err; i++)
-		if (!lb_config_is_udp(&p->fresh->rules[i]))
-			err = lb_addresses_add(&p->is, &p->fresh->rules[i],
-					       p->targets[i].change.rule);
+		err = lb_addresses_add(lb_config_is_udp(&p->fresh->rules[i]) ? &p->udp.is : &p->is,
+				       &p->fresh->rules[i], p->targets[i].change.rule);
 	lb_addresses_sort(&p->was);
 	lb_addresses_sort(&p->is);
 	return err;
@@ -255,7 +256,7 @@ static int apply_prepare(struct plan *p)
 	for (size_t i = 0; i < p->fresh->rules_count && !err; i++)
 		if (!lb_config_is_udp(&p->fresh->rules[i]))
 			err = apply_prepare_listeners(p, &p->targets[i], &p->fresh->rules[i]);
-	return err;
+	return err ? err : lb_udp_change_prepare(&p->udp, p->s, p->fresh);
 }
 
 /* Undoes what has been prepared. Nothing in service has changed. */
@@ -344,6 +345,8 @@ static void apply_check_flows(struct lb_service *s, const struct lb_rule_change 
 
 	lb_workers_do(s->workers, s->workers_count, apply_check_sessions, &d);
 	lb_workers_do(s->workers, s->workers_count, apply_check_grafts, &d);
+	d.flows += lb_workers_check_udp(s->workers, s->workers_count, d.which, LB_REASON_ACL_DENIED,
+					d.cut);
 	if (d.flows)
 		lb_info("reload: rule %s: %s of clients that are now denied: %s", t->config->name,
 			LB_COUNTED(d.flows, "flow"),
@@ -407,6 +410,7 @@ static void apply_commit(struct plan *p)
 	apply_limit_segments(p);
 	lb_workers_do(s->workers, s->workers_count, apply_commit_worker, p);
 	lb_workers_do(s->workers, 1, apply_count_grafts, p);
+	lb_udp_change_commit(&p->udp, s);
 	apply_commit_removed(p);
 	/* If the key has not changed, a level that was set at run time stays. */
 	if (p->fresh->log_level != s->config->log_level)
@@ -454,6 +458,7 @@ static void apply_plan_fini(struct plan *p)
 	free(p->changes);
 	lb_addresses_free(&p->was);
 	lb_addresses_free(&p->is);
+	lb_udp_change_fini(&p->udp);
 	lb_config_ref_put(&p->ref);
 }
 

@@ -21,6 +21,8 @@
 /* Keys of a rule that may change while it serves. */
 static const char *const live[] = {
 	"listen",
+	"protocol",
+	"udp",
 	"backends",
 	"resolve",
 	"balance",
@@ -406,7 +408,8 @@ static void difference_report_added(struct walk *w, const struct lb_rule_config 
 						.rule = is->name,
 						.key = "",
 						.was = "",
-						.is = is->listen_text});
+						.is = is->listen_text,
+						.udp = lb_config_is_udp(is)});
 }
 
 static void difference_report_removed(struct walk *w, const struct lb_rule_config *was)
@@ -416,6 +419,7 @@ static void difference_report_removed(struct walk *w, const struct lb_rule_confi
 						.key = "",
 						.was = was->listen_text,
 						.is = "",
+						.udp = lb_config_is_udp(was),
 						.drain_ms = was->timeouts.drain_ms});
 }
 
@@ -433,14 +437,23 @@ bool lb_difference_is_same(const struct lb_rule_config *a, const struct lb_rule_
 	return lb_schema_is_key_equal(lb_schema_find(&lb_schema_rule, key), a, b);
 }
 
+/* Returns the rule of <config> that is <rule>. With another protocol it is another rule. */
+static const struct lb_rule_config *difference_find_same(const struct lb_config *config,
+							 const struct lb_rule_config *rule)
+{
+	const struct lb_rule_config *found = lb_difference_rule(config, rule->name);
+
+	return found && found->protocol == rule->protocol ? found : NULL;
+}
+
 static void difference_walk_rules(struct walk *w, const struct lb_config *was,
 				  const struct lb_config *is)
 {
 	for (size_t i = 0; i < was->rules_count; i++)
-		if (!lb_difference_rule(is, was->rules[i].name))
+		if (!difference_find_same(is, &was->rules[i]))
 			difference_report_removed(w, &was->rules[i]);
 	for (size_t i = 0; i < is->rules_count; i++) {
-		const struct lb_rule_config *before = lb_difference_rule(was, is->rules[i].name);
+		const struct lb_rule_config *before = difference_find_same(was, &is->rules[i]);
 
 		if (before)
 			difference_walk_rule(w, before, &is->rules[i]);
@@ -479,7 +492,9 @@ void lb_difference_print(const struct lb_difference *d, FILE *out)
 	if (d->rule)
 		fprintf(out, "rule %s: ", d->rule);
 	if (d->kind == LB_DIFFERENCE_ADDED)
-		fprintf(out, "added, listens on %s", d->is);
+		fprintf(out, "added, listens on %s%s", d->is, d->udp ? " (UDP)" : "");
+	else if (d->kind == LB_DIFFERENCE_REMOVED && d->udp)
+		fputs("removed, its flows end now", out);
 	else if (d->kind == LB_DIFFERENCE_REMOVED)
 		fprintf(out, "removed, its flows have %.1f s to end", (double)d->drain_ms / 1000);
 	else if (!d->was)

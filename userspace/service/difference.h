@@ -24,6 +24,7 @@ struct lb_difference {
 	const char *key;  /* such as "timeouts.idle_ms"; "": the rule as a whole */
 	const char *was;  /* old value; "": there was none; NULL: <is> describes the change */
 	const char *is;
+	bool udp; /* the rule that was added or removed has `protocol: udp` */
 	uint64_t drain_ms;
 };
 

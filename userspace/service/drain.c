@@ -22,6 +22,7 @@
 #include "session/flow_iter.h"
 #include "session/session.h"
 #include "session/snapshot.h"
+#include "udp/report.h"
 
 #define LOOK_MS 500u
 /* Most flows that one lb_drains_end_rule() ends: the main thread waits up to 2 s for them. */
@@ -225,9 +226,29 @@ static bool drain_is_ruleless_over(struct ruleless *r, const struct lb_flow_iter
 	return lb_clock_ms() - since_ms >= *drain_ms;
 }
 
-static unsigned int drain_visit(void *arg, const struct lb_flow_iter_flow *f)
+/*
+ * A UDP client does not notice that its flow was closed, and may need the same backend after a
+ * pause. So a silent flow is only counted as idle, and stays until the deadline.
+ */
+static unsigned int drain_visit_udp(const struct lb_flow_iter_flow *f)
 {
-	struct lb_drains *d = arg;
+	const struct lb_udp_view v = lb_udp_view(f->udp);
+	struct lb_drain *drain = drain_of(v.backend);
+
+	if (!drain)
+		return 1;
+	if (drain_until_ms(drain) <= lb_clock_ms()) {
+		__atomic_fetch_add(&drain->cut, 1, __ATOMIC_RELAXED);
+		lb_udp_end(f->udp, LB_REASON_DRAINED, 0);
+		return LB_UDP_PRICE_OF_ENDING;
+	}
+	if (lb_loop_now_ns(f->env->carrier.loop) >= v.last_ns + IDLE_NS)
+		__atomic_fetch_add(&drain->idle, 1, __ATOMIC_RELAXED);
+	return 1;
+}
+
+static unsigned int drain_visit_tcp(struct lb_drains *d, const struct lb_flow_iter_flow *f)
+{
 	const struct lb_session *s = f->session;
 	const struct lb_rule *rule = s ? s->rule : drain_owner_of(f)->rule;
 	struct look l = {
@@ -251,6 +272,11 @@ static unsigned int drain_visit(void *arg, const struct lb_flow_iter_flow *f)
 	return drain_check(f, &l);
 }
 
+static unsigned int drain_visit(void *arg, const struct lb_flow_iter_flow *f)
+{
+	return f->udp ? drain_visit_udp(f) : drain_visit_tcp(arg, f);
+}
+
 /* One call of lb_drains_end_rule(). */
 struct ending {
 	const struct lb_rule *rule;
@@ -259,9 +285,13 @@ struct ending {
 
 static unsigned int drain_visit_ending(void *arg, const struct lb_flow_iter_flow *f)
 {
-	const struct lb_rule *route = f->session ? f->session->route : drain_owner_of(f)->rule;
+	const struct lb_rule *route;
 	struct ending *e = arg;
 
+	/* UDP has no close, so lb_workers_cut() ends these flows. */
+	if (f->udp)
+		return 0;
+	route = f->session ? f->session->route : drain_owner_of(f)->rule;
 	if (!route || !lb_rule_is(route, e->rule->id) ||
 	    __atomic_fetch_add(&e->found, 1, __ATOMIC_RELAXED) >= ENDING_MAX)
 		return 1;

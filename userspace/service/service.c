@@ -18,6 +18,8 @@
 #include "service/admission.h"
 #include "service/backends.h"
 #include "service/internal.h"
+#include "service/udp.h"
+#include "udp/report.h"
 #include "worker.h"
 
 /*
@@ -359,10 +361,19 @@ struct lb_counters *lb_service_collect(struct lb_service *s)
 	return LB_TAKE_PTR(sums);
 }
 
+struct lb_udp *lb_service_udp(const struct lb_service *s)
+{
+	const struct lb_flow_env *env = s->envs ? s->envs[lb_service_udp_worker(s)] : NULL;
+
+	return env ? __atomic_load_n(&env->udp, __ATOMIC_ACQUIRE) : NULL;
+}
+
 uint64_t lb_service_flows(const struct lb_service *s)
 {
+	const struct lb_udp *udp = lb_service_udp(s);
+
 	return __atomic_load_n(&s->limits.fds.sessions, __ATOMIC_RELAXED) + lb_service_grafts(s) +
-	       lb_nat_backends_count_flows(s->nat.backends);
+	       lb_nat_backends_count_flows(s->nat.backends) + (udp ? lb_udp_report(udp).flows : 0);
 }
 
 /* --- another daemon takes over ---------------------------------------------------------------- */

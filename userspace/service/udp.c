@@ -23,7 +23,7 @@ static bool udp_is_wanted(const struct lb_config *config)
 static int udp_open(struct lb_service *s, const struct lb_config *config, bool fresh, int handed_fd)
 {
 	const struct lb_udp_store_opts opts = {
-		.entries = udp_is_wanted(config) ? config->udp.max_flows : 0,
+		.entries = udp_is_wanted(config) ? s->first->udp.max_flows : 0,
 		.dir_fd = lb_instance_dir(s->instance),
 		.fresh = fresh,
 		.handed_fd = handed_fd,
@@ -31,7 +31,7 @@ static int udp_open(struct lb_service *s, const struct lb_config *config, bool f
 	int err = lb_udp_store_open(&s->udp_store, &opts);
 
 	if (err)
-		lb_err("udp.max_flows: no table for %u flows: %s", config->udp.max_flows,
+		lb_err("udp.max_flows: no table for %u flows: %s", s->first->udp.max_flows,
 		       strerror(-err));
 	return err;
 }
@@ -60,16 +60,18 @@ int lb_service_run_udp(struct lb_service *s)
 	struct lb_udp_opts opts = {
 		.account = &env->account,
 		.fds = &s->limits.fds,
-		.port_min = s->config->udp.port_min,
-		.port_max = s->config->udp.port_max,
+		.port_min = s->first->udp.port_min,
+		.port_max = s->first->udp.port_max,
 	};
+	struct lb_udp *udp = NULL;
 	int err;
 
 	if (!s->udp_store || env->udp)
 		return 0;
 	opts.table = s->udp_store->table;
 	opts.paused = !s->udp_store->is_claimed;
-	err = lb_udp_new(&env->udp, &opts);
+	err = lb_udp_new(&udp, &opts);
+	__atomic_store_n(&env->udp, udp, __ATOMIC_RELEASE);
 	if (err)
 		lb_err("udp: %s", strerror(-err));
 	return err;
@@ -95,4 +97,35 @@ void lb_service_adopt_udp(struct lb_service *s, bool orderly)
 	if (a.damaged)
 		lb_warn("udp: the table of an earlier daemon is damaged: %s lost",
 			LB_COUNTED(a.damaged, "flow"));
+}
+
+struct adding {
+	struct lb_service *s;
+	int err;
+};
+
+static void udp_run_in_worker(void *arg)
+{
+	struct adding *a = arg;
+
+	a->err = lb_service_run_udp(a->s);
+}
+
+int lb_service_add_udp(struct lb_service *s, const struct lb_config *config)
+{
+	struct adding a = {s, lb_service_open_udp(s, config)};
+
+	if (!a.err && !lb_service_udp(s))
+		lb_loop_call(s->envs[lb_service_udp_worker(s)]->carrier.loop, udp_run_in_worker,
+			     &a);
+	return a.err;
+}
+
+void lb_service_observe_udp(struct lb_service *s, bool on)
+{
+	struct lb_udp *udp = lb_service_udp(s);
+
+	for (size_t i = 0; udp && i < s->rules_count; i++)
+		if (s->rules[i].config && lb_config_is_udp(s->rules[i].config))
+			lb_udp_observe(on ? udp : NULL, &s->rules[i]);
 }

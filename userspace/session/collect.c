@@ -10,6 +10,7 @@
 #include "flowtable/table.h"
 #include "nat/flows.h"
 #include "session/session.h"
+#include "udp/report.h"
 
 #define PATIENCE_MS 1000u
 
@@ -24,7 +25,8 @@ struct collect {
 	struct lb_flow_env *env;
 	struct lb_task task;
 	struct lb_walk walk;
-	uint32_t entry;  /* the next entry of the graft table to visit */
+	uint32_t entry; /* the next entry of the graft table to visit */
+	uint32_t udp_entry;
 	size_t copied;   /* rules whose counters are in <counters> */
 	int holders;     /* atomic */
 	uint64_t slices; /* atomic: slices visited so far */
@@ -83,6 +85,22 @@ static void collect_grafts(struct lb_task *t)
 		collect_copy(t);
 }
 
+static unsigned int collect_udp_flow(void *arg, struct lb_udp_entry *e)
+{
+	lb_udp_account(e);
+	return 1;
+}
+
+static void collect_udp(struct lb_task *t)
+{
+	struct collect *c = lb_container_of(t, struct collect, task);
+
+	if (c->env->udp && lb_udp_walk(c->env->udp, &c->udp_entry, collect_udp_flow, NULL))
+		collect_rest(c, collect_udp);
+	else
+		collect_grafts(t);
+}
+
 static void collect_sessions(struct lb_task *t)
 {
 	struct collect *c = lb_container_of(t, struct collect, task);
@@ -92,7 +110,7 @@ static void collect_sessions(struct lb_task *t)
 
 		if (!s) {
 			lb_walk_end(&c->walk);
-			collect_grafts(t);
+			collect_udp(t);
 			return;
 		}
 		lb_session_count_bytes(s);
@@ -105,6 +123,8 @@ static void collect_begin(void *arg)
 	struct collect *c = arg;
 
 	lb_nat_flows_read(c->env->nat_flows);
+	if (c->env->udp)
+		lb_udp_count_overflows(c->env->udp);
 	lb_walk_begin(c->env, &c->walk);
 	collect_sessions(&c->task);
 }

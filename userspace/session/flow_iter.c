@@ -7,6 +7,7 @@
 
 #include "base/cleanup.h"
 #include "flowtable/table.h"
+#include "udp/udp.h"
 
 /*
  * Places of the graft table that are looked at in one event-loop iteration: an empty place costs a
@@ -20,7 +21,7 @@ struct part {
 	struct lb_flow_env *env;
 	struct lb_task task;
 	struct lb_walk walk;
-	uint32_t entry;
+	uint32_t entry, udp_entry;
 };
 
 struct lb_flow_iter {
@@ -85,6 +86,25 @@ static void iter_sessions_done(struct lb_flow_iter *v)
 		iter_finish(v);
 }
 
+static unsigned int iter_visit_udp_flow(void *arg, struct lb_udp_entry *e)
+{
+	const struct part *part = arg;
+	const struct lb_flow_iter_opts *opts = &part->iter->opts;
+
+	return opts->visit(opts->arg, &(struct lb_flow_iter_flow){.env = part->env, .udp = e});
+}
+
+static void iter_visit_udp(struct lb_task *t)
+{
+	struct part *part = lb_container_of(t, struct part, task);
+	struct lb_udp *udp = part->env->udp;
+
+	if (udp && lb_udp_walk(udp, &part->udp_entry, iter_visit_udp_flow, part))
+		lb_loop_again(part->env->carrier.loop, t, iter_visit_udp);
+	else
+		iter_sessions_done(part->iter);
+}
+
 static void iter_visit_sessions(struct lb_task *t)
 {
 	struct part *part = lb_container_of(t, struct part, task);
@@ -95,7 +115,7 @@ static void iter_visit_sessions(struct lb_task *t)
 
 		if (!s) {
 			lb_walk_end(&part->walk);
-			iter_sessions_done(v);
+			iter_visit_udp(t);
 			return;
 		}
 		spent += v->opts.visit(v->opts.arg,

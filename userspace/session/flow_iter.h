@@ -3,7 +3,8 @@
  * The flow iterator visits every open flow of all workers once. Each flow is visited in its
  * worker's thread, a slice in each event-loop iteration: no byte waits longer than for one slice.
  * Grafted flows come last, so no session can become a graft without a visit. A session that became
- * a graft after its visit is visited twice, with the same flow id.
+ * a graft after its visit is visited twice, with the same flow id. UDP flows follow the sessions of
+ * their worker.
  */
 #ifndef LB_SESSION_FLOW_ITER_H
 #define LB_SESSION_FLOW_ITER_H
@@ -11,12 +12,14 @@
 #include "session/env.h"
 
 struct lb_flow_iter;
+struct lb_udp_entry;
 
 /* The flow that is being visited. */
 struct lb_flow_iter_flow {
 	struct lb_flow_env *env;
-	struct lb_session *session; /* NULL: a graft, see <pair> */
-	uint32_t entry;             /* a graft's number in env->flow_table */
+	struct lb_session *session; /* NULL: a UDP flow, or else a graft */
+	struct lb_udp_entry *udp;
+	uint32_t entry; /* a graft's number in env->flow_table */
 };
 
 struct lb_flow_iter_opts {

@@ -13,6 +13,7 @@
 #include "flowtable/record.h"
 #include "flowtable/repair.h"
 #include "session/session.h"
+#include "udp/report.h"
 
 /* --- sessions --------------------------------------------------------------------------------- */
 
@@ -168,4 +169,29 @@ void lb_snapshot_take_graft(const struct lb_flow_env *env, uint32_t entry,
 		ret->backlog[d] = snapshot_under_way(g, d);
 	}
 	ret->busy = lb_graft_is_busy(g);
+}
+
+/* --- UDP -------------------------------------------------------------------------------------- */
+
+void lb_snapshot_take_udp(const struct lb_flow_env *env, struct lb_udp_entry *e,
+			  struct lb_flow_snapshot *ret)
+{
+	const struct lb_udp_view v = lb_udp_view(e);
+
+	*ret = (struct lb_flow_snapshot){
+		.id = lb_flow_id(&v.peer[LB_LEG_CLIENT], v.begin_ns),
+		.rule = v.rule->config->name,
+		.backend = v.backend->config->addr,
+		.backend_name = lb_backend_name(v.backend),
+		.client = v.peer[LB_LEG_CLIENT],
+		.state = LB_FLOW_CARRIED,
+		.carrier = v.carrier,
+		.why = v.why,
+		.worker = env->carrier.worker,
+		.accept_ns = v.begin_ns,
+		.last_ns = v.last_ns,
+		.bytes = {v.bytes[0], v.bytes[1]},
+		.udp = true,
+		.datagrams = {v.datagrams[0], v.datagrams[1]},
+	};
 }

@@ -14,6 +14,7 @@
 
 struct lb_flow_env;
 struct lb_session;
+struct lb_udp_entry;
 
 enum lb_flow_state {
 	LB_FLOW_OPENING, /* no backend is selected */
@@ -43,6 +44,8 @@ struct lb_flow_snapshot {
 	uint32_t worker;
 	uint64_t accept_ns, last_ns; /* CLOCK_MONOTONIC: accept, last byte */
 	uint64_t bytes[2];           /* by direction */
+	bool udp;
+	uint64_t datagrams[2]; /* with <udp>, by direction */
 	/*
 	 * By direction: bytes that one side has sent, and that the daemon still holds or the other
 	 * side has not acknowledged.
@@ -74,5 +77,9 @@ uint64_t lb_snapshot_graft_id(const struct lb_flow_env *env, uint32_t entry);
  */
 void lb_snapshot_take_graft(const struct lb_flow_env *env, uint32_t entry,
 			    struct lb_flow_snapshot *ret);
+
+/* Describes a UDP flow, which has no <leg> and no <backlog>, and counts its traffic so far. */
+void lb_snapshot_take_udp(const struct lb_flow_env *env, struct lb_udp_entry *e,
+			  struct lb_flow_snapshot *ret);
 
 #endif

@@ -194,10 +194,10 @@ static void adopt_enter(struct lb_udp_entry *e, const struct owner *o)
 }
 
 /* Whether the flow of <e> cannot go on here. *ret is then the reason. */
-static bool adopt_must_end(const struct lb_udp_entry *e, const struct owner *o, enum lb_reason *ret)
+static bool adopt_must_end(const struct lb_udp_entry *e, enum lb_reason *ret)
 {
 	*ret = LB_REASON_DRAINED;
-	if (!o->listener || o->listener->rule != e->rule || lb_udp_lost_backend(e, ret))
+	if (!lb_udp_is_reached(e) || lb_udp_lost_backend(e, ret))
 		return true;
 	*ret = LB_REASON_NO_PORT;
 	return !e->port;
@@ -218,7 +218,7 @@ static bool adopt_flow(struct adopt *a, struct lb_udp_entry *e)
 		return false;
 	}
 	adopt_enter(e, o);
-	if (adopt_must_end(e, o, &reason)) {
+	if (adopt_must_end(e, &reason)) {
 		lb_udp_end(e, reason, 0);
 		return false;
 	}
@@ -246,6 +246,7 @@ static void adopt_entry(struct adopt *a, uint32_t entry)
 		if (!is_free)
 			adopt_clear(a, entry);
 		lb_list_append(&a->udp->free, &e->node);
+		lb_count(&a->udp->free_count, 1);
 		return;
 	}
 	e->port = lb_udp_ports_adopt(a->udp->ports, ntohs(f->side[LB_LEG_BACKEND].key.own_port));
@@ -289,6 +290,7 @@ void lb_udp_resume(struct lb_udp *u)
 {
 	u->paused = false;
 	lb_udp_ports_pause(u->ports, false);
+	lb_udp_sweep(u);
 	lb_list_for_each (node, &u->listeners)
 		lb_udp_watch_resume(u->loop,
 				    &lb_container_of(node, struct lb_udp_listener, node)->watch);
@@ -313,7 +315,7 @@ static void adopt_forget(struct lb_udp_entry *e)
 	lb_timer_stop(e->udp->loop, &e->timer);
 	if (!e->rule)
 		return;
-	lb_list_remove(&e->node);
+	lb_udp_unwatch(e);
 	lb_account_open(e->udp->opts.account, e->rule, -1);
 	lb_select_release(e->rule->select, LB_TAKE_PTR(e->backend));
 	lb_rule_release_client(&e->sticky);

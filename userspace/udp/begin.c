@@ -246,6 +246,7 @@ static void begin_give_up(struct begin *b)
 		lb_rule_limit_release(c->rule->limit);
 	if (b->has_client_slot)
 		lb_client_connection_limit_release(c->rule->client_connection_limit, &c->addr);
+	lb_udp_warn_refused(b->udp, c->rule, b->reason);
 	begin_count(b);
 	lb_account_end(b->udp->opts.account, c->rule, NULL, &r);
 }

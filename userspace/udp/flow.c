@@ -9,7 +9,6 @@
 
 #include "balance/select.h"
 #include "base/cleanup.h"
-#include "limits/acl.h"
 #include "limits/client_connection_limit.h"
 #include "limits/rule_limit.h"
 #include "rule/sticky.h"
@@ -71,6 +70,7 @@ struct lb_udp_entry *lb_udp_entry_take(struct lb_udp *u)
 		return meta->used < meta->entries ? lb_udp_entry_init(u, meta->used++) : NULL;
 	e = lb_container_of(u->free.prev, struct lb_udp_entry, node);
 	lb_list_remove(&e->node);
+	lb_count(&u->free_count, (uint64_t)-1);
 	return lb_udp_entry_init(u, lb_udp_number(e));
 }
 
@@ -80,6 +80,7 @@ void lb_udp_entry_give_back(struct lb_udp_entry *e)
 	lb_udp_clear(lb_udp_flow_of(e));
 	lb_udp_ports_leave(&e->port);
 	lb_list_append(&e->udp->free, &e->node);
+	lb_count(&e->udp->free_count, 1);
 }
 
 /* --- counting --------------------------------------------------------------------------------- */
@@ -134,7 +135,7 @@ void lb_udp_rest(struct lb_udp_entry *e)
 {
 	flow_rest(e, e->rule->config->udp.rest_ms);
 	lb_udp_account(e);
-	lb_list_remove(&e->node);
+	lb_udp_unwatch(e);
 }
 
 static void flow_record_end(const struct lb_udp_entry *e, const struct lb_addr *client,
@@ -249,6 +250,15 @@ static void flow_visit(struct lb_udp_entry *e)
 	lb_timer_start(e->udp->loop, &e->timer, ms);
 }
 
+static void flow_end_rest(struct lb_udp_entry *e)
+{
+	const struct lb_udp_flow *f = lb_udp_flow_of(e);
+
+	lb_count(&e->udp->late, flow_read(&f->side[LB_LEG_BACKEND].datagrams) -
+					f->counted_datagrams[LB_LEG_BACKEND]);
+	lb_udp_entry_give_back(e);
+}
+
 static void flow_on_timer(struct lb_timer *t)
 {
 	struct lb_udp_entry *e = lb_container_of(t, struct lb_udp_entry, timer);
@@ -259,7 +269,7 @@ static void flow_on_timer(struct lb_timer *t)
 		flow_visit(e);
 	} else {
 		lb_udp_catch_up(e);
-		lb_udp_entry_give_back(e);
+		flow_end_rest(e);
 	}
 }
 
@@ -268,43 +278,18 @@ void lb_udp_watch(struct lb_udp_entry *e)
 	enum lb_reason reason;
 
 	lb_list_append(&e->udp->open, &e->node);
+	lb_list_append(lb_udp_flows_at(e->udp, e->backend->id), &e->sibling);
+	e->is_open = true;
+	lb_count(&e->udp->open_count, 1);
 	lb_timer_start(e->udp->loop, &e->timer, flow_next_visit_ms(e, &reason));
 }
 
-void lb_udp_visit_all(struct lb_udp *u)
+void lb_udp_unwatch(struct lb_udp_entry *e)
 {
-	for (struct lb_list *node = u->open.next; node != &u->open && !u->paused;) {
-		struct lb_udp_entry *e = lb_container_of(node, struct lb_udp_entry, node);
-
-		node = node->next;
-		flow_visit(e);
-	}
-}
-
-static bool flow_is_among(const struct lb_udp_entry *e, struct lb_flows which)
-{
-	struct lb_addr client;
-
-	if ((which.rule && !lb_rule_is(e->rule, which.rule)) ||
-	    (which.backend && e->backend->id != which.backend))
-		return false;
-	client = lb_udp_client_of(lb_udp_flow_of(e));
-	return !which.denied_by || !lb_acl_allows(which.denied_by, &client);
-}
-
-size_t lb_udp_select(struct lb_udp *u, struct lb_flows which, enum lb_reason reason, bool cut)
-{
-	size_t count = 0;
-
-	for (struct lb_list *node = u->open.next; node != &u->open && !u->paused;) {
-		struct lb_udp_entry *e = lb_container_of(node, struct lb_udp_entry, node);
-
-		node = node->next;
-		if (!flow_is_among(e, which))
-			continue;
-		count++;
-		if (cut)
-			lb_udp_end(e, reason, 0);
-	}
-	return count;
+	lb_list_remove(&e->node);
+	if (!e->is_open)
+		return;
+	lb_list_remove(&e->sibling);
+	e->is_open = false;
+	lb_count(&e->udp->open_count, (uint64_t)-1);
 }

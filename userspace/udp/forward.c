@@ -77,6 +77,11 @@ static void forward_question(struct lb_udp_listener *l, const struct lb_udp_mess
 
 	c.key = lb_udp_key_of(&m->peer, &m->own);
 	c.key.own_port = htons(lb_addr_port(&l->addr));
+	/* A shared listener has only those datagrams left that came before the stop. */
+	if (l->udp->stop_ns && !l->shared && !lb_udp_find(l->udp, LB_LEG_CLIENT, &c.key)) {
+		forward_drop(l->udp, LB_UDP_DROP_STOPPING, m);
+		return;
+	}
 	/* The kernel may forward the last answer in between. The next flow has no question yet. */
 	do
 		e = lb_udp_flow_for(l->udp, &c);
@@ -103,6 +108,8 @@ void lb_udp_on_listener(struct lb_watch *w, uint32_t events)
 		lb_udp_watch_pause(l->udp->loop, w);
 		return;
 	}
+	if (lb_udp_listener_waits(l))
+		return;
 	count = lb_udp_io_receive(l->udp->io, l->socket, batch);
 	for (const struct lb_udp_message *m = batch; m < batch + count; m++) {
 		if (!m->own.sa.sa_family || forward_is_own(l->udp, m)) {

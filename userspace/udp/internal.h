@@ -7,12 +7,16 @@
  *   begin.c     admits a client, and gives it a backend and a port
  *   retry.c     a backend has refused a datagram
  *   flow.c      counts, times and ends a flow, and lets its port rest
+ *   walk.c      visits many flows, after a change of backends or rules
+ *   drain.c     ends the flows when the daemon stops
+ *   report.c    what lbctl, the metrics and the log show
  *   adopt.c     takes the flows of an earlier daemon, and leaves them to the next
  */
 #ifndef LB_UDP_INTERNAL_H
 #define LB_UDP_INTERNAL_H
 
 #include "backend/failed_tries.h"
+#include "balance/select.h"
 #include "balance/tried.h"
 #include "udp/io.h"
 #include "udp/ports.h"
@@ -29,6 +33,9 @@ struct lb_udp_listener {
 	const struct lb_rule *rule;
 	struct lb_addr addr;
 	struct lb_udp_socket socket;
+	struct lb_timer wait; /* while its datagrams wait in the socket */
+	uint32_t overflows;   /* lb_udp_overflows_of() the socket, as far as it is counted */
+	bool shared;          /* we have bound the socket with SO_REUSEPORT */
 };
 
 /* The backends that have failed a client. */
@@ -40,7 +47,8 @@ struct lb_udp_history {
 
 /* What the daemon alone knows of an entry. It has the number of its struct lb_udp_flow. */
 struct lb_udp_entry {
-	struct lb_list node; /* in lb_udp.open or lb_udp.free */
+	struct lb_list node;    /* in lb_udp.open or lb_udp.free */
+	struct lb_list sibling; /* in lb_udp.by_backend, with <is_open> */
 	struct lb_timer timer;
 	struct lb_udp *udp;
 	struct lb_udp_port *port;
@@ -51,9 +59,21 @@ struct lb_udp_entry {
 	struct lb_udp_history *history; /* NULL: no backend has failed it */
 	enum lb_carrier_id carrier;
 	enum lb_why why;
+	bool is_open;         /* from lb_udp_watch() until its port rests */
 	bool has_client_slot; /* `client_connection_limit` counts it */
 	bool answered;        /* the first answer is counted */
 	bool moved;           /* it rests, and its flow goes on in another entry */
+};
+
+#define LB_UDP_BACKEND_LISTS 4096u
+
+/* The walk that ends the flows whose backend is out. */
+struct lb_udp_sweep {
+	struct lb_select_observer observer;
+	struct lb_task task;
+	uint32_t at;
+	bool again;  /* backends have changed after the walk began */
+	bool posted; /* atomic: a message about a change is on its way */
 };
 
 struct lb_udp {
@@ -69,6 +89,13 @@ struct lb_udp {
 	struct lb_list listeners;
 	struct lb_list closed; /* listeners that events of this iteration may still point to */
 	struct lb_task free_closed;
+	struct lb_udp_sweep sweep;
+	uint64_t stop_ns; /* when the daemon began to drain; 0: it serves */
+	struct lb_timer drain;
+	uint32_t drain_at;
+	uint64_t open_count, free_count, late; /* see struct lb_udp_report; any thread reads them */
+	uint64_t warn_ms[2];                   /* no warning before then: of ports, of the table */
+	struct lb_list by_backend[LB_UDP_BACKEND_LISTS]; /* open flows: lb_udp_flows_at() */
 	struct lb_udp_listener *by_port[UINT16_MAX + 1];
 };
 
@@ -80,6 +107,12 @@ static inline uint32_t lb_udp_number(const struct lb_udp_entry *e)
 static inline struct lb_udp_flow *lb_udp_flow_of(const struct lb_udp_entry *e)
 {
 	return &e->udp->opts.table.flows[lb_udp_number(e)];
+}
+
+/* The list that has the open flows of a backend, and perhaps those of others. */
+static inline struct lb_list *lb_udp_flows_at(struct lb_udp *u, uint64_t backend_id)
+{
+	return &u->by_backend[backend_id % LB_UDP_BACKEND_LISTS];
 }
 
 /* Returns the entry that takes datagrams with <key> from <side>; NULL: there is none. */
@@ -95,6 +128,10 @@ static inline struct lb_udp_entry *lb_udp_find(struct lb_udp *u, unsigned int si
 
 /* Returns the listener that gets datagrams to <own>; NULL: there is none. */
 struct lb_udp_listener *lb_udp_listener_at(struct lb_udp *u, const struct lb_addr *own);
+/* Whether the datagrams of <l> have to wait in its socket. It is then not read for a moment. */
+bool lb_udp_listener_waits(struct lb_udp_listener *l);
+/* Lets the kernel give all datagrams to the other daemons that share the listeners. */
+void lb_udp_listeners_leave_group(struct lb_udp *u);
 /* Closes and frees all listeners, outside of an event-loop iteration. */
 void lb_udp_listeners_fini(struct lb_udp *u);
 
@@ -152,15 +189,28 @@ struct lb_udp_entry *lb_udp_entry_take(struct lb_udp *u);
 void lb_udp_entry_give_back(struct lb_udp_entry *e);
 /* Begins to time <e>, whose flow is OPEN. */
 void lb_udp_watch(struct lb_udp_entry *e);
+/* Takes <e> out of the lists of open flows. */
+void lb_udp_unwatch(struct lb_udp_entry *e);
 struct lb_addr lb_udp_client_of(const struct lb_udp_flow *f);
 /* Whether the backend of <e> may get no further datagram. *ret is then the reason. */
 bool lb_udp_lost_backend(const struct lb_udp_entry *e, enum lb_reason *ret);
-/* Adds the flow's traffic since the last call to the counters. */
-void lb_udp_account(struct lb_udp_entry *e);
 /* Takes the flow from its client, and lets its port rest. <e> still holds its rule and backend. */
 void lb_udp_rest(struct lb_udp_entry *e);
-/* Ends the open flow <e>: counts and logs it, frees what it holds, and lets its port rest. */
-void lb_udp_end(struct lb_udp_entry *e, enum lb_reason reason, int error);
+
+/* --- walk.c ----------------------------------------------------------------------------------- */
+
+void lb_udp_walks_init(struct lb_udp *u);
+/* Whether the client's next datagram would come to <e> if it went through the sockets. */
+bool lb_udp_is_reached(const struct lb_udp_entry *e);
+/* Ends the flows whose backend is out, from the next event-loop iteration on. */
+void lb_udp_sweep(struct lb_udp *u);
+
+/* --- report.c --------------------------------------------------------------------------------- */
+
+/* Returns how many datagrams the kernel has dropped at the socket <fd>. The number wraps. */
+uint32_t lb_udp_overflows_of(int fd);
+/* A client was refused. If the table or the ports are full, the log says so now and then. */
+void lb_udp_warn_refused(struct lb_udp *u, const struct lb_rule *rule, enum lb_reason reason);
 /* Ends an earlier daemon's flow whose rule is gone. <e> holds only its port. */
 void lb_udp_end_orphan(struct lb_udp_entry *e);
 

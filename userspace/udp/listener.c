@@ -6,13 +6,39 @@
 
 #include "base/cleanup.h"
 #include "udp/internal.h"
+#include "udp/report.h"
+
+/* So long a listener is not read while its datagrams have to wait. */
+#define HELD_MS    1u
+#define STOPPED_MS 1000u
 
 static int listener_set(int fd, int level, int name, int value)
 {
 	return setsockopt(fd, level, name, &value, sizeof(value)) ? -errno : 0;
 }
 
-int lb_udp_bind(const struct lb_addr *addr, bool shared)
+/* Sets SO_REUSEADDR of our sockets with <port>. bind(2) allows two sockets that both have it. */
+static void listener_make_room(struct lb_udp *u, uint16_t port, bool on)
+{
+	const struct lb_udp_port *own = lb_udp_ports_find(u->ports, port);
+
+	if (own)
+		(void)listener_set(own->socket.fd, SOL_SOCKET, SO_REUSEADDR, on);
+	for (const struct lb_udp_listener *l = u->by_port[port]; l; l = l->next)
+		(void)listener_set(l->socket.fd, SOL_SOCKET, SO_REUSEADDR, on);
+}
+
+/* Whether a socket of <u> keeps another one from being bound to <addr>. */
+static bool listener_is_in_the_way(struct lb_udp *u, const struct lb_addr *addr)
+{
+	for (const struct lb_udp_listener *l = u->by_port[lb_addr_port(addr)]; l; l = l->next)
+		if (lb_addr_overlap(&l->addr, addr))
+			return true;
+	return lb_udp_ports_find(u->ports, lb_addr_port(addr));
+}
+
+/* Returns a socket at <addr>, or -errno. */
+static int listener_bind(const struct lb_addr *addr, bool shared, bool beside)
 {
 	LB_AUTO_CLOSE int fd =
 		socket(addr->sa.sa_family, SOCK_DGRAM | SOCK_NONBLOCK | SOCK_CLOEXEC, 0);
@@ -22,9 +48,41 @@ int lb_udp_bind(const struct lb_addr *addr, bool shared)
 	if (fd < 0 || lb_udp_socket_prepare(s) ||
 	    (shared && listener_set(fd, SOL_SOCKET, SO_REUSEPORT, 1)) ||
 	    (s.family == AF_INET6 && listener_set(fd, SOL_IPV6, IPV6_V6ONLY, 1)) ||
-	    bind(fd, &addr->sa, lb_addr_len(addr)))
+	    listener_set(fd, SOL_SOCKET, SO_REUSEADDR, beside) ||
+	    bind(fd, &addr->sa, lb_addr_len(addr)) || listener_set(fd, SOL_SOCKET, SO_REUSEADDR, 0))
 		return -errno;
 	return LB_TAKE_FD(fd);
+}
+
+static void listener_on_waited(struct lb_timer *t)
+{
+	struct lb_udp_listener *l = lb_container_of(t, struct lb_udp_listener, wait);
+
+	lb_udp_watch_resume(l->udp->loop, &l->watch);
+}
+
+/*
+ * When the daemon stops, only conversations need further datagrams. The others stay in the socket,
+ * where a daemon that inherits it finds them.
+ */
+static bool listener_is_done(const struct lb_udp_listener *l)
+{
+	return l->udp->stop_ns && !l->shared &&
+	       (l->rule->config->udp.answers != LB_ANSWERS_ANY ||
+		!lb_account_of(l->udp->opts.account, l->rule)->active);
+}
+
+bool lb_udp_listener_waits(struct lb_udp_listener *l)
+{
+	bool done = listener_is_done(l);
+
+	/* While the rule is held, flows of the old backend have yet to end. */
+	if (!done && !lb_select_is_held(l->rule->select))
+		return false;
+	lb_udp_watch_pause(l->udp->loop, &l->watch);
+	if (!l->wait.armed)
+		lb_timer_start(l->udp->loop, &l->wait, done ? STOPPED_MS : HELD_MS);
+	return true;
 }
 
 int lb_udp_listener_new(struct lb_udp_listener **ret, const struct lb_rule *rule,
@@ -42,8 +100,31 @@ int lb_udp_listener_new(struct lb_udp_listener **ret, const struct lb_rule *rule
 	l->rule = rule;
 	l->addr = *addr;
 	l->socket = socket;
+	l->overflows = lb_udp_overflows_of(fd);
+	lb_timer_init(&l->wait, listener_on_waited);
 	*ret = l;
 	return 0;
+}
+
+int lb_udp_listener_open(struct lb_udp_listener **ret, struct lb_udp *u, const struct lb_rule *rule,
+			 const struct lb_addr *addr, bool shared)
+{
+	bool beside = u && listener_is_in_the_way(u, addr);
+	int fd, err;
+
+	if (beside)
+		listener_make_room(u, lb_addr_port(addr), true);
+	fd = listener_bind(addr, shared, beside);
+	if (beside)
+		listener_make_room(u, lb_addr_port(addr), false);
+	if (fd < 0)
+		return fd;
+	err = lb_udp_listener_new(ret, rule, addr, fd);
+	if (err)
+		close(fd);
+	else
+		(*ret)->shared = shared;
+	return err;
 }
 
 void lb_udp_listener_free(struct lb_udp_listener **pl)
@@ -56,15 +137,38 @@ void lb_udp_listener_free(struct lb_udp_listener **pl)
 int lb_udp_listen(struct lb_udp *u, struct lb_udp_listener **pl)
 {
 	struct lb_udp_listener *l = *pl, **first = &u->by_port[lb_addr_port(&l->addr)];
+	struct lb_udp_port *port = lb_udp_ports_find(u->ports, lb_addr_port(&l->addr));
 	int err = lb_watch_add(u->loop, &l->watch, l->socket.fd, EPOLLIN, lb_udp_on_listener);
 
 	if (err)
 		return err;
+	if (port)
+		port->yielded = true;
 	l->udp = u;
 	l->next = *first;
 	*first = LB_TAKE_PTR(*pl);
 	lb_list_append(&u->listeners, &l->node);
 	return 0;
+}
+
+bool lb_udp_listens_at(const struct lb_udp *u, const struct lb_addr *addr)
+{
+	const struct lb_udp_listener *l = u->by_port[lb_addr_port(addr)];
+
+	while (l && !lb_addr_equal(&l->addr, addr))
+		l = l->next;
+	return l;
+}
+
+/* A connected socket gets only what its peer sends, here itself. It can still send to anybody. */
+void lb_udp_listeners_leave_group(struct lb_udp *u)
+{
+	lb_list_for_each (node, &u->listeners) {
+		struct lb_udp_listener *l = lb_container_of(node, struct lb_udp_listener, node);
+
+		if (l->shared && connect(l->socket.fd, &l->addr.sa, lb_addr_len(&l->addr)))
+			l->shared = false;
+	}
 }
 
 void lb_udp_visit_listeners(struct lb_udp *u,
@@ -99,6 +203,7 @@ static void listener_close(struct lb_udp_listener *l)
 		link = &(*link)->next;
 	*link = l->next;
 	lb_list_remove(&l->node);
+	lb_timer_stop(l->udp->loop, &l->wait);
 	lb_watch_remove(l->udp->loop, &l->watch);
 	close(l->socket.fd);
 	lb_list_append(&l->udp->closed, &l->node);
@@ -110,6 +215,7 @@ void lb_udp_hand_listeners(struct lb_udp *u,
 			   void *arg)
 {
 	lb_udp_io_flush(u->io);
+	lb_udp_count_overflows(u);
 	for (struct lb_list *node = u->listeners.next; node != &u->listeners;) {
 		struct lb_udp_listener *l = lb_container_of(node, struct lb_udp_listener, node);
 

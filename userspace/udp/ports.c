@@ -140,6 +140,7 @@ static void ports_close(struct lb_udp_ports *p, uint32_t at)
 	lb_watch_remove(p->opts.loop, &port->watch);
 	close(port->socket.fd);
 	port->ports = NULL;
+	port->yielded = false;
 	p->open[at] = p->open[--p->open_count];
 	__atomic_store_n(&p->opts.fds->ports, p->open_count, __ATOMIC_RELAXED);
 }
@@ -247,6 +248,7 @@ static bool ports_try(struct lb_udp_ports *p, struct lb_udp_key *key, uint16_t n
 
 	key->own_port = htons(number);
 	if ((!is_open && (!*binds || ports_is_foreign(p, number))) ||
+	    p->by_number[number].yielded ||
 	    lb_udp_table_find(&p->opts.table, 1, key) != LB_UDP_NO_ENTRY)
 		return false;
 	if (is_open || !ports_open(p, number))
@@ -315,6 +317,11 @@ struct lb_udp_port *lb_udp_ports_draw(struct lb_udp_ports *p, struct lb_udp_key 
 	port = &p->by_number[ntohs(key->own_port)];
 	port->flows++;
 	return port;
+}
+
+struct lb_udp_port *lb_udp_ports_find(struct lb_udp_ports *p, uint16_t number)
+{
+	return p->by_number[number].ports ? &p->by_number[number] : NULL;
 }
 
 void lb_udp_ports_leave(struct lb_udp_port **port)

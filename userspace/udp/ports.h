@@ -23,7 +23,8 @@ struct lb_udp_port {
 	uint64_t foreign_until_ms; /* so long it counts as the port of another program */
 	uint32_t flows;            /* resting ones too */
 	uint16_t number;
-	bool behind; /* the last batch may have left datagrams in the socket */
+	bool behind;  /* the last batch may have left datagrams in the socket */
+	bool yielded; /* to a listener: no further flow gets the port while it has this socket */
 };
 
 /* The socket of a port, on its way from one daemon to the next. */
@@ -53,6 +54,8 @@ void lb_udp_ports_free(struct lb_udp_ports **p);
  * Returns NULL if there is no such port, or no descriptor for it.
  */
 struct lb_udp_port *lb_udp_ports_draw(struct lb_udp_ports *p, struct lb_udp_key *key);
+/* Returns the port <number> if it has a socket, else NULL. */
+struct lb_udp_port *lb_udp_ports_find(struct lb_udp_ports *p, uint16_t number);
 /* The flow has given up its port. Does nothing for NULL inside. */
 void lb_udp_ports_leave(struct lb_udp_port **port);
 

@@ -30,6 +30,7 @@ int lb_udp_new(struct lb_udp **ret, const struct lb_udp_opts *opts)
 	lb_list_init(&u->free);
 	lb_list_init(&u->listeners);
 	lb_list_init(&u->closed);
+	lb_udp_walks_init(u);
 	/* calloc() does not touch the pages of unused entries, so those cost no memory. */
 	u->entries = calloc(opts->table.meta->entries, sizeof(*u->entries));
 	if (!u->entries)
@@ -52,6 +53,8 @@ void lb_udp_stop(struct lb_udp *u)
 	lb_udp_listeners_fini(u);
 	lb_udp_select(u, LB_FLOWS_ALL, LB_REASON_DRAINED, true);
 	lb_loop_again_cancel(u->loop, &u->flush);
+	lb_loop_again_cancel(u->loop, &u->sweep.task);
+	lb_timer_stop(u->loop, &u->drain);
 	for (uint32_t i = 0; i < u->opts.table.meta->used; i++)
 		if (u->entries[i].udp)
 			lb_timer_stop(u->loop, &u->entries[i].timer);

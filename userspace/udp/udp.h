@@ -12,6 +12,7 @@
 #include "udp/table.h"
 
 struct lb_udp;
+struct lb_udp_entry;
 
 /* All pointers are borrowed. */
 struct lb_udp_opts {
@@ -24,6 +25,8 @@ struct lb_udp_opts {
 
 /* Returns 0 or -errno. It may be called before the worker runs. */
 int lb_udp_new(struct lb_udp **ret, const struct lb_udp_opts *opts);
+/* Begins no further flow, and ends the open ones as soon as nobody waits for them. */
+void lb_udp_drain(struct lb_udp *u);
 /* Closes the listeners, and ends the flows as `drained`. */
 void lb_udp_stop(struct lb_udp *u);
 /* Stops <u> and closes all sockets. Does nothing for NULL inside. */
@@ -34,10 +37,12 @@ void lb_udp_free(struct lb_udp **u);
 struct lb_udp_listener;
 
 /*
- * Returns a datagram socket that is bound to <addr>, or -errno. Unless it is <shared>, no other
- * socket can have that address. Any thread.
+ * Makes a listener of <rule> with a new socket at <addr>. Unless it is <shared>, no other program
+ * can have that address. Sockets of <u> are no obstacle: the listener is about to replace them.
+ * <u> may be NULL, and then any thread may call this. Returns 0 or -errno.
  */
-int lb_udp_bind(const struct lb_addr *addr, bool shared);
+int lb_udp_listener_open(struct lb_udp_listener **ret, struct lb_udp *u, const struct lb_rule *rule,
+			 const struct lb_addr *addr, bool shared);
 /*
  * Makes a listener of <rule> with the datagram socket <fd>, which is bound to <addr>. It takes the
  * socket over on success. Returns 0 or -errno. Any thread.
@@ -48,6 +53,8 @@ int lb_udp_listener_new(struct lb_udp_listener **ret, const struct lb_rule *rule
 void lb_udp_listener_free(struct lb_udp_listener **pl);
 /* Reads the listener from now on. On success <u> owns it, and *pl becomes NULL. 0 or -errno. */
 int lb_udp_listen(struct lb_udp *u, struct lb_udp_listener **pl);
+/* Whether a listener is bound to exactly <addr>. */
+bool lb_udp_listens_at(const struct lb_udp *u, const struct lb_addr *addr);
 /* Calls fn(arg, addr, fd) for each listener. */
 void lb_udp_visit_listeners(struct lb_udp *u,
 			    void (*fn)(void *arg, const struct lb_addr *addr, int fd), void *arg);
@@ -58,9 +65,40 @@ void lb_udp_hand_listeners(struct lb_udp *u,
 
 /* --- flows ------------------------------------------------------------------------------------ */
 
+/* Adds the flow's traffic since the last call to the counters. */
+void lb_udp_account(struct lb_udp_entry *e);
+/* Ends the open flow <e>: counts and logs it, frees what it holds, and lets its port rest. */
+void lb_udp_end(struct lb_udp_entry *e, enum lb_reason reason, int error);
+
+/* Visits an open flow, which it may end. Returns the cost: 0 for a look, more for work. */
+typedef unsigned int (*lb_udp_visit_fn)(void *arg, struct lb_udp_entry *e);
+#define LB_UDP_PRICE_OF_ENDING 16u
+/*
+ * Visits as many flows as fit into an event-loop iteration. *at is 0 at first. Returns true while
+ * more are left, as do the other functions that do a slice.
+ */
+bool lb_udp_walk(struct lb_udp *u, uint32_t *at, lb_udp_visit_fn visit, void *arg);
+
 /* Counts the open flows of <which>. With <cut> it also ends them with <reason>. */
+struct lb_udp_selection {
+	struct lb_flows which;
+	enum lb_reason reason;
+	bool cut;
+	size_t count;
+	uint32_t at;
+};
+bool lb_udp_select_slice(struct lb_udp *u, struct lb_udp_selection *s);
+/* Does all slices at once, and returns the count. */
 size_t lb_udp_select(struct lb_udp *u, struct lb_flows which, enum lb_reason reason, bool cut);
-/* Brings the counters up to date with all open flows, and ends those that may not go on. */
-void lb_udp_visit_all(struct lb_udp *u);
+/*
+ * After a reload: ends the flows that have lost their listener, rule, backend or port, and counts
+ * the others for a new `client_connection_limit`.
+ */
+bool lb_udp_recheck_slice(struct lb_udp *u, uint32_t *at);
+/*
+ * From now on, flows of <rule> end as soon as their backend is out, even if no socket sees their
+ * datagrams. With <u> NULL that stops, and it must before <u> is freed. Main thread.
+ */
+void lb_udp_observe(struct lb_udp *u, const struct lb_rule *rule);
 
 #endif

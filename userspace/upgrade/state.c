@@ -81,6 +81,7 @@ static const struct field rule_fields[] = {
 	RULE(first_byte_sum_us, NULL),
 	RULE(bandwidth_waits, NULL),
 	RULE(bandwidth_wait_ns, NULL),
+	RULE(datagrams, NULL),
 };
 
 #define BACKEND(name) FIELD(lb_backend_counts, name, NULL)

@@ -38,6 +38,9 @@ static const struct meaning {
 #define LB_REASON(symbol, word, help, advice) {"reason", #word, help, advice},
 #include <lb/reasons.def>
 #undef LB_REASON
+#define LB_UDP_DROP(symbol, word, help) {"dropped", #word, help, ""},
+#include <lb/udp_drops.def>
+#undef LB_UDP_DROP
 };
 
 /* Prints <text> indented, with line breaks at spaces. */

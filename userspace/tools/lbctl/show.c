@@ -153,6 +153,7 @@ static void show_cell_rule_flows(const struct column *c, const json_t *row, char
 static const struct column status_columns[] = {
 	{{"RULE", false}, show_cell_string, "rule"},
 	{{"LISTEN", false}, show_cell_string, "listen"},
+	{{"PROTOCOL", false}, show_cell_string, "protocol", .optional = true},
 	{{"BACKENDS", true}, show_cell_number, "backends_eligible", lb_number_count, "backends"},
 	{{"FLOWS", true}, show_cell_rule_flows, "flows", lb_number_count},
 	{{"QUEUED", true}, show_cell_number, "queued", lb_number_count},
@@ -224,6 +225,23 @@ static void show_print_nat(const json_t *reply, FILE *out)
 	{
 		if (json_is_string(limit))
 			fprintf(out, "nat: %s\n", json_string_value(limit));
+	}
+}
+
+/* A daemon without UDP rules does not report it. */
+static void show_print_udp(const json_t *udp, FILE *out)
+{
+	json_t *dropped = json_object_get(udp, "dropped"), *count;
+	const char *word;
+
+	if (!udp)
+		return;
+	fprintf(out, "udp: %s, table %" PRIu64 " of %" PRIu64 ", %s\n",
+		COUNT_OF(udp, "flows", "flow"), show_number_of(udp, "table_flows"),
+		show_number_of(udp, "table_flows_max"), COUNT_OF(udp, "ports", "local port"));
+	json_object_foreach(dropped, word, count)
+	{
+		fprintf(out, "udp: %s dropped (%s)\n", COUNT_OF(dropped, word, "datagram"), word);
 	}
 }
 
@@ -314,6 +332,7 @@ int lb_show_status(const json_t *reply, FILE *out)
 	show_print_carrier(reply, "graft", out);
 	show_print_carrier(reply, "sockmap", out);
 	show_print_nat(reply, out);
+	show_print_udp(json_object_get(reply, "udp"), out);
 	show_print_paths(json_object_get(reply, "rules"), out);
 	if (show_number_of(reply, "access_log_dropped"))
 		fprintf(out, "access log: %s lost\n",
@@ -434,6 +453,12 @@ static const struct column flows_columns[] = {
 	{{"IDLE", true}, show_cell_number, "idle_ms", lb_number_ms},
 	{{"UP", true}, show_cell_number, "bytes_up", lb_number_count},
 	{{"DOWN", true}, show_cell_number, "bytes_down", lb_number_count},
+	{{"DATAGRAMS", true},
+	 show_cell_number,
+	 "datagrams_up",
+	 lb_number_count,
+	 "datagrams_down",
+	 .optional = true},
 	{{"UP/S", true}, show_cell_number, "rate_up", lb_number_count},
 	{{"DOWN/S", true}, show_cell_number, "rate_down", lb_number_count},
 	{{"RTT", true}, show_cell_number, "rtt_client_us", lb_number_us, "rtt_backend_us"},
@@ -460,7 +485,7 @@ static int show_print_flow(const json_t *flow, FILE *out)
 	fprintf(out, "\nclient side   %s -> %s\nbackend side  %s -> %s\n\n",
 		lb_word_or_dash(flow, "peer"), lb_word_or_dash(flow, "listener"),
 		lb_word_or_dash(flow, "source"), lb_word_or_dash(flow, "server"));
-	if (!json_array_size(elements))
+	if (!json_array_size(elements) && !*lb_word(flow, "protocol"))
 		fputs("No forwarding map of the kernel has this flow.\n", out);
 	for (size_t i = 0; i < json_array_size(elements); i++) {
 		const json_t *e = json_array_get(elements, i);
@@ -506,6 +531,8 @@ static void show_print_drain(const json_t *reply, const json_t *row, FILE *out)
 	if (show_has(reply, "deadline_ms"))
 		fprintf(out, ", cut in %s\n",
 			lb_number_ms(show_number_of(reply, "deadline_ms"), deadline));
+	else if (!strcmp(lb_word(row, "protocol"), "udp"))
+		fputs(", no deadline: a UDP flow that never pauses stays\n", out);
 	else
 		fputs(", no deadline\n", out);
 }

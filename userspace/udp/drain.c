@@ -1,0 +1,63 @@
+/* SPDX-License-Identifier: MIT */
+/*
+ * Ends the flows of a daemon that is told to stop. No peer says when a UDP flow is over, so each
+ * one ends as soon as nobody seems to wait for it. Only a conversation that goes on, such as a
+ * download, gets the rule's `timeouts.drain_ms`.
+ */
+#include <lb/flow.h>
+
+#include "base/cleanup.h"
+#include "udp/internal.h"
+
+#define LOOK_MS 20u
+/* So long a question may wait for its answer. After that most clients ask again. */
+#define QUESTION_NS 1000000000ull
+/* So long the client of a conversation has for its next datagram. */
+#define PAUSE_NS 200000000ull
+
+static bool drain_is_over(const struct lb_udp_entry *e)
+{
+	const struct lb_udp_flow *f = lb_udp_flow_of(e);
+	uint64_t asked_ns = __atomic_load_n(&f->side[LB_LEG_CLIENT].last_ns, __ATOMIC_RELAXED);
+	uint64_t answered_ns = __atomic_load_n(&f->side[LB_LEG_BACKEND].last_ns, __ATOMIC_RELAXED);
+	uint64_t now_ns = lb_loop_now_ns(e->udp->loop);
+
+	if (!e->rule->config->udp.answers)
+		return true;
+	/* The kernel may go on to forward questions, so their time is counted from the stop too. */
+	if (f->answers || !answered_ns)
+		return now_ns >= asked_ns + QUESTION_NS || now_ns >= e->udp->stop_ns + QUESTION_NS;
+	return now_ns >= (asked_ns > answered_ns ? asked_ns + QUESTION_NS : answered_ns + PAUSE_NS);
+}
+
+static unsigned int drain_visit(void *arg, struct lb_udp_entry *e)
+{
+	if (lb_udp_stage_of(lb_udp_state(lb_udp_flow_of(e))) == LB_UDP_ANSWERED) {
+		lb_udp_end(e, LB_REASON_DONE, 0);
+		return LB_UDP_PRICE_OF_ENDING;
+	}
+	if (!drain_is_over(e))
+		return 1;
+	lb_udp_end(e, LB_REASON_DRAINED, 0);
+	lb_count(&e->udp->opts.account->ends.idle[e->carrier], 1);
+	return LB_UDP_PRICE_OF_ENDING;
+}
+
+static void drain_on_look(struct lb_timer *t)
+{
+	struct lb_udp *u = lb_container_of(t, struct lb_udp, drain);
+
+	if (!lb_udp_walk(u, &u->drain_at, drain_visit, NULL))
+		u->drain_at = 0;
+	lb_timer_start(u->loop, t, u->drain_at ? 0 : LOOK_MS);
+}
+
+void lb_udp_drain(struct lb_udp *u)
+{
+	if (u->stop_ns)
+		return;
+	u->stop_ns = lb_loop_now_ns(u->loop);
+	lb_udp_listeners_leave_group(u);
+	lb_timer_init(&u->drain, drain_on_look);
+	drain_on_look(&u->drain);
+}

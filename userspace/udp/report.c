@@ -1,0 +1,97 @@
+/* SPDX-License-Identifier: MIT */
+/* See report.h. */
+#include "udp/report.h"
+
+#include <linux/sock_diag.h>
+#include <sys/param.h>
+
+#include <lb/flow.h>
+
+#include "base/cleanup.h"
+#include "udp/internal.h"
+
+/* The log says at most so often that the table is full, and so often that the ports are. */
+#define WARN_MS 60000u
+
+struct lb_udp_report lb_udp_report(const struct lb_udp *u)
+{
+	const struct lb_udp_meta *meta = u->opts.table.meta;
+	uint64_t used = __atomic_load_n(&meta->used, __ATOMIC_RELAXED);
+	uint64_t free = lb_count_read(&u->free_count);
+	struct lb_udp_report r = {
+		.flows = lb_count_read(&u->open_count),
+		.entries = used - MIN(used, free),
+		.entries_max = meta->entries,
+		.ports = lb_count_read(&u->opts.fds->ports),
+		.late = lb_count_read(&u->late),
+	};
+
+	for (size_t i = 0; i < LB_UDP_DROP_MAX_; i++)
+		r.dropped[i] = lb_count_read(&u->opts.account->ends.dropped[i]);
+	return r;
+}
+
+uint32_t lb_udp_overflows_of(int fd)
+{
+	uint32_t info[SK_MEMINFO_VARS] = {0};
+	socklen_t len = sizeof(info);
+
+	return getsockopt(fd, SOL_SOCKET, SO_MEMINFO, info, &len) ? 0 : info[SK_MEMINFO_DROPS];
+}
+
+void lb_udp_count_overflows(struct lb_udp *u)
+{
+	lb_list_for_each (node, &u->listeners) {
+		struct lb_udp_listener *l = lb_container_of(node, struct lb_udp_listener, node);
+		uint32_t now = lb_udp_overflows_of(l->socket.fd);
+
+		lb_count(&u->opts.account->ends.dropped[LB_UDP_DROP_OVERFLOW], now - l->overflows);
+		l->overflows = now;
+	}
+}
+
+struct lb_udp_view lb_udp_view(struct lb_udp_entry *e)
+{
+	const struct lb_udp_flow *f = lb_udp_flow_of(e);
+	struct lb_udp_view v = {.rule = e->rule, .backend = e->backend, .begin_ns = f->begin_ns};
+
+	lb_udp_account(e);
+	v.carrier = e->carrier;
+	v.why = e->why;
+	v.peer[LB_LEG_CLIENT] = lb_udp_client_of(f);
+	v.peer[LB_LEG_BACKEND] = e->backend->addr;
+	for (unsigned int d = 0; d < 2; d++) {
+		uint64_t last_ns = __atomic_load_n(&f->side[d].last_ns, __ATOMIC_RELAXED);
+
+		v.own[d] = lb_udp_key_own(&f->side[d].key);
+		v.last_ns = MAX(v.last_ns, last_ns);
+		v.bytes[d] = f->counted_bytes[d];
+		v.datagrams[d] = f->counted_datagrams[d];
+	}
+	return v;
+}
+
+void lb_udp_warn_refused(struct lb_udp *u, const struct lb_rule *rule, enum lb_reason reason)
+{
+	uint64_t now_ms = lb_loop_now_ms(u->loop), *next_ms = &u->warn_ms[reason == LB_REASON_FULL];
+	const char *name = rule->config->name;
+
+	if ((reason != LB_REASON_FULL && reason != LB_REASON_NO_PORT) || now_ms < *next_ms)
+		return;
+	*next_ms = now_ms + WARN_MS;
+	if (reason == LB_REASON_FULL)
+		lb_warn("rule %s: new UDP flows are refused: the table of %u flows is full; raise "
+			"udp.max_flows, or end flows sooner with udp.answers or timeouts.idle_ms",
+			name, u->opts.table.meta->entries);
+	else if (!lb_fd_budget_allows_port(u->opts.fds, true))
+		lb_warn("rule %s: new UDP flows are refused: no file descriptor is left for "
+			"another "
+			"local port; raise the limit of open files",
+			name);
+	else
+		lb_warn("rule %s: new UDP flows are refused: the local ports %u to %u are in use; "
+			"add addresses with `source`, widen udp.port_min and port_max, or end "
+			"flows "
+			"sooner with udp.answers or timeouts.idle_ms",
+			name, u->opts.port_min, u->opts.port_max);
+}

@@ -1,0 +1,36 @@
+/* SPDX-License-Identifier: MIT */
+/* What lbctl and the metrics show of UDP. The worker's thread, unless a comment says otherwise. */
+#ifndef LB_UDP_REPORT_H
+#define LB_UDP_REPORT_H
+
+#include "udp/udp.h"
+
+struct lb_udp_report {
+	uint64_t flows;   /* open ones */
+	uint64_t entries; /* of the table that are not free: with the flows whose port rests */
+	uint64_t entries_max;
+	uint64_t ports; /* that have a socket */
+	uint64_t late;  /* answers that came while a port rested, counted when the rest is over */
+	uint64_t dropped[LB_UDP_DROP_MAX_];
+};
+
+/* Any thread. */
+struct lb_udp_report lb_udp_report(const struct lb_udp *u);
+/* Adds to the counters what the kernel has dropped at the listeners since the last call. */
+void lb_udp_count_overflows(struct lb_udp *u);
+
+/* An open flow. */
+struct lb_udp_view {
+	const struct lb_rule *rule;
+	struct lb_backend *backend;
+	struct lb_addr peer[2], own[2]; /* by leg */
+	enum lb_carrier_id carrier;
+	enum lb_why why;
+	uint64_t begin_ns, last_ns;
+	uint64_t bytes[2], datagrams[2]; /* by direction */
+};
+
+/* Brings the counters up to date with <e> too. */
+struct lb_udp_view lb_udp_view(struct lb_udp_entry *e);
+
+#endif
