@@ -16,10 +16,10 @@ import pytest
 
 from lbtest.backends import Backend
 from lbtest.grafting import LB_BACK_ADDR, endpoint
-from lbtest.net import BACKEND, BACKEND_ADDR, CLIENT_ADDR, LB, LB_ADDR
+from lbtest.net import BACKEND, BACKEND_ADDR, CLIENT, CLIENT_ADDR, LB, LB_ADDR
 from lbtest.process import PATIENCE, wait_until
 from lbtest.udp import BACK, LISTEN, RELAY, WAIT, counter, open_socket, silent, unique
-from lbtest.udp_wire import Stream, crowd, member
+from lbtest.udp_wire import Stream, crowd, every_icmp_error, member, send_as
 
 FAMILIES = pytest.mark.parametrize("family", [4, pytest.param(6, marks=pytest.mark.long)])
 ONE_WAY, DNS = {"answers": 0}, {"answers": 1}
@@ -164,12 +164,26 @@ def test_5_the_answer_comes_from_the_address_that_was_asked(udp, family):
     second = address(udp, LB, "lb0", {4: "10.81.0.11", 6: "fd81::11"}[family])
     udp.serve(1, family)
     udp.start(udp.rule(listen=endpoint({4: "0.0.0.0", 6: "::"}[family], LISTEN), family=family))
-    client, peers = udp.client(family), set()
+    # Clients of NTP and IKE send from the port that they send to.
+    client, peers = udp.client(family, port=LISTEN), set()
     for addr in [LB_ADDR[family], second] * 2:
         client.to = addr, LISTEN
         peers.add(client.ask().peer)
         udp.check_path(client)
     assert len(peers) == 2
+
+
+def test_5_a_client_with_a_link_local_address_is_answered(udp):
+    own, other = address(udp, LB, "lb0", "fe80::11"), address(udp, CLIENT, "eth0", "fe80::12")
+    udp.serve(1, 6)
+    udp.start(udp.rule(listen=f"[::]:{LISTEN}", family=6))
+    for to in own, LB_ADDR[6]:
+        client = udp.client(6, to=to)
+        client.socket.setsockopt(socket.SOL_SOCKET, socket.SO_BINDTODEVICE, b"eth0")
+        for data in unique(), unique(), unique(3000):
+            send_as(client, other, data)
+            assert client.receive() == data
+    assert len({s.peer for s in udp.seen}) == 2
 
 
 # --- 12, 13: silence, and answers that come late --------------------------------------------------
@@ -358,6 +372,7 @@ def test_17_the_port_of_another_program_is_not_used(udp, family):
 
 @pytest.mark.parametrize("family", [4, 6])
 def test_18_a_closed_port_causes_another_try_and_counts_against_the_backend(udp, family):
+    udp.enter(every_icmp_error(udp.net, BACKEND))
     udp.server(1, family)
     d = udp.start(udp.rule(back=(0, 1), family=family, balance="first", backend_connection_limit=9,
                            passive_health={"enabled": True, "failures": 2, "eject_ms": HOUR}))
@@ -372,6 +387,7 @@ def test_18_a_closed_port_causes_another_try_and_counts_against_the_backend(udp,
 
 @FAMILIES
 def test_18_an_open_flow_moves_when_its_backend_closes_the_port(udp, family):
+    udp.enter(every_icmp_error(udp.net, BACKEND))
     udp.serve(2, family)
     d = udp.start(udp.rule(back=(0, 1), family=family))
     client = udp.client(family)
@@ -383,6 +399,28 @@ def test_18_an_open_flow_moves_when_its_backend_closes_the_port(udp, family):
     line = udp.line_of(client)
     assert (line["reason"], line["error"]) == ("reset_by_backend", "ECONNREFUSED")
     udp.check_path(client)
+
+
+def test_18_with_per_datagram_each_refused_datagram_goes_to_another_backend(udp):
+    udp.enter(every_icmp_error(udp.net, BACKEND))
+    udp.server(1)
+    udp.start(udp.rule(back=(0, 1), udp={"per_datagram": True}))
+    client = udp.client()
+    assert len({client.ask().peer for _ in range(20)}) == 1 and len(udp.seen) == 20
+
+
+def test_18_a_client_that_has_closed_its_port_does_not_count_against_the_backend(udp):
+    udp.enter(every_icmp_error(udp.net, CLIENT))
+    server, = udp.serve()
+    d = udp.start(udp.rule())
+    gone, other = udp.client(), udp.client()
+    peer = gone.ask().peer
+    other.ask()
+    gone.socket.close()
+    for _ in range(5):
+        server.socket.sendto(b"news", peer)
+        other.ask()
+    assert not d.metric("l4lb_backend_connect_failures_total") and not d.flows()
 
 
 def test_19_tcp_and_udp_on_the_same_addresses_and_ports_do_not_disturb_each_other(udp):

@@ -10,10 +10,10 @@ import pytest
 
 from lbtest import keys
 from lbtest.grafting import endpoint
-from lbtest.net import BACKEND_ADDR, CLIENT_ADDR, LB, LB_ADDR
+from lbtest.net import BACKEND, BACKEND_ADDR, CLIENT_ADDR, LB, LB_ADDR
 from lbtest.process import PATIENCE, wait_until
 from lbtest.udp import BACK, LISTEN, RELAY, WAIT, Site, silent, unique
-from lbtest.udp_wire import Stream, crowd, member
+from lbtest.udp_wire import Stream, crowd, every_icmp_error, member
 
 A, B, C = (Site.backend(number) for number in range(3))
 SOON = 400 * PATIENCE
@@ -115,6 +115,7 @@ def test_flows_of_a_backup_end_when_the_primary_is_back(udp):
 
 
 def test_retries_bound_the_backends_that_a_datagram_tries(udp):
+    udp.enter(every_icmp_error(udp.net, BACKEND))
     udp.start(udp.rule(back=[A, B, C], retries=1))
     client = udp.client()
     client.send()
@@ -154,7 +155,8 @@ def test_client_and_backend_may_have_different_families(udp, front, back):
     assert len({client.ask(unique(size)).peer for size in (1, 1472, 3000)}) == 1
     udp.check_path(client, RELAY)
     flow, = udp.daemon.live_flows()
-    assert (flow["carrier"], flow["why"]) == (RELAY, "configured" if udp.path == RELAY else "family")
+    assert flow["carrier"] == RELAY
+    assert flow["why"] == ("configured" if udp.path == RELAY else "family")
 
 
 # --- who is admitted ------------------------------------------------------------------------------

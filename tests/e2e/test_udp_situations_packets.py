@@ -10,11 +10,11 @@ import sys
 
 import pytest
 
-from lbtest.grafting import mtu, offloads
-from lbtest.net import BACKEND, BACKEND_ADDR, CLIENT, CLIENT_ADDR, LB
+from lbtest.grafting import endpoint, mtu, offloads
+from lbtest.net import BACKEND, BACKEND_ADDR, CLIENT, CLIENT_ADDR, LB, LB_ADDR
 from lbtest.process import PATIENCE, wait_until
-from lbtest.udp import BACK, WAIT, echo, open_socket, silent, unique
-from lbtest.udp_wire import Tap, Wire, summing_to_zero
+from lbtest.udp import BACK, LISTEN, WAIT, Client, Server, echo, open_socket, silent, unique
+from lbtest.udp_wire import FAR, FAR_ADDR, Tap, Wire, every_icmp_error, far_host, summing_to_zero
 
 pytestmark = pytest.mark.parametrize("family", [4, 6])
 LARGEST = {4: 65507, 6: 65527}
@@ -132,6 +132,27 @@ def test_8_a_datagram_is_fragmented_for_a_smaller_mtu_towards_the(udp, family, s
         udp.check_path(client)
 
 
+@pytest.mark.parametrize("side", [BACKEND, CLIENT])
+def test_8_after_a_routers_too_big_datagrams_are_fragmented_towards_the(udp, family, side):
+    udp.enter(far_host(udp.net, side, 1300))
+    udp.enter(every_icmp_error(udp.net, side))
+    places = {CLIENT: (CLIENT, CLIENT_ADDR[family]), BACKEND: (BACKEND, BACKEND_ADDR[family]),
+              side: (FAR, FAR_ADDR[family])}
+    back = open_socket(udp.net, *places[BACKEND], BACK)
+    udp.at_end(Server(back, 0, udp.seen, echo).close)
+    udp.start(udp.rule(family=family, back=[endpoint(places[BACKEND][1], BACK)]))
+    client = Client(udp, udp.enter(open_socket(udp.net, *places[CLIENT])),
+                    (LB_ADDR[family], LISTEN))
+    peer = client.ask().peer
+    udp.check_path(client)
+    # The router drops the first one, and tells its sender.
+    wait_until(lambda: client.send(unique(1400)) and client.has_mail(0.2), WAIT, "one arrives")
+    last = client.send()
+    while client.receive() != last:
+        pass
+    assert {client.ask(unique(1400)).peer for _ in range(5)} == {peer}
+
+
 def test_9_a_sum_that_comes_out_as_0_is_sent_as_ffff(udp, family):
     flow = Flow(udp, family)
     for way in flow.ways:
@@ -216,8 +237,10 @@ def test_a_datagram_with_its_last_hop_used_up_arrives(udp, family):
 
 def test_traffic_class_and_ecn_pass_both_ways(udp, family):
     """QUIC needs the ECN bits (RFC 9000, 13.4)."""
-    level, name, ask = {4: (socket.IPPROTO_IP, socket.IP_TOS, socket.IP_RECVTOS),
-                        6: (socket.IPPROTO_IPV6, socket.IPV6_TCLASS, socket.IPV6_RECVTCLASS)}[family]
+    level, name, ask = {
+        4: (socket.IPPROTO_IP, socket.IP_TOS, socket.IP_RECVTOS),
+        6: (socket.IPPROTO_IPV6, socket.IPV6_TCLASS, socket.IPV6_RECVTCLASS),
+    }[family]
     back = udp.enter(open_socket(udp.net, BACKEND, BACKEND_ADDR[family], BACK))
     udp.start(udp.rule(family=family))
     client = udp.client(family)
@@ -231,3 +254,15 @@ def test_traffic_class_and_ecn_pass_both_ways(udp, family):
             sender.sendto(b"marked", to)
             _, control, _, to = receiver.recvmsg(100, 100)
             assert int.from_bytes(control[0][2], sys.byteorder) == tos
+
+
+def test_a_datagram_to_all_hosts_begins_no_flow(udp, family):
+    """Each load balancer on the link would answer it."""
+    udp.serve(1, family)
+    udp.start(udp.rule(listen=endpoint({4: "0.0.0.0", 6: "::"}[family], LISTEN), family=family))
+    client = udp.client(family)
+    client.socket.setsockopt(socket.SOL_SOCKET, socket.SO_BROADCAST, 1)
+    client.socket.setsockopt(socket.SOL_SOCKET, socket.SO_BINDTODEVICE, b"eth0")
+    client.socket.sendto(b"all", ({4: "10.81.0.255", 6: "ff02::1"}[family], LISTEN))
+    udp.wait_metric("l4lb_udp_dropped_total", 1, reason="address")
+    assert [client.ask()] == udp.seen

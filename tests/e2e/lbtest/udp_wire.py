@@ -6,11 +6,13 @@ import socket
 import struct
 import threading
 
-from .net import CLIENT, CLIENT_ADDR, LB
-from .process import PATIENCE, wait_until
+from .grafting import sysctls
+from .net import BACKEND_ADDR, CLIENT, CLIENT_ADDR, LB
+from .process import PATIENCE, run, wait_until
 from .udp import FAMILY, WAIT, family_of, unique
 
 CROWD = {4: "10.82.0.0/15", 6: "fd82::/32"}
+FAR, FAR_ADDR = "far", {4: "10.81.2.2", 6: "fd81:2::2"}
 _IP_PKTINFO, _FRAGMENT_HEADER = 8, 44
 _idents = itertools.count(1)
 
@@ -106,6 +108,37 @@ def member(number, family=4):
     """An address of CROWD. Those of IPv6 are in different /64 networks."""
     high, low = divmod(number + 1, 1 << 16)
     return f"10.{82 + high}.{low >> 8}.{low & 255}" if family == 4 else f"fd82:0:{high}:{low:x}::1"
+
+
+@contextlib.contextmanager
+def far_host(net, side, mtu):
+    """Makes <side> the router of a host FAR with FAR_ADDR, behind a link with this <mtu>."""
+    router = CLIENT_ADDR if side == CLIENT else BACKEND_ADDR
+    with contextlib.ExitStack() as stack:
+        net.names[FAR] = name = net.names[side] + "far"
+        stack.callback(net.names.pop, FAR)
+        run("ip", "netns", "add", name)
+        stack.callback(run, "ip", "netns", "del", name)
+        net.ip(side, f"link add far mtu {mtu} type veth peer name eth0 mtu {mtu} netns {name}")
+        stack.callback(net.ip, side, "link del far")
+        stack.enter_context(sysctls(net, [(side, "net.ipv4.ip_forward", 1),
+                                          (side, "net.ipv6.conf.all.forwarding", 1)]))
+        net.ip(side, "link set far up")
+        net.ip(FAR, "link set eth0 up")
+        for family, gateway, rest in (4, "10.81.2.1", "24"), (6, "fd81:2::1", "64 nodad"):
+            net.ip(side, f"addr add dev far {gateway}/{rest}")
+            net.ip(FAR, f"addr add dev eth0 {FAR_ADDR[family]}/{rest}")
+            net.ip(FAR, f"route add default via {gateway}")
+            net.ip(LB, f"route add {FAR_ADDR[family]} via {router[family]}")
+            stack.callback(net.ip, LB, f"-{family} route flush cache")
+            stack.callback(net.ip, LB, f"route del {FAR_ADDR[family]}")
+        yield
+
+
+def every_icmp_error(net, side):
+    """A context in which <side> does not limit its ICMP errors to a few in a second."""
+    return sysctls(net, [(side, "net.ipv4.icmp_ratelimit", 0),
+                         (side, "net.ipv6.icmp.ratelimit", 0)])
 
 
 def send_as(client, addr, data):
