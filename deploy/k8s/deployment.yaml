@@ -73,6 +73,6 @@ spec:
       volumes:
         - name: config
           configMap: {name: layer4-lb}
-        # For the admin socket of lbctl: the root file system is read-only.
+        # For the admin socket of lbctl and the table of UDP flows: the root file system is read-only.
         - name: run
-          emptyDir: {medium: Memory, sizeLimit: 1Mi}
+          emptyDir: {medium: Memory, sizeLimit: 128Mi}
