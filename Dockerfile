@@ -21,7 +21,7 @@ RUN make -s O=/out && scripts/packaging/image-root /out /image
 FROM scratch
 COPY --from=build /image /
 LABEL org.opencontainers.image.title="layer4-lb" \
-      org.opencontainers.image.description="TCP load balancer with an eBPF dataplane" \
+      org.opencontainers.image.description="TCP and UDP load balancer with an eBPF dataplane" \
       org.opencontainers.image.licenses="MIT"
 # Not root: the file of the daemon carries the capabilities that the container was given.
 USER 65532:65532

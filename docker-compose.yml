@@ -5,7 +5,7 @@ services:
     image: layer4-lb:0.1.0
     # Recommended: no address translation before us, clients keep their addresses, and grafts see
     # the host's interfaces. Instead, in a network of its own, with the ports of your rules:
-    #   ports: ["8080:8080"]
+    #   ports: ["8080:8080", "53:53/udp"]
     network_mode: host
     cap_drop: [ALL]
     # A Docker that does not know BPF and PERFMON: docs/containers.md.

@@ -71,7 +71,7 @@ static void main_print_help(FILE *out)
 {
 	fputs("usage: layer4-lb [options]\n"
 	      "\n"
-	      "A TCP load balancer. Without an option it serves what lb.yaml says.\n"
+	      "A TCP and UDP load balancer. Without an option it serves what lb.yaml says.\n"
 	      "\n"
 	      "  -c, --config FILE     read this configuration (default: lb.yaml, or\n"
 	      "                        else /etc/layer4-lb/lb.yaml)\n"

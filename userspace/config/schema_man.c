@@ -12,7 +12,7 @@ static const char intro[] =
 	".\\\" Generated from userspace/config/schema.c; a unit test compares.\n"
 	".TH LB.YAML 5 \"\" layer4-lb\n"
 	".SH NAME\n"
-	"lb.yaml \\- configuration of the TCP load balancer layer4-lb\n"
+	"lb.yaml \\- configuration of the TCP and UDP load balancer layer4-lb\n"
 	".SH DESCRIPTION\n"
 	".BR layer4-lb (8)\n"
 	"reads its configuration from one YAML file. Option\n"
