@@ -179,8 +179,9 @@ def test_entry_and_port_of_an_adopted_flow_are_used_again(udp, replace):
 
 @BOTH_WAYS
 @pytest.mark.parametrize("key, reason", [
-    ("max_connections", "rule_limit"), ("backend_connection_limit", "backend_limit"),
-    ("client_connection_limit", "client_limit")])
+    ("max_connections", "rule_limit"),
+    pytest.param("backend_connection_limit", "backend_limit", marks=pytest.mark.long),
+    pytest.param("client_connection_limit", "client_limit", marks=pytest.mark.long)])
 @ON_RELAY
 def test_adopted_flows_count_towards_limits(udp, replace, key, reason):
     udp.serve()
@@ -211,6 +212,19 @@ def test_a_drain_keeps_its_flows_through_an_upgrade(udp):
     upgrade(udp)
     assert places([client]) == before
     assert {udp.client().ask().backend for _ in range(4)} == {1 - before[0][0]}
+
+
+def test_a_new_daemon_takes_the_flows_of_one_that_stops(udp):
+    udp.serve()
+    d = udp.start(udp.rule(timeouts={"drain_ms": 600_000}))
+    clients = [udp.client()]
+    before = places(clients)
+    with Talk(clients):
+        d.process.signal(signal.SIGTERM)
+        wait_until(lambda: d.count_log("draining: 1 flow"), WAIT, "it drains")
+        upgrade(udp)
+    assert places(clients) == before
+    udp.client().ask()
 
 
 # --- the new daemon has another configuration ----------------------------------------------------
