@@ -316,7 +316,8 @@ def test_every_key_of_a_rule_changes_while_clients_come_and_go(daemon, net, fold
     with daemon({**top, "rules": [plain]}) as d:
         walk = Walk(d, clients, values, top)
         for key in keys.of_rules():
-            if not key.has_one_value():
+            # test_udp_service.py changes these two, which need datagrams.
+            if not key.has_one_value() and key.block not in ("protocol", "udp"):
                 walk.try_key(key, values.base_of(key, plain))
         walk.end()
         served = walk.load.served

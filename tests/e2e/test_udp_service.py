@@ -7,7 +7,7 @@ import urllib.request
 
 import pytest
 
-from lbtest import reloading
+from lbtest import keys, reloading
 from lbtest.daemon import rule
 from lbtest.net import CLIENT_ADDR, LB, LB_ADDR
 from lbtest.process import wait_until
@@ -28,9 +28,9 @@ def check_closed(udp, client):
     wait_until(lambda: counter(udp.net, LB, "NoPorts") > before, WAIT, "the port is closed")
 
 
-def settled(udp, **keys):
+def settled(udp, **how):
     """A client whose flow is on its path, and what its backend has seen of it."""
-    client = udp.client(**keys)
+    client = udp.client(**how)
     client.ask()
     return client, client.ask()
 
@@ -65,6 +65,19 @@ def test_a_flow_lasts_as_long_as_its_listener(udp):
         check_closed(udp, loses)
     assert udp.line_of(loses)["reason"] == "drained"
     udp.check_path(stays)
+
+
+def test_every_key_of_the_block_udp_changes_by_a_reload(udp):
+    udp.serve()
+    d = udp.start(udp.rule())
+    client, _ = settled(udp)
+    for key in [key for key in keys.of_rules() if key.block == "udp"]:
+        udp.reload(key.set(udp.rule(), key.other(key.get(udp.rule()))))
+        assert f"reload: rule u: {key.path}: " in d.log
+        client.ask()
+        udp.client().ask()
+    udp.reload(udp.rule(), udp={"max_flows": 5})
+    assert "udp.max_flows: 4096 -> 5 (needs `lbctl upgrade` or a restart" in d.log
 
 
 def test_a_failed_reload_leaves_listeners_and_flows(udp):
@@ -277,7 +290,9 @@ def overview(udp):
 
 def test_lbctl_and_the_metrics_show_a_flow_and_kill_ends_it(udp):
     udp.serve()
-    d = udp.start(udp.rule(udp={"rest_ms": 1000}), tcp_rule(udp))
+    d = udp.start(udp.rule(udp={"rest_ms": 1000}), tcp_rule(udp),
+                  admin={"metrics": "127.0.0.1:18999", "page": True})
+    d.metrics_addr = "127.0.0.1", 18999
     client = udp.client()
     seen = [client.ask(b"12345") for _ in range(3)][-1]
     flow, = d.live_flows()
@@ -299,7 +314,7 @@ def test_lbctl_and_the_metrics_show_a_flow_and_kill_ends_it(udp):
     line = udp.line_of(client)
     assert (line["id"], line["reason"], line["datagrams_up"]) == (flow["id"], "killed", "3")
     udp.wait_metric("l4lb_udp_late_answers_total", 1)
-    udp.upgrade()
+    udp.upgrade().metrics_addr = d.metrics_addr
     assert udp.daemon.metric("l4lb_udp_datagrams_total", rule="u") == 6
 
 
