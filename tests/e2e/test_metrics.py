@@ -230,7 +230,9 @@ def test_the_reference_has_every_metric_with_its_labels(daemon):
     rows = re.findall(r"^\| `((?:l4lb|process)_\w+)(\S*)` \| (\w+) \| ",
                       (ROOT / "docs/metrics.md").read_text(), re.M)
     told = {name: (kind, set(re.findall(r"\w+", labels))) for name, labels, kind in rows}
-    rules = [rule("r", "10.81.0.1:6690", ["10.81.1.2:7690"], deny_list=["10.99.0.0/16"])]
+    rules = [rule("r", "10.81.0.1:6690", ["10.81.1.2:7690"], deny_list=["10.99.0.0/16"]),
+             {"name": "u", "protocol": "udp", "listen": "10.81.0.1:6690",
+              "backends": ["10.81.1.2:7690"]}]
     cluster = {"enabled": True, "name": "n", "bind_addr": "10.81.0.1:7946", "insecure": True}
     with daemon({"rules": rules, "cluster": cluster}) as d:
         page, there = d.lbctl("metrics").stdout, d.metrics()

@@ -164,6 +164,14 @@ static void print_nat(FILE *out)
 	print_nat_words(true, out);
 }
 
+static void print_drops(FILE *out)
+{
+	fputs("\n| word | |\n|---|---|\n", out);
+#define LB_UDP_DROP(symbol, word, help) print_word(#word, help, out);
+#include <lb/udp_drops.def>
+#undef LB_UDP_DROP
+}
+
 static void print_passes(FILE *out)
 {
 	fputs("\n| word | |\n|---|---|\n", out);
@@ -187,6 +195,7 @@ static void the_page_has_all_words_of_metrics(void **state)
 	compare_part(METRICS, "refusals", print_verdicts);
 	compare_part(METRICS, "packets", print_packets);
 	compare_part(METRICS, "nat", print_nat);
+	compare_part(METRICS, "drops", print_drops);
 	compare_part(METRICS, "passes", print_passes);
 	for (int v = LB_CIPHER_MALFORMED; v < LB_CIPHER_VERDICTS; v++)
 		dropped[n++] = lb_cipher_verdict_name((enum lb_cipher_verdict)v);
@@ -296,6 +305,7 @@ static void the_page_has_all_fields(void **state)
 	r.error = ECONNRESET;
 	r.detail = "detail";
 	r.unlogged = 1;
+	r.udp = true;
 	r.failed_tries = &failed;
 	format_line(&r, LB_LOG_TEXT, line);
 	for (char *w = strtok_r(line, " ", &save); w; w = strtok_r(NULL, " ", &save)) {
