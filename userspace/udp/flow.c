@@ -199,6 +199,19 @@ void lb_udp_end_orphan(struct lb_udp_entry *e)
 
 /* --- visits ----------------------------------------------------------------------------------- */
 
+/* The answer costs a look at all backends, so it holds for all flows of an event-loop iteration. */
+static bool flow_has_eligible(struct lb_udp *u, const struct lb_rule *rule)
+{
+	struct lb_udp_eligible *known = &u->eligible[rule->index % LB_ARRAY_SIZE(u->eligible)];
+	uint64_t now_ns = lb_loop_now_ns(u->loop);
+
+	if (known->rule != rule->id || known->at_ns != now_ns)
+		*known = (struct lb_udp_eligible){rule->id, now_ns,
+						  lb_select_serving(rule->select).tier !=
+							  LB_SELECT_NO_TIER};
+	return known->any;
+}
+
 bool lb_udp_lost_backend(const struct lb_udp_entry *e, enum lb_reason *ret)
 {
 	uint8_t out = __atomic_load_n(&e->backend->out, __ATOMIC_RELAXED);
@@ -207,8 +220,7 @@ bool lb_udp_lost_backend(const struct lb_udp_entry *e, enum lb_reason *ret)
 		return false;
 	*ret = out & LB_BACKEND_LEFT ? LB_REASON_DRAINED : LB_REASON_BACKEND_DOWN;
 	/* An ejected backend is the last resort while no other is eligible. */
-	return out & (LB_BACKEND_LEFT | LB_BACKEND_DOWN) ||
-	       lb_select_serving(e->rule->select).tier != LB_SELECT_NO_TIER;
+	return out & (LB_BACKEND_LEFT | LB_BACKEND_DOWN) || flow_has_eligible(e->udp, e->rule);
 }
 
 /* The milliseconds that are left of <limit_ms>, which began at <since_ns>. A limit of 0 is none. */

@@ -76,6 +76,12 @@ struct lb_udp_sweep {
 	bool posted; /* atomic: a message about a change is on its way */
 };
 
+/* Whether the rule with the id <rule> had an eligible backend. */
+struct lb_udp_eligible {
+	uint64_t rule, at_ns;
+	bool any;
+};
+
 struct lb_udp {
 	struct lb_udp_opts opts;
 	struct lb_loop *loop;
@@ -90,7 +96,8 @@ struct lb_udp {
 	struct lb_list closed; /* listeners that events of this iteration may still point to */
 	struct lb_task free_closed;
 	struct lb_udp_sweep sweep;
-	uint64_t stop_ns; /* when the daemon began to drain; 0: it serves */
+	struct lb_udp_eligible eligible[64]; /* a cache */
+	uint64_t stop_ns;                    /* when the daemon began to drain; 0: it serves */
 	struct lb_timer drain;
 	uint32_t drain_at;
 	uint64_t open_count, free_count, late; /* see struct lb_udp_report; any thread reads them */
