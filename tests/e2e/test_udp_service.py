@@ -67,6 +67,19 @@ def test_a_flow_lasts_as_long_as_its_listener(udp):
     udp.check_path(stays)
 
 
+@sockets_only
+def test_a_listener_forwards_what_it_has_got_before_it_closes(udp):
+    udp.serve()
+    d = udp.start(udp.rule())
+    client = udp.client()
+    d.configure(udp.config(udp.rule(listen=1)))
+    d.process.signal(signal.SIGSTOP)
+    sent = {client.send() for _ in range(3000)}
+    d.process.signal(signal.SIGHUP)
+    d.process.signal(signal.SIGCONT)
+    wait_until(lambda: {s.data for s in udp.seen} == sent, WAIT, "the backend has all")
+
+
 def test_every_key_of_the_block_udp_changes_by_a_reload(udp):
     udp.serve()
     d = udp.start(udp.rule())

@@ -11,6 +11,8 @@
 /* So long a listener is not read while its datagrams have to wait. */
 #define HELD_MS    1u
 #define STOPPED_MS 1000u
+/* Most batches that are read from a listener before it is closed. */
+#define LAST_BATCHES 256u
 
 static int listener_set(int fd, int level, int name, int value)
 {
@@ -210,6 +212,17 @@ static void listener_close(struct lb_udp_listener *l)
 	lb_loop_defer(l->udp->loop, &l->udp->free_closed, listener_free_closed);
 }
 
+/* Datagrams that have come in time are forwarded, as TCP accepts the clients in a backlog. */
+static void listener_read_rest(struct lb_udp_listener *l)
+{
+	for (uint32_t i = 0; i < LAST_BATCHES && !l->udp->paused; i++) {
+		if (recv(l->socket.fd, NULL, 0, MSG_PEEK) < 0)
+			break;
+		lb_udp_on_listener(&l->watch, EPOLLIN);
+	}
+	lb_udp_io_flush(l->udp->io);
+}
+
 void lb_udp_hand_listeners(struct lb_udp *u,
 			   const struct lb_rule *(*next)(const struct lb_addr *addr, void *arg),
 			   void *arg)
@@ -218,11 +231,15 @@ void lb_udp_hand_listeners(struct lb_udp *u,
 	lb_udp_count_overflows(u);
 	for (struct lb_list *node = u->listeners.next; node != &u->listeners;) {
 		struct lb_udp_listener *l = lb_container_of(node, struct lb_udp_listener, node);
+		const struct lb_rule *rule = next(&l->addr, arg);
 
 		node = node->next;
-		l->rule = next(&l->addr, arg);
-		if (!l->rule)
-			listener_close(l);
+		if (rule) {
+			l->rule = rule;
+			continue;
+		}
+		listener_read_rest(l);
+		listener_close(l);
 	}
 }
 
