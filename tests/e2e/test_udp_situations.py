@@ -467,7 +467,8 @@ def test_21_a_client_that_changes_its_port_goes_on_with_source_hash(udp, family)
     udp.start(udp.rule(back=(0, 1, 2), family=family, balance="source_hash"))
     old = udp.client(family)
     first = old.ask()
-    for new in [udp.client(family) for _ in range(6)]:
+    for _ in range(6):
+        new = udp.client(family)
         seen = new.ask()
         assert seen.backend == first.backend and seen.peer != first.peer
     udp.check_path(new)

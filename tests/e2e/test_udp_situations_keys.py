@@ -287,7 +287,8 @@ def test_log_lbctl_and_metrics_count_each_byte_and_datagram(udp, family):
     up, down = sum(sizes), sum(sizes) + 4 * len(sizes)
     who = endpoint(CLIENT_ADDR[family], client.port)
     flow, = d.live_flows()
-    assert (flow["client"], flow["up"], flow["down"], flow["carrier"]) == (who, up, down, udp.path)
+    assert [flow[name] for name in ("client", "bytes_up", "bytes_down", "carrier")] == \
+        [who, up, down, udp.path]
     udp.wait_metric("l4lb_traffic_bytes_total", up + down, rule="u")
     assert d.metric("l4lb_active_connections", rule="u") == 1
 
@@ -299,7 +300,7 @@ def test_log_lbctl_and_metrics_count_each_byte_and_datagram(udp, family):
     assert {name: line[name] for name in expected} == {k: str(v) for k, v in expected.items()}
     for name, labels, value in (
             ("traffic_bytes_total", {}, up + down), ("backend_traffic_bytes_total", {}, up + down),
-            ("carrier_bytes_total", {}, up + down), ("datagrams_total", {}, 15),
+            ("carrier_bytes_total", {}, up + down), ("udp_datagrams_total", {}, 15),
             ("connections_total", {}, 1), ("flows_total", {"carrier": udp.path}, 1),
             ("ends_total", {"reason": "killed"}, 1), ("first_byte_duration_seconds_count", {}, 1),
             ("active_connections", {}, 0), ("backend_active_connections", {}, 0)):
