@@ -3,13 +3,17 @@
 import contextlib
 import shutil
 import signal
+import socket
+import struct
 
 import pytest
 
 from lbtest.backends import Backend
-from lbtest.net import BACKEND, BACKEND_ADDR
+from lbtest.grafting import sysctls
+from lbtest.net import BACKEND, BACKEND_ADDR, CLIENT
 from lbtest.process import wait_until
-from lbtest.udp import BACK, RELAY, WAIT, silent
+from lbtest.udp import BACK, RELAY, WAIT, silent, unique
+from lbtest.udp_wire import Stream, crowd, member
 
 CHECK = {"interval_ms": 50, "timeout_ms": 2000, "fall": 1, "rise": 1, "initial": "unknown"}
 # Checks do not depend on the forwarding path.
@@ -138,3 +142,133 @@ def test_a_udp_rule_is_checked_by_tcp_on_another_port(udp):
         wait_up(udp, 1)
         udp.client().ask()
     wait_cause(udp, "connect: Connection refused")
+
+
+# --- retries and passive health -------------------------------------------------------------------
+
+IN_ORDER = {"back": (0, 1), "balance": "first", "backend_connection_limit": 99}
+FAILURES = "l4lb_backend_connect_failures_total"
+BYTES = "l4lb_traffic_bytes_total"
+HOUR = 3600000
+
+
+@pytest.fixture
+def every_error(udp):
+    """The backends' host reports each datagram to a closed port."""
+    udp.enter(sysctls(udp.net, [(BACKEND, "net.ipv4.icmp_ratelimit", 0),
+                                (BACKEND, "net.ipv6.icmp.ratelimit", 0)]))
+
+
+@both_families
+def test_a_retried_datagram_is_counted_once_and_its_tries_are_logged(udp, every_error, family):
+    udp.server(2, family)
+    d = udp.start(udp.rule(**{**IN_ORDER, "back": (0, 1, 2)}, family=family, udp={"answers": 1}))
+    client = udp.client(family)
+    client.ask(unique(100))
+    line = udp.line_of(client)
+    assert [line[key] for key in ("reason", "backend", "tries", "up", "datagrams_up")] == \
+        ["done", udp.backend(2, family), "3", "100", "1"]
+    assert line["failed"] == ",".join(f"{udp.backend(n, family)}:refused" for n in (0, 1))
+    assert d.metric(BYTES, direction="up") == 100
+    assert causes(udp) == ["cannot connect: the UDP port is closed"] * 2
+
+
+@pytest.mark.parametrize("retries, tries", [(0, 1), (1, 2), ("each", 3)])
+def test_a_datagram_that_all_backends_refuse_ends_its_flow(udp, every_error, retries, tries):
+    d = udp.start(udp.rule(back=(0, 1, 2), retries=retries))
+    client = udp.client()
+    client.send()
+    line = udp.line_of(client)
+    assert (line["reason"], line["error"]) == ("connect_failed", "ECONNREFUSED")
+    assert int(line.get("tries", 1)) == tries == d.metric(FAILURES)
+    assert not client.has_mail()
+
+
+def test_a_backend_that_never_answers_is_ejected_and_returns(udp, every_error):
+    udp.server(1, answer=silent)
+    d = udp.start(udp.rule(back=(0, {"addr": udp.backend(1), "backup": True}), udp={"answers": 0},
+                           passive_health={"failures": 1, "eject_ms": 300}))
+    stream = Stream(udp.client())
+    stream.wait_at(udp.servers[1])
+    wait_until(lambda: d.count_log("is ejected"), WAIT, "the ejection")
+    primary = udp.server(0, answer=silent)
+    wait_until(lambda: d.count_log("may take flows again"), WAIT, "the end of the ejection")
+    # A flow that is not refused proves the backend, and the stream leaves the backup.
+    Stream(udp.client())
+    wait_until(lambda: not causes(udp), 3 * WAIT, lambda: causes(udp), every=0.1)
+    udp.wait_ends("primary_up", 1)
+    last = len(stream.sent)
+    wait_until(lambda: set(stream.sent[last:]) & {seen.data for seen in primary.seen}, WAIT,
+               "the stream is at the primary")
+
+
+def test_a_one_way_stream_outlives_more_failures_than_retries(udp, every_error):
+    udp.serve(2, answer=silent)
+    udp.start(udp.rule(back=(0, 1), retries=1, udp={"answers": 0}, timeouts={"idle_ms": HOUR}))
+    client = udp.client()
+    first = client.tell().backend
+    for failing in (first, 1 - first):
+        wait_until(lambda: udp.daemon.live_flows()[0]["age_ms"] > 1100, WAIT,
+                   "the flow has lasted a second", every=0.2)
+        udp.servers[failing].close()
+        assert client.tell().backend == 1 - failing
+        udp.server(failing, answer=silent)
+
+
+def test_open_questions_eject_only_a_backend_that_answers_no_client(udp):
+    udp.server(0, answer=lambda seen: [] if seen.data == b"nonsense" else [seen.data])
+    udp.server(1)
+    udp.enter(crowd(udp.net))
+    d = udp.start(udp.rule(**IN_ORDER, udp={"answers": 1}, timeouts={"idle_ms": 500},
+                           passive_health={"failures": 2, "window_ms": HOUR, "eject_ms": HOUR}))
+
+    def ask_in_vain(*numbers):
+        for number in numbers:
+            assert udp.client(addr=member(number)).tell(b"nonsense").backend == 0
+
+    ask_in_vain(0, 1, 2)
+    udp.client().ask()
+    udp.wait_ends("idle", 3)
+    ask_in_vain(3, 3, 3)
+    udp.wait_ends("idle", 6)
+    assert udp.client().ask().backend == 0 and not d.count_log("is ejected")
+    ask_in_vain(4)
+    wait_cause(udp, "questions get no answer")
+    assert udp.client().ask().backend == 1
+
+
+def report(udp, seen, kind, code, payload):
+    """The client's host sends an ICMP error about a datagram to backend 0, as a router might."""
+    quoted = struct.pack("!BxH4xBBxx4s4s4H", 0x45, 28 + len(payload), 64, socket.IPPROTO_UDP,
+                         socket.inet_aton(seen.peer[0]), socket.inet_aton(BACKEND_ADDR[4]),
+                         seen.peer[1], BACK, 8 + len(payload), 0) + payload
+    rest = bytes(4) + quoted
+    checksum = -int.from_bytes(bytes([kind, code]) + rest, "big") % 0xffff
+    with udp.net.call(CLIENT, socket.socket, socket.AF_INET, socket.SOCK_RAW,
+                      socket.IPPROTO_ICMP) as raw:
+        raw.sendto(struct.pack("!BBH", kind, code, checksum) + rest, (seen.peer[0], 0))
+
+
+def test_icmp_of_a_third_host_brings_no_payload_to_a_backend(udp):
+    udp.serve(2)
+    d = udp.start(udp.rule(**IN_ORDER))
+    client = udp.client()
+    seen = client.ask(unique(10))
+    report(udp, seen, 11, 0, seen.data)  # time exceeded
+    assert client.ask(unique(10)).peer == seen.peer and not d.metric(FAILURES)
+    report(udp, seen, 3, 3, b"not client")  # port unreachable
+    assert udp.line_of(client)["reason"] == "reset_by_backend"
+    client.ask()
+    assert d.metric(FAILURES) == 1 and len(udp.seen) == 3
+
+
+@pytest.mark.long
+@both_families
+def test_a_datagram_to_a_missing_host_goes_to_another_backend(udp, family):
+    missing = {4: "10.81.1.99:53", 6: "[fd81:1::99]:53"}[family]
+    udp.serve(1, family)
+    udp.start(udp.rule(**{**IN_ORDER, "back": (missing, 0)}, family=family, udp={"answers": 1}))
+    client = udp.client(family)
+    data = client.send()
+    assert client.receive(2 * WAIT) == data
+    assert udp.line_of(client)["failed"] == f"{missing}:unreachable"

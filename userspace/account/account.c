@@ -160,7 +160,9 @@ static void account_count_end(struct lb_counters *c, const struct lb_flow_record
  */
 static bool account_shows_failing_backend(const struct lb_flow_record *r)
 {
-	return r->carrier != LB_CARRIER_NONE && r->reason == LB_REASON_RESET_BY_BACKEND &&
+	/* UDP has reported its failures itself. */
+	return !r->udp && r->carrier != LB_CARRIER_NONE &&
+	       r->reason == LB_REASON_RESET_BY_BACKEND &&
 	       (r->error == ETIMEDOUT || !r->bytes[LB_LEG_BACKEND]);
 }
 

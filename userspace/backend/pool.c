@@ -440,7 +440,7 @@ void lb_pool_free(struct lb_pool **pp)
 
 uint64_t lb_backend_served(const struct lb_backend *b)
 {
-	uint64_t n = 0;
+	uint64_t n = __atomic_load_n(&b->served_udp, __ATOMIC_RELAXED);
 
 	for (size_t i = 0; i <= LB_CONNECT_BUCKETS; i++)
 		n += __atomic_load_n(&b->counts.connects[i], __ATOMIC_RELAXED);

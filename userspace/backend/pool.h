@@ -152,6 +152,8 @@ struct lb_backend {
 	void *watch;
 	void (*unwatch)(void *watch);
 	uint64_t served_then; /* data of service/backend_set: an earlier lb_backend_served() */
+	uint64_t served_udp;  /* atomic: UDP flows that it has served, see udp/passive.c */
+	uint64_t answered_ns; /* for UDP's worker: when it last sent a datagram to a client */
 	/* Data of service/drain while the backend drains, else NULL. Both are atomic. */
 	struct lb_drain *drain;
 	uint64_t drain_until_ms; /* when its flows are cut, lb_clock_ms(); 0: never */
@@ -287,7 +289,7 @@ static inline uint32_t lb_backend_whole_weight(const struct lb_backend *b, uint3
 	return whole < LB_WEIGHT_MAX ? (uint32_t)whole : LB_WEIGHT_MAX;
 }
 
-/* Number of connects to <b> that have succeeded. Any thread. */
+/* Number of connects to <b> that have succeeded, and of UDP flows that it has served. Any thread. */
 uint64_t lb_backend_served(const struct lb_backend *b);
 
 static inline enum lb_failure_kind lb_backend_last_failure(const struct lb_backend *b)

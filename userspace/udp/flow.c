@@ -90,16 +90,6 @@ static uint64_t flow_first_answer_us(const struct lb_udp_flow *f)
 	return flow_between(f->begin_ns, flow_read(&f->first_ns)) / 1000;
 }
 
-/* An answer is all that shows that a backend works. */
-static void flow_account_first_answer(struct lb_udp_entry *e, const struct lb_udp_flow *f)
-{
-	e->answered = true;
-	lb_account_first_byte(e->udp->opts.account, e->rule, e->backend, flow_first_answer_us(f));
-	lb_causes_connected(e->backend, flow_read(&f->first_ns));
-	if (lb_backend_is_only_ejected(e->backend))
-		lb_rule_recovered(e->rule, e->backend);
-}
-
 void lb_udp_account(struct lb_udp_entry *e)
 {
 	struct lb_counters *counters = lb_account_of(e->udp->opts.account, e->rule);
@@ -115,8 +105,13 @@ void lb_udp_account(struct lb_udp_entry *e)
 		lb_count(&counters->datagrams[d], datagrams);
 	}
 	lb_account_bytes(e->udp->opts.account, e->rule, e->backend, e->carrier, moved);
-	if (!e->answered && flow_read(&f->first_ns))
-		flow_account_first_answer(e, f);
+	if (!flow_read(&f->first_ns))
+		return;
+	if (!e->answered)
+		lb_account_first_byte(e->udp->opts.account, e->rule, e->backend,
+				      flow_first_answer_us(f));
+	e->answered = true;
+	lb_udp_heard(e);
 }
 
 /* --- the end ---------------------------------------------------------------------------------- */
@@ -254,6 +249,8 @@ static void flow_visit(struct lb_udp_entry *e)
 	enum lb_reason reason;
 	uint64_t ms = flow_next_visit_ms(e, &reason);
 
+	if (!ms && reason == LB_REASON_IDLE)
+		lb_udp_timed_out(e);
 	if (!ms || lb_udp_lost_backend(e, &reason)) {
 		lb_udp_end(e, reason, 0);
 		return;
@@ -278,6 +275,7 @@ static void flow_on_timer(struct lb_timer *t)
 	if (e->udp->paused) {
 		lb_timer_start(e->udp->loop, t, LB_UDP_PAUSE_MS);
 	} else if (e->rule) {
+		lb_udp_unrefused(e);
 		flow_visit(e);
 	} else {
 		lb_udp_catch_up(e);

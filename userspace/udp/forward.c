@@ -40,9 +40,9 @@ static void forward_send(struct lb_udp *u, struct lb_udp_socket s, const struct 
 	lb_udp_io_send(u->io, s, m, tag);
 }
 
-/* Notes in the flow that <m> has come from <side>. */
+/* Notes in the flow that <m> has come from <side>. One that comes <again> is not counted. */
 static enum lb_udp_verdict forward_note(struct lb_udp_entry *e, unsigned int side,
-					const struct lb_udp_message *m)
+					const struct lb_udp_message *m, bool again)
 {
 	struct lb_udp_flow *f = lb_udp_flow_of(e);
 	uint32_t count = lb_udp_message_count(m);
@@ -52,22 +52,33 @@ static enum lb_udp_verdict forward_note(struct lb_udp_entry *e, unsigned int sid
 		verdict = lb_udp_pass(f, lb_udp_state(f), side, count);
 	while (verdict == LB_UDP_MISSED && lb_udp_takes(lb_udp_state(f), side));
 	if (verdict != LB_UDP_MISSED)
-		lb_udp_count(f, side, count, m->bytes, m->size, lb_loop_now_ns(e->udp->loop));
+		lb_udp_count(f, side, again ? 0 : count, again ? 0 : m->bytes, m->size,
+			     lb_loop_now_ns(e->udp->loop));
 	return verdict;
 }
 
 /* --- questions -------------------------------------------------------------------------------- */
 
-bool lb_udp_ask(struct lb_udp_entry *e, const struct lb_udp_message *m)
+static bool forward_ask(struct lb_udp_entry *e, const struct lb_udp_message *m, bool again)
 {
 	struct lb_udp_message out = *m;
 
-	if (forward_note(e, LB_LEG_CLIENT, m) == LB_UDP_MISSED)
+	if (forward_note(e, LB_LEG_CLIENT, m, again) == LB_UDP_MISSED)
 		return false;
 	out.peer = e->backend->addr;
 	out.own = lb_udp_key_own(&lb_udp_flow_of(e)->side[LB_LEG_BACKEND].key);
 	forward_send(e->udp, e->port->socket, &out, forward_tag(e));
 	return true;
+}
+
+bool lb_udp_ask(struct lb_udp_entry *e, const struct lb_udp_message *m)
+{
+	return forward_ask(e, m, false);
+}
+
+void lb_udp_ask_again(struct lb_udp_entry *e, const struct lb_udp_message *m)
+{
+	(void)forward_ask(e, m, true);
 }
 
 static void forward_question(struct lb_udp_listener *l, const struct lb_udp_message *m)
@@ -138,7 +149,7 @@ static void forward_answer(struct lb_udp_entry *e, const struct lb_udp_message *
 	out.own = lb_udp_key_own(&f->side[LB_LEG_CLIENT].key);
 	if (out.own.sa.sa_family == AF_INET6 && IN6_IS_ADDR_LINKLOCAL(&out.own.in6.sin6_addr))
 		out.own.in6.sin6_scope_id = f->scope;
-	if (forward_note(e, LB_LEG_BACKEND, m) == LB_UDP_PASSED_LAST)
+	if (forward_note(e, LB_LEG_BACKEND, m, false) == LB_UDP_PASSED_LAST)
 		lb_udp_end(e, LB_REASON_DONE, 0);
 	l = lb_udp_listener_at(e->udp, &out.own);
 	if (l)

@@ -6,6 +6,7 @@
  *   forward.c   finds the flow of each datagram, and sends it on
  *   begin.c     admits a client, and gives it a backend and a port
  *   retry.c     a backend has refused a datagram
+ *   passive.c   what answers and silence say about a backend
  *   flow.c      counts, times and ends a flow, and lets its port rest
  *   walk.c      visits many flows, after a change of backends or rules
  *   drain.c     ends the flows when the daemon stops
@@ -62,6 +63,7 @@ struct lb_udp_entry {
 	bool is_open;         /* from lb_udp_watch() until its port rests */
 	bool has_client_slot; /* `client_connection_limit` counts it */
 	bool answered;        /* the first answer is counted */
+	bool served;          /* the backend has answered, or has long enough not refused */
 	bool moved;           /* it rests, and its flow goes on in another entry */
 };
 
@@ -154,6 +156,8 @@ void lb_udp_catch_up(struct lb_udp_entry *e);
 void lb_udp_on_unsent(void *arg, uint64_t tag, const struct lb_udp_message *m, int error);
 /* Sends the payload of <m> to the backend of <e>, as a question. False: <e> has just ended. */
 bool lb_udp_ask(struct lb_udp_entry *e, const struct lb_udp_message *m);
+/* The same for a datagram that a backend has refused. It was counted when it came. */
+void lb_udp_ask_again(struct lb_udp_entry *e, const struct lb_udp_message *m);
 
 /* --- begin.c ---------------------------------------------------------------------------------- */
 
@@ -173,6 +177,8 @@ struct lb_udp_entry *lb_udp_flow_for(struct lb_udp *u, struct lb_udp_client *c);
  * NULL: there is none, and <e> is unchanged.
  */
 struct lb_udp_entry *lb_udp_move(struct lb_udp_entry *e);
+/* Whether this host has lost the address that the open flow <e> sends from. */
+bool lb_udp_lost_source(const struct lb_udp_entry *e);
 
 /* --- retry.c ---------------------------------------------------------------------------------- */
 
@@ -185,6 +191,15 @@ void lb_udp_refused(struct lb_udp_entry *e, const struct lb_udp_message *m, int 
 void lb_udp_read_errors(struct lb_udp *u, struct lb_udp_port *port);
 /* Does nothing for NULL inside. */
 void lb_udp_history_free(struct lb_udp_history **h);
+
+/* --- passive.c -------------------------------------------------------------------------------- */
+
+/* Further answers have come for the open flow <e>. */
+void lb_udp_heard(struct lb_udp_entry *e);
+/* The open flow <e> has lasted for a second, or for its idle time, and ICMP has not refused it. */
+void lb_udp_unrefused(struct lb_udp_entry *e);
+/* The open flow <e> is about to end because it is idle. */
+void lb_udp_timed_out(const struct lb_udp_entry *e);
 
 /* --- flow.c ----------------------------------------------------------------------------------- */
 

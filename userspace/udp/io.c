@@ -3,6 +3,8 @@
 #include "udp/io.h"
 
 #include <errno.h>
+#include <netinet/icmp6.h>
+#include <netinet/ip_icmp.h>
 #include <netinet/udp.h>
 #include <stdlib.h>
 #include <string.h>
@@ -225,6 +227,12 @@ bool lb_udp_io_receive_error(struct lb_udp_io *io, struct lb_udp_socket s, struc
 			continue;
 		ret->error = (int)e.ee_errno;
 		ret->mtu = e.ee_info;
+		ret->unreachable =
+			e.ee_type ==
+			(e.ee_origin == SO_EE_ORIGIN_ICMP ? ICMP_DEST_UNREACH : ICMP6_DST_UNREACH);
+		memcpy(&ret->reporter, CMSG_DATA(c) + sizeof(e),
+		       MIN(c->cmsg_len - CMSG_LEN(sizeof(e)), sizeof(ret->reporter)));
+		lb_addr_unmap(&ret->reporter);
 	}
 	return true;
 }

@@ -69,6 +69,8 @@ uint32_t lb_udp_io_receive(struct lb_udp_io *io, struct lb_udp_socket s,
 struct lb_udp_error {
 	struct lb_udp_message quoted; /* its addresses, and the beginning of its payload */
 	int error;                    /* positive errno; 0: the report is not from ICMP */
+	struct lb_addr reporter;      /* the sender of the ICMP message */
+	bool unreachable;             /* its type is "destination unreachable" */
 	uint32_t mtu;                 /* with EMSGSIZE */
 };
 /* Takes a report from the error queue of a socket with IP_RECVERR. False: there is none. */

@@ -12,11 +12,15 @@
 
 #include "balance/select.h"
 #include "base/cleanup.h"
+#include "host/networks.h"
 #include "udp/internal.h"
 
 /* ICMP messages end at 576 or 1280 bytes (RFC 1812, 4443). A payload this long may be cut. */
 #define QUOTE_V4 (576u - 2 * (20u + 8u))
 #define QUOTE_V6 (1280u - 2 * (40u + 8u))
+/* ICMP that comes this long after the last datagram is not about it. ARP gives up after 3 s. */
+#define STRAY_NS  10000000000ull
+#define MOMENT_NS 1000000000ull
 
 void lb_udp_history_free(struct lb_udp_history **h)
 {
@@ -32,21 +36,19 @@ static bool retry_note(struct lb_udp_entry *e, int error)
 {
 	const struct lb_failed_try failed = {e->backend->addr, lb_try_failure_of(error), error};
 
-	lb_failed_tries_log(e->rule->config->name, e->backend, failed.failure, strerror(error), 1);
+	lb_failed_tries_log(e->rule->config->name, e->backend, failed.failure,
+			    lb_try_udp_cause(error), 1);
 	lb_account_failed(e->udp->opts.account, e->rule, e->backend, 1);
 	if (e->sticky)
 		lb_select_sticky_failed(e->rule->select, e->sticky, e->backend->id);
-	if (e->answered)
+	if (e->served)
 		lb_udp_history_free(&e->history);
 	if (!e->history)
 		e->history = calloc(1, sizeof(*e->history));
 	if (!e->history || lb_tried_add(&e->history->tried, e->backend->id))
 		return false;
 	lb_failed_tries_add(&e->history->failed, &failed);
-	if (e->history->tries >= e->rule->config->retries)
-		return false;
-	e->history->tries++;
-	return true;
+	return e->history->tries < e->rule->config->retries;
 }
 
 /* Ends <e>, and gives <m> to the flow that its client has next. */
@@ -61,11 +63,12 @@ static void retry_in_next_flow(struct lb_udp_entry *e, const struct lb_udp_messa
 	struct lb_udp_entry *next;
 
 	c.history = LB_TAKE_PTR(e->history);
+	c.history->tries++;
 	e->moved = !c.rule->config->udp.per_datagram;
 	lb_udp_end(e, LB_REASON_RESET_BY_BACKEND, error);
 	next = lb_udp_flow_for(e->udp, &c);
 	if (next)
-		lb_udp_ask(next, m);
+		lb_udp_ask_again(next, m);
 }
 
 /* Sends <m>, which the resting entry <e> has counted, by the flow that has followed it. */
@@ -75,7 +78,21 @@ static void retry_send_again(struct lb_udp_entry *e, const struct lb_udp_message
 	struct lb_udp_entry *next = lb_udp_find(e->udp, LB_LEG_CLIENT, key);
 
 	if (next && m)
-		lb_udp_ask(next, m);
+		lb_udp_ask_again(next, m);
+}
+
+/* Gives <e>, which its backend has never served, another backend. */
+static void retry_move(struct lb_udp_entry *e, const struct lb_udp_message *m, int error)
+{
+	struct lb_udp_entry *next = lb_udp_move(e);
+
+	if (!next) {
+		lb_udp_end(e, LB_REASON_CONNECT_FAILED, error);
+		return;
+	}
+	next->history->tries++;
+	if (m)
+		lb_udp_ask_again(next, m);
 }
 
 void lb_udp_refused(struct lb_udp_entry *e, const struct lb_udp_message *m, int error)
@@ -87,22 +104,59 @@ void lb_udp_refused(struct lb_udp_entry *e, const struct lb_udp_message *m, int 
 			retry_send_again(e, m);
 		return;
 	}
+	/* The backend is not to blame. The client's next datagram gets another source. */
+	if (error != ECONNREFUSED && lb_udp_lost_source(e)) {
+		lb_udp_end(e, LB_REASON_NO_SOURCE, error);
+		return;
+	}
 	lb_udp_account(e);
 	has_try = retry_note(e, error);
-	if (!e->answered && !e->rule->config->udp.per_datagram) {
-		if (has_try && lb_udp_move(e)) {
-			retry_send_again(e, m);
-			return;
-		}
-		/* The history counts the tries before the last. */
-		if (has_try)
-			e->history->tries--;
-		lb_udp_end(e, LB_REASON_CONNECT_FAILED, error);
-	} else if (has_try && m) {
-		retry_in_next_flow(e, m, error);
+	if (e->served || e->rule->config->udp.per_datagram) {
+		if (has_try && m)
+			retry_in_next_flow(e, m, error);
+		else
+			lb_udp_end(e, LB_REASON_RESET_BY_BACKEND, error);
+	} else if (has_try) {
+		retry_move(e, m, error);
 	} else {
-		lb_udp_end(e, LB_REASON_RESET_BY_BACKEND, error);
+		lb_udp_end(e, LB_REASON_CONNECT_FAILED, error);
 	}
+}
+
+/* --- ICMP ------------------------------------------------------------------------------------- */
+
+static bool retry_is_within(const struct lb_udp_entry *e, unsigned int side, uint64_t ns)
+{
+	uint64_t last_ns =
+		__atomic_load_n(&lb_udp_flow_of(e)->side[side].last_ns, __ATOMIC_RELAXED);
+
+	return last_ns && last_ns + ns > lb_loop_now_ns(e->udp->loop);
+}
+
+/*
+ * Whether <report> says that the backend of <e> is out of reach. "Time exceeded" does not: a client
+ * can cause it, and so can a lost fragment. After EMSGSIZE the kernel knows the path's MTU. Only a
+ * closed port outweighs an answer of a moment ago (RFC 1122, 3.2.2.1).
+ */
+static bool retry_believes(const struct lb_udp_entry *e, const struct lb_udp_error *report)
+{
+	if (!report->unreachable || report->error == EMSGSIZE ||
+	    !retry_is_within(e, LB_LEG_CLIENT, STRAY_NS))
+		return false;
+	return report->error == ECONNREFUSED || !retry_is_within(e, LB_LEG_BACKEND, MOMENT_NS);
+}
+
+/*
+ * Any host can send ICMP with a payload of its choice, without forging its address. A backend would
+ * get that as the client's, so only what the backend or this host quotes is sent again.
+ */
+static bool retry_trusts_quote(const struct lb_udp *u, const struct lb_udp_error *report)
+{
+	struct lb_addr backend = report->quoted.peer;
+
+	lb_addr_set_port(&backend, 0);
+	return lb_addr_equal(&report->reporter, &backend) ||
+	       lb_host_place_of(&report->reporter, lb_loop_now_ns(u->loop)) == LB_HOST_HERE;
 }
 
 /* Whether <quoted> is a whole datagram of <f>. Some systems quote only a few bytes. */
@@ -130,10 +184,11 @@ void lb_udp_read_errors(struct lb_udp *u, struct lb_udp_port *port)
 		key = lb_udp_key_of(&m->peer, &m->own);
 		key.own_port = htons(port->number);
 		e = lb_udp_find(u, LB_LEG_BACKEND, &key);
-		/* The kernel has noted the path's MTU, and sends the next datagram in fragments. */
-		if (!e || !report.error || report.error == EMSGSIZE)
+		if (!e || !retry_believes(e, &report))
 			continue;
 		report.quoted.tos = 0; /* it is that of the ICMP message */
-		lb_udp_refused(e, retry_is_whole(lb_udp_flow_of(e), m) ? m : NULL, report.error);
+		if (!retry_is_whole(lb_udp_flow_of(e), m) || !retry_trusts_quote(u, &report))
+			m = NULL;
+		lb_udp_refused(e, m, report.error);
 	}
 }

@@ -1,0 +1,71 @@
+/* SPDX-License-Identifier: MIT */
+/*
+ * What flows say about their backend when no ICMP error comes. A flow that is served is to UDP what
+ * a successful connect is to TCP: it ends an ejection and `failing`, and counts for
+ * lb_backend_served().
+ */
+#include <sys/param.h>
+
+#include <lb/flow.h>
+
+#include "limits/client_key.h"
+#include "udp/internal.h"
+
+/*
+ * Silence says nothing for this time after a failure. A backend may send only one ICMP error a
+ * second (net.ipv4.icmp_ratelimit), and ARP reports a missing host every 3 seconds.
+ */
+#define DOUBT_NS 4000000000ull
+
+static uint64_t passive_last_ns(const struct lb_udp_entry *e, unsigned int side)
+{
+	return __atomic_load_n(&lb_udp_flow_of(e)->side[side].last_ns, __ATOMIC_RELAXED);
+}
+
+/* The backend of <e> has worked at <ns>. */
+static void passive_served(struct lb_udp_entry *e, uint64_t ns)
+{
+	lb_causes_connected(e->backend, ns);
+	if (e->served)
+		return;
+	e->served = true;
+	__atomic_fetch_add(&e->backend->served_udp, 1, __ATOMIC_RELAXED);
+	/* An answer from before the last failure proves nothing. */
+	if (lb_backend_is_only_ejected(e->backend) &&
+	    !__atomic_load_n(&e->backend->causes.failed_ns, __ATOMIC_RELAXED))
+		lb_rule_recovered(e->rule, e->backend);
+}
+
+void lb_udp_heard(struct lb_udp_entry *e)
+{
+	uint64_t ns = passive_last_ns(e, LB_LEG_BACKEND);
+
+	e->backend->answered_ns = MAX(e->backend->answered_ns, ns);
+	passive_served(e, ns);
+}
+
+void lb_udp_unrefused(struct lb_udp_entry *e)
+{
+	uint64_t failed_ns = __atomic_load_n(&e->backend->causes.failed_ns, __ATOMIC_RELAXED);
+	uint64_t asked_ns = passive_last_ns(e, LB_LEG_CLIENT);
+
+	if (!lb_udp_flow_of(e)->answers && (!failed_ns || asked_ns > failed_ns + DOUBT_NS))
+		passive_served(e, asked_ns);
+}
+
+/*
+ * Servers drop nonsense without a word, and its senders may be forged. So open questions count only
+ * if the backend has answered no client since, and then once for each client.
+ */
+void lb_udp_timed_out(const struct lb_udp_entry *e)
+{
+	const struct lb_udp_flow *f = lb_udp_flow_of(e);
+	const struct lb_addr client = lb_udp_client_of(f);
+	uint32_t awaited = (uint32_t)lb_udp_state(f);
+
+	if (!awaited || MAX(e->backend->answered_ns, passive_last_ns(e, LB_LEG_BACKEND)) >=
+				passive_last_ns(e, LB_LEG_CLIENT))
+		return;
+	lb_causes_flow_failed(e->backend, "questions get no answer");
+	lb_rule_failed(e->rule, e->backend, LB_FAILURE_RESET, lb_client_hash(&client));
+}
