@@ -14,6 +14,7 @@
 #include "steer/deliver.h"
 #include "steer/read.h"
 #include "steer/socket.h"
+#include "steer/udp.h"
 
 /* The connections that such sockets have or had. */
 struct {
@@ -102,8 +103,13 @@ static __always_inline enum steer_verdict steer_judge(struct __sk_buff *skb, __u
 	const __u64 *known_ns;
 	__u64 now;
 
-	if (!state || !steer_read(skb, at, p))
+	if (!state)
 		return STEER_NOT_OURS;
+	if (!steer_read(skb, at, p))
+		return state->udp_port_max &&
+				       steer_udp(skb, at, state->udp_port_min, state->udp_port_max)
+			       ? STEER_TO_SOCKET
+			       : STEER_NOT_OURS;
 	if (p->th.syn && !p->th.ack) {
 		if (steer_is_our_port(state, p->th.source))
 			steer_note_syn(skb, p);

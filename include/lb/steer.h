@@ -16,6 +16,10 @@
  * A packet for a socket that has ended is answered with a reset. It must not reach the client: it
  * may carry what a rule with `tls` would have encrypted. A flow without sockets becomes known by
  * the reset that ends it, which its backend may miss.
+ *
+ * The socket of a UDP port serves many addresses, so the daemon lists each flow in lb_steer_udp.
+ * Only the first fragment of a datagram has ports. The others follow it. If they come before it,
+ * they are steered where a flow has had their two addresses.
  */
 #ifndef LB_STEER_H
 #define LB_STEER_H
@@ -28,6 +32,11 @@
 #define LB_STEER_KNOWN_MAX 65536u
 /* A later SYN-ACK cannot answer our SYN. Linux repeats one for 31 seconds. */
 #define LB_STEER_SYN_ACK_NS 64000000000ull
+
+/* Most UDP flows. The map takes memory only for those that exist. */
+#define LB_STEER_UDP_MAX (1u << 22)
+/* Fragmented datagrams and pairs of addresses that are remembered. */
+#define LB_STEER_FRAGMENTS_MAX 8192u
 
 /* Values of skb->tc_index for packets on their way over lo. Other programs leave them alone. */
 #define LB_STEER_TURNED    0x4c36u /* it was about to leave this host */
@@ -55,12 +64,19 @@ struct lb_steer_key {
 	lb_port backend_port, port;
 };
 
+/* The key of lb_steer_udp, which is a trie. */
+struct lb_steer_udp_key {
+	__u32 bits; /* LB_STEER_KEY_BITS */
+	struct lb_steer_key key;
+};
+#define LB_STEER_KEY_BITS (8 * sizeof(struct lb_steer_key))
+
 /* The one element of lb_steer_state. */
 struct lb_steer_state {
 	__u64 used_ns; /* CLOCK_MONOTONIC_COARSE of the last packet that was steered or reset */
 	/* The local ports of such sockets and flows, also of earlier daemons. 0: not set yet. */
 	__u16 port_min, port_max;
-	__u32 pad;
+	__u16 udp_port_min, udp_port_max; /* the same for UDP */
 };
 
 _Static_assert(sizeof(struct lb_steer_key) == 36, "no holes");

@@ -155,8 +155,9 @@ struct lb_udp_flow {
 	__u64 counted_bytes
 		[2]; /* the part of side[].bytes that a daemon has added to its metrics */
 	__u64 counted_datagrams[2];
-	__u32 scope; /* the interface of a link-local client */
-	__u32 pad[5];
+	__u32 scope;       /* the interface of a link-local client */
+	__u32 from_client; /* 1: side 1 has the client's address as its own (`source: client`) */
+	__u32 pad[4];
 };
 _Static_assert(sizeof(struct lb_udp_flow) == 256, "four cache lines");
 

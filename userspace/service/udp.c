@@ -60,6 +60,7 @@ int lb_service_run_udp(struct lb_service *s)
 	struct lb_udp_opts opts = {
 		.account = &env->account,
 		.fds = &s->limits.fds,
+		.steer = &s->limits.steer,
 		.port_min = s->first->udp.port_min,
 		.port_max = s->first->udp.port_max,
 	};

@@ -250,6 +250,8 @@ static void adopt_entry(struct adopt *a, uint32_t entry)
 		return;
 	}
 	e->port = lb_udp_ports_adopt(a->udp->ports, ntohs(f->side[LB_LEG_BACKEND].key.own_port));
+	if (e->port && f->from_client && lb_udp_source_borrow(e))
+		lb_udp_ports_leave(&e->port);
 	if (lb_udp_stage_of(lb_udp_state(f)) == LB_UDP_RESTING)
 		adopt_rest(a, e);
 	else if (adopt_flow(a, e))
@@ -274,6 +276,7 @@ void lb_udp_adopt(struct lb_udp *u, struct lb_udp_adoption *adoption)
 		adopt_entry(&a, i);
 	for (uint32_t i = 0; i < OWNERS; i++)
 		lb_pool_put(&a.owners[i].backend);
+	lb_udp_source_sweep(u);
 	lb_udp_resume(u);
 }
 

@@ -29,6 +29,7 @@ struct begin {
 	struct lb_udp *udp;
 	const struct lb_udp_client *client;
 	struct lb_tried *tried;
+	struct lb_origin origin; /* only for `source: client`: see begin_origin() */
 	struct lb_sticky_client *sticky;
 	struct lb_backend *backend;
 	struct lb_udp_entry *entry;
@@ -72,6 +73,13 @@ static bool begin_admit(struct begin *b)
 
 /* --- a backend and a port --------------------------------------------------------------------- */
 
+static const struct lb_origin *begin_origin(struct begin *b)
+{
+	if (b->origin.kind == LB_ORIGIN_UNKNOWN)
+		b->origin = lb_origin_of(&b->client->addr, lb_loop_now_ns(b->udp->loop));
+	return &b->origin;
+}
+
 /* As for TCP: the tier that serves, then backups that no check decides on, then ejected ones. */
 static bool begin_select(struct begin *b)
 {
@@ -85,6 +93,8 @@ static bool begin_select(struct begin *b)
 		.sticky = b->sticky,
 	};
 
+	if (__atomic_load_n(&rule->pool->keeps_clients, __ATOMIC_RELAXED))
+		ask.origin = begin_origin(b);
 	b->backend = lb_select_take(rule->select, &ask, &full);
 	if (!b->backend && full)
 		return begin_refuse(b, LB_REASON_BACKEND_LIMIT);
@@ -99,6 +109,9 @@ static bool begin_select(struct begin *b)
 		ask.since_ms = lb_loop_now_ms(b->udp->loop);
 		b->backend = lb_select_take_ejected(rule->select, &ask, !checked, ask.since_ms);
 	}
+	if (!b->backend && ask.origin && !ask.tried_count &&
+	    lb_select_serving(rule->select).tier != LB_SELECT_NO_TIER)
+		return begin_refuse(b, LB_REASON_NO_SOURCE);
 	return b->backend;
 }
 
@@ -123,15 +136,21 @@ bool lb_udp_lost_source(const struct lb_udp_entry *e)
 	struct lb_addr own = lb_udp_key_own(&lb_udp_flow_of(e)->side[LB_LEG_BACKEND].key);
 
 	lb_addr_set_port(&own, 0);
-	if (lb_own_address_is_here(&own))
+	if (lb_udp_flow_of(e)->from_client || lb_own_address_is_here(&own))
 		return false;
 	lb_sources_look_again(sources);
 	sources->all[sources->count].picked_ns = 0;
 	return true;
 }
 
-/* Gives the entry its side towards the backend, from the first source that has a port. */
-static bool begin_draw_port(struct begin *b)
+static bool begin_lacks_port(struct begin *b)
+{
+	__atomic_fetch_add(&b->backend->counts.no_ports, 1, __ATOMIC_RELAXED);
+	return begin_refuse(b, LB_REASON_NO_PORT);
+}
+
+/* Takes the first source that has a port. */
+static bool begin_draw_own_port(struct begin *b)
 {
 	struct lb_udp_key *key = &lb_udp_flow_of(b->entry)->side[LB_LEG_BACKEND].key;
 	struct lb_source *sources[LB_SOURCES_MAX];
@@ -152,8 +171,33 @@ static bool begin_draw_port(struct begin *b)
 		if (b->entry->port)
 			return true;
 	}
-	__atomic_fetch_add(&b->backend->counts.no_ports, 1, __ATOMIC_RELAXED);
-	return begin_refuse(b, LB_REASON_NO_PORT);
+	return begin_lacks_port(b);
+}
+
+static bool begin_draw_client_port(struct begin *b)
+{
+	struct lb_udp_key *key = &lb_udp_flow_of(b->entry)->side[LB_LEG_BACKEND].key;
+
+	*key = lb_udp_key_of(&b->backend->addr, &b->origin.addr);
+	b->entry->port = lb_udp_ports_draw(b->udp->ports, key);
+	if (!b->entry->port)
+		return begin_lacks_port(b);
+	if (!lb_udp_source_borrow(b->entry))
+		return true;
+	lb_udp_ports_leave(&b->entry->port);
+	return begin_refuse(b, LB_REASON_NO_SOURCE);
+}
+
+/* Gives the entry its side towards the backend. backend/origin.h says from which address. */
+static bool begin_draw_port(struct begin *b)
+{
+	enum lb_origin_choice from = LB_FROM_OWN;
+
+	if (lb_backend_keeps_clients(b->backend))
+		from = lb_origin_choose(begin_origin(b), b->backend, lb_loop_now_ns(b->udp->loop));
+	if (from == LB_FROM_NOWHERE)
+		return begin_refuse(b, LB_REASON_NO_SOURCE);
+	return from == LB_FROM_CLIENT ? begin_draw_client_port(b) : begin_draw_own_port(b);
 }
 
 static void begin_release_backend(struct begin *b)

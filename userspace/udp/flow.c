@@ -76,6 +76,7 @@ struct lb_udp_entry *lb_udp_entry_take(struct lb_udp *u)
 
 void lb_udp_entry_give_back(struct lb_udp_entry *e)
 {
+	lb_udp_source_return(e);
 	lb_udp_table_unlink(&e->udp->opts.table, LB_LEG_BACKEND, lb_udp_number(e));
 	lb_udp_clear(lb_udp_flow_of(e));
 	lb_udp_ports_leave(&e->port);

@@ -97,6 +97,7 @@ int lb_udp_ports_add(struct lb_udp_ports *p, struct lb_udp_port_fd socket)
 		return err;
 	}
 	port->ports = p;
+	port->transparent = false;
 	port->number = socket.number;
 	port->socket = (struct lb_udp_socket){socket.fd, p->family};
 	p->open[p->open_count++] = socket.number;

@@ -25,6 +25,7 @@ struct lb_udp_port {
 	uint16_t number;
 	bool behind;  /* the last batch may have left datagrams in the socket */
 	bool yielded; /* to a listener: no further flow gets the port while it has this socket */
+	bool transparent; /* its socket may send from the addresses of clients */
 };
 
 /* The socket of a port, on its way from one daemon to the next. */

@@ -11,6 +11,7 @@
 #include "base/fd_budget.h"
 #include "udp/table.h"
 
+struct lb_steer;
 struct lb_udp;
 struct lb_udp_entry;
 
@@ -19,6 +20,8 @@ struct lb_udp_opts {
 	struct lb_account *account;
 	struct lb_udp_table table;
 	struct lb_fd_budget *fds;
+	const struct lb_steer *const
+		*steer;              /* atomic; NULL inside until `source: client` is used */
 	uint16_t port_min, port_max; /* local ports towards backends */
 	bool paused;                 /* it waits for lb_udp_adopt() */
 };

@@ -38,7 +38,12 @@
 #define LINGER_MS 2000u
 #define STEP_MS   10
 
-static const struct lb_pin_object steer_pins[] = {{"lb_steer_known", -1}, {"lb_steer_state", -1}};
+static const struct lb_pin_object steer_pins[] = {
+	{"lb_steer_known", -1},
+	{"lb_steer_state", -1},
+	{"lb_steer_udp", -1},
+	{"lb_steer_pieces", -1},
+};
 
 struct lb_steer {
 	char name[LB_PIN_NAME_MAX];
@@ -244,6 +249,49 @@ bool lb_steer_saw_syn(const struct lb_steer *s, const struct lb_addr *own,
 const char *lb_steer_attached(const struct lb_steer *s, char *buf, size_t size)
 {
 	return lb_links_attached(s->links, buf, size);
+}
+
+/* --- UDP flows -------------------------------------------------------------------------------- */
+
+int lb_steer_add_udp(const struct lb_steer *s, const struct lb_steer_key *flow)
+{
+	const struct lb_steer_udp_key key = {LB_STEER_KEY_BITS, *flow};
+	struct lb_steer_state *state = s->state;
+	struct lb_steer_key addresses = *flow;
+	uint16_t port = ntohs(flow->port);
+	const uint8_t ours = 1;
+
+	if (!state->udp_port_min || port < state->udp_port_min)
+		state->udp_port_min = port;
+	if (port > state->udp_port_max)
+		state->udp_port_max = port;
+	addresses.backend_port = addresses.port = 0;
+	(void)bpf_map_update_elem(bpf_map__fd(s->skel->maps.lb_steer_pieces), &addresses, &ours,
+				  BPF_ANY);
+	return bpf_map_update_elem(bpf_map__fd(s->skel->maps.lb_steer_udp), &key, &ours, BPF_ANY);
+}
+
+void lb_steer_remove_udp(const struct lb_steer *s, const struct lb_steer_key *flow)
+{
+	const struct lb_steer_udp_key key = {LB_STEER_KEY_BITS, *flow};
+
+	(void)bpf_map_delete_elem(bpf_map__fd(s->skel->maps.lb_steer_udp), &key);
+}
+
+void lb_steer_sweep_udp(const struct lb_steer *s,
+			bool (*exists)(void *arg, const struct lb_steer_key *flow), void *arg)
+{
+	int fd = bpf_map__fd(s->skel->maps.lb_steer_udp);
+	struct lb_steer_udp_key key, next;
+	bool more = !bpf_map_get_next_key(fd, NULL, &next);
+
+	/* After a key that is gone the walk would begin anew, so it moves on first. */
+	for (uint32_t i = 0; more && i < LB_STEER_UDP_MAX; i++) {
+		key = next;
+		more = !bpf_map_get_next_key(fd, &key, &next);
+		if (!exists(arg, &key.key))
+			(void)bpf_map_delete_elem(fd, &key);
+	}
 }
 
 /* --- removal ---------------------------------------------------------------------------------- */

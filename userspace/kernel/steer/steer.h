@@ -63,4 +63,15 @@ const char *lb_steer_attached(const struct lb_steer *steer, char *buf, size_t si
  */
 int lb_steer_unload(const char *instance, bool tell);
 
+/* --- UDP flows: the thread of their worker ---------------------------------------------------- */
+
+struct lb_steer_key;
+
+/* Steers the answers of a flow, with their fragments and ICMP errors. Returns 0 or -errno. */
+int lb_steer_add_udp(const struct lb_steer *steer, const struct lb_steer_key *flow);
+void lb_steer_remove_udp(const struct lb_steer *steer, const struct lb_steer_key *flow);
+/* Removes the flows for which <exists> is false: a killed daemon has left them. */
+void lb_steer_sweep_udp(const struct lb_steer *steer,
+			bool (*exists)(void *arg, const struct lb_steer_key *flow), void *arg);
+
 #endif
