@@ -9,6 +9,7 @@ import signal
 import pytest
 
 from lbtest import dns
+from lbtest import udp as udps
 from lbtest.backends import Backend
 from lbtest.daemon import rule
 from lbtest.net import LB, LB_ADDR
@@ -38,6 +39,7 @@ class ClusterDns:
             "dnsmasq", "--keep-in-foreground", "--conf-file=/dev/null", "--no-resolv", "--no-hosts",
             f"--addn-hosts={self.hosts}", f"--listen-address={dns.SERVER}", "--bind-interfaces",
             f"--local=/{DOMAIN}/", "--local-ttl=1", "--user=root", "--pid-file=",
+            f"--srv-host=_http._udp.{SERVICE},{self.host(ADDRS[0])},{udps.BACK}",
             *(f"--srv-host=_http._tcp.{SERVICE},{self.host(a)},{BACK}" for a in ADDRS)], folder)
         wait_until(lambda: ":53 " in run(*net.inside(LB), "ss", "-Hlun").stdout, 5, "DNS listens")
 
@@ -106,6 +108,14 @@ def test_endpoints_of_a_service_come_and_go(net, folder, daemon, cluster, port):
         cluster.process.kill()
         wait_until(lambda: d.count_log("cannot be looked up: .*it stays as it was"), 15, "a loss")
         wait_served(net, ADDRS[1])
+
+
+@pytest.mark.parametrize("udp_path", [udps.RELAY])
+def test_a_udp_rule_gets_the_services_port_for_udp(folder, cluster, udp):
+    cluster.set(ADDRS[0])
+    server = udp.server(addr=ADDRS[0])
+    udp.start(udp.rule(back=[{"service": "shop/web:http"}]), wrap=dns.wrap(folder, RESOLV))
+    assert [udp.client().ask()] == server.seen
 
 
 def test_a_service_may_get_its_first_endpoint_after_the_start(net, folder, daemon, cluster):

@@ -62,6 +62,11 @@ static void each_key_changes_the_subject_and_no_secret_is_in_it(void **state)
 		"steps: [{expect: a}]",
 		"steps: [{expect_hex: 30}]",
 		"steps: [{expect_lacks: a}]",
+		"protocol: dns",
+		"protocol: dns, dns_name: a",
+		"protocol: dns, dns_type: a",
+		"protocol: dns, expect_rcode: refused",
+		"protocol: udp, allow_silence: true",
 	};
 
 	for (size_t i = 0; i < LB_ARRAY_SIZE(checks); i++) {
