@@ -289,7 +289,7 @@ static inline uint32_t lb_backend_whole_weight(const struct lb_backend *b, uint3
 	return whole < LB_WEIGHT_MAX ? (uint32_t)whole : LB_WEIGHT_MAX;
 }
 
-/* Number of connects to <b> that have succeeded, and of UDP flows that it has served. Any thread. */
+/* Number of successful connects to <b>, and of UDP flows that it has served. Any thread. */
 uint64_t lb_backend_served(const struct lb_backend *b);
 
 static inline enum lb_failure_kind lb_backend_last_failure(const struct lb_backend *b)

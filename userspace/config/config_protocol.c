@@ -213,7 +213,7 @@ static void protocol_check_listen(const struct place *at, const struct lb_rule_c
 					"of this host");
 }
 
-/* A server of UDP seldom has the same port open for TCP. The default would take all of them down. */
+/* A server of UDP seldom has the same port open for TCP. The default would fail them all. */
 static void protocol_check_health(const struct place *at, const struct lb_rule_config *rule)
 {
 	const struct place check = protocol_enter(at, "health_check");

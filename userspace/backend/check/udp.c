@@ -1,5 +1,5 @@
 /* SPDX-License-Identifier: MIT */
-/* Sends one datagram, which may be empty. The first datagram that comes back is the whole answer. */
+/* Sends one datagram, which may be empty. The first one that comes back is the whole answer. */
 #include "backend/check/search.h"
 #include "backend/check/secrets.h"
 
