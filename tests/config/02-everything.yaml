@@ -131,7 +131,7 @@ rules:
     protocol: udp
     udp: {answers: 2, per_datagram: true, rest_ms: 5s}
     backends: ["10.0.3.1:53"]
-    health_check: {protocol: dns, dns_name: example.org, dns_type: AAAA,
+    health_check: {protocol: dns, dns_name: example.org, dns_type: aaaa,
                    expect_rcode: [noerror, nxdomain]}
   - name: one way
     listen: "0.0.0.0:8514"
