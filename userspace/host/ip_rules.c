@@ -36,6 +36,12 @@ enum lb_match lb_local_side_match(const struct lb_local_side *side, bool ipv6,
 {
 	bool seen[2] = {}; /* a listener that does not match, and one that does */
 
+	if (listeners->udp) {
+		bool all = side->from.bits <= lb_prefix_of(ipv6, NULL, 0).bits && !side->port_min &&
+			   side->port_max >= side->port_mask;
+
+		return all ? LB_MATCH_YES : LB_MATCH_SOME;
+	}
 	for (size_t i = 0; i < listeners->count; i++) {
 		const struct lb_nat_listener *l = &listeners->all[i];
 		uint16_t port = ntohs(l->port) & side->port_mask;
@@ -75,7 +81,7 @@ static enum lb_match rules_match_users(const struct fib_rule_uid_range *users)
 
 /* Stores an attribute in <r>. Returns whether it holds, if it is a condition of r->rest. */
 static enum lb_match rules_read_attr(const struct fib_rule_hdr *h, const struct nlattr *a,
-				     struct lb_ip_rule *r)
+				     uint8_t protocol, struct lb_ip_rule *r)
 {
 	const struct fib_rule_port_range *ports = mnl_attr_get_payload(a);
 
@@ -118,7 +124,7 @@ static enum lb_match rules_read_attr(const struct fib_rule_hdr *h, const struct 
 	case FRA_L3MDEV:
 		return LB_MATCH_NO;
 	case FRA_IP_PROTO:
-		return rules_if(mnl_attr_get_u8(a) == IPPROTO_TCP);
+		return rules_if(mnl_attr_get_u8(a) == protocol);
 	case FRA_UID_RANGE:
 		return rules_match_users(mnl_attr_get_payload(a));
 	default:
@@ -156,6 +162,7 @@ static int rules_on_rule(const struct nlmsghdr *n, void *arg)
 	};
 	uint32_t mark = 0, mask = 0;
 	struct reading *to = arg;
+	uint8_t protocol = lb_listeners_protocol(to->listeners);
 	const struct nlattr *a;
 
 	/* The kernel also lists the rules for multicast routing, as families of their own. */
@@ -166,7 +173,7 @@ static int rules_on_rule(const struct nlmsghdr *n, void *arg)
 	{
 		uint16_t type = mnl_attr_get_type(a);
 
-		r.rest = rules_both(r.rest, rules_read_attr(h, a, &r));
+		r.rest = rules_both(r.rest, rules_read_attr(h, a, protocol, &r));
 		mark = type == FRA_FWMARK ? mnl_attr_get_u32(a) : mark;
 		mask = type == FRA_FWMASK ? mnl_attr_get_u32(a) : mask;
 		/* __bpf_redirect_neigh_v4() knows the interface, but neither ports nor user. */

@@ -3,6 +3,7 @@
 #ifndef LB_HOST_IP_RULES_H
 #define LB_HOST_IP_RULES_H
 
+#include <netinet/in.h>
 #include <stdbool.h>
 #include <stddef.h>
 #include <stdint.h>
@@ -23,7 +24,13 @@ enum lb_match {
 struct lb_listeners {
 	const struct lb_nat_listener *all;
 	size_t count;
+	bool udp; /* the list is empty, and stands for UDP sockets with any address and port */
 };
+
+static inline uint8_t lb_listeners_protocol(const struct lb_listeners *listeners)
+{
+	return listeners->udp ? IPPROTO_UDP : IPPROTO_TCP;
+}
 
 /* A condition on this host's address and port. */
 struct lb_local_side {
@@ -56,7 +63,7 @@ struct lb_ip_rules {
 };
 
 /*
- * Reads the rules for answers of <listeners>: TCP packets without a mark, from a socket that is
+ * Reads the rules for answers of <listeners>: packets without a mark, from a socket that is
  * bound to no interface. <ret> has IPv4 first, then IPv6. Returns 0, -E2BIG or -errno.
  */
 int lb_ip_rules_read(const struct lb_listeners *listeners, struct lb_ip_rules ret[2]);

@@ -31,7 +31,7 @@ static void ipsec_add(struct policies *to, const struct xfrm_selector *s, bool o
 	uint16_t port = ntohs(ports[!out] & masks[!out]);
 	struct lb_ipsec_policy *all;
 
-	if (s->proto && s->proto != IPPROTO_TCP)
+	if (s->proto && s->proto != IPPROTO_TCP && s->proto != IPPROTO_UDP)
 		return;
 	all = realloc(to->all, (to->count + 1) * sizeof(*all));
 	if (!all) {
@@ -45,6 +45,7 @@ static void ipsec_add(struct policies *to, const struct xfrm_selector *s, bool o
 		.peers = ends[out],
 		.peer_port = ports[out],
 		.peer_port_mask = masks[out],
+		.protocol = s->proto,
 	};
 }
 
@@ -126,7 +127,7 @@ bool lb_ipsec_may_guard(struct lb_ipsec *ipsec, const struct lb_nat_prefix *own,
 			const struct lb_nat_prefix *peer, __be16 peer_port)
 {
 	struct lb_nat_listener side = {.port = own_port};
-	const struct lb_listeners one = {&side, 1};
+	const struct lb_listeners one = {.all = &side, .count = 1};
 	bool found = false;
 
 	memcpy(side.addr, own->addr, sizeof(side.addr));
@@ -134,7 +135,7 @@ bool lb_ipsec_may_guard(struct lb_ipsec *ipsec, const struct lb_nat_prefix *own,
 	for (size_t i = 0; i < ipsec->count && !found; i++) {
 		const struct lb_ipsec_policy *p = &ipsec->policies[i];
 
-		found = lb_prefix_covers(&p->peers, peer) &&
+		found = lb_ipsec_is_for(p, IPPROTO_TCP) && lb_prefix_covers(&p->peers, peer) &&
 			!((p->peer_port ^ peer_port) & p->peer_port_mask) &&
 			lb_local_side_match(&p->side, p->ipv6, &one) != LB_MATCH_NO;
 	}

@@ -12,13 +12,19 @@
 
 #include "host/ip_rules.h"
 
-/* The TCP packets that a policy, `in` or `out`, may demand to be encrypted or dropped. */
+/* The packets that a policy, `in` or `out`, may demand to be encrypted or dropped. */
 struct lb_ipsec_policy {
 	bool ipv6;
 	struct lb_local_side side;
 	struct lb_nat_prefix peers;
 	__be16 peer_port, peer_port_mask;
+	uint8_t protocol; /* 0: all */
 };
+
+static inline bool lb_ipsec_is_for(const struct lb_ipsec_policy *p, uint8_t protocol)
+{
+	return !p->protocol || p->protocol == protocol;
+}
 
 struct lb_ipsec {
 	pthread_mutex_t lock; /* protects the other members */
@@ -31,7 +37,7 @@ struct lb_ipsec {
  * then those of before stay. One thread at a time.
  */
 int lb_ipsec_read(struct lb_ipsec *ipsec);
-/* Whether a policy may apply to the connection between the addresses <own> and <peer>. */
+/* Whether a policy may apply to the TCP connection between the addresses <own> and <peer>. */
 bool lb_ipsec_may_guard(struct lb_ipsec *ipsec, const struct lb_nat_prefix *own, __be16 own_port,
 			const struct lb_nat_prefix *peer, __be16 peer_port);
 

@@ -217,6 +217,8 @@ static void routes_add_policies(struct host *h, struct lb_ipsec *ipsec)
 		const struct lb_ipsec_policy *p = &ipsec->policies[i];
 		struct entry e = {.prefix = p->peers, .table = IPSEC, .side = p->side};
 
+		if (!lb_ipsec_is_for(p, lb_listeners_protocol(h->listeners)))
+			continue;
 		e.sides = lb_local_side_match(&e.side, p->ipv6, h->listeners);
 		if (e.sides != LB_MATCH_NO && routes_is_ipv6(&e.prefix) == p->ipv6)
 			routes_add(h, &e);
@@ -423,7 +425,7 @@ static enum lb_match routes_is_guarded(struct host *h, const struct lb_nat_prefi
 /* Fills in <w> for its prefix and listener. True: single listeners may have better routes. */
 static bool routes_decide(struct host *h, struct lb_prefix_route *w)
 {
-	const struct lb_listeners listener = {&w->listener, 1};
+	const struct lb_listeners listener = {.all = &w->listener, .count = 1};
 	const struct lb_listeners *one = w->listener.port ? &listener : NULL;
 	enum lb_match guarded = routes_is_guarded(h, &w->prefix, one);
 	unsigned int obstacles = lb_obstacles_of_peers(&w->prefix);
@@ -590,6 +592,43 @@ int lb_host_routes(struct lb_host *host, const struct lb_listeners *listeners,
 	lb_ip_rules_free(h->rules);
 	free(h->entries);
 	return r;
+}
+
+static int routes_compare(const struct lb_prefix_route *a, const struct lb_prefix_route *b)
+{
+	int order = lb_prefix_compare(&a->prefix, &b->prefix);
+
+	return order ? order : memcmp(&a->listener, &b->listener, sizeof(a->listener));
+}
+
+/* Both lists are sorted. */
+int lb_routes_change(const struct lb_routes *from, struct lb_routes *to,
+		     lb_routes_write_fn write_fn, void *arg)
+{
+	size_t i = 0, j = 0;
+	int err = 0;
+
+	while (i < from->count || j < to->count) {
+		int order = i == from->count ? 1
+			    : j == to->count ? -1
+					     : routes_compare(&from->all[i], &to->all[j]);
+
+		if (order < 0) {
+			(void)write_fn(arg, &from->all[i++], true);
+			continue;
+		}
+		if (order > 0 ||
+		    memcmp(&from->all[i].value, &to->all[j].value, sizeof(struct lb_nat_route))) {
+			int one = write_fn(arg, &to->all[j], false);
+
+			if (one)
+				to->all[j].value.closed = LB_ROUTES_UNWRITTEN;
+			err = err ? err : one;
+		}
+		i += !order;
+		j++;
+	}
+	return err;
 }
 
 void lb_routes_free(struct lb_routes *w)

@@ -54,4 +54,12 @@ int lb_host_routes(struct lb_host *host, const struct lb_listeners *listeners,
 		   struct lb_routes *ret);
 void lb_routes_free(struct lb_routes *w);
 
+/* A state that no fresh entry has. It marks one that could not be written, for the next try. */
+#define LB_ROUTES_UNWRITTEN UINT8_MAX
+/* Writes <w> into a program's table, or removes it. 0 or -errno. */
+typedef int (*lb_routes_write_fn)(void *arg, const struct lb_prefix_route *w, bool remove);
+/* Writes the routes in which <to> differs from <from>. Returns 0 or the first -errno. */
+int lb_routes_change(const struct lb_routes *from, struct lb_routes *to,
+		     lb_routes_write_fn write_fn, void *arg);
+
 #endif

@@ -118,7 +118,8 @@ static void singled_add_policies(struct lb_singled_out *s, struct lb_ipsec *ipse
 		const struct lb_nat_prefix from = singled_by(&p->side.from);
 
 		/* The route lookup without a source meets a policy for all addresses. */
-		if (p->side.from.bits > lb_prefix_of(p->ipv6, NULL, 0).bits)
+		if (lb_ipsec_is_for(p, IPPROTO_TCP) &&
+		    p->side.from.bits > lb_prefix_of(p->ipv6, NULL, 0).bits)
 			singled_add(s, &from);
 	}
 	pthread_mutex_unlock(&ipsec->lock);

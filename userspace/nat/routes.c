@@ -12,9 +12,6 @@
 #include "host/prefix.h"
 #include "kernel/nat/routes.h"
 
-/* A state that no fresh entry has. It marks one that could not be written, for the next try. */
-#define UNWRITTEN UINT8_MAX
-
 static int nat_routes_read(struct lb_host *host, const struct lb_own_listeners *listeners,
 			   struct lb_routes *ret)
 {
@@ -24,43 +21,15 @@ static int nat_routes_read(struct lb_host *host, const struct lb_own_listeners *
 		return -ENOMEM;
 	for (size_t i = 0; i < listeners->count; i++)
 		all[i] = lb_nat_listener_of(&listeners->all[i].addr);
-	return lb_host_routes(host, &(struct lb_listeners){all, listeners->count}, ret);
+	return lb_host_routes(host, &(struct lb_listeners){all, listeners->count, false}, ret);
 }
 
-static int nat_routes_compare(const struct lb_prefix_route *a, const struct lb_prefix_route *b)
+static int nat_routes_write(void *nat, const struct lb_prefix_route *w, bool remove)
 {
-	int order = lb_prefix_compare(&a->prefix, &b->prefix);
-
-	return order ? order : memcmp(&a->listener, &b->listener, sizeof(a->listener));
-}
-
-/* Both lists are sorted. */
-static int nat_routes_change(struct lb_nat *nat, const struct lb_routes *from, struct lb_routes *to)
-{
-	size_t i = 0, j = 0;
-	int err = 0;
-
-	while (i < from->count || j < to->count) {
-		int order = i == from->count ? 1
-			    : j == to->count ? -1
-					     : nat_routes_compare(&from->all[i], &to->all[j]);
-
-		if (order < 0) {
-			lb_nat_route_remove(nat, &from->all[i++]);
-			continue;
-		}
-		if (order > 0 ||
-		    memcmp(&from->all[i].value, &to->all[j].value, sizeof(struct lb_nat_route))) {
-			int one = lb_nat_route_put(nat, &to->all[j]);
-
-			if (one)
-				to->all[j].value.closed = UNWRITTEN;
-			err = err ? err : one;
-		}
-		i += !order;
-		j++;
-	}
-	return err;
+	if (!remove)
+		return lb_nat_route_put(nat, w);
+	lb_nat_route_remove(nat, w);
+	return 0;
 }
 
 /* Both lists are sorted. The program takes an interface that it does not find for closed. */
@@ -80,7 +49,7 @@ static void nat_routes_change_ifaces(struct lb_nat *nat, const struct lb_routes 
 		if ((!known || memcmp(&old[i], fresh, sizeof(*fresh))) &&
 		    lb_nat_iface_put(nat, fresh)) {
 			lb_nat_iface_remove(nat, fresh->ifindex);
-			fresh->iface.closed[0] = UNWRITTEN;
+			fresh->iface.closed[0] = LB_ROUTES_UNWRITTEN;
 		}
 		i += known;
 	}
@@ -134,7 +103,7 @@ int lb_nat_routes_follow(struct lb_nat_route_tables *w, struct lb_nat *nat, stru
 		return err;
 	nat_routes_change_ifaces(nat, &w->now, &fresh);
 	singled = nat_routes_change_singled(nat, &w->now.singled_out, &fresh.singled_out);
-	err = nat_routes_change(nat, &w->now, &fresh);
+	err = lb_routes_change(&w->now, &fresh, nat_routes_write, nat);
 	err = err ? err : singled;
 	if (!err)
 		err = lb_nat_sysctls_put(nat, &fresh.tcp.handshake);

@@ -37,7 +37,8 @@ static struct lb_routes read_routes(void)
 		parse(at[i], (uint8_t *)listeners[i].addr);
 		listeners[i].port = htons(i == ON_WB ? 443 : 80);
 	}
-	assert_int_equal(lb_host_routes(host, &(struct lb_listeners){listeners, LISTENERS}, &w), 0);
+	assert_int_equal(
+		lb_host_routes(host, &(struct lb_listeners){listeners, LISTENERS, false}, &w), 0);
 	for (size_t i = 1; i < w.count; i++) {
 		int order = lb_prefix_compare(&w.all[i - 1].prefix, &w.all[i].prefix);
 
@@ -506,7 +507,7 @@ static void both_queries_meet_the_same_obstacles(void **state)
 
 static void a_rule_that_tells_root_from_our_user_closes_its_prefixes(void **state)
 {
-	const struct lb_listeners all = {listeners, LISTENERS};
+	const struct lb_listeners all = {listeners, LISTENERS, false};
 	LB_AUTO(close_host) struct lb_host *host = NULL;
 	struct lb_routes w;
 	uint8_t addr[16];
