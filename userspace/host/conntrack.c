@@ -115,7 +115,7 @@ static void conntrack_put_tuple(struct request *r, uint16_t type, const struct l
 	mnl_attr_put(r->n, t->ipv6 ? CTA_IP_V6_DST : CTA_IP_V4_DST, len, t->daddr);
 	mnl_attr_nest_end(r->n, part);
 	part = mnl_attr_nest_start(r->n, CTA_TUPLE_PROTO);
-	mnl_attr_put_u8(r->n, CTA_PROTO_NUM, IPPROTO_TCP);
+	mnl_attr_put_u8(r->n, CTA_PROTO_NUM, t->udp ? IPPROTO_UDP : IPPROTO_TCP);
 	mnl_attr_put_u16(r->n, CTA_PROTO_SRC_PORT, t->sport);
 	mnl_attr_put_u16(r->n, CTA_PROTO_DST_PORT, t->dport);
 	mnl_attr_nest_end(r->n, part);
@@ -138,7 +138,8 @@ static void conntrack_put_liberal(struct request *r, uint8_t state)
 
 static struct lb_tuple conntrack_reverse_of(const struct lb_tuple *t)
 {
-	struct lb_tuple back = {.ipv6 = t->ipv6, .sport = t->dport, .dport = t->sport};
+	struct lb_tuple back = {
+		.ipv6 = t->ipv6, .sport = t->dport, .dport = t->sport, .udp = t->udp};
 
 	memcpy(back.saddr, t->daddr, sizeof(back.saddr));
 	memcpy(back.daddr, t->saddr, sizeof(back.daddr));
@@ -171,7 +172,8 @@ static void conntrack_build_new(struct request *r, const struct lb_tuple *first,
 	conntrack_put_tuple(r, CTA_TUPLE_ORIG, first);
 	conntrack_put_tuple(r, CTA_TUPLE_REPLY, &back);
 	mnl_attr_put_u32(r->n, CTA_TIMEOUT, htonl(timeout_s));
-	conntrack_put_liberal(r, state);
+	if (!first->udp)
+		conntrack_put_liberal(r, state);
 }
 
 /* The same for the entry of a connection that was answered. */
@@ -607,6 +609,11 @@ bool lb_conntrack_rewrites_source(const struct lb_addr *own, const struct lb_add
 /* Below, a set of connections has bit i for tuples[i]. */
 _Static_assert(LB_CONNTRACK_BATCH <= 64, "a set has a bit for each connection");
 
+static uint64_t conntrack_set_of(size_t count)
+{
+	return count < 64 ? (1ull << count) - 1 : UINT64_MAX;
+}
+
 static void conntrack_note_failed(const struct nlmsghdr *n, void *set)
 {
 	if (conntrack_error_of(n))
@@ -656,7 +663,7 @@ static void conntrack_find_set(const struct lb_tuple *tuples, uint64_t set,
 uint64_t lb_conntrack_claim(const struct lb_tuple *tuples, size_t count)
 {
 	enum lb_conntrack_entry found[LB_CONNTRACK_BATCH] = {LB_CONNTRACK_NONE};
-	uint64_t set = count < 64 ? (1ull << count) - 1 : UINT64_MAX;
+	uint64_t set = conntrack_set_of(count);
 
 	if (!count || conntrack_get_link() < 0)
 		return 0;
@@ -665,6 +672,31 @@ uint64_t lb_conntrack_claim(const struct lb_tuple *tuples, size_t count)
 		set = conntrack_claim_set(tuples, set, found);
 	conntrack_find_set(tuples, set, found);
 	return conntrack_claim_set(tuples, set, found);
+}
+
+uint64_t lb_conntrack_translated(const struct lb_tuple *tuples, size_t count)
+{
+	enum lb_conntrack_entry found[LB_CONNTRACK_BATCH] = {LB_CONNTRACK_NONE};
+	uint64_t set = 0;
+
+	conntrack_find_set(tuples, conntrack_set_of(count), found);
+	for (size_t i = 0; i < LB_CONNTRACK_BATCH; i++)
+		set |= (uint64_t)(found[i] == LB_CONNTRACK_TRANSLATED) << i;
+	return set;
+}
+
+void lb_conntrack_hold_all(const struct lb_conntrack_hold *all, size_t count, uint32_t seconds)
+{
+	REQUEST(r, LB_CONNTRACK_BATCH);
+
+	for (size_t i = 0; i < count && i < LB_CONNTRACK_BATCH; i++) {
+		conntrack_build_new(&r, &all[i].first, 0, seconds, TCP_CONNTRACK_ESTABLISHED);
+		if (all[i].answered)
+			mnl_attr_put_u32(r.n, CTA_STATUS, htonl(ASSURED));
+		if (!all[i].make)
+			r.n->nlmsg_flags &= (uint16_t)~NLM_F_CREATE;
+	}
+	conntrack_report(&r);
 }
 
 void lb_conntrack_retire(const struct lb_tuple *tuple)

@@ -68,6 +68,11 @@ enum lb_conntrack_entry {
  * that masquerading has given these addresses.
  */
 enum lb_conntrack_entry lb_conntrack_find(const struct lb_tuple *tuple);
+/*
+ * Looks up <count> tuples, LB_CONNTRACK_BATCH at most. In the result, bit i is set if tuples[i]
+ * belongs to a connection that NAT changes.
+ */
+uint64_t lb_conntrack_translated(const struct lb_tuple *tuples, size_t count);
 /* Whether NAT gives our connection from <own> to <peer> another source address: *ret, port 0. */
 bool lb_conntrack_rewrites_source(const struct lb_addr *own, const struct lb_addr *peer,
 				  struct lb_addr *ret);
@@ -95,6 +100,14 @@ void lb_conntrack_retire(const struct lb_tuple *tuple);
  * instead.
  */
 void lb_conntrack_hold(const struct lb_tuple *first, uint32_t seconds);
+
+struct lb_conntrack_hold {
+	struct lb_tuple first;
+	bool answered;
+	bool make; /* the entry, if there is none */
+};
+/* Keeps <count> entries, LB_CONNTRACK_BATCH at most, for <seconds>, however full the table is. */
+void lb_conntrack_hold_all(const struct lb_conntrack_hold *all, size_t count, uint32_t seconds);
 
 /*
  * Whether packets that arrive over <ifindex> pass netfilter before TC: it is a bridge, and

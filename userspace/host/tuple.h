@@ -13,6 +13,7 @@ struct lb_tuple {
 	__be32 saddr[4], daddr[4]; /* IPv4 in [0] */
 	__be16 sport, dport;
 	bool transparent; /* daddr is a client's address, which this host only uses */
+	bool udp;         /* only conntrack heeds this */
 };
 
 #endif
