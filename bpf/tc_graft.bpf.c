@@ -27,6 +27,7 @@
 #include "graft/transparent.h"
 #include "nat/tcp_complete.h"
 #include "nat/tcp_header_cookie.h"
+#include "udp/programs.h"
 
 static __always_inline int graft_forward(struct __sk_buff *skb, struct packet *p,
 					 const struct lb_graft *g, struct lb_graft_leg *leg,
@@ -77,12 +78,18 @@ int tc_graft(struct __sk_buff *skb)
 	r = graft_read_packet(skb, &p);
 	if (r == PARSED_ICMP) {
 		r = translate_icmp(skb);
-		if (r == TC_ACT_UNSPEC)
-			bpf_tail_call(skb, &lb_nat_programs, LB_NAT_ICMP);
+		if (r != TC_ACT_UNSPEC)
+			return r;
+		/* The first program makes the second call too. */
+		bpf_tail_call(skb, &lb_graft_udp, LB_UDP_PROGRAM_ICMP);
+		bpf_tail_call(skb, &lb_nat_programs, LB_NAT_ICMP);
 		return r;
 	}
-	if (r != PARSED_TCP)
+	if (r != PARSED_TCP) {
+		if ((p.ipv6 ? p.f.ip6.nexthdr : p.f.ip4.protocol) == IPPROTO_UDP)
+			bpf_tail_call(skb, &lb_graft_udp, LB_UDP_PROGRAM_DATAGRAM);
 		return TC_ACT_UNSPEC;
+	}
 	g = graft_find_entry(&p);
 	if (!g) {
 		if (p.f.th.syn)

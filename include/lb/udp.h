@@ -60,7 +60,8 @@ struct lb_udp_meta {
 	__u32 buckets; /* for each side; a power of two */
 	__u32 used;    /* the entries from this one on have never been used */
 	__u64 secret;  /* keeps senders from filling one bucket */
-	__u64 pad[5];
+	__u32 epoch;   /* the value of an open gate: lb/udp_offload.h */
+	__u32 pad[9];
 };
 _Static_assert(sizeof(struct lb_udp_meta) == 64, "a cache line");
 
@@ -136,8 +137,14 @@ static inline bool lb_udp_takes(__u64 state, __u32 side)
 /* A peer, and what has come from it. Times are of CLOCK_MONOTONIC. */
 struct lb_udp_side {
 	struct lb_udp_key key;
-	__u32 pad[3];
-	__u32 sizes;     /* of the last two datagrams, 16 bits each; the last one is low */
+	/* lb/udp_offload.h explains these six. */
+	__u32 gate;     /* atomic */
+	__u8 seen;      /* 1: a datagram has arrived at the program with this key */
+	__u8 left;      /* enum lb_udp_left: why the program has last left one to the sockets */
+	__u8 proof;     /* enum lb_udp_proof; only side 1 has it */
+	__u8 forwarded; /* enum lb_udp_when: the program has forwarded a datagram */
+	__u32 relayed; /* the part of <bytes> that sockets have forwarded and no daemon has counted */
+	__u32 sizes;   /* of the last two datagrams, 16 bits each; the last one is low */
 	__u64 last_ns;   /* of the last datagram */
 	__u64 datagrams; /* atomic */
 	__u64 bytes;     /* atomic: of payload, on all paths */

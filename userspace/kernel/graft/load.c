@@ -42,6 +42,7 @@ static const char *const names[LB_GRAFT_MAP_MAX_] = {
 	[LB_GRAFT_MAP_NAT_PROGRAMS] = "lb_nat_programs",
 	[LB_GRAFT_MAP_NAT_UP] = "lb_nat_up",
 	[LB_GRAFT_MAP_NAT_BUCKETS] = "lb_nat_buckets",
+	[LB_GRAFT_MAP_UDP] = "lb_graft_udp",
 	[LB_GRAFT_MAP_META] = "lb_graft_meta",
 };
 

@@ -38,13 +38,14 @@ enum lb_graft_map {
 	LB_GRAFT_MAP_NAT_PROGRAMS,
 	LB_GRAFT_MAP_NAT_UP,
 	LB_GRAFT_MAP_NAT_BUCKETS,
+	LB_GRAFT_MAP_UDP, /* the programs of lb/udp_offload.h */
 	LB_GRAFT_MAP_META,
 	LB_GRAFT_MAP_MAX_
 };
 /* Tables of earlier versions may be without these maps. */
 static inline bool lb_graft_map_may_lack(unsigned int which)
 {
-	return which >= LB_GRAFT_MAP_HOPS && which <= LB_GRAFT_MAP_NAT_BUCKETS;
+	return which >= LB_GRAFT_MAP_HOPS && which < LB_GRAFT_MAP_META;
 }
 #define LB_GRAFT_PROGRAM "tc_graft"
 

@@ -48,6 +48,7 @@ static bool graft_pin_is_ours_by_name(const char *name)
 {
 	return !strncmp(name, "lb_graft", strlen("lb_graft")) ||
 	       !strncmp(name, "lb_nat_", strlen("lb_nat_")) ||
+	       !strncmp(name, "lb_udp_", strlen("lb_udp_")) ||
 	       !strncmp(name, PROGRAM, strlen(PROGRAM));
 }
 

@@ -1,0 +1,70 @@
+/* SPDX-License-Identifier: GPL-2.0-only OR MIT */
+/*
+ * The ways to peers, at any hook. Each datagram looks them up, so no flow keeps a route that may
+ * become wrong.
+ */
+#ifndef LB_BPF_UDP_ROUTE_H
+#define LB_BPF_UDP_ROUTE_H
+
+#include "udp/maps.h"
+#include "udp/read.h"
+
+/* Finds the way to <peer>. Returns the enum lb_udp_left; *ret is valid if that is NONE. */
+static __always_inline __u32 udp_way_to(const lb_mapped_ip peer, struct lb_nat_route *ret)
+{
+	const struct lb_nat_prefix key = {128, {peer[0], peer[1], peer[2], peer[3]}};
+	const struct lb_nat_route *way = bpf_map_lookup_elem(&lb_udp_ways, &key);
+
+	if (!way)
+		return LB_UDP_LEFT_ROUTE;
+	*ret = *way;
+	if (ret->closed == LB_NAT_ROUTE_IPSEC)
+		return LB_UDP_LEFT_IPSEC;
+	if (ret->closed == LB_NAT_ROUTE_BRIDGE)
+		return LB_UDP_LEFT_BRIDGE;
+	return ret->closed || !ret->ifindex ? LB_UDP_LEFT_ROUTE : LB_UDP_LEFT_NONE;
+}
+
+/* Whether ICMP has said that the path to <peer> is too narrow for packets of <bytes>. */
+static __always_inline bool udp_is_too_big(const struct lb_udp_shared *shared,
+					   const lb_mapped_ip peer, __u32 bytes)
+{
+	const struct lb_udp_mtu *mtu;
+
+	if (!shared->mtus_until_ns || bpf_ktime_get_coarse_ns() > shared->mtus_until_ns)
+		return false;
+	mtu = bpf_map_lookup_elem(&lb_udp_mtus, peer);
+	return mtu && bytes > mtu->bytes && bpf_ktime_get_coarse_ns() < mtu->until_ns;
+}
+
+/*
+ * Finds the way for <p>, which has come by <ifindex>, to the peer of <to>. Returns the enum
+ * lb_udp_left. A datagram that does not come by the way to its sender is for the stack to judge:
+ * rp_filter, a rule for its interface or a route by marks may concern it. Not static: the verifier
+ * checks it once.
+ */
+__noinline int udp_route(const struct udp_packet *p, __u32 ifindex, const struct lb_udp_key *to,
+			 struct lb_nat_route *ret)
+{
+	const struct lb_udp_shared *shared = udp_element_of(&lb_udp_shared, 0);
+	__u32 left, bytes;
+
+	if (!p || !to || !ret || !shared)
+		return LB_UDP_LEFT_ROUTE;
+	if (lb_ip_is_mapped(to->peer) == p->ipv6)
+		return LB_UDP_LEFT_FAMILY;
+	left = udp_way_to(p->key.peer, ret);
+	if (left)
+		return left;
+	if (ret->ifindex != ifindex || to->variant)
+		return LB_UDP_LEFT_ROUTE;
+	left = udp_way_to(to->peer, ret);
+	if (left)
+		return left;
+	bytes = udp_ip_len(p) + sizeof(p->uh) + p->size;
+	if (bytes > ret->mtu || udp_is_too_big(shared, to->peer, bytes))
+		return LB_UDP_LEFT_SIZE;
+	return LB_UDP_LEFT_NONE;
+}
+
+#endif

@@ -1,0 +1,524 @@
+/* SPDX-License-Identifier: MIT */
+/* tc_udp, through tc_graft: what it makes of a datagram, and what it leaves to the stack. */
+#include "graft.h"
+
+#include <linux/pkt_cls.h>
+
+#include "host/route_table.h"
+#include "kernel/mapping.h"
+#include "kernel/udp/program.h"
+#include "packet.h"
+#include "udp/table.h"
+
+#define ENTRIES 64u
+#define ENTRY   5u
+#define EPOCH   (LB_UDP_GATE_EPOCH + 3)
+#define LO      1u
+#define MTU     1400u
+#define HOPS    61u
+#define DF      0x4000
+
+static struct lb_graft_table *grafts;
+static struct lb_udp_program *program;
+static struct lb_udp_table table;
+static struct lb_udp_flow *flow;
+static bool ipv6;
+
+/* The peer and this host, for each side. */
+static struct end peers[2], owns[2];
+
+static struct end end_of(uint8_t net, uint8_t host, uint16_t port)
+{
+	if (ipv6)
+		return (struct end){{0xfd, [7] = net, [15] = host}, port};
+	return (struct end){{[10] = 0xff, 0xff, 10, net, 0, host}, port};
+}
+
+static void set_way(unsigned int side, struct lb_nat_route value)
+{
+	struct lb_prefix_route w = {.prefix.bits = 128, .value = value};
+
+	memcpy(w.prefix.addr, peers[side].addr, sizeof(w.prefix.addr));
+	assert_int_equal(lb_udp_program_write_route(program, &w, false), 0);
+}
+
+/* Empties the table, and opens one flow. Each has other peers, so no learnt MTU stays. */
+static void open_flow(bool v6, uint32_t answers)
+{
+	static uint8_t host = 1;
+
+	sandbox_required();
+	ipv6 = v6;
+	memset(table.index, 0, 2 * table.meta->buckets * sizeof(*table.index));
+	lb_udp_clear(flow);
+	host++;
+	for (unsigned int d = 0; d < 2; d++) {
+		struct lb_udp_side *s = &flow->side[d];
+
+		peers[d] = end_of((uint8_t)(1 + d), host, d ? 5353 : 40000);
+		owns[d] = end_of((uint8_t)(1 + d), 1, d ? 20000 : 53);
+		memcpy(s->key.peer, peers[d].addr, 16);
+		memcpy(s->key.own, owns[d].addr, 16);
+		s->key.peer_port = htons(peers[d].port);
+		s->key.own_port = htons(owns[d].port);
+		s->gate = EPOCH;
+		assert_true(lb_udp_table_link(&table, d, ENTRY));
+		set_way(d, (struct lb_nat_route){LO, LB_GRAFT_HOP_PEER, MTU, 0});
+	}
+	flow->side[1].proof = LB_UDP_UNTRANSLATED;
+	flow->answers = answers;
+	lb_udp_set_stage(flow, LB_UDP_OPEN);
+}
+
+static size_t udp_at(void)
+{
+	return ETH_LEN + (ipv6 ? IP6_LEN : IP4_LEN);
+}
+
+static void seal_ipv4(struct frame_bytes *f)
+{
+	uint8_t *ip = f->b + ETH_LEN;
+
+	put16(ip + 10, 0);
+	put16(ip + 10, (uint16_t)~sum16(ip, (size_t)(ip[0] & 15) * 4, 0));
+}
+
+static struct frame_bytes datagram_of(const struct segment *s)
+{
+	size_t n = 8 + s->payload;
+	struct frame_bytes f = {};
+	uint8_t *ip = f.b + ETH_LEN, *udp = ip + build_ip(s, ip, n);
+	uint16_t check;
+
+	put16(f.b + 12, ipv6 ? 0x86dd : 0x0800);
+	if (!ipv6) {
+		ip[9] = IPPROTO_UDP;
+		seal_ipv4(&f);
+	} else if (!s->between_n) {
+		ip[6] = IPPROTO_UDP;
+	}
+	put16(udp, s->from.port);
+	put16(udp + 2, s->to.port);
+	put16(udp + 4, (uint16_t)n);
+	for (size_t i = 0; i < s->payload; i++)
+		udp[8 + i] = payload_byte(i);
+	check = (uint16_t)~sum16(udp, n, pseudo_sum(ipv6, ip, IPPROTO_UDP, n));
+	put16(udp + 6, check ? check : 0xffff);
+	f.n = (size_t)(udp - f.b) + n + s->padding;
+	return f;
+}
+
+static struct segment arriving(unsigned int side, size_t payload)
+{
+	return (struct segment){.ipv6 = ipv6,
+				.from = peers[side],
+				.to = owns[side],
+				.tos = 0xb9,
+				.ttl = 1,
+				.payload = payload};
+}
+
+static struct frame_bytes from(unsigned int side, size_t payload)
+{
+	const struct segment s = arriving(side, payload);
+
+	return datagram_of(&s);
+}
+
+/* What a socket would send for it. */
+static struct frame_bytes to(unsigned int side, size_t payload)
+{
+	return datagram_of(&(struct segment){.ipv6 = ipv6,
+					     .from = owns[side],
+					     .to = peers[side],
+					     .tos = 0xb9,
+					     .ttl = HOPS,
+					     .frag = DF,
+					     .payload = payload});
+}
+
+/* Runs tc_graft on <f> in place. Since Linux 6.11 the kernel also verifies CHECKSUM_COMPLETE. */
+static int run_gso(struct frame_bytes *f, uint32_t gso_size)
+{
+	static uint32_t flags = BPF_F_TEST_SKB_CHECKSUM_COMPLETE;
+	struct __sk_buff ctx = {.gso_size = gso_size};
+	LIBBPF_OPTS(bpf_test_run_opts, o, .data_in = f->b, .data_size_in = (uint32_t)f->n,
+		    .data_out = f->b, .data_size_out = sizeof(f->b), .ctx_in = &ctx,
+		    .ctx_size_in = sizeof(ctx), .flags = flags);
+	int err = bpf_prog_test_run_opts(grafts->load.prog_fd, &o);
+
+	if (err == -EINVAL && flags) {
+		o.flags = flags = 0;
+		err = bpf_prog_test_run_opts(grafts->load.prog_fd, &o);
+	}
+	assert_int_equal(err, 0);
+	assert_int_equal(o.data_size_out, f->n);
+	return (int)o.retval;
+}
+
+static void expect_forwarded(struct frame_bytes in, struct frame_bytes want)
+{
+	assert_int_equal(run_gso(&in, 0), TC_ACT_REDIRECT);
+	if (ipv6) { /* the flow label is the program's choice */
+		in.b[ETH_LEN + 1] &= 0xf0;
+		put16(in.b + ETH_LEN + 2, 0);
+	}
+	assert_memory_equal(in.b, want.b, in.n);
+}
+
+/* The packet goes up as it came, and the flow has not counted it. */
+static void expect_left_gso(struct frame_bytes in, uint32_t gso_size)
+{
+	const struct lb_udp_flow before = *flow;
+	struct frame_bytes out = in;
+
+	assert_int_equal(run_gso(&out, gso_size), TC_ACT_UNSPEC);
+	assert_memory_equal(out.b, in.b, in.n);
+	assert_int_equal(flow->state, before.state);
+	for (unsigned int d = 0; d < 2; d++) {
+		assert_int_equal(flow->side[d].datagrams, before.side[d].datagrams);
+		assert_int_equal(flow->side[d].last_ns, before.side[d].last_ns);
+	}
+}
+
+static void expect_left(struct frame_bytes in)
+{
+	expect_left_gso(in, 0);
+}
+
+static void expect_left_for(unsigned int side, size_t payload, enum lb_udp_left why)
+{
+	uint64_t before = lb_udp_program_count(program, why);
+
+	expect_left(from(side, payload));
+	assert_int_equal(flow->side[side].left, why);
+	assert_int_equal(lb_udp_program_count(program, why), before + 1);
+}
+
+#define EACH_FAMILY(answers) for (int v6 = 0; v6 < 2 && (open_flow(v6, answers), true); v6++)
+
+static void datagrams_leave_as_from_a_socket_and_are_counted(void **state)
+{
+	EACH_FAMILY(0)
+	{
+		for (unsigned int d = 0; d < 2; d++) {
+			expect_forwarded(from(d, 0), to(!d, 0));
+			expect_forwarded(from(d, 1), to(!d, 1));
+			expect_forwarded(from(d, 1200), to(!d, 1200));
+			assert_int_equal(flow->side[d].datagrams, 3);
+			assert_int_equal(flow->side[d].bytes, 1201);
+		}
+		assert_true(flow->first_ns);
+	}
+}
+
+static void a_padded_frame_counts_only_its_payload(void **state)
+{
+	struct segment s;
+
+	open_flow(false, 0);
+	s = arriving(0, 3);
+	s.padding = 15;
+	expect_forwarded(datagram_of(&s), to(1, 3));
+	assert_int_equal(flow->side[0].bytes, 3);
+}
+
+static void no_checksum_stays_none_and_ipv6_needs_one(void **state)
+{
+	EACH_FAMILY(0)
+	{
+		struct frame_bytes in = from(0, 10), want = to(1, 10);
+
+		put16(in.b + udp_at() + 6, 0);
+		put16(want.b + udp_at() + 6, 0);
+		if (ipv6)
+			expect_left(in);
+		else
+			expect_forwarded(in, want);
+	}
+}
+
+/* Adds <word> to the first two bytes of payload, in ones' complement, and mends the checksum. */
+static void add_to_payload(struct frame_bytes *f, uint16_t word)
+{
+	uint8_t *udp = f->b + udp_at();
+	uint16_t check = (uint16_t)sum16(udp + 6, 2, (uint16_t)~word);
+
+	put16(udp + 8, (uint16_t)sum16(udp + 8, 2, word));
+	put16(udp + 6, check);
+}
+
+static void a_checksum_of_zero_is_sent_as_ones(void **state)
+{
+	EACH_FAMILY(0)
+	{
+		struct frame_bytes in = from(0, 10), want = to(1, 10);
+		uint16_t word = get16(want.b + udp_at() + 6);
+
+		add_to_payload(&in, word);
+		add_to_payload(&want, word);
+		assert_int_equal(get16(want.b + udp_at() + 6), 0xffff);
+		expect_forwarded(in, want);
+	}
+}
+
+static void a_wrong_checksum_stays_wrong(void **state)
+{
+	EACH_FAMILY(0)
+	{
+		struct frame_bytes in = from(0, 10), want = to(1, 10);
+
+		in.b[in.n - 1] ^= 0x40;
+		want.b[want.n - 1] ^= 0x40;
+		expect_forwarded(in, want);
+	}
+}
+
+static void unusual_and_damaged_packets_go_up(void **state)
+{
+	static const uint8_t options[8] = {1, 1, 1, 1, 1, 1, 1, 1},
+			     header[8] = {IPPROTO_UDP, 0, 1, 4};
+
+	EACH_FAMILY(0)
+	{
+		struct segment s = arriving(0, 100);
+		struct frame_bytes f;
+
+		s.between = ipv6 ? header : options;
+		s.between_n = 8;
+		s.next = IPPROTO_DSTOPTS;
+		expect_left(datagram_of(&s));
+		f = from(0, 100);
+		f.n--;
+		expect_left(f);
+		f = from(0, 100);
+		put16(f.b + udp_at() + 4, 50);
+		expect_left(f);
+		f = from(0, 100);
+		f.b[0] = 2; /* for another host */
+		expect_left(f);
+	}
+}
+
+static void fragments_and_a_wrong_ip_checksum_go_up(void **state)
+{
+	struct frame_bytes f;
+	struct segment s;
+
+	open_flow(false, 0);
+	s = arriving(0, 96);
+	s.frag = 0x2000;
+	expect_left(datagram_of(&s));
+	s.frag = 13;
+	expect_left(datagram_of(&s));
+	f = from(0, 96);
+	f.b[ETH_LEN + 10] ^= 1;
+	expect_left(f);
+}
+
+static void a_route_that_the_program_cannot_follow_leaves_both_directions(void **state)
+{
+	static const struct {
+		struct lb_nat_route way;
+		enum lb_udp_left why;
+	} cases[] = {
+		{{0, 0, MTU, LB_NAT_ROUTE_OPEN}, LB_UDP_LEFT_ROUTE},
+		{{LO, 0, MTU, LB_NAT_ROUTE_CLOSED}, LB_UDP_LEFT_ROUTE},
+		{{LO, 0, MTU, LB_NAT_ROUTE_ASK}, LB_UDP_LEFT_ROUTE},
+		{{LO, 0, MTU, LB_NAT_ROUTE_IPSEC}, LB_UDP_LEFT_IPSEC},
+		{{LO, 0, MTU, LB_NAT_ROUTE_BRIDGE}, LB_UDP_LEFT_BRIDGE},
+	};
+
+	EACH_FAMILY(0)
+	{
+		for (size_t i = 0; i < LB_ARRAY_SIZE(cases); i++) {
+			set_way(1, cases[i].way);
+			expect_left_for(0, 10, cases[i].why);
+			expect_left_for(1, 10, cases[i].why);
+		}
+		set_way(1, (struct lb_nat_route){LO + 1, 0, MTU, 0});
+		expect_left_for(1, 10, LB_UDP_LEFT_ROUTE);
+		expect_forwarded(from(0, 10), to(1, 10));
+		flow->side[1].key.peer[2] ^= LB_MAPPED_WORD;
+		flow->side[1].key.peer[0] = flow->side[1].key.peer[1] = 0;
+		expect_left_for(0, 10, LB_UDP_LEFT_FAMILY);
+	}
+}
+
+/* The message of a router that cannot forward packets above <mtu> to the peer of <side>. */
+static struct frame_bytes too_big(unsigned int side, uint16_t mtu)
+{
+	struct frame_bytes f = from(side, 100), quoted = to(side, 1200);
+	uint8_t *icmp = f.b + udp_at();
+
+	f.b[ETH_LEN + (ipv6 ? 6 : 9)] = ipv6 ? IPPROTO_ICMPV6 : IPPROTO_ICMP;
+	put16(icmp, ipv6 ? 0x0200 : 0x0304);
+	put32(icmp + 4, mtu);
+	memcpy(icmp + 8, quoted.b + ETH_LEN, 100);
+	return f;
+}
+
+static void a_datagram_above_the_mtu_of_route_or_path_goes_up(void **state)
+{
+	EACH_FAMILY(0)
+	{
+		size_t headers = udp_at() - ETH_LEN + 8;
+
+		expect_forwarded(from(0, MTU - headers), to(1, MTU - headers));
+		expect_left_for(0, MTU - headers + 1, LB_UDP_LEFT_SIZE);
+		expect_left(too_big(1, 1300));
+		expect_left(too_big(1, 1350));
+		expect_forwarded(from(0, 1300 - headers), to(1, 1300 - headers));
+		expect_left_for(0, 1300 - headers + 1, LB_UDP_LEFT_SIZE);
+		expect_forwarded(from(1, MTU - headers), to(0, MTU - headers));
+	}
+}
+
+static void joined_datagrams_count_singly_and_a_list_goes_up(void **state)
+{
+	EACH_FAMILY(1)
+	{
+		struct frame_bytes f = from(0, 2500);
+		uint32_t pseudo = pseudo_sum(ipv6, f.b + ETH_LEN, IPPROTO_UDP, 2508);
+
+		expect_left_gso(f, 1000);
+		put16(f.b + udp_at() + 6, (uint16_t)sum16(NULL, 0, pseudo));
+		expect_left_gso(f, MTU);
+		assert_int_equal(run_gso(&f, 1000), TC_ACT_REDIRECT);
+		assert_int_equal(flow->side[0].datagrams, 3);
+		assert_int_equal(flow->side[0].bytes, 2500);
+		assert_int_equal((uint32_t)flow->state, 3);
+	}
+}
+
+static void a_closed_gate_counts_what_waits(void **state)
+{
+	open_flow(false, 0);
+	flow->side[0].gate = EPOCH - 1;
+	expect_left_for(0, 10, LB_UDP_LEFT_GATE);
+	expect_left_for(0, 10, LB_UDP_LEFT_GATE);
+	assert_int_equal(flow->side[0].gate, 2);
+	expect_forwarded(from(1, 10), to(0, 10));
+}
+
+static void without_a_proof_questions_wait_for_an_answer(void **state)
+{
+	open_flow(false, 0);
+	flow->side[1].proof = LB_UDP_UNSHARED;
+	expect_left_for(0, 10, LB_UDP_LEFT_GATE);
+	assert_int_equal(flow->side[0].gate, 1);
+	expect_forwarded(from(1, 10), to(0, 10));
+	flow->side[0].gate = EPOCH;
+	expect_forwarded(from(0, 10), to(1, 10));
+}
+
+static void expect_entry(void *arg, uint32_t entry)
+{
+	assert_int_equal(entry, ENTRY);
+}
+
+static void the_last_answer_ends_the_flow_and_is_reported(void **state)
+{
+	struct lb_udp_shared *shared = lb_udp_program_shared(program);
+
+	EACH_FAMILY(2)
+	{
+		uint64_t hash = lb_udp_hash(&flow->side[0].key, table.meta->secret);
+
+		shared->polls = (uint32_t)v6;
+		expect_forwarded(from(0, 10), to(1, 10));
+		expect_forwarded(from(1, 10), to(0, 10));
+		assert_int_equal(lb_udp_program_consume(program, expect_entry, NULL), 0);
+		expect_forwarded(from(1, 10), to(0, 10));
+		assert_int_equal(lb_udp_stage_of(flow->state), LB_UDP_ANSWERED);
+		assert_true(shared->polls);
+		expect_forwarded(from(1, 10), to(0, 10));
+		/* The second record is the wakeup. */
+		assert_int_equal(lb_udp_program_consume(program, expect_entry, NULL), v6 ? 1 : 2);
+		expect_left(from(0, 10));
+		assert_int_equal(*lb_udp_stray_of(shared, hash), lb_udp_tag(hash));
+		lb_udp_clear(flow);
+		expect_left(from(1, 10));
+	}
+}
+
+static void the_next_program_adopts_the_pinned_table_until_it_is_removed(void **state)
+{
+	struct lb_udp_program *next;
+	int fds[LB_UDP_MAP_MAX_];
+	char detail[256];
+
+	open_flow(false, 0);
+	assert_int_equal(lb_udp_program_find(grafts, fds), 0);
+	assert_int_equal(lb_udp_program_open(&next, grafts, 1, 1, fds, detail, sizeof(detail)), 0);
+	assert_int_equal(lb_map_info(lb_udp_program_map_fd(next, LB_UDP_MAP_FLOWS)).id,
+			 lb_map_info(lb_udp_program_map_fd(program, LB_UDP_MAP_FLOWS)).id);
+	lb_udp_program_close(&next);
+	assert_int_equal(lb_udp_program_open(&next, grafts, 1, 1, (int[]){fds[1], fds[0], fds[2]},
+					     detail, sizeof(detail)),
+			 -ESTALE);
+	for (int i = 0; i < LB_UDP_MAP_MAX_; i++)
+		close(fds[i]);
+	expect_forwarded(from(0, 10), to(1, 10));
+	lb_udp_program_remove(grafts);
+	expect_left(from(0, 10));
+	assert_int_equal(lb_udp_program_find(grafts, fds), -ENOENT);
+}
+
+static void *map(enum lb_udp_map which)
+{
+	const struct bpf_map_info info = lb_map_info(lb_udp_program_map_fd(program, which));
+	void *memory = NULL;
+
+	assert_int_equal(lb_mapping_open(lb_udp_program_map_fd(program, which), info.max_entries,
+					 info.value_size, &memory),
+			 0);
+	return memory;
+}
+
+static int load(void **state)
+{
+	char detail[256];
+
+	if (sandbox_enter(state) || sandbox_missing[0])
+		return 0;
+	grafts = open_or_fail();
+	if (lb_udp_program_open(&program, grafts, ENTRIES, lb_udp_table_buckets(ENTRIES), NULL,
+				detail, sizeof(detail)))
+		fail_msg("%s", detail);
+	table = (struct lb_udp_table){map(LB_UDP_MAP_META), map(LB_UDP_MAP_INDEX),
+				      map(LB_UDP_MAP_FLOWS)};
+	flow = &table.flows[ENTRY];
+	table.meta->epoch = EPOCH;
+	memset(lb_udp_program_shared(program)->hop_limit, HOPS, 2);
+	return lb_udp_table_format(&table, ENTRIES) || lb_udp_program_start(program);
+}
+
+static int unload(void **state)
+{
+	lb_udp_program_close(&program);
+	lb_graft_table_close(grafts, false);
+	return 0;
+}
+
+int main(void)
+{
+	const struct CMUnitTest tests[] = {
+		cmocka_unit_test(datagrams_leave_as_from_a_socket_and_are_counted),
+		cmocka_unit_test(a_padded_frame_counts_only_its_payload),
+		cmocka_unit_test(no_checksum_stays_none_and_ipv6_needs_one),
+		cmocka_unit_test(a_checksum_of_zero_is_sent_as_ones),
+		cmocka_unit_test(a_wrong_checksum_stays_wrong),
+		cmocka_unit_test(unusual_and_damaged_packets_go_up),
+		cmocka_unit_test(fragments_and_a_wrong_ip_checksum_go_up),
+		cmocka_unit_test(a_route_that_the_program_cannot_follow_leaves_both_directions),
+		cmocka_unit_test(a_datagram_above_the_mtu_of_route_or_path_goes_up),
+		cmocka_unit_test(joined_datagrams_count_singly_and_a_list_goes_up),
+		cmocka_unit_test(a_closed_gate_counts_what_waits),
+		cmocka_unit_test(without_a_proof_questions_wait_for_an_answer),
+		cmocka_unit_test(the_last_answer_ends_the_flow_and_is_reported),
+		cmocka_unit_test(the_next_program_adopts_the_pinned_table_until_it_is_removed),
+	};
+
+	return cmocka_run_group_tests(tests, load, unload);
+}

@@ -1,0 +1,266 @@
+/* SPDX-License-Identifier: MIT */
+/* See program.h. */
+#include "kernel/udp/program.h"
+
+#include <errno.h>
+#include <stdio.h>
+#include <stdlib.h>
+#include <string.h>
+#include <unistd.h>
+
+#include <bpf/bpf.h>
+
+#include <lb/nat_route.h>
+
+#include "base/cleanup.h"
+#include "host/route_table.h"
+#include "kernel/graft/table.h"
+#include "kernel/libbpf_log.h"
+#include "kernel/mapping.h"
+#include "kernel/object.h"
+#include "kernel/pin.h"
+#include "tc_udp.skel.h"
+
+#define HOOK "lb_graft_udp"
+/* A record of the ring has a header of 8 bytes, and is padded to 8. */
+#define RING_RECORDS (LB_UDP_RING_BYTES / 16)
+
+struct lb_udp_program {
+	struct tc_udp *skel;
+	struct lb_graft_table *grafts;
+	struct lb_udp_shared *shared;
+	struct ring_buffer *ring;
+	/* During lb_udp_program_consume(). */
+	void (*fn)(void *arg, uint32_t entry);
+	void *arg;
+	uint32_t consumed;
+};
+
+static const char *const names[LB_UDP_MAP_MAX_] = {
+	[LB_UDP_MAP_INDEX] = "lb_udp_index",
+	[LB_UDP_MAP_FLOWS] = "lb_udp_flows",
+	[LB_UDP_MAP_META] = "lb_udp_meta",
+};
+
+static struct bpf_map *program_map_of(const struct lb_udp_program *p, enum lb_udp_map which)
+{
+	return bpf_object__find_map_by_name(p->skel->obj, names[which]);
+}
+
+int lb_udp_program_map_fd(const struct lb_udp_program *p, enum lb_udp_map which)
+{
+	return bpf_map__fd(program_map_of(p, which));
+}
+
+/* --- pins ------------------------------------------------------------------------------------- */
+
+int lb_udp_program_find(const struct lb_graft_table *t, int fds[LB_UDP_MAP_MAX_])
+{
+	int dir_fd = lb_graft_table_pins_fd(t, false);
+
+	for (int i = 0; i < LB_UDP_MAP_MAX_; i++) {
+		int fd = dir_fd < 0 ? -ENOENT : lb_pin_get(dir_fd, names[i]);
+
+		if (fd < 0) {
+			while (i--)
+				close(fds[i]);
+			return fd;
+		}
+		fds[i] = fd;
+	}
+	return 0;
+}
+
+static void program_unpin(const struct lb_graft_table *t)
+{
+	int dir_fd = lb_graft_table_pins_fd(t, false);
+
+	for (int i = LB_UDP_MAP_MAX_; dir_fd >= 0 && i--;)
+		unlinkat(dir_fd, names[i], 0);
+}
+
+static int program_pin(const struct lb_udp_program *p, char *detail, size_t size)
+{
+	int dir_fd = lb_graft_table_pins_fd(p->grafts, false), err = 0;
+
+	program_unpin(p->grafts);
+	for (int i = 0; i < LB_UDP_MAP_MAX_ && dir_fd >= 0 && !err; i++)
+		err = lb_pin_put(dir_fd, names[i], lb_udp_program_map_fd(p, i));
+	if (err) {
+		snprintf(detail, size, "cannot pin the table of UDP flows: %s", strerror(-err));
+		program_unpin(p->grafts);
+	}
+	return err;
+}
+
+void lb_udp_program_remove(const struct lb_graft_table *t)
+{
+	for (uint32_t i = 0; i < LB_UDP_PROGRAM_MAX_; i++)
+		bpf_map_delete_elem(lb_graft_table_map_fd(t, HOOK), &i);
+	program_unpin(t);
+}
+
+/* --- loading ---------------------------------------------------------------------------------- */
+
+/* Takes tc_graft's maps. The program does not use all that its headers declare. */
+static int program_share_maps(const struct lb_udp_program *p)
+{
+	struct bpf_map *map;
+	int err = 0;
+
+	bpf_object__for_each_map(map, p->skel->obj)
+	{
+		int fd = lb_graft_table_map_fd(p->grafts, bpf_map__name(map));
+
+		if (fd >= 0 && !err)
+			err = bpf_map__reuse_fd(map, fd);
+	}
+	return err;
+}
+
+static int program_adopt(const struct lb_udp_program *p, const int *adopted)
+{
+	int err = 0;
+
+	for (int i = 0; i < LB_UDP_MAP_MAX_ && !err; i++) {
+		const struct bpf_map_info info = lb_map_info(adopted[i]);
+		struct bpf_map *map = program_map_of(p, i);
+
+		if (info.type != bpf_map__type(map) || info.map_flags != bpf_map__map_flags(map) ||
+		    info.value_size != bpf_map__value_size(map))
+			return -ESTALE;
+		err = bpf_map__reuse_fd(map, adopted[i]);
+	}
+	return err;
+}
+
+static int program_set_sizes(const struct lb_udp_program *p, uint32_t entries, uint32_t buckets)
+{
+	int err = bpf_map__set_max_entries(p->skel->maps.lb_udp_flows, entries);
+
+	return err ? err : bpf_map__set_max_entries(p->skel->maps.lb_udp_index, 2 * buckets);
+}
+
+static int program_on_record(void *arg, void *record, size_t size)
+{
+	struct lb_udp_program *p = arg;
+
+	p->fn(p->arg, *(const uint32_t *)record);
+	return ++p->consumed < RING_RECORDS ? 0 : -EAGAIN;
+}
+
+static int program_load(struct lb_udp_program *p, char *detail, size_t size)
+{
+	int err = program_share_maps(p);
+
+	if (!err)
+		err = lb_object_load(p->skel->skeleton, detail, size);
+	if (!err)
+		err = lb_mapping_open(bpf_map__fd(p->skel->maps.lb_udp_shared), 1,
+				      sizeof(*p->shared), (void **)&p->shared);
+	if (err)
+		return err;
+	p->ring = ring_buffer__new(bpf_map__fd(p->skel->maps.lb_udp_ring), program_on_record, p,
+				   NULL);
+	return p->ring ? 0 : -errno;
+}
+
+int lb_udp_program_open(struct lb_udp_program **ret, struct lb_graft_table *t, uint32_t entries,
+			uint32_t buckets, const int *adopted, char *detail, size_t size)
+{
+	LB_AUTO(lb_udp_program_close) struct lb_udp_program *p = calloc(1, sizeof(*p));
+	int err = -ENOMEM;
+
+	detail[0] = '\0';
+	lb_libbpf_log_start();
+	if (p) {
+		p->grafts = t;
+		p->skel = tc_udp__open();
+	}
+	if (p && p->skel)
+		err = adopted ? program_adopt(p, adopted) : program_set_sizes(p, entries, buckets);
+	if (!err)
+		err = program_load(p, detail, size);
+	if (!err && !adopted)
+		err = program_pin(p, detail, size);
+	if (err) {
+		lb_object_explain("tc_udp", err, detail, size);
+		return err;
+	}
+	*ret = LB_TAKE_PTR(p);
+	return 0;
+}
+
+void lb_udp_program_close(struct lb_udp_program **pp)
+{
+	struct lb_udp_program *p = LB_TAKE_PTR(*pp);
+
+	if (!p)
+		return;
+	ring_buffer__free(p->ring);
+	lb_mapping_close(p->shared, 1, sizeof(*p->shared));
+	tc_udp__destroy(p->skel);
+	free(p);
+}
+
+/* --- in service ------------------------------------------------------------------------------- */
+
+int lb_udp_program_fd(const struct lb_udp_program *p, enum lb_udp_entry_point which)
+{
+	return bpf_program__fd(which == LB_UDP_PROGRAM_ICMP ? p->skel->progs.tc_udp_icmp
+							    : p->skel->progs.tc_udp);
+}
+
+int lb_udp_program_start(struct lb_udp_program *p)
+{
+	int err = 0;
+
+	for (uint32_t i = 0; i < LB_UDP_PROGRAM_MAX_ && !err; i++) {
+		int fd = lb_udp_program_fd(p, i);
+
+		err = bpf_map_update_elem(lb_graft_table_map_fd(p->grafts, HOOK), &i, &fd, BPF_ANY);
+	}
+	return err;
+}
+
+struct lb_udp_shared *lb_udp_program_shared(const struct lb_udp_program *p)
+{
+	return p->shared;
+}
+
+struct lb_host *lb_udp_program_host(const struct lb_udp_program *p)
+{
+	return lb_graft_table_host(p->grafts);
+}
+
+int lb_udp_program_ring_fd(const struct lb_udp_program *p)
+{
+	return bpf_map__fd(p->skel->maps.lb_udp_ring);
+}
+
+uint32_t lb_udp_program_consume(struct lb_udp_program *p, void (*fn)(void *arg, uint32_t entry),
+				void *arg)
+{
+	p->fn = fn;
+	p->arg = arg;
+	p->consumed = 0;
+	(void)ring_buffer__consume(p->ring);
+	return p->consumed;
+}
+
+int lb_udp_program_write_route(void *program, const struct lb_prefix_route *w, bool remove)
+{
+	const struct lb_udp_program *p = program;
+	int fd = bpf_map__fd(p->skel->maps.lb_udp_ways);
+
+	return remove ? bpf_map_delete_elem(fd, &w->prefix)
+		      : bpf_map_update_elem(fd, &w->prefix, &w->value, BPF_ANY);
+}
+
+uint64_t lb_udp_program_count(const struct lb_udp_program *p, enum lb_udp_left which)
+{
+	uint64_t sum = 0;
+
+	(void)lb_object_sum(bpf_map__fd(p->skel->maps.lb_udp_counts), which, &sum, 1);
+	return sum;
+}
