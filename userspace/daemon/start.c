@@ -137,6 +137,11 @@ static bool start_asks_for(const struct lb_config *config, enum lb_carrier_id pa
 	return false;
 }
 
+static bool start_asks_for_graft(const struct lb_config *config)
+{
+	return start_asks_for(config, LB_CARRIER_GRAFT) || lb_service_udp_asks_for_graft(config);
+}
+
 static uint32_t start_count_buckets(const struct lb_service *s)
 {
 	return lb_bandwidth_limit_count(s->rules, s->rules_count, s->limits.fds.max);
@@ -204,7 +209,7 @@ static void start_open_graft(struct start *start)
 	const struct lb_graft_table_opts opts = {
 		.instance = s->name,
 		.entries = s->config->graft.max_flows,
-		.create = start_asks_for(s->config, LB_CARRIER_GRAFT),
+		.create = start_asks_for_graft(s->config),
 		.beside = start->takeover,
 		.root_fd = lb_takeover_take(start->takeover, LB_TAKEOVER_PINS_ROOT),
 		.dir_fd = lb_takeover_take(start->takeover, LB_TAKEOVER_PINS),
@@ -287,7 +292,7 @@ static void start_log_missing(const struct lb_service *s)
 	const struct lb_graft_table_report *graft = &s->graft_report;
 	const struct lb_sockmap_tables_report *sockmap = &s->kernel_report;
 	bool no_sockmap = start_asks_for(s->config, LB_CARRIER_SOCKMAP) && !s->kernel;
-	bool no_graft = start_asks_for(s->config, LB_CARRIER_GRAFT) && !s->graft_table;
+	bool no_graft = start_asks_for_graft(s->config) && !s->graft_table;
 	bool both = no_sockmap && no_graft;
 
 	if (both && graft->why == sockmap->why)

@@ -6,6 +6,7 @@
 
 #include "base/log.h"
 #include "base/plural.h"
+#include "rule/paths.h"
 #include "service/instance.h"
 #include "udp/adopt.h"
 #include "udp/store.h"
@@ -20,11 +21,31 @@ static bool udp_is_wanted(const struct lb_config *config)
 	return false;
 }
 
+bool lb_service_udp_asks_for_graft(const struct lb_config *config)
+{
+	for (size_t i = 0; i < config->rules_count; i++)
+		if (lb_config_is_udp(&config->rules[i]) &&
+		    !lb_rule_why_not(&config->rules[i], LB_CARRIER_GRAFT))
+			return true;
+	return false;
+}
+
+/* Why the table gets no program. A rule of a later reload may ask for one. */
+static enum lb_why udp_why_no_program(const struct lb_service *s, const struct lb_config *config)
+{
+	if (!s->graft_table && s->graft_report.why != LB_WHY_CONFIGURED)
+		return s->graft_report.why;
+	return s->graft_table && lb_service_udp_asks_for_graft(config) ? LB_WHY_NONE
+								       : LB_WHY_NOT_OPENED;
+}
+
 static int udp_open(struct lb_service *s, const struct lb_config *config, bool fresh, int handed_fd)
 {
 	const struct lb_udp_store_opts opts = {
 		.entries = udp_is_wanted(config) ? s->first->udp.max_flows : 0,
 		.dir_fd = lb_instance_dir(s->instance),
+		.grafts = s->graft_table,
+		.why = udp_why_no_program(s, config),
 		.fresh = fresh,
 		.handed_fd = handed_fd,
 	};
@@ -70,6 +91,8 @@ int lb_service_run_udp(struct lb_service *s)
 	if (!s->udp_store || env->udp)
 		return 0;
 	opts.table = s->udp_store->table;
+	opts.program = s->udp_store->program;
+	opts.why = s->udp_store->why;
 	opts.paused = !s->udp_store->is_claimed;
 	err = lb_udp_new(&udp, &opts);
 	__atomic_store_n(&env->udp, udp, __ATOMIC_RELEASE);

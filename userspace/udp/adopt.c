@@ -15,9 +15,9 @@
 #include "base/clock.h"
 #include "limits/client_connection_limit.h"
 #include "limits/rule_limit.h"
-#include "rule/paths.h"
 #include "rule/sticky.h"
 #include "udp/internal.h"
+#include "udp/offload.h"
 
 #define NS_PER_MS 1000000ull
 /* The first visits are spread over this time, so that no iteration has all of them. */
@@ -188,7 +188,7 @@ static void adopt_enter(struct lb_udp_entry *e, const struct owner *o)
 	lb_rule_limit_adopt(e->rule->limit);
 	e->has_client_slot = limit && lb_client_connection_limit_adopt(limit, &client);
 	e->sticky = lb_rule_hold_client(e->rule, &client, e->backend);
-	e->why = lb_rule_why_not(e->rule->config, LB_CARRIER_GRAFT);
+	lb_udp_offload_note_path(e, false);
 	lb_account_open(e->udp->opts.account, e->rule, 1);
 	lb_udp_watch(e);
 }
@@ -292,6 +292,7 @@ void lb_udp_pause(struct lb_udp *u)
 void lb_udp_resume(struct lb_udp *u)
 {
 	u->paused = false;
+	lb_udp_offload_start(u);
 	lb_udp_ports_pause(u->ports, false);
 	lb_udp_sweep(u);
 	lb_list_for_each (node, &u->listeners)

@@ -15,9 +15,9 @@
 #include "limits/client_connection_limit.h"
 #include "limits/rate_limit.h"
 #include "limits/rule_limit.h"
-#include "rule/paths.h"
 #include "rule/sticky.h"
 #include "udp/internal.h"
+#include "udp/offload.h"
 
 /* Most backends that a client passes because they have no port or route for it. */
 #define PASSED_MAX 64u
@@ -270,8 +270,7 @@ static struct lb_udp_entry *begin_open(struct begin *b, struct lb_udp_history **
 	e->sticky = b->sticky;
 	e->history = LB_TAKE_PTR(*history);
 	e->has_client_slot = b->has_client_slot;
-	e->carrier = LB_CARRIER_RELAY;
-	e->why = lb_rule_why_not(e->rule->config, LB_CARRIER_GRAFT);
+	lb_udp_offload_begin(e);
 	__atomic_fetch_add(&e->backend->counts.connections, 1, __ATOMIC_RELAXED);
 	lb_udp_set_stage(lb_udp_flow_of(e), LB_UDP_OPEN);
 	lb_udp_watch(e);
@@ -397,6 +396,7 @@ struct lb_udp_entry *lb_udp_move(struct lb_udp_entry *e)
 	lb_udp_rest(e);
 	to = lb_udp_flow_of(b.entry);
 	to->begin_ns = from->begin_ns;
+	to->side[LB_LEG_CLIENT].seen = from->side[LB_LEG_CLIENT].seen;
 	to->side[LB_LEG_CLIENT].bytes = from->counted_bytes[LB_LEG_CLIENT];
 	to->side[LB_LEG_CLIENT].datagrams = from->counted_datagrams[LB_LEG_CLIENT];
 	to->counted_bytes[LB_LEG_CLIENT] = from->counted_bytes[LB_LEG_CLIENT];

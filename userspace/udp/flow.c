@@ -13,6 +13,7 @@
 #include "limits/rule_limit.h"
 #include "rule/sticky.h"
 #include "udp/internal.h"
+#include "udp/offload.h"
 
 #define VISIT_MS  1000u
 #define NS_PER_MS 1000000ull
@@ -95,17 +96,23 @@ void lb_udp_account(struct lb_udp_entry *e)
 {
 	struct lb_counters *counters = lb_account_of(e->udp->opts.account, e->rule);
 	struct lb_udp_flow *f = lb_udp_flow_of(e);
-	uint64_t moved[2];
+	uint64_t relayed[2], forwarded[2], all = 0;
 
 	for (unsigned int d = 0; d < 2; d++) {
 		uint64_t datagrams = flow_read(&f->side[d].datagrams) - f->counted_datagrams[d];
+		uint64_t bytes = flow_read(&f->side[d].bytes) - f->counted_bytes[d];
 
-		moved[d] = flow_read(&f->side[d].bytes) - f->counted_bytes[d];
-		f->counted_bytes[d] += moved[d];
+		relayed[d] = MIN(bytes, f->side[d].relayed);
+		forwarded[d] = bytes - relayed[d];
+		f->side[d].relayed = 0;
+		f->counted_bytes[d] += bytes;
+		all += datagrams;
 		f->counted_datagrams[d] += datagrams;
 		lb_count(&counters->datagrams[d], datagrams);
 	}
-	lb_account_bytes(e->udp->opts.account, e->rule, e->backend, e->carrier, moved);
+	lb_account_bytes(e->udp->opts.account, e->rule, e->backend, LB_CARRIER_RELAY, relayed);
+	lb_account_bytes(e->udp->opts.account, e->rule, e->backend, LB_CARRIER_GRAFT, forwarded);
+	lb_udp_offload_note_path(e, all);
 	if (!flow_read(&f->first_ns))
 		return;
 	if (!e->answered)
@@ -257,6 +264,7 @@ static void flow_visit(struct lb_udp_entry *e)
 		return;
 	}
 	lb_udp_account(e);
+	lb_udp_offload_visit(e);
 	lb_timer_start(e->udp->loop, &e->timer, ms);
 }
 

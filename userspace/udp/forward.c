@@ -6,6 +6,7 @@
 
 #include "base/cleanup.h"
 #include "udp/internal.h"
+#include "udp/offload.h"
 
 /* The tag of a queued question is its flow's generation plus its entry. */
 #define TAG_OF_ANSWERS UINT64_MAX
@@ -28,7 +29,7 @@ static void forward_drop(struct lb_udp *u, enum lb_udp_drop why, const struct lb
 
 static void forward_on_flush(struct lb_task *t)
 {
-	lb_udp_io_flush(lb_container_of(t, struct lb_udp, flush)->io);
+	lb_udp_offload_flush(lb_container_of(t, struct lb_udp, flush));
 }
 
 /* Datagrams of all sockets leave at the end of the iteration, so that few calls send them. */
@@ -51,9 +52,12 @@ static enum lb_udp_verdict forward_note(struct lb_udp_entry *e, unsigned int sid
 	do
 		verdict = lb_udp_pass(f, lb_udp_state(f), side, count);
 	while (verdict == LB_UDP_MISSED && lb_udp_takes(lb_udp_state(f), side));
-	if (verdict != LB_UDP_MISSED)
-		lb_udp_count(f, side, again ? 0 : count, again ? 0 : m->bytes, m->size,
-			     lb_loop_now_ns(e->udp->loop));
+	if (verdict == LB_UDP_MISSED)
+		return verdict;
+	lb_udp_count(f, side, again ? 0 : count, again ? 0 : m->bytes, m->size,
+		     lb_loop_now_ns(e->udp->loop));
+	if (!again)
+		lb_udp_offload_passed(e, side, m);
 	return verdict;
 }
 
@@ -122,6 +126,8 @@ void lb_udp_on_listener(struct lb_watch *w, uint32_t events)
 	if (lb_udp_listener_waits(l))
 		return;
 	count = lb_udp_io_receive(l->udp->io, l->socket, batch);
+	/* A client that has its answer must not be refused because its flow still counts. */
+	lb_udp_offload_collect(l->udp);
 	for (const struct lb_udp_message *m = batch; m < batch + count; m++) {
 		if (!m->own.sa.sa_family || forward_is_own(l->udp, m)) {
 			forward_drop(l->udp, LB_UDP_DROP_ADDRESS, m);

@@ -59,9 +59,11 @@ struct lb_udp_entry {
 	struct lb_backend *backend;
 	struct lb_sticky_client *sticky;
 	struct lb_udp_history *history; /* NULL: no backend has failed it */
+	uint64_t renew_ms;              /* when its entries in conntrack are due */
 	enum lb_carrier_id carrier;
 	enum lb_why why;
 	bool is_open;         /* from lb_udp_watch() until its port rests */
+	bool opening[2];      /* the gate of that side is in lb_udp_offload.opening */
 	bool has_client_slot; /* `client_connection_limit` counts it */
 	bool answered;        /* the first answer is counted */
 	bool served;          /* the backend has answered, or has long enough not refused */
@@ -89,6 +91,7 @@ struct lb_udp {
 	struct lb_udp_opts opts;
 	struct lb_loop *loop;
 	bool paused; /* another daemon may write the table and read the sockets: see adopt.h */
+	struct lb_udp_offload *offload; /* NULL: the kernel forwards nothing */
 	struct lb_udp_io *io;
 	struct lb_task flush;
 	struct lb_udp_ports *ports;

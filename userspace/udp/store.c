@@ -11,9 +11,14 @@
 #include <sys/stat.h>
 #include <unistd.h>
 
+#include <linux/bpf.h>
+
 #include "base/cleanup.h"
 #include "base/log.h"
 #include "base/plural.h"
+#include "kernel/map_types.h"
+#include "kernel/mapping.h"
+#include "kernel/udp/program.h"
 
 #define NAME  "udp-flows"
 #define DRAFT "udp-flows.new"
@@ -88,6 +93,93 @@ static int store_open_file(struct lb_udp_store *s, uint32_t entries)
 	return lb_udp_table_file_make(&s->file, -1, entries);
 }
 
+/* --- the maps of the kernel's program --------------------------------------------------------- */
+
+static size_t store_bytes_of(const struct lb_udp_store *s, enum lb_udp_map which)
+{
+	const struct bpf_map_info info = lb_map_info(lb_udp_program_map_fd(s->program, which));
+
+	return (size_t)info.max_entries * info.value_size;
+}
+
+static int store_map(const struct lb_udp_store *s, enum lb_udp_map which, void *ret)
+{
+	return lb_mapping_open(lb_udp_program_map_fd(s->program, which), 1,
+			       store_bytes_of(s, which), ret);
+}
+
+static void store_close_maps(struct lb_udp_store *s)
+{
+	if (!s->program)
+		return;
+	lb_mapping_close(s->table.meta, 1, store_bytes_of(s, LB_UDP_MAP_META));
+	lb_mapping_close(s->table.index, 1, store_bytes_of(s, LB_UDP_MAP_INDEX));
+	lb_mapping_close(s->table.flows, 1, store_bytes_of(s, LB_UDP_MAP_FLOWS));
+	s->table = (struct lb_udp_table){0};
+	lb_udp_program_close(&s->program);
+}
+
+static bool store_maps_fit(const struct lb_udp_store *s)
+{
+	const struct lb_udp_meta *m = s->table.meta;
+
+	return m->abi == LB_UDP_ABI && m->used <= m->entries &&
+	       m->entries * sizeof(*s->table.flows) == store_bytes_of(s, LB_UDP_MAP_FLOWS) &&
+	       m->buckets == lb_udp_table_buckets(m->entries) &&
+	       2 * sizeof(*s->table.index) * m->buckets == store_bytes_of(s, LB_UDP_MAP_INDEX);
+}
+
+/* Loads the program with the maps <adopted>, or with new ones. Returns 0, or -errno after a message. */
+static int store_load(struct lb_udp_store *s, struct lb_graft_table *grafts, uint32_t entries,
+		      const int *adopted)
+{
+	char detail[256];
+	int err = lb_udp_program_open(&s->program, grafts, entries, lb_udp_table_buckets(entries),
+				      adopted, detail, sizeof(detail));
+
+	if (!err)
+		err = store_map(s, LB_UDP_MAP_META, &s->table.meta);
+	if (!err)
+		err = store_map(s, LB_UDP_MAP_INDEX, &s->table.index);
+	if (!err)
+		err = store_map(s, LB_UDP_MAP_FLOWS, &s->table.flows);
+	if (!err && !adopted)
+		err = lb_udp_table_format(&s->table, entries);
+	if (!err && !store_maps_fit(s))
+		err = -ESTALE;
+	if (!err)
+		return 0;
+	lb_warn("udp: %s: %s",
+		adopted ? "the flows of an earlier daemon are lost"
+			: "graft is not in service (load)",
+		*detail ? detail : strerror(-err));
+	store_close_maps(s);
+	return err;
+}
+
+/* Sets s->program, or else s->why. A table in a file is later than any in maps. */
+static void store_open_maps(struct lb_udp_store *s, const struct lb_udp_store_opts *opts,
+			    uint32_t entries)
+{
+	int fds[LB_UDP_MAP_MAX_];
+
+	s->grafts = opts->grafts;
+	if (s->grafts && !opts->fresh && !s->former.memory &&
+	    !lb_udp_program_find(s->grafts, fds)) {
+		if (!store_load(s, s->grafts, 0, fds) && entries &&
+		    entries != s->table.meta->entries)
+			lb_warn("udp.max_flows: the table of the previous daemon keeps its size of "
+				"%u",
+				s->table.meta->entries);
+		for (int i = 0; i < LB_UDP_MAP_MAX_; i++)
+			close(fds[i]);
+	}
+	if (!s->program && (opts->why || (entries && store_load(s, s->grafts, entries, NULL))))
+		s->why = opts->why ? opts->why : LB_WHY_LOAD;
+}
+
+/* --- the table -------------------------------------------------------------------------------- */
+
 static void store_touch(void *from, const void *to, int advice)
 {
 	char *page = (char *)from - (uintptr_t)from % (uintptr_t)getpagesize();
@@ -117,14 +209,16 @@ int lb_udp_store_open(struct lb_udp_store **ret, const struct lb_udp_store_opts 
 	if (!opts->fresh)
 		store_find_former(s, opts->handed_fd);
 	entries = store_choose_size(s, opts->entries);
-	if (!entries) {
+	store_open_maps(s, opts, entries);
+	if (!entries && !s->program) {
 		(void)lb_udp_store_unload(s->dir_fd);
 		return 0;
 	}
-	err = store_open_file(s, entries);
+	err = s->program ? 0 : store_open_file(s, entries);
 	if (err)
 		return err;
-	s->table = s->file.table;
+	if (!s->program)
+		s->table = s->file.table;
 	store_warm(&s->table, s->table.meta->used, MADV_POPULATE_READ);
 	if (s->former.memory) {
 		store_warm(&s->former.table, s->former.table.meta->used, MADV_POPULATE_READ);
@@ -155,6 +249,8 @@ void lb_udp_store_claim(struct lb_udp_store *s)
 		lb_warn("udp: flows will not outlive a crash: " NAME ": %s", strerror(errno));
 	else if (!s->is_draft && !store_has_name(s))
 		(void)lb_udp_store_unload(s->dir_fd);
+	if (s->grafts && !s->program)
+		lb_udp_program_remove(s->grafts);
 	s->is_claimed = true;
 }
 
@@ -176,6 +272,8 @@ bool lb_udp_store_unload(int dir_fd)
 
 void lb_udp_store_leave(struct lb_udp_store *s, bool keep)
 {
+	if (s->is_claimed && !keep && s->program)
+		lb_udp_program_remove(s->grafts);
 	if (s->is_claimed && !keep)
 		(void)lb_udp_store_unload(s->dir_fd);
 	s->is_claimed = s->is_draft = false;
@@ -190,6 +288,7 @@ void lb_udp_store_close(struct lb_udp_store **store)
 	if (s->is_draft)
 		(void)unlinkat(s->dir_fd, DRAFT, 0);
 	lb_udp_store_leave(s, false);
+	store_close_maps(s);
 	lb_udp_table_file_close(&s->file);
 	lb_udp_table_file_close(&s->former);
 	lb_cleanup_close(&s->dir_fd);

@@ -1,17 +1,21 @@
 /* SPDX-License-Identifier: MIT */
 /*
- * Decides where the table of UDP flows lives, and finds the one that an earlier daemon has left. A
- * file in the run directory outlives a daemon that is killed. A memfd is the last resort, and goes
+ * Decides where the table of UDP flows lives, and finds the one that an earlier daemon has left. The
+ * maps of the kernel's program come first. A file in the run directory outlives a daemon that is killed. A memfd is the last resort, and goes
  * to the next daemon in a takeover only. Main thread.
  */
 #ifndef LB_UDP_STORE_H
 #define LB_UDP_STORE_H
 
+#include "base/words.h"
 #include "udp/table_file.h"
 
 struct lb_udp_store {
 	struct lb_udp_table table;
-	struct lb_udp_table_file file; /* has <table> */
+	struct lb_udp_program *program; /* has <table>; NULL: <why> there is none */
+	enum lb_why why;
+	struct lb_graft_table *grafts; /* borrowed; may be NULL */
+	struct lb_udp_table_file file; /* has <table> without a program */
 	struct lb_udp_table_file
 		former; /* an earlier daemon's table, whose flows move to <table> */
 	int dir_fd;     /* the run directory; -1: there is none */
@@ -22,8 +26,10 @@ struct lb_udp_store {
 struct lb_udp_store_opts {
 	uint32_t entries; /* 0: only if an earlier daemon has left a table, and of its size */
 	int dir_fd;       /* borrowed; -1: there is no run directory */
-	bool fresh;       /* make an empty table, whatever an earlier daemon has left */
-	int handed_fd;    /* borrowed: lb_udp_store_fd() of the daemon that serves; -1: none */
+	struct lb_graft_table *grafts; /* borrowed; NULL: there is none */
+	enum lb_why why; /* no program is wanted or possible; pinned maps are still adopted */
+	bool fresh;      /* make an empty table, whatever an earlier daemon has left */
+	int handed_fd;   /* borrowed: lb_udp_store_fd() of the daemon that serves; -1: none */
 };
 
 /*

@@ -7,6 +7,7 @@
 #include "base/cleanup.h"
 #include "udp/adopt.h"
 #include "udp/internal.h"
+#include "udp/offload.h"
 
 int lb_udp_new(struct lb_udp **ret, const struct lb_udp_opts *opts)
 {
@@ -38,12 +39,16 @@ int lb_udp_new(struct lb_udp **ret, const struct lb_udp_opts *opts)
 	err = lb_udp_io_new(&u->io, lb_udp_on_unsent, u);
 	if (!err)
 		err = lb_udp_ports_new(&u->ports, &ports);
+	if (!err)
+		err = lb_udp_offload_new(u);
 	if (err)
 		return err;
 	/* An adoption keeps datagrams waiting, so its page faults come now. */
 	memset(u->entries, 0, opts->table.meta->used * sizeof(*u->entries));
 	if (opts->paused)
 		lb_udp_pause(u);
+	else
+		lb_udp_offload_start(u);
 	*ret = LB_TAKE_PTR(u);
 	return 0;
 }
@@ -52,6 +57,7 @@ void lb_udp_stop(struct lb_udp *u)
 {
 	lb_udp_listeners_fini(u);
 	lb_udp_select(u, LB_FLOWS_ALL, LB_REASON_DRAINED, true);
+	lb_udp_offload_stop(u);
 	lb_loop_again_cancel(u->loop, &u->flush);
 	lb_loop_again_cancel(u->loop, &u->sweep.task);
 	lb_timer_stop(u->loop, &u->drain);
@@ -68,6 +74,7 @@ void lb_udp_free(struct lb_udp **pu)
 		return;
 	if (u->ports)
 		lb_udp_stop(u);
+	lb_udp_offload_free(u);
 	lb_udp_ports_free(&u->ports);
 	lb_udp_io_free(&u->io);
 	free(u->entries);

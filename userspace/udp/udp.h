@@ -19,6 +19,8 @@ struct lb_udp_entry;
 struct lb_udp_opts {
 	struct lb_account *account;
 	struct lb_udp_table table;
+	struct lb_udp_program *program; /* that works on <table>; NULL: <why> there is none */
+	enum lb_why why;
 	struct lb_fd_budget *fds;
 	const struct lb_steer *const
 		*steer;              /* atomic; NULL inside until `source: client` is used */

@@ -24,7 +24,7 @@ from .net import BACKEND, BACKEND_ADDR, CLIENT, LB, LB_ADDR
 from .process import PATIENCE, wait_until
 
 RELAY, GRAFT, NAT = "relay", "graft", "nat"
-PATHS = [RELAY]
+PATHS = [RELAY, GRAFT]
 
 # The ports of rule 0 and backend 0. They are outside the daemon's range of local ports.
 LISTEN, BACK = 7700, 8700

@@ -1,0 +1,23 @@
+/* SPDX-License-Identifier: MIT */
+/*
+ * Keeps tc_udp's routes, and the sysctls that it imitates, up to date. Reading all routes may take
+ * long, so this has a thread of its own.
+ */
+#ifndef LB_UDP_OFFLOAD_HOST_H
+#define LB_UDP_OFFLOAD_HOST_H
+
+#include <stdbool.h>
+
+struct lb_udp_host;
+struct lb_udp_program;
+
+/* Fills the program's tables for the first time. Returns 0 or -errno. */
+int lb_udp_host_new(struct lb_udp_host **ret, struct lb_udp_program *program);
+/* Starts the thread, unless it runs. It has the caller's privileges. Returns 0 or -errno. */
+int lb_udp_host_follow(struct lb_udp_host *h);
+/* Whether this host routes packets of others, so that it may masquerade them. Any thread. */
+bool lb_udp_host_forwards(const struct lb_udp_host *h);
+/* Does nothing for NULL inside. */
+void lb_udp_host_free(struct lb_udp_host **h);
+
+#endif
