@@ -30,7 +30,7 @@ static bool drain_is_over(const struct lb_udp_entry *e)
 	return now_ns >= (asked_ns > answered_ns ? asked_ns + QUESTION_NS : answered_ns + PAUSE_NS);
 }
 
-static unsigned int drain_visit(void *arg, struct lb_udp_entry *e)
+static unsigned int drain_visit_flow(void *arg, struct lb_udp_entry *e)
 {
 	if (lb_udp_stage_of(lb_udp_state(lb_udp_flow_of(e))) == LB_UDP_ANSWERED) {
 		lb_udp_end(e, LB_REASON_DONE, 0);
@@ -43,11 +43,11 @@ static unsigned int drain_visit(void *arg, struct lb_udp_entry *e)
 	return LB_UDP_PRICE_OF_ENDING;
 }
 
-static void drain_on_look(struct lb_timer *t)
+static void drain_on_timer(struct lb_timer *t)
 {
 	struct lb_udp *u = lb_container_of(t, struct lb_udp, drain);
 
-	if (!lb_udp_walk(u, &u->drain_at, drain_visit, NULL))
+	if (!lb_udp_walk(u, &u->drain_at, drain_visit_flow, NULL))
 		u->drain_at = 0;
 	lb_timer_start(u->loop, t, u->drain_at ? 0 : LOOK_MS);
 }
@@ -58,6 +58,6 @@ void lb_udp_drain(struct lb_udp *u)
 		return;
 	u->stop_ns = lb_loop_now_ns(u->loop);
 	lb_udp_listeners_leave_group(u);
-	lb_timer_init(&u->drain, drain_on_look);
-	drain_on_look(&u->drain);
+	lb_timer_init(&u->drain, drain_on_timer);
+	drain_on_timer(&u->drain);
 }

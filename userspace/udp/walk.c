@@ -56,7 +56,7 @@ static unsigned int walk_select(void *arg, struct lb_udp_entry *e)
 	return s->cut ? walk_end(e, s->reason) : 0;
 }
 
-/* Passes no flows of other backends, but for those that share the list. So many may fail at once. */
+/* Passes no flows of other backends but those that share the list. So many may fail at once. */
 static bool walk_cut_backend(struct lb_udp *u, struct lb_udp_selection *s)
 {
 	struct lb_list *list = lb_udp_flows_at(u, s->which.backend), *node = list->next;
