@@ -130,17 +130,13 @@ static void features_begin_and_end_in_between(void **state)
 		    "rule b: added, listens on 0.0.0.0:81\n");
 }
 
-static void what_a_rule_cannot_change_is_refused_with_the_way(void **state)
+static void another_protocol_makes_another_rule(void **state)
 {
-	LB_AUTO(lb_config_free) struct lb_config *a = parse("rules: [" RULE "}]");
-	LB_AUTO(lb_config_free) struct lb_config *b = parse("rules: [" RULE "}]");
-
-	/* There is no second protocol yet, so its number has no name. */
-	b->rules[0].protocol = (enum lb_protocol)(LB_PROTOCOL_TCP + 1);
-	told[0] = '\0';
-	assert_int_equal(lb_difference_find(a, a, b, tell, NULL), 0);
-	assert_string_equal(told,
-			    "refused because of rule a: protocol: - tcp; run `lbctl upgrade`\n");
+	assert_told("rules: [" RULE "}]", "rules: [" RULE ", protocol: udp}]",
+		    "rule a: removed, its flows have 30.0 s to end\n"
+		    "rule a: added, listens on 0.0.0.0:80 (UDP)\n");
+	assert_told("rules: [" RULE ", protocol: udp}]", "rules: [" RULE "}]",
+		    "rule a: removed, its flows end now\nrule a: added, listens on 0.0.0.0:80\n");
 }
 
 static void the_rest_is_named_and_left_as_it_is(void **state)
@@ -176,7 +172,7 @@ int main(void)
 		cmocka_unit_test(backends_are_known_by_their_address),
 		cmocka_unit_test(rules_come_and_go_by_their_name),
 		cmocka_unit_test(features_begin_and_end_in_between),
-		cmocka_unit_test(what_a_rule_cannot_change_is_refused_with_the_way),
+		cmocka_unit_test(another_protocol_makes_another_rule),
 		cmocka_unit_test(the_rest_is_named_and_left_as_it_is),
 		cmocka_unit_test(it_is_compared_with_the_start),
 	};
