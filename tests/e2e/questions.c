@@ -26,6 +26,7 @@
 #include <stdio.h>
 #include <stdlib.h>
 #include <sys/epoll.h>
+#include <sys/param.h>
 #include <sys/socket.h>
 #include <time.h>
 #include <unistd.h>
@@ -38,8 +39,15 @@
 #define BURST_MAX    16u
 #define SLOTS        4096u /* milliseconds that an answer can wait */
 #define SLOT_ANSWERS 64u
-#define CATCH_UP_MS  10u  /* After a longer pause of this process, the clients skip bursts. */
-#define QUIET_MS     300u /* The run ends when no question has come for so long. */
+/*
+ * The daemon reads first questions in order, so the last one to arrive shows how far it has come.
+ * With more than WINDOW questions after that one, the clients send a burst only each TRICKLE_MS. So
+ * they do not overrun a slow daemon.
+ */
+#define WINDOW      2048u
+#define TRICKLE_MS  20u
+#define CATCH_UP_MS 10u  /* After a longer pause of this process, the clients skip bursts. */
+#define QUIET_MS    300u /* The run ends when no question has come for so long. */
 
 struct message {
 	uint32_t client, number;
@@ -79,6 +87,7 @@ static bool stdin_closed;
 static struct question *questions;
 static uint64_t questions_max;
 static uint32_t last_question_ms;
+static uint32_t last_first; /* the number of the last question that has begun a flow */
 static uint16_t port_owner[BACKENDS_MAX][UINT16_MAX + 1]; /* the client plus 1 */
 
 /* The answers that wait, by the millisecond in which they leave. */
@@ -171,8 +180,11 @@ static void on_question(const struct answer *a)
 	}
 	q->reached = true;
 	last_question_ms = now_ms();
-	tally.handovers += *owner && *owner != q->client + 1;
-	*owner = (uint16_t)(q->client + 1);
+	if (*owner != q->client + 1) {
+		tally.handovers += *owner != 0;
+		*owner = (uint16_t)(q->client + 1);
+		last_first = a->message.number;
+	}
 	if (++tally.reached % (plan.count / 10) == 0)
 		printf("%" PRIu64 "\n", tally.reached);
 	if (fate < 1) {
@@ -257,15 +269,18 @@ static void iterate(void)
 
 static void run(void)
 {
-	uint64_t bursts = 0, asking_ms = 0;
+	uint64_t bursts = 0, thousandths = 0; /* of bursts that are due */
 	uint32_t last_ms = now_ms();
 
 	while (tally.reached < plan.count || !stdin_closed) {
 		uint32_t passed_ms = now_ms() - last_ms;
 
 		last_ms += passed_ms;
-		asking_ms += passed_ms < CATCH_UP_MS ? passed_ms : CATCH_UP_MS;
-		while (bursts < asking_ms * plan.bursts / 1000)
+		if (tally.asked - last_first < WINDOW)
+			thousandths += plan.bursts * MIN(passed_ms, CATCH_UP_MS);
+		else
+			thousandths += 1000 / TRICKLE_MS * MIN(passed_ms, CATCH_UP_MS);
+		while (bursts < thousandths / 1000)
 			ask_burst(bursts++);
 		iterate();
 	}
