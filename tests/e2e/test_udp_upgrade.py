@@ -20,10 +20,11 @@ from lbtest.net import LB, LB_ADDR
 from lbtest.process import PATIENCE, wait_until
 from lbtest.reloading import echo  # a fixture
 from lbtest.shipped import AS_USER, USER, let_in, private
-from lbtest.udp import LISTEN, RELAY, WAIT, open_socket, silent
+from lbtest.udp import GRAFT, LISTEN, RELAY, WAIT, open_socket, silent
 from lbtest.versions import NEEDS_OLD, with_version
 
 ON_RELAY = pytest.mark.parametrize("udp_path", [RELAY])
+IN_KERNEL = pytest.mark.parametrize("udp_path", [GRAFT])
 ONE_PORT = {"port_min": 20000, "port_max": 20000}
 # Places in the file of the table: see userspace/udp/table_file.c and include/lb/udp.h.
 BOOT, NETNS, ABI, USED, INDEX = 16, 56, 64, 76, 128
@@ -262,8 +263,10 @@ def test_a_daemon_may_drop_the_last_rule_and_bring_the_first(udp, replace):
 
 
 @BOTH_WAYS
-@pytest.mark.parametrize("top", [{"max_flows": 8}, {"max_flows": 2}, {"max_flows": 70000},
-                                 {"port_min": 40000, "port_max": 40099}], ids=str)
+@pytest.mark.parametrize("top", [
+    {"max_flows": 8}, {"port_min": 40000, "port_max": 40099},
+    pytest.param({"max_flows": 2}, marks=pytest.mark.long),
+    pytest.param({"max_flows": 70000}, marks=pytest.mark.long)], ids=str)
 @ON_RELAY
 def test_flows_outlive_another_size_or_range(udp, replace, top):
     udp.serve()
@@ -276,6 +279,50 @@ def test_flows_outlive_another_size_or_range(udp, replace, top):
     assert top.get("port_min", 0) <= udp.client().ask().peer[1]
     kill(udp)
     assert places(clients) == before
+
+
+@BOTH_WAYS
+@IN_KERNEL
+def test_flows_move_between_sockets_and_kernel(udp, replace):
+    udp.serve(2)
+    udp.start(udp.rule(back=(0, 1), acceleration=RELAY))
+    clients = [udp.client() for _ in range(4)]
+    before = places(clients)
+    for path in (GRAFT, RELAY, GRAFT):
+        d = replace(udp, udp.rule(back=(0, 1), acceleration=path))
+        assert places(clients) == before
+        udp.check_path(clients[0], path)
+        assert table_of(d).exists() == (path == RELAY)
+        assert any("lb_udp" in pin for pin in d.pins()) == (path == GRAFT)
+    d.stop()
+    assert sum(int(f["datagrams_up"]) for f in d.wait_flows(4)) == len(udp.seen)
+
+
+@BOTH_WAYS
+@IN_KERNEL
+def test_a_table_in_the_kernel_keeps_its_size_and_says_so(udp, replace):
+    udp.serve()
+    udp.start(udp.rule())
+    clients = [udp.client()]
+    before = places(clients)
+    assert replace(udp, udp.rule(), udp={"max_flows": 64}).count_log("keeps its size of 4096")
+    assert places(clients) == before
+
+
+@IN_KERNEL
+def test_flows_in_the_kernel_go_on_without_a_daemon_until_unload(udp):
+    udp.serve()
+    d = udp.start(udp.rule())
+    client = udp.client()
+    before = places([client])
+    udp.check_path(client)
+    d.crash()
+    assert places([client]) == before
+    assert d.unload() == 0
+    assert not d.pins()
+    with open_socket(udp.net, LB, *client.to) as listener:
+        listener.settimeout(WAIT * PATIENCE)
+        assert client.send() == listener.recv(100)
 
 
 @pytest.mark.usefixtures("echo")
@@ -314,15 +361,16 @@ def test_old_build_takes_over_from_a_daemon_with_udp_and_back(udp):
 # --- a takeover that fails -----------------------------------------------------------------------
 
 
-def test_a_new_daemon_that_cannot_start_leaves_the_flows_alone(udp):
+@pytest.mark.parametrize("asked", [pytest.param(RELAY, marks=pytest.mark.long), "auto"])
+def test_a_new_daemon_that_cannot_start_leaves_the_flows_alone(udp, asked):
     udp.serve()
     d = udp.start(udp.rule())
     clients = [udp.client() for _ in range(4)]
     before = places(clients)
     udp.enter(open_socket(udp.net, LB, LB_ADDR[4], LISTEN + 1))
     with Talk(clients):
-        new = takeover.successor(d, udp.config(udp.rule(), udp.rule("busy", 1),
-                                               udp={"max_flows": 64})).spawn()
+        rules = udp.rule(acceleration=asked), udp.rule("busy", 1, acceleration=asked)
+        new = takeover.successor(d, udp.config(*rules, udp={"max_flows": 64})).spawn()
         assert new.process.wait(60) == 3
         new.forget()
         wait_until(lambda: d.count_log("this one serves on"), WAIT, "the old daemon knows")
@@ -346,7 +394,7 @@ def test_a_start_that_fails_after_a_kill_leaves_the_flows_alone(udp):
     assert not d.flows()
 
 
-@pytest.mark.parametrize("paused", [False, True])
+@pytest.mark.parametrize("paused", [pytest.param(False, marks=pytest.mark.long), True])
 def test_flows_go_on_when_the_commit_fails(udp, paused):
     """The other side leaves when it has the ports, or reads nothing after it has said so."""
     udp.serve()

@@ -53,7 +53,7 @@ static bool adopt_makes_sense(const struct lb_udp_flow *f, uint64_t now_ns)
 		    f->counted_datagrams[d] > f->side[d].datagrams ||
 		    f->side[d].last_ns > now_ns + AHEAD_MAX_NS)
 			return false;
-	return f->begin_ns <= now_ns && f->rest_until_ns <= now_ns + AHEAD_MAX_NS;
+	return MAX(f->begin_ns, f->rest_until_ns) <= now_ns + AHEAD_MAX_NS;
 }
 
 /* Whether the entry has a flow or a resting port. Otherwise it is FREE from now on. */

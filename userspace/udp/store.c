@@ -11,19 +11,40 @@
 #include <sys/stat.h>
 #include <unistd.h>
 
-#include <linux/bpf.h>
-
 #include "base/cleanup.h"
 #include "base/log.h"
 #include "base/plural.h"
-#include "kernel/map_types.h"
-#include "kernel/mapping.h"
-#include "kernel/udp/program.h"
 
 #define NAME  "udp-flows"
 #define DRAFT "udp-flows.new"
 
-static void store_find_former(struct lb_udp_store *s, int handed_fd)
+/* The pinned maps of an earlier daemon. */
+struct pinned {
+	bool found;
+	int fds[LB_UDP_MAP_MAX_];
+};
+
+static void store_close_pinned(struct pinned *p)
+{
+	for (int i = 0; i < LB_UDP_MAP_MAX_ && p->found; i++)
+		close(p->fds[i]);
+}
+
+/* Its <meta> is NULL if <h> has no table. */
+static const struct lb_udp_table *store_table_of(const struct lb_udp_home *h)
+{
+	return h->file.memory ? &h->file.table : &h->maps.table;
+}
+
+static void store_close_home(struct lb_udp_home *h)
+{
+	lb_udp_table_file_close(&h->file);
+	lb_udp_table_maps_close(&h->maps);
+}
+
+/* --- the earlier daemon's table --------------------------------------------------------------- */
+
+static void store_find_file(struct lb_udp_store *s, int handed_fd)
 {
 	int fd = handed_fd >= 0 ? fcntl(handed_fd, F_DUPFD_CLOEXEC, 0)
 				: openat(s->dir_fd, NAME, O_RDWR | O_NOFOLLOW | O_CLOEXEC);
@@ -31,9 +52,30 @@ static void store_find_former(struct lb_udp_store *s, int handed_fd)
 
 	if (fd < 0 && (errno == ENOENT || errno == EBADF))
 		return;
-	why = fd < 0 ? strerror(errno) : lb_udp_table_file_open(&s->former, fd);
+	why = fd < 0 ? strerror(errno) : lb_udp_table_file_open(&s->former.file, fd);
 	if (why)
 		lb_warn("udp: the flows of an earlier daemon are lost: " NAME ": %s", why);
+}
+
+static void store_find_maps(struct lb_udp_store *s, struct pinned *pinned)
+{
+	int err = s->grafts ? lb_udp_program_find(s->grafts, pinned->fds) : -ENOENT;
+	const char *why;
+
+	pinned->found = !err;
+	if (err == -ENOENT)
+		return;
+	why = err ? strerror(-err) : lb_udp_table_maps_open(&s->former.maps, pinned->fds);
+	if (why)
+		lb_warn("udp: the flows of an earlier daemon are lost: its BPF maps: %s", why);
+}
+
+/* The file is removed only when the maps have all its flows, so it comes first. */
+static void store_find_former(struct lb_udp_store *s, int handed_fd, struct pinned *pinned)
+{
+	store_find_file(s, handed_fd);
+	if (!s->former.file.memory)
+		store_find_maps(s, pinned);
 }
 
 static uint32_t store_count_in_use(const struct lb_udp_table *t)
@@ -45,19 +87,40 @@ static uint32_t store_count_in_use(const struct lb_udp_table *t)
 	return count;
 }
 
-/* Returns the number of entries that the table gets. */
+/* Returns the number of entries that a new table gets. */
 static uint32_t store_choose_size(const struct lb_udp_store *s, uint32_t wanted)
 {
-	const struct lb_udp_meta *former = s->former.table.meta;
+	const struct lb_udp_table *former = store_table_of(&s->former);
 
-	if (!former || (wanted && (wanted >= former->entries ||
-				   wanted >= store_count_in_use(&s->former.table))))
-		return wanted;
-	if (wanted)
-		lb_warn("udp.max_flows: the previous daemon has more than %u flows, so the table "
-			"keeps its size of %u",
-			wanted, former->entries);
-	return former->entries;
+	if (former->meta && (!wanted || store_count_in_use(former) > wanted))
+		return former->meta->entries;
+	return wanted;
+}
+
+/* --- our table -------------------------------------------------------------------------------- */
+
+/* Pinned maps go on as they are: their program forwards all the time. */
+static void store_open_maps(struct lb_udp_store *s, uint32_t entries, const struct pinned *pinned)
+{
+	const int *adopted = s->former.maps.table.meta ? pinned->fds : NULL;
+	char detail[256];
+	int err =
+		lb_udp_program_open(&s->program, s->grafts, entries, lb_udp_table_buckets(entries),
+				    adopted, detail, sizeof(detail));
+
+	if (!err && !adopted)
+		err = lb_udp_table_maps_make(&s->home.maps, s->program, entries);
+	if (err) {
+		lb_warn("udp: sockets forward all flows: %s", *detail ? detail : strerror(-err));
+		lb_udp_program_close(&s->program);
+		s->why = LB_WHY_LOAD;
+		return;
+	}
+	s->is_draft = !adopted;
+	if (adopted) {
+		s->home.maps = s->former.maps;
+		s->former.maps = (struct lb_udp_table_maps){0};
+	}
 }
 
 static int store_make_draft(struct lb_udp_store *s, uint32_t entries)
@@ -68,7 +131,7 @@ static int store_make_draft(struct lb_udp_store *s, uint32_t entries)
 	fd = openat(s->dir_fd, DRAFT, O_RDWR | O_CREAT | O_EXCL | O_CLOEXEC, 0600);
 	if (fd < 0)
 		return -errno;
-	err = lb_udp_table_file_make(&s->file, fd, entries);
+	err = lb_udp_table_file_make(&s->home.file, fd, entries);
 	if (err)
 		(void)unlinkat(s->dir_fd, DRAFT, 0);
 	s->is_draft = !err;
@@ -79,9 +142,9 @@ static int store_open_file(struct lb_udp_store *s, uint32_t entries)
 {
 	int err = -ENOENT;
 
-	if (s->former.memory && s->former.table.meta->entries == entries) {
-		s->file = s->former;
-		s->former = (struct lb_udp_table_file){0};
+	if (s->former.file.memory && s->former.file.table.meta->entries == entries) {
+		s->home.file = s->former.file;
+		s->former.file = (struct lb_udp_table_file){0};
 		return 0;
 	}
 	if (s->dir_fd >= 0)
@@ -90,95 +153,8 @@ static int store_open_file(struct lb_udp_store *s, uint32_t entries)
 		return 0;
 	lb_info("udp: flows will not outlive a crash: no table in the run directory: %s",
 		strerror(-err));
-	return lb_udp_table_file_make(&s->file, -1, entries);
+	return lb_udp_table_file_make(&s->home.file, -1, entries);
 }
-
-/* --- the maps of the kernel's program --------------------------------------------------------- */
-
-static size_t store_bytes_of(const struct lb_udp_store *s, enum lb_udp_map which)
-{
-	const struct bpf_map_info info = lb_map_info(lb_udp_program_map_fd(s->program, which));
-
-	return (size_t)info.max_entries * info.value_size;
-}
-
-static int store_map(const struct lb_udp_store *s, enum lb_udp_map which, void *ret)
-{
-	return lb_mapping_open(lb_udp_program_map_fd(s->program, which), 1,
-			       store_bytes_of(s, which), ret);
-}
-
-static void store_close_maps(struct lb_udp_store *s)
-{
-	if (!s->program)
-		return;
-	lb_mapping_close(s->table.meta, 1, store_bytes_of(s, LB_UDP_MAP_META));
-	lb_mapping_close(s->table.index, 1, store_bytes_of(s, LB_UDP_MAP_INDEX));
-	lb_mapping_close(s->table.flows, 1, store_bytes_of(s, LB_UDP_MAP_FLOWS));
-	s->table = (struct lb_udp_table){0};
-	lb_udp_program_close(&s->program);
-}
-
-static bool store_maps_fit(const struct lb_udp_store *s)
-{
-	const struct lb_udp_meta *m = s->table.meta;
-
-	return m->abi == LB_UDP_ABI && m->used <= m->entries &&
-	       m->entries * sizeof(*s->table.flows) == store_bytes_of(s, LB_UDP_MAP_FLOWS) &&
-	       m->buckets == lb_udp_table_buckets(m->entries) &&
-	       2 * sizeof(*s->table.index) * m->buckets == store_bytes_of(s, LB_UDP_MAP_INDEX);
-}
-
-/* Loads the program with the maps <adopted>, or with new ones. Returns 0, or -errno after a message. */
-static int store_load(struct lb_udp_store *s, struct lb_graft_table *grafts, uint32_t entries,
-		      const int *adopted)
-{
-	char detail[256];
-	int err = lb_udp_program_open(&s->program, grafts, entries, lb_udp_table_buckets(entries),
-				      adopted, detail, sizeof(detail));
-
-	if (!err)
-		err = store_map(s, LB_UDP_MAP_META, &s->table.meta);
-	if (!err)
-		err = store_map(s, LB_UDP_MAP_INDEX, &s->table.index);
-	if (!err)
-		err = store_map(s, LB_UDP_MAP_FLOWS, &s->table.flows);
-	if (!err && !adopted)
-		err = lb_udp_table_format(&s->table, entries);
-	if (!err && !store_maps_fit(s))
-		err = -ESTALE;
-	if (!err)
-		return 0;
-	lb_warn("udp: %s: %s",
-		adopted ? "the flows of an earlier daemon are lost"
-			: "graft is not in service (load)",
-		*detail ? detail : strerror(-err));
-	store_close_maps(s);
-	return err;
-}
-
-/* Sets s->program, or else s->why. A table in a file is later than any in maps. */
-static void store_open_maps(struct lb_udp_store *s, const struct lb_udp_store_opts *opts,
-			    uint32_t entries)
-{
-	int fds[LB_UDP_MAP_MAX_];
-
-	s->grafts = opts->grafts;
-	if (s->grafts && !opts->fresh && !s->former.memory &&
-	    !lb_udp_program_find(s->grafts, fds)) {
-		if (!store_load(s, s->grafts, 0, fds) && entries &&
-		    entries != s->table.meta->entries)
-			lb_warn("udp.max_flows: the table of the previous daemon keeps its size of "
-				"%u",
-				s->table.meta->entries);
-		for (int i = 0; i < LB_UDP_MAP_MAX_; i++)
-			close(fds[i]);
-	}
-	if (!s->program && (opts->why || (entries && store_load(s, s->grafts, entries, NULL))))
-		s->why = opts->why ? opts->why : LB_WHY_LOAD;
-}
-
-/* --- the table -------------------------------------------------------------------------------- */
 
 static void store_touch(void *from, const void *to, int advice)
 {
@@ -197,36 +173,61 @@ static void store_warm(const struct lb_udp_table *t, uint32_t count, int advice)
 		    advice);
 }
 
+static void store_warm_all(const struct lb_udp_store *s)
+{
+	const struct lb_udp_table *former = store_table_of(&s->former);
+
+	store_warm(&s->table, s->table.meta->used, MADV_POPULATE_READ);
+	if (former->meta) {
+		store_warm(former, former->meta->used, MADV_POPULATE_READ);
+		store_warm(&s->table, former->meta->used, MADV_POPULATE_WRITE);
+	}
+}
+
+/* Removes file, maps and program, whichever daemon has made them. */
+static void store_remove(const struct lb_udp_store *s)
+{
+	(void)lb_udp_store_unload(s->dir_fd);
+	if (s->grafts)
+		lb_udp_program_remove(s->grafts);
+}
+
 int lb_udp_store_open(struct lb_udp_store **ret, const struct lb_udp_store_opts *opts)
 {
 	LB_AUTO(lb_udp_store_close) struct lb_udp_store *s = calloc(1, sizeof(*s));
+	LB_AUTO(store_close_pinned) struct pinned pinned = {0};
 	uint32_t entries;
 	int err;
 
 	if (!s)
 		return -ENOMEM;
+	s->grafts = opts->grafts;
+	s->why = opts->why;
 	s->dir_fd = opts->dir_fd < 0 ? -1 : fcntl(opts->dir_fd, F_DUPFD_CLOEXEC, 0);
 	if (!opts->fresh)
-		store_find_former(s, opts->handed_fd);
+		store_find_former(s, opts->handed_fd, &pinned);
 	entries = store_choose_size(s, opts->entries);
-	store_open_maps(s, opts, entries);
-	if (!entries && !s->program) {
-		(void)lb_udp_store_unload(s->dir_fd);
+	if (!entries) {
+		store_remove(s);
 		return 0;
 	}
+	if (s->why == LB_WHY_NONE)
+		store_open_maps(s, entries, &pinned);
 	err = s->program ? 0 : store_open_file(s, entries);
 	if (err)
 		return err;
-	if (!s->program)
-		s->table = s->file.table;
-	store_warm(&s->table, s->table.meta->used, MADV_POPULATE_READ);
-	if (s->former.memory) {
-		store_warm(&s->former.table, s->former.table.meta->used, MADV_POPULATE_READ);
-		store_warm(&s->table, s->former.table.meta->used, MADV_POPULATE_WRITE);
-	}
+	s->table = *store_table_of(&s->home);
+	if (opts->entries && s->table.meta->entries != opts->entries)
+		lb_warn("udp.max_flows: the table of the previous daemon keeps its size of %u "
+			"flows; "
+			"stop the daemon and start it to apply %u",
+			s->table.meta->entries, opts->entries);
+	store_warm_all(s);
 	*ret = LB_TAKE_PTR(s);
 	return 0;
 }
+
+/* --- from one daemon to the next -------------------------------------------------------------- */
 
 /* Whether the file in the run directory is our table. */
 static bool store_has_name(const struct lb_udp_store *s)
@@ -240,28 +241,32 @@ static bool store_has_name(const struct lb_udp_store *s)
 
 void lb_udp_store_claim(struct lb_udp_store *s)
 {
-	uint32_t lost = s->former.memory ? lb_udp_table_copy(&s->table, &s->former.table) : 0;
+	const struct lb_udp_table *former = store_table_of(&s->former);
+	bool renames = s->is_draft && !s->program;
+	uint32_t lost;
 
+	if (s->grafts && !s->program)
+		lb_udp_program_remove(s->grafts);
+	lost = former->meta ? lb_udp_table_copy(&s->table, former) : 0;
 	if (lost)
 		lb_warn("udp: the table has no room for %s of the previous daemon",
 			LB_COUNTED(lost, "flow"));
-	if (s->is_draft && renameat(s->dir_fd, DRAFT, s->dir_fd, NAME))
+	if (renames && renameat(s->dir_fd, DRAFT, s->dir_fd, NAME))
 		lb_warn("udp: flows will not outlive a crash: " NAME ": %s", strerror(errno));
-	else if (!s->is_draft && !store_has_name(s))
+	else if (!renames && !store_has_name(s))
 		(void)lb_udp_store_unload(s->dir_fd);
-	if (s->grafts && !s->program)
-		lb_udp_program_remove(s->grafts);
+	s->is_draft = false;
 	s->is_claimed = true;
 }
 
 void lb_udp_store_tidy(struct lb_udp_store *s)
 {
-	lb_udp_table_file_close(&s->former);
+	store_close_home(&s->former);
 }
 
 int lb_udp_store_fd(const struct lb_udp_store *s)
 {
-	return s && s->file.memory ? s->file.fd : -1;
+	return s && s->home.file.memory ? s->home.file.fd : -1;
 }
 
 bool lb_udp_store_unload(int dir_fd)
@@ -272,11 +277,9 @@ bool lb_udp_store_unload(int dir_fd)
 
 void lb_udp_store_leave(struct lb_udp_store *s, bool keep)
 {
-	if (s->is_claimed && !keep && s->program)
-		lb_udp_program_remove(s->grafts);
 	if (s->is_claimed && !keep)
-		(void)lb_udp_store_unload(s->dir_fd);
-	s->is_claimed = s->is_draft = false;
+		store_remove(s);
+	s->is_claimed = false;
 }
 
 void lb_udp_store_close(struct lb_udp_store **store)
@@ -285,12 +288,14 @@ void lb_udp_store_close(struct lb_udp_store **store)
 
 	if (!s)
 		return;
-	if (s->is_draft)
+	if (s->is_draft && s->program)
+		lb_udp_program_remove(s->grafts);
+	else if (s->is_draft)
 		(void)unlinkat(s->dir_fd, DRAFT, 0);
 	lb_udp_store_leave(s, false);
-	store_close_maps(s);
-	lb_udp_table_file_close(&s->file);
-	lb_udp_table_file_close(&s->former);
+	store_close_home(&s->home);
+	store_close_home(&s->former);
+	lb_udp_program_close(&s->program);
 	lb_cleanup_close(&s->dir_fd);
 	free(s);
 }

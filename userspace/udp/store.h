@@ -1,35 +1,42 @@
 /* SPDX-License-Identifier: MIT */
 /*
- * Decides where the table of UDP flows lives, and finds the one that an earlier daemon has left. The
- * maps of the kernel's program come first. A file in the run directory outlives a daemon that is killed. A memfd is the last resort, and goes
- * to the next daemon in a takeover only. Main thread.
+ * Decides where the table of UDP flows lives, and finds the one that an earlier daemon has left.
+ * The kernel's program needs BPF maps. Without it, a file in the run directory outlives a daemon
+ * that is killed. A memfd is the last resort, and goes to the next daemon in a takeover only. Main
+ * thread.
  */
 #ifndef LB_UDP_STORE_H
 #define LB_UDP_STORE_H
 
 #include "base/words.h"
 #include "udp/table_file.h"
+#include "udp/table_maps.h"
+
+/* A table in one of its two forms. */
+struct lb_udp_home {
+	struct lb_udp_table_file file;
+	struct lb_udp_table_maps maps;
+};
 
 struct lb_udp_store {
 	struct lb_udp_table table;
-	struct lb_udp_program *program; /* has <table>; NULL: <why> there is none */
-	enum lb_why why;
-	struct lb_graft_table *grafts; /* borrowed; may be NULL */
-	struct lb_udp_table_file file; /* has <table> without a program */
-	struct lb_udp_table_file
-		former; /* an earlier daemon's table, whose flows move to <table> */
-	int dir_fd;     /* the run directory; -1: there is none */
-	bool is_draft;  /* <file> has a name of its own until it is claimed */
+	struct lb_udp_program *program; /* NULL: sockets forward all flows */
+	enum lb_why why;                /* there is no program */
+	struct lb_udp_home home;        /* has <table> */
+	struct lb_udp_home former;      /* an earlier daemon's table, whose flows move to <table> */
+	struct lb_graft_table *grafts;
+	int dir_fd;
+	bool is_draft; /* <home> is new, and goes away unless it is claimed */
 	bool is_claimed;
 };
 
 struct lb_udp_store_opts {
 	uint32_t entries; /* 0: only if an earlier daemon has left a table, and of its size */
-	int dir_fd;       /* borrowed; -1: there is no run directory */
-	struct lb_graft_table *grafts; /* borrowed; NULL: there is none */
-	enum lb_why why; /* no program is wanted or possible; pinned maps are still adopted */
-	bool fresh;      /* make an empty table, whatever an earlier daemon has left */
-	int handed_fd;   /* borrowed: lb_udp_store_fd() of the daemon that serves; -1: none */
+	struct lb_graft_table *grafts; /* outlives the store; NULL: graft is not in service */
+	enum lb_why why;               /* keeps all flows on sockets; LB_WHY_NONE: nothing does */
+	int dir_fd;                    /* borrowed: the run directory; -1: there is none */
+	int handed_fd; /* borrowed: lb_udp_store_fd() of the daemon that serves; -1: none */
+	bool fresh;    /* make an empty table, whatever an earlier daemon has left */
 };
 
 /*

@@ -110,6 +110,7 @@ static bool table_copy_flow(const struct lb_udp_table *to, const struct lb_udp_f
 	if (entry == to->meta->entries)
 		return false;
 	f.state = 0;
+	f.side[0].gate = f.side[1].gate = 0;
 	to->meta->used++;
 	to->flows[entry] = f;
 	if (lb_udp_table_link(to, 1, entry) &&

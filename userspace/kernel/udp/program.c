@@ -71,6 +71,17 @@ int lb_udp_program_find(const struct lb_graft_table *t, int fds[LB_UDP_MAP_MAX_]
 	return 0;
 }
 
+uint32_t lb_udp_program_entries(const int fds[LB_UDP_MAP_MAX_])
+{
+	const struct bpf_map_info flows = lb_map_info(fds[LB_UDP_MAP_FLOWS]);
+
+	if (flows.value_size != sizeof(struct lb_udp_flow) ||
+	    lb_map_info(fds[LB_UDP_MAP_INDEX]).value_size != sizeof(struct lb_udp_bucket) ||
+	    lb_map_info(fds[LB_UDP_MAP_META]).value_size != sizeof(struct lb_udp_meta))
+		return 0;
+	return flows.max_entries;
+}
+
 static void program_unpin(const struct lb_graft_table *t)
 {
 	int dir_fd = lb_graft_table_pins_fd(t, false);

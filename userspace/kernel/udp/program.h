@@ -24,6 +24,8 @@ enum lb_udp_map { LB_UDP_MAP_INDEX, LB_UDP_MAP_FLOWS, LB_UDP_MAP_META, LB_UDP_MA
  * none; or -errno.
  */
 int lb_udp_program_find(const struct lb_graft_table *t, int fds[LB_UDP_MAP_MAX_]);
+/* The number of flows that such maps hold; 0: their values have the sizes of another version. */
+uint32_t lb_udp_program_entries(const int fds[LB_UDP_MAP_MAX_]);
 /*
  * Loads the program, which forwards nothing yet. It uses the maps <adopted>, which stay the
  * caller's and keep their size. With NULL it gets zeroed ones for <entries> flows and <buckets> on
