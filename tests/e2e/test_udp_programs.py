@@ -109,6 +109,13 @@ class Site:
         wait_until(lambda: carriers() & wanted if wanted else carriers(), 5,
                    lambda: f"a flow is on {wanted}, not only on {carriers()}", every=0.1)
 
+    def assert_bulk_path(self, rule):
+        """The kernel's counters agree: only on relay have sockets read most of the datagrams."""
+        self.assert_path(rule)
+        balancer, client = (udp.counter(self.net, side, "InDatagrams") for side in (LB, CLIENT))
+        if self.path != ONE_HOST:
+            assert (balancer > client / 2) == (self.path == udp.RELAY), (balancer, client)
+
 
 @pytest.fixture(params=[*udp.PATHS, ONE_HOST])
 def site(request, ready_to_test, folder):
@@ -222,7 +229,7 @@ def test_a_download_by_http3_arrives_whole_beside_tcp(site, moves):
     assert len({flow["client"] for flow in flows}) == 1 + moves, flows
     with site.net.call(site.client, socket.create_connection, (site.front, 443), SECONDS) as tcp:
         assert {flow["backend"] for flow in flows} == {f"{tcp.recv(99).decode().strip()}:9443"}
-    site.assert_path("http3")
+    site.assert_bulk_path("http3")
 
 
 # --- WireGuard -----------------------------------------------------------------------------------
@@ -291,7 +298,7 @@ def test_a_wireguard_tunnel_keeps_its_flow_across_a_pause_and_a_reload(site, pau
         transfer(gateway, client)
         transfer(client, gateway)
     assert tunnel.endpoint() == first and not d.flows("wireguard")
-    site.assert_path("wireguard")
+    site.assert_bulk_path("wireguard")
 
 
 @pytest.mark.long
