@@ -11,7 +11,7 @@ from lbtest import keys, reloading
 from lbtest.daemon import rule
 from lbtest.net import CLIENT_ADDR, LB, LB_ADDR
 from lbtest.process import wait_until
-from lbtest.udp import LISTEN, RELAY, WAIT, counter, open_socket, silent
+from lbtest.udp import GRAFT, LISTEN, RELAY, WAIT, counter, open_socket, silent
 
 sockets_only = pytest.mark.parametrize("udp_path", [RELAY])
 HOUR = 3600000
@@ -52,6 +52,19 @@ def test_a_reload_adds_the_first_udp_rule_and_changes_a_protocol(udp):
     udp.reload(tcp_rule(udp))
     check_closed(udp, client)
     wait_until(lambda: d.count_log("rule [tu] is gone") == 3, WAIT, lambda: d.log)
+
+
+@pytest.mark.parametrize("udp_path", [GRAFT])
+@pytest.mark.parametrize("tcp_path, wanted", [(GRAFT, (GRAFT, "none")),
+                                              (RELAY, (RELAY, "not_opened"))])
+def test_a_first_udp_rule_is_on_the_path_that_lbctl_names(udp, tcp_path, wanted):
+    udp.serve()
+    tcp = {**tcp_rule(udp), "acceleration": tcp_path}
+    d = udp.start(tcp)
+    udp.reload(tcp, udp.rule())
+    udp.check_path(settled(udp)[0], wanted[0])
+    for row in d.ctl("status")["rules"][1], *d.live_flows():
+        assert (row["carrier"], row["why"]) == wanted
 
 
 def test_a_flow_lasts_as_long_as_its_listener(udp):
@@ -129,6 +142,16 @@ def test_a_reload_applies_limits_and_lists_to_open_flows(udp):
     udp.reload(udp.rule(deny_list=[CLIENT_ADDR[4], "192.0.2.1"], acl_cut_existing=True))
     assert udp.line_of(client)["reason"] == "acl_denied"
     udp.check_refused(client, "acl_denied")
+
+
+@sockets_only
+def test_a_node_admits_its_share_of_the_limit_of_a_cluster(udp):
+    udp.serve()
+    udp.start(udp.rule(max_connections=4, connection_limits={"cluster": True}),
+              cluster={"name": "a", "bind_addr": "127.0.0.1:7946", "insecure": True, "nodes": 2})
+    for _ in range(2):
+        udp.client().ask()
+    udp.check_refused(udp.client(), "rule_limit")
 
 
 def test_a_reload_turns_per_datagram_on_for_a_stream_that_never_pauses(udp):
@@ -320,6 +343,7 @@ def test_lbctl_and_the_metrics_show_a_flow_and_kill_ends_it(udp):
     assert status["flows"] == status["udp"]["flows"] == 1
     assert "udp: 1 flow, table" in d.lbctl("status").stdout
     assert d.metric("l4lb_udp_datagrams_total", rule="u") == 6
+    assert d.metric("l4lb_kernel_flows") == (udp.path != RELAY)
 
     d.ctl("kill", flow["id"])
     udp.servers[0].socket.sendto(b"late", seen.peer)

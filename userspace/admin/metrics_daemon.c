@@ -40,13 +40,18 @@ static void metrics_buckets(struct lb_buckets *buckets, FILE *out)
 static void metrics_kernel_flows(const struct lb_service *s, FILE *out)
 {
 	const enum lb_metric m = LB_METRIC_KERNEL_FLOWS;
+	struct lb_udp_report udp = {0};
 	uint64_t max;
 
+	if (lb_service_udp(s))
+		udp = lb_udp_report(lb_service_udp(s));
 	lb_metric_head(out, m);
 	lb_metric_sample(out, m, lb_service_sockmap_flows(s, &max),
 			 lb_carrier_word(LB_CARRIER_SOCKMAP));
-	lb_metric_sample(out, m, lb_service_graft_flows(s), lb_carrier_word(LB_CARRIER_GRAFT));
-	lb_metric_sample(out, m, lb_service_nat_flows(s), lb_carrier_word(LB_CARRIER_NAT));
+	lb_metric_sample(out, m, lb_service_graft_flows(s) + udp.on_path[LB_CARRIER_GRAFT],
+			 lb_carrier_word(LB_CARRIER_GRAFT));
+	lb_metric_sample(out, m, lb_service_nat_flows(s) + udp.on_path[LB_CARRIER_NAT],
+			 lb_carrier_word(LB_CARRIER_NAT));
 }
 
 /* --- grafts ----------------------------------------------------------------------------------- */

@@ -9,6 +9,7 @@
 #include "config/schema.h"
 #include "rule/paths.h"
 #include "rule/rule.h"
+#include "udp/report.h"
 
 /* The daemon says LB_WHY_CONFIGURED of a path that it has not opened. But this rule asks for it. */
 static enum lb_why path_missed(enum lb_why why)
@@ -35,7 +36,16 @@ static bool path_bars_grafts(enum lb_why why)
 	return why == LB_WHY_FAMILY || why == LB_WHY_IPSEC || why == LB_WHY_UNSEEN;
 }
 
-struct lb_rule_path lb_rule_path(const struct lb_service *s, const struct lb_rule *rule)
+static struct lb_rule_path path_of_udp(const struct lb_udp *udp, const struct lb_rule *rule)
+{
+	enum lb_why why = lb_rule_why_not(rule->config, LB_CARRIER_GRAFT);
+
+	if (!why)
+		why = udp ? path_missed(lb_udp_why_not_kernel(udp)) : LB_WHY_CHANGING;
+	return (struct lb_rule_path){why ? LB_CARRIER_RELAY : LB_CARRIER_GRAFT, why};
+}
+
+static struct lb_rule_path path_of_tcp(const struct lb_service *s, const struct lb_rule *rule)
 {
 	const struct lb_paths paths = lb_rule_paths(rule->config);
 	enum lb_why no_sockmap = path_missed(lb_service_kernel(s)->why);
@@ -59,6 +69,12 @@ struct lb_rule_path lb_rule_path(const struct lb_service *s, const struct lb_rul
 	/* A rule keeps its buckets when a reload removes the limit, and is not grafted then. */
 	return (struct lb_rule_path){
 		path_bars_grafts(why) || rule->bandwidth_limit ? sockets : LB_CARRIER_GRAFT, why};
+}
+
+struct lb_rule_path lb_rule_path(const struct lb_service *s, const struct lb_rule *rule)
+{
+	return lb_config_is_udp(rule->config) ? path_of_udp(lb_service_udp(s), rule)
+					      : path_of_tcp(s, rule);
 }
 
 bool lb_rule_path_is_chosen(struct lb_rule_path path)

@@ -92,6 +92,15 @@ static uint64_t flow_first_answer_us(const struct lb_udp_flow *f)
 	return flow_between(f->begin_ns, flow_read(&f->first_ns)) / 1000;
 }
 
+static void flow_count_path(struct lb_udp_entry *e)
+{
+	if (!e->is_open || e->counted_on == e->carrier)
+		return;
+	lb_count(&e->udp->on_path[e->counted_on], (uint64_t)-1);
+	e->counted_on = (uint8_t)e->carrier;
+	lb_count(&e->udp->on_path[e->counted_on], 1);
+}
+
 void lb_udp_account(struct lb_udp_entry *e)
 {
 	struct lb_counters *counters = lb_account_of(e->udp->opts.account, e->rule);
@@ -113,6 +122,7 @@ void lb_udp_account(struct lb_udp_entry *e)
 	lb_account_bytes(e->udp->opts.account, e->rule, e->backend, LB_CARRIER_RELAY, relayed);
 	lb_account_bytes(e->udp->opts.account, e->rule, e->backend, LB_CARRIER_GRAFT, forwarded);
 	lb_udp_offload_note_path(e, all);
+	flow_count_path(e);
 	if (!flow_read(&f->first_ns))
 		return;
 	if (!e->answered)
@@ -299,6 +309,8 @@ void lb_udp_watch(struct lb_udp_entry *e)
 	lb_list_append(&e->udp->open, &e->node);
 	lb_list_append(lb_udp_flows_at(e->udp, e->backend->id), &e->sibling);
 	e->is_open = true;
+	e->counted_on = LB_CARRIER_RELAY;
+	lb_count(&e->udp->on_path[e->counted_on], 1);
 	lb_count(&e->udp->open_count, 1);
 	lb_timer_start(e->udp->loop, &e->timer, flow_next_visit_ms(e, &reason));
 }
@@ -310,5 +322,6 @@ void lb_udp_unwatch(struct lb_udp_entry *e)
 		return;
 	lb_list_remove(&e->sibling);
 	e->is_open = false;
+	lb_count(&e->udp->on_path[e->counted_on], (uint64_t)-1);
 	lb_count(&e->udp->open_count, (uint64_t)-1);
 }

@@ -62,6 +62,7 @@ struct lb_udp_entry {
 	uint64_t renew_ms;              /* when its entries in conntrack are due */
 	enum lb_carrier_id carrier;
 	enum lb_why why;
+	uint8_t counted_on;   /* with <is_open>: its index in lb_udp.on_path */
 	bool is_open;         /* from lb_udp_watch() until its port rests */
 	bool opening[2];      /* the gate of that side is in lb_udp_offload.opening */
 	bool has_client_slot; /* `client_connection_limit` counts it */
@@ -107,6 +108,7 @@ struct lb_udp {
 	struct lb_timer drain;
 	uint32_t drain_at;
 	uint64_t open_count, free_count, late; /* see struct lb_udp_report; any thread reads them */
+	uint64_t on_path[LB_CARRIER_MAX_];     /* the same */
 	uint64_t warn_ms[2];                   /* no warning before then: of ports, of the table */
 	struct lb_list by_backend[LB_UDP_BACKEND_LISTS]; /* open flows: lb_udp_flows_at() */
 	struct lb_udp_listener *by_port[UINT16_MAX + 1];

@@ -390,7 +390,7 @@ void lb_udp_offload_start(struct lb_udp *u)
 	lb_warn("udp: graft is not in service (load): %s", strerror(-err));
 	offload_next_epoch(o);
 	lb_udp_offload_free(u);
-	u->opts.why = LB_WHY_LOAD;
+	__atomic_store_n(&u->opts.why, LB_WHY_LOAD, __ATOMIC_RELAXED);
 }
 
 void lb_udp_offload_stop(struct lb_udp *u)

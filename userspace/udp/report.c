@@ -28,7 +28,14 @@ struct lb_udp_report lb_udp_report(const struct lb_udp *u)
 
 	for (size_t i = 0; i < LB_UDP_DROP_MAX_; i++)
 		r.dropped[i] = lb_count_read(&u->opts.account->ends.dropped[i]);
+	for (size_t i = 0; i < LB_CARRIER_MAX_; i++)
+		r.on_path[i] = lb_count_read(&u->on_path[i]);
 	return r;
+}
+
+enum lb_why lb_udp_why_not_kernel(const struct lb_udp *u)
+{
+	return __atomic_load_n(&u->opts.why, __ATOMIC_RELAXED);
 }
 
 uint32_t lb_udp_overflows_of(int fd)

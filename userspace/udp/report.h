@@ -11,11 +11,15 @@ struct lb_udp_report {
 	uint64_t entries_max;
 	uint64_t ports; /* that have a socket */
 	uint64_t late;  /* answers that came while a port rested, counted when the rest is over */
+	uint64_t on_path
+		[LB_CARRIER_MAX_]; /* open flows, by their path when they were last counted */
 	uint64_t dropped[LB_UDP_DROP_MAX_];
 };
 
 /* Any thread. */
 struct lb_udp_report lb_udp_report(const struct lb_udp *u);
+/* Why the kernel's program forwards for no rule; LB_WHY_NONE: it is in service. Any thread. */
+enum lb_why lb_udp_why_not_kernel(const struct lb_udp *u);
 /* Adds to the counters what the kernel has dropped at the listeners since the last call. */
 void lb_udp_count_overflows(struct lb_udp *u);
 
