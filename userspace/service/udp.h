@@ -17,8 +17,9 @@ static inline uint32_t lb_service_udp_worker(const struct lb_service *s)
 /* Whether a UDP rule of <config> may use the kernel's program. */
 bool lb_service_udp_asks_for_graft(const struct lb_config *config);
 /*
- * Opens the table at the start, if a rule needs it or a killed daemon has left one. <beside>: another
- * daemon still serves, and <handed_fd> is its lb_udp_store_fd(). Returns 0, or -errno after a message.
+ * Opens the table at the start, if a rule needs it or a killed daemon has left one. <beside>:
+ * another daemon still serves, and <handed_fd> is its lb_udp_store_fd(). Returns 0, or -errno after
+ * a message.
  */
 int lb_service_find_udp(struct lb_service *s, bool beside, int handed_fd);
 /*

@@ -204,7 +204,7 @@ static bool adopt_must_end(const struct lb_udp_entry *e, enum lb_reason *ret)
 }
 
 /* Returns whether the flow goes on. */
-static bool adopt_flow(struct adopt *a, struct lb_udp_entry *e)
+static bool adopt_open_flow(struct adopt *a, struct lb_udp_entry *e)
 {
 	const struct lb_udp_flow *f = lb_udp_flow_of(e);
 	const struct owner *o = adopt_owner_of(a, f);
@@ -254,7 +254,7 @@ static void adopt_entry(struct adopt *a, uint32_t entry)
 		lb_udp_ports_leave(&e->port);
 	if (lb_udp_stage_of(lb_udp_state(f)) == LB_UDP_RESTING)
 		adopt_rest(a, e);
-	else if (adopt_flow(a, e))
+	else if (adopt_open_flow(a, e))
 		a->result->adopted++;
 	else
 		a->result->ended++;
@@ -284,7 +284,7 @@ void lb_udp_adopt(struct lb_udp *u, struct lb_udp_adoption *adoption)
 
 void lb_udp_pause(struct lb_udp *u)
 {
-	lb_udp_io_flush(u->io);
+	lb_udp_offload_flush(u);
 	u->paused = true;
 	lb_udp_ports_pause(u->ports, true);
 }
@@ -333,5 +333,6 @@ void lb_udp_leave(struct lb_udp *u)
 	lb_udp_hand_listeners(u, adopt_no_rule, NULL);
 	for (uint32_t i = 0; i < u->opts.table.meta->entries && u->entries[i].udp; i++)
 		adopt_forget(&u->entries[i]);
+	lb_udp_offload_stop(u);
 	lb_udp_ports_close_all(u->ports);
 }

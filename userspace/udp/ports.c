@@ -47,7 +47,7 @@ struct lb_udp_ports {
 static uint32_t ports_random_below(struct lb_udp_ports *p, uint32_t bound)
 {
 	if (!p->randoms_left) {
-		/* It fails only before the kernel has a seed, and lb_udp_table_format() has waited. */
+		/* It fails only before the kernel has a seed, which the table has waited for. */
 		if (getrandom(p->randoms, sizeof(p->randoms), 0) < 0)
 			p->randoms[0]++;
 		p->randoms_left = LB_ARRAY_SIZE(p->randoms);

@@ -65,7 +65,7 @@ static int table_file_allocate(int fd, size_t bytes)
 
 	if (fstatfs(fd, &fs))
 		return -errno;
-	/* These two write each change to a new block. Without the boot, no daemon would trust it. */
+	/* These two write each change to a new block. And a file must name its boot. */
 	if (fs.f_type == BTRFS_SUPER_MAGIC || fs.f_type == ZFS_SUPER_MAGIC ||
 	    !*table_file_origin().boot)
 		return -EOPNOTSUPP;
