@@ -325,8 +325,7 @@ def test_flows_in_the_kernel_go_on_without_a_daemon_until_unload(udp):
         assert client.send() == listener.recv(100)
 
 
-@pytest.mark.usefixtures("echo")
-def test_listeners_of_tcp_and_udp_at_one_address_are_told_apart(udp):
+def test_listeners_of_tcp_and_udp_at_one_address_are_told_apart(udp, echo):
     udp.serve()
     address = f"{LB_ADDR[4]}:{reloading.LISTEN}"
     tcp, both = rule("t", address, [reloading.addr()]), udp.rule(listen=address)
