@@ -143,7 +143,7 @@ struct lb_udp_side {
 	__u8 left;      /* enum lb_udp_left: why the program has last left one to the sockets */
 	__u8 proof;     /* enum lb_udp_proof; only side 1 has it */
 	__u8 forwarded; /* enum lb_udp_when: the program has forwarded a datagram */
-	__u32 relayed; /* the part of <bytes> that sockets have forwarded and no daemon has counted */
+	__u32 relayed; /* <bytes> that sockets have forwarded and no daemon has counted */
 	__u32 sizes;   /* of the last two datagrams, 16 bits each; the last one is low */
 	__u64 last_ns;   /* of the last datagram */
 	__u64 datagrams; /* atomic */

@@ -73,13 +73,13 @@ struct lb_udp_mtu {
 
 struct lb_udp_shared {
 	__u64 mtus_until_ns; /* then all of lb_udp_mtus have expired */
-	/* What a socket sends with, for IPv4 and IPv6. 0: the program must not forward. */
+	/* Of sockets, for IPv4 and IPv6. 0: the program must not forward. */
 	__u8 hop_limit[2];
 	__u8 pad[54];
 	__u32 polls; /* 1: the daemon will read the ring without a wakeup */
 	__u32 pad2[15];
 	/*
-	 * The lb_udp_tag() of recent datagrams without a flow. A first datagram that is not here has
+	 * The lb_udp_tag() of recent datagrams without a flow. A first one that is not here has
 	 * come through NAT or a tunnel, and its answers must take the same way back.
 	 */
 	__u32 strays[LB_UDP_STRAYS];

@@ -77,7 +77,10 @@ void lb_udp_offload_note_path(struct lb_udp_entry *e, bool moved)
 	if (!why && f->first_ns && !f->side[LB_LEG_BACKEND].seen)
 		why = LB_WHY_UNSEEN;
 	e->carrier = forwarded ? LB_CARRIER_GRAFT : LB_CARRIER_RELAY;
-	e->why = forwarded ? LB_WHY_NONE : why ? why : LB_WHY_SHORT;
+	if (forwarded)
+		e->why = lb_rule_why_not(e->rule->config, LB_CARRIER_NAT);
+	else
+		e->why = why ? why : LB_WHY_SHORT;
 }
 
 /* --- gates ------------------------------------------------------------------------------------ */
@@ -138,7 +141,7 @@ void lb_udp_offload_begin(struct lb_udp_entry *e)
 		return;
 	if (!lb_udp_conntrack_is_used(o)) {
 		f->side[LB_LEG_BACKEND].proof = LB_UDP_UNTRANSLATED;
-	} else if (!lb_udp_host_forwards(o->host)) {
+	} else if (!lb_udp_conntrack_may_share(o)) {
 		f->side[LB_LEG_BACKEND].proof = LB_UDP_UNSHARED;
 	} else {
 		if (o->fresh_count == LB_CONNTRACK_BATCH)
@@ -170,6 +173,8 @@ void lb_udp_offload_passed(struct lb_udp_entry *e, unsigned int side,
 	if (!o || !e->rule)
 		return;
 	e->renew_ms = 0;
+	if (side == LB_LEG_BACKEND && !f->side[side].seen)
+		lb_udp_conntrack_saw_nat(o);
 	offload_count_down(&f->side[side].gate, lb_udp_message_count(m));
 	if (e->opening[side] || lb_udp_gate_is_open(e, side) ||
 	    o->opening_count == LB_UDP_OPENING_MAX || offload_why_not(e))
@@ -263,8 +268,8 @@ void lb_udp_offload_visit(struct lb_udp_entry *e)
 	    (e->carrier == LB_CARRIER_RELAY && !lb_udp_gate_is_open(e, LB_LEG_CLIENT) &&
 	     !lb_udp_gate_is_open(e, LB_LEG_BACKEND)))
 		return;
-	if (offload_why_not(e) ||
-	    ((e->why == LB_WHY_NONE || e->why == LB_WHY_SHORT) && !lb_udp_conntrack_hold(e)))
+	if (offload_why_not(e) || ((e->carrier != LB_CARRIER_RELAY || e->why == LB_WHY_SHORT) &&
+				   !lb_udp_conntrack_hold(e)))
 		offload_close_gates(e);
 }
 

@@ -27,6 +27,7 @@ struct lb_udp_offload {
 	struct lb_host_subscriber changes;
 	bool firewall_changed; /* and the epoch has not */
 	uint64_t firewall_ms;  /* when it last did */
+	uint64_t nat_until_ms; /* so long this host is taken to translate our own datagrams */
 	struct lb_watch ring;
 	struct lb_timer tick; /* runs while the ring is polled or a gate waits */
 	bool is_busy;         /* the ring has had records since the last tick */
@@ -63,7 +64,7 @@ void lb_udp_offload_passed(struct lb_udp_entry *e, unsigned int side,
 void lb_udp_offload_flush(struct lb_udp *u);
 /* Ends the flows whose last answer the kernel has forwarded. No system call. */
 void lb_udp_offload_collect(struct lb_udp *u);
-/* Brings e->carrier and e->why up to date. <moved>: the flow has had traffic since the last call. */
+/* Brings e->carrier and e->why up to date. <moved>: there was traffic since the last call. */
 void lb_udp_offload_note_path(struct lb_udp_entry *e, bool moved);
 /* Call this about once a second for each open flow. */
 void lb_udp_offload_visit(struct lb_udp_entry *e);
@@ -78,6 +79,10 @@ static inline bool lb_udp_gate_is_open(const struct lb_udp_entry *e, unsigned in
 
 /* Whether a firewall or NAT of this host may track flows. Usually no system call. */
 bool lb_udp_conntrack_is_used(const struct lb_udp_offload *o);
+/* Notes that an answer has not come as it left the backend. */
+void lb_udp_conntrack_saw_nat(struct lb_udp_offload *o);
+/* Whether NAT may have given the addresses of a new flow to a container or to another flow. */
+bool lb_udp_conntrack_may_share(const struct lb_udp_offload *o);
 /* Sets the proof of <count> new flows, LB_CONNTRACK_BATCH at most, before their first question. */
 void lb_udp_conntrack_check_fresh(struct lb_udp_entry *const *entries, uint32_t count);
 /* Improves the proof of <e> after a question. Returns whether the gate of <side> may open. */

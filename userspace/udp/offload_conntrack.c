@@ -10,6 +10,7 @@
 
 #include "base/cleanup.h"
 #include "udp/offload.h"
+#include "udp/offload_host.h"
 
 /* A datagram that passes netfilter sets an entry's time back to 30 s, so renew it sooner. */
 #define RENEW_MS 20000u
@@ -19,6 +20,8 @@
 #define ASK_AFTER 3u
 /* So long after a change of the firewall, lb_conntrack_is_used() may not know of it. */
 #define DOUBT_MS 1000u
+/* Longer than conntrack keeps a translated flow after its last answer. */
+#define NAT_MS 600000u
 
 /* The addresses of datagrams that arrive with <key>, or of those that are <sent> to its peer. */
 static struct lb_tuple offload_conntrack_tuple(const struct lb_udp_key *key, bool sent)
@@ -39,6 +42,16 @@ static struct lb_tuple offload_conntrack_tuple(const struct lb_udp_key *key, boo
 bool lb_udp_conntrack_is_used(const struct lb_udp_offload *o)
 {
 	return lb_conntrack_is_used() || lb_loop_now_ms(o->udp->loop) - o->firewall_ms < DOUBT_MS;
+}
+
+void lb_udp_conntrack_saw_nat(struct lb_udp_offload *o)
+{
+	o->nat_until_ms = lb_loop_now_ms(o->udp->loop) + NAT_MS;
+}
+
+bool lb_udp_conntrack_may_share(const struct lb_udp_offload *o)
+{
+	return lb_udp_host_forwards(o->host) || lb_loop_now_ms(o->udp->loop) < o->nat_until_ms;
 }
 
 void lb_udp_conntrack_check_fresh(struct lb_udp_entry *const *entries, uint32_t count)
@@ -87,7 +100,7 @@ bool lb_udp_conntrack_hold(struct lb_udp_entry *e)
 	const struct lb_udp_flow *f = lb_udp_flow_of(e);
 	const struct lb_udp_side *backend = &f->side[LB_LEG_BACKEND];
 	uint64_t now_ms = lb_loop_now_ms(e->udp->loop);
-	/* An entry that we make lets the client pass, so the present rules must have admitted it. */
+	/* A new entry lets the client pass, so the present rules must have admitted it. */
 	bool make = lb_udp_gate_is_open(e, LB_LEG_CLIENT) &&
 		    (backend->seen || backend->proof == LB_UDP_UNTRANSLATED);
 
