@@ -21,6 +21,7 @@
 #include "kernel/probe.h"
 #include "kernel/sockmap/load.h"
 #include "kernel/sockmap/selftest.h"
+#include "kernel/udp/program.h"
 
 /* Scripts may rely on exit code 3: the system refused something. */
 #define EXIT_REFUSED 3
@@ -78,6 +79,14 @@ static bool report_print_graft(void)
 	if (good)
 		lb_graft_load_close(&load);
 	return good;
+}
+
+static void report_print_udp(bool graft)
+{
+	char detail[256] = "it needs the program of grafts";
+	bool good = graft && !lb_udp_program_try(detail, sizeof(detail));
+
+	report_line("udp", good, "%s", good ? "tc_udp passes the verifier" : detail);
 }
 
 static bool report_print_redirect(void)
@@ -166,6 +175,7 @@ int lb_report_selftest(void (*prove_nat)(struct lb_nat_proof *ret))
 	if (!report_print_redirect() && why == LB_WHY_NONE)
 		why = LB_WHY_SELFTEST;
 	graft = report_print_graft();
+	report_print_udp(graft);
 	report_print_pins();
 	nat = report_print_nat(graft, prove_nat);
 	lb_log_set_level(level);

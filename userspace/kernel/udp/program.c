@@ -202,6 +202,30 @@ int lb_udp_program_open(struct lb_udp_program **ret, struct lb_graft_table *t, u
 	return 0;
 }
 
+int lb_udp_program_try(char *detail, size_t size)
+{
+	struct tc_udp *skel;
+	struct bpf_map *map;
+	int err = -ENOMEM;
+
+	detail[0] = '\0';
+	lb_libbpf_log_start();
+	skel = tc_udp__open();
+	if (skel) {
+		/* Only tc_graft uses the directories, and knows their sizes. */
+		bpf_object__for_each_map(map, skel->obj)
+		{
+			if (bpf_map__type(map) == BPF_MAP_TYPE_ARRAY_OF_MAPS)
+				(void)bpf_map__set_autocreate(map, false);
+		}
+		err = lb_object_load(skel->skeleton, detail, size);
+	}
+	if (err)
+		lb_object_explain("tc_udp", err, detail, size);
+	tc_udp__destroy(skel);
+	return err;
+}
+
 void lb_udp_program_close(struct lb_udp_program **pp)
 {
 	struct lb_udp_program *p = LB_TAKE_PTR(*pp);

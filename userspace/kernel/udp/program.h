@@ -34,6 +34,8 @@ uint32_t lb_udp_program_entries(const int fds[LB_UDP_MAP_MAX_]);
  */
 int lb_udp_program_open(struct lb_udp_program **ret, struct lb_graft_table *t, uint32_t entries,
 			uint32_t buckets, const int *adopted, char *detail, size_t size);
+/* Loads the program with maps of its own, and unloads it. 0, or -errno with a <detail>. */
+int lb_udp_program_try(char *detail, size_t size);
 /* Leaves the pins, and the program goes on if it was started. Does nothing for NULL inside. */
 void lb_udp_program_close(struct lb_udp_program **p);
 /* Makes tc_graft call this program, in place of any other. 0 or -errno. */
@@ -49,7 +51,7 @@ struct lb_host *lb_udp_program_host(const struct lb_udp_program *p);
 /* Readable (EPOLLIN) when the program wakes the daemon. */
 int lb_udp_program_ring_fd(const struct lb_udp_program *p);
 
-/* Hands the entries in the ring to <fn>, at most one ring full. Returns their number. One thread. */
+/* Hands the entries in the ring to <fn>, one ring full at most. Returns how many. One thread. */
 uint32_t lb_udp_program_consume(struct lb_udp_program *p, void (*fn)(void *arg, uint32_t entry),
 				void *arg);
 /* An lb_routes_write_fn for the struct lb_udp_program <program>. Any thread. */
