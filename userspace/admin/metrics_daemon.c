@@ -17,6 +17,7 @@
 #include "kernel/graft/table.h"
 #include "kernel/nat/nat.h"
 #include "kernel/same_host/same_host.h"
+#include "kernel/udp/program.h"
 #include "limits/rate_limit.h"
 #include "service/cluster.h"
 #include "service/service.h"
@@ -119,6 +120,20 @@ static void metrics_nat(struct lb_service *s, FILE *out)
 
 /* --- UDP -------------------------------------------------------------------------------------- */
 
+static void metrics_udp_kernel(const struct lb_udp_program *program, FILE *out)
+{
+	static const char *const words[] = {
+#define LB_UDP_LEFT(symbol, word, why, help) #word,
+#include <lb/udp_lefts.def>
+#undef LB_UDP_LEFT
+	};
+
+	lb_metric_head(out, LB_METRIC_UDP_KERNEL);
+	for (enum lb_udp_left i = 0; i < LB_UDP_LEFT_MAX_; i++)
+		lb_metric_sample(out, LB_METRIC_UDP_KERNEL, lb_udp_program_count(program, i),
+				 words[i]);
+}
+
 static void metrics_udp(const struct lb_udp *udp, FILE *out)
 {
 	struct lb_udp_report r;
@@ -133,6 +148,8 @@ static void metrics_udp(const struct lb_udp *udp, FILE *out)
 	metrics_single(out, LB_METRIC_UDP_FLOWS, r.entries);
 	metrics_single(out, LB_METRIC_UDP_FLOWS_MAX, r.entries_max);
 	metrics_single(out, LB_METRIC_UDP_PORTS, r.ports);
+	if (r.program)
+		metrics_udp_kernel(r.program, out);
 }
 
 /* --- admission -------------------------------------------------------------------------------- */

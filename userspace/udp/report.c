@@ -23,6 +23,7 @@ struct lb_udp_report lb_udp_report(const struct lb_udp *u)
 		.entries = used - MIN(used, free),
 		.entries_max = meta->entries,
 		.ports = lb_count_read(&u->opts.fds->ports),
+		.program = u->opts.program,
 		.late = lb_count_read(&u->late),
 	};
 

@@ -14,6 +14,7 @@ struct lb_udp_report {
 	uint64_t on_path
 		[LB_CARRIER_MAX_]; /* open flows, by their path when they were last counted */
 	uint64_t dropped[LB_UDP_DROP_MAX_];
+	const struct lb_udp_program *program; /* has further counters; may be NULL */
 };
 
 /* Any thread. */

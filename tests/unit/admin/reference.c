@@ -172,6 +172,14 @@ static void print_drops(FILE *out)
 #undef LB_UDP_DROP
 }
 
+static void print_lefts(FILE *out)
+{
+	fputs("\n| word | |\n|---|---|\n", out);
+#define LB_UDP_LEFT(symbol, word, why, help) print_word(#word, help, out);
+#include <lb/udp_lefts.def>
+#undef LB_UDP_LEFT
+}
+
 static void print_passes(FILE *out)
 {
 	fputs("\n| word | |\n|---|---|\n", out);
@@ -196,6 +204,7 @@ static void the_page_has_all_words_of_metrics(void **state)
 	compare_part(METRICS, "packets", print_packets);
 	compare_part(METRICS, "nat", print_nat);
 	compare_part(METRICS, "drops", print_drops);
+	compare_part(METRICS, "lefts", print_lefts);
 	compare_part(METRICS, "passes", print_passes);
 	for (int v = LB_CIPHER_MALFORMED; v < LB_CIPHER_VERDICTS; v++)
 		dropped[n++] = lb_cipher_verdict_name((enum lb_cipher_verdict)v);
