@@ -1,0 +1,362 @@
+# SPDX-License-Identifier: MIT
+"""
+UDP on hosts with firewalls, NAT, containers and unusual routes. Most tests run on every path, so
+the kernel has to give the result that sockets give.
+"""
+import contextlib
+import signal
+import socket
+import time
+
+import pytest
+
+from lbtest import hosts
+from lbtest.grafting import endpoint, sysctls
+from lbtest.net import BACKEND, BACKEND_ADDR, CLIENT, CLIENT_ADDR, LB, LB_ADDR
+from lbtest.process import PATIENCE, run, wait_until
+from lbtest.udp import (BACK, GRAFT, LISTEN, RELAY, WAIT, Client, Server, echo, open_socket, silent,
+                        unique)
+
+FAMILIES = pytest.mark.parametrize("family", [4, 6])
+# For what sockets do without any help of ours.
+KERNEL_ONLY = pytest.mark.parametrize("udp_path", [GRAFT])
+PORT = 23456
+ONE_PORT = {"port_min": PORT, "port_max": PORT}
+
+DEFAULT_DENY = f"""
+table inet filter {{
+    chain input {{
+        type filter hook input priority 0; policy drop
+        ct state established,related accept
+        icmpv6 type {{ nd-neighbor-solicit, nd-neighbor-advert }} accept
+        iifname "lo" accept
+        udp dport {LISTEN} accept
+    }}
+    chain output {{
+        type filter hook output priority 0; policy drop
+        ct state established,related accept
+        meta l4proto ipv6-icmp accept
+        oifname "lo" accept
+        udp dport {{ {BACK}, {BACK + 1} }} accept
+    }}
+}}
+"""
+
+
+def nat(udp, hook, text):
+    udp.enter(hosts.ruleset(udp.net, f"table inet nat {{\nchain c {{ type nat hook {hook} "
+                                     f"priority -100; {text}; }}\n}}\n"))
+
+
+def change(udp, add, remove):
+    """Runs `ip` on the load balancer's host now, and at the end."""
+    udp.net.ip(LB, add)
+    udp.at_end(lambda: run("ip", "-n", udp.net.names[LB], *remove.split(), check=False))
+
+
+def check_stays_on_sockets(udp, client, why):
+    first = client.ask()
+    udp.check_path(client, RELAY)
+    assert client.ask().peer == first.peer
+    flow, = udp.daemon.live_flows()
+    assert (flow["carrier"], flow["why"]) == (RELAY, "configured" if udp.path == RELAY else why)
+
+
+def wait_path(udp, client, path):
+    """Talks, without a loss, until the flow is on <path>."""
+    def is_there():
+        before = udp.through_sockets()
+        client.ask()
+        return udp.through_sockets() - before == (2 if path == RELAY else 0)
+    wait_until(is_there, WAIT, f"the flow is on {path}")
+
+
+# --- firewalls ------------------------------------------------------------------------------------
+
+
+def short_conntrack(udp, seconds):
+    udp.enter(sysctls(udp.net, [(LB, f"net.netfilter.nf_conntrack_udp_timeout{which}", seconds)
+                                for which in ("", "_stream")]))
+
+
+def talk_for(client, seconds):
+    end = time.monotonic() + seconds
+    while time.monotonic() < end:
+        client.ask()
+        time.sleep(0.05)
+
+
+@pytest.mark.parametrize("family", [4, pytest.param(6, marks=pytest.mark.long)])
+def test_fragments_and_icmp_of_a_flow_that_is_older_than_its_entries_pass_the_firewall(udp, family):
+    udp.enter(hosts.ruleset(udp.net, DEFAULT_DENY))
+    short_conntrack(udp, 2 * PATIENCE)
+    servers = udp.serve(2, family)
+    udp.start(udp.rule(back=(0, 1), family=family))
+    client = udp.client(family)
+    first = client.ask()
+    udp.check_path(client)
+    talk_for(client, 2.5 * PATIENCE)
+    large = unique(5000)
+    servers[first.backend].socket.sendto(large, first.peer)
+    assert client.receive() == large
+    servers[first.backend].close()
+    assert client.ask().backend != first.backend
+
+
+@pytest.mark.parametrize("hook", ["prerouting priority -300", "input priority -1"])
+def test_a_later_ban_stops_an_open_flow_until_it_is_lifted(udp, hook):
+    udp.serve()
+    udp.start(udp.rule())
+    banned, other = udp.client(), udp.client()
+    peer = banned.ask().peer
+    udp.check_path(banned)
+
+    def is_stopped():
+        data = banned.send()
+        other.ask()
+        while banned.has_mail():
+            banned.receive()
+        return all(seen.data != data for seen in udp.seen)
+
+    with udp.net.nft(LB, f"chain c {{ type filter hook {hook}; udp sport {banned.port} drop; }}"):
+        wait_until(is_stopped, WAIT, "the ban holds")
+        assert all(is_stopped() for _ in range(20))
+        udp.check_path(other)
+    assert banned.ask().peer == peer
+    wait_path(udp, banned, udp.path)
+
+
+def test_a_client_that_the_firewall_refuses_reaches_no_backend(udp):
+    udp.enter(hosts.ruleset(udp.net, DEFAULT_DENY.replace(f"udp dport {LISTEN}", "udp sport 4001")))
+    udp.serve()
+    udp.start(udp.rule())
+    refused, allowed = udp.client(port=4000), udp.client(port=4001)
+    for _ in range(5):
+        refused.send()
+        allowed.ask()
+    assert len(udp.seen) == 5
+
+
+@KERNEL_ONLY
+def test_a_stream_without_answers_takes_its_path_behind_a_firewall(udp):
+    udp.enter(hosts.ruleset(udp.net, DEFAULT_DENY))
+    udp.serve(answer=silent)
+    udp.start(udp.rule())
+    udp.check_path(udp.client(), echoed=False)
+
+
+@pytest.mark.parametrize("host", ["bare", "firewall", "Docker"])
+@KERNEL_ONLY
+def test_only_the_question_of_a_short_flow_passes_a_socket(udp, host):
+    if host != "bare":
+        udp.enter(hosts.docker(udp.net) if host == "Docker"
+                  else hosts.ruleset(udp.net, DEFAULT_DENY))
+    udp.serve()
+    udp.start(udp.rule(udp={"answers": 1}, max_connections=1))
+    before = udp.through_sockets()
+    for _ in range(30):
+        udp.client().ask()
+    udp.wait_ends("done", 30)
+    assert udp.through_sockets() - before == 30
+
+
+# --- NAT ------------------------------------------------------------------------------------------
+
+
+@FAMILIES
+def test_a_client_of_a_redirected_port_is_answered_from_that_port(udp, family):
+    nat(udp, "prerouting", f"udp dport {LISTEN + 1} redirect to {LISTEN}")
+    udp.serve(1, family)
+    udp.start(udp.rule(family=family))
+    check_stays_on_sockets(udp, udp.client(family, listen=1), "unseen")
+
+
+TRANSLATIONS = {
+    "source": ("postrouting", f"udp dport {BACK} masquerade to :30000-30999", 0),
+    "destination": ("output", f"udp dport {BACK + 1} dnat ip to {BACKEND_ADDR[4]}:{BACK}", 1),
+}
+
+
+@pytest.mark.parametrize("answer", [echo, silent])
+@pytest.mark.parametrize("what", TRANSLATIONS)
+def test_a_backend_gets_all_datagrams_as_this_host_translates_them(udp, what, answer):
+    hook, text, back = TRANSLATIONS[what]
+    nat(udp, hook, text)
+    udp.serve(answer=answer)
+    udp.start(udp.rule(back=(back,)), udp=ONE_PORT)
+    client = udp.client()
+    udp.check_path(client, RELAY, echoed=answer is echo)
+    assert len({seen.peer for seen in udp.seen}) == 1
+
+
+@KERNEL_ONLY
+def test_masquerading_that_changes_nothing_keeps_the_path(udp):
+    udp.enter(hosts.masquerading(udp.net))
+    udp.serve()
+    udp.start(udp.rule())
+    udp.check_path(udp.client())
+
+
+def neighbour(udp):
+    """A program in a container that talks to the backend from the only port that flows have."""
+    sock = udp.enter(open_socket(udp.net, hosts.CONTAINER, "0.0.0.0", PORT))
+    return Client(udp, sock, (BACKEND_ADDR[4], BACK))
+
+
+def test_a_flow_does_not_take_the_answers_of_a_container_that_has_its_port(udp):
+    udp.enter(hosts.docker(udp.net))
+    udp.serve()
+    udp.start(udp.rule(), udp=ONE_PORT)
+    other, client = neighbour(udp), udp.client()
+    for _ in range(8):
+        assert other.ask().peer == ("10.81.1.1", PORT)
+        assert client.ask().peer[1] != PORT
+
+
+def test_a_container_does_not_get_the_port_of_a_flow_that_is_older_than_its_entries(udp):
+    udp.enter(hosts.docker(udp.net))
+    short_conntrack(udp, 2 * PATIENCE)
+    udp.serve()
+    udp.start(udp.rule(), udp=ONE_PORT)
+    other, client = neighbour(udp), udp.client()
+    udp.check_path(client)
+    talk_for(client, 2.5 * PATIENCE)
+    assert other.ask().peer[1] != PORT
+    assert client.ask().peer[1] == PORT
+
+
+# --- routes ---------------------------------------------------------------------------------------
+
+
+@pytest.mark.parametrize("side", [CLIENT, BACKEND])
+@KERNEL_ONLY
+def test_a_peer_on_this_host_stays_on_sockets(udp, side):
+    if side == CLIENT:
+        udp.serve()
+        udp.start(udp.rule())
+        client = Client(udp, udp.enter(open_socket(udp.net, LB, "0.0.0.0")), (LB_ADDR[4], LISTEN))
+    else:
+        udp.enter(contextlib.closing(
+            Server(open_socket(udp.net, LB, "127.0.0.1", BACK), 0, udp.seen, echo)))
+        udp.start(udp.rule(back=(endpoint("127.0.0.1", BACK),)))
+        client = udp.client()
+    assert len({client.ask().peer for _ in range(8)}) == 1
+    flow, = udp.daemon.live_flows()
+    assert (flow["carrier"], flow["why"]) == (RELAY, "route")
+
+
+@KERNEL_ONLY
+def test_mixed_families_stay_on_sockets(udp):
+    udp.serve(1, 6)
+    udp.start(udp.rule(back=(udp.backend(0, 6),)))
+    check_stays_on_sockets(udp, udp.client(), "family")
+
+
+@KERNEL_ONLY
+def test_an_interface_that_is_left_out_stays_on_sockets(udp):
+    udp.serve()
+    udp.start(udp.rule(), interfaces=["lb0"])
+    check_stays_on_sockets(udp, udp.client(), "route")
+
+
+@FAMILIES
+@KERNEL_ONLY
+def test_an_open_flow_follows_a_route_with_a_gateway_and_a_smaller_mtu(udp, family):
+    udp.serve(1, family)
+    udp.start(udp.rule(family=family))
+    client = udp.client(family)
+    udp.check_path(client)
+    to = BACKEND_ADDR[family]
+    change(udp, f"route add {to} via {to} dev lb1 onlink mtu 1300", f"route del {to}")
+
+    def is_fragmented():
+        before = udp.through_sockets()
+        client.ask(unique(1350))
+        return udp.through_sockets() > before
+    wait_until(is_fragmented, WAIT, "a socket sends the large datagram")
+    udp.check_path(client)
+
+
+@pytest.mark.parametrize("protocol", ["udp", "tcp"])
+@KERNEL_ONLY
+def test_a_policy_rule_holds_for_an_open_flow_if_it_is_for(udp, protocol):
+    udp.serve()
+    udp.start(udp.rule())
+    client = udp.client()
+    udp.check_path(client)
+    # The rule is for other ports, but the program cannot know.
+    text = f"to {CLIENT_ADDR[4]} ipproto {protocol} sport 9 prohibit"
+    change(udp, f"rule add {text}", f"rule del {text}")
+    if protocol == "udp":
+        wait_path(udp, client, RELAY)
+        udp.net.ip(LB, f"rule del {text}")
+        wait_path(udp, client, udp.path)
+    else:
+        talk_for(client, 0.2)
+        udp.check_path(client)
+
+
+@KERNEL_ONLY
+def test_an_ipsec_policy_for_udp_takes_an_open_flow_from_the_kernel(udp):
+    udp.serve()
+    udp.start(udp.rule())
+    client = udp.client()
+    udp.check_path(client)
+    text = f"dst {BACKEND_ADDR[4]} proto udp dport 9 dir out"
+    if run("ip", "-n", udp.net.names[LB], "xfrm", "policy", check=False).returncode:
+        pytest.skip("this kernel has no IPsec")
+    change(udp, f"xfrm policy add {text} action block", f"xfrm policy delete {text}")
+    wait_path(udp, client, RELAY)
+
+
+@FAMILIES
+def test_datagrams_leave_with_the_hop_limit_of_this_host(udp, family):
+    udp.enter(sysctls(udp.net, [(LB, "net.ipv4.ip_default_ttl", 77),
+                                (LB, "net.ipv6.conf.default.hop_limit", 77),
+                                (LB, "net.ipv6.conf.lb0.hop_limit", 77)]))
+    udp.serve(1, family)
+    udp.start(udp.rule(family=family))
+    client = udp.client(family)
+    udp.check_path(client)
+    recv_ttl = 12
+    client.socket.setsockopt(*{4: (socket.IPPROTO_IP, recv_ttl),
+                               6: (socket.IPPROTO_IPV6, socket.IPV6_RECVHOPLIMIT)}[family], 1)
+    client.send()
+    assert client.has_mail(WAIT * PATIENCE)
+    (_, _, limit), = client.socket.recvmsg(100, 100)[1]
+    assert limit == (77).to_bytes(4, "little")
+
+
+# --- the change to the kernel ---------------------------------------------------------------------
+
+
+def test_no_datagram_overtakes_those_that_wait_for_the_daemon(udp):
+    udp.serve(answer=silent)
+    udp.start(udp.rule())
+    client, sent = udp.client(), []
+    udp.daemon.process.signal(signal.SIGSTOP)
+    sent += [client.send() for _ in range(200)]
+    udp.daemon.process.signal(signal.SIGCONT)
+    while len(udp.seen) < 200 and len(sent) < 1000:
+        sent.append(client.send())
+        time.sleep(0.0001)
+    wait_until(lambda: len(udp.seen) == len(sent), WAIT, "all datagrams arrive")
+    assert [seen.data for seen in udp.seen] == sent
+    udp.check_path(client, echoed=False)
+
+
+@KERNEL_ONLY
+def test_each_path_counts_its_bytes_and_a_reload_takes_a_flow_from_the_kernel(udp):
+    udp.serve()
+    udp.start(udp.rule())
+    client, before = udp.client(), udp.through_sockets()
+    for _ in range(20):
+        client.ask(unique(100))
+    relayed = udp.through_sockets() - before
+    udp.wait_metric("l4lb_carrier_bytes_total", 100 * (40 - relayed), carrier=GRAFT)
+    udp.wait_metric("l4lb_carrier_bytes_total", 100 * relayed, carrier=RELAY)
+    udp.wait_metric("l4lb_udp_kernel_datagrams_total", 40 - relayed, what="forwarded")
+    udp.reload(udp.rule(acceleration=RELAY))
+    wait_path(udp, client, RELAY)
+    udp.reload(udp.rule())
+    wait_path(udp, client, GRAFT)
