@@ -130,19 +130,6 @@ static const struct lb_addr *begin_own_address(struct begin *b, struct lb_source
 	return &s->picked;
 }
 
-bool lb_udp_lost_source(const struct lb_udp_entry *e)
-{
-	struct lb_sources *sources = __atomic_load_n(&e->backend->sources, __ATOMIC_ACQUIRE);
-	struct lb_addr own = lb_udp_key_own(&lb_udp_flow_of(e)->side[LB_LEG_BACKEND].key);
-
-	lb_addr_set_port(&own, 0);
-	if (lb_udp_flow_of(e)->from_client || lb_own_address_is_here(&own))
-		return false;
-	lb_sources_look_again(sources);
-	sources->all[sources->count].picked_ns = 0;
-	return true;
-}
-
 static bool begin_lacks_port(struct begin *b)
 {
 	__atomic_fetch_add(&b->backend->counts.no_ports, 1, __ATOMIC_RELAXED);

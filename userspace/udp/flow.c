@@ -269,6 +269,11 @@ static void flow_visit(struct lb_udp_entry *e)
 
 	if (!ms && reason == LB_REASON_IDLE)
 		lb_udp_timed_out(e);
+	/* The kernel's program would go on sending from an address that no answer comes to. */
+	if (ms && e->carrier != LB_CARRIER_RELAY && lb_udp_lost_source(e, false)) {
+		reason = LB_REASON_NO_SOURCE;
+		ms = 0;
+	}
 	if (!ms || lb_udp_lost_backend(e, &reason)) {
 		lb_udp_end(e, reason, 0);
 		return;

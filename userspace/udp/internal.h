@@ -5,7 +5,7 @@
  *   listener.c  the sockets that clients send to
  *   forward.c   finds the flow of each datagram, and sends it on
  *   begin.c     admits a client, and gives it a backend and a port
- *   source.c    flows that leave from the client's address
+ *   source.c    flows that leave from the client's address, or from one that is gone
  *   retry.c     a backend has refused a datagram
  *   passive.c   what answers and silence say about a backend
  *   flow.c      counts, times and ends a flow, and lets its port rest
@@ -183,8 +183,6 @@ struct lb_udp_entry *lb_udp_flow_for(struct lb_udp *u, struct lb_udp_client *c);
  * NULL: there is none, and <e> is unchanged.
  */
 struct lb_udp_entry *lb_udp_move(struct lb_udp_entry *e);
-/* Whether this host has lost the address that the open flow <e> sends from. */
-bool lb_udp_lost_source(const struct lb_udp_entry *e);
 
 /* --- source.c --------------------------------------------------------------------------------- */
 
@@ -197,6 +195,11 @@ int lb_udp_source_borrow(struct lb_udp_entry *e);
 void lb_udp_source_return(struct lb_udp_entry *e);
 /* Ends the steering for flows of earlier daemons that are not in the table. */
 void lb_udp_source_sweep(struct lb_udp *u);
+/*
+ * Whether this host has lost the address that the open flow <e> sends from. Unless a datagram has
+ * just <failed>, it needs no system call to say no, and may be a second late.
+ */
+bool lb_udp_lost_source(const struct lb_udp_entry *e, bool failed);
 
 /* --- retry.c ---------------------------------------------------------------------------------- */
 

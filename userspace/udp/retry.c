@@ -105,7 +105,7 @@ void lb_udp_refused(struct lb_udp_entry *e, const struct lb_udp_message *m, int 
 		return;
 	}
 	/* The backend is not to blame. The client's next datagram gets another source. */
-	if (error != ECONNREFUSED && lb_udp_lost_source(e)) {
+	if (error != ECONNREFUSED && lb_udp_lost_source(e, true)) {
 		lb_udp_end(e, LB_REASON_NO_SOURCE, error);
 		return;
 	}

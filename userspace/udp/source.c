@@ -1,7 +1,8 @@
 /* SPDX-License-Identifier: MIT */
 /*
- * Flows with `source: client`. They use the sockets of their ports like all others. lb/steer.h says
- * how the answers come back, which they do until the port has rested.
+ * The address from which a flow leaves. Flows with `source: client` use the sockets of their ports
+ * like all others. lb/steer.h says how the answers come back, which they do until the port has
+ * rested.
  */
 #include <errno.h>
 #include <string.h>
@@ -9,6 +10,9 @@
 #include <lb/flow.h>
 #include <lb/steer.h>
 
+#include "backend/source.h"
+#include "host/networks.h"
+#include "host/route.h"
 #include "kernel/steer/steer.h"
 #include "udp/internal.h"
 
@@ -70,4 +74,20 @@ void lb_udp_source_sweep(struct lb_udp *u)
 {
 	if (source_steer(u))
 		lb_steer_sweep_udp(source_steer(u), source_exists, u);
+}
+
+bool lb_udp_lost_source(const struct lb_udp_entry *e, bool failed)
+{
+	struct lb_sources *sources = __atomic_load_n(&e->backend->sources, __ATOMIC_ACQUIRE);
+	const struct lb_udp_flow *f = lb_udp_flow_of(e);
+	struct lb_addr own = lb_udp_key_own(&f->side[LB_LEG_BACKEND].key);
+
+	lb_addr_set_port(&own, 0);
+	if (f->from_client || !sources ||
+	    (!failed && lb_host_place_of(&own, lb_loop_now_ns(e->udp->loop)) == LB_HOST_HERE) ||
+	    lb_own_address_is_here(&own))
+		return false;
+	lb_sources_look_again(sources);
+	sources->all[sources->count].picked_ns = 0;
+	return true;
 }
