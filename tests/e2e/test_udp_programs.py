@@ -82,7 +82,7 @@ class Site:
         for own, host in zip(("127.0.0.1", "127.0.0.2"), self.hosts):
             text = text.replace(own, host)
         config = yaml.safe_load(text)
-        if self.path in (udp.RELAY, udp.GRAFT):
+        if self.path != ONE_HOST:
             config["acceleration"] = self.path
         config["rules"][0].update(keys)
         self.daemon = Daemon(self.net, self.folder, config)
