@@ -14,7 +14,7 @@ import pytest
 from lbtest import machine
 from lbtest.net import BACKEND, BACKEND_ADDR, CLIENT, LB, LB_ADDR
 from lbtest.process import BUILD, PATIENCE, SAN, Process, run, wait_until
-from lbtest.udp import BACK, LISTEN, WAIT, counter, silent
+from lbtest.udp import BACK, LISTEN, RELAY, WAIT, counter, silent
 from lbtest.udp_wire import CROWD, crowd, member, send_as
 
 QUESTIONS = int(os.environ.get("LB_QUESTIONS", "8000"))
@@ -111,7 +111,7 @@ class Questions:
 
 def test_of_many_questions_no_answer_is_lost_or_reaches_another_client(udp, folder):
     rest_ms = 250 * PATIENCE
-    overflows = counter(udp.net, LB, "RcvbufErrors")
+    overflows, through = counter(udp.net, LB, "RcvbufErrors"), udp.through_sockets()
     questions = Questions(udp, folder, QUESTIONS // PATIENCE, rest_ms, rest_ms * 3 // 4, rest_ms,
                           WAIT * 1000 * PATIENCE)
     questions.wait_tenths(3)
@@ -123,6 +123,11 @@ def test_of_many_questions_no_answer_is_lost_or_reaches_another_client(udp, fold
     assert (tally["misdirected"], tally["missing"], tally["surplus"]) == (0, 0, 0), tally
     assert tally["reached"] >= QUESTIONS // PATIENCE
     assert tally["late"] and tally["doubled"] and tally["withheld"] and tally["handovers"]
+    through = udp.through_sockets() - through
+    if udp.path == RELAY:
+        assert through >= tally["asked"] + tally["got"]
+    else:
+        assert through < tally["asked"] + tally["got"] // 2
     # Each question has reached a backend, or was refused for want of a port.
     udp.wait_ends("no_port", tally["asked"] - tally["reached"])
 
@@ -172,7 +177,9 @@ def test_many_flows_take_little_memory_and_stay_when_the_next_client_gets(udp, r
     # The buffers of a batch, and the list of ports, are touched once.
     assert SAN or (own + table) * FLOWS < 600 * FLOWS + (4 << 20)
     udp.check_refused(udp.client(), reason)
+    # A few flows go to the kernel only with their second datagram.
+    assert one_round() == flows
     through = udp.through_sockets()
     assert one_round() == flows
-    assert udp.through_sockets() - through == (FLOWS if udp.path == "relay" else 0)
+    assert udp.through_sockets() - through == (FLOWS if udp.path == RELAY else 0)
     d.check_quiet(share=0.25)

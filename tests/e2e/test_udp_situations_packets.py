@@ -3,6 +3,7 @@
 The situations 6 to 11 (see test_udp_situations.py): fragments, checksums, empty datagrams, and many
 datagrams in one packet. Each is tried in both directions, on every path and with both families.
 """
+import contextlib
 import itertools
 import socket
 import struct
@@ -13,7 +14,7 @@ import pytest
 from lbtest.grafting import endpoint, mtu, offloads
 from lbtest.net import BACKEND, BACKEND_ADDR, CLIENT, CLIENT_ADDR, LB, LB_ADDR
 from lbtest.process import PATIENCE, wait_until
-from lbtest.udp import BACK, LISTEN, WAIT, Client, Server, echo, open_socket, silent, unique
+from lbtest.udp import BACK, LISTEN, RELAY, WAIT, Client, Server, echo, open_socket, silent, unique
 from lbtest.udp_wire import FAR, FAR_ADDR, Tap, Wire, every_icmp_error, far_host, summing_to_zero
 
 pytestmark = pytest.mark.parametrize("family", [4, 6])
@@ -38,12 +39,16 @@ class Way:
 class Flow:
     """An open flow to a silent backend, with both of its <ways>."""
 
-    def __init__(self, udp, family, **keys):
-        self.udp, self._taken = udp, 1
-        server, = udp.serve(1, family, silent)
-        udp.start(udp.rule(family=family, **keys))
+    def __init__(self, udp, family):
+        self.udp = udp
+        server, = udp.serve(1, family)
+        udp.start(udp.rule(family=family))
         self.client = client = udp.client(family)
-        self.peer = client.tell().peer
+        self.peer = client.ask().peer
+        udp.check_path(client)
+        server.answer = silent
+        self.before = list(udp.seen)  # each was echoed
+        self._taken = len(self.before)
         front, back = (CLIENT_ADDR[family], client.port), (BACKEND_ADDR[family], BACK)
         self.ways = [Way(Wire(udp, CLIENT, front, client.to), client.socket, BACKEND,
                          (self.peer, back), self._at_backend),
@@ -57,6 +62,13 @@ class Flow:
         self._taken += 1
         assert seen.peer == self.peer
         return seen.data
+
+    @contextlib.contextmanager
+    def on_its_path(self):
+        """On a path of the kernel, no datagram of this context may pass a socket."""
+        before = self.udp.through_sockets()
+        yield
+        assert (self.udp.through_sockets() > before) == (self.udp.path == RELAY)
 
     def check_path(self):
         """Nothing has taken the flow off its path."""
@@ -157,11 +169,12 @@ def test_9_a_sum_that_comes_out_as_0_is_sent_as_ffff(udp, family):
     flow = Flow(udp, family)
     for way in flow.ways:
         tap, data = Tap(udp, way.to_side, family), summing_to_zero(*way.leaving)
-        way.wire.send(data)
-        assert tap.checksum_of(data) == 0xffff and way.receive() == data
-        data = summing_to_zero(way.wire.source, way.wire.to)
-        way.wire.send(data)
-        assert way.receive() == data
+        with flow.on_its_path():
+            way.wire.send(data)
+            assert tap.checksum_of(data) == 0xffff and way.receive() == data
+            data = summing_to_zero(way.wire.source, way.wire.to)
+            way.wire.send(data)
+            assert way.receive() == data
     flow.check_path()
 
 
@@ -170,12 +183,13 @@ def test_9_a_datagram_without_a_checksum_passes_in_ipv4_only(udp, family):
     flow = Flow(udp, family)
     for way in flow.ways:
         data = unique()
-        way.wire.send(data, checksum=0)
-        if family == 4:
-            assert way.receive() == data
-        else:
-            udp.damaged.append(data)
-        way.check_nothing_came()
+        with flow.on_its_path():
+            way.wire.send(data, checksum=0)
+            if family == 4:
+                assert way.receive() == data
+            else:
+                udp.damaged.append(data)
+            way.check_nothing_came()
     flow.check_path()
 
 
@@ -197,6 +211,9 @@ def test_10_an_empty_datagram_begins_a_flow_and_passes_both_ways(udp, family):
     client = udp.client(family)
     assert len({client.ask(data).peer for data in (b"", b"", b"x", b"")}) == 1
     udp.check_path(client)
+    before = udp.through_sockets()
+    client.ask(b"")
+    assert udp.through_sockets() - before == (2 if udp.path == RELAY else 0)
 
 
 GRO = {"segment": (), "gro": ("gro", "rx-udp-gro-forwarding"), "gro_list": ("gro", "rx-gro-list")}
@@ -212,16 +229,16 @@ def test_11_datagrams_in_one_packet_keep_their_borders_and_are_counted(udp, fami
     flow = Flow(udp, family)
     bursts = [[unique(size) for _ in range(count)] + [unique(last)]
               for size, count, last in ((1200, 40, 1200), (1200, 9, 17), (33, 20, 1))]
-    for way in flow.ways:
-        for burst in bursts:
+    for way, burst in itertools.product(flow.ways, bursts):
+        # The program leaves to the sockets what may be a list of packets.
+        with contextlib.nullcontext() if GRO[how] else flow.on_its_path():
             way.socket.sendmsg(burst, [(socket.IPPROTO_UDP, UDP_SEGMENT,
                                         struct.pack("H", len(burst[0])))], 0, way.wire.to)
             assert [way.receive() for _ in burst] == burst
     udp.daemon.ctl("kill", "--rule", "u")
-    line, sent = udp.line_of(flow.client), sum(bursts, [])
-    size = len(b"".join(sent))
-    assert (int(line["up"]), int(line["down"])) == (size + len(udp.seen[0].data), size)
-    assert (int(line["datagrams_up"]), int(line["datagrams_down"])) == (len(sent) + 1, len(sent))
+    line, sent = udp.line_of(flow.client), sum(bursts, [s.data for s in flow.before])
+    assert int(line["up"]) == int(line["down"]) == len(b"".join(sent))
+    assert int(line["datagrams_up"]) == int(line["datagrams_down"]) == len(sent)
 
 
 def test_a_datagram_with_its_last_hop_used_up_arrives(udp, family):
