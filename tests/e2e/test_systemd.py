@@ -193,7 +193,7 @@ def test_listeners_from_systemd_are_used_and_unknown_ones_are_logged(net, daemon
                                        "dns=udp,10.81.0.1,6872")) as d:
         assert d.count_log(rf"rule r: the listener at 10.81.0.1:{LISTEN[1]} was handed in") == 1
         assert d.count_log("listener gone, handed in at 10.81.0.1:6871: .*closed") == 1
-        assert d.count_log("descriptor dns, handed in: .*closed") == 1
+        assert d.count_log("UDP listener dns, handed in at .*closed") == 1
         # Each worker has a listener and accepts clients; the first one uses the passed listener.
         assert listeners(net) == 2
         for _ in range(12):

@@ -165,7 +165,7 @@ static void fds_tell_unwanted(const struct entry *e)
 			e->protocol == IPPROTO_UDP ? "UDP " : "", e->name,
 			lb_addr_format(&e->addr, addr));
 	else
-		lb_warn("descriptor %s, handed in: no TCP socket that listens; closed", e->name);
+		lb_warn("descriptor %s, handed in: no TCP or UDP listener; closed", e->name);
 }
 
 void lb_listen_fds_tell_unwanted(const struct lb_listen_fds *l)
