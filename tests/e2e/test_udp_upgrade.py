@@ -17,7 +17,7 @@ import pytest
 from lbtest import machine, reloading, takeover
 from lbtest.daemon import rule
 from lbtest.net import LB, LB_ADDR
-from lbtest.process import PATIENCE, wait_until
+from lbtest.process import PATIENCE, run, wait_until
 from lbtest.reloading import echo  # a fixture
 from lbtest.shipped import AS_USER, USER, let_in, private
 from lbtest.udp import GRAFT, LISTEN, RELAY, WAIT, open_socket, silent
@@ -136,6 +136,26 @@ def test_upgrades_lose_no_datagram_and_count_each_once(udp):
     assert udp.daemon.metric("l4lb_connections_total", rule="u") == 8
     assert udp.daemon.metric("l4lb_active_connections", rule="u") == 8
     assert not udp.daemon.flows()
+
+
+@pytest.mark.long
+@ON_RELAY
+def test_a_listener_holds_more_datagrams_only_around_a_takeover(udp):
+    def held():
+        shown = udp.net.call(LB, run, "ss", "-Hulnm", f"sport = {LISTEN}").stdout
+        return int(re.search(r"rb(\d+)", shown).group(1))
+    d = udp.start(udp.rule())
+    usual = held()
+    with takeover.Peer(d) as peer:
+        peer.hello()
+        peer.take_offer()
+        peer.send(takeover.READY)
+        peer.send(takeover.TAKEN, struct.pack("8s", b"\1"))
+        assert [peer.recv()[0], peer.recv()[0]] == [takeover.FROZEN, SYNC]
+        assert held() == 8 * usual
+    wait_until(lambda: d.count_log("this one serves on"), WAIT, "the old daemon knows")
+    upgrade(udp)
+    wait_until(lambda: held() == usual, 2 * WAIT, "the usual buffer", every=0.2)
 
 
 @BOTH_WAYS

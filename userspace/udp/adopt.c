@@ -24,7 +24,13 @@
 #define SPREAD_MS 900u
 /* No daemon writes a time that is further in the future. */
 #define AHEAD_MAX_NS (24 * 3600 * 1000 * NS_PER_MS)
-#define OWNERS       1024u
+/*
+ * Two daemons compete for the processors in a takeover. So from the commit until some time after
+ * it, listeners hold more datagrams. For good, that would only make an overloaded daemon late.
+ */
+#define HOLD_TIMES 8
+#define HOLD_MS    3000u
+#define OWNERS     1024u
 
 /* What flows with the same listener, rule and backend have in common. */
 struct owner {
@@ -282,6 +288,19 @@ void lb_udp_adopt(struct lb_udp *u, struct lb_udp_adoption *adoption)
 
 /* --- towards the next daemon ------------------------------------------------------------------ */
 
+static void adopt_hold_datagrams(struct lb_udp *u, int times)
+{
+	lb_timer_stop(u->loop, &u->caught_up);
+	lb_list_for_each (node, &u->listeners)
+		lb_udp_socket_hold(lb_container_of(node, struct lb_udp_listener, node)->socket,
+				   times);
+}
+
+static void adopt_on_caught_up(struct lb_timer *t)
+{
+	adopt_hold_datagrams(lb_container_of(t, struct lb_udp, caught_up), 1);
+}
+
 void lb_udp_pause(struct lb_udp *u)
 {
 	lb_udp_offload_flush(u);
@@ -292,6 +311,9 @@ void lb_udp_pause(struct lb_udp *u)
 void lb_udp_resume(struct lb_udp *u)
 {
 	u->paused = false;
+	lb_timer_stop(u->loop, &u->caught_up);
+	lb_timer_init(&u->caught_up, adopt_on_caught_up);
+	lb_timer_start(u->loop, &u->caught_up, HOLD_MS);
 	lb_udp_offload_start(u);
 	lb_udp_ports_pause(u->ports, false);
 	lb_udp_sweep(u);
@@ -302,6 +324,7 @@ void lb_udp_resume(struct lb_udp *u)
 
 uint32_t lb_udp_list_ports(struct lb_udp *u, uint32_t skip, struct lb_udp_port_fd *ret)
 {
+	adopt_hold_datagrams(u, HOLD_TIMES);
 	return lb_udp_ports_list(u->ports, skip, ret);
 }
 

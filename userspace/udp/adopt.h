@@ -30,7 +30,7 @@ void lb_udp_adopt(struct lb_udp *u, struct lb_udp_adoption *a);
 /* Both are harmless if <u> is in that state already. Datagrams wait in their sockets. */
 void lb_udp_pause(struct lb_udp *u);
 void lb_udp_resume(struct lb_udp *u);
-/* lb_udp_ports_list(). The sockets stay open until lb_udp_resume(). */
+/* lb_udp_ports_list(), for a commit. The sockets stay open until lb_udp_resume(). */
 uint32_t lb_udp_list_ports(struct lb_udp *u, uint32_t skip, struct lb_udp_port_fd *ret);
 /* Forgets all flows, which the next daemon has now, and closes all sockets. */
 void lb_udp_leave(struct lb_udp *u);

@@ -102,6 +102,7 @@ struct lb_udp {
 	struct lb_list listeners;
 	struct lb_list closed; /* listeners that events of this iteration may still point to */
 	struct lb_task free_closed;
+	struct lb_timer caught_up; /* gives the listeners their usual buffers after a takeover */
 	struct lb_udp_sweep sweep;
 	struct lb_udp_eligible eligible[64]; /* a cache */
 	uint64_t stop_ns;                    /* when the daemon began to drain; 0: it serves */

@@ -69,20 +69,23 @@ static int io_turn_on(int fd, int level, int name)
 }
 
 /* With CAP_NET_ADMIN, <forced> exceeds net.core.rmem_max or wmem_max. */
-static void io_widen(int fd, int forced, int capped)
+static void io_widen(int fd, int forced, int capped, int bytes)
 {
-	const int bytes = SOCKET_BYTES;
-
 	if (setsockopt(fd, SOL_SOCKET, forced, &bytes, sizeof(bytes)))
 		(void)setsockopt(fd, SOL_SOCKET, capped, &bytes, sizeof(bytes));
+}
+
+void lb_udp_socket_hold(struct lb_udp_socket s, int times)
+{
+	io_widen(s.fd, SO_RCVBUFFORCE, SO_RCVBUF, times * SOCKET_BYTES);
 }
 
 int lb_udp_socket_prepare(struct lb_udp_socket s)
 {
 	int err = io_turn_on(s.fd, SOL_IP, IP_RECVTOS);
 
-	io_widen(s.fd, SO_RCVBUFFORCE, SO_RCVBUF);
-	io_widen(s.fd, SO_SNDBUFFORCE, SO_SNDBUF);
+	lb_udp_socket_hold(s, 1);
+	io_widen(s.fd, SO_SNDBUFFORCE, SO_SNDBUF, SOCKET_BYTES);
 	/* Without GRO the kernel splits the datagrams itself. */
 	(void)io_turn_on(s.fd, SOL_UDP, UDP_GRO);
 	if (err)

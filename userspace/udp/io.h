@@ -43,6 +43,8 @@ struct lb_udp_socket {
  * -errno. Any thread.
  */
 int lb_udp_socket_prepare(struct lb_udp_socket s);
+/* Lets it hold so many <times> the datagrams of a prepared socket. */
+void lb_udp_socket_hold(struct lb_udp_socket s, int times);
 
 struct lb_udp_io;
 

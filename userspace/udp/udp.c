@@ -61,6 +61,7 @@ void lb_udp_stop(struct lb_udp *u)
 	lb_loop_again_cancel(u->loop, &u->flush);
 	lb_loop_again_cancel(u->loop, &u->sweep.task);
 	lb_timer_stop(u->loop, &u->drain);
+	lb_timer_stop(u->loop, &u->caught_up);
 	for (uint32_t i = 0; i < u->opts.table.meta->used; i++)
 		if (u->entries[i].udp)
 			lb_timer_stop(u->loop, &u->entries[i].timer);
