@@ -189,15 +189,15 @@ def test_5_a_client_with_a_link_local_address_is_answered(udp):
 # --- 12, 13: silence, and answers that come late --------------------------------------------------
 
 
-@pytest.mark.parametrize("talker", ["client", "backend"])
+@pytest.mark.parametrize("talker", ["backend", pytest.param("client", marks=pytest.mark.long)])
 def test_12_either_direction_keeps_a_flow(udp, talker):
-    idle = 0.6 * PATIENCE
+    idle = PATIENCE
     udp.serve(2, answer=silent)
-    udp.start(udp.rule(back=(0, 1), timeouts={"idle_ms": int(idle * 1000)}))
+    udp.start(udp.rule(back=(0, 1), timeouts={"idle_ms": idle * 1000}))
     client = udp.client()
     first = client.tell()
     server = udp.servers[first.backend]
-    for _ in range(20):
+    for _ in range(15):
         time.sleep(idle / 10)
         if talker == "client":
             client.tell()
@@ -235,8 +235,8 @@ def test_13_all_of_many_answers_to_one_datagram_arrive(udp, family, answers):
 @pytest.mark.parametrize("end", ["done", "idle"])
 def test_13_a_late_answer_reaches_its_own_client_while_another_wants_the_port(udp, end):
     server, = udp.serve(answer=lambda seen: [seen.data] * (end == "done"))
-    udp.start(udp.rule(udp={**DNS, "rest_ms": HOUR}, timeouts={"idle_ms": 300 * PATIENCE}),
-              udp=ports(1))
+    udp.start(udp.rule(udp={**DNS, "rest_ms": HOUR},
+                       timeouts={"idle_ms": HOUR if end == "done" else 300}), udp=ports(1))
     first, second = udp.client(), udp.client()
     seen = first.ask() if end == "done" else first.tell()
     assert udp.line_of(first)["reason"] == end
@@ -258,12 +258,12 @@ def test_13_a_port_changes_hands_when_it_has_rested(udp):
 
 def test_13_answers_that_wait_for_a_stalled_daemon_reach_their_own_client(udp):
     """They came in time, but the rest is over when the daemon reads them."""
-    rest = 0.7 * PATIENCE
+    rest = PATIENCE
     server, = udp.serve()
-    d = udp.start(udp.rule(udp={**DNS, "rest_ms": int(rest * 1000)}), udp=ports(1))
+    d = udp.start(udp.rule(udp={**DNS, "rest_ms": rest * 1000}), udp=ports(1))
     first, second = udp.client(), udp.client()
     peer = first.ask().peer
-    udp.line_of(first)
+    udp.wait_ends("done", 1)
     d.process.signal(signal.SIGSTOP)
     late = [unique() for _ in range(200)]
     for data in late:

@@ -42,7 +42,8 @@ BOUNDS = {
 }
 
 
-@pytest.mark.parametrize("reason,family", [*((r, 4) for r in BOUNDS), ("full", 6)])
+@pytest.mark.parametrize("reason,family", [
+    *((reason, 4) for reason in BOUNDS), pytest.param("full", 6, marks=pytest.mark.long)])
 def test_forged_sources_push_out_no_flow_fill_no_memory_or_log_and_get_no_answer(udp, reason,
                                                                                  family):
     udp.enter(crowd(udp.net))

@@ -219,7 +219,8 @@ def test_10_an_empty_datagram_begins_a_flow_and_passes_both_ways(udp, family):
 GRO = {"segment": (), "gro": ("gro", "rx-udp-gro-forwarding"), "gro_list": ("gro", "rx-gro-list")}
 
 
-@pytest.mark.parametrize("how", GRO)
+@pytest.mark.parametrize("how", ["segment", pytest.param("gro", marks=pytest.mark.long),
+                                 "gro_list"])
 def test_11_datagrams_in_one_packet_keep_their_borders_and_are_counted(udp, family, how):
     # The senders may use UDP_SEGMENT. The load balancer's devices still compute each checksum.
     udp.enter(offloads(udp.net, "on", "tx", sides=(CLIENT, BACKEND)))
