@@ -15,6 +15,7 @@
 #include <bpf/bpf.h>
 
 #include <lb/nat.h>
+#include <lb/udp_offload.h>
 
 #include "base/cleanup.h"
 #include "base/log.h"
@@ -61,6 +62,19 @@ bool lb_graft_leftover_is_hidden(const struct lb_graft_pin *pin)
 
 /* --- stopping them ---------------------------------------------------------------------------- */
 
+/* Our sockets serve all UDP clients, and may give another one the port of an old flow. */
+static void leftover_stop_udp(const struct lb_graft_pin *pin)
+{
+	const char *name = lb_graft_map_name(LB_GRAFT_MAP_UDP);
+	const uint32_t key = LB_UDP_PROGRAM_DATAGRAM;
+	LB_AUTO_CLOSE int fd = -1;
+
+	if (!lb_pin_check(pin->dir_fd, name, NULL, 0))
+		fd = lb_pin_get(pin->dir_fd, name);
+	if (fd >= 0)
+		(void)bpf_map_delete_elem(fd, &key);
+}
+
 /*
  * Takes the program for SYNs out of the tables in our directory. From Linux 5.19 on that needs no
  * capability. False: such a program may still be in service here.
@@ -80,6 +94,7 @@ static bool leftover_stop_by_pins(const struct lb_graft_pin *pin)
 	r = lb_graft_home_check(pin->dir_fd, pin->name, NULL, 0);
 	if (r)
 		return r == -ENOENT;
+	leftover_stop_udp(pin);
 	if (lb_pin_check(pin->dir_fd, name, NULL, 0))
 		return false;
 	fd = lb_pin_get(pin->dir_fd, name);

@@ -18,7 +18,7 @@
 bool lb_graft_leftover_is_hidden(const struct lb_graft_pin *pin);
 
 /*
- * Keeps the programs of a dead daemon from beginning flows; open flows go on. Where that is
+ * Keeps the programs of a dead daemon from beginning flows; open TCP flows go on. Where that is
  * impossible, and there are signs of such programs, logs the cure. Does nothing while the daemon of
  * the programs lives. The caller must not hold the instance's name (home.h). <instance> is for the
  * message, and may be NULL.
