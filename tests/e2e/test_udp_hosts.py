@@ -189,6 +189,15 @@ def test_a_backend_gets_all_datagrams_as_this_host_translates_them(udp, what, an
     assert len({seen.peer for seen in udp.seen}) == 1
 
 
+def test_a_flow_does_not_take_the_answers_of_one_that_is_translated_to_its_backend(udp):
+    nat(udp, *TRANSLATIONS["destination"][:2])
+    udp.serve()
+    udp.start(udp.rule(back=(1,)), udp.rule("direct", listen=1), udp=ONE_PORT)
+    translated, direct = udp.client(), udp.client(listen=1)
+    for _ in range(8):
+        assert translated.ask().peer != direct.ask().peer
+
+
 @KERNEL_ONLY
 def test_masquerading_that_changes_nothing_keeps_the_path(udp):
     udp.enter(hosts.masquerading(udp.net))
@@ -250,6 +259,18 @@ def test_mixed_families_stay_on_sockets(udp):
     udp.serve(1, 6)
     udp.start(udp.rule(back=(udp.backend(0, 6),)))
     check_stays_on_sockets(udp, udp.client(), "family")
+
+
+@KERNEL_ONLY
+def test_a_rule_whose_flows_stay_on_sockets_says_why(udp):
+    udp.serve(1, 6)
+    d = udp.start(udp.rule(back=(udp.backend(0, 6),), udp={"answers": 1}))
+    client = udp.client()
+
+    def is_told():
+        client.ask()
+        return d.count_log(r"take the path relay \(why=family")
+    wait_until(is_told, 2 * WAIT, "the log has the rule's path", every=0.05)
 
 
 @KERNEL_ONLY

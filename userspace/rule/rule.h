@@ -77,7 +77,7 @@ struct lb_rule {
 	enum lb_why nat_why;
 	/*
 	 * Atomic: what has lately kept most of its connections off that path all the same
-	 * (service/path_watch.h). LB_WHY_NONE: nothing has.
+	 * (service/path_watch.h). For UDP: out of the kernel. LB_WHY_NONE: nothing has.
 	 */
 	enum lb_why nat_why_lately;
 };

@@ -11,6 +11,7 @@
 #include "service/internal.h"
 #include "service/path_trend.h"
 #include "service/rule_path.h"
+#include "service/udp.h"
 
 #define LOOK_MS 1000u
 /* Most rules that a line names. */
@@ -30,7 +31,7 @@ struct watched {
 
 struct lb_path_watch {
 	uint64_t looked_ms;
-	bool wanted;                        /* a rule asks for `nat` */
+	bool wanted;                        /* a rule asks for `nat`, or for UDP in the kernel */
 	struct watched rules[LB_RULES_MAX]; /* pages of unused places are never touched */
 };
 
@@ -87,6 +88,39 @@ static struct lb_path_sample watch_take_sample(const struct lb_service *s, size_
 		sample.on_nat = connections - sessions - so_far->on_nat;
 	so_far->on_nat += sample.on_nat;
 	return sample;
+}
+
+/* Whether <why> says that the kernel could forward nothing of a UDP flow. */
+static bool watch_bars_udp(enum lb_why why)
+{
+	return why == LB_WHY_FAMILY || why == LB_WHY_ROUTE || why == LB_WHY_UNSEEN ||
+	       why == LB_WHY_IPSEC || why == LB_WHY_BRIDGE;
+}
+
+/* The same for the flows of a UDP rule that have ended. Here the path is the kernel. */
+static struct lb_path_sample watch_take_udp_sample(const struct lb_service *s, size_t rule,
+						   struct lb_path_sample *so_far)
+{
+	const struct lb_counters *c = &s->envs[lb_service_udp_worker(s)]->account.counters[rule];
+	struct lb_path_sample sample = {};
+
+	sample.on_nat = lb_count_read(&c->flows[LB_CARRIER_GRAFT]) +
+			lb_count_read(&c->flows[LB_CARRIER_NAT]) - so_far->on_nat;
+	so_far->on_nat += sample.on_nat;
+	for (enum lb_why why = 0; why < LB_WHY_MAX_; why++) {
+		if (watch_bars_udp(why))
+			sample.off_nat[why] = lb_count_read(&c->whys[why]) - so_far->off_nat[why];
+		so_far->off_nat[why] += sample.off_nat[why];
+	}
+	return sample;
+}
+
+static void watch_follow_udp(struct watched *r, const struct lb_service *s, struct lb_rule *rule)
+{
+	const struct lb_path_sample sample = watch_take_udp_sample(s, rule->index, &r->so_far);
+
+	lb_path_trend_add(&r->trend, &sample);
+	__atomic_store_n(&rule->nat_why_lately, r->trend.why, __ATOMIC_RELAXED);
 }
 
 static uint64_t watch_renewals(const struct lb_service *s, const struct lb_rule *rule,
@@ -152,8 +186,9 @@ void lb_path_watch_tell(struct lb_path_watch *w, const struct lb_service *s)
 
 		if (!r)
 			continue;
-		w->wanted |= !lb_config_is_udp(s->rules[i].config) &&
-			     lb_rule_paths(s->rules[i].config).asked == LB_CARRIER_NAT;
+		w->wanted |=
+			lb_rule_paths(s->rules[i].config).asked >=
+			(lb_config_is_udp(s->rules[i].config) ? LB_CARRIER_GRAFT : LB_CARRIER_NAT);
 		path = lb_rule_path(s, &s->rules[i]);
 		if (path.why == LB_WHY_CHANGING ||
 		    (r->has_told && path.carrier == r->told.carrier && path.why == r->told.why))
@@ -186,7 +221,9 @@ int lb_path_watch_look(struct lb_path_watch *w, struct lb_service *s, uint64_t n
 	for (size_t i = 0; i < s->rules_count; i++) {
 		struct watched *r = watch_place(w, s, i);
 
-		if (r)
+		if (r && lb_config_is_udp(s->rules[i].config))
+			watch_follow_udp(r, s, &s->rules[i]);
+		else if (r)
 			watch_follow(r, s, &s->rules[i], elapsed_ms);
 	}
 	lb_path_watch_tell(w, s);

@@ -42,6 +42,8 @@ static struct lb_rule_path path_of_udp(const struct lb_udp *udp, const struct lb
 
 	if (!why)
 		why = udp ? path_missed(lb_udp_why_not_kernel(udp)) : LB_WHY_CHANGING;
+	if (!why)
+		why = __atomic_load_n(&rule->nat_why_lately, __ATOMIC_RELAXED);
 	return (struct lb_rule_path){why ? LB_CARRIER_RELAY : LB_CARRIER_GRAFT, why};
 }
 
