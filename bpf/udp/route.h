@@ -29,11 +29,13 @@ static __always_inline __u32 udp_way_to(const lb_mapped_ip peer, struct lb_nat_r
 static __always_inline bool udp_is_too_big(const struct lb_udp_shared *shared,
 					   const lb_mapped_ip peer, __u32 bytes)
 {
+	/* Linux 6.1 takes a key only from the stack. */
+	const struct lb_udp_peer key = {{peer[0], peer[1], peer[2], peer[3]}};
 	const struct lb_udp_mtu *mtu;
 
 	if (!shared->mtus_until_ns || bpf_ktime_get_coarse_ns() > shared->mtus_until_ns)
 		return false;
-	mtu = bpf_map_lookup_elem(&lb_udp_mtus, peer);
+	mtu = bpf_map_lookup_elem(&lb_udp_mtus, &key);
 	return mtu && bytes > mtu->bytes && bpf_ktime_get_coarse_ns() < mtu->until_ns;
 }
 
