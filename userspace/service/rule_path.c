@@ -44,7 +44,10 @@ static struct lb_rule_path path_of_udp(const struct lb_udp *udp, const struct lb
 		why = udp ? path_missed(lb_udp_why_not_kernel(udp)) : LB_WHY_CHANGING;
 	if (!why)
 		why = __atomic_load_n(&rule->nat_why_lately, __ATOMIC_RELAXED);
-	return (struct lb_rule_path){why ? LB_CARRIER_RELAY : LB_CARRIER_GRAFT, why};
+	if (why)
+		return (struct lb_rule_path){LB_CARRIER_RELAY, why};
+	why = lb_rule_why_not(rule->config, LB_CARRIER_NAT);
+	return (struct lb_rule_path){LB_CARRIER_GRAFT, why};
 }
 
 static struct lb_rule_path path_of_tcp(const struct lb_service *s, const struct lb_rule *rule)
