@@ -189,6 +189,16 @@ def test_a_backend_gets_all_datagrams_as_this_host_translates_them(udp, what, an
     assert len({seen.peer for seen in udp.seen}) == 1
 
 
+def test_nat_in_another_zone_of_conntrack_holds_once_the_backend_has_answered(udp):
+    chains = "".join(f"chain {hook} {{ type filter hook {hook} priority -300; ct zone set 5; }}\n"
+                     for hook in ("prerouting", "output"))
+    udp.enter(udp.net.nft(LB, chains))
+    nat(udp, *TRANSLATIONS["source"][:2])
+    udp.serve()
+    udp.start(udp.rule(), udp=ONE_PORT)
+    check_stays_on_sockets(udp, udp.client(), "unseen")
+
+
 def test_a_flow_does_not_take_the_answers_of_one_that_is_translated_to_its_backend(udp):
     nat(udp, *TRANSLATIONS["destination"][:2])
     udp.serve()

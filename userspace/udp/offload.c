@@ -22,6 +22,8 @@
  * way up, or they come faster than the daemon reads them, and need the kernel most.
  */
 #define ORDER_MS 100u
+/* A larger datagram may have come in fragments, which the program does not look at. */
+#define NEVER_CUT_BYTES 512u
 
 /* --- which path a flow is on ------------------------------------------------------------------ */
 
@@ -66,7 +68,8 @@ void lb_udp_offload_note_path(struct lb_udp_entry *e, bool moved)
 	enum lb_why why = offload_why_not(e);
 	uint8_t forwarded = 0;
 
-	if (!why)
+	/* An answer is also unseen if it comes by an interface without the program. */
+	if ((!why || why == LB_WHY_UNSEEN) && offload_why_left(f))
 		why = offload_why_left(f);
 	for (unsigned int d = 0; d < 2; d++)
 		forwarded =
@@ -173,8 +176,12 @@ void lb_udp_offload_passed(struct lb_udp_entry *e, unsigned int side,
 	if (!o || !e->rule)
 		return;
 	e->renew_ms = 0;
-	if (side == LB_LEG_BACKEND && !f->side[side].seen)
+	/* This also finds NAT that conntrack does not show: in another zone, or without state. */
+	if (side == LB_LEG_BACKEND && !f->side[side].seen && m->size <= NEVER_CUT_BYTES) {
+		f->side[side].proof = LB_UDP_TRANSLATED;
+		offload_close_gates(e);
 		lb_udp_conntrack_saw_nat(o);
+	}
 	offload_count_down(&f->side[side].gate, lb_udp_message_count(m));
 	if (e->opening[side] || lb_udp_gate_is_open(e, side) ||
 	    o->opening_count == LB_UDP_OPENING_MAX || offload_why_not(e))
