@@ -137,14 +137,14 @@ static inline bool lb_udp_takes(__u64 state, __u32 side)
 /* A peer, and what has come from it. Times are of CLOCK_MONOTONIC. */
 struct lb_udp_side {
 	struct lb_udp_key key;
-	/* lb/udp_offload.h explains these six. */
-	__u32 gate;     /* atomic */
-	__u8 seen;      /* 1: a datagram has arrived at the program with this key */
-	__u8 left;      /* enum lb_udp_left: why the program has last left one to the sockets */
-	__u8 proof;     /* enum lb_udp_proof; only side 1 has it */
-	__u8 forwarded; /* enum lb_udp_when: the program has forwarded a datagram */
-	__u32 relayed; /* <bytes> that sockets have forwarded and no daemon has counted */
-	__u32 sizes;   /* of the last two datagrams, 16 bits each; the last one is low */
+	/* For the program: see lb/udp_offload.h. */
+	__u32 gate;      /* atomic */
+	__u8 seen;       /* 1: a datagram has arrived at the program with this key */
+	__u8 left;       /* enum lb_udp_left: why the program has last left one to the sockets */
+	__u8 proof;      /* enum lb_udp_proof; only side 1 has it */
+	__u8 forwarded;  /* enum lb_udp_when: the program has forwarded a datagram */
+	__u32 relayed;   /* <bytes> of the sockets that no daemon has counted yet */
+	__u32 sizes;     /* of the last two datagrams, 16 bits each; the last one is low */
 	__u64 last_ns;   /* of the last datagram */
 	__u64 datagrams; /* atomic */
 	__u64 bytes;     /* atomic: of payload, on all paths */
