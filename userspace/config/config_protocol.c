@@ -6,6 +6,7 @@
 #include "config/schema.h"
 
 #define KEY_BYTES 128
+#define DNS_PORT  53
 
 /* The defaults of `timeouts.idle_ms`. RFC 4787 asks for two minutes or more. */
 #define IDLE_ANY_MS     180000u
@@ -213,6 +214,22 @@ static void protocol_check_listen(const struct place *at, const struct lb_rule_c
 					"of this host");
 }
 
+/* Resolvers take a new port for each question, so flows that wait for minutes use up ours. */
+static void protocol_check_dns(const struct place *at, const struct lb_rule_config *rule)
+{
+	if (lb_yaml_get(lb_yaml_get(at->node, "udp"), "answers") ||
+	    lb_yaml_get(lb_yaml_get(at->node, "timeouts"), "idle_ms"))
+		return;
+	for (size_t i = 0; i < rule->listen_on_count; i++) {
+		if (lb_addr_port(&rule->listen_on[i].addr) != DNS_PORT)
+			continue;
+		protocol_report(at, LB_CONFIG_WARNING, "listen",
+				"each DNS question would hold a local port for three minutes, and "
+				"ports would run out; add `udp: {answers: 1}`");
+		return;
+	}
+}
+
 /* A server of UDP seldom has the same port open for TCP. The default would fail them all. */
 static void protocol_check_health(const struct place *at, const struct lb_rule_config *rule)
 {
@@ -247,6 +264,7 @@ void lb_config_protocol_apply(struct lb_rule_config *rule, size_t index,
 	protocol_settle_words(&at, rule);
 	protocol_settle_idle(&at, rule);
 	protocol_check_listen(&at, rule);
+	protocol_check_dns(&at, rule);
 	protocol_check_health(&at, rule);
 	if (rule->udp.per_datagram)
 		protocol_check_per_datagram(&at, rule);
