@@ -11,6 +11,7 @@
 
 #define STEER_IPV6_MORE 1 /* in the fragment header, beside the offset */
 
+/* The addresses of UDP flows that have a client's address. */
 struct {
 	__uint(type, BPF_MAP_TYPE_LPM_TRIE);
 	__uint(max_entries, LB_STEER_UDP_MAX);

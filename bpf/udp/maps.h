@@ -8,6 +8,7 @@
 
 #include "lib/hook.h"
 
+/* The size of the table of flows, its secret and its epoch. */
 struct {
 	__uint(type, BPF_MAP_TYPE_ARRAY);
 	__uint(max_entries, 1);
@@ -16,6 +17,7 @@ struct {
 	__type(value, struct lb_udp_meta);
 } lb_udp_meta SEC(".maps");
 
+/* The entries whose keys have a hash. */
 struct {
 	__uint(type, BPF_MAP_TYPE_ARRAY);
 	__uint(max_entries, 1);
@@ -24,6 +26,7 @@ struct {
 	__type(value, struct lb_udp_bucket);
 } lb_udp_index SEC(".maps");
 
+/* The flows. */
 struct {
 	__uint(type, BPF_MAP_TYPE_ARRAY);
 	__uint(max_entries, 1);
@@ -32,6 +35,7 @@ struct {
 	__type(value, struct lb_udp_flow);
 } lb_udp_flows SEC(".maps");
 
+/* What else the program and the daemon tell each other. */
 struct {
 	__uint(type, BPF_MAP_TYPE_ARRAY);
 	__uint(max_entries, 1);
@@ -40,6 +44,7 @@ struct {
 	__type(value, struct lb_udp_shared);
 } lb_udp_shared SEC(".maps");
 
+/* The route to a prefix of peers. */
 struct {
 	__uint(type, BPF_MAP_TYPE_LPM_TRIE);
 	__uint(max_entries, LB_NAT_ROUTES_MAX);
@@ -48,6 +53,7 @@ struct {
 	__type(value, struct lb_nat_route);
 } lb_udp_ways SEC(".maps");
 
+/* What ICMP has said about the path to a peer. */
 struct {
 	__uint(type, BPF_MAP_TYPE_LRU_HASH);
 	__uint(max_entries, LB_UDP_MTUS_MAX);
@@ -55,11 +61,13 @@ struct {
 	__type(value, struct lb_udp_mtu);
 } lb_udp_mtus SEC(".maps");
 
+/* The entries that have become ANSWERED. */
 struct {
 	__uint(type, BPF_MAP_TYPE_RINGBUF);
 	__uint(max_entries, LB_UDP_RING_BYTES);
 } lb_udp_ring SEC(".maps");
 
+/* Datagrams of flows, by what became of them. */
 struct {
 	__uint(type, BPF_MAP_TYPE_PERCPU_ARRAY);
 	__uint(max_entries, LB_UDP_LEFT_MAX_);
