@@ -107,7 +107,15 @@ static inline bool lb_udp_slot_has(__u32 slot, __u32 tag)
 
 /* --- flows ------------------------------------------------------------------------------------ */
 
-enum lb_udp_stage { LB_UDP_FREE = 0, LB_UDP_OPEN, LB_UDP_ANSWERED, LB_UDP_RESTING };
+enum lb_udp_stage {
+	LB_UDP_FREE = 0,
+	LB_UDP_OPEN,
+	LB_UDP_ANSWERED,
+	LB_UDP_RESTING,
+	/* These two have a port and no client: see lb/udp_stock.h. */
+	LB_UDP_PREPARED,
+	LB_UDP_CLAIMED,
+};
 
 /* lb_udp_flow.state is one word: the generation, the stage, and the answers that are awaited. */
 #define LB_UDP_STAGE_SHIFT 32
@@ -162,9 +170,10 @@ struct lb_udp_flow {
 	__u64 counted_bytes
 		[2]; /* the part of side[].bytes that a daemon has added to its metrics */
 	__u64 counted_datagrams[2];
-	__u32 scope;       /* the interface of a link-local client */
-	__u32 from_client; /* 1: side 1 has the client's address as its own (`source: client`) */
-	__u32 pad[4];
+	__u32 scope;        /* the interface of a link-local client */
+	__u32 from_client;  /* 1: side 1 has the client's address as its own (`source: client`) */
+	__u32 was_prepared; /* 1: the program has begun the flow */
+	__u32 pad[3];
 };
 _Static_assert(sizeof(struct lb_udp_flow) == 256, "four cache lines");
 

@@ -19,6 +19,7 @@ from lbtest.grafting import LB_BACK_ADDR, endpoint
 from lbtest.net import BACKEND, BACKEND_ADDR, CLIENT, CLIENT_ADDR, LB, LB_ADDR
 from lbtest.process import PATIENCE, wait_until
 from lbtest.udp import BACK, LISTEN, RELAY, WAIT, counter, open_socket, silent, unique
+from lbtest.udp import with_nat  # a fixture
 from lbtest.udp_wire import Stream, crowd, every_icmp_error, member, send_as
 
 FAMILIES = pytest.mark.parametrize("family", [4, pytest.param(6, marks=pytest.mark.long)])

@@ -15,6 +15,7 @@ from lbtest.grafting import endpoint, mtu, offloads
 from lbtest.net import BACKEND, BACKEND_ADDR, CLIENT, CLIENT_ADDR, LB, LB_ADDR
 from lbtest.process import PATIENCE, wait_until
 from lbtest.udp import BACK, LISTEN, RELAY, WAIT, Client, Server, echo, open_socket, silent, unique
+from lbtest.udp import with_nat  # a fixture
 from lbtest.udp_wire import FAR, FAR_ADDR, Tap, Wire, every_icmp_error, far_host, summing_to_zero
 
 pytestmark = pytest.mark.parametrize("family", [4, 6])

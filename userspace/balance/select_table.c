@@ -102,6 +102,7 @@ static struct select_table select_install(struct lb_select *sel, const struct se
 	sel->state.backends = sel->pool->backends;
 	select_assign_tiers(sel, old.tier);
 	select_changed(sel, NULL);
+	select_publish_change(sel);
 	return old;
 }
 
@@ -214,6 +215,7 @@ void lb_select_mark_only(struct lb_select *sel, struct lb_backend *b, uint8_t bi
 		__atomic_fetch_and(&b->out, (uint8_t)~bit, __ATOMIC_RELAXED);
 	lb_causes_follow(b);
 	lb_select_publish(sel, b);
+	select_publish_change(sel);
 	select_unlock(sel);
 	select_outdate(sel, b);
 	pthread_mutex_unlock(&sel->changing);

@@ -23,4 +23,16 @@ enum lb_why lb_rule_why_not(const struct lb_rule_config *config, enum lb_carrier
 /* Whether the rule belongs to nat/, which begins TCP connections only. */
 bool lb_rule_suits_tcp_nat(const struct lb_rule_config *config);
 
+/*
+ * The one reason that a flow of the daemon reports. <why> has kept it off a faster path since it
+ * began, and <nat_why> from beginning in the kernel.
+ */
+static inline enum lb_why lb_why_of_flow(enum lb_why why, enum lb_why nat_why)
+{
+	bool unhindered = why == LB_WHY_NONE || why == LB_WHY_SHORT;
+	bool missed_nat = nat_why != LB_WHY_NONE && nat_why != LB_WHY_CONFIGURED;
+
+	return unhindered && missed_nat ? nat_why : why;
+}
+
 #endif

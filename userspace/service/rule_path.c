@@ -46,8 +46,8 @@ static struct lb_rule_path path_of_udp(const struct lb_udp *udp, const struct lb
 		why = __atomic_load_n(&rule->nat_why_lately, __ATOMIC_RELAXED);
 	if (why)
 		return (struct lb_rule_path){LB_CARRIER_RELAY, why};
-	why = lb_rule_why_not(rule->config, LB_CARRIER_NAT);
-	return (struct lb_rule_path){LB_CARRIER_GRAFT, why};
+	why = lb_udp_why_not_nat(udp, rule);
+	return (struct lb_rule_path){why ? LB_CARRIER_GRAFT : LB_CARRIER_NAT, why};
 }
 
 static struct lb_rule_path path_of_tcp(const struct lb_service *s, const struct lb_rule *rule)
@@ -87,5 +87,6 @@ bool lb_rule_path_is_chosen(struct lb_rule_path path)
 	return path.why == LB_WHY_NONE || path.why == LB_WHY_CONFIGURED ||
 	       path.why == LB_WHY_FAMILY || path.why == LB_WHY_BACKENDS ||
 	       path.why == LB_WHY_BALANCE || path.why == LB_WHY_STICKY ||
+	       path.why == LB_WHY_STATEFUL || path.why == LB_WHY_FEW_FLOWS ||
 	       lb_schema_gives_why(&lb_schema_rule, path.why);
 }

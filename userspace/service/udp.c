@@ -84,6 +84,7 @@ int lb_service_run_udp(struct lb_service *s)
 		.steer = &s->limits.steer,
 		.port_min = s->first->udp.port_min,
 		.port_max = s->first->udp.port_max,
+		.lease_ms = s->first->graft.lease_ms,
 	};
 	struct lb_udp *udp = NULL;
 	int err;

@@ -9,6 +9,7 @@
 #include "flowtable/entries.h"
 #include "forward/half_close.h"
 #include "limits/bandwidth_limit.h"
+#include "rule/paths.h"
 #include "session/connect_plan.h"
 #include "session/env.h"
 #include "session/record.h"
@@ -128,10 +129,7 @@ enum lb_step lb_session_client_left(struct lb_session *s, enum lb_reason reason)
  */
 static inline enum lb_why lb_session_why(const struct lb_session *s)
 {
-	bool unhindered = s->pair.why == LB_WHY_NONE || s->pair.why == LB_WHY_SHORT;
-	bool missed_nat = s->nat_why != LB_WHY_NONE && s->nat_why != LB_WHY_CONFIGURED;
-
-	return unhindered && missed_nat ? (enum lb_why)s->nat_why : s->pair.why;
+	return lb_why_of_flow(s->pair.why, (enum lb_why)s->nat_why);
 }
 
 static inline struct lb_counters *lb_session_counters(const struct lb_session *s)

@@ -18,6 +18,7 @@
 #include "rule/sticky.h"
 #include "udp/internal.h"
 #include "udp/offload.h"
+#include "udp/prepare.h"
 
 #define NS_PER_MS 1000000ull
 /* The first visits are spread over this time, so that no iteration has all of them. */
@@ -276,6 +277,12 @@ void lb_udp_adopt(struct lb_udp *u, struct lb_udp_adoption *adoption)
 {
 	struct adopt a = {u, &u->opts.table, adoption, lb_clock_ns(), {{0}}};
 
+	/* What the earlier daemon's witness has taken from a listener was no overflow. */
+	lb_list_for_each (node, &u->listeners) {
+		struct lb_udp_listener *l = lb_container_of(node, struct lb_udp_listener, node);
+
+		l->overflows = lb_udp_overflows_of(l->socket.fd);
+	}
 	if (!adoption->orderly)
 		adopt_repair(&a);
 	for (uint32_t i = 0; i < a.table->meta->used; i++)
@@ -304,6 +311,7 @@ static void adopt_on_caught_up(struct lb_timer *t)
 void lb_udp_pause(struct lb_udp *u)
 {
 	lb_udp_offload_flush(u);
+	lb_udp_close_stocks(u);
 	u->paused = true;
 	lb_udp_ports_pause(u->ports, true);
 }

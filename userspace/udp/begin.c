@@ -18,6 +18,7 @@
 #include "rule/sticky.h"
 #include "udp/internal.h"
 #include "udp/offload.h"
+#include "udp/prepare.h"
 
 /* Most backends that a client passes because they have no port or route for it. */
 #define PASSED_MAX 64u
@@ -95,6 +96,8 @@ static bool begin_select(struct begin *b)
 
 	if (__atomic_load_n(&rule->pool->keeps_clients, __ATOMIC_RELAXED))
 		ask.origin = begin_origin(b);
+	if (!ask.tried_count)
+		ask.selected = lb_udp_take_turn(b->udp, rule);
 	b->backend = lb_select_take(rule->select, &ask, &full);
 	if (!b->backend && full)
 		return begin_refuse(b, LB_REASON_BACKEND_LIMIT);
@@ -155,6 +158,8 @@ static bool begin_draw_own_port(struct begin *b)
 		}
 		*key = lb_udp_key_of(&b->backend->addr, own);
 		b->entry->port = lb_udp_ports_draw(b->udp->ports, key);
+		if (!b->entry->port && lb_udp_withdraw(b->udp))
+			b->entry->port = lb_udp_ports_draw(b->udp->ports, key);
 		if (b->entry->port)
 			return true;
 	}
@@ -231,6 +236,8 @@ static bool begin_fill(struct begin *b)
 	struct lb_udp_flow *f;
 
 	b->entry = lb_udp_entry_take(b->udp);
+	if (!b->entry && lb_udp_withdraw(b->udp))
+		b->entry = lb_udp_entry_take(b->udp);
 	if (!b->entry)
 		return begin_refuse(b, LB_REASON_FULL);
 	if (!begin_place(b))
@@ -350,8 +357,10 @@ struct lb_udp_entry *lb_udp_flow_for(struct lb_udp *u, struct lb_udp_client *c)
 		.tried = c->history ? &c->history->tried : &tried,
 		.reason = c->history ? LB_REASON_CONNECT_FAILED : LB_REASON_NO_BACKEND,
 	};
+	uint32_t *lock = lb_udp_lock_client(u, &c->key);
 	struct lb_udp_entry *e = begin_flow(&b, &c->history);
 
+	lb_udp_unlock_client(&lock);
 	lb_tried_clear(&tried);
 	lb_udp_history_free(&c->history);
 	return e;
@@ -372,6 +381,7 @@ struct lb_udp_entry *lb_udp_move(struct lb_udp_entry *e)
 		.sticky = e->sticky,
 		.has_client_slot = e->has_client_slot,
 	};
+	LB_AUTO(lb_udp_unlock_client) uint32_t *lock = lb_udp_lock_client(e->udp, &c.key);
 	struct lb_udp_flow *to;
 
 	if (!begin_fill(&b)) {

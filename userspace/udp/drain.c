@@ -8,6 +8,7 @@
 
 #include "base/cleanup.h"
 #include "udp/internal.h"
+#include "udp/prepare.h"
 
 #define LOOK_MS 20u
 /* So long a question may wait for its answer. After that most clients ask again. */
@@ -56,6 +57,7 @@ void lb_udp_drain(struct lb_udp *u)
 {
 	if (u->stop_ns)
 		return;
+	lb_udp_close_stocks(u);
 	u->stop_ns = lb_loop_now_ns(u->loop);
 	lb_udp_listeners_leave_group(u);
 	lb_timer_init(&u->drain, drain_on_timer);

@@ -11,6 +11,7 @@
 #include "base/cleanup.h"
 #include "limits/client_connection_limit.h"
 #include "limits/rule_limit.h"
+#include "rule/paths.h"
 #include "rule/sticky.h"
 #include "udp/internal.h"
 #include "udp/offload.h"
@@ -120,7 +121,8 @@ void lb_udp_account(struct lb_udp_entry *e)
 		lb_count(&counters->datagrams[d], datagrams);
 	}
 	lb_account_bytes(e->udp->opts.account, e->rule, e->backend, LB_CARRIER_RELAY, relayed);
-	lb_account_bytes(e->udp->opts.account, e->rule, e->backend, LB_CARRIER_GRAFT, forwarded);
+	lb_account_bytes(e->udp->opts.account, e->rule, e->backend, lb_udp_kernel_path(f),
+			 forwarded);
 	lb_udp_offload_note_path(e, all);
 	flow_count_path(e);
 	if (!flow_read(&f->first_ns))
@@ -163,7 +165,7 @@ static void flow_record_end(const struct lb_udp_entry *e, const struct lb_addr *
 		.client = client,
 		.peer = &peer,
 		.carrier = e->carrier,
-		.why = e->why,
+		.why = lb_why_of_flow(e->why, e->nat_why),
 		.why_sockets = e->why,
 		.reason = reason,
 		.error = error,

@@ -7,6 +7,7 @@
 #include "base/cleanup.h"
 #include "udp/internal.h"
 #include "udp/offload.h"
+#include "udp/prepare.h"
 
 /* The tag of a queued question is its flow's generation plus its entry. */
 #define TAG_OF_ANSWERS UINT64_MAX
@@ -210,10 +211,14 @@ static bool forward_is_passing(int error)
 void lb_udp_on_unsent(void *arg, uint64_t tag, const struct lb_udp_message *m, int error)
 {
 	struct lb_udp *u = arg;
+	struct lb_udp_entry *e = tag == TAG_OF_ANSWERS ? NULL : &u->entries[(uint32_t)tag];
 
-	if (tag != TAG_OF_ANSWERS && !forward_is_passing(error) &&
-	    forward_tag(&u->entries[(uint32_t)tag]) == tag)
-		lb_udp_refused(&u->entries[(uint32_t)tag], m, error);
+	if (e && forward_tag(e) != tag)
+		e = NULL;
+	if (e && e->rule)
+		lb_udp_revoke_lease(e);
+	if (e && !forward_is_passing(error))
+		lb_udp_refused(e, m, error);
 	else
 		forward_drop(u, LB_UDP_DROP_UNSENT, m);
 }

@@ -8,6 +8,7 @@
  *   source.c    flows that leave from the client's address, or from one that is gone
  *   retry.c     a backend has refused a datagram
  *   passive.c   what answers and silence say about a backend
+ *   prepare.c   keeps flows ready for the kernel to begin, with supply.c
  *   flow.c      counts, times and ends a flow, and lets its port rest
  *   walk.c      visits many flows, after a change of backends or rules
  *   drain.c     ends the flows when the daemon stops
@@ -16,6 +17,8 @@
  */
 #ifndef LB_UDP_INTERNAL_H
 #define LB_UDP_INTERNAL_H
+
+#include <lb/udp_stock.h>
 
 #include "backend/failed_tries.h"
 #include "balance/select.h"
@@ -26,6 +29,22 @@
 
 /* A timer that fires during a pause is put off by this time. */
 #define LB_UDP_PAUSE_MS 100u
+
+struct lb_udp_pace {
+	uint64_t since_ms;
+	uint32_t flows;
+};
+
+/* What prepare.c knows of a listener. It is zeroed when rules change. */
+struct lb_udp_listener_nat {
+	bool known;
+	enum lb_why why;         /* with <known>: what the settings of its rule say */
+	struct lb_udp_pace pace; /* of the flows that the daemon begins */
+	/* While the socket has the witness: see struct lb_udp_served. */
+	uint32_t number;
+	uint64_t cookie;
+	uint32_t *stamps; /* NULL: it has none */
+};
 
 struct lb_udp_listener {
 	struct lb_watch watch;
@@ -38,6 +57,7 @@ struct lb_udp_listener {
 	struct lb_timer wait; /* while its datagrams wait in the socket */
 	uint32_t overflows;   /* lb_udp_overflows_of() the socket, as far as it is counted */
 	bool shared;          /* we have bound the socket with SO_REUSEPORT */
+	struct lb_udp_listener_nat nat;
 };
 
 /* The backends that have failed a client. */
@@ -54,6 +74,8 @@ struct lb_udp_entry {
 	struct lb_timer timer;
 	struct lb_udp *udp;
 	struct lb_udp_port *port;
+	struct lb_udp_pick
+		*pick; /* its turn, from being prepared until the daemon knows its flow */
 	/* The flow holds these four while it is open. They are NULL while it rests. */
 	const struct lb_rule *rule;
 	struct lb_backend *backend;
@@ -61,7 +83,8 @@ struct lb_udp_entry {
 	struct lb_udp_history *history; /* NULL: no backend has failed it */
 	uint64_t renew_ms;              /* when its entries in conntrack are due */
 	enum lb_carrier_id carrier;
-	enum lb_why why;
+	enum lb_why why;      /* it is not in the kernel */
+	enum lb_why nat_why;  /* it has not begun there */
 	uint8_t counted_on;   /* with <is_open>: its index in lb_udp.on_path */
 	bool is_open;         /* from lb_udp_watch() until its port rests */
 	bool opening[2];      /* the gate of that side is in lb_udp_offload.opening */
@@ -72,6 +95,7 @@ struct lb_udp_entry {
 };
 
 #define LB_UDP_BACKEND_LISTS 4096u
+#define LB_UDP_BUSY_RULES    1024u /* further rules share the words of these */
 
 /* The walk that ends the flows whose backend is out. */
 struct lb_udp_sweep {
@@ -111,6 +135,11 @@ struct lb_udp {
 	uint64_t open_count, free_count, late; /* see struct lb_udp_report; any thread reads them */
 	uint64_t on_path[LB_CARRIER_MAX_];     /* the same */
 	uint64_t warn_ms[2];                   /* no warning before then: of ports, of the table */
+	uint64_t scarce_until_ns;              /* no entry is prepared before then */
+	uint64_t many_ms[LB_UDP_BUSY_RULES];   /* atomic: when a rule last had many new flows */
+	uint32_t witnesses;                    /* listeners that have one */
+	uint32_t stockers_end;                 /* the stockers from this one on are NULL */
+	struct lb_udp_stocker *stockers[LB_UDP_STOCKS];
 	struct lb_list by_backend[LB_UDP_BACKEND_LISTS]; /* open flows: lb_udp_flows_at() */
 	struct lb_udp_listener *by_port[UINT16_MAX + 1];
 };
@@ -131,13 +160,26 @@ static inline struct lb_list *lb_udp_flows_at(struct lb_udp *u, uint64_t backend
 	return &u->by_backend[backend_id % LB_UDP_BACKEND_LISTS];
 }
 
+/* The path of <f> while the kernel forwards it. */
+static inline enum lb_carrier_id lb_udp_kernel_path(const struct lb_udp_flow *f)
+{
+	return f->was_prepared ? LB_CARRIER_NAT : LB_CARRIER_GRAFT;
+}
+
+/* Counts the flow that the kernel has begun with the prepared entry <e>, like any other. */
+void lb_udp_enter_begun(struct lb_udp_entry *e);
+
 /* Returns the entry that takes datagrams with <key> from <side>; NULL: there is none. */
 static inline struct lb_udp_entry *lb_udp_find(struct lb_udp *u, unsigned int side,
 					       const struct lb_udp_key *key)
 {
 	uint32_t entry = lb_udp_table_find(&u->opts.table, side, key);
 
-	return entry == LB_UDP_NO_ENTRY ? NULL : &u->entries[entry];
+	if (entry == LB_UDP_NO_ENTRY)
+		return NULL;
+	if (u->entries[entry].pick)
+		lb_udp_enter_begun(&u->entries[entry]);
+	return &u->entries[entry];
 }
 
 /* --- listener.c ------------------------------------------------------------------------------- */

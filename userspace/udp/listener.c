@@ -6,6 +6,7 @@
 
 #include "base/cleanup.h"
 #include "udp/internal.h"
+#include "udp/prepare.h"
 #include "udp/report.h"
 
 /* So long a listener is not read while its datagrams have to wait. */
@@ -228,6 +229,7 @@ void lb_udp_hand_listeners(struct lb_udp *u,
 			   void *arg)
 {
 	lb_udp_io_flush(u->io);
+	lb_udp_close_stocks(u);
 	lb_udp_count_overflows(u);
 	for (struct lb_list *node = u->listeners.next; node != &u->listeners;) {
 		struct lb_udp_listener *l = lb_container_of(node, struct lb_udp_listener, node);
@@ -246,6 +248,7 @@ void lb_udp_hand_listeners(struct lb_udp *u,
 void lb_udp_listeners_fini(struct lb_udp *u)
 {
 	lb_udp_io_flush(u->io);
+	lb_udp_close_stocks(u);
 	while (!lb_list_empty(&u->listeners))
 		listener_close(lb_container_of(u->listeners.next, struct lb_udp_listener, node));
 	lb_loop_again_cancel(u->loop, &u->free_closed);

@@ -15,6 +15,7 @@
 #include "kernel/udp/program.h"
 #include "rule/paths.h"
 #include "udp/offload_host.h"
+#include "udp/prepare.h"
 
 #define TICK_MS 2u
 /*
@@ -79,9 +80,10 @@ void lb_udp_offload_note_path(struct lb_udp_entry *e, bool moved)
 	f->side[0].forwarded = f->side[1].forwarded = MIN(forwarded, LB_UDP_EARLIER);
 	if (!why && f->first_ns && !f->side[LB_LEG_BACKEND].seen)
 		why = LB_WHY_UNSEEN;
-	e->carrier = forwarded ? LB_CARRIER_GRAFT : LB_CARRIER_RELAY;
+	e->carrier = forwarded ? lb_udp_kernel_path(f) : LB_CARRIER_RELAY;
 	if (forwarded)
-		e->why = lb_rule_why_not(e->rule->config, LB_CARRIER_NAT);
+		e->why = f->was_prepared ? LB_WHY_NONE
+					 : lb_rule_why_not(e->rule->config, LB_CARRIER_NAT);
 	else
 		e->why = why ? why : LB_WHY_SHORT;
 }
@@ -142,6 +144,7 @@ void lb_udp_offload_begin(struct lb_udp_entry *e)
 	lb_udp_offload_note_path(e, false);
 	if (!o || offload_why_not(e))
 		return;
+	e->nat_why = lb_udp_note_begun(e);
 	if (!lb_udp_conntrack_is_used(o)) {
 		f->side[LB_LEG_BACKEND].proof = LB_UDP_UNTRANSLATED;
 	} else if (!lb_udp_conntrack_may_share(o)) {
@@ -182,6 +185,8 @@ void lb_udp_offload_passed(struct lb_udp_entry *e, unsigned int side,
 		offload_close_gates(e);
 		lb_udp_conntrack_saw_nat(o);
 	}
+	if (side == LB_LEG_CLIENT && f->side[LB_LEG_BACKEND].proof == LB_UDP_UNTRANSLATED)
+		lb_udp_grant_lease(e);
 	offload_count_down(&f->side[side].gate, lb_udp_message_count(m));
 	if (e->opening[side] || lb_udp_gate_is_open(e, side) ||
 	    o->opening_count == LB_UDP_OPENING_MAX || offload_why_not(e))
@@ -309,6 +314,8 @@ static void offload_on_answered(void *arg, uint32_t entry)
 {
 	struct lb_udp *u = arg;
 
+	if (entry < u->opts.table.meta->used && u->entries[entry].pick)
+		lb_udp_collect(u);
 	if (entry < u->opts.table.meta->used && u->entries[entry].rule &&
 	    lb_udp_stage_of(lb_udp_state(&u->opts.table.flows[entry])) == LB_UDP_ANSWERED)
 		lb_udp_end(&u->entries[entry], LB_REASON_DONE, 0);

@@ -5,6 +5,7 @@
 #include <errno.h>
 #include <fcntl.h>
 #include <stdlib.h>
+#include <string.h>
 #include <sys/param.h>
 #include <sys/random.h>
 #include <unistd.h>
@@ -249,8 +250,7 @@ static bool ports_try(struct lb_udp_ports *p, struct lb_udp_key *key, uint16_t n
 
 	key->own_port = htons(number);
 	if ((!is_open && (!*binds || ports_is_foreign(p, number))) ||
-	    p->by_number[number].yielded ||
-	    lb_udp_table_find(&p->opts.table, 1, key) != LB_UDP_NO_ENTRY)
+	    p->by_number[number].yielded || lb_udp_table_has_port(&p->opts.table, key))
 		return false;
 	if (is_open || !ports_open(p, number))
 		return true;
@@ -323,6 +323,11 @@ struct lb_udp_port *lb_udp_ports_draw(struct lb_udp_ports *p, struct lb_udp_key 
 struct lb_udp_port *lb_udp_ports_find(struct lb_udp_ports *p, uint16_t number)
 {
 	return p->by_number[number].ports ? &p->by_number[number] : NULL;
+}
+
+void lb_udp_ports_look_again(struct lb_udp_ports *p)
+{
+	memset(p->exhausted, 0, sizeof(p->exhausted));
 }
 
 void lb_udp_ports_leave(struct lb_udp_port **port)

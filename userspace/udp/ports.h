@@ -57,6 +57,8 @@ void lb_udp_ports_free(struct lb_udp_ports **p);
 struct lb_udp_port *lb_udp_ports_draw(struct lb_udp_ports *p, struct lb_udp_key *key);
 /* Returns the port <number> if it has a socket, else NULL. */
 struct lb_udp_port *lb_udp_ports_find(struct lb_udp_ports *p, uint16_t number);
+/* Ports have become free without a rest, so no search is in vain for sure any more. */
+void lb_udp_ports_look_again(struct lb_udp_ports *p);
 /* The flow has given up its port. Does nothing for NULL inside. */
 void lb_udp_ports_leave(struct lb_udp_port **port);
 

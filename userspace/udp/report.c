@@ -8,7 +8,9 @@
 #include <lb/flow.h>
 
 #include "base/cleanup.h"
+#include "rule/paths.h"
 #include "udp/internal.h"
+#include "udp/prepare.h"
 
 /* The log says at most so often that the table is full, and so often that the ports are. */
 #define WARN_MS 60000u
@@ -53,6 +55,10 @@ void lb_udp_count_overflows(struct lb_udp *u)
 		struct lb_udp_listener *l = lb_container_of(node, struct lb_udp_listener, node);
 		uint32_t now = lb_udp_overflows_of(l->socket.fd);
 
+		/* The witness counts a datagram before the socket does, so it may be ahead. */
+		lb_udp_discount_stamps(l);
+		if ((int32_t)(now - l->overflows) < 0)
+			continue;
 		lb_count(&u->opts.account->ends.dropped[LB_UDP_DROP_OVERFLOW], now - l->overflows);
 		l->overflows = now;
 	}
@@ -65,7 +71,7 @@ struct lb_udp_view lb_udp_view(struct lb_udp_entry *e)
 
 	lb_udp_account(e);
 	v.carrier = e->carrier;
-	v.why = e->why;
+	v.why = lb_why_of_flow(e->why, e->nat_why);
 	v.peer[LB_LEG_CLIENT] = lb_udp_client_of(f);
 	v.peer[LB_LEG_BACKEND] = e->backend->addr;
 	for (unsigned int d = 0; d < 2; d++) {

@@ -58,6 +58,19 @@ uint32_t lb_udp_table_find(const struct lb_udp_table *t, unsigned int side,
 	return LB_UDP_NO_ENTRY;
 }
 
+bool lb_udp_table_has_port(const struct lb_udp_table *t, const struct lb_udp_key *key)
+{
+	uint32_t tag;
+	const uint32_t *slots = table_slots(t, 1, key, &tag);
+
+	/* Only the daemon links side 1. */
+	for (uint32_t i = 0; i < LB_UDP_SLOTS; i++)
+		if (lb_udp_slot_has(slots[i], tag) && (slots[i] ^ tag) < t->meta->entries &&
+		    lb_udp_key_equal(&t->flows[slots[i] ^ tag].side[1].key, key))
+			return true;
+	return false;
+}
+
 static bool table_replace(uint32_t *slots, uint32_t old, uint32_t new)
 {
 	for (uint32_t i = 0; i < LB_UDP_SLOTS; i++)

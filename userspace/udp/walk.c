@@ -10,6 +10,7 @@
 #include "limits/acl.h"
 #include "limits/client_connection_limit.h"
 #include "udp/internal.h"
+#include "udp/prepare.h"
 
 /* A slice looks at this many entries at most. */
 #define SLICE 4096u
@@ -18,6 +19,7 @@ bool lb_udp_walk(struct lb_udp *u, uint32_t *at, lb_udp_visit_fn visit, void *ar
 {
 	uint32_t used = u->paused ? 0 : u->opts.table.meta->used;
 
+	lb_udp_collect(u);
 	for (unsigned int spent = 0; *at < used && spent < SLICE; spent++) {
 		struct lb_udp_entry *e = &u->entries[(*at)++];
 
@@ -59,8 +61,10 @@ static unsigned int walk_select(void *arg, struct lb_udp_entry *e)
 /* Passes no flows of other backends but those that share the list. So many may fail at once. */
 static bool walk_cut_backend(struct lb_udp *u, struct lb_udp_selection *s)
 {
-	struct lb_list *list = lb_udp_flows_at(u, s->which.backend), *node = list->next;
+	struct lb_list *list = lb_udp_flows_at(u, s->which.backend), *node;
 
+	lb_udp_collect(u);
+	node = list->next;
 	for (unsigned int spent = 0; node != list && spent < SLICE;) {
 		struct lb_udp_entry *e = lb_container_of(node, struct lb_udp_entry, sibling);
 
@@ -72,6 +76,8 @@ static bool walk_cut_backend(struct lb_udp *u, struct lb_udp_selection *s)
 
 bool lb_udp_select_slice(struct lb_udp *u, struct lb_udp_selection *s)
 {
+	if (s->which.denied_by && !s->at)
+		lb_udp_close_stocks(u);
 	if (s->which.backend && s->cut && !u->paused)
 		return walk_cut_backend(u, s);
 	return lb_udp_walk(u, &s->at, walk_select, s);
@@ -119,6 +125,8 @@ static unsigned int walk_recheck(void *arg, struct lb_udp_entry *e)
 
 bool lb_udp_recheck_slice(struct lb_udp *u, uint32_t *at)
 {
+	if (!*at)
+		lb_udp_close_stocks(u);
 	return lb_udp_walk(u, at, walk_recheck, NULL);
 }
 
@@ -147,6 +155,7 @@ static void walk_on_sweep(struct lb_task *t)
 
 void lb_udp_sweep(struct lb_udp *u)
 {
+	lb_udp_refill(u);
 	u->sweep.again = u->sweep.at;
 	lb_loop_again(u->loop, &u->sweep.task, walk_on_sweep);
 }

@@ -18,6 +18,8 @@ import threading
 from collections import namedtuple
 from pathlib import Path
 
+import pytest
+
 from . import reloading, takeover
 from .grafting import endpoint, offloads
 from .net import BACKEND, BACKEND_ADDR, CLIENT, LB, LB_ADDR
@@ -35,6 +37,12 @@ _serials = itertools.count()
 
 # A datagram at a backend: the backend's number, the sender's (address, port), and the payload.
 Seen = namedtuple("Seen", "backend peer data")
+
+
+@pytest.fixture(name="udp_path", params=[*PATHS, pytest.param(NAT, marks=pytest.mark.long)])
+def with_nat(request):
+    """A test file that imports this also runs on `nat`, where the daemon begins the first flows."""
+    return request.param
 
 
 def family_of(addr):
@@ -170,6 +178,7 @@ class Site:
 
     def __init__(self, net, make_daemon, path):
         self.net, self.path, self._make_daemon = net, path, make_daemon
+        self.carrier = GRAFT if path == NAT else path  # of a flow that the daemon has begun
         self.daemon = None
         self.seen = []  # of all backends, in the order of arrival
         self.servers = {}  # by number
@@ -219,9 +228,8 @@ class Site:
         if isinstance(listen, int):
             listen = endpoint(LB_ADDR[family], LISTEN + listen)
         backends = [self.backend(b, family) if isinstance(b, int) else b for b in back]
-        acceleration = "auto" if self.path == NAT else self.path
         return {"name": name, "protocol": "udp", "listen": listen, "backends": backends,
-                "acceleration": acceleration, **keys,
+                "acceleration": self.path, **keys,
                 "timeouts": {"drain_ms": 100, **keys.get("timeouts", {})}}
 
     def config(self, *rules, **top):

@@ -29,6 +29,8 @@ struct lb_udp_program {
 	struct tc_udp *skel;
 	struct lb_graft_table *grafts;
 	struct lb_udp_shared *shared;
+	struct lb_udp_stock *stocks;
+	struct lb_udp_depot *depot;
 	struct ring_buffer *ring;
 	/* During lb_udp_program_consume(). */
 	void (*fn)(void *arg, uint32_t entry);
@@ -169,6 +171,12 @@ static int program_load(struct lb_udp_program *p, char *detail, size_t size)
 	if (!err)
 		err = lb_mapping_open(bpf_map__fd(p->skel->maps.lb_udp_shared), 1,
 				      sizeof(*p->shared), (void **)&p->shared);
+	if (!err)
+		err = lb_mapping_open(bpf_map__fd(p->skel->maps.lb_udp_stocks), LB_UDP_STOCKS,
+				      sizeof(*p->stocks), (void **)&p->stocks);
+	if (!err)
+		err = lb_mapping_open(bpf_map__fd(p->skel->maps.lb_udp_depot), 1, sizeof(*p->depot),
+				      (void **)&p->depot);
 	if (err)
 		return err;
 	p->ring = ring_buffer__new(bpf_map__fd(p->skel->maps.lb_udp_ring), program_on_record, p,
@@ -234,6 +242,8 @@ void lb_udp_program_close(struct lb_udp_program **pp)
 		return;
 	ring_buffer__free(p->ring);
 	lb_mapping_close(p->shared, 1, sizeof(*p->shared));
+	lb_mapping_close(p->stocks, LB_UDP_STOCKS, sizeof(*p->stocks));
+	lb_mapping_close(p->depot, 1, sizeof(*p->depot));
 	tc_udp__destroy(p->skel);
 	free(p);
 }
@@ -261,6 +271,30 @@ int lb_udp_program_start(struct lb_udp_program *p)
 struct lb_udp_shared *lb_udp_program_shared(const struct lb_udp_program *p)
 {
 	return p->shared;
+}
+
+struct lb_udp_stock *lb_udp_program_stocks(const struct lb_udp_program *p)
+{
+	return p->stocks;
+}
+
+struct lb_udp_depot *lb_udp_program_depot(const struct lb_udp_program *p)
+{
+	return p->depot;
+}
+
+int lb_udp_program_witness_fd(const struct lb_udp_program *p)
+{
+	return bpf_program__fd(p->skel->progs.tc_udp_witness);
+}
+
+int lb_udp_program_serve(const struct lb_udp_program *p, const struct lb_udp_address *address,
+			 const struct lb_udp_served *served)
+{
+	int fd = bpf_map__fd(p->skel->maps.lb_udp_served);
+
+	return served ? bpf_map_update_elem(fd, address, served, BPF_ANY)
+		      : bpf_map_delete_elem(fd, address);
 }
 
 struct lb_host *lb_udp_program_host(const struct lb_udp_program *p)

@@ -10,6 +10,7 @@
 #include <stdint.h>
 
 #include <lb/udp_offload.h>
+#include <lb/udp_stock.h>
 
 struct lb_graft_table;
 struct lb_host;
@@ -47,6 +48,11 @@ void lb_udp_program_remove(const struct lb_graft_table *t);
 int lb_udp_program_map_fd(const struct lb_udp_program *p, enum lb_udp_map which);
 int lb_udp_program_fd(const struct lb_udp_program *p, enum lb_udp_entry_point which);
 struct lb_udp_shared *lb_udp_program_shared(const struct lb_udp_program *p);
+/* LB_UDP_STOCKS of them. */
+struct lb_udp_stock *lb_udp_program_stocks(const struct lb_udp_program *p);
+struct lb_udp_depot *lb_udp_program_depot(const struct lb_udp_program *p);
+/* For SO_ATTACH_BPF. */
+int lb_udp_program_witness_fd(const struct lb_udp_program *p);
 struct lb_host *lb_udp_program_host(const struct lb_udp_program *p);
 /* Readable (EPOLLIN) when the program wakes the daemon. */
 int lb_udp_program_ring_fd(const struct lb_udp_program *p);
@@ -54,6 +60,9 @@ int lb_udp_program_ring_fd(const struct lb_udp_program *p);
 /* Hands the entries in the ring to <fn>, one ring full at most. Returns how many. One thread. */
 uint32_t lb_udp_program_consume(struct lb_udp_program *p, void (*fn)(void *arg, uint32_t entry),
 				void *arg);
+/* Lets a stock serve <address>; with NULL none does. 0 or -errno. */
+int lb_udp_program_serve(const struct lb_udp_program *p, const struct lb_udp_address *address,
+			 const struct lb_udp_served *served);
 /* An lb_routes_write_fn for the struct lb_udp_program <program>. Any thread. */
 int lb_udp_program_write_route(void *program, const struct lb_prefix_route *w, bool remove);
 /* The datagrams that this program has treated so. Any thread. */

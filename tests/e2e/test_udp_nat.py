@@ -1,0 +1,294 @@
+# SPDX-License-Identifier: MIT
+"""
+UDP flows that begin in the kernel: the firewall admits them, they follow every change at once, and
+they count like others. test_udp_situations*.py compare the path with the others.
+"""
+import os
+import signal
+import threading
+import time
+from collections import Counter
+
+import pytest
+
+from lbtest.net import LB, LB_ADDR
+from lbtest.process import PATIENCE, wait_until
+from lbtest.udp import BACK, GRAFT, LISTEN, NAT, WAIT, Site, counter, silent, unique
+from lbtest.udp_wire import crowd, member
+
+pytestmark = pytest.mark.parametrize("udp_path", [NAT])
+
+A, B = Site.backend(0), Site.backend(1)
+FAMILIES = pytest.mark.parametrize("family", [4, 6])
+
+
+@pytest.fixture(autouse=True)
+def without_conntrack(net):
+    net.flush_conntrack(LB)
+
+
+def start(udp, /, *rules, lease_ms=3600000, **top):
+    return udp.start(*rules, graft={"max_flows": 256, "lease_ms": lease_ms}, **top)
+
+
+def in_kernel(udp, row=1, echoed=True, **client):
+    """Lets new clients ask until <row> of them in a row have passed no socket. Returns the last."""
+    passed = []
+
+    def attempt():
+        new, before = udp.client(**client), udp.through_sockets()
+        (new.ask if echoed else new.tell)()
+        passed.append(new)
+        if udp.through_sockets() != before:
+            passed.clear()
+        return len(passed) >= row
+    wait_until(attempt, WAIT, "flows begin in the kernel", every=0.001)
+    return passed[-1]
+
+
+def line_after_kill(udp, client):
+    udp.daemon.ctl("kill", "--rule", "u")
+    return udp.line_of(client)
+
+
+def input_rule(text):
+    return f"chain c {{ type filter hook input priority 0; {text}; }}"
+
+
+@FAMILIES
+def test_a_flow_passes_no_socket_and_is_counted_and_logged(udp, family):
+    udp.serve(1, family)
+    d = start(udp, udp.rule(family=family, udp={"answers": 1}))
+    line = udp.line_of(in_kernel(udp, 3, family=family))
+    size = str(len(udp.seen[-1].data))
+    assert [line[key] for key in ("carrier", "why", "reason", "up", "down", "datagrams_up")] == \
+        ["nat", "none", "done", size, size, "1"]
+    udp.wait_ends("done", len(udp.seen))
+    assert d.metric("l4lb_backend_connections_total") == len(udp.seen)
+    assert d.metric("l4lb_backend_active_connections") == 0
+    assert d.metric("l4lb_carrier_bytes_total", carrier="nat") >= 6 * int(size) - 6
+    assert d.metric("l4lb_udp_dropped_total") == 0
+    assert d.flows()[0]["carrier"] != "nat"
+
+
+def test_a_stream_without_answers_begins_in_the_kernel(udp):
+    udp.serve(answer=silent)
+    start(udp, udp.rule(udp={"answers": 0}))
+    udp.check_path(in_kernel(udp, echoed=False), echoed=False)
+
+
+@pytest.mark.parametrize("lease_ms", [100, 3600000])
+def test_backends_take_exact_turns_over_both_paths(udp, lease_ms):
+    udp.serve(3)
+    start(udp, udp.rule(back=(0, 1, 2), udp={"answers": 1}), lease_ms=lease_ms)
+    for pause in 0, 0, 0.005, 0.05, 0.15:
+        for _ in range(20):
+            udp.client().ask()
+        time.sleep(pause)
+    in_kernel(udp)
+    turns = [s.backend for s in udp.seen]
+    assert turns == (turns[:3] * len(turns))[:len(turns)] and set(turns) == {0, 1, 2}
+
+
+@FAMILIES
+def test_the_firewall_judges_each_first_datagram(udp, family):
+    udp.serve(1, family)
+    udp.enter(udp.net.nft(LB, input_rule("udp sport 7001 drop")))
+    d = start(udp, udp.rule(family=family))
+    in_kernel(udp, family=family)
+    refused = udp.client(family, port=7001).send()
+    in_kernel(udp, family=family)
+    assert refused not in [s.data for s in udp.seen]
+    udp.wait_metric("l4lb_connections_total", len(udp.seen))
+    assert len(d.live_flows()) == len(udp.seen)
+
+
+def test_a_datagram_that_the_firewall_redirects_arrives_once_at_the_other_rule(udp):
+    udp.serve(2)
+    udp.enter(udp.net.nft(LB, "chain c { type filter hook prerouting priority -300; "
+                          f"udp sport 7001 udp dport set {LISTEN + 1}; }}"))
+    start(udp, udp.rule(), udp.rule("v", 1, (1,)))
+    in_kernel(udp)
+    in_kernel(udp, listen=1)
+    data = udp.client(port=7001).tell().data
+    in_kernel(udp)
+    assert [s.backend for s in udp.seen if s.data == data] == [1]
+
+
+def test_no_flow_begins_towards_a_backend_that_the_firewall_forbids(udp):
+    udp.serve(2)
+    start(udp, udp.rule(back=(0, 1), passive_health={"enabled": False}), lease_ms=200)
+    in_kernel(udp, 2)
+    udp.enter(udp.net.nft(LB, "chain c { type filter hook output priority 0; "
+                          f"udp dport {BACK + 1} drop; }}"))
+    wait_until(lambda: {udp.client().ask().backend for _ in range(4)} == {0}, WAIT, "B is spared")
+    skip = len(udp.seen)
+    in_kernel(udp)
+    assert {udp.client().ask().backend for _ in range(40)} == {0}
+    assert {s.backend for s in udp.seen[skip:]} == {0}
+
+
+@FAMILIES
+def test_access_lists_hold_and_follow_a_reload(udp, family):
+    udp.enter(crowd(udp.net))
+    udp.serve(1, family)
+    denied = [member(number, family) for number in range(0, 200, 2)]
+    start(udp, udp.rule(family=family, deny_list=denied))
+    for number in 0, 98, 198:
+        in_kernel(udp, family=family, addr=member(number + 1, family))
+        udp.check_refused(udp.client(family, addr=member(number, family)), "acl_denied")
+    udp.reload(udp.rule(family=family, deny_list=[member(1, family)]))
+    udp.check_refused(udp.client(family, addr=member(1, family)), "acl_denied")
+    in_kernel(udp, family=family, addr=member(0, family))
+
+
+CHANGES = {
+    "disable": lambda udp: udp.daemon.ctl("disable", "u", B),
+    "drain": lambda udp: udp.daemon.ctl("drain", "u", B),
+    "weight": lambda udp: udp.daemon.ctl("weight", "u", A, "256"),
+    "reload": lambda udp: udp.reload(udp.rule()),
+}
+
+
+@pytest.mark.parametrize("change", CHANGES)
+def test_the_next_flow_follows(udp, change):
+    udp.serve(2)
+    start(udp, udp.rule(back=(0, 1)))
+    in_kernel(udp, 4)
+    CHANGES[change](udp)
+    assert sum(udp.client().ask().backend for _ in range(12)) <= (change == "weight")
+    in_kernel(udp)
+
+
+@pytest.mark.parametrize("keys,why", [
+    ({"balance": "source_hash"}, "stateful"), ({"balance": "random_two"}, "stateful"),
+    ({"client_connection_limit": 100}, "stateful"), ({"max_connections": 100}, "stateful"),
+    ({"back": [{"addr": A, "max_connections": 100}]}, "stateful"),
+    ({"sticky": {"enabled": True}}, "stateful"),
+    ({"rate_limit": {"connections_per_second": 1000}}, "stateful"),
+    ({"deny_list": [member(2 * number) for number in range(600)]}, "backends"),
+    ({"acceleration": "auto"}, "few_flows"), ({"acceleration": "graft"}, "configured"),
+], ids=lambda value: value if isinstance(value, str) else ",".join(value))
+def test_a_rule_stays_on_graft_and_says_why(udp, keys, why):
+    udp.serve()
+    start(udp, udp.rule(**keys))
+    for _ in range(5):
+        client = udp.client()
+        client.ask()
+        udp.check_path(client)
+    line = line_after_kill(udp, client)
+    assert (line["carrier"], line["why"]) == (GRAFT, why)
+    assert udp.daemon.metric("l4lb_flows_total", carrier=NAT) == 0
+
+
+def test_auto_prepares_flows_only_while_there_are_many(udp):
+    udp.serve(answer=silent)
+    d = start(udp, udp.rule(acceleration="auto", udp={"answers": 0, "rest_ms": 10},
+                            timeouts={"idle_ms": 10}))
+    clients = [udp.client() for _ in range(600)]
+
+    def burst():
+        for client in clients:
+            client.send()
+        return d.metric("l4lb_flows_total", carrier=NAT)
+    wait_until(burst, WAIT, "flows begin in the kernel", every=0.03)
+    wait_until(lambda: d.metric("l4lb_udp_ports") == 0, 3 * WAIT, "no port is prepared", every=0.1)
+
+
+@pytest.mark.parametrize("room,reason", [({"max_flows": 12}, "full"),
+                                         ({"port_min": 20000, "port_max": 20011}, "no_port")])
+def test_prepared_flows_leave_entries_and_ports_to_another_rule(udp, room, reason):
+    udp.serve()
+    start(udp, udp.rule(udp={"answers": 1, "rest_ms": 10}),
+          udp.rule("v", 1, acceleration="relay"), udp=room)
+    in_kernel(udp)
+    udp.wait_ends("done", len(udp.seen))
+    time.sleep(0.05 * PATIENCE)  # the last port rests
+    assert len({udp.client(listen=1).ask().peer for _ in range(12)}) == 12
+    udp.check_refused(udp.client(), reason)
+
+
+def test_two_first_datagrams_on_two_processors_make_one_flow(udp):
+    udp.serve(2, answer=silent)
+    d = start(udp, udp.rule(back=(0, 1)), lease_ms=20)
+    clients = [udp.client() for _ in range(500)]
+    cpus = sorted(os.sched_getaffinity(0))
+    together = threading.Barrier(2)
+
+    def send(cpu):
+        os.sched_setaffinity(0, {cpu})
+        for client in clients:
+            together.wait()
+            client.send(b"%d %s" % (client.port, unique()))
+    threads = [threading.Thread(target=send, args=[cpu]) for cpu in (cpus[0], cpus[-1])]
+    for thread in threads:
+        thread.start()
+    for thread in threads:
+        thread.join()
+    wait_until(lambda: len(udp.seen) >= 2 * len(clients), WAIT, "all datagrams arrive")
+    assert set(Counter((s.data.split()[0], *s[:2]) for s in udp.seen).values()) == {2}
+    udp.wait_metric("l4lb_connections_total", len(clients))
+    d.ctl("kill", "--rule", "u")
+    assert d.metric("l4lb_flows_total", carrier=NAT) > 0
+
+
+def test_flows_go_on_through_an_upgrade_and_the_next_daemon_prepares_its_own(udp):
+    udp.serve(2)
+    start(udp, udp.rule(back=(0, 1)))
+    client = in_kernel(udp, 4)
+    place, flows = client.ask()[:2], len(udp.seen) - 1
+    d = udp.upgrade()
+    assert client.ask()[:2] == place and len(d.live_flows()) == flows
+    in_kernel(udp)
+    assert line_after_kill(udp, client)["carrier"] == NAT
+    assert d.metric("l4lb_udp_dropped_total") == 0
+
+
+def test_after_a_kill_flows_go_on_and_none_begins(udp):
+    udp.serve()
+    d = start(udp, udp.rule())
+    client = in_kernel(udp)
+    flows = len(udp.seen)
+    d.crash()
+    late = udp.client().send()
+    assert client.ask() and late not in [s.data for s in udp.seen]
+    d.start()
+    assert client.ask() and len(d.live_flows()) == flows
+    in_kernel(udp)
+
+
+def test_the_stock_of_a_daemon_that_hangs_expires(udp):
+    udp.serve()
+    d = start(udp, udp.rule())
+    in_kernel(udp)
+    os.kill(d.pid, signal.SIGSTOP)
+    try:
+        time.sleep(0.6 * PATIENCE)
+        taken, client = counter(udp.net, LB, "InErrors"), udp.client()
+        data = client.send()
+        assert counter(udp.net, LB, "InErrors") == taken and not client.has_mail()
+    finally:
+        os.kill(d.pid, signal.SIGCONT)
+    assert client.receive() == data
+
+
+def test_a_wildcard_prepares_only_for_addresses_that_clients_have_reached(udp):
+    udp.serve()
+    d = start(udp, udp.rule(listen=f"0.0.0.0:{LISTEN}"))
+    assert in_kernel(udp).to[0] == LB_ADDR[4]
+    in_kernel(udp, to="10.81.1.1")
+    assert d.metric("l4lb_udp_dropped_total") == 0
+
+
+def test_with_conntrack_a_rule_stays_on_graft(udp):
+    udp.serve()
+    udp.enter(udp.net.nft(LB, input_rule("ct state invalid drop")))
+    start(udp, udp.rule())
+
+    def why():
+        client = udp.client()
+        client.ask()
+        udp.check_path(client)
+        return line_after_kill(udp, client)["why"]
+    wait_until(lambda: why() == "conntrack", WAIT, "the daemon notices conntrack")
+    assert [why() for _ in range(4)] == ["conntrack"] * 4
