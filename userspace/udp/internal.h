@@ -190,7 +190,9 @@ struct lb_udp_listener *lb_udp_listener_at(struct lb_udp *u, const struct lb_add
 bool lb_udp_listener_waits(struct lb_udp_listener *l);
 /* Lets the kernel give all datagrams to the other daemons that share the listeners. */
 void lb_udp_listeners_leave_group(struct lb_udp *u);
-/* Closes and frees all listeners, outside of an event-loop iteration. */
+/* Closes all listeners. Events of this iteration may point to them, so they are freed after it. */
+void lb_udp_listeners_close(struct lb_udp *u);
+/* Frees the closed listeners, outside of an event-loop iteration. */
 void lb_udp_listeners_fini(struct lb_udp *u);
 
 /* --- forward.c -------------------------------------------------------------------------------- */

@@ -245,12 +245,16 @@ void lb_udp_hand_listeners(struct lb_udp *u,
 	}
 }
 
-void lb_udp_listeners_fini(struct lb_udp *u)
+void lb_udp_listeners_close(struct lb_udp *u)
 {
 	lb_udp_io_flush(u->io);
 	lb_udp_close_stocks(u);
 	while (!lb_list_empty(&u->listeners))
 		listener_close(lb_container_of(u->listeners.next, struct lb_udp_listener, node));
+}
+
+void lb_udp_listeners_fini(struct lb_udp *u)
+{
 	lb_loop_again_cancel(u->loop, &u->free_closed);
 	listener_free_closed(&u->free_closed);
 }

@@ -55,7 +55,7 @@ int lb_udp_new(struct lb_udp **ret, const struct lb_udp_opts *opts)
 
 void lb_udp_stop(struct lb_udp *u)
 {
-	lb_udp_listeners_fini(u);
+	lb_udp_listeners_close(u);
 	lb_udp_select(u, LB_FLOWS_ALL, LB_REASON_DRAINED, true);
 	lb_udp_offload_stop(u);
 	lb_loop_again_cancel(u->loop, &u->flush);
@@ -75,6 +75,7 @@ void lb_udp_free(struct lb_udp **pu)
 		return;
 	if (u->ports)
 		lb_udp_stop(u);
+	lb_udp_listeners_fini(u);
 	lb_udp_offload_free(u);
 	lb_udp_ports_free(&u->ports);
 	lb_udp_io_free(&u->io);
