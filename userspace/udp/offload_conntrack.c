@@ -56,7 +56,7 @@ bool lb_udp_conntrack_may_share(const struct lb_udp_offload *o)
 
 void lb_udp_conntrack_check_fresh(struct lb_udp_entry *const *entries, uint32_t count)
 {
-	struct lb_tuple answers[LB_CONNTRACK_BATCH];
+	struct lb_tuple answers[LB_CONNTRACK_BATCH] = {0};
 	uint64_t taken;
 
 	for (uint32_t i = 0; i < count; i++)
