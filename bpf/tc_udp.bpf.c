@@ -81,14 +81,14 @@ int tc_udp(struct __sk_buff *skb)
 	    !udp_read(skb, skb->protocol == bpf_htons(ETH_P_IPV6), &p))
 		return TC_ACT_UNSPEC;
 	p.hash = lb_udp_hash(&p.key, meta->secret);
-	if (is_copy && !udp_take_ticket(skb, &p))
+	if (is_copy && !udp_take_ticket(skb, &p)) {
+		udp_note_stray(shared, &p); /* for the original */
 		return TC_ACT_SHOT;
-	if (udp_find(&p, meta->buckets, 0, &found) ||
-	    (is_copy ? udp_begin(&p, meta->buckets, &found)
-		     : udp_find(&p, meta->buckets, 1, &found)))
+	}
+	if ((is_copy && udp_begin(&p, meta->buckets, &found)) ||
+	    udp_find(&p, meta->buckets, 0, &found) || udp_find(&p, meta->buckets, 1, &found))
 		return udp_on_flow(skb, &p, &found, meta->epoch, shared);
-	udp_ask_stack(skb, &p, meta->epoch);
-	return udp_on_miss(&p, shared);
+	return udp_ask_stack(skb, &p, meta->epoch) ? TC_ACT_UNSPEC : udp_on_miss(&p, shared);
 }
 
 /* The filter of a listener whose rule has a stock. Returns how many bytes the socket gets. */

@@ -102,8 +102,8 @@ __noinline int udp_peek(const struct udp_packet *p, struct udp_search *s)
 }
 
 /*
- * Gives the datagram <p>, which has no flow, a ticket if its copy could begin one. Not static: the
- * verifier checks it once.
+ * Gives the datagram <p>, which has no flow, a ticket if its copy could begin one. Returns whether
+ * it has. Not static: the verifier checks it once.
  */
 __noinline int udp_ask_stack(struct __sk_buff *skb, const struct udp_packet *p, __u32 epoch)
 {
@@ -113,12 +113,12 @@ __noinline int udp_ask_stack(struct __sk_buff *skb, const struct udp_packet *p, 
 
 	if (!p || skb->tc_index == UDP_ASKED || skb->tc_index == UDP_ADMITTED || skb->gso_size ||
 	    skb->vlan_present || !p->key.peer_port || !udp_find_stock(p, &s) || !udp_peek(p, &s))
-		return 0;
+		return false;
 	f = udp_element_of(&lb_udp_flows, (__u32)s.entry);
 	__builtin_memset(&way, 0, sizeof(way));
-	if (f && f->side[0].gate == epoch && !udp_route(p, skb->ifindex, &f->side[1].key, &way))
-		udp_issue_ticket(skb, p, &s.served, s.now_ns);
-	return 0;
+	return f && f->side[0].gate == epoch &&
+	       !udp_route(p, skb->ifindex, &f->side[1].key, &way) &&
+	       udp_issue_ticket(skb, p, &s.served, s.now_ns);
 }
 
 static __always_inline bool udp_take_turn(const struct udp_packet *p, struct udp_search *s)

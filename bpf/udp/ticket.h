@@ -57,25 +57,28 @@ static __always_inline struct udp_ticket *udp_ticket_of(__u64 id)
 	return udp_element_of(&lb_udp_tickets, (id >> 32) % UDP_TICKETS);
 }
 
-/* Step 1. If the ticket's place is taken, the datagram is the listener's. */
-static __always_inline void udp_issue_ticket(struct __sk_buff *skb, const struct udp_packet *p,
+/* Step 1. False: the ticket's place is taken, or there is no copy. */
+static __always_inline bool udp_issue_ticket(struct __sk_buff *skb, const struct udp_packet *p,
 					     const struct lb_udp_served *served, __u64 now_ns)
 {
 	__u64 id = udp_ticket_id(p->hash, &p->uh), old;
 	struct udp_ticket *t = udp_ticket_of(id);
+	long err;
 
 	if (!t)
-		return;
+		return false;
 	old = UDP_READ(t->id);
 	if ((old && UDP_READ(t->ns) + UDP_TICKET_NS > now_ns) ||
 	    __sync_val_compare_and_swap(&t->id, old, id) != old)
-		return;
+		return false;
 	t->ns = now_ns;
 	t->served = *served;
 	skb->tc_index = UDP_COPY;
-	if (bpf_clone_redirect(skb, skb->ifindex, BPF_F_INGRESS))
-		__sync_val_compare_and_swap(&t->id, id, 0);
+	err = bpf_clone_redirect(skb, skb->ifindex, BPF_F_INGRESS);
 	skb->tc_index = UDP_ASKED;
+	if (err)
+		__sync_val_compare_and_swap(&t->id, id, 0);
+	return !err;
 }
 
 /* A socket filter gets a datagram from its UDP header on. */

@@ -309,21 +309,52 @@ static void offload_on_change(struct lb_host_subscriber *s, unsigned int subject
 
 /* --- the ring --------------------------------------------------------------------------------- */
 
-/* A visit may have come first, and the entry may have another flow by now. */
+/* Entries from the ring. They are ended together, so that their cache misses overlap. */
+struct offload_answered {
+	struct lb_udp *udp;
+	uint32_t count;
+	struct lb_udp_entry *entries[16];
+};
+
+static void offload_end_answered(struct offload_answered *a)
+{
+	for (uint32_t i = 0; i < a->count; i++)
+		lb_udp_table_prefetch(&a->udp->opts.table, LB_LEG_CLIENT,
+				      &lb_udp_flow_of(a->entries[i])->side[LB_LEG_CLIENT].key);
+	for (uint32_t i = 0; i < a->count; i++) {
+		struct lb_udp_entry *e = a->entries[i];
+
+		if (e->pick)
+			lb_udp_collect(a->udp);
+		/* A visit may have come first, and the entry may have another flow by now. */
+		if (e->rule && lb_udp_stage_of(lb_udp_state(lb_udp_flow_of(e))) == LB_UDP_ANSWERED)
+			lb_udp_end(e, LB_REASON_DONE, 0);
+	}
+	a->count = 0;
+}
+
 static void offload_on_answered(void *arg, uint32_t entry)
 {
-	struct lb_udp *u = arg;
+	struct offload_answered *a = arg;
+	const struct lb_udp_table *t = &a->udp->opts.table;
 
-	if (entry < u->opts.table.meta->used && u->entries[entry].pick)
-		lb_udp_collect(u);
-	if (entry < u->opts.table.meta->used && u->entries[entry].rule &&
-	    lb_udp_stage_of(lb_udp_state(&u->opts.table.flows[entry])) == LB_UDP_ANSWERED)
-		lb_udp_end(&u->entries[entry], LB_REASON_DONE, 0);
+	if (entry >= t->meta->used)
+		return;
+	__builtin_prefetch(&t->flows[entry], 1);
+	__builtin_prefetch(&t->flows[entry].side[LB_LEG_BACKEND], 1);
+	__builtin_prefetch(&t->flows[entry].side[LB_LEG_BACKEND].bytes, 1);
+	a->entries[a->count++] = &a->udp->entries[entry];
+	if (a->count == LB_ARRAY_SIZE(a->entries))
+		offload_end_answered(a);
 }
 
 static bool offload_consume(struct lb_udp_offload *o)
 {
-	return lb_udp_program_consume(o->program, offload_on_answered, o->udp);
+	struct offload_answered a = {.udp = o->udp};
+	bool any = lb_udp_program_consume(o->program, offload_on_answered, &a);
+
+	offload_end_answered(&a);
+	return any;
 }
 
 void lb_udp_offload_collect(struct lb_udp *u)

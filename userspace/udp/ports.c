@@ -16,7 +16,8 @@
 /* With this many sockets, a flow first tries their ports. Each costs the kernel about 3 KB. */
 #define OPEN_ENOUGH 4096u
 /* How many of those a flow tries before it searches the whole range. */
-#define DRAWS 16u
+#define DRAWS         16u
+#define DRAWS_AT_ONCE 4u
 /* After a search in vain, flows between the same addresses are refused for this time. */
 #define EXHAUSTED_MS    20u
 #define EXHAUSTED_SLOTS 256u
@@ -259,13 +260,29 @@ static bool ports_try(struct lb_udp_ports *p, struct lb_udp_key *key, uint16_t n
 	return false;
 }
 
+/* Draws several ports that have a socket, so that their cache misses overlap. */
+static void ports_draw_open(struct lb_udp_ports *p, struct lb_udp_key *key,
+			    uint16_t ret[DRAWS_AT_ONCE])
+{
+	for (uint32_t i = 0; i < DRAWS_AT_ONCE; i++) {
+		ret[i] = p->open[ports_random_below(p, p->open_count)];
+		key->own_port = htons(ret[i]);
+		lb_udp_table_prefetch(&p->opts.table, 1, key);
+		__builtin_prefetch(&p->by_number[ret[i]].ports);
+	}
+}
+
 static bool ports_find_among_open(struct lb_udp_ports *p, struct lb_udp_key *key)
 {
+	uint16_t drawn[DRAWS_AT_ONCE];
 	uint32_t binds = 0;
 
 	for (uint32_t i = 0; i < DRAWS && p->open_count; i++) {
-		uint16_t number = p->open[ports_random_below(p, p->open_count)];
+		uint16_t number;
 
+		if (i % DRAWS_AT_ONCE == 0)
+			ports_draw_open(p, key, drawn);
+		number = drawn[i % DRAWS_AT_ONCE];
 		/* An adopted flow may have a port of an earlier range. */
 		if (number >= p->opts.min && number <= p->opts.max &&
 		    ports_try(p, key, number, &binds))

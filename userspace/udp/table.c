@@ -58,6 +58,14 @@ uint32_t lb_udp_table_find(const struct lb_udp_table *t, unsigned int side,
 	return LB_UDP_NO_ENTRY;
 }
 
+void lb_udp_table_prefetch(const struct lb_udp_table *t, unsigned int side,
+			   const struct lb_udp_key *key)
+{
+	uint32_t tag;
+
+	__builtin_prefetch(table_slots(t, side, key, &tag), 1);
+}
+
 bool lb_udp_table_has_port(const struct lb_udp_table *t, const struct lb_udp_key *key)
 {
 	uint32_t tag;

@@ -37,6 +37,9 @@ uint32_t lb_udp_table_copy(const struct lb_udp_table *to, const struct lb_udp_ta
 /* Returns the entry that takes datagrams with <key> from <side>, or LB_UDP_NO_ENTRY. */
 uint32_t lb_udp_table_find(const struct lb_udp_table *t, unsigned int side,
 			   const struct lb_udp_key *key);
+/* Begins to load the bucket of <key>. A large index is seldom in the processor's cache. */
+void lb_udp_table_prefetch(const struct lb_udp_table *t, unsigned int side,
+			   const struct lb_udp_key *key);
 /* Whether an entry has <key> at its side 1, even one without a client yet. */
 bool lb_udp_table_has_port(const struct lb_udp_table *t, const struct lb_udp_key *key);
 /* Adds the key that <entry> has for <side> to the index. False: its bucket is full. */
