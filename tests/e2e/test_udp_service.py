@@ -55,7 +55,7 @@ def test_a_reload_adds_the_first_udp_rule_and_changes_a_protocol(udp):
 
 
 @pytest.mark.parametrize("udp_path", [GRAFT])
-@pytest.mark.parametrize("tcp_path, wanted", [(GRAFT, (GRAFT, "none")),
+@pytest.mark.parametrize("tcp_path, wanted", [(GRAFT, (GRAFT, "configured")),
                                               (RELAY, (RELAY, "not_opened"))])
 def test_a_first_udp_rule_is_on_the_path_that_lbctl_names(udp, tcp_path, wanted):
     udp.serve()
