@@ -17,6 +17,7 @@
 /* How often a copy tries the next turn while other processors take turns. */
 #define UDP_TURN_TRIES 8
 
+/* The listening addresses whose flows may begin here, each with the stock of its rule. */
 struct {
 	__uint(type, BPF_MAP_TYPE_HASH);
 	__uint(max_entries, LB_UDP_ADDRESSES);
@@ -25,6 +26,7 @@ struct {
 	__type(value, struct lb_udp_served);
 } lb_udp_served SEC(".maps");
 
+/* The flows that the daemon has prepared, by rule. */
 struct {
 	__uint(type, BPF_MAP_TYPE_ARRAY);
 	__uint(max_entries, LB_UDP_STOCKS);

@@ -31,6 +31,7 @@ struct udp_ticket {
 	struct lb_udp_served served; /* the socket that may stamp it */
 };
 
+/* The tickets of datagrams that are on their way up the stack, by their hash. */
 struct {
 	__uint(type, BPF_MAP_TYPE_ARRAY);
 	__uint(max_entries, UDP_TICKETS);
@@ -38,6 +39,7 @@ struct {
 	__type(value, struct udp_ticket);
 } lb_udp_tickets SEC(".maps");
 
+/* What all stocks share: the locks of clients, and the stamps of each listener. */
 struct {
 	__uint(type, BPF_MAP_TYPE_ARRAY);
 	__uint(max_entries, 1);
