@@ -94,7 +94,8 @@ def test_one_flow_is_shown_with_commands_that_print_its_elements(net, daemon, pa
 
 
 def test_every_map_has_types_where_the_kernel_takes_them(daemon):
-    d = start(daemon, lanes.NAT, deny_list=["192.0.2.7"], sticky={"enabled": True})
+    d = start(daemon, lanes.NAT, deny_list=["192.0.2.7"], sticky={"enabled": True},
+              client_connection_limit=10)
     maps = {number: o for (kind, number), o in d.held.items() if kind == "map"}
     maps["home"] = bpftool("show", "pinned", d.pin_dir / "lb_graft_home")
     for o in [o for o in maps.values() if o["type"] == "array_of_maps"]:
