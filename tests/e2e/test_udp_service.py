@@ -4,6 +4,7 @@ import json
 import signal
 import sys
 import urllib.request
+from pathlib import Path
 
 import pytest
 
@@ -382,3 +383,22 @@ def test_what_a_full_listener_drops_is_counted(udp):
     dropped = counter(udp.net, LB, "RcvbufErrors") - before
     assert dropped
     udp.wait_metric("l4lb_udp_dropped_total", dropped, reason="overflow")
+
+
+@sockets_only
+def test_many_full_listeners_do_not_add_up_to_one_long_iteration(udp):
+    """TCP clients of the worker wait for such an iteration, as the last listener does."""
+    count = batch = 32
+    udp.server(answer=silent)
+    d = udp.start(udp.rule(listen=f"{LB_ADDR[4]}:{LISTEN}-{LISTEN + count - 1}"))
+    clients = [udp.client(listen=i) for i in range(count)]
+    d.process.signal(signal.SIGSTOP)
+    wait_until(lambda: all("T (stopped)" in status.read_text()
+                           for status in Path(f"/proc/{d.pid}/task").glob("*/status")),
+               WAIT, "all threads have stopped")
+    for client in clients:
+        for _ in range(batch):
+            client.send(b"%d" % client.port)
+    d.process.signal(signal.SIGCONT)
+    wait_until(lambda: len(udp.seen) == count * batch, WAIT, "all datagrams arrive")
+    assert len({seen.data for seen in udp.seen[:count * batch * 3 // 4]}) == count

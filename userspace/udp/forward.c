@@ -1,6 +1,7 @@
 /* SPDX-License-Identifier: MIT */
 /* The way of a datagram through the daemon's sockets. Each socket gets one batch at a time. */
 #include <errno.h>
+#include <sys/param.h>
 
 #include <lb/flow.h>
 
@@ -17,6 +18,9 @@
 #define BUSY_LOAD 128u
 /* More than the buffer of a port holds. */
 #define CATCH_UP_BATCHES 512u
+/* So many datagrams all listeners with a backlog share in one iteration. Each gets a few. */
+#define BACKLOG_SHARED (4 * LB_UDP_BATCH)
+#define BACKLOG_LEAST  2u
 
 static uint64_t forward_tag(const struct lb_udp_entry *e)
 {
@@ -114,19 +118,18 @@ static bool forward_is_own(struct lb_udp *u, const struct lb_udp_message *m)
 	return l && (!lb_addr_is_any(&l->addr) || lb_addr_equal(&host, &m->own));
 }
 
-void lb_udp_on_listener(struct lb_watch *w, uint32_t events)
+uint32_t lb_udp_read_listener(struct lb_udp_listener *l, uint32_t most)
 {
-	struct lb_udp_listener *l = lb_container_of(w, struct lb_udp_listener, watch);
 	struct lb_udp_message batch[LB_UDP_BATCH];
 	uint32_t count;
 
 	if (l->udp->paused) {
-		lb_udp_watch_pause(l->udp->loop, w);
-		return;
+		lb_udp_watch_pause(l->udp->loop, &l->watch);
+		return 0;
 	}
 	if (lb_udp_listener_waits(l))
-		return;
-	count = lb_udp_io_receive(l->udp->io, l->socket, batch);
+		return 0;
+	count = lb_udp_io_receive(l->udp->io, l->socket, most, batch);
 	/* A client that has its answer must not be refused because its flow still counts. */
 	lb_udp_offload_collect(l->udp);
 	for (const struct lb_udp_message *m = batch; m < batch + count; m++) {
@@ -142,6 +145,23 @@ void lb_udp_on_listener(struct lb_watch *w, uint32_t events)
 			forward_question(l, m);
 		}
 	}
+	return count;
+}
+
+/* A TCP client of this worker waits for several iterations, so many listeners must not add up. */
+void lb_udp_on_listener(struct lb_watch *w, uint32_t events)
+{
+	struct lb_udp_listener *l = lb_container_of(w, struct lb_udp_listener, watch);
+	struct lb_udp_backlog *b = &l->udp->backlog;
+	uint64_t now_ns = lb_loop_now_ns(l->udp->loop);
+	uint32_t most;
+
+	if (b->at_ns != now_ns)
+		*b = (struct lb_udp_backlog){.at_ns = now_ns, .before = b->now};
+	most = BACKLOG_SHARED / MAX(MAX(b->before, b->now), BACKLOG_SHARED / LB_UDP_BATCH);
+	most = MAX(most, BACKLOG_LEAST);
+	if (lb_udp_read_listener(l, most) == most)
+		b->now++;
 }
 
 /* --- answers ---------------------------------------------------------------------------------- */
@@ -173,7 +193,7 @@ void lb_udp_on_port(void *arg, struct lb_udp_port *port, uint32_t events)
 
 	if (events & EPOLLERR)
 		lb_udp_read_errors(u, port);
-	count = lb_udp_io_receive(u->io, port->socket, batch);
+	count = lb_udp_io_receive(u->io, port->socket, LB_UDP_BATCH, batch);
 	port->behind = count == LB_UDP_BATCH;
 	for (const struct lb_udp_message *m = batch; m < batch + count; m++) {
 		struct lb_udp_key key = lb_udp_key_of(&m->peer, &m->own);

@@ -112,6 +112,12 @@ struct lb_udp_eligible {
 	bool any;
 };
 
+/* How many listeners filled their batch: in the iteration at <at_ns>, and in the one before. */
+struct lb_udp_backlog {
+	uint64_t at_ns;
+	uint32_t now, before;
+};
+
 struct lb_udp {
 	struct lb_udp_opts opts;
 	struct lb_loop *loop;
@@ -127,6 +133,7 @@ struct lb_udp {
 	struct lb_list closed; /* listeners that events of this iteration may still point to */
 	struct lb_task free_closed;
 	struct lb_timer caught_up; /* gives the listeners their usual buffers after a takeover */
+	struct lb_udp_backlog backlog;
 	struct lb_udp_sweep sweep;
 	struct lb_udp_eligible eligible[64]; /* a cache */
 	uint64_t stop_ns;                    /* when the daemon began to drain; 0: it serves */
@@ -197,6 +204,8 @@ void lb_udp_listeners_fini(struct lb_udp *u);
 
 /* --- forward.c -------------------------------------------------------------------------------- */
 
+/* Forwards up to <most> messages of <l>, at most LB_UDP_BATCH. Returns their number. */
+uint32_t lb_udp_read_listener(struct lb_udp_listener *l, uint32_t most);
 void lb_udp_on_listener(struct lb_watch *w, uint32_t events);
 void lb_udp_on_port(void *arg, struct lb_udp_port *port, uint32_t events);
 /*

@@ -195,13 +195,13 @@ static struct lb_udp_message io_read_message(struct mmsghdr *h)
 	return m;
 }
 
-uint32_t lb_udp_io_receive(struct lb_udp_io *io, struct lb_udp_socket s,
+uint32_t lb_udp_io_receive(struct lb_udp_io *io, struct lb_udp_socket s, uint32_t most,
 			   struct lb_udp_message ret[LB_UDP_BATCH])
 {
 	int count;
 
-	io_expect(io, LB_UDP_BATCH);
-	count = recvmmsg(s.fd, io->headers, LB_UDP_BATCH, MSG_DONTWAIT, NULL);
+	io_expect(io, most);
+	count = recvmmsg(s.fd, io->headers, most, MSG_DONTWAIT, NULL);
 	if (count <= 0)
 		return 0;
 	for (int i = 0; i < count; i++)

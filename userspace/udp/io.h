@@ -61,10 +61,10 @@ int lb_udp_io_new(struct lb_udp_io **ret, lb_udp_unsent_fn unsent, void *arg);
 void lb_udp_io_free(struct lb_udp_io **io);
 
 /*
- * Receives up to LB_UDP_BATCH messages, and returns their number. Their payloads are valid until
- * the next call that receives, or until they are sent if that is later.
+ * Receives up to <most> messages, and returns their number. Their payloads are valid until the next
+ * call that receives, or until they are sent if that is later.
  */
-uint32_t lb_udp_io_receive(struct lb_udp_io *io, struct lb_udp_socket s,
+uint32_t lb_udp_io_receive(struct lb_udp_io *io, struct lb_udp_socket s, uint32_t most,
 			   struct lb_udp_message ret[LB_UDP_BATCH]);
 
 /* What ICMP has said about a datagram that a socket has sent. */

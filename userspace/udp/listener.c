@@ -219,7 +219,7 @@ static void listener_read_rest(struct lb_udp_listener *l)
 	for (uint32_t i = 0; i < LAST_BATCHES && !l->udp->paused; i++) {
 		if (recv(l->socket.fd, NULL, 0, MSG_PEEK) < 0)
 			break;
-		lb_udp_on_listener(&l->watch, EPOLLIN);
+		(void)lb_udp_read_listener(l, LB_UDP_BATCH);
 	}
 	lb_udp_io_flush(l->udp->io);
 }
