@@ -369,6 +369,7 @@ def test_the_log_says_once_what_is_full(udp, top, reason, advice):
         udp.check_refused(udp.client(), reason)
     assert d.count_log("new UDP flows are refused") == d.count_log(advice) == 1
     assert d.metric("l4lb_udp_table_flows") == 2
+    assert d.ctl("status")["rules"][0]["unserved"] == 3
 
 
 @sockets_only
