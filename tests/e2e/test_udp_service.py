@@ -345,6 +345,7 @@ def test_lbctl_and_the_metrics_show_a_flow_and_kill_ends_it(udp):
     assert "udp: 1 flow, table" in d.lbctl("status").stdout
     assert d.metric("l4lb_udp_datagrams_total", rule="u") == 6
     assert d.metric("l4lb_kernel_flows") == (udp.path != RELAY)
+    assert sum(c["flows"] or 0 for c in overview(udp)["carriers"]) == (udp.path != RELAY)
 
     d.ctl("kill", flow["id"])
     udp.servers[0].socket.sendto(b"late", seen.peer)

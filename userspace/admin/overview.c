@@ -17,6 +17,7 @@
 #include "kernel/admission/admit.h"
 #include "service/rule_path.h"
 #include "service/service.h"
+#include "udp/report.h"
 
 /*
  * Limit for rules and backends together on the dashboard, because a browser asks every two seconds.
@@ -162,8 +163,12 @@ static json_t *overview_carrier(const struct view *v, enum lb_carrier_id c, uint
 	struct lb_graft_table *table = lb_service_graft_table(v->service);
 	enum lb_why why = LB_WHY_NONE;
 	json_t *flows = json_null(), *max = json_null();
+	struct lb_udp_report udp = {0};
 	uint64_t room;
 
+	if (lb_service_udp(v->service) && !lb_udp_why_not_kernel(lb_service_udp(v->service)))
+		udp = lb_udp_report(lb_service_udp(v->service));
+	room = table ? lb_graft_table_entries(table) + udp.entries_max : 0;
 	if (c == LB_CARRIER_SOCKMAP) {
 		why = lb_service_kernel(v->service)->why;
 		flows = overview_number(lb_service_sockmap_flows(v->service, &room));
@@ -171,14 +176,13 @@ static json_t *overview_carrier(const struct view *v, enum lb_carrier_id c, uint
 	} else if (c == LB_CARRIER_GRAFT) {
 		if (!table)
 			why = lb_service_graft(v->service)->why;
-		flows = overview_number(lb_service_graft_flows(v->service));
-		max = overview_number(table ? lb_graft_table_entries(table) : 0);
+		flows = overview_number(lb_service_graft_flows(v->service) + udp.on_path[c]);
+		max = overview_number(room);
 	} else if (c == LB_CARRIER_NAT) {
 		why = lb_service_nat_why(v->service);
-		flows = overview_number(lb_service_nat_flows(v->service));
-		/* Both paths share one table. */
-		max = overview_number(lb_service_nat(v->service) ? lb_graft_table_entries(table)
-								 : 0);
+		flows = overview_number(lb_service_nat_flows(v->service) + udp.on_path[c]);
+		/* Both paths share their tables. */
+		max = overview_number(lb_service_nat(v->service) ? room : 0);
 	}
 	return json_pack("{s:s,s:b,s:s,s:o,s:o,s:I}", "carrier", lb_carrier_word(c), "in_service",
 			 c != LB_CARRIER_GRAFT ? why == LB_WHY_NONE : table != NULL, "why",
