@@ -292,3 +292,13 @@ def test_with_conntrack_a_rule_stays_on_graft(udp):
         return line_after_kill(udp, client)["why"]
     wait_until(lambda: why() == "conntrack", WAIT, "the daemon notices conntrack")
     assert [why() for _ in range(4)] == ["conntrack"] * 4
+
+
+@pytest.mark.parametrize("acceleration,chosen", [("auto", "yes"), ("nat", "no")])
+def test_conntrack_raises_an_alarm_only_for_a_rule_that_asks_for_nat(udp, acceleration, chosen):
+    udp.enter(udp.net.nft(LB, input_rule("ct state invalid drop")))
+    udp.serve()
+    d = start(udp, udp.rule(acceleration=acceleration))
+    udp.client().ask()
+    wait_until(lambda: d.ctl("status")["rules"][0]["why"] == "conntrack", WAIT, lambda: d.log)
+    assert d.metric("l4lb_rule_path", reason="conntrack", chosen=chosen) == 1

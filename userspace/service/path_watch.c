@@ -39,7 +39,7 @@ struct lb_path_watch {
 struct news {
 	const char *names[NAMES_MAX];
 	size_t count;
-	bool changed; /* one of them had another path before */
+	bool bad; /* one of them had another path before, and has not chosen this one */
 };
 
 /* Returns NULL when no rule takes connections in the place <i>. */
@@ -157,8 +157,6 @@ static void watch_follow(struct watched *r, const struct lb_service *s, struct l
 
 static void watch_log(struct lb_rule_path path, const struct news *news)
 {
-	/* The start has warned of paths that are not in service. */
-	bool bad = news->changed && !lb_rule_path_is_chosen(path);
 	char names[NAMES_MAX * 160] = "", more[32] = "", why[512] = "";
 	size_t at = 0;
 
@@ -170,8 +168,9 @@ static void watch_log(struct lb_rule_path path, const struct news *news)
 	if (path.why != LB_WHY_NONE)
 		(void)snprintf(why, sizeof(why), " (why=%s). %s", lb_why_word(path.why),
 			       lb_why_help(path.why));
-	lb_log(bad ? LB_LOG_WARN : LB_LOG_INFO, "rule%s %s%s: new connections take the path %s%s",
-	       news->count > 1 ? "s" : "", names, more, lb_carrier_word(path.carrier), why);
+	lb_log(news->bad ? LB_LOG_WARN : LB_LOG_INFO,
+	       "rule%s %s%s: new connections take the path %s%s", news->count > 1 ? "s" : "", names,
+	       more, lb_carrier_word(path.carrier), why);
 }
 
 void lb_path_watch_tell(struct lb_path_watch *w, const struct lb_service *s)
@@ -197,7 +196,8 @@ void lb_path_watch_tell(struct lb_path_watch *w, const struct lb_service *s)
 		if (news->count < NAMES_MAX)
 			news->names[news->count] = s->rules[i].config->name;
 		news->count++;
-		news->changed |= r->has_told;
+		/* The start has warned of paths that are not in service. */
+		news->bad |= r->has_told && !lb_rule_path_is_chosen(&s->rules[i], path);
 		r->has_told = true;
 		r->told = path;
 	}

@@ -21,6 +21,6 @@ struct lb_rule_path {
 struct lb_rule_path lb_rule_path(const struct lb_service *s, const struct lb_rule *rule);
 
 /* Whether the rule's own settings allow no faster path, so that there is nothing to mend. */
-bool lb_rule_path_is_chosen(struct lb_rule_path path);
+bool lb_rule_path_is_chosen(const struct lb_rule *rule, struct lb_rule_path path);
 
 #endif

@@ -119,9 +119,10 @@ enum lb_why lb_udp_why_not_nat(const struct lb_udp *u, const struct lb_rule *rul
 
 	if (why)
 		return why;
-	if (prepare_is_quiet(u, rule, lb_clock_ms()))
-		return LB_WHY_FEW_FLOWS;
-	return lb_conntrack_is_used() ? LB_WHY_CONNTRACK : LB_WHY_NONE;
+	/* First the lasting reason, so that the answer does not change with the load. */
+	if (lb_conntrack_is_used())
+		return LB_WHY_CONNTRACK;
+	return prepare_is_quiet(u, rule, lb_clock_ms()) ? LB_WHY_FEW_FLOWS : LB_WHY_NONE;
 }
 
 /* What this host may do to datagrams that a prepared flow would bypass. */
