@@ -5,6 +5,7 @@
 
 #include <lb/flow.h>
 
+#include "backend/origin.h"
 #include "base/cleanup.h"
 #include "udp/internal.h"
 #include "udp/offload.h"
@@ -21,6 +22,8 @@
 /* So many datagrams all listeners with a backlog share in one iteration. Each gets a few. */
 #define BACKLOG_SHARED (4 * LB_UDP_BATCH)
 #define BACKLOG_LEAST  2u
+/* Most rules of this daemon that one datagram passes in a row. */
+#define CHAIN_MAX 16u
 
 static uint64_t forward_tag(const struct lb_udp_entry *e)
 {
@@ -115,7 +118,39 @@ static bool forward_is_own(struct lb_udp *u, const struct lb_udp_message *m)
 	struct lb_addr host = m->peer;
 
 	lb_addr_set_port(&host, 0);
-	return l && (!lb_addr_is_any(&l->addr) || lb_addr_equal(&host, &m->own));
+	return l && (!lb_addr_is_any(&l->addr) || lb_addr_equal(&host, &m->own) ||
+		     lb_origin_of(&host, lb_loop_now_ns(u->loop)).kind == LB_ORIGIN_THIS_HOST);
+}
+
+/* Whether the rule of <l> has sent <m> itself, perhaps by way of other rules. */
+static bool forward_has_circled(const struct lb_udp_listener *l, const struct lb_udp_message *m)
+{
+	struct lb_addr to = m->own;
+	struct lb_udp_key sent;
+
+	lb_addr_set_port(&to, lb_addr_port(&l->addr));
+	sent = lb_udp_key_of(&to, &m->peer);
+	for (uint32_t i = 0; i < CHAIN_MAX; i++) {
+		const struct lb_udp_entry *e = lb_udp_find(l->udp, LB_LEG_BACKEND, &sent);
+		const struct lb_udp_key *came;
+		struct lb_addr from;
+
+		if (!e || e->rule == l->rule)
+			return e;
+		came = &lb_udp_flow_of(e)->side[LB_LEG_CLIENT].key;
+		to = lb_udp_key_own(came);
+		from = lb_udp_key_peer(came);
+		sent = lb_udp_key_of(&to, &from);
+	}
+	return true;
+}
+
+/* Linux delivers what is sent to the address :: to this host, so it is no client's. */
+static bool forward_is_from_client(const struct lb_udp_listener *l, const struct lb_udp_message *m)
+{
+	return !lb_addr_is_any(&m->peer) && !forward_is_own(l->udp, m) &&
+	       !(lb_udp_ports_find(l->udp->ports, lb_addr_port(&m->peer)) &&
+		 forward_has_circled(l, m));
 }
 
 uint32_t lb_udp_read_listener(struct lb_udp_listener *l, uint32_t most)
@@ -133,7 +168,7 @@ uint32_t lb_udp_read_listener(struct lb_udp_listener *l, uint32_t most)
 	/* A client that has its answer must not be refused because its flow still counts. */
 	lb_udp_offload_collect(l->udp);
 	for (const struct lb_udp_message *m = batch; m < batch + count; m++) {
-		if (!m->own.sa.sa_family || forward_is_own(l->udp, m)) {
+		if (!m->own.sa.sa_family || !forward_is_from_client(l, m)) {
 			forward_drop(l->udp, LB_UDP_DROP_ADDRESS, m);
 		} else if (l->rule->config->udp.per_datagram) {
 			for (uint32_t i = 0; i < lb_udp_message_count(m); i++) {
@@ -179,7 +214,7 @@ static void forward_answer(struct lb_udp_entry *e, const struct lb_udp_message *
 	if (forward_note(e, LB_LEG_BACKEND, m, false) == LB_UDP_PASSED_LAST)
 		lb_udp_end(e, LB_REASON_DONE, 0);
 	l = lb_udp_listener_at(e->udp, &out.own);
-	if (l)
+	if (l && !lb_addr_is_any(&out.peer))
 		forward_send(e->udp, l->socket, &out, TAG_OF_ANSWERS);
 	else
 		forward_drop(e->udp, LB_UDP_DROP_UNSENT, m);

@@ -1,0 +1,50 @@
+# SPDX-License-Identifier: MIT
+"""UDP in situations that have troubled the users of other load balancers."""
+import pytest
+
+from lbtest.grafting import endpoint
+from lbtest.net import BACKEND_ADDR, CLIENT, LB, LB_ADDR
+from lbtest.process import wait_until
+from lbtest.udp import LISTEN, WAIT, silent, unique
+from lbtest.udp_wire import Stream, Wire, crowd, member
+
+ANY = {4: "0.0.0.0", 6: "::"}
+INNER = {4: "10.81.1.1", 6: "fd81:1::1"}  # the load balancer's address towards the backends
+
+
+def add(udp, side, what, text):
+    """Adds a route or an address until the end of the test."""
+    udp.net.ip(side, f"{what} add {text}")
+    udp.at_end(udp.net.ip, side, f"{what} del {text}")
+
+
+def chain(udp, backends, family=4):
+    """Rules on all addresses, one for each of <backends>."""
+    return [udp.rule(f"u{n}", endpoint(ANY[family], LISTEN + n), [backend])
+            for n, backend in enumerate(backends)]
+
+
+@pytest.mark.parametrize("source", [INNER[6], "::"])
+def test_no_answer_goes_to_a_listener_of_the_daemon(udp, source):
+    udp.serve(1, 6)
+    udp.start(*chain(udp, [udp.backend(0, 6)], 6))
+    client = udp.client(6)
+    Wire(udp, CLIENT, (source, LISTEN), client.to).send(b"again")
+    udp.wait_metric("l4lb_udp_dropped_total", 1, reason="address")
+    assert [client.ask()] == udp.seen
+
+
+@pytest.mark.parametrize("family, rules", [(4, 1), (6, 2)])
+def test_a_datagram_passes_a_circle_of_rules_once(udp, family, rules):
+    backends = [endpoint(INNER[family], LISTEN + (n + 1) % rules) for n in range(rules)]
+    d = udp.start(*chain(udp, backends, family))
+    udp.client(family).send()
+    udp.wait_metric("l4lb_udp_dropped_total", 1, reason="address")
+    assert len(d.live_flows()) == rules
+
+
+def test_a_rule_may_be_the_backend_of_another(udp):
+    udp.serve(1)
+    udp.start(*chain(udp, [endpoint(INNER[4], LISTEN + 1), udp.backend(0)]))
+    client = udp.client()
+    assert client.ask().peer == client.ask().peer
