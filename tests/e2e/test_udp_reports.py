@@ -48,3 +48,16 @@ def test_a_rule_may_be_the_backend_of_another(udp):
     udp.start(*chain(udp, [endpoint(INNER[4], LISTEN + 1), udp.backend(0)]))
     client = udp.client()
     assert client.ask().peer == client.ask().peer
+
+
+@pytest.mark.parametrize("family, prefix, addr", [(4, "10.90.0.0/24", "10.90.0.5"),
+                                                  (6, "fd90::/64", "fd90::5")])
+def test_an_address_of_a_local_prefix_answers(udp, family, prefix, addr):
+    udp.serve(1, family)
+    add(udp, LB, "route", f"local {prefix} dev lo")
+    add(udp, CLIENT, "route", f"{prefix} via {LB_ADDR[family]}")
+    udp.start(*chain(udp, [udp.backend(0, family)], family))
+    client = udp.client(family, to=addr)
+    client.ask()
+    client.ask(unique(3000))
+    udp.check_path(client)
