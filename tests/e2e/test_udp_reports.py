@@ -61,3 +61,18 @@ def test_an_address_of_a_local_prefix_answers(udp, family, prefix, addr):
     client.ask()
     client.ask(unique(3000))
     udp.check_path(client)
+
+
+@pytest.mark.parametrize("has_answered", [False, True])
+def test_clients_that_keep_asking_eject_a_silent_backend(udp, has_answered):
+    first, second = udp.serve(2)
+    udp.enter(crowd(udp.net))
+    udp.start(udp.rule(back=(0, 1), balance="first", backend_connection_limit=99,
+                       udp={"answers": 2}, timeouts={"idle_ms": 500},
+                       passive_health={"failures": 2}))
+    clients = [udp.client(addr=member(number)) for number in range(2)]
+    if has_answered:
+        assert [client.ask().backend for client in clients] == [0, 0]
+    first.answer = silent
+    for stream in [Stream(client) for client in clients]:
+        stream.wait_at(second)

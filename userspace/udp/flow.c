@@ -281,6 +281,7 @@ static void flow_visit(struct lb_udp_entry *e)
 		return;
 	}
 	lb_udp_account(e);
+	lb_udp_still_waits(e);
 	lb_udp_offload_visit(e);
 	lb_timer_start(e->udp->loop, &e->timer, ms);
 }

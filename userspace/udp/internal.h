@@ -275,6 +275,8 @@ void lb_udp_heard(struct lb_udp_entry *e);
 void lb_udp_unrefused(struct lb_udp_entry *e);
 /* The open flow <e> is about to end because it is idle. */
 void lb_udp_timed_out(const struct lb_udp_entry *e);
+/* The open flow <e> is not idle, but perhaps only because its client asks again and again. */
+void lb_udp_still_waits(const struct lb_udp_entry *e);
 
 /* --- flow.c ----------------------------------------------------------------------------------- */
 

@@ -55,17 +55,34 @@ void lb_udp_unrefused(struct lb_udp_entry *e)
 
 /*
  * Servers drop nonsense without a word, and its senders may be forged. So open questions count only
- * if the backend has answered no client since, and then once for each client.
+ * if the backend has answered no client since <asked_ns>, and then once for each client.
  */
-void lb_udp_timed_out(const struct lb_udp_entry *e)
+static void passive_unanswered(const struct lb_udp_entry *e, uint64_t asked_ns)
 {
 	const struct lb_udp_flow *f = lb_udp_flow_of(e);
 	const struct lb_addr client = lb_udp_client_of(f);
 	uint32_t awaited = (uint32_t)lb_udp_state(f);
 
-	if (!awaited || MAX(e->backend->answered_ns, passive_last_ns(e, LB_LEG_BACKEND)) >=
-				passive_last_ns(e, LB_LEG_CLIENT))
+	if (!awaited ||
+	    MAX(e->backend->answered_ns, passive_last_ns(e, LB_LEG_BACKEND)) >= asked_ns)
 		return;
 	lb_causes_flow_failed(e->backend, "questions get no answer");
 	lb_rule_failed(e->rule, e->backend, LB_FAILURE_RESET, lb_client_hash(&client));
+}
+
+void lb_udp_timed_out(const struct lb_udp_entry *e)
+{
+	passive_unanswered(e, passive_last_ns(e, LB_LEG_CLIENT));
+}
+
+void lb_udp_still_waits(const struct lb_udp_entry *e)
+{
+	uint64_t idle_ns = e->rule->config->timeouts.idle_ms * 1000000ull;
+	uint64_t answered_ns = passive_last_ns(e, LB_LEG_BACKEND);
+	uint64_t now_ns = lb_loop_now_ns(e->udp->loop);
+	/* The flow has not been idle, so a question has followed its last answer by then. */
+	uint64_t asked_ns = answered_ns ? answered_ns + idle_ns : lb_udp_flow_of(e)->begin_ns;
+
+	if (idle_ns && now_ns >= asked_ns + idle_ns)
+		passive_unanswered(e, now_ns - idle_ns);
 }
