@@ -76,3 +76,18 @@ def test_clients_that_keep_asking_eject_a_silent_backend(udp, has_answered):
     first.answer = silent
     for stream in [Stream(client) for client in clients]:
         stream.wait_at(second)
+
+
+def test_only_a_flow_without_answers_follows_the_new_source_of_its_route(udp):
+    udp.server(0)
+    collector = udp.server(1, answer=silent)
+    udp.start(udp.rule(), udp.rule("one_way", listen=1, back=(1,)))
+    talker, stream = Stream(udp.client()), Stream(udp.client(listen=1))
+    stream.wait_at(collector)
+    talker.wait_at(udp.servers[0])
+    add(udp, LB, "addr", "10.81.1.7/24 dev lb1")
+    add(udp, LB, "route", f"{BACKEND_ADDR[4]} dev lb1 src 10.81.1.7")
+    wait_until(lambda: collector.seen[-1].peer[0] == "10.81.1.7", WAIT, "the stream has moved")
+    stream.finish()
+    talker.finish()
+    assert len({seen.peer for seen in udp.servers[0].seen}) == 1

@@ -10,7 +10,6 @@
 #include "backend/source.h"
 #include "balance/select.h"
 #include "base/cleanup.h"
-#include "host/route.h"
 #include "limits/acl.h"
 #include "limits/client_connection_limit.h"
 #include "limits/rate_limit.h"
@@ -22,8 +21,6 @@
 
 /* Most backends that a client passes because they have no port or route for it. */
 #define PASSED_MAX 64u
-/* So long the address that the kernel has picked for a backend is taken as it is. */
-#define PICKED_NS 1000000000ull
 
 /* A client on its way to a flow, and what it holds so far. */
 struct begin {
@@ -118,21 +115,6 @@ static bool begin_select(struct begin *b)
 	return b->backend;
 }
 
-/* Returns the address that datagrams of <s> leave from. It has no family if there is no route. */
-static const struct lb_addr *begin_own_address(struct begin *b, struct lb_source *s)
-{
-	uint64_t now_ns = lb_loop_now_ns(b->udp->loop);
-
-	if (s->own.sa.sa_family)
-		return &s->own;
-	if (!s->picked_ns || now_ns - s->picked_ns > PICKED_NS) {
-		if (!lb_own_address_for(&b->backend->addr, &s->picked))
-			s->picked = (struct lb_addr){0};
-		s->picked_ns = now_ns;
-	}
-	return &s->picked;
-}
-
 static bool begin_lacks_port(struct begin *b)
 {
 	__atomic_fetch_add(&b->backend->counts.no_ports, 1, __ATOMIC_RELAXED);
@@ -148,7 +130,7 @@ static bool begin_draw_own_port(struct begin *b)
 		lb_sources_list(__atomic_load_n(&b->backend->sources, __ATOMIC_ACQUIRE), sources);
 
 	for (uint32_t i = 0; i < count; i++) {
-		const struct lb_addr *own = begin_own_address(b, sources[i]);
+		const struct lb_addr *own = lb_udp_source_address(b->udp, b->backend, sources[i]);
 
 		if (!own->sa.sa_family) {
 			lb_failed_tries_log(b->client->rule->config->name, b->backend,

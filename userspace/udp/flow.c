@@ -272,7 +272,8 @@ static void flow_visit(struct lb_udp_entry *e)
 	if (!ms && reason == LB_REASON_IDLE)
 		lb_udp_timed_out(e);
 	/* The kernel's program would go on sending from an address that no answer comes to. */
-	if (ms && e->carrier != LB_CARRIER_RELAY && lb_udp_lost_source(e, false)) {
+	if (ms && ((e->carrier != LB_CARRIER_RELAY && lb_udp_lost_source(e, false)) ||
+		   lb_udp_source_is_outdated(e))) {
 		reason = LB_REASON_NO_SOURCE;
 		ms = 0;
 	}

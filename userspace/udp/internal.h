@@ -254,6 +254,12 @@ void lb_udp_source_sweep(struct lb_udp *u);
  * just <failed>, it needs no system call to say no, and may be a second late.
  */
 bool lb_udp_lost_source(const struct lb_udp_entry *e, bool failed);
+/* Whether <e> gets no answers, and the route to its backend has another source address by now. */
+bool lb_udp_source_is_outdated(const struct lb_udp_entry *e);
+struct lb_source;
+/* Returns the address that datagrams of <s> leave from. It has no family without a route to <b>. */
+const struct lb_addr *lb_udp_source_address(const struct lb_udp *u, const struct lb_backend *b,
+					    struct lb_source *s);
 
 /* --- retry.c ---------------------------------------------------------------------------------- */
 

@@ -6,6 +6,7 @@
  */
 #include <errno.h>
 #include <string.h>
+#include <sys/param.h>
 
 #include <lb/flow.h>
 #include <lb/steer.h>
@@ -15,6 +16,26 @@
 #include "host/route.h"
 #include "kernel/steer/steer.h"
 #include "udp/internal.h"
+
+/* So long the address that the kernel has picked for a backend is taken as it is. */
+#define PICKED_NS 1000000000ull
+/* A flow whose client sends for this time without an answer may need another address. */
+#define UNANSWERED_NS 1000000000ull
+
+const struct lb_addr *lb_udp_source_address(const struct lb_udp *u, const struct lb_backend *b,
+					    struct lb_source *s)
+{
+	uint64_t now_ns = lb_loop_now_ns(u->loop);
+
+	if (s->own.sa.sa_family)
+		return &s->own;
+	if (!s->picked_ns || now_ns - s->picked_ns > PICKED_NS) {
+		if (!lb_own_address_for(&b->addr, &s->picked))
+			s->picked = (struct lb_addr){0};
+		s->picked_ns = now_ns;
+	}
+	return &s->picked;
+}
 
 static const struct lb_steer *source_steer(const struct lb_udp *u)
 {
@@ -90,4 +111,23 @@ bool lb_udp_lost_source(const struct lb_udp_entry *e, bool failed)
 	lb_sources_look_again(sources);
 	sources->all[sources->count].picked_ns = 0;
 	return true;
+}
+
+bool lb_udp_source_is_outdated(const struct lb_udp_entry *e)
+{
+	struct lb_sources *sources = __atomic_load_n(&e->backend->sources, __ATOMIC_ACQUIRE);
+	const struct lb_udp_flow *f = lb_udp_flow_of(e);
+	uint64_t asked_ns = __atomic_load_n(&f->side[LB_LEG_CLIENT].last_ns, __ATOMIC_RELAXED);
+	uint64_t answered_ns = __atomic_load_n(&f->side[LB_LEG_BACKEND].last_ns, __ATOMIC_RELAXED);
+	const struct lb_addr *picked;
+	uint8_t bytes[16];
+
+	if (f->from_client || !sources || sources->count ||
+	    asked_ns < MAX(answered_ns, f->begin_ns) + UNANSWERED_NS)
+		return false;
+	picked = lb_udp_source_address(e->udp, e->backend, &sources->all[0]);
+	if (!picked->sa.sa_family)
+		return false;
+	lb_addr_to_bytes(picked, bytes);
+	return memcmp(bytes, f->side[LB_LEG_BACKEND].key.own, sizeof(bytes));
 }
