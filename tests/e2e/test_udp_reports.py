@@ -91,3 +91,17 @@ def test_only_a_flow_without_answers_follows_the_new_source_of_its_route(udp):
     stream.finish()
     talker.finish()
     assert len({seen.peer for seen in udp.servers[0].seen}) == 1
+
+
+def test_answers_that_wait_for_vanished_clients_block_no_other(udp):
+    server = udp.server()
+    udp.start(udp.rule())
+    udp.at_end(udp.net.ip, LB, "neigh flush dev lb0 nud incomplete nud failed")
+    client = udp.client()
+    for host in range(200, 250):
+        data = unique()
+        Wire(udp, CLIENT, (f"10.81.0.{host}", 5000), client.to).send(data)
+        peer = udp.wait_seen(data).peer
+        for _ in range(110):
+            server.socket.sendto(bytes(1400), peer)
+        client.ask()

@@ -21,6 +21,11 @@
 #define QUEUE_MAX    BUFFERS
 /* Many flows share the buffers of a socket. These hold some thousand small datagrams. */
 #define SOCKET_BYTES (4 << 20)
+/*
+ * What waits for ARP counts against its socket: up to 208 KB for each of 1,024 neighbours
+ * (unres_qlen_bytes and gc_thresh3 in arp(7)). Linux doubles this value.
+ */
+#define MANY_PEERS_BYTES (128 << 20)
 
 union io_control {
 	struct cmsghdr align;
@@ -78,6 +83,11 @@ static void io_widen(int fd, int forced, int capped, int bytes)
 void lb_udp_socket_hold(struct lb_udp_socket s, int times)
 {
 	io_widen(s.fd, SO_RCVBUFFORCE, SO_RCVBUF, times * SOCKET_BYTES);
+}
+
+void lb_udp_socket_serve_many(struct lb_udp_socket s)
+{
+	io_widen(s.fd, SO_SNDBUFFORCE, SO_SNDBUF, MANY_PEERS_BYTES);
 }
 
 int lb_udp_socket_prepare(struct lb_udp_socket s)

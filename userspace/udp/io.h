@@ -45,6 +45,8 @@ struct lb_udp_socket {
 int lb_udp_socket_prepare(struct lb_udp_socket s);
 /* Lets it hold so many <times> the datagrams of a prepared socket. */
 void lb_udp_socket_hold(struct lb_udp_socket s, int times);
+/* Keeps peers that have vanished from filling a prepared socket's buffer for all others. */
+void lb_udp_socket_serve_many(struct lb_udp_socket s);
 
 struct lb_udp_io;
 
