@@ -181,6 +181,27 @@ def test_a_rule_stays_on_graft_and_says_why(udp, keys, why):
     assert udp.daemon.metric("l4lb_flows_total", carrier=NAT) == 0
 
 
+def test_a_backend_that_keeps_clients_sees_each_with_its_own_address(udp):
+    udp.enter(crowd(udp.net))
+    udp.serve(answer=silent)
+    start(udp, udp.rule(back=[{"addr": A, "source": "client"}]))
+    for number in range(30):
+        assert udp.client(addr=member(number)).tell().peer[0] == member(number)
+
+
+def test_an_open_flow_does_not_pass_its_former_source_on(udp):
+    udp.serve(answer=silent)
+    start(udp, udp.rule(source="client"))
+    old = udp.client()
+    former = old.tell().peer[0]
+    udp.reload(udp.rule())
+    own = in_kernel(udp, echoed=False).tell().peer[0]
+    for _ in range(10):
+        assert old.tell(unique(5000)).peer[0] == former != own
+        time.sleep(0.005)  # the stock is filled
+        assert udp.client().tell().peer[0] == own
+
+
 def test_auto_prepares_flows_only_while_there_are_many(udp):
     udp.serve(answer=silent)
     d = start(udp, udp.rule(acceleration="auto", udp={"answers": 0, "rest_ms": 10},

@@ -14,6 +14,7 @@
 #include "balance/method.h"
 #include "base/cleanup.h"
 #include "base/clock.h"
+#include "config/config_source.h"
 #include "host/conntrack.h"
 #include "kernel/udp/program.h"
 #include "limits/acl.h"
@@ -82,7 +83,7 @@ static enum lb_why prepare_why_not(const struct lb_rule *rule)
 
 	if (why)
 		return why;
-	if (config->source_client)
+	if (lb_config_rule_has_source_client(config))
 		return LB_WHY_SOURCE;
 	if (!prepare_can_select_ahead(config))
 		return LB_WHY_STATEFUL;
@@ -352,11 +353,16 @@ void lb_udp_grant_lease(const struct lb_udp_entry *e)
 	uint64_t now_ns = lb_loop_now_ns(e->udp->loop), lease_ms = e->udp->opts.lease_ms;
 	uint32_t epoch = e->udp->opts.table.meta->epoch;
 	struct lb_udp_lease *lease;
+	struct lb_source *source;
 	struct lb_addr own;
 
 	if (!s)
 		return;
-	lease = &prepare_source_of(e, &own)->lease;
+	source = prepare_source_of(e, &own);
+	/* A flow keeps its address when `source` or a route changes. New ones must not get it. */
+	if (!source->own.sa.sa_family && !lb_addr_equal(&source->picked, &own))
+		return;
+	lease = &source->lease;
 	if (lease->epoch != epoch || !lb_addr_equal(&lease->own, &own))
 		*lease = (struct lb_udp_lease){.own = own, .epoch = epoch};
 	/* Each change costs a walk over the stock. */
