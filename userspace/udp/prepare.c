@@ -172,6 +172,8 @@ static void prepare_on_tick(struct lb_timer *t)
 		prepare_close(s);
 		return;
 	}
+	/* The flush may begin a flow, and prepare_make_room() must not take this stock for it. */
+	lb_timer_start(u->loop, t, RENEW_MS);
 	/* A datagram that the host refuses to send revokes its lease. */
 	lb_udp_offload_flush(u);
 	s->head_at_tick = head;
@@ -183,6 +185,8 @@ static void prepare_on_tick(struct lb_timer *t)
 	s->leases_changed = false;
 	if (s->has_entries || s->supply.rule->config->acceleration == LB_ACCELERATION_AUTO)
 		lb_timer_start(u->loop, t, taken ? TICK_MS : RENEW_MS);
+	else
+		lb_timer_stop(u->loop, t);
 }
 
 static void prepare_tick_within(struct lb_udp_stocker *s, uint64_t ms)
