@@ -97,8 +97,8 @@ __noinline int udp_peek(const struct udp_packet *p, struct udp_search *s)
 		return false;
 	s->head = UDP_READ(stock->head);
 	turn = &stock->turns[s->head % LB_UDP_STOCK_TURNS];
-	/* For S4 the list must be read after the entry: see udp_is_of(). */
-	s->entry = __sync_val_compare_and_swap(&turn->entry, 0, 0);
+	/* For S4 the list must be read after the entry. */
+	s->entry = UDP_ACQUIRE(turn->entry);
 	return s->head != UDP_READ(stock->tail) && s->entry &&
 	       s->now_ns < UDP_READ(turn->until_ns) && udp_is_allowed(stock, p);
 }

@@ -24,8 +24,8 @@ __noinline int udp_is_of(const struct udp_packet *p, struct udp_found *ret)
 
 	if (!f)
 		return false;
-	/* BPF before Linux 6.15 has no load with acquire semantics, and U3 needs one. */
-	ret->state = __sync_val_compare_and_swap(&f->state, 0, 0);
+	/* For U3 the key must be read after the state. */
+	ret->state = UDP_ACQUIRE(f->state);
 	return lb_udp_takes(ret->state, ret->side) &&
 	       lb_udp_key_equal(ret->side ? &f->side[1].key : &f->side[0].key, &p->key);
 }

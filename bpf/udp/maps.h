@@ -76,6 +76,11 @@ struct {
 } lb_udp_counts SEC(".maps");
 
 #define UDP_READ(word) (*(volatile typeof(word) *)&(word))
+/*
+ * BPF before Linux 6.15 has no load with acquire semantics. A compare-and-swap that fails orders
+ * nothing on ARMv8.0 (emit_ll_sc_atomic).
+ */
+#define UDP_ACQUIRE(word) __sync_fetch_and_add(&(word), 0)
 
 static __always_inline void *udp_element_of(void *array, __u32 index)
 {
