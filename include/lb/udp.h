@@ -19,7 +19,7 @@
  *      this client, and answers go to it.
  *  U3  Keys do not change while an entry is in use. Each use has another generation. A reader takes
  *      <state> before it reads a key, and lb_udp_pass() fails if the entry has changed hands since.
- *  U4  Only one daemon at a time writes the table. The next one finds in it all that it needs.
+ *  U4  Only one daemon at a time writes the flows. The next one finds in it all that it needs.
  */
 #ifndef LB_UDP_H
 #define LB_UDP_H

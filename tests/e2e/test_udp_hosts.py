@@ -4,6 +4,7 @@ UDP on hosts with firewalls, NAT, containers and unusual routes. Most tests run 
 the kernel has to give the result that sockets give.
 """
 import contextlib
+import os
 import signal
 import socket
 import time
@@ -124,6 +125,50 @@ def test_a_later_ban_stops_an_open_flow_until_it_is_lifted(udp, hook):
         udp.check_path(other)
     assert banned.ask().peer == peer
     wait_path(udp, banned, udp.path)
+
+
+def ban(udp, client):
+    udp.enter(udp.net.nft(LB, "chain c { type filter hook input priority 0; "
+                              f"udp sport {client.port} drop; }}"))
+
+
+def gets_past(udp, banned, other):
+    sent = set()
+    for _ in range(20):
+        sent.add(banned.send())
+        other.tell()
+    return sent & {seen.data for seen in udp.seen}
+
+
+@KERNEL_ONLY
+def test_a_ban_from_the_time_without_a_daemon_holds_after_the_next_start(udp):
+    udp.serve(answer=silent)
+    d = udp.start(udp.rule())
+    banned, other = udp.client(), udp.client()
+    udp.check_path(banned, echoed=False)
+    d.crash()
+    ban(udp, banned)
+    d.start()
+    assert not gets_past(udp, banned, other)
+
+
+@KERNEL_ONLY
+def test_datagrams_from_before_a_ban_do_not_take_their_flow_past_it(udp):
+    udp.serve(answer=silent)
+    d = udp.start(udp.rule())
+    banned, other = udp.client(), udp.client()
+    os.kill(d.pid, signal.SIGSTOP)
+    try:
+        for _ in range(4000):
+            other.send()
+        last = [banned.send() for _ in range(5)][-1]
+        ban(udp, banned)
+    finally:
+        os.kill(d.pid, signal.SIGCONT)
+    udp.wait_seen(last)
+    time.sleep(0.2)  # the gate opens
+    wait_until(lambda: not gets_past(udp, banned, other), WAIT, "the ban holds", every=0.1)
+    udp.check_path(other, echoed=False)
 
 
 def test_a_client_that_the_firewall_refuses_reaches_no_backend(udp):

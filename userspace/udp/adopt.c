@@ -285,6 +285,8 @@ void lb_udp_adopt(struct lb_udp *u, struct lb_udp_adoption *adoption)
 	}
 	if (!adoption->orderly)
 		adopt_repair(&a);
+	if (u->offload)
+		u->offload->was_unwatched = !adoption->orderly;
 	for (uint32_t i = 0; i < a.table->meta->used; i++)
 		adopt_entry(&a, i);
 	for (uint32_t i = 0; i < OWNERS; i++)

@@ -23,6 +23,8 @@
  * way up, or they come faster than the daemon reads them, and need the kernel most.
  */
 #define ORDER_MS 100u
+/* In this time the daemon reads all that a listener holds. */
+#define STALE_MS 1000u
 /* A larger datagram may have come in fragments, which the program does not look at. */
 #define NEVER_CUT_BYTES 512u
 
@@ -285,14 +287,36 @@ void lb_udp_offload_visit(struct lb_udp_entry *e)
 		offload_close_gates(e);
 }
 
-/* Closes all gates, so that the next datagram of each flow meets the new rules. */
+/*
+ * Closes all gates, so that the next datagram of each flow meets the new rules. A paused daemon
+ * does so too: the next one may not watch the firewall yet.
+ */
 static void offload_next_epoch(struct lb_udp_offload *o)
 {
 	__u32 *epoch = &o->udp->opts.table.meta->epoch;
 
-	o->firewall_changed = false;
 	offload_try_gates(o, false);
 	__atomic_store_n(epoch, (*epoch + 1) | LB_UDP_GATE_EPOCH, __ATOMIC_SEQ_CST);
+}
+
+static void offload_on_stale(struct lb_timer *t)
+{
+	offload_next_epoch(lb_container_of(t, struct lb_udp_offload, stale));
+}
+
+/* A datagram that waits in a listener has passed the old rules, and will open a gate again. */
+static void offload_follow_firewall(struct lb_udp_offload *o)
+{
+	lb_list_for_each (node, &o->udp->listeners) {
+		const struct lb_udp_listener *l =
+			lb_container_of(node, struct lb_udp_listener, node);
+
+		if (poll(&(struct pollfd){.fd = l->socket.fd, .events = POLLIN}, 1, 0)) {
+			lb_timer_start(o->udp->loop, &o->stale, STALE_MS);
+			break;
+		}
+	}
+	offload_next_epoch(o);
 }
 
 static void offload_on_change(struct lb_host_subscriber *s, unsigned int subjects)
@@ -302,9 +326,7 @@ static void offload_on_change(struct lb_host_subscriber *s, unsigned int subject
 	if (!(subjects & LB_CHANGE_FIREWALL))
 		return;
 	o->firewall_ms = lb_loop_now_ms(o->udp->loop);
-	o->firewall_changed = true;
-	if (!o->udp->paused)
-		offload_next_epoch(o);
+	offload_follow_firewall(o);
 }
 
 /* --- the ring --------------------------------------------------------------------------------- */
@@ -406,6 +428,7 @@ int lb_udp_offload_new(struct lb_udp *u)
 	o->shared = lb_udp_program_shared(o->program);
 	o->changes.fn = offload_on_change;
 	lb_timer_init(&o->tick, offload_on_tick);
+	lb_timer_init(&o->stale, offload_on_stale);
 	return lb_udp_host_new(&o->host, o->program);
 }
 
@@ -430,8 +453,11 @@ void lb_udp_offload_start(struct lb_udp *u)
 
 	if (!o)
 		return;
-	if (o->firewall_changed || !(u->opts.table.meta->epoch & LB_UDP_GATE_EPOCH))
+	if (!(u->opts.table.meta->epoch & LB_UDP_GATE_EPOCH))
 		offload_next_epoch(o);
+	else if (o->was_unwatched)
+		offload_follow_firewall(o);
+	o->was_unwatched = false;
 	if (!err)
 		err = lb_udp_program_start(o->program);
 	offload_keep_ticking(o);
@@ -453,6 +479,7 @@ void lb_udp_offload_stop(struct lb_udp *u)
 	if (o->ring.fn)
 		lb_watch_remove(u->loop, &o->ring);
 	lb_timer_stop(u->loop, &o->tick);
+	lb_timer_stop(u->loop, &o->stale);
 	lb_loop_again_cancel(u->loop, &o->hold);
 }
 

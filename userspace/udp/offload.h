@@ -25,9 +25,10 @@ struct lb_udp_offload {
 	struct lb_udp_shared *shared;
 	struct lb_udp_host *host;
 	struct lb_host_subscriber changes;
-	bool firewall_changed; /* and the epoch has not */
-	uint64_t firewall_ms;  /* when it last did */
+	bool was_unwatched;    /* the firewall may have changed while no daemon ran */
+	uint64_t firewall_ms;  /* when it last changed */
 	uint64_t nat_until_ms; /* so long this host is taken to translate our own datagrams */
+	struct lb_timer stale; /* runs while listeners hold what older rules have admitted */
 	struct lb_watch ring;
 	struct lb_timer tick; /* runs while the ring is polled or a gate waits */
 	bool is_busy;         /* the ring has had records since the last tick */
