@@ -54,8 +54,8 @@ class Comparison:
     relay_goals: dict[str, float] = field(default_factory=dict)  # as goals, for the path relay
 
     @property
-    def load(self) -> bench_loads.Load:
-        return {**bench_loads.LOADS, **bench_udp.LOADS}[self.workload]
+    def load(self) -> bench_loads.Load | bench_udp.Dns:
+        return bench_udp.LOADS.get(self.workload) or bench_loads.LOADS[self.workload]
 
     @property
     def udp(self) -> bool:

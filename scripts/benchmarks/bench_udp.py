@@ -28,7 +28,6 @@ ADDRESSES = (bench_net.BACKEND_ADDR, *(f"10.77.2.{host}" for host in range(3, 10
 IDLE_SECONDS = 1  # after which a proxy ends a flow
 # So long after its end, layer4-lb has counted a flow and freed its port.
 REST_SECONDS = 1.1
-METRICS = {"rate": ("answers/s", "", 0, True), "cpu": ("CPU per answer", "us", 1, False)}
 ZONE = f"""$TTL 300
 bench.test. SOA {NAME}. root.bench.test. 1 300 300 300 300
 bench.test. NS {NAME}.
@@ -49,11 +48,19 @@ def flows_by_path(metrics: str) -> Counter[str]:
     return Counter({carrier: int(count) for carrier, count in found})
 
 
-class Dns(bench_loads.Load):
+class Dns:
     """One kind of client. With `one_answer`, the proxies end a flow at its answer."""
     cpu_scale = 1e6  # from seconds per answer to the unit of the metric
     addresses: tuple[str, ...]
     one_answer: bool
+    metrics: bench_loads.Metrics = {"rate": ("answers/s", "", 0, True),
+                                    "cpu": ("CPU per answer", "us", 1, False)}
+
+    def __init__(self, title: str) -> None:
+        self.title = title
+
+    def prime(self, net: Net, peer: Peer) -> None:
+        """A slice begins without leases or prepared flows, and pays for them."""
 
     def ask(self, net: Net, servers: tuple[str, ...], seconds: float) -> Figures:
         """Returns the `count` of answers, their `seconds`, `lost` questions and `errors`."""
@@ -185,7 +192,7 @@ class NewPorts(Dns):
         return said
 
 
-LOADS: dict[str, bench_loads.Load] = {
-    "dns-kept": Kept("DNS over 20 kept sockets, 100 questions at a time", METRICS),
-    "dns-new": NewPorts("DNS with a new port for each question, 32 at a time", METRICS),
+LOADS: dict[str, Dns] = {
+    "dns-kept": Kept("DNS over 20 kept sockets, 100 questions at a time"),
+    "dns-new": NewPorts("DNS with a new port for each question, 32 at a time"),
 }

@@ -27,8 +27,8 @@ def without_conntrack(net):
     net.flush_conntrack(LB)
 
 
-def start(udp, /, *rules, lease_ms=3600000, **top):
-    return udp.start(*rules, graft={"max_flows": 256, "lease_ms": lease_ms}, **top)
+def start(site, *rules, lease_ms=3600000, **top):
+    return site.start(*rules, graft={"max_flows": 256, "lease_ms": lease_ms}, **top)
 
 
 def in_kernel(udp, row=1, echoed=True, **client):
