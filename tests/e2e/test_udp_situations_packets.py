@@ -5,6 +5,8 @@ datagrams in one packet. Each is tried in both directions, on every path and wit
 """
 import contextlib
 import itertools
+import os
+import signal
 import socket
 import struct
 import sys
@@ -285,3 +287,21 @@ def test_a_datagram_to_all_hosts_begins_no_flow(udp, family):
     client.socket.sendto(b"all", ({4: "10.81.0.255", 6: "ff02::1"}[family], LISTEN))
     udp.wait_metric("l4lb_udp_dropped_total", 1, reason="address")
     assert [client.ask()] == udp.seen
+
+
+@pytest.mark.parametrize("udp_path", [RELAY])
+def test_answers_that_wait_together_keep_their_borders_and_order(udp, family):
+    server, = udp.serve(1, family)
+    d = udp.start(udp.rule(family=family))
+    client = udp.client(family)
+    peer = client.ask().peer
+    sizes = [100] * 70 + [60, 100, 0, 0, 1232, 1232, 1233, 1233, 30, 30]
+    answers = [unique(size) if size else b"" for size in sizes]
+    os.kill(d.pid, signal.SIGSTOP)
+    try:
+        for answer in answers:
+            server.socket.sendto(answer, peer)
+    finally:
+        os.kill(d.pid, signal.SIGCONT)
+    assert [client.receive() for _ in answers] == answers
+    udp.wait_metric("l4lb_udp_datagrams_total", 1 + len(answers), direction="down")

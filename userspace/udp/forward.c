@@ -230,12 +230,17 @@ void lb_udp_on_port(void *arg, struct lb_udp_port *port, uint32_t events)
 		lb_udp_read_errors(u, port);
 	count = lb_udp_io_receive(u->io, port->socket, LB_UDP_BATCH, batch);
 	port->behind = count == LB_UDP_BATCH;
-	for (const struct lb_udp_message *m = batch; m < batch + count; m++) {
+	for (uint32_t i = 0; i < count;) {
+		struct lb_udp_message *m = &batch[i++];
 		struct lb_udp_key key = lb_udp_key_of(&m->peer, &m->own);
 		struct lb_udp_entry *e;
 
 		key.own_port = htons(port->number);
 		e = lb_udp_find(u, LB_LEG_BACKEND, &key);
+		/* Where an answer may end the flow, the next one is late and counts apart. */
+		while (e && !lb_udp_flow_of(e)->answers && i < count &&
+		       lb_udp_io_join(m, &batch[i]))
+			i++;
 		if (e)
 			forward_answer(e, m);
 		else

@@ -19,6 +19,8 @@
 /* The largest datagram fits. The cache line more keeps the buffers in different cache sets. */
 #define BUFFER_BYTES (65536u + 64u)
 #define QUEUE_MAX    BUFFERS
+/* Datagrams up to this size fit into the smallest MTU of IPv6, so the kernel can segment them. */
+#define JOIN_BYTES 1232u
 /* Many flows share the buffers of a socket. These hold some thousand small datagrams. */
 #define SOCKET_BYTES (4 << 20)
 /*
@@ -218,6 +220,24 @@ uint32_t lb_udp_io_receive(struct lb_udp_io *io, struct lb_udp_socket s, uint32_
 		ret[i] = io_read_message(&io->headers[i]);
 	io->used += (uint32_t)count;
 	return (uint32_t)count;
+}
+
+static bool io_can_join(const struct lb_udp_message *first, const struct lb_udp_message *m)
+{
+	return m->bytes && m->bytes <= JOIN_BYTES && m->size == m->bytes &&
+	       m->size == first->size && first->bytes % m->size == 0 &&
+	       first->bytes < LB_UDP_BATCH * m->bytes && m->tos == first->tos &&
+	       lb_addr_equal(&m->peer, &first->peer) && lb_addr_equal(&m->own, &first->own);
+}
+
+bool lb_udp_io_join(struct lb_udp_message *first, const struct lb_udp_message *m)
+{
+	if (!io_can_join(first, m))
+		return false;
+	/* Each message is at the start of a buffer of its own. */
+	memcpy((uint8_t *)first->data + first->bytes, m->data, m->bytes);
+	first->bytes += m->bytes;
+	return true;
 }
 
 bool lb_udp_io_receive_error(struct lb_udp_io *io, struct lb_udp_socket s, struct lb_udp_error *ret)

@@ -69,6 +69,12 @@ void lb_udp_io_free(struct lb_udp_io **io);
 uint32_t lb_udp_io_receive(struct lb_udp_io *io, struct lb_udp_socket s, uint32_t most,
 			   struct lb_udp_message ret[LB_UDP_BATCH]);
 
+/*
+ * Appends <m> to <first> as GRO would have, if it is small and has the same addresses and size.
+ * They then pass the stack as one packet. Both must be as they were received, or so joined.
+ */
+bool lb_udp_io_join(struct lb_udp_message *first, const struct lb_udp_message *m);
+
 /* What ICMP has said about a datagram that a socket has sent. */
 struct lb_udp_error {
 	struct lb_udp_message quoted; /* its addresses, and the beginning of its payload */
