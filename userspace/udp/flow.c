@@ -80,8 +80,8 @@ void lb_udp_entry_give_back(struct lb_udp_entry *e)
 {
 	lb_udp_source_return(e);
 	lb_udp_table_unlink(&e->udp->opts.table, LB_LEG_BACKEND, lb_udp_number(e));
+	lb_udp_ports_leave(&e->port, &lb_udp_flow_of(e)->side[LB_LEG_BACKEND].key);
 	lb_udp_clear(lb_udp_flow_of(e));
-	lb_udp_ports_leave(&e->port);
 	lb_list_append(&e->udp->free, &e->node);
 	lb_count(&e->udp->free_count, 1);
 }

@@ -16,8 +16,9 @@
 /* With this many sockets, a flow first tries their ports. Each costs the kernel about 3 KB. */
 #define OPEN_ENOUGH 4096u
 /* How many of those a flow tries before it searches the whole range. */
-#define DRAWS         16u
-#define DRAWS_AT_ONCE 4u
+#define DRAWS 64u
+/* After a time with that many, the sockets stay for this time, as the load may return. */
+#define KEEP_MS 30000u
 /* After a search in vain, flows between the same addresses are refused for this time. */
 #define EXHAUSTED_MS    20u
 #define EXHAUSTED_SLOTS 256u
@@ -35,6 +36,7 @@ struct lb_udp_ports {
 	bool paused; /* no socket is read */
 	bool held;   /* no socket is closed */
 	struct lb_timer trim;
+	uint64_t keep_until_ms;
 	uint32_t randoms_left;
 	uint32_t randoms[256];
 	struct {
@@ -42,7 +44,12 @@ struct lb_udp_ports {
 		uint64_t until_ms;
 	} exhausted[EXHAUSTED_SLOTS];
 	uint32_t open_count;
-	uint16_t open[UINT16_MAX + 1];                /* the ports that have a socket */
+	uint16_t open[UINT16_MAX + 1]; /* the ports that have a socket */
+	/*
+	 * Beside <open>: a bit for the addresses of each flow at that port. A draw passes ports that
+	 * have its bit, which saves it a cache miss in the table. Addresses may share a bit.
+	 */
+	uint64_t hints[UINT16_MAX + 1];
 	struct lb_udp_port by_number[UINT16_MAX + 1]; /* <ports> is NULL without a socket */
 };
 
@@ -102,6 +109,8 @@ int lb_udp_ports_add(struct lb_udp_ports *p, struct lb_udp_port_fd socket)
 	port->transparent = false;
 	port->number = socket.number;
 	port->socket = (struct lb_udp_socket){socket.fd, p->family};
+	port->at = (uint16_t)p->open_count;
+	p->hints[port->at] = 0;
 	p->open[p->open_count++] = socket.number;
 	__atomic_store_n(&p->opts.fds->ports, p->open_count, __ATOMIC_RELAXED);
 	if (!p->trim.armed)
@@ -145,7 +154,15 @@ static void ports_close(struct lb_udp_ports *p, uint32_t at)
 	port->ports = NULL;
 	port->yielded = false;
 	p->open[at] = p->open[--p->open_count];
+	p->hints[at] = p->hints[p->open_count];
+	p->by_number[p->open[at]].at = (uint16_t)at;
 	__atomic_store_n(&p->opts.fds->ports, p->open_count, __ATOMIC_RELAXED);
+}
+
+static bool ports_may_trim(const struct lb_udp_ports *p)
+{
+	return !p->held && (lb_loop_now_ms(p->opts.loop) >= p->keep_until_ms ||
+			    !lb_fd_budget_allows_port(p->opts.fds, false));
 }
 
 static void ports_on_trim(struct lb_timer *t)
@@ -153,7 +170,7 @@ static void ports_on_trim(struct lb_timer *t)
 	struct lb_udp_ports *p = lb_container_of(t, struct lb_udp_ports, trim);
 	uint32_t closed = 0;
 
-	for (uint32_t at = 0; at < p->open_count && closed < TRIM_MAX && !p->held;) {
+	for (uint32_t at = 0; at < p->open_count && closed < TRIM_MAX && ports_may_trim(p);) {
 		if (p->by_number[p->open[at]].flows) {
 			at++;
 			continue;
@@ -260,32 +277,29 @@ static bool ports_try(struct lb_udp_ports *p, struct lb_udp_key *key, uint16_t n
 	return false;
 }
 
-/* Draws several ports that have a socket, so that their cache misses overlap. */
-static void ports_draw_open(struct lb_udp_ports *p, struct lb_udp_key *key,
-			    uint16_t ret[DRAWS_AT_ONCE])
+/* Returns the hash of the addresses of <key>, without the local port. */
+static uint64_t ports_hash_addresses(const struct lb_udp_ports *p, struct lb_udp_key key)
 {
-	for (uint32_t i = 0; i < DRAWS_AT_ONCE; i++) {
-		ret[i] = p->open[ports_random_below(p, p->open_count)];
-		key->own_port = htons(ret[i]);
-		lb_udp_table_prefetch(&p->opts.table, 1, key);
-		__builtin_prefetch(&p->by_number[ret[i]].ports);
-	}
+	key.own_port = 0;
+	return lb_udp_hash(&key, p->opts.table.meta->secret);
 }
 
-static bool ports_find_among_open(struct lb_udp_ports *p, struct lb_udp_key *key)
+/* The bit of these <addresses> in lb_udp_ports.hints. */
+static uint64_t ports_hint_of(uint64_t addresses)
 {
-	uint16_t drawn[DRAWS_AT_ONCE];
-	uint32_t binds = 0;
+	return 1ull << (addresses >> 58);
+}
 
-	for (uint32_t i = 0; i < DRAWS && p->open_count; i++) {
-		uint16_t number;
+/* Tries ports that have a socket: from a random one on, in steps of a random length. */
+static bool ports_find_among_open(struct lb_udp_ports *p, struct lb_udp_key *key, uint64_t hint)
+{
+	uint32_t at = ports_random_below(p, p->open_count);
+	uint32_t step = ports_random_below(p, p->open_count), binds = 0;
 
-		if (i % DRAWS_AT_ONCE == 0)
-			ports_draw_open(p, key, drawn);
-		number = drawn[i % DRAWS_AT_ONCE];
+	for (uint32_t i = 0; i < MIN(DRAWS, p->open_count); i++, at = (at + step) % p->open_count) {
 		/* An adopted flow may have a port of an earlier range. */
-		if (number >= p->opts.min && number <= p->opts.max &&
-		    ports_try(p, key, number, &binds))
+		if (!(p->hints[at] & hint) && p->open[at] >= p->opts.min &&
+		    p->open[at] <= p->opts.max && ports_try(p, key, p->open[at], &binds))
 			return true;
 	}
 	return false;
@@ -306,18 +320,17 @@ static bool ports_find_in_range(struct lb_udp_ports *p, struct lb_udp_key *key)
 	return false;
 }
 
-static bool ports_find(struct lb_udp_ports *p, struct lb_udp_key *key)
+static bool ports_find(struct lb_udp_ports *p, struct lb_udp_key *key, uint64_t addresses)
 {
-	uint64_t now_ms = lb_loop_now_ms(p->opts.loop), addresses;
-	uint32_t slot;
+	uint64_t now_ms = lb_loop_now_ms(p->opts.loop);
+	uint32_t slot = addresses % EXHAUSTED_SLOTS;
 
-	key->own_port = 0;
-	addresses = lb_udp_hash(key, p->opts.table.meta->secret);
-	slot = addresses % EXHAUSTED_SLOTS;
+	if (p->open_count >= OPEN_ENOUGH)
+		p->keep_until_ms = now_ms + KEEP_MS;
 	if (p->exhausted[slot].addresses == addresses && now_ms < p->exhausted[slot].until_ms)
 		return false;
 	if ((p->open_count >= OPEN_ENOUGH || !lb_fd_budget_allows_port(p->opts.fds, false)) &&
-	    ports_find_among_open(p, key))
+	    ports_find_among_open(p, key, ports_hint_of(addresses)))
 		return true;
 	if (ports_find_in_range(p, key))
 		return true;
@@ -328,11 +341,13 @@ static bool ports_find(struct lb_udp_ports *p, struct lb_udp_key *key)
 
 struct lb_udp_port *lb_udp_ports_draw(struct lb_udp_ports *p, struct lb_udp_key *key)
 {
+	uint64_t addresses = ports_hash_addresses(p, *key);
 	struct lb_udp_port *port;
 
-	if (!ports_find(p, key))
+	if (!ports_find(p, key, addresses))
 		return NULL;
 	port = &p->by_number[ntohs(key->own_port)];
+	p->hints[port->at] |= ports_hint_of(addresses);
 	port->flows++;
 	return port;
 }
@@ -347,8 +362,12 @@ void lb_udp_ports_look_again(struct lb_udp_ports *p)
 	memset(p->exhausted, 0, sizeof(p->exhausted));
 }
 
-void lb_udp_ports_leave(struct lb_udp_port **port)
+void lb_udp_ports_leave(struct lb_udp_port **pp, const struct lb_udp_key *key)
 {
-	if (*port)
-		LB_TAKE_PTR(*port)->flows--;
+	struct lb_udp_port *port = LB_TAKE_PTR(*pp);
+
+	if (!port)
+		return;
+	port->flows--;
+	port->ports->hints[port->at] &= ~ports_hint_of(ports_hash_addresses(port->ports, *key));
 }

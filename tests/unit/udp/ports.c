@@ -194,8 +194,8 @@ static void only_sockets_without_flows_are_closed(void **state)
 	make(FIRST, FIRST + 99);
 	for (int i = 0; i < 3; i++)
 		all[i] = draw(53);
-	lb_udp_ports_leave(&all[0]);
-	lb_udp_ports_leave(&all[2]);
+	lb_udp_ports_leave(&all[0], &flows[0].side[1].key);
+	lb_udp_ports_leave(&all[2], &flows[2].side[1].key);
 	run_for(300);
 	assert_int_equal(fds.ports, 1);
 	assert_int_equal(lb_udp_ports_list(ports, 0, listed), 1);
@@ -210,7 +210,7 @@ static void listed_sockets_stay_open_and_new_ones_come_last(void **state)
 	make(FIRST, FIRST + 99);
 	port = draw(53);
 	assert_int_equal(lb_udp_ports_list(ports, 0, listed), 1);
-	lb_udp_ports_leave(&port);
+	lb_udp_ports_leave(&port, &flows[0].side[1].key);
 	run_for(300);
 	port = draw(53);
 	assert_int_equal(lb_udp_ports_list(ports, 1, listed), 1);
