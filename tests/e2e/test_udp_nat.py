@@ -323,3 +323,11 @@ def test_conntrack_raises_an_alarm_only_for_a_rule_that_asks_for_nat(udp, accele
     udp.client().ask()
     wait_until(lambda: d.ctl("status")["rules"][0]["why"] == "conntrack", WAIT, lambda: d.log)
     assert d.metric("l4lb_rule_path", reason="conntrack", chosen=chosen) == 1
+
+
+def test_nat_is_in_service_without_a_tcp_rule(udp):
+    udp.serve()
+    d = start(udp, udp.rule())
+    in_kernel(udp)
+    assert "nat: in service" in d.lbctl("status").stdout
+    assert d.metric("l4lb_nat_in_service") == 1

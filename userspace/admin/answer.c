@@ -53,7 +53,7 @@ static json_t *answer_nat(struct lb_service *s)
 #include <lb/nat_counters.def>
 #undef LB_NAT_COUNTER
 	};
-	enum lb_why why = lb_service_nat_why(s);
+	enum lb_why why = lb_path_why_no_nat(s);
 	json_t *ret = answer_service_of(why == LB_WHY_NONE, why), *counts = json_object();
 	struct lb_nat *nat = lb_service_nat(s);
 

@@ -20,6 +20,7 @@
 #include "kernel/udp/program.h"
 #include "limits/rate_limit.h"
 #include "service/cluster.h"
+#include "service/rule_path.h"
 #include "service/service.h"
 #include "udp/report.h"
 
@@ -105,7 +106,7 @@ static void metrics_nat(struct lb_service *s, FILE *out)
 #include <lb/nat_counters.def>
 #undef LB_NAT_COUNTER
 	};
-	enum lb_why why = lb_service_nat_why(s);
+	enum lb_why why = lb_path_why_no_nat(s);
 	struct lb_nat *nat = lb_service_nat(s);
 
 	lb_metric_head(out, LB_METRIC_NAT_IN_SERVICE);

@@ -179,10 +179,10 @@ static json_t *overview_carrier(const struct view *v, enum lb_carrier_id c, uint
 		flows = overview_number(lb_service_graft_flows(v->service) + udp.on_path[c]);
 		max = overview_number(room);
 	} else if (c == LB_CARRIER_NAT) {
-		why = lb_service_nat_why(v->service);
+		why = lb_path_why_no_nat(v->service);
 		flows = overview_number(lb_service_nat_flows(v->service) + udp.on_path[c]);
 		/* Both paths share their tables. */
-		max = overview_number(lb_service_nat(v->service) ? room : 0);
+		max = overview_number(lb_service_nat(v->service) || !why ? room : 0);
 	}
 	return json_pack("{s:s,s:b,s:s,s:o,s:o,s:I}", "carrier", lb_carrier_word(c), "in_service",
 			 c != LB_CARRIER_GRAFT ? why == LB_WHY_NONE : table != NULL, "why",

@@ -82,6 +82,14 @@ struct lb_rule_path lb_rule_path(const struct lb_service *s, const struct lb_rul
 					      : path_of_tcp(s, rule);
 }
 
+enum lb_why lb_path_why_no_nat(const struct lb_service *s)
+{
+	const struct lb_udp *udp = lb_service_udp(s);
+	enum lb_why why = lb_service_nat_why(s);
+
+	return why == LB_WHY_CONFIGURED && udp && !lb_udp_why_not_kernel(udp) ? LB_WHY_NONE : why;
+}
+
 bool lb_rule_path_is_chosen(const struct lb_rule *rule, struct lb_rule_path path)
 {
 	/* Behind a stateful firewall, `graft` is the best that `auto` has for UDP. */

@@ -20,6 +20,9 @@ struct lb_rule_path {
 /* <rule> is not a route. The service is held, or the caller is the main thread. */
 struct lb_rule_path lb_rule_path(const struct lb_service *s, const struct lb_rule *rule);
 
+/* Why `nat` is in service for neither TCP nor UDP. Any thread. */
+enum lb_why lb_path_why_no_nat(const struct lb_service *s);
+
 /* Whether the rule's own settings allow no faster path, so that there is nothing to mend. */
 bool lb_rule_path_is_chosen(const struct lb_rule *rule, struct lb_rule_path path);
 
