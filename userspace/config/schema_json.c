@@ -142,13 +142,11 @@ static json_t *editor_of_default(const struct lb_schema_key *key)
 	 */
 	if (editor_is_boolean(key->def))
 		return json_boolean(key->def[0] == 't');
-	switch (key->type) {
-	case LB_SCHEMA_NUMBER:
-	case LB_SCHEMA_PORT:
+	/* The default of a number may be one of its words. */
+	if ((key->type == LB_SCHEMA_NUMBER || key->type == LB_SCHEMA_PORT) &&
+	    strspn(key->def, "0123456789"))
 		return json_integer(strtoll(key->def, NULL, 10));
-	default:
-		return json_string(key->def);
-	}
+	return json_string(key->def);
 }
 
 static json_t *editor_of_key(const struct lb_schema_key *key)
