@@ -21,6 +21,12 @@ static __always_inline void udp_note_stray(struct lb_udp_shared *shared, const s
 	*lb_udp_stray_of(shared, p->hash) = lb_udp_tag(p->hash);
 }
 
+static __always_inline __u32 udp_hop_limit(const struct lb_udp_shared *shared,
+					   const struct udp_packet *p)
+{
+	return p->ipv6 ? shared->hop_limit[1] : shared->hop_limit[0];
+}
+
 /* A datagram that belongs to no flow. It may be a client's first. */
 static __always_inline int udp_on_miss(const struct udp_packet *p, struct lb_udp_shared *shared)
 {
@@ -43,7 +49,7 @@ static __always_inline int udp_on_flow(struct __sk_buff *skb, struct udp_packet 
 				       struct lb_udp_shared *shared)
 {
 	struct lb_udp_flow *f = udp_element_of(&lb_udp_flows, found->entry);
-	__u32 left, hop_limit = p->ipv6 ? shared->hop_limit[1] : shared->hop_limit[0];
+	__u32 left, hop_limit = udp_hop_limit(shared, p);
 	struct lb_nat_route way = {};
 	struct lb_udp_side *from;
 	struct lb_udp_key to;
@@ -81,6 +87,8 @@ int tc_udp(struct __sk_buff *skb)
 	    !udp_read(skb, skb->protocol == bpf_htons(ETH_P_IPV6), &p))
 		return TC_ACT_UNSPEC;
 	p.hash = lb_udp_hash(&p.key, meta->secret);
+	if (is_copy && !udp_has_ticket(&p))
+		return TC_ACT_UNSPEC;
 	if (is_copy && !udp_take_ticket(skb, &p)) {
 		udp_note_stray(shared, &p); /* for the original */
 		return TC_ACT_SHOT;
@@ -88,14 +96,17 @@ int tc_udp(struct __sk_buff *skb)
 	if ((is_copy && udp_begin(&p, meta->buckets, &found)) ||
 	    udp_find(&p, meta->buckets, 0, &found) || udp_find(&p, meta->buckets, 1, &found))
 		return udp_on_flow(skb, &p, &found, meta->epoch, shared);
-	return udp_ask_stack(skb, &p, meta->epoch) ? TC_ACT_UNSPEC : udp_on_miss(&p, shared);
+	if (udp_hop_limit(shared, &p) && udp_ask_stack(skb, &p, meta->epoch))
+		return TC_ACT_UNSPEC;
+	return udp_on_miss(&p, shared);
 }
 
 /* The filter of a listener whose rule has a stock. Returns how many bytes the socket gets. */
 SEC("socket")
 int tc_udp_witness(struct __sk_buff *skb)
 {
-	return udp_stamp_ticket(skb) ? 0 : -1;
+	/* A copy whose ticket is lost must not double its datagram. */
+	return skb->tc_index == UDP_COPY || udp_stamp_ticket(skb) ? 0 : -1;
 }
 
 SEC("tc")

@@ -126,6 +126,15 @@ static __always_inline bool udp_stamp_ticket(struct __sk_buff *skb)
 	return true;
 }
 
+/* Whether the copy <p> has a ticket here. Another daemon's program may have made it. */
+static __always_inline bool udp_has_ticket(const struct udp_packet *p)
+{
+	__u64 id = udp_ticket_id(p->hash, &p->uh);
+	const struct udp_ticket *t = udp_ticket_of(id);
+
+	return t && (UDP_READ(t->id) & ~UDP_STAMP) == id;
+}
+
 /*
  * Step 3. Returns whether the copy <p> has a stamp. A datagram that is still on its way, through
  * NFQUEUE for example, is the listener's from now on.

@@ -11,6 +11,7 @@ from collections import Counter
 
 import pytest
 
+from lbtest.grafting import sysctls
 from lbtest.net import LB, LB_ADDR
 from lbtest.process import PATIENCE, wait_until
 from lbtest.udp import BACK, GRAFT, LISTEN, NAT, WAIT, Site, counter, silent, unique
@@ -263,6 +264,25 @@ def test_flows_go_on_through_an_upgrade_and_the_next_daemon_prepares_its_own(udp
     in_kernel(udp)
     assert line_after_kill(udp, client)["carrier"] == NAT
     assert d.metric("l4lb_udp_dropped_total") == 0
+
+
+def test_two_daemons_on_one_host_leave_each_other_their_flows(udp, daemon):
+    udp.serve()
+    start(udp, udp.rule())
+    with daemon(udp.config(udp.rule("v", 1), udp={"port_min": 40000, "port_max": 40999})):
+        for listen in 0, 1:
+            in_kernel(udp, 3, listen=listen)
+
+
+def test_the_firewall_sees_a_datagram_once_where_the_kernel_may_not_forward(udp):
+    udp.enter(sysctls(udp.net, [(LB, "net.ipv4.ip_no_pmtu_disc", "1")]))
+    udp.serve()
+    start(udp, udp.rule())
+    before = counter(udp.net, LB, "InErrors")
+    for _ in range(20):
+        udp.client().ask()
+        time.sleep(0.002)  # a stock would be filled
+    assert counter(udp.net, LB, "InErrors") == before
 
 
 def test_after_a_kill_flows_go_on_and_none_begins(udp):
