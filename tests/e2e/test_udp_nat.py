@@ -12,7 +12,7 @@ from collections import Counter
 import pytest
 
 from lbtest.grafting import sysctls
-from lbtest.net import LB, LB_ADDR
+from lbtest.net import BACKEND_ADDR, LB, LB_ADDR
 from lbtest.process import PATIENCE, wait_until
 from lbtest.udp import BACK, GRAFT, LISTEN, NAT, WAIT, Site, counter, silent, unique
 from lbtest.udp_wire import crowd, member
@@ -201,6 +201,23 @@ def test_an_open_flow_does_not_pass_its_former_source_on(udp):
         assert old.tell(unique(5000)).peer[0] == former != own
         time.sleep(0.005)  # the stock is filled
         assert udp.client().tell().peer[0] == own
+
+
+def test_new_flows_leave_a_source_address_that_the_host_has_lost(udp):
+    udp.serve(answer=silent)
+    start(udp, udp.rule())
+    udp.net.ip(LB, "addr add 10.81.1.21/32 dev lb1")
+    try:
+        udp.net.ip(LB, f"route add {BACKEND_ADDR[4]} dev lb1 src 10.81.1.21")
+        assert in_kernel(udp, 3, echoed=False).tell().peer[0] == "10.81.1.21"
+    finally:
+        udp.net.ip(LB, "addr del 10.81.1.21/32 dev lb1")
+
+    def has_left():
+        udp.client().send()
+        return udp.seen[-1].peer[0] != "10.81.1.21"
+    wait_until(has_left, WAIT, "a flow has another source", every=0.2)
+    assert in_kernel(udp, 3, echoed=False).tell().peer[0] != "10.81.1.21"
 
 
 def test_auto_prepares_flows_only_while_there_are_many(udp):

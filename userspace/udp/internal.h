@@ -143,6 +143,7 @@ struct lb_udp {
 	uint64_t on_path[LB_CARRIER_MAX_];     /* the same */
 	uint64_t warn_ms[2];                   /* no warning before then: of ports, of the table */
 	uint64_t scarce_until_ns;              /* no entry is prepared before then */
+	uint64_t routed_ns;                    /* when routes last changed, which ends all leases */
 	uint64_t many_ms[LB_UDP_BUSY_RULES];   /* atomic: when a rule last had many new flows */
 	uint32_t witnesses;                    /* listeners that have one */
 	uint32_t stockers_end;                 /* the stockers from this one on are NULL */

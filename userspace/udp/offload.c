@@ -323,6 +323,8 @@ static void offload_on_change(struct lb_host_subscriber *s, unsigned int subject
 {
 	struct lb_udp_offload *o = lb_container_of(s, struct lb_udp_offload, changes);
 
+	if (subjects & LB_CHANGE_ROUTING & ~LB_CHANGE_NEIGHBOURS)
+		o->udp->routed_ns = lb_loop_now_ns(o->udp->loop);
 	if (!(subjects & LB_CHANGE_FIREWALL))
 		return;
 	o->firewall_ms = lb_loop_now_ms(o->udp->loop);

@@ -153,7 +153,7 @@ static uint64_t supply_until_ns(const struct lb_udp *u, const struct lb_udp_leas
 {
 	uint64_t until_ns = lb_loop_now_ns(u->loop) + LIFE_NS, lease_ms = u->opts.lease_ms;
 
-	if (lease->epoch != u->opts.table.meta->epoch)
+	if (lease->epoch != u->opts.table.meta->epoch || lease->granted_ns < u->routed_ns)
 		return 0;
 	return lease_ms ? MIN(until_ns, lease->granted_ns + lease_ms * NS_PER_MS) : until_ns;
 }
