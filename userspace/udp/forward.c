@@ -71,6 +71,7 @@ static enum lb_udp_verdict forward_note(struct lb_udp_entry *e, unsigned int sid
 
 /* --- questions -------------------------------------------------------------------------------- */
 
+/* Sends the payload of <m> to the backend of <e>. False: <e> has just ended. */
 static bool forward_ask(struct lb_udp_entry *e, const struct lb_udp_message *m, bool again)
 {
 	struct lb_udp_message out = *m;
@@ -81,11 +82,6 @@ static bool forward_ask(struct lb_udp_entry *e, const struct lb_udp_message *m, 
 	out.own = lb_udp_key_own(&lb_udp_flow_of(e)->side[LB_LEG_BACKEND].key);
 	forward_send(e->udp, e->port->socket, &out, forward_tag(e));
 	return true;
-}
-
-bool lb_udp_ask(struct lb_udp_entry *e, const struct lb_udp_message *m)
-{
-	return forward_ask(e, m, false);
 }
 
 void lb_udp_ask_again(struct lb_udp_entry *e, const struct lb_udp_message *m)
@@ -108,7 +104,7 @@ static void forward_question(struct lb_udp_listener *l, const struct lb_udp_mess
 	/* The kernel may forward the last answer in between. The next flow has no question yet. */
 	do
 		e = lb_udp_flow_for(l->udp, &c);
-	while (e && !lb_udp_ask(e, m));
+	while (e && !forward_ask(e, m, false));
 }
 
 /* Whether the answer to <m> would come to one of our listeners, and so go round for ever. */

@@ -215,9 +215,7 @@ void lb_udp_on_port(void *arg, struct lb_udp_port *port, uint32_t events);
  */
 void lb_udp_catch_up(struct lb_udp_entry *e);
 void lb_udp_on_unsent(void *arg, uint64_t tag, const struct lb_udp_message *m, int error);
-/* Sends the payload of <m> to the backend of <e>, as a question. False: <e> has just ended. */
-bool lb_udp_ask(struct lb_udp_entry *e, const struct lb_udp_message *m);
-/* The same for a datagram that a backend has refused. It was counted when it came. */
+/* Sends <m>, which another backend has refused, to that of <e>. It was counted when it came. */
 void lb_udp_ask_again(struct lb_udp_entry *e, const struct lb_udp_message *m);
 
 /* --- begin.c ---------------------------------------------------------------------------------- */

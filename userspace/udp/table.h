@@ -1,7 +1,7 @@
 /* SPDX-License-Identifier: MIT */
 /*
- * The daemon's access to the table of lb/udp.h: its index, and its free entries. The memory may be
- * shared with the kernel's program. One thread at a time.
+ * The daemon's access to the table of lb/udp.h: its index, and the states of its entries. The
+ * memory may be shared with the kernel's program. One thread at a time.
  */
 #ifndef LB_UDP_TABLE_H
 #define LB_UDP_TABLE_H

@@ -250,7 +250,7 @@ void lb_udp_program_close(struct lb_udp_program **pp)
 
 /* --- in service ------------------------------------------------------------------------------- */
 
-int lb_udp_program_fd(const struct lb_udp_program *p, enum lb_udp_entry_point which)
+static int program_fd(const struct lb_udp_program *p, enum lb_udp_entry_point which)
 {
 	return bpf_program__fd(which == LB_UDP_PROGRAM_ICMP ? p->skel->progs.tc_udp_icmp
 							    : p->skel->progs.tc_udp);
@@ -261,7 +261,7 @@ int lb_udp_program_start(struct lb_udp_program *p)
 	int err = 0;
 
 	for (uint32_t i = 0; i < LB_UDP_PROGRAM_MAX_ && !err; i++) {
-		int fd = lb_udp_program_fd(p, i);
+		int fd = program_fd(p, i);
 
 		err = bpf_map_update_elem(lb_graft_table_map_fd(p->grafts, HOOK), &i, &fd, BPF_ANY);
 	}
