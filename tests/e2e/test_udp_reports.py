@@ -3,9 +3,9 @@
 import pytest
 
 from lbtest.grafting import endpoint
-from lbtest.net import BACKEND_ADDR, CLIENT, LB, LB_ADDR
+from lbtest.net import BACKEND, BACKEND_ADDR, CLIENT, LB, LB_ADDR
 from lbtest.process import wait_until
-from lbtest.udp import LISTEN, WAIT, silent, unique
+from lbtest.udp import BACK, LISTEN, WAIT, silent, unique
 from lbtest.udp_wire import Stream, Wire, crowd, member
 
 ANY = {4: "0.0.0.0", 6: "::"}
@@ -105,3 +105,23 @@ def test_answers_that_wait_for_vanished_clients_block_no_other(udp):
         for _ in range(110):
             server.socket.sendto(bytes(1400), peer)
         client.ask()
+
+
+def test_a_policy_rule_for_udp_decides_the_source(udp):
+    udp.serve()
+    add(udp, LB, "addr", "10.81.1.7/24 dev lb1")
+    add(udp, LB, "route", f"{BACKEND_ADDR[4]} dev lb1 src 10.81.1.7 table 77")
+    add(udp, LB, "rule", f"ipproto udp dport {BACK} table 77")
+    udp.start(udp.rule())
+    assert udp.client().ask().peer[0] == "10.81.1.7"
+
+
+def test_a_link_local_backend_is_reached_from_its_own_link(udp):
+    for side, text in ((LB, "fe80::a/64 dev lb0"), (LB, "fe80::b/64 dev lb1"),
+                       (BACKEND, "fe80::c/64 dev eth0")):
+        udp.net.ip(side, f"addr add {text} nodad")
+        udp.at_end(udp.net.ip, side, f"addr del {text}")
+    udp.server(0, 6, addr="::")
+    udp.start(udp.rule(family=6, back=[f"[fe80::c%lb1]:{BACK}"]))
+    client = udp.client(6)
+    assert client.ask().peer == client.ask().peer

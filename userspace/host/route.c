@@ -206,19 +206,62 @@ bool lb_own_address_is_here(const struct lb_addr *addr)
 	return r == -EIO || (!r && m.header.rtm_type == RTN_LOCAL);
 }
 
+static int route_on_answer(const struct nlmsghdr *n, void *ret)
+{
+	if (n->nlmsg_type == RTM_NEWROUTE)
+		lb_route_message_parse(n, ret);
+	return MNL_CB_STOP;
+}
+
+/* Like route_ask_to(), for a datagram. Without an answer, *ret is all zero. */
+static void route_ask_for_udp(const struct lb_addr *to, struct lb_route_message *ret)
+{
+	LB_NETLINK_REQUEST buf[128];
+	struct nlmsghdr *n = lb_netlink_request(buf, RTM_GETROUTE, 0);
+	struct rtmsg *m = mnl_nlmsg_put_extra_header(n, sizeof(*m));
+	bool ipv6 = to->sa.sa_family == AF_INET6;
+
+	m->rtm_family = (unsigned char)to->sa.sa_family;
+	m->rtm_dst_len = ipv6 ? 128 : 32;
+	if (ipv6)
+		mnl_attr_put(n, RTA_DST, sizeof(to->in6.sin6_addr), &to->in6.sin6_addr);
+	else
+		mnl_attr_put_u32(n, RTA_DST, to->in4.sin_addr.s_addr);
+	if (ipv6 && to->in6.sin6_scope_id)
+		mnl_attr_put_u32(n, RTA_OIF, to->in6.sin6_scope_id);
+	mnl_attr_put_u8(n, RTA_IP_PROTO, IPPROTO_UDP);
+	mnl_attr_put_u16(n, RTA_DPORT, htons(lb_addr_port(to)));
+	memset(ret, 0, sizeof(*ret));
+	(void)lb_netlink_ask(NETLINK_ROUTE, n, route_on_answer, ret);
+}
+
+static bool route_source_of(const struct lb_route_message *m, const struct lb_addr *to,
+			    struct lb_addr *ret)
+{
+	memset(ret, 0, sizeof(*ret));
+	ret->sa.sa_family = to->sa.sa_family;
+	if (!m || !m->has_source)
+		return false;
+	if (to->sa.sa_family == AF_INET6)
+		memcpy(&ret->in6.sin6_addr, m->source, sizeof(m->source));
+	else
+		ret->in4.sin_addr.s_addr = m->source[0];
+	return true;
+}
+
 bool lb_own_address_for(const struct lb_addr *to, struct lb_addr *ret)
 {
 	struct lb_route_message m;
 
-	memset(ret, 0, sizeof(*ret));
-	ret->sa.sa_family = to->sa.sa_family;
-	if (route_ask_to(to, &m) || !m.has_source)
-		return false;
-	if (to->sa.sa_family == AF_INET6)
-		memcpy(&ret->in6.sin6_addr, m.source, sizeof(m.source));
-	else
-		ret->in4.sin_addr.s_addr = m.source[0];
-	return true;
+	return route_source_of(route_ask_to(to, &m) ? NULL : &m, to, ret);
+}
+
+bool lb_own_address_for_udp(const struct lb_addr *to, struct lb_addr *ret)
+{
+	struct lb_route_message m;
+
+	route_ask_for_udp(to, &m);
+	return route_source_of(&m, to, ret);
 }
 
 uint32_t lb_own_interface_for(const struct lb_addr *to)

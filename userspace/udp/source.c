@@ -30,7 +30,7 @@ const struct lb_addr *lb_udp_source_address(const struct lb_udp *u, const struct
 	if (s->own.sa.sa_family)
 		return &s->own;
 	if (!s->picked_ns || now_ns - s->picked_ns > PICKED_NS) {
-		if (!lb_own_address_for(&b->addr, &s->picked))
+		if (!lb_own_address_for_udp(&b->addr, &s->picked))
 			s->picked = (struct lb_addr){0};
 		s->picked_ns = now_ns;
 	}
