@@ -46,8 +46,8 @@ struct lb_udp_ports {
 	uint32_t open_count;
 	uint16_t open[UINT16_MAX + 1]; /* the ports that have a socket */
 	/*
-	 * Beside <open>: a bit for the addresses of each flow at that port. A draw passes ports that
-	 * have its bit, which saves it a cache miss in the table. Addresses may share a bit.
+	 * Beside <open>: a bit for the addresses of each flow at that port. A draw passes ports
+	 * that have its bit, which saves it a cache miss in the table. Addresses may share a bit.
 	 */
 	uint64_t hints[UINT16_MAX + 1];
 	struct lb_udp_port by_number[UINT16_MAX + 1]; /* <ports> is NULL without a socket */
