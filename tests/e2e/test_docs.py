@@ -36,7 +36,7 @@ NOT_RUN = {
     r"make run|scripts/run": "test_make_run.py runs it",
     r"layer4-lb .*--share-listeners": "test_rolling_update.py runs it",
     r"git clone URL|make (install|deb|deps)|install|apt|dpkg|editor|systemctl|modprobe|rm /etc/"
-    r"|useradd|chmod o\+x /sys/":
+    r"|useradd|chmod o\+x /sys/|sysctl -w ":
         "changes the host",
     r"ip addr add": "test_ha.py does it",
     r"ip (route|rule) (add|replace)": "test_client_address.py runs them on a backend",
