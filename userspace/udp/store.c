@@ -149,7 +149,7 @@ static int store_open_file(struct lb_udp_store *s, uint32_t entries)
 	}
 	if (s->dir_fd >= 0)
 		err = store_make_draft(s, entries);
-	if (!err)
+	if (s->is_draft)
 		return 0;
 	lb_info("udp: flows will not outlive a crash: no table in the run directory: %s",
 		strerror(-err));
@@ -219,8 +219,7 @@ int lb_udp_store_open(struct lb_udp_store **ret, const struct lb_udp_store_opts 
 	s->table = *store_table_of(&s->home);
 	if (opts->entries && s->table.meta->entries != opts->entries)
 		lb_warn("udp.max_flows: the table of the previous daemon keeps its size of %u "
-			"flows; "
-			"stop the daemon and start it to apply %u",
+			"flows; stop the daemon and start it to apply %u",
 			s->table.meta->entries, opts->entries);
 	store_warm_all(s);
 	*ret = LB_TAKE_PTR(s);
