@@ -78,7 +78,7 @@ def test_a_stream_without_answers_begins_in_the_kernel(udp):
     udp.check_path(in_kernel(udp, echoed=False), echoed=False)
 
 
-@pytest.mark.parametrize("lease_ms", [100, 3600000])
+@pytest.mark.parametrize("lease_ms", [100 * PATIENCE, 3600000])
 def test_backends_take_exact_turns_over_both_paths(udp, lease_ms):
     udp.serve(3)
     start(udp, udp.rule(back=(0, 1, 2), udp={"answers": 1}), lease_ms=lease_ms)
