@@ -707,6 +707,8 @@ static int start_bring_up(struct start *start, struct lb_listen_fds *listen_fds)
 	if (err)
 		return err;
 	err = lb_admission_start(s->admission);
+	if (!err)
+		err = lb_service_follow_udp(s);
 	if (err)
 		return err;
 	/* The BPF objects and event loops are open by now, and flows get what is left. */

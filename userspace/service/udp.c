@@ -102,6 +102,15 @@ int lb_service_run_udp(struct lb_service *s)
 	return err;
 }
 
+int lb_service_follow_udp(struct lb_service *s)
+{
+	int err = lb_udp_follow_host(lb_service_udp(s));
+
+	if (err)
+		lb_err("udp: cannot follow the routes: %s", strerror(-err));
+	return err;
+}
+
 static void udp_adopt_in_worker(struct lb_worker *w, uint32_t index, void *arg)
 {
 	lb_udp_adopt(lb_worker_env(w)->udp, arg);
@@ -143,7 +152,7 @@ int lb_service_add_udp(struct lb_service *s, const struct lb_config *config)
 	if (!a.err && !lb_service_udp(s))
 		lb_loop_call(s->envs[lb_service_udp_worker(s)]->carrier.loop, udp_run_in_worker,
 			     &a);
-	return a.err;
+	return a.err ? a.err : lb_service_follow_udp(s);
 }
 
 void lb_service_observe_udp(struct lb_service *s, bool on)

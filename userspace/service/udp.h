@@ -31,6 +31,8 @@ void lb_service_adopt_udp(struct lb_service *s, bool orderly);
 int lb_service_open_udp(struct lb_service *s, const struct lb_config *config);
 /* Gives the table, if there is one, to its worker. Returns 0, or -errno after a message. */
 int lb_service_run_udp(struct lb_service *s);
+/* lb_udp_follow_host(). Returns 0, or -errno after a message. */
+int lb_service_follow_udp(struct lb_service *s);
 /* Does both for a reload to <config>, while the workers run. */
 int lb_service_add_udp(struct lb_service *s, const struct lb_config *config);
 /* lb_udp_observe() for all UDP rules. Turn it off before the workers stop. */

@@ -434,12 +434,17 @@ int lb_udp_offload_new(struct lb_udp *u)
 	return lb_udp_host_new(&o->host, o->program);
 }
 
+int lb_udp_follow_host(struct lb_udp *u)
+{
+	return u && u->offload ? lb_udp_host_follow(u->offload->host) : 0;
+}
+
 static int offload_enter_loop(struct lb_udp_offload *o)
 {
 	struct lb_loop *loop = o->udp->loop;
-	int err = lb_udp_host_follow(o->host);
+	int err = 0;
 
-	if (!err && !o->changes.loop)
+	if (!o->changes.loop)
 		err = lb_host_subscribe(lb_udp_program_host(o->program), loop, &o->changes);
 	/* With EPOLLET a ring that is not read, as in a pause, wakes nobody. */
 	if (!err && !o->ring.fn)

@@ -153,15 +153,18 @@ int lb_udp_host_new(struct lb_udp_host **ret, struct lb_udp_program *program)
 		err = lb_host_subscribe(h->host, h->loop, &h->changes);
 	if (err)
 		return err;
-	offload_host_read(h);
 	*ret = LB_TAKE_PTR(h);
 	return 0;
 }
 
 int lb_udp_host_follow(struct lb_udp_host *h)
 {
-	int err = h->runs ? 0 : -pthread_create(&h->thread, NULL, offload_host_run, h);
+	int err;
 
+	if (h->runs)
+		return 0;
+	offload_host_read(h);
+	err = -pthread_create(&h->thread, NULL, offload_host_run, h);
 	h->runs = !err;
 	return err;
 }

@@ -11,9 +11,12 @@
 struct lb_udp_host;
 struct lb_udp_program;
 
-/* Fills the program's tables for the first time. Returns 0 or -errno. */
+/* Returns 0 or -errno. */
 int lb_udp_host_new(struct lb_udp_host **ret, struct lb_udp_program *program);
-/* Starts the thread, unless it runs. It has the caller's privileges. Returns 0 or -errno. */
+/*
+ * Fills the program's tables and starts the thread, unless it runs. Returns 0 or -errno. The thread
+ * has the caller's privileges and reads sysctls, so no worker may call this (Landlock).
+ */
 int lb_udp_host_follow(struct lb_udp_host *h);
 /* Whether this host routes packets of others, so that it may masquerade them. Any thread. */
 bool lb_udp_host_forwards(const struct lb_udp_host *h);

@@ -33,6 +33,12 @@ struct lb_udp_opts {
 int lb_udp_new(struct lb_udp **ret, const struct lb_udp_opts *opts);
 /* Begins no further flow, and ends the open ones as soon as nobody waits for them. */
 void lb_udp_drain(struct lb_udp *u);
+/*
+ * Gives the kernel's program the routes of this host, now and whenever they change. Until then it
+ * forwards nothing. Main thread, after it has dropped its capabilities. <u> may be NULL. Returns 0
+ * or -errno.
+ */
+int lb_udp_follow_host(struct lb_udp *u);
 /* Closes the listeners, and ends the flows as `drained`. */
 void lb_udp_stop(struct lb_udp *u);
 /* Stops <u> and closes all sockets. Does nothing for NULL inside. */
