@@ -38,7 +38,9 @@ static void check_backends(const struct lb_backend_config *backends, size_t coun
 	demand(count > 0);
 	for (size_t i = 0; i < count; i++) {
 		demand(backends[i].addr && backends[i].host && backends[i].host[0]);
-		demand(backends[i].port > 0);
+		/* SRV records have the ports, also those of a service's named port. */
+		demand(backends[i].port > 0 || backends[i].host[0] == '_' ||
+		       lb_config_is_service(backends[i].host));
 		demand(backends[i].weight >= 1 && backends[i].weight <= 256);
 	}
 }
