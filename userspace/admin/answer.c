@@ -123,9 +123,11 @@ static json_t *answer_rule_of_status(const struct lb_service *s, const struct lb
 	uint64_t failed = c->ends[LB_REASON_NO_BACKEND] + c->ends[LB_REASON_CONNECT_FAILED] +
 			  c->ends[LB_REASON_CONNECT_TIMEOUT] + c->ends[LB_REASON_BACKEND_LIMIT] +
 			  c->ends[LB_REASON_QUEUE_FULL] + c->ends[LB_REASON_QUEUE_TIMEOUT] +
-			  c->ends[LB_REASON_RULE_LIMIT] + c->ends[LB_REASON_NO_PORT] +
-			  c->ends[LB_REASON_FULL];
+			  c->ends[LB_REASON_RULE_LIMIT] + c->ends[LB_REASON_NO_PORT];
 
+	/* With TCP, `full` also ends flows that had a backend. */
+	if (lb_config_is_udp(rule->config))
+		failed += c->ends[LB_REASON_FULL];
 	return json_pack("{s:s,s:s,s:I,s:I,s:I,s:I,s:I,s:I,s:i,s:i,s:s,s:s,s:i}", "rule",
 			 rule->config->name, "listen", rule->config->listen_text, "flows",
 			 (json_int_t)c->active, "connections", (json_int_t)c->connections,
