@@ -50,9 +50,7 @@ static __always_inline int graft_forward(struct __sk_buff *skb, struct packet *p
 		leg = other;
 		other = sender;
 	} else {
-		graft_account(p, leg, other, skb->gso_segs ?: 1, split);
-		if (graft_is_probe(p, leg, other))
-			graft_set_flag(leg, LB_GRAFT_PROBES);
+		graft_account(p, leg, other, skb->gso_segs ?: 1, bpf_ktime_get_coarse_ns(), split);
 		if (!p->leg)
 			graft_mind_transparent(skb, g, p->f.th.rst);
 	}

@@ -60,6 +60,12 @@ static __always_inline __u32 graft_tcp_len(const struct packet *p)
 	return len < TCP_HDR_MAX ? len : TCP_HDR_MAX;
 }
 
+/* The window that a packet of <leg> announces, in bytes. */
+static __always_inline __u32 graft_window_of(const struct packet *p, const struct lb_graft_leg *leg)
+{
+	return (__u32)bpf_ntohs(p->f.th.window) << (leg->wscale_in & 15);
+}
+
 static __always_inline void graft_change32(struct packet *p, __be32 *field, __be32 to)
 {
 	p->diff += checksum_diff(*field, to);

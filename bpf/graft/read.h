@@ -120,7 +120,7 @@ static __always_inline bool graft_read_tcp(struct __sk_buff *skb, struct packet 
 	}
 	p->tcp_len = sizeof(struct tcphdr) + options;
 	p->payload = total - p->ip_len - head;
-	p->window = (__u32)bpf_ntohs(p->f.th.window) << (leg->wscale_in & 15);
+	p->window = graft_window_of(p, leg);
 	return true;
 }
 

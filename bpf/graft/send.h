@@ -5,10 +5,9 @@
 
 #include <linux/pkt_cls.h>
 
+#include "graft/ip.h"
 #include "graft/maps.h"
 #include "graft/packet.h"
-
-#define HOP_LIMIT 64 /* what a socket sends with */
 
 /* A priority tag (VLAN 0) does not go out with a packet. False: it cannot be removed. */
 static __always_inline bool graft_remove_tag(struct __sk_buff *skb)
@@ -33,17 +32,6 @@ static __always_inline int graft_store_v6(struct __sk_buff *skb, const struct pa
 }
 
 /*
- * The hop limit with which a packet leaves by <leg>. This host was the sender's destination, so
- * what is left need not be enough for the way to the other peer.
- */
-static __always_inline __u8 graft_hop_limit(const struct lb_graft_leg *leg, __u8 left)
-{
-	if (!leg->ifindex)
-		return left;
-	return (left > HOP_LIMIT ? left : HOP_LIMIT) - 1;
-}
-
-/*
  * Writes the rewritten headers and updates the checksums. The addresses are updated as a part of
  * the pseudo header and the TCP header is not, so that CHECKSUM_PARTIAL and GSO packets come out
  * right too.
@@ -52,46 +40,25 @@ static __always_inline int graft_write_headers(struct __sk_buff *skb, struct pac
 					       const struct lb_graft_leg *leg)
 {
 	__u32 check = ETH_HLEN + p->ip_len + __builtin_offsetof(struct tcphdr, check);
-	__u64 addresses = 0, hops;
-	__u8 limit;
+	struct graft_ip_change change;
 	int r;
 
 	if (p->ipv6) {
-		struct ipv6hdr *ip = &p->f.ip6;
-		__be32 *from = ip->saddr.in6_u.u6_addr32, *to = ip->daddr.in6_u.u6_addr32;
-
-		for (int i = 0; i < 4; i++) {
-			addresses += checksum_diff(from[i], leg->saddr[i]);
-			addresses += checksum_diff(to[i], leg->daddr[i]);
-			from[i] = leg->saddr[i];
-			to[i] = leg->daddr[i];
-		}
-		addresses = checksum_fold(addresses);
-		limit = graft_hop_limit(leg, ip->hop_limit);
-		hops = checksum_fold(checksum_diff(bpf_htons(ip->hop_limit), bpf_htons(limit)));
-		ip->hop_limit = limit;
+		change = graft_rewrite_ipv6(&p->f.ip6, leg);
 		r = graft_store_v6(skb, p);
 	} else {
-		struct iphdr *ip = &p->f.ip4;
-
-		addresses = checksum_fold(checksum_diff(ip->saddr, leg->saddr[0]) +
-					  checksum_diff(ip->daddr, leg->daddr[0]));
-		ip->saddr = leg->saddr[0];
-		ip->daddr = leg->daddr[0];
-		limit = graft_hop_limit(leg, ip->ttl);
-		hops = checksum_diff(bpf_htons(ip->ttl << 8), bpf_htons(limit << 8));
-		ip->ttl = limit;
-		ip->check = ~checksum_fold((__u16)~ip->check + addresses + hops);
-		r = bpf_skb_store_bytes(skb, ETH_HLEN, ip, sizeof(*ip) + graft_tcp_len(p), 0);
+		change = graft_rewrite_ipv4(&p->f.ip4, leg);
+		r = bpf_skb_store_bytes(skb, ETH_HLEN, &p->f.ip4,
+					sizeof(p->f.ip4) + graft_tcp_len(p), 0);
 	}
 	if (r)
 		return r;
-	r = bpf_l4_csum_replace(skb, check, 0, addresses, BPF_F_PSEUDO_HDR);
+	r = bpf_l4_csum_replace(skb, check, 0, change.addresses, BPF_F_PSEUDO_HDR);
 	/* IPv6 has no header checksum that balances the new addresses and the hop limit. With
 	 * CHECKSUM_COMPLETE the call above changed skb->csum as if it had one, which is corrected
 	 * here. BPF_F_IPV6 of 6.16 avoids that, but older kernels do not know the flag. */
 	if (p->ipv6)
-		bpf_csum_update(skb, addresses + hops);
+		bpf_csum_update(skb, change.addresses + change.hop_limit);
 	return r ?: bpf_l4_csum_replace(skb, check, 0, checksum_fold(p->diff), 0);
 }
 

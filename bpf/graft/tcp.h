@@ -120,11 +120,21 @@ static __always_inline void graft_account_reset(const struct packet *p, struct l
 		graft_report(p);
 }
 
-static __always_inline void graft_account(const struct packet *p, struct lb_graft_leg *leg,
-					  struct lb_graft_leg *other, __u32 segments, bool split)
+/* A probe only asks for an answer: its number is one below what its receiver expects. */
+static __always_inline bool graft_is_probe(const struct packet *p, const struct lb_graft_leg *leg,
+					   const struct lb_graft_leg *other)
 {
-	__u64 now = bpf_ktime_get_coarse_ns();
+	const struct tcphdr *th = &p->f.th;
 
+	return !p->payload && !th->syn && !th->fin && !th->rst &&
+	       bpf_ntohl(th->seq) + leg->seq_shift + 1 == other->ack_max;
+}
+
+/* <now> is of CLOCK_MONOTONIC_COARSE. */
+static __always_inline void graft_account(const struct packet *p, struct lb_graft_leg *leg,
+					  struct lb_graft_leg *other, __u32 segments, __u64 now,
+					  bool split)
+{
 	__sync_fetch_and_add(&leg->came.both, p->payload * (1ull << 32) | segments);
 	if (p->f.th.rst) {
 		graft_account_reset(p, leg, other);
@@ -137,19 +147,11 @@ static __always_inline void graft_account(const struct packet *p, struct lb_graf
 		graft_account_data(p, leg, other, now, split);
 	if (p->f.th.ack)
 		graft_account_ack(p, leg, other);
+	if (graft_is_probe(p, leg, other))
+		graft_set_flag(leg, LB_GRAFT_PROBES);
 }
 
 /* --- rewriting -------------------------------------------------------------------------------- */
-
-/* A probe only asks for an answer: its number is one below what its receiver expects. */
-static __always_inline bool graft_is_probe(const struct packet *p, const struct lb_graft_leg *leg,
-					   const struct lb_graft_leg *other)
-{
-	const struct tcphdr *th = &p->f.th;
-
-	return !p->payload && !th->syn && !th->fin && !th->rst &&
-	       bpf_ntohl(th->seq) + leg->seq_shift + 1 == other->ack_max;
-}
 
 /*
  * Converts the window to the scale of the other leg. It rounds down, also to 0: receivers drop the
