@@ -449,9 +449,24 @@ uint64_t lb_graft_table_count(struct lb_graft_table *t, enum lb_graft_counter wh
 	return sum;
 }
 
-/* --- for kernel/nat --------------------------------------------------------------------------- */
+/* --- for other programs ----------------------------------------------------------------------- */
 
 int lb_graft_table_map_fd(const struct lb_graft_table *t, const char *name)
 {
 	return lb_graft_load_map_fd(&t->load, name);
+}
+
+int lb_graft_table_share_maps(const struct lb_graft_table *t, struct bpf_object *object)
+{
+	struct bpf_map *map;
+	int r = 0;
+
+	bpf_object__for_each_map(map, object)
+	{
+		int fd = lb_graft_table_map_fd(t, bpf_map__name(map));
+
+		if (fd >= 0 && !r)
+			r = bpf_map__reuse_fd(map, fd);
+	}
+	return r;
 }

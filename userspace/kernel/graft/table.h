@@ -22,6 +22,7 @@
 #include "host/watch.h"
 #include "kernel/map_types.h"
 
+struct bpf_object;
 struct lb_chunks;
 struct lb_graft_table;
 struct lb_nat_side;
@@ -172,10 +173,12 @@ struct lb_host *lb_graft_table_host(const struct lb_graft_table *t);
 int lb_graft_table_route(struct lb_graft_table *t, const struct lb_tuple *tuple,
 			 struct lb_route *ret);
 
-/* --- for kernel/nat --------------------------------------------------------------------------- */
+/* --- for other programs ----------------------------------------------------------------------- */
 
 /* The descriptor of the map <name>, which belongs to <t>; -1: there is no such map. */
 int lb_graft_table_map_fd(const struct lb_graft_table *t, const char *name);
+/* Before <object> is loaded: makes it use those of its maps that <t> has. 0 or -errno. */
+int lb_graft_table_share_maps(const struct lb_graft_table *t, struct bpf_object *object);
 /*
  * Opens the next chunk of <c>, which is pinned as <name>_<number>. If there is none, <make> makes
  * and pins one. Returns a new descriptor, -ENOENT or another -errno.

@@ -35,22 +35,6 @@
 
 /* --- load ------------------------------------------------------------------------------------- */
 
-/* Makes the object use the maps of <t>. Maps that only this object has are made anew. */
-static int nat_share_maps(const struct tc_nat *skel, const struct lb_graft_table *t)
-{
-	struct bpf_map *map;
-
-	bpf_object__for_each_map(map, skel->obj)
-	{
-		int fd = lb_graft_table_map_fd(t, bpf_map__name(map));
-		int r = fd < 0 ? 0 : bpf_map__reuse_fd(map, fd);
-
-		if (r)
-			return r;
-	}
-	return 0;
-}
-
 /*
  * Sizes the tables whose entries are read moments after they were written. Their number depends on
  * how many CPUs write, and each CPU sets 128 aside (LOCAL_FREE_TARGET). The object has the limits.
@@ -78,7 +62,7 @@ static int nat_load(struct lb_nat *n, char *detail, size_t size)
 	n->skel->rodata->graft_chunk_bits = lb_graft_table_chunk_bits(n->grafts);
 	r = nat_size_notes(n->skel);
 	if (!r)
-		r = nat_share_maps(n->skel, n->grafts);
+		r = lb_graft_table_share_maps(n->grafts, n->skel->obj);
 	return r ? r : lb_object_load(n->skel->skeleton, detail, size);
 }
 

@@ -115,22 +115,6 @@ void lb_udp_program_remove(const struct lb_graft_table *t)
 
 /* --- loading ---------------------------------------------------------------------------------- */
 
-/* Takes tc_graft's maps. The program does not use all that its headers declare. */
-static int program_share_maps(const struct lb_udp_program *p)
-{
-	struct bpf_map *map;
-	int err = 0;
-
-	bpf_object__for_each_map(map, p->skel->obj)
-	{
-		int fd = lb_graft_table_map_fd(p->grafts, bpf_map__name(map));
-
-		if (fd >= 0 && !err)
-			err = bpf_map__reuse_fd(map, fd);
-	}
-	return err;
-}
-
 static int program_adopt(const struct lb_udp_program *p, const int *adopted)
 {
 	int err = 0;
@@ -164,7 +148,7 @@ static int program_on_record(void *arg, void *record, size_t size)
 
 static int program_load(struct lb_udp_program *p, char *detail, size_t size)
 {
-	int err = program_share_maps(p);
+	int err = lb_graft_table_share_maps(p->grafts, p->skel->obj);
 
 	if (!err)
 		err = lb_object_load(p->skel->skeleton, detail, size);
