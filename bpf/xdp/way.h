@@ -1,0 +1,130 @@
+/* SPDX-License-Identifier: GPL-2.0-only OR MIT */
+/*
+ * The way of a frame through XDP, for any protocol. A program calls xdp_arrive(), xdp_aim() and
+ * xdp_find_hop(), and passes the frame when one of them fails. Only xdp_send() changes the frame.
+ */
+#ifndef LB_BPF_XDP_WAY_H
+#define LB_BPF_XDP_WAY_H
+
+#include <linux/if_ether.h>
+
+#include "graft/maps.h"
+#include "graft/packet.h"
+#include "xdp/maps.h"
+
+struct xdp_way {
+	struct lb_xdp_shared *shared;
+	const struct lb_xdp_card *in, *out;
+	struct lb_xdp_hop *hop;
+	__u64 now; /* CLOCK_MONOTONIC_COARSE */
+};
+
+static __always_inline void xdp_copy_mac(__u8 *to, const __u8 *from)
+{
+	for (int i = 0; i < ETH_ALEN / 2; i++) /* memcpy would go byte by byte */
+		((__u16 *)to)[i] = ((const __u16 *)from)[i];
+}
+
+static __always_inline bool xdp_same_mac(const __u8 *a, const __u8 *b)
+{
+	__u32 differs = 0;
+
+	for (int i = 0; i < ETH_ALEN / 2; i++)
+		differs |= ((const __u16 *)a)[i] ^ ((const __u16 *)b)[i];
+	return !differs;
+}
+
+/* The card that routes name for <ifindex>, or NULL. */
+static __always_inline const struct lb_xdp_card *xdp_card_of(const struct lb_xdp_shared *shared,
+							     __u32 ifindex)
+{
+	int number = lb_xdp_card_number(shared, ifindex);
+
+	if (number < 0)
+		return NULL;
+	asm volatile("" : "+r"(number)); /* the verifier needs the bound that clang would drop */
+	number = shared->cards[number & (LB_XDP_CARDS_MAX - 1)].master;
+	return &shared->cards[number & (LB_XDP_CARDS_MAX - 1)];
+}
+
+/*
+ * Whether the lease holds, and the frame is for this host. The kernel has not looked at its address
+ * yet, and a card in promiscuous mode also delivers frames that are bridged or for other hosts.
+ */
+static __always_inline bool xdp_arrive(const struct xdp_md *ctx, const struct ethhdr *eth,
+				       struct xdp_way *w)
+{
+	const __u32 zero = 0;
+
+	w->shared = bpf_map_lookup_elem(&lb_xdp_shared, &zero);
+	w->now = bpf_ktime_get_coarse_ns();
+	if (!w->shared || w->now >= w->shared->until_ns)
+		return false;
+	w->in = xdp_card_of(w->shared, ctx->ingress_ifindex);
+	return w->in && xdp_same_mac(eth->h_dest, w->in->mac);
+}
+
+static __always_inline bool xdp_has_bit(__u64 cards, const struct lb_xdp_card *card)
+{
+	return cards >> (card->master % LB_XDP_CARDS_MAX) & 1;
+}
+
+/*
+ * Whether the frame may leave by <ifindex>, if only for a trial. <back> is the interface that leads
+ * to its sender.
+ */
+static __always_inline bool xdp_aim(struct xdp_way *w, __u32 ifindex, __u32 back)
+{
+	w->out = xdp_card_of(w->shared, ifindex);
+	if (!w->out || !xdp_has_bit(w->in->open | w->in->on_trial, w->out) ||
+	    (w->in->symmetric && back != w->in->ifindex))
+		return xdp_leave(LB_XDP_PASS_PAIR);
+	return true;
+}
+
+/*
+ * Finds the MAC address for an IP packet of <bytes> to <peer>. <hop> is an index in lb_graft_hops,
+ * or LB_GRAFT_HOP_PEER. With 0 only the kernel knows the route.
+ */
+static __always_inline bool xdp_find_hop(struct xdp_way *w, __u32 hop, const lb_mapped_ip peer,
+					 __u32 bytes)
+{
+	struct lb_xdp_neighbour next = {w->out->ifindex, {peer[0], peer[1], peer[2], peer[3]}};
+
+	if (bytes > w->out->mtu)
+		return xdp_leave(LB_XDP_PASS_SIZE);
+	if (hop != LB_GRAFT_HOP_PEER) {
+		const struct lb_graft_gateway *gateway = bpf_map_lookup_elem(&lb_graft_hops, &hop);
+
+		if (!gateway || (gateway->family != AF_INET && gateway->family != AF_INET6))
+			return xdp_leave(LB_XDP_PASS_HOP);
+		for (int i = 0; i < 4; i++)
+			next.addr[i] = gateway->addr[i];
+		if (gateway->family == AF_INET)
+			lb_ip_map(next.addr, gateway->addr[0]);
+	}
+	w->hop = bpf_map_lookup_elem(&lb_xdp_hops, &next);
+	return w->hop || xdp_leave(LB_XDP_PASS_HOP);
+}
+
+/*
+ * The last step that can fail. Returns the program's verdict: XDP_PASS, or one that it must give
+ * after xdp_send().
+ */
+static __always_inline int xdp_verdict(const struct xdp_way *w)
+{
+	return w->in == w->out ? XDP_TX
+			       : (int)bpf_redirect_map(&lb_xdp_ports, w->out->master, XDP_PASS);
+}
+
+/* Addresses the frame to the next hop, and counts it. */
+static __always_inline void xdp_send(const struct xdp_way *w, struct ethhdr *eth)
+{
+	xdp_copy_mac(eth->h_dest, w->hop->mac);
+	xdp_copy_mac(eth->h_source, w->out->mac);
+	if (!w->hop->used) /* all CPUs read this line */
+		w->hop->used = 1;
+	xdp_count(&lb_xdp_sent, lb_xdp_pair(w->in->master, w->out->master));
+}
+
+#endif

@@ -1,0 +1,147 @@
+// SPDX-License-Identifier: GPL-2.0-only OR MIT
+/*
+ * xdp_graft: forwards the ordinary segments of established flows in the driver (include/lb/xdp.h).
+ * Counting and rewriting are those of tc_graft.
+ *
+ * The program must never
+ *  - drop a packet, or change or count one that it passes,
+ *  - decide by what changes from one segment to the next. A segment that takes TC is overtaken by
+ *    those that follow it, so a FIN stays here too.
+ */
+#define HOOK_XDP
+#include "graft/ip.h"
+#include "graft/key.h"
+#include "graft/tcp.h"
+#include "nat/tcp_header_cookie.h"
+#include "xdp/segment.h"
+#include "xdp/trial.h"
+#include "xdp/way.h"
+
+/* The program for datagrams. It is empty in a daemon without UDP rules. */
+struct {
+	__uint(type, BPF_MAP_TYPE_PROG_ARRAY);
+	__uint(max_entries, 1);
+	__type(key, __u32);
+	__type(value, __u32);
+} lb_xdp_udp SEC(".maps");
+
+/*
+ * Whether the flow is established, and leaves this host. The backend must have sent more than its
+ * SYN-ACK: after a SYN cookie, it resets a segment that overtakes the client's first.
+ */
+static __always_inline bool xdp_is_established(const struct lb_graft *g,
+					       const struct lb_graft_leg *leg)
+{
+	return *(volatile __u32 *)&g->stage == LB_GRAFT_FULL && leg->ifindex &&
+	       g->leg[0].came.packets && g->leg[1].came.packets > 1 &&
+	       !(g->leg[1].flags & LB_GRAFT_HEADER_PENDING);
+}
+
+/* Whether tc_graft would drop the segment. */
+static __always_inline bool xdp_is_suspect(const struct packet *p, struct lb_graft *g,
+					   const struct lb_graft_leg *leg,
+					   const struct lb_graft_leg *other)
+{
+	if (p->payload && g->owner == LB_GRAFT_BY_PROGRAM && graft_is_stray(p, leg, other))
+		return true;
+	return g->leg[1].flags & LB_GRAFT_HEADER_ANY && !nat_guard_cookie(p, g);
+}
+
+static __always_inline bool xdp_find_way(struct xdp_way *w, const struct packet *p, bool ipv6,
+					 const struct lb_graft_leg *leg,
+					 const struct lb_graft_leg *other)
+{
+	lb_mapped_ip peer = {leg->daddr[0], leg->daddr[1], leg->daddr[2], leg->daddr[3]};
+
+	if (!xdp_aim(w, leg->ifindex, other->ifindex))
+		return false;
+	if (xdp_sum_is_unfinished(p, ipv6))
+		return xdp_leave(LB_XDP_PASS_CHECKSUM);
+	if (!ipv6)
+		lb_ip_map(peer, leg->daddr[0]);
+	return xdp_find_hop(w, leg->flags >> LB_GRAFT_HOP_SHIFT, peer,
+			    xdp_ip_len(ipv6) + p->tcp_len + p->payload) &&
+	       xdp_admits_segment(w, p, leg, other);
+}
+
+static __always_inline void xdp_rewrite(struct packet *p, bool ipv6, struct lb_graft_leg *leg,
+					struct lb_graft_leg *other)
+{
+	struct graft_ip_change change;
+
+	graft_rewrite_tcp(p, leg, other, false);
+	change = ipv6 ? graft_rewrite_ipv6(&p->f.ip6, leg) : graft_rewrite_ipv4(&p->f.ip4, leg);
+	p->f.th.check = checksum_update(p->f.th.check, change.addresses + p->diff);
+}
+
+/* <ipv6> is a constant, so that each family gets code of its own. */
+static __always_inline int xdp_forward(struct xdp_md *ctx, struct ethhdr *eth, void *end, bool ipv6,
+				       struct packet *p)
+{
+	struct lb_graft_leg *leg, *other;
+	struct xdp_way w;
+	struct lb_graft *g;
+	int verdict;
+
+	if (!xdp_read_segment((__u32 *)(eth + 1), end, ipv6, p) || p->f.th.syn || p->f.th.rst ||
+	    !xdp_arrive(ctx, eth, &w))
+		return XDP_PASS;
+	g = graft_find_entry(p);
+	if (!g)
+		return XDP_PASS;
+	leg = &g->leg[p->leg & 1];
+	other = &g->leg[(p->leg & 1) ^ 1];
+	if (!xdp_is_established(g, leg) || xdp_is_suspect(p, g, leg, other) ||
+	    !xdp_find_way(&w, p, ipv6, leg, other))
+		return XDP_PASS;
+	verdict = xdp_verdict(&w);
+	if (verdict == XDP_PASS)
+		return XDP_PASS;
+
+	p->window = graft_window_of(p, leg);
+	graft_account(p, leg, other, 1, w.now, false);
+	xdp_rewrite(p, ipv6, leg, other);
+	xdp_write_segment((__u32 *)(eth + 1), end, ipv6, p);
+	xdp_send(&w, eth);
+	graft_count(LB_GRAFT_COUNT_FORWARDED);
+	return verdict;
+}
+
+/* The families are functions of their own, so that the verifier checks each once. */
+__noinline int xdp_forward_ipv4(struct xdp_md *ctx)
+{
+	struct ethhdr *eth = (void *)(long)ctx->data;
+	struct packet p = {};
+
+	return xdp_forward(ctx, eth, (void *)(long)ctx->data_end, false, &p);
+}
+
+__noinline int xdp_forward_ipv6(struct xdp_md *ctx)
+{
+	struct ethhdr *eth = (void *)(long)ctx->data;
+	struct packet p = {};
+
+	return xdp_forward(ctx, eth, (void *)(long)ctx->data_end, true, &p);
+}
+
+SEC("xdp")
+int xdp_graft(struct xdp_md *ctx)
+{
+	const struct ethhdr *eth = (void *)(long)ctx->data;
+	const struct iphdr *ip4 = (const void *)(eth + 1);
+	const struct ipv6hdr *ip6 = (const void *)ip4;
+	bool ipv6;
+
+	if ((const void *)(ip4 + 1) > (void *)(long)ctx->data_end)
+		return XDP_PASS;
+	ipv6 = eth->h_proto == bpf_htons(ETH_P_IPV6);
+	if (!ipv6 && eth->h_proto != bpf_htons(ETH_P_IP))
+		return XDP_PASS;
+	if ((ipv6 ? ip6->nexthdr : ip4->protocol) == IPPROTO_UDP) {
+		bpf_tail_call(ctx, &lb_xdp_udp, 0);
+		return XDP_PASS;
+	}
+	return ipv6 ? xdp_forward_ipv6(ctx) : xdp_forward_ipv4(ctx);
+}
+
+char _license[] SEC("license") = "Dual MIT/GPL";

@@ -1,0 +1,138 @@
+/* SPDX-License-Identifier: MIT */
+/* See program.h. */
+#include "kernel/xdp/program.h"
+
+#include <errno.h>
+#include <stdlib.h>
+#include <string.h>
+
+#include <bpf/bpf.h>
+
+#include "base/cleanup.h"
+#include "kernel/graft/table.h"
+#include "kernel/libbpf_log.h"
+#include "kernel/mapping.h"
+#include "kernel/object.h"
+#include "xdp_graft.skel.h"
+
+struct lb_xdp_program {
+	struct xdp_graft *skel;
+	struct lb_xdp_shared *shared;
+};
+
+static int program_load(struct lb_xdp_program *p, const struct lb_graft_table *t, char *detail,
+			size_t size)
+{
+	int err;
+
+	p->skel = xdp_graft__open();
+	if (!p->skel)
+		return -errno;
+	p->skel->rodata->graft_chunk_bits = lb_graft_table_chunk_bits(t);
+	err = lb_graft_table_share_maps(t, p->skel->obj);
+	if (!err)
+		err = lb_object_load(p->skel->skeleton, detail, size);
+	if (!err)
+		err = lb_mapping_open(bpf_map__fd(p->skel->maps.lb_xdp_shared), 1,
+				      sizeof(*p->shared), (void **)&p->shared);
+	return err;
+}
+
+int lb_xdp_program_open(struct lb_xdp_program **ret, const struct lb_graft_table *t, char *detail,
+			size_t size)
+{
+	LB_AUTO(lb_xdp_program_close) struct lb_xdp_program *p = calloc(1, sizeof(*p));
+	int err;
+
+	detail[0] = '\0';
+	lb_libbpf_log_start();
+	err = p ? program_load(p, t, detail, size) : -ENOMEM;
+	if (err) {
+		lb_object_explain("xdp_graft", err, detail, size);
+		return err;
+	}
+	*ret = LB_TAKE_PTR(p);
+	return 0;
+}
+
+void lb_xdp_program_close(struct lb_xdp_program **program)
+{
+	struct lb_xdp_program *p = LB_TAKE_PTR(*program);
+
+	if (!p)
+		return;
+	if (p->shared)
+		__atomic_store_n(&p->shared->until_ns, 0, __ATOMIC_RELAXED);
+	lb_mapping_close(p->shared, 1, sizeof(*p->shared));
+	xdp_graft__destroy(p->skel);
+	free(p);
+}
+
+int lb_xdp_program_fd(const struct lb_xdp_program *p)
+{
+	return bpf_program__fd(p->skel->progs.xdp_graft);
+}
+
+struct lb_xdp_shared *lb_xdp_program_shared(const struct lb_xdp_program *p)
+{
+	return p->shared;
+}
+
+int lb_xdp_program_map_fd(const struct lb_xdp_program *p, const char *name)
+{
+	const struct bpf_map *map = bpf_object__find_map_by_name(p->skel->obj, name);
+
+	return map && !bpf_map__is_internal(map) ? bpf_map__fd(map) : -1;
+}
+
+int lb_xdp_program_set_port(const struct lb_xdp_program *p, uint32_t number, uint32_t ifindex)
+{
+	int fd = bpf_map__fd(p->skel->maps.lb_xdp_ports);
+
+	return ifindex ? bpf_map_update_elem(fd, &number, &ifindex, BPF_ANY)
+		       : bpf_map_delete_elem(fd, &number);
+}
+
+int lb_xdp_program_set_hop(const struct lb_xdp_program *p, const struct lb_xdp_neighbour *n,
+			   const uint8_t mac[6])
+{
+	int fd = bpf_map__fd(p->skel->maps.lb_xdp_hops), err;
+	struct lb_xdp_hop hop = {};
+
+	if (!mac) {
+		err = bpf_map_delete_elem(fd, n);
+		return err == -ENOENT ? 0 : err;
+	}
+	memcpy(hop.mac, mac, sizeof(hop.mac));
+	return bpf_map_update_elem(fd, n, &hop, BPF_ANY);
+}
+
+bool lb_xdp_program_hop_was_used(const struct lb_xdp_program *p, const struct lb_xdp_neighbour *n)
+{
+	int fd = bpf_map__fd(p->skel->maps.lb_xdp_hops);
+	struct lb_xdp_hop hop;
+
+	if (bpf_map_lookup_elem(fd, n, &hop) || !hop.used)
+		return false;
+	hop.used = 0;
+	(void)bpf_map_update_elem(fd, n, &hop, BPF_EXIST);
+	return true;
+}
+
+static uint64_t program_sum(const struct bpf_map *counters, uint32_t which)
+{
+	uint64_t sum = 0;
+
+	(void)lb_object_sum(bpf_map__fd(counters), which, &sum, 1);
+	return sum;
+}
+
+uint64_t lb_xdp_program_sent(const struct lb_xdp_program *p, uint32_t in, uint32_t out)
+{
+	return program_sum(p->skel->maps.lb_xdp_sent, lb_xdp_pair(in, out));
+}
+
+uint64_t lb_xdp_program_passed(const struct lb_xdp_program *p, enum lb_xdp_pass why)
+{
+	return program_sum(p->skel->maps.lb_xdp_passed, why);
+}

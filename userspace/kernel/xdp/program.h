@@ -1,0 +1,42 @@
+/* SPDX-License-Identifier: MIT */
+/*
+ * The program xdp_graft and its maps (lb/xdp.h), on the tables of a struct lb_graft_table. It runs
+ * once hook.h has it, and forwards nothing before its lease begins.
+ */
+#ifndef LB_KERNEL_XDP_PROGRAM_H
+#define LB_KERNEL_XDP_PROGRAM_H
+
+#include <stdbool.h>
+#include <stddef.h>
+#include <stdint.h>
+
+#include <lb/xdp.h>
+
+struct lb_graft_table;
+struct lb_xdp_program;
+
+/* 0, or -errno with a <detail>. */
+int lb_xdp_program_open(struct lb_xdp_program **ret, const struct lb_graft_table *t, char *detail,
+			size_t size);
+/* Ends the lease. Does nothing for NULL inside. */
+void lb_xdp_program_close(struct lb_xdp_program **p);
+
+/* These results belong to <p>. */
+int lb_xdp_program_fd(const struct lb_xdp_program *p);
+struct lb_xdp_shared *lb_xdp_program_shared(const struct lb_xdp_program *p);
+/* The descriptor of the map <name>, also of one that the graft table has; -1: there is none. */
+int lb_xdp_program_map_fd(const struct lb_xdp_program *p, const char *name);
+
+/* Lets frames for card <number> leave by <ifindex>; 0: by none. 0 or -errno. */
+int lb_xdp_program_set_port(const struct lb_xdp_program *p, uint32_t number, uint32_t ifindex);
+/* Adds or changes a next hop; a <mac> of NULL removes it. 0 or -errno. */
+int lb_xdp_program_set_hop(const struct lb_xdp_program *p, const struct lb_xdp_neighbour *n,
+			   const uint8_t mac[6]);
+/* Whether a packet has left by <n> since the last call, or since it was set. */
+bool lb_xdp_program_hop_was_used(const struct lb_xdp_program *p, const struct lb_xdp_neighbour *n);
+
+/* Packets so far. Any thread. <in> and <out> are numbers of cards. */
+uint64_t lb_xdp_program_sent(const struct lb_xdp_program *p, uint32_t in, uint32_t out);
+uint64_t lb_xdp_program_passed(const struct lb_xdp_program *p, enum lb_xdp_pass why);
+
+#endif
