@@ -34,5 +34,7 @@ void lb_xdp_pairs_try_again(struct lb_xdp_pairs *p);
 /* <in> and <out> are numbers of cards. *why can follow "as", and is "" for an open pair. */
 enum lb_xdp_pair_state lb_xdp_pairs_state(const struct lb_xdp_pairs *p, uint32_t in, uint32_t out,
 					  const char **why);
+/* How often a pair has returned to TC because its frames vanished. Any thread. */
+uint64_t lb_xdp_pairs_fallbacks(const struct lb_xdp_pairs *p);
 
 #endif
