@@ -521,6 +521,12 @@ struct lb_access_log_config {
 	int facility; /* syslog facility: LOG_DAEMON and so on */
 };
 
+/* Where the kernel forwards the packets of established flows. */
+enum lb_graft_hook {
+	LB_GRAFT_HOOK_TC = 0,
+	LB_GRAFT_HOOK_XDP, /* TC still gets the packets that XDP leaves to it */
+};
+
 /* Thresholds at which `acceleration: auto` grafts a flow, and limits for grafts. */
 struct lb_graft_config {
 	/* A flow is grafted after this many bytes, both directions together. */
@@ -530,6 +536,7 @@ struct lb_graft_config {
 		lease_ms; /* how long a backend's lease on the path `nat` lasts; 0: it needs none */
 	uint32_t max_flows;
 	uint16_t port_min, port_max; /* local ports for connections to backends */
+	enum lb_graft_hook hook;
 };
 
 /* What the rules with `protocol: udp` share. */

@@ -791,6 +791,9 @@ static const struct lb_schema_key graft_keys[] = {
 	{"port_max", PORT(lb_graft_config, port_max), RANGE(1024, 65535), .def = "29999",
 	 .help = "Last local port for these connections. The daemon reserves the range. See "
 		 "docs/tuning.md."},
+	{"hook", WORD(lb_graft_config, hook, hook_words), .def = "tc",
+	 .help = "Where established flows are forwarded. `xdp` uses the network driver where it "
+		 "can."},
 };
 static const struct lb_schema_block graft_block = {KEYS(graft_keys)};
 

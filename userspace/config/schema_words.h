@@ -39,6 +39,12 @@ static const struct lb_schema_word same_host_bypass_words[] = {
 	{0},
 };
 
+static const struct lb_schema_word hook_words[] = {
+	{"tc", LB_GRAFT_HOOK_TC},
+	{"xdp", LB_GRAFT_HOOK_XDP},
+	{0},
+};
+
 static const struct lb_schema_word admission_words[] = {
 	{"auto", LB_ADMISSION_AUTO},
 	{"native", LB_ADMISSION_NATIVE},

@@ -57,6 +57,12 @@ static const char *const live[] = {
 	"sni",
 };
 
+/*
+ * The same for the other keys. `acceleration` is only the default of rules here, and the rules
+ * report their own changes.
+ */
+static const char *const live_at_top[] = {"log", "acceleration", "shutdown_delay_ms", "graft.hook"};
+
 struct walk {
 	lb_difference_fn tell;
 	void *arg;
@@ -462,6 +468,20 @@ static void difference_walk_rules(struct walk *w, const struct lb_config *was,
 	}
 }
 
+/* A key outside of the rules. One that is not live still has the value of <first>. */
+static void difference_walk_top_key(struct walk *w, const struct lb_schema_key *key,
+				    const char *prefix, const void *first, const void *was,
+				    const void *is)
+{
+	char path[PATH_BYTES];
+	bool may;
+
+	snprintf(path, sizeof(path), "%s%s%s", prefix, *prefix ? "." : "", key->name);
+	may = difference_is_one_of(path, live_at_top, LB_ARRAY_SIZE(live_at_top));
+	w->kind = may ? LB_DIFFERENCE_CHANGED : LB_DIFFERENCE_RESTART;
+	difference_walk_key(w, key, prefix, may ? was : first, is);
+}
+
 int lb_difference_find(const struct lb_config *first, const struct lb_config *was,
 		       const struct lb_config *is, lb_difference_fn tell, void *arg)
 {
@@ -469,17 +489,13 @@ int lb_difference_find(const struct lb_config *first, const struct lb_config *wa
 
 	for (size_t i = 0; i < lb_schema_root.count; i++) {
 		const struct lb_schema_key *key = &lb_schema_root.keys[i];
-		/*
-		 * The top level's `acceleration` is only the default of rules, and the rules report
-		 * their own changes.
-		 */
-		bool may = !strcmp(key->name, "log") || !strcmp(key->name, "acceleration") ||
-			   !strcmp(key->name, "shutdown_delay_ms");
 
-		if (!strcmp(key->name, "rules"))
-			continue;
-		w.kind = may ? LB_DIFFERENCE_CHANGED : LB_DIFFERENCE_RESTART;
-		difference_walk_key(&w, key, "", may ? was : first, is);
+		if (!strcmp(key->name, "graft"))
+			for (size_t k = 0; k < key->block->count; k++)
+				difference_walk_top_key(&w, &key->block->keys[k], key->name,
+							&first->graft, &was->graft, &is->graft);
+		else if (strcmp(key->name, "rules") != 0)
+			difference_walk_top_key(&w, key, "", first, was, is);
 	}
 	difference_walk_rules(&w, was, is);
 	return w.err;

@@ -145,6 +145,14 @@ static void the_rest_is_named_and_left_as_it_is(void **state)
 		    "workers: 2 -> 3 (needs `lbctl upgrade` or a restart; 2 stays in force)\n");
 }
 
+static void the_hook_changes_while_the_rest_of_its_block_stays(void **state)
+{
+	assert_told("graft: {max_flows: 8}\nrules: [" RULE "}]",
+		    "graft: {max_flows: 9, hook: xdp}\nrules: [" RULE "}]",
+		    "graft.max_flows: 8 -> 9 (needs `lbctl upgrade` or a restart; 8 stays in "
+		    "force)\ngraft.hook: tc -> xdp\n");
+}
+
 /*
  * Settings that need a restart are compared with those at the start, however many files were loaded
  * in between.
@@ -174,6 +182,7 @@ int main(void)
 		cmocka_unit_test(features_begin_and_end_in_between),
 		cmocka_unit_test(another_protocol_makes_another_rule),
 		cmocka_unit_test(the_rest_is_named_and_left_as_it_is),
+		cmocka_unit_test(the_hook_changes_while_the_rest_of_its_block_stays),
 		cmocka_unit_test(it_is_compared_with_the_start),
 	};
 
