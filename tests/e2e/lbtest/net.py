@@ -50,25 +50,40 @@ class Net:
         self.names = {side: f"{PREFIX}{os.getpid()}{tag}{side[0]}"
                       for side in (CLIENT, LB, BACKEND)}
         try:
-            for side in self.names:
-                run("ip", "netns", "add", self.names[side])
-                self.ip(side, "link set lo up")
-                run(*self.inside(side), "sysctl", "-qw", *_SYSCTLS)
-            self._join(CLIENT, 0)
-            self._join(BACKEND, 1)
+            for side in (CLIENT, LB, BACKEND):
+                self.add_host(side)
+            self._lay_out()
         except BaseException:
             self.close()
             raise
 
+    def add_host(self, side):
+        """Adds a namespace. No two sides may begin with the same letter."""
+        name = self.names.setdefault(side, self.names[LB][:-1] + side[0])
+        run("ip", "netns", "add", name)
+        self.ip(side, "link set lo up")
+        run(*self.inside(side), "sysctl", "-qw", *_SYSCTLS)
+
+    def _lay_out(self):
+        self._join(CLIENT, 0)
+        self._join(BACKEND, 1)
+
+    def wire(self, side, device, other, other_device):
+        """Joins two namespaces. The new interfaces are down."""
+        run("ip", "link", "add", device, "netns", self.names[side], "type", "veth",
+            "peer", "name", other_device, "netns", self.names[other])
+
+    def address(self, side, device, number, host):
+        """Gives an interface the addresses of <host> in network <number>, and sets it up."""
+        v6 = f"fd81:{number}::" if number else "fd81::"
+        self.ip(side, f"addr add 10.81.{number}.{host}/24 dev {device}")
+        self.ip(side, f"addr add {v6}{host}/64 dev {device} nodad")
+        self.ip(side, f"link set {device} up")
+
     def _join(self, side, number):
-        own, other = self.names[LB], self.names[side]
-        run("ip", "link", "add", f"lb{number}", "netns", own, "type", "veth",
-            "peer", "name", "eth0", "netns", other)
-        for name, device, host in ((LB, f"lb{number}", 1), (side, "eth0", 2)):
-            v6 = "fd81::" if number == 0 else "fd81:1::"
-            self.ip(name, f"addr add 10.81.{number}.{host}/24 dev {device}")
-            self.ip(name, f"addr add {v6}{host}/64 dev {device} nodad")
-            self.ip(name, f"link set {device} up")
+        self.wire(LB, f"lb{number}", side, "eth0")
+        self.address(LB, f"lb{number}", number, 1)
+        self.address(side, "eth0", number, 2)
         self.ip(side, f"route add default via 10.81.{number}.1")
 
     def ip(self, side, text):
