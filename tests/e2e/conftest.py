@@ -13,7 +13,7 @@ from collections import Counter
 import pytest
 
 from lbtest import lane as lanes
-from lbtest import machine, net as nets, udp as udps
+from lbtest import machine, net as nets, udp as udps, xdp as xdps
 from lbtest.certs import Authority
 from lbtest.daemon import LOSSY, NO_LEASE, PROGRAM, Daemon, rule
 from lbtest.grafting import Grafting, bad_checksums
@@ -183,6 +183,24 @@ def grafting(daemon, net, folder):
     for g in made:
         if g.daemon.process.alive():
             g.daemon.stop()
+
+
+@pytest.fixture
+def xdp(ready_to_test, folder):
+    """
+    xdp(..) is a Site of lbtest/xdp.py, with a network of its own. All checksums must hold, and a
+    daemon that still runs must end well.
+    """
+    made = []
+
+    def make(*args, **options):
+        made.append(xdps.Site(folder, *args, **options))
+        stack.callback(made[-1].close)
+        return made[-1]
+    with contextlib.ExitStack() as stack:
+        yield make
+        for site in made:
+            site.finish()
 
 
 @pytest.fixture(params=udps.PATHS)
