@@ -19,7 +19,7 @@
 
 #include "graft/fragments.h"
 #include "graft/icmp.h"
-#include "graft/key.h"
+#include "graft/index.h"
 #include "graft/read.h"
 #include "graft/send.h"
 #include "graft/split.h"
@@ -88,7 +88,7 @@ int tc_graft(struct __sk_buff *skb)
 			bpf_tail_call(skb, &lb_graft_udp, LB_UDP_PROGRAM_DATAGRAM);
 		return TC_ACT_UNSPEC;
 	}
-	g = graft_find_entry(&p);
+	g = graft_find_quickly(&p);
 	if (!g) {
 		if (p.f.th.syn)
 			bpf_tail_call(skb, &lb_nat_programs, LB_NAT_OPEN);

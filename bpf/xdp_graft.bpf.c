@@ -9,8 +9,8 @@
  *    those that follow it, so a FIN stays here too.
  */
 #define HOOK_XDP
+#include "graft/index.h"
 #include "graft/ip.h"
-#include "graft/key.h"
 #include "graft/tcp.h"
 #include "nat/tcp_header_cookie.h"
 #include "xdp/segment.h"
@@ -86,7 +86,7 @@ static __always_inline int xdp_forward(struct xdp_md *ctx, struct ethhdr *eth, v
 	if (!xdp_read_segment((__u32 *)(eth + 1), end, ipv6, p) || p->f.th.syn || p->f.th.rst ||
 	    !xdp_arrive(ctx, eth, &w))
 		return XDP_PASS;
-	g = graft_find_entry(p);
+	g = graft_find_quickly(p);
 	if (!g)
 		return XDP_PASS;
 	leg = &g->leg[p->leg & 1];

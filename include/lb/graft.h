@@ -73,6 +73,19 @@ struct lb_graft_v6 {
 	lb_port sport, dport;
 };
 
+#define LB_GRAFT_SLOTS 4u
+
+/* An element of lb_graft_index: see bpf/graft/index.h. */
+struct lb_graft_bucket {
+	__u32 slot[LB_GRAFT_SLOTS];
+};
+
+/* A power of two. The keys of a full table take at most half of the slots. */
+static inline __u32 lb_graft_index_buckets(__u32 entries)
+{
+	return entries > 1 ? 2u << (31 - __builtin_clz(entries - 1)) : 1;
+}
+
 /* The bits of lb_graft_leg.fixed. The daemon sets them before the entry leaves LB_GRAFT_PASS. */
 enum {
 	LB_GRAFT_IPV6 = 1 << 0,       /* both legs; IPv4 otherwise */
@@ -129,6 +142,8 @@ enum {
 	LB_GRAFT_HEADER_PENDING = 1 << 13,
 	/* Leg 1: a flow with that header has forwarded a reset, whether believed or not. */
 	LB_GRAFT_HEADER_RESET = 1 << 14,
+	/* Leg 1: the daemon has deleted a key, so lb_graft_index must not lead here. */
+	LB_GRAFT_UNHOOKED = 1 << 15,
 	/* Leg 1: our end of this connection has the client's address (`source: client`). */
 	LB_GRAFT_TRANSPARENT = 1 << 16,
 	/* Leg 0: the daemon holds the client's entry in conntrack, and deletes it as soon as the

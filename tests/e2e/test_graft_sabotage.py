@@ -258,8 +258,21 @@ def dump(d, name):
     return json.loads(run("bpftool", "-j", "map", "dump", "pinned", d.pin_dir / name).stdout)
 
 
+def change_entry(d, change):
+    """Lets <change> edit the bytes of the only flow in lb_grafts."""
+    entry = [e for e in dump(d, "lb_grafts") if e["formatted"]["value"]["stage"]][0]
+    value = bytearray(int(byte, 16) for byte in entry["value"])
+    change(value)
+    run("bpftool", "map", "update", "pinned", d.pin_dir / "lb_grafts", "key", "hex",
+        *(byte[2:] for byte in entry["key"]), "value", "hex", *value.hex(" ").split())
+
+
 def a_key_is_deleted_from_the_flow_table(lab):
+    def hide_from_the_index(value):
+        value[253] |= 0x80  # leg[1].flags: LB_GRAFT_UNHOOKED
+
     flow = lab.start().graft()
+    change_entry(lab.daemon, hide_from_the_index)
     key = dump(lab.daemon, "lb_graft_v4")[0]["key"]
     run("bpftool", "map", "delete", "pinned", lab.daemon.pin_dir / "lb_graft_v4", "key", "hex",
         *(byte[2:] for byte in key))
@@ -269,12 +282,11 @@ def a_key_is_deleted_from_the_flow_table(lab):
 
 def the_flow_table_names_a_wrong_interface(lab):
     """The host may route the packets on to the backend. If not, the flow is ended."""
+    def send_to_lo(value):
+        value[44:48] = b"\1\0\0\0"  # leg[0].ifindex
+
     flow = lab.start().graft()
-    entry = [e for e in dump(lab.daemon, "lb_grafts") if e["formatted"]["value"]["stage"]][0]
-    value = [byte[2:] for byte in entry["value"]]
-    value[44:48] = ["01", "00", "00", "00"]  # leg[0].ifindex: lo
-    run("bpftool", "map", "update", "pinned", lab.daemon.pin_dir / "lb_grafts", "key", "hex",
-        *(byte[2:] for byte in entry["key"]), "value", "hex", *value)
+    change_entry(lab.daemon, send_to_lo)
     flow.client.sendall(b"x" * 1000)
     yield
     flow.server.settimeout(IN_TIME * PATIENCE)

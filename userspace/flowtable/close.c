@@ -125,10 +125,14 @@ static bool close_has_taken(const struct lb_graft_end ends[2])
 static int close_take_up(struct lb_grafts *grafts, uint32_t entry,
 			 const struct lb_graft_end ends[2])
 {
+	struct lb_graft *g = lb_graft_table_entry(grafts->table, entry);
 	int err = 0;
 
 	for (unsigned int i = 0; i < 2 && !err; i++)
 		err = lb_graft_table_add(grafts->table, &ends[i].tuple, entry * 2 + i);
+	if (!err)
+		__atomic_fetch_and(&g->leg[LB_LEG_BACKEND].flags, ~LB_GRAFT_UNHOOKED,
+				   __ATOMIC_SEQ_CST);
 	return err;
 }
 

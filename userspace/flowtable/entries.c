@@ -392,8 +392,9 @@ bool lb_graft_first_byte(const struct lb_graft *g, uint64_t *us)
 
 void lb_graft_unhook(struct lb_grafts *grafts, uint32_t entry)
 {
-	const struct lb_graft *g = lb_graft_table_entry(grafts->table, entry);
+	struct lb_graft *g = lb_graft_table_entry(grafts->table, entry);
 
+	__atomic_fetch_or(&g->leg[LB_LEG_BACKEND].flags, LB_GRAFT_UNHOOKED, __ATOMIC_SEQ_CST);
 	for (unsigned int i = 0; i < 2; i++) {
 		struct lb_tuple tuple;
 

@@ -94,6 +94,10 @@ static int graft_load_set_sizes(const struct lb_graft_load *l, const int *adopte
 		r = lb_chunks_set_size(l->skel->maps.lb_nat_sides, l->skel->maps.lb_nat_side_dir,
 				       chunk, adopted ? adopted[LB_GRAFT_MAP_NAT_SIDES] : -1);
 	l->skel->rodata->graft_chunk_bits = l->chunk_bits;
+	l->skel->rodata->graft_index_mask = lb_graft_index_buckets(l->entries) - 1;
+	if (!r)
+		r = bpf_map__set_max_entries(l->skel->maps.lb_graft_index,
+					     lb_graft_index_buckets(l->entries));
 	for (size_t i = 0; i < LB_ARRAY_SIZE(sizes) && !r; i++)
 		r = bpf_map__set_max_entries(graft_load_map_of(l, sizes[i].map), sizes[i].entries);
 	return r;

@@ -29,6 +29,7 @@ static int program_load(struct lb_xdp_program *p, const struct lb_graft_table *t
 	if (!p->skel)
 		return -errno;
 	p->skel->rodata->graft_chunk_bits = lb_graft_table_chunk_bits(t);
+	p->skel->rodata->graft_index_mask = lb_graft_index_buckets(lb_graft_table_entries(t)) - 1;
 	err = lb_graft_table_share_maps(t, p->skel->obj);
 	if (!err)
 		err = lb_object_load(p->skel->skeleton, detail, size);

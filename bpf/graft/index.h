@@ -1,0 +1,137 @@
+/* SPDX-License-Identifier: GPL-2.0-only OR MIT */
+/*
+ * A short way from a packet to its established flow. A look-up in lb_graft_v4 or lb_graft_v6 reads
+ * a bucket and an element, each in a page of its own, before it knows the entry. With many flows
+ * the CPU waits for both. The index is small enough to stay in its cache.
+ *
+ * The index is only a hint. A slot counts if its entry has the packet's addresses and still has
+ * its keys, so nobody needs to remove or lock a slot. The hash tables fill it as packets come.
+ */
+#ifndef LB_BPF_GRAFT_INDEX_H
+#define LB_BPF_GRAFT_INDEX_H
+
+#include <lb/hash.h>
+
+#include "graft/key.h"
+
+/* The recent entries of established flows, by a hash of their addresses. */
+struct {
+	__uint(type, BPF_MAP_TYPE_ARRAY);
+	__uint(max_entries, 1);
+	__type(key, __u32);
+	__type(value, struct lb_graft_bucket);
+} lb_graft_index SEC(".maps");
+
+/* The daemon sets it before load: the number of buckets, less 1. */
+const volatile __u32 graft_index_mask = 0;
+
+#define INDEX_VALUES (2 * LB_GRAFT_ENTRIES_MAX) /* a slot is a tag plus a value below this */
+
+static __always_inline __u64 graft_index_hash(const struct packet *p)
+{
+	const __u64 *words = (const __u64 *)&p->f.ip6.saddr, odd = 0x9e3779b97f4a7c15ull;
+	__u64 h = *(const __u32 *)&p->f.th.source;
+
+	if (!p->ipv6)
+		return lb_hash_mix(h * odd + *(const __u64 *)&p->f.ip4.saddr);
+	for (int i = 0; i < 4; i++)
+		h = h * odd + words[i];
+	return lb_hash_mix(h);
+}
+
+/* Whether <p> answers the packets that leave like <out>. */
+static __always_inline bool graft_answers(const struct packet *p, const struct lb_graft_leg *out)
+{
+	const __u64 *words = (const __u64 *)&p->f.ip6.saddr;
+	const __u64 *from = (const __u64 *)out->daddr, *to = (const __u64 *)out->saddr;
+
+	if (p->f.th.source != out->dport || p->f.th.dest != out->sport ||
+	    p->ipv6 != !!(out->fixed & LB_GRAFT_IPV6))
+		return false;
+	if (!p->ipv6)
+		return p->f.ip4.saddr == out->daddr[0] && p->f.ip4.daddr == out->saddr[0];
+	return words[0] == from[0] && words[1] == from[1] && words[2] == to[0] && words[3] == to[1];
+}
+
+/*
+ * Whether both keys of <g> are in the hash tables. Sessions may belong to an earlier version of the
+ * daemon, which does not set LB_GRAFT_UNHOOKED.
+ */
+static __always_inline bool graft_is_hooked(const struct lb_graft *g)
+{
+	return g->stage == LB_GRAFT_FULL && g->owner != LB_GRAFT_SESSION &&
+	       !(g->leg[0].flags & LB_GRAFT_GONE) &&
+	       !(g->leg[1].flags & (LB_GRAFT_GONE | LB_GRAFT_UNHOOKED));
+}
+
+static __always_inline struct lb_graft_bucket *graft_index_bucket(__u64 hash)
+{
+	__u32 at = (__u32)hash & graft_index_mask;
+
+	return bpf_map_lookup_elem(&lb_graft_index, &at);
+}
+
+/* Never 0, which is an empty slot. */
+static __always_inline __u32 graft_index_tag(__u64 hash)
+{
+	return ((__u32)(hash >> 32) | INDEX_VALUES) & ~(INDEX_VALUES - 1);
+}
+
+/* Returns the value that the index has for <hash>, or at least INDEX_VALUES. */
+static __always_inline __u32 graft_index_get(__u64 hash)
+{
+	const struct lb_graft_bucket *b = graft_index_bucket(hash);
+	__u32 tag = graft_index_tag(hash), value = 0, found = 0;
+
+	if (!b)
+		return INDEX_VALUES;
+	/* No branch: the CPU could not guess the slot. Two with the tag give a wrong hint. */
+	for (__u32 i = 0; i < LB_GRAFT_SLOTS; i++) {
+		__u32 slot = *(const volatile __u32 *)&b->slot[i] ^ tag;
+		__s64 has = (__s64)slot - INDEX_VALUES;
+
+		asm volatile("" : "+r"(has));
+		has >>= 63;
+		value |= slot & (__u32)has;
+		found |= (__u32)has;
+	}
+	return value | ~found;
+}
+
+/* Notes <value> in place of those with its tag, in an empty slot if there is one. */
+__noinline int graft_index_put(__u64 hash, __u32 value)
+{
+	struct lb_graft_bucket *b = graft_index_bucket(hash);
+	__u32 tag = graft_index_tag(hash), at = bpf_get_prandom_u32();
+
+	if (!b)
+		return 0;
+	for (__u32 i = 0; i < LB_GRAFT_SLOTS; i++) {
+		if ((b->slot[i] ^ tag) < INDEX_VALUES)
+			b->slot[i] = 0;
+		if (!b->slot[i])
+			at = i;
+	}
+	asm volatile("" : "+r"(at));
+	b->slot[at % LB_GRAFT_SLOTS] = tag | value;
+	return 0;
+}
+
+/* Like graft_find_entry(), by the index if it can. */
+static __always_inline struct lb_graft *graft_find_quickly(struct packet *p)
+{
+	__u32 value = graft_index_get(graft_index_hash(p));
+	struct lb_graft *g = value < INDEX_VALUES ? graft_of(value >> 1) : NULL;
+
+	if (g && graft_is_hooked(g) && graft_answers(p, &g->leg[(value & 1) ^ 1])) {
+		p->entry = value >> 1;
+		p->leg = value & 1;
+		return g;
+	}
+	g = graft_find_entry(p);
+	if (g && graft_is_hooked(g))
+		graft_index_put(graft_index_hash(p), p->entry * 2 + p->leg);
+	return g;
+}
+
+#endif
