@@ -25,6 +25,12 @@ struct {
 	__type(value, struct lb_xdp_hop);
 } lb_xdp_hops SEC(".maps");
 
+/* Stale neighbours that packets have left by. The kernel has to check those. */
+struct {
+	__uint(type, BPF_MAP_TYPE_RINGBUF);
+	__uint(max_entries, 1 << 16);
+} lb_xdp_used SEC(".maps");
+
 /* The interfaces that frames are redirected to. */
 struct {
 	__uint(type, BPF_MAP_TYPE_DEVMAP);

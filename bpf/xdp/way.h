@@ -104,7 +104,12 @@ static __always_inline bool xdp_find_hop(struct xdp_way *w, __u32 hop, const lb_
 			lb_ip_map(next.addr, gateway->addr[0]);
 	}
 	w->hop = bpf_map_lookup_elem(&lb_xdp_hops, &next);
-	return w->hop || xdp_leave(LB_XDP_PASS_HOP);
+	if (!w->hop)
+		return xdp_leave(LB_XDP_PASS_HOP);
+	/* While the ring is full, a later packet reports it. */
+	if (!w->hop->used && !bpf_ringbuf_output(&lb_xdp_used, &next, sizeof(next), 0))
+		w->hop->used = 1;
+	return true;
 }
 
 /*
@@ -122,8 +127,6 @@ static __always_inline void xdp_send(const struct xdp_way *w, struct ethhdr *eth
 {
 	xdp_copy_mac(eth->h_dest, w->hop->mac);
 	xdp_copy_mac(eth->h_source, w->out->mac);
-	if (!w->hop->used) /* all CPUs read this line */
-		w->hop->used = 1;
 	xdp_count(&lb_xdp_sent, lb_xdp_pair(w->in->master, w->out->master));
 }
 

@@ -10,6 +10,7 @@
  *
  *	lb_xdp_shared   struct lb_xdp_shared, one; mapped into the daemon
  *	lb_xdp_hops     struct lb_xdp_neighbour -> struct lb_xdp_hop
+ *	lb_xdp_used     ring of struct lb_xdp_neighbour: stale ones that packets have left by
  *	lb_xdp_ports    the number of a card -> its ifindex, for the redirect
  *	lb_xdp_sent     per CPU: packets forwarded, by lb_xdp_pair()
  *	lb_xdp_passed   per CPU: packets of flows that were left to TC, by xdp_passes.def
@@ -84,9 +85,9 @@ struct lb_xdp_neighbour {
 
 struct lb_xdp_hop {
 	lb_mac mac;
-	/* 1: a packet has left by it. The stack has not seen that, so the daemon keeps it resolved. */
+	/* 0: the next packet sets it, and reports the neighbour in lb_xdp_used. */
 	__u8 used;
-	__u8 pad;
+	__u8 round; /* the daemon's */
 };
 
 enum lb_xdp_pass {

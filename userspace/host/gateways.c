@@ -64,19 +64,24 @@ uint32_t lb_gateways_follow(struct lb_gateways *g, const struct lb_graft_gateway
 	return i;
 }
 
+/* Judges as fib_good_nh() does: a neighbour is good unless the kernel has asked for it in vain. */
 void lb_gateways_note(struct lb_gateways *g, const struct lb_change *c, struct lb_changes *ret)
 {
-	enum state heard = c->failed ? FAILED : GOOD;
+	enum state heard = c->neighbour.state == LB_NEIGHBOUR_FAILED ? FAILED : GOOD;
 	enum state state = c->lost || c->removed ? UNHEARD : heard;
+	struct lb_graft_gateway neighbour = {.family = c->neighbour.family};
 
 	if (c->lost)
 		lb_changes_add(ret, c->subject, &c->scope);
+	else if (!c->removed && c->neighbour.state == LB_NEIGHBOUR_UNRESOLVED)
+		return;
+	memcpy(neighbour.addr, c->neighbour.addr, sizeof(neighbour.addr));
 	pthread_mutex_lock(&g->lock);
 	for (uint32_t i = 1; i < LB_GRAFT_HOP_PEER && g->shared[i].family; i++) {
 		struct lb_gateway_state *s = &g->states[i];
 
 		if (s->state == UNUSED || s->state == state ||
-		    (!c->lost && !gateways_is_same(&g->shared[i], &c->neighbour)))
+		    (!c->lost && !gateways_is_same(&g->shared[i], &neighbour)))
 			continue;
 		s->state = state;
 		/* A deleted neighbour is no change by itself, but its next state is one. */

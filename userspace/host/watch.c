@@ -14,7 +14,6 @@
 #include <unistd.h>
 
 #include <linux/filter.h>
-#include <linux/neighbour.h>
 #include <linux/netfilter/nf_tables.h>
 #include <linux/netfilter/nfnetlink.h>
 #include <linux/xfrm.h>
@@ -61,25 +60,10 @@ static bool watch_parse_route(const struct nlmsghdr *n, struct lb_change *c)
 	return true;
 }
 
-/* Judges as fib_good_nh() does: a neighbour is good unless the kernel has asked for it in vain. */
 static bool watch_parse_neighbour(const struct nlmsghdr *n, struct lb_change *c)
 {
-	const unsigned int good =
-		NUD_PERMANENT | NUD_NOARP | NUD_REACHABLE | NUD_PROBE | NUD_STALE | NUD_DELAY;
-	const struct ndmsg *m = mnl_nlmsg_get_payload(n);
-	const struct nlattr *a;
-
-	if (n->nlmsg_type != RTM_NEWNEIGH && n->nlmsg_type != RTM_DELNEIGH)
-		return false;
-	c->neighbour.family = m->ndm_family;
-	mnl_attr_for_each(a, n, sizeof(*m))
-	{
-		if (mnl_attr_get_type(a) == NDA_DST)
-			(void)lb_netlink_address(a, 0, c->neighbour.addr);
-	}
 	c->removed = n->nlmsg_type == RTM_DELNEIGH;
-	c->failed = m->ndm_state & NUD_FAILED;
-	return c->removed || c->failed || m->ndm_state & good;
+	return lb_neighbour_parse(n, &c->neighbour);
 }
 
 static bool watch_parse_tc(const struct nlmsghdr *n, struct lb_change *c)

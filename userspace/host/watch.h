@@ -8,6 +8,7 @@
 
 #include <lb/graft.h>
 
+#include "host/neighbours.h"
 #include "host/scope.h"
 
 struct mnl_socket;
@@ -32,9 +33,8 @@ struct lb_change {
 	unsigned int subject;
 	bool lost;    /* the kernel has dropped notifications: anything of <subject> may differ */
 	bool removed; /* the interface or the neighbour */
-	bool failed;  /* the neighbour does not answer */
 	uint32_t ifindex; /* the interface that is removed, or whose TC has changed */
-	struct lb_graft_gateway neighbour;
+	struct lb_neighbour neighbour;
 	struct lb_scope scope; /* routes to other peers have not changed */
 };
 

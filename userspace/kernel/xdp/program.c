@@ -108,18 +108,6 @@ int lb_xdp_program_set_hop(const struct lb_xdp_program *p, const struct lb_xdp_n
 	return bpf_map_update_elem(fd, n, &hop, BPF_ANY);
 }
 
-bool lb_xdp_program_hop_was_used(const struct lb_xdp_program *p, const struct lb_xdp_neighbour *n)
-{
-	int fd = bpf_map__fd(p->skel->maps.lb_xdp_hops);
-	struct lb_xdp_hop hop;
-
-	if (bpf_map_lookup_elem(fd, n, &hop) || !hop.used)
-		return false;
-	hop.used = 0;
-	(void)bpf_map_update_elem(fd, n, &hop, BPF_EXIST);
-	return true;
-}
-
 static uint64_t program_sum(const struct bpf_map *counters, uint32_t which)
 {
 	uint64_t sum = 0;
