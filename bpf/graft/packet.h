@@ -18,6 +18,7 @@
 #define IP_MF_OFFSET 0x3fff
 #define IP_HDR_MIN   20u
 #define TCP_HDR_MAX  60u
+#define TS_WORDS     3u   /* of NOP NOP and the timestamps */
 #define OPTION_JUMBO 0xc2 /* IPV6_TLV_JUMBO */
 
 /* The headers of both families end where TCP begins, so that one store writes all of them back. */

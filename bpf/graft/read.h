@@ -89,6 +89,22 @@ static __always_inline int graft_read_packet(struct __sk_buff *skb, struct packe
 	return ret;
 }
 
+/* Nearly all packets have just this option, and it is cheaper to read without a call. */
+static __always_inline bool graft_read_timestamps(struct __sk_buff *skb, struct packet *p,
+						  __u32 options)
+{
+	const __u8 *at = (__u8 *)(long)skb->data + ETH_HLEN + sizeof(struct tcphdr);
+
+	if (options != TS_WORDS * 4 || !p->whole || p->irregular)
+		return false;
+	at += p->ipv6 ? sizeof(struct ipv6hdr) : sizeof(struct iphdr);
+	if (at + TS_WORDS * 4 > (__u8 *)(long)skb->data_end)
+		return false;
+	for (__u32 i = 0; i < TS_WORDS; i++)
+		((__u32 *)p->f.opt)[i] = ((const __u32 *)at)[i];
+	return true;
+}
+
 /* Reads the TCP options and the lengths. False when headers and lengths contradict each other. */
 static __always_inline bool graft_read_tcp(struct __sk_buff *skb, struct packet *p,
 					   const struct lb_graft_leg *leg)
@@ -106,7 +122,7 @@ static __always_inline bool graft_read_tcp(struct __sk_buff *skb, struct packet 
 	if (head < sizeof(struct tcphdr) || p->ip_len + head > total || total > skb->len - ETH_HLEN)
 		return false;
 	options = head - sizeof(struct tcphdr);
-	if (options) {
+	if (options && !graft_read_timestamps(skb, p, options)) {
 		/* The verifier of 6.1 forgets the bounds of a value that was stored on the stack,
 		 * and takes no size that may be 0. So the size gets its bounds just before the
 		 * call. Options are whole words. */
