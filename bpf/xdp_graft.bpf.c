@@ -47,44 +47,37 @@ static __always_inline bool xdp_is_suspect(const struct packet *p, struct lb_gra
 	return g->leg[1].flags & LB_GRAFT_HEADER_ANY && !nat_guard_cookie(p, g);
 }
 
-static __always_inline bool xdp_find_way(struct xdp_way *w, const struct packet *p, bool ipv6,
+static __always_inline bool xdp_find_way(struct xdp_way *w, const struct packet *p,
 					 const struct lb_graft_leg *leg,
 					 const struct lb_graft_leg *other)
 {
-	lb_mapped_ip peer = {leg->daddr[0], leg->daddr[1], leg->daddr[2], leg->daddr[3]};
-
 	if (!xdp_aim(w, leg->ifindex, other->ifindex))
 		return false;
-	if (xdp_sum_is_unfinished(p, ipv6))
+	if (xdp_sum_is_unfinished(p))
 		return xdp_leave(LB_XDP_PASS_CHECKSUM);
-	if (!ipv6)
-		lb_ip_map(peer, leg->daddr[0]);
-	return xdp_find_hop(w, leg->flags >> LB_GRAFT_HOP_SHIFT, peer,
-			    xdp_ip_len(ipv6) + p->tcp_len + p->payload) &&
+	return xdp_find_hop(w, leg->flags >> LB_GRAFT_HOP_SHIFT, p->ipv6, leg->daddr,
+			    p->ip_len + p->tcp_len + p->payload) &&
 	       xdp_admits_segment(w, p, leg, other);
 }
 
-static __always_inline void xdp_rewrite(struct packet *p, bool ipv6, struct lb_graft_leg *leg,
+static __always_inline void xdp_rewrite(struct packet *p, struct lb_graft_leg *leg,
 					struct lb_graft_leg *other)
 {
 	struct graft_ip_change change;
 
 	graft_rewrite_tcp(p, leg, other, false);
-	change = ipv6 ? graft_rewrite_ipv6(&p->f.ip6, leg) : graft_rewrite_ipv4(&p->f.ip4, leg);
+	change = p->ipv6 ? graft_rewrite_ipv6(&p->f.ip6, leg) : graft_rewrite_ipv4(&p->f.ip4, leg);
 	p->f.th.check = checksum_update(p->f.th.check, change.addresses + p->diff);
 }
 
-/* <ipv6> is a constant, so that each family gets code of its own. */
-static __always_inline int xdp_forward(struct xdp_md *ctx, struct ethhdr *eth, void *end, bool ipv6,
-				       struct packet *p)
+static __always_inline int xdp_forward(struct xdp_md *ctx, struct packet *p)
 {
 	struct lb_graft_leg *leg, *other;
 	struct xdp_way w;
 	struct lb_graft *g;
 	int verdict;
 
-	if (!xdp_read_segment((__u32 *)(eth + 1), end, ipv6, p) || p->f.th.syn || p->f.th.rst ||
-	    !xdp_arrive(ctx, eth, &w))
+	if (p->f.th.syn || p->f.th.rst || !xdp_arrive(ctx, &w))
 		return XDP_PASS;
 	g = graft_find_quickly(p);
 	if (!g)
@@ -92,36 +85,22 @@ static __always_inline int xdp_forward(struct xdp_md *ctx, struct ethhdr *eth, v
 	leg = &g->leg[p->leg & 1];
 	other = &g->leg[(p->leg & 1) ^ 1];
 	if (!xdp_is_established(g, leg) || xdp_is_suspect(p, g, leg, other) ||
-	    !xdp_find_way(&w, p, ipv6, leg, other))
+	    !xdp_find_way(&w, p, leg, other))
 		return XDP_PASS;
 	verdict = xdp_verdict(&w);
 	if (verdict == XDP_PASS)
 		return XDP_PASS;
 
+	xdp_send(ctx, &w);
 	p->window = graft_window_of(p, leg);
 	graft_account(p, leg, other, 1, w.now, false);
-	xdp_rewrite(p, ipv6, leg, other);
-	xdp_write_segment((__u32 *)(eth + 1), end, ipv6, p);
-	xdp_send(&w, eth);
+	xdp_rewrite(p, leg, other);
+	if (p->ipv6)
+		xdp_write_segment(ctx, true, p);
+	else
+		xdp_write_segment(ctx, false, p);
 	graft_count(LB_GRAFT_COUNT_FORWARDED);
 	return verdict;
-}
-
-/* The families are functions of their own, so that the verifier checks each once. */
-__noinline int xdp_forward_ipv4(struct xdp_md *ctx)
-{
-	struct ethhdr *eth = (void *)(long)ctx->data;
-	struct packet p = {};
-
-	return xdp_forward(ctx, eth, (void *)(long)ctx->data_end, false, &p);
-}
-
-__noinline int xdp_forward_ipv6(struct xdp_md *ctx)
-{
-	struct ethhdr *eth = (void *)(long)ctx->data;
-	struct packet p = {};
-
-	return xdp_forward(ctx, eth, (void *)(long)ctx->data_end, true, &p);
 }
 
 SEC("xdp")
@@ -130,6 +109,7 @@ int xdp_graft(struct xdp_md *ctx)
 	const struct ethhdr *eth = (void *)(long)ctx->data;
 	const struct iphdr *ip4 = (const void *)(eth + 1);
 	const struct ipv6hdr *ip6 = (const void *)ip4;
+	struct packet p = {};
 	bool ipv6;
 
 	if ((const void *)(ip4 + 1) > (void *)(long)ctx->data_end)
@@ -141,7 +121,9 @@ int xdp_graft(struct xdp_md *ctx)
 		bpf_tail_call(ctx, &lb_xdp_udp, 0);
 		return XDP_PASS;
 	}
-	return ipv6 ? xdp_forward_ipv6(ctx) : xdp_forward_ipv4(ctx);
+	if (ipv6 ? !xdp_read_segment(ctx, true, &p) : !xdp_read_segment(ctx, false, &p))
+		return XDP_PASS;
+	return xdp_forward(ctx, &p);
 }
 
 char _license[] SEC("license") = "Dual MIT/GPL";

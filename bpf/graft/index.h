@@ -29,28 +29,31 @@ const volatile __u32 graft_index_mask = 0;
 
 static __always_inline __u64 graft_index_hash(const struct packet *p)
 {
-	const __u64 *words = (const __u64 *)&p->f.ip6.saddr, odd = 0x9e3779b97f4a7c15ull;
+	const __be32 *from = p->f.ip6.saddr.in6_u.u6_addr32, *to = p->f.ip6.daddr.in6_u.u6_addr32;
+	const __u64 odd = 0x9e3779b97f4a7c15ull;
 	__u64 h = *(const __u32 *)&p->f.th.source;
 
 	if (!p->ipv6)
-		return lb_hash_mix(h * odd + *(const __u64 *)&p->f.ip4.saddr);
+		return lb_hash_mix(h * odd + ((__u64)p->f.ip4.saddr << 32 | p->f.ip4.daddr));
 	for (int i = 0; i < 4; i++)
-		h = h * odd + words[i];
+		h = (h ^ h >> 32) * odd + ((__u64)from[i] << 32 | to[i]);
 	return lb_hash_mix(h);
 }
 
 /* Whether <p> answers the packets that leave like <out>. */
 static __always_inline bool graft_answers(const struct packet *p, const struct lb_graft_leg *out)
 {
-	const __u64 *words = (const __u64 *)&p->f.ip6.saddr;
-	const __u64 *from = (const __u64 *)out->daddr, *to = (const __u64 *)out->saddr;
+	const __be32 *from = p->f.ip6.saddr.in6_u.u6_addr32, *to = p->f.ip6.daddr.in6_u.u6_addr32;
+	__u32 differs = 0;
 
 	if (p->f.th.source != out->dport || p->f.th.dest != out->sport ||
 	    p->ipv6 != !!(out->fixed & LB_GRAFT_IPV6))
 		return false;
 	if (!p->ipv6)
 		return p->f.ip4.saddr == out->daddr[0] && p->f.ip4.daddr == out->saddr[0];
-	return words[0] == from[0] && words[1] == from[1] && words[2] == to[0] && words[3] == to[1];
+	for (int i = 0; i < 4; i++)
+		differs |= (from[i] ^ out->daddr[i]) | (to[i] ^ out->saddr[i]);
+	return !differs;
 }
 
 /*

@@ -5,6 +5,7 @@
 
 #include "graft/options.h"
 #include "graft/packet.h"
+#include "xdp/frame.h"
 
 static __always_inline __u32 xdp_ip_len(bool ipv6)
 {
@@ -34,9 +35,10 @@ static __always_inline __u32 xdp_total_of(const struct packet *p, bool ipv6)
 }
 
 /* Fills in <p>, but for its window, entry and leg. False: the packet is unusual or damaged. */
-static __always_inline bool xdp_read_segment(const __u32 *ip, const void *end, bool ipv6,
-					     struct packet *p)
+static __always_inline bool xdp_read_segment(const struct xdp_md *ctx, bool ipv6, struct packet *p)
 {
+	const __u32 *ip = xdp_frame_of(ctx) + ETH_HLEN;
+	const void *end = xdp_end_of(ctx);
 	const __u32 fixed = (xdp_ip_len(ipv6) + sizeof(struct tcphdr)) / 4;
 	__u32 *to = xdp_words_of(p, ipv6), total, options;
 
@@ -62,9 +64,10 @@ static __always_inline bool xdp_read_segment(const __u32 *ip, const void *end, b
 	return true;
 }
 
-static __always_inline void xdp_write_segment(__u32 *ip, const void *end, bool ipv6,
-					      struct packet *p)
+static __always_inline void xdp_write_segment(const struct xdp_md *ctx, bool ipv6, struct packet *p)
 {
+	__u32 *ip = xdp_frame_of(ctx) + ETH_HLEN;
+	const void *end = xdp_end_of(ctx);
 	const __u32 fixed = (xdp_ip_len(ipv6) + sizeof(struct tcphdr)) / 4;
 	__u32 *from = xdp_words_of(p, ipv6), options = (p->tcp_len - sizeof(struct tcphdr)) / 4;
 
@@ -84,13 +87,13 @@ static __always_inline void xdp_write_segment(__u32 *ip, const void *end, bool i
  * Whether the checksum may be only the sum of the pseudo header. A sender on this machine leaves
  * the rest to its card, and XDP is not told. One finished checksum in 65536 looks the same.
  */
-static __always_inline bool xdp_sum_is_unfinished(const struct packet *p, bool ipv6)
+static __always_inline bool xdp_sum_is_unfinished(const struct packet *p)
 {
 	__u64 sum = (__u64)bpf_htons(IPPROTO_TCP) + bpf_htons((__u16)(p->tcp_len + p->payload));
 
-	if (!ipv6)
+	if (!p->ipv6)
 		sum += (__u64)p->f.ip4.saddr + p->f.ip4.daddr;
-	for (int i = 0; ipv6 && i < 4; i++)
+	for (int i = 0; p->ipv6 && i < 4; i++)
 		sum += (__u64)p->f.ip6.saddr.in6_u.u6_addr32[i] + p->f.ip6.daddr.in6_u.u6_addr32[i];
 	return checksum_fold(sum) == p->f.th.check;
 }

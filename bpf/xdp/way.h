@@ -10,6 +10,7 @@
 
 #include "graft/maps.h"
 #include "graft/packet.h"
+#include "xdp/frame.h"
 #include "xdp/maps.h"
 
 struct xdp_way {
@@ -51,17 +52,18 @@ static __always_inline const struct lb_xdp_card *xdp_card_of(const struct lb_xdp
  * Whether the lease holds, and the frame is for this host. The kernel has not looked at its address
  * yet, and a card in promiscuous mode also delivers frames that are bridged or for other hosts.
  */
-static __always_inline bool xdp_arrive(const struct xdp_md *ctx, const struct ethhdr *eth,
-				       struct xdp_way *w)
+static __always_inline bool xdp_arrive(const struct xdp_md *ctx, struct xdp_way *w)
 {
 	const __u32 zero = 0;
+	const struct ethhdr *eth;
 
 	w->shared = bpf_map_lookup_elem(&lb_xdp_shared, &zero);
 	w->now = bpf_ktime_get_coarse_ns();
 	if (!w->shared || w->now >= w->shared->until_ns)
 		return false;
 	w->in = xdp_card_of(w->shared, ctx->ingress_ifindex);
-	return w->in && xdp_same_mac(eth->h_dest, w->in->mac);
+	eth = xdp_ethernet_of(ctx);
+	return w->in && eth && xdp_same_mac(eth->h_dest, w->in->mac);
 }
 
 static __always_inline bool xdp_has_bit(__u64 cards, const struct lb_xdp_card *card)
@@ -83,13 +85,13 @@ static __always_inline bool xdp_aim(struct xdp_way *w, __u32 ifindex, __u32 back
 }
 
 /*
- * Finds the MAC address for an IP packet of <bytes> to <peer>. <hop> is an index in lb_graft_hops,
- * or LB_GRAFT_HOP_PEER. With 0 only the kernel knows the route.
+ * Finds the MAC address for an IP packet of <bytes> to <peer>, which has one word or four. <hop> is
+ * an index in lb_graft_hops, or LB_GRAFT_HOP_PEER. With 0 only the kernel knows the route.
  */
-static __always_inline bool xdp_find_hop(struct xdp_way *w, __u32 hop, const lb_mapped_ip peer,
-					 __u32 bytes)
+static __always_inline bool xdp_find_hop(struct xdp_way *w, __u32 hop, bool ipv6,
+					 const __be32 *peer, __u32 bytes)
 {
-	struct lb_xdp_neighbour next = {w->out->ifindex, {peer[0], peer[1], peer[2], peer[3]}};
+	struct lb_xdp_neighbour next = {.ifindex = w->out->ifindex};
 
 	if (bytes > w->out->mtu)
 		return xdp_leave(LB_XDP_PASS_SIZE);
@@ -98,11 +100,12 @@ static __always_inline bool xdp_find_hop(struct xdp_way *w, __u32 hop, const lb_
 
 		if (!gateway || (gateway->family != AF_INET && gateway->family != AF_INET6))
 			return xdp_leave(LB_XDP_PASS_HOP);
-		for (int i = 0; i < 4; i++)
-			next.addr[i] = gateway->addr[i];
-		if (gateway->family == AF_INET)
-			lb_ip_map(next.addr, gateway->addr[0]);
+		ipv6 = gateway->family == AF_INET6;
+		peer = gateway->addr;
 	}
+	lb_ip_map(next.addr, peer[0]);
+	for (int i = 0; ipv6 && i < 4; i++)
+		next.addr[i] = peer[i];
 	w->hop = bpf_map_lookup_elem(&lb_xdp_hops, &next);
 	if (!w->hop)
 		return xdp_leave(LB_XDP_PASS_HOP);
@@ -123,8 +126,12 @@ static __always_inline int xdp_verdict(const struct xdp_way *w)
 }
 
 /* Addresses the frame to the next hop, and counts it. */
-static __always_inline void xdp_send(const struct xdp_way *w, struct ethhdr *eth)
+static __always_inline void xdp_send(const struct xdp_md *ctx, const struct xdp_way *w)
 {
+	struct ethhdr *eth = xdp_ethernet_of(ctx);
+
+	if (!eth)
+		return;
 	xdp_copy_mac(eth->h_dest, w->hop->mac);
 	xdp_copy_mac(eth->h_source, w->out->mac);
 	xdp_count(&lb_xdp_sent, lb_xdp_pair(w->in->master, w->out->master));
