@@ -24,6 +24,8 @@
 
 /* <linux/rtnetlink.h> defines RTMGRP_* bits for some of the groups only. */
 #define RTMGRP_IPV6_RULE (1u << (RTNLGRP_IPV6_RULE - 1))
+/* The routes that use a changed next hop are reported only with net.ipv4.nexthop_compat_mode. */
+#define RTMGRP_NEXTHOP (1u << (RTNLGRP_NEXTHOP - 1))
 
 void lb_changes_add(struct lb_changes *to, unsigned int subject, const struct lb_scope *scope)
 {
@@ -82,7 +84,9 @@ static const struct source {
 	bool (*parse)(const struct nlmsghdr *n, struct lb_change *c);
 } sources[LB_CHANGE_SUBJECTS] = {
 	{NETLINK_ROUTE, RTMGRP_LINK | RTMGRP_IPV4_IFADDR | RTMGRP_IPV6_IFADDR, watch_parse_link},
-	{NETLINK_ROUTE, RTMGRP_IPV4_ROUTE | RTMGRP_IPV6_ROUTE | RTMGRP_IPV4_RULE | RTMGRP_IPV6_RULE,
+	{NETLINK_ROUTE,
+	 RTMGRP_IPV4_ROUTE | RTMGRP_IPV6_ROUTE | RTMGRP_IPV4_RULE | RTMGRP_IPV6_RULE |
+		 RTMGRP_NEXTHOP,
 	 watch_parse_route},
 	{NETLINK_ROUTE, 0, watch_parse_neighbour},
 	{NETLINK_XFRM, XFRMGRP_POLICY, NULL},

@@ -16,7 +16,7 @@ struct mnl_socket;
 /* The subjects of changes, as bits of a set. */
 enum {
 	LB_CHANGE_LINKS = 1 << 0,      /* interfaces or addresses */
-	LB_CHANGE_ROUTES = 1 << 1,     /* routes or policy rules */
+	LB_CHANGE_ROUTES = 1 << 1,     /* routes, their next hops, or policy rules */
 	LB_CHANGE_NEIGHBOURS = 1 << 2, /* only after lb_host_watch_neighbours() */
 	LB_CHANGE_IPSEC = 1 << 3,      /* policies */
 	LB_CHANGE_TC = 1 << 4,         /* qdiscs or filters */

@@ -79,11 +79,25 @@ static void of_neighbours_only_the_gateways_of_a_flow_count(void **state)
 		    LB_CHANGE_NEIGHBOURS);
 }
 
+static void a_changed_next_hop_is_a_change_of_routes(void **state)
+{
+	LB_AUTO(close_host) struct lb_host *host = NULL;
+
+	sandbox_required();
+	begin();
+	sandbox_run("echo 0 > /proc/sys/net/ipv4/nexthop_compat_mode;"
+		    "ip nexthop add id 1 via 10.9.0.2 dev wa; ip route add 192.0.2.0/24 nhid 1");
+	host = open_host();
+	assert_true(subjects_of(host, "ip nexthop replace id 1 via 10.9.0.3 dev wa") &
+		    LB_CHANGE_ROUTES);
+}
+
 int main(void)
 {
 	const struct CMUnitTest tests[] = {
 		cmocka_unit_test(subscribers_get_the_sum_of_the_changes),
 		cmocka_unit_test(of_neighbours_only_the_gateways_of_a_flow_count),
+		cmocka_unit_test(a_changed_next_hop_is_a_change_of_routes),
 	};
 
 	return cmocka_run_group_tests(tests, sandbox_try_network, NULL);
