@@ -69,7 +69,7 @@ static __always_inline bool graft_find_hop(const struct lb_graft_leg *leg,
 	__u32 hop = leg->flags >> LB_GRAFT_HOP_SHIFT;
 	const struct lb_graft_gateway *gateway;
 
-	if (!hop)
+	if (!hop || lb_graft_hop_is_hint(hop))
 		return false;
 	if (hop == LB_GRAFT_HOP_PEER) {
 		ret->nh_family = leg->fixed & LB_GRAFT_IPV6 ? AF_INET6 : AF_INET;

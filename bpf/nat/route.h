@@ -125,7 +125,7 @@ __noinline int nat_ask_route(struct __sk_buff *skb, struct nat_scratch *r)
 		differs |= fib.ipv6_dst[i] ^ client[i];
 	}
 	if (differs)
-		bpf_loop(LB_GRAFT_HOP_PEER - 1, nat_step_hop, &s, 0);
+		bpf_loop(LB_GRAFT_HOP_HINTS - 1, nat_step_hop, &s, 0);
 	r->route.hop = differs ? s.found : LB_GRAFT_HOP_PEER;
 	return r->route.hop ? nat_iface_state(iface, r->p.ipv6) : LB_NAT_ROUTE_CLOSED;
 }

@@ -73,7 +73,7 @@ __noinline int udp_send(struct __sk_buff *skb, struct udp_packet *p, const struc
 			const struct lb_nat_route *way, __u32 hop_limit)
 {
 	struct bpf_redir_neigh next = {};
-	const struct lb_graft_gateway *gateway;
+	const struct lb_graft_gateway *gateway = NULL;
 
 	if (!p || !to || !way)
 		return TC_ACT_SHOT;
@@ -87,7 +87,8 @@ __noinline int udp_send(struct __sk_buff *skb, struct udp_packet *p, const struc
 			next.ipv4_nh = to->peer[3];
 		return bpf_redirect_neigh(way->ifindex, &next, sizeof(next), 0);
 	}
-	gateway = way->hop ? udp_element_of(&lb_graft_hops, way->hop) : NULL;
+	if (way->hop && !lb_graft_hop_is_hint(way->hop))
+		gateway = udp_element_of(&lb_graft_hops, way->hop);
 	if (!gateway)
 		return bpf_redirect_neigh(way->ifindex, NULL, 0, 0);
 	next.nh_family = gateway->family;

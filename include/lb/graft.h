@@ -179,6 +179,18 @@ enum {
  * let the kernel look.
  */
 #define LB_GRAFT_HOP_PEER (LB_GRAFT_HOPS_MAX - 1)
+/*
+ * The indexes from here up to that one are hints for XDP, which cannot look up routes. They name a
+ * gateway that the kernel finds by itself. At TC it does, and so follows a new route at once, also
+ * without a daemon.
+ */
+#define LB_GRAFT_HOP_HINTS (LB_GRAFT_HOPS_MAX / 2)
+
+static inline bool lb_graft_hop_is_hint(__u32 hop)
+{
+	return hop >= LB_GRAFT_HOP_HINTS && hop != LB_GRAFT_HOP_PEER;
+}
+
 /* The family of an entry while it is being written. Its writer got it by a compare-and-swap. */
 #define LB_GRAFT_HOP_CLAIMED (~0u)
 

@@ -264,15 +264,17 @@ static void routes_are_the_kernels_own(void **state)
 	    "ip -6 route del blackhole 2001:db8:66::/48");
 }
 
-/* Asserts the gateway that the program is told for <tuple>. NULL: the kernel finds it. */
-static void expect_gateway(struct lb_graft_table *t, struct lb_tuple tuple, const char *want)
+/* Asserts the gateway that the program is told for <tuple>. With <hint> the kernel finds it. */
+static void expect_gateway(struct lb_graft_table *t, struct lb_tuple tuple, const char *want,
+			   bool hint)
 {
 	struct lb_graft_gateway gateway = {.family = tuple.ipv6 ? AF_INET6 : AF_INET};
 	struct lb_route route;
 
 	assert_int_equal(lb_graft_table_route(t, &tuple, &route), 0);
-	assert_true(!want || inet_pton((int)gateway.family, want, gateway.addr) == 1);
-	assert_int_equal(route.hop, want ? lb_gateways_enter(&t->host->gateways, &gateway) : 0);
+	assert_int_equal(inet_pton((int)gateway.family, want, gateway.addr), 1);
+	assert_memory_equal(&t->host->gateways.shared[route.hop], &gateway, sizeof(gateway));
+	assert_int_equal(lb_graft_hop_is_hint(route.hop), hint);
 }
 
 /*
@@ -292,10 +294,10 @@ static void a_route_that_only_a_policy_rule_finds_names_its_gateway(void **state
 	    "ip -6 rule add ipproto tcp sport 443 lookup 99");
 	t = open_or_fail();
 	assert_int_equal(lb_graft_table_attach(t, NULL, 0), 0);
-	expect_gateway(t, tuple4("10.71.0.2", "10.9.0.1", 1, 80), NULL);
-	expect_gateway(t, tuple4("10.71.0.2", "10.9.0.1", 1, 443), "10.9.0.8");
-	expect_gateway(t, tuple6("2001:db8:71::2", "2001:db8::1", 1, 80), NULL);
-	expect_gateway(t, tuple6("2001:db8:71::2", "2001:db8::1", 1, 443), "2001:db8::8");
+	expect_gateway(t, tuple4("10.71.0.2", "10.9.0.1", 1, 80), "10.9.0.9", true);
+	expect_gateway(t, tuple4("10.71.0.2", "10.9.0.1", 1, 443), "10.9.0.8", false);
+	expect_gateway(t, tuple6("2001:db8:71::2", "2001:db8::1", 1, 80), "2001:db8::9", true);
+	expect_gateway(t, tuple6("2001:db8:71::2", "2001:db8::1", 1, 443), "2001:db8::8", false);
 	/* A route from the same table may have several gateways. */
 	run("ip route add 10.72.0.0/16 nexthop via 10.9.0.8 nexthop via 10.9.0.9");
 	for (uint16_t port = 1; port < 32; port++)

@@ -168,7 +168,7 @@ static void a_packet_leaves_for_the_gateway_that_its_leg_names(void **state)
 	const struct lb_graft_gateway gateway = {AF_INET, {htonl(0x0a010007)}};
 	struct segment s = segment_of(false, 0, 1000), want;
 	struct frame_bytes f = build(&s);
-	const __u32 entry = 5;
+	const __u32 entry = 5, hint = LB_GRAFT_HOP_HINTS;
 
 	sandbox_required();
 	assert_int_equal(
@@ -180,6 +180,10 @@ static void a_packet_leaves_for_the_gateway_that_its_leg_names(void **state)
 	/* The leg names an entry of lb_graft_hops that was never written. */
 	pair_on_tap(LB_GRAFT_FULL)->leg[0].flags = (entry + 1) << LB_GRAFT_HOP_SHIFT;
 	assert_leaves("no gateway", &f, &want);
+	assert_int_equal(
+		bpf_map_update_elem(bpf_map__fd(skel->maps.lb_graft_hops), &hint, &gateway, 0), 0);
+	pair_on_tap(LB_GRAFT_FULL)->leg[0].flags = hint << LB_GRAFT_HOP_SHIFT;
+	assert_leaves("only a hint", &f, &want);
 }
 
 static void a_priority_tag_is_not_for_the_way_out(void **state)

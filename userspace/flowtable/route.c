@@ -1,5 +1,5 @@
 /* SPDX-License-Identifier: MIT */
-/* See route.h. This file must never change a leg for which it has found no route. */
+/* See route.h. This file must never move a leg for which it has found no route. */
 #include "flowtable/route.h"
 
 #include <errno.h>
@@ -21,6 +21,11 @@ enum lb_why lb_graft_find_route(struct lb_graft_table *table, const struct lb_tu
 	}
 }
 
+static uint32_t reroute_hop_of(const struct lb_graft_leg *leg)
+{
+	return __atomic_load_n(&leg->flags, __ATOMIC_RELAXED) >> LB_GRAFT_HOP_SHIFT;
+}
+
 /*
  * Sets the route for packets that arrive on <from>. The gateway is cleared first and set last. So a
  * packet in between finds its gateway by itself, and none goes to a gateway of one interface over
@@ -28,9 +33,7 @@ enum lb_why lb_graft_find_route(struct lb_graft_table *table, const struct lb_tu
  */
 static void reroute_set(struct lb_graft_leg *from, const struct lb_route *route)
 {
-	uint32_t hop = __atomic_load_n(&from->flags, __ATOMIC_RELAXED) >> LB_GRAFT_HOP_SHIFT;
-
-	if (from->ifindex == route->ifindex && hop == route->hop)
+	if (from->ifindex == route->ifindex && reroute_hop_of(from) == route->hop)
 		return;
 	__atomic_fetch_and(&from->flags, ~LB_GRAFT_HOP_MASK, __ATOMIC_SEQ_CST);
 	__atomic_store_n(&from->ifindex, route->ifindex, __ATOMIC_SEQ_CST);
@@ -48,8 +51,12 @@ enum lb_why lb_graft_renew_route(struct lb_graft_table *table, struct lb_graft *
 		return LB_WHY_NONE;
 	lb_graft_tuple(g, leg ^ 1, &tuple);
 	why = lb_graft_find_route(table, &tuple, &route);
-	if (why != LB_WHY_NONE)
+	if (why != LB_WHY_NONE) {
+		/* XDP would go on sending where the kernel now refuses, as for a blackhole. */
+		if (lb_graft_hop_is_hint(reroute_hop_of(from)))
+			reroute_set(from, &(struct lb_route){.ifindex = from->ifindex});
 		return why;
+	}
 	/* The peer would never be told that its packets are too big for this interface. */
 	if (route.mtu < from->mtu)
 		return LB_WHY_MSS;

@@ -9,7 +9,13 @@
  */
 #include "host/gateways.h"
 
+#include <arpa/inet.h>
 #include <string.h>
+
+#include "base/cleanup.h"
+
+/* Each flow and each route asks for a hint, so the search is short. */
+#define HINT_TRIES 64u
 
 enum state {
 	UNUSED,  /* no route of our grafts has it */
@@ -36,12 +42,32 @@ static bool gateways_claim(struct lb_graft_gateway *entry, const struct lb_graft
 	return true;
 }
 
+static bool gateways_take(struct lb_graft_gateway *entry, const struct lb_graft_gateway *gateway)
+{
+	return gateways_is_same(entry, gateway) || gateways_claim(entry, gateway);
+}
+
 uint32_t lb_gateways_enter(struct lb_gateways *g, const struct lb_graft_gateway *gateway)
 {
-	for (uint32_t i = 1; i < LB_GRAFT_HOP_PEER; i++)
-		if (gateways_is_same(&g->shared[i], gateway) ||
-		    gateways_claim(&g->shared[i], gateway))
+	for (uint32_t i = 1; i < LB_GRAFT_HOP_HINTS; i++)
+		if (gateways_take(&g->shared[i], gateway))
 			return i;
+	return 0;
+}
+
+uint32_t lb_gateways_hint(struct lb_gateways *g, const struct lb_graft_gateway *gateway)
+{
+	const uint32_t count = LB_GRAFT_HOP_PEER - LB_GRAFT_HOP_HINTS;
+	uint32_t first = 0;
+
+	for (size_t i = 0; i < LB_ARRAY_SIZE(gateway->addr); i++)
+		first = (first + ntohl(gateway->addr[i]) % count) * 61 % count;
+	for (uint32_t n = 0; n < HINT_TRIES; n++) {
+		uint32_t i = LB_GRAFT_HOP_HINTS + (first + n) % count;
+
+		if (gateways_take(&g->shared[i], gateway))
+			return i;
+	}
 	return 0;
 }
 
@@ -77,7 +103,7 @@ void lb_gateways_note(struct lb_gateways *g, const struct lb_change *c, struct l
 		return;
 	memcpy(neighbour.addr, c->neighbour.addr, sizeof(neighbour.addr));
 	pthread_mutex_lock(&g->lock);
-	for (uint32_t i = 1; i < LB_GRAFT_HOP_PEER && g->shared[i].family; i++) {
+	for (uint32_t i = 1; i < LB_GRAFT_HOP_HINTS && g->shared[i].family; i++) {
 		struct lb_gateway_state *s = &g->states[i];
 
 		if (s->state == UNUSED || s->state == state ||

@@ -20,7 +20,7 @@ struct lb_gateways {
 	struct lb_gateway_state {
 		uint8_t state;
 		struct lb_scope routes; /* prefix around all routes that have it as a gateway */
-	} states[LB_GRAFT_HOPS_MAX];    /* by entry of <shared> */
+	} states[LB_GRAFT_HOP_HINTS];   /* by entry of <shared> */
 };
 
 /*
@@ -28,6 +28,8 @@ struct lb_gateways {
  * table is full. Any thread.
  */
 uint32_t lb_gateways_enter(struct lb_gateways *g, const struct lb_graft_gateway *gateway);
+/* Like lb_gateways_enter(), for a gateway that the kernel finds by itself: LB_GRAFT_HOP_HINTS. */
+uint32_t lb_gateways_hint(struct lb_gateways *g, const struct lb_graft_gateway *gateway);
 /* Like lb_gateways_enter(), and from now on a change of <gateway> is one for the peers <to>. */
 uint32_t lb_gateways_follow(struct lb_gateways *g, const struct lb_graft_gateway *gateway,
 			    const struct lb_scope *to);

@@ -134,8 +134,10 @@ static unsigned int route_find_hop(struct lb_host *h, const struct lb_tuple *tup
 		return *hop ? 0 : LB_OBSTACLE_POLICY_RULE;
 	}
 	if (programs.hops_count == 1 &&
-	    !memcmp(&chosen->gateway, &programs.hops[0].gateway, sizeof(chosen->gateway)))
+	    !memcmp(&chosen->gateway, &programs.hops[0].gateway, sizeof(chosen->gateway))) {
+		*hop = lb_gateways_hint(&h->gateways, &chosen->gateway);
 		return 0;
+	}
 	/* The kernel may choose the other gateways when this one has failed. */
 	for (size_t i = 0; i < programs.hops_count; i++)
 		if (programs.hops[i].gateway.family)

@@ -259,7 +259,7 @@ static bool routes_on_route(void *arg, const struct lb_route_message *m)
 		r.value = routes_over(&h->routes, &r, unicast ? m->hops[0].ifindex : 0);
 	if (r.metrics.wants_ecn && h->routes.tcp.handshake.ecn == LB_NAT_ECN_REFUSED)
 		r.metrics.needs_socket = true;
-	if (r.value.closed || !h->rules[ipv6].by_socket)
+	if (r.value.closed)
 		r.gateway = (struct lb_graft_gateway){};
 	routes_add(h, &r);
 	return !h->err;
@@ -319,6 +319,7 @@ struct outcomes {
 	const struct entry *first;
 	struct lb_route_metrics metrics; /* the strictest of all routes */
 	bool differ;                     /* there is another route than that of <first> */
+	bool other_gateway;              /* there is one with another gateway */
 	bool unknown;                    /* a BPF program cannot find out which one counts */
 	bool by_listener;                /* a rule took part that matches some listeners only */
 };
@@ -329,8 +330,9 @@ static void routes_note(struct outcomes *o, const struct entry *route)
 {
 	if (!o->first)
 		o->first = route;
-	o->differ |= memcmp(&o->first->value, &route->value, sizeof(route->value)) != 0 ||
-		     memcmp(&o->first->gateway, &route->gateway, sizeof(route->gateway)) != 0;
+	o->differ |= memcmp(&o->first->value, &route->value, sizeof(route->value)) != 0;
+	o->other_gateway |=
+		memcmp(&o->first->gateway, &route->gateway, sizeof(route->gateway)) != 0;
 	routes_merge_metrics(&o->metrics, &route->metrics);
 }
 
@@ -436,6 +438,9 @@ static bool routes_decide(struct host *h, struct lb_prefix_route *w)
 	if (obstacles)
 		return false;
 	routes_follow_rules(h, &w->prefix, one, &o);
+	/* Only rules on sockets keep the kernel from finding the gateway by itself. */
+	w->hint = !h->rules[routes_is_ipv6(&w->prefix)].by_socket;
+	o.differ |= o.other_gateway && !w->hint;
 	local = !o.differ && !o.first->value.closed && !o.first->value.ifindex;
 	obstacles = lb_obstacles_of_metrics(&o.metrics) | (guarded ? LB_OBSTACLE_IPSEC : 0);
 	w->value.closed = lb_obstacles_verdict(obstacles, local).closed;
@@ -444,7 +449,8 @@ static bool routes_decide(struct host *h, struct lb_prefix_route *w)
 							     : o.by_listener;
 	if (!o.differ && o.first->value.closed != LB_NAT_ROUTE_ASK) {
 		w->value = o.first->value;
-		w->gateway = o.first->gateway;
+		if (!o.other_gateway)
+			w->gateway = o.first->gateway;
 		return false;
 	}
 	w->value = (struct lb_nat_route){.closed = LB_NAT_ROUTE_ASK, .mtu = o.metrics.mtu};
@@ -551,8 +557,9 @@ static void routes_complete(struct lb_host *host, struct lb_routes *to)
 	for (struct lb_prefix_route *w = to->all; w < to->all + to->count; w++) {
 		if (!w->gateway.family)
 			continue;
-		w->value.hop = lb_gateways_enter(&host->gateways, &w->gateway);
-		if (!w->value.hop)
+		w->value.hop = w->hint ? lb_gateways_hint(&host->gateways, &w->gateway)
+				       : lb_gateways_enter(&host->gateways, &w->gateway);
+		if (!w->value.hop && !w->hint)
 			w->value.closed = routes_closed_by(LB_OBSTACLE_POLICY_RULE).closed;
 	}
 	for (struct lb_routes_iface *i = to->ifaces; i < to->ifaces + to->ifaces_count; i++)

@@ -25,7 +25,8 @@ struct lb_routes {
 		struct lb_nat_prefix prefix;
 		struct lb_nat_listener listener; /* port 0: all; this entry comes first */
 		struct lb_nat_route value;
-		struct lb_graft_gateway gateway; /* family 0: the program needs none */
+		struct lb_graft_gateway gateway; /* family 0: none, or one of several */
+		bool hint;                       /* the kernel finds <gateway> by itself */
 	} * all;
 	size_t count;
 	struct lb_routes_iface {

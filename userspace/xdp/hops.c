@@ -145,7 +145,8 @@ static void hops_on_changes(struct lb_watch *w, uint32_t events)
 static bool hops_on_used(struct lb_xdp_hop_table *t, const struct lb_xdp_neighbour *key)
 {
 	struct lb_xdp_hops *h = lb_container_of(t, struct lb_xdp_hops, table);
-	struct lb_neighbour n = {.ifindex = key->ifindex, .family = AF_INET, .addr = {key->addr[3]}};
+	struct lb_neighbour n = {
+		.ifindex = key->ifindex, .family = AF_INET, .addr = {key->addr[3]}};
 	int err;
 
 	if (!lb_ip_is_mapped(key->addr)) {

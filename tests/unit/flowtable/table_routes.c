@@ -72,6 +72,20 @@ static void a_flow_follows_its_gateway_and_keeps_the_programs_flags(void **state
 	assert_int_equal(g->leg[LB_LEG_CLIENT].flags, LB_GRAFT_SEEN | LB_GRAFT_FIN);
 }
 
+static void a_flow_without_a_route_loses_its_hint_until_it_has_one_again(void **state)
+{
+	struct lb_graft *g = with_a_way();
+
+	fx.route.hop = LB_GRAFT_HOP_HINTS;
+	for (int i = 0; i < 3; i++) {
+		fx.route_err = i == 1 ? -EHOSTUNREACH : 0;
+		tell_of_routes();
+		advance(1100);
+		assert_int_equal(g->leg[LB_LEG_CLIENT].flags >> LB_GRAFT_HOP_SHIFT,
+				 fx.route_err ? 0 : LB_GRAFT_HOP_HINTS);
+	}
+}
+
 static void a_flow_that_ipsec_wants_is_reset(void **state)
 {
 	with_a_way();
@@ -169,6 +183,7 @@ int main(void)
 	const struct CMUnitTest tests[] = {
 		TEST(a_flow_follows_its_route_and_stays_where_there_is_none),
 		TEST(a_flow_follows_its_gateway_and_keeps_the_programs_flags),
+		TEST(a_flow_without_a_route_loses_its_hint_until_it_has_one_again),
 		TEST(a_flow_that_ipsec_wants_is_reset),
 		TEST(a_flow_whose_segments_do_not_fit_any_more_is_reset),
 		TEST(the_way_of_a_new_graft_is_asked_for),
