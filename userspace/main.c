@@ -32,6 +32,7 @@
 #include "kernel/port_range.h"
 #include "kernel/report.h"
 #include "kernel/steer/steer.h"
+#include "kernel/xdp/hook.h"
 #include "service/files.h"
 #include "service/instance.h"
 #include "tls/check.h"
@@ -335,8 +336,13 @@ static int main_unload_all(const char *instance)
 		return r;
 	}
 	r = lb_admit_unload(instance);
-	if (r)
+	if (r) {
 		fprintf(stderr, "layer4-lb: admission: %s\n", strerror(-r));
+		return r;
+	}
+	r = lb_xdp_hook_unload(instance);
+	if (r)
+		fprintf(stderr, "layer4-lb: xdp: %s\n", strerror(-r));
 	return r;
 }
 

@@ -34,6 +34,7 @@
 #include "kernel/migrate.h"
 #include "kernel/nat/nat.h"
 #include "nat/flows.h"
+#include "kernel/xdp/hook.h"
 #include "nat/nat.h"
 #include "nat/rules.h"
 #include "rule/paths.h"
@@ -609,6 +610,18 @@ static void start_open_path(struct lb_service *s)
 	lb_nat_service_open_path(s->nat_service, &s->nat);
 }
 
+static int start_open_hook(struct start *start)
+{
+	struct lb_service *s = start->s;
+	const struct lb_xdp_hook_opts opts = {
+		.instance = s->name,
+		.takeover = start->takeover,
+		.shares = s->shares,
+	};
+
+	return lb_xdp_hook_open(&s->xdp_hook, &opts);
+}
+
 static int start_bring_up(struct start *start, struct lb_listen_fds *listen_fds)
 {
 	struct lb_takeover *takeover = start->takeover;
@@ -619,6 +632,8 @@ static int start_bring_up(struct start *start, struct lb_listen_fds *listen_fds)
 	err = start_lock(start);
 	if (!err && s->shares)
 		err = start_share(start);
+	if (!err)
+		err = start_open_hook(start);
 	if (err)
 		return err;
 	err = lb_sources_check(s->config);
@@ -684,6 +699,7 @@ static int start_bring_up(struct start *start, struct lb_listen_fds *listen_fds)
 		err = lb_tls_secrets_read(s->secrets, lb_cluster_key_file(s->cluster));
 	if (err)
 		return err;
+	lb_xdp_hook_end_start(s->xdp_hook);
 	err = lb_caps_drop();
 	if (err) {
 		lb_err("cannot drop privileges: %s", strerror(-err));

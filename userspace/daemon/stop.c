@@ -18,6 +18,7 @@
 #include "kernel/nat/nat.h"
 #include "kernel/port_range.h"
 #include "kernel/steer/steer.h"
+#include "kernel/xdp/hook.h"
 #include "nat/flows.h"
 #include "nat/nat.h"
 #include "service/admission.h"
@@ -105,6 +106,7 @@ void lb_stop_free(struct lb_service **ps)
 		lb_admission_share_connections(&s->rules[i], NULL, NULL);
 	lb_cluster_close(&s->cluster);
 	lb_admission_free(&s->admission);
+	lb_xdp_hook_close(&s->xdp_hook);
 	for (uint32_t i = 0; s->workers && i < s->workers_count; i++)
 		lb_worker_free(&s->workers[i]);
 	free(s->workers);

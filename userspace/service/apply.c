@@ -16,6 +16,7 @@
 #include "base/log.h"
 #include "base/plural.h"
 #include "flowtable/limits.h"
+#include "kernel/xdp/hook.h"
 #include "nat/nat.h"
 #include "service/addresses.h"
 #include "service/admission.h"
@@ -431,6 +432,7 @@ static void apply_commit(struct plan *p)
 		if (c->admission.acl_changed && c->rule->acl)
 			apply_check_flows(s, c);
 	}
+	lb_xdp_hook_retry(s->xdp_hook);
 	/*
 	 * This may be the first configuration with an access list or a rate limit.
 	 * lb_admission_new() logs when the kernel does not help.

@@ -18,6 +18,7 @@ struct lb_admission_service;
 struct lb_backends;
 struct lb_buckets;
 struct lb_cluster;
+struct lb_xdp_hook;
 struct lb_exporter;
 struct lb_grafts;
 struct lb_instance;
@@ -86,6 +87,7 @@ struct lb_service {
 	struct lb_tls_secrets *secrets;
 	struct lb_access_log *access_log;       /* NULL: there is no access log */
 	struct lb_admission_service *admission; /* NULL: the kernel does not help with admission */
+	struct lb_xdp_hook *xdp_hook;           /* loads nothing before its first use */
 	struct lb_cluster *cluster;             /* NULL: the cluster is not enabled */
 	struct lb_exporter *exporter;           /* NULL: metrics are not enabled, or not yet */
 	bool exporter_waits;                    /* another daemon has the metrics address */

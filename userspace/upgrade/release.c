@@ -12,6 +12,7 @@
 #include "flowtable/entries.h"
 #include "kernel/nat/nat.h"
 #include "kernel/steer/steer.h"
+#include "kernel/xdp/hook.h"
 #include "nat/nat.h"
 #include "nat/rules.h"
 #include "service/admission.h"
@@ -84,6 +85,7 @@ void lb_release_undo(struct lb_service *s)
 	lb_nat_service_recount(s->nat_service);
 	release_move_grafts(s, false);
 	lb_nat_service_open_path(s->nat_service, &s->nat);
+	lb_xdp_hook_reclaim(s->xdp_hook);
 	lb_admission_reclaim(s->admission);
 	lb_steer_reclaim(s->steer);
 }

@@ -189,9 +189,15 @@ class Daemon:
     # --- what every daemon has to keep to ----------------------------------------------------
 
     def check_gone(self, seconds=10):
-        """After the end, there must be no BPF object, no pin and no sanitizer report."""
+        """
+        After the end, there must be no BPF object, no pin and no sanitizer report. Only the hook at
+        XDP stays until `--unload`.
+        """
         report = _SANITIZER.search(self.log)
         assert not report, self.log[report.start() - 200:][:6000]
+        if (self.pin_dir / "xdp").exists():
+            assert [p.name for p in self.pin_dir.iterdir()] == ["xdp"], self.pins()
+            assert self.unload() == 0
         wait_until(lambda: not self.held.keys() & machine.bpf_objects().keys(), seconds,
                    lambda: "the BPF objects are gone: " + machine.bpf_holders(self.held),
                    every=0.1)

@@ -4,7 +4,14 @@
  * small program xdp_hook is attached, once. It calls the programs in a pinned table, and those are
  * exchanged without a word to the driver, and without CAP_SYS_ADMIN.
  *
- * The main thread opens and closes. Any thread may call the other functions.
+ * With CAP_SYS_ADMIN, so during a start as root, libxdp attaches the hook beside other programs.
+ * Otherwise the hook takes an interface that has no program, by a BPF link. The link is pinned
+ * beside the table; without pins it ends with the daemon.
+ *
+ * The programs in the table are of SEC("xdp"), not "xdp.frags": the kernel wants them to agree with
+ * the hook, which libxdp loads without that flag (kernel/bpf/core.c, bpf_prog_map_compatible).
+ *
+ * The main thread opens and closes. Any thread that may open files may call the other functions.
  */
 #ifndef LB_KERNEL_XDP_HOOK_H
 #define LB_KERNEL_XDP_HOOK_H
@@ -13,18 +20,50 @@
 #include <stddef.h>
 #include <stdint.h>
 
+#include <lb/xdp_hook.h>
+
 struct lb_xdp_hook;
 
-/* In the order in which they see a frame. The next one runs after XDP_PASS. */
-enum lb_xdp_user { LB_XDP_FORWARDING, LB_XDP_ADMISSION, LB_XDP_USERS_ };
+struct lb_xdp_hook_opts {
+	const char *instance; /* NULL: the default */
+	bool takeover;        /* another daemon of this instance still serves: detach nothing */
+	/* The next daemon runs as another instance, so links end with this one, and make way. */
+	bool shares;
+};
+
+/* Loads and pins nothing before the first use. 0 or -errno. */
+int lb_xdp_hook_open(struct lb_xdp_hook **ret, const struct lb_xdp_hook_opts *opts);
+/* Takes our programs out of the table. The hook stays attached. Does nothing for NULL inside. */
+void lb_xdp_hook_close(struct lb_xdp_hook **h);
 
 /*
  * Makes sure that the hook is at <ifindex>: in the driver, or with <generic> in the general receive
  * path. 0, or -errno with a <why> that can follow "as" in a sentence.
+ *
+ * A repeated call costs one netlink request. A failed attach is tried again when the interface has
+ * another program or MTU. A hook that someone has removed stays away until lb_xdp_hook_retry().
  */
 int lb_xdp_hook_attach(struct lb_xdp_hook *h, uint32_t ifindex, bool generic, char *why,
 		       size_t size);
-/* Makes <prog_fd> the program of <user> at all interfaces; -1: none. 0 or -errno. */
+/* Whether the hook is at <ifindex> already, perhaps from an earlier daemon. */
+bool lb_xdp_hook_is_at(struct lb_xdp_hook *h, uint32_t ifindex);
+/* Lets lb_xdp_hook_attach() try once more wherever the hook is missing. */
+void lb_xdp_hook_retry(struct lb_xdp_hook *h);
+/*
+ * Makes <prog_fd> the program of <user> at all interfaces. -1 takes our program out, but not one
+ * that the next daemon has set meanwhile. 0 or -errno.
+ */
 int lb_xdp_hook_set(struct lb_xdp_hook *h, enum lb_xdp_user user, int prog_fd);
+/* Puts our programs into the table again, when the daemon that was to take over has failed. */
+void lb_xdp_hook_reclaim(struct lb_xdp_hook *h);
+
+/*
+ * Ends the start, while its privileges are there. Unless this is a takeover, it removes what
+ * earlier daemons have left: their programs, and the hook wherever lb_xdp_hook_attach() has not
+ * asked for it.
+ */
+void lb_xdp_hook_end_start(struct lb_xdp_hook *h);
+/* `--unload`: removes the hook of <instance> and its pins, and prints them. 0 or -errno. */
+int lb_xdp_hook_unload(const char *instance);
 
 #endif
