@@ -11,6 +11,7 @@
 #include "admin/overview.h"
 #include "admin/trouble.h"
 #include "admin/udp.h"
+#include "admin/xdp.h"
 #include "base/cleanup.h"
 #include "base/clock.h"
 #include "base/log.h"
@@ -169,6 +170,7 @@ void lb_admin_answer_status(struct lb_admin_job *job)
 	if (lb_service_udp(s))
 		lb_admin_text_add_member(&job->reply, "udp",
 					 lb_admin_udp_status(lb_service_udp(s)));
+	lb_admin_text_add_member(&job->reply, "xdp", lb_admin_xdp_status(lb_service_xdp(s)));
 	lb_admin_text_add_member(&job->reply, "trouble", trouble.rows);
 	lb_admin_text_add_member(&job->reply, "trouble_count",
 				 json_integer((json_int_t)trouble.count));

@@ -84,6 +84,7 @@ void lb_admin_answer_version(struct lb_admin_job *job);
 void lb_admin_answer_alive(struct lb_admin_job *job);
 void lb_admin_answer_ready(struct lb_admin_job *job);
 void lb_admin_answer_sticky(struct lb_admin_job *job);
+void lb_admin_answer_xdp(struct lb_admin_job *job);
 
 /* Calls the function that answers the job's command. */
 void lb_admin_answer(struct lb_admin_job *job);

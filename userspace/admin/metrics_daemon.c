@@ -23,6 +23,7 @@
 #include "service/rule_path.h"
 #include "service/service.h"
 #include "udp/report.h"
+#include "xdp/xdp.h"
 
 #define ADMIT_LINKS_MAX 256u
 
@@ -117,6 +118,24 @@ static void metrics_nat(struct lb_service *s, FILE *out)
 	for (unsigned int i = 0; i < LB_NAT_COUNT_MAX_; i++)
 		lb_metric_sample(out, LB_METRIC_NAT_CONNECTIONS,
 				 lb_nat_count(nat, (enum lb_nat_counter)i), words[i]);
+}
+
+/* A daemon that has used XDP keeps these metrics after a change to `hook: tc`. */
+static void metrics_xdp(struct lb_xdp *x, FILE *out)
+{
+	LB_AUTO(lb_xdp_report_free) struct lb_xdp_report *r = NULL;
+	const struct lb_xdp_counts *c;
+
+	if (lb_xdp_report(x, &r) || (!r->configured && !r->counts.pairs_count))
+		return;
+	c = &r->counts;
+	lb_metric_head(out, LB_METRIC_XDP_PACKETS);
+	for (const struct lb_xdp_pair_count *p = c->pairs; p < c->pairs + c->pairs_count; p++)
+		lb_metric_sample(out, LB_METRIC_XDP_PACKETS, p->packets, p->in, p->out);
+	lb_metric_head(out, LB_METRIC_XDP_PASSED);
+	for (enum lb_xdp_pass i = 0; i < LB_XDP_PASS_MAX_; i++)
+		lb_metric_sample(out, LB_METRIC_XDP_PASSED, c->passed[i], lb_xdp_pass_word(i));
+	metrics_single(out, LB_METRIC_XDP_FALLBACKS, c->fallbacks);
 }
 
 /* --- UDP -------------------------------------------------------------------------------------- */
@@ -323,6 +342,7 @@ void lb_metrics_write_daemon(FILE *out, struct lb_service *s,
 	metrics_buckets(lb_service_buckets(s), out);
 	metrics_graft(s, out);
 	metrics_nat(s, out);
+	metrics_xdp(lb_service_xdp(s), out);
 	metrics_udp(lb_service_udp(s), out);
 	metrics_admission(lb_service_admit(s), out);
 	metrics_same_host(lb_service_same_host(s), out);

@@ -165,6 +165,12 @@ static int request_read_level(struct lb_admin_request *r, const char *text)
 	return lb_log_level_parse(text, &r->level);
 }
 
+static int request_read_to(struct lb_admin_request *r, const char *text)
+{
+	r->to = strcmp(text, "on") != 0 ? LB_ADMIN_SWITCH_OFF : LB_ADMIN_SWITCH_ON;
+	return r->to == LB_ADMIN_SWITCH_ON || !strcmp(text, "off") ? 0 : -EINVAL;
+}
+
 static int request_read_dry_run(struct lb_admin_request *r, const char *text)
 {
 	r->dry_run = !strcmp(text, "yes");

@@ -45,6 +45,8 @@ enum lb_admin_sort {
 	LB_ADMIN_SORT_BACKLOG,
 };
 
+enum lb_admin_switch { LB_ADMIN_SWITCH_NONE, LB_ADMIN_SWITCH_ON, LB_ADMIN_SWITCH_OFF };
+
 /* Value of deadline_ms for `never`: idle flows are not closed either. */
 #define LB_ADMIN_NEVER UINT64_MAX
 /* Value of deadline_ms when the request has none. */
@@ -66,6 +68,7 @@ struct lb_admin_request {
 	uint32_t weight;
 	uint64_t flow; /* id of a flow; 0: all flows that the options select */
 	enum lb_log_level level;
+	enum lb_admin_switch to;
 	bool dry_run;        /* reload: only report what would change */
 	const char *binary;  /* upgrade: path of the new program; NULL: that of the running one */
 	uint64_t timeout_ms; /* upgrade: time limit; 0: the longest that is possible */

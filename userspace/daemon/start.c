@@ -52,11 +52,13 @@
 #include "service/steering.h"
 #include "service/tls.h"
 #include "service/udp.h"
+#include "service/xdp.h"
 #include "session/accept.h"
 #include "tls/shared_tickets.h"
 #include "upgrade/release.h"
 #include "upgrade/takeover.h"
 #include "worker.h"
+#include "xdp/xdp.h"
 
 /*
  * Handshakes towards one backend that the path `nat` has open at once. Beyond that, SYNs go to the
@@ -558,6 +560,7 @@ static int start_commit(struct start *start)
 	if (err)
 		return err;
 	lb_takeover_read_state(start->takeover, s, false);
+	lb_xdp_start(s->xdp);
 	/*
 	 * The exporter opens only now: the counters now continue where those of the other daemon
 	 * ended.
@@ -684,6 +687,7 @@ static int start_bring_up(struct start *start, struct lb_listen_fds *listen_fds)
 		err = lb_service_run_udp(s);
 	if (err)
 		return err;
+	lb_service_follow_xdp(s);
 	err = lb_listen_open(&start->listeners, s, listen_fds, takeover);
 	/* During a takeover the workers begin to accept in start_commit(). */
 	if (!err && !takeover)
@@ -740,6 +744,7 @@ static int start_bring_up(struct start *start, struct lb_listen_fds *listen_fds)
 		err = start_commit(start);
 	if (err)
 		return err;
+	lb_xdp_start(s->xdp);
 	lb_backends_begin_checks(s->backends);
 	start_open_path(s);
 	/* After a takeover the other daemon accepts no clients any more: nothing may fail now. */
@@ -789,7 +794,9 @@ int lb_start(struct lb_service **ret, const struct lb_config *config,
 	s->workers_count = config->workers ? config->workers : start_count_cores();
 	if (s->workers_count > LB_WORKERS_MAX)
 		s->workers_count = LB_WORKERS_MAX;
-	err = start_bring_up(&start, opts->listen_fds);
+	err = lb_xdp_new(&s->xdp);
+	if (!err)
+		err = start_bring_up(&start, opts->listen_fds);
 	/* A worker cuts its flows when it stops. Those of an earlier daemon have to go on. */
 	if (err && start.workers_run && s->graft_report.adopted)
 		lb_release_grafts(s);

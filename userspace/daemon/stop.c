@@ -33,6 +33,7 @@
 #include "udp/store.h"
 #include "upgrade/state.h"
 #include "worker.h"
+#include "xdp/xdp.h"
 
 uint64_t lb_stop_announce(struct lb_service *s)
 {
@@ -79,6 +80,7 @@ uint64_t lb_stop_drain_step(struct lb_service *s, uint64_t elapsed_ms)
 void lb_stop_halt(struct lb_service *s)
 {
 	lb_admin_close(&s->admin);
+	lb_xdp_unload(s->xdp);
 	lb_nat_service_free(&s->nat_service);
 	lb_backends_stop(s->backends);
 	lb_service_observe_udp(s, false);
@@ -102,6 +104,7 @@ void lb_stop_free(struct lb_service **ps)
 	*ps = NULL;
 	lb_stop_halt(s);
 	lb_exporter_close(&s->exporter);
+	lb_xdp_free(&s->xdp);
 	for (size_t i = 0; i < s->rules_count; i++)
 		lb_admission_share_connections(&s->rules[i], NULL, NULL);
 	lb_cluster_close(&s->cluster);

@@ -31,11 +31,13 @@
 #include "service/steering.h"
 #include "service/tls.h"
 #include "service/udp_reload.h"
+#include "service/xdp.h"
 #include "session/admit.h"
 #include "session/session.h"
 #include "tls/check.h"
 #include "tls/shared_tickets.h"
 #include "worker.h"
+#include "xdp/xdp.h"
 
 /* A rule or route of the new configuration. */
 struct target {
@@ -440,6 +442,8 @@ static void apply_commit(struct plan *p)
 	if (!s->admission && !lb_service_open_admission(s, false))
 		(void)lb_admission_start(s->admission);
 	lb_admission_follow_rules(s->admission);
+	lb_service_follow_xdp(s);
+	lb_xdp_start(s->xdp);
 	lb_cluster_renew(s->cluster, s->config);
 	(void)lb_tls_secrets_read(s->secrets, lb_cluster_key_file(s->cluster));
 }

@@ -72,6 +72,7 @@ struct lb_service {
 	struct lb_graft_table *graft_table; /* NULL: graft is not in service */
 	struct lb_graft_table_report graft_report;
 	struct lb_grafts *grafts; /* NULL: there is no <graft_table> */
+	struct lb_xdp *xdp;
 	/* The ports and limits of grafts, without the ports that the path `nat` has. */
 	struct lb_graft_config graft;
 	uint16_t last_port; /* of all local ports: those of the path `nat` follow graft.port_max */

@@ -249,6 +249,11 @@ bool lb_service_stands_for_name(const struct lb_service *s, size_t rule)
 	return r->config;
 }
 
+struct lb_xdp *lb_service_xdp(const struct lb_service *s)
+{
+	return s->xdp;
+}
+
 struct lb_buckets *lb_service_buckets(const struct lb_service *s)
 {
 	return s->buckets;

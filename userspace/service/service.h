@@ -27,6 +27,7 @@ struct lb_cluster;
 struct lb_nat;
 struct lb_service;
 struct lb_udp;
+struct lb_xdp;
 
 void lb_service_hold(struct lb_service *s);
 void lb_service_let_go(struct lb_service *s);
@@ -129,6 +130,7 @@ enum lb_why lb_service_nat_why(const struct lb_service *s);
 const struct lb_nat_env *lb_service_nat_env(const struct lb_service *s);
 /* Returns NULL when no configuration has had a UDP rule. */
 struct lb_udp *lb_service_udp(const struct lb_service *s);
+struct lb_xdp *lb_service_xdp(const struct lb_service *s);
 /* Returns NULL when no rule limits the bandwidth. */
 struct lb_buckets *lb_service_buckets(const struct lb_service *s);
 /* Returns NULL when the kernel does not help with admission, or no rule needs it. */

@@ -126,6 +126,14 @@ static const char usage_options[] =
 	"Exit codes: 0 success, 1 the daemon refused, 2 invalid command line, 3 the daemon cannot\n"
 	"be reached.\n";
 
+/* The option that a command takes as a word behind its name; LB_WORD_MAX_: it has none. */
+static enum lb_word lbctl_optional_word(const struct command *c)
+{
+	unsigned int set = c->options & (LB_WORD_BIT(FLOW) | LB_WORD_BIT(TO));
+
+	return set ? (enum lb_word)__builtin_ctz(set) : LB_WORD_MAX_;
+}
+
 /* Writes the words that a command needs, as --help shows them: "[RULE] BACKEND". */
 static void lbctl_format_needs(const struct command *c, char text[32])
 {
@@ -137,8 +145,8 @@ static void lbctl_format_needs(const struct command *c, char text[32])
 			len += (size_t)snprintf(text + len, 32 - len,
 						i == LB_WORD_RULE ? "%s[%s]" : "%s%s",
 						len ? " " : "", words[i].value);
-	if (c->options & LB_WORD_BIT(FLOW))
-		(void)snprintf(text + len, 32 - len, "[%s]", words[LB_WORD_FLOW].value);
+	if (lbctl_optional_word(c) != LB_WORD_MAX_)
+		(void)snprintf(text + len, 32 - len, "[%s]", words[lbctl_optional_word(c)].value);
 }
 
 static void lbctl_print_commands(enum lb_command_rights rights, FILE *out)
@@ -323,8 +331,8 @@ static int lbctl_parse(struct call *c, int argc, char **argv)
 	if (!c->command)
 		return lbctl_refuse(argv[optind], ": no such command");
 	optind++;
-	if (c->command->options & LB_WORD_BIT(FLOW) && optind < argc)
-		c->values[LB_WORD_FLOW] = argv[optind++];
+	if (lbctl_optional_word(c->command) != LB_WORD_MAX_ && optind < argc)
+		c->values[lbctl_optional_word(c->command)] = argv[optind++];
 	if (argc - optind != lbctl_needed_words(c, argc - optind)) {
 		lbctl_format_needs(c->command, needs);
 		return *needs ? lbctl_refuse("expected ", needs)

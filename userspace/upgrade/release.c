@@ -22,6 +22,7 @@
 #include "upgrade/udp.h"
 #include "upgrade/wire.h"
 #include "worker.h"
+#include "xdp/xdp.h"
 
 static void release_lend_grafts(struct lb_worker *w, uint32_t index, void *arg)
 {
@@ -124,6 +125,7 @@ void lb_release_finish(struct lb_service *s, pid_t successor, const struct lb_ta
 		lb_admin_leave(s->admin);
 	}
 	lb_workers_do(s->workers, s->workers_count, release_leave_listeners, &l);
+	lb_xdp_leave(s->xdp);
 	lb_cluster_silence(s->cluster);
 	if (s->exporter)
 		lb_exporter_leave(s->exporter);

@@ -20,6 +20,7 @@
 #include "upgrade/backends.h"
 #include "upgrade/causes.h"
 #include "upgrade/wire.h"
+#include "upgrade/xdp.h"
 
 #define KEY_MAX 640u
 
@@ -499,6 +500,7 @@ int lb_takeover_state_write(struct lb_service *s, bool counters)
 		json_object_set_new(root, "causes", takeover_state_write_causes(s));
 	}
 	lb_service_let_go(s);
+	json_object_set_new(root, "xdp", lb_takeover_xdp_write(s->xdp));
 	if (!counters)
 		json_object_set_new(root, "watched", lb_takeover_backends_write(s->backends));
 	return takeover_state_put(root);
@@ -531,6 +533,7 @@ int lb_takeover_state_read(struct lb_service *s, int fd, bool counters)
 	json_decref(s->before_rules);
 	s->before_rules = json_incref(rules);
 	lb_service_let_go(s);
+	lb_takeover_xdp_read(s->xdp, json_object_get(root, "xdp"), counters);
 	if (counters)
 		return err;
 	lb_takeover_backends_read(s->backends, json_object_get(root, "watched"));

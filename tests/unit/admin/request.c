@@ -48,6 +48,7 @@ static void every_verb_is_known_by_its_word(void **state)
 		[LB_ADMIN_READY] = "ready",
 		[LB_ADMIN_STICKY] = "sticky",
 		[LB_ADMIN_UNSTICK] = "unstick r client=10.0.0.0/8",
+		[LB_ADMIN_XDP] = "xdp to=off",
 	};
 
 	assert_int_equal(LB_ARRAY_SIZE(lines), LB_ADMIN_VERB_MAX_);

@@ -65,6 +65,7 @@ _lbctl()
 			mapfile -t COMPREPLY < <(compgen -W "$(_lbctl_help '^  [a-z]+')" -- "$cur")
 			;;
 		1:log) mapfile -t COMPREPLY < <(compgen -W $'error\nwarn\ninfo\ndebug' -- "$cur") ;;
+		1:xdp) mapfile -t COMPREPLY < <(compgen -W $'on\noff' -- "$cur") ;;
 		1:ready | 1:sticky | 1:unstick)
 			mapfile -t COMPREPLY < <(compgen -W "$(_lbctl_names rule)" -- "$cur") ;;
 		1:help) mapfile -t COMPREPLY < <(compgen -W "$(_lbctl_words)" -- "$cur") ;;

@@ -16,6 +16,8 @@
 #include "tools/lbctl/word.h"
 
 #define CELL_MAX 1024
+/* Most interfaces, and most pairs of them, that the status lists. */
+#define STATUS_XDP_MAX 20u
 
 typedef const char *(*format_fn)(uint64_t n, char buf[LB_NUMBER_MAX]);
 
@@ -245,6 +247,45 @@ static void show_print_udp(const json_t *udp, FILE *out)
 	}
 }
 
+/* Prints at most <max> interfaces. */
+static void show_print_xdp(const json_t *xdp, size_t max, FILE *out)
+{
+	const json_t *rows = json_object_get(xdp, "interfaces");
+	size_t count = json_array_size(rows);
+
+	if (!json_is_true(json_object_get(xdp, "enabled"))) {
+		fprintf(out, "xdp: not in use: %s\n", lb_word_or_dash(xdp, "why"));
+		return;
+	}
+	for (size_t i = 0; i < count && i < max; i++) {
+		const json_t *row = json_array_get(rows, i);
+		const char *name = lb_word_or_dash(row, "name"), *why = lb_word(row, "why");
+
+		if (!strcmp(lb_word(row, "hook"), "xdp"))
+			fprintf(out, "xdp: %s uses XDP%s%s\n", name, *why ? "; " : "", why);
+		else
+			fprintf(out, "xdp: %s uses TC, as %s\n", name, why);
+	}
+	if (count > max)
+		fprintf(out, "xdp: and %zu more; `lbctl xdp` shows all\n", count - max);
+	else if (!count)
+		fputs("xdp: there is no interface\n", out);
+}
+
+/* Without these lines, the status would show XDP at interfaces that forward nothing. */
+static void show_print_failed_pairs(const json_t *xdp, FILE *out)
+{
+	const json_t *pair;
+	size_t i, shown = 0;
+
+	json_array_foreach(json_object_get(xdp, "pairs"), i, pair)
+	{
+		if (!strcmp(lb_word(pair, "state"), "failed") && shown++ < STATUS_XDP_MAX)
+			fprintf(out, "xdp: packets from %s to %s take TC, as %s\n",
+				lb_word(pair, "in"), lb_word(pair, "out"), lb_word(pair, "why"));
+	}
+}
+
 static void show_print_predecessor(const json_t *before, FILE *out)
 {
 	char left[LB_NUMBER_MAX];
@@ -319,6 +360,7 @@ static int show_print_trouble(const json_t *reply, FILE *out)
 
 int lb_show_status(const json_t *reply, FILE *out)
 {
+	const json_t *xdp = json_object_get(reply, "xdp");
 	char uptime[LB_NUMBER_MAX];
 	int err;
 
@@ -333,6 +375,9 @@ int lb_show_status(const json_t *reply, FILE *out)
 	show_print_carrier(reply, "sockmap", out);
 	show_print_nat(reply, out);
 	show_print_udp(json_object_get(reply, "udp"), out);
+	if (json_is_true(json_object_get(xdp, "configured")))
+		show_print_xdp(xdp, STATUS_XDP_MAX, out);
+	show_print_failed_pairs(xdp, out);
 	show_print_paths(json_object_get(reply, "rules"), out);
 	if (show_number_of(reply, "access_log_dropped"))
 		fprintf(out, "access log: %s lost\n",
@@ -343,6 +388,27 @@ int lb_show_status(const json_t *reply, FILE *out)
 	err = show_print_rows(json_object_get(reply, "rules"), status_columns,
 			      LB_ARRAY_SIZE(status_columns), out);
 	return err ? err : show_print_trouble(reply, out);
+}
+
+/* --- xdp -------------------------------------------------------------------------------------- */
+
+static const struct column pair_columns[] = {
+	{{"IN", false}, show_cell_string, "in"},
+	{{"OUT", false}, show_cell_string, "out"},
+	{{"STATE", false}, show_cell_string, "state"},
+	{{"PACKETS", true}, show_cell_number, "packets", lb_number_count},
+	{{"WHY", false}, show_cell_string, "why"},
+};
+
+int lb_show_xdp(const json_t *reply, FILE *out)
+{
+	const json_t *xdp = json_object_get(reply, "xdp"), *pairs = json_object_get(xdp, "pairs");
+
+	show_print_xdp(xdp, SIZE_MAX, out);
+	if (!json_array_size(pairs) || !json_is_true(json_object_get(xdp, "enabled")))
+		return 0;
+	fputc('\n', out);
+	return show_print_rows(pairs, pair_columns, LB_ARRAY_SIZE(pair_columns), out);
 }
 
 /* --- backends --------------------------------------------------------------------------------- */

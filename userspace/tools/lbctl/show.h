@@ -23,6 +23,7 @@ int lb_show_upgrade(const json_t *reply, FILE *out);
 int lb_show_reload(const json_t *reply, FILE *out);
 int lb_show_cluster(const json_t *reply, FILE *out);
 int lb_show_metrics(const json_t *reply, FILE *out);
+int lb_show_xdp(const json_t *reply, FILE *out);
 int lb_show_version(const json_t *reply, FILE *out);
 /*
  * For commands whose success needs no text. Only one that has changed backends without naming a
