@@ -21,12 +21,6 @@ static __always_inline void udp_note_stray(struct lb_udp_shared *shared, const s
 	*lb_udp_stray_of(shared, p->hash) = lb_udp_tag(p->hash);
 }
 
-static __always_inline __u32 udp_hop_limit(const struct lb_udp_shared *shared,
-					   const struct udp_packet *p)
-{
-	return p->ipv6 ? shared->hop_limit[1] : shared->hop_limit[0];
-}
-
 /* A datagram that belongs to no flow. It may be a client's first. */
 static __always_inline int udp_on_miss(const struct udp_packet *p, struct lb_udp_shared *shared)
 {

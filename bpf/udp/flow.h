@@ -60,6 +60,11 @@ static __always_inline bool udp_is_proven(const struct lb_udp_flow *f)
 	return f->side[1].proof == LB_UDP_UNTRANSLATED || f->side[1].seen;
 }
 
+static __always_inline bool udp_gate_is_open(__u32 gate, __u32 epoch)
+{
+	return gate == epoch && gate & LB_UDP_GATE_EPOCH;
+}
+
 /* Whether the gate of <from> is open. If it is not, or if not <proven>, <count> more wait there. */
 static __always_inline bool udp_passes_gate(struct lb_udp_side *from, __u32 epoch, bool proven,
 					    __u32 count)
@@ -67,7 +72,7 @@ static __always_inline bool udp_passes_gate(struct lb_udp_side *from, __u32 epoc
 	for (int i = 0; i < UDP_GATE_TRIES; i++) {
 		__u32 gate = UDP_READ(from->gate), waiting = lb_udp_gate_waiting(gate);
 
-		if (gate == epoch && gate & LB_UDP_GATE_EPOCH && proven)
+		if (udp_gate_is_open(gate, epoch) && proven)
 			return true;
 		if (waiting >= LB_UDP_WAITING_MAX ||
 		    __sync_val_compare_and_swap(&from->gate, gate, waiting + count) == gate)

@@ -94,4 +94,15 @@ static __always_inline bool udp_read(struct hook_context *ctx, bool ipv6, struct
 	return true;
 }
 
+/* Whether the checksum field has only the sum of the pseudo header, for the whole packet. */
+static __always_inline bool udp_has_pseudo_sum(const struct udp_packet *p)
+{
+	__u64 sum = (__u64)bpf_htons(IPPROTO_UDP) + p->uh.len;
+
+	for (int i = 0; i < 4; i++)
+		if (p->ipv6 || i == 3)
+			sum += (__u64)p->key.peer[i] + p->key.own[i];
+	return checksum_fold(sum) == p->uh.check;
+}
+
 #endif

@@ -9,6 +9,13 @@
 #include "udp/maps.h"
 #include "udp/read.h"
 
+/* The hop limit with which <p> leaves. 0: the programs must not forward. */
+static __always_inline __u32 udp_hop_limit(const struct lb_udp_shared *shared,
+					   const struct udp_packet *p)
+{
+	return p->ipv6 ? shared->hop_limit[1] : shared->hop_limit[0];
+}
+
 /* Finds the way to <peer>. Returns the enum lb_udp_left; *ret is valid if that is NONE. */
 static __always_inline __u32 udp_way_to(const lb_mapped_ip peer, struct lb_nat_route *ret)
 {

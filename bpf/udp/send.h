@@ -10,17 +10,6 @@
 #include "udp/maps.h"
 #include "udp/rewrite.h"
 
-/* Whether the checksum field has only the sum of the pseudo header, for the whole packet. */
-static __always_inline bool udp_has_pseudo_sum(const struct udp_packet *p)
-{
-	__u64 sum = (__u64)bpf_htons(IPPROTO_UDP) + p->uh.len;
-
-	for (int i = 0; i < 4; i++)
-		if (p->ipv6 || i == 3)
-			sum += (__u64)p->key.peer[i] + p->key.own[i];
-	return checksum_fold(sum) == p->uh.check;
-}
-
 /*
  * Counts the datagrams of a GSO packet. False: it is a list of whole packets (rx-gro-list). These
  * keep their own headers, of which Linux corrects only some, and before 6.15 none for IPv6
