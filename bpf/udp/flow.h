@@ -54,6 +54,12 @@ __noinline int udp_find(const struct udp_packet *p, __u32 buckets, __u32 side,
 	return false;
 }
 
+static __always_inline void udp_note_seen(struct lb_udp_side *from)
+{
+	if (!from->seen)
+		from->seen = 1;
+}
+
 /* Whether the backend gets this flow's datagrams with the addresses that the flow has for them. */
 static __always_inline bool udp_is_proven(const struct lb_udp_flow *f)
 {

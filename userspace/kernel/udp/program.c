@@ -49,9 +49,16 @@ static struct bpf_map *program_map_of(const struct lb_udp_program *p, enum lb_ud
 	return bpf_object__find_map_by_name(p->skel->obj, names[which]);
 }
 
+int lb_udp_program_named_map_fd(const struct lb_udp_program *p, const char *name)
+{
+	const struct bpf_map *map = bpf_object__find_map_by_name(p->skel->obj, name);
+
+	return map ? bpf_map__fd(map) : -1;
+}
+
 int lb_udp_program_map_fd(const struct lb_udp_program *p, enum lb_udp_map which)
 {
-	return bpf_map__fd(program_map_of(p, which));
+	return lb_udp_program_named_map_fd(p, names[which]);
 }
 
 /* --- pins ------------------------------------------------------------------------------------- */

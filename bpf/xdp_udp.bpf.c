@@ -1,0 +1,127 @@
+// SPDX-License-Identifier: GPL-2.0-only OR MIT
+/*
+ * xdp_udp: forwards the datagrams of UDP flows in the driver (include/lb/xdp.h). xdp_graft calls
+ * it. Counting and rewriting are those of tc_udp.
+ *
+ * The program must never drop a datagram, or change or count one that it passes. So only tc_udp
+ * begins flows, notes strays and counts what waits at a gate.
+ */
+#define HOOK_XDP
+#include "udp/flow.h"
+#include "udp/rewrite.h"
+#include "udp/route.h"
+#include "xdp/trial.h"
+#include "xdp/way.h"
+
+/*
+ * Whether the gate of <side> is open, and has no datagram behind it.
+ *
+ * A datagram that was passed waits for the end of the driver's batch before tc_udp counts it, and
+ * the daemon may open the gate meanwhile. So tc_udp forwards the first datagram after those for the
+ * sockets, and with it the rest of that batch. Answers begin with an open gate.
+ */
+static __always_inline bool xdp_udp_is_open(const struct lb_udp_flow *f, __u32 side, __u32 epoch)
+{
+	const struct lb_udp_side *from = side ? &f->side[1] : &f->side[0];
+
+	return udp_gate_is_open(UDP_READ(from->gate), epoch) && from->left == LB_UDP_LEFT_NONE &&
+	       (side || (from->forwarded && udp_is_proven(f)));
+}
+
+static __always_inline bool xdp_udp_find_way(struct xdp_way *w, const struct udp_packet *p,
+					     const struct udp_found *found,
+					     const struct lb_udp_key *to)
+{
+	struct lb_nat_route way = {};
+
+	/* Routes name a bond, and not its member. udp_route() also checks the way back. */
+	if (udp_route(p, w->in->ifindex, to, &way) || !xdp_aim(w, way.ifindex, w->in->ifindex))
+		return false;
+	if (udp_has_pseudo_sum(p))
+		return xdp_leave(LB_XDP_PASS_CHECKSUM);
+	return xdp_find_hop(w, way.hop, p->ipv6, p->ipv6 ? to->peer : &to->peer[3],
+			    udp_ip_len(p) + sizeof(p->uh) + p->bytes) &&
+	       xdp_admits_datagram(w, found->entry, found->side);
+}
+
+static __always_inline void xdp_udp_rewrite(struct udp_packet *p, const struct lb_udp_key *to,
+					    __u8 hop_limit)
+{
+	const struct udp_change change = udp_rewrite(p, to, hop_limit);
+
+	/* A checksum of 0 says that there is none (RFC 768). */
+	if (p->uh.check)
+		p->uh.check =
+			checksum_update(p->uh.check, change.addresses + change.ports) ?: 0xffff;
+}
+
+/* <ipv6> is a constant, so that each family gets code of its own. */
+static __always_inline int xdp_udp_forward(struct xdp_md *ctx, bool ipv6)
+{
+	const __u32 words =
+		((ipv6 ? sizeof(struct ipv6hdr) : sizeof(struct iphdr)) + sizeof(struct udphdr)) /
+		4;
+	const struct lb_udp_meta *meta = udp_element_of(&lb_udp_meta, 0);
+	struct lb_udp_shared *shared = udp_element_of(&lb_udp_shared, 0);
+	struct ethhdr *eth = (void *)(long)ctx->data;
+	__u32 *ip = (__u32 *)(eth + 1), hop_limit;
+	struct udp_found found = {};
+	struct udp_packet p = {};
+	struct lb_udp_flow *f;
+	struct lb_udp_key to;
+	struct xdp_way w;
+	int verdict;
+
+	if (!meta || !shared || (void *)(ip + words) > (void *)(long)ctx->data_end ||
+	    !xdp_arrive(ctx, &w) || !udp_read(ctx, ipv6, &p))
+		return XDP_PASS;
+	p.hash = lb_udp_hash(&p.key, meta->secret);
+	if (!udp_find(&p, meta->buckets, 0, &found) && !udp_find(&p, meta->buckets, 1, &found))
+		return XDP_PASS;
+	f = udp_element_of(&lb_udp_flows, found.entry);
+	if (!f || !xdp_udp_is_open(f, found.side, meta->epoch))
+		return XDP_PASS;
+	to = found.side ? f->side[0].key : f->side[1].key;
+	p.ipv6 = ipv6; /* the compiler has forgotten it in the calls */
+	hop_limit = udp_hop_limit(shared, &p);
+	if (!hop_limit || !xdp_udp_find_way(&w, &p, &found, &to))
+		return XDP_PASS;
+	verdict = xdp_verdict(&w);
+	if (verdict == XDP_PASS)
+		return XDP_PASS;
+	udp_note_seen(found.side ? &f->side[1] : &f->side[0]);
+	if (!udp_note(f, &found, &p, shared))
+		return XDP_PASS;
+
+	p.ipv6 = ipv6;
+	xdp_udp_rewrite(&p, &to, hop_limit);
+	for (__u32 i = 0; i < words; i++)
+		ip[i] = (ipv6 ? (__u32 *)&p.ip6 : (__u32 *)&p.ip4)[i];
+	xdp_send(ctx, &w);
+	udp_count(LB_UDP_LEFT_NONE, 1);
+	return verdict;
+}
+
+/* The families are functions of their own, so that the verifier checks each once. */
+__noinline int xdp_udp_forward_ipv4(struct xdp_md *ctx)
+{
+	return xdp_udp_forward(ctx, false);
+}
+
+__noinline int xdp_udp_forward_ipv6(struct xdp_md *ctx)
+{
+	return xdp_udp_forward(ctx, true);
+}
+
+SEC("xdp")
+int xdp_udp(struct xdp_md *ctx)
+{
+	const struct ethhdr *eth = (void *)(long)ctx->data;
+
+	if ((const void *)(eth + 1) > (void *)(long)ctx->data_end)
+		return XDP_PASS;
+	return eth->h_proto == bpf_htons(ETH_P_IPV6) ? xdp_udp_forward_ipv6(ctx)
+						     : xdp_udp_forward_ipv4(ctx);
+}
+
+char _license[] SEC("license") = "Dual MIT/GPL";
