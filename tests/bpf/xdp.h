@@ -8,7 +8,7 @@
 #ifndef TESTS_BPF_XDP_H
 #define TESTS_BPF_XDP_H
 
-#include "graft.h"
+#include "sides.h"
 
 #include <inttypes.h>
 
@@ -16,7 +16,6 @@
 
 #include "base/hash.h"
 #include "kernel/xdp/program.h"
-#include "packet.h"
 
 /* Interfaces, and the numbers of their cards. Only lo exists: a test run sends nothing. */
 #define IN       1u
@@ -26,10 +25,8 @@
 #define GATEWAY  3u /* an index in lb_graft_hops; for IPv6 the next one */
 #define CASES    20000u
 
-static struct lb_graft_table *grafts;
 static struct lb_xdp_program *xdp;
 static struct lb_xdp_shared *shared;
-static bool ipv6;
 static uint64_t seed, random_state;
 
 #define expect(condition)                                                      \
@@ -67,14 +64,6 @@ static inline void run_cases(bool (*one)(void))
 	}
 	print_message("XDP has forwarded %" PRIu64 " of %" PRIu64 "\n", forwarded, count);
 	assert_true(count < 1000 || forwarded >= count / 2);
-}
-
-/* An IPv4 address is mapped. */
-static inline struct end end_of(uint8_t net, uint8_t host, uint16_t port)
-{
-	if (ipv6)
-		return (struct end){{0xfd, [7] = net, [15] = host}, port};
-	return (struct end){{[10] = 0xff, 0xff, 10, net, 0, host}, port};
 }
 
 /* The address of a neighbour at <ifindex>. */

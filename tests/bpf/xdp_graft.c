@@ -9,7 +9,6 @@
 #define SO_FAR 100000u
 
 static struct lb_graft *g;
-static struct end peers[2], owns[2];
 /* The entry that a case has begun with. */
 static struct lb_graft before;
 
