@@ -5,6 +5,7 @@
 #include <stdio.h>
 
 #include "service/internal.h"
+#include "udp/store.h"
 #include "xdp/xdp.h"
 
 static void xdp_explain_no_table(const struct lb_service *s)
@@ -24,4 +25,6 @@ void lb_service_follow_xdp(struct lb_service *s)
 		xdp_explain_no_table(s);
 	else if (!lb_xdp_is_loaded(s->xdp))
 		lb_xdp_load(s->xdp, s->graft_table, s->xdp_hook);
+	if (s->udp_store && s->udp_store->program)
+		lb_xdp_add_udp(s->xdp, s->udp_store->program);
 }

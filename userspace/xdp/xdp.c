@@ -18,6 +18,7 @@
 #include "kernel/graft/table.h"
 #include "kernel/xdp/hook.h"
 #include "kernel/xdp/program.h"
+#include "kernel/xdp/udp.h"
 #include "xdp/hops.h"
 
 #define RENEW_MS 1000u
@@ -253,6 +254,14 @@ void lb_xdp_do_without(struct lb_xdp *x, const char *why)
 bool lb_xdp_is_loaded(const struct lb_xdp *x)
 {
 	return x->parts;
+}
+
+void lb_xdp_add_udp(struct lb_xdp *x, const struct lb_udp_program *udp)
+{
+	char detail[256];
+
+	if (x->parts && lb_xdp_udp_load(x->parts->program, udp, detail, sizeof(detail)))
+		lb_warn("xdp: UDP flows take TC: %s", detail);
 }
 
 /* The lease comes first, so that no packet takes TC between two daemons. */

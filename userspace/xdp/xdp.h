@@ -33,6 +33,8 @@ void lb_xdp_load(struct lb_xdp *x, struct lb_graft_table *grafts, struct lb_xdp_
 /* In place of lb_xdp_load(): the configuration asks for XDP in vain. Logs <why> if it is new. */
 void lb_xdp_do_without(struct lb_xdp *x, const char *why);
 bool lb_xdp_is_loaded(const struct lb_xdp *x);
+/* Lets a loaded program forward the flows of <udp> too. A failure is logged: they stay at TC. */
+void lb_xdp_add_udp(struct lb_xdp *x, const struct lb_udp_program *udp);
 /* Puts a loaded program into the hook, and starts the thread. Does nothing a second time. */
 void lb_xdp_start(struct lb_xdp *x);
 /* Returns all flows to TC. The hook stays attached. NULL is fine. */
