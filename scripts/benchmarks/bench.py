@@ -249,18 +249,24 @@ def commit() -> str:
     return (git("describe", "--always") or "unknown") + ("-dirty" if changed else "")
 
 
-def describe(suite: Suite, opt: argparse.Namespace, peers: dict[str, Peer],
-             background: float | None) -> bench_report.Facts:
+def hardware() -> dict[str, object]:
     with open("/proc/cpuinfo", encoding="utf-8") as info:
         text = info.read()
     model = next((line.partition(":")[2].strip() for line in text.splitlines()
                   if line.startswith("model name")), platform.machine())
-    machine: dict[str, object] = {
+    return {
         # Only the version number: a suffix such as that of a distribution says who built the
         # kernel.
         "kernel": f"{platform.release().split('-')[0]} {platform.machine()}",
         "CPU": f"{bench_cpu.CORES} cores, {model}" +
                (", virtual machine" if " hypervisor" in text else ""),
+    }
+
+
+def describe(suite: Suite, opt: argparse.Namespace, peers: dict[str, Peer],
+             background: float | None) -> bench_report.Facts:
+    machine: dict[str, object] = {
+        **hardware(),
         "threads or workers of every path": opt.workers,
         "idle machine": f"{background:.3f} of a core, subtracted" if background is not None
                         else "it was not idle before the run; nothing subtracted",
