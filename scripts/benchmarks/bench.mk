@@ -47,3 +47,26 @@ bench-docs: ## measure the figures of docs/benchmarks.md and the README, and wri
 	@scripts/install-deps --bench
 	+@$(MAKE) --no-print-directory O=$(O) all $(O)/tests/e2e/tls_load $(O)/tests/e2e/dns_load
 	$(Q)LB_BUILD=$(O) $(PYTHON) -B scripts/benchmarks/bench_docs.py $(BENCH_OPTIONS)
+
+# The generator is optimised in every build, because a sender has to be fast.
+PACKETS_DIR := scripts/benchmarks/packets
+PACKETS     := $(O)/packets/packets
+
+$(O)/packets/packets.skel.h: $(PACKETS_DIR)/packets.bpf.c $(PACKETS_DIR)/wire.h $(STAMP) | toolchain
+	$(call msg,BPF,$@)
+	$(call clear,$@)
+	$(Q)$(CLANG) $(BPF_CFLAGS) -c $< -o $(@D)/packets.bpf.o
+	$(Q)$(BPFTOOL) gen skeleton $(@D)/packets.bpf.o name packets > $@
+
+$(PACKETS): $(filter-out %.bpf.c,$(wildcard $(PACKETS_DIR)/*.[ch])) $(O)/packets/packets.skel.h
+	$(call msg,LINK,$@)
+	$(Q)$(CC) $(LB_CPPFLAGS) -I$(@D) $(WARN) -std=gnu11 -O2 -g -o $@ $(filter %.c,$^) \
+		$(shell $(PKG_CONFIG) --libs libbpf)
+tests: $(PACKETS)
+
+.PHONY: bench-packets
+bench-packets: ## measure the CPU time per packet of routing, nftables, TC and XDP (BENCH_ARGS=--help)
+	@scripts/install-deps --test
+	+@$(MAKE) --no-print-directory O=$(O) all $(PACKETS)
+	$(Q)$(PYTHON) -B scripts/benchmarks/bench_packets.py --program $(O)/layer4-lb \
+		--out $(O)/bench $(BENCH_ARGS)
