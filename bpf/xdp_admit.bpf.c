@@ -2,24 +2,13 @@
 /*
  * xdp_admit: admission in the driver, before the kernel has spent an skb on the packet
  * (include/lb/admit.h). The program decides only about SYNs for our rules. It passes all other
- * packets, so that other XDP programs behind the same dispatcher run too.
+ * packets. xdp_hook runs it.
  */
 #include <linux/bpf.h>
 #include <linux/types.h>
 
-#include <xdp/xdp_helpers.h>
-
 #define HOOK_XDP
 #include "admission/syn.h"
-
-/*
- * Settings for libxdp's dispatcher. The program runs early in the chain (the default priority is
- * 50), and the next program runs after XDP_PASS.
- */
-struct {
-	__uint(priority, 20);
-	__uint(XDP_PASS, 1);
-} XDP_RUN_CONFIG(xdp_admit);
 
 /*
  * Whether the frame is for this host. The kernel has not looked at its address yet, and a card in

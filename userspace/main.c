@@ -53,7 +53,6 @@ enum action {
 	ACTION_PRINT_CONFIG,
 	ACTION_SELFTEST,
 	ACTION_UNLOAD,
-	ACTION_JANITOR,
 	ACTION_VERSION,
 	ACTION_HELP,
 };
@@ -62,7 +61,6 @@ struct options {
 	enum action action;
 	const char *config;
 	const char *instance;
-	const char *janitor;
 	bool takeover;
 	bool share;
 	char *const *argv;
@@ -117,7 +115,6 @@ static int main_parse_options(int argc, char **argv, struct options *o)
 		{"print-config", no_argument, NULL, 'p'},
 		{"selftest", no_argument, NULL, 's'},
 		{"unload", no_argument, NULL, 'u'},
-		{"janitor", required_argument, NULL, 'j'}, /* internal: runs lb_admit_cleanup() */
 		{"version", no_argument, NULL, 'v'},
 		{"help", no_argument, NULL, 'h'},
 		{NULL, 0, NULL, 0},
@@ -149,10 +146,6 @@ static int main_parse_options(int argc, char **argv, struct options *o)
 			break;
 		case 'u':
 			o->action = ACTION_UNLOAD;
-			break;
-		case 'j':
-			o->action = ACTION_JANITOR;
-			o->janitor = optarg;
 			break;
 		case 'v':
 			o->action = ACTION_VERSION;
@@ -460,8 +453,6 @@ static enum exit_code main_act(const struct options *o)
 		return EXIT_FINE;
 	case ACTION_UNLOAD:
 		return main_unload(o);
-	case ACTION_JANITOR:
-		return lb_admit_cleanup(o->janitor) ? EXIT_SYSTEM : EXIT_FINE;
 	case ACTION_SELFTEST:
 		return lb_report_selftest(lb_nat_selftest);
 	default:

@@ -62,10 +62,8 @@ static inline int admit_setup(void **state)
 		print_error("%s\n", report.detail);
 		return -1;
 	}
-	/* The daemon lets libxdp load this program. The test loads it itself. */
-	if (xdp_admit__load(admit->xdp))
+	if (lb_admit_load_xdp(admit))
 		return -1;
-	lb_admit_attach_loaded(admit);
 	lb_admit_set_card(admit, LOOPBACK, (const uint8_t[6]){0});
 	return 0;
 }

@@ -351,6 +351,7 @@ static void admission_on_renew(struct lb_timer *t)
 
 	lb_admit_lease(a->admit, now + LEASE_MS * 1000000ull);
 	lb_admit_forget(a->admit, now);
+	lb_admit_check(a->admit);
 	lb_admission_log_tick(&a->log, a->opts.service, now);
 	if (__atomic_load_n(&a->stale, __ATOMIC_RELAXED))
 		admission_follow_addresses(a);
@@ -430,6 +431,8 @@ static int admission_open_kernel(struct lb_admission_service *a)
 		.instance = a->opts.instance,
 		.mode = modes[a->opts.config->admission],
 		.beside = a->opts.beside,
+		.hook = a->opts.hook,
+		.forwards_at_xdp = a->opts.config->graft.hook == LB_GRAFT_HOOK_XDP,
 	};
 	const struct lb_config *config = a->opts.config;
 	struct lb_admit_report report;

@@ -20,6 +20,7 @@ struct lb_admission_opts {
 	struct lb_rule *rules; /* borrowed, as are all pointers here */
 	size_t rules_count;
 	struct lb_service *service; /* has the current rules, which reloads change */
+	struct lb_xdp_hook *hook;
 	/* another daemon of this instance still serves: its programs stay */
 	bool beside;
 };
@@ -67,8 +68,7 @@ void lb_admission_add(struct lb_admission_service *a, struct lb_rule *rule,
 		      const struct lb_rule_config *config);
 
 /*
- * Loads and attaches the kernel's part for rules that are built. Call this while the privileges of
- * the start are there, because XDP needs them. One log line says what is in service, and where, or
+ * Loads and attaches the kernel's part for rules that are built. One log line says what is in service, and where, or
  * why not. Returns 0, with *ret NULL when no rule needs the kernel's part or the kernel cannot do
  * it; or -errno, logged.
  */

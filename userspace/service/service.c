@@ -114,6 +114,7 @@ int lb_service_open_admission(struct lb_service *s, bool beside)
 		.rules = s->rules,
 		.rules_count = s->rules_count,
 		.service = s,
+		.hook = s->xdp_hook,
 		.beside = beside,
 	};
 

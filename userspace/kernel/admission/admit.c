@@ -64,10 +64,12 @@ int lb_admit_open(struct lb_admit **ret, const struct lb_admit_opts *opts,
 	*report = (struct lb_admit_report){};
 	if (!a)
 		return LB_REFUSE(report, LB_WHY_LOAD, -ENOMEM);
-	a->cleanup_fd = a->cards_fd = -1;
+	a->cards_fd = -1;
 	pthread_mutex_init(&a->lock, NULL);
 	a->mode = opts->mode;
 	a->beside = opts->beside;
+	a->hook = opts->hook;
+	a->insists = opts->mode != LB_ADMIT_MODE_AUTO || opts->forwards_at_xdp;
 	r = lb_pin_name(opts->instance, name);
 	if (r)
 		return LB_REFUSE(report, LB_WHY_PINS, r);

@@ -19,6 +19,7 @@
 #include "base/words.h"
 
 struct lb_admit;
+struct lb_xdp_hook;
 
 /* The hook that checks SYNs. TC is the fallback for a hook that is not available. */
 enum lb_admit_mode {
@@ -31,7 +32,9 @@ enum lb_admit_mode {
 struct lb_admit_opts {
 	const char *instance; /* NULL: the default */
 	enum lb_admit_mode mode;
-	bool beside; /* another daemon of this instance runs: keep its programs */
+	bool beside;              /* another daemon of this instance runs: keep its programs */
+	struct lb_xdp_hook *hook; /* borrowed; may be NULL with LB_ADMIT_MODE_TC */
+	bool forwards_at_xdp;     /* the hook is wanted whatever <mode> says */
 };
 
 struct lb_admit_report {
@@ -63,8 +66,7 @@ void lb_admit_reclaim(struct lb_admit *a);
 
 /*
  * Attaches the programs like lb_links_attach() in links.h, and logs the hook of each interface with
- * the reason. The main thread calls this with all privileges, before there are other threads: XDP
- * needs a helper process (lb_admit_cleanup()).
+ * the reason.
  */
 int lb_admit_attach(struct lb_admit *a, char *const *interfaces, size_t count);
 /* Descriptor that is readable when lb_admit_follow() has changes to read. */
@@ -74,6 +76,11 @@ int lb_admit_fd(const struct lb_admit *a);
  * addresses may have changed.
  */
 bool lb_admit_follow(struct lb_admit *a);
+/*
+ * Moves the program to TC where the hook at XDP has gone, and back. Call it once a second, in the
+ * thread that calls lb_admit_follow().
+ */
+void lb_admit_check(struct lb_admit *a);
 
 /*
  * Lets the programs drop SYNs until <until_ns> (CLOCK_MONOTONIC). After that the daemon counts as
@@ -138,14 +145,6 @@ struct lb_admit_link {
 };
 /* Fills <ret> with at most <max> interfaces. Returns their number. */
 size_t lb_admit_links(struct lb_admit *a, struct lb_admit_link *ret, size_t max);
-
-/*
- * The main function of the helper process, which is started as `layer4-lb --janitor <what>`. It
- * waits until the daemon has ended, in whatever way, and then detaches the daemon's XDP programs.
- * To find these needs CAP_SYS_ADMIN (kernel/bpf/syscall.c, bpf_prog_get_fd_by_id), which the daemon
- * gives up. Returns an exit code.
- */
-int lb_admit_cleanup(const char *what);
 
 /*
  * `--unload`: detaches the programs that dead daemons of <instance> have left, and prints them to

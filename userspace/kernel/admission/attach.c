@@ -1,12 +1,8 @@
 /* SPDX-License-Identifier: MIT */
 /*
  * admit_attach: decides for each interface whether the admission program is at XDP or at TC, and
- * attaches it there. libxdp attaches it to XDP, beside programs of others where the kernel allows
- * that.
- *
- * Only interfaces that exist at the start get XDP. To find the programs at an interface, and so to
- * detach ours, needs CAP_SYS_ADMIN (kernel/bpf/syscall.c, bpf_prog_get_fd_by_id), which the daemon
- * gives up. A small helper process keeps that capability for this one purpose (sweep.c).
+ * attaches it there. At XDP the daemon's hook runs it (kernel/xdp/hook.h), at every interface that
+ * has the hook; the table lb_admit_cards limits it to those that were chosen here.
  */
 #include <errno.h>
 #include <stdio.h>
@@ -19,14 +15,15 @@
 #include <bpf/libbpf.h>
 #include <linux/ethtool.h>
 #include <linux/sockios.h>
-#include <xdp/libxdp.h>
 
 #include "base/cleanup.h"
 #include "base/log.h"
 #include "kernel/admission/handle.h"
 #include "kernel/libbpf_log.h"
-#include "kernel/probe.h"
+#include "kernel/object.h"
 #include "kernel/tcx.h"
+#include "kernel/xdp/dispatcher.h"
+#include "kernel/xdp/hook.h"
 #include "tc_admit.skel.h"
 #include "xdp_admit.skel.h"
 
@@ -70,9 +67,16 @@ static bool admit_pays(const struct lb_netlink_iface *i, char *reason, size_t si
 	return false;
 }
 
-void lb_admit_attach_loaded(struct lb_admit *a)
+int lb_admit_load_xdp(struct lb_admit *a)
 {
-	a->cards_fd = bpf_map__fd(a->xdp->maps.lb_admit_cards);
+	char detail[128];
+
+	if (a->cards_fd < 0 && !a->xdp_err) {
+		a->xdp_err = lb_object_load(a->xdp->skeleton, detail, sizeof(detail));
+		if (!a->xdp_err)
+			a->cards_fd = bpf_map__fd(a->xdp->maps.lb_admit_cards);
+	}
+	return a->xdp_err;
 }
 
 void lb_admit_set_card(struct lb_admit *a, uint32_t ifindex, const uint8_t mac[6])
@@ -89,64 +93,50 @@ void lb_admit_set_card(struct lb_admit *a, uint32_t ifindex, const uint8_t mac[6
 		(void)bpf_map_update_elem(a->cards_fd, &at, &card, BPF_ANY);
 }
 
-static int admit_attach_xdp(struct lb_admit *a, uint32_t ifindex, enum xdp_attach_mode mode)
+/*
+ * Whether XDP is to be tried at <i>. If not, <reason> may say why. Without CAP_SYS_ADMIN the hook
+ * would keep the XDP programs of others away, so that takes an explicit wish.
+ */
+static bool admit_wants_xdp(const struct lb_admit *a, const struct lb_netlink_iface *i,
+			    char *reason, size_t size)
 {
-	DECLARE_LIBXDP_OPTS(xdp_program_opts, opts, .obj = a->xdp->obj,
-			    .prog_name = LB_ADMIT_XDP_PROGRAM);
-	struct xdp_program *p = a->xdp_program;
-	int r = 0;
-
-	if (!p) {
-		p = xdp_program__create(&opts);
-		r = (int)libxdp_get_error(p);
-		if (r)
-			return r;
-		a->xdp_program = p;
-	}
-	r = xdp_program__attach(p, (int)ifindex, mode, 0);
-	if (!r)
-		lb_admit_attach_loaded(a);
-	return r;
+	if (a->mode != LB_ADMIT_MODE_AUTO)
+		return a->mode != LB_ADMIT_MODE_TC;
+	if (!admit_pays(i, reason, size))
+		return false;
+	if (a->insists || lb_xdp_dispatcher_is_allowed() || lb_xdp_hook_is_at(a->hook, i->ifindex))
+		return true;
+	snprintf(reason, size, "`auto` attaches to XDP only during a start with CAP_SYS_ADMIN");
+	return false;
 }
 
-/*
- * Attaches the XDP program to <i> if it is wanted and possible there. False: it is not attached,
- * and attachment->reason may say why.
- */
-static bool admit_try_xdp(struct lb_admit *a, const struct lb_netlink_iface *i,
-			  struct lb_admit_attachment *attachment)
+/* Makes sure that the program runs at XDP of <attachment>. 0, or -errno with its reason. */
+static int admit_attach_xdp(struct lb_admit *a, struct lb_admit_attachment *attachment)
 {
 	bool generic = a->mode == LB_ADMIT_MODE_GENERIC;
-	struct lb_probe probe;
-	int r;
+	int r = lb_admit_load_xdp(a);
 
-	if (a->mode == LB_ADMIT_MODE_TC)
-		return false;
-	if (a->mode == LB_ADMIT_MODE_AUTO &&
-	    !admit_pays(i, attachment->reason, sizeof(attachment->reason)))
-		return false;
-	if (a->started) {
-		snprintf(attachment->reason, sizeof(attachment->reason), "it came after the start");
-		return false;
-	}
-	lb_probe_run(&probe);
-	if (!(probe.caps & LB_PROBE_CAP_SYS_ADMIN)) {
-		snprintf(attachment->reason, sizeof(attachment->reason),
-			 "without CAP_SYS_ADMIN XDP could not be taken away again");
-		return false;
-	}
-	lb_libbpf_log_quiet(true);
-	r = admit_attach_xdp(a, i->ifindex, generic ? XDP_MODE_SKB : XDP_MODE_NATIVE);
-	lb_libbpf_log_quiet(false);
-	attachment->at = generic ? LB_ADMIT_AT_XDP_GENERIC : LB_ADMIT_AT_XDP_NATIVE;
+	attachment->reason[0] = '\0';
 	if (!r)
-		lb_admit_set_card(a, i->ifindex, i->mac);
-	else
-		snprintf(attachment->reason, sizeof(attachment->reason), "%s XDP: %s",
-			 generic ? "generic" : "native",
-			 r == -EBUSY || r == -EEXIST ? "another XDP program is attached"
-						     : strerror(-r));
-	return !r;
+		r = lb_xdp_hook_attach(a->hook, attachment->ifindex, generic, attachment->reason,
+				       sizeof(attachment->reason));
+	if (!r && attachment->at == LB_ADMIT_AT_TC)
+		r = lb_xdp_hook_set(a->hook, LB_XDP_ADMISSION,
+				    bpf_program__fd(a->xdp->progs.xdp_admit));
+	if (r && !attachment->reason[0])
+		snprintf(attachment->reason, sizeof(attachment->reason),
+			 "its XDP program cannot be loaded: %s", strerror(-r));
+	if (r)
+		return r;
+	attachment->at = generic ? LB_ADMIT_AT_XDP_GENERIC : LB_ADMIT_AT_XDP_NATIVE;
+	return 0;
+}
+
+static int admit_attach_tc(const struct lb_admit *a, struct lb_admit_attachment *attachment)
+{
+	attachment->at = LB_ADMIT_AT_TC;
+	return lb_tc_attach(attachment->ifindex, LB_ADMIT_PRIORITY, a->handle,
+			    bpf_program__fd(a->tc->progs.tc_admit), true);
 }
 
 /* --- one interface ---------------------------------------------------------------------------- */
@@ -171,6 +161,12 @@ static void admit_remember(struct lb_admit *a, const struct lb_admit_attachment 
 	pthread_mutex_unlock(&a->lock);
 }
 
+static void admit_log(const struct lb_admit_attachment *attachment)
+{
+	lb_info("admission: %s: %s%s%s", attachment->name, hooks[attachment->at],
+		attachment->reason[0] ? ", as " : "", attachment->reason);
+}
+
 static int admit_attach_one(void *arg, const struct lb_netlink_iface *i, bool wanted, bool *fresh)
 {
 	struct lb_admit_attachment attachment = {.ifindex = i->ifindex, .at = LB_ADMIT_AT_TC};
@@ -182,33 +178,27 @@ static int admit_attach_one(void *arg, const struct lb_netlink_iface *i, bool wa
 		return LB_LINKS_NOT_THERE;
 	if (!i->framed)
 		return -EPROTONOSUPPORT;
-	/* An XDP program stays as it is, because it could not be attached again after the start. */
-	if (old && old->at != LB_ADMIT_AT_TC) {
+	/* lb_admit_check() moves the program between the hooks. */
+	if (old)
 		attachment = *old;
-		memcpy(attachment.name, i->name, sizeof(attachment.name));
-		admit_remember(a, &attachment);
-		*fresh = false;
-		return 0;
-	}
 	memcpy(attachment.name, i->name, sizeof(attachment.name));
-	*fresh = true;
-	if (!admit_try_xdp(a, i, &attachment)) {
-		attachment.at = LB_ADMIT_AT_TC;
-		r = lb_tc_attach(i->ifindex, LB_ADMIT_PRIORITY, a->handle,
-				 bpf_program__fd(a->tc->progs.tc_admit), true);
-	}
+	if (!old)
+		attachment.wants_xdp =
+			admit_wants_xdp(a, i, attachment.reason, sizeof(attachment.reason));
+	if (!old && attachment.wants_xdp && !admit_attach_xdp(a, &attachment))
+		lb_admit_set_card(a, i->ifindex, i->mac);
+	if (attachment.at == LB_ADMIT_AT_TC)
+		r = admit_attach_tc(a, &attachment);
 	if (r)
 		return r;
+	*fresh = !old;
 	admit_remember(a, &attachment);
-	if (attachment.reason[0])
-		lb_info("admission: %s: %s, as %s", i->name, hooks[attachment.at],
-			attachment.reason);
-	else
-		lb_info("admission: %s: %s", i->name, hooks[attachment.at]);
+	if (!old)
+		admit_log(&attachment);
 	return 0;
 }
 
-/* At XDP, the cleanup helper detaches the program. */
+/* At XDP the hook stays. */
 static void admit_detach(void *arg, const struct lb_link *link)
 {
 	struct lb_admit *a = arg;
@@ -225,37 +215,9 @@ static const char *admit_explain(int err)
 
 /* --- the interface ---------------------------------------------------------------------------- */
 
-static int admit_start_cleanup(struct lb_admit *a)
-{
-	LB_AUTO_FREE struct lb_admit_attachment *at = calloc(a->attachments_count + 1, sizeof(*at));
-	size_t count = 0;
-	int fd;
-
-	if (!at)
-		return -ENOMEM;
-	for (size_t i = 0; i < a->attachments_count; i++)
-		if (a->attachments[i].at != LB_ADMIT_AT_TC)
-			at[count++] = a->attachments[i];
-	if (!count)
-		return 0;
-	fd = lb_admit_cleanup_start(xdp_program__id(a->xdp_program), at, count, &a->cleanup_pid);
-	if (fd < 0)
-		return fd;
-	a->cleanup_fd = fd;
-	return 0;
-}
-
 int lb_admit_attach(struct lb_admit *a, char *const *interfaces, size_t count)
 {
-	int r = lb_links_attach(a->links, interfaces, count);
-
-	a->started = true;
-	if (!r)
-		r = admit_start_cleanup(a);
-	/* Without the helper no process would remove the program at XDP. */
-	if (r)
-		(void)lb_admit_sweep(a->handle, false, NULL);
-	return r;
+	return lb_links_attach(a->links, interfaces, count);
 }
 
 int lb_admit_fd(const struct lb_admit *a)
@@ -295,6 +257,31 @@ bool lb_admit_follow(struct lb_admit *a)
 	admit_forget_gone(a);
 	admit_refresh_cards(a);
 	return true;
+}
+
+/* Moves the program at <old> to TC if the hook has gone, and back when it is there again. */
+static void admit_check_one(struct lb_admit *a, const struct lb_admit_attachment *old)
+{
+	struct lb_admit_attachment now = *old;
+	bool was_at_tc = old->at == LB_ADMIT_AT_TC;
+	int r;
+
+	if (!old->wants_xdp || (was_at_tc && !a->insists))
+		return;
+	r = admit_attach_xdp(a, &now);
+	if (was_at_tc == (r != 0) || (r && admit_attach_tc(a, &now)))
+		return;
+	admit_remember(a, &now);
+	admit_log(&now);
+	admit_refresh_cards(a);
+	if (was_at_tc)
+		(void)lb_tc_detach(now.ifindex, LB_ADMIT_PRIORITY, a->handle);
+}
+
+void lb_admit_check(struct lb_admit *a)
+{
+	for (size_t i = 0; i < a->attachments_count; i++)
+		admit_check_one(a, &a->attachments[i]);
 }
 
 size_t lb_admit_links(struct lb_admit *a, struct lb_admit_link *ret, size_t max)
@@ -371,11 +358,10 @@ int lb_admit_attach_open(struct lb_admit *a)
 	return r ? r : lb_links_open(&a->links, &opts);
 }
 
-static void admit_finish_cleanup(struct lb_admit *a)
+static void admit_leave_hook(const struct lb_admit *a)
 {
-	if (a->cleanup_fd >= 0)
-		lb_admit_cleanup_finish(a->cleanup_fd, a->cleanup_pid);
-	a->cleanup_fd = -1;
+	if (a->hook)
+		(void)lb_xdp_hook_set(a->hook, LB_XDP_ADMISSION, -1);
 }
 
 void lb_admit_cede(struct lb_admit *a)
@@ -395,7 +381,7 @@ void lb_admit_cede(struct lb_admit *a)
 			(void)lb_tc_detach(ifindex, LB_ADMIT_PRIORITY, a->handle);
 	}
 	lb_libbpf_log_quiet(false);
-	admit_finish_cleanup(a);
+	admit_leave_hook(a);
 	a->left = true;
 }
 
@@ -408,8 +394,7 @@ void lb_admit_attach_close(struct lb_admit *a)
 {
 	lb_links_close(&a->links, a->left);
 	lb_host_watch_close(&a->watch);
-	admit_finish_cleanup(a);
-	xdp_program__close(a->xdp_program);
+	admit_leave_hook(a);
 	xdp_admit__destroy(a->xdp);
 	free(a->attachments);
 	free(a->seen);

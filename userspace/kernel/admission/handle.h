@@ -4,14 +4,12 @@
 #define LB_KERNEL_ADMISSION_HANDLE_H
 
 #include <pthread.h>
-#include <sys/types.h>
 
 #include "host/links.h"
 #include "kernel/admission/admit.h"
 
 struct tc_admit;
 struct xdp_admit;
-struct xdp_program;
 
 #define LB_ADMIT_TC_PROGRAM  "tc_admit"
 #define LB_ADMIT_XDP_PROGRAM "xdp_admit"
@@ -27,6 +25,7 @@ enum lb_admit_at { LB_ADMIT_AT_XDP_NATIVE, LB_ADMIT_AT_XDP_GENERIC, LB_ADMIT_AT_
 struct lb_admit_attachment {
 	uint32_t ifindex;
 	enum lb_admit_at at;
+	bool wants_xdp;
 	char name[IF_NAMESIZE];
 	char reason[96];
 };
@@ -44,18 +43,17 @@ struct lb_admit {
 	struct lb_host_watch watch;
 	struct lb_links *links;
 	struct xdp_admit *xdp;
-	struct lb_netlink_iface *seen;   /* LB_LINKS_MAX, scratch */
-	int cards_fd;                    /* lb_admit_cards; -1: XDP is not loaded */
-	struct xdp_program *xdp_program; /* NULL: not loaded yet */
-	bool started;                    /* after the start the privileges for XDP may be gone */
-	bool beside;                     /* keep programs that are attached already */
-	bool left;                       /* attached programs belong to another daemon */
+	struct lb_netlink_iface *seen; /* LB_LINKS_MAX, scratch */
+	int cards_fd;                  /* lb_admit_cards; -1: XDP is not loaded */
+	int xdp_err;                   /* why it cannot be loaded */
+	struct lb_xdp_hook *hook;
+	bool insists; /* the configuration asks for XDP explicitly */
+	bool beside;  /* keep programs that are attached already */
+	bool left;    /* attached programs belong to another daemon */
 	pthread_mutex_t lock;
 	struct lb_admit_attachment
 		*attachments; /* LB_LINKS_MAX; only one thread writes, under <lock> */
 	size_t attachments_count;
-	int cleanup_fd; /* closing it starts the cleanup; -1: no helper runs */
-	pid_t cleanup_pid;
 };
 
 /* --- attach.c --------------------------------------------------------------------------------- */
@@ -65,8 +63,8 @@ struct lb_admit {
  */
 int lb_admit_attach_open(struct lb_admit *a);
 void lb_admit_attach_close(struct lb_admit *a);
-/* Called when the XDP program is loaded, and with it the table lb_admit_cards. */
-void lb_admit_attach_loaded(struct lb_admit *a);
+/* Loads the XDP program, once. 0 or -errno. */
+int lb_admit_load_xdp(struct lb_admit *a);
 /* Tells the XDP program that frames for <mac> that arrive over <ifindex> are for this host. */
 void lb_admit_set_card(struct lb_admit *a, uint32_t ifindex, const uint8_t mac[6]);
 
@@ -79,18 +77,5 @@ void lb_admit_set_card(struct lb_admit *a, uint32_t ifindex, const uint8_t mac[6
  */
 int lb_admit_sweep(uint32_t instance, bool dead_too,
 		   void (*removed)(const char *interface, const char *program));
-
-/*
- * Starts the helper process for XDP program <id> at <attachments>. It does nothing until the
- * returned descriptor is closed, which also happens when this process dies. Returns the descriptor
- * or -errno.
- */
-int lb_admit_cleanup_start(uint32_t id, const struct lb_admit_attachment *attachments, size_t count,
-			   pid_t *ret);
-/*
- * Closes <fd>, which starts the helper's work, and waits some seconds at most for the helper to
- * end.
- */
-void lb_admit_cleanup_finish(int fd, pid_t pid);
 
 #endif

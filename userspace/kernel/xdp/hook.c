@@ -142,6 +142,15 @@ static int hook_load(struct lb_xdp_hook *h, struct xdp_hook **ret, const struct 
 	return r;
 }
 
+/* Closes the table, and the programs that use it. */
+static void hook_drop_table(struct lb_xdp_hook *h)
+{
+	xdp_hook__destroy(LB_TAKE_PTR(h->extension));
+	xdp_hook__destroy(LB_TAKE_PTR(h->plain));
+	hook_close_fd(&h->table);
+	hook_close_fd(&h->folder);
+}
+
 /* Takes our program of <user> out of the table. A lookup there gives the id of the program. */
 static void hook_unset(struct lb_xdp_hook *h, uint32_t user)
 {
@@ -372,7 +381,7 @@ static int hook_explain(int err, const struct lb_link_xdp *now, struct lb_note w
 	bool by_driver = err == -EOPNOTSUPP || err == -EINVAL || err == -ERANGE;
 
 	if (err == REMOVED)
-		return lb_note(why, err, "our XDP program was removed; a reload attaches it again");
+		return lb_note(why, err, "someone has removed our XDP program");
 	if (err == -EBUSY || err == -EEXIST)
 		return lb_note(why, err, "another XDP program is attached");
 	if (by_driver && now->mtu > ETH_DATA_LEN)
@@ -452,8 +461,7 @@ static void hook_remove_pins(struct lb_xdp_hook *h,
 {
 	lb_hook_pins_clear(h->folder, h->name, removed);
 	lb_hook_pins_remove_folder(h->name);
-	hook_close_fd(&h->folder);
-	hook_close_fd(&h->table);
+	hook_drop_table(h);
 }
 
 static bool hook_is_used(const struct lb_xdp_hook *h)
@@ -461,7 +469,10 @@ static bool hook_is_used(const struct lb_xdp_hook *h)
 	for (uint32_t user = 0; user < LB_XDP_USERS_; user++)
 		if (h->programs[user] >= 0)
 			return true;
-	return h->count;
+	for (size_t i = 0; i < h->count; i++)
+		if (!h->places[i].err)
+			return true;
+	return false;
 }
 
 void lb_xdp_hook_end_start(struct lb_xdp_hook *h)
@@ -534,10 +545,7 @@ void lb_xdp_hook_close(struct lb_xdp_hook **hook)
 		hook_unset(h, user);
 	for (size_t i = 0; i < h->count; i++)
 		hook_close_fd(&h->places[i].link);
-	xdp_hook__destroy(h->extension);
-	xdp_hook__destroy(h->plain);
-	hook_close_fd(&h->table);
-	hook_close_fd(&h->folder);
+	hook_drop_table(h);
 	pthread_mutex_destroy(&h->lock);
 	free(h->places);
 	free(h);
