@@ -7,11 +7,15 @@
  * begins flows, notes strays and counts what waits at a gate.
  */
 #define HOOK_XDP
+#define UDP_STEP static __always_inline
 #include "udp/flow.h"
 #include "udp/rewrite.h"
 #include "udp/route.h"
 #include "xdp/trial.h"
 #include "xdp/way.h"
+
+/* Keeps clang from giving each member of a struct 8 bytes of the stack. */
+#define XDP_UDP_KEEP_WHOLE(variable) asm volatile("" : : "r"(&(variable)) : "memory")
 
 /*
  * Whether the gate of <side> is open, and has no datagram behind it.
@@ -55,73 +59,87 @@ static __always_inline void xdp_udp_rewrite(struct udp_packet *p, const struct l
 			checksum_update(p->uh.check, change.addresses + change.ports) ?: 0xffff;
 }
 
-/* <ipv6> is a constant, so that each family gets code of its own. */
-static __always_inline int xdp_udp_forward(struct xdp_md *ctx, bool ipv6)
+static __always_inline __u32 xdp_udp_words(bool ipv6)
 {
-	const __u32 words =
-		((ipv6 ? sizeof(struct ipv6hdr) : sizeof(struct iphdr)) + sizeof(struct udphdr)) /
-		4;
+	return ((ipv6 ? sizeof(struct ipv6hdr) : sizeof(struct iphdr)) + sizeof(struct udphdr)) / 4;
+}
+
+/* Like udp_read(), but without a call. <ipv6> is a constant. */
+static __always_inline bool xdp_udp_read(const struct xdp_md *ctx, bool ipv6, struct udp_packet *p)
+{
+	const void *frame = xdp_frame_of(ctx), *end = xdp_end_of(ctx);
+	const __u32 *ip = frame + ETH_HLEN;
+
+	if ((const void *)(ip + xdp_udp_words(ipv6)) > end)
+		return false;
+	for (__u32 i = 0; i < xdp_udp_words(ipv6); i++)
+		(ipv6 ? (__u32 *)&p->ip6 : (__u32 *)&p->ip4)[i] = ip[i];
+	return udp_parse(p, ipv6, (__u32)(end - frame));
+}
+
+static __always_inline void xdp_udp_write(const struct xdp_md *ctx, bool ipv6,
+					  const struct udp_packet *p)
+{
+	__u32 *ip = xdp_frame_of(ctx) + ETH_HLEN;
+
+	if ((void *)(ip + xdp_udp_words(ipv6)) > xdp_end_of(ctx))
+		return;
+	for (__u32 i = 0; i < xdp_udp_words(ipv6); i++)
+		ip[i] = (ipv6 ? (const __u32 *)&p->ip6 : (const __u32 *)&p->ip4)[i];
+}
+
+static __always_inline int xdp_udp_forward(struct xdp_md *ctx, struct udp_packet *p)
+{
 	const struct lb_udp_meta *meta = udp_element_of(&lb_udp_meta, 0);
 	struct lb_udp_shared *shared = udp_element_of(&lb_udp_shared, 0);
-	struct ethhdr *eth = (void *)(long)ctx->data;
-	__u32 *ip = (__u32 *)(eth + 1), hop_limit;
 	struct udp_found found = {};
-	struct udp_packet p = {};
 	struct lb_udp_flow *f;
 	struct lb_udp_key to;
 	struct xdp_way w;
+	__u32 hop_limit;
 	int verdict;
 
-	if (!meta || !shared || (void *)(ip + words) > (void *)(long)ctx->data_end ||
-	    !xdp_arrive(ctx, &w) || !udp_read(ctx, ipv6, &p))
+	if (!meta || !shared || !xdp_arrive(ctx, &w))
 		return XDP_PASS;
-	p.hash = lb_udp_hash(&p.key, meta->secret);
-	if (!udp_find(&p, meta->buckets, 0, &found) && !udp_find(&p, meta->buckets, 1, &found))
+	p->hash = lb_udp_hash(&p->key, meta->secret);
+	if (!udp_find(p, meta->buckets, 0, &found) && !udp_find(p, meta->buckets, 1, &found))
 		return XDP_PASS;
 	f = udp_element_of(&lb_udp_flows, found.entry);
 	if (!f || !xdp_udp_is_open(f, found.side, meta->epoch))
 		return XDP_PASS;
 	to = found.side ? f->side[0].key : f->side[1].key;
-	p.ipv6 = ipv6; /* the compiler has forgotten it in the calls */
-	hop_limit = udp_hop_limit(shared, &p);
-	if (!hop_limit || !xdp_udp_find_way(&w, &p, &found, &to))
+	XDP_UDP_KEEP_WHOLE(to);
+	hop_limit = udp_hop_limit(shared, p);
+	if (!hop_limit || !xdp_udp_find_way(&w, p, &found, &to))
 		return XDP_PASS;
 	verdict = xdp_verdict(&w);
 	if (verdict == XDP_PASS)
 		return XDP_PASS;
 	udp_note_seen(found.side ? &f->side[1] : &f->side[0]);
-	if (!udp_note(f, &found, &p, shared))
+	if (!udp_note(f, &found, p, shared))
 		return XDP_PASS;
 
-	p.ipv6 = ipv6;
-	xdp_udp_rewrite(&p, &to, hop_limit);
-	for (__u32 i = 0; i < words; i++)
-		ip[i] = (ipv6 ? (__u32 *)&p.ip6 : (__u32 *)&p.ip4)[i];
 	xdp_send(ctx, &w);
+	xdp_udp_rewrite(p, &to, hop_limit);
+	if (p->ipv6)
+		xdp_udp_write(ctx, true, p);
+	else
+		xdp_udp_write(ctx, false, p);
 	udp_count(LB_UDP_LEFT_NONE, 1);
 	return verdict;
-}
-
-/* The families are functions of their own, so that the verifier checks each once. */
-__noinline int xdp_udp_forward_ipv4(struct xdp_md *ctx)
-{
-	return xdp_udp_forward(ctx, false);
-}
-
-__noinline int xdp_udp_forward_ipv6(struct xdp_md *ctx)
-{
-	return xdp_udp_forward(ctx, true);
 }
 
 SEC("xdp")
 int xdp_udp(struct xdp_md *ctx)
 {
-	const struct ethhdr *eth = (void *)(long)ctx->data;
+	const struct ethhdr *eth = xdp_ethernet_of(ctx);
+	struct udp_packet p = {};
 
-	if ((const void *)(eth + 1) > (void *)(long)ctx->data_end)
+	XDP_UDP_KEEP_WHOLE(p);
+	if (!eth || !(eth->h_proto == bpf_htons(ETH_P_IPV6) ? xdp_udp_read(ctx, true, &p)
+							    : xdp_udp_read(ctx, false, &p)))
 		return XDP_PASS;
-	return eth->h_proto == bpf_htons(ETH_P_IPV6) ? xdp_udp_forward_ipv6(ctx)
-						     : xdp_udp_forward_ipv4(ctx);
+	return xdp_udp_forward(ctx, &p);
 }
 
 char _license[] SEC("license") = "Dual MIT/GPL";

@@ -16,9 +16,9 @@ struct udp_found {
 
 /*
  * Whether the entry in <ret> takes datagrams with the key of <p>, on the side in <ret>. Sets the
- * state in <ret>. Not static: the verifier checks it once.
+ * state in <ret>.
  */
-__noinline int udp_is_of(const struct udp_packet *p, struct udp_found *ret)
+UDP_STEP int udp_is_of(const struct udp_packet *p, struct udp_found *ret)
 {
 	struct lb_udp_flow *f = p && ret ? udp_element_of(&lb_udp_flows, ret->entry) : NULL;
 
@@ -30,9 +30,8 @@ __noinline int udp_is_of(const struct udp_packet *p, struct udp_found *ret)
 	       lb_udp_key_equal(ret->side ? &f->side[1].key : &f->side[0].key, &p->key);
 }
 
-/* Looks for a flow that takes <p> from <side>. Not static: the verifier checks it once. */
-__noinline int udp_find(const struct udp_packet *p, __u32 buckets, __u32 side,
-			struct udp_found *ret)
+/* Looks for a flow that takes <p> from <side>. */
+UDP_STEP int udp_find(const struct udp_packet *p, __u32 buckets, __u32 side, struct udp_found *ret)
 {
 	const struct lb_udp_bucket *b;
 	__u32 tag;

@@ -75,6 +75,14 @@ struct {
 	__type(value, __u64);
 } lb_udp_counts SEC(".maps");
 
+/*
+ * A function that tc_udp needs in several places is not static, so that the verifier checks it
+ * once. xdp_udp saves the call.
+ */
+#ifndef UDP_STEP
+#define UDP_STEP __noinline
+#endif
+
 #define UDP_READ(word) (*(volatile typeof(word) *)&(word))
 /*
  * BPF before Linux 6.15 has no load with acquire semantics. A compare-and-swap that fails orders

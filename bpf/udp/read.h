@@ -45,12 +45,11 @@ static __always_inline __u16 udp_sum_of_ipv4(const struct iphdr *ip)
 	return checksum_fold(sum);
 }
 
-static __always_inline bool udp_read_ipv4(struct hook_context *ctx, struct udp_packet *p)
+static __always_inline bool udp_parse_ipv4(struct udp_packet *p)
 {
 	struct iphdr *ip = &p->ip4;
 
-	if (hook_load(ctx, ETH_HLEN, ip, sizeof(*ip) + sizeof(p->uh)) || ip->version != 4 ||
-	    ip->ihl != sizeof(*ip) / 4 || ip->protocol != IPPROTO_UDP ||
+	if (ip->version != 4 || ip->ihl != sizeof(*ip) / 4 || ip->protocol != IPPROTO_UDP ||
 	    ip->frag_off & bpf_htons(PARSE_IPV4_MORE | PARSE_IPV4_OFFSET) ||
 	    bpf_ntohs(ip->tot_len) != sizeof(*ip) + bpf_ntohs(p->uh.len) ||
 	    udp_sum_of_ipv4(ip) != 0xffff)
@@ -60,12 +59,12 @@ static __always_inline bool udp_read_ipv4(struct hook_context *ctx, struct udp_p
 	return true;
 }
 
-static __always_inline bool udp_read_ipv6(struct hook_context *ctx, struct udp_packet *p)
+static __always_inline bool udp_parse_ipv6(struct udp_packet *p)
 {
 	struct ipv6hdr *ip = &p->ip6;
 
-	if (hook_load(ctx, ETH_HLEN, ip, sizeof(*ip) + sizeof(p->uh)) || ip->version != 6 ||
-	    ip->nexthdr != IPPROTO_UDP || ip->payload_len != p->uh.len || !p->uh.check)
+	if (ip->version != 6 || ip->nexthdr != IPPROTO_UDP || ip->payload_len != p->uh.len ||
+	    !p->uh.check)
 		return false;
 	for (int i = 0; i < 4; i++) {
 		p->key.peer[i] = ip->saddr.in6_u.u6_addr32[i];
@@ -75,14 +74,16 @@ static __always_inline bool udp_read_ipv6(struct hook_context *ctx, struct udp_p
 	return !lb_ip_is_mapped(p->key.peer);
 }
 
-/* Fills in the zeroed <p> as one datagram. False: it is unusual or damaged, and for the stack. */
-static __always_inline bool udp_read(struct hook_context *ctx, bool ipv6, struct udp_packet *p)
+/*
+ * Fills in <p> as one datagram, from its headers and the <length> of its frame. False: it is
+ * unusual or damaged, and for the stack.
+ */
+static __always_inline bool udp_parse(struct udp_packet *p, bool ipv6, __u32 length)
 {
-	__u32 frame, length = hook_length(ctx);
+	__u32 frame;
 
 	p->ipv6 = ipv6;
-	if (!(ipv6 ? udp_read_ipv6(ctx, p) : udp_read_ipv4(ctx, p)) ||
-	    bpf_ntohs(p->uh.len) < sizeof(p->uh))
+	if (!(ipv6 ? udp_parse_ipv6(p) : udp_parse_ipv4(p)) || bpf_ntohs(p->uh.len) < sizeof(p->uh))
 		return false;
 	frame = ETH_HLEN + udp_ip_len(p) + bpf_ntohs(p->uh.len);
 	if (length != frame && (length < frame || length > UDP_FRAME_MIN))
@@ -92,6 +93,16 @@ static __always_inline bool udp_read(struct hook_context *ctx, bool ipv6, struct
 	p->bytes = p->size = bpf_ntohs(p->uh.len) - sizeof(p->uh);
 	p->count = 1;
 	return true;
+}
+
+/* Copies the headers into the zeroed <p>, and calls udp_parse(). */
+static __always_inline bool udp_read(struct hook_context *ctx, bool ipv6, struct udp_packet *p)
+{
+	if (ipv6)
+		return !hook_load(ctx, ETH_HLEN, &p->ip6, sizeof(p->ip6) + sizeof(p->uh)) &&
+		       udp_parse(p, true, hook_length(ctx));
+	return !hook_load(ctx, ETH_HLEN, &p->ip4, sizeof(p->ip4) + sizeof(p->uh)) &&
+	       udp_parse(p, false, hook_length(ctx));
 }
 
 /* Whether the checksum field has only the sum of the pseudo header, for the whole packet. */

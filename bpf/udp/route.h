@@ -49,11 +49,10 @@ static __always_inline bool udp_is_too_big(const struct lb_udp_shared *shared,
 /*
  * Finds the way for <p>, which has come by <ifindex>, to the peer of <to>. Returns the enum
  * lb_udp_left. A datagram that does not come by the way to its sender is for the stack to judge:
- * rp_filter, a rule for its interface or a route by marks may concern it. Not static: the verifier
- * checks it once.
+ * rp_filter, a rule for its interface or a route by marks may concern it.
  */
-__noinline int udp_route(const struct udp_packet *p, __u32 ifindex, const struct lb_udp_key *to,
-			 struct lb_nat_route *ret)
+UDP_STEP int udp_route(const struct udp_packet *p, __u32 ifindex, const struct lb_udp_key *to,
+		       struct lb_nat_route *ret)
 {
 	const struct lb_udp_shared *shared = udp_element_of(&lb_udp_shared, 0);
 	__u32 left, bytes;
