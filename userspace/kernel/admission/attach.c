@@ -8,16 +8,13 @@
 #include <stdio.h>
 #include <stdlib.h>
 #include <string.h>
-#include <sys/ioctl.h>
-#include <sys/socket.h>
 
 #include <bpf/bpf.h>
 #include <bpf/libbpf.h>
-#include <linux/ethtool.h>
-#include <linux/sockios.h>
 
 #include "base/cleanup.h"
 #include "base/log.h"
+#include "host/driver.h"
 #include "kernel/admission/handle.h"
 #include "kernel/libbpf_log.h"
 #include "kernel/object.h"
@@ -35,32 +32,17 @@ static const char *const hooks[] = {
 
 /* --- which hook ------------------------------------------------------------------------------- */
 
-static void admit_driver_of(const char *interface, char ret[32])
-{
-	LB_AUTO_CLOSE int fd = socket(AF_INET, SOCK_DGRAM | SOCK_CLOEXEC, 0);
-	struct ethtool_drvinfo info = {.cmd = ETHTOOL_GDRVINFO};
-	struct ifreq ifr = {.ifr_data = (void *)&info};
-
-	ret[0] = '\0';
-	snprintf(ifr.ifr_name, sizeof(ifr.ifr_name), "%s", interface);
-	if (fd >= 0 && !ioctl(fd, SIOCETHTOOL, &ifr))
-		snprintf(ret, 32, "%.31s", info.driver);
-}
-
 /*
- * Whether native XDP gains more at <i> than it costs. On veth it switches off the segmentation
- * offload of the other end (drivers/net/veth.c, veth_xdp_set). On virtio it switches off that of
- * the guest (drivers/net/virtio_net.c, virtnet_clear_guest_offloads). There every established flow
- * would pay for the SYNs that are dropped.
+ * Whether native XDP gains more at <i> than it costs. Without segmentation offload, every
+ * established flow would pay for the SYNs that are dropped.
  */
 static bool admit_pays(const struct lb_netlink_iface *i, char *reason, size_t size)
 {
-	char driver[32];
+	const char *driver = lb_driver_losing_offload(i->name);
 
-	admit_driver_of(i->name, driver);
 	if (i->loopback)
 		snprintf(reason, size, "it is loopback");
-	else if (!strcmp(driver, "veth") || !strcmp(driver, "virtio_net"))
+	else if (driver)
 		snprintf(reason, size, "native XDP would cost %s its segmentation offload", driver);
 	else
 		return true;
