@@ -20,6 +20,7 @@
 
 #include "base/cleanup.h"
 #include "host/netlink_ask.h"
+#include "host/nftables.h"
 #include "host/route_message.h"
 
 /* <linux/rtnetlink.h> defines RTMGRP_* bits for some of the groups only. */
@@ -117,12 +118,6 @@ static int watch_spare_us(const struct mnl_socket *s)
 		       : 0;
 }
 
-/* Whether nf_tables is loaded, or the kernel has no modules. */
-static bool watch_has_nf_tables(void)
-{
-	return !access("/sys/module/nf_tables", F_OK) || access("/proc/modules", F_OK);
-}
-
 static int watch_add_fd(const struct lb_host_watch *w, int fd)
 {
 	struct epoll_event e = {.events = EPOLLIN};
@@ -137,7 +132,7 @@ static int watch_open_socket(struct lb_host_watch *w, unsigned int subject)
 	bool firewall = subject == LB_CHANGE_FIREWALL;
 	int i = __builtin_ctz(subject), r;
 
-	if (!(w->subjects & subject) || w->sockets[i] || (firewall && !watch_has_nf_tables()))
+	if (!(w->subjects & subject) || w->sockets[i] || (firewall && !lb_nftables_is_loaded()))
 		return 0;
 	r = lb_netlink_listen(sources[i].bus, sources[i].groups, &s);
 	if (!r && firewall)

@@ -1,0 +1,118 @@
+/* SPDX-License-Identifier: MIT */
+/*
+ * See nftables.h. This code must never make the kernel load nf_tables, as any request would
+ * (nfnetlink_rcv_msg).
+ */
+#include "host/nftables.h"
+
+#include <arpa/inet.h>
+#include <errno.h>
+#include <string.h>
+#include <unistd.h>
+
+#include <linux/netfilter.h>
+#include <linux/netfilter/nf_tables.h>
+#include <linux/netfilter/nfnetlink.h>
+
+#include "host/netlink_ask.h"
+
+/* NFTA_DEVICE_PREFIX, which the headers of Debian 12 lack. */
+#define DEVICE_PREFIX 2
+
+bool lb_nftables_is_loaded(void)
+{
+	return !access("/sys/module/nf_tables", F_OK) || access("/proc/modules", F_OK);
+}
+
+/* 0, also in a kernel without nf_tables, or -errno. */
+static int nftables_ask(uint16_t type, uint16_t flags, uint8_t family, mnl_cb_t fn, void *arg)
+{
+	LB_NETLINK_REQUEST buf[64];
+	struct nlmsghdr *n = lb_netlink_request(buf, NFNL_SUBSYS_NFTABLES << 8 | type, flags);
+	struct nfgenmsg *m = mnl_nlmsg_put_extra_header(n, sizeof(*m));
+	int err;
+
+	m->nfgen_family = family;
+	err = lb_nftables_is_loaded() ? lb_netlink_dump(NETLINK_NETFILTER, n, fn, NULL, arg) : 0;
+	return err == -EPROTONOSUPPORT || err == -EINVAL ? 0 : err;
+}
+
+static int nftables_on_generation(const struct nlmsghdr *n, void *ret)
+{
+	const struct nlattr *a;
+
+	mnl_attr_for_each(a, n, sizeof(struct nfgenmsg))
+	{
+		if (mnl_attr_get_type(a) == NFTA_GEN_ID)
+			*(uint32_t *)ret = ntohl(mnl_attr_get_u32(a));
+	}
+	return MNL_CB_OK;
+}
+
+int lb_nftables_generation(uint32_t *ret)
+{
+	uint32_t generation = 0;
+	int err = nftables_ask(NFT_MSG_GETGEN, NLM_F_ACK, NFPROTO_UNSPEC, nftables_on_generation,
+			       &generation);
+
+	if (!err)
+		*ret = generation;
+	return err;
+}
+
+bool lb_nftables_hook_is_at(const struct lb_nftables_hook *h, const char *interface)
+{
+	return !strncmp(h->interface, interface, strlen(h->interface) + !h->prefix);
+}
+
+struct hooks {
+	void (*fn)(void *arg, const struct lb_nftables_hook *h);
+	void *arg;
+};
+
+/* Reads NFTA_CHAIN_HOOK. Only chains at ingress and egress name interfaces. */
+static void nftables_read_hook(const struct nlattr *hook, const struct hooks *to)
+{
+	const struct nlattr *a, *devices = NULL;
+	struct lb_nftables_hook h = {};
+
+	mnl_attr_for_each_nested(a, hook)
+	{
+		if (mnl_attr_get_type(a) == NFTA_HOOK_HOOKNUM)
+			h.egress = ntohl(mnl_attr_get_u32(a)) == NF_NETDEV_EGRESS;
+		if (mnl_attr_get_type(a) == NFTA_HOOK_DEVS)
+			devices = a;
+	}
+	if (!devices)
+		return;
+	mnl_attr_for_each_nested(a, devices)
+	{
+		h.prefix = mnl_attr_get_type(a) == DEVICE_PREFIX;
+		h.interface = mnl_attr_get_str(a);
+		if (!mnl_attr_validate(a, MNL_TYPE_NUL_STRING))
+			to->fn(to->arg, &h);
+	}
+}
+
+static int nftables_on_chain(const struct nlmsghdr *n, void *to)
+{
+	const struct nlattr *a;
+
+	mnl_attr_for_each(a, n, sizeof(struct nfgenmsg))
+	{
+		if (mnl_attr_get_type(a) == NFTA_CHAIN_HOOK)
+			nftables_read_hook(a, to);
+	}
+	return MNL_CB_OK;
+}
+
+int lb_nftables_hooks(void (*fn)(void *arg, const struct lb_nftables_hook *h), void *arg)
+{
+	struct hooks to = {fn, arg};
+	int err =
+		nftables_ask(NFT_MSG_GETCHAIN, NLM_F_DUMP, NFPROTO_NETDEV, nftables_on_chain, &to);
+
+	return err ? err
+		   : nftables_ask(NFT_MSG_GETCHAIN, NLM_F_DUMP, NFPROTO_INET, nftables_on_chain,
+				  &to);
+}

@@ -1,0 +1,24 @@
+/* SPDX-License-Identifier: MIT */
+/* Finds the chains of nftables that are bound to an interface. Needs CAP_NET_ADMIN. */
+#ifndef LB_HOST_NFTABLES_H
+#define LB_HOST_NFTABLES_H
+
+#include <stdbool.h>
+#include <stdint.h>
+
+/* Whether nf_tables is loaded, or the kernel has no modules. */
+bool lb_nftables_is_loaded(void);
+/* A number that changes with the rules; it is 0 without nf_tables. 0 or -errno. */
+int lb_nftables_generation(uint32_t *ret);
+
+/* A chain at one interface, or at all whose names begin alike. */
+struct lb_nftables_hook {
+	bool egress; /* otherwise ingress */
+	bool prefix;
+	const char *interface;
+};
+bool lb_nftables_hook_is_at(const struct lb_nftables_hook *h, const char *interface);
+/* Calls <fn> for every such chain, for some perhaps twice. 0 or -errno. */
+int lb_nftables_hooks(void (*fn)(void *arg, const struct lb_nftables_hook *h), void *arg);
+
+#endif
