@@ -13,6 +13,7 @@
 
 #include <linux/fib_rules.h>
 #include <linux/if_arp.h>
+#include <linux/if_bonding.h>
 #include <linux/ipv6.h>
 #include <linux/pkt_cls.h>
 #include <linux/pkt_sched.h>
@@ -68,6 +69,30 @@ static void netlink_read_bridge(const struct nlattr *data, struct lb_netlink_ifa
 	}
 }
 
+/* The attribute <type> in <nest>, or NULL. */
+static const struct nlattr *netlink_find(const struct nlattr *nest, uint16_t type)
+{
+	const struct nlattr *a;
+
+	mnl_attr_for_each_nested(a, nest)
+	{
+		if (mnl_attr_get_type(a) == type)
+			return a;
+	}
+	return NULL;
+}
+
+static bool netlink_is_backup(const struct nlattr *info)
+{
+	const struct nlattr *kind = netlink_find(info, IFLA_INFO_SLAVE_KIND);
+	const struct nlattr *data = netlink_find(info, IFLA_INFO_SLAVE_DATA), *state;
+
+	if (!kind || !data || strcmp(mnl_attr_get_str(kind), "bond") != 0)
+		return false;
+	state = netlink_find(data, IFLA_BOND_SLAVE_STATE);
+	return !state || mnl_attr_get_u8(state) != BOND_STATE_ACTIVE;
+}
+
 /* Reads IFLA_LINKINFO, where the kind of the interface comes before its data. */
 static void netlink_read_kind(const struct nlattr *info, struct lb_netlink_iface *i)
 {
@@ -77,13 +102,16 @@ static void netlink_read_kind(const struct nlattr *info, struct lb_netlink_iface
 	{
 		uint16_t type = mnl_attr_get_type(a);
 
-		if (type == IFLA_INFO_KIND)
-			i->bridge = !strcmp(mnl_attr_get_str(a), "bridge");
+		if (type == IFLA_INFO_KIND) {
+			strncpy(i->kind, mnl_attr_get_str(a), sizeof(i->kind) - 1);
+			i->bridge = !strcmp(i->kind, "bridge");
+		}
 		if (type == IFLA_INFO_KIND || type == IFLA_INFO_SLAVE_KIND)
 			i->in_vrf |= !strcmp(mnl_attr_get_str(a), "vrf");
 		if (type == IFLA_INFO_DATA && i->bridge)
 			netlink_read_bridge(a, i);
 	}
+	i->backup = netlink_is_backup(info);
 }
 
 static int netlink_on_link(const struct nlmsghdr *n, void *arg)
@@ -91,6 +119,7 @@ static int netlink_on_link(const struct nlmsghdr *n, void *arg)
 	const struct ifinfomsg *m = mnl_nlmsg_get_payload(n);
 	struct lb_netlink_iface *i;
 	struct ifaces *to = arg;
+	bool elsewhere = false;
 	struct nlattr *a;
 
 	if (n->nlmsg_type != RTM_NEWLINK || to->count == to->max)
@@ -101,6 +130,8 @@ static int netlink_on_link(const struct nlmsghdr *n, void *arg)
 		.type = m->ifi_type,
 		.loopback = m->ifi_type == ARPHRD_LOOPBACK,
 		.framed = m->ifi_type == ARPHRD_LOOPBACK || m->ifi_type == ARPHRD_ETHER,
+		.up = m->ifi_flags & IFF_UP,
+		.carrier = m->ifi_flags & IFF_RUNNING,
 	};
 	mnl_attr_for_each(a, n, sizeof(*m))
 	{
@@ -115,7 +146,14 @@ static int netlink_on_link(const struct nlmsghdr *n, void *arg)
 			i->ipv6_mtu = netlink_read_ipv6_mtu(a);
 		if (mnl_attr_get_type(a) == IFLA_LINKINFO)
 			netlink_read_kind(a, i);
+		if (mnl_attr_get_type(a) == IFLA_MASTER)
+			i->master = mnl_attr_get_u32(a);
+		if (mnl_attr_get_type(a) == IFLA_LINK)
+			i->lower = mnl_attr_get_u32(a);
+		elsewhere |= mnl_attr_get_type(a) == IFLA_LINK_NETNSID;
 	}
+	if (elsewhere || !strcmp(i->kind, "veth")) /* IFLA_LINK of a veth is its peer */
+		i->lower = 0;
 	return MNL_CB_OK;
 }
 
@@ -257,15 +295,14 @@ static void netlink_read_program(const struct nlattr *options, char *ret, size_t
 	}
 }
 
-static int netlink_on_filter(const struct nlmsghdr *n, void *arg)
+/* False: the message is no filter. *bpf: it is of the kind "bpf". */
+static bool netlink_read_filter(const struct nlmsghdr *n, struct lb_netlink_filter *ret, bool *bpf)
 {
 	const struct tcmsg *m = mnl_nlmsg_get_payload(n);
 	const struct nlattr *kind = NULL, *options = NULL, *a;
-	const struct filters *to = arg;
-	struct lb_netlink_filter f;
 
 	if (n->nlmsg_type != RTM_NEWTFILTER || !m->tcm_handle)
-		return MNL_CB_OK; /* handle 0: an entry for the priority itself, not a filter */
+		return false; /* handle 0: an entry for the priority itself, not a filter */
 	mnl_attr_for_each(a, n, sizeof(*m))
 	{
 		if (mnl_attr_get_type(a) == TCA_KIND)
@@ -273,29 +310,47 @@ static int netlink_on_filter(const struct nlmsghdr *n, void *arg)
 		if (mnl_attr_get_type(a) == TCA_OPTIONS)
 			options = a;
 	}
-	if (!netlink_is_kind_bpf(kind) || !options)
-		return MNL_CB_OK;
-	f = (struct lb_netlink_filter){
+	*ret = (struct lb_netlink_filter){
 		.ifindex = (uint32_t)m->tcm_ifindex,
 		.handle = m->tcm_handle,
 		.priority = m->tcm_info >> 16,
 	};
-	netlink_read_program(options, f.program, sizeof(f.program));
-	to->fn(to->arg, &f);
+	*bpf = netlink_is_kind_bpf(kind) && options;
+	if (!*bpf)
+		return true;
+	netlink_read_program(options, ret->program, sizeof(ret->program));
+	a = netlink_find(options, TCA_BPF_ID);
+	ret->program_id = a ? mnl_attr_get_u32(a) : 0;
+	return true;
+}
+
+static int netlink_on_filter(const struct nlmsghdr *n, void *arg)
+{
+	const struct filters *to = arg;
+	struct lb_netlink_filter f;
+	bool bpf;
+
+	if (netlink_read_filter(n, &f, &bpf) && bpf)
+		to->fn(to->arg, &f);
 	return MNL_CB_OK;
 }
 
-/* Calls <fn> for the filters at TC ingress of <ifindex>. 0, also when there are none, or -errno. */
-static int netlink_dump_filters(uint32_t ifindex, mnl_cb_t fn, void (*restart)(void *arg),
-				void *arg)
+/* Calls <fn> for the filters at <place> of <ifindex>. 0, also when there are none, or -errno. */
+static int netlink_dump_filters(uint32_t ifindex, enum lb_netlink_place place, mnl_cb_t fn,
+				void (*restart)(void *arg), void *arg)
 {
+	static const uint32_t parents[] = {
+		[LB_NETLINK_INGRESS] = TC_H_MAKE(TC_H_CLSACT, TC_H_MIN_INGRESS),
+		[LB_NETLINK_EGRESS] = TC_H_MAKE(TC_H_CLSACT, TC_H_MIN_EGRESS),
+		[LB_NETLINK_ROOT_QDISC] = TC_H_UNSPEC,
+	};
 	LB_NETLINK_REQUEST buf[256];
 	struct nlmsghdr *n = lb_netlink_request(buf, RTM_GETTFILTER, NLM_F_DUMP);
 	struct tcmsg *m = mnl_nlmsg_put_extra_header(n, sizeof(*m));
 	int r;
 
 	m->tcm_ifindex = (int)ifindex;
-	m->tcm_parent = TC_H_MAKE(TC_H_CLSACT, TC_H_MIN_INGRESS);
+	m->tcm_parent = parents[place];
 	r = lb_netlink_dump(NETLINK_ROUTE, n, fn, restart, arg);
 	/*
 	 * The kernel answers one of these errors when there is no clsact qdisc or no such
@@ -310,7 +365,7 @@ int lb_netlink_filters(uint32_t ifindex, void (*fn)(void *arg, const struct lb_n
 	struct filters to = {fn, arg};
 
 	/* There is no restart function, because callers accept the same filter twice. */
-	return netlink_dump_filters(ifindex, netlink_on_filter, NULL, &to);
+	return netlink_dump_filters(ifindex, LB_NETLINK_INGRESS, netlink_on_filter, NULL, &to);
 }
 
 struct earlier {
@@ -338,9 +393,69 @@ static void netlink_forget_earlier(void *arg)
 int lb_netlink_filters_before(uint32_t ifindex, uint32_t priority)
 {
 	struct earlier e = {.priority = priority};
-	int r = netlink_dump_filters(ifindex, netlink_on_earlier, netlink_forget_earlier, &e);
+	int r = netlink_dump_filters(ifindex, LB_NETLINK_INGRESS, netlink_on_earlier,
+				     netlink_forget_earlier, &e);
 
 	return r ? r : e.count;
+}
+
+struct search {
+	bool (*counts)(const struct lb_netlink_filter *f);
+	bool found;
+};
+
+static int netlink_on_searched(const struct nlmsghdr *n, void *arg)
+{
+	struct lb_netlink_filter f;
+	struct search *s = arg;
+	bool bpf;
+
+	s->found = netlink_read_filter(n, &f, &bpf) && s->counts(&f);
+	return s->found ? MNL_CB_STOP : MNL_CB_OK;
+}
+
+int lb_netlink_has_filter(uint32_t ifindex, enum lb_netlink_place place,
+			  bool (*counts)(const struct lb_netlink_filter *f))
+{
+	struct search s = {.counts = counts};
+	int r = netlink_dump_filters(ifindex, place, netlink_on_searched, NULL, &s);
+
+	return r ? r : s.found;
+}
+
+/* --- qdiscs ----------------------------------------------------------------------------------- */
+
+struct qdiscs {
+	void (*fn)(void *arg, const struct lb_netlink_qdisc *q);
+	void *arg;
+};
+
+static int netlink_on_qdisc(const struct nlmsghdr *n, void *arg)
+{
+	const struct tcmsg *m = mnl_nlmsg_get_payload(n);
+	struct lb_netlink_qdisc q = {(uint32_t)m->tcm_ifindex, m->tcm_handle, ""};
+	const struct qdiscs *to = arg;
+	const struct nlattr *a;
+
+	if (n->nlmsg_type != RTM_NEWQDISC)
+		return MNL_CB_OK;
+	mnl_attr_for_each(a, n, sizeof(*m))
+	{
+		if (mnl_attr_get_type(a) == TCA_KIND)
+			q.kind = mnl_attr_get_str(a);
+	}
+	to->fn(to->arg, &q);
+	return MNL_CB_OK;
+}
+
+int lb_netlink_qdiscs(void (*fn)(void *arg, const struct lb_netlink_qdisc *q), void *arg)
+{
+	struct qdiscs to = {fn, arg};
+	LB_NETLINK_REQUEST buf[256];
+	struct nlmsghdr *n = lb_netlink_request(buf, RTM_GETQDISC, NLM_F_DUMP);
+
+	mnl_nlmsg_put_extra_header(n, sizeof(struct tcmsg));
+	return lb_netlink_dump(NETLINK_ROUTE, n, netlink_on_qdisc, NULL, &to);
 }
 
 /*

@@ -28,6 +28,11 @@ struct lb_netlink_iface {
 	bool in_vrf;             /* it is a VRF, or belongs to one */
 	uint8_t mac[6];          /* zero: it has no address of this length */
 	char name[IF_NAMESIZE];
+	char kind[16];   /* such as "veth" or "bond"; "": a card, or lo */
+	uint32_t master; /* the bond, bridge or VRF that it belongs to; 0: none */
+	uint32_t lower;  /* the interface of this namespace that it is on top of; 0: none */
+	bool up, carrier;
+	bool backup; /* it belongs to a bond, which drops what arrives here */
 };
 
 /*
@@ -42,12 +47,13 @@ int lb_netlink_ifaces(struct lb_netlink_iface *ret, size_t max);
  */
 int lb_netlink_addresses(void (*fn)(void *arg, const struct lb_addr *addr), void *arg);
 
-/* A filter at TC ingress of the kind "bpf". */
+/* A TC filter. */
 struct lb_netlink_filter {
 	uint32_t ifindex;
 	uint32_t handle;
 	uint32_t priority;
-	char program[16]; /* name of its BPF program if libbpf attached it; else "" */
+	uint32_t program_id; /* 0: it has no BPF program */
+	char program[16];    /* name of its BPF program if libbpf attached it; else "" */
 };
 /*
  * Calls <fn> for every filter of the kind "bpf" at TC ingress of <ifindex>, for some perhaps twice.
@@ -59,6 +65,22 @@ int lb_netlink_filters(uint32_t ifindex, void (*fn)(void *arg, const struct lb_n
  * Number of filters of any kind at TC ingress of <ifindex> that run before <priority>, or -errno.
  */
 int lb_netlink_filters_before(uint32_t ifindex, uint32_t priority);
+
+enum lb_netlink_place { LB_NETLINK_INGRESS, LB_NETLINK_EGRESS, LB_NETLINK_ROOT_QDISC };
+/*
+ * Whether <ifindex> has a filter of any kind at <place> that <counts>: 1, 0 or -errno. A qdisc of
+ * the kind "ingress" shows its filters for LB_NETLINK_EGRESS too.
+ */
+int lb_netlink_has_filter(uint32_t ifindex, enum lb_netlink_place place,
+			  bool (*counts)(const struct lb_netlink_filter *f));
+
+struct lb_netlink_qdisc {
+	uint32_t ifindex;
+	uint32_t handle; /* 0: the kernel has put it there by itself */
+	const char *kind;
+};
+/* Calls <fn> for every qdisc of every interface, for some perhaps twice. 0 or -errno. */
+int lb_netlink_qdiscs(void (*fn)(void *arg, const struct lb_netlink_qdisc *q), void *arg);
 
 /* Whether a policy rule (`ip rule`) matches packet marks (fwmark); true when that is unknown. */
 bool lb_netlink_routes_by_mark(void);

@@ -14,6 +14,7 @@
 
 /* include/uapi/linux/bpf.h, since 6.6. */
 #define BPF_TCX_INGRESS   ((enum bpf_attach_type)46)
+#define BPF_TCX_EGRESS    ((enum bpf_attach_type)47)
 #define BPF_LINK_TYPE_TCX 11u
 
 /* Older kernels do not know the attach type, and answer -EINVAL (bpf_prog_query, link_create). */
@@ -22,11 +23,11 @@ static int tcx_translate(int err)
 	return err == -EINVAL ? -EOPNOTSUPP : err;
 }
 
-int lb_tcx_programs(uint32_t ifindex, struct lb_tcx_programs *ret)
+static int tcx_query(uint32_t ifindex, enum bpf_attach_type side, struct lb_tcx_programs *ret)
 {
 	struct lb_tcx_programs found = {};
 	LIBBPF_OPTS(bpf_prog_query_opts, o, .prog_ids = found.id, .prog_cnt = LB_TCX_PROGRAMS_MAX);
-	int r = bpf_prog_query_opts((int)ifindex, BPF_TCX_INGRESS, &o);
+	int r = bpf_prog_query_opts((int)ifindex, side, &o);
 
 	/* The kernel answers -ENOENT for an interface that never had a program (tcx_prog_query). */
 	if (r == -ENOENT)
@@ -36,6 +37,16 @@ int lb_tcx_programs(uint32_t ifindex, struct lb_tcx_programs *ret)
 	found.count = o.prog_cnt;
 	*ret = found;
 	return 0;
+}
+
+int lb_tcx_programs(uint32_t ifindex, struct lb_tcx_programs *ret)
+{
+	return tcx_query(ifindex, BPF_TCX_INGRESS, ret);
+}
+
+int lb_tcx_egress_programs(uint32_t ifindex, struct lb_tcx_programs *ret)
+{
+	return tcx_query(ifindex, BPF_TCX_EGRESS, ret);
 }
 
 int lb_tcx_find(const struct lb_tcx_programs *p, uint32_t id)
@@ -74,6 +85,15 @@ uint32_t lb_tcx_program_id(int fd)
 	__u32 len = sizeof(info);
 
 	return bpf_obj_get_info_by_fd(fd, &info, &len) ? 0 : info.id;
+}
+
+bool lb_tcx_may_be_named(uint32_t id, const char *name)
+{
+	LB_AUTO_CLOSE int fd = bpf_prog_get_fd_by_id(id);
+	struct bpf_prog_info info = {};
+	__u32 len = sizeof(info);
+
+	return fd < 0 || bpf_obj_get_info_by_fd(fd, &info, &len) || !strcmp(info.name, name);
 }
 
 int lb_tc_attach(uint32_t ifindex, uint32_t priority, uint32_t handle, int prog_fd, bool replace)

@@ -27,6 +27,8 @@ struct lb_tcx_programs {
  * untouched on failure.
  */
 int lb_tcx_programs(uint32_t ifindex, struct lb_tcx_programs *ret);
+/* The same for the programs at its egress. */
+int lb_tcx_egress_programs(uint32_t ifindex, struct lb_tcx_programs *ret);
 /* The place of program <id> in <p>, or -ENOENT. */
 int lb_tcx_find(const struct lb_tcx_programs *p, uint32_t id);
 
@@ -47,6 +49,8 @@ int lb_tcx_link(int fd, struct lb_tcx_link *ret);
 
 /* The id of the program <fd>; 0 on failure. */
 uint32_t lb_tcx_program_id(int fd);
+/* False: program <id> has another <name>. Without CAP_SYS_ADMIN that is never known. */
+bool lb_tcx_may_be_named(uint32_t id, const char *name);
 
 /* --- classic TC filters, which a priority and a handle name ----------------------------------- */
 
