@@ -357,6 +357,18 @@ uint32_t lb_links_mtu(struct lb_links *l, uint32_t ifindex)
 	return mtu;
 }
 
+size_t lb_links_indexes(struct lb_links *l, uint32_t ret[LB_LINKS_MAX])
+{
+	size_t count = 0;
+
+	pthread_mutex_lock(&l->lock);
+	for (size_t i = 0; i < l->count; i++)
+		if (l->links[i].attached || !l->links[i].complained)
+			ret[count++] = l->links[i].ifindex;
+	pthread_mutex_unlock(&l->lock);
+	return count;
+}
+
 const char *lb_links_attached(struct lb_links *l, char *buf, size_t size)
 {
 	size_t used = 0;

@@ -6,7 +6,7 @@
  * The functions in lb_links_opts do the attaching, so the program may be at any hook.
  *
  * One thread opens, attaches, follows and closes. Any thread may call lb_links_is_attached(),
- * lb_links_mtu() and lb_links_attached().
+ * lb_links_mtu(), lb_links_indexes() and lb_links_attached().
  */
 #ifndef LB_HOST_LINKS_H
 #define LB_HOST_LINKS_H
@@ -109,6 +109,11 @@ static inline bool lb_links_is_attached(struct lb_links *l, uint32_t ifindex)
 {
 	return lb_links_mtu(l, ifindex);
 }
+/*
+ * Writes the indexes of the attached interfaces, and returns their number. Those count too at which
+ * the program is just being attached again.
+ */
+size_t lb_links_indexes(struct lb_links *l, uint32_t ret[LB_LINKS_MAX]);
 /*
  * Writes the names of the attached interfaces, such as "lo, eth0", for the log line. Returns <buf>.
  */

@@ -41,6 +41,8 @@ static const char *pairs_barrier(const struct lb_xdp_pairs *p, uint32_t in, uint
 		return from->why_not_in;
 	if (to->why_not_out[0])
 		return to->why_not_out;
+	if (in != out && from->why_not_onward[0])
+		return from->why_not_onward;
 	return in != out && to->why_not_redirect[0] ? to->why_not_redirect : NULL;
 }
 

@@ -22,6 +22,9 @@ struct lb_xdp_interface_view lb_xdp_view_interface(const struct lb_xdp_interface
 	else if (i->why_not_redirect[0])
 		snprintf(v.why, sizeof(v.why), "packets from other interfaces take TC, as %s",
 			 i->why_not_redirect);
+	else if (i->why_not_onward[0])
+		snprintf(v.why, sizeof(v.why), "packets for other interfaces take TC, as %s",
+			 i->why_not_onward);
 	return v;
 }
 

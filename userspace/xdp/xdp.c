@@ -214,7 +214,7 @@ static int xdp_parts_open(struct xdp_parts *p, struct lb_graft_table *grafts, ch
 	if (!err)
 		err = lb_host_subscribe(p->host, p->loop, &p->changes);
 	if (!err)
-		err = lb_xdp_cards_open(&p->cards, p->program, p->hook, p->host);
+		err = lb_xdp_cards_open(&p->cards, p->program, p->hook, grafts);
 	if (!err)
 		err = lb_xdp_hops_open(&p->hops, p->program, p->loop);
 	return err ? err : lb_xdp_pairs_open(&p->pairs, p->program, grafts, p->loop);

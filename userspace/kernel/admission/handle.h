@@ -15,7 +15,7 @@ struct xdp_admit;
 #define LB_ADMIT_XDP_PROGRAM "xdp_admit"
 #define LB_ADMIT_META        "lb_admit_meta"
 /*
- * The priority of our TC filters. They run before the filters of grafts (kernel/graft/handle.h),
+ * The priority of our TC filters. They run before the filters of grafts (kernel/graft/load.h),
  * which never see the SYN of a refused client.
  */
 #define LB_ADMIT_PRIORITY 0xefffu

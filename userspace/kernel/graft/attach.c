@@ -122,7 +122,7 @@ int lb_graft_attach_ahead(struct lb_graft_table *t, uint32_t ifindex)
 	int r = t->no_tcx ? -EOPNOTSUPP : lb_tcx_programs(ifindex, &programs);
 
 	if (!r)
-		r = lb_tcx_find(&programs, lb_tcx_program_id(t->load.prog_fd));
+		r = lb_tcx_find(&programs, lb_graft_table_program_id(t));
 	/* When tcx does not hold the program, a TC filter may hold it. */
 	if (r != -ENOENT && r != -EOPNOTSUPP)
 		return r;
@@ -153,6 +153,11 @@ int lb_graft_table_attach(struct lb_graft_table *t, char *const *interfaces, siz
 
 	lb_graft_guard_check(t, 0);
 	return r;
+}
+
+uint32_t lb_graft_table_program_id(const struct lb_graft_table *t)
+{
+	return lb_tcx_program_id(t->load.prog_fd);
 }
 
 struct lb_host *lb_graft_table_host(const struct lb_graft_table *t)

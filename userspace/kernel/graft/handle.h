@@ -63,13 +63,6 @@ int lb_graft_entries_adopt(struct lb_graft_table *t, int dir_fd);
 
 /* --- attach.c --------------------------------------------------------------------------------- */
 
-/*
- * The priority of our TC filters. Filters with a lower number run first. So filters of the
- * administrator run before ours, whether he has chosen their priority or tc has (49152 and below).
- * The value must not change: a later version finds our filters by it and by lb_links_handle().
- */
-#define LB_GRAFT_PRIORITY 0xf000u
-
 /* 0 or -errno; lb_graft_attach_close() follows in either case. */
 int lb_graft_attach_open(struct lb_graft_table *t);
 /* Attaches the program to <ifindex> again, where it was detached. 0 or -errno. */

@@ -187,6 +187,8 @@ int lb_graft_table_next_chunk(const struct lb_graft_table *t, const struct lb_ch
 			      const char *name, bool make);
 /* What lb_nat_sides has for each entry, in memory like that of lb_graft_table_entry(). */
 struct lb_nat_side *lb_graft_table_sides(const struct lb_graft_table *t);
+/* The kernel's id of tc_graft. */
+uint32_t lb_graft_table_program_id(const struct lb_graft_table *t);
 /* The value of graft_chunk_bits for programs that use these tables. */
 uint32_t lb_graft_table_chunk_bits(const struct lb_graft_table *t);
 

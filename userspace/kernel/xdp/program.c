@@ -121,6 +121,20 @@ uint64_t lb_xdp_program_sent(const struct lb_xdp_program *p, uint32_t in, uint32
 	return program_sum(p->skel->maps.lb_xdp_sent, lb_xdp_pair(in, out));
 }
 
+int lb_xdp_program_clear_sent(const struct lb_xdp_program *p, uint32_t number)
+{
+	int fd = bpf_map__fd(p->skel->maps.lb_xdp_sent), cpus = libbpf_num_possible_cpus();
+	LB_AUTO_FREE uint64_t *zeros = cpus > 0 ? calloc((size_t)cpus, sizeof(*zeros)) : NULL;
+	int err = zeros ? 0 : -ENOMEM;
+
+	for (uint32_t i = 0; i < 2 * LB_XDP_CARDS_MAX && !err; i++) {
+		uint32_t pair = i % 2 ? lb_xdp_pair(number, i / 2) : lb_xdp_pair(i / 2, number);
+
+		err = bpf_map_update_elem(fd, &pair, zeros, BPF_ANY);
+	}
+	return err;
+}
+
 uint64_t lb_xdp_program_passed(const struct lb_xdp_program *p, enum lb_xdp_pass why)
 {
 	return program_sum(p->skel->maps.lb_xdp_passed, why);

@@ -36,5 +36,7 @@ int lb_xdp_program_set_hop(const struct lb_xdp_program *p, const struct lb_xdp_n
 /* Packets so far. Any thread. <in> and <out> are numbers of cards. */
 uint64_t lb_xdp_program_sent(const struct lb_xdp_program *p, uint32_t in, uint32_t out);
 uint64_t lb_xdp_program_passed(const struct lb_xdp_program *p, enum lb_xdp_pass why);
+/* Sets the packets from and to card <number> to 0. 0 or -errno. */
+int lb_xdp_program_clear_sent(const struct lb_xdp_program *p, uint32_t number);
 
 #endif
