@@ -194,7 +194,7 @@ def options() -> argparse.Namespace:
     parser.add_argument("--flows", type=counts, default=FLOWS, metavar="N,..")
     parser.add_argument("--rounds", type=int, help="default: 36, and 3 on a card")
     parser.add_argument("--packets", type=int,
-                        help="of one turn; default: 10240, and 262144 on a card")
+                        help="of one turn; default: 10240, and 102400 on a card")
     parser.add_argument("--ipv6", action="store_true")
     parser.add_argument("--udp", action="store_true")
     parser.add_argument("--cpu", type=int, default=max(os.sched_getaffinity(0)),
@@ -217,10 +217,10 @@ def options() -> argparse.Namespace:
     chosen = opt.ways or USUAL + ["tc-earlier"] * bool(opt.earlier)
     opt.ways = [way for way in WAYS if way in chosen]
     opt.rounds = (3 if opt.card else 36) if opt.rounds is None else opt.rounds
-    opt.packets = (262144 if opt.card else 10240) if opt.packets is None else opt.packets
+    opt.packets = (102400 if opt.card else 10240) if opt.packets is None else opt.packets
     opt.generator = opt.generator or os.path.join(os.path.dirname(opt.program), "packets/packets")
-    if opt.rounds < 1 or not 256 <= opt.packets <= 1 << 24:
-        parser.error("--rounds starts at 1, and --packets is from 256 to 16777216")
+    if opt.rounds < 1 or opt.packets < 256:
+        parser.error("--rounds starts at 1, and --packets at 256")
     if opt.cpu not in os.sched_getaffinity(0):
         parser.error(f"this process may not use CPU {opt.cpu}")
     if not opt.earlier and any(way.endswith("-earlier") for way in opt.ways):

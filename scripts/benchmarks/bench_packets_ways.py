@@ -8,7 +8,6 @@ A turn must fail unless its packets have arrived as they should, and by the way 
 import contextlib
 import os
 import re
-import signal
 import subprocess
 import time
 from argparse import Namespace
@@ -23,6 +22,8 @@ from bench_packets_net import Format, Generator, Host
 from bench_peers import METRICS
 
 WARM_SECONDS = 30
+# The backends acknowledge after so many packets. XDP gives up flows that wait long for that.
+SLICE = 10240
 # XDP passes a packet whose checksum looks unfinished, which is one in 65536.
 XDP_SHARE = 0.999
 
@@ -41,8 +42,11 @@ class Way:
     def counters(self) -> Counter[str]:
         return Counter()
 
-    def doubt(self, _counted: Counter[str], _packets: int) -> str:
-        """Says why the packets did not take this way, by what counters() has gained meanwhile."""
+    def doubt(self, _counted: Counter[str], _onward: int, _back: int) -> str:
+        """
+        Says why the packets to the backends, and back, did not take this way. <counted> is what
+        counters() has gained meanwhile.
+        """
         return ""
 
     def forward(self) -> None:
@@ -136,38 +140,34 @@ rules:
             self.write("lb.yaml", self.config(""))
         undo.callback(must, self.host.inside(LB, [self.program, *self.instance, "--unload"]))
         proc = self.host.start(LB, command, "layer4-lb")
-        undo.callback(self.stop, proc)
+        # A stop would reset each flow, which takes many seconds.
+        undo.callback(proc.wait)
+        undo.callback(proc.kill)
         self.host.await_listen(proc, [], word="ready", seconds=60)
-
-    def stop(self, proc: subprocess.Popen[bytes]) -> None:
-        """The second signal ends the flows, for which the daemon would wait."""
-        for sig, seconds in ((signal.SIGTERM, 0.1), (signal.SIGINT, 30), (signal.SIGKILL, 5)):
-            proc.send_signal(sig)
-            with contextlib.suppress(subprocess.TimeoutExpired):
-                proc.wait(seconds)
 
     def counters(self) -> Counter[str]:
         text = self.host.run(LB, ["curl", "-fsS", "--noproxy", "*", f"http://{METRICS}/metrics"],
                              30)
-        patterns = {"kernel": r'(?:graft_packets|udp_kernel_datagrams)_total\{what="forwarded"\}',
-                    "xdp": r"xdp_packets_total\{.*\}", "fallbacks": "xdp_fallbacks_total"}
+        patterns = {"kernel": r'(?:graft_packets|udp_kernel_datagrams)_total{what="forwarded"}',
+                    "xdp": "xdp_packets_total{.*}",
+                    "xdp onward": f'xdp_packets_total{{in="{self.host.cards[0]}",.*}}'}
         return Counter({name: sum(map(int, re.findall(rf"^l4lb_{pattern} (\d+)$", text, re.M)))
                         for name, pattern in patterns.items()})
 
-    def doubt(self, counted: Counter[str], packets: int) -> str:
-        if counted["kernel"] < packets or counted["xdp"]:
-            return f"TC has forwarded {counted['kernel'] - counted['xdp']} of {packets} packets"
+    def doubt(self, counted: Counter[str], onward: int, back: int) -> str:
+        if counted["kernel"] < onward + back or counted["xdp"]:
+            return (f"TC has forwarded {counted['kernel'] - counted['xdp']} of {onward + back} "
+                    "packets")
         return ""
 
 
 class Xdp(Tc):
     hook = ", hook: xdp"
 
-    def doubt(self, counted: Counter[str], packets: int) -> str:
-        if counted["fallbacks"]:
-            return "the interfaces have returned to TC"
-        if counted["xdp"] < int(XDP_SHARE * packets):
-            return f"XDP has forwarded {counted['xdp']} of {packets} packets"
+    def doubt(self, counted: Counter[str], onward: int, back: int) -> str:
+        packets = onward + back * (self.host.cards[0] == self.host.cards[1])
+        if counted["xdp onward"] < int(XDP_SHARE * packets):
+            return f"XDP has forwarded {counted['xdp onward']} of {packets} packets"
         return ""
 
 
@@ -201,19 +201,23 @@ class Contestant:
     lossless: bool  # the generator waits for room in the ring
 
     def send(self, packets: int) -> tuple[Figures, str]:
-        """Returns the figures of one load, and why they do not count."""
+        """Returns the figures of so many packets, and why they do not count."""
         counted = self.way.counters()
-        start, before = time.monotonic_ns(), net.cpu_ns(self.threads)
-        arrived, checked, wrong = self.generator.ask("load", packets)
-        used, wall = net.cpu_ns(self.threads) - before, time.monotonic_ns() - start
-        counted = self.way.counters() - counted
-        self.generator.ask("settle")
-        if wrong:
-            raise RuntimeError(f"{wrong} of {checked} packets have a wrong address or checksum")
-        if not checked or arrived > packets or (self.lossless and arrived < packets):
+        total: Counter[str] = Counter()
+        for sent in range(0, packets, SLICE):
+            start, before = time.monotonic_ns(), net.cpu_ns(self.threads)
+            arrived, checked, wrong = self.generator.ask("load", min(SLICE, packets - sent))
+            total.update(used=net.cpu_ns(self.threads) - before, wall=time.monotonic_ns() - start,
+                         arrived=arrived, checked=checked)
+            if wrong:
+                raise RuntimeError(f"{wrong} of {checked} packets have a wrong address or checksum")
+            total["requests"] += self.generator.ask("settle")[0]
+        arrived, used, requests = total["arrived"], total["used"], total["requests"]
+        if not total["checked"] or arrived > packets or (self.lossless and arrived < packets):
             return {}, f"{arrived} of {packets} packets have arrived"
-        return ({"ns": used / arrived, "rate": 1e3 * arrived / used, "busy": used / wall,
-                 "lost": 1 - arrived / packets}, self.way.doubt(counted, arrived))
+        return ({"ns": used / arrived, "rate": 1e3 * arrived / used, "busy": used / total["wall"],
+                 "lost": 1 - arrived / packets},
+                self.way.doubt(self.way.counters() - counted, arrived + requests, requests))
 
     def open(self, flows: int) -> None:
         """Opens flows until there are so many, and waits for the trial of the interfaces."""

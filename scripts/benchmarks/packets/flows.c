@@ -117,6 +117,7 @@ static void flows_take_at_client(struct flows *f, const struct packet *in)
 		flow->echo = in->clock;
 		flow->state = FLOW_SETTLED;
 		f->waiting--;
+		f->settled++;
 	}
 }
 
@@ -205,6 +206,7 @@ bool flows_settle(struct flows *f)
 {
 	uint32_t numbers[BATCH], count = 0;
 
+	f->settled = 0;
 	for (uint32_t number = 0; number < f->count; number++) {
 		if (f->all[number].state != FLOW_SETTLED)
 			numbers[count++] = number;

@@ -21,6 +21,7 @@ struct flows {
 	uint32_t count;
 	uint32_t last;    /* the flow that has sent the last packet of the load */
 	uint32_t waiting; /* flows whose request has no answer yet */
+	uint32_t settled; /* flows that had an answer in the last flows_settle() */
 	uint32_t clock;   /* milliseconds, for timestamps */
 };
 

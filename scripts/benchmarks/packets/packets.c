@@ -9,12 +9,12 @@
  * addresses of both sides. Then it reads commands, and answers each with `ok` and its figures:
  *
  *	aim MAC MAC IPV6 UDP TRANSLATED   the other ends of both links, and three times 0 or 1
- *	open FLOWS                        until there are so many
+ *	open FLOWS                        until there are so many -> flows that were opened
  *	load PACKETS                      -> packets that have arrived, were checked, were wrong
- *	settle                            see flows_settle()
+ *	settle                            see flows_settle() -> flows that were answered
  *	redirect                          forward between the sides instead
  *
- * It ends with its input, or with an answer that begins with `failed`. Nothing stays attached.
+ * It ends with its input, or with an answer that says what has failed. Nothing stays attached.
  */
 #include <err.h>
 #include <errno.h>
@@ -54,7 +54,6 @@ __attribute__((noreturn, format(printf, 1, 2))) static void packets_fail(const c
 	va_list args;
 
 	va_start(args, format);
-	fputs("failed: ", stdout);
 	vprintf(format, args);
 	va_end(args);
 	putchar('\n');
@@ -73,7 +72,7 @@ static uint32_t packets_ifindex(const char *name)
 	uint32_t ifindex = if_nametoindex(name);
 
 	if (!ifindex)
-		packets_fail("there is no interface %s", name);
+		packets_fail("finds no interface %s", name);
 	return ifindex;
 }
 
@@ -125,12 +124,13 @@ static void packets_aim(struct generator *g, char macs[WIRE_SIDES][18], const in
 		struct ether_addr mac;
 
 		if (!ether_aton_r(macs[side], &mac))
-			packets_fail("%s is no MAC address", macs[side]);
+			packets_fail("cannot read the MAC address %s", macs[side]);
 		memcpy(g->ports[side].macs, &mac, ETH_ALEN);
 	}
 	flows_forget(&g->flows);
 	g->bpf->bss->format = g->flows.format = (struct wire_format){flags[0], flags[1]};
 	g->flows.translated = flags[2];
+	puts("ok");
 }
 
 static void packets_redirect(const struct generator *g)
@@ -143,6 +143,7 @@ static void packets_redirect(const struct generator *g)
 					     bpf_program__fd(g->bpf->progs.packets_bare), NULL),
 			     "exchange the XDP program");
 	}
+	puts("ok");
 }
 
 /* What the sink has counted since <before>. */
@@ -217,32 +218,33 @@ static void packets_load(struct generator *g, uint32_t count)
 	printf("ok %llu %llu %llu\n", seen.arrived, seen.checked, seen.wrong);
 }
 
+static void packets_report_settled(const struct flows *flows, bool answered)
+{
+	if (!answered)
+		packets_fail("has %u flows that get no answer", flows->waiting);
+	printf("ok %u\n", flows->settled);
+}
+
 static void packets_obey(struct generator *g, const char *line)
 {
 	char macs[WIRE_SIDES][18];
 	unsigned int number;
-	bool answered = true;
 	int flags[3];
 
-	if (sscanf(line, "load %9u", &number) == 1 && number <= LOAD_MAX && g->flows.count) {
-		packets_load(g, number);
-		return;
-	}
 	if (sscanf(line, "aim %17s %17s %1d %1d %1d", macs[0], macs[1], &flags[0], &flags[1],
 		   &flags[2]) == 5)
 		packets_aim(g, macs, flags);
 	else if (sscanf(line, "open %9u", &number) == 1 && number > g->flows.count &&
 		 number <= FLOWS_MAX)
-		answered = flows_open(&g->flows, number);
+		packets_report_settled(&g->flows, flows_open(&g->flows, number));
+	else if (sscanf(line, "load %9u", &number) == 1 && number <= LOAD_MAX && g->flows.count)
+		packets_load(g, number);
 	else if (!strcmp(line, "settle\n"))
-		answered = flows_settle(&g->flows);
+		packets_report_settled(&g->flows, flows_settle(&g->flows));
 	else if (!strcmp(line, "redirect\n"))
 		packets_redirect(g);
 	else
-		packets_fail("the command is not valid");
-	if (!answered)
-		packets_fail("%u flows get no answer", g->flows.waiting);
-	puts("ok");
+		packets_fail("does not understand a command");
 }
 
 int main(int argc, char **argv)
