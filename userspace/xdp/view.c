@@ -141,20 +141,23 @@ static void view_log_interface(const struct lb_xdp_interface_view *was,
 		lb_info("xdp: %s uses TC, as %s", is->name, is->why);
 }
 
-static void view_log_pair(const struct lb_xdp_pair_view *was, const struct lb_xdp_pair_view *is)
+static void view_log_pair(const struct lb_xdp_pair_view *was, struct lb_xdp_pair_view *is)
 {
-	if (was && was->state == is->state)
+	enum lb_xdp_pair_state before = was ? was->logged : LB_XDP_PAIR_UNTRIED;
+
+	is->logged = is->state == LB_XDP_PAIR_UNTRIED ? before : is->state;
+	if (is->logged == before)
 		return;
 	if (is->state == LB_XDP_PAIR_OPEN)
 		lb_info("xdp: packets from %s to %s take XDP", is->in, is->out);
 	else if (is->state == LB_XDP_PAIR_FAILED)
 		lb_warn("xdp: packets from %s to %s take TC, as %s; `lbctl xdp on` tries again",
 			is->in, is->out, is->why);
-	else if (was && was->state == LB_XDP_PAIR_OPEN)
+	else if (before == LB_XDP_PAIR_OPEN)
 		lb_info("xdp: packets from %s to %s take TC, as %s", is->in, is->out, is->why);
 }
 
-void lb_xdp_view_log(const struct lb_xdp_view *was, const struct lb_xdp_view *is)
+void lb_xdp_view_log(const struct lb_xdp_view *was, struct lb_xdp_view *is)
 {
 	for (size_t i = 0; i < is->interfaces_count; i++)
 		view_log_interface(view_find_interface(was, i, is->interfaces[i].name),

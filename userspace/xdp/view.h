@@ -22,6 +22,7 @@ struct lb_xdp_pair_view {
 	uint32_t in_card, out_card;
 	enum lb_xdp_pair_state state;
 	char why[LB_XDP_WHY_MAX];
+	enum lb_xdp_pair_state logged; /* the state that the log has told last */
 };
 
 /* All zero: it is empty. */
@@ -42,8 +43,11 @@ void lb_xdp_view_fini(struct lb_xdp_view *v);
 /* Returns NULL if <v> has no such pair. */
 const struct lb_xdp_pair_view *lb_xdp_view_find_pair(const struct lb_xdp_view *v, const char *in,
 						     const char *out);
-/* Logs each interface that is new or has changed, and each pair whose use begins or ends. */
-void lb_xdp_view_log(const struct lb_xdp_view *was, const struct lb_xdp_view *is);
+/*
+ * Logs each interface that is new or has changed, and each pair whose use begins or ends. Trials
+ * that end as the one before did are left out.
+ */
+void lb_xdp_view_log(const struct lb_xdp_view *was, struct lb_xdp_view *is);
 const char *lb_xdp_pair_state_word(enum lb_xdp_pair_state state);
 
 #endif
