@@ -30,10 +30,10 @@ static json_t *xdp_describe_pairs(const struct lb_xdp_report *r)
 		const struct lb_xdp_pair_view *p = &r->view.pairs[n];
 		uint64_t packets = lb_xdp_counts_packets(&r->counts, p->in, p->out);
 
-		json_array_append_new(rows, json_pack("{s:s,s:s,s:s,s:s,s:I}", "in", p->in, "out",
-						      p->out, "state",
-						      lb_xdp_pair_state_word(p->state), "why",
-						      p->why, "packets", (json_int_t)packets));
+		json_array_append_new(rows,
+				      json_pack("{s:s,s:s,s:s,s:s,s:I}", "in", p->in, "out", p->out,
+						"state", lb_xdp_pair_state_word(p->state), "why",
+						p->why, "packets", (json_int_t)packets));
 	}
 	return rows;
 }

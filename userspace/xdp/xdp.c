@@ -153,9 +153,13 @@ static void xdp_on_renew(struct lb_timer *t)
 	lb_timer_start(p->loop, t, RENEW_MS);
 }
 
-static void xdp_do_publish(void *arg)
+static void xdp_do_try_again(void *arg)
 {
-	xdp_publish(arg);
+	struct xdp_parts *p = arg;
+
+	lb_xdp_hook_retry(p->hook);
+	if (!xdp_follow(p, 0))
+		xdp_publish(p);
 }
 
 static void *xdp_run(void *arg)
@@ -270,13 +274,13 @@ static int xdp_begin(struct xdp_parts *p)
 	int err;
 
 	pthread_mutex_lock(&p->x->lock);
-	xdp_lease(p, LB_XDP_LEASE_NS);
-	err = lb_xdp_hook_set(p->hook, LB_XDP_FORWARDING, lb_xdp_program_fd(p->program));
-	if (!err)
-		err = -pthread_create(&p->thread, NULL, xdp_run, p);
+	err = -pthread_create(&p->thread, NULL, xdp_run, p);
 	p->runs = !err;
+	xdp_lease(p, LB_XDP_LEASE_NS);
 	pthread_mutex_unlock(&p->x->lock);
-	return err;
+	if (err)
+		return err;
+	return lb_xdp_hook_set(p->hook, LB_XDP_FORWARDING, lb_xdp_program_fd(p->program));
 }
 
 void lb_xdp_start(struct lb_xdp *x)
@@ -362,12 +366,12 @@ static void xdp_ask_for_trials(struct xdp_parts *p)
 	for (struct lb_xdp_pair_view *i = v->pairs; i < v->pairs + v->pairs_count; i++) {
 		if (i->state != LB_XDP_PAIR_FAILED)
 			continue;
-		i->state = LB_XDP_PAIR_UNTRIED;
+		i->state = i->logged = LB_XDP_PAIR_UNTRIED;
 		snprintf(i->why, sizeof(i->why), "it gets a new trial");
 	}
 	p->try_again = true;
-	/* If no message can be posted, the next renewal does the same. */
-	(void)lb_loop_post(p->loop, xdp_do_publish, p);
+	/* If no message can be posted, the next renewal tells the pairs. */
+	(void)lb_loop_post(p->loop, xdp_do_try_again, p);
 }
 
 void lb_xdp_switch(struct lb_xdp *x, bool on)

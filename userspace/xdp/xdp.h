@@ -49,7 +49,7 @@ void lb_xdp_leave(struct lb_xdp *x);
 
 /* --- any thread ------------------------------------------------------------------------------- */
 
-/* Moves all flows to TC, or lets them return and gives the pairs that have failed a new trial. */
+/* Moves all flows to TC, or lets them return and tries again wherever XDP has failed. */
 void lb_xdp_switch(struct lb_xdp *x, bool on);
 
 struct lb_xdp_report {
