@@ -70,6 +70,10 @@ static void what_a_verb_needs_stands_in_its_place(void **state)
 	assert_int_equal(r.deadline_ms, 5);
 	parses("kill 0123456789abcdef");
 	assert_true(r.flow == 0x0123456789abcdefull);
+	parses("xdp");
+	assert_int_equal(r.to, LB_ADMIN_SWITCH_NONE);
+	parses("xdp to=on");
+	assert_int_equal(r.to, LB_ADMIN_SWITCH_ON);
 	parses("log WARNING\r");
 	assert_int_equal(r.level, LB_LOG_WARN);
 }
@@ -195,6 +199,7 @@ static void anything_else_is_refused_with_a_sentence(void **state)
 		"kill -123456789abcdef",
 		"log",
 		"log loud",
+		"xdp to=of",
 		"flows limit=0",
 		"flows limit=131073",
 		"flows sort=size",

@@ -157,11 +157,22 @@ static void one_of_a_kind_is_in_the_singular(void **state)
 	      "NODE  ADDRESS  STATE  SINCE  RTT  VERSION  CONFIGURATION\n");
 }
 
+static void xdp_shows_its_interfaces_and_their_pairs(void **state)
+{
+	shows(lb_show_xdp,
+	      "{\"xdp\":{\"enabled\":true,\"interfaces\":[{\"name\":\"a\",\"hook\":\"xdp\"},"
+	      "{\"name\":\"lo\",\"hook\":\"tc\",\"why\":\"it is loopback\"}],\"pairs\":[{\"in\":"
+	      "\"a\",\"out\":\"a\",\"state\":\"failed\",\"why\":\"frames "
+	      "vanish\",\"packets\":7}]}}",
+	      "xdp: a uses XDP\nxdp: lo uses TC, as it is loopback\n\n"
+	      "IN  OUT  STATE   PACKETS  WHY\na   a    failed        7  frames vanish\n");
+}
+
 static void a_reply_that_says_nothing_is_shown_all_the_same(void **state)
 {
-	static const show_fn all[] = {lb_show_status,  lb_show_backends, lb_show_flows,
-				      lb_show_drain,   lb_show_weight,   lb_show_log,
-				      lb_show_metrics, lb_show_version,  lb_show_nothing};
+	static const show_fn all[] = {
+		lb_show_status, lb_show_backends, lb_show_flows,   lb_show_drain,   lb_show_weight,
+		lb_show_log,    lb_show_metrics,  lb_show_version, lb_show_nothing, lb_show_xdp};
 	static const char *const odd[] = {"{}", "{\"flows\":[{}],\"backends\":[[]],\"rules\":7}",
 					  "{\"flows\":{},\"backends\":null,\"rules\":[\"x\"]}"};
 
@@ -186,6 +197,7 @@ int main(void)
 		cmocka_unit_test(a_status_lists_the_backends_in_trouble),
 		cmocka_unit_test(each_change_is_confirmed),
 		cmocka_unit_test(one_of_a_kind_is_in_the_singular),
+		cmocka_unit_test(xdp_shows_its_interfaces_and_their_pairs),
 		cmocka_unit_test(a_reply_that_says_nothing_is_shown_all_the_same),
 	};
 
