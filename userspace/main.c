@@ -38,6 +38,7 @@
 #include "tls/check.h"
 #include "udp/store.h"
 #include "upgrade/takeover.h"
+#include "xdp/selftest.h"
 
 enum exit_code {
 	EXIT_FINE = 0,
@@ -454,7 +455,7 @@ static enum exit_code main_act(const struct options *o)
 	case ACTION_UNLOAD:
 		return main_unload(o);
 	case ACTION_SELFTEST:
-		return lb_report_selftest(lb_nat_selftest);
+		return lb_report_selftest(lb_xdp_selftest, lb_nat_selftest);
 	default:
 		return main_with_config(o);
 	}

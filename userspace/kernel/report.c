@@ -22,6 +22,7 @@
 #include "kernel/sockmap/load.h"
 #include "kernel/sockmap/selftest.h"
 #include "kernel/udp/program.h"
+#include "kernel/xdp/program.h"
 
 /* Scripts may rely on exit code 3: the system refused something. */
 #define EXIT_REFUSED 3
@@ -69,15 +70,12 @@ static bool report_print_load(void)
 }
 
 /* Grafts may work where sockmap does not, so this is tested in any case. */
-static bool report_print_graft(void)
+static bool report_print_graft(struct lb_graft_load *load)
 {
-	struct lb_graft_load load;
 	char detail[256];
-	bool good = !lb_graft_load_open(&load, 1, NULL, detail, sizeof(detail));
+	bool good = !lb_graft_load_open(load, 1, NULL, detail, sizeof(detail));
 
 	report_line("graft", good, "%s", good ? "tc_graft passes the verifier" : detail);
-	if (good)
-		lb_graft_load_close(&load);
 	return good;
 }
 
@@ -87,6 +85,28 @@ static void report_print_udp(bool graft)
 	bool good = graft && !lb_udp_program_try(detail, sizeof(detail));
 
 	report_line("udp", good, "%s", good ? "tc_udp passes the verifier" : detail);
+}
+
+static void report_print_interface(const char *name, bool good, const char *text)
+{
+	char indented[32];
+
+	snprintf(indented, sizeof(indented), "  %s", name);
+	report_line(indented, good, "%s", text);
+}
+
+/* <graft> is NULL if tc_graft could not be loaded. */
+static void report_print_xdp(const struct lb_graft_load *graft,
+			     int (*list)(lb_report_interface_fn print))
+{
+	char detail[256] = "it needs the program of grafts";
+	bool good = graft && !lb_xdp_program_try(graft, detail, sizeof(detail));
+	int err;
+
+	report_line("xdp", good, "%s", good ? "xdp_graft passes the verifier" : detail);
+	err = good ? list(report_print_interface) : 0;
+	if (err)
+		report_print_interface("interfaces", false, strerror(-err));
 }
 
 static bool report_print_redirect(void)
@@ -155,9 +175,11 @@ static void report_sum_up_nat(const struct lb_nat_proof *proof)
 		printf("nat is not in service (%s).\n", lb_why_word(proof->why));
 }
 
-int lb_report_selftest(void (*prove_nat)(struct lb_nat_proof *ret))
+int lb_report_selftest(int (*list_xdp)(lb_report_interface_fn print),
+		       void (*prove_nat)(struct lb_nat_proof *ret))
 {
 	enum lb_log_level level = lb_log_get_level();
+	struct lb_graft_load load = {};
 	struct lb_nat_proof nat;
 	struct lb_probe probe;
 	char detail[256];
@@ -174,8 +196,10 @@ int lb_report_selftest(void (*prove_nat)(struct lb_nat_proof *ret))
 		why = LB_WHY_LOAD;
 	if (!report_print_redirect() && why == LB_WHY_NONE)
 		why = LB_WHY_SELFTEST;
-	graft = report_print_graft();
+	graft = report_print_graft(&load);
 	report_print_udp(graft);
+	report_print_xdp(graft ? &load : NULL, list_xdp);
+	lb_graft_load_close(&load);
 	report_print_pins();
 	nat = report_print_nat(graft, prove_nat);
 	lb_log_set_level(level);

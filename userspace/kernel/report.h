@@ -14,11 +14,15 @@ struct lb_nat_proof {
 	char detail[256]; /* one sentence */
 };
 
+/* Prints the line of an interface. */
+typedef void (*lb_report_interface_fn)(const char *name, bool good, const char *text);
+
 /*
  * `--selftest`: tests what this kernel can do and prints the results to stdout. Touches no pins, so
  * it may run beside a daemon. Returns an exit code: 0 sockmap can be in service, 3 it cannot.
  * <prove_nat> is called last, and may leave the process in other namespaces and without rights.
  */
-int lb_report_selftest(void (*prove_nat)(struct lb_nat_proof *ret));
+int lb_report_selftest(int (*list_xdp)(lb_report_interface_fn print),
+		       void (*prove_nat)(struct lb_nat_proof *ret));
 
 #endif

@@ -226,6 +226,21 @@ int lb_graft_load_open(struct lb_graft_load *ret, uint32_t entries,
 	return 0;
 }
 
+int lb_graft_load_share_maps(const struct lb_graft_load *l, struct bpf_object *object)
+{
+	struct bpf_map *map;
+	int r = 0;
+
+	bpf_object__for_each_map(map, object)
+	{
+		int fd = lb_graft_load_map_fd(l, bpf_map__name(map));
+
+		if (fd >= 0 && !r)
+			r = bpf_map__reuse_fd(map, fd);
+	}
+	return r;
+}
+
 void lb_graft_load_close(struct lb_graft_load *l)
 {
 	lb_chunks_close(&l->grafts);

@@ -14,6 +14,7 @@
 
 #include "kernel/chunks.h"
 
+struct bpf_object;
 struct tc_graft;
 
 /* The maps. META is pinned last and moved last: where it is, all others are too. */
@@ -83,6 +84,8 @@ int lb_graft_load_open(struct lb_graft_load *ret, uint32_t entries,
 		       const int adopted[LB_GRAFT_MAP_MAX_], char *detail, size_t size);
 /* The descriptor of the loaded map <name>, also of one without a pin. -1: there is none. */
 int lb_graft_load_map_fd(const struct lb_graft_load *l, const char *name);
+/* Before <object> is loaded: makes it use those of its maps that <l> has. 0 or -errno. */
+int lb_graft_load_share_maps(const struct lb_graft_load *l, struct bpf_object *object);
 /* Harmless on a zeroed struct; leaves it zeroed. */
 void lb_graft_load_close(struct lb_graft_load *l);
 

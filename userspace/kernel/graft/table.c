@@ -458,15 +458,5 @@ int lb_graft_table_map_fd(const struct lb_graft_table *t, const char *name)
 
 int lb_graft_table_share_maps(const struct lb_graft_table *t, struct bpf_object *object)
 {
-	struct bpf_map *map;
-	int r = 0;
-
-	bpf_object__for_each_map(map, object)
-	{
-		int fd = lb_graft_table_map_fd(t, bpf_map__name(map));
-
-		if (fd >= 0 && !r)
-			r = bpf_map__reuse_fd(map, fd);
-	}
-	return r;
+	return lb_graft_load_share_maps(&t->load, object);
 }

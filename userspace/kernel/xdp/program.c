@@ -9,6 +9,7 @@
 #include <bpf/bpf.h>
 
 #include "base/cleanup.h"
+#include "kernel/graft/load.h"
 #include "kernel/graft/table.h"
 #include "kernel/libbpf_log.h"
 #include "kernel/mapping.h"
@@ -54,6 +55,20 @@ int lb_xdp_program_open(struct lb_xdp_program **ret, const struct lb_graft_table
 	}
 	*ret = LB_TAKE_PTR(p);
 	return 0;
+}
+
+int lb_xdp_program_try(const struct lb_graft_load *graft, char *detail, size_t size)
+{
+	struct xdp_graft *skel = xdp_graft__open();
+	int err = skel ? lb_graft_load_share_maps(graft, skel->obj) : -ENOMEM;
+
+	detail[0] = '\0';
+	if (!err)
+		err = lb_object_load(skel->skeleton, detail, size);
+	if (err)
+		lb_object_explain("xdp_graft", err, detail, size);
+	xdp_graft__destroy(skel);
+	return err;
 }
 
 void lb_xdp_program_close(struct lb_xdp_program **program)

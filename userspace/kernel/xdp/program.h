@@ -12,12 +12,15 @@
 
 #include <lb/xdp.h>
 
+struct lb_graft_load;
 struct lb_graft_table;
 struct lb_xdp_program;
 
 /* 0, or -errno with a <detail>. */
 int lb_xdp_program_open(struct lb_xdp_program **ret, const struct lb_graft_table *t, char *detail,
 			size_t size);
+/* Loads the program on the maps of <graft>, and unloads it. 0, or -errno with a <detail>. */
+int lb_xdp_program_try(const struct lb_graft_load *graft, char *detail, size_t size);
 /* Ends the lease. Does nothing for NULL inside. */
 void lb_xdp_program_close(struct lb_xdp_program **p);
 
