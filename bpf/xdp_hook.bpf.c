@@ -20,7 +20,7 @@ const volatile __u32 hook_instance;
 /* The programs that the hook runs, by enum lb_xdp_user. */
 struct {
 	__uint(type, BPF_MAP_TYPE_PROG_ARRAY);
-	__uint(max_entries, LB_XDP_USERS_);
+	__uint(max_entries, LB_XDP_HOOK_SLOTS);
 	__type(key, __u32);
 	__type(value, __u32);
 } lb_xdp_programs SEC(".maps");
@@ -51,8 +51,10 @@ __noinline int xdp_hook_forward(struct xdp_md *ctx)
 SEC("xdp")
 int xdp_hook(struct xdp_md *ctx)
 {
-	int verdict = xdp_hook_forward(ctx);
+	int verdict;
 
+	bpf_tail_call_static(ctx, &lb_xdp_programs, LB_XDP_HOOK_ONLY);
+	verdict = xdp_hook_forward(ctx);
 	if (verdict == XDP_PASS)
 		bpf_tail_call_static(ctx, &lb_xdp_programs, LB_XDP_ADMISSION);
 	return verdict;

@@ -54,13 +54,12 @@ static int sweep_tc(const struct sweep *s, uint32_t ifindex)
 static int sweep_one(void *sweep, const struct lb_netlink_iface *i)
 {
 	const struct sweep *s = sweep;
-	int tc, xdp = 0;
+	int tc, xdp;
 
 	lb_libbpf_log_quiet(true);
 	tc = sweep_tc(s, i->ifindex);
 	lb_libbpf_log_quiet(false);
-	if (lb_xdp_dispatcher_is_allowed())
-		xdp = lb_xdp_dispatcher_detach(i->ifindex, sweep_is_ours, s);
+	xdp = lb_xdp_dispatcher_detach(i->ifindex, sweep_is_ours, s);
 	if (xdp > 0 && s->removed)
 		s->removed(i->name, LB_ADMIT_XDP_PROGRAM);
 	if (tc > 0 && s->removed)

@@ -3,13 +3,16 @@
 #include "kernel/xdp/dispatcher.h"
 
 #include <errno.h>
+#include <limits.h>
 #include <stdio.h>
+#include <stdlib.h>
 #include <string.h>
 
 #include <bpf/bpf.h>
 #include <xdp/libxdp.h>
 
 #include "base/cleanup.h"
+#include "host/link_xdp.h"
 #include "kernel/libbpf_log.h"
 #include "kernel/map_types.h"
 #include "kernel/pin.h"
@@ -68,8 +71,14 @@ static int dispatcher_detach(uint32_t ifindex, lb_xdp_matches_fn *matches, const
 
 int lb_xdp_dispatcher_detach(uint32_t ifindex, lb_xdp_matches_fn *matches, const void *arg)
 {
-	int r;
+	struct lb_link_xdp now;
+	int r = lb_link_xdp_read(ifindex, &now);
+	LB_AUTO_CLOSE int fd = r || !now.program ? -1 : bpf_prog_get_fd_by_id(now.program);
 
+	/* libxdp 1.3 keeps open whatever program it looks at, so it sees only those of ours. */
+	if (fd < 0 ||
+	    !(matches(arg, fd) || lb_xdp_dispatcher_runs(ifindex, now.program, matches, arg)))
+		return 0;
 	lb_libbpf_log_quiet(true);
 	r = dispatcher_detach(ifindex, matches, arg);
 	lb_libbpf_log_quiet(false);
@@ -80,12 +89,14 @@ int lb_xdp_dispatcher_detach(uint32_t ifindex, lb_xdp_matches_fn *matches, const
 bool lb_xdp_dispatcher_runs(uint32_t ifindex, uint32_t id, lb_xdp_matches_fn *matches,
 			    const void *arg)
 {
+	const char *root = secure_getenv("LIBXDP_BPFFS");
+
 	for (uint32_t i = 0; i < PROGRAMS_MAX; i++) {
 		LB_AUTO_CLOSE int fd = -1;
-		char path[96];
+		char path[PATH_MAX];
 
-		snprintf(path, sizeof(path), LB_PIN_ROOT "/xdp/dispatch-%u-%u/prog%u-prog", ifindex,
-			 id, i);
+		snprintf(path, sizeof(path), "%s/xdp/dispatch-%u-%u/prog%u-prog",
+			 root ? root : LB_PIN_ROOT, ifindex, id, i);
 		fd = bpf_obj_get(path);
 		if (fd < 0)
 			return false;

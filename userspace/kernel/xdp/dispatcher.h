@@ -19,7 +19,7 @@ bool lb_xdp_dispatcher_is_allowed(void);
 int lb_xdp_dispatcher_attach(uint32_t ifindex, bool generic, int fd);
 /*
  * Detaches the programs at <ifindex> that <matches> selects, also one that is there without a
- * dispatcher. Returns their number, or -errno.
+ * dispatcher. Returns their number, or -errno. Without the right it finds none.
  */
 int lb_xdp_dispatcher_detach(uint32_t ifindex, lb_xdp_matches_fn *matches, const void *arg);
 /*

@@ -10,6 +10,7 @@
 #include <pthread.h>
 #include <stdio.h>
 #include <stdlib.h>
+#include <sys/stat.h>
 
 #include <bpf/bpf.h>
 #include <linux/if_ether.h>
@@ -30,6 +31,8 @@
 
 #define PROGRAM "xdp_hook"
 #define REMOVED (-ECANCELED)
+/* PROC_PID_INIT_INO in include/linux/proc_ns.h */
+#define HOST_PID_NAMESPACE 0xeffffffcu
 
 /* An interface at which the hook is wanted. */
 struct place {
@@ -52,6 +55,7 @@ struct lb_xdp_hook {
 	int programs[LB_XDP_USERS_]; /* ours in the table, or -1 */
 	struct xdp_hook *plain;      /* the hook for links; NULL: not loaded yet */
 	struct xdp_hook *extension;  /* the hook for libxdp's dispatcher */
+	bool no_extension;           /* the kernel has refused it */
 	struct place *places;
 	size_t count;
 };
@@ -93,7 +97,7 @@ static int hook_open_table(struct lb_xdp_hook *h)
 	if (r != -ENOENT)
 		return r;
 	r = bpf_map_create(BPF_MAP_TYPE_PROG_ARRAY, "lb_xdp_programs", sizeof(uint32_t),
-			   sizeof(uint32_t), LB_XDP_USERS_, NULL);
+			   sizeof(uint32_t), LB_XDP_HOOK_SLOTS, NULL);
 	if (r < 0)
 		return r;
 	h->table = r;
@@ -151,14 +155,39 @@ static void hook_drop_table(struct lb_xdp_hook *h)
 	hook_close_fd(&h->folder);
 }
 
-/* Takes our program of <user> out of the table. A lookup there gives the id of the program. */
-static void hook_unset(struct lb_xdp_hook *h, uint32_t user)
+/* The id of the program at <index> of the table; 0: there is none. */
+static uint32_t hook_get(const struct lb_xdp_hook *h, uint32_t index)
 {
 	uint32_t id;
 
-	if (h->programs[user] >= 0 && !bpf_map_lookup_elem(h->table, &user, &id) &&
-	    id == lb_tcx_program_id(h->programs[user]))
-		(void)bpf_map_delete_elem(h->table, &user);
+	return bpf_map_lookup_elem(h->table, &index, &id) ? 0 : id;
+}
+
+/* Puts program <fd> at <index> of the table; -1: none. 0 or -errno. */
+static int hook_put(const struct lb_xdp_hook *h, uint32_t index, int fd)
+{
+	return fd < 0 ? bpf_map_delete_elem(h->table, &index)
+		      : bpf_map_update_elem(h->table, &index, &fd, BPF_ANY);
+}
+
+/* Fills LB_XDP_HOOK_ONLY. The daemon before may still forward while this one has only admission. */
+static void hook_put_only(const struct lb_xdp_hook *h)
+{
+	int forwarding = h->programs[LB_XDP_FORWARDING], only = h->programs[LB_XDP_ADMISSION];
+
+	if (hook_get(h, LB_XDP_FORWARDING))
+		only = only < 0 ? forwarding : -1;
+	(void)hook_put(h, LB_XDP_HOOK_ONLY, only);
+}
+
+/* Takes our program of <user> out of the table, where the next daemon has not replaced it. */
+static void hook_unset(struct lb_xdp_hook *h, uint32_t user)
+{
+	uint32_t id = h->programs[user] < 0 ? 0 : lb_tcx_program_id(h->programs[user]);
+
+	for (uint32_t index = 0; id && index < LB_XDP_HOOK_SLOTS; index++)
+		if (hook_get(h, index) == id)
+			(void)hook_put(h, index, -1);
 	hook_close_fd(&h->programs[user]);
 }
 
@@ -168,11 +197,12 @@ static int hook_set(struct lb_xdp_hook *h, uint32_t user, int prog_fd)
 	int r = fd < 0 ? -errno : hook_open_table(h);
 
 	if (!r)
-		r = bpf_map_update_elem(h->table, &user, &fd, BPF_ANY);
+		r = hook_put(h, user, fd);
 	if (r)
 		return r;
 	hook_close_fd(&h->programs[user]);
 	h->programs[user] = LB_TAKE_FD(fd);
+	hook_put_only(h);
 	return 0;
 }
 
@@ -192,11 +222,11 @@ int lb_xdp_hook_set(struct lb_xdp_hook *h, enum lb_xdp_user user, int prog_fd)
 /* Makes the table hold our programs and no others. */
 static void hook_fill_table(const struct lb_xdp_hook *h)
 {
-	for (uint32_t user = 0; h->table >= 0 && user < LB_XDP_USERS_; user++)
-		if (h->programs[user] < 0)
-			(void)bpf_map_delete_elem(h->table, &user);
-		else
-			(void)bpf_map_update_elem(h->table, &user, &h->programs[user], BPF_ANY);
+	if (h->table < 0)
+		return;
+	for (uint32_t user = 0; user < LB_XDP_USERS_; user++)
+		(void)hook_put(h, user, h->programs[user]);
+	hook_put_only(h);
 }
 
 void lb_xdp_hook_reclaim(struct lb_xdp_hook *h)
@@ -325,14 +355,27 @@ static int hook_attach_by_link(struct lb_xdp_hook *h, struct place *p, bool gene
 	return 0;
 }
 
+static bool hook_is_in_container(void)
+{
+	struct stat st;
+
+	return stat("/proc/self/ns/pid", &st) || st.st_ino != HOST_PID_NAMESPACE;
+}
+
 /*
  * Whether libxdp can attach the hook. Its pins must last: without them a dispatcher stays at the
- * interface, runs nothing, and keeps all other programs away.
+ * interface, runs nothing, and keeps all other programs away. A container's pins may end with it,
+ * so there the hook only joins a dispatcher that has <taken> the interface.
  */
-static bool hook_can_use_libxdp(struct lb_xdp_hook *h)
+static bool hook_can_use_libxdp(struct lb_xdp_hook *h, bool taken)
 {
-	return h->folder >= 0 && lb_xdp_dispatcher_is_allowed() && lb_pin_root_lasts(h->folder) &&
-	       !hook_load(h, &h->extension, h->plain);
+	if (h->no_extension || h->folder < 0 || !lb_xdp_dispatcher_is_allowed() ||
+	    !lb_pin_root_lasts(h->folder) || (!taken && hook_is_in_container()))
+		return false;
+	lb_libbpf_log_quiet(true);
+	h->no_extension = hook_load(h, &h->extension, h->plain) != 0;
+	lb_libbpf_log_quiet(false);
+	return !h->no_extension;
 }
 
 /* <taken>: the interface has a program of others. */
@@ -344,10 +387,13 @@ static int hook_attach_anew(struct lb_xdp_hook *h, struct place *p, bool generic
 		r = hook_load(h, &h->plain, NULL);
 	if (r)
 		return r;
-	if (hook_can_use_libxdp(h) &&
-	    !lb_xdp_dispatcher_attach(p->ifindex, generic,
-				      bpf_program__fd(h->extension->progs.xdp_hook)))
-		return 0;
+	if (hook_can_use_libxdp(h, taken)) {
+		r = lb_xdp_dispatcher_attach(p->ifindex, generic,
+					     bpf_program__fd(h->extension->progs.xdp_hook));
+		if (!r)
+			return 0;
+		lb_debug("xdp: libxdp cannot attach to interface %u: %s", p->ifindex, strerror(-r));
+	}
 	r = hook_attach_by_link(h, p, generic);
 	return r && taken ? -EBUSY : r;
 }
@@ -385,7 +431,7 @@ static int hook_explain(int err, const struct lb_link_xdp *now, struct lb_note w
 	if (err == -EBUSY || err == -EEXIST)
 		return lb_note(why, err, "another XDP program is attached");
 	if (by_driver && now->mtu > ETH_DATA_LEN)
-		return lb_note(why, err, "its driver refuses XDP at an MTU of %u", now->mtu);
+		return lb_note(why, err, "its driver has no XDP at an MTU of %u", now->mtu);
 	if (err == -ERANGE)
 		return lb_note(why, err, "the MTU of its peer is too large for XDP");
 	if (err == -EOPNOTSUPP)
@@ -443,8 +489,7 @@ static int hook_tidy_one(void *hook, const struct lb_netlink_iface *i)
 	int r;
 
 	if (hook_find_place(h, i->ifindex)) {
-		if (lb_xdp_dispatcher_is_allowed())
-			(void)lb_xdp_dispatcher_detach(i->ifindex, hook_is_outdated, h);
+		(void)lb_xdp_dispatcher_detach(i->ifindex, hook_is_outdated, h);
 		return 0;
 	}
 	r = hook_detach(h, i->ifindex);
