@@ -19,7 +19,7 @@ enum {
 	LB_DRIVER_XDP_XMIT = 1 << 2,     /* it sends frames of other interfaces */
 	LB_DRIVER_XDP_ALL = (1 << 3) - 1,
 };
-/* The number of the netlink family "netdev"; 0: the kernel has none. Ask once: it may run modprobe. */
+/* The number of the netlink family "netdev", or 0. Ask only once: the kernel may run modprobe. */
 uint16_t lb_driver_family(void);
 /* The LB_DRIVER_XDP_* of <ifindex> at this moment; all of them when the kernel does not tell. */
 unsigned int lb_driver_xdp_features(uint16_t family, uint32_t ifindex);

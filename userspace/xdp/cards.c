@@ -104,7 +104,7 @@ static bool cards_is_virtual(const struct lb_netlink_iface *i)
 	return cards_is_kind(i, "veth") || cards_is_kind(i, "tun");
 }
 
-/* Whether <i> is of a kind that can have a card. Otherwise <why>, which was empty, has the reason. */
+/* Whether <i> is of a kind that can have a card. If not, the empty <why> gets the reason. */
 static bool cards_is_fit(const struct lb_xdp_cards *c, const struct lb_netlink_iface *i,
 			 char why[LB_XDP_WHY_MAX])
 {
@@ -443,7 +443,7 @@ static void cards_publish(struct lb_xdp_cards *c, uint32_t n)
 	card->mtu = (uint16_t)(s->link.mtu < UINT16_MAX ? s->link.mtu : UINT16_MAX);
 	memcpy(card->mac, s->link.mac, sizeof(s->link.mac));
 	__atomic_store_n(&card->ifindex, s->link.backup ? 0 : s->link.ifindex, __ATOMIC_RELEASE);
-	/* The kernel removes the port of an interface that leaves the namespace, if only briefly. */
+	/* An interface loses its port when it leaves the namespace, however briefly. */
 	if (s->hooked)
 		(void)lb_xdp_program_set_port(c->program, n, s->link.ifindex);
 }
