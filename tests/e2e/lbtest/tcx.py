@@ -10,9 +10,11 @@ import struct
 
 # Verdicts: let the next program decide; hand the packet to the network stack, past all others.
 NEXT, PASS = -1, 0
+DROP = 2
 _SYSCALL = {"x86_64": 321, "aarch64": 280}
 _PROG_LOAD, _LINK_CREATE = 5, 28
-_SCHED_CLS, _TCX_INGRESS = 3, 46
+_SCHED_CLS, _TCX_INGRESS, _TCX_EGRESS = 3, 46, 47
+_BEFORE = 1 << 3
 _libc = ctypes.CDLL(None, use_errno=True)
 
 
@@ -39,23 +41,25 @@ def returns(verdict):
     return [(0xb7, 0, 0, verdict), (0x95, 0, 0, 0)]
 
 
-def link(program, target, attach_type, more=bytes(16)):
+def link(program, target, attach_type, more=bytes(16), flags=0):
     """Attaches a program until the returned descriptor is closed."""
-    return bpf(_LINK_CREATE, struct.pack("=IIII", program, target, attach_type, 0) + more)
+    return bpf(_LINK_CREATE, struct.pack("=IIII", program, target, attach_type, flags) + more)
 
 
 @contextlib.contextmanager
-def attached(net, side, devices, verdict):
+def attached(net, side, devices, verdict, egress=False, first=False):
     """
-    A program that returns <verdict> is attached while the context lasts. OSError with ENOTSUP: this
-    kernel has no tcx.
+    A program that returns <verdict> is attached while the context lasts; with <first>, before all
+    others. OSError with ENOTSUP: this kernel has no tcx.
     """
+    place = _TCX_EGRESS if egress else _TCX_INGRESS
     with contextlib.ExitStack() as links:
-        program = load(_SCHED_CLS, _TCX_INGRESS, returns(verdict))
+        program = load(_SCHED_CLS, place, returns(verdict))
         links.callback(os.close, program)
         for device in devices:
             def attach(device=device):
-                return link(program, socket.if_nametoindex(device), _TCX_INGRESS)
+                return link(program, socket.if_nametoindex(device), place,
+                            flags=_BEFORE if first else 0)
             try:
                 links.callback(os.close, net.call(side, attach))
             except OSError as error:
