@@ -27,6 +27,8 @@
 #define RTMGRP_IPV6_RULE (1u << (RTNLGRP_IPV6_RULE - 1))
 /* The routes that use a changed next hop are reported only with net.ipv4.nexthop_compat_mode. */
 #define RTMGRP_NEXTHOP (1u << (RTNLGRP_NEXTHOP - 1))
+/* Room for some thousand notifications: each busy neighbour causes three in half a minute. */
+#define NEIGHBOURS_BYTES (2 << 20)
 
 void lb_changes_add(struct lb_changes *to, unsigned int subject, const struct lb_scope *scope)
 {
@@ -170,8 +172,11 @@ void lb_host_watch_close(struct lb_host_watch *w)
 int lb_host_watch_neighbours(const struct lb_host_watch *w)
 {
 	struct mnl_socket *s = w->sockets[__builtin_ctz(LB_CHANGE_NEIGHBOURS)];
-	int group = RTNLGRP_NEIGH;
+	int group = RTNLGRP_NEIGH, bytes = NEIGHBOURS_BYTES;
 
+	/* Without CAP_NET_ADMIN, net.core.rmem_max is the limit. */
+	if (setsockopt(mnl_socket_get_fd(s), SOL_SOCKET, SO_RCVBUFFORCE, &bytes, sizeof(bytes)))
+		(void)setsockopt(mnl_socket_get_fd(s), SOL_SOCKET, SO_RCVBUF, &bytes, sizeof(bytes));
 	return mnl_socket_setsockopt(s, NETLINK_ADD_MEMBERSHIP, &group, sizeof(group)) ? -errno : 0;
 }
 

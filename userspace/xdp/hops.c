@@ -14,6 +14,7 @@
 #include <sys/socket.h>
 
 #include "base/cleanup.h"
+#include "base/clock.h"
 #include "base/log.h"
 #include "host/neighbours.h"
 #include "host/watch.h"
@@ -23,8 +24,8 @@
 
 /* A list may skip neighbours, and the kernel does not announce those of `arp off`. */
 #define LIST_EVERY_MS 60000
-/* The pause between two lists while notifications get lost, or lists fail. */
-#define LIST_PAUSE_MS 250
+/* While notifications get lost or lists fail, a pause follows each: this, and twice its time. */
+#define LIST_PAUSE_MS 100
 /* Reports in one iteration of the loop. Each takes two requests to the kernel. */
 #define REPORTS_AT_ONCE 64
 
@@ -35,7 +36,7 @@ struct lb_xdp_hops {
 	struct lb_host_watch kernel;
 	struct lb_watch changes, reports;
 	struct lb_timer next_list;
-	uint64_t listed_ms;
+	uint64_t pause_ends_ms;
 	uint8_t round; /* of lists; it marks the entries that the latest one has confirmed */
 	unsigned int reports_left;
 	bool warned;
@@ -96,8 +97,16 @@ static void hops_ignore(void *arg, const struct lb_change *c)
 {
 }
 
+static void hops_list_soon(struct lb_xdp_hops *h)
+{
+	uint64_t now = lb_loop_now_ms(h->loop);
+
+	lb_timer_start(h->loop, &h->next_list, h->pause_ends_ms > now ? h->pause_ends_ms - now : 0);
+}
+
 static void hops_list(struct lb_xdp_hops *h)
 {
+	uint64_t began = lb_clock_ms(), ended;
 	int err;
 
 	/* What waits is older than the list, and the notification that undoes it may be lost. */
@@ -107,8 +116,12 @@ static void hops_list(struct lb_xdp_hops *h)
 	if (err)
 		hops_warn_once(h, "read the neighbours", err);
 	lb_xdp_hop_table_filter(&h->table, hops_is_confirmed, h);
-	h->listed_ms = lb_loop_now_ms(h->loop);
-	lb_timer_start(h->loop, &h->next_list, err ? LIST_PAUSE_MS : LIST_EVERY_MS);
+	ended = lb_clock_ms();
+	h->pause_ends_ms = ended + LIST_PAUSE_MS + 2 * (ended - began);
+	if (err)
+		hops_list_soon(h);
+	else
+		lb_timer_start(h->loop, &h->next_list, LIST_EVERY_MS);
 }
 
 static void hops_on_timer(struct lb_timer *t)
@@ -126,11 +139,9 @@ void lb_xdp_hops_follow_cards(struct lb_xdp_hops *h)
 static void hops_on_change(void *arg, const struct lb_change *c)
 {
 	struct lb_xdp_hops *h = arg;
-	uint64_t since = lb_loop_now_ms(h->loop) - h->listed_ms;
 
 	if (c->lost)
-		lb_timer_start(h->loop, &h->next_list,
-			       since < LIST_PAUSE_MS ? LIST_PAUSE_MS - since : 0);
+		hops_list_soon(h);
 	else
 		hops_enter(h, &c->neighbour, c->removed);
 }
