@@ -15,6 +15,7 @@
 #include <linux/pkt_cls.h>
 
 #include "base/hash.h"
+#include "kernel/xdp/hop_table.h"
 #include "kernel/xdp/program.h"
 
 /* Interfaces, and the numbers of their cards. Only lo exists: a test run sends nothing. */
@@ -27,6 +28,7 @@
 
 static struct lb_xdp_program *xdp;
 static struct lb_xdp_shared *shared;
+static struct lb_xdp_hop_table hop_table;
 static uint64_t seed, random_state;
 
 #define expect(condition)                                                      \
@@ -77,11 +79,11 @@ static inline void mac_of(uint32_t ifindex, const struct end *e, uint8_t mac[6])
 static inline void set_neighbour(uint32_t ifindex, const struct end *e, bool known)
 {
 	struct lb_xdp_neighbour n = {.ifindex = ifindex};
-	uint8_t mac[6];
+	struct lb_xdp_hop hop = {.used = 1};
 
 	memcpy(n.addr, e->addr, sizeof(n.addr));
-	mac_of(ifindex, e, mac);
-	assert_int_equal(lb_xdp_program_set_hop(xdp, &n, known ? mac : NULL), 0);
+	mac_of(ifindex, e, hop.mac);
+	assert_int_equal(lb_xdp_hop_table_set(&hop_table, &n, known ? &hop : NULL), 0);
 }
 
 static inline struct end gateway_of(uint32_t hop)
@@ -233,6 +235,8 @@ static inline int xdp_load(void **state)
 	if (lb_xdp_program_open(&xdp, grafts, detail, sizeof(detail)))
 		fail_msg("%s", detail);
 	shared = lb_xdp_program_shared(xdp);
+	if (lb_xdp_hop_table_open(&hop_table, xdp))
+		return -1;
 	for (uint32_t hop = GATEWAY; hop < GATEWAY + 2; hop++) {
 		struct lb_graft_gateway g = {.family = hop == GATEWAY ? AF_INET : AF_INET6};
 		const struct end e = gateway_of(hop);
@@ -249,6 +253,7 @@ static inline int xdp_load(void **state)
 
 static inline int xdp_unload(void **state)
 {
+	lb_xdp_hop_table_close(&hop_table);
 	lb_xdp_program_close(&xdp);
 	lb_graft_table_close(grafts, false);
 	return 0;

@@ -109,20 +109,6 @@ int lb_xdp_program_set_port(const struct lb_xdp_program *p, uint32_t number, uin
 		       : bpf_map_delete_elem(fd, &number);
 }
 
-int lb_xdp_program_set_hop(const struct lb_xdp_program *p, const struct lb_xdp_neighbour *n,
-			   const uint8_t mac[6])
-{
-	int fd = bpf_map__fd(p->skel->maps.lb_xdp_hops), err;
-	struct lb_xdp_hop hop = {};
-
-	if (!mac) {
-		err = bpf_map_delete_elem(fd, n);
-		return err == -ENOENT ? 0 : err;
-	}
-	memcpy(hop.mac, mac, sizeof(hop.mac));
-	return bpf_map_update_elem(fd, n, &hop, BPF_ANY);
-}
-
 static uint64_t program_sum(const struct bpf_map *counters, uint32_t which)
 {
 	uint64_t sum = 0;

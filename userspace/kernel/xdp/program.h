@@ -32,9 +32,6 @@ int lb_xdp_program_map_fd(const struct lb_xdp_program *p, const char *name);
 
 /* Lets frames for card <number> leave by <ifindex>; 0: by none. 0 or -errno. */
 int lb_xdp_program_set_port(const struct lb_xdp_program *p, uint32_t number, uint32_t ifindex);
-/* Adds or changes a next hop; a <mac> of NULL removes it. 0 or -errno. */
-int lb_xdp_program_set_hop(const struct lb_xdp_program *p, const struct lb_xdp_neighbour *n,
-			   const uint8_t mac[6]);
 
 /* Packets so far. Any thread. <in> and <out> are numbers of cards. */
 uint64_t lb_xdp_program_sent(const struct lb_xdp_program *p, uint32_t in, uint32_t out);
