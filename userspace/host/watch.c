@@ -176,7 +176,8 @@ int lb_host_watch_neighbours(const struct lb_host_watch *w)
 
 	/* Without CAP_NET_ADMIN, net.core.rmem_max is the limit. */
 	if (setsockopt(mnl_socket_get_fd(s), SOL_SOCKET, SO_RCVBUFFORCE, &bytes, sizeof(bytes)))
-		(void)setsockopt(mnl_socket_get_fd(s), SOL_SOCKET, SO_RCVBUF, &bytes, sizeof(bytes));
+		(void)setsockopt(mnl_socket_get_fd(s), SOL_SOCKET, SO_RCVBUF, &bytes,
+				 sizeof(bytes));
 	return mnl_socket_setsockopt(s, NETLINK_ADD_MEMBERSHIP, &group, sizeof(group)) ? -errno : 0;
 }
 

@@ -40,7 +40,8 @@ static void set(const char *text, const char *how)
 	char command[256];
 
 	snprintf(command, sizeof(command),
-		 "ip neigh del %s dev wa 2>/dev/null; ip neigh replace %s dev wa %s", text, text, how);
+		 "ip neigh del %s dev wa 2>/dev/null; ip neigh replace %s dev wa %s", text, text,
+		 how);
 	sandbox_run(command);
 }
 
@@ -115,7 +116,8 @@ int main(void)
 {
 	const struct CMUnitTest tests[] = {
 		cmocka_unit_test(the_list_tells_states_and_addresses),
-		cmocka_unit_test(a_use_starts_the_check_of_a_stale_neighbour_and_changes_nothing_else),
+		cmocka_unit_test(
+			a_use_starts_the_check_of_a_stale_neighbour_and_changes_nothing_else),
 		cmocka_unit_test(a_use_creates_no_neighbour),
 	};
 
