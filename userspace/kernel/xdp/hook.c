@@ -246,12 +246,15 @@ static bool hook_has_our_table(const void *hook, int fd)
 	return lb_xdp_uses_map(fd, h->table_id);
 }
 
+/* Whether <fd> is a hook of this instance for libxdp. One with a link goes with its pin. */
 static bool hook_is_of_instance(const void *hook, int fd)
 {
 	const struct lb_xdp_hook *h = hook;
-	uint32_t instance;
+	struct bpf_prog_info info = {};
+	uint32_t instance, len = sizeof(info);
 
-	return lb_xdp_read_map(fd, PROGRAM ".rodata", &instance, sizeof(instance)) &&
+	return !bpf_obj_get_info_by_fd(fd, &info, &len) && info.type == BPF_PROG_TYPE_EXT &&
+	       lb_xdp_read_map(fd, PROGRAM ".rodata", &instance, sizeof(instance)) &&
 	       instance == h->instance;
 }
 
