@@ -323,7 +323,7 @@ def test_after_a_failed_upgrade_the_old_programs_run_again(xdp):
 
 @NEEDS_OLD
 def test_upgrade_from_and_downgrade_to_a_version_without_the_hook(xdp):
-    site = guarded(xdp)
+    site = guarded(xdp, path="graft")
     plain = {**site.config, "graft": {"max_flows": 4096}}
     old = with_version(site.daemon, True)
     old.configure(plain)
