@@ -35,9 +35,9 @@ _numbers = itertools.count()
 class Site:
     """Client, load balancer and servers: in three namespaces, or with ONE_HOST in one."""
 
-    def __init__(self, path, folder, stack):
+    def __init__(self, path, folder, stack, net=None):
         self.path, self.folder, self.stack = path, folder, stack
-        self.net, self.daemon = Net(f"p{next(_numbers)}"), None
+        self.net, self.daemon = net or Net(f"p{next(_numbers)}"), None
         stack.callback(self.net.close)
         if path == ONE_HOST:
             self.client, self.servers = LB, LB
@@ -85,6 +85,9 @@ class Site:
         if self.path != ONE_HOST:
             config["acceleration"] = self.path
         config["rules"][0].update(keys)
+        return self._start(config)
+
+    def _start(self, config):
         self.daemon = Daemon(self.net, self.folder, config)
         self.stack.callback(self.daemon.kill)
         return self.daemon.start()

@@ -76,7 +76,7 @@ def counter(net, side, name):
 
 
 @contextlib.contextmanager
-def real_checksums(net):
+def real_checksums(net, sides=(CLIENT, LB, BACKEND)):
     """
     A veth device neither computes nor verifies checksums. In this context all senders and receivers
     do, and none may find a bad one. A test appends to the yielded list what it damages on purpose.
@@ -84,7 +84,7 @@ def real_checksums(net):
     def bad():
         return {side: counter(net, side, "InCsumErrors") for side in (CLIENT, LB, BACKEND)}
     before, damaged = bad(), []
-    with offloads(net, "off", "rx", "tx"):
+    with offloads(net, "off", "rx", "tx", sides=sides):
         yield damaged
     assert sum(bad().values()) == sum(before.values()) + len(damaged), \
         f"bad UDP checksums: {before} before, now {bad()}"
@@ -176,7 +176,7 @@ class Client:
 class Site:
     """Clients, backends and a daemon whose UDP rules use <path>. close() ends them all."""
 
-    def __init__(self, net, make_daemon, path):
+    def __init__(self, net, make_daemon, path, **checksums):
         self.net, self.path, self._make_daemon = net, path, make_daemon
         self.carrier = GRAFT if path == NAT else path  # of a flow that the daemon has begun
         self.daemon = None
@@ -184,7 +184,7 @@ class Site:
         self.servers = {}  # by number
         self._top = {}
         self._stack = contextlib.ExitStack()
-        self.damaged = self.enter(real_checksums(net))
+        self.damaged = self.enter(real_checksums(net, **checksums))
 
     def enter(self, context):
         """Enters a context that lasts as long as the site."""
