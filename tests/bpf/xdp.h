@@ -24,7 +24,6 @@
 #define BOND     9u
 #define CARD_MTU 1400u
 #define GATEWAY  3u /* an index in lb_graft_hops; for IPv6 the next one */
-#define CASES    20000u
 
 static struct lb_xdp_program *xdp;
 static struct lb_xdp_shared *shared;
@@ -53,11 +52,11 @@ static inline bool one_in(uint32_t n)
 }
 
 /* Runs <one> for each seed. It returns whether XDP has forwarded, which half of them must. */
-static inline void run_cases(bool (*one)(void))
+static inline void run_cases(bool (*one)(void), uint64_t usual)
 {
 	const char *from = getenv("LB_SEED"), *cases = getenv("LB_CASES");
 	uint64_t first = from ? strtoull(from, NULL, 10) : 0, forwarded = 0;
-	uint64_t count = cases ? strtoull(cases, NULL, 10) : CASES;
+	uint64_t count = cases ? strtoull(cases, NULL, 10) : usual;
 
 	sandbox_required();
 	for (seed = first; seed < first + count; seed++) {

@@ -326,7 +326,7 @@ static bool one_case(void)
 
 static void any_segment_is_forwarded_as_at_tc_or_passed_untouched(void **state)
 {
-	run_cases(one_case);
+	run_cases(one_case, 20000);
 }
 
 /* --- each reason to pass ---------------------------------------------------------------------- */

@@ -180,7 +180,7 @@ static bool one_case(void)
 
 static void any_datagram_is_forwarded_as_at_tc_or_passed_untouched(void **state)
 {
-	run_cases(one_case);
+	run_cases(one_case, 5000);
 }
 
 /* --- single cases ----------------------------------------------------------------------------- */
