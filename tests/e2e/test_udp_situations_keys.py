@@ -250,7 +250,7 @@ def test_a_flow_ends_with_the_last_answer_to_its_last_question(udp, answers):
     client = udp.client()
     peer, = {client.tell().peer for _ in range(4)}
     for _ in range(4 * answers):
-        assert len(d.live_flows()) == 1
+        assert len(d.live_flows("--rule", "u")) == 1
         server.socket.sendto(b"answer", peer)
         assert client.receive() == b"answer"
     assert client.tell().peer != peer

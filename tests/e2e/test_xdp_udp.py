@@ -11,7 +11,7 @@ from lbtest.net import BACKEND, CLIENT, CLIENT_ADDR
 from lbtest.process import wait_until
 from lbtest.source_client import route_back
 from lbtest.udp import GRAFT, NAT, WAIT, unique
-from lbtest.udp_xdp import Opener, at_xdp, own_net  # fixtures
+from lbtest.udp_xdp import Opener, at_xdp, on_graft, own_net  # fixtures
 
 long = pytest.mark.long
 FAMILIES = pytest.mark.parametrize("family", [4, pytest.param(6, marks=long)])
@@ -43,7 +43,7 @@ def test_a_flow_is_forwarded_at_xdp_and_counted_as_at_tc(udp, family):
 
 
 @FAMILIES
-@pytest.mark.parametrize("udp", [GRAFT, pytest.param(NAT, marks=long)], indirect=True)
+@pytest.mark.parametrize("udp_path", [GRAFT, pytest.param(NAT, marks=long)])
 def test_the_answer_to_a_single_question_takes_xdp_and_ends_its_flow(udp, family):
     udp.serve(1, family)
     d = udp.start(udp.rule(family=family, udp={"answers": 1}))

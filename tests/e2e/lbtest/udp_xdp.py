@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: MIT
-"""UDP with `graft: {hook: xdp}`. A test file imports own_net and at_xdp, as `net` and `udp`."""
+"""UDP with `graft: {hook: xdp}`. A test file imports the three fixtures at the end."""
 import contextlib
 import fcntl
 import termios
@@ -87,10 +87,15 @@ def own_net(request, ready_to_test):
         yield made
 
 
+@pytest.fixture(name="udp_path")
+def on_graft():
+    return udps.GRAFT
+
+
 @pytest.fixture(name="udp")
-def at_xdp(request, daemon, net):
-    """A Site, by default on `graft`. XDP must have forwarded datagrams when the test ends."""
-    with contextlib.closing(Site(net, daemon, getattr(request, "param", udps.GRAFT))) as site:
+def at_xdp(udp_path, daemon, net):
+    """A Site. XDP must have forwarded datagrams when the test ends."""
+    with contextlib.closing(Site(net, daemon, udp_path)) as site:
         yield site
         if site.daemon in Daemon.live:
             assert site.datagrams_at_xdp() > 0, xdps.describe(site.daemon)
