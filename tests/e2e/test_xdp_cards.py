@@ -5,6 +5,8 @@ of an interface, and says why it leaves one to TC. Bonds and VLANs need a kernel
 """
 import contextlib
 import json
+import os
+import re
 import select
 import socket
 
@@ -22,6 +24,7 @@ TBF = "tbf rate 50mbit burst 32kb latency 100ms"
 # Classic BPF programs for tc: let the next filter decide; drop.
 PASS_ON, DROP = "1,6 0 0 4294967295", "1,6 0 0 2"
 FRAMES = 200
+KERNEL = tuple(map(int, re.findall(r"\d+", os.uname().release)[:2]))
 
 
 def tc(site, text, *more):
@@ -202,6 +205,21 @@ def test_the_hook_is_attached_only_once_it_is_of_use(xdp):
         assert "xdp" not in link(site, "lb0")
     with site.talk() as talk:  # one arm, so by XDP_TX
         site.assert_at_xdp(talk)
+        site.end(talk)
+
+
+@pytest.mark.skipif(KERNEL < (6, 3), reason="this kernel does not say what a driver can do")
+def test_a_veth_gets_the_hook_only_once_its_peer_takes_frames(xdp):
+    site = xdp()
+    site.net.offload(BACKEND, "eth0", "gro off")
+    site.start()
+    wait_left_to_tc(site, "lb1", "needs GRO")
+    assert "xdp" not in link(site, "lb1")
+    site.net.offload(BACKEND, "eth0", "gro on")
+    with site.talk() as talk:
+        site.net.offload(BACKEND, "eth0", "gro off")
+        wait_barred(site, UP, "needs GRO")
+        site.warm(talk, DOWN)
         site.end(talk)
 
 

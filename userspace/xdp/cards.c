@@ -274,11 +274,18 @@ static void cards_explain_driver(const struct slot *s, struct lb_xdp_interface *
 			  "the driver of %s cannot redirect XDP frames", to->name);
 	if (s->features & LB_DRIVER_XDP_XMIT)
 		return;
-	/* Here XDP_TX needs the peer too (veth_xdp_flush_bq). Cards may wait for the hook. */
-	if (cards_is_kind(&s->link, "veth"))
-		cards_say(to->why_not_out, "the peer of %s takes XDP frames only with GRO on",
-			  to->name);
-	else if (s->hooked)
+	/*
+	 * On veth, XDP_TX needs the peer too (veth_xdp_flush_bq). A peer that was not prepared for
+	 * XDP also leaves its checksums unfinished, so the hook would only slow it down.
+	 */
+	if (cards_is_kind(&s->link, "veth")) {
+		cards_say(to->why_not_out, "the peer of %s needs GRO for XDP", to->name);
+		if (!s->hooked)
+			cards_say(to->why_not_in, "the peer of %s needs GRO for XDP", to->name);
+		return;
+	}
+	/* A card may offer it only once it has a program. */
+	if (s->hooked)
 		cards_say(bond ? to->why_not_out : to->why_not_redirect,
 			  "the driver of %s cannot send redirected XDP frames", to->name);
 }
