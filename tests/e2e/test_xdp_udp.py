@@ -5,24 +5,25 @@ import contextlib
 import pytest
 
 import test_udp_programs as programs
+import test_udp_upgrade as upgrades
 from lbtest import xdp as xdps
 from lbtest.grafting import offloads
 from lbtest.net import BACKEND, CLIENT, CLIENT_ADDR
 from lbtest.process import wait_until
 from lbtest.source_client import route_back
-from lbtest.udp import GRAFT, NAT, WAIT, unique
+from lbtest.udp import GRAFT, NAT, RELAY, WAIT, unique
 from lbtest.udp_xdp import Opener, at_xdp, on_graft, own_net  # fixtures
 
 long = pytest.mark.long
 FAMILIES = pytest.mark.parametrize("family", [4, pytest.param(6, marks=long)])
 
 
-def check_counted(udp, client):
+def check_counted(udp, client, carrier=GRAFT):
     """Ends the only flow. Its line has what the backend has seen and echoed."""
     udp.daemon.ctl("kill", "--rule", "u")
     line, size = udp.line_of(client), sum(len(seen.data) for seen in udp.seen)
     assert [line[key] for key in ("carrier", "up", "down", "datagrams_up", "datagrams_down")] == \
-        [GRAFT, *[str(size)] * 2, *[str(len(udp.seen))] * 2]
+        [carrier, *[str(size)] * 2, *[str(len(udp.seen))] * 2]
 
 
 @FAMILIES
@@ -128,6 +129,18 @@ def test_a_flow_goes_on_at_xdp_under_the_next_daemon(udp, how):
     udp.check_at_xdp(client)
     assert len({seen.peer for seen in udp.seen}) == 1
     check_counted(udp, client)
+
+
+@long
+def test_the_previous_daemon_forwards_nothing_once_sockets_have_taken_its_flows(udp):
+    udp.serve()
+    udp.start(udp.rule())
+    client = udp.client()
+    udp.check_at_xdp(client)
+    with upgrades.Talk([client]):
+        upgrades.upgrade(udp, udp.rule(acceleration=RELAY), graft={"max_flows": 256, "hook": "tc"})
+    udp.check_path(client, RELAY)
+    check_counted(udp, client, RELAY)
 
 
 # --- real programs --------------------------------------------------------------------------------

@@ -293,10 +293,8 @@ void lb_udp_offload_visit(struct lb_udp_entry *e)
  */
 static void offload_next_epoch(struct lb_udp_offload *o)
 {
-	__u32 *epoch = &o->udp->opts.table.meta->epoch;
-
 	offload_try_gates(o, false);
-	__atomic_store_n(epoch, (*epoch + 1) | LB_UDP_GATE_EPOCH, __ATOMIC_SEQ_CST);
+	lb_udp_table_next_epoch(&o->udp->opts.table);
 }
 
 static void offload_on_stale(struct lb_timer *t)

@@ -6,6 +6,8 @@
 #include <string.h>
 #include <sys/random.h>
 
+#include <lb/udp_offload.h>
+
 uint32_t lb_udp_table_buckets(uint32_t entries)
 {
 	uint32_t buckets = 1;
@@ -142,6 +144,12 @@ static bool table_copy_flow(const struct lb_udp_table *to, const struct lb_udp_f
 	lb_udp_table_unlink(to, 1, entry);
 	lb_udp_clear(&to->flows[entry]);
 	return false;
+}
+
+void lb_udp_table_next_epoch(const struct lb_udp_table *t)
+{
+	__atomic_store_n(&t->meta->epoch, (t->meta->epoch + 1) | LB_UDP_GATE_EPOCH,
+			 __ATOMIC_SEQ_CST);
 }
 
 uint32_t lb_udp_table_copy(const struct lb_udp_table *to, const struct lb_udp_table *from)

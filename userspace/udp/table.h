@@ -28,6 +28,8 @@ uint32_t lb_udp_table_buckets(uint32_t entries);
 int lb_udp_table_format(const struct lb_udp_table *t, uint32_t entries);
 /* Whether the numbers of an earlier daemon's table fit each other. */
 bool lb_udp_table_is_sound(const struct lb_udp_meta *meta);
+/* Closes all gates: see lb/udp_offload.h. */
+void lb_udp_table_next_epoch(const struct lb_udp_table *t);
 /*
  * Copies the flows and resting ports of <from> to entries of <to> that were never used. Returns for
  * how many there was no room.
