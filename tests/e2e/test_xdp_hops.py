@@ -278,6 +278,18 @@ def test_flows_avoid_the_dead_one_of_two_gateways(xdp, family, path):
         crowd.end()
 
 
+@pytest.mark.long
+def test_a_flow_takes_xdp_to_the_second_ipv6_router_when_the_first_has_died(xdp):
+    site = behind_routers(xdp, 6, "nat")
+    hasten(site)
+    route(site, f"via {ROUTERS['r2'][6]} metric 2000")
+    with site.start().talk() as talk:
+        wait_talk_at_xdp(site, talk, ["r1"])
+        site.net.ip(GATEWAY, "link set r1 down")
+        wait_talk_at_xdp(site, talk, ["r2"])
+        site.end(talk)
+
+
 @BOTH
 def test_peers_on_the_link_return_to_xdp_after_a_flush_and_with_a_new_address(xdp, family, path):
     site = xdp(family, path).start()

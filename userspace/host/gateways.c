@@ -42,20 +42,18 @@ static bool gateways_claim(struct lb_graft_gateway *entry, const struct lb_graft
 	return true;
 }
 
-static bool gateways_take(struct lb_graft_gateway *entry, const struct lb_graft_gateway *gateway)
-{
-	return gateways_is_same(entry, gateway) || gateways_claim(entry, gateway);
-}
-
 uint32_t lb_gateways_enter(struct lb_gateways *g, const struct lb_graft_gateway *gateway)
 {
 	for (uint32_t i = 1; i < LB_GRAFT_HOP_HINTS; i++)
-		if (gateways_take(&g->shared[i], gateway))
+		if (gateways_is_same(&g->shared[i], gateway) ||
+		    gateways_claim(&g->shared[i], gateway))
 			return i;
 	return 0;
 }
 
-uint32_t lb_gateways_hint(struct lb_gateways *g, const struct lb_graft_gateway *gateway)
+/* The index of the hint for <gateway>, or 0. With <enter>, a missing one is made. */
+static uint32_t gateways_find_hint(struct lb_gateways *g, const struct lb_graft_gateway *gateway,
+				   bool enter)
 {
 	const uint32_t count = LB_GRAFT_HOP_PEER - LB_GRAFT_HOP_HINTS;
 	uint32_t first = 0;
@@ -65,10 +63,24 @@ uint32_t lb_gateways_hint(struct lb_gateways *g, const struct lb_graft_gateway *
 	for (uint32_t n = 0; n < HINT_TRIES; n++) {
 		uint32_t i = LB_GRAFT_HOP_HINTS + (first + n) % count;
 
-		if (gateways_take(&g->shared[i], gateway))
+		if (gateways_is_same(&g->shared[i], gateway) ||
+		    (enter && gateways_claim(&g->shared[i], gateway)))
 			return i;
 	}
 	return 0;
+}
+
+uint32_t lb_gateways_hint(struct lb_gateways *g, const struct lb_graft_gateway *gateway)
+{
+	return gateways_find_hint(g, gateway, true);
+}
+
+void lb_gateways_follow_hints(struct lb_gateways *g, bool on)
+{
+	pthread_mutex_lock(&g->lock);
+	g->joined = g->joined || (on && !lb_host_watch_neighbours(g->watch));
+	g->follows_hints = on;
+	pthread_mutex_unlock(&g->lock);
 }
 
 uint32_t lb_gateways_follow(struct lb_gateways *g, const struct lb_graft_gateway *gateway,
@@ -90,6 +102,18 @@ uint32_t lb_gateways_follow(struct lb_gateways *g, const struct lb_graft_gateway
 	return i;
 }
 
+/* Whether <gateway> has a hint, and has just failed or come back. */
+static bool gateways_hint_has_turned(struct lb_gateways *g, const struct lb_graft_gateway *gateway,
+				     bool failed)
+{
+	uint32_t i = gateways_find_hint(g, gateway, false);
+
+	if (!i || g->hint_failed[i - LB_GRAFT_HOP_HINTS] == failed)
+		return false;
+	g->hint_failed[i - LB_GRAFT_HOP_HINTS] = failed;
+	return true;
+}
+
 /* Judges as fib_good_nh() does: a neighbour is good unless the kernel has asked for it in vain. */
 void lb_gateways_note(struct lb_gateways *g, const struct lb_change *c, struct lb_changes *ret)
 {
@@ -103,6 +127,9 @@ void lb_gateways_note(struct lb_gateways *g, const struct lb_change *c, struct l
 		return;
 	memcpy(neighbour.addr, c->neighbour.addr, sizeof(neighbour.addr));
 	pthread_mutex_lock(&g->lock);
+	if (g->follows_hints && state != UNHEARD &&
+	    gateways_hint_has_turned(g, &neighbour, state == FAILED))
+		lb_changes_add(ret, c->subject, &(struct lb_scope){});
 	for (uint32_t i = 1; i < LB_GRAFT_HOP_HINTS && g->shared[i].family; i++) {
 		struct lb_gateway_state *s = &g->states[i];
 

@@ -17,6 +17,8 @@ struct lb_gateways {
 	const struct lb_host_watch *watch;
 	pthread_mutex_t lock; /* protects the members that follow */
 	bool joined;          /* <watch> follows neighbours */
+	bool follows_hints;
+	bool hint_failed[LB_GRAFT_HOPS_MAX - LB_GRAFT_HOP_HINTS];
 	struct lb_gateway_state {
 		uint8_t state;
 		struct lb_scope routes; /* prefix around all routes that have it as a gateway */
@@ -30,6 +32,11 @@ struct lb_gateways {
 uint32_t lb_gateways_enter(struct lb_gateways *g, const struct lb_graft_gateway *gateway);
 /* Like lb_gateways_enter(), for a gateway that the kernel finds by itself: LB_GRAFT_HOP_HINTS. */
 uint32_t lb_gateways_hint(struct lb_gateways *g, const struct lb_graft_gateway *gateway);
+/*
+ * While <on>, it is a change for all peers when the gateway of a hint fails or comes back. The
+ * kernel may then take another route, such as that of a second IPv6 router (rt6_check_neigh).
+ */
+void lb_gateways_follow_hints(struct lb_gateways *g, bool on);
 /* Like lb_gateways_enter(), and from now on a change of <gateway> is one for the peers <to>. */
 uint32_t lb_gateways_follow(struct lb_gateways *g, const struct lb_graft_gateway *gateway,
 			    const struct lb_scope *to);

@@ -197,6 +197,7 @@ static void xdp_parts_free(struct xdp_parts **parts)
 	if (!p)
 		return;
 	lb_host_unsubscribe(p->host, &p->changes);
+	lb_gateways_follow_hints(&p->host->gateways, false);
 	lb_xdp_pairs_close(&p->pairs);
 	lb_xdp_hops_close(&p->hops);
 	lb_xdp_cards_close(&p->cards);
@@ -211,6 +212,7 @@ static int xdp_parts_open(struct xdp_parts *p, struct lb_graft_table *grafts, ch
 	int err = lb_xdp_program_open(&p->program, grafts, detail, size);
 
 	p->host = lb_graft_table_host(grafts);
+	lb_gateways_follow_hints(&p->host->gateways, true);
 	p->changes.fn = xdp_on_changes;
 	lb_timer_init(&p->renew, xdp_on_renew);
 	if (!err)

@@ -79,6 +79,31 @@ static void of_neighbours_only_the_gateways_of_a_flow_count(void **state)
 		    LB_CHANGE_NEIGHBOURS);
 }
 
+static void the_gateway_of_a_hint_counts_on_request_when_it_fails_or_returns(void **state)
+{
+	static const char *const fail = "ip neigh replace 10.9.0.2 dev wa nud failed";
+	static const char *const answer = "ip neigh replace 10.9.0.2 dev wa lladdr 2:0:0:0:0:2";
+	const struct lb_tuple flow = {.saddr = {inet_addr("192.0.2.7")},
+				      .daddr = {inet_addr("10.9.0.1")}};
+	LB_AUTO(close_host) struct lb_host *host = NULL;
+	struct lb_route route;
+
+	sandbox_required();
+	begin();
+	sandbox_run("ip route add 192.0.2.0/24 via 10.9.0.2");
+	host = open_host();
+	assert_int_equal(lb_host_route(host, &flow, &route), 0);
+	assert_true(lb_graft_hop_is_hint(route.hop));
+	for (int i = 0; i < 3; i++) {
+		unsigned int expected = i == 1 ? LB_CHANGE_NEIGHBOURS : 0;
+
+		lb_gateways_follow_hints(&host->gateways, expected);
+		assert_false(subjects_of(host, answer) & LB_CHANGE_NEIGHBOURS);
+		assert_int_equal(subjects_of(host, fail) & LB_CHANGE_NEIGHBOURS, expected);
+		assert_int_equal(subjects_of(host, answer) & LB_CHANGE_NEIGHBOURS, expected);
+	}
+}
+
 static void a_changed_next_hop_is_a_change_of_routes(void **state)
 {
 	LB_AUTO(close_host) struct lb_host *host = NULL;
@@ -97,6 +122,7 @@ int main(void)
 	const struct CMUnitTest tests[] = {
 		cmocka_unit_test(subscribers_get_the_sum_of_the_changes),
 		cmocka_unit_test(of_neighbours_only_the_gateways_of_a_flow_count),
+		cmocka_unit_test(the_gateway_of_a_hint_counts_on_request_when_it_fails_or_returns),
 		cmocka_unit_test(a_changed_next_hop_is_a_change_of_routes),
 	};
 
