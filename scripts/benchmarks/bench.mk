@@ -49,7 +49,7 @@ bench-docs: ## measure the figures of docs/benchmarks.md and the README, and wri
 	$(Q)LB_BUILD=$(O) $(PYTHON) -B scripts/benchmarks/bench_docs.py $(BENCH_OPTIONS)
 
 # The generator is optimised in every build, because a sender has to be fast.
-PACKETS_DIR := scripts/benchmarks/packets
+PACKETS_DIR := tests/bpf/packets
 PACKETS     := $(O)/packets/packets
 
 $(O)/packets/packets.skel.h: $(PACKETS_DIR)/packets.bpf.c $(PACKETS_DIR)/wire.h $(STAMP) | toolchain
@@ -65,7 +65,7 @@ $(PACKETS): $(filter-out %.bpf.c,$(wildcard $(PACKETS_DIR)/*.[ch])) $(O)/packets
 tests: $(PACKETS)
 
 .PHONY: bench-packets
-bench-packets: ## measure the CPU time per packet of routing, nftables, TC and XDP (BENCH_ARGS=--help)
+bench-packets: ## compare the CPU time per packet of routing, nft, TC and XDP (BENCH_ARGS=--help)
 	@scripts/install-deps --test
 	+@$(MAKE) --no-print-directory O=$(O) all $(PACKETS)
 	$(Q)$(PYTHON) -B scripts/benchmarks/bench_packets.py --program $(O)/layer4-lb \

@@ -1,4 +1,4 @@
-// SPDX-License-Identifier: GPL-2.0-only OR MIT
+// SPDX-License-Identifier: MIT
 /* The XDP programs of `make bench-packets`: the feeder of a ring, the sink, the bare redirect. */
 #include <linux/bpf.h>
 #include <linux/if_ether.h>
@@ -102,4 +102,4 @@ int packets_sink(struct xdp_md *ctx)
 			   : sink_take(ctx, (struct wire_format){false, false});
 }
 
-char _license[] SEC("license") = "Dual MIT/GPL";
+char _license[] SEC("license") = "MIT";

@@ -29,7 +29,7 @@ struct flows {
 void flows_forget(struct flows *f);
 /* Opens flows until there are <count>. False: some got no answer. */
 bool flows_open(struct flows *f, uint32_t count);
-/* Writes the next packet of the load, which is of another flow than the last. Returns its length. */
+/* Writes the next packet of the load, of another flow than the last. Returns its length. */
 size_t flows_write_load(struct flows *f, struct frame *frame);
 /*
  * Each flow that has sent load sends a request, and the backend acknowledges everything. So the
