@@ -31,13 +31,13 @@ def use_of(card: str) -> str:
     link = link_of(card)
     links = json.loads(ip("-j", "link"))
     qdiscs = json.loads(must(["tc", "-j", "qdisc", "show", "dev", card]))
-    routes = [route for family in ("-4", "-6")
-              for route in json.loads(ip("-j", family, "route", "show", "table", "all", "dev", card))
+    routes = [route for route in json.loads(ip("-j", "route", "show", "table", "all", "dev", card))
               if not route["dst"].startswith(("fe80:", "ff00:"))]
     uses = {
         "no Ethernet address": link["link_type"] != "ether",
-        "an address": any(one["scope"] != "link" for one in link["addr_info"]),
+        "an address": any(not one["local"].startswith("fe80:") for one in link["addr_info"]),
         "a route": routes,
+        "a permanent neighbour": ip("neigh", "show", "dev", card, "nud", "permanent"),
         "a master": "master" in link,
         "an interface on top of it": any(
             other.get("link") == card and other["ifname"] != link.get("link") for other in links),

@@ -1,11 +1,11 @@
 # SPDX-License-Identifier: MIT
 """
-The network of `make bench-packets`. The generator (packets/) plays all clients and backends:
+The network of `make bench-packets`. The generator in tests/bpf/packets plays all peers:
 
     clients 198.19/16 - gateway 198.18.1.2 -- 198.18.1.1 lb 198.18.2.1 -- 198.18.2.16 to .23
 
 With IPv6 these addresses end one in 2001:2::/96. Both ranges are reserved for benchmarks. The links
-are veth pairs or cards, and both sides may share one card. All of them are in namespaces of the run.
+are veth pairs or cards, in namespaces of the run. Both sides may share one card.
 """
 
 import contextlib
@@ -54,7 +54,7 @@ class Format:
 
 
 class Generator:
-    """The commands of packets/packets.c, to a child or over a connection."""
+    """The commands of tests/bpf/packets/packets.c, to a child or over a connection."""
 
     def __init__(self, commands: IO[bytes] | None, answers: IO[bytes] | None) -> None:
         assert commands and answers
@@ -108,10 +108,11 @@ class Host(bench_net.Net):
                           subprocess.PIPE, subprocess.PIPE)
         return Generator(proc.stdin, proc.stdout)
 
-    def set_threaded(self, card: str, on: bool) -> None:
+    def set_threaded(self, card: str, value: str) -> str:
+        """Returns the former value."""
         # Only `ip netns exec` mounts the namespace's own /sys.
-        ip("netns", "exec", self.name(LB), "sh", "-c",
-           f"echo {on:d} > /sys/class/net/{card}/threaded")
+        return ip("netns", "exec", self.name(LB), "sh", "-c", 'cat "$0" && echo "$1" > "$0"',
+                  f"/sys/class/net/{card}/threaded", value).strip()
 
 
 class Veths(Host):
@@ -133,6 +134,8 @@ class Veths(Host):
             ip("-n", sender, "link", "set", peer, "up")
         # With GRO a veth has a ring and a poll routine, as a card has.
         must(self.inside(LB, ["ethtool", "-K", self.cards[0], "gro", "on"]))
+        # The first datagrams of a flow come from a socket, whose checksums a card would finish.
+        must(self.inside(LB, ["ethtool", "-K", self.cards[1], "tx", "off"]))
 
 
 def poll_threads(card: str) -> list[int]:
@@ -153,8 +156,7 @@ def polled_on(host: Host, cards: set[str], cpu: int) -> Iterator[list[int]]:
     with contextlib.ExitStack() as undo:
         threads = []
         for card in cards:
-            host.set_threaded(card, True)
-            undo.callback(host.set_threaded, card, False)
+            undo.callback(host.set_threaded, card, host.set_threaded(card, "1"))
             threads += poll_threads(card)
         for thread in threads:
             undo.callback(release, thread, os.sched_getaffinity(thread))

@@ -8,6 +8,7 @@ A turn must fail unless its packets have arrived as they should, and by the way 
 import contextlib
 import os
 import re
+import shutil
 import subprocess
 import time
 from argparse import Namespace
@@ -113,8 +114,8 @@ class Tc(Way):
         return str(self.opt.program)
 
     @property
-    def instance(self) -> list[str]:
-        return ["--instance", f"bench-{os.getpid()}-{self.host.tag.rstrip('-')}"]
+    def instance(self) -> str:
+        return f"bench-{os.getpid()}-{self.host.tag.rstrip('-')}"
 
     def config(self, lease: str) -> str:
         room = max(1 << 17, 2 * max(self.opt.flows))
@@ -134,12 +135,13 @@ rules:
     def start(self, undo: contextlib.ExitStack, peers: list[str]) -> None:
         # The generator's backends answer no socket, so they get no lease. Early builds have none.
         path = self.write("lb.yaml", self.config(", lease_ms: 0"))
-        command = [self.program, *self.instance, "--config", path]
-        if b"lease_ms" in subprocess.run([*command, "--check"], capture_output=True,
-                                         check=False).stderr:
+        command = [self.program, "--instance", self.instance]
+        if b"lease_ms" in subprocess.run([*command, "--config", path, "--check"],
+                                         capture_output=True, check=False).stderr:
             self.write("lb.yaml", self.config(""))
-        undo.callback(must, self.host.inside(LB, [self.program, *self.instance, "--unload"]))
-        proc = self.host.start(LB, command, "layer4-lb")
+        undo.callback(shutil.rmtree, f"/run/layer4-lb-{self.instance}", ignore_errors=True)
+        undo.callback(must, self.host.inside(LB, [*command, "--unload"]))
+        proc = self.host.start(LB, [*command, "--config", path], "layer4-lb")
         # A stop would reset each flow, which takes many seconds.
         undo.callback(proc.wait)
         undo.callback(proc.kill)
