@@ -238,10 +238,10 @@ def measure_quietly(opt: argparse.Namespace, peer: Peer, load: Load, background:
     return best
 
 
-def commit() -> str:
-    """Returns the commit of the tree. Figures that were published do not make it `-dirty`."""
+def commit(tree: str = ROOT) -> str:
+    """Returns the commit of a tree. Figures that were published do not make it `-dirty`."""
     def git(*words: str) -> str:
-        return subprocess.run(["git", "-C", ROOT, *words], check=False, capture_output=True,
+        return subprocess.run(["git", "-C", tree, *words], check=False, capture_output=True,
                               text=True).stdout.strip()
 
     changed = git("status", "--porcelain", "--untracked-files=no", "--", ".",

@@ -154,11 +154,20 @@ def strain(results: Results, ways: list[str]) -> str:
                    f"{median(way, 'lost'):.1%} of the packets were lost\n" for way in ways)
 
 
+def conditions(opt: argparse.Namespace) -> str:
+    text = (f"{Format(opt.ipv6, opt.udp).title}, on {' and '.join(opt.card or ['veth'])}; "
+            f"rounds: {opt.rounds}.")
+    # Only a build that is still in a tree of its own tells its commit.
+    tree = os.path.dirname(os.path.dirname(os.path.abspath(opt.earlier or opt.program)))
+    if opt.earlier and tree != ROOT and os.path.exists(os.path.join(tree, ".git")):
+        text += f" The earlier build is of commit {bench.commit(tree)}."
+    return text
+
+
 def report(opt: argparse.Namespace, results: Results) -> None:
     facts: Facts = {"date": time.strftime("%Y-%m-%d", time.gmtime()), "rounds": opt.rounds,
                     "seconds": 0, "commit": opt.commit, "machine": bench.hardware(), "sysctls": {}}
-    text = table(results, facts, opt.ways, f"{Format(opt.ipv6, opt.udp).title}, on "
-                 f"{' and '.join(opt.card or ['veth'])}; {opt.rounds} rounds.")
+    text = table(results, facts, opt.ways, conditions(opt))
     whole = text + "\n" + (strain if opt.card else goals)(results, opt.ways)
     with open(os.path.join(opt.out, "packets.md"), "w", encoding="utf-8") as out:
         out.write("# Packets\n\n" + whole)
@@ -238,7 +247,7 @@ def main() -> int:
     for sig in (signal.SIGTERM, signal.SIGHUP):
         signal.signal(sig, lambda number, _frame: sys.exit(128 + number))
     try:
-        for program in filter(None, (opt.generator, opt.program, opt.earlier)):
+        for program in (opt.generator, opt.program, opt.earlier or opt.program):
             if not shutil.which(program):
                 raise RuntimeError(f"{program} is not built")
         bench_net.sweep()

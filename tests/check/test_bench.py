@@ -11,6 +11,7 @@ import pytest
 sys.path.insert(0, str(Path(__file__).resolve().parents[2] / "scripts/benchmarks"))
 
 import bench_docs
+import bench_packets
 import bench_turns
 import bench_turns_report as report
 import bench_udp
@@ -139,5 +140,21 @@ def test_the_pages_have_a_place_for_every_table_and_figures_of_one_commit():
     for name, part in bench_docs.PARTS.items():
         assert not part.published or bench_docs.around_marks(bench_docs.PAGE, name)
     text = Path(bench_docs.README).read_text() + Path(bench_docs.PAGE).read_text()
-    commits = set(re.findall(r"^Commit (\S+),", text, re.M))
-    assert len(commits) <= 1 and not any(commit.endswith("-dirty") for commit in commits), commits
+    assert not re.findall(r"[Cc]ommit \S+-dirty", text)
+    # The table of packets has a run of its own.
+    text = Path(bench_docs.README).read_text() + "".join(
+        bench_docs.around_marks(bench_docs.PAGE, "packets"))
+    assert len(set(re.findall(r"^Commit (\S+),", text, re.M))) <= 1
+
+
+def test_the_table_of_packets_has_times_rates_and_ratios_within_each_round():
+    times = {"tc-earlier": 1500, "xdp": 400}
+    found = {1000: [{way: {"ns": ns * drift, "rate": 1000 / ns / drift}
+                     for way, ns in times.items()} for drift in (1, 2, 1, 0.5, 1, 1)]}
+    facts = measured(bench_docs.PARTS["tls"], []).facts
+    assert bench_packets.table(found, facts, list(times), "").splitlines()[2:5] == [
+        "| `hook: tc`, earlier build | 1,500 (750-3,000); 0.67 |",
+        "| `hook: xdp` | 400 (200-800); 2.50 |",
+        "| rate of `xdp` to `tc-earlier` | 3.75 x (3.75-3.75) |"]
+    assert bench_packets.goals(found, list(times)) == \
+        "- `xdp` with 1,000 flows, at least 3.00 x `tc-earlier`: 3.750 (3.750-3.750), met\n"
