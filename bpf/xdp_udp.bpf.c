@@ -33,6 +33,7 @@ static __always_inline bool xdp_udp_is_open(const struct lb_udp_flow *f, __u32 s
 }
 
 static __always_inline bool xdp_udp_find_way(struct xdp_way *w, const struct udp_packet *p,
+					     const struct lb_udp_flow *f,
 					     const struct udp_found *found,
 					     const struct lb_udp_key *to)
 {
@@ -45,7 +46,7 @@ static __always_inline bool xdp_udp_find_way(struct xdp_way *w, const struct udp
 		return xdp_leave(LB_XDP_PASS_CHECKSUM);
 	return xdp_find_hop(w, way.hop, p->ipv6, p->ipv6 ? to->peer : &to->peer[3],
 			    udp_ip_len(p) + sizeof(p->uh) + p->bytes) &&
-	       xdp_admits_datagram(w, found->entry, found->side);
+	       xdp_admits_datagram(w, f, found->entry, found->side);
 }
 
 static __always_inline void xdp_udp_rewrite(struct udp_packet *p, const struct lb_udp_key *to,
@@ -110,7 +111,7 @@ static __always_inline int xdp_udp_forward(struct xdp_md *ctx, struct udp_packet
 	to = found.side ? f->side[0].key : f->side[1].key;
 	XDP_UDP_KEEP_WHOLE(to);
 	hop_limit = udp_hop_limit(shared, p);
-	if (!hop_limit || !xdp_udp_find_way(&w, p, &found, &to))
+	if (!hop_limit || !xdp_udp_find_way(&w, p, f, &found, &to))
 		return XDP_PASS;
 	verdict = xdp_verdict(&w);
 	if (verdict == XDP_PASS)

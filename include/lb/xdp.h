@@ -48,7 +48,8 @@ struct lb_xdp_card {
 	/* Bit n stands for packets that arrive here and leave by card n. */
 	__u64 open;     /* they are forwarded */
 	__u64 on_trial; /* bpf/xdp/trial.h selects some */
-	__u64 pad2[4];
+	__u64 watched;  /* they are forwarded, and some become samples (lb/xdp_samples.h) */
+	__u64 pad2[3];
 };
 _Static_assert(sizeof(struct lb_xdp_card) == 64, "a cache line");
 

@@ -37,6 +37,7 @@ struct xdp_parts {
 	struct lb_loop *loop;
 	struct lb_host_subscriber changes;
 	struct lb_timer renew;
+	struct lb_task publish;
 	pthread_t thread;
 
 	/* Under the lock: */
@@ -162,6 +163,18 @@ static void xdp_do_try_again(void *arg)
 		xdp_publish(p);
 }
 
+static void xdp_on_publish(struct lb_task *t)
+{
+	xdp_publish(lb_container_of(t, struct xdp_parts, publish));
+}
+
+static void xdp_on_pairs(void *arg)
+{
+	struct xdp_parts *p = arg;
+
+	lb_loop_defer(p->loop, &p->publish, xdp_on_publish);
+}
+
 static void *xdp_run(void *arg)
 {
 	struct xdp_parts *p = arg;
@@ -223,7 +236,10 @@ static int xdp_parts_open(struct xdp_parts *p, struct lb_graft_table *grafts, ch
 		err = lb_xdp_cards_open(&p->cards, p->program, p->hook, grafts);
 	if (!err)
 		err = lb_xdp_hops_open(&p->hops, p->program, p->loop);
-	return err ? err : lb_xdp_pairs_open(&p->pairs, p->program, grafts, p->loop);
+	if (err)
+		return err;
+	return lb_xdp_pairs_open(&p->pairs, &(struct lb_xdp_pairs_opts){p->program, grafts, p->loop,
+									xdp_on_pairs, p});
 }
 
 void lb_xdp_load(struct lb_xdp *x, struct lb_graft_table *grafts, struct lb_xdp_hook *hook)

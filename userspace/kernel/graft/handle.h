@@ -37,6 +37,7 @@ struct lb_graft_table {
 	int name_fd;            /* lb_graft_home_claim(); -1: none */
 	int use_fd;             /* see lb_graft_table_has_other_users(); -1: none */
 	uint64_t grow_again_ms; /* when the table may try to grow again; 0: it has not failed */
+	uint64_t xdp_ms;        /* atomic: lb_graft_table_note_xdp() */
 
 	/* Only for the thread that calls lb_graft_table_consume(). */
 	struct ring_buffer *records;

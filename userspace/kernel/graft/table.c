@@ -460,3 +460,13 @@ int lb_graft_table_share_maps(const struct lb_graft_table *t, struct bpf_object 
 {
 	return lb_graft_load_share_maps(&t->load, object);
 }
+
+void lb_graft_table_note_xdp(struct lb_graft_table *t, uint64_t now_ms)
+{
+	__atomic_store_n(&t->xdp_ms, now_ms, __ATOMIC_RELAXED);
+}
+
+uint64_t lb_graft_table_xdp_ms(const struct lb_graft_table *t)
+{
+	return __atomic_load_n(&t->xdp_ms, __ATOMIC_RELAXED);
+}

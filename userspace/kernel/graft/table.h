@@ -175,6 +175,9 @@ int lb_graft_table_route(struct lb_graft_table *t, const struct lb_tuple *tuple,
 
 /* --- for other programs ----------------------------------------------------------------------- */
 
+/* Notes that XDP may forward flows of <t> now, and tells when it last did; 0: never. Any thread. */
+void lb_graft_table_note_xdp(struct lb_graft_table *t, uint64_t now_ms);
+uint64_t lb_graft_table_xdp_ms(const struct lb_graft_table *t);
 /* The descriptor of the map <name>, which belongs to <t>; -1: there is no such map. */
 int lb_graft_table_map_fd(const struct lb_graft_table *t, const char *name);
 /* Before <object> is loaded: makes it use those of its maps that <t> has. 0 or -errno. */

@@ -3,8 +3,10 @@
 #include "kernel/xdp/program.h"
 
 #include <errno.h>
+#include <fcntl.h>
 #include <stdlib.h>
 #include <string.h>
+#include <unistd.h>
 
 #include <bpf/bpf.h>
 
@@ -19,6 +21,7 @@
 struct lb_xdp_program {
 	struct xdp_graft *skel;
 	struct lb_xdp_shared *shared;
+	int udp_flows_fd; /* atomic; -1: there is none */
 };
 
 static int program_load(struct lb_xdp_program *p, const struct lb_graft_table *t, char *detail,
@@ -26,6 +29,7 @@ static int program_load(struct lb_xdp_program *p, const struct lb_graft_table *t
 {
 	int err;
 
+	p->udp_flows_fd = -1;
 	p->skel = xdp_graft__open();
 	if (!p->skel)
 		return -errno;
@@ -80,6 +84,8 @@ void lb_xdp_program_close(struct lb_xdp_program **program)
 	if (p->shared)
 		__atomic_store_n(&p->shared->until_ns, 0, __ATOMIC_RELAXED);
 	lb_mapping_close(p->shared, 1, sizeof(*p->shared));
+	if (p->udp_flows_fd >= 0)
+		close(p->udp_flows_fd);
 	xdp_graft__destroy(p->skel);
 	free(p);
 }
@@ -107,6 +113,23 @@ int lb_xdp_program_set_port(const struct lb_xdp_program *p, uint32_t number, uin
 
 	return ifindex ? bpf_map_update_elem(fd, &number, &ifindex, BPF_ANY)
 		       : bpf_map_delete_elem(fd, &number);
+}
+
+int lb_xdp_program_set_udp_flows(struct lb_xdp_program *p, int map_fd)
+{
+	int fd = p->udp_flows_fd < 0 ? fcntl(map_fd, F_DUPFD_CLOEXEC, 0) : p->udp_flows_fd;
+
+	if (fd < 0)
+		return -errno;
+	__atomic_store_n(&p->udp_flows_fd, fd, __ATOMIC_RELEASE);
+	return 0;
+}
+
+int lb_xdp_program_read_udp_flow(const struct lb_xdp_program *p, uint32_t entry,
+				 struct lb_udp_flow *ret)
+{
+	return bpf_map_lookup_elem(__atomic_load_n(&p->udp_flows_fd, __ATOMIC_ACQUIRE), &entry,
+				   ret);
 }
 
 static uint64_t program_sum(const struct bpf_map *counters, uint32_t which)

@@ -14,6 +14,7 @@
 
 struct lb_graft_load;
 struct lb_graft_table;
+struct lb_udp_flow;
 struct lb_xdp_program;
 
 /* 0, or -errno with a <detail>. */
@@ -32,6 +33,12 @@ int lb_xdp_program_map_fd(const struct lb_xdp_program *p, const char *name);
 
 /* Lets frames for card <number> leave by <ifindex>; 0: by none. 0 or -errno. */
 int lb_xdp_program_set_port(const struct lb_xdp_program *p, uint32_t number, uint32_t ifindex);
+
+/* Keeps a copy of the descriptor of lb_udp_flows, which xdp_udp uses. 0 or -errno. */
+int lb_xdp_program_set_udp_flows(struct lb_xdp_program *p, int map_fd);
+/* Copies an entry of that map. 0 or -errno. Any thread. */
+int lb_xdp_program_read_udp_flow(const struct lb_xdp_program *p, uint32_t entry,
+				 struct lb_udp_flow *ret);
 
 /* Packets so far. Any thread. <in> and <out> are numbers of cards. */
 uint64_t lb_xdp_program_sent(const struct lb_xdp_program *p, uint32_t in, uint32_t out);

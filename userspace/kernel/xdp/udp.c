@@ -32,8 +32,8 @@ static int udp_share_maps(struct bpf_object *object, const struct lb_xdp_program
 	return err;
 }
 
-int lb_xdp_udp_load(const struct lb_xdp_program *xdp, const struct lb_udp_program *udp,
-		    char *detail, size_t size)
+int lb_xdp_udp_load(struct lb_xdp_program *xdp, const struct lb_udp_program *udp, char *detail,
+		    size_t size)
 {
 	int table = lb_xdp_program_map_fd(xdp, "lb_xdp_udp"), err;
 	uint32_t zero = 0, id;
@@ -45,6 +45,9 @@ int lb_xdp_udp_load(const struct lb_xdp_program *xdp, const struct lb_udp_progra
 	lb_libbpf_log_start();
 	skel = xdp_udp__open();
 	err = skel ? udp_share_maps(skel->obj, xdp, udp) : -ENOMEM;
+	if (!err)
+		err = lb_xdp_program_set_udp_flows(xdp,
+						   lb_udp_program_map_fd(udp, LB_UDP_MAP_FLOWS));
 	if (!err)
 		err = lb_object_load(skel->skeleton, detail, size);
 	if (!err)

@@ -12,7 +12,7 @@ struct lb_xdp_program;
  * Makes <xdp> forward the flows of <udp> too, until <xdp> is closed. Does nothing if it does so
  * already. 0, or -errno with a <detail>. Main thread.
  */
-int lb_xdp_udp_load(const struct lb_xdp_program *xdp, const struct lb_udp_program *udp,
-		    char *detail, size_t size);
+int lb_xdp_udp_load(struct lb_xdp_program *xdp, const struct lb_udp_program *udp, char *detail,
+		    size_t size);
 
 #endif

@@ -1,0 +1,51 @@
+/* SPDX-License-Identifier: MIT */
+/*
+ * Decides from the fates of its samples whether a pair of interfaces is used. Pure.
+ *
+ *	         a sample arrives                 three are lost
+ *	OPEN <---------------------- TRYING ----------------------> PAUSED
+ *	     ---------------------->        <----------------------
+ *	       none arrives any more           ever longer pauses
+ *
+ * A dead peer looks like vanished frames. So an open pair that is in doubt only goes back on trial,
+ * where TC forwards the flows. The pair has failed only if TC then delivers what XDP did not.
+ */
+#ifndef LB_XDP_TRIAL_H
+#define LB_XDP_TRIAL_H
+
+#include <stdbool.h>
+#include <stdint.h>
+
+#include "xdp/fate.h"
+
+enum lb_xdp_phase { LB_XDP_TRYING, LB_XDP_OPEN, LB_XDP_PAUSED };
+
+/* All zero: the first trial begins. */
+struct lb_xdp_trial {
+	enum lb_xdp_phase phase;
+	enum lb_xdp_fate cause; /* why the pair is not open; LB_XDP_AWAITED: it never was */
+	bool failed;            /* until it is open again */
+	bool by_datagrams;      /* they have opened it */
+	uint8_t losses;         /* on trial */
+	uint8_t answers;        /* on trial: datagrams that have arrived */
+	uint8_t silences;       /* samples in a row that were not answered */
+	uint8_t pauses, datagram_pauses;
+	uint64_t since_ms;     /* when <phase> began */
+	uint64_t until_ms;     /* OPEN: when the watch goes on. PAUSED: when the trial does */
+	uint64_t doubt_ms;     /* OPEN: when it goes on trial, unless TCP arrives; 0: never */
+	uint64_t silent_ms;    /* OPEN: when <silences> last grew */
+	uint64_t datagrams_ms; /* when a trial may take datagrams again */
+};
+
+/* Takes the fate of a sample that is <age_ms> old. */
+void lb_xdp_trial_note(struct lb_xdp_trial *t, enum lb_xdp_kind kind, enum lb_xdp_fate fate,
+		       int32_t age_ms, uint64_t now_ms);
+/* Does what is due. Call it after the fates of the moment. */
+void lb_xdp_trial_advance(struct lb_xdp_trial *t, uint64_t now_ms);
+
+static inline bool lb_xdp_trial_watches(const struct lb_xdp_trial *t, uint64_t now_ms)
+{
+	return t->phase == LB_XDP_OPEN && now_ms >= t->until_ms;
+}
+
+#endif
