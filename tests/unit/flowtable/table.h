@@ -68,6 +68,7 @@ struct fixture {
 	unsigned int echoes[2], echo_loss[2];
 	int find_err; /* result of each lookup in the table */
 	bool doubted; /* the BPF program may have missed packets */
+	bool at_xdp;  /* XDP forwards flows */
 	char line[LB_FLOW_LINE_MAX];
 	unsigned int lines;
 	/* The event loop. */
@@ -262,6 +263,11 @@ bool lb_graft_table_consume(struct lb_graft_table *t,
 bool lb_graft_table_doubts(const struct lb_graft_table *t, const struct lb_graft *g)
 {
 	return fx.doubted;
+}
+
+uint64_t lb_graft_table_xdp_ms(const struct lb_graft_table *t)
+{
+	return fx.at_xdp ? fx.now_ns / 1000000 : 0;
 }
 
 int lb_graft_table_netlink_fd(struct lb_graft_table *t)

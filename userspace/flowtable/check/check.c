@@ -28,6 +28,8 @@
 #define SYN_ACK_LIFE_MS  63000u
 /* Pause between two bursts of probes, which bounds their cost when all flows stall at once. */
 #define BURST_PAUSE_NS 50000000ull
+/* For so long after XDP last forwarded, a flow may suffer from what it has lost. */
+#define XDP_AFTER_MS 10000u
 
 static struct lb_graft *check_entry(const struct lb_flow_checks *c, uint32_t entry)
 {
@@ -37,6 +39,18 @@ static struct lb_graft *check_entry(const struct lb_flow_checks *c, uint32_t ent
 static uint64_t check_now_ns(const struct lb_flow_checks *c)
 {
 	return lb_loop_now_ns(c->loop);
+}
+
+/* Moves a flow that seems to be in trouble to TC. False: XDP is not the cause. */
+static bool check_leave_xdp(struct lb_flow_checks *c, uint32_t entry)
+{
+	uint64_t xdp_ms = lb_graft_table_xdp_ms(c->grafts->table);
+
+	if (!xdp_ms || check_now_ns(c) / 1000000 > xdp_ms + XDP_AFTER_MS ||
+	    !lb_graft_detour_begin(check_entry(c, entry), &c->detours[entry], check_now_ns(c)))
+		return false;
+	c->stalls[entry] = (struct lb_graft_stall){};
+	return true;
 }
 
 /* --- packets that are gone -------------------------------------------------------------------- */
@@ -138,6 +152,8 @@ static void check_end_comparison(struct lb_flow_checks *c, enum lb_graft_compare
 	struct lb_graft_loss *loss = &stall->loss;
 
 	c->compared_ns = check_now_ns(c);
+	if (result != LB_GRAFT_ALIKE && check_leave_xdp(c, c->compared))
+		return;
 	/* The search for stalls begins anew: it counts packets of the peers, and these have
 	 * answered the comparison's packets. */
 	stall->since_ms = 0;
@@ -260,6 +276,11 @@ static bool check_packets(struct lb_flow_checks *c, uint32_t entry)
 	enum lb_graft_stall_cause cause =
 		may_probe ? lb_graft_check_stalled(g, stall, check_now_ns(c)) : LB_GRAFT_FLOWS;
 
+	if ((stall->leg[0].repeats || stall->leg[1].repeats) && check_leave_xdp(c, entry))
+		return false;
+	/* Losses are compared at TC to the end. */
+	if (!lb_graft_stall_lasts(stall, check_now_ns(c)) && c->compare.g != g)
+		lb_graft_detour_expire(check_entry(c, entry), &c->detours[entry], check_now_ns(c));
 	if (cause == LB_GRAFT_LOST && !check_is_lost(c, entry))
 		cause = LB_GRAFT_FLOWS;
 	if (cause == LB_GRAFT_FLOWS && check_is_key_gone(c, entry))
@@ -299,19 +320,29 @@ bool lb_flow_checks_run(struct lb_flow_checks *c, uint32_t entry,
 		return check_doubted(c, entry) || prompted;
 	if (check_packets(c, entry))
 		return true;
+	if (lb_graft_detour_is_young(check_entry(c, entry), &c->detours[entry], check_now_ns(c)))
+		return prompted;
 	life = lb_graft_check_alive(check_entry(c, entry), &c->pulses[entry], timeouts,
 				    check_now_ns(c));
-	if (life == LB_GRAFT_CLIENT_DEAD || life == LB_GRAFT_BACKEND_DEAD)
-		lb_flow_table_end(c->table, entry,
-				  life == LB_GRAFT_CLIENT_DEAD ? LB_REASON_RESET_BY_CLIENT
-							       : LB_REASON_RESET_BY_BACKEND);
-	return life != LB_GRAFT_LIVES || prompted;
+	if (life != LB_GRAFT_CLIENT_DEAD && life != LB_GRAFT_BACKEND_DEAD)
+		return life != LB_GRAFT_LIVES || prompted;
+	/* XDP loses no probe of ours, and has noted each answer. */
+	if (lb_graft_owes_ack(check_entry(c, entry),
+			      life == LB_GRAFT_CLIENT_DEAD ? LB_LEG_CLIENT : LB_LEG_BACKEND) &&
+	    check_leave_xdp(c, entry))
+		return prompted;
+	lb_flow_table_end(c->table, entry,
+			  life == LB_GRAFT_CLIENT_DEAD ? LB_REASON_RESET_BY_CLIENT
+						       : LB_REASON_RESET_BY_BACKEND);
+	return true;
 }
 
 void lb_flow_checks_forget(struct lb_flow_checks *c, uint32_t entry)
 {
 	c->pulses[entry] = (struct lb_graft_pulse){};
 	c->stalls[entry] = (struct lb_graft_stall){};
+	if (c->detours[entry].count) /* memory that was never written costs nothing */
+		c->detours[entry] = (struct lb_graft_detour){};
 }
 
 int lb_flow_checks_init(struct lb_flow_checks *c, struct lb_flow_table *table,
@@ -325,11 +356,13 @@ int lb_flow_checks_init(struct lb_flow_checks *c, struct lb_flow_table *table,
 	lb_timer_init(&c->compare_step, check_on_step);
 	c->pulses = calloc(entries, sizeof(*c->pulses));
 	c->stalls = calloc(entries, sizeof(*c->stalls));
-	return c->pulses && c->stalls ? 0 : -ENOMEM;
+	c->detours = calloc(entries, sizeof(*c->detours));
+	return c->pulses && c->stalls && c->detours ? 0 : -ENOMEM;
 }
 
 void lb_flow_checks_fini(struct lb_flow_checks *c)
 {
+	free(c->detours);
 	free(c->stalls);
 	free(c->pulses);
 }

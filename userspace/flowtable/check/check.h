@@ -10,6 +10,7 @@
  *  a key has left its map   a look-up                     reset; the lane is barred    check.c
  *  the program was away     keepalive after 3 s           reset if a peer is silent    check.c
  *  a new route or filter    the next graft is a trial     the others wait in relay     trust.c
+ *  one of the first three   the flow leaves XDP           the checks begin anew at TC  detour.c
  *
  * A lane is a pair of interfaces. While one is barred, `auto` makes no grafts there, and no flow
  * begins on the path `nat`. The bar lasts a minute, or 16 for losses, and longer each time. Losses
@@ -18,6 +19,7 @@
 #ifndef LB_FLOWTABLE_CHECK_CHECK_H
 #define LB_FLOWTABLE_CHECK_CHECK_H
 
+#include "flowtable/check/detour.h"
 #include "flowtable/check/keepalive.h"
 #include "flowtable/check/loss.h"
 #include "flowtable/check/stall.h"
@@ -29,8 +31,9 @@ struct lb_flow_checks {
 	struct lb_flow_table *table;
 	struct lb_grafts *grafts;
 	struct lb_loop *loop;
-	struct lb_graft_pulse *pulses; /* by entry */
-	struct lb_graft_stall *stalls; /* by entry */
+	struct lb_graft_pulse *pulses;   /* by entry */
+	struct lb_graft_stall *stalls;   /* by entry */
+	struct lb_graft_detour *detours; /* by entry */
 	/* One flow at a time is checked for packets that this host may lose. */
 	struct lb_graft_compare compare;
 	struct lb_timer compare_step;

@@ -49,6 +49,12 @@ enum lb_graft_stall_cause {
 enum lb_graft_stall_cause lb_graft_check_stalled(const struct lb_graft *g, struct lb_graft_stall *s,
 						 uint64_t now_ns);
 
+/* After that check: whether the flow has made no progress since the one before. */
+static inline bool lb_graft_stall_lasts(const struct lb_graft_stall *s, uint64_t now_ns)
+{
+	return s->since_ms && s->since_ms != ((uint32_t)(now_ns / 1000000) | 1);
+}
+
 /* After LB_GRAFT_LOST: sends the burst, which takes some 3 milliseconds. */
 void lb_graft_stall_send_burst(const struct lb_graft *g, struct lb_graft_stall *s);
 /*
