@@ -302,10 +302,21 @@ def test_a_busy_flow_stays_at_xdp_through_upgrades_and_counters_go_on(xdp):
                 upgrade()
             assert before < xdps.packets(d)
             assert capture.sees(talk, 100000) < 10000
-        # The new daemons have made no trial, and no packet is counted twice.
+        # No packet is counted twice.
         assert xdps.packets(d) <= d.metric("l4lb_graft_packets_total", what="forwarded")
         assert attached(site.net) == hooks and not xdps.fallbacks(d)
         site.end(talk)
+
+
+def test_open_pairs_need_no_new_trial_after_an_upgrade(xdp):
+    site = xdp().start()
+    d = site.daemon
+    with upgrades(d) as upgrade:
+        with site.talk() as talk:
+            site.end(talk)
+        upgrade()
+        assert [xdps.pair(d, *p)["state"] for p in site.net.pairs] == ["open", "open"]
+        assert xdps.pair(d, "lb0", "lb0")["state"] == "untried"
 
 
 def test_lbctl_xdp_off_outlasts_an_upgrade(xdp):

@@ -70,6 +70,9 @@ static void takeover_xdp_read_counts(struct lb_xdp *x, const json_t *j)
 
 void lb_takeover_xdp_read(struct lb_xdp *x, const json_t *j, bool counters)
 {
+	const json_t *pair;
+	size_t n;
+
 	if (!json_is_object(j))
 		return;
 	takeover_xdp_read_counts(x, json_object_get(j, "counts"));
@@ -77,4 +80,8 @@ void lb_takeover_xdp_read(struct lb_xdp *x, const json_t *j, bool counters)
 		return;
 	if (json_is_true(json_object_get(j, "off")))
 		lb_xdp_switch(x, false);
+	json_array_foreach(json_object_get(j, "open"), n, pair)
+	{
+		lb_xdp_adopt_pair(x, takeover_xdp_name(pair, 0), takeover_xdp_name(pair, 1));
+	}
 }

@@ -360,6 +360,17 @@ void lb_xdp_free(struct lb_xdp **px)
 
 /* --- takeovers -------------------------------------------------------------------------------- */
 
+void lb_xdp_adopt_pair(struct lb_xdp *x, const char *in, const char *out)
+{
+	const struct lb_xdp_pair_view *pair;
+
+	if (!x->parts || x->parts->runs)
+		return;
+	pair = lb_xdp_view_find_pair(&x->view, in, out);
+	if (pair && pair->state == LB_XDP_PAIR_UNTRIED)
+		lb_xdp_pairs_adopt(x->parts->pairs, pair->in_card, pair->out_card);
+}
+
 void lb_xdp_adopt_counts(struct lb_xdp *x, const struct lb_xdp_counts *told)
 {
 	pthread_mutex_lock(&x->lock);

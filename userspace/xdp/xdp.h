@@ -42,6 +42,8 @@ void lb_xdp_unload(struct lb_xdp *x);
 
 /* --- takeovers -------------------------------------------------------------------------------- */
 
+/* Before lb_xdp_start(): the previous daemon had this pair open, so it needs no trial. */
+void lb_xdp_adopt_pair(struct lb_xdp *x, const char *in, const char *out);
 /* Takes what the previous daemon has counted so far. It may tell that several times. */
 void lb_xdp_adopt_counts(struct lb_xdp *x, const struct lb_xdp_counts *told);
 /* Another daemon serves. The program forwards for a moment more, until that one replaces it. */
