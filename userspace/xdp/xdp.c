@@ -260,6 +260,8 @@ void lb_xdp_load(struct lb_xdp *x, struct lb_graft_table *grafts, struct lb_xdp_
 	pthread_mutex_lock(&x->lock);
 	x->parts = LB_TAKE_PTR(p);
 	x->why[0] = '\0';
+	if (x->switched_off)
+		lb_warn("xdp: still switched off: all flows take TC until `lbctl xdp on`");
 	pthread_mutex_unlock(&x->lock);
 	(void)xdp_follow(x->parts, LB_CHANGE_ROUTING | LB_CHANGE_FILTERS);
 }
