@@ -272,7 +272,7 @@ class Scene:
         self.visits: dict[bytes, Visit] = {}
         self.ports = itertools.count(2000)
         self.successor = 0
-        self.net = Net("same")
+        self.net = self.new_net()
         stack.callback(self.net.close)
         self.run(f"sh -ec 'ip addr add {PROBE[4]}/24 dev eth0; "
                  f"ip addr add {PROBE[6]}/64 dev eth0 nodad preferred_lft 0'", CLIENT)
@@ -280,6 +280,9 @@ class Scene:
         self.move_backends(BACKEND)
 
     # --- the host ---
+
+    def new_net(self) -> Net:
+        return Net("same")
 
     def run(self, command: str, side: str = LB, stdin: str | None = None) -> str:
         return run(*self.net.inside(side), "sh", "-ec", command, stdin=stdin).stdout
@@ -505,8 +508,11 @@ class Scene:
 
     # --- the access log ---
 
+    def lines(self) -> list[dict[str, str]]:
+        return self.daemon.flows()
+
     def line_of(self, client: Client) -> dict[str, str]:
-        return wait_until(lambda: [f for f in self.daemon.flows() if f["client"] == client.address],
+        return wait_until(lambda: [f for f in self.lines() if f["client"] == client.address],
                           5, f"a line for {client.address}")[-1]
 
     def check_log(self) -> None:
@@ -521,7 +527,7 @@ class Scene:
 
         def logged() -> Counter[tuple[Any, ...]]:
             return Counter(row(*(f[k] for k in ("client", "reason", "up", "down", "carrier")))
-                           for f in self.daemon.flows())
+                           for f in self.lines())
         wait_until(lambda: logged() == want, 5, lambda: (
             f"the log lacks {list(want - logged())}, and has {list(logged() - want)}"))
 
@@ -539,19 +545,20 @@ class Scene:
 
 
 @contextlib.contextmanager
-def scene(folder: Path, acceleration: str) -> Iterator[Scene]:
+def scene(folder: Path, acceleration: str, kind: type[Scene] = Scene) -> Iterator[Scene]:
     folder.mkdir()
     with contextlib.ExitStack() as stack:
-        made = Scene(stack, folder, acceleration)
+        made = kind(stack, folder, acceleration)
         yield made
         made.finish()
 
 
-def play(row: Callable[[Scene], None], folder: Path, acceleration: str) -> None:
+def play(row: Callable[[Scene], None], folder: Path, acceleration: str,
+         kind: type[Scene] = Scene) -> None:
     """Runs a row. Only a missed lease gives it another try: a wrong result fails at once."""
     for tries_left in (2, 1, 0):
         try:
-            with scene(folder / str(tries_left), acceleration) as made:
+            with scene(folder / str(tries_left), acceleration, kind) as made:
                 row(made)
             return
         except LeaseMissed:
