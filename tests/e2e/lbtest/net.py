@@ -45,6 +45,8 @@ def remove_stale():
 
 
 class Net:
+    queues = DEVICES  # where qdisc() works
+
     def __init__(self, tag=""):
         """<tag> tells several networks of one test run apart."""
         self.names = {side: f"{PREFIX}{os.getpid()}{tag}{side[0]}"
@@ -172,7 +174,7 @@ class Net:
         have it.
         """
         with contextlib.ExitStack() as stack:
-            for side, device in DEVICES:
+            for side, device in self.queues:
                 where = (*self.inside(side), "tc", "qdisc")
                 done = run(*where, "add", "dev", device, "root", *text.split(), check=False)
                 if "kind is unknown" in done.stderr:
@@ -184,7 +186,7 @@ class Net:
     def qdisc_counters(self):
         """[dict] of what `tc` counts at each device."""
         return [json.loads(run(*self.inside(side), "tc", "-j", "-s", "qdisc", "show", "dev", device,
-                               "root").stdout)[0] for side, device in DEVICES]
+                               "root").stdout)[0] for side, device in self.queues]
 
     def tcp_flows(self, side, *filters):
         """Lines of `ss` for established connections, e.g. tcp_flows(LB, "sport = :80")."""

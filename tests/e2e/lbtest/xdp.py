@@ -5,8 +5,9 @@ TC. So each test asserts a counter of XDP: see forwards().
 """
 import contextlib
 import itertools
+from pathlib import Path
 
-from . import lane as lanes
+from . import cards, lane as lanes
 from .daemon import LOSSY, NO_LEASE, Daemon, rule
 from .grafting import LISTEN, PORT, bad_checksums, endpoint
 from .net import BACKEND, BACKEND_ADDR, CLIENT, CLIENT_ADDR, LB, LB_ADDR, Net
@@ -27,9 +28,13 @@ class XdpNet(Net):
         DIRECT    client eth0 - lb0 lb lb1 - eth0 backend
         GATEWAY   client eth0 - eth1 gateway eth0 - lb0 lb lb1 - eth0 backend
         SWITCH    one-armed: lb0 has both networks, and a bridge joins it to the two eth0
-    """
 
-    def __init__(self, shape=DIRECT, tag=None):
+    <drivers> is {interface of the load balancer: its driver}, by default cards.DRIVER.
+    """
+    queues = (CLIENT, "eth0"), (BACKEND, "eth0")  # one at the load balancer would bar XDP
+
+    def __init__(self, shape=DIRECT, tag=None, drivers=None):
+        self.drivers, self.lent = drivers or {}, contextlib.ExitStack()
         self.shape = shape
         self.client_addr = FAR_CLIENT_ADDR if shape == GATEWAY else CLIENT_ADDR
         # {interface of the load balancer: (side, device) at the other end}
@@ -71,6 +76,20 @@ class XdpNet(Net):
             self.address(side, "eth0", number, 2)
             self.ip(side, f"route add default via 10.81.{number}.1")
 
+    def wire(self, side, device, other, other_device):
+        driver = self.drivers.get(device, cards.DRIVER)
+        if side == LB and device in self.peers and driver != cards.VETH:
+            cards.lend(self.lent, driver, (self.names[LB], device),
+                       (self.names[other], other_device))
+        else:
+            super().wire(side, device, other, other_device)
+
+    def close(self):
+        try:
+            self.lent.close()
+        finally:
+            super().close()
+
     def offload(self, side, device, features):
         """Runs `ethtool -K` with <features>, such as "gro off"."""
         run(*self.inside(side), "ethtool", "-K", device, *features.split())
@@ -79,9 +98,23 @@ class XdpNet(Net):
         """The veth device receives XDP's frames only with GRO, and has to finish its checksums."""
         self.offload(side, device, "gro on tx off")
 
+    @contextlib.contextmanager
     def small_packets(self):
-        """Without checksum offload, the peers send no large packets."""
-        return contextlib.nullcontext()
+        """The peers queue each packet by itself. They keep GRO, which XDP needs."""
+        def limit(segments):
+            for side, device in self.queues:
+                self.ip(side, f"link set {device} gso_max_segs {segments}")
+        try:
+            limit(1)
+            yield
+        finally:
+            limit(65535)
+
+
+def tcp_counters(net, side):
+    """{name: count} of the line TcpExt in a namespace's netstat."""
+    names, values = net.call(side, Path("/proc/thread-self/net/netstat").read_text).splitlines()[:2]
+    return dict(zip(names.split()[1:], map(int, values.split()[1:])))
 
 
 # --- what a daemon says about XDP ---------------------------------------------------------------
@@ -174,7 +207,7 @@ class Site:
     """
 
     def __init__(self, folder, family=4, path=lanes.NAT, shape=DIRECT, *, graft=None, keys=None,
-                 top=None, **options):
+                 top=None, drivers=None, **options):
         self.folder, self.family, self.path = folder, family, path
         self.listen, self.backend = (LB_ADDR[family], LISTEN), (BACKEND_ADDR[family], PORT)
         self.config = {
@@ -182,7 +215,7 @@ class Site:
             "rules": [rule("r", endpoint(*self.listen), [endpoint(*self.backend)],
                            **{"acceleration": path, "timeouts": LOSSY, **(keys or {})})],
             **(top or {})}
-        self.net = XdpNet(shape)
+        self.net = XdpNet(shape, drivers=drivers)
         self.daemon = Daemon(self.net, folder, self.config, **options)
 
     def start(self):
