@@ -3,9 +3,9 @@
 """
 Tests the finished build in a virtual machine, on other kernels: those that Debian 12 offers. The
 guest's root file system is that of this host, read-only under an overlay in memory, so the guest
-runs the same build. Its only network is loopback and what the tests create. Prints the output of
-the guest and, for each kernel, the closing line `N passed, N failed, N skipped`. Needs root.
-Without /dev/kvm, qemu emulates the processor, which takes long.
+runs the same build. Its network cards lead only to each other. Prints the output of the guest
+and, for each kernel, the closing line `N passed, N failed, N skipped`. Needs root. Without
+/dev/kvm, qemu emulates the processor, which takes long.
 
     make vmtest                                             both kernels
     make vmtest VMTEST_ARGS='--kernel 6.1 -k integrity'     one kernel, other end-to-end tests
@@ -34,7 +34,12 @@ EARLY = ("virtio_pci", "9pnet_virtio", "9p", "overlay")
 # The tests with two hundred connections are left out. They move 8 GB over each forwarding path,
 # which takes an emulated processor a quarter of an hour.
 E2E = ("(integrity or test_same_host.py or qdisc or test_udp_situations.py "
-       "or test_udp_situations_packets.py) and not two_hundred")
+       "or test_udp_situations_packets.py) and not two_hundred and not test_xdp")
+# Tests of forwarding at XDP. They run over the cards, without the variants that are marked `long`.
+XDP = "test_xdp.py or test_xdp_integrity"
+# The guest's cards. Each entry is a pair that a hub of qemu joins (tests/e2e/lbtest/cards.py). A
+# hub has no offloads and one queue, which XDP then shares with the kernel.
+CARDS = ("virtio-net-pci,rx_queue_size=1024",) * 2 + ("e1000",)
 # The rows of tests/core.txt that compare the forwarding paths behind firewalls and filters.
 HOSTS = " or ".join(re.findall(r"^test_same_hosts\.py::\w+(\[\w+-)",
                                (ROOT / "tests/core.txt").read_text(), re.M))
@@ -138,6 +143,14 @@ def pack_initramfs(kernel: Kernel, target: Path) -> None:
 # --- the machine ----------------------------------------------------------------------------------
 
 
+def card_options() -> Iterator[str]:
+    for hub, model in enumerate(CARDS):
+        for end in range(2):
+            name = f"card{hub}{end}"
+            yield from ("-netdev", f"hubport,id={name},hubid={hub}", "-device",
+                        f"{model},netdev={name},mac=02:00:00:00:{hub:02x}:{end:02x},romfile=")
+
+
 class Machine:
     """
     One boot of the virtual machine. It ends by itself, at a time limit of lines(), or with this
@@ -168,7 +181,7 @@ class Machine:
              "-m", "4G", "-nodefaults", "-no-user-config", "-display", "none", "-no-reboot",
              "-kernel", kernel.image, "-initrd", work / "initramfs", "-append", append,
              "-virtfs", "local,path=/,mount_tag=host,security_model=none,readonly=on,"
-             "multidevs=remap"],
+             "multidevs=remap", *([] if options.arm64 else card_options())],
             stdin=subprocess.DEVNULL, stdout=subprocess.PIPE, stderr=subprocess.STDOUT, text=True,
             errors="replace", preexec_fn=die_with_parent)
 
@@ -183,7 +196,8 @@ class Machine:
         for line in self.child.stdout:
             if line.startswith(FIRST_WORD):
                 signal.alarm(seconds)
-            yield line.rstrip()
+            if "is not connected to host network" not in line:  # qemu says so of each hub
+                yield line.rstrip()
         signal.alarm(0)
 
     def last_words(self) -> str:
@@ -271,6 +285,23 @@ def test_kernel(kernel: Kernel, options: argparse.Namespace) -> list[int]:
     return [0, 1, 0]
 
 
+def commands_for(options: argparse.Namespace) -> list[str]:
+    def e2e(default: str) -> str:
+        return f"scripts/test --e2e --built -k '{options.k or default}'"
+    programs = "scripts/test --unit --bpf --built"
+    xdp = f"LB_DRIVER=virtio_net {e2e(XDP)} -- -vv -m 'not long' -o 'python_files=test_xdp*.py'"
+    if options.short:
+        return ["scripts/test --bpf --built"]
+    if options.ktls:
+        return [e2e(KTLS)]
+    if options.xdp:
+        return [xdp]
+    if options.arm64:
+        return [programs, e2e(ARM64)]
+    return [programs, e2e(f"({E2E}) or (test_same_hosts and ({HOSTS}))"),
+            *([] if options.k else [xdp])]
+
+
 def parse_options() -> argparse.Namespace:
     parser = argparse.ArgumentParser(description=__doc__.strip(),
                                      formatter_class=argparse.RawDescriptionHelpFormatter)
@@ -281,6 +312,8 @@ def parse_options() -> argparse.Namespace:
                         help="run only the BPF tests, on the oldest kernel with one processor")
     parser.add_argument("--ktls", action="store_true",
                         help="run only the end-to-end tests of kTLS, on one processor")
+    parser.add_argument("--xdp", action="store_true",
+                        help="run only the end-to-end tests of XDP, over virtio cards")
     parser.add_argument("--command", action="append",
                         help="run this instead of the suites; it must print the closing line")
     parser.add_argument("--cpus", type=int, help="number of processors of the guest [all]")
@@ -292,11 +325,7 @@ def parse_options() -> argparse.Namespace:
     options.accelerators = ["tcg"] if options.emulate or options.arm64 else ["kvm", "tcg"]
     options.cpus = options.cpus or (1 if options.ktls or options.short else os.cpu_count())
     options.kernel = options.kernel or list(KERNELS)[:1 if options.short else None]
-    options.k = options.k or (KTLS if options.ktls else ARM64 if options.arm64 else
-                              f"({E2E}) or (test_same_hosts and ({HOSTS}))")
-    options.command = options.command or (["scripts/test --bpf --built"] if options.short else [
-        *([] if options.ktls else ["scripts/test --unit --bpf --built"]),
-        f"scripts/test --e2e --built -k '{options.k}'"])
+    options.command = options.command or commands_for(options)
     return options
 
 
