@@ -13,7 +13,7 @@ enum lb_xdp_user { LB_XDP_FORWARDING, LB_XDP_ADMISSION, LB_XDP_USERS_ };
  * The table has a slot for each user, and one more. While there is only one program, that slot
  * has it too. The hook then jumps to it, and saves a call and a return for each frame.
  */
-#define LB_XDP_HOOK_ONLY   LB_XDP_USERS_
+#define LB_XDP_HOOK_ONLY  LB_XDP_USERS_
 #define LB_XDP_HOOK_SLOTS (LB_XDP_HOOK_ONLY + 1)
 
 #endif

@@ -68,9 +68,9 @@ void lb_admission_add(struct lb_admission_service *a, struct lb_rule *rule,
 		      const struct lb_rule_config *config);
 
 /*
- * Loads and attaches the kernel's part for rules that are built. One log line says what is in service, and where, or
- * why not. Returns 0, with *ret NULL when no rule needs the kernel's part or the kernel cannot do
- * it; or -errno, logged.
+ * Loads and attaches the kernel's part for rules that are built. One log line says what is in
+ * service, and where, or why not. Returns 0, with *ret NULL when no rule needs the kernel's part or
+ * the kernel cannot do it; or -errno, logged.
  */
 int lb_admission_new(struct lb_admission_service **ret, const struct lb_admission_opts *opts);
 /*

@@ -381,7 +381,11 @@ static bool hook_can_use_libxdp(struct lb_xdp_hook *h, bool taken)
 	return !h->no_extension;
 }
 
-/* <taken>: the interface has a program of others. */
+/*
+ * <taken>: the interface has a program of others. Before version 1.5.5, libxdp fails on kernels
+ * that compare changes_pkt_data (kernel/bpf/verifier.c, bpf_check_attach_target): a tail call may
+ * move the packet, and the functions of its dispatcher may not.
+ */
 static int hook_attach_anew(struct lb_xdp_hook *h, struct place *p, bool generic, bool taken)
 {
 	int r = hook_open_table(h);
@@ -452,7 +456,7 @@ static int hook_attach(struct lb_xdp_hook *h, uint32_t ifindex, bool generic, st
 		return hook_explain(r ? r : -ENOMEM, &now, why);
 	/* veth refuses with ERANGE for the MTU of its peer, before it changes anything. */
 	if (!p->settled || now.program != p->seen.program || now.mtu != p->seen.mtu ||
-	    p->err == -ERANGE) {
+	    p->err == -ERANGE || p->err == REMOVED) {
 		p->err = hook_settle(h, p, generic, &now);
 		p->seen = now;
 		p->settled = true;

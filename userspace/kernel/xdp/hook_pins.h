@@ -3,7 +3,7 @@
  * The pins of hook.h, in the instance's directory (kernel/pin.h):
  *
  *	layer4-lb/xdp/programs1    the table, which the kernel empties when its last pin goes
- *	layer4-lb/xdp/link<N>      the link of the hook at interface N, unless libxdp has attached it
+ *	layer4-lb/xdp/link<N>      the hook's link at interface N; there is none with libxdp
  */
 #ifndef LB_KERNEL_XDP_HOOK_PINS_H
 #define LB_KERNEL_XDP_HOOK_PINS_H
