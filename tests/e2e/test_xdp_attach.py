@@ -35,7 +35,7 @@ def guarded(xdp, admission="native", **options):
 
 def with_dispatcher(site):
     if not programs.has_dispatcher(site.daemon):
-        pytest.skip("libxdp's dispatcher does not work on this kernel, or this is a container")
+        pytest.skip("this libxdp cannot attach the hook on this kernel, or this is a container")
     return site
 
 
@@ -261,6 +261,7 @@ def test_two_instances_share_an_interface_or_the_second_takes_tc(xdp):
     other = Daemon(site.net, site.folder, {"admission": "native", "rules": [
         rule("r", "%s:%d" % listen, ["%s:%d" % site.backend], acceleration="relay", **DENY)]})
     with other:
+        other.held = {}  # libxdp 1.3 keeps the first hook open, and that one stays
         assert programs.chain(site.net) == (["xdp_hook"] * 2 if both else [])
         assert clients.attempt(site.net, listen, STRANGER) == "silence"
         assert other.metric("l4lb_refusals_total", hook="xdp" if both else "tc") >= 1

@@ -1,11 +1,13 @@
 # SPDX-License-Identifier: MIT
 """The XDP programs at the load balancer's interfaces, and a firewall that libxdp attaches there."""
 import contextlib
-import ctypes
+import errno
 import json
 import os
 import socket
 import struct
+import sys
+from pathlib import Path
 
 import pytest
 
@@ -14,7 +16,6 @@ from .net import LB
 from .process import run
 
 _RTMGRP_LINK, _RTM_NEWLINK, _IFLA_XDP, _IFLA_XDP_PROG_ID = 1, 16, 43, 4
-_NATIVE = 1
 _HOST_PID_NAMESPACE = 0xeffffffc
 _dispatcher_works = []  # the answer, once it is known
 
@@ -87,10 +88,10 @@ def untouched(net, names=("lb0", "lb1")):
                     if before.get(i, number) != number]
 
 
-class _OpenOptions(ctypes.Structure):
-    """The beginning of struct bpf_object_open_opts."""
-    _fields_ = [("sz", ctypes.c_size_t), ("object_name", ctypes.c_char_p),
-                ("relaxed_maps", ctypes.c_bool), ("pin_root_path", ctypes.c_char_p)]
+def _libxdp(net, *words):
+    """libxdp 1.3 keeps open every program that it looks at, so it gets a process of its own."""
+    script = Path(__file__).with_name("xdp_filter.py")
+    return run(*net.inside(LB), sys.executable, "-BIS", script, *words, check=False)
 
 
 @contextlib.contextmanager
@@ -99,25 +100,19 @@ def firewall(daemon, drops, priority=50, name="lb0"):
     While the context lasts, libxdp runs the TCP filter of xdp-tools at the interface. It <drops>
     every segment, or none. 50 is libxdp's default priority.
     """
-    net, libxdp = daemon.net, ctypes.CDLL("libxdp.so.1")
-    pins = machine.BPFFS / f"{daemon.instance}-firewall{priority}"
-    options = _OpenOptions(sz=ctypes.sizeof(_OpenOptions), pin_root_path=bytes(pins))
-    libxdp.xdp_program__find_file.restype = ctypes.c_void_p
-    program = ctypes.c_void_p(libxdp.xdp_program__find_file(
-        b"xdpfilt_dny_tcp.o" if drops else b"xdpfilt_alw_tcp.o", None, ctypes.byref(options)))
-    if libxdp.libxdp_get_error(program):
-        pytest.skip("libxdp comes without the programs of xdp-filter here")
-    where = program, link(net, name)["ifindex"], _NATIVE, 0
+    net, program = daemon.net, "xdpfilt_dny_tcp" if drops else "xdpfilt_alw_tcp"
+    pins, index = machine.BPFFS / f"{daemon.instance}-firewall", link(net, name)["ifindex"]
     try:
-        assert libxdp.xdp_program__set_run_prio(program, priority) == 0
-        assert net.call(LB, libxdp.xdp_program__attach, *where) == 0
+        done = _libxdp(net, "attach", index, pins, program, priority)
+        if done.returncode == errno.ENOENT:
+            pytest.skip("libxdp comes without the programs of xdp-filter here")
+        assert done.returncode == 0, done.stderr
         try:
             yield
         finally:
-            detached = net.call(LB, libxdp.xdp_program__detach, *where)
-        assert detached == 0
+            done = _libxdp(net, "detach", index, pins)
+        assert done.returncode == 0, done.stderr
     finally:
-        libxdp.xdp_program__close(program)
         run("rm", "-rf", pins)
 
 
@@ -127,5 +122,15 @@ def has_dispatcher(daemon):
         return False
     if not _dispatcher_works:
         with firewall(daemon, drops=False):
-            _dispatcher_works.append(bool(chain(daemon.net)))
+            _dispatcher_works.append(bool(chain(daemon.net)) and _takes_tail_calls(daemon.net))
     return _dispatcher_works[0]
+
+
+def _takes_tail_calls(net):
+    """
+    Newer kernels let a program with tail calls replace only a function that may move the packet.
+    The functions of libxdp's dispatcher say so from version 1.5.5 on, by a call of a helper.
+    """
+    code = run("bpftool", "prog", "dump", "xlated", "id", attached(net)["id"]).stdout
+    return "bpf_xdp_adjust_tail" in code or \
+        b"changes_pkt_data\0" not in Path("/sys/kernel/btf/vmlinux").read_bytes()
