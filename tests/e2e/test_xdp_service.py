@@ -184,8 +184,6 @@ def test_the_packets_of_an_interface_that_is_gone_stay_counted(xdp):
     site.net.ip(LB, "link del lb1")
     wait_until(lambda: not xdps.interface(site.daemon, "lb1"), 5, "lb1 is gone")
     assert xdps.packets(site.daemon, "lb0", "lb1") >= before > 0
-    site.daemon.stop()
-    site.finish = lambda: None  # it would ask the backend's interface for checksums
 
 
 def test_the_default_has_nothing_of_xdp(xdp):
@@ -232,6 +230,7 @@ def test_a_daemon_without_grafts_says_why_and_serves(xdp, path, wrap, why):
     assert not d.ctl("xdp", "on")["xdp"]["enabled"] and not attached(site.net)
 
 
+@pytest.mark.long
 def test_the_user_of_the_service_forwards_at_xdp_also_after_an_upgrade(xdp, folder):
     if not machine.mount_bpffs():
         pytest.skip("no BPF file system can be mounted here")
@@ -297,10 +296,11 @@ def test_a_busy_flow_stays_at_xdp_through_upgrades_and_counters_go_on(xdp):
         hooks = attached(site.net)
         for _ in range(2):
             talk.exchange(1 << 20)
-            before = xdps.packets(d)
+            before, sent = xdps.packets(d), talk.bytes
+            capture.take()
             with traffic(talk):
                 upgrade()
-            assert before < xdps.packets(d)
+            assert before < xdps.packets(d) and capture.take() < (talk.bytes - sent) / 2
             assert capture.sees(talk, 100000) < 10000
         # No packet is counted twice.
         assert xdps.packets(d) <= d.metric("l4lb_graft_packets_total", what="forwarded")
@@ -332,6 +332,7 @@ def test_lbctl_xdp_off_outlasts_an_upgrade(xdp):
         site.end(talk)
 
 
+@pytest.mark.long
 def test_an_upgrade_changes_the_hook_both_ways(xdp):
     site = xdp(graft={"hook": "tc"}).start()
     d = site.daemon
