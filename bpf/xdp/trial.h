@@ -45,9 +45,13 @@ static __always_inline struct lb_xdp_sample *xdp_find_sample(struct lb_xdp_sampl
 static __always_inline struct lb_xdp_sample *xdp_claim_sample(struct lb_xdp_samples *all,
 							      __u32 pair, enum lb_xdp_kind kind)
 {
-	struct lb_xdp_sample *s = xdp_find_sample(all, kind, LB_XDP_SLOT_FREE);
+	struct lb_xdp_sample *s = NULL;
 	struct lb_xdp_latest *latest;
+	__u32 i;
 
+	for (i = 0; i < LB_XDP_SLOTS && i < all->slots[kind] && !s; i++)
+		if (all->slot[kind][i].flow == LB_XDP_SLOT_FREE)
+			s = &all->slot[kind][i];
 	if (!s || __sync_val_compare_and_swap(&s->flow, LB_XDP_SLOT_FREE, LB_XDP_SLOT_CLAIMED))
 		return NULL;
 	s->taken_ms = bpf_ktime_get_coarse_ns() / 1000000;
@@ -57,7 +61,7 @@ static __always_inline struct lb_xdp_sample *xdp_claim_sample(struct lb_xdp_samp
 		latest->taken_ns = bpf_ktime_get_ns();
 		latest->pair = pair % XDP_ON_TRIAL;
 		latest->kind = kind;
-		latest->slot = (__u32)((long)s - (long)all->slot[kind]) / sizeof(*s);
+		latest->slot = i - 1;
 	}
 	return s;
 }
@@ -161,7 +165,7 @@ __noinline int xdp_sample_datagram(__u32 pair, __u32 flow, __u64 begin_ns, __u32
 	if (!all || xdp_find_sample(all, LB_XDP_DATAGRAM, flow))
 		return false;
 	/* A trial needs a receiver that has sent more than the flow's first datagram. */
-	if (pair & XDP_ON_TRIAL && (all->no_datagrams || answers <= (flow & 1)))
+	if (pair & XDP_ON_TRIAL && answers <= (flow & 1))
 		return false;
 	s = xdp_claim_sample(all, pair, LB_XDP_DATAGRAM);
 	return s && xdp_publish_sample(s, flow, begin_ns, answers);

@@ -48,8 +48,9 @@ struct lb_xdp_sample {
 
 struct lb_xdp_samples {
 	struct lb_xdp_sample slot[LB_XDP_KINDS_][LB_XDP_SLOTS];
-	__u32 no_datagrams; /* 1: the trial takes none */
-	__s32 offers;       /* packets until a program ends the watch of an open pair */
+	__u8 slots[LB_XDP_KINDS_]; /* how many of them the programs may fill */
+	__u8 pad0;
+	__s32 offers; /* packets until a program ends the watch of an open pair */
 	__u32 pad[6];
 };
 _Static_assert(sizeof(struct lb_xdp_samples) == 320, "five cache lines");

@@ -20,7 +20,7 @@ from lbtest.daemon import LOSSY
 from lbtest.grafting import endpoint
 from lbtest.net import BACKEND, BACKEND_ADDR, CLIENT, CLIENT_ADDR, LB
 from lbtest.process import PATIENCE, run, wait_until
-from lbtest.talk import assert_receives
+from lbtest.talk import Talk, assert_receives
 
 long = pytest.mark.long
 UP, DOWN = ("lb0", "lb1"), ("lb1", "lb0")
@@ -108,6 +108,20 @@ def test_the_trial_of_a_pair_whose_frames_vanish_loses_a_handful(xdp):
     assert xdps.fallbacks(site.daemon) == 1
 
 
+def test_short_connections_try_a_pair_too(xdp):
+    site = xdp().start()
+
+    def connect():
+        with Talk(site.net, site.listen, site.backend) as talk:
+            ask(talk)
+            ask(talk)
+            talk.finish()
+    xdps.warm(site.daemon, connect)
+    with vanishing(site, RECEIVER[DOWN]):
+        xdps.wait_state(site.daemon, [DOWN], "failed", connect)
+    assert {flow["reason"] for flow in site.daemon.flows("r")} == {"done"}
+
+
 @BOTH_WAYS
 @pytest.mark.parametrize("path, traffic", [
     ("nat", ask), pytest.param("graft", lambda talk: talk.exchange(300000), marks=long)],
@@ -147,6 +161,7 @@ def test_a_flow_goes_on_when_frames_vanish_on_their_way_back_out(xdp):
     assert_nobody_is_blamed(site)
 
 
+@long
 def test_acknowledgements_alone_open_a_pair_and_close_it(xdp):
     site = xdp().start()
     with site.talk(warmed=False) as talk:

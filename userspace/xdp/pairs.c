@@ -163,7 +163,9 @@ static void pairs_publish(struct lb_xdp_pairs *p, uint32_t in, uint64_t now_ms)
 		open |= (uint64_t)(t->phase == LB_XDP_OPEN) << out;
 		on_trial |= (uint64_t)(t->phase == LB_XDP_TRYING) << out;
 		watched |= (uint64_t)lb_xdp_trial_watches(t, now_ms) << out;
-		__atomic_store_n(&all->no_datagrams, now_ms < t->datagrams_ms, __ATOMIC_RELAXED);
+		for (enum lb_xdp_kind kind = 0; kind < LB_XDP_KINDS_; kind++)
+			__atomic_store_n(&all->slots[kind], lb_xdp_trial_slots(t, kind, now_ms),
+					 __ATOMIC_RELAXED);
 		__atomic_store_n(&all->offers, OFFERS, __ATOMIC_RELAXED);
 	}
 	/* A packet between the two states would take TC unseen. */

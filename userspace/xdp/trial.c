@@ -21,6 +21,8 @@
 #define PAUSE_MAX_MS      512000u
 /* After a pair was open for so long, the pauses begin anew. */
 #define SETTLED_MS 60000u
+/* The clock of the programs may be so far behind. */
+#define JIFFY_MS 10u
 
 static uint64_t trial_next_pause_ms(uint8_t *pauses, uint64_t first_ms)
 {
@@ -40,7 +42,7 @@ static void trial_enter(struct lb_xdp_trial *t, enum lb_xdp_phase phase, uint64_
 {
 	t->phase = phase;
 	t->since_ms = t->until_ms = now_ms;
-	t->doubt_ms = t->silent_ms = 0;
+	t->doubt_ms = t->counted_ms = 0;
 	t->losses = t->answers = t->silences = 0;
 }
 
@@ -52,6 +54,15 @@ static void trial_doubt(struct lb_xdp_trial *t, enum lb_xdp_fate cause, uint64_t
 		trial_pause_datagrams(t, now_ms);
 	t->cause = cause;
 	trial_enter(t, LB_XDP_TRYING, now_ms);
+}
+
+/* Whether a sample was taken after the last bad one was counted. One outage counts once. */
+static bool trial_counts(struct lb_xdp_trial *t, int32_t age_ms, uint64_t now_ms)
+{
+	if (now_ms == t->counted_ms || age_ms > (int64_t)(now_ms - t->counted_ms + JIFFY_MS))
+		return false;
+	t->counted_ms = now_ms;
+	return true;
 }
 
 static void trial_note_open(struct lb_xdp_trial *t, enum lb_xdp_kind kind, enum lb_xdp_fate fate,
@@ -70,20 +81,19 @@ static void trial_note_open(struct lb_xdp_trial *t, enum lb_xdp_kind kind, enum 
 		t->doubt_ms = now_ms;
 	} else if (fate == LB_XDP_LOST && !t->doubt_ms) {
 		t->doubt_ms = now_ms + DOUBT_MS;
-	} else if (fate == LB_XDP_UNANSWERED && (int64_t)(now_ms - t->silent_ms) >= age_ms) {
-		t->silent_ms = now_ms;
+	} else if (fate == LB_XDP_UNANSWERED && trial_counts(t, age_ms, now_ms)) {
 		t->silences++;
 	}
 }
 
 static void trial_note_trying(struct lb_xdp_trial *t, enum lb_xdp_kind kind, enum lb_xdp_fate fate,
-			      uint64_t now_ms)
+			      int32_t age_ms, uint64_t now_ms)
 {
 	bool datagram = kind == LB_XDP_DATAGRAM;
 
 	if (fate == LB_XDP_LOST || fate == LB_XDP_REFUSED) {
 		t->answers = 0;
-		if (++t->losses < LOSSES && !t->failed)
+		if (!trial_counts(t, age_ms, now_ms) || (++t->losses < LOSSES && !t->failed))
 			return;
 		t->cause = fate;
 		t->failed = true;
@@ -113,7 +123,7 @@ void lb_xdp_trial_note(struct lb_xdp_trial *t, enum lb_xdp_kind kind, enum lb_xd
 	if (t->phase == LB_XDP_OPEN)
 		trial_note_open(t, kind, fate, age_ms, now_ms);
 	else if (t->phase == LB_XDP_TRYING)
-		trial_note_trying(t, kind, fate, now_ms);
+		trial_note_trying(t, kind, fate, age_ms, now_ms);
 }
 
 void lb_xdp_trial_advance(struct lb_xdp_trial *t, uint64_t now_ms)
@@ -123,4 +133,13 @@ void lb_xdp_trial_advance(struct lb_xdp_trial *t, uint64_t now_ms)
 	else if (t->phase == LB_XDP_OPEN &&
 		 ((t->doubt_ms && now_ms >= t->doubt_ms) || t->silences >= OPEN_SILENCES))
 		trial_doubt(t, LB_XDP_UNANSWERED, now_ms);
+}
+
+uint8_t lb_xdp_trial_slots(const struct lb_xdp_trial *t, enum lb_xdp_kind kind, uint64_t now_ms)
+{
+	if (t->phase == LB_XDP_OPEN)
+		return LB_XDP_SLOTS;
+	if (kind == LB_XDP_DATAGRAM && now_ms < t->datagrams_ms)
+		return 0;
+	return t->losses || t->failed ? 1 : LB_XDP_SLOTS;
 }

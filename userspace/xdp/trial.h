@@ -33,7 +33,7 @@ struct lb_xdp_trial {
 	uint64_t since_ms;     /* when <phase> began */
 	uint64_t until_ms;     /* OPEN: when the watch goes on. PAUSED: when the trial does */
 	uint64_t doubt_ms;     /* OPEN: when it goes on trial, unless TCP arrives; 0: never */
-	uint64_t silent_ms;    /* OPEN: when <silences> last grew */
+	uint64_t counted_ms;   /* when <losses> last grew, or the <silences> of an open pair */
 	uint64_t datagrams_ms; /* when a trial may take datagrams again */
 };
 
@@ -42,6 +42,9 @@ void lb_xdp_trial_note(struct lb_xdp_trial *t, enum lb_xdp_kind kind, enum lb_xd
 		       int32_t age_ms, uint64_t now_ms);
 /* Does what is due. Call it after the fates of the moment. */
 void lb_xdp_trial_advance(struct lb_xdp_trial *t, uint64_t now_ms);
+
+/* How many samples of <kind> may be awaited at once. */
+uint8_t lb_xdp_trial_slots(const struct lb_xdp_trial *t, enum lb_xdp_kind kind, uint64_t now_ms);
 
 static inline bool lb_xdp_trial_watches(const struct lb_xdp_trial *t, uint64_t now_ms)
 {
