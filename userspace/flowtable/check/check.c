@@ -50,6 +50,8 @@ static bool check_leave_xdp(struct lb_flow_checks *c, uint32_t entry)
 	    !lb_graft_detour_begin(check_entry(c, entry), &c->detours[entry], check_now_ns(c)))
 		return false;
 	c->stalls[entry] = (struct lb_graft_stall){};
+	if (c->compare.g == check_entry(c, entry))
+		lb_flow_checks_stop(c);
 	return true;
 }
 

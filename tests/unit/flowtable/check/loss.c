@@ -77,6 +77,31 @@ static void a_flow_that_loses_packets_where_ours_arrive_is_told_of_and_lives(voi
 	assert_int_equal(fx.echoes[0], 0);
 }
 
+/* Streams with losses until the flow takes TC. */
+static struct lb_graft *with_losses_at_xdp(void)
+{
+	struct lb_graft *g = with_stream();
+
+	fx.at_xdp = true;
+	for (int i = 0; i < 900 && !(g->leg[LB_LEG_BACKEND].flags & LB_GRAFT_AT_TC); i++)
+		stream(g, 10, 10);
+	assert_true(g->leg[LB_LEG_BACKEND].flags & LB_GRAFT_AT_TC);
+	return g;
+}
+
+static void losses_that_end_at_tc_bar_no_grafts(void **state)
+{
+	stream(with_losses_at_xdp(), 30000, 100000);
+	assert_int_equal(stalls(LB_GRAFT_LOSSY), 0);
+	assert_int_equal(lb_graft_trust_barred(&fx.grafts->trust, fx.now_ns), 0);
+}
+
+static void losses_that_go_on_at_tc_are_told_of(void **state)
+{
+	stream(with_losses_at_xdp(), 15000, 10);
+	assert_int_equal(stalls(LB_GRAFT_LOSSY), 1);
+}
+
 static void a_network_that_loses_ours_too_is_no_case(void **state)
 {
 	struct lb_graft *g = with_stream();
@@ -182,6 +207,8 @@ int main(void)
 {
 	const struct CMUnitTest tests[] = {
 		TEST(a_flow_that_loses_packets_where_ours_arrive_is_told_of_and_lives),
+		TEST(losses_that_end_at_tc_bar_no_grafts),
+		TEST(losses_that_go_on_at_tc_are_told_of),
 		TEST(a_network_that_loses_ours_too_is_no_case),
 		TEST(what_is_lost_before_it_reaches_us_makes_nobody_suspicious),
 		TEST(a_burst_of_losses_proves_nothing),

@@ -165,6 +165,56 @@ static void a_client_that_hears_nobody_has_time_until_another_gateway_is_chosen(
 	assert_int_equal(lb_graft_trust_barred(&fx.grafts->trust, fx.now_ns), 0);
 }
 
+/* The client repeats its request, which arrives only by TC. Returns how often it was sent. */
+static unsigned int repeat_until_at_tc(struct lb_graft *g)
+{
+	struct lb_graft_leg *client = &g->leg[LB_LEG_CLIENT], *backend = &g->leg[LB_LEG_BACKEND];
+	unsigned int count = 0;
+
+	client->seq_end = backend->ack_max + 100;
+	do {
+		advance(200u << count);
+		client->data_ns = client->last_ns = fx.now_ns;
+		client->came.packets++;
+	} while (++count < 8 && !(backend->flags & LB_GRAFT_AT_TC));
+	backend->ack_max = client->seq_end;
+	backend->came.packets++;
+	return count;
+}
+
+static void what_xdp_loses_ends_no_flow_and_its_detours_grow(void **state)
+{
+	struct lb_graft *g;
+
+	fx.config.timeouts.user_timeout_ms = 1000;
+	fx.at_xdp = fx.answers[LB_LEG_BACKEND] = true;
+	g = with_a_question();
+	for (unsigned int detour_ms = 8000; detour_ms <= 128000; detour_ms *= 4) {
+		assert_in_range(repeat_until_at_tc(g), 1, 4);
+		advance(detour_ms / 2);
+		assert_true(g->leg[LB_LEG_BACKEND].flags & LB_GRAFT_AT_TC);
+		advance(detour_ms / 2 + 1000);
+		assert_false(g->leg[LB_LEG_BACKEND].flags & LB_GRAFT_AT_TC);
+	}
+	assert_int_equal(fx.lines, 0);
+	assert_int_equal(lb_graft_trust_barred(&fx.grafts->trust, fx.now_ns), 0);
+}
+
+static void what_tc_loses_too_ends_the_flow(void **state)
+{
+	fx.at_xdp = true;
+	packets_that_are_lost_between_living_hosts_end_the_flow(state);
+}
+
+static void a_peer_that_is_silent_at_tc_too_meets_its_timeout(void **state)
+{
+	fx.config.timeouts.user_timeout_ms = 1000;
+	fx.at_xdp = true;
+	with_a_question()->leg[LB_LEG_CLIENT].data_ns = fx.now_ns + 1;
+	advance(8000);
+	assert_counted_out(LB_REASON_RESET_BY_BACKEND);
+}
+
 static void a_key_that_is_gone_ends_the_flow(void **state)
 {
 	fx.config.timeouts.idle_ms = 0;
@@ -188,6 +238,9 @@ int main(void)
 		TEST(a_host_that_comes_back_has_time_to_hear_of_the_question),
 		TEST(a_client_that_hears_only_the_daemon_ends_the_flow),
 		TEST(a_client_that_hears_nobody_has_time_until_another_gateway_is_chosen),
+		TEST(what_xdp_loses_ends_no_flow_and_its_detours_grow),
+		TEST(what_tc_loses_too_ends_the_flow),
+		TEST(a_peer_that_is_silent_at_tc_too_meets_its_timeout),
 		TEST(a_key_that_is_gone_ends_the_flow),
 	};
 
