@@ -11,7 +11,7 @@ from lbtest.grafting import offloads
 from lbtest.net import BACKEND, CLIENT, CLIENT_ADDR
 from lbtest.process import wait_until
 from lbtest.source_client import route_back
-from lbtest.udp import GRAFT, NAT, RELAY, WAIT, unique
+from lbtest.udp import GRAFT, NAT, RELAY, unique
 from lbtest.udp_xdp import Opener, at_xdp, on_graft, own_net  # fixtures
 
 long = pytest.mark.long
@@ -51,11 +51,12 @@ def test_the_answer_to_a_single_question_takes_xdp_and_ends_its_flow(udp, family
     asked = []
 
     def answered_at_xdp():
+        udp.open_pairs()  # no client confirms such answers, so their pair soon returns to TC
         before = xdps.packets(d, "lb1", "lb0")
         asked.extend(udp.client(family).ask(unique(40)) for _ in range(8))
         return xdps.packets(d, "lb1", "lb0") - before == 8 and \
             (udp.path != NAT or d.metric("l4lb_flows_total", rule="u", carrier=NAT))
-    wait_until(answered_at_xdp, WAIT, lambda: xdps.describe(d))
+    wait_until(answered_at_xdp, 20, lambda: xdps.describe(d))
     assert {(line["reason"], line["up"], line["down"]) for line in d.wait_flows(len(asked), "u")} \
         == {("done", "40", "40")}
 
@@ -170,10 +171,15 @@ def test_the_answers_of_nsd_take_xdp(site):
     for host in site.hosts:
         programs.start_nsd(site, host)
     d = site.balance("dns.yaml")
-    with xdps.forwards(d, 90, [("lb1", "lb0")]):
-        answers = programs.dig(site, "+short", "+notcp", *["ns.example.org"] * 100).split()
-    assert len(answers) == 100 and set(answers) == set(site.hosts)
-    assert {flow["reason"] for flow in d.wait_flows(100, "dns-udp")} == {"done"}
+    answers = []
+
+    def answered_at_xdp():
+        site.opener.open_pairs(d)
+        answers.extend(programs.dig(site, "+short", "+notcp", *["ns.example.org"] * 24).split())
+        return site.opener.datagrams(d) == 24
+    wait_until(answered_at_xdp, 20, lambda: xdps.describe(d))
+    assert len(answers) % 24 == 0 and set(answers) == set(site.hosts)
+    assert {flow["reason"] for flow in d.wait_flows(len(answers), "dns-udp")} == {"done"}
 
 
 @long

@@ -77,7 +77,7 @@ class Site(udps.Site):
             for _ in range(8):
                 client.ask()
             return self.datagrams_at_xdp() - before == 16
-        wait_until(all_at_xdp, udps.WAIT, lambda: f"XDP has it: {xdps.describe(self.daemon)}")
+        wait_until(all_at_xdp, 20, lambda: f"XDP has it: {xdps.describe(self.daemon)}")
 
 
 @pytest.fixture(name="net")
