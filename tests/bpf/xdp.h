@@ -14,6 +14,8 @@
 
 #include <linux/pkt_cls.h>
 
+#include <lb/xdp_samples.h>
+
 #include "base/hash.h"
 #include "kernel/xdp/hop_table.h"
 #include "kernel/xdp/program.h"
@@ -106,6 +108,26 @@ static inline void open_cards(void)
 			.mac = {2, 1, 2, 3, 4, all[i]},
 			.open = 1 << IN | 1 << OUT | 1 << BOND,
 		};
+}
+
+/* Lets some cases offer their packet as a sample. Returns whether the pairs are still open. */
+static inline bool vary_pairs(void)
+{
+	static const struct lb_xdp_samples none;
+	struct lb_xdp_card *card = &shared->cards[IN];
+	int fd = lb_xdp_program_map_fd(xdp, "lb_xdp_samples");
+
+	if (!one_in(6))
+		return true;
+	expect(!bpf_map_update_elem(fd, &(uint32_t){lb_xdp_pair(IN, IN)}, &none, 0));
+	expect(!bpf_map_update_elem(fd, &(uint32_t){lb_xdp_pair(IN, OUT)}, &none, 0));
+	if (one_in(2)) {
+		card->watched = card->open;
+	} else {
+		card->on_trial = card->open;
+		card->open = 0;
+	}
+	return card->open;
 }
 
 static inline const struct lb_xdp_card *card_in(void)

@@ -307,6 +307,7 @@ static bool one_case(void)
 
 	open_flow(one_in(2));
 	ordinary = vary_flow();
+	ordinary &= vary_pairs();
 	s = any_segment(leg);
 	if (one_in(24))
 		s.flags |= one_in(2) ? SYN : RST;
@@ -440,6 +441,16 @@ static void a_pair_that_is_not_open_passes(void **state)
 	}
 }
 
+static void a_flow_that_the_daemon_has_moved_to_tc_passes(void **state)
+{
+	EACH_FAMILY
+	{
+		g->leg[1].flags |= LB_GRAFT_AT_TC;
+		expect_pass_for(frame_of(next_of(0, 100)), LB_XDP_PASS_FLOW);
+		assert_false(forwards(1));
+	}
+}
+
 static void a_member_of_a_bond_counts_as_the_bond(void **state)
 {
 	EACH_FAMILY
@@ -523,6 +534,7 @@ int main(void)
 		cmocka_unit_test(ip_options_fragments_and_tags_pass),
 		cmocka_unit_test(without_a_lease_or_for_another_host_frames_pass),
 		cmocka_unit_test(a_pair_that_is_not_open_passes),
+		cmocka_unit_test(a_flow_that_the_daemon_has_moved_to_tc_passes),
 		cmocka_unit_test(a_member_of_a_bond_counts_as_the_bond),
 		cmocka_unit_test(a_segment_above_the_mtu_passes),
 		cmocka_unit_test(without_a_next_hop_or_a_port_segments_pass),

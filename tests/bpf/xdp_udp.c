@@ -112,6 +112,7 @@ static bool vary_flow(unsigned int side)
 		flow->side[i].seen = (uint8_t)below(2);
 		flow->side[i].sizes = any();
 		flow->side[i].bytes = any();
+		flow->side[i].datagrams = below(8);
 	}
 	flow->side[1].proof = one_in(4) ? LB_UDP_UNSHARED : LB_UDP_UNTRANSLATED;
 	switch (below(48)) {
@@ -159,6 +160,7 @@ static bool one_case(void)
 	flow->state = lb_udp_in_stage(any() * LB_UDP_GENERATION, LB_UDP_OPEN);
 	establish(side);
 	ordinary = vary_flow(side);
+	ordinary &= vary_pairs();
 	s = arriving(side, below(one_in(2) ? 20 : MTU));
 	s.tos = (uint8_t)any();
 	s.ttl = (uint8_t)any();
