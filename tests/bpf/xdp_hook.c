@@ -24,7 +24,7 @@ static struct lb_xdp_hook *open_hook(bool takeover)
 	assert_int_equal(lb_xdp_hook_open(&h, &opts), 0);
 	if (lb_xdp_hook_attach(h, LOOPBACK, true, why, sizeof(why)))
 		fail_msg("%s", why);
-	lb_xdp_hook_end_start(h);
+	lb_xdp_hook_end_start(h, NULL, NULL);
 	return h;
 }
 

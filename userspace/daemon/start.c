@@ -625,6 +625,24 @@ static int start_open_hook(struct start *start)
 	return lb_xdp_hook_open(&s->xdp_hook, &opts);
 }
 
+static bool start_is_listed(const void *config, const char *interface)
+{
+	const struct lb_config *c = config;
+
+	for (size_t i = 0; i < c->interfaces_count; i++)
+		if (!strcmp(c->interfaces[i], interface))
+			return true;
+	return !c->interfaces_count;
+}
+
+/* With `hook: xdp` the hook also stays where it is of no use just now, as while a link is down. */
+static void start_tidy_hook(struct lb_service *s)
+{
+	bool forwards = s->config->graft.hook == LB_GRAFT_HOOK_XDP;
+
+	lb_xdp_hook_end_start(s->xdp_hook, forwards ? start_is_listed : NULL, s->config);
+}
+
 static int start_bring_up(struct start *start, struct lb_listen_fds *listen_fds)
 {
 	struct lb_takeover *takeover = start->takeover;
@@ -703,7 +721,7 @@ static int start_bring_up(struct start *start, struct lb_listen_fds *listen_fds)
 		err = lb_tls_secrets_read(s->secrets, lb_cluster_key_file(s->cluster));
 	if (err)
 		return err;
-	lb_xdp_hook_end_start(s->xdp_hook);
+	start_tidy_hook(s);
 	err = lb_caps_drop();
 	if (err) {
 		lb_err("cannot drop privileges: %s", strerror(-err));

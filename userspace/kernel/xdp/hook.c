@@ -490,12 +490,19 @@ void lb_xdp_hook_retry(struct lb_xdp_hook *h)
 
 /* --- removing --------------------------------------------------------------------------------- */
 
-static int hook_tidy_one(void *hook, const struct lb_netlink_iface *i)
+struct tidy {
+	const struct lb_xdp_hook *h;
+	bool (*keeps)(const void *arg, const char *name);
+	const void *arg;
+};
+
+static int hook_tidy_one(void *tidy, const struct lb_netlink_iface *i)
 {
-	const struct lb_xdp_hook *h = hook;
+	const struct tidy *t = tidy;
+	const struct lb_xdp_hook *h = t->h;
 	int r;
 
-	if (hook_find_place(h, i->ifindex)) {
+	if (hook_find_place(h, i->ifindex) || (t->keeps && t->keeps(t->arg, i->name))) {
 		(void)lb_xdp_dispatcher_detach(i->ifindex, hook_is_outdated, h);
 		return 0;
 	}
@@ -527,12 +534,15 @@ static bool hook_is_used(const struct lb_xdp_hook *h)
 	return false;
 }
 
-void lb_xdp_hook_end_start(struct lb_xdp_hook *h)
+void lb_xdp_hook_end_start(struct lb_xdp_hook *h, bool (*keeps)(const void *arg, const char *name),
+			   const void *arg)
 {
+	struct tidy t = {h, keeps, arg};
+
 	pthread_mutex_lock(&h->lock);
 	if (h->may_detach && (!hook_find_table(h) || h->folder >= 0)) {
 		hook_fill_table(h);
-		if (!lb_links_sweep(hook_tidy_one, h) && !hook_is_used(h))
+		if (!lb_links_sweep(hook_tidy_one, &t) && !keeps && !hook_is_used(h))
 			hook_remove_pins(h, NULL);
 	}
 	h->may_detach = false;

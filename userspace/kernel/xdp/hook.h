@@ -60,9 +60,10 @@ void lb_xdp_hook_reclaim(struct lb_xdp_hook *h);
 /*
  * Ends the start, while its privileges are there. Unless this is a takeover, it removes what
  * earlier daemons have left: their programs, and the hook wherever lb_xdp_hook_attach() has not
- * asked for it.
+ * asked for it. The hook also stays at the interfaces that <keeps> (may be NULL) selects by name.
  */
-void lb_xdp_hook_end_start(struct lb_xdp_hook *h);
+void lb_xdp_hook_end_start(struct lb_xdp_hook *h, bool (*keeps)(const void *arg, const char *name),
+			   const void *arg);
 /* `--unload`: removes the hook of <instance> and its pins, and prints them. 0 or -errno. */
 int lb_xdp_hook_unload(const char *instance);
 
