@@ -171,13 +171,11 @@ def test_acknowledgements_alone_open_a_pair_and_close_it(xdp):
             send(talk.server, talk.client, 200000)
             sent.append(200000)
         with vanishing(site, RECEIVER[UP]):
-            xdps.wait_state(site.daemon, [UP], "failed", download)
+            xdps.wait_state(site.daemon, [UP], "failed", download, 60)
         site.daemon.ctl("xdp", "on")
         xdps.warm(site.daemon, download)
         with vanishing(site, RECEIVER[UP]):
-            wait_until(lambda: download() or state(site, UP) != "open" or
-                       xdps.passed(site.daemon, "flow"), 20, "the acknowledgements take TC")
-            download()
+            xdps.wait_state(site.daemon, [UP], "failed", download, 60)
         talk.finish()
     flow, = site.daemon.wait_flows(1, "r")
     assert (flow["reason"], int(flow["up"]), int(flow["down"])) == \

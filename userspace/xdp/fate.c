@@ -10,8 +10,9 @@
 /* TCP sends again after 0.2, 0.6, 1.4 and 3 seconds. The second of these shall take TC. */
 #define OVERDUE_MS 400
 #define DATA_MS    2000
-/* A sender without an acknowledgement would have sent again by then (RFC 6298, 2.4). */
+/* Without acknowledgements, a sender would have stopped or repeated by then (RFC 6298, 2.4). */
 #define QUIET_MS 1000
+#define ACKS_MS  4000
 /* A later datagram may be a retry, or the answer to one. */
 #define PROMPT_MS 150
 
@@ -48,6 +49,7 @@ enum lb_xdp_fate lb_xdp_fate_of_acks(const struct lb_xdp_sample *s, const struct
 {
 	const struct lb_graft_leg *to = &g->leg[(s->flow & 1) ^ 1];
 	bool beyond = lb_xdp_is_beyond(to, s->goal);
+	uint64_t data_ns = READ(to->data_ns);
 	uint32_t repeated = lb_xdp_repeated(to);
 	bool over = (READ(g->leg[0].flags) | READ(g->leg[1].flags)) & LB_GRAFT_RST ||
 		    READ(to->flags) & LB_GRAFT_FIN;
@@ -67,8 +69,12 @@ enum lb_xdp_fate lb_xdp_fate_of_acks(const struct lb_xdp_sample *s, const struct
 		return LB_XDP_UNKNOWN;
 	if (lb_xdp_sample_age_ms(s, now_ms) < QUIET_MS)
 		return LB_XDP_AWAITED;
-	return READ(s->news) && (int32_t)(repeated - READ(s->repeated)) <= 0 ? LB_XDP_ARRIVED
-									     : LB_XDP_UNANSWERED;
+	if (!READ(s->news) || (int32_t)(repeated - READ(s->repeated)) > 0)
+		return LB_XDP_UNANSWERED;
+	if (lb_xdp_sample_age_ms(s, data_ns / 1000000) >= QUIET_MS)
+		return LB_XDP_ARRIVED;
+	/* A silent sender may have nothing to say, or wait for a longer timeout. */
+	return lb_xdp_sample_age_ms(s, now_ms) < ACKS_MS ? LB_XDP_AWAITED : LB_XDP_UNKNOWN;
 }
 
 enum lb_xdp_fate lb_xdp_fate_of_datagram(const struct lb_xdp_sample *s, const struct lb_udp_flow *f,

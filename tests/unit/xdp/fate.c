@@ -82,11 +82,14 @@ static void acknowledgements_have_arrived_if_the_sender_passes_their_window(void
 	assert_fate(acks, g, 10, UNKNOWN);
 }
 
-static void acknowledgements_of_new_data_have_arrived_if_nothing_is_repeated(void **state)
+static void acknowledgements_have_arrived_if_the_sender_goes_on_and_repeats_nothing(void **state)
 {
 	assert_fate(acks, g, 1000, UNANSWERED);
 	s.news = 1;
-	assert_fate(acks, g, 999, AWAITED);
+	backend->data_ns = (TAKEN_MS + 999) * 1000000;
+	assert_fate(acks, g, 3999, AWAITED);
+	assert_fate(acks, g, 4000, UNKNOWN);
+	backend->data_ns += 1000000;
 	assert_fate(acks, g, 1000, ARRIVED);
 	backend->came.payload++;
 	assert_fate(acks, g, 1000, UNANSWERED);
@@ -125,7 +128,7 @@ int main(void)
 		TEST(data_is_overdue_only_if_its_sender_repeats),
 		TEST(the_next_flow_in_an_entry_proves_nothing),
 		TEST(acknowledgements_have_arrived_if_the_sender_passes_their_window),
-		TEST(acknowledgements_of_new_data_have_arrived_if_nothing_is_repeated),
+		TEST(acknowledgements_have_arrived_if_the_sender_goes_on_and_repeats_nothing),
 		TEST(a_datagram_has_arrived_if_its_receiver_sends_promptly),
 		TEST(a_refusal_outweighs_any_answer),
 	};
