@@ -11,20 +11,15 @@
 #include "graft/maps.h"
 #include "graft/packet.h"
 #include "xdp/frame.h"
+#include "xdp/hop.h"
 #include "xdp/maps.h"
 
 struct xdp_way {
 	struct lb_xdp_shared *shared;
 	const struct lb_xdp_card *in, *out;
-	struct lb_xdp_hop *hop;
-	__u64 now; /* CLOCK_MONOTONIC_COARSE */
+	const __u8 *hop; /* its MAC address */
+	__u64 now;       /* CLOCK_MONOTONIC_COARSE */
 };
-
-static __always_inline void xdp_copy_mac(__u8 *to, const __u8 *from)
-{
-	for (int i = 0; i < ETH_ALEN / 2; i++) /* memcpy would go byte by byte */
-		((__u16 *)to)[i] = ((const __u16 *)from)[i];
-}
 
 static __always_inline bool xdp_same_mac(const __u8 *a, const __u8 *b)
 {
@@ -106,13 +101,8 @@ static __always_inline bool xdp_find_hop(struct xdp_way *w, __u32 hop, bool ipv6
 	lb_ip_map(next.addr, peer[0]);
 	for (int i = 0; ipv6 && i < 4; i++)
 		next.addr[i] = peer[i];
-	w->hop = bpf_map_lookup_elem(&lb_xdp_hops, &next);
-	if (!w->hop)
-		return xdp_leave(LB_XDP_PASS_HOP);
-	/* While the ring is full, a later packet reports it. */
-	if (!w->hop->used && !bpf_ringbuf_output(&lb_xdp_used, &next, sizeof(next), 0))
-		w->hop->used = 1;
-	return true;
+	w->hop = xdp_mac_of(&next, w->now);
+	return w->hop || xdp_leave(LB_XDP_PASS_HOP);
 }
 
 /*
@@ -132,7 +122,7 @@ static __always_inline void xdp_send(const struct xdp_md *ctx, const struct xdp_
 
 	if (!eth)
 		return;
-	xdp_copy_mac(eth->h_dest, w->hop->mac);
+	xdp_copy_mac(eth->h_dest, w->hop);
 	xdp_copy_mac(eth->h_source, w->out->mac);
 	xdp_count(&lb_xdp_sent, lb_xdp_pair(w->in->master, w->out->master));
 }

@@ -77,6 +77,18 @@ static inline void mac_of(uint32_t ifindex, const struct end *e, uint8_t mac[6])
 	       6);
 }
 
+/* Until the next tick, the programs remember the next hops that they have found. */
+static inline void await_tick(void)
+{
+	struct timespec was, now;
+
+	clock_gettime(CLOCK_MONOTONIC_COARSE, &was);
+	do {
+		usleep(500);
+		clock_gettime(CLOCK_MONOTONIC_COARSE, &now);
+	} while (now.tv_nsec == was.tv_nsec);
+}
+
 static inline void set_neighbour(uint32_t ifindex, const struct end *e, bool known)
 {
 	struct lb_xdp_neighbour n = {.ifindex = ifindex};
@@ -85,6 +97,7 @@ static inline void set_neighbour(uint32_t ifindex, const struct end *e, bool kno
 	memcpy(n.addr, e->addr, sizeof(n.addr));
 	mac_of(ifindex, e, hop.mac);
 	assert_int_equal(lb_xdp_hop_table_set(&hop_table, &n, known ? &hop : NULL), 0);
+	await_tick();
 }
 
 static inline struct end gateway_of(uint32_t hop)
