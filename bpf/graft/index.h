@@ -22,8 +22,14 @@ struct {
 	__type(value, struct lb_graft_bucket);
 } lb_graft_index SEC(".maps");
 
-/* The daemon sets it before load: the number of buckets, less 1. */
-const volatile __u32 graft_index_mask = 0;
+/* How many buckets are in use, less 1. The daemon fits that to the number of flows. */
+struct {
+	__uint(type, BPF_MAP_TYPE_ARRAY);
+	__uint(max_entries, 1);
+	__uint(map_flags, BPF_F_MMAPABLE);
+	__type(key, __u32);
+	__type(value, __u32);
+} lb_graft_mask SEC(".maps");
 
 #define INDEX_VALUES (2 * LB_GRAFT_ENTRIES_MAX) /* a slot is a tag plus a value below this */
 
@@ -69,8 +75,11 @@ static __always_inline bool graft_is_hooked(const struct lb_graft *g)
 
 static __always_inline struct lb_graft_bucket *graft_index_bucket(__u64 hash)
 {
-	__u32 at = (__u32)hash & graft_index_mask;
+	__u32 at = 0;
+	const __u32 *mask = bpf_map_lookup_elem(&lb_graft_mask, &at);
 
+	if (mask)
+		at = (__u32)hash & *mask;
 	return bpf_map_lookup_elem(&lb_graft_index, &at);
 }
 

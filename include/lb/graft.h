@@ -80,12 +80,6 @@ struct lb_graft_bucket {
 	__u32 slot[LB_GRAFT_SLOTS];
 };
 
-/* A power of two. The keys of a full table take at most half of the slots. */
-static inline __u32 lb_graft_index_buckets(__u32 entries)
-{
-	return entries > 1 ? 2u << (31 - __builtin_clz(entries - 1)) : 1;
-}
-
 /* The bits of lb_graft_leg.fixed. The daemon sets them before the entry leaves LB_GRAFT_PASS. */
 enum {
 	LB_GRAFT_IPV6 = 1 << 0,       /* both legs; IPv4 otherwise */

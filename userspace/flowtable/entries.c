@@ -125,15 +125,28 @@ uint32_t lb_grafts_count_unused(struct lb_grafts *g)
 	return count;
 }
 
+/* About how many entries have a flow. */
+static uint32_t grafts_estimate(const struct lb_grafts *g)
+{
+	uint32_t step = lb_graft_table_entries_made(g->table) / SAMPLES, used = 0;
+
+	for (uint32_t i = 0; i < SAMPLES; i++)
+		used += __atomic_load_n(&lb_graft_table_entry(g->table, step * i)->stage,
+					__ATOMIC_RELAXED) != LB_GRAFT_FREE;
+	return used * step;
+}
+
 /* Whether the table can grow, and about a quarter of its entries have a flow. */
 static bool grafts_are_crowded(const struct lb_grafts *g)
 {
-	uint32_t made = lb_graft_table_entries_made(g->table), used = 0;
+	uint32_t made = lb_graft_table_entries_made(g->table);
 
-	for (uint32_t i = 0; i < SAMPLES && made < lb_graft_table_entries(g->table); i++)
-		used += __atomic_load_n(&lb_graft_table_entry(g->table, made / SAMPLES * i)->stage,
-					__ATOMIC_RELAXED) != LB_GRAFT_FREE;
-	return used >= SAMPLES / 4;
+	return made < lb_graft_table_entries(g->table) && grafts_estimate(g) >= made / 4;
+}
+
+void lb_grafts_fit_index(const struct lb_grafts *g)
+{
+	lb_graft_table_fit_index(g->table, grafts_estimate(g));
 }
 
 void lb_grafts_provide(struct lb_grafts *g)

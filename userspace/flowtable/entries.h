@@ -112,6 +112,8 @@ uint32_t lb_grafts_count_unused(struct lb_grafts *g);
  * Asks the main thread to let the table grow, if a quarter of its entries have a flow. Any thread.
  */
 void lb_grafts_provide(struct lb_grafts *g);
+/* Calls lb_graft_table_fit_index() for the flows that there are now. */
+void lb_grafts_fit_index(const struct lb_grafts *g);
 /* Lets the table grow if that was asked for. Main thread: workers cannot pin the new chunks. */
 void lb_grafts_grow(struct lb_grafts *g);
 /*

@@ -206,6 +206,8 @@ static void sweep_on_timer(struct lb_timer *t)
 		lb_flow_table_adopt_rest(ft);
 	if (!ft->foreign_count && !lb_flow_table_has_flows(ft))
 		left = ft->hurry = 0;
+	else if (!ft->hurry)
+		lb_grafts_fit_index(ft->grafts);
 	for (; left && asks; left--) {
 		asks -= sweep_visit(ft, ft->at);
 		ft->at = (ft->at + 1) % entries;

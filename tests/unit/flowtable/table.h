@@ -209,6 +209,10 @@ uint32_t lb_graft_table_entries_made(const struct lb_graft_table *t)
 	return PAIRS;
 }
 
+void lb_graft_table_fit_index(const struct lb_graft_table *t, uint32_t flows)
+{
+}
+
 int lb_graft_table_grow(struct lb_graft_table *t)
 {
 	return -ENOSPC;

@@ -100,6 +100,11 @@ uint32_t lb_graft_table_entries_made(const struct lb_graft_table *t)
 	return MIN(lb_chunks_entries(&t->load.grafts), t->load.entries);
 }
 
+void lb_graft_table_fit_index(const struct lb_graft_table *t, uint32_t flows)
+{
+	lb_graft_load_fit_index(&t->load, flows);
+}
+
 uint32_t lb_graft_table_chunk_bits(const struct lb_graft_table *t)
 {
 	return t->load.chunk_bits;

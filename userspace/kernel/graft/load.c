@@ -21,6 +21,8 @@
 #include "kernel/object.h"
 #include "tc_graft.skel.h"
 
+#define INDEX_BUCKETS_MIN 1024u
+
 static const char *const names[LB_GRAFT_MAP_MAX_] = {
 	[LB_GRAFT_MAP_V4] = "lb_graft_v4",
 	[LB_GRAFT_MAP_V6] = "lb_graft_v6",
@@ -75,6 +77,26 @@ static uint32_t graft_load_chunk_bits(uint32_t entries, int grafts_fd)
 	return bits;
 }
 
+/* The buckets of lb_graft_index for <flows>: a power of two, with half of the slots free. */
+static uint32_t graft_load_buckets(uint32_t flows)
+{
+	uint32_t buckets = INDEX_BUCKETS_MIN;
+
+	while (buckets < flows)
+		buckets *= 2;
+	return buckets;
+}
+
+void lb_graft_load_fit_index(const struct lb_graft_load *l, uint32_t flows)
+{
+	uint32_t has = __atomic_load_n(l->index_mask, __ATOMIC_RELAXED) + 1;
+	uint32_t needs = graft_load_buckets(MIN(flows, l->entries));
+
+	/* After each change the programs have to fill it again. */
+	if (needs > has || needs <= has / 4)
+		__atomic_store_n(l->index_mask, needs - 1, __ATOMIC_RELAXED);
+}
+
 /* The sizes that the object file leaves open. */
 static int graft_load_set_sizes(const struct lb_graft_load *l, const int *adopted)
 {
@@ -94,10 +116,9 @@ static int graft_load_set_sizes(const struct lb_graft_load *l, const int *adopte
 		r = lb_chunks_set_size(l->skel->maps.lb_nat_sides, l->skel->maps.lb_nat_side_dir,
 				       chunk, adopted ? adopted[LB_GRAFT_MAP_NAT_SIDES] : -1);
 	l->skel->rodata->graft_chunk_bits = l->chunk_bits;
-	l->skel->rodata->graft_index_mask = lb_graft_index_buckets(l->entries) - 1;
 	if (!r)
 		r = bpf_map__set_max_entries(l->skel->maps.lb_graft_index,
-					     lb_graft_index_buckets(l->entries));
+					     graft_load_buckets(l->entries));
 	for (size_t i = 0; i < LB_ARRAY_SIZE(sizes) && !r; i++)
 		r = bpf_map__set_max_entries(graft_load_map_of(l, sizes[i].map), sizes[i].entries);
 	return r;
@@ -164,6 +185,11 @@ static int graft_load_map_memory(struct lb_graft_load *l)
 	if (!r)
 		r = lb_mapping_open(l->fds[LB_GRAFT_MAP_HOPS], LB_GRAFT_HOPS_MAX, sizeof(*l->hops),
 				    (void **)&l->hops);
+	if (!r)
+		r = lb_mapping_open(bpf_map__fd(l->skel->maps.lb_graft_mask), 1,
+				    sizeof(*l->index_mask), (void **)&l->index_mask);
+	if (!r)
+		lb_graft_load_fit_index(l, l->entries);
 	return r;
 }
 
@@ -247,6 +273,7 @@ void lb_graft_load_close(struct lb_graft_load *l)
 	lb_chunks_close(&l->sides);
 	lb_mapping_close(l->meta, 1, sizeof(*l->meta));
 	lb_mapping_close(l->hops, LB_GRAFT_HOPS_MAX, sizeof(*l->hops));
+	lb_mapping_close(l->index_mask, 1, sizeof(*l->index_mask));
 	tc_graft__destroy(l->skel);
 	*l = (struct lb_graft_load){};
 }

@@ -66,6 +66,7 @@ struct lb_graft_load {
 	struct lb_chunks grafts, sides; /* struct lb_graft and struct lb_nat_side, by entry */
 	struct lb_graft_meta *meta;
 	struct lb_graft_gateway *hops; /* LB_GRAFT_HOPS_MAX of them */
+	uint32_t *index_mask;          /* atomic: lb_graft_mask */
 };
 
 /* The name of the map, and of its pin. */
@@ -86,6 +87,8 @@ int lb_graft_load_open(struct lb_graft_load *ret, uint32_t entries,
 int lb_graft_load_map_fd(const struct lb_graft_load *l, const char *name);
 /* Before <object> is loaded: makes it use those of its maps that <l> has. 0 or -errno. */
 int lb_graft_load_share_maps(const struct lb_graft_load *l, struct bpf_object *object);
+/* See lb_graft_table_fit_index(). */
+void lb_graft_load_fit_index(const struct lb_graft_load *l, uint32_t flows);
 /* Harmless on a zeroed struct; leaves it zeroed. */
 void lb_graft_load_close(struct lb_graft_load *l);
 

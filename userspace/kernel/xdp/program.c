@@ -24,7 +24,7 @@ struct lb_xdp_program {
 	int udp_flows_fd; /* atomic; -1: there is none */
 };
 
-static int program_load(struct lb_xdp_program *p, const struct lb_graft_table *t, char *detail,
+static int program_load_xdp(struct lb_xdp_program *p, const struct lb_graft_table *t, char *detail,
 			size_t size)
 {
 	int err;
@@ -34,7 +34,6 @@ static int program_load(struct lb_xdp_program *p, const struct lb_graft_table *t
 	if (!p->skel)
 		return -errno;
 	p->skel->rodata->graft_chunk_bits = lb_graft_table_chunk_bits(t);
-	p->skel->rodata->graft_index_mask = lb_graft_index_buckets(lb_graft_table_entries(t)) - 1;
 	err = lb_graft_table_share_maps(t, p->skel->obj);
 	if (!err)
 		err = lb_object_load(p->skel->skeleton, detail, size);
@@ -52,7 +51,7 @@ int lb_xdp_program_open(struct lb_xdp_program **ret, const struct lb_graft_table
 
 	detail[0] = '\0';
 	lb_libbpf_log_start();
-	err = p ? program_load(p, t, detail, size) : -ENOMEM;
+	err = p ? program_load_xdp(p, t, detail, size) : -ENOMEM;
 	if (err) {
 		lb_object_explain("xdp_graft", err, detail, size);
 		return err;
