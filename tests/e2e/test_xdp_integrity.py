@@ -2,7 +2,7 @@
 """
 The tests that run on the lanes of every forwarding path, with `graft: {hook: xdp}`. Their variants
 take turns on four lanes: begun on `nat` or grafted, with IPv4 or IPv6. Each test must move XDP's
-counters by as many packets as its bytes need, and leave the pairs of interfaces open.
+counters by as many packets as its bytes need. Only losses may send a flow back to TC.
 """
 import contextlib
 import functools
@@ -29,6 +29,9 @@ LANES = {"nat4": (lanes.NAT, 4), "graft6": (lanes.GRAFT, 6), "nat6": (lanes.NAT,
 SEGMENT = 1460
 # What a flow may move at TC: the first window in each direction, until each leg has had a packet.
 FIRST_BYTES = 2 * 11 * SEGMENT
+WITH_LOSSES = ("test_one_percent_loss_loses_nothing",
+               "test_data_arrives_over_a_path_that_delays_loses_duplicates_and_reorders",
+               "test_selective_acknowledgements_reach_both_senders")
 
 
 class Lanes:
@@ -47,10 +50,17 @@ class Lanes:
                 timeouts=LOSSY))
         self.site.daemon.configure(self.site.config)
 
+    def has_open_pairs(self):
+        return all(xdps.pair(self.site.daemon, *p)["state"] == "open" for p in self.site.net.pairs)
+
     def daemon(self):
         if self.site.daemon not in Daemon.live:
-            with self.site.start().talk() as talk:
-                self.site.end(talk)
+            self.site.start()
+        elif self.has_open_pairs():
+            return self.site.daemon
+        self.site.daemon.ctl("xdp", "on")
+        with self.site.talk() as talk:
+            self.site.end(talk)
         return self.site.daemon
 
 
@@ -59,7 +69,15 @@ class Counts:
 
     def __init__(self, daemon):
         self.daemon, self.before = daemon, daemon.metrics()
-        self.now = self.before
+        self.now, self.mishaps = self.before, self._mishaps()
+
+    def _mishaps(self):
+        peers = [xdps.tcp_counters(self.daemon.net, side) for side in (CLIENT, BACKEND)]
+        return sum(peer[name] for peer in peers
+                   for name in ("TCPTimeouts", "TCPZeroWindowDrop", "TCPRcvQDrop"))
+
+    def peers_have_missed_segments(self):
+        return self._mishaps() > self.mishaps
 
     def read(self):
         self.now = self.daemon.metrics()
@@ -69,17 +87,21 @@ class Counts:
                    if key[0] == metric and labels.items() <= key[1])
 
 
-def assert_forwarded(counts, path):
+def assert_forwarded(counts, path, lossy):
     counts.read()
-    forwarded, told = counts.of("l4lb_xdp_packets_total"), xdps.describe(counts.daemon)
-    in_kernel = counts.of("l4lb_carrier_bytes_total", carrier=path)
     flows = counts.of("l4lb_connections_total")
     if not flows:
         return  # the test was skipped
-    assert forwarded >= max(1, (in_kernel - flows * FIRST_BYTES) / SEGMENT), (in_kernel, told)
+    forwarded, told = counts.of("l4lb_xdp_packets_total"), xdps.describe(counts.daemon)
+    needed = (counts.of("l4lb_carrier_bytes_total", carrier=path) - flows * FIRST_BYTES) / SEGMENT
+    # Losses look like frames that XDP could not send, so the daemon tries TC. A receiver without
+    # memory drops segments too, but then TC does no better, and the pair must not fail.
+    doubted = sum(counts.of("l4lb_xdp_passed_total", what=what) for what in ("flow", "pair"))
+    assert lossy or not doubted or counts.peers_have_missed_segments(), told
+    assert lossy or not counts.of("l4lb_xdp_fallbacks_total"), told
+    assert forwarded >= max(100 if lossy else 1, needed - doubted), (needed, told)
     # One checksum in 65536 looks unfinished.
-    assert counts.of("l4lb_xdp_passed_total") <= 3 + forwarded / 10000, told
-    assert not counts.of("l4lb_xdp_fallbacks_total"), told
+    assert counts.of("l4lb_xdp_passed_total") - doubted <= 3 + forwarded / 10000, told
 
 
 @pytest.fixture(scope="module")
@@ -96,7 +118,7 @@ def carrier(request):
 
 
 @pytest.fixture
-def lane_of(carrier, shared, folder):
+def lane_of(request, carrier, shared, folder):
     """In place of the fixture of conftest.py. Only the lane "v4n1" differs from the others."""
     daemon = shared.daemon()
     counts = Counts(daemon)
@@ -106,7 +128,7 @@ def lane_of(carrier, shared, folder):
         return lanes.Lane(daemon, folder, name, *shared.places[name])
     yield get
     try:
-        assert_forwarded(counts, LANES[carrier][0])
+        assert_forwarded(counts, LANES[carrier][0], request.node.originalname in WITH_LOSSES)
         assert not any(bad_checksums(daemon.net))
         daemon.check_idle()
     except BaseException:

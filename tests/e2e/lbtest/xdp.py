@@ -48,8 +48,8 @@ class XdpNet(Net):
     def _lay_out(self):
         {DIRECT: super()._lay_out, GATEWAY: self._lay_out_gateway,
          SWITCH: self._lay_out_switch}[self.shape]()
-        for side, device in self.peers.values():
-            self.suit_xdp(side, device)
+        for peer in self.peers.values():
+            self.suit_xdp(*peer)
 
     def _lay_out_gateway(self):
         self.add_host(GATEWAY)
