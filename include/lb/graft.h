@@ -138,11 +138,11 @@ enum {
 	LB_GRAFT_HEADER_RESET = 1 << 14,
 	/* Leg 1: the daemon has deleted a key, so lb_graft_index must not lead here. */
 	LB_GRAFT_UNHOOKED = 1 << 15,
-	/* Leg 1: XDP leaves the flow to TC, as it may have lost its packets. The daemon sets and
-	 * clears the flag. */
-	LB_GRAFT_AT_TC = 1 << 15,
 	/* Leg 1: our end of this connection has the client's address (`source: client`). */
 	LB_GRAFT_TRANSPARENT = 1 << 16,
+	/* Leg 1: XDP leaves the flow to TC, as it may have lost its packets. The daemon sets and
+	 * clears the flag. */
+	LB_GRAFT_AT_TC = 1 << 17,
 	/* Leg 0: the daemon holds the client's entry in conntrack, and deletes it as soon as the
 	 * flow is over. It sets and clears the flag. */
 	LB_GRAFT_TRACKED = 1 << 19,
