@@ -307,8 +307,7 @@ def test_a_later_interface_gets_a_card_and_inherits_nothing_with_its_number(xdp)
     net.suit_xdp(BACKEND, "eth0")
     net.address(BACKEND, "eth0", 1, 2)
     net.address(LB, "lb2", 1, 1)
-    wait_until(lambda: all(xdps.pair(site.daemon, *p)["state"] in ("untried", "open")
-                           for p in later), 10, lambda: xdps.describe(site.daemon))
+    xdps.wait_state(site.daemon, later, "untried")
     assert [xdps.pair(site.daemon, *p)["packets"] for p in later] == [0, 0]
     assert not xdps.interface(site.daemon, "lb1")
     with site.talk(warmed=False) as talk:
