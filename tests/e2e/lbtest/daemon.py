@@ -305,7 +305,7 @@ class Daemon:
     def metrics(self):
         """{(name, frozenset of labels): value}."""
         def fetch():
-            connection = http.client.HTTPConnection(*self.metrics_addr, timeout=5)
+            connection = http.client.HTTPConnection(*self.metrics_addr, timeout=5 * PATIENCE)
             try:
                 connection.request("GET", "/metrics")
                 answer = connection.getresponse()
