@@ -49,6 +49,8 @@ class Lanes:
                 name + second, endpoint(*listen), [endpoint(*backend)], acceleration=path,
                 timeouts=LOSSY))
         self.site.daemon.configure(self.site.config)
+        # This loads nf_tables. The daemon opens a socket when it sees that, which is no leak.
+        run(*self.site.net.inside(CLIENT), "nft", "list", "tables")
 
     def has_open_pairs(self):
         return all(xdps.pair(self.site.daemon, *p)["state"] == "open" for p in self.site.net.pairs)
