@@ -133,4 +133,4 @@ def _takes_tail_calls(net):
     """
     code = run("bpftool", "prog", "dump", "xlated", "id", attached(net)["id"]).stdout
     return "bpf_xdp_adjust_tail" in code or \
-        b"changes_pkt_data\0" not in Path("/sys/kernel/btf/vmlinux").read_bytes()
+        b"\0changes_pkt_data\0" not in Path("/sys/kernel/btf/vmlinux").read_bytes()
