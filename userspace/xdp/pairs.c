@@ -119,6 +119,17 @@ static bool pairs_follow_sample(struct lb_xdp_pairs *p, uint32_t pair, enum lb_x
 	return false;
 }
 
+/* These come first, because a sample that has arrived frees the slots of the others. */
+static void pairs_follow_refused(struct lb_xdp_pairs *p, uint32_t pair, uint64_t now_ms)
+{
+	const struct lb_xdp_samples *all = &p->samples.pairs[pair];
+
+	for (enum lb_xdp_kind kind = 0; kind < LB_XDP_KINDS_; kind++)
+		for (uint32_t i = 0; i < LB_XDP_SLOTS; i++)
+			if (__atomic_load_n(&all->slot[kind][i].refused, __ATOMIC_RELAXED))
+				(void)pairs_follow_sample(p, pair, kind, i, now_ms);
+}
+
 /* True: a sample is still awaited. */
 static bool pairs_follow(struct lb_xdp_pairs *p, uint32_t pair, uint64_t now_ms)
 {
@@ -127,6 +138,7 @@ static bool pairs_follow(struct lb_xdp_pairs *p, uint32_t pair, uint64_t now_ms)
 	const struct lb_xdp_trial was = *t;
 	bool awaits = false;
 
+	pairs_follow_refused(p, pair, now_ms);
 	for (enum lb_xdp_kind kind = 0; kind < LB_XDP_KINDS_; kind++)
 		for (uint32_t i = 0; i < LB_XDP_SLOTS; i++)
 			awaits |= pairs_follow_sample(p, pair, kind, i, now_ms);

@@ -49,11 +49,31 @@ static void trial_enter(struct lb_xdp_trial *t, enum lb_xdp_phase phase, uint64_
 static void trial_doubt(struct lb_xdp_trial *t, enum lb_xdp_fate cause, uint64_t now_ms)
 {
 	if (now_ms - t->since_ms >= SETTLED_MS)
-		t->pauses = t->datagram_pauses = 0;
+		t->pauses = t->datagram_pauses = t->refusals = 0;
 	else if (t->by_datagrams)
 		trial_pause_datagrams(t, now_ms);
 	t->cause = cause;
 	trial_enter(t, LB_XDP_TRYING, now_ms);
+}
+
+static void trial_fail(struct lb_xdp_trial *t, enum lb_xdp_fate cause, uint64_t now_ms)
+{
+	t->cause = cause;
+	t->failed = true;
+	trial_enter(t, LB_XDP_PAUSED, now_ms);
+	t->until_ms = now_ms + trial_next_pause_ms(&t->pauses, PAUSE_MS);
+}
+
+/*
+ * A driver may refuse the frames of some CPUs only: those without a transmit queue (mlx5e_xdp_xmit,
+ * i40e_xdp_xmit). The other flows pass each trial, so refusals count beyond it.
+ */
+static void trial_refuse(struct lb_xdp_trial *t, uint64_t now_ms)
+{
+	trial_doubt(t, LB_XDP_REFUSED, now_ms);
+	t->refusals += t->refusals < LOSSES;
+	if (t->refusals == LOSSES)
+		trial_fail(t, LB_XDP_REFUSED, now_ms);
 }
 
 /* Whether a sample was taken after the last bad one was counted. One outage counts once. */
@@ -76,7 +96,7 @@ static void trial_note_open(struct lb_xdp_trial *t, enum lb_xdp_kind kind, enum 
 			t->by_datagrams = false;
 		}
 	} else if (fate == LB_XDP_REFUSED) {
-		trial_doubt(t, fate, now_ms);
+		trial_refuse(t, now_ms);
 	} else if (fate == LB_XDP_OVERDUE || (fate == LB_XDP_UNANSWERED && kind == LB_XDP_DATA)) {
 		t->doubt_ms = now_ms;
 	} else if (fate == LB_XDP_LOST && !t->doubt_ms) {
@@ -93,12 +113,8 @@ static void trial_note_trying(struct lb_xdp_trial *t, enum lb_xdp_kind kind, enu
 
 	if (fate == LB_XDP_LOST || fate == LB_XDP_REFUSED) {
 		t->answers = 0;
-		if (!trial_counts(t, age_ms, now_ms) || (++t->losses < LOSSES && !t->failed))
-			return;
-		t->cause = fate;
-		t->failed = true;
-		trial_enter(t, LB_XDP_PAUSED, now_ms);
-		t->until_ms = now_ms + trial_next_pause_ms(&t->pauses, PAUSE_MS);
+		if (trial_counts(t, age_ms, now_ms) && (++t->losses >= LOSSES || t->failed))
+			trial_fail(t, fate, now_ms);
 	} else if (fate == LB_XDP_ARRIVED) {
 		t->silences = 0;
 		/* Datagrams cannot see what TCP has lost without a word from the driver. */

@@ -8,7 +8,8 @@
  *	       none arrives any more           ever longer pauses
  *
  * A dead peer looks like vanished frames. So an open pair that is in doubt only goes back on trial,
- * where TC forwards the flows. The pair has failed only if TC then delivers what XDP did not.
+ * where TC forwards the flows. The pair has failed only if TC then delivers what XDP did not, or if
+ * a driver keeps refusing frames.
  */
 #ifndef LB_XDP_TRIAL_H
 #define LB_XDP_TRIAL_H
@@ -29,6 +30,7 @@ struct lb_xdp_trial {
 	uint8_t losses;         /* on trial */
 	uint8_t answers;        /* on trial: datagrams that have arrived */
 	uint8_t silences;       /* samples in a row that were not answered */
+	uint8_t refusals;       /* how often one has closed the pair, since it was open for long */
 	uint8_t pauses, datagram_pauses;
 	uint64_t since_ms;     /* when <phase> began */
 	uint64_t until_ms;     /* OPEN: when the watch goes on. PAUSED: when the trial does */

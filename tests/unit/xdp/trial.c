@@ -102,6 +102,32 @@ static void only_a_long_success_shortens_the_pauses(void **state)
 	assert_int_equal(pause_s(LB_XDP_DATA), 8);
 }
 
+static void a_driver_that_refuses_only_some_frames_fails_its_pair(void **state)
+{
+	for (int i = 0; i < 3; i++) {
+		assert_false(t.failed);
+		open_by_tcp();
+		in_a_row(1, LB_XDP_DATAGRAM, LB_XDP_REFUSED);
+	}
+	for (unsigned int s = 8; s <= 512; s *= 2) {
+		assert_true(t.failed);
+		assert_int_equal(t.cause, LB_XDP_REFUSED);
+		assert_int_equal(pause_s(LB_XDP_DATA), s);
+		open_by_tcp();
+		in_a_row(1, LB_XDP_DATA, LB_XDP_REFUSED);
+	}
+}
+
+static void rare_refusals_fail_no_pair(void **state)
+{
+	for (int i = 0; i < 10; i++) {
+		open_by_tcp();
+		wait_ms(60000);
+		in_a_row(1, LB_XDP_DATA, LB_XDP_REFUSED);
+		assert_int_equal(t.phase, LB_XDP_TRYING);
+	}
+}
+
 static void an_open_pair_rests_after_a_proof_and_stays_open_while_idle(void **state)
 {
 	open_by_tcp();
@@ -190,6 +216,8 @@ int main(void)
 		TEST(one_outage_is_one_loss),
 		TEST(a_pair_that_has_failed_loses_one_sample_ever_more_rarely),
 		TEST(only_a_long_success_shortens_the_pauses),
+		TEST(a_driver_that_refuses_only_some_frames_fails_its_pair),
+		TEST(rare_refusals_fail_no_pair),
 		TEST(an_open_pair_rests_after_a_proof_and_stays_open_while_idle),
 		TEST(overdue_data_is_outweighed_only_by_tcp),
 		TEST(lost_acknowledgements_close_a_pair_unless_others_arrive),
