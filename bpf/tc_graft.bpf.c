@@ -88,7 +88,7 @@ int tc_graft(struct __sk_buff *skb)
 			bpf_tail_call(skb, &lb_graft_udp, LB_UDP_PROGRAM_DATAGRAM);
 		return TC_ACT_UNSPEC;
 	}
-	g = graft_find_quickly(&p);
+	g = graft_find_quickly(&p, graft_index_hash(&p));
 	if (!g) {
 		if (p.f.th.syn)
 			bpf_tail_call(skb, &lb_nat_programs, LB_NAT_OPEN);

@@ -72,14 +72,16 @@ static __always_inline void xdp_rewrite(struct packet *p, struct lb_graft_leg *l
 
 static __always_inline int xdp_forward(struct xdp_md *ctx, struct packet *p)
 {
+	const __u64 hash = graft_index_hash(p);
 	struct lb_graft_leg *leg, *other;
 	struct xdp_way w;
 	struct lb_graft *g;
 	int verdict;
 
+	graft_index_prefetch(hash);
 	if (p->f.th.syn || p->f.th.rst || !xdp_arrive(ctx, &w))
 		return XDP_PASS;
-	g = graft_find_quickly(p);
+	g = graft_find_quickly(p, hash);
 	if (!g)
 		return XDP_PASS;
 	leg = &g->leg[p->leg & 1];

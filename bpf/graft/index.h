@@ -18,6 +18,7 @@
 struct {
 	__uint(type, BPF_MAP_TYPE_ARRAY);
 	__uint(max_entries, 1);
+	__uint(map_flags, BPF_F_MMAPABLE); /* aligns the buckets */
 	__type(key, __u32);
 	__type(value, struct lb_graft_bucket);
 } lb_graft_index SEC(".maps");
@@ -89,25 +90,32 @@ static __always_inline __u32 graft_index_tag(__u64 hash)
 	return ((__u32)(hash >> 32) | INDEX_VALUES) & ~(INDEX_VALUES - 1);
 }
 
+/* Lets the CPU fetch the bucket for <hash> while the caller does other work. */
+static __always_inline void graft_index_prefetch(__u64 hash)
+{
+	const struct lb_graft_bucket *b = graft_index_bucket(hash);
+
+	if (b)
+		(void)*(const volatile __u32 *)b->slot;
+}
+
 /* Returns the value that the index has for <hash>, or at least INDEX_VALUES. */
 static __always_inline __u32 graft_index_get(__u64 hash)
 {
 	const struct lb_graft_bucket *b = graft_index_bucket(hash);
-	__u32 tag = graft_index_tag(hash), value = 0, found = 0;
+	__u32 tag = graft_index_tag(hash), found = 0;
 
 	if (!b)
 		return INDEX_VALUES;
 	/* No branch: the CPU could not guess the slot. Two with the tag give a wrong hint. */
+#pragma unroll
 	for (__u32 i = 0; i < LB_GRAFT_SLOTS; i++) {
-		__u32 slot = *(const volatile __u32 *)&b->slot[i] ^ tag;
-		__s64 has = (__s64)slot - INDEX_VALUES;
+		__u64 below = (__u64)(*(const volatile __u32 *)&b->slot[i] ^ tag) - INDEX_VALUES;
 
-		asm volatile("" : "+r"(has));
-		has >>= 63;
-		value |= slot & (__u32)has;
-		found |= (__u32)has;
+		found |= (__u32)below & (__u32)(below >> 32);
+		barrier_var(found);
 	}
-	return value | ~found;
+	return found ^ ~(INDEX_VALUES - 1);
 }
 
 /* Notes <value> in place of those with its tag, in an empty slot if there is one. */
@@ -129,10 +137,10 @@ __noinline int graft_index_put(__u64 hash, __u32 value)
 	return 0;
 }
 
-/* Like graft_find_entry(), by the index if it can. */
-static __always_inline struct lb_graft *graft_find_quickly(struct packet *p)
+/* Like graft_find_entry(), by the index if it can. <hash> is graft_index_hash(). */
+static __always_inline struct lb_graft *graft_find_quickly(struct packet *p, __u64 hash)
 {
-	__u32 value = graft_index_get(graft_index_hash(p));
+	__u32 value = graft_index_get(hash);
 	struct lb_graft *g = value < INDEX_VALUES ? graft_of(value >> 1) : NULL;
 
 	if (g && graft_is_hooked(g) && graft_answers(p, &g->leg[(value & 1) ^ 1])) {
