@@ -107,7 +107,7 @@ static __always_inline __u32 graft_index_get(__u64 hash)
 
 	if (!b)
 		return INDEX_VALUES;
-	/* No branch: the CPU could not guess the slot. Two with the tag give a wrong hint. */
+		/* No branch: the CPU could not guess the slot. Two with the tag give a wrong hint. */
 #pragma unroll
 	for (__u32 i = 0; i < LB_GRAFT_SLOTS; i++) {
 		__u64 below = (__u64)(*(const volatile __u32 *)&b->slot[i] ^ tag) - INDEX_VALUES;

@@ -25,7 +25,7 @@ struct lb_xdp_program {
 };
 
 static int program_load_xdp(struct lb_xdp_program *p, const struct lb_graft_table *t, char *detail,
-			size_t size)
+			    size_t size)
 {
 	int err;
 
