@@ -99,7 +99,10 @@ static __always_inline void graft_index_prefetch(__u64 hash)
 		(void)*(const volatile __u32 *)b->slot;
 }
 
-/* Returns the value that the index has for <hash>, or at least INDEX_VALUES. */
+/*
+ * Returns the value that the index has for <hash>, or at least INDEX_VALUES. It has no branch, as
+ * the CPU could not guess the slot. Two slots with one tag only give a wrong hint.
+ */
 static __always_inline __u32 graft_index_get(__u64 hash)
 {
 	const struct lb_graft_bucket *b = graft_index_bucket(hash);
@@ -107,7 +110,6 @@ static __always_inline __u32 graft_index_get(__u64 hash)
 
 	if (!b)
 		return INDEX_VALUES;
-		/* No branch: the CPU could not guess the slot. Two with the tag give a wrong hint. */
 #pragma unroll
 	for (__u32 i = 0; i < LB_GRAFT_SLOTS; i++) {
 		__u64 below = (__u64)(*(const volatile __u32 *)&b->slot[i] ^ tag) - INDEX_VALUES;
