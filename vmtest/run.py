@@ -37,6 +37,9 @@ E2E = ("(integrity or test_same_host.py or qdisc or test_udp_situations.py "
        "or test_udp_situations_packets.py) and not two_hundred and not test_xdp")
 # Tests of forwarding at XDP. They run over the cards, without the variants that are marked `long`.
 XDP = "test_xdp.py or test_xdp_integrity"
+# Those that need bonds, VLANs or libxdp's dispatcher, which many hosts' kernels lack.
+XDP_HOSTS = ("test_xdp_cards and (bond or vlan) or test_xdp_attach and (test_a_firewall_sees "
+             "or test_a_later_program or test_the_hook_joins or test_two_instances)")
 # The guest's cards. Each entry is a pair that a hub of qemu joins (tests/e2e/lbtest/cards.py). A
 # hub has no offloads and one queue, which XDP then shares with the kernel.
 CARDS = ("virtio-net-pci,rx_queue_size=1024",) * 2 + ("e1000",)
@@ -289,17 +292,19 @@ def commands_for(options: argparse.Namespace) -> list[str]:
     def e2e(default: str) -> str:
         return f"scripts/test --e2e --built -k '{options.k or default}'"
     programs = "scripts/test --unit --bpf --built"
-    xdp = f"LB_DRIVER=virtio_net {e2e(XDP)} -- -vv -m 'not long' -o 'python_files=test_xdp*.py'"
+    files = "-o 'python_files=test_xdp*.py'"
+    xdp = [f"LB_DRIVER=virtio_net {e2e(XDP)} -- -vv -m 'not long' {files}",
+           *([] if options.k else [f"{e2e(XDP_HOSTS)} -- -vv {files}"])]
     if options.short:
         return ["scripts/test --bpf --built"]
     if options.ktls:
         return [e2e(KTLS)]
     if options.xdp:
-        return [xdp]
+        return xdp
     if options.arm64:
         return [programs, e2e(ARM64)]
     return [programs, e2e(f"({E2E}) or (test_same_hosts and ({HOSTS}))"),
-            *([] if options.k else [xdp])]
+            *([] if options.k else xdp)]
 
 
 def parse_options() -> argparse.Namespace:
