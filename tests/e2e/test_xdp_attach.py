@@ -14,7 +14,7 @@ import pytest
 
 from lbtest import clients, machine, xdp as xdps, xdp_programs as programs
 from lbtest.daemon import Daemon, rule
-from lbtest.net import CLIENT, LB, LB_ADDR
+from lbtest.net import BACKEND, CLIENT, LB, LB_ADDR
 from lbtest.process import wait_until
 from lbtest.shipped import AS_USER, USER, let_in, private
 from lbtest.takeover import successor, wait_ended
@@ -362,3 +362,39 @@ def test_upgrade_from_and_downgrade_to_a_version_without_the_hook(xdp):
                 site.end(talk)
             stop(site.daemon)
         assert_unloads(site)
+
+
+def wait_gone(site, name):
+    wait_until(lambda: not xdps.interface(site.daemon, name), 10, f"{name} is not listed")
+
+
+def test_a_new_interface_with_the_index_of_an_old_one_gets_the_hook(xdp):
+    site = xdp().start()
+    net, index = site.net, programs.link(site.net, "lb1")["ifindex"]
+    with site.talk() as talk:
+        net.ip(LB, "link del lb1")
+        wait_gone(site, "lb1")
+        net.ip(LB, f"link add lb1 index {index} type veth peer eth0 netns {net.names[BACKEND]}")
+        net.suit_xdp(BACKEND, "eth0")
+        net.address(BACKEND, "eth0", 1, 2)
+        net.address(LB, "lb1", 1, 1)
+        site.warm(talk)
+        site.end(talk)
+
+
+@pytest.mark.parametrize("hook,admission", [("xdp", "tc"), ("tc", "native")])
+def test_an_interface_that_leaves_the_namespace_loses_our_link(xdp, hook, admission):
+    site = guarded(xdp, admission, graft={"hook": hook}, wrap=NO_SYS_ADMIN).start()
+    net = site.net
+    assert programs.attached(net)["name"] == "xdp_hook"
+    net.add_host("pod")
+    net.ip(LB, f"link set lb0 netns {net.names['pod']}")
+    wait_until(lambda: "xdp" not in net.ip("pod", "link show lb0").stdout, 10, "lb0 is free")
+    net.ip("pod", f"link set lb0 netns {net.names[LB]}")
+    net.address(LB, "lb0", 0, 1)
+    wait_until(lambda: programs.attached(net), 10, "the hook is back")
+    if hook == "xdp":
+        with site.talk() as talk:
+            site.assert_at_xdp(talk)
+    else:
+        assert_refuses(site)

@@ -180,7 +180,7 @@ static int cards_claim(struct lb_xdp_cards *c, const struct lb_netlink_iface *i,
 /* Frees the numbers of interfaces that are gone, or have another role now. */
 static void cards_release_stale(struct lb_xdp_cards *c)
 {
-	bool kept[LB_XDP_CARDS_MAX];
+	bool kept[LB_XDP_CARDS_MAX], gone = false;
 
 	for (uint32_t n = 0; n < LB_XDP_CARDS_MAX; n++) {
 		const struct lb_netlink_iface *i = cards_seen(c, c->slots[n].link.ifindex);
@@ -188,7 +188,10 @@ static void cards_release_stale(struct lb_xdp_cards *c)
 
 		kept[n] = i && cards_is_master(c, n) && cards_is_fit(c, i, why) &&
 			  bsearch(i, c->wanted, c->wanted_count, sizeof(*c->wanted), cards_compare);
+		gone |= !i && c->slots[n].link.ifindex;
 	}
+	if (gone && c->hook)
+		lb_xdp_hook_forget_gone(c->hook);
 	/* Members go first, so that none leads to a free number. */
 	for (uint32_t n = 0; n < LB_XDP_CARDS_MAX; n++) {
 		const struct slot *s = &c->slots[n], *master = &c->slots[s->master];

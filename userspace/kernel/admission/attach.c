@@ -207,14 +207,21 @@ int lb_admit_fd(const struct lb_admit *a)
 	return a->watch.fd;
 }
 
-/* Forgets interfaces that were removed: their programs are gone with them. */
+/* Forgets interfaces that were removed, or have left the namespace. */
 static void admit_forget_gone(struct lb_admit *a)
 {
+	bool at_xdp = false;
+
 	pthread_mutex_lock(&a->lock);
-	for (size_t i = a->attachments_count; i--;)
-		if (!lb_links_is_attached(a->links, a->attachments[i].ifindex))
-			a->attachments[i] = a->attachments[--a->attachments_count];
+	for (size_t i = a->attachments_count; i--;) {
+		if (lb_links_is_attached(a->links, a->attachments[i].ifindex))
+			continue;
+		at_xdp |= a->attachments[i].wants_xdp;
+		a->attachments[i] = a->attachments[--a->attachments_count];
+	}
 	pthread_mutex_unlock(&a->lock);
+	if (at_xdp && a->hook)
+		lb_xdp_hook_forget_gone(a->hook);
 }
 
 /* Updates the MAC addresses that the XDP program knows, because they may have changed. */

@@ -318,10 +318,20 @@ static void hook_forget_gone(struct lb_xdp_hook *h)
 	for (size_t i = h->count; i--;) {
 		if (lb_link_xdp_read(h->places[i].ifindex, &now) != -ENODEV)
 			continue;
+		/* An interface takes its program along to another namespace. */
+		if (!h->places[i].err)
+			(void)lb_hook_pins_remove_link(h->folder, h->places[i].ifindex);
 		hook_close_fd(&h->places[i].link);
 		h->places[i] = h->places[--h->count];
 	}
 	lb_hook_pins_prune(h->folder);
+}
+
+void lb_xdp_hook_forget_gone(struct lb_xdp_hook *h)
+{
+	pthread_mutex_lock(&h->lock);
+	hook_forget_gone(h);
+	pthread_mutex_unlock(&h->lock);
 }
 
 /* Finds or adds the place of <ifindex>. NULL: there is no room. */

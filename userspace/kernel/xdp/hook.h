@@ -47,6 +47,8 @@ int lb_xdp_hook_attach(struct lb_xdp_hook *h, uint32_t ifindex, bool generic, ch
 		       size_t size);
 /* Whether the hook is at <ifindex> already, perhaps from an earlier daemon. */
 bool lb_xdp_hook_is_at(struct lb_xdp_hook *h, uint32_t ifindex);
+/* Call it when an interface has left: it loses our link, and its index may get the hook anew. */
+void lb_xdp_hook_forget_gone(struct lb_xdp_hook *h);
 /* Lets lb_xdp_hook_attach() try once more wherever the hook is missing. */
 void lb_xdp_hook_retry(struct lb_xdp_hook *h);
 /*
