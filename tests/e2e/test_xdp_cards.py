@@ -12,7 +12,7 @@ import socket
 
 import pytest
 
-from lbtest import ingress, tcx
+from lbtest import ingress, tcx, xdp_programs
 from lbtest import xdp as xdps
 from lbtest.grafting import ACK, has_vlans, mac, segment
 from lbtest.net import BACKEND, CLIENT, LB
@@ -366,14 +366,41 @@ def test_a_flow_over_a_vlan_stays_at_tc_beside_one_that_does_not(xdp):
         site.end(talk)
 
 
+def add_bond(net):
+    if run("ip", "-n", net.names[LB], *"link add bond0 type bond mode active-backup".split(),
+           check=False).returncode:
+        pytest.skip("this kernel has no bonds")
+
+
+@pytest.mark.long
+@pytest.mark.parametrize("wrap", [[], ["setpriv", "--bounding-set=-sys_admin"]],
+                         ids=["root", "link"])
+def test_a_card_that_joins_a_bond_gives_it_the_hook(xdp, wrap):
+    site = xdp(shape=xdps.SWITCH, wrap=wrap)
+    net = site.net
+    add_bond(net)
+    site.start()
+    by_libxdp = xdp_programs.chain(net)
+    assert "xdp" in link(site, "lb0")
+    net.ip(LB, "link set lb0 down")
+    net.ip(LB, "link set lb0 master bond0")
+    move_addresses(net, LB, "lb0", "bond0", 1, (0, 1))
+    net.pairs = [("bond0", "bond0")]
+    if by_libxdp:
+        wait_left_to_tc(site, "bond0", "lb0 has our XDP program until a restart")
+        site.daemon.crash()
+        site.daemon.start()
+    with site.talk() as talk:
+        site.assert_at_xdp(talk)
+        site.end(talk)
+
+
 @pytest.mark.long
 @pytest.mark.parametrize("shape", [xdps.DIRECT, xdps.SWITCH])
 def test_a_bond_forwards_at_its_active_member_through_a_failover(xdp, shape):
     site = xdp(shape=shape)
     net, far = site.net, site.net.peers["lb0"][0]
-    if run("ip", "-n", net.names[LB], *"link add bond0 type bond mode active-backup".split(),
-           check=False).returncode:
-        pytest.skip("this kernel has no bonds")
+    add_bond(net)
     if shape == xdps.DIRECT:
         net.ip(CLIENT, "link add br0 type bridge")
         net.ip(CLIENT, f"link set br0 address {mac(net, CLIENT, 'eth0')}")

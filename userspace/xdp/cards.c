@@ -390,6 +390,29 @@ static void cards_warn_of_bulk(struct lb_xdp_cards *c, uint32_t n)
 	}
 }
 
+/*
+ * A bond refuses a program while a member has one (bond_xdp_set), and a card keeps our hook when it
+ * joins. Returns whether a hook was removed. <why> changes if one has to stay.
+ */
+static bool cards_free_members(struct lb_xdp_cards *c, uint32_t n, char why[LB_XDP_WHY_MAX])
+{
+	bool freed = false;
+
+	for (uint32_t part = 0; part < LB_XDP_CARDS_MAX; part++) {
+		const struct lb_netlink_iface *i = &c->slots[part].link;
+
+		if (part == n || !cards_is_part(c, part, n) ||
+		    !lb_xdp_hook_is_at(c->hook, i->ifindex))
+			continue;
+		if (lb_xdp_hook_make_way(c->hook, i->ifindex, i->master) > 0)
+			freed = true;
+		else
+			snprintf(why, LB_XDP_WHY_MAX,
+				 "its member %s has our XDP program until a restart", i->name);
+	}
+	return freed;
+}
+
 /* Asks for the hook at <n>. The hook decides whether a failed attempt is repeated. */
 static void cards_attach(struct lb_xdp_cards *c, uint32_t n)
 {
@@ -397,6 +420,8 @@ static void cards_attach(struct lb_xdp_cards *c, uint32_t n)
 	char why[LB_XDP_WHY_MAX] = "";
 	int err = lb_xdp_hook_attach(c->hook, s->link.ifindex, false, why, sizeof(why));
 
+	if (err && cards_is_kind(&s->link, "bond") && cards_free_members(c, n, why))
+		err = lb_xdp_hook_attach(c->hook, s->link.ifindex, false, why, sizeof(why));
 	if (!err && !s->hooked)
 		err = lb_xdp_program_set_port(c->program, n, s->link.ifindex);
 	s->why_no_hook[0] = '\0';

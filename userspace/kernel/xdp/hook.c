@@ -559,6 +559,24 @@ void lb_xdp_hook_end_start(struct lb_xdp_hook *h, bool (*keeps)(const void *arg,
 	pthread_mutex_unlock(&h->lock);
 }
 
+int lb_xdp_hook_make_way(struct lb_xdp_hook *h, uint32_t member, uint32_t bond)
+{
+	struct place *from, *to;
+	int r = 1;
+
+	pthread_mutex_lock(&h->lock);
+	from = hook_find_place(h, member);
+	to = hook_find_place(h, bond);
+	if (from && from->link >= 0)
+		hook_close_fd(&from->link);
+	else
+		r = hook_detach(h, member);
+	if (r > 0 && to)
+		to->settled = false;
+	pthread_mutex_unlock(&h->lock);
+	return r;
+}
+
 static int hook_unload_one(void *hook, const struct lb_netlink_iface *i)
 {
 	int r = hook_detach(hook, i->ifindex);

@@ -66,6 +66,11 @@ void lb_xdp_hook_reclaim(struct lb_xdp_hook *h);
  */
 void lb_xdp_hook_end_start(struct lb_xdp_hook *h, bool (*keeps)(const void *arg, const char *name),
 			   const void *arg);
+/*
+ * Removes the hook from <member>, and lets lb_xdp_hook_attach() try again at its <bond>. Returns
+ * the number of hooks removed, or -errno; -EPERM: that takes CAP_SYS_ADMIN.
+ */
+int lb_xdp_hook_make_way(struct lb_xdp_hook *h, uint32_t member, uint32_t bond);
 /* `--unload`: removes the hook of <instance> and its pins, and prints them. 0 or -errno. */
 int lb_xdp_hook_unload(const char *instance);
 
