@@ -17,7 +17,7 @@ from lbtest import xdp as xdps
 from lbtest.grafting import ACK, has_vlans, mac, segment
 from lbtest.net import BACKEND, CLIENT, LB
 from lbtest.process import run, wait_until
-from lbtest.talk import assert_receives, positions
+from lbtest.talk import Talk, assert_receives, positions
 
 UP, DOWN = [("lb0", "lb1")], [("lb1", "lb0")]
 TBF = "tbf rate 50mbit burst 32kb latency 100ms"
@@ -281,6 +281,11 @@ def test_a_packet_too_large_for_the_way_out_is_left_to_tc(xdp):
     # The shaper comes last: once it is known, so is the MTU.
     with a_qdisc(site, "lb1") as words:
         wait_barred(site, UP, words)
+
+    def nat_knows():
+        with Talk(site.net, site.listen, site.backend) as probe:
+            return probe.client.getsockopt(socket.IPPROTO_TCP, socket.TCP_MAXSEG) <= fits
+    wait_until(nat_knows, 10, "new connections get the smaller MSS")
     with site.talk() as talk:
         site.assert_at_xdp(talk)
         assert min(repeats_forwarded(site, talk, CLIENT, "eth0", own, fits)) > FRAMES / 2
