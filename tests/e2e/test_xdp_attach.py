@@ -15,7 +15,7 @@ import pytest
 from lbtest import clients, machine, xdp as xdps, xdp_programs as programs
 from lbtest.daemon import Daemon, rule
 from lbtest.net import BACKEND, CLIENT, LB, LB_ADDR
-from lbtest.process import wait_until
+from lbtest.process import run, wait_until
 from lbtest.shipped import AS_USER, USER, let_in, private
 from lbtest.takeover import successor, wait_ended
 from lbtest.versions import NEEDS_OLD, with_version
@@ -93,6 +93,10 @@ def upgraded(d, *words):
         os.kill(pid, signal.SIGTERM)
         wait_until(lambda: not Path(f"/proc/{pid}/exe").exists(), 10, "the new daemon has ended")
     wait_ended(d)
+
+
+def ingress_filters(site):
+    return run(*site.net.inside(LB), "tc", "filter", "show", "dev", "lb0", "ingress").stdout
 
 
 def assert_unloads(site):
@@ -198,6 +202,17 @@ def test_the_service_attaches_after_a_reload_and_at_a_new_interface(xdp):
     stop(site.daemon)
     assert_unloads(site)
     assert not programs.attached(site.net, "lb9")
+
+
+def test_the_service_unloads_admission_at_tc(xdp):
+    site = guarded(xdp, "tc")
+    as_service(site)
+    d = site.start().daemon
+    wait_admission(d, "tc")
+    d.crash()
+    assert "tc_admit" in ingress_filters(site)
+    assert_unloads(site)
+    assert "tc_admit" not in ingress_filters(site)
 
 
 def test_a_firewall_sees_packets_before_they_are_forwarded(xdp):

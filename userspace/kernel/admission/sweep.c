@@ -43,7 +43,8 @@ static int sweep_tc(const struct sweep *s, uint32_t ifindex)
 		LB_AUTO_CLOSE int fd = bpf_prog_get_fd_by_id(
 			lb_tc_program_id(ifindex, all.priority, all.found[i]));
 
-		if (!sweep_is_ours(s, fd))
+		/* `--unload` without CAP_SYS_ADMIN cannot open it, and goes by the handle. */
+		if (!(!s->dead_too && all.found[i] == s->instance) && !sweep_is_ours(s, fd))
 			continue;
 		r = lb_tc_detach(ifindex, all.priority, all.found[i]);
 		n += !r;
