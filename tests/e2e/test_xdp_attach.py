@@ -257,7 +257,7 @@ def test_without_sys_admin_the_hook_waits_until_the_interface_is_free(xdp):
     site = guarded(xdp, wrap=NO_SYS_ADMIN)
     with programs.firewall(site.daemon, drops=False), programs.untouched(site.net, ["lb0"]):
         site.start()
-        wait_interface(site, "tc", "another XDP program is attached")
+        wait_interface(site, "tc", "another XDP program is attached (`--unload` as root removes")
         wait_admission(site.daemon, "tc")
     wait_admission(site.daemon, "xdp_native")
     assert_serves_at_xdp(site)

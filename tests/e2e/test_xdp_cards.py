@@ -213,7 +213,7 @@ def test_a_veth_gets_the_hook_only_once_its_peer_takes_frames(xdp):
     site = xdp()
     site.net.offload(BACKEND, "eth0", "gro off")
     site.start()
-    wait_left_to_tc(site, "lb1", "needs GRO")
+    wait_left_to_tc(site, "lb1", "needs GRO for XDP (`ethtool -K PEER gro on tx off`)")
     assert "xdp" not in link(site, "lb1")
     site.net.offload(BACKEND, "eth0", "gro on")
     with site.talk() as talk:

@@ -282,9 +282,11 @@ static void cards_explain_driver(const struct slot *s, struct lb_xdp_interface *
 	 * XDP also leaves its checksums unfinished, so the hook would only slow it down.
 	 */
 	if (cards_is_kind(&s->link, "veth")) {
-		cards_say(to->why_not_out, "the peer of %s needs GRO for XDP", to->name);
+		const char *const need = "GRO for XDP (`ethtool -K PEER gro on tx off`)";
+
+		cards_say(to->why_not_out, "the peer of %s needs %s", to->name, need);
 		if (!s->hooked)
-			cards_say(to->why_not_in, "the peer of %s needs GRO for XDP", to->name);
+			cards_say(to->why_not_in, "the peer of %s needs %s", to->name, need);
 		return;
 	}
 	/* A card may offer it only once it has a program. */
@@ -384,7 +386,7 @@ static void cards_warn_of_bulk(struct lb_xdp_cards *c, uint32_t n)
 
 		if (driver)
 			lb_warn("graft: XDP costs %s (%s) its segmentation offload: bulk transfers "
-				"are slower than with `hook: tc`",
+				"are slower until a restart with `hook: tc`",
 				name, driver);
 		c->warned = driver;
 	}

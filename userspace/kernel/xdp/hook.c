@@ -446,7 +446,9 @@ static int hook_explain(int err, const struct lb_link_xdp *now, struct lb_note w
 	if (err == REMOVED)
 		return lb_note(why, err, "someone has removed our XDP program");
 	if (err == -EBUSY || err == -EEXIST)
-		return lb_note(why, err, "another XDP program is attached");
+		return lb_note(why, err,
+			       "another XDP program is attached "
+			       "(`--unload` as root removes a stopped daemon's)");
 	if (by_driver && now->mtu > ETH_DATA_LEN)
 		return lb_note(why, err, "its driver has no XDP at an MTU of %u", now->mtu);
 	if (err == -ERANGE)
