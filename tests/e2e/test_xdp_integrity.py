@@ -89,7 +89,8 @@ class Counts:
                    if key[0] == metric and labels.items() <= key[1])
 
 
-def assert_forwarded(counts, path, lossy):
+def assert_forwarded(counts, path, test):
+    lossy = test in WITH_LOSSES
     counts.read()
     flows = counts.of("l4lb_connections_total")
     if not flows:
@@ -99,7 +100,8 @@ def assert_forwarded(counts, path, lossy):
     # Losses look like frames that XDP could not send, so the daemon tries TC. A receiver without
     # memory drops segments too, but then TC does no better, and the pair must not fail.
     doubted = sum(counts.of("l4lb_xdp_passed_total", what=what) for what in ("flow", "pair"))
-    assert lossy or not doubted or counts.peers_have_missed_segments(), told
+    stalls = "stalled" in test  # such a flow is tried at TC too
+    assert lossy or stalls or not doubted or counts.peers_have_missed_segments(), told
     assert lossy or not counts.of("l4lb_xdp_fallbacks_total"), told
     assert forwarded >= max(100 if lossy else 1, needed - doubted), (needed, told)
     # One checksum in 65536 looks unfinished.
@@ -130,7 +132,7 @@ def lane_of(request, carrier, shared, folder):
         return lanes.Lane(daemon, folder, name, *shared.places[name])
     yield get
     try:
-        assert_forwarded(counts, LANES[carrier][0], request.node.originalname in WITH_LOSSES)
+        assert_forwarded(counts, LANES[carrier][0], request.node.originalname)
         assert not any(bad_checksums(daemon.net))
         daemon.check_idle()
     except BaseException:
