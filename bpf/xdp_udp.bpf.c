@@ -68,10 +68,10 @@ static __always_inline __u32 xdp_udp_words(bool ipv6)
 /* Like udp_read(), but without a call. <ipv6> is a constant. */
 static __always_inline bool xdp_udp_read(const struct xdp_md *ctx, bool ipv6, struct udp_packet *p)
 {
-	const void *frame = xdp_frame_of(ctx), *end = xdp_end_of(ctx);
-	const __u32 *ip = frame + ETH_HLEN;
+	const __u8 *frame = xdp_frame_of(ctx), *end = xdp_end_of(ctx);
+	const __u32 *ip = (const __u32 *)(frame + ETH_HLEN);
 
-	if ((const void *)(ip + xdp_udp_words(ipv6)) > end)
+	if ((const __u8 *)(ip + xdp_udp_words(ipv6)) > end)
 		return false;
 	for (__u32 i = 0; i < xdp_udp_words(ipv6); i++)
 		(ipv6 ? (__u32 *)&p->ip6 : (__u32 *)&p->ip4)[i] = ip[i];
@@ -81,7 +81,7 @@ static __always_inline bool xdp_udp_read(const struct xdp_md *ctx, bool ipv6, st
 static __always_inline void xdp_udp_write(const struct xdp_md *ctx, bool ipv6,
 					  const struct udp_packet *p)
 {
-	__u32 *ip = xdp_frame_of(ctx) + ETH_HLEN;
+	__u32 *ip = xdp_ip_of(ctx);
 
 	if ((void *)(ip + xdp_udp_words(ipv6)) > xdp_end_of(ctx))
 		return;

@@ -30,6 +30,12 @@ static __always_inline void *xdp_end_of(const struct xdp_md *ctx)
 	return XDP_POINTER(ctx, data_end);
 }
 
+/* The words behind the Ethernet header. The caller checks that the frame has them. */
+static __always_inline __u32 *xdp_ip_of(const struct xdp_md *ctx)
+{
+	return (__u32 *)((__u8 *)xdp_frame_of(ctx) + ETH_HLEN);
+}
+
 /* NULL: the frame is too short. */
 static __always_inline struct ethhdr *xdp_ethernet_of(const struct xdp_md *ctx)
 {

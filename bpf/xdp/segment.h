@@ -37,7 +37,7 @@ static __always_inline __u32 xdp_total_of(const struct packet *p, bool ipv6)
 /* Fills in <p>, but for its window, entry and leg. False: the packet is unusual or damaged. */
 static __always_inline bool xdp_read_segment(const struct xdp_md *ctx, bool ipv6, struct packet *p)
 {
-	const __u32 *ip = xdp_frame_of(ctx) + ETH_HLEN;
+	const __u32 *ip = xdp_ip_of(ctx);
 	const void *end = xdp_end_of(ctx);
 	const __u32 fixed = (xdp_ip_len(ipv6) + sizeof(struct tcphdr)) / 4;
 	__u32 *to = xdp_words_of(p, ipv6), total, options;
@@ -66,7 +66,7 @@ static __always_inline bool xdp_read_segment(const struct xdp_md *ctx, bool ipv6
 
 static __always_inline void xdp_write_segment(const struct xdp_md *ctx, bool ipv6, struct packet *p)
 {
-	__u32 *ip = xdp_frame_of(ctx) + ETH_HLEN;
+	__u32 *ip = xdp_ip_of(ctx);
 	const void *end = xdp_end_of(ctx);
 	const __u32 fixed = (xdp_ip_len(ipv6) + sizeof(struct tcphdr)) / 4;
 	__u32 *from = xdp_words_of(p, ipv6), options = (p->tcp_len - sizeof(struct tcphdr)) / 4;
