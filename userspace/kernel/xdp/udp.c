@@ -50,9 +50,11 @@ int lb_xdp_udp_load(struct lb_xdp_program *xdp, const struct lb_udp_program *udp
 						   lb_udp_program_map_fd(udp, LB_UDP_MAP_FLOWS));
 	if (!err)
 		err = lb_object_load(skel->skeleton, detail, size);
-	if (!err)
-		err = bpf_map_update_elem(table, &zero,
-					  &(int){bpf_program__fd(skel->progs.xdp_udp)}, BPF_ANY);
+	if (!err) {
+		const int program = bpf_program__fd(skel->progs.xdp_udp);
+
+		err = bpf_map_update_elem(table, &zero, &program, BPF_ANY);
+	}
 	if (err)
 		lb_object_explain("xdp_udp", err, detail, size);
 	xdp_udp__destroy(skel); /* the table keeps the program */
