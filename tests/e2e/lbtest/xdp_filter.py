@@ -18,12 +18,14 @@ class OpenOptions(ctypes.Structure):
                 ("relaxed_maps", ctypes.c_bool), ("pin_root_path", ctypes.c_char_p)]
 
 
-def main(verb, ifindex, pins, name=None, priority=None):
+def main(words):
+    verb, ifindex, pins = words[:3]
     libxdp, pin = ctypes.CDLL("libxdp.so.1"), f"{pins}/program".encode()
     libxdp.xdp_program__find_file.restype = libxdp.xdp_program__from_pin.restype = ctypes.c_void_p
     if verb == "detach":
         program = ctypes.c_void_p(libxdp.xdp_program__from_pin(pin))
         return libxdp.xdp_program__detach(program, int(ifindex), NATIVE, 0)
+    name, priority = words[3:]
     options = OpenOptions(sz=ctypes.sizeof(OpenOptions), pin_root_path=pins.encode())
     program = ctypes.c_void_p(
         libxdp.xdp_program__find_file(f"{name}.o".encode(), None, ctypes.byref(options)))
@@ -34,4 +36,4 @@ def main(verb, ifindex, pins, name=None, priority=None):
 
 
 if __name__ == "__main__":
-    sys.exit(-main(*sys.argv[1:]))
+    sys.exit(-main(sys.argv[1:]))
