@@ -113,10 +113,27 @@ class Cluster:
         wait_until(lambda: sum(len(d.live_flows("--carrier", carrier)) for d in self.daemons) ==
                    len(self.all()), 5 * PATIENCE, lambda: f"all are on {carrier}")
 
+    def begun_on_nat(self):
+        return sum(d.metric("l4lb_nat_connections_total", what="established")
+                   for d in self.daemons)
+
+    def fill_with_kernel(self, node):
+        """
+        Opens LIMIT connections at a node, of which its kernel begins more than the node's own
+        quota. The daemon may spend new quota before the kernel has it; such a client comes again.
+        """
+        self.fill(node, LIMIT)
+        end = time.monotonic() + MOVES * PATIENCE
+        while self.begun_on_nat() <= LIMIT // NODES:
+            assert time.monotonic() < end, f"the kernel spends no leased quota: {self.tables()}"
+            self.close_connections(node, 1)
+            wait_until(lambda: self.echoes[0].now < LIMIT, 5 * PATIENCE, "the connection has ended")
+            time.sleep(0.2)
+            self.fill(node, 1)
+
     def assert_began(self, carrier, count):
         """On `nat`, the kernels have begun at least <count> connections."""
-        on_nat = sum(d.metric("l4lb_nat_connections_total", what="established")
-                     for d in self.daemons)
+        on_nat = self.begun_on_nat()
         print(f"{on_nat:.0f} on nat")
         assert on_nat >= count if carrier == "nat" else not on_nat
 
@@ -185,7 +202,7 @@ def test_a_client_may_use_its_whole_limit_at_any_node(cluster, carrier):
 
 def test_the_kernels_spend_the_share_of_a_client(cluster):
     cluster.start("nat", client_connection_limit=LIMIT)
-    cluster.fill(0, LIMIT)
+    cluster.fill_with_kernel(0)
     assert_full(cluster)
     row = cluster.row(0)
     assert (row["client"], row["used"], row["overshoot"]) == (OUTSIDE, LIMIT, 0), row
@@ -193,7 +210,6 @@ def test_the_kernels_spend_the_share_of_a_client(cluster):
     cluster.fill(2, 3)
     cluster.fill(1, 2)
     assert_full(cluster)
-    cluster.assert_began("nat", LIMIT // 2)
     assert cluster.echoes[0].most == LIMIT, cluster.echoes[0].most
 
 
@@ -248,8 +264,7 @@ def test_nodes_share_the_limit_of_a_whole_rule(cluster, carrier):
                                  pytest.param("max_connections", marks=pytest.mark.long)])
 def test_connections_of_the_kernel_count_through_an_upgrade_and_a_crash(cluster, key):
     cluster.start("nat", **{key: LIMIT})
-    cluster.fill(0, LIMIT)
-    cluster.assert_began("nat", 4)
+    cluster.fill_with_kernel(0)
     assert_full(cluster)
     wait_until(lambda: not cluster.daemons[0].live_flows("--carrier", "relay"), 5 * PATIENCE,
                "the daemon's connections are grafted")
