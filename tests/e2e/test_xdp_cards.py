@@ -377,6 +377,12 @@ def add_bond(net):
         pytest.skip("this kernel has no bonds")
 
 
+def assert_programs_at_a_member_bar(site):
+    if ingress.programs(site.net, LB, "lb0") is not None:
+        with a_program(site, "lb0", "ingress") as words:
+            wait_barred(site, site.net.pairs[:1], words)
+
+
 @pytest.mark.long
 @pytest.mark.parametrize("wrap", [[], ["setpriv", "--bounding-set=-sys_admin"]],
                          ids=["root", "link"])
@@ -397,6 +403,8 @@ def test_a_card_that_joins_a_bond_gives_it_the_hook(xdp, wrap):
         site.daemon.start()
     with site.talk() as talk:
         site.assert_at_xdp(talk)
+        assert_programs_at_a_member_bar(site)
+        site.warm(talk)
         site.end(talk)
 
 
@@ -426,6 +434,7 @@ def test_a_bond_forwards_at_its_active_member_through_a_failover(xdp, shape):
         for kind in (a_filter, a_chain):
             with kind(site, "lb0", "ingress") as words:
                 wait_barred(site, net.pairs[:1], words)
+        assert_programs_at_a_member_bar(site)
         site.warm(talk)
         assert max(repeats_forwarded(site, talk, far, "eth5", own)) < FRAMES / 4
         net.ip(LB, "link set bond0 type bond active_slave lb5")
