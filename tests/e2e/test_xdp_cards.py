@@ -18,6 +18,7 @@ from lbtest.grafting import ACK, has_vlans, mac, segment
 from lbtest.net import BACKEND, CLIENT, LB
 from lbtest.process import run, wait_until
 from lbtest.talk import Talk, assert_receives, positions
+from test_xdp_attach import upgraded
 
 UP, DOWN = [("lb0", "lb1")], [("lb1", "lb0")]
 TBF = "tbf rate 50mbit burst 32kb latency 100ms"
@@ -377,7 +378,7 @@ def add_bond(net):
         pytest.skip("this kernel has no bonds")
 
 
-def assert_programs_at_a_member_bar(site):
+def assert_a_program_at_lb0_bars_the_bond(site):
     if ingress.programs(site.net, LB, "lb0") is not None:
         with a_program(site, "lb0", "ingress") as words:
             wait_barred(site, site.net.pairs[:1], words)
@@ -403,9 +404,11 @@ def test_a_card_that_joins_a_bond_gives_it_the_hook(xdp, wrap):
         site.daemon.start()
     with site.talk() as talk:
         site.assert_at_xdp(talk)
-        assert_programs_at_a_member_bar(site)
-        site.warm(talk)
-        site.end(talk)
+        assert_a_program_at_lb0_bars_the_bond(site)
+        with upgraded(site.daemon):
+            site.warm(talk)
+            site.assert_at_xdp(talk)
+            site.end(talk)
 
 
 @pytest.mark.long
@@ -434,7 +437,7 @@ def test_a_bond_forwards_at_its_active_member_through_a_failover(xdp, shape):
         for kind in (a_filter, a_chain):
             with kind(site, "lb0", "ingress") as words:
                 wait_barred(site, net.pairs[:1], words)
-        assert_programs_at_a_member_bar(site)
+        assert_a_program_at_lb0_bars_the_bond(site)
         site.warm(talk)
         assert max(repeats_forwarded(site, talk, far, "eth5", own)) < FRAMES / 4
         net.ip(LB, "link set bond0 type bond active_slave lb5")

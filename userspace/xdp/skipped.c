@@ -125,29 +125,19 @@ static int skipped_find_graft(const struct lb_xdp_skips *s, const struct lb_xdp_
 	return (int)in->count;
 }
 
-/* Whether a member has more than tc_graft, which it keeps if it had an address before it joined. */
-static bool skipped_has_foreign(const struct lb_xdp_skips *s, const struct lb_tcx_programs *in)
-{
-	if (in->count != 1)
-		return in->count;
-	if (s->graft_id)
-		return in->id[0] != s->graft_id;
-	return !lb_tcx_may_be_named(in->id[0], LB_GRAFT_PROGRAM);
-}
-
 static int skipped_read_programs(const struct lb_xdp_skips *s, struct lb_xdp_skipped *at)
 {
 	struct lb_tcx_programs in = {}, out = {};
 	int err = lb_tcx_programs(at->link->ifindex, &in), place;
+	size_t ours;
 
 	if (!err)
 		err = lb_tcx_egress_programs(at->link->ifindex, &out);
 	place = err || at->member ? -ENOENT : skipped_find_graft(s, at, &in);
 	at->graft_at_tcx = place >= 0;
-	if (at->member)
-		at->in.program = skipped_has_foreign(s, &in);
-	else
-		at->in.program = at->graft_at_tcx ? place > 0 : in.count > 0;
+	/* A member may have tc_graft too: a card keeps it when it joins a bond. */
+	ours = lb_tcx_find(&in, s->graft_id) >= 0;
+	at->in.program = at->graft_at_tcx ? place > 0 : in.count > ours;
 	at->out.program = out.count;
 	return err == -EOPNOTSUPP || err == -ENODEV ? 0 : err;
 }
