@@ -45,9 +45,9 @@ $(FUZZ_BIN): $(O)/fuzz/%: $(O)/fuzz/tests/fuzz/%.o
 	$(Q)$(CLANG) $(FUZZ_CFLAGS) -o $@ $^ $(LDLIBS)
 
 # Keys and words of the schema save the fuzzer from spelling them letter by letter.
-$(O)/fuzz/config.dict: userspace/config/schema.c
+$(O)/fuzz/config.dict: $(addprefix userspace/config/,schema.c schema_rule.c schema_words.h)
 	@mkdir -p $(@D)
-	$(Q)grep -o '{"[a-z0-9_.]*"' $< | sort -u | sed 's/^{//' > $@
+	$(Q)grep -ho '{"[a-z0-9_.]*"' $^ | sort -u | sed 's/^{//' > $@
 
 $(O)/fuzz/admin_request.dict: userspace/admin/commands.def
 	@mkdir -p $(@D)

@@ -1,6 +1,6 @@
 /* SPDX-License-Identifier: MIT */
 /*
- * The words that keys of lb.yaml accept; only schema.c includes this file. When several words have
+ * The words that keys of lb.yaml accept; only the two tables include this. When several words have
  * the same value, the first one is printed.
  */
 #ifndef LB_CONFIG_SCHEMA_WORDS_H

@@ -162,7 +162,8 @@ static void assert_keys_name_protocols(const struct lb_schema_block *block)
 		if (key->block && !key->holds)
 			assert_keys_name_protocols(key->block);
 		else if (!key->holds)
-			fail_msg("`%s` needs TCP_UDP, TCP_ONLY() or UDP_ONLY() in config/schema.c",
+			fail_msg("`%s` needs TCP_UDP, TCP_ONLY() or UDP_ONLY() in "
+				 "config/schema_rule.c",
 				 key->name);
 		else if (key->harmless && key->list)
 			fail_msg("`%s` is a list, which cannot be ignored", key->name);

@@ -1,0 +1,210 @@
+/* SPDX-License-Identifier: MIT */
+/* Completes the rules after the schema has read them: computed defaults, and the files they name. */
+#include "config/config_rules.h"
+
+#include <errno.h>
+#include <stdlib.h>
+#include <string.h>
+
+#include "base/cleanup.h"
+#include "base/regular_file.h"
+#include "config/config_check.h"
+#include "config/config_probe.h"
+#include "config/config_protocol.h"
+#include "config/config_questions.h"
+#include "config/schema.h"
+#include "config/yaml.h"
+
+const struct lb_check_protocol lb_check_protocols[LB_HEALTH_CHECK_MAX_] = {
+#define LB_CHECK_PROTOCOL(symbol, name, tls, keys, help) {#name, " " keys " ", LB_CHECK_TLS_##tls},
+#include "config/health_check.def"
+#undef LB_CHECK_PROTOCOL
+};
+
+/*
+ * The default of `on_up`. `on_down: reset` is meant to keep all clients on one server. Connections
+ * to a backup must then be reset when a regular backend is back. Sticky clients stay instead,
+ * unless that would defeat `backups: first`.
+ */
+static enum lb_on_up rules_default_on_up(const struct lb_rule_config *rule)
+{
+	bool first = rule->backups == LB_BACKUPS_FIRST;
+	bool applies = first || lb_config_has_backup(rule);
+
+	if (rule->sticky.enabled && !(first && lb_config_sticks_per_client(rule)))
+		return LB_ON_UP_KEEP;
+	return applies && rule->on_down == LB_ON_DOWN_RESET ? LB_ON_UP_RESET_BACKUPS
+							    : LB_ON_UP_KEEP;
+}
+
+/*
+ * Removes the dot at the end of a host name, which stands for the DNS root. Leaves "*." and ".." to
+ * the checks, which refuse them.
+ */
+static void rules_cut_dot(char *name)
+{
+	size_t len = strlen(name);
+
+	if (len > 1 && name[len - 1] == '.' && !strchr("*.", name[len - 2]))
+		name[len - 1] = '\0';
+}
+
+void lb_config_rules_fill_in(struct lb_config *config, const struct lb_yaml_node *root,
+			     struct lb_config_notices *notices)
+{
+	for (size_t i = 0; i < config->rules_count; i++) {
+		const struct lb_yaml_node *node = lb_yaml_at(lb_yaml_get(root, "rules"), i);
+		struct lb_rule_config *rule = &config->rules[i];
+
+		if (!lb_yaml_get(node, "acceleration"))
+			rule->acceleration = config->acceleration;
+		lb_config_protocol_apply(rule, i, node, notices);
+		if (!lb_yaml_get(node, "on_up"))
+			rule->on_up = rules_default_on_up(rule);
+		if (rule->rate_limit.enabled && !rule->rate_limit.burst)
+			rule->rate_limit.burst = rule->rate_limit.connections_per_second;
+		if (rule->rate_limit.enabled && !rule->rate_limit.rule_burst)
+			rule->rate_limit.rule_burst = rule->rate_limit.rule_connections_per_second;
+		lb_config_questions_build(&rule->health_check, i, node, notices);
+		lb_config_probe_fill_in(rule);
+		lb_schema_find_obstacles(&lb_schema_rule, rule, rule->obstacle);
+		for (size_t j = 0; j < rule->sni_count; j++)
+			for (size_t k = 0; k < rule->sni[j].names_count; k++)
+				rules_cut_dot(rule->sni[j].names[k]);
+	}
+}
+
+/* --- lists in files --------------------------------------------------------------------------- */
+
+static void rules_complain_file(struct lb_config_notices *notices, size_t rule, const char *key,
+				const char *path, size_t line, const char *text)
+{
+	char where[64];
+
+	snprintf(where, sizeof(where), "rules[%zu].%s", rule, key);
+	if (line)
+		lb_config_notices_add(notices, LB_CONFIG_ERROR, 0, 0, where, "%s:%zu: %s", path,
+				      line, text);
+	else
+		lb_config_notices_add(notices, LB_CONFIG_ERROR, 0, 0, where, "%s: %s", path, text);
+}
+
+static int rules_open_list(FILE **ret, const char *path)
+{
+	LB_AUTO_CLOSE int fd = lb_regular_file_open(path);
+
+	if (fd < 0)
+		return fd;
+	*ret = fdopen(fd, "r");
+	if (!*ret)
+		return -errno;
+	(void)LB_TAKE_FD(fd);
+	return 0;
+}
+
+/* Reads one list file. Returns 0 even when the file has errors, which go to <notices>; -ENOMEM. */
+static int rules_read_list(struct lb_prefixes *ret, const char *path, const char *key, size_t rule,
+			   struct lb_config_notices *notices)
+{
+	LB_AUTO_FCLOSE FILE *in = NULL;
+	char text[256];
+	size_t line = 0;
+	int err;
+
+	if (!path)
+		return 0;
+	err = rules_open_list(&in, path);
+	if (!err)
+		err = lb_prefix_file_read(in, ret, &line, text, sizeof(text));
+	if (err == -ENOMEM)
+		return err;
+	if (err == -ENOTSUP)
+		rules_complain_file(notices, rule, key, path, 0, "not a regular file");
+	else if (err && err != -EINVAL)
+		rules_complain_file(notices, rule, key, path, 0, strerrordesc_np(-err));
+	else if (err)
+		rules_complain_file(notices, rule, key, path, line, text);
+	return 0;
+}
+
+/*
+ * Reads allow_list_file and deny_list_file of all rules. An allow list file without entries is an
+ * error: an empty allow list admits every client, and the author wanted to admit none.
+ */
+static int rules_read_lists(struct lb_config *config, struct lb_config_notices *notices)
+{
+	for (size_t i = 0; i < config->rules_count; i++) {
+		struct lb_rule_config *r = &config->rules[i];
+		int err = rules_read_list(&r->allow_file, r->allow_list_file, "allow_list_file", i,
+					  notices);
+
+		if (!err)
+			err = rules_read_list(&r->deny_file, r->deny_list_file, "deny_list_file", i,
+					      notices);
+		if (err)
+			return err;
+		if (r->allow_list_file && !notices->errors && !r->allow_file.count)
+			rules_complain_file(notices, i, "allow_list_file", r->allow_list_file, 0,
+					    "has no entry: leave the key out to allow all clients");
+	}
+	return notices->errors ? -EINVAL : 0;
+}
+
+static int rules_read_passwords(struct lb_config *config, const struct lb_yaml_node *root,
+				struct lb_config_notices *notices)
+{
+	for (size_t i = 0; i < config->rules_count; i++) {
+		struct lb_health_check_config *check = &config->rules[i].health_check;
+		const char *problem = lb_config_questions_read_password(check);
+		const struct lb_yaml_node *rule = lb_yaml_at(lb_yaml_get(root, "rules"), i);
+		const struct lb_yaml_node *at =
+			lb_yaml_get(lb_yaml_get(rule, "health_check"), "password_file");
+		char key[64];
+
+		if (!problem)
+			continue;
+		snprintf(key, sizeof(key), "rules[%zu].health_check.password_file", i);
+		lb_config_notices_add(notices, LB_CONFIG_ERROR, at->line, at->column, key, "%s: %s",
+				      check->password_file, problem);
+	}
+	lb_config_notices_sort(notices);
+	/* Routes are copies of their rule. */
+	for (size_t i = 0; i < config->routes_count; i++)
+		config->routes[i].health_check.password_in_file =
+			config->routes[i].of->health_check.password_in_file;
+	return notices->errors ? -EINVAL : 0;
+}
+
+int lb_config_rules_read_files(struct lb_config *config, const struct lb_yaml_node *root,
+			       struct lb_config_notices *notices)
+{
+	int r = rules_read_lists(config, notices);
+
+	return r ? r : rules_read_passwords(config, root, notices);
+}
+
+static void rules_free_own_dated(void *arg, const struct lb_own_check *own)
+{
+	lb_dated_files_fini(&own->backend->check.tls_settings.dated);
+}
+
+void lb_dated_files_fini(struct lb_dated_files *files)
+{
+	for (size_t i = 0; i < files->count; i++)
+		free(files->all[i].path);
+	free(files->all);
+	*files = (struct lb_dated_files){0};
+}
+
+void lb_config_rules_free(struct lb_config *config)
+{
+	for (size_t i = 0; i < config->rules_count; i++) {
+		lb_prefixes_free(&config->rules[i].allow_file);
+		lb_prefixes_free(&config->rules[i].deny_file);
+		lb_config_questions_free(&config->rules[i].health_check);
+		lb_dated_files_fini(&config->rules[i].tls.dated);
+		lb_dated_files_fini(&config->rules[i].backend_tls.dated);
+		lb_dated_files_fini(&config->rules[i].health_check.tls_settings.dated);
+		lb_config_each_own_check(&config->rules[i], NULL, rules_free_own_dated, NULL);
+	}
+}

@@ -1,0 +1,497 @@
+/* SPDX-License-Identifier: MIT */
+/* What lb.yaml says about one rule. The first comment of config.h holds for these structs too. */
+#ifndef LB_CONFIG_RULE_CONFIG_H
+#define LB_CONFIG_RULE_CONFIG_H
+
+#include <stdbool.h>
+#include <stddef.h>
+#include <stdint.h>
+#include <string.h>
+
+#include "base/addr.h"
+#include "base/words.h"
+#include "config/prefix.h"
+#include "config/prefix_file.h"
+#include "config/question.h"
+
+enum lb_protocol {
+	LB_PROTOCOL_TCP = 0,
+	LB_PROTOCOL_UDP,
+};
+
+enum lb_acceleration {
+	LB_ACCELERATION_AUTO = 0,
+	LB_ACCELERATION_GRAFT,
+	LB_ACCELERATION_SOCKMAP,
+	LB_ACCELERATION_RELAY,
+	LB_ACCELERATION_NAT, /* at the end: daemons of two versions exchange the numbers above */
+};
+
+/* Whether bytes to and from processes of this host skip TCP. A later value allows more. */
+enum lb_same_host_bypass {
+	LB_SAME_HOST_BYPASS_OFF = 0,
+	LB_SAME_HOST_BYPASS_SAFE,   /* only on kernels where programs still see all received data */
+	LB_SAME_HOST_BYPASS_ALWAYS, /* on every kernel that supports it */
+};
+
+/* How a backend is chosen for a new connection. */
+enum lb_balance {
+#define LB_BALANCE_METHOD(symbol, name, help) LB_BALANCE_##symbol,
+#include "config/balance.def"
+#undef LB_BALANCE_METHOD
+	LB_BALANCE_MAX_
+};
+
+enum lb_proxy_protocol {
+	LB_PROXY_PROTOCOL_OFF = 0,
+	LB_PROXY_PROTOCOL_V1,
+	LB_PROXY_PROTOCOL_V2,
+};
+
+enum lb_tls_version {
+	LB_TLS_VERSION_1_2 = 0,
+	LB_TLS_VERSION_1_3,
+};
+
+/* Whether the kernel may encrypt the data that is sent over TLS (kTLS). */
+enum lb_ktls_use {
+	LB_KTLS_AUTO = 0,
+	LB_KTLS_OFF,
+};
+
+/* Whether a client must show a certificate when `client_ca` is given. */
+enum lb_client_auth {
+	LB_CLIENT_AUTH_REQUIRED = 0,
+	LB_CLIENT_AUTH_OPTIONAL,
+};
+
+enum lb_health_check_protocol {
+#define LB_CHECK_PROTOCOL(symbol, name, tls, keys, help) LB_HEALTH_CHECK_##symbol,
+#include "config/health_check.def"
+#undef LB_CHECK_PROTOCOL
+	LB_HEALTH_CHECK_MAX_
+};
+
+/* How a protocol of health checks goes with TLS from the first byte on. */
+enum lb_check_tls {
+	LB_CHECK_TLS_ANY, /* checks use it by default if the rule has `backend_tls` */
+	LB_CHECK_TLS_SNI, /* by default also if the rule has `sni` routes */
+	LB_CHECK_TLS_OWN, /* it begins TLS in its own way, unless the rule has `backend_tls` */
+};
+
+/* The lines of config/health_check.def, by enum lb_health_check_protocol. */
+extern const struct lb_check_protocol {
+	const char *name;
+	const char *keys; /* each has a space before and after it */
+	enum lb_check_tls tls;
+} lb_check_protocols[LB_HEALTH_CHECK_MAX_];
+
+/* Longest user name that a health check can log in with, in bytes. */
+#define LB_CHECK_USER_MAX 63
+#define LB_CHECK_USER     "layer4_lb" /* the default */
+/* Longest query of a health check, in bytes. */
+#define LB_CHECK_QUERY_MAX 255
+
+/* State of a backend until its first health check has a result. */
+enum lb_health_check_initial {
+	LB_HEALTH_CHECK_INITIAL_UP = 0,
+	LB_HEALTH_CHECK_INITIAL_UNKNOWN,
+};
+
+/* What happens to the flows of a backend that goes down. */
+enum lb_on_down {
+	LB_ON_DOWN_KEEP = 0,
+	LB_ON_DOWN_RESET,
+};
+
+/* How many backups get connections at a time. */
+enum lb_backups {
+	LB_BACKUPS_ALL = 0,
+	LB_BACKUPS_FIRST,
+};
+
+/* What happens to connections to backup backends when a regular backend is up again. */
+enum lb_on_up {
+	LB_ON_UP_KEEP = 0,
+	LB_ON_UP_RESET_BACKUPS,
+};
+
+/* How the other side learns that a TLS stream ended without its close_notify. */
+enum lb_missing_close_notify {
+	LB_MISSING_CLOSE_NOTIFY_RESET = 0,
+	LB_MISSING_CLOSE_NOTIFY_FIN,
+};
+
+/* Which addresses are used when a backend's host name has several. */
+enum lb_resolve_addresses {
+	LB_RESOLVE_ADDRESSES_FIRST = 0,
+	LB_RESOLVE_ADDRESSES_ALL,
+};
+
+enum lb_resolve_family {
+	LB_RESOLVE_FAMILY_ANY = 0,
+	LB_RESOLVE_FAMILY_IPV4,
+	LB_RESOLVE_FAMILY_IPV6,
+};
+
+/* Most name servers of a rule. */
+#define LB_RESOLVE_SERVERS_MAX 8u
+#define LB_BACKENDS_LISTED_MAX 4096u /* entries of one list `backends` */
+
+/* How host names of backends are resolved to addresses. */
+struct lb_resolve_config {
+	struct lb_addr *server; /* name servers; none: /etc/hosts, and those of resolv.conf */
+	size_t server_count;
+	enum lb_resolve_addresses addresses;
+	enum lb_resolve_family family;
+	uint64_t interval_ms; /* longest time between two look-ups */
+	uint64_t timeout_ms;
+	bool required;        /* the daemon does not start without an address */
+	char *cluster_domain; /* of Kubernetes services; NULL: resolv.conf says it */
+	bool udp;             /* the rule is one for UDP, and so are the ports of its services */
+};
+
+/*
+ * Whether <host> of a backend is a Kubernetes service: "NAMESPACE/NAME", or "NAMESPACE/NAME:PORT"
+ * if the port has a name. backend/resolve.c makes a DNS name of it. No other host has a slash.
+ */
+static inline bool lb_config_is_service(const char *host)
+{
+	return strchr(host, '/');
+}
+
+/* Size of a backend's `name`, with the terminating NUL. */
+#define LB_BACKEND_NAME_BYTES 64
+
+/* Size of a digest of TLS files, as they were when the configuration was checked. */
+#define LB_FILES_DIGEST_BYTES 32u
+
+/* The files of a TLS block that expire: certificates, CAs, revocation lists, OCSP responses. */
+struct lb_dated_files {
+	struct lb_dated_file {
+		char *path;
+		uint8_t digest[LB_FILES_DIGEST_BYTES];
+		int64_t end; /* seconds since 1970 */
+	} * all;
+	size_t count;
+};
+
+void lb_dated_files_fini(struct lb_dated_files *files);
+
+struct lb_backend_tls_config {
+	bool enabled;
+	bool ignore_verify;
+	char *ca; /* NULL: the CA certificates of the system */
+	char *crl;
+	char *name; /* NULL: the backend's tls_name, else its host */
+	char *client_cert;
+	char *client_key;
+	enum lb_ktls_use ktls;
+	/* Digest of the files above, set by <extra_check> of lb_config_load(). */
+	uint8_t files[LB_FILES_DIGEST_BYTES];
+	struct lb_dated_files dated; /* set likewise, so that a reload can name what has changed */
+};
+
+/* What the health checks of one backend do otherwise than the rule says. See config_probe.h. */
+struct lb_backend_check_config {
+	bool enabled;
+	struct lb_addr address; /* without a port; no family: as the rule says */
+	uint16_t port;          /* 0: as the rule says */
+	bool tls;
+	bool has_tls; /* lb.yaml has `tls` */
+	bool send_proxy;
+	bool has_send_proxy; /* lb.yaml has `send_proxy` */
+	char *tls_name;
+	struct lb_backend_tls_config tls_settings;
+};
+
+struct lb_backend_config {
+	/* as written: "host:port", the name of SRV records, or a service: "NAMESPACE/NAME:PORT" */
+	char *addr;
+	char *host;    /* host part without brackets; of a service: lb_config_is_service() */
+	uint16_t port; /* 0: <host> is the name of SRV records */
+	char *name;    /* what people call it; NULL: it has no name */
+	bool drain;
+	uint32_t weight; /* 1..256 */
+	bool backup;
+	uint32_t max_connections; /* 0: no limit */
+	char *tls_name;
+	struct lb_addr *source; /* local addresses to connect from, port 0; none: the rule's */
+	size_t source_count;
+	bool source_client; /* `source` has the word `client`, which <source> leaves out */
+	struct lb_backend_check_config check;
+	bool has_check; /* lb.yaml has `check` */
+};
+
+struct lb_timeouts_config {
+	uint64_t connect_ms;
+	uint64_t idle_ms;        /* 0: idle flows stay open */
+	uint64_t half_closed_ms; /* 0: only idle_ms counts */
+	uint64_t handshake_ms;
+	uint64_t max_lifetime_ms; /* 0: no limit */
+	uint64_t drain_ms;
+	bool has_drain_ms; /* lb.yaml has drain_ms: it is then also the deadline of `drain: true` */
+	uint64_t keepalive_ms;    /* 0: off */
+	uint64_t user_timeout_ms; /* 0: the kernel's default */
+};
+
+/* TCP gives a peer up after this many unanswered probes, sent a third of the idle time apart. */
+#define LB_KEEPALIVE_PROBES 3
+
+struct lb_connection_limits_config {
+	bool cluster; /* the limits apply to all nodes of the cluster together */
+};
+
+struct lb_queue_config {
+	uint32_t max; /* 0: no queue */
+	uint64_t timeout_ms;
+};
+
+#define LB_STICKY_CLIENTS_MAX 4000000u
+
+struct lb_sticky_config {
+	bool enabled;
+	uint64_t ttl_ms; /* after a client's last connection */
+	uint32_t max_clients;
+	uint32_t ipv4_prefix, ipv6_prefix; /* bits that make one client */
+};
+
+struct lb_certificate_config {
+	char *cert;
+	char *key;
+	char *ocsp; /* NULL: nothing is stapled */
+};
+
+struct lb_tls_config {
+	bool enabled;
+	char *cert; /* NULL when only <certificates> are given */
+	char *key;
+	char *ocsp;
+	struct lb_certificate_config *certificates; /* chosen by SNI */
+	size_t certificates_count;
+	enum lb_tls_version min_version;
+	char *ciphers; /* NULL: the built-in list */
+	char *groups;  /* NULL: the built-in list */
+	char **alpn;
+	size_t alpn_count;
+	char *client_ca; /* NULL: clients need no certificate */
+	char *client_crl;
+	enum lb_client_auth client_auth;
+	bool session_tickets;
+	bool share_tickets; /* share ticket keys with the other nodes of the cluster */
+	enum lb_ktls_use ktls;
+	/* Digest of the files above, set by <extra_check> of lb_config_load(). */
+	uint8_t files[LB_FILES_DIGEST_BYTES];
+	struct lb_dated_files dated; /* set likewise, so that a reload can name what has changed */
+};
+
+/* How the kernel refuses the SYN of a client that exceeds a rate limit. */
+enum lb_refuse { LB_REFUSE_AUTO, LB_REFUSE_RESET, LB_REFUSE_DROP };
+
+struct lb_rate_limit_config {
+	bool enabled;
+	uint32_t connections_per_second; /* new connections per client */
+	uint32_t burst;
+	uint32_t ipv6_prefix;                 /* bits that make one IPv6 client */
+	uint32_t rule_connections_per_second; /* of all clients together; 0: no limit */
+	uint32_t rule_burst;
+	bool cluster;
+	enum lb_refuse refuse;
+};
+
+/* Bytes per second; 0: no limit. */
+struct lb_bandwidth_config {
+	uint64_t upload_per_sec;
+	uint64_t download_per_sec;
+};
+
+struct lb_bandwidth_limit_config {
+	bool enabled;
+	struct lb_bandwidth_config client;  /* all connections of one client address together */
+	struct lb_bandwidth_config backend; /* all connections to one backend together */
+};
+
+struct lb_status_range {
+	uint16_t from, to; /* both included */
+};
+
+struct lb_health_check_config {
+	bool enabled;
+	uint64_t interval_ms;
+	uint64_t fast_interval_ms; /* 0: see backend/health.h */
+	uint64_t down_interval_ms; /* 0: <interval_ms> */
+	uint64_t timeout_ms;
+	struct lb_addr address;                    /* without a port; no family: the backend's */
+	struct lb_backend_tls_config tls_settings; /* not enabled: those of `backend_tls` */
+	enum lb_health_check_protocol protocol;
+	char *path;
+	char *host;                            /* NULL: the backend's address */
+	uint16_t port;                         /* 0: the backend's port */
+	struct lb_status_range *expect_status; /* none: 200-399 */
+	size_t expect_status_count;
+	enum lb_health_check_initial initial;
+	uint32_t rise;
+	uint32_t fall;
+	bool tls;
+	bool has_tls; /* lb.yaml has `tls`; else checks connect as flows do */
+	bool send_proxy;
+	bool has_send_proxy; /* lb.yaml has `send_proxy`; else checks connect as flows do */
+	struct lb_text send;
+	struct lb_text send_hex; /* <send> as hexadecimal digits; at most one of both is given */
+	struct lb_text expect;
+	struct lb_text expect_hex;
+	struct lb_check_search search;
+	struct lb_check_step *steps; /* in place of the five members above */
+	size_t steps_count;
+	char *method;   /* NULL: GET */
+	char **headers; /* "Name: value" */
+	size_t headers_count;
+	struct lb_text body;
+	enum lb_check_role role;
+	char *password; /* see lb_health_check_password() */
+	char *password_file;
+	char *password_in_file;          /* only lb_config_load() reads it */
+	char *user;                      /* NULL: http or redis with a password alone */
+	char *database;                  /* for pgsql; NULL: see backend/check/pgsql.c */
+	char *query;                     /* for mysql and pgsql; NULL: their default; "": none */
+	char *dns_name;                  /* NULL: the root */
+	int dns_type;                    /* its number in DNS */
+	enum lb_dns_rcode *expect_rcode; /* none: see backend/check/dns.c */
+	size_t expect_rcode_count;
+	bool allow_silence;
+	bool by_datagram;       /* checks use UDP: `protocol` is udp, or dns in a rule for UDP */
+	uint64_t slow_start_ms; /* 0: full weight at once */
+	bool share;             /* share results with the other nodes of the cluster */
+};
+
+/* What a check sends, and what the answer must begin with, in whichever form lb.yaml has it. */
+static inline const struct lb_text *
+lb_health_check_send(const struct lb_health_check_config *config)
+{
+	return config->send_hex.data ? &config->send_hex : &config->send;
+}
+
+static inline const struct lb_text *
+lb_health_check_expect(const struct lb_health_check_config *config)
+{
+	return config->expect_hex.data ? &config->expect_hex : &config->expect;
+}
+
+/* The password of a check, wherever it is from. NULL: it has none. */
+static inline const char *lb_health_check_password(const struct lb_health_check_config *config)
+{
+	return config->password ? config->password : config->password_in_file;
+}
+
+struct lb_passive_health_config {
+	bool enabled;
+	uint32_t failures;
+	uint64_t window_ms;
+	uint64_t eject_ms;
+	uint32_t max_ejected_percent;
+};
+
+/* An SNI route: clients of a rule that ask for one of <names> go to <backends>. */
+struct lb_sni_config {
+	char *name; /* NULL: the first one of <names>, see lb_config_route_name() */
+	char **names;
+	size_t names_count;
+	char **alpn; /* none: clients may offer any protocol */
+	size_t alpn_count;
+	struct lb_backend_config *backends;
+	size_t backends_count;
+};
+
+/* An address of a rule, or several with consecutive ports. */
+struct lb_listen_config {
+	struct lb_addr addr;
+	uint32_t port_max; /* the last port; that of <addr>: there is one */
+};
+
+/* `udp.answers: any`: only the idle time ends a flow. */
+#define LB_ANSWERS_ANY INT32_MAX
+
+struct lb_rule_udp_config {
+	uint32_t answers; /* for each datagram of a client, or LB_ANSWERS_ANY */
+	bool per_datagram;
+	uint64_t rest_ms;
+};
+
+/* `retries: each`: a client tries each backend once. */
+#define LB_RETRIES_EACH INT32_MAX
+
+struct lb_rule_config {
+	char *name;
+	struct lb_listen_config *listen_on; /* as written */
+	size_t listen_on_count;
+	struct lb_addr *addresses; /* where the rule listens: each address with each port */
+	size_t addresses_count;
+	struct lb_addr listen; /* the first of <addresses> */
+	char *listen_text;     /* for people: "10.0.0.1:80, [::]:80, 10.0.0.1:8000-8010" */
+	enum lb_protocol protocol;
+	struct lb_rule_udp_config udp;
+	struct lb_backend_config *backends;
+	size_t backends_count;
+	struct lb_resolve_config resolve;
+	enum lb_balance balance;
+	enum lb_acceleration acceleration; /* of the rule; if it has none, that of the top level */
+	enum lb_same_host_bypass same_host_bypass;
+	struct lb_timeouts_config timeouts;
+	uint32_t retries; /* further tries after the first one has failed, or LB_RETRIES_EACH */
+	struct lb_queue_config queue;
+	struct lb_sticky_config sticky;
+	struct lb_connection_limits_config connection_limits;
+	uint32_t max_connections;          /* of the whole rule; 0: no limit */
+	uint32_t backend_connection_limit; /* per backend; 0: no limit */
+	uint32_t client_connection_limit;  /* per client address; 0: no limit */
+	/* Local addresses to connect to backends from, port 0; none: the kernel picks. */
+	struct lb_addr *source;
+	size_t source_count;
+	bool source_client; /* `source` has the word `client`, which <source> leaves out */
+	enum lb_proxy_protocol proxy_protocol; /* the version of the header that backends get */
+	/* Clients from which a PROXY protocol header is accepted. */
+	struct lb_prefix *accept_proxy_protocol;
+	size_t accept_proxy_protocol_count;
+	struct lb_tls_config tls;
+	struct lb_backend_tls_config backend_tls;
+	enum lb_missing_close_notify missing_close_notify;
+	struct lb_sni_config *sni;
+	size_t sni_count;
+	struct lb_rate_limit_config rate_limit;
+	struct lb_bandwidth_limit_config bandwidth_limit;
+	struct lb_health_check_config health_check;
+	struct lb_passive_health_config passive_health;
+	enum lb_backups backups;
+	enum lb_on_down on_down;
+	enum lb_on_up on_up;
+	struct lb_prefix *allow_list; /* none: every client is allowed */
+	size_t allow_list_count;
+	struct lb_prefix *deny_list; /* wins over allow_list */
+	size_t deny_list_count;
+	char *allow_list_file; /* NULL: none */
+	char *deny_list_file;  /* NULL: none */
+	/* Entries of the two files; only lb_config_load() reads them. */
+	struct lb_prefixes allow_file;
+	struct lb_prefixes deny_file;
+	bool acl_cut_existing; /* a reload resets flows of clients that it denies */
+	/* What the schema says of the keys above, by forwarding path. rule/paths.h reads it. */
+	enum lb_why obstacle[LB_CARRIER_MAX_];
+	/* The rule whose SNI route this is; NULL: this is a rule itself. */
+	const struct lb_rule_config *of;
+	/* A route's first name without a wildcard. NULL for a route without one, and for a rule. */
+	const char *server_name;
+};
+
+static inline bool lb_config_is_udp(const struct lb_rule_config *rule)
+{
+	return rule->protocol == LB_PROTOCOL_UDP;
+}
+
+/* Whether health checks watch the backend <b> of <rule>. */
+static inline bool lb_config_is_checked(const struct lb_rule_config *rule,
+					const struct lb_backend_config *b)
+{
+	return rule->health_check.enabled && b->check.enabled;
+}
+
+#endif
