@@ -388,6 +388,8 @@ struct lb_passive_health_config {
 	uint32_t failures;
 	uint64_t window_ms;
 	uint64_t eject_ms;
+	bool backoff;       /* each ejection in a row lasts twice as long */
+	bool connects_only; /* resets and unacknowledged data are no failures */
 	uint32_t max_ejected_percent;
 };
 
@@ -438,6 +440,7 @@ struct lb_rule_config {
 	enum lb_same_host_bypass same_host_bypass;
 	struct lb_timeouts_config timeouts;
 	uint32_t retries; /* further tries after the first one has failed, or LB_RETRIES_EACH */
+	bool redispatch;  /* further tries may go to another backend */
 	struct lb_queue_config queue;
 	struct lb_sticky_config sticky;
 	struct lb_connection_limits_config connection_limits;

@@ -483,6 +483,10 @@ static const struct lb_schema_key passive_health_keys[] = {
 	 EVERY_PATH,
 	 .help = "Duration of the first ejection. Each further one in a row lasts twice as long, "
 		 "up to 64 times this value."},
+	{"backoff", BOOL(lb_passive_health_config, backoff), .def = "true", EVERY_PATH,
+	 .help = "With `false`, every ejection lasts `eject_ms`."},
+	{"connects_only", BOOL(lb_passive_health_config, connects_only), .def = "false", EVERY_PATH,
+	 .help = "Count only failed connects and TLS handshakes."},
 	{"max_ejected_percent", NUMBER(lb_passive_health_config, max_ejected_percent),
 	 RANGE(0, 100), .def = "50", EVERY_PATH,
 	 .help = "Largest part of the rule's backends that may be ejected at the same time, in "
@@ -534,6 +538,8 @@ static const struct lb_schema_key rule_keys[] = {
 	 .help = "Number of further attempts after a connect to a backend has failed: 2 means up "
 		 "to "
 		 "three attempts. `each` tries every backend once."},
+	{"redispatch", BOOL(lb_rule_config, redispatch), .def = "true", EVERY_PATH, TCP_UDP,
+	 .help = "With `false`, further attempts go to the backend of the first one."},
 	{"queue", BLOCK(lb_rule_config, queue, queue_block),
 	 TCP_ONLY("datagrams are not held back, and clients repeat them; raise the limits instead"),
 	 HARMLESS,
