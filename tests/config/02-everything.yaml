@@ -39,6 +39,7 @@ rules:
     timeouts: {connect_ms: 1000, idle_ms: 2000, half_closed_ms: 1500, handshake_ms: 3000, max_lifetime_ms: 4000, drain_ms: 5000,
                keepalive_ms: 60000, user_timeout_ms: 30000}
     retries: 7
+    redispatch: false
     queue: {max: 50, timeout_ms: 250}
     sticky: {enabled: true, ttl_ms: 1h, max_clients: 5000, ipv4_prefix: 24, ipv6_prefix: 56}
     max_connections: 2000
@@ -105,7 +106,8 @@ rules:
       database: watched
       query: SELECT 1
       slow_start_ms: 30000
-    passive_health: {enabled: true, failures: 9, window_ms: 20000, eject_ms: 15000, max_ejected_percent: 30}
+    passive_health: {enabled: true, failures: 9, window_ms: 20000, eject_ms: 15000, max_ejected_percent: 30,
+                     backoff: false, connects_only: true}
     on_down: reset
     on_up: reset_backups
     backups: first
@@ -120,7 +122,25 @@ rules:
     backends: ["10.0.2.9:443"]
     health_check: {enabled: true, send_hex: "16 03 01", expect_hex: "15",
                    password_file: tests/config/password.txt}
+    without_tls: forward_silent
     sni:
+      - names: ["**.example.net", "**example.com", mail.**]
+        backends: ["10.0.2.4:443", {addr: "10.0.2.5:443", backup: true}]
+        resolve: {family: ipv4}
+        balance: random_two
+        sticky: {ttl_ms: 1min}
+        timeouts: {idle_ms: 8h}
+        retries: each
+        redispatch: false
+        queue: {max: 5}
+        backend_connection_limit: 50
+        source: 10.0.2.100
+        proxy_protocol: v2
+        health_check: {send: "PING", rise: 1}
+        passive_health: {failures: 1}
+        backups: first
+        on_down: reset
+        on_up: reset_backups
       - names: [a.example.org, "*.b.example.org"]
         backends: ["10.0.2.1:443", {addr: "10.0.2.2:443", weight: 2}]
       - name: h2

@@ -198,6 +198,8 @@ void lb_config_check_backends(const struct lb_rule_config *rule, size_t index,
 	for (size_t i = 0; i < rule->sni_count; i++) {
 		const struct lb_yaml_node *route = lb_yaml_at(lb_yaml_get(node, "sni"), i);
 
+		if (rule->sni[i].has_settings)
+			continue;
 		snprintf(path, sizeof(path), "rules[%zu].sni[%zu].backends", index, i);
 		backends_check_list(rule->sni[i].backends, rule->sni[i].backends_count,
 				    lb_yaml_get(route, "backends"), path, notices);

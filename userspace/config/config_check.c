@@ -10,6 +10,7 @@
 #include <string.h>
 
 #include "base/cleanup.h"
+#include "config/config_route_parts.h"
 
 #define KEY_BYTES 96
 /* Most pairs of an allowed and a denied prefix that are compared for one rule. */
@@ -21,8 +22,9 @@ struct check {
 	struct lb_config_notices *notices;
 };
 
-/* A rule: its index in `rules`, and its node in the tree. */
+/* A rule, or a route with settings: its index in `rules`, and its node in the tree. */
 struct rule_in_file {
+	const struct lb_rule_config *config;
 	size_t index;
 	const struct lb_yaml_node *node;
 };
@@ -66,12 +68,17 @@ static void check_name(struct check *c, struct rule_in_file rule)
 
 static void check_backends(struct check *c, struct rule_in_file rule)
 {
-	const struct lb_rule_config *config = &c->config->rules[rule.index];
+	const struct lb_rule_config *config = rule.config;
 	size_t draining = 0;
 
 	for (size_t i = 0; i < config->backends_count; i++)
 		draining += config->backends[i].drain;
-	if (draining == config->backends_count)
+	if (!config->backends_count && !config->sni_count)
+		check_complain(c, LB_CONFIG_ERROR, rule, NULL, "backends",
+			       lb_yaml_get(rule.node, "backends")
+				       ? "is empty; only a rule with sni routes needs no backends"
+				       : "missing; expected a list");
+	else if (draining && draining == config->backends_count)
 		check_complain(c, LB_CONFIG_WARNING, rule, NULL, "backends",
 			       "every backend is draining, so no client will be served");
 	lb_config_check_backends(config, rule.index, rule.node, c->notices);
@@ -90,7 +97,7 @@ static bool check_has_service_without_name(const struct lb_rule_config *rule)
 static void check_blocks(struct check *c, struct rule_in_file rule)
 {
 	static const char alone[] = "true, and this node is in no cluster (cluster.enabled)";
-	const struct lb_rule_config *r = &c->config->rules[rule.index];
+	const struct lb_rule_config *r = rule.config;
 	const struct lb_tls_config *tls = &r->tls;
 	const struct lb_backend_tls_config *backend = &r->backend_tls;
 	const struct lb_health_check_config *health = &r->health_check;
@@ -246,6 +253,21 @@ static void check_page(struct check *c)
 				      lb_addr_format(&c->config->metrics_addr, addr));
 }
 
+/* The checks that a route with settings needs too. <arg> is the struct check of the file. */
+static void check_part(void *arg, struct lb_rule_config *part, size_t index,
+		       const struct lb_yaml_node *node, struct lb_config_notices *notices)
+{
+	const struct rule_in_file rule = {part, index, node};
+	struct check c = *(const struct check *)arg;
+
+	c.notices = notices;
+	check_backends(&c, rule);
+	check_blocks(&c, rule);
+	lb_config_check_probe(part, index, node, notices);
+	lb_config_check_effect(part, index, node, notices);
+	lb_config_check_source(part, index, node, notices);
+}
+
 int lb_config_check(const struct lb_config *config, const struct lb_yaml_node *root,
 		    struct lb_config_notices *notices)
 {
@@ -253,15 +275,12 @@ int lb_config_check(const struct lb_config *config, const struct lb_yaml_node *r
 	int err;
 
 	for (size_t i = 0; i < config->rules_count; i++) {
-		struct rule_in_file rule = {i, lb_yaml_at(lb_yaml_get(root, "rules"), i)};
+		struct rule_in_file rule = {&config->rules[i], i,
+					    lb_yaml_at(lb_yaml_get(root, "rules"), i)};
 
 		check_name(&c, rule);
-		check_backends(&c, rule);
-		check_blocks(&c, rule);
 		check_access_lists(&c, rule);
-		lb_config_check_probe(&config->rules[i], i, rule.node, notices);
-		lb_config_check_effect(&config->rules[i], i, rule.node, notices);
-		lb_config_check_source(&config->rules[i], i, rule.node, notices);
+		lb_config_each_part(&config->rules[i], i, rule.node, notices, check_part, &c);
 	}
 	check_cluster(&c);
 	check_ports(&c, "graft", config->graft.port_min, config->graft.port_max);

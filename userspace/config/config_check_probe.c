@@ -132,7 +132,8 @@ static void probes_check_backend(void *arg, const struct lb_own_check *own)
 		return;
 	if (!rule->enabled) {
 		probes_complain(c, LB_CONFIG_WARNING, in, "enabled",
-				"does nothing without the rule's health_check");
+				c->rule->of ? "does nothing without the route's health_check"
+					    : "does nothing without the rule's health_check");
 		return;
 	}
 	c->settings_used = c->settings_used || (check->tls && !check->tls_settings.enabled);

@@ -47,26 +47,54 @@ static void sni_complain(struct check *c, enum lb_config_severity severity, cons
 /* --- one name --------------------------------------------------------------------------------- */
 
 /*
- * True for labels separated by dots. Underscores are allowed: some host names have them, although
- * the standards do not allow it.
+ * True when the <len> bytes of <text> may be a part of a host name. Underscores are allowed: some
+ * host names have them, although the standards do not allow it.
  */
-static bool sni_is_host(const char *text)
+static bool sni_is_piece(const char *text, size_t len)
 {
-	for (const char *p = text; *p; p++) {
-		bool dot = *p == '.';
-
-		if (dot ? p == text || p[1] == '.' || !p[1]
-			: !isalnum((unsigned char)*p) && !strchr("-_", *p))
+	for (size_t i = 0; i < len; i++)
+		if (text[i] == '.' ? text[i + 1] == '.'
+				   : !isalnum((unsigned char)text[i]) && !strchr("-_", text[i]))
 			return false;
-	}
-	return *text;
+	return len;
+}
+
+static bool sni_is_host(const char *text, size_t len)
+{
+	return sni_is_piece(text, len) && text[0] != '.' && text[len - 1] != '.';
 }
 
 static bool sni_is_name(const char *text)
 {
-	if (!strcmp(text, "*"))
-		return true;
-	return sni_is_host(!strncmp(text, "*.", 2) ? text + 2 : text);
+	size_t len = strlen(text);
+
+	if (!strncmp(text, "**", 2))
+		return sni_is_piece(text + 2, len - 2) && text[len - 1] != '.';
+	if (!strncmp(text, "*.", 2))
+		return sni_is_host(text + 2, len - 2);
+	if (len > 2 && !strcmp(text + len - 2, "**"))
+		return sni_is_piece(text, len - 2) && text[0] != '.';
+	return !strcmp(text, "*") || sni_is_host(text, len);
+}
+
+/* Reports a wrong name, with our spelling of what it means to nginx or a shell. */
+static void sni_refuse_name(struct check *c, const struct name *n)
+{
+	const char *name = n->text;
+	size_t len = strlen(name);
+	char hint[320] = "", text[400];
+
+	if (name[0] == '~')
+		snprintf(hint, sizeof(hint), "; regular expressions are not supported");
+	else if (name[0] == '.' && sni_is_host(name + 1, len - 1))
+		snprintf(hint, sizeof(hint), "; write [%.128s, \"**%.128s\"]", name + 1, name);
+	else if (name[0] == '*' && sni_is_host(name + 1, len - 1))
+		snprintf(hint, sizeof(hint), "; write \"*%s\"", name);
+	else if (name[0] != '.' && name[len - 1] == '*' && sni_is_piece(name, len - 1))
+		snprintf(hint, sizeof(hint), "; write %s*", name);
+	snprintf(text, sizeof(text),
+		 "expected a host name, *.example.org, **.example.org, mail.** or *%s", hint);
+	sni_complain(c, LB_CONFIG_ERROR, n, text);
 }
 
 /* --- routes of one rule ----------------------------------------------------------------------- */
@@ -119,8 +147,7 @@ static int sni_check_names(struct check *c, size_t rule)
 
 			names[count++] = n;
 			if (!sni_is_name(n.text))
-				sni_complain(c, LB_CONFIG_ERROR, &n,
-					     "expected a host name, *.example.org or *");
+				sni_refuse_name(c, &n);
 		}
 	}
 	if (count)
@@ -142,6 +169,32 @@ static void sni_check_passes_through(struct check *c, size_t rule)
 			      "says where TLS goes that is passed through; with %s the rule speaks "
 			      "TLS itself",
 			      config->tls.enabled ? "tls" : "backend_tls");
+}
+
+/* Whether a client without a name and without ALPN finds backends in the rule. */
+static bool sni_serves_nameless(const struct lb_rule_config *rule)
+{
+	for (size_t i = 0; i < rule->sni_count; i++)
+		for (size_t j = 0; j < rule->sni[i].names_count; j++)
+			if (!strcmp(rule->sni[i].names[j], "*") && !rule->sni[i].alpn_count)
+				return true;
+	return rule->backends_count;
+}
+
+static void sni_check_without_tls(struct check *c, size_t rule)
+{
+	const struct lb_rule_config *config = &c->config->rules[rule];
+	const struct lb_yaml_node *where =
+		lb_yaml_get_key(lb_yaml_at(c->rules, rule), "without_tls");
+	char key[KEY_BYTES];
+
+	if (config->without_tls == LB_WITHOUT_TLS_REFUSE ||
+	    (config->sni_count && sni_serves_nameless(config)))
+		return;
+	snprintf(key, sizeof(key), "rules[%zu].without_tls", rule);
+	lb_config_notices_add(c->notices, LB_CONFIG_WARNING, where->line, where->column, key,
+			      "does nothing without %s",
+			      config->sni_count ? "backends, or a route for *" : "sni");
 }
 
 /* --- titles of rules and routes --------------------------------------------------------------- */
@@ -224,6 +277,7 @@ int lb_config_check_sni(const struct lb_config *config, const struct lb_yaml_nod
 	for (size_t i = 0; i < config->rules_count && !err; i++) {
 		count += config->rules[i].sni_count;
 		sni_check_passes_through(&c, i);
+		sni_check_without_tls(&c, i);
 		err = sni_check_names(&c, i);
 	}
 	if (!err && count > PLACES_MAX)

@@ -107,6 +107,8 @@ void lb_config_check_source(const struct lb_rule_config *rule, size_t index,
 	snprintf(l.path, sizeof(l.path), "rules[%zu].backends", index);
 	source_check_list(&l, notices);
 	for (size_t i = 0; i < rule->sni_count; i++) {
+		if (rule->sni[i].has_settings)
+			continue;
 		l.all = rule->sni[i].backends;
 		l.count = rule->sni[i].backends_count;
 		l.home = lb_yaml_at(lb_yaml_get(node, "sni"), i);

@@ -37,7 +37,8 @@ static bool target_is_that_of_all_flows(const struct lb_rule_config *rule)
 		same = same &&
 		       target_is_that_of_flows(&rule->backends[i], &check->address, check->port);
 	for (size_t i = 0; i < rule->sni_count; i++)
-		for (size_t j = 0; j < rule->sni[i].backends_count; j++)
+		for (size_t j = 0; !rule->sni[i].has_settings && j < rule->sni[i].backends_count;
+		     j++)
 			same = same && target_is_that_of_flows(&rule->sni[i].backends[j],
 							       &check->address, check->port);
 	return same;
@@ -65,7 +66,7 @@ static bool target_uses_tls(const struct lb_rule_config *rule, bool of_flows)
 		return check->tls;
 	return check->tls_settings.enabled ||
 	       (of_flows && !check->by_datagram &&
-		(rule->backend_tls.enabled || (for_sni && rule->sni_count)));
+		(rule->backend_tls.enabled || (for_sni && (rule->sni_count || rule->of))));
 }
 
 static void target_fill_in_backends(const struct lb_rule_config *rule,
@@ -97,7 +98,9 @@ void lb_config_probe_fill_in(struct lb_rule_config *rule)
 	rule->health_check.tls = target_uses_tls(rule, of_flows);
 	target_fill_in_backends(rule, rule->backends, rule->backends_count);
 	for (size_t i = 0; i < rule->sni_count; i++)
-		target_fill_in_backends(rule, rule->sni[i].backends, rule->sni[i].backends_count);
+		if (!rule->sni[i].has_settings)
+			target_fill_in_backends(rule, rule->sni[i].backends,
+						rule->sni[i].backends_count);
 }
 
 /* --- one backend ------------------------------------------------------------------------------ */
@@ -160,6 +163,8 @@ void lb_config_each_own_check(const struct lb_rule_config *rule, const struct lb
 
 	target_each_in(rule->backends, rule->backends_count, "", node, fn, arg);
 	for (size_t i = 0; i < rule->sni_count; i++) {
+		if (rule->sni[i].has_settings)
+			continue;
 		snprintf(prefix, sizeof(prefix), "sni[%u].", (unsigned int)i);
 		target_each_in(rule->sni[i].backends, rule->sni[i].backends_count, prefix,
 			       lb_yaml_at(lb_yaml_get(node, "sni"), i), fn, arg);

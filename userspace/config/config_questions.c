@@ -339,20 +339,31 @@ static bool questions_is_within(const struct lb_yaml_node *node, const struct lb
 	return node == tree;
 }
 
-bool lb_config_questions_is_secret(const struct lb_yaml_node *root, const struct lb_yaml_node *node)
+/* <home> is a rule or a route. */
+static bool questions_is_secret_of(const struct lb_yaml_node *home, const struct lb_yaml_node *node)
 {
 	const struct lb_schema_block *keys = lb_schema_find(&lb_schema_rule, "health_check")->block;
+	const struct lb_yaml_node *check = lb_yaml_get(home, "health_check");
+	const struct lb_yaml_node *routes = lb_yaml_get(home, "sni");
+
+	for (size_t i = 0; check && i < keys->count; i++)
+		if (keys->keys[i].secret &&
+		    questions_is_within(node, lb_yaml_get(check, keys->keys[i].name)))
+			return true;
+	for (size_t i = 0; lb_yaml_at(routes, i); i++)
+		if (questions_is_secret_of(lb_yaml_at(routes, i), node))
+			return true;
+	return false;
+}
+
+bool lb_config_questions_is_secret(const struct lb_yaml_node *root, const struct lb_yaml_node *node)
+{
 	const struct lb_yaml_node *rules = lb_yaml_get(root, "rules");
 
-	for (size_t i = 0; rules && i < rules->count; i++) {
-		const struct lb_yaml_node *check = lb_yaml_get(rules->items[i], "health_check");
-
-		for (size_t j = 0; check && j < keys->count; j++)
-			if (keys->keys[j].secret &&
-			    questions_is_within(node, lb_yaml_get(check, keys->keys[j].name)))
-				return true;
-	}
-	return false;
+	for (size_t i = 0; lb_yaml_at(rules, i); i++)
+		if (questions_is_secret_of(lb_yaml_at(rules, i), node))
+			return true;
+	return questions_is_secret_of(lb_yaml_get(root, "defaults"), node);
 }
 
 void lb_config_questions_free(struct lb_health_check_config *check)

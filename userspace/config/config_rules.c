@@ -12,6 +12,8 @@
 #include "config/config_probe.h"
 #include "config/config_protocol.h"
 #include "config/config_questions.h"
+#include "config/config_route_parts.h"
+#include "config/config_routes.h"
 #include "config/schema.h"
 #include "config/yaml.h"
 
@@ -49,24 +51,41 @@ static void rules_cut_dot(char *name)
 		name[len - 1] = '\0';
 }
 
+/* Fills in the defaults of the keys that routes may have too. */
+static void rules_fill_in_part(void *arg, struct lb_rule_config *part, size_t index,
+			       const struct lb_yaml_node *node, struct lb_config_notices *notices)
+{
+	lb_config_protocol_apply(part, index, node, notices);
+	if (!lb_yaml_get(node, "on_up"))
+		part->on_up = rules_default_on_up(part);
+	lb_config_questions_build(&part->health_check, index, node, notices);
+	lb_config_probe_fill_in(part);
+}
+
 void lb_config_rules_fill_in(struct lb_config *config, const struct lb_yaml_node *root,
 			     struct lb_config_notices *notices)
 {
+	size_t inherited = 0;
+
 	for (size_t i = 0; i < config->rules_count; i++) {
 		const struct lb_yaml_node *node = lb_yaml_at(lb_yaml_get(root, "rules"), i);
 		struct lb_rule_config *rule = &config->rules[i];
+		size_t errors = notices->errors;
 
 		if (!lb_yaml_get(node, "acceleration"))
 			rule->acceleration = config->acceleration;
-		lb_config_protocol_apply(rule, i, node, notices);
-		if (!lb_yaml_get(node, "on_up"))
-			rule->on_up = rules_default_on_up(rule);
+		lb_config_routes_inherit(rule, i, node, &inherited, notices);
+		if (notices->errors > errors || notices->out_of_memory)
+			return;
+		/* A rule for UDP cannot have routes, which is the only thing to say about them. */
+		if (lb_config_is_udp(rule))
+			rules_fill_in_part(NULL, rule, i, node, notices);
+		else
+			lb_config_each_part(rule, i, node, notices, rules_fill_in_part, NULL);
 		if (rule->rate_limit.enabled && !rule->rate_limit.burst)
 			rule->rate_limit.burst = rule->rate_limit.connections_per_second;
 		if (rule->rate_limit.enabled && !rule->rate_limit.rule_burst)
 			rule->rate_limit.rule_burst = rule->rate_limit.rule_connections_per_second;
-		lb_config_questions_build(&rule->health_check, i, node, notices);
-		lb_config_probe_fill_in(rule);
 		lb_schema_find_obstacles(&lb_schema_rule, rule, rule->obstacle);
 		for (size_t j = 0; j < rule->sni_count; j++)
 			for (size_t k = 0; k < rule->sni[j].names_count; k++)
@@ -150,28 +169,39 @@ static int rules_read_lists(struct lb_config *config, struct lb_config_notices *
 	return notices->errors ? -EINVAL : 0;
 }
 
+static void rules_read_password(void *arg, struct lb_rule_config *part, size_t index,
+				const struct lb_yaml_node *node, struct lb_config_notices *notices)
+{
+	const char *problem = lb_config_questions_read_password(&part->health_check);
+	const struct lb_yaml_node *at =
+		lb_yaml_get(lb_yaml_get(node, "health_check"), "password_file");
+	char key[64];
+
+	if (!problem)
+		return;
+	snprintf(key, sizeof(key), "rules[%zu].health_check.password_file", index);
+	lb_config_notices_add(notices, LB_CONFIG_ERROR, at->line, at->column, key, "%s: %s",
+			      part->health_check.password_file, problem);
+}
+
 static int rules_read_passwords(struct lb_config *config, const struct lb_yaml_node *root,
 				struct lb_config_notices *notices)
 {
-	for (size_t i = 0; i < config->rules_count; i++) {
-		struct lb_health_check_config *check = &config->rules[i].health_check;
-		const char *problem = lb_config_questions_read_password(check);
-		const struct lb_yaml_node *rule = lb_yaml_at(lb_yaml_get(root, "rules"), i);
-		const struct lb_yaml_node *at =
-			lb_yaml_get(lb_yaml_get(rule, "health_check"), "password_file");
-		char key[64];
+	struct lb_rule_config *route = config->routes;
 
-		if (!problem)
-			continue;
-		snprintf(key, sizeof(key), "rules[%zu].health_check.password_file", i);
-		lb_config_notices_add(notices, LB_CONFIG_ERROR, at->line, at->column, key, "%s: %s",
-				      check->password_file, problem);
+	for (size_t i = 0; i < config->rules_count; i++) {
+		struct lb_rule_config *rule = &config->rules[i];
+
+		lb_config_each_part(rule, i, lb_yaml_at(lb_yaml_get(root, "rules"), i), notices,
+				    rules_read_password, NULL);
+		/* The entries of <routes> are copies that were made before. */
+		for (size_t j = 0; j < rule->sni_count; j++, route++)
+			route->health_check = rule->sni[j].has_settings ? rule->sni[j].health_check
+									: rule->health_check;
 	}
 	lb_config_notices_sort(notices);
-	/* Routes are copies of their rule. */
-	for (size_t i = 0; i < config->routes_count; i++)
-		config->routes[i].health_check.password_in_file =
-			config->routes[i].of->health_check.password_in_file;
+	if (notices->out_of_memory)
+		return -ENOMEM;
 	return notices->errors ? -EINVAL : 0;
 }
 
@@ -196,15 +226,28 @@ void lb_dated_files_fini(struct lb_dated_files *files)
 	*files = (struct lb_dated_files){0};
 }
 
+static void rules_free_checks(struct lb_rule_config *part)
+{
+	lb_config_questions_free(&part->health_check);
+	lb_dated_files_fini(&part->health_check.tls_settings.dated);
+	lb_config_each_own_check(part, NULL, rules_free_own_dated, NULL);
+}
+
 void lb_config_rules_free(struct lb_config *config)
 {
 	for (size_t i = 0; i < config->rules_count; i++) {
-		lb_prefixes_free(&config->rules[i].allow_file);
-		lb_prefixes_free(&config->rules[i].deny_file);
-		lb_config_questions_free(&config->rules[i].health_check);
-		lb_dated_files_fini(&config->rules[i].tls.dated);
-		lb_dated_files_fini(&config->rules[i].backend_tls.dated);
-		lb_dated_files_fini(&config->rules[i].health_check.tls_settings.dated);
-		lb_config_each_own_check(&config->rules[i], NULL, rules_free_own_dated, NULL);
+		struct lb_rule_config *rule = &config->rules[i], part;
+
+		lb_prefixes_free(&rule->allow_file);
+		lb_prefixes_free(&rule->deny_file);
+		lb_dated_files_fini(&rule->tls.dated);
+		lb_dated_files_fini(&rule->backend_tls.dated);
+		rules_free_checks(rule);
+		for (size_t j = 0; j < rule->sni_count; j++) {
+			if (!rule->sni[j].has_settings)
+				continue;
+			lb_config_route_as_rule(&part, rule, &rule->sni[j]);
+			rules_free_checks(&part);
+		}
 	}
 }

@@ -122,6 +122,13 @@ enum lb_missing_close_notify {
 	LB_MISSING_CLOSE_NOTIFY_FIN,
 };
 
+/* What a rule with SNI routes does with clients that send no ClientHello. */
+enum lb_without_tls {
+	LB_WITHOUT_TLS_REFUSE = 0,
+	LB_WITHOUT_TLS_FORWARD,        /* those that send something else have no server name */
+	LB_WITHOUT_TLS_FORWARD_SILENT, /* nor have those whose ClientHello does not come in time */
+};
+
 /* Which addresses are used when a backend's host name has several. */
 enum lb_resolve_addresses {
 	LB_RESOLVE_ADDRESSES_FIRST = 0,
@@ -359,6 +366,8 @@ struct lb_health_check_config {
 	enum lb_dns_rcode *expect_rcode; /* none: see backend/check/dns.c */
 	size_t expect_rcode_count;
 	bool allow_silence;
+	/* lb.yaml has these keys. The canonical form of a route keeps them even with defaults. */
+	bool has_tls_settings, has_dns_type, has_expect_rcode, has_allow_silence;
 	bool by_datagram;       /* checks use UDP: `protocol` is udp, or dns in a rule for UDP */
 	uint64_t slow_start_ms; /* 0: full weight at once */
 	bool share;             /* share results with the other nodes of the cluster */
@@ -402,6 +411,28 @@ struct lb_sni_config {
 	size_t alpn_count;
 	struct lb_backend_config *backends;
 	size_t backends_count;
+	/*
+	 * lb.yaml gives the route one of the keys below. They then all have the values in effect,
+	 * inherited ones too. Otherwise they mean nothing: see lb_config_route_as_rule().
+	 */
+	bool has_settings;
+	struct lb_resolve_config resolve;
+	enum lb_balance balance;
+	struct lb_sticky_config sticky;
+	struct lb_timeouts_config timeouts;
+	uint32_t retries;
+	bool redispatch;
+	struct lb_queue_config queue;
+	uint32_t backend_connection_limit;
+	struct lb_addr *source;
+	size_t source_count;
+	bool source_client;
+	enum lb_proxy_protocol proxy_protocol;
+	struct lb_health_check_config health_check;
+	struct lb_passive_health_config passive_health;
+	enum lb_backups backups;
+	enum lb_on_down on_down;
+	enum lb_on_up on_up;
 };
 
 /* An address of a rule, or several with consecutive ports. */
@@ -432,7 +463,7 @@ struct lb_rule_config {
 	char *listen_text;     /* for people: "10.0.0.1:80, [::]:80, 10.0.0.1:8000-8010" */
 	enum lb_protocol protocol;
 	struct lb_rule_udp_config udp;
-	struct lb_backend_config *backends;
+	struct lb_backend_config *backends; /* none only with <sni> */
 	size_t backends_count;
 	struct lb_resolve_config resolve;
 	enum lb_balance balance;
@@ -460,6 +491,7 @@ struct lb_rule_config {
 	enum lb_missing_close_notify missing_close_notify;
 	struct lb_sni_config *sni;
 	size_t sni_count;
+	enum lb_without_tls without_tls;
 	struct lb_rate_limit_config rate_limit;
 	struct lb_bandwidth_limit_config bandwidth_limit;
 	struct lb_health_check_config health_check;

@@ -1,6 +1,7 @@
 /* SPDX-License-Identifier: MIT */
 /* The keys of a rule. The first comment of schema.c holds for this table too. */
 #include "config/config.h"
+#include "config/config_routes.h"
 #include "config/schema_rows.h"
 #include "config/schema_words.h"
 
@@ -88,10 +89,10 @@ static const struct lb_schema_key backend_keys[] = {
 static const struct lb_schema_block backend_block = {KEYS(backend_keys), .shorthand = "addr",
 						     .listed_at = "rules[].backends[]"};
 
-#define BACKENDS(s)                                                                                \
-	"backends", .type = LB_SCHEMA_BLOCK, .block = &backend_block,                              \
-		    LIST(s, backends, struct lb_backend_config), ITEMS(1, LB_BACKENDS_LISTED_MAX), \
-		    REQUIRED
+#define BACKENDS(s, least)                                            \
+	"backends", .type = LB_SCHEMA_BLOCK, .block = &backend_block, \
+		    LIST(s, backends, struct lb_backend_config),      \
+		    ITEMS(least, LB_BACKENDS_LISTED_MAX)
 
 static const struct lb_schema_key resolve_keys[] = {
 	{"server", .type = LB_SCHEMA_DNS, LIST(lb_resolve_config, server, struct lb_addr),
@@ -141,6 +142,9 @@ static const struct lb_schema_key rule_udp_keys[] = {
 static const struct lb_schema_block rule_udp_block = {KEYS(rule_udp_keys)};
 
 static const struct lb_schema_key timeouts_keys[] = {
+	{"handshake_ms", MS(lb_timeouts_config, handshake_ms), RANGE(1, HOUR), .def = "10s",
+	 EVERY_PATH, TCP_ONLY("UDP has no handshake; idle_ms ends a silent flow"), HARMLESS,
+	 .help = "Time limit for a new client to complete its PROXY header and its TLS handshake."},
 	{"connect_ms", MS(lb_timeouts_config, connect_ms), RANGE(1, HOUR), .def = "5s", EVERY_PATH,
 	 TCP_ONLY("UDP has no connect; health_check finds silent backends"), HARMLESS,
 	 .help = "Time limit for connecting to a backend, and again for the TLS handshake with it. "
@@ -155,9 +159,6 @@ static const struct lb_schema_key timeouts_keys[] = {
 	 HARMLESS,
 	 .help = "Idle time limit once the backend has closed its side and the client has not. 0 "
 		 "means that only `idle_ms` applies."},
-	{"handshake_ms", MS(lb_timeouts_config, handshake_ms), RANGE(1, HOUR), .def = "10s",
-	 EVERY_PATH, TCP_ONLY("UDP has no handshake; idle_ms ends a silent flow"), HARMLESS,
-	 .help = "Time limit for a new client to complete its PROXY header and its TLS handshake."},
 	{"max_lifetime_ms", MS(lb_timeouts_config, max_lifetime_ms), RANGE(0, 365 * DAY),
 	 .def = "0", EVERY_PATH, TCP_UDP,
 	 .help = "A connection is closed at this age, even if it is busy. 0 means no limit."},
@@ -178,6 +179,9 @@ static const struct lb_schema_key timeouts_keys[] = {
 		 "leaves the decision to the kernel."},
 };
 static const struct lb_schema_block timeouts_block = {KEYS(timeouts_keys)};
+/* Without handshake_ms: a client's route is known only after its ClientHello. */
+static const struct lb_schema_block route_timeouts_block = {
+	.keys = timeouts_keys + 1, .count = LB_ARRAY_SIZE(timeouts_keys) - 1};
 
 static const struct lb_schema_key queue_keys[] = {
 	{"max", NUMBER(lb_queue_config, max), RANGE(0, 65535), .def = "0", EVERY_PATH,
@@ -269,22 +273,6 @@ static const struct lb_schema_key tls_keys[] = {
 		 "everything in the daemon."},
 };
 static const struct lb_schema_block tls_block = {KEYS(tls_keys)};
-
-static const struct lb_schema_key sni_keys[] = {
-	{"name", STRING(lb_sni_config, name), RANGE(1, 253), .otherwise = "the first of `names`",
-	 .help = "Name of this route in logs, metrics and `lbctl`, where it follows the rule's "
-		 "name and a slash: `web/shop`."},
-	{"names", .type = LB_SCHEMA_STRING, LIST(lb_sni_config, names, char *), ITEMS(1, 1024),
-	 RANGE(1, 253), REQUIRED,
-	 .help = "Host names that select this route: an exact name; `*.example.org`, where the "
-		 "star stands for one label; or `*` for any name and for clients that send none."},
-	{"alpn", .type = LB_SCHEMA_STRING, LIST(lb_sni_config, alpn, char *), ITEMS(0, 16),
-	 RANGE(1, 255),
-	 .help = "Restrict the route to clients that offer one of these application protocols, "
-		 "`h2` for example."},
-	{BACKENDS(lb_sni_config), .help = "Backends for the clients of this route."},
-};
-static const struct lb_schema_block sni_block = {KEYS(sni_keys)};
 
 static const struct lb_schema_key rate_limit_keys[] = {
 	{SWITCH(lb_rate_limit_config), EVERY_PATH, TCP_UDP,
@@ -406,7 +394,8 @@ static const struct lb_schema_key health_check_keys[] = {
 	 .help = "Check over TLS, verified only with `tls_settings` or `backend_tls`. Also "
 		 "the default with `protocol: http` and `sni` routes."},
 	{"tls_settings", BLOCK(lb_health_check_config, tls_settings, backend_tls_block), RARE,
-	 EVERY_PATH, .help = "Replaces `backend_tls` for checks, and turns `tls` on."},
+	 GIVEN(lb_health_check_config, has_tls_settings), EVERY_PATH,
+	 .help = "Replaces `backend_tls` for checks, and turns `tls` on."},
 	{"send_proxy", BOOL(lb_health_check_config, send_proxy),
 	 GIVEN(lb_health_check_config, has_send_proxy),
 	 .otherwise = "as clients' connections, unless `address` or `port` differs", EVERY_PATH,
@@ -453,13 +442,15 @@ static const struct lb_schema_key health_check_keys[] = {
 	{"dns_name", STRING(lb_health_check_config, dns_name), RANGE(1, LB_DNS_NAME_MAX),
 	 .otherwise = "the root", EVERY_PATH, .help = "For `dns`: name to ask for."},
 	{"dns_type", WORD(lb_health_check_config, dns_type, dns_type_words), .def = "ns", RARE,
-	 EVERY_PATH, .help = "Its record type."},
+	 GIVEN(lb_health_check_config, has_dns_type), EVERY_PATH, .help = "Its record type."},
 	{"expect_rcode", .type = LB_SCHEMA_WORD, .words = rcode_words, .or_one = true, ITEMS(0, 6),
 	 LIST(lb_health_check_config, expect_rcode, enum lb_dns_rcode), RARE,
+	 GIVEN(lb_health_check_config, has_expect_rcode),
 	 .otherwise = "`noerror`; without `dns_name` also `nxdomain` and `refused`", EVERY_PATH,
 	 .help = "Response codes that pass."},
 	{"allow_silence", BOOL(lb_health_check_config, allow_silence), .def = "false", RARE,
-	 EVERY_PATH, .help = "For `udp`: pass without an answer."},
+	 GIVEN(lb_health_check_config, has_allow_silence), EVERY_PATH,
+	 .help = "For `udp`: pass without an answer."},
 	{"slow_start_ms", MS(lb_health_check_config, slow_start_ms), RANGE(0, HOUR), .def = "0",
 	 EVERY_PATH,
 	 .help = "Time over which a backend that has come up returns to its full share of new "
@@ -496,6 +487,62 @@ static const struct lb_schema_block passive_health_block = {KEYS(passive_health_
 
 static const struct lb_schema_word retries_words[] = {{"each", LB_RETRIES_EACH}, {NULL, 0}};
 
+/*
+ * A key that a route takes from its rule, unless it has the key itself. Such a row has no default:
+ * config_routes.c reads the merged value by the rule's row.
+ */
+#define INHERITED                                 \
+	RARE, GIVEN(lb_sni_config, has_settings), \
+		.otherwise = "the rule's", .help = "Overrides the rule's key for this route."
+
+static const struct lb_schema_key sni_keys[] = {
+	{"name", STRING(lb_sni_config, name), RANGE(1, 253), .otherwise = "the first of `names`",
+	 .help = "Name of this route in logs, metrics and `lbctl`, where it follows the rule's "
+		 "name and a slash: `web/shop`."},
+	{"names", .type = LB_SCHEMA_STRING, LIST(lb_sni_config, names, char *), ITEMS(1, 1024),
+	 RANGE(1, 253), REQUIRED,
+	 .help = "Host names that select this route, also with wildcards. See docs/tls.md."},
+	{"alpn", .type = LB_SCHEMA_STRING, LIST(lb_sni_config, alpn, char *), ITEMS(0, 16),
+	 RANGE(1, 255),
+	 .help = "Restrict the route to clients that offer one of these application protocols, "
+		 "`h2` for example."},
+	{BACKENDS(lb_sni_config, 1), REQUIRED, .help = "Backends for the clients of this route."},
+	{"resolve", BLOCK(lb_sni_config, resolve, resolve_block), INHERITED},
+	{"balance", WORD(lb_sni_config, balance, balance_words), INHERITED},
+	{"sticky", BLOCK(lb_sni_config, sticky, sticky_block), INHERITED},
+	{"timeouts", BLOCK(lb_sni_config, timeouts, route_timeouts_block), INHERITED},
+	{"retries", NUMBER(lb_sni_config, retries), RANGE(0, 255), .words = retries_words,
+	 INHERITED},
+	{"redispatch", BOOL(lb_sni_config, redispatch), INHERITED},
+	{"queue", BLOCK(lb_sni_config, queue, queue_block), INHERITED},
+	{"backend_connection_limit", NUMBER(lb_sni_config, backend_connection_limit),
+	 RANGE(0, CONNECTIONS), INHERITED},
+	{"source", HOSTS(lb_sni_config, source), ITEMS(0, 64),
+	 OR("client", lb_sni_config, source_client), INHERITED},
+	{"proxy_protocol", WORD(lb_sni_config, proxy_protocol, proxy_protocol_words), INHERITED},
+	{"health_check", BLOCK(lb_sni_config, health_check, health_check_block), INHERITED},
+	{"passive_health", BLOCK(lb_sni_config, passive_health, passive_health_block), INHERITED},
+	{"backups", WORD(lb_sni_config, backups, backups_words), INHERITED},
+	{"on_down", WORD(lb_sni_config, on_down, on_down_words), INHERITED},
+	{"on_up", WORD(lb_sni_config, on_up, on_up_words), INHERITED},
+};
+const struct lb_schema_block lb_schema_route = {KEYS(sni_keys)};
+
+bool lb_schema_is_inherited(const struct lb_schema_key *key)
+{
+	for (size_t i = 0; i < LB_ARRAY_SIZE(sni_keys); i++)
+		if (key == &sni_keys[i])
+			return key->given_offset;
+	return false;
+}
+
+static const struct lb_schema_word without_tls_words[] = {
+	{"refuse", LB_WITHOUT_TLS_REFUSE},
+	{"forward", LB_WITHOUT_TLS_FORWARD},
+	{"forward_silent", LB_WITHOUT_TLS_FORWARD_SILENT},
+	{NULL, 0},
+};
+
 static const struct lb_schema_key rule_keys[] = {
 	{"name", STRING(lb_rule_config, name), RANGE(1, 128), REQUIRED, EVERY_PATH, TCP_UDP,
 	 .help = "Name of the rule in logs, metrics and `lbctl`. Each rule needs a name of its "
@@ -512,7 +559,7 @@ static const struct lb_schema_key rule_keys[] = {
 	 UDP_ONLY(
 		 "a connection ends when its peers close it; set protocol: udp, or remove the key"),
 	 HARMLESS, .help = "Flows of a rule with `protocol: udp`."},
-	{BACKENDS(lb_rule_config),
+	{BACKENDS(lb_rule_config, 0), .otherwise = "required without `sni`",
 	 .help = "Servers that get the connections. An entry may be just an address, `- "
 		 "\"10.0.0.1:80\"`, or a mapping with more keys."},
 	{"resolve", BLOCK(lb_rule_config, resolve, resolve_block), TCP_UDP,
@@ -590,12 +637,15 @@ static const struct lb_schema_key rule_keys[] = {
 	 .help = "How to end the other side's connection when a TLS stream ends without the "
 		 "closing message `close_notify`, and so may be incomplete. `reset`: with a TCP "
 		 "reset. `fin`: like a normal end."},
-	{"sni", .type = LB_SCHEMA_BLOCK, .block = &sni_block, ITEMS(0, 1024),
+	{"sni", .type = LB_SCHEMA_BLOCK, .block = &lb_schema_route, ITEMS(0, 1024),
 	 LIST(lb_rule_config, sni, struct lb_sni_config), UP_TO(GRAFT, SNI),
 	 TCP_ONLY("names in DTLS and QUIC are not read; give each name an address and a rule of "
 		  "its own"),
 	 .help = "Routes for TLS clients by the host name they ask for, without decrypting "
 		 "anything. Clients that match no route go to `backends`."},
+	{"without_tls", WORD(lb_rule_config, without_tls, without_tls_words), .def = "refuse", RARE,
+	 EVERY_PATH, TCP_ONLY("the rule has no sni routes; remove the key"), HARMLESS,
+	 .help = "For `sni`: what clients without TLS get."},
 	{"rate_limit", BLOCK(lb_rule_config, rate_limit, rate_limit_block),
 	 .help = "Limits for new connections per second."},
 	{"bandwidth_limit", BLOCK(lb_rule_config, bandwidth_limit, bandwidth_limit_block),

@@ -250,7 +250,7 @@ static unsigned int drain_visit_udp(const struct lb_flow_iter_flow *f)
 static unsigned int drain_visit_tcp(struct lb_drains *d, const struct lb_flow_iter_flow *f)
 {
 	const struct lb_session *s = f->session;
-	const struct lb_rule *rule = s ? s->rule : drain_owner_of(f)->rule;
+	const struct lb_rule *rule = s ? s->route : drain_owner_of(f)->rule;
 	struct look l = {
 		.env = f->env,
 		.drain = drain_of(s ? s->backend : drain_owner_of(f)->backend),
@@ -281,6 +281,7 @@ static unsigned int drain_visit(void *arg, const struct lb_flow_iter_flow *f)
 struct ending {
 	const struct lb_rule *rule;
 	uint64_t found; /* atomic: flows of the rule */
+	bool spared;    /* atomic: a route with a longer drain_ms has flows */
 };
 
 static unsigned int drain_visit_ending(void *arg, const struct lb_flow_iter_flow *f)
@@ -292,8 +293,13 @@ static unsigned int drain_visit_ending(void *arg, const struct lb_flow_iter_flow
 	if (f->udp)
 		return 0;
 	route = f->session ? f->session->route : drain_owner_of(f)->rule;
-	if (!route || !lb_rule_is(route, e->rule->id) ||
-	    __atomic_fetch_add(&e->found, 1, __ATOMIC_RELAXED) >= ENDING_MAX)
+	if (!route || !lb_rule_is(route, e->rule->id))
+		return 1;
+	if (route->config->timeouts.drain_ms > e->rule->config->timeouts.drain_ms) {
+		__atomic_store_n(&e->spared, true, __ATOMIC_RELAXED);
+		return 1;
+	}
+	if (__atomic_fetch_add(&e->found, 1, __ATOMIC_RELAXED) >= ENDING_MAX)
 		return 1;
 	return drain_finish_with_rule(f, e->rule->config->timeouts.drain_ms);
 }
@@ -653,7 +659,7 @@ bool lb_drains_end_rule(struct lb_drains *d, const struct lb_rule *rule)
 
 	(void)lb_flow_iter_start(&iter, d->envs, d->opts.workers_count, &opts);
 	lb_flow_iter_free(&iter);
-	if (e.found > ENDING_MAX)
+	if (e.found > ENDING_MAX || e.spared)
 		return false;
 	/* This needs no memory, and also logs the grafts that have just ended. */
 	lb_workers_cut(d->opts.workers, d->opts.workers_count, LB_FLOWS_OF_RULE(rule->id),

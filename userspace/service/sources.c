@@ -9,6 +9,7 @@
 #include "base/cleanup.h"
 #include "base/log.h"
 #include "host/route.h"
+#include "service/difference.h"
 
 /* Tests whether bind(2) takes <addr>. Returns 0 or -errno. */
 static int sources_bind(const struct lb_addr *addr)
@@ -52,10 +53,11 @@ int lb_sources_check(const struct lb_config *config)
 
 	for (size_t i = 0; i < lb_config_all_count(config); i++) {
 		const struct lb_rule_config *rule = lb_config_all_at(config, i);
-		/* A route uses the source addresses of its rule, which are checked once. */
-		int one = rule->of ? 0
-				   : sources_check_list(rule->name, NULL, rule->source,
-							rule->source_count);
+		/* Source addresses that a route inherits are checked once, with its rule. */
+		int one = rule->of && lb_difference_is_same(rule, rule->of, "source")
+				  ? 0
+				  : sources_check_list(rule->name, NULL, rule->source,
+						       rule->source_count);
 
 		err = err ? err : one;
 		for (size_t j = 0; j < rule->backends_count; j++) {

@@ -26,7 +26,7 @@ static int connect_socket_prepare(int fd, void *arg)
 	if (setsockopt(fd, IPPROTO_TCP, TCP_NODELAY, &one, sizeof(one)) ||
 	    setsockopt(fd, SOL_SOCKET, SO_OOBINLINE, &one, sizeof(one)))
 		return -errno;
-	lb_keepalive_set(fd, &s->rule->config->timeouts);
+	lb_keepalive_set(fd, &s->route->config->timeouts);
 	return 0;
 }
 

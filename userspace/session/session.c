@@ -21,6 +21,7 @@
  *   sni      sni_stage.c       peeks at the ClientHello and selects    tls_failed,
  *            client_hello.c    the rule's route for it                 port_check,
  *            sni.c                                                     handshake_timeout,
+ *                                                                      unknown_name,
  *                                                                      reset_by_client
  *   select   select.c          picks a backend that is below its       no_backend, backend_limit,
  *                              limit; while all are full, the client   queue_full, queue_timeout
@@ -245,7 +246,7 @@ static void session_on_pair_end(struct lb_pair *p, enum lb_reason reason, bool c
  */
 static void session_arm_carry_timer(struct lb_session *s, uint64_t last_ns)
 {
-	const struct lb_timeouts_config *t = &s->rule->config->timeouts;
+	const struct lb_timeouts_config *t = &s->route->config->timeouts;
 	uint64_t now = lb_loop_now_ms(s->env->carrier.loop);
 	uint64_t due = lb_half_close_due_ms(&s->half_close, &s->pair, t->half_closed_ms);
 
@@ -331,7 +332,7 @@ static enum lb_step session_carry_event(struct lb_session *s, unsigned int leg, 
 
 static enum lb_step session_carry_timeout(struct lb_session *s)
 {
-	const struct lb_timeouts_config *t = &s->rule->config->timeouts;
+	const struct lb_timeouts_config *t = &s->route->config->timeouts;
 	uint64_t now_ms = lb_loop_now_ms(s->env->carrier.loop);
 	uint64_t last_ns = s->pair.carrier->last_ns(&s->pair);
 
@@ -603,7 +604,7 @@ void lb_session_change_timeouts(struct lb_flow_env *env, const struct lb_rule *r
 	lb_list_for_each (node, &env->sessions) {
 		struct lb_session *s = lb_container_of(node, struct lb_session, node);
 
-		if (s->rule == rule && s->carrying)
+		if (s->route == rule && s->carrying)
 			session_arm_carry_timer(s, s->pair.carrier->last_ns(&s->pair));
 	}
 }

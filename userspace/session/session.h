@@ -99,6 +99,8 @@ struct lb_session {
 	bool first_counted;     /* the time to the backend's first byte is in the counters */
 	uint32_t hello_awaited; /* bytes of the ClientHello to wait for (SO_RCVLOWAT); 0: any */
 	uint32_t hello_looked;  /* bytes of the ClientHello peeked at, in all looks together */
+	/* For the access log of `unknown_name`. It is in the worker's scratch buffer. */
+	const char *unknown_name;
 };
 
 /*
@@ -158,7 +160,7 @@ void lb_session_granted(struct lb_flow_env *env);
 /* The bandwidth limits of <rule> have changed: applies the new limits to its open flows. */
 void lb_session_look_again(struct lb_flow_env *env, const struct lb_rule *rule);
 
-/* The timeouts of <rule> have changed: applies the new timeouts to its open flows. */
+/* The timeouts of a rule or route have changed: applies the new timeouts to its open flows. */
 void lb_session_change_timeouts(struct lb_flow_env *env, const struct lb_rule *rule);
 
 /*

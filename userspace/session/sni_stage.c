@@ -1,8 +1,8 @@
 /* SPDX-License-Identifier: MIT */
 /*
  * See sni_stage.h. Decides only which route a flow takes. This file must never take bytes out of
- * the client's socket. Nor may it let a client pass that may not speak TLS: a rule with routes is
- * for TLS only.
+ * the client's socket. Nor may it let a client pass that may not speak TLS, unless the rule's
+ * `without_tls` says so.
  *
  * Peeking has a bounded cost, whatever a client sends. An incomplete ClientHello is looked at again
  * only when enough bytes have come to make a difference. Until then SO_RCVLOWAT keeps epoll silent
@@ -18,8 +18,10 @@
 #include <errno.h>
 #include <netinet/in.h>
 #include <netinet/tcp.h>
+#include <string.h>
 #include <sys/socket.h>
 
+#include "forward/keepalive.h"
 #include "tls/client_hello.h"
 #include "tls/sni.h"
 
@@ -87,6 +89,17 @@ static void sni_stop_waiting(struct lb_session *s)
 
 /* --- the way on ------------------------------------------------------------------------------- */
 
+/* The client's socket has the options of its listener, which are those of the rule. */
+static void sni_set_keepalive(struct lb_session *s)
+{
+	const struct lb_timeouts_config *shared = &s->rule->config->timeouts;
+	const struct lb_timeouts_config *own = &s->route->config->timeouts;
+
+	if (own->keepalive_ms != shared->keepalive_ms ||
+	    own->user_timeout_ms != shared->user_timeout_ms)
+		lb_keepalive_replace(s->pair.leg[LB_LEG_CLIENT].watch.fd, own);
+}
+
 /*
  * Continues with <route>, or with the rule's own backends if it is NULL. A route that a reload
  * removes stays until it counts no flow any more.
@@ -101,11 +114,39 @@ static enum lb_step sni_take(struct lb_session *s, const struct lb_rule *route)
 	s->pair.leg[LB_LEG_CLIENT].readable = s->pair.leg[LB_LEG_CLIENT].ask_urgent = true;
 	if (route) {
 		s->route = route;
+		sni_set_keepalive(s);
 		if (route->same_host)
 			lb_carrier_bypass(&s->pair);
 		lb_account_route(&s->env->account, route, 1);
 	}
 	return LB_STEP_NEXT;
+}
+
+/* Continues with the backends for <hello>, or refuses the client if there are none. */
+static enum lb_step sni_route(struct lb_session *s, const struct lb_sni *sni,
+			      const struct lb_client_hello *hello)
+{
+	const struct lb_rule *route = lb_sni_find(sni, hello);
+
+	if (route || s->rule->config->backends_count)
+		return sni_take(s, route);
+	s->unknown_name = memcpy(s->env->carrier.scratch, hello->name, sizeof(hello->name));
+	return sni_end(s, LB_REASON_UNKNOWN_NAME, 0, NULL);
+}
+
+/* Continues with a client that has sent no ClientHello, as one without a name. */
+static enum lb_step sni_route_nameless(struct lb_session *s, const struct lb_sni *sni)
+{
+	return sni_route(s, sni, &(struct lb_client_hello){});
+}
+
+/* Whether a client passes although lb_client_hello_read() has returned <err>, and no more comes. */
+static bool sni_forgives(const struct lb_session *s, int err)
+{
+	enum lb_without_tls without = s->rule->config->without_tls;
+
+	return without == LB_WITHOUT_TLS_FORWARD_SILENT ||
+	       (without == LB_WITHOUT_TLS_FORWARD && (err == -EPROTO || err == -EBADMSG));
 }
 
 void lb_sni_leave(struct lb_session *s)
@@ -132,15 +173,16 @@ static enum lb_step sni_stage_look(struct lb_session *s, const struct lb_sni *sn
 		return lb_session_client_left(s, LB_REASON_RESET_BY_CLIENT);
 	}
 	if (!n)
-		return lb_session_client_left(s, LB_REASON_TLS_FAILED);
+		return sni_forgives(s, -EAGAIN) ? sni_route_nameless(s, sni)
+						: lb_session_client_left(s, LB_REASON_TLS_FAILED);
 	err = lb_client_hello_read(data, n > 0 ? (size_t)n : 0, &hello, &need);
 	if (!err)
-		return sni_take(s, lb_sni_find(sni, &hello));
+		return sni_route(s, sni, &hello);
 	s->hello_looked += n > 0 ? (uint32_t)n : 0;
+	if (err == -EAGAIN && !ended && s->hello_looked > LOOKED_MAX)
+		err = -EMSGSIZE;
 	if (err != -EAGAIN || ended)
-		return sni_refuse(s, err);
-	if (s->hello_looked > LOOKED_MAX)
-		return sni_refuse(s, -EMSGSIZE);
+		return sni_forgives(s, err) ? sni_route_nameless(s, sni) : sni_refuse(s, err);
 	if (n > 0)
 		sni_wake_at(s, (uint32_t)need);
 	return LB_STEP_WAIT;
@@ -182,5 +224,9 @@ enum lb_step lb_sni_event(struct lb_session *s, unsigned int leg, uint32_t event
 
 enum lb_step lb_sni_timeout(struct lb_session *s)
 {
+	const struct lb_sni *sni = sni_routes_of(s);
+
+	if (sni_forgives(s, -EAGAIN))
+		return sni ? sni_route_nameless(s, sni) : sni_take(s, NULL);
 	return sni_end(s, LB_REASON_HANDSHAKE_TIMEOUT, 0, NULL);
 }

@@ -10,6 +10,7 @@
 
 #include "base/cleanup.h"
 #include "config/config_probe.h"
+#include "config/config_route_parts.h"
 #include "config/yaml.h"
 #include "tls/backend.h"
 #include "tls/context.h"
@@ -163,10 +164,11 @@ static void check_backend(void *arg, const struct lb_own_check *own)
 	w->last = config;
 }
 
-static void check_rule(struct lb_rule_config *rule, struct position at,
-		       struct lb_config_notices *notices)
+static void check_rule(void *arg, struct lb_rule_config *rule, size_t index,
+		       const struct lb_yaml_node *node, struct lb_config_notices *notices)
 {
-	struct walk w = {.index = at.index, .notices = notices};
+	struct position at = {.index = index, .home = node};
+	struct walk w = {.index = index, .notices = notices};
 
 	at.block = "tls";
 	check_towards_clients(rule, &at, notices);
@@ -187,6 +189,6 @@ void lb_tls_check(struct lb_config *config, const struct lb_yaml_node *root,
 	const struct lb_yaml_node *rules = lb_yaml_get(root, "rules");
 
 	for (size_t i = 0; i < config->rules_count; i++)
-		check_rule(&config->rules[i],
-			   (struct position){.home = lb_yaml_at(rules, i), .index = i}, notices);
+		lb_config_each_part(&config->rules[i], i, lb_yaml_at(rules, i), notices, check_rule,
+				    NULL);
 }

@@ -1,15 +1,14 @@
 /* SPDX-License-Identifier: MIT */
-/* See sni.h. A wildcard stands for exactly one label, as in certificates (RFC 6125, 6.4.3). */
+/* See sni.h. One star stands for exactly one label, as in certificates (RFC 6125, 6.4.3). */
 #include "tls/sni.h"
 
 #include <ctype.h>
 #include <errno.h>
 #include <stdlib.h>
 #include <string.h>
+#include <sys/param.h>
 
 #include "base/cleanup.h"
-
-#define ANY_NAME "*"
 
 struct route {
 	const struct lb_rule *target;
@@ -17,33 +16,55 @@ struct route {
 	size_t alpn_count;
 };
 
-/*
- * One of the names of a route, in lower case: "a.example.org", ".example.org" for *.example.org, or
- * "*".
- */
+/* The forms of names, and what is kept as their text. */
+enum form {
+	EXACT,     /* a.example.org */
+	PARENT,    /* *.example.org: ".example.org" */
+	ENDING,    /* **example.org: "example.org" */
+	BEGINNING, /* mail.**: "mail." */
+	ANY,       /* *: "" */
+	FORMS
+};
+
+/* One of the names of a route. */
 struct name {
-	char *text; /* owned */
+	char *text; /* owned; in lower case, without stars */
 	uint32_t route;
+	enum form form;
 };
 
 struct lb_sni {
 	struct route *routes;
 	size_t routes_count;
-	struct name *names; /* sorted by text, then by route */
+	struct name *names; /* sorted by form, then by text, then by route */
 	size_t names_count;
+	size_t longest[FORMS]; /* text; bounds the search for endings and beginnings */
 };
 
 /* --- making ----------------------------------------------------------------------------------- */
 
+static enum form sni_form_of(const char *text)
+{
+	if (text[0] != '*')
+		return strchr(text, '*') ? BEGINNING : EXACT;
+	if (!text[1])
+		return ANY;
+	return text[1] == '*' ? ENDING : PARENT;
+}
+
 static int sni_add_name(struct lb_sni *sni, const char *text, uint32_t route)
 {
-	char *copy = strdup(!strncmp(text, "*.", 2) ? text + 1 : text);
+	const char *from = text + strspn(text, "*");
+	enum form form = sni_form_of(text);
+	size_t len = strcspn(from, "*");
+	char *copy = strndup(from, len);
 
 	if (!copy)
 		return -ENOMEM;
 	for (char *c = copy; *c; c++)
 		*c = (char)tolower((unsigned char)*c);
-	sni->names[sni->names_count++] = (struct name){.text = copy, .route = route};
+	sni->names[sni->names_count++] = (struct name){.text = copy, .route = route, .form = form};
+	sni->longest[form] = MAX(sni->longest[form], len);
 	return 0;
 }
 
@@ -71,7 +92,7 @@ static int sni_add_route(struct lb_sni *sni, const struct lb_sni_config *config,
 static int sni_compare(const void *left, const void *right)
 {
 	const struct name *a = left, *b = right;
-	int order = strcmp(a->text, b->text);
+	int order = a->form != b->form ? (int)a->form - (int)b->form : strcmp(a->text, b->text);
 
 	return order ? order : (a->route > b->route) - (a->route < b->route);
 }
@@ -140,15 +161,30 @@ static bool sni_takes(const struct route *route, const struct lb_client_hello *h
 	return !route->alpn_count;
 }
 
-/* Returns the index of the first name that does not sort before <text>. */
-static size_t sni_lower_bound(const struct lb_sni *sni, const char *text)
+/* A name that is looked for: the first <len> bytes of <text>. */
+struct wanted {
+	enum form form;
+	const char *text;
+	size_t len;
+};
+
+static int sni_order(const struct name *name, const struct wanted *w)
+{
+	int order = name->form != w->form ? (int)name->form - (int)w->form
+					  : strncmp(name->text, w->text, w->len);
+
+	return order ? order : name->text[w->len] != '\0';
+}
+
+/* Returns the index of the first name that does not sort before <w>. */
+static size_t sni_lower_bound(const struct lb_sni *sni, const struct wanted *w)
 {
 	size_t from = 0, to = sni->names_count;
 
 	while (from < to) {
 		size_t middle = from + (to - from) / 2;
 
-		if (strcmp(sni->names[middle].text, text) < 0)
+		if (sni_order(&sni->names[middle], w) < 0)
 			from = middle + 1;
 		else
 			to = middle;
@@ -156,11 +192,11 @@ static size_t sni_lower_bound(const struct lb_sni *sni, const char *text)
 	return from;
 }
 
-static const struct lb_rule *sni_look(const struct lb_sni *sni, const char *text,
+static const struct lb_rule *sni_look(const struct lb_sni *sni, struct wanted w,
 				      const struct lb_client_hello *hello)
 {
-	for (size_t i = sni_lower_bound(sni, text);
-	     i < sni->names_count && !strcmp(sni->names[i].text, text); i++) {
+	for (size_t i = sni_lower_bound(sni, &w);
+	     i < sni->names_count && !sni_order(&sni->names[i], &w); i++) {
 		const struct route *route = &sni->routes[sni->names[i].route];
 
 		if (sni_takes(route, hello))
@@ -172,11 +208,14 @@ static const struct lb_rule *sni_look(const struct lb_sni *sni, const char *text
 const struct lb_rule *lb_sni_find(const struct lb_sni *sni, const struct lb_client_hello *hello)
 {
 	const char *name = hello->name, *parent = strchr(name, '.');
-	/* A client that asks for ".example.org" or "*" must not match the texts of wildcards. */
-	bool plain = *name && *name != '.' && strcmp(name, ANY_NAME) != 0;
-	const struct lb_rule *found = plain ? sni_look(sni, name, hello) : NULL;
+	size_t len = strlen(name);
+	const struct lb_rule *found = sni_look(sni, (struct wanted){EXACT, name, len}, hello);
 
-	if (!found && plain && parent)
-		found = sni_look(sni, parent, hello);
-	return found ? found : sni_look(sni, ANY_NAME, hello);
+	if (!found && parent && parent != name)
+		found = sni_look(sni, (struct wanted){PARENT, parent, strlen(parent)}, hello);
+	for (size_t n = MIN(len, sni->longest[ENDING]); n && !found; n--)
+		found = sni_look(sni, (struct wanted){ENDING, name + len - n, n}, hello);
+	for (size_t n = MIN(len, sni->longest[BEGINNING]); n && !found; n--)
+		found = sni_look(sni, (struct wanted){BEGINNING, name, n}, hello);
+	return found ? found : sni_look(sni, (struct wanted){ANY, "", 0}, hello);
 }

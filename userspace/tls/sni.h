@@ -1,9 +1,9 @@
 /* SPDX-License-Identifier: MIT */
 /*
  * Finds the route of a rule for a TLS client: by the server name that the client asks for and,
- * among routes with the same name, by the protocols that it offers (ALPN). An exact name comes
- * before its wildcard, and a wildcard before `*`. Among routes with the same name, the first one in
- * the configuration that accepts an offered protocol is taken.
+ * among routes with the same name, by the protocols that it offers (ALPN). The order is: an exact
+ * name, `*.parent`, the longest `**ending`, the longest `beginning**`, `*`. Among routes with the
+ * same name, the first one in the configuration that accepts an offered protocol is taken.
  *
  * This module uses no descriptor, session or clock. struct lb_sni never changes: any thread may
  * read it.
