@@ -403,6 +403,16 @@ def sni(s):
         client.opaque = True
 
 
+@row("sni", backends=[], without_tls="forward", backend_connection_limit=1, sni=[
+    {"names": ["*"], "backends": [B, C], "balance": "first", "backend_connection_limit": 2,
+     "proxy_protocol": "v1", "timeouts": {"idle_ms": 4 * SOON}}])
+def settings_of_a_route(s):
+    clients = s.expect("B B C C reset", **FULL)
+    assert all(s.visits[c.token].header.startswith(b"PROXY TCP4") for c in clients[:4])
+    for client in clients[:4]:
+        s.ends(client, "closed", "idle")
+
+
 # --- health ---------------------------------------------------------------------------------------
 
 CHECK = {"enabled": True, "interval_ms": 50 * PATIENCE, "timeout_ms": 1000 * PATIENCE, "rise": 1,

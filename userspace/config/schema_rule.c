@@ -645,7 +645,7 @@ static const struct lb_schema_key rule_keys[] = {
 		 "anything. Clients that match no route go to `backends`."},
 	{"without_tls", WORD(lb_rule_config, without_tls, without_tls_words), .def = "refuse", RARE,
 	 EVERY_PATH, TCP_ONLY("the rule has no sni routes; remove the key"), HARMLESS,
-	 .help = "For `sni`: what clients without TLS get."},
+	 .help = "For `sni`: what clients without TLS get. See docs/tls.md."},
 	{"rate_limit", BLOCK(lb_rule_config, rate_limit, rate_limit_block),
 	 .help = "Limits for new connections per second."},
 	{"bandwidth_limit", BLOCK(lb_rule_config, bandwidth_limit, bandwidth_limit_block),

@@ -5,6 +5,7 @@ import json
 from pathlib import Path
 
 SCHEMA = json.loads((Path(__file__).parents[3] / "docs/lb.schema.json").read_text())
+_INHERITED = "Overrides the rule's key for this route."
 
 
 class Key:
@@ -77,6 +78,8 @@ def _block(schema):
 def _walk(prefix, properties):
     for name, schema in properties.items():
         path = prefix + name
+        if schema.get("description") == _INHERITED:
+            continue
         items = schema.get("items")
         if _block(schema):
             yield from _walk(path + ".", _block(schema))
@@ -87,5 +90,5 @@ def _walk(prefix, properties):
 
 
 def of_rules():
-    """All keys of a rule, those in its blocks included."""
+    """All keys of a rule, those in its blocks included, but not those that its routes inherit."""
     return list(_walk("", _block(SCHEMA["properties"]["rules"]["items"])))

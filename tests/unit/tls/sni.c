@@ -119,6 +119,58 @@ static void a_name_whose_routes_do_not_want_it_falls_to_the_wildcard(void **stat
 	lb_sni_free(&sni);
 }
 
+static void two_stars_stand_for_any_text_and_the_longest_match_wins(void **state)
+{
+	static char *names[] = {"*",
+				"m**",
+				"Mail.**",
+				"**org",
+				"**example.org",
+				"**.Example.org",
+				"**.b.example.org",
+				"*.example.org",
+				"a.example.org",
+				"**h2.org"};
+	static char *alpn[] = {"h2"};
+	static const char *const rows[][2] = {
+		{"a.example.org", "a.example.org"},
+		{"b.example.org", "*.example.org"},
+		{"x.y.b.example.org", "**.b.example.org"},
+		{"x.ab.example.org", "**.Example.org"},
+		{"mail.a.example.org", "**.Example.org"},
+		{"example.org", "**example.org"},
+		{"myexample.org", "**example.org"},
+		{"h2.org", "**org"},
+		{"org", "**org"},
+		{"mail.example.org.net", "Mail.**"},
+		{"mail", "m**"},
+		{"m", "m**"},
+		{"rg", "*"},
+		{"**", "*"},
+		{"", "*"},
+	};
+	enum { COUNT = LB_ARRAY_SIZE(names) };
+	static struct lb_sni_config routes[COUNT];
+	static struct lb_rule own[COUNT];
+	const struct lb_rule_config config = {.sni = routes, .sni_count = COUNT};
+	const struct lb_rule *targets[COUNT];
+	struct lb_sni *sni = NULL;
+
+	for (size_t i = 0; i < COUNT; i++) {
+		routes[i] = (struct lb_sni_config){.names = &names[i], .names_count = 1};
+		targets[i] = &own[i];
+	}
+	routes[COUNT - 1].alpn = alpn;
+	routes[COUNT - 1].alpn_count = 1;
+	assert_int_equal(lb_sni_new(&sni, &config, targets), 0);
+	for (size_t i = 0; i < LB_ARRAY_SIZE(rows); i++) {
+		const struct lb_client_hello hello = asking_for(rows[i][0], NULL);
+
+		assert_string_equal(names[lb_sni_find(sni, &hello) - own], rows[i][1]);
+	}
+	lb_sni_free(&sni);
+}
+
 static void without_routes_there_is_nothing(void **state)
 {
 	const struct lb_rule_config config = {0};
@@ -133,6 +185,7 @@ int main(void)
 	const struct CMUnitTest tests[] = {
 		cmocka_unit_test(exact_then_wildcard_then_any_then_nobody),
 		cmocka_unit_test(a_name_whose_routes_do_not_want_it_falls_to_the_wildcard),
+		cmocka_unit_test(two_stars_stand_for_any_text_and_the_longest_match_wins),
 		cmocka_unit_test(without_routes_there_is_nothing),
 	};
 
