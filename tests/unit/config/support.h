@@ -22,8 +22,11 @@ static inline char *printed(const struct lb_config *config)
 	return text;
 }
 
-/* Returns one line per notice, "line:column: message". The caller frees it. */
-static inline char *listed(const struct lb_config_notices *notices)
+/*
+ * Returns one line per notice, "line:column: message". The caller frees it. Where gcc 12 inlines
+ * this function, it may take the result for a pointer to <text> (-Wdangling-pointer).
+ */
+static __attribute__((noinline, unused)) char *listed(const struct lb_config_notices *notices)
 {
 	char *text = NULL;
 	size_t size = 0;
