@@ -1,21 +1,24 @@
 /* SPDX-License-Identifier: MIT */
 /*
- * Loads a configuration in steps: bytes -> tree -> structs -> defaults that depend on several keys
- * -> checks for contradictions. These functions must never return a configuration that had an
- * error.
+ * Loads a configuration in steps: files -> one tree -> `defaults` in each rule -> structs ->
+ * defaults that depend on several keys -> checks for contradictions. These functions must never
+ * return a configuration that had an error.
  */
 #include "config/config.h"
 
 #include <errno.h>
-#include <fcntl.h>
 #include <stdlib.h>
 #include <string.h>
 
 #include "base/blank.h"
 #include "base/cleanup.h"
-#include "base/regular_file.h"
 #include "config/config_check.h"
+#include "config/config_defaults.h"
+#include "config/config_hidden.h"
+#include "config/config_include.h"
 #include "config/config_listen.h"
+#include "config/config_merge_keys.h"
+#include "config/config_places.h"
 #include "config/config_questions.h"
 #include "config/config_routes.h"
 #include "config/config_rules.h"
@@ -88,7 +91,24 @@ static void config_warn_of_stray_blanks(const struct lb_yaml *doc,
 					: node->text);
 }
 
-/* --- bytes -> configuration ------------------------------------------------------------------- */
+/* --- tree -> configuration -------------------------------------------------------------------- */
+
+/* Does what must see the tree as it was written, and then merges `defaults` into the rules. */
+static int config_prepare(struct lb_config *config, struct lb_yaml *doc,
+			  struct lb_config_notices *notices)
+{
+	int r;
+
+	lb_config_secrets_mark(doc);
+	r = lb_config_hidden_build(config, doc);
+	if (r)
+		return r;
+	lb_config_merge_keys_check(doc, notices);
+	r = lb_config_defaults_apply(doc, notices);
+	if (!r)
+		config_warn_of_stray_blanks(doc, notices);
+	return r;
+}
 
 static int config_build(struct lb_config *config, const struct lb_yaml_node *root,
 			const char *num_acceptors, lb_config_extra_check extra_check,
@@ -109,92 +129,60 @@ static int config_build(struct lb_config *config, const struct lb_yaml_node *roo
 			r = lb_config_routes_build(config);
 		}
 	}
-	lb_config_notices_sort(notices);
 	if (r || notices->out_of_memory)
 		return -ENOMEM;
 	return notices->errors ? -EINVAL : 0;
 }
 
-/* The caller frees the file's tree *doc, also after a failure. */
-static int config_parse(struct lb_config **ret, struct lb_yaml **doc, const char *data, size_t size,
-			const char *num_acceptors, lb_config_extra_check extra_check,
-			struct lb_config_notices *notices)
+/* Ends a load with the result <r>. *config goes to *ret if all is well. */
+static int config_finish(struct lb_config **ret, struct lb_config **config,
+			 const struct lb_yaml *doc, int r, struct lb_config_notices *notices)
 {
-	LB_AUTO(lb_config_free) struct lb_config *config = NULL;
-	struct lb_yaml_error error = {0};
-	int r;
-
-	r = lb_yaml_parse(doc, data, size, &error);
-	if (r == -EINVAL)
-		lb_config_notices_add(notices, LB_CONFIG_ERROR, error.line, error.column, NULL,
-				      "%s", error.text);
-	if (r)
-		return r;
-	config = calloc(1, sizeof(*config));
-	if (!config)
+	lb_config_places_settle(notices, &(*config)->inputs, doc);
+	if (notices->out_of_memory)
 		return -ENOMEM;
-	lb_config_secrets_mark(*doc);
-	config_warn_of_stray_blanks(*doc, notices);
-	r = config_build(config, (*doc)->root, num_acceptors, extra_check, notices);
-	if (r)
-		return r;
-	*ret = LB_TAKE_PTR(config);
-	return 0;
+	if (!r)
+		*ret = LB_TAKE_PTR(*config);
+	return r;
 }
 
 int lb_config_parse(struct lb_config **ret, const char *data, size_t size,
 		    struct lb_config_notices *notices)
 {
+	LB_AUTO(lb_config_free) struct lb_config *config = calloc(1, sizeof(*config));
 	LB_AUTO(lb_yaml_free) struct lb_yaml *doc = NULL;
+	int r;
 
-	return config_parse(ret, &doc, data, size, NULL, NULL, notices);
-}
-
-/* --- file -> bytes ---------------------------------------------------------------------------- */
-
-/*
- * Reads a whole file, or a pipe, whose size is unknown: the size limit holds for both. Free *ret
- * with free(3), also after a failure.
- */
-static int config_read_file(const char *path, char **ret, size_t *size)
-{
-	LB_AUTO_CLOSE int fd = open(path, O_RDONLY | O_CLOEXEC);
-
-	if (fd < 0)
-		return -errno;
-	*ret = malloc(LB_YAML_BYTES_MAX + 1);
-	return *ret ? lb_read_all(fd, *ret, LB_YAML_BYTES_MAX + 1, size) : -ENOMEM;
+	if (!config)
+		return -ENOMEM;
+	r = lb_config_include_parse(&doc, data, size, notices);
+	if (!r)
+		r = config_prepare(config, doc, notices);
+	if (!r)
+		r = config_build(config, doc->root, NULL, NULL, notices);
+	return config_finish(ret, &config, doc, r, notices);
 }
 
 int lb_config_load(struct lb_config **ret, const char *path, lb_config_extra_check extra_check,
 		   struct lb_config_notices *notices)
 {
-	LB_AUTO(lb_config_free) struct lb_config *config = NULL;
+	LB_AUTO(lb_config_free) struct lb_config *config = calloc(1, sizeof(*config));
 	LB_AUTO(lb_yaml_free) struct lb_yaml *doc = NULL;
-	LB_AUTO_FREE char *data = NULL;
-	size_t size = 0;
 	int r;
 
-	r = config_read_file(path, &data, &size);
-	if (r == -EFBIG)
-		lb_config_notices_add(notices, LB_CONFIG_ERROR, 1, 1, NULL,
-				      "too large: more than %u bytes", LB_YAML_BYTES_MAX);
-	else if (r)
-		lb_config_notices_add(notices, LB_CONFIG_ERROR, 1, 1, NULL, "cannot be read: %s",
-				      strerrordesc_np(-r));
-	if (!r)
-		r = config_parse(&config, &doc, data, size, getenv("NUM_ACCEPTORS"), extra_check,
-				 notices);
-	if (!r)
-		r = lb_config_rules_read_files(config, doc->root, notices);
-	if (r)
-		return r;
-
+	if (!config)
+		return -ENOMEM;
 	config->path = strdup(path);
 	if (!config->path)
 		return -ENOMEM;
-	*ret = LB_TAKE_PTR(config);
-	return 0;
+	r = lb_config_include_read(&doc, &config->inputs, path, notices);
+	if (!r)
+		r = config_prepare(config, doc, notices);
+	if (!r)
+		r = config_build(config, doc->root, getenv("NUM_ACCEPTORS"), extra_check, notices);
+	if (!r)
+		r = lb_config_rules_read_files(config, doc->root, notices);
+	return config_finish(ret, &config, doc, r, notices);
 }
 
 /* --- print, free ------------------------------------------------------------------------------ */
@@ -212,6 +200,8 @@ void lb_config_free(struct lb_config **config)
 	lb_config_routes_free(*config);
 	lb_config_listen_free(*config);
 	lb_schema_free(&lb_schema_root, *config);
+	lb_config_hidden_free(*config);
+	lb_config_inputs_fini(&(*config)->inputs);
 	free((*config)->path);
 	free(*config);
 	*config = NULL;

@@ -17,9 +17,11 @@
 
 #include "base/addr.h"
 #include "base/log.h"
+#include "config/config_inputs.h"
 #include "config/config_notices.h"
 #include "config/rule_config.h"
 
+struct lb_config_hidden;
 struct lb_yaml_node;
 
 /* The hook at which refused clients are dropped, before the daemon sees their packets. */
@@ -90,7 +92,14 @@ struct lb_cluster_config {
 };
 
 struct lb_config {
-	char *path; /* NULL when the configuration came from memory */
+	char *path;                     /* NULL when the configuration came from memory */
+	struct lb_config_inputs inputs; /* that file, and what it includes */
+	/* Always empty: the included files are a part of the tree before it is read. */
+	char **include;
+	size_t include_count;
+	/* Values from the environment that no output may show: see config_hidden.h. */
+	struct lb_config_hidden *hidden;
+	size_t hidden_count;
 	struct lb_rule_config *rules;
 	size_t rules_count;
 	/*
@@ -140,8 +149,8 @@ int lb_config_load(struct lb_config **ret, const char *path, lb_config_extra_che
 		   struct lb_config_notices *notices);
 
 /*
- * Like lb_config_load() for bytes in memory. Reads no environment variables. Pure: any thread, any
- * time.
+ * Like lb_config_load() for bytes in memory. It refuses `include`, and takes every environment
+ * variable as unset. Pure: any thread, any time.
  */
 int lb_config_parse(struct lb_config **ret, const char *data, size_t size,
 		    struct lb_config_notices *notices);

@@ -110,13 +110,19 @@ static const struct lb_schema_key udp_keys[] = {
 };
 static const struct lb_schema_block udp_block = {KEYS(udp_keys)};
 
+/* It has no rows, because its keys move into the rules before the tree is read. */
+static const struct lb_schema_block defaults_block = {.listed_at = "rules[]"};
+
 static const struct lb_schema_key root_keys[] = {
+	{"include", .type = LB_SCHEMA_STRING, LIST(lb_config, include, char *), .or_one = true,
+	 RANGE(1, PATH_BYTES), ITEMS(0, LB_CONFIG_FILES_MAX), RARE,
+	 .help = "Further files, folders or globs."},
 	{"log", SAME_STRUCT(log_block), .help = "Log of the daemon itself, on standard error."},
 	{"access_log", SAME_STRUCT(access_log_block),
 	 .help = "Log with one line for each connection that has ended. `access_log: FILE` is "
 		 "short for `access_log: {path: FILE}`."},
 	{"reload_on_change", BOOL(lb_config, reload_on_change), .def = "false",
-	 .help = "Reload the configuration whenever this file changes, as after SIGHUP."},
+	 .help = "Reload the configuration whenever its files change, as after SIGHUP."},
 	{"shutdown_delay_ms", MS(lb_config, shutdown_delay_ms), RANGE(0, HOUR), .def = "0",
 	 .help = "Time after SIGTERM during which the daemon still accepts clients while `/readyz` "
 		 "answers 503, so that load balancers in front can react. See docs/reload.md."},
@@ -142,6 +148,8 @@ static const struct lb_schema_key root_keys[] = {
 	{"admin", SAME_STRUCT(admin_block), .help = "Access for `lbctl`, monitoring and browsers."},
 	{"cluster", BLOCK(lb_config, cluster, cluster_block),
 	 .help = "Connection to other load balancers, for shared limits and health checks."},
+	{"defaults", SAME_STRUCT(defaults_block), RARE, .otherwise = "none",
+	 .help = "Keys for all rules."},
 	{"rules", .type = LB_SCHEMA_BLOCK, .block = &lb_schema_rule, ITEMS(1, 4096), REQUIRED,
 	 LIST(lb_config, rules, struct lb_rule_config),
 	 .help = "What is balanced: one entry for each service."},

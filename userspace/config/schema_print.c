@@ -6,6 +6,7 @@
 #include <string.h>
 
 #include "config/config.h"
+#include "config/config_hidden.h"
 #include "config/schema.h"
 
 /* Space for a field of any scalar type. */
@@ -13,6 +14,11 @@ union any_value {
 	char *string;
 	uint64_t number;
 	unsigned char bytes[64];
+};
+
+struct printer {
+	FILE *out;
+	const struct lb_config *config; /* NULL: only a part of a configuration is printed */
 };
 
 static const void *print_field_of(const struct lb_schema_key *key, const void *base)
@@ -69,13 +75,15 @@ static bool print_is_wanted(const struct lb_schema_key *key, const void *base, b
  * Writes the keys of a block. <after_dash>: the first key continues the line of a list's "- ".
  * <udp>: the block is part of a rule for UDP.
  */
-static void print_block(const struct lb_schema_block *block, const void *base, FILE *out,
-			int indent, bool after_dash, bool active, bool udp);
+static void print_block(const struct lb_schema_block *block, const void *base,
+			const struct printer *p, int indent, bool after_dash, bool active,
+			bool udp);
 
-static void print_list(const struct lb_schema_key *key, const void *base, FILE *out, int indent,
-		       bool active, bool udp)
+static void print_list(const struct lb_schema_key *key, const void *base, const struct printer *p,
+		       int indent, bool active, bool udp)
 {
 	size_t count = lb_schema_list_count(key, base);
+	FILE *out = p->out;
 
 	/* Until it took several, this key was a single address. */
 	if (key->type == LB_SCHEMA_LISTEN && count == 1) {
@@ -94,7 +102,7 @@ static void print_list(const struct lb_schema_key *key, const void *base, FILE *
 
 		fprintf(out, "%*s- ", indent + 2, "");
 		if (key->type == LB_SCHEMA_BLOCK) {
-			print_block(key->block, item, out, indent + 4, true, active, udp);
+			print_block(key->block, item, p, indent + 4, true, active, udp);
 		} else {
 			lb_schema_value_print(key, item, out);
 			fputc('\n', out);
@@ -102,9 +110,10 @@ static void print_list(const struct lb_schema_key *key, const void *base, FILE *
 	}
 }
 
-static void print_block(const struct lb_schema_block *block, const void *base, FILE *out,
-			int indent, bool after_dash, bool active, bool udp)
+static void print_block(const struct lb_schema_block *block, const void *base,
+			const struct printer *p, int indent, bool after_dash, bool active, bool udp)
 {
+	FILE *out = p->out;
 	bool first = true;
 
 	if (lb_schema_is_disabled(block, base))
@@ -119,14 +128,14 @@ static void print_block(const struct lb_schema_block *block, const void *base, F
 		fprintf(out, "%*s%s:", first && after_dash ? 0 : indent, "", key->name);
 		first = false;
 		if (key->list) {
-			print_list(key, base, out, indent, active, udp);
+			print_list(key, base, p, indent, active, udp);
 		} else if (key->type == LB_SCHEMA_BLOCK) {
 			fputc('\n', out);
-			print_block(key->block, print_field_of(key, base), out, indent + 2, false,
+			print_block(key->block, print_field_of(key, base), p, indent + 2, false,
 				    active, udp);
 		} else {
 			fputc(' ', out);
-			lb_schema_value_print(key, print_field_of(key, base), out);
+			lb_config_print_value(p->config, key, print_field_of(key, base), out);
 			fputc('\n', out);
 		}
 	}
@@ -136,5 +145,7 @@ static void print_block(const struct lb_schema_block *block, const void *base, F
 
 void lb_schema_print(const struct lb_schema_block *block, const void *base, FILE *out)
 {
-	print_block(block, base, out, 0, false, true, false);
+	const struct printer p = {out, block == &lb_schema_root ? base : NULL};
+
+	print_block(block, base, &p, 0, false, true, false);
 }

@@ -35,6 +35,7 @@ struct parser {
 	size_t anchors_count;
 	/* A character's number and the offset of its first byte, for tree_find_char(). */
 	size_t char_number, char_offset;
+	const struct lb_yaml_options *options;
 	struct lb_yaml_error *error;
 };
 
@@ -161,6 +162,9 @@ static int tree_fail_in_libyaml(struct parser *p)
 			return fail(p, y->problem_mark,
 				    "not YAML: a tab before the text: indent with spaces");
 		tree_suspect_odd_blank(p, blank, sizeof(blank));
+		if (y->context && !strcmp(y->context, "while scanning an alias"))
+			return fail(p, y->context_mark,
+				    "not YAML: a text that begins with * needs quotes%s", blank);
 		if (!y->context)
 			return fail(p, y->problem_mark, "not YAML: %s%s", y->problem, blank);
 		return fail(p, y->problem_mark, "not YAML: %s %s (begun in line %zu)%s", y->problem,
@@ -371,6 +375,26 @@ static int tree_set_text(struct lb_yaml_node *node, const char *value, size_t le
 	return 0;
 }
 
+/* Keeps what a scalar with the tag !env has in the file, and lets the caller expand it. */
+static int tree_expand(struct parser *p, yaml_mark_t mark, struct lb_yaml_node *node)
+{
+	size_t size = node->bytes ? node->bytes_count : node->text_bytes;
+	int r;
+
+	node->written = calloc(1, size + 1);
+	if (!node->written)
+		return -ENOMEM;
+	memcpy(node->written, node->bytes ? node->bytes : node->text, size);
+	node->written_count = size;
+	r = p->options->expand ? p->options->expand(p->options->arg, node) : 0;
+	if (r)
+		return r;
+	size = strlen(node->text);
+	p->text_bytes -= node->text_bytes;
+	node->text_bytes = (uint32_t)size;
+	return tree_charge_text(p, mark, size);
+}
+
 static int tree_parse_scalar(struct parser *p, const yaml_event_t *event, struct lb_yaml_node **ret)
 {
 	struct lb_yaml_node *node;
@@ -388,7 +412,8 @@ static int tree_parse_scalar(struct parser *p, const yaml_event_t *event, struct
 	node->plain = event->data.scalar.style == YAML_PLAIN_SCALAR_STYLE;
 	node->escapes = event->data.scalar.style == YAML_DOUBLE_QUOTED_SCALAR_STYLE;
 	*ret = node;
-	return node->escapes ? tree_set_bytes(p, event, node) : 0;
+	r = node->escapes ? tree_set_bytes(p, event, node) : 0;
+	return !r && event->data.scalar.tag ? tree_expand(p, event->start_mark, node) : r;
 }
 
 /* --- collections ------------------------------------------------------------------------------ */
@@ -468,6 +493,8 @@ static int tree_check_key(struct parser *p, yaml_mark_t mark, const struct lb_ya
 
 	if (key->kind != LB_YAML_SCALAR)
 		return fail(p, mark, "a key must be a word, not a list or a mapping");
+	if (key->written)
+		return fail(p, mark, "!env stands before a value, not before a key");
 	if (!key->text[0])
 		return fail(p, mark, "a key is empty");
 	if (key->has_nul)
@@ -493,6 +520,31 @@ static int tree_add_pair(struct lb_yaml_node *node, struct lb_yaml_node *key,
 	return r ? r : tree_append_child(node, value);
 }
 
+/* Notes that pair number <i> of <node> has won against the merged value <loser>. */
+static int tree_note_replaced(struct parser *p, struct lb_yaml_node *node, size_t i,
+			      struct lb_yaml_node *loser)
+{
+	struct lb_yaml_node *key = node->keys[i], *copy, *losers;
+	struct lb_yaml owner = {.all = p->all};
+
+	if (loser->kind != LB_YAML_MAPPING || node->items[i]->kind != LB_YAML_MAPPING)
+		return 0;
+	/* Other mappings may share the key, so this one gets a copy. Its line tells its owner. */
+	if (key->replaced && key->replaced->line == node->line &&
+	    key->replaced->column == node->column)
+		return tree_append_child(key->replaced, loser);
+	copy = lb_yaml_new(&owner, LB_YAML_SCALAR, key);
+	losers = lb_yaml_new(&owner, LB_YAML_SEQUENCE, node);
+	p->all = owner.all;
+	if (!copy || !losers || tree_set_text(copy, key->text, key->text_bytes))
+		return -ENOMEM;
+	copy->plain = key->plain;
+	copy->text_bytes = key->text_bytes;
+	copy->replaced = losers;
+	node->keys[i] = copy;
+	return tree_append_child(losers, loser);
+}
+
 /*
  * Adds the pairs of <from> whose keys <node> does not have: the merge key `<<`,
  * yaml.org/type/merge.
@@ -501,6 +553,7 @@ static int tree_merge(struct parser *p, yaml_mark_t mark, struct lb_yaml_node *n
 		      const struct lb_yaml_node *from)
 {
 	size_t own = node->count; /* the keys of <from> differ from each other */
+	size_t same;
 	int r = 0;
 
 	if (from->kind == LB_YAML_SCALAR)
@@ -510,8 +563,8 @@ static int tree_merge(struct parser *p, yaml_mark_t mark, struct lb_yaml_node *n
 			r = fail(p, mark, "<< takes a mapping, or a list of them");
 		else if (from->kind == LB_YAML_SEQUENCE)
 			r = tree_merge(p, mark, node, from->items[i]);
-		else if (tree_find_among(node, own, from->keys[i]->text) < own)
-			continue;
+		else if ((same = tree_find_among(node, own, from->keys[i]->text)) < own)
+			r = tree_note_replaced(p, node, same, from->items[i]);
 		else if (node->count == LB_YAML_KEYS_MAX)
 			r = fail(p, mark, "more than %u keys in one mapping", LB_YAML_KEYS_MAX);
 		else
@@ -543,7 +596,8 @@ static int tree_parse_pair(struct parser *p, uint32_t depth, yaml_mark_t *mark,
 
 static bool tree_is_merge(const struct lb_yaml_node *key)
 {
-	return key->kind == LB_YAML_SCALAR && key->plain && !strcmp(key->text, "<<");
+	return key->kind == LB_YAML_SCALAR && key->plain && !key->written &&
+	       !strcmp(key->text, "<<");
 }
 
 static int tree_parse_mapping(struct parser *p, struct lb_yaml_node *node, uint32_t depth)
@@ -558,7 +612,12 @@ static int tree_parse_mapping(struct parser *p, struct lb_yaml_node *node, uint3
 			return r;
 		if (!key)
 			return merged ? tree_merge(p, merge_mark, node, merged) : 0;
-		if (tree_is_merge(key) && !merged) {
+		if (tree_is_merge(key) && merged)
+			return fail(p, mark,
+				    "a second <<, the first is in line %zu; write one with a list: "
+				    "`<<: [*first, *second]`, where the first wins",
+				    merge_mark.line + 1);
+		if (tree_is_merge(key)) {
 			merged = value;
 			merge_mark = mark;
 			continue;
@@ -617,9 +676,13 @@ static int tree_parse_node(struct parser *p, yaml_event_t *event, uint32_t depth
 	if (depth >= LB_YAML_DEPTH_MAX)
 		r = fail(p, event->start_mark, "nested more than %u levels deep",
 			 LB_YAML_DEPTH_MAX);
-	else if (tag)
+	else if (tag && strcmp(tag, "!env") != 0)
 		r = fail(p, event->start_mark,
-			 "tags are not supported; a text that begins with ! needs quotes");
+			 "tags other than !env are not supported; a text that begins with ! needs "
+			 "quotes");
+	else if (tag && event->type != YAML_SCALAR_EVENT)
+		r = fail(p, event->start_mark,
+			 "!env takes a text, not a list or a mapping; put it before each value");
 	else if (event->type == YAML_ALIAS_EVENT)
 		r = tree_resolve_alias(p, event, depth, &node);
 	else if (event->type == YAML_SCALAR_EVENT)
@@ -650,25 +713,65 @@ static int tree_expect_event(struct parser *p, yaml_event_type_t type, const cha
 	return r;
 }
 
+/* Whether <event> is the value of a document that has nothing but `---` and comments. */
+static bool tree_is_nothing(const yaml_event_t *event)
+{
+	return event->type == YAML_SCALAR_EVENT && !event->data.scalar.length &&
+	       event->data.scalar.style == YAML_PLAIN_SCALAR_STYLE && !event->data.scalar.tag;
+}
+
+/* Reads to the end of the file. Templates often leave empty documents there. */
+static int tree_parse_rest(struct parser *p)
+{
+	yaml_mark_t begin = {0};
+	bool ended = false;
+	int r = 0;
+
+	while (!r && !ended) {
+		yaml_event_t event;
+
+		r = tree_next_event(p, &event);
+		if (r)
+			return r;
+		ended = event.type == YAML_STREAM_END_EVENT;
+		if (event.type == YAML_DOCUMENT_START_EVENT)
+			begin = event.start_mark;
+		else if (!ended && event.type != YAML_DOCUMENT_END_EVENT &&
+			 !tree_is_nothing(&event))
+			r = fail(p, begin, "a second document: the file must hold exactly one");
+		yaml_event_delete(&event);
+	}
+	return r;
+}
+
 static int tree_parse_stream(struct parser *p, struct lb_yaml_node **ret)
 {
 	struct lb_yaml_node *root;
 	yaml_event_t event;
+	yaml_mark_t mark;
+	bool empty;
 	int r;
 
 	r = tree_expect_event(p, YAML_STREAM_START_EVENT, "not a YAML stream");
 	if (!r)
-		r = tree_expect_event(p, YAML_DOCUMENT_START_EVENT, "the file is empty");
-	if (!r)
 		r = tree_next_event(p, &event);
+	if (r)
+		return r;
+	mark = event.start_mark;
+	empty = event.type != YAML_DOCUMENT_START_EVENT;
+	yaml_event_delete(&event);
+	if (empty)
+		return p->options->may_be_empty ? tree_new_node(p, mark, LB_YAML_MAPPING, ret)
+						: fail(p, mark, "the file is empty");
+	r = tree_next_event(p, &event);
+	if (r)
+		return r;
+	empty = p->options->may_be_empty && tree_is_nothing(&event);
+	r = tree_parse_node(p, &event, 0, &root);
+	if (!r && empty)
+		r = tree_new_node(p, mark, LB_YAML_MAPPING, &root);
 	if (!r)
-		r = tree_parse_node(p, &event, 0, &root);
-	if (!r)
-		r = tree_expect_event(p, YAML_DOCUMENT_END_EVENT,
-				      "expected the end of the document");
-	if (!r)
-		r = tree_expect_event(p, YAML_STREAM_END_EVENT,
-				      "a second document: the file must hold exactly one");
+		r = tree_parse_rest(p);
 	if (r)
 		return r;
 	*ret = root;
@@ -682,6 +785,7 @@ static void tree_free_nodes(struct lb_yaml_node *node)
 
 		free(node->text);
 		free(node->bytes);
+		free(node->written);
 		free(node->items);
 		free(node->keys);
 		free(node);
@@ -733,7 +837,8 @@ static int tree_parse(struct parser *p, struct lb_yaml **ret)
 	return 0;
 }
 
-int lb_yaml_parse(struct lb_yaml **ret, const char *data, size_t size, struct lb_yaml_error *error)
+int lb_yaml_parse_with(struct lb_yaml **ret, const char *data, size_t size,
+		       const struct lb_yaml_options *options, struct lb_yaml_error *error)
 {
 	struct parser *p = calloc(1, sizeof(*p));
 	int r;
@@ -748,6 +853,7 @@ int lb_yaml_parse(struct lb_yaml **ret, const char *data, size_t size, struct lb
 	p->size = size;
 	/* libyaml does not count a byte order mark. */
 	p->char_offset = size >= 3 && !memcmp(data, "\xef\xbb\xbf", 3) ? 3 : 0;
+	p->options = options;
 	p->error = error;
 	r = tree_parse(p, ret);
 	yaml_parser_delete(&p->yaml);
@@ -756,6 +862,44 @@ int lb_yaml_parse(struct lb_yaml **ret, const char *data, size_t size, struct lb
 	tree_free_nodes(p->all);
 	free(p);
 	return r;
+}
+
+int lb_yaml_parse(struct lb_yaml **ret, const char *data, size_t size, struct lb_yaml_error *error)
+{
+	return lb_yaml_parse_with(ret, data, size, &(struct lb_yaml_options){0}, error);
+}
+
+struct lb_yaml_node *lb_yaml_new(struct lb_yaml *doc, enum lb_yaml_kind kind,
+				 const struct lb_yaml_node *at)
+{
+	struct lb_yaml_node *node = malloc(sizeof(*node));
+
+	if (!node)
+		return NULL;
+	*node = (struct lb_yaml_node){.kind = kind,
+				      .line = at->line,
+				      .column = at->column,
+				      .next = doc->all,
+				      .weight = 1,
+				      .height = 1};
+	doc->all = node;
+	return node;
+}
+
+int lb_yaml_add(struct lb_yaml_node *node, struct lb_yaml_node *key, struct lb_yaml_node *value)
+{
+	return key ? tree_add_pair(node, key, value) : tree_append_child(node, value);
+}
+
+void lb_yaml_adopt(struct lb_yaml *doc, struct lb_yaml **other, uint32_t lines)
+{
+	struct lb_yaml_node **end = &(*other)->all;
+
+	for (; *end; end = &(*end)->next)
+		(*end)->line += lines;
+	*end = doc->all;
+	doc->all = (*other)->all;
+	free(LB_TAKE_PTR(*other));
 }
 
 void lb_yaml_free(struct lb_yaml **doc)
@@ -797,7 +941,7 @@ const struct lb_yaml_node *lb_yaml_get_key(const struct lb_yaml_node *map, const
 
 const struct lb_yaml_node *lb_yaml_at(const struct lb_yaml_node *sequence, size_t index)
 {
-	if (!sequence || sequence->kind != LB_YAML_SEQUENCE || index >= sequence->count)
-		return NULL;
-	return sequence->items[index];
+	if (sequence && sequence->kind != LB_YAML_SEQUENCE)
+		return index ? NULL : sequence;
+	return sequence && index < sequence->count ? sequence->items[index] : NULL;
 }

@@ -50,6 +50,14 @@ struct lb_yaml_node {
 	char *bytes;
 	size_t bytes_count;
 	bool has_nul;
+	/* Scalar with the tag !env: its bytes before the expansion. Otherwise NULL. */
+	char *written;
+	size_t written_count;
+	/*
+	 * Key whose value is a mapping: a sequence of the mappings that a merge key `<<` has for
+	 * the same key, and that have lost against the value. NULL: there are none.
+	 */
+	struct lb_yaml_node *replaced;
 	/* sequence: items[]; mapping: keys[i] has the value items[i]. Aliases share both. */
 	struct lb_yaml_node **items;
 	struct lb_yaml_node **keys;
@@ -57,7 +65,7 @@ struct lb_yaml_node {
 
 	struct lb_yaml_node *next; /* in the list lb_yaml.all */
 
-	/* Used by yaml.c alone: size and height of the subtree with aliases written out (I1). */
+	/* Set by yaml.c alone: size and height of the subtree with aliases written out (I1). */
 	uint32_t weight;
 	uint32_t text_bytes;
 	uint32_t height;
@@ -80,6 +88,33 @@ struct lb_yaml_error {
  */
 int lb_yaml_parse(struct lb_yaml **ret, const char *data, size_t size, struct lb_yaml_error *error);
 
+struct lb_yaml_options {
+	/* A file without a value is no error, and gives an empty mapping. */
+	bool may_be_empty;
+	/*
+	 * Called for each scalar with the tag !env. It may replace <text> and <bytes>, and must
+	 * keep I3. Returns 0 or -ENOMEM. NULL: such scalars stay as they are written.
+	 */
+	int (*expand)(void *arg, struct lb_yaml_node *node);
+	void *arg;
+};
+
+/* Like lb_yaml_parse(), with options. */
+int lb_yaml_parse_with(struct lb_yaml **ret, const char *data, size_t size,
+		       const struct lb_yaml_options *options, struct lb_yaml_error *error);
+
+/*
+ * The next three functions build new trees from the nodes of parsed ones. Their caller keeps the
+ * invariants.
+ */
+/* Returns an empty sequence or mapping of <doc> with the place of <at>; NULL: out of memory. */
+struct lb_yaml_node *lb_yaml_new(struct lb_yaml *doc, enum lb_yaml_kind kind,
+				 const struct lb_yaml_node *at);
+/* Appends a pair to a mapping, or with <key> NULL an item to a sequence. 0 or -ENOMEM. */
+int lb_yaml_add(struct lb_yaml_node *node, struct lb_yaml_node *key, struct lb_yaml_node *value);
+/* Moves all nodes of *other to <doc>, and adds <lines> to their lines. *other becomes NULL. */
+void lb_yaml_adopt(struct lb_yaml *doc, struct lb_yaml **other, uint32_t lines);
+
 /* *doc may be NULL, and becomes NULL. */
 void lb_yaml_free(struct lb_yaml **doc);
 
@@ -92,7 +127,7 @@ bool lb_yaml_is_proper_pair(const struct lb_yaml_node *key, const struct lb_yaml
 const struct lb_yaml_node *lb_yaml_get(const struct lb_yaml_node *map, const char *key);
 /* The node of <key> itself, for its line and column; NULL when lb_yaml_get() returns NULL. */
 const struct lb_yaml_node *lb_yaml_get_key(const struct lb_yaml_node *map, const char *key);
-/* The item number <index> of a sequence; NULL when there is none. */
+/* The item number <index> of a sequence; NULL when there is none. Any other node counts as a list of one. */
 const struct lb_yaml_node *lb_yaml_at(const struct lb_yaml_node *sequence, size_t index);
 
 #endif

@@ -13,6 +13,7 @@
 #include "balance/method.h"
 #include "base/cleanup.h"
 #include "base/plural.h"
+#include "config/config_hidden.h"
 #include "config/config_probe.h"
 #include "config/schema.h"
 
@@ -31,6 +32,7 @@ static const char *const live[] = {
 	"same_host_bypass",
 	"timeouts",
 	"retries",
+	"redispatch",
 	"queue",
 	"max_connections",
 	"backend_connection_limit",
@@ -66,6 +68,7 @@ static const char *const live_at_top[] = {"log", "acceleration", "shutdown_delay
 struct walk {
 	lb_difference_fn tell;
 	void *arg;
+	const struct lb_config *was, *is;
 	enum lb_difference_kind kind;
 	const char *rule;
 	bool by_order; /* the order of the rule's backends matters to its balancing method */
@@ -102,7 +105,8 @@ static void difference_print_items(const struct lb_schema_key *key, const void *
 	}
 }
 
-static void difference_print_value(const struct lb_schema_key *key, const void *base, FILE *out)
+static void difference_print_value(const struct lb_config *config, const struct lb_schema_key *key,
+				   const void *base, FILE *out)
 {
 	const void *field = (const char *)base + key->offset;
 
@@ -114,11 +118,12 @@ static void difference_print_value(const struct lb_schema_key *key, const void *
 	else if (lb_schema_value_is_nothing(key, field) || lb_schema_is_unused(key, base))
 		fputs("nothing", out);
 	else
-		lb_schema_value_print(key, field, out);
+		lb_config_print_value(config, key, field, out);
 }
 
 /* Returns the value as text, to be freed with free(3); NULL: out of memory. */
-static char *difference_text_of(const struct lb_schema_key *key, const void *base)
+static char *difference_text_of(const struct lb_config *config, const struct lb_schema_key *key,
+				const void *base)
 {
 	char *text = NULL;
 	size_t size = 0;
@@ -126,7 +131,7 @@ static char *difference_text_of(const struct lb_schema_key *key, const void *bas
 
 	if (!out)
 		return NULL;
-	difference_print_value(key, base, out);
+	difference_print_value(config, key, base, out);
 	if (fclose(out)) {
 		free(text);
 		return NULL;
@@ -137,8 +142,8 @@ static char *difference_text_of(const struct lb_schema_key *key, const void *bas
 static void difference_report_value(struct walk *w, const struct lb_schema_key *key,
 				    const char *path, const void *was, const void *is)
 {
-	LB_AUTO_FREE char *before = difference_text_of(key, was);
-	LB_AUTO_FREE char *after = difference_text_of(key, is);
+	LB_AUTO_FREE char *before = difference_text_of(w->was, key, was);
+	LB_AUTO_FREE char *after = difference_text_of(w->is, key, is);
 
 	if (before && after)
 		difference_report_entry(w, path, before, after);
@@ -485,7 +490,7 @@ static void difference_walk_top_key(struct walk *w, const struct lb_schema_key *
 int lb_difference_find(const struct lb_config *first, const struct lb_config *was,
 		       const struct lb_config *is, lb_difference_fn tell, void *arg)
 {
-	struct walk w = {.tell = tell, .arg = arg};
+	struct walk w = {.tell = tell, .arg = arg, .was = was, .is = is};
 
 	for (size_t i = 0; i < lb_schema_root.count; i++) {
 		const struct lb_schema_key *key = &lb_schema_root.keys[i];

@@ -123,6 +123,13 @@ static void files_visit_all(const struct lb_config *config, files_fn fn, void *a
 	const struct visit v = {fn, arg};
 
 	files_visit(&v, config->path, "%s", "the configuration");
+	for (size_t i = 1; i < config->inputs.count; i++) {
+		const struct lb_config_input *input = &config->inputs.all[i];
+
+		/* A reload does not miss a file that has left its folder. */
+		if (!input->listed || !access(input->path, F_OK) || errno != ENOENT)
+			files_visit(&v, input->path, "include");
+	}
 	if (config->cluster.enabled)
 		files_visit(&v, config->cluster.key_file, "cluster.key_file");
 	for (size_t i = 0; i < config->rules_count; i++)

@@ -18,7 +18,8 @@ _COMMAND = re.compile(r"(\$ |# (?=\S*(lbctl|layer4-lb|bpftool|make|systemctl)\b)
                       r"(build/|scripts/|lbctl |layer4-lb -|make |bpftool |systemctl |apt))")
 _PARTS_OF_A_RULE = "name: web\nlisten: \"0.0.0.0:80\"\nbackends: [\"10.0.0.1:8080\"]\n"
 _TOP_LEVEL = ("log", "access_log", "reload_on_change", "shutdown_delay_ms", "workers",
-              "acceleration", "interfaces", "admission", "graft", "admin", "cluster", "rules")
+              "acceleration", "interfaces", "admission", "graft", "admin", "cluster", "defaults",
+              "rules")
 
 
 class Block:

@@ -258,6 +258,9 @@ static void check_block_is_printed(const struct lb_schema_block *block, const ch
 		const struct lb_schema_key *key = &block->keys[i];
 		char line[64];
 
+		/* The canonical form has what these two stand for. */
+		if (!strcmp(key->name, "include") || !strcmp(key->name, "defaults"))
+			continue;
 		snprintf(line, sizeof(line), " %s:", key->name);
 		if (!strstr(canonical, line) && !strstr(canonical, line + 1))
 			fail_msg("02-everything.yaml does not set %s", key->name);

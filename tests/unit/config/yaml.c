@@ -87,7 +87,8 @@ static void asking_for_what_is_not_there_gives_null(void **state)
 	assert_null(lb_yaml_get_key(NULL, "a"));
 	assert_null(lb_yaml_get(list, "a"));
 	assert_null(lb_yaml_at(list, 1));
-	assert_null(lb_yaml_at(doc->root, 0));
+	assert_ptr_equal(lb_yaml_at(doc->root, 0), doc->root);
+	assert_null(lb_yaml_at(doc->root, 1));
 	assert_null(lb_yaml_at(NULL, 0));
 }
 
