@@ -21,14 +21,14 @@ static const struct lb_schema_block log_block = {KEYS(log_keys)};
 static const struct lb_schema_key access_log_keys[] = {
 	{"path", PATH(lb_config, access_log.path), RANGE(1, PATH_BYTES), .nothing = "off",
 	 .words = access_log_words, .def = "off",
-	 .help = "Where the lines go: `stdout`, `stderr`, `syslog` (the local one, through "
-		 "`/dev/log`) or the path of a file. After SIGUSR1 the daemon reopens the file, "
-		 "for log rotation."},
+	 .help = "Where the lines go: `stdout`, `stderr`, `syslog` (through `/dev/log`), a syslog "
+		 "server at `udp://HOST[:514]` or `tcp://HOST[:514]`, or a file, which SIGUSR1 "
+		 "reopens."},
 	{"format", WORD(lb_config, access_log.format, log_format_words), .def = "text",
 	 .help = "`text` writes `name=value` pairs, `json` writes one JSON object per line with "
 		 "the same names."},
 	{"facility", WORD(lb_config, access_log.facility, facility_words), .def = "daemon",
-	 .help = "For `syslog`: facility of the messages. Their severity is info."},
+	 .help = "For syslog: facility of the messages. Their severity is info."},
 };
 static const struct lb_schema_block access_log_block = {KEYS(access_log_keys), .shorthand = "path"};
 

@@ -2,6 +2,7 @@
 /* Finds the row of a key and its field in a struct, and walks over all blocks in order. */
 #include <string.h>
 
+#include "config/config_routes.h"
 #include "config/schema.h"
 
 #define PATH_BYTES 160
@@ -54,7 +55,8 @@ static void find_walk(const struct lb_schema_block *block, const char *path, lb_
 		const struct lb_schema_key *key = &block->keys[i];
 		char below[PATH_BYTES];
 
-		if (key->type != LB_SCHEMA_BLOCK)
+		/* The blocks that a route inherits have been visited with the rule. */
+		if (key->type != LB_SCHEMA_BLOCK || lb_schema_is_inherited(key))
 			continue;
 		snprintf(below, sizeof(below), "%s%s%s%s", path, path[0] ? "." : "", key->name,
 			 key->list ? "[]" : "");

@@ -5,6 +5,7 @@
  */
 #include <string.h>
 
+#include "config/config_routes.h"
 #include "config/schema.h"
 
 static const char intro[] =
@@ -131,7 +132,16 @@ static void man_print_section(const struct lb_schema_block *block, const char *p
 		return;
 	}
 	for (size_t i = 0; i < block->count; i++)
-		man_print_key(&block->keys[i], out);
+		if (!lb_schema_is_inherited(&block->keys[i]))
+			man_print_key(&block->keys[i], out);
+	if (block != &lb_schema_route)
+		return;
+	fputs(".PP\nA route may also have these keys of its rule, which it overrides key by key:\n",
+	      out);
+	for (size_t i = 0; i < block->count; i++)
+		if (lb_schema_is_inherited(&block->keys[i]))
+			fprintf(out, ".BR %s %s\n", block->keys[i].name,
+				i + 1 < block->count ? "," : ".");
 }
 
 void lb_schema_print_man(FILE *out)

@@ -7,6 +7,7 @@
 #include <inttypes.h>
 #include <string.h>
 
+#include "config/config_routes.h"
 #include "config/schema.h"
 
 static const char intro[] =
@@ -186,7 +187,12 @@ static void markdown_print_section(const struct lb_schema_block *block, const ch
 	fputs("| key | value | default | meaning |\n", out);
 	fputs("|---|---|---|---|\n", out);
 	for (size_t i = 0; i < block->count; i++)
-		markdown_print_row(&block->keys[i], path, out);
+		if (!lb_schema_is_inherited(&block->keys[i]))
+			markdown_print_row(&block->keys[i], path, out);
+	if (block == &lb_schema_route)
+		fputs("\nA route may also override [keys of its "
+		      "rule](tls.md#settings-of-a-route).\n",
+		      out);
 }
 
 static const char paths_intro[] =

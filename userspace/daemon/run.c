@@ -86,8 +86,7 @@ static void run_notify_draining(struct lb_run *r, uint64_t elapsed_ms, uint64_t 
 /* The access log was rotated: opens its file again, and logs how that went. */
 static void run_reopen_log(const struct lb_service *s)
 {
-	/* A reload does not change the path, so the first configuration has it. */
-	const char *path = s->first->access_log.path;
+	const char *path = s->config->access_log.path;
 	int err = lb_access_log_reopen(s->access_log);
 
 	if (err == -ENOTSUP)

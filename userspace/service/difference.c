@@ -15,6 +15,7 @@
 #include "base/plural.h"
 #include "config/config_hidden.h"
 #include "config/config_probe.h"
+#include "config/config_routes.h"
 #include "config/schema.h"
 
 #define PATH_BYTES 512
@@ -57,13 +58,15 @@ static const char *const live[] = {
 	"backend_tls",
 	"missing_close_notify",
 	"sni",
+	"without_tls",
 };
 
 /*
  * The same for the other keys. `acceleration` is only the default of rules here, and the rules
  * report their own changes.
  */
-static const char *const live_at_top[] = {"log", "acceleration", "shutdown_delay_ms", "graft.hook"};
+static const char *const live_at_top[] = {"log", "access_log", "acceleration", "shutdown_delay_ms",
+					  "graft.hook"};
 
 struct walk {
 	lb_difference_fn tell;
@@ -276,6 +279,27 @@ static void difference_walk_backends(struct walk *w, const char *key, struct lis
 		difference_report_entry(w, key, "in that order", "in another order");
 }
 
+/* Reports files of the health check whose content has changed. <prefix> is "" or ends with a dot. */
+static void difference_walk_check_files(struct walk *w, const char *prefix,
+					const struct lb_rule_config *was,
+					const struct lb_rule_config *is)
+{
+	char path[2 * PATH_BYTES];
+
+	w->kind = LB_DIFFERENCE_CHANGED;
+	snprintf(path, sizeof(path), "%shealth_check.password_file", prefix);
+	if (lb_difference_has_new_password(was, is))
+		difference_report_entry(w, path, NULL, "the password has changed");
+	snprintf(path, sizeof(path), "%shealth_check.tls_settings", prefix);
+	difference_walk_backend_tls(w, path, &was->health_check.tls_settings,
+				    &is->health_check.tls_settings);
+}
+
+static bool difference_is_by_order(const struct lb_rule_config *rule)
+{
+	return lb_balance_methods[rule->balance]->fallback == LB_BALANCE_BY_ORDER;
+}
+
 /* --- routes ----------------------------------------------------------------------------------- */
 
 static const struct lb_sni_config *difference_find_route(const struct lb_rule_config *rule,
@@ -287,18 +311,45 @@ static const struct lb_sni_config *difference_find_route(const struct lb_rule_co
 	return NULL;
 }
 
-static void difference_walk_route(struct walk *w, const struct lb_sni_config *was,
+/* Compares the settings in effect of two routes, which are written as rules. */
+static void difference_walk_settings(struct walk *w, const char *path, struct lb_rule_config *was,
+				     const struct lb_rule_config *is)
+{
+	char prefix[PATH_BYTES + 1];
+
+	/* Routes do not have this key. */
+	was->timeouts.handshake_ms = is->timeouts.handshake_ms;
+	for (size_t i = 0; i < lb_schema_route.count; i++) {
+		const struct lb_schema_key *key = &lb_schema_route.keys[i];
+
+		if (lb_schema_is_inherited(key))
+			difference_walk_key(w, lb_schema_find(&lb_schema_rule, key->name), path,
+					    was, is);
+	}
+	snprintf(prefix, sizeof(prefix), "%s.", path);
+	difference_walk_check_files(w, prefix, was, is);
+}
+
+static void difference_walk_route(struct walk *w, const struct lb_rule_config *was_of,
+				  const struct lb_sni_config *was,
+				  const struct lb_rule_config *is_of,
 				  const struct lb_sni_config *is)
 {
-	const struct lb_schema_block *block = lb_schema_find(&lb_schema_rule, "sni")->block;
 	char path[PATH_BYTES], backends[PATH_BYTES + sizeof(".backends")];
+	struct lb_rule_config before, after;
 
+	lb_config_route_as_rule(&before, was_of, was);
+	lb_config_route_as_rule(&after, is_of, is);
 	snprintf(path, sizeof(path), "sni[%s]", lb_config_route_name(is));
 	snprintf(backends, sizeof(backends), "%s.backends", path);
-	difference_walk_key(w, lb_schema_find(block, "names"), path, was, is);
-	difference_walk_key(w, lb_schema_find(block, "alpn"), path, was, is);
+	difference_walk_key(w, lb_schema_find(&lb_schema_route, "names"), path, was, is);
+	difference_walk_key(w, lb_schema_find(&lb_schema_route, "alpn"), path, was, is);
+	w->by_order = difference_is_by_order(&after);
 	difference_walk_backends(w, backends, (struct list){was->backends, was->backends_count},
 				 (struct list){is->backends, is->backends_count});
+	/* Otherwise the rule's report says it all. */
+	if (was->has_settings || is->has_settings)
+		difference_walk_settings(w, path, &before, &after);
 }
 
 /* Whether the routes that are in both configurations have the same order in both. */
@@ -326,7 +377,7 @@ static void difference_walk_sni(struct walk *w, const struct lb_rule_config *was
 		const struct lb_sni_config *now = difference_find_route(is, name);
 
 		if (now)
-			difference_walk_route(w, &was->sni[i], now);
+			difference_walk_route(w, was, &was->sni[i], is, now);
 		else
 			difference_report_entry(w, "sni", name, "");
 	}
@@ -363,12 +414,6 @@ static void difference_walk_list_file(struct walk *w, const char *key,
 	difference_report_entry(w, key, before, after);
 }
 
-static void difference_report_password(struct walk *w)
-{
-	w->kind = LB_DIFFERENCE_CHANGED;
-	difference_report_entry(w, "health_check.password_file", NULL, "the password has changed");
-}
-
 bool lb_difference_has_new_password(const struct lb_rule_config *was,
 				    const struct lb_rule_config *is)
 {
@@ -384,7 +429,7 @@ static void difference_walk_rule(struct walk *w, const struct lb_rule_config *wa
 	const struct lb_schema_block *block = &lb_schema_rule;
 
 	w->rule = is->name;
-	w->by_order = lb_balance_methods[is->balance]->fallback == LB_BALANCE_BY_ORDER;
+	w->by_order = difference_is_by_order(is);
 	for (size_t i = 0; i < block->count; i++) {
 		const struct lb_schema_key *key = &block->keys[i];
 		bool may = difference_is_one_of(key->name, live, LB_ARRAY_SIZE(live));
@@ -401,15 +446,12 @@ static void difference_walk_rule(struct walk *w, const struct lb_rule_config *wa
 	}
 	difference_walk_list_file(w, "allow_list_file", &was->allow_file, &is->allow_file);
 	difference_walk_list_file(w, "deny_list_file", &was->deny_file, &is->deny_file);
-	if (lb_difference_has_new_password(was, is))
-		difference_report_password(w);
+	difference_walk_check_files(w, "", was, is);
 	/* If the keys of the block have changed, that has been reported above. */
 	if (lb_difference_is_same(was, is, "tls") &&
 	    memcmp(was->tls.files, is->tls.files, LB_FILES_DIGEST_BYTES) != 0)
 		difference_walk_tls_files(w, "tls", &was->tls.dated, &is->tls.dated);
 	difference_walk_backend_tls(w, "backend_tls", &was->backend_tls, &is->backend_tls);
-	difference_walk_backend_tls(w, "health_check.tls_settings", &was->health_check.tls_settings,
-				    &is->health_check.tls_settings);
 	w->rule = NULL;
 }
 

@@ -19,6 +19,7 @@
 #include "base/regular_file.h"
 #include "config/config_notices.h"
 #include "config/config_probe.h"
+#include "config/config_routes.h"
 #include "kernel/caps.h"
 #include "service/internal.h"
 #include "tls/backend.h"
@@ -88,6 +89,7 @@ static void files_visit_backend_tls(const struct visit *v, const struct lb_backe
 struct visit_of_rule {
 	const struct visit *visit;
 	size_t index;
+	const char *route; /* "sni[1].", or "" for the rule itself */
 };
 
 static void files_visit_own_check(void *arg, const struct lb_own_check *own)
@@ -95,27 +97,44 @@ static void files_visit_own_check(void *arg, const struct lb_own_check *own)
 	const struct visit_of_rule *of = arg;
 	char block[KEY_BYTES];
 
-	snprintf(block, sizeof(block), "%s.tls_settings", own->path);
+	snprintf(block, sizeof(block), "%s%s.tls_settings", of->route, own->path);
 	if (own->backend->check.enabled)
 		files_visit_backend_tls(of->visit, &own->backend->check.tls_settings, of->index,
 					block);
+}
+
+/* <part> is a rule, or a route with settings. */
+static void files_visit_checks(struct visit_of_rule of, const struct lb_rule_config *part)
+{
+	char block[KEY_BYTES];
+
+	if (!part->health_check.enabled)
+		return;
+	files_visit(of.visit, part->health_check.password_file,
+		    "rules[%zu].%shealth_check.password_file", of.index, of.route);
+	snprintf(block, sizeof(block), "%shealth_check.tls_settings", of.route);
+	files_visit_backend_tls(of.visit, &part->health_check.tls_settings, of.index, block);
+	lb_config_each_own_check(part, NULL, files_visit_own_check, &of);
 }
 
 static void files_visit_rule(const struct visit *v, const struct lb_rule_config *rule, size_t i)
 {
 	files_visit(v, rule->allow_list_file, "rules[%zu].allow_list_file", i);
 	files_visit(v, rule->deny_list_file, "rules[%zu].deny_list_file", i);
-	if (rule->health_check.enabled)
-		files_visit(v, rule->health_check.password_file,
-			    "rules[%zu].health_check.password_file", i);
 	if (rule->tls.enabled)
 		files_visit_tls(v, &rule->tls, i);
 	files_visit_backend_tls(v, &rule->backend_tls, i, "backend_tls");
-	if (!rule->health_check.enabled)
-		return;
-	files_visit_backend_tls(v, &rule->health_check.tls_settings, i,
-				"health_check.tls_settings");
-	lb_config_each_own_check(rule, NULL, files_visit_own_check, &(struct visit_of_rule){v, i});
+	files_visit_checks((struct visit_of_rule){v, i, ""}, rule);
+	for (size_t j = 0; j < rule->sni_count; j++) {
+		struct lb_rule_config part;
+		char route[32];
+
+		if (!rule->sni[j].has_settings)
+			continue;
+		snprintf(route, sizeof(route), "sni[%zu].", j);
+		lb_config_route_as_rule(&part, rule, &rule->sni[j]);
+		files_visit_checks((struct visit_of_rule){v, i, route}, &part);
+	}
 }
 
 static void files_visit_all(const struct lb_config *config, files_fn fn, void *arg)
