@@ -62,7 +62,7 @@ static uint64_t passive_time_out(const struct lb_passive *p,
 {
 	uint32_t doubled = p->times - 1 < DOUBLED_MAX ? p->times - 1 : DOUBLED_MAX;
 
-	return config->eject_ms << doubled;
+	return config->backoff ? config->eject_ms << doubled : config->eject_ms;
 }
 
 uint64_t lb_passive_eject(struct lb_passive *p, const struct lb_passive_health_config *config,

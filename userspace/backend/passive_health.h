@@ -1,9 +1,9 @@
 /* SPDX-License-Identifier: MIT */
 /*
  * Ejects a backend because its flows fail: `failures` of them within `window_ms` eject it for
- * `eject_ms`. Each further ejection in a row lasts twice as long, up to 64 times `eject_ms`. The
- * row ends when the backend has worked for as long as it was ejected. The caller decides whether a
- * backend may be ejected at all.
+ * `eject_ms`. With `backoff`, each further ejection in a row lasts twice as long, up to 64 times
+ * `eject_ms`. The row ends when the backend has worked for as long as it was ejected. The caller
+ * decides whether a backend may be ejected at all.
  *
  * A client may have caused a failure itself: a server resets clients that send it nonsense. So each
  * client counts once within the window, and the failures of a single client never eject a backend.

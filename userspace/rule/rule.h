@@ -95,6 +95,16 @@ static inline bool lb_rule_is(const struct lb_rule *rule, uint64_t id)
 }
 
 /*
+ * Whether `connects_only` leaves out a failure of <kind>. UDP has no handshake, so a question
+ * without an answer is its connect that times out. nginx counts that too.
+ */
+static inline bool lb_rule_overlooks(const struct lb_rule_config *config, enum lb_failure_kind kind)
+{
+	return config->passive_health.enabled && config->passive_health.connects_only &&
+	       kind != LB_FAILURE_CONNECT && !lb_config_is_udp(config);
+}
+
+/*
  * Reports that a flow of <rule> has shown its backend <b> failing. The flow holds a reference to
  * <b>. For <client> see lb_rule.failed.
  */
@@ -104,7 +114,7 @@ static inline void lb_rule_failed(const struct lb_rule *rule, struct lb_backend 
 	void (*failed)(const struct lb_rule *r, struct lb_backend *backend, uint64_t who) =
 		__atomic_load_n(&rule->failed, __ATOMIC_RELAXED);
 
-	if (!failed)
+	if (!failed || lb_rule_overlooks(rule->config, kind))
 		return;
 	__atomic_store_n(&b->last_failure, kind, __ATOMIC_RELAXED);
 	failed(rule, b, client);

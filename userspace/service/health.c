@@ -746,6 +746,7 @@ static bool health_is_same_passive(const struct lb_passive_health_config *a,
 {
 	return a->enabled == b->enabled && a->failures == b->failures &&
 	       a->window_ms == b->window_ms && a->eject_ms == b->eject_ms &&
+	       a->backoff == b->backoff && a->connects_only == b->connects_only &&
 	       a->max_ejected_percent == b->max_ejected_percent;
 }
 
@@ -880,7 +881,7 @@ struct lb_health_known lb_health_known(const struct lb_backend *b)
 static void health_restore_passive(struct watched *w, const struct lb_health_known *known)
 {
 	uint64_t now = health_now_ms(w);
-	uint64_t most = w->passive_config.eject_ms * 64;
+	uint64_t most = w->passive_config.eject_ms * (w->passive_config.backoff ? 64 : 1);
 
 	if (!known->ejected_ms || !w->passive.last || w->passive.out)
 		return;

@@ -11,6 +11,7 @@ static const struct lb_passive_health_config config = {.enabled = true,
 						       .failures = 3,
 						       .window_ms = 1000,
 						       .eject_ms = 500,
+						       .backoff = true,
 						       .max_ejected_percent = 50};
 
 #define NOBODY 0
@@ -95,6 +96,20 @@ static void it_stays_out_twice_as_long_each_time_in_a_row(void **state)
 	lb_passive_fini(&p);
 }
 
+static void without_backoff_every_ejection_lasts_as_long(void **state)
+{
+	struct lb_passive_health_config even = config;
+	struct lb_passive p;
+
+	even.backoff = false;
+	assert_int_equal(lb_passive_init(&p, &even), 0);
+	for (uint64_t now = 0; now < 5000; now += 500) {
+		assert_int_equal(lb_passive_eject(&p, &even, now), 500);
+		lb_passive_return(&p, &even, now + 500);
+	}
+	lb_passive_fini(&p);
+}
+
 static void never_all_are_out(void **state)
 {
 	struct lb_passive_health_config c = config;
@@ -117,6 +132,7 @@ int main(void)
 		cmocka_unit_test(a_client_counts_once_within_the_window),
 		cmocka_unit_test(one_client_alone_is_never_enough),
 		cmocka_unit_test(it_stays_out_twice_as_long_each_time_in_a_row),
+		cmocka_unit_test(without_backoff_every_ejection_lasts_as_long),
 		cmocka_unit_test(never_all_are_out),
 	};
 
