@@ -37,7 +37,8 @@
  * RETRIES. The program can only send a SYN to another backend at once. Pauses, backups and the
  * queue need the daemon. So when a backend fails, the program finds no other one, and the client
  * still has a chance, the program sends the client's SYN to the listener. The daemon reads the
- * failed tries from lb_nat_handed and goes on from there.
+ * failed tries from lb_nat_handed and goes on from there. With `redispatch: false`, the program has
+ * one try, and the daemon makes all retries.
  *
  * TIMEOUTS. Only a packet makes the program run, so it notices a silent backend when the client
  * repeats its SYN. The first repetition goes to the same backend. A later one goes to the listener,

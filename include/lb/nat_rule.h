@@ -67,6 +67,7 @@ enum lb_nat_rule_flag {
 	/* A cluster shares its rates (lb/quota.h). They are those of all nodes together. */
 	LB_NAT_RULE_SHARED_RATES = 1 << 4,
 	LB_NAT_RULE_SHARED_SLOTS = 1 << 6, /* a cluster shares its limits of connections */
+	LB_NAT_RULE_ONE_BACKEND = 1 << 7,  /* `redispatch: false`: see RETRIES in lb/nat.h */
 };
 
 struct lb_nat_rule {
@@ -88,7 +89,7 @@ struct lb_nat_rule {
 	__u8 flags;        /* atomic: enum lb_nat_rule_flag */
 	__u32 silent_ms;   /* a backend that has not answered after this time counts as failed */
 	__u64 shared_name; /* for lb_quota_key() */
-	/* Not 0: a backup, an ejected backend or the queue may serve a client out of tries. */
+	/* Not 0: the daemon may still serve a client that has had <tries>. */
 	__u32 backups;
 	/* The rule's own limit: see LIMITS. All are atomic. */
 	__u32 limit;       /* connections it may have; 0: no limit */

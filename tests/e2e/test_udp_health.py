@@ -184,6 +184,15 @@ def test_a_datagram_that_all_backends_refuse_ends_its_flow(udp, every_error, ret
     assert not client.has_mail()
 
 
+def test_without_redispatch_a_refused_datagram_goes_to_no_other_backend(udp, every_error):
+    udp.server(1)
+    udp.start(udp.rule(**IN_ORDER, redispatch=False))
+    client = udp.client()
+    client.send()
+    assert udp.line_of(client)["reason"] == "connect_failed"
+    assert not udp.servers[1].seen
+
+
 def test_a_backend_that_never_answers_is_ejected_and_returns(udp, every_error):
     udp.server(1, answer=silent)
     d = udp.start(udp.rule(back=(0, {"addr": udp.backend(1), "backup": True}), udp={"answers": 0},
@@ -220,7 +229,8 @@ def test_open_questions_eject_only_a_backend_that_answers_no_client(udp):
     udp.server(1)
     udp.enter(crowd(udp.net))
     d = udp.start(udp.rule(**IN_ORDER, udp={"answers": 1}, timeouts={"idle_ms": 500},
-                           passive_health={"failures": 2, "window_ms": HOUR, "eject_ms": HOUR}))
+                           passive_health={"failures": 2, "window_ms": HOUR, "eject_ms": HOUR,
+                                           "connects_only": True}))
 
     def ask_in_vain(*numbers):
         for number in numbers:

@@ -306,14 +306,20 @@ static struct lb_backend *select_pick(struct lb_select *sel, const struct lb_sel
 	return b;
 }
 
+/* Returns the backend of the set that has <id>, or NULL. */
+static struct lb_backend *select_find(const struct lb_select *sel, uint64_t id)
+{
+	for (uint32_t i = 0; i < sel->pool->count; i++)
+		if (sel->pool->backends[i]->id == id)
+			return sel->pool->backends[i];
+	return NULL;
+}
+
 /* Returns the backend of lb_select_ask.selected, or NULL if the connection is not to have it. */
 static struct lb_backend *select_honour(struct lb_select *sel, const struct lb_select_ask *ask)
 {
-	struct lb_backend *b = NULL, *own;
+	struct lb_backend *b = select_find(sel, ask->selected), *own;
 
-	for (uint32_t i = 0; i < sel->pool->count && !b; i++)
-		if (sel->pool->backends[i]->id == ask->selected)
-			b = sel->pool->backends[i];
 	if (!b || b->tier != sel->table.tier || !select_can_take(sel, b, ask))
 		return NULL;
 	/* The program did not count the clients that were on their way to the daemon. */
@@ -363,14 +369,42 @@ static struct lb_backend *select_take_sticky(struct lb_select *sel, const struct
 	return b;
 }
 
+/* Returns the backend of lb_select_ask.only, which may be full, or NULL if it is out of reach. */
+static struct lb_backend *select_only(const struct lb_select *sel, const struct lb_select_ask *ask)
+{
+	struct lb_backend *b = select_find(sel, ask->only.id);
+
+	if (!b || __atomic_load_n(&b->out, __ATOMIC_RELAXED) & ~ask->only.despite)
+		return NULL;
+	return ask->only.leaves_backups && b->tier > lb_select_serving_tier(sel) ? NULL : b;
+}
+
+static struct lb_backend *select_take_only(struct lb_select *sel, const struct lb_select_ask *ask)
+{
+	struct lb_backend *b = select_only(sel, ask);
+
+	sel->search++;
+	if (!b || !select_has_capacity(sel, b) || !select_count(sel, b))
+		return NULL;
+	b->holders++;
+	/* Another connection of the client may have found a backend meanwhile. */
+	if (ask->sticky && !__atomic_load_n(&ask->sticky->backend, __ATOMIC_RELAXED))
+		lb_sticky_bind(ask->sticky, b);
+	return b;
+}
+
 static struct lb_backend *select_take(struct lb_select *sel, const struct lb_select_ask *ask)
 {
+	if (ask->only.id)
+		return select_take_only(sel, ask);
 	return ask->sticky ? select_take_sticky(sel, ask) : select_take_any(sel, ask);
 }
 
 /* After select_take() found nothing: whether a backend may have capacity for <ask> later. */
 static bool select_is_worth_waiting(const struct lb_select *sel, const struct lb_select_ask *ask)
 {
+	if (ask->only.id)
+		return select_only(sel, ask);
 	if (ask->sticky && lb_select_sticky_backend(sel, ask))
 		return true;
 	return select_finds_full(sel, select_tier_for(sel, ask), ask);
@@ -390,7 +424,7 @@ static struct lb_waiter *select_next_waiter(struct lb_select *sel)
 		w->backend = select_take(sel, &w->ask);
 		if (w->backend)
 			return w;
-		if (!w->ask.sticky && !w->ask.tried_count && !w->ask.origin &&
+		if (!w->ask.sticky && !w->ask.tried_count && !w->ask.origin && !w->ask.only.id &&
 		    w->ask.backups != LB_SELECT_BACKUPS_ONLY)
 			return NULL;
 		if (w->ask.sticky && lb_select_sticky_backend(sel, &w->ask))

@@ -61,6 +61,15 @@ struct lb_select_ask {
 	 */
 	uint64_t selected;
 	/*
+	 * For `redispatch: false`: the connection gets this backend or none, even if it has tried
+	 * it already. It takes no turn.
+	 */
+	struct {
+		uint64_t id;         /* 0: the connection may get any backend */
+		uint8_t despite;     /* bits of enum lb_backend_out that do not keep it away */
+		bool leaves_backups; /* it does not get a backup while an earlier tier serves */
+	} only;
+	/*
 	 * The client, which the connection holds; NULL: it is not sticky. It gets its own backend
 	 * or waits for it. A backend that is selected instead becomes its own.
 	 */

@@ -62,6 +62,8 @@ struct nat_rule {
 	struct lb_nat_sticky sticky;
 	uint32_t reserves; /* backends that are backups, or ejected */
 	bool queues;       /* the rule has a queue */
+	bool redispatch;   /* its clients may get another backend after a failure */
+	bool repeats;      /* they may try the same backend again */
 	bool has_max;      /* it has `max_connections`, so the program visits all its backends */
 };
 
@@ -285,7 +287,8 @@ static void nat_follow_sources(const struct lb_nat_rules *n, struct nat_held *h)
 /* Tells the program whether the daemon can still help a client that has no try left. */
 static void nat_publish_reserves(const struct nat_rule *r)
 {
-	lb_nat_rule(r->n->env->nat, r->rule->index)->backups = r->reserves + r->queues;
+	lb_nat_rule(r->n->env->nat, r->rule->index)->backups =
+		r->redispatch ? r->reserves + r->queues : r->repeats;
 }
 
 /* Gives the backends of <view> that have none an entry, in r->held. Returns 0 or -errno. */
@@ -482,6 +485,16 @@ static int nat_copy_addresses(struct nat_rule *r, const struct lb_rule_config *c
 	return 0;
 }
 
+static void nat_set_tries(struct lb_nat_rule *entry, const struct lb_rule_config *c)
+{
+	entry->tries = c->redispatch ? (uint8_t)MIN(c->retries + 1, UINT8_MAX) : 1;
+	if (c->redispatch)
+		__atomic_fetch_and(&entry->flags, (uint8_t)~LB_NAT_RULE_ONE_BACKEND,
+				   __ATOMIC_SEQ_CST);
+	else
+		__atomic_fetch_or(&entry->flags, LB_NAT_RULE_ONE_BACKEND, __ATOMIC_SEQ_CST);
+}
+
 /* Puts <rule> on the path, or follows its new configuration. Returns 0 or -errno. */
 static int nat_follow_rule(struct lb_nat_rules *n, struct lb_rule *rule)
 {
@@ -497,7 +510,7 @@ static int nat_follow_rule(struct lb_nat_rules *n, struct lb_rule *rule)
 	entry->header = (uint8_t)c->proxy_protocol;
 	lb_nat_quotas_follow(n->env->nat, rule->index, c);
 	nat_enter_rate(n, rule);
-	entry->tries = (uint8_t)MIN(c->retries + 1, UINT8_MAX);
+	nat_set_tries(entry, c);
 	entry->silent_ms = (uint32_t)c->timeouts.connect_ms;
 	pthread_mutex_lock(&n->lock);
 	if (is_new)
@@ -507,6 +520,8 @@ static int nat_follow_rule(struct lb_nat_rules *n, struct lb_rule *rule)
 				       .limit = LB_NAT_LIMIT_MAX_};
 	r->has_max = c->max_connections;
 	r->queues = c->queue.max;
+	r->redispatch = c->redispatch;
+	r->repeats = c->retries && c->retries != LB_RETRIES_EACH;
 	nat_publish_reserves(r);
 	err = nat_copy_addresses(r, c);
 	pthread_mutex_unlock(&n->lock);

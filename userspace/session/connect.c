@@ -73,12 +73,23 @@ static void connect_note_error(struct lb_session *s, int error)
 }
 
 /*
+ * Whether the sticky client forgets s->backend, which has failed. With `redispatch: false` it keeps
+ * one that it had before this connection, as in HAProxy.
+ */
+static bool connect_moves_sticky(const struct lb_session *s)
+{
+	return s->sticky &&
+	       (s->route->config->redispatch || s->backend->identity != s->plan.sticky_before);
+}
+
+/*
  * Gives up the session's backend and closes the connection to it. <own_fault>: the failure is due
  * to this host, so it is not counted against the backend.
  */
 static void connect_backend_drop(struct lb_session *s, bool own_fault)
 {
 	struct lb_leg *leg = &s->pair.leg[LB_LEG_BACKEND];
+	bool moves_sticky = !own_fault && connect_moves_sticky(s);
 	uint64_t id = s->backend->id;
 	int fd = leg->watch.fd;
 
@@ -89,7 +100,7 @@ static void connect_backend_drop(struct lb_session *s, bool own_fault)
 		lb_carrier_end_bypass(&s->pair);
 	lb_select_release(s->route->select, s->backend);
 	s->backend = NULL;
-	if (!own_fault && s->sticky)
+	if (moves_sticky)
 		lb_select_sticky_failed(s->route->select, s->sticky, id);
 	s->nat_unanswered = false;
 	lb_tls_relay_leave(leg);
@@ -146,7 +157,7 @@ static enum lb_step connect_give_up_waiting(struct lb_session *s, enum lb_reason
 /* Puts the session into the queue, because every backend that <ask> accepts is full. */
 static enum lb_step connect_wait_for_room(struct lb_session *s, const struct lb_select_ask *ask)
 {
-	const struct lb_queue_config *queue = &s->rule->config->queue;
+	const struct lb_queue_config *queue = &s->route->config->queue;
 	uint64_t now_ms = lb_loop_now_ms(s->env->carrier.loop);
 	int err;
 
@@ -285,7 +296,7 @@ enum lb_step lb_connect_granted(struct lb_session *s)
 		lb_select_release(s->route->select, b);
 		return connect_try_next(s);
 	}
-	step = b ? connect_try_backend(s, b, s->rule->config->timeouts.connect_ms)
+	step = b ? connect_try_backend(s, b, s->route->config->timeouts.connect_ms)
 		 : connect_give_up_waiting(s, LB_REASON_QUEUE_TIMEOUT);
 	return step == LB_STEP_NEXT ? connect_try_next(s) : step;
 }
@@ -311,7 +322,7 @@ static void connect_note_nat_tries(struct lb_session *s, struct lb_nat *nat,
 	_Static_assert(LB_NAT_TRIES_MAX <= LB_TRIED_FEW, "adding them cannot fail");
 	for (uint32_t i = 0; i < failed->count; i++)
 		(void)lb_plan_note_try(&s->plan, lb_nat_backend(nat, failed->backend[i])->id);
-	if (s->sticky)
+	if (s->sticky && s->route->config->redispatch)
 		lb_select_sticky_failed(s->route->select, s->sticky, s->plan.last_tried);
 	s->tries = failed->count;
 	s->try_ns = lb_loop_now_ns(s->env->carrier.loop);
@@ -322,7 +333,7 @@ static void connect_note_nat_tries(struct lb_session *s, struct lb_nat *nat,
 /* Goes on where the path `nat` has left the client: HANDED, RETRIES and TIMEOUTS in lb/nat.h. */
 static enum lb_step connect_resume(struct lb_session *s, struct lb_nat *nat)
 {
-	uint64_t ms = s->rule->config->timeouts.connect_ms, selected = 0;
+	uint64_t ms = s->route->config->timeouts.connect_ms, selected = 0;
 	struct lb_loop *loop = s->env->carrier.loop;
 	struct lb_nat_handed handed;
 	uint64_t waited_ms;
@@ -337,6 +348,10 @@ static enum lb_step connect_resume(struct lb_session *s, struct lb_nat *nat)
 	connect_note_nat_tries(s, nat, &handed.failed);
 	if (handed.backend < LB_NAT_BACKENDS_MAX)
 		selected = lb_nat_backend(nat, handed.backend)->id;
+	/* The program has begun a try at that backend. */
+	if (selected && !s->route->config->redispatch &&
+	    (s->nat_unanswered || handed.why == LB_NAT_COUNT_UP_RETRY))
+		s->plan.last_tried = selected;
 	step = connect_try_from(s, selected);
 	waited_ms = handed.waited_ns / 1000000;
 	/* The try goes on. The socket gets half of its time at least: the path may be at fault. */
@@ -352,6 +367,8 @@ enum lb_step lb_connect_enter(struct lb_session *s)
 	lb_connect_source_enter(s);
 	if (!s->sticky)
 		s->sticky = lb_rule_hold_client(s->route, &s->client, NULL);
+	if (s->sticky && !s->tries)
+		s->plan.sticky_before = __atomic_load_n(&s->sticky->backend, __ATOMIC_RELAXED);
 	/* A session that a limit has refused may enter a second time: see recheck.h. */
 	if (s->nat_why)
 		return connect_try_next(s);
@@ -437,7 +454,7 @@ static enum lb_step connect_on_held_timeout(struct lb_session *s)
 	int err;
 
 	s->try_ns = lb_loop_now_ns(s->env->carrier.loop);
-	err = connect_start_when_free(s, s->rule->config->timeouts.connect_ms);
+	err = connect_start_when_free(s, s->route->config->timeouts.connect_ms);
 	step = err ? connect_on_start_failed(s, err) : LB_STEP_WAIT;
 	return step == LB_STEP_NEXT ? connect_try_next(s) : step;
 }

@@ -4,6 +4,7 @@
 
 #include <sys/param.h>
 
+#include "balance/sticky.h"
 #include "session/recheck.h"
 #include "session/session.h"
 
@@ -26,7 +27,7 @@ static uint64_t plan_now_ms(const struct lb_session *s)
 
 static bool plan_tries_each(const struct lb_session *s)
 {
-	return s->rule->config->retries == LB_RETRIES_EACH;
+	return s->route->config->retries == LB_RETRIES_EACH;
 }
 
 /* The number of tries after the first one, as `retries` counts them; -1 before the first. */
@@ -37,7 +38,7 @@ static int64_t plan_retried(const struct lb_session *s)
 
 static uint64_t plan_pause_ms(const struct lb_session *s)
 {
-	return MIN(s->rule->config->timeouts.connect_ms, PAUSE_MS);
+	return MIN(s->route->config->timeouts.connect_ms, PAUSE_MS);
 }
 
 /*
@@ -47,7 +48,7 @@ static uint64_t plan_pause_ms(const struct lb_session *s)
  */
 static bool plan_can_wait(const struct lb_session *s)
 {
-	return s->rule->config->queue.max || lb_recheck_is_left(s);
+	return s->route->config->queue.max || lb_recheck_is_left(s);
 }
 
 /* Whether the last try has shown that its backend has no way back to the client. */
@@ -87,7 +88,7 @@ static struct lb_plan_step plan_take(struct lb_session *s, struct lb_select_ask 
 	struct lb_backend *b = lb_select_take(s->route->select, &ask, &full);
 
 	if (b)
-		return plan_connect(b, s->rule->config->timeouts.connect_ms);
+		return plan_connect(b, s->route->config->timeouts.connect_ms);
 	if (!full)
 		return plan_refusal;
 	s->plan.met_full = true;
@@ -133,7 +134,7 @@ static struct lb_plan_step plan_await_checks(const struct lb_session *s)
  */
 static bool plan_gets_extra_try(const struct lb_session *s, struct lb_select_standing failed)
 {
-	bool is_first = plan_retried(s) <= s->rule->config->retries;
+	bool is_first = plan_retried(s) <= s->route->config->retries;
 
 	if (plan_is_checked(s, failed))
 		return !failed.serves || (is_first && lb_select_serves_backups(s->route->select));
@@ -153,7 +154,7 @@ static struct lb_plan_step plan_backup(struct lb_session *s)
 
 	/* Checks will not find that out. The selection goes to a backup if nothing else is left. */
 	if (plan_found_no_way_back(s))
-		return failed.has_later && plan_retried(s) <= s->rule->config->retries
+		return failed.has_later && plan_retried(s) <= s->route->config->retries
 			       ? plan_take(s, plan_ask_of(s))
 			       : plan_refusal;
 	if (checked && failed.serves && failed.has_later)
@@ -189,7 +190,7 @@ static struct lb_backend *plan_take_ejected(struct lb_session *s, enum lb_select
 		return NULL;
 	ask.ejected = which;
 	/* A try on the path `nat` may have come before the session. */
-	ask.since_ms = came_ms - MIN(came_ms, s->rule->config->timeouts.connect_ms);
+	ask.since_ms = came_ms - MIN(came_ms, s->route->config->timeouts.connect_ms);
 	b = lb_select_take_ejected(s->route->select, &ask, plan_allows_later_tier(s),
 				   plan_now_ms(s));
 	s->plan.ejected_in_row += !!b;
@@ -237,7 +238,56 @@ static struct lb_plan_step plan_last_resort(struct lb_session *s)
 	b = plan_take_ejected(s, LB_SELECT_EJECTED_UNREACHED);
 	if (!b)
 		b = plan_take_ejected(s, LB_SELECT_EJECTED_ANY);
-	return b ? plan_connect(b, s->rule->config->timeouts.connect_ms) : plan_refusal;
+	return b ? plan_connect(b, s->route->config->timeouts.connect_ms) : plan_refusal;
+}
+
+/* --- `redispatch: false` ---------------------------------------------------------------------- */
+
+/* Whether the session has a backend that it may not leave. */
+static bool plan_is_bound(const struct lb_session *s)
+{
+	return !s->route->config->redispatch && s->plan.last_tried;
+}
+
+/*
+ * As in HAProxy, the session stays with a backend that has gone down since its first try, unless
+ * that has reset the backend's connections. A drain must be able to end, so it stops the tries of
+ * all but sticky clients.
+ */
+static struct lb_select_ask plan_ask_for_same(const struct lb_session *s)
+{
+	const struct lb_rule_config *config = s->route->config;
+	struct lb_select_ask ask = {
+		.sticky = s->sticky,
+		.only.id = s->plan.last_tried,
+		.only.despite = s->sticky ? LB_BACKEND_DRAINS : 0,
+		.only.leaves_backups = config->on_up == LB_ON_UP_RESET_BACKUPS,
+	};
+
+	if (config->on_down != LB_ON_DOWN_RESET)
+		ask.only.despite |= LB_BACKEND_DOWN | LB_BACKEND_EJECTED;
+	else if (config->backups != LB_BACKUPS_FIRST && !lb_sticky_joins_all(&config->sticky))
+		ask.only.despite |= LB_BACKEND_EJECTED;
+	return ask;
+}
+
+static struct lb_plan_step plan_retry_same(struct lb_session *s)
+{
+	uint32_t retries = plan_tries_each(s) ? 0 : s->route->config->retries;
+	bool has_failed = s->plan.tried.count;
+
+	/* A pause does not mend a certificate or a route. */
+	if (s->tries > retries || s->reason == LB_REASON_BACKEND_TLS_FAILED ||
+	    s->reason == LB_REASON_NO_SOURCE || plan_found_no_way_back(s))
+		return plan_refusal;
+	lb_tried_clear(&s->plan.tried);
+	/* A try that has timed out has taken long enough. */
+	if (has_failed && s->reason != LB_REASON_CONNECT_TIMEOUT)
+		return plan_pause(plan_pause_ms(s));
+	/* The client has lost its backend, so this try must not keep it with one that fails. */
+	if (s->sticky && !__atomic_load_n(&s->sticky->backend, __ATOMIC_RELAXED))
+		s->plan.sticky_before = 0;
+	return plan_take(s, plan_ask_for_same(s));
 }
 
 /* --- the phases ------------------------------------------------------------------------------- */
@@ -295,9 +345,9 @@ static struct lb_plan_step plan_retry(struct lb_session *s, uint64_t selected)
 	struct lb_select_ask ask = plan_ask_of(s);
 	struct lb_plan_step step;
 
-	if (ask.tried_count && s->rule->config->queue.max && !s->plan.met_full)
+	if (ask.tried_count && s->route->config->queue.max && !s->plan.met_full)
 		s->plan.met_full = lb_select_has_full(s->route->select, &ask);
-	if (plan_retried(s) >= s->rule->config->retries)
+	if (plan_retried(s) >= s->route->config->retries)
 		return plan_backup(s);
 	ask.selected = selected;
 	step = plan_take(s, ask);
@@ -319,6 +369,8 @@ struct lb_plan_step lb_plan_next(struct lb_session *s, uint64_t selected)
 		p->insists = false;
 	if (p->pause_until_ms)
 		return plan_continue_pause(s);
+	if (plan_is_bound(s))
+		return plan_retry_same(s);
 	if (p->phase == LB_PLAN_RETRIES) {
 		step = plan_retry(s, selected);
 		if (step.action != LB_PLAN_REFUSE)
@@ -326,8 +378,8 @@ struct lb_plan_step lb_plan_next(struct lb_session *s, uint64_t selected)
 		p->phase = LB_PLAN_FULL;
 	}
 	if (p->phase == LB_PLAN_FULL) {
-		step = p->met_full && s->rule->config->queue.max ? plan_take(s, plan_ask_of(s))
-								 : plan_refusal;
+		step = p->met_full && s->route->config->queue.max ? plan_take(s, plan_ask_of(s))
+								  : plan_refusal;
 		if (step.action != LB_PLAN_REFUSE)
 			return step;
 		plan_begin_last_resort(s);
@@ -344,7 +396,7 @@ int lb_plan_note_try(struct lb_plan *p, uint64_t id)
 bool lb_plan_give_up_waiting(struct lb_session *s)
 {
 	/* The second look at the limit comes first. */
-	if (s->reason != LB_REASON_QUEUE_TIMEOUT && lb_recheck_is_left(s))
+	if ((s->reason != LB_REASON_QUEUE_TIMEOUT && lb_recheck_is_left(s)) || plan_is_bound(s))
 		return false;
 	plan_begin_last_resort(s);
 	return true;

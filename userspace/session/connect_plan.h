@@ -13,6 +13,8 @@
  * A pause is also spent on backends that were ejected for failed connects: these cannot harm the
  * client. A backend that accepts and then resets can, so it only serves as the last resort.
  *
+ * With `redispatch: false`, the phases only find the first backend. All retries go to that one.
+ *
  * With `source: client`, a client passes over backends that cannot be reached from its address, and
  * over those without a way back to it. If these are all it has, it insists on one of the latter.
  *
@@ -35,6 +37,7 @@ struct lb_plan {
 	struct lb_tried tried;   /* backends that are not tried again before the next round */
 	uint64_t last_tried;     /* the id of the backend of the last try */
 	uint64_t pause_until_ms; /* when the pause ends that is spent on ejected backends; or 0 */
+	uint64_t sticky_before;  /* lb_sticky_client.backend when the session came; or 0 */
 	uint32_t uncounted;      /* tries at ejected backends, which `retries` does not count */
 	uint32_t ejected_in_row; /* those of the present pause, or of the last resort */
 	enum lb_reason reason;   /* the session's reason before those tries */

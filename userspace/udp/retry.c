@@ -48,7 +48,8 @@ static bool retry_note(struct lb_udp_entry *e, int error)
 	if (!e->history || lb_tried_add(&e->history->tried, e->backend->id))
 		return false;
 	lb_failed_tries_add(&e->history->failed, &failed);
-	return e->history->tries < e->rule->config->retries;
+	/* A datagram cannot wait for the same backend, so every retry goes to another one. */
+	return e->rule->config->redispatch && e->history->tries < e->rule->config->retries;
 }
 
 /* Ends <e>, and gives <m> to the flow that its client has next. */

@@ -151,6 +151,42 @@ static void backups_serve_while_nobody_else_does(void **state)
 	}
 }
 
+/* Whether <ask> gets the backend that it is bound to. It must get no other one. */
+static bool gets_its_only_backend(const struct lb_select_ask *ask)
+{
+	bool full;
+	struct lb_backend *b = lb_select_take(fx.select, ask, &full);
+
+	assert_false(full);
+	if (!b)
+		return false;
+	assert_int_equal(b->id, ask->only.id);
+	lb_select_release(fx.select, b);
+	return true;
+}
+
+static void a_connection_that_is_bound_gets_its_backend_or_none(void **state)
+{
+	struct lb_select_ask ask = {0};
+
+	setup(NULL, 3, methods[0]);
+	fx.backends[2].backup = true;
+	note(0, false);
+	ask.only.id = fx.backends[0].id;
+	assert_false(gets_its_only_backend(&ask));
+	ask.only.despite = LB_BACKEND_DOWN;
+	assert_true(gets_its_only_backend(&ask));
+	ask.only.id = fx.backends[2].id;
+	assert_true(gets_its_only_backend(&ask));
+	ask.only.leaves_backups = true;
+	assert_false(gets_its_only_backend(&ask));
+	note(1, false);
+	assert_true(gets_its_only_backend(&ask));
+	ask.only.id = 99;
+	assert_false(gets_its_only_backend(&ask));
+	lb_select_free(&fx.select);
+}
+
 /* Tries to take one of two normal backends that are up, or one of two backups. */
 static struct lb_backend *ask_with_backups(enum lb_select_backups backups, size_t tried_count,
 					   bool *full)
@@ -927,6 +963,7 @@ int main(void)
 	const struct CMUnitTest tests[] = {
 		cmocka_unit_test(draining_backends_are_never_picked),
 		cmocka_unit_test(a_retry_never_repeats_a_backend_and_ends),
+		cmocka_unit_test(a_connection_that_is_bound_gets_its_backend_or_none),
 		cmocka_unit_test(no_eligible_backend_gives_none),
 		cmocka_unit_test(whoever_is_down_the_others_keep_exact_shares),
 		cmocka_unit_test(backups_serve_while_nobody_else_does),
