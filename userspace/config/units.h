@@ -16,9 +16,17 @@
  * thread.
  */
 int lb_units_parse_number(const char *text, uint64_t *ret);
-/* Parses a time into milliseconds. Units: ms (the default), s, min, h, d. */
+/*
+ * Parses a time into milliseconds. Units: us, ms (the default), s, min, h, d, w and their longer
+ * names, in any case. A number with a unit may have a fraction, and several may follow each other
+ * from the largest unit down: "1.5s", "1h30m", "1h 30m". -EDOM: no whole number of milliseconds.
+ */
 int lb_units_parse_ms(const char *text, uint64_t *ret);
-/* Parses a size into bytes. Units: B, KiB, MiB, GiB, TiB (1024) and kB, MB, GB, TB (1000). */
+/*
+ * Parses a size into bytes. Units, in any case: B; KiB or Ki to TiB (1024); kB to TB (1000); kbit
+ * to Tbit. "10M" and "10Mb" have two meanings and are refused. "1.1KiB" is rounded down to whole
+ * bytes. -EDOM: the text counts parts of a byte, as "1.5B" does.
+ */
 int lb_units_parse_bytes(const char *text, uint64_t *ret);
 
 #define LB_UNITS_STR_MAX 32
