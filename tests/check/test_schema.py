@@ -42,9 +42,7 @@ def test_it_is_a_schema():
 
 
 @pytest.mark.parametrize("path", [
-    # These have words in other spellings, which the program accepts and the schema does not.
-    *sorted(p.with_suffix(".yaml") for p in CONFIG.glob("*.ok")
-            if p.stem not in ("11-off", "30-words")),
+    *sorted(p.with_suffix(".yaml") for p in CONFIG.glob("*.ok")),
     ROOT / "lb.yaml", ROOT / "lb_tls_test.yaml", ROOT / "systemd/lb.yaml",
     *sorted(ROOT.glob("samples/*.yaml"))],
     ids=lambda p: p.stem)
@@ -53,8 +51,8 @@ def test_what_loads_is_taken(path):
 
 
 @pytest.mark.parametrize("name", ["30-unknown-keys", "31-wrong-types", "32-out-of-range",
-                                  "33-missing", "46-hosts", "47-nothing-in-lists", "48-no-rules",
-                                  "49-not-a-mapping"])
+                                  "33-missing", "46-hosts", "48-no-rules", "49-not-a-mapping",
+                                  "30-keys-of-other-balancers", "31-two-meanings"])
 def test_what_is_wrong_is_found(name):
     assert complaints(CONFIG / f"{name}.yaml")
 

@@ -1,11 +1,12 @@
 /* SPDX-License-Identifier: MIT */
 /*
- * Finds keys of a rule that have no effect, or an unexpected one, because of its other keys. All
- * messages are warnings: the rule is served as it is written.
+ * Finds keys of a rule that have no effect, or an unexpected one, because of its other keys. The
+ * messages of this file are warnings: the rule is served as it is written.
  */
 #include <string.h>
 
 #include "config/config_check.h"
+#include "config/config_check_scheme.h"
 #include "config/config_source.h"
 #include "config/schema.h"
 
@@ -214,6 +215,20 @@ static void effect_check_limits(const struct check *c)
 				  "first never gets beyond a backend" WITHOUT_LIMIT);
 }
 
+/* Warns about a key that other balancers take alone, while it needs a second one here. */
+static void effect_check_halves(const struct check *c)
+{
+	const struct lb_rate_limit_config *rate = &c->config->rate_limit;
+
+	if (!lb_config_is_udp(c->config) && !lb_yaml_get(lb_yaml_get(c->node, "queue"), "max"))
+		effect_warn_given(c, "queue", "timeout_ms",
+				  "does nothing without max, the number of clients that may wait; "
+				  "add max: 1000, for example");
+	if (rate->enabled && rate->rule_burst && !rate->rule_connections_per_second)
+		effect_warn_given(c, "rate_limit", "rule_burst",
+				  "does nothing without rule_connections_per_second");
+}
+
 /* Whether <is> holds for a backend of the rule or of one of its SNI routes. */
 static bool effect_has_backend(const struct lb_rule_config *rule,
 			       bool (*is)(const struct lb_backend_config *b))
@@ -290,19 +305,18 @@ static void effect_check_backups(const struct check *c)
 /* Warns about "10.1.2.3/8": the author may mean one address, but the entry covers 16 million. */
 static void effect_check_prefixes(const struct check *c, const char *key)
 {
-	const struct lb_yaml_node *list = lb_yaml_get(c->node, key);
+	const struct lb_yaml_node *list = lb_yaml_get(c->node, key), *entry;
 
-	for (size_t i = 0; list && list->kind == LB_YAML_SEQUENCE && i < list->count; i++) {
+	for (size_t i = 0; (entry = lb_yaml_at(list, i)); i++) {
 		char item[64], meant[LB_PREFIX_STR_MAX], text[128];
 		struct lb_prefix prefix;
 
-		if (!lb_prefix_has_host_bits(list->items[i]->text) ||
-		    lb_prefix_parse(list->items[i]->text, &prefix))
+		if (!lb_prefix_has_host_bits(entry->text) || lb_prefix_parse(entry->text, &prefix))
 			continue;
 		snprintf(item, sizeof(item), "%s[%zu]", key, i);
 		snprintf(text, sizeof(text), "stands for all of %s",
 			 lb_prefix_format(&prefix, meant));
-		effect_warn(c, list->items[i], NULL, item, text);
+		effect_warn(c, entry, NULL, item, text);
 	}
 }
 
@@ -311,11 +325,14 @@ void lb_config_check_effect(const struct lb_rule_config *rule, size_t index,
 {
 	const struct check c = {rule, index, node, notices};
 
+	if (!rule->of)
+		lb_config_check_scheme(rule, index, node, notices);
 	effect_check_health(&c);
 	effect_check_escapes(&c);
 	effect_check_tls(&c);
 	effect_check_sources(&c);
 	effect_check_limits(&c);
+	effect_check_halves(&c);
 	effect_check_backups(&c);
 	effect_check_sticky(&c);
 	effect_check_prefixes(&c, "allow_list");

@@ -58,12 +58,14 @@ struct lb_schema_key {
 	const char *name;
 	const char *old_name; /* an earlier or second name, which means the same; NULL: none */
 	enum lb_schema_type type;
-	bool list;     /* a sequence of <type> */
-	bool or_one;   /* list: a single item may stand for a list of one */
+	bool list;     /* a sequence of <type>; a single item stands for a list of one */
+	bool or_one;   /* list: it often has one item, so messages show items, not their number */
 	bool required; /* the key must be in the file, unless its block is disabled */
-	bool implied;  /* bool: true without the key, if its block has other keys */
-	bool secret;   /* no output may show the value, or text in place of its items */
-	bool rare;     /* the canonical form has the key only where the file uses it */
+	/* The key must be in the file unless its mapping has this other key. */
+	const char *or_else;
+	bool implied; /* bool: true without the key, if its block has other keys */
+	bool secret;  /* no output may show the value, or text in place of its items */
+	bool rare;    /* the canonical form has the key only where the file uses it */
 	/* Offset of the field in the block's struct; for a list, of the pointer to its items. */
 	size_t offset;
 	/* Offset of a bool in the struct that tells whether the file has the key; 0: none. */
@@ -80,6 +82,8 @@ struct lb_schema_key {
 	const char *otherwise;
 	/* The word that stands for an empty string, address or list, such as "off". */
 	const char *nothing;
+	/* Address outside a rule: its protocol, "tcp" or "udp", which it may begin with. */
+	const char *scheme;
 	const struct lb_schema_word *words; /* ends with a NULL word */
 	const struct lb_schema_block *block;
 	/*
@@ -121,10 +125,12 @@ const char *lb_schema_nearest(const struct lb_schema_block *block, const char *n
 /* True when <text> is <word>, which is in lower case, in any case and with few typing errors. */
 bool lb_schema_is_misspelt(const char *text, const char *word);
 /*
- * True when any block has a key <name>. <path> is then the path of that block, such as
- * "rules[].timeouts", or "" for the top level. Otherwise <path> is "".
+ * True when <block>, or a block below it, has a key <name>. <block> is at the path <at>, such as
+ * "rules[]". <homes> then gets the nearest such blocks, "rules[].tls or rules[].sni[]",
+ * where "" is the top level. Otherwise <homes> is "".
  */
-bool lb_schema_locate(const char *name, char *path, size_t size);
+bool lb_schema_locate(const struct lb_schema_block *block, const char *at, const char *name,
+		      char *homes, size_t size);
 
 /* Calls <fn> for every block with its path ("rules[].tls"; "" for the root), outer blocks first. */
 typedef void (*lb_schema_block_fn)(const struct lb_schema_block *block, const char *path,
@@ -152,8 +158,6 @@ int lb_schema_value_parse(const struct lb_schema_key *key, const char *text, boo
 /* Like lb_schema_value_parse(), for a key that takes any bytes. */
 int lb_schema_value_parse_bytes(const struct lb_schema_key *key, const char *bytes, size_t size,
 				void *field);
-/* True when the value does not fit because it is in quotes: it is text, but the key takes none. */
-bool lb_schema_value_is_text(const struct lb_schema_key *key, const struct lb_yaml_node *node);
 /*
  * True for a text that is taken for a word and not for a path, although a file may have this name:
  * `journald`, but not `./journald`. Such a text is a path only if nobody could mean a word by it.
@@ -169,6 +173,57 @@ bool lb_schema_value_equal(const struct lb_schema_key *key, const void *a, const
 void lb_schema_value_free(const struct lb_schema_key *key, void *field);
 /* True for a string or address that is missing in the file, or is "off". */
 bool lb_schema_value_is_nothing(const struct lb_schema_key *key, const void *field);
+
+/* --- schema_spellings.c: other ways to write a value ------------------------------------------ */
+
+/* A word that other programs use, and ours for it. It holds for every key that has <ours>. */
+struct lb_schema_synonym {
+	const char *theirs, *ours;
+};
+extern const struct lb_schema_synonym lb_schema_synonyms[]; /* ends with NULL */
+
+/* Returns 1 for a word such as `yes`, 0 for one such as `off`, and -1 for any other text. */
+int lb_schema_truth_of(const char *text);
+/* Returns the key's word that <text> means; NULL: none. */
+const struct lb_schema_word *lb_schema_word_of(const struct lb_schema_key *key, const char *text);
+/* Returns "tcp" or "udp" if <text> begins with that and "://", and otherwise NULL. */
+const char *lb_schema_scheme_of(const char *text);
+#define LB_SCHEMA_RESPELT_BYTES 320
+/*
+ * Returns <text> as the parser of the key's type needs it: ":80" for "*:80". The result is <text>,
+ * a part of it, or <buf>.
+ */
+const char *lb_schema_respell(const struct lb_schema_key *key, const char *text,
+			      char buf[LB_SCHEMA_RESPELT_BYTES]);
+
+/* --- schema_hints.c, schema_doubts.c, schema_unknown.c: advice for the author of a file ------- */
+
+/* Each of these functions returns a text for a message, which may be in <buf>, or NULL. */
+#define LB_SCHEMA_ADVICE_BYTES 256
+
+/* Tells how to correct the scalar <node>, which <key> has refused. The text may quote it. */
+const char *lb_schema_hint(const struct lb_schema_key *key, const struct lb_yaml_node *node,
+			   char buf[LB_SCHEMA_ADVICE_BYTES]);
+/* The same for a scalar in place of the mapping <block>. */
+const char *lb_schema_block_hint(const struct lb_schema_block *block,
+				 const struct lb_yaml_node *node, char buf[LB_SCHEMA_ADVICE_BYTES]);
+/*
+ * Tells why the scalar <node>, which <key> has accepted, is probably a mistake. With <secret>, the
+ * text quotes no part of it.
+ */
+const char *lb_schema_doubt(const struct lb_schema_key *key, const struct lb_yaml_node *node,
+			    bool secret, char buf[LB_SCHEMA_ADVICE_BYTES]);
+/* The same for the mapping <node> as a whole. */
+const char *lb_schema_block_doubt(const struct lb_schema_block *block,
+				  const struct lb_yaml_node *node);
+/*
+ * Tells what to write for the unknown key <name> in <block>, which is at <path> in the file, such
+ * as "rules[3].tls". The text continues the words "unknown key".
+ */
+const char *lb_schema_advise(const struct lb_schema_block *block, const char *path,
+			     const char *name, char buf[LB_SCHEMA_ADVICE_BYTES]);
+/* Writes the entries of "a, b" or "a b" as a list, ["a", "b"]. NULL: it has one, or is too long. */
+const char *lb_schema_as_list(const char *text, char *buf, size_t size);
 
 /* --- schema_read.c: a tree -> structs --------------------------------------------------------- */
 
@@ -214,5 +269,12 @@ void lb_schema_print_linked(const char *text, FILE *out);
 void lb_schema_print_man(FILE *out);
 /* Writes docs/lb.schema.json. 0 or -ENOMEM. */
 int lb_schema_print_json(FILE *out);
+/*
+ * Returns <value>, the JSON schema of one value of <key>, widened by the other spellings of such
+ * values. Takes over the reference. Implemented in schema_json_spellings.c.
+ */
+struct json_t *lb_schema_json_add_spellings(const struct lb_schema_key *key, struct json_t *value);
+/* Lets each list in <schema> take a single item. <pointer> is its place, "#" for the root. */
+void lb_schema_json_allow_one(struct json_t *schema, const char *pointer);
 
 #endif

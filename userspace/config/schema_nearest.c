@@ -11,6 +11,9 @@
 
 /* Longer words are not compared: no key of lb.yaml is that long. */
 #define WORD_MAX 40
+/* The deepest block is rules[].sni[].backends[].check.tls_settings. */
+#define DEPTH_MAX  5
+#define PATH_BYTES 160
 
 static size_t nearest_least(size_t a, size_t b)
 {
@@ -94,31 +97,43 @@ const char *lb_schema_nearest(const struct lb_schema_block *block, const char *n
 	return nearest < block->count ? block->keys[nearest].name : nearest_complete(block, name);
 }
 
-static bool nearest_locate(const struct lb_schema_block *block, const char *name, char *path,
-			   size_t size, size_t used)
-{
-	if (lb_schema_find(block, name))
-		return true;
-	for (size_t i = 0; i < block->count; i++) {
-		const struct lb_schema_key *key = &block->keys[i];
-		size_t left = size - used;
-		int n;
+/* A search for the blocks that have the key <name>. */
+struct search {
+	const char *name;
+	char *homes;
+	size_t size;
+	bool found;
+};
 
-		/* Rare blocks repeat keys that have a better known place. */
-		if (key->type != LB_SCHEMA_BLOCK || key->rare)
-			continue;
-		n = snprintf(path + used, left, "%s%s%s", used ? "." : "", key->name,
-			     key->list ? "[]" : "");
-		if (n > 0 && (size_t)n < left &&
-		    nearest_locate(key->block, name, path, size, used + (size_t)n))
-			return true;
+/* Notes the blocks that have the key and are <depth> levels below <block>, which is at <at>. */
+static void nearest_locate(struct search *s, const struct lb_schema_block *block, const char *at,
+			   unsigned int depth)
+{
+	size_t used = strlen(s->homes);
+
+	if (!depth && lb_schema_find(block, s->name)) {
+		(void)snprintf(s->homes + used, s->size - used, "%s%s", used ? " or " : "", at);
+		s->found = true;
 	}
-	path[used] = '\0';
-	return false;
+	for (size_t i = 0; depth && i < block->count; i++) {
+		const struct lb_schema_key *key = &block->keys[i];
+		char below[PATH_BYTES];
+
+		if (key->type != LB_SCHEMA_BLOCK)
+			continue;
+		(void)snprintf(below, sizeof(below), "%s%s%s%s", at, at[0] ? "." : "", key->name,
+			       key->list ? "[]" : "");
+		nearest_locate(s, key->block, below, depth - 1);
+	}
 }
 
-bool lb_schema_locate(const char *name, char *path, size_t size)
+bool lb_schema_locate(const struct lb_schema_block *block, const char *at, const char *name,
+		      char *homes, size_t size)
 {
-	path[0] = '\0';
-	return nearest_locate(&lb_schema_root, name, path, size, 0);
+	struct search s = {name, homes, size};
+
+	homes[0] = '\0';
+	for (unsigned int depth = 0; depth <= DEPTH_MAX && !s.found; depth++)
+		nearest_locate(&s, block, at, depth);
+	return s.found;
 }

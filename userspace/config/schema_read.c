@@ -10,16 +10,13 @@
 #include <strings.h>
 
 #include "config/config_secrets.h"
-#include "config/prefix.h"
 #include "config/schema.h"
-#include "config/units.h"
 
 /* Enough for the longest path, "rules[4095].bandwidth_limit.backend.upload_per_sec". */
 #define PATH_BYTES 160
 
 /* Longest excerpt of the file in a message. */
 #define EXCERPT_BYTES 48
-#define HINT_BYTES    128
 
 struct reader {
 	struct lb_config_notices *notices;
@@ -87,6 +84,7 @@ static void read_excerpt(const char *text, char buf[EXCERPT_BYTES])
 	snprintf(buf, EXCERPT_BYTES, "%.*s%s", (int)n, text, dots);
 }
 
+/* <hint> may be NULL. */
 static void read_complain_found(struct reader *r, const struct lb_yaml_node *node,
 				const char *expected, const char *hint)
 {
@@ -102,8 +100,8 @@ static void read_complain_found(struct reader *r, const struct lb_yaml_node *nod
 		complain(r, LB_CONFIG_ERROR, node, "expected %s, found another text", expected);
 	} else {
 		read_excerpt(node->text, text);
-		complain(r, LB_CONFIG_ERROR, node, "expected %s, found \"%s\"%s", expected, text,
-			 hint);
+		complain(r, LB_CONFIG_ERROR, node, "expected %s, found \"%s\"%s%s", expected, text,
+			 hint ? "; " : "", hint ? hint : "");
 	}
 }
 
@@ -121,7 +119,7 @@ static bool read_may_be_secret(const struct lb_schema_block *block, const struct
 	if (key->secret)
 		return !lb_yaml_is_proper_pair(key, node->items[i]) ||
 		       !(lb_schema_nearest(block, key->text) ||
-			 lb_schema_locate(key->text, home, sizeof(home)));
+			 lb_schema_locate(&lb_schema_root, "", key->text, home, sizeof(home)));
 	for (size_t j = 0; j < block->count; j++)
 		has_secret = has_secret || block->keys[j].secret;
 	return has_secret && (read_is_null(node->items[i]) || strpbrk(key->text, ": "));
@@ -132,62 +130,33 @@ static void read_complain_unknown(struct reader *r, const struct lb_schema_block
 {
 	/* The search for a hint is slow, so it is left out for errors that are only counted. */
 	bool shown = r->notices->errors < LB_CONFIG_ERRORS_KEPT;
-	const char *nearest = shown ? lb_schema_nearest(block, key->text) : NULL;
-	char name[EXCERPT_BYTES], home[PATH_BYTES];
+	char name[EXCERPT_BYTES], buf[LB_SCHEMA_ADVICE_BYTES];
+	const char *advice = shown ? lb_schema_advise(block, r->path, key->text, buf) : NULL;
 	size_t used;
 
 	read_excerpt(key->text, name);
 	used = read_enter_key(r, name);
-	if (shown && lb_schema_locate(key->text, home, sizeof(home)))
-		complain(r, LB_CONFIG_ERROR, key, "unknown key here; it belongs %s%s",
-			 home[0] ? "in " : "at the top level", home);
-	else if (nearest)
-		complain(r, LB_CONFIG_ERROR, key, "unknown key; the nearest known key is %s",
-			 nearest);
-	else
-		complain(r, LB_CONFIG_ERROR, key, "unknown key");
+	complain(r, LB_CONFIG_ERROR, key, "unknown key%s", advice ? advice : "");
 	read_leave(r, used);
 }
 
 /* --- values ----------------------------------------------------------------------------------- */
 
-/*
- * Suggests how to correct a value that the key does not accept; "" when there is no suggestion.
- * <buf> has HINT_BYTES.
- */
-static const char *read_hint(const struct lb_schema_key *key, const struct lb_yaml_node *node,
-			     char *buf)
+/* Warns about a value that the key has accepted, but that is probably a mistake. */
+static void read_doubt(struct reader *r, const struct lb_schema_key *key,
+		       const struct lb_yaml_node *node)
 {
-	char meant[LB_PREFIX_STR_MAX];
-	struct lb_prefix prefix;
-	uint64_t n = 0;
+	char buf[LB_SCHEMA_ADVICE_BYTES];
+	const char *doubt = lb_schema_doubt(key, node, r->secret || node->secret, buf);
 
-	if (key->type == LB_SCHEMA_PREFIX && node->kind == LB_YAML_SCALAR &&
-	    !lb_prefix_parse_netmask(node->text, &prefix)) {
-		snprintf(buf, HINT_BYTES, "; write %s", lb_prefix_format(&prefix, meant));
-		return buf;
-	}
-	if (lb_schema_value_is_bare_word(key, node)) {
-		snprintf(buf, HINT_BYTES, "; a file of this name is written ./%.64s", node->text);
-		return buf;
-	}
-	if (lb_schema_value_is_text(key, node))
-		return lb_schema_value_parse(key, node->text, true, &n)
-			       ? ""
-			       : "; write it without quotes";
-	if (node->kind != LB_YAML_SCALAR || node->text[0] < '0' || node->text[0] > '9')
-		return "";
-	if (key->type == LB_SCHEMA_MS && lb_units_parse_ms(node->text, &n) == -EINVAL)
-		return "; units are ms, s, min, h, d";
-	if (key->type == LB_SCHEMA_BYTES && lb_units_parse_bytes(node->text, &n) == -EINVAL)
-		return "; units are KiB, MiB, GiB, kB, MB, GB";
-	return "";
+	if (doubt)
+		complain(r, LB_CONFIG_WARNING, node, "%s", doubt);
 }
 
 static void read_parse_value(struct reader *r, const struct lb_schema_key *key,
 			     const struct lb_yaml_node *node, void *field)
 {
-	char expected[192], buf[HINT_BYTES];
+	char expected[192], buf[LB_SCHEMA_ADVICE_BYTES];
 	int err = -EINVAL;
 
 	if (node->has_nul && key->type != LB_SCHEMA_TEXT) {
@@ -207,17 +176,11 @@ static void read_parse_value(struct reader *r, const struct lb_schema_key *key,
 	if (err == -ENOMEM)
 		r->err = err;
 	else if (err)
-		read_complain_found(r, node,
-				    lb_schema_value_expected(key, expected, sizeof(expected)),
-				    read_hint(key, node, buf));
-	else if (key->secret && !strcmp(node->text, LB_SCHEMA_HIDDEN))
-		complain(r, LB_CONFIG_WARNING, node,
-			 "is what --print-config shows in place of a secret; write the value "
-			 "itself");
-	else if (lb_schema_value_is_bare_word(key, node))
-		complain(r, LB_CONFIG_WARNING, node,
-			 "means the file ./%s in the working directory; write it like this",
-			 node->text);
+		read_complain_found(
+			r, node, lb_schema_value_expected(key, expected, sizeof(expected)),
+			node->kind == LB_YAML_SCALAR ? lb_schema_hint(key, node, buf) : NULL);
+	else
+		read_doubt(r, key, node);
 }
 
 static void read_set_default(struct reader *r, const struct lb_schema_key *key, void *field)
@@ -246,24 +209,32 @@ static void read_entry(struct reader *r, const struct lb_schema_key *key,
 		read_parse_value(r, key, node, lb_schema_list_item(key, base, (*count)++));
 }
 
+/*
+ * Whether <node>, which stands in place of a list, may be meant as "no list" or as a switch. A key
+ * that takes any text would make an entry of `off`.
+ */
+static bool read_is_no_entry(const struct lb_schema_key *key, const struct lb_yaml_node *node)
+{
+	if (key->or_one || node->kind != LB_YAML_SCALAR)
+		return false;
+	return read_is_null(node) ||
+	       (key->type == LB_SCHEMA_STRING &&
+		(lb_schema_truth_of(node->text) >= 0 || !strcasecmp(node->text, "none")));
+}
+
 static void read_list(struct reader *r, const struct lb_schema_key *key,
 		      const struct lb_yaml_node *node, void *base, bool active)
 {
 	uint32_t least = active ? key->items_min : 0;
-	bool one = key->or_one && node->kind == LB_YAML_SCALAR && !read_is_null(node);
+	bool one = node->kind != LB_YAML_SEQUENCE;
 	size_t count = one ? 1 : node->count;
-	char expected[192];
 	void *items;
 
 	if (key->nothing && node->kind == LB_YAML_SCALAR &&
 	    strcasecmp(node->text, key->nothing) == 0)
 		return;
-	if (node->kind != LB_YAML_SEQUENCE && !one) {
-		read_complain_found(
-			r, node,
-			key->or_one ? lb_schema_value_expected(key, expected, sizeof(expected))
-				    : "a list",
-			"");
+	if (read_is_no_entry(key, node)) {
+		read_complain_found(r, node, "a list", least ? NULL : "an empty one is written []");
 		return;
 	}
 	if (count < least || count > key->items_max) {
@@ -281,7 +252,7 @@ static void read_list(struct reader *r, const struct lb_schema_key *key,
 	memcpy(read_at(base, key->offset), &items, sizeof(items));
 
 	for (size_t i = 0; i < count && !r->err; i++) {
-		size_t used = one ? strlen(r->path) : read_enter_item(r, i);
+		size_t used = one && !key->block ? strlen(r->path) : read_enter_item(r, i);
 
 		read_entry(r, key, one ? node : node->items[i], base, active);
 		read_leave(r, used);
@@ -315,7 +286,8 @@ static void read_absent(struct reader *r, const struct lb_schema_key *key,
 
 	if (active && key->implied && block_node->count)
 		*(bool *)read_at(base, key->offset) = true;
-	else if (active && key->required)
+	else if (active &&
+		 (key->required || (key->or_else && !lb_yaml_get(block_node, key->or_else))))
 		complain(r, LB_CONFIG_ERROR, block_node, "missing; expected %s",
 			 key->list && !key->or_one
 				 ? "a list"
@@ -376,14 +348,18 @@ static void read_named(struct reader *r, const struct lb_schema_key *key,
 static void read_block(struct reader *r, const struct lb_schema_block *block,
 		       const struct lb_yaml_node *node, void *base, bool active)
 {
-	char buf[192];
+	char buf[192], hint[LB_SCHEMA_ADVICE_BYTES];
+	const char *doubt;
 
 	if (node && block->shorthand && node->kind == LB_YAML_SCALAR && !read_is_null(node)) {
 		read_shorthand(r, block, node, base, active);
 		return;
 	}
 	if (node && node->kind != LB_YAML_MAPPING) {
-		read_complain_found(r, node, lb_schema_block_expected(block, buf, sizeof(buf)), "");
+		read_complain_found(r, node, lb_schema_block_expected(block, buf, sizeof(buf)),
+				    node->kind == LB_YAML_SCALAR
+					    ? lb_schema_block_hint(block, node, hint)
+					    : NULL);
 		return;
 	}
 	if (!node || read_is_switched_off(block, node))
@@ -404,6 +380,9 @@ static void read_block(struct reader *r, const struct lb_schema_block *block,
 	}
 	for (size_t i = 0; i < block->count && !r->err; i++)
 		read_named(r, &block->keys[i], node, base, active);
+	doubt = node && !r->notices->errors ? lb_schema_block_doubt(block, node) : NULL;
+	if (doubt)
+		complain(r, LB_CONFIG_WARNING, node, "%s", doubt);
 }
 
 int lb_schema_read(const struct lb_schema_block *block, const struct lb_yaml_node *node, void *base,

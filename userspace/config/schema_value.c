@@ -23,17 +23,18 @@
 struct type {
 	int (*parse)(const struct lb_schema_key *key, const char *text, void *field);
 	void (*print)(const struct lb_schema_key *key, const void *field, FILE *out);
-	size_t size;    /* bytes of the field that are compared */
-	bool on_heap;   /* the field is, or begins with, a char * that must be freed */
-	bool sized;     /* the field is a struct lb_text */
-	bool bare_only; /* must be written without quotes: a value in quotes is text */
+	size_t size;  /* bytes of the field that are compared */
+	bool on_heap; /* the field is, or begins with, a char * that must be freed */
+	bool sized;   /* the field is a struct lb_text */
 };
 
 /* Some people write another word for `off`; no file or host has that name. */
 static bool value_means_nothing(const struct lb_schema_key *key, const char *text, bool plain)
 {
-	if (!strcasecmp(text, key->nothing) || (plain && !strcasecmp(text, "false")))
+	if (!strcasecmp(text, key->nothing))
 		return true;
+	if (!strcasecmp(text, "false"))
+		return plain || key->type != LB_SCHEMA_PATH;
 	return !strcmp(key->nothing, "off") &&
 	       (!strcasecmp(text, "no") || !strcasecmp(text, "none"));
 }
@@ -52,17 +53,13 @@ static bool value_is_one_of(const char *text, const char *const *words)
 	return *words;
 }
 
-/* The words for true and false in YAML 1.1, and those that people write for `off`. */
-static const char *const words_on[] = {"true", "yes", "on", NULL};
-static const char *const words_off[] = {"false", "no", "off", "none", NULL};
-
 static int value_parse_bool(const struct lb_schema_key *key, const char *text, void *field)
 {
-	bool on = value_is_one_of(text, words_on);
+	int truth = lb_schema_truth_of(text);
 
-	if (!on && (!value_is_one_of(text, words_off) || !strcasecmp(text, "none")))
+	if (truth < 0)
 		return -EINVAL;
-	*(bool *)field = on;
+	*(bool *)field = truth;
 	return 0;
 }
 
@@ -88,40 +85,14 @@ static int value_parse_with_unit(const struct lb_schema_key *key, const char *te
 	return 0;
 }
 
-/* Compares in any case. Some people write `least-connections` for `least_connections`. */
-static bool value_is_same_word(const char *a, const char *b)
-{
-	while (*a && (tolower((unsigned char)*a) == tolower((unsigned char)*b) ||
-		      (*a == '_' && *b == '-'))) {
-		a++;
-		b++;
-	}
-	return *a == *b;
-}
-
-/*
- * Finds the word that <text> means: itself, or another word for on or off, such as `no` where the
- * key has `off`.
- */
 static int value_parse_word(const struct lb_schema_key *key, const char *text, void *field)
 {
-	const char *const *same = value_is_one_of(text, words_on)    ? words_on
-				  : value_is_one_of(text, words_off) ? words_off
-								     : NULL;
+	const struct lb_schema_word *w = lb_schema_word_of(key, text);
 
-	for (const struct lb_schema_word *w = key->words; w->word; w++) {
-		if (value_is_same_word(w->word, text)) {
-			*(int *)field = w->value;
-			return 0;
-		}
-	}
-	for (const struct lb_schema_word *w = key->words; same && w->word; w++) {
-		if (value_is_one_of(w->word, same)) {
-			*(int *)field = w->value;
-			return 0;
-		}
-	}
-	return -EINVAL;
+	if (!w)
+		return -EINVAL;
+	*(int *)field = w->value;
+	return 0;
 }
 
 static int value_parse_number(const struct lb_schema_key *key, const char *text, void *field)
@@ -236,8 +207,8 @@ static bool value_is_meant_as_word(const struct lb_schema_key *key, const char *
 	for (const struct lb_schema_word *w = key->words; w && w->word; w++)
 		if (lb_schema_is_misspelt(text, w->word))
 			return true;
-	return value_is_one_of(text, known) || value_is_one_of(text, words_on) ||
-	       value_is_one_of(text, words_off) || lb_schema_is_misspelt(text, key->nothing);
+	return value_is_one_of(text, known) || lb_schema_truth_of(text) >= 0 ||
+	       !strcasecmp(text, "none") || lb_schema_is_misspelt(text, key->nothing);
 }
 
 static int value_parse_path(const struct lb_schema_key *key, const char *text, void *field)
@@ -644,11 +615,9 @@ static void value_print_listen(const struct lb_schema_key *key, const void *fiel
 /* --- the types -------------------------------------------------------------------------------- */
 
 static const struct type types[] = {
-	[LB_SCHEMA_BOOL] = {value_parse_bool, value_print_bool, sizeof(bool), .bare_only = true},
-	[LB_SCHEMA_NUMBER] = {value_parse_number, value_print_number, sizeof(uint32_t),
-			      .bare_only = true},
-	[LB_SCHEMA_PORT] = {value_parse_port, value_print_port, sizeof(uint16_t),
-			    .bare_only = true},
+	[LB_SCHEMA_BOOL] = {value_parse_bool, value_print_bool, sizeof(bool)},
+	[LB_SCHEMA_NUMBER] = {value_parse_number, value_print_number, sizeof(uint32_t)},
+	[LB_SCHEMA_PORT] = {value_parse_port, value_print_port, sizeof(uint16_t)},
 	[LB_SCHEMA_MS] = {value_parse_with_unit, value_print_long, sizeof(uint64_t)},
 	[LB_SCHEMA_BYTES] = {value_parse_with_unit, value_print_long, sizeof(uint64_t)},
 	[LB_SCHEMA_WORD] = {value_parse_word, value_print_word, sizeof(int)},
@@ -679,18 +648,13 @@ _Static_assert(offsetof(struct lb_backend_config, addr) == 0, "addr comes first"
 int lb_schema_value_parse(const struct lb_schema_key *key, const char *text, bool plain,
 			  void *field)
 {
-	if (!plain && types[key->type].bare_only)
-		return key->words ? value_parse_word(key, text, field) : -EINVAL;
+	char buf[LB_SCHEMA_RESPELT_BYTES];
+
 	if (key->nothing && !key->list && value_means_nothing(key, text, plain))
 		return 0;
 	if (key->secret && key->type == LB_SCHEMA_HEX && !strcmp(text, LB_SCHEMA_HIDDEN))
 		return value_parse_text(key, text, field);
-	return types[key->type].parse(key, text, field);
-}
-
-bool lb_schema_value_is_text(const struct lb_schema_key *key, const struct lb_yaml_node *node)
-{
-	return node->kind == LB_YAML_SCALAR && !node->plain && types[key->type].bare_only;
+	return types[key->type].parse(key, lb_schema_respell(key, text, buf), field);
 }
 
 void lb_schema_value_print(const struct lb_schema_key *key, const void *field, FILE *out)

@@ -110,13 +110,13 @@ static void a_key_is_found_where_it_belongs(void **state)
 {
 	char path[64];
 
-	assert_true(lb_schema_locate("connect_ms", path, sizeof(path)));
+	assert_true(lb_schema_locate(&lb_schema_root, "", "connect_ms", path, sizeof(path)));
 	assert_string_equal(path, "rules[].timeouts");
-	assert_true(lb_schema_locate("metrics", path, sizeof(path)));
+	assert_true(lb_schema_locate(&lb_schema_root, "", "metrics", path, sizeof(path)));
 	assert_string_equal(path, "admin");
-	assert_true(lb_schema_locate("workers", path, sizeof(path)));
+	assert_true(lb_schema_locate(&lb_schema_root, "", "workers", path, sizeof(path)));
 	assert_string_equal(path, "");
-	assert_false(lb_schema_locate("upstream", path, sizeof(path)));
+	assert_false(lb_schema_locate(&lb_schema_root, "", "upstream", path, sizeof(path)));
 	assert_string_equal(path, "");
 }
 
