@@ -41,8 +41,8 @@ struct lb_own_check {
 };
 
 /*
- * Calls <fn> for each backend that has `check`, of <rule> and of its routes without settings. <node>
- * is the rule in the tree; NULL: the nodes are not needed.
+ * Calls <fn> for each backend that has `check`, of <rule> and of its routes without settings.
+ * <node> is the rule in the tree; NULL: the nodes are not needed.
  */
 void lb_config_each_own_check(const struct lb_rule_config *rule, const struct lb_yaml_node *node,
 			      void (*fn)(void *arg, const struct lb_own_check *own), void *arg);

@@ -1,5 +1,5 @@
 /* SPDX-License-Identifier: MIT */
-/* Merges the keys of an SNI route over those of its rule, as if the route were a rule in lb.yaml. */
+/* Merges the keys of an SNI route over those of its rule, as if it were a rule in lb.yaml. */
 #ifndef LB_CONFIG_CONFIG_ROUTE_NODE_H
 #define LB_CONFIG_CONFIG_ROUTE_NODE_H
 

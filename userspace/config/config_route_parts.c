@@ -1,5 +1,5 @@
 /* SPDX-License-Identifier: MIT */
-/* See config_route_parts.h. Decides which messages of a rule's parts are shown, and under which key. */
+/* See config_route_parts.h. Decides which messages are shown, and under which key. */
 #include "config/config_route_parts.h"
 
 #include <string.h>

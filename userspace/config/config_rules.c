@@ -1,5 +1,5 @@
 /* SPDX-License-Identifier: MIT */
-/* Completes the rules after the schema has read them: computed defaults, and the files they name. */
+/* Completes the rules that the schema has read: computed defaults, and the files they name. */
 #include "config/config_rules.h"
 
 #include <errno.h>

@@ -47,22 +47,28 @@ class Key:
             del at[parts[-1]]
         return rule
 
+    def usual(self):
+        """The schema of the usual spelling, which is the first; for a list, the whole schema."""
+        schema = self.schema
+        while "anyOf" in schema and not any("items" in one for one in schema["anyOf"]):
+            schema = schema["anyOf"][0]
+        return schema
+
     def other(self, now):
         """A harmless value other than <now>; None: the schema allows none, or any text."""
-        schema = self.schema
+        schema = self.usual()
         if "enum" in schema:
             # YAML's words for booleans are listed twice, as text and as booleans.
             words = [v for v in schema["enum"] if str(v).lower() != str(now).lower()]
             return words[-1] if words else None
-        for one in schema.get("anyOf", [schema]):
-            if one.get("type") == "boolean":
-                return not now
-            if one.get("type") == "integer":
-                return one["maximum"] if one["maximum"] != now else one["minimum"]
+        if schema.get("type") == "boolean":
+            return not now
+        if schema.get("type") == "integer":
+            return schema["maximum"] if schema["maximum"] != now else schema["minimum"]
         return None
 
     def has_one_value(self):
-        return len(self.schema.get("enum", (1, 2))) == 1
+        return len(self.usual().get("enum", (1, 2))) == 1
 
 
 def _block(schema):
