@@ -5,6 +5,7 @@ includes the way of a Kubernetes ConfigMap.
 """
 import json
 import os
+import select
 import shutil
 import signal
 import time
@@ -136,3 +137,75 @@ def test_a_configuration_that_is_no_regular_file_is_refused_at_once(daemon, net,
     reload(d)
     assert where(net) == 0
     d.stop()
+
+
+def test_included_files_that_come_change_and_go_cause_one_reload_each(daemon, net, folder, echo):
+    parts = folder / "conf.d"
+    parts.mkdir()
+    d = daemon(config(one(), reload_on_change=True))
+    d.configure(config(one(back=(1,)), reload_on_change=True))
+    second = json.dumps({"rules": json.loads(d.config.read_text())["rules"]})
+    d.configure(config(one(), reload_on_change=True))
+    main = json.loads(d.config.read_text())
+    (parts / "web.yaml").write_text(json.dumps({"rules": main.pop("rules")}))
+    d.config.write_text(json.dumps({**main, "include": str(parts)}))
+    d.start()
+
+    def expect(count, backend):
+        wait_until(lambda: outcomes(d) >= count, 3, lambda: f"change {count}\n{d.log[-1500:]}")
+        time.sleep(0.5)
+        assert (outcomes(d), where(net)) == (count, backend), d.log[-1500:]
+
+    # Neither a backup nor a file that is about to be written is a change.
+    (parts / "web.yaml~").write_text("broken")
+    (parts / "web.yaml").write_text("")
+    expect(0, 0)
+    (parts / "web.yaml").write_text(second)
+    expect(1, 1)
+    (parts / "new.yaml").write_text("defaults:\n  retrys: 1\n")
+    expect(2, 1)
+    assert d.count_log("new.yaml:2:3: defaults.retrys: unknown key") == 1
+    (parts / "new.yaml").write_text("defaults:\n  retries: 1\n")
+    expect(3, 1)
+    assert d.count_log("retries: 2 -> 1") == 1
+    (parts / "new.yaml").unlink()
+    expect(4, 1)
+    assert d.count_log("retries: 1 -> 2") == 1
+
+    # As in a ConfigMap: the name links to ..data/name, and ..data is switched.
+    for number in (0, 1):
+        (parts / f"..{number}").mkdir()
+        (parts / f"..{number}" / "map.yaml").write_text(f"defaults: {{retries: {7 + number}}}")
+        (parts / "..next").symlink_to(f"..{number}")
+        (parts / "..next").rename(parts / "..data")
+        if not number:
+            (parts / "map.yaml").symlink_to("..data/map.yaml")
+        expect(5 + number, 1)
+    assert d.count_log("retries: 7 -> 8") == 1
+    d.stop()
+
+
+def test_reload_and_upgrade_keep_the_environment_and_its_secrets(daemon, net, echo, monkeypatch):
+    monkeypatch.setenv("LB_TEST_TOKEN", "sesame")
+    d = daemon(config(one()))
+    rest = d.config.read_text().lstrip()[1:]
+
+    def write(word):
+        d.config.write_text('{defaults: {health_check: {enabled: false, send: !env "'
+                            + word + ' ${LB_TEST_TOKEN}"}},' + rest)
+
+    write("AUTH")
+    d.start()
+    write("LOGIN")
+    monkeypatch.delenv("LB_TEST_TOKEN")
+    r = d.lbctl("reload")
+    assert r.returncode == 0 and '!env "LOGIN ${LB_TEST_TOKEN}"' in r.stdout, r
+    assert "sesame" not in r.stdout + d.log
+    successor = os.pidfd_open(d.ctl("upgrade")["pid"])
+    try:
+        assert where(net) == 0
+    finally:
+        signal.pidfd_send_signal(successor, signal.SIGTERM)
+        ended = select.select([successor], [], [], 20)[0]
+        os.close(successor)
+    assert ended

@@ -21,7 +21,6 @@
 #define LOOK_MS      20u
 #define LAST_WORD_MS 300u
 #define MOST_MS      25000u /* less than BUSY_MS in admin.c: then the client is disconnected */
-#define ENV_MAX      4096u
 
 struct work {
 	pid_t pid;
@@ -46,14 +45,19 @@ static bool upgrade_is_ours_alone(const char *variable)
 	return false;
 }
 
-static void upgrade_environment(char *ret[ENV_MAX])
+/* Returns the next daemon's environment, where !env may need any variable. NULL: out of memory. */
+static char **upgrade_environment(void)
 {
-	size_t n = 0;
+	size_t n = 0, at = 0;
+	char **ret;
 
-	for (char **e = environ; *e && n + 1 < ENV_MAX; e++)
-		if (!upgrade_is_ours_alone(*e))
-			ret[n++] = *e;
-	ret[n] = NULL;
+	while (environ[n])
+		n++;
+	ret = calloc(n + 1, sizeof(*ret));
+	for (size_t i = 0; ret && i < n; i++)
+		if (!upgrade_is_ours_alone(environ[i]))
+			ret[at++] = environ[i];
+	return ret;
 }
 
 /* Returns the arguments that this daemon was started with, and --takeover. NULL: out of memory. */
@@ -78,8 +82,7 @@ static char **upgrade_arguments(char *const *argv, const char *binary)
 
 static int upgrade_spawn(const char *binary, char *const *argv, pid_t *ret)
 {
-	LB_AUTO_FREE char **args = upgrade_arguments(argv, binary),
-			  **env = calloc(ENV_MAX, sizeof(*env));
+	LB_AUTO_FREE char **args = upgrade_arguments(argv, binary), **env = upgrade_environment();
 	posix_spawn_file_actions_t files;
 	posix_spawnattr_t attr;
 	sigset_t none, all;
@@ -87,7 +90,6 @@ static int upgrade_spawn(const char *binary, char *const *argv, pid_t *ret)
 
 	if (!args || !env)
 		return -ENOMEM;
-	upgrade_environment(env);
 	sigemptyset(&none);
 	sigfillset(&all);
 	posix_spawn_file_actions_init(&files);

@@ -71,8 +71,8 @@ void lb_config_notices_sort(struct lb_config_notices *n);
 
 /*
  * Writes one message without a newline: "lb.yaml:3:5: rules[0].listen: ..". A warning has "warning:
- * " before the key. <path> is the main file; without it (NULL) its messages start at the line number. Truncates like
- * snprintf(3) and returns its value.
+ * " before the key. <path> is the main file; without it (NULL) its messages start at the line
+ * number. Truncates like snprintf(3) and returns its value.
  */
 int lb_config_notice_format(const struct lb_config_notice *notice, const char *path, char *buf,
 			    size_t size);

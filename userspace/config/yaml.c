@@ -389,9 +389,9 @@ static int tree_expand(struct parser *p, yaml_mark_t mark, struct lb_yaml_node *
 	r = p->options->expand ? p->options->expand(p->options->arg, node) : 0;
 	if (r)
 		return r;
+	/* Both forms are kept, so both count. */
 	size = strlen(node->text);
-	p->text_bytes -= node->text_bytes;
-	node->text_bytes = (uint32_t)size;
+	node->text_bytes += (uint32_t)size;
 	return tree_charge_text(p, mark, size);
 }
 

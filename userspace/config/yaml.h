@@ -127,7 +127,10 @@ bool lb_yaml_is_proper_pair(const struct lb_yaml_node *key, const struct lb_yaml
 const struct lb_yaml_node *lb_yaml_get(const struct lb_yaml_node *map, const char *key);
 /* The node of <key> itself, for its line and column; NULL when lb_yaml_get() returns NULL. */
 const struct lb_yaml_node *lb_yaml_get_key(const struct lb_yaml_node *map, const char *key);
-/* The item number <index> of a sequence; NULL when there is none. Any other node counts as a list of one. */
+/*
+ * The item number <index> of a sequence; NULL when there is none. Any other node counts as a list
+ * of one.
+ */
 const struct lb_yaml_node *lb_yaml_at(const struct lb_yaml_node *sequence, size_t index);
 
 #endif

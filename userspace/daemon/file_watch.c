@@ -13,49 +13,31 @@
 #include <stdlib.h>
 #include <string.h>
 #include <sys/inotify.h>
-#include <sys/stat.h>
 #include <unistd.h>
 
 #include "base/cleanup.h"
+#include "config/config_include.h"
 
 /* The kernel follows up to 40 symbolic links in one path (MAXSYMLINKS). */
 #define LINKS_MAX 40
 
-struct state {
-	dev_t dev;
-	ino_t ino;
-	off_t size;
-	struct timespec mtime;
-};
+/* How often one look follows files that change while it reads them. */
+#define LOOKS_MAX 4
+
+#define FOLDER_EVENTS                                                                            \
+	(IN_CREATE | IN_DELETE | IN_MOVED_FROM | IN_MOVED_TO | IN_CLOSE_WRITE | IN_DELETE_SELF | \
+	 IN_MOVE_SELF | IN_ONLYDIR | IN_MASK_ADD)
 
 struct lb_file_watch {
 	char *path;
 	int fd;
-	struct state known;
+	struct lb_config_inputs seen;  /* what is watched, as the last look found it */
+	struct lb_config_inputs known; /* the files with text, as they were last reported */
 };
-
-static bool file_watch_get_state(const char *path, struct state *ret)
-{
-	struct stat st;
-
-	/* An empty file is one that an editor is about to write. */
-	if (stat(path, &st) || !st.st_size)
-		return false;
-	*ret = (struct state){st.st_dev, st.st_ino, st.st_size, st.st_mtim};
-	return true;
-}
-
-static bool file_watch_is_same(const struct state *a, const struct state *b)
-{
-	return a->dev == b->dev && a->ino == b->ino && a->size == b->size &&
-	       a->mtime.tv_sec == b->mtime.tv_sec && a->mtime.tv_nsec == b->mtime.tv_nsec;
-}
 
 /* Watches the directory of <path>. The file itself need not exist. */
 static void file_watch_watch_parent(int fd, const char *path)
 {
-	const uint32_t events = IN_CREATE | IN_DELETE | IN_MOVED_FROM | IN_MOVED_TO |
-				IN_CLOSE_WRITE | IN_DELETE_SELF | IN_MOVE_SELF | IN_ONLYDIR;
 	char dir[PATH_MAX];
 	char *slash;
 
@@ -67,7 +49,7 @@ static void file_watch_watch_parent(int fd, const char *path)
 		slash[1] = '\0';
 	else
 		*slash = '\0';
-	(void)inotify_add_watch(fd, dir, events);
+	(void)inotify_add_watch(fd, dir, FOLDER_EVENTS);
 }
 
 /*
@@ -101,23 +83,81 @@ static bool file_watch_follow_link(int fd, char path[PATH_MAX])
 	return false;
 }
 
+static void file_watch_watch_input(int fd, const struct lb_config_input *input)
+{
+	char path[PATH_MAX];
+
+	snprintf(path, sizeof(path), "%s", input->path);
+	/* A folder may be replaced too, which its parent sees. */
+	for (size_t n = strlen(path); n > 1 && path[n - 1] == '/'; n--)
+		path[n - 1] = '\0';
+	for (int i = 0; i < LINKS_MAX && file_watch_follow_link(fd, path); i++)
+		;
+	file_watch_watch_parent(fd, path);
+	/* A file may be a mount of its own. Writes to it then cause no event in its directory. */
+	(void)inotify_add_watch(fd, path,
+				input->folder ? FOLDER_EVENTS : IN_CLOSE_WRITE | IN_MASK_ADD);
+}
+
 /* Sets up all watches anew, with a new descriptor. Returns 0 or -errno. */
 static int file_watch_set_up(struct lb_file_watch *w)
 {
 	LB_AUTO_CLOSE int fd = inotify_init1(IN_CLOEXEC | IN_NONBLOCK);
-	char path[PATH_MAX];
 
 	if (fd < 0)
 		return -errno;
-	snprintf(path, sizeof(path), "%s", w->path);
-	for (int i = 0; i < LINKS_MAX && file_watch_follow_link(fd, path); i++)
-		;
-	file_watch_watch_parent(fd, path);
-	/* The file may be a mount of its own. Writes to it then cause no event in its directory. */
-	(void)inotify_add_watch(fd, path, IN_CLOSE_WRITE);
+	for (size_t i = 0; i < w->seen.count; i++)
+		file_watch_watch_input(fd, &w->seen.all[i]);
 	lb_cleanup_close(&w->fd);
 	w->fd = LB_TAKE_FD(fd);
 	return 0;
+}
+
+static bool file_watch_is_stale(const struct lb_config_inputs *inputs)
+{
+	for (size_t i = 0; i < inputs->count; i++) {
+		const struct lb_config_stamp now = lb_config_stamp_of(inputs->all[i].path);
+
+		if (!lb_config_stamp_is_same(&now, &inputs->all[i].stamp))
+			return true;
+	}
+	return !inputs->count;
+}
+
+/* Finds out anew what the configuration consists of, and watches that. Returns 0 or -errno. */
+static int file_watch_follow(struct lb_file_watch *w)
+{
+	int err = 0;
+
+	for (int i = 0; i < LOOKS_MAX && !err && file_watch_is_stale(&w->seen); i++) {
+		LB_AUTO(lb_config_inputs_fini) struct lb_config_inputs other = {0};
+		const struct lb_config_inputs old = w->seen;
+
+		err = lb_config_include_find(&other, w->path);
+		if (err)
+			return err;
+		w->seen = other;
+		other = old;
+		err = file_watch_set_up(w);
+	}
+	return err;
+}
+
+/*
+ * Returns the state that counts for <input>; NULL: none. An empty file is one that a program is
+ * about to write, so it keeps the state that it had.
+ */
+static const struct lb_config_stamp *file_watch_state_of(const struct lb_file_watch *w,
+							 const struct lb_config_input *input)
+{
+	if (input->folder || !input->stamp.inode)
+		return NULL;
+	if (input->stamp.size)
+		return &input->stamp;
+	for (size_t i = 0; i < w->known.count; i++)
+		if (!strcmp(w->known.all[i].path, input->path))
+			return &w->known.all[i].stamp;
+	return NULL;
 }
 
 int lb_file_watch_open(struct lb_file_watch **ret, const char *path)
@@ -131,10 +171,10 @@ int lb_file_watch_open(struct lb_file_watch **ret, const char *path)
 	w->path = strdup(path);
 	if (!w->path)
 		return -ENOMEM;
-	err = file_watch_set_up(w);
+	err = file_watch_follow(w);
 	if (err)
 		return err;
-	(void)file_watch_get_state(w->path, &w->known);
+	(void)lb_file_watch_is_new(w);
 	*ret = LB_TAKE_PTR(w);
 	return 0;
 }
@@ -147,6 +187,8 @@ void lb_file_watch_close(struct lb_file_watch **pw)
 		return;
 	*pw = NULL;
 	lb_cleanup_close(&w->fd);
+	lb_config_inputs_fini(&w->seen);
+	lb_config_inputs_fini(&w->known);
 	free(w->path);
 	free(w);
 }
@@ -171,10 +213,27 @@ void lb_file_watch_look(struct lb_file_watch *w)
 
 bool lb_file_watch_is_new(struct lb_file_watch *w)
 {
-	struct state now;
+	LB_AUTO(lb_config_inputs_fini) struct lb_config_inputs now = {0};
+	const struct lb_config_inputs old = w->known;
+	bool same = true;
 
-	if (!file_watch_get_state(w->path, &now) || file_watch_is_same(&now, &w->known))
+	/* After a failure the old watches stay. */
+	(void)file_watch_follow(w);
+	if (!w->seen.all[0].stamp.size)
 		return false;
+	for (size_t i = 0; i < w->seen.count; i++) {
+		const struct lb_config_stamp *state = file_watch_state_of(w, &w->seen.all[i]);
+		const size_t n = now.count;
+
+		if (!state)
+			continue;
+		if (lb_config_inputs_add(&now, w->seen.all[i].path, false, false))
+			return true;
+		now.all[n].stamp = *state;
+		same = same && n < old.count && lb_config_stamp_is_same(state, &old.all[n].stamp);
+	}
+	same = same && now.count == old.count;
 	w->known = now;
-	return true;
+	now = old;
+	return !same;
 }

@@ -1,8 +1,9 @@
 /* SPDX-License-Identifier: MIT */
 /*
  * Notices that a file has changed: written in place, renamed over, or deleted and made anew. A
- * symbolic link anywhere in its path may also point elsewhere now (so ConfigMaps change). Looks at
- * the state of the file, not at its content. One thread.
+ * symbolic link anywhere in its path may also point elsewhere now (so ConfigMaps change). The same
+ * holds for what the file includes, where files may also come and go. Compares the states of files,
+ * not their content. One thread.
  */
 #ifndef LB_DAEMON_FILE_WATCH_H
 #define LB_DAEMON_FILE_WATCH_H
@@ -31,7 +32,8 @@ int lb_file_watch_fd(const struct lb_file_watch *w);
 /* Reads the events of the descriptor. Call lb_file_watch_is_new() LB_FILE_WATCH_SETTLE_MS later. */
 void lb_file_watch_look(struct lb_file_watch *w);
 /*
- * Returns true once for each new state of the file. A file that is missing or empty has no state.
+ * Returns true once for each new state of the files; never while the main file is missing or
+ * empty. It too may replace the descriptor.
  */
 bool lb_file_watch_is_new(struct lb_file_watch *w);
 

@@ -279,7 +279,9 @@ static void difference_walk_backends(struct walk *w, const char *key, struct lis
 		difference_report_entry(w, key, "in that order", "in another order");
 }
 
-/* Reports files of the health check whose content has changed. <prefix> is "" or ends with a dot. */
+/*
+ * Reports files of the health check whose content has changed. <prefix> is "" or ends with a dot.
+ */
 static void difference_walk_check_files(struct walk *w, const char *prefix,
 					const struct lb_rule_config *was,
 					const struct lb_rule_config *is)
