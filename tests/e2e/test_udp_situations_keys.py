@@ -18,7 +18,7 @@ from lbtest.udp_wire import Stream, crowd, every_icmp_error, member
 
 A, B, C = (Site.backend(number) for number in range(3))
 SOON = 400 * PATIENCE
-METHODS, = (key.schema["enum"] for key in keys.of_rules() if key.path == "balance")
+METHODS, = (key.usual()["enum"] for key in keys.of_rules() if key.path == "balance")
 
 
 def letters(udp, count):

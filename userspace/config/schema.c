@@ -37,6 +37,7 @@ static const struct lb_schema_key admin_keys[] = {
 	 .def = "/run/layer4-lb/admin.sock",
 	 .help = "Unix socket through which `lbctl` controls the daemon."},
 	{"metrics", ADDRESS(lb_config, metrics_addr), .nothing = "off", .def = "127.0.0.1:9091",
+	 .scheme = "tcp",
 	 .help = "HTTP address for Prometheus, which reads `/metrics`, and for the health endpoint "
 		 "`/readyz`."},
 	{"metrics_detail", WORD(lb_config, admin.metrics_detail, metrics_detail_words),
@@ -54,14 +55,15 @@ static const struct lb_schema_key cluster_keys[] = {
 	{"name", STRING(lb_cluster_config, name), RANGE(1, 63), .otherwise = "the host name",
 	 .help = "Name of this node, which no other node may have. The name consists of letters, "
 		 "digits, `.`, `_` and `-`."},
-	{"bind_addr", ADDRESS(lb_cluster_config, bind_addr), REQUIRED,
+	{"bind_addr", ADDRESS(lb_cluster_config, bind_addr), REQUIRED, .scheme = "udp",
 	 .help = "UDP address where this node receives the messages of other nodes."},
 	{"advertise_addr", ADDRESS(lb_cluster_config, advertise_addr), .otherwise = "`bind_addr`",
+	 .scheme = "udp",
 	 .help = "Address under which other nodes reach this one, for example behind NAT. If "
 		 "`bind_addr` is `0.0.0.0` or `[::]`, the default is the local address on the "
 		 "route to the first peer."},
 	{"peers", .type = LB_SCHEMA_ENDPOINT, LIST(lb_cluster_config, peers, char *),
-	 ITEMS(0, 1024),
+	 ITEMS(0, 1024), .scheme = "udp",
 	 .help = "Addresses of other nodes. One that answers is enough to find all others."},
 	{"nodes", NUMBER(lb_cluster_config, nodes), RANGE(0, 4096), .def = "0",
 	 .help = "Minimum cluster size used to split shared limits. 0 means the number of `peers`, "
@@ -113,6 +115,8 @@ static const struct lb_schema_block udp_block = {KEYS(udp_keys)};
 /* It has no rows, because its keys move into the rules before the tree is read. */
 static const struct lb_schema_block defaults_block = {.listed_at = "rules[]"};
 
+static const struct lb_schema_word workers_words[] = {{"auto", 0}, {0}};
+
 static const struct lb_schema_key root_keys[] = {
 	{"include", .type = LB_SCHEMA_STRING, LIST(lb_config, include, char *), .or_one = true,
 	 RANGE(1, PATH_BYTES), ITEMS(0, LB_CONFIG_FILES_MAX), RARE,
@@ -126,7 +130,7 @@ static const struct lb_schema_key root_keys[] = {
 	{"shutdown_delay_ms", MS(lb_config, shutdown_delay_ms), RANGE(0, HOUR), .def = "0",
 	 .help = "Time after SIGTERM during which the daemon still accepts clients while `/readyz` "
 		 "answers 503, so that load balancers in front can react. See docs/reload.md."},
-	{"workers", NUMBER(lb_config, workers), RANGE(0, 256),
+	{"workers", NUMBER(lb_config, workers), RANGE(0, 256), .words = workers_words,
 	 .otherwise = "environment variable `NUM_ACCEPTORS`, or 0",
 	 .help = "Number of threads that handle connections. 0 means one per CPU core."},
 	{"acceleration", WORD(lb_config, acceleration, acceleration_words), .def = "auto",

@@ -1,9 +1,8 @@
 /* SPDX-License-Identifier: MIT */
 /*
  * Writes docs/lb.schema.json, the table of schema.c as a JSON schema (draft 7) for editors of YAML.
- * The schema must accept every file that the program accepts, except for words in another case. The
- * program also checks what a schema cannot: rules that join several keys, and the range of numbers
- * with a unit.
+ * The schema must accept every file that the program accepts. The program also checks what a schema
+ * cannot: rules that join several keys, and the range of numbers with a unit or in quotes.
  */
 #include <errno.h>
 #include <stdlib.h>
@@ -94,8 +93,7 @@ static json_t *editor_of_text(const struct lb_schema_key *key)
 			 "minLength", (json_int_t)key->min, "maxLength", (json_int_t)key->max);
 }
 
-/* The schema of one value, or of one item of a list. */
-static json_t *editor_of_value(const struct lb_schema_key *key)
+static json_t *editor_of_usual(const struct lb_schema_key *key)
 {
 	switch (key->type) {
 	case LB_SCHEMA_BOOL:
@@ -126,6 +124,12 @@ static json_t *editor_of_value(const struct lb_schema_key *key)
 					     editor_of_pattern(key->type));
 		return editor_of_pattern(key->type);
 	}
+}
+
+/* The schema of one value, or of one item of a list. */
+static json_t *editor_of_value(const struct lb_schema_key *key)
+{
+	return lb_schema_json_add_spellings(key, editor_of_usual(key));
 }
 
 static json_t *editor_of_list(json_t *item, const struct lb_schema_key *key)
@@ -233,6 +237,11 @@ int lb_schema_print_json(FILE *out)
 	json_object_set_new(root, "$schema",
 			    json_string("http://json-schema.org/draft-07/schema#"));
 	json_object_set_new(root, "title", json_string("lb.yaml, the configuration of layer4-lb"));
+	/* An included file may have no rules, and `defaults` may have any part of a rule. */
+	json_object_del(root, "required");
+	json_object_del(json_object_get(json_object_get(root, "properties"), "defaults"),
+			"additionalProperties");
+	lb_schema_json_allow_one(root, "#");
 	r = root ? json_dumpf(root, out, JSON_INDENT(1)) : -1;
 	json_decref(root);
 	fputc('\n', out);

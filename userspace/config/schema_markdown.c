@@ -37,15 +37,23 @@ static const char intro[] =
 	"## Values\n"
 	"\n"
 	"- **Times** are numbers of milliseconds, or numbers with a unit: `ms`, `s`, `min` or\n"
-	"  `m`, `h`, `d`. For example, `5000` and `5s` are the same.\n"
+	"  `m`, `h`, `d`. For example, `1500` and `1.5s` are the same; `1h30m` works too.\n"
 	"- **Sizes** are numbers of bytes, or numbers with a unit: `B`, `KiB`, `MiB`, `GiB`,\n"
-	"  `TiB` (powers of 1024), `kB`, `MB`, `GB`, `TB` (powers of 1000).\n"
+	"  `TiB` (powers of 1024), `kB`, `MB`, `GB`, `TB` (powers of 1000), `Mbit`. `10mb` is "
+	"`10MB`;\n"
+	"  `10M` and `10Mb` are ambiguous, and refused.\n"
+	"- **Addresses** may begin with the rule's protocol: `tcp://10.0.0.1:80`. `listen` also\n"
+	"  takes `8080` and `\"*:8080\"` for every IPv4 address, and `localhost:8080` for "
+	"127.0.0.1.\n"
 	"- **Words** such as `auto` are accepted in any case. `yes`, `no`, `on` and `off` mean\n"
-	"  `true` and `false`.\n"
+	"  `true` and `false`. Synonyms such as `roundrobin` and `leastconn` work.\n"
+	"- **Numbers** and booleans may be quoted.\n"
 	"- **Text** must be printable, except in `send` and `expect`.\n"
 	"- **Relative paths** start at the working directory of the daemon. Where a word is\n"
 	"  possible, too, write `./journal` for the file `journal`.\n"
-	"- **An empty list** is written `[]`. A key without a value is an error.\n"
+	"- **A list** of one entry needs no brackets. An empty list is written `[]`. A key "
+	"without\n"
+	"  a value is an error.\n"
 	"- **Required keys** must be present when the mapping around them is.\n"
 	"- **`enabled`** turns a mapping on or off. A mapping with other keys is on without it:\n"
 	"  `tls: {cert: web.pem}` means TLS. With `enabled: false`, no other key is required, and\n"
@@ -54,7 +62,7 @@ static const char intro[] =
 	"The daemon refuses a file that has a mistake, and never guesses what was meant.\n"
 	"Mistakes are unknown or duplicate keys, values of the wrong type or out of range, two\n"
 	"rules on one address, a rule whose backend is the rule itself, and access list entries\n"
-	"that are not addresses.\n"
+	"that are not addresses. Values that other balancers read differently get a warning.\n"
 	"\n"
 	"## Settings for several rules\n"
 	"\n"
@@ -167,8 +175,7 @@ static void markdown_print_row(const struct lb_schema_key *key, const char *path
 {
 	fprintf(out, "| `%s` | ", key->name);
 	if (key->list)
-		fprintf(out, "%slist of %u to %u: ", key->or_one ? "one or a " : "", key->items_min,
-			key->items_max);
+		fprintf(out, "list of %u to %u: ", key->items_min, key->items_max);
 	markdown_print_value(key, path, out);
 	fputs(" | ", out);
 	markdown_print_default(key, out);

@@ -146,9 +146,9 @@ static void a_bad_num_acceptors_is_an_error(void **state)
 	write_file(path, RULE, strlen(RULE));
 	for (size_t i = 0; i < LB_ARRAY_SIZE(cases); i++) {
 		setenv("NUM_ACCEPTORS", cases[i], 1);
-		check_load_fails(
-			path, -EINVAL,
-			"NUM_ACCEPTORS: expected a number from 0 to 256 in the environment");
+		check_load_fails(path, -EINVAL,
+				 "NUM_ACCEPTORS: expected a number from 0 to 256, or auto in the "
+				 "environment");
 	}
 	unsetenv("NUM_ACCEPTORS");
 	unlink(path);
