@@ -201,12 +201,16 @@ simple("names", "A B " * 3, ANY, first=zone, resolve=RESOLVE,
        backends=[{"service": f"shop/web:{PORTS['A']}"}, f"db.test:{PORTS['B']}"])
 
 
-@row(retries=1)
-def retries(s):
+def tries_twice(s):
     s.warm()
     s.servers["A"].close()
     client, = s.expect("reset", syns=range(2, 4), reason="connect_failed")
     assert s.line_of(client)["tries"] == "2"
+
+
+row(retries=1)(tries_twice, "retries")
+row(backends=[A, B], balance="first", backend_connection_limit=100, retries=1,
+    redispatch=False)(tries_twice, "redispatch")
 
 
 @row(backends=[A, B, C], retries="each")
@@ -519,7 +523,8 @@ def one_backup_at_a_time(s):
 
 
 @row(backends=[A, B], passive_health={"enabled": True, "failures": 2, "window_ms": 60000,
-                                      "eject_ms": 60000, "max_ejected_percent": 50})
+                                      "eject_ms": 60000, "max_ejected_percent": 50,
+                                      "backoff": False, "connects_only": True})
 def passive_health(s):
     s.expect("A B " * 2, **ANY)
     s.servers["A"].close()

@@ -559,7 +559,7 @@ static const struct lb_schema_key rule_keys[] = {
 	 UDP_ONLY(
 		 "a connection ends when its peers close it; set protocol: udp, or remove the key"),
 	 HARMLESS, .help = "Flows of a rule with `protocol: udp`."},
-	{BACKENDS(lb_rule_config, 0), .otherwise = "required without `sni`",
+	{BACKENDS(lb_rule_config, 0), .or_else = "sni", .otherwise = "required without `sni`",
 	 .help = "Servers that get the connections. An entry may be just an address, `- "
 		 "\"10.0.0.1:80\"`, or a mapping with more keys."},
 	{"resolve", BLOCK(lb_rule_config, resolve, resolve_block), TCP_UDP,
