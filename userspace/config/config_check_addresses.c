@@ -3,6 +3,9 @@
  * Checks whether every listener can have its address, and whether a connection can come back to the
  * rule that it came from. The checks compare addresses only. They do not find a backend whose host
  * name resolves to an address of this machine.
+ *
+ * One rule may listen on an address, and another one on all addresses with the same port. The first
+ * gets the clients of its address, as in the kernel's socket look-up (__inet_lookup_listener).
  */
 #include <errno.h>
 #include <stdlib.h>
@@ -114,6 +117,16 @@ static bool addresses_share_protocol(const struct check *c, uint32_t rule, uint3
 	return c->config->rules[rule].protocol == c->config->rules[other].protocol;
 }
 
+/* Whether <listen> of <rule> cannot stand beside <other>. */
+static bool addresses_collide(const struct check *c, uint32_t rule, const struct lb_addr *listen,
+			      const struct listener *other)
+{
+	if (!lb_addr_overlap(listen, &other->addr) ||
+	    !addresses_share_protocol(c, rule, other->rule))
+		return false;
+	return other->rule == rule || lb_addr_is_any(listen) == lb_addr_is_any(&other->addr);
+}
+
 /* Compares an address of <rule> with those that are in the index, then adds it to the index. */
 static void addresses_check_address(struct check *c, uint32_t rule, const struct lb_addr *listen)
 {
@@ -121,8 +134,7 @@ static void addresses_check_address(struct check *c, uint32_t rule, const struct
 	uint32_t *alike = &c->first_alike[addresses_bucket_of(listen)], i;
 
 	for (i = *first; i != NONE; i = c->all[i].next) {
-		if (!lb_addr_overlap(listen, &c->all[i].addr) ||
-		    !addresses_share_protocol(c, rule, c->all[i].rule))
+		if (!addresses_collide(c, rule, listen, &c->all[i]))
 			continue;
 		if (c->all[i].rule == rule)
 			addresses_complain_listen(c, rule, listen, "another address of this rule",
@@ -172,6 +184,23 @@ static void addresses_complain_backend(struct check *c, enum lb_config_severity 
 
 static void addresses_follow_rule(struct check *c, uint32_t rule);
 
+/* Whether a listener on one address takes the connections to <target> from <any>, on all. */
+static bool addresses_is_passed_over(const struct check *c, const struct listener *any,
+				     const struct target *target)
+{
+	uint16_t bucket = target->localhost ? target->port : addresses_bucket_of(&target->addr);
+
+	for (uint32_t at = c->first_alike[bucket]; at != NONE; at = c->all[at].next_alike) {
+		const struct listener *one = &c->all[at];
+
+		if (one->addr.sa.sa_family == any->addr.sa.sa_family &&
+		    !lb_addr_is_any(&one->addr) && addresses_reaches(target, &one->addr) &&
+		    addresses_share_protocol(c, one->rule, any->rule))
+			return true;
+	}
+	return false;
+}
+
 /* Follows backend number <index>, at <target>, to the listeners in <bucket> that it reaches. */
 static void addresses_follow_target(struct check *c, struct origin origin, size_t index,
 				    const struct target *target, uint16_t bucket)
@@ -181,6 +210,9 @@ static void addresses_follow_target(struct check *c, struct origin origin, size_
 
 		if (!addresses_reaches(target, &c->all[at].addr) ||
 		    !addresses_share_protocol(c, origin.rule, to))
+			continue;
+		if (lb_addr_is_any(&c->all[at].addr) &&
+		    addresses_is_passed_over(c, &c->all[at], target))
 			continue;
 		if (to == origin.rule)
 			addresses_complain_backend(c, LB_CONFIG_ERROR, origin, index,
