@@ -28,15 +28,16 @@ struct {
 	__uint(type, BPF_MAP_TYPE_HASH);
 	__uint(max_entries, 2);
 	__type(key, struct lb_same_host_endpoint);
-	__type(value, __u32); /* unused */
+	__type(value, __u32); /* LB_SAME_HOST_WATCH or LB_SAME_HOST_SPARE */
 } lb_same_scope SEC(".maps");
 
 static __always_inline bool same_host_is_in_scope(const __be32 addr[4], __u32 port)
 {
 	struct lb_same_host_endpoint e = {{addr[0], addr[1], addr[2], addr[3]}, port};
+	const __u32 *exact = bpf_map_lookup_elem(&lb_same_scope, &e);
 
-	if (bpf_map_lookup_elem(&lb_same_scope, &e))
-		return true;
+	if (exact)
+		return *exact != LB_SAME_HOST_SPARE;
 	/* Tries the wildcard address: ::ffff:0.0.0.0 for IPv4, :: for IPv6. */
 	if (!lb_ip_is_mapped(e.addr))
 		e.addr[0] = e.addr[1] = e.addr[2] = 0;

@@ -31,6 +31,10 @@ struct lb_same_host_endpoint {
 	__u32 port;
 };
 
+/* The values of lb_same_scope. */
+#define LB_SAME_HOST_WATCH 0u
+#define LB_SAME_HOST_SPARE 1u /* the endpoint for every address does not hold for this one */
+
 /*
  * Most messages that are redirected to a receiver before it has read everything. The kernel charges
  * a receiver for payload alone, not for the kilobyte that the smallest message takes.

@@ -156,6 +156,14 @@ bool lb_listen_fds_has(const struct lb_listen_fds *l, const struct lb_addr *addr
 	return fds_find(l, IPPROTO_TCP, addr);
 }
 
+void lb_listen_fds_visit(const struct lb_listen_fds *l, int protocol,
+			 void (*fn)(void *arg, const struct lb_addr *addr, int fd), void *arg)
+{
+	for (size_t i = 0; l && i < l->count; i++)
+		if (l->entries[i].fd >= 0 && l->entries[i].protocol == protocol)
+			fn(arg, &l->entries[i].addr, l->entries[i].fd);
+}
+
 static void fds_tell_unwanted(const struct entry *e)
 {
 	char addr[LB_ADDR_STR_MAX];

@@ -39,6 +39,10 @@ int lb_listen_fds_get_udp(struct lb_listen_fds *l, const struct lb_addr *addr);
 /* Whether lb_listen_fds_get() would find a socket for <addr>. NULL is fine. */
 bool lb_listen_fds_has(const struct lb_listen_fds *l, const struct lb_addr *addr);
 
+/* Calls fn(arg, addr, fd) for each listener of <protocol> that is left. NULL is fine. */
+void lb_listen_fds_visit(const struct lb_listen_fds *l, int protocol,
+			 void (*fn)(void *arg, const struct lb_addr *addr, int fd), void *arg);
+
 /* Logs the sockets that no rule has taken. After a failed start that would blame the rules. */
 void lb_listen_fds_tell_unwanted(const struct lb_listen_fds *l);
 /* Closes these sockets. NULL inside is fine. */

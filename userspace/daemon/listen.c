@@ -17,6 +17,7 @@
 #include "base/cleanup.h"
 #include "base/listen_fds.h"
 #include "base/log.h"
+#include "host/bound.h"
 #include "service/internal.h"
 #include "service/rule.h"
 #include "service/udp.h"
@@ -33,6 +34,8 @@ struct listening {
 	const struct lb_rule *rule;
 	const struct lb_addr *addr;
 	struct lb_listen_fds *handed;
+	/* The sockets of the rule's protocol that were handed in, and ours on all addresses. */
+	struct lb_bound *bound;
 	bool takeover; /* <handed> are sockets of another daemon, which still serves */
 	int mss;       /* the largest segment that clients may send; 0: any */
 	uint32_t adopted;
@@ -66,6 +69,22 @@ static bool listen_may_add_own(const struct listening *l)
 	       !getsockopt(fd, SOL_SOCKET, SO_BINDTOIFINDEX, &ifindex, &len) && !ifindex;
 }
 
+/* Returns the first socket at an address for which none was handed in, or -errno. */
+static int listen_open_first(const struct listening *l)
+{
+	int beside = lb_bound_make_room(l->bound, l->addr, !l->s->shares), fd;
+
+	if (beside < 0)
+		return beside;
+	fd = lb_rule_open_listener(l->rule->config, l->addr, !beside);
+	if (fd == -EADDRINUSE && beside && !l->takeover)
+		lb_info("a listener cannot share its port with a socket of another user: if systemd "
+			"hands in one of them, it has to hand in both, with ReusePort=yes");
+	if (fd >= 0 && lb_addr_is_any(l->addr))
+		lb_bound_add(l->bound, l->addr, fd);
+	return fd;
+}
+
 /*
  * Returns a socket for <worker>: one that was handed in for the address, else a new one.
  * -errno on failure.
@@ -78,8 +97,9 @@ static int listen_find_socket(const struct listening *l, uint32_t worker)
 	if (fd < 0 && l->adopted && !listen_may_add_own(l))
 		return listen_share(l, worker);
 	if (fd < 0)
-		return lb_rule_open_listener(l->rule->config, l->addr, worker == 0 && !l->adopted);
-	err = lb_accept_adopt(fd);
+		return worker ? lb_rule_open_listener(l->rule->config, l->addr, false)
+			      : listen_open_first(l);
+	err = lb_bound_check_devices(l->bound, l->addr, fd) ?: lb_accept_adopt(fd);
 	return err ? err : LB_TAKE_FD(fd);
 }
 
@@ -128,7 +148,7 @@ static void listen_log_refused(const struct lb_rule *rule, const struct lb_addr 
 		       rule->config->name, addr);
 	else
 		lb_err("rule %s: cannot listen on %s: %s%s", rule->config->name, addr,
-		       strerror(-err),
+		       lb_bound_explain(err),
 		       err == -EADDRNOTAVAIL ? "; for one that comes later: "
 					       "net.ipv4.ip_nonlocal_bind=1"
 					     : "");
@@ -193,9 +213,10 @@ static int listen_open_udp(struct listening l)
 	if (!to)
 		return -ENOMEM;
 	if (!handed)
-		err = lb_udp_listener_open(&to->udp, NULL, l.rule, l.addr, l.s->shares);
+		err = lb_udp_listener_open(&to->udp, NULL, l.bound, l.rule, l.addr, l.s->shares);
 	else if (!err)
-		err = lb_udp_listener_new(&to->udp, l.rule, l.addr, fd);
+		err = lb_bound_check_devices(l.bound, l.addr, fd)
+			      ?: lb_udp_listener_new(&to->udp, l.rule, l.addr, fd);
 	if (!err)
 		(void)LB_TAKE_FD(fd);
 	if (err)
@@ -206,20 +227,41 @@ static int listen_open_udp(struct listening l)
 	return err;
 }
 
+/* Opens the listeners of l.rule that are on all addresses (<any>), or the others. */
+static int listen_open_rule(struct listening l, struct lb_takeover *before, bool any)
+{
+	int err = 0;
+
+	l.mss = -1;
+	for (size_t i = 0; i < l.rule->config->addresses_count && !err; i++) {
+		l.addr = &l.rule->config->addresses[i];
+		if (lb_addr_is_any(l.addr) != any)
+			continue;
+		if (l.mss < 0)
+			l.mss = lb_rule_segment(l.s, l.rule);
+		l.first = l.pending->count;
+		err = lb_config_is_udp(l.rule->config) ? listen_open_udp(l)
+						       : listen_open_address(l, before);
+	}
+	return err;
+}
+
 int lb_listen_open(struct lb_pending_listeners *pending, struct lb_service *s,
 		   struct lb_listen_fds *handed, struct lb_takeover *before)
 {
 	struct listening l = {.pending = pending, .s = s, .handed = handed, .takeover = before};
+	LB_AUTO(lb_bound_free) struct lb_bound tcp = {.protocol = IPPROTO_TCP};
+	LB_AUTO(lb_bound_free) struct lb_bound udp = {.protocol = IPPROTO_UDP};
 	int err = 0;
 
-	for (size_t r = 0; r < s->config->rules_count && !err; r++) {
-		l.rule = &s->rules[r];
-		l.mss = lb_rule_segment(s, l.rule);
-		for (size_t i = 0; i < l.rule->config->addresses_count && !err; i++) {
-			l.addr = &l.rule->config->addresses[i];
-			l.first = pending->count;
-			err = lb_config_is_udp(l.rule->config) ? listen_open_udp(l)
-							       : listen_open_address(l, before);
+	lb_listen_fds_visit(handed, IPPROTO_TCP, lb_bound_add, &tcp);
+	lb_listen_fds_visit(handed, IPPROTO_UDP, lb_bound_add, &udp);
+	/* Listeners on all addresses come first: see host/bound.h. */
+	for (int any = 1; any >= 0; any--) {
+		for (size_t r = 0; r < s->config->rules_count && !err; r++) {
+			l.rule = &s->rules[r];
+			l.bound = lb_config_is_udp(l.rule->config) ? &udp : &tcp;
+			err = listen_open_rule(l, before, any);
 		}
 	}
 	return err;

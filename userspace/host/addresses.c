@@ -8,7 +8,8 @@
 
 #include "host/netlink.h"
 
-#define NO_RULE UINT32_MAX
+#define NO_RULE  UINT32_MAX
+#define RESERVED (UINT32_MAX - 1)
 
 static int listeners_by_address(const void *a, const void *b)
 {
@@ -55,6 +56,19 @@ void lb_own_listeners_add(struct lb_own_listeners *l, const struct lb_addr *addr
 	listeners_add(l, addr, lb_addr_port(addr), rule);
 }
 
+void lb_own_listeners_reserve(struct lb_own_listeners *l, const struct lb_addr *addr)
+{
+	if (!lb_addr_is_any(addr))
+		lb_own_listeners_add(l, addr, RESERVED);
+}
+
+void lb_own_listeners_join(struct lb_own_listeners *l, const struct lb_own_listeners *other)
+{
+	l->out_of_memory = l->out_of_memory || other->out_of_memory;
+	for (size_t i = 0; i < other->count; i++)
+		lb_own_listeners_add(l, &other->all[i].addr, other->all[i].rule);
+}
+
 void lb_own_listeners_free(struct lb_own_listeners *l)
 {
 	free(l->all);
@@ -69,8 +83,38 @@ static bool listeners_is_link_local(const struct lb_addr *a)
 
 struct search {
 	const struct lb_own_listeners *rules;
-	struct lb_own_listeners found;
+	struct lb_own_listeners found; /* <rule> is an index of rules->all until the end */
 };
+
+/* Of several claims to one address, the one with the lowest rank gets it. */
+static int listeners_rank(const struct lb_own_listener *claim)
+{
+	return lb_addr_is_any(&claim->addr) ? 2 : claim->rule == RESERVED;
+}
+
+/*
+ * Leaves one entry for each address of the sorted s->found, and none for a reserved one. Several
+ * rules may claim an address, and one that is on two interfaces is reported twice.
+ */
+static void listeners_decide(struct search *s)
+{
+	struct lb_own_listener *all = s->found.all;
+	size_t kept = 0, end;
+
+	for (size_t i = 0; i < s->found.count; i = end) {
+		const struct lb_own_listener *best = &s->rules->all[all[i].rule];
+
+		for (end = i + 1; end < s->found.count && !listeners_by_address(all + i, all + end);
+		     end++)
+			if (listeners_rank(&s->rules->all[all[end].rule]) < listeners_rank(best))
+				best = &s->rules->all[all[end].rule];
+		if (best->rule == RESERVED)
+			continue;
+		all[kept].addr = all[i].addr;
+		all[kept++].rule = best->rule;
+	}
+	s->found.count = kept;
+}
 
 static void listeners_on_own_address(void *arg, const struct lb_addr *own)
 {
@@ -86,14 +130,13 @@ static void listeners_on_own_address(void *arg, const struct lb_addr *own)
 			continue;
 		lb_addr_set_port(&here, lb_addr_port(&rule->addr));
 		if (lb_addr_is_any(&rule->addr) || lb_addr_equal(&rule->addr, &here))
-			listeners_add(&s->found, own, lb_addr_port(&here), rule->rule);
+			listeners_add(&s->found, own, lb_addr_port(&here), (uint32_t)i);
 	}
 }
 
 int lb_own_listeners_find(const struct lb_own_listeners *rules, struct lb_own_listeners *ret)
 {
 	struct search s = {.rules = rules};
-	size_t kept = 0;
 	int err = lb_netlink_addresses(listeners_on_own_address, &s);
 
 	if (!err && (rules->out_of_memory || s.found.out_of_memory))
@@ -104,11 +147,7 @@ int lb_own_listeners_find(const struct lb_own_listeners *rules, struct lb_own_li
 	}
 	if (s.found.count)
 		qsort(s.found.all, s.found.count, sizeof(*s.found.all), listeners_by_address);
-	/* An address that is on two interfaces is reported twice. Keep one of the two. */
-	for (size_t i = 0; i < s.found.count; i++)
-		if (!kept || listeners_by_address(&s.found.all[kept - 1], &s.found.all[i]))
-			s.found.all[kept++] = s.found.all[i];
-	s.found.count = kept;
+	listeners_decide(&s);
 	*ret = s.found;
 	return 0;
 }
@@ -133,9 +172,11 @@ static int listeners_change(const struct lb_own_listeners *from, const struct lb
 			int one = ops->listen(ops->arg, &to->all[j].addr, to->all[j].rule);
 
 			/*
-			 * The kernel has no such entry now. With NO_RULE the next update differs,
-			 * and tries again.
+			 * The address must not stay with its former rule. With NO_RULE the next
+			 * update differs, and tries again.
 			 */
+			if (one && !order)
+				ops->unlisten(ops->arg, &to->all[j].addr);
 			if (one)
 				to->all[j].rule = NO_RULE;
 			err = err ? err : one;

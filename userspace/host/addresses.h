@@ -25,9 +25,19 @@ struct lb_own_listeners {
 
 /* Adds a rule that listens at <addr>, which may stand for all addresses. */
 void lb_own_listeners_add(struct lb_own_listeners *l, const struct lb_addr *addr, uint32_t rule);
+/*
+ * Keeps rules that listen on all addresses off <addr>, where another rule listens. Does nothing if
+ * <addr> itself stands for all addresses.
+ */
+void lb_own_listeners_reserve(struct lb_own_listeners *l, const struct lb_addr *addr);
+/* Adds all that <other> has. */
+void lb_own_listeners_join(struct lb_own_listeners *l, const struct lb_own_listeners *other);
 void lb_own_listeners_free(struct lb_own_listeners *l);
 
-/* Finds the single addresses of this host where <rules> listen, sorted. Returns 0 or -errno. */
+/*
+ * Finds the single addresses of this host where <rules> listen, sorted. A rule with the exact
+ * address comes before one on all addresses. Returns 0 or -errno.
+ */
 int lb_own_listeners_find(const struct lb_own_listeners *rules, struct lb_own_listeners *ret);
 
 /* How the kernel's table is changed. */

@@ -18,6 +18,8 @@
 
 struct search {
 	const struct lb_addr *addr;
+	bool (*is_ours)(const void *arg, const struct lb_addr *at); /* NULL: none is */
+	const void *arg;
 	bool found;
 };
 
@@ -32,21 +34,30 @@ static int listening_on_socket(const struct nlmsghdr *n, void *arg)
 	else
 		memcpy(&at.in4.sin_addr, m->id.idiag_src, 4);
 	lb_addr_set_port(&at, ntohs(m->id.idiag_sport));
-	s->found |= lb_addr_overlap(&at, s->addr);
+	if (m->idiag_family == AF_INET6 && IN6_IS_ADDR_LINKLOCAL(&at.in6.sin6_addr))
+		at.in6.sin6_scope_id = m->id.idiag_if;
+	s->found |= lb_addr_overlap(&at, s->addr) && !(s->is_ours && s->is_ours(s->arg, &at));
 	return MNL_CB_OK;
 }
 
 int lb_listening_find(const struct lb_addr *addr, bool *ret)
 {
+	return lb_listening_find_other(addr, IPPROTO_TCP, NULL, NULL, ret);
+}
+
+int lb_listening_find_other(const struct lb_addr *addr, int protocol,
+			    bool (*is_ours)(const void *arg, const struct lb_addr *at),
+			    const void *arg, bool *ret)
+{
 	LB_NETLINK_REQUEST buf[128];
 	struct nlmsghdr *n = lb_netlink_request(buf, SOCK_DIAG_BY_FAMILY, NLM_F_DUMP);
 	struct inet_diag_req_v2 *req = mnl_nlmsg_put_extra_header(n, sizeof(*req));
-	struct search s = {.addr = addr};
+	struct search s = {.addr = addr, .is_ours = is_ours, .arg = arg};
 	int r;
 
 	req->sdiag_family = (uint8_t)addr->sa.sa_family;
-	req->sdiag_protocol = IPPROTO_TCP;
-	req->idiag_states = 1u << STATE_LISTEN;
+	req->sdiag_protocol = (uint8_t)protocol;
+	req->idiag_states = protocol == IPPROTO_TCP ? 1u << STATE_LISTEN : ~0u;
 	req->id.idiag_sport = htons(lb_addr_port(addr));
 	r = lb_netlink_dump(NETLINK_SOCK_DIAG, n, listening_on_socket, NULL, &s);
 	if (!r)

@@ -12,6 +12,13 @@
  * it overlaps with <addr>, as at 0.0.0.0 with the same port.
  */
 int lb_listening_find(const struct lb_addr *addr, bool *ret);
+/*
+ * The same for <protocol>, IPPROTO_TCP or IPPROTO_UDP. Sockets at an address for which <is_ours>
+ * returns true do not count.
+ */
+int lb_listening_find_other(const struct lb_addr *addr, int protocol,
+			    bool (*is_ours)(const void *arg, const struct lb_addr *at),
+			    const void *arg, bool *ret);
 
 /*
  * Calls <fn> with the name of each abstract Unix socket, which it may change. <ours>: the socket

@@ -44,6 +44,7 @@ struct lb_nat_service {
 	bool begun; /* the tables have nothing of an earlier daemon, and our programs serve */
 	pthread_mutex_t lock;              /* protects the members up to <warned_ms> */
 	struct lb_own_listeners listeners; /* those in the kernel's table */
+	struct lb_own_listeners reserved;  /* the single addresses of all TCP rules */
 	struct lb_nat_route_tables routes; /* those in the kernel's table */
 	bool open;                         /* the main thread wants the path open */
 	bool named;           /* a rule says `nat`: no trial unless packets were lost */
@@ -81,6 +82,7 @@ static int nat_find_listeners(struct lb_nat_service *n, struct lb_own_listeners 
 	LB_AUTO(lb_own_listeners_free) struct lb_own_listeners rules = {};
 
 	lb_nat_rules_list(n->rules, &rules);
+	lb_own_listeners_join(&rules, &n->reserved);
 	return lb_own_listeners_find(&rules, ret);
 }
 
@@ -265,6 +267,28 @@ static int nat_start(struct lb_nat_service *n)
 
 /* --- open and close --------------------------------------------------------------------------- */
 
+/*
+ * Keeps rules on all addresses off the addresses of other rules, on the path or not. That must hold
+ * before a new listener gets its witness, which stamps a SYN for whatever rule the table has named.
+ */
+static void nat_reserve_addresses(struct lb_nat_service *n, const struct lb_config *config)
+{
+	LB_AUTO(lb_own_listeners_free) struct lb_own_listeners was = {};
+	struct lb_own_listeners is = {};
+
+	for (const struct lb_rule_config *c = config->rules; c < config->rules + config->rules_count;
+	     c++)
+		for (size_t i = 0; i < c->addresses_count && !lb_config_is_udp(c); i++)
+			lb_own_listeners_reserve(&is, &c->addresses[i]);
+	pthread_mutex_lock(&n->lock);
+	was = n->reserved;
+	n->reserved = is;
+	if (n->open && is.count &&
+	    (is.count != was.count || memcmp(is.all, was.all, is.count * sizeof(*is.all))))
+		nat_follow_host(n);
+	pthread_mutex_unlock(&n->lock);
+}
+
 void lb_nat_service_open_path(struct lb_nat_service *n, struct lb_nat_env *env)
 {
 	int err = n && !n->begun ? lb_nat_begin(n->nat) : 0;
@@ -280,6 +304,7 @@ void lb_nat_service_open_path(struct lb_nat_service *n, struct lb_nat_env *env)
 	}
 	n->begun = true;
 	lb_nat_clients_follow(env);
+	nat_reserve_addresses(n, *env->config);
 	lb_nat_rules_follow(n->rules);
 	pthread_mutex_lock(&n->lock);
 	n->open = true;
@@ -365,6 +390,7 @@ void lb_nat_service_free(struct lb_nat_service **pn)
 	lb_host_unsubscribe(n->host, &n->changes);
 	lb_loop_free(n->loop);
 	lb_own_listeners_free(&n->listeners);
+	lb_own_listeners_free(&n->reserved);
 	lb_nat_routes_fini(&n->routes);
 	pthread_mutex_destroy(&n->lock);
 	lb_nat_rules_free(&n->rules);

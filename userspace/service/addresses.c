@@ -1,7 +1,7 @@
 /* SPDX-License-Identifier: MIT */
 /*
  * See addresses.h. The index is sorted by family, then by port. So addresses that may conflict are
- * next to each other.
+ * next to each other. The one that stands for all addresses comes first: see host/bound.h.
  */
 #include "service/addresses.h"
 
@@ -17,8 +17,10 @@ static int addresses_by_port(const struct lb_addr *a, const struct lb_addr *b)
 
 static int addresses_compare(const void *a, const void *b)
 {
-	return addresses_by_port(((const struct lb_address *)a)->addr,
-				 ((const struct lb_address *)b)->addr);
+	const struct lb_addr *x = ((const struct lb_address *)a)->addr;
+	const struct lb_addr *y = ((const struct lb_address *)b)->addr;
+
+	return addresses_by_port(x, y) ?: (int)lb_addr_is_any(y) - (int)lb_addr_is_any(x);
 }
 
 int lb_addresses_add(struct lb_addresses *a, const struct lb_rule_config *config,

@@ -20,6 +20,7 @@
 #include "limits/rate_limit.h"
 #include "limits/rule_limit.h"
 #include "loop/loop.h"
+#include "service/addresses.h"
 #include "service/admission_log.h"
 #include "service/difference.h"
 #include "service/service.h"
@@ -32,6 +33,7 @@ struct lb_admission_service {
 	struct lb_admission_opts opts;
 	struct lb_admit *admit;
 	struct lb_own_listeners listeners; /* those that are in the kernel's tables */
+	struct lb_own_listeners coming;    /* lb_admission_expect(); under lb_service_hold() */
 	struct lb_admission_log log;
 	struct lb_loop *loop;
 	struct lb_watch changes;
@@ -280,8 +282,8 @@ void lb_admission_commit(struct lb_admission_service *a, struct lb_rule *rule,
 /* --- listeners -------------------------------------------------------------------------------- */
 
 /*
- * Collects the addresses of the rules whose clients the kernel checks. Holds the service, because
- * rules may change meanwhile.
+ * Collects the addresses of the rules whose clients the kernel checks, and reserves those of the
+ * other TCP rules. Holds the service, because rules may change meanwhile.
  */
 static void admission_find_rules(const struct lb_admission_service *a, struct lb_own_listeners *ret)
 {
@@ -294,11 +296,17 @@ static void admission_find_rules(const struct lb_admission_service *a, struct lb
 	for (size_t i = 0; i < count; i++) {
 		const struct lb_rule *rule = &rules[i];
 
-		if (!rule->config || !rule->admit || lb_service_is_gone(service, i))
+		if (!rule->config || lb_config_is_udp(rule->config) ||
+		    lb_service_is_gone(service, i))
 			continue;
-		for (size_t j = 0; j < rule->config->addresses_count; j++)
-			lb_own_listeners_add(ret, &rule->config->addresses[j], rule->index);
+		for (size_t j = 0; j < rule->config->addresses_count; j++) {
+			if (rule->admit)
+				lb_own_listeners_add(ret, &rule->config->addresses[j], rule->index);
+			else
+				lb_own_listeners_reserve(ret, &rule->config->addresses[j]);
+		}
 	}
+	lb_own_listeners_join(ret, &a->coming);
 	lb_service_let_go(service);
 }
 
@@ -374,16 +382,38 @@ static void admission_do_follow(void *arg)
 	lb_complete(&a->updated);
 }
 
-void lb_admission_follow_rules(struct lb_admission_service *a)
+/* Takes over <coming>, and has the thread update the kernel's tables. */
+static void admission_update(struct lb_admission_service *a, struct lb_own_listeners coming)
 {
-	if (!a)
-		return;
+	lb_service_hold(a->opts.service);
+	lb_own_listeners_free(&a->coming);
+	a->coming = coming;
+	lb_service_let_go(a->opts.service);
 	/* If no message can be posted, the next renewal updates the listeners. */
 	if (!a->runs || lb_loop_post(a->loop, admission_do_follow, a)) {
 		admission_set_stale(a, true);
 		return;
 	}
 	(void)lb_completion_wait_ms(&a->updated, ++a->asked, WAIT_MS);
+}
+
+void lb_admission_expect(struct lb_admission_service *a, const struct lb_addresses *was,
+			 const struct lb_addresses *is)
+{
+	struct lb_own_listeners coming = {};
+
+	for (size_t i = 0; a && i < is->count; i++)
+		if (lb_addresses_conflict(was, is->all[i].addr) &&
+		    !lb_addresses_find(was, is->all[i].addr))
+			lb_own_listeners_reserve(&coming, is->all[i].addr);
+	if (coming.count)
+		admission_update(a, coming);
+}
+
+void lb_admission_follow_rules(struct lb_admission_service *a)
+{
+	if (a)
+		admission_update(a, (struct lb_own_listeners){});
 }
 
 static void *admission_run(void *arg)
@@ -554,6 +584,7 @@ void lb_admission_free(struct lb_admission_service **pa)
 	lb_loop_free(a->loop);
 	lb_admit_close(&a->admit);
 	lb_own_listeners_free(&a->listeners);
+	lb_own_listeners_free(&a->coming);
 	free(a);
 }
 

@@ -10,6 +10,7 @@
 #include "kernel/admission/admit.h"
 #include "session/env.h"
 
+struct lb_addresses;
 struct lb_admission_service;
 struct lb_limits;
 struct lb_service;
@@ -79,6 +80,12 @@ int lb_admission_new(struct lb_admission_service **ret, const struct lb_admissio
  * after. Main thread. NULL is fine.
  */
 void lb_admission_follow_rules(struct lb_admission_service *a);
+/*
+ * Call this before a reload moves TCP rules from the addresses <was> to <is>. The new limits of a
+ * rule on all addresses then spare those that it loses. Main thread. NULL is fine.
+ */
+void lb_admission_expect(struct lb_admission_service *a, const struct lb_addresses *was,
+			 const struct lb_addresses *is);
 /* Starts the thread. Returns 0 or -errno, logged. NULL is fine. */
 int lb_admission_start(struct lb_admission_service *a);
 /* Ends the thread; the programs stay until lb_admission_free(). NULL is fine. */

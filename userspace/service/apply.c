@@ -16,6 +16,7 @@
 #include "base/log.h"
 #include "base/plural.h"
 #include "flowtable/limits.h"
+#include "host/bound.h"
 #include "kernel/xdp/hook.h"
 #include "nat/nat.h"
 #include "service/addresses.h"
@@ -59,6 +60,7 @@ struct plan {
 	size_t count;                /* number of <targets> and of <changes> */
 	bool prepared;               /* lb_backends_prepare() has been called */
 	struct lb_addresses was, is; /* where TCP rules listen before and after the reload */
+	struct lb_bound bound;       /* TCP sockets in service, and new ones on all addresses */
 	struct lb_udp_change udp;
 	unsigned int changed, added, removed, refused;
 };
@@ -200,16 +202,21 @@ static int apply_index_addresses(struct plan *p)
 	return err;
 }
 
-static int apply_open_listener(struct target *t, const struct lb_addr *addr, bool exclusive)
+/* Opens the socket of one worker. The <first> at an address looks for other programs there. */
+static int apply_open_listener(struct plan *p, struct target *t, const struct lb_addr *addr,
+			       bool first)
 {
-	LB_AUTO_CLOSE int fd = lb_rule_open_listener(t->change.config, addr, exclusive);
-	int err;
+	int beside = first ? lb_bound_make_room(&p->bound, addr, !p->s->shares) : 1, err;
+	LB_AUTO_CLOSE int fd =
+		beside < 0 ? beside : lb_rule_open_listener(t->change.config, addr, !beside);
 
 	if (fd < 0)
 		return LB_TAKE_FD(fd);
 	err = lb_listener_new(&t->listeners[t->listeners_count], t->change.rule, addr, fd);
 	if (err)
 		return err;
+	if (first && lb_addr_is_any(addr))
+		lb_bound_add(&p->bound, addr, fd);
 	(void)LB_TAKE_FD(fd);
 	t->listeners_count++;
 	return 0;
@@ -217,31 +224,36 @@ static int apply_open_listener(struct target *t, const struct lb_addr *addr, boo
 
 /*
  * Opens listeners at the addresses of a rule where no rule in service listens. The others have
- * listeners already, which move to this rule.
+ * listeners already, which move to this rule. <any>: those on all addresses, else the rest.
  */
 static int apply_prepare_listeners(struct plan *p, struct target *t,
-				   const struct lb_rule_config *config)
+				   const struct lb_rule_config *config, bool any)
 {
 	char text[LB_ADDR_STR_MAX];
 	int err = 0;
 
-	t->listeners =
-		calloc(config->addresses_count * p->s->workers_count, sizeof(struct lb_listener *));
+	if (!t->listeners)
+		t->listeners = calloc(config->addresses_count * p->s->workers_count,
+				      sizeof(struct lb_listener *));
 	if (!t->listeners)
 		return -ENOMEM;
 	for (size_t i = 0; i < config->addresses_count && !err; i++) {
 		const struct lb_addr *addr = &config->addresses[i];
-		bool exclusive = !lb_addresses_conflict(&p->was, addr);
 
-		if (lb_addresses_find(&p->was, addr))
+		if (lb_addr_is_any(addr) != any || lb_addresses_find(&p->was, addr))
 			continue;
 		for (uint32_t w = 0; w < p->s->workers_count && !err; w++)
-			err = apply_open_listener(t, addr, exclusive && !w);
+			err = apply_open_listener(p, t, addr, !w);
 		if (err)
 			lb_err("reload: rule %s: cannot listen on %s: %s", config->name,
-			       lb_addr_format(addr, text), strerror(-err));
+			       lb_addr_format(addr, text), lb_bound_explain(err));
 	}
 	return err;
+}
+
+static void apply_list_sockets(struct lb_worker *w, uint32_t index, void *arg)
+{
+	lb_worker_visit_listeners(w, lb_bound_add, arg);
 }
 
 static int apply_prepare(struct plan *p)
@@ -256,9 +268,13 @@ static int apply_prepare(struct plan *p)
 		return err;
 	p->prepared = true;
 	err = lb_backends_prepare(p->s->backends, p->changes, p->count);
-	for (size_t i = 0; i < p->fresh->rules_count && !err; i++)
-		if (!lb_config_is_udp(&p->fresh->rules[i]))
-			err = apply_prepare_listeners(p, &p->targets[i], &p->fresh->rules[i]);
+	lb_workers_do(p->s->workers, 1, apply_list_sockets, &p->bound);
+	/* Listeners on all addresses come first: see host/bound.h. */
+	for (int any = 1; any >= 0; any--)
+		for (size_t i = 0; i < p->fresh->rules_count && !err; i++)
+			if (!lb_config_is_udp(&p->fresh->rules[i]))
+				err = apply_prepare_listeners(p, &p->targets[i],
+							      &p->fresh->rules[i], any);
 	return err ? err : lb_udp_change_prepare(&p->udp, p->s, p->fresh);
 }
 
@@ -401,6 +417,7 @@ static void apply_commit(struct plan *p)
 	for (size_t i = 0; i < p->count; i++)
 		lb_nat_service_expect(s->nat_service, p->targets[i].change.rule,
 				      p->targets[i].change.config);
+	lb_admission_expect(s->admission, &p->was, &p->is);
 	lb_service_hold(s);
 	for (size_t i = 0; i < p->count; i++)
 		lb_rule_commit(s, &p->targets[i].change);
@@ -464,13 +481,14 @@ static void apply_plan_fini(struct plan *p)
 	free(p->changes);
 	lb_addresses_free(&p->was);
 	lb_addresses_free(&p->is);
+	lb_bound_free(&p->bound);
 	lb_udp_change_fini(&p->udp);
 	lb_config_ref_put(&p->ref);
 }
 
 static int apply_load(struct lb_service *s, const char *path)
 {
-	LB_AUTO(apply_plan_fini) struct plan p = {.s = s};
+	LB_AUTO(apply_plan_fini) struct plan p = {.s = s, .bound.protocol = IPPROTO_TCP};
 	int err;
 
 	p.ref = calloc(1, sizeof(*p.ref));

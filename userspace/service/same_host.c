@@ -71,6 +71,16 @@ static int same_host_name_rule(struct lb_same_host *h, const struct lb_rule *rul
 	return err;
 }
 
+static int same_host_set_rule_apart(struct lb_same_host *h, const struct lb_rule_config *config)
+{
+	int err = 0;
+
+	for (size_t i = 0; i < config->addresses_count && !err; i++)
+		if (!lb_addr_is_any(&config->addresses[i]))
+			err = lb_same_host_set_apart(h, &config->addresses[i]);
+	return err;
+}
+
 static int same_host_name_rules(struct lb_same_host *h, const struct rules *r,
 				enum lb_same_host_bypass least)
 {
@@ -80,15 +90,25 @@ static int same_host_name_rules(struct lb_same_host *h, const struct rules *r,
 	for (size_t i = 0; i < r->count && !err; i++)
 		if (same_host_is_served(r, i) && r->all[i].config->same_host_bypass >= least)
 			err = same_host_name_rule(h, &r->all[i]);
+	for (size_t i = 0; i < r->count && !err; i++)
+		if (same_host_is_served(r, i))
+			err = same_host_set_rule_apart(h, r->all[i].config);
 	return err;
 }
 
-bool lb_same_host_covers_rule(struct lb_same_host *h, const struct lb_rule_config *config)
+static bool same_host_covers_any(struct lb_same_host *h, const struct lb_rule_config *config,
+				 bool (*covers)(struct lb_same_host *h, const struct lb_addr *addr))
 {
 	for (size_t i = 0; i < config->addresses_count && !lb_config_is_udp(config); i++)
-		if (lb_same_host_covers(h, &config->addresses[i]))
+		if (covers(h, &config->addresses[i]))
 			return true;
 	return false;
+}
+
+/* A reload may close a listener that is set apart, so its address counts for all addresses here. */
+bool lb_same_host_covers_rule(struct lb_same_host *h, const struct lb_rule_config *config)
+{
+	return same_host_covers_any(h, config, lb_same_host_covers);
 }
 
 /*
@@ -100,7 +120,7 @@ static int same_host_mark_rule(struct lb_same_host *h, struct lb_rule *rule, boo
 	struct lb_backend **all = NULL;
 	uint32_t backends = 0;
 	int err = lb_pool_snapshot(rule->pool, &all, &backends);
-	bool covers = lb_same_host_covers_rule(h, rule->config);
+	bool covers = same_host_covers_any(h, rule->config, lb_same_host_covers_listener);
 
 	*fresh = covers && !rule->same_host;
 	rule->same_host = covers;

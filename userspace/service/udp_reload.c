@@ -6,7 +6,9 @@
 #include <stdlib.h>
 #include <string.h>
 
+#include "base/cleanup.h"
 #include "base/log.h"
+#include "host/bound.h"
 #include "service/udp.h"
 #include "udp/udp.h"
 
@@ -16,6 +18,7 @@
 struct step {
 	struct lb_udp_change *change;
 	struct lb_udp *udp;
+	struct lb_bound *bound;
 	bool shares;
 	uint32_t at; /* the next address, or the next entry */
 	bool more;
@@ -37,12 +40,15 @@ static void reload_open(void *arg)
 	struct step *step = arg;
 	const struct lb_udp_change *c = step->change;
 
+	if (!step->at)
+		lb_udp_visit_listeners(step->udp, lb_bound_add, step->bound);
 	for (uint32_t i = 0; i < OPEN_SLICE && step->at < c->is.count && !step->err; i++) {
 		const struct lb_address *a = &c->is.all[step->at];
 
 		if (!lb_udp_listens_at(step->udp, a->addr))
 			step->err = lb_udp_listener_open(&c->listeners[step->at], step->udp,
-							 a->rule, a->addr, step->shares);
+							 step->bound, a->rule, a->addr,
+							 step->shares);
 		step->at += !step->err;
 	}
 	step->more = step->at < c->is.count && !step->err;
@@ -61,7 +67,8 @@ static const char *reload_name_at(const struct lb_config *config, const struct l
 int lb_udp_change_prepare(struct lb_udp_change *c, struct lb_service *s,
 			  const struct lb_config *fresh)
 {
-	struct step step = {.change = c, .shares = s->shares};
+	LB_AUTO(lb_bound_free) struct lb_bound bound = {.protocol = IPPROTO_UDP};
+	struct step step = {.change = c, .bound = &bound, .shares = s->shares};
 	char text[LB_ADDR_STR_MAX];
 	const struct lb_addr *addr;
 	int err;
@@ -80,7 +87,7 @@ int lb_udp_change_prepare(struct lb_udp_change *c, struct lb_service *s,
 		return 0;
 	addr = c->is.all[step.at].addr;
 	lb_err("reload: rule %s: cannot listen on %s: %s", reload_name_at(fresh, addr),
-	       lb_addr_format(addr, text), strerror(-step.err));
+	       lb_addr_format(addr, text), lb_bound_explain(step.err));
 	return step.err;
 }
 

@@ -149,6 +149,21 @@ static bool forward_is_from_client(const struct lb_udp_listener *l, const struct
 		 forward_has_circled(l, m));
 }
 
+/*
+ * The listener whose rule gets <m>, which <l> has received. A datagram may have waited at a
+ * listener on all addresses while its address got a rule of its own.
+ */
+static struct lb_udp_listener *forward_owner_of(struct lb_udp_listener *l,
+						const struct lb_udp_message *m)
+{
+	struct lb_addr own = m->own;
+
+	if (!lb_addr_is_any(&l->addr))
+		return l;
+	lb_addr_set_port(&own, lb_addr_port(&l->addr));
+	return lb_udp_listener_at(l->udp, &own) ?: l;
+}
+
 uint32_t lb_udp_read_listener(struct lb_udp_listener *l, uint32_t most)
 {
 	struct lb_udp_message batch[LB_UDP_BATCH];
@@ -164,16 +179,18 @@ uint32_t lb_udp_read_listener(struct lb_udp_listener *l, uint32_t most)
 	/* A client that has its answer must not be refused because its flow still counts. */
 	lb_udp_offload_collect(l->udp);
 	for (const struct lb_udp_message *m = batch; m < batch + count; m++) {
-		if (!m->own.sa.sa_family || !forward_is_from_client(l, m)) {
+		struct lb_udp_listener *to = forward_owner_of(l, m);
+
+		if (!m->own.sa.sa_family || !forward_is_from_client(to, m)) {
 			forward_drop(l->udp, LB_UDP_DROP_ADDRESS, m);
-		} else if (l->rule->config->udp.per_datagram) {
+		} else if (to->rule->config->udp.per_datagram) {
 			for (uint32_t i = 0; i < lb_udp_message_count(m); i++) {
 				const struct lb_udp_message one = lb_udp_message_at(m, i);
 
-				forward_question(l, &one);
+				forward_question(to, &one);
 			}
 		} else {
-			forward_question(l, m);
+			forward_question(to, m);
 		}
 	}
 	return count;

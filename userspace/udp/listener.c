@@ -5,6 +5,7 @@
 #include <unistd.h>
 
 #include "base/cleanup.h"
+#include "host/bound.h"
 #include "udp/internal.h"
 #include "udp/prepare.h"
 #include "udp/report.h"
@@ -18,26 +19,6 @@
 static int listener_set(int fd, int level, int name, int value)
 {
 	return setsockopt(fd, level, name, &value, sizeof(value)) ? -errno : 0;
-}
-
-/* Sets SO_REUSEADDR of our sockets with <port>. bind(2) allows two sockets that both have it. */
-static void listener_make_room(struct lb_udp *u, uint16_t port, bool on)
-{
-	const struct lb_udp_port *own = lb_udp_ports_find(u->ports, port);
-
-	if (own)
-		(void)listener_set(own->socket.fd, SOL_SOCKET, SO_REUSEADDR, on);
-	for (const struct lb_udp_listener *l = u->by_port[port]; l; l = l->next)
-		(void)listener_set(l->socket.fd, SOL_SOCKET, SO_REUSEADDR, on);
-}
-
-/* Whether a socket of <u> keeps another one from being bound to <addr>. */
-static bool listener_is_in_the_way(struct lb_udp *u, const struct lb_addr *addr)
-{
-	for (const struct lb_udp_listener *l = u->by_port[lb_addr_port(addr)]; l; l = l->next)
-		if (lb_addr_overlap(&l->addr, addr))
-			return true;
-	return lb_udp_ports_find(u->ports, lb_addr_port(addr));
 }
 
 /* Returns a socket at <addr>, or -errno. */
@@ -113,25 +94,33 @@ int lb_udp_listener_new(struct lb_udp_listener **ret, const struct lb_rule *rule
 	return 0;
 }
 
-int lb_udp_listener_open(struct lb_udp_listener **ret, struct lb_udp *u, const struct lb_rule *rule,
-			 const struct lb_addr *addr, bool shared)
+int lb_udp_listener_open(struct lb_udp_listener **ret, struct lb_udp *u, struct lb_bound *bound,
+			 const struct lb_rule *rule, const struct lb_addr *addr, bool shared)
 {
-	bool beside = u && listener_is_in_the_way(u, addr);
-	int fd, err;
+	const struct lb_udp_port *port = u ? lb_udp_ports_find(u->ports, lb_addr_port(addr)) : NULL;
+	int beside = lb_bound_make_room(bound, addr, !shared && !port), fd, err;
 
+	if (beside < 0)
+		return beside;
+	/* The flows of this port give way, but bind(2) needs SO_REUSEADDR at both sockets. */
+	if (port)
+		(void)listener_set(port->socket.fd, SOL_SOCKET, SO_REUSEADDR, 1);
+	fd = listener_bind(addr, shared, beside || port);
+	if (port)
+		(void)listener_set(port->socket.fd, SOL_SOCKET, SO_REUSEADDR, 0);
 	if (beside)
-		listener_make_room(u, lb_addr_port(addr), true);
-	fd = listener_bind(addr, shared, beside);
-	if (beside)
-		listener_make_room(u, lb_addr_port(addr), false);
+		lb_bound_close_up(bound, addr);
 	if (fd < 0)
 		return fd;
 	err = lb_udp_listener_new(ret, rule, addr, fd);
-	if (err)
+	if (err) {
 		close(fd);
-	else
-		(*ret)->shared = shared;
-	return err;
+		return err;
+	}
+	(*ret)->shared = shared;
+	if (lb_addr_is_any(addr))
+		lb_bound_add(bound, addr, fd);
+	return 0;
 }
 
 void lb_udp_listener_free(struct lb_udp_listener **pl)

@@ -28,10 +28,18 @@
 
 #define MOUNTS "/proc/self/mounts"
 
+/* What the programs' table has for an endpoint. A commit writes the changes in this order. */
+enum scope { SCOPE_NONE, SCOPE_SPARE, SCOPE_WATCH };
+
 struct endpoint {
 	struct lb_addr addr;
-	bool named;   /* since the last lb_same_host_begin_change() */
-	bool watched; /* it is in the programs' table */
+	enum scope wanted; /* since the last lb_same_host_begin_change() */
+	enum scope is;
+	bool apart; /* lb_same_host_set_apart() since then */
+	/* Connections to it may have been watched since lb_same_host_forget(). */
+	bool suspect;
+	/* A listener on all addresses may have got such connections. */
+	bool shared;
 };
 
 struct lb_same_host {
@@ -325,76 +333,137 @@ static struct lb_same_host_endpoint same_host_endpoint_of(const struct lb_addr *
 void lb_same_host_begin_change(struct lb_same_host *h)
 {
 	pthread_mutex_lock(&h->lock);
-	for (size_t i = 0; i < h->count; i++)
-		h->endpoints[i].named = false;
+	for (size_t i = 0; i < h->count; i++) {
+		h->endpoints[i].wanted = SCOPE_NONE;
+		h->endpoints[i].apart = false;
+	}
 	pthread_mutex_unlock(&h->lock);
 }
 
-static int same_host_add(struct lb_same_host *h, const struct lb_addr *addr)
+static struct endpoint *same_host_find(const struct lb_same_host *h, const struct lb_addr *addr)
 {
-	struct endpoint *grown;
+	for (size_t i = 0; i < h->count; i++)
+		if (lb_addr_equal(&h->endpoints[i].addr, addr))
+			return &h->endpoints[i];
+	return NULL;
+}
 
-	for (size_t i = 0; i < h->count; i++) {
-		if (!lb_addr_equal(&h->endpoints[i].addr, addr))
-			continue;
-		h->endpoints[i].named = true;
-		return 0;
+/* Finds or makes the endpoint at <addr>. Other endpoints may move. Returns 0 or -errno. */
+static int same_host_add(struct lb_same_host *h, const struct lb_addr *addr, struct endpoint **ret)
+{
+	struct endpoint *e = same_host_find(h, addr), *grown;
+
+	if (!e) {
+		if (h->count == h->max)
+			return -ENOSPC;
+		grown = realloc(h->endpoints, (h->count + 1) * sizeof(*grown));
+		if (!grown)
+			return -ENOMEM;
+		h->endpoints = grown;
+		e = &grown[h->count++];
+		*e = (struct endpoint){.addr = *addr};
 	}
-	if (h->count == h->max)
-		return -ENOSPC;
-	grown = realloc(h->endpoints, (h->count + 1) * sizeof(*grown));
-	if (!grown)
-		return -ENOMEM;
-	h->endpoints = grown;
-	h->endpoints[h->count++] = (struct endpoint){.addr = *addr, .named = true};
+	*ret = e;
 	return 0;
 }
 
 int lb_same_host_name(struct lb_same_host *h, const struct lb_addr *endpoint)
 {
 	struct lb_addr plain = *endpoint;
+	struct endpoint *e;
 	int err;
 
 	lb_addr_unmap(&plain);
 	pthread_mutex_lock(&h->lock);
-	err = same_host_add(h, &plain);
+	err = same_host_add(h, &plain, &e);
+	if (!err)
+		e->wanted = SCOPE_WATCH;
 	pthread_mutex_unlock(&h->lock);
 	return err;
 }
 
-static int same_host_watch(struct lb_same_host *h, struct endpoint *e)
+static int same_host_set_apart(struct lb_same_host *h, const struct lb_addr *addr)
+{
+	struct lb_addr any = {.sa.sa_family = addr->sa.sa_family};
+	struct endpoint *e = same_host_find(h, addr);
+	const struct endpoint *all;
+	bool suspect;
+	int err;
+
+	if (e)
+		e->apart = true;
+	lb_addr_set_port(&any, lb_addr_port(addr));
+	all = same_host_find(h, &any);
+	if (!all || all->wanted != SCOPE_WATCH || (e && e->wanted == SCOPE_WATCH))
+		return 0;
+	suspect = all->suspect;
+	err = same_host_add(h, addr, &e);
+	if (err)
+		return err;
+	e->apart = true;
+	e->wanted = SCOPE_SPARE;
+	e->suspect = e->suspect || (suspect && e->is != SCOPE_SPARE);
+	return 0;
+}
+
+int lb_same_host_set_apart(struct lb_same_host *h, const struct lb_addr *addr)
+{
+	int err;
+
+	pthread_mutex_lock(&h->lock);
+	err = same_host_set_apart(h, addr);
+	pthread_mutex_unlock(&h->lock);
+	return err;
+}
+
+static int same_host_write(struct lb_same_host *h, struct endpoint *e)
 {
 	struct lb_same_host_endpoint key = same_host_endpoint_of(&e->addr);
 	int fd = bpf_map__fd(h->picks->maps.lb_same_scope);
-	uint32_t value = 0;
-	int err = e->named ? bpf_map_update_elem(fd, &key, &value, BPF_ANY)
-			   : bpf_map_delete_elem(fd, &key);
+	uint32_t value = e->wanted == SCOPE_SPARE ? LB_SAME_HOST_SPARE : LB_SAME_HOST_WATCH;
+	int err = e->wanted ? bpf_map_update_elem(fd, &key, &value, BPF_ANY)
+			    : bpf_map_delete_elem(fd, &key);
 
-	if (err && e->named)
-		e->named = false;
+	if (err && e->wanted)
+		e->wanted = SCOPE_NONE;
 	else
-		e->watched = e->named;
+		e->is = e->wanted;
+	return err;
+}
+
+/* Writes the endpoints that change to <wanted>. Returns 0 or the first -errno. */
+static int same_host_write_all(struct lb_same_host *h, enum scope wanted, bool were_spared)
+{
+	int err = 0;
+
+	for (struct endpoint *e = h->endpoints; e < h->endpoints + h->count; e++) {
+		int one = 0;
+
+		if (e->wanted == wanted && e->is != wanted && (e->is == SCOPE_SPARE) == were_spared)
+			one = same_host_write(h, e);
+		err = err ? err : one;
+	}
 	return err;
 }
 
 int lb_same_host_commit(struct lb_same_host *h)
 {
-	int err = 0, r;
+	int removed, err;
 
 	pthread_mutex_lock(&h->lock);
-	/* Removed endpoints come first: they leave their places in the table to others. */
-	for (unsigned int named = 0; named < 2; named++)
-		for (size_t i = 0; i < h->count; i++) {
-			struct endpoint *e = &h->endpoints[i];
-
-			if (e->named != named || e->watched == e->named)
-				continue;
-			r = same_host_watch(h, e);
-			err = err ? err : r;
-		}
+	/* An address is spared for as long as the endpoint for all addresses is in the table. */
+	removed = same_host_write_all(h, SCOPE_NONE, false);
+	err = same_host_write_all(h, SCOPE_SPARE, false)
+		      ?: same_host_write_all(h, SCOPE_WATCH, false)
+		      ?: same_host_write_all(h, SCOPE_WATCH, true)
+		      ?: same_host_write_all(h, SCOPE_NONE, true);
+	for (struct endpoint *e = h->endpoints; e < h->endpoints + h->count; e++) {
+		e->suspect = e->suspect || e->is == SCOPE_WATCH;
+		e->shared = e->shared || (e->suspect && !e->apart);
+	}
 	h->changed_ms = lb_clock_ms();
 	pthread_mutex_unlock(&h->lock);
-	return err;
+	return removed ? removed : err;
 }
 
 void lb_same_host_forget(struct lb_same_host *h)
@@ -402,9 +471,12 @@ void lb_same_host_forget(struct lb_same_host *h)
 	size_t n = 0;
 
 	pthread_mutex_lock(&h->lock);
-	for (size_t i = 0; i < h->count; i++)
-		if (h->endpoints[i].named || h->endpoints[i].watched)
-			h->endpoints[n++] = h->endpoints[i];
+	for (struct endpoint *e = h->endpoints; e < h->endpoints + h->count; e++) {
+		e->suspect = e->is == SCOPE_WATCH;
+		e->shared = e->suspect && !e->apart;
+		if (e->wanted || e->is)
+			h->endpoints[n++] = *e;
+	}
 	h->count = n;
 	h->changed_ms = 0;
 	pthread_mutex_unlock(&h->lock);
@@ -415,17 +487,36 @@ uint64_t lb_same_host_changed_ms(const struct lb_same_host *h)
 	return h->changed_ms;
 }
 
-bool lb_same_host_covers(struct lb_same_host *h, const struct lb_addr *endpoint)
+static bool same_host_covers(struct lb_same_host *h, const struct lb_addr *addr, bool listener)
 {
-	struct lb_addr plain = *endpoint;
-	bool covers = false;
+	struct lb_addr plain = *addr;
+	bool covers = false, spared = false;
 
 	lb_addr_unmap(&plain);
 	pthread_mutex_lock(&h->lock);
-	for (size_t i = 0; i < h->count && !covers; i++)
-		covers = lb_addr_overlap(&h->endpoints[i].addr, &plain);
+	for (const struct endpoint *e = h->endpoints; e < h->endpoints + h->count; e++) {
+		bool same = lb_addr_equal(&e->addr, &plain);
+
+		if (!lb_addr_overlap(&e->addr, &plain) ||
+		    (listener && !same && e->apart && !e->shared))
+			continue;
+		if (e->wanted == SCOPE_WATCH || e->suspect)
+			covers = true;
+		else if (same && e->wanted == SCOPE_SPARE)
+			spared = true;
+	}
 	pthread_mutex_unlock(&h->lock);
-	return covers;
+	return covers && !spared;
+}
+
+bool lb_same_host_covers(struct lb_same_host *h, const struct lb_addr *endpoint)
+{
+	return same_host_covers(h, endpoint, false);
+}
+
+bool lb_same_host_covers_listener(struct lb_same_host *h, const struct lb_addr *addr)
+{
+	return same_host_covers(h, addr, true);
 }
 
 /* --- counters --------------------------------------------------------------------------------- */

@@ -75,6 +75,12 @@ int lb_same_host_take(struct lb_same_host *h, const char *instance);
  */
 void lb_same_host_begin_change(struct lb_same_host *h);
 int lb_same_host_name(struct lb_same_host *h, const struct lb_addr *endpoint);
+/*
+ * Says that a listener on the single address <addr> takes its connections from a listener on all
+ * addresses, so that the bypass of one does not hold for the other. Call it after the last
+ * lb_same_host_name(). Returns 0, -ENOSPC or -ENOMEM.
+ */
+int lb_same_host_set_apart(struct lb_same_host *h, const struct lb_addr *addr);
 int lb_same_host_commit(struct lb_same_host *h);
 void lb_same_host_forget(struct lb_same_host *h);
 /* When the last commit was, by lb_clock_ms(); 0: all endpoints that it removed are forgotten. */
@@ -84,6 +90,8 @@ uint64_t lb_same_host_changed_ms(const struct lb_same_host *h);
  * with it, such as 0.0.0.0 with the same port. Any thread.
  */
 bool lb_same_host_covers(struct lb_same_host *h, const struct lb_addr *endpoint);
+/* The same for a listener, which gets no connections of the addresses that are set apart. */
+bool lb_same_host_covers_listener(struct lb_same_host *h, const struct lb_addr *addr);
 
 /* The counter's sum over all CPUs. Any thread. */
 uint64_t lb_same_host_count(const struct lb_same_host *h, enum lb_same_host_counter which);
