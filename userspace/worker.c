@@ -202,6 +202,16 @@ int lb_worker_listen(struct lb_worker *w, struct lb_listener **pl)
 	return lb_listener_start(pl, &w->env, &w->listeners);
 }
 
+void lb_worker_set_log(struct lb_worker *w, enum lb_log_format log_format,
+		       void (*log_line)(void *arg, uint32_t worker, const char *line, size_t len),
+		       void *log_arg)
+{
+	w->opts.log_line = log_line;
+	w->opts.log_arg = log_arg;
+	w->env.account.log_format = log_format;
+	w->env.account.log_line = log_line ? worker_log_line : NULL;
+}
+
 void lb_worker_hand_listeners(struct lb_worker *w,
 			      const struct lb_rule *(*next)(const struct lb_addr *addr, void *arg),
 			      void *arg)

@@ -44,6 +44,10 @@ int lb_worker_new(struct lb_worker **ret, const struct lb_worker_opts *opts);
  * becomes NULL. Call this in the worker's thread, or before that runs. Returns 0 or -errno.
  */
 int lb_worker_listen(struct lb_worker *w, struct lb_listener **pl);
+/* Replaces these members of lb_worker_opts. Call this in the worker's thread. */
+void lb_worker_set_log(struct lb_worker *w, enum lb_log_format log_format,
+		       void (*log_line)(void *arg, uint32_t worker, const char *line, size_t len),
+		       void *log_arg);
 /*
  * Gives the listeners at each address to the rule that <next> returns for it. Where <next> returns
  * NULL, the listeners accept the clients in their backlog, and are closed. Call this in the

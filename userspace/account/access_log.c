@@ -9,11 +9,13 @@
 
 #include <errno.h>
 #include <inttypes.h>
+#include <limits.h>
 #include <poll.h>
 #include <pthread.h>
 #include <signal.h>
 #include <stdatomic.h>
 #include <stdbool.h>
+#include <stdio.h>
 #include <stdlib.h>
 #include <string.h>
 #include <sys/eventfd.h>
@@ -32,6 +34,7 @@
 #define RETRY_MS   1000
 #define LOSSES_MS  60000 /* least time between two warnings about lost lines */
 #define GIVE_UP_MS 3000  /* time after the stop for writing the remaining lines */
+#define LEAVE_MS   1000  /* the same for a syslog server, also after a reload */
 
 /*
  * Values of wake_at: how full a ring must be before its worker wakes the writer.
@@ -57,20 +60,28 @@ struct ring {
 	_Atomic size_t tail __attribute__((aligned(64))); /* written by the writer */
 };
 
+/* An output with its name. */
+struct lb_access_log_target {
+	struct lb_access_log_output output;
+	char path[PATH_MAX];
+	bool is_file; /* the output has a path, so it can be reopened after a rename */
+	bool is_off;
+	bool reopens; /* it has the name of the output before it */
+};
+
 struct lb_access_log {
 	_Atomic size_t wake_at;
 	atomic_bool stop;
-	atomic_int new_fd; /* set by lb_access_log_reopen(), taken by the writer; -1: none */
+	_Atomic(struct lb_access_log_target *) next; /* for the writer to take; NULL: none */
 	int wake_fd;
-	char *path;
-	bool is_file; /* the output has a path, so it can be reopened after a rename */
+	char file[PATH_MAX]; /* what lb_access_log_reopen() opens; "": the output is no file */
 	pthread_t thread;
 	bool started;
 
-	_Atomic uint64_t unsendable; /* lines that are too long for the output */
+	_Atomic uint64_t unsendable; /* lines that the output has refused or lost */
 
 	/* The members up to <batch> are used by the writer alone. */
-	struct lb_access_log_output output;
+	struct lb_access_log_target *target;
 	bool idle;   /* the last round found no lines */
 	int failing; /* errno of the failure that was logged last; 0: the output works */
 	/* The number of lost lines at the last warning about them, and when the next may follow. */
@@ -193,9 +204,11 @@ static void log_drop_first(struct lb_access_log *log)
 static int log_flush(struct lb_access_log *log)
 {
 	while (log->done < log->len) {
-		ssize_t written = lb_access_log_output_write(&log->output, log->batch + log->done,
-							     log->len - log->done);
+		ssize_t written = -EMSGSIZE;
 
+		if (!log->target->is_off)
+			written = lb_access_log_output_write(
+				&log->target->output, log->batch + log->done, log->len - log->done);
 		if (written == -EMSGSIZE)
 			log_drop_first(log);
 		else if (written < 0)
@@ -225,14 +238,50 @@ static int log_write_out(struct lb_access_log *log)
 	return err ? err : log_flush(log);
 }
 
+/* Lets a syslog server go on with the lines that it holds. Returns the result of the round. */
+static int log_serve_remote(struct lb_access_log *log, int err)
+{
+	struct lb_syslog_remote *remote = log->target->output.remote;
+
+	if (!remote)
+		return err;
+	if (!err)
+		err = lb_syslog_remote_flush(remote);
+	atomic_fetch_add(&log->unsendable, lb_syslog_remote_take_lost(remote));
+	return err;
+}
+
+/* The number of lines that a syslog server has yet to acknowledge. */
+static size_t log_count_held(const struct lb_access_log *log)
+{
+	const struct lb_syslog_remote *remote = log->target->output.remote;
+
+	return remote ? lb_syslog_remote_held(remote) : 0;
+}
+
+/* Gives a server that works a moment to acknowledge its last lines. The others count as lost. */
+static void log_leave_output(struct lb_access_log *log)
+{
+	uint64_t give_up_ms = lb_clock_ms() + LEAVE_MS;
+
+	while (log_count_held(log) && !log_serve_remote(log, 0) && lb_clock_ms() < give_up_ms)
+		poll(NULL, 0, 1);
+	atomic_fetch_add(&log->unsendable, log_count_held(log));
+}
+
 static void log_take_new_output(struct lb_access_log *log)
 {
-	int fd = atomic_exchange(&log->new_fd, -1);
+	struct lb_access_log_target *next = atomic_exchange(&log->next, NULL);
 
-	if (fd < 0)
+	if (!next)
 		return;
-	lb_access_log_output_close(&log->output);
-	lb_access_log_output_set(&log->output, fd);
+	if (!next->reopens) {
+		(void)log_serve_remote(log, log_write_out(log));
+		log_leave_output(log);
+		log->failing = 0;
+	}
+	lb_access_log_target_free(&log->target);
+	log->target = next;
 	/*
 	 * Invariant I1: the old file may have become full in the middle of a line. The new file
 	 * then begins with that whole line.
@@ -246,12 +295,16 @@ static void log_take_new_output(struct lb_access_log *log)
 /* Logs when the output fails and when it works again, but not every failure in between. */
 static void log_report(struct lb_access_log *log, int err)
 {
+	const struct lb_syslog_remote *remote = log->target->output.remote;
+	const char *cause = remote ? lb_syslog_remote_cause(remote) : NULL;
+
 	if (err && err != -EAGAIN && err != -log->failing) {
-		log->failing = errno = -err;
-		lb_warn("access log %s: %m; lines are kept until the buffer is full", log->path);
-	} else if (!err && log->failing) {
+		log->failing = -err;
+		lb_warn("access log %s: %s; lines are kept until the buffer is full",
+			log->target->path, cause ? cause : strerror(-err));
+	} else if (!err && log->failing && !(remote && lb_syslog_remote_is_doubted(remote))) {
 		log->failing = 0;
-		lb_info("access log %s: written again, %s lost so far", log->path,
+		lb_info("access log %s: written again, %s lost so far", log->target->path,
 			LB_COUNTED(lb_access_log_dropped(log), "line"));
 	}
 }
@@ -263,7 +316,7 @@ static void log_report_losses(struct lb_access_log *log, bool last)
 
 	if (lost == log->lost || (!last && lb_clock_ms() < log->lost_next_ms))
 		return;
-	lb_warn("access log %s: %s lost: the output was too slow or broken", log->path,
+	lb_warn("access log %s: %s lost: the output was too slow or broken", log->target->path,
 		LB_COUNTED(lost - log->lost, "line"));
 	log->lost = lost;
 	log->lost_next_ms = lb_clock_ms() + LOSSES_MS;
@@ -288,10 +341,19 @@ static void log_wait_for_reason(struct lb_access_log *log, int err)
 	eventfd_t ignored;
 
 	if (err == -EAGAIN) {
-		fds[1].fd = log->output.stream.fd;
+		fds[1].fd = log->target->output.stream.fd;
 	} else if (!err) {
 		wake_at = log->idle ? WAKE_ANY : WAKE_HALF;
 		timeout = log->idle ? LOSSES_MS : LINGER_MS;
+	}
+	if (log->target->output.remote) {
+		int most = lb_syslog_remote_wait(log->target->output.remote, &fds[1]);
+
+		/* No event tells when the lines that the server has refused may be tried again. */
+		if (most < 0 && err == -EAGAIN)
+			most = 1;
+		if (most >= 0 && most < timeout)
+			timeout = most;
 	}
 	atomic_store(&log->wake_at, wake_at);
 	if (wake_at == WAKE_ANY && log_any_queued(log))
@@ -305,7 +367,7 @@ static void log_wait_for_reason(struct lb_access_log *log, int err)
 /* Counts the lines that will never be written. */
 static size_t log_count_left(const struct lb_access_log *log)
 {
-	size_t lines = 0;
+	size_t lines = log_count_held(log);
 
 	for (size_t i = log->done; i < log->len; i++)
 		lines += log->batch[i] == '\n';
@@ -332,12 +394,16 @@ static void *log_writer_main(void *arg)
 		bool stop = atomic_load(&log->stop);
 
 		log_take_new_output(log);
-		err = log_write_out(log);
+		err = log_serve_remote(log, log_write_out(log));
 		log_report(log, err);
 		log_report_losses(log, false);
 		if (stop) {
+			bool remote = log->target->output.remote;
+
 			if (!give_up_ms)
-				give_up_ms = lb_clock_ms() + GIVE_UP_MS;
+				give_up_ms = lb_clock_ms() + (remote ? LEAVE_MS : GIVE_UP_MS);
+			if (remote && (!err || err == -EAGAIN))
+				err = log_count_left(log) ? -EAGAIN : 0;
 			/* A slow reader gets more time. Other errors will not disappear now. */
 			if (err != -EAGAIN || lb_clock_ms() >= give_up_ms)
 				break;
@@ -345,8 +411,8 @@ static void *log_writer_main(void *arg)
 		log_wait_for_reason(log, err);
 	}
 	log_report_losses(log, true);
-	if (err)
-		lb_warn("access log %s: ended with %s not written", log->path,
+	if (err && log_count_left(log))
+		lb_warn("access log %s: ended with %s not written", log->target->path,
 			LB_COUNTED(log_count_left(log), "line"));
 	return NULL;
 }
@@ -374,20 +440,18 @@ static int log_start_writer(struct lb_access_log *log)
 
 static void log_free_log(struct lb_access_log **log)
 {
-	int new_fd;
+	struct lb_access_log_target *next;
 
 	if (!*log)
 		return;
-	new_fd = atomic_load(&(*log)->new_fd);
-	if (new_fd >= 0)
-		close(new_fd);
+	next = atomic_load(&(*log)->next);
+	lb_access_log_target_free(&next);
 	if ((*log)->wake_fd >= 0)
 		close((*log)->wake_fd);
-	lb_access_log_output_close(&(*log)->output);
+	lb_access_log_target_free(&(*log)->target);
 	for (unsigned i = 0; i < (*log)->workers; i++)
 		free((*log)->rings[i].data);
 	free((*log)->batch);
-	free((*log)->path);
 	free(*log);
 	*log = NULL;
 }
@@ -406,8 +470,8 @@ static struct lb_access_log *log_alloc_log(const struct lb_access_log_opts *opts
 	if (!log)
 		return NULL;
 	memset(log, 0, size);
-	log->output.stream.fd = log->wake_fd = -1;
-	atomic_init(&log->new_fd, -1);
+	log->wake_fd = -1;
+	atomic_init(&log->next, NULL);
 	atomic_init(&log->wake_at, WAKE_NEVER);
 	log->workers = opts->workers;
 	for (unsigned i = 0; i < log->workers; i++) {
@@ -416,27 +480,58 @@ static struct lb_access_log *log_alloc_log(const struct lb_access_log_opts *opts
 		whole = whole && log->rings[i].data;
 	}
 	log->batch = malloc(first);
-	log->path = strdup(opts->path);
-	if (!whole || !log->batch || !log->path)
+	if (!whole || !log->batch)
 		log_free_log(&log);
 	return log;
 }
 
-static int log_open_output(struct lb_access_log *log, const struct lb_access_log_opts *opts)
+static int log_open_output(struct lb_access_log_target *t, const struct lb_access_log_opts *opts)
 {
 	int fd;
 
 	if (!strcmp(opts->path, LB_ACCESS_LOG_SYSLOG)) {
 		lb_access_log_output_set_syslog(
-			&log->output, opts->socket ? opts->socket : LB_SYSLOG_PATH, opts->facility);
+			&t->output, opts->socket ? opts->socket : LB_SYSLOG_PATH, opts->facility);
 		return 0;
 	}
+	if (lb_config_is_syslog_server(opts->path))
+		return lb_access_log_output_set_remote(&t->output, opts->path, opts->facility);
 	fd = lb_access_log_output_open(opts->path);
 	if (fd < 0)
 		return fd;
-	lb_access_log_output_set(&log->output, fd);
-	log->is_file = lb_access_log_output_is_file(opts->path);
+	lb_access_log_output_set(&t->output, fd);
+	t->is_file = lb_access_log_output_is_file(opts->path);
 	return 0;
+}
+
+int lb_access_log_target_new(struct lb_access_log_target **ret,
+			     const struct lb_access_log_opts *opts)
+{
+	LB_AUTO(lb_access_log_target_free) struct lb_access_log_target *t = calloc(1, sizeof(*t));
+	int err;
+
+	if (!t)
+		return -ENOMEM;
+	t->output.stream.fd = -1;
+	t->is_off = !opts->path;
+	if (snprintf(t->path, sizeof(t->path), "%s", t->is_off ? "off" : opts->path) >= PATH_MAX)
+		return -ENAMETOOLONG;
+	err = t->is_off ? 0 : log_open_output(t, opts);
+	if (!err)
+		*ret = LB_TAKE_PTR(t);
+	return err;
+}
+
+void lb_access_log_target_free(struct lb_access_log_target **t)
+{
+	if (*t)
+		lb_access_log_output_close(&(*t)->output);
+	free(LB_TAKE_PTR(*t));
+}
+
+static void log_note_file(struct lb_access_log *log, const struct lb_access_log_target *t)
+{
+	(void)snprintf(log->file, sizeof(log->file), "%s", t->is_file ? t->path : "");
 }
 
 int lb_access_log_open(struct lb_access_log **ret, const struct lb_access_log_opts *opts)
@@ -446,9 +541,10 @@ int lb_access_log_open(struct lb_access_log **ret, const struct lb_access_log_op
 
 	if (!log)
 		return -ENOMEM;
-	err = log_open_output(log, opts);
+	err = lb_access_log_target_new(&log->target, opts);
 	if (err)
 		return err;
+	log_note_file(log, log->target);
 	log->wake_fd = eventfd(0, EFD_CLOEXEC | EFD_NONBLOCK);
 	if (log->wake_fd < 0)
 		return -errno;
@@ -467,19 +563,30 @@ int lb_access_log_start(struct lb_access_log *log)
 	return err;
 }
 
+void lb_access_log_switch(struct lb_access_log *log, struct lb_access_log_target **t)
+{
+	struct lb_access_log_target *untaken = atomic_exchange(&log->next, NULL);
+
+	if (untaken && !untaken->reopens)
+		(*t)->reopens = false;
+	lb_access_log_target_free(&untaken);
+	log_note_file(log, *t);
+	atomic_store(&log->next, LB_TAKE_PTR(*t));
+	eventfd_write(log->wake_fd, 1);
+}
+
 int lb_access_log_reopen(struct lb_access_log *log)
 {
-	int fd, untaken;
+	struct lb_access_log_target *t;
+	int err;
 
-	if (!log || !log->is_file)
+	if (!log || !log->file[0])
 		return -ENOTSUP;
-	fd = lb_access_log_output_open(log->path);
-	if (fd < 0)
-		return fd;
-	untaken = atomic_exchange(&log->new_fd, fd);
-	if (untaken >= 0)
-		close(untaken);
-	eventfd_write(log->wake_fd, 1);
+	err = lb_access_log_target_new(&t, &(struct lb_access_log_opts){.path = log->file});
+	if (err)
+		return err;
+	t->reopens = true;
+	lb_access_log_switch(log, &t);
 	return 0;
 }
 

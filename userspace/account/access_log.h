@@ -6,7 +6,8 @@
  *
  * Invariants
  *  I1  A line is in the output whole and unmixed, or not at all. The one exception: a file system
- *      that is full in the middle of a line and stays so until the end.
+ *      that is full in the middle of a line and stays so until the end. Or a connection to a
+ *      syslog server that breaks there; the next one begins with that whole line.
  *  I2  Lines of one worker keep their order.
  *  I3  lb_access_log_close() returns within a few seconds, whatever the output does, unless the
  *      kernel itself holds a write(2) to a file.
@@ -19,13 +20,15 @@
 #include <stdint.h>
 
 struct lb_access_log;
+struct lb_access_log_target;
 
 #define LB_ACCESS_LOG_SYSLOG "syslog"
 
 struct lb_access_log_opts {
 	/*
-	 * "stdout", "stderr", LB_ACCESS_LOG_SYSLOG or the path of a file. Lines are appended to the
-	 * file. If it does not exist, it is created with mode 0640.
+	 * "stdout", "stderr", LB_ACCESS_LOG_SYSLOG, a syslog server (config/config_syslog.h) or the
+	 * path of a file. Lines are appended to the file. If it does not exist, it is created with
+	 * mode 0640. NULL: lines are dropped.
 	 */
 	const char *path;
 	int facility;       /* syslog facility: LOG_DAEMON and so on */
@@ -54,7 +57,7 @@ void lb_access_log_write(struct lb_access_log *log, unsigned worker, const char 
 
 /*
  * Number of lines lost so far. A line is lost when the ring is full, or when the line is larger
- * than a ring or a datagram may be. Any thread.
+ * than a ring or a datagram may be, or when ICMP refuses its datagram. Any thread.
  */
 uint64_t lb_access_log_dropped(const struct lb_access_log *log);
 
@@ -66,10 +69,20 @@ uint64_t lb_access_log_dropped(const struct lb_access_log *log);
  */
 int lb_access_log_reopen(struct lb_access_log *log);
 
+/* Opens the output of <opts> for lb_access_log_switch(). Returns as lb_access_log_open() does. */
+int lb_access_log_target_new(struct lb_access_log_target **ret,
+			     const struct lb_access_log_opts *opts);
+void lb_access_log_target_free(struct lb_access_log_target **t);
+/*
+ * Takes over *t as the output, without waiting. Queued lines that the old output does not take at
+ * once go to the new one. Same thread as lb_access_log_reopen().
+ */
+void lb_access_log_switch(struct lb_access_log *log, struct lb_access_log_target **t);
+
 /*
  * Writes all queued lines, ends the thread and sets *log to NULL. No worker may write any more. A
- * slow pipe gets three seconds; a broken output gets no more time. Lines that remain are lost, and
- * their number is written to the daemon's log.
+ * slow pipe gets three seconds, a slow syslog server one; a broken output gets no more time. Lines
+ * that remain are lost, and their number is written to the daemon's log.
  */
 void lb_access_log_close(struct lb_access_log **log);
 

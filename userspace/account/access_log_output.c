@@ -36,6 +36,7 @@ void lb_access_log_output_set(struct lb_access_log_output *o, int fd)
 {
 	o->stream = lb_stream_of(fd);
 	o->to_syslog = false;
+	o->remote = NULL;
 }
 
 void lb_access_log_output_set_syslog(struct lb_access_log_output *o, const char *socket,
@@ -43,11 +44,23 @@ void lb_access_log_output_set_syslog(struct lb_access_log_output *o, const char 
 {
 	o->stream.fd = -1;
 	o->to_syslog = true;
+	o->remote = NULL;
 	lb_syslog_init(&o->syslog, socket, facility);
+}
+
+int lb_access_log_output_set_remote(struct lb_access_log_output *o, const char *url, int facility)
+{
+	struct lb_syslog_server server;
+
+	*o = (struct lb_access_log_output){.stream.fd = -1};
+	if (lb_config_syslog_parse(url, &server))
+		return -EINVAL;
+	return lb_syslog_remote_new(&o->remote, &server, facility);
 }
 
 void lb_access_log_output_close(struct lb_access_log_output *o)
 {
+	lb_syslog_remote_free(&o->remote);
 	if (o->to_syslog)
 		lb_syslog_fini(&o->syslog);
 	else if (o->stream.fd >= 0)
@@ -68,6 +81,8 @@ static ssize_t output_write_syslog(struct lb_access_log_output *o, const char *t
 
 ssize_t lb_access_log_output_write(struct lb_access_log_output *o, const char *text, size_t len)
 {
+	if (o->remote)
+		return lb_syslog_remote_write(o->remote, text, len);
 	if (o->to_syslog)
 		return output_write_syslog(o, text, len);
 	return lb_stream_write(&o->stream, text, len);

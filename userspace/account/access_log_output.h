@@ -1,5 +1,5 @@
 /* SPDX-License-Identifier: MIT */
-/* The output of the access log: a file, a pipe, a standard stream, or the local syslog. */
+/* The output of the access log: a file, a pipe, a standard stream, or a syslog. */
 #ifndef LB_ACCOUNT_ACCESS_LOG_OUTPUT_H
 #define LB_ACCOUNT_ACCESS_LOG_OUTPUT_H
 
@@ -8,12 +8,14 @@
 #include <sys/types.h>
 
 #include "account/syslog.h"
+#include "account/syslog_remote.h"
 #include "base/stream.h"
 
 struct lb_access_log_output {
 	struct lb_stream stream; /* its descriptor may be the syslog's, or -1 */
 	bool to_syslog;
 	struct lb_syslog syslog;
+	struct lb_syslog_remote *remote; /* NULL: the output is no syslog server */
 };
 
 /* Opens <path>: "stdout", "stderr" or a file. Returns a descriptor or -errno. */
@@ -26,6 +28,8 @@ void lb_access_log_output_set(struct lb_access_log_output *o, int fd);
 /* Makes the syslog the output. <socket>: path of its socket, borrowed. */
 void lb_access_log_output_set_syslog(struct lb_access_log_output *o, const char *socket,
 				     int facility);
+/* Makes the syslog server at <url> the output. Returns 0, -EINVAL or -ENOMEM. */
+int lb_access_log_output_set_remote(struct lb_access_log_output *o, const char *url, int facility);
 void lb_access_log_output_close(struct lb_access_log_output *o);
 
 /*

@@ -5,6 +5,7 @@
  */
 #include "account/syslog.h"
 
+#include <ctype.h>
 #include <errno.h>
 #include <stdio.h>
 #include <string.h>
@@ -17,9 +18,24 @@
 
 #include "base/cleanup.h"
 
+int lb_syslog_priority(int facility)
+{
+	return facility | LOG_INFO;
+}
+
+void lb_syslog_host_name(char ret[LB_SYSLOG_HOST_BYTES])
+{
+	if (gethostname(ret, LB_SYSLOG_HOST_BYTES) || !ret[0])
+		(void)snprintf(ret, LB_SYSLOG_HOST_BYTES, "localhost");
+	/* With any other character, rsyslog takes the name for the tag. */
+	for (char *c = ret; *c; c++)
+		if (!isalnum((unsigned char)*c) && !strchr("-._", *c))
+			*c = '_';
+}
+
 void lb_syslog_init(struct lb_syslog *s, const char *path, int facility)
 {
-	*s = (struct lb_syslog){.fd = -1, .path = path, .priority = facility | LOG_INFO};
+	*s = (struct lb_syslog){.fd = -1, .path = path, .priority = lb_syslog_priority(facility)};
 }
 
 static int syslog_connect_to(const char *path)
@@ -37,11 +53,8 @@ static int syslog_connect_to(const char *path)
 	return LB_TAKE_FD(fd);
 }
 
-/*
- * Formats the part before the text. The names of months are English, because the daemon keeps the
- * "C" locale.
- */
-static size_t syslog_format_head(const struct lb_syslog *s, char *buf, size_t size)
+/* The names of months are English, because the daemon keeps the "C" locale. */
+size_t lb_syslog_format_head(int priority, const char *host, char ret[LB_SYSLOG_HEAD_BYTES])
 {
 	time_t now = time(NULL);
 	char when[32];
@@ -49,14 +62,14 @@ static size_t syslog_format_head(const struct lb_syslog *s, char *buf, size_t si
 
 	localtime_r(&now, &tm);
 	strftime(when, sizeof(when), "%b %e %H:%M:%S", &tm);
-	return (size_t)snprintf(buf, size, "<%d>%s layer4-lb[%d]: ", s->priority, when,
-				(int)getpid());
+	return (size_t)snprintf(ret, LB_SYSLOG_HEAD_BYTES, "<%d>%s %s%slayer4-lb[%d]: ", priority,
+				when, host, *host ? " " : "", (int)getpid());
 }
 
 int lb_syslog_send(struct lb_syslog *s, const char *line, size_t len)
 {
-	char head[96];
-	struct iovec parts[] = {{head, syslog_format_head(s, head, sizeof(head))},
+	char head[LB_SYSLOG_HEAD_BYTES];
+	struct iovec parts[] = {{head, lb_syslog_format_head(s->priority, "", head)},
 				{(void *)line, len}};
 	const struct msghdr msg = {.msg_iov = parts, .msg_iovlen = LB_ARRAY_SIZE(parts)};
 	int err;

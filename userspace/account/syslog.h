@@ -16,6 +16,16 @@ struct lb_syslog {
 
 #define LB_SYSLOG_PATH "/dev/log"
 
+#define LB_SYSLOG_HOST_BYTES 65
+#define LB_SYSLOG_HEAD_BYTES 160
+
+/* The priority of the access log's messages. <facility>: LOG_DAEMON and so on. */
+int lb_syslog_priority(int facility);
+/* Writes this host's name as a syslog server accepts it. */
+void lb_syslog_host_name(char ret[LB_SYSLOG_HOST_BYTES]);
+/* Formats the part of a message before its text, and returns its length. <host> may be "". */
+size_t lb_syslog_format_head(int priority, const char *host, char ret[LB_SYSLOG_HEAD_BYTES]);
+
 /* Prepares <s>; lb_syslog_send() connects. <facility>: LOG_DAEMON and so on. */
 void lb_syslog_init(struct lb_syslog *s, const char *path, int facility);
 /*

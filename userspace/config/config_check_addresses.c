@@ -16,6 +16,7 @@
 #include "base/hash.h"
 #include "config/config_check.h"
 #include "config/config_listen.h"
+#include "config/config_syslog.h"
 
 #define PORTS     65536
 #define KEY_BYTES 96
@@ -257,6 +258,22 @@ static void addresses_follow_rule(struct check *c, uint32_t rule)
 	c->visits[rule] = DONE;
 }
 
+static void addresses_check_syslog(const char *path, const struct lb_yaml_node *root,
+				   struct lb_config_notices *notices)
+{
+	const struct lb_yaml_node *where = lb_yaml_get(root, "access_log");
+	struct lb_syslog_server server;
+	const char *wrong;
+
+	if (!path || !lb_config_is_syslog_server(path))
+		return;
+	wrong = lb_config_syslog_parse(path, &server);
+	where = lb_yaml_get(where, "path") ?: where;
+	if (wrong)
+		lb_config_notices_add(notices, LB_CONFIG_ERROR, where->line, where->column,
+				      "access_log.path", "%s", wrong);
+}
+
 int lb_config_check_addresses(const struct lb_config *config, const struct lb_yaml_node *root,
 			      struct lb_config_notices *notices)
 {
@@ -274,6 +291,7 @@ int lb_config_check_addresses(const struct lb_config *config, const struct lb_ya
 
 	if (!first || !all || !visits)
 		return -ENOMEM;
+	addresses_check_syslog(config->access_log.path, root, notices);
 	c.first_alike = first + PORTS;
 	memset(first, 0xff, sizeof(*first) * PORTS * 2);
 	for (uint32_t i = 0; i < config->rules_count; i++)

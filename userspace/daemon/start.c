@@ -38,6 +38,7 @@
 #include "nat/nat.h"
 #include "nat/rules.h"
 #include "rule/paths.h"
+#include "service/access_log.h"
 #include "service/admission.h"
 #include "service/backends.h"
 #include "service/bandwidth_limit.h"
@@ -323,30 +324,6 @@ static uint32_t start_count_cores(void)
 	return sched_getaffinity(0, sizeof(set), &set) ? 1 : (uint32_t)CPU_COUNT(&set);
 }
 
-static void start_write_log_line(void *arg, uint32_t worker, const char *line, size_t len)
-{
-	lb_access_log_write(arg, worker, line, len);
-}
-
-static int start_open_log(struct lb_service *s)
-{
-	const struct lb_access_log_config *config = &s->config->access_log;
-	const struct lb_access_log_opts opts = {
-		.path = config->path,
-		.facility = config->facility,
-		.bursts = s->nat.nat != NULL,
-		.workers = s->workers_count,
-	};
-	int err;
-
-	if (!opts.path)
-		return 0;
-	err = lb_access_log_open(&s->access_log, &opts);
-	if (err)
-		lb_err("access_log: %s: %s", opts.path, strerror(-err));
-	return err;
-}
-
 static int start_build_workers(struct start *start)
 {
 	struct lb_service *s = start->s;
@@ -376,7 +353,7 @@ static int start_build_workers(struct start *start)
 			.ports = s->ports,
 			.limits = &s->limits,
 			.log_format = s->config->access_log.format,
-			.log_line = s->access_log ? start_write_log_line : NULL,
+			.log_line = s->access_log ? lb_service_write_log_line : NULL,
 			.log_arg = s->access_log,
 		};
 		int err = lb_worker_new(&s->workers[i], &opts);
@@ -695,7 +672,7 @@ static int start_bring_up(struct start *start, struct lb_listen_fds *listen_fds)
 	if (err)
 		return err;
 	s->same_host = lb_same_host_apply(s->rules, s->rules_count, &s->limits, s->name);
-	err = start_open_log(s);
+	err = lb_service_open_log(s);
 	if (err)
 		return err;
 	err = start_open_udp(start);

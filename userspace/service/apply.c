@@ -19,6 +19,7 @@
 #include "host/bound.h"
 #include "kernel/xdp/hook.h"
 #include "nat/nat.h"
+#include "service/access_log.h"
 #include "service/addresses.h"
 #include "service/admission.h"
 #include "service/backends.h"
@@ -62,6 +63,7 @@ struct plan {
 	struct lb_addresses was, is; /* where TCP rules listen before and after the reload */
 	struct lb_bound bound;       /* TCP sockets in service, and new ones on all addresses */
 	struct lb_udp_change udp;
+	struct lb_log_change log;
 	unsigned int changed, added, removed, refused;
 };
 
@@ -264,6 +266,7 @@ static int apply_prepare(struct plan *p)
 	if (err)
 		return err;
 	err = lb_rule_build_routes(p->fresh, apply_find_place, p);
+	err = err ? err : lb_log_change_prepare(&p->log, p->s, p->fresh);
 	if (err)
 		return err;
 	p->prepared = true;
@@ -442,6 +445,7 @@ static void apply_commit(struct plan *p)
 	lb_service_set_limits(s);
 	lb_tls_open_ktls(&s->limits, s->config);
 	lb_service_let_go(s);
+	lb_log_change_commit(&p->log, s);
 	lb_same_host_follow(s);
 	/* The path gets the new access lists first, so that no denied client escapes the check. */
 	lb_nat_service_open_path(s->nat_service, &s->nat);
@@ -483,6 +487,7 @@ static void apply_plan_fini(struct plan *p)
 	lb_addresses_free(&p->is);
 	lb_bound_free(&p->bound);
 	lb_udp_change_fini(&p->udp);
+	lb_log_change_fini(&p->log);
 	lb_config_ref_put(&p->ref);
 }
 

@@ -349,7 +349,7 @@ const struct lb_same_host *lb_service_same_host(const struct lb_service *s)
 
 uint64_t lb_service_log_dropped(const struct lb_service *s)
 {
-	return s->access_log ? lb_access_log_dropped(s->access_log) : 0;
+	return lb_access_log_dropped(__atomic_load_n(&s->access_log, __ATOMIC_ACQUIRE));
 }
 
 struct lb_counters *lb_service_collect(struct lb_service *s)
