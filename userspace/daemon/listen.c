@@ -78,7 +78,8 @@ static int listen_open_first(const struct listening *l)
 		return beside;
 	fd = lb_rule_open_listener(l->rule->config, l->addr, !beside);
 	if (fd == -EADDRINUSE && beside && !l->takeover)
-		lb_info("a listener cannot share its port with a socket of another user: if systemd "
+		lb_info("a listener cannot share its port with a socket of another user: if "
+			"systemd "
 			"hands in one of them, it has to hand in both, with ReusePort=yes");
 	if (fd >= 0 && lb_addr_is_any(l->addr))
 		lb_bound_add(l->bound, l->addr, fd);

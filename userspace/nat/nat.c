@@ -276,8 +276,8 @@ static void nat_reserve_addresses(struct lb_nat_service *n, const struct lb_conf
 	LB_AUTO(lb_own_listeners_free) struct lb_own_listeners was = {};
 	struct lb_own_listeners is = {};
 
-	for (const struct lb_rule_config *c = config->rules; c < config->rules + config->rules_count;
-	     c++)
+	for (const struct lb_rule_config *c = config->rules;
+	     c < config->rules + config->rules_count; c++)
 		for (size_t i = 0; i < c->addresses_count && !lb_config_is_udp(c); i++)
 			lb_own_listeners_reserve(&is, &c->addresses[i]);
 	pthread_mutex_lock(&n->lock);

@@ -46,9 +46,9 @@ static void reload_open(void *arg)
 		const struct lb_address *a = &c->is.all[step->at];
 
 		if (!lb_udp_listens_at(step->udp, a->addr))
-			step->err = lb_udp_listener_open(&c->listeners[step->at], step->udp,
-							 step->bound, a->rule, a->addr,
-							 step->shares);
+			step->err =
+				lb_udp_listener_open(&c->listeners[step->at], step->udp,
+						     step->bound, a->rule, a->addr, step->shares);
 		step->at += !step->err;
 	}
 	step->more = step->at < c->is.count && !step->err;
