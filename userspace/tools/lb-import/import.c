@@ -1,0 +1,145 @@
+/* SPDX-License-Identifier: MIT */
+/* The steps of a translation: read, translate, verify, shorten, print. */
+#include "tools/lb-import/import.h"
+
+#include <string.h>
+
+#include "config/yaml.h"
+#include "tools/lb-import/braces.h"
+#include "tools/lb-import/haproxy.h"
+#include "tools/lb-import/keepalived.h"
+#include "tools/lb-import/nginx.h"
+#include "tools/lb-import/print.h"
+#include "tools/lb-import/shorten.h"
+#include "tools/lb-import/verify.h"
+
+const char *const lb_import_format_names[LB_IMPORT_FORMATS_] = {
+	[LB_IMPORT_GUESS] = "auto",
+	[LB_IMPORT_HAPROXY] = "haproxy",
+	[LB_IMPORT_NGINX] = "nginx",
+	[LB_IMPORT_KEEPALIVED] = "keepalived",
+};
+
+/* The first line that only one of the programs would have decides. */
+static enum lb_import_format import_guess(const struct lb_source *source)
+{
+	for (const char *at = source->text; *at; at = strchrnul(at, '\n')) {
+		size_t size;
+		char word[32];
+
+		at += strspn(at, " \t\n");
+		size = strcspn(at, "#!\n");
+		snprintf(word, sizeof(word), "%.*s", (int)strcspn(at, " \t\n{#"), at);
+		if (!size)
+			continue;
+		if (lb_word_among(word, "global_defs|vrrp_*|virtual_server*|static_*"))
+			return LB_IMPORT_KEEPALIVED;
+		if (memchr(at, ';', size) || lb_word_among(word, "stream|upstream|events|http"))
+			return LB_IMPORT_NGINX;
+		if (lb_word_among(word, LB_HAPROXY_SECTIONS))
+			return LB_IMPORT_HAPROXY;
+	}
+	lb_job_fail(source->job,
+		    "%s: this looks like no file of HAProxy, nginx or keepalived; --from says "
+		    "which it is",
+		    source->path);
+}
+
+static void import_translate(struct lb_job *job, const struct lb_import_input *input)
+{
+	struct lb_stmt *root = lb_stmt_new(job, input->paths[0], 1);
+	enum lb_import_format format = input->format;
+
+	job->root = lb_node_new(root, LB_NODE_MAP);
+	for (size_t i = 0; i < input->paths_count; i++) {
+		const struct lb_source *source =
+			input->data
+				? lb_source_of_bytes(job, input->paths[i], input->data, input->size)
+				: lb_source_open(job, input->paths[i]);
+
+		format = format ?: import_guess(source);
+		if (format == LB_IMPORT_HAPROXY)
+			lb_haproxy_read(root, source);
+		else
+			lb_braces_read(root, source,
+				       format == LB_IMPORT_NGINX ? LB_BRACES_NGINX
+								 : LB_BRACES_KEEPALIVED);
+	}
+	if (format == LB_IMPORT_HAPROXY)
+		lb_haproxy_translate(root);
+	else if (format == LB_IMPORT_NGINX)
+		lb_nginx_translate(root);
+	else
+		lb_keepalived_translate(root);
+}
+
+static bool import_has_rules(const struct lb_job *job)
+{
+	const struct lb_node *rules = lb_node_get(job->root, "rules");
+
+	return rules && rules->count;
+}
+
+static void import_print_head(struct lb_buffer *b, size_t differences)
+{
+	struct lb_buffer head = {.job = b->job};
+
+	lb_word_show(&head, lb_job_print(b->job, "Imported from %s", b->job->root->from->file));
+	if (differences)
+		lb_buffer_put(&head, lb_job_print(b->job, ", with %zu difference%s", differences,
+						  differences == 1 ? "" : "s"));
+	lb_buffer_put(&head, ". `man lb-import` says what differs for every file.");
+	lb_remarks_wrap(b, head.text, 0);
+	lb_remarks_comment(b, NULL, 0);
+}
+
+static enum lb_import_result import_run(struct lb_job *job, const struct lb_import_input *input,
+					FILE *out, FILE *err)
+{
+	struct lb_buffer yaml = {.job = job}, remarks = {.job = job};
+	size_t differences;
+
+	import_translate(job, input);
+	if (import_has_rules(job))
+		lb_verify(job);
+	differences = lb_remarks_finish(job);
+	lb_remarks_list(&remarks);
+	fputs(remarks.text ?: "", err);
+	if (!import_has_rules(job))
+		lb_job_fail(job, "%s: nothing in this file becomes a rule", input->paths[0]);
+	lb_shorten(job);
+	import_print_head(&yaml, differences);
+	lb_print(&yaml, job->root, false);
+	if (yaml.size > LB_YAML_BYTES_MAX)
+		lb_job_fail(job, "%s: the result does not fit into one lb.yaml", input->paths[0]);
+	fputs(yaml.text, out);
+	return differences ? LB_IMPORT_DIFFERS : LB_IMPORT_SAME;
+}
+
+/* The message quotes the original, whose control characters must not reach a terminal. */
+static void import_print_failure(const char *text, FILE *err)
+{
+	for (size_t size; *text; text += size ?: 1) {
+		size = lb_word_printable(text);
+		fwrite(size ? text : "?", 1, size ?: 1, err);
+	}
+	fputc('\n', err);
+}
+
+static enum lb_import_result import_try(struct lb_job *job, const struct lb_import_input *input,
+					FILE *out, FILE *err)
+{
+	if (!setjmp(job->failed))
+		return import_run(job, input, out, err);
+	import_print_failure(job->failure, err);
+	return LB_IMPORT_FAILED;
+}
+
+enum lb_import_result lb_import(const struct lb_import_input *input, FILE *out, FILE *err)
+{
+	struct lb_job job = {.isolated = input->data};
+	enum lb_import_result result = import_try(&job, input, out, err);
+
+	lb_job_fini(&job);
+	return result;
+}

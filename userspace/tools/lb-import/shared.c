@@ -1,0 +1,149 @@
+/* SPDX-License-Identifier: MIT */
+#include "tools/lb-import/shared.h"
+
+#include <stdlib.h>
+#include <string.h>
+
+#include "base/addr.h"
+#include "base/gcd.h"
+#include "tools/lb-import/remarks.h"
+
+#define WEIGHT_MAX 256
+
+const char *lb_shared_address(struct lb_job *job, const char *host, const char *port)
+{
+	bool brackets = strchr(host, ':') && !lb_word_has_variable(host);
+
+	return lb_job_print(job, brackets ? "[%s]:%s" : "%s:%s", host, port);
+}
+
+bool lb_shared_is_name(const char *host)
+{
+	struct lb_addr addr;
+
+	return lb_addr_parse_host(AF_INET, host, &addr) &&
+	       lb_addr_parse_host(AF_INET6, host, &addr);
+}
+
+struct lb_node *lb_shared_set_address(struct lb_node *map, const char *path,
+				      const struct lb_stmt *s, const char *address)
+{
+	struct lb_node *node = lb_node_text(map, path, address);
+	size_t n = s->job->statements++;
+
+	node->from = s;
+	if (lb_word_has_variable(address))
+		node->sample = lb_job_print(s->job, "[2001:db8::%zx:%zx]:%zu", n >> 16, n & 0xffff,
+					    1 + n % UINT16_MAX);
+	return node;
+}
+
+void lb_shared_listen(struct lb_node *rule, const struct lb_stmt *s, const char *host,
+		      const char *ports, bool dual)
+{
+	if (!host[0] || !strcmp(host, "*") || (dual && !strcmp(host, "::")))
+		lb_shared_set_address(rule, "listen[]", s,
+				      lb_shared_address(s->job, "0.0.0.0", ports));
+	if (host[0] && strcmp(host, "*"))
+		lb_shared_set_address(rule, "listen[]", s, lb_shared_address(s->job, host, ports));
+}
+
+struct lb_node *lb_shared_backend(struct lb_node *pool, const struct lb_stmt *s,
+				  const char *address)
+{
+	struct lb_node *backend = lb_node_map(pool, "backends[]");
+
+	backend->from = s;
+	lb_shared_set_address(backend, "addr", s, address);
+	return backend;
+}
+
+static uint64_t shared_weight_of(const struct lb_node *backend)
+{
+	const struct lb_node *weight = lb_node_get(backend, "weight");
+
+	return weight ? strtoull(weight->text, NULL, 10) : 1;
+}
+
+void lb_shared_scale_weights(struct lb_node *pool)
+{
+	struct lb_node *backends = lb_node_get(pool, "backends");
+	uint64_t divisor = 0, most = 0;
+
+	lb_node_each (backend, backends) {
+		uint64_t weight = shared_weight_of(backend);
+
+		divisor = lb_gcd(divisor, weight);
+		most = weight > most ? weight : most;
+	}
+	/* Weights stay as people wrote them, unless they are too large or all the same. */
+	if (!divisor || (most <= WEIGHT_MAX && divisor != most))
+		divisor = 1;
+	most /= divisor;
+	lb_node_each (backend, backends) {
+		uint64_t weight = shared_weight_of(backend) / divisor;
+		struct lb_node *node;
+
+		if (most > WEIGHT_MAX) {
+			weight = (weight * WEIGHT_MAX + most / 2) / most ?: 1;
+			lb_remark_differs(backends->first->from,
+					  "the weights are rounded, as they may be at most %d",
+					  WEIGHT_MAX);
+		}
+		node = lb_node_number(backend, "weight", weight);
+		if (weight == 1)
+			lb_node_move(node, NULL);
+	}
+}
+
+void lb_shared_limit(struct lb_node *map, const char *path, const struct lb_stmt *s, uint64_t ms,
+		     uint64_t max_ms)
+{
+	struct lb_node *node = lb_node_time(map, path, ms < max_ms ? ms : max_ms);
+
+	node->from = s ?: node->from;
+	if (ms > max_ms)
+		lb_remark_differs(node->from, "`%s` can be at most %s", path, node->text);
+}
+
+void lb_shared_source_hash(struct lb_node *pool, const struct lb_stmt *s)
+{
+	lb_node_word(pool, "balance", "source_hash");
+	lb_remark_note(s,
+		       "the hash is another one, so clients change their server once, at the move");
+}
+
+void lb_shared_client_source(struct lb_node *pool, const struct lb_stmt *s)
+{
+	lb_node_word(pool, "source", "client")->from = s;
+	lb_remark_note(s, "backends see the client's address, but another port. They must answer "
+			  "through this host, which needs no rule that marks packets");
+}
+
+void lb_shared_access_log(const struct lb_stmt *s, const char *path, const char *facility)
+{
+	struct lb_node *log = lb_node_get(s->job->root, "access_log"), *node;
+	struct lb_node *rule = s->job->rule;
+
+	s->job->rule = NULL;
+	if (log && log->from != s && strcmp(lb_node_get(log, "path")->text, path))
+		lb_remark_note(s, "this log is left out: all rules share one access log");
+	if (!log) {
+		log = lb_node_map(s->job->root, "access_log");
+		log->from = s;
+		node = lb_node_text(log, "path", path);
+		node->sample = lb_word_has_variable(path) ? "syslog" : NULL;
+		if (facility && lb_word_among(facility, "user|local*"))
+			lb_node_text(log, "facility", facility);
+		lb_remark_note(s, "the access log has its own format, and covers all rules");
+	}
+	s->job->rule = rule;
+}
+
+void lb_shared_ciphers(struct lb_node *rule, const char *up_to_1_2, const char *of_1_3)
+{
+	if (up_to_1_2[0] || of_1_3[0])
+		lb_node_text(rule, "tls.ciphers",
+			     lb_job_print(rule->from->job, "%s%s%s", of_1_3,
+					  up_to_1_2[0] && of_1_3[0] ? ":" : "", up_to_1_2));
+}

@@ -1,0 +1,190 @@
+/* SPDX-License-Identifier: MIT */
+#include "tools/lb-import/source.h"
+
+#include <errno.h>
+#include <fcntl.h>
+#include <glob.h>
+#include <string.h>
+#include <sys/stat.h>
+
+#include "base/cleanup.h"
+#include "base/regular_file.h"
+#include "tools/lb-import/remarks.h"
+
+static _Noreturn void source_too_large(struct lb_job *job, const char *path)
+{
+	lb_job_fail(job, "%s: too large: all files together may have %u bytes", path,
+		    LB_SOURCE_BYTES_MAX);
+}
+
+struct lb_source *lb_source_of_bytes(struct lb_job *job, const char *path, const char *data,
+				     size_t size)
+{
+	struct lb_source *source = lb_job_new(job, struct lb_source);
+	size_t i = size >= 3 && !memcmp(data, "\xef\xbb\xbf", 3) ? 3 : 0;
+	uint32_t line = 1;
+	char *to;
+
+	job->bytes_read += size;
+	if (job->bytes_read > LB_SOURCE_BYTES_MAX)
+		source_too_large(job, path);
+	if (size >= 2 && (!memcmp(data, "\xff\xfe", 2) || !memcmp(data, "\xfe\xff", 2)))
+		lb_job_fail(job, "%s:1: the file is in UTF-16: save it as UTF-8", path);
+	to = lb_job_alloc(job, size + 1);
+	*source = (struct lb_source){.job = job, .path = path, .text = to};
+	for (; i < size; i++) {
+		char c = data[i];
+
+		if (c == '\r' && i + 1 < size && data[i + 1] == '\n')
+			continue;
+		if (c == '\0' || c == LB_MARK)
+			lb_job_fail(job, "%s:%u: this is no text file", path, line);
+		line += c == '\n';
+		*to++ = c == '\r' || c == '\f' || c == '\v' ? ' ' : c;
+	}
+	return source;
+}
+
+static int source_open_fd(const char *path, bool included)
+{
+	int fd;
+
+	if (included)
+		return lb_regular_file_open(path);
+	fd = strcmp(path, "-") ? open(path, O_RDONLY | O_CLOEXEC) : dup(STDIN_FILENO);
+	return fd < 0 ? -errno : fd;
+}
+
+/* Returns 0 or -errno. Only the user may name a pipe: one in an include could block for good. */
+static int source_read(struct lb_job *job, const char *path, bool included, struct lb_source **ret)
+{
+	size_t room = LB_SOURCE_BYTES_MAX + 1, size = 0;
+	struct stat st = {0};
+	char *data;
+	int fd, err;
+
+	if (++job->files_read > LB_SOURCE_FILES_MAX)
+		lb_job_fail(job, "%s: more than %u files are included", path, LB_SOURCE_FILES_MAX);
+	if (job->isolated)
+		return -ENOENT;
+	if (!stat(path, &st) && S_ISREG(st.st_mode) && strcmp(path, "-")) {
+		if (st.st_size > LB_SOURCE_BYTES_MAX)
+			source_too_large(job, path);
+		room = (size_t)st.st_size + 1;
+	}
+	data = lb_job_alloc(job, room);
+	fd = source_open_fd(path, included);
+	if (fd < 0)
+		return fd;
+	err = lb_read_all(fd, data, room, &size);
+	close(fd);
+	if (err == -EFBIG)
+		source_too_large(job, path);
+	if (err)
+		return err;
+	*ret = lb_source_of_bytes(job, path, data, size);
+	(*ret)->device = st.st_dev;
+	(*ret)->inode = st.st_ino;
+	return 0;
+}
+
+static const char *source_problem(int err)
+{
+	return err == -ENOTSUP ? "not a regular file" : strerrordesc_np(-err);
+}
+
+struct lb_source *lb_source_open(struct lb_job *job, const char *path)
+{
+	struct lb_source *source = NULL;
+	int err = source_read(job, path, false, &source);
+
+	if (err)
+		lb_job_fail(job, "%s: cannot be read: %s", path, source_problem(err));
+	return source;
+}
+
+static int source_glob_error(const char *path, int err)
+{
+	return err == EACCES;
+}
+
+/* Returns false if a folder could not be read. */
+static bool source_glob(struct lb_job *job, const char *pattern, struct lb_array *paths)
+{
+	glob_t found = {0};
+	jmp_buf outer;
+	int err;
+
+	if (job->isolated)
+		return true;
+	err = glob(pattern, 0, source_glob_error, &found);
+	/* The only place that holds other memory while the job may fail. */
+	memcpy(outer, job->failed, sizeof(outer));
+	if (!setjmp(job->failed))
+		for (size_t i = 0; i < found.gl_pathc; i++)
+			lb_job_push(job, paths, lb_job_print(job, "%s", found.gl_pathv[i]));
+	globfree(&found);
+	memcpy(job->failed, outer, sizeof(outer));
+	if (job->failure[0])
+		longjmp(job->failed, 1);
+	return !err || err == GLOB_NOMATCH;
+}
+
+struct lb_array lb_source_glob(struct lb_job *job, const char *pattern)
+{
+	struct lb_array paths = {0};
+
+	source_glob(job, pattern, &paths);
+	return paths;
+}
+
+const char *lb_source_beside(struct lb_job *job, const char *beside, const char *path)
+{
+	const char *slash = strrchr(beside, '/');
+
+	if (path[0] == '/' || !slash)
+		return path;
+	return lb_job_print(job, "%.*s/%s", (int)(slash - beside), beside, path);
+}
+
+static void source_enter(const struct lb_stmt *s, struct lb_source *source,
+			 const struct lb_source *includer)
+{
+	source->includer = includer;
+	source->depth = includer ? includer->depth + 1 : 0;
+	for (const struct lb_source *above = includer; above; above = above->includer)
+		if (above->inode == source->inode && above->device == source->device)
+			lb_stmt_fail(s, "the includes form a circle: %s includes itself",
+				     source->path);
+	if (source->depth > LB_SOURCE_DEPTH_MAX)
+		lb_stmt_fail(s, "includes are nested more than %u deep", LB_SOURCE_DEPTH_MAX);
+}
+
+struct lb_array lb_source_include(const struct lb_stmt *s, const struct lb_source *includer,
+				  const char *pattern)
+{
+	struct lb_array paths = {0}, sources = {0};
+	struct lb_job *job = s->job;
+
+	lb_job_spend(job, 50000); /* what a look at a large folder costs */
+	if (!strpbrk(pattern, "*?["))
+		lb_job_push(job, &paths, pattern);
+	else if (!source_glob(job, pattern, &paths))
+		lb_remark_differs(s, "the folder of %s cannot be read, so its files are left out",
+				  pattern);
+	else if (!paths.count)
+		lb_remark_note(s, "%s matches no file on this host", pattern);
+	for (size_t i = 0; i < paths.count; i++) {
+		struct lb_source *source = NULL;
+		int err = source_read(job, paths.at[i], true, &source);
+
+		if (err) {
+			lb_remark_differs(s, "%s is left out: %s", (char *)paths.at[i],
+					  source_problem(err));
+			continue;
+		}
+		source_enter(s, source, includer);
+		lb_job_push(job, &sources, source);
+	}
+	return sources;
+}

@@ -1,0 +1,40 @@
+/* SPDX-License-Identifier: MIT */
+/* Reads the files of the original, within limits that hold for all of them together. */
+#ifndef LB_IMPORT_SOURCE_H
+#define LB_IMPORT_SOURCE_H
+
+#include <sys/types.h>
+
+#include "tools/lb-import/statement.h"
+
+#define LB_SOURCE_BYTES_MAX (8u * 1024 * 1024)
+#define LB_SOURCE_FILES_MAX 8192u
+#define LB_SOURCE_DEPTH_MAX 16u
+
+struct lb_source {
+	struct lb_job *job;
+	const char *path;
+	const char *text; /* without byte order mark, carriage returns and control characters */
+	const struct lb_source *includer;
+	unsigned int depth;
+	dev_t device;
+	ino_t inode;
+};
+
+/* A file of the command line, which may be a pipe; "-" is standard input. */
+struct lb_source *lb_source_open(struct lb_job *job, const char *path);
+struct lb_source *lb_source_of_bytes(struct lb_job *job, const char *path, const char *data,
+				     size_t size);
+
+/* The paths that match <pattern>, in order. */
+struct lb_array lb_source_glob(struct lb_job *job, const char *pattern);
+/* <path> as seen from the folder of the file <beside>. */
+const char *lb_source_beside(struct lb_job *job, const char *beside, const char *path);
+/*
+ * The files that the statement <s> in <includer> names by <pattern>, as struct lb_source. A file
+ * that is missing is a difference. A circle ends the job. <includer> may be NULL.
+ */
+struct lb_array lb_source_include(const struct lb_stmt *s, const struct lb_source *includer,
+				  const char *pattern);
+
+#endif
