@@ -567,5 +567,5 @@ def test_every_key_of_a_rule_has_a_row():
 
 
 def test_every_balancing_method_has_a_row():
-    methods, = (key.schema["enum"] for key in keys.of_rules() if key.path == "balance")
+    methods, = (key.usual()["enum"] for key in keys.of_rules() if key.path == "balance")
     assert {rule["balance"] for rule in KEYS.values() if "balance" in rule} == set(methods)
