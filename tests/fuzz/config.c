@@ -35,7 +35,6 @@ static char *print(const struct lb_config *config, size_t *size)
 
 static void check_backends(const struct lb_backend_config *backends, size_t count)
 {
-	demand(count > 0);
 	for (size_t i = 0; i < count; i++) {
 		demand(backends[i].addr && backends[i].host && backends[i].host[0]);
 		/* SRV records have the ports, also those of a service's named port. */
@@ -59,9 +58,12 @@ static void check_promises(const struct lb_config *config)
 		demand(rule->timeouts.connect_ms > 0);
 		demand(!rule->rate_limit.enabled || rule->rate_limit.burst > 0);
 		demand(!rule->tls.enabled || rule->tls.cert || rule->tls.certificates_count);
+		demand(rule->backends_count || rule->sni_count);
 		check_backends(rule->backends, rule->backends_count);
-		for (size_t j = 0; j < rule->sni_count; j++)
+		for (size_t j = 0; j < rule->sni_count; j++) {
+			demand(rule->sni[j].backends_count);
 			check_backends(rule->sni[j].backends, rule->sni[j].backends_count);
+		}
 	}
 }
 
