@@ -67,6 +67,15 @@ static const char *backend_target(const struct backend *b, struct lb_haproxy_ser
 	return a.port[0] ? lb_shared_address(s->job, a.host, a.port) : a.host;
 }
 
+/* A name that only repeats the host says nothing, and one like an address is not allowed. */
+static bool backend_keeps_name(const struct lb_stmt *s, const char *target)
+{
+	const char *name = lb_stmt_word(s, 1), *rest = lb_word_after(target, name);
+
+	return lb_stmt_is(s, "server") && !lb_word_has_variable(name) && !(rest && *rest == ':') &&
+	       name[strspn(name, "0123456789.:")];
+}
+
 static void backend_add_server(struct backend *b, struct lb_haproxy_server *server)
 {
 	const struct lb_haproxy_option *weight = lb_haproxy_server_option(server, "weight");
@@ -82,7 +91,7 @@ static void backend_add_server(struct backend *b, struct lb_haproxy_server *serv
 		return;
 	}
 	server->node = lb_shared_backend(b->pool, s, target);
-	if (lb_stmt_is(s, "server") && !lb_word_has_variable(lb_stmt_word(s, 1))) {
+	if (backend_keeps_name(s, target)) {
 		lb_output_name(server->node, lb_stmt_word(s, 1));
 		lb_node_move(lb_node_get(server->node, "addr"), server->node);
 	}

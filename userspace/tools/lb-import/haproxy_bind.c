@@ -1,6 +1,7 @@
 /* SPDX-License-Identifier: MIT */
 /* Translates HAProxy's `bind`: addresses, TLS and the PROXY header. */
 #include <string.h>
+#include <unistd.h>
 
 #include "tools/lb-import/haproxy.h"
 
@@ -104,7 +105,7 @@ static void bind_add_certificate(struct lb_node *tls, const struct lb_stmt *s, c
 	struct lb_node *to = lb_node_get(tls, "cert") ? lb_node_map(tls, "certificates[]") : tls;
 
 	lb_node_text(to, "cert", path);
-	if (lb_source_glob(s->job, key).count)
+	if (!s->job->isolated && !access(key, F_OK))
 		lb_node_text(to, "key", key);
 }
 
@@ -114,7 +115,7 @@ static void bind_add_certificates(struct lb_node *tls, const struct lb_stmt *s, 
 	size_t size = strlen(path);
 	bool folder = size && path[size - 1] == '/';
 	struct lb_array files =
-		lb_source_glob(s->job, lb_job_print(s->job, folder ? "%s*" : "%s/*", path));
+		lb_source_glob(s, lb_job_print(s->job, folder ? "%s*" : "%s/*", path));
 
 	if (files.count)
 		lb_remark_note(s, "the output has the present files of %s, not the folder", path);

@@ -80,6 +80,16 @@ static bool import_has_rules(const struct lb_job *job)
 	return rules && rules->count;
 }
 
+/* The first value that has a variable, or NULL. */
+static const struct lb_node *import_find_variable(const struct lb_node *node)
+{
+	const struct lb_node *found = lb_word_has_variable(node->text ?: "") ? node : NULL;
+
+	lb_node_each (child, node)
+		found = found ?: import_find_variable(child);
+	return found;
+}
+
 static void import_print_head(struct lb_buffer *b, size_t differences)
 {
 	struct lb_buffer head = {.job = b->job};
@@ -102,6 +112,11 @@ static enum lb_import_result import_run(struct lb_job *job, const struct lb_impo
 	import_translate(job, input);
 	if (import_has_rules(job))
 		lb_verify(job);
+	job->rule = NULL;
+	if (import_find_variable(job->root))
+		lb_remark_note(import_find_variable(job->root)->from,
+			       "variables stay variables: set them for --check, and for the "
+			       "service in /etc/default/layer4-lb");
 	differences = lb_remarks_finish(job);
 	lb_remarks_list(&remarks);
 	fputs(remarks.text ?: "", err);

@@ -8,6 +8,7 @@
 #include <string.h>
 
 #include "tools/lb-import/clients.h"
+#include "tools/lb-import/source.h"
 
 #define MAIN_HARMLESS                                                                        \
 	"user|worker_*|error_log|pid|daemon|master_process|events|load_module|env|pcre_jit|" \
@@ -346,10 +347,18 @@ static void nginx_stream(const struct lb_stmt *stream)
 /* Whether the block `http` may serve clients, itself or by the files that it includes. */
 static bool nginx_has_sites(const struct lb_stmt *block)
 {
-	lb_stmt_each (s, block)
-		if (lb_stmt_is(s, "server") ||
-		    (lb_stmt_is(s, "include") && !strstr(lb_stmt_word(s, 1), "mime.types")))
+	lb_stmt_each (s, block) {
+		const char *path = lb_stmt_word(s, 1);
+
+		if (lb_stmt_is(s, "server"))
 			return true;
+		if (!lb_stmt_is(s, "include") || strstr(path, "mime.types"))
+			continue;
+		path = lb_source_beside(s->job, s->job->root->from->file, path);
+		if (!strchr(path, '*') || lb_source_glob(s, path).count)
+			return true;
+		lb_remark_note(s, "%s matches no file on this host", path);
+	}
 	return false;
 }
 

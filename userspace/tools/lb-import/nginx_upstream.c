@@ -123,7 +123,9 @@ static void upstream_retries(struct upstream *u)
 	const struct lb_stmt *time = lb_stmt_setting(u->server, "proxy_next_upstream_timeout");
 	uint64_t tries = s ? lb_stmt_number(s, lb_stmt_word(s, 1)) : 0;
 
-	if (!strcasecmp(lb_nginx_value(u->server, "proxy_next_upstream"), "off"))
+	/* nginx does not send a refused datagram again. */
+	if (lb_node_get(u->server->job->rule, "protocol") ||
+	    !strcasecmp(lb_nginx_value(u->server, "proxy_next_upstream"), "off"))
 		tries = 1;
 	if (tries == 1 || (tries && tries <= RETRIES_MAX && tries < u->count))
 		lb_node_number(u->pool, "retries", tries - 1);

@@ -5,6 +5,7 @@
 #include <string.h>
 
 #include "tools/lb-import/output.h"
+#include "tools/lb-import/source.h"
 
 #define BUCKETS 4096u
 
@@ -174,13 +175,16 @@ void lb_remarks_wrap(struct lb_buffer *b, const char *text, size_t indent)
 	}
 }
 
+/* Comments name a file as seen from the folder of the first one. */
 void lb_remarks_comment(struct lb_buffer *b, const struct lb_node *rule, size_t indent)
 {
+	const char *folder = lb_source_beside(b->job, b->job->root->from->file, "");
+
 	for (size_t i = 0; b->job->remarks && i < b->job->remarks->all.count; i++) {
 		const struct remark *r = b->job->remarks->all.at[i];
 
 		lb_job_spend(b->job, 1);
 		if (r->rule == rule)
-			lb_remarks_wrap(b, r->text, indent);
+			lb_remarks_wrap(b, lb_word_after(r->text, folder) ?: r->text, indent);
 	}
 }

@@ -11,6 +11,8 @@
 #include "base/regular_file.h"
 #include "tools/lb-import/remarks.h"
 
+#define GLOB_STEPS 50000 /* what a look into a large folder costs */
+
 static _Noreturn void source_too_large(struct lb_job *job, const char *path)
 {
 	lb_job_fail(job, "%s: too large: all files together may have %u bytes", path,
@@ -130,11 +132,13 @@ static bool source_glob(struct lb_job *job, const char *pattern, struct lb_array
 	return !err || err == GLOB_NOMATCH;
 }
 
-struct lb_array lb_source_glob(struct lb_job *job, const char *pattern)
+struct lb_array lb_source_glob(const struct lb_stmt *s, const char *pattern)
 {
 	struct lb_array paths = {0};
 
-	source_glob(job, pattern, &paths);
+	lb_job_spend(s->job, GLOB_STEPS);
+	if (!source_glob(s->job, pattern, &paths))
+		lb_remark_differs(s, "the folder of %s cannot be read", pattern);
 	return paths;
 }
 
@@ -166,13 +170,11 @@ struct lb_array lb_source_include(const struct lb_stmt *s, const struct lb_sourc
 	struct lb_array paths = {0}, sources = {0};
 	struct lb_job *job = s->job;
 
-	lb_job_spend(job, 50000); /* what a look at a large folder costs */
-	if (!strpbrk(pattern, "*?["))
+	if (strpbrk(pattern, "*?["))
+		paths = lb_source_glob(s, pattern);
+	else
 		lb_job_push(job, &paths, pattern);
-	else if (!source_glob(job, pattern, &paths))
-		lb_remark_differs(s, "the folder of %s cannot be read, so its files are left out",
-				  pattern);
-	else if (!paths.count)
+	if (!paths.count)
 		lb_remark_note(s, "%s matches no file on this host", pattern);
 	for (size_t i = 0; i < paths.count; i++) {
 		struct lb_source *source = NULL;

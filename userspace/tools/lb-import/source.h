@@ -26,8 +26,8 @@ struct lb_source *lb_source_open(struct lb_job *job, const char *path);
 struct lb_source *lb_source_of_bytes(struct lb_job *job, const char *path, const char *data,
 				     size_t size);
 
-/* The paths that match <pattern>, in order. */
-struct lb_array lb_source_glob(struct lb_job *job, const char *pattern);
+/* The paths that match <pattern>, in order. A folder that cannot be read is a difference of <s>. */
+struct lb_array lb_source_glob(const struct lb_stmt *s, const char *pattern);
 /* <path> as seen from the folder of the file <beside>. */
 const char *lb_source_beside(struct lb_job *job, const char *beside, const char *path);
 /*
