@@ -32,6 +32,10 @@ class Beside(Scene):
                                            **{"acceleration": self.acceleration, **self.one}))
         return config
 
+    def upgrade(self):
+        self.daemon.configure(self._config())
+        super().upgrade()
+
     def address(self, verb):
         self.run(f"ip addr {verb} {ONE[4]}/32 dev lo; ip addr {verb} {ONE[6]}/128 dev lo nodad")
 
@@ -106,7 +110,6 @@ def reloads_add_and_remove_either(s):
 def upgrade_adds_the_one(s):
     s.begin(None)
     s.one = {}
-    s.daemon.configure(s._config())
     s.upgrade()
     s.at_one("B")
 
