@@ -5,26 +5,19 @@ the page shows below it, apart from numbers, or NOT_RUN has a reason why it does
 lbtest/docs.py describes the form of pages.
 """
 import contextlib
-import os
 import re
-import shutil
 import socket
-import ssl
 
 import pytest
 
 from lbtest import docs
-from lbtest.backends import Backend
 from lbtest.certs import Authority
 from lbtest.daemon import LBCTL, PROGRAM
-from lbtest.net import LB, LB_ADDR
+from lbtest.net import LB
 from lbtest.process import ROOT, run, wait_until
 from lbtest.sandbox import Sandbox, documented_network
 
-MIGRATION = ROOT / "docs/migration.md"
 QUICKSTART = ROOT / "docs/quickstart.md"
-ORIGINALS = {"haproxy": "haproxy -c -f {}",
-             "nginx": "nginx -t -c {} -g 'error_log stderr; pid /tmp/nginx.pid;'"}
 
 # {beginning of a command: why this test does not run it}
 NOT_RUN = {
@@ -102,11 +95,6 @@ def first_yaml(path):
     return next(b.text for b in docs.blocks(path) if b.info == "yaml")
 
 
-def first_example(sandbox):
-    sandbox.backend(8081)
-    sandbox.serve(first_yaml(MIGRATION))
-
-
 def write_example(sandbox):
     """The commands of docs/quickstart.md start everything else themselves."""
     (sandbox.etc / "layer4-lb/lb.yaml").write_text(first_yaml(QUICKSTART))
@@ -124,7 +112,6 @@ PREPARED = {
     "docs/cluster.md": three_nodes,
     "docs/development.md": sample,
     "docs/install.md": sample,
-    "docs/migration.md": first_example,
 }
 
 
@@ -233,81 +220,3 @@ def test_every_command_prints_what_the_page_shows(sandbox, path):
     for command in CONSOLES[path]:
         if not not_run(command):
             run_command(sandbox, command)
-
-
-# --- docs/migration.md --------------------------------------------------------------------------
-
-
-def by_place(found):
-    return pytest.mark.parametrize("block", found, ids=lambda b: b.place.rsplit("/", 1)[1])
-
-
-@by_place(docs.all_blocks(*ORIGINALS))
-def test_haproxy_and_nginx_accept_their_original_configurations(sandbox, block):
-    if not shutil.which(block.info, path=f"{os.environ['PATH']}:/usr/sbin"):
-        pytest.skip(f"{block.info} is not installed")
-    (sandbox.tree / "original").write_text(sandbox.substituted(block.text))
-    code, said = sandbox.run(ORIGINALS[block.info].format('"$PWD/original"'))
-    assert code == 0 and not any("WARNING" in line for line in said), "\n".join(said)
-
-
-class Named:
-    """
-    A backend that answers with the address it was reached at and the first line it received, which
-    may be a PROXY header. It also answers HTTP checks.
-    """
-
-    def __init__(self, net, port, context):
-        self.context = context  # for TLS, or None
-        self.backend = Backend(net, port, self.serve, addr="0.0.0.0")
-
-    def serve(self, conn, stop):
-        if self.context:
-            conn = self.context.wrap_socket(conn, server_side=True)
-        received = b""
-        while not received.endswith(b"\r\n\r\n"):
-            more = conn.recv(4096)
-            if not more:
-                return
-            received += more
-        body = f"{conn.getsockname()[0]} {received.splitlines()[0].decode()}".encode()
-        conn.sendall(b"HTTP/1.1 200 OK\r\nContent-Length: %d\r\n\r\n%s" % (len(body), body))
-        conn.close()
-
-
-def ask(sandbox, port, name=None):
-    """(the backend's address, the first line it received), for a request from 10.81.0.2."""
-    with sandbox.net.connect(LB_ADDR[4], port) as s:
-        if name:
-            context = ssl.create_default_context(cafile=str(sandbox.ca.cert))
-            s = context.wrap_socket(s, server_hostname=name)
-        s.sendall(b"GET / HTTP/1.1\r\nHost: x\r\n\r\n")
-        answer = b""
-        while piece := s.recv(4096):
-            answer += piece
-    address, _, received = answer.decode().rpartition("\r\n\r\n")[2].partition(" ")
-    return address, received
-
-
-@by_place([b for b in docs.blocks(MIGRATION) if b.info == "yaml"])
-def test_the_migrated_configuration_serves(sandbox, block):
-    def found(pattern):
-        return re.findall(pattern, block.text)
-    routes = found(r"names: \[(\S+)\]\s+backends: \[(.*)\]")
-    encrypted = bool(routes or found(r"\btls:"))
-    context = None
-    if routes:
-        context = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)
-        context.load_cert_chain(sandbox.etc / "lb/default.pem", sandbox.etc / "lb/default.key")
-    backend = Named(sandbox.net, int(found(r"10\.\d+\.\d+\.\d+:(\d+)")[0]), context)
-    try:
-        sandbox.serve(block.text)
-        port = int(found(r'listen: "\S+:(\d+)"')[0])
-        for name, own in routes:
-            assert ask(sandbox, port, name)[0] in own
-        address, received = ask(sandbox, port, "www.example.org" if encrypted else None)
-        assert f"{address}:" in block.text and not any(address in own for _, own in routes)
-        wanted = r"PROXY TCP4 10\.81\.0\.2 .*" if "proxy_protocol:" in block.text else "GET / .*"
-        assert re.fullmatch(wanted, received)
-    finally:
-        backend.backend.close()

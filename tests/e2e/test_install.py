@@ -33,8 +33,9 @@ def test_an_installation_is_complete_and_can_be_removed(make, tmp_path):
     for path in (*re.findall(r"^Exec\w+=/(usr/\S+)", unit, re.M), CONFIG, "usr/bin/layer4-lb"):
         assert found[path].exists(), path
     run(PROGRAM, "--check", "--config", found[CONFIG])
-    for page in ("man1/lbctl.1", "man5/lb.yaml.5", "man8/layer4-lb.8"):
+    for page in ("man1/lbctl.1", "man1/lb-import.1", "man5/lb.yaml.5", "man8/layer4-lb.8"):
         assert f"usr/share/man/{page}" in found
+    assert run(found["usr/bin/lb-import"], "--version").stdout.startswith("lb-import ")
     assert not re.search(r"@\w+@", unit), unit
     assert SAN or str(ROOT).encode() not in found["usr/sbin/layer4-lb"].read_bytes()
     # Links between the documents work, and so do the names that manual pages mention.

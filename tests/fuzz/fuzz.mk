@@ -11,13 +11,17 @@
 FUZZ_SECONDS ?= 60
 FUZZ_TARGETS ?= $(patsubst tests/fuzz/%.c,%,$(wildcard tests/fuzz/*.c))
 FUZZ_CFLAGS  := -std=gnu11 -g -O1 -fno-omit-frame-pointer -fsanitize=fuzzer,address,undefined \
-	-fno-sanitize-recover=undefined $(WARN)
+	-fno-sanitize-recover=undefined -DLB_FUZZING $(WARN)
 
 FUZZ_DICT_config        := $(O)/fuzz/config.dict
 FUZZ_DICT_admin_request := $(O)/fuzz/admin_request.dict
+FUZZ_DICT_import        := $(O)/fuzz/import.dict
 
 FUZZ_BIN := $(FUZZ_TARGETS:%=$(O)/fuzz/%)
-FUZZ_OBJ := $(FUZZ_TARGETS:%=$(O)/fuzz/tests/fuzz/%.o) $(LIB_SRC:%.c=$(O)/fuzz/%.o)
+# The parts of a tool are in no archive.
+IMPORT_SRC := $(wildcard userspace/tools/lb-import/*.c)
+FUZZ_PARTS := $(LIB_OBJ) $(IMPORT_SRC:%.c=$(O)/%.o)
+FUZZ_OBJ   := $(FUZZ_TARGETS:%=$(O)/fuzz/tests/fuzz/%.o) $(FUZZ_PARTS:$(O)/%=$(O)/fuzz/%)
 
 $(FUZZ_OBJ): $(O)/fuzz/%.o: %.c $(STAMP)
 	$(call msg,CC,$@)
@@ -27,9 +31,9 @@ $(FUZZ_OBJ): $(O)/fuzz/%.o: %.c $(STAMP)
 # Only the sources that a target needs are instrumented. The linker names them: it links the target
 # against the ordinary objects on trial, and NAME.mk gets the instrumented twin of each one that it
 # takes. The archive is thin, because only then its members keep their folders.
-$(O)/fuzz/ordinary.a: $(LIB_OBJ) $(O)/.members
+$(O)/fuzz/ordinary.a: $(FUZZ_PARTS) $(O)/.members
 	@mkdir -p $(@D)
-	$(Q)rm -f $@ && $(AR) rcsT $@ $(LIB_OBJ)
+	$(Q)rm -f $@ && $(AR) rcsT $@ $(FUZZ_PARTS)
 
 $(FUZZ_BIN:=.mk): $(O)/fuzz/%.mk: $(O)/fuzz/tests/fuzz/%.o $(O)/fuzz/ordinary.a
 	$(call msg,NEEDS,$@)
@@ -52,6 +56,11 @@ $(O)/fuzz/config.dict: $(addprefix userspace/config/,schema.c schema_rule.c sche
 $(O)/fuzz/admin_request.dict: userspace/admin/commands.def
 	@mkdir -p $(@D)
 	$(Q)sed -nE 's/^LB_[A-Z]+\([A-Z_]+, "?([a-z_]+)"?,.*/"\1"/p' $< | sort -u > $@
+
+$(O)/fuzz/import.dict: $(IMPORT_SRC)
+	@mkdir -p $(@D)
+	$(Q)grep -ho '["|][a-zA-Z][-a-zA-Z0-9_. ]*' $^ | sed 's/^./"/; s/$$/"/' | awk 'length < 34' | \
+		sort -u > $@
 
 .PHONY: fuzz
 fuzz: $(FUZZ_TARGETS:%=fuzz-%) ## fuzz each parser of untrusted input for FUZZ_SECONDS

@@ -118,8 +118,6 @@ def start_original(stage, file):
 
 
 def start_imported(stage, file):
-    if not IMPORTER.exists():
-        pytest.skip(f"{IMPORTER} is not built")
     # It has to exit with 0: the importer must promise the same behaviour.
     daemon = Daemon(stage.net, stage.folder, yaml.safe_load(run(IMPORTER, file).stdout))
     stage.stack.callback(daemon.kill)

@@ -69,25 +69,24 @@ class Sandbox:
 
     def _make_etc(self):
         self.etc = self.folder / "etc"
-        for name in ("layer4-lb", "lb", "haproxy", "nginx"):
+        for name in ("layer4-lb", "lb"):
             (self.etc / name).mkdir(parents=True)
         (self.etc / "layer4-lb/cluster.key").write_text("a5" * 32 + "\n")
         (self.etc / "layer4-lb/cluster.key").chmod(0o600)
         cert, key = self.pair.cert.read_text(), self.pair.key.read_text()
         for text, *names in (
-                (cert, "lb/default.pem", "lb/shop.pem", "lb/own.pem", "nginx/site.pem"),
-                (key, "lb/default.key", "lb/shop.key", "lb/own.key", "layer4-lb/site.key",
-                 "nginx/site.key"),
+                (cert, "lb/default.pem", "lb/shop.pem", "lb/own.pem"),
+                (key, "lb/default.key", "lb/shop.key", "lb/own.key", "layer4-lb/site.key"),
                 (self.ca.cert.read_text(), "lb/backends-ca.pem", "layer4-lb/api.pem"),
                 ("sesame\n", "layer4-lb/db.password"),
-                (cert + key, "haproxy/site.pem", "layer4-lb/site.pem")):
+                (cert + key, "layer4-lb/site.pem")):
             for name in names:
                 (self.etc / name).write_text(text)
                 (self.etc / name).chmod(0o600)
 
     def substituted(self, text):
         """Replaces paths, programs and interfaces of the documentation by those of the sandbox."""
-        table = ((r"/etc/(?:layer4-lb|lb|haproxy|nginx)/", None),
+        table = ((r"/etc/(?:layer4-lb|lb)/", None),
                  (r"/run/layer4-lb/", f"/run/layer4-lb-{self.instance}/"),
                  (r"/sys/fs/bpf/layer4-lb/", f"/sys/fs/bpf/layer4-lb-{self.instance}/"),
                  (r"/var/log/layer4-lb/|/tmp/", f"{self.folder}/"),

@@ -51,7 +51,7 @@ void *lb_job_alloc(struct lb_job *job, size_t size)
 {
 	size_t aligned = (size | (_Alignof(max_align_t) - 1)) + 1;
 
-#ifdef LB_IMPORT_EXACT_MEMORY
+#ifdef LB_FUZZING
 	/* The fuzzer's sanitizer sees only the ends of what malloc(3) has returned. */
 	aligned = size;
 	job_add_chunk(job, size);

@@ -1,0 +1,102 @@
+# SPDX-License-Identifier: MIT
+"""lb-import as a command: its files, includes, limits and exit codes."""
+import os
+import subprocess
+
+import pytest
+import yaml
+
+from lbtest.compared import IMPORTER
+
+SERVER = "server { listen 80; proxy_pass 10.0.0.1:80; }\n"
+LISTEN = "listen a\n bind :80\n server s 10.0.0.1:80\n"
+
+
+@pytest.fixture
+def importer(tmp_path):
+    def call(files, *words, **more):
+        for name, text in files.items():
+            (tmp_path / name).parent.mkdir(exist_ok=True)
+            (tmp_path / name).write_text(text)
+        return subprocess.run([IMPORTER, *(words or [next(iter(files))])], cwd=tmp_path, text=True,
+                              capture_output=True, timeout=60, check=False, **more)
+    return call
+
+
+def test_includes_are_found_beside_the_main_file_and_named_in_remarks(importer):
+    done = importer({"etc/nginx.conf": "events {}\nstream { include s/*.conf; }\n",
+                     "etc/s/b.conf": "server { listen 81; include deny; proxy_pass u;\n js_x y; }",
+                     "etc/s/a.conf": "upstream u { server 10.0.0.2:80; }\n" + SERVER,
+                     "etc/deny": "deny 10.9.0.0/16;\n"})
+    assert done.returncode == 2
+    assert "etc/s/b.conf:2: differs: `js_x`" in done.stderr
+    assert "# s/b.conf:2: differs: `js_x`" in done.stdout
+    rules = yaml.safe_load(done.stdout)["rules"]
+    assert [(r["listen"], r.get("deny_list")) for r in rules] == [
+        ("0.0.0.0:80", None), ("0.0.0.0:81", ["10.9.0.0/16"])]
+
+
+def test_several_files_and_a_pipe_are_one_configuration(importer):
+    done = importer({"a.cfg": "defaults\n retries 7\n"}, "a.cfg", "-", input=LISTEN)
+    assert done.returncode == 0 and yaml.safe_load(done.stdout)["rules"][0]["retries"] == 7
+
+
+def test_names_and_certificates_come_from_the_files_that_haproxy_reads(importer):
+    done = importer({"h.cfg": "frontend f\n bind :443\n use_backend a if { req.ssl_sni -f names }\n"
+                              "listen a\n bind :444 ssl crt certs/\n server s 10.0.0.1:80\n",
+                     "names": "# ours\na.org\r\n b.org\n",
+                     "certs/b.pem": "", "certs/a.pem": "", "certs/a.pem.key": ""})
+    routed, encrypted = yaml.safe_load(done.stdout)["rules"]
+    assert done.returncode == 0 and routed["sni"][0]["names"] == ["a.org", "b.org"]
+    assert encrypted["tls"] == {"cert": "certs/a.pem", "key": "certs/a.pem.key",
+                                "certificates": [{"cert": "certs/b.pem"}]}
+
+
+def test_a_missing_include_or_a_pipe_in_one_is_a_difference(importer, tmp_path):
+    os.mkfifo(tmp_path / "pipe")
+    done = importer({"n.conf": f"include gone;\ninclude pipe;\n{SERVER}"})
+    assert done.returncode == 2
+    assert "n.conf:1: differs: gone is left out: No such file" in done.stderr
+    assert "n.conf:2: differs: pipe is left out: not a regular file" in done.stderr
+
+
+def test_a_variable_in_a_number_needs_its_value(importer):
+    files = {"h.cfg": LISTEN + ' retries "$TRIES"\n'}
+    assert "h.cfg:4: TRIES needs a value" in importer(files, env={}).stderr
+    assert yaml.safe_load(importer(files, env={"TRIES": "9"}).stdout)["rules"][0]["retries"] == 9
+
+
+REFUSED = {
+    "circle": ({"a": "include b;", "b": "\ninclude a;"}, "b:2: the includes form a circle"),
+    "circle by a pattern": ({"a": "vrrp_sync_group g {\n}\ninclude *\n"}, "a:3: the includes form"),
+    "fan": ({f"f{i}": f"include f{i + 1};" * 9 for i in range(15)} | {"f15": ""},
+            "more than 8192 files"),
+    "chain": ({f"f{i}": f"include f{i + 1};" for i in range(20)}, "nested more than 16 deep"),
+    "blocks": ({"a": "stream {" * 100}, "a:1: blocks are nested more than 32 deep"),
+    "brace": ({"a": "stream {\n server {\n"}, "a:2: the { of this block is not closed"),
+    "quote": ({"a": LISTEN + " description 'x\n"}, "a:4: a quote is not closed"),
+    "time": ({"a": LISTEN + " timeout connect 5x\n"}, "a:4: timeout: expected a time like 5s"),
+    "binary": ({"a": LISTEN + "\0"}, "a:4: this is no text file"),
+    "other program": ({"a": "rules: []\n"}, "a: this looks like no file of HAProxy"),
+    "no rule": ({"a": "global\n daemon\n"}, "a: nothing in this file becomes a rule"),
+}
+
+
+@pytest.mark.parametrize("case", REFUSED)
+def test_a_file_that_cannot_be_read_gives_a_message_and_no_output(importer, case):
+    files, message = REFUSED[case]
+    done = importer(files)
+    assert (done.returncode, done.stdout) == (1, "") and message in done.stderr
+
+
+def test_a_huge_or_endless_file_is_refused(importer, tmp_path):
+    with open(tmp_path / "huge", "wb") as huge:
+        huge.truncate(1 << 40)
+    for done in (importer({}, "huge"), importer({}, "/dev/zero"), importer({"a": "include huge;"})):
+        assert done.returncode == 1 and "too large" in done.stderr
+
+
+@pytest.mark.parametrize("words", [("--from", "envoy", "a"), ("--what",), ("--from",), ("gone",)])
+def test_a_wrong_command_line_does_not_look_like_a_result(importer, words):
+    done = importer({"a": LISTEN}, *words)
+    assert (done.returncode, done.stdout) == (1, "") and done.stderr

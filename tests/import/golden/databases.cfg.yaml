@@ -1,0 +1,67 @@
+# Imported from original. `man lb-import` says what differs for every file.
+# original:2: note: `maxconn` now holds for each rule, not for all together
+# original:3: note: the access log has its own format, and covers all rules
+# original:4: note: left out, because clients do not notice it: daemon (line 4), listen stats (19)
+# original:23: note: dashboard and metrics are at `admin.metrics` instead, by default 127.0.0.1:9091
+# original:55: note: variables stay variables: set them for --check, and for the service in
+#   /etc/default/layer4-lb
+
+admin: {page: true}
+
+access_log: {path: "udp://192.0.2.9:514", facility: local3}
+
+defaults:
+  queue: {max: 2000, timeout_ms: 1h}
+  timeouts: {connect_ms: 4s, idle_ms: 30min, half_closed_ms: 0}
+  health_check: {interval_ms: 3s, fast_interval_ms: 3s, timeout_ms: 1500ms, fall: 3, rise: 2}
+  retries: 1
+  on_down: reset
+  max_connections: 2000
+
+rules:
+  - name: primary
+    listen: ["0.0.0.0:5000", "[::]:5001"]
+    backends:
+      - {name: pg1, addr: "10.0.0.1:5432"}
+      - {name: pg2, addr: "10.0.0.2:5432"}
+    backend_connection_limit: 100
+    queue: {max: 65535, timeout_ms: 4s}
+    health_check:
+      protocol: http
+      method: GET
+      path: /primary
+      host: db
+      headers: ["X-Probe: 1"]
+      expect_status: [200-399]
+      port: 8008
+      timeout_ms: 3s
+    retries: 3
+    redispatch: false
+
+  # original:37: note: a server that refuses only the check's user counts as up
+  - name: galera
+    listen: "10.0.0.100:3306"
+    backends:
+      - {name: one, addr: "10.0.1.1:3306"}
+      - {name: two, addr: "10.0.1.2:3306", backup: true}
+      - {name: three, addr: "10.0.1.3:3307", backup: true, drain: true}
+    balance: least_connections
+    timeouts: {keepalive_ms: 2h}
+    health_check: {protocol: mysql, user: haproxy, query: ""}
+    backups: first
+    on_up: reset_backups
+
+  - name: redis
+    listen: "0.0.0.0:6379"
+    backends:
+      - {name: r1, addr: !env "${REDIS_HOST:-redis-1}:6379"}
+      - {name: r2, addr: "redis-2:6379", drain: true}
+    sticky: {ttl_ms: 1d, ipv4_prefix: 0, ipv6_prefix: 0}
+    health_check:
+      steps:
+        - {send: !env "AUTH ${REDIS_PASSWORD}\r\n", expect_contains: "+OK"}
+        - {send: "info replication\r\n", expect_contains: "role:master"}
+        - {send: "QUIT\r\n"}
+      fast_interval_ms: 500ms
+      fall: 2
+    redispatch: false

@@ -1,0 +1,46 @@
+# Imported from original. `man lb-import` says what differs for every file.
+# original:2: note: left out, because clients do not notice it: global_defs (line 2)
+# original:5: note: keepalived goes on moving the addresses: remove only its virtual servers. The
+#   standby needs the sysctl ip_nonlocal_bind to listen
+
+defaults:
+  health_check: {timeout_ms: 5s, fall: 4, rise: 1}
+  retries: 0
+  source: client
+
+rules:
+  # original:12: note: backends see the client's address, but another port. They must answer through
+  #   this host, which needs no rule that marks packets
+  - name: port-443
+    listen: "192.0.2.1:443"
+    backends:
+      - {addr: "10.0.0.1:443", weight: 3, check: {port: 8443}}
+      - "10.0.0.2:443"
+      - {addr: "10.0.0.9:443", backup: true, check: {enabled: false}}
+    health_check:
+      protocol: http
+      path: /readyz
+      expect_status: [200, 204]
+      tls: true
+      interval_ms: 2500ms
+      fast_interval_ms: 3s
+    on_down: reset
+    on_up: reset_backups
+    redispatch: false
+    sticky: {ttl_ms: 6min, ipv4_prefix: 24}
+    timeouts: {connect_ms: 1min, idle_ms: 1h, half_closed_ms: 2min}
+
+  # original:37: note: backends see the client's address, but another port. They must answer through
+  #   this host, which needs no rule that marks packets
+  - name: resolvers-udp
+    protocol: udp
+    listen: ["192.0.2.1:53", "192.0.2.2:53"]
+    backends: ["10.0.0.1:53"]
+    health_check:
+      protocol: dns
+      dns_name: example.org
+      dns_type: soa
+      expect_rcode: noerror
+      interval_ms: 1min
+      fast_interval_ms: 10ms
+    timeouts: {idle_ms: 1min}

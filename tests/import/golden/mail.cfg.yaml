@@ -1,0 +1,59 @@
+# Imported from original. `man lb-import` says what differs for every file.
+
+defaults:
+  timeouts: {connect_ms: 2min, idle_ms: 0, half_closed_ms: 0}
+  health_check: {interval_ms: 2s, fast_interval_ms: 2s, timeout_ms: 2s, fall: 3, rise: 2}
+  retries: 3
+  redispatch: false
+
+rules:
+  # original:10: note: backends see the client's address, but another port. They must answer through
+  #   this host, which needs no rule that marks packets
+  - name: smtp
+    listen: "0.0.0.0:25"
+    backends:
+      - {name: mx1, addr: "10.0.0.1:25", weight: 30}
+      - {name: mx2, addr: "10.0.0.2:25", weight: 10, check: {enabled: false}}
+    source: client
+    timeouts: {connect_ms: 5s, idle_ms: 1min}
+    health_check:
+      steps:
+        - {expect: "2"}
+        - {send: "EHLO lb.example.org\r\n", expect: "2"}
+        - {send: "QUIT\r\n"}
+
+  - name: imap-143
+    listen: "0.0.0.0:143"
+    accept_proxy_protocol: ["0.0.0.0/0", "::/0"]
+    backends:
+      - {name: imap, addr: "10.0.0.3:143"}
+    proxy_protocol: v1
+    health_check: {port: 10143, send_proxy: false}
+    max_connections: 500
+    queue: {max: 500, timeout_ms: 1h}
+
+  - name: imap-993
+    listen: "0.0.0.0:993"
+    tls:
+      cert: /etc/ssl/private/mail.pem
+      alpn: [imap]
+      session_tickets: false
+      client_ca: /etc/ssl/ca.pem
+      client_auth: optional
+    backends:
+      - {name: a, addr: "10.0.0.3:993", tls_name: imap.example.org}
+      - {name: b, addr: "10.0.0.4:993", tls_name: imap.example.org}
+    sticky: {ttl_ms: 30min, max_clients: 204800, ipv6_prefix: 128}
+    backend_tls: {ca: /etc/ssl/ca.pem}
+    missing_close_notify: fin
+    max_connections: 500
+    queue: {max: 500, timeout_ms: 1h}
+
+  - name: ldap
+    listen: "0.0.0.0:389"
+    backends:
+      - {name: dc, addr: "10.0.0.5:389"}
+    health_check:
+      send: "0\x0c\x02\x01\x01`\x07\x02\x01\x03\x04\x00\x80\x00"
+      expect_contains: "\n\x01\x00"
+      address: "10.9.0.5"

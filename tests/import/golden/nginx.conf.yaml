@@ -1,0 +1,93 @@
+# Imported from original, with 1 difference. `man lb-import` says what differs for every file.
+# original:1: note: left out, because clients do not notice it: worker_processes (line 1), events
+#   (2), http (3), reuseport (24)
+# original:5: note: the access log has its own format, and covers all rules
+# original:11: note: `max_conns` now holds for all workers together
+
+access_log: {path: "udp://192.0.2.9", facility: local1}
+
+rules:
+  - name: dns
+    listen: "0.0.0.0:53"
+    backends:
+      - {addr: "10.0.0.1:53", weight: 2}
+      - "10.0.0.2:53"
+    retries: each
+    passive_health:
+      failures: 1
+      window_ms: 10s
+      eject_ms: 10s
+      backoff: false
+      connects_only: true
+      max_ejected_percent: 100
+    timeouts: {connect_ms: 3s, idle_ms: 20s}
+
+  - name: dns-udp
+    protocol: udp
+    listen: "0.0.0.0:53"
+    backends:
+      - {addr: "10.0.0.1:53", weight: 2}
+      - "10.0.0.2:53"
+    retries: 0
+    passive_health:
+      failures: 1
+      window_ms: 10s
+      eject_ms: 10s
+      backoff: false
+      connects_only: true
+      max_ejected_percent: 100
+    udp: {answers: 1}
+    timeouts: {idle_ms: 20s}
+
+  - name: db
+    listen: ["0.0.0.0:5432", "[::]:5432"]
+    backends:
+      - {addr: "db.internal:5432", max_connections: 50}
+      - {addr: "[2001:db8::2]:5432", backup: true}
+      - {addr: "10.0.0.3:5432", drain: true}
+    resolve: {addresses: all}
+    balance: least_connections
+    retries: 1
+    passive_health:
+      failures: 3
+      window_ms: 90s
+      eject_ms: 90s
+      backoff: false
+      connects_only: true
+      max_ejected_percent: 100
+    tls: {cert: /etc/ssl/db.pem, key: /etc/ssl/db.key, min_version: TLSv1.3}
+    timeouts: {handshake_ms: 1min, connect_ms: 3s, keepalive_ms: 30min, idle_ms: 10min}
+    missing_close_notify: fin
+    allow_list: ["10.0.0.0/8"]
+    deny_list: ["10.1.2.3"]
+    client_connection_limit: 20
+
+  # original:19: differs: a name that matches both mail.** and **.shop.io now goes to db
+  # original:42: note: only the proxies of `set_real_ip_from` can connect now
+  - name: port-443
+    listen: "0.0.0.0:443"
+    timeouts: {handshake_ms: 30s, connect_ms: 3s, idle_ms: 10min}
+    without_tls: forward
+    accept_proxy_protocol: ["192.0.2.0/24"]
+    proxy_protocol: v1
+    retries: each
+    backends: ["127.0.0.1:8443"]
+    sni:
+      - name: db
+        names: [example.org, "**.example.org", shop.io, "**.shop.io"]
+        backends:
+          - {addr: "db.internal:5432", max_connections: 50}
+          - {addr: "[2001:db8::2]:5432", backup: true}
+          - {addr: "10.0.0.3:5432", drain: true}
+        resolve: {addresses: all}
+        balance: least_connections
+        passive_health:
+          failures: 3
+          window_ms: 90s
+          eject_ms: 90s
+          backoff: false
+          connects_only: true
+          max_ejected_percent: 100
+      - name: "10.0.0.25_465"
+        names: ["mail.**"]
+        backends: ["10.0.0.25:465"]

@@ -1,0 +1,48 @@
+# Imported from original. `man lb-import` says what differs for every file.
+# original:6: note: left out, because clients do not notice it: option forwardfor (line 6), backend
+#   unused (40)
+
+rules:
+  # original:35: note: each address becomes a backend, also beyond this number
+  - name: https
+    listen: "0.0.0.0:443"
+    client_connection_limit: 20
+    allow_list:
+      - "10.0.0.0/14"
+      - "10.4.0.0/15"
+      - "10.7.0.0/16"
+      - "10.8.0.0/13"
+      - "10.16.0.0/12"
+      - "10.32.0.0/11"
+      - "10.64.0.0/10"
+      - "10.128.0.0/9"
+      - "2001:db8::/32"
+    timeouts: {handshake_ms: 5s, connect_ms: 5s, idle_ms: 2h, half_closed_ms: 0}
+    without_tls: forward_silent
+    retries: 3
+    redispatch: false
+    backends:
+      - {name: old, addr: "10.0.0.9:443", source: "10.0.0.2"}
+    sni:
+      - name: acme
+        names: ["*", shop.example.org, www.shop.example.org, m.shop.example.org, "**.shop.example"]
+        alpn: [acme-tls/1]
+        backends:
+          - {name: certbot, addr: "127.0.0.1:8443"}
+      - name: shop
+        names: [shop.example.org, www.shop.example.org, m.shop.example.org, "**.shop.example"]
+        backends: ["_web._tcp.service.consul"]
+        resolve: {server: ["127.0.0.1:8600"], interval_ms: 1s, addresses: all, required: false}
+        proxy_protocol: v2
+        health_check:
+          protocol: http
+          method: HEAD
+          path: /ready
+          host: shop.example.org
+          expect_status: [200-204, 301]
+          tls: true
+          interval_ms: 2s
+          fast_interval_ms: 2s
+          timeout_ms: 2s
+          fall: 3
+          rise: 2
