@@ -66,6 +66,17 @@ def test_a_variable_in_a_number_needs_its_value(importer):
     assert yaml.safe_load(importer(files, env={"TRIES": "9"}).stdout)["rules"][0]["retries"] == 9
 
 
+def test_many_names_take_several_routes_and_routes_beyond_the_limit_are_named(importer):
+    def imported(targets):
+        entries = "".join(f"n{i}.org 10.0.0.1:{port};\n" for i, port in enumerate(targets))
+        done = importer({"n.conf": f"map $ssl_preread_server_name $to {{\n{entries}}}\n"
+                                   "server { listen 443; ssl_preread on; proxy_pass $to; }"})
+        routes = yaml.safe_load(done.stdout)["rules"][0]["sni"]
+        return done.returncode, sum(len(r["names"]) for r in routes), done.stderr.count("differs")
+    assert imported([443] * 3000) == (0, 3000, 0)
+    assert imported(range(1, 1031)) == (2, 1023, 7)
+
+
 REFUSED = {
     "circle": ({"a": "include b;", "b": "\ninclude a;"}, "b:2: the includes form a circle"),
     "circle by a pattern": ({"a": "vrrp_sync_group g {\n}\ninclude *\n"}, "a:3: the includes form"),

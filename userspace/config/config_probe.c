@@ -72,7 +72,7 @@ static bool target_uses_tls(const struct lb_rule_config *rule, bool of_flows)
 static void target_fill_in_backends(const struct lb_rule_config *rule,
 				    struct lb_backend_config *all, size_t count)
 {
-	for (struct lb_backend_config *b = all; b < all + count; b++) {
+	for (struct lb_backend_config *b = all; count && b < all + count; b++) {
 		struct lb_backend_check_config *own = &b->check;
 		struct lb_check_target to = lb_config_check_target(rule, b);
 		bool of_flows = target_is_that_of_flows(b, &to.address, to.port);

@@ -25,6 +25,7 @@ static const char intro[] =
 	"Times are numbers of milliseconds, or numbers with a unit: ms, s, min or m, h, d.\n"
 	"Sizes are numbers of bytes, or numbers with a unit: B, KiB, MiB, GiB, TiB (powers of\n"
 	"1024), kB, MB, GB, TB (powers of 1000).\n"
+	"Fractions and sums work too: 1.5s, 1h30m. A list of one entry needs no brackets.\n"
 	".PP\n"
 	"The daemon refuses a file with unknown or duplicate keys, or with values of the wrong\n"
 	"type or out of range. An empty list is written []; a key without a value is an error.\n"

@@ -1,5 +1,5 @@
-# Imported from original, with 7 differences. `man lb-import` says what differs for every file.
-# original:19: differs: this virtual server is left out: a rule needs an address, a port of TCP or
+# Imported from original, with 8 differences. `man lb-import` says what differs for every file.
+# original:20: differs: this virtual server is left out: a rule needs an address, a port of TCP or
 #   UDP, and servers
 
 rules:
@@ -9,6 +9,8 @@ rules:
   # original:4: differs: `quorum` has no counterpart and is left out
   # original:6: differs: `notify_down` has no counterpart and is left out
   # original:11: differs: `MISC_CHECK` has no counterpart and is left out
+  # original:15: differs: `inhibit_on_failure` holds for all servers together, so it is that of line
+  #   5
   # original:16: differs: all servers have the same check, that of line 7
   - name: port-3306
     listen: "192.0.2.1:3306"

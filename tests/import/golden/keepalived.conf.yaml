@@ -1,5 +1,6 @@
 # Imported from original. `man lb-import` says what differs for every file.
-# original:2: note: left out, because clients do not notice it: global_defs (line 2)
+# original:2: note: left out, because clients do not notice it: global_defs but lvs_timeouts (line
+#   2)
 # original:5: note: keepalived goes on moving the addresses: remove only its virtual servers. The
 #   standby needs the sysctl ip_nonlocal_bind to listen
 
@@ -28,9 +29,9 @@ rules:
     on_up: reset_backups
     redispatch: false
     sticky: {ttl_ms: 6min, ipv4_prefix: 24}
-    timeouts: {connect_ms: 1min, idle_ms: 1h, half_closed_ms: 2min}
+    timeouts: {connect_ms: 1min, idle_ms: 1h, half_closed_ms: 7s}
 
-  # original:37: note: backends see the client's address, but another port. They must answer through
+  # original:38: note: backends see the client's address, but another port. They must answer through
   #   this host, which needs no rule that marks packets
   - name: resolvers-udp
     protocol: udp

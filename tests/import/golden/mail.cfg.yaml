@@ -57,3 +57,4 @@ rules:
       send: "0\x0c\x02\x01\x01`\x07\x02\x01\x03\x04\x00\x80\x00"
       expect_contains: "\n\x01\x00"
       address: "10.9.0.5"
+    retries: 0

@@ -1,4 +1,4 @@
-# Imported from original, with 1 difference. `man lb-import` says what differs for every file.
+# Imported from original. `man lb-import` says what differs for every file.
 # original:1: note: left out, because clients do not notice it: worker_processes (line 1), events
 #   (2), http (3), reuseport (24)
 # original:5: note: the access log has its own format, and covers all rules
@@ -62,7 +62,6 @@ rules:
     deny_list: ["10.1.2.3"]
     client_connection_limit: 20
 
-  # original:19: differs: a name that matches both mail.** and **.shop.io now goes to db
   # original:42: note: only the proxies of `set_real_ip_from` can connect now
   - name: port-443
     listen: "0.0.0.0:443"
@@ -74,7 +73,7 @@ rules:
     backends: ["127.0.0.1:8443"]
     sni:
       - name: db
-        names: [example.org, "**.example.org", shop.io, "**.shop.io"]
+        names: [example.org, "**.example.org", shop.io, www.shop.io]
         backends:
           - {addr: "db.internal:5432", max_connections: 50}
           - {addr: "[2001:db8::2]:5432", backup: true}

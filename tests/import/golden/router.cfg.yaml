@@ -7,16 +7,8 @@ rules:
   - name: https
     listen: "0.0.0.0:443"
     client_connection_limit: 20
-    allow_list:
-      - "10.0.0.0/14"
-      - "10.4.0.0/15"
-      - "10.7.0.0/16"
-      - "10.8.0.0/13"
-      - "10.16.0.0/12"
-      - "10.32.0.0/11"
-      - "10.64.0.0/10"
-      - "10.128.0.0/9"
-      - "2001:db8::/32"
+    allow_list: ["10.0.0.0/8", "2001:db8::/32"]
+    deny_list: ["10.6.0.0/16"]
     timeouts: {handshake_ms: 5s, connect_ms: 5s, idle_ms: 2h, half_closed_ms: 0}
     without_tls: forward_silent
     retries: 3

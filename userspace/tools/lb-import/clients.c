@@ -157,6 +157,8 @@ void lb_access_add(struct lb_access *access, bool allow, struct lb_clients set)
 	if (allow != access->pending_allows)
 		clients_decide(access);
 	access->pending_allows = allow;
+	if (!allow && set.family[0].count > 1 && !set.family[0].at[0].from)
+		access->spared = lb_clients_others(access->job, set);
 	lb_clients_join(access->job, &access->pending, set);
 }
 
@@ -182,6 +184,7 @@ void lb_access_write(struct lb_access *access, struct lb_node *rule)
 		deny.count = 0;
 	}
 	lb_clients_join(job, &served, access->allowed);
+	lb_clients_join(job, &served, access->spared);
 	wide = clients_prefixes(job, served);
 	holes = clients_prefixes(job, lb_clients_both(job, served, access->denied));
 	if (wide.count && wide.count + holes.count < allow.count + deny.count) {

@@ -5,7 +5,7 @@
 
 #include "tools/lb-import/output.h"
 
-/* Start from zeros, which is the empty set. Functions never change a set that they have returned. */
+/* Start from zeros, which is the empty set. */
 struct lb_clients {
 	struct lb_client_ranges {
 		struct lb_client_range *at;
@@ -26,6 +26,7 @@ struct lb_access {
 	struct lb_clients denied, allowed;
 	struct lb_clients pending; /* of the last rules, which all have the same action */
 	bool pending_allows;
+	struct lb_clients spared; /* the networks of a rule that refuses all others */
 };
 
 /* Decides about the clients in <set> that no earlier rule has matched. */

@@ -27,11 +27,11 @@
 	"option redispatch|option allbackups|option tcpka|option clitcpka|option srvtcpka|"      \
 	"option httpchk|option tcp-check|option mysql-check|option pgsql-check|"                 \
 	"option redis-check|option smtpchk|option ldap-check|option ssl-hello-chk|"              \
-	"option external-check|option spop-check"
+	"option external-check|option spop-check|retry-on"
 #define PROXY_HARMLESS                                                                            \
 	"description|id|guid|stats|hash-type|fullconn|bind-process|grace|log-*|error-log-format|" \
 	"unique-id-*|email-alert|load-server-state-from-file|server-state-file-name|"             \
-	"external-check|clitcpka-*|srvtcpka-*|retry-on|tcp-response inspect-delay|"               \
+	"external-check|clitcpka-*|srvtcpka-*|tcp-response inspect-delay|"                        \
 	"tcp-response content accept|option tcplog|option httplog|option httpslog|"               \
 	"option dontlog*|option log*|option contstats|option socket-stats|option splice-*|"       \
 	"option tcp-smart-*|option abortonclose|option idle-close-on-response"

@@ -277,8 +277,11 @@ static void backend_retries(struct backend *b)
 	const struct lb_stmt *s = lb_stmt_setting(b->s, "retries");
 	const struct lb_stmt *redispatch =
 		lb_haproxy_option(b->s, "redispatch") ?: lb_stmt_setting(b->s, "redispatch|redisp");
+	const struct lb_stmt *causes = lb_stmt_setting(b->s, "retry-on");
 	uint64_t retries = s ? lb_stmt_number(s, lb_stmt_word(s, 1)) : 3;
 
+	if (causes && !lb_stmt_search(causes, 1, "conn-failure|all-retryable-errors"))
+		retries = 0;
 	if (retries > RETRIES_MAX)
 		lb_remark_differs(s, "`retries` can be at most %d", RETRIES_MAX);
 	lb_node_number(b->pool, "retries", retries < RETRIES_MAX ? retries : RETRIES_MAX);

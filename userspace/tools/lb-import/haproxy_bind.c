@@ -15,6 +15,9 @@
 	"name|id|guid-prefix|process|thread|shards|nice|backlog|tfo|defer-accept|allow-0rtt|" \
 	"prefer-client-ciphers|no-sslv3|no-tlsv10|no-tlsv11|no-ca-names|npn|ecdhe"
 
+/* In `ssl-default-bind-options`, with the values of options. */
+#define GLOBAL_KNOWN HARMLESS "|ssl-min-ver|no-tlsv12|force-tlsv13|no-tls-tickets|TLSv*|SSLv*"
+
 static size_t bind_first_option(const struct lb_stmt *s)
 {
 	return s->is_block ? 3 : 2; /* old files have an address in `listen NAME ADDRESS` */
@@ -166,6 +169,11 @@ static void bind_tls_policy(struct lb_node *rule, struct lb_node *tls, const str
 	const char *curves = bind_setting(s, "curves", "ssl-default-bind-curves");
 	struct lb_array alpn = lb_word_split(s->job, lb_haproxy_value(s, "alpn"), ",");
 
+	for (size_t i = 1; options && i < options->words.count; i++)
+		if (!lb_word_among(lb_stmt_word(options, i), GLOBAL_KNOWN))
+			lb_remark_differs(options,
+					  "the option `%.60s` has no counterpart and is left out",
+					  lb_stmt_word(options, i));
 	version = version[0] ? version : lb_haproxy_value(options, "ssl-min-ver");
 	if (!strcmp(version, "TLSv1.3") || lb_stmt_search(options, 1, "no-tlsv12|force-tlsv13"))
 		lb_node_text(tls, "min_version", "TLSv1.3");

@@ -237,6 +237,7 @@ static void frontend_fill_rule(struct frontend *f, const struct lb_haproxy_bind 
 	lb_haproxy_bind_options(f->rule, bind);
 	f->routes = (struct lb_array){0};
 	frontend_find_routes(f);
+	lb_routes_fit(&f->routes);
 	idle = f->fallback;
 	if (!frontend_has_servers(f->fallback))
 		f->fallback = NULL;

@@ -14,10 +14,19 @@
 	"send-proxy-v2*|addr|port|inter|fastinter|downinter|fall|rise|weight|maxconn|slowstart|" \
 	"on-marked-down|on-marked-up|resolvers|resolve-prefer|init-addr|source|usesrc|verify|"   \
 	"verifyhost|sni|ca-file|crl-file|crt|tcp-ut|stick|no-check*|no-backup|no-ssl|no-send-*"
-#define HARMLESS                                                                            \
-	"id|guid|cookie|maxqueue|tfo|allow-0rtt|ssl-reuse|tls-tickets|no-*|force-*|pool-*|" \
-	"max-reuse|ssl-min-ver|ssl-max-ver|ciphers|ciphersuites|curves|resolve-opts|log-*|" \
+#define HARMLESS                                                           \
+	"id|guid|cookie|tfo|allow-0rtt|ssl-reuse|tls-tickets|no-*|pool-*|" \
+	"max-reuse|ciphers|ciphersuites|curves|resolve-opts|log-*|"        \
 	"agent-port|agent-addr|agent-inter|agent-send|error-limit|on-error|hash-key"
+
+/* We speak TLS 1.2 and 1.3, and an option that asks for just that changes nothing. */
+static bool server_is_harmless(const struct lb_haproxy_option *o)
+{
+	if (lb_word_among(o->name, "ssl-min-ver|ssl-max-ver"))
+		return !strcmp(o->value, strstr(o->name, "min") ? "TLSv1.2" : "TLSv1.3");
+	return lb_word_among(o->name, HARMLESS) &&
+	       !lb_word_among(o->name, CARRIED "|no-tlsv12|no-tlsv13");
+}
 
 static void server_read_options(struct lb_array *options, const struct lb_stmt *s, size_t i)
 {
@@ -26,9 +35,14 @@ static void server_read_options(struct lb_array *options, const struct lb_stmt *
 
 		*o = (struct lb_haproxy_option){.s = s, .name = lb_stmt_word(s, i), .value = ""};
 		lb_job_spend(s->job, 256);
+		if (!o->name[0]) {
+			lb_remark_note(
+				s, "HAProxy ignores what follows an empty word, so it is left out");
+			return;
+		}
 		if (!lb_word_among(o->name, FLAGS))
 			o->value = lb_stmt_word(s, ++i);
-		if (lb_word_among(o->name, HARMLESS) && !lb_word_among(o->name, CARRIED))
+		if (server_is_harmless(o))
 			lb_remark_skip(s, o->name);
 		else if (!lb_word_among(o->name, CARRIED))
 			lb_remark_differs(s,
@@ -148,11 +162,15 @@ void lb_haproxy_server_tls(struct lb_node *pool, const char *path, const struct 
 	const struct lb_haproxy_option *crl = lb_haproxy_common_option(servers, "crl-file");
 	const struct lb_haproxy_option *crt = lb_haproxy_common_option(servers, "crt");
 	const char *mode = lb_stmt_word(lb_haproxy_global(from, "ssl-server-verify"), 1);
+	const struct lb_stmt *options = lb_haproxy_global(from, "ssl-default-server-options");
 	bool verifies = strcmp(verify ? verify->value : mode, "none");
 	bool for_check = strcmp(path, "backend_tls");
 	struct lb_node *tls = lb_node_map(pool, path);
 
 	tls->from = from;
+	/* Reading the global options names those that are not carried over. */
+	if (options)
+		server_read_options(&(struct lb_array){0}, options, 1);
 	if (!verifies)
 		lb_node_word(tls, "ignore_verify", "true");
 	if (verifies && ca && strcmp(ca->value, "@system-ca"))

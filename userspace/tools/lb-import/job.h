@@ -1,8 +1,8 @@
 /* SPDX-License-Identifier: MIT */
 /*
  * One translation: its memory, its limits and its way out. All memory of lb-import comes from here
- * and is freed at once. A job that cannot go on jumps back to lb_import(), so no function returns an
- * error. None may hold a descriptor or other memory while it calls a function of a job.
+ * and is freed at once. A job that cannot go on jumps back to lb_import(), so no function returns
+ * an error. None may hold a descriptor or other memory while it calls a function of a job.
  */
 #ifndef LB_IMPORT_JOB_H
 #define LB_IMPORT_JOB_H

@@ -40,6 +40,11 @@ uint64_t lb_keepalived_time(const struct lb_stmt *s, uint64_t fallback)
 	return ms;
 }
 
+bool lb_keepalived_is_on(const struct lb_stmt *s)
+{
+	return s && !lb_word_among(lb_stmt_word(s, 1), "off|false|no");
+}
+
 static void keepalived_account_for(const struct lb_stmt *block, const char *carried)
 {
 	lb_stmt_each (s, block) {
@@ -96,12 +101,36 @@ static void keepalived_real_server(struct lb_node *rule, const struct lb_stmt *s
 	keepalived_account_for(s, REAL_CARRIED);
 }
 
+static bool keepalived_inhibits(const struct lb_stmt *block)
+{
+	const struct lb_stmt *first = NULL;
+	bool inhibits = false;
+
+	lb_stmt_each (s, block) {
+		bool own =
+			lb_keepalived_is_on(lb_stmt_find(s, "inhibit_on_failure")
+						    ?: lb_stmt_find(block, "inhibit_on_failure"));
+
+		if (!lb_stmt_is(s, "real_server"))
+			continue;
+		if (!first) {
+			first = s;
+			inhibits = own;
+		} else if (own != inhibits) {
+			lb_remark_differs(s,
+					  "`inhibit_on_failure` holds for all servers together, so "
+					  "it is that of line %u",
+					  first->line);
+		}
+	}
+	return inhibits;
+}
+
 /* A server that fails leaves IPVS and takes its connections along, unless it is only inhibited. */
 static void keepalived_failover(struct lb_node *rule, const struct lb_stmt *block, bool udp)
 {
 	const struct lb_stmt *sorry = lb_stmt_find(block, "sorry_server");
-	bool inhibits = lb_stmt_find(block, "inhibit_on_failure") ||
-			lb_stmt_find(lb_stmt_find(block, "real_server"), "inhibit_on_failure");
+	bool inhibits = keepalived_inhibits(block);
 	struct lb_node *backends;
 
 	if (sorry) {
@@ -118,9 +147,11 @@ static void keepalived_failover(struct lb_node *rule, const struct lb_stmt *bloc
 		if (!inhibits)
 			lb_node_word(rule, "on_down", "reset");
 		if (sorry)
-			lb_node_word(rule, "on_up",
-				     lb_stmt_find(block, "sorry_server_inhibit") ? "keep"
-										 : "reset_backups");
+			lb_node_word(
+				rule, "on_up",
+				lb_keepalived_is_on(lb_stmt_find(block, "sorry_server_inhibit"))
+					? "keep"
+					: "reset_backups");
 	}
 	lb_node_number(rule, "retries", 0);
 	if (sorry)
@@ -164,7 +195,7 @@ static void keepalived_timeouts(struct lb_node *rule, const struct lb_stmt *bloc
 {
 	const struct lb_stmt *s =
 		lb_stmt_find(lb_stmt_find(block->parent, "global_defs"), "lvs_timeouts");
-	size_t i = lb_stmt_search(s, 1, udp ? "udp" : "tcp");
+	size_t i = lb_stmt_search(s, 1, udp ? "udp" : "tcp"), fin = lb_stmt_search(s, 1, "tcpfin");
 
 	if (!udp)
 		lb_node_time(rule, "timeouts.connect_ms", IPVS_SYN_MS);
@@ -174,7 +205,10 @@ static void keepalived_timeouts(struct lb_node *rule, const struct lb_stmt *bloc
 			      : IPVS_TCP_MS,
 			365 * LB_DAY);
 	if (!udp)
-		lb_node_time(rule, "timeouts.half_closed_ms", IPVS_FIN_MS);
+		lb_shared_limit(rule, "timeouts.half_closed_ms", s,
+				fin ? lb_stmt_number(s, lb_stmt_word(s, fin + 1)) * LB_SECOND
+				    : IPVS_FIN_MS,
+				365 * LB_DAY);
 }
 
 static void keepalived_virtual_server(const struct lb_stmt *block)
@@ -226,6 +260,8 @@ void lb_keepalived_translate(const struct lb_stmt *root)
 				s,
 				"keepalived goes on moving the addresses: remove only its virtual "
 				"servers. The standby needs the sysctl ip_nonlocal_bind to listen");
+		else if (lb_stmt_is(s, "global_defs") && lb_stmt_find(s, "lvs_timeouts"))
+			lb_remark_skip(s, "global_defs but lvs_timeouts");
 		else if (lb_stmt_is(s, STAYS))
 			lb_remark_skip(s, NULL);
 		else if (!lb_stmt_is(s, "virtual_server_group"))

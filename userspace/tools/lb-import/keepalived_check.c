@@ -125,7 +125,7 @@ static void checker_timing(struct lb_node *check, const struct lb_stmt *checker)
 			    : dns ? 3
 				  : 1));
 	lb_node_number(check, "rise", 1);
-	if (alpha && !lb_word_among(lb_stmt_word(alpha, 1), "off|false|no"))
+	if (lb_keepalived_is_on(alpha))
 		lb_node_word(check, "initial", "unknown");
 }
 

@@ -134,6 +134,7 @@ void lb_nginx_map(struct lb_node *rule, const struct lb_stmt *server, const stru
 			s, "all clients get the default of the map, because `ssl_preread` is off");
 	else
 		map_read(&m);
+	lb_routes_fit(&m.routes);
 	for (size_t i = 0; i < m.routes.count; i++)
 		map_write_route(rule, server, m.routes.at[i]);
 	fallback = lb_stmt_find(m.block, "default");

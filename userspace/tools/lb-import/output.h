@@ -45,7 +45,7 @@ struct lb_node *lb_node_text(struct lb_node *map, const char *path, const char *
 struct lb_node *lb_node_number(struct lb_node *map, const char *path, uint64_t number);
 struct lb_node *lb_node_time(struct lb_node *map, const char *path, uint64_t ms);
 
-/* Adds a rule, which new remarks are then about. Its name is <name>, or "<name>-2" if that is taken. */
+/* Adds a rule, which new remarks are then about. A name that is taken gets a number. */
 struct lb_node *lb_output_rule(const struct lb_stmt *from, const char *name);
 /* Gives <entry>, which is the last of its list, a `name` that no other entry has. */
 void lb_output_name(struct lb_node *entry, const char *name);

@@ -1,5 +1,5 @@
 /* SPDX-License-Identifier: MIT */
-/* What the user must know about a translation. Each remark names its file and line, and is made once. */
+/* What the user must know about a translation. Each remark is made once, with file and line. */
 #ifndef LB_IMPORT_REMARKS_H
 #define LB_IMPORT_REMARKS_H
 
@@ -9,9 +9,9 @@
 void lb_remark_differs(const struct lb_stmt *s, const char *fmt, ...) LB_PRINTF(2, 3);
 /* Something changes for the operator only, such as logs or tools. */
 void lb_remark_note(const struct lb_stmt *s, const char *fmt, ...) LB_PRINTF(2, 3);
-/* <s> is left out, and that is a difference. Only its keywords are quoted: the rest may be secret. */
+/* <s> is left out, which is a difference. Only its keywords are quoted: the rest may be secret. */
 void lb_remark_unknown(const struct lb_stmt *s);
-/* <s>, or its option <keyword> (may be NULL), has no effect on clients. All of these share a note. */
+/* <s>, or its option <keyword> (may be NULL), has no effect on clients. These share one note. */
 void lb_remark_skip(const struct lb_stmt *s, const char *keyword);
 
 /* Ends the remarks, and sorts them by their place. Returns the number of differences. */

@@ -4,6 +4,7 @@
 #include <ctype.h>
 #include <string.h>
 
+#include "config/schema.h"
 #include "tools/lb-import/remarks.h"
 
 #define REGEX_BYTES_MAX 1024
@@ -157,6 +158,40 @@ bool lb_routes_of_regex(const struct lb_stmt *s, const char *regex, struct lb_ar
 			return false;
 	}
 	return true;
+}
+
+static size_t routes_most(const struct lb_schema_block *block, const char *key)
+{
+	return lb_schema_find(block, key)->items_max;
+}
+
+void lb_routes_fit(struct lb_array *routes)
+{
+	size_t names_max = routes_most(lb_schema_find(&lb_schema_rule, "sni")->block, "names");
+	size_t routes_max = routes_most(&lb_schema_rule, "sni") - 1; /* one is for the default */
+	struct lb_array all = *routes;
+
+	*routes = (struct lb_array){0};
+	for (size_t i = 0; i < all.count; i++) {
+		const struct lb_route *route = all.at[i];
+		struct lb_job *job = route->from->job;
+
+		for (size_t first = 0; first < route->names.count; first += names_max) {
+			size_t rest = route->names.count - first;
+			struct lb_route *part = lb_job_new(job, struct lb_route);
+
+			*part = *route;
+			part->names.at += first;
+			part->names.count = rest < names_max ? rest : names_max;
+			if (routes->count < routes_max)
+				lb_job_push(job, routes, part);
+			else
+				lb_remark_differs(
+					route->from,
+					"this route is left out: a rule has space for %zu",
+					routes_max);
+		}
+	}
 }
 
 struct lb_node *lb_routes_write(struct lb_node *rule, const struct lb_route *route,

@@ -20,6 +20,8 @@ void lb_routes_add(struct lb_array *routes, const struct lb_stmt *s, const char 
 		   const char *name, struct lb_array alpn);
 /* Adds the names that <regex> matches to <names>. False: our wildcards cannot say it. */
 bool lb_routes_of_regex(const struct lb_stmt *s, const char *regex, struct lb_array *names);
+/* Splits routes with too many names, and leaves out the routes that a rule has no space for. */
+void lb_routes_fit(struct lb_array *routes);
 /* Adds <route> to <rule>, and returns the mapping for its backends and settings. */
 struct lb_node *lb_routes_write(struct lb_node *rule, const struct lb_route *route,
 				const char *name);

@@ -1,6 +1,6 @@
 /* SPDX-License-Identifier: MIT */
 /*
- * The files in tests/import/golden/ give the output in NAME.yaml beside them, however they are saved.
+ * The files in tests/import/golden/ give the output in NAME.yaml, however they are saved.
  * Changed at random, they give a message or an output that loads. LB_GOLDEN_UPDATE=1 writes the
  * expected output. The test runs from the top of the tree.
  */
