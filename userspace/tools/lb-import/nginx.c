@@ -239,12 +239,14 @@ static void nginx_log(const struct lb_stmt *server)
 
 		if (!lb_stmt_is(s, "access_log") || !strcmp(target, "off"))
 			continue;
+		if (options.count)
+			facility = "local7";
 		if (lb_word_among(target, "/dev/stdout|/dev/stderr"))
 			path = target + strlen("/dev/");
 		for (size_t i = 0; i < options.count; i++) {
 			const char *host = lb_word_after(options.at[i], "server=");
 
-			facility = lb_word_after(options.at[i], "facility=") ?: facility ?: "local7";
+			facility = lb_word_after(options.at[i], "facility=") ?: facility;
 			if (host)
 				path = lb_word_after(host, "unix:")
 					       ? "syslog"
