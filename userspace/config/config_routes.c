@@ -57,7 +57,7 @@ char *lb_config_route_title(const struct lb_rule_config *rule, const struct lb_s
 static const char *routes_server_name_of(const struct lb_sni_config *sni)
 {
 	for (size_t i = 0; i < sni->names_count; i++)
-		if (!strchr(sni->names[i], '*'))
+		if (sni->names[i] && !strchr(sni->names[i], '*')) /* NULL: it was refused */
 			return sni->names[i];
 	return NULL;
 }
