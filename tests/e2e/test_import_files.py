@@ -41,8 +41,16 @@ def test_several_files_and_a_pipe_are_one_configuration(importer):
     assert done.returncode == 0 and yaml.safe_load(done.stdout)["rules"][0]["retries"] == 7
 
 
+def test_a_file_to_include_has_no_defaults(importer):
+    files = {"h.cfg": LISTEN + LISTEN.replace("listen a", "listen b").replace(" :80", " :81")}
+    assert yaml.safe_load(importer(files).stdout)["defaults"]["retries"] == 3
+    alone = yaml.safe_load(importer(files, "--no-defaults", "h.cfg").stdout)
+    assert list(alone) == ["rules"] and [r["retries"] for r in alone["rules"]] == [3, 3]
+
+
 def test_names_and_certificates_come_from_the_files_that_haproxy_reads(importer):
-    done = importer({"h.cfg": "frontend f\n bind :443\n use_backend a if { req.ssl_sni -f names }\n"
+    done = importer({"h.cfg": "frontend f\n bind :443\n tcp-request inspect-delay 1s\n"
+                              " use_backend a if { req.ssl_sni -f names }\n"
                               "listen a\n bind :444 ssl crt certs/\n server s 10.0.0.1:80\n",
                      "names": "# ours\na.org\r\n b.org\n",
                      "certs/b.pem": "", "certs/a.pem": "", "certs/a.pem.key": ""})
@@ -50,6 +58,16 @@ def test_names_and_certificates_come_from_the_files_that_haproxy_reads(importer)
     assert done.returncode == 0 and routed["sni"][0]["names"] == ["a.org", "b.org"]
     assert encrypted["tls"] == {"cert": "certs/a.pem", "key": "certs/a.pem.key",
                                 "certificates": [{"cert": "certs/b.pem"}]}
+
+
+@pytest.mark.parametrize(("entries", "key", "value"), [
+    ("10.0.0.0/8\n", "allow_list_file", "good"),
+    ("10.0.0.0/255.0.0.0\n", "allow_list", ["10.0.0.0/8"]),
+    ("# nobody\n", "deny_list", ["0.0.0.0/0", "::/0"])])
+def test_a_list_stays_a_file_only_if_the_daemon_can_read_it(importer, entries, key, value):
+    done = importer({"h.cfg": LISTEN + " tcp-request connection reject unless { src -f good }\n",
+                     "good": entries})
+    assert done.returncode == 0 and yaml.safe_load(done.stdout)["rules"][0][key] == value
 
 
 def test_a_missing_include_or_a_pipe_in_one_is_a_difference(importer, tmp_path):

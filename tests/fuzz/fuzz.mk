@@ -70,6 +70,8 @@ fuzz: $(FUZZ_TARGETS:%=fuzz-%) ## fuzz each parser of untrusted input for FUZZ_S
 # pointers too. Two targets still vary a little: handover reads the clock, and cluster_cipher draws
 # random sessions.
 FUZZ_RUNS ?= 100000
+# Each input of lb-import is a whole file, which is translated and loaded twice.
+fuzz-import: FUZZ_RUNS = 5000
 ifdef FUZZ_SEED
 fuzz_corpus = $(O)/fuzz/$*.seeded
 fuzz_start  = rm -rf $(fuzz_corpus)/* && setarch -R

@@ -8,19 +8,21 @@
 #include "tools/lb-import/import.h"
 
 static const char usage[] =
-	"usage: lb-import [--from haproxy|nginx|keepalived] FILE.. >lb.yaml\n"
+	"usage: lb-import [--from haproxy|nginx|keepalived] [--no-defaults] FILE.. >lb.yaml\n"
 	"\n"
 	"Prints an lb.yaml that behaves as the given configuration does. What cannot be carried "
 	"over\n"
 	"is named on standard error and in comments. FILE may be - for standard input.\n"
 	"\n"
 	"  --from PROGRAM   the program that FILE is for (default: seen from its contents)\n"
+	"  --no-defaults    write all settings into each rule, for a file that is included\n"
 	"  --version        print the version\n"
 	"\n"
 	"Exit codes: 0 traffic behaves the same, 2 with differences, 1 the file cannot be read.\n";
 
 static const struct option options[] = {
 	{"from", required_argument, NULL, 'f'},
+	{"no-defaults", no_argument, NULL, 'n'},
 	{"help", no_argument, NULL, 'h'},
 	{"version", no_argument, NULL, 'v'},
 	{0},
@@ -49,6 +51,10 @@ int main(int argc, char **argv)
 		if (option == 'h' || option == 'v') {
 			fputs(option == 'h' ? usage : "lb-import " LB_VERSION "\n", stdout);
 			return importer_finish(0);
+		}
+		if (option == 'n') {
+			input.without_defaults = true;
+			continue;
 		}
 		if (option != 'f')
 			return importer_refuse(option == ':' ? "--from needs a value"

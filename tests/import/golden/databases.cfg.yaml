@@ -19,6 +19,7 @@ defaults:
   max_connections: 2000
 
 rules:
+  # original:2: note: clients above this `maxconn` now wait only as long as for a server
   - name: primary
     listen: ["0.0.0.0:5000", "[::]:5001"]
     backends:

@@ -29,8 +29,6 @@ rules:
       - {name: imap, addr: "10.0.0.3:143"}
     proxy_protocol: v1
     health_check: {port: 10143, send_proxy: false}
-    max_connections: 500
-    queue: {max: 500, timeout_ms: 1h}
 
   - name: imap-993
     listen: "0.0.0.0:993"
@@ -46,8 +44,6 @@ rules:
     sticky: {ttl_ms: 30min, max_clients: 204800, ipv6_prefix: 128}
     backend_tls: {ca: /etc/ssl/ca.pem}
     missing_close_notify: fin
-    max_connections: 500
-    queue: {max: 500, timeout_ms: 1h}
 
   - name: ldap
     listen: "0.0.0.0:389"

@@ -1,7 +1,8 @@
-# Imported from original, with 12 differences. `man lb-import` says what differs for every file.
+# Imported from original, with 15 differences. `man lb-import` says what differs for every file.
 # original:13: differs: this server is left out: no client of it reaches a backend
 # original:13: differs: `return` has no counterpart and is left out
 # original:14: differs: the rule port-8 is left out: cert: missing; tls needs cert or certificates
+# original:17: note: left out, because clients do not notice it: zone (line 17)
 
 defaults:
   timeouts: {connect_ms: 1min, idle_ms: 10min}
@@ -40,3 +41,21 @@ rules:
     listen: "0.0.0.0:9"
     backends: ["10.0.0.1:9"]
     retries: each
+
+  # original:18: differs: this limit now holds for all ports of the rule together
+  - name: few
+    listen: ["0.0.0.0:10", "0.0.0.0:11"]
+    backends:
+      - {addr: "10.0.0.1:10", max_connections: 1}
+    retries: each
+    max_connections: 1
+
+  # original:17: differs: `max_conns` now holds for each rule and route by itself
+  # original:19: differs: only the proxies of `set_real_ip_from` can connect now
+  - name: few-2
+    listen: "0.0.0.0:12"
+    backends:
+      - {addr: "10.0.0.1:10", max_connections: 1}
+    retries: each
+    accept_proxy_protocol: ["192.0.2.1"]
+    timeouts: {handshake_ms: 30s}

@@ -1,12 +1,27 @@
 # Imported from original. `man lb-import` says what differs for every file.
 # original:1: note: left out, because clients do not notice it: worker_processes (line 1), events
-#   (2), http (3), reuseport (24)
+#   (2), http (3), reuseport (25)
 # original:5: note: the access log has its own format, and covers all rules
-# original:11: note: `max_conns` now holds for all workers together
 
 access_log: {path: "udp://192.0.2.9", facility: local1}
 
 rules:
+  - name: dns-udp
+    protocol: udp
+    listen: "0.0.0.0:514"
+    backends:
+      - {addr: "10.0.0.1:53", weight: 2}
+      - "10.0.0.2:53"
+    retries: 0
+    passive_health:
+      failures: 1
+      window_ms: 10s
+      eject_ms: 10s
+      backoff: false
+      connects_only: true
+      max_ejected_percent: 100
+    udp: {answers: 0, per_datagram: true}
+
   - name: dns
     listen: "0.0.0.0:53"
     backends:
@@ -22,7 +37,7 @@ rules:
       max_ejected_percent: 100
     timeouts: {connect_ms: 3s, idle_ms: 20s}
 
-  - name: dns-udp
+  - name: dns-udp-2
     protocol: udp
     listen: "0.0.0.0:53"
     backends:
@@ -39,6 +54,7 @@ rules:
     udp: {answers: 1}
     timeouts: {idle_ms: 20s}
 
+  # original:11: note: `max_conns` now holds for all workers together
   - name: db
     listen: ["0.0.0.0:5432", "[::]:5432"]
     backends:
@@ -62,28 +78,24 @@ rules:
     deny_list: ["10.1.2.3"]
     client_connection_limit: 20
 
-  # original:42: note: only the proxies of `set_real_ip_from` can connect now
   - name: port-443
     listen: "0.0.0.0:443"
     timeouts: {handshake_ms: 30s, connect_ms: 3s, idle_ms: 10min}
     without_tls: forward
-    accept_proxy_protocol: ["192.0.2.0/24"]
+    accept_proxy_protocol: ["0.0.0.0/0"]
     proxy_protocol: v1
     retries: each
     backends: ["127.0.0.1:8443"]
     sni:
-      - name: db
+      - name: dns
         names: [example.org, "**.example.org", shop.io, www.shop.io]
         backends:
-          - {addr: "db.internal:5432", max_connections: 50}
-          - {addr: "[2001:db8::2]:5432", backup: true}
-          - {addr: "10.0.0.3:5432", drain: true}
-        resolve: {addresses: all}
-        balance: least_connections
+          - {addr: "10.0.0.1:53", weight: 2}
+          - "10.0.0.2:53"
         passive_health:
-          failures: 3
-          window_ms: 90s
-          eject_ms: 90s
+          failures: 1
+          window_ms: 10s
+          eject_ms: 10s
           backoff: false
           connects_only: true
           max_ejected_percent: 100

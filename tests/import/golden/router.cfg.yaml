@@ -3,6 +3,7 @@
 #   unused (40)
 
 rules:
+  # original:31: note: the hash is another one, so clients change their server once, at the move
   # original:35: note: each address becomes a backend, also beyond this number
   - name: https
     listen: "0.0.0.0:443"
@@ -25,6 +26,7 @@ rules:
         names: [shop.example.org, www.shop.example.org, m.shop.example.org, "**.shop.example"]
         backends: ["_web._tcp.service.consul"]
         resolve: {server: ["127.0.0.1:8600"], interval_ms: 1s, addresses: all, required: false}
+        balance: source_hash
         proxy_protocol: v2
         health_check:
           protocol: http

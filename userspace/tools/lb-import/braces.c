@@ -86,13 +86,15 @@ static void braces_end_statement(struct reader *r)
 {
 	struct lb_stmt *s = r->s;
 
+	if (!s)
+		return;
 	r->s = NULL;
 	if (r->nginx && lb_stmt_is(s, "include") && strstr(lb_stmt_word(s, 1), "modules") &&
 	    !r->block->parent)
 		lb_remark_skip(s, NULL);
 	else if (lb_stmt_is(s, r->nginx ? "include" : "include*") && !braces_is_foreign(r->block))
 		braces_include(r, s);
-	else if (s)
+	else
 		lb_stmt_append(r->block, s);
 }
 

@@ -101,7 +101,9 @@ static void haproxy_log(const struct lb_stmt *frontend)
 	lb_stmt_each (s, holder) {
 		if (lb_stmt_is(s, "log") && !lb_stmt_is(s, "log global"))
 			haproxy_log_to(s);
-		lb_stmt_each (shared, lb_stmt_is(s, "log global") ? global : NULL)
+		if (!lb_stmt_is(s, "log global"))
+			continue;
+		lb_stmt_each (shared, global)
 			if (lb_stmt_is(shared, "log"))
 				haproxy_log_to(shared);
 	}

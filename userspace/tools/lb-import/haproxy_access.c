@@ -9,6 +9,7 @@ struct rules {
 	struct lb_node *rule;
 	struct lb_access access;
 	const struct lb_stmt *proxy;
+	const struct lb_stmt *table; /* of the last limit */
 	bool refuses_plain;
 	/* Of the current list: */
 	const struct lb_stmt *track;
@@ -18,26 +19,21 @@ struct rules {
 	const struct lb_stmt *good_file_at;
 };
 
-static const char *access_table_period(const struct rules *r)
+static const struct lb_stmt *access_table(const struct rules *r, const struct lb_stmt *track)
 {
-	const char *name = lb_haproxy_value(r->track, "table");
-	const struct lb_stmt *proxy = r->proxy, *table;
+	const char *name = lb_haproxy_value(track, "table");
 
-	if (name[0])
-		proxy = lb_stmt_named(proxy->parent, "frontend|backend|listen", name);
-	table = lb_stmt_find(proxy, "stick-table");
-	name = table ? strstr(lb_stmt_rest(table, 1), "conn_rate(") : NULL;
-	if (!name)
-		return NULL;
-	name += strlen("conn_rate(");
-	return lb_job_copy(table->job, name, strcspn(name, ")"));
+	return lb_stmt_find(
+		name[0] ? lb_stmt_named(r->proxy->parent, "frontend|backend|listen", name)
+			: r->proxy,
+		"stick-table");
 }
 
 static bool access_limit(struct rules *r, const struct lb_stmt *s,
 			 const struct lb_haproxy_clause *c)
 {
-	const struct lb_stmt *track = r->track;
-	const char *period;
+	const struct lb_stmt *track = r->track, *table;
+	const char *stored, *period;
 	uint64_t limit = c->limit, ms;
 
 	/* A rule before the tracking one does not count the client's new connection. */
@@ -47,17 +43,26 @@ static bool access_limit(struct rules *r, const struct lb_stmt *s,
 					       "tcp-request content track-sc*");
 		limit++;
 	}
-	if (strcmp(lb_stmt_word(track, 3), "src") || !limit)
+	table = access_table(r, track);
+	if (strcmp(lb_stmt_word(track, 3), "src") || !limit || !table)
 		return false;
+	stored = strstr(lb_stmt_rest(table, 1), c->counter);
+	if (!stored) {
+		lb_remark_note(s, "this limit is left out: its table does not store %s",
+			       c->counter);
+		return true;
+	}
+	if (table != r->table && lb_stmt_use(table))
+		lb_remark_differs(s, "each rule now counts its clients by itself");
+	r->table = table;
 	if (r->has_accepted || lb_stmt_search(track, 1, "if|unless"))
 		lb_remark_differs(s, "this limit now applies to all clients");
 	if (!strcmp(c->counter, "conn_cur")) {
 		lb_node_number(r->rule, "client_connection_limit", limit)->from = s;
 		return true;
 	}
-	r->track = r->track ?: track;
-	period = access_table_period(r);
-	ms = period ? lb_haproxy_time(s, period) : 0;
+	period = lb_word_after(stored, "conn_rate(");
+	ms = period ? lb_haproxy_time(s, lb_job_copy(s->job, period, strcspn(period, ")"))) : 0;
 	if (!ms)
 		return false;
 	lb_node_map(r->rule, "rate_limit")->from = s;
@@ -90,7 +95,7 @@ static bool access_reject(struct rules *r, const struct lb_stmt *s,
 		return false;
 	if (!c->has_clients && (c->not_tls || (r->tls_is_accepted && (all || c->waited)))) {
 		r->refuses_plain = true;
-		return lb_node_get(r->rule, "sni");
+		return lb_node_get(r->rule, "sni") && !r->has_accepted;
 	}
 	if (r->tls_is_accepted)
 		return false;

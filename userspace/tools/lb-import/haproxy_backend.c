@@ -152,12 +152,20 @@ static void backend_resolve(struct backend *b)
 		lb_node_word(b->pool, "resolve.required", "false");
 }
 
+static bool backend_has_no_choice(const struct backend *b)
+{
+	const struct lb_haproxy_server *first = b->servers.at[0];
+
+	return b->servers.count == 1 && lb_stmt_is(first->s, "server") &&
+	       lb_stmt_word(first->s, 2)[0] != '_';
+}
+
 static void backend_balance(struct backend *b)
 {
 	const struct lb_stmt *s = lb_stmt_setting(b->s, "balance");
 	const char *method = lb_stmt_word(s, 1);
 
-	if (b->servers.count == 1)
+	if (backend_has_no_choice(b))
 		return;
 	if (!strcmp(method, "leastconn"))
 		lb_node_word(b->pool, "balance", "least_connections");
@@ -221,8 +229,10 @@ static void backend_stick(struct backend *b)
 			owner[0] ? lb_stmt_named(b->s->parent, "backend|listen|frontend", owner)
 				 : b->s,
 			"stick-table");
-		if (b->servers.count == 1)
-			lb_remark_skip(s, NULL); /* there is no other server to go to */
+		if (backend_has_no_choice(b) ||
+		    (!owner[0] && (!lb_stmt_find(b->s, "stick on|stick store*") ||
+				   !lb_stmt_find(b->s, "stick on|stick match"))))
+			lb_remark_skip(s, NULL);
 		else if (table && lb_word_among(lb_stmt_word(s, 2), "src|dst") &&
 			 lb_stmt_is(s, "stick on|stick match|stick store-request") &&
 			 !lb_stmt_search(s, 3, "if|unless"))

@@ -241,10 +241,10 @@ static void check_http_expect(struct check *c, const struct lb_stmt *s, bool *pa
 }
 
 /* `option httpchk [[METHOD] URI [VERSION]]`. Old files have their headers behind the version. */
-static void check_http(struct check *c)
+static void check_http(struct check *c, const struct lb_stmt *o)
 {
-	const struct lb_stmt *holder = lb_stmt_holder(c->use->backend, "http-check"),
-			     *o = c->option;
+	/* An `option httpchk` of its own ends the rules that a section would inherit. */
+	const struct lb_stmt *holder = lb_stmt_holder(c->use->backend, "http-check|option httpchk");
 	struct lb_array lines = lb_word_split(o->job, lb_stmt_word(o, 4), "\r\n");
 	bool passes[STATUS_END], expects = false;
 
@@ -294,13 +294,12 @@ static void check_database(struct check *c, const char *protocol)
 			       "a server that refuses only the check's user counts as up");
 }
 
-static void check_dialogue(struct check *c)
+static void check_dialogue(struct check *c, const struct lb_stmt *o)
 {
-	const struct lb_stmt *o = c->option;
 	const char *name = lb_stmt_word(o, 1);
 
 	if (!strcmp(name, "httpchk")) {
-		check_http(c);
+		check_http(c, o);
 	} else if (!strcmp(name, "tcp-check")) {
 		check_tcp(c);
 	} else if (lb_word_among(name, "mysql-check|pgsql-check")) {
@@ -322,7 +321,7 @@ static void check_dialogue(struct check *c)
 		check_expect(c, o, "expect_contains", check_bytes_of_hex(o, "0a0100"));
 	} else if (!strcmp(name, "ssl-hello-chk")) {
 		lb_remark_note(o, "the check now makes a whole TLS handshake");
-	} else if (o) {
+	} else {
 		lb_remark_differs(o, "`option %s` has no counterpart: the check only connects",
 				  name);
 	}
@@ -390,10 +389,14 @@ static void check_transport(struct check *c)
 		    lb_haproxy_server_option(c->servers.at[0], "crt|check-sni"))
 			lb_haproxy_server_tls(c->node, "tls_settings", &c->servers, c->node->from);
 	}
-	if (tls && lb_haproxy_value(connect, "sni")[0])
-		for (size_t i = 0; i < c->servers.count; i++)
-			lb_node_text(((struct lb_haproxy_server *)c->servers.at[i])->node,
-				     "check.tls_name", lb_haproxy_value(connect, "sni"));
+	for (size_t i = 0; tls && i < c->servers.count; i++) {
+		const struct lb_haproxy_server *server = c->servers.at[i];
+		const struct lb_haproxy_option *sni = lb_haproxy_server_option(server, "check-sni");
+		const char *name = lb_haproxy_value(connect, "sni");
+
+		if (name[0] || sni)
+			lb_node_text(server->node, "check.tls_name", name[0] ? name : sni->value);
+	}
 	tls |= lb_stmt_is(c->option, "option ssl-hello-chk");
 	if (tls != has_tls || (tls && elsewhere) ||
 	    (c->use->is_route && lb_stmt_is(c->option, "option httpchk")))
@@ -470,7 +473,8 @@ void lb_haproxy_check(struct lb_node *pool, const struct lb_haproxy_use *use,
 			"these rules are left out: HAProxy ignores them without their `option`");
 	c.node = lb_node_map(pool, "health_check");
 	c.node->from = c.option ?: ((struct lb_haproxy_server *)c.servers.at[0])->s;
-	check_dialogue(&c);
+	if (c.option)
+		check_dialogue(&c, c.option);
 	check_transport(&c);
 	check_timing(&c);
 }

@@ -2,6 +2,9 @@
 /* Reads HAProxy's conditions and ACLs, as far as they are about addresses, names and ports. */
 #include <string.h>
 
+#include "base/cleanup.h"
+#include "base/regular_file.h"
+#include "config/prefix_file.h"
 #include "tools/lb-import/haproxy.h"
 #include "tools/lb-import/routes.h"
 
@@ -57,6 +60,26 @@ static bool condition_read_file(struct test *t)
 	}
 	lb_remark_note(t->s, "the output has the present entries of %s, not the file", t->file);
 	return true;
+}
+
+/* False if the daemon would refuse the test's file: it has netmasks, for example, or no entry. */
+static bool condition_can_keep_file(const struct test *t)
+{
+	int fd = t->s->job->isolated ? -1 : lb_regular_file_open(t->file);
+	LB_AUTO_FCLOSE FILE *in = fd < 0 ? NULL : fdopen(fd, "r");
+	struct lb_prefixes prefixes = {0};
+	char problem[256];
+	size_t line = 0;
+	bool good;
+
+	if (!in) {
+		lb_cleanup_close(&fd);
+		return true;
+	}
+	good = !lb_prefix_file_read(in, &prefixes, &line, problem, sizeof(problem)) &&
+	       prefixes.count;
+	lb_prefixes_free(&prefixes);
+	return good;
 }
 
 static bool condition_add_name(const struct test *t, const char *value, struct lb_array *names)
@@ -131,7 +154,8 @@ static void condition_add_test(struct term *term, struct test t, uint16_t port, 
 	struct lb_haproxy_clause *c = &term->c;
 	bool known = true, never = false;
 
-	if (t.file && alone && !t.values.count && !strcmp(t.fetch, "src")) {
+	if (t.file && alone && !t.values.count && !strcmp(t.fetch, "src") &&
+	    condition_can_keep_file(&t)) {
 		c->clients_file = t.file;
 	} else if (t.file && !condition_read_file(&t)) {
 		known = false;

@@ -3,6 +3,7 @@
  * Makes the rules of a frontend of HAProxy. It usually becomes one rule. It becomes one for each
  * kind of `bind`, and for each port where the port selects the backend or is passed on to it.
  */
+#include <stdlib.h>
 #include <string.h>
 
 #include "tools/lb-import/haproxy.h"
@@ -19,6 +20,7 @@ struct frontend {
 	const char *port; /* NULL: the rule has several, or it does not matter */
 	uint16_t port_number;
 	struct lb_array routes;
+	bool has_other_backends;        /* than <fallback> */
 	const struct lb_stmt *fallback; /* the backend of clients without a route, or NULL */
 };
 
@@ -47,9 +49,9 @@ static const struct lb_stmt *frontend_default(const struct lb_stmt *frontend)
 {
 	const struct lb_stmt *s = lb_stmt_setting(frontend, "default_backend");
 
-	if (lb_stmt_is(frontend, "listen") && (!s || s->parent != frontend))
-		return frontend;
-	return s ? frontend_backend_of(s) : NULL;
+	if (s)
+		return frontend_backend_of(s);
+	return lb_stmt_is(frontend, "listen") ? frontend : NULL;
 }
 
 static bool frontend_has_servers(const struct lb_stmt *backend)
@@ -99,6 +101,7 @@ static void frontend_find_routes(struct frontend *f)
 			complete = true;
 		}
 	}
+	f->has_other_backends = f->routes.count;
 	lb_stmt_each (s, f->fallback)
 		if (lb_stmt_is(s, "use-server") &&
 		    frontend_add_routes(f, s,
@@ -123,11 +126,11 @@ static void frontend_use(struct frontend *f, struct lb_node *pool, const struct 
 				  "`mode http` becomes TCP: connections are balanced, not "
 				  "requests, and nothing is read or changed");
 	lb_haproxy_backend(pool, &use);
-	if (backend == f->fallback || backend == f->s)
+	if (!f->has_other_backends || backend == f->s)
 		return;
 	lb_stmt_each (s, backend)
-		if (lb_stmt_is(s, "use-server|tcp-request content reject|tcp-request content "
-				  "silent-drop"))
+		if (lb_stmt_is(s, "tcp-request content reject|tcp-request content silent-drop") ||
+		    (lb_stmt_is(s, "use-server") && backend != f->fallback))
 			lb_remark_differs(s, "`%s` is left out in the backend of a route",
 					  lb_stmt_word(s, 0));
 }
@@ -137,15 +140,17 @@ static void frontend_write_route(struct frontend *f, const struct lb_route *rout
 	const char *server = strchr(route->target, SERVER_TARGET);
 	const char *name = lb_job_copy(f->s->job, route->target, strcspn(route->target, " "));
 	const struct lb_stmt *backend = lb_stmt_named(f->s->parent, "backend|listen", name);
+	struct lb_node *pool, *only;
 
 	if (!backend || !frontend_has_servers(backend)) {
 		lb_remark_differs(route->from,
 				  "this route is left out: its backend has no servers");
 		return;
 	}
-	frontend_use(f, lb_routes_write(f->rule, route, server ? server + 1 : name), backend,
-		     server ? server + 1 : NULL);
-	if (server && lb_node_get(lb_node_get(f->rule, "sni")->last, "health_check"))
+	pool = lb_routes_write(f->rule, route, server ? server + 1 : name);
+	frontend_use(f, pool, backend, server ? server + 1 : NULL);
+	only = server ? lb_node_get(pool, "backends") : NULL;
+	if (only && (lb_node_get(pool, "health_check") || lb_node_get(only->first, "drain")))
 		lb_remark_differs(route->from,
 				  "while this server is down, its clients get no other one");
 }
@@ -182,8 +187,19 @@ static void frontend_wait_for_hello(struct frontend *f, bool refuses_plain)
 	if (delay)
 		lb_shared_limit(f->rule, "timeouts.handshake_ms", delay,
 				lb_haproxy_time(delay, lb_stmt_word(delay, 2)), LB_HOUR);
+	else
+		lb_remark_differs(f->s, "each client now waits for its ClientHello; without "
+					"`tcp-request inspect-delay`, HAProxy does not");
 	if (f->fallback && !refuses_plain)
 		lb_node_word(f->rule, "without_tls", "forward_silent");
+}
+
+/* Whether the rule's one queue is needed for full servers, which have their own time limit. */
+static bool frontend_servers_fill_first(const struct lb_node *rule, uint64_t limit)
+{
+	const struct lb_node *each = lb_node_get(rule, "backend_connection_limit");
+
+	return lb_node_get(rule, "queue") && (!each || strtoull(each->text, NULL, 10) < limit);
 }
 
 /* Clients above `maxconn` wait in the listener's backlog, for as long as they like. */
@@ -200,8 +216,15 @@ static void frontend_limit(struct frontend *f)
 	if (!limit)
 		return;
 	lb_node_number(f->rule, "max_connections", limit)->from = own ?: all;
-	if (lb_node_get(f->rule, "queue"))
+	if (lb_stmt_use(f->s) && own)
+		lb_remark_differs(own,
+				  "`maxconn` now holds for each rule of this frontend by itself");
+	if (frontend_servers_fill_first(f->rule, limit)) {
+		(own ? lb_remark_differs : lb_remark_note)(
+			own ?: all,
+			"clients above this `maxconn` now wait only as long as for a server");
 		return;
+	}
 	waiting = backlog ? lb_stmt_number(backlog, lb_stmt_word(backlog, 1)) : limit;
 	lb_node_number(f->rule, "queue.max", waiting < BACKLOG_MAX ? waiting : BACKLOG_MAX);
 	lb_node_time(f->rule, "queue.timeout_ms", LB_HOUR);
@@ -248,7 +271,9 @@ static void frontend_fill_rule(struct frontend *f, const struct lb_haproxy_bind 
 	}
 	if (lb_node_get(f->rule, "tls") || lb_node_get(f->rule, "backend_tls"))
 		lb_node_word(f->rule, "missing_close_notify", "fin");
-	frontend_wait_for_hello(f, lb_haproxy_access(f->rule, f->s, f->fallback, f->port_number));
+	frontend_wait_for_hello(f, lb_haproxy_access(f->rule, f->s,
+						     f->has_other_backends ? NULL : f->fallback,
+						     f->port_number));
 	frontend_limit(f);
 }
 

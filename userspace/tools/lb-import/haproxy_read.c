@@ -125,7 +125,7 @@ static void haproxy_read_section(struct reader *r)
 	} else if (lb_stmt_is(s, "frontend|backend|listen")) {
 		s->inherits = lb_stmt_find(r->root, "defaults");
 	}
-	for (const struct lb_stmt *above = s; above; above = above->inherits)
+	for (const struct lb_stmt *above = s->inherits; above; above = above->inherits)
 		if (++depth > LB_STMT_DEPTH_MAX)
 			lb_stmt_fail(s, "defaults inherit more than %d deep", LB_STMT_DEPTH_MAX);
 	s->is_block = true;

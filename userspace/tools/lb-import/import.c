@@ -122,7 +122,7 @@ static enum lb_import_result import_run(struct lb_job *job, const struct lb_impo
 	fputs(remarks.text ?: "", err);
 	if (!import_has_rules(job))
 		lb_job_fail(job, "%s: nothing in this file becomes a rule", input->paths[0]);
-	lb_shorten(job);
+	lb_shorten(job, !input->without_defaults);
 	import_print_head(&yaml, differences);
 	lb_print(&yaml, job->root, false);
 	if (yaml.size > LB_YAML_BYTES_MAX)

@@ -29,6 +29,7 @@ struct lb_import_input {
 	enum lb_import_format format;
 	char *const *paths; /* files that together are one configuration */
 	size_t paths_count;
+	bool without_defaults; /* which would reach the rules of other files too */
 	/* If not NULL: the contents of the one file. No file and no variable is read then. */
 	const char *data;
 	size_t size;

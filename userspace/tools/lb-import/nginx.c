@@ -102,6 +102,7 @@ static bool nginx_zone_is_shared(const struct lb_stmt *server, const char *name)
 static void nginx_connection_limits(struct lb_node *rule, const struct lb_stmt *server)
 {
 	const struct lb_stmt *holder = lb_stmt_holder(server, "limit_conn");
+	const struct lb_node *addresses = lb_node_get(rule, "listen");
 
 	lb_stmt_each (s, holder) {
 		const char *zone = lb_stmt_word(s, 1), *key;
@@ -119,6 +120,9 @@ static void nginx_connection_limits(struct lb_node *rule, const struct lb_stmt *
 		lb_node_number(rule, of_client ? "client_connection_limit" : "max_connections",
 			       lb_stmt_number(s, lb_stmt_word(s, 2)))
 			->from = s;
+		if (!of_client && addresses && addresses->count > 1)
+			lb_remark_differs(
+				s, "this limit now holds for all ports of the rule together");
 		if (of_client && nginx_zone_is_shared(server, zone))
 			lb_remark_differs(s,
 					  "each rule now counts a client's connections by itself");
@@ -154,8 +158,10 @@ static void nginx_accept_header(struct lb_node *rule, const struct lb_stmt *serv
 	lb_stmt_each (s, holder)
 		if (lb_stmt_is(s, "set_real_ip_from") && strcmp(lb_stmt_word(s, 1), "unix:")) {
 			lb_node_text(rule, "accept_proxy_protocol[]", lb_stmt_word(s, 1))->from = s;
-			lb_remark_note(listen,
-				       "only the proxies of `set_real_ip_from` can connect now");
+			if (!lb_word_among(lb_stmt_word(s, 1), "0.0.0.0/0|::/0"))
+				lb_remark_differs(
+					listen,
+					"only the proxies of `set_real_ip_from` can connect now");
 		}
 	if (!lb_node_get(rule, "accept_proxy_protocol")) {
 		lb_node_text(rule, "accept_proxy_protocol[]", "0.0.0.0/0");
@@ -182,10 +188,16 @@ static void nginx_source(struct lb_node *rule, const struct lb_stmt *s)
 		lb_node_text(rule, "source", address)->from = s;
 }
 
+static bool nginx_expects_answers(const struct lb_stmt *server)
+{
+	return strcmp(lb_nginx_value(server, "proxy_responses"), "0");
+}
+
 static void nginx_udp(struct lb_node *rule, const struct lb_stmt *server)
 {
 	const struct lb_stmt *answers = lb_stmt_setting(server, "proxy_responses");
 	const struct lb_stmt *requests = lb_stmt_setting(server, "proxy_requests");
+	const struct lb_node *balance = lb_node_get(rule, "balance");
 	uint64_t count = requests ? lb_stmt_number(requests, lb_stmt_word(requests, 1)) : 0;
 
 	if (answers)
@@ -196,6 +208,9 @@ static void nginx_udp(struct lb_node *rule, const struct lb_stmt *server)
 		lb_node_word(rule, "udp.per_datagram", "true")->from = requests;
 	else if (count)
 		lb_remark_unknown(requests);
+	/* A session that expects no answer ends at once, so each datagram selects a server. */
+	if (!nginx_expects_answers(server) && (!balance || strcmp(balance->text, "source_hash")))
+		lb_node_word(rule, "udp.per_datagram", "true")->from = answers;
 	if (lb_nginx_is_on(server, "proxy_protocol"))
 		lb_remark_differs(lb_stmt_setting(server, "proxy_protocol"),
 				  "datagrams get no PROXY header");
@@ -302,7 +317,9 @@ static void nginx_rule(const struct lb_stmt *server, const struct lb_stmt *liste
 		nginx_udp(rule, server);
 	else
 		nginx_tcp(rule, server, listen);
-	lb_nginx_set_time(rule, "timeouts.idle_ms", server, "proxy_timeout", 10 * LB_MINUTE);
+	if (!udp || nginx_expects_answers(server))
+		lb_nginx_set_time(rule, "timeouts.idle_ms", server, "proxy_timeout",
+				  10 * LB_MINUTE);
 	nginx_source(rule, lb_stmt_setting(server, "proxy_bind"));
 	nginx_access(rule, server);
 	nginx_connection_limits(rule, server);

@@ -40,6 +40,8 @@ void lb_nginx_tls(struct lb_node *rule, const struct lb_stmt *server)
 		lb_node_text(tls, "min_version", "TLSv1.3");
 	if (lb_stmt_search(versions, 1, "SSL*|TLSv1|TLSv1.1"))
 		lb_remark_differs(versions, "clients need TLS 1.2 or later");
+	if (versions && !lb_stmt_search(versions, 1, "TLSv1.3"))
+		lb_remark_note(versions, "clients can now use TLS 1.3 too");
 	lb_shared_ciphers(rule, lb_nginx_value(server, "ssl_ciphers"), "");
 	if (!lb_word_among(groups, "|auto"))
 		lb_node_text(tls, "groups", groups);

@@ -29,6 +29,15 @@ static void upstream_add_address(struct upstream *u, const struct lb_stmt *s, co
 	u->count++;
 }
 
+/* The last server that works is never ejected, so the limits of such a backup do not matter. */
+static bool upstream_is_only_backup(const struct lb_stmt *server)
+{
+	lb_stmt_each (s, server->parent)
+		if ((s == server) != (lb_stmt_search(s, 2, "backup") != 0))
+			return false;
+	return true;
+}
+
 static void upstream_read_failures(struct upstream *u, const struct lb_stmt *s)
 {
 	const char *fails = lb_nginx_parameter(s, "max_fails="),
@@ -41,7 +50,7 @@ static void upstream_read_failures(struct upstream *u, const struct lb_stmt *s)
 		u->max_fails = max_fails;
 		u->fail_timeout_ms = ms;
 	} else if ((max_fails != u->max_fails || (max_fails && ms != u->fail_timeout_ms)) &&
-		   !lb_stmt_search(s, 2, "down")) {
+		   !lb_stmt_search(s, 2, "down") && !upstream_is_only_backup(s)) {
 		lb_remark_differs(s,
 				  "`max_fails` and `fail_timeout` hold for all servers together, "
 				  "so they are those of %s",
@@ -70,6 +79,9 @@ static void upstream_add_server(struct upstream *u, const struct lb_stmt *s)
 		lb_node_number(backend, "max_connections", lb_stmt_number(s, limit));
 		if (!lb_stmt_find(s->parent, "zone"))
 			lb_remark_note(s, "`max_conns` now holds for all workers together");
+		if (lb_stmt_use(s))
+			lb_remark_differs(
+				s, "`max_conns` now holds for each rule and route by itself");
 	}
 	if (lb_stmt_search(s, 2, "backup"))
 		lb_node_word(backend, "backup", "true");

@@ -117,14 +117,16 @@ static bool routes_of_simple(const struct lb_stmt *s, const char *regex, struct 
 		lb_buffer_add(&text, at, 1);
 	}
 	open_end = strcmp(at, "$");
-	if (!text.size && (open_start || open_end))
-		lb_job_push(s->job, names, "*");
-	else if (!text.size || (open_start && open_end))
+	if (text.size ? open_start && open_end : !open_start && !open_end)
 		return false;
-	else
-		lb_job_push(s->job, names,
-			    lb_job_print(s->job, "%s%s%s", open_start ? "**" : "", text.text,
-					 open_end ? "**" : ""));
+	if (!text.size) {
+		lb_remark_differs(s, "this pattern now also takes clients without a name");
+		lb_job_push(s->job, names, "*");
+		return true;
+	}
+	lb_job_push(s->job, names,
+		    lb_job_print(s->job, "%s%s%s", open_start ? "**" : "", text.text,
+				 open_end ? "**" : ""));
 	return names->count <= REGEX_NAMES_MAX;
 }
 

@@ -105,7 +105,7 @@ static void shorten_routes(struct lb_job *job, struct lb_node *rule, struct lb_n
 	lb_node_move(routes, rule);
 }
 
-void lb_shorten(struct lb_job *job)
+void lb_shorten(struct lb_job *job, bool use_defaults)
 {
 	struct lb_node *rules = lb_node_get(job->root, "rules");
 	struct lb_node *defaults = lb_node_map(job->root, "defaults");
@@ -119,7 +119,8 @@ void lb_shorten(struct lb_job *job)
 		if (routes)
 			shorten_routes(job, rule, routes);
 	}
-	shorten_share_list(job, rules, defaults);
+	if (use_defaults)
+		shorten_share_list(job, rules, defaults);
 	if (!defaults->count)
 		lb_node_move(defaults, NULL);
 	lb_node_move(rules, job->root);

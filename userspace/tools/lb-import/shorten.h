@@ -5,6 +5,7 @@
 
 #include "tools/lb-import/job.h"
 
-void lb_shorten(struct lb_job *job);
+/* Without <use_defaults>, each rule keeps its own settings. */
+void lb_shorten(struct lb_job *job, bool use_defaults);
 
 #endif

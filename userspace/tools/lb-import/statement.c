@@ -89,6 +89,14 @@ bool lb_stmt_is(const struct lb_stmt *s, const char *list)
 	return false;
 }
 
+bool lb_stmt_use(const struct lb_stmt *s)
+{
+	bool before = s->is_used;
+
+	((struct lb_stmt *)s)->is_used = true;
+	return before;
+}
+
 const struct lb_stmt *lb_stmt_next(const struct lb_stmt *s)
 {
 	lb_job_spend(s->job, 1);

@@ -16,6 +16,7 @@ struct lb_stmt {
 	struct lb_array words;
 	bool is_block;
 	unsigned int depth;
+	bool is_used;
 	struct lb_stmt *parent, *first, *last, *next;
 	const struct lb_stmt *inherits; /* the block that has the defaults of this block */
 };
@@ -42,6 +43,8 @@ const struct lb_stmt *lb_stmt_holder(const struct lb_stmt *block, const char *li
 /* The last statement in <block> that begins with <keyword> and <name>, or NULL. */
 const struct lb_stmt *lb_stmt_named(const struct lb_stmt *block, const char *keyword,
 				    const char *name);
+/* Notes that a rule has got the limit in <s>. Returns whether another one has it already. */
+bool lb_stmt_use(const struct lb_stmt *s);
 const struct lb_stmt *lb_stmt_next(const struct lb_stmt *s);
 
 #define lb_stmt_each(s, block) \

@@ -150,7 +150,7 @@ static void the_first_matching_use_backend_decides(void **state)
 		unsigned int port[LB_ARRAY_SIZE(names)][2] = {0};
 		struct imported got;
 
-		add("frontend f\n bind :443\n default_backend b9\n");
+		add("frontend f\n bind :443\n default_backend b9\n tcp-request inspect-delay 1s\n");
 		for (unsigned int n = 1 + draw(6); n; n--) {
 			const struct pattern *p = &patterns[draw(LB_ARRAY_SIZE(patterns))];
 			unsigned int backend = 1 + draw(4);

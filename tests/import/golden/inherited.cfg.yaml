@@ -1,0 +1,53 @@
+# Imported from original. `man lb-import` says what differs for every file.
+# original:10: note: left out, because clients do not notice it: stick match (line 10)
+
+defaults:
+  timeouts: {connect_ms: 2min, idle_ms: 0, half_closed_ms: 0}
+  retries: 3
+  redispatch: false
+
+rules:
+  # original:12: note: this limit is left out: its table does not store conn_cur
+  - name: inherits
+    listen: "0.0.0.0:80"
+    backends:
+      - {name: a, addr: "10.0.0.1:80"}
+      - {name: b, addr: "10.0.0.2:80"}
+    backend_connection_limit: 100
+    queue: {max: 50, timeout_ms: 1h}
+    health_check:
+      protocol: http
+      method: GET
+      path: /shared
+      expect_status: [204]
+      interval_ms: 2s
+      fast_interval_ms: 2s
+      timeout_ms: 2s
+      fall: 3
+      rise: 2
+    max_connections: 50
+
+  # original:22: note: each address becomes a backend, also beyond this number
+  - name: own
+    listen: "0.0.0.0:443"
+    backends:
+      - {addr: "app.example:443", check: {tls_name: app.example}}
+    resolve: {addresses: all}
+    balance: least_connections
+    sticky: {ttl_ms: 1h, max_clients: 1024}
+    backend_tls: {ignore_verify: true}
+    health_check:
+      protocol: http
+      method: GET
+      path: /own
+      interval_ms: 2s
+      fast_interval_ms: 2s
+      timeout_ms: 2s
+      fall: 3
+      rise: 2
+    missing_close_notify: fin
+
+  - name: passes_on
+    listen: "0.0.0.0:81"
+    backends:
+      - {name: c, addr: "10.0.0.4:81"}

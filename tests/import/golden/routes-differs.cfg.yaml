@@ -1,0 +1,59 @@
+# Imported from original, with 9 differences. `man lb-import` says what differs for every file.
+# original:17: differs: clients above this `maxconn` now wait only as long as for a server
+
+defaults:
+  timeouts: {connect_ms: 2min, idle_ms: 0, half_closed_ms: 0}
+  retries: 3
+  redispatch: false
+
+rules:
+  # original:1: differs: each client now waits for its ClientHello; without `tcp-request
+  #   inspect-delay`, HAProxy does not
+  # original:4: differs: this condition cannot be carried over, so clients that it rejects may now
+  #   be served
+  # original:5: differs: this pattern now also takes clients without a name
+  # original:12: differs: `tcp-request` is left out in the backend of a route
+  - name: names
+    listen: "0.0.0.0:443"
+    backends:
+      - {name: b, addr: "10.0.0.2:443"}
+    sni:
+      - name: public
+        names: ["*"]
+        backends:
+          - {name: a, addr: "10.0.0.1:443"}
+
+  - name: ports-8000
+    listen: "0.0.0.0:8000"
+    backends:
+      - {name: a, addr: "10.0.0.1:8000"}
+    backend_connection_limit: 100
+    queue: {max: 65535, timeout_ms: 1h}
+    client_connection_limit: 1
+    max_connections: 200
+
+  # original:17: differs: `maxconn` now holds for each rule of this frontend by itself
+  # original:20: differs: each rule now counts its clients by itself
+  # original:21: differs: `maxconn` now holds for each rule and route by itself
+  - name: ports-8001
+    listen: "0.0.0.0:8001"
+    backends:
+      - {name: a, addr: "10.0.0.1:8001"}
+    backend_connection_limit: 100
+    queue: {max: 65535, timeout_ms: 1h}
+    client_connection_limit: 1
+    max_connections: 200
+
+  # original:26: differs: while this server is down, its clients get no other one
+  - name: servers
+    listen: "0.0.0.0:993"
+    timeouts: {handshake_ms: 1s}
+    without_tls: forward_silent
+    backends:
+      - {name: a, addr: "10.0.0.1:993", drain: true}
+      - {name: b, addr: "10.0.0.2:993"}
+    sni:
+      - name: a
+        names: [a.org]
+        backends:
+          - {name: a, addr: "10.0.0.1:993", drain: true}
