@@ -213,6 +213,28 @@ def test_reloads_add_and_remove_either_rule_or_both(daemon, local):
         assert ask() == ["one", "all"]
 
 
+def test_no_client_of_the_one_address_gets_the_other_rule_during_a_start(daemon, local):
+    _, one, every, ask = local
+    # The ports of these rules are opened between the two that matter.
+    many = {**one, "name": "many", "listen": f"{LB_ADDR[4]}:31000-31999"}
+    answers, done = [], threading.Event()
+
+    def keep_asking():
+        while not done.is_set():
+            with contextlib.suppress(OSError):
+                answers.append(ask()[0])
+
+    client = threading.Thread(target=keep_asking)
+    client.start()
+    try:
+        daemon({"rules": [every, many, one]}).start()
+        wait_until(lambda: answers, 15, "a client is served")
+    finally:
+        done.set()
+        client.join()
+    assert set(answers) == {"one"}
+
+
 @pytest.mark.parametrize("hosts", ["0.0.0.0", LB_ADDR[4], f"0.0.0.0,{LB_ADDR[4]}"])
 def test_either_socket_or_both_may_be_handed_in(daemon, local, hosts):
     kind, one, every, ask = local

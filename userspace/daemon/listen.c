@@ -34,7 +34,7 @@ struct listening {
 	const struct lb_rule *rule;
 	const struct lb_addr *addr;
 	struct lb_listen_fds *handed;
-	/* The sockets of the rule's protocol that were handed in, and ours on all addresses. */
+	/* The sockets of the rule's protocol that were handed in, and our own. */
 	struct lb_bound *bound;
 	bool takeover; /* <handed> are sockets of another daemon, which still serves */
 	int mss;       /* the largest segment that clients may send; 0: any */
@@ -81,7 +81,7 @@ static int listen_open_first(const struct listening *l)
 		lb_info("a listener cannot share its port with a socket of another user: if "
 			"systemd "
 			"hands in one of them, it has to hand in both, with ReusePort=yes");
-	if (fd >= 0 && lb_addr_is_any(l->addr))
+	if (fd >= 0)
 		lb_bound_add(l->bound, l->addr, fd);
 	return fd;
 }
@@ -257,8 +257,8 @@ int lb_listen_open(struct lb_pending_listeners *pending, struct lb_service *s,
 
 	lb_listen_fds_visit(handed, IPPROTO_TCP, lb_bound_add, &tcp);
 	lb_listen_fds_visit(handed, IPPROTO_UDP, lb_bound_add, &udp);
-	/* Listeners on all addresses come first: see host/bound.h. */
-	for (int any = 1; any >= 0; any--) {
+	/* Listeners on all addresses come last: see host/bound.h. */
+	for (int any = 0; any <= 1; any++) {
 		for (size_t r = 0; r < s->config->rules_count && !err; r++) {
 			l.rule = &s->rules[r];
 			l.bound = lb_config_is_udp(l.rule->config) ? &udp : &tcp;

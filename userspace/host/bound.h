@@ -3,7 +3,7 @@
  * Lets a listener on one address stand beside a listener on all addresses of the same port. The
  * kernel binds the second only if both allow it, and then cannot tell our sockets from those of
  * other programs. So a start or a reload lists the daemon's sockets here, and opens listeners on
- * all addresses first: once such a socket is bound, the whole port is known to be ours.
+ * all addresses last: until the other one exists, such a socket would take its clients.
  */
 #ifndef LB_HOST_BOUND_H
 #define LB_HOST_BOUND_H

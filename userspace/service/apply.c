@@ -217,7 +217,7 @@ static int apply_open_listener(struct plan *p, struct target *t, const struct lb
 	err = lb_listener_new(&t->listeners[t->listeners_count], t->change.rule, addr, fd);
 	if (err)
 		return err;
-	if (first && lb_addr_is_any(addr))
+	if (first)
 		lb_bound_add(&p->bound, addr, fd);
 	(void)LB_TAKE_FD(fd);
 	t->listeners_count++;
@@ -272,8 +272,8 @@ static int apply_prepare(struct plan *p)
 	p->prepared = true;
 	err = lb_backends_prepare(p->s->backends, p->changes, p->count);
 	lb_workers_do(p->s->workers, 1, apply_list_sockets, &p->bound);
-	/* Listeners on all addresses come first: see host/bound.h. */
-	for (int any = 1; any >= 0; any--)
+	/* Listeners on all addresses come last: see host/bound.h. */
+	for (int any = 0; any <= 1; any++)
 		for (size_t i = 0; i < p->fresh->rules_count && !err; i++)
 			if (!lb_config_is_udp(&p->fresh->rules[i]))
 				err = apply_prepare_listeners(p, &p->targets[i],

@@ -118,8 +118,7 @@ int lb_udp_listener_open(struct lb_udp_listener **ret, struct lb_udp *u, struct 
 		return err;
 	}
 	(*ret)->shared = shared;
-	if (lb_addr_is_any(addr))
-		lb_bound_add(bound, addr, fd);
+	lb_bound_add(bound, addr, fd);
 	return 0;
 }
 
