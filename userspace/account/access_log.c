@@ -516,7 +516,7 @@ int lb_access_log_target_new(struct lb_access_log_target **ret,
 	t->is_off = !opts->path;
 	if (snprintf(t->path, sizeof(t->path), "%s", t->is_off ? "off" : opts->path) >= PATH_MAX)
 		return -ENAMETOOLONG;
-	err = t->is_off ? 0 : log_open_output(t, opts);
+	err = opts->path ? log_open_output(t, opts) : 0;
 	if (!err)
 		*ret = LB_TAKE_PTR(t);
 	return err;

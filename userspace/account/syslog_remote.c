@@ -81,7 +81,7 @@ static void remote_release(struct lb_syslog_remote *r)
 	int unacked;
 	size_t done;
 
-	if (!r->sent || ioctl(r->fd, SIOCOUTQ, &unacked) || (size_t)unacked >= r->sent)
+	if (!r->held || !r->sent || ioctl(r->fd, SIOCOUTQ, &unacked) || (size_t)unacked >= r->sent)
 		return;
 	end = memrchr(r->held, '\n', r->sent - (size_t)unacked);
 	if (!end)

@@ -147,7 +147,7 @@ static void upgrade_tell_end(struct lb_admin_job *job, int status)
 	if (WIFSIGNALED(status))
 		(void)snprintf(what, sizeof(what), "was ended by signal %d", WTERMSIG(status));
 	else if (WEXITSTATUS(status) == 1)
-		(void)snprintf(what, sizeof(what), "refuses its configuration: --check tells why");
+		(void)snprintf(what, sizeof(what), "refuses its configuration: the log tells why");
 	else
 		(void)snprintf(what, sizeof(what), "has ended with exit code %d: %s",
 			       WEXITSTATUS(status), *reason ? reason : "the log tells why");
