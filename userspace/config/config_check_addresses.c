@@ -268,7 +268,8 @@ static void addresses_check_syslog(const char *path, const struct lb_yaml_node *
 	if (!path || !lb_config_is_syslog_server(path))
 		return;
 	wrong = lb_config_syslog_parse(path, &server);
-	where = lb_yaml_get(where, "path") ?: where;
+	if (lb_yaml_get(where, "path"))
+		where = lb_yaml_get(where, "path");
 	if (wrong)
 		lb_config_notices_add(notices, LB_CONFIG_ERROR, where->line, where->column,
 				      "access_log.path", "%s", wrong);

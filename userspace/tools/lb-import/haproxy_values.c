@@ -103,8 +103,8 @@ bool lb_haproxy_address(const struct lb_stmt *s, const char *word, struct lb_hap
 		return false;
 	word = haproxy_expand(s, at ? at + 1 : word);
 	for (at = word; *at; at++)
-		if (at[0] == LB_MARK && at[1] == '{')
-			at = strchr(at, '}') ?: at;
+		if (at[0] == LB_MARK && at[1] == '{' && strchr(at, '}'))
+			at = strchr(at, '}');
 		else if (*at == ':' || *at == ']')
 			colon = *at == ':' ? at : NULL;
 	size = colon ? (size_t)(colon - word) : strlen(word);

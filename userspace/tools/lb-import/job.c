@@ -109,6 +109,7 @@ void lb_job_push(struct lb_job *job, struct lb_array *array, const void *item)
 
 void lb_job_fini(struct lb_job *job)
 {
+	globfree(&job->found);
 	while (job->chunks) {
 		struct lb_job_chunk *next = job->chunks->next;
 

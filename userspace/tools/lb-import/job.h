@@ -7,6 +7,7 @@
 #ifndef LB_IMPORT_JOB_H
 #define LB_IMPORT_JOB_H
 
+#include <glob.h>
 #include <setjmp.h>
 #include <stdarg.h>
 #include <stdbool.h>
@@ -25,6 +26,7 @@ struct lb_job {
 	uint64_t steps;
 	size_t bytes_read, files_read;
 	size_t statements;
+	glob_t found; /* by the last glob(3) */
 
 	struct lb_remarks *remarks;
 	struct lb_node *root; /* of the output */

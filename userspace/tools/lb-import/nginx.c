@@ -261,7 +261,8 @@ static void nginx_log(const struct lb_stmt *server)
 		for (size_t i = 0; i < options.count; i++) {
 			const char *host = lb_word_after(options.at[i], "server=");
 
-			facility = lb_word_after(options.at[i], "facility=") ?: facility;
+			if (lb_word_after(options.at[i], "facility="))
+				facility = lb_word_after(options.at[i], "facility=");
 			if (host)
 				path = lb_word_after(host, "unix:")
 					       ? "syslog"

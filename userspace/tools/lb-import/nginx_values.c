@@ -55,8 +55,8 @@ const char *lb_nginx_parameter(const struct lb_stmt *s, const char *prefix)
 {
 	const char *value = NULL;
 
-	for (size_t i = 1; s && i < s->words.count; i++)
-		value = lb_word_after(lb_stmt_word(s, i), prefix) ?: value;
+	for (size_t i = s ? s->words.count : 0; i > 1 && !value; i--)
+		value = lb_word_after(lb_stmt_word(s, i - 1), prefix);
 	return value;
 }
 

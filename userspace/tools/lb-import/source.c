@@ -3,7 +3,6 @@
 
 #include <errno.h>
 #include <fcntl.h>
-#include <glob.h>
 #include <string.h>
 #include <sys/stat.h>
 
@@ -110,35 +109,22 @@ static int source_glob_error(const char *path, int err)
 	return err == EACCES;
 }
 
-/* Returns false if a folder could not be read. */
-static bool source_glob(struct lb_job *job, const char *pattern, struct lb_array *paths)
-{
-	glob_t found = {0};
-	jmp_buf outer;
-	int err;
-
-	if (job->isolated)
-		return true;
-	err = glob(pattern, 0, source_glob_error, &found);
-	/* The only place that holds other memory while the job may fail. */
-	memcpy(outer, job->failed, sizeof(outer));
-	if (!setjmp(job->failed))
-		for (size_t i = 0; i < found.gl_pathc; i++)
-			lb_job_push(job, paths, lb_job_print(job, "%s", found.gl_pathv[i]));
-	globfree(&found);
-	memcpy(job->failed, outer, sizeof(outer));
-	if (job->failure[0])
-		longjmp(job->failed, 1);
-	return !err || err == GLOB_NOMATCH;
-}
-
 struct lb_array lb_source_glob(const struct lb_stmt *s, const char *pattern)
 {
+	struct lb_job *job = s->job;
 	struct lb_array paths = {0};
+	int err;
 
-	lb_job_spend(s->job, GLOB_STEPS);
-	if (!source_glob(s->job, pattern, &paths))
+	lb_job_spend(job, GLOB_STEPS);
+	if (job->isolated)
+		return paths;
+	globfree(&job->found);
+	job->found = (glob_t){0};
+	err = glob(pattern, 0, source_glob_error, &job->found);
+	if (err && err != GLOB_NOMATCH)
 		lb_remark_differs(s, "the folder of %s cannot be read", pattern);
+	for (size_t i = 0; i < job->found.gl_pathc; i++)
+		lb_job_push(job, &paths, lb_job_print(job, "%s", job->found.gl_pathv[i]));
 	return paths;
 }
 
