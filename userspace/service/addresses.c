@@ -1,7 +1,7 @@
 /* SPDX-License-Identifier: MIT */
 /*
  * See addresses.h. The index is sorted by family, then by port. So addresses that may conflict are
- * next to each other. The one that stands for all addresses comes first: see host/bound.h.
+ * next to each other. The one that stands for all addresses comes first.
  */
 #include "service/addresses.h"
 
