@@ -92,20 +92,26 @@ static __always_inline void graft_account_data(const struct packet *p, struct lb
 
 	if ((__s32)(seq + leg->seq_shift - other->edge) > (promised ? PROMISE_MAX : 0))
 		return;
-	leg->data_ns = now;
 	moved = graft_raise(&leg->seq_end, end);
-	if (moved)
+	if (moved) {
+		leg->data_ns = now;
 		__sync_fetch_and_add(&leg->bytes, moved);
-	if (moved && !leg->first_ns)
+	}
+	if (moved && p->leg && !leg->first_ns)
 		leg->first_ns = bpf_ktime_get_ns();
 	if (moved && (leg->flags & LB_GRAFT_FIN) && (__s32)(end - leg->fin_end) >= 0)
 		__sync_fetch_and_and(&leg->flags, ~LB_GRAFT_FIN);
-	if (p->f.th.fin && end == leg->seq_end) {
-		leg->fin_end = end + 1;
-		/* The flow stops counting towards limits now, as when a relay ends it. */
-		if (graft_set_flag(leg, LB_GRAFT_FIN) && (other->flags & LB_GRAFT_FIN))
-			graft_report(p);
+	if (!p->f.th.fin || end != leg->seq_end)
+		return;
+	leg->fin_end = end + 1;
+	if (!graft_set_flag(leg, LB_GRAFT_FIN)) {
+		__sync_fetch_and_add(&leg->came.both, 1ull << 32);
+		return;
 	}
+	leg->data_ns = now;
+	/* The flow stops counting towards limits now, as when a relay ends it. */
+	if (other->flags & LB_GRAFT_FIN)
+		graft_report(p);
 }
 
 /* A RST counts when its number is exactly what its receiver expects, or its sender sends next. */

@@ -243,23 +243,22 @@ struct lb_graft_leg {
 	 */
 	union lb_graft_came {
 		__u64 both; /* <packets> and <payload>, so that one atomic addition changes both */
+		/* <payload> is in bytes, with retransmissions. A repeated FIN counts as a byte. */
 		struct {
 #if __BYTE_ORDER__ == __ORDER_LITTLE_ENDIAN__
-			__u32 packets, payload; /* payload in bytes, with retransmissions */
+			__u32 packets, payload;
 #else
 			__u32 payload, packets;
 #endif
 		};
 	} came;
-	__u64 bytes; /* the peer's payload since it was connected, retransmissions not counted */
-	/* CLOCK_MONOTONIC of the peer's first payload; 0: none yet. Leg 1 has it for the whole
-	 * connection, leg 0 only for payload that the program saw. */
-	__u64 first_ns;
+	__u64 bytes;    /* the peer's payload since it was connected, retransmissions not counted */
+	__u64 first_ns; /* leg 1: CLOCK_MONOTONIC of the peer's first payload; 0: none yet */
 	union {
 		__u64 last_ns; /* CLOCK_MONOTONIC (in jiffies) of the last packet but for RSTs */
 		__u64 came_by; /* in LB_GRAFT_PASS: the interface where the last packet came in */
 	};
-	__u64 data_ns;  /* CLOCK_MONOTONIC (in jiffies) of the last payload or FIN */
+	__u64 data_ns;  /* CLOCK_MONOTONIC (in jiffies) of the last new payload or first FIN */
 	__u32 seq_end;  /* sequence number after the last payload byte seen in the window */
 	__u32 ack_max;  /* highest acknowledgement: the next byte this peer expects */
 	__u32 edge;     /* highest ack + window: what this peer can take */

@@ -224,9 +224,9 @@ static void packets_leave_their_times(void **state)
 	uint64_t first, now, before;
 
 	sandbox_required();
-	leg = &pair_open(false, LB_GRAFT_FULL)->leg[0];
+	leg = &pair_open(false, LB_GRAFT_FULL)->leg[1];
 	now = lb_clock_ns();
-	send_ack(0, 1000);
+	send_ack(1, 1000);
 	first = leg->last_ns;
 	/* The program's clock may be late by a jiffy, which is at most 10 ms. */
 	assert_in_range(first, now - 10 * 1000000, lb_clock_ns());
@@ -234,20 +234,37 @@ static void packets_leave_their_times(void **state)
 	assert_int_equal(leg->first_ns, 0);
 	leg->last_ns = 1;
 	before = lb_clock_ns();
-	send_data(0, 1000, 1, 0);
+	send_data(1, 1000, 1, 0);
 	assert_true(leg->last_ns >= first);
 	assert_true(leg->data_ns >= first);
 	assert_in_range(leg->first_ns, before, lb_clock_ns());
 	/* Later payload does not change first_ns. */
 	before = leg->first_ns;
-	send_data(0, 1001, 1, 0);
+	send_data(1, 1001, 1, 0);
 	assert_int_equal(leg->first_ns, before);
 	/* A reset does not count as a sign of life. */
 	leg->last_ns = leg->data_ns = 1;
-	send_reset(0, 5000);
+	send_reset(1, 5000);
 	assert_int_equal(leg->last_ns, 1);
 	assert_int_equal(leg->data_ns, 1);
-	assert_int_equal(grafts[PAIR].leg[1].first_ns, 0);
+	assert_int_equal(grafts[PAIR].leg[0].first_ns, 0);
+}
+
+static void repetitions_are_counted_and_are_no_activity(void **state)
+{
+	struct lb_graft_leg *leg;
+
+	sandbox_required();
+	leg = &pair_open(false, LB_GRAFT_FULL)->leg[0];
+	send_data(0, 900, 100, 0);
+	send_data(0, 999, 1, 0); /* a keepalive with an old byte */
+	assert_int_equal(leg->data_ns, 0);
+	send_data(0, 1000, 0, FIN);
+	assert_true(leg->data_ns);
+	leg->data_ns = 0;
+	send_data(0, 1000, 0, FIN);
+	assert_int_equal(leg->data_ns, 0);
+	assert_int_equal(leg->came.payload, 102);
 }
 
 /* --- acknowledgements ------------------------------------------------------------------------- */
@@ -543,6 +560,7 @@ int main(void)
 		cmocka_unit_test(books_go_on_after_a_segment_that_ended_beyond_the_window),
 		cmocka_unit_test(books_that_start_behind_catch_up),
 		cmocka_unit_test(packets_leave_their_times),
+		cmocka_unit_test(repetitions_are_counted_and_are_no_activity),
 		cmocka_unit_test(acknowledgements_move_the_edge),
 		cmocka_unit_test(an_acknowledgement_of_what_was_never_sent_is_not_believed),
 		cmocka_unit_test(an_old_acknowledgement_opens_no_window),

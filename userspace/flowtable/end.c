@@ -111,7 +111,7 @@ void lb_flow_table_log_now(struct lb_flow_table *ft, uint32_t entry)
 static bool end_is_closing(const struct lb_graft *g, uint64_t now)
 {
 	return lb_graft_is_over(g) && !lb_graft_has_ended(g) &&
-	       now < lb_graft_last_data_ns(g) + LB_GRAFT_CLOSING_NS;
+	       now < lb_graft_last_packet_ns(g) + LB_GRAFT_CLOSING_NS;
 }
 
 /*

@@ -6,6 +6,7 @@
 #include <stdlib.h>
 #include <string.h>
 #include <sys/eventfd.h>
+#include <sys/param.h>
 
 #include "backend/failed_tries.h"
 #include "backend/ports.h"
@@ -390,6 +391,15 @@ uint64_t lb_graft_last_data_ns(const struct lb_graft *g)
 	uint64_t b = __atomic_load_n(&g->leg[1].data_ns, __ATOMIC_RELAXED);
 
 	return a > b ? a : b;
+}
+
+/* A flow that has had no such packet since it was grafted has only the time of its data. */
+uint64_t lb_graft_last_packet_ns(const struct lb_graft *g)
+{
+	uint64_t a = LB_GRAFT_READ(g->leg[0].last_ns), b = LB_GRAFT_READ(g->leg[1].last_ns);
+	uint64_t data = lb_graft_last_data_ns(g);
+
+	return MAX(MAX(a, b), MAX(data, g->accept_ns));
 }
 
 bool lb_graft_first_byte(const struct lb_graft *g, uint64_t *us)

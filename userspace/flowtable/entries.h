@@ -156,8 +156,10 @@ int lb_graft_echo_peer(const struct lb_graft *g, unsigned int leg);
 bool lb_graft_is_over(const struct lb_graft *g);
 /* True when the backend has closed, and the client has acknowledged that and has not closed. */
 bool lb_graft_is_half_closed(const struct lb_graft *g);
-/* Time of the last data of either side; CLOCK_MONOTONIC ns. Any thread. */
+/* Time of the last new data of either side; CLOCK_MONOTONIC ns. Any thread. */
 uint64_t lb_graft_last_data_ns(const struct lb_graft *g);
+/* The same for packets of any kind but resets. */
+uint64_t lb_graft_last_packet_ns(const struct lb_graft *g);
 /* How long after its connect the backend sent its first byte; false: it has not. Any thread. */
 bool lb_graft_first_byte(const struct lb_graft *g, uint64_t *us);
 /*

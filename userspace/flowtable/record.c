@@ -76,14 +76,6 @@ static enum lb_reason record_reason_of(const struct lb_graft *g)
 			     : reasons[lb_graft_outcome_of(g)];
 }
 
-/* A flow whose only packet since it was grafted is a reset has no time of a last packet. */
-static uint64_t record_last_ns(const struct lb_graft *g)
-{
-	uint64_t a = record_load64(&g->leg[0].last_ns), b = record_load64(&g->leg[1].last_ns);
-
-	return MAX(MAX(a, b), MAX(lb_graft_last_data_ns(g), g->accept_ns));
-}
-
 void lb_graft_record_end(struct lb_account *a, const struct lb_graft_owner *owner,
 			 const struct lb_graft *g, uint64_t now_ns)
 {
@@ -110,8 +102,8 @@ void lb_graft_record_end(struct lb_account *a, const struct lb_graft_owner *owne
 	r.answered = lb_graft_first_byte(g, &r.first_byte_us);
 	/* The flow ended with its last packet, not when the linger was over. */
 	if (!g->end_reason) {
-		r.duration_ms = lb_graft_duration_ms(g->accept_ns, record_last_ns(g));
-		r.ago_ms = lb_graft_duration_ms(record_last_ns(g), now_ns);
+		r.duration_ms = lb_graft_duration_ms(g->accept_ns, lb_graft_last_packet_ns(g));
+		r.ago_ms = lb_graft_duration_ms(lb_graft_last_packet_ns(g), now_ns);
 	}
 	lb_graft_client(g, &client);
 	r.id = lb_flow_id(&client, g->accept_ns);

@@ -22,25 +22,28 @@ static uint32_t detour_ms(uint64_t ns)
 	return (uint32_t)(ns / 1000000);
 }
 
+static uint32_t detour_payload(const struct lb_graft *g)
+{
+	return LB_GRAFT_READ(g->leg[0].came.payload) + LB_GRAFT_READ(g->leg[1].came.payload);
+}
+
 bool lb_graft_detour_begin(struct lb_graft *g, struct lb_graft_detour *d, uint64_t now_ns)
 {
 	if (detour_is_on(g))
 		return false;
 	__atomic_fetch_or(&g->leg[LB_LEG_BACKEND].flags, LB_GRAFT_AT_TC, __ATOMIC_RELAXED);
-	*d = (struct lb_graft_detour){detour_ms(now_ns), d->count + (d->count < COUNT_MAX)};
+	*d = (struct lb_graft_detour){detour_ms(now_ns), detour_payload(g),
+				      d->count + (d->count < COUNT_MAX)};
 	return true;
 }
 
 bool lb_graft_detour_is_young(const struct lb_graft *g, struct lb_graft_detour *d, uint64_t now_ns)
 {
-	uint32_t data_ms;
-
 	if (!d->count || d->tested)
 		return false;
-	data_ms = detour_ms(lb_graft_last_data_ns(g));
 	d->tested = detour_ms(now_ns) - d->since_ms >= WAIT_MS + ANSWER_MS ||
-		    ((int32_t)(data_ms - d->since_ms) > 0 &&
-		     (int32_t)(detour_ms(now_ns) - data_ms) >= (int32_t)ANSWER_MS);
+		    (detour_payload(g) != d->payload &&
+		     now_ns >= lb_graft_last_packet_ns(g) + ANSWER_MS * 1000000ull);
 	return !d->tested;
 }
 

@@ -15,6 +15,7 @@
 /* All zero: the flow has taken none. */
 struct lb_graft_detour {
 	uint32_t since_ms;
+	uint32_t payload; /* what both peers had sent by then, with retransmissions */
 	uint8_t count;
 	bool tested; /* a peer has sent data by TC, or had the time to */
 };

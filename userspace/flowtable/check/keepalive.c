@@ -29,6 +29,8 @@
  * the largest window (tcp_bound_to_half_wnd).
  */
 #define LOCAL_PACKET_BYTES 32768u
+/* A peer acknowledges data within this time (RFC 9293, 3.8.6.3), and a round trip. */
+#define ACK_NS 1000000000ull
 
 /* The largest packet that leg <leg>'s peer sends. */
 static uint32_t alive_packet_bytes(const struct lb_graft *g, unsigned int leg)
@@ -117,6 +119,25 @@ int lb_graft_prompt_client(const struct lb_graft *g)
 }
 
 /*
+ * Whether leg <leg>'s peer was heard after the other peer's last data, new or repeated. The program
+ * notes no time for a repetition. It was the sender's last packet, unless the sender has had data
+ * to acknowledge. A PROXY header leaves no trace at all.
+ */
+static bool alive_has_answered(const struct lb_graft *g, unsigned int leg,
+			       struct lb_graft_pulse_leg *p)
+{
+	const struct lb_graft_leg *sender = &g->leg[leg ^ 1];
+	uint32_t payload = LB_GRAFT_READ(sender->came.payload);
+	uint64_t last_ns = alive_heard_ns(g, leg ^ 1), heard_ns = alive_heard_ns(g, leg);
+
+	if (payload != p->payload && last_ns > LB_GRAFT_READ(g->leg[leg].data_ns) + ACK_NS)
+		p->asked_ns = last_ns;
+	p->payload = payload;
+	return heard_ns >= p->asked_ns && heard_ns >= LB_GRAFT_READ(sender->data_ns) &&
+	       !lb_graft_lacks_header(g);
+}
+
+/*
  * True when the peer has left data unacknowledged for too long and is given up. A peer that is
  * short of memory drops data although its window is open, but it has <answered> the last
  * retransmission: such a peer lives.
@@ -179,10 +200,7 @@ static enum lb_graft_life alive_check(const struct lb_graft *g, unsigned int leg
 	uint32_t heard_ms = (uint32_t)(heard_ns / 1000000);
 	uint64_t silent_ms = now_ns > heard_ns ? (now_ns - heard_ns) / 1000000 : 0;
 	bool owes = lb_graft_owes_ack(g, leg);
-
-	/* A PROXY header leaves no trace in data_ns. */
-	bool answered = heard_ns >= __atomic_load_n(&g->leg[leg ^ 1].data_ns, __ATOMIC_RELAXED) &&
-			!lb_graft_lacks_header(g);
+	bool answered = alive_has_answered(g, leg, p);
 	bool paused = t->user_timeout_ms && alive_is_awaited(g, leg, owes);
 
 	if (!owes || acked != p->acked || paused) {

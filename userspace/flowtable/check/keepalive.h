@@ -17,10 +17,12 @@
 /* State of a flow between two checks. All zero: the flow was never checked. */
 struct lb_graft_pulse {
 	struct lb_graft_pulse_leg {
+		uint64_t asked_ns;  /* when the other peer last sent data, new or repeated */
 		uint32_t acked;     /* leg[].ack_max at the last check */
 		uint32_t moved_ms;  /* when <acked> last changed, or nothing was unacknowledged */
 		uint32_t probed_ms; /* when the last probe was sent */
 		uint32_t heard_ms;  /* when the peer was last heard before that probe */
+		uint32_t payload;   /* the other leg's came.payload at the last check */
 		uint8_t probes;     /* probes in a row without an answer */
 	} leg[2];
 	bool begun;

@@ -22,11 +22,6 @@
 /* Further repetitions that must be lost in a network that loses our packets too. */
 #define REPEATS_IF_LOSSY 3u
 
-static uint32_t stall_data_ms(const struct lb_graft *g, unsigned int leg)
-{
-	return (uint32_t)(__atomic_load_n(&g->leg[leg].data_ns, __ATOMIC_RELAXED) / 1000000);
-}
-
 static bool stall_has_moved(const struct lb_graft *g, const struct lb_graft_stall *s)
 {
 	for (unsigned int i = 0; i < 2; i++)
@@ -45,7 +40,7 @@ static void stall_begin(const struct lb_graft *g, struct lb_graft_stall *s, uint
 			.ack_max = g->leg[i].ack_max,
 			.packets = g->leg[i].came.packets,
 			.looked = g->leg[i].came.packets,
-			.data_ms = stall_data_ms(g, i),
+			.payload = g->leg[i].came.payload,
 		};
 }
 
@@ -57,14 +52,14 @@ static void stall_count(const struct lb_graft *g, struct lb_graft_stall *s)
 {
 	for (unsigned int i = 0; i < 2; i++) {
 		struct lb_graft_stall_leg *leg = &s->leg[i];
-		uint32_t data_ms = stall_data_ms(g, i), packets = g->leg[i].came.packets;
-		bool repeated = data_ms != leg->data_ms;
+		uint32_t payload = g->leg[i].came.payload, packets = g->leg[i].came.packets;
+		bool repeated = payload != leg->payload;
 
 		if (repeated && leg->repeats < REPEATS_MAX)
 			leg->repeats++;
 		if (leg->probes && packets != leg->looked)
 			leg->answers += packets - leg->looked - repeated;
-		leg->data_ms = data_ms;
+		leg->payload = payload;
 		leg->looked = packets;
 	}
 }

@@ -24,7 +24,7 @@ struct lb_graft_stall {
 		uint32_t packets; /* leg[].came.packets at <since_ms> */
 		uint32_t looked;  /* leg[].came.packets at the last check */
 		uint32_t answers; /* packets without payload since the first probe */
-		uint32_t data_ms; /* time of the last payload, at the last check */
+		uint32_t payload; /* leg[].came.payload at the last check */
 		uint8_t repeats;  /* checks that found payload again, and no progress */
 		uint8_t probes;
 		uint8_t enough; /* repeats of the other peer that prove a loss; 0: no answer yet */

@@ -149,7 +149,8 @@ static enum lb_graft_answer trust_decide(const struct lb_graft_lane *l, const st
 	if (trust_owes(g))
 		return LB_GRAFT_WAIT;
 	if (up || down)
-		return now_ns > lb_graft_last_data_ns(g) + SETTLED_NS ? LB_GRAFT_GO : LB_GRAFT_WAIT;
+		return now_ns > lb_graft_last_packet_ns(g) + SETTLED_NS ? LB_GRAFT_GO
+									: LB_GRAFT_WAIT;
 	return age > SILENT_NS ? LB_GRAFT_STAY : LB_GRAFT_WAIT;
 }
 

@@ -23,6 +23,13 @@ static struct lb_graft *with_a_question(void)
 	return g;
 }
 
+static void send_again(struct lb_graft_leg *leg)
+{
+	leg->last_ns = fx.now_ns;
+	leg->came.packets++;
+	leg->came.payload += 100;
+}
+
 /* The client repeats its request, as TCP does. <echo>: the backend answers each time. */
 static void repeat(struct lb_graft *g, bool echo)
 {
@@ -30,8 +37,7 @@ static void repeat(struct lb_graft *g, bool echo)
 
 	for (unsigned int i = 0; i < LB_ARRAY_SIZE(waits_ms) && !fx.lines; i++) {
 		advance(waits_ms[i]);
-		g->leg[LB_LEG_CLIENT].data_ns = g->leg[LB_LEG_CLIENT].last_ns = fx.now_ns;
-		g->leg[LB_LEG_CLIENT].came.packets++;
+		send_again(&g->leg[LB_LEG_CLIENT]);
 		g->leg[LB_LEG_BACKEND].came.packets += echo;
 	}
 }
@@ -60,8 +66,7 @@ static void repeat_in_a_bad_network(struct lb_graft *g, unsigned int ms)
 		advance(100);
 		backend->came.packets -= (backend->came.packets - before) / 10;
 	}
-	client->data_ns = client->last_ns = fx.now_ns;
-	client->came.packets++;
+	send_again(client);
 }
 
 static void a_network_that_loses_our_packets_too_gives_the_flow_more_time(void **state)
@@ -130,10 +135,8 @@ static void repeat_both(struct lb_graft *g)
 
 	for (unsigned int i = 0; i < LB_ARRAY_SIZE(waits_ms) && !fx.lines; i++) {
 		advance(waits_ms[i]);
-		for (unsigned int leg = 0; leg < 2; leg++) {
-			g->leg[leg].data_ns = g->leg[leg].last_ns = fx.now_ns;
-			g->leg[leg].came.packets++;
-		}
+		for (unsigned int leg = 0; leg < 2; leg++)
+			send_again(&g->leg[leg]);
 		g->leg[LB_LEG_BACKEND].came.packets++;
 	}
 }
@@ -174,8 +177,7 @@ static unsigned int repeat_until_at_tc(struct lb_graft *g)
 	client->seq_end = backend->ack_max + 100;
 	do {
 		advance(200u << count);
-		client->data_ns = client->last_ns = fx.now_ns;
-		client->came.packets++;
+		send_again(client);
 	} while (++count < 8 && !(backend->flags & LB_GRAFT_AT_TC));
 	backend->ack_max = client->seq_end;
 	backend->came.packets++;
@@ -215,6 +217,17 @@ static void a_peer_that_is_silent_at_tc_too_meets_its_timeout(void **state)
 	assert_counted_out(LB_REASON_RESET_BY_BACKEND);
 }
 
+static void a_peer_that_answers_once_and_no_repetition_meets_its_timeout(void **state)
+{
+	struct lb_graft *g;
+
+	fx.config.timeouts.user_timeout_ms = 3000;
+	g = with_a_question();
+	g->leg[LB_LEG_BACKEND].last_ns = fx.now_ns + 1;
+	repeat(g, false);
+	assert_counted_out(LB_REASON_RESET_BY_BACKEND);
+}
+
 static void a_key_that_is_gone_ends_the_flow(void **state)
 {
 	fx.config.timeouts.idle_ms = 0;
@@ -241,6 +254,7 @@ int main(void)
 		TEST(what_xdp_loses_ends_no_flow_and_its_detours_grow),
 		TEST(what_tc_loses_too_ends_the_flow),
 		TEST(a_peer_that_is_silent_at_tc_too_meets_its_timeout),
+		TEST(a_peer_that_answers_once_and_no_repetition_meets_its_timeout),
 		TEST(a_key_that_is_gone_ends_the_flow),
 	};
 
