@@ -142,11 +142,15 @@ def capabilities() -> list[str]:
         return " ".join(re.findall(r"^AmbientCapabilities=(.*)", unit.read(), re.M)).split()
 
 
+def granted() -> str:
+    """Returns the same in the words of setpriv."""
+    return ",".join("+" + name.removeprefix("CAP_").lower() for name in capabilities())
+
+
 def start_as_service(net: Net, peer: bench_peers.Peer) -> Program:
     """Starts a path of layer4-lb without root, and waits until it listens."""
-    granted = ",".join("+" + name.removeprefix("CAP_").lower() for name in capabilities())
     proc = net.start(peer.role, ["unshare", "--mount", "sh", "-ec", AS_SERVICE, "sh",
-                                 peer.options.program, peer.write_config(net), granted, KEY],
+                                 peer.options.program, peer.write_config(net), granted(), KEY],
                      peer.key)
     peer.await_ready(net, proc)
     return proc
