@@ -47,16 +47,17 @@ static __always_inline bool xdp_is_suspect(const struct packet *p, struct lb_gra
 	return g->leg[1].flags & LB_GRAFT_HEADER_ANY && !nat_guard_cookie(p, g);
 }
 
-static __always_inline bool xdp_find_way(struct xdp_way *w, const struct packet *p,
-					 const struct lb_graft_leg *leg,
+static __always_inline bool xdp_find_way(const struct xdp_md *ctx, struct xdp_way *w,
+					 const struct packet *p, const struct lb_graft_leg *leg,
 					 const struct lb_graft_leg *other)
 {
 	if (!xdp_aim(w, leg->ifindex, other->ifindex))
 		return false;
 	if (xdp_sum_is_unfinished(p))
 		return xdp_leave(LB_XDP_PASS_CHECKSUM);
+	/* Bytes behind the packet leave with it, such as those of rx-fcs. */
 	return xdp_find_hop(w, leg->flags >> LB_GRAFT_HOP_SHIFT, p->ipv6, leg->daddr,
-			    p->ip_len + p->tcp_len + p->payload) &&
+			    xdp_end_of(ctx) - (const void *)xdp_ip_of(ctx)) &&
 	       xdp_admits_segment(w, p, leg, other);
 }
 
@@ -87,7 +88,7 @@ static __always_inline int xdp_forward(struct xdp_md *ctx, struct packet *p)
 	leg = &g->leg[p->leg & 1];
 	other = &g->leg[(p->leg & 1) ^ 1];
 	if (!xdp_is_established(g, leg) || xdp_is_suspect(p, g, leg, other) ||
-	    !xdp_find_way(&w, p, leg, other))
+	    !xdp_find_way(ctx, &w, p, leg, other))
 		return XDP_PASS;
 	verdict = xdp_verdict(&w);
 	if (verdict == XDP_PASS)
