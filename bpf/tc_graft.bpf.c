@@ -38,7 +38,7 @@ static __always_inline int graft_forward(struct __sk_buff *skb, struct packet *p
 	if (!graft_remove_tag(skb))
 		return graft_fail();
 	/* In stage LB_GRAFT_SPLIT, our socket must still learn what its peer acknowledges. */
-	if (split && !p->f.th.syn && !p->f.th.rst)
+	if (split && !p->f.th.syn && !p->f.th.rst && (!p->payload || graft_is_owed(leg, other)))
 		graft_clone_marked(skb);
 	if (p->f.th.syn && !p->f.th.ack) {
 		struct lb_graft_leg *sender = leg;
@@ -54,7 +54,7 @@ static __always_inline int graft_forward(struct __sk_buff *skb, struct packet *p
 		if (!p->leg)
 			graft_mind_transparent(skb, g, p->f.th.rst);
 	}
-	graft_rewrite_tcp(p, leg, other, split);
+	graft_rewrite_tcp(p, leg, other, split && graft_is_owed(other, leg));
 	return graft_send_rewritten(skb, p, leg);
 }
 
@@ -99,10 +99,10 @@ int tc_graft(struct __sk_buff *skb)
 	stage = *(volatile __u32 *)&g->stage;
 	if (stage == LB_GRAFT_PASS) {
 		leg->came_by = skb->ifindex;
-		graft_check_numbers(skb, &p, leg);
 		if (p.irregular || graft_may_be_cut(&p))
 			graft_set_flag(leg, LB_GRAFT_IRREGULAR);
-		return TC_ACT_UNSPEC;
+		graft_watch(skb, &p, leg);
+		stage = *(volatile __u32 *)&g->stage;
 	}
 	/* The handshake of a flow that began in the kernel may not be complete (lb/nat.h). */
 	if (stage == LB_GRAFT_OPENING ||

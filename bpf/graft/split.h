@@ -9,14 +9,11 @@
 #include <linux/pkt_cls.h>
 
 #include "graft/maps.h"
-#include "graft/packet.h"
+#include "graft/read.h"
+#include "graft/tcp.h"
 #include "lib/kernel.h"
 
-/*
- * A wrong sequence number lies in a range of this size once in 65536 flows. Before LB_GRAFT_SPLIT
- * the daemon shrinks the windows, so that less data than this is in flight
- * (forward/graft/window.c).
- */
+/* A wrong sequence number lies in a range of this size once in 65536 flows. */
 #define PROOF_MAX (64 * 1024)
 
 /*
@@ -92,10 +89,40 @@ static __always_inline bool graft_find_socket(struct __sk_buff *skb, const struc
 
 		*ret = (struct position){tp->rcv_nxt, tp->snd_nxt, tp->rcv_wnd, tp->snd_una,
 					 tp->write_seq};
+		/* Over lo or veth, the answer to send(2) is here before that call has moved snd_nxt
+		 * (tcp_event_new_data_sent). The socket reads it afterwards. */
+		if (((const struct sock *)tp)->sk_lock.owned)
+			ret->snd_nxt = ret->write_seq;
 		found = state != LB_TCP_LISTEN;
 	}
 	bpf_sk_release(sk);
 	return found;
+}
+
+/*
+ * Cuts SACK blocks off at <sent>. Conntrack has not seen the forwarded bytes beyond, and would call
+ * the packet invalid (tcp_in_window). Options in an unusual layout are blanked. Not static, so that
+ * the verifier checks it once.
+ */
+__noinline int graft_cut_sack(struct packet *p, __u32 sent)
+{
+	__be32 *word;
+	__u32 head;
+	bool sack;
+
+	if (!p)
+		return 0;
+	word = (__be32 *)p->f.opt;
+	head = word[0] == bpf_htonl(HEAD_TS) ? TS_WORDS : 0;
+	sack = bpf_ntohl(word[head]) ==
+	       (HEAD_SACK | (p->tcp_len - sizeof(struct tcphdr) - head * 4 - 2));
+	for (__u32 i = head + sack; i < OPT_MAX / 4; i++) {
+		if (!sack)
+			word[i] = OPT_NOP * 0x01010101;
+		else if ((__s32)(bpf_ntohl(word[i]) - sent) > 0)
+			word[i] = bpf_htonl(sent);
+	}
+	return 0;
 }
 
 /*
@@ -118,6 +145,7 @@ static __always_inline int graft_copy_to_socket(struct __sk_buff *skb, struct pa
 		return TC_ACT_SHOT;
 	if ((__s32)(ack - at.snd_nxt) > 0)
 		ack = at.snd_nxt;
+	graft_cut_sack(p, at.snd_nxt);
 	th->ack_seq = bpf_htonl(ack);
 	th->seq = bpf_htonl(at.rcv_nxt);
 	th->fin = th->psh = th->urg = 0;
@@ -167,28 +195,61 @@ static __always_inline bool graft_is_within(__u32 v, __u32 from, __u32 length)
  * be forwarded with the distances of our connection.
  *
  * A stream has megabytes in flight, and a wrong number fits among them once in a thousand flows. So
- * a fitting number proves something only while little is in flight, as it is when LB_GRAFT_SPLIT
- * begins.
+ * only numbers near those that the socket expects next prove something.
  */
-static __always_inline void graft_check_numbers(struct __sk_buff *skb, const struct packet *p,
+static __always_inline void graft_check_numbers(const struct packet *p, const struct position *at,
 						struct lb_graft_leg *leg)
 {
-	__u32 seq = bpf_ntohl(p->f.th.seq), ack = bpf_ntohl(p->f.th.ack_seq), unacked;
-	struct position at;
+	__u32 seq = bpf_ntohl(p->f.th.seq), ack = bpf_ntohl(p->f.th.ack_seq);
 
-	if (!p->f.th.ack || p->f.th.syn || p->f.th.rst || !graft_find_socket(skb, p, &at))
-		return;
-	/* The range goes up to write_seq, because an answer may arrive before the sender has moved
-	 * snd_nxt (tcp_event_new_data_sent). */
-	unacked = at.write_seq - at.snd_una;
-	if (!graft_is_within(ack, at.snd_una, unacked) ||
-	    !graft_is_within(seq, at.rcv_nxt, at.rcv_wnd)) {
+	if (!graft_is_within(ack, at->snd_una, at->write_seq - at->snd_una) ||
+	    !graft_is_within(seq, at->rcv_nxt, at->rcv_wnd)) {
 		graft_set_flag(leg, LB_GRAFT_ALTERED);
 		return;
 	}
 	graft_set_flag(leg, LB_GRAFT_SEEN);
-	if (unacked <= PROOF_MAX && graft_is_within(seq, at.rcv_nxt, PROOF_MAX))
+	if (graft_is_within(ack, at->snd_una, PROOF_MAX) &&
+	    graft_is_within(seq, at->rcv_nxt, PROOF_MAX))
 		graft_set_flag(leg, LB_GRAFT_PROVEN);
+}
+
+/*
+ * Looks at a packet in stage LB_GRAFT_PASS, and notes how far our socket may get with it. The
+ * caller reads the stage again afterwards. So once LB_GRAFT_SPLIT has begun, <passed_end> covers
+ * every packet that is still on its way to the socket.
+ */
+__noinline int graft_watch(struct __sk_buff *skb, struct packet *p, struct lb_graft_leg *leg)
+{
+	struct position at;
+	__u32 seq, length;
+
+	if (!p || !leg || !p->f.th.ack || p->f.th.syn || p->f.th.rst ||
+	    !graft_find_socket(skb, p, &at))
+		return 0;
+	seq = bpf_ntohl(p->f.th.seq);
+	length = graft_read_tcp(skb, p, leg) ? p->payload + p->f.th.fin : 0;
+	__sync_val_compare_and_swap(&leg->passed_end, 0, at.rcv_nxt);
+	graft_raise(&leg->passed_end, at.rcv_nxt);
+	if (length && graft_is_within(seq + length, at.rcv_nxt, at.rcv_wnd + length))
+		graft_raise(&leg->passed_end, seq + length);
+	graft_check_numbers(p, &at, leg);
+	return 0;
+}
+
+/*
+ * In stage LB_GRAFT_SPLIT: whether <leg>'s peer has yet to acknowledge bytes that went through our
+ * sockets. The flag keeps the answer, because a FIN overwrites <passed_end>.
+ */
+__noinline int graft_is_owed(struct lb_graft_leg *leg, const struct lb_graft_leg *other)
+{
+	if (!leg || !other || !other->passed_end)
+		return true;
+	if (!(leg->flags & LB_GRAFT_OWED))
+		return false;
+	if ((__s32)(other->passed_end + other->seq_shift - leg->ack_max) > 0)
+		return true;
+	__sync_fetch_and_and(&leg->flags, ~LB_GRAFT_OWED);
+	return false;
 }
 
 #endif

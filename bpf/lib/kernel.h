@@ -34,6 +34,10 @@ struct dst_entry {
 	struct net_device *dev;
 };
 
+typedef struct {
+	int owned; /* a system call has the socket, and packets wait for its end */
+} socket_lock_t;
+
 struct sock {
 	struct sock_common __sk_common;
 	struct {
@@ -41,6 +45,7 @@ struct sock {
 			int counter;
 		} rmem_alloc; /* "sk_rmem_alloc": bytes charged to the receive queues */
 	} sk_backlog;
+	socket_lock_t sk_lock;
 	struct dst_entry *sk_dst_cache;
 	int sk_rcvbuf;
 	int sk_wmem_queued; /* bytes (with overhead) in the send queue */

@@ -119,6 +119,8 @@ enum {
 	 * program sets neither, and its LB_GRAFT_SEEN says nothing about the numbers. */
 	LB_GRAFT_PROVEN = 1 << 6,  /* a packet's numbers match our socket's, and not by chance */
 	LB_GRAFT_ALTERED = 1 << 7, /* a packet has the leg's addresses, but other numbers */
+	/* In LB_GRAFT_SPLIT: our socket may still owe this peer bytes. The program clears it. */
+	LB_GRAFT_OWED = LB_GRAFT_SEEN,
 	/* This leg's peer has sent a window probe, and the other leg's peer has not answered
 	 * yet. */
 	LB_GRAFT_PROBES = 1 << 8,
@@ -221,9 +223,9 @@ struct lb_graft_leg {
 	 * fits in here; 0: unknown. The program does not read it. */
 	__u16 mtu : 14;
 	/*
-	 * In stage LB_GRAFT_SPLIT, the program sends the other leg's peer no larger acknowledgement
-	 * than this, in that peer's numbers; 0: no limit. Our socket there still sends data with
-	 * the acknowledgement from before that stage, and a peer drops one that is more than a
+	 * While the other leg has LB_GRAFT_OWED, its peer gets no larger acknowledgement than this,
+	 * in that peer's numbers; 0: no limit. Our socket there still sends data with the
+	 * acknowledgement from before LB_GRAFT_SPLIT, and a peer drops one that is more than a
 	 * window old (RFC 5961, 5.2).
 	 */
 	__u32 ack_limit;
@@ -258,11 +260,16 @@ struct lb_graft_leg {
 		__u64 last_ns; /* CLOCK_MONOTONIC (in jiffies) of the last packet but for RSTs */
 		__u64 came_by; /* in LB_GRAFT_PASS: the interface where the last packet came in */
 	};
-	__u64 data_ns;  /* CLOCK_MONOTONIC (in jiffies) of the last new payload or first FIN */
-	__u32 seq_end;  /* sequence number after the last payload byte seen in the window */
-	__u32 ack_max;  /* highest acknowledgement: the next byte this peer expects */
-	__u32 edge;     /* highest ack + window: what this peer can take */
-	__u32 fin_end;  /* sequence number after the peer's FIN */
+	__u64 data_ns; /* CLOCK_MONOTONIC (in jiffies) of the last new payload or first FIN */
+	__u32 seq_end; /* sequence number after the last payload byte seen in the window */
+	__u32 ack_max; /* highest acknowledgement: the next byte this peer expects */
+	__u32 edge;    /* highest ack + window: what this peer can take */
+	union {
+		__u32 fin_end; /* sequence number after the peer's FIN */
+		/* From LB_GRAFT_PASS to that FIN: the number after all that the program has left to
+		 * our socket. 0: unknown, as under earlier programs. */
+		__u32 passed_end;
+	};
 	__u32 ts_shift; /* what the program adds to TSval; 0: not yet fixed */
 	__u32 flags;
 };

@@ -29,7 +29,7 @@ static void a_copy_is_an_acknowledgement_and_nothing_else(void **state)
 	const struct options options[] = {
 		{},
 		OPT(NOP, NOP, TS(1, 2)),
-		OPT(NOP, NOP, TS(1, 2), NOP, NOP, SACK3(1, 2, 3, 4, 5, 6)),
+		OPT(NOP, NOP, NOP, NOP),
 	};
 
 	sandbox_required();
@@ -130,6 +130,38 @@ static void no_copy_acknowledges_more_than_our_socket_sent(void **state)
 		assert_told(&c, sent, sent);
 		assert_told(&c, sent + 1, sent);
 		assert_told(&c, sent + unsent, sent);
+		connection_close(&c);
+	}
+}
+
+/* Conntrack calls a packet invalid that reports bytes which it has not seen. */
+static void no_copy_reports_forwarded_bytes_by_sack(void **state)
+{
+	sandbox_required();
+	for (int ipv6 = 0; ipv6 < 2; ipv6++) {
+		struct connection c = connection_open(ipv6, LB_GRAFT_SPLIT);
+		const uint32_t w = c.written;
+		const struct options rows[][2] = {
+			{OPT(NOP, NOP, TS(w + 1, 2), NOP, NOP,
+			     SACK3(w + 7, w + 9, w - 3, w + 4, w - 9, w - 6)),
+			 OPT(NOP, NOP, TS(w + 1, 2), NOP, NOP,
+			     SACK3(w, w, w - 3, w, w - 9, w - 6))},
+			{OPT(NOP, NOP, SACK1(w - 3, w + 4)), OPT(NOP, NOP, SACK1(w - 3, w))},
+			{OPT(SACK1(w - 3, w + 4), NOP, NOP),
+			 OPT(NOP, NOP, NOP, NOP, NOP, NOP, NOP, NOP, NOP, NOP, NOP, NOP)},
+		};
+
+		for (size_t i = 0; i < sizeof(rows) / sizeof(*rows); i++) {
+			struct segment s = segment_on(&c, 0);
+			struct frame_bytes in, out, want;
+
+			s.opt = rows[i][0];
+			in = marked(&s);
+			s.opt = rows[i][1];
+			want = marked(&s);
+			assert_int_equal(run_raw(&in, &out, 0, 1), TC_ACT_UNSPEC);
+			assert_frame("copy", &out, &want, 0);
+		}
 		connection_close(&c);
 	}
 }
@@ -272,12 +304,37 @@ static void an_acknowledgement_says_no_more_than_its_receiver_was_promised(void 
 	}
 }
 
+/* Both peers have acknowledged 1000 bytes, and our sockets got so many or one more. */
+static void copies_and_limits_end_when_our_sockets_owe_nothing(void **state)
+{
+	sandbox_required();
+	for (uint32_t i = 0; i < 8; i++) {
+		uint32_t leg = i & 1, owes_sender = i >> 1 & 1, owes_receiver = i >> 2;
+		struct segment s = segment_of(false, leg, 10), want = forwarded(&s, leg);
+		struct lb_graft *g = pair_open(false, LB_GRAFT_SPLIT);
+		struct frame_bytes in = build(&s), out, w;
+
+		g->leg[0].flags = g->leg[1].flags = LB_GRAFT_OWED;
+		g->leg[!leg].passed_end = in_of[!leg] + 1000 + owes_sender;
+		g->leg[leg].passed_end = in_of[leg] + 1000 + owes_receiver;
+		g->leg[leg].ack_limit = in_of[!leg] + 600;
+		want.ack = in_of[!leg] + (owes_receiver ? 600 : 1000);
+		want.window = owes_receiver ? 5400 : 5000;
+		w = owes_sender ? marked(&want) : build(&want);
+		assert_int_equal(run_raw(&in, &out, 0, 1), TC_ACT_REDIRECT);
+		assert_frame("settled", &out, &w, 0);
+		assert_int_equal(g->leg[!leg].flags, owes_receiver ? LB_GRAFT_OWED : 0);
+	}
+}
+
 int main(void)
 {
 	const struct CMUnitTest tests[] = {
 		cmocka_unit_test(a_copy_is_an_acknowledgement_and_nothing_else),
 		cmocka_unit_test(a_copy_reaches_a_socket_that_is_half_closed),
 		cmocka_unit_test(no_copy_acknowledges_more_than_our_socket_sent),
+		cmocka_unit_test(no_copy_reports_forwarded_bytes_by_sack),
+		cmocka_unit_test(copies_and_limits_end_when_our_sockets_owe_nothing),
 		cmocka_unit_test(a_copy_without_a_socket_is_dropped),
 		cmocka_unit_test(a_copy_that_acknowledges_nothing_is_dropped),
 		cmocka_unit_test(when_the_sockets_are_gone_no_copy_goes_up),

@@ -6,7 +6,7 @@
 #include "tc_graft_socket.h"
 
 #define SHOWN  (LB_GRAFT_SEEN | LB_GRAFT_PROVEN)
-#define LITTLE 65536u /* most bytes in flight with which a packet proves something */
+#define LITTLE 65536u /* how near to our socket's a number must be to prove something */
 
 /* Returns the flags that the program sets for one packet. */
 static uint32_t noted(const struct segment *s)
@@ -98,11 +98,37 @@ static void what_says_nothing_of_the_connection_is_not_judged(void **state)
 	connection_close(&c);
 }
 
+static void the_program_notes_how_far_our_socket_may_get(void **state)
+{
+	const struct {
+		uint32_t seq, payload, flags, end;
+	} rows[] = {
+		{0, 0, ACK, 0},           {-20u, 10, ACK, 0},        /* a repetition */
+		{-5u, 10, ACK, 5},        {500, 100, ACK, 600},      /* behind a gap */
+		{5, 100, ACK, 600},       {1u << 30, 100, ACK, 600}, /* outside the window */
+		{600, 0, ACK | FIN, 601},
+	};
+	struct connection c;
+
+	sandbox_required();
+	c = connection_open(false, LB_GRAFT_PASS);
+	for (size_t i = 0; i < sizeof(rows) / sizeof(*rows); i++) {
+		struct segment s = segment_on(&c, rows[i].payload);
+
+		s.seq += rows[i].seq;
+		s.flags = (uint8_t)rows[i].flags;
+		(void)noted(&s);
+		assert_int_equal(grafts[PAIR].leg[0].passed_end - c.expected, rows[i].end);
+	}
+	connection_close(&c);
+}
+
 int main(void)
 {
 	const struct CMUnitTest tests[] = {
 		cmocka_unit_test(a_packet_that_our_socket_expects_is_proof),
 		cmocka_unit_test(a_number_that_is_not_our_sockets_is_none),
+		cmocka_unit_test(the_program_notes_how_far_our_socket_may_get),
 		cmocka_unit_test(much_under_way_proves_nothing),
 		cmocka_unit_test(what_says_nothing_of_the_connection_is_not_judged),
 	};

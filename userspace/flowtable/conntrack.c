@@ -82,7 +82,7 @@ static void conntrack_forget_client(const struct lb_graft *g)
 
 void lb_graft_conntrack_begin(const struct lb_graft *g)
 {
-	for (unsigned int i = 0; i < 2 && !g->leg[0].ifindex && !g->leg[1].ifindex; i++) {
+	for (unsigned int i = 0; i < 2; i++) {
 		struct lb_tuple tuple;
 
 		lb_graft_tuple(g, i, &tuple);

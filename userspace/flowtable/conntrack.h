@@ -11,7 +11,10 @@
 
 #include "flowtable/entries.h"
 
-/* To be called when the program begins to forward the flow's packets. */
+/*
+ * To be called before the program forwards the flow's packets. Conntrack sees only some of them
+ * from then on, and would call those invalid.
+ */
 void lb_graft_conntrack_begin(const struct lb_graft *g);
 /* To be called when our sockets are closed. */
 void lb_graft_conntrack_leave(struct lb_grafts *grafts, uint32_t entry, uint64_t now_ns);
