@@ -78,6 +78,7 @@ static void open_connection(struct connection *c, bool ipv6)
 	wait_for(unacked, c->ours, 0);
 	before = heard(c->ours);
 	assert_int_equal(lb_graft_socket_position(c->ours, BYTES, &at), 0);
+	assert_int_equal(lb_graft_socket_probe(c->ours), 0);
 	wait_for(heard, c->ours, before + 1);
 	c->expected = at.out + BYTES;
 	c->sent = at.in;
@@ -114,7 +115,7 @@ static void a_socket_that_was_hushed_says_nothing_when_it_is_closed(void **state
 
 	sandbox_required();
 	open_connection(&c, false);
-	lb_graft_socket_reset_on_close(c.ours);
+	lb_graft_socket_reset_on_close(c.ours, true);
 	lb_graft_socket_silence(c.ours);
 	close(c.ours);
 	assert_false(sandbox_readable(c.peer, 50));
@@ -129,7 +130,7 @@ static void a_socket_that_speaks_again_goes_on(void **state)
 
 	sandbox_required();
 	open_connection(&c, false);
-	lb_graft_socket_reset_on_close(c.ours);
+	lb_graft_socket_reset_on_close(c.ours, true);
 	lb_graft_socket_silence(c.ours);
 	lb_graft_socket_resume(c.ours);
 	assert_int_equal(send(c.peer, &byte, 1, 0), 1);
@@ -290,6 +291,24 @@ static void a_nudge_is_answered_where_a_probe_is_not(void **state)
 		close(c.peer);
 		assert_int_equal(sandbox_count_fds(), fds);
 	}
+}
+
+static void a_probe_swallows_no_delayed_acknowledgement(void **state)
+{
+	const int delay = 0;
+	struct connection c;
+	char byte = 0;
+
+	sandbox_required();
+	open_connection(&c, false);
+	assert_int_equal(setsockopt(c.ours, IPPROTO_TCP, TCP_QUICKACK, &delay, sizeof(delay)), 0);
+	assert_int_equal(send(c.peer, &byte, 1, 0), 1);
+	assert_int_equal(recv(c.ours, &byte, 1, 0), 1);
+	assert_int_equal(lb_graft_socket_probe(c.ours), 0);
+	wait_for(unacked, c.peer, 0);
+	assert_int_equal(sandbox_tcp_info(c.peer).tcpi_total_retrans, 0);
+	close(c.ours);
+	close(c.peer);
 }
 
 /*
@@ -467,6 +486,7 @@ int main(void)
 		cmocka_unit_test(a_peer_that_has_shut_down_its_side_reads_the_end),
 		cmocka_unit_test(a_peer_that_closes_after_us_is_acknowledged),
 		cmocka_unit_test(a_socket_that_returns_closes_in_good_order),
+		cmocka_unit_test(a_probe_swallows_no_delayed_acknowledgement),
 		cmocka_unit_test(a_nudge_is_answered_where_a_probe_is_not),
 		cmocka_unit_test(a_nudge_carries_the_timestamp_it_is_told),
 		cmocka_unit_test(a_peer_tells_of_an_echo_by_its_length),

@@ -1,6 +1,6 @@
 /* SPDX-License-Identifier: MIT */
 /*
- * See socket.h. A socket must never be left in repair mode by mistake: the kernel would not send
+ * See repair.h. A socket must never be left in repair mode by mistake: the kernel would not send
  * its segments (tcp_write_xmit).
  */
 #include "flowtable/repair.h"
@@ -90,25 +90,54 @@ int lb_graft_socket_info(int fd, struct tcp_info *info)
 struct full_info {
 	struct tcp_info info;
 	uint32_t more[16];
+	socklen_t len; /* how much of it the kernel knows */
 };
 
 /* Reads TCP_INFO. Fields that the kernel does not know are 0. 0 or -errno. */
 static int socket_full_info(int fd, struct full_info *ret)
 {
-	socklen_t len = sizeof(*ret);
-
 	memset(ret, 0, sizeof(*ret));
-	return getsockopt(fd, IPPROTO_TCP, TCP_INFO, ret, &len) ? -errno : 0;
+	ret->len = offsetof(struct full_info, len);
+	return getsockopt(fd, IPPROTO_TCP, TCP_INFO, ret, &ret->len) ? -errno : 0;
 }
 
-/* The <n>th word behind tcpi_snd_wnd. Our headers may lack a name for it. */
+/* The offset of the <n>th word behind tcpi_snd_wnd. Our headers may lack a name for it. */
+static size_t socket_newer_offset(unsigned int n)
+{
+	return offsetof(struct tcp_info, tcpi_snd_wnd) + (1 + n) * sizeof(uint32_t);
+}
+
 static uint32_t socket_newer_word(const struct full_info *info, unsigned int n)
 {
-	const size_t at = offsetof(struct tcp_info, tcpi_snd_wnd) + (1 + n) * sizeof(uint32_t);
 	uint32_t word;
 
-	memcpy(&word, (const char *)info + at, sizeof(word));
+	memcpy(&word, (const char *)info + socket_newer_offset(n), sizeof(word));
 	return word;
+}
+
+/* <how>: TCP_REPAIR_OFF, which sends a window probe, or TCP_REPAIR_OFF_NO_WP. */
+static int socket_leave_repair(int fd, int how)
+{
+	const int one = 1;
+	int err = socket_set(fd, TCP_REPAIR, how);
+
+	/* Leaving repair mode clears SO_REUSEADDR, but a restart must be able to use the port. */
+	(void)setsockopt(fd, SOL_SOCKET, SO_REUSEADDR, &one, sizeof(one));
+	return err;
+}
+
+/* Reads the windows that only repair mode tells, and leaves the mode as it was. All 0: unknown. */
+static struct tcp_repair_window socket_read_windows(int fd)
+{
+	struct tcp_repair_window windows = {};
+	socklen_t len = sizeof(windows);
+
+	if (getsockopt(fd, IPPROTO_TCP, TCP_REPAIR_WINDOW, &windows, &len) &&
+	    !socket_set(fd, TCP_REPAIR, TCP_REPAIR_ON)) {
+		(void)getsockopt(fd, IPPROTO_TCP, TCP_REPAIR_WINDOW, &windows, &len);
+		(void)socket_leave_repair(fd, TCP_REPAIR_OFF_NO_WP);
+	}
+	return windows;
 }
 
 int lb_graft_socket_windows(int fd, uint32_t *own, uint32_t *peers)
@@ -119,8 +148,14 @@ int lb_graft_socket_windows(int fd, uint32_t *own, uint32_t *peers)
 	if (err)
 		return err;
 	*peers = answer.info.tcpi_snd_wnd;
-	*own = socket_newer_word(&answer, RCV_WND);
+	*own = answer.len > socket_newer_offset(RCV_WND) ? socket_newer_word(&answer, RCV_WND)
+							 : socket_read_windows(fd).rcv_wnd;
 	return 0;
+}
+
+uint32_t lb_graft_socket_largest_window(int fd)
+{
+	return socket_read_windows(fd).max_window;
 }
 
 bool lb_graft_socket_counts_marks(int fd)
@@ -179,22 +214,10 @@ static int socket_read_in(int fd, uint32_t *ret)
 	return err ? err : -EAGAIN;
 }
 
-/* Reads the largest window that the peer has announced. 0 or -errno. */
-static int socket_read_window(int fd, uint32_t *ret)
-{
-	struct tcp_repair_window window;
-	socklen_t len = sizeof(window);
-
-	if (getsockopt(fd, IPPROTO_TCP, TCP_REPAIR_WINDOW, &window, &len))
-		return -errno;
-	*ret = window.max_window;
-	return 0;
-}
-
 /*
  * Reads the sequence number of our first payload byte. While the send queue is selected for repair,
  * segments that an ACK releases count as sent and are not (tcp_write_xmit): they would wait for a
- * retransmission. So the queue is deselected at once.
+ * retransmission. That is why the socket must have nothing left to send.
  */
 static int socket_read_out(int fd, uint64_t written, uint32_t *ret)
 {
@@ -210,18 +233,9 @@ static int socket_read_out(int fd, uint64_t written, uint32_t *ret)
 	return err ? err : back;
 }
 
-/*
- * Leaves repair mode and sends a window probe. The answer shows that the program sees this peer's
- * packets.
- */
-static int socket_leave_repair(int fd)
+void lb_graft_socket_acknowledge(int fd)
 {
-	const int one = 1;
-	int err = socket_set(fd, TCP_REPAIR, TCP_REPAIR_OFF);
-
-	/* Leaving repair mode clears SO_REUSEADDR, but a restart must be able to use the port. */
-	(void)setsockopt(fd, SOL_SOCKET, SO_REUSEADDR, &one, sizeof(one));
-	return err;
+	(void)socket_set(fd, TCP_QUICKACK, 1);
 }
 
 /*
@@ -230,7 +244,9 @@ static int socket_leave_repair(int fd)
  */
 int lb_graft_socket_probe(int fd)
 {
-	return socket_leave_repair(fd);
+	/* The kernel takes the probe for the delayed ACK (tcp_event_ack_sent). The peer drops it. */
+	lb_graft_socket_acknowledge(fd);
+	return socket_leave_repair(fd, TCP_REPAIR_OFF);
 }
 
 int lb_graft_socket_position(int fd, uint64_t written, struct lb_graft_position *ret)
@@ -245,23 +261,21 @@ int lb_graft_socket_position(int fd, uint64_t written, struct lb_graft_position 
 	err = socket_read_in(fd, &p.in);
 	if (!err)
 		err = socket_read_out(fd, written, &p.out);
-	if (!err)
-		err = socket_read_window(fd, &p.window);
 	now_ms = (uint32_t)lb_clock_ms();
 	if (!err && !socket_get_u32(fd, TCP_TIMESTAMP, &p.ts_clock))
 		p.ts_clock -= now_ms;
-	off = socket_leave_repair(fd);
+	off = socket_leave_repair(fd, TCP_REPAIR_OFF_NO_WP);
 	err = err ? err : off;
 	if (!err)
 		*ret = p;
 	return err;
 }
 
-void lb_graft_socket_reset_on_close(int fd)
+void lb_graft_socket_reset_on_close(int fd, bool reset)
 {
-	const struct linger reset = {.l_onoff = 1, .l_linger = 0};
+	const struct linger linger = {.l_onoff = reset, .l_linger = 0};
 
-	(void)setsockopt(fd, SOL_SOCKET, SO_LINGER, &reset, sizeof(reset));
+	(void)setsockopt(fd, SOL_SOCKET, SO_LINGER, &linger, sizeof(linger));
 }
 
 void lb_graft_socket_silence(int fd)
@@ -272,11 +286,7 @@ void lb_graft_socket_silence(int fd)
 
 void lb_graft_socket_resume(int fd)
 {
-	const int one = 1;
-
-	(void)socket_set(fd, TCP_REPAIR, TCP_REPAIR_OFF_NO_WP);
-	/* Leaving repair mode clears SO_REUSEADDR, see socket_leave_repair(). */
-	(void)setsockopt(fd, SOL_SOCKET, SO_REUSEADDR, &one, sizeof(one));
+	(void)socket_leave_repair(fd, TCP_REPAIR_OFF_NO_WP);
 }
 
 void lb_graft_socket_vanish(int fd)
@@ -348,7 +358,7 @@ int lb_graft_socket_reset(const struct lb_graft_connection *c, uint32_t seq, uin
 
 	if (fd < 0)
 		return fd;
-	lb_graft_socket_reset_on_close(fd);
+	lb_graft_socket_reset_on_close(fd, true);
 	return socket_set(fd, TCP_REPAIR, TCP_REPAIR_OFF_NO_WP);
 }
 

@@ -17,7 +17,6 @@ struct lb_graft_position {
 	uint32_t in;       /* sequence number of the peer's first byte */
 	uint32_t out;      /* sequence number of our own first payload byte */
 	uint32_t ts_clock; /* our TSval minus CLOCK_MONOTONIC, ms */
-	uint32_t window;   /* largest window that the peer has announced so far, bytes */
 };
 
 /* A connection that has no socket any more. */
@@ -41,10 +40,12 @@ int lb_graft_socket_info(int fd, struct tcp_info *info);
 uint64_t lb_graft_socket_received(const struct tcp_info *info, bool eof);
 
 /*
- * Reads the last window that we announced to the peer (*own; 0 before Linux 6.2) and the last one
- * that the peer announced to us (*peers), in bytes. 0 or -errno.
+ * Reads the last window that we announced to the peer (*own) and the last one that the peer
+ * announced to us (*peers), in bytes. 0 or -errno.
  */
 int lb_graft_socket_windows(int fd, uint32_t *own, uint32_t *peers);
+/* The largest window that the peer has announced so far, in bytes. 0: unknown. */
+uint32_t lb_graft_socket_largest_window(int fd);
 
 /*
  * Whether the connection has negotiated AccECN (RFC 9768). Each packet then tells how many packets
@@ -54,14 +55,16 @@ bool lb_graft_socket_counts_marks(int fd);
 
 /*
  * Reads where both streams begin. <written>: payload bytes that were written to the socket so far,
- * all by the calling thread; a header in front of them does not count. Also sends the peer a window
- * probe, which it answers with an ACK. 0 or -errno.
+ * all by the calling thread; a header in front of them does not count. The socket must have sent
+ * them all. 0 or -errno.
  */
 int lb_graft_socket_position(int fd, uint64_t written, struct lb_graft_position *ret);
 
+/* Sends a delayed acknowledgement now, unless it is for a single segment that is still unread. */
+void lb_graft_socket_acknowledge(int fd);
 /*
- * Sends the window probe of lb_graft_socket_position() once more. A peer's kernel answers two a
- * second. Only an ESTABLISHED socket sends one. 0 or -errno.
+ * Sends a window probe, which the peer answers with an ACK, twice a second at most. Only an
+ * ESTABLISHED socket sends one. 0 or -errno.
  */
 int lb_graft_socket_probe(int fd);
 
@@ -70,7 +73,7 @@ int lb_graft_socket_probe(int fd);
  * ordinary close it would stay for minutes and answer for the connection, although no process reads
  * from it.
  */
-void lb_graft_socket_reset_on_close(int fd);
+void lb_graft_socket_reset_on_close(int fd, bool reset);
 /*
  * Makes the socket send nothing any more, not even when it is closed, by whatever process. Nothing
  * can be read from it until lb_graft_socket_resume().

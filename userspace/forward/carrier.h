@@ -263,16 +263,28 @@ struct lb_pair {
 		uint32_t out[2];   /* by leg: sequence number of our first byte */
 		uint64_t since_ns; /* when a probe was last sent; later, when the stage began */
 		uint64_t next_ns;  /* time before which SPLIT is not tried */
-		/* Limits the data in flight before SPLIT: see window.h. */
+		/* The search for a moment at which SPLIT may begin: see window.h. */
+		struct lb_graft_attempt {
+			uint64_t period_ns; /* when the present period began; 0: no attempt runs */
+			uint64_t moved_ns;  /* when a backlog last became smaller */
+			uint32_t checks;    /* since then */
+			bool impatient;     /* the first period is over */
+		} attempt;
 		struct lb_graft_window {
-			uint64_t acked[2];    /* by direction: bytes the sink has acknowledged */
-			uint64_t since_ns[2]; /* by direction: when <acked> last grew */
-			uint32_t looks[2];    /* by direction: checks since then without progress */
-			uint32_t rcvbuf[2];   /* by leg: its receive buffer before it was shrunk */
-			uint32_t limit;       /* bytes that may be in flight, each way */
-			bool shrunk; /* receive windows are small, and relay reads little */
-		} window;
-		uint8_t probes; /* how often probes were sent again */
+			uint64_t received; /* bytes from the sender when the period began */
+			uint64_t acked;    /* bytes that the receiver had at the last check */
+			uint32_t seen;     /* the largest window that the sender was seen to get */
+			uint32_t plug;     /* bytes that relay leaves unread; 0: it reads freely */
+			uint32_t rcvbuf;   /* the receive buffer before it got the plug */
+			bool clamped;      /* TCP_WINDOW_CLAMP is set */
+			bool awaits;       /* the sink has TCP_NOTSENT_LOWAT */
+			bool calm;         /* the sender has sent little for a period */
+			bool drained;      /* the backlog was gone once */
+			bool unplugged;    /* relay may read the plug once */
+		} window[2];               /* by direction */
+		uint32_t packets[2]; /* by leg: packets of the peer, when they were last counted */
+		uint8_t probes;      /* how often probes were sent */
+		bool placed;         /* <in> and <out> are known */
 	} graft;
 };
 

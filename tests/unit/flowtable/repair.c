@@ -26,6 +26,10 @@ static socklen_t told_len;
 /* Replaces the function of the C library. */
 int getsockopt(int fd, int level, int name, void *value, socklen_t *len)
 {
+	if (name == TCP_REPAIR_WINDOW) {
+		*(struct tcp_repair_window *)value = (struct tcp_repair_window){.rcv_wnd = 90000};
+		return 0;
+	}
 	if (*len > told_len)
 		*len = told_len;
 	memcpy(value, told, *len);
@@ -57,7 +61,7 @@ static void accurate_ecn_is_told_from_the_classic_one(void **state)
 	}
 }
 
-static void an_older_kernel_knows_neither_accurate_ecn_nor_our_window(void **state)
+static void an_older_kernel_has_no_accurate_ecn_and_tells_our_window_elsewhere(void **state)
 {
 	const socklen_t ends[] = {END_6_1, END_6_18};
 
@@ -68,7 +72,7 @@ static void an_older_kernel_knows_neither_accurate_ecn_nor_our_window(void **sta
 		memcpy(told + SND_WND, &window, sizeof(window));
 		assert_false(lb_graft_socket_counts_marks(0));
 		assert_int_equal(lb_graft_socket_windows(0, &own, &peers), 0);
-		assert_int_equal(own, 0);
+		assert_int_equal(own, ends[i] == END_6_1 ? 90000 : 0);
 		assert_int_equal(peers, 70000);
 	}
 }
@@ -89,7 +93,8 @@ int main(void)
 {
 	const struct CMUnitTest tests[] = {
 		cmocka_unit_test(accurate_ecn_is_told_from_the_classic_one),
-		cmocka_unit_test(an_older_kernel_knows_neither_accurate_ecn_nor_our_window),
+		cmocka_unit_test(
+			an_older_kernel_has_no_accurate_ecn_and_tells_our_window_elsewhere),
 		cmocka_unit_test(both_windows_are_told),
 	};
 

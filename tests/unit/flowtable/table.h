@@ -398,7 +398,16 @@ int lb_graft_socket_probe(int fd)
 	return -EBADF;
 }
 
-void lb_graft_socket_reset_on_close(int fd)
+uint32_t lb_graft_socket_largest_window(int fd)
+{
+	return 0;
+}
+
+void lb_graft_socket_acknowledge(int fd)
+{
+}
+
+void lb_graft_socket_reset_on_close(int fd, bool reset)
 {
 }
 

@@ -263,12 +263,22 @@ static void bulk_leaves_neither_pipe_nor_buffer_behind(void **state)
 	assert_true(fx.pair.carrier->clean(&fx.pair));
 }
 
+static bool pump_stream_unplugged(struct fixture *f)
+{
+	fx.pair.graft.window[0].unplugged = true;
+	lb_carrier_again(&fx.pair);
+	return pump_stream(f);
+}
+
 /* A few small messages make the relay leave the path for bulk data, however long the stream was. */
 static void a_long_stream_in_narrow_portions_is_soon_forgotten(void **state)
 {
-	fx.pair.graft.window = (struct lb_graft_window){.shrunk = true, .limit = 3};
-	stream(20 << 20);
-	fx.pair.graft.window.shrunk = false;
+	fx.pair.graft.window[0].plug = 1;
+	to_send = 20 << 20;
+	sent = received = 0;
+	reads = true;
+	run(pump_stream_unplugged);
+	fx.pair.graft.window[0].plug = 0;
 	for (int i = 0; i < 8; i++)
 		stream(100);
 	assert_in_range(fx.pair.dir[0].full_reads, 0, 1);

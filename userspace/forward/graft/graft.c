@@ -1,6 +1,6 @@
 /* SPDX-License-Identifier: MIT */
 /*
- * Takes a pair from SPLIT to the point where both sockets are closed. (watch.c takes it to SPLIT,
+ * Takes a pair from SPLIT to the point where both sockets are closed. (pass.c takes it to SPLIT,
  * and include/lb/graft.h explains the idea.) Rules that keep the stream whole:
  *
  *  G1  Nothing depends on the program before it has seen packets of this flow on both legs.
@@ -12,7 +12,7 @@
  *      itself.
  *  G4  A FIN that our socket got before SPLIT is passed on by our sockets, like a late byte. A FIN
  *      that comes later never reaches them.
- *  G5  FULL begins when both sockets have been read empty and everything they sent is acknowledged,
+ *  G5  FULL begins when each peer has acknowledged all that our sockets received from the other,
  *      at the earliest SETTLE_NS after SPLIT began. A packet that had passed the program before
  *      SPLIT has reached its socket by then, because both are one run of the receive path
  *      (__netif_receive_skb_core).
@@ -25,6 +25,8 @@
  *  G8  When the daemon is killed in SPLIT, the bytes that its sockets still held are lost, so the
  *      sockets reset both peers. In FULL the sockets end without a packet, and the next daemon
  *      finds the flow.
+ *  G9  Our sockets delay no acknowledgement into SPLIT. The receiver may have acknowledged those
+ *      bytes already, and would not do so again.
  */
 #include "forward/graft/graft.h"
 
@@ -37,6 +39,7 @@
 #include "flowtable/conntrack.h"
 #include "flowtable/entries.h"
 #include "flowtable/repair.h"
+#include "forward/graft/window.h"
 #include "forward/urgent.h"
 
 #define LATE_BYTES  (64u * 1024u)
@@ -44,6 +47,7 @@
 #define POLL_MAX_MS 64u
 #define SETTLE_NS   1000000ull
 #define CLOSE_MS    20u
+#define WINDOW_MAX  (1u << 30) /* RFC 7323, 2.3 */
 /* The program's clock may be this much behind, because it ticks in jiffies. */
 #define TICK_NS 10000000ull
 
@@ -84,86 +88,105 @@ static void graft_note_first(const struct lb_pair *p, uint64_t received)
 					    __ATOMIC_RELAXED);
 }
 
-/* Brings the program's counters of leg <i> up to what our socket has received. */
-static int graft_note_received(struct lb_pair *p, unsigned int i)
+static uint64_t graft_bytes(const struct lb_pair *p, unsigned int d)
 {
-	struct lb_graft_leg *leg = &lb_grafts_entry(p)->leg[i];
-	struct tcp_info info;
-	uint32_t moved;
-	int err = lb_graft_socket_info(p->leg[i].watch.fd, &info);
+	return __atomic_load_n(&lb_grafts_entry(p)->leg[d].bytes, __ATOMIC_RELAXED);
+}
 
-	if (err)
-		return err;
-	moved = graft_raise_mark(&leg->seq_end,
-				 p->graft.in[i] + (uint32_t)graft_received(p, i, &info));
-	__atomic_fetch_add(&leg->bytes, moved, __ATOMIC_RELAXED);
-	if (i == LB_LEG_BACKEND)
-		graft_note_first(p, moved);
-	return 0;
+/* Whether direction <d> has left our sockets so far behind that their numbers may seem newer. */
+static bool graft_is_far_ahead(const struct lb_pair *p, unsigned int d)
+{
+	return graft_bytes(p, d) > p->dir[d].bytes + WINDOW_MAX;
 }
 
 /*
- * The highest acknowledgement that leg <i>'s peer may get in SPLIT (lb_graft_leg.ack_limit): the
- * end of the window that our socket has announced to it. With a lower limit an acknowledgement
- * could be held back that is never repeated.
+ * Tells the program what has gone to our socket on leg <i> instead of through the program: payload,
+ * acknowledgements and windows. Returns the sequence number that the socket expects next.
  */
-static uint32_t graft_limit_of(const struct lb_pair *p, unsigned int i, uint32_t received)
+static uint32_t graft_catch_up(struct lb_pair *p, unsigned int i)
 {
-	uint32_t limit, own, peers;
+	struct lb_graft_leg *leg = &lb_grafts_entry(p)->leg[i];
+	struct tcp_info info;
+	uint32_t unacked;
 
-	if (lb_graft_socket_windows(p->leg[i].watch.fd, &own, &peers) ||
-	    own < p->graft.window.limit)
-		own = p->graft.window.limit;
-	limit = received + own;
-	return limit + !limit;
+	/* The window is read after the position that it is added to, so it never ends too high. */
+	if (ioctl(p->leg[i].watch.fd, SIOCOUTQ, &unacked) ||
+	    lb_graft_socket_info(p->leg[i].watch.fd, &info))
+		return leg->seq_end;
+	if (!graft_is_far_ahead(p, i)) {
+		uint32_t end = p->graft.in[i] + (uint32_t)graft_received(p, i, &info);
+		uint32_t moved = graft_raise_mark(&leg->seq_end, end);
+
+		__atomic_fetch_add(&leg->bytes, moved, __ATOMIC_RELAXED);
+		if (i == LB_LEG_BACKEND)
+			graft_note_first(p, moved);
+	}
+	if (!graft_is_far_ahead(p, i ^ 1)) {
+		uint32_t acked = p->graft.out[i] + (uint32_t)p->dir[i ^ 1].bytes - unacked;
+
+		(void)graft_raise_mark(&leg->ack_max, acked);
+		(void)graft_raise_mark(&leg->edge, acked + info.tcpi_snd_wnd);
+	}
+	return p->graft.in[i] + (uint32_t)info.tcpi_bytes_received - p->leg[i].lead_in;
 }
 
-/* Sets the counters of leg <i>, from which the program goes on, to the state of our socket. */
-static int graft_fill_counters(struct lb_pair *p, unsigned int i)
+/* Sets the highest acknowledgement that leg <i>'s peer may get while our socket owes it bytes. */
+static void graft_limit_acks(struct lb_pair *p, unsigned int i)
 {
 	struct lb_graft *g = lb_grafts_entry(p);
-	struct lb_graft_leg *leg = &g->leg[i];
-	struct tcp_info info;
-	int unacked, err;
+	uint32_t limit = g->leg[i].seq_end + lb_graft_window_seen(p, i);
 
-	/*
-	 * The window is read after the position that it is added to, so <edge> is never too high.
-	 */
-	if (ioctl(p->leg[i].watch.fd, SIOCOUTQ, &unacked))
-		return -errno;
-	err = lb_graft_socket_info(p->leg[i].watch.fd, &info);
-	if (err)
-		return err;
-	if (info.tcpi_state != LB_TCP_ESTABLISHED)
-		return -EPIPE;
-	leg->bytes = graft_received(p, i, &info);
-	leg->seq_end = p->graft.in[i] + (uint32_t)leg->bytes;
+	__atomic_store_n(&g->leg[i ^ 1].ack_limit, limit + !limit, __ATOMIC_RELAXED);
+}
+
+/* Sets the counters of direction <d>, from which the program goes on. */
+static void graft_fill_counters(struct lb_pair *p, unsigned int d, const struct lb_graft_flight *f)
+{
+	struct lb_graft *g = lb_grafts_entry(p);
+	struct lb_graft_leg *source = &g->leg[d], *sink = &g->leg[d ^ 1];
+
+	source->bytes = f->received;
+	source->seq_end = p->graft.in[d] + (uint32_t)f->received;
 	/*
 	 * The leg that sent last keeps the later time, for lb_graft_is_busy(). Times that the
 	 * program notes are later than both.
 	 */
-	leg->data_ns = p->last_ns - TICK_NS - (p->read_last == (i ^ 1) + 1);
-	if (i == LB_LEG_BACKEND)
-		graft_note_first(p, leg->bytes);
-	leg->ack_max = p->graft.out[i] + (uint32_t)p->dir[i ^ 1].bytes - (uint32_t)unacked;
-	leg->edge = leg->ack_max + info.tcpi_snd_wnd;
-	g->leg[i ^ 1].ack_limit = graft_limit_of(p, i, leg->seq_end);
-	return 0;
+	source->data_ns = p->last_ns - TICK_NS - (p->read_last == (d ^ 1) + 1);
+	if (d == LB_LEG_BACKEND)
+		graft_note_first(p, f->received);
+	sink->ack_max = p->graft.out[d ^ 1] + (uint32_t)f->received - f->lag;
+	sink->edge = sink->ack_max + f->window;
+	graft_limit_acks(p, d);
 }
 
-int lb_graft_split(struct lb_pair *p)
+/* Whether the program has let more bytes of direction <d> pass than <f> has room for. */
+static bool graft_is_overrun(const struct lb_pair *p, unsigned int d,
+			     const struct lb_graft_flight *f)
 {
-	for (unsigned int i = 0; i < 2; i++) {
-		int err = graft_fill_counters(p, i);
+	const struct lb_graft_leg *leg = &lb_grafts_entry(p)->leg[d];
+	uint32_t passed = __atomic_load_n(&leg->passed_end, __ATOMIC_RELAXED);
 
-		if (err)
-			return err;
-	}
+	return passed && (int32_t)(passed - leg->seq_end - lb_graft_window_spare(p, d, f)) > 0;
+}
+
+static void graft_reset_on_close(const struct lb_pair *p, bool reset)
+{
 	for (unsigned int i = 0; i < 2; i++)
-		lb_graft_socket_reset_on_close(p->leg[i].watch.fd); /* for G8 */
-	lb_graft_conntrack_begin(lb_grafts_entry(p));
+		lb_graft_socket_reset_on_close(p->leg[i].watch.fd, reset);
+}
+
+bool lb_graft_split(struct lb_pair *p, const struct lb_graft_flight f[2])
+{
+	for (unsigned int d = 0; d < 2; d++)
+		graft_fill_counters(p, d, &f[d]);
+	graft_reset_on_close(p, true); /* G8 */
+	/* No system call follows this check, so the worker will hardly be preempted. */
+	if (graft_is_overrun(p, 0, &f[0]) || graft_is_overrun(p, 1, &f[1])) {
+		graft_reset_on_close(p, false);
+		return false;
+	}
 	__atomic_store_n(&lb_grafts_entry(p)->stage, LB_GRAFT_SPLIT, __ATOMIC_SEQ_CST);
-	return 0;
+	return true;
 }
 
 /* Writes the held bytes of direction <d>. True when the sink took all of them. */
@@ -177,6 +200,7 @@ static bool graft_flush(struct lb_pair *p, unsigned int d)
 
 		if (n < 0)
 			return false; /* EAGAIN, or an error that makes an event of its own */
+		dir->bytes += (uint64_t)n;
 		dir->held_at += (uint32_t)n;
 		if (dir->held_at == dir->held_end)
 			lb_carrier_release(dir);
@@ -191,7 +215,7 @@ static void graft_pass_fin(struct lb_pair *p, unsigned int d)
 {
 	struct lb_graft_leg *leg = &lb_grafts_entry(p)->leg[d];
 
-	(void)graft_note_received(p, d);
+	(void)graft_catch_up(p, d);
 	leg->fin_end = leg->seq_end + 1;
 	__atomic_fetch_or(&leg->flags, LB_GRAFT_FIN, __ATOMIC_RELEASE);
 	(void)shutdown(p->leg[d ^ 1].watch.fd, SHUT_WR);
@@ -213,8 +237,9 @@ static bool graft_pass_urgent(struct lb_pair *p, unsigned int d)
 
 	while ((n = lb_urgent_is_next(source, &urgent)) == 1 && urgent && !refused) {
 		/* Before the byte can be acknowledged: see graft_move_late(). */
-		(void)graft_note_received(p, d);
-		(void)lb_urgent_move(source, p->leg[d ^ 1].watch.fd, &refused);
+		(void)graft_catch_up(p, d);
+		if (lb_urgent_move(source, p->leg[d ^ 1].watch.fd, &refused) > 0 && !refused)
+			p->dir[d].bytes++;
 	}
 	return n >= 0 && !refused;
 }
@@ -240,10 +265,11 @@ static int graft_move_late(struct lb_pair *p, unsigned int d)
 		 * The bytes are counted before they can be acknowledged: the program does not
 		 * believe an acknowledgement of bytes that it does not know.
 		 */
-		(void)graft_note_received(p, d);
+		(void)graft_catch_up(p, d);
 		sent = send(p->leg[d ^ 1].watch.fd, p->env->scratch, (size_t)n, MSG_NOSIGNAL);
 		if (sent < 0)
 			sent = 0;
+		dir->bytes += (uint64_t)sent;
 		if (sent < n && lb_carrier_hold(dir, p->env->scratch + sent, (uint32_t)(n - sent)))
 			return -ENOMEM;
 	}
@@ -252,17 +278,22 @@ static int graft_move_late(struct lb_pair *p, unsigned int d)
 	return 0;
 }
 
-/* True when our socket on leg <i> has nothing to read, and all that it has sent is acknowledged. */
-static bool graft_owes_nothing(const struct lb_pair *p, unsigned int i)
+/* Whether the receiver of direction <d> has acknowledged all before the sender's number <next>. */
+static bool graft_has_arrived(const struct lb_pair *p, unsigned int d, uint32_t next)
 {
-	int unread = 0, unacked = 0;
+	const struct lb_graft *g = lb_grafts_entry(p);
+	uint32_t acked = __atomic_load_n(&g->leg[d ^ 1].ack_max, __ATOMIC_RELAXED);
 
-	if (p->dir[i].held || (p->dir[i].eof && !p->dir[i].shut))
-		return false;
-	if (ioctl(p->leg[i].watch.fd, SIOCOUTQ, &unacked) || unacked)
-		return false;
-	/* After a FIN SIOCINQ counts the FIN as an unread byte for ever. */
-	return p->dir[i].eof || (!ioctl(p->leg[i].watch.fd, SIOCINQ, &unread) && !unread);
+	return (int32_t)(acked - g->leg[d].seq_shift - next) >= 0 || graft_is_far_ahead(p, d);
+}
+
+/* True when no peer waits for anything that our sockets have received. */
+static bool graft_owe_nothing(struct lb_pair *p)
+{
+	const uint32_t next[2] = {graft_catch_up(p, 0), graft_catch_up(p, 1)};
+
+	return lb_graft_has_ended(lb_grafts_entry(p)) ||
+	       (graft_has_arrived(p, 0, next[0]) && graft_has_arrived(p, 1, next[1]));
 }
 
 static void graft_close_both(struct lb_pair *p)
@@ -278,23 +309,24 @@ static void graft_close_both(struct lb_pair *p)
 }
 
 /*
- * Whether leg <i>'s peer may wait for a packet that the other peer has no reason to send again.
- * Either an acknowledgement was held back in SPLIT (lb_graft_leg.ack_limit), or the last window
- * that our socket announced is below a segment, and a sender waits for more (RFC 9293, 3.8.6.2.1).
- * Kernels before 6.2 do not tell that window (0). The result is true then, to be safe.
+ * Whether leg <i>'s peer needs a packet that the other peer, silent since FULL began, has no reason
+ * to send. An acknowledgement may have been held back in SPLIT (lb_graft_leg.ack_limit). Or the
+ * last window of our socket may be wrong: below a segment, so that a sender waits for more
+ * (RFC 9293, 3.8.6.2.1), or beyond the other peer's (W3 in window.h).
  */
 static bool graft_waits(const struct lb_pair *p, unsigned int i)
 {
 	const struct lb_graft_leg *other = &lb_grafts_entry(p)->leg[i ^ 1];
-	struct tcp_info info;
 	uint32_t own, peers;
 
-	if (lb_graft_has_ended(lb_grafts_entry(p)))
+	if (lb_graft_has_ended(lb_grafts_entry(p)) ||
+	    other->came.packets != p->graft.packets[i ^ 1])
 		return false;
 	if ((int32_t)(other->ack_max + other->ack_shift - other->ack_limit) > 0)
 		return true;
-	return !lb_graft_socket_info(p->leg[i].watch.fd, &info) &&
-	       !lb_graft_socket_windows(p->leg[i].watch.fd, &own, &peers) && own < info.tcpi_advmss;
+	return !lb_graft_socket_windows(p->leg[i].watch.fd, &own, &peers) &&
+	       (own < lb_grafts_entry(p)->leg[i].mtu ||
+		(p->graft.window[i].calm && own > other->edge - other->ack_max));
 }
 
 /* Closes our sockets and leaves the pair to the flow table. The session ends. */
@@ -316,35 +348,11 @@ static void graft_set_stage(struct lb_pair *p, enum lb_graft_stage stage)
 	p->graft.since_ns = lb_loop_now_ns(p->env->loop);
 }
 
-static bool graft_owe_nothing(const struct lb_pair *p)
-{
-	/* When the flow has ended meanwhile, no peer waits for what our sockets still hold. */
-	return lb_graft_has_ended(lb_grafts_entry(p)) ||
-	       (graft_owes_nothing(p, 0) && graft_owes_nothing(p, 1));
-}
-
-/*
- * Raises the program's <edge> of leg <i> to the window that our socket knows, now that all bytes
- * are acknowledged. A window update that passed the program just before SPLIT is missing in <edge>,
- * but it has reached our socket by now.
- */
-static void graft_note_edge(struct lb_pair *p, unsigned int i)
-{
-	struct tcp_info to, from;
-
-	if (!lb_graft_socket_info(p->leg[i].watch.fd, &to) &&
-	    !lb_graft_socket_info(p->leg[i ^ 1].watch.fd, &from))
-		(void)graft_raise_mark(&lb_grafts_entry(p)->leg[i].edge,
-				       p->graft.out[i] + (uint32_t)graft_received(p, i ^ 1, &from) +
-					       to.tcpi_snd_wnd);
-}
-
 /* Begins FULL. Our sockets send nothing any more, and are closed after CLOSE_MS (G7, G8). */
 static void graft_finish(struct lb_pair *p)
 {
 	for (unsigned int i = 0; i < 2; i++) {
-		(void)graft_note_received(p, i);
-		graft_note_edge(p, i);
+		p->graft.packets[i] = lb_grafts_entry(p)->leg[i].came.packets;
 		lb_graft_socket_silence(p->leg[i].watch.fd);
 	}
 	graft_set_stage(p, LB_GRAFT_FULL);
@@ -357,15 +365,9 @@ static void graft_finish(struct lb_pair *p)
  */
 static void graft_split_again(struct lb_pair *p)
 {
-	struct lb_graft *g = lb_grafts_entry(p);
-
 	for (unsigned int i = 0; i < 2; i++) {
 		lb_graft_socket_resume(p->leg[i].watch.fd);
-		(void)graft_note_received(p, i);
-		__atomic_store_n(
-			&g->leg[i ^ 1].ack_limit,
-			graft_limit_of(p, i, __atomic_load_n(&g->leg[i].seq_end, __ATOMIC_RELAXED)),
-			__ATOMIC_RELAXED);
+		graft_limit_acks(p, i);
 	}
 	graft_set_stage(p, LB_GRAFT_SPLIT);
 }
@@ -392,6 +394,16 @@ static void graft_end_early(struct lb_pair *p)
 	graft_leave(p);
 }
 
+/* Keeps our socket from promising the sender of direction <d> more than the receiver takes. */
+static void graft_limit_promise(struct lb_pair *p, unsigned int d)
+{
+	const struct lb_graft *g = lb_grafts_entry(p);
+	uint32_t next = graft_catch_up(p, d);
+	int32_t left = (int32_t)(g->leg[d ^ 1].edge - g->leg[d].seq_shift - next);
+
+	lb_graft_window_promise(p, d, left > 0 ? (uint32_t)left : 0);
+}
+
 static void graft_event(struct lb_pair *p, unsigned int leg, uint32_t events)
 {
 	if (graft_finished(p, events))
@@ -409,11 +421,12 @@ static void graft_event(struct lb_pair *p, unsigned int leg, uint32_t events)
 		return;
 	}
 	for (unsigned int d = 0; d < 2; d++) {
+		graft_limit_promise(p, d);
 		if (graft_move_late(p, d)) {
 			p->end(p, LB_REASON_FULL, false);
 			return;
 		}
-		(void)graft_note_received(p, d);
+		lb_graft_socket_acknowledge(p->leg[d].watch.fd); /* G9 */
 	}
 	if (graft_owe_nothing(p) && lb_loop_now_ns(p->env->loop) - p->graft.since_ns >= SETTLE_NS)
 		graft_finish(p);
@@ -422,11 +435,6 @@ static void graft_event(struct lb_pair *p, unsigned int leg, uint32_t events)
 }
 
 /* --- reports ---------------------------------------------------------------------------------- */
-
-static uint64_t graft_bytes(const struct lb_pair *p, unsigned int d)
-{
-	return __atomic_load_n(&lb_grafts_entry(p)->leg[d].bytes, __ATOMIC_RELAXED);
-}
 
 static uint64_t graft_last_ns(const struct lb_pair *p)
 {

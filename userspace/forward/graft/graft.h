@@ -19,7 +19,7 @@
 
 #include <stdbool.h>
 
-#include "forward/carrier.h"
+#include "forward/graft/flight.h"
 
 /*
  * Relay calls this after its work. It begins to watch the pair, or goes on towards SPLIT. True when
@@ -35,9 +35,9 @@ void lb_graft_unwatch(struct lb_pair *p);
  */
 void lb_graft_poll_soon(struct lb_pair *p);
 /*
- * Begins SPLIT: from now on the kernel forwards every packet of both legs. Relay must hold no
- * bytes. 0, or -errno with nothing changed.
+ * Begins SPLIT after LB_GRAFT_NOW (window.h): from now on the kernel forwards every packet of both
+ * legs. False: too much has arrived since <f> was measured, and nothing has changed.
  */
-int lb_graft_split(struct lb_pair *p);
+bool lb_graft_split(struct lb_pair *p, const struct lb_graft_flight f[2]);
 
 #endif

@@ -13,6 +13,7 @@
 #include <sys/socket.h>
 
 #include "backend/ports.h"
+#include "flowtable/conntrack.h"
 #include "flowtable/entries.h"
 #include "flowtable/repair.h"
 #include "flowtable/route.h"
@@ -26,12 +27,13 @@
  * read freely most of the time.
  */
 #define STUCK_MIN_MS 800u
-/*
- * Probes are sent again after this time, and once more after twice that. The pair is refused after
- * another four times this time.
- */
-#define PROBE_NS 300000000ull
-#define PROBES   2u
+/* The peers of a flow that has moved nothing for this long are asked for a packet. */
+#define SILENT_NS 1000000ull
+/* The wait for an answer to the first probe is twice this time, and doubles with each probe. */
+#define PROBE_NS 150000000ull
+#define PROBES   3u
+/* More segments than can be on their way from the program to a socket, even with BIG TCP. */
+#define UNSEEN_SEGMENTS 512u
 /* Added to our clock, so that the two peers' jitter never looks like time going backwards. */
 #define TS_MARGIN_MS 100u
 
@@ -54,18 +56,23 @@ static int watch_add_keys(struct lb_pair *p, const struct lb_tuple tuple[2])
  * 16 KiB, and the window of a small device would look shut for ever. A window of at least two steps
  * looks open whenever the peer has read what it got.
  */
-static bool watch_windows_show(const struct lb_graft *g, const struct lb_graft_position at[2])
+static bool watch_windows_show(const struct lb_pair *p, const struct lb_graft_routes *ways)
 {
-	for (unsigned int i = 0; i < 2; i++)
-		if (at[i].window < 2u << g->leg[i].wscale_out)
+	for (unsigned int i = 0; i < 2; i++) {
+		uint32_t least = 2u << lb_grafts_entry(p)->leg[i].wscale_out;
+
+		if (ways->info[i].tcpi_snd_wnd < least &&
+		    lb_graft_socket_largest_window(p->leg[i].watch.fd) < least)
 			return false;
+	}
 	return true;
 }
 
-/* Reads where the streams begin. Both peers are sent a probe, which they answer. */
-static int watch_read_positions(struct lb_pair *p, struct lb_graft_position at[2])
+/* Reads where the streams begin. Our sockets must have nothing left to send. */
+static int watch_read_positions(struct lb_pair *p)
 {
 	struct lb_graft *g = lb_grafts_entry(p);
+	struct lb_graft_position at[2];
 
 	for (unsigned int i = 0; i < 2; i++) {
 		int err = lb_graft_socket_position(p->leg[i].watch.fd, p->dir[i ^ 1].bytes, &at[i]);
@@ -89,7 +96,6 @@ static int watch_read_positions(struct lb_pair *p, struct lb_graft_position at[2
 static enum lb_why watch_start(struct lb_pair *p)
 {
 	struct lb_grafts *grafts = p->env->grafts;
-	struct lb_graft_position at[2];
 	struct lb_graft_routes ways;
 	enum lb_why why = lb_graft_eligible(p, &ways);
 	struct lb_graft *g;
@@ -116,10 +122,9 @@ static enum lb_why watch_start(struct lb_pair *p)
 	if (lb_graft_is_chained(grafts->table, &ways))
 		return LB_WHY_CHAINED;
 	p->graft.since_ns = lb_loop_now_ns(p->env->loop);
-	lb_graft_window_init(p);
-	if (watch_read_positions(p, at))
-		return LB_WHY_REFUSED;
-	return watch_windows_show(g, at) ? LB_WHY_NONE : LB_WHY_WINDOW;
+	for (unsigned int i = 0; i < 2; i++)
+		p->graft.packets[i] = ways.info[i].tcpi_segs_in;
+	return watch_windows_show(p, &ways) ? LB_WHY_NONE : LB_WHY_WINDOW;
 }
 
 void lb_graft_unwatch(struct lb_pair *p)
@@ -157,36 +162,57 @@ static bool watch_is_ending(const struct lb_pair *p)
 	return false;
 }
 
-static void watch_ask_again(struct lb_pair *p, const uint32_t flags[2], uint32_t wanted)
+static bool watch_has(const struct lb_pair *p, unsigned int i, uint32_t flag)
+{
+	return __atomic_load_n(&lb_grafts_entry(p)->leg[i].flags, __ATOMIC_RELAXED) & flag;
+}
+
+static void watch_probe(struct lb_pair *p)
 {
 	p->graft.since_ns = lb_loop_now_ns(p->env->loop);
 	p->graft.probes++;
-	for (unsigned int i = 0; i < 2; i++)
-		if (!(flags[i] & wanted))
+	for (unsigned int i = 0; i < 2; i++) {
+		/* This may release data, whose acknowledgement a probe would swallow. */
+		lb_graft_socket_acknowledge(p->leg[i].watch.fd);
+		if (!watch_has(p, i, LB_GRAFT_PROVEN))
 			(void)lb_graft_socket_probe(p->leg[i].watch.fd);
+	}
+}
+
+/* Whether many packets have reached our socket on leg <i>, and the program has seen none. */
+static bool watch_is_bypassed(const struct lb_pair *p, unsigned int i)
+{
+	struct tcp_info info;
+
+	return !watch_has(p, i, LB_GRAFT_SEEN) &&
+	       !lb_graft_socket_info(p->leg[i].watch.fd, &info) &&
+	       info.tcpi_segs_in - p->graft.packets[i] > UNSEEN_SEGMENTS &&
+	       !watch_has(p, i, LB_GRAFT_SEEN);
 }
 
 /*
- * True when the program has set the <wanted> flags of both legs. Otherwise the pair waits, and the
- * probes are repeated: a probe or its answer may be lost, the peers may send nothing else, and a
+ * True when the program has seen our sockets' packets on both legs (G1). A busy flow shows them by
+ * itself, and a silent one gets probes. They are repeated: a probe or its answer may be lost, and a
  * packet whose numbers do not fit may be a late one. When no probe has helped, the pair is refused.
  */
-static bool watch_have_shown(struct lb_pair *p, uint32_t wanted)
+static bool watch_is_proven(struct lb_pair *p)
 {
-	const struct lb_graft *g = lb_grafts_entry(p);
-	const uint32_t flags[2] = {__atomic_load_n(&g->leg[0].flags, __ATOMIC_RELAXED),
-				   __atomic_load_n(&g->leg[1].flags, __ATOMIC_RELAXED)};
-	uint64_t waited = lb_loop_now_ns(p->env->loop) - p->graft.since_ns;
+	uint64_t now = lb_loop_now_ns(p->env->loop);
+	bool overdue = now - p->graft.since_ns >= PROBE_NS << p->graft.probes;
+	bool silent = !p->read_last || now - p->last_ns >= SILENT_NS;
 
-	if (flags[0] & flags[1] & wanted)
+	if (watch_has(p, 0, LB_GRAFT_PROVEN) && watch_has(p, 1, LB_GRAFT_PROVEN))
 		return true;
-	if (waited >= PROBE_NS << p->graft.probes && p->graft.probes == PROBES) {
-		watch_refuse(p, (flags[0] | flags[1]) & LB_GRAFT_ALTERED ? LB_WHY_ALTERED
-									 : LB_WHY_UNSEEN);
+	if ((overdue && p->graft.probes == PROBES) || watch_is_bypassed(p, 0) ||
+	    watch_is_bypassed(p, 1)) {
+		bool altered =
+			watch_has(p, 0, LB_GRAFT_ALTERED) || watch_has(p, 1, LB_GRAFT_ALTERED);
+
+		watch_refuse(p, altered ? LB_WHY_ALTERED : LB_WHY_UNSEEN);
 		return false;
 	}
-	if (waited >= PROBE_NS << p->graft.probes)
-		watch_ask_again(p, flags, wanted);
+	if (overdue || (silent && !p->graft.probes))
+		watch_probe(p);
 	lb_graft_poll_soon(p);
 	return false;
 }
@@ -216,13 +242,6 @@ static bool watch_is_time(struct lb_pair *p)
 	return why == LB_WHY_NONE;
 }
 
-static bool watch_is_irregular(const struct lb_graft *g)
-{
-	return (__atomic_load_n(&g->leg[0].flags, __ATOMIC_RELAXED) |
-		__atomic_load_n(&g->leg[1].flags, __ATOMIC_RELAXED)) &
-	       LB_GRAFT_IRREGULAR;
-}
-
 /*
  * Whether grafts are known to work between the pair's interfaces, or this pair is the trial
  * (trust.h).
@@ -241,35 +260,58 @@ static bool watch_is_trusted(struct lb_pair *p)
 	return answer == LB_GRAFT_GO;
 }
 
-/* Goes on towards SPLIT. True when the graft carrier has taken over. */
-static bool watch_take_over(struct lb_pair *p)
+/* Measures the pair. True when SPLIT may begin; otherwise works towards that. */
+static bool watch_is_moment(struct lb_pair *p, struct lb_graft_flight f[2])
 {
-	if (watch_is_irregular(lb_grafts_entry(p))) {
-		watch_refuse(p, LB_WHY_IRREGULAR);
-		return false;
-	}
-	if (!watch_have_shown(p, LB_GRAFT_SEEN))
-		return false;
-	if (!p->graft.window.shrunk && (!watch_is_time(p) || !watch_is_trusted(p)))
-		return false;
-	switch (lb_graft_window_shrink(p)) {
-	case LB_GRAFT_CLOSE:
-		break;
-	case LB_GRAFT_STUCK:
-		p->why = LB_WHY_BACKLOG;
-		watch_try_later(p);
-		return false;
-	case LB_GRAFT_COMING:
-		p->why = LB_WHY_BACKLOG;
-		return false;
-	}
-	/* This is checked only now that little data is in flight. */
-	if (!watch_have_shown(p, LB_GRAFT_PROVEN))
-		return false;
-	if (lb_graft_split(p)) {
+	enum lb_graft_moment moment;
+
+	if (lb_graft_flight_measure(p, f)) {
 		watch_refuse(p, LB_WHY_NOT_ESTABLISHED);
 		return false;
 	}
+	p->why = LB_WHY_BACKLOG;
+	moment = lb_graft_window_prepare(p, f);
+	if (moment == LB_GRAFT_STUCK)
+		watch_try_later(p);
+	return moment == LB_GRAFT_NOW;
+}
+
+/* True when SPLIT has begun. */
+static bool watch_split(struct lb_pair *p)
+{
+	struct lb_graft_flight f[2];
+
+	if (!watch_is_moment(p, f))
+		return false;
+	if (!p->graft.placed) {
+		if (watch_read_positions(p)) {
+			watch_refuse(p, LB_WHY_REFUSED);
+			return false;
+		}
+		lb_graft_conntrack_begin(lb_grafts_entry(p));
+		p->graft.placed = true;
+		if (!watch_is_moment(p, f))
+			return false;
+	}
+	if (lb_graft_split(p, f))
+		return true;
+	lb_graft_poll_soon(p);
+	return false;
+}
+
+/* Goes on towards SPLIT. True when the graft carrier has taken over. */
+static bool watch_take_over(struct lb_pair *p)
+{
+	if (watch_has(p, 0, LB_GRAFT_IRREGULAR) || watch_has(p, 1, LB_GRAFT_IRREGULAR)) {
+		watch_refuse(p, LB_WHY_IRREGULAR);
+		return false;
+	}
+	if (!watch_is_proven(p))
+		return false;
+	if (!p->graft.attempt.period_ns && (!watch_is_time(p) || !watch_is_trusted(p)))
+		return false;
+	if (!watch_split(p))
+		return false;
 	lb_graft_trust_begin(p->env->grafts, p->graft.entry, lb_loop_now_ns(p->env->loop));
 	if (p->promoted)
 		p->promoted(p, &lb_graft);
@@ -305,9 +347,8 @@ bool lb_graft_consider(struct lb_pair *p)
 		return false;
 	p->poll_ms = POLL_MIN_MS;
 	why = watch_start(p);
-	if (why != LB_WHY_NONE)
-		watch_refuse(p, why);
-	else
-		lb_graft_poll_soon(p);
+	if (why == LB_WHY_NONE)
+		return watch_take_over(p);
+	watch_refuse(p, why);
 	return false;
 }

@@ -1,7 +1,8 @@
 /* SPDX-License-Identifier: MIT */
 /*
- * See window.h. A direction that does not drain must never be held back for long: its receiver may
- * wait for the very bytes that we do not read.
+ * See window.h. A socket closes its window only when its buffer is full. So relay shrinks the
+ * buffer, and leaves a *plug* of unread bytes in it. The plug must never be held back from a
+ * receiver that has nothing else to read.
  */
 #include "forward/graft/window.h"
 
@@ -9,145 +10,99 @@
 #include <linux/sockios.h>
 #include <linux/tcp.h>
 #include <netinet/in.h>
+#include <poll.h>
 #include <sys/ioctl.h>
+#include <sys/param.h>
 #include <sys/socket.h>
 
 #include "flowtable/repair.h"
 
-/* A new socket of ours announces a larger window than this at once. */
-#define LIMIT_LEAST (16u * 1024u)
-#define LIMIT_MOST  (48u * 1024u)
-#define READ_MOST   (64u * 1024u) /* most bytes that relay reads at once by recv(2) */
-#define WINDOW_FREE (1 << 30)
+#define SEEN_LEAST     (16u * 1024u) /* a new socket of ours announces more than this at once */
+#define LITTLE         (64u * 1024u) /* one packet of GRO, and Linux's first window */
+#define PLUG_MOST      (LITTLE / 2)
+#define SEGMENTS_LEAST 3u  /* with a smaller window, a sender waits for delayed ACKs */
+#define FIRST_SEGMENTS 10u /* the first congestion window (RFC 6928) */
+#define WINDOW_FREE    (1u << 30)
+/* An attempt waits one period for a backlog to pass, and measures the senders in such periods. */
+#define PERIOD_MS 50u
 /*
- * A direction is stuck when nothing was acknowledged for this time, and at this many checks: a
- * single event-loop iteration may take long too.
+ * An attempt is stuck when nothing has drained for this time and some round trips, and at this many
+ * checks: a single event-loop iteration may take long too.
  */
-#define STUCK_NS      200000000ull
-#define STUCK_LOOKS   4u
-#define LOOK_MAX_MS   50u
-#define LOOKS_DOUBLED 5u
+#define STUCK_NS          200000000ull
+#define STUCK_ROUND_TRIPS 4ull
+#define STUCK_CHECKS      4u
 
-static void window_clamp_windows(struct lb_pair *p, uint32_t bytes)
+static void window_set(const struct lb_pair *p, unsigned int i, int level, int name, uint32_t value)
 {
-	const int clamp = (int)bytes;
-
-	for (unsigned int i = 0; i < 2; i++)
-		(void)setsockopt(p->leg[i].watch.fd, IPPROTO_TCP, TCP_WINDOW_CLAMP, &clamp,
-				 sizeof(clamp));
+	(void)setsockopt(p->leg[i].watch.fd, level, name, &value, sizeof(value));
 }
 
-/*
- * A third of the limit. That much may wait to be read, that much may be unacknowledged when relay
- * reads it, and that much may have arrived by then. So once little data is in flight, it stays so.
- */
-static uint32_t window_share(const struct lb_pair *p)
+/* Limits the windows that the sender gets from now on. What it was promised before stays valid. */
+static void window_clamp(struct lb_pair *p, unsigned int d, uint32_t bytes)
 {
-	return p->graft.window.limit / 3;
+	p->graft.window[d].clamped = bytes != WINDOW_FREE;
+	window_set(p, d, IPPROTO_TCP, TCP_WINDOW_CLAMP, MAX(bytes, 1));
 }
 
-void lb_graft_window_init(struct lb_pair *p)
+/* --- the conditions --------------------------------------------------------------------------- */
+
+uint32_t lb_graft_window_seen(const struct lb_pair *p, unsigned int i)
 {
-	uint32_t limit = LIMIT_MOST;
-
-	for (unsigned int i = 0; i < 2; i++) {
-		uint32_t own, peers;
-
-		if (lb_graft_socket_windows(p->leg[i].watch.fd, &own, &peers))
-			own = 0;
-		if (own < limit)
-			limit = own;
-	}
-	p->graft.window =
-		(struct lb_graft_window){.limit = limit > LIMIT_LEAST ? limit : LIMIT_LEAST};
-	/*
-	 * Bytes that a peer was allowed to send beyond the other peer's window would be dropped
-	 * there.
-	 */
-	window_clamp_windows(p, window_share(p));
+	return MAX(p->graft.window[i].seen, SEEN_LEAST);
 }
 
-/*
- * window_unread() and window_unacked() return 0 for a failed socket. The failure is found when
- * SPLIT begins.
- */
-static uint32_t window_unread(const struct lb_pair *p, unsigned int i)
+static uint32_t window_little(const struct lb_graft_window *w)
 {
-	int n = 0;
-
-	return ioctl(p->leg[i].watch.fd, SIOCINQ, &n) ? 0 : (uint32_t)n;
+	return MAX(LITTLE, 2 * w->plug);
 }
 
-static uint32_t window_unacked(const struct lb_pair *p, unsigned int i)
+/* The largest lag that W2 and W4 allow. */
+static uint32_t window_lag_limit(const struct lb_graft_window *w, const struct lb_graft_flight *f)
 {
-	int n = 0;
-
-	return ioctl(p->leg[i].watch.fd, SIOCOUTQ, &n) ? 0 : (uint32_t)n;
+	return MIN(f->window, MAX(w->seen, window_little(w)));
 }
 
-/*
- * Bytes of direction <d> that our socket has acknowledged to the source, and that the sink's peer
- * has not acknowledged yet.
- */
-static uint32_t window_lag_of(const struct lb_pair *p, unsigned int d)
+static bool window_has_backlog(const struct lb_pair *p, unsigned int d,
+			       const struct lb_graft_flight *f)
 {
-	const struct lb_direction *dir = &p->dir[d];
+	const struct lb_graft_window *w = &p->graft.window[d];
 
-	return window_unread(p, d) + (dir->held ? dir->held_end - dir->held_at : 0) + dir->piped +
-	       window_unacked(p, d ^ 1);
+	return !lb_carrier_holds_nothing(&p->dir[d]) || f->unsent || f->unread > window_little(w) ||
+	       f->lag > window_lag_limit(w, f);
 }
 
-/*
- * Bytes of direction <d> that the sink's peer has acknowledged, with the header in front of them.
- */
-static uint64_t window_acked(const struct lb_pair *p, unsigned int d)
+/* What the sender may send at once (W3). Its congestion window grows by what it has sent. */
+static uint32_t window_burst(const struct lb_graft_window *w, const struct lb_graft_flight *f)
 {
-	return p->dir[d].bytes + p->leg[d ^ 1].lead_out - window_unacked(p, d ^ 1);
+	return w->calm ? 0 : (uint32_t)MIN(f->promised, f->received + FIRST_SEGMENTS * f->mss);
 }
 
-/* Bytes that leg <i>'s peer takes beyond what it has acknowledged, whether it reads or not. */
-static uint32_t window_of(const struct lb_pair *p, unsigned int i)
+static bool window_keeps_promise(const struct lb_graft_window *w, const struct lb_graft_flight *f)
 {
-	uint32_t own, peers;
-
-	return lb_graft_socket_windows(p->leg[i].watch.fd, &own, &peers) ? UINT32_MAX : peers;
+	return f->lag + window_burst(w, f) <= f->window;
 }
 
-static bool window_is_close(const struct lb_pair *p, unsigned int d, uint32_t lag)
+static bool window_is_ready(const struct lb_pair *p, unsigned int d,
+			    const struct lb_graft_flight *f)
 {
-	return lag <= p->graft.window.limit && lb_carrier_holds_nothing(&p->dir[d]) &&
-	       lag <= window_of(p, d ^ 1);
+	return !window_has_backlog(p, d, f) && !f->recovering &&
+	       window_keeps_promise(&p->graft.window[d], f);
 }
 
-/*
- * Time until the next check of a direction with too much in flight, ms. While the direction drains,
- * half of the excess may be gone by then. While it does not, the checks become rarer.
- */
-static uint64_t window_look_after_ms(struct lb_pair *p, unsigned int d, uint32_t lag, uint64_t now)
+uint32_t lb_graft_window_spare(const struct lb_pair *p, unsigned int d,
+			       const struct lb_graft_flight *f)
 {
-	struct lb_graft_window *n = &p->graft.window;
-	uint64_t total = window_acked(p, d), moved = total - n->acked[d],
-		 took = now - n->since_ns[d];
+	const struct lb_graft_window *w = &p->graft.window[d];
 
-	if (!moved)
-		return n->looks[d]++ < LOOKS_DOUBLED ? 1u << n->looks[d] : LOOK_MAX_MS;
-	n->looks[d] = 0;
-	n->acked[d] = total;
-	n->since_ns[d] = now;
-	return lag <= n->limit ? 1 : (lag - n->limit) * (took / 1000) / moved / 2000 + 1;
+	return MIN(MIN(window_lag_limit(w, f), f->window - window_burst(w, f)) - f->lag, LITTLE);
 }
 
-static bool window_is_stuck(const struct lb_pair *p, unsigned int d, uint64_t now)
-{
-	return p->graft.window.looks[d] >= STUCK_LOOKS &&
-	       now - p->graft.window.since_ns[d] > STUCK_NS;
-}
+/* --- draining a backlog ----------------------------------------------------------------------- */
 
 static void window_set_rcvbuf(const struct lb_pair *p, unsigned int i, uint32_t bytes)
 {
-	const int half = (int)(bytes / 2); /* the kernel doubles it */
-
-	(void)setsockopt(p->leg[i].watch.fd, SOL_SOCKET, SO_RCVBUFFORCE, &half, sizeof(half));
+	window_set(p, i, SOL_SOCKET, SO_RCVBUFFORCE, bytes / 2); /* the kernel doubles it */
 }
 
 static uint32_t window_memory_of(const struct lb_pair *p, unsigned int i, uint32_t *rcvbuf)
@@ -161,97 +116,186 @@ static uint32_t window_memory_of(const struct lb_pair *p, unsigned int i, uint32
 }
 
 /*
- * Keeps the window of source <i> shut until its bytes are read. Relay is about to read <bytes> of
- * <waiting>. The receive buffer is locked so that it does not grow again. It shrinks to what will
- * be left in it plus the window that was announced. A smaller one would drop bytes in flight
- * (tcp_try_rmem_schedule).
+ * Keeps the sender's window shut, although relay is about to read <bytes> of <waiting>. The receive
+ * buffer shrinks to what will be left in it plus the window that was announced. A smaller one would
+ * drop bytes in flight (tcp_try_rmem_schedule).
  */
-static void window_tighten(struct lb_pair *p, unsigned int i, uint32_t waiting, uint32_t bytes)
+static void window_tighten(struct lb_pair *p, unsigned int d, uint32_t waiting, uint32_t bytes)
 {
-	uint32_t now, used = window_memory_of(p, i, &now), own = 0, peers, want;
+	uint32_t now, used, own, peers, want;
 
-	if (lb_graft_socket_windows(p->leg[i].watch.fd, &own, &peers))
+	/* In this order, a packet that comes in between counts twice instead of not at all. */
+	if (lb_graft_socket_windows(p->leg[d].watch.fd, &own, &peers))
 		return;
-	want = 2 * own;
-	if (waiting > bytes)
-		want += (uint32_t)((uint64_t)used * (waiting - bytes) / waiting);
-	if (want < 2 * window_share(p))
-		want = 2 * window_share(p);
+	used = window_memory_of(p, d, &now);
+	want = 2 * own + (uint32_t)((uint64_t)used * (waiting - bytes) / waiting);
+	want = MAX(want, p->graft.window[d].plug);
 	if (want < now)
-		window_set_rcvbuf(p, i, want);
+		window_set_rcvbuf(p, d, want);
 }
 
-static void window_begin(struct lb_pair *p, uint64_t now)
+/*
+ * Begins to hold the sender back. A receiver that has read everything announces at least half of
+ * its largest window (__tcp_cleanup_rbuf), and that must take the plug and the promise. False: the
+ * receiver's window is too small for that.
+ */
+static bool window_plug(struct lb_pair *p, unsigned int d, const struct lb_graft_flight *f)
 {
-	p->graft.window.shrunk = true;
-	for (unsigned int d = 0; d < 2; d++) {
-		p->graft.window.acked[d] = window_acked(p, d);
-		p->graft.window.since_ns[d] = now;
-		p->graft.window.looks[d] = 0;
-		(void)window_memory_of(p, d, &p->graft.window.rcvbuf[d]);
-		window_tighten(p, d, 1, 0);
-	}
-	window_clamp_windows(p, window_share(p));
+	struct lb_graft_window *w = &p->graft.window[d];
+	uint32_t most = lb_graft_socket_largest_window(p->leg[d ^ 1].watch.fd) / 4;
+
+	if (most < SEGMENTS_LEAST * f->mss)
+		return false;
+	w->plug = MAX(MIN(most, PLUG_MOST), SEGMENTS_LEAST * f->mss);
+	(void)window_memory_of(p, d, &w->rcvbuf);
+	window_set_rcvbuf(p, d, w->rcvbuf); /* locks it */
+	return true;
 }
 
-enum lb_graft_in_flight lb_graft_window_shrink(struct lb_pair *p)
+/* Asks for an event when the sink has sent everything. Meanwhile the sink takes no more. */
+static void window_await_sink(struct lb_pair *p, unsigned int d, bool await)
 {
-	uint64_t now = lb_loop_now_ns(p->env->loop), wait_ms = 1;
-	uint32_t lag[2] = {window_lag_of(p, 0), window_lag_of(p, 1)};
+	struct pollfd sink = {.fd = p->leg[d ^ 1].watch.fd, .events = POLLOUT};
+	struct lb_graft_window *w = &p->graft.window[d];
 
-	if (window_is_close(p, 0, lag[0]) && window_is_close(p, 1, lag[1]))
-		return LB_GRAFT_CLOSE;
-	if (!p->graft.window.shrunk)
-		window_begin(p, now);
-	for (unsigned int d = 0; d < 2; d++) {
-		uint64_t ms;
-
-		if (window_is_close(p, d, lag[d]))
-			continue;
-		ms = window_look_after_ms(p, d, lag[d], now);
-		if (window_is_stuck(p, d, now))
-			return LB_GRAFT_STUCK;
-		if (ms > wait_ms)
-			wait_ms = ms;
-	}
-	lb_timer_start(p->env->loop, &p->poll, wait_ms < LOOK_MAX_MS ? wait_ms : LOOK_MAX_MS);
-	return LB_GRAFT_COMING;
+	if (await != w->awaits)
+		window_set(p, d ^ 1, IPPROTO_TCP, TCP_NOTSENT_LOWAT, await);
+	w->awaits = await;
+	/* Only a socket that was found full makes the event (SOCK_NOSPACE). */
+	if (await && poll(&sink, 1, 0))
+		lb_carrier_again(p);
 }
 
-void lb_graft_window_restore(struct lb_pair *p)
+/* Goes on with a direction that has a plug. */
+static void window_drain(struct lb_pair *p, unsigned int d, const struct lb_graft_flight *f)
 {
-	const int unlocked = 0;
+	struct lb_graft_window *w = &p->graft.window[d];
+	bool ready = window_is_ready(p, d, f);
 
-	window_clamp_windows(p, WINDOW_FREE);
-	if (!p->graft.window.shrunk)
-		return;
-	p->graft.window.shrunk = false;
-	for (unsigned int i = 0; i < 2; i++) {
-		window_set_rcvbuf(p, i, p->graft.window.rcvbuf[i]);
-		(void)setsockopt(p->leg[i].watch.fd, SOL_SOCKET, SO_BUF_LOCK, &unlocked,
-				 sizeof(unlocked));
+	if (!w->drained && f->received - f->lag != w->acked) {
+		p->graft.attempt.moved_ns = lb_loop_now_ns(p->env->loop);
+		p->graft.attempt.checks = 0;
 	}
-	lb_carrier_again(p);
+	w->acked = f->received - f->lag;
+	w->drained |= ready;
+	window_clamp(p, d, w->plug);
+	lb_graft_socket_acknowledge(p->leg[d].watch.fd);
+	window_await_sink(
+		p, d, f->unsent && f->unread <= w->plug && lb_carrier_holds_nothing(&p->dir[d]));
+	/* The receiver must not wait for the other direction, or for a promise to be used up. */
+	w->unplugged = f->unread && !f->unsent && (ready || f->promised > 2 * w->plug);
+	if (w->unplugged)
+		lb_carrier_again(p);
 }
 
 size_t lb_graft_window_allowance(struct lb_pair *p, unsigned int d)
 {
-	uint32_t waiting, room;
+	struct lb_graft_window *w = &p->graft.window[d];
+	uint32_t waiting, keep = w->unplugged ? 0 : w->plug, room;
 
-	if (!p->graft.window.shrunk)
+	if (!w->plug || ioctl(p->leg[d].watch.fd, SIOCINQ, &waiting))
 		return SIZE_MAX;
-	waiting = window_unread(p, d);
-	/*
-	 * Relay reads a backlog as the sink takes it, and the last part only when the sink has few
-	 * unacknowledged bytes.
-	 */
-	if (waiting > window_share(p))
-		room = waiting - window_share(p);
-	else
-		room = window_unacked(p, d ^ 1) <= window_share(p) ? window_share(p) : 0;
-	if (room > READ_MOST)
-		room = READ_MOST;
-	if (room)
-		window_tighten(p, d, waiting, room);
+	if (waiting <= keep)
+		return 0;
+	w->unplugged = false;
+	room = MIN(waiting - keep, LITTLE);
+	window_tighten(p, d, waiting, room);
 	return room;
+}
+
+/* --- an attempt ------------------------------------------------------------------------------- */
+
+/* Notes the windows that the senders have seen, and whether they have lately sent little. */
+static void window_observe(struct lb_pair *p, const struct lb_graft_flight f[2], uint64_t now)
+{
+	struct lb_graft_attempt *a = &p->graft.attempt;
+	bool first = !a->period_ns, over = !first && now - a->period_ns >= PERIOD_MS * 1000000ull;
+
+	for (unsigned int d = 0; d < 2; d++) {
+		struct lb_graft_window *w = &p->graft.window[d];
+
+		w->seen = MAX(w->seen, f[d].promised);
+		w->calm = (w->calm || over) && !w->plug && f[d].received - w->received < LITTLE;
+		if (first || over)
+			w->received = f[d].received;
+	}
+	if (first || over)
+		a->period_ns = now;
+	if (!p->graft.window[0].plug && !p->graft.window[1].plug) {
+		a->moved_ns = now;
+		a->checks = 0;
+	}
+	a->impatient |= over;
+}
+
+static bool window_is_stuck(struct lb_pair *p, const struct lb_graft_flight f[2], uint64_t now)
+{
+	uint64_t patience_ns = STUCK_NS + STUCK_ROUND_TRIPS * 1000 * (f[0].rtt_us + f[1].rtt_us);
+
+	return p->graft.attempt.checks++ >= STUCK_CHECKS &&
+	       now - p->graft.attempt.moved_ns > patience_ns;
+}
+
+/* Time until the next check, ms. Acknowledgements and window updates make no event. */
+static uint64_t window_pause_ms(const struct lb_pair *p, const struct lb_graft_flight f[2],
+				uint64_t now)
+{
+	for (unsigned int d = 0; d < 2; d++) {
+		bool plugged = p->graft.window[d].plug;
+		uint64_t since = plugged ? MAX(p->last_ns, p->graft.attempt.moved_ns) : p->last_ns;
+
+		if (f[d].lag && !(plugged && f[d].unsent))
+			return MIN((now - since) / 4000000 + 1, PERIOD_MS);
+	}
+	return PERIOD_MS + 1;
+}
+
+enum lb_graft_moment lb_graft_window_prepare(struct lb_pair *p, const struct lb_graft_flight f[2])
+{
+	uint64_t now = lb_loop_now_ns(p->env->loop);
+
+	window_observe(p, f, now);
+	if (window_is_ready(p, 0, &f[0]) && window_is_ready(p, 1, &f[1]))
+		return LB_GRAFT_NOW;
+	for (unsigned int d = 0; d < 2; d++) {
+		const struct lb_graft_window *w = &p->graft.window[d];
+		bool backlog = window_has_backlog(p, d, &f[d]);
+
+		if (backlog && p->graft.attempt.impatient && !w->plug && !window_plug(p, d, &f[d]))
+			return LB_GRAFT_STUCK;
+		if (w->plug)
+			window_drain(p, d, &f[d]);
+		else if (!backlog && !window_keeps_promise(w, &f[d]))
+			window_clamp(
+				p, d,
+				MAX(f[d].window / 2, MAX(PLUG_MOST, SEGMENTS_LEAST * f[d].mss)));
+	}
+	if (window_is_stuck(p, f, now))
+		return LB_GRAFT_STUCK;
+	lb_timer_start(p->env->loop, &p->poll, window_pause_ms(p, f, now));
+	return LB_GRAFT_COMING;
+}
+
+void lb_graft_window_promise(struct lb_pair *p, unsigned int d, uint32_t bytes)
+{
+	window_await_sink(p, d, false);
+	window_clamp(p, d, bytes);
+}
+
+void lb_graft_window_restore(struct lb_pair *p)
+{
+	for (unsigned int d = 0; d < 2; d++) {
+		struct lb_graft_window *w = &p->graft.window[d];
+
+		window_await_sink(p, d, false);
+		if (w->plug) {
+			window_set_rcvbuf(p, d, w->rcvbuf);
+			window_set(p, d, SOL_SOCKET, SO_BUF_LOCK, 0);
+			lb_carrier_again(p);
+		}
+		if (w->clamped)
+			window_clamp(p, d, WINDOW_FREE);
+		*w = (struct lb_graft_window){.seen = w->seen};
+	}
+	p->graft.attempt = (struct lb_graft_attempt){};
 }

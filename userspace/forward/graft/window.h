@@ -1,21 +1,20 @@
 /* SPDX-License-Identifier: MIT */
 /*
- * Shrinks receive windows until little data is in flight between client and backend. When SPLIT
- * begins, our sockets may have few bytes that are unread, or sent and not acknowledged, because in
- * SPLIT
- *  - our sockets pass these bytes on, and SPLIT does not end before all of them are acknowledged,
- *  - a peer's acknowledgements are behind those that our socket has sent to the other peer, by that
- *    many bytes. The other peer drops an acknowledgement that is more than a window old, with all
- *    data in the packet (RFC 5961, 5.2; tcp_ack),
- *  - no peer gets a higher acknowledgement than it was promised before (lb_graft_leg.ack_limit). A
- *    peer that answers all it has read before it reads on must be able to send the answers to all
- *    bytes that wait for it.
- * So the limit is the window that both peers have been promised, and what the receiver takes
- * without reading. With more in flight, a receiver that reads on only when its own bytes were taken
- * would be stuck.
+ * Finds a moment at which SPLIT costs neither peer a packet or a timer. In each direction (see
+ * flight.h):
  *
- * A stream has more in flight than that. So relay reads only as much of it as keeps it below the
- * limit, until the rest has drained. The receiver notices nothing but a gap of about a round trip.
+ *  W1  Our socket has sent all that relay has written, and little is unread: forwarded packets
+ *      overtake those bytes. No packet is known to be missing: what our socket holds behind a gap
+ *      would be lost, although the sender has its SACK.
+ *  W2  The receiver's window takes the lag, so SPLIT ends whether the receiver reads or not.
+ *  W3  That window also takes what the sender was promised, or the receiver would drop the rest. A
+ *      sender that sends little is exempt: it learns the true window before it needs it.
+ *  W4  The lag is less than a window that the sender has seen. The sender drops an acknowledgement
+ *      that is older than that, with all data in the packet (RFC 5961, 5.2; tcp_ack).
+ *
+ * While the receiver keeps up, such moments come by themselves, and relay runs at full speed. A
+ * slower receiver causes a backlog. The sender's window is then closed until the receiver has taken
+ * the backlog, so the receiver never waits for data.
  *
  * Worker's thread only.
  */
@@ -24,18 +23,22 @@
 
 #include <stddef.h>
 
-#include "forward/carrier.h"
+#include "forward/graft/flight.h"
 
-/* Sets the limit when the pair begins to be watched, before any window is made smaller. */
-void lb_graft_window_init(struct lb_pair *p);
-
-enum lb_graft_in_flight {
-	LB_GRAFT_CLOSE,  /* nothing is held, and both directions are below the limits */
-	LB_GRAFT_COMING, /* relay reads little; call again, a timer runs */
-	LB_GRAFT_STUCK,  /* a direction does not drain: its receiver reads nothing */
+enum lb_graft_moment {
+	LB_GRAFT_NOW,
+	LB_GRAFT_COMING, /* ask again at the next event; a timer runs */
+	LB_GRAFT_STUCK,  /* a backlog does not drain */
 };
-/* Begins to shrink the windows, or goes on with it. */
-enum lb_graft_in_flight lb_graft_window_shrink(struct lb_pair *p);
+/* Whether SPLIT may begin. If not, works towards that until lb_graft_window_restore(). */
+enum lb_graft_moment lb_graft_window_prepare(struct lb_pair *p, const struct lb_graft_flight f[2]);
+/* After LB_GRAFT_NOW: how many more bytes of direction <d> may arrive before SPLIT begins. */
+uint32_t lb_graft_window_spare(const struct lb_pair *p, unsigned int d,
+			       const struct lb_graft_flight *f);
+/* A window that leg <i>'s peer has certainly seen from our socket. */
+uint32_t lb_graft_window_seen(const struct lb_pair *p, unsigned int i);
+/* In SPLIT, before late bytes of direction <d> are read: promises the sender <bytes> at most. */
+void lb_graft_window_promise(struct lb_pair *p, unsigned int d, uint32_t bytes);
 /*
  * Restores the windows, and lets relay read freely again. Relay runs once more for bytes that
  * arrived meanwhile, because they have made their event already.
