@@ -21,13 +21,14 @@
 #define PROXY_CARRIED                                                                            \
 	"mode tcp|mode http|bind|server|server-template|default-server|default_backend|"         \
 	"use_backend|use-server|acl|balance|retries|redispatch|redisp|maxconn|backlog|source|"   \
-	"stick|stick-table|tcp-check|http-check|tcp-request|log|enabled|contimeout|clitimeout|"  \
+	"stick|stick-table|tcp-check|http-check|log|enabled|contimeout|clitimeout|"              \
 	"srvtimeout|timeout connect|timeout client|timeout server|timeout tunnel|timeout queue|" \
 	"timeout check|timeout client-fin|timeout server-fin|clitcpka-idle|srvtcpka-idle|no|"    \
 	"option redispatch|option allbackups|option tcpka|option clitcpka|option srvtcpka|"      \
 	"option httpchk|option tcp-check|option mysql-check|option pgsql-check|"                 \
 	"option redis-check|option smtpchk|option ldap-check|option ssl-hello-chk|"              \
-	"option external-check|option spop-check|retry-on"
+	"option external-check|option spop-check|retry-on|tcp-request connection|"               \
+	"tcp-request session|tcp-request content|tcp-request inspect-delay"
 #define PROXY_HARMLESS                                                                            \
 	"description|id|guid|stats|hash-type|fullconn|bind-process|grace|log-*|error-log-format|" \
 	"unique-id-*|email-alert|load-server-state-from-file|server-state-file-name|"             \

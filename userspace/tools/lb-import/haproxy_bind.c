@@ -23,6 +23,22 @@ static size_t bind_first_option(const struct lb_stmt *s)
 	return s->is_block ? 3 : 2; /* old files have an address in `listen NAME ADDRESS` */
 }
 
+/* The value of the option <name>, or "". Of several, the last one holds. */
+static const char *bind_value(const struct lb_stmt *s, const char *name)
+{
+	const char *value = "";
+
+	lb_job_spend(s->job, 64 * s->words.count);
+	for (size_t i = bind_first_option(s); i < s->words.count; i++) {
+		const char *option = lb_stmt_word(s, i);
+
+		if (!strcmp(option, name))
+			value = lb_stmt_word(s, i + 1);
+		i += lb_word_among(option, CARRIED "|" HARMLESS) && !lb_word_among(option, FLAGS);
+	}
+	return value;
+}
+
 /* The options that change what a rule does. */
 static const char *bind_kind(const struct lb_stmt *s)
 {
@@ -157,7 +173,7 @@ static void bind_add_list(struct lb_node *tls, const struct lb_stmt *s, const ch
 /* The value of the option <name> of <s>, or else of the statement <fallback> in `global`. */
 static const char *bind_setting(const struct lb_stmt *s, const char *name, const char *fallback)
 {
-	const char *value = lb_haproxy_value(s, name);
+	const char *value = bind_value(s, name);
 
 	return value[0] ? value : lb_stmt_word(lb_haproxy_global(s, fallback), 1);
 }
@@ -165,9 +181,9 @@ static const char *bind_setting(const struct lb_stmt *s, const char *name, const
 static void bind_tls_policy(struct lb_node *rule, struct lb_node *tls, const struct lb_stmt *s)
 {
 	const struct lb_stmt *options = lb_haproxy_global(s, "ssl-default-bind-options");
-	const char *version = lb_haproxy_value(s, "ssl-min-ver");
+	const char *version = bind_value(s, "ssl-min-ver");
 	const char *curves = bind_setting(s, "curves", "ssl-default-bind-curves");
-	struct lb_array alpn = lb_word_split(s->job, lb_haproxy_value(s, "alpn"), ",");
+	struct lb_array alpn = lb_word_split(s->job, bind_value(s, "alpn"), ",");
 
 	for (size_t i = 1; options && i < options->words.count; i++)
 		if (!lb_word_among(lb_stmt_word(options, i), GLOBAL_KNOWN))
@@ -191,7 +207,7 @@ static void bind_tls_policy(struct lb_node *rule, struct lb_node *tls, const str
 
 static void bind_tls(struct lb_node *rule, const struct lb_stmt *s)
 {
-	const char *verify = lb_haproxy_value(s, "verify"), *crl = lb_haproxy_value(s, "crl-file");
+	const char *verify = bind_value(s, "verify"), *crl = bind_value(s, "crl-file");
 	struct lb_node *tls = lb_node_map(rule, "tls");
 
 	tls->from = s;
@@ -199,9 +215,11 @@ static void bind_tls(struct lb_node *rule, const struct lb_stmt *s)
 		(!strcmp(lb_stmt_word(s, i), "crt") ? bind_add_certificates : bind_add_list)(
 			tls, s, lb_haproxy_path(s, "crt-base", lb_stmt_word(s, i + 1)));
 	bind_tls_policy(rule, tls, s);
+	if (verify[0])
+		verify = lb_stmt_choice(s, verify, "none|optional|required", strcmp);
 	if (lb_word_among(verify, "optional|required")) {
 		lb_node_text(tls, "client_ca",
-			     lb_haproxy_path(s, "ca-base", lb_haproxy_value(s, "ca-file")));
+			     lb_haproxy_path(s, "ca-base", bind_value(s, "ca-file")));
 		if (crl[0])
 			lb_node_text(tls, "client_crl", lb_haproxy_path(s, "ca-base", crl));
 		if (!strcmp(verify, "optional"))

@@ -16,6 +16,7 @@ struct test {
 	const struct lb_stmt *s;
 	const char *fetch, *method, *file;
 	struct lb_array values;
+	bool any_case;
 };
 
 /* What a term says. <never>: it holds for no client. */
@@ -35,7 +36,9 @@ static struct test condition_parse_test(const struct lb_stmt *s, size_t i, size_
 			t.method = lb_stmt_word(s, ++i);
 		else if (!strcmp(flag, "-f") && !t.file)
 			t.file = lb_stmt_word(s, ++i);
-		else if (!lb_word_among(flag, "-i|-n|--"))
+		else if (!strcmp(flag, "-i"))
+			t.any_case = true;
+		else if (!lb_word_among(flag, "-n|--"))
 			t.fetch = "";
 	}
 	for (; i < end; i++)
@@ -86,6 +89,8 @@ static bool condition_add_name(const struct test *t, const char *value, struct l
 {
 	struct lb_job *job = t->s->job;
 
+	if (!t->any_case)
+		lb_routes_check_case(t->s, value);
 	if (!strcmp(t->method, "reg"))
 		return lb_routes_of_regex(t->s, value, names);
 	if (strchr(value, '*')) {
@@ -328,8 +333,7 @@ struct lb_array lb_haproxy_condition(const struct lb_stmt *s, uint16_t port)
 	for (size_t i = start + 1; start && i < s->words.count; i++) {
 		struct term term;
 
-		if (!strcmp(lb_stmt_word(s, i), "||") ||
-		    lb_word_among(lb_stmt_word(s, i), "or|OR")) {
+		if (!strcmp(lb_stmt_word(s, i), "||") || !strcasecmp(lb_stmt_word(s, i), "or")) {
 			condition_keep(s->job, &clauses, &all);
 			all = (struct term){0};
 			continue;

@@ -42,6 +42,9 @@ uint64_t lb_keepalived_time(const struct lb_stmt *s, uint64_t fallback)
 
 bool lb_keepalived_is_on(const struct lb_stmt *s)
 {
+	if (s && !lb_word_among(lb_stmt_word(s, 1), "|on|true|yes|off|false|no"))
+		lb_remark_differs(s, "keepalived does not know `%.20s`; it is taken for `on`",
+				  lb_stmt_word(s, 1));
 	return s && !lb_word_among(lb_stmt_word(s, 1), "off|false|no");
 }
 
@@ -213,15 +216,15 @@ static void keepalived_timeouts(struct lb_node *rule, const struct lb_stmt *bloc
 
 static void keepalived_virtual_server(const struct lb_stmt *block)
 {
-	const struct lb_stmt *protocol = lb_stmt_find(block, "protocol");
+	const char *protocol = lb_stmt_word(lb_stmt_find(block, "protocol"), 1);
 	const struct lb_stmt *scheduler = lb_stmt_find(block, "lb_algo|lvs_sched");
 	const struct lb_stmt *kind = lb_stmt_find(block, "lb_kind|lvs_method");
 	const char *method = scheduler ? lb_stmt_word(scheduler, 1) : "wlc";
-	bool udp = lb_stmt_is(protocol, "protocol UDP"),
-	     group = lb_stmt_is(block, "virtual_server group");
+	bool udp = !strcasecmp(protocol, "UDP"), tcp = !protocol[0] || !strcasecmp(protocol, "TCP");
+	bool group = lb_stmt_is(block, "virtual_server group");
 	struct lb_node *rule;
 
-	if (lb_stmt_is(block, "virtual_server fwmark") || lb_stmt_is(protocol, "protocol SCTP") ||
+	if (lb_stmt_is(block, "virtual_server fwmark") || (!tcp && !udp) ||
 	    lb_word_among(lb_stmt_word(block, 2), "|0") || !lb_stmt_find(block, "real_server")) {
 		lb_remark_differs(block, "this virtual server is left out: a rule needs an "
 					 "address, a port of TCP or UDP, and servers");

@@ -41,7 +41,8 @@ static void nginx_listen(struct lb_node *rule, const struct lb_stmt *s)
 
 		if (lb_word_among(option, LISTEN_HARMLESS))
 			lb_remark_skip(s, option);
-		else if (!lb_word_among(option, LISTEN_KINDS "|ipv6only=*|so_keepalive=*"))
+		else if (!lb_word_among(option,
+					LISTEN_KINDS "|ipv6only=on|ipv6only=off|so_keepalive=*"))
 			lb_remark_differs(s, "`%.60s` has no counterpart and is left out", option);
 	}
 	if (lb_word_after(word, "unix:")) {
@@ -345,6 +346,7 @@ static void nginx_account_for(const struct lb_stmt *block)
 
 static void nginx_stream(const struct lb_stmt *stream)
 {
+	lb_nginx_respell(stream);
 	lb_stmt_each (server, stream) {
 		unsigned int done = 0;
 

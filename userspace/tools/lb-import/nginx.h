@@ -9,6 +9,9 @@
 /* <root> is a whole nginx.conf, or a file that is included in `stream`. */
 void lb_nginx_translate(const struct lb_stmt *root);
 
+/* nginx_spelling.c: unifies the letter case in `stream`. An unknown value ends the job. */
+void lb_nginx_respell(const struct lb_stmt *block);
+
 /* --- nginx_values.c --------------------------------------------------------------------------- */
 
 /* Milliseconds. A bare number is one of seconds. */

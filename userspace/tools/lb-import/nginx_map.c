@@ -70,8 +70,11 @@ static void map_add_regex(struct map *m, const struct lb_stmt *s)
 			s, "this entry is left out: wildcards cannot say its regular expression");
 		return;
 	}
-	for (size_t i = 0; i < names.count; i++)
+	for (size_t i = 0; i < names.count; i++) {
+		if (regex[0] != '*')
+			lb_routes_check_case(s, names.at[i]);
 		lb_routes_add(&m->routes, s, map_target(m, s), names.at[i], (struct lb_array){0});
+	}
 }
 
 static void map_read(struct map *m)

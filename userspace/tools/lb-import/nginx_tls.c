@@ -60,6 +60,8 @@ void lb_nginx_tls(struct lb_node *rule, const struct lb_stmt *server)
 	}
 	if (lb_stmt_is(verify, "ssl_verify_client optional"))
 		lb_node_word(tls, "client_auth", "optional");
+	if (lb_stmt_is(verify, "ssl_verify_client optional_no_ca"))
+		lb_remark_differs(verify, "clients are no longer asked for a certificate");
 	if (!tls->count)
 		lb_node_word(tls, "enabled", "true");
 	lb_nginx_set_time(rule, "timeouts.handshake_ms", server, "ssl_handshake_timeout",

@@ -137,7 +137,7 @@ static void upstream_retries(struct upstream *u)
 
 	/* nginx does not send a refused datagram again. */
 	if (lb_node_get(u->server->job->rule, "protocol") ||
-	    !strcasecmp(lb_nginx_value(u->server, "proxy_next_upstream"), "off"))
+	    !strcmp(lb_nginx_value(u->server, "proxy_next_upstream"), "off"))
 		tries = 1;
 	if (tries == 1 || (tries && tries <= RETRIES_MAX && tries < u->count))
 		lb_node_number(u->pool, "retries", tries - 1);
@@ -165,10 +165,18 @@ static void upstream_failures(struct upstream *u)
 	lb_node_number(passive, "max_ejected_percent", 100);
 }
 
+static const struct lb_stmt *upstream_find(const struct lb_stmt *stream, const char *name)
+{
+	lb_stmt_each (s, stream)
+		if (!strcasecmp(lb_stmt_word(s, 1), name) && lb_stmt_is(s, "upstream"))
+			return s;
+	return NULL;
+}
+
 void lb_nginx_upstream(struct lb_node *pool, const struct lb_stmt *server, const struct lb_stmt *s,
 		       const char *target)
 {
-	const struct lb_stmt *block = lb_stmt_named(server->parent, "upstream", target);
+	const struct lb_stmt *block = upstream_find(server->parent, target);
 	struct upstream u = {pool, server, .max_fails = 1, .fail_timeout_ms = 10 * LB_SECOND};
 
 	if (!block &&

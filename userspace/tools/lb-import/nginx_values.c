@@ -48,7 +48,7 @@ const char *lb_nginx_value(const struct lb_stmt *block, const char *name)
 
 bool lb_nginx_is_on(const struct lb_stmt *block, const char *name)
 {
-	return !strcasecmp(lb_nginx_value(block, name), "on");
+	return !strcmp(lb_nginx_value(block, name), "on");
 }
 
 const char *lb_nginx_parameter(const struct lb_stmt *s, const char *prefix)

@@ -69,6 +69,12 @@ static bool routes_yield_to(struct lb_route *earlier, const struct lb_stmt *s, c
 	return true;
 }
 
+void lb_routes_check_case(const struct lb_stmt *s, const char *name)
+{
+	if (strpbrk(name, "ABCDEFGHIJKLMNOPQRSTUVWXYZ"))
+		lb_remark_differs(s, "%.80s now matches in small letters too", name);
+}
+
 void lb_routes_add(struct lb_array *routes, const struct lb_stmt *s, const char *target,
 		   const char *name, struct lb_array alpn)
 {

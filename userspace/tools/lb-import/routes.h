@@ -25,5 +25,7 @@ void lb_routes_fit(struct lb_array *routes);
 /* Adds <route> to <rule>, and returns the mapping for its backends and settings. */
 struct lb_node *lb_routes_write(struct lb_node *rule, const struct lb_route *route,
 				const char *name);
+/* For a <name> whose letter case matters to the original. Routes ignore it. */
+void lb_routes_check_case(const struct lb_stmt *s, const char *name);
 
 #endif

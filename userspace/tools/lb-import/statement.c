@@ -150,6 +150,18 @@ uint64_t lb_stmt_number(const struct lb_stmt *s, const char *word)
 	return number;
 }
 
+char *lb_stmt_choice(const struct lb_stmt *s, const char *word, const char *list,
+		     int (*compare)(const char *, const char *))
+{
+	struct lb_array choices = lb_word_split(s->job, list, "|");
+	const char *text = lb_stmt_fixed(s, word);
+
+	for (size_t i = 0; i < choices.count; i++)
+		if (!compare(text, choices.at[i]))
+			return choices.at[i];
+	lb_stmt_fail(s, "%s: expected %s, found \"%.40s\"", lb_stmt_word(s, 0), list, text);
+}
+
 const char *lb_stmt_fixed(const struct lb_stmt *s, const char *word)
 {
 	struct lb_buffer b = {.job = s->job};

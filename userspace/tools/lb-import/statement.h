@@ -52,6 +52,9 @@ const struct lb_stmt *lb_stmt_next(const struct lb_stmt *s);
 
 /* <word> of <s> as a number. Anything else ends the job. */
 uint64_t lb_stmt_number(const struct lb_stmt *s, const char *word);
+/* The entry of a list like "on|off" that <compare> finds equal to <word>. None ends the job. */
+char *lb_stmt_choice(const struct lb_stmt *s, const char *word, const char *list,
+		     int (*compare)(const char *, const char *));
 /* <word> of <s> with the present values of its variables, for places that cannot keep them. */
 const char *lb_stmt_fixed(const struct lb_stmt *s, const char *word);
 

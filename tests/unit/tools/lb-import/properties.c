@@ -211,12 +211,72 @@ static void any_bytes_of_a_check_arrive_however_they_are_quoted(void **state)
 	}
 }
 
+#define NGINX(more)                                                             \
+	"upstream pool { server 10.1.1.1:80; server 10.1.1.2:80; }\n"           \
+	"server { listen 80 ssl; ssl_certificate /c; ssl_certificate_key /k;\n" \
+	"ssl_client_certificate /ca; proxy_pass $to; set $to pool; " more " }\n"
+#define HAPROXY(more)    "listen a\n server s [::2]:80\n bind :80 ssl crt /c ca-file /ca " more "\n"
+#define KEEPALIVED(more) "virtual_server ::1 53 {\n" more "\nreal_server ::2 53 {\n}\n}\n"
+
+/* Imports <file> with <word> in place of its @. */
+static struct imported import_with(const char *file, const char *word)
+{
+	const char *at = strchrnul(file, '@');
+	char whole[1024];
+
+	snprintf(whole, sizeof(whole), "%.*s%s%s", (int)(at - file), file, word, at + 1);
+	return import_bytes(whole, strlen(whole));
+}
+
+static void words_are_read_as_the_original_reads_them(void **state)
+{
+	static const struct {
+		const char *file, *usual, *same, *other;
+	} rows[] = {
+		{NGINX("ssl_verify_client @;"), "on", "On", "yes"},
+		{NGINX("ssl_verify_client @;"), "optional", "OPTIONAL", "optional_no_ca"},
+		{NGINX("ssl_session_tickets @;"), "off", "Off", "no"},
+		{NGINX("ssl_protocols @;"), "TLSv1.2", "tlsv1.2", "TLS1.2"},
+		{NGINX("proxy_ssl @;"), "on", "ON", "true"},
+		{NGINX("proxy_protocol @;"), "on", "On", ""},
+		{NGINX("set @;"), "$to 10.1.1.3:80", "$TO 10.1.1.3:80", "$to nowhere"},
+		{NGINX("set $to @;"), "pool", "Pool", "pools"},
+		{HAPROXY("verify @"), "required", "none verify required", "Required"},
+		{HAPROXY("verify @"), "required", "\"${MODE-required}\"", "\"$MODE\""},
+		{HAPROXY("\n tcp-request connection reject if { src ::2 } @ LOCALHOST"), "or", "Or",
+		 "o"},
+		{HAPROXY("\n tcp-request @ reject if LOCALHOST"), "connection", "session",
+		 "Session"},
+		{"frontend a\n bind :80\n tcp-request inspect-delay 5s\n"
+		 " tcp-request content accept if { req.ssl_hello_type 1 }\n"
+		 " use_backend b if { req.ssl_sni @ }\nbackend b\n server s 10.1.1.1:80\n",
+		 "a.org", "-i A.org", "A.org"},
+		{KEEPALIVED("protocol @"), "UDP", "udp", "sctp"},
+		{KEEPALIVED("inhibit_on_failure @"), "off", "no", "Off"},
+	};
+
+	for (size_t i = 0; i < LB_ARRAY_SIZE(rows); i++) {
+		struct imported usual = import_with(rows[i].file, rows[i].usual);
+		struct imported same = import_with(rows[i].file, rows[i].same);
+		struct imported other = import_with(rows[i].file, rows[i].other);
+
+		if (usual.result != LB_IMPORT_SAME || same.result != LB_IMPORT_SAME ||
+		    other.result == LB_IMPORT_SAME)
+			fail_msg("%s%s%s", rows[i].file, same.remarks, other.remarks);
+		assert_string_equal(strstr(usual.yaml, "listen:"), strstr(same.yaml, "listen:"));
+		imported_fini(&usual);
+		imported_fini(&same);
+		imported_fini(&other);
+	}
+}
+
 int main(void)
 {
 	const struct CMUnitTest tests[] = {
 		cmocka_unit_test(the_first_matching_access_rule_decides),
 		cmocka_unit_test(the_first_matching_use_backend_decides),
 		cmocka_unit_test(any_bytes_of_a_check_arrive_however_they_are_quoted),
+		cmocka_unit_test(words_are_read_as_the_original_reads_them),
 	};
 
 	return cmocka_run_group_tests(tests, NULL, NULL);
