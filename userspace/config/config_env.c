@@ -21,14 +21,14 @@ struct expansion {
 	const struct lb_yaml_node *node;
 	const char *at, *end; /* what is left to read */
 	FILE *out;
+	char empty[NAME_MOST + 1]; /* the first variable that was empty and has no default */
 };
 
+#define tell(x, level, ...)                                                                       \
+	lb_config_notices_add((x)->env->notices, level, (x)->env->lines_before + (x)->node->line, \
+			      (x)->node->column, "!env", __VA_ARGS__)
 /* Reports a mistake and evaluates to -EINVAL. */
-#define refuse(x, ...)                                                                      \
-	(lb_config_notices_add((x)->env->notices, LB_CONFIG_ERROR,                          \
-			       (x)->env->lines_before + (x)->node->line, (x)->node->column, \
-			       "!env", __VA_ARGS__),                                        \
-	 -EINVAL)
+#define refuse(x, ...) (tell(x, LB_CONFIG_ERROR, __VA_ARGS__), -EINVAL)
 
 static bool env_is_utf8(const char *text)
 {
@@ -87,6 +87,8 @@ static int env_put_variable(struct expansion *x, const char *name)
 			      name, name);
 	if (!env_is_utf8(value))
 		return refuse(x, "the environment variable %s is not text in UTF-8", name);
+	if (!value[0] && !x->empty[0])
+		snprintf(x->empty, sizeof(x->empty), "%s", name);
 	fputs(value, x->out);
 	return 0;
 }
@@ -150,11 +152,25 @@ static int env_read_all(struct expansion *x)
 	return r;
 }
 
+/* An empty variable is often a failed look-up. A port without a host stands for all addresses. */
+static int env_report_empty(const struct expansion *x, const char *result)
+{
+	if (result[0] == ':' && result[1] && !result[1 + strspn(result + 1, DIGITS "-")])
+		return refuse(x,
+			      "the environment variable %s is empty, which leaves a port without a "
+			      "host; set it, or write \"${%s:-}\" for all addresses",
+			      x->empty, x->empty);
+	tell(x, LB_CONFIG_WARNING,
+	     "the environment variable %s is empty; write \"${%s:-}\" if it may be", x->empty,
+	     x->empty);
+	return 0;
+}
+
 /* Expands <size> bytes of <from>. Free *ret, which ends in a NUL, also after a failure. */
 static int env_expand(const struct lb_config_env *env, const struct lb_yaml_node *node,
 		      const char *from, size_t size, char **ret, size_t *ret_size)
 {
-	struct expansion x = {env, node, from, from + size, open_memstream(ret, ret_size)};
+	struct expansion x = {env, node, from, from + size, open_memstream(ret, ret_size), ""};
 	bool failed;
 	int r;
 
@@ -162,7 +178,10 @@ static int env_expand(const struct lb_config_env *env, const struct lb_yaml_node
 		return -ENOMEM;
 	r = env_read_all(&x);
 	failed = ferror(x.out);
-	return fclose(x.out) || failed || !*ret ? -ENOMEM : r;
+	if (fclose(x.out) || failed || !*ret)
+		return -ENOMEM;
+	/* The bytes have the same variables as the text. */
+	return !r && x.empty[0] && from == node->text ? env_report_empty(&x, *ret) : r;
 }
 
 int lb_config_env_expand(void *env, struct lb_yaml_node *node)

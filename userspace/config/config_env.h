@@ -2,7 +2,7 @@
 /*
  * Expands the tag !env:
  *
- *   ${NAME}            the variable, which must be set
+ *   ${NAME}            the variable, which must be set, and is reported if it is empty
  *   ${NAME:-default}   the variable, or the default if it is unset or empty
  *   $$                 a dollar, also in a default
  *   NAME               as the whole text: short for ${NAME}

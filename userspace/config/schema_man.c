@@ -44,7 +44,7 @@ static const char intro[] =
 	".PP\n"
 	".B !env \\(dq${HOST}:${PORT:\\-80}\\(dq\n"
 	"inserts environment variables into one value; $$ is a dollar. Reloads and upgrades keep\n"
-	"the daemon's environment.\n"
+	"the daemon's environment. Write ${NAME:\\-} where a variable may be empty.\n"
 	".SH EXAMPLE\n"
 	".nf\n"
 	"rules:\n"

@@ -121,6 +121,22 @@ static void a_variable_stays_one_value_and_secret(void **state)
 	assert_string_equal(config->rules[0].name, "${LB_N}");
 }
 
+#define LISTEN(address) "rules: [{name: a, listen: !env '" address "', backends: ['10.0.0.1:1']}]"
+
+static void an_empty_variable_opens_no_port_to_all_addresses(void **state)
+{
+	setenv("LB_EMPTY", "", 1);
+	setenv("LB_BLANK", " ", 1);
+	told(LISTEN("${LB_EMPTY}:${LB_UNSET:-80}"), "LB_EMPTY is empty");
+	assert_null(config);
+	load(LISTEN("[${LB_EMPTY}]:80"));
+	assert_null(config);
+	load(LISTEN("${LB_BLANK}:80"));
+	assert_null(config);
+	accepted(LISTEN("${LB_EMPTY:-}:80"));
+	told(ONE(", health_check: {send: !env \"\\x84${LB_EMPTY}\"}"), "warning: !env");
+}
+
 static void mistakes_with_variables_are_errors(void **state)
 {
 	setenv("LB_BYTES", "\xff", 1);
@@ -211,6 +227,7 @@ int main(void)
 		cmocka_unit_test(defaults_are_merged_key_by_key),
 		cmocka_unit_test(a_mistake_in_defaults_is_told_once),
 		cmocka_unit_test(a_variable_stays_one_value_and_secret),
+		cmocka_unit_test(an_empty_variable_opens_no_port_to_all_addresses),
 		cmocka_unit_test(mistakes_with_variables_are_errors),
 		cmocka_unit_test(folders_and_globs_are_read_in_name_order),
 		cmocka_unit_test(messages_name_the_included_file),
