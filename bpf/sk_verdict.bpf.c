@@ -42,6 +42,7 @@
 
 #include <bpf/bpf_helpers.h>
 
+#include <lb/atomics.h>
 #include <lb/event.h>
 #include <lb/flow.h>
 #include <lb/limits.h>

@@ -9,6 +9,7 @@
 #define LB_BPF_ADMISSION_RATE_H
 
 #include <lb/admit.h>
+#include <lb/atomics.h>
 
 #include "lib/hook.h"
 

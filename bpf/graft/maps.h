@@ -3,6 +3,7 @@
 #ifndef LB_BPF_GRAFT_MAPS_H
 #define LB_BPF_GRAFT_MAPS_H
 
+#include <lb/atomics.h>
 #include <lb/flow_end.h>
 #include <lb/graft.h>
 

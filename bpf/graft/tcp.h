@@ -95,7 +95,7 @@ static __always_inline void graft_account_data(const struct packet *p, struct lb
 	moved = graft_raise(&leg->seq_end, end);
 	if (moved) {
 		leg->data_ns = now;
-		__sync_fetch_and_add(&leg->bytes, moved);
+		LB_ADD_UNORDERED(&leg->bytes, moved);
 	}
 	if (moved && p->leg && !leg->first_ns)
 		leg->first_ns = bpf_ktime_get_ns();
@@ -105,7 +105,7 @@ static __always_inline void graft_account_data(const struct packet *p, struct lb
 		return;
 	leg->fin_end = end + 1;
 	if (!graft_set_flag(leg, LB_GRAFT_FIN)) {
-		__sync_fetch_and_add(&leg->came.both, 1ull << 32);
+		LB_ADD_UNORDERED(&leg->came.both, 1ull << 32);
 		return;
 	}
 	leg->data_ns = now;
@@ -141,7 +141,7 @@ static __always_inline void graft_account(const struct packet *p, struct lb_graf
 					  struct lb_graft_leg *other, __u32 segments, __u64 now,
 					  bool split)
 {
-	__sync_fetch_and_add(&leg->came.both, p->payload * (1ull << 32) | segments);
+	LB_ADD_UNORDERED(&leg->came.both, p->payload * (1ull << 32) | segments);
 	if (p->f.th.rst) {
 		graft_account_reset(p, leg, other);
 		return;

@@ -14,6 +14,7 @@
 
 #include <bpf/bpf_helpers.h>
 
+#include <lb/atomics.h>
 #include <lb/bucket.h>
 
 /* Whether the bucket's budget allows <bytes> now. */

@@ -14,15 +14,10 @@
 #define NAT_LOCK_SPINS 8192
 #define NAT_ALL_DEBTS  (LB_NAT_SLOT | LB_NAT_HALF | LB_NAT_RECORD)
 
-/*
- * Stops counting a connection to <b>. The result of the addition is used, so that it is a full
- * barrier on every architecture: what is read afterwards must not be older.
- */
+/* Stops counting a connection to <b>, with a full barrier: see QUEUE in lb/nat.h. */
 static __always_inline void nat_drop_slot(struct lb_nat_backend *b)
 {
-	__u32 flows = __sync_fetch_and_add(&b->flows, -1);
-
-	asm volatile("" : : "r"(flows));
+	__sync_fetch_and_add(&b->flows, -1);
 }
 
 /* The flow's handshake is complete or given up. */

@@ -3,6 +3,7 @@
 #ifndef LB_BPF_NAT_MAPS_H
 #define LB_BPF_NAT_MAPS_H
 
+#include <lb/atomics.h>
 #include <lb/nat.h>
 
 #include "graft/maps.h"

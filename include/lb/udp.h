@@ -25,6 +25,7 @@
 #define LB_UDP_H
 
 #include <lb/address.h>
+#include <lb/atomics.h>
 #include <lb/hash.h>
 
 #define LB_UDP_ABI 1u
@@ -227,8 +228,8 @@ static inline void lb_udp_count(struct lb_udp_flow *f, __u32 side, __u32 count, 
 {
 	struct lb_udp_side *s = side ? &f->side[1] : &f->side[0];
 
-	__sync_fetch_and_add(&s->datagrams, count);
-	__sync_fetch_and_add(&s->bytes, bytes);
+	LB_ADD_UNORDERED(&s->datagrams, count);
+	LB_ADD_UNORDERED(&s->bytes, bytes);
 	s->sizes = s->sizes << 16 | (size & 0xffff);
 	s->last_ns = now_ns;
 	if (side && !f->first_ns)
