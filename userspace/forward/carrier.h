@@ -276,6 +276,7 @@ struct lb_pair {
 			uint32_t seen;     /* the largest window that the sender was seen to get */
 			uint32_t plug;     /* bytes that relay leaves unread; 0: it reads freely */
 			uint32_t rcvbuf;   /* the receive buffer before it got the plug */
+			uint32_t mss;      /* the sender's; it leaves a smaller window unused */
 			bool clamped;      /* TCP_WINDOW_CLAMP is set */
 			bool awaits;       /* the sink has TCP_NOTSENT_LOWAT */
 			bool calm;         /* the sender has sent little for a period */

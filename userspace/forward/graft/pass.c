@@ -122,8 +122,6 @@ static enum lb_why watch_start(struct lb_pair *p)
 	if (lb_graft_is_chained(grafts->table, &ways))
 		return LB_WHY_CHAINED;
 	p->graft.since_ns = lb_loop_now_ns(p->env->loop);
-	for (unsigned int i = 0; i < 2; i++)
-		p->graft.packets[i] = ways.info[i].tcpi_segs_in;
 	return watch_windows_show(p, &ways) ? LB_WHY_NONE : LB_WHY_WINDOW;
 }
 
@@ -180,13 +178,15 @@ static void watch_probe(struct lb_pair *p)
 }
 
 /* Whether many packets have reached our socket on leg <i>, and the program has seen none. */
-static bool watch_is_bypassed(const struct lb_pair *p, unsigned int i)
+static bool watch_is_bypassed(struct lb_pair *p, unsigned int i)
 {
 	struct tcp_info info;
 
-	return !watch_has(p, i, LB_GRAFT_SEEN) &&
-	       !lb_graft_socket_info(p->leg[i].watch.fd, &info) &&
-	       info.tcpi_segs_in - p->graft.packets[i] > UNSEEN_SEGMENTS &&
+	if (watch_has(p, i, LB_GRAFT_SEEN) || lb_graft_socket_info(p->leg[i].watch.fd, &info))
+		return false;
+	if (!p->graft.packets[i])
+		p->graft.packets[i] = info.tcpi_segs_in;
+	return info.tcpi_segs_in - p->graft.packets[i] > UNSEEN_SEGMENTS &&
 	       !watch_has(p, i, LB_GRAFT_SEEN);
 }
 

@@ -116,20 +116,19 @@ static uint32_t window_memory_of(const struct lb_pair *p, unsigned int i, uint32
 }
 
 /*
- * Keeps the sender's window shut, although relay is about to read <bytes> of <waiting>. The receive
- * buffer shrinks to what will be left in it plus the window that was announced. A smaller one would
- * drop bytes in flight (tcp_try_rmem_schedule).
+ * Shrinks the receive buffer as far as no packet is dropped for it (tcp_try_rmem_schedule). An open
+ * window needs its space. A closed one stays closed until only the plug is left.
  */
-static void window_tighten(struct lb_pair *p, unsigned int d, uint32_t waiting, uint32_t bytes)
+static void window_tighten(struct lb_pair *p, unsigned int d)
 {
-	uint32_t now, used, own, peers, want;
+	uint32_t now, used, own, peers, want = p->graft.window[d].plug;
 
 	/* In this order, a packet that comes in between counts twice instead of not at all. */
 	if (lb_graft_socket_windows(p->leg[d].watch.fd, &own, &peers))
 		return;
 	used = window_memory_of(p, d, &now);
-	want = 2 * own + (uint32_t)((uint64_t)used * (waiting - bytes) / waiting);
-	want = MAX(want, p->graft.window[d].plug);
+	if (own >= p->graft.window[d].mss)
+		want = MAX(want, used + 2 * own);
 	if (want < now)
 		window_set_rcvbuf(p, d, want);
 }
@@ -147,6 +146,7 @@ static bool window_plug(struct lb_pair *p, unsigned int d, const struct lb_graft
 	if (most < SEGMENTS_LEAST * f->mss)
 		return false;
 	w->plug = MAX(MIN(most, PLUG_MOST), SEGMENTS_LEAST * f->mss);
+	w->mss = f->mss;
 	(void)window_memory_of(p, d, &w->rcvbuf);
 	window_set_rcvbuf(p, d, w->rcvbuf); /* locks it */
 	return true;
@@ -180,10 +180,12 @@ static void window_drain(struct lb_pair *p, unsigned int d, const struct lb_graf
 	w->drained |= ready;
 	window_clamp(p, d, w->plug);
 	lb_graft_socket_acknowledge(p->leg[d].watch.fd);
+	window_tighten(p, d);
 	window_await_sink(
 		p, d, f->unsent && f->unread <= w->plug && lb_carrier_holds_nothing(&p->dir[d]));
-	/* The receiver must not wait for the other direction, or for a promise to be used up. */
-	w->unplugged = f->unread && !f->unsent && (ready || f->promised > 2 * w->plug);
+	/* The receiver must not wait for the other direction, a lost packet or an unused promise. */
+	w->unplugged =
+		f->unread && !f->unsent && (ready || f->recovering || f->promised > 2 * w->plug);
 	if (w->unplugged)
 		lb_carrier_again(p);
 }
@@ -191,16 +193,15 @@ static void window_drain(struct lb_pair *p, unsigned int d, const struct lb_graf
 size_t lb_graft_window_allowance(struct lb_pair *p, unsigned int d)
 {
 	struct lb_graft_window *w = &p->graft.window[d];
-	uint32_t waiting, keep = w->unplugged ? 0 : w->plug, room;
+	uint32_t waiting, keep = w->unplugged ? 0 : w->plug;
 
 	if (!w->plug || ioctl(p->leg[d].watch.fd, SIOCINQ, &waiting))
 		return SIZE_MAX;
 	if (waiting <= keep)
 		return 0;
 	w->unplugged = false;
-	room = MIN(waiting - keep, LITTLE);
-	window_tighten(p, d, waiting, room);
-	return room;
+	window_tighten(p, d);
+	return waiting - keep;
 }
 
 /* --- an attempt ------------------------------------------------------------------------------- */
