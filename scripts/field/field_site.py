@@ -18,7 +18,7 @@ from field_net import FAR, NEAR, Network
 from field_plan import Job, Service, size_name
 from field_results import FAULTS, Flow, Record, Result, Stage, Tally
 
-FAR_CLIENTS = 16
+FAR_CLIENTS = 40  # of all contestants together; more would wait for processors, not for the cable
 LOG_SECONDS = 5  # how late a line of the access log may come
 
 
@@ -28,12 +28,13 @@ class Site:
         self.net, self.contestant, self.record = net, contestant, record
         field_servers.start(net, services, options.files)
         self.daemon = field_contestants.start(net, contestant, services, options.product)
+        far_clients = FAR_CLIENTS // len(options.contestant)
         self.clients = {
             distance: [Client(Setting(net, distance, options.files, options.tools, patience), n)
                        for n in range(count)]
             # Far clients may lose several retransmissions in a row.
             for distance, count, patience in ((NEAR, options.clients, options.patience),
-                                              (FAR, FAR_CLIENTS, 3 * options.patience))
+                                              (FAR, far_clients, 3 * options.patience))
             if distance in options.distance}
         self.tallies: list[Tally] = []
         self.log: list[str] = []
