@@ -38,8 +38,9 @@ def prepare(files: Path, programs: list[str]) -> None:
     if "rsync" in programs:
         must(["ssh-keygen", "-q", "-t", "ed25519", "-N", "", "-f", f"{files}/ssh"])
         (files / "known_hosts").write_text("* " + (files / "ssh.pub").read_text())
-        (files / "passwd").write_text(f"field:*:{USER}:{USER}::/:/bin/sh\n"
-                                      f"sshd:*:{USER - 1}:{USER}::/:/bin/false\n")
+        (files / "etc").mkdir()
+        (files / "etc/passwd").write_text(f"field:*:{USER}:{USER}::/:/bin/sh\n"
+                                          f"sshd:*:{USER - 1}:{USER}::/:/bin/false\n")
 
 
 def nginx(net: Network, role: str, files: Path) -> Program:
@@ -87,10 +88,10 @@ def postgres(net: Network, role: str, files: Path) -> Program:
 
 
 def sshd(net: Network, role: str, files: Path) -> Program:
-    # It knows no account of this machine.
-    script = 'mount -t tmpfs own /run; mkdir /run/sshd; mount --bind "$0" /etc/passwd; exec "$@"'
+    # It knows no account of this machine. A mount on passwd alone would end when a user is added.
+    script = 'mount -t tmpfs own /run; mkdir /run/sshd; mount --bind "$0" /etc; exec "$@"'
     return net.start(role, [
-        "unshare", "--mount", "sh", "-ec", script, f"{files}/passwd",
+        "unshare", "--mount", "sh", "-ec", script, f"{files}/etc",
         need("sshd", "openssh-server"), "-4De", "-f", "/dev/null", "-h", f"{files}/ssh",
         f"-oAuthorizedKeysFile={files}/ssh.pub", "-oStrictModes=no", "-oMaxStartups=1000",
         "-oLogLevel=ERROR"], f"sshd-{role}")
