@@ -45,7 +45,7 @@ class Run:
     def __init__(self, options: Namespace, record: Record) -> None:
         self.options, self.record = options, record
         self.began = time.monotonic()
-        self.grafts_due = 0.0
+        self.ours = max(len(set(options.contestant) - {"haproxy"}), 1)
         # The contestants that exist at the same time.
         self.groups: list[list[str]] = (
             [[name] for name in options.contestant] if options.network else [options.contestant])
@@ -90,25 +90,35 @@ class Run:
         if options.seconds:
             seconds = options.seconds * share / len(self.groups)
         else:
-            count = options.transfers * share / max(len(set(options.contestant) - {"haproxy"}), 1)
+            count = options.transfers * share / self.ours
         with contextlib.ExitStack() as stack:
             for site in sites.values():
                 stack.enter_context(site.stage(stage))
             if stage.distance == NEAR:
-                self.grafts_due += options.grafted / alike / len(self.groups)
-                self.in_turns(sites, plan, count, seconds)
+                self.in_turns(sites, plan, count, seconds, options.grafted / alike)
             else:
                 self.at_once(sites, plan, count, seconds)
 
-    def in_turns(self, sites: dict[str, Site], plan: Plan, count: float, seconds: float) -> None:
+    def in_turns(self, sites: dict[str, Site], plan: Plan, count: float, seconds: float,
+                 grafts: float) -> None:
         """Near clients keep the processors busy, so the contestants take short turns."""
-        deadline, done = time.monotonic() + seconds, 0
+        deadline, done = time.monotonic() + seconds, 0.0
+        before = self.record.grafted_midway()
+
+        def lacks_grafts() -> bool:
+            due = grafts * min(done / count, 1)
+            return "early" in sites and self.record.grafted_midway() - before < due
+
         length = 120 if 5000 < count < math.inf else 40  # a short stage must reach every rule
         for number, jobs in enumerate(plan.turns(self.options.size, length)):
             for name in order(tuple(sites), number):
                 sites[name].serve(jobs, deadline + self.options.patience)
             done += len(jobs)
-            enough = count if self.record.grafted_midway() >= self.grafts_due else 2 * count
+            if lacks_grafts():
+                further = plan.for_grafts(jobs[0].service, self.options.size, 2 * length)
+                sites["early"].serve(further)
+                done += len(further) / self.ours
+            enough = 2 * count if lacks_grafts() else count
             if done >= enough or time.monotonic() > deadline or interrupted.is_set():
                 break
 

@@ -43,7 +43,7 @@ def parse(description: str) -> argparse.Namespace:
            help="how many transfers layer4-lb serves, over all its contestants (50000)")
     amount("--seconds", type=float, metavar="N", help="begin transfers for so long instead")
     add("--grafted", type=int, default=0, metavar="N",
-        help="fail with fewer grafts in mid-transfer; --transfers may double to reach them")
+        help="fail with fewer grafts in mid-transfer; `early` gets further turns to reach them")
     add("--clients", type=int, default=3, metavar="N", help="near clients at a time (3)")
     add("--patience", type=float, default=10, metavar="SECONDS",
         help="time without progress that makes a hang (10); far clients wait three times as long")

@@ -7,6 +7,8 @@ from collections.abc import Iterator
 from typing import NamedTuple
 
 RULES = ("busy", "quiet", "local", "sni", "proxy-in", "proxy-out")
+# Behind a firewall, the flows of these rules begin on sockets.
+GRAFTING_RULES = ("quiet", "local", "sni", "proxy-in")
 # The rules that each program can use.
 PROGRAMS = {"curl": RULES, "psql": RULES[:3], "rsync": RULES[:3]}
 DIRECTIONS = ("down", "up")
@@ -63,6 +65,15 @@ class Plan:
             # The few transfers of the costly programs are spread more evenly over the sizes.
             count, power = (length, 1.0) if service.program == "curl" else (3, 0.5)
             weights = [SIZES[size] ** power for size in sizes]
-            yield [Job(service, self.random.choice(self.directions), size,
-                       self.random.randrange(DATA_BYTES - size))
-                   for size in self.random.choices(sizes, weights, k=count)]
+            yield [self.job(service, size) for size in self.random.choices(sizes, weights, k=count)]
+
+    def for_grafts(self, service: Service, sizes: list[int], length: int) -> list[Job]:
+        """Returns jobs that give the most grafts for their cost, if the service has any."""
+        if service.program != "curl" or service.rule not in GRAFTING_RULES:
+            return []
+        best = min(sizes, key=lambda size: abs(size - 1_000_000))
+        return [self.job(service, best) for _ in range(length)]
+
+    def job(self, service: Service, size: int) -> Job:
+        return Job(service, self.random.choice(self.directions), size,
+                   self.random.randrange(DATA_BYTES - size))

@@ -103,7 +103,7 @@ class Site:
                        self.log[first_line:])
         return (f"{result.outcome}: {self.contestant} ({' '.join(stage)}) {job.service.name} "
                 f"{size_name(job.size)} {job.direction}, client port {result.port or 'unknown'}: "
-                f"{result.detail}\n    {next(lines, 'The access log has no line for it.')}")
+                f"{result.detail}\n    {next(lines, 'No line of the access log matches.')}")
 
     def close(self) -> None:
         """Adds to the record what the daemon has to say."""
