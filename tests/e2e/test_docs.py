@@ -21,7 +21,7 @@ QUICKSTART = ROOT / "docs/quickstart.md"
 
 # {beginning of a command: why this test does not run it}
 NOT_RUN = {
-    r"make (test|churn|coverage|soak|nth-failure|scan-tls|vmtest\S*|cluster-sim|fuzz)"
+    r"make (test|churn|coverage|field|soak|nth-failure|scan-tls|vmtest\S*|cluster-sim|fuzz)"
     r"|\S*scripts/test":
         "tests, this one among them",
     r"make (bench\S*|limits)|scripts/(bench-profile|tuning\.py)":
