@@ -258,7 +258,7 @@ static void adopt_entry(struct adopt *a, uint32_t entry)
 	}
 	e->port = lb_udp_ports_adopt(a->udp->ports, ntohs(f->side[LB_LEG_BACKEND].key.own_port));
 	if (e->port && f->from_client && lb_udp_source_borrow(e))
-		lb_udp_ports_leave(&e->port, &f->side[LB_LEG_BACKEND].key);
+		lb_udp_ports_leave(&e->port, &f->side[LB_LEG_BACKEND].key, true);
 	if (lb_udp_stage_of(lb_udp_state(f)) == LB_UDP_RESTING)
 		adopt_rest(a, e);
 	else if (adopt_open_flow(a, e))

@@ -158,7 +158,8 @@ static bool begin_draw_client_port(struct begin *b)
 		return begin_lacks_port(b);
 	if (!lb_udp_source_borrow(b->entry))
 		return true;
-	lb_udp_ports_leave(&b->entry->port, &lb_udp_flow_of(b->entry)->side[LB_LEG_BACKEND].key);
+	lb_udp_ports_leave(&b->entry->port, &lb_udp_flow_of(b->entry)->side[LB_LEG_BACKEND].key,
+			   false);
 	return begin_refuse(b, LB_REASON_NO_SOURCE);
 }
 

@@ -78,10 +78,13 @@ struct lb_udp_entry *lb_udp_entry_take(struct lb_udp *u)
 
 void lb_udp_entry_give_back(struct lb_udp_entry *e)
 {
+	struct lb_udp_flow *f = lb_udp_flow_of(e);
+
 	lb_udp_source_return(e);
 	lb_udp_table_unlink(&e->udp->opts.table, LB_LEG_BACKEND, lb_udp_number(e));
-	lb_udp_ports_leave(&e->port, &lb_udp_flow_of(e)->side[LB_LEG_BACKEND].key);
-	lb_udp_clear(lb_udp_flow_of(e));
+	lb_udp_ports_leave(&e->port, &f->side[LB_LEG_BACKEND].key,
+			   lb_udp_stage_of(lb_udp_state(f)) == LB_UDP_RESTING);
+	lb_udp_clear(f);
 	lb_list_append(&e->udp->free, &e->node);
 	lb_count(&e->udp->free_count, 1);
 }

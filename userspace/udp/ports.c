@@ -15,10 +15,16 @@
 
 /* With this many sockets, a flow first tries their ports. Each costs the kernel about 3 KB. */
 #define OPEN_ENOUGH 4096u
-/* How many of those a flow tries before it searches the whole range. */
-#define DRAWS 64u
-/* After a time with that many, the sockets stay for this time, as the load may return. */
+/* When flows begin faster than sockets are closed, these stay for this time: the load may return. */
 #define KEEP_MS 30000u
+/* A draw compares so many free ports. More would make reuse later, but easier to predict. */
+#define CANDIDATES 16u
+/* Most ports that it looks at to find them. */
+#define LOOKS_MAX 512u
+/* So many draws may end at a port that cannot be had. Then the flow takes any. */
+#define DRAWS 8u
+/* The pairs of addresses are hashed to so many histories. */
+#define HISTORIES 128u
 /* After a search in vain, flows between the same addresses are refused for this time. */
 #define EXHAUSTED_MS    20u
 #define EXHAUSTED_SLOTS 256u
@@ -30,6 +36,18 @@
 #define TRIM_MS  250u
 #define TRIM_MAX 256u
 
+/*
+ * The order in which flows between two addresses have left their ports. It only advises, because
+ * other addresses may share it: the table says which ports are free.
+ */
+struct ports_history {
+	uint32_t now; /* rises by STAMP_STEP with each port that is left */
+	uint32_t
+		stamps[UINT16_MAX + 1]; /* by port: <now> when it was left, or 0; and STAMP_TAKEN */
+};
+#define STAMP_TAKEN 1u
+#define STAMP_STEP  2u
+
 struct lb_udp_ports {
 	struct lb_udp_ports_opts opts;
 	int family;  /* of the sockets: AF_INET6 serves both */
@@ -37,6 +55,7 @@ struct lb_udp_ports {
 	bool held;   /* no socket is closed */
 	struct lb_timer trim;
 	uint64_t keep_until_ms;
+	uint32_t drawn; /* since <trim> last fired */
 	uint32_t randoms_left;
 	uint32_t randoms[256];
 	struct {
@@ -44,13 +63,9 @@ struct lb_udp_ports {
 		uint64_t until_ms;
 	} exhausted[EXHAUSTED_SLOTS];
 	uint32_t open_count;
-	uint16_t open[UINT16_MAX + 1]; /* the ports that have a socket */
-	/*
-	 * Beside <open>: a bit for the addresses of each flow at that port. A draw passes ports
-	 * that have its bit, which saves it a cache miss in the table. Addresses may share a bit.
-	 */
-	uint64_t hints[UINT16_MAX + 1];
+	uint16_t open[UINT16_MAX + 1];                /* the ports that have a socket */
 	struct lb_udp_port by_number[UINT16_MAX + 1]; /* <ports> is NULL without a socket */
+	struct ports_history histories[HISTORIES];    /* only the pages that are used take memory */
 };
 
 static uint32_t ports_random_below(struct lb_udp_ports *p, uint32_t bound)
@@ -109,8 +124,6 @@ int lb_udp_ports_add(struct lb_udp_ports *p, struct lb_udp_port_fd socket)
 	port->transparent = false;
 	port->number = socket.number;
 	port->socket = (struct lb_udp_socket){socket.fd, p->family};
-	port->at = (uint16_t)p->open_count;
-	p->hints[port->at] = 0;
 	p->open[p->open_count++] = socket.number;
 	__atomic_store_n(&p->opts.fds->ports, p->open_count, __ATOMIC_RELAXED);
 	if (!p->trim.armed)
@@ -154,8 +167,6 @@ static void ports_close(struct lb_udp_ports *p, uint32_t at)
 	port->ports = NULL;
 	port->yielded = false;
 	p->open[at] = p->open[--p->open_count];
-	p->hints[at] = p->hints[p->open_count];
-	p->by_number[p->open[at]].at = (uint16_t)at;
 	__atomic_store_n(&p->opts.fds->ports, p->open_count, __ATOMIC_RELAXED);
 }
 
@@ -170,6 +181,7 @@ static void ports_on_trim(struct lb_timer *t)
 	struct lb_udp_ports *p = lb_container_of(t, struct lb_udp_ports, trim);
 	uint32_t closed = 0;
 
+	p->drawn = 0;
 	for (uint32_t at = 0; at < p->open_count && closed < TRIM_MAX && ports_may_trim(p);) {
 		if (p->by_number[p->open[at]].flows) {
 			at++;
@@ -284,55 +296,113 @@ static uint64_t ports_hash_addresses(const struct lb_udp_ports *p, struct lb_udp
 	return lb_udp_hash(&key, p->opts.table.meta->secret);
 }
 
-/* The bit of these <addresses> in lb_udp_ports.hints. */
-static uint64_t ports_hint_of(uint64_t addresses)
+/* Visits each number below <count> once: from a random one on, in steps of a random length. */
+struct ports_walk {
+	uint32_t count, at, step;
+};
+
+static struct ports_walk ports_walk_begin(struct lb_udp_ports *p, uint32_t count)
 {
-	return 1ull << (addresses >> 58);
+	struct ports_walk w = {.count = count, .at = ports_random_below(p, count)};
+
+	w.step = ports_random_below(p, count);
+	while (lb_gcd(w.step, count) != 1)
+		w.step++;
+	return w;
 }
 
-/* Tries ports that have a socket: from a random one on, in steps of a random length. */
-static bool ports_find_among_open(struct lb_udp_ports *p, struct lb_udp_key *key, uint64_t hint)
+static uint32_t ports_walk_next(struct ports_walk *w)
 {
-	uint32_t at = ports_random_below(p, p->open_count);
-	uint32_t step = ports_random_below(p, p->open_count), binds = 0;
+	w->at += w->step;
+	if (w->at >= w->count)
+		w->at -= w->count;
+	return w->at;
+}
 
-	for (uint32_t i = 0; i < MIN(DRAWS, p->open_count); i++, at = (at + step) % p->open_count) {
+static void ports_stamp(struct ports_history *h, uint16_t number)
+{
+	h->now += STAMP_STEP;
+	h->stamps[number] = h->now;
+}
+
+/* Returns the port that was left first among some free ones, which it picks at random; 0: none. */
+static uint16_t ports_pick_oldest(struct lb_udp_ports *p, const struct ports_history *h,
+				  bool among_open, uint32_t looks)
+{
+	uint32_t count = among_open ? p->open_count : p->opts.max - p->opts.min + 1u;
+	struct ports_walk walk = ports_walk_begin(p, count);
+	uint32_t found = 0;
+	uint16_t oldest = 0;
+
+	for (uint32_t i = 0; i < MIN(looks, count) && found < CANDIDATES; i++) {
+		uint32_t at = ports_walk_next(&walk);
+		uint16_t number = among_open ? p->open[at] : (uint16_t)(p->opts.min + at);
+
 		/* An adopted flow may have a port of an earlier range. */
-		if (!(p->hints[at] & hint) && p->open[at] >= p->opts.min &&
-		    p->open[at] <= p->opts.max && ports_try(p, key, p->open[at], &binds))
+		if (number < p->opts.min || number > p->opts.max || h->stamps[number] & STAMP_TAKEN)
+			continue;
+		if (!found++ || h->now - h->stamps[number] > h->now - h->stamps[oldest])
+			oldest = number;
+	}
+	return oldest;
+}
+
+/* Saves a socket, if one has a port that these addresses have never used. */
+static bool ports_find_shared(struct lb_udp_ports *p, struct lb_udp_key *key,
+			      const struct ports_history *h)
+{
+	uint16_t number = ports_pick_oldest(p, h, true, CANDIDATES);
+
+	return number && !h->stamps[number] && ports_try(p, key, number, &(uint32_t){0});
+}
+
+static bool ports_find_old(struct lb_udp_ports *p, struct lb_udp_key *key, struct ports_history *h,
+			   bool among_open)
+{
+	uint32_t binds = DRAWS;
+
+	for (uint32_t i = 0; i < DRAWS && binds; i++) {
+		uint16_t number = ports_pick_oldest(p, h, among_open, LOOKS_MAX);
+
+		if (!number)
+			break;
+		if (ports_try(p, key, number, &binds))
 			return true;
+		/* Another program or an adopted flow has it. It must not win each draw. */
+		ports_stamp(h, number);
 	}
 	return false;
 }
 
-/* Tries each port of the range once: from a random one on, in steps of a random length. */
-static bool ports_find_in_range(struct lb_udp_ports *p, struct lb_udp_key *key)
+/* Tries each port of the range once. */
+static bool ports_find_any(struct lb_udp_ports *p, struct lb_udp_key *key)
 {
-	uint32_t count = p->opts.max - p->opts.min + 1u;
-	uint32_t at = ports_random_below(p, count), step = ports_random_below(p, count) + 1;
+	struct ports_walk walk = ports_walk_begin(p, p->opts.max - p->opts.min + 1u);
 	uint32_t binds = lb_fd_budget_allows_port(p->opts.fds, true) ? FOREIGN_MAX : 0;
 
-	while (lb_gcd(step, count) != 1)
-		step++;
-	for (uint32_t i = 0; i < count; i++, at = (at + step) % count)
-		if (ports_try(p, key, (uint16_t)(p->opts.min + at), &binds))
+	for (uint32_t i = 0; i < walk.count; i++)
+		if (ports_try(p, key, (uint16_t)(p->opts.min + ports_walk_next(&walk)), &binds))
 			return true;
 	return false;
 }
 
 static bool ports_find(struct lb_udp_ports *p, struct lb_udp_key *key, uint64_t addresses)
 {
+	struct ports_history *h = &p->histories[addresses % HISTORIES];
 	uint64_t now_ms = lb_loop_now_ms(p->opts.loop);
 	uint32_t slot = addresses % EXHAUSTED_SLOTS;
+	bool is_brisk = ++p->drawn > TRIM_MAX;
+	/* Beyond UDP's own share of descriptors, sockets may open only as fast as idle ones close. */
+	bool may_open = lb_fd_budget_allows_port(p->opts.fds, !is_brisk);
+	bool has_enough =
+		p->open_count >= OPEN_ENOUGH || !lb_fd_budget_allows_port(p->opts.fds, false);
 
-	if (p->open_count >= OPEN_ENOUGH)
+	if (is_brisk && p->open_count >= OPEN_ENOUGH)
 		p->keep_until_ms = now_ms + KEEP_MS;
 	if (p->exhausted[slot].addresses == addresses && now_ms < p->exhausted[slot].until_ms)
 		return false;
-	if ((p->open_count >= OPEN_ENOUGH || !lb_fd_budget_allows_port(p->opts.fds, false)) &&
-	    ports_find_among_open(p, key, ports_hint_of(addresses)))
-		return true;
-	if (ports_find_in_range(p, key))
+	if ((may_open && has_enough && ports_find_shared(p, key, h)) ||
+	    ports_find_old(p, key, h, !may_open) || ports_find_any(p, key))
 		return true;
 	p->exhausted[slot].addresses = addresses;
 	p->exhausted[slot].until_ms = now_ms + EXHAUSTED_MS;
@@ -347,7 +417,7 @@ struct lb_udp_port *lb_udp_ports_draw(struct lb_udp_ports *p, struct lb_udp_key 
 	if (!ports_find(p, key, addresses))
 		return NULL;
 	port = &p->by_number[ntohs(key->own_port)];
-	p->hints[port->at] |= ports_hint_of(addresses);
+	p->histories[addresses % HISTORIES].stamps[port->number] |= STAMP_TAKEN;
 	port->flows++;
 	return port;
 }
@@ -362,12 +432,17 @@ void lb_udp_ports_look_again(struct lb_udp_ports *p)
 	memset(p->exhausted, 0, sizeof(p->exhausted));
 }
 
-void lb_udp_ports_leave(struct lb_udp_port **pp, const struct lb_udp_key *key)
+void lb_udp_ports_leave(struct lb_udp_port **pp, const struct lb_udp_key *key, bool was_used)
 {
 	struct lb_udp_port *port = LB_TAKE_PTR(*pp);
+	struct ports_history *h;
 
 	if (!port)
 		return;
 	port->flows--;
-	port->ports->hints[port->at] &= ~ports_hint_of(ports_hash_addresses(port->ports, *key));
+	h = &port->ports->histories[ports_hash_addresses(port->ports, *key) % HISTORIES];
+	if (was_used)
+		ports_stamp(h, port->number);
+	else
+		h->stamps[port->number] &= ~STAMP_TAKEN;
 }

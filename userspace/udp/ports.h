@@ -4,7 +4,9 @@
  * flows to different backends share. So the kernel decides whether another program has a port, and
  * fragments and ICMP errors of any flow find a socket.
  *
- * Ports are drawn at random (RFC 5452). Sockets without flows are closed bit by bit.
+ * Ports are drawn at random (RFC 5452). A backend may remember a port's last client for minutes, so
+ * of several free ports a flow gets the one that its backend has not seen for longest.
+ * Sockets without flows are closed bit by bit.
  */
 #ifndef LB_UDP_PORTS_H
 #define LB_UDP_PORTS_H
@@ -23,7 +25,6 @@ struct lb_udp_port {
 	uint64_t foreign_until_ms; /* so long it counts as the port of another program */
 	uint32_t flows;            /* resting ones too */
 	uint16_t number;
-	uint16_t at;  /* among the ports that have a socket */
 	bool behind;  /* the last batch may have left datagrams in the socket */
 	bool yielded; /* to a listener: no further flow gets the port while it has this socket */
 	bool transparent; /* its socket may send from the addresses of clients */
@@ -60,8 +61,11 @@ struct lb_udp_port *lb_udp_ports_draw(struct lb_udp_ports *p, struct lb_udp_key 
 struct lb_udp_port *lb_udp_ports_find(struct lb_udp_ports *p, uint16_t number);
 /* Ports have become free without a rest, so no search is in vain for sure any more. */
 void lb_udp_ports_look_again(struct lb_udp_ports *p);
-/* The flow with <key> has given up its port. Does nothing for NULL inside. */
-void lb_udp_ports_leave(struct lb_udp_port **pp, const struct lb_udp_key *key);
+/*
+ * The flow with <key> has given up its port. <was_used>: the backend may have seen the flow. Does
+ * nothing for NULL inside.
+ */
+void lb_udp_ports_leave(struct lb_udp_port **pp, const struct lb_udp_key *key, bool was_used);
 
 /* --- from one daemon to the next -------------------------------------------------------------- */
 

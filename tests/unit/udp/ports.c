@@ -194,8 +194,8 @@ static void only_sockets_without_flows_are_closed(void **state)
 	make(FIRST, FIRST + 99);
 	for (int i = 0; i < 3; i++)
 		all[i] = draw(53);
-	lb_udp_ports_leave(&all[0], &flows[0].side[1].key);
-	lb_udp_ports_leave(&all[2], &flows[2].side[1].key);
+	lb_udp_ports_leave(&all[0], &flows[0].side[1].key, true);
+	lb_udp_ports_leave(&all[2], &flows[2].side[1].key, true);
 	run_for(300);
 	assert_int_equal(fds.ports, 1);
 	assert_int_equal(lb_udp_ports_list(ports, 0, listed), 1);
@@ -210,7 +210,7 @@ static void listed_sockets_stay_open_and_new_ones_come_last(void **state)
 	make(FIRST, FIRST + 99);
 	port = draw(53);
 	assert_int_equal(lb_udp_ports_list(ports, 0, listed), 1);
-	lb_udp_ports_leave(&port, &flows[0].side[1].key);
+	lb_udp_ports_leave(&port, &flows[0].side[1].key, true);
 	run_for(300);
 	port = draw(53);
 	assert_int_equal(lb_udp_ports_list(ports, 1, listed), 1);
@@ -251,6 +251,61 @@ static void a_second_socket_for_a_port_is_closed(void **state)
 	assert_int_equal(fds.ports, 1);
 }
 
+static void leave(uint32_t flow, bool was_used)
+{
+	const struct lb_udp_key *key = &flows[flow].side[1].key;
+	struct lb_udp_port *port = lb_udp_ports_find(ports, ntohs(key->own_port));
+
+	lb_udp_table_unlink(&table, 1, flow);
+	lb_udp_ports_leave(&port, key, was_used);
+	lb_udp_clear(&flows[flow]);
+}
+
+/* Makes a flow that ends at once, and returns its port, counted from FIRST. */
+static uint32_t draw_and_leave(bool was_used)
+{
+	uint32_t number = draw(53)->number;
+
+	leave(--meta.used, was_used);
+	return number - FIRST;
+}
+
+static void a_port_returns_late_and_in_no_fixed_order(void **state)
+{
+	uint32_t used_at[400] = {0}, followers[400] = {0}, last = 0, early = 0, foreseen = 0;
+
+	fds.max = 4000;
+	make(FIRST, FIRST + 399);
+	for (uint32_t turn = 1000; turn < 5000; turn++) {
+		uint32_t port = draw_and_leave(true);
+
+		assert_true(turn - used_at[port] > 50);
+		early += turn - used_at[port] < 200;
+		foreseen += followers[last] == port;
+		used_at[port] = turn;
+		last = followers[last] = port;
+		/* Entries that were prepared in vain make no port look older. */
+		draw_and_leave(false);
+	}
+	/* Pure chance would make about 1,500 early. */
+	assert_in_range(early, 0, 20);
+	assert_in_range(foreseen, 0, 400);
+}
+
+static void a_port_that_was_just_left_is_not_taken_to_save_a_socket(void **state)
+{
+	bool left[1000] = {false};
+
+	fds.max = 200;
+	make(FIRST, FIRST + 999);
+	for (int i = 0; i < 150; i++)
+		left[draw(53)->number - FIRST] = true;
+	for (uint32_t i = 0; i < 50; i++)
+		leave(i, true);
+	for (int i = 0; i < 50; i++)
+		assert_false(left[draw(53)->number - FIRST]);
+}
+
 #define TEST(name) cmocka_unit_test_setup_teardown(name, setup, teardown)
 
 int main(void)
@@ -266,6 +321,8 @@ int main(void)
 		TEST(listed_sockets_stay_open_and_new_ones_come_last),
 		TEST(a_datagram_waits_in_its_socket_during_a_pause),
 		TEST(a_second_socket_for_a_port_is_closed),
+		TEST(a_port_returns_late_and_in_no_fixed_order),
+		TEST(a_port_that_was_just_left_is_not_taken_to_save_a_socket),
 	};
 
 	return cmocka_run_group_tests(tests, NULL, NULL);
