@@ -3,6 +3,7 @@
 #include "kernel/nat/conns.h"
 
 #include "base/clock.h"
+#include "kernel/records.h"
 #include "limits/client_connection_limit.h"
 #include "nat/quotas.h"
 #include "other_cpu.h"
@@ -496,6 +497,36 @@ static void the_kernel_spends_borrowed_quota(void **state)
 	leave_cluster();
 }
 
+static void count_notice(void *count, const struct lb_nat_notice *n)
+{
+	*(uint32_t *)count += n->kind == LB_NAT_NOTICE_CLOSED;
+}
+
+static void count_record(void *count, const struct lb_nat_record *r)
+{
+	++*(uint32_t *)count;
+}
+
+static void the_ring_is_read_in_slices_with_each_record_once(void **state)
+{
+	uint32_t count = 0;
+	const struct lb_nat_reader reader = {count_record, count_notice, &count};
+
+	begin(false, 0);
+	for (uint32_t i = 0; i < LB_RECORDS_SLICE + 5; i++) {
+		struct flow f = open_flow(false, (uint16_t)(40000 + i));
+
+		client_sends(&f, RST);
+		age(2 * SECOND);
+		assert_int_equal(lb_nat_sweep(nat, 0, PAIRS), 1);
+	}
+	assert_true(lb_nat_consume(nat, &reader));
+	assert_int_equal(count, LB_RECORDS_SLICE);
+	assert_true(lb_nat_consume(nat, &reader));
+	assert_false(lb_nat_consume(nat, &reader));
+	assert_int_equal(count, 2 * (LB_RECORDS_SLICE + 5));
+}
+
 int main(void)
 {
 	const struct CMUnitTest tests[] = {
@@ -513,6 +544,7 @@ int main(void)
 		cmocka_unit_test(quota_that_only_the_kernel_uses_is_not_lent),
 		cmocka_unit_test(a_new_client_gets_no_quota_that_is_lent),
 		cmocka_unit_test(the_kernel_spends_borrowed_quota),
+		cmocka_unit_test(the_ring_is_read_in_slices_with_each_record_once),
 	};
 
 	/* nat_setup() keeps this thread on one of them. */

@@ -450,7 +450,8 @@ static inline void nat_begin_test(bool ipv6)
 	sandbox_required();
 	nat_reset(NULL);
 	rule_open(ipv6);
-	lb_nat_consume(nat, &(struct lb_nat_reader){.record = skip_record});
+	while (lb_nat_consume(nat, &(struct lb_nat_reader){.record = skip_record}))
+		;
 }
 
 /* Makes all flows look <ns> older. Their times may lie before the start of this host. */

@@ -153,6 +153,19 @@ struct lb_waiter *lb_wakeup_queue_next(struct lb_wakeup_queue *wakeups)
 	return w;
 }
 
+void lb_wakeup_queue_serve(struct lb_wakeup_queue *wakeups, void (*fn)(struct lb_waiter *w))
+{
+	for (unsigned int i = 0; i < LB_WAKEUP_SLICE; i++) {
+		struct lb_waiter *w = lb_wakeup_queue_next(wakeups);
+
+		if (!w)
+			return;
+		fn(w);
+	}
+	/* No other thread notifies while the queue has waiters. */
+	wakeups->notify(wakeups);
+}
+
 void lb_wakeup_queue_add(struct lb_wakeup_queue *wakeups, struct lb_waiter *w)
 {
 	bool first;

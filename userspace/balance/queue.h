@@ -77,6 +77,9 @@ void lb_wakeup_queue_init(struct lb_wakeup_queue *wakeups,
 void lb_wakeup_queue_fini(struct lb_wakeup_queue *wakeups);
 /* Takes the next waiter, which stays GRANTED. NULL: there is none. Worker's thread only. */
 struct lb_waiter *lb_wakeup_queue_next(struct lb_wakeup_queue *wakeups);
+/* Hands up to LB_WAKEUP_SLICE waiters to <fn>. If more may be left, it calls <notify> again. */
+#define LB_WAKEUP_SLICE 128u
+void lb_wakeup_queue_serve(struct lb_wakeup_queue *wakeups, void (*fn)(struct lb_waiter *w));
 void lb_wakeup_queue_add(struct lb_wakeup_queue *wakeups, struct lb_waiter *w);
 /* Does nothing if lb_wakeup_queue_next() has returned <w> already. */
 void lb_wakeup_queue_remove(struct lb_wakeup_queue *wakeups, struct lb_waiter *w);

@@ -201,13 +201,14 @@ int lb_file_watch_fd(const struct lb_file_watch *w)
 void lb_file_watch_look(struct lb_file_watch *w)
 {
 	char events[4096];
+	int reads = 1024;
 
 	/*
 	 * If no new descriptor can be had, the old one stays. Its events are read, so that they are
 	 * not seen again.
 	 */
 	if (file_watch_set_up(w))
-		while (read(w->fd, events, sizeof(events)) > 0)
+		while (reads-- && read(w->fd, events, sizeof(events)) > 0)
 			;
 }
 

@@ -179,12 +179,15 @@ static void end_on_soon(struct lb_timer *t)
 		end_check(ft, ft->early[i]);
 }
 
+/* Most entries that are removed in one event-loop iteration. Each takes several system calls. */
+#define DUE_SLICE 512u
+
 static void end_on_due(struct lb_timer *t)
 {
 	struct lb_flow_table *ft = lb_container_of(t, struct lb_flow_table, due);
 	uint64_t now = table_now_ns(ft);
 
-	while (ft->ended_count) {
+	for (uint32_t n = 0; n < DUE_SLICE && ft->ended_count; n++) {
 		uint32_t entry = ft->ended[ft->ended_at];
 		struct lb_graft *g = table_entry_of(ft, entry);
 		bool gone = (g->leg[0].flags | g->leg[1].flags) & LB_GRAFT_GONE;

@@ -105,17 +105,28 @@ bool lb_netlink_hear(struct mnl_socket *s, mnl_cb_t fn, void *arg)
 {
 	_Alignas(struct nlmsghdr) char some[ANSWER_BYTES];
 	bool complete = true;
-	ssize_t n;
+	int capacity = ANSWER_BYTES;
 
-	for (;;) {
-		n = ask_receive(s, some, sizeof(some));
-		if (n >= 0)
+	(void)getsockopt(mnl_socket_get_fd(s), SOL_SOCKET, SO_RCVBUF, &capacity,
+			 &(socklen_t){sizeof(capacity)});
+	for (ssize_t left = capacity; left >= 0;) {
+		ssize_t n = ask_receive(s, some, sizeof(some));
+
+		if (n >= 0) {
 			mnl_cb_run(some, (size_t)n, 0, 0, fn, arg);
-		else if (errno == ENOBUFS || errno == ENOSPC)
+			left -= n;
+		} else if (errno == ENOSPC) {
 			complete = false;
-		else
-			return complete;
+			left -= ANSWER_BYTES;
+		} else if (errno == ENOBUFS) {
+			/* The kernel drops all, silently, until the socket is empty. */
+			complete = false;
+			left = capacity;
+		} else {
+			break;
+		}
 	}
+	return complete;
 }
 
 bool lb_netlink_address(const struct nlattr *a, size_t offset, __be32 ret[4])

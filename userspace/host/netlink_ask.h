@@ -40,7 +40,10 @@ int lb_netlink_dump(int bus, const struct nlmsghdr *request, mnl_cb_t fn,
  * or -errno.
  */
 int lb_netlink_listen(int bus, unsigned int groups, struct mnl_socket **ret);
-/* Hands every pending message to <fn>. False: the kernel had to drop some. */
+/*
+ * Hands every pending message to <fn>. Those that come meanwhile may stay for the next call. False:
+ * the kernel had to drop some.
+ */
 bool lb_netlink_hear(struct mnl_socket *s, mnl_cb_t fn, void *arg);
 
 /* Copies the address that begins at <offset> of <a>'s value. False: there is none that fits. */

@@ -9,7 +9,7 @@
 #include <stddef.h>
 #include <stdint.h>
 
-#define LB_RECORDS_SLICE 1024u
+#define LB_RECORDS_SLICE 512u
 
 struct ring_buffer;
 

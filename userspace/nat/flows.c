@@ -7,10 +7,13 @@
 
 #include "balance/select.h"
 #include "base/cleanup.h"
+#include "base/log.h"
+#include "base/plural.h"
 #include "flowtable/away.h"
 #include "flowtable/check/keepalive.h"
 #include "flowtable/limits.h"
 #include "kernel/nat/conns.h"
+#include "kernel/records.h"
 #include "limits/rule_limit.h"
 #include "nat/conntrack.h"
 #include "nat/record.h"
@@ -24,6 +27,10 @@
 /* Most clients that are prompted in a second: forged SYNs must not keep worker 0 busy. */
 #define PROMPTS_MAX 256u
 #define SECOND_NS   1000000000ull
+/* So many slices hold a full ring of the shortest records. */
+#define RING_SLICES (LB_NAT_RING_BYTES / sizeof(struct lb_nat_notice) / LB_RECORDS_SLICE + 1)
+/* Least time between two warnings of lost records. */
+#define LOSSES_NS (60 * SECOND_NS)
 
 struct lb_nat_flows {
 	struct lb_nat *nat;
@@ -35,11 +42,14 @@ struct lb_nat_flows {
 	struct lb_account *account;
 	struct lb_timer look, poll;
 	struct lb_watch ring;
+	struct lb_task rest; /* reads what a slice has left in the ring */
 	struct lb_nat_timeouts timeouts;
 	struct lb_nat_conntrack conntrack;
 	uint64_t looked_ns, second_ns;
 	uint64_t record_ns;            /* when a flow last ended */
 	uint64_t busy_ns;              /* when there was last a flow, or the end of one */
+	uint64_t lost;                 /* LB_NAT_COUNT_LOST at the last warning */
+	uint64_t warn_ns;              /* when the next warning may come */
 	uint32_t prompts;              /* since <second_ns> */
 	uint32_t swept;                /* the next entry for lb_nat_sweep() */
 	const struct lb_rule *waiting; /* clients wait there, and a flow has ended */
@@ -111,27 +121,77 @@ static void nat_on_notice(void *arg, const struct lb_nat_notice *n)
 	lb_nat_conntrack_notice(&f->conntrack, n);
 }
 
-static void nat_read_ring(struct lb_nat_flows *f)
+static void nat_on_rest(struct lb_task *t);
+
+/* Reads one slice. True: the next event-loop iteration reads another. */
+static bool nat_read_ring(struct lb_nat_flows *f)
 {
-	lb_nat_consume(f->nat, &(struct lb_nat_reader){nat_on_record, nat_on_notice, f});
+	bool more =
+		lb_nat_consume(f->nat, &(struct lb_nat_reader){nat_on_record, nat_on_notice, f});
+
 	lb_nat_conntrack_flush(&f->conntrack);
 	nat_serve_queue(f);
+	if (more)
+		lb_loop_again(f->account->loop, &f->rest, nat_on_rest);
+	return more;
+}
+
+static void nat_on_rest(struct lb_task *t)
+{
+	nat_read_ring(lb_container_of(t, struct lb_nat_flows, rest));
+}
+
+/* Timers and events add no further slice to an iteration that has one. */
+static void nat_begin_reading(struct lb_nat_flows *f)
+{
+	if (!f->rest.queued)
+		nat_read_ring(f);
+}
+
+static void nat_count_failures(struct lb_nat_flows *f)
+{
+	for (uint32_t i = 0; i < lb_nat_backends_used(f->backends); i++)
+		lb_nat_backends_count_failures(f->backends, f->account, i);
+}
+
+static void nat_report_losses(struct lb_nat_flows *f)
+{
+	uint64_t lost = lb_nat_count(f->nat, LB_NAT_COUNT_LOST);
+
+	if (lost <= f->lost)
+		return;
+	lb_warn("nat: %s missing from the access log and the counters: connections ended faster "
+		"than worker 0 could record them",
+		LB_COUNTED(lost - f->lost, "connection"));
+	f->lost = lost;
+	f->warn_ns = nat_now_ns(f) + LOSSES_NS;
+}
+
+bool lb_nat_flows_read_slice(struct lb_nat_flows *f, uint32_t *slices)
+{
+	if (!f || !f->table)
+		return false;
+	if (!*slices)
+		nat_count_failures(f);
+	return nat_read_ring(f) && ++*slices < RING_SLICES;
 }
 
 void lb_nat_flows_read(struct lb_nat_flows *f)
 {
+	uint32_t slices = 0;
+
 	if (!f || !f->table)
 		return;
-	for (uint32_t i = 0; i < lb_nat_backends_used(f->backends); i++)
-		lb_nat_backends_count_failures(f->backends, f->account, i);
-	nat_read_ring(f);
+	while (lb_nat_flows_read_slice(f, &slices))
+		;
+	nat_report_losses(f);
 }
 
 static void nat_on_poll(struct lb_timer *t)
 {
 	struct lb_nat_flows *f = lb_container_of(t, struct lb_nat_flows, poll);
 
-	nat_read_ring(f);
+	nat_begin_reading(f);
 	if (!t->armed && lb_nat_conntrack_polls(&f->conntrack))
 		lb_timer_start(f->account->loop, t, LB_NAT_POLL_MS);
 }
@@ -372,10 +432,13 @@ static void nat_on_look(struct lb_timer *t)
 	uint64_t now = nat_now_ns(f);
 	bool busy;
 
-	lb_nat_flows_read(f);
+	nat_count_failures(f);
+	nat_begin_reading(f);
 	if (now - f->second_ns >= SECOND_NS) {
 		f->second_ns = now;
 		f->prompts = 0;
+		if (now >= f->warn_ns)
+			nat_report_losses(f);
 		for (uint32_t i = 0; i < lb_nat_backends_used(f->backends); i++)
 			nat_age_backend(f, i);
 		nat_serve_queue(f);
@@ -414,6 +477,7 @@ int lb_nat_flows_start(struct lb_nat_flows *f, struct lb_flow_table *table,
 	/* The first clients may come before the first look. */
 	(void)nat_give_entries(f);
 	f->looked_ns = f->second_ns = f->busy_ns = nat_now_ns(f);
+	f->lost = lb_nat_count(f->nat, LB_NAT_COUNT_LOST);
 	f->conntrack.polls = false;
 	lb_nat_conntrack_check(&f->conntrack);
 	lb_timer_start(account->loop, &f->look, 0);
@@ -427,6 +491,7 @@ void lb_nat_flows_stop(struct lb_nat_flows *f)
 	lb_nat_backends_set_apart(f->backends, true);
 	lb_timer_stop(f->account->loop, &f->look);
 	lb_timer_stop(f->account->loop, &f->poll);
+	lb_loop_again_cancel(f->account->loop, &f->rest);
 	lb_watch_remove(f->account->loop, &f->ring);
 	f->table = NULL;
 }

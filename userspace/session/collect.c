@@ -27,6 +27,7 @@ struct collect {
 	struct lb_walk walk;
 	uint32_t entry; /* the next entry of the graft table to visit */
 	uint32_t udp_entry;
+	uint32_t nat_slices;
 	size_t copied;   /* rules whose counters are in <counters> */
 	int holders;     /* atomic */
 	uint64_t slices; /* atomic: slices visited so far */
@@ -118,15 +119,25 @@ static void collect_sessions(struct lb_task *t)
 	collect_rest(c, collect_sessions);
 }
 
+static void collect_nat(struct lb_task *t)
+{
+	struct collect *c = lb_container_of(t, struct collect, task);
+
+	if (lb_nat_flows_read_slice(c->env->nat_flows, &c->nat_slices)) {
+		collect_rest(c, collect_nat);
+		return;
+	}
+	lb_walk_begin(c->env, &c->walk);
+	collect_sessions(t);
+}
+
 static void collect_begin(void *arg)
 {
 	struct collect *c = arg;
 
-	lb_nat_flows_read(c->env->nat_flows);
 	if (c->env->udp)
 		lb_udp_count_overflows(c->env->udp);
-	lb_walk_begin(c->env, &c->walk);
-	collect_sessions(&c->task);
+	collect_nat(&c->task);
 }
 
 /* --- the thread that asks --------------------------------------------------------------------- */

@@ -221,16 +221,16 @@ uint64_t lb_session_handshake_left_ms(const struct lb_session *s)
 	return due > now ? due - now : 1;
 }
 
+static void session_on_granted(struct lb_waiter *w)
+{
+	struct lb_session *s = lb_container_of(w, struct lb_session, waiter);
+
+	session_step(s, s->slot == LB_SLOT_AWAITED ? lb_slot_end_wait(s) : lb_connect_granted(s));
+}
+
 void lb_session_granted(struct lb_flow_env *env)
 {
-	struct lb_waiter *w;
-
-	while ((w = lb_wakeup_queue_next(&env->wakeups))) {
-		struct lb_session *s = lb_container_of(w, struct lb_session, waiter);
-
-		session_step(s, s->slot == LB_SLOT_AWAITED ? lb_slot_end_wait(s)
-							   : lb_connect_granted(s));
-	}
+	lb_wakeup_queue_serve(&env->wakeups, session_on_granted);
 }
 
 /* --- carry ------------------------------------------------------------------------------------ */

@@ -262,6 +262,33 @@ static void a_backend_that_comes_up_takes_in_those_who_wait(void **state)
 	teardown();
 }
 
+static unsigned int notifications, woken;
+
+static void count_notification(struct lb_wakeup_queue *q)
+{
+	notifications++;
+}
+
+static void count_waiter(struct lb_waiter *w)
+{
+	woken++;
+}
+
+static void waiters_that_a_slice_leaves_get_another_notification(void **state)
+{
+	static struct lb_waiter many[LB_WAKEUP_SLICE + 1];
+	struct lb_wakeup_queue q;
+
+	lb_wakeup_queue_init(&q, count_notification);
+	for (unsigned int i = 0; i <= LB_WAKEUP_SLICE; i++)
+		lb_wakeup_queue_add(&q, &many[i]);
+	lb_wakeup_queue_serve(&q, count_waiter);
+	assert_true(woken == LB_WAKEUP_SLICE && notifications == 2);
+	lb_wakeup_queue_serve(&q, count_waiter);
+	assert_true(woken == LB_WAKEUP_SLICE + 1 && notifications == 2);
+	lb_wakeup_queue_fini(&q);
+}
+
 int main(void)
 {
 	const struct CMUnitTest tests[] = {
@@ -276,6 +303,7 @@ int main(void)
 		cmocka_unit_test(who_leaves_at_the_last_moment_has_its_backend),
 		cmocka_unit_test(one_notification_covers_all_waiters),
 		cmocka_unit_test(a_backend_that_comes_up_takes_in_those_who_wait),
+		cmocka_unit_test(waiters_that_a_slice_leaves_get_another_notification),
 	};
 
 	return cmocka_run_group_tests(tests, NULL, NULL);

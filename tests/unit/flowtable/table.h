@@ -74,6 +74,7 @@ struct fixture {
 	/* The event loop. */
 	uint64_t now_ns;
 	struct lb_timer *timers[8];
+	struct lb_task *again; /* the last that was queued */
 	struct lb_watch *ring, *netlink;
 	/*
 	 * Answer of the kernel to each route lookup, the number of lookups, and the addresses that
@@ -108,6 +109,8 @@ static struct {
 	unsigned int notices_count;
 	uint64_t taken; /* lb_nat_taken_key() of the last port that was listed as taken */
 	struct lb_watch *ring;
+	bool flooded; /* the ring never runs empty */
+	unsigned int slices, lost;
 	bool adopted;
 	unsigned int given, swept, reminded;
 	/* The pair whose flow ends when its entry is next looked up, counted from 1. */
@@ -180,6 +183,8 @@ void lb_watch_remove(struct lb_loop *loop, struct lb_watch *w)
 
 void lb_loop_again(struct lb_loop *loop, struct lb_task *t, lb_task_fn fn)
 {
+	t->fn = fn;
+	fx.again = t;
 }
 
 void lb_loop_soon(struct lb_loop *loop, struct lb_task *t, lb_task_fn fn)
@@ -568,13 +573,20 @@ int lb_nat_ring_fd(const struct lb_nat *n)
 	return 103;
 }
 
-void lb_nat_consume(struct lb_nat *n, const struct lb_nat_reader *reader)
+bool lb_nat_consume(struct lb_nat *n, const struct lb_nat_reader *reader)
 {
 	for (unsigned int i = 0; i < nat.records_count; i++)
 		reader->record(reader->arg, &nat.records[i]);
 	for (unsigned int i = 0; i < nat.notices_count; i++)
 		reader->notice(reader->arg, &nat.notices[i]);
 	nat.records_count = nat.notices_count = 0;
+	nat.slices++;
+	return nat.flooded;
+}
+
+uint64_t lb_nat_count(struct lb_nat *n, enum lb_nat_counter which)
+{
+	return nat.lost;
 }
 
 /* --- fixture ---------------------------------------------------------------------------------- */

@@ -8,6 +8,8 @@
 #include <setjmp.h>
 #include <stdarg.h>
 #include <stdlib.h>
+#include <sys/mman.h>
+#include <unistd.h>
 
 #include <cmocka.h>
 
@@ -565,6 +567,48 @@ static void each_port_is_claimed_once_and_taken_ones_are_listed(void **state)
 }
 
 #undef TEST
+static void a_ring_that_never_runs_empty_gets_one_slice_in_each_iteration(void **state)
+{
+	begin();
+	nat.flooded = true;
+	advance(1);
+	for (unsigned int i = 1; i <= 5; i++) {
+		struct lb_task *t = fx.again;
+
+		assert_int_equal(nat.slices, i);
+		assert_non_null(t);
+		fx.again = NULL;
+		nat.flooded = i < 5;
+		t->fn(t);
+	}
+	assert_null(fx.again);
+	nat.flooded = true;
+	lb_nat_flows_read(flows);
+	assert_in_range(nat.slices, 20, 100);
+}
+
+static void lost_records_get_a_warning_once_a_minute_and_at_the_stop(void **state)
+{
+	int log = memfd_create("log", MFD_CLOEXEC), saved = dup(STDERR_FILENO);
+	char said[4096] = "";
+
+	nat.lost = 100; /* by an earlier daemon */
+	begin();
+	dup2(log, STDERR_FILENO);
+	for (int i = 0; i < 10; i++) {
+		nat.lost += 2;
+		advance(9000);
+	}
+	lb_nat_flows_read(flows);
+	dup2(saved, STDERR_FILENO);
+	assert_true(pread(log, said, sizeof(said) - 1, 0) > 0);
+	assert_non_null(strstr(said, "nat: 2 connections missing"));
+	assert_non_null(strstr(said, "nat: 12 connections missing"));
+	assert_non_null(strstr(said, "nat: 6 connections missing"));
+	close(log);
+	close(saved);
+}
+
 #define TEST(name) cmocka_unit_test_setup_teardown(name, nat_setup, nat_teardown)
 
 int main(void)
@@ -595,6 +639,8 @@ int main(void)
 		TEST(without_conntrack_no_end_wakes_the_daemon),
 		TEST(claims_grow_with_a_burst_and_shrink_slowly),
 		TEST(each_port_is_claimed_once_and_taken_ones_are_listed),
+		TEST(a_ring_that_never_runs_empty_gets_one_slice_in_each_iteration),
+		TEST(lost_records_get_a_warning_once_a_minute_and_at_the_stop),
 	};
 
 	return cmocka_run_group_tests(tests, NULL, NULL);

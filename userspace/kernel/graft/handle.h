@@ -16,8 +16,7 @@
 #include "kernel/graft/pin.h"
 #include "kernel/graft/table.h"
 #include "kernel/graft/tcx.h"
-
-struct ring_buffer;
+#include "kernel/records.h"
 
 /* Maximum number of other versions whose tables are kept for their last flows. */
 #define LB_GRAFT_FOREIGN_MAX 4
@@ -40,7 +39,7 @@ struct lb_graft_table {
 	uint64_t xdp_ms;        /* atomic: lb_graft_table_note_xdp() */
 
 	/* Only for the thread that calls lb_graft_table_consume(). */
-	struct ring_buffer *records;
+	struct lb_records records;
 	uint64_t lost_seen;
 	void (*fn)(void *arg, const struct lb_graft_event *e);
 	void *arg;

@@ -34,13 +34,12 @@ static int table_refuse_pins(struct lb_graft_table_report *report, const struct 
 	return LB_REFUSE(report, err == -EPERM || err == -EACCES ? LB_WHY_PINS : LB_WHY_LOAD, err);
 }
 
-static int table_on_record(void *ctx, void *data, size_t size)
+static void table_on_record(void *ctx, const void *data, size_t size)
 {
 	struct lb_graft_table *t = ctx;
 
 	if (size == sizeof(struct lb_graft_event))
 		t->fn(t->arg, data);
-	return 0;
 }
 
 static int table_step_load(struct lb_graft_table *t, uint32_t entries,
@@ -57,8 +56,8 @@ static int table_step_load(struct lb_graft_table *t, uint32_t entries,
 		return LB_REFUSE(report, LB_WHY_PINS, -EPERM);
 	if (r)
 		return LB_REFUSE(report, LB_WHY_LOAD, r);
-	t->records = ring_buffer__new(t->load.fds[LB_GRAFT_MAP_RING], table_on_record, t, NULL);
-	return t->records ? 0 : LB_REFUSE(report, LB_WHY_LOAD, -errno);
+	r = lb_records_open(&t->records, lb_graft_table_ring_fd(t), table_on_record, t);
+	return r ? LB_REFUSE(report, LB_WHY_LOAD, r) : 0;
 }
 
 /* The command that keeps pins for daemons that `ip netns exec` starts. */
@@ -337,7 +336,7 @@ void lb_graft_table_close(struct lb_graft_table *t, bool keep)
 	lb_graft_attach_close(t, keep);
 	lb_graft_table_leave(t);
 	lb_cleanup_close(&t->use_fd);
-	ring_buffer__free(t->records);
+	lb_records_close(&t->records);
 	lb_graft_load_close(&t->load);
 	free(t);
 }
@@ -429,7 +428,7 @@ bool lb_graft_table_consume(struct lb_graft_table *t,
 
 	t->fn = fn;
 	t->arg = arg;
-	ring_buffer__consume(t->records);
+	(void)lb_records_read(&t->records);
 	/*
 	 * The count is read after the records: a record that did not fit while we were reading is
 	 * counted by now, and later ones fit.

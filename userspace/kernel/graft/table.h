@@ -130,7 +130,7 @@ struct lb_map_element lb_graft_table_entry_element(const struct lb_graft_table *
 /* Pollable descriptor of the event ring (EPOLLIN), owned by <t>. */
 int lb_graft_table_ring_fd(struct lb_graft_table *t);
 /*
- * Hands every pending event to <fn>. True when events were lost since the last call: the caller
+ * Hands a slice of the ring to <fn>. True when events were lost since the last call: the caller
  * must then look at all entries. Only one thread calls this.
  */
 bool lb_graft_table_consume(struct lb_graft_table *t,

@@ -7,6 +7,7 @@
 #include "kernel/nat/conns.h"
 #include "kernel/nat/nat.h"
 #include "kernel/nat/picks.h"
+#include "kernel/records.h"
 #include "tc_nat.skel.h"
 
 struct lb_nat {
@@ -23,7 +24,7 @@ struct lb_nat {
 	bool adopted;
 	struct lb_nat_config own; /* <config> as this daemon has set it */
 	uint64_t begun_ns; /* atomic: when our programs replaced another daemon's; 0: never */
-	struct ring_buffer *records;
+	struct lb_records records;
 	const struct lb_nat_reader *reader;
 	int listen_fd, routes_fd, free_fd, programs_fd, clients_fd;
 	int notes_fd; /* owned: the map in lb_nat_sticky; -1: there is none yet */

@@ -92,7 +92,7 @@ static int nat_map_memory(struct lb_nat *n)
 	return r;
 }
 
-static int nat_on_ring_record(void *ctx, void *data, size_t size)
+static void nat_on_ring_record(void *ctx, const void *data, size_t size)
 {
 	struct lb_nat *n = ctx;
 
@@ -100,7 +100,6 @@ static int nat_on_ring_record(void *ctx, void *data, size_t size)
 		n->reader->record(n->reader->arg, data);
 	else if (size == sizeof(struct lb_nat_notice) && n->reader->notice)
 		n->reader->notice(n->reader->arg, data);
-	return 0;
 }
 
 static int nat_make_readers(struct lb_nat *n)
@@ -110,9 +109,7 @@ static int nat_make_readers(struct lb_nat *n)
 	n->free_fd = lb_graft_table_map_fd(n->grafts, "lb_nat_free");
 	n->programs_fd = lb_graft_table_map_fd(n->grafts, "lb_nat_programs");
 	n->clients_fd = lb_graft_table_map_fd(n->grafts, "lb_nat_buckets");
-	n->records = ring_buffer__new(lb_graft_table_map_fd(n->grafts, "lb_nat_ring"),
-				      nat_on_ring_record, n, NULL);
-	return n->records ? 0 : -errno;
+	return lb_records_open(&n->records, lb_nat_ring_fd(n), nat_on_ring_record, n);
 }
 
 /* --- open and close --------------------------------------------------------------------------- */
@@ -235,7 +232,7 @@ static int nat_bring_up(struct lb_nat *n, const struct lb_nat_opts *opts, char *
 
 static void nat_free(struct lb_nat *n)
 {
-	ring_buffer__free(n->records);
+	lb_records_close(&n->records);
 	lb_cleanup_close(&n->notes_fd);
 	lb_cleanup_close(&n->conns_fd);
 	lb_mapping_close(n->conns_rules, LB_NAT_RULES_MAX, sizeof(*n->conns_rules));
@@ -534,10 +531,10 @@ int lb_nat_ring_fd(const struct lb_nat *nat)
 	return lb_graft_table_map_fd(nat->grafts, "lb_nat_ring");
 }
 
-void lb_nat_consume(struct lb_nat *nat, const struct lb_nat_reader *reader)
+bool lb_nat_consume(struct lb_nat *nat, const struct lb_nat_reader *reader)
 {
 	nat->reader = reader;
-	ring_buffer__consume(nat->records);
+	return lb_records_read(&nat->records) == LB_RECORDS_SLICE;
 }
 
 uint64_t lb_nat_count(struct lb_nat *nat, enum lb_nat_counter which)

@@ -162,8 +162,8 @@ struct lb_nat_reader {
 	void (*notice)(void *arg, const struct lb_nat_notice *n); /* NULL: they are skipped */
 	void *arg;
 };
-/* Hands everything in the ring to <reader>. One thread. */
-void lb_nat_consume(struct lb_nat *nat, const struct lb_nat_reader *reader);
+/* Hands a slice of the ring to <reader>. True: more may wait, without an event. One thread. */
+bool lb_nat_consume(struct lb_nat *nat, const struct lb_nat_reader *reader);
 uint64_t lb_nat_count(struct lb_nat *nat, enum lb_nat_counter which);
 
 #endif

@@ -21,6 +21,7 @@
 #include "kernel/note.h"
 #include "kernel/pin.h"
 #include "kernel/probe.h"
+#include "kernel/records.h"
 #include "kernel/sockmap/handle.h"
 #include "kernel/sockmap/load.h"
 #include "kernel/sockmap/selftest.h"
@@ -30,11 +31,11 @@
 /*
  * Each worker has its own event ring, so that no worker reads (or waits for) another's records. A
  * full ring must not go unnoticed: the program counts what it could not write, and the consumer
- * compares that count after it has emptied the ring.
+ * compares that count after each slice that it has read.
  */
 struct lb_ring {
-	int map_fd;                  /* epoll can wait for it directly */
-	struct ring_buffer *records; /* libbpf's reader of map_fd */
+	int map_fd; /* epoll can wait for it directly */
+	struct lb_records records;
 	uint64_t lost_seen;
 	/*
 	 * Arguments of the current lb_ring_consume(), for the callback: libbpf fixes the callback's
@@ -44,28 +45,25 @@ struct lb_ring {
 	void *arg;
 };
 
-static int tables_on_record(void *ctx, void *data, size_t size)
+static void tables_on_record(void *ctx, const void *data, size_t size)
 {
 	struct lb_ring *ring = ctx;
 
 	if (size == sizeof(struct lb_event))
 		ring->fn(ring->arg, data);
-	return 0;
 }
 
 static int tables_open_ring(struct lb_sockmap_tables *k, uint32_t worker)
 {
 	struct lb_ring *ring = &k->rings[worker];
-	int fd;
+	int fd, r;
 
 	fd = bpf_map_create(BPF_MAP_TYPE_RINGBUF, "lb_ring", 0, 0, LB_RING_BYTES, NULL);
 	if (fd < 0)
 		return fd;
 	ring->map_fd = fd;
-	ring->records = ring_buffer__new(fd, tables_on_record, ring, NULL);
-	if (!ring->records)
-		return -errno;
-	return lb_load_set_ring(&k->load, worker, fd);
+	r = lb_records_open(&ring->records, fd, tables_on_record, ring);
+	return r ? r : lb_load_set_ring(&k->load, worker, fd);
 }
 
 static void tables_close_rings(struct lb_sockmap_tables *k)
@@ -73,7 +71,7 @@ static void tables_close_rings(struct lb_sockmap_tables *k)
 	if (!k->rings)
 		return;
 	for (uint32_t i = 0; i < k->load.workers; i++) {
-		ring_buffer__free(k->rings[i].records);
+		lb_records_close(&k->rings[i].records);
 		lb_cleanup_close(&k->rings[i].map_fd);
 	}
 	free(k->rings);
@@ -106,7 +104,7 @@ bool lb_ring_consume(struct lb_sockmap_tables *k, uint32_t worker,
 
 	ring->fn = fn;
 	ring->arg = arg;
-	ring_buffer__consume(ring->records);
+	(void)lb_records_read(&ring->records);
 	/*
 	 * The count is read after the records: a record that did not fit while we were reading is
 	 * counted by now, and later ones fit.

@@ -124,7 +124,7 @@ struct lb_bucket *lb_table_buckets(struct lb_sockmap_tables *k);
 /* Pollable descriptor, owned by <k>: readable (EPOLLIN) while the worker's ring holds records. */
 int lb_ring_fd(struct lb_sockmap_tables *k, uint32_t worker);
 /*
- * Hands every pending record to <fn>. Returns true when records were lost since the last call: the
+ * Hands a slice of the ring to <fn>. Returns true when records were lost since the last call: the
  * caller must then inspect all its gates. Only the worker's own thread may call this.
  */
 bool lb_ring_consume(struct lb_sockmap_tables *k, uint32_t worker,

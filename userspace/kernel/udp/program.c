@@ -19,11 +19,10 @@
 #include "kernel/mapping.h"
 #include "kernel/object.h"
 #include "kernel/pin.h"
+#include "kernel/records.h"
 #include "tc_udp.skel.h"
 
 #define HOOK "lb_graft_udp"
-/* A record of the ring has a header of 8 bytes, and is padded to 8. */
-#define RING_RECORDS (LB_UDP_RING_BYTES / 16)
 
 struct lb_udp_program {
 	struct tc_udp *skel;
@@ -31,11 +30,10 @@ struct lb_udp_program {
 	struct lb_udp_shared *shared;
 	struct lb_udp_stock *stocks;
 	struct lb_udp_depot *depot;
-	struct ring_buffer *ring;
+	struct lb_records ring;
 	/* During lb_udp_program_consume(). */
 	void (*fn)(void *arg, uint32_t entry);
 	void *arg;
-	uint32_t consumed;
 };
 
 static const char *const names[LB_UDP_MAP_MAX_] = {
@@ -145,12 +143,11 @@ static int program_set_sizes(const struct lb_udp_program *p, uint32_t entries, u
 	return err ? err : bpf_map__set_max_entries(p->skel->maps.lb_udp_index, 2 * buckets);
 }
 
-static int program_on_record(void *arg, void *record, size_t size)
+static void program_on_record(void *arg, const void *record, size_t size)
 {
 	struct lb_udp_program *p = arg;
 
 	p->fn(p->arg, *(const uint32_t *)record);
-	return ++p->consumed < RING_RECORDS ? 0 : -EAGAIN;
 }
 
 static int program_load(struct lb_udp_program *p, char *detail, size_t size)
@@ -170,9 +167,7 @@ static int program_load(struct lb_udp_program *p, char *detail, size_t size)
 				      (void **)&p->depot);
 	if (err)
 		return err;
-	p->ring = ring_buffer__new(bpf_map__fd(p->skel->maps.lb_udp_ring), program_on_record, p,
-				   NULL);
-	return p->ring ? 0 : -errno;
+	return lb_records_open(&p->ring, lb_udp_program_ring_fd(p), program_on_record, p);
 }
 
 int lb_udp_program_open(struct lb_udp_program **ret, struct lb_graft_table *t, uint32_t entries,
@@ -231,7 +226,7 @@ void lb_udp_program_close(struct lb_udp_program **pp)
 
 	if (!p)
 		return;
-	ring_buffer__free(p->ring);
+	lb_records_close(&p->ring);
 	lb_mapping_close(p->shared, 1, sizeof(*p->shared));
 	lb_mapping_close(p->stocks, LB_UDP_STOCKS, sizeof(*p->stocks));
 	lb_mapping_close(p->depot, 1, sizeof(*p->depot));
@@ -303,9 +298,7 @@ uint32_t lb_udp_program_consume(struct lb_udp_program *p, void (*fn)(void *arg, 
 {
 	p->fn = fn;
 	p->arg = arg;
-	p->consumed = 0;
-	(void)ring_buffer__consume(p->ring);
-	return p->consumed;
+	return lb_records_read(&p->ring);
 }
 
 int lb_udp_program_write_route(void *program, const struct lb_prefix_route *w, bool remove)

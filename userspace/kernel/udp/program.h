@@ -58,7 +58,7 @@ struct lb_host *lb_udp_program_host(const struct lb_udp_program *p);
 /* Readable (EPOLLIN) when the program wakes the daemon. */
 int lb_udp_program_ring_fd(const struct lb_udp_program *p);
 
-/* Hands the entries in the ring to <fn>, one ring full at most. Returns how many. One thread. */
+/* Hands a slice of the entries in the ring to <fn>. Returns how many. One thread. */
 uint32_t lb_udp_program_consume(struct lb_udp_program *p, void (*fn)(void *arg, uint32_t entry),
 				void *arg);
 /* Lets a stock serve <address>; with NULL none does. 0 or -errno. */
