@@ -142,7 +142,7 @@ void lb_graft_close_ends(const struct lb_graft_end ends[2])
 
 	for (unsigned int i = 0; i < 2; i++) {
 		/* netfilter may have forgotten the connection. It would then drop the FIN. */
-		lb_conntrack_expect(&ends[i].tuple);
+		lb_conntrack_expect(&ends[i].tuple, i == LB_LEG_BACKEND);
 		lb_graft_socket_part(ends[i].fd);
 		/* An entry of our own must not make conntrack look used. */
 		if (!used)

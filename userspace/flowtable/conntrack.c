@@ -113,7 +113,7 @@ bool lb_graft_conntrack_expect(const struct lb_graft *g, unsigned int leg)
 		return false;
 	}
 	lb_graft_tuple(g, leg, &tuple);
-	lb_conntrack_expect(&tuple);
+	lb_conntrack_expect(&tuple, leg == LB_LEG_BACKEND);
 	return true;
 }
 
@@ -158,7 +158,8 @@ void lb_graft_conntrack_end(struct lb_grafts *grafts, uint32_t entry)
 	const struct lb_graft *g = lb_graft_table_entry(grafts->table, entry);
 	struct lb_tuple tuple;
 
-	if (grafts->conntrack_s[entry] != OVER)
+	/* A flow that the daemon ends has new entries for its last packets, which expire soon. */
+	if (grafts->conntrack_s[entry] != OVER && !g->end_reason)
 		conntrack_forget_client(g);
 	grafts->conntrack_s[entry] = 0;
 	if (!conntrack_is_held(g, LB_LEG_BACKEND))
@@ -167,6 +168,6 @@ void lb_graft_conntrack_end(struct lb_grafts *grafts, uint32_t entry)
 	/* The program of the path `nat` may rely on a claim of this port. */
 	if (g->leg[LB_LEG_CLIENT].flags & LB_GRAFT_BEGAN_AS_NAT && lb_conntrack_is_used())
 		lb_conntrack_retire(&tuple);
-	else
+	else if (!g->end_reason)
 		lb_conntrack_forget(&tuple);
 }

@@ -321,21 +321,41 @@ void lb_graft_connection_of(const struct lb_graft *g, unsigned int leg,
 	ret->transparent = lb_graft_is_transparent(g, leg);
 }
 
+/*
+ * A peer takes a reset only with the number that it expects next (RFC 5961, 3.2). That is the one
+ * behind the data in flight if all of it arrives, and the last acknowledged one if none does.
+ */
+static void grafts_reset_peer(const struct lb_graft *g, unsigned int leg)
+{
+	const struct lb_graft_leg *to = &g->leg[leg], *from = &g->leg[leg ^ 1];
+	uint32_t sent = from->seq_end + from->seq_shift + !!(from->flags & LB_GRAFT_FIN);
+	struct lb_graft_connection c;
+
+	lb_graft_connection_of(g, leg, &c);
+	if ((int32_t)(sent - to->edge) > 0)
+		sent = to->edge;
+	if ((int32_t)(sent - to->ack_max) > 0)
+		(void)lb_graft_socket_reset(&c, sent, to->seq_end);
+	(void)lb_graft_socket_reset(&c, to->ack_max, to->seq_end);
+}
+
+/*
+ * A peer that expects a number in between answers with an ACK, which our stack resets. A firewall
+ * lets both pass only while conntrack knows the connection, so its entry stays until it expires.
+ */
 void lb_graft_reset_peers(const struct lb_graft *g)
 {
+	bool used = lb_conntrack_is_used();
+
 	for (unsigned int i = 0; i < 2; i++) {
-		struct lb_graft_connection c;
 		struct lb_tuple tuple;
 
 		lb_graft_tuple(g, i, &tuple);
-		lb_conntrack_expect(&tuple);
-		lb_graft_connection_of(g, i, &c);
-		/*
-		 * Best effort: a peer that missed the RST gets another one when it sends its next
-		 * packet, once the keys are removed.
-		 */
-		(void)lb_graft_socket_reset(&c, g->leg[i].ack_max, g->leg[i].seq_end);
-		lb_conntrack_forget(&tuple);
+		lb_conntrack_expect(&tuple, i == LB_LEG_BACKEND);
+		grafts_reset_peer(g, i);
+		/* An entry of our own must not make conntrack look used. */
+		if (!used)
+			lb_conntrack_forget(&tuple);
 	}
 }
 

@@ -122,10 +122,11 @@ static void conntrack_put_tuple(struct request *r, uint16_t type, const struct l
 	mnl_attr_nest_end(r->n, tuple);
 }
 
-static void conntrack_put_liberal(struct request *r, uint8_t state)
+/* <more>: further IP_CT_TCP_FLAG_.. of both directions. */
+static void conntrack_put_liberal(struct request *r, uint8_t state, uint8_t more)
 {
-	const struct nf_ct_tcp_flags liberal = {IP_CT_TCP_FLAG_BE_LIBERAL,
-						IP_CT_TCP_FLAG_BE_LIBERAL};
+	const uint8_t flags = IP_CT_TCP_FLAG_BE_LIBERAL | more;
+	const struct nf_ct_tcp_flags liberal = {flags, flags};
 	struct nlattr *info = mnl_attr_nest_start(r->n, CTA_PROTOINFO);
 	struct nlattr *tcp = mnl_attr_nest_start(r->n, CTA_PROTOINFO_TCP);
 
@@ -163,8 +164,8 @@ static void conntrack_build_forget(struct request *r, const struct lb_tuple *t)
  * Builds a request to change a connection's entry, or to make one. <first> is the tuple of the
  * connection's first packet. <flags>: 0, or NLM_F_EXCL to change none.
  */
-static void conntrack_build_new(struct request *r, const struct lb_tuple *first, uint16_t flags,
-				uint32_t timeout_s, uint8_t state)
+static void conntrack_begin_new(struct request *r, const struct lb_tuple *first, uint16_t flags,
+				uint32_t timeout_s)
 {
 	const struct lb_tuple back = conntrack_reverse_of(first);
 
@@ -172,8 +173,15 @@ static void conntrack_build_new(struct request *r, const struct lb_tuple *first,
 	conntrack_put_tuple(r, CTA_TUPLE_ORIG, first);
 	conntrack_put_tuple(r, CTA_TUPLE_REPLY, &back);
 	mnl_attr_put_u32(r->n, CTA_TIMEOUT, htonl(timeout_s));
+}
+
+/* The same, with the state of a TCP connection. */
+static void conntrack_build_new(struct request *r, const struct lb_tuple *first, uint16_t flags,
+				uint32_t timeout_s, uint8_t state)
+{
+	conntrack_begin_new(r, first, flags, timeout_s);
 	if (!first->udp)
-		conntrack_put_liberal(r, state);
+		conntrack_put_liberal(r, state, 0);
 }
 
 /* The same for the entry of a connection that was answered. */
@@ -452,12 +460,13 @@ void lb_conntrack_relax(const struct lb_tuple *tuple)
 
 	conntrack_begin(&r, tuple->ipv6, IPCTNL_MSG_CT_NEW, 0);
 	conntrack_put_tuple(&r, CTA_TUPLE_ORIG, tuple);
-	conntrack_put_liberal(&r, TCP_CONNTRACK_ESTABLISHED);
+	conntrack_put_liberal(&r, TCP_CONNTRACK_ESTABLISHED, 0);
 	conntrack_report(&r);
 }
 
-void lb_conntrack_expect(const struct lb_tuple *tuple)
+void lb_conntrack_expect(const struct lb_tuple *tuple, bool outgoing)
 {
+	const struct lb_tuple first = outgoing ? conntrack_reverse_of(tuple) : *tuple;
 	REQUEST(r, 2);
 
 	/*
@@ -465,7 +474,9 @@ void lb_conntrack_expect(const struct lb_tuple *tuple)
 	 * reset only with the right one.
 	 */
 	conntrack_build_forget(&r, tuple);
-	conntrack_build_entry(&r, tuple, EXPECT_S);
+	conntrack_begin_new(&r, &first, 0, EXPECT_S);
+	conntrack_put_liberal(&r, TCP_CONNTRACK_ESTABLISHED, IP_CT_TCP_FLAG_CLOSE_INIT);
+	mnl_attr_put_u32(r.n, CTA_STATUS, htonl(ASSURED));
 	__atomic_store_n(&expected_ms, lb_clock_ms(), __ATOMIC_SEQ_CST);
 	conntrack_report(&r);
 }

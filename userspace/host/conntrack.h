@@ -43,10 +43,11 @@ void lb_conntrack_restore(const struct lb_tuple *tuple);
 void lb_conntrack_relax(const struct lb_tuple *tuple);
 /*
  * Makes a new entry for this connection, whatever conntrack knows about it. We are about to send a
- * reset to <tuple>'s saddr, and with the entry conntrack takes the reset for a part of the
- * connection. The caller calls lb_conntrack_forget() afterwards.
+ * packet to <tuple>'s saddr, and with the entry conntrack takes it for a part of the connection.
+ * <outgoing>: this host began the connection. After a reset or FIN, the entry expires like that of
+ * a socket, and a SYN with its addresses counts as new.
  */
-void lb_conntrack_expect(const struct lb_tuple *tuple);
+void lb_conntrack_expect(const struct lb_tuple *tuple, bool outgoing);
 
 /*
  * Whether a firewall rule or NAT of this host seems to use conntrack: the table has entries. Cheap.

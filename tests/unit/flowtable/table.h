@@ -364,7 +364,7 @@ void lb_conntrack_relax(const struct lb_tuple *tuple)
 {
 }
 
-void lb_conntrack_expect(const struct lb_tuple *tuple)
+void lb_conntrack_expect(const struct lb_tuple *tuple, bool outgoing)
 {
 }
 
