@@ -349,6 +349,15 @@ def test_16_ports_are_drawn_at_random(udp):
     assert max(drawn) - min(drawn) > 15000
 
 
+def test_a_new_client_gets_no_port_that_another_has_just_left(udp):
+    udp.serve()
+    udp.start(udp.rule(udp={"answers": 1, "rest_ms": 10}), udp=ports(400))
+    old = {udp.client().ask().peer for _ in range(80)}
+    udp.wait_ends("done", 80)
+    time.sleep(0.05)  # the rest
+    assert not old & {udp.client().ask().peer for _ in range(50)}
+
+
 @FAMILIES
 def test_17_the_port_of_another_program_is_not_used(udp, family):
     server, = udp.serve(1, family)

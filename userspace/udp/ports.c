@@ -15,7 +15,7 @@
 
 /* With this many sockets, a flow first tries their ports. Each costs the kernel about 3 KB. */
 #define OPEN_ENOUGH 4096u
-/* When flows begin faster than sockets are closed, these stay for this time: the load may return. */
+/* When flows begin faster than sockets are closed, these stay so long: the load may return. */
 #define KEEP_MS 30000u
 /* A draw compares so many free ports. More would make reuse later, but easier to predict. */
 #define CANDIDATES 16u
@@ -392,7 +392,7 @@ static bool ports_find(struct lb_udp_ports *p, struct lb_udp_key *key, uint64_t 
 	uint64_t now_ms = lb_loop_now_ms(p->opts.loop);
 	uint32_t slot = addresses % EXHAUSTED_SLOTS;
 	bool is_brisk = ++p->drawn > TRIM_MAX;
-	/* Beyond UDP's own share of descriptors, sockets may open only as fast as idle ones close. */
+	/* Beyond UDP's own share of descriptors, sockets open only as fast as idle ones close. */
 	bool may_open = lb_fd_budget_allows_port(p->opts.fds, !is_brisk);
 	bool has_enough =
 		p->open_count >= OPEN_ENOUGH || !lb_fd_budget_allows_port(p->opts.fds, false);
