@@ -95,6 +95,19 @@ def a_kill_while_our_socket_still_owes_bytes(s):
 
 
 @row
+def a_stop_while_the_clients_ack_is_under_way(s):
+    firewall(s, loose=0)
+    s.start(timeouts={"drain_ms": 1})
+    s.warm()
+    chain(s, CLIENT, "output", "tcp flags == ack drop")
+    client = s.connect(asks=False)
+    s.daemon.process.signal(signal.SIGTERM)
+    s.daemon.wait_stopped()
+    s.run("nft flush ruleset", CLIENT)
+    assert client.echo() == "reset"
+
+
+@row
 def a_killed_client_comes_back_with_its_port(s):
     firewall(s)
     s.start()

@@ -63,18 +63,34 @@ const struct lb_rule *lb_flow_table_find_rule(const struct lb_flow_table *ft, ui
 	return NULL;
 }
 
-static bool table_is_one_of(struct lb_flow_table *ft, uint32_t entry, struct lb_flows which)
+static bool table_selects(struct lb_flows which, const struct lb_graft *g,
+			  const struct lb_rule *rule, const struct lb_backend *backend)
 {
-	const struct lb_backend *backend = table_owner_of(ft, entry)->backend;
 	struct lb_addr client;
 
 	if (which.denied_by) {
-		lb_graft_client(table_entry_of(ft, entry), &client);
+		lb_graft_client(g, &client);
 		if (lb_acl_allows(which.denied_by, &client))
 			return false;
 	}
-	return (!which.rule || lb_rule_is(table_timeouts_rule(ft, entry), which.rule)) &&
+	return (!which.rule || lb_rule_is(rule, which.rule)) &&
 	       (!which.backend || (backend && backend->id == which.backend));
+}
+
+/* Resets a handshake of the source whose client may be connected already. It is no flow yet. */
+static void table_cut_half_open(struct lb_flow_table *ft, uint32_t entry, struct lb_flows which)
+{
+	struct lb_flow_source *source = ft->opts.source;
+	const struct lb_graft_owner *owner = source ? source->half_open(source, entry) : NULL;
+	struct lb_graft g;
+
+	if (!owner)
+		return;
+	/* The program may give the entry to another client at any time. */
+	g = *table_entry_of(ft, entry);
+	if (source->half_open(source, entry) == owner &&
+	    table_selects(which, &g, owner->rule, owner->backend))
+		lb_graft_reset_peers(&g);
 }
 
 void lb_flow_table_cut_one(struct lb_flow_table *ft, uint32_t entry, enum lb_reason reason)
@@ -88,15 +104,20 @@ void lb_flow_table_cut_one(struct lb_flow_table *ft, uint32_t entry, enum lb_rea
 size_t lb_flow_table_select(struct lb_flow_table *ft, struct lb_flows which, enum lb_reason reason,
 			    bool cut)
 {
+	bool lent = ft->lent || lb_grafts_are_lent(ft->grafts);
 	size_t n = 0;
 
-	if (cut && (ft->lent || lb_grafts_are_lent(ft->grafts)))
+	if (cut && lent)
 		lb_flows_away_cut(ft->grafts->away, which, reason);
 	for (uint32_t i = 0; i < lb_graft_table_entries(ft->grafts->table); i++) {
 		struct lb_graft *g = table_entry_of(ft, i);
 
+		if (cut && !lent)
+			table_cut_half_open(ft, i, which);
 		table_ask_source(ft, i, 0);
-		if (!table_is_kept(ft, i) || g->end_reason || !table_is_one_of(ft, i, which))
+		if (!table_is_kept(ft, i) || g->end_reason ||
+		    !table_selects(which, g, table_timeouts_rule(ft, i),
+				   table_owner_of(ft, i)->backend))
 			continue;
 		n++;
 		if (cut)

@@ -29,6 +29,8 @@ struct lb_flow_source {
 	 * Called once a second for an entry that the flow table does not keep. True: it took time.
 	 */
 	bool (*visit)(struct lb_flow_source *s, uint32_t entry);
+	/* The rule and backend of a handshake that lacks only the client's ACK; NULL: it is none. */
+	const struct lb_graft_owner *(*half_open)(struct lb_flow_source *s, uint32_t entry);
 	bool (*has_flows)(struct lb_flow_source *s);
 	/*
 	 * Entries that the source of an earlier daemon had (LB_GRAFT_BY_PROGRAM) belong to this

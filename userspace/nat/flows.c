@@ -303,6 +303,23 @@ static void nat_offer(struct lb_flow_source *s, uint32_t entry, uint64_t min_age
 	(void)nat_give_flow(nat_of(s), entry, min_age_ns);
 }
 
+static bool nat_awaits_ack(const struct lb_nat_flows *f, uint32_t entry)
+{
+	const struct lb_graft *g = f->table ? lb_graft_table_entry(f->grafts->table, entry) : NULL;
+
+	return g && g->owner == LB_GRAFT_BY_PROGRAM && g->stage == LB_GRAFT_FULL &&
+	       __atomic_load_n(&lb_nat_side(f->nat, entry)->live, __ATOMIC_ACQUIRE) & LB_NAT_HALF;
+}
+
+static const struct lb_graft_owner *nat_half_open(struct lb_flow_source *s, uint32_t entry)
+{
+	struct lb_nat_flows *f = nat_of(s);
+
+	if (!nat_awaits_ack(f, entry))
+		return NULL;
+	return lb_nat_backends_owner(f->backends, lb_nat_side(f->nat, entry)->backend);
+}
+
 /*
  * Lets the client repeat its ACK, if its handshake is not complete for some time. A listener
  * repeats its SYN-ACK when the client's ACK is lost. A backend that has sent a SYN
@@ -313,12 +330,9 @@ static bool nat_prompt(struct lb_flow_source *s, uint32_t entry)
 	struct lb_nat_flows *f = nat_of(s);
 	const struct lb_graft *g;
 
-	if (!f->table || f->prompts == PROMPTS_MAX)
+	if (f->prompts == PROMPTS_MAX || !nat_awaits_ack(f, entry))
 		return false;
 	g = lb_graft_table_entry(f->grafts->table, entry);
-	if (g->owner != LB_GRAFT_BY_PROGRAM || g->stage != LB_GRAFT_FULL ||
-	    !(__atomic_load_n(&lb_nat_side(f->nat, entry)->live, __ATOMIC_ACQUIRE) & LB_NAT_HALF))
-		return false;
 	/* In the second, fourth, sixth .. second after the SYN. */
 	if (nat_now_ns(f) < g->accept_ns || (nat_now_ns(f) - g->accept_ns) / SECOND_NS % 2 == 0)
 		return false;
@@ -506,7 +520,7 @@ int lb_nat_flows_new(struct lb_nat_flows **ret, struct lb_nat *nat,
 	f->nat = nat;
 	f->backends = backends;
 	f->grafts = grafts;
-	f->source = (struct lb_flow_source){nat_offer, nat_prompt, nat_has_flows,
+	f->source = (struct lb_flow_source){nat_offer, nat_prompt, nat_half_open, nat_has_flows,
 					    lb_nat_is_adopted(nat)};
 	f->ring.fd = -1;
 	lb_timer_init(&f->poll, nat_on_poll);
