@@ -35,14 +35,15 @@ struct frame {
 	__u8 spare[4]; /* bpf_csum_diff() reads whole words: this keeps it inside */
 };
 
+/* It has no padding: on Linux 6.1, tc_graft and xdp_graft have no stack to spare. */
 struct packet {
 	struct frame f __attribute__((aligned(8)));
-	__u32 ip_len;  /* length of the IP header with options or extensions */
-	__u32 tcp_len; /* length of the TCP header with options */
+	__u64 diff;   /* what the changes to the TCP header and options add to the checksum */
+	__u32 ip_len; /* length of the IP header with options or extensions */
 	__u32 payload;
 	__u32 window; /* the announced window in bytes: scaled */
-	__u64 diff;   /* what the changes to the TCP header and options add to the checksum */
 	__u32 entry, leg;
+	__u8 tcp_len; /* length of the TCP header with options */
 	bool ipv6;
 	bool irregular;
 	bool whole; /* f.th was read with the IP header; valid without options or extensions */
