@@ -17,6 +17,7 @@
  */
 #include <lb/steer.h>
 
+#include "graft/device.h"
 #include "graft/fragments.h"
 #include "graft/icmp.h"
 #include "graft/index.h"
@@ -72,6 +73,8 @@ int tc_graft(struct __sk_buff *skb)
 		return TC_ACT_UNSPEC;
 	/* The program has seen this packet at its real interface, or it is from this host. */
 	if (lb_steer_has_taken(skb->tc_index))
+		return TC_ACT_UNSPEC;
+	if (skb->pkt_type != PACKET_HOST && !graft_reclaim_clone(skb))
 		return TC_ACT_UNSPEC;
 	r = graft_read_packet(skb, &p);
 	if (r == PARSED_ICMP) {

@@ -444,9 +444,6 @@ static __always_inline int nat_on_copy(struct __sk_buff *skb, struct nat_scratch
 	if (r->stamp.backend >= NAT_NO_BACKEND || !nat_read_tcp(skb, &r->p))
 		return TC_ACT_SHOT;
 	skb->tc_index = 0;
-	/* The copy was classified anew, by its MAC address alone. */
-	if (skb->pkt_type)
-		bpf_skb_change_type(skb, PACKET_HOST);
 	if (c->closed)
 		why = LB_NAT_COUNT_UP_CLOSED;
 	else if (!nat_may_pass(r, r->stamp.rule, now))
@@ -563,6 +560,7 @@ int tc_nat_remind(struct __sk_buff *skb)
 	nat_compose_first(r, g, s);
 	__builtin_memcpy(eth.h_source, meta->mark, ETH_ALEN);
 	eth.h_proto = bpf_htons(r->leg.fixed & LB_GRAFT_IPV6 ? ETH_P_IPV6 : ETH_P_IP);
+	skb->tc_index = NAT_REMINDER;
 	if (!nat_overwrite(skb, r) && !bpf_skb_store_bytes(skb, 0, &eth, sizeof(eth), 0))
 		bpf_clone_redirect(skb, g->leg[1].ifindex ?: LB_LOOPBACK, BPF_F_INGRESS);
 	return 0;

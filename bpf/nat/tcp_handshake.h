@@ -6,6 +6,7 @@
 #ifndef LB_BPF_NAT_TCP_HANDSHAKE_H
 #define LB_BPF_NAT_TCP_HANDSHAKE_H
 
+#include "graft/device.h"
 #include "graft/transparent.h"
 #include "nat/doubt.h"
 #include "nat/tcp_compose.h"
@@ -307,7 +308,7 @@ static __always_inline int nat_on_stale(struct __sk_buff *skb, struct nat_scratc
 	/* The answer comes once more and finds no flow, so our stack resets the old connection. One
 	 * with the client's address may be the client's own, and alive. */
 	if (ours)
-		graft_clone_back(skb);
+		graft_clone_again(skb);
 	if (!again)
 		return nat_hand_over(skb, r, g, s, s->backend);
 	nat_compose_next(r, g, s, nat_clock(c, now));

@@ -8,6 +8,7 @@
 
 #include <lb/proxy_header.h>
 
+#include "graft/device.h"
 #include "graft/split.h"
 #include "graft/transparent.h"
 #include "nat/tcp_compose.h"
@@ -179,7 +180,7 @@ __noinline int nat_header_send(struct __sk_buff *skb, struct nat_scratch *r)
 	s->header.sends += s->header.sends < 0xff;
 	/* The client's data or FIN waits in the CPU's backlog, and follows the header. */
 	if (from_client && nat_header_has_content(&r->p, g, s))
-		graft_clone_back(skb);
+		graft_clone_again(skb);
 	acked = *(volatile __u32 *)&g->leg[1].ack_max;
 	missing = nat_header_end(g, s) - acked;
 	/* Another CPU has just seen the acknowledgement. */

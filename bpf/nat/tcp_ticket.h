@@ -20,10 +20,9 @@
 
 #include "graft/options.h"
 #include "graft/split.h"
+#include "lib/clones.h"
 #include "nat/tcp_listener.h"
 
-/* Marks the copy, in skb->tc_index. Not in skb->mark: firewalls accept packets by their marks. */
-#define NAT_COPY 0x4c34
 /* The copy of an older ticket is lost. A client repeats its SYN after twice this time. */
 #define NAT_TICKET_NS 500000000ull
 

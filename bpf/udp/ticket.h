@@ -13,12 +13,12 @@
 
 #include <lb/udp_stock.h>
 
+#include "lib/clones.h"
 #include "udp/maps.h"
 #include "udp/read.h"
 
-/* Values of skb->tc_index. */
+/* Values of skb->tc_index, beside UDP_COPY. */
 #define UDP_ASKED    0x4c55 /* the datagram has a ticket */
-#define UDP_COPY     0x4c56
 #define UDP_ADMITTED 0x4c57 /* a copy that has taken its ticket */
 
 #define UDP_TICKETS   4096u

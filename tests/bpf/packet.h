@@ -152,13 +152,17 @@ static inline size_t build_ip(const struct segment *s, uint8_t *ip, size_t tcp_b
 	return n;
 }
 
+/* Each byte of the MAC address that frames are sent to. That of lo is zero. */
+static uint8_t frames_to = 0x02;
+
 static inline struct frame_bytes build(const struct segment *s)
 {
 	size_t head = TCP_LEN + s->opt.n, tcp_bytes = head + s->payload, ip_len;
 	struct frame_bytes f = {};
 	uint8_t *ip = f.b + ETH_LEN, *tcp;
 
-	memset(f.b, 0x02, 12); /* both MAC addresses are locally administered */
+	memset(f.b, frames_to, 6);
+	memset(f.b + 6, 0x02, 6); /* locally administered */
 	put16(f.b + 12, s->ipv6 ? 0x86dd : 0x0800);
 	ip_len = build_ip(s, ip, tcp_bytes);
 	tcp = ip + ip_len;

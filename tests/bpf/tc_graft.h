@@ -83,6 +83,7 @@ static inline int graft_setup(void **state)
 {
 	if (sandbox_enter(state) || sandbox_missing[0])
 		return 0;
+	frames_to = 0;
 	skel = tc_graft__open();
 	if (!skel)
 		return -1;

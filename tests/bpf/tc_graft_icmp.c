@@ -29,7 +29,7 @@ static struct frame_bytes build_message(const struct message *m)
 	uint8_t *ip = f.b + ETH_LEN, *icmp;
 	uint32_t sum = 0;
 
-	memset(f.b, 0x02, 12);
+	memset(f.b + 6, 0x02, 6);
 	put16(f.b + 12, m->ipv6 ? 0x86dd : 0x0800);
 	ip_len = build_ip(&outer, ip, n);
 	ip[m->ipv6 ? 6 : 9] = m->ipv6 ? 58 : 1;

@@ -109,13 +109,30 @@ static void links_drop_gone(struct lb_links *l, size_t seen)
 
 /* --- what is wanted --------------------------------------------------------------------------- */
 
-static bool links_is_wanted(const struct lb_links *l, const struct lb_netlink_iface *i)
+static bool links_is_selected(const struct lb_links *l, const struct lb_netlink_iface *i)
 {
 	if (!l->wish_count)
 		return (i->framed || l->opts.unframed) && (i->loopback || i->addressed);
 	for (size_t w = 0; w < l->wish_count; w++)
 		if (!strcmp(l->wishes[w].name, i->name))
 			return true;
+	return false;
+}
+
+/*
+ * A macvlan counts with its parent, because it answers ARP for all addresses of this host. A peer's
+ * frames may so move from one to the other at any time.
+ */
+static bool links_is_wanted(struct lb_links *l, size_t seen, const struct lb_netlink_iface *i)
+{
+	if (links_is_selected(l, i))
+		return true;
+	if (strcmp(i->kind, "macvlan") != 0)
+		return false;
+	for (size_t n = 0; n < seen; n++)
+		if (l->seen[n].ifindex == i->lower)
+			return links_is_selected(l, &l->seen[n]) ||
+			       lb_links_is_attached(l, i->lower);
 	return false;
 }
 
@@ -188,11 +205,12 @@ static void links_log_absent(struct lb_links *l, size_t seen)
  * Attaches the program to <i> if it should be there. With <first>, the call comes from
  * lb_links_attach(), whose caller logs the list of interfaces. 0 or -errno.
  */
-static int links_attach_one(struct lb_links *l, const struct lb_netlink_iface *i, bool first)
+static int links_attach_one(struct lb_links *l, const struct lb_netlink_iface *i, bool wanted,
+			    bool first)
 {
 	struct lb_link link = {.ifindex = i->ifindex, .mtu = i->mtu};
 	struct lb_link *old = links_find(l, i->ifindex);
-	bool wanted = links_is_wanted(l, i), fresh = false;
+	bool fresh = false;
 	int r;
 
 	if (old && old->attached && !strcmp(old->name, i->name)) {
@@ -241,7 +259,8 @@ static int links_reconcile(struct lb_links *l, bool first)
 	if (l->opts.routed && !l->wish_count)
 		links_add_routed(l, (size_t)seen);
 	for (int i = 0; i < seen; i++) {
-		int one = links_attach_one(l, &l->seen[i], first);
+		bool wanted = links_is_wanted(l, (size_t)seen, &l->seen[i]);
+		int one = links_attach_one(l, &l->seen[i], wanted, first);
 
 		if (one && r == -ENODEV)
 			r = one;

@@ -1,0 +1,14 @@
+/* SPDX-License-Identifier: GPL-2.0-only OR MIT */
+/*
+ * The marks of clones that arrive at their interface once more. They are in skb->tc_index, because
+ * firewalls accept packets by skb->mark.
+ */
+#ifndef LB_BPF_LIB_CLONES_H
+#define LB_BPF_LIB_CLONES_H
+
+#define GRAFT_AGAIN  0x4c33 /* graft/device.h */
+#define NAT_COPY     0x4c34 /* nat/tcp_ticket.h */
+#define NAT_REMINDER 0x4c35 /* tc_nat_remind */
+#define UDP_COPY     0x4c56 /* udp/ticket.h */
+
+#endif
