@@ -169,6 +169,23 @@ def test_a_start_keeps_the_hook_where_it_is_of_no_use_just_now(xdp):
         site.start()
 
 
+def test_auto_neither_attaches_the_hook_to_a_card_nor_removes_it(xdp):
+    """A tap has native XDP, and loses no offload by it."""
+    def start(admission):
+        site.daemon.configure({**site.config, "admission": admission})
+        site.daemon.start()
+        stop(site.daemon)
+        return programs.attached(site.net, "card")
+    site = guarded(xdp)
+    site.config["graft"]["hook"] = "tc"
+    site.net.ip(LB, "tuntap add card mode tap")
+    site.net.address(LB, "card", 9, 1)
+    assert not start("auto")
+    hook = start("native")
+    assert hook and start("auto") == hook
+    assert_unloads(site)
+
+
 def test_generic_xdp_is_only_for_admission_that_asks_for_it(xdp):
     site = guarded(xdp, "generic").start()
     assert programs.attached(site.net)["mode"] == "generic"

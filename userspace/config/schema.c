@@ -140,11 +140,13 @@ static const struct lb_schema_key root_keys[] = {
 	{"interfaces", .type = LB_SCHEMA_STRING, LIST(lb_config, interfaces, char *), RANGE(1, 15),
 	 ITEMS(0, 256), .nothing = "auto",
 	 .help = "Network interfaces where the BPF programs handle packets, `[eth0, eth1]` for "
-		 "example. `auto` selects every interface that has an address."},
+		 "example. `auto` selects every interface that has an address. A macvlan counts "
+		 "with its parent."},
 	{"admission", WORD(lb_config, admission, admission_words), .def = "auto",
 	 .help = "Where refused clients are stopped. `native`: XDP in the network driver, if it "
 		 "can. `generic`: XDP in the general receive path. `tc`: TC ingress. `auto`: "
-		 "`native` where it pays, otherwise `tc`. `off`: the daemon. See docs/limits.md."},
+		 "`tc`, or `native` where our XDP program is attached anyway. `off`: the daemon. "
+		 "See docs/limits.md."},
 	{"graft", BLOCK(lb_config, graft, graft_block),
 	 .help = "Thresholds and resources for the forwarding paths `graft` and `nat`."},
 	{"udp", BLOCK(lb_config, udp, udp_block), .rare = true,

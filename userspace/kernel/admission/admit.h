@@ -23,7 +23,7 @@ struct lb_xdp_hook;
 
 /* The hook that checks SYNs. TC is the fallback for a hook that is not available. */
 enum lb_admit_mode {
-	LB_ADMIT_MODE_AUTO, /* native XDP unless it slows other traffic down; else TC */
+	LB_ADMIT_MODE_AUTO, /* TC, or native XDP where the hook is attached anyway */
 	LB_ADMIT_MODE_NATIVE,
 	LB_ADMIT_MODE_GENERIC,
 	LB_ADMIT_MODE_TC,

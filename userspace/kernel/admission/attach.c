@@ -19,7 +19,6 @@
 #include "kernel/libbpf_log.h"
 #include "kernel/object.h"
 #include "kernel/tcx.h"
-#include "kernel/xdp/dispatcher.h"
 #include "kernel/xdp/hook.h"
 #include "tc_admit.skel.h"
 #include "xdp_admit.skel.h"
@@ -76,8 +75,8 @@ void lb_admit_set_card(struct lb_admit *a, uint32_t ifindex, const uint8_t mac[6
 }
 
 /*
- * Whether XDP is to be tried at <i>. If not, <reason> may say why. Without CAP_SYS_ADMIN the hook
- * would keep the XDP programs of others away, so that takes an explicit wish.
+ * Whether XDP is to be tried at <i>. If not, <reason> may say why. Most drivers restart when the
+ * hook comes or goes. So attaching it takes an explicit wish, and one that is there stays in use.
  */
 static bool admit_wants_xdp(const struct lb_admit *a, const struct lb_netlink_iface *i,
 			    char *reason, size_t size)
@@ -86,9 +85,9 @@ static bool admit_wants_xdp(const struct lb_admit *a, const struct lb_netlink_if
 		return a->mode != LB_ADMIT_MODE_TC;
 	if (!admit_pays(i, reason, size))
 		return false;
-	if (a->insists || lb_xdp_dispatcher_is_allowed() || lb_xdp_hook_is_at(a->hook, i->ifindex))
+	if (a->insists || lb_xdp_hook_is_at(a->hook, i->ifindex))
 		return true;
-	snprintf(reason, size, "`auto` attaches to XDP only during a start with CAP_SYS_ADMIN");
+	snprintf(reason, size, "attaching XDP may reset the card, which takes `admission: native`");
 	return false;
 }
 
