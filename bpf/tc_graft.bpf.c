@@ -21,6 +21,7 @@
 #include "graft/fragments.h"
 #include "graft/icmp.h"
 #include "graft/index.h"
+#include "graft/joined.h"
 #include "graft/read.h"
 #include "graft/send.h"
 #include "graft/split.h"
@@ -122,6 +123,8 @@ int tc_graft(struct __sk_buff *skb)
 		return TC_ACT_SHOT; /* an incomplete TCP header: no socket takes it either */
 	if (graft_is_marked(skb))
 		return stage == LB_GRAFT_SPLIT ? graft_copy_to_socket(skb, &p) : TC_ACT_SHOT;
+	if (p.payload && !graft_fit_frame(skb, &p, leg))
+		return TC_ACT_SHOT;
 	if (p.f.th.syn && !p.f.th.ack && lb_graft_has_ended(g)) {
 		/* A firewall would take the SYN for a part of the old connection, and accept it.
 		 * Its repetition finds the entry gone. */

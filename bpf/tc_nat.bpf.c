@@ -465,9 +465,13 @@ int tc_nat_syn(struct __sk_buff *skb)
 
 	if (!r || !c)
 		return TC_ACT_UNSPEC;
-	if (r->p.f.th.ack)
-		nat_note_socket_answer(skb, &r->p);
-	else if (skb->tc_index == NAT_COPY || (!skb->pkt_type && nat_on_syn(skb, r, c, now)))
+	if (r->p.f.th.ack) {
+		/* A backend's answers may come by another interface than its route names. */
+		if (nat_iface_state(nat_iface_of(skb->ifindex), r->p.ipv6) != LB_NAT_ROUTE_OFFLOAD)
+			nat_note_socket_answer(skb, &r->p);
+		return TC_ACT_UNSPEC;
+	}
+	if (skb->tc_index == NAT_COPY || (!skb->pkt_type && nat_on_syn(skb, r, c, now)))
 		return nat_on_copy(skb, r, c, now);
 	return TC_ACT_UNSPEC;
 }

@@ -190,6 +190,8 @@ __noinline int nat_find_route(struct __sk_buff *skb, struct nat_scratch *r)
 		return LB_NAT_COUNT_UP_BRIDGE;
 	if (state == LB_NAT_ROUTE_METRICS)
 		return LB_NAT_COUNT_UP_SETTINGS;
+	if (state == LB_NAT_ROUTE_OFFLOAD)
+		return LB_NAT_COUNT_UP_OFFLOAD;
 	return state ? LB_NAT_COUNT_UP_ROUTE : 0;
 }
 

@@ -26,6 +26,7 @@ enum lb_nat_route_state {
 	LB_NAT_ROUTE_ASK,         /* the kernel knows; <mtu> is the least that a route sets, or 0 */
 	LB_NAT_ROUTE_BY_LISTENER, /* lb_nat_own_ways has it */
 	LB_NAT_ROUTE_METRICS,     /* the route has metrics that only a socket obeys */
+	LB_NAT_ROUTE_OFFLOAD,     /* its interface joins TCP segments */
 };
 
 /* The key of lb_nat_own_ways. <bits> counts those of <listener> too. */

@@ -6,6 +6,8 @@
 #include <linux/if_tun.h>
 #include <net/if_arp.h>
 
+#include <lb/joined.h>
+
 #include "tc_graft.h"
 
 #define PATIENCE_MS 5000
@@ -236,8 +238,106 @@ static void a_packet_for_this_host_goes_to_loopback(void **state)
 	want = forwarded(&s, 0);
 	assert_int_equal(want.ttl, s.ttl);
 	w = build(&want);
+	memcpy(f.b, OURS, 6);
 	assert_int_equal(run_raw(&f, &out, 0, tap_index), TC_ACT_REDIRECT);
-	assert_frame("local", &out, &w, 0);
+	assert_frame("local", &out, &w, 6);
+}
+
+static void a_frame_for_another_address_is_left_alone(void **state)
+{
+	const char *const others[] = {GATEWAY, "\xff\xff\xff\xff\xff\xff", "\x01\0\x5e\0\0\x01"};
+
+	sandbox_required();
+	for (size_t i = 0; i < 2 * LB_ARRAY_SIZE(others); i++) {
+		struct segment s = segment_of(i % 2, 0, 100);
+		struct frame_bytes f = build(&s);
+		const struct lb_graft *g = pair_open(i % 2, LB_GRAFT_FULL);
+
+		memcpy(f.b, others[i / 2], 6);
+		assert_untouched("another address", &f);
+		assert_int_equal(g->leg[0].came.packets, 0);
+	}
+}
+
+/* Whether the program has reported a joined frame of the TAP device since the last call. */
+static bool reported(void)
+{
+	struct lb_joined *joined = map_memory(skel->maps.lb_graft_joined, sizeof(*joined));
+	bool seen = __sync_bool_compare_and_swap(&joined->seen[tap_index], tap_index, 0);
+
+	munmap(joined, sizeof(*joined));
+	return seen;
+}
+
+static void a_joined_frame_leaves_as_segments(void **state)
+{
+	/* The payload repeats after 256 bytes, so build() can make each piece. */
+	const uint8_t flags[] = {ACK | CWR | URG, ACK | URG, ACK | PSH | FIN};
+	const uint16_t size = 1024, urgent[] = {1100, 1100 - 1024, 0};
+	struct segment s = segment_of(false, 0, 2u * size + 77);
+	struct frame_bytes f, out;
+
+	sandbox_required();
+	pair_on_tap(LB_GRAFT_FULL)->leg[0].mtu = IP4_LEN + TCP_LEN + 1024;
+	s.flags = flags[0] | flags[2];
+	s.urgent = urgent[0];
+	f = build(&s);
+	put_frame(&f);
+	for (uint32_t i = 0; i < 3; i++) {
+		struct segment want = forwarded(&s, 0);
+
+		want.seq += i * size;
+		want.payload = i < 2 ? size : 77;
+		want.flags = flags[i];
+		want.urgent = urgent[i];
+		f = build(&want);
+		assert_true(take_frame(&out, PATIENCE_MS));
+		assert_frame("piece", &out, &f, ETH_LEN + 12);
+		assert_int_equal(get16(out.b + ETH_LEN + 2), out.n - ETH_LEN);
+		assert_int_equal(sum16(out.b + ETH_LEN, IP4_LEN, 0), 0xffff);
+	}
+	assert_false(take_frame(&out, 0));
+	assert_int_equal(grafts[PAIR].leg[0].bytes, 1000 + s.payload);
+	assert_true(reported());
+}
+
+static void a_damaged_joined_frame_gets_no_new_checksums(void **state)
+{
+	struct segment s = segment_of(false, 0, 3000);
+	struct frame_bytes f = build(&s);
+
+	sandbox_required();
+	pair_on_tap(LB_GRAFT_FULL)->leg[0].mtu = 1500;
+	f.b[f.n - 1] ^= 1;
+	put_frame(&f);
+	assert_false(take_frame(&f, SILENCE_MS));
+}
+
+static void a_peer_that_exceeds_its_mss_puts_no_blame_on_the_interface(void **state)
+{
+	struct segment s = segment_of(false, 0, 1460);
+	struct frame_bytes f = build(&s);
+
+	sandbox_required();
+	(void)reported();
+	pair_on_tap(LB_GRAFT_FULL)->leg[0].mtu = 1000;
+	put_frame(&f);
+	for (int i = 0; i < 2; i++)
+		assert_true(take_frame(&f, PATIENCE_MS));
+	assert_false(reported());
+}
+
+static void a_full_frame_leaves_without_its_check_sequence(void **state)
+{
+	struct segment s = segment_of(false, 0, 1460), want;
+	struct frame_bytes f;
+
+	sandbox_required();
+	pair_on_tap(LB_GRAFT_FULL)->leg[0].mtu = 1500;
+	want = forwarded(&s, 0);
+	s.padding = 4;
+	f = build(&s);
+	assert_leaves("rx-fcs", &f, &want);
 }
 
 static int way_teardown(void **state)
@@ -255,6 +355,11 @@ int main(void)
 		cmocka_unit_test(a_tagged_frame_is_its_vlans_business),
 		cmocka_unit_test(while_it_is_split_a_packet_leaves_once),
 		cmocka_unit_test(a_packet_for_this_host_goes_to_loopback),
+		cmocka_unit_test(a_frame_for_another_address_is_left_alone),
+		cmocka_unit_test(a_joined_frame_leaves_as_segments),
+		cmocka_unit_test(a_damaged_joined_frame_gets_no_new_checksums),
+		cmocka_unit_test(a_peer_that_exceeds_its_mss_puts_no_blame_on_the_interface),
+		cmocka_unit_test(a_full_frame_leaves_without_its_check_sequence),
 	};
 
 	return cmocka_run_group_tests(tests, way_setup, way_teardown);

@@ -16,7 +16,7 @@ from pathlib import Path
 
 import pytest
 
-from lbtest import filters, hosts
+from lbtest import devices, filters, hosts
 from lbtest.filters import firewall, nft
 from lbtest.grafting import LB_BACK_ADDR, SYN, segment
 from lbtest.hosts import CONTAINER, SERVICE
@@ -844,6 +844,145 @@ def client_and_backend_on_this_host(s):
     behind_firewall(s, backends=[f"127.0.0.1:{PORTS['A']}"])
     s.path, s.warms = "conntrack", False
     s.expect("A A A", OURS, side=LB)
+
+
+# --- interfaces on top of others ------------------------------------------------------------------
+
+
+def stacked_row(name, kind, family=4, interfaces="auto", to_the_port=False, **keys):
+    """A row with our address on top of lb0, which has the programs too, and a local backend."""
+    def play(s):
+        s.family = family
+        devices.stack_up(s.net, kind)
+        s.run("ip addr add 10.81.9.1/32 dev lb0")
+        if to_the_port:
+            devices.send_to(s.net, devices.mac_of(s.net, "lb0"))
+        s.move_backends(LB)
+        s.start({"interfaces": interfaces}, **keys,
+                backends=[f"{'[::1]' if family == 6 else '127.0.0.1'}:{PORTS['A']}"])
+        assert s.hold().echo(50000) == "echo"
+    row(play, f"stacked_{name}")
+
+
+stacked_row("macvlan", "macvlan")
+stacked_row("macvlan_ipv6", "macvlan", family=6)
+stacked_row("macvlan_whose_parent_alone_is_named", "macvlan", interfaces=["lo", "lb0"])
+stacked_row("bridge", "bridge")
+stacked_row("bridge_with_frames_for_its_port", "bridge", interfaces=["lo", "upper"],
+            to_the_port=True, proxy_protocol=True)
+stacked_row("bond", "bond")
+stacked_row("ipvlan", "ipvlan mode l2")
+stacked_row("vlan", "vlan id 7")
+
+
+@row
+def frames_move_to_a_macvlan_without_an_address(s):
+    s.run("ip link add upper link lb0 up type macvlan; "
+          "sysctl -qw net.ipv4.conf.all.rp_filter=0 net.ipv4.conf.upper.rp_filter=0")
+    devices.send_to(s.net, devices.mac_of(s.net, "lb0"))
+    s.start()
+    s.hold()
+    devices.send_to(s.net, devices.mac_of(s.net, "upper"))
+
+
+@row
+def promiscuous_card_gets_frames_for_another_host(s):
+    s.run("ip link set lb0 promisc on")
+    s.start()
+    client = s.hold()
+    devices.send_to(s.net, "02:00:00:00:07:77")
+    assert client.echo(1, SILENCE) == "silence"
+    devices.send_to(s.net, devices.mac_of(s.net, "lb0"))
+    client.conn.settimeout(WAIT)
+    client.up, client.down = client.up + 1, client.down + len(client.conn.recv(1))
+
+
+# --- cards that join segments ---------------------------------------------------------------------
+
+
+def moves_bulk(s, client):
+    """Neither peer needs a retransmission timeout."""
+    def timeouts():
+        return [s.run("nstat -asz TcpExtTCPTimeouts", side) for side in (CLIENT, BACKEND)]
+    before = timeouts()
+    for _ in range(5):
+        assert client.echo(60001) == "echo"
+    assert timeouts() == before
+
+
+def keeps_sockets(s, command, **how):
+    """The log names the <command> that cures it, and new clients say why."""
+    def has_followed():
+        client = s.connect(CLIENT_ADDR[s.family])
+        flow = s.flow_of(client)
+        client.carrier = flow["carrier"]
+        s.close(client)
+        return flow["why"] == "offload"
+    s.path, s.graft, s.warms = "offload", "offload", False
+    if s.acceleration != "relay":
+        wait_until(lambda: s.daemon.count_log(f"warn .* run `{command}`"), 5, "the log warns")
+        wait_until(has_followed, 5, "new clients keep their sockets")
+    moves_bulk(s, s.hold(**how))
+
+
+def joining_row(name, side, family, gso_size=0, upper=None):
+    """A row whose card shows no feature: only the frames of an open flow give it away."""
+    def play(s):
+        s.family = family
+        s.stack.enter_context(devices.joining_card(s.net, side, gso_size))
+        if upper:
+            devices.stack_up(s.net, upper)
+        s.start()
+        moves_bulk(s, s.hold(source=CLIENT_ADDR[family]))
+        keeps_sockets(s, "ethtool -K CARD lro off rx-gro-list off", source=CLIENT_ADDR[family])
+    row(play, f"joined_{name}")
+
+
+joining_row("frames_of_clients", CLIENT, 4)
+joining_row("frames_of_backends_ipv6", BACKEND, 6)
+joining_row("twice_below_a_macvlan", CLIENT, 4, gso_size=4000, upper="macvlan")
+
+
+def feature_row(name, side, family=4, upper=None):
+    """A row in which rx-gro-list comes and goes. GRO gets single segments, and waits for more."""
+    def play(s):
+        s.family, card = family, f"lb{devices.NUMBER[side]}"
+        if upper:
+            devices.stack_up(s.net, upper)
+        s.run("ethtool -K eth0 tx off", side)
+        s.run(f"ethtool -K {card} gro on; unshare --mount sh -ec 'mount -t sysfs sys /sys; "
+              f"echo 100000 >/sys/class/net/{card}/gro_flush_timeout'")
+        s.start()
+        earlier = s.hold()
+        moves_bulk(s, earlier)
+        s.run(f"ethtool -K {card} rx-gro-list on")
+        moves_bulk(s, earlier)
+        keeps_sockets(s, f"ethtool -K {card} rx-gro-list off")
+        s.run(f"ethtool -K {card} rx-gro-list off")
+        s.path, s.graft, s.warms = "nat", "graft", True
+        moves_bulk(s, s.hold())
+    row(play, f"joined_by_gro_list_{name}")
+
+
+feature_row("towards_backends", BACKEND)
+feature_row("below_a_bridge_ipv6", CLIENT, 6, "bridge")
+feature_row("below_a_bond", CLIENT, upper="bond")
+feature_row("below_a_vlan", CLIENT, upper="vlan id 7")
+
+
+@row
+def joined_on_the_way_back_only(s):
+    """The backend's answers come by another card than the one that leads to it."""
+    s.net.wire(LB, "lb2", BACKEND, "eth1")
+    s.net.address(LB, "lb2", 2, 1)
+    s.net.address(BACKEND, "eth1", 2, 2)
+    s.run(f"ip route add {LB_BACK_ADDR[4]} via 10.81.2.1", BACKEND)
+    for side in LB, BACKEND:
+        s.run("sysctl -qw net.ipv4.conf.all.rp_filter=2", side)
+    s.run("ethtool -K lb2 rx-gro-list on")
+    s.start()
+    s.path, s.graft, s.warms = "lease", "offload", False
+    s.expect("A A A A")
 
 
 test_the_host_treats_clients_alike = table.test()

@@ -3,6 +3,7 @@
 UDP flows that begin in the kernel: the firewall admits them, they follow every change at once, and
 they count like others. test_udp_situations*.py compare the path with the others.
 """
+import contextlib
 import os
 import signal
 import threading
@@ -11,9 +12,11 @@ from collections import Counter
 
 import pytest
 
+from lbtest import devices
+from lbtest.daemon import Daemon
 from lbtest.grafting import sysctls
-from lbtest.net import BACKEND_ADDR, LB, LB_ADDR
-from lbtest.process import PATIENCE, wait_until
+from lbtest.net import BACKEND_ADDR, LB, LB_ADDR, Net
+from lbtest.process import PATIENCE, run, wait_until
 from lbtest.udp import BACK, GRAFT, LISTEN, NAT, WAIT, Site, counter, silent, unique
 from lbtest.udp_wire import crowd, member
 
@@ -70,6 +73,25 @@ def test_a_flow_passes_no_socket_and_is_counted_and_logged(udp, family):
     assert d.metric("l4lb_carrier_bytes_total", carrier="nat") >= 6 * int(size) - 6
     assert d.metric("l4lb_udp_dropped_total") == 0
     assert d.flows()[0]["carrier"] != "nat"
+
+
+@pytest.mark.parametrize("kind, family", [("macvlan", 6), ("bridge", 4)])
+def test_flows_begin_on_top_of_a_card_that_joins_tcp_segments(udp, folder, kind, family):
+    """The bridge gets frames for the address of its port, so their copies look foreign."""
+    def make_daemon(config, **how):
+        daemon = Daemon(net, folder, config, **how)
+        stack.callback(daemon.kill)
+        return daemon
+    with contextlib.ExitStack() as stack:
+        net = stack.enter_context(contextlib.closing(Net("upper")))
+        devices.stack_up(net, kind)
+        devices.send_to(net, devices.mac_of(net, "lb0" if kind == "bridge" else "upper"))
+        run(*net.inside(LB), "ethtool", "-K", "lb0", "rx-gro-list", "on")
+        site = Site(net, make_daemon, NAT)
+        stack.callback(site.close)
+        site.serve(1, family)
+        start(site, site.rule(family=family))
+        in_kernel(site, 3, family=family)
 
 
 def test_a_stream_without_answers_begins_in_the_kernel(udp):

@@ -6,6 +6,7 @@
 
 #include "flowtable/entries.h"
 #include "host/conntrack.h"
+#include "host/host.h"
 #include "host/netlink.h"
 
 enum lb_why lb_graft_find_route(struct lb_graft_table *table, const struct lb_tuple *tuple,
@@ -102,6 +103,9 @@ enum lb_why lb_graft_check_routes(struct lb_graft_table *table, struct lb_graft 
 			return why;
 		if (reroute_is_translated(g, i))
 			return LB_WHY_ALTERED;
+		if (lb_offloads_join(lb_graft_table_host(table)->offloads,
+				     (uint32_t)g->leg[i].came_by))
+			return LB_WHY_OFFLOAD;
 	}
 	return reroute_may_depend_on_marks(g, 0) || reroute_may_depend_on_marks(g, 1) ? LB_WHY_ROUTE
 										      : LB_WHY_NONE;

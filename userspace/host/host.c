@@ -9,6 +9,7 @@
 #include <unistd.h>
 
 #include "base/cleanup.h"
+#include "base/clock.h"
 #include "base/log.h"
 #include "host/netlink_ask.h"
 
@@ -47,7 +48,10 @@ struct lb_changes lb_host_follow(struct lb_host *h)
 
 	h->changes = (struct lb_changes){};
 	lb_host_watch_read(&h->watch, host_on_change, h);
+	if (lb_offloads_follow(h->offloads, h->changes.subjects & LB_CHANGE_LINKS, lb_clock_ms()))
+		lb_changes_add(&h->changes, LB_CHANGE_LINKS, &(struct lb_scope){});
 	(void)lb_links_follow(h->links);
+	lb_offloads_log(h->offloads, h->links);
 	err = h->changes.subjects & LB_CHANGE_IPSEC ? lb_ipsec_read(&h->ipsec) : 0;
 	if (err)
 		lb_warn("graft: cannot read the IPsec policies: %s; those known before count",
@@ -117,6 +121,8 @@ int lb_host_open(struct lb_host **ret, const struct lb_host_opts *opts)
 	if (!r)
 		r = lb_links_open(&h->links, &opts->links);
 	if (!r)
+		r = lb_offloads_open(&h->offloads, opts->joined);
+	if (!r)
 		r = lb_netlink_listen(NETLINK_ROUTE, 0, &h->route_socket);
 	if (!r)
 		r = lb_ipsec_read(&h->ipsec);
@@ -134,6 +140,7 @@ void lb_host_close(struct lb_host **ph, bool keep)
 		return;
 	*ph = NULL;
 	lb_links_close(&h->links, keep);
+	lb_offloads_close(&h->offloads);
 	lb_netlink_close(&h->route_socket);
 	lb_host_watch_close(&h->watch);
 	free(h->ipsec.policies);

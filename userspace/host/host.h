@@ -13,12 +13,14 @@
 #include "host/gateways.h"
 #include "host/ipsec.h"
 #include "host/links.h"
+#include "host/offloads.h"
 #include "host/watch.h"
 #include "loop/loop.h"
 
 struct lb_host_opts {
 	struct lb_links_opts links;        /* how the forwarding program is attached */
 	struct lb_graft_gateway *gateways; /* the memory of the map lb_graft_hops; borrowed */
+	struct lb_joined *joined;          /* that of lb_graft_joined; borrowed */
 	/* Gets each LB_CHANGE_TC at once, with links.arg. <ifindex> 0: any interface. */
 	void (*on_tc)(void *arg, uint32_t ifindex);
 };
@@ -29,6 +31,7 @@ struct lb_host {
 	struct lb_host_watch watch; /* its descriptor is readable when lb_host_follow() has work */
 	struct lb_changes changes;  /* those that lb_host_follow() is reading */
 	struct lb_links *links;
+	struct lb_offloads *offloads;
 	struct lb_gateways gateways;
 	struct lb_ipsec ipsec;
 	pthread_mutex_t lock; /* protects the next two members */
@@ -44,6 +47,7 @@ void lb_host_close(struct lb_host **h, bool keep);
 /*
  * Reads the pending changes, brings interfaces, gateways and IPsec policies up to date, and then
  * wakes the subscribers. Of neighbours, only gateways that fail or come back count as a change.
+ * Call it at least once a second.
  */
 struct lb_changes lb_host_follow(struct lb_host *h);
 

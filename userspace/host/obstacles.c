@@ -23,6 +23,8 @@ static const struct {
 	{LB_OBSTACLE_ENCAP, {-EOPNOTSUPP, LB_NAT_ROUTE_CLOSED}},
 	{LB_OBSTACLE_INTERFACE, {-EOPNOTSUPP, LB_NAT_ROUTE_CLOSED}},
 	{LB_OBSTACLE_POLICY_RULE, {-EOPNOTSUPP, LB_NAT_ROUTE_CLOSED}},
+	/* A flow that the kernel forwards already goes on: see lb_route.joins. */
+	{LB_OBSTACLE_OFFLOAD, {0, LB_NAT_ROUTE_OFFLOAD}},
 	/* For one flow, conntrack tells whether it is translated: lb_conntrack_sees_bridge(). */
 	{LB_OBSTACLE_BRIDGE, {0, LB_NAT_ROUTE_BRIDGE}},
 };

@@ -179,6 +179,7 @@ int lb_host_route(struct lb_host *h, const struct lb_tuple *tuple, struct lb_rou
 		return err;
 	route.ifindex = local ? 0 : ours.hops[0].ifindex;
 	route.table = ours.table;
+	route.joins = lb_offloads_join(h->offloads, ours.hops[0].ifindex);
 	route.metrics = ours.metrics;
 	*ret = route;
 	return 0;

@@ -14,6 +14,7 @@ struct lb_route {
 	uint32_t mtu;     /* the MTU of that interface */
 	uint32_t hop;     /* next hop, for LB_GRAFT_HOP_MASK; 0: the kernel finds it by itself */
 	uint32_t table;   /* the routing table that has the route */
+	bool joins;       /* new TCP flows need sockets there: see offloads.h */
 	struct lb_route_metrics
 		metrics; /* needs_socket: only for flows that are forwarded already */
 };

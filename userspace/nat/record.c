@@ -79,6 +79,7 @@ enum lb_why lb_nat_record_why(enum lb_nat_counter left)
 		[LB_NAT_COUNT_UP_STICKY] = LB_WHY_STICKY,
 		[LB_NAT_COUNT_UP_SOURCE] = LB_WHY_SOURCE,
 		[LB_NAT_COUNT_UP_CLIENT] = LB_WHY_CLIENT_LIMIT,
+		[LB_NAT_COUNT_UP_OFFLOAD] = LB_WHY_OFFLOAD,
 	};
 
 	return left < LB_NAT_COUNT_MAX_ && whys[left] ? whys[left] : LB_WHY_UNSEEN;

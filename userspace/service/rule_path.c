@@ -33,7 +33,8 @@ static enum lb_why path_why_not_nat(const struct lb_service *s, const struct lb_
 /* Whether a reason against the path `nat` holds against grafts too. */
 static bool path_bars_grafts(enum lb_why why)
 {
-	return why == LB_WHY_FAMILY || why == LB_WHY_IPSEC || why == LB_WHY_UNSEEN;
+	return why == LB_WHY_FAMILY || why == LB_WHY_IPSEC || why == LB_WHY_UNSEEN ||
+	       why == LB_WHY_OFFLOAD;
 }
 
 static struct lb_rule_path path_of_udp(const struct lb_udp *udp, const struct lb_rule *rule)

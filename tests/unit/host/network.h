@@ -34,9 +34,11 @@ static inline int attach(void *arg, const struct lb_netlink_iface *i, bool wante
 static inline struct lb_host *open_host(void)
 {
 	static struct lb_graft_gateway gateways[LB_GRAFT_HOPS_MAX];
+	static struct lb_joined joined;
 	const struct lb_host_opts opts = {
 		.links = {.what = "test", .routed = true, .attach = attach},
 		.gateways = gateways,
+		.joined = &joined,
 		.on_tc = on_tc,
 	};
 	struct lb_host *host;

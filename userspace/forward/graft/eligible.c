@@ -106,6 +106,8 @@ static enum lb_why eligible_find_routes(struct lb_graft_table *table,
 			return LB_WHY_SOURCE;
 		if (route.metrics.needs_socket)
 			return LB_WHY_TCP_SETTINGS;
+		if (route.joins)
+			return LB_WHY_OFFLOAD;
 		ifindex[i] = route.ifindex;
 	}
 	return LB_WHY_NONE;

@@ -151,6 +151,7 @@ int lb_graft_table_attach(struct lb_graft_table *t, char *const *interfaces, siz
 {
 	int r = lb_links_attach(t->host->links, interfaces, count);
 
+	lb_offloads_log(t->host->offloads, t->host->links);
 	lb_graft_guard_check(t, 0);
 	return r;
 }
@@ -205,6 +206,7 @@ int lb_graft_attach_open(struct lb_graft_table *t)
 		.links.detach = graft_detach,
 		.links.explain = graft_explain,
 		.gateways = t->load.hops,
+		.joined = t->load.joined,
 		.on_tc = lb_graft_guard_check,
 	};
 	int r;

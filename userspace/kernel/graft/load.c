@@ -189,6 +189,9 @@ static int graft_load_map_memory(struct lb_graft_load *l)
 		r = lb_mapping_open(bpf_map__fd(l->skel->maps.lb_graft_mask), 1,
 				    sizeof(*l->index_mask), (void **)&l->index_mask);
 	if (!r)
+		r = lb_mapping_open(bpf_map__fd(l->skel->maps.lb_graft_joined), 1,
+				    sizeof(*l->joined), (void **)&l->joined);
+	if (!r)
 		lb_graft_load_fit_index(l, l->entries);
 	return r;
 }
@@ -274,6 +277,7 @@ void lb_graft_load_close(struct lb_graft_load *l)
 	lb_mapping_close(l->meta, 1, sizeof(*l->meta));
 	lb_mapping_close(l->hops, LB_GRAFT_HOPS_MAX, sizeof(*l->hops));
 	lb_mapping_close(l->index_mask, 1, sizeof(*l->index_mask));
+	lb_mapping_close(l->joined, 1, sizeof(*l->joined));
 	tc_graft__destroy(l->skel);
 	*l = (struct lb_graft_load){};
 }

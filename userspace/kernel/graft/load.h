@@ -11,6 +11,7 @@
 #include <stdint.h>
 
 #include <lb/graft.h>
+#include <lb/joined.h>
 
 #include "kernel/chunks.h"
 
@@ -67,6 +68,7 @@ struct lb_graft_load {
 	struct lb_graft_meta *meta;
 	struct lb_graft_gateway *hops; /* LB_GRAFT_HOPS_MAX of them */
 	uint32_t *index_mask;          /* atomic: lb_graft_mask */
+	struct lb_joined *joined;
 };
 
 /* The name of the map, and of its pin. */

@@ -76,6 +76,8 @@ uint32_t lb_nat_route_to_backend(struct lb_nat *nat, const struct lb_route *rout
 
 	if (route->metrics.needs_socket || route->metrics.wants_ecn)
 		return LB_NAT_COUNT_UP_SETTINGS;
+	if (route->joins)
+		return LB_NAT_COUNT_UP_OFFLOAD;
 	source->ifindex = route->ifindex;
 	source->hop = route->hop;
 	source->mtu = lb_lower_mtu(route->mtu, route->metrics.mtu);
