@@ -48,9 +48,14 @@ static inline bool lb_graft_said_goodbye(const struct lb_graft *g)
 {
 	const struct lb_graft_leg *client = &g->leg[0], *backend = &g->leg[1];
 	__s32 lost = (__s32)(backend->seq_end + backend->seq_shift - client->ack_max);
+	__s32 unheard = (__s32)(client->seq_end + client->seq_shift - backend->ack_max);
 
 	if (lost > LB_GOODBYE_MAX)
 		return false;
+	/* The backend has answered and closed, and its kernel has refused the client's goodbye. */
+	if (backend->flags & LB_GRAFT_FIN && backend->flags & LB_GRAFT_RST && backend->bytes &&
+	    unheard > 0 && unheard <= LB_GOODBYE_MAX)
+		return true;
 	if (client->flags & LB_GRAFT_FIN)
 		return client->flags & LB_GRAFT_RST || lost > 0;
 	/* The backend has answered the client's last words, and closed. */

@@ -112,6 +112,25 @@ def test_smtp(net, balancer):
     server.close()
 
 
+def answer_and_close(conn, stop):
+    conn.recv(100)
+    conn.sendall(b"the page")
+
+
+@pytest.mark.parametrize("words,reason", [(24, "done"), (500, "reset_by_backend")],
+                         ids=["close_notify", "another request"])
+def test_a_client_that_writes_after_the_server_has_closed(net, balancer, words, reason):
+    server = Backend(net, BACK, answer_and_close)
+    for path, port in AT.items():
+        with net.connect(LB_ADDR[4], port) as c:
+            c.sendall(b"a page, please")
+            assert c.recv(100, socket.MSG_WAITALL) + c.recv(100) == b"the page"
+            c.sendall(bytes(words))
+            balancer.wait_flows(1, rule=path, seconds=8)
+    assert_reasons(balancer, reason, 1)
+    server.close()
+
+
 def download(conn, stop):
     conn.recv(100)
     time.sleep(0.05)

@@ -50,6 +50,17 @@ static bool goodbye_answered(const struct lb_pair *p, const struct tcp_info *cli
 		       backend->tcpi_last_data_recv;
 }
 
+/* Whether the backend has answered and closed, and its kernel has refused the client's goodbye. */
+static bool goodbye_came_late(const struct lb_pair *p, const struct tcp_info *backend)
+{
+	/* The backend has also acknowledged our SYN. */
+	uint64_t heard = backend->tcpi_bytes_acked - 1 - p->leg[LB_LEG_BACKEND].lead_out;
+	uint64_t unheard = p->carrier->bytes(p, LB_LEG_CLIENT) - heard;
+
+	return (p->dir[LB_LEG_BACKEND].eof || p->error == EPIPE) &&
+	       backend->tcpi_bytes_received > 1 && unheard && unheard <= LB_GOODBYE_MAX;
+}
+
 bool lb_goodbye_was_said(const struct lb_pair *p, enum lb_reason reason)
 {
 	bool by_client = reason == LB_REASON_RESET_BY_CLIENT;
@@ -71,5 +82,6 @@ bool lb_goodbye_was_said(const struct lb_pair *p, enum lb_reason reason)
 	 */
 	if (goodbye_has_closed(p, &client, by_client) && (by_client || lost > 0))
 		return true;
-	return goodbye_answered(p, &client, &backend);
+	return goodbye_answered(p, &client, &backend) ||
+	       (!by_client && goodbye_came_late(p, &backend));
 }

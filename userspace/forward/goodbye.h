@@ -5,7 +5,8 @@
  * Many clients say goodbye and close, without waiting for what the server still sends: PostgreSQL
  * over TLS answers with close_notify, SMTP with a line of text. The client's kernel answers that
  * with a reset. The server's kernel may reset the connection too, because the server has not read
- * the client's close_notify. Nobody misses the few bytes that are lost.
+ * the client's close_notify, or has closed before it came, as web servers do. Nobody misses the few
+ * bytes that are lost.
  */
 #ifndef LB_FORWARD_GOODBYE_H
 #define LB_FORWARD_GOODBYE_H
