@@ -4,8 +4,6 @@ acceleration: auto                 # long or busy connections are forwarded in t
 access_log: off
 
 graft:
-  after_bytes: 32KiB
-  after_ms: 1s
   max_flows: 262144                # 80 MiB of kernel memory
 
 rules:

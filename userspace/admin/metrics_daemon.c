@@ -66,6 +66,7 @@ static void metrics_graft_stalls(struct lb_graft_trust *trust, FILE *out)
 		[LB_GRAFT_HOST_SILENT] = "host_silent",
 		[LB_GRAFT_KEY_GONE] = "key_gone",
 		[LB_GRAFT_LOSSY] = "lossy",
+		[LB_GRAFT_UNFINISHED] = "unfinished",
 	};
 
 	lb_metric_head(out, LB_METRIC_GRAFT_STALLS);

@@ -49,7 +49,8 @@ enum lb_graft_hook {
 struct lb_graft_config {
 	/* A flow is grafted after this many bytes, both directions together. */
 	uint64_t after_bytes;
-	uint64_t after_ms; /* a flow is also grafted at this age */
+	uint64_t after_ms;   /* a flow is also grafted at this age */
+	uint64_t max_rtt_ms; /* no flow with a longer round trip on a leg is grafted; 0: no limit */
 	uint64_t
 		lease_ms; /* how long a backend's lease on the path `nat` lasts; 0: it needs none */
 	uint32_t max_flows;

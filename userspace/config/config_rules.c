@@ -62,11 +62,20 @@ static void rules_fill_in_part(void *arg, struct lb_rule_config *part, size_t in
 	lb_config_probe_fill_in(part);
 }
 
+/* A file that says when flows are grafted means all of them, however far away their peers are. */
+static void rules_fill_in_graft(struct lb_graft_config *graft, const struct lb_yaml_node *node)
+{
+	if (!lb_yaml_get(node, "max_rtt_ms") && !lb_yaml_get(node, "after_bytes") &&
+	    !lb_yaml_get(node, "after_ms"))
+		graft->max_rtt_ms = 4;
+}
+
 void lb_config_rules_fill_in(struct lb_config *config, const struct lb_yaml_node *root,
 			     struct lb_config_notices *notices)
 {
 	size_t inherited = 0;
 
+	rules_fill_in_graft(&config->graft, lb_yaml_get(root, "graft"));
 	for (size_t i = 0; i < config->rules_count; i++) {
 		const struct lb_yaml_node *node = lb_yaml_at(lb_yaml_get(root, "rules"), i);
 		struct lb_rule_config *rule = &config->rules[i];

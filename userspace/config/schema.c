@@ -78,11 +78,15 @@ static const struct lb_schema_key cluster_keys[] = {
 static const struct lb_schema_block cluster_block = {KEYS(cluster_keys)};
 
 static const struct lb_schema_key graft_keys[] = {
-	{"after_bytes", BYTES(lb_graft_config, after_bytes), RANGE(0, TIB), .def = "32KiB",
+	{"after_bytes", BYTES(lb_graft_config, after_bytes), RANGE(0, TIB), .def = "4MiB",
 	 .help = "With `acceleration: auto`, a connection that the daemon has accepted is grafted "
 		 "once it has carried this much data in both directions together."},
 	{"after_ms", MS(lb_graft_config, after_ms), RANGE(0, DAY), .def = "1s",
 	 .help = "Age at which such a connection is grafted, even below `after_bytes`."},
+	{"max_rtt_ms", MS(lb_graft_config, max_rtt_ms), RANGE(0, HOUR),
+	 .otherwise = "`4ms`, or 0 if the file sets `after_bytes` or `after_ms`",
+	 .help = "Such a connection is not grafted if the round trip to its client or backend is "
+		 "longer. 0 means no limit. See docs/forwarding.md."},
 	{"lease_ms", MS(lb_graft_config, lease_ms), RANGE(0, HOUR), .def = "1s",
 	 .help = "How long `nat` may use a backend after the daemon has reached it through the "
 		 "host's firewall. 0 means always: the firewall then does not apply to backends on "

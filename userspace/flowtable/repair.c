@@ -244,7 +244,7 @@ void lb_graft_socket_acknowledge(int fd)
  */
 int lb_graft_socket_probe(int fd)
 {
-	/* The kernel takes the probe for the delayed ACK (tcp_event_ack_sent). The peer drops it. */
+	/* The probe cancels a delayed ACK (tcp_event_ack_sent), but the peer discards it. */
 	lb_graft_socket_acknowledge(fd);
 	return socket_leave_repair(fd, TCP_REPAIR_OFF);
 }

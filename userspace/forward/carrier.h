@@ -78,6 +78,16 @@ extern const struct lb_carrier lb_relay;
 extern const struct lb_carrier lb_sockmap;
 extern const struct lb_carrier lb_graft;
 
+/* How the last grafts of a rule went: see graft/worth.h. */
+struct lb_graft_results {
+	uint64_t rule_id;
+	uint64_t tried_ns;      /* when a flow last tried */
+	uint64_t good_until_ns; /* when the last success is forgotten */
+	uint32_t failures;      /* in a row */
+	enum lb_why why;        /* of the last one */
+};
+#define LB_GRAFT_RESULTS 256u
+
 /* What all pairs of a worker share. */
 struct lb_carrier_env {
 	struct lb_loop *loop;
@@ -90,6 +100,8 @@ struct lb_carrier_env {
 	struct lb_pipe_pool pipes;
 	char *scratch;                  /* LB_SCRATCH_BYTES; holds nothing between calls */
 	struct lb_sockmap_slots *slots; /* shared by all workers */
+	/* By rule id. Of two rules with the same index, each forgets the other's results. */
+	struct lb_graft_results results[LB_GRAFT_RESULTS];
 };
 #define LB_SCRATCH_BYTES (256u * 1024u)
 /*
@@ -215,6 +227,7 @@ struct lb_pair {
 	struct lb_timer poll; /* calls carrier->event(p, 0, 0) later */
 	uint32_t poll_ms;     /* time until <poll> next checks for something that makes no event */
 	enum lb_acceleration acceleration; /* of the rule; `auto` for `nat` */
+	uint64_t rule_id;                  /* of the rule or SNI route; set by the owner */
 	uint64_t start_ns;                 /* when carrying began */
 	uint64_t last_ns;                  /* last payload moved by the daemon */
 	uint64_t first_ns; /* the first payload that the daemon has read from the backend; or 0 */
@@ -284,8 +297,12 @@ struct lb_pair {
 			bool unplugged;    /* relay may read the plug once */
 		} window[2];               /* by direction */
 		uint32_t packets[2]; /* by leg: packets of the peer, when they were last counted */
-		uint8_t probes;      /* how often probes were sent */
-		bool placed;         /* <in> and <out> are known */
+		uint8_t repeated[2]; /* by leg, in SPLIT: our socket's timeouts at that count */
+		uint32_t acked[2]; /* by leg, in SPLIT: the peer's acknowledgement at that count */
+		uint8_t in_vain
+			[2];    /* by leg, in SPLIT: retransmissions that a living peer missed */
+		uint8_t probes; /* how often probes were sent */
+		bool placed;    /* <in> and <out> are known */
 	} graft;
 };
 

@@ -237,7 +237,11 @@ void lb_session_granted(struct lb_flow_env *env)
 
 static void session_on_pair_end(struct lb_pair *p, enum lb_reason reason, bool clean)
 {
-	lb_session_close(lb_container_of(p, struct lb_session, pair), reason, clean);
+	struct lb_session *s = lb_container_of(p, struct lb_session, pair);
+
+	if (reason == LB_REASON_STALLED)
+		lb_session_report_stall(s);
+	lb_session_close(s, reason, clean);
 }
 
 /*
@@ -320,6 +324,7 @@ static enum lb_step session_carry_enter(struct lb_session *s)
 	session_arm_carry_timer(s, s->connected_ns);
 	lb_user_timeout_begin(s);
 	lb_trial_begin(s);
+	s->pair.rule_id = s->route->id;
 	lb_carrier_begin(&s->pair);
 	return LB_STEP_WAIT;
 }
@@ -556,6 +561,7 @@ void lb_session_resume(struct lb_session *s)
 {
 	session_arm_carry_timer(s, s->pair.last_ns);
 	lb_user_timeout_resume(s);
+	s->pair.rule_id = s->route->id;
 	lb_carrier_resume(&s->pair);
 }
 

@@ -13,6 +13,7 @@
 #include "backend/ports.h"
 #include "base/cleanup.h"
 #include "flowtable/away.h"
+#include "flowtable/check/report.h"
 #include "flowtable/entries.h"
 #include "flowtable/record.h"
 #include "flowtable/table.h"
@@ -86,6 +87,13 @@ void lb_session_on_promoted(struct lb_pair *p, const struct lb_carrier *to)
 	graft_record(s, lb_grafts_entry(p));
 	/* The program has forwarded packets for some microseconds already. */
 	lb_session_lend_slots(s);
+}
+
+void lb_session_report_stall(const struct lb_session *s)
+{
+	lb_graft_report_stall(s->env->carrier.grafts, lb_grafts_entry(&s->pair), s->route,
+			      s->backend, LB_GRAFT_UNFINISHED,
+			      lb_loop_now_ns(s->env->carrier.loop));
 }
 
 static void graft_keep(struct lb_session *s)

@@ -23,5 +23,7 @@ void lb_session_lend_slots(struct lb_session *s);
  * leaves its flow.
  */
 void lb_session_take_slots_back(struct lb_session *s);
+/* Reports that the session's graft hangs. To be called before the session is closed. */
+void lb_session_report_stall(const struct lb_session *s);
 
 #endif

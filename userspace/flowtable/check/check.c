@@ -3,13 +3,10 @@
 #include "flowtable/check/check.h"
 
 #include <errno.h>
-#include <stdio.h>
 #include <stdlib.h>
 
-#include <net/if.h>
-
 #include "base/cleanup.h"
-#include "base/log.h"
+#include "flowtable/check/report.h"
 #include "flowtable/entries.h"
 #include "flowtable/record.h"
 #include "flowtable/table.h"
@@ -57,55 +54,6 @@ static bool check_leave_xdp(struct lb_flow_checks *c, uint32_t entry)
 
 /* --- packets that are gone -------------------------------------------------------------------- */
 
-static const char *check_interface_name(uint32_t ifindex, char name[IF_NAMESIZE])
-{
-	if (!ifindex)
-		return "this host";
-	return if_indextoname(ifindex, name) ? name : "an interface that is gone";
-}
-
-static const char *check_explain(enum lb_graft_stall_cause cause)
-{
-	switch (cause) {
-	case LB_GRAFT_LOST:
-		return "both hosts answer, but forwarded packets are lost between them: a filter, "
-		       "a firewall, another BPF program or a route may treat them differently";
-	case LB_GRAFT_LOSSY:
-		return "packets of our own arrive at both hosts, but many forwarded ones are lost: "
-		       "a filter, a firewall or another BPF program may treat them differently";
-	case LB_GRAFT_KEY_GONE:
-		return "its entry in the flow table (lb_graft_v4, lb_graft_v6) was removed";
-	default:
-		return "one of the hosts answers no packet at all";
-	}
-}
-
-static void check_log(struct lb_flow_checks *c, uint32_t entry, enum lb_graft_stall_cause cause,
-		      uint64_t barred_s)
-{
-	const struct lb_graft *g = check_entry(c, entry);
-	const struct lb_rule *rule = lb_grafts_owner(c->grafts, entry)->rule;
-	const struct lb_backend *b = lb_grafts_owner(c->grafts, entry)->backend;
-	char in[IF_NAMESIZE], out[IF_NAMESIZE], from[LB_ADDR_STR_MAX], to[LB_BACKEND_NAME_MAX];
-	char more[96] = "";
-	struct lb_addr client, backend;
-
-	lb_graft_client(g, &client);
-	lb_graft_peer(g, LB_LEG_BACKEND, &backend);
-	if (barred_s)
-		snprintf(more, sizeof(more),
-			 "; acceleration: auto makes no grafts between these interfaces for %u s",
-			 (unsigned int)barred_s);
-	lb_log(barred_s ? LB_LOG_WARN : LB_LOG_INFO,
-	       "a grafted flow %s between %s and %s (rule %s, client %s, backend %s): %s%s",
-	       cause == LB_GRAFT_LOSSY ? "loses packets" : "hangs",
-	       check_interface_name(g->leg[LB_LEG_BACKEND].ifindex, in),
-	       check_interface_name(g->leg[LB_LEG_CLIENT].ifindex, out),
-	       rule ? rule->config->name : "-", lb_addr_format(&client, from),
-	       b ? lb_backend_describe(b, to) : lb_addr_format(&backend, to), check_explain(cause),
-	       more);
-}
-
 /*
  * Whether the flow has lost a key in the program's tables. When there are many flows, each second
  * only some of them are looked up, in turn.
@@ -136,11 +84,10 @@ static bool check_is_key_gone(struct lb_flow_checks *c, uint32_t entry)
  */
 static bool check_report(struct lb_flow_checks *c, uint32_t entry, enum lb_graft_stall_cause cause)
 {
-	uint64_t barred_s;
+	const struct lb_graft_owner *owner = lb_grafts_owner(c->grafts, entry);
 
-	if (lb_graft_trust_report(&c->grafts->trust, check_entry(c, entry), cause, check_now_ns(c),
-				  &barred_s))
-		check_log(c, entry, cause, barred_s);
+	lb_graft_report_stall(c->grafts, check_entry(c, entry), owner->rule, owner->backend, cause,
+			      check_now_ns(c));
 	/* The flow goes on: a silent host may come back, and a slow flow is better than none. */
 	if (cause == LB_GRAFT_HOST_SILENT || cause == LB_GRAFT_LOSSY)
 		return false;

@@ -41,7 +41,8 @@ enum lb_graft_stall_cause {
 	LB_GRAFT_LOST,        /* both hosts answer us, and get no packets from each other */
 	LB_GRAFT_HOST_SILENT, /* a host does not answer us either; reported once */
 	LB_GRAFT_KEY_GONE,    /* a key is missing in the table, so packets do not find the flow */
-	LB_GRAFT_LOSSY, /* the flow loses many packets where ours arrive, and makes progress */
+	LB_GRAFT_LOSSY,      /* the flow loses many packets where ours arrive, and makes progress */
+	LB_GRAFT_UNFINISHED, /* in SPLIT, our socket's bytes do not reach a peer that is alive */
 	LB_GRAFT_CAUSES_
 };
 

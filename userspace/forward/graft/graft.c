@@ -47,6 +47,7 @@
 #define POLL_MAX_MS 64u
 #define SETTLE_NS   1000000ull
 #define CLOSE_MS    20u
+#define IN_VAIN_MAX 5u         /* TCP retransmits after 0.2, 0.6, 1.4, 3 and 6.2 seconds */
 #define WINDOW_MAX  (1u << 30) /* RFC 7323, 2.3 */
 /* The program's clock may be this much behind, because it ticks in jiffies. */
 #define TICK_NS 10000000ull
@@ -404,8 +405,34 @@ static void graft_limit_promise(struct lb_pair *p, unsigned int d)
 	lb_graft_window_promise(p, d, left > 0 ? (uint32_t)left : 0);
 }
 
+/*
+ * Whether our socket on leg <i> repeats its bytes in vain, although packets of its peer come in
+ * between. A peer that is silent may be down, and has the same timeouts as on relay.
+ */
+static bool graft_is_stalled(struct lb_pair *p, unsigned int i)
+{
+	const struct lb_graft_leg *leg = &lb_grafts_entry(p)->leg[i];
+	uint32_t packets = leg->came.packets, acked = leg->ack_max;
+	struct tcp_info info;
+
+	if (lb_graft_socket_info(p->leg[i].watch.fd, &info))
+		return false;
+	if (acked != p->graft.acked[i] || acked == leg->edge || !info.tcpi_retransmits)
+		p->graft.in_vain[i] = 0;
+	else if (packets != p->graft.packets[i] && info.tcpi_retransmits != p->graft.repeated[i])
+		p->graft.in_vain[i]++;
+	else
+		return false;
+	p->graft.acked[i] = acked;
+	p->graft.packets[i] = packets;
+	p->graft.repeated[i] = info.tcpi_retransmits;
+	return p->graft.in_vain[i] >= IN_VAIN_MAX;
+}
+
 static void graft_event(struct lb_pair *p, unsigned int leg, uint32_t events)
 {
+	bool settled;
+
 	if (graft_finished(p, events))
 		return;
 	if (events & EPOLLERR) {
@@ -428,8 +455,11 @@ static void graft_event(struct lb_pair *p, unsigned int leg, uint32_t events)
 		}
 		lb_graft_socket_acknowledge(p->leg[d].watch.fd); /* G9 */
 	}
-	if (graft_owe_nothing(p) && lb_loop_now_ns(p->env->loop) - p->graft.since_ns >= SETTLE_NS)
+	settled = lb_loop_now_ns(p->env->loop) - p->graft.since_ns >= SETTLE_NS;
+	if (settled && graft_owe_nothing(p))
 		graft_finish(p);
+	else if (settled && (graft_is_stalled(p, 0) || graft_is_stalled(p, 1)))
+		p->end(p, LB_REASON_STALLED, false);
 	else
 		lb_graft_poll_soon(p);
 }

@@ -1,8 +1,8 @@
 /* SPDX-License-Identifier: MIT */
 /*
- * Takes a pair from relay to SPLIT (see the drawing in graft.h). It decides whether a graft is
- * worth it and whether it is possible, watches the pair, and waits until little data is in flight
- * between client and backend. Until then relay carries the pair, and everything can be undone.
+ * Takes a pair from relay to SPLIT (see the drawing in graft.h). If a graft pays and is possible,
+ * it watches the pair and waits for the right moment. Until then relay carries the pair, and
+ * everything can be undone.
  * Rules G1 and G2 are in graft.c.
  */
 #include "forward/graft/graft.h"
@@ -19,6 +19,7 @@
 #include "flowtable/route.h"
 #include "forward/graft/eligible.h"
 #include "forward/graft/window.h"
+#include "forward/graft/worth.h"
 
 #define POLL_MIN_MS 1u
 #define TRY_MAX_MS  4000u
@@ -103,6 +104,9 @@ static enum lb_why watch_start(struct lb_pair *p)
 
 	if (why != LB_WHY_NONE)
 		return why;
+	why = lb_graft_is_too_far(p, ways.info) ? LB_WHY_DISTANCE : lb_graft_expected_failure(p);
+	if (why != LB_WHY_NONE)
+		return why;
 	err = lb_grafts_get(grafts, &p->graft.entry);
 	if (err)
 		return err == -EBUSY ? LB_WHY_SUCCESSOR : LB_WHY_MAP_FULL;
@@ -140,16 +144,6 @@ static void watch_refuse(struct lb_pair *p, enum lb_why why)
 	p->why = why;
 	if (watched)
 		lb_graft_window_restore(p);
-}
-
-static bool watch_is_worth_graft(const struct lb_pair *p)
-{
-	const struct lb_graft_config *config = &p->env->grafts->config;
-	uint64_t age = lb_loop_now_ns(p->env->loop) - p->start_ns;
-
-	return p->acceleration == LB_ACCELERATION_GRAFT ||
-	       p->dir[0].bytes + p->dir[1].bytes >= config->after_bytes ||
-	       age >= config->after_ms * 1000000ull;
 }
 
 static bool watch_is_ending(const struct lb_pair *p)
@@ -201,14 +195,17 @@ static bool watch_is_proven(struct lb_pair *p)
 	bool overdue = now - p->graft.since_ns >= PROBE_NS << p->graft.probes;
 	bool silent = !p->read_last || now - p->last_ns >= SILENT_NS;
 
-	if (watch_has(p, 0, LB_GRAFT_PROVEN) && watch_has(p, 1, LB_GRAFT_PROVEN))
+	if (watch_has(p, 0, LB_GRAFT_PROVEN) && watch_has(p, 1, LB_GRAFT_PROVEN)) {
+		lb_graft_note_result(p, LB_WHY_NONE);
 		return true;
+	}
 	if ((overdue && p->graft.probes == PROBES) || watch_is_bypassed(p, 0) ||
 	    watch_is_bypassed(p, 1)) {
 		bool altered =
 			watch_has(p, 0, LB_GRAFT_ALTERED) || watch_has(p, 1, LB_GRAFT_ALTERED);
 
 		watch_refuse(p, altered ? LB_WHY_ALTERED : LB_WHY_UNSEEN);
+		lb_graft_note_result(p, p->why);
 		return false;
 	}
 	if (overdue || (silent && !p->graft.probes))
@@ -343,7 +340,7 @@ bool lb_graft_consider(struct lb_pair *p)
 	}
 	if (p->graft.state == LB_PAIR_GRAFT_WATCHED)
 		return watch_take_over(p);
-	if (!watch_is_worth_graft(p))
+	if (!lb_graft_is_due(p))
 		return false;
 	p->poll_ms = POLL_MIN_MS;
 	why = watch_start(p);

@@ -183,7 +183,7 @@ static void window_drain(struct lb_pair *p, unsigned int d, const struct lb_graf
 	window_tighten(p, d);
 	window_await_sink(
 		p, d, f->unsent && f->unread <= w->plug && lb_carrier_holds_nothing(&p->dir[d]));
-	/* The receiver must not wait for the other direction, a lost packet or an unused promise. */
+	/* The receiver must not wait for the other direction, a loss or an unused promise. */
 	w->unplugged =
 		f->unread && !f->unsent && (ready || f->recovering || f->promised > 2 * w->plug);
 	if (w->unplugged)

@@ -1,0 +1,122 @@
+# SPDX-License-Identifier: MIT
+"""
+The change from two sockets to a graft: it costs no packet and no timeout, `auto` makes it only
+where it pays, and the log names one that hangs.
+"""
+import contextlib
+import os
+import socket
+import time
+
+import pytest
+
+from lbtest import graft
+from lbtest.daemon import ACCEPTED_WHY
+from lbtest.grafting import LISTEN, Grafting
+from lbtest.net import BACKEND, BACKEND_ADDR, CLIENT, LB, LB_ADDR, Net
+from lbtest.process import run, wait_until
+
+FIREWALL = "chain c { type filter hook input priority 0; ct state invalid drop; }"
+HARM = ("TcpExtTCPTimeouts", "TcpExtTCPRcvQDrop", "TcpExtTCPZeroWindowDrop", "TcpExtBeyondWindow",
+        "TcpExtTCPSACKReneging")
+
+
+@pytest.fixture(scope="module")
+def net(ready_to_test):
+    """A separate network, because entries of conntrack outlive a test."""
+    own = Net("moment")
+    yield own
+    own.close()
+
+
+@pytest.fixture
+def start(daemon, net, folder):
+    return lambda acceleration="auto", **keys: Grafting(daemon, net, folder, LB_ADDR[4],
+                                                        BACKEND_ADDR[4], acceleration, keys)
+
+
+def counted(net, *names):
+    """{(host, counter of its kernel): value}"""
+    return {(side, line.split()[0]): int(line.split()[1]) for side in (CLIENT, LB, BACKEND)
+            for line in run(*net.inside(side), "nstat", "-asz", *names).stdout.splitlines()[1:]}
+
+
+@pytest.mark.parametrize("reader", ["fast", "slow"])
+@pytest.mark.parametrize("direction", ["down", "up"])
+def test_a_graft_in_mid_transfer_costs_no_packet_and_no_timeout(start, net, direction, reader):
+    g = start(after_bytes=32768 if reader == "fast" else 2 << 20)
+    count, size = (200, 2 << 20) if reader == "fast" else (4, 40 << 20)
+    source, sink = {"send": size, "recv": 100}, {"send": 100, "recv": size}
+    if reader == "slow":
+        sink.update(stall_every=1 << 18, stall_ms=8)
+    server, client = (source, sink) if direction == "down" else (sink, source)
+    before = counted(net, *HARM)
+    with net.nft(LB, FIREWALL):
+        exchange = g.lane().run(server, {**client, "parallel": 4}, count=count, patient=1,
+                                deadline_ms=60000)
+    exchange.assert_identical(ACCEPTED_WHY, "not_established", "backlog")
+    assert counted(net, *HARM) == before
+    assert any(f["carrier"] == "graft" for f in exchange.log)
+
+
+def test_a_graft_that_cannot_finish_is_reset_and_named(start, net):
+    """The client gets forwarded packets, which have one hop less, but no data of our socket."""
+    g = start(after_bytes=1000, after_ms=60000)
+    drop = "chain c { type filter hook input priority 0; ip ttl 64 ip length > 100 drop; }"
+    with graft.Site(g.daemon, g.listen, g.backend) as site, net.nft(CLIENT, drop):
+        flow = site.open()
+        flow.client.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
+        flow.server.sendall(bytes(1000))
+        with pytest.raises(ConnectionError):
+            for _ in range(300):
+                flow.client.sendall(b"still here")
+                time.sleep(0.1)
+    line, = g.daemon.wait_flows(1, "r")
+    assert (line["carrier"], line["reason"]) == ("graft", "stalled")
+    assert g.daemon.metric("l4lb_graft_stalls_total", cause="unfinished") == 1
+    assert "does not get the last bytes that the daemon relayed" in g.daemon.log
+
+
+@contextlib.contextmanager
+def far_client(net):
+    """The last packet of the client's handshake waits some 20 ms for tokens."""
+    slow = "tc qdisc add dev eth0 root tbf rate 16kbit burst 100 limit 9k"
+    run(*net.inside(CLIENT), *slow.split())
+    try:
+        yield
+    finally:
+        run(*net.inside(CLIENT), *"tc qdisc del dev eth0 root".split())
+
+
+@pytest.mark.parametrize("keys,grafted", [
+    ({}, False), ({"after_ms": 100, "max_rtt_ms": 4}, False), ({"after_ms": 100}, True),
+    ({"max_rtt_ms": 0}, True), ({"acceleration": "graft"}, True)], ids=str)
+def test_a_far_client_is_grafted_only_on_request(start, net, keys, grafted):
+    g = start(**keys)
+    with graft.Site(g.daemon, g.listen, g.backend) as site, far_client(net):
+        site.open()
+        wait_until(lambda: g.daemon.grafted() if grafted else whys(g) == ["distance"], 5,
+                   lambda: f"the path is chosen: {whys(g)}")
+
+
+def whys(g):
+    return [f["why"] for f in g.daemon.live_flows()]
+
+
+def test_a_rule_whose_grafts_all_fail_stops_trying_until_one_works(start, net):
+    """An attempt on a silent flow sends at least three probes."""
+    g = start(after_ms=0)
+    many = 16 * len(os.sched_getaffinity(0))  # each worker learns by itself
+    redirect = f"""chain c {{ type nat hook prerouting priority -100;
+                   tcp dport {LISTEN + 1} redirect to {LISTEN}; }}"""
+    with net.nft(LB, redirect), graft.Site(g.daemon, (LB_ADDR[4], LISTEN + 1), g.backend) as site:
+        def probes_of_more_flows():
+            before = counted(net, "TcpExtTCPWinProbe")[LB, "TcpExtTCPWinProbe"]
+            for _ in range(2 * many):
+                site.open()
+            wait_until(lambda: set(whys(g)) == {"unseen"}, 10, lambda: f"all fail: {whys(g)}")
+            return counted(net, "TcpExtTCPWinProbe")[LB, "TcpExtTCPWinProbe"] - before
+        assert probes_of_more_flows() >= 6 * many
+        assert probes_of_more_flows() < 2 * many
+    with graft.Site(g.daemon, g.listen, g.backend) as site:
+        wait_until(lambda: site.open() and g.daemon.grafted(), 5, "a flow is grafted", every=0.2)
