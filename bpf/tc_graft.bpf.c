@@ -17,6 +17,7 @@
  */
 #include <lb/steer.h>
 
+#include "graft/cookie_tc.h"
 #include "graft/device.h"
 #include "graft/fragments.h"
 #include "graft/icmp.h"
@@ -28,11 +29,10 @@
 #include "graft/tcp.h"
 #include "graft/transparent.h"
 #include "nat/tcp_complete.h"
-#include "nat/tcp_header_cookie.h"
 #include "udp/programs.h"
 
 static __always_inline int graft_forward(struct __sk_buff *skb, struct packet *p,
-					 const struct lb_graft *g, struct lb_graft_leg *leg,
+					 struct lb_graft *g, struct lb_graft_leg *leg,
 					 struct lb_graft_leg *other, __u32 stage)
 {
 	bool split = stage == LB_GRAFT_SPLIT;
@@ -51,12 +51,15 @@ static __always_inline int graft_forward(struct __sk_buff *skb, struct packet *p
 		graft_challenge(p, other);
 		leg = other;
 		other = sender;
+		p->leg ^= 1;
 	} else {
 		graft_account(p, leg, other, skb->gso_segs ?: 1, bpf_ktime_get_coarse_ns(), split);
 		if (!p->leg)
 			graft_mind_transparent(skb, g, p->f.th.rst);
 	}
 	graft_rewrite_tcp(p, leg, other, split && graft_is_owed(other, leg));
+	if (g->leg[1].flags & COOKIE_FLOWS && cookie_avoid(p, g, skb->gso_size))
+		cookie_follow_up(skb);
 	return graft_send_rewritten(skb, p, leg);
 }
 
@@ -121,7 +124,7 @@ int tc_graft(struct __sk_buff *skb)
 		return graft_refuse_irregular(skb, &p, leg, other);
 	if (!graft_read_tcp(skb, &p, leg))
 		return TC_ACT_SHOT; /* an incomplete TCP header: no socket takes it either */
-	if (graft_is_marked(skb))
+	if (graft_is_marked(skb) && skb->tc_index != COOKIE_COPY)
 		return stage == LB_GRAFT_SPLIT ? graft_copy_to_socket(skb, &p) : TC_ACT_SHOT;
 	if (p.payload && !graft_fit_frame(skb, &p, leg))
 		return TC_ACT_SHOT;
@@ -148,7 +151,7 @@ int tc_graft(struct __sk_buff *skb)
 		if (r != NAT_HEADER_FORWARD)
 			return TC_ACT_SHOT;
 	}
-	if (g->leg[1].flags & LB_GRAFT_HEADER_ANY && !nat_guard_cookie(&p, g))
+	if (g->leg[1].flags & COOKIE_FLOWS && !cookie_admits(skb, &p, g))
 		return TC_ACT_SHOT;
 	return graft_forward(skb, &p, g, leg, other, stage);
 }

@@ -6,13 +6,13 @@
  * The program must never
  *  - drop a packet, or change or count one that it passes,
  *  - decide by what changes from one segment to the next. A segment that takes TC is overtaken by
- *    those that follow it, so a FIN stays here too.
+ *    those that follow it, so a FIN stays here too. Only graft/cookie.h makes exceptions.
  */
 #define HOOK_XDP
+#include "graft/cookie.h"
 #include "graft/index.h"
 #include "graft/ip.h"
 #include "graft/tcp.h"
-#include "nat/tcp_header_cookie.h"
 #include "xdp/segment.h"
 #include "xdp/trial.h"
 #include "xdp/way.h"
@@ -37,14 +37,14 @@ static __always_inline bool xdp_is_established(const struct lb_graft *g,
 	       !(g->leg[1].flags & LB_GRAFT_HEADER_PENDING);
 }
 
-/* Whether tc_graft would drop the segment. */
+/* Whether tc_graft would drop the segment, or has to cut or copy it. */
 static __always_inline bool xdp_is_suspect(const struct packet *p, struct lb_graft *g,
 					   const struct lb_graft_leg *leg,
 					   const struct lb_graft_leg *other)
 {
 	if (p->payload && g->owner == LB_GRAFT_BY_PROGRAM && graft_is_stray(p, leg, other))
 		return true;
-	return g->leg[1].flags & LB_GRAFT_HEADER_ANY && !nat_guard_cookie(p, g);
+	return g->leg[1].flags & COOKIE_FLOWS && cookie_needs_tc(p, g);
 }
 
 static __always_inline bool xdp_find_way(const struct xdp_md *ctx, struct xdp_way *w,
@@ -61,12 +61,14 @@ static __always_inline bool xdp_find_way(const struct xdp_md *ctx, struct xdp_wa
 	       xdp_admits_segment(w, p, leg, other);
 }
 
-static __always_inline void xdp_rewrite(struct packet *p, struct lb_graft_leg *leg,
-					struct lb_graft_leg *other)
+static __always_inline void xdp_rewrite(struct packet *p, struct lb_graft *g,
+					struct lb_graft_leg *leg, struct lb_graft_leg *other)
 {
 	struct graft_ip_change change;
 
 	graft_rewrite_tcp(p, leg, other, false);
+	if (g->leg[1].flags & COOKIE_FLOWS)
+		cookie_avoid(p, g, 0);
 	change = p->ipv6 ? graft_rewrite_ipv6(&p->f.ip6, leg) : graft_rewrite_ipv4(&p->f.ip4, leg);
 	p->f.th.check = checksum_update(p->f.th.check, change.addresses + p->diff);
 }
@@ -97,7 +99,7 @@ static __always_inline int xdp_forward(struct xdp_md *ctx, struct packet *p)
 	xdp_send(ctx, &w);
 	p->window = graft_window_of(p, leg);
 	graft_account(p, leg, other, 1, w.now, false);
-	xdp_rewrite(p, leg, other);
+	xdp_rewrite(p, g, leg, other);
 	if (p->ipv6)
 		xdp_write_segment(ctx, true, p);
 	else

@@ -16,16 +16,22 @@
 #include "graft/split.h"
 #include "lib/clones.h"
 
-/* Lets a clone of the packet arrive at this interface once more, like any other packet. */
-static __always_inline long graft_clone_again(struct __sk_buff *skb)
+/* Lets a clone of the packet arrive at this interface once more, with <mark> of lib/clones.h. */
+static __always_inline long graft_clone_as(struct __sk_buff *skb, __u32 mark)
 {
 	__u32 index = skb->tc_index;
 	long err;
 
-	skb->tc_index = GRAFT_AGAIN;
+	skb->tc_index = mark;
 	err = graft_clone_back(skb);
 	skb->tc_index = index;
 	return err;
+}
+
+/* The same for a clone that is treated like any other packet. */
+static __always_inline long graft_clone_again(struct __sk_buff *skb)
+{
+	return graft_clone_as(skb, GRAFT_AGAIN);
 }
 
 /*
@@ -40,7 +46,7 @@ __noinline int graft_reclaim_clone(struct __sk_buff *skb)
 	if (index == NAT_REMINDER)
 		return true;
 	return (index == GRAFT_AGAIN || index == NAT_COPY || index == UDP_COPY ||
-		graft_is_marked(skb)) &&
+		index == COOKIE_COPY || graft_is_marked(skb)) &&
 	       !bpf_skb_change_type(skb, PACKET_HOST);
 }
 

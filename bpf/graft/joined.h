@@ -114,9 +114,12 @@ __noinline int joined_save(struct __sk_buff *skb, const struct packet *p, __u32 
 	return (int)piece->sum;
 }
 
-/* Writes the headers in <p> for <piece>. The two steps suit CHECKSUM_PARTIAL too. 0 or -errno. */
-static __always_inline long joined_write_headers(struct __sk_buff *skb, struct packet *p,
-						 const struct graft_piece *piece)
+/*
+ * Writes the headers in <p> for <len> bytes of payload with <sum>. The two steps suit
+ * CHECKSUM_PARTIAL too. 0 or -errno.
+ */
+static __always_inline long joined_write_headers(struct __sk_buff *skb, struct packet *p, __u32 len,
+						 __u32 sum)
 {
 	__u32 check = ETH_HLEN + p->ip_len + __builtin_offsetof(struct tcphdr, check);
 	struct iphdr *ip = &p->f.ip4;
@@ -125,19 +128,19 @@ static __always_inline long joined_write_headers(struct __sk_buff *skb, struct p
 	p->f.th.check = 0xffff;
 	if (p->ipv6) {
 		p->f.ip6.nexthdr = IPPROTO_TCP;
-		p->f.ip6.payload_len = bpf_htons(p->tcp_len + piece->len);
+		p->f.ip6.payload_len = bpf_htons(p->tcp_len + len);
 		err = bpf_skb_store_bytes(skb, ETH_HLEN, &p->f.ip6,
 					  sizeof(p->f.ip6) + graft_tcp_len(p), 0);
 	} else {
-		ip->tot_len = bpf_htons(IP_HDR_MIN + p->tcp_len + piece->len);
+		ip->tot_len = bpf_htons(IP_HDR_MIN + p->tcp_len + len);
 		ip->check = 0;
 		ip->check = checksum_of(ip, sizeof(*ip), 0);
 		err = bpf_skb_store_bytes(skb, ETH_HLEN, ip, sizeof(*ip) + graft_tcp_len(p), 0);
 	}
 	if (!err)
-		err = bpf_l4_csum_replace(skb, check, 0, joined_pseudo_sum(p, piece->len),
+		err = bpf_l4_csum_replace(skb, check, 0, joined_pseudo_sum(p, len),
 					  BPF_F_PSEUDO_HDR);
-	return err ?: bpf_l4_csum_replace(skb, check, 0, joined_add_header(p, piece->sum), 0);
+	return err ?: bpf_l4_csum_replace(skb, check, 0, joined_add_header(p, sum), 0);
 }
 
 /* Makes <p> describe what follows its first <len> bytes. */
@@ -173,7 +176,8 @@ __noinline int joined_emit(struct __sk_buff *skb, struct packet *p, __u32 n)
 	if (piece->len < p->payload)
 		p->f.th.fin = p->f.th.psh = 0;
 	/* The first call also drops gso_size and CHECKSUM_COMPLETE. */
-	if (bpf_skb_change_tail(skb, at + piece->len, 0) || joined_write_headers(skb, p, piece))
+	if (bpf_skb_change_tail(skb, at + piece->len, 0) ||
+	    joined_write_headers(skb, p, piece->len, piece->sum))
 		return false;
 	last = piece->len - 1;
 	asm volatile("" : "+r"(last));

@@ -9,6 +9,7 @@
 #define GRAFT_AGAIN  0x4c33 /* graft/device.h */
 #define NAT_COPY     0x4c34 /* nat/tcp_ticket.h */
 #define NAT_REMINDER 0x4c35 /* tc_nat_remind */
+#define COOKIE_COPY  0x4c39 /* graft/cookie_tc.h */
 #define UDP_COPY     0x4c56 /* udp/ticket.h */
 
 #endif

@@ -18,7 +18,7 @@ static __always_inline bool nat_acknowledges(const struct lb_graft *g, const str
 	const struct lb_graft_leg *client = &g->leg[0], *backend = &g->leg[1];
 	__u32 ack = bpf_ntohl(th->ack_seq), seq = bpf_ntohl(th->seq) + client->seq_shift;
 
-	return g->stage == LB_GRAFT_FULL && (ack == backend->seq_end || ack == backend->fin_end) &&
+	return g->stage == LB_GRAFT_FULL && (ack == client->ack_max || ack == backend->fin_end) &&
 	       seq == backend->ack_max;
 }
 
@@ -66,7 +66,10 @@ __noinline int nat_passes(const struct packet *p)
 		return false;
 	}
 	ack = bpf_ntohl(p->f.th.ack_seq);
-	g->leg[1].seq_end = g->leg[0].ack_max = ack;
+	if (ack != g->leg[0].ack_max)
+		nat_show_number(
+			g, g->leg[1].flags & LB_GRAFT_HEADER_ANY ? s->header.backend_first : ack,
+			ack);
 	g->leg[0].edge = ack + bpf_ntohs(s->window);
 	nat_header_begin(g, s);
 	nat_pay(entry, LB_NAT_HALF | LB_NAT_BUSY);

@@ -193,7 +193,7 @@ static __always_inline int nat_on_client(struct __sk_buff *skb, struct nat_scrat
  * may have others: SYN cookies leave no trace at the backend. The client may have got either, so
  * the earlier number stays valid, in fin_end, if the options are the same.
  */
-static __always_inline void nat_establish(struct lb_graft *g, const struct lb_nat_side *s,
+static __always_inline void nat_establish(struct lb_graft *g, struct lb_nat_side *s,
 					  const struct nat_scratch *r,
 					  const struct lb_nat_config *c, __u64 now)
 {
@@ -202,13 +202,17 @@ static __always_inline void nat_establish(struct lb_graft *g, const struct lb_na
 	bool scales = r->o.has_wscale && s->has_wscale, first = g->stage == LB_GRAFT_OPENING;
 	__u8 client_scale = scales ? s->wscale & 15 : 0, scale = scales ? r->o.wscale & 15 : 0;
 	__u16 fixed = (client->fixed & LB_GRAFT_IPV6) | (r->o.ts_at ? LB_GRAFT_TIMESTAMPS : 0);
+	bool hides = backend->flags & LB_GRAFT_HEADER_ANY;
+	__u32 shown = hides ? nat_hide_number(next, ack, c->key[0], c->key[1]) : next;
 	__u64 jiffies_ns = bpf_ktime_get_coarse_ns();
 
 	if (first || client_scale != client->wscale_in || scale != backend->wscale_in ||
-	    fixed != client->fixed)
-		backend->fin_end = next;
-	else if (next != backend->seq_end)
-		backend->fin_end = backend->seq_end;
+	    fixed != client->fixed) {
+		backend->fin_end = shown;
+	} else if (shown != client->ack_max) {
+		backend->fin_end = client->ack_max;
+		s->header.backend_first = backend->seq_end;
+	}
 	client->wscale_in = client->wscale_out = client_scale;
 	backend->wscale_in = backend->wscale_out = scale;
 	client->fixed = backend->fixed = fixed;
@@ -216,8 +220,8 @@ static __always_inline void nat_establish(struct lb_graft *g, const struct lb_na
 	 * going backwards. */
 	client->ts_clock = (__u32)c->clock_ms + TS_MARGIN_MS;
 	backend->ts_clock = r->o.tsval + backend->ts_shift - (__u32)(now / 1000000) + TS_MARGIN_MS;
-	backend->seq_end = client->ack_max = next;
-	client->edge = next + bpf_ntohs(s->window);
+	nat_show_number(g, next, shown);
+	client->edge = shown + bpf_ntohs(s->window);
 	backend->edge = ack + bpf_ntohs(r->p.f.th.window);
 	client->last_ns = client->data_ns = backend->last_ns = backend->data_ns = jiffies_ns;
 	if (!first)

@@ -36,6 +36,20 @@ static __always_inline __u32 nat_header_end(const struct lb_graft *g, const stru
 	return s->isn + 1 + g->leg[0].seq_shift;
 }
 
+static __always_inline void nat_header_guard(struct lb_graft *g, const struct lb_nat_side *s)
+{
+	lb_graft_guard_header(g, nat_header_end(g, s) - s->header.len, s->header.backend_first);
+}
+
+/* Lets the client know the backend's sequence number <first> as <shown>. */
+static __always_inline void nat_show_number(struct lb_graft *g, __u32 first, __u32 shown)
+{
+	g->leg[1].seq_end = first;
+	g->leg[1].seq_shift = shown - first;
+	g->leg[0].ack_shift = first - shown;
+	g->leg[0].ack_max = shown;
+}
+
 /* The client completes its handshake: its bytes move up to make room. Needs LB_NAT_BUSY. */
 static __always_inline void nat_header_begin(struct lb_graft *g, struct lb_nat_side *s)
 {
@@ -48,6 +62,7 @@ static __always_inline void nat_header_begin(struct lb_graft *g, struct lb_nat_s
 	s->header.sends = 0;
 	s->header.backend_first = backend->seq_end;
 	s->header.narrow = backend->edge - backend->ack_max < NAT_HEADER_NARROW;
+	nat_header_guard(g, s);
 	graft_set_flag(backend, LB_GRAFT_HEADER_PENDING);
 }
 

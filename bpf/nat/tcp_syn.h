@@ -13,6 +13,10 @@
 #include "nat/tcp_options.h"
 
 #define NAT_ROTATE(x, n) ((x) << (n) | (x) >> (32 - (n)))
+#define NAT_HASH_BEGIN(key0, key1)                                   \
+	{                                                            \
+		key0, key1, 0x6c796765 ^ (key0), 0x74656462 ^ (key1) \
+	}
 
 /* One round of HalfSipHash, whose state is four words. */
 static __always_inline void nat_hash_round(__u32 v[4])
@@ -36,6 +40,15 @@ static __always_inline void nat_hash_word(__u32 v[4], __u32 word)
 	v[0] ^= word;
 }
 
+static __always_inline __u32 nat_hash_end(__u32 v[4])
+{
+	v[2] ^= 0xff;
+	nat_hash_round(v);
+	nat_hash_round(v);
+	nat_hash_round(v);
+	return v[1] ^ v[3];
+}
+
 /*
  * The first sequence number of a connection from our address in <leg> to the backend's: a clock in
  * steps of 64 ns, as in Linux, plus a keyed hash of the addresses (RFC 6528).
@@ -43,18 +56,27 @@ static __always_inline void nat_hash_word(__u32 v[4], __u32 word)
 static __always_inline __u32 nat_first_number(const struct lb_nat_config *c,
 					      const struct lb_graft_leg *leg, __u64 now)
 {
-	__u32 v[4] = {c->key[0], c->key[1], 0x6c796765 ^ c->key[0], 0x74656462 ^ c->key[1]};
+	__u32 v[4] = NAT_HASH_BEGIN(c->key[0], c->key[1]);
 
 	for (int i = 0; i < 4; i++) {
 		nat_hash_word(v, leg->saddr[i]);
 		nat_hash_word(v, leg->daddr[i]);
 	}
 	nat_hash_word(v, (__u32)leg->sport << 16 | leg->dport);
-	v[2] ^= 0xff;
-	nat_hash_round(v);
-	nat_hash_round(v);
-	nat_hash_round(v);
-	return (__u32)((now + c->clock_ms * 1000000) >> 6) + (v[1] ^ v[3]);
+	return (__u32)((now + c->clock_ms * 1000000) >> 6) + nat_hash_end(v);
+}
+
+/*
+ * What a client sees in place of the backend's number <first>, which may be a SYN cookie: see
+ * graft/cookie.h. <ours> is our own first number. Not static: the verifier checks it once.
+ */
+__noinline __u32 nat_hide_number(__u32 first, __u32 ours, __u32 key0, __u32 key1)
+{
+	__u32 v[4] = NAT_HASH_BEGIN(key0, key1);
+
+	nat_hash_word(v, first);
+	nat_hash_word(v, ours);
+	return nat_hash_end(v);
 }
 
 /* The timestamp that a backend gets from us now. */

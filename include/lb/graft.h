@@ -130,13 +130,15 @@ enum {
 	/* Leg 0: the flow began on the path of lb/nat.h, and is logged and counted as one of that
 	 * path. The daemon sets the flag when it takes the flow over. */
 	LB_GRAFT_BEGAN_AS_NAT = 1 << 10,
+	/* Leg 1: the backend gets our PROXY header, and leg 0's <guard> is valid. */
+	LB_GRAFT_GUARDED = 1 << 10,
 	/* Leg 1: the program sends the backend a PROXY header of this version (lb/nat.h). */
 	LB_GRAFT_HEADER_V1 = 1 << 11,
 	LB_GRAFT_HEADER_V2 = 1 << 12,
 	LB_GRAFT_HEADER_ANY = LB_GRAFT_HEADER_V1 | LB_GRAFT_HEADER_V2,
 	/* Leg 1: the handshake is complete, and the backend has yet to acknowledge that header. */
 	LB_GRAFT_HEADER_PENDING = 1 << 13,
-	/* Leg 1: a flow with that header has forwarded a reset, whether believed or not. */
+	/* Leg 1: the last packet of a backend that gets a header was a reset, believed or not. */
 	LB_GRAFT_HEADER_RESET = 1 << 14,
 	/* Leg 1: the daemon has deleted a key, so lb_graft_index must not lead here. */
 	LB_GRAFT_UNHOOKED = 1 << 15,
@@ -254,8 +256,14 @@ struct lb_graft_leg {
 #endif
 		};
 	} came;
-	__u64 bytes;    /* the peer's payload since it was connected, retransmissions not counted */
-	__u64 first_ns; /* leg 1: CLOCK_MONOTONIC of the peer's first payload; 0: none yet */
+	__u64 bytes; /* the peer's payload since it was connected, retransmissions not counted */
+	union {
+		__u64 first_ns; /* leg 1: CLOCK_MONOTONIC of the first payload; 0: none yet */
+		struct {        /* leg 0, in the backend's numbers: see bpf/graft/cookie.h */
+			__u32 distance; /* of the handshake's last ACK */
+			__u32 ahead;    /* where a bare ACK was last moved to; 0: none was */
+		} guard;
+	};
 	union {
 		__u64 last_ns; /* CLOCK_MONOTONIC (in jiffies) of the last packet but for RSTs */
 		__u64 came_by; /* in LB_GRAFT_PASS: the interface where the last packet came in */
@@ -312,6 +320,17 @@ struct lb_graft {
 	 */
 	lb_ip client;
 };
+
+/*
+ * Has the programs guard the flow's PROXY header. <header> and <answer> are the sequence numbers of
+ * its first byte and of the backend's first byte.
+ */
+static inline void lb_graft_guard_header(struct lb_graft *g, __u32 header, __u32 answer)
+{
+	g->leg[0].guard.distance = answer - header;
+	g->leg[0].guard.ahead = 0;
+	__sync_fetch_and_or(&g->leg[1].flags, LB_GRAFT_GUARDED);
+}
 
 /*
  * A record of lb_graft_ring: the daemon has to look at <entry>. It has ended, or its addresses are

@@ -132,8 +132,8 @@ static struct effect run_at(int (*hook)(struct frame_bytes *), const struct fram
 	}
 	e.entry = *g;
 	*g = before;
+	forget_time(&e.entry.leg[1].first_ns, before.leg[1].first_ns, began_ns);
 	for (int i = 0; i < 2; i++) {
-		forget_time(&e.entry.leg[i].first_ns, before.leg[i].first_ns, began_ns);
 		forget_time(&e.entry.leg[i].last_ns, before.leg[i].last_ns, began_ns);
 		forget_time(&e.entry.leg[i].data_ns, before.leg[i].data_ns, began_ns);
 	}
@@ -203,18 +203,12 @@ static void vary_leg(struct lb_graft_leg *leg)
 /* Returns whether the flow is still one that XDP has to forward. */
 static bool vary_flow(void)
 {
-	struct lb_nat_side *side = &lb_graft_table_sides(grafts)[ENTRY];
-
 	vary_leg(&g->leg[0]);
 	vary_leg(&g->leg[1]);
 	g->owner = (uint8_t)below(LB_GRAFT_BY_PROGRAM + 1);
-	g->accept_ns = lb_clock_ns() - (one_in(4) ? 200000000000 : 0);
-	side->header.len = 28;
-	side->header.backend_first = g->leg[1].seq_end + g->leg[1].seq_shift - SO_FAR;
-	side->isn = g->leg[0].seq_end - SO_FAR - below(60);
 	if (one_in(4))
-		g->leg[1].flags |= (one_in(2) ? LB_GRAFT_HEADER_V1 : LB_GRAFT_HEADER_V2) |
-				   (one_in(3) ? LB_GRAFT_HEADER_RESET : 0);
+		lb_graft_guard_header(g, g->leg[0].seq_end + g->leg[0].seq_shift + below(12),
+				      g->leg[1].seq_end);
 	switch (below(48)) {
 	case 0:
 		g->stage = below(LB_GRAFT_TAKEN + 1);
@@ -230,6 +224,9 @@ static bool vary_flow(void)
 		return false;
 	case 4:
 		g->leg[below(2)].flags &= ~LB_GRAFT_HOP_MASK;
+		return false;
+	case 5:
+		g->leg[1].flags |= LB_GRAFT_HEADER_V1 | (one_in(2) ? LB_GRAFT_HEADER_RESET : 0);
 		return false;
 	default:
 		return true;
@@ -298,6 +295,17 @@ static struct segment any_segment(uint32_t leg)
 	return s;
 }
 
+/* Whether the client's segment needs a bare ACK behind it, which only TC can send. */
+static bool has_distance_of_cookie(const struct segment *s)
+{
+	const struct lb_graft_leg *client = &g->leg[0];
+
+	return g->leg[1].flags & LB_GRAFT_GUARDED && (s->payload || s->flags & FIN) &&
+	       s->ack + client->ack_shift - s->seq - client->seq_shift - client->guard.distance +
+			       3 <=
+		       6;
+}
+
 static bool one_case(void)
 {
 	uint32_t leg = below(2);
@@ -312,6 +320,7 @@ static bool one_case(void)
 	if (one_in(24))
 		s.flags |= one_in(2) ? SYN : RST;
 	f = frame_of(s);
+	ordinary &= leg || !has_distance_of_cookie(&s);
 	ordinary &= !(s.flags & (SYN | RST)) &&
 		    get16(f.b + ETH_LEN + ip_len() + 16) != unfinished_sum(&f, IPPROTO_TCP);
 	if (one_in(8)) {

@@ -1,7 +1,8 @@
 # SPDX-License-Identifier: MIT
 """
 On the path `nat` the kernel sends the PROXY header. It arrives exactly once and first, whichever
-peer speaks first, however the backend listens, and whichever packet is lost.
+peer speaks first, however the backend listens, and whichever packet is lost. There and on `graft`,
+a client cannot put its own bytes in that place.
 """
 import contextlib
 import itertools
@@ -18,15 +19,18 @@ from lbtest.daemon import NO_LEASE, rule
 from lbtest.grafting import ACK, FIN, RST, SYN, bad_checksums, endpoint, forge, offloads, sysctls
 from lbtest.headers import HEADERS
 from lbtest.nat import BACK, LISTEN, assert_on_nat
-from lbtest.nat import start  # fixture
+from lbtest.nat import start, successor  # fixtures
 from lbtest.net import BACKEND, BACKEND_ADDR, CLIENT, CLIENT_ADDR, LB, LB_ADDR
 from lbtest.process import PATIENCE, run, wait_until
 from lbtest.source_client import net  # fixture
+from lbtest.versions import NEEDS_OLD, with_version
 
 WAIT = 10 * PATIENCE
 REQUEST, GREETING = os.urandom(30000), b"220 hello\r\n"
 COOKIES = [(BACKEND, "net.ipv4.tcp_syncookies", 2)]
 FAMILY = {4: socket.AF_INET, 6: socket.AF_INET6}
+TCP_REPAIR, TCP_REPAIR_QUEUE, TCP_QUEUE_SEQ, TCP_REPAIR_WINDOW = 19, 20, 21, 29
+TCP_RECV_QUEUE, TCP_SEND_QUEUE = 1, 2
 
 
 def header_rule(version="v2", family=4, number=0, **keys):
@@ -457,3 +461,114 @@ def test_a_client_cannot_use_its_cookie_again_without_a_header(net, start, cooki
         for seq, ack in (-size, 0), (0, size), (1, size - 1):
             client.send(ACK, seq, ack, client.false_header)
         e.connect().accept()  # the next connection in the queue is an honest one
+
+
+def on_path(d, e, path):
+    """Connects <e>, and waits until the daemon has no socket of it. Returns the header's length."""
+    e.connect().connected()
+    e.accept()
+    host, port = e.client.getsockname()[:2]
+    wait_until(lambda: any((f["client"], f["carrier"], f["rtt_client_us"]) ==
+                           (endpoint(host, port), path, None) for f in d.ctl("flows")["flows"]),
+               5, f"the flow is on {path}")
+    return len(HEADERS[e.version](host, e.to[0], port, e.to[1]))
+
+
+def tcp_count(net, side, name):
+    return int(run(*net.inside(side), "nstat", "-asz", name).stdout.split()[2])
+
+
+def next_numbers(sock):
+    """The sequence number and the acknowledgement that <sock> would send. It goes silent."""
+    sock.setsockopt(socket.IPPROTO_TCP, TCP_REPAIR, 1)
+    numbers = []
+    for queue in TCP_SEND_QUEUE, TCP_RECV_QUEUE:
+        sock.setsockopt(socket.IPPROTO_TCP, TCP_REPAIR_QUEUE, queue)
+        numbers.append(sock.getsockopt(socket.IPPROTO_TCP, TCP_QUEUE_SEQ) % 2**32)
+    return numbers
+
+
+def assert_cookie_is_of_no_use(net, e, size, shift=0):
+    """
+    The backend loses its socket without a packet. Then the client sends the numbers of our header,
+    both moved by <shift>. It does so from a socket, which has to be reset.
+    """
+    e.server.sendall(bytes(shift))
+    receive(e.client, shift)
+    own, family, (seq, ack) = e.client.getsockname(), e.client.family, next_numbers(e.client)
+    next_numbers(e.server)
+    e.server.close()
+    e.client.close()
+    with net.call(CLIENT, socket.socket, family) as again:
+        again.setsockopt(socket.IPPROTO_TCP, TCP_REPAIR, 1)
+        for queue, number in (TCP_SEND_QUEUE, seq - size + shift), (TCP_RECV_QUEUE, ack):
+            again.setsockopt(socket.IPPROTO_TCP, TCP_REPAIR_QUEUE, queue)
+            again.setsockopt(socket.IPPROTO_TCP, TCP_QUEUE_SEQ, struct.pack("I", number % 2**32))
+        again.bind(own)
+        again.connect(e.to)
+        again.setsockopt(socket.IPPROTO_TCP, TCP_REPAIR_WINDOW,
+                         struct.pack("5I", ack, 1000, 1000, 1000, ack))
+        again.setsockopt(socket.IPPROTO_TCP, TCP_REPAIR, -1)
+        again.sendall(b"PROXY")
+        assert select.select([again, e.listener], [], [], WAIT)[0] == [again]
+        with pytest.raises(ConnectionResetError):
+            again.recv(1)
+
+
+@pytest.mark.parametrize("path", ["nat", "graft"])
+def test_a_backend_that_has_lost_its_socket_gets_no_second_connection(net, start, cookies, path):
+    cases = [("v1", 4), ("v2", 6)]
+    d = start(*(header_rule(*case, number, acceleration=path) for number, case in enumerate(cases)),
+              header_rule(number=9))
+    for (number, case), shifted in itertools.product(enumerate(cases), (False, True)):
+        with Ends(net, *case, number) as e:
+            size = on_path(d, e, path)
+            assert_cookie_is_of_no_use(net, e, size, size * shifted)
+
+
+@NEEDS_OLD
+@pytest.mark.parametrize("path", ["nat", "graft"])
+def test_old_builds_flows_get_the_guard(net, daemon, successor, cookies, path):
+    config = {"graft": NO_LEASE, "rules": [header_rule("v1", acceleration=path)]}
+    old = with_version(daemon(config), True).start()
+    with Ends(net, "v1") as e:
+        size = on_path(old, e, path)
+        with_version(successor(old), False).start()
+        takeover.wait_ended(old)
+        assert_cookie_is_of_no_use(net, e, size)
+
+
+@pytest.mark.parametrize("path, offload", [("nat", "on"), ("graft", "off")])
+def test_equally_long_streams_wait_for_no_timer(net, start, path, offload):
+    """Each request acknowledges the whole answer before it, though none may fit the cookie."""
+    cases = [(4, None), (6, None), (4, ("127.0.0.1", "127.0.0.1"))]
+    d = start(*(rule(f"r{number}",
+                     endpoint(hosts[0] if hosts else LB_ADDR[family], LISTEN + number),
+                     [endpoint(hosts[1] if hosts else BACKEND_ADDR[family], BACK + number)],
+                     acceleration=path, proxy_protocol="v2")
+                for number, (family, hosts) in enumerate(cases)), header_rule(number=9))
+    before = bad_checksums(net)
+    with offloads(net, "off", "tx", "rx") if offload == "off" else contextlib.nullcontext():
+        for number, (family, hosts) in enumerate(cases):
+            sides = (LB, LB) if hosts else (CLIENT, BACKEND)
+            with Ends(net, "v2", family, number, sides=sides, hosts=hosts) as e:
+                size = on_path(d, e, path)
+                e.server.sendall(bytes(size))
+                receive(e.client, size)
+                repeated = tcp_count(net, sides[1], "TcpRetransSegs")
+                for size in [100] * 40 + [1, 2, 3, len(REQUEST), 7]:
+                    e.client.sendall(REQUEST[:size])
+                    e.server.sendall(receive(e.server, size))
+                    assert receive(e.client, size) == REQUEST[:size]
+                assert tcp_count(net, sides[1], "TcpRetransSegs") - repeated < 5
+            assert_logged(d, {"reason": "done"}, number)
+    assert bad_checksums(net) == before
+    d.stop()
+
+
+def test_a_client_does_not_see_its_backends_cookie(net, start, cookies):
+    start(header_rule())
+    with Ends(net) as e, ByHand(net) as client:
+        client.send(ACK, 0, 0)
+        with e.listener.accept()[0] as server:
+            assert next_numbers(server)[0] != client.first

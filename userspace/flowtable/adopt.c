@@ -2,6 +2,8 @@
 /* Takes over the flows that another daemon has left in the kernel's table, or is about to leave. */
 #include <string.h>
 
+#include <lb/proxy_header.h>
+
 #include "backend/ports.h"
 #include "base/cleanup.h"
 #include "flowtable/away.h"
@@ -36,6 +38,31 @@ static void adopt_take_port(struct lb_flow_table *ft, uint32_t entry, const stru
 	lb_ports_take(owner->ports, lb_graft_port(table_entry_of(ft, entry)));
 }
 
+/*
+ * Guards the PROXY header of a graft of an earlier version, which has left no note of it. The
+ * header is taken to be what <rule> would send now. A wrong length does no harm to the flow.
+ */
+static void adopt_guard_header(struct lb_graft *g, const struct lb_rule *rule)
+{
+	const struct lb_graft_leg *client = &g->leg[LB_LEG_CLIENT],
+				  *backend = &g->leg[LB_LEG_BACKEND];
+	struct lb_proxy_text t = {.port = {backend->dport, backend->sport},
+				  .ipv6 = backend->fixed & LB_GRAFT_IPV6};
+
+	if (!rule || !rule->config || !rule->config->proxy_protocol ||
+	    backend->flags & LB_GRAFT_GUARDED || client->flags & LB_GRAFT_BEGAN_AS_NAT)
+		return;
+	memcpy(t.addr[0], backend->daddr, sizeof(t.addr[0]));
+	memcpy(t.addr[1], backend->saddr, sizeof(t.addr[1]));
+	if (rule->config->proxy_protocol == LB_PROXY_PROTOCOL_V1)
+		lb_proxy_write_v1(&t);
+	else
+		lb_proxy_write_v2(&t);
+	lb_graft_guard_header(g,
+			      client->seq_end - (uint32_t)client->bytes + client->seq_shift - t.len,
+			      backend->seq_end - (uint32_t)backend->bytes);
+}
+
 /* Keeps the flow of <entry>, which the limits count already. */
 static void adopt_entered(struct lb_flow_table *ft, uint32_t entry)
 {
@@ -56,6 +83,7 @@ static void adopt_entered(struct lb_flow_table *ft, uint32_t entry)
 static void adopt_flow(struct lb_flow_table *ft, uint32_t entry)
 {
 	lb_flow_table_enter_unknown(ft, entry);
+	adopt_guard_header(table_entry_of(ft, entry), table_owner_of(ft, entry)->rule);
 	adopt_entered(ft, entry);
 }
 

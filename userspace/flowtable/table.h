@@ -29,7 +29,7 @@ struct lb_flow_source {
 	 * Called once a second for an entry that the flow table does not keep. True: it took time.
 	 */
 	bool (*visit)(struct lb_flow_source *s, uint32_t entry);
-	/* The rule and backend of a handshake that lacks only the client's ACK; NULL: it is none. */
+	/* The rule and backend of a handshake that lacks only the client's ACK; NULL: none. */
 	const struct lb_graft_owner *(*half_open)(struct lb_flow_source *s, uint32_t entry);
 	bool (*has_flows)(struct lb_flow_source *s);
 	/*

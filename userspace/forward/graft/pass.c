@@ -91,6 +91,9 @@ static int watch_read_positions(struct lb_pair *p)
 		leg->ack_shift = at[i ^ 1].in - at[i].out;
 		leg->ts_clock = at[i ^ 1].ts_clock + TS_MARGIN_MS;
 	}
+	if (p->leg[LB_LEG_BACKEND].lead_out)
+		lb_graft_guard_header(g, at[LB_LEG_BACKEND].out - p->leg[LB_LEG_BACKEND].lead_out,
+				      at[LB_LEG_BACKEND].in);
 	return 0;
 }
 
