@@ -2,7 +2,7 @@
 log: {level: debug, format: json}
 access_log: {path: /var/log/layer4-lb/access.log, format: json, facility: local7}
 workers: 4
-graft: {hook: xdp}
+graft: {hook: xdp, max_rtt_ms: 20ms}
 udp: {max_flows: 1000, port_min: 20000, port_max: 20999}
 acceleration: relay
 interfaces: [eth0, "eth1.100"]
