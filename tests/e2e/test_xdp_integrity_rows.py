@@ -6,6 +6,7 @@ XDP must forward for each client of a row that the kernel serves.
 """
 import pytest
 
+import test_same_ends
 import test_same_hosts
 import test_same_keys
 import test_same_peers
@@ -19,7 +20,7 @@ from lbtest.talk import Talk
 from test_same_keys import files  # pylint: disable=unused-import
 
 TABLES = {**test_same_keys.table, **test_same_hosts.table, **test_same_tcp.table,
-          **test_same_peers.table}
+          **test_same_peers.table, **test_same_ends.table}
 # {acceleration: rows}
 ROWS = {"auto": ["proxy_protocol_v2", "source_client", "idle_ms"],
         "graft": ["drain_ms", "entries_during_and_after_a_connection"]}
@@ -28,7 +29,8 @@ LONG_ROWS = {
              "max_lifetime_ms", "a_client_vanishes", "on_down_and_on_up", "upgrade",
              "ban_of_an_open_connection", "without_tcp_timestamps", "without_tcp_window_scaling",
              "backends_are_asked_for_ecn", "fragments_of_the_client_come_later",
-             "the_last_acknowledgement_is_lost"],
+             "the_last_acknowledgement_is_lost", "kill_resets_the_client",
+             "retransmissions_to_a_dead_host_are_no_activity"],
     "graft": ["proxy_protocol_v2", "accept_proxy_protocol", "source_client", "idle_ms",
               "half_closed_ms", "acl_cut_existing", "fragments_of_the_backend_come_later"]}
 
