@@ -224,9 +224,11 @@ __noinline int joined_cut(struct __sk_buff *skb, struct packet *p, __u32 mtu)
 static __always_inline bool joined_is_oversized(struct __sk_buff *skb, const struct packet *p)
 {
 	__u32 len = skb->gso_size && skb->gso_size < p->payload ? skb->gso_size : p->payload;
+	__u32 mtu = 0;
 
 	len += (p->ipv6 ? sizeof(p->f.ip6) : IP_HDR_MIN) + p->tcp_len;
-	return bpf_check_mtu(skb, 0, &len, 0, 0) == BPF_MTU_CHK_RET_FRAG_NEEDED;
+	/* The call only tells the MTU: it accepts every frame that has gso_size. */
+	return bpf_check_mtu(skb, 0, &mtu, 0, 0) >= 0 && len > mtu;
 }
 
 /* Whether a frame with gso_size has the checksum of a received one. */
@@ -262,7 +264,9 @@ __noinline int graft_fit_frame(struct __sk_buff *skb, struct packet *p,
 {
 	__u32 mtu = leg ? leg->mtu : 0;
 
-	if ((skb->len <= ETH_HLEN + mtu && !skb->gso_size) || !p || p->f.th.syn || p->f.th.rst)
+	if (skb->len <= ETH_HLEN + (mtu ?: ETH_DATA_LEN) && !skb->gso_size)
+		return true;
+	if (!p || p->f.th.syn || p->f.th.rst)
 		return true;
 	if (!joined_notice(skb, p, mtu)) {
 		__u32 len = p->ip_len + p->tcp_len + p->payload;

@@ -930,6 +930,8 @@ def joining_row(name, side, family, gso_size=0, upper=None):
     def play(s):
         s.family = family
         s.stack.enter_context(devices.joining_card(s.net, side, gso_size))
+        # The other veth pair then minds sizes and checksums, as a wire does.
+        s.run(f"ethtool -K lb{1 - devices.NUMBER[side]} tx off")
         if upper:
             devices.stack_up(s.net, upper)
         s.start()
