@@ -126,7 +126,7 @@ int tc_graft(struct __sk_buff *skb)
 		return TC_ACT_SHOT; /* an incomplete TCP header: no socket takes it either */
 	if (graft_is_marked(skb) && skb->tc_index != COOKIE_COPY)
 		return stage == LB_GRAFT_SPLIT ? graft_copy_to_socket(skb, &p) : TC_ACT_SHOT;
-	if (p.payload && !graft_fit_frame(skb, &p, leg))
+	if (p.payload && graft_is_large(skb, leg) && !graft_fit_frame(skb, &p, leg))
 		return TC_ACT_SHOT;
 	if (p.f.th.syn && !p.f.th.ack && lb_graft_has_ended(g)) {
 		/* A firewall would take the SYN for a part of the old connection, and accept it.

@@ -255,8 +255,15 @@ static __always_inline bool joined_notice(struct __sk_buff *skb, const struct pa
 	return false;
 }
 
+/* Whether graft_fit_frame() has to see a frame of <leg>. */
+static __always_inline bool graft_is_large(const struct __sk_buff *skb,
+					   const struct lb_graft_leg *leg)
+{
+	return skb->len > ETH_HLEN + ((__u32)leg->mtu ?: ETH_DATA_LEN) || skb->gso_size;
+}
+
 /*
- * Checks a frame of <leg> that has payload. True: it can be forwarded. False: it is used up. Not
+ * Checks a large frame with payload. True: it can be forwarded. False: it is used up. Not
  * static: the verifier checks it once.
  */
 __noinline int graft_fit_frame(struct __sk_buff *skb, struct packet *p,
@@ -264,8 +271,6 @@ __noinline int graft_fit_frame(struct __sk_buff *skb, struct packet *p,
 {
 	__u32 mtu = leg ? leg->mtu : 0;
 
-	if (skb->len <= ETH_HLEN + (mtu ?: ETH_DATA_LEN) && !skb->gso_size)
-		return true;
 	if (!p || p->f.th.syn || p->f.th.rst)
 		return true;
 	if (!joined_notice(skb, p, mtu)) {

@@ -49,6 +49,7 @@ static void measure(const char *name, const struct segment *s, int code)
 	for (uint32_t i = 0; i < ROUNDS; i++) {
 		struct lb_graft *g = pair_open(s->ipv6, LB_GRAFT_FULL);
 
+		g->leg[0].mtu = g->leg[1].mtu = 9000;
 		loop_back(g, s->ipv6, (uint32_t)s->payload, s->payload ? 0 : 1448);
 		g->leg[1].seq_end += MORE;
 		g->leg[1].seq_shift = out_of[0] - in_of[1];
