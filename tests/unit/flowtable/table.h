@@ -18,6 +18,7 @@
 #include "flowtable/repair.h"
 #include "flowtable/table.h"
 #include "host/conntrack.h"
+#include "host/host.h"
 #include "host/watch.h"
 #include "kernel/nat/conns.h"
 #include "kernel/nat/nat.h"
@@ -277,6 +278,18 @@ bool lb_graft_table_doubts(const struct lb_graft_table *t, const struct lb_graft
 uint64_t lb_graft_table_xdp_ms(const struct lb_graft_table *t)
 {
 	return fx.at_xdp ? fx.now_ns / 1000000 : 0;
+}
+
+struct lb_host *lb_graft_table_host(const struct lb_graft_table *t)
+{
+	static struct lb_host host;
+
+	return &host;
+}
+
+bool lb_offloads_join(struct lb_offloads *o, uint32_t ifindex)
+{
+	return false;
 }
 
 int lb_graft_table_netlink_fd(struct lb_graft_table *t)
