@@ -43,9 +43,23 @@ XDP_HOSTS = ("test_xdp_cards and (bond or vlan) or test_xdp_attach and (test_a_f
 # The guest's cards. Each entry is a pair that a hub of qemu joins (tests/e2e/lbtest/cards.py). A
 # hub has no offloads and one queue, which XDP then shares with the kernel.
 CARDS = ("virtio-net-pci,rx_queue_size=1024",) * 2 + ("e1000",)
+# The cards of vmtest/field, in its order. Offloads need taps, which a bridge joins in a network
+# namespace that ends with qemu.
+FIELD = "vmtest/field"
+FIELD_CARDS = ("virtio-net-pci",) * 3 + ("e1000e",) + ("vmxnet3",) * 2
+SWITCH = f"""
+ip link add switch up type bridge
+for number in $(seq 0 {len(FIELD_CARDS) - 1}); do
+    ip tuntap add tap$number mode tap vnet_hdr
+    ip link set tap$number master switch txqueuelen 10000 up
+done
+exec "$@"
+"""
 # The rows of tests/core.txt that compare the forwarding paths behind firewalls and filters.
 HOSTS = " or ".join(re.findall(r"^test_same_hosts\.py::\w+(\[\w+-)",
                                (ROOT / "tests/core.txt").read_text(), re.M))
+# Those with bonds, VLANs and ipvlan, which many hosts' kernels lack, and with joined segments.
+DEVICES = "stacked_ or joined_"
 # Tests of kTLS: TLS streams must arrive unchanged when the kernel encrypts them. They run on one
 # processor, because several emulated ones wait for each other and are slower.
 KTLS = ("test_ktls or (tls and not both and (what_a_client_sent or slow_reader or any_way_to_send "
@@ -154,6 +168,12 @@ def card_options() -> Iterator[str]:
                         f"{model},netdev={name},mac=02:00:00:00:{hub:02x}:{end:02x},romfile=")
 
 
+def field_card_options() -> Iterator[str]:
+    for n, model in enumerate(FIELD_CARDS):
+        yield from ("-netdev", f"tap,id=tap{n},ifname=tap{n},script=no,downscript=no", "-device",
+                    f"{model},netdev=tap{n},mac=02:00:00:01:{n:02x}:{n:02x},romfile=")
+
+
 class Machine:
     """
     One boot of the virtual machine. It ends by itself, at a time limit of lines(), or with this
@@ -179,8 +199,12 @@ class Machine:
         append = " ".join([f"console={console} quiet panic=-1 oops=panic",
                            *(f"{key}={value}" for key, value in arguments.items())])
         self.console = work / "console"
+        switch = []
+        if any(FIELD in command for command in options.command):
+            switch = ["unshare", "--net", "sh", "-ec", SWITCH, "sh"]
+            machine += field_card_options()
         self.child = subprocess.Popen(
-            [qemu, "-serial", f"file:{self.console}", *machine, "-smp", str(options.cpus),
+            [*switch, qemu, "-serial", f"file:{self.console}", *machine, "-smp", str(options.cpus),
              "-m", "4G", "-nodefaults", "-no-user-config", "-display", "none", "-no-reboot",
              "-kernel", kernel.image, "-initrd", work / "initramfs", "-append", append,
              "-virtfs", "local,path=/,mount_tag=host,security_model=none,readonly=on,"
@@ -301,10 +325,12 @@ def commands_for(options: argparse.Namespace) -> list[str]:
         return [e2e(KTLS)]
     if options.xdp:
         return xdp
+    if options.field:
+        return [FIELD]
     if options.arm64:
         return [programs, e2e(ARM64)]
-    return [programs, e2e(f"({E2E}) or (test_same_hosts and ({HOSTS}))"),
-            *([] if options.k else xdp)]
+    return [programs, e2e(f"({E2E}) or (test_same_hosts and ({HOSTS} or {DEVICES}))"),
+            *([] if options.k else [*xdp, FIELD])]
 
 
 def parse_options() -> argparse.Namespace:
@@ -319,6 +345,8 @@ def parse_options() -> argparse.Namespace:
                         help="run only the end-to-end tests of kTLS, on one processor")
     parser.add_argument("--xdp", action="store_true",
                         help="run only the end-to-end tests of XDP, over virtio cards")
+    parser.add_argument("--field", action="store_true",
+                        help="run only transfers of `make field`, over virtio, e1000e and vmxnet3")
     parser.add_argument("--command", action="append",
                         help="run this instead of the suites; it must print the closing line")
     parser.add_argument("--cpus", type=int, help="number of processors of the guest [all]")

@@ -4,11 +4,12 @@
 # Without a usable /dev/kvm, qemu emulates the processor, which takes long.
 
 VMTEST_ARGS ?=
+VMTEST_FIELD = $(if $(filter --short --ktls --xdp,$(VMTEST_ARGS)),,field)
 
 .PHONY: vmtest vmtest-ktls
 vmtest: ## run unit, BPF and some end-to-end tests on other kernels under qemu (VMTEST_ARGS=--help)
-	@scripts/install-deps --test --vm
-	+@$(MAKE) --no-print-directory O=$(O) all tests
+	@scripts/install-deps --test --vm $(VMTEST_FIELD:%=--%)
+	+@$(MAKE) --no-print-directory O=$(O) all tests $(VMTEST_FIELD:%=%-tools)
 	@LB_BUILD=$(O) $(PYTHON) -B vmtest/run.py $(VMTEST_ARGS)
 vmtest-ktls: ## run end-to-end tests of TLS on other kernels that have kTLS, under qemu
 	@$(MAKE) --no-print-directory vmtest VMTEST_ARGS='--ktls $(VMTEST_ARGS)'
