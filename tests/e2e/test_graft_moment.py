@@ -11,8 +11,8 @@ import time
 import pytest
 
 from lbtest import graft
-from lbtest.daemon import ACCEPTED_WHY
-from lbtest.grafting import LISTEN, Grafting
+from lbtest.daemon import ACCEPTED_WHY, rule
+from lbtest.grafting import LISTEN, PORT, Grafting, endpoint
 from lbtest.net import BACKEND, BACKEND_ADDR, CLIENT, LB, LB_ADDR, Net
 from lbtest.process import run, wait_until
 
@@ -75,6 +75,22 @@ def test_a_graft_that_cannot_finish_is_reset_and_named(start, net):
     assert (line["carrier"], line["reason"]) == ("graft", "stalled")
     assert g.daemon.metric("l4lb_graft_stalls_total", cause="unfinished") == 1
     assert "does not get the last bytes that the daemon relayed" in g.daemon.log
+
+
+def test_no_graft_begins_while_the_proxy_header_is_lost(daemon, net):
+    """A forwarded packet could fill the header's place."""
+    listen, backend = (LB_ADDR[4], LISTEN), (BACKEND_ADDR[4], PORT)
+    d = daemon({"rules": [rule("r", endpoint(*listen), [endpoint(*backend)], acceleration="graft",
+                               proxy_protocol="v1")]}).start()
+    drop = "chain c { type filter hook input priority 0; ip protocol tcp ip length > 70 drop; }"
+    with graft.Site(d, listen, backend) as site:
+        with net.nft(BACKEND, drop):
+            flow = site.open()
+            wait_until(lambda: [f["why"] for f in d.live_flows()] == ["backlog"], 5, "it waits")
+            time.sleep(0.2)
+            assert [f["carrier"] for f in d.live_flows()] == ["relay"]
+        assert flow.server.recv(100).startswith(b"PROXY ")
+        wait_until(d.grafted, 5, "the flow is grafted")
 
 
 @contextlib.contextmanager

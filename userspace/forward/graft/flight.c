@@ -2,10 +2,35 @@
 /* See flight.h. Packets come meanwhile, and must never make a receiver's window look too large. */
 #include "forward/graft/flight.h"
 
+#include <linux/sock_diag.h>
 #include <linux/sockios.h>
 #include <sys/ioctl.h>
+#include <sys/socket.h>
 
 #include "flowtable/repair.h"
+
+uint32_t lb_graft_flight_memory(const struct lb_pair *p, unsigned int d, uint32_t *rcvbuf)
+{
+	uint32_t info[SK_MEMINFO_VARS] = {0};
+	socklen_t len = sizeof(info);
+
+	(void)getsockopt(p->leg[d].watch.fd, SOL_SOCKET, SO_MEMINFO, info, &len);
+	*rcvbuf = info[SK_MEMINFO_RCVBUF];
+	return info[SK_MEMINFO_RMEM_ALLOC];
+}
+
+/*
+ * Whether our socket misses a packet of the sender. The program has let more pass, or the socket
+ * holds bytes that cannot be read yet, which may be older than the program's watch.
+ */
+static bool flight_has_gap(const struct lb_pair *p, unsigned int d, const struct lb_graft_flight *f,
+			   uint32_t passed)
+{
+	uint32_t next = p->graft.in[d] + (uint32_t)f->received, rcvbuf;
+
+	return (passed && (int32_t)(passed - next) > 0) ||
+	       (!f->unread && lb_graft_flight_memory(p, d, &rcvbuf));
+}
 
 int lb_graft_flight_measure(const struct lb_pair *p, struct lb_graft_flight ret[2])
 {
@@ -35,11 +60,9 @@ int lb_graft_flight_measure(const struct lb_pair *p, struct lb_graft_flight ret[
 		out->recovering = info.tcpi_sacked || info.tcpi_lost;
 	}
 	for (unsigned int d = 0; d < 2; d++) {
-		uint32_t next = p->graft.in[d] + (uint32_t)ret[d].received;
-
 		ret[d].lag = ret[d].unread + unacked[d];
-		ret[d].recovering |=
-			p->graft.placed && passed[d] && (int32_t)(passed[d] - next) > 0;
+		ret[d].recovering |= p->graft.placed && flight_has_gap(p, d, &ret[d], passed[d]);
+		ret[d].lacks_header = unacked[d] > p->dir[d].bytes;
 	}
 	return 0;
 }

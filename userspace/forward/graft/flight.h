@@ -23,9 +23,12 @@ struct lb_graft_flight {
 	uint32_t mss;      /* of the sender */
 	uint32_t rtt_us;   /* to the receiver */
 	bool recovering;   /* the receiver misses a packet, or, once the pair is placed, we do */
+	bool lacks_header; /* the receiver has not acknowledged our PROXY header */
 };
 
 /* Measures both directions. 0, -EPIPE when a connection is closing, or another -errno. */
 int lb_graft_flight_measure(const struct lb_pair *p, struct lb_graft_flight ret[2]);
+/* The memory that the sender's bytes take in our socket. *rcvbuf: the most that they may take. */
+uint32_t lb_graft_flight_memory(const struct lb_pair *p, unsigned int d, uint32_t *rcvbuf);
 
 #endif

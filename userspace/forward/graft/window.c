@@ -6,7 +6,6 @@
  */
 #include "forward/graft/window.h"
 
-#include <linux/sock_diag.h>
 #include <linux/sockios.h>
 #include <linux/tcp.h>
 #include <netinet/in.h>
@@ -86,7 +85,7 @@ static bool window_keeps_promise(const struct lb_graft_window *w, const struct l
 static bool window_is_ready(const struct lb_pair *p, unsigned int d,
 			    const struct lb_graft_flight *f)
 {
-	return !window_has_backlog(p, d, f) && !f->recovering &&
+	return !window_has_backlog(p, d, f) && !f->recovering && !f->lacks_header &&
 	       window_keeps_promise(&p->graft.window[d], f);
 }
 
@@ -105,16 +104,6 @@ static void window_set_rcvbuf(const struct lb_pair *p, unsigned int i, uint32_t 
 	window_set(p, i, SOL_SOCKET, SO_RCVBUFFORCE, bytes / 2); /* the kernel doubles it */
 }
 
-static uint32_t window_memory_of(const struct lb_pair *p, unsigned int i, uint32_t *rcvbuf)
-{
-	uint32_t info[SK_MEMINFO_VARS] = {0};
-	socklen_t len = sizeof(info);
-
-	(void)getsockopt(p->leg[i].watch.fd, SOL_SOCKET, SO_MEMINFO, info, &len);
-	*rcvbuf = info[SK_MEMINFO_RCVBUF];
-	return info[SK_MEMINFO_RMEM_ALLOC];
-}
-
 /*
  * Shrinks the receive buffer as far as no packet is dropped for it (tcp_try_rmem_schedule). An open
  * window needs its space. A closed one stays closed until only the plug is left.
@@ -126,7 +115,7 @@ static void window_tighten(struct lb_pair *p, unsigned int d)
 	/* In this order, a packet that comes in between counts twice instead of not at all. */
 	if (lb_graft_socket_windows(p->leg[d].watch.fd, &own, &peers))
 		return;
-	used = window_memory_of(p, d, &now);
+	used = lb_graft_flight_memory(p, d, &now);
 	if (own >= p->graft.window[d].mss)
 		want = MAX(want, used + 2 * own);
 	if (want < now)
@@ -147,7 +136,7 @@ static bool window_plug(struct lb_pair *p, unsigned int d, const struct lb_graft
 		return false;
 	w->plug = MAX(MIN(most, PLUG_MOST), SEGMENTS_LEAST * f->mss);
 	w->mss = f->mss;
-	(void)window_memory_of(p, d, &w->rcvbuf);
+	(void)lb_graft_flight_memory(p, d, &w->rcvbuf);
 	window_set_rcvbuf(p, d, w->rcvbuf); /* locks it */
 	return true;
 }

@@ -11,6 +11,7 @@
  *      sender that sends little is exempt: it learns the true window before it needs it.
  *  W4  The lag is less than a window that the sender has seen. The sender drops an acknowledgement
  *      that is older than that, with all data in the packet (RFC 5961, 5.2; tcp_ack).
+ *  W5  The backend has our PROXY header. Until then a client could send its own in that place.
  *
  * While the receiver keeps up, such moments come by themselves, and relay runs at full speed. A
  * slower receiver causes a backlog. The sender's window is then closed until the receiver has taken
