@@ -160,21 +160,23 @@ static void window_drain(struct lb_pair *p, unsigned int d, const struct lb_graf
 {
 	struct lb_graft_window *w = &p->graft.window[d];
 	bool ready = window_is_ready(p, d, f);
+	bool only_plug = f->unread <= w->plug && lb_carrier_holds_nothing(&p->dir[d]);
+	/* The receiver's window may have shrunk for good, so the plug does not wait for it. */
+	bool too_big = only_plug && !f->unsent && f->window < f->unread + f->promised + f->mss;
 
 	if (!w->drained && f->received - f->lag != w->acked) {
 		p->graft.attempt.moved_ns = lb_loop_now_ns(p->env->loop);
 		p->graft.attempt.checks = 0;
 	}
 	w->acked = f->received - f->lag;
-	w->drained |= ready;
+	w->drained |= ready || too_big;
 	window_clamp(p, d, w->plug);
 	lb_graft_socket_acknowledge(p->leg[d].watch.fd);
 	window_tighten(p, d);
-	window_await_sink(
-		p, d, f->unsent && f->unread <= w->plug && lb_carrier_holds_nothing(&p->dir[d]));
-	/* The receiver must not wait for the other direction, a loss or an unused promise. */
-	w->unplugged =
-		f->unread && !f->unsent && (ready || f->recovering || f->promised > 2 * w->plug);
+	window_await_sink(p, d, only_plug && f->unsent);
+	/* Nor may the receiver wait for the other direction, a loss or an unused promise. */
+	w->unplugged = only_plug && f->unread && !f->unsent &&
+		       (too_big || ready || f->recovering || f->promised > 2 * w->plug);
 	if (w->unplugged)
 		lb_carrier_again(p);
 }
