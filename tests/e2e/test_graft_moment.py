@@ -74,6 +74,7 @@ def test_a_graft_that_cannot_finish_is_reset_and_named(start, net):
     line, = g.daemon.wait_flows(1, "r")
     assert (line["carrier"], line["reason"]) == ("graft", "stalled")
     assert g.daemon.metric("l4lb_graft_stalls_total", cause="unfinished") == 1
+    assert not g.daemon.metric("l4lb_graft_barred")
     assert "does not get the last bytes that the daemon relayed" in g.daemon.log
 
 

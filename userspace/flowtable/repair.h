@@ -75,8 +75,8 @@ int lb_graft_socket_probe(int fd);
  */
 void lb_graft_socket_reset_on_close(int fd, bool reset);
 /*
- * Makes the socket send nothing any more, not even when it is closed, by whatever process. Nothing
- * can be read from it until lb_graft_socket_resume().
+ * Makes the socket send no FIN or RST when it is closed, by whatever process. Nothing can be read
+ * from it until lb_graft_socket_resume().
  */
 void lb_graft_socket_silence(int fd);
 void lb_graft_socket_resume(int fd);

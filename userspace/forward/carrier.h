@@ -297,10 +297,13 @@ struct lb_pair {
 			bool unplugged;    /* relay may read the plug once */
 		} window[2];               /* by direction */
 		uint32_t packets[2]; /* by leg: packets of the peer, when they were last counted */
-		uint8_t repeated[2]; /* by leg, in SPLIT: our socket's timeouts at that count */
-		uint32_t acked[2]; /* by leg, in SPLIT: the peer's acknowledgement at that count */
-		uint8_t in_vain
-			[2];    /* by leg, in SPLIT: retransmissions that a living peer missed */
+		/* In SPLIT, by leg: the state when our socket last repeated bytes to the peer. */
+		struct lb_graft_debt {
+			uint32_t acked, packets; /* of the peer */
+			uint32_t repeated;       /* grows when the peer repeats data */
+			uint8_t timeouts;        /* of our socket */
+			uint8_t in_vain; /* timeouts in a row that a living peer has ignored */
+		} debt[2];
 		uint8_t probes; /* how often probes were sent */
 		bool placed;    /* <in> and <out> are known */
 	} graft;

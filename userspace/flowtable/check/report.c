@@ -53,7 +53,7 @@ void lb_graft_report_stall(struct lb_grafts *grafts, const struct lb_graft *g,
 		snprintf(more, sizeof(more),
 			 "; acceleration: auto makes no grafts between these interfaces for %u s",
 			 (unsigned int)barred_s);
-	lb_log(barred_s ? LB_LOG_WARN : LB_LOG_INFO,
+	lb_log(cause == LB_GRAFT_HOST_SILENT ? LB_LOG_INFO : LB_LOG_WARN,
 	       "a grafted flow %s between %s and %s (rule %s, client %s, backend %s): %s%s",
 	       cause == LB_GRAFT_LOSSY ? "loses packets" : "hangs",
 	       report_interface_name(g->leg[LB_LEG_BACKEND].ifindex, in),

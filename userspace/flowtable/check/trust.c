@@ -242,16 +242,18 @@ bool lb_graft_trust_report(struct lb_graft_trust *t, const struct lb_graft *g,
 			   enum lb_graft_stall_cause cause, uint64_t now_ns, uint64_t *barred_s)
 {
 	struct lb_graft_lane *l;
+	/* The other causes may lie with one peer alone. */
+	bool bars = cause != LB_GRAFT_HOST_SILENT && cause != LB_GRAFT_UNFINISHED;
 	uint64_t *told_ns;
 	bool warn;
 
 	__atomic_fetch_add(&t->stalls[cause], 1, __ATOMIC_RELAXED);
 	pthread_mutex_lock(&t->lock);
 	l = trust_lane_of(t, g);
-	if (cause != LB_GRAFT_HOST_SILENT)
+	if (bars)
 		trust_bar(l, cause, now_ns);
-	*barred_s = cause != LB_GRAFT_HOST_SILENT ? l->barred_ms / 1000 : 0;
-	told_ns = &l->told_ns[cause != LB_GRAFT_HOST_SILENT];
+	*barred_s = bars ? l->barred_ms / 1000 : 0;
+	told_ns = &l->told_ns[bars + (cause != LB_GRAFT_HOST_SILENT)];
 	warn = !*told_ns || now_ns >= *told_ns + WARN_NS;
 	if (warn)
 		*told_ns = now_ns;

@@ -35,7 +35,7 @@ struct lb_graft_lane {
 	 * result.
 	 */
 	uint32_t crowd, crowd_left;
-	uint64_t told_ns[2]; /* last warning about silent hosts; about lost packets */
+	uint64_t told_ns[3]; /* last warning of silent hosts, unfinished grafts, lost packets */
 	/* The flow on trial, and where it stood when it was grafted. */
 	uint32_t entry;
 	__be16 ports[2];
@@ -66,7 +66,7 @@ void lb_graft_trust_begin(struct lb_grafts *grafts, uint32_t entry, uint64_t now
 
 /*
  * Reports a stalled flow: counts it, and keeps `auto` from grafting between its interfaces, unless
- * a host that does not answer is the cause. True when a warning is due: once a minute for two
+ * the cause may lie with one peer alone. True when a warning is due: once a minute for two
  * interfaces. *barred_s: for how many seconds `auto` makes no grafts there; 0: it still does.
  */
 bool lb_graft_trust_report(struct lb_graft_trust *t, const struct lb_graft *g,

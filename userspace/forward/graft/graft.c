@@ -349,7 +349,7 @@ static void graft_set_stage(struct lb_pair *p, enum lb_graft_stage stage)
 	p->graft.since_ns = lb_loop_now_ns(p->env->loop);
 }
 
-/* Begins FULL. Our sockets send nothing any more, and are closed after CLOSE_MS (G7, G8). */
+/* Begins FULL. Our sockets are closed after CLOSE_MS, without a packet (G7, G8). */
 static void graft_finish(struct lb_pair *p)
 {
 	for (unsigned int i = 0; i < 2; i++) {
@@ -407,26 +407,29 @@ static void graft_limit_promise(struct lb_pair *p, unsigned int d)
 
 /*
  * Whether our socket on leg <i> repeats its bytes in vain, although packets of its peer come in
- * between. A peer that is silent may be down, and has the same timeouts as on relay.
+ * between. A peer that is silent or repeats data itself may be cut off from this host altogether,
+ * and has the same timeouts as on relay.
  */
 static bool graft_is_stalled(struct lb_pair *p, unsigned int i)
 {
 	const struct lb_graft_leg *leg = &lb_grafts_entry(p)->leg[i];
-	uint32_t packets = leg->came.packets, acked = leg->ack_max;
+	struct lb_graft_debt *was = &p->graft.debt[i];
+	struct lb_graft_debt is = {.acked = leg->ack_max,
+				   .packets = leg->came.packets,
+				   .repeated = leg->came.payload - (uint32_t)leg->bytes};
 	struct tcp_info info;
 
 	if (lb_graft_socket_info(p->leg[i].watch.fd, &info))
 		return false;
-	if (acked != p->graft.acked[i] || acked == leg->edge || !info.tcpi_retransmits)
-		p->graft.in_vain[i] = 0;
-	else if (packets != p->graft.packets[i] && info.tcpi_retransmits != p->graft.repeated[i])
-		p->graft.in_vain[i]++;
-	else
-		return false;
-	p->graft.acked[i] = acked;
-	p->graft.packets[i] = packets;
-	p->graft.repeated[i] = info.tcpi_retransmits;
-	return p->graft.in_vain[i] >= IN_VAIN_MAX;
+	is.timeouts = info.tcpi_retransmits;
+	if (is.timeouts && is.acked == was->acked && is.acked != leg->edge &&
+	    is.repeated == was->repeated) {
+		if (is.timeouts == was->timeouts || is.packets == was->packets)
+			return false;
+		is.in_vain = was->in_vain + 1;
+	}
+	*was = is;
+	return is.in_vain >= IN_VAIN_MAX;
 }
 
 static void graft_event(struct lb_pair *p, unsigned int leg, uint32_t events)
