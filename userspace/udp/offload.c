@@ -12,6 +12,7 @@
 
 #include "base/cleanup.h"
 #include "base/log.h"
+#include "kernel/records.h"
 #include "kernel/udp/program.h"
 #include "rule/paths.h"
 #include "udp/offload_host.h"
@@ -373,10 +374,13 @@ static void offload_on_answered(void *arg, uint32_t entry)
 static bool offload_consume(struct lb_udp_offload *o)
 {
 	struct offload_answered a = {.udp = o->udp};
-	bool any = lb_udp_program_consume(o->program, offload_on_answered, &a);
+	uint32_t count = lb_udp_program_consume(o->program, offload_on_answered, &a);
 
 	offload_end_answered(&a);
-	return any;
+	/* The watch is edge-triggered. This gives it another edge while the ring has records. */
+	if (count == LB_RECORDS_SLICE && o->ring.fn)
+		(void)lb_watch_modify(o->udp->loop, &o->ring, EPOLLIN | EPOLLET);
+	return count;
 }
 
 void lb_udp_offload_collect(struct lb_udp *u)
