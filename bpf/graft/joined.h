@@ -227,8 +227,9 @@ static __always_inline bool joined_is_oversized(struct __sk_buff *skb, const str
 	__u32 mtu = 0;
 
 	len += (p->ipv6 ? sizeof(p->f.ip6) : IP_HDR_MIN) + p->tcp_len;
-	/* The call only tells the MTU: it accepts every frame that has gso_size. */
-	return bpf_check_mtu(skb, 0, &mtu, 0, 0) >= 0 && len > mtu;
+	/* The call only tells the MTU: it accepts every frame that has gso_size. An interface with
+	 * a small MTU may still receive full frames. */
+	return len > ETH_FRAME_LEN && bpf_check_mtu(skb, 0, &mtu, 0, 0) >= 0 && len > mtu;
 }
 
 /* Whether a frame with gso_size has the checksum of a received one. */

@@ -68,8 +68,8 @@ static struct iface offloads_describe(const struct lb_features *f, const struct 
 
 	memcpy(ret.name, i->name, sizeof(ret.name));
 	ret.features = lb_features_of(f, i->name);
-	/* On top of others, rx-lro only allows them to have it (netdev_sync_lower_features). */
-	if (i->lower || i->bridge || !strcmp(i->kind, "bond") || !strcmp(i->kind, "team"))
+	/* On a virtual device, rx-lro only allows it below (netdev_sync_lower_features). */
+	if (i->lower || i->bridge || i->kind[0])
 		ret.features &= ~(unsigned int)LB_FEATURE_LRO;
 	ret.own = ret.features & JOINING;
 	return ret;
