@@ -224,11 +224,19 @@ static void flows_that_open_or_have_ended_are_left_alone(void **state)
 {
 	begin();
 	flow_of(0, 5000)->stage = LB_GRAFT_OPENING;
-	flow_of(1, 5000);
-	nat.sides[1].live |= LB_NAT_HALF;
-	flow_of(2, 5000)->leg[0].flags |= LB_GRAFT_RST;
+	flow_of(1, 5000)->leg[0].flags |= LB_GRAFT_RST;
 	lb_flow_table_cut(fx.flows, LB_FLOWS_ALL, LB_REASON_DRAINED);
 	assert_true(!fx.lines && !fx.resets_count && !fx.grafts->kept);
+}
+
+/* Its client may be connected already. */
+static void a_cut_resets_a_handshake_without_taking_it_over(void **state)
+{
+	begin();
+	flow_of(0, 5000);
+	nat.sides[0].live |= LB_NAT_HALF;
+	lb_flow_table_cut(fx.flows, LB_FLOWS_ALL, LB_REASON_DRAINED);
+	assert_true(!fx.lines && fx.resets_count && !fx.grafts->kept);
 }
 
 static void a_cut_also_ends_young_flows(void **state)
@@ -621,6 +629,7 @@ int main(void)
 		TEST(a_flow_comes_to_the_flow_table_when_it_is_a_second_old),
 		TEST(a_flow_that_ends_while_it_is_taken_over_stays_with_the_program),
 		TEST(flows_that_open_or_have_ended_are_left_alone),
+		TEST(a_cut_resets_a_handshake_without_taking_it_over),
 		TEST(a_cut_also_ends_young_flows),
 		TEST(a_walk_finds_young_flows),
 		TEST(the_program_gets_all_pairs_when_it_runs_short),
