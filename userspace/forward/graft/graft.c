@@ -402,7 +402,8 @@ static void graft_limit_promise(struct lb_pair *p, unsigned int d)
 	uint32_t next = graft_catch_up(p, d);
 	int32_t left = (int32_t)(g->leg[d ^ 1].edge - g->leg[d].seq_shift - next);
 
-	lb_graft_window_promise(p, d, left > 0 ? (uint32_t)left : 0);
+	/* Half of it, because the kernel rounds a window up to its scale (tcp_select_window). */
+	lb_graft_window_promise(p, d, left > 0 ? (uint32_t)left / 2 : 0);
 }
 
 /*

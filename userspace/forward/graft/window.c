@@ -71,10 +71,15 @@ static bool window_has_backlog(const struct lb_pair *p, unsigned int d,
 	       f->lag > window_lag_limit(w, f);
 }
 
-/* What the sender may send at once (W3). Its congestion window grows by what it has sent. */
+/*
+ * What the sender may send at once (W3). Its congestion window grows by what it has sent. A promise
+ * grows a little with each acknowledgement, because it is rounded up to the window scale.
+ */
 static uint32_t window_burst(const struct lb_graft_window *w, const struct lb_graft_flight *f)
 {
-	return w->calm ? 0 : (uint32_t)MIN(f->promised, f->received + FIRST_SEGMENTS * f->mss);
+	uint64_t congestion = f->received + (uint64_t)FIRST_SEGMENTS * f->mss;
+
+	return w->calm ? 0 : (uint32_t)MIN(f->promised + f->mss, congestion);
 }
 
 static bool window_keeps_promise(const struct lb_graft_window *w, const struct lb_graft_flight *f)
@@ -162,7 +167,8 @@ static void window_drain(struct lb_pair *p, unsigned int d, const struct lb_graf
 	bool ready = window_is_ready(p, d, f);
 	bool only_plug = f->unread <= w->plug && lb_carrier_holds_nothing(&p->dir[d]);
 	/* The receiver's window may have shrunk for good, so the plug does not wait for it. */
-	bool too_big = only_plug && !f->unsent && f->window < f->unread + f->promised + f->mss;
+	bool too_big =
+		only_plug && !f->unsent && f->window < f->unread + window_burst(w, f) + f->mss;
 
 	if (!w->drained && f->received - f->lag != w->acked) {
 		p->graft.attempt.moved_ns = lb_loop_now_ns(p->env->loop);
