@@ -127,6 +127,17 @@ def test_a_client_that_keeps_sending_gets_the_answer_before_the_reset(open_on, c
 
 
 @pytest.mark.parametrize("carrier", [lanes.RELAY, lanes.SOCKMAP])
+def test_a_client_that_only_sends_soon_learns_of_the_reset(open_on, carrier):
+    """A silent one is waited for 30 seconds."""
+    _, flow = open_on(carrier)
+    send_and_reset(flow.server, TEXT)
+    with pytest.raises(ConnectionError):
+        for _ in range(150):
+            flow.client.sendall(b"SET key value\r\n")
+            time.sleep(0.1)
+
+
+@pytest.mark.parametrize("carrier", [lanes.RELAY, lanes.SOCKMAP])
 def test_a_reset_after_a_fin_loses_no_data(open_on, carrier):
     _, flow = open_on(carrier)
     flow.server.sendall(TEXT[:100000])

@@ -9,6 +9,7 @@
 #include <sys/ioctl.h>
 #include <sys/socket.h>
 
+#include "flowtable/repair.h"
 #include "forward/throttle.h"
 
 #define LOOK_MAX_MS 250u
@@ -37,6 +38,28 @@ static uint32_t reset_unacked(const struct lb_pair *p, unsigned int i)
 	return ioctl(p->leg[i].watch.fd, SIOCOUTQ, &bytes) ? 0 : (uint32_t)bytes;
 }
 
+/* The error of the failed leg's socket. */
+static int reset_error(struct lb_pair *p)
+{
+	socklen_t len = sizeof(p->error);
+
+	if (!p->error)
+		(void)getsockopt(p->leg[p->reset.leg].watch.fd, SOL_SOCKET, SO_ERROR, &p->error,
+				 &len);
+	return p->error;
+}
+
+/* Whether the other peer still sends, although its window has been closed for <stalled_ms>. */
+static bool reset_only_sends(const struct lb_pair *p, uint64_t stalled_ms)
+{
+	struct tcp_info info;
+
+	return stalled_ms > LB_PEER_RESET_SENDING_MS &&
+	       !lb_graft_socket_info(p->leg[p->reset.leg ^ 1].watch.fd, &info) &&
+	       info.tcpi_notsent_bytes && !info.tcpi_unacked &&
+	       info.tcpi_last_data_recv < stalled_ms - LB_PEER_RESET_SENDING_MS;
+}
+
 /*
  * True when the other peer has acknowledged everything, or when it has stalled or failed as well.
  */
@@ -56,19 +79,17 @@ static bool reset_is_over(struct lb_pair *p, bool delivered)
 		r->acked = acked;
 		r->since_ns = now;
 	}
-	return now - r->since_ns > LB_PEER_RESET_STALLED_NS;
+	return now - r->since_ns > LB_PEER_RESET_STALLED_NS ||
+	       (reset_only_sends(p, (now - r->since_ns) / 1000000) && reset_error(p) != EPIPE);
 }
 
 bool lb_peer_reset_ends(struct lb_pair *p, bool delivered)
 {
 	struct lb_peer_reset *r = &p->reset;
-	socklen_t len = sizeof(p->error);
 	uint64_t ms;
 
 	if (reset_is_over(p, delivered)) {
-		if (!p->error)
-			(void)getsockopt(p->leg[r->leg].watch.fd, SOL_SOCKET, SO_ERROR, &p->error,
-					 &len);
+		(void)reset_error(p);
 		p->end(p, lb_carrier_reset_reason(r->leg), false);
 		return true;
 	}

@@ -9,7 +9,8 @@
  *          ---- request -> thrown away: the client may have to send it before it reads
  *
  * The second connection is reset when its peer has acknowledged everything, or nothing for
- * LB_PEER_RESET_STALLED_NS.
+ * LB_PEER_RESET_STALLED_NS. A peer that goes on sending believes that its bytes arrive. It gets
+ * only LB_PEER_RESET_SENDING_MS, unless the failed peer has ended its stream with a FIN.
  *
  * Worker's thread only.
  */
@@ -21,6 +22,7 @@
 #include "forward/carrier.h"
 
 #define LB_PEER_RESET_STALLED_NS 30000000000ull
+#define LB_PEER_RESET_SENDING_MS 2000u
 
 /* Leg <i> has failed. p->error is the error of its socket, or 0 when that was not read yet. */
 void lb_peer_reset_begin(struct lb_pair *p, unsigned int i);
