@@ -44,7 +44,7 @@ static __always_inline bool cookie_concerns(const struct packet *p)
 /* The place of the backend's numbers among the avoided distances. From COOKIE_ZONE on: none. */
 static __always_inline __u32 cookie_place(const struct lb_graft *g, __u32 seq, __u32 ack)
 {
-	return ack - seq - g->leg[0].guard.distance + COOKIE_SLACK;
+	return ack - seq - LB_GRAFT_COOKIE(&g->leg[0])->distance + COOKIE_SLACK;
 }
 
 static __always_inline __u32 cookie_probe_ack(const struct lb_graft *g)
@@ -73,7 +73,7 @@ static __always_inline bool cookie_is_guess(const struct packet *p, const struct
  */
 static __always_inline void cookie_move_bare(struct lb_graft *g, __u32 *seq, __u32 *ack)
 {
-	__u32 ahead = g->leg[0].guard.ahead, edge = g->leg[1].edge, place;
+	__u32 ahead = LB_GRAFT_COOKIE(&g->leg[0])->ahead, edge = g->leg[1].edge, place;
 	bool probes = (__s32)(*seq - g->leg[1].ack_max) < 0;
 
 	if (!probes && ahead && ahead - *seq <= COOKIE_LEAD_MAX)
@@ -85,7 +85,7 @@ static __always_inline void cookie_move_bare(struct lb_graft *g, __u32 *seq, __u
 		*seq -= COOKIE_ZONE - place;
 	} else if ((__s32)(edge - *seq) > (__s32)place) {
 		*seq += place + 1;
-		g->leg[0].guard.ahead = *seq;
+		LB_GRAFT_COOKIE(&g->leg[0])->ahead = *seq;
 	} else {
 		*ack -= place + 1;
 	}

@@ -215,7 +215,7 @@ static __always_inline void graft_check_numbers(const struct packet *p, const st
 
 /*
  * Looks at a packet in stage LB_GRAFT_PASS, and notes how far our socket may get with it. The
- * caller reads the stage again afterwards. So once LB_GRAFT_SPLIT has begun, <passed_end> covers
+ * caller reads the stage again afterwards. So once LB_GRAFT_SPLIT has begun, the note covers
  * every packet that is still on its way to the socket.
  */
 __noinline int graft_watch(struct __sk_buff *skb, struct packet *p, struct lb_graft_leg *leg)
@@ -228,25 +228,25 @@ __noinline int graft_watch(struct __sk_buff *skb, struct packet *p, struct lb_gr
 		return 0;
 	seq = bpf_ntohl(p->f.th.seq);
 	length = graft_read_tcp(skb, p, leg) ? p->payload + p->f.th.fin : 0;
-	__sync_val_compare_and_swap(&leg->passed_end, 0, at.rcv_nxt);
-	graft_raise(&leg->passed_end, at.rcv_nxt);
+	__sync_val_compare_and_swap(&LB_GRAFT_PASSED(leg), 0, at.rcv_nxt);
+	graft_raise(&LB_GRAFT_PASSED(leg), at.rcv_nxt);
 	if (length && graft_is_within(seq + length, at.rcv_nxt, at.rcv_wnd + length))
-		graft_raise(&leg->passed_end, seq + length);
+		graft_raise(&LB_GRAFT_PASSED(leg), seq + length);
 	graft_check_numbers(p, &at, leg);
 	return 0;
 }
 
 /*
  * In stage LB_GRAFT_SPLIT: whether <leg>'s peer has yet to acknowledge bytes that went through our
- * sockets. The flag keeps the answer, because a FIN overwrites <passed_end>.
+ * sockets. The flag keeps the answer, because a FIN overwrites LB_GRAFT_PASSED().
  */
 __noinline int graft_is_owed(struct lb_graft_leg *leg, const struct lb_graft_leg *other)
 {
-	if (!leg || !other || !other->passed_end)
+	if (!leg || !other || !LB_GRAFT_PASSED(other))
 		return true;
 	if (!(leg->flags & LB_GRAFT_OWED))
 		return false;
-	if ((__s32)(other->passed_end + other->seq_shift - leg->ack_max) > 0)
+	if ((__s32)(LB_GRAFT_PASSED(other) + other->seq_shift - leg->ack_max) > 0)
 		return true;
 	__sync_fetch_and_and(&leg->flags, ~LB_GRAFT_OWED);
 	return false;

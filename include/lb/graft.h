@@ -257,30 +257,35 @@ struct lb_graft_leg {
 		};
 	} came;
 	__u64 bytes; /* the peer's payload since it was connected, retransmissions not counted */
-	union {
-		__u64 first_ns; /* leg 1: CLOCK_MONOTONIC of the first payload; 0: none yet */
-		struct {        /* leg 0, in the backend's numbers: see bpf/graft/cookie.h */
-			__u32 distance; /* of the handshake's last ACK */
-			__u32 ahead;    /* where a bare ACK was last moved to; 0: none was */
-		} guard;
-	};
+	/* Leg 1: CLOCK_MONOTONIC of the first payload; 0: none yet. Leg 0: see LB_GRAFT_COOKIE(). */
+	__u64 first_ns;
 	union {
 		__u64 last_ns; /* CLOCK_MONOTONIC (in jiffies) of the last packet but for RSTs */
 		__u64 came_by; /* in LB_GRAFT_PASS: the interface where the last packet came in */
 	};
-	__u64 data_ns; /* CLOCK_MONOTONIC (in jiffies) of the last new payload or first FIN */
-	__u32 seq_end; /* sequence number after the last payload byte seen in the window */
-	__u32 ack_max; /* highest acknowledgement: the next byte this peer expects */
-	__u32 edge;    /* highest ack + window: what this peer can take */
-	union {
-		__u32 fin_end; /* sequence number after the peer's FIN */
-		/* From LB_GRAFT_PASS to that FIN: the number after all that the program has left to
-		 * our socket. 0: unknown, as under earlier programs. */
-		__u32 passed_end;
-	};
+	__u64 data_ns;  /* CLOCK_MONOTONIC (in jiffies) of the last new payload or first FIN */
+	__u32 seq_end;  /* sequence number after the last payload byte seen in the window */
+	__u32 ack_max;  /* highest acknowledgement: the next byte this peer expects */
+	__u32 edge;     /* highest ack + window: what this peer can take */
+	__u32 fin_end;  /* sequence number after the peer's FIN; see also LB_GRAFT_PASSED() */
 	__u32 ts_shift; /* what the program adds to TSval; 0: not yet fixed */
 	__u32 flags;
 };
+
+/*
+ * Two members have a second use. They are no unions, because bpftool would print other names.
+ *
+ * From LB_GRAFT_PASS to the peer's FIN: the sequence number after all that the program has left to
+ * our socket. 0: unknown, as under earlier programs.
+ */
+#define LB_GRAFT_PASSED(leg) ((leg)->fin_end)
+
+/* Of leg 0, in the backend's numbers: see bpf/graft/cookie.h. */
+struct __attribute__((may_alias)) lb_graft_cookie {
+	__u32 distance; /* of the handshake's last ACK */
+	__u32 ahead;    /* where a bare ACK was last moved to; 0: none was */
+};
+#define LB_GRAFT_COOKIE(leg) ((struct lb_graft_cookie *)&(leg)->first_ns)
 
 /* Whether <other>'s peer has acknowledged all payload of <leg>'s peer. */
 static inline int lb_graft_is_delivered(const struct lb_graft_leg *leg,
@@ -327,8 +332,8 @@ struct lb_graft {
  */
 static inline void lb_graft_guard_header(struct lb_graft *g, __u32 header, __u32 answer)
 {
-	g->leg[0].guard.distance = answer - header;
-	g->leg[0].guard.ahead = 0;
+	LB_GRAFT_COOKIE(&g->leg[0])->distance = answer - header;
+	LB_GRAFT_COOKIE(&g->leg[0])->ahead = 0;
 	__sync_fetch_and_or(&g->leg[1].flags, LB_GRAFT_GUARDED);
 }
 

@@ -40,7 +40,8 @@ static struct numbers moved(const struct segment *s, uint32_t gso_size)
 	struct segment plain = forwarded(s, 0);
 
 	do {
-		assert_true(ack - seq - at - grafts[PAIR].leg[0].guard.distance + 3 > 6);
+		assert_true(ack - seq - at - LB_GRAFT_COOKIE(&grafts[PAIR].leg[0])->distance + 3 >
+			    6);
 		at += gso_size;
 	} while (gso_size && at < s->payload);
 	return (struct numbers){seq - plain.seq, ack - plain.ack};

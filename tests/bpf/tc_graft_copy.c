@@ -315,8 +315,8 @@ static void copies_and_limits_end_when_our_sockets_owe_nothing(void **state)
 		struct frame_bytes in = build(&s), out, w;
 
 		g->leg[0].flags = g->leg[1].flags = LB_GRAFT_OWED;
-		g->leg[!leg].passed_end = in_of[!leg] + 1000 + owes_sender;
-		g->leg[leg].passed_end = in_of[leg] + 1000 + owes_receiver;
+		LB_GRAFT_PASSED(&g->leg[!leg]) = in_of[!leg] + 1000 + owes_sender;
+		LB_GRAFT_PASSED(&g->leg[leg]) = in_of[leg] + 1000 + owes_receiver;
 		g->leg[leg].ack_limit = in_of[!leg] + 600;
 		want.ack = in_of[!leg] + (owes_receiver ? 600 : 1000);
 		want.window = owes_receiver ? 5400 : 5000;

@@ -118,7 +118,7 @@ static void the_program_notes_how_far_our_socket_may_get(void **state)
 		s.seq += rows[i].seq;
 		s.flags = (uint8_t)rows[i].flags;
 		(void)noted(&s);
-		assert_int_equal(grafts[PAIR].leg[0].passed_end - c.expected, rows[i].end);
+		assert_int_equal(LB_GRAFT_PASSED(&grafts[PAIR].leg[0]) - c.expected, rows[i].end);
 	}
 	connection_close(&c);
 }

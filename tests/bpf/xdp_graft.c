@@ -301,8 +301,8 @@ static bool has_distance_of_cookie(const struct segment *s)
 	const struct lb_graft_leg *client = &g->leg[0];
 
 	return g->leg[1].flags & LB_GRAFT_GUARDED && (s->payload || s->flags & FIN) &&
-	       s->ack + client->ack_shift - s->seq - client->seq_shift - client->guard.distance +
-			       3 <=
+	       s->ack + client->ack_shift - s->seq - client->seq_shift -
+			       LB_GRAFT_COOKIE(client)->distance + 3 <=
 		       6;
 }
 

@@ -41,8 +41,8 @@ int lb_graft_flight_measure(const struct lb_pair *p, struct lb_graft_flight ret[
 		int fd = p->leg[i].watch.fd, err;
 		struct tcp_info info;
 
-		passed[i] =
-			__atomic_load_n(&lb_grafts_entry(p)->leg[i].passed_end, __ATOMIC_ACQUIRE);
+		passed[i] = __atomic_load_n(&LB_GRAFT_PASSED(&lb_grafts_entry(p)->leg[i]),
+					    __ATOMIC_ACQUIRE);
 		/* This comes first, because the window is counted from there. */
 		if (ioctl(fd, SIOCOUTQ, &unacked[i ^ 1]))
 			return -errno;

@@ -165,7 +165,7 @@ static bool graft_is_overrun(const struct lb_pair *p, unsigned int d,
 			     const struct lb_graft_flight *f)
 {
 	const struct lb_graft_leg *leg = &lb_grafts_entry(p)->leg[d];
-	uint32_t passed = __atomic_load_n(&leg->passed_end, __ATOMIC_RELAXED);
+	uint32_t passed = __atomic_load_n(&LB_GRAFT_PASSED(leg), __ATOMIC_RELAXED);
 
 	return passed && (int32_t)(passed - leg->seq_end - lb_graft_window_spare(p, d, f)) > 0;
 }
