@@ -8,6 +8,7 @@
 #include "graft/ip.h"
 #include "graft/maps.h"
 #include "graft/packet.h"
+#include "lib/clones.h"
 
 /* A priority tag (VLAN 0) does not go out with a packet. False: it cannot be removed. */
 static __always_inline bool graft_remove_tag(struct __sk_buff *skb)
@@ -123,6 +124,32 @@ __noinline int graft_send(struct __sk_buff *skb, const struct lb_graft_leg *leg)
 	 * in on lo, as both addresses are this host's (ip_route_input_slow,
 	 * fib_validate_source). */
 	return bpf_redirect_neigh(leg->ifindex ?: LB_LOOPBACK, NULL, 0, 0);
+}
+
+/*
+ * Corrects the <verdict> of graft_send() for the first packet to the client of <entry>. A packet of
+ * a backend on this host has lo's route, and keeps it if we name the next hop. If it then has to
+ * wait for ARP, Linux 6.1 and 6.12 send it to lo's neighbour (__neigh_update). So it arrives at lo
+ * once more, which removes the route, and graft_send_onward() follows.
+ */
+static __always_inline int graft_shed_route(struct __sk_buff *skb, const struct lb_graft *g,
+					    __u32 entry, int verdict)
+{
+	if (verdict != TC_ACT_REDIRECT || skb->ifindex != LB_LOOPBACK || !g->leg[1].ifindex)
+		return verdict;
+	skb->tc_index = GRAFT_ONWARD;
+	skb->mark = entry;
+	return (int)bpf_redirect(LB_LOOPBACK, BPF_F_INGRESS);
+}
+
+/* Not static, so that it takes none of its caller's stack. */
+__noinline int graft_send_onward(struct __sk_buff *skb)
+{
+	const struct lb_graft *g = graft_of(skb->mark);
+
+	skb->tc_index = 0;
+	skb->mark = 0;
+	return g ? graft_send(skb, &g->leg[1]) : TC_ACT_SHOT;
 }
 
 /* Counts a packet that the kernel has refused to change. Returns the program's verdict. */

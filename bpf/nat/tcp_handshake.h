@@ -335,7 +335,7 @@ static __always_inline int nat_on_backend(struct __sk_buff *skb, struct nat_scra
 		nat_establish(g, s, r, c, now);
 		if (g->leg[1].flags & LB_GRAFT_HEADER_ANY)
 			nat_header_reserve(&r->p);
-		return nat_send(skb, &r->p, &g->leg[1]);
+		return graft_shed_route(skb, g, r->p.entry, nat_send(skb, &r->p, &g->leg[1]));
 	}
 	if (g->stage == LB_GRAFT_OPENING) {
 		if (th->rst && fits)
