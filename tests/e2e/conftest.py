@@ -37,6 +37,7 @@ ALONE = {
     "test_goodbyes": ["test_psql"],
     "test_graft_many": [],
     "test_graft_moment": ["test_a_graft_in_mid_transfer"],
+    "test_graft_packets": ["test_grafting_two_hundred"],
     "test_graft_restart": ["test_a_kill_during_grafting_leaves"],
     "test_ha": [],
     "test_health_check": ["test_a_backend_goes_down", "test_slow_start", "test_forty_rules"],
