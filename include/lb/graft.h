@@ -257,7 +257,7 @@ struct lb_graft_leg {
 		};
 	} came;
 	__u64 bytes; /* the peer's payload since it was connected, retransmissions not counted */
-	/* Leg 1: CLOCK_MONOTONIC of the first payload; 0: none yet. Leg 0: see LB_GRAFT_COOKIE(). */
+	/* Leg 1: CLOCK_MONOTONIC of the first payload; 0: none yet. Leg 0: LB_GRAFT_COOKIE(). */
 	__u64 first_ns;
 	union {
 		__u64 last_ns; /* CLOCK_MONOTONIC (in jiffies) of the last packet but for RSTs */
