@@ -267,11 +267,11 @@ def test_an_answer_after_rest_ms_reaches_no_client(udp):
     server.answer = silent
     other = udp.client()
     wait_until(lambda: other.send() and len(udp.seen) > 1, WAIT, "the entry is free again")
+    assert len(d.live_flows()) == 1
     if udp.seen[1].peer != peer:
         server.socket.sendto(b"too late", peer)
     server.socket.sendto(b"in time", udp.seen[1].peer)
     assert other.receive() == b"in time" and not client.has_mail()
-    assert len(d.live_flows()) == 1
 
 
 # --- what operators see ---------------------------------------------------------------------------
