@@ -108,7 +108,7 @@ def test_a_flow_keeps_its_id_when_it_is_grafted(net, daemon):
         with Talk(net, LISTEN, BACK) as talk:
             first = d.live_flows()[0]
             assert first["carrier"] == "relay"
-            talk.exchange(100000)
+            talk.exchange(3 << 20)
             wait_until(lambda: d.live_flows()[0]["carrier"] == "graft", 5, "the flow is grafted")
             assert d.live_flows()[0]["id"] == first["id"]
 
