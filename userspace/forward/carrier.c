@@ -15,14 +15,15 @@
 #include "forward/throttle.h"
 
 /*
- * With `auto` the last reads of a flow decide about its carrier. The kernel (sockmap) carries small
- * messages at two thirds of relay's cost. Bulk is cheaper in relay, by splice(2)
- * (docs/benchmarks.md). A pair returns from sockmap to relay only when another daemon takes it
- * over, so a flow is watched for a while first.
+ * With `auto` the last reads of a flow decide about its carrier. Sockmap saves a small message the
+ * wakeup of a worker. A worker that serves several flows in each iteration needs none, and is
+ * faster than the kernel's work queue. Bulk is cheaper in relay too, by splice(2). A pair returns
+ * from sockmap to relay only when another daemon takes it over, so a flow is watched first.
  */
 #define DECIDE_READS     64u                  /* reads after which the decision is made */
 #define DECIDE_READS_MIN 8u                   /* reads that suffice after DECIDE_AGE_NS */
 #define DECIDE_AGE_NS    1000000000ull        /* 1 s; the promotion costs two dozen system calls */
+#define LOAD_MOST        3u                   /* average lb_loop_load() up to which sockmap pays */
 #define TURN_BYTES       (2u * 1024u * 1024u) /* moved by all flows in one event-loop iteration */
 #define SHARE_MIN        (64u * 1024u)        /* bytes one flow may always move per iteration */
 #define MESSAGE_BYTES    (16u * 1024u)        /* a flow with a larger average read counts as bulk */
@@ -176,11 +177,13 @@ static bool carrier_is_worth_sockmap(struct lb_pair *p)
 		return false;
 	average = (moved - p->relay.decided_bytes) / p->relay.reads;
 	p->relay.decided_bytes = moved;
-	p->relay.reads = 0;
+	/* This is final, because the load may return after any quiet moment. */
+	p->sockmap.off = p->relay.load > (uint64_t)LOAD_MOST * p->relay.reads;
+	p->relay.load = p->relay.reads = 0;
 	/* Any other reason says why the flow was not grafted, and is worth more to the reader. */
 	if (p->why == LB_WHY_SHORT || p->why == LB_WHY_BULK)
 		p->why = average > MESSAGE_BYTES ? LB_WHY_BULK : LB_WHY_SHORT;
-	return average <= MESSAGE_BYTES;
+	return average <= MESSAGE_BYTES && !p->sockmap.off;
 }
 
 bool lb_carrier_promote(struct lb_pair *p)

@@ -248,6 +248,7 @@ struct lb_pair {
 	 */
 	struct lb_pair_relay {
 		uint32_t reads;         /* reads since the last decision */
+		uint64_t load;          /* the sum of lb_loop_load() at these reads */
 		uint64_t decided_bytes; /* bytes moved until the last decision */
 	} relay;
 	/* The TLS relay ends a pair in two steps: see tls_cut.h. */

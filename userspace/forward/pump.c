@@ -196,6 +196,7 @@ enum lb_pumped lb_pump(struct lb_pair *p, unsigned int d, unsigned int rounds, l
 		pumped = read(p, d, room, &got);
 		if (got) {
 			p->relay.reads++;
+			p->relay.load += lb_loop_load(p->env->loop);
 			lb_carrier_note_read(p, d);
 			lb_throttle_charge(p, d, got);
 			pumped = pump_pass_on(p, d, got);
