@@ -122,9 +122,10 @@ struct lb_leg {
 	bool writable;         /* has not refused bytes since the last EPOLLOUT */
 	/* A FIN, an error or urgent data came: after a short read there may be more to read. */
 	bool until_empty;
-	bool ask_urgent; /* the next byte may be urgent data: see urgent.h */
-	bool had_urgent; /* the peer has sent urgent data before */
-	uint32_t mask;   /* EPOLL* registered */
+	bool fin_follows; /* the other peer has closed, so our last bytes may wait for our FIN */
+	bool ask_urgent;  /* the next byte may be urgent data: see urgent.h */
+	bool had_urgent;  /* the peer has sent urgent data before */
+	uint32_t mask;    /* EPOLL* registered */
 	/* PROXY headers are bytes in front of the payload, which no carrier counts. */
 	uint32_t lead_in;  /* bytes read from the peer before carrying began */
 	uint32_t lead_out; /* bytes written to the peer before carrying began */

@@ -77,7 +77,8 @@ ssize_t lb_leg_write(struct lb_pair *p, struct lb_leg *leg, const char *data, si
 		return r;
 	if (leg->tls.ssl && !leg->tls.ktls)
 		return write_tls(p, leg, data, len);
-	n = write_told(p, leg, send(leg->watch.fd, data, len, MSG_NOSIGNAL));
+	n = send(leg->watch.fd, data, len, MSG_NOSIGNAL | (leg->fin_follows ? MSG_MORE : 0));
+	n = write_told(p, leg, n);
 	/* A plain socket that takes only a part is full. EPOLLOUT comes when it has space again. */
 	if (n > 0 && (size_t)n < len && !leg->tls.ssl)
 		leg->writable = false;

@@ -173,6 +173,9 @@ static void relay_event(struct lb_pair *p, unsigned int leg, uint32_t events)
 		p->leg[leg].until_empty = true;
 	if (events & EPOLLPRI)
 		p->leg[leg].ask_urgent = true;
+	/* All bytes are here, and nothing holds them up. A FIN with data saves a packet. */
+	if ((events & (EPOLLRDHUP | EPOLLHUP | EPOLLERR)) == EPOLLRDHUP)
+		p->leg[leg ^ 1].fin_follows = !p->dir[leg].budget && !p->bypassed;
 	if (events & EPOLLOUT)
 		p->leg[leg].writable = true;
 	if (events & EPOLLERR)

@@ -217,7 +217,7 @@ void lb_sockmap_become_relay(struct lb_pair *p)
 	p->sockmap.client_only = false;
 	p->sockmap.leave_ns = 0;
 	p->carrier = &lb_relay;
-	p->relay.reads = 0;
+	p->relay.load = p->relay.reads = 0;
 	p->relay.decided_bytes = bytes[0] + bytes[1];
 	if (p->why == LB_WHY_NONE)
 		p->why = LB_WHY_SHORT;
