@@ -220,6 +220,21 @@ static size_t share_beside(size_t count)
 	return fx.pair.dir[0].bytes;
 }
 
+static void a_busy_worker_keeps_its_flow_off_sockmap_for_good(void **state)
+{
+	const size_t count = 8;
+
+	for (size_t i = 0; i < count; i++)
+		on_other(&others[i]);
+	stream(32 << 20);
+	for (size_t i = 0; i < count; i++)
+		lb_loop_again_cancel(fx.env.loop, &others[i]);
+	fx.pair.sockmap.off = false;
+	fx.pair.start_ns = 0;
+	assert_false(lb_carrier_promote(&fx.pair));
+	assert_true(fx.pair.sockmap.off);
+}
+
 static void alone_it_may_move_much_in_a_turn(void **state)
 {
 	assert_true(share_beside(0) > 100000);
@@ -521,6 +536,7 @@ int main(void)
 #define TEST(name) cmocka_unit_test_setup_teardown(name, setup, teardown)
 	const struct CMUnitTest tests[] = {
 		TEST(sizes_around_every_buffer_cross_unharmed),
+		TEST(a_busy_worker_keeps_its_flow_off_sockmap_for_good),
 		TEST(alone_it_may_move_much_in_a_turn),
 		TEST(beside_many_it_moves_less_in_a_turn),
 		TEST(the_time_of_the_backends_first_byte_is_kept),
