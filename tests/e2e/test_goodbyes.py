@@ -6,6 +6,7 @@ the middle of an answer stays `reset_by_client`. The clients are those of Postgr
 and SMTP.
 """
 import contextlib
+import select
 import shutil
 import socket
 import time
@@ -82,13 +83,16 @@ def test_redis(request, net, balancer, spawn, tmp_path):
             return net.call(BACKEND, lambda: socket.create_connection(at, 1)).close() is None
     wait_until(serves, 10, "Redis serves")
     for port in AT.values():
-        # The answer +OK comes when the client has gone, or lies in its socket when it closes.
-        for wait in (0, 0.1):
+        # The answer +OK comes when the client has gone, or lies in its socket when it closes. A
+        # client that closes between that answer and the server's FIN resets an open connection.
+        for gone in (True, False):
             with net.connect(LB_ADDR[4], port) as c:
                 c.sendall(b"PING\r\n")
                 assert c.recv(100) == b"+PONG\r\n"
-                c.sendall(b"QUIT\r\n")
-                time.sleep(wait)
+                c.sendall(b"QUIT\r\n", socket.MSG_MORE if gone else 0)  # with the FIN
+                closed = select.poll()
+                closed.register(c, select.POLLRDHUP)
+                assert gone or closed.poll(5000)
     assert_reasons(balancer, "done", 2)
 
 
