@@ -307,6 +307,7 @@ struct lb_pair {
 			uint8_t in_vain; /* timeouts in a row that a living peer has ignored */
 		} debt[2];
 		uint8_t probes; /* how often probes were sent */
+		uint8_t events; /* of the pair while it was not proven; wraps around */
 		bool placed;    /* <in> and <out> are known */
 	} graft;
 };

@@ -35,6 +35,8 @@
 #define PROBES   3u
 /* More segments than can be on their way from the program to a socket, even with BIG TCP. */
 #define UNSEEN_SEGMENTS 512u
+/* Counting them takes a system call, so only one of so many events does it. */
+#define COUNT_EVENTS 16u
 /* Added to our clock, so that the two peers' jitter never looks like time going backwards. */
 #define TS_MARGIN_MS 100u
 
@@ -197,13 +199,14 @@ static bool watch_is_proven(struct lb_pair *p)
 	uint64_t now = lb_loop_now_ns(p->env->loop);
 	bool overdue = now - p->graft.since_ns >= PROBE_NS << p->graft.probes;
 	bool silent = !p->read_last || now - p->last_ns >= SILENT_NS;
+	bool counts = p->graft.events++ % COUNT_EVENTS == 0;
 
 	if (watch_has(p, 0, LB_GRAFT_PROVEN) && watch_has(p, 1, LB_GRAFT_PROVEN)) {
 		lb_graft_note_result(p, LB_WHY_NONE);
 		return true;
 	}
-	if ((overdue && p->graft.probes == PROBES) || watch_is_bypassed(p, 0) ||
-	    watch_is_bypassed(p, 1)) {
+	if ((overdue && p->graft.probes == PROBES) ||
+	    (counts && (watch_is_bypassed(p, 0) || watch_is_bypassed(p, 1)))) {
 		bool altered =
 			watch_has(p, 0, LB_GRAFT_ALTERED) || watch_has(p, 1, LB_GRAFT_ALTERED);
 
