@@ -153,7 +153,8 @@ static __always_inline __u32 nat_check_syn(struct __sk_buff *skb, struct nat_scr
 		return LB_NAT_COUNT_UP_CLIENT;
 	if (!nat_may_pass(r, index, now))
 		return LB_NAT_COUNT_UP_RATE;
-	return nat_find_route(skb, r);
+	why = nat_find_route(skb, r);
+	return why ?: r->p.ipv6 ? rule->barred[1] : rule->barred[0];
 }
 
 /*

@@ -175,17 +175,13 @@ __noinline int nat_find_obstacle(__u32 backend, int ipv6, __u64 now)
 	struct lb_nat_lease *l = nat_lease_of(backend);
 	__u64 length;
 	bool claimed;
+	__u32 why;
 
 	if (!b || !c || !t || !l)
 		return LB_NAT_COUNT_UP_FULL;
-	if (b->ipv6 != !!ipv6)
-		return LB_NAT_COUNT_UP_FAMILY;
-	if (l->obstacle)
-		return (int)l->obstacle;
-	/* Our SYN to a backend on this host would pass the NAT rules of PREROUTING, which that of a
-	 * socket never does. So a lease says nothing about it. */
-	if (t->tracked && l->local)
-		return LB_NAT_COUNT_UP_CONNTRACK;
+	why = lb_nat_lasting_obstacle(t, l, b, ipv6);
+	if (why)
+		return (int)why;
 	/* This comes first, so that the daemon claims ports while it earns the lease. */
 	claimed = !t->tracked || l->transparent || nat_has_claims(t, l, b, backend, now);
 	length = lb_nat_lease_ns(t, l);

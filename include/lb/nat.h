@@ -21,7 +21,9 @@
  *
  * HANDED. The listener keeps a SYN that the programs do not take, as without this path. The reason
  * is counted (enum lb_nat_counter), and lb_nat_handed tells it to the daemon. If the SYN has taken
- * a backend's turn already, the daemon connects it to that backend, so that weights hold.
+ * a backend's turn already, the daemon connects it to that backend, so that weights hold. If one
+ * reason holds for all backends of a rule, the daemon writes it into lb_nat_rule.barred, and the
+ * rule's SYNs go to the listener without a ticket.
  *
  * WHO HAS A FLOW. lb_nat_side.live says what the program still owes for the flow: its slot at the
  * backend, and a record of its end. The daemon takes a flow over by a compare-and-swap of <live> to

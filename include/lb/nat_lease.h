@@ -96,6 +96,20 @@ static inline bool lb_nat_holds(const struct lb_nat_terms *t, __u64 since_ns, __
 	return since_ns > t->void_ns && since_ns + length_ns > now_ns;
 }
 
+/* What keeps all clients of a family from <b>, as a counter, whatever its lease; 0: nothing. */
+static inline __u32 lb_nat_lasting_obstacle(const struct lb_nat_terms *t,
+					    const struct lb_nat_lease *l,
+					    const struct lb_nat_backend *b, bool ipv6)
+{
+	if (b->ipv6 != ipv6)
+		return LB_NAT_COUNT_UP_FAMILY;
+	if (l->obstacle)
+		return l->obstacle;
+	/* Our SYN to a backend on this host would pass the NAT rules of PREROUTING, which that of a
+	 * socket never does. So a lease says nothing about it. */
+	return t->tracked && l->local ? LB_NAT_COUNT_UP_CONNTRACK : 0;
+}
+
 static inline __u64 lb_nat_taken_key(__u32 backend, __u32 source, __u16 port)
 {
 	return (__u64)backend << 32 | source << 16 | port;

@@ -96,7 +96,11 @@ struct lb_nat_rule {
 	__u32 used;        /* with a limit: connections that the daemon has */
 	__u8 limit_queued; /* like <queued>, for clients that wait because of <limit> */
 	__u8 header;       /* the version of the PROXY header that backends get; 0: none */
-	__u8 limit_pad[2];
+	/*
+	 * atomic. By the client's family, 1 for IPv6: the enum lb_nat_counter that holds for all
+	 * its backends, or 0. Such a SYN gets no ticket, which would only cost time.
+	 */
+	__u8 barred[2];
 	__u32 first;   /* 1 + its first backend; 0: it has none */
 	__u32 changes; /* counts on when a walk over its backends may go wrong */
 	__u32 pads[1];

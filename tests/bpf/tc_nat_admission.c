@@ -236,6 +236,25 @@ static void the_daemon_gets_the_turns_of_a_backend_without_a_lease(void **state)
 	}
 }
 
+static void a_barred_family_gets_no_ticket_and_takes_no_turn(void **state)
+{
+	for (int ipv6 = 0; ipv6 < 2; ipv6++) {
+		uint8_t *barred = lb_nat_rule(nat, RULE)->barred;
+		struct segment s = syn_of(ipv6, 40000);
+
+		begin(ipv6);
+		barred[ipv6] = LB_NAT_COUNT_UP_CONNTRACK;
+		assert_int_equal(run_segment(&s).code, TC_ACT_UNSPEC);
+		assert_false(has_ticket());
+		assert_handed(&s, LB_NAT_COUNT_UP_CONNTRACK, LB_NAT_BACKENDS_MAX);
+		assert_int_equal(counted_here(LB_NAT_COUNT_UP_CONNTRACK), 1);
+		barred[ipv6] = 0;
+		barred[!ipv6] = LB_NAT_COUNT_UP_FAMILY;
+		assert_reaches(ipv6, 40001, 0);
+		barred[!ipv6] = 0;
+	}
+}
+
 /* --- claims ----------------------------------------------------------------------------------- */
 
 /* Leaves one backend, towards which the first <count> ports are claimed in conntrack. */
@@ -299,6 +318,7 @@ int main(void)
 		cmocka_unit_test(a_doubled_syn_makes_one_flow_and_takes_one_turn),
 		cmocka_unit_test(a_stamped_syn_goes_to_the_listener_when_the_path_has_closed),
 		cmocka_unit_test(the_daemon_gets_the_turns_of_a_backend_without_a_lease),
+		cmocka_unit_test(a_barred_family_gets_no_ticket_and_takes_no_turn),
 		cmocka_unit_test(ports_that_are_not_claimed_are_not_used),
 		cmocka_unit_test(ports_that_others_have_are_not_used),
 	};

@@ -89,6 +89,38 @@ def test_a_new_rule_against_a_backend_holds_before_its_lease_ends(net, leased, s
     d.stop()
 
 
+def assert_returns_to_nat(net, d):
+    wait_until(lambda: visit(net, d, 1) == [ON_NAT], 5, "the rule is on the path", every=0.05)
+
+
+def test_a_translated_backend_takes_the_path_when_the_translation_ends(net, leased, serve):
+    serve(0)
+    serve(1)
+    turn = f"chain c {{ type nat hook output priority 0; tcp dport {BACK} dnat ip to {addr(1)}; }}"
+    with net.nft(LB, turn):
+        d = leased(nat_rule([addr()]))
+        for _ in range(2):
+            assert names(ask(net, 5)) == ["1"] * 5
+            time.sleep(1.1)  # the daemon bars the whole rule
+        assert ways(d.wait_flows(10)) == [EARNS] * 10
+        assert d.metric("l4lb_nat_connections_total", what="lease") == 10
+    assert_returns_to_nat(net, d)
+    d.stop()
+
+
+def test_a_rule_takes_the_path_when_it_gets_a_backend_of_the_clients_family(net, leased, serve):
+    serve(0)
+    serve(0, host=BACKEND_ADDR[6])
+    other = endpoint(BACKEND_ADDR[6], BACK)
+    d = leased(nat_rule([other]))
+    assert visit(net, d, 3) == [("relay", "family")] * 3
+    d.configure({"graft": {"max_flows": 4096}, "rules": [nat_rule([other, addr()])]})
+    d.ctl("reload")
+    assert Counter(visit(net, d, 2))["relay", "family"] == 1
+    assert_returns_to_nat(net, d)
+    d.stop()
+
+
 @pytest.mark.parametrize("age", [0, 2.2], ids=["new", "old"])
 @pytest.mark.parametrize("peer,family,way", POLICIES)
 def test_a_flow_ends_when_an_ipsec_policy_applies_to_it(net, leased, peer, family, way, age):

@@ -15,10 +15,14 @@
 #include <string.h>
 #include <sys/socket.h>
 
+#include "base/clock.h"
 #include "flowtable/repair.h"
 #include "host/conntrack.h"
 #include "host/conntrack_zone.h"
 #include "host/netlink.h"
+
+/* After a connection that has earned no lease, those of the next moments are not examined. */
+#define REFUSED_NS 20000000ull
 
 /* The addresses of packets that arrive for the socket <fd> from <shared>. */
 static bool lease_tuple_of(int fd, const struct lb_nat_backend *shared, struct lb_tuple *ret)
@@ -90,24 +94,66 @@ static uint64_t lease_note_source(struct lb_nat_lease *lease, const struct lb_na
 	return count ? oldest : 0;
 }
 
-void lb_nat_lease_earn(struct lb_nat *nat, const struct lb_backend *b, int fd, uint64_t began_ns)
+static struct lb_nat_lease *lease_of(struct lb_nat *nat, const struct lb_nat_backend *shared)
+{
+	return lb_nat_lease(nat, (uint32_t)(shared - lb_nat_backend(nat, 0)));
+}
+
+/* The rule's next SYN may use the new lease at once. */
+static void lease_lift_bar(struct lb_nat *nat, const struct lb_nat_backend *shared)
+{
+	uint8_t *barred = &lb_nat_rule(nat, shared->rule)->barred[shared->ipv6];
+
+	if (__atomic_load_n(barred, __ATOMIC_SEQ_CST))
+		__atomic_compare_exchange_n(barred, &(uint8_t){LB_NAT_COUNT_UP_LEASE}, 0, false,
+					    __ATOMIC_SEQ_CST, __ATOMIC_SEQ_CST);
+}
+
+uint32_t lb_nat_lease_obstacle(struct lb_nat *nat, const struct lb_backend *b, bool ipv6)
+{
+	const struct lb_nat_backend *shared = __atomic_load_n(&b->nat, __ATOMIC_ACQUIRE);
+	uint64_t refused = __atomic_load_n(&b->nat_refused_ns, __ATOMIC_SEQ_CST), granted, length;
+	const struct lb_nat_terms *terms = lb_nat_terms(nat);
+	const struct lb_nat_lease *lease;
+	uint32_t why;
+
+	if (!shared)
+		return 0;
+	lease = lease_of(nat, shared);
+	why = lb_nat_lasting_obstacle(terms, lease, shared, ipv6);
+	if (why || refused <= terms->void_ns)
+		return why;
+	granted = __atomic_load_n(&lease->granted_ns, __ATOMIC_SEQ_CST);
+	length = lb_nat_lease_ns(terms, lease);
+	return length && !lb_nat_holds(terms, granted, length, lb_clock_ns())
+		       ? LB_NAT_COUNT_UP_LEASE
+		       : 0;
+}
+
+void lb_nat_lease_earn(struct lb_nat *nat, struct lb_backend *b, int fd, uint64_t began_ns)
 {
 	const struct lb_nat_backend *shared = __atomic_load_n(&b->nat, __ATOMIC_ACQUIRE);
 	const struct lb_nat_terms *terms = lb_nat_terms(nat);
 	struct lb_tuple tuple;
 	struct lb_nat_lease *lease;
-	uint64_t granted, earned, length;
+	uint64_t granted, refused, earned, length;
 
 	if (!shared)
 		return;
-	lease = lb_nat_lease(nat, (uint32_t)(shared - lb_nat_backend(nat, 0)));
+	lease = lease_of(nat, shared);
 	granted = __atomic_load_n(&lease->granted_ns, __ATOMIC_RELAXED);
+	refused = __atomic_load_n(&b->nat_refused_ns, __ATOMIC_RELAXED);
 	length = lb_nat_lease_ns(terms, lease);
 	if (!length || lb_nat_holds(terms, granted, length / 2, began_ns) ||
+	    lb_nat_holds(terms, refused, REFUSED_NS, began_ns) ||
 	    !lease_tuple_of(fd, shared, &tuple) ||
-	    tuple.transparent != __atomic_load_n(&lease->transparent, __ATOMIC_SEQ_CST) ||
-	    !lease_is_untranslated(nat, shared, &tuple, began_ns))
+	    tuple.transparent != __atomic_load_n(&lease->transparent, __ATOMIC_SEQ_CST))
 		return;
+	refused = lease_is_untranslated(nat, shared, &tuple, began_ns) ? 0 : began_ns;
+	__atomic_store_n(&b->nat_refused_ns, refused, __ATOMIC_SEQ_CST);
+	if (refused)
+		return;
+	lease_lift_bar(nat, shared);
 	earned = tuple.transparent ? began_ns
 				   : lease_note_source(lease, shared, tuple.daddr, began_ns);
 	if (earned > granted)

@@ -29,7 +29,7 @@
 
 /* Time between two checks for lost packets and shortages. */
 #define CHECK_MS 5000u
-/* Time between two checks of the sysctls. */
+/* Time between two checks of the sysctls, and of what bars whole rules. */
 #define SYSCTLS_MS 1000u
 /* Least time between two warnings about a shortage. */
 #define WARN_MS 60000u
@@ -164,6 +164,7 @@ static void nat_follow_host(struct lb_nat_service *n)
 		__atomic_store_n(&config->proven, 0, __ATOMIC_RELAXED);
 	lb_nat_rules_set_why(n->rules, why);
 	lb_nat_rules_renew_sources(n->rules, n->rerouted);
+	lb_nat_rules_check_obstacles(n->rules);
 	__atomic_store_n(&config->closed, !n->open || n->obstacle, __ATOMIC_SEQ_CST);
 }
 
@@ -217,6 +218,8 @@ static void nat_on_sysctls_timer(struct lb_timer *t)
 	pthread_mutex_lock(&n->lock);
 	if (n->open && lb_nat_routes_are_outdated(&n->routes))
 		nat_follow_host(n);
+	else if (n->open)
+		lb_nat_rules_check_obstacles(n->rules);
 	pthread_mutex_unlock(&n->lock);
 	lb_timer_start(n->loop, t, SYSCTLS_MS);
 }

@@ -29,6 +29,7 @@
 #include "kernel/nat/routes.h"
 #include "limits/acl.h"
 #include "nat/backends.h"
+#include "nat/leases.h"
 #include "nat/limits.h"
 #include "nat/nat.h"
 #include "nat/quotas.h"
@@ -375,7 +376,42 @@ static int nat_set_picks(const struct nat_rule *r, const struct lb_select_view *
 	return lb_nat_set_picks(nat, r->rule->index, picks, count);
 }
 
-/* The caller of the next two functions holds the lock. */
+/* The caller of the next four functions holds the lock. */
+
+/* The obstacle that all backends of the rule have for clients of a family, as a counter; or 0. */
+static uint8_t nat_common_obstacle(const struct nat_rule *r, bool ipv6)
+{
+	bool listens = false;
+	uint32_t common = 0;
+
+	for (size_t i = 0; i < r->addresses_count; i++)
+		listens |= (r->addresses[i].sa.sa_family == AF_INET6) == ipv6;
+	for (uint32_t i = 0; listens && i < r->held_count; i++) {
+		const struct lb_backend *b = r->held[i].backend;
+		uint32_t why = b ? lb_nat_lease_obstacle(r->n->env->nat, b, ipv6) : 0;
+
+		if (!why || (common && why != common))
+			return 0;
+		common = why;
+	}
+	return (uint8_t)common;
+}
+
+static void nat_publish_barred(const struct nat_rule *r)
+{
+	uint8_t *barred = lb_nat_rule(r->n->env->nat, r->rule->index)->barred;
+
+	for (unsigned int ipv6 = 0; ipv6 < 2; ipv6++) {
+		uint8_t why = nat_common_obstacle(r, ipv6);
+
+		if (why == __atomic_load_n(&barred[ipv6], __ATOMIC_SEQ_CST))
+			continue;
+		__atomic_store_n(&barred[ipv6], why, __ATOMIC_SEQ_CST);
+		/* A worker may have earned a lease meanwhile, and found no bar to lift. */
+		if (why == LB_NAT_COUNT_UP_LEASE && !nat_common_obstacle(r, ipv6))
+			__atomic_store_n(&barred[ipv6], 0, __ATOMIC_SEQ_CST);
+	}
+}
 
 static void nat_publish_why(const struct nat_rule *r)
 {
@@ -422,6 +458,7 @@ static void nat_on_backends(struct lb_select_observer *o, const struct lb_select
 		(void)lb_nat_set_picks(r->n->env->nat, r->rule->index, NULL, 0);
 	nat_set_limit(r, nat_limit_of(err));
 	nat_publish_why(r);
+	nat_publish_barred(r);
 	nat_let_go(r->n, old, old_count);
 	pthread_mutex_unlock(&r->n->lock);
 }
@@ -696,6 +733,15 @@ void lb_nat_rules_set_why(struct lb_nat_rules *n, enum lb_why why)
 	for (size_t i = 0; i < n->count; i++)
 		if (n->all[i].rule)
 			nat_publish_why(&n->all[i]);
+	pthread_mutex_unlock(&n->lock);
+}
+
+void lb_nat_rules_check_obstacles(struct lb_nat_rules *n)
+{
+	pthread_mutex_lock(&n->lock);
+	for (size_t i = 0; i < n->count; i++)
+		if (n->all[i].rule)
+			nat_publish_barred(&n->all[i]);
 	pthread_mutex_unlock(&n->lock);
 }
 

@@ -56,6 +56,8 @@ void lb_nat_rules_leave(struct lb_nat_rules *n);
 void lb_nat_rules_renew_sources(struct lb_nat_rules *n, bool all);
 /* Sets lb_rule.nat_why of the rules on the path: <why> holds for the whole host. Any thread. */
 void lb_nat_rules_set_why(struct lb_nat_rules *n, enum lb_why why);
+/* Brings lb_nat_rule.barred of all rules up to date. Any thread. */
+void lb_nat_rules_check_obstacles(struct lb_nat_rules *n);
 /* Adds the addresses where the rules on the path listen. Any thread. */
 void lb_nat_rules_list(struct lb_nat_rules *n, struct lb_own_listeners *ret);
 
