@@ -5,6 +5,7 @@ stream ends as cut.
 """
 import contextlib
 import ssl
+import time
 
 import pytest
 
@@ -13,6 +14,7 @@ from lbtest.daemon import rule
 from lbtest.net import BACKEND_ADDR, LB_ADDR
 from lbtest.process import wait_until
 from lbtest.tls_rule import AT, BACK, LISTEN, ca, pair, serve  # fixtures, too
+from test_reset_behind_data import send_and_reset
 
 # More than the buffers on the path hold, so that the reader lags when the writer has closed.
 STREAM = b"".join(n.to_bytes(4, "big") for n in range(2 << 20))
@@ -99,4 +101,38 @@ def test_a_flow_ends_when_its_client_closes_before_the_end_of_the_answer(net, st
     flow, = d.wait_flows(1)
     assert flow["reason"] in ("reset_by_client", "tls_truncated"), flow
     d.check_idle()
+    d.stop()
+
+
+@pytest.mark.parametrize("size", [300000, len(STREAM)], ids=["all is read", "some waits"])
+def test_a_client_that_only_sends_soon_learns_of_the_reset(net, start, serve, ca, size):
+    def answer(conn, stop):
+        conn.recv(1)
+        send_and_reset(conn, STREAM[:size])
+    serve(answer)
+    d = start("tls")
+    with tls.connect(net, AT, tls.client_context(ca.cert)) as c:
+        with pytest.raises((ConnectionError, ssl.SSLEOFError)):
+            for _ in range(150):
+                c.sendall(b"SET key value\r\n")
+                time.sleep(0.1)
+    assert d.wait_flows(1)[0]["reason"] == "reset_by_backend"
+    d.check_idle()
+    d.stop()
+
+
+def test_a_client_that_pauses_gets_all_that_came_before_the_reset(net, start, serve, ca):
+    acknowledged = []
+
+    def answer(conn, stop):
+        conn.recv(1)
+        acknowledged.append(send_and_reset(conn, STREAM))
+    serve(answer)
+    d = start("tls")
+    with tls.connect(net, AT, tls.client_context(ca.cert)) as c:
+        c.sendall(b"x")
+        wait_until(lambda: acknowledged, 20, "the reset")
+        time.sleep(3)  # longer than a client gets that goes on sending
+        heard, end = read_to_the_end(c)
+    assert end == "cut" and len(heard) >= acknowledged[0] and STREAM.startswith(heard)
     d.stop()

@@ -49,14 +49,14 @@ static int reset_error(struct lb_pair *p)
 	return p->error;
 }
 
-/* Whether the other peer still sends, although its window has been closed for <stalled_ms>. */
-static bool reset_only_sends(const struct lb_pair *p, uint64_t stalled_ms)
+bool lb_peer_reset_only_sends(const struct lb_leg *leg, uint64_t stalled_ns)
 {
+	uint64_t stalled_ms = stalled_ns / 1000000;
 	struct tcp_info info;
 
 	return stalled_ms > LB_PEER_RESET_SENDING_MS &&
-	       !lb_graft_socket_info(p->leg[p->reset.leg ^ 1].watch.fd, &info) &&
-	       info.tcpi_notsent_bytes && !info.tcpi_unacked &&
+	       !lb_graft_socket_info(leg->watch.fd, &info) && info.tcpi_notsent_bytes &&
+	       !info.tcpi_unacked &&
 	       info.tcpi_last_data_recv < stalled_ms - LB_PEER_RESET_SENDING_MS;
 }
 
@@ -80,7 +80,8 @@ static bool reset_is_over(struct lb_pair *p, bool delivered)
 		r->since_ns = now;
 	}
 	return now - r->since_ns > LB_PEER_RESET_STALLED_NS ||
-	       (reset_only_sends(p, (now - r->since_ns) / 1000000) && reset_error(p) != EPIPE);
+	       (lb_peer_reset_only_sends(&p->leg[r->leg ^ 1], now - r->since_ns) &&
+		reset_error(p) != EPIPE);
 }
 
 bool lb_peer_reset_ends(struct lb_pair *p, bool delivered)

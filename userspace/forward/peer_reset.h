@@ -32,6 +32,8 @@ void lb_peer_reset_begin(struct lb_pair *p, unsigned int i);
  * covers the time that lb_throttle_wait() would wait for.
  */
 bool lb_peer_reset_ends(struct lb_pair *p, bool delivered);
+/* Whether the peer of <leg> still sends, although its window has been closed for <stalled_ns>. */
+bool lb_peer_reset_only_sends(const struct lb_leg *leg, uint64_t stalled_ns);
 
 /* Direction <d> comes from the leg that failed. */
 static inline bool lb_peer_reset_is_source(const struct lb_pair *p, unsigned int d)

@@ -8,11 +8,11 @@
 #include <sys/ioctl.h>
 #include <sys/socket.h>
 
+#include "forward/peer_reset.h"
+
 #define LOOK_MIN_MS 5
 #define LOOK_MAX_MS 250
-/* A peer that acknowledges nothing for this long is given up. */
-#define STALLED_NS 30000000000ull
-#define ROUNDS     8 /* reads of one leg in one event-loop iteration */
+#define ROUNDS      8 /* reads of one leg in one event-loop iteration */
 
 /* Bytes that the peer of <leg> has yet to acknowledge, a FIN included. */
 static uint32_t cut_unacked(const struct lb_leg *leg)
@@ -22,22 +22,65 @@ static uint32_t cut_unacked(const struct lb_leg *leg)
 	return ioctl(leg->watch.fd, SIOCOUTQ, &bytes) ? 0 : (uint32_t)bytes;
 }
 
+/* The error of a lost connection. Its socket tells it only once. */
+static int cut_error_of(struct lb_leg *leg)
+{
+	socklen_t len = sizeof(leg->tls.error);
+
+	if (!leg->tls.error)
+		(void)getsockopt(leg->watch.fd, SOL_SOCKET, SO_ERROR, &leg->tls.error, &len);
+	return leg->tls.error;
+}
+
+/* Whether leg <d> was reset before the end of its stream. EPIPE: a FIN came first. */
+static bool cut_is_broken(struct lb_pair *p, unsigned int d)
+{
+	if (p->dir[d].eof)
+		return false;
+	return p->dir[d].tls.cut ? p->error != 0 : cut_error_of(&p->leg[d]) != EPIPE;
+}
+
+/* Updates tls.unacked of direction <d>. Returns for how long it has not changed. */
+static uint64_t cut_measure_stall(struct lb_pair *p, unsigned int d)
+{
+	uint32_t unacked = cut_unacked(&p->leg[d ^ 1]);
+	uint64_t now = lb_loop_now_ns(p->env->loop);
+
+	if (unacked != p->dir[d].tls.unacked)
+		p->last_ns = now;
+	p->dir[d].tls.unacked = unacked;
+	return now - p->last_ns;
+}
+
+/* Whether the sink of direction <d> believes that its bytes arrive, and has to be told. */
+static bool cut_is_urgent(struct lb_pair *p, unsigned int d, uint64_t stalled_ns)
+{
+	return lb_peer_reset_only_sends(&p->leg[d ^ 1], stalled_ns) && cut_is_broken(p, d);
+}
+
 /* True when the peer has acknowledged all of direction <d>, or when it has failed or stalled. */
 static bool cut_is_taken(struct lb_pair *p, unsigned int d)
 {
 	const struct lb_leg *sink = &p->leg[d ^ 1];
-	uint32_t before = p->dir[d].tls.unacked, now = cut_unacked(sink);
+	uint32_t before = p->dir[d].tls.unacked;
+	uint64_t stalled_ns = cut_measure_stall(p, d);
 
-	p->dir[d].tls.unacked = now;
 	/*
 	 * With kTLS an empty queue counts only when it was empty at the last check too: a record
 	 * for which TCP had no space is queued a moment later.
 	 */
-	if (sink->tls.gone || (!now && (!sink->tls.ktls || !before)))
+	if (sink->tls.gone || (!p->dir[d].tls.unacked && (!sink->tls.ktls || !before)))
 		return true;
-	if (now != before)
-		p->last_ns = lb_loop_now_ns(p->env->loop);
-	return lb_loop_now_ns(p->env->loop) - p->last_ns > STALLED_NS;
+	return stalled_ns > LB_PEER_RESET_STALLED_NS || cut_is_urgent(p, d, stalled_ns);
+}
+
+bool lb_tls_cut_gives_up(struct lb_pair *p, unsigned int d)
+{
+	if (!cut_is_urgent(p, d, cut_measure_stall(p, d)))
+		return false;
+	p->error = cut_error_of(&p->leg[d]);
+	p->end(p, lb_carrier_reset_reason(d), false);
+	return true;
 }
 
 void lb_tls_cut_begin(struct lb_pair *p, unsigned int d, enum lb_reason reason, bool clean)
@@ -87,14 +130,11 @@ void lb_tls_cut_failed(struct lb_pair *p, unsigned int d, bool truncated)
 
 void lb_tls_cut_gone(struct lb_pair *p, unsigned int d)
 {
-	const struct lb_leg *leg = &p->leg[d];
-	socklen_t len = sizeof(p->error);
+	struct lb_leg *leg = &p->leg[d];
 	bool good = cut_has_just_gone(p, d) ||
 		    (d == LB_LEG_CLIENT && leg->tls.heard.goodbye && !leg->tls.missed);
 
-	p->error = good ? 0 : leg->tls.error;
-	if (!good && !p->error)
-		(void)getsockopt(leg->watch.fd, SOL_SOCKET, SO_ERROR, &p->error, &len);
+	p->error = good ? 0 : cut_error_of(leg);
 	lb_tls_cut_begin(p, d, good ? LB_REASON_DONE : cut_reason(p, d),
 			 good || p->dir[d].tls.truncated);
 }

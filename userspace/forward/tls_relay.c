@@ -371,6 +371,9 @@ static void tls_event(struct lb_pair *p, unsigned int leg, uint32_t events)
 			more |= lb_tls_cut_discard(p, i);
 	if (p->dir[0].budget)
 		lb_throttle_wait(p);
+	for (unsigned int d = 0; d < 2; d++)
+		if (p->leg[d].tls.gone && moved[d] == LB_PUMP_BLOCKED && lb_tls_cut_gives_up(p, d))
+			return;
 	if (more)
 		lb_carrier_again(p);
 }
