@@ -450,16 +450,11 @@ bool lb_nat_take_handed(struct lb_nat *nat, uint32_t rule, const struct lb_addr 
 {
 	struct lb_nat_listener key = lb_nat_listener_of(client);
 	uint64_t begun_ns = __atomic_load_n(&nat->begun_ns, __ATOMIC_RELAXED);
-	uint8_t barred =
-		__atomic_load_n(&lb_nat_rule(nat, rule)->barred[client->sa.sa_family == AF_INET6],
-				__ATOMIC_RELAXED);
 
-	/* The note about a barred client would tell no more, and is not worth a system call. */
-	if (barred ||
-	    bpf_map_lookup_and_delete_elem(bpf_map__fd(nat->skel->maps.lb_nat_handed), &key, ret)) {
+	if (bpf_map_lookup_and_delete_elem(bpf_map__fd(nat->skel->maps.lb_nat_handed), &key, ret)) {
 		*ret = (struct lb_nat_handed){.backend = LB_NAT_BACKENDS_MAX,
-					      .why = barred ?: LB_NAT_COUNT_UP_CLOSED};
-		return barred || (begun_ns && begun_ns + HANDED_NS >= now_ns);
+					      .why = LB_NAT_COUNT_UP_CLOSED};
+		return begun_ns && begun_ns + HANDED_NS >= now_ns;
 	}
 	if (ret->ns + HANDED_NS < now_ns) {
 		ret->backend = LB_NAT_BACKENDS_MAX;
