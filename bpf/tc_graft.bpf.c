@@ -78,7 +78,7 @@ int tc_graft(struct __sk_buff *skb)
 	/* The program has seen this packet at its real interface, or it is from this host. */
 	if (lb_steer_has_taken(skb->tc_index))
 		return TC_ACT_UNSPEC;
-	if (skb->tc_index == GRAFT_ONWARD)
+	if (skb->tc_index == GRAFT_ONWARD && skb->ifindex == LB_LOOPBACK)
 		return graft_send_onward(skb);
 	if (skb->pkt_type != PACKET_HOST && !graft_reclaim_clone(skb))
 		return TC_ACT_UNSPEC;
