@@ -6,13 +6,14 @@ where it pays, and the log names one that hangs.
 import contextlib
 import os
 import socket
+import threading
 import time
 
 import pytest
 
 from lbtest import graft
 from lbtest.daemon import ACCEPTED_WHY, rule
-from lbtest.grafting import LISTEN, PORT, Grafting, endpoint
+from lbtest.grafting import LISTEN, PORT, Grafting, endpoint, sysctl
 from lbtest.net import BACKEND, BACKEND_ADDR, CLIENT, LB, LB_ADDR, Net
 from lbtest.process import run, wait_until
 
@@ -57,6 +58,34 @@ def test_a_graft_in_mid_transfer_costs_no_packet_and_no_timeout(start, net, dire
     exchange.assert_identical(ACCEPTED_WHY, "not_established", "backlog")
     assert counted(net, *HARM) == before
     assert any(f["carrier"] == "graft" for f in exchange.log)
+
+
+def read_slowly(flow, size):
+    writer = threading.Thread(target=flow.server.sendall, args=(bytes(size),))
+    writer.start()
+    while size:
+        size -= len(flow.client.recv(16384))
+        time.sleep(0.001)
+    writer.join()
+
+
+def test_a_graft_in_a_pause_costs_the_next_answer_no_packet(request, start, net):
+    """Our socket has promised the backend much more than the slow client takes."""
+    g = start(after_bytes=1 << 30, after_ms=1000)
+    name = "net.ipv4.tcp_slow_start_after_idle"
+    usual = sysctl(net, BACKEND, name, 0)
+    request.addfinalizer(lambda: sysctl(net, BACKEND, name, usual))
+    with graft.Site(g.daemon, g.listen, g.backend) as site:
+        flow = site.open()
+        flow.client.setsockopt(socket.SOL_SOCKET, socket.SO_RCVBUF, 65536)
+        before = counted(net, *HARM)
+        read_slowly(flow, 1000000)
+        time.sleep(1.5)  # the graft becomes due
+        flow.client.sendall(b"more")
+        assert flow.server.recv(4) == b"more"
+        read_slowly(flow, 300000)
+        assert counted(net, *HARM) == before
+        wait_until(lambda: read_slowly(flow, 1000000) or g.daemon.grafted(), 20, "the graft")
 
 
 def test_a_graft_that_cannot_finish_is_reset_and_named(start, net):

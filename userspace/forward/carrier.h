@@ -288,6 +288,8 @@ struct lb_pair {
 		struct lb_graft_window {
 			uint64_t received; /* bytes from the sender when the period began */
 			uint64_t acked;    /* bytes that the receiver had at the last check */
+			uint64_t used_at;  /* bytes moved at which a promise may be used up, or 0 */
+			uint32_t grace;    /* see window_grace() */
 			uint32_t seen;     /* the largest window that the sender was seen to get */
 			uint32_t plug;     /* bytes that relay leaves unread; 0: it reads freely */
 			uint32_t rcvbuf;   /* the receive buffer before it got the plug */

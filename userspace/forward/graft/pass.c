@@ -10,6 +10,7 @@
 #include <errno.h>
 #include <linux/tcp.h>
 #include <netinet/in.h>
+#include <sys/param.h>
 #include <sys/socket.h>
 
 #include "backend/ports.h"
@@ -28,6 +29,7 @@
  * read freely most of the time.
  */
 #define STUCK_MIN_MS 800u
+#define AWAIT_MIN_MS 100u
 /* The peers of a flow that has moved nothing for this long are asked for a packet. */
 #define SILENT_NS 1000000ull
 /* The wait for an answer to the first probe is twice this time, and doubles with each probe. */
@@ -232,12 +234,23 @@ static void watch_try_later(struct lb_pair *p)
 	lb_graft_window_restore(p);
 }
 
+/* Plans the next attempt of a pair that mainly waits for traffic: the older it is, the later. */
+static void watch_await_traffic(struct lb_pair *p)
+{
+	uint64_t now = lb_loop_now_ns(p->env->loop);
+	uint64_t ms = MAX((now - p->start_ns) / 4000000, AWAIT_MIN_MS);
+
+	p->why = LB_WHY_WINDOW;
+	p->graft.next_ns = now + ms * 1000000;
+	lb_timer_start(p->env->loop, &p->poll, ms + 1);
+}
+
 /* Whether an attempt may begin now. Refuses the pair when its routes no longer allow a graft. */
 static bool watch_is_time(struct lb_pair *p)
 {
 	enum lb_why why;
 
-	if (lb_loop_now_ns(p->env->loop) < p->graft.next_ns)
+	if (lb_loop_now_ns(p->env->loop) < p->graft.next_ns && !lb_graft_window_is_used(p))
 		return false;
 	why = lb_graft_check_routes(p->env->grafts->table, lb_grafts_entry(p));
 	if (why != LB_WHY_NONE)
@@ -276,6 +289,8 @@ static bool watch_is_moment(struct lb_pair *p, struct lb_graft_flight f[2])
 	moment = lb_graft_window_prepare(p, f);
 	if (moment == LB_GRAFT_STUCK)
 		watch_try_later(p);
+	if (moment == LB_GRAFT_PROMISED)
+		watch_await_traffic(p);
 	return moment == LB_GRAFT_NOW;
 }
 

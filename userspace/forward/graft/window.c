@@ -78,8 +78,10 @@ static bool window_has_backlog(const struct lb_pair *p, unsigned int d,
 static uint32_t window_burst(const struct lb_graft_window *w, const struct lb_graft_flight *f)
 {
 	uint64_t congestion = f->received + (uint64_t)FIRST_SEGMENTS * f->mss;
+	uint32_t promised =
+		w->calm ? f->promised - MIN(f->promised, w->grace) : f->promised + f->mss;
 
-	return w->calm ? 0 : (uint32_t)MIN(f->promised + f->mss, congestion);
+	return (uint32_t)MIN(promised, congestion);
 }
 
 static bool window_keeps_promise(const struct lb_graft_window *w, const struct lb_graft_flight *f)
@@ -203,6 +205,16 @@ size_t lb_graft_window_allowance(struct lb_pair *p, unsigned int d)
 
 /* --- an attempt ------------------------------------------------------------------------------- */
 
+/*
+ * By how much the promise to a calm sender may exceed the receiver's window. Its last segment only
+ * has to begin within that. A rule that demands grafts gets them for small devices too, whose
+ * windows never take the promise of our handshake.
+ */
+static uint32_t window_grace(const struct lb_pair *p, const struct lb_graft_flight *f)
+{
+	return p->acceleration == LB_ACCELERATION_GRAFT ? LITTLE : f->mss;
+}
+
 /* Notes the windows that the senders have seen, and whether they have lately sent little. */
 static void window_observe(struct lb_pair *p, const struct lb_graft_flight f[2], uint64_t now)
 {
@@ -213,6 +225,8 @@ static void window_observe(struct lb_pair *p, const struct lb_graft_flight f[2],
 		struct lb_graft_window *w = &p->graft.window[d];
 
 		w->seen = MAX(w->seen, f[d].promised);
+		w->used_at = 0;
+		w->grace = window_grace(p, &f[d]);
 		w->calm = (w->calm || over) && !w->plug && f[d].received - w->received < LITTLE;
 		if (first || over)
 			w->received = f[d].received;
@@ -248,9 +262,56 @@ static uint64_t window_pause_ms(const struct lb_pair *p, const struct lb_graft_f
 	return PERIOD_MS + 1;
 }
 
+static void window_restore(struct lb_pair *p, unsigned int d)
+{
+	struct lb_graft_window *w = &p->graft.window[d];
+
+	window_await_sink(p, d, false);
+	if (w->plug) {
+		window_set_rcvbuf(p, d, w->rcvbuf);
+		window_set(p, d, SOL_SOCKET, SO_BUF_LOCK, 0);
+		lb_carrier_again(p);
+	}
+	if (w->clamped)
+		window_clamp(p, d, WINDOW_FREE);
+	*w = (struct lb_graft_window){.seen = w->seen};
+}
+
+/* Lets the promise shrink as the sender uses it. True when that will take long. */
+static bool window_lower_promise(struct lb_pair *p, unsigned int d, const struct lb_graft_flight *f)
+{
+	struct lb_graft_window *w = &p->graft.window[d];
+	uint32_t least = w->calm ? f->mss : MAX(PLUG_MOST, SEGMENTS_LEAST * f->mss);
+	uint32_t excess = f->lag + window_burst(w, f) - f->window;
+
+	window_clamp(p, d, MAX(f->window / 2, least));
+	if (!w->calm || f->lag)
+		return false;
+	w->used_at = p->dir[d].bytes + MAX(excess, LITTLE);
+	return true;
+}
+
+bool lb_graft_window_is_used(const struct lb_pair *p)
+{
+	for (unsigned int d = 0; d < 2; d++)
+		if (p->graft.window[d].used_at && p->dir[d].bytes >= p->graft.window[d].used_at)
+			return true;
+	return false;
+}
+
+/* Ends the attempt. Only the clamp of a sender that has a promise to use up stays. */
+static void window_suspend(struct lb_pair *p)
+{
+	for (unsigned int d = 0; d < 2; d++)
+		if (!p->graft.window[d].used_at)
+			window_restore(p, d);
+	p->graft.attempt = (struct lb_graft_attempt){};
+}
+
 enum lb_graft_moment lb_graft_window_prepare(struct lb_pair *p, const struct lb_graft_flight f[2])
 {
 	uint64_t now = lb_loop_now_ns(p->env->loop);
+	bool promised = false;
 
 	window_observe(p, f, now);
 	if (window_is_ready(p, 0, &f[0]) && window_is_ready(p, 1, &f[1]))
@@ -264,9 +325,11 @@ enum lb_graft_moment lb_graft_window_prepare(struct lb_pair *p, const struct lb_
 		if (w->plug)
 			window_drain(p, d, &f[d]);
 		else if (!backlog && !window_keeps_promise(w, &f[d]))
-			window_clamp(
-				p, d,
-				MAX(f[d].window / 2, MAX(PLUG_MOST, SEGMENTS_LEAST * f[d].mss)));
+			promised |= window_lower_promise(p, d, &f[d]);
+	}
+	if (promised) {
+		window_suspend(p);
+		return LB_GRAFT_PROMISED;
 	}
 	if (window_is_stuck(p, f, now))
 		return LB_GRAFT_STUCK;
@@ -282,18 +345,7 @@ void lb_graft_window_promise(struct lb_pair *p, unsigned int d, uint32_t bytes)
 
 void lb_graft_window_restore(struct lb_pair *p)
 {
-	for (unsigned int d = 0; d < 2; d++) {
-		struct lb_graft_window *w = &p->graft.window[d];
-
-		window_await_sink(p, d, false);
-		if (w->plug) {
-			window_set_rcvbuf(p, d, w->rcvbuf);
-			window_set(p, d, SOL_SOCKET, SO_BUF_LOCK, 0);
-			lb_carrier_again(p);
-		}
-		if (w->clamped)
-			window_clamp(p, d, WINDOW_FREE);
-		*w = (struct lb_graft_window){.seen = w->seen};
-	}
+	for (unsigned int d = 0; d < 2; d++)
+		window_restore(p, d);
 	p->graft.attempt = (struct lb_graft_attempt){};
 }

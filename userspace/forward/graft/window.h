@@ -7,8 +7,9 @@
  *      overtake those bytes. No packet is known to be missing: what our socket holds behind a gap
  *      would be lost, although the sender has its SACK.
  *  W2  The receiver's window takes the lag, so SPLIT ends whether the receiver reads or not.
- *  W3  That window also takes what the sender was promised, or the receiver would drop the rest. A
- *      sender that sends little is exempt: it learns the true window before it needs it.
+ *  W3  That window also takes what the sender was promised, or the receiver would drop the rest. No
+ *      packet takes a promise back from a sender that is silent: it ignores a smaller window unless
+ *      that acknowledges new data (tcp_may_update_window).
  *  W4  The lag is less than a window that the sender has seen. The sender drops an acknowledgement
  *      that is older than that, with all data in the packet (RFC 5961, 5.2; tcp_ack).
  *  W5  The backend has our PROXY header. Until then a client could send its own in that place.
@@ -28,11 +29,14 @@
 
 enum lb_graft_moment {
 	LB_GRAFT_NOW,
-	LB_GRAFT_COMING, /* ask again at the next event; a timer runs */
-	LB_GRAFT_STUCK,  /* a backlog does not drain */
+	LB_GRAFT_COMING,   /* ask again at the next event; a timer runs */
+	LB_GRAFT_STUCK,    /* a backlog does not drain */
+	LB_GRAFT_PROMISED, /* a sender has yet to use up a promise, and sends little */
 };
 /* Whether SPLIT may begin. If not, works towards that until lb_graft_window_restore(). */
 enum lb_graft_moment lb_graft_window_prepare(struct lb_pair *p, const struct lb_graft_flight f[2]);
+/* After LB_GRAFT_PROMISED: whether so much has been sent since that the promise may be used up. */
+bool lb_graft_window_is_used(const struct lb_pair *p);
 /* After LB_GRAFT_NOW: how many more bytes of direction <d> may arrive before SPLIT begins. */
 uint32_t lb_graft_window_spare(const struct lb_pair *p, unsigned int d,
 			       const struct lb_graft_flight *f);
