@@ -67,6 +67,7 @@ struct fixture {
 	int probe_err;
 	/* By leg: number of large probes sent. Every <echo_loss>th one is lost; 0: none. */
 	unsigned int echoes[2], echo_loss[2];
+	bool queued;  /* their answers come when the test says so */
 	int find_err; /* result of each lookup in the table */
 	bool doubted; /* the BPF program may have missed packets */
 	bool at_xdp;  /* XDP forwards flows */
@@ -487,8 +488,11 @@ int lb_graft_socket_echo(const struct lb_graft_connection *c, uint32_t seq, uint
 	fx.echoes[leg]++;
 	if (fx.echo_loss[leg] && fx.echoes[leg] % fx.echo_loss[leg] == 0)
 		return 0;
-	if (fx.answers[leg])
-		fx.table[0].leg[leg].flags |= LB_GRAFT_ECHO;
+	if (fx.answers[leg]) {
+		fx.table[0].leg[leg].flags |= fx.queued ? 0 : LB_GRAFT_ECHO;
+		fx.table[0].leg[leg].last_ns = fx.now_ns;
+		fx.table[0].leg[leg].came.packets++;
+	}
 	return 0;
 }
 

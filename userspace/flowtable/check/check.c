@@ -198,14 +198,15 @@ static bool check_repeat_ack(const struct lb_flow_checks *c, const struct lb_gra
 
 /*
  * Whether a flow that seems to be LB_GRAFT_LOST is so. Of many flows in a bad network, some lose
- * several repetitions in a row by chance. In a barred lane the cause is already known.
+ * several repetitions in a row by chance. In a barred lane the cause is known without a burst.
  */
 static bool check_is_lost(struct lb_flow_checks *c, uint32_t entry)
 {
 	struct lb_graft_stall *stall = &c->stalls[entry];
 	const struct lb_graft *g = check_entry(c, entry);
 
-	if (lb_graft_trust_is_barred(&c->grafts->trust, g, check_now_ns(c)))
+	if (lb_graft_trust_is_barred(&c->grafts->trust, g, check_now_ns(c)) &&
+	    !lb_graft_stall_lost_probes(g, stall))
 		return true;
 	if (stall->burst != LB_GRAFT_BURST_DUE)
 		return lb_graft_stall_is_proven(g, stall);

@@ -96,17 +96,28 @@ static bool alive_is_our_lack(int err)
 	       err == -EPERM;
 }
 
-int lb_graft_probe_peer(const struct lb_graft *g, unsigned int leg)
+static int alive_send(const struct lb_graft *g, unsigned int leg,
+		      int (*send)(const struct lb_graft *g, unsigned int leg))
 {
 	bool forgotten = lb_graft_conntrack_expect(g, leg);
 	struct lb_tuple tuple;
 	int err;
 
 	lb_graft_tuple(g, leg, &tuple);
-	err = lb_graft_nudge_peer(g, leg);
+	err = send(g, leg);
 	if (forgotten)
 		lb_conntrack_forget(&tuple);
 	return alive_is_our_lack(err) ? err : 0;
+}
+
+int lb_graft_probe_peer(const struct lb_graft *g, unsigned int leg)
+{
+	return alive_send(g, leg, lb_graft_nudge_peer);
+}
+
+int lb_graft_probe_path(const struct lb_graft *g, unsigned int leg)
+{
+	return alive_send(g, leg, lb_graft_echo_peer);
 }
 
 int lb_graft_prompt_client(const struct lb_graft *g)

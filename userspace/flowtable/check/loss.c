@@ -7,7 +7,8 @@
  *
  * Losses of a network come in bursts, and hit large packets more than small ones. So our own
  * packets are as large as a stream's, and they are compared with the flow's in short slices of
- * time.
+ * time. Even so they pass a congested link more easily than a stream's bursts. Its queue delays
+ * them, so only a receiver that answers at once proves anything.
  *
  * This code must never blame this host for a network's losses: a false alarm is worse than a slow
  * flow.
@@ -17,9 +18,7 @@
 #include <stddef.h>
 
 #include "flowtable/check/keepalive.h"
-#include "flowtable/conntrack.h"
 #include "flowtable/entries.h"
-#include "host/conntrack.h"
 
 /*
  * A flow is lossy when a twentieth of its data was sent again, at this many checks in a row. Such a
@@ -29,6 +28,9 @@
 #define LOSSY_LOOKS 2u
 /* A flow that was compared is not compared again for this long. */
 #define EXCUSED_MS 60000u
+
+/* A receiver answers at once if no more steps of a slice have found an answer missing. */
+#define WAITS_MAX 5u
 
 #define SLICE_NS  500000000ull
 #define ANSWER_NS 500000000ull
@@ -126,18 +128,12 @@ bool lb_graft_check_lossy(const struct lb_graft *g, struct lb_graft_loss *l, uin
 
 static void compare_send(struct lb_graft_compare *c, unsigned int i, uint64_t now_ns)
 {
-	bool forgotten = lb_graft_conntrack_expect(c->g, i);
-	struct lb_tuple tuple;
-
 	__atomic_fetch_and(&c->g->leg[i].flags, ~(uint32_t)LB_GRAFT_ECHO, __ATOMIC_RELAXED);
-	lb_graft_tuple(c->g, i, &tuple);
 	/*
 	 * A packet that could not be sent has no answer and counts as lost. So this host is not
 	 * blamed for the flow's losses.
 	 */
-	(void)lb_graft_echo_peer(c->g, i);
-	if (forgotten)
-		lb_conntrack_forget(&tuple);
+	(void)lb_graft_probe_path(c->g, i);
 	c->leg[i].sent_ns = now_ns;
 	c->leg[i].sent++;
 	c->slice_sent++;
@@ -148,6 +144,7 @@ static void compare_ask(struct lb_graft_compare *c, unsigned int i, uint64_t now
 	struct lb_graft_compare_leg *leg = &c->leg[i];
 
 	if (leg->sent_ns && !(compare_load(&c->g->leg[i].flags) & LB_GRAFT_ECHO)) {
+		leg->slice_waits++;
 		if (now_ns - leg->sent_ns < ANSWER_NS)
 			return;
 		leg->lost++;
@@ -196,7 +193,9 @@ static void compare_end_slice(struct lb_graft_compare *c, uint64_t now_ns)
 						      (leg->step.payload - leg->slice.payload ?: 1))
 					 : 0;
 
-		worst = share > worst ? share : worst;
+		if (share > worst && c->leg[i ^ 1].slice_waits <= WAITS_MAX)
+			worst = share;
+		c->leg[i ^ 1].slice_waits = 0;
 		leg->slice = leg->step;
 	}
 	c->expected += (worst < SHARE_MAX ? worst : SHARE_MAX) * (c->slice_sent / 2);

@@ -34,6 +34,7 @@ struct lb_graft_compare {
 	struct lb_graft_compare_leg {
 		uint64_t sent_ns; /* when our last packet was sent; 0: none was sent yet */
 		uint32_t sent, lost;
+		uint32_t slice_waits; /* steps of this slice that found our packet unanswered */
 		struct lb_graft_loss_leg step, slice; /* at the last step; at the slice's start */
 		uint32_t repeats;                     /* steps that found data sent again */
 	} leg[2];

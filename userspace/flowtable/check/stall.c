@@ -2,6 +2,7 @@
 /*
  * See stall.h. A host that is down and packets that are lost on the way look alike: data is sent
  * again and not acknowledged. A probe of our own, which no graft carries, tells them apart.
+ * Once the peer has answered, probes are large: a congested link drops those, and not small ones.
  *
  * A receiver that reads slowly is no stall: it answers each packet that is sent again with a bare
  * acknowledgement. A flow whose peers receive each other's packets must never count as
@@ -21,6 +22,8 @@
 #define BURST 64u
 /* Further repetitions that must be lost in a network that loses our packets too. */
 #define REPEATS_IF_LOSSY 3u
+/* A network that loses more of them may lose any number of repetitions. */
+#define LOST_MOST (BURST / 4)
 
 static bool stall_has_moved(const struct lb_graft *g, const struct lb_graft_stall *s)
 {
@@ -84,8 +87,10 @@ static void stall_note_answer(struct lb_graft_stall *s, unsigned int i, uint32_t
 {
 	struct lb_graft_stall_leg *leg = &s->leg[i];
 
-	if (came && !leg->enough)
-		leg->enough = s->leg[i ^ 1].repeats + (leg->probes > came ? 2 : 1);
+	if (!came || leg->enough)
+		return;
+	leg->unanswered = (uint8_t)(leg->probes - came);
+	leg->enough = s->leg[i ^ 1].repeats + (leg->unanswered ? 2 : 1);
 }
 
 /*
@@ -111,7 +116,8 @@ static enum lb_graft_stall_cause stall_decide(const struct lb_graft *g, struct l
 		s->told = true;
 		return LB_GRAFT_HOST_SILENT;
 	}
-	if (leg->probes < UINT8_MAX && !lb_graft_probe_peer(g, i))
+	if (leg->probes < UINT8_MAX &&
+	    !(came ? lb_graft_probe_path(g, i) : lb_graft_probe_peer(g, i)))
 		leg->probes++;
 	return LB_GRAFT_FLOWS;
 }
@@ -146,30 +152,30 @@ enum lb_graft_stall_cause lb_graft_check_stalled(const struct lb_graft *g, struc
 	return LB_GRAFT_FLOWS;
 }
 
-static uint32_t stall_unanswered(const struct lb_graft *g, const struct lb_graft_stall *s)
+uint32_t lb_graft_stall_lost_probes(const struct lb_graft *g, const struct lb_graft_stall *s)
 {
-	uint32_t came = stall_answers(g, s, s->deaf), probes = s->leg[s->deaf].probes;
+	const struct lb_graft_stall_leg *leg = &s->leg[s->deaf];
+	uint32_t explained = stall_answers(g, s, s->deaf) + leg->unanswered;
 
-	return came < probes ? probes - came : 0;
+	return explained < leg->probes ? leg->probes - explained : 0;
 }
 
 void lb_graft_stall_send_burst(const struct lb_graft *g, struct lb_graft_stall *s)
 {
 	struct lb_graft_stall_leg *leg = &s->leg[s->deaf];
 
-	s->unanswered = (uint8_t)stall_unanswered(g, s);
 	s->burst = LB_GRAFT_BURST_SENT;
 	for (unsigned int i = 0; i < BURST && leg->probes < UINT8_MAX; i++)
-		leg->probes += !lb_graft_probe_peer(g, s->deaf);
+		leg->probes += !lb_graft_probe_path(g, s->deaf);
 }
 
 bool lb_graft_stall_is_proven(const struct lb_graft *g, struct lb_graft_stall *s)
 {
-	if (s->burst == LB_GRAFT_BURST_COUNTED)
+	uint32_t lost = lb_graft_stall_lost_probes(g, s);
+
+	if (!lost || (s->burst == LB_GRAFT_BURST_COUNTED && lost <= LOST_MOST))
 		return true;
 	s->burst = LB_GRAFT_BURST_COUNTED;
-	if (stall_unanswered(g, s) <= s->unanswered)
-		return true;
 	for (unsigned int i = 0; i < 2; i++)
 		s->leg[i].enough = s->leg[i ^ 1].repeats + REPEATS_IF_LOSSY;
 	return false;

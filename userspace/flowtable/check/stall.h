@@ -27,12 +27,12 @@ struct lb_graft_stall {
 		uint32_t payload; /* leg[].came.payload at the last check */
 		uint8_t repeats;  /* checks that found payload again, and no progress */
 		uint8_t probes;
+		uint8_t unanswered; /* probes before the first answer, when the network was down */
 		uint8_t enough; /* repeats of the other peer that prove a loss; 0: no answer yet */
 	} leg[2];
 	bool told;          /* a silent host was reported */
 	uint8_t deaf;       /* the leg whose peer seems to receive only our packets */
 	uint8_t burst;      /* enum lb_graft_burst */
-	uint8_t unanswered; /* probes of that leg, before the burst */
 	struct lb_graft_loss loss;
 };
 
@@ -56,11 +56,13 @@ static inline bool lb_graft_stall_lasts(const struct lb_graft_stall *s, uint64_t
 	return s->since_ms && s->since_ms != ((uint32_t)(now_ns / 1000000) | 1);
 }
 
+/* After LB_GRAFT_LOST: how many probes the network has lost since the peer first answered. */
+uint32_t lb_graft_stall_lost_probes(const struct lb_graft *g, const struct lb_graft_stall *s);
 /* After LB_GRAFT_LOST: sends the burst, which takes some 3 milliseconds. */
 void lb_graft_stall_send_burst(const struct lb_graft *g, struct lb_graft_stall *s);
 /*
- * After the burst and another LB_GRAFT_LOST: whether chance is ruled out. If the burst has lost a
- * packet, the flow first gets more time.
+ * After the burst and another LB_GRAFT_LOST: whether chance is ruled out. If a probe was lost, the
+ * flow first gets more time. If many were, nothing is ever proven.
  */
 bool lb_graft_stall_is_proven(const struct lb_graft *g, struct lb_graft_stall *s);
 

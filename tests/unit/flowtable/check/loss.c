@@ -102,6 +102,20 @@ static void losses_that_go_on_at_tc_are_told_of(void **state)
 	assert_int_equal(stalls(LB_GRAFT_LOSSY), 1);
 }
 
+static void a_queue_that_delays_our_packets_explains_the_losses(void **state)
+{
+	struct lb_graft *g = with_stream();
+
+	fx.queued = true;
+	for (int i = 0; i < 1000; i++) {
+		stream(g, 30, 10);
+		for (unsigned int leg = 0; leg < 2; leg++)
+			g->leg[leg].flags |= LB_GRAFT_ECHO;
+	}
+	assert_true(fx.echoes[LB_LEG_BACKEND]);
+	assert_int_equal(stalls(LB_GRAFT_LOSSY), 0);
+}
+
 static void a_network_that_loses_ours_too_is_no_case(void **state)
 {
 	struct lb_graft *g = with_stream();
@@ -209,6 +223,7 @@ int main(void)
 		TEST(a_flow_that_loses_packets_where_ours_arrive_is_told_of_and_lives),
 		TEST(losses_that_end_at_tc_bar_no_grafts),
 		TEST(losses_that_go_on_at_tc_are_told_of),
+		TEST(a_queue_that_delays_our_packets_explains_the_losses),
 		TEST(a_network_that_loses_ours_too_is_no_case),
 		TEST(what_is_lost_before_it_reaches_us_makes_nobody_suspicious),
 		TEST(a_burst_of_losses_proves_nothing),

@@ -84,6 +84,20 @@ static void a_network_that_loses_our_packets_too_gives_the_flow_more_time(void *
 	assert_counted_out(LB_REASON_STALLED);
 }
 
+static void a_full_queue_that_takes_only_small_packets_ends_no_flow(void **state)
+{
+	struct lb_graft *g = with_a_question();
+
+	fx.answers[LB_LEG_BACKEND] = true;
+	fx.echo_loss[LB_LEG_BACKEND] = 2;
+	for (unsigned int ms = 200; ms <= 204800; ms *= 2) {
+		advance(ms);
+		send_again(&g->leg[LB_LEG_CLIENT]);
+	}
+	assert_int_equal(fx.lines, 0);
+	assert_int_equal(lb_graft_trust_barred(&fx.grafts->trust, fx.now_ns), 0);
+}
+
 static void a_receiver_that_answers_and_takes_nothing_is_waited_for(void **state)
 {
 	fx.answers[LB_LEG_BACKEND] = true;
@@ -246,6 +260,7 @@ int main(void)
 	const struct CMUnitTest tests[] = {
 		TEST(packets_that_are_lost_between_living_hosts_end_the_flow),
 		TEST(a_network_that_loses_our_packets_too_gives_the_flow_more_time),
+		TEST(a_full_queue_that_takes_only_small_packets_ends_no_flow),
 		TEST(a_receiver_that_answers_and_takes_nothing_is_waited_for),
 		TEST(a_silent_host_is_counted_and_bars_nobody),
 		TEST(a_host_that_comes_back_has_time_to_hear_of_the_question),
