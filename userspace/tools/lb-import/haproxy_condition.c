@@ -1,5 +1,6 @@
 /* SPDX-License-Identifier: MIT */
 /* Reads HAProxy's conditions and ACLs, as far as they are about addresses, names and ports. */
+#include <ctype.h>
 #include <string.h>
 
 #include "base/cleanup.h"
@@ -83,6 +84,16 @@ static bool condition_can_keep_file(const struct test *t)
 	       prefixes.count;
 	lb_prefixes_free(&prefixes);
 	return good;
+}
+
+/* The daemon compares protocols exactly, and clients write them in lower case. */
+static char *condition_protocol(const struct test *t, const char *value)
+{
+	char *name = lb_job_print(t->s->job, "%s", value);
+
+	for (char *c = name; *c && t->any_case; c++)
+		*c = (char)tolower((unsigned char)*c);
+	return name;
 }
 
 static bool condition_add_name(const struct test *t, const char *value, struct lb_array *names)
@@ -177,7 +188,7 @@ static void condition_add_test(struct term *term, struct test t, uint16_t port, 
 			known &= condition_add_name(&t, t.values.at[i], &c->names);
 	} else if (lb_word_among(t.fetch, ALPN) && !strcmp(t.method, "str") && t.values.count) {
 		for (size_t i = 0; i < t.values.count; i++)
-			lb_job_push(t.s->job, &c->alpn, t.values.at[i]);
+			lb_job_push(t.s->job, &c->alpn, condition_protocol(&t, t.values.at[i]));
 	} else if (lb_word_among(t.fetch, "req_ssl_hello_type|req.ssl_hello_type")) {
 		known = c->tls = alone && condition_has_number(&t, 1);
 	} else if (!strcmp(t.fetch, "dst_port") && port) {
