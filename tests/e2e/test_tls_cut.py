@@ -4,17 +4,21 @@ Peers that close without close_notify, as many programs do: all their data arriv
 stream ends as cut.
 """
 import contextlib
+import socket
 import ssl
+import struct
+import threading
 import time
 
 import pytest
 
 from lbtest import tls
 from lbtest.daemon import rule
-from lbtest.net import BACKEND_ADDR, LB_ADDR
+from lbtest.grafting import sysctls
+from lbtest.net import BACKEND_ADDR, LB, LB_ADDR
 from lbtest.process import wait_until
 from lbtest.tls_rule import AT, BACK, LISTEN, ca, pair, serve  # fixtures, too
-from test_reset_behind_data import send_and_reset
+from test_reset_behind_data import send_and_reset, unacknowledged
 
 # More than the buffers on the path hold, so that the reader lags when the writer has closed.
 STREAM = b"".join(n.to_bytes(4, "big") for n in range(2 << 20))
@@ -135,4 +139,30 @@ def test_a_client_that_pauses_gets_all_that_came_before_the_reset(net, start, se
         time.sleep(3)  # longer than a client gets that goes on sending
         heard, end = read_to_the_end(c)
     assert end == "cut" and len(heard) >= acknowledged[0] and STREAM.startswith(heard)
+    d.stop()
+
+
+def test_a_client_that_only_sends_gets_a_whole_stream_that_a_reset_follows(net, start, serve, pair):
+    size = 400000  # more than the client's leg holds, and less than both legs do
+
+    def answer(conn, stop):
+        conn.sendall(STREAM[:size])
+        conn.setblocking(False)
+        with contextlib.suppress(ssl.SSLError):
+            conn.unwrap()  # sends close_notify
+        wait_until(lambda: not unacknowledged(conn), 5, "all has arrived")
+        conn.setsockopt(socket.SOL_SOCKET, socket.SO_LINGER, struct.pack("ii", 1, 0))
+        conn.close()
+        closed.set()
+    closed = threading.Event()
+    serve(tls.serving(pair, answer))
+    with sysctls(net, [(LB, "net.ipv4.tcp_wmem", "4096 16384 65536"),
+                       (LB, "net.ipv4.tcp_rmem", "4096 1048576 1048576")]):
+        d = start("backend_tls")
+        with net.connect(*AT) as c:
+            assert closed.wait(10)
+            for _ in range(35):
+                c.sendall(b"still here")
+                time.sleep(0.1)
+            assert read_to_the_end(c)[0] == STREAM[:size]
     d.stop()

@@ -32,12 +32,17 @@ static int cut_error_of(struct lb_leg *leg)
 	return leg->tls.error;
 }
 
-/* Whether leg <d> was reset before the end of its stream. EPIPE: a FIN came first. */
+/*
+ * Whether leg <d> is known to have been reset before the end of its stream. EPIPE: a FIN came
+ * first. Over TLS, a close_notify may still be among the unread bytes.
+ */
 static bool cut_is_broken(struct lb_pair *p, unsigned int d)
 {
 	if (p->dir[d].eof)
 		return false;
-	return p->dir[d].tls.cut ? p->error != 0 : cut_error_of(&p->leg[d]) != EPIPE;
+	if (p->dir[d].tls.cut)
+		return p->error != 0;
+	return !p->leg[d].tls.ssl && cut_error_of(&p->leg[d]) != EPIPE;
 }
 
 /* Updates tls.unacked of direction <d>. Returns for how long it has not changed. */
