@@ -133,6 +133,7 @@ static enum lb_why watch_start(struct lb_pair *p)
 	if (lb_graft_is_chained(grafts->table, &ways))
 		return LB_WHY_CHAINED;
 	p->graft.since_ns = lb_loop_now_ns(p->env->loop);
+	lb_graft_window_begin(p);
 	return watch_windows_show(p, &ways) ? LB_WHY_NONE : LB_WHY_WINDOW;
 }
 
@@ -353,6 +354,9 @@ bool lb_graft_consider(struct lb_pair *p)
 	if (p->graft.state == LB_PAIR_GRAFT_OFF)
 		return false;
 	if (watch_is_ending(p)) {
+		/* Urgent data looks like that too, until relay has read past it. */
+		if (p->graft.state == LB_PAIR_GRAFT_OPEN)
+			return false;
 		/* The pair ends in relay. p->why still tells why it was not grafted. */
 		if (p->graft.state == LB_PAIR_GRAFT_WATCHED)
 			lb_graft_window_restore(p);
