@@ -361,7 +361,7 @@ int sk_verdict(struct __sk_buff *skb)
 	source = skb->sk ? bpf_skc_to_tcp_sock(skb->sk) : NULL;
 	if (!gate || !source)
 		return SK_PASS;
-	gate->last_ns = bpf_ktime_get_coarse_ns();
+	gate->last_ns = bpf_ktime_get_ns();
 	if (verdict_trim(skb, gate, source)) {
 		/* The program cannot keep the stream whole: the daemon resets the flow. */
 		gate->broken = 1;

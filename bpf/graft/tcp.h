@@ -84,8 +84,7 @@ static __always_inline void graft_account_ack(const struct packet *p, struct lb_
  * A genuine FIN stands behind all data that was seen. A FIN that data follows was forged.
  */
 static __always_inline void graft_account_data(const struct packet *p, struct lb_graft_leg *leg,
-					       const struct lb_graft_leg *other, __u64 now,
-					       bool split)
+					       struct lb_graft_leg *other, __u64 now, bool split)
 {
 	__u32 seq = bpf_ntohl(p->f.th.seq), end = seq + p->payload, moved;
 	bool promised = split || (other->ack_limit && other->ack_limit - seq <= PROMISE_MAX);
@@ -95,6 +94,9 @@ static __always_inline void graft_account_data(const struct packet *p, struct lb
 	moved = graft_raise(&leg->seq_end, end);
 	if (moved) {
 		leg->data_ns = now;
+		/* Within one tick of the clock, too, the times tell who has sent last. */
+		if (other->data_ns == now)
+			other->data_ns = now - 1;
 		LB_ADD_UNORDERED(&leg->bytes, moved);
 	}
 	if (moved && p->leg && !leg->first_ns)

@@ -42,7 +42,7 @@ struct lb_gate {
 	 * before. */
 	__u64 redirected; /* handed to the sink's socket in the kernel */
 	__u64 passed;     /* handed to userspace: the daemon's recv(2) gets them */
-	__u64 last_ns;    /* CLOCK_MONOTONIC of the last skb, jiffy resolution */
+	__u64 last_ns;    /* CLOCK_MONOTONIC of the last skb: it tells who has sent last */
 	__u32 mode;       /* enum lb_gate_mode */
 	/* The sink's write_seq - (u32)(redirected + user_done) at the last change to
 	 * LB_GATE_KERNEL. */

@@ -259,7 +259,6 @@ def test_a_drain_waits_for_a_slow_answer(sites):
         talks = {s: stack.enter_context(s.flow()) for s in sites}
         for s, talk in talks.items():
             answer(talk)
-            time.sleep(0.02)  # the clock of grafts has the resolution of the kernel's ticks
             talk.client.sendall(b"?")
             assert_receives(talk.server, b"?")
             s.ctl("drain")
@@ -269,6 +268,19 @@ def test_a_drain_waits_for_a_slow_answer(sites):
         for s, talk in talks.items():
             assert talk.ends(talk.client, IDLE + 5) == "fin", s.carrier
             assert s.daemon.wait_flows(1, s.carrier)[0]["reason"] == "drained"
+
+
+def test_a_drain_waits_for_the_answer_to_a_half_close(sites):
+    with contextlib.ExitStack() as stack:
+        talks = {s: stack.enter_context(s.flow()) for s in sites}
+        for s, talk in talks.items():
+            answer(talk)
+            talk.client.shutdown(socket.SHUT_WR)
+            assert talk.ends(talk.server) == "fin"
+            s.ctl("drain")
+        time.sleep(IDLE + 2)  # what is tested
+        for talk in talks.values():
+            answer(talk)
 
 
 def test_a_drain_without_a_deadline_keeps_idle_connections(sites):

@@ -45,7 +45,8 @@ static bool close_is_settled(const struct lb_graft *g)
 
 bool lb_graft_is_busy(const struct lb_graft *g)
 {
-	if (!close_is_settled(g))
+	if (!close_is_settled(g) ||
+	    close_flags(g, LB_LEG_CLIENT) & ~close_flags(g, LB_LEG_BACKEND) & LB_GRAFT_FIN)
 		return true;
 	/* The client sent the last data, so it may be waiting for an answer. */
 	return __atomic_load_n(&g->leg[LB_LEG_CLIENT].bytes, __ATOMIC_RELAXED) &&

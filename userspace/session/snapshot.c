@@ -12,6 +12,7 @@
 #include "flowtable/entries.h"
 #include "flowtable/record.h"
 #include "flowtable/repair.h"
+#include "forward/sockmap/sockmap.h"
 #include "session/session.h"
 #include "udp/report.h"
 
@@ -61,7 +62,15 @@ static bool snapshot_awaits_answer(const struct lb_pair *p, const uint32_t silen
 {
 	if (!p->carrier->bytes(p, LB_LEG_CLIENT))
 		return false;
-	if (p->carrier != &lb_sockmap && p->read_last)
+	if (p->carrier == &lb_sockmap) {
+		uint64_t up = lb_sockmap_load(&lb_sockmap_gate(p, LB_LEG_CLIENT)->last_ns);
+		uint64_t down = lb_sockmap_load(&lb_sockmap_gate(p, LB_LEG_BACKEND)->last_ns);
+
+		/* The program does not see the backend's bytes of a flow that is client_only. */
+		if (!p->sockmap.client_only && (up || down))
+			return up > down;
+	}
+	if (p->read_last && (p->carrier != &lb_sockmap || !p->sockmap.client_only))
 		return p->read_last == LB_LEG_CLIENT + 1;
 	return silent_ms[LB_LEG_CLIENT] < silent_ms[LB_LEG_BACKEND];
 }
@@ -87,6 +96,7 @@ void lb_snapshot_ask(const struct lb_session *s, struct lb_flow_snapshot *ret)
 		ret->backlog[d] = snapshot_backlog(p, d);
 	ret->has_legs = true;
 	ret->busy = ret->backlog[0] || ret->backlog[1] || !p->carrier->clean(p) ||
+		    (p->dir[LB_LEG_CLIENT].eof && !p->dir[LB_LEG_BACKEND].eof) ||
 		    snapshot_awaits_answer(p, silent_ms);
 }
 
