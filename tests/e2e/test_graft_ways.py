@@ -116,6 +116,17 @@ def test_asymmetric_routes_are_grafted_unless_marks_select_routes(grafting, net)
                     g.end(talk)
 
 
+@pytest.mark.parametrize("peer", PEERS)
+def test_a_graft_ends_when_a_route_moves_into_a_tunnel(grafting, net, peer):
+    g = grafting()
+    with g.talk() as talk, added(net, (LB, "tuntap", "mode tun name tunnel0")):
+        net.ip(LB, "link set tunnel0 up")
+        net.ip(LB, f"route add {PEERS[peer][4]} dev tunnel0")
+        flow, = g.daemon.wait_flows(1, "r", seconds=15)
+        assert (flow["reason"], flow["carrier"]) == ("route", "graft"), flow
+        assert talk.ends(talk.server if peer == CLIENT else talk.client) == "rst"
+
+
 # --- interfaces whose MTU shrinks ---------------------------------------------------------------
 
 

@@ -48,6 +48,7 @@ struct lb_graft_owner {
 	bool vacated;
 	bool counts_client; /* the flow counts as a connection of its client */
 	bool client_waits;  /* its client is left to lb_flow_table_inherit_client() */
+	bool astray;        /* see lb_graft_is_astray() */
 	uint32_t asked; /* the last change of routes that the flow table has handled; 0: none yet */
 };
 

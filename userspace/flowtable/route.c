@@ -66,6 +66,15 @@ enum lb_why lb_graft_renew_route(struct lb_graft_table *table, struct lb_graft *
 	return LB_WHY_NONE;
 }
 
+bool lb_graft_is_astray(struct lb_graft_table *table, const struct lb_graft *g, unsigned int leg)
+{
+	struct lb_tuple tuple;
+	struct lb_route route;
+
+	lb_graft_tuple(g, leg ^ 1, &tuple);
+	return lb_graft_table_route(table, &tuple, &route) == -EOPNOTSUPP;
+}
+
 /*
  * Whether packet marks may route our own packets to leg <leg>'s peer differently from a graft's.
  * Netfilter rules set such marks, and a graft's packets do not pass netfilter. This does not matter

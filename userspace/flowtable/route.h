@@ -21,6 +21,11 @@ enum lb_why lb_graft_find_route(struct lb_graft_table *table, const struct lb_tu
 enum lb_why lb_graft_renew_route(struct lb_graft_table *table, struct lb_graft *g,
 				 unsigned int leg);
 /*
+ * After LB_WHY_ROUTE: whether there is a route, which the program cannot follow, as into a tunnel.
+ * The peer's packets may then come that way too, and our stack would reset it.
+ */
+bool lb_graft_is_astray(struct lb_graft_table *table, const struct lb_graft *g, unsigned int leg);
+/*
  * Checks both routes shortly before SPLIT. They may have changed while the entry was watched, and
  * the program has seen by now which interfaces the packets come in by. LB_WHY_NONE, or why the
  * entry cannot be grafted.

@@ -114,10 +114,14 @@ static bool sweep_routes_changed(struct lb_flow_table *ft, uint32_t entry)
  */
 static bool sweep_renew_routes(struct lb_flow_table *ft, uint32_t entry)
 {
-	for (unsigned int i = 0; i < 2; i++) {
-		enum lb_why why =
-			lb_graft_renew_route(ft->grafts->table, table_entry_of(ft, entry), i);
+	struct lb_graft_owner *owner = table_owner_of(ft, entry);
+	struct lb_graft *g = table_entry_of(ft, entry);
 
+	owner->astray = false;
+	for (unsigned int i = 0; i < 2; i++) {
+		enum lb_why why = lb_graft_renew_route(ft->grafts->table, g, i);
+
+		owner->astray |= why == LB_WHY_ROUTE && lb_graft_is_astray(ft->grafts->table, g, i);
 		if (why == LB_WHY_IPSEC || why == LB_WHY_MSS) {
 			lb_flow_table_end(ft, entry, LB_REASON_ROUTE);
 			return false;

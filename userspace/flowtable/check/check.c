@@ -244,9 +244,10 @@ static bool check_packets(struct lb_flow_checks *c, uint32_t entry)
 
 /*
  * Probes the peers of a flow whose packets may have bypassed the program: the program was detached
- * from an interface, or another program was attached before it. A peer that our stack has reset in
- * the meantime answers with a reset, which ends the flow. A peer whose packets still bypass the
- * program seems to be silent. True when a probe was sent, or the flow was ended.
+ * from an interface, another program was attached before it, or a route leads into a tunnel now. A
+ * peer that our stack has reset in the meantime answers with a reset, which ends the flow. A peer
+ * whose packets still bypass the program seems to be silent. True when a probe was sent, or the
+ * flow was ended.
  */
 static bool check_doubted(struct lb_flow_checks *c, uint32_t entry)
 {
@@ -266,7 +267,8 @@ bool lb_flow_checks_run(struct lb_flow_checks *c, uint32_t entry,
 			check_repeat_ack(c, check_entry(c, entry));
 	enum lb_graft_life life;
 
-	if (lb_graft_table_doubts(c->grafts->table, check_entry(c, entry)))
+	if (lb_graft_table_doubts(c->grafts->table, check_entry(c, entry)) ||
+	    lb_grafts_owner(c->grafts, entry)->astray)
 		return check_doubted(c, entry) || prompted;
 	if (check_packets(c, entry))
 		return true;

@@ -30,9 +30,9 @@ struct lb_graft_stall {
 		uint8_t unanswered; /* probes before the first answer, when the network was down */
 		uint8_t enough; /* repeats of the other peer that prove a loss; 0: no answer yet */
 	} leg[2];
-	bool told;          /* a silent host was reported */
-	uint8_t deaf;       /* the leg whose peer seems to receive only our packets */
-	uint8_t burst;      /* enum lb_graft_burst */
+	bool told;     /* a silent host was reported */
+	uint8_t deaf;  /* the leg whose peer seems to receive only our packets */
+	uint8_t burst; /* enum lb_graft_burst */
 	struct lb_graft_loss loss;
 };
 
