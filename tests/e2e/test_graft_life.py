@@ -329,8 +329,7 @@ def test_a_flow_is_not_grafted_while_the_backend_has_a_closed_window(net, site, 
         writer.result()
     assert graft.stages(to.daemon) == {graft.PASS: 1}
     flow.take(sent)
-    # The client has to use up the window that our socket has promised it.
-    wait_until(lambda: flow.ping(3000) or to.daemon.grafted(), 30, "the flow is grafted")
+    wait_until(to.daemon.grafted, 10, "the flow is grafted")
     flow.ping()
     flow.close()
     assert_ended(to.daemon, flow, "done")

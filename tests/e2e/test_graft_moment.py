@@ -71,7 +71,7 @@ def read_slowly(flow, size):
 
 def test_a_graft_in_a_pause_costs_the_next_answer_no_packet(request, start, net):
     """Our socket has promised the backend much more than the slow client takes."""
-    g = start(after_bytes=1 << 30, after_ms=1000)
+    g = start(after_bytes=1 << 30, max_rtt_ms=4)
     name = "net.ipv4.tcp_slow_start_after_idle"
     usual = sysctl(net, BACKEND, name, 0)
     request.addfinalizer(lambda: sysctl(net, BACKEND, name, usual))

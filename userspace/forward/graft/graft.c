@@ -312,8 +312,8 @@ static void graft_close_both(struct lb_pair *p)
 /*
  * Whether leg <i>'s peer needs a packet that the other peer, silent since FULL began, has no reason
  * to send. An acknowledgement may have been held back in SPLIT (lb_graft_leg.ack_limit). Or the
- * last window of our socket may be below a segment, so that a sender waits for more (RFC 9293,
- * 3.8.6.2.1).
+ * last window of our socket may be wrong: below a segment, so that a sender waits for more
+ * (RFC 9293, 3.8.6.2.1), or beyond the other peer's (W3 in window.h).
  */
 static bool graft_waits(const struct lb_pair *p, unsigned int i)
 {
@@ -326,7 +326,8 @@ static bool graft_waits(const struct lb_pair *p, unsigned int i)
 	if ((int32_t)(other->ack_max + other->ack_shift - other->ack_limit) > 0)
 		return true;
 	return !lb_graft_socket_windows(p->leg[i].watch.fd, &own, &peers) &&
-	       own < lb_grafts_entry(p)->leg[i].mtu;
+	       (own < lb_grafts_entry(p)->leg[i].mtu ||
+		(p->graft.window[i].calm && own > other->edge - other->ack_max));
 }
 
 /* Closes our sockets and leaves the pair to the flow table. The session ends. */

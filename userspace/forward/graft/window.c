@@ -15,6 +15,7 @@
 #include <sys/socket.h>
 
 #include "flowtable/repair.h"
+#include "forward/graft/worth.h"
 
 #define SEEN_LEAST     (16u * 1024u) /* a new socket of ours announces more than this at once */
 #define LITTLE         (64u * 1024u) /* one packet of GRO, and Linux's first window */
@@ -207,12 +208,17 @@ size_t lb_graft_window_allowance(struct lb_pair *p, unsigned int d)
 
 /*
  * By how much the promise to a calm sender may exceed the receiver's window. Its last segment only
- * has to begin within that. A rule that demands grafts gets them for small devices too, whose
- * windows never take the promise of our handshake.
+ * has to begin within that. A graft that is demanded cannot wait for traffic that may never come.
  */
 static uint32_t window_grace(const struct lb_pair *p, const struct lb_graft_flight *f)
 {
-	return p->acceleration == LB_ACCELERATION_GRAFT ? LITTLE : f->mss;
+	return lb_graft_is_demanded(p) ? UINT32_MAX : f->mss;
+}
+
+void lb_graft_window_begin(struct lb_pair *p)
+{
+	for (unsigned int d = 0; d < 2 && p->acceleration == LB_ACCELERATION_GRAFT; d++)
+		window_clamp(p, d, LITTLE);
 }
 
 /* Notes the windows that the senders have seen, and whether they have lately sent little. */

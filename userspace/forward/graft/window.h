@@ -7,9 +7,9 @@
  *      overtake those bytes. No packet is known to be missing: what our socket holds behind a gap
  *      would be lost, although the sender has its SACK.
  *  W2  The receiver's window takes the lag, so SPLIT ends whether the receiver reads or not.
- *  W3  That window also takes what the sender was promised, or the receiver would drop the rest. No
- *      packet takes a promise back from a sender that is silent: it ignores a smaller window unless
- *      that acknowledges new data (tcp_may_update_window).
+ *  W3  That window also takes what the sender was promised, or the receiver would drop the rest. A
+ *      silent sender keeps its promise: it ignores a smaller window unless the packet's numbers are
+ *      new (tcp_may_update_window). A forged higher number would make it ignore later windows.
  *  W4  The lag is less than a window that the sender has seen. The sender drops an acknowledgement
  *      that is older than that, with all data in the packet (RFC 5961, 5.2; tcp_ack).
  *  W5  The backend has our PROXY header. Until then a client could send its own in that place.
@@ -33,6 +33,8 @@ enum lb_graft_moment {
 	LB_GRAFT_STUCK,    /* a backlog does not drain */
 	LB_GRAFT_PROMISED, /* a sender has yet to use up a promise, and sends little */
 };
+/* PASS has begun. Keeps the promises of a flow small that is to be grafted at its start. */
+void lb_graft_window_begin(struct lb_pair *p);
 /* Whether SPLIT may begin. If not, works towards that until lb_graft_window_restore(). */
 enum lb_graft_moment lb_graft_window_prepare(struct lb_pair *p, const struct lb_graft_flight f[2]);
 /* After LB_GRAFT_PROMISED: whether so much has been sent since that the promise may be used up. */

@@ -16,6 +16,11 @@ bool lb_graft_is_due(const struct lb_pair *p)
 	       age >= config->after_ms * 1000000ull;
 }
 
+bool lb_graft_is_demanded(const struct lb_pair *p)
+{
+	return p->acceleration == LB_ACCELERATION_GRAFT || !p->env->grafts->config.max_rtt_ms;
+}
+
 /*
  * Each peer has measured its round trip to this host, and takes the longer one of a graft for
  * congestion. CUBIC leaves slow start when 4 ms are added (HYSTART_DELAY_MIN). BBR sizes its window
@@ -25,7 +30,7 @@ bool lb_graft_is_too_far(const struct lb_pair *p, const struct tcp_info info[2])
 {
 	uint64_t most_us = p->env->grafts->config.max_rtt_ms * 1000;
 
-	if (p->acceleration == LB_ACCELERATION_GRAFT || !most_us)
+	if (lb_graft_is_demanded(p))
 		return false;
 	for (unsigned int i = 0; i < 2; i++)
 		if (info[i].tcpi_min_rtt > most_us && info[i].tcpi_min_rtt != UINT32_MAX)
