@@ -9,6 +9,7 @@
  *  much data is repeated    large packets of the daemon   warning; the lane is barred  loss.c
  *  a key has left its map   a look-up                     reset; the lane is barred    check.c
  *  the program was away     keepalive after 3 s           reset if a peer is silent    check.c
+ *  a route enters a tunnel  the same                      the same                     check.c
  *  a new route or filter    the next graft is a trial     the others wait in relay     trust.c
  *  one of the first three   the flow leaves XDP           the checks begin anew at TC  detour.c
  *
