@@ -79,7 +79,7 @@ int tc_graft(struct __sk_buff *skb)
 	if (lb_steer_has_taken(skb->tc_index))
 		return TC_ACT_UNSPEC;
 	if (skb->tc_index == GRAFT_ONWARD && skb->ifindex == LB_LOOPBACK)
-		return graft_send_onward(skb);
+		return graft_is_marked(skb) ? graft_send_onward(skb) : TC_ACT_UNSPEC;
 	if (skb->pkt_type != PACKET_HOST && !graft_reclaim_clone(skb))
 		return TC_ACT_UNSPEC;
 	r = graft_read_packet(skb, &p);

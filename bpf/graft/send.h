@@ -130,12 +130,18 @@ __noinline int graft_send(struct __sk_buff *skb, const struct lb_graft_leg *leg)
  * Corrects the <verdict> of graft_send() for the first packet to the client of <entry>. A packet of
  * a backend on this host has lo's route, and keeps it if we name the next hop. If it then has to
  * wait for ARP, Linux 6.1 and 6.12 send it to lo's neighbour (__neigh_update). So it arrives at lo
- * once more, which removes the route, and graft_send_onward() follows.
+ * once more, which removes the route, and graft_send_onward() follows. Its source MAC address tells
+ * the programs of other instances that it is not theirs.
  */
 static __always_inline int graft_shed_route(struct __sk_buff *skb, const struct lb_graft *g,
 					    __u32 entry, int verdict)
 {
+	const struct lb_graft_meta *meta;
+
 	if (verdict != TC_ACT_REDIRECT || skb->ifindex != LB_LOOPBACK || !g->leg[1].ifindex)
+		return verdict;
+	meta = graft_meta_of();
+	if (!meta || bpf_skb_store_bytes(skb, ETH_ALEN, meta->mark, ETH_ALEN, 0))
 		return verdict;
 	skb->tc_index = GRAFT_ONWARD;
 	skb->mark = entry;

@@ -158,6 +158,19 @@ def test_clients_and_backends_may_be_on_this_host(net, start, which, family):
     d.stop()
 
 
+@pytest.mark.parametrize("other_first", [True, False])
+def test_a_backend_on_this_host_answers_beside_another_instance(net, start, other_first):
+    rules = [nat_rule([endpoint("127.0.0.1", BACK)]), nat_rule([addr()], listen=LISTEN + 1)]
+    daemons = [start(rules[i], port_min=20000 + 1000 * i, port_max=20999 + 1000 * i)
+               for i in ((1, 0) if other_first else (0, 1))]
+    with Talk(net, (LB_ADDR[4], LISTEN), ("127.0.0.1", BACK), server=LB) as flow:
+        flow.exchange(1000)
+        flow.finish()
+    assert daemons[other_first].wait_flows(1)[0]["carrier"] == "nat"
+    for d in daemons:
+        d.stop()
+
+
 def test_a_backend_may_be_the_listener_of_another_rule(net, start, serve):
     serve(0, echoes)
     d = start(nat_rule([endpoint(LB_ADDR[4], LISTEN + 1)]),
