@@ -102,14 +102,15 @@ BPF_SRC   := $(wildcard bpf/*.bpf.c)
 BPF_OBJ   := $(BPF_SRC:bpf/%.c=$(O)/bpf/%.o)
 BPF_SKEL  := $(BPF_SRC:bpf/%.bpf.c=$(O)/bpf/%.skel.h)
 MAIN_SRC  := $(wildcard userspace/main.c)
-LIB_SRC   := $(filter-out userspace/tools/%,$(wildcard userspace/*/*.c userspace/*/*/*.c)) \
-	$(wildcard userspace/worker.c)
+ALL_SRC   := $(sort $(shell find userspace -name '*.c' 2>/dev/null))
+LIB_SRC   := $(filter-out userspace/tools/% $(MAIN_SRC),$(ALL_SRC))
 LIB_OBJ   := $(LIB_SRC:%.c=$(O)/%.o)
-# A tool is userspace/tools/NAME.c, the files of userspace/tools/NAME/ if any, and tools/common/.
-TOOL_MAIN := $(wildcard userspace/tools/*.c)
-TOOL_SRC  := $(TOOL_MAIN) $(wildcard userspace/tools/*/*.c)
-TOOLS     := $(TOOL_MAIN:userspace/tools/%.c=$(O)/%)
-tool_parts = $(patsubst %.c,$(O)/%.o,$(wildcard userspace/tools/$(1)/*.c userspace/tools/common/*.c))
+# A tool is a folder userspace/tools/NAME/ with a main.c, together with tools/common/.
+TOOL_MAIN := $(wildcard userspace/tools/*/main.c)
+TOOL_SRC  := $(filter userspace/tools/%,$(ALL_SRC))
+TOOLS     := $(TOOL_MAIN:userspace/tools/%/main.c=$(O)/%)
+tool_sources = $(filter-out $(TOOL_MAIN),$(filter userspace/tools/$(1)/%,$(TOOL_SRC)))
+tool_parts = $(patsubst %.c,$(O)/%.o,$(call tool_sources,$(1)) $(call tool_sources,common))
 UNIT_SRC  := $(shell find tests/unit -name '*.c' 2>/dev/null)
 UNIT_BIN  := $(UNIT_SRC:tests/%.c=$(O)/tests/%)
 BPFT_SRC  := $(wildcard tests/bpf/*.c)
@@ -180,7 +181,7 @@ $(O)/layer4-lb: $(O)/userspace/main.o $(O)/liblb.a
 	$(Q)$(CC) $(LB_LDFLAGS) -o $@ $^ $(LDLIBS)
 
 .SECONDEXPANSION:
-$(TOOLS): $(O)/%: $(O)/userspace/tools/%.o $$(call tool_parts,$$*) $(O)/liblb.a
+$(TOOLS): $(O)/%: $(O)/userspace/tools/%/main.o $$(call tool_parts,$$*) $(O)/liblb.a
 	$(call msg,LINK,$@)
 	$(Q)$(CC) $(LB_LDFLAGS) -o $@ $^ $(LDLIBS)
 

@@ -21,7 +21,7 @@
 #include "base/log_queue.h"
 #include "base/plural.h"
 #include "config/config.h"
-#include "config/config_notices.h"
+#include "config/notices.h"
 #include "daemon/nat_selftest.h"
 #include "daemon/run.h"
 #include "daemon/start.h"
@@ -36,7 +36,7 @@
 #include "service/files.h"
 #include "service/instance.h"
 #include "tls/check.h"
-#include "udp/store.h"
+#include "udp/table/store.h"
 #include "upgrade/takeover.h"
 #include "xdp/selftest.h"
 

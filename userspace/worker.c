@@ -12,11 +12,11 @@
 #include "base/cleanup.h"
 #include "base/landlock.h"
 #include "base/log.h"
-#include "flowtable/table.h"
-#include "forward/sockmap/sockmap.h"
-#include "nat/flows.h"
-#include "session/collect.h"
-#include "session/stalled.h"
+#include "tcp/nat/flows.h"
+#include "tcp/session/collect.h"
+#include "tcp/session/stalled.h"
+#include "tcp/sockets/sockmap/sockmap.h"
+#include "tcp/table/table.h"
 #include "udp/udp.h"
 
 struct lb_worker {

@@ -6,8 +6,8 @@
 #ifndef LB_WORKER_H
 #define LB_WORKER_H
 
-#include "session/listener.h"
-#include "session/session.h"
+#include "tcp/session/listener.h"
+#include "tcp/session/session.h"
 
 struct lb_sockmap_slots;
 struct lb_worker;
@@ -57,7 +57,7 @@ void lb_worker_hand_listeners(struct lb_worker *w,
 			      const struct lb_rule *(*next)(const struct lb_addr *addr, void *arg),
 			      void *arg);
 /*
- * These functions do what those of session/listener.h with the same verbs do,
+ * These functions do what those of tcp/session/listener.h with the same verbs do,
  * for the listeners of <w>. Call them in the worker's thread.
  */
 void lb_worker_visit_listeners(struct lb_worker *w,
@@ -89,7 +89,7 @@ void lb_worker_inherit_grafts(struct lb_worker *w);
 
 /*
  * The environment that all flows of the worker share. Functions that visit all flows need it too
- * (session/flow_iter.h).
+ * (tcp/session/flow_iter.h).
  */
 struct lb_flow_env *lb_worker_env(struct lb_worker *w);
 
@@ -97,7 +97,7 @@ struct lb_flow_env *lb_worker_env(struct lb_worker *w);
 void lb_worker_drain(struct lb_worker *w);
 /*
  * Adds the worker's counters to <sums>, which has an element for each rule. All bytes of open flows
- * are included. The function waits for the worker (session/collect.h), so any thread but the
+ * are included. The function waits for the worker (tcp/session/collect.h), so any thread but the
  * worker's own may call it. Returns 0 or -ENOMEM.
  */
 int lb_worker_collect(struct lb_worker *w, struct lb_counters *sums);

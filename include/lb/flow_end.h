@@ -43,7 +43,9 @@ static inline bool lb_graft_has_ended(const struct lb_graft *g)
 	return (a & b & LB_GRAFT_FIN_ACKED) || ((a | b) & LB_GRAFT_RST);
 }
 
-/* Whether a flow that was reset has ended well all the same: see userspace/forward/goodbye.h. */
+/*
+ * Whether a flow that was reset has ended well all the same: see userspace/tcp/sockets/goodbye.h.
+ */
 static inline bool lb_graft_said_goodbye(const struct lb_graft *g)
 {
 	const struct lb_graft_leg *client = &g->leg[0], *backend = &g->leg[1];

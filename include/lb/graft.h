@@ -88,7 +88,7 @@ enum {
 
 /*
  * When a client has closed, its backend may still send so many bytes that nobody reads, and the
- * flow has ended well all the same: see userspace/forward/goodbye.h.
+ * flow has ended well all the same: see userspace/tcp/sockets/goodbye.h.
  */
 #define LB_GOODBYE_MAX 128
 /* Steps of lb_graft_leg.data_ns: of two times that are closer, the later one may look earlier. */

@@ -155,7 +155,7 @@ struct lb_nat_backend {
 	 * <own_picks_at> on, which counts from the rule's first pick.
 	 */
 	__u32 own_picks_at, own_picks;
-	__u32 host_bits; /* last bits of <addr> in which its neighbours differ (backend/origin.h) */
+	__u32 host_bits; /* last bits of <addr> in which its neighbours differ (source/origin.h) */
 	__u64 id;        /* the daemon's id of the backend */
 	/* The program writes this one: all are atomic. */
 	__u32 flows;  /* connections of this path, those that are being opened included */

@@ -3,7 +3,7 @@
  * graft_socket: how the kernel treats sockets that are closed without a packet, and packets that
  * the daemon sends in their place.
  */
-#include "flowtable/repair.h"
+#include "tcp/table/repair.h"
 
 #include <linux/if_ether.h>
 #include <netinet/in.h>
@@ -12,7 +12,7 @@
 #include <lb/graft.h>
 
 #include "base/clock.h"
-#include "forward/carrier.h"
+#include "tcp/sockets/carrier.h"
 
 #include "sandbox.h"
 

@@ -11,17 +11,17 @@
 
 #include <bpf/bpf.h>
 
-#include "forward/sockmap/leave.h"
-#include "forward/sockmap/slots.h"
-#include "forward/sockmap/sockmap.h"
 #include "sandbox.h"
-#include "unit/session/handover.h"
+#include "tcp/sockets/sockmap/leave.h"
+#include "tcp/sockets/sockmap/slots.h"
+#include "tcp/sockets/sockmap/sockmap.h"
+#include "unit/tcp/session/handover.h"
 
 #define PAIRS 8u
 /* Most attempts to freeze a flow. The test tries without a pause, so this takes a second or two. */
 #define ASKED_MAX 100000u
 
-/* What a daemon needs for sockmap in addition to the fixture of unit/session/handover.h. */
+/* What a daemon needs for sockmap in addition to the fixture of unit/tcp/session/handover.h. */
 struct sockmap {
 	struct daemon *of;
 	struct lb_watch ring;

@@ -5,9 +5,9 @@
 #include "base/clock.h"
 #include "kernel/records.h"
 #include "limits/client_connection_limit.h"
-#include "nat/quotas.h"
 #include "other_cpu.h"
 #include "tc_nat.h"
+#include "tcp/nat/quotas.h"
 
 #define RACES 3000u
 

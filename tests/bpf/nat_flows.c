@@ -1,11 +1,11 @@
 /* SPDX-License-Identifier: MIT */
 /* The daemon's side of the path `nat` with the real programs: who has a flow, and who logs it. */
-#include "nat/flows.h"
+#include "tcp/nat/flows.h"
 
-#include "backend/ports.h"
+#include "backend/source/ports.h"
 #include "balance/select.h"
-#include "flowtable/table.h"
 #include "tc_nat.h"
+#include "tcp/table/table.h"
 
 #define LISTEN_RULE (&daemon_.rules[RULE])
 

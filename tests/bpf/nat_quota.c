@@ -4,11 +4,11 @@
  * another one. The cluster's clock is an hour ahead, so the buckets of shared keys stand still in
  * the kernel.
  */
-#include "nat/quotas.h"
+#include "tcp/nat/quotas.h"
 
 #include "base/clock.h"
-#include "nat/rates.h"
 #include "tc_nat.h"
+#include "tcp/nat/rates.h"
 
 #define HERE  0u
 #define THERE 1u

@@ -1,6 +1,6 @@
 /* SPDX-License-Identifier: MIT */
 /* `rate_limit` on the path `nat`: the programs and the daemon take tokens from one bucket. */
-#include "nat/rates.h"
+#include "tcp/nat/rates.h"
 
 #include "base/clock.h"
 #include "tc_nat.h"

@@ -17,8 +17,8 @@
 #include "base/hash.h"
 #include "history_share.h"
 #include "other_cpu.h"
-#include "session/proxy_protocol.h"
 #include "tc_nat.h"
+#include "tcp/session/proxy_protocol.h"
 #include "tcp_peer.h"
 
 #define HISTORIES    4000u

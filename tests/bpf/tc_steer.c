@@ -9,7 +9,7 @@
 
 #include <lb/steer.h>
 
-#include "backend/source_client.h"
+#include "backend/source/client.h"
 #include "base/cleanup.h"
 #include "base/clock.h"
 #include "tc_steer.skel.h"

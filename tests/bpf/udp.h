@@ -9,7 +9,7 @@
 #include "kernel/mapping.h"
 #include "kernel/object.h"
 #include "kernel/udp/program.h"
-#include "udp/table.h"
+#include "udp/table/table.h"
 
 #define ENTRIES 64u
 #define ENTRY   5u

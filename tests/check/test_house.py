@@ -26,8 +26,8 @@ def check(tree):
 # in this repository.
 MADE = {
     "length": (
-        "userspace/session/session.c", lambda bad: "int i;\n" * (999 + bad),
-        "userspace/session/session.c:1001: length: 1001 lines, more than 1000: "
+        "userspace/tcp/session/session.c", lambda bad: "int i;\n" * (999 + bad),
+        "userspace/tcp/session/session.c:1001: length: 1001 lines, more than 1000: "
         "split it by subject\n",
     ),
     "path": (

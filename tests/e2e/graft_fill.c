@@ -5,9 +5,9 @@
  * time. The clients are in 198.18.0.0/15 behind lb0. The backends are 10.81.1.2:7980 and the ports
  * that follow, behind lb1.
  *
- * The entries must match those of forward/graft/graft.c in all fields that the daemon and the BPF
- * program read. Run it in the namespace where the daemon will run, while none does. Exit codes: 0,
- * 2 usage, 3 system error.
+ * The entries must match those of tcp/sockets/graft/graft.c in all fields that the daemon and the
+ * BPF program read. Run it in the namespace where the daemon will run, while none does. Exit codes:
+ * 0, 2 usage, 3 system error.
  */
 #include <arpa/inet.h>
 #include <errno.h>
@@ -17,8 +17,8 @@
 #include <string.h>
 
 #include "base/clock.h"
-#include "flowtable/table.h"
 #include "kernel/graft/table.h"
+#include "tcp/table/table.h"
 
 #define CLIENTS      0xc6120000u /* 198.18.0.0 */
 #define FRONT        0x0a510001u /* 10.81.0.1 */

@@ -24,7 +24,7 @@ HOST = "10.81.1.2"
 LISTEN, PORTS = ("10.81.0.1", 6970), (7970, 7971)
 AT = "%s:%d" % LISTEN
 FIRST, SECOND = (f"{HOST}:{p}" for p in PORTS)
-IDLE = 5  # seconds without a byte until a drain closes a flow, see service/drain.c
+IDLE = 5  # seconds without a byte until a drain closes a flow, see failover/drain.c
 ENDED = r"of %d flows? %d ended by \w+, %d \w+ idle and closed, %d \w+ cut"
 
 

@@ -26,7 +26,7 @@ from lbtest.versions import NEEDS_OLD, with_version
 ON_RELAY = pytest.mark.parametrize("udp_path", [RELAY])
 IN_KERNEL = pytest.mark.parametrize("udp_path", [GRAFT])
 ONE_PORT = {"port_min": 20000, "port_max": 20000}
-# Places in the file of the table: see userspace/udp/table_file.c and include/lb/udp.h.
+# Places in the file of the table: see userspace/udp/table/file.c and include/lb/udp.h.
 BOOT, NETNS, ABI, USED, INDEX = 16, 56, 64, 76, 128
 FLOWS, FLOW_BYTES = INDEX + 2 * 1024 * 64, 256
 PORTS, SYNC = 18, 19  # messages of userspace/upgrade/wire.h

@@ -19,7 +19,7 @@ FUZZ_DICT_import        := $(O)/fuzz/import.dict
 
 FUZZ_BIN := $(FUZZ_TARGETS:%=$(O)/fuzz/%)
 # The parts of a tool are in no archive.
-IMPORT_SRC := $(wildcard userspace/tools/lb-import/*.c)
+IMPORT_SRC := $(call tool_sources,lb-import)
 FUZZ_PARTS := $(LIB_OBJ) $(IMPORT_SRC:%.c=$(O)/%.o)
 FUZZ_OBJ   := $(FUZZ_TARGETS:%=$(O)/fuzz/tests/fuzz/%.o) $(FUZZ_PARTS:$(O)/%=$(O)/fuzz/%)
 
@@ -49,7 +49,7 @@ $(FUZZ_BIN): $(O)/fuzz/%: $(O)/fuzz/tests/fuzz/%.o
 	$(Q)$(CLANG) $(FUZZ_CFLAGS) -o $@ $^ $(LDLIBS)
 
 # Keys and words of the schema save the fuzzer from spelling them letter by letter.
-$(O)/fuzz/config.dict: $(addprefix userspace/config/,schema.c schema_rule.c schema_words.h)
+$(O)/fuzz/config.dict: $(addprefix userspace/config/schema/,schema.c rule.c words.h)
 	@mkdir -p $(@D)
 	$(Q)grep -ho '{"[a-z0-9_.]*"' $^ | sort -u | sed 's/^{//' > $@
 

@@ -3,7 +3,7 @@
  * Input: any bytes, as the record of a flow from another daemon. The decoder accepts only one whole
  * record. Encoding the result gives the same bytes again.
  */
-#include "session/handover.h"
+#include "tcp/session/handover.h"
 
 #include <errno.h>
 #include <stdio.h>

@@ -26,7 +26,7 @@ struct lb_access_log_target;
 
 struct lb_access_log_opts {
 	/*
-	 * "stdout", "stderr", LB_ACCESS_LOG_SYSLOG, a syslog server (config/config_syslog.h) or the
+	 * "stdout", "stderr", LB_ACCESS_LOG_SYSLOG, a syslog server (config/syslog.h) or the
 	 * path of a file. Lines are appended to the file. If it does not exist, it is created with
 	 * mode 0640. NULL: lines are dropped.
 	 */

@@ -127,7 +127,9 @@ void lb_account_route(struct lb_account *a, const struct lb_rule *route, int64_t
 /* Counts <count> connects that have failed, and reports them to passive health. Neither is NULL. */
 void lb_account_failed(struct lb_account *a, const struct lb_rule *rule, struct lb_backend *b,
 		       uint32_t count);
-/* Counts a connect that found no way back (backend/way_back.h). Health checks are not told. */
+/*
+ * Counts a connect that found no way back (backend/source/way_back.h). Health checks are not told.
+ */
 void lb_account_unanswered(struct lb_account *a, const struct lb_rule *rule, struct lb_backend *b);
 /* Counts a connect that has succeeded after <us> microseconds. */
 void lb_account_connected(struct lb_account *a, const struct lb_rule *rule, struct lb_backend *b,

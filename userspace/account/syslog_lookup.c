@@ -6,7 +6,7 @@
 #include <string.h>
 #include <sys/param.h>
 
-#include "backend/resolve.h"
+#include "backend/discovery/resolve.h"
 #include "base/clock.h"
 
 #define TIMEOUT_MS 5000u

@@ -6,7 +6,7 @@
 #ifndef LB_ACCOUNT_SYSLOG_LOOKUP_H
 #define LB_ACCOUNT_SYSLOG_LOOKUP_H
 
-#include "config/config_syslog.h"
+#include "config/syslog.h"
 
 #define LB_SYSLOG_ADDRESSES_MAX 16u
 

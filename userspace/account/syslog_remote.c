@@ -17,7 +17,7 @@
 
 #include "account/syslog.h"
 #include "account/syslog_lookup.h"
-#include "backend/resolve.h"
+#include "backend/discovery/resolve.h"
 #include "base/cleanup.h"
 #include "base/clock.h"
 

@@ -9,7 +9,7 @@
 #include <poll.h>
 #include <sys/types.h>
 
-#include "config/config_syslog.h"
+#include "config/syslog.h"
 
 struct lb_syslog_remote;
 

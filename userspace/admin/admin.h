@@ -9,7 +9,7 @@
 #ifndef LB_ADMIN_ADMIN_H
 #define LB_ADMIN_ADMIN_H
 
-#include "session/env.h"
+#include "tcp/session/env.h"
 
 struct lb_admin;
 struct lb_backends;

@@ -17,10 +17,10 @@
 #include "base/log.h"
 #include "base/log_queue.h"
 #include "kernel/nat/nat.h"
-#include "nat/limits.h"
 #include "service/ready.h"
 #include "service/rule_path.h"
 #include "service/service.h"
+#include "tcp/nat/limits.h"
 
 /* Most backends that the status lists. `lbctl backends` has all. */
 #define STATUS_TROUBLE_MAX 20u

@@ -7,8 +7,8 @@
 #include <stdio.h>
 
 #include "base/clock.h"
-#include "service/backend_state.h"
-#include "session/env.h"
+#include "failover/backend_state.h"
+#include "tcp/session/env.h"
 
 /* The members that backends share with entries without an address. */
 static json_t *row_begin(const struct lb_rule *rule, const struct lb_pool_entry *e,

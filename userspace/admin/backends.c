@@ -13,12 +13,12 @@
 #include "admin/job.h"
 #include "base/cleanup.h"
 #include "base/log.h"
-#include "service/backends.h"
-#include "service/drain.h"
-#include "service/health.h"
-#include "service/rebalance.h"
+#include "failover/backends.h"
+#include "failover/drain.h"
+#include "failover/health.h"
+#include "failover/rebalance.h"
+#include "failover/standby.h"
 #include "service/service.h"
-#include "service/standby.h"
 
 /* --- the list --------------------------------------------------------------------------------- */
 

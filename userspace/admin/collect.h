@@ -7,7 +7,7 @@
 #define LB_ADMIN_COLLECT_H
 
 #include "admin/job.h"
-#include "session/snapshot.h"
+#include "tcp/session/snapshot.h"
 
 struct lb_collection;
 

@@ -5,10 +5,10 @@
 #include <stdio.h>
 #include <sys/socket.h>
 
-#include "flowtable/entries.h"
 #include "kernel/map_types.h"
 #include "kernel/sockmap/tables.h"
-#include "session/session.h"
+#include "tcp/session/session.h"
+#include "tcp/table/entries.h"
 #include "udp/report.h"
 
 struct details {

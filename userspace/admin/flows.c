@@ -14,9 +14,9 @@
 #include "base/clock.h"
 #include "base/log.h"
 #include "base/plural.h"
-#include "flowtable/table.h"
-#include "session/flow_iter.h"
-#include "session/session.h"
+#include "tcp/session/flow_iter.h"
+#include "tcp/session/session.h"
+#include "tcp/table/table.h"
 #include "udp/udp.h"
 
 #define NO_SUCH_FLOW "no such flow, or it has just ended"

@@ -11,7 +11,7 @@
 
 #include "admin/job.h"
 #include "base/cleanup.h"
-#include "service/apply.h"
+#include "service/reload.h"
 #include "service/service.h"
 
 #define LOOK_MS 20u

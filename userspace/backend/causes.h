@@ -1,7 +1,7 @@
 /* SPDX-License-Identifier: MIT */
 /*
  * Remembers what is wrong with a backend, why, and since when. Checks, flows and look-ups report
- * here. Only views read it (service/backend_state.h), so nothing in it steers a client.
+ * here. Only views read it (failover/backend_state.h), so nothing in it steers a client.
  *
  * A cause may quote a backend. It is stored as printable ASCII, with other bytes as \xNN, so it is
  * plain text wherever it is shown.

@@ -11,7 +11,7 @@
 #include <stdlib.h>
 #include <string.h>
 
-#include "backend/source.h"
+#include "backend/source/source.h"
 #include "base/cleanup.h"
 #include "base/hash.h"
 

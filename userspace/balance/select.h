@@ -76,9 +76,10 @@ struct lb_select_ask {
 	struct lb_sticky_client *sticky;
 	/*
 	 * Where the client comes from; NULL: no backend has `source: client`. The connection gets
-	 * no backend that no address can be used for (backend/origin.h). Unless it <insists>, it
-	 * gets none without a way back to it either (backend/way_back.h). If that leaves none of
-	 * the tier that serves, it gets one of a later tier, but not with `backups: first`.
+	 * no backend that no address can be used for (backend/source/origin.h). Unless it
+	 * <insists>, it gets none without a way back to it either (backend/source/way_back.h). If
+	 * that leaves none of the tier that serves, it gets one of a later tier, but not with
+	 * `backups: first`.
 	 */
 	const struct lb_origin *origin;
 	bool insists;

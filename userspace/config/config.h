@@ -17,8 +17,8 @@
 
 #include "base/addr.h"
 #include "base/log.h"
-#include "config/config_inputs.h"
-#include "config/config_notices.h"
+#include "config/inputs.h"
+#include "config/notices.h"
 #include "config/rule_config.h"
 
 struct lb_config_hidden;
@@ -98,7 +98,7 @@ struct lb_config {
 	/* Always empty: the included files are a part of the tree before it is read. */
 	char **include;
 	size_t include_count;
-	/* Values from the environment that no output may show: see config_hidden.h. */
+	/* Values from the environment that no output may show: see config/hidden.h. */
 	struct lb_config_hidden *hidden;
 	size_t hidden_count;
 	struct lb_rule_config *rules;

@@ -160,7 +160,8 @@ struct lb_resolve_config {
 
 /*
  * Whether <host> of a backend is a Kubernetes service: "NAMESPACE/NAME", or "NAMESPACE/NAME:PORT"
- * if the port has a name. backend/resolve.c makes a DNS name of it. No other host has a slash.
+ * if the port has a name. backend/discovery/resolve.c makes a DNS name of it. No other host has a
+ * slash.
  */
 static inline bool lb_config_is_service(const char *host)
 {
@@ -199,7 +200,7 @@ struct lb_backend_tls_config {
 	struct lb_dated_files dated; /* set likewise, so that a reload can name what has changed */
 };
 
-/* What the health checks of one backend do otherwise than the rule says. See config_probe.h. */
+/* What the health checks of one backend do otherwise than the rule says. See config/probe.h. */
 struct lb_backend_check_config {
 	bool enabled;
 	struct lb_addr address; /* without a port; no family: as the rule says */
@@ -325,7 +326,7 @@ struct lb_status_range {
 struct lb_health_check_config {
 	bool enabled;
 	uint64_t interval_ms;
-	uint64_t fast_interval_ms; /* 0: see backend/health.h */
+	uint64_t fast_interval_ms; /* 0: see backend/check/health.h */
 	uint64_t down_interval_ms; /* 0: <interval_ms> */
 	uint64_t timeout_ms;
 	struct lb_addr address;                    /* without a port; no family: the backend's */

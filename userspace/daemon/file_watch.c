@@ -16,7 +16,7 @@
 #include <unistd.h>
 
 #include "base/cleanup.h"
-#include "config/config_include.h"
+#include "config/include.h"
 
 /* The kernel follows up to 40 symbolic links in one path (MAXSYMLINKS). */
 #define LINKS_MAX 40

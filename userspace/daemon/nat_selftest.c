@@ -13,7 +13,7 @@
 
 #include "base/cleanup.h"
 #include "base/clock.h"
-#include "config/config_notices.h"
+#include "config/notices.h"
 #include "daemon/start.h"
 #include "daemon/stop.h"
 #include "kernel/nat/nat.h"

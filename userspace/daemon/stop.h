@@ -21,7 +21,7 @@ struct lb_service;
  */
 uint64_t lb_stop_announce(struct lb_service *s);
 /*
- * Stops accepting. Flows go on, but idle ones are closed (service/drain.h). A daemon that is
+ * Stops accepting. Flows go on, but idle ones are closed (failover/drain.h). A daemon that is
  * started as this instance may take over.
  */
 void lb_stop_drain(struct lb_service *s);

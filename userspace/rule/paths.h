@@ -1,7 +1,7 @@
 /* SPDX-License-Identifier: MIT */
 /*
  * Which forwarding paths the configuration of a rule allows. Each key names the paths that honour
- * it in config/schema_rule.c, and each balancing method in its own file. What the host or a single
+ * it in config/schema/rule.c, and each balancing method in its own file. What the host or a single
  * connection rules out is not known here. Pure, and cheap enough for every connection.
  */
 #ifndef LB_RULE_PATHS_H

@@ -9,7 +9,7 @@
 #include <stdbool.h>
 #include <stddef.h>
 
-#include "session/env.h"
+#include "tcp/session/env.h"
 
 /* All zero is an empty index. */
 struct lb_addresses {

@@ -8,7 +8,7 @@
 #define LB_SERVICE_ADMISSION_H
 
 #include "kernel/admission/admit.h"
-#include "session/env.h"
+#include "tcp/session/env.h"
 
 struct lb_addresses;
 struct lb_admission_service;

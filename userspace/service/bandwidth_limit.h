@@ -6,7 +6,7 @@
 #ifndef LB_SERVICE_BANDWIDTH_LIMIT_H
 #define LB_SERVICE_BANDWIDTH_LIMIT_H
 
-#include "session/env.h"
+#include "tcp/session/env.h"
 
 struct lb_buckets;
 

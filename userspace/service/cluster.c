@@ -11,7 +11,7 @@
 #include <sys/resource.h>
 #include <unistd.h>
 
-#include "backend/resolve.h"
+#include "backend/discovery/resolve.h"
 #include "base/cleanup.h"
 #include "base/clock.h"
 #include "base/hash.h"

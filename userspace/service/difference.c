@@ -13,10 +13,10 @@
 #include "balance/method.h"
 #include "base/cleanup.h"
 #include "base/plural.h"
-#include "config/config_hidden.h"
-#include "config/config_probe.h"
-#include "config/config_routes.h"
-#include "config/schema.h"
+#include "config/hidden.h"
+#include "config/probe.h"
+#include "config/routes.h"
+#include "config/schema/schema.h"
 
 #define PATH_BYTES 512
 

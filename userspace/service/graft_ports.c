@@ -4,7 +4,7 @@
 
 #include <string.h>
 
-#include "backend/ports.h"
+#include "backend/source/ports.h"
 #include "base/log.h"
 #include "kernel/port_range.h"
 

@@ -8,9 +8,9 @@
 
 #include <pthread.h>
 
-#include "nat/nat.h"
 #include "service/place.h"
 #include "service/service.h"
+#include "tcp/nat/nat.h"
 
 struct lb_access_log;
 struct lb_admin;

@@ -9,7 +9,7 @@
 
 #include "service/admission.h"
 #include "service/tls.h"
-#include "session/env.h"
+#include "tcp/session/env.h"
 
 struct lb_service;
 

@@ -1,12 +1,12 @@
 /* SPDX-License-Identifier: MIT */
 /*
  * See rule_path.h. Adds to rule/paths.h what the daemon and this host rule out. The order of the
- * reasons is that in which a session finds them (session_make() and forward/carrier.c), so that a
- * rule says what the access log says of its flows.
+ * reasons is that in which a session finds them (session_make() and tcp/sockets/carrier.c), so that
+ * a rule says what the access log says of its flows.
  */
 #include "service/rule_path.h"
 
-#include "config/schema.h"
+#include "config/schema/schema.h"
 #include "rule/paths.h"
 #include "rule/rule.h"
 #include "udp/report.h"

@@ -14,7 +14,7 @@
 
 #include "base/clock.h"
 #include "base/log.h"
-#include "service/backends.h"
+#include "failover/backends.h"
 #include "service/internal.h"
 
 #define SOCKETS_MAX 262144u

@@ -7,7 +7,7 @@
 #define LB_SERVICE_SAME_HOST_H
 
 #include "kernel/same_host/same_host.h"
-#include "session/session.h"
+#include "tcp/session/session.h"
 
 struct lb_service;
 

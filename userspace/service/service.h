@@ -1,7 +1,7 @@
 /* SPDX-License-Identifier: MIT */
 /*
  * The service: a configuration in force. This is what others may read of it; daemon/ starts and
- * stops it, apply.h changes it. Any thread, if nothing else is said.
+ * stops it, service/reload.h changes it. Any thread, if nothing else is said.
  *
  * "The service is held" means that the caller is between lb_service_hold() and lb_service_let_go():
  * the rules do not change meanwhile. Afterwards the caller must not keep anything that it found in
@@ -21,7 +21,7 @@
 #include "kernel/graft/table.h"
 #include "kernel/same_host/same_host.h"
 #include "kernel/sockmap/tables.h"
-#include "session/session.h"
+#include "tcp/session/session.h"
 
 struct lb_cluster;
 struct lb_nat;

@@ -5,8 +5,8 @@
 #include <errno.h>
 
 #include "base/log.h"
-#include "config/config_routes.h"
-#include "config/config_source.h"
+#include "config/routes.h"
+#include "config/source.h"
 #include "kernel/steer/steer.h"
 #include "service/internal.h"
 

@@ -7,7 +7,7 @@
 #define LB_SERVICE_TLS_H
 
 #include "config/config.h"
-#include "session/env.h"
+#include "tcp/session/env.h"
 
 /* Builds the TLS contexts that <rule> needs for <config>. 0, or -errno after a message. */
 int lb_tls_build(struct lb_rule *rule, const struct lb_rule_config *config);

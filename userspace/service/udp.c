@@ -9,7 +9,7 @@
 #include "rule/paths.h"
 #include "service/instance.h"
 #include "udp/adopt.h"
-#include "udp/store.h"
+#include "udp/table/store.h"
 #include "udp/udp.h"
 #include "worker.h"
 

@@ -5,7 +5,7 @@
 #include <stdio.h>
 
 #include "service/internal.h"
-#include "udp/store.h"
+#include "udp/table/store.h"
 #include "xdp/xdp.h"
 
 static void xdp_explain_no_table(const struct lb_service *s)

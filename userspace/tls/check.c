@@ -9,8 +9,8 @@
 #include <time.h>
 
 #include "base/cleanup.h"
-#include "config/config_probe.h"
-#include "config/config_route_parts.h"
+#include "config/probe.h"
+#include "config/route_parts.h"
 #include "config/yaml.h"
 #include "tls/backend.h"
 #include "tls/context.h"

@@ -6,7 +6,7 @@
 #include <stdlib.h>
 
 #include "base/cleanup.h"
-#include "config/config_probe.h"
+#include "config/probe.h"
 
 static bool contexts_is_same(const struct lb_backend_tls_config *a,
 			     const struct lb_backend_tls_config *b)

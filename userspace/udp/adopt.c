@@ -17,8 +17,8 @@
 #include "limits/rule_limit.h"
 #include "rule/sticky.h"
 #include "udp/internal.h"
-#include "udp/offload.h"
-#include "udp/prepare.h"
+#include "udp/nat/prepare.h"
+#include "udp/offload/offload.h"
 
 #define NS_PER_MS 1000000ull
 /* The first visits are spread over this time, so that no iteration has all of them. */

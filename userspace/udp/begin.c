@@ -7,7 +7,7 @@
 
 #include <lb/flow.h>
 
-#include "backend/source.h"
+#include "backend/source/source.h"
 #include "balance/select.h"
 #include "base/cleanup.h"
 #include "limits/acl.h"
@@ -16,8 +16,8 @@
 #include "limits/rule_limit.h"
 #include "rule/sticky.h"
 #include "udp/internal.h"
-#include "udp/offload.h"
-#include "udp/prepare.h"
+#include "udp/nat/prepare.h"
+#include "udp/offload/offload.h"
 
 /* Most backends that a client passes because they have no port or route for it. */
 #define PASSED_MAX 64u
@@ -163,7 +163,7 @@ static bool begin_draw_client_port(struct begin *b)
 	return begin_refuse(b, LB_REASON_NO_SOURCE);
 }
 
-/* Gives the entry its side towards the backend. backend/origin.h says from which address. */
+/* Gives the entry its side towards the backend. backend/source/origin.h says from which address. */
 static bool begin_draw_port(struct begin *b)
 {
 	enum lb_origin_choice from = LB_FROM_OWN;

@@ -8,7 +8,7 @@
 
 #include "base/cleanup.h"
 #include "udp/internal.h"
-#include "udp/prepare.h"
+#include "udp/nat/prepare.h"
 
 #define LOOK_MS 20u
 /* So long a question may wait for its answer. After that most clients ask again. */

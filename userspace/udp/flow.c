@@ -14,7 +14,7 @@
 #include "rule/paths.h"
 #include "rule/sticky.h"
 #include "udp/internal.h"
-#include "udp/offload.h"
+#include "udp/offload/offload.h"
 
 #define VISIT_MS  1000u
 #define NS_PER_MS 1000000ull

@@ -5,11 +5,11 @@
 
 #include <lb/flow.h>
 
-#include "backend/origin.h"
+#include "backend/source/origin.h"
 #include "base/cleanup.h"
 #include "udp/internal.h"
-#include "udp/offload.h"
-#include "udp/prepare.h"
+#include "udp/nat/prepare.h"
+#include "udp/offload/offload.h"
 
 /* The tag of a queued question is its flow's generation plus its entry. */
 #define TAG_OF_ANSWERS UINT64_MAX

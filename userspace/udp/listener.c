@@ -7,7 +7,7 @@
 #include "base/cleanup.h"
 #include "host/bound.h"
 #include "udp/internal.h"
-#include "udp/prepare.h"
+#include "udp/nat/prepare.h"
 #include "udp/report.h"
 
 /* So long a listener is not read while its datagrams have to wait. */

@@ -14,7 +14,7 @@
 #include "base/fd_budget.h"
 #include "loop/loop.h"
 #include "udp/io.h"
-#include "udp/table.h"
+#include "udp/table/table.h"
 
 struct lb_udp_ports;
 

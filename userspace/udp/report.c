@@ -10,7 +10,7 @@
 #include "base/cleanup.h"
 #include "rule/paths.h"
 #include "udp/internal.h"
-#include "udp/prepare.h"
+#include "udp/nat/prepare.h"
 
 /* The log says at most so often that the table is full, and so often that the ports are. */
 #define WARN_MS 60000u

@@ -11,7 +11,7 @@
 #include <lb/flow.h>
 #include <lb/steer.h>
 
-#include "backend/source.h"
+#include "backend/source/source.h"
 #include "host/networks.h"
 #include "host/route.h"
 #include "kernel/steer/steer.h"

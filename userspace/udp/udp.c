@@ -7,7 +7,7 @@
 #include "base/cleanup.h"
 #include "udp/adopt.h"
 #include "udp/internal.h"
-#include "udp/offload.h"
+#include "udp/offload/offload.h"
 
 int lb_udp_new(struct lb_udp **ret, const struct lb_udp_opts *opts)
 {

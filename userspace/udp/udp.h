@@ -9,7 +9,7 @@
 
 #include "account/account.h"
 #include "base/fd_budget.h"
-#include "udp/table.h"
+#include "udp/table/table.h"
 
 struct lb_steer;
 struct lb_udp;

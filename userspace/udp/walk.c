@@ -10,7 +10,7 @@
 #include "limits/acl.h"
 #include "limits/client_connection_limit.h"
 #include "udp/internal.h"
-#include "udp/prepare.h"
+#include "udp/nat/prepare.h"
 
 /* A slice looks at this many entries at most. */
 #define SLICE 4096u

@@ -6,10 +6,10 @@
 #include "upgrade/backends.h"
 
 #include "base/log.h"
-#include "service/backends.h"
-#include "service/drain.h"
-#include "service/health.h"
-#include "service/rebalance.h"
+#include "failover/backends.h"
+#include "failover/drain.h"
+#include "failover/health.h"
+#include "failover/rebalance.h"
 
 struct work {
 	struct lb_backends *backends;

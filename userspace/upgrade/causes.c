@@ -6,7 +6,7 @@
 
 #include "backend/pool.h"
 #include "rule/rule.h"
-#include "session/way_back_probes.h"
+#include "tcp/session/way_back_probes.h"
 
 static json_t *takeover_causes_pack(const struct lb_causes *causes)
 {

@@ -17,8 +17,8 @@
 #include "base/list.h"
 #include "base/log.h"
 #include "service/internal.h"
-#include "session/handover.h"
-#include "session/session.h"
+#include "tcp/session/handover.h"
+#include "tcp/session/session.h"
 #include "upgrade/wire.h"
 #include "worker.h"
 

@@ -2,7 +2,7 @@
 /*
  * Hands flows from the daemon that drains to the one that serves, a few at a time. The daemon that
  * serves answers for each of them. A flow that it does not take goes on in the daemon that drains.
- * See session/handover.h. Main thread.
+ * See tcp/session/handover.h. Main thread.
  */
 #ifndef LB_UPGRADE_FLOWS_H
 #define LB_UPGRADE_FLOWS_H

@@ -25,7 +25,7 @@
 #include "base/log.h"
 #include "service/instance.h"
 #include "service/internal.h"
-#include "udp/store.h"
+#include "udp/table/store.h"
 #include "upgrade/flows.h"
 #include "upgrade/rates.h"
 #include "upgrade/release.h"

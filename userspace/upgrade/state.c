@@ -13,10 +13,10 @@
 
 #include "account/account.h"
 #include "base/cleanup.h"
-#include "flowtable/table.h"
-#include "service/backends.h"
-#include "service/drain.h"
+#include "failover/backends.h"
+#include "failover/drain.h"
 #include "service/internal.h"
+#include "tcp/table/table.h"
 #include "upgrade/backends.h"
 #include "upgrade/causes.h"
 #include "upgrade/wire.h"

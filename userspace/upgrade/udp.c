@@ -12,7 +12,7 @@
 #include "base/cleanup.h"
 #include "service/udp.h"
 #include "udp/adopt.h"
-#include "udp/store.h"
+#include "udp/table/store.h"
 #include "worker.h"
 
 /* So many milliseconds in all, the sender waits for room among the descriptors in flight. */

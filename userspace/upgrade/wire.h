@@ -60,8 +60,8 @@ enum lb_takeover_kind {
 	LB_TAKEOVER_DRAINS, /* struct lb_takeover_drains */
 	LB_TAKEOVER_STATE,  /* with the counters, in a sealed memfd: state.h */
 	/*
-	 * A flow (session/handover.h): its record and two descriptors. A record that is too long is
-	 * in a sealed memfd, which is the third descriptor.
+	 * A flow (tcp/session/handover.h): its record and two descriptors. A record that is too
+	 * long is in a sealed memfd, which is the third descriptor.
 	 */
 	LB_TAKEOVER_FLOW,
 	LB_TAKEOVER_TOOK, /* struct lb_takeover_took: the answer to each FLOW */

@@ -1,7 +1,8 @@
 /* SPDX-License-Identifier: MIT */
 /*
- * See pairs.h. A timer takes the samples of each pair to fate.h, their fates to trial.h, and the
- * result to the programs. Its cost depends on the number of pairs, and not on that of flows.
+ * See pairs.h. A timer takes the samples of each pair to xdp/sample_result.h, their fates to
+ * trial.h, and the result to the programs. Its cost depends on the number of pairs, and not on that
+ * of flows.
  */
 #include "xdp/pairs.h"
 

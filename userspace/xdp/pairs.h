@@ -8,7 +8,7 @@
 
 #include <stdint.h>
 
-#include "xdp/cards.h"
+#include "xdp/interfaces.h"
 
 struct lb_graft_table;
 struct lb_loop;

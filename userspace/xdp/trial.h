@@ -17,7 +17,7 @@
 #include <stdbool.h>
 #include <stdint.h>
 
-#include "xdp/fate.h"
+#include "xdp/sample_result.h"
 
 enum lb_xdp_phase { LB_XDP_TRYING, LB_XDP_OPEN, LB_XDP_PAUSED };
 

@@ -1,7 +1,7 @@
 /* SPDX-License-Identifier: MIT */
 /*
- * A copy of what cards.h and pairs.h have decided, in words for users. Reports read it while the
- * thread of XDP goes on, and the log gets the differences between two of them.
+ * A copy of what xdp/interfaces.h and pairs.h have decided, in words for users. Reports read it
+ * while the thread of XDP goes on, and the log gets the differences between two of them.
  */
 #ifndef LB_XDP_VIEW_H
 #define LB_XDP_VIEW_H

@@ -22,7 +22,7 @@
 #include "account/line.h"
 #include "base/cleanup.h"
 #include "cluster/cipher.h"
-#include "config/schema.h"
+#include "config/schema/schema.h"
 #include <lb/admit.h>
 #include <lb/same_host.h>
 

@@ -9,7 +9,7 @@
 
 #include <cmocka.h>
 
-#include "backend/source.h"
+#include "backend/source/source.h"
 #include "balance/sticky.h"
 #include "fixture.h"
 #include "methods.h"

@@ -22,7 +22,7 @@
 #include <cmocka.h>
 
 #include "base/cleanup.h"
-#include "config/schema.h"
+#include "config/schema/schema.h"
 #include "support.h"
 
 #define DIR_GOLDEN "tests/config"

@@ -10,7 +10,7 @@
 #include "../config/support.h"
 #include "balance/method.h"
 #include "base/cleanup.h"
-#include "config/schema.h"
+#include "config/schema/schema.h"
 
 #define TLS       "backend_tls: {enabled: true}, "
 #define BANDWIDTH "bandwidth_limit: {client: {upload_per_sec: 1MB}}, "
@@ -61,7 +61,7 @@ static void assert_keys_name_paths(const struct lb_schema_block *block)
 		if (key->block && !key->why && strcmp(key->name, "tls_settings") != 0)
 			assert_keys_name_paths(key->block);
 		else if (!key->paths)
-			fail_msg("`%s` needs EVERY_PATH or UP_TO() in config/schema_rule.c",
+			fail_msg("`%s` needs EVERY_PATH or UP_TO() in config/schema/rule.c",
 				 key->name);
 		else if ((key->paths < LB_CARRIER_MAX_) != (key->why != LB_WHY_NONE))
 			fail_msg("`%s` needs a reason if, and only if, it leaves out a path",

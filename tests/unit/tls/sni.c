@@ -10,7 +10,7 @@
 #include <cmocka.h>
 
 #include "base/cleanup.h"
-#include "session/env.h"
+#include "tcp/session/env.h"
 
 #define ALPN_H2   ((const uint8_t *)"\x02h2")
 #define ALPN_HTTP ((const uint8_t *)"\x08http/1.1")

@@ -1,8 +1,8 @@
 /* SPDX-License-Identifier: MIT */
 /*
  * What a protocol of health checks implements: it writes the request, and judges the backend's
- * answer, which may arrive in pieces of any size. backend/probe.c does the rest for all protocols:
- * the connection, the PROXY header, TLS and the time limit.
+ * answer, which may arrive in pieces of any size. backend/check/probe.c does the rest for all
+ * protocols: the connection, the PROXY header, TLS and the time limit.
  *
  * A protocol is one file of this folder and one line of config/health_check.def. This folder knows
  * no descriptor and no clock. Any thread may call these functions.

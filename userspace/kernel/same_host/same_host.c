@@ -22,7 +22,7 @@
 #include "kernel/object.h"
 #include "kernel/pin.h"
 #include "kernel/probe.h"
-#include "kernel/same_host/trial.h"
+#include "kernel/same_host/selftest.h"
 #include "same_host.skel.h"
 #include "same_host_msg.skel.h"
 

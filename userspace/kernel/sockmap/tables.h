@@ -104,7 +104,7 @@ int lb_table_insert(struct lb_sockmap_tables *k, uint32_t index, int fd, uint64_
 /*
  * Removes the open socket of leg <index> from the sockmap. Bytes that are queued for the socket
  * there are lost, and the connection can hang. So callers first make sure that none are queued
- * (forward/sockmap/leave.c).
+ * (tcp/sockets/sockmap/leave.c).
  */
 void lb_table_remove(struct lb_sockmap_tables *k, uint32_t index);
 /*

@@ -6,9 +6,9 @@
 
 #include "config/yaml.h"
 #include "tools/lb-import/braces.h"
-#include "tools/lb-import/haproxy.h"
-#include "tools/lb-import/keepalived.h"
-#include "tools/lb-import/nginx.h"
+#include "tools/lb-import/haproxy/haproxy.h"
+#include "tools/lb-import/keepalived/keepalived.h"
+#include "tools/lb-import/nginx/nginx.h"
 #include "tools/lb-import/print.h"
 #include "tools/lb-import/shorten.h"
 #include "tools/lb-import/verify.h"

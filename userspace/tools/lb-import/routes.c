@@ -4,7 +4,7 @@
 #include <ctype.h>
 #include <string.h>
 
-#include "config/schema.h"
+#include "config/schema/schema.h"
 #include "tools/lb-import/remarks.h"
 
 #define REGEX_BYTES_MAX 1024

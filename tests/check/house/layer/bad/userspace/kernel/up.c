@@ -1,2 +1,2 @@
 /* SPDX-License-Identifier: MIT */
-#include "../forward/accept.h"
+#include "../tcp/sockets/accept.h"

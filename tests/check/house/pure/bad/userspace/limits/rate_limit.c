@@ -2,4 +2,4 @@
 #include <sys/socket.h>
 
 #include "base/clock.h"
-#include "session/session.h"
+#include "tcp/session/session.h"

@@ -1,0 +1,133 @@
+/* SPDX-License-Identifier: MIT */
+#include "tcp/table/conntrack.h"
+
+#include <setjmp.h>
+#include <stdarg.h>
+
+#include <cmocka.h>
+
+#include "unit/tcp/table/table.h"
+
+static struct lb_graft *between(uint32_t pair, uint32_t client_if, uint32_t backend_if)
+{
+	struct lb_graft *g = living(pair);
+
+	g->leg[LB_LEG_BACKEND].ifindex = client_if;
+	g->leg[LB_LEG_CLIENT].ifindex = backend_if;
+	return g;
+}
+
+static void both_entries_are_held_and_renewed(void **state)
+{
+	fx.conntrack_used = true;
+	start();
+	between(0, 2, 3);
+	advance(1500);
+	assert_int_equal(fx.held, 2);
+	assert_int_equal(fx.last_held.saddr[0], htonl(0xc0000202));
+	assert_int_equal(fx.last_held.sport, htons(20000));
+	assert_int_equal(fx.last_held.dport, htons(80));
+	fx.config.timeouts.idle_ms = 0;
+	advance((LB_CONNTRACK_RENEW_S - 3) * 1000);
+	assert_int_equal(fx.held, 2);
+	advance(4000);
+	assert_int_equal(fx.held, 4);
+}
+
+static void they_are_forgotten_when_the_flow_is_over(void **state)
+{
+	struct lb_graft *g;
+
+	fx.conntrack_used = true;
+	start();
+	g = between(0, 2, 3);
+	advance(1500);
+	assert_int_equal(fx.forgotten, 0);
+	g->leg[0].flags = g->leg[1].flags = LB_GRAFT_FIN | LB_GRAFT_FIN_ACKED;
+	tell(0);
+	/* The client's at once, because rules count it. */
+	assert_int_equal(fx.forgotten, 1);
+	assert_int_equal(fx.last_forgotten.sport, htons(4000));
+	advance(1500);
+	assert_gone(0);
+	assert_int_equal(fx.forgotten, 2);
+	assert_int_equal(fx.last_forgotten.dport, htons(20000));
+}
+
+static void a_port_of_the_path_nat_stays_claimed(void **state)
+{
+	struct lb_graft *g;
+
+	fx.conntrack_used = true;
+	start();
+	g = between(0, 2, 3);
+	advance(1500);
+	g->leg[0].flags = g->leg[1].flags = LB_GRAFT_FIN | LB_GRAFT_FIN_ACKED;
+	g->leg[LB_LEG_CLIENT].flags |= LB_GRAFT_BEGAN_AS_NAT;
+	tell(0);
+	advance(1500);
+	assert_int_equal(fx.retired, 1);
+	assert_int_equal(fx.forgotten, 1);
+	assert_int_equal(fx.last_forgotten.sport, htons(4000));
+}
+
+static void a_table_that_comes_into_use_later_is_told(void **state)
+{
+	start();
+	between(0, 2, 3);
+	advance(3000);
+	assert_int_equal(fx.held, 0);
+	fx.conntrack_used = true;
+	advance(1500);
+	assert_int_equal(fx.held, 2);
+}
+
+static void behind_a_bridge_the_clients_entry_stays_for_the_last_packets(void **state)
+{
+	struct lb_graft *g;
+
+	fx.conntrack_used = true;
+	start();
+	g = between(0, BRIDGE, 3);
+	advance(1500);
+	assert_int_equal(fx.held, 2);
+	g->leg[0].flags = g->leg[1].flags = LB_GRAFT_FIN | LB_GRAFT_FIN_ACKED;
+	tell(0);
+	assert_int_equal(fx.forgotten, 0);
+	advance(1500);
+	assert_gone(0);
+	assert_int_equal(fx.forgotten, 2);
+}
+
+static void an_end_on_this_host_needs_no_help_but_two_do(void **state)
+{
+	fx.conntrack_used = true;
+	start();
+	between(0, 2, 0);
+	advance(1500);
+	assert_int_equal(fx.held, 1);
+	assert_int_equal(fx.last_held.sport, htons(4000));
+	between(1, 0, 0);
+	advance(1500);
+	assert_int_equal(fx.held, 3);
+}
+
+int main(void)
+{
+	const struct CMUnitTest tests[] = {
+		cmocka_unit_test_setup_teardown(both_entries_are_held_and_renewed, setup, teardown),
+		cmocka_unit_test_setup_teardown(they_are_forgotten_when_the_flow_is_over, setup,
+						teardown),
+		cmocka_unit_test_setup_teardown(a_port_of_the_path_nat_stays_claimed, setup,
+						teardown),
+		cmocka_unit_test_setup_teardown(a_table_that_comes_into_use_later_is_told, setup,
+						teardown),
+		cmocka_unit_test_setup_teardown(
+			behind_a_bridge_the_clients_entry_stays_for_the_last_packets, setup,
+			teardown),
+		cmocka_unit_test_setup_teardown(an_end_on_this_host_needs_no_help_but_two_do, setup,
+						teardown),
+	};
+
+	return cmocka_run_group_tests(tests, NULL, NULL);
+}

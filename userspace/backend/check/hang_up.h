@@ -1,0 +1,47 @@
+/* SPDX-License-Identifier: MIT */
+/*
+ * Ends the connections of health checks without a reset, which many servers log as an error. The
+ * check has its result by then, and does not wait for this.
+ *
+ * A hang-up sends TLS close_notify and FIN, and reads until the backend has closed too: closing a
+ * socket with unread data would send a reset, and so would data that arrives later. It reads up to
+ * 1 MiB, for 10 s at most. If too many hang-ups are under way, the oldest one is cut short.
+ *
+ * The loop's thread only.
+ */
+#ifndef LB_BACKEND_CHECK_HANG_UP_H
+#define LB_BACKEND_CHECK_HANG_UP_H
+
+#include "loop/loop.h"
+
+struct lb_login_rest;
+struct lb_backend_tls;
+struct ssl_st;
+
+struct lb_hang_ups {
+	struct lb_loop *loop;
+	uint32_t backends;  /* number of checked backends; the owner keeps it up to date */
+	struct lb_list all; /* the oldest one first */
+	uint32_t count;
+};
+
+/* What a check leaves behind. */
+struct lb_check_connection {
+	int fd;
+	struct ssl_st *ssl; /* without an error; its handshake is complete, or part of <login> */
+	struct lb_backend_tls *tls;  /* the context of <ssl> */
+	struct lb_login_rest *login; /* to be completed first (check/login_rest.h); may be NULL */
+	bool answered;               /* the check has not been given up before its verdict */
+	bool server_closes;          /* the backend gets a moment to close first */
+};
+
+/* Returns how many hang-ups may be under way for so many <backends>. Each uses one descriptor. */
+uint32_t lb_hang_ups_most(uint64_t backends);
+
+void lb_hang_ups_init(struct lb_hang_ups *set, struct lb_loop *loop);
+/* Takes over c->fd, c->ssl and c->login. Without memory, it closes them at once. */
+void lb_hang_up(struct lb_hang_ups *set, const struct lb_check_connection *c);
+/* Completes all hang-ups. Blocks for up to a second. The loop must not run any more. */
+void lb_hang_ups_fini(struct lb_hang_ups *set);
+
+#endif

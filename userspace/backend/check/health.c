@@ -1,0 +1,50 @@
+/* SPDX-License-Identifier: MIT */
+/* See health.h. */
+#include "backend/check/health.h"
+
+#define NEXT_MIN_MS 10u
+
+void lb_health_init(struct lb_health *h, const struct lb_health_check_config *config)
+{
+	*h = (struct lb_health){.up = !config->enabled ||
+				      config->initial == LB_HEALTH_CHECK_INITIAL_UP};
+}
+
+/* Returns how many consecutive contradicting results change the state. */
+static uint32_t health_needed(const struct lb_health *h,
+			      const struct lb_health_check_config *config)
+{
+	return h->up ? config->fall : config->rise;
+}
+
+bool lb_health_note(struct lb_health *h, const struct lb_health_check_config *config, bool good)
+{
+	bool first = !h->asked;
+
+	h->asked = true;
+	if (good == h->up) {
+		h->streak = 0;
+		return false;
+	}
+	if (++h->streak < health_needed(h, config) && !first)
+		return false;
+	h->up = good;
+	h->streak = 0;
+	return true;
+}
+
+uint64_t lb_health_fast_ms(const struct lb_health *h, const struct lb_health_check_config *config)
+{
+	uint64_t ms = config->interval_ms / health_needed(h, config);
+
+	if (config->fast_interval_ms)
+		return config->fast_interval_ms;
+	return ms < NEXT_MIN_MS ? NEXT_MIN_MS : ms;
+}
+
+uint64_t lb_health_next_ms(const struct lb_health *h, const struct lb_health_check_config *config)
+{
+	if (h->streak)
+		return lb_health_fast_ms(h, config);
+	return !h->up && config->down_interval_ms ? config->down_interval_ms : config->interval_ms;
+}

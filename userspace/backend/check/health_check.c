@@ -1,0 +1,539 @@
+/* SPDX-License-Identifier: MIT */
+/* See health_check.h. Two checks of one backend must never run at the same time. */
+#include "backend/check/health_check.h"
+
+#include <errno.h>
+#include <stdio.h>
+#include <stdlib.h>
+
+#include "backend/check/health.h"
+#include "backend/check/probe.h"
+#include "base/cleanup.h"
+#include "base/hash.h"
+#include "config/probe.h"
+#include "tls/for_checks.h"
+
+/* Host names have 253 characters at most, and `host` has 255. */
+#define NAME_BYTES 256
+
+struct lb_health_check {
+	struct lb_list all_node, wait_node;
+	struct lb_health_checks *all;
+	struct lb_backend *backend;
+	const struct lb_health_check_config *config;
+	struct lb_health health;
+	struct lb_probe probe;
+	struct lb_timer timer; /* until the next check */
+	char *request;
+	char server_name[NAME_BYTES]; /* requested and verified over TLS */
+	bool lacks_tls;    /* a reload has replaced the TLS contexts, and not yet the rule */
+	uint64_t since_ms; /* when the state last changed; 0: it never has */
+	void *watcher;
+	bool of_udp; /* its rule is one for UDP */
+	bool running;
+	bool trusts;       /* no check is needed: other nodes report the same state */
+	bool doubted;      /* flows to the backend have failed since the last check */
+	bool warned;       /* since the check was last changed */
+	uint64_t asked_ms; /* when the last check ended */
+	struct lb_task release;
+};
+
+struct lb_health_checks {
+	struct lb_health_checks_opts opts;
+	struct lb_list checks;
+	uint32_t running;
+	bool held; /* all checks wait for lb_health_checks_release() */
+	struct lb_list waiting;
+	struct lb_hang_ups hang_ups;
+	uint64_t random;
+};
+
+/* --- requests --------------------------------------------------------------------------------- */
+
+/*
+ * Returns the name that clients ask for, if the rule passes their TLS through; else NULL. The name
+ * of the route comes before that in `host`, which all routes share. The result may be <buf>.
+ */
+static const char *check_name_of_clients(const struct lb_rule_config *rule,
+					 const struct lb_check_target *to, char buf[NAME_BYTES])
+{
+	const char *host = rule->health_check.host;
+	uint16_t port;
+
+	if (to->tls == &rule->backend_tls && to->tls->enabled)
+		return NULL;
+	if (rule->server_name)
+		return rule->server_name;
+	return host && !lb_addr_split(host, buf, NAME_BYTES, &port) ? buf : host;
+}
+
+/* Returns the server that a check over TLS asks for. The result may be <buf>. */
+static const char *check_server_name(const struct lb_backend_config *b,
+				     const struct lb_rule_config *rule,
+				     const struct lb_check_target *to, char buf[NAME_BYTES])
+{
+	const char *of_clients = check_name_of_clients(rule, to, buf);
+	struct lb_addr numeric;
+
+	if (to->tls_name)
+		return to->tls_name;
+	if (to->tls->enabled && to->tls->name)
+		return to->tls->name;
+	if (b->tls_name || of_clients)
+		return b->tls_name ? b->tls_name : of_clients;
+	/* Without any name, the certificate must have the address that the check connects to. */
+	if (to->address.sa.sa_family != AF_UNSPEC && !lb_addr_parse(b->addr, &numeric))
+		return lb_addr_format_host(&to->address, buf);
+	return b->host;
+}
+
+/*
+ * Returns the Host header's value: the name that the check asks for over TLS, or the backend's
+ * address. The result may be <buf>.
+ */
+static const char *check_host(const struct lb_backend *b, const struct lb_rule_config *rule,
+			      const struct lb_check_target *to, char buf[NAME_BYTES])
+{
+	const char *name = NULL;
+
+	if (rule->health_check.host)
+		return rule->health_check.host;
+	if (to->tls_name)
+		return to->tls_name;
+	/* The name of a Kubernetes service is none that a server knows. */
+	if (lb_config_is_service(b->config->host))
+		return lb_addr_format(&b->addr, buf);
+	if (to->tls && !b->config->tls_name)
+		name = check_name_of_clients(rule, to, buf);
+	return name ? name : b->config->addr;
+}
+
+/* Builds what a check sends after it has connected. Returns 0 or -ENOMEM. */
+static int check_build_request(struct lb_health_check *c, const char *host)
+{
+	const struct lb_health_check_config *config = c->config;
+	const struct lb_check_ops *protocol = lb_check_ops_of(config);
+	LB_AUTO_FREE char *text = NULL;
+	size_t size = 0;
+	FILE *out = open_memstream(&text, &size);
+
+	if (!out)
+		return -ENOMEM;
+	if (protocol->request)
+		protocol->request(config, host, out);
+	if (fclose(out))
+		return -ENOMEM;
+	free(c->request);
+	c->request = LB_TAKE_PTR(text);
+	c->probe.request = c->request;
+	c->probe.request_len = size;
+	return 0;
+}
+
+/* --- one check after the other ---------------------------------------------------------------- */
+
+static void check_run(struct lb_health_check *c)
+{
+	c->all->running++;
+	c->running = true;
+	lb_probe_start(&c->probe);
+}
+
+/*
+ * Whether other nodes report the same state, so that no check is needed before *until_ms. Never
+ * true for a state that is unknown, or that a check or flow has contradicted since.
+ */
+static bool check_is_vouched(const struct lb_health_check *c, uint64_t *until_ms)
+{
+	return c->config->share && c->all->opts.vouched && c->health.asked && !c->health.streak &&
+	       !c->doubted && c->all->opts.vouched(c->watcher, c->health.up, until_ms);
+}
+
+static void check_on_due(struct lb_timer *t)
+{
+	struct lb_health_check *c = lb_container_of(t, struct lb_health_check, timer);
+	uint64_t now = lb_loop_now_ms(c->all->opts.loop), until_ms;
+
+	/* lb_health_checks_renew() follows, and starts the timer again. */
+	if (c->lacks_tls)
+		return;
+	c->trusts = check_is_vouched(c, &until_ms);
+	if (c->trusts) {
+		lb_timer_start(c->all->opts.loop, t, until_ms > now ? until_ms - now : 1);
+		return;
+	}
+	if (!c->all->held && c->all->running < LB_PROBES_MAX) {
+		check_run(c);
+		return;
+	}
+	lb_list_append(&c->all->waiting, &c->wait_node);
+}
+
+static void check_run_next(struct lb_health_checks *h)
+{
+	struct lb_health_check *c;
+
+	if (lb_list_empty(&h->waiting))
+		return;
+	c = lb_container_of(h->waiting.next, struct lb_health_check, wait_node);
+	lb_list_remove(&c->wait_node);
+	check_run(c);
+}
+
+void lb_health_checks_hold(struct lb_health_checks *h)
+{
+	h->held = true;
+}
+
+void lb_health_checks_release(struct lb_health_checks *h)
+{
+	h->held = false;
+	for (uint32_t i = h->running; i < LB_PROBES_MAX; i++)
+		check_run_next(h);
+}
+
+/* Returns the pause before a check that is needed soon. */
+static uint64_t check_soon_ms(const struct lb_health_check *c)
+{
+	uint64_t fast = lb_health_fast_ms(&c->health, c->config);
+	uint64_t usual = lb_health_next_ms(&c->health, c->config);
+
+	return fast < usual ? fast : usual;
+}
+
+/*
+ * Returns the time until the next check. It varies, so that the backends are not all checked at the
+ * same moment. But `fast_interval_ms` is a promise of which outages pass unnoticed and which do
+ * not. With it, only the pause after the <first> check varies, unless the state is in doubt.
+ */
+static uint64_t check_pause_ms(struct lb_health_check *c, bool first)
+{
+	/* The state is still unknown if this host could not make the first check. */
+	uint64_t ms = c->health.asked ? lb_health_next_ms(&c->health, c->config) : check_soon_ms(c);
+	uint64_t random = lb_random_next(&c->all->random);
+
+	if (!c->config->fast_interval_ms)
+		return ms - ms / 10 + random % (ms / 5 + 1);
+	return first && !c->health.streak ? ms - random % (ms / 2) : ms;
+}
+
+static void check_note(struct lb_health_check *c, bool good, const char *cause)
+{
+	struct lb_health_checks *h = c->all;
+	uint64_t now = lb_loop_now_ms(h->opts.loop);
+	uint32_t answers = c->health.streak + 1;
+	/* The first failure is news, even if the state was `initial: unknown` until now. */
+	bool first_failure = !c->health.asked && !good;
+	struct lb_health_change change;
+
+	lb_causes_checked(c->backend, good ? NULL : cause,
+			  lb_addr_equal(&c->probe.addr, &c->backend->addr) &&
+				  c->config->by_datagram == c->of_udp);
+	__atomic_fetch_add(&c->backend->counts.checks, 1, __ATOMIC_RELAXED);
+	if (!good)
+		__atomic_fetch_add(&c->backend->counts.check_failures, 1, __ATOMIC_RELAXED);
+	if (!lb_health_note(&c->health, c->config, good) && !first_failure)
+		return;
+	change = (struct lb_health_change){
+		.watcher = c->watcher,
+		.backend = c->backend,
+		.up = c->health.up,
+		.cause = cause,
+		.answers = answers,
+		.was_ms = c->since_ms ? now - c->since_ms : 0,
+	};
+	c->since_ms = now;
+	h->opts.changed(&change);
+}
+
+static void check_on_done(struct lb_probe *p, enum lb_probe_result result, const char *cause)
+{
+	struct lb_health_check *c = lb_container_of(p, struct lb_health_check, probe);
+	struct lb_health_checks *h = c->all;
+	bool first = !c->asked_ms;
+
+	h->running--;
+	c->running = c->doubted = false;
+	c->asked_ms = lb_loop_now_ms(h->opts.loop);
+	if (result != LB_PROBE_SKIPPED && h->opts.answered)
+		h->opts.answered(c->watcher, result == LB_PROBE_GOOD ? NULL : cause);
+	if (result != LB_PROBE_SKIPPED)
+		check_note(c, result == LB_PROBE_GOOD, cause);
+	if (result == LB_PROBE_GOOD && *p->answer.warning && !c->warned && h->opts.warned) {
+		c->warned = true;
+		h->opts.warned(c->watcher, c->backend, p->answer.warning);
+	}
+	lb_timer_start(h->opts.loop, &c->timer, check_pause_ms(c, first));
+	check_run_next(h);
+}
+
+void lb_health_checks_look_again(struct lb_health_checks *h)
+{
+	for (struct lb_list *n = h->checks.next; n != &h->checks; n = n->next) {
+		struct lb_health_check *c = lb_container_of(n, struct lb_health_check, all_node);
+		uint64_t until_ms;
+
+		if (!c->trusts || check_is_vouched(c, &until_ms))
+			continue;
+		c->trusts = false;
+		lb_timer_start(h->opts.loop, &c->timer, 0);
+	}
+}
+
+bool lb_health_check_trusts(const struct lb_health_check *c)
+{
+	return c->trusts;
+}
+
+void lb_health_check_doubt(struct lb_health_check *c)
+{
+	uint64_t now = lb_loop_now_ms(c->all->opts.loop), next;
+
+	if (!c->health.up || c->running || c->doubted || !lb_list_empty(&c->wait_node))
+		return;
+	next = c->asked_ms + check_soon_ms(c);
+	if (!c->trusts && c->timer.due_ms <= next)
+		return;
+	c->doubted = true;
+	c->trusts = false;
+	lb_timer_start(c->all->opts.loop, &c->timer, next > now ? next - now : 0);
+}
+
+/* --- adding and removing backends ------------------------------------------------------------- */
+
+int lb_health_checks_new(struct lb_health_checks **ret, const struct lb_health_checks_opts *opts)
+{
+	struct lb_health_checks *h = calloc(1, sizeof(*h));
+
+	if (!h)
+		return -ENOMEM;
+	h->opts = *opts;
+	h->random = lb_loop_now_ns(opts->loop) | 1;
+	lb_list_init(&h->checks);
+	lb_list_init(&h->waiting);
+	lb_hang_ups_init(&h->hang_ups, opts->loop);
+	*ret = h;
+	return 0;
+}
+
+static void check_free(struct lb_health_check **pc)
+{
+	struct lb_health_check *c = *pc;
+
+	if (!c)
+		return;
+	*pc = NULL;
+	free(c->request);
+	lb_backend_tls_free(&c->probe.tls);
+	free(c);
+}
+
+/* Where and how the probes of a backend connect. */
+struct route {
+	struct lb_addr addr, source;
+	enum lb_proxy_protocol proxy;
+	struct lb_backend_tls *tls; /* borrowed */
+	bool lacks_tls;
+	bool tls_within;
+	char server_name[NAME_BYTES], host[NAME_BYTES + 8];
+};
+
+/*
+ * Returns the first `source` of the family of <addr>, if that is another family than the backend's
+ * own sources have.
+ */
+static struct lb_addr check_other_source(const struct lb_backend *b,
+					 const struct lb_rule_config *rule,
+					 const struct lb_addr *addr)
+{
+	const struct lb_addr *all = rule->source;
+	size_t count = rule->source_count;
+
+	if (addr->sa.sa_family == b->addr.sa.sa_family)
+		return (struct lb_addr){0};
+	for (size_t i = 0; i < rule->backends_count; i++) {
+		const struct lb_backend_config *entry = &rule->backends[i];
+
+		if ((entry->source_count || entry->source_client) &&
+		    !strcmp(entry->addr, b->config->addr)) {
+			all = entry->source;
+			count = entry->source_count;
+		}
+	}
+	for (size_t i = 0; i < count; i++)
+		if (all[i].sa.sa_family == addr->sa.sa_family)
+			return all[i];
+	return (struct lb_addr){0};
+}
+
+static void check_find_route(struct route *r, const struct lb_backend *b,
+			     const struct lb_rule_config *rule, const struct lb_check_contexts *tls)
+{
+	const struct lb_check_target to =
+		lb_config_check_target(rule, lb_config_find_own_check(rule, b->config->addr));
+	char buf[NAME_BYTES];
+
+	*r = (struct route){.addr = to.address.sa.sa_family != AF_UNSPEC ? to.address : b->addr};
+	lb_addr_set_port(&r->addr, to.port ? to.port : lb_addr_port(&b->addr));
+	r->source = check_other_source(b, rule, &r->addr);
+	if (to.send_proxy)
+		r->proxy = rule->proxy_protocol == LB_PROXY_PROTOCOL_V2 ? LB_PROXY_PROTOCOL_V2
+									: LB_PROXY_PROTOCOL_V1;
+	snprintf(r->host, sizeof(r->host), "%s", check_host(b, rule, &to, buf));
+	if (!to.tls)
+		return;
+	r->tls = lb_check_contexts_find(tls, to.tls);
+	r->lacks_tls = !r->tls;
+	r->tls_within = lb_check_protocols[rule->health_check.protocol].tls == LB_CHECK_TLS_OWN &&
+			!rule->backend_tls.enabled;
+	snprintf(r->server_name, sizeof(r->server_name), "%s",
+		 check_server_name(b->config, rule, &to, buf));
+}
+
+static bool check_has_route(const struct lb_health_check *c, const struct route *r)
+{
+	return lb_addr_equal(&c->probe.addr, &r->addr) && c->probe.proxy == r->proxy &&
+	       c->probe.tls == r->tls && c->probe.tls_within == r->tls_within && !c->lacks_tls &&
+	       !strcmp(c->server_name, r->server_name);
+}
+
+/* No probe may run. Returns 0 or -ENOMEM. */
+static int check_set_route(struct lb_health_check *c, const struct route *r)
+{
+	lb_backend_tls_free(&c->probe.tls);
+	c->probe.tls = r->tls ? lb_backend_tls_hold(r->tls) : NULL;
+	c->lacks_tls = r->lacks_tls;
+	c->probe.tls_within = r->tls_within;
+	c->probe.addr = r->addr;
+	c->probe.other_source = r->source;
+	c->probe.proxy = r->proxy;
+	c->probe.server_name = memcpy(c->server_name, r->server_name, sizeof(c->server_name));
+	return check_build_request(c, r->host);
+}
+
+int lb_health_checks_add(struct lb_health_checks *h, const struct lb_rule_config *rule,
+			 const struct lb_check_contexts *tls, struct lb_backend *b, void *watcher,
+			 struct lb_health_check **ret)
+{
+	LB_AUTO(check_free) struct lb_health_check *c = calloc(1, sizeof(*c));
+	struct route route;
+	int err;
+
+	if (!c)
+		return -ENOMEM;
+	c->all = h;
+	c->watcher = watcher;
+	c->backend = b;
+	c->config = &rule->health_check;
+	c->of_udp = lb_config_is_udp(rule);
+	c->probe = (struct lb_probe){.loop = h->opts.loop, .config = c->config};
+	c->probe.hang_ups = &h->hang_ups;
+	c->probe.done = check_on_done;
+	c->probe.backend = b;
+	check_find_route(&route, b, rule, tls);
+	err = check_set_route(c, &route);
+	if (err)
+		return err;
+	lb_probe_init(&c->probe);
+	lb_timer_init(&c->timer, check_on_due);
+	lb_health_init(&c->health, c->config);
+	lb_list_init(&c->wait_node);
+	lb_list_append(&h->checks, &c->all_node);
+	h->hang_ups.backends++;
+	lb_timer_start(h->opts.loop, &c->timer, 0);
+	*ret = LB_TAKE_PTR(c);
+	return 0;
+}
+
+static void check_release(struct lb_task *t)
+{
+	struct lb_health_check *c = lb_container_of(t, struct lb_health_check, release);
+
+	check_free(&c);
+}
+
+static void check_stop(struct lb_health_check *c)
+{
+	lb_timer_stop(c->all->opts.loop, &c->timer);
+	lb_probe_stop(&c->probe);
+	lb_list_remove(&c->wait_node);
+	lb_list_remove(&c->all_node);
+}
+
+/* Aborts a check that runs or waits. If it was running, the next waiting check starts. */
+static void check_give_up(struct lb_health_check *c)
+{
+	lb_probe_stop(&c->probe);
+	lb_list_remove(&c->wait_node);
+	if (!c->running)
+		return;
+	c->running = false;
+	c->all->running--;
+	check_run_next(c->all);
+}
+
+int lb_health_checks_renew(struct lb_health_check *c, const struct lb_rule_config *rule,
+			   const struct lb_check_contexts *tls, bool changed)
+{
+	struct route route;
+
+	check_find_route(&route, c->backend, rule, tls);
+	changed = changed || !check_has_route(c, &route);
+	if (changed)
+		check_give_up(c);
+	c->config = c->probe.config = c->probe.answer.config = &rule->health_check;
+	c->probe.other_source = route.source;
+	if (!changed)
+		return 0;
+	c->warned = false;
+	lb_timer_start(c->all->opts.loop, &c->timer, 0);
+	return check_set_route(c, &route);
+}
+
+bool lb_health_check_known(const struct lb_health_check *c, bool *up)
+{
+	*up = c->health.up;
+	return c->health.asked;
+}
+
+bool lb_health_check_restore(struct lb_health_check *c, bool up)
+{
+	if (c->health.asked)
+		return false;
+	c->health = (struct lb_health){.up = up, .asked = true};
+	return true;
+}
+
+void lb_health_checks_remove(struct lb_health_check **pc)
+{
+	struct lb_health_check *c = *pc;
+	struct lb_health_checks *h;
+
+	if (!c)
+		return;
+	*pc = NULL;
+	h = c->all;
+	check_give_up(c);
+	check_stop(c);
+	h->hang_ups.backends--;
+	/* Events of this event-loop iteration may still refer to its probe. */
+	lb_loop_defer(h->opts.loop, &c->release, check_release);
+}
+
+void lb_health_checks_free(struct lb_health_checks **ph)
+{
+	struct lb_health_checks *h = *ph;
+
+	if (!h)
+		return;
+	*ph = NULL;
+	while (!lb_list_empty(&h->checks)) {
+		struct lb_health_check *c =
+			lb_container_of(h->checks.next, struct lb_health_check, all_node);
+
+		check_stop(c);
+		check_free(&c);
+	}
+	lb_hang_ups_fini(&h->hang_ups);
+	free(h);
+}

@@ -1,0 +1,736 @@
+/* SPDX-License-Identifier: MIT */
+/*
+ * See resolve.h. Each lookup has a c-ares channel of its own. So the channel has just read its
+ * files, and everything that the lookup holds is freed with it. The targets of SRV records get a
+ * second channel without search domains, because they are complete names. A final dot would not do:
+ * c-ares 1.18 searches in spite of it.
+ *
+ * A lookup must never return the unspecified address (0.0.0.0 or ::). DNS filters answer with
+ * 0.0.0.0, and a connection to that address reaches our own listeners.
+ */
+#include "backend/discovery/resolve.h"
+
+#include <ares.h>
+#include <arpa/nameser.h>
+#include <errno.h>
+#include <resolv.h>
+#include <stdio.h>
+#include <stdlib.h>
+#include <string.h>
+#include <strings.h>
+#include <sys/param.h>
+
+#include "backend/discovery/srv.h"
+#include "base/cleanup.h"
+
+/*
+ * A name server is asked twice. The first wait is timeout_ms / TRIES_LENGTH and the second one is
+ * twice as long, so both fit into `timeout_ms`.
+ */
+#define TRIES        2
+#define TRIES_LENGTH 4
+/*
+ * Size of the largest answer over UDP that a server may send (EDNS, RFC 6891), which is the most
+ * that c-ares reads. Consul leaves out records that do not fit, without telling.
+ */
+#define UDP_BYTES 4096
+
+/* Sizes in a DNS message (RFC 1035). */
+#define HEADER_BYTES   12
+#define QUESTION_BYTES 4  /* after the name */
+#define RECORD_BYTES   10 /* after the name, before the data */
+
+#define NAME_BYTES     512
+#define CLUSTER_DOMAIN "cluster.local"
+#define SVC            "svc."
+
+/* A socket of a c-ares channel. */
+struct wire {
+	struct lb_list node;
+	struct lb_resolve *resolve;
+	struct lb_watch watch;
+	struct lb_task release;
+};
+
+/* The lookup of an SRV record's target. */
+struct target {
+	struct lb_resolve *resolve;
+	struct lb_srv_record *record;
+	int family;    /* that is being asked for */
+	bool confirms; /* the lookup for both families has found nothing */
+	int failure;   /* status code of c-ares; 0: there is an answer */
+};
+
+struct lb_resolve {
+	struct lb_resolve_ask ask;
+	/* ask.config.server points here: a reload may free the configuration meanwhile. */
+	struct lb_addr servers[LB_RESOLVE_SERVERS_MAX];
+	char service[NAME_BYTES]; /* the DNS name of a Kubernetes service; "": another name */
+	ares_channel channel;     /* NULL: the second one could not be made */
+	struct lb_list wires;
+	struct lb_timer retry;    /* when c-ares must check its own timeouts */
+	struct lb_timer deadline; /* of the whole lookup */
+	struct lb_task step;      /* what follows when c-ares has returned */
+	bool late;
+	bool unusable;                        /* the answer has an address that cannot be used */
+	int status;                           /* status code of c-ares; 0: success */
+	uint32_t pending;                     /* parts of the lookup that have not ended */
+	struct lb_addr addrs[LB_RESOLVE_MAX]; /* the answer, if the name has a port */
+	uint32_t count;
+	/* The answer, if the name stands for SRV records. */
+	struct ares_srv_reply *reply;
+	struct lb_srv_record *records; /* those of <reply> that name a server */
+	struct target *targets;        /* by index of <records> */
+	uint32_t records_count;
+	bool has_none; /* the service has no server: that is an answer, not a failure */
+	uint32_t ttl_s;
+};
+
+int lb_resolve_init(void)
+{
+	return ares_library_init(ARES_LIB_INIT_ALL) ? -ENOMEM : 0;
+}
+
+/* --- sockets ---------------------------------------------------------------------------------- */
+
+static void resolve_wire_release(struct lb_task *t)
+{
+	free(lb_container_of(t, struct wire, release));
+}
+
+static void resolve_wire_close(struct wire *w)
+{
+	struct lb_loop *loop = w->resolve->ask.loop;
+
+	lb_watch_remove(loop, &w->watch);
+	lb_list_remove(&w->node);
+	/* Events of this event-loop iteration may still refer to <w>. */
+	lb_loop_defer(loop, &w->release, resolve_wire_release);
+}
+
+static void resolve_arm_retry(struct lb_resolve *r)
+{
+	struct timeval max = {.tv_sec = 3600}, left;
+	const struct timeval *tv = ares_timeout(r->channel, &max, &left);
+
+	lb_timer_start(r->ask.loop, &r->retry,
+		       (uint64_t)tv->tv_sec * 1000 + (uint64_t)tv->tv_usec / 1000 + 1);
+}
+
+static void resolve_on_wire(struct lb_watch *watch, uint32_t events)
+{
+	struct lb_resolve *r = lb_container_of(watch, struct wire, watch)->resolve;
+	const uint32_t in = EPOLLIN | EPOLLHUP | EPOLLERR;
+	int fd = watch->fd;
+
+	ares_process_fd(r->channel, events & in ? fd : ARES_SOCKET_BAD,
+			events & EPOLLOUT ? fd : ARES_SOCKET_BAD);
+	resolve_arm_retry(r);
+}
+
+static void resolve_on_retry(struct lb_timer *t)
+{
+	struct lb_resolve *r = lb_container_of(t, struct lb_resolve, retry);
+
+	ares_process_fd(r->channel, ARES_SOCKET_BAD, ARES_SOCKET_BAD);
+	resolve_arm_retry(r);
+}
+
+static struct wire *resolve_find_wire(struct lb_resolve *r, int fd)
+{
+	lb_list_for_each (node, &r->wires) {
+		struct wire *w = lb_container_of(node, struct wire, node);
+
+		if (w->watch.fd == fd)
+			return w;
+	}
+	return NULL;
+}
+
+/* If the socket cannot be watched, its answer is never read, and the deadline ends the lookup. */
+static void resolve_wire_open(struct lb_resolve *r, int fd, uint32_t events)
+{
+	LB_AUTO_FREE struct wire *w = calloc(1, sizeof(*w));
+
+	if (!w)
+		return;
+	w->resolve = r;
+	w->watch.fd = -1;
+	if (lb_watch_add(r->ask.loop, &w->watch, fd, events, resolve_on_wire))
+		return;
+	lb_list_append(&r->wires, &w->node);
+	(void)LB_TAKE_PTR(w);
+}
+
+/*
+ * c-ares calls this when it waits for other events on <fd>. No events: it is about to close <fd>.
+ */
+static void resolve_on_socket_state(void *arg, ares_socket_t fd, int readable, int writable)
+{
+	struct lb_resolve *r = arg;
+	uint32_t events = (readable ? EPOLLIN : 0u) | (writable ? EPOLLOUT : 0u);
+	struct wire *w = resolve_find_wire(r, fd);
+
+	if (!w && events)
+		resolve_wire_open(r, fd, events);
+	else if (w && events)
+		(void)lb_watch_modify(r->ask.loop, &w->watch, events);
+	else if (w)
+		resolve_wire_close(w);
+}
+
+/* --- the answer ------------------------------------------------------------------------------- */
+
+static bool resolve_is_usable(const struct lb_addr *a)
+{
+	return (a->sa.sa_family == AF_INET || a->sa.sa_family == AF_INET6) && !lb_addr_is_any(a);
+}
+
+/* The shortest TTL counts for the whole answer. */
+static void resolve_note_ttl(struct lb_resolve *r, int ttl_s)
+{
+	if (ttl_s > 0 && (!r->ttl_s || (uint32_t)ttl_s < r->ttl_s))
+		r->ttl_s = (uint32_t)ttl_s;
+}
+
+/* Appends the address of <node> to the *count of <addrs>, unless it is there or cannot be used. */
+static void resolve_keep(struct lb_resolve *r, const struct ares_addrinfo_node *node,
+			 struct lb_addr addrs[LB_RESOLVE_MAX], uint32_t *count)
+{
+	struct lb_addr addr = {0};
+
+	if (node->ai_addrlen > sizeof(addr))
+		return;
+	memcpy(&addr, node->ai_addr, node->ai_addrlen);
+	if (!resolve_is_usable(&addr)) {
+		r->unusable = true;
+		return;
+	}
+	resolve_note_ttl(r, node->ai_ttl);
+	lb_addr_set_port(&addr, r->ask.port);
+	for (uint32_t i = 0; i < *count; i++)
+		if (lb_addr_equal(&addrs[i], &addr))
+			return;
+	if (*count < LB_RESOLVE_MAX)
+		addrs[(*count)++] = addr;
+}
+
+/* Takes the addresses of <host>, and frees it. */
+static void resolve_keep_host(struct lb_resolve *r, struct ares_addrinfo *host,
+			      struct lb_addr addrs[LB_RESOLVE_MAX], uint32_t *count)
+{
+	if (!host)
+		return;
+	for (const struct ares_addrinfo_node *n = host->nodes; n; n = n->ai_next)
+		resolve_keep(r, n, addrs, count);
+	/* An alias may change before the addresses that it leads to. */
+	for (const struct ares_addrinfo_cname *c = host->cnames; c; c = c->next)
+		resolve_note_ttl(r, c->ttl);
+	ares_freeaddrinfo(host);
+}
+
+/* Makes an array of all that was found, which the caller frees. Returns its length or -ENOMEM. */
+static int resolve_collect(const struct lb_resolve *r, struct lb_resolved **ret)
+{
+	if (!r->ask.port)
+		return lb_srv_rank(r->records, r->records_count, r->ask.config.addresses, ret);
+	*ret = calloc(r->count + 1, sizeof(**ret));
+	if (!*ret)
+		return -ENOMEM;
+	for (uint32_t i = 0; i < r->count; i++)
+		(*ret)[i] = (struct lb_resolved){.addr = r->addrs[i], .weight = 1};
+	return (int)r->count;
+}
+
+/*
+ * Names the targets whose lookups have failed in <text>. Returns the status code of the first; 0:
+ * there is none.
+ */
+static int resolve_name_failed(const struct lb_resolve *r, char *text, size_t size)
+{
+	const struct target *first = NULL;
+	uint32_t others = 0;
+	char more[32] = "";
+
+	for (uint32_t i = 0; i < r->records_count; i++) {
+		const struct target *t = &r->targets[i];
+
+		if (t->failure && !first)
+			first = t;
+		else if (t->failure && strcasecmp(t->record->target, first->record->target) != 0)
+			others++;
+	}
+	if (!first)
+		return 0;
+	if (others)
+		snprintf(more, sizeof(more), " and %u more", others);
+	snprintf(text, size, "the target %s%s%s", first->record->target,
+		 first->record->addrs ? "" : " (no address yet)", more);
+	return first->failure;
+}
+
+/*
+ * Reports the answer after c-ares has returned, because a channel must not be freed from within its
+ * own callback.
+ */
+static void resolve_on_finish(struct lb_task *t)
+{
+	struct lb_resolve *r = lb_container_of(t, struct lb_resolve, step);
+	const struct lb_resolve_ask ask = r->ask;
+	LB_AUTO_FREE struct lb_resolved *found = NULL;
+	int count = resolve_collect(r, &found), status = count < 0 ? ARES_ENOMEM : r->status;
+	struct lb_resolve_answer answer = {.found = found, .ttl_s = r->ttl_s};
+	char late[64], part[NAME_BYTES];
+	int failure = resolve_name_failed(r, part, sizeof(part));
+
+	snprintf(late, sizeof(late), "no answer in %llu ms",
+		 (unsigned long long)ask.config.timeout_ms);
+	if (r->late)
+		answer.cause = late;
+	else if (status || failure)
+		answer.cause = ares_strerror(status ? status : failure);
+	else if (!count && (r->unusable || !(r->service[0] || r->has_none)))
+		answer.cause = "the answer has no usable address";
+	if (failure && !status && count)
+		answer.part = part;
+	if (!answer.cause || answer.part) {
+		answer.count = (uint32_t)count;
+		/* Without memory, the addresses of an earlier lookup stay. */
+		if (!ask.port)
+			(void)lb_srv_remember(ask.memory, r->records, r->records_count);
+	}
+	ask.done(ask.arg, &answer);
+	lb_resolve_cancel(&r);
+}
+
+/* Ends a part of the lookup. With the last part, the lookup ends. */
+static void resolve_end_part(struct lb_resolve *r)
+{
+	if (--r->pending)
+		return;
+	lb_timer_stop(r->ask.loop, &r->deadline);
+	lb_loop_again(r->ask.loop, &r->step, resolve_on_finish);
+}
+
+static void resolve_on_answer(void *arg, int status, int timeouts, struct ares_addrinfo *result)
+{
+	struct lb_resolve *r = arg;
+
+	if (status == ARES_EDESTRUCTION)
+		return;
+	r->status = status;
+	resolve_keep_host(r, result, r->addrs, &r->count);
+	resolve_end_part(r);
+}
+
+static void resolve_on_deadline(struct lb_timer *t)
+{
+	struct lb_resolve *r = lb_container_of(t, struct lb_resolve, deadline);
+
+	r->late = true;
+	ares_cancel(r->channel);
+}
+
+static int resolve_family_of(const struct lb_resolve_config *config)
+{
+	if (config->family == LB_RESOLVE_FAMILY_ANY)
+		return AF_UNSPEC;
+	return config->family == LB_RESOLVE_FAMILY_IPV4 ? AF_INET : AF_INET6;
+}
+
+static void resolve_start_host(struct lb_resolve *r, const char *host, int family,
+			       ares_addrinfo_callback done, void *arg)
+{
+	const struct ares_addrinfo_hints hints = {.ai_family = family, .ai_socktype = SOCK_STREAM};
+
+	r->pending++;
+	ares_getaddrinfo(r->channel, host, NULL, &hints, done, arg);
+}
+
+/* --- SRV records ------------------------------------------------------------------------------ */
+
+static bool resolve_is_nothing(int status)
+{
+	return status == ARES_ENOTFOUND || status == ARES_ENODATA;
+}
+
+static int resolve_open(struct lb_resolve *r, bool complete);
+static void resolve_on_target(void *arg, int status, int timeouts, struct ares_addrinfo *result);
+
+static void resolve_ask_target(struct target *t, int family)
+{
+	t->family = family;
+	resolve_start_host(t->resolve, t->record->target, family, resolve_on_target, t);
+}
+
+/*
+ * Asks for one family after the other when a target seems to have no address. In the lookup for
+ * both, "no record" for one family may hide that the question for the other one has failed.
+ */
+static void resolve_confirm_nothing(struct target *t)
+{
+	if (t->family == AF_UNSPEC) {
+		t->confirms = true;
+		resolve_ask_target(t, AF_INET);
+	} else if (t->confirms && t->family == AF_INET) {
+		resolve_ask_target(t, AF_INET6);
+	}
+}
+
+static void resolve_keep_target(struct target *t, struct ares_addrinfo *host)
+{
+	struct lb_addr addrs[LB_RESOLVE_MAX];
+	uint32_t count = 0;
+
+	resolve_keep_host(t->resolve, host, addrs, &count);
+	if (lb_srv_set_addresses(t->record, addrs, count))
+		t->resolve->status = ARES_ENOMEM;
+}
+
+/* Gives the target its last addresses. <host> is NULL or a part of an answer, and is freed. */
+static void resolve_fail_target(struct target *t, int status, struct ares_addrinfo *host)
+{
+	if (host)
+		ares_freeaddrinfo(host);
+	t->failure = status;
+	if (lb_srv_recall(*t->resolve->ask.memory, t->record))
+		t->resolve->status = ARES_ENOMEM;
+}
+
+static void resolve_on_target(void *arg, int status, int timeouts, struct ares_addrinfo *result)
+{
+	struct target *t = arg;
+	struct lb_resolve *r = t->resolve;
+
+	if (status == ARES_EDESTRUCTION)
+		return;
+	if (r->late || (status && !resolve_is_nothing(status))) {
+		resolve_fail_target(t, r->late ? ARES_ECANCELLED : status, result);
+	} else {
+		resolve_keep_target(t, result);
+		if (status && !t->record->addrs)
+			resolve_confirm_nothing(t);
+	}
+	resolve_end_part(r);
+}
+
+/* Returns the length of the name at <at> in the message, or -1. */
+static long resolve_skip_name(const unsigned char *at, const unsigned char *message, int size)
+{
+	char *name = NULL;
+	long length = 0;
+
+	if (at >= message + size || ares_expand_name(at, message, size, &name, &length))
+		return -1;
+	ares_free_string(name);
+	return length;
+}
+
+/* Notes the TTLs of all records in the answer, which c-ares does not report with SRV records. */
+static void resolve_note_ttls(struct lb_resolve *r, const unsigned char *message, int size)
+{
+	const unsigned char *at = message + HEADER_BYTES, *end = message + size;
+	unsigned int questions, answers;
+
+	if (size < HEADER_BYTES)
+		return;
+	questions = message[4] * 256u + message[5];
+	answers = message[6] * 256u + message[7];
+	for (unsigned int i = 0; i < questions + answers; i++) {
+		bool is_record = i >= questions;
+		long name = resolve_skip_name(at, message, size);
+		long fixed = is_record ? RECORD_BYTES : QUESTION_BYTES;
+
+		if (name < 0 || end - at < name + fixed)
+			return;
+		at += name + fixed;
+		if (!is_record)
+			continue;
+		/* It ends with the TTL (4 bytes) and the length of the data (2 bytes). */
+		resolve_note_ttl(r, (at[-6] & 0x7f) << 24 | at[-5] << 16 | at[-4] << 8 | at[-3]);
+		if (end - at < at[-2] * 256 + at[-1])
+			return;
+		at += at[-2] * 256 + at[-1];
+	}
+}
+
+/* The target "." says that the service is not available. */
+static bool resolve_is_root(const char *target)
+{
+	return !target[0] || !strcmp(target, ".");
+}
+
+/* Fills r->records with the best records of r->reply. Returns a status code of c-ares. */
+static int resolve_list_records(struct lb_resolve *r)
+{
+	uint32_t count = 0;
+
+	r->has_none = true;
+	for (const struct ares_srv_reply *s = r->reply; s; s = s->next) {
+		r->has_none = r->has_none && resolve_is_root(s->host);
+		count++;
+	}
+	r->records = calloc(count, sizeof(*r->records));
+	r->targets = calloc(count, sizeof(*r->targets));
+	if (!r->records || !r->targets)
+		return ARES_ENOMEM;
+	count = 0;
+	for (const struct ares_srv_reply *s = r->reply; s; s = s->next)
+		if (s->port && !resolve_is_root(s->host))
+			r->records[count++] = (struct lb_srv_record){.target = s->host,
+								     .priority = s->priority,
+								     .weight = s->weight,
+								     .port = s->port};
+	lb_srv_sort(r->records, count);
+	r->records_count = MIN(count, LB_RESOLVE_MAX);
+	return ARES_SUCCESS;
+}
+
+/* Looks up the targets of r->records, by the second channel. */
+static void resolve_ask_targets(struct lb_task *step)
+{
+	struct lb_resolve *r = lb_container_of(step, struct lb_resolve, step);
+
+	lb_timer_stop(r->ask.loop, &r->retry);
+	ares_destroy(LB_TAKE_PTR(r->channel));
+	r->status = r->late ? ARES_ECANCELLED : resolve_open(r, true);
+	for (uint32_t i = 0; i < r->records_count && !r->status; i++) {
+		r->targets[i] = (struct target){.resolve = r, .record = &r->records[i]};
+		resolve_ask_target(&r->targets[i], resolve_family_of(&r->ask.config));
+	}
+	if (r->channel)
+		resolve_arm_retry(r);
+	resolve_end_part(r);
+}
+
+static void resolve_on_records(void *arg, int status, int timeouts, unsigned char *message,
+			       int size)
+{
+	struct lb_resolve *r = arg;
+
+	if (status == ARES_EDESTRUCTION)
+		return;
+	r->status = status ? status : ares_parse_srv_reply(message, size, &r->reply);
+	if (r->service[0] && resolve_is_nothing(r->status))
+		r->status = ARES_SUCCESS;
+	if (!r->status && r->reply) {
+		resolve_note_ttls(r, message, size);
+		r->status = resolve_list_records(r);
+	}
+	if (r->records_count)
+		lb_loop_again(r->ask.loop, &r->step, resolve_ask_targets);
+	else
+		resolve_end_part(r);
+}
+
+/* --- Kubernetes services ---------------------------------------------------------------------- */
+
+static bool resolve_is_svc(const char *domain)
+{
+	return domain && !strncmp(domain, SVC, strlen(SVC));
+}
+
+/*
+ * Returns the cluster's domain in a pod's <search> list, or NULL. The list begins with
+ * NAMESPACE.svc.DOMAIN and svc.DOMAIN, and the namespace may be called "svc" too.
+ */
+static const char *resolve_domain_in(char *const *search)
+{
+	if (resolve_is_svc(search[0]) && resolve_is_svc(search[1]) &&
+	    !strcmp(search[0] + strlen(SVC), search[1]))
+		search++;
+	for (; *search; search++)
+		if (resolve_is_svc(*search))
+			return *search + strlen(SVC);
+	return NULL;
+}
+
+/*
+ * Writes the domain of the cluster. The C library reads the search list, because c-ares does not
+ * tell it from version 1.22 on.
+ */
+static void resolve_find_domain(const struct lb_resolve_config *config, char *domain, size_t size)
+{
+	struct __res_state system = {0};
+	const char *found;
+
+	snprintf(domain, size, "%s",
+		 config->cluster_domain ? config->cluster_domain : CLUSTER_DOMAIN);
+	if (config->cluster_domain || config->server_count || res_ninit(&system))
+		return;
+	found = resolve_domain_in(system.dnsrch);
+	if (found)
+		snprintf(domain, size, "%s", found);
+	res_nclose(&system);
+}
+
+/*
+ * Writes the DNS name of the service: NAME.NAMESPACE.svc.DOMAIN, before it _PORT._tcp or
+ * _PORT._udp if the port has a name.
+ */
+static void resolve_name_service(struct lb_resolve *r)
+{
+	const char *space = r->ask.host, *slash = strchr(space, '/'), *port = strchr(slash, ':');
+	int name_len = port ? (int)(port - slash - 1) : (int)strlen(slash + 1);
+	const char *protocol = r->ask.config.udp ? "._udp." : "._tcp.";
+	char domain[NAME_BYTES / 2];
+
+	resolve_find_domain(&r->ask.config, domain, sizeof(domain));
+	snprintf(r->service, sizeof(r->service), "%s%s%s%.*s.%.*s.svc.%s", port ? "_" : "",
+		 port ? port + 1 : "", port ? protocol : "", name_len, slash + 1,
+		 (int)(slash - space), space, domain);
+}
+
+static void resolve_on_endpoints(void *arg, int status, int timeouts, struct ares_addrinfo *result)
+{
+	struct lb_resolve *r = arg;
+
+	if (status == ARES_EDESTRUCTION)
+		return;
+	if (status && !resolve_is_nothing(status))
+		r->status = status;
+	resolve_keep_host(r, result, r->addrs, &r->count);
+	resolve_end_part(r);
+}
+
+/*
+ * Looks up the addresses of a service. Each family has a lookup of its own: in a common one, "no
+ * record" for one family may hide that the question for the other one has failed.
+ */
+static void resolve_start_service(struct lb_resolve *r)
+{
+	const int families[] = {AF_INET, AF_INET6};
+	int wanted = resolve_family_of(&r->ask.config);
+
+	r->pending++; /* c-ares may answer for the first family at once */
+	for (size_t i = 0; i < LB_ARRAY_SIZE(families); i++)
+		if (wanted == AF_UNSPEC || wanted == families[i])
+			resolve_start_host(r, r->service, families[i], resolve_on_endpoints, r);
+	resolve_end_part(r);
+}
+
+/* --- starting and cancelling ------------------------------------------------------------------ */
+
+static int resolve_error_of(int status)
+{
+	return status == ARES_ENOMEM ? -ENOMEM : -EIO;
+}
+
+/* Makes the channel ask the servers of <config>. Returns a status code of c-ares. */
+static int resolve_set_servers(struct lb_resolve *r, const struct lb_resolve_config *config)
+{
+	char list[LB_RESOLVE_SERVERS_MAX * (LB_ADDR_STR_MAX + 1)] = "";
+	size_t used = 0;
+
+	for (size_t i = 0; i < config->server_count && i < LB_RESOLVE_SERVERS_MAX; i++) {
+		char text[LB_ADDR_STR_MAX];
+
+		used += (size_t)snprintf(list + used, sizeof(list) - used, "%s%s", i ? "," : "",
+					 lb_addr_format(&config->server[i], text));
+	}
+	return ares_set_servers_ports_csv(r->channel, list);
+}
+
+/*
+ * Makes the channel. With `server`, a lookup does not depend on the files of this host: it skips
+ * /etc/hosts and adds no search domain. Names that are <complete> get none either. Returns a status
+ * code of c-ares.
+ */
+static int resolve_open(struct lb_resolve *r, bool complete)
+{
+	const struct lb_resolve_config *config = &r->ask.config;
+	char only_dns[] = "b";
+	struct ares_options options = {
+		.timeout = (int)(config->timeout_ms / TRIES_LENGTH),
+		.tries = TRIES,
+		.sock_state_cb = resolve_on_socket_state,
+		.sock_state_cb_data = r,
+		.ednspsz = UDP_BYTES,
+		.lookups = only_dns,
+	};
+	int mask = ARES_OPT_TIMEOUTMS | ARES_OPT_TRIES | ARES_OPT_SOCK_STATE_CB;
+	int status;
+
+	/* Some old servers do not answer questions with EDNS. So other lookups do without. */
+	if (config->server_count || !r->ask.port) {
+		options.flags |= ARES_FLAG_EDNS;
+		mask |= ARES_OPT_FLAGS | ARES_OPT_EDNSPSZ;
+	}
+	if (config->server_count)
+		mask |= ARES_OPT_LOOKUPS;
+	/* Old versions of c-ares heed the empty list, and new ones the flag. */
+	if (config->server_count || complete) {
+		options.flags |= ARES_FLAG_NOSEARCH;
+		mask |= ARES_OPT_FLAGS | ARES_OPT_DOMAINS | ARES_OPT_NDOTS;
+	}
+	status = ares_init_options(&r->channel, &options, mask);
+	if (status || !config->server_count)
+		return status;
+	status = resolve_set_servers(r, config);
+	if (status)
+		ares_destroy(LB_TAKE_PTR(r->channel));
+	return status;
+}
+
+int lb_resolve_start(struct lb_resolve **ret, const struct lb_resolve_ask *ask)
+{
+	struct lb_resolve *r = calloc(1, sizeof(*r));
+	int status;
+
+	if (!r)
+		return -ENOMEM;
+	r->ask = *ask;
+	r->ask.config.server = r->servers;
+	for (size_t i = 0; i < ask->config.server_count && i < LB_RESOLVE_SERVERS_MAX; i++)
+		r->servers[i] = ask->config.server[i];
+	lb_list_init(&r->wires);
+	lb_timer_init(&r->retry, resolve_on_retry);
+	lb_timer_init(&r->deadline, resolve_on_deadline);
+	if (lb_config_is_service(ask->host))
+		resolve_name_service(r);
+	status = resolve_open(r, r->service[0]);
+	if (status) {
+		free(r);
+		return resolve_error_of(status);
+	}
+	lb_timer_start(ask->loop, &r->deadline, ask->config.timeout_ms);
+	if (ask->port && r->service[0]) {
+		resolve_start_service(r);
+	} else if (ask->port) {
+		resolve_start_host(r, ask->host, resolve_family_of(&ask->config), resolve_on_answer,
+				   r);
+	} else {
+		r->pending++;
+		ares_search(r->channel, r->service[0] ? r->service : ask->host, ns_c_in, ns_t_srv,
+			    resolve_on_records, r);
+	}
+	resolve_arm_retry(r);
+	*ret = r;
+	return 0;
+}
+
+void lb_resolve_cancel(struct lb_resolve **pr)
+{
+	struct lb_resolve *r = *pr;
+	struct lb_loop *loop;
+
+	if (!r)
+		return;
+	*pr = NULL;
+	loop = r->ask.loop;
+	lb_timer_stop(loop, &r->retry);
+	lb_timer_stop(loop, &r->deadline);
+	/* Closes the channel's sockets, and calls resolve_on_socket_state() for them. */
+	if (r->channel)
+		ares_destroy(r->channel);
+	lb_loop_again_cancel(loop, &r->step);
+	while (!lb_list_empty(&r->wires))
+		resolve_wire_close(lb_container_of(r->wires.next, struct wire, node));
+	for (uint32_t i = 0; i < r->records_count; i++)
+		free(r->records[i].addrs);
+	free(r->records);
+	free(r->targets);
+	if (r->reply)
+		ares_free_data(r->reply);
+	free(r);
+}

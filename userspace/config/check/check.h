@@ -1,0 +1,60 @@
+/* SPDX-License-Identifier: MIT */
+/* Finds what no single row of the schema can see: keys that contradict each other. */
+#ifndef LB_CONFIG_CHECK_CHECK_H
+#define LB_CONFIG_CHECK_CHECK_H
+
+#include "config/config.h"
+#include "config/yaml.h"
+
+/*
+ * Checks <config>, which was read from <root> without an error. Errors and warnings go to
+ * <notices>. 0 or -ENOMEM. Pure; any thread.
+ */
+int lb_config_check(const struct lb_config *config, const struct lb_yaml_node *root,
+		    struct lb_config_notices *notices);
+
+/*
+ * Finds backends that the rule lists twice. <node> is rule number <index> in the tree. Implemented
+ * in config/backends.c; called by lb_config_check().
+ */
+void lb_config_check_backends(const struct lb_rule_config *rule, size_t index,
+			      const struct lb_yaml_node *node, struct lb_config_notices *notices);
+/*
+ * Merges the entries that name the same backend into one, with the sum of their weights. List
+ * positions no longer match the file afterwards.
+ */
+void lb_config_merge_backends(struct lb_config *config);
+/*
+ * Finds keys that have no effect because of other keys of the rule. Implemented in
+ * check/effect.c; called by lb_config_check().
+ */
+void lb_config_check_effect(const struct lb_rule_config *rule, size_t index,
+			    const struct lb_yaml_node *node, struct lb_config_notices *notices);
+/*
+ * Checks when, where and how health checks connect. Implemented in check/probe.c; called by
+ * lb_config_check().
+ */
+void lb_config_check_probe(const struct lb_rule_config *rule, size_t index,
+			   const struct lb_yaml_node *node, struct lb_config_notices *notices);
+/*
+ * Finds address families that `source: client` keeps apart. Implemented in check/source.c;
+ * called by lb_config_check().
+ */
+void lb_config_check_source(const struct lb_rule_config *rule, size_t index,
+			    const struct lb_yaml_node *node, struct lb_config_notices *notices);
+/* Checks the SNI routes. Implemented in check/sni.c; called by lb_config_check(). */
+int lb_config_check_sni(const struct lb_config *config, const struct lb_yaml_node *root,
+			struct lb_config_notices *notices);
+/*
+ * Checks that listeners do not collide and that no connection loops back to its own rule.
+ * Implemented in check/addresses.c; called by lb_config_check().
+ */
+int lb_config_check_addresses(const struct lb_config *config, const struct lb_yaml_node *root,
+			      struct lb_config_notices *notices);
+
+/* Whether the rule or one of its SNI routes has a backend with `backup: true`. */
+bool lb_config_has_backup(const struct lb_rule_config *rule);
+/* Whether the prefixes of `sticky` tell some clients of the rule from others. */
+bool lb_config_sticks_per_client(const struct lb_rule_config *config);
+
+#endif

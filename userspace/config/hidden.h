@@ -1,0 +1,22 @@
+/* SPDX-License-Identifier: MIT */
+/*
+ * Keeps secrets from the environment out of all output. Keys such as `password` are always hidden.
+ * Other keys that a health check sends, such as `send` and `path`, are usually shown. If they have
+ * the tag !env, no message quotes them, and they are printed as they are written: with the tag, and
+ * with the names of the variables.
+ */
+#ifndef LB_CONFIG_HIDDEN_H
+#define LB_CONFIG_HIDDEN_H
+
+#include "config/config.h"
+#include "config/schema/schema.h"
+
+/* Marks such values in <doc> as secret, and notes them in <config>. Returns 0 or -ENOMEM. */
+int lb_config_hidden_build(struct lb_config *config, struct lb_yaml *doc);
+void lb_config_hidden_free(struct lb_config *config);
+
+/* Like lb_schema_value_print() for a field of <config>, which may be NULL. */
+void lb_config_print_value(const struct lb_config *config, const struct lb_schema_key *key,
+			   const void *field, FILE *out);
+
+#endif

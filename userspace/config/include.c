@@ -1,0 +1,339 @@
+/* SPDX-License-Identifier: MIT */
+/* See config/include.h. A mistake in one file does not hide those in others, but a limit does. */
+#include "config/include.h"
+
+#include <errno.h>
+#include <fcntl.h>
+#include <stdlib.h>
+#include <string.h>
+
+#include "base/cleanup.h"
+#include "base/regular_file.h"
+#include "config/env.h"
+#include "config/glob.h"
+#include "config/schema/schema.h"
+
+struct loader {
+	struct lb_yaml *doc; /* has the nodes of all files */
+	struct lb_config_inputs *inputs;
+	struct lb_config_notices *notices;
+	char *buffer; /* LB_YAML_BYTES_MAX + 1 bytes, for one file at a time */
+	/* The top level and the rules of all files. */
+	struct lb_yaml_node *root, *rules;
+	/* For each key of <root>, the input that has it. */
+	size_t homes[LB_YAML_KEYS_MAX];
+	uint32_t lines; /* more than the last line of the files so far */
+	size_t bytes, nodes, text_bytes, files, folders, names;
+};
+
+/* An entry of `include` while it is followed. */
+struct entry {
+	struct loader *l;
+	const struct entry *outer; /* the entry that has led to its file; NULL: the main file */
+	size_t input;              /* its file */
+	const struct lb_yaml_node *node;
+	unsigned int depth;
+};
+
+#define refuse(l, node, key, ...)                                                               \
+	lb_config_notices_add((l)->notices, LB_CONFIG_ERROR, (node)->line, (node)->column, key, \
+			      __VA_ARGS__)
+
+static int include_take(struct loader *l, const struct entry *outer, size_t input,
+			const struct lb_yaml_node *top);
+
+static int include_parse(struct lb_yaml **ret, const char *data, size_t size,
+			 struct lb_config_env env)
+{
+	const struct lb_yaml_options options = {
+		.may_be_empty = env.lines_before > 0, .expand = lb_config_env_expand, .arg = &env};
+	struct lb_yaml_error error = {0};
+	int r = lb_yaml_parse_with(ret, data, size, &options, &error);
+
+	if (r == -EINVAL)
+		lb_config_notices_add(env.notices, LB_CONFIG_ERROR, env.lines_before + error.line,
+				      error.column, NULL, "%s", error.text);
+	return r;
+}
+
+/* --- the keys of one file --------------------------------------------------------------------- */
+
+static int include_take_rules(struct loader *l, size_t input, struct lb_yaml_node *key,
+			      struct lb_yaml_node *list)
+{
+	const bool one = list->kind == LB_YAML_MAPPING;
+	const size_t count = one ? 1 : list->count;
+	int r = 0;
+
+	if (list->kind == LB_YAML_SCALAR) {
+		refuse(l, list, "rules", "expected a list, where each rule begins with `- `");
+		return 0;
+	}
+	if (!l->rules) {
+		l->rules = lb_yaml_new(l->doc, LB_YAML_SEQUENCE, list);
+		r = l->rules ? lb_yaml_add(l->root, key, l->rules) : -ENOMEM;
+		if (r)
+			return r;
+	}
+	l->inputs->all[input].first_rule = l->rules->count;
+	l->inputs->all[input].rules = count;
+	for (size_t i = 0; i < count && !r; i++)
+		r = lb_yaml_add(l->rules, NULL, one ? list : list->items[i]);
+	return r;
+}
+
+static int include_take_key(struct loader *l, size_t input, struct lb_yaml_node *key,
+			    struct lb_yaml_node *value)
+{
+	if (!strncmp(key->text, "x-", 2) || !strcmp(key->text, "include"))
+		return 0;
+	/* So many keys are mostly unknown ones, and the reader refuses those that it gets. */
+	if (l->root->count + !l->rules >= LB_YAML_KEYS_MAX && strcmp(key->text, "rules") != 0)
+		return 0;
+	if (!strcmp(key->text, "rules"))
+		return include_take_rules(l, input, key, value);
+	for (size_t i = 0; i < l->root->count; i++) {
+		const struct lb_config_input *home = &l->inputs->all[l->homes[i]];
+
+		if (strcmp(l->root->keys[i]->text, key->text) != 0)
+			continue;
+		if (lb_schema_find(&lb_schema_root, key->text))
+			refuse(l, key, key->text,
+			       "is in %s:%u already; only rules and include may be in several "
+			       "files",
+			       home->path, l->root->keys[i]->line - home->lines_before);
+		return 0;
+	}
+	l->homes[l->root->count] = input;
+	return lb_yaml_add(l->root, key, value);
+}
+
+/* --- the files of one entry ------------------------------------------------------------------- */
+
+static bool include_is_same_file(const struct lb_config_input *a, const struct lb_config_input *b)
+{
+	return a->stamp.inode && a->stamp.inode == b->stamp.inode &&
+	       a->stamp.device == b->stamp.device;
+}
+
+/* Refuses the newest input if it has been read before. */
+static int include_check_new(const struct entry *e)
+{
+	const struct lb_config_inputs *inputs = e->l->inputs;
+	const struct lb_config_input *file = &inputs->all[inputs->count - 1];
+
+	for (const struct entry *up = e; up; up = up->outer) {
+		if (!include_is_same_file(&inputs->all[up->input], file))
+			continue;
+		refuse(e->l, e->node, "include", "a circle: %s would include itself", file->path);
+		return -EINVAL;
+	}
+	for (const struct lb_config_input *other = inputs->all; other < file; other++) {
+		if (!include_is_same_file(other, file))
+			continue;
+		refuse(e->l, e->node, "include", "%s is included already, as %s", file->path,
+		       other->path);
+		return -EINVAL;
+	}
+	return 0;
+}
+
+/* Refuses an entry because of a limit, and returns the error that ends the reading. */
+static int include_exceed(const struct entry *e, const char *path, unsigned int most,
+			  const char *what)
+{
+	refuse(e->l, e->node, "include", "too large: more than %u %s in all, at %s", most, what,
+	       path);
+	return -EINVAL;
+}
+
+static int include_on_failure(void *arg, const char *path, int err)
+{
+	const struct entry *e = arg;
+
+	if (err == -E2BIG)
+		return include_exceed(e, path, LB_CONFIG_GLOB_NAMES_MAX, "names in folders");
+	if (err == -EFBIG)
+		return include_exceed(e, path, LB_YAML_BYTES_MAX, "bytes");
+	refuse(e->l, e->node, "include", "%s cannot be read: %s", path,
+	       err == -ENOTSUP ? "not a regular file" : strerrordesc_np(-err));
+	return 0;
+}
+
+static int include_on_folder(void *arg, const char *path, bool listed)
+{
+	const struct entry *e = arg;
+
+	if (++e->l->folders > LB_CONFIG_FILES_MAX)
+		return include_exceed(e, path, LB_CONFIG_FILES_MAX, "folders");
+	return lb_config_inputs_add(e->l->inputs, path, true, listed);
+}
+
+/* Adds the <size> bytes in the buffer, which are those of the newest input, to the tree. */
+static int include_add_text(const struct entry *e, size_t size)
+{
+	struct loader *l = e->l;
+	const size_t input = l->inputs->count - 1;
+	struct lb_config_input *file = &l->inputs->all[input];
+	const struct lb_yaml_node *top;
+	struct lb_yaml *part = NULL;
+	int r;
+
+	file->lines_before = l->lines;
+	l->lines += (uint32_t)size + 2;
+	l->bytes += size;
+	r = include_parse(&part, l->buffer, size,
+			  (struct lb_config_env){l->notices, getenv, file->lines_before});
+	if (r)
+		return r == -EINVAL ? 0 : r;
+	top = part->root;
+	lb_yaml_adopt(l->doc, &part, file->lines_before);
+	l->nodes += top->weight;
+	l->text_bytes += top->text_bytes;
+	if (l->nodes > LB_YAML_NODES_MAX)
+		return include_exceed(e, file->path, LB_YAML_NODES_MAX, "values");
+	if (l->text_bytes > LB_YAML_TEXT_MAX)
+		return include_exceed(e, file->path, LB_YAML_TEXT_MAX,
+				      "bytes with aliases written out");
+	if (top->kind == LB_YAML_MAPPING)
+		return include_take(l, e, input, top);
+	refuse(l, top, NULL, "expected top-level keys; a list of rules needs `rules:` above it");
+	return 0;
+}
+
+static int include_read_file(struct loader *l, const char *path, size_t *size)
+{
+	LB_AUTO_CLOSE int fd = lb_regular_file_open(path);
+
+	return fd < 0 ? fd : lb_read_all(fd, l->buffer, LB_YAML_BYTES_MAX - l->bytes + 1, size);
+}
+
+static int include_on_file(void *arg, const char *path, bool listed)
+{
+	const struct entry *e = arg;
+	size_t size = 0;
+	int r;
+
+	if (++e->l->files > LB_CONFIG_FILES_MAX)
+		return include_exceed(e, path, LB_CONFIG_FILES_MAX, "files");
+	r = lb_config_inputs_add(e->l->inputs, path, false, listed);
+	if (!r)
+		r = include_check_new(e);
+	if (r)
+		return r;
+	r = include_read_file(e->l, path, &size);
+	return r ? include_on_failure(arg, path, r) : include_add_text(e, size);
+}
+
+static int include_follow(struct entry *e)
+{
+	struct loader *l = e->l;
+	const struct lb_config_glob g = {include_on_file, include_on_folder, include_on_failure, e,
+					 &l->names};
+	const struct lb_yaml_node *node = e->node;
+
+	if (node->kind != LB_YAML_SCALAR || !node->text[0] || node->has_nul) {
+		refuse(l, node, "include", "expected the path of a file or folder, or a glob");
+		return 0;
+	}
+	if (e->depth > LB_CONFIG_INCLUDE_DEPTH_MAX) {
+		refuse(l, node, "include", "nested more than %u files deep",
+		       LB_CONFIG_INCLUDE_DEPTH_MAX);
+		return -EINVAL;
+	}
+	return lb_config_glob(&g, l->inputs->all[e->input].path, node->text);
+}
+
+/* Adds the mapping <top> of a file to the whole, and then the files that it includes. */
+static int include_take(struct loader *l, const struct entry *outer, size_t input,
+			const struct lb_yaml_node *top)
+{
+	const struct lb_yaml_node *list = lb_yaml_get(top, "include");
+	struct entry e = {l, outer, input, list, outer ? outer->depth + 1 : 1};
+	int r = 0;
+
+	for (size_t i = 0; i < top->count && !r; i++)
+		r = include_take_key(l, input, top->keys[i], top->items[i]);
+	if (r || !list)
+		return r;
+	if (list->kind != LB_YAML_SEQUENCE)
+		return include_follow(&e);
+	for (size_t i = 0; i < list->count && !r; i++) {
+		e.node = list->items[i];
+		r = include_follow(&e);
+	}
+	return r;
+}
+
+/* --- the main file ---------------------------------------------------------------------------- */
+
+/* <fd> is the open main file, or the error of opening it. */
+static int include_load(struct loader *l, int fd)
+{
+	const struct lb_yaml_node *top;
+	int r;
+
+	r = fd < 0 ? fd : lb_read_all(fd, l->buffer, LB_YAML_BYTES_MAX + 1, &l->bytes);
+	if (r == -EFBIG)
+		lb_config_notices_add(l->notices, LB_CONFIG_ERROR, 1, 1, NULL,
+				      "too large: more than %u bytes", LB_YAML_BYTES_MAX);
+	else if (r)
+		lb_config_notices_add(l->notices, LB_CONFIG_ERROR, 1, 1, NULL, "cannot be read: %s",
+				      strerrordesc_np(-r));
+	if (!r)
+		r = include_parse(&l->doc, l->buffer, l->bytes,
+				  (struct lb_config_env){l->notices, getenv, 0});
+	if (r || !lb_yaml_get(l->doc->root, "include"))
+		return r;
+	top = l->doc->root;
+	l->lines = (uint32_t)l->bytes + 2;
+	l->nodes = top->weight;
+	l->text_bytes = top->text_bytes;
+	l->root = lb_yaml_new(l->doc, LB_YAML_MAPPING, top);
+	if (!l->root)
+		return -ENOMEM;
+	l->doc->root = l->root;
+	return include_take(l, NULL, 0, top);
+}
+
+static int include_read(struct lb_yaml **doc, struct lb_config_inputs *inputs, const char *path,
+			bool may_be_pipe, struct lb_config_notices *notices)
+{
+	LB_AUTO_FREE char *buffer = malloc(LB_YAML_BYTES_MAX + 1);
+	struct loader l = {.inputs = inputs, .notices = notices, .buffer = buffer};
+	LB_AUTO_CLOSE int fd = -1;
+	int r;
+
+	if (!buffer || lb_config_inputs_add(inputs, path, false, false))
+		return -ENOMEM;
+	fd = may_be_pipe ? open(path, O_RDONLY | O_CLOEXEC) : lb_regular_file_open(path);
+	r = include_load(&l, fd < 0 && may_be_pipe ? -errno : fd);
+	*doc = l.doc;
+	return !r && notices->errors ? -EINVAL : r;
+}
+
+int lb_config_include_read(struct lb_yaml **doc, struct lb_config_inputs *inputs, const char *path,
+			   struct lb_config_notices *notices)
+{
+	return include_read(doc, inputs, path, true, notices);
+}
+
+int lb_config_include_parse(struct lb_yaml **doc, const char *data, size_t size,
+			    struct lb_config_notices *notices)
+{
+	int r = include_parse(doc, data, size, (struct lb_config_env){.notices = notices});
+	const struct lb_yaml_node *key = r ? NULL : lb_yaml_get_key((*doc)->root, "include");
+
+	if (key)
+		lb_config_notices_add(notices, LB_CONFIG_ERROR, key->line, key->column, "include",
+				      "works only in a file");
+	return !r && notices->errors ? -EINVAL : r;
+}
+
+int lb_config_include_find(struct lb_config_inputs *inputs, const char *path)
+{
+	LB_AUTO(lb_config_notices_fini) struct lb_config_notices notices = {0};
+	LB_AUTO(lb_yaml_free) struct lb_yaml *doc = NULL;
+
+	return include_read(&doc, inputs, path, false, &notices) == -ENOMEM ? -ENOMEM : 0;
+}

@@ -1,0 +1,45 @@
+/* SPDX-License-Identifier: MIT */
+/*
+ * The files and folders from which a configuration was read, each with its state at that time.
+ * Messages, the check of permissions and `reload_on_change` need them.
+ */
+#ifndef LB_CONFIG_INPUTS_H
+#define LB_CONFIG_INPUTS_H
+
+#include <stdbool.h>
+#include <stddef.h>
+#include <stdint.h>
+
+/* Largest number of included files, and of folders that are listed to find them. */
+#define LB_CONFIG_FILES_MAX 4096u
+
+/* What changes when a file is written or replaced. All zero: nothing is at the path. */
+struct lb_config_stamp {
+	uint64_t device, inode, size, mtime_ns;
+};
+
+struct lb_config_input {
+	char *path;
+	bool folder;
+	bool listed; /* it was found in a folder, and no `include` names it */
+	struct lb_config_stamp stamp;
+	/* In the one tree of all files, its lines have this number added. 0: it has no lines. */
+	uint32_t lines_before;
+	size_t first_rule, rules; /* its part of the list of all rules */
+};
+
+/* Start from zeros. In the order of reading, so the main file is the first. */
+struct lb_config_inputs {
+	struct lb_config_input *all;
+	size_t count;
+};
+
+struct lb_config_stamp lb_config_stamp_of(const char *path);
+bool lb_config_stamp_is_same(const struct lb_config_stamp *a, const struct lb_config_stamp *b);
+
+/* Appends <path> with its present stamp. Call it before reading the path. 0 or -ENOMEM. */
+int lb_config_inputs_add(struct lb_config_inputs *inputs, const char *path, bool folder,
+			 bool listed);
+void lb_config_inputs_fini(struct lb_config_inputs *inputs);
+
+#endif

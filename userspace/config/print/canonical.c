@@ -1,0 +1,151 @@
+/* SPDX-License-Identifier: MIT */
+/*
+ * Writes the canonical form: rows in the table's order, every value in effect written out, text in
+ * quotes, numbers in base units. The output must load again and print the same.
+ */
+#include <string.h>
+
+#include "config/config.h"
+#include "config/hidden.h"
+#include "config/schema/schema.h"
+
+/* Space for a field of any scalar type. */
+union any_value {
+	char *string;
+	uint64_t number;
+	unsigned char bytes[64];
+};
+
+struct printer {
+	FILE *out;
+	const struct lb_config *config; /* NULL: only a part of a configuration is printed */
+};
+
+static const void *print_field_of(const struct lb_schema_key *key, const void *base)
+{
+	return (const char *)base + key->offset;
+}
+
+bool lb_schema_is_default(const struct lb_schema_key *key, const void *base)
+{
+	union any_value def = {.bytes = {0}};
+	bool equal;
+
+	if (key->list)
+		return lb_schema_list_count(key, base) == 0 && !lb_schema_list_has_flag(key, base);
+	if (key->type == LB_SCHEMA_BLOCK) {
+		for (size_t i = 0; i < key->block->count; i++) {
+			if (!lb_schema_is_default(&key->block->keys[i], print_field_of(key, base)))
+				return false;
+		}
+		return true;
+	}
+	if (key->def && lb_schema_value_parse(key, key->def, true, &def))
+		return false;
+	equal = lb_schema_value_equal(key, print_field_of(key, base), &def);
+	lb_schema_value_free(key, &def);
+	return equal;
+}
+
+bool lb_schema_is_unused(const struct lb_schema_key *key, const void *base)
+{
+	if (key->rare && key->given_offset)
+		return !*(const bool *)((const char *)base + key->given_offset);
+	return key->rare && lb_schema_is_default(key, base);
+}
+
+/*
+ * A disabled block shows only keys that differ from their defaults. An enabled block shows all
+ * keys, except missing values that cannot be written.
+ */
+static bool print_is_wanted(const struct lb_schema_key *key, const void *base, bool active)
+{
+	if (strcmp(key->name, "enabled") == 0)
+		return true;
+	if (lb_schema_is_unused(key, base))
+		return false;
+	if (!active)
+		return !lb_schema_is_default(key, base);
+	if (key->list || key->type == LB_SCHEMA_BLOCK || key->nothing)
+		return true;
+	return !lb_schema_value_is_nothing(key, print_field_of(key, base));
+}
+
+/*
+ * Writes the keys of a block. <after_dash>: the first key continues the line of a list's "- ".
+ * <udp>: the block is part of a rule for UDP.
+ */
+static void print_block(const struct lb_schema_block *block, const void *base,
+			const struct printer *p, int indent, bool after_dash, bool active,
+			bool udp);
+
+static void print_list(const struct lb_schema_key *key, const void *base, const struct printer *p,
+		       int indent, bool active, bool udp)
+{
+	size_t count = lb_schema_list_count(key, base);
+	FILE *out = p->out;
+
+	/* Until it took several, this key was a single address. */
+	if (key->type == LB_SCHEMA_LISTEN && count == 1) {
+		fputc(' ', out);
+		lb_schema_value_print(key, lb_schema_list_item(key, base, 0), out);
+		fputc('\n', out);
+		return;
+	}
+	if (!count && !lb_schema_list_has_flag(key, base))
+		fprintf(out, " %s", key->nothing ? key->nothing : "[]");
+	fputc('\n', out);
+	if (lb_schema_list_has_flag(key, base))
+		fprintf(out, "%*s- %s\n", indent + 2, "", key->flag);
+	for (size_t i = 0; i < count; i++) {
+		const void *item = lb_schema_list_item(key, base, i);
+
+		fprintf(out, "%*s- ", indent + 2, "");
+		if (key->type == LB_SCHEMA_BLOCK) {
+			print_block(key->block, item, p, indent + 4, true, active, udp);
+		} else {
+			lb_schema_value_print(key, item, out);
+			fputc('\n', out);
+		}
+	}
+}
+
+static void print_block(const struct lb_schema_block *block, const void *base,
+			const struct printer *p, int indent, bool after_dash, bool active, bool udp)
+{
+	FILE *out = p->out;
+	bool first = true;
+
+	if (lb_schema_is_disabled(block, base))
+		active = false;
+	if (block == &lb_schema_rule)
+		udp = lb_config_is_udp(base);
+	for (size_t i = 0; i < block->count; i++) {
+		const struct lb_schema_key *key = &block->keys[i];
+
+		if (lb_schema_is_foreign(key, udp) || !print_is_wanted(key, base, active))
+			continue;
+		fprintf(out, "%*s%s:", first && after_dash ? 0 : indent, "", key->name);
+		first = false;
+		if (key->list) {
+			print_list(key, base, p, indent, active, udp);
+		} else if (key->type == LB_SCHEMA_BLOCK) {
+			fputc('\n', out);
+			print_block(key->block, print_field_of(key, base), p, indent + 2, false,
+				    active, udp);
+		} else {
+			fputc(' ', out);
+			lb_config_print_value(p->config, key, print_field_of(key, base), out);
+			fputc('\n', out);
+		}
+	}
+	if (first && after_dash)
+		fputs("{}\n", out);
+}
+
+void lb_schema_print(const struct lb_schema_block *block, const void *base, FILE *out)
+{
+	const struct printer p = {out, block == &lb_schema_root ? base : NULL};
+
+	print_block(block, base, &p, 0, false, true, false);
+}

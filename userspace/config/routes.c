@@ -1,0 +1,222 @@
+/* SPDX-License-Identifier: MIT */
+/*
+ * Decides what an SNI route inherits from its rule: all settings for backends and flows. Access
+ * lists and limits for clients stay with the rule, because clients would otherwise be counted
+ * twice. An entry of lb_config.routes owns only its name.
+ */
+#include "config/routes.h"
+
+#include <errno.h>
+#include <stdlib.h>
+#include <string.h>
+
+#include "base/cleanup.h"
+#include "config/route_node.h"
+
+/* Copies the members that struct lb_sni_config and struct lb_rule_config both have as settings. */
+#define COPY_SETTINGS(to, from)                                                    \
+	do {                                                                       \
+		(to)->resolve = (from)->resolve;                                   \
+		(to)->balance = (from)->balance;                                   \
+		(to)->sticky = (from)->sticky;                                     \
+		(to)->timeouts = (from)->timeouts;                                 \
+		(to)->retries = (from)->retries;                                   \
+		(to)->redispatch = (from)->redispatch;                             \
+		(to)->queue = (from)->queue;                                       \
+		(to)->backend_connection_limit = (from)->backend_connection_limit; \
+		(to)->source = (from)->source;                                     \
+		(to)->source_count = (from)->source_count;                         \
+		(to)->source_client = (from)->source_client;                       \
+		(to)->proxy_protocol = (from)->proxy_protocol;                     \
+		(to)->health_check = (from)->health_check;                         \
+		(to)->passive_health = (from)->passive_health;                     \
+		(to)->backups = (from)->backups;                                   \
+		(to)->on_down = (from)->on_down;                                   \
+		(to)->on_up = (from)->on_up;                                       \
+	} while (0)
+
+const char *lb_config_route_name(const struct lb_sni_config *route)
+{
+	return route->name ? route->name : route->names[0];
+}
+
+const struct lb_rule_config *lb_config_all_at(const struct lb_config *config, size_t i)
+{
+	return i < config->rules_count ? &config->rules[i]
+				       : &config->routes[i - config->rules_count];
+}
+
+char *lb_config_route_title(const struct lb_rule_config *rule, const struct lb_sni_config *sni)
+{
+	char *text = NULL;
+
+	return asprintf(&text, "%s/%s", rule->name, lb_config_route_name(sni)) < 0 ? NULL : text;
+}
+
+/* The name that health checks ask a server of the route for. */
+static const char *routes_server_name_of(const struct lb_sni_config *sni)
+{
+	for (size_t i = 0; i < sni->names_count; i++)
+		if (sni->names[i] && !strchr(sni->names[i], '*')) /* NULL: it was refused */
+			return sni->names[i];
+	return NULL;
+}
+
+void lb_config_route_as_rule(struct lb_rule_config *ret, const struct lb_rule_config *rule,
+			     const struct lb_sni_config *sni)
+{
+	*ret = *rule;
+	if (sni->has_settings)
+		COPY_SETTINGS(ret, sni);
+	ret->of = rule;
+	ret->server_name = routes_server_name_of(sni);
+	ret->backends = sni->backends;
+	ret->backends_count = sni->backends_count;
+	ret->sni = NULL;
+	ret->sni_count = 0;
+	ret->allow_list = ret->deny_list = NULL;
+	ret->allow_list_count = ret->deny_list_count = 0;
+	ret->allow_list_file = ret->deny_list_file = NULL;
+	ret->allow_file = ret->deny_file = (struct lb_prefixes){0};
+}
+
+void lb_config_route_keep(struct lb_sni_config *sni, const struct lb_rule_config *part)
+{
+	COPY_SETTINGS(sni, part);
+}
+
+/* --- settings --------------------------------------------------------------------------------- */
+
+/* About how much memory the values of <tree> take. */
+static size_t routes_measure(const struct lb_yaml_node *tree)
+{
+	size_t bytes = tree->kind == LB_YAML_SCALAR ? strlen(tree->text) : 0;
+
+	for (size_t i = 0; i < tree->count; i++)
+		bytes += routes_measure(tree->items[i]);
+	return bytes;
+}
+
+/*
+ * Reads <key> of a route from the mapping <merged> into <part>, in place of what the route has read
+ * of its own. Returns the size of the value.
+ */
+static size_t routes_read_key(struct lb_sni_config *sni, struct lb_rule_config *part,
+			      const struct lb_schema_key *key, const struct lb_yaml_node *merged,
+			      struct lb_config_notices *notices)
+{
+	const struct lb_schema_block own = {.keys = key, .count = 1};
+	const struct lb_schema_block row = {.keys = lb_schema_find(&lb_schema_rule, key->name),
+					    .count = 1};
+	struct lb_yaml_node one = *merged;
+
+	one.count = 0;
+	for (size_t i = 0; i < merged->count; i++) {
+		if (strcmp(merged->keys[i]->text, key->name) != 0)
+			continue;
+		one.keys = &merged->keys[i];
+		one.items = &merged->items[i];
+		one.count = 1;
+	}
+	lb_schema_free(&own, sni);
+	if (lb_schema_read(&row, &one, part, notices))
+		notices->out_of_memory = true;
+	return routes_measure(&one);
+}
+
+/*
+ * Both the rule and the route have been read before, with their messages. Only one error is new: a
+ * key without a value, in a block that the route turns on.
+ */
+static void routes_report(const struct lb_config_notices *said, size_t index, size_t route,
+			  struct lb_config_notices *notices)
+{
+	for (size_t i = 0; i < said->count; i++) {
+		const struct lb_config_notice *n = &said->items[i];
+		char key[256];
+
+		snprintf(key, sizeof(key), "rules[%zu].sni[%zu].%s", index, route,
+			 n->key ? n->key : "");
+		if (n->severity == LB_CONFIG_ERROR)
+			lb_config_notices_add(notices, n->severity, n->line, n->column, key, "%s",
+					      n->text);
+	}
+	notices->out_of_memory |= said->out_of_memory;
+}
+
+void lb_config_routes_inherit(struct lb_rule_config *rule, size_t index,
+			      const struct lb_yaml_node *node, size_t *bytes,
+			      struct lb_config_notices *notices)
+{
+	for (size_t i = 0; i < rule->sni_count && *bytes <= LB_YAML_TEXT_MAX; i++) {
+		LB_AUTO(lb_config_notices_fini) struct lb_config_notices said = {0};
+		const struct lb_yaml_node *merged;
+		struct lb_rule_config part = {};
+		struct lb_route_node space;
+
+		if (!rule->sni[i].has_settings)
+			continue;
+		merged = lb_route_node_merge(&space, rule, node, i);
+		for (size_t k = 0; k < lb_schema_route.count; k++)
+			if (lb_schema_is_inherited(&lb_schema_route.keys[k]))
+				*bytes += routes_read_key(&rule->sni[i], &part,
+							  &lb_schema_route.keys[k], merged, &said);
+		part.timeouts.handshake_ms = rule->timeouts.handshake_ms;
+		lb_config_route_keep(&rule->sni[i], &part);
+		routes_report(&said, index, i, notices);
+		if (*bytes > LB_YAML_TEXT_MAX)
+			lb_config_notices_add(notices, LB_CONFIG_ERROR, merged->line,
+					      merged->column, NULL,
+					      "too large: the routes inherit more than %u bytes",
+					      LB_YAML_TEXT_MAX);
+	}
+}
+
+/* --- lb_config.routes ------------------------------------------------------------------------- */
+
+static int routes_derive(struct lb_rule_config *route, const struct lb_rule_config *rule,
+			 const struct lb_sni_config *sni)
+{
+	lb_config_route_as_rule(route, rule, sni);
+	route->listen = (struct lb_addr){.sa.sa_family = AF_UNSPEC};
+	route->listen_on = NULL;
+	route->addresses = NULL;
+	route->listen_on_count = route->addresses_count = 0;
+	route->listen_text = NULL;
+	route->max_connections = route->client_connection_limit = 0;
+	route->rate_limit = (struct lb_rate_limit_config){0};
+	route->bandwidth_limit = (struct lb_bandwidth_limit_config){0};
+	route->name = lb_config_route_title(rule, sni);
+	return route->name ? 0 : -ENOMEM;
+}
+
+int lb_config_routes_build(struct lb_config *config)
+{
+	size_t count = 0;
+	int err = 0;
+
+	for (size_t i = 0; i < config->rules_count; i++)
+		count += config->rules[i].sni_count;
+	if (!count)
+		return 0;
+	config->routes = calloc(count, sizeof(*config->routes));
+	if (!config->routes)
+		return -ENOMEM;
+	for (size_t i = 0; i < config->rules_count && !err; i++) {
+		const struct lb_rule_config *rule = &config->rules[i];
+
+		for (size_t j = 0; j < rule->sni_count && !err; j++)
+			err = routes_derive(&config->routes[config->routes_count++], rule,
+					    &rule->sni[j]);
+	}
+	return err;
+}
+
+void lb_config_routes_free(struct lb_config *config)
+{
+	for (size_t i = 0; i < config->routes_count; i++)
+		free(config->routes[i].name);
+	free(config->routes);
+	config->routes = NULL;
+	config->routes_count = 0;
+}

@@ -1,0 +1,262 @@
+/* SPDX-License-Identifier: MIT */
+/* Completes the rules that the schema has read: computed defaults, and the files they name. */
+#include "config/rules.h"
+
+#include <errno.h>
+#include <stdlib.h>
+#include <string.h>
+
+#include "base/cleanup.h"
+#include "base/regular_file.h"
+#include "config/check/check.h"
+#include "config/probe.h"
+#include "config/protocol.h"
+#include "config/questions.h"
+#include "config/route_parts.h"
+#include "config/routes.h"
+#include "config/schema/schema.h"
+#include "config/yaml.h"
+
+const struct lb_check_protocol lb_check_protocols[LB_HEALTH_CHECK_MAX_] = {
+#define LB_CHECK_PROTOCOL(symbol, name, tls, keys, help) {#name, " " keys " ", LB_CHECK_TLS_##tls},
+#include "config/health_check.def"
+#undef LB_CHECK_PROTOCOL
+};
+
+/*
+ * The default of `on_up`. `on_down: reset` is meant to keep all clients on one server. Connections
+ * to a backup must then be reset when a regular backend is back. Sticky clients stay instead,
+ * unless that would defeat `backups: first`.
+ */
+static enum lb_on_up rules_default_on_up(const struct lb_rule_config *rule)
+{
+	bool first = rule->backups == LB_BACKUPS_FIRST;
+	bool applies = first || lb_config_has_backup(rule);
+
+	if (rule->sticky.enabled && !(first && lb_config_sticks_per_client(rule)))
+		return LB_ON_UP_KEEP;
+	return applies && rule->on_down == LB_ON_DOWN_RESET ? LB_ON_UP_RESET_BACKUPS
+							    : LB_ON_UP_KEEP;
+}
+
+/*
+ * Removes the dot at the end of a host name, which stands for the DNS root. Leaves "*." and ".." to
+ * the checks, which refuse them.
+ */
+static void rules_cut_dot(char *name)
+{
+	size_t len = strlen(name);
+
+	if (len > 1 && name[len - 1] == '.' && !strchr("*.", name[len - 2]))
+		name[len - 1] = '\0';
+}
+
+/* Fills in the defaults of the keys that routes may have too. */
+static void rules_fill_in_part(void *arg, struct lb_rule_config *part, size_t index,
+			       const struct lb_yaml_node *node, struct lb_config_notices *notices)
+{
+	lb_config_protocol_apply(part, index, node, notices);
+	if (!lb_yaml_get(node, "on_up"))
+		part->on_up = rules_default_on_up(part);
+	lb_config_questions_build(&part->health_check, index, node, notices);
+	lb_config_probe_fill_in(part);
+}
+
+/* A file that says when flows are grafted means all of them, however far away their peers are. */
+static void rules_fill_in_graft(struct lb_graft_config *graft, const struct lb_yaml_node *node)
+{
+	if (!lb_yaml_get(node, "max_rtt_ms") && !lb_yaml_get(node, "after_bytes") &&
+	    !lb_yaml_get(node, "after_ms"))
+		graft->max_rtt_ms = 4;
+}
+
+void lb_config_rules_fill_in(struct lb_config *config, const struct lb_yaml_node *root,
+			     struct lb_config_notices *notices)
+{
+	size_t inherited = 0;
+
+	rules_fill_in_graft(&config->graft, lb_yaml_get(root, "graft"));
+	for (size_t i = 0; i < config->rules_count; i++) {
+		const struct lb_yaml_node *node = lb_yaml_at(lb_yaml_get(root, "rules"), i);
+		struct lb_rule_config *rule = &config->rules[i];
+		size_t errors = notices->errors;
+
+		if (!lb_yaml_get(node, "acceleration"))
+			rule->acceleration = config->acceleration;
+		lb_config_routes_inherit(rule, i, node, &inherited, notices);
+		if (notices->errors > errors || notices->out_of_memory)
+			return;
+		/* A rule for UDP cannot have routes, which is the only thing to say about them. */
+		if (lb_config_is_udp(rule))
+			rules_fill_in_part(NULL, rule, i, node, notices);
+		else
+			lb_config_each_part(rule, i, node, notices, rules_fill_in_part, NULL);
+		if (rule->rate_limit.enabled && !rule->rate_limit.burst)
+			rule->rate_limit.burst = rule->rate_limit.connections_per_second;
+		if (rule->rate_limit.enabled && !rule->rate_limit.rule_burst)
+			rule->rate_limit.rule_burst = rule->rate_limit.rule_connections_per_second;
+		lb_schema_find_obstacles(&lb_schema_rule, rule, rule->obstacle);
+		for (size_t j = 0; j < rule->sni_count; j++)
+			for (size_t k = 0; k < rule->sni[j].names_count; k++)
+				rules_cut_dot(rule->sni[j].names[k]);
+	}
+}
+
+/* --- lists in files --------------------------------------------------------------------------- */
+
+static void rules_complain_file(struct lb_config_notices *notices, size_t rule, const char *key,
+				const char *path, size_t line, const char *text)
+{
+	char where[64];
+
+	snprintf(where, sizeof(where), "rules[%zu].%s", rule, key);
+	if (line)
+		lb_config_notices_add(notices, LB_CONFIG_ERROR, 0, 0, where, "%s:%zu: %s", path,
+				      line, text);
+	else
+		lb_config_notices_add(notices, LB_CONFIG_ERROR, 0, 0, where, "%s: %s", path, text);
+}
+
+static int rules_open_list(FILE **ret, const char *path)
+{
+	LB_AUTO_CLOSE int fd = lb_regular_file_open(path);
+
+	if (fd < 0)
+		return fd;
+	*ret = fdopen(fd, "r");
+	if (!*ret)
+		return -errno;
+	(void)LB_TAKE_FD(fd);
+	return 0;
+}
+
+/* Reads one list file. Returns 0 even when the file has errors, which go to <notices>; -ENOMEM. */
+static int rules_read_list(struct lb_prefixes *ret, const char *path, const char *key, size_t rule,
+			   struct lb_config_notices *notices)
+{
+	LB_AUTO_FCLOSE FILE *in = NULL;
+	char text[256];
+	size_t line = 0;
+	int err;
+
+	if (!path)
+		return 0;
+	err = rules_open_list(&in, path);
+	if (!err)
+		err = lb_prefix_file_read(in, ret, &line, text, sizeof(text));
+	if (err == -ENOMEM)
+		return err;
+	if (err == -ENOTSUP)
+		rules_complain_file(notices, rule, key, path, 0, "not a regular file");
+	else if (err && err != -EINVAL)
+		rules_complain_file(notices, rule, key, path, 0, strerrordesc_np(-err));
+	else if (err)
+		rules_complain_file(notices, rule, key, path, line, text);
+	return 0;
+}
+
+/*
+ * Reads allow_list_file and deny_list_file of all rules. An allow list file without entries is an
+ * error: an empty allow list admits every client, and the author wanted to admit none.
+ */
+static int rules_read_lists(struct lb_config *config, struct lb_config_notices *notices)
+{
+	for (size_t i = 0; i < config->rules_count; i++) {
+		struct lb_rule_config *r = &config->rules[i];
+		int err = rules_read_list(&r->allow_file, r->allow_list_file, "allow_list_file", i,
+					  notices);
+
+		if (!err)
+			err = rules_read_list(&r->deny_file, r->deny_list_file, "deny_list_file", i,
+					      notices);
+		if (err)
+			return err;
+		if (r->allow_list_file && !notices->errors && !r->allow_file.count)
+			rules_complain_file(notices, i, "allow_list_file", r->allow_list_file, 0,
+					    "has no entry: leave the key out to allow all clients");
+	}
+	return notices->errors ? -EINVAL : 0;
+}
+
+static void rules_read_password(void *arg, struct lb_rule_config *part, size_t index,
+				const struct lb_yaml_node *node, struct lb_config_notices *notices)
+{
+	const char *problem = lb_config_questions_read_password(&part->health_check);
+	const struct lb_yaml_node *at =
+		lb_yaml_get(lb_yaml_get(node, "health_check"), "password_file");
+	char key[64];
+
+	if (!problem)
+		return;
+	snprintf(key, sizeof(key), "rules[%zu].health_check.password_file", index);
+	lb_config_notices_add(notices, LB_CONFIG_ERROR, at->line, at->column, key, "%s: %s",
+			      part->health_check.password_file, problem);
+}
+
+static int rules_read_passwords(struct lb_config *config, const struct lb_yaml_node *root,
+				struct lb_config_notices *notices)
+{
+	struct lb_rule_config *route = config->routes;
+
+	for (size_t i = 0; i < config->rules_count; i++) {
+		struct lb_rule_config *rule = &config->rules[i];
+
+		lb_config_each_part(rule, i, lb_yaml_at(lb_yaml_get(root, "rules"), i), notices,
+				    rules_read_password, NULL);
+		/* The entries of <routes> are copies that were made before. */
+		for (size_t j = 0; j < rule->sni_count; j++, route++)
+			route->health_check = rule->sni[j].has_settings ? rule->sni[j].health_check
+									: rule->health_check;
+	}
+	lb_config_notices_sort(notices);
+	if (notices->out_of_memory)
+		return -ENOMEM;
+	return notices->errors ? -EINVAL : 0;
+}
+
+int lb_config_rules_read_files(struct lb_config *config, const struct lb_yaml_node *root,
+			       struct lb_config_notices *notices)
+{
+	int r = rules_read_lists(config, notices);
+
+	return r ? r : rules_read_passwords(config, root, notices);
+}
+
+static void rules_free_own_dated(void *arg, const struct lb_own_check *own)
+{
+	lb_dated_files_fini(&own->backend->check.tls_settings.dated);
+}
+
+void lb_dated_files_fini(struct lb_dated_files *files)
+{
+	for (size_t i = 0; i < files->count; i++)
+		free(files->all[i].path);
+	free(files->all);
+	*files = (struct lb_dated_files){0};
+}
+
+static void rules_free_checks(struct lb_rule_config *part)
+{
+	lb_config_questions_free(&part->health_check);
+	lb_dated_files_fini(&part->health_check.tls_settings.dated);
+	lb_config_each_own_check(part, NULL, rules_free_own_dated, NULL);
+}
+
+void lb_config_rules_free(struct lb_config *config)
+{
+	for (size_t i = 0; i < config->rules_count; i++) {
+		struct lb_rule_config *rule = &config->rules[i], part;
+
+		lb_prefixes_free(&rule->allow_file);
+		lb_prefixes_free(&rule->deny_file);
+		lb_dated_files_fini(&rule->tls.dated);
+		lb_dated_files_fini(&rule->backend_tls.dated);
+		rules_free_checks(rule);
+		for (size_t j = 0; j < rule->sni_count; j++) {
+			if (!rule->sni[j].has_settings)
+				continue;
+			lb_config_route_as_rule(&part, rule, &rule->sni[j]);
+			rules_free_checks(&part);
+		}
+	}
+}

@@ -1,0 +1,19 @@
+/* SPDX-License-Identifier: MIT */
+/* The steps of config.c that concern the rules. <root> is the tree that <config> was read from. */
+#ifndef LB_CONFIG_RULES_H
+#define LB_CONFIG_RULES_H
+
+#include "config/config.h"
+
+/* Fills in defaults that are taken from another key, and brings names into their usual form. */
+void lb_config_rules_fill_in(struct lb_config *config, const struct lb_yaml_node *root,
+			     struct lb_config_notices *notices);
+
+/* Reads access lists and passwords. Returns 0; -EINVAL with errors in <notices>; -ENOMEM. */
+int lb_config_rules_read_files(struct lb_config *config, const struct lb_yaml_node *root,
+			       struct lb_config_notices *notices);
+
+/* Frees what the rules have gained beside the schema's fields. */
+void lb_config_rules_free(struct lb_config *config);
+
+#endif

@@ -1,0 +1,42 @@
+/* SPDX-License-Identifier: MIT */
+/* Compares two structs of one block, key by key. */
+#include "config/schema/schema.h"
+
+static const void *equal_field_of(const struct lb_schema_key *key, const void *base)
+{
+	return (const char *)base + key->offset;
+}
+
+static bool equal_items(const struct lb_schema_key *key, const void *a, const void *b)
+{
+	if (key->type == LB_SCHEMA_BLOCK)
+		return lb_schema_is_equal(key->block, a, b);
+	return lb_schema_value_equal(key, a, b);
+}
+
+bool lb_schema_is_key_equal(const struct lb_schema_key *key, const void *a, const void *b)
+{
+	size_t count;
+
+	if (lb_schema_is_unused(key, a) && lb_schema_is_unused(key, b))
+		return true;
+	if (!key->list)
+		return equal_items(key, equal_field_of(key, a), equal_field_of(key, b));
+	count = lb_schema_list_count(key, a);
+	if (count != lb_schema_list_count(key, b) ||
+	    lb_schema_list_has_flag(key, a) != lb_schema_list_has_flag(key, b))
+		return false;
+	for (size_t i = 0; i < count; i++)
+		if (!equal_items(key, lb_schema_list_item(key, a, i),
+				 lb_schema_list_item(key, b, i)))
+			return false;
+	return true;
+}
+
+bool lb_schema_is_equal(const struct lb_schema_block *block, const void *a, const void *b)
+{
+	for (size_t i = 0; i < block->count; i++)
+		if (!lb_schema_is_key_equal(&block->keys[i], a, b))
+			return false;
+	return true;
+}

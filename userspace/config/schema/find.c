@@ -1,0 +1,70 @@
+/* SPDX-License-Identifier: MIT */
+/* Finds the row of a key and its field in a struct, and walks over all blocks in order. */
+#include <string.h>
+
+#include "config/routes.h"
+#include "config/schema/schema.h"
+
+#define PATH_BYTES 160
+
+const struct lb_schema_key *lb_schema_find(const struct lb_schema_block *block, const char *name)
+{
+	for (size_t i = 0; i < block->count; i++) {
+		const struct lb_schema_key *key = &block->keys[i];
+
+		if (!strcmp(key->name, name) || (key->old_name && !strcmp(key->old_name, name)))
+			return key;
+	}
+	return NULL;
+}
+
+bool lb_schema_is_disabled(const struct lb_schema_block *block, const void *base)
+{
+	const struct lb_schema_key *key = lb_schema_find(block, "enabled");
+
+	return key && !*(const bool *)((const char *)base + key->offset);
+}
+
+bool lb_schema_list_has_flag(const struct lb_schema_key *key, const void *base)
+{
+	return key->flag && *(const bool *)((const char *)base + key->flag_offset);
+}
+
+size_t lb_schema_list_count(const struct lb_schema_key *key, const void *base)
+{
+	return *(const size_t *)(const void *)((const char *)base + key->count_offset);
+}
+
+void *lb_schema_list_item(const struct lb_schema_key *key, const void *base, size_t i)
+{
+	char *items;
+
+	/*
+	 * The field points to items of another type, so it must not be read through a char **.
+	 * Copying its bytes is allowed.
+	 */
+	memcpy(&items, (const char *)base + key->offset, sizeof(items));
+	return items + i * key->item_size;
+}
+
+static void find_walk(const struct lb_schema_block *block, const char *path, lb_schema_block_fn fn,
+		      FILE *out)
+{
+	fn(block, path, out);
+	for (size_t i = 0; i < block->count; i++) {
+		const struct lb_schema_key *key = &block->keys[i];
+		char below[PATH_BYTES];
+
+		/* The blocks that a route inherits have been visited with the rule. */
+		if (key->type != LB_SCHEMA_BLOCK || lb_schema_is_inherited(key))
+			continue;
+		snprintf(below, sizeof(below), "%s%s%s%s", path, path[0] ? "." : "", key->name,
+			 key->list ? "[]" : "");
+		find_walk(key->block, below, fn, out);
+	}
+}
+
+void lb_schema_each_block(lb_schema_block_fn fn, FILE *out)
+{
+	find_walk(&lb_schema_root, "", fn, out);
+}

@@ -1,0 +1,167 @@
+/* SPDX-License-Identifier: MIT */
+/*
+ * Decides which keys lb.yaml has, and nothing else: the one table behind reading, printing and the
+ * documentation. Rows stand in the order of the canonical form. This file must never contain code
+ * that treats one key differently from another; rules that join several keys are in check/check.c.
+ * The keys of a rule are in schema/rule.c.
+ */
+#include "config/config.h"
+#include "config/schema/rows.h"
+#include "config/schema/words.h"
+
+static const struct lb_schema_key log_keys[] = {
+	{"level", WORD(lb_config, log_level, log_level_words), .def = "info",
+	 .help = "Least severe messages that the daemon writes to standard error. `debug` writes "
+		 "the most."},
+	{"format", WORD(lb_config, log_format, log_format_words), .def = "text",
+	 .help = "`text` writes lines for people, `json` writes one JSON object per line."},
+};
+static const struct lb_schema_block log_block = {KEYS(log_keys)};
+
+static const struct lb_schema_key access_log_keys[] = {
+	{"path", PATH(lb_config, access_log.path), RANGE(1, PATH_BYTES), .nothing = "off",
+	 .words = access_log_words, .def = "off",
+	 .help = "Where the lines go: `stdout`, `stderr`, `syslog` (through `/dev/log`), a syslog "
+		 "server at `udp://HOST[:514]` or `tcp://HOST[:514]`, or a file, which SIGUSR1 "
+		 "reopens."},
+	{"format", WORD(lb_config, access_log.format, log_format_words), .def = "text",
+	 .help = "`text` writes `name=value` pairs, `json` writes one JSON object per line with "
+		 "the same names."},
+	{"facility", WORD(lb_config, access_log.facility, facility_words), .def = "daemon",
+	 .help = "For syslog: facility of the messages. Their severity is info."},
+};
+static const struct lb_schema_block access_log_block = {KEYS(access_log_keys), .shorthand = "path"};
+
+static const struct lb_schema_key admin_keys[] = {
+	{"socket", PATH(lb_config, admin.socket), RANGE(1, 107), .nothing = "off",
+	 .def = "/run/layer4-lb/admin.sock",
+	 .help = "Unix socket through which `lbctl` controls the daemon."},
+	{"metrics", ADDRESS(lb_config, metrics_addr), .nothing = "off", .def = "127.0.0.1:9091",
+	 .scheme = "tcp",
+	 .help = "HTTP address for Prometheus, which reads `/metrics`, and for the health endpoint "
+		 "`/readyz`."},
+	{"metrics_detail", WORD(lb_config, admin.metrics_detail, metrics_detail_words),
+	 .def = "auto",
+	 .help = "Which series the metrics have, from the fewest (`totals`) to `all`. `auto` means "
+		 "`all` up to 1000 backends. See docs/metrics.md."},
+	{"page", BOOL(lb_config, admin.page), .def = "false",
+	 .help = "Serve a dashboard for browsers at `/` of the `metrics` address. See "
+		 "docs/operations.md."},
+};
+static const struct lb_schema_block admin_block = {KEYS(admin_keys)};
+
+static const struct lb_schema_key cluster_keys[] = {
+	{SWITCH(lb_cluster_config), .help = "Connect this node to the other nodes."},
+	{"name", STRING(lb_cluster_config, name), RANGE(1, 63), .otherwise = "the host name",
+	 .help = "Name of this node, which no other node may have. The name consists of letters, "
+		 "digits, `.`, `_` and `-`."},
+	{"bind_addr", ADDRESS(lb_cluster_config, bind_addr), REQUIRED, .scheme = "udp",
+	 .help = "UDP address where this node receives the messages of other nodes."},
+	{"advertise_addr", ADDRESS(lb_cluster_config, advertise_addr), .otherwise = "`bind_addr`",
+	 .scheme = "udp",
+	 .help = "Address under which other nodes reach this one, for example behind NAT. If "
+		 "`bind_addr` is `0.0.0.0` or `[::]`, the default is the local address on the "
+		 "route to the first peer."},
+	{"peers", .type = LB_SCHEMA_ENDPOINT, LIST(lb_cluster_config, peers, char *),
+	 ITEMS(0, 1024), .scheme = "udp",
+	 .help = "Addresses of other nodes. One that answers is enough to find all others."},
+	{"nodes", NUMBER(lb_cluster_config, nodes), RANGE(0, 4096), .def = "0",
+	 .help = "Minimum cluster size used to split shared limits. 0 means the number of `peers`, "
+		 "plus this node if it is not among them."},
+	{"key_file", STRING(lb_cluster_config, key_file), RANGE(1, PATH_BYTES),
+	 .help = "File with the keys that encrypt the messages between nodes. See "
+		 "docs/cluster.md."},
+	{"insecure", BOOL(lb_cluster_config, insecure), .def = "false",
+	 .help = "Run without a key, so that anybody who reaches `bind_addr` can join. Use this "
+		 "key for tests only."},
+};
+static const struct lb_schema_block cluster_block = {KEYS(cluster_keys)};
+
+static const struct lb_schema_key graft_keys[] = {
+	{"after_bytes", BYTES(lb_graft_config, after_bytes), RANGE(0, TIB), .def = "4MiB",
+	 .help = "With `acceleration: auto`, a connection that the daemon has accepted is grafted "
+		 "once it has carried this much data in both directions together."},
+	{"after_ms", MS(lb_graft_config, after_ms), RANGE(0, DAY), .def = "1s",
+	 .help = "Age at which such a connection is grafted, even below `after_bytes`."},
+	{"max_rtt_ms", MS(lb_graft_config, max_rtt_ms), RANGE(0, HOUR),
+	 .otherwise = "`4ms`, or 0 if the file sets `after_bytes` or `after_ms`",
+	 .help = "Such a connection is not grafted if the round trip to its client or backend is "
+		 "longer. 0 means no limit. See docs/forwarding.md."},
+	{"lease_ms", MS(lb_graft_config, lease_ms), RANGE(0, HOUR), .def = "1s",
+	 .help = "How long `nat` may use a backend after the daemon has reached it through the "
+		 "host's firewall. 0 means always: the firewall then does not apply to backends on "
+		 "`nat`. See docs/forwarding.md."},
+	{"max_flows", NUMBER(lb_graft_config, max_flows), RANGE(1, 1048576), .def = "65536",
+	 .help = "Largest number of open connections on `nat` and `graft` together. The kernel's "
+		 "tables grow with their use."},
+	{"port_min", PORT(lb_graft_config, port_min), RANGE(1024, 65535), .def = "10240",
+	 .help = "First local port for connections to backends on `nat` and `graft`, or with "
+		 "`source: client`."},
+	{"port_max", PORT(lb_graft_config, port_max), RANGE(1024, 65535), .def = "29999",
+	 .help = "Last local port for these connections. The daemon reserves the range. See "
+		 "docs/tuning.md."},
+	{"hook", WORD(lb_graft_config, hook, hook_words), .def = "tc",
+	 .help = "Where established flows are forwarded. `xdp` uses the network driver where it "
+		 "can."},
+};
+static const struct lb_schema_block graft_block = {KEYS(graft_keys)};
+
+static const struct lb_schema_key udp_keys[] = {
+	{"max_flows", NUMBER(lb_udp_config, max_flows), RANGE(1, 4194304), .def = "262144",
+	 .help = "Largest number of UDP flows of all rules together, with those whose port rests."},
+	{"port_min", PORT(lb_udp_config, port_min), RANGE(1024, 65535), .def = "10240",
+	 .help = "First local port for datagrams to backends."},
+	{"port_max", PORT(lb_udp_config, port_max), RANGE(1024, 65535), .def = "29999",
+	 .help = "Last such port. Ports that other programs have are left out."},
+};
+static const struct lb_schema_block udp_block = {KEYS(udp_keys)};
+
+/* It has no rows, because its keys move into the rules before the tree is read. */
+static const struct lb_schema_block defaults_block = {.listed_at = "rules[]"};
+
+static const struct lb_schema_word workers_words[] = {{"auto", 0}, {0}};
+
+static const struct lb_schema_key root_keys[] = {
+	{"include", .type = LB_SCHEMA_STRING, LIST(lb_config, include, char *), .or_one = true,
+	 RANGE(1, PATH_BYTES), ITEMS(0, LB_CONFIG_FILES_MAX), RARE,
+	 .help = "Further files, folders or globs."},
+	{"log", SAME_STRUCT(log_block), .help = "Log of the daemon itself, on standard error."},
+	{"access_log", SAME_STRUCT(access_log_block),
+	 .help = "Log with one line for each connection that has ended. `access_log: FILE` is "
+		 "short for `access_log: {path: FILE}`."},
+	{"reload_on_change", BOOL(lb_config, reload_on_change), .def = "false",
+	 .help = "Reload the configuration whenever its files change, as after SIGHUP."},
+	{"shutdown_delay_ms", MS(lb_config, shutdown_delay_ms), RANGE(0, HOUR), .def = "0",
+	 .help = "Time after SIGTERM during which the daemon still accepts clients while `/readyz` "
+		 "answers 503, so that load balancers in front can react. See docs/reload.md."},
+	{"workers", NUMBER(lb_config, workers), RANGE(0, 256), .words = workers_words,
+	 .otherwise = "environment variable `NUM_ACCEPTORS`, or 0",
+	 .help = "Number of threads that handle connections. 0 means one per CPU core."},
+	{"acceleration", WORD(lb_config, acceleration, acceleration_words), .def = "auto",
+	 .help = "Forwarding path for connections. `auto` lets the kernel forward a connection "
+		 "from its first packet on (`nat`), and otherwise chooses among `graft`, `sockmap` "
+		 "and `relay`. Rules may set their own. See docs/forwarding.md."},
+	{"interfaces", .type = LB_SCHEMA_STRING, LIST(lb_config, interfaces, char *), RANGE(1, 15),
+	 ITEMS(0, 256), .nothing = "auto",
+	 .help = "Network interfaces where the BPF programs handle packets, `[eth0, eth1]` for "
+		 "example. `auto` selects every interface that has an address. A macvlan counts "
+		 "with its parent."},
+	{"admission", WORD(lb_config, admission, admission_words), .def = "auto",
+	 .help = "Where refused clients are stopped. `native`: XDP in the network driver, if it "
+		 "can. `generic`: XDP in the general receive path. `tc`: TC ingress. `auto`: "
+		 "`tc`, or `native` where our XDP program is attached anyway. `off`: the daemon. "
+		 "See docs/limits.md."},
+	{"graft", BLOCK(lb_config, graft, graft_block),
+	 .help = "Thresholds and resources for the forwarding paths `graft` and `nat`."},
+	{"udp", BLOCK(lb_config, udp, udp_block), .rare = true,
+	 .help = "Resources of the rules with `protocol: udp`."},
+	{"admin", SAME_STRUCT(admin_block), .help = "Access for `lbctl`, monitoring and browsers."},
+	{"cluster", BLOCK(lb_config, cluster, cluster_block),
+	 .help = "Connection to other load balancers, for shared limits and health checks."},
+	{"defaults", SAME_STRUCT(defaults_block), RARE, .otherwise = "none",
+	 .help = "Keys for all rules."},
+	{"rules", .type = LB_SCHEMA_BLOCK, .block = &lb_schema_rule, ITEMS(1, 4096), REQUIRED,
+	 LIST(lb_config, rules, struct lb_rule_config),
+	 .help = "What is balanced: one entry for each service."},
+};
+const struct lb_schema_block lb_schema_root = {KEYS(root_keys)};

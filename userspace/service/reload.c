@@ -1,0 +1,602 @@
+/* SPDX-License-Identifier: MIT */
+/*
+ * See service/reload.h. A reload must never change anything in service before everything that may
+ * fail has been done. Nor may it free a configuration that a worker still reads. After
+ * lb_workers_do() no worker reads the old one: each has ended the event-loop iteration in which it
+ * did.
+ */
+#include "service/reload.h"
+
+#include <errno.h>
+#include <stdlib.h>
+#include <string.h>
+#include <sys/stat.h>
+#include <time.h>
+
+#include "base/cleanup.h"
+#include "base/log.h"
+#include "base/plural.h"
+#include "failover/backends.h"
+#include "host/bound.h"
+#include "kernel/xdp/hook.h"
+#include "service/access_log.h"
+#include "service/addresses.h"
+#include "service/admission.h"
+#include "service/cluster.h"
+#include "service/difference.h"
+#include "service/graft_ports.h"
+#include "service/internal.h"
+#include "service/rule.h"
+#include "service/same_host.h"
+#include "service/sources.h"
+#include "service/steering.h"
+#include "service/tls.h"
+#include "service/udp_reload.h"
+#include "service/xdp.h"
+#include "tcp/nat/nat.h"
+#include "tcp/session/admit.h"
+#include "tcp/session/session.h"
+#include "tcp/table/limits.h"
+#include "tls/check.h"
+#include "tls/shared_tickets.h"
+#include "worker.h"
+#include "xdp/xdp.h"
+
+/* A rule or route of the new configuration. */
+struct target {
+	struct lb_rule_change change;
+	/*
+	 * Listeners at the addresses where no rule in service listens: for each of these addresses,
+	 * one for each worker.
+	 */
+	struct lb_listener **listeners;
+	size_t listeners_count;
+};
+
+struct plan {
+	struct lb_service *s;
+	struct lb_config_ref *ref;
+	const struct lb_config *fresh;
+	struct target *targets;
+	struct lb_backends_change *changes;
+	size_t count;                /* number of <targets> and of <changes> */
+	bool prepared;               /* lb_backends_prepare() has been called */
+	struct lb_addresses was, is; /* where TCP rules listen before and after the reload */
+	struct lb_bound bound;       /* TCP sockets in service, and new ones on all addresses */
+	struct lb_udp_change udp;
+	struct lb_log_change log;
+	unsigned int changed, added, removed, refused;
+};
+
+/* --- reading ---------------------------------------------------------------------------------- */
+
+static void apply_log_notices(const struct lb_config_notices *notices, const char *path)
+{
+	for (size_t i = 0; i < notices->count; i++) {
+		char line[1024];
+
+		lb_config_notice_format(&notices->items[i], path, line, sizeof(line));
+		if (notices->items[i].severity == LB_CONFIG_ERROR)
+			lb_err("%s", line);
+		else
+			lb_warn("%s", line);
+	}
+}
+
+static void apply_complain(const char *path, const char *why, FILE *out)
+{
+	if (out)
+		fprintf(out, "%s: %s\n", path, why);
+	else
+		lb_err("%s: %s", path, why);
+}
+
+int lb_apply_read(const char *path, struct lb_config **ret, FILE *out)
+{
+	LB_AUTO(lb_config_notices_fini) struct lb_config_notices notices = {0};
+	LB_AUTO(lb_config_free) struct lb_config *config = NULL;
+	struct stat st;
+	int err;
+
+	/*
+	 * At the start the configuration may come from a pipe. Here, opening a pipe would block
+	 * until a writer comes.
+	 */
+	if (!stat(path, &st) && !S_ISREG(st.st_mode)) {
+		apply_complain(path, "not a regular file: it cannot be read again", out);
+		return -EINVAL;
+	}
+	err = lb_config_load(&config, path, lb_tls_check, &notices);
+	if (out)
+		lb_config_notices_print(&notices, path, out);
+	else
+		apply_log_notices(&notices, path);
+	if (!err)
+		*ret = LB_TAKE_PTR(config);
+	return err;
+}
+
+/* Logs the difference, and counts it in the plan. */
+static void apply_on_difference(void *arg, const struct lb_difference *d)
+{
+	LB_AUTO_FREE char *text = NULL;
+	struct plan *p = arg;
+	size_t size = 0;
+	FILE *out = open_memstream(&text, &size);
+
+	p->changed += d->kind == LB_DIFFERENCE_CHANGED;
+	p->added += d->kind == LB_DIFFERENCE_ADDED;
+	p->removed += d->kind == LB_DIFFERENCE_REMOVED;
+	p->refused += d->kind == LB_DIFFERENCE_REFUSED;
+	if (!out)
+		return;
+	lb_difference_print(d, out);
+	if (fclose(out))
+		return;
+	if (d->kind == LB_DIFFERENCE_REFUSED)
+		lb_err("reload: %s", text);
+	else if (d->kind == LB_DIFFERENCE_RESTART)
+		lb_warn("reload: %s", text);
+	else
+		lb_info("reload: %s", text);
+}
+
+/* --- prepare ---------------------------------------------------------------------------------- */
+
+/*
+ * Prepares the change of the rule or route of <config>, and describes the change of its backends.
+ */
+static int apply_prepare_target(struct plan *p, struct target *t, struct lb_backends_change *change,
+				const struct lb_rule_config *config)
+{
+	/* Rules come before routes in <targets>, so the rule of a route is prepared already. */
+	const struct lb_rule *of =
+		config->of ? p->targets[config->of - p->fresh->rules].change.rule : NULL;
+	int err = lb_rule_prepare(p->s, &t->change, of, config);
+
+	*change = (struct lb_backends_change){
+		.rule = t->change.rule,
+		.config = config,
+		.checks_changed = t->change.checks_changed,
+	};
+	return err;
+}
+
+static const struct lb_rule *apply_find_place(void *arg, size_t i, struct lb_sni ***sni)
+{
+	struct plan *p = arg;
+
+	*sni = &p->targets[i].change.sni;
+	return p->targets[i].change.rule;
+}
+
+static int apply_prepare_targets(struct plan *p)
+{
+	const struct lb_config *fresh = p->fresh;
+	int err = 0;
+
+	p->targets = calloc(lb_config_all_count(fresh) + 1, sizeof(*p->targets));
+	p->changes = calloc(lb_config_all_count(fresh) + 1, sizeof(*p->changes));
+	if (!p->targets || !p->changes)
+		return -ENOMEM;
+	for (size_t i = 0; i < lb_config_all_count(fresh) && !err; i++) {
+		p->count++;
+		err = apply_prepare_target(p, &p->targets[i], &p->changes[i],
+					   lb_config_all_at(fresh, i));
+	}
+	return err;
+}
+
+/* Finds out where the rules in service listen, and where those of the new configuration do. */
+static int apply_index_addresses(struct plan *p)
+{
+	const struct lb_service *s = p->s;
+	int err = 0;
+
+	for (size_t i = 0; i < s->rules_count && !err; i++)
+		if (s->rules[i].config && !s->states[i].gone_ms &&
+		    !lb_config_is_udp(s->rules[i].config))
+			err = lb_addresses_add(&p->was, s->rules[i].config, &s->rules[i]);
+	for (size_t i = 0; i < p->fresh->rules_count && !err; i++)
+		err = lb_addresses_add(lb_config_is_udp(&p->fresh->rules[i]) ? &p->udp.is : &p->is,
+				       &p->fresh->rules[i], p->targets[i].change.rule);
+	lb_addresses_sort(&p->was);
+	lb_addresses_sort(&p->is);
+	return err;
+}
+
+/* Opens the socket of one worker. The <first> at an address looks for other programs there. */
+static int apply_open_listener(struct plan *p, struct target *t, const struct lb_addr *addr,
+			       bool first)
+{
+	int beside = first ? lb_bound_make_room(&p->bound, addr, !p->s->shares) : 1, err;
+	LB_AUTO_CLOSE int fd =
+		beside < 0 ? beside : lb_rule_open_listener(t->change.config, addr, !beside);
+
+	if (fd < 0)
+		return LB_TAKE_FD(fd);
+	err = lb_listener_new(&t->listeners[t->listeners_count], t->change.rule, addr, fd);
+	if (err)
+		return err;
+	if (first)
+		lb_bound_add(&p->bound, addr, fd);
+	(void)LB_TAKE_FD(fd);
+	t->listeners_count++;
+	return 0;
+}
+
+/*
+ * Opens listeners at the addresses of a rule where no rule in service listens. The others have
+ * listeners already, which move to this rule. <any>: those on all addresses, else the rest.
+ */
+static int apply_prepare_listeners(struct plan *p, struct target *t,
+				   const struct lb_rule_config *config, bool any)
+{
+	char text[LB_ADDR_STR_MAX];
+	int err = 0;
+
+	if (!t->listeners)
+		t->listeners = calloc(config->addresses_count * p->s->workers_count,
+				      sizeof(struct lb_listener *));
+	if (!t->listeners)
+		return -ENOMEM;
+	for (size_t i = 0; i < config->addresses_count && !err; i++) {
+		const struct lb_addr *addr = &config->addresses[i];
+
+		if (lb_addr_is_any(addr) != any || lb_addresses_find(&p->was, addr))
+			continue;
+		for (uint32_t w = 0; w < p->s->workers_count && !err; w++)
+			err = apply_open_listener(p, t, addr, !w);
+		if (err)
+			lb_err("reload: rule %s: cannot listen on %s: %s", config->name,
+			       lb_addr_format(addr, text), lb_bound_explain(err));
+	}
+	return err;
+}
+
+static void apply_list_sockets(struct lb_worker *w, uint32_t index, void *arg)
+{
+	lb_worker_visit_listeners(w, lb_bound_add, arg);
+}
+
+static int apply_prepare(struct plan *p)
+{
+	int err = apply_prepare_targets(p);
+
+	err = err ? err : apply_index_addresses(p);
+	if (err)
+		return err;
+	err = lb_rule_build_routes(p->fresh, apply_find_place, p);
+	err = err ? err : lb_log_change_prepare(&p->log, p->s, p->fresh);
+	if (err)
+		return err;
+	p->prepared = true;
+	err = lb_backends_prepare(p->s->backends, p->changes, p->count);
+	lb_workers_do(p->s->workers, 1, apply_list_sockets, &p->bound);
+	/* Listeners on all addresses come last: see host/bound.h. */
+	for (int any = 0; any <= 1; any++)
+		for (size_t i = 0; i < p->fresh->rules_count && !err; i++)
+			if (!lb_config_is_udp(&p->fresh->rules[i]))
+				err = apply_prepare_listeners(p, &p->targets[i],
+							      &p->fresh->rules[i], any);
+	return err ? err : lb_udp_change_prepare(&p->udp, p->s, p->fresh);
+}
+
+/* Undoes what has been prepared. Nothing in service has changed. */
+static void apply_abandon(struct plan *p)
+{
+	if (p->prepared)
+		lb_backends_abort(p->s->backends, p->changes, p->count);
+	for (size_t i = 0; i < p->count; i++)
+		lb_rule_abort(p->s, &p->targets[i].change);
+}
+
+/* --- commit ----------------------------------------------------------------------------------- */
+
+static const struct lb_rule *apply_find_owner(const struct lb_addr *addr, void *arg)
+{
+	const struct plan *p = arg;
+
+	return lb_addresses_find(&p->is, addr);
+}
+
+/*
+ * Moves and starts the listeners of one worker, and changes timeouts. New sockets have listened
+ * since they were opened, so clients may wait in their backlogs already.
+ */
+static void apply_commit_worker(struct lb_worker *w, uint32_t index, void *arg)
+{
+	struct plan *p = arg;
+
+	lb_worker_hand_listeners(w, apply_find_owner, p);
+	for (size_t i = 0; i < p->count; i++) {
+		struct target *t = &p->targets[i];
+		int err = 0;
+
+		for (size_t l = index; l < t->listeners_count && !err; l += p->s->workers_count)
+			err = lb_worker_listen(w, &t->listeners[l]);
+		if (t->change.timeouts_changed)
+			lb_session_change_timeouts(lb_worker_env(w), t->change.rule);
+		if (t->change.counts_clients)
+			lb_admit_count_clients(lb_worker_env(w), t->change.rule);
+		if (err)
+			lb_err("rule %s: worker %u cannot listen: %s", t->change.config->name,
+			       index, strerror(-err));
+	}
+}
+
+/* Worker 0 has the grafts. Sessions are counted already, also those that are grafted since. */
+static void apply_count_grafts(struct lb_worker *w, uint32_t index, void *arg)
+{
+	const struct plan *p = arg;
+	struct lb_flow_table *table = lb_worker_env(w)->flow_table;
+
+	for (size_t i = 0; table && i < p->count; i++)
+		if (p->targets[i].change.counts_clients)
+			lb_flow_table_count_clients(table, p->targets[i].change.rule);
+}
+
+/* Flows whose clients the new lists of a rule deny. */
+struct denied {
+	struct lb_flows which;
+	bool cut;
+	size_t flows; /* atomic: number of these flows */
+};
+
+static void apply_check_sessions(struct lb_worker *w, uint32_t index, void *arg)
+{
+	struct denied *d = arg;
+	size_t n = lb_worker_check_sessions(w, d->which, LB_REASON_ACL_DENIED, d->cut);
+
+	__atomic_fetch_add(&d->flows, n, __ATOMIC_RELAXED);
+}
+
+static void apply_check_grafts(struct lb_worker *w, uint32_t index, void *arg)
+{
+	struct denied *d = arg;
+	size_t n = lb_worker_check_grafts(w, d->which, LB_REASON_ACL_DENIED, d->cut);
+
+	__atomic_fetch_add(&d->flows, n, __ATOMIC_RELAXED);
+}
+
+static void apply_check_flows(struct lb_service *s, const struct lb_rule_change *t)
+{
+	struct denied d = {
+		.which = LB_FLOWS_DENIED(t->rule->id, t->rule->acl),
+		.cut = t->config->acl_cut_existing,
+	};
+
+	lb_workers_do(s->workers, s->workers_count, apply_check_sessions, &d);
+	lb_workers_do(s->workers, s->workers_count, apply_check_grafts, &d);
+	d.flows += lb_workers_check_udp(s->workers, s->workers_count, d.which, LB_REASON_ACL_DENIED,
+					d.cut);
+	if (d.flows)
+		lb_info("reload: rule %s: %s of clients that are now denied: %s", t->config->name,
+			LB_COUNTED(d.flows, "flow"),
+			d.cut ? "reset" : "not cut (acl_cut_existing: false)");
+}
+
+static bool apply_is_target(const struct plan *p, const struct lb_rule *rule)
+{
+	for (size_t i = 0; i < p->count; i++)
+		if (p->targets[i].change.rule == rule)
+			return true;
+	return false;
+}
+
+/*
+ * Retires the rules that are not in the new configuration. They keep all their parts until their
+ * last flow has ended.
+ */
+static void apply_commit_removed(struct plan *p)
+{
+	struct lb_service *s = p->s;
+
+	for (size_t i = 0; i < s->rules_count; i++) {
+		if (s->rules[i].config && !s->states[i].gone_ms &&
+		    !apply_is_target(p, &s->rules[i]))
+			lb_rule_retire(s, &s->rules[i]);
+	}
+}
+
+/*
+ * Limits the segments that clients of new listeners may send. The limit depends on the routes to
+ * the backends, so the pools must be filled.
+ */
+static void apply_limit_segments(struct plan *p)
+{
+	for (size_t i = 0; i < p->count; i++) {
+		struct target *t = &p->targets[i];
+		int mss = t->listeners_count ? lb_rule_segment(p->s, t->change.rule) : 0;
+
+		for (size_t l = 0; mss && l < t->listeners_count; l++)
+			lb_listener_limit_segments(t->listeners[l], mss);
+	}
+}
+
+static void apply_commit(struct plan *p)
+{
+	struct lb_service *s = p->s;
+
+	for (size_t i = 0; i < p->count; i++)
+		lb_nat_service_expect(s->nat_service, p->targets[i].change.rule,
+				      p->targets[i].change.config);
+	lb_admission_expect(s->admission, &p->was, &p->is);
+	lb_service_hold(s);
+	for (size_t i = 0; i < p->count; i++)
+		lb_rule_commit(s, &p->targets[i].change);
+	for (uint32_t i = 0; i < s->workers_count; i++)
+		lb_worker_set_rules(s->workers[i], s->rules_count);
+	lb_backends_commit(s->backends, p->changes, p->count);
+	/* The pools of new routes are filled now, so flows may get there. */
+	for (size_t i = 0; i < p->count; i++)
+		lb_rule_commit_routes(&p->targets[i].change);
+	apply_limit_segments(p);
+	lb_workers_do(s->workers, s->workers_count, apply_commit_worker, p);
+	lb_workers_do(s->workers, 1, apply_count_grafts, p);
+	lb_udp_change_commit(&p->udp, s);
+	apply_commit_removed(p);
+	/* If the key has not changed, a level that was set at run time stays. */
+	if (p->fresh->log_level != s->config->log_level)
+		lb_log_set_level(p->fresh->log_level);
+	lb_log_set_format(p->fresh->log_format);
+	s->config = p->fresh;
+	lb_config_ref_put(&s->source);
+	s->source = LB_TAKE_PTR(p->ref);
+	lb_service_set_limits(s);
+	lb_tls_open_ktls(&s->limits, s->config);
+	lb_service_let_go(s);
+	lb_log_change_commit(&p->log, s);
+	lb_same_host_follow(s);
+	/* The path gets the new access lists first, so that no denied client escapes the check. */
+	lb_nat_service_open_path(s->nat_service, &s->nat);
+	for (size_t i = 0; i < p->count; i++) {
+		const struct lb_rule_change *c = &p->targets[i].change;
+
+		if (c->admission.acl_changed && c->rule->acl)
+			apply_check_flows(s, c);
+	}
+	lb_xdp_hook_retry(s->xdp_hook);
+	/*
+	 * This may be the first configuration with an access list or a rate limit.
+	 * lb_admission_new() logs when the kernel does not help.
+	 */
+	if (!s->admission && !lb_service_open_admission(s, false))
+		(void)lb_admission_start(s->admission);
+	lb_admission_follow_rules(s->admission);
+	lb_service_follow_xdp(s);
+	lb_xdp_start(s->xdp);
+	lb_cluster_renew(s->cluster, s->config);
+	(void)lb_tls_secrets_read(s->secrets, lb_cluster_key_file(s->cluster));
+}
+
+/* --- the whole reload ------------------------------------------------------------------------- */
+
+static void apply_plan_fini(struct plan *p)
+{
+	for (size_t i = 0; i < p->count; i++) {
+		struct target *t = &p->targets[i];
+
+		for (size_t l = 0; l < t->listeners_count; l++)
+			lb_listener_free(&t->listeners[l]);
+		free(t->listeners);
+		lb_rule_change_fini(&t->change);
+	}
+	free(p->targets);
+	free(p->changes);
+	lb_addresses_free(&p->was);
+	lb_addresses_free(&p->is);
+	lb_bound_free(&p->bound);
+	lb_udp_change_fini(&p->udp);
+	lb_log_change_fini(&p->log);
+	lb_config_ref_put(&p->ref);
+}
+
+static int apply_load(struct lb_service *s, const char *path)
+{
+	LB_AUTO(apply_plan_fini) struct plan p = {.s = s, .bound.protocol = IPPROTO_TCP};
+	int err;
+
+	p.ref = calloc(1, sizeof(*p.ref));
+	if (!p.ref)
+		return -ENOMEM;
+	p.ref->holders = 1;
+	err = lb_apply_read(path, &p.ref->config, NULL);
+	if (err)
+		return err;
+	p.fresh = p.ref->config;
+	err = lb_difference_find(s->first, s->config, p.fresh, apply_on_difference, &p);
+	if (!err && p.refused)
+		err = -EINVAL;
+	if (err)
+		return err;
+	err = lb_sources_check(p.fresh) ?: lb_steering_prepare(s, p.fresh);
+	if (err)
+		return err;
+	err = apply_prepare(&p);
+	if (err) {
+		apply_abandon(&p);
+		return err;
+	}
+	apply_commit(&p);
+	/* The range of ports that the kernel gives out may have grown since the last reload. */
+	lb_graft_ports_share(s->ports);
+	lb_info("reload: %s is in force: %s, %s added, %u removed", path,
+		LB_COUNTED(p.changed, "change"), LB_COUNTED(p.added, "rule"), p.removed);
+	return 0;
+}
+
+/* Writes to <ret> why the reload has failed: the last error in the log, or else <err> as text. */
+static void apply_find_why(int err, char ret[LB_LOG_LAST_MAX])
+{
+	static const char head[] = "reload: ";
+	char said[LB_LOG_LAST_MAX];
+
+	lb_log_last_error(said);
+	if (!*said)
+		(void)snprintf(said, sizeof(said), "%s", strerror(-err));
+	(void)snprintf(ret, LB_LOG_LAST_MAX, "%s",
+		       said + (strncmp(said, head, strlen(head)) ? 0 : strlen(head)));
+}
+
+int lb_apply_file(struct lb_service *s, const char *path)
+{
+	char why[LB_LOG_LAST_MAX] = "";
+	int err;
+
+	lb_service_hold(s);
+	s->reloads.begun++;
+	lb_service_let_go(s);
+	lb_log_forget_error();
+	err = apply_load(s, path);
+	if (err)
+		apply_find_why(err, why);
+	if (err == -EINVAL)
+		lb_err("reload: %s is not in force: everything stays as it was", path);
+	else if (err)
+		lb_err("reload: %s is not in force: %s; everything stays as it was", path,
+		       strerror(-err));
+	lb_service_hold(s);
+	s->reloads.last_s = (uint64_t)time(NULL);
+	s->reloads.results = s->reloads.results << 1 | !err;
+	s->reloads.applied += !err;
+	s->reloads.refused += !!err;
+	s->reloads.generation += !err;
+	memcpy(s->reloads.why, why, sizeof(why));
+	lb_service_let_go(s);
+	return err;
+}
+
+/* --- what would change ------------------------------------------------------------------------ */
+
+struct explanation {
+	FILE *out;
+	bool any, refused;
+};
+
+static void apply_explain(void *arg, const struct lb_difference *d)
+{
+	struct explanation *e = arg;
+
+	e->any = true;
+	e->refused = e->refused || d->kind == LB_DIFFERENCE_REFUSED;
+	lb_difference_print(d, e->out);
+	fputc('\n', e->out);
+}
+
+int lb_apply_explain(struct lb_service *s, const char *path, FILE *out)
+{
+	LB_AUTO(lb_config_free) struct lb_config *config = NULL;
+	struct explanation e = {.out = out};
+	int err = lb_apply_read(path, &config, out);
+
+	if (err)
+		return err;
+	/* The main thread may be applying a reload meanwhile. */
+	lb_service_hold(s);
+	err = lb_difference_find(s->first, s->config, config, apply_explain, &e);
+	lb_service_let_go(s);
+	if (!err && !e.any)
+		fputs("no changes\n", out);
+	return err ? err : e.refused ? -EINVAL : 0;
+}

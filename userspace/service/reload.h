@@ -1,0 +1,39 @@
+/* SPDX-License-Identifier: MIT */
+/*
+ * Brings another configuration into force while flows live: rules are added, removed and changed.
+ * This happens completely or not at all. Everything that may fail is done first, and is undone when
+ * it does. The commit itself cannot fail.
+ *
+ *   read and check   what would change, and may it? (difference.h)
+ *   prepare          look up names, open listeners, build new rules
+ *   commit           backends, then listeners, then removed rules
+ *
+ * Main thread, if nothing else is said.
+ */
+#ifndef LB_SERVICE_RELOAD_H
+#define LB_SERVICE_RELOAD_H
+
+#include "service/service.h"
+
+/*
+ * Reads <path> and brings it into force. The log tells what has changed, or what was wrong, with
+ * file, line and column where there is one. Returns 0; -EINVAL when the configuration is not
+ * acceptable; or another -errno. Blocks while new names are looked up.
+ */
+int lb_apply_file(struct lb_service *s, const char *path);
+
+/*
+ * Writes to <out> what lb_apply_file() would change, and what would keep it from that, as far as
+ * this is known without trying: names are not looked up, and no address is bound. Returns the same
+ * values as lb_apply_file(). Any thread.
+ */
+int lb_apply_explain(struct lb_service *s, const char *path, FILE *out);
+
+/*
+ * Reads and checks <path>. Errors and warnings go to <out>, or to the log when that is NULL.
+ * Returns 0 with *ret to be freed by lb_config_free(), -EINVAL, -ENOMEM, or another -errno. Any
+ * thread.
+ */
+int lb_apply_read(const char *path, struct lb_config **ret, FILE *out);
+
+#endif

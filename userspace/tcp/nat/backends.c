@@ -1,0 +1,411 @@
+/* SPDX-License-Identifier: MIT */
+/*
+ * See backends.h. An entry of lb_nat_backends is in one of these states. Only worker 0 frees an
+ * entry, so it reads the owner of one without a lock.
+ *
+ *	FREE ----add---> OWNED --remove--> LEFT --no flow and no record for REST_S--> FREE
+ *	                  ^ ^------add------+
+ *	EARLIER ---add----+
+ *	      +--no flow and no record for REST_S--> FREE
+ *
+ * An EARLIER entry is that of an earlier daemon, and may have flows.
+ */
+#include "tcp/nat/backends.h"
+
+#include <errno.h>
+#include <pthread.h>
+#include <stdlib.h>
+#include <string.h>
+#include <sys/random.h>
+
+#include "balance/select.h"
+#include "base/cleanup.h"
+#include "base/hash.h"
+#include "tcp/nat/record.h"
+#include "tcp/nat/rule_limits.h"
+
+/* Entries are found by a hash of rule and address, in one of so many chains. */
+#define CHAINS 16384u
+
+enum nat_state { NAT_FREE, NAT_EARLIER, NAT_OWNED, NAT_LEFT };
+
+struct nat_entry {
+	/* Its rule and its backend, which is held. Both are set in OWNED and LEFT, and stay. */
+	struct lb_graft_owner owner;
+	uint32_t state;     /* atomic: enum nat_state */
+	uint32_t rule_hash; /* hash of the rule's name, also of an earlier daemon's rule */
+	uint32_t chain;     /* under the lock: backends_chain_of() */
+	uint32_t next;      /* under the lock: 1 + the next entry of its chain; 0: none */
+	/* Worker 0. */
+	uint32_t failed[LB_NAT_FAILURE_MAX_]; /* how much of lb_nat_backend.failed is counted */
+	uint64_t begun;                       /* lb_nat_backend.begun at the last look */
+	uint32_t rest_s;                      /* seconds without a flow and a record */
+};
+
+struct lb_nat_backends {
+	struct lb_nat *nat;
+	pthread_mutex_t lock; /* for changes of <state>; taken before the locks of pools */
+	uint32_t used;        /* atomic: entries from here on were never in use */
+	bool apart;           /* another daemon has the path; changes under <lock>, atomic */
+	uint32_t first_free;  /* under <lock>: no entry before it is free */
+	/* Under <lock>: 1 + the first entry of each chain. All but free entries are in one. */
+	uint32_t chains[CHAINS];
+	struct lb_nat_rule_limits rule_limits;         /* under <lock> */
+	struct nat_entry entries[LB_NAT_BACKENDS_MAX]; /* unused pages are never touched */
+};
+
+static uint32_t backends_state_of(const struct nat_entry *e)
+{
+	return __atomic_load_n(&e->state, __ATOMIC_ACQUIRE);
+}
+
+static uint32_t backends_flows_of(const struct lb_nat_backends *all, uint32_t index)
+{
+	return __atomic_load_n(&lb_nat_backend(all->nat, index)->flows, __ATOMIC_RELAXED);
+}
+
+static bool backends_is_at(const struct lb_nat_backend *shared, const struct lb_addr *addr)
+{
+	if (shared->ipv6 != (addr->sa.sa_family == AF_INET6) ||
+	    ntohs(shared->port) != lb_addr_port(addr))
+		return false;
+	if (shared->ipv6)
+		return !memcmp(shared->addr, &addr->in6.sin6_addr, 16);
+	return shared->addr[0] == addr->in4.sin_addr.s_addr;
+}
+
+static void backends_set_addr(struct lb_nat_backend *shared, const struct lb_addr *addr)
+{
+	shared->ipv6 = addr->sa.sa_family == AF_INET6;
+	shared->port = htons(lb_addr_port(addr));
+	if (shared->ipv6)
+		memcpy(shared->addr, &addr->in6.sin6_addr, 16);
+	else
+		shared->addr[0] = addr->in4.sin_addr.s_addr;
+}
+
+static bool backends_is_owned(const struct nat_entry *e)
+{
+	uint32_t state = backends_state_of(e);
+
+	return state == NAT_OWNED || state == NAT_LEFT;
+}
+
+static uint32_t backends_chain_of(uint32_t rule_hash, const struct lb_nat_backend *at)
+{
+	uint64_t addr = lb_hash(at->addr, at->ipv6 ? sizeof(at->addr) : sizeof(at->addr[0]));
+
+	return lb_hash_mix(addr ^ ((uint64_t)rule_hash << 16 | at->port)) % CHAINS;
+}
+
+/* The next three functions need the lock. */
+
+static void backends_link_entry(struct lb_nat_backends *all, uint32_t index, uint32_t chain)
+{
+	all->entries[index].chain = chain;
+	all->entries[index].next = all->chains[chain];
+	all->chains[chain] = index + 1;
+}
+
+static void backends_unlink_entry(struct lb_nat_backends *all, uint32_t index)
+{
+	uint32_t *link = &all->chains[all->entries[index].chain];
+
+	while (*link != index + 1)
+		link = &all->entries[*link - 1].next;
+	*link = all->entries[index].next;
+}
+
+/* Finds the entry for <b>: its own, that of an earlier daemon, or else a free one. */
+static int backends_find_entry(struct lb_nat_backends *all, uint32_t rule_hash,
+			       const struct lb_backend *b, uint32_t *index)
+{
+	struct lb_nat_backend at = {};
+	uint32_t chain;
+	int err;
+
+	backends_set_addr(&at, &b->addr);
+	chain = backends_chain_of(rule_hash, &at);
+	for (uint32_t link = all->chains[chain]; link; link = all->entries[link - 1].next) {
+		const struct nat_entry *e = &all->entries[link - 1];
+
+		*index = link - 1;
+		if (backends_is_owned(e)
+			    ? e->owner.backend == b
+			    : e->rule_hash == rule_hash &&
+				      backends_is_at(lb_nat_backend(all->nat, *index), &b->addr))
+			return 0;
+	}
+	while (all->first_free < all->used &&
+	       backends_state_of(&all->entries[all->first_free]) != NAT_FREE)
+		all->first_free++;
+	*index = all->first_free;
+	err = lb_nat_make_backend(all->nat, *index);
+	if (!err)
+		backends_link_entry(all, *index, chain);
+	return err;
+}
+
+/* Makes the entry that of its owner, for the program too. The caller holds the lock. */
+static void backends_share_entry(struct lb_nat_backends *all, uint32_t index)
+{
+	struct lb_nat_backend *shared = lb_nat_backend(all->nat, index);
+	const struct lb_graft_owner *owner = &all->entries[index].owner;
+
+	backends_set_addr(shared, &owner->backend->addr);
+	shared->rule = owner->rule->index;
+	shared->id = owner->backend->id;
+	shared->in_use = 1;
+	lb_select_set_nat(owner->rule->select, owner->backend, shared);
+	lb_nat_rule_limits_add(&all->rule_limits, all->nat, owner->rule, index);
+}
+
+/* This daemon gives up all entries, one by one. The caller holds the lock. */
+static void backends_unshare_entry(struct lb_nat_backends *all, uint32_t index)
+{
+	const struct lb_graft_owner *owner = &all->entries[index].owner;
+
+	lb_select_set_nat(owner->rule->select, owner->backend, NULL);
+	lb_nat_rule_limits_forget(&all->rule_limits, owner->rule);
+}
+
+static void backends_fill_entry(struct lb_nat_backends *all, uint32_t index,
+				const struct lb_rule *rule, struct lb_backend *b,
+				uint32_t rule_hash)
+{
+	struct lb_nat_backend *shared = lb_nat_backend(all->nat, index);
+	struct nat_entry *e = &all->entries[index];
+
+	/* A free entry keeps its cursor, so that its last ports rest before they are used again. */
+	if (backends_state_of(e) == NAT_FREE) {
+		shared->flows = shared->half = 0;
+		shared->begun = 0;
+	}
+	*lb_nat_lease(all->nat, index) = (struct lb_nat_lease){};
+	/* In new tables: the backend may still have connections on the ports of an earlier run. */
+	if (!shared->cursor &&
+	    getrandom(&shared->cursor, sizeof(shared->cursor), GRND_NONBLOCK) < 0)
+		shared->cursor = 0;
+	e->owner = (struct lb_graft_owner){.rule = rule, .backend = lb_pool_hold(b)};
+	e->rule_hash = rule_hash;
+	memcpy(e->failed, shared->failed, sizeof(e->failed));
+	e->rest_s = 0;
+	if (!all->apart)
+		backends_share_entry(all, index);
+	if (index >= all->used)
+		__atomic_store_n(&all->used, index + 1, __ATOMIC_RELEASE);
+}
+
+int lb_nat_backends_add(struct lb_nat_backends *all, const struct lb_rule *rule,
+			struct lb_backend *b, uint32_t *index)
+{
+	uint32_t rule_hash = lb_hash_name(rule->config->name), i;
+	int err;
+
+	pthread_mutex_lock(&all->lock);
+	err = backends_find_entry(all, rule_hash, b, &i);
+	if (!err) {
+		if (!backends_is_owned(&all->entries[i]))
+			backends_fill_entry(all, i, rule, b, rule_hash);
+		__atomic_store_n(&all->entries[i].state, NAT_OWNED, __ATOMIC_RELEASE);
+		*index = i;
+	}
+	pthread_mutex_unlock(&all->lock);
+	return err;
+}
+
+void lb_nat_backends_remove(struct lb_nat_backends *all, uint32_t index)
+{
+	pthread_mutex_lock(&all->lock);
+	__atomic_store_n(&all->entries[index].state, NAT_LEFT, __ATOMIC_RELEASE);
+	pthread_mutex_unlock(&all->lock);
+}
+
+/* The established flows of the entry <i> that only the program has. */
+static uint32_t backends_count_entry(const struct lb_nat_backends *all, uint32_t i)
+{
+	const struct lb_nat_backend *shared = lb_nat_backend(all->nat, i);
+	uint32_t half = __atomic_load_n(&shared->half, __ATOMIC_RELAXED);
+	uint32_t flows = backends_flows_of(all, i);
+
+	return shared->in_use && flows > half ? flows - half : 0;
+}
+
+uint64_t lb_nat_backends_count_flows(const struct lb_nat_backends *all)
+{
+	uint64_t sum = 0;
+
+	if (!all || __atomic_load_n(&all->apart, __ATOMIC_RELAXED))
+		return 0;
+	for (uint32_t i = 0; i < lb_nat_backends_used(all); i++)
+		sum += backends_count_entry(all, i);
+	return sum;
+}
+
+void lb_nat_backends_add_active(const struct lb_nat_backends *all, struct lb_counters *sums,
+				size_t count)
+{
+	if (!all || __atomic_load_n(&all->apart, __ATOMIC_RELAXED))
+		return;
+	for (uint32_t i = 0; i < lb_nat_backends_used(all); i++) {
+		uint32_t rule = lb_nat_backend(all->nat, i)->rule;
+
+		if (rule < count)
+			sums[rule].active += backends_count_entry(all, i);
+	}
+}
+
+/* Makes the entry free, unless its backend has just been added again. */
+static void backends_free_entry(struct lb_nat_backends *all, uint32_t index)
+{
+	struct lb_nat_backend *shared = lb_nat_backend(all->nat, index);
+	struct nat_entry *e = &all->entries[index];
+	struct lb_backend *b = NULL;
+
+	pthread_mutex_lock(&all->lock);
+	if (backends_state_of(e) != NAT_OWNED) {
+		b = LB_TAKE_PTR(e->owner.backend);
+		if (b) {
+			lb_select_set_nat(e->owner.rule->select, b, NULL);
+			lb_nat_rule_limits_remove(&all->rule_limits, e->owner.rule, index);
+		}
+		e->owner.rule = NULL;
+		shared->source_count = 0;
+		shared->in_use = 0;
+		backends_unlink_entry(all, index);
+		if (index < all->first_free)
+			all->first_free = index;
+		__atomic_store_n(&e->state, NAT_FREE, __ATOMIC_RELEASE);
+	}
+	pthread_mutex_unlock(&all->lock);
+	lb_pool_put(&b);
+}
+
+/* --- worker 0 --------------------------------------------------------------------------------- */
+
+const struct lb_graft_owner *lb_nat_backends_owner(const struct lb_nat_backends *all,
+						   uint32_t index)
+{
+	const struct nat_entry *e = &all->entries[index % LB_NAT_BACKENDS_MAX];
+
+	return backends_is_owned(e) ? &e->owner : NULL;
+}
+
+uint32_t lb_nat_backends_used(const struct lb_nat_backends *all)
+{
+	return __atomic_load_n(&all->used, __ATOMIC_ACQUIRE);
+}
+
+void lb_nat_backends_note_record(struct lb_nat_backends *all, uint32_t index)
+{
+	all->entries[index].rest_s = 0;
+}
+
+void lb_nat_backends_count_failures(struct lb_nat_backends *all, struct lb_account *account,
+				    uint32_t index)
+{
+	const struct lb_nat_backend *shared = lb_nat_backend(all->nat, index);
+	struct nat_entry *e = &all->entries[index];
+
+	for (enum lb_nat_failure how = 0; how < LB_NAT_FAILURE_MAX_; how++) {
+		uint32_t now = __atomic_load_n(&shared->failed[how], __ATOMIC_RELAXED);
+		uint32_t count = now - e->failed[how];
+
+		e->failed[how] = now;
+		if (count && backends_is_owned(e))
+			lb_nat_record_failed(account, &e->owner, how, count);
+	}
+}
+
+bool lb_nat_backends_age(struct lb_nat_backends *all, uint32_t index)
+{
+	struct nat_entry *e = &all->entries[index];
+	uint32_t state = backends_state_of(e);
+	uint64_t begun;
+	bool used;
+
+	if (state == NAT_FREE)
+		return false;
+	/* A connection that was reset at once is in no other number until its pair is swept. */
+	begun = __atomic_load_n(&lb_nat_backend(all->nat, index)->begun, __ATOMIC_RELAXED);
+	used = begun != e->begun || backends_flows_of(all, index);
+	e->begun = begun;
+	if (state == NAT_OWNED || backends_flows_of(all, index))
+		e->rest_s = 0;
+	else if (++e->rest_s > LB_NAT_REST_S)
+		backends_free_entry(all, index);
+	return used;
+}
+
+/* --- start and stop --------------------------------------------------------------------------- */
+
+/* Finds the entries that another daemon has left. */
+static void backends_find_earlier(struct lb_nat_backends *all)
+{
+	uint32_t count = lb_nat_find_backends(all->nat);
+
+	for (uint32_t i = 0; i < count; i++) {
+		const struct lb_nat_backend *shared = lb_nat_backend(all->nat, i);
+		struct nat_entry *e = &all->entries[i];
+
+		if (!shared->in_use || shared->rule >= LB_NAT_RULES_MAX || backends_is_owned(e))
+			continue;
+		if (e->state == NAT_EARLIER)
+			backends_unlink_entry(all, i);
+		e->rule_hash = lb_nat_rule(all->nat, shared->rule)->name_hash;
+		backends_link_entry(all, i, backends_chain_of(e->rule_hash, shared));
+		memcpy(e->failed, shared->failed, sizeof(e->failed));
+		e->state = NAT_EARLIER;
+		if (i >= all->used)
+			__atomic_store_n(&all->used, i + 1, __ATOMIC_RELEASE);
+	}
+}
+
+void lb_nat_backends_set_apart(struct lb_nat_backends *all, bool apart)
+{
+	pthread_mutex_lock(&all->lock);
+	if (all->apart && !apart)
+		backends_find_earlier(all);
+	for (uint32_t i = 0; i < all->used && all->apart != apart; i++) {
+		if (!backends_is_owned(&all->entries[i]))
+			continue;
+		if (apart)
+			backends_unshare_entry(all, i);
+		else
+			backends_share_entry(all, i);
+	}
+	__atomic_store_n(&all->apart, apart, __ATOMIC_RELAXED);
+	pthread_mutex_unlock(&all->lock);
+}
+
+int lb_nat_backends_new(struct lb_nat_backends **ret, struct lb_nat *nat)
+{
+	struct lb_nat_backends *all = calloc(1, sizeof(*all));
+
+	if (!all)
+		return -ENOMEM;
+	pthread_mutex_init(&all->lock, NULL);
+	all->nat = nat;
+	backends_find_earlier(all);
+	*ret = all;
+	return 0;
+}
+
+void lb_nat_backends_free(struct lb_nat_backends **backends)
+{
+	struct lb_nat_backends *all = LB_TAKE_PTR(*backends);
+
+	if (!all)
+		return;
+	for (uint32_t i = 0; i < all->used; i++) {
+		struct nat_entry *e = &all->entries[i];
+
+		if (!backends_is_owned(e))
+			continue;
+		if (!all->apart)
+			backends_unshare_entry(all, i);
+		lb_pool_put(&e->owner.backend);
+	}
+	pthread_mutex_destroy(&all->lock);
+	free(all);
+}

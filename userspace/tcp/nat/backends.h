@@ -1,0 +1,67 @@
+/* SPDX-License-Identifier: MIT */
+/*
+ * The entries of lb_nat_backends (lb/nat_rule.h): which backend of which rule each one stands for.
+ * The program counts its flows there, so an entry outlives its backend until these have ended.
+ */
+#ifndef LB_TCP_NAT_BACKENDS_H
+#define LB_TCP_NAT_BACKENDS_H
+
+#include "account/account.h"
+#include "kernel/nat/nat.h"
+#include "tcp/table/entries.h"
+
+/*
+ * After its last flow an entry rests for so long. A flow that was reset gives up its place at once,
+ * and is recorded up to two seconds later.
+ */
+#define LB_NAT_REST_S 5u
+
+struct lb_nat_backends;
+
+/* To be called before any worker runs. <nat> must live longer. Returns 0 or -ENOMEM. */
+int lb_nat_backends_new(struct lb_nat_backends **ret, struct lb_nat *nat);
+/* Lets go of all backends, when no worker runs any more and the rules still exist. */
+void lb_nat_backends_free(struct lb_nat_backends **backends);
+
+/*
+ * Gives <b>, a backend of <rule>, an entry that it shares with the program (lb_select_set_nat()).
+ * If an earlier daemon had an entry for a rule of this name and for this address, it is that one,
+ * so that the flows of then still count towards the limit. The caller fills in the own addresses
+ * (lb_nat_backend.source) after this. Returns 0 with *index, or -errno. Any thread, without a
+ * pool's lock.
+ */
+int lb_nat_backends_add(struct lb_nat_backends *all, const struct lb_rule *rule,
+			struct lb_backend *b, uint32_t *index);
+/*
+ * The program must not pick <index> any more. The entry becomes free some seconds after its last
+ * flow has ended; until then it holds a reference to the backend. Any thread, without a pool's
+ * lock.
+ */
+void lb_nat_backends_remove(struct lb_nat_backends *all, uint32_t index);
+/*
+ * Number of established flows that only the program has: those that are a second old at most. 0
+ * while another daemon has the path, and for NULL. Any thread.
+ */
+uint64_t lb_nat_backends_count_flows(const struct lb_nat_backends *all);
+/* Adds these flows to <active> of their rules. <sums> has <count> rules, by their index. */
+void lb_nat_backends_add_active(const struct lb_nat_backends *all, struct lb_counters *sums,
+				size_t count);
+
+/* --- for flows.c, in the thread of worker 0 --------------------------------------------------- */
+
+/* Entries from this one on were never in use. */
+uint32_t lb_nat_backends_used(const struct lb_nat_backends *all);
+/* Returns the rule and the backend of an entry; NULL: it is free, or of an earlier daemon. */
+const struct lb_graft_owner *lb_nat_backends_owner(const struct lb_nat_backends *all,
+						   uint32_t index);
+/* The program has recorded a flow of the entry: its rest begins anew. */
+void lb_nat_backends_note_record(struct lb_nat_backends *all, uint32_t index);
+/* Counts the failed tries at the entry's backend since the last call. */
+void lb_nat_backends_count_failures(struct lb_nat_backends *all, struct lb_account *account,
+				    uint32_t index);
+/* Frees the entry if it has rested. Once a second. True: it has had a connection since then. */
+bool lb_nat_backends_age(struct lb_nat_backends *all, uint32_t index);
+/* With <apart>, another daemon has the entries from now on. Otherwise they are ours again. */
+void lb_nat_backends_set_apart(struct lb_nat_backends *all, bool apart);
+
+#endif

@@ -1,0 +1,167 @@
+/* SPDX-License-Identifier: MIT */
+/*
+ * See nat_lease.h. That the socket is connected shows that the host lets the connection out and the
+ * answer in. Two more things show that the backend got the packets as the socket sent them:
+ *  - The SYN-ACK arrived at the interface with the socket's own addresses and numbers.
+ *  - Conntrack does not translate the connection. On lo and on bridges it has undone that before
+ *    the SYN-ACK arrives.
+ * A backend whose connections are in another conntrack zone than 0 gets no lease either: claims of
+ * ports would protect nothing there.
+ *
+ * Only a socket that uses the same kind of address as the path, a client's or our own, counts.
+ */
+#include "tcp/nat/leases.h"
+
+#include <string.h>
+#include <sys/socket.h>
+
+#include "base/clock.h"
+#include "host/conntrack.h"
+#include "host/conntrack_zone.h"
+#include "host/netlink.h"
+#include "tcp/table/repair.h"
+
+/* After a connection that has earned no lease, those of the next moments are not examined. */
+#define REFUSED_NS 20000000ull
+
+/* The addresses of packets that arrive for the socket <fd> from <shared>. */
+static bool lease_tuple_of(int fd, const struct lb_nat_backend *shared, struct lb_tuple *ret)
+{
+	struct lb_addr own = {};
+	socklen_t len = sizeof(own);
+
+	if (getsockname(fd, &own.sa, &len))
+		return false;
+	*ret = (struct lb_tuple){.ipv6 = shared->ipv6,
+				 .sport = shared->port,
+				 .dport = htons(lb_addr_port(&own)),
+				 .transparent = lb_graft_socket_is_transparent(fd)};
+	memcpy(ret->saddr, shared->addr, shared->ipv6 ? sizeof(ret->saddr) : sizeof(ret->saddr[0]));
+	if (shared->ipv6)
+		memcpy(ret->daddr, &own.in6.sin6_addr, sizeof(ret->daddr));
+	else
+		ret->daddr[0] = own.in4.sin_addr.s_addr;
+	return true;
+}
+
+/*
+ * Whether a mark that netfilter sets may have routed the connection, whose answer came in by
+ * <ifindex>. Packets of the path have no mark. tcp/table/route.c decides the same for grafts.
+ */
+static bool lease_may_depend_on_marks(const struct lb_nat_backend *shared, uint32_t ifindex)
+{
+	for (uint32_t i = 0; i < shared->source_count; i++)
+		if (!shared->source[i].closed && shared->source[i].ifindex == ifindex)
+			return false;
+	return lb_netlink_routes_by_mark();
+}
+
+static bool lease_is_untranslated(struct lb_nat *nat, const struct lb_nat_backend *shared,
+				  const struct lb_tuple *tuple, uint64_t began_ns)
+{
+	struct lb_nat_answer answer = lb_nat_take_answer(nat, tuple);
+	enum lb_conntrack_entry entry;
+
+	if (answer.ns < began_ns || lease_may_depend_on_marks(shared, answer.ifindex))
+		return false;
+	entry = lb_conntrack_find(tuple);
+	/* The first connection after a firewall has come tells so, before the lease is granted. */
+	if (entry != LB_CONNTRACK_NONE)
+		__atomic_store_n(&lb_nat_terms(nat)->tracked, 1, __ATOMIC_SEQ_CST);
+	else if (lb_conntrack_is_used_now())
+		return !lb_conntrack_zone_has(tuple);
+	return entry != LB_CONNTRACK_TRANSLATED;
+}
+
+/*
+ * Notes that the backend was reached from <own>. Rules may treat each own address differently, so
+ * the lease counts from the oldest of the last connections from each. Returns that time.
+ */
+static uint64_t lease_note_source(struct lb_nat_lease *lease, const struct lb_nat_backend *shared,
+				  const __be32 own[4], uint64_t began_ns)
+{
+	uint32_t count = __atomic_load_n(&shared->source_count, __ATOMIC_ACQUIRE);
+	uint64_t oldest = began_ns;
+
+	for (uint32_t i = 0; i < count; i++) {
+		uint64_t reached = __atomic_load_n(&lease->reached_ns[i], __ATOMIC_RELAXED);
+
+		if (!memcmp(shared->source[i].addr, own, sizeof(shared->source[i].addr)))
+			__atomic_store_n(&lease->reached_ns[i], began_ns, __ATOMIC_RELAXED);
+		else if (!shared->source[i].closed && reached < oldest)
+			oldest = reached;
+	}
+	return count ? oldest : 0;
+}
+
+static struct lb_nat_lease *lease_of(struct lb_nat *nat, const struct lb_nat_backend *shared)
+{
+	return lb_nat_lease(nat, (uint32_t)(shared - lb_nat_backend(nat, 0)));
+}
+
+/* The rule's next SYN may use the new lease at once. */
+static void lease_lift_bar(struct lb_nat *nat, const struct lb_nat_backend *shared)
+{
+	uint8_t *barred = &lb_nat_rule(nat, shared->rule)->barred[shared->ipv6];
+
+	if (__atomic_load_n(barred, __ATOMIC_SEQ_CST))
+		__atomic_compare_exchange_n(barred, &(uint8_t){LB_NAT_COUNT_UP_LEASE}, 0, false,
+					    __ATOMIC_SEQ_CST, __ATOMIC_SEQ_CST);
+}
+
+uint32_t lb_nat_lease_obstacle(struct lb_nat *nat, const struct lb_backend *b, bool ipv6)
+{
+	const struct lb_nat_backend *shared = __atomic_load_n(&b->nat, __ATOMIC_ACQUIRE);
+	uint64_t refused = __atomic_load_n(&b->nat_refused_ns, __ATOMIC_SEQ_CST), granted, length;
+	const struct lb_nat_terms *terms = lb_nat_terms(nat);
+	const struct lb_nat_lease *lease;
+	uint32_t why;
+
+	if (!shared)
+		return 0;
+	lease = lease_of(nat, shared);
+	why = lb_nat_lasting_obstacle(terms, lease, shared, ipv6);
+	if (why || refused <= terms->void_ns)
+		return why;
+	granted = __atomic_load_n(&lease->granted_ns, __ATOMIC_SEQ_CST);
+	length = lb_nat_lease_ns(terms, lease);
+	return length && !lb_nat_holds(terms, granted, length, lb_clock_ns())
+		       ? LB_NAT_COUNT_UP_LEASE
+		       : 0;
+}
+
+void lb_nat_lease_earn(struct lb_nat *nat, struct lb_backend *b, int fd, uint64_t began_ns)
+{
+	const struct lb_nat_backend *shared = __atomic_load_n(&b->nat, __ATOMIC_ACQUIRE);
+	const struct lb_nat_terms *terms = lb_nat_terms(nat);
+	struct lb_tuple tuple;
+	struct lb_nat_lease *lease;
+	uint64_t granted, refused, earned, length;
+
+	if (!shared)
+		return;
+	lease = lease_of(nat, shared);
+	granted = __atomic_load_n(&lease->granted_ns, __ATOMIC_RELAXED);
+	refused = __atomic_load_n(&b->nat_refused_ns, __ATOMIC_RELAXED);
+	length = lb_nat_lease_ns(terms, lease);
+	if (!length || lb_nat_holds(terms, granted, length / 2, began_ns) ||
+	    lb_nat_holds(terms, refused, REFUSED_NS, began_ns) ||
+	    !lease_tuple_of(fd, shared, &tuple) ||
+	    tuple.transparent != __atomic_load_n(&lease->transparent, __ATOMIC_SEQ_CST))
+		return;
+	refused = lease_is_untranslated(nat, shared, &tuple, began_ns) ? 0 : began_ns;
+	__atomic_store_n(&b->nat_refused_ns, refused, __ATOMIC_SEQ_CST);
+	if (refused)
+		return;
+	lease_lift_bar(nat, shared);
+	earned = tuple.transparent ? began_ns
+				   : lease_note_source(lease, shared, tuple.daddr, began_ns);
+	if (earned > granted)
+		__atomic_store_n(&lease->granted_ns, earned, __ATOMIC_SEQ_CST);
+	/*
+	 * A reload may have changed the kind meanwhile, and ended the lease before this thread
+	 * wrote.
+	 */
+	if (tuple.transparent != __atomic_load_n(&lease->transparent, __ATOMIC_SEQ_CST))
+		__atomic_store_n(&lease->granted_ns, 0, __ATOMIC_SEQ_CST);
+}

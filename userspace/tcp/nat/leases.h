@@ -1,0 +1,23 @@
+/* SPDX-License-Identifier: MIT */
+/* Grants backends their leases on the path `nat`: see LEASES in lb/nat_lease.h. Any thread. */
+#ifndef LB_TCP_NAT_LEASES_H
+#define LB_TCP_NAT_LEASES_H
+
+#include <stdint.h>
+
+#include "backend/pool.h"
+#include "kernel/nat/nat.h"
+
+/*
+ * The socket <fd> has connected to <b>; it began at <began_ns>. Renews the lease of <b>, if that is
+ * due and the host has translated nothing of the connection. Makes no system call unless it is due.
+ */
+void lb_nat_lease_earn(struct lb_nat *nat, struct lb_backend *b, int fd, uint64_t began_ns);
+
+/*
+ * What keeps all clients of a family from <b> until the host changes, as an enum lb_nat_counter; 0:
+ * nothing does.
+ */
+uint32_t lb_nat_lease_obstacle(struct lb_nat *nat, const struct lb_backend *b, bool ipv6);
+
+#endif

@@ -1,0 +1,401 @@
+/* SPDX-License-Identifier: MIT */
+/*
+ * See nat.h. The main thread opens and closes the path. The thread of this file keeps the tables in
+ * step with addresses and routes while it is open, and ends all leases when the host changes.
+ * After a change it asks for the route of each backend, which may take seconds. So it is not the
+ * thread that renews the lease of admission.
+ */
+#include "tcp/nat/nat.h"
+
+#include <errno.h>
+#include <inttypes.h>
+#include <pthread.h>
+#include <stdio.h>
+#include <stdlib.h>
+#include <string.h>
+
+#include "base/cleanup.h"
+#include "base/clock.h"
+#include "base/log.h"
+#include "base/plural.h"
+#include "host/addresses.h"
+#include "host/host.h"
+#include "kernel/nat/nat.h"
+#include "loop/loop.h"
+#include "tcp/nat/clients.h"
+#include "tcp/nat/routes.h"
+#include "tcp/nat/rules.h"
+#include "tcp/table/check/trust.h"
+
+/* Time between two checks for lost packets and shortages. */
+#define CHECK_MS 5000u
+/* Time between two checks of the sysctls, and of what bars whole rules. */
+#define SYSCTLS_MS 1000u
+/* Least time between two warnings about a shortage. */
+#define WARN_MS 60000u
+/* After a change of addresses or routes, others usually follow at once. */
+#define SETTLE_MS 50u
+
+struct lb_nat_service {
+	struct lb_nat_env *env;
+	struct lb_nat *nat;
+	struct lb_host *host;
+	struct lb_nat_rules *rules;
+	bool begun; /* the tables have nothing of an earlier daemon, and our programs serve */
+	pthread_mutex_t lock;              /* protects the members up to <warned_ms> */
+	struct lb_own_listeners listeners; /* those in the kernel's table */
+	struct lb_own_listeners reserved;  /* the single addresses of all TCP rules */
+	struct lb_nat_route_tables routes; /* those in the kernel's table */
+	bool open;                         /* the main thread wants the path open */
+	bool named;           /* a rule says `nat`: no trial unless packets were lost */
+	const char *obstacle; /* why it is closed all the same; NULL: it is not */
+	char obstacle_text[192];
+	uint64_t ports_seen, flows_seen; /* counts at the last warning */
+	uint64_t warned_ms;              /* when that was; 0: never */
+	struct lb_loop *loop;
+	struct lb_host_subscriber changes;
+	struct lb_timer check, sysctls;
+	pthread_t thread;
+	bool runs;
+	bool rerouted; /* routes or addresses have changed since the last check */
+};
+
+/* --- this host -------------------------------------------------------------------------------- */
+
+static int nat_listen(void *arg, const struct lb_addr *addr, uint32_t rule)
+{
+	struct lb_nat_service *n = arg;
+
+	return lb_nat_listen(n->nat, addr, rule);
+}
+
+static void nat_unlisten(void *arg, const struct lb_addr *addr)
+{
+	struct lb_nat_service *n = arg;
+
+	lb_nat_unlisten(n->nat, addr);
+}
+
+/* Finds the single addresses at which the rules on the path listen now. */
+static int nat_find_listeners(struct lb_nat_service *n, struct lb_own_listeners *ret)
+{
+	LB_AUTO(lb_own_listeners_free) struct lb_own_listeners rules = {};
+
+	lb_nat_rules_list(n->rules, &rules);
+	lb_own_listeners_join(&rules, &n->reserved);
+	return lb_own_listeners_find(&rules, ret);
+}
+
+/* The routes come first: no listener may be on the path whose IPsec policies they lack. */
+static int nat_follow_routes(struct lb_nat_service *n)
+{
+	const struct lb_own_listeners_ops ops = {nat_listen, nat_unlisten, n};
+	LB_AUTO(lb_own_listeners_free) struct lb_own_listeners found = {};
+	int err = nat_find_listeners(n, &found);
+
+	if (!err)
+		err = lb_nat_routes_follow(&n->routes, n->nat, n->host, &found);
+	if (err)
+		return err;
+	err = lb_own_listeners_follow(&n->listeners, &found, &ops);
+	lb_nat_limit_note(n->env, LB_NAT_LIMIT_LISTENERS, err == -E2BIG);
+	lb_nat_limit_note(n->env, LB_NAT_LIMIT_ROUTES, n->routes.now.too_many);
+	if (err && err != -E2BIG)
+		lb_warn("nat: not every address of this host is served: %s", strerror(-err));
+	return 0;
+}
+
+/*
+ * Whether something seems to drop packets that are forwarded. The daemon's own may still arrive, so
+ * its connections are better than those of this path.
+ */
+static bool nat_loses_packets(struct lb_nat_service *n)
+{
+	uint32_t missed = __atomic_load_n(&lb_nat_terms(n->nat)->missed, __ATOMIC_RELAXED);
+
+	return lb_graft_trust_bars_nat(n->env->trust,
+				       lb_nat_count(n->nat, LB_NAT_COUNT_ESTABLISHED), missed,
+				       lb_clock_ns());
+}
+
+/* What keeps the whole host from the path, with *why set; NULL: nothing. */
+static const char *nat_find_obstacle(struct lb_nat_service *n, enum lb_why *why)
+{
+	int r = nat_follow_routes(n);
+
+	*why = LB_WHY_ROUTE;
+	if (r) {
+		(void)snprintf(n->obstacle_text, sizeof(n->obstacle_text),
+			       "the routes cannot be read: %s", strerror(-r));
+		return n->obstacle_text;
+	}
+	*why = LB_WHY_PORT;
+	if (n->env->lacks_ports)
+		return "none of its local ports could be reserved";
+	*why = LB_WHY_TCP_SETTINGS;
+	if (n->routes.now.tcp.bars_nat) {
+		(void)snprintf(n->obstacle_text, sizeof(n->obstacle_text),
+			       "only sockets obey net.ipv4.%s (docs/forwarding.md)",
+			       n->routes.now.tcp.bars_nat);
+		return n->obstacle_text;
+	}
+	*why = LB_WHY_STALLED;
+	if (nat_loses_packets(n))
+		return "forwarded packets get no answer: a filter, a firewall or another BPF "
+		       "program drops them";
+	*why = LB_WHY_NONE;
+	return NULL;
+}
+
+/* Checks the host anew, and opens or closes the path. The caller holds the lock. */
+static void nat_follow_host(struct lb_nat_service *n)
+{
+	struct lb_nat_config *config = lb_nat_config(n->nat);
+	bool was_closed = n->obstacle != NULL;
+	enum lb_why why;
+
+	n->obstacle = nat_find_obstacle(n, &why);
+	__atomic_store_n(&n->env->why, why, __ATOMIC_RELAXED);
+	if (n->obstacle && !was_closed)
+		lb_warn("nat: new connections go through the daemon: %s", n->obstacle);
+	else if (!n->obstacle && was_closed)
+		lb_info("nat: the kernel begins new connections again");
+	if (n->obstacle && (!n->named || why == LB_WHY_STALLED))
+		__atomic_store_n(&config->proven, 0, __ATOMIC_RELAXED);
+	lb_nat_rules_set_why(n->rules, why);
+	lb_nat_rules_renew_sources(n->rules, n->rerouted);
+	lb_nat_rules_check_obstacles(n->rules);
+	__atomic_store_n(&config->closed, !n->open || n->obstacle, __ATOMIC_SEQ_CST);
+}
+
+/*
+ * Warns when connections went through the daemon because ports or entries for flows ran out. The
+ * administrator can change that, and clients do not notice it.
+ */
+static void nat_log_shortage(struct lb_nat_service *n)
+{
+	uint64_t ports = lb_nat_count(n->nat, LB_NAT_COUNT_UP_PORT), now = lb_clock_ms();
+	uint64_t flows = lb_nat_count(n->nat, LB_NAT_COUNT_UP_FLOWS);
+
+	if ((ports == n->ports_seen && flows == n->flows_seen) ||
+	    (n->warned_ms && now - n->warned_ms < WARN_MS))
+		return;
+	if (ports != n->ports_seen)
+		lb_warn("nat: %s found no local port and went through the daemon: widen "
+			"graft.port_min to port_max, or give the rule more addresses with `source`",
+			LB_COUNTED(ports - n->ports_seen, "connection"));
+	if (flows != n->flows_seen)
+		lb_warn("nat: %s found the table of flows full and went through the daemon: raise "
+			"graft.max_flows",
+			LB_COUNTED(flows - n->flows_seen, "connection"));
+	n->ports_seen = ports;
+	n->flows_seen = flows;
+	n->warned_ms = now;
+}
+
+/* --- the thread ------------------------------------------------------------------------------- */
+
+static void nat_on_host_timer(struct lb_timer *t)
+{
+	struct lb_nat_service *n = lb_container_of(t, struct lb_nat_service, check);
+
+	pthread_mutex_lock(&n->lock);
+	if (n->open) {
+		nat_follow_host(n);
+		nat_log_shortage(n);
+	}
+	if (n->rerouted)
+		lb_nat_void_leases(n->nat);
+	n->rerouted = false;
+	pthread_mutex_unlock(&n->lock);
+	lb_timer_start(n->loop, t, CHECK_MS);
+}
+
+static void nat_on_sysctls_timer(struct lb_timer *t)
+{
+	struct lb_nat_service *n = lb_container_of(t, struct lb_nat_service, sysctls);
+
+	pthread_mutex_lock(&n->lock);
+	if (n->open && lb_nat_routes_are_outdated(&n->routes))
+		nat_follow_host(n);
+	else if (n->open)
+		lb_nat_rules_check_obstacles(n->rules);
+	pthread_mutex_unlock(&n->lock);
+	lb_timer_start(n->loop, t, SYSCTLS_MS);
+}
+
+static void nat_on_changes(struct lb_host_subscriber *s, unsigned int subjects)
+{
+	struct lb_nat_service *n = lb_container_of(s, struct lb_nat_service, changes);
+	bool settles = n->rerouted;
+
+	/* A new rule for connections to backends holds at once, not when their leases run out. */
+	if (subjects & LB_CHANGE_FILTERS)
+		lb_nat_void_leases(n->nat);
+	if (!(subjects & LB_CHANGE_ROUTING))
+		return;
+	n->rerouted = true;
+	/* No client may be answered in plain text against a new policy, or by a dead gateway. */
+	if (subjects & (LB_CHANGE_IPSEC | LB_CHANGE_NEIGHBOURS))
+		nat_on_host_timer(&n->check);
+	else if (!settles)
+		lb_timer_start(n->loop, &n->check, SETTLE_MS);
+}
+
+static void *nat_run(void *arg)
+{
+	struct lb_nat_service *n = arg;
+	int err;
+
+	pthread_setname_np(pthread_self(), "nat");
+	lb_timer_start(n->loop, &n->check, CHECK_MS);
+	lb_timer_start(n->loop, &n->sysctls, SYSCTLS_MS);
+	err = lb_loop_run(n->loop);
+	if (err)
+		lb_err("nat: the event loop failed: %s", strerror(-err));
+	return NULL;
+}
+
+static int nat_start(struct lb_nat_service *n)
+{
+	int err = lb_loop_new(&n->loop);
+
+	if (!err)
+		err = lb_host_subscribe(n->host, n->loop, &n->changes);
+	if (!err)
+		err = -pthread_create(&n->thread, NULL, nat_run, n);
+	n->runs = !err;
+	return err;
+}
+
+/* --- open and close --------------------------------------------------------------------------- */
+
+/*
+ * Keeps rules on all addresses off the addresses of other rules, on the path or not. That must hold
+ * before a new listener gets its witness, which stamps a SYN for whatever rule the table has named.
+ */
+static void nat_reserve_addresses(struct lb_nat_service *n, const struct lb_config *config)
+{
+	LB_AUTO(lb_own_listeners_free) struct lb_own_listeners was = {};
+	struct lb_own_listeners is = {};
+
+	for (const struct lb_rule_config *c = config->rules;
+	     c < config->rules + config->rules_count; c++)
+		for (size_t i = 0; i < c->addresses_count && !lb_config_is_udp(c); i++)
+			lb_own_listeners_reserve(&is, &c->addresses[i]);
+	pthread_mutex_lock(&n->lock);
+	was = n->reserved;
+	n->reserved = is;
+	if (n->open && is.count &&
+	    (is.count != was.count || memcmp(is.all, was.all, is.count * sizeof(*is.all))))
+		nat_follow_host(n);
+	pthread_mutex_unlock(&n->lock);
+}
+
+void lb_nat_service_open_path(struct lb_nat_service *n, struct lb_nat_env *env)
+{
+	int err = n && !n->begun ? lb_nat_begin(n->nat) : 0;
+
+	if (err) {
+		lb_warn("nat is not in service: %s", strerror(-err));
+		__atomic_store_n(&env->why, LB_WHY_LOAD, __ATOMIC_RELAXED);
+	}
+	if (!n || err) {
+		lb_nat_rules_explain(env,
+				     env->why == LB_WHY_CONFIGURED ? LB_WHY_NOT_OPENED : env->why);
+		return;
+	}
+	n->begun = true;
+	lb_nat_clients_follow(env);
+	nat_reserve_addresses(n, *env->config);
+	lb_nat_rules_follow(n->rules);
+	pthread_mutex_lock(&n->lock);
+	n->open = true;
+	n->named = lb_nat_is_named(*env->config);
+	nat_follow_host(n);
+	if (!n->obstacle && n->named)
+		__atomic_store_n(&lb_nat_config(n->nat)->proven, 1, __ATOMIC_RELAXED);
+	pthread_mutex_unlock(&n->lock);
+}
+
+void lb_nat_service_expect(struct lb_nat_service *n, const struct lb_rule *rule,
+			   const struct lb_rule_config *config)
+{
+	if (n)
+		lb_nat_rules_expect(n->rules, rule, config);
+}
+
+void lb_nat_service_close_path(struct lb_nat_service *n)
+{
+	if (!n)
+		return;
+	pthread_mutex_lock(&n->lock);
+	/* After a takeover the path is the other daemon's. */
+	if (n->open)
+		__atomic_store_n(&lb_nat_config(n->nat)->closed, 1, __ATOMIC_SEQ_CST);
+	n->open = false;
+	pthread_mutex_unlock(&n->lock);
+}
+
+void lb_nat_service_recount(struct lb_nat_service *n)
+{
+	if (n)
+		lb_nat_clients_forget(n->env);
+}
+
+void lb_nat_service_leave(struct lb_nat_service *n)
+{
+	if (!n)
+		return;
+	lb_nat_service_close_path(n);
+	lb_nat_rules_leave(n->rules);
+}
+
+int lb_nat_service_new(struct lb_nat_service **ret, struct lb_nat_env *env)
+{
+	LB_AUTO(lb_nat_service_free) struct lb_nat_service *n = calloc(1, sizeof(*n));
+	int err;
+
+	if (!n)
+		return -ENOMEM;
+	n->env = env;
+	n->nat = env->nat;
+	n->host = lb_graft_table_host(env->table);
+	n->changes.fn = nat_on_changes;
+	pthread_mutex_init(&n->lock, NULL);
+	lb_timer_init(&n->check, nat_on_host_timer);
+	lb_timer_init(&n->sysctls, nat_on_sysctls_timer);
+	n->ports_seen = lb_nat_count(n->nat, LB_NAT_COUNT_UP_PORT);
+	n->flows_seen = lb_nat_count(n->nat, LB_NAT_COUNT_UP_FLOWS);
+	env->trust->nat.answered = lb_nat_count(n->nat, LB_NAT_COUNT_ESTABLISHED);
+	err = lb_nat_rules_new(&n->rules, env);
+	if (!err)
+		err = nat_start(n);
+	if (!err)
+		*ret = LB_TAKE_PTR(n);
+	return err;
+}
+
+void lb_nat_service_free(struct lb_nat_service **pn)
+{
+	struct lb_nat_service *n = *pn;
+
+	if (!n)
+		return;
+	*pn = NULL;
+	if (n->runs) {
+		lb_loop_stop(n->loop);
+		pthread_join(n->thread, NULL);
+	}
+	if (n->rules)
+		lb_nat_service_leave(n);
+	lb_nat_clients_forget(n->env);
+	lb_host_unsubscribe(n->host, &n->changes);
+	lb_loop_free(n->loop);
+	lb_own_listeners_free(&n->listeners);
+	lb_own_listeners_free(&n->reserved);
+	lb_nat_routes_fini(&n->routes);
+	pthread_mutex_destroy(&n->lock);
+	lb_nat_rules_free(&n->rules);
+	free(n);
+}

@@ -1,0 +1,134 @@
+/* SPDX-License-Identifier: MIT */
+/* See routes.h. Only what has changed is written, so the path stays open meanwhile. */
+#include "tcp/nat/routes.h"
+
+#include <errno.h>
+#include <fcntl.h>
+#include <stdlib.h>
+#include <unistd.h>
+
+#include "base/cleanup.h"
+#include "base/log.h"
+#include "host/prefix.h"
+#include "kernel/nat/routes.h"
+
+static int nat_routes_read(struct lb_host *host, const struct lb_own_listeners *listeners,
+			   struct lb_routes *ret)
+{
+	LB_AUTO_FREE struct lb_nat_listener *all = calloc(listeners->count + 1, sizeof(*all));
+
+	if (!all)
+		return -ENOMEM;
+	for (size_t i = 0; i < listeners->count; i++)
+		all[i] = lb_nat_listener_of(&listeners->all[i].addr);
+	return lb_host_routes(host, &(struct lb_listeners){all, listeners->count, false}, ret);
+}
+
+static int nat_routes_write(void *nat, const struct lb_prefix_route *w, bool remove)
+{
+	if (!remove)
+		return lb_nat_route_put(nat, w);
+	lb_nat_route_remove(nat, w);
+	return 0;
+}
+
+/* Both lists are sorted. The program takes an interface that it does not find for closed. */
+static void nat_routes_change_ifaces(struct lb_nat *nat, const struct lb_routes *from,
+				     struct lb_routes *to)
+{
+	const struct lb_routes_iface *old = from->ifaces;
+	size_t i = 0;
+
+	for (size_t j = 0; j < to->ifaces_count; j++) {
+		struct lb_routes_iface *fresh = &to->ifaces[j];
+		bool known;
+
+		while (i < from->ifaces_count && old[i].ifindex < fresh->ifindex)
+			lb_nat_iface_remove(nat, old[i++].ifindex);
+		known = i < from->ifaces_count && old[i].ifindex == fresh->ifindex;
+		if ((!known || memcmp(&old[i], fresh, sizeof(*fresh))) &&
+		    lb_nat_iface_put(nat, fresh)) {
+			lb_nat_iface_remove(nat, fresh->ifindex);
+			fresh->iface.closed[0] = LB_ROUTES_UNWRITTEN;
+		}
+		i += known;
+	}
+	while (i < from->ifaces_count)
+		lb_nat_iface_remove(nat, old[i++].ifindex);
+}
+
+/* New prefixes come first, so that no address is missing for a moment. <to> keeps those written. */
+static int nat_routes_change_singled(struct lb_nat *nat, const struct lb_singled_out *from,
+				     struct lb_singled_out *to)
+{
+	int err = 0;
+
+	for (size_t i = 0; i < to->count; i++) {
+		if (!lb_singled_out_lists(from, &to->all[i]))
+			err = lb_nat_singled_put(nat, &to->all[i]);
+		if (err)
+			to->count = i;
+	}
+	for (size_t i = 0; i < from->count; i++)
+		if (!lb_singled_out_lists(to, &from->all[i]))
+			lb_nat_singled_remove(nat, &from->all[i]);
+	return err;
+}
+
+static void nat_routes_log_sysctl(struct lb_nat_route_tables *w, bool ipv6)
+{
+	LB_AUTO_CLOSE int fd = -1;
+	char value;
+
+	if (!w->now.asks[ipv6] || w->logged[ipv6])
+		return;
+	fd = open(ipv6 ? "/proc/sys/net/ipv6/conf/lo/forwarding"
+		       : "/proc/sys/net/ipv4/conf/lo/forwarding",
+		  O_RDONLY | O_CLOEXEC);
+	w->logged[ipv6] = fd >= 0 && read(fd, &value, 1) == 1 && value == '0';
+	if (w->logged[ipv6])
+		lb_warn("nat: clients whose gateway the kernel chooses for each connection go "
+			"through the daemon: set net.ipv%d.conf.lo.forwarding=1 "
+			"(docs/forwarding.md)",
+			ipv6 ? 6 : 4);
+}
+
+int lb_nat_routes_follow(struct lb_nat_route_tables *w, struct lb_nat *nat, struct lb_host *host,
+			 const struct lb_own_listeners *listeners)
+{
+	struct lb_routes fresh = {};
+	int singled, err = nat_routes_read(host, listeners, &fresh);
+
+	if (err)
+		return err;
+	nat_routes_change_ifaces(nat, &w->now, &fresh);
+	singled = nat_routes_change_singled(nat, &w->now.singled_out, &fresh.singled_out);
+	err = lb_routes_change(&w->now, &fresh, nat_routes_write, nat);
+	err = err ? err : singled;
+	if (!err)
+		err = lb_nat_sysctls_put(nat, &fresh.tcp.handshake);
+	if (fresh.tcp.handshake.ecn == LB_NAT_ECN_WANTED &&
+	    w->now.tcp.handshake.ecn != LB_NAT_ECN_WANTED)
+		lb_warn("nat: clients that do not ask for ECN go through the daemon, because "
+			"net.ipv4.tcp_ecn or tcp_congestion_control asks backends for it "
+			"(docs/forwarding.md)");
+	lb_routes_free(&w->now);
+	w->now = fresh;
+	nat_routes_log_sysctl(w, false);
+	nat_routes_log_sysctl(w, true);
+	return err;
+}
+
+bool lb_nat_routes_are_outdated(const struct lb_nat_route_tables *w)
+{
+	struct lb_tcp_settings now;
+
+	return !lb_tcp_settings_read(&now) &&
+	       (now.bars_nat != w->now.tcp.bars_nat ||
+		memcmp(&now.handshake, &w->now.tcp.handshake, sizeof(now.handshake)) != 0);
+}
+
+void lb_nat_routes_fini(struct lb_nat_route_tables *w)
+{
+	lb_routes_free(&w->now);
+}

@@ -1,0 +1,106 @@
+/* SPDX-License-Identifier: MIT */
+/*
+ * See admit.h. This stage runs before anything expensive: a backend never hears of a client that is
+ * refused here. Checks that cost the client nothing come first: only a client that passes all
+ * others spends a token of the rate limit.
+ */
+#include "tcp/session/admit.h"
+
+#include "base/cleanup.h"
+#include "kernel/admission/admit.h"
+#include "limits/acl.h"
+#include "limits/client_connection_limit.h"
+#include "limits/rate_limit.h"
+#include "tcp/nat/rates.h"
+#include "tcp/session/session_graft.h"
+
+/*
+ * Makes the kernel refuse new connections until the rate limit has a token again: those of the
+ * client, or those of all clients of the rule. Returns how many it has refused since the last time.
+ */
+static uint32_t admit_tell_kernel(const struct lb_session *s, enum lb_rate_limit_verdict verdict,
+				  uint64_t until_ns)
+{
+	struct lb_admit *admit = __atomic_load_n(&s->rule->admit, __ATOMIC_ACQUIRE);
+
+	if (!admit)
+		return 0;
+	if (verdict == LB_RATE_LIMIT_CLIENT)
+		return lb_admit_refuse(admit, s->rule->index, &s->client, until_ns);
+	return lb_admit_refuse_rule(admit, s->rule->index, until_ns);
+}
+
+static bool admit_has_token(struct lb_session *s)
+{
+	struct lb_rate_limit *limit = __atomic_load_n(&s->rule->rate_limit, __ATOMIC_ACQUIRE);
+	struct lb_nat *nat = __atomic_load_n(&s->rule->nat_rates, __ATOMIC_ACQUIRE);
+	enum lb_rate_limit_verdict verdict;
+	uint64_t now_ns = lb_loop_now_ns(s->env->carrier.loop), until_ns;
+
+	if (!limit)
+		return true;
+	verdict = nat ? lb_nat_rate_take(nat, s->rule->index, limit, &s->client, now_ns, &until_ns)
+		      : lb_rate_limit_take(limit, &s->client, now_ns, &until_ns);
+	if (verdict == LB_RATE_LIMIT_TAKEN)
+		return true;
+	lb_rate_limit_missed(limit, &s->client, verdict, admit_tell_kernel(s, verdict, until_ns));
+	return false;
+}
+
+static enum lb_step admit_refuse_session(struct lb_session *s, enum lb_reason reason)
+{
+	s->reason = reason;
+	return LB_STEP_CLOSE;
+}
+
+static uint64_t admit_now_us(const struct lb_session *s)
+{
+	return lb_loop_now_ns(s->env->carrier.loop) / 1000;
+}
+
+enum lb_step lb_admit_enter(struct lb_session *s)
+{
+	struct lb_client_connection_limit *limit =
+		__atomic_load_n(&s->rule->client_connection_limit, __ATOMIC_ACQUIRE);
+	const struct lb_acl *acl = __atomic_load_n(&s->rule->acl, __ATOMIC_ACQUIRE);
+
+	if (acl && !lb_acl_allows(acl, &s->client))
+		return admit_refuse_session(s, LB_REASON_ACL_DENIED);
+	if (limit) {
+		if (!lb_client_connection_limit_take(limit, &s->client, admit_now_us(s)))
+			return admit_refuse_session(s, LB_REASON_CLIENT_LIMIT);
+		s->admitted = true;
+	}
+	if (!admit_has_token(s))
+		return admit_refuse_session(s, LB_REASON_RATE_LIMITED);
+	s->passed = true;
+	return LB_STEP_NEXT;
+}
+
+void lb_admit_leave(struct lb_session *s)
+{
+	if (s->admitted)
+		lb_client_connection_limit_release(s->rule->client_connection_limit, &s->client);
+	s->admitted = false;
+}
+
+void lb_admit_count_clients(struct lb_flow_env *env, const struct lb_rule *rule)
+{
+	struct lb_client_connection_limit *limit =
+		__atomic_load_n(&rule->client_connection_limit, __ATOMIC_ACQUIRE);
+
+	lb_list_for_each (node, &env->sessions) {
+		struct lb_session *s = lb_container_of(node, struct lb_session, node);
+
+		/* A session that has not passed yet will be counted in the admit stage. */
+		if (s->rule != rule || !(s->passed || s->carrying))
+			continue;
+		lb_session_take_slots_back(s);
+		if (s->vacated)
+			continue;
+		if (!s->admitted)
+			s->admitted = lb_client_connection_limit_adopt(limit, &s->client);
+		if (s->pair.carrier == &lb_graft)
+			lb_session_lend_slots(s);
+	}
+}

@@ -1,0 +1,303 @@
+/* SPDX-License-Identifier: MIT */
+/*
+ * See handover.h. Decides which state of a session belongs to the flow, and which to the daemon.
+ * This file must never read a byte from a leg or write one to it, nor end a flow that merely cannot
+ * be handed over now.
+ */
+#include "tcp/session/handover.h"
+
+#include <errno.h>
+#include <stdio.h>
+#include <stdlib.h>
+#include <string.h>
+
+#include "base/cleanup.h"
+#include "tcp/session/connect_socket.h"
+#include "tcp/session/flow_iter.h"
+#include "tcp/session/session.h"
+#include "tcp/session/tls_stage.h"
+#include "tcp/sockets/graft/window.h"
+#include "tcp/sockets/relay.h"
+#include "tcp/sockets/sockmap/leave.h"
+#include "tcp/sockets/urgent.h"
+
+/* --- the old daemon --------------------------------------------------------------------------- */
+
+static uint32_t handover_held_size(const struct lb_direction *dir)
+{
+	return dir->held_end - dir->held_at + dir->piped;
+}
+
+/*
+ * Moves the flow to relay. Returns 0 when relay carries it and holds few enough bytes to hand it
+ * over, else -errno as lb_handover_freeze().
+ */
+static int handover_bring_to_relay(struct lb_session *s)
+{
+	struct lb_pair *p = &s->pair;
+	int err;
+
+	/*
+	 * The new daemon takes no flow of a rule with TLS. A reload may have turned TLS on or off
+	 * since this flow began.
+	 */
+	if (p->bypassed || s->rule->tls || s->rule->backend_tls || lb_tls_stage_is_used(s))
+		return -EOPNOTSUPP;
+	/* When one peer has reset its connection, the rest of the flow ends in this daemon. */
+	if (!s->carrying || p->reset.on)
+		return -EAGAIN;
+	if (p->carrier == &lb_sockmap) {
+		err = lb_sockmap_leave(p);
+		if (err)
+			return err;
+		lb_session_count_bytes(s);
+		lb_sockmap_become_relay(p);
+	}
+	/* The flow is being grafted: soon it needs no session any more, or is back in relay. */
+	if (p->carrier != &lb_relay)
+		return -EAGAIN;
+	for (unsigned int d = 0; d < 2; d++)
+		if (handover_held_size(&p->dir[d]) > LB_HANDOVER_HELD_MAX)
+			return -EAGAIN;
+	for (unsigned int d = 0; d < 2; d++)
+		if (lb_relay_gather(p, d))
+			return -ENOMEM;
+	return 0;
+}
+
+/* Moves the held bytes to <to>, where they must be at the start of their buffer. */
+static void handover_take_held(struct lb_direction *from, struct lb_handover_direction *to)
+{
+	to->held_size = from->held_end - from->held_at;
+	if (!from->held)
+		return;
+	memmove(from->held, from->held + from->held_at, to->held_size);
+	to->held = LB_TAKE_PTR(from->held);
+	from->held_at = from->held_end = 0;
+}
+
+static void handover_describe_pair(struct lb_handover *h, const struct lb_pair *p)
+{
+	for (unsigned int i = 0; i < 2; i++) {
+		h->leg[i] = (struct lb_handover_leg){
+			.fd = -1,
+			.lead_in = p->leg[i].lead_in,
+			.lead_out = p->leg[i].lead_out,
+			.throttled = p->leg[i].throttled,
+			.until_empty = p->leg[i].until_empty,
+		};
+		h->dir[i] = (struct lb_handover_direction){
+			.bytes = p->dir[i].bytes,
+			.eof = p->dir[i].eof,
+			.shut = p->dir[i].shut,
+		};
+	}
+	h->acceleration = (uint8_t)p->acceleration;
+	h->why = (uint8_t)p->why;
+	h->port_ours = p->ports != NULL;
+	h->start_ns = p->start_ns;
+	h->last_ns = p->last_ns;
+	h->first_ns = p->first_ns;
+}
+
+static void handover_describe(struct lb_handover *h, const struct lb_session *s)
+{
+	handover_describe_pair(h, &s->pair);
+	/* The configuration's limits keep both names shorter than these buffers. */
+	snprintf(h->rule, sizeof(h->rule), "%s", s->route->config->name);
+	snprintf(h->backend, sizeof(h->backend), "%s", s->backend->config->addr);
+	h->backend_addr = s->backend->addr;
+	h->client = s->client;
+	h->client_named = s->client_named;
+	h->stalled = s->stalled;
+	h->first_counted = s->first_counted;
+	h->tries = s->tries;
+	h->accept_ns = s->accept_ns;
+	h->try_ns = s->try_ns;
+	h->connected_ns = s->connected_ns;
+}
+
+int lb_handover_freeze(struct lb_session *s, struct lb_handover **ret)
+{
+	struct lb_pair *p = &s->pair;
+	struct lb_handover *h;
+	int fd[2], err = handover_bring_to_relay(s);
+
+	if (err)
+		return err;
+	h = calloc(1, sizeof(*h));
+	if (!h)
+		return -ENOMEM;
+	lb_list_init(&h->node);
+	if (p->graft.state == LB_PAIR_GRAFT_WATCHED)
+		lb_graft_window_restore(p);
+	lb_session_count_bytes(s);
+	handover_describe(h, s);
+	for (unsigned int d = 0; d < 2; d++)
+		handover_take_held(&p->dir[d], &h->dir[d]);
+	lb_session_take_out(s, fd);
+	for (unsigned int i = 0; i < 2; i++)
+		h->leg[i].fd = fd[i];
+	*ret = h;
+	return 0;
+}
+
+void lb_handover_sweep_begin(struct lb_flow_env *env, struct lb_handover_sweep *sweep)
+{
+	lb_walk_begin(env, &sweep->walk);
+}
+
+/* Freezes <s> and appends it to <batch>. Returns false when that failed. */
+static bool handover_freeze_into(struct lb_handover_sweep *sweep, struct lb_session *s,
+				 struct lb_list *batch)
+{
+	struct lb_handover *h;
+	int err = -EOPNOTSUPP;
+
+	if (!sweep->wants || sweep->wants(sweep->arg, s))
+		err = lb_handover_freeze(s, &h);
+	if (!err)
+		lb_list_append(batch, &h->node);
+	else if (err == -ECONNABORTED)
+		sweep->lost++;
+	else
+		*(err == -EOPNOTSUPP ? &sweep->stay : &sweep->later) += 1;
+	return !err;
+}
+
+size_t lb_handover_sweep_next(struct lb_flow_env *env, struct lb_handover_sweep *sweep,
+			      struct lb_list *batch, size_t max, bool *done)
+{
+	size_t frozen = 0;
+
+	*done = false;
+	for (unsigned int spent = 0; spent < LB_FLOW_ITER_SLICE && frozen < max;) {
+		struct lb_session *s = lb_walk_next(env, &sweep->walk);
+
+		if (!s) {
+			*done = true;
+			break;
+		}
+		spent += LB_FLOW_ITER_PRICE_OF_ASKING;
+		frozen += handover_freeze_into(sweep, s, batch);
+	}
+	return frozen;
+}
+
+void lb_handover_sweep_end(struct lb_handover_sweep *sweep)
+{
+	lb_walk_end(&sweep->walk);
+}
+
+/* --- the new daemon --------------------------------------------------------------------------- */
+
+const struct lb_rule *lb_handover_rule(const struct lb_rule *rules, size_t count,
+				       const struct lb_handover *h)
+{
+	for (size_t i = 0; i < count; i++) {
+		const struct lb_rule *rule = &rules[i];
+
+		if (!rule->config || strcmp(rule->config->name, h->rule))
+			continue;
+		return rule->tls || rule->backend_tls ? NULL : rule;
+	}
+	return NULL;
+}
+
+/* Returns the backend of the flow, which now counts the flow as its connection. NULL: no memory. */
+static struct lb_backend *handover_adopt_backend(const struct lb_rule *rule,
+						 const struct lb_handover *h)
+{
+	struct lb_backend *b =
+		lb_pool_adopt(rule->pool, rule->config, h->backend, &h->backend_addr);
+	struct lb_backend *hold = b;
+
+	if (b)
+		lb_select_adopt(rule->select, b);
+	lb_pool_put(&hold);
+	return b;
+}
+
+static void handover_fill_pair(struct lb_pair *p, struct lb_handover *h)
+{
+	for (unsigned int i = 0; i < 2; i++) {
+		struct lb_leg *leg = &p->leg[i];
+		struct lb_direction *dir = &p->dir[i];
+
+		leg->lead_in = h->leg[i].lead_in;
+		leg->lead_out = h->leg[i].lead_out;
+		leg->throttled = h->leg[i].throttled;
+		leg->until_empty = h->leg[i].until_empty;
+		/* Data may have come while no daemon watched the socket. */
+		leg->readable = leg->ask_urgent = true;
+		dir->bytes = h->dir[i].bytes;
+		dir->eof = h->dir[i].eof;
+		dir->shut = h->dir[i].shut;
+		dir->held_end = h->dir[i].held_size;
+		dir->held = LB_TAKE_PTR(h->dir[i].held);
+		lb_urgent_keep(leg->watch.fd);
+		/*
+		 * An older version of the daemon may have left urgent bytes out of the stream. Then
+		 * they are also missing in the byte counts that the other carriers rely on.
+		 */
+		if (leg->until_empty) {
+			p->sockmap.off = true;
+			p->graft.state = LB_PAIR_GRAFT_OFF;
+		}
+	}
+	p->relay.decided_bytes = p->dir[0].bytes + p->dir[1].bytes;
+	p->start_ns = h->start_ns;
+	p->last_ns = h->last_ns;
+	p->first_ns = h->first_ns;
+	/*
+	 * The old daemon's reason against a faster carrier says more than LB_WHY_SHORT, unless the
+	 * rule's acceleration has changed.
+	 */
+	if (p->why == LB_WHY_SHORT && p->acceleration == h->acceleration && h->why != LB_WHY_NONE)
+		p->why = h->why;
+}
+
+static void handover_fill(struct lb_session *s, struct lb_handover *h)
+{
+	enum lb_why nat_why = __atomic_load_n(&s->rule->nat_why, __ATOMIC_RELAXED);
+
+	handover_fill_pair(&s->pair, h);
+	if (h->port_ours)
+		s->pair.ports = lb_connect_socket_ports(s);
+	s->client_named = h->client_named;
+	s->stalled = h->stalled;
+	s->first_counted = h->first_counted;
+	s->tries = h->tries;
+	/*
+	 * The record has no place for this reason that earlier versions would accept. What holds
+	 * for all connections of the rule is known here too. Else the upgrade is the likely one.
+	 */
+	s->nat_why = (uint8_t)(nat_why ? nat_why : LB_WHY_CHANGING);
+	s->accept_ns = h->accept_ns;
+	s->try_ns = h->try_ns;
+	s->connected_ns = h->connected_ns;
+	for (unsigned int d = 0; d < 2; d++)
+		s->counted_bytes[d] = h->dir[d].bytes;
+}
+
+int lb_handover_resume(struct lb_flow_env *env, const struct lb_rule *rule, struct lb_handover **ph)
+{
+	struct lb_handover *h = *ph;
+	const int fd[2] = {h->leg[0].fd, h->leg[1].fd};
+	struct lb_backend *b = handover_adopt_backend(rule, h);
+	struct lb_session *s;
+	int err;
+
+	if (!b)
+		return -ENOMEM;
+	err = lb_session_restore(&s, env, rule, &h->client, b, fd);
+	if (err) {
+		lb_select_release(rule->select, b);
+		return err;
+	}
+	handover_fill(s, h);
+	h->leg[0].fd = h->leg[1].fd = -1;
+	lb_handover_forget(ph);
+	lb_session_resume(s);
+	return 0;
+}

@@ -1,0 +1,111 @@
+/* SPDX-License-Identifier: MIT */
+/* See trial.h. */
+#include "tcp/session/recovery.h"
+
+#include <linux/tcp.h>
+#include <stdlib.h>
+#include <sys/param.h>
+
+#include "base/cleanup.h"
+#include "tcp/session/session.h"
+#include "tcp/table/repair.h"
+
+/* The time between two looks is the age of the flow, within these bounds. */
+#define LOOK_MIN_MS 2u
+#define LOOK_MAX_MS 250u
+/* A flow of this age shows that its backend accepts connections. */
+#define LASTED_MS 1000u
+
+struct lb_trial {
+	struct lb_timer timer;
+	struct lb_session *session;
+};
+
+static bool trial_is_ejected(const struct lb_backend *b)
+{
+	return __atomic_load_n(&b->out, __ATOMIC_RELAXED) & LB_BACKEND_EJECTED;
+}
+
+static uint64_t trial_age_ms(const struct lb_session *s)
+{
+	return (lb_loop_now_ns(s->env->carrier.loop) - s->pair.start_ns) / 1000000;
+}
+
+static bool trial_is_acknowledged(const struct lb_session *s)
+{
+	struct tcp_info info;
+
+	return s->pair.dir[LB_LEG_CLIENT].bytes &&
+	       !lb_graft_socket_info(s->pair.leg[LB_LEG_BACKEND].watch.fd, &info) &&
+	       !info.tcpi_retransmits && (!info.tcpi_unacked || s->closed);
+}
+
+static bool trial_is_passed(const struct lb_session *s)
+{
+	bool done = s->closed && s->reason == LB_REASON_DONE;
+	bool served = s->pair.first_ns || (done && s->pair.dir[LB_LEG_CLIENT].bytes);
+
+	switch (lb_backend_last_failure(s->backend)) {
+	case LB_FAILURE_CONNECT:
+		return served || done || (!s->closed && trial_age_ms(s) >= LASTED_MS);
+	case LB_FAILURE_STALLED:
+		return served && trial_is_acknowledged(s);
+	default:
+		return served;
+	}
+}
+
+/* Returns true if there is nothing left to find out. */
+static bool trial_look(const struct lb_session *s)
+{
+	if (!trial_is_ejected(s->backend))
+		return true;
+	if (!trial_is_passed(s))
+		return false;
+	lb_rule_recovered(s->route, s->backend);
+	return true;
+}
+
+static void trial_free(struct lb_session *s)
+{
+	lb_timer_stop(s->env->carrier.loop, &s->trial->timer);
+	free(LB_TAKE_PTR(s->trial));
+	s->pair.stays = false;
+}
+
+static void trial_on_timer(struct lb_timer *t)
+{
+	struct lb_session *s = lb_container_of(t, struct lb_trial, timer)->session;
+
+	if (!trial_look(s)) {
+		lb_timer_start(s->env->carrier.loop, t,
+			       MIN(MAX(trial_age_ms(s), LOOK_MIN_MS), LOOK_MAX_MS));
+		return;
+	}
+	trial_free(s);
+	/* The flow may move to a faster path now. */
+	lb_carrier_again(&s->pair);
+}
+
+void lb_trial_begin(struct lb_session *s)
+{
+	/* A backend that fails only some of its flows has others under way when it is ejected. */
+	if (!lb_plan_took_ejected(&s->plan))
+		return;
+	/* Without memory, a later flow or the time ends the ejection. */
+	s->trial = calloc(1, sizeof(*s->trial));
+	if (!s->trial)
+		return;
+	s->trial->session = s;
+	s->pair.stays = true;
+	lb_timer_init(&s->trial->timer, trial_on_timer);
+	lb_timer_start(s->env->carrier.loop, &s->trial->timer, LOOK_MIN_MS);
+}
+
+void lb_trial_end(struct lb_session *s)
+{
+	if (!s->trial)
+		return;
+	(void)trial_look(s);
+	trial_free(s);
+}

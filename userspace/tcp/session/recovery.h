@@ -1,0 +1,24 @@
+/* SPDX-License-Identifier: MIT */
+/*
+ * Watches a flow whose backend is ejected, and reports when it shows that the backend works. An
+ * accepted connection alone shows nothing: a broken server may accept and then reset. What does
+ * depends on the backend's last failure:
+ *
+ *   any       The backend has sent data. Or it has taken data, and the flow has ended in order.
+ *   connect   It is also enough that the flow has lasted for a second, or has ended in order.
+ *   stalled   Moreover, the backend has acknowledged all data, and there was some.
+ *
+ * The flow stays on relay until then, or until the ejection ends. Other flows cost nothing. The
+ * worker's thread only.
+ */
+#ifndef LB_TCP_SESSION_RECOVERY_H
+#define LB_TCP_SESSION_RECOVERY_H
+
+struct lb_session;
+
+/* Begins to watch <s>, which is about to be carried, if it chose an ejected backend. */
+void lb_trial_begin(struct lb_session *s);
+/* Takes a last look at <s>, which still has its sockets. Does nothing if it is not watched. */
+void lb_trial_end(struct lb_session *s);
+
+#endif

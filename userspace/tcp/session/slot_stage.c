@@ -1,0 +1,78 @@
+/* SPDX-License-Identifier: MIT */
+/*
+ * See slot_stage.h. The stage comes after admission, so a denied client takes no slot. It comes
+ * before TLS, so a client beyond the limit costs no handshake. Bytes that a waiting client has sent
+ * stay in its socket.
+ */
+#include "tcp/session/slot_stage.h"
+
+#include <errno.h>
+
+#include "limits/client_key.h"
+#include "limits/rule_limit.h"
+
+static enum lb_step slot_wait(struct lb_session *s)
+{
+	const struct lb_queue_config *queue = &s->rule->config->queue;
+	struct lb_loop *loop = s->env->carrier.loop;
+	int err;
+
+	s->reason = LB_REASON_RULE_LIMIT;
+	if (!queue->max)
+		return LB_STEP_CLOSE;
+	s->waiter.client = lb_client_hash(&s->client);
+	s->waiter.wakeups = &s->env->wakeups;
+	err = lb_rule_limit_wait(s->rule->limit, &s->waiter, queue->max);
+	if (err) {
+		s->reason = err == -ENOSPC ? LB_REASON_QUEUE_FULL : LB_REASON_FULL;
+		return LB_STEP_CLOSE;
+	}
+	s->slot = LB_SLOT_AWAITED;
+	lb_timer_start(loop, &s->timer, queue->timeout_ms);
+	return LB_STEP_WAIT;
+}
+
+enum lb_step lb_slot_enter(struct lb_session *s)
+{
+	if (!lb_rule_limit_take(s->rule->limit))
+		return slot_wait(s);
+	s->slot = LB_SLOT_HELD;
+	return LB_STEP_NEXT;
+}
+
+enum lb_step lb_slot_event(struct lb_session *s, unsigned int leg, uint32_t events)
+{
+	return lb_session_client_waits(s, events);
+}
+
+static void slot_leave_queue(struct lb_session *s)
+{
+	s->slot = lb_rule_limit_leave(s->rule->limit, &s->waiter) ? LB_SLOT_HELD : LB_SLOT_NONE;
+}
+
+enum lb_step lb_slot_end_wait(struct lb_session *s)
+{
+	struct lb_loop *loop = s->env->carrier.loop;
+
+	lb_timer_stop(loop, &s->timer);
+	slot_leave_queue(s);
+	if (s->slot != LB_SLOT_HELD) {
+		s->reason = LB_REASON_QUEUE_TIMEOUT;
+		return LB_STEP_CLOSE;
+	}
+	s->queued_ms = (uint32_t)((lb_loop_now_ns(loop) - s->accept_ns) / 1000000);
+	/* The note of the path `nat` about this client may have expired in the meantime. */
+	s->nat_why = __atomic_load_n(&s->rule->nat_why, __ATOMIC_RELAXED);
+	if (!s->nat_why)
+		s->nat_why = LB_WHY_BUSY;
+	return LB_STEP_NEXT;
+}
+
+void lb_slot_leave(struct lb_session *s)
+{
+	if (s->slot == LB_SLOT_AWAITED)
+		slot_leave_queue(s);
+	if (s->slot == LB_SLOT_HELD)
+		lb_rule_limit_release(s->rule->limit);
+	s->slot = LB_SLOT_NONE;
+}

@@ -1,0 +1,85 @@
+/* SPDX-License-Identifier: MIT */
+/*
+ * A snapshot describes an open flow at one moment. It may cost a few system calls: it is for
+ * commands such as lbctl's, not for the data path. In the thread of the flow's worker.
+ */
+#ifndef LB_TCP_SESSION_SNAPSHOT_H
+#define LB_TCP_SESSION_SNAPSHOT_H
+
+#include <stdbool.h>
+#include <stdint.h>
+
+#include "base/addr.h"
+#include "tcp/sockets/carrier.h"
+
+struct lb_flow_env;
+struct lb_session;
+struct lb_udp_entry;
+
+enum lb_flow_state {
+	LB_FLOW_OPENING, /* no backend is selected */
+	LB_FLOW_QUEUED,  /* waits in the queue, because all backends are full */
+	LB_FLOW_CONNECTING,
+	LB_FLOW_CARRIED,
+};
+
+/* TCP's figures for one of the flow's two connections. */
+struct lb_flow_leg_snapshot {
+	uint32_t rtt_us;
+	uint32_t retransmissions; /* retransmitted segments since the connect */
+};
+
+struct lb_flow_snapshot {
+	uint64_t id; /* of the flow; stays the same on every carrier */
+	/*
+	 * Borrowed, valid as long as the flow. <of> is the rule that the route <rule> belongs to;
+	 * NULL: <rule> is no route.
+	 */
+	const char *rule, *of, *backend; /* <backend> NULL: none yet */
+	const char *backend_name;        /* NULL: it has none */
+	struct lb_addr client;
+	enum lb_flow_state state;
+	enum lb_carrier_id carrier; /* with LB_FLOW_CARRIED, like <why> */
+	enum lb_why why;
+	uint32_t worker;
+	uint64_t accept_ns, last_ns; /* CLOCK_MONOTONIC: accept, last byte */
+	uint64_t bytes[2];           /* by direction */
+	bool udp;
+	uint64_t datagrams[2]; /* with <udp>, by direction */
+	/*
+	 * By direction: bytes that one side has sent, and that the daemon still holds or the other
+	 * side has not acknowledged.
+	 */
+	uint64_t backlog[2];
+	/*
+	 * Bytes are in flight, or one side accepts none at the moment, or the client waits for an
+	 * answer. Such a flow is not idle, however long ago its last byte was.
+	 */
+	bool busy;
+	/* <leg> is filled in. Never for a graft, which has no sockets in the daemon. */
+	bool has_legs;
+	struct lb_flow_leg_snapshot leg[2];
+};
+
+uint64_t lb_snapshot_id(const struct lb_session *s);
+/* Fills in *ret, except for <leg>, <has_legs>, <backlog> and <busy>. */
+void lb_snapshot_take(const struct lb_session *s, struct lb_flow_snapshot *ret);
+/*
+ * Fills in the rest, after lb_snapshot_take(): <leg>, <has_legs>, <backlog> and <busy>. This asks
+ * the flow's sockets, with six system calls.
+ */
+void lb_snapshot_ask(const struct lb_session *s, struct lb_flow_snapshot *ret);
+
+uint64_t lb_snapshot_graft_id(const struct lb_flow_env *env, uint32_t entry);
+/*
+ * Describes a graft that lb_flow_table_next() has found. The graft table knows all but the
+ * round-trip times and retransmissions, so <leg> stays empty.
+ */
+void lb_snapshot_take_graft(const struct lb_flow_env *env, uint32_t entry,
+			    struct lb_flow_snapshot *ret);
+
+/* Describes a UDP flow, which has no <leg> and no <backlog>, and counts its traffic so far. */
+void lb_snapshot_take_udp(const struct lb_flow_env *env, struct lb_udp_entry *e,
+			  struct lb_flow_snapshot *ret);
+
+#endif

@@ -1,0 +1,87 @@
+/* SPDX-License-Identifier: MIT */
+/* See goodbye.h. */
+#include "tcp/sockets/goodbye.h"
+
+#include <errno.h>
+#include <linux/tcp.h>
+
+#include <lb/graft.h>
+
+#include "tcp/table/repair.h"
+
+/* From netinet/tcp.h, which cannot be included together with linux/tcp.h. */
+#define STATE_CLOSE      7
+#define STATE_CLOSE_WAIT 8
+#define STATE_LAST_ACK   9
+
+/*
+ * Whether the client has closed its side. Its FIN may have come so shortly before the reset that
+ * the carrier has not noticed it. A socket then fails with EPIPE (tcp_reset()), or has received one
+ * byte more than was forwarded: the FIN counts as one.
+ */
+static bool goodbye_has_closed(const struct lb_pair *p, const struct tcp_info *client,
+			       bool by_client)
+{
+	uint64_t payload = p->carrier->bytes(p, LB_LEG_CLIENT) + p->leg[LB_LEG_CLIENT].lead_in;
+
+	return p->dir[LB_LEG_CLIENT].eof || (by_client && p->error == EPIPE) ||
+	       client->tcpi_bytes_received == payload + 1;
+}
+
+/* Whether the backend has closed, or reset the connection too. The carrier may not know it yet. */
+static bool goodbye_backend_has_ended(const struct lb_pair *p, const struct tcp_info *backend)
+{
+	return p->dir[LB_LEG_BACKEND].eof || backend->tcpi_state == STATE_CLOSE_WAIT ||
+	       backend->tcpi_state == STATE_LAST_ACK || backend->tcpi_state == STATE_CLOSE;
+}
+
+/*
+ * Whether both peers have ended, the client with a reset, after the backend had answered the
+ * client's last words. When the answer comes before the client's close(), its kernel sends a reset
+ * and no FIN.
+ */
+static bool goodbye_answered(const struct lb_pair *p, const struct tcp_info *client,
+			     const struct tcp_info *backend)
+{
+	/* tcpi_last_data_recv: the time since the peer's last payload. Both may speak at once. */
+	return client->tcpi_state == STATE_CLOSE && goodbye_backend_has_ended(p, backend) &&
+	       backend->tcpi_bytes_received > 1 &&
+	       client->tcpi_last_data_recv + LB_GOODBYE_NS / 1000000 >=
+		       backend->tcpi_last_data_recv;
+}
+
+/* Whether the backend has answered and closed, and its kernel has refused the client's goodbye. */
+static bool goodbye_came_late(const struct lb_pair *p, const struct tcp_info *backend)
+{
+	/* The backend has also acknowledged our SYN. */
+	uint64_t heard = backend->tcpi_bytes_acked - 1 - p->leg[LB_LEG_BACKEND].lead_out;
+	uint64_t unheard = p->carrier->bytes(p, LB_LEG_CLIENT) - heard;
+
+	return (p->dir[LB_LEG_BACKEND].eof || p->error == EPIPE) &&
+	       backend->tcpi_bytes_received > 1 && unheard && unheard <= LB_GOODBYE_MAX;
+}
+
+bool lb_goodbye_was_said(const struct lb_pair *p, enum lb_reason reason)
+{
+	bool by_client = reason == LB_REASON_RESET_BY_CLIENT;
+	struct tcp_info client, backend;
+	int64_t lost;
+
+	if ((!by_client && reason != LB_REASON_RESET_BY_BACKEND) || p->error == ETIMEDOUT ||
+	    p->leg[LB_LEG_CLIENT].tls.ssl || p->leg[LB_LEG_BACKEND].tls.ssl ||
+	    lb_graft_socket_info(p->leg[LB_LEG_CLIENT].watch.fd, &client) ||
+	    lb_graft_socket_info(p->leg[LB_LEG_BACKEND].watch.fd, &backend))
+		return false;
+	/* Either number may include a FIN. */
+	lost = (int64_t)(backend.tcpi_bytes_received - client.tcpi_bytes_acked);
+	if (lost > LB_GOODBYE_MAX)
+		return false;
+	/*
+	 * A client that has only shut down its side takes the answer. When its backend then fails,
+	 * nothing is lost on the way, and this is no good end.
+	 */
+	if (goodbye_has_closed(p, &client, by_client) && (by_client || lost > 0))
+		return true;
+	return goodbye_answered(p, &client, &backend) ||
+	       (!by_client && goodbye_came_late(p, &backend));
+}

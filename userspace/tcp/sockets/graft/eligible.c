@@ -1,0 +1,196 @@
+/* SPDX-License-Identifier: MIT */
+/*
+ * Decides whether two connections can become one. Their packets must mean the same on both sides
+ * except for constant differences between the numbers, they must fit on both paths, and they must
+ * leave where the program can send them. This file must never change a socket.
+ */
+#include "tcp/sockets/graft/eligible.h"
+
+#include <netinet/in.h>
+#include <string.h>
+#include <sys/socket.h>
+
+#include "backend/source/ports.h"
+#include "tcp/sockets/segments.h"
+#include "tcp/table/repair.h"
+#include "tcp/table/route.h"
+
+#define TS_OPTION    12u
+#define IPV4_HEADERS 40u
+#define IPV6_HEADERS 60u
+/*
+ * Both legs must agree on these options. The program makes up for a difference in window scaling.
+ */
+#define OPTIONS_EQUAL (TCPI_OPT_TIMESTAMPS | TCPI_OPT_SACK | TCPI_OPT_ECN)
+/* TCPI_OPT_USEC_TS of Linux 6.7: microsecond timestamps, which have another unit. */
+#define OPT_USEC_TS 64
+
+static bool eligible_tuple_of(int fd, struct lb_tuple *ret)
+{
+	struct lb_addr own, peer;
+	socklen_t own_len = sizeof(own), peer_len = sizeof(peer);
+
+	memset(ret, 0, sizeof(*ret));
+	if (getsockname(fd, &own.sa, &own_len) || getpeername(fd, &peer.sa, &peer_len))
+		return false;
+	lb_addr_unmap(&own);
+	lb_addr_unmap(&peer);
+	ret->ipv6 = peer.sa.sa_family == AF_INET6;
+	if (ret->ipv6) {
+		memcpy(ret->saddr, &peer.in6.sin6_addr, 16);
+		memcpy(ret->daddr, &own.in6.sin6_addr, 16);
+		ret->sport = peer.in6.sin6_port;
+		ret->dport = own.in6.sin6_port;
+	} else {
+		ret->saddr[0] = peer.in4.sin_addr.s_addr;
+		ret->daddr[0] = own.in4.sin_addr.s_addr;
+		ret->sport = peer.in4.sin_port;
+		ret->dport = own.in4.sin_port;
+	}
+	return true;
+}
+
+/* What the timestamps take from each segment. tcpi_snd_mss and tcpi_advmss are without it. */
+static uint32_t eligible_option_bytes(const struct tcp_info *info)
+{
+	return info->tcpi_options & TCPI_OPT_TIMESTAMPS ? TS_OPTION : 0;
+}
+
+/* The MSS that a leg's peer has announced, in which the timestamp option counts. */
+static uint32_t eligible_taken_by(const struct tcp_info *info)
+{
+	return info->tcpi_snd_mss + eligible_option_bytes(info);
+}
+
+/*
+ * Whether the other peer takes the largest payload that leg <i>'s peer may send, by the MSS that we
+ * announced.
+ */
+static bool eligible_segments_fit(const struct tcp_info info[2], unsigned int i)
+{
+	return info[i].tcpi_advmss <= info[i ^ 1].tcpi_snd_mss;
+}
+
+static enum lb_why eligible_by_options(const struct tcp_info info[2])
+{
+	for (unsigned int i = 0; i < 2; i++) {
+		if (info[i].tcpi_state != LB_TCP_ESTABLISHED)
+			return LB_WHY_NOT_ESTABLISHED;
+		if (info[i].tcpi_options & (TCPI_OPT_SYN_DATA | OPT_USEC_TS))
+			return LB_WHY_TCP_OPTIONS;
+	}
+	if ((info[0].tcpi_options ^ info[1].tcpi_options) & OPTIONS_EQUAL)
+		return LB_WHY_TCP_OPTIONS;
+	return eligible_segments_fit(info, 0) && eligible_segments_fit(info, 1) ? LB_WHY_NONE
+										: LB_WHY_MSS;
+}
+
+static uint8_t eligible_wscale(const struct tcp_info *info, uint8_t scale)
+{
+	return info->tcpi_options & TCPI_OPT_WSCALE ? scale : 0;
+}
+
+static enum lb_why eligible_find_routes(struct lb_graft_table *table,
+					const struct lb_tuple tuple[2], uint32_t ifindex[2])
+{
+	if (tuple[0].ipv6 != tuple[1].ipv6)
+		return LB_WHY_FAMILY;
+	for (unsigned int i = 0; i < 2; i++) {
+		struct lb_route route;
+		enum lb_why why = lb_graft_find_route(table, &tuple[i], &route);
+
+		if (why != LB_WHY_NONE)
+			return why;
+		/* The answers of a backend on this host would leave towards the client. */
+		if (tuple[i].transparent && !route.ifindex)
+			return LB_WHY_SOURCE;
+		if (route.metrics.needs_socket)
+			return LB_WHY_TCP_SETTINGS;
+		if (route.joins)
+			return LB_WHY_OFFLOAD;
+		ifindex[i] = route.ifindex;
+	}
+	return LB_WHY_NONE;
+}
+
+enum lb_why lb_graft_eligible(const struct lb_pair *p, struct lb_graft_routes *ret)
+{
+	enum lb_why why;
+
+	for (unsigned int i = 0; i < 2; i++)
+		if (lb_graft_socket_info(p->leg[i].watch.fd, &ret->info[i]) ||
+		    !eligible_tuple_of(p->leg[i].watch.fd, &ret->tuple[i]))
+			return LB_WHY_NOT_ESTABLISHED;
+	ret->tuple[LB_LEG_BACKEND].transparent =
+		lb_graft_socket_is_transparent(p->leg[LB_LEG_BACKEND].watch.fd);
+	if (!p->ports || !lb_ports_may_graft(p->ports, ntohs(ret->tuple[LB_LEG_BACKEND].dport)))
+		return LB_WHY_PORT;
+	if (lb_graft_sysctls_are_set(&p->env->grafts->sysctls))
+		return LB_WHY_TCP_SETTINGS;
+	why = eligible_by_options(ret->info);
+	/* It is too late for this client. The next clients are told a smaller MSS. */
+	if (why == LB_WHY_MSS && !eligible_segments_fit(ret->info, LB_LEG_CLIENT))
+		lb_segments_lower(p->env->segments, ntohs(ret->tuple[LB_LEG_CLIENT].dport),
+				  (int)eligible_taken_by(&ret->info[LB_LEG_BACKEND]));
+	/*
+	 * TCPI_OPT_ECN is set for classic ECN too, whose two flags mean something else than
+	 * AccECN's. Even two connections with AccECN cannot be joined, because each has its own
+	 * count.
+	 */
+	if (why == LB_WHY_NONE && (lb_graft_socket_counts_marks(p->leg[0].watch.fd) ||
+				   lb_graft_socket_counts_marks(p->leg[1].watch.fd)))
+		why = LB_WHY_TCP_OPTIONS;
+	return why != LB_WHY_NONE
+		       ? why
+		       : eligible_find_routes(p->env->grafts->table, ret->tuple, ret->ifindex);
+}
+
+static bool eligible_is_graft(struct lb_graft_table *table, const struct lb_tuple *tuple)
+{
+	struct lb_tuple reverse = *tuple;
+	uint32_t index;
+
+	memcpy(reverse.saddr, tuple->daddr, sizeof(reverse.saddr));
+	memcpy(reverse.daddr, tuple->saddr, sizeof(reverse.daddr));
+	reverse.sport = tuple->dport;
+	reverse.dport = tuple->sport;
+	return !lb_graft_table_find(table, &reverse, &index);
+}
+
+bool lb_graft_is_chained(struct lb_graft_table *table, const struct lb_graft_routes *w)
+{
+	return eligible_is_graft(table, &w->tuple[0]) || eligible_is_graft(table, &w->tuple[1]);
+}
+
+/* The value of lb_graft_leg.mtu for leg <i>. */
+static uint16_t eligible_mtu_for(const struct lb_graft_routes *w, unsigned int i)
+{
+	uint32_t mtu = w->info[i].tcpi_advmss + eligible_option_bytes(&w->info[i]) +
+		       (w->tuple[i].ipv6 ? IPV6_HEADERS : IPV4_HEADERS);
+
+	return (uint16_t)(mtu < LB_GRAFT_MTU_MAX ? mtu : LB_GRAFT_MTU_MAX);
+}
+
+void lb_graft_fill(struct lb_graft *g, const struct lb_graft_routes *w)
+{
+	for (unsigned int i = 0; i < 2; i++) {
+		const struct lb_tuple *out = &w->tuple[i ^ 1];
+		struct lb_graft_leg *leg = &g->leg[i];
+
+		memcpy(leg->saddr, out->daddr, sizeof(leg->saddr));
+		memcpy(leg->daddr, out->saddr, sizeof(leg->daddr));
+		leg->sport = out->dport;
+		leg->dport = out->sport;
+		leg->ifindex = w->ifindex[i ^ 1];
+		leg->wscale_in = eligible_wscale(&w->info[i], w->info[i].tcpi_snd_wscale);
+		leg->wscale_out = eligible_wscale(&w->info[i ^ 1], w->info[i ^ 1].tcpi_rcv_wscale);
+		leg->fixed = 0;
+		if (w->tuple[i].ipv6)
+			leg->fixed |= LB_GRAFT_IPV6;
+		if (w->info[i].tcpi_options & TCPI_OPT_TIMESTAMPS)
+			leg->fixed |= LB_GRAFT_TIMESTAMPS;
+		if (w->tuple[i].transparent)
+			leg->flags |= LB_GRAFT_TRANSPARENT;
+		leg->mtu = eligible_mtu_for(w, i) & LB_GRAFT_MTU_MAX;
+	}
+}

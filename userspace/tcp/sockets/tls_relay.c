@@ -1,0 +1,430 @@
+/* SPDX-License-Identifier: MIT */
+/*
+ * See tls_relay.h. The pump (pump.h) moves the bytes; what is read here goes through OpenSSL.
+ *
+ *   a leg's stream ends with   its payload    the other leg gets, behind all that was received
+ *   close_notify               is whole       close_notify, or FIN
+ *   FIN without it             may be cut     RST: an attacker can send a FIN (unless the rule
+ *                                             says missing_close_notify: fin)
+ *   a broken record, RST       is cut         RST
+ *
+ * An end that is passed on over TLS is a close_notify alone: its peer may go on talking, and the
+ * FIN comes when both directions have ended. A RST often comes behind a close_notify: the peer has
+ * closed its socket without reading the session ticket or the rest of an answer. What it sent
+ * before waits in our socket all the same and is read, see tls_cut.h.
+ *
+ * Where the kernel encrypts (kTLS), payload is written as to a plain socket, and bulk of a plain
+ * source crosses by splice(2).
+ *
+ * This carrier must never pass an end on before the bytes in front of it.
+ */
+#include "tcp/sockets/tls_relay.h"
+
+#include <errno.h>
+#include <sys/socket.h>
+
+#include "tcp/sockets/leg_write.h"
+#include "tcp/sockets/pump.h"
+#include "tcp/sockets/throttle.h"
+#include "tcp/sockets/tls_cut.h"
+#include "tls/context.h"
+#include "tls/ktls.h"
+
+#define RECORD  (16u * 1024u)
+#define ROUNDS  8 /* reads of one direction in one event-loop iteration */
+#define SENT_MS 5 /* ms between checks whether kTLS has sent all */
+
+/* --- reading ---------------------------------------------------------------------------------- */
+
+/* What it means that a read of plain leg <d> returned no payload. <n>: the result of recv(2). */
+static enum lb_pumped tls_plain_ended(struct lb_pair *p, unsigned int d, ssize_t n)
+{
+	struct lb_leg *leg = &p->leg[d];
+
+	if (n < 0 && errno == EINTR)
+		return LB_PUMP_MOVED;
+	leg->readable = false;
+	if (n < 0 && errno == EAGAIN) {
+		leg->until_empty = false;
+		return LB_PUMP_EMPTY;
+	}
+	/*
+	 * The socket reports its error once, and a write may have received it. EPIPE: the RST came
+	 * after a FIN.
+	 */
+	p->error = n < 0 ? errno : leg->tls.error;
+	if (p->error && (n < 0 || p->error != EPIPE))
+		return LB_PUMP_SOURCE_FAILED;
+	p->dir[d].eof = true;
+	return LB_PUMP_EMPTY;
+}
+
+/*
+ * The stream of leg <d> has ended without its close_notify. <error>: what its connection said, a
+ * positive errno; 0: a FIN.
+ */
+static enum lb_pumped tls_source_cut(struct lb_pair *p, unsigned int d, int error)
+{
+	/* EPIPE: the RST came after a FIN. */
+	p->error = error == EPIPE ? 0 : error;
+	/*
+	 * `missing_close_notify: fin` accepts an end between two records. Within a record payload
+	 * is missing.
+	 */
+	if (p->tls.fin_for_cut && (!p->error || p->error == ECONNRESET) &&
+	    lb_tls_context_is_between_records(p->leg[d].tls.ssl)) {
+		p->dir[d].eof = true;
+		p->dir[d].tls.truncated = !p->dir[d ^ 1].shut;
+		return LB_PUMP_EMPTY;
+	}
+	return p->error ? LB_PUMP_SOURCE_FAILED : LB_PUMP_SOURCE_CUT;
+}
+
+/*
+ * What a failed SSL_read_ex() of leg <d> means. <r>: its result; <control>: heard.control before
+ * it.
+ */
+static enum lb_pumped tls_ended(struct lb_pair *p, unsigned int d, int r, uint32_t control)
+{
+	struct lb_leg *leg = &p->leg[d];
+	int error = SSL_get_error(leg->tls.ssl, r);
+
+	switch (error) {
+	case SSL_ERROR_ZERO_RETURN:
+		leg->readable = false;
+		if (!leg->tls.heard.goodbye)
+			return tls_source_cut(p, d, leg->tls.error);
+		p->dir[d].eof = true;
+		return LB_PUMP_EMPTY;
+	case SSL_ERROR_WANT_READ:
+		/*
+		 * SSL_read_ex() also ends like this after a control message, and then there may be
+		 * more to read.
+		 */
+		if (leg->tls.heard.control != control)
+			return LB_PUMP_MOVED;
+		leg->readable = false;
+		return LB_PUMP_EMPTY;
+	case SSL_ERROR_WANT_WRITE:
+		leg->writable = false;
+		return LB_PUMP_EMPTY;
+	case SSL_ERROR_SYSCALL:
+		leg->readable = false;
+		return tls_source_cut(p, d, errno);
+	default:
+		leg->readable = false;
+		p->error = 0;
+		/*
+		 * OpenSSL needs memory for an alert too. Without an alert a FIN may look like the
+		 * end of a complete stream, so the connection is reset then.
+		 */
+		leg->tls.alerted = !lb_tls_context_lacks_memory();
+		p->detail = lb_tls_context_error(leg->tls.ssl);
+		return LB_PUMP_SOURCE_FAILED;
+	}
+}
+
+/* Reads at most one TLS record of leg <d>. */
+static enum lb_pumped tls_read_record(struct lb_pair *p, unsigned int d, size_t most, size_t *got)
+{
+	struct lb_leg *leg = &p->leg[d];
+	uint32_t control = leg->tls.heard.control;
+	int r;
+
+	if (leg->tls.broken) {
+		leg->readable = false;
+		p->error = 0;
+		return LB_PUMP_SOURCE_FAILED;
+	}
+	r = SSL_read_ex(lb_tls_fresh(leg), p->env->scratch,
+			most < LB_PUMP_READ_BYTES ? most : LB_PUMP_READ_BYTES, got);
+	if (leg->tls.heard.control > LB_TLS_CONTROL_MAX) {
+		p->detail = "too many control messages";
+		return LB_PUMP_SOURCE_FAILED;
+	}
+	/* OpenSSL would agree to the key update and go on with another key than the kernel has. */
+	if (leg->tls.ktls && leg->tls.heard.wants_keys) {
+		p->detail = "kTLS cannot update keys";
+		return LB_PUMP_SOURCE_FAILED;
+	}
+	if (r == 1) {
+		leg->tls.heard.control = 0;
+		return LB_PUMP_MOVED;
+	}
+	*got = 0;
+	return tls_ended(p, d, r, control);
+}
+
+/*
+ * Bytes of direction <d> that may be read now. 0: *moved says why not. Bytes that OpenSSL has read
+ * ahead are no longer in the socket, so OpenSSL is asked for them.
+ */
+static size_t tls_room(struct lb_pair *p, unsigned int d, enum lb_pumped *moved)
+{
+	SSL *ssl = p->leg[d].tls.ssl;
+	ssize_t peeked = 1;
+	size_t room;
+
+	if (!p->dir[d].budget)
+		return SIZE_MAX;
+	if (ssl && SSL_has_pending(ssl))
+		room = lb_throttle_allowance_for(
+			p, d, SSL_pending(ssl) ? (uint32_t)SSL_pending(ssl) : RECORD);
+	else
+		room = lb_throttle_allowance(p, d, &peeked);
+	if (room)
+		return room;
+	*moved = LB_PUMP_THROTTLED;
+	if (peeked > 0)
+		return 0;
+	/*
+	 * The socket is empty, at its end or failed, so the read returns no payload. It is done all
+	 * the same, because only OpenSSL knows what an end means.
+	 */
+	if (ssl) {
+		if (peeked < 0 && errno != EAGAIN && errno != EINTR)
+			p->leg[d].tls.error = errno;
+		return 1;
+	}
+	*moved = tls_plain_ended(p, d, peeked);
+	return 0;
+}
+
+static enum lb_pumped tls_read(struct lb_pair *p, unsigned int d, size_t most, size_t *got)
+{
+	enum lb_pumped moved = LB_PUMP_EMPTY;
+	size_t room = tls_room(p, d, &moved);
+	ssize_t n;
+
+	if (!room)
+		return moved;
+	if (p->leg[d].tls.ssl)
+		return tls_read_record(p, d, room, got);
+	/*
+	 * Bulk of a plain source crosses by splice(2) when the kernel encrypts for the sink (kTLS).
+	 */
+	if (p->dir[d].full_reads < LB_PUMP_BULK_READS || !p->leg[d ^ 1].tls.ktls || p->bypassed ||
+	    room < LB_PUMP_READ_BYTES || !lb_pump_splice(p, d, room, &n))
+		n = lb_pump_recv(p, d, room);
+	*got = n > 0 ? (size_t)n : 0;
+	return n > 0 ? LB_PUMP_MOVED : tls_plain_ended(p, d, n);
+}
+
+/* --- the end ---------------------------------------------------------------------------------- */
+
+/*
+ * Leg <i> was reset or has failed: nothing more can be sent to it, but what it has sent is still
+ * read. Its socket keeps the error until then: without the error the end of the stream would look
+ * complete.
+ */
+static void tls_lose_leg(struct lb_pair *p, unsigned int i)
+{
+	struct lb_direction *to = &p->dir[i ^ 1];
+	struct lb_leg *leg = &p->leg[i];
+
+	leg->tls.gone = leg->readable = leg->until_empty = true;
+	leg->tls.missed |= !lb_carrier_holds_nothing(to);
+	lb_pump_release(p, i ^ 1);
+	lb_budget_return(to->budget);
+}
+
+/* Writing to leg <i> has failed. */
+static void tls_lose_sink(struct lb_pair *p, unsigned int i)
+{
+	p->leg[i].tls.error = p->error;
+	/*
+	 * The first answer does not count as missed when the client closed by itself: it may only
+	 * send.
+	 */
+	p->leg[i].tls.missed |= p->dir[i ^ 1].bytes > 0 || p->leg[i].tls.broken;
+	tls_lose_leg(p, i);
+}
+
+/*
+ * Begins the end of the pair (tls_cut.h) when a leg's stream was cut off or its connection was
+ * lost. True when the end has begun.
+ */
+static bool tls_begin_end(struct lb_pair *p, const enum lb_pumped moved[2])
+{
+	/*
+	 * Both connections are lost. The pair's end is attributed to the leg whose stream had not
+	 * ended.
+	 */
+	if (p->leg[0].tls.gone && p->leg[1].tls.gone) {
+		lb_tls_cut_failed(p, p->dir[LB_LEG_CLIENT].eof ? LB_LEG_BACKEND : LB_LEG_CLIENT,
+				  false);
+		return true;
+	}
+	for (unsigned int d = 0; d < 2; d++) {
+		if (moved[d] == LB_PUMP_SOURCE_FAILED || moved[d] == LB_PUMP_SOURCE_CUT)
+			lb_tls_cut_failed(p, d, moved[d] == LB_PUMP_SOURCE_CUT);
+		else if (p->leg[d].tls.gone && p->dir[d].shut)
+			lb_tls_cut_gone(p, d);
+	}
+	return lb_tls_cut_is_on(p);
+}
+
+/*
+ * Passes the end of leg <d>'s stream on to the other leg. False: the other leg failed while
+ * writing.
+ */
+static bool tls_finish(struct lb_pair *p, unsigned int d)
+{
+	struct lb_leg *sink = &p->leg[d ^ 1];
+	int said = sink->tls.ssl ? lb_leg_write_goodbye(p, sink) : 1;
+
+	if (said < 0)
+		tls_lose_sink(p, d ^ 1);
+	if (said <= 0)
+		return said == 0;
+	p->dir[d].shut = true;
+	/* close(2) sends the second FIN. */
+	if (!sink->tls.ssl && !p->dir[d ^ 1].shut)
+		(void)shutdown(sink->watch.fd, SHUT_WR);
+	if (!p->dir[d ^ 1].shut)
+		lb_carrier_note_half_close(p);
+	return true;
+}
+
+/* True when the sockets may be closed: the kernel can still send what it has encrypted (kTLS). */
+static bool tls_may_close(const struct lb_pair *p)
+{
+	for (unsigned int i = 0; i < 2; i++)
+		if (p->leg[i].tls.ktls && !lb_ktls_may_close(p->leg[i].watch.fd))
+			return false;
+	return true;
+}
+
+/* Both streams have ended and both ends were passed on. Ends the pair once all can be sent. */
+static void tls_end_when_sent(struct lb_pair *p)
+{
+	bool truncated = p->dir[0].tls.truncated || p->dir[1].tls.truncated;
+
+	if (tls_may_close(p))
+		p->end(p, truncated ? LB_REASON_TLS_TRUNCATED : LB_REASON_DONE, true);
+	else
+		lb_timer_start(p->env->loop, &p->poll, SENT_MS);
+}
+
+/* --- events ----------------------------------------------------------------------------------- */
+
+static void tls_note_events(struct lb_pair *p, unsigned int leg, uint32_t events)
+{
+	if (events & (EPOLLIN | EPOLLRDHUP | EPOLLHUP | EPOLLERR))
+		p->leg[leg].readable = true;
+	if (events & (EPOLLRDHUP | EPOLLHUP | EPOLLERR | EPOLLPRI))
+		p->leg[leg].until_empty = true;
+	/* TLS may have to read before it can write. */
+	if (events & EPOLLOUT || (events & EPOLLIN && p->leg[leg].tls.ssl))
+		p->leg[leg].writable = true;
+	/* EPOLLHUP comes without EPOLLERR when a write has received the error. */
+	if (events & EPOLLERR || (events & EPOLLHUP && !p->dir[leg ^ 1].shut))
+		tls_lose_leg(p, leg);
+}
+
+/*
+ * Moves the bytes of both directions as far as possible. True when there may be more to do at once.
+ */
+static bool tls_pump_both(struct lb_pair *p, enum lb_pumped moved[2])
+{
+	bool more = false;
+
+	for (unsigned int d = 0; d < 2; d++) {
+		moved[d] = p->leg[d ^ 1].tls.gone ? LB_PUMP_EMPTY : lb_pump(p, d, ROUNDS, tls_read);
+		more |= moved[d] == LB_PUMP_MOVED || moved[d] == LB_PUMP_SINK_FAILED;
+		/* Before that leg is read: the write has taken the error from its socket. */
+		if (moved[d] == LB_PUMP_SINK_FAILED)
+			tls_lose_sink(p, d ^ 1);
+	}
+	return more;
+}
+
+static void tls_event(struct lb_pair *p, unsigned int leg, uint32_t events)
+{
+	enum lb_pumped moved[2];
+	bool more;
+
+	if (lb_tls_cut_is_on(p)) {
+		lb_tls_cut_event(p, leg, events);
+		return;
+	}
+	tls_note_events(p, leg, events);
+	more = tls_pump_both(p, moved);
+	if (moved[0] == LB_PUMP_OUT_OF_MEMORY || moved[1] == LB_PUMP_OUT_OF_MEMORY) {
+		p->end(p, LB_REASON_FULL, false);
+		return;
+	}
+	for (unsigned int d = 0; d < 2; d++)
+		if (p->dir[d].eof && !p->dir[d].shut && !p->leg[d ^ 1].tls.gone &&
+		    lb_carrier_holds_nothing(&p->dir[d]))
+			more |= !tls_finish(p, d);
+	if (tls_begin_end(p, moved)) {
+		lb_tls_cut_event(p, leg, 0);
+		return;
+	}
+	if (p->dir[0].shut && p->dir[1].shut) {
+		tls_end_when_sent(p);
+		return;
+	}
+	for (unsigned int i = 0; i < 2; i++)
+		if (p->leg[i ^ 1].tls.gone)
+			more |= lb_tls_cut_discard(p, i);
+	if (p->dir[0].budget)
+		lb_throttle_wait(p);
+	for (unsigned int d = 0; d < 2; d++)
+		if (p->leg[d].tls.gone && moved[d] == LB_PUMP_BLOCKED && lb_tls_cut_gives_up(p, d))
+			return;
+	if (more)
+		lb_carrier_again(p);
+}
+
+/* --- reports ---------------------------------------------------------------------------------- */
+
+static uint64_t tls_bytes(const struct lb_pair *p, unsigned int d)
+{
+	return p->dir[d].bytes;
+}
+
+static uint64_t tls_last_ns(const struct lb_pair *p)
+{
+	return p->last_ns;
+}
+
+static bool tls_clean(const struct lb_pair *p)
+{
+	return !lb_tls_cut_is_on(p) && lb_carrier_holds_nothing(&p->dir[0]) &&
+	       lb_carrier_holds_nothing(&p->dir[1]) && tls_may_close(p);
+}
+
+/*
+ * On a clean end, sends close_notify where none was sent. A leg that cannot take it now gets none.
+ */
+static void tls_quit(struct lb_pair *p, bool clean)
+{
+	for (unsigned int i = 0; i < 2; i++)
+		if (clean && p->leg[i].tls.ssl && !p->leg[i].tls.gone && !p->dir[i ^ 1].shut)
+			(void)SSL_shutdown(lb_tls_fresh(&p->leg[i]));
+}
+
+static void tls_stop(struct lb_pair *p)
+{
+	for (unsigned int d = 0; d < 2; d++)
+		lb_pump_release(p, d);
+}
+
+const struct lb_carrier lb_tls_relay = {
+	.id = LB_CARRIER_RELAY,
+	.event = tls_event,
+	.bytes = tls_bytes,
+	.last_ns = tls_last_ns,
+	.first_ns = lb_carrier_first_ns,
+	.clean = tls_clean,
+	.quit = tls_quit,
+	.stop = tls_stop,
+};
+
+void lb_tls_relay_leave(struct lb_leg *leg)
+{
+	lb_tls_context_leave(leg->tls.ssl);
+	leg->tls.ssl = NULL;
+}

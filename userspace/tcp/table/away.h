@@ -1,0 +1,59 @@
+/* SPDX-License-Identifier: MIT */
+/*
+ * What this daemon keeps of flows that another daemon has. During an upgrade, this daemon lends its
+ * grafted flows before the other one accepts clients. Until then, and for the clients that still
+ * wait in its queues, the limits here must count the flows that are away. Their local ports stay
+ * taken and their clients stay sticky. If the upgrade fails, each flow comes back to the rule and
+ * the backend that it had: names and addresses do not tell these apart from others.
+ */
+#ifndef LB_TCP_TABLE_AWAY_H
+#define LB_TCP_TABLE_AWAY_H
+
+#include <stdint.h>
+
+#include "loop/loop.h"
+#include "rule/rule.h"
+#include "tcp/table/entries.h"
+
+struct lb_flows_away;
+
+/* A flow that is away. It holds references like lb_graft_owner, but no slots. Any may be NULL. */
+struct lb_flow_away {
+	const struct lb_rule *rule; /* valid only while <backend> is held */
+	struct lb_backend *backend;
+	struct lb_ports *ports;
+	struct lb_failed_tries *failed_tries;
+	struct lb_sticky_client *sticky;
+	bool is_cut; /* the daemon has wanted to end the flow meanwhile, for <reason> */
+	enum lb_reason reason;
+};
+
+/* Drops the references that <flow> still has. */
+void lb_flow_away_fini(struct lb_flow_away *flow);
+
+/* <loop> is that of the flow table's worker, whose thread looks for flows that have ended. */
+int lb_flows_away_new(struct lb_flows_away **ret, struct lb_grafts *grafts, struct lb_loop *loop);
+/* Gives back all slots. */
+void lb_flows_away_free(struct lb_flows_away **away);
+
+/*
+ * Keeps the slots of graft <entry> at <backend>, with the caller's reference, and in the limits of
+ * <rule> and <client>. Each may be NULL. Any thread.
+ */
+void lb_flows_away_add(struct lb_flows_away *away, uint32_t entry, const struct lb_rule *rule,
+		       struct lb_backend *backend, const struct lb_addr *client);
+/* Keeps <flow> for graft <entry>, with the caller's references. Any thread. */
+void lb_flows_away_keep(struct lb_flows_away *away, uint32_t entry, struct lb_flow_away flow);
+/* Sets <is_cut> of the kept flows of a rule or a backend. The flow table's thread. */
+void lb_flows_away_cut(struct lb_flows_away *away, struct lb_flows which, enum lb_reason reason);
+/*
+ * Returns what was kept for <entry>, with its references. If the flow has left the table, its port
+ * is freed and the result is empty. The flow table's thread, when no session lends flows any more.
+ */
+struct lb_flow_away lb_flows_away_take(struct lb_flows_away *away, uint32_t entry);
+/* From now on, gives back the slots of flows that have ended. The flow table's thread. */
+void lb_flows_away_watch(struct lb_flows_away *away);
+/* The flows are here again, and counted anew: gives back all slots. The flow table's thread. */
+void lb_flows_away_return(struct lb_flows_away *away);
+
+#endif

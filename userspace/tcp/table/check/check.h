@@ -1,0 +1,62 @@
+/* SPDX-License-Identifier: MIT */
+/*
+ * No socket watches a flow that the kernel forwards. These checks do what TCP would, and find hosts
+ * that treat forwarded packets differently. They are part of the flow table, and run in its thread.
+ *
+ *  symptom                  probe                         consequence                  file
+ *  a peer is silent         a byte that it already has    reset after three probes     keepalive.c
+ *  nothing is acknowledged  both hosts answer the daemon  reset; the lane is barred    stall.c
+ *  much data is repeated    large packets of the daemon   warning; the lane is barred  loss.c
+ *  a key has left its map   a look-up                     reset; the lane is barred    check.c
+ *  the program was away     keepalive after 3 s           reset if a peer is silent    check.c
+ *  a route enters a tunnel  the same                      the same                     check.c
+ *  a new route or filter    the next graft is a trial     the others wait in relay     trust.c
+ *  one of the first three   the flow leaves XDP           the checks begin anew at TC  detour.c
+ *
+ * A lane is a pair of interfaces. While one is barred, `auto` makes no grafts there, and no flow
+ * begins on the path `nat`. The bar lasts a minute, or 16 for losses, and longer each time. Losses
+ * count from a twentieth of the data, and can be compared only with D-SACK (RFC 2883).
+ */
+#ifndef LB_TCP_TABLE_CHECK_CHECK_H
+#define LB_TCP_TABLE_CHECK_CHECK_H
+
+#include "loop/loop.h"
+#include "tcp/table/check/detour.h"
+#include "tcp/table/check/keepalive.h"
+#include "tcp/table/check/loss.h"
+#include "tcp/table/check/stall.h"
+
+struct lb_flow_table;
+
+struct lb_flow_checks {
+	struct lb_flow_table *table;
+	struct lb_grafts *grafts;
+	struct lb_loop *loop;
+	struct lb_graft_pulse *pulses;   /* by entry */
+	struct lb_graft_stall *stalls;   /* by entry */
+	struct lb_graft_detour *detours; /* by entry */
+	/* One flow at a time is checked for packets that this host may lose. */
+	struct lb_graft_compare compare;
+	struct lb_timer compare_step;
+	uint32_t compared;    /* the entry whose packets <compare> is about */
+	uint64_t compared_ns; /* when the last comparison ended */
+	uint64_t burst_ns;    /* when the last stalled flow got a burst of probes */
+};
+
+/* 0 or -ENOMEM. */
+int lb_flow_checks_init(struct lb_flow_checks *c, struct lb_flow_table *table,
+			struct lb_grafts *grafts, struct lb_loop *loop);
+void lb_flow_checks_fini(struct lb_flow_checks *c);
+
+/* Forgets what is known about <entry>, because it has a new flow. */
+void lb_flow_checks_forget(struct lb_flow_checks *c, uint32_t entry);
+/*
+ * Checks whether the peers of a living flow are alive and hear each other, and ends the flow if
+ * not. True when the check sent a packet, or the flow has ended.
+ */
+bool lb_flow_checks_run(struct lb_flow_checks *c, uint32_t entry,
+			const struct lb_timeouts_config *timeouts);
+/* Stops a running comparison. The flow table calls this when it stops checking flows. */
+void lb_flow_checks_stop(struct lb_flow_checks *c);
+
+#endif

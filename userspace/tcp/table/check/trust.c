@@ -1,0 +1,317 @@
+/* SPDX-License-Identifier: MIT */
+/*
+ * See trust.h. The result of a trial is not reported: the next flow that could be grafted looks at
+ * the table entry of the flow on trial. When that flow says nothing, the next one is on trial, and
+ * each time twice as many flows may be grafted beside it. So silent flows delay the others only
+ * briefly, and a thousand are grafted within a second.
+ */
+#include "tcp/table/check/trust.h"
+
+#include <string.h>
+#include <sys/param.h>
+
+#include "tcp/table/check/keepalive.h"
+#include "tcp/table/entries.h"
+
+/* A flow on trial that has sent nothing for this long will give no result. */
+#define SILENT_NS 100000000ull
+/* After this time a sender without an acknowledgement would have sent its data again. */
+#define SETTLED_NS 300000000ull
+/* A trial ends after this time. The flow table finds a stalled flow earlier. */
+#define TRIAL_NS 10000000000ull
+/*
+ * For how long `auto` makes no grafts between two interfaces, at least. Where flows are stalled,
+ * the next trial finds out. Where they lose packets, it may not, because it is short: so that time
+ * is longer.
+ */
+#define BARRED_MIN_MS   60000u
+#define LOSSY_MIN_MS    960000u
+#define BARRED_DOUBLING 16u /* the longest time is this many times the shortest */
+/* After a change of routes, interfaces or filters the next trial comes this many times earlier. */
+#define BARRED_CHANGED 16u
+#define WARN_NS        60000000000ull
+#define MISSED_MAX     3u /* unanswered SYNs in a row that bar the path `nat` */
+#define CROWD_MAX      65536u
+
+void lb_graft_trust_init(struct lb_graft_trust *t)
+{
+	memset(t, 0, sizeof(*t));
+	pthread_mutex_init(&t->lock, NULL);
+}
+
+static bool trust_is_lane_of(const struct lb_graft_lane *l, const struct lb_graft *g)
+{
+	return l->ifindex[0] == g->leg[0].ifindex && l->ifindex[1] == g->leg[1].ifindex &&
+	       l->ipv6 == !!(g->leg[0].fixed & LB_GRAFT_IPV6);
+}
+
+/*
+ * The lane of <g>. When all lanes are in use, the oldest one is replaced, and its interfaces need a
+ * new trial.
+ */
+static struct lb_graft_lane *trust_lane_of(struct lb_graft_trust *t, const struct lb_graft *g)
+{
+	struct lb_graft_lane *oldest = &t->lanes[0];
+
+	for (unsigned int i = 0; i < LB_GRAFT_LANES; i++) {
+		struct lb_graft_lane *l = &t->lanes[i];
+
+		if (l->used && trust_is_lane_of(l, g))
+			return l;
+		if (!l->used || (oldest->used && l->since_ns < oldest->since_ns))
+			oldest = l;
+		if (!l->used)
+			break;
+	}
+	*oldest = (struct lb_graft_lane){
+		.used = true,
+		.ipv6 = g->leg[0].fixed & LB_GRAFT_IPV6,
+		.ifindex = {g->leg[0].ifindex, g->leg[1].ifindex},
+	};
+	return oldest;
+}
+
+static void trust_set(struct lb_graft_lane *l, int state, uint64_t now_ns)
+{
+	if (state != LB_GRAFT_TRIAL)
+		l->crowd = l->crowd_left = 0;
+	l->state = state;
+	l->since_ns = now_ns;
+}
+
+static bool trust_is_barred(const struct lb_graft_lane *l, uint64_t now_ns)
+{
+	uint64_t barred_ms = l->changed ? l->barred_ms / BARRED_CHANGED : l->barred_ms;
+
+	return l->state == LB_GRAFT_BARRED && now_ns < l->since_ns + barred_ms * 1000000;
+}
+
+/* --- trials ----------------------------------------------------------------------------------- */
+
+static bool trust_is_on_trial(const struct lb_graft_lane *l, const struct lb_graft *g)
+{
+	return l->ports[0] == g->leg[0].sport && l->ports[1] == g->leg[1].dport;
+}
+
+static void trust_try(struct lb_graft_lane *l, uint32_t entry, const struct lb_graft *g,
+		      uint64_t now_ns)
+{
+	trust_set(l, LB_GRAFT_TRIAL, now_ns);
+	l->entry = entry;
+	l->ports[0] = g->leg[0].sport;
+	l->ports[1] = g->leg[1].dport;
+}
+
+/*
+ * True when leg <i>'s peer has sent data since the trial began, and the other peer has acknowledged
+ * it.
+ */
+static bool trust_has_arrived(const struct lb_graft_lane *l, const struct lb_graft *g,
+			      unsigned int i)
+{
+	uint32_t acked = __atomic_load_n(&g->leg[i ^ 1].ack_max, __ATOMIC_RELAXED);
+
+	return (int32_t)(acked - l->seq_end[i] - g->leg[i].seq_shift) > 0;
+}
+
+/* True when leg <i>'s peer has sent more than it may without a packet from the other one. */
+static bool trust_has_heard(const struct lb_graft_lane *l, const struct lb_graft *g, unsigned int i)
+{
+	uint32_t sent = __atomic_load_n(&g->leg[i].seq_end, __ATOMIC_RELAXED);
+
+	return (int32_t)(sent + g->leg[i].seq_shift - l->edge[i ^ 1]) > 0;
+}
+
+static bool trust_owes(const struct lb_graft *g)
+{
+	return lb_graft_owes_ack(g, 0) || lb_graft_owes_ack(g, 1);
+}
+
+/* GO: the flow has passed the trial. WAIT: there is no result yet. STAY: there will be none. */
+static enum lb_graft_answer trust_decide(const struct lb_graft_lane *l, const struct lb_graft *g,
+					 uint64_t now_ns)
+{
+	uint32_t stage = __atomic_load_n(&g->stage, __ATOMIC_ACQUIRE);
+	uint64_t age = now_ns - l->since_ns;
+	bool up, down;
+
+	if (stage == LB_GRAFT_FREE || !trust_is_on_trial(l, g) || age > TRIAL_NS)
+		return LB_GRAFT_STAY;
+	if (stage == LB_GRAFT_PASS)
+		return age > SILENT_NS ? LB_GRAFT_STAY : LB_GRAFT_WAIT;
+	up = trust_has_arrived(l, g, LB_LEG_CLIENT);
+	down = trust_has_arrived(l, g, LB_LEG_BACKEND);
+	if ((up && (down || trust_has_heard(l, g, LB_LEG_CLIENT))) ||
+	    (down && trust_has_heard(l, g, LB_LEG_BACKEND)))
+		return LB_GRAFT_GO;
+	if (lb_graft_has_ended(g))
+		return LB_GRAFT_STAY;
+	if (trust_owes(g))
+		return LB_GRAFT_WAIT;
+	if (up || down)
+		return now_ns > lb_graft_last_packet_ns(g) + SETTLED_NS ? LB_GRAFT_GO
+									: LB_GRAFT_WAIT;
+	return age > SILENT_NS ? LB_GRAFT_STAY : LB_GRAFT_WAIT;
+}
+
+static enum lb_graft_answer trust_ask_lane(struct lb_grafts *grafts, uint32_t entry,
+					   uint64_t now_ns)
+{
+	const struct lb_graft *g = lb_graft_table_entry(grafts->table, entry);
+	struct lb_graft_lane *l = trust_lane_of(&grafts->trust, g);
+
+	if (l->state == LB_GRAFT_TRUSTED)
+		return LB_GRAFT_GO;
+	if (trust_is_barred(l, now_ns))
+		return LB_GRAFT_STAY;
+	if (l->state == LB_GRAFT_TRIAL && l->entry != entry) {
+		switch (trust_decide(l, lb_graft_table_entry(grafts->table, l->entry), now_ns)) {
+		case LB_GRAFT_GO:
+			trust_set(l, LB_GRAFT_TRUSTED, now_ns);
+			return LB_GRAFT_GO;
+		case LB_GRAFT_WAIT:
+			if (!l->crowd_left)
+				return LB_GRAFT_WAIT;
+			l->crowd_left--;
+			return LB_GRAFT_GO;
+		case LB_GRAFT_STAY:
+			l->crowd = l->crowd < CROWD_MAX ? l->crowd * 2 + 1 : CROWD_MAX;
+			l->crowd_left = l->crowd;
+			break;
+		}
+	}
+	trust_try(l, entry, g, now_ns);
+	return LB_GRAFT_GO;
+}
+
+enum lb_graft_answer lb_graft_trust_ask(struct lb_grafts *grafts, uint32_t entry, uint64_t now_ns)
+{
+	struct lb_graft_trust *t = &grafts->trust;
+	enum lb_graft_answer ret;
+
+	pthread_mutex_lock(&t->lock);
+	ret = trust_ask_lane(grafts, entry, now_ns);
+	pthread_mutex_unlock(&t->lock);
+	return ret;
+}
+
+void lb_graft_trust_begin(struct lb_grafts *grafts, uint32_t entry, uint64_t now_ns)
+{
+	struct lb_graft_trust *t = &grafts->trust;
+	const struct lb_graft *g = lb_graft_table_entry(grafts->table, entry);
+	struct lb_graft_lane *l;
+
+	pthread_mutex_lock(&t->lock);
+	l = trust_lane_of(t, g);
+	if (l->state == LB_GRAFT_TRIAL && l->entry == entry) {
+		l->since_ns = now_ns;
+		for (unsigned int i = 0; i < 2; i++) {
+			l->seq_end[i] = __atomic_load_n(&g->leg[i].seq_end, __ATOMIC_RELAXED);
+			l->edge[i] = __atomic_load_n(&g->leg[i].edge, __ATOMIC_RELAXED);
+		}
+	}
+	pthread_mutex_unlock(&t->lock);
+}
+
+/* --- stalls ----------------------------------------------------------------------------------- */
+
+/* For how long to bar a path that was barred for <last_ms> before, or for 0 if all went well. */
+static uint64_t trust_back_off_ms(uint64_t last_ms, uint64_t min_ms)
+{
+	return MIN(MAX(last_ms * 2, min_ms), min_ms * BARRED_DOUBLING);
+}
+
+/*
+ * Stops grafts in lane <l>. The time doubles, unless all went well since for as long as it lasted.
+ */
+static void trust_bar(struct lb_graft_lane *l, enum lb_graft_stall_cause cause, uint64_t now_ns)
+{
+	uint64_t min_ms = cause == LB_GRAFT_LOSSY ? LOSSY_MIN_MS : BARRED_MIN_MS;
+	bool again = now_ns < l->barred_ns + 2 * l->barred_ms * 1000000;
+
+	/* Flows that are stalled for the same reason count once. */
+	if (trust_is_barred(l, now_ns))
+		return;
+	l->barred_ms = trust_back_off_ms(again ? l->barred_ms : 0, min_ms);
+	l->barred_ns = now_ns;
+	l->changed = false;
+	trust_set(l, LB_GRAFT_BARRED, now_ns);
+}
+
+bool lb_graft_trust_report(struct lb_graft_trust *t, const struct lb_graft *g,
+			   enum lb_graft_stall_cause cause, uint64_t now_ns, uint64_t *barred_s)
+{
+	struct lb_graft_lane *l;
+	/* The other causes may lie with one peer alone. */
+	bool bars = cause != LB_GRAFT_HOST_SILENT && cause != LB_GRAFT_UNFINISHED;
+	uint64_t *told_ns;
+	bool warn;
+
+	__atomic_fetch_add(&t->stalls[cause], 1, __ATOMIC_RELAXED);
+	pthread_mutex_lock(&t->lock);
+	l = trust_lane_of(t, g);
+	if (bars)
+		trust_bar(l, cause, now_ns);
+	*barred_s = bars ? l->barred_ms / 1000 : 0;
+	told_ns = &l->told_ns[bars + (cause != LB_GRAFT_HOST_SILENT)];
+	warn = !*told_ns || now_ns >= *told_ns + WARN_NS;
+	if (warn)
+		*told_ns = now_ns;
+	pthread_mutex_unlock(&t->lock);
+	return warn;
+}
+
+void lb_graft_trust_renew(struct lb_graft_trust *t, uint64_t now_ns)
+{
+	pthread_mutex_lock(&t->lock);
+	for (unsigned int i = 0; i < LB_GRAFT_LANES; i++) {
+		struct lb_graft_lane *l = &t->lanes[i];
+
+		if (l->state == LB_GRAFT_TRUSTED)
+			trust_set(l, LB_GRAFT_UNTRIED, now_ns);
+		/*
+		 * A lane that was barred just now is barred in spite of the change, or because of
+		 * it: it stays barred for the whole time.
+		 */
+		l->changed |= l->state == LB_GRAFT_BARRED && now_ns > l->since_ns + TRIAL_NS;
+	}
+	pthread_mutex_unlock(&t->lock);
+}
+
+bool lb_graft_trust_is_barred(struct lb_graft_trust *t, const struct lb_graft *g, uint64_t now_ns)
+{
+	bool barred = false;
+
+	pthread_mutex_lock(&t->lock);
+	for (unsigned int i = 0; i < LB_GRAFT_LANES; i++)
+		barred |= t->lanes[i].used && trust_is_lane_of(&t->lanes[i], g) &&
+			  trust_is_barred(&t->lanes[i], now_ns);
+	pthread_mutex_unlock(&t->lock);
+	return barred;
+}
+
+uint32_t lb_graft_trust_barred(struct lb_graft_trust *t, uint64_t now_ns)
+{
+	uint32_t n = 0;
+
+	pthread_mutex_lock(&t->lock);
+	for (unsigned int i = 0; i < LB_GRAFT_LANES; i++)
+		n += trust_is_barred(&t->lanes[i], now_ns);
+	pthread_mutex_unlock(&t->lock);
+	return n;
+}
+
+bool lb_graft_trust_bars_nat(struct lb_graft_trust *t, uint64_t answered, uint32_t missed,
+			     uint64_t now_ns)
+{
+	if (answered != t->nat.answered) {
+		t->nat.barred_ms = 0;
+		t->nat.answered = answered;
+		t->nat.missed = missed;
+	} else if (missed - t->nat.missed >= MISSED_MAX) {
+		t->nat.barred_ms = trust_back_off_ms(t->nat.barred_ms, BARRED_MIN_MS);
+		t->nat.until_ns = now_ns + t->nat.barred_ms * 1000000;
+		t->nat.missed = missed;
+	}
+	return now_ns < t->nat.until_ns || lb_graft_trust_barred(t, now_ns);
+}

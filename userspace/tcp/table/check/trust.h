@@ -1,0 +1,87 @@
+/* SPDX-License-Identifier: MIT */
+/*
+ * Whether grafts work between two interfaces. Filters, firewalls and BPF programs that the daemon
+ * does not know may drop packets that are forwarded, and only those. So with `acceleration: auto`
+ * the first flow between two interfaces is grafted alone, as a trial. The others wait in relay
+ * until both peers have acknowledged what the other one sent. Where a flow stalls later, `auto`
+ * makes no grafts for some time. Any thread.
+ */
+#ifndef LB_TCP_TABLE_CHECK_TRUST_H
+#define LB_TCP_TABLE_CHECK_TRUST_H
+
+#include <pthread.h>
+#include <stdbool.h>
+#include <stdint.h>
+
+#include <lb/graft.h>
+
+#include "tcp/table/check/stall.h"
+
+struct lb_grafts;
+
+#define LB_GRAFT_LANES 64u
+
+/* A lane: two interfaces, and what is known of grafts between them. */
+struct lb_graft_lane {
+	/* Towards the backend and towards the client; 0: that peer is on this host. */
+	uint32_t ifindex[2];
+	bool ipv6, used;
+	enum { LB_GRAFT_UNTRIED, LB_GRAFT_TRIAL, LB_GRAFT_TRUSTED, LB_GRAFT_BARRED } state;
+	uint64_t since_ns;             /* when <state> began */
+	uint64_t barred_ns, barred_ms; /* when it was last BARRED, and for how long */
+	bool changed;                  /* routes or filters have changed since it was BARRED */
+	/*
+	 * How many flows may be grafted beside the one on trial, because earlier trials had no
+	 * result.
+	 */
+	uint32_t crowd, crowd_left;
+	uint64_t told_ns[3]; /* last warning of silent hosts, unfinished grafts, lost packets */
+	/* The flow on trial, and where it stood when it was grafted. */
+	uint32_t entry;
+	__be16 ports[2];
+	uint32_t seq_end[2], edge[2];
+};
+
+struct lb_graft_trust {
+	pthread_mutex_t lock;
+	struct lb_graft_lane lanes[LB_GRAFT_LANES];
+	/* The path `nat` is barred as a whole. Its thread alone uses this part. */
+	struct {
+		uint64_t answered; /* the counts when a backend last answered, or at the last bar */
+		uint32_t missed;
+		uint64_t until_ns;
+		uint64_t barred_ms; /* the last time; 0: a backend has answered since */
+	} nat;
+	uint64_t stalls[LB_GRAFT_CAUSES_]; /* atomic: stalled flows, by cause */
+};
+
+enum lb_graft_answer { LB_GRAFT_GO, LB_GRAFT_WAIT, LB_GRAFT_STAY };
+
+void lb_graft_trust_init(struct lb_graft_trust *t);
+
+/* Whether the flow of <entry> may be grafted now, later, or not at all. */
+enum lb_graft_answer lb_graft_trust_ask(struct lb_grafts *grafts, uint32_t entry, uint64_t now_ns);
+/* To be called when SPLIT has begun: notes where the flow on trial stands. */
+void lb_graft_trust_begin(struct lb_grafts *grafts, uint32_t entry, uint64_t now_ns);
+
+/*
+ * Reports a stalled flow: counts it, and keeps `auto` from grafting between its interfaces, unless
+ * the cause may lie with one peer alone. True when a warning is due: once a minute for two
+ * interfaces. *barred_s: for how many seconds `auto` makes no grafts there; 0: it still does.
+ */
+bool lb_graft_trust_report(struct lb_graft_trust *t, const struct lb_graft *g,
+			   enum lb_graft_stall_cause cause, uint64_t now_ns, uint64_t *barred_s);
+/* Routes, interfaces, policies or filters have changed: every lane needs a new trial. */
+void lb_graft_trust_renew(struct lb_graft_trust *t, uint64_t now_ns);
+/* Whether `auto` makes no grafts between the interfaces of <g> now. */
+bool lb_graft_trust_is_barred(struct lb_graft_trust *t, const struct lb_graft *g, uint64_t now_ns);
+/* Number of lanes in which `auto` makes no grafts now. */
+uint32_t lb_graft_trust_barred(struct lb_graft_trust *t, uint64_t now_ns);
+/*
+ * Whether the path `nat` must stay closed: a lane is barred, or several of its SYNs in a row had no
+ * answer although a socket then got one. <answered> and <missed> count both kinds of SYNs so far.
+ */
+bool lb_graft_trust_bars_nat(struct lb_graft_trust *t, uint64_t answered, uint32_t missed,
+			     uint64_t now_ns);
+
+#endif

@@ -1,0 +1,173 @@
+/* SPDX-License-Identifier: MIT */
+/*
+ * Decides for each connection of a graft whether the daemon holds its entry in conntrack, the
+ * host's table of connections. `ct count` and connlimit count the client's entry. NAT looks at
+ * nothing but that table, and would give our port towards the backend to a container
+ * (nf_nat_used_tuple()). It never uses a client's address, so a transparent connection has an entry
+ * only while the daemon sends a packet. This file must never remove entries of other connections.
+ */
+#include "tcp/table/conntrack.h"
+
+#include <string.h>
+
+#include <lb/nat_lease.h>
+
+#include "host/conntrack.h"
+
+/* A value of lb_grafts.conntrack_s: the flow is over, and the client's entry is deleted. */
+#define OVER UINT32_MAX
+/*
+ * Lifetimes of held entries, in seconds. Our port has to stay protected until the next daemon
+ * starts. But a client's entry that no daemon deletes counts against the client.
+ */
+#define BACKEND_HOLD_S 3600u
+#define CLIENT_HOLD_S  (2 * LB_CONNTRACK_RENEW_S)
+
+_Static_assert(LB_CONNTRACK_CLAIM_S * 1000000000ull > LB_NAT_CLAIM_NS + 10000000000ull,
+	       "a claim lasts until the daemon holds the entry of the last flow that used it");
+
+/*
+ * Packets of a peer on this host go through netfilter, so conntrack follows that connection by
+ * itself. But when both peers are on this host, each entry shows only one half of the flow.
+ */
+static bool conntrack_is_held(const struct lb_graft *g, unsigned int i)
+{
+	return (g->leg[i ^ 1].ifindex || !g->leg[i].ifindex) && !lb_graft_is_transparent(g, i);
+}
+
+/*
+ * The tuple of leg <i>'s first packet, the SYN: from the client to us, or from us to the backend.
+ */
+static void conntrack_first_tuple(const struct lb_graft *g, unsigned int i, struct lb_tuple *ret)
+{
+	struct lb_tuple back;
+
+	lb_graft_tuple(g, i, &back);
+	*ret = back;
+	if (i == LB_LEG_CLIENT)
+		return;
+	memcpy(ret->saddr, back.daddr, sizeof(ret->saddr));
+	memcpy(ret->daddr, back.saddr, sizeof(ret->daddr));
+	ret->sport = back.dport;
+	ret->dport = back.sport;
+}
+
+static void conntrack_hold(const struct lb_graft *g, unsigned int i)
+{
+	struct lb_tuple first;
+
+	conntrack_first_tuple(g, i, &first);
+	lb_conntrack_hold(&first, i == LB_LEG_CLIENT ? CLIENT_HOLD_S : BACKEND_HOLD_S);
+}
+
+/* Where the last packets pass netfilter, many rule sets drop them without an entry. */
+static bool conntrack_ends_at_once(const struct lb_graft *g)
+{
+	uint32_t to_client = g->leg[LB_LEG_BACKEND].ifindex;
+
+	return to_client && !lb_conntrack_sees_bridge(to_client);
+}
+
+/* Deletes the client's entry, unless a new connection from the same port has it by now. */
+static void conntrack_forget_client(const struct lb_graft *g)
+{
+	struct lb_tuple tuple;
+
+	if (!conntrack_is_held(g, LB_LEG_CLIENT) ||
+	    __atomic_load_n(&g->leg[LB_LEG_CLIENT].flags, __ATOMIC_ACQUIRE) & LB_GRAFT_GONE)
+		return;
+	lb_graft_tuple(g, LB_LEG_CLIENT, &tuple);
+	lb_conntrack_forget(&tuple);
+}
+
+void lb_graft_conntrack_begin(const struct lb_graft *g)
+{
+	for (unsigned int i = 0; i < 2; i++) {
+		struct lb_tuple tuple;
+
+		lb_graft_tuple(g, i, &tuple);
+		lb_conntrack_relax(&tuple);
+	}
+}
+
+void lb_graft_conntrack_leave(struct lb_grafts *grafts, uint32_t entry, uint64_t now_ns)
+{
+	struct lb_tuple tuple;
+
+	lb_graft_tuple(lb_graft_table_entry(grafts->table, entry), LB_LEG_BACKEND, &tuple);
+	if (tuple.transparent)
+		lb_conntrack_forget(&tuple);
+	grafts->conntrack_s[entry] = 0;
+	(void)lb_graft_conntrack_renew(grafts, entry, now_ns);
+}
+
+bool lb_graft_conntrack_expect(const struct lb_graft *g, unsigned int leg)
+{
+	bool held = conntrack_is_held(g, leg);
+	struct lb_tuple tuple;
+
+	if (!held && !lb_graft_is_transparent(g, leg))
+		return false;
+	if (held && lb_conntrack_is_used() && !lb_conntrack_is_crowded()) {
+		conntrack_hold(g, leg);
+		return false;
+	}
+	lb_graft_tuple(g, leg, &tuple);
+	lb_conntrack_expect(&tuple, leg == LB_LEG_BACKEND);
+	return true;
+}
+
+bool lb_graft_conntrack_renew(struct lb_grafts *grafts, uint32_t entry, uint64_t now_ns)
+{
+	struct lb_graft *g = lb_graft_table_entry(grafts->table, entry);
+	uint32_t now_s = (uint32_t)(now_ns / 1000000000ull) + 1,
+		 *conntrack_s = &grafts->conntrack_s[entry];
+
+	/* A flow that was over goes on when its reset or FIN turns out to be forged. */
+	if (*conntrack_s == OVER ? lb_graft_is_over(g)
+				 : *conntrack_s && now_s - *conntrack_s < LB_CONNTRACK_RENEW_S)
+		return false;
+	if (!lb_conntrack_is_used()) {
+		*conntrack_s = 0;
+		return false;
+	}
+	for (unsigned int i = 0; i < 2; i++)
+		if (conntrack_is_held(g, i))
+			conntrack_hold(g, i);
+	if (conntrack_ends_at_once(g))
+		__atomic_fetch_or(&g->leg[LB_LEG_CLIENT].flags, LB_GRAFT_TRACKED, __ATOMIC_SEQ_CST);
+	*conntrack_s = now_s;
+	return true;
+}
+
+void lb_graft_conntrack_over(struct lb_grafts *grafts, uint32_t entry)
+{
+	struct lb_graft *g = lb_graft_table_entry(grafts->table, entry);
+
+	if (grafts->conntrack_s[entry] == OVER || !lb_conntrack_is_used() ||
+	    !conntrack_ends_at_once(g))
+		return;
+	conntrack_forget_client(g);
+	__atomic_fetch_and(&g->leg[LB_LEG_CLIENT].flags, ~(uint32_t)LB_GRAFT_TRACKED,
+			   __ATOMIC_SEQ_CST);
+	grafts->conntrack_s[entry] = OVER;
+}
+
+void lb_graft_conntrack_end(struct lb_grafts *grafts, uint32_t entry)
+{
+	const struct lb_graft *g = lb_graft_table_entry(grafts->table, entry);
+	struct lb_tuple tuple;
+
+	/* A flow that the daemon ends has new entries for its last packets, which expire soon. */
+	if (grafts->conntrack_s[entry] != OVER && !g->end_reason)
+		conntrack_forget_client(g);
+	grafts->conntrack_s[entry] = 0;
+	if (!conntrack_is_held(g, LB_LEG_BACKEND))
+		return;
+	lb_graft_tuple(g, LB_LEG_BACKEND, &tuple);
+	/* The program of the path `nat` may rely on a claim of this port. */
+	if (g->leg[LB_LEG_CLIENT].flags & LB_GRAFT_BEGAN_AS_NAT && lb_conntrack_is_used())
+		lb_conntrack_retire(&tuple);
+	else if (!g->end_reason)
+		lb_conntrack_forget(&tuple);
+}

@@ -1,0 +1,283 @@
+/* SPDX-License-Identifier: MIT */
+/*
+ * The end of the flow table's flows. The tc_graft program reports it through a ring; the sweep
+ * finds the ends whose reports did not fit in the ring.
+ *
+ * An ended graft lingers for LB_GRAFT_LINGER_NS. In that time the program still forwards late
+ * segments and a lost last ACK, as a socket in TIME_WAIT would answer them. When the flow goes on
+ * after a reset, the reset was forged, and the flow lives on. After the linger the keys are
+ * deleted, and our stack gets later packets with these addresses. A flow whose last ACK is missing
+ * lingers on until it comes, or for LB_GRAFT_CLOSING_NS.
+ */
+#include "backend/failed_tries.h"
+#include "backend/source/ports.h"
+#include "base/cleanup.h"
+#include "tcp/table/close.h"
+#include "tcp/table/conntrack.h"
+#include "tcp/table/handle.h"
+#include "tcp/table/limits.h"
+#include "tcp/table/record.h"
+
+/*
+ * Time between two looks at an entry that ended before its session had left it. The session takes
+ * tens of ms.
+ */
+#define EARLY_MS 5u
+
+/* Logs the end of a flow and stops counting it. Its addresses and its port may linger. */
+static void end_write_down(struct lb_flow_table *ft, uint32_t entry)
+{
+	struct lb_graft *g = table_entry_of(ft, entry);
+
+	lb_flow_table_count_bytes(ft, entry);
+	lb_graft_record_end(ft->opts.account, table_owner_of(ft, entry), g, table_now_ns(ft));
+	lb_flow_table_leave(ft, entry);
+	g->owner = LB_GRAFT_LINGERS;
+}
+
+/* Removes the graft, and logs its end if that is not done. The entry is free afterwards. */
+static void end_remove(struct lb_flow_table *ft, uint32_t entry)
+{
+	struct lb_graft_owner *owner = table_owner_of(ft, entry);
+	/* Taken from <owner> first: once the entry is released, another session may become its
+	 * owner. */
+	struct lb_ports *ports;
+
+	if (table_entry_of(ft, entry)->owner == LB_GRAFT_KEPT)
+		end_write_down(ft, entry);
+	lb_failed_tries_free(&owner->failed_tries);
+	ports = LB_TAKE_PTR(owner->ports);
+	lb_grafts_release(ft->grafts, entry, ports);
+	lb_ports_close(&ports);
+}
+
+static void end_write_off(struct lb_flow_table *ft, uint32_t entry, enum lb_reason reason)
+{
+	struct lb_graft *g = table_entry_of(ft, entry);
+
+	g->end_reason = (uint8_t)(reason + 1);
+	/* A lingering entry is in the queue <ended>, so end_on_due() removes it. */
+	if (!g->due_ns)
+		end_remove(ft, entry);
+}
+
+void lb_flow_table_end(struct lb_flow_table *ft, uint32_t entry, enum lb_reason reason)
+{
+	lb_graft_unhook(ft->grafts, entry);
+	lb_graft_reset_peers(table_entry_of(ft, entry));
+	end_write_off(ft, entry, reason);
+}
+
+static void end_arm_due(struct lb_flow_table *ft)
+{
+	uint64_t due, now = table_now_ns(ft);
+
+	if (!ft->ended_count)
+		return;
+	due = table_entry_of(ft, ft->ended[ft->ended_at])->due_ns;
+	lb_timer_start(ft->loop, &ft->due, due > now ? (due - now) / 1000000 + 1 : 0);
+}
+
+void lb_flow_table_queue(struct lb_flow_table *ft, uint32_t entry)
+{
+	ft->ended[(ft->ended_at + ft->ended_count++) % ft->ended_size] = entry;
+	if (ft->ended_count == 1)
+		end_arm_due(ft);
+}
+
+static void end_linger(struct lb_flow_table *ft, uint32_t entry)
+{
+	struct lb_graft *g = table_entry_of(ft, entry);
+
+	g->due_ns = table_now_ns(ft) + LB_GRAFT_LINGER_NS;
+	/* When both FINs are acknowledged, the end is certain. A reset may still turn out to be
+	 * forged, so such a flow is logged after its linger. */
+	if (g->owner == LB_GRAFT_KEPT && lb_graft_has_closed(g))
+		end_write_down(ft, entry);
+	lb_flow_table_queue(ft, entry);
+}
+
+void lb_flow_table_log_now(struct lb_flow_table *ft, uint32_t entry)
+{
+	struct lb_graft *g = table_entry_of(ft, entry);
+
+	if (!g->due_ns)
+		end_linger(ft, entry);
+	if (g->owner == LB_GRAFT_KEPT)
+		end_write_down(ft, entry);
+}
+
+/* Whether both peers have closed, and one may still repeat its FIN. */
+static bool end_is_closing(const struct lb_graft *g, uint64_t now)
+{
+	return lb_graft_is_over(g) && !lb_graft_has_ended(g) &&
+	       now < lb_graft_last_packet_ns(g) + LB_GRAFT_CLOSING_NS;
+}
+
+/*
+ * Whether a flow that is over waits only for the acknowledgement of a FIN, or waits in vain. Relay
+ * has logged such a flow already.
+ */
+static bool end_is_done(const struct lb_graft *g, uint64_t now)
+{
+	bool delivered = true;
+
+	for (unsigned int i = 0; i < 2; i++)
+		delivered &= lb_graft_is_delivered(&g->leg[i], &g->leg[i ^ 1]);
+	return lb_graft_is_over(g) && (delivered || !end_is_closing(g, now));
+}
+
+/*
+ * Remembers a flow that ended before its session had left it. The program does not report that end
+ * again, and the flow's slot is free only when it is logged. If <early> is full, the sweep finds
+ * the flow.
+ */
+static void end_check_soon(struct lb_flow_table *ft, uint32_t entry)
+{
+	if (ft->early_count == ft->ended_size)
+		return;
+	ft->early[ft->early_count++] = entry;
+	if (!ft->soon.armed)
+		lb_timer_start(ft->loop, &ft->soon, EARLY_MS);
+}
+
+/*
+ * Handles a flow that may be over. When it is, it gives up its slots in the limits at once, as a
+ * relayed flow does. That holds also while a session still has the flow, or while the last
+ * acknowledgement is on its way.
+ */
+static void end_check(struct lb_flow_table *ft, uint32_t entry)
+{
+	const struct lb_graft *g = table_entry_of(ft, entry);
+	bool has_session = __atomic_load_n(&g->owner, __ATOMIC_ACQUIRE) == LB_GRAFT_SESSION;
+
+	if (!lb_graft_is_over(g))
+		return;
+	if (has_session) {
+		lb_grafts_release_slots(ft->grafts, entry);
+	} else if (table_is_kept(ft, entry)) {
+		lb_flow_table_leave_limits(ft, entry);
+		lb_graft_conntrack_over(ft->grafts, entry);
+	}
+	if (!lb_graft_has_ended(g))
+		return;
+	if (has_session)
+		end_check_soon(ft, entry);
+	else if (table_is_kept(ft, entry) && !g->due_ns)
+		end_linger(ft, entry);
+}
+
+static void end_on_soon(struct lb_timer *t)
+{
+	struct lb_flow_table *ft = lb_container_of(t, struct lb_flow_table, soon);
+	uint32_t count = ft->early_count;
+
+	/* end_check() may add entries again. They only overwrite entries that the loop has
+	 * already read. */
+	ft->early_count = 0;
+	for (uint32_t i = 0; i < count; i++)
+		end_check(ft, ft->early[i]);
+}
+
+/* Most entries that are removed in one event-loop iteration. Each takes several system calls. */
+#define DUE_SLICE 512u
+
+static void end_on_due(struct lb_timer *t)
+{
+	struct lb_flow_table *ft = lb_container_of(t, struct lb_flow_table, due);
+	uint64_t now = table_now_ns(ft);
+
+	for (uint32_t n = 0; n < DUE_SLICE && ft->ended_count; n++) {
+		uint32_t entry = ft->ended[ft->ended_at];
+		struct lb_graft *g = table_entry_of(ft, entry);
+		bool gone = (g->leg[0].flags | g->leg[1].flags) & LB_GRAFT_GONE;
+
+		if (g->due_ns > now)
+			break;
+		ft->ended_at = (ft->ended_at + 1) % ft->ended_size;
+		ft->ended_count--;
+		g->due_ns = 0;
+		if (g->owner == LB_GRAFT_KEPT && !gone && !g->end_reason &&
+		    lb_graft_reset_was_forged(g, now)) {
+			for (unsigned int i = 0; i < 2; i++)
+				__atomic_fetch_and(&g->leg[i].flags, ~(uint32_t)LB_GRAFT_RST,
+						   __ATOMIC_RELAXED);
+			continue;
+		}
+		if (!g->end_reason && end_is_closing(g, now))
+			end_linger(ft, entry);
+		else
+			end_remove(ft, entry);
+	}
+	end_arm_due(ft);
+}
+
+static void end_on_event(void *arg, const struct lb_graft_event *e)
+{
+	struct lb_flow_table *ft = arg;
+
+	if (e->entry < lb_graft_table_entries(ft->grafts->table))
+		end_check(ft, e->entry);
+}
+
+static void end_on_ring(struct lb_watch *w, uint32_t events)
+{
+	struct lb_flow_table *ft = lb_container_of(w, struct lb_flow_table, ring);
+
+	/* The sweep finds flows whose events did not fit in the ring. */
+	(void)lb_graft_table_consume(ft->grafts->table, end_on_event, ft);
+}
+
+int lb_flow_table_close(struct lb_flow_table *ft, uint32_t entry, enum lb_reason reason)
+{
+	struct lb_graft_end ends[2];
+	int err = lb_graft_close_begin(ft->grafts, entry, ends);
+
+	if (err > 0) {
+		lb_flow_table_end(ft, entry, reason);
+		return 0;
+	}
+	if (err)
+		return err;
+	end_write_off(ft, entry, reason);
+	lb_graft_close_ends(ends);
+	return 0;
+}
+
+bool lb_flow_table_settle(struct lb_flow_table *ft, uint32_t entry)
+{
+	const struct lb_graft *g = table_entry_of(ft, entry);
+
+	if (lb_graft_is_over(g))
+		end_check(ft, entry);
+	else if (table_owner_of(ft, entry)->vacated)
+		lb_flow_table_enter_limits(ft, entry);
+	if (lb_graft_has_ended(g))
+		return true;
+	if (!end_is_done(g, table_now_ns(ft)))
+		return false;
+	lb_flow_table_log_now(ft, entry);
+	return true;
+}
+
+void lb_flow_table_init_ends(struct lb_flow_table *ft)
+{
+	ft->ring.fd = -1;
+	lb_timer_init(&ft->due, end_on_due);
+	lb_timer_init(&ft->soon, end_on_soon);
+}
+
+int lb_flow_table_start_ends(struct lb_flow_table *ft)
+{
+	return lb_watch_add(ft->loop, &ft->ring, lb_graft_table_ring_fd(ft->grafts->table), EPOLLIN,
+			    end_on_ring);
+}
+
+void lb_flow_table_stop_ends(struct lb_flow_table *ft)
+{
+	lb_timer_stop(ft->loop, &ft->due);
+	lb_timer_stop(ft->loop, &ft->soon);
+	ft->early_count = 0;
+	if (ft->ring.fd >= 0)
+		lb_watch_remove(ft->loop, &ft->ring);
+}

@@ -1,0 +1,192 @@
+/* SPDX-License-Identifier: MIT */
+/*
+ * The grafts of all workers: which entries of the table are taken and by whom, and what an entry
+ * says about its connections. Any thread may call these functions, unless their comment says
+ * otherwise.
+ */
+#ifndef LB_TCP_TABLE_ENTRIES_H
+#define LB_TCP_TABLE_ENTRIES_H
+
+#include <pthread.h>
+#include <stdbool.h>
+#include <stdint.h>
+
+#include <lb/flow.h>
+#include <lb/flow_end.h>
+
+#include "config/config.h"
+#include "kernel/graft/table.h"
+#include "tcp/table/check/trust.h"
+
+struct lb_backend;
+struct lb_failed_tries;
+struct lb_flows_away;
+struct lb_ports;
+struct lb_rule;
+struct lb_sticky_client;
+
+/*
+ * Rule and backend of a flow without a session (LB_GRAFT_KEPT). The table cannot name them, because
+ * it outlives the daemon. The session writes them before it leaves the entry, or adoption does;
+ * from then on they belong to the flow table. NULL: the rule or the backend no longer exists.
+ */
+struct lb_graft_owner {
+	const struct lb_rule *rule;
+	struct lb_backend *backend; /* held, and the flow counts as its connection */
+	struct lb_ports *ports;     /* held: the port allocator that the entry's port is from */
+	struct lb_failed_tries *failed_tries; /* for the access log; NULL: none is known */
+	struct lb_sticky_client *sticky;      /* held; NULL: the client is not sticky */
+	/*
+	 * The flow is counted in lb_grafts.kept. A flow that is left to the next daemon never
+	 * is.
+	 */
+	bool counted;
+	/*
+	 * Both peers have closed. <backend> is still held, but the flow counts neither as its
+	 * connection nor as one of the client.
+	 */
+	bool vacated;
+	bool counts_client; /* the flow counts as a connection of its client */
+	bool client_waits;  /* its client is left to lb_flow_table_inherit_client() */
+	bool astray;        /* see lb_graft_is_astray() */
+	uint32_t asked; /* the last change of routes that the flow table has handled; 0: none yet */
+};
+
+struct lb_graft_slots {
+	void (*leave)(struct lb_graft_slots *slots);
+};
+
+struct lb_grafts {
+	struct lb_graft_table *table;
+	struct lb_graft_owner *owners; /* by entry */
+	/*
+	 * By entry: slots in the connection limits that sessions have lent
+	 * (lb_grafts_lend_slots()). <slots_lock> protects them, and is taken before the pools'
+	 * locks.
+	 */
+	struct lb_graft_slots **slots;
+	pthread_mutex_t slots_lock;
+	uint32_t *conntrack_s; /* by entry: when conntrack was last updated; 0: never */
+	struct lb_graft_config config;
+	pthread_mutex_t lock;
+	uint32_t *free; /* stack of entry numbers, under <lock> */
+	uint32_t free_count;
+	uint32_t known; /* under <lock>: entries from here on were never on the stack */
+	/*
+	 * By entry, not 0: an earlier daemon may still use it, however it looks. NULL: none does.
+	 */
+	const uint8_t *foreign;
+	int grow_fd; /* readable: the main thread is to call lb_grafts_grow() */
+	struct lb_graft_sysctls sysctls;
+	struct lb_graft_trust trust;
+	/* Atomic: another daemon hands out the entries, and has the flows without a session. */
+	bool lent;
+	uint64_t kept;              /* atomic: flows without a session */
+	uint64_t kept_of_nat;       /* atomic: those of <kept> that began on the path `nat` */
+	struct lb_flows_away *away; /* flows that another daemon has; the flow table makes it */
+};
+
+/* Prepares the entries of <table>. Those that are free by their stage can be taken. 0 or -errno. */
+int lb_grafts_new(struct lb_grafts **ret, struct lb_graft_table *table,
+		  const struct lb_graft_config *config);
+/* *grafts may be NULL. */
+void lb_grafts_free(struct lb_grafts **grafts);
+/*
+ * Rebuilds the stack of free entries from their stages. Entries that belong to the path of lb/nat.h
+ * are not on it. After adoption, before workers run.
+ */
+void lb_grafts_count_free(struct lb_grafts *g);
+/*
+ * <lent>: another daemon has the entries from now on. Otherwise they are ours again, and the free
+ * ones are counted.
+ */
+void lb_grafts_lend(struct lb_grafts *g, bool lent);
+static inline bool lb_grafts_are_lent(const struct lb_grafts *g)
+{
+	return __atomic_load_n(&g->lent, __ATOMIC_RELAXED);
+}
+/* Adds <entry> to the free ones: an earlier daemon has put it back. Any thread. */
+void lb_grafts_add_free(struct lb_grafts *g, uint32_t entry);
+/* Returns how many free entries the daemon has, without those of the path `nat`. Any thread. */
+uint32_t lb_grafts_count_unused(struct lb_grafts *g);
+/*
+ * Asks the main thread to let the table grow, if a quarter of its entries have a flow. Any thread.
+ */
+void lb_grafts_provide(struct lb_grafts *g);
+/* Calls lb_graft_table_fit_index() for the flows that there are now. */
+void lb_grafts_fit_index(const struct lb_grafts *g);
+/* Lets the table grow if that was asked for. Main thread: workers cannot pin the new chunks. */
+void lb_grafts_grow(struct lb_grafts *g);
+/*
+ * Takes a free entry, if necessary from the path `nat`. 0; -ENOSPC when all are taken; -EBUSY when
+ * they are lent. lb_grafts_put() zeroes an entry before it can be taken again. Any thread.
+ */
+int lb_grafts_get(struct lb_grafts *g, uint32_t *ret);
+void lb_grafts_put(struct lb_grafts *g, uint32_t entry);
+
+/* The tuple with which packets of leg <leg> arrive; leg[].s/daddr and ports must be set. */
+void lb_graft_tuple(const struct lb_graft *g, unsigned int leg, struct lb_tuple *ret);
+/* Fills in an address as the tables have it: IPv4 in addr[0], <port> in network order. */
+void lb_graft_fill_addr(bool ipv6, const __be32 *addr, __be16 port, struct lb_addr *ret);
+/* The address of leg <leg>'s peer. */
+void lb_graft_peer(const struct lb_graft *g, unsigned int leg, struct lb_addr *ret);
+/* The client's address: that of leg 0's peer, or the one that a PROXY header named. */
+void lb_graft_client(const struct lb_graft *g, struct lb_addr *ret);
+void lb_graft_set_client(struct lb_graft *g, const struct lb_addr *client);
+/* Our own address on leg <leg>. */
+void lb_graft_own(const struct lb_graft *g, unsigned int leg, struct lb_addr *ret);
+/* Whether that address is the client's (`source: client`). */
+bool lb_graft_is_transparent(const struct lb_graft *g, unsigned int leg);
+/* Both ends of leg <leg>, for a socket of tcp/table/repair.h. */
+struct lb_graft_connection;
+void lb_graft_connection_of(const struct lb_graft *g, unsigned int leg,
+			    struct lb_graft_connection *ret);
+/* Sends a RST to both peers, with the sequence numbers they expect. Any thread. */
+void lb_graft_reset_peers(const struct lb_graft *g);
+/* Makes leg <leg>'s peer tell its acknowledgement and its window. 0 or -errno. Any thread. */
+int lb_graft_nudge_peer(const struct lb_graft *g, unsigned int leg);
+/*
+ * Like lb_graft_nudge_peer(), with a packet as large as a stream's. The answer sets LB_GRAFT_ECHO
+ * of the leg.
+ */
+int lb_graft_echo_peer(const struct lb_graft *g, unsigned int leg);
+/*
+ * True when both sides have closed, or one has reset the flow. The last acknowledgement may still
+ * be missing: relay would have ended the flow at this point.
+ */
+bool lb_graft_is_over(const struct lb_graft *g);
+/* True when the backend has closed, and the client has acknowledged that and has not closed. */
+bool lb_graft_is_half_closed(const struct lb_graft *g);
+/* Time of the last new data of either side; CLOCK_MONOTONIC ns. Any thread. */
+uint64_t lb_graft_last_data_ns(const struct lb_graft *g);
+/* The same for packets of any kind but resets. */
+uint64_t lb_graft_last_packet_ns(const struct lb_graft *g);
+/* How long after its connect the backend sent its first byte; false: it has not. Any thread. */
+bool lb_graft_first_byte(const struct lb_graft *g, uint64_t *us);
+/*
+ * Removes the entry's keys from the table. Packets that come later go to a socket, if there is one.
+ * Harmless when the keys are gone already.
+ */
+void lb_graft_unhook(struct lb_grafts *grafts, uint32_t entry);
+/* Our port of the connection to the backend, host byte order. */
+uint16_t lb_graft_port(const struct lb_graft *g);
+/* The owner of a flow without a session, or of one that is about to leave its session. */
+static inline struct lb_graft_owner *lb_grafts_owner(struct lb_grafts *grafts, uint32_t entry)
+{
+	return &grafts->owners[entry];
+}
+
+/*
+ * The session that still has <entry> lends its slots in the connection limits to the flow table,
+ * which learns first that the flow is over. The session takes them back with NULL before it ends.
+ * <leave> gives the slots back to the limits. It runs in the flow table's thread, and the session
+ * does not end while it runs.
+ */
+void lb_grafts_lend_slots(struct lb_grafts *g, uint32_t entry, struct lb_graft_slots *slots);
+/* Calls <leave> of the lent slots, once. Harmless when no session has lent any. Any thread. */
+void lb_grafts_release_slots(struct lb_grafts *g, uint32_t entry);
+
+/* Frees the entry, its keys and its port. <ports>: the backend's port allocator, or NULL. */
+void lb_grafts_release(struct lb_grafts *grafts, uint32_t entry, struct lb_ports *ports);
+
+#endif

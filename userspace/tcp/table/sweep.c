@@ -1,0 +1,250 @@
+/* SPDX-License-Identifier: MIT */
+/*
+ * The sweep visits every flow of the flow table once in SWEEP_MS. It applies the timeouts, runs the
+ * checks of check/check.h, and follows changes of the host's routes and filters.
+ */
+#include <errno.h>
+
+#include "base/cleanup.h"
+#include "base/log.h"
+#include "tcp/table/conntrack.h"
+#include "tcp/table/handle.h"
+#include "tcp/table/route.h"
+
+#define SWEEP_MS    1000u
+#define SWEEP_PARTS 8u
+#define HURRY_MS    100u
+/*
+ * Most grafts whose routes are looked up in one event-loop iteration. A look-up takes up to 20
+ * microseconds, and the worker's flows wait for it.
+ */
+#define ASKS_MAX 32u
+/* Age at which a flow that the kernel's program began (lb/nat.h) comes to this table. */
+#define NAT_AGE_NS 1000000000ull
+/*
+ * Least time between two renewals of trials after changes of filters. Hosts with containers change
+ * their rules all the time.
+ */
+#define FILTERS_MS 10000u
+
+/* --- filters ---------------------------------------------------------------------------------- */
+
+/*
+ * Lets grafts be tried again, one flow between each two interfaces, because new filters or firewall
+ * rules may drop forwarded packets. After several changes within FILTERS_MS, the trials begin at
+ * the end of that time, so they cover the last change too.
+ */
+static void sweep_filters_renew(struct lb_flow_table *ft)
+{
+	ft->filters_ns = table_now_ns(ft);
+	lb_debug("graft: filters or firewall rules have changed: the next flow is a test");
+	lb_graft_trust_renew(&ft->grafts->trust, ft->filters_ns);
+}
+
+static void sweep_filters_on_time(struct lb_timer *t)
+{
+	sweep_filters_renew(lb_container_of(t, struct lb_flow_table, filters_later));
+}
+
+static void sweep_filters_changed(struct lb_flow_table *ft)
+{
+	uint64_t passed_ms = (table_now_ns(ft) - ft->filters_ns) / 1000000;
+
+	if (ft->filters_later.armed)
+		return;
+	if (!ft->filters_ns || passed_ms >= FILTERS_MS)
+		sweep_filters_renew(ft);
+	else
+		lb_timer_start(ft->loop, &ft->filters_later, FILTERS_MS - passed_ms);
+}
+
+/* --- routes ----------------------------------------------------------------------------------- */
+
+/* Reads the changes of the host, and acts on those of <subjects>. */
+static void sweep_follow_host(struct lb_flow_table *ft, unsigned int subjects)
+{
+	struct lb_changes changes = lb_graft_table_follow(ft->grafts->table);
+
+	if (changes.subjects & subjects & LB_CHANGE_FILTERS)
+		sweep_filters_changed(ft);
+	if (!(changes.subjects & subjects & LB_CHANGE_ROUTING))
+		return;
+	lb_graft_trust_renew(&ft->grafts->trust, table_now_ns(ft));
+	ft->scopes[++ft->change % LB_FLOW_CHANGES_KEPT] = changes.scope;
+	/* The sweep visits all entries at once, unless it did so less than HURRY_MS ago. */
+	if (table_now_ns(ft) - ft->hurried_ns < HURRY_MS * 1000000ull)
+		return;
+	ft->hurried_ns = table_now_ns(ft);
+	ft->hurry = lb_flow_table_entries(ft);
+	lb_timer_start(ft->loop, &ft->sweep, 0);
+}
+
+static void sweep_on_netlink(struct lb_watch *w, uint32_t events)
+{
+	sweep_follow_host(lb_container_of(w, struct lb_flow_table, netlink),
+			  LB_CHANGE_ROUTING | LB_CHANGE_FILTERS);
+}
+
+/*
+ * Whether routes to the graft's peers may have changed since they were last looked up. Marks these
+ * changes as seen.
+ */
+static bool sweep_routes_changed(struct lb_flow_table *ft, uint32_t entry)
+{
+	struct lb_graft_owner *owner = table_owner_of(ft, entry);
+	const struct lb_graft *g = table_entry_of(ft, entry);
+	uint32_t last = owner->asked;
+	bool found = !last || ft->change - last > LB_FLOW_CHANGES_KEPT;
+
+	owner->asked = ft->change;
+	while (!found && last != ft->change) {
+		const struct lb_scope *scope = &ft->scopes[++last % LB_FLOW_CHANGES_KEPT];
+
+		for (unsigned int i = 0; i < 2; i++)
+			found |= lb_scope_has(scope, g->leg[i].fixed & LB_GRAFT_IPV6,
+					      g->leg[i].daddr);
+	}
+	return found;
+}
+
+/*
+ * Moves a graft to the interfaces where its routes lead now. Without a route it stays as it is.
+ * Returns false when the graft had to end: the kernel would now encrypt its packets, or they are
+ * too large for the new route.
+ */
+static bool sweep_renew_routes(struct lb_flow_table *ft, uint32_t entry)
+{
+	struct lb_graft_owner *owner = table_owner_of(ft, entry);
+	struct lb_graft *g = table_entry_of(ft, entry);
+
+	owner->astray = false;
+	for (unsigned int i = 0; i < 2; i++) {
+		enum lb_why why = lb_graft_renew_route(ft->grafts->table, g, i);
+
+		owner->astray |= why == LB_WHY_ROUTE && lb_graft_is_astray(ft->grafts->table, g, i);
+		if (why == LB_WHY_IPSEC || why == LB_WHY_MSS) {
+			lb_flow_table_end(ft, entry, LB_REASON_ROUTE);
+			return false;
+		}
+	}
+	return true;
+}
+
+/* --- the sweep -------------------------------------------------------------------------------- */
+
+/*
+ * Closes an idle flow. If that is not possible, both peers get a RST, unless data has just moved.
+ */
+static void sweep_close_idle(struct lb_flow_table *ft, uint32_t entry)
+{
+	int err = lb_flow_table_close(ft, entry, LB_REASON_IDLE);
+
+	if (err && err != -EAGAIN)
+		lb_flow_table_end(ft, entry, LB_REASON_IDLE);
+}
+
+/*
+ * Ends a living flow whose lifetime, idle time or half-closed time is over. True when the flow has
+ * ended.
+ */
+static bool sweep_end_in_time(struct lb_flow_table *ft, uint32_t entry,
+			      const struct lb_timeouts_config *t)
+{
+	const struct lb_graft *g = table_entry_of(ft, entry);
+	uint64_t now = table_now_ns(ft), last = lb_graft_last_data_ns(g);
+
+	if (t->max_lifetime_ms && now >= g->accept_ns + t->max_lifetime_ms * 1000000)
+		lb_flow_table_end(ft, entry, LB_REASON_MAX_LIFETIME);
+	else if (t->idle_ms && now >= last + t->idle_ms * 1000000)
+		sweep_close_idle(ft, entry);
+	else if (t->half_closed_ms && now >= last + t->half_closed_ms * 1000000 &&
+		 lb_graft_is_half_closed(g))
+		/* The flow goes on while data is on its way or a peer takes none: then it cannot be
+		 * closed. */
+		return !lb_flow_table_close(ft, entry, LB_REASON_HALF_CLOSED);
+	else
+		return false;
+	return true;
+}
+
+/*
+ * Visits one entry of the sweep. True when that took time in the kernel: a look-up of routes, or a
+ * packet that was sent.
+ */
+static bool sweep_visit(struct lb_flow_table *ft, uint32_t entry)
+{
+	struct lb_graft *g = table_entry_of(ft, entry);
+	const struct lb_timeouts_config *t;
+	bool ask;
+
+	if (ft->foreign && ft->foreign[entry])
+		lb_flow_table_check_foreign(ft, entry, false);
+	/* A new route or IPsec policy holds for young flows too. */
+	table_ask_source(ft, entry, ft->hurry ? 0 : NAT_AGE_NS);
+	if (!table_is_kept(ft, entry) || g->due_ns)
+		return ft->opts.source && ft->opts.source->visit(ft->opts.source, entry);
+	if (lb_flow_table_settle(ft, entry))
+		return false;
+	/* At the first visit to a graft, the checks still remember an earlier flow of the same
+	 * entry. */
+	if (!table_owner_of(ft, entry)->asked)
+		lb_flow_checks_forget(&ft->checks, entry);
+	ask = sweep_routes_changed(ft, entry);
+	if (ask && !sweep_renew_routes(ft, entry))
+		return true;
+	ask |= lb_graft_conntrack_renew(ft->grafts, entry, table_now_ns(ft));
+	t = &table_timeouts_rule(ft, entry)->config->timeouts;
+	if (sweep_end_in_time(ft, entry, t))
+		return true;
+	return lb_flow_checks_run(&ft->checks, entry, t) || ask;
+}
+
+static void sweep_on_timer(struct lb_timer *t)
+{
+	struct lb_flow_table *ft = lb_container_of(t, struct lb_flow_table, sweep);
+	uint32_t entries = lb_flow_table_entries(ft),
+		 left = (entries + SWEEP_PARTS - 1) / SWEEP_PARTS;
+	uint32_t asks = ASKS_MAX;
+
+	if (ft->awaits_older)
+		lb_flow_table_adopt_rest(ft);
+	if (!ft->foreign_count && !lb_flow_table_has_flows(ft))
+		left = ft->hurry = 0;
+	else if (!ft->hurry)
+		lb_grafts_fit_index(ft->grafts);
+	for (; left && asks; left--) {
+		asks -= sweep_visit(ft, ft->at);
+		ft->at = (ft->at + 1) % entries;
+		ft->hurry -= !!ft->hurry;
+	}
+	lb_timer_start(ft->loop, t, ft->hurry || !asks ? 1 : SWEEP_MS / SWEEP_PARTS);
+}
+
+void lb_flow_table_init_sweep(struct lb_flow_table *ft)
+{
+	ft->netlink.fd = -1;
+	lb_timer_init(&ft->sweep, sweep_on_timer);
+	lb_timer_init(&ft->filters_later, sweep_filters_on_time);
+}
+
+int lb_flow_table_start_sweep(struct lb_flow_table *ft)
+{
+	int err = lb_watch_add(ft->loop, &ft->netlink, lb_graft_table_netlink_fd(ft->grafts->table),
+			       EPOLLIN, sweep_on_netlink);
+
+	if (err)
+		return err;
+	lb_timer_start(ft->loop, &ft->sweep, SWEEP_MS / SWEEP_PARTS);
+	/* The filters that daemons have attached so far must not delay trials for a later one. */
+	sweep_follow_host(ft, LB_CHANGE_ROUTING);
+	return 0;
+}
+
+void lb_flow_table_stop_sweep(struct lb_flow_table *ft)
+{
+	lb_timer_stop(ft->loop, &ft->sweep);
+	lb_flow_checks_stop(&ft->checks);
+	lb_timer_stop(ft->loop, &ft->filters_later);
+	if (ft->netlink.fd >= 0)
+		lb_watch_remove(ft->loop, &ft->netlink);
+}

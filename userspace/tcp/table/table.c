@@ -1,0 +1,270 @@
+/* SPDX-License-Identifier: MIT */
+/*
+ * See table.h. The table has three more parts: end.c notices and logs the end of a flow, sweep.c
+ * visits each flow once a second, and adopt.c takes over the flows of another daemon.
+ *
+ * The flow table must never touch an entry that a session still owns. In lb_graft_owner, such an
+ * entry is not <counted>.
+ */
+#include "tcp/table/table.h"
+
+#include <errno.h>
+#include <stdlib.h>
+
+#include <lb/graft.h>
+
+#include "base/cleanup.h"
+#include "base/hash.h"
+#include "limits/acl.h"
+#include "tcp/table/away.h"
+#include "tcp/table/handle.h"
+#include "tcp/table/limits.h"
+#include "tcp/table/record.h"
+
+void lb_flow_table_count_bytes(struct lb_flow_table *ft, uint32_t entry)
+{
+	lb_graft_count_bytes(ft->opts.account, table_owner_of(ft, entry),
+			     table_entry_of(ft, entry));
+}
+
+uint32_t lb_flow_table_hash(const char *name)
+{
+	return lb_hash_name(name);
+}
+
+/* --- counting --------------------------------------------------------------------------------- */
+
+uint32_t lb_flow_table_count_slice(struct lb_flow_table *ft, uint32_t from)
+{
+	uint32_t left = lb_flow_table_entries(ft) - from;
+	uint32_t to = from + (left < LB_FLOW_TABLE_SLICE ? left : LB_FLOW_TABLE_SLICE);
+
+	for (; from < to; from++) {
+		/* The program counts the bytes of its flows only at their end. */
+		table_ask_source(ft, from, 0);
+		if (table_is_kept(ft, from))
+			lb_flow_table_count_bytes(ft, from);
+	}
+	return to;
+}
+
+/*
+ * Finds a rule by the hash of its name. A reload that removes a rule leaves a place without config,
+ * also in front of other rules.
+ */
+const struct lb_rule *lb_flow_table_find_rule(const struct lb_flow_table *ft, uint32_t hash)
+{
+	for (size_t i = 0; i < ft->opts.rules_count; i++) {
+		const struct lb_rule *rule = &ft->opts.rules[i];
+
+		if (rule->config && lb_flow_table_hash(rule->config->name) == hash)
+			return rule;
+	}
+	return NULL;
+}
+
+static bool table_selects(struct lb_flows which, const struct lb_graft *g,
+			  const struct lb_rule *rule, const struct lb_backend *backend)
+{
+	struct lb_addr client;
+
+	if (which.denied_by) {
+		lb_graft_client(g, &client);
+		if (lb_acl_allows(which.denied_by, &client))
+			return false;
+	}
+	return (!which.rule || lb_rule_is(rule, which.rule)) &&
+	       (!which.backend || (backend && backend->id == which.backend));
+}
+
+/* Resets a handshake of the source whose client may be connected already. It is no flow yet. */
+static void table_cut_half_open(struct lb_flow_table *ft, uint32_t entry, struct lb_flows which)
+{
+	struct lb_flow_source *source = ft->opts.source;
+	const struct lb_graft_owner *owner = source ? source->half_open(source, entry) : NULL;
+	struct lb_graft g;
+
+	if (!owner)
+		return;
+	/* The program may give the entry to another client at any time. */
+	g = *table_entry_of(ft, entry);
+	if (source->half_open(source, entry) == owner &&
+	    table_selects(which, &g, owner->rule, owner->backend))
+		lb_graft_reset_peers(&g);
+}
+
+void lb_flow_table_cut_one(struct lb_flow_table *ft, uint32_t entry, enum lb_reason reason)
+{
+	if (lb_graft_has_ended(table_entry_of(ft, entry)))
+		lb_flow_table_log_now(ft, entry);
+	else
+		lb_flow_table_end(ft, entry, reason);
+}
+
+size_t lb_flow_table_select(struct lb_flow_table *ft, struct lb_flows which, enum lb_reason reason,
+			    bool cut)
+{
+	bool lent = ft->lent || lb_grafts_are_lent(ft->grafts);
+	size_t n = 0;
+
+	if (cut && lent)
+		lb_flows_away_cut(ft->grafts->away, which, reason);
+	for (uint32_t i = 0; i < lb_graft_table_entries(ft->grafts->table); i++) {
+		struct lb_graft *g = table_entry_of(ft, i);
+
+		if (cut && !lent)
+			table_cut_half_open(ft, i, which);
+		table_ask_source(ft, i, 0);
+		if (!table_is_kept(ft, i) || g->end_reason ||
+		    !table_selects(which, g, table_timeouts_rule(ft, i),
+				   table_owner_of(ft, i)->backend))
+			continue;
+		n++;
+		if (cut)
+			lb_flow_table_cut_one(ft, i, reason);
+	}
+	return n;
+}
+
+/* --- one by one ------------------------------------------------------------------------------- */
+
+uint32_t lb_flow_table_entries(const struct lb_flow_table *ft)
+{
+	return lb_graft_table_entries(ft->grafts->table);
+}
+
+bool lb_flow_table_has_flows(const struct lb_flow_table *ft)
+{
+	return __atomic_load_n(&ft->grafts->kept, __ATOMIC_RELAXED) ||
+	       (ft->opts.source && ft->opts.source->has_flows(ft->opts.source));
+}
+
+uint32_t lb_flow_table_next(struct lb_flow_table *ft, uint32_t from, uint32_t to)
+{
+	for (; from < to; from++) {
+		const struct lb_graft *g = lb_graft_table_entry(ft->grafts->table, from);
+
+		table_ask_source(ft, from, 0);
+		if (table_is_kept(ft, from) && !g->due_ns && !g->end_reason &&
+		    !lb_graft_has_ended(g))
+			break;
+	}
+	return from;
+}
+
+static void table_unwatch(struct lb_flow_table *ft)
+{
+	lb_flow_table_stop_sweep(ft);
+	lb_flow_table_stop_ends(ft);
+}
+
+static int table_watch(struct lb_flow_table *ft)
+{
+	int err = lb_flow_table_start_ends(ft);
+
+	return err ? err : lb_flow_table_start_sweep(ft);
+}
+
+/* --- from one daemon to the next -------------------------------------------------------------- */
+
+static void table_hand_over_entry(struct lb_flow_table *ft, uint32_t entry)
+{
+	struct lb_graft_owner *owner = table_owner_of(ft, entry);
+	struct lb_flow_away flow = {};
+
+	flow.ports = LB_TAKE_PTR(owner->ports);
+	flow.failed_tries = LB_TAKE_PTR(owner->failed_tries);
+	if (table_is_kept(ft, entry)) {
+		flow.rule = owner->rule;
+		flow.backend = owner->backend ? lb_pool_hold(owner->backend) : NULL;
+		flow.sticky = LB_TAKE_PTR(owner->sticky);
+		lb_flow_table_count_bytes(ft, entry);
+		lb_account_open(ft->opts.account, owner->rule, -1);
+		lb_flow_table_leave_away(ft, entry);
+	}
+	lb_flows_away_keep(ft->grafts->away, entry, flow);
+}
+
+void lb_flow_table_hand_over(struct lb_flow_table *ft)
+{
+	table_unwatch(ft);
+	for (uint32_t i = 0; i < lb_graft_table_entries(ft->grafts->table); i++) {
+		const struct lb_graft_owner *owner = table_owner_of(ft, i);
+
+		/* A flow that lingers is not counted any more, but still has its port. */
+		if (owner->counted || owner->ports)
+			table_hand_over_entry(ft, i);
+	}
+	lb_flows_away_watch(ft->grafts->away);
+	ft->ended_count = 0;
+	ft->lent = true;
+}
+
+void lb_flow_table_take_back(struct lb_flow_table *ft)
+{
+	ft->lent = false;
+	lb_flow_table_adopt_again(ft);
+	lb_flows_away_return(ft->grafts->away);
+	/* If this fails for lack of memory, the ends of these flows go unnoticed until the next
+	 * start. */
+	(void)table_watch(ft);
+}
+
+/* --- birth and death -------------------------------------------------------------------------- */
+
+int lb_flow_table_new(struct lb_flow_table **ret, const struct lb_flow_table_opts *opts)
+{
+	LB_AUTO(lb_flow_table_free) struct lb_flow_table *ft = calloc(1, sizeof(*ft));
+	int err;
+
+	if (!ft)
+		return -ENOMEM;
+	ft->opts = *opts;
+	ft->grafts = opts->grafts;
+	ft->loop = opts->account->loop;
+	lb_flow_table_init_ends(ft);
+	lb_flow_table_init_sweep(ft);
+	ft->change = 1;
+	ft->ended_size = lb_graft_table_entries(ft->grafts->table);
+	ft->ended = calloc(ft->ended_size, sizeof(*ft->ended));
+	ft->early = calloc(ft->ended_size, sizeof(*ft->early));
+	ft->awaits_older = !opts->shared && lb_graft_table_has_other_users(ft->grafts->table);
+	if (opts->shared || ft->awaits_older) {
+		ft->foreign = calloc(ft->ended_size, sizeof(*ft->foreign));
+		if (!ft->foreign)
+			return -ENOMEM;
+	}
+	ft->grafts->foreign = ft->foreign;
+	if (!ft->ended || !ft->early || lb_flow_checks_init(&ft->checks, ft, ft->grafts, ft->loop))
+		return -ENOMEM;
+	err = lb_flows_away_new(&ft->grafts->away, ft->grafts, ft->loop);
+	if (!err)
+		err = table_watch(ft);
+	if (err)
+		return err;
+	lb_flow_table_take_stock(ft);
+	*ret = LB_TAKE_PTR(ft);
+	return 0;
+}
+
+void lb_flow_table_free(struct lb_flow_table **table)
+{
+	struct lb_flow_table *ft = *table;
+
+	if (!ft)
+		return;
+	*table = NULL;
+	lb_flows_away_free(&ft->grafts->away);
+	table_unwatch(ft);
+	ft->grafts->foreign = NULL;
+	free(ft->foreign);
+	lb_flow_checks_fini(&ft->checks);
+	free(ft->early);
+	free(ft->ended);
+	free(ft);
+}
+
+uint32_t lb_flow_table_adopted(const struct lb_flow_table *ft)
+{
+	return ft->adopted;
+}

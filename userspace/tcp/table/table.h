@@ -1,0 +1,133 @@
+/* SPDX-License-Identifier: MIT */
+/*
+ * The flow table keeps the flows that are grafted for good. They have no session and no socket,
+ * only their entry in the kernel's table, which outlives the daemon. The flow table counts their
+ * bytes, and notices and logs their end. It ends flows that are idle or too old, and flows that the
+ * daemon cuts.
+ *
+ * Only one worker has a flow table. Every function is for that worker's thread only.
+ */
+#ifndef LB_TCP_TABLE_TABLE_H
+#define LB_TCP_TABLE_TABLE_H
+
+#include <stddef.h>
+#include <stdint.h>
+
+#include "account/account.h"
+#include "tcp/table/entries.h"
+
+struct lb_flow_table;
+
+/*
+ * A source has flows in entries of the kernel's table that the flow table does not keep yet. The
+ * path `nat` is one. The flow table asks it for a flow when it needs that flow, or the flow is old.
+ */
+struct lb_flow_source {
+	/* Gives the flow of <entry> to the flow table (limits.h), if it has one of that age. */
+	void (*offer)(struct lb_flow_source *s, uint32_t entry, uint64_t min_age_ns);
+	/*
+	 * Called once a second for an entry that the flow table does not keep. True: it took time.
+	 */
+	bool (*visit)(struct lb_flow_source *s, uint32_t entry);
+	/* The rule and backend of a handshake that lacks only the client's ACK; NULL: none. */
+	const struct lb_graft_owner *(*half_open)(struct lb_flow_source *s, uint32_t entry);
+	bool (*has_flows)(struct lb_flow_source *s);
+	/*
+	 * Entries that the source of an earlier daemon had (LB_GRAFT_BY_PROGRAM) belong to this
+	 * one.
+	 */
+	bool inherits;
+};
+
+struct lb_flow_table_opts {
+	struct lb_account *account; /* of the flow table's worker */
+	struct lb_grafts *grafts;
+	struct lb_flow_source *source; /* NULL: none */
+	const struct lb_rule *rules;
+	size_t rules_count;         /* places in <rules>; a place without config has no rule */
+	struct lb_port_pool *ports; /* the allocator that has the local ports of adopted flows */
+	/* The previous daemon still runs. Entries that are neither kept nor free belong to it until
+	 * it lets go of them. */
+	bool shared;
+};
+
+/*
+ * Creates the flow table and takes over what the kernel's table holds. Grafts of an earlier daemon
+ * go on. Flows that were not yet fully grafted are ended, unless <shared> says that the earlier
+ * daemon still runs. To be called before any worker runs. 0 or -errno.
+ */
+int lb_flow_table_new(struct lb_flow_table **ret, const struct lb_flow_table_opts *opts);
+/* Frees the flow table and leaves the kernel's table as it is. *table may be NULL. */
+void lb_flow_table_free(struct lb_flow_table **table);
+
+/*
+ * Brings the byte counters up to date with the living grafts in the next LB_FLOW_TABLE_SLICE
+ * entries of the table, from <from> on. Returns where to go on, which is lb_flow_table_entries() at
+ * the end.
+ */
+uint32_t lb_flow_table_count_slice(struct lb_flow_table *ft, uint32_t from);
+#define LB_FLOW_TABLE_SLICE 1024u
+/*
+ * Returns how many grafts <which> selects, also those that the kernel's program still has. With
+ * <cut>, it also ends them with <reason> and a RST to both peers. Grafts whose own rule was removed
+ * belong to the first rule. A graft that had already ended is logged with its own reason. Grafts
+ * that are handed over do not count, and are cut if they are taken back.
+ */
+size_t lb_flow_table_select(struct lb_flow_table *ft, struct lb_flows which, enum lb_reason reason,
+			    bool cut);
+static inline void lb_flow_table_cut(struct lb_flow_table *ft, struct lb_flows which,
+				     enum lb_reason reason)
+{
+	(void)lb_flow_table_select(ft, which, reason, true);
+}
+/* --- one by one, see flow_iter.h -------------------------------------------------------------- */
+
+/* Returns the number of entries in the table. */
+uint32_t lb_flow_table_entries(const struct lb_flow_table *ft);
+/* Whether there is a living flow. It may be one that the kernel's program still has (lb/nat.h). */
+bool lb_flow_table_has_flows(const struct lb_flow_table *ft);
+/*
+ * Returns the first entry from <from> on with a living graft; <to> when there is none before it. If
+ * the kernel's program still has the flow, the flow table takes it over.
+ */
+uint32_t lb_flow_table_next(struct lb_flow_table *ft, uint32_t from, uint32_t to);
+
+/* Brings the byte counters up to date with the graft <entry>. */
+void lb_flow_table_count_bytes(struct lb_flow_table *ft, uint32_t entry);
+/* Ends the graft <entry> with <reason> and a RST to both peers. */
+void lb_flow_table_end(struct lb_flow_table *ft, uint32_t entry, enum lb_reason reason);
+/*
+ * Ends the living graft <entry> with <reason> and a FIN to both peers. Returns 0, or a negative
+ * value when the graft lives on. -EBUSY: a peer has yet to take data. -EAGAIN: data has just moved.
+ * Another -errno: this host lacks something.
+ */
+int lb_flow_table_close(struct lb_flow_table *ft, uint32_t entry, enum lb_reason reason);
+
+/* --- from one daemon to the next -------------------------------------------------------------- */
+
+/*
+ * Leaves the grafts to another daemon. This daemon no longer counts them and does nothing more
+ * about them. Call lb_grafts_lend() before, and wait until every worker has finished the event-loop
+ * iteration in which it may not have noticed that.
+ */
+void lb_flow_table_hand_over(struct lb_flow_table *ft);
+/*
+ * Takes the grafts back after the other daemon has failed, with their rules and backends. Call
+ * lb_grafts_lend() and wait for the workers before, as for lb_flow_table_hand_over().
+ */
+void lb_flow_table_take_back(struct lb_flow_table *ft);
+/*
+ * For a <shared> table: the previous daemon has ended, so this one takes over the entries that it
+ * still had.
+ */
+void lb_flow_table_adopt_rest(struct lb_flow_table *ft);
+
+/* Returns how many flows of other daemons the flow table has adopted so far. */
+uint32_t lb_flow_table_adopted(const struct lb_flow_table *ft);
+
+/* Finds the rule whose name has this hash; NULL: there is none any more. */
+const struct lb_rule *lb_flow_table_find_rule(const struct lb_flow_table *ft, uint32_t hash);
+/* Returns the hash by which the kernel's table remembers a rule's name (lb_graft.rule_hash). */
+uint32_t lb_flow_table_hash(const char *name);
+
+#endif

@@ -1,0 +1,417 @@
+/* SPDX-License-Identifier: MIT */
+/* Translates a backend of HAProxy: its servers, and what happens when they fail. */
+#include <string.h>
+
+#include "tools/lb-import/haproxy/haproxy.h"
+
+/* Without `timeout connect`, Linux gives a connect up after about this time. */
+#define KERNEL_CONNECT_MS (2 * LB_MINUTE)
+#define QUEUE_MAX         65535
+#define RETRIES_MAX       255
+
+struct backend {
+	struct lb_node *pool;
+	const struct lb_haproxy_use *use;
+	const struct lb_stmt *s;
+	struct lb_array servers,
+		regular; /* those that are carried over; those that are no backups */
+};
+
+static bool backend_address(const struct lb_stmt *server, struct lb_haproxy_address *ret)
+{
+	return lb_haproxy_address(server,
+				  lb_stmt_word(server, lb_stmt_is(server, "server") ? 2 : 3), ret);
+}
+
+/* SRV records have their ports, and a variable may hide one. */
+static bool backend_lacks_port(const struct lb_haproxy_address *a)
+{
+	return a->port[0] ? strchr("+-", a->port[0]) != NULL
+			  : a->host[0] != '_' && !lb_word_has_variable(a->host);
+}
+
+bool lb_haproxy_backend_needs_port(const struct lb_stmt *backend)
+{
+	struct lb_haproxy_address a;
+
+	lb_stmt_each (s, backend)
+		if (lb_stmt_is(s, "server|server-template") && backend_address(s, &a) &&
+		    backend_lacks_port(&a))
+			return true;
+	return false;
+}
+
+/* NULL: the server cannot be carried over. */
+static const char *backend_target(const struct backend *b, struct lb_haproxy_server *server)
+{
+	const struct lb_stmt *s = server->s;
+	struct lb_haproxy_address a;
+
+	if (!backend_address(s, &a) || (backend_lacks_port(&a) && !b->use->port))
+		return NULL;
+	server->by_name = lb_shared_is_name(a.host);
+	if (backend_lacks_port(&a)) {
+		int64_t offset = a.port[0] ? (int64_t)lb_stmt_number(s, a.port + 1) : 0;
+		int64_t port = (int64_t)lb_stmt_number(s, b->use->port);
+
+		a.port =
+			lb_job_print(s->job, "%lld",
+				     (long long)(a.port[0] == '-' ? port - offset : port + offset));
+	}
+	if (!a.host[0] || !strcmp(a.host, "*") || !strcmp(a.host, "0.0.0.0")) {
+		lb_remark_differs(
+			s,
+			"this server is now 127.0.0.1, not the address that the client has used");
+		a.host = "127.0.0.1";
+	}
+	return a.port[0] ? lb_shared_address(s->job, a.host, a.port) : a.host;
+}
+
+/* A name that only repeats the host says nothing, and one like an address is not allowed. */
+static bool backend_keeps_name(const struct lb_stmt *s, const char *target)
+{
+	const char *name = lb_stmt_word(s, 1), *rest = lb_word_after(target, name);
+
+	return lb_stmt_is(s, "server") && !lb_word_has_variable(name) && !(rest && *rest == ':') &&
+	       name[strspn(name, "0123456789.:")];
+}
+
+static void backend_add_server(struct backend *b, struct lb_haproxy_server *server)
+{
+	const struct lb_haproxy_option *weight = lb_haproxy_server_option(server, "weight");
+	const struct lb_haproxy_option *state =
+		lb_haproxy_server_option(server, "disabled|enabled");
+	uint64_t share = weight && !b->use->server ? lb_stmt_number(weight->s, weight->value) : 1;
+	const struct lb_stmt *s = server->s;
+	const char *target = backend_target(b, server);
+	bool backup = lb_haproxy_server_option(server, "backup") && !b->use->server;
+
+	if (!target) {
+		lb_remark_differs(s, "this server is left out: it needs a host and a port");
+		return;
+	}
+	server->node = lb_shared_backend(b->pool, s, target);
+	if (backend_keeps_name(s, target)) {
+		lb_output_name(server->node, lb_stmt_word(s, 1));
+		lb_node_move(lb_node_get(server->node, "addr"), server->node);
+	}
+	lb_node_number(server->node, "weight", share ?: 1);
+	if (backup)
+		lb_node_word(server->node, "backup", "true");
+	if (!share || (state && !strcmp(state->name, "disabled")))
+		lb_node_word(server->node, "drain", "true");
+	lb_job_push(s->job, &b->servers, server);
+	if (!backup)
+		lb_job_push(s->job, &b->regular, server);
+}
+
+static void backend_resolve(struct backend *b)
+{
+	struct lb_array named = {0};
+	const struct lb_haproxy_option *resolvers, *prefer, *init;
+	const struct lb_stmt *section;
+	bool templates = false, single = false;
+
+	for (size_t i = 0; i < b->servers.count; i++) {
+		const struct lb_haproxy_server *server = b->servers.at[i];
+
+		if (!server->by_name)
+			continue;
+		lb_job_push(b->s->job, &named, server);
+		*(lb_stmt_is(server->s, "server") ? &single : &templates) = true;
+		if (lb_stmt_is(server->s, "server-template"))
+			lb_remark_note(server->s,
+				       "each address becomes a backend, also beyond this number");
+	}
+	resolvers = lb_haproxy_common_option(&named, "resolvers");
+	prefer = lb_haproxy_common_option(&named, "resolve-prefer");
+	init = lb_haproxy_common_option(&named, "init-addr");
+	section = resolvers ? lb_stmt_named(b->s->parent, "resolvers", resolvers->value) : NULL;
+	lb_stmt_each (s, section) {
+		struct lb_haproxy_address a;
+
+		if (lb_stmt_is(s, "nameserver") && lb_haproxy_address(s, lb_stmt_word(s, 2), &a))
+			lb_shared_set_address(
+				b->pool, "resolve.server[]", s,
+				lb_shared_address(s->job, a.host, a.port[0] ? a.port : "53"));
+	}
+	if (section) {
+		const struct lb_stmt *every = lb_stmt_find(section, "timeout resolve");
+		uint64_t ms = every ? lb_haproxy_time(every, lb_stmt_word(every, 2)) : 0;
+
+		lb_node_time(b->pool, "resolve.interval_ms", ms > LB_SECOND ? ms : LB_SECOND);
+	}
+	if (templates)
+		lb_node_word(b->pool, "resolve.addresses", "all");
+	if (templates && single)
+		lb_remark_differs(b->s, "beside a `server-template`, each `server` now stands for "
+					"all addresses of its name");
+	if (prefer && lb_word_among(prefer->value, "ipv4|ipv6"))
+		lb_node_text(b->pool, "resolve.family", prefer->value);
+	if (init && strstr(init->value, "none"))
+		lb_node_word(b->pool, "resolve.required", "false");
+}
+
+static bool backend_has_no_choice(const struct backend *b)
+{
+	const struct lb_haproxy_server *first = b->servers.at[0];
+
+	return b->servers.count == 1 && lb_stmt_is(first->s, "server") &&
+	       lb_stmt_word(first->s, 2)[0] != '_';
+}
+
+static void backend_balance(struct backend *b)
+{
+	const struct lb_stmt *s = lb_stmt_setting(b->s, "balance");
+	const char *method = lb_stmt_word(s, 1);
+
+	if (backend_has_no_choice(b))
+		return;
+	if (!strcmp(method, "leastconn"))
+		lb_node_word(b->pool, "balance", "least_connections");
+	else if (!strcmp(method, "first"))
+		lb_node_word(b->pool, "balance", "first");
+	else if (lb_word_among(method, "random|random(*"))
+		lb_node_word(b->pool, "balance", "random_two");
+	else if (lb_stmt_is(s, "balance source|balance hash src"))
+		lb_shared_source_hash(b->pool, s);
+	else if (!lb_word_among(method, "|roundrobin|static-rr"))
+		lb_remark_differs(s, "`balance %.40s` has no counterpart: servers take turns",
+				  method);
+	if (lb_stmt_is(s, "balance source") && b->use->is_repeated && b->use->port)
+		lb_remark_differs(s, "a client may now get another server for each port");
+}
+
+/* A number of entries like 200k. */
+static uint64_t backend_size(const struct lb_stmt *s, const char *word)
+{
+	const char *unit = lb_stmt_fixed(s, word);
+	uint64_t n = 0;
+
+	if (!lb_word_digits(&unit, &n) || n > UINT32_MAX)
+		lb_stmt_fail(s, "stick-table: expected a size like 200k");
+	return n << (!*unit ? 0 : strchr("kK", *unit) ? 10 : strchr("mM", *unit) ? 20 : 30);
+}
+
+static void backend_stick_by(struct backend *b, const struct lb_stmt *s,
+			     const struct lb_stmt *table)
+{
+	const char *expire = lb_haproxy_value(table, "expire");
+	uint64_t size = backend_size(table, lb_haproxy_value(table, "size"));
+	struct lb_node *sticky = lb_node_map(b->pool, "sticky");
+
+	sticky->from = s;
+	lb_shared_limit(sticky, "ttl_ms", table,
+			expire[0] ? lb_haproxy_time(table, expire) : 365 * LB_DAY, 365 * LB_DAY);
+	if (!strcmp(lb_stmt_word(s, 2), "dst")) {
+		lb_node_number(sticky, "ipv4_prefix", 0);
+		lb_node_number(sticky, "ipv6_prefix", 0);
+	} else {
+		lb_node_number(sticky, "max_clients", size < 4000000 ? size : 4000000);
+		if (!strcmp(lb_haproxy_value(table, "type"), "ipv6"))
+			lb_node_number(sticky, "ipv6_prefix", 128);
+	}
+	if (b->use->is_repeated || table->parent != b->s)
+		lb_remark_differs(s, "each rule and route now has a table of its own");
+	if (lb_haproxy_value(table, "peers")[0])
+		lb_remark_differs(table, "the table is not shared with peers");
+}
+
+static void backend_stick(struct backend *b)
+{
+	lb_stmt_each (s, b->s) {
+		const char *owner = lb_haproxy_value(s, "table");
+		const struct lb_stmt *table;
+
+		if (!lb_stmt_is(s, "stick"))
+			continue;
+		table = lb_stmt_find(
+			owner[0] ? lb_stmt_named(b->s->parent, "backend|listen|frontend", owner)
+				 : b->s,
+			"stick-table");
+		if (backend_has_no_choice(b) ||
+		    (!owner[0] && (!lb_stmt_find(b->s, "stick on|stick store*") ||
+				   !lb_stmt_find(b->s, "stick on|stick match"))))
+			lb_remark_skip(s, NULL);
+		else if (table && lb_word_among(lb_stmt_word(s, 2), "src|dst") &&
+			 lb_stmt_is(s, "stick on|stick match|stick store-request") &&
+			 !lb_stmt_search(s, 3, "if|unless"))
+			backend_stick_by(b, s, table);
+		else
+			lb_remark_differs(
+				s, "clients can stick only by their address, without a condition");
+	}
+}
+
+/* Traffic in one direction keeps both sides alive, so the shorter timeout decides. */
+static void backend_timeouts(struct backend *b)
+{
+	const struct lb_stmt *front = b->use->frontend, *s, *other;
+	const struct lb_haproxy_option *user = lb_haproxy_common_option(&b->servers, "tcp-ut");
+	uint64_t ms, other_ms;
+
+	s = lb_haproxy_timeout(b->s, "connect", &ms);
+	lb_shared_limit(b->pool, "timeouts.connect_ms", s, s ? ms : KERNEL_CONNECT_MS, LB_HOUR);
+	s = lb_haproxy_timeout(b->s, "tunnel", &ms);
+	if (!s) {
+		s = lb_haproxy_timeout(front, "client", &ms);
+		other = lb_haproxy_timeout(b->s, "server", &other_ms);
+		if (other && (!s || other_ms < ms)) {
+			s = other;
+			ms = other_ms;
+		}
+	}
+	lb_shared_limit(b->pool, "timeouts.idle_ms", s, ms, 365 * LB_DAY);
+	s = lb_haproxy_timeout(front, "client-fin", &other_ms);
+	lb_shared_limit(b->pool, "timeouts.half_closed_ms", s, other_ms, 365 * LB_DAY);
+	s = lb_haproxy_timeout(b->s, "server-fin", &other_ms);
+	if (s && other_ms != ms)
+		lb_remark_differs(s,
+				  "after the client has closed its side, only `idle_ms` applies");
+	if (lb_haproxy_option(front, "tcpka") || lb_haproxy_option(front, "clitcpka") ||
+	    lb_haproxy_option(b->s, "tcpka") || lb_haproxy_option(b->s, "srvtcpka")) {
+		s = lb_stmt_setting(front, "clitcpka-idle")
+			    ?: lb_stmt_setting(b->s, "srvtcpka-idle");
+		ms = s ? lb_haproxy_time(s, lb_stmt_word(s, 1)) : LB_KERNEL_KEEPALIVE_MS;
+		if (s && !strpbrk(lb_stmt_word(s, 1), "smhd"))
+			ms *= LB_SECOND;
+		lb_shared_limit(b->pool, "timeouts.keepalive_ms", s, ms, 9 * LB_HOUR);
+	}
+	if (user)
+		lb_node_time(b->pool, "timeouts.user_timeout_ms",
+			     lb_haproxy_time(user->s, user->value));
+}
+
+static void backend_retries(struct backend *b)
+{
+	const struct lb_stmt *s = lb_stmt_setting(b->s, "retries");
+	const struct lb_stmt *redispatch =
+		lb_haproxy_option(b->s, "redispatch") ?: lb_stmt_setting(b->s, "redispatch|redisp");
+	const struct lb_stmt *causes = lb_stmt_setting(b->s, "retry-on");
+	uint64_t retries = s ? lb_stmt_number(s, lb_stmt_word(s, 1)) : 3;
+
+	if (causes && !lb_stmt_search(causes, 1, "conn-failure|all-retryable-errors"))
+		retries = 0;
+	if (retries > RETRIES_MAX)
+		lb_remark_differs(s, "`retries` can be at most %d", RETRIES_MAX);
+	lb_node_number(b->pool, "retries", retries < RETRIES_MAX ? retries : RETRIES_MAX);
+	if (!redispatch || lb_stmt_is(redispatch, "option redispatch 0"))
+		lb_node_word(b->pool, "redispatch", "false");
+	else if (b->regular.count < b->servers.count && !lb_node_get(b->pool, "health_check"))
+		lb_remark_differs(b->s,
+				  "a backup now gets the clients that the other servers refuse; "
+				  "without checks, HAProxy never uses it");
+}
+
+static void backend_limits(struct backend *b)
+{
+	bool agree = lb_haproxy_servers_agree(&b->servers, "maxconn");
+	const struct lb_stmt *limited = NULL, *s;
+	uint64_t ms;
+
+	for (size_t i = 0; i < b->servers.count; i++) {
+		const struct lb_haproxy_server *server = b->servers.at[i];
+		const struct lb_haproxy_option *o = lb_haproxy_server_option(server, "maxconn");
+		uint64_t limit = o ? lb_stmt_number(o->s, o->value) : 0;
+
+		if (!limit)
+			continue;
+		limited = o->s;
+		lb_node_number(agree ? b->pool : server->node,
+			       agree ? "backend_connection_limit" : "max_connections", limit)
+			->from = o->s;
+	}
+	if (!limited)
+		return;
+	if (b->use->is_repeated)
+		lb_remark_differs(limited, "`maxconn` now holds for each rule and route by itself");
+	s = lb_haproxy_timeout(b->s, "queue", &ms) ?: lb_haproxy_timeout(b->s, "connect", &ms);
+	lb_node_number(b->pool, "queue.max", QUEUE_MAX);
+	lb_shared_limit(b->pool, "queue.timeout_ms", s, s ? ms : LB_HOUR, LB_HOUR);
+}
+
+static void backend_source(struct backend *b)
+{
+	const struct lb_stmt *s = lb_stmt_setting(b->s, "source");
+	const struct lb_haproxy_option *option = lb_haproxy_common_option(&b->servers, "usesrc");
+	const char *usesrc = option ? option->value : lb_haproxy_value(s, "usesrc");
+	struct lb_haproxy_address a;
+
+	if (lb_word_among(usesrc, "client|clientip")) {
+		lb_shared_client_source(b->pool, option ? option->s : s);
+		return;
+	}
+	if (usesrc[0] || lb_stmt_search(s, 2, "interface"))
+		lb_remark_differs(option ? option->s : s,
+				  "`interface`, and `usesrc` with another address than the "
+				  "client's, have no counterpart");
+	for (size_t i = 0; i <= b->servers.count; i++) {
+		const struct lb_haproxy_server *server = i ? b->servers.at[i - 1] : NULL;
+		const struct lb_haproxy_option *o =
+			i ? lb_haproxy_server_option(server, "source") : NULL;
+		const struct lb_stmt *at = o ? o->s : i ? NULL : s;
+
+		if (!at || !lb_haproxy_address(
+				   at, lb_stmt_fixed(at, o ? o->value : lb_stmt_word(s, 1)), &a))
+			continue;
+		if (a.port[0])
+			lb_remark_differs(at, "the ports of `source` are left out");
+		if (!lb_word_among(a.host, "|0.0.0.0|::"))
+			lb_node_text(i ? server->node : b->pool, "source", a.host)->from = at;
+	}
+}
+
+static void backend_transport(struct backend *b)
+{
+	const struct lb_haproxy_option *header =
+		lb_haproxy_common_option(&b->servers, "send-proxy*");
+	const struct lb_haproxy_option *ssl = lb_haproxy_common_option(&b->servers, "ssl");
+
+	backend_source(b);
+	if (header)
+		lb_node_word(b->pool, "proxy_protocol",
+			     strcmp(header->name, "send-proxy") ? "v2" : "v1");
+	if (ssl)
+		lb_haproxy_server_tls(b->pool, "backend_tls", &b->servers, ssl->s);
+}
+
+static void backend_failover(struct backend *b)
+{
+	bool backups = b->regular.count < b->servers.count, down, up;
+
+	if (backups && !lb_haproxy_option(b->s, "allbackups"))
+		lb_node_word(b->pool, "backups", "first");
+	if (!lb_node_get(b->pool, "health_check"))
+		return;
+	down = lb_haproxy_common_option(&b->servers, "on-marked-down");
+	up = backups && lb_haproxy_common_option(&b->regular, "on-marked-up");
+	if (down)
+		lb_node_word(b->pool, "on_down", "reset");
+	if (up || (down && backups))
+		lb_node_word(b->pool, "on_up", up ? "reset_backups" : "keep");
+}
+
+void lb_haproxy_backend(struct lb_node *pool, const struct lb_haproxy_use *use)
+{
+	struct backend b = {.pool = pool, .use = use, .s = use->backend};
+	struct lb_array all = lb_haproxy_servers(b.s);
+
+	for (size_t i = 0; i < all.count; i++) {
+		struct lb_haproxy_server *server = all.at[i];
+
+		if (!use->server || !strcmp(use->server, lb_stmt_word(server->s, 1)))
+			backend_add_server(&b, server);
+	}
+	if (!b.servers.count)
+		return;
+	lb_shared_scale_weights(pool);
+	backend_resolve(&b);
+	backend_balance(&b);
+	backend_stick(&b);
+	backend_transport(&b);
+	backend_limits(&b);
+	backend_timeouts(&b);
+	lb_haproxy_check(pool, use, &b.servers);
+	backend_retries(&b);
+	backend_failover(&b);
+}

@@ -1,0 +1,153 @@
+/* SPDX-License-Identifier: MIT */
+/*
+ * Translates HAProxy's sections, and accounts for every line: the other files carry it over, or it
+ * has no effect on clients, or it is named as a difference.
+ */
+#include "tools/lb-import/haproxy/haproxy.h"
+
+#include <string.h>
+
+#define GLOBAL_CARRIED \
+	"maxconn|log|setenv|presetenv|crt-base|ca-base|ssl-default-bind-*|ssl-server-verify"
+#define GLOBAL_HARMLESS                                                                           \
+	"daemon|master-worker|mworker-*|user|group|uid|gid|chroot|pidfile|stats|nbproc|nbthread|" \
+	"cpu-*|thread-group*|numa-*|ulimit-n|fd-hard-limit|strict-limits|no|tune.*|debug|quiet|"  \
+	"node|description|log-*|spread-checks|max-spread-checks|hard-stop-after|grace|"           \
+	"close-spread-time|ssl-default-server-*|ssl-dh-param-file|ssl-mode-async|ssl-engine|"     \
+	"server-state-*|nosplice|noepoll|nopoll|nokqueue|noreuseport|maxpipes|localpeer|"         \
+	"set-dumpable|expose-*|external-check|insecure-*|lua-*|unix-bind|zero-warning|h1-*|"      \
+	"httpclient.*|setcap|busy-polling|maxzlibmem|maxcomp*|profiling.*"
+
+#define PROXY_CARRIED                                                                            \
+	"mode tcp|mode http|bind|server|server-template|default-server|default_backend|"         \
+	"use_backend|use-server|acl|balance|retries|redispatch|redisp|maxconn|backlog|source|"   \
+	"stick|stick-table|tcp-check|http-check|log|enabled|contimeout|clitimeout|"              \
+	"srvtimeout|timeout connect|timeout client|timeout server|timeout tunnel|timeout queue|" \
+	"timeout check|timeout client-fin|timeout server-fin|clitcpka-idle|srvtcpka-idle|no|"    \
+	"option redispatch|option allbackups|option tcpka|option clitcpka|option srvtcpka|"      \
+	"option httpchk|option tcp-check|option mysql-check|option pgsql-check|"                 \
+	"option redis-check|option smtpchk|option ldap-check|option ssl-hello-chk|"              \
+	"option external-check|option spop-check|retry-on|tcp-request connection|"               \
+	"tcp-request session|tcp-request content|tcp-request inspect-delay"
+#define PROXY_HARMLESS                                                                            \
+	"description|id|guid|stats|hash-type|fullconn|bind-process|grace|log-*|error-log-format|" \
+	"unique-id-*|email-alert|load-server-state-from-file|server-state-file-name|"             \
+	"external-check|clitcpka-*|srvtcpka-*|tcp-response inspect-delay|"                        \
+	"tcp-response content accept|option tcplog|option httplog|option httpslog|"               \
+	"option dontlog*|option log*|option contstats|option socket-stats|option splice-*|"       \
+	"option tcp-smart-*|option abortonclose|option idle-close-on-response"
+/* HAProxy ignores these in `mode tcp`. */
+#define PROXY_HTTP                                                                             \
+	"http-*|errorfile*|errorloc*|cookie|compression|capture|declare|redirect|req*|rsp*|"   \
+	"monitor-uri|monitor|max-keep-alive-queue|timeout http-*|timeout tarpit|option http*|" \
+	"option forward*|option forceclose|option originalto|option prefer-last-server|"       \
+	"option accept-*|option h1-*|option checkcache|option disable-h2-upgrade"
+
+static void haproxy_account_for_proxy(const struct lb_stmt *proxy)
+{
+	bool http = lb_haproxy_is_http(proxy) && !lb_stmt_is(proxy, "defaults");
+
+	lb_stmt_each (s, proxy) {
+		if (lb_stmt_is(s, PROXY_CARRIED))
+			continue;
+		if (lb_stmt_is(s, PROXY_HARMLESS) || (!http && lb_stmt_is(s, PROXY_HTTP)))
+			lb_remark_skip(s, NULL);
+		else
+			lb_remark_unknown(s);
+	}
+}
+
+static void haproxy_account_for_global(const struct lb_stmt *global)
+{
+	const struct lb_node *rules = lb_node_get(global->job->root, "rules");
+
+	lb_stmt_each (s, global) {
+		if (lb_stmt_is(s, "maxconn") && rules && rules->count > 1)
+			lb_remark_note(s,
+				       "`maxconn` now holds for each rule, not for all together");
+		else if (lb_stmt_is(s, GLOBAL_HARMLESS))
+			lb_remark_skip(s, NULL);
+		else if (!lb_stmt_is(s, GLOBAL_CARRIED))
+			lb_remark_unknown(s);
+	}
+}
+
+static void haproxy_log_to(const struct lb_stmt *s)
+{
+	const char *target = lb_stmt_word(s, 1), *path = "syslog";
+	const char *facility =
+		lb_stmt_word(s, lb_stmt_search(s, 2, "local*|user") ?: s->words.count);
+	struct lb_haproxy_address a;
+
+	if (lb_word_among(target, "stdout|fd@1|/dev/stdout"))
+		path = "stdout";
+	else if (lb_word_among(target, "stderr|fd@2|/dev/stderr"))
+		path = "stderr";
+	else if (lb_haproxy_address(s, target, &a))
+		path = lb_job_print(s->job, "%s://%s",
+				    lb_word_after(target, "tcp") && strchr(target, '@') ? "tcp"
+											: "udp",
+				    lb_shared_address(s->job, a.host, a.port[0] ? a.port : "514"));
+	lb_shared_access_log(s, path, lb_word_after(path, "std") ? NULL : facility);
+}
+
+/* A frontend logs each connection if it has a `log`. */
+static void haproxy_log(const struct lb_stmt *frontend)
+{
+	const struct lb_stmt *holder = lb_stmt_holder(frontend, "log|no log");
+	const struct lb_stmt *global = lb_stmt_find(frontend->parent, "global");
+
+	if (lb_stmt_is(lb_stmt_find(holder, "log|no log"), "no"))
+		return;
+	lb_stmt_each (s, holder) {
+		if (lb_stmt_is(s, "log") && !lb_stmt_is(s, "log global"))
+			haproxy_log_to(s);
+		if (!lb_stmt_is(s, "log global"))
+			continue;
+		lb_stmt_each (shared, global)
+			if (lb_stmt_is(shared, "log"))
+				haproxy_log_to(shared);
+	}
+}
+
+static bool haproxy_is_in(const struct lb_array *array, const struct lb_stmt *s)
+{
+	lb_job_spend(s->job, array->count);
+	for (size_t i = 0; i < array->count; i++)
+		if (array->at[i] == s)
+			return true;
+	return false;
+}
+
+void lb_haproxy_translate(const struct lb_stmt *root)
+{
+	struct lb_array used = {0};
+	struct lb_job *job = root->job;
+
+	lb_stmt_each (s, root) {
+		const struct lb_node *rules = lb_node_get(job->root, "rules");
+		size_t before = rules ? rules->count : 0;
+
+		if (!lb_stmt_is(s, "frontend|listen") ||
+		    lb_stmt_is(lb_stmt_setting(s, "disabled|enabled"), "disabled"))
+			continue;
+		lb_haproxy_frontend(s, &used);
+		rules = lb_node_get(job->root, "rules");
+		if (rules && rules->count > before) {
+			lb_job_push(job, &used, s);
+			haproxy_log(s);
+		}
+	}
+	job->rule = NULL;
+	lb_stmt_each (s, root) {
+		if (lb_stmt_is(s, "global"))
+			haproxy_account_for_global(s);
+		else if (lb_stmt_is(s, "defaults") || haproxy_is_in(&used, s))
+			haproxy_account_for_proxy(s);
+		else if (lb_stmt_is(s, "log-forward|program"))
+			lb_remark_unknown(s);
+		else if (!lb_stmt_is(s, "resolvers"))
+			lb_remark_skip(s, lb_job_print(job, "%s %.60s", lb_stmt_word(s, 0),
+						       lb_stmt_word(s, 1)));
+	}
+}

@@ -1,0 +1,168 @@
+/* SPDX-License-Identifier: MIT */
+/* Splits HAProxy's file into sections, lines and words, with its quotes, escapes and variables. */
+#include <ctype.h>
+#include <stdlib.h>
+#include <string.h>
+
+#include "tools/lb-import/haproxy/haproxy.h"
+
+#define NAME_CHARACTERS "ABCDEFGHIJKLMNOPQRSTUVWXYZabcdefghijklmnopqrstuvwxyz0123456789_"
+
+struct reader {
+	struct lb_stmt *root, *section;
+	struct lb_stmt *line;
+	const char *at;
+	struct lb_buffer word;
+	unsigned int conditions; /* open `.if` */
+	unsigned int skip_from;  /* the level of the branch that is left out; 0: none */
+};
+
+static void haproxy_read_escape(struct reader *r, bool quoted)
+{
+	char c = r->at[1];
+
+	if (c == 'x') {
+		if (!isxdigit((unsigned char)r->at[2]) || !isxdigit((unsigned char)r->at[3]))
+			lb_stmt_fail(r->line, "\\x needs two hexadecimal digits");
+		c = (char)strtoul((char[]){r->at[2], r->at[3], '\0'}, NULL, 16);
+		r->at += 2;
+	} else if (c == 'r' || c == 'n' || c == 't') {
+		c = c == 'r' ? '\r' : c == 'n' ? '\n' : '\t';
+	} else if (!c || !strchr(quoted ? " #\\'\"$" : " #\\'\"", c)) {
+		c = '\\';
+		r->at--;
+	}
+	lb_word_add_byte(&r->word, c);
+	r->at += 2;
+}
+
+/* $NAME, ${NAME} or ${NAME-default}. The file's own `setenv` and `presetenv` come first. */
+static void haproxy_read_variable(struct reader *r)
+{
+	bool braces = r->at[1] == '{';
+	const char *name, *fallback = NULL;
+	const struct lb_stmt *set;
+	size_t size;
+
+	r->at += 1 + braces;
+	size = strspn(r->at, NAME_CHARACTERS);
+	if (!size)
+		lb_stmt_fail(r->line, "a name must follow the $; write \\$ for a dollar sign");
+	name = lb_job_copy(r->word.job, r->at, size);
+	r->at += size;
+	if (braces && *r->at == '-') {
+		size = strcspn(++r->at, "}\n");
+		fallback = lb_job_copy(r->word.job, r->at, size);
+		r->at += size;
+	}
+	if (braces && *r->at != '}')
+		lb_stmt_fail(r->line, "the variable %.60s lacks its }", name);
+	r->at += braces;
+	set = lb_stmt_named(lb_stmt_find(r->root, "global"), "setenv|presetenv", name);
+	if (set && (lb_stmt_is(set, "setenv") ||
+		    strpbrk(lb_stmt_word(set, 2), (char[]){LB_MARK, '}', '\0'})))
+		lb_buffer_put(&r->word, lb_stmt_word(set, 2));
+	else
+		lb_word_add_variable(&r->word, name, set ? lb_stmt_word(set, 2) : fallback);
+}
+
+static void haproxy_read_word(struct reader *r)
+{
+	char quote = '\0';
+
+	while (*r->at && *r->at != '\n' && (quote || !strchr(" \t#", *r->at))) {
+		if (*r->at == quote || (!quote && strchr("'\"", *r->at)))
+			quote ^= *r->at++; /* opens or closes */
+		else if (*r->at == '\\' && quote != '\'')
+			haproxy_read_escape(r, quote);
+		else if (*r->at == '$' && quote == '"')
+			haproxy_read_variable(r);
+		else
+			lb_buffer_add(&r->word, r->at++, 1);
+	}
+	if (quote)
+		lb_stmt_fail(r->line, "a quote is not closed");
+	lb_job_push(r->word.job, &r->line->words, lb_buffer_take(&r->word));
+}
+
+/* The conditions are about the program and its host, so only the first branch is read. */
+static void haproxy_read_directive(struct reader *r)
+{
+	if (lb_stmt_is(r->line, ".if")) {
+		r->conditions++;
+		if (!r->skip_from)
+			lb_remark_differs(r->line, "`.if` counts as true, and its other branches "
+						   "are left out");
+	} else if (lb_stmt_is(r->line, ".elif|.else|.endif") && !r->conditions) {
+		lb_stmt_fail(r->line, "%s without .if", lb_stmt_word(r->line, 0));
+	} else if (lb_stmt_is(r->line, ".elif|.else")) {
+		r->skip_from = r->skip_from ?: r->conditions;
+	} else if (lb_stmt_is(r->line, ".endif")) {
+		r->skip_from = r->skip_from == r->conditions ? 0 : r->skip_from;
+		r->conditions--;
+	} else {
+		lb_remark_skip(r->line, NULL);
+	}
+}
+
+/* A proxy inherits from the `defaults` that it names, or else from the last one. */
+static void haproxy_read_section(struct reader *r)
+{
+	struct lb_stmt *s = r->line;
+	size_t from = lb_stmt_search(s, lb_stmt_is(s, "defaults") ? 1 : 2, "from");
+	unsigned int depth = 0;
+
+	if (lb_stmt_is(s, "global") && lb_stmt_find(r->root, "global")) {
+		r->section = (struct lb_stmt *)lb_stmt_find(r->root, "global");
+		return;
+	}
+	if (from) {
+		s->inherits = lb_stmt_named(r->root, "defaults", lb_stmt_word(s, from + 1));
+		if (!s->inherits)
+			lb_stmt_fail(s, "there are no defaults named \"%.60s\"",
+				     lb_stmt_word(s, from + 1));
+		s->words.count = from;
+	} else if (lb_stmt_is(s, "frontend|backend|listen")) {
+		s->inherits = lb_stmt_find(r->root, "defaults");
+	}
+	for (const struct lb_stmt *above = s->inherits; above; above = above->inherits)
+		if (++depth > LB_STMT_DEPTH_MAX)
+			lb_stmt_fail(s, "defaults inherit more than %d deep", LB_STMT_DEPTH_MAX);
+	s->is_block = true;
+	lb_stmt_append(r->root, s);
+	r->section = s;
+}
+
+static void haproxy_read_place(struct reader *r)
+{
+	if (lb_stmt_is(r->line, ".*"))
+		haproxy_read_directive(r);
+	else if (r->skip_from)
+		return;
+	else if (lb_stmt_is(r->line, LB_HAPROXY_SECTIONS))
+		haproxy_read_section(r);
+	else if (r->section)
+		lb_stmt_append(r->section, r->line);
+	else
+		lb_stmt_fail(r->line,
+			     "expected a section like `global` or `listen`, found \"%.40s\"",
+			     lb_stmt_word(r->line, 0));
+}
+
+void lb_haproxy_read(struct lb_stmt *root, const struct lb_source *source)
+{
+	struct reader r = {.root = root, .at = source->text, .word.job = root->job};
+
+	for (uint32_t number = 1; *r.at; number++, r.at += !!*r.at) {
+		r.at += strspn(r.at, " \t");
+		if (*r.at && !strchr("#\n", *r.at)) {
+			r.line = lb_stmt_new(root->job, source->path, number);
+			for (; *r.at && !strchr("#\n", *r.at); r.at += strspn(r.at, " \t"))
+				haproxy_read_word(&r);
+			haproxy_read_place(&r);
+		}
+		r.at = strchrnul(r.at, '\n');
+	}
+	if (r.conditions)
+		lb_stmt_fail(r.line, "an .if lacks its .endif");
+}

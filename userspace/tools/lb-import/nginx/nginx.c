@@ -1,0 +1,404 @@
+/* SPDX-License-Identifier: MIT */
+/*
+ * Makes the rules of nginx's `server` blocks, and accounts for every directive: it is carried over,
+ * or has no effect on clients, or is named as a difference.
+ */
+#include "tools/lb-import/nginx/nginx.h"
+
+#include <string.h>
+
+#include "tools/lb-import/clients.h"
+#include "tools/lb-import/source.h"
+
+#define MAIN_HARMLESS                                                                        \
+	"user|worker_*|error_log|pid|daemon|master_process|events|load_module|env|pcre_jit|" \
+	"timer_resolution|lock_file|thread_pool|ssl_engine|working_directory|debug_points"
+#define CARRIED                                                                                   \
+	"listen|proxy_pass|upstream|server|map|set|allow|deny|access_log|resolver|limit_conn|"    \
+	"limit_conn_zone|set_real_ip_from|proxy_bind|proxy_connect_timeout|proxy_timeout|"        \
+	"proxy_next_upstream*|proxy_protocol|proxy_protocol_timeout|proxy_responses|"             \
+	"proxy_requests|proxy_half_close|proxy_socket_keepalive|proxy_upload_rate|"               \
+	"proxy_download_rate|preread_timeout|ssl_preread|ssl_certificate|ssl_certificate_key|"    \
+	"ssl_protocols|ssl_ciphers|ssl_ecdh_curve|ssl_alpn|ssl_session_tickets|ssl_crl|"          \
+	"ssl_client_certificate|ssl_trusted_certificate|ssl_verify_client|ssl_handshake_timeout|" \
+	"proxy_ssl|proxy_ssl_verify|proxy_ssl_trusted_certificate|proxy_ssl_crl|proxy_ssl_name|"  \
+	"proxy_ssl_server_name|proxy_ssl_certificate|proxy_ssl_certificate_key"
+#define HARMLESS                                                                                 \
+	"log_format|error_log|open_log_file_cache|tcp_nodelay|proxy_buffer_size|status_zone|"    \
+	"preread_buffer_size|resolver_timeout|limit_conn_log_level|map_hash_*|variables_hash_*|" \
+	"server_names_hash_*|geo|split_clients|ssl_session_*|ssl_dhparam|ssl_verify_depth|"      \
+	"ssl_prefer_server_ciphers|proxy_ssl_session_reuse|proxy_ssl_verify_depth|"              \
+	"proxy_ssl_protocols|proxy_ssl_ciphers|proxy_upstream_buffer|proxy_downstream_buffer"
+#define LISTEN_KINDS    "udp|ssl|proxy_protocol"
+#define LISTEN_HARMLESS "reuseport|bind|backlog=*|rcvbuf=*|sndbuf=*|fastopen=*|deferred"
+
+static void nginx_listen(struct lb_node *rule, const struct lb_stmt *s)
+{
+	const char *word = lb_stmt_word(s, 1), *colon = strrchr(word, ':'), *host = "";
+
+	for (size_t i = 2; i < s->words.count; i++) {
+		const char *option = lb_stmt_word(s, i);
+
+		if (lb_word_among(option, LISTEN_HARMLESS))
+			lb_remark_skip(s, option);
+		else if (!lb_word_among(option,
+					LISTEN_KINDS "|ipv6only=on|ipv6only=off|so_keepalive=*"))
+			lb_remark_differs(s, "`%.60s` has no counterpart and is left out", option);
+	}
+	if (lb_word_after(word, "unix:")) {
+		lb_remark_differs(s,
+				  "this address is left out: a rule listens only on IP addresses");
+		return;
+	}
+	if (colon && word[0] == '[' && colon[-1] == ']')
+		host = lb_job_copy(s->job, word + 1, (size_t)(colon - word - 2));
+	else if (colon)
+		host = lb_job_copy(s->job, word, (size_t)(colon - word));
+	lb_shared_listen(rule, s, host, colon ? colon + 1 : word,
+			 lb_stmt_search(s, 2, "ipv6only=off"));
+}
+
+static void nginx_access(struct lb_node *rule, const struct lb_stmt *server)
+{
+	const struct lb_stmt *holder = lb_stmt_holder(server, "allow|deny");
+	struct lb_access access = {.job = server->job};
+
+	lb_stmt_each (s, holder) {
+		struct lb_clients set = {0};
+
+		if (!lb_stmt_is(s, "allow|deny") || !strcmp(lb_stmt_word(s, 1), "unix:"))
+			continue;
+		if (!strcmp(lb_stmt_word(s, 1), "all"))
+			set = lb_clients_all(s->job);
+		else if (!lb_clients_add(s->job, &set, lb_stmt_word(s, 1)))
+			lb_stmt_fail(s, "expected an address or a network, found \"%.60s\"",
+				     lb_stmt_word(s, 1));
+		lb_access_add(&access, lb_stmt_is(s, "allow"), set);
+	}
+	lb_access_write(&access, rule);
+}
+
+static const char *nginx_key_of_zone(const struct lb_stmt *stream, const char *name)
+{
+	lb_stmt_each (s, stream) {
+		const char *zone =
+			lb_stmt_is(s, "limit_conn_zone") ? lb_nginx_parameter(s, "zone=") : NULL;
+
+		zone = zone ? lb_word_after(zone, name) : NULL;
+		if (zone && *zone == ':')
+			return lb_stmt_word(s, 1);
+	}
+	return "";
+}
+
+static bool nginx_zone_is_shared(const struct lb_stmt *server, const char *name)
+{
+	lb_stmt_each (other, server->parent)
+		if (other != server && lb_stmt_is(other, "server") &&
+		    lb_stmt_named(lb_stmt_holder(other, "limit_conn"), "limit_conn", name))
+			return true;
+	return false;
+}
+
+static void nginx_connection_limits(struct lb_node *rule, const struct lb_stmt *server)
+{
+	const struct lb_stmt *holder = lb_stmt_holder(server, "limit_conn");
+	const struct lb_node *addresses = lb_node_get(rule, "listen");
+
+	lb_stmt_each (s, holder) {
+		const char *zone = lb_stmt_word(s, 1), *key;
+		bool of_client;
+
+		if (!lb_stmt_is(s, "limit_conn"))
+			continue;
+		key = nginx_key_of_zone(server->parent, zone);
+		of_client = lb_word_among(key, "$binary_remote_addr|$remote_addr");
+		if (!of_client && strcmp(key, "$server_port")) {
+			lb_remark_differs(
+				s, "this limit is left out: its key is not the client's address");
+			continue;
+		}
+		lb_node_number(rule, of_client ? "client_connection_limit" : "max_connections",
+			       lb_stmt_number(s, lb_stmt_word(s, 2)))
+			->from = s;
+		if (!of_client && addresses && addresses->count > 1)
+			lb_remark_differs(
+				s, "this limit now holds for all ports of the rule together");
+		if (of_client && nginx_zone_is_shared(server, zone))
+			lb_remark_differs(s,
+					  "each rule now counts a client's connections by itself");
+	}
+}
+
+static void nginx_rate(struct lb_node *rule, const struct lb_stmt *s, const char *path)
+{
+	const char *unit = lb_stmt_word(s, 1);
+	uint64_t bytes = 0;
+
+	if (!s || !strcmp(unit, "0"))
+		return;
+	if (!lb_word_digits(&unit, &bytes) || !lb_word_among(unit, "|k|K|m|M")) {
+		lb_remark_unknown(s);
+		return;
+	}
+	lb_node_word(rule, path,
+		     lb_job_print(s->job, "%llu%s", (unsigned long long)bytes,
+				  !*unit                ? ""
+				  : strchr("kK", *unit) ? "KiB"
+							: "MiB"))
+		->from = s;
+	lb_remark_differs(s, "this rate now holds for all connections of a client together");
+}
+
+/* Without `set_real_ip_from`, nginx reads the header but goes on using the proxy's address. */
+static void nginx_accept_header(struct lb_node *rule, const struct lb_stmt *server,
+				const struct lb_stmt *listen)
+{
+	const struct lb_stmt *holder = lb_stmt_holder(server, "set_real_ip_from");
+
+	lb_stmt_each (s, holder)
+		if (lb_stmt_is(s, "set_real_ip_from") && strcmp(lb_stmt_word(s, 1), "unix:")) {
+			lb_node_text(rule, "accept_proxy_protocol[]", lb_stmt_word(s, 1))->from = s;
+			if (!lb_word_among(lb_stmt_word(s, 1), "0.0.0.0/0|::/0"))
+				lb_remark_differs(
+					listen,
+					"only the proxies of `set_real_ip_from` can connect now");
+		}
+	if (!lb_node_get(rule, "accept_proxy_protocol")) {
+		lb_node_text(rule, "accept_proxy_protocol[]", "0.0.0.0/0");
+		lb_node_text(rule, "accept_proxy_protocol[]", "::/0");
+		if (lb_stmt_setting(server, "allow|deny|limit_conn|proxy_protocol on"))
+			lb_remark_differs(listen, "the header now names the client; list the "
+						  "proxies in `accept_proxy_protocol`");
+	}
+	if (!lb_node_get(rule, "timeouts.handshake_ms"))
+		lb_nginx_set_time(rule, "timeouts.handshake_ms", server, "proxy_protocol_timeout",
+				  30 * LB_SECOND);
+}
+
+static void nginx_source(struct lb_node *rule, const struct lb_stmt *s)
+{
+	const char *address = lb_stmt_word(s, 1);
+
+	if (!s || !strcmp(address, "off"))
+		return;
+	if (lb_word_among(address, "$remote_addr|$remote_addr:$remote_port") &&
+	    lb_stmt_search(s, 2, "transparent"))
+		lb_shared_client_source(rule, s);
+	else
+		lb_node_text(rule, "source", address)->from = s;
+}
+
+static bool nginx_expects_answers(const struct lb_stmt *server)
+{
+	return strcmp(lb_nginx_value(server, "proxy_responses"), "0");
+}
+
+static void nginx_udp(struct lb_node *rule, const struct lb_stmt *server)
+{
+	const struct lb_stmt *answers = lb_stmt_setting(server, "proxy_responses");
+	const struct lb_stmt *requests = lb_stmt_setting(server, "proxy_requests");
+	const struct lb_node *balance = lb_node_get(rule, "balance");
+	uint64_t count = requests ? lb_stmt_number(requests, lb_stmt_word(requests, 1)) : 0;
+
+	if (answers)
+		lb_node_number(rule, "udp.answers",
+			       lb_stmt_number(answers, lb_stmt_word(answers, 1)))
+			->from = answers;
+	if (count == 1)
+		lb_node_word(rule, "udp.per_datagram", "true")->from = requests;
+	else if (count)
+		lb_remark_unknown(requests);
+	/* A session that expects no answer ends at once, so each datagram selects a server. */
+	if (!nginx_expects_answers(server) && (!balance || strcmp(balance->text, "source_hash")))
+		lb_node_word(rule, "udp.per_datagram", "true")->from = answers;
+	if (lb_nginx_is_on(server, "proxy_protocol"))
+		lb_remark_differs(lb_stmt_setting(server, "proxy_protocol"),
+				  "datagrams get no PROXY header");
+}
+
+static void nginx_tcp(struct lb_node *rule, const struct lb_stmt *server,
+		      const struct lb_stmt *listen)
+{
+	const char *keepalive = lb_nginx_parameter(listen, "so_keepalive=") ?: "off";
+	const char *idle = lb_job_copy(server->job, keepalive, strcspn(keepalive, ":"));
+
+	if (lb_stmt_search(listen, 2, "ssl"))
+		lb_nginx_tls(rule, server);
+	if (lb_nginx_is_on(server, "proxy_ssl"))
+		lb_nginx_backend_tls(rule, server);
+	if (lb_node_get(rule, "tls") || lb_node_get(rule, "backend_tls"))
+		lb_node_word(rule, "missing_close_notify", "fin");
+	if (lb_stmt_search(listen, 2, "proxy_protocol"))
+		nginx_accept_header(rule, server, listen);
+	if (lb_nginx_is_on(server, "proxy_protocol"))
+		lb_node_word(rule, "proxy_protocol", "v1");
+	lb_nginx_set_time(rule, "timeouts.connect_ms", server, "proxy_connect_timeout", LB_MINUTE);
+	if (lb_nginx_is_on(server, "proxy_half_close"))
+		lb_node_time(rule, "timeouts.half_closed_ms", 0);
+	if (!lb_word_among(idle, "|on|off"))
+		lb_shared_limit(rule, "timeouts.keepalive_ms", listen, lb_nginx_time(listen, idle),
+				9 * LB_HOUR);
+	else if (strcmp(idle, "off") || lb_nginx_is_on(server, "proxy_socket_keepalive"))
+		lb_node_time(rule, "timeouts.keepalive_ms", LB_KERNEL_KEEPALIVE_MS);
+}
+
+static void nginx_log(const struct lb_stmt *server)
+{
+	const struct lb_stmt *holder = lb_stmt_holder(server, "access_log");
+
+	lb_stmt_each (s, holder) {
+		const char *target = lb_stmt_word(s, 1), *path = LB_SHARED_LOG_FILE,
+			   *facility = NULL;
+		struct lb_array options =
+			lb_word_split(s->job, lb_word_after(target, "syslog:") ?: "", ",");
+
+		if (!lb_stmt_is(s, "access_log") || !strcmp(target, "off"))
+			continue;
+		if (options.count)
+			facility = "local7";
+		if (lb_word_among(target, "/dev/stdout|/dev/stderr"))
+			path = target + strlen("/dev/");
+		for (size_t i = 0; i < options.count; i++) {
+			const char *host = lb_word_after(options.at[i], "server=");
+
+			if (lb_word_after(options.at[i], "facility="))
+				facility = lb_word_after(options.at[i], "facility=");
+			if (host)
+				path = lb_word_after(host, "unix:")
+					       ? "syslog"
+					       : lb_job_print(s->job, "udp://%s", host);
+		}
+		lb_shared_access_log(s, path, facility);
+	}
+}
+
+/* The addresses of one rule have the same protocol and the same first bytes. */
+static unsigned int nginx_kind_of(const struct lb_stmt *listen)
+{
+	if (lb_stmt_search(listen, 2, "udp"))
+		return 4;
+	return (lb_stmt_search(listen, 2, "ssl") ? 1 : 0) +
+	       (lb_stmt_search(listen, 2, "proxy_protocol") ? 2 : 0);
+}
+
+static const char *nginx_name_of(const struct lb_stmt *server, const struct lb_stmt *listen)
+{
+	const char *target = lb_nginx_value(server, "proxy_pass"), *port = lb_stmt_word(listen, 1);
+
+	if (strpbrk(target, "$:"))
+		target = lb_job_print(server->job, "port-%s",
+				      strrchr(port, ':') ? strrchr(port, ':') + 1 : port);
+	if (!lb_stmt_search(listen, 2, "udp") || strstr(target, "udp"))
+		return target;
+	return lb_job_print(server->job, "%s-udp", target);
+}
+
+static void nginx_rule(const struct lb_stmt *server, const struct lb_stmt *listen)
+{
+	const struct lb_stmt *pass = lb_stmt_find(server, "proxy_pass");
+	struct lb_node *rule = lb_output_rule(server, nginx_name_of(server, listen));
+	bool udp = lb_stmt_search(listen, 2, "udp");
+
+	if (udp)
+		lb_node_word(rule, "protocol", "udp");
+	lb_stmt_each (s, server)
+		if (lb_stmt_is(s, "listen") && nginx_kind_of(s) == nginx_kind_of(listen))
+			nginx_listen(rule, s);
+	if (lb_stmt_word(pass, 1)[0] == '$')
+		lb_nginx_map(rule, server, pass);
+	else if (pass)
+		lb_nginx_upstream(rule, server, pass, lb_stmt_word(pass, 1));
+	if (!lb_node_get(rule, "backends") && !lb_node_get(rule, "sni")) {
+		lb_remark_differs(server,
+				  "this server is left out: no client of it reaches a backend");
+		lb_node_move(rule, NULL);
+		return;
+	}
+	if (udp)
+		nginx_udp(rule, server);
+	else
+		nginx_tcp(rule, server, listen);
+	if (!udp || nginx_expects_answers(server))
+		lb_nginx_set_time(rule, "timeouts.idle_ms", server, "proxy_timeout",
+				  10 * LB_MINUTE);
+	nginx_source(rule, lb_stmt_setting(server, "proxy_bind"));
+	nginx_access(rule, server);
+	nginx_connection_limits(rule, server);
+	nginx_rate(rule, lb_stmt_setting(server, "proxy_upload_rate"),
+		   "bandwidth_limit.client.upload_per_sec");
+	nginx_rate(rule, lb_stmt_setting(server, "proxy_download_rate"),
+		   "bandwidth_limit.client.download_per_sec");
+	nginx_log(server);
+}
+
+static void nginx_account_for(const struct lb_stmt *block)
+{
+	lb_stmt_each (s, block) {
+		if (lb_stmt_is(s, CARRIED))
+			continue;
+		if (lb_stmt_is(s, HARMLESS))
+			lb_remark_skip(s, NULL);
+		else
+			lb_remark_unknown(s);
+	}
+}
+
+static void nginx_stream(const struct lb_stmt *stream)
+{
+	lb_nginx_respell(stream);
+	lb_stmt_each (server, stream) {
+		unsigned int done = 0;
+
+		if (!lb_stmt_is(server, "server"))
+			continue;
+		lb_stmt_each (s, server) {
+			if (!lb_stmt_is(s, "listen") || (done & 1u << nginx_kind_of(s)))
+				continue;
+			done |= 1u << nginx_kind_of(s);
+			nginx_rule(server, s);
+		}
+		if (!done)
+			lb_remark_differs(server, "this server is left out: it has no `listen`");
+		nginx_account_for(server);
+		server->job->rule = NULL;
+	}
+	nginx_account_for(stream);
+}
+
+/* Whether the block `http` may serve clients, itself or by the files that it includes. */
+static bool nginx_has_sites(const struct lb_stmt *block)
+{
+	lb_stmt_each (s, block) {
+		const char *path = lb_stmt_word(s, 1);
+
+		if (lb_stmt_is(s, "server"))
+			return true;
+		if (!lb_stmt_is(s, "include") || strstr(path, "mime.types"))
+			continue;
+		path = lb_source_beside(s->job, s->job->root->from->file, path);
+		if (!strchr(path, '*') || lb_source_glob(s, path).count)
+			return true;
+		lb_remark_note(s, "%s matches no file on this host", path);
+	}
+	return false;
+}
+
+void lb_nginx_translate(const struct lb_stmt *root)
+{
+	if (!lb_stmt_find(root, "stream|http|events|mail")) {
+		nginx_stream(root);
+		return;
+	}
+	lb_stmt_each (s, root) {
+		if (lb_stmt_is(s, "stream"))
+			nginx_stream(s);
+		else if (lb_stmt_is(s, "http|mail") && nginx_has_sites(s))
+			lb_remark_differs(s, "`%s` is left out: keep nginx running for its servers",
+					  lb_stmt_word(s, 0));
+		else if (lb_stmt_is(s, MAIN_HARMLESS "|http|mail"))
+			lb_remark_skip(s, NULL);
+		else
+			lb_remark_unknown(s);
+	}
+}

@@ -1,0 +1,40 @@
+/* SPDX-License-Identifier: MIT */
+/* nginx's module `stream`. The files nginx*.c share this header. */
+#ifndef LB_TOOLS_LB_IMPORT_NGINX_NGINX_H
+#define LB_TOOLS_LB_IMPORT_NGINX_NGINX_H
+
+#include "tools/lb-import/remarks.h"
+#include "tools/lb-import/shared.h"
+
+/* <root> is a whole nginx.conf, or a file that is included in `stream`. */
+void lb_nginx_translate(const struct lb_stmt *root);
+
+/* nginx/spelling.c: unifies the letter case in `stream`. An unknown value ends the job. */
+void lb_nginx_respell(const struct lb_stmt *block);
+
+/* --- nginx/values.c --------------------------------------------------------------------------- */
+
+/* Milliseconds. A bare number is one of seconds. */
+uint64_t lb_nginx_time(const struct lb_stmt *s, const char *word);
+/* Sets <path> to the time of the directive <name> that holds in <server>, or to <fallback>. */
+void lb_nginx_set_time(struct lb_node *map, const char *path, const struct lb_stmt *server,
+		       const char *name, uint64_t fallback);
+/* The first argument of the directive <name> that holds in <block>, or "". */
+const char *lb_nginx_value(const struct lb_stmt *block, const char *name);
+bool lb_nginx_is_on(const struct lb_stmt *block, const char *name);
+/* What follows <prefix>, such as "weight=", in an argument of <s>; NULL: none has it. */
+const char *lb_nginx_parameter(const struct lb_stmt *s, const char *prefix);
+/* Sets <path> to the file that <s> names, unless <s> is NULL. */
+void lb_nginx_set_file(struct lb_node *map, const char *path, const struct lb_stmt *s);
+
+/* --- nginx/upstream.c, nginx/map.c, nginx/tls.c ----------------------------------------------- */
+
+/* Writes the backends of <target>, an upstream or an address in <s>, for the block <server>. */
+void lb_nginx_upstream(struct lb_node *pool, const struct lb_stmt *server, const struct lb_stmt *s,
+		       const char *target);
+/* Writes the backends or routes of <s>, a `proxy_pass` with a variable. */
+void lb_nginx_map(struct lb_node *rule, const struct lb_stmt *server, const struct lb_stmt *s);
+void lb_nginx_tls(struct lb_node *rule, const struct lb_stmt *server);
+void lb_nginx_backend_tls(struct lb_node *rule, const struct lb_stmt *server);
+
+#endif

@@ -1,0 +1,192 @@
+/* SPDX-License-Identifier: MIT */
+/* See offload/host.h. While the routes cannot be read or written, the program forwards nothing. */
+#include "udp/offload/host.h"
+
+#include <errno.h>
+#include <fcntl.h>
+#include <stdlib.h>
+#include <string.h>
+#include <unistd.h>
+
+#include "base/cleanup.h"
+#include "base/log.h"
+#include "host/host.h"
+#include "host/route_table.h"
+#include "kernel/udp/program.h"
+
+/* After it has read the routes, the thread collects further changes for this time. */
+#define SETTLE_MS 50u
+/* The kernel does not report changes of sysctls. */
+#define SYSCTLS_MS        1000u
+#define HOP_LIMIT_DEFAULT 64
+
+struct lb_udp_host {
+	struct lb_udp_program *program;
+	struct lb_host *host;
+	struct lb_loop *loop;
+	struct lb_host_subscriber changes;
+	struct lb_timer settle, sysctls;
+	struct lb_routes routes; /* as the program has them */
+	pthread_t thread;
+	bool runs;
+	bool outdated;
+	bool failed;
+	bool forwards; /* atomic */
+};
+
+static int offload_host_sysctl(const char *path, int otherwise)
+{
+	LB_AUTO_CLOSE int fd = open(path, O_RDONLY | O_CLOEXEC);
+	char text[16] = "";
+
+	return fd >= 0 && read(fd, text, sizeof(text) - 1) > 0 ? (int)strtol(text, NULL, 10)
+							       : otherwise;
+}
+
+static void offload_host_read_sysctls(struct lb_udp_host *h)
+{
+	struct lb_udp_shared *shared = lb_udp_program_shared(h->program);
+	int limits[2] = {
+		offload_host_sysctl("/proc/sys/net/ipv4/ip_default_ttl", HOP_LIMIT_DEFAULT),
+		offload_host_sysctl("/proc/sys/net/ipv6/conf/default/hop_limit", HOP_LIMIT_DEFAULT),
+	};
+	bool forwards = offload_host_sysctl("/proc/sys/net/ipv4/ip_forward", 1) ||
+			offload_host_sysctl("/proc/sys/net/ipv6/conf/all/forwarding", 0);
+
+	/* Sockets then do not set DF, and give each datagram an ID. */
+	if (offload_host_sysctl("/proc/sys/net/ipv4/ip_no_pmtu_disc", 0))
+		limits[0] = 0;
+	for (int i = 0; i < 2; i++)
+		__atomic_store_n(&shared->hop_limit[i], h->failed ? 0 : (uint8_t)limits[i],
+				 __ATOMIC_RELAXED);
+	__atomic_store_n(&h->forwards, forwards, __ATOMIC_RELAXED);
+}
+
+/* Closes the routes over interfaces that `interfaces` leaves out. */
+static void offload_host_close_unattached(const struct lb_udp_host *h, struct lb_routes *routes)
+{
+	for (struct lb_prefix_route *w = routes->all; w < routes->all + routes->count; w++)
+		if (!w->value.closed && !lb_links_is_attached(h->host->links, w->value.ifindex))
+			w->value.closed = LB_NAT_ROUTE_CLOSED;
+}
+
+static void offload_host_read(struct lb_udp_host *h)
+{
+	struct lb_routes fresh = {};
+	int err = lb_host_routes(h->host, &(struct lb_listeners){.udp = true}, &fresh);
+
+	if (!err) {
+		offload_host_close_unattached(h, &fresh);
+		err = lb_routes_change(&h->routes, &fresh, lb_udp_program_write_route, h->program);
+		lb_routes_free(&h->routes);
+		h->routes = fresh;
+	}
+	if (err && !h->failed)
+		lb_warn("udp: sockets forward all datagrams until the kernel has the routes: %s",
+			strerror(-err));
+	h->failed = err;
+	h->outdated = false;
+	offload_host_read_sysctls(h);
+}
+
+static void offload_host_on_settle(struct lb_timer *t)
+{
+	struct lb_udp_host *h = lb_container_of(t, struct lb_udp_host, settle);
+
+	if (!h->outdated)
+		return;
+	offload_host_read(h);
+	lb_timer_start(h->loop, t, SETTLE_MS);
+}
+
+static void offload_host_on_change(struct lb_host_subscriber *s, unsigned int subjects)
+{
+	struct lb_udp_host *h = lb_container_of(s, struct lb_udp_host, changes);
+
+	if (subjects & LB_CHANGE_FIREWALL)
+		offload_host_read_sysctls(h);
+	h->outdated |= (subjects & LB_CHANGE_ROUTING) != 0;
+	if (!h->settle.armed)
+		offload_host_on_settle(&h->settle);
+}
+
+static void offload_host_on_sysctls(struct lb_timer *t)
+{
+	struct lb_udp_host *h = lb_container_of(t, struct lb_udp_host, sysctls);
+
+	if (h->failed)
+		offload_host_read(h);
+	else
+		offload_host_read_sysctls(h);
+	lb_timer_start(h->loop, t, SYSCTLS_MS);
+}
+
+static void *offload_host_run(void *arg)
+{
+	struct lb_udp_host *h = arg;
+	int err;
+
+	pthread_setname_np(pthread_self(), "udp-routes");
+	lb_timer_start(h->loop, &h->sysctls, SYSCTLS_MS);
+	err = lb_loop_run(h->loop);
+	if (err)
+		lb_err("udp: the event loop for routes failed: %s", strerror(-err));
+	lb_timer_stop(h->loop, &h->sysctls);
+	lb_timer_stop(h->loop, &h->settle);
+	return NULL;
+}
+
+int lb_udp_host_new(struct lb_udp_host **ret, struct lb_udp_program *program)
+{
+	LB_AUTO(lb_udp_host_free) struct lb_udp_host *h = calloc(1, sizeof(*h));
+	int err;
+
+	if (!h)
+		return -ENOMEM;
+	h->program = program;
+	h->host = lb_udp_program_host(program);
+	h->changes.fn = offload_host_on_change;
+	lb_timer_init(&h->settle, offload_host_on_settle);
+	lb_timer_init(&h->sysctls, offload_host_on_sysctls);
+	err = lb_loop_new(&h->loop);
+	if (!err)
+		err = lb_host_subscribe(h->host, h->loop, &h->changes);
+	if (err)
+		return err;
+	*ret = LB_TAKE_PTR(h);
+	return 0;
+}
+
+int lb_udp_host_follow(struct lb_udp_host *h)
+{
+	int err;
+
+	if (h->runs)
+		return 0;
+	offload_host_read(h);
+	err = -pthread_create(&h->thread, NULL, offload_host_run, h);
+	h->runs = !err;
+	return err;
+}
+
+bool lb_udp_host_forwards(const struct lb_udp_host *h)
+{
+	return __atomic_load_n(&h->forwards, __ATOMIC_RELAXED);
+}
+
+void lb_udp_host_free(struct lb_udp_host **ph)
+{
+	struct lb_udp_host *h = LB_TAKE_PTR(*ph);
+
+	if (!h)
+		return;
+	if (h->runs) {
+		lb_loop_stop(h->loop);
+		pthread_join(h->thread, NULL);
+	}
+	lb_host_unsubscribe(h->host, &h->changes);
+	if (h->loop)
+		lb_loop_free(h->loop);
+	lb_routes_free(&h->routes);
+	free(h);
+}

@@ -1,0 +1,502 @@
+/* SPDX-License-Identifier: MIT */
+/* See offload.h. A flow that begins, is answered and ends costs no system call here. */
+#include "udp/offload/offload.h"
+
+#include <errno.h>
+#include <poll.h>
+#include <stdlib.h>
+#include <string.h>
+#include <sys/param.h>
+
+#include <lb/flow.h>
+
+#include "base/cleanup.h"
+#include "base/log.h"
+#include "kernel/records.h"
+#include "kernel/udp/program.h"
+#include "rule/paths.h"
+#include "udp/nat/prepare.h"
+#include "udp/offload/host.h"
+
+#define TICK_MS 2u
+/*
+ * After this time a gate opens although datagrams seem to wait. Either they were dropped on their
+ * way up, or they come faster than the daemon reads them, and need the kernel most.
+ */
+#define ORDER_MS 100u
+/* In this time the daemon reads all that a listener holds. */
+#define STALE_MS 1000u
+/* A larger datagram may have come in fragments, which the program does not look at. */
+#define NEVER_CUT_BYTES 512u
+
+/* --- which path a flow is on ------------------------------------------------------------------ */
+
+static const enum lb_why offload_whys[LB_UDP_LEFT_MAX_] = {
+#define LB_UDP_LEFT(symbol, word, why, help) LB_WHY_##why,
+#include <lb/udp_lefts.def>
+#undef LB_UDP_LEFT
+};
+
+/* Why the program may not forward for <e>, as far as the daemon knows. */
+static enum lb_why offload_why_not(const struct lb_udp_entry *e)
+{
+	const struct lb_udp_flow *f = lb_udp_flow_of(e);
+	const struct lb_udp_side *client = &f->side[LB_LEG_CLIENT];
+	const struct lb_udp_side *backend = &f->side[LB_LEG_BACKEND];
+	enum lb_why why = lb_rule_why_not(e->rule->config, LB_CARRIER_GRAFT);
+
+	if (why || !e->udp->offload)
+		return why ? why : e->udp->opts.why;
+	if (client->key.variant || backend->key.variant)
+		return LB_WHY_ROUTE;
+	if (lb_ip_is_mapped(client->key.peer) != lb_ip_is_mapped(backend->key.peer))
+		return LB_WHY_FAMILY;
+	return !client->seen || backend->proof == LB_UDP_TRANSLATED ? LB_WHY_UNSEEN : LB_WHY_NONE;
+}
+
+/* Why the program has last left a datagram of <f>, unless it only waited for a gate. */
+static enum lb_why offload_why_left(const struct lb_udp_flow *f)
+{
+	for (unsigned int d = 0; d < 2; d++) {
+		uint8_t left = __atomic_load_n(&f->side[d].left, __ATOMIC_RELAXED);
+
+		if (left > LB_UDP_LEFT_GATE && left < LB_UDP_LEFT_MAX_)
+			return offload_whys[left];
+	}
+	return LB_WHY_NONE;
+}
+
+void lb_udp_offload_note_path(struct lb_udp_entry *e, bool moved)
+{
+	struct lb_udp_flow *f = lb_udp_flow_of(e);
+	enum lb_why why = offload_why_not(e);
+	uint8_t forwarded = 0;
+
+	/* An answer is also unseen if it comes by an interface without the program. */
+	if ((!why || why == LB_WHY_UNSEEN) && offload_why_left(f))
+		why = offload_why_left(f);
+	for (unsigned int d = 0; d < 2; d++)
+		forwarded =
+			MAX(forwarded, __atomic_load_n(&f->side[d].forwarded, __ATOMIC_RELAXED));
+	if (forwarded != LB_UDP_LATELY && why && moved)
+		forwarded = LB_UDP_NEVER;
+	f->side[0].forwarded = f->side[1].forwarded = MIN(forwarded, LB_UDP_EARLIER);
+	if (!why && f->first_ns && !f->side[LB_LEG_BACKEND].seen)
+		why = LB_WHY_UNSEEN;
+	e->carrier = forwarded ? lb_udp_kernel_path(f) : LB_CARRIER_RELAY;
+	if (forwarded)
+		e->why = f->was_prepared ? LB_WHY_NONE
+					 : lb_rule_why_not(e->rule->config, LB_CARRIER_NAT);
+	else
+		e->why = why ? why : LB_WHY_SHORT;
+}
+
+/* --- gates ------------------------------------------------------------------------------------ */
+
+static void offload_keep_ticking(struct lb_udp_offload *o)
+{
+	if (!o->tick.armed)
+		lb_timer_start(o->udp->loop, &o->tick, TICK_MS);
+}
+
+static void offload_set_gate(struct lb_udp_entry *e, unsigned int side, uint32_t gate)
+{
+	__atomic_store_n(&lb_udp_flow_of(e)->side[side].gate, gate, __ATOMIC_RELEASE);
+}
+
+static void offload_close_gates(struct lb_udp_entry *e)
+{
+	offload_set_gate(e, LB_LEG_CLIENT, 0);
+	offload_set_gate(e, LB_LEG_BACKEND, 0);
+}
+
+/* No answer can wait in a socket before the first question has left. */
+static void offload_expect_answers(struct lb_udp_entry *e)
+{
+	if (!offload_why_not(e))
+		offload_set_gate(e, LB_LEG_BACKEND, e->udp->opts.table.meta->epoch);
+}
+
+static void offload_check_fresh(struct lb_udp_offload *o)
+{
+	uint32_t count = 0;
+
+	for (uint32_t i = 0; i < o->fresh_count; i++)
+		if (o->fresh[i]->rule &&
+		    lb_udp_flow_of(o->fresh[i])->side[LB_LEG_BACKEND].proof == LB_UDP_UNCHECKED)
+			o->fresh[count++] = o->fresh[i];
+	o->fresh_count = 0;
+	if (count)
+		lb_udp_conntrack_check_fresh(o->fresh, count);
+	for (uint32_t i = 0; i < count; i++)
+		offload_expect_answers(o->fresh[i]);
+}
+
+void lb_udp_offload_begin(struct lb_udp_entry *e)
+{
+	struct lb_udp_offload *o = e->udp->offload;
+	struct lb_udp_flow *f = lb_udp_flow_of(e);
+	struct lb_udp_side *client = &f->side[LB_LEG_CLIENT];
+
+	if (o) {
+		uint64_t hash = lb_udp_hash(&client->key, e->udp->opts.table.meta->secret);
+
+		client->seen |= __sync_bool_compare_and_swap(lb_udp_stray_of(o->shared, hash),
+							     lb_udp_tag(hash), 0);
+	}
+	lb_udp_offload_note_path(e, false);
+	if (!o || offload_why_not(e))
+		return;
+	e->nat_why = lb_udp_note_begun(e);
+	if (!lb_udp_conntrack_is_used(o)) {
+		f->side[LB_LEG_BACKEND].proof = LB_UDP_UNTRANSLATED;
+	} else if (!lb_udp_conntrack_may_share(o)) {
+		f->side[LB_LEG_BACKEND].proof = LB_UDP_UNSHARED;
+	} else {
+		if (o->fresh_count == LB_CONNTRACK_BATCH)
+			offload_check_fresh(o);
+		o->fresh[o->fresh_count++] = e;
+		return;
+	}
+	offload_expect_answers(e);
+}
+
+/* Takes <count> from the datagrams that wait at a closed gate. Those before the flow are not in. */
+static void offload_count_down(__u32 *gate, uint32_t count)
+{
+	uint32_t was = __atomic_load_n(gate, __ATOMIC_RELAXED);
+
+	while (lb_udp_gate_waiting(was) &&
+	       !__atomic_compare_exchange_n(gate, &was, was - MIN(was, count), false,
+					    __ATOMIC_RELAXED, __ATOMIC_RELAXED))
+		continue;
+}
+
+void lb_udp_offload_passed(struct lb_udp_entry *e, unsigned int side,
+			   const struct lb_udp_message *m)
+{
+	struct lb_udp_offload *o = e->udp->offload;
+	struct lb_udp_flow *f = lb_udp_flow_of(e);
+
+	f->side[side].relayed += m->bytes;
+	if (!o || !e->rule)
+		return;
+	e->renew_ms = 0;
+	/* This also finds NAT that conntrack does not show: in another zone, or without state. */
+	if (side == LB_LEG_BACKEND && !f->side[side].seen && m->size <= NEVER_CUT_BYTES) {
+		f->side[side].proof = LB_UDP_TRANSLATED;
+		offload_close_gates(e);
+		lb_udp_conntrack_saw_nat(o);
+	}
+	if (side == LB_LEG_CLIENT && f->side[LB_LEG_BACKEND].proof == LB_UDP_UNTRANSLATED)
+		lb_udp_grant_lease(e);
+	offload_count_down(&f->side[side].gate, lb_udp_message_count(m));
+	if (e->opening[side] || lb_udp_gate_is_open(e, side) ||
+	    o->opening_count == LB_UDP_OPENING_MAX || offload_why_not(e))
+		return;
+	/* Most flows that await answers have ended by the next tick. */
+	o->opens_at_once |= !f->answers && !o->opening_count;
+	e->opening[side] = true;
+	o->opening[o->opening_count++] = (struct lb_udp_opening){
+		lb_udp_state(f), lb_loop_now_ms(e->udp->loop), lb_udp_number(e), side};
+	offload_keep_ticking(o);
+}
+
+/* The socket that was last asked whether it has datagrams, and its answer. */
+struct offload_asked {
+	int fd;
+	bool is_empty;
+};
+
+/* Whether the socket of <side> has no datagram, not even one that came before the flow. */
+static bool offload_is_read(struct lb_udp_entry *e, unsigned int side, struct offload_asked *last)
+{
+	struct pollfd p = {.fd = e->port->socket.fd, .events = POLLIN};
+
+	if (side == LB_LEG_CLIENT) {
+		const struct lb_addr own = lb_udp_key_own(&lb_udp_flow_of(e)->side[side].key);
+		const struct lb_udp_listener *l = lb_udp_listener_at(e->udp, &own);
+
+		p.fd = l ? l->socket.fd : -1;
+	}
+	if (p.fd != last->fd)
+		*last = (struct offload_asked){p.fd, !poll(&p, 1, 0)};
+	return last->is_empty;
+}
+
+/* Returns false if the gate has to wait longer. */
+static bool offload_try_gate(struct lb_udp_entry *e, const struct lb_udp_opening *w,
+			     struct offload_asked *last)
+{
+	__u32 *gate = &lb_udp_flow_of(e)->side[w->side].gate;
+	uint32_t was = __atomic_load_n(gate, __ATOMIC_RELAXED);
+	uint32_t epoch = e->udp->opts.table.meta->epoch;
+
+	if (!e->rule || was == epoch || offload_why_not(e))
+		return true;
+	if (!lb_udp_conntrack_prove(e, w->side)) {
+		offload_close_gates(e);
+		return true;
+	}
+	if (lb_loop_now_ms(e->udp->loop) - w->since_ms >= ORDER_MS) {
+		offload_set_gate(e, w->side, epoch);
+		return true;
+	}
+	return !lb_udp_gate_waiting(was) && offload_is_read(e, w->side, last) &&
+	       __sync_bool_compare_and_swap(gate, was, epoch);
+}
+
+/* With <open> false, the gates stay closed until their next datagram. */
+static void offload_try_gates(struct lb_udp_offload *o, bool open)
+{
+	struct offload_asked last = {-1, false};
+	uint32_t kept = 0;
+
+	for (const struct lb_udp_opening *w = o->opening; w < o->opening + o->opening_count; w++) {
+		struct lb_udp_entry *e = &o->udp->entries[w->entry];
+
+		if ((lb_udp_state(lb_udp_flow_of(e)) ^ w->state) >= LB_UDP_GENERATION)
+			continue;
+		if (!open || offload_try_gate(e, w, &last))
+			e->opening[w->side] = false;
+		else
+			o->opening[kept++] = *w;
+	}
+	o->opening_count = kept;
+	o->opens_at_once = false;
+}
+
+void lb_udp_offload_flush(struct lb_udp *u)
+{
+	struct lb_udp_offload *o = u->paused ? NULL : u->offload;
+
+	if (o)
+		offload_check_fresh(o);
+	lb_udp_io_flush(u->io);
+	if (o && o->opens_at_once)
+		offload_try_gates(o, true);
+}
+
+void lb_udp_offload_visit(struct lb_udp_entry *e)
+{
+	if (!e->udp->offload ||
+	    (e->carrier == LB_CARRIER_RELAY && !lb_udp_gate_is_open(e, LB_LEG_CLIENT) &&
+	     !lb_udp_gate_is_open(e, LB_LEG_BACKEND)))
+		return;
+	if (offload_why_not(e) || ((e->carrier != LB_CARRIER_RELAY || e->why == LB_WHY_SHORT) &&
+				   !lb_udp_conntrack_hold(e)))
+		offload_close_gates(e);
+}
+
+/*
+ * Closes all gates, so that the next datagram of each flow meets the new rules. A paused daemon
+ * does so too: the next one may not watch the firewall yet.
+ */
+static void offload_next_epoch(struct lb_udp_offload *o)
+{
+	offload_try_gates(o, false);
+	lb_udp_table_next_epoch(&o->udp->opts.table);
+}
+
+static void offload_on_stale(struct lb_timer *t)
+{
+	offload_next_epoch(lb_container_of(t, struct lb_udp_offload, stale));
+}
+
+/* A datagram that waits in a listener has passed the old rules, and will open a gate again. */
+static void offload_follow_firewall(struct lb_udp_offload *o)
+{
+	lb_list_for_each (node, &o->udp->listeners) {
+		const struct lb_udp_listener *l =
+			lb_container_of(node, struct lb_udp_listener, node);
+
+		if (poll(&(struct pollfd){.fd = l->socket.fd, .events = POLLIN}, 1, 0)) {
+			lb_timer_start(o->udp->loop, &o->stale, STALE_MS);
+			break;
+		}
+	}
+	offload_next_epoch(o);
+}
+
+static void offload_on_change(struct lb_host_subscriber *s, unsigned int subjects)
+{
+	struct lb_udp_offload *o = lb_container_of(s, struct lb_udp_offload, changes);
+
+	if (subjects & LB_CHANGE_ROUTING & ~LB_CHANGE_NEIGHBOURS)
+		o->udp->routed_ns = lb_loop_now_ns(o->udp->loop);
+	if (!(subjects & LB_CHANGE_FIREWALL))
+		return;
+	o->firewall_ms = lb_loop_now_ms(o->udp->loop);
+	offload_follow_firewall(o);
+}
+
+/* --- the ring --------------------------------------------------------------------------------- */
+
+/* Entries from the ring. They are ended together, so that their cache misses overlap. */
+struct offload_answered {
+	struct lb_udp *udp;
+	uint32_t count;
+	struct lb_udp_entry *entries[16];
+};
+
+static void offload_end_answered(struct offload_answered *a)
+{
+	for (uint32_t i = 0; i < a->count; i++)
+		lb_udp_table_prefetch(&a->udp->opts.table, LB_LEG_CLIENT,
+				      &lb_udp_flow_of(a->entries[i])->side[LB_LEG_CLIENT].key);
+	for (uint32_t i = 0; i < a->count; i++) {
+		struct lb_udp_entry *e = a->entries[i];
+
+		if (e->pick)
+			lb_udp_collect(a->udp);
+		/* A visit may have come first, and the entry may have another flow by now. */
+		if (e->rule && lb_udp_stage_of(lb_udp_state(lb_udp_flow_of(e))) == LB_UDP_ANSWERED)
+			lb_udp_end(e, LB_REASON_DONE, 0);
+	}
+	a->count = 0;
+}
+
+static void offload_on_answered(void *arg, uint32_t entry)
+{
+	struct offload_answered *a = arg;
+	const struct lb_udp_table *t = &a->udp->opts.table;
+
+	if (entry >= t->meta->used)
+		return;
+	__builtin_prefetch(&t->flows[entry], 1);
+	__builtin_prefetch(&t->flows[entry].side[LB_LEG_BACKEND], 1);
+	__builtin_prefetch(&t->flows[entry].side[LB_LEG_BACKEND].bytes, 1);
+	a->entries[a->count++] = &a->udp->entries[entry];
+	if (a->count == LB_ARRAY_SIZE(a->entries))
+		offload_end_answered(a);
+}
+
+static bool offload_consume(struct lb_udp_offload *o)
+{
+	struct offload_answered a = {.udp = o->udp};
+	uint32_t count = lb_udp_program_consume(o->program, offload_on_answered, &a);
+
+	offload_end_answered(&a);
+	/* The watch is edge-triggered. This gives it another edge while the ring has records. */
+	if (count == LB_RECORDS_SLICE && o->ring.fn)
+		(void)lb_watch_modify(o->udp->loop, &o->ring, EPOLLIN | EPOLLET);
+	return count;
+}
+
+void lb_udp_offload_collect(struct lb_udp *u)
+{
+	if (!u->offload || u->paused || !offload_consume(u->offload))
+		return;
+	u->offload->is_busy = true;
+	offload_keep_ticking(u->offload);
+}
+
+static void offload_on_ring(struct lb_watch *w, uint32_t events)
+{
+	struct lb_udp_offload *o = lb_container_of(w, struct lb_udp_offload, ring);
+
+	lb_udp_offload_collect(o->udp);
+	offload_keep_ticking(o);
+}
+
+static void offload_on_tick(struct lb_timer *t)
+{
+	struct lb_udp_offload *o = lb_container_of(t, struct lb_udp_offload, tick);
+
+	if (o->udp->paused)
+		return;
+	/* The program writes its record before it looks, so one of us sees the other. */
+	if (!o->is_busy)
+		__atomic_store_n(&o->shared->polls, 0, __ATOMIC_SEQ_CST);
+	if (o->is_busy || o->opening_count)
+		offload_keep_ticking(o);
+	o->is_busy = false;
+	lb_udp_offload_collect(o->udp);
+	o->opens_at_once = true;
+	lb_udp_offload_flush(o->udp);
+}
+
+/* --- start and end ---------------------------------------------------------------------------- */
+
+int lb_udp_offload_new(struct lb_udp *u)
+{
+	struct lb_udp_offload *o;
+
+	if (!u->opts.program)
+		return 0;
+	o = u->offload = calloc(1, sizeof(*o));
+	if (!o)
+		return -ENOMEM;
+	o->udp = u;
+	o->program = u->opts.program;
+	o->shared = lb_udp_program_shared(o->program);
+	o->changes.fn = offload_on_change;
+	lb_timer_init(&o->tick, offload_on_tick);
+	lb_timer_init(&o->stale, offload_on_stale);
+	return lb_udp_host_new(&o->host, o->program);
+}
+
+int lb_udp_follow_host(struct lb_udp *u)
+{
+	return u && u->offload ? lb_udp_host_follow(u->offload->host) : 0;
+}
+
+static int offload_enter_loop(struct lb_udp_offload *o)
+{
+	struct lb_loop *loop = o->udp->loop;
+	int err = 0;
+
+	if (!o->changes.loop)
+		err = lb_host_subscribe(lb_udp_program_host(o->program), loop, &o->changes);
+	/* With EPOLLET a ring that is not read, as in a pause, wakes nobody. */
+	if (!err && !o->ring.fn)
+		err = lb_watch_add(loop, &o->ring, lb_udp_program_ring_fd(o->program),
+				   EPOLLIN | EPOLLET, offload_on_ring);
+	return err;
+}
+
+void lb_udp_offload_start(struct lb_udp *u)
+{
+	struct lb_udp_offload *o = u->offload;
+	int err = o ? offload_enter_loop(o) : 0;
+
+	if (!o)
+		return;
+	if (!(u->opts.table.meta->epoch & LB_UDP_GATE_EPOCH))
+		offload_next_epoch(o);
+	else if (o->was_unwatched)
+		offload_follow_firewall(o);
+	o->was_unwatched = false;
+	if (!err)
+		err = lb_udp_program_start(o->program);
+	offload_keep_ticking(o);
+	if (!err)
+		return;
+	lb_warn("udp: graft is not in service (load): %s", strerror(-err));
+	offload_next_epoch(o);
+	lb_udp_offload_free(u);
+	__atomic_store_n(&u->opts.why, LB_WHY_LOAD, __ATOMIC_RELAXED);
+}
+
+void lb_udp_offload_stop(struct lb_udp *u)
+{
+	struct lb_udp_offload *o = u->offload;
+
+	if (!o)
+		return;
+	lb_host_unsubscribe(lb_udp_program_host(o->program), &o->changes);
+	if (o->ring.fn)
+		lb_watch_remove(u->loop, &o->ring);
+	lb_timer_stop(u->loop, &o->tick);
+	lb_timer_stop(u->loop, &o->stale);
+	lb_loop_again_cancel(u->loop, &o->hold);
+}
+
+void lb_udp_offload_free(struct lb_udp *u)
+{
+	if (!u->offload)
+		return;
+	lb_udp_offload_stop(u);
+	lb_udp_host_free(&u->offload->host);
+	free(LB_TAKE_PTR(u->offload));
+}

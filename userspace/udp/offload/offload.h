@@ -1,0 +1,94 @@
+/* SPDX-License-Identifier: MIT */
+/*
+ * Hands the datagrams of open flows to the kernel's program, as lb/udp_offload.h describes. Without
+ * a program these functions only say why.
+ *
+ *   offload.c            the gates, the ring, and which path a flow is on
+ *   offload/conntrack.c  what conntrack knows about a flow, and has to know
+ *   offload/host.c       the routes
+ */
+#ifndef LB_UDP_OFFLOAD_OFFLOAD_H
+#define LB_UDP_OFFLOAD_OFFLOAD_H
+
+#include <lb/udp_offload.h>
+
+#include "host/conntrack.h"
+#include "host/host.h"
+#include "udp/internal.h"
+
+/* Most gates that wait to be opened. Another one has its turn with its next datagram. */
+#define LB_UDP_OPENING_MAX 4096u
+
+struct lb_udp_offload {
+	struct lb_udp *udp;
+	struct lb_udp_program *program;
+	struct lb_udp_shared *shared;
+	struct lb_udp_host *host;
+	struct lb_host_subscriber changes;
+	bool was_unwatched;    /* the firewall may have changed while no daemon ran */
+	uint64_t firewall_ms;  /* when it last changed */
+	uint64_t nat_until_ms; /* so long this host is taken to translate our own datagrams */
+	struct lb_timer stale; /* runs while listeners hold what older rules have admitted */
+	struct lb_watch ring;
+	struct lb_timer tick; /* runs while the ring is polled or a gate waits */
+	bool is_busy;         /* the ring has had records since the last tick */
+	bool opens_at_once;   /* after the next flush, and not at the next tick */
+	uint32_t opening_count;
+	struct lb_udp_opening {
+		uint64_t state; /* has the generation of the entry */
+		uint64_t since_ms;
+		uint32_t entry, side;
+	} opening[LB_UDP_OPENING_MAX];
+	/* New flows whose addresses a masqueraded connection may have. */
+	uint32_t fresh_count;
+	struct lb_udp_entry *fresh[LB_CONNTRACK_BATCH];
+	/* The entries of conntrack that are renewed at the end of this iteration. */
+	struct lb_task hold;
+	uint32_t held_count;
+	struct lb_conntrack_hold held[LB_CONNTRACK_BATCH];
+};
+
+/* Sets u->offload if <u> has a program. It does not use u->loop. Returns 0 or -errno. */
+int lb_udp_offload_new(struct lb_udp *u);
+/* Puts our program into service, and reads its ring. Call this whenever a pause ends. */
+void lb_udp_offload_start(struct lb_udp *u);
+/* Leaves u->loop. The program goes on. */
+void lb_udp_offload_stop(struct lb_udp *u);
+void lb_udp_offload_free(struct lb_udp *u);
+
+/* The flow of <e> is about to become OPEN. Its first question is not sent yet. */
+void lb_udp_offload_begin(struct lb_udp_entry *e);
+/* The sockets forward <m> from <side> of <e>. */
+void lb_udp_offload_passed(struct lb_udp_entry *e, unsigned int side,
+			   const struct lb_udp_message *m);
+/* Sends the datagrams that are queued, and opens the gates behind them. */
+void lb_udp_offload_flush(struct lb_udp *u);
+/* Ends the flows whose last answer the kernel has forwarded. No system call. */
+void lb_udp_offload_collect(struct lb_udp *u);
+/* Brings e->carrier and e->why up to date. <moved>: there was traffic since the last call. */
+void lb_udp_offload_note_path(struct lb_udp_entry *e, bool moved);
+/* Call this about once a second for each open flow. */
+void lb_udp_offload_visit(struct lb_udp_entry *e);
+
+static inline bool lb_udp_gate_is_open(const struct lb_udp_entry *e, unsigned int side)
+{
+	return __atomic_load_n(&lb_udp_flow_of(e)->side[side].gate, __ATOMIC_RELAXED) ==
+	       e->udp->opts.table.meta->epoch;
+}
+
+/* --- offload/conntrack.c ---------------------------------------------------------------------- */
+
+/* Whether a firewall or NAT of this host may track flows. Usually no system call. */
+bool lb_udp_conntrack_is_used(const struct lb_udp_offload *o);
+/* Notes that an answer has not come as it left the backend. */
+void lb_udp_conntrack_saw_nat(struct lb_udp_offload *o);
+/* Whether NAT may have given the addresses of a new flow to a container or to another flow. */
+bool lb_udp_conntrack_may_share(const struct lb_udp_offload *o);
+/* Sets the proof of <count> new flows, LB_CONNTRACK_BATCH at most, before their first question. */
+void lb_udp_conntrack_check_fresh(struct lb_udp_entry *const *entries, uint32_t count);
+/* Improves the proof of <e> after a question. Returns whether the gate of <side> may open. */
+bool lb_udp_conntrack_prove(struct lb_udp_entry *e, unsigned int side);
+/* Keeps the entries of <e> in conntrack. False: it is too full, so sockets have to. */
+bool lb_udp_conntrack_hold(struct lb_udp_entry *e);
+
+#endif
