@@ -3,7 +3,7 @@
  * Makes __sync_fetch_and_*() the full barriers in BPF programs that they are elsewhere. clang 14
  * drops BPF_FETCH from an operation whose result is unused, and arm64 then orders nothing around it
  * (emit_lse_atomic, emit_ll_sc_atomic). So the result always gets a use.
- * tests/e2e/test_bpf_objects.py finds each operation that this header has not reached.
+ * tests/e2e/service/test_bpf_objects.py finds each operation that this header has not reached.
  */
 #ifndef LB_ATOMICS_H
 #define LB_ATOMICS_H

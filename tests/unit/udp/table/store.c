@@ -1,5 +1,5 @@
 /* SPDX-License-Identifier: MIT */
-/* Tables in files. tests/e2e/test_udp_upgrade.py has those in BPF maps, and foreign ones. */
+/* Tables in files. tests/e2e/udp/test_udp_upgrade.py has those in BPF maps, and foreign ones. */
 #include "udp/table/store.h"
 
 #include <fcntl.h>

@@ -15,7 +15,7 @@ from lbtest.nat import BACK, LISTEN, Busy, addr, ask, names, nat_rule
 from lbtest.net import BACKEND_ADDR, CLIENT, LB, LB_ADDR
 from lbtest.process import wait_until
 from lbtest.talk import Talk
-from test_graft_ways import POLICIES, encrypted
+from graft.test_graft_ways import POLICIES, encrypted
 
 LONG_MS = 60000  # a lease that outlasts its test
 EARNS, ON_NAT = ("relay", "lease"), ("nat", "none")

@@ -17,7 +17,7 @@ from lbtest.net import BACKEND_ADDR, LB_ADDR
 from lbtest.process import run, wait_until
 from lbtest.talk import Talk
 
-ROOT = Path(__file__).resolve().parents[2]
+ROOT = Path(__file__).resolve().parents[3]
 
 
 def start(daemon, path, family=4, **keys):

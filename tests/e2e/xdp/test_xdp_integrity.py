@@ -11,18 +11,18 @@ import zlib
 
 import pytest
 
-import test_backpressure
-import test_half_close
-import test_integrity
-import test_metrics
-import test_qdisc
-import test_reset
+from tcp import test_backpressure
+from tcp import test_half_close
+from tcp import test_integrity
+from admin import test_metrics
+from tcp import test_qdisc
+from tcp import test_reset
 from lbtest import lane as lanes, xdp as xdps
 from lbtest.daemon import LOSSY, Daemon, rule
 from lbtest.grafting import LISTEN, PORT, bad_checksums, endpoint
 from lbtest.net import BACKEND, BACKEND_ADDR, CLIENT, LB_ADDR
 from lbtest.process import run
-from test_integrity import SETTLED, both
+from tcp.test_integrity import SETTLED, both
 
 LANES = {"nat4": (lanes.NAT, 4), "graft6": (lanes.GRAFT, 6), "nat6": (lanes.NAT, 6),
          "graft4": (lanes.GRAFT, 4)}

@@ -6,18 +6,18 @@ XDP must forward for each client of a row that the kernel serves.
 """
 import pytest
 
-import test_same_ends
-import test_same_hosts
-import test_same_keys
-import test_same_peers
-import test_same_tcp
+from compare import test_same_ends
+from compare import test_same_hosts
+from compare import test_same_keys
+from compare import test_same_peers
+from compare import test_same_tcp
 from lbtest import lane as lanes, xdp as xdps
 from lbtest.daemon import rule
 from lbtest.grafting import endpoint
 from lbtest.net import BACKEND_ADDR, LB_ADDR
 from lbtest.scene import Scene, play
 from lbtest.talk import Talk
-from test_same_keys import files  # pylint: disable=unused-import
+from compare.test_same_keys import files  # pylint: disable=unused-import
 
 TABLES = {**test_same_keys.table, **test_same_hosts.table, **test_same_tcp.table,
           **test_same_peers.table, **test_same_ends.table}

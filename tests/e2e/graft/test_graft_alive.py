@@ -10,7 +10,7 @@ import pytest
 
 from lbtest import graft
 from lbtest.net import BACKEND, CLIENT
-from test_graft_life import site  # pylint: disable=unused-import
+from graft.test_graft_life import site  # pylint: disable=unused-import
 
 
 @contextlib.contextmanager

@@ -2,10 +2,10 @@
 """The tests of UDP in which XDP has a part, with `graft: {hook: xdp}`."""
 import pytest
 
-import test_udp_hosts as hosts
-import test_udp_situations as flows
-import test_udp_situations_keys as keys
-import test_udp_situations_packets as packets
+from udp import test_udp_hosts as hosts
+from udp import test_udp_situations as flows
+from udp import test_udp_situations_keys as keys
+from udp import test_udp_situations_packets as packets
 from lbtest.udp_xdp import at_xdp, on_graft, own_net  # fixtures
 
 pytestmark = pytest.mark.long

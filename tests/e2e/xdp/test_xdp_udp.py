@@ -4,8 +4,8 @@ import contextlib
 
 import pytest
 
-import test_udp_programs as programs
-import test_udp_upgrade as upgrades
+from udp import test_udp_programs as programs
+from udp import test_udp_upgrade as upgrades
 from lbtest import xdp as xdps
 from lbtest.grafting import offloads
 from lbtest.net import BACKEND, CLIENT, CLIENT_ADDR

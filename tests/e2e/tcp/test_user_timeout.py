@@ -16,7 +16,7 @@ from lbtest.reloading import config, echo, one, reload  # pylint: disable=unused
 from lbtest.reloading import LISTEN as RULE
 from lbtest.takeover import take_over, wait_ended
 from lbtest.tls_rule import ca, pair  # pylint: disable=unused-import
-from test_systemd import hand_in
+from service.test_systemd import hand_in
 
 LISTEN, BACK = (LB_ADDR[4], 6640), (BACKEND_ADDR[4], 7640)
 TIMEOUT_MS = 3000

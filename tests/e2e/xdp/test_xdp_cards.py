@@ -18,7 +18,7 @@ from lbtest.grafting import ACK, has_vlans, mac, segment
 from lbtest.net import BACKEND, CLIENT, LB
 from lbtest.process import run, wait_until
 from lbtest.talk import Talk, assert_receives, positions
-from test_xdp_attach import upgraded
+from xdp.test_xdp_attach import upgraded
 
 UP, DOWN = [("lb0", "lb1")], [("lb1", "lb0")]
 TBF = "tbf rate 50mbit burst 32kb latency 100ms"

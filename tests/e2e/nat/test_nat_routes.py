@@ -11,8 +11,8 @@ from lbtest.nat import leased, serve  # pylint: disable=unused-import
 from lbtest.nat import BACK, LISTEN, ask, names, nat_rule
 from lbtest.net import BACKEND_ADDR, CLIENT_ADDR, LB, LB_ADDR
 from lbtest.process import PATIENCE
-from test_graft_gateways import CLIENTS, GATEWAYS, WIRES, gateways, received
-from test_graft_ways import added
+from graft.test_graft_gateways import CLIENTS, GATEWAYS, WIRES, gateways, received
+from graft.test_graft_ways import added
 
 COUNT = 30  # the kernel hashes all of them to one gateway once in 2^29 runs
 

@@ -5,7 +5,7 @@ import contextlib
 import pytest
 
 from lbtest import lane as lanes
-from test_integrity import SETTLED, both
+from tcp.test_integrity import SETTLED, both
 
 # Delays, losses, duplicates and reordering. Each direction crosses two such devices.
 BAD_PATH = "netem limit 10000 delay 10ms 3ms loss 0.5% duplicate 0.5% reorder 25%"
