@@ -12,6 +12,10 @@ from collections import Counter
 
 import pytest
 
+# A failed assertion in these modules shows its values, as it does in a test file.
+pytest.register_assert_rewrite("lbtest.rows", "lbtest.scenarios", "lbtest.nat_counts",
+                               "lbtest.udp_programs", "lbtest.udp_upgrade")
+
 from lbtest import lane as lanes
 from lbtest import machine, net as nets, udp as udps, xdp as xdps
 from lbtest.certs import Authority

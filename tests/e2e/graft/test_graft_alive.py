@@ -9,8 +9,8 @@ import time
 import pytest
 
 from lbtest import graft
+from lbtest.graft_rule import site  # a fixture
 from lbtest.net import BACKEND, CLIENT
-from graft.test_graft_life import site  # pylint: disable=unused-import
 
 
 @contextlib.contextmanager

@@ -13,36 +13,11 @@ import pytest
 
 from lbtest import graft, lane as lanes, machine
 from lbtest.daemon import ACCEPTED, ACCEPTED_WHY, rule
+from lbtest.graft_rule import BACK, LISTEN, rules, site
 from lbtest.net import BACKEND, BACKEND_ADDR, CLIENT, LB, LB_ADDR
 from lbtest.process import SAN, wait_until
 
-LISTEN, BACK = 6920, 7920
 LINGER = 1  # seconds for which the entry of an ended graft stays
-
-
-def at(family, port, addr):
-    return f"[{addr[family]}]:{port}" if family == 6 else f"{addr[family]}:{port}"
-
-
-def rules(family=4, acceleration="graft", **keys):
-    return [rule("r", at(family, LISTEN, LB_ADDR), [at(family, BACK, BACKEND_ADDR)],
-                 acceleration=acceleration, **keys)]
-
-
-@pytest.fixture
-def site(daemon):
-    """site(family, config keys, rule keys) starts a daemon and returns a graft.Site for flows."""
-    made = []
-
-    def make(family=4, config=None, **keys):
-        d = daemon({"graft": {"max_flows": 256}, **(config or {}),
-                    "rules": rules(family, **keys)}).start()
-        lanes.skip_without(lanes.GRAFT, d)
-        made.append(graft.Site(d, (LB_ADDR[family], LISTEN), (BACKEND_ADDR[family], BACK)))
-        return made[-1]
-    yield make
-    for s in made:
-        s.close()
 
 
 @pytest.fixture(params=[4, 6])

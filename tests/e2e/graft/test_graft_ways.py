@@ -3,47 +3,14 @@
 Grafts with IPsec, policy routing, and interfaces whose MTU shrinks. A flow that cannot be grafted
 works all the same.
 """
-import contextlib
-
 import pytest
 
 from lbtest.grafting import LISTEN, addresses, links, mtu, second_wire, sysctls
-from lbtest.net import BACKEND, BACKEND_ADDR, CLIENT, CLIENT_ADDR, LB
-from lbtest.process import run
-
-PEERS = {CLIENT: CLIENT_ADDR, BACKEND: BACKEND_ADDR}
-
-
-@contextlib.contextmanager
-def added(net, *things):
-    """Runs `ip <what> add <text>` for each (side, what, text), and deletes all at the end."""
-    with contextlib.ExitStack() as back:
-        for side, what, text in things:
-            net.ip(side, f"{what} add {text}")
-            back.callback(net.ip, side, f"{what} del {text}")
-        yield
+from lbtest.net import BACKEND, CLIENT, LB
+from lbtest.routing import PEERS, POLICIES, added, encrypted
 
 
 # --- IPsec --------------------------------------------------------------------------------------
-
-
-@contextlib.contextmanager
-def encrypted(net, family, peer, way, extra=""):
-    """
-    An IPsec policy: packets to <peer> (<way> is "out") or from it ("in") must be encrypted. There
-    is no key, so they cannot pass.
-    """
-    if run("ip", "-n", net.names[LB], "xfrm", "policy", check=False).returncode:
-        pytest.skip("this kernel has no IPsec policies")
-    policy = f"{'dst' if way == 'out' else 'src'} {PEERS[peer][family]} dir {way} {extra}"
-    net.ip(LB, f"xfrm policy add {policy} tmpl proto esp mode transport")
-    try:
-        yield
-    finally:
-        net.ip(LB, f"xfrm policy delete {policy}")
-
-
-POLICIES = [(CLIENT, 4, "out"), (CLIENT, 6, "in"), (BACKEND, 4, "in"), (BACKEND, 6, "out")]
 
 
 @pytest.mark.parametrize("peer,family,way", POLICIES)

@@ -10,6 +10,8 @@ Helpers of the end-to-end tests. The most important modules:
     udp      UDP clients, backends and rules, on each path
     machine  the kernel log, BPF objects, memory and descriptors
 
+No test file imports another. Tests that several files run are in rows/ and scenarios/.
+
 A flow is one client's connection through the load balancer together with the connection to its
 backend. A carrier is the forwarding path that moves its bytes: relay (userspace), sockmap (BPF
 moves them from socket to socket) or graft (BPF forwards the packets, without a socket).

@@ -23,6 +23,9 @@ CARRIERS = (RELAY, SOCKMAP, GRAFT)
 # reason is a failure.
 OUT_OF_SERVICE = ("no_cap", "kernel_old")
 
+# Options of a peer: wait until the flow is on its forwarding path before sending the first byte.
+SETTLED = {"go": 1}
+
 
 def skip_without(carrier, daemon):
     """Skips the test when this host does not support the carrier."""
@@ -202,3 +205,9 @@ class Lane:
         """Starts flows as open() does, and waits for their end."""
         with self.open(server, client, count, **both) as exchange:
             return exchange.finish()
+
+
+def both(size_up, size_down, **options):
+    """(server, client) options for streams of these sizes."""
+    return ({"send": size_down, "recv": size_up, **options},
+            {"send": size_up, "recv": size_down, **options})

@@ -3,6 +3,9 @@
 Takeover: a new daemon process replaces the running one of its instance. Also a peer that speaks the
 takeover protocol, well or badly.
 """
+import contextlib
+import os
+import signal
 import socket
 import struct
 from pathlib import Path
@@ -118,3 +121,15 @@ def wait_footprint(d, before):
         now = footprint(d)
         return now["descriptors"] <= before["descriptors"] and now["objects"] == before["objects"]
     wait_until(back, 5, lambda: f"{before}, now {footprint(d)}: {d.fd_names()}")
+
+
+@contextlib.contextmanager
+def upgraded(d, *words):
+    """`lbctl upgrade`; <d> then speaks to the new daemon, which is stopped in the end."""
+    pid = d.ctl("upgrade", *words)["pid"]
+    try:
+        yield
+    finally:
+        os.kill(pid, signal.SIGTERM)
+        wait_until(lambda: not Path(f"/proc/{pid}/exe").exists(), 10, "the new daemon has ended")
+    wait_ended(d)

@@ -6,7 +6,6 @@ refused while no daemon runs.
 """
 import collections
 import contextlib
-import json
 import os
 import shutil
 import signal
@@ -20,8 +19,9 @@ import pytest
 from lbtest import lane as lanes, web
 from lbtest.clients import connects
 from lbtest.daemon import ACCEPTED, NO_LEASE
+from lbtest.nat_counts import check_nothing_left, counted
 from lbtest.net import LB, LB_ADDR
-from lbtest.process import PATIENCE, run, wait_until
+from lbtest.process import PATIENCE, wait_until
 from lbtest.reloading import BACK, LISTEN, Flow, addr, config, echo, one  # echo is a fixture
 
 WEB = 20  # number of the first web server
@@ -113,31 +113,6 @@ def started(daemon):
         if d.pid != d.process.pid:  # see upgrade()
             with contextlib.suppress(ProcessLookupError):
                 os.kill(d.pid, signal.SIGKILL)
-
-
-def counted(d, what):
-    return int(d.metric("l4lb_nat_connections_total", what=what))
-
-
-def shared_backends(d):
-    """The entries of backends that the kernel's program has, as (port, flows, half)."""
-    dump = json.loads(run("bpftool", "-j", "map", "dump", "pinned",
-                          d.pin_dir / "lb_nat_backends").stdout)
-    entries = [e["formatted"]["value"] for e in dump]
-    return [(e["port"], e["flows"], e["half"]) for e in entries if e["flows"] or e["half"]]
-
-
-def check_nothing_left(d):
-    """No connection is open any more: neither the daemon nor the program may count one."""
-    wait_until(lambda: not d.grafted(), 10, lambda: f"{d.grafted()} pairs are in use", every=0.1)
-    wait_until(lambda: not shared_backends(d), 5, lambda: f"{shared_backends(d)} are left",
-               every=0.2)
-    for name in ("l4lb_active_connections", "l4lb_backend_active_connections"):
-        wait_until(lambda name=name: d.metric(name) == 0, 5, lambda name=name: f"{name}: "
-                   f"{[(k, v) for k, v in d.metrics().items() if k[0] == name and v]}", every=0.1)
-    open_now = {b["backend"]: b["flows"] for b in d.ctl("backends")["backends"]}
-    assert not any(open_now.values()), open_now
-    assert not d.live_flows()
 
 
 def check_log(d, count, names=("web",), missing=0):

@@ -10,12 +10,11 @@ from collections import Counter
 import pytest
 
 from lbtest.grafting import endpoint
-from lbtest.nat import leased, serve  # pylint: disable=unused-import
-from lbtest.nat import BACK, LISTEN, Busy, addr, ask, names, nat_rule
+from lbtest.nat import BACK, LISTEN, Busy, addr, ask, leased, names, nat_rule, serve
 from lbtest.net import BACKEND_ADDR, CLIENT, LB, LB_ADDR
 from lbtest.process import wait_until
+from lbtest.routing import POLICIES, encrypted
 from lbtest.talk import Talk
-from graft.test_graft_ways import POLICIES, encrypted
 
 LONG_MS = 60000  # a lease that outlasts its test
 EARNS, ON_NAT = ("relay", "lease"), ("nat", "none")

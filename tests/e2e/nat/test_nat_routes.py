@@ -7,12 +7,10 @@ import time
 import pytest
 
 from lbtest.grafting import endpoint, sysctls
-from lbtest.nat import leased, serve  # pylint: disable=unused-import
-from lbtest.nat import BACK, LISTEN, ask, names, nat_rule
+from lbtest.nat import BACK, LISTEN, ask, leased, names, nat_rule, serve
 from lbtest.net import BACKEND_ADDR, CLIENT_ADDR, LB, LB_ADDR
 from lbtest.process import PATIENCE
-from graft.test_graft_gateways import CLIENTS, GATEWAYS, WIRES, gateways, received
-from graft.test_graft_ways import added
+from lbtest.routing import CLIENTS, GATEWAYS, WIRES, added, gateways, received
 
 COUNT = 30  # the kernel hashes all of them to one gateway once in 2^29 runs
 

@@ -19,6 +19,7 @@ from pathlib import Path
 import pytest
 
 from lbtest import lane as lanes, reloading
+from lbtest.activation import HAND_IN, hand_in
 from lbtest.backends import Backend
 from lbtest.daemon import rule
 from lbtest.net import BACKEND, LB
@@ -27,38 +28,6 @@ from lbtest.shipped import flow_on_nat
 from lbtest.talk import Talk
 
 LISTEN, BACK = ("10.81.0.1", 6870), ("10.81.1.2", 7870)
-
-# Executes the daemon with listeners from descriptor 3 on, as systemd passes them.
-_HAND_IN = """
-import fcntl, os, socket, sys
-count = int(sys.argv[1])
-names, high = [], []
-for name, where in (a.split("=", 1) for a in sys.argv[2:2 + count]):
-    kind, host, port = where.split(",")
-    s = socket.socket(socket.AF_INET6 if ":" in host else socket.AF_INET,
-                      socket.SOCK_DGRAM if kind == "udp" else socket.SOCK_STREAM)
-    s.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEADDR, 1)
-    if kind == "v6only":
-        s.setsockopt(socket.IPPROTO_IPV6, socket.IPV6_V6ONLY, 1)
-    if kind == "timeouts":
-        s.setsockopt(socket.SOL_SOCKET, socket.SO_KEEPALIVE, 1)
-        s.setsockopt(socket.IPPROTO_TCP, socket.TCP_USER_TIMEOUT, 5000)
-    s.bind((host, int(port)))
-    if kind != "udp":
-        s.listen(128)
-    names.append(name)
-    high.append(fcntl.fcntl(s.detach(), fcntl.F_DUPFD, 200))
-for n, fd in enumerate(high):
-    os.dup2(fd, 3 + n)
-os.closerange(3 + count, 300)
-os.environ.update(LISTEN_PID=str(os.getpid()), LISTEN_FDS=str(count),
-                  LISTEN_FDNAMES=":".join(names))
-os.execv(sys.argv[2 + count], sys.argv[2 + count:])
-"""
-
-
-def hand_in(*listeners):
-    return [sys.executable, "-c", _HAND_IN, str(len(listeners)), *listeners]
 
 
 def config(**keys):
@@ -219,7 +188,7 @@ def test_listeners_from_systemd_serve_a_rule_with_several_addresses(net, daemon)
 
 def test_a_client_that_came_before_the_start_is_served(net, folder, daemon):
     """Its connection waits in the backlog of the listener that systemd passes to the daemon."""
-    script = _HAND_IN.replace('os.execv(', 'open(os.environ["LATER"]).read(); os.execv(')
+    script = HAND_IN.replace('os.execv(', 'open(os.environ["LATER"]).read(); os.execv(')
     fifo = folder / "later"
     os.mkfifo(fifo)
     wrap = ["env", f"LATER={fifo}", sys.executable, "-c", script, "1", "web=tcp,%s,%d" % LISTEN]

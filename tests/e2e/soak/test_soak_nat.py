@@ -17,12 +17,12 @@ from collections import Counter
 import pytest
 
 from lbtest import lane as lanes, machine
+from lbtest.nat_counts import check_nothing_left, counted
 from lbtest.net import CLIENT, LB, Net
 from lbtest.process import run, wait_until
 from lbtest.soak.books import REASONS, Books
 from lbtest.soak.changes import Operator, loss
 from lbtest.soak.traffic import BANNED, KINDS, Traffic
-from nat.test_nat_change import check_nothing_left, counted
 
 SECONDS = int(os.environ.get("LB_SOAK_SECONDS", "20"))
 SEED = int(os.environ.get("LB_SOAK_SEED", "1"))

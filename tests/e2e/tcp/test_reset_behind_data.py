@@ -4,11 +4,7 @@ A peer answers and then resets its connection, like a server that closes before 
 whole request. The other peer must get all data that our kernel had received, and then the reset. A
 FIN would say that the answer is complete.
 """
-import contextlib
-import fcntl
 import socket
-import struct
-import termios
 import threading
 import time
 
@@ -19,6 +15,7 @@ from lbtest.daemon import rule
 from lbtest.grafting import endpoint
 from lbtest.net import BACKEND_ADDR, LB_ADDR
 from lbtest.process import PATIENCE, wait_until
+from lbtest.resets import send_and_reset, unacknowledged
 
 LISTEN, BACK = 6995, 7995
 TEXT = b"".join(n.to_bytes(4, "big") for n in range(4 << 20))
@@ -45,28 +42,6 @@ def open_on(daemon):
     yield make
     for site in made:
         site.close()
-
-
-def unacknowledged(sock):
-    return struct.unpack("i", fcntl.ioctl(sock, termios.TIOCOUTQ, bytes(4)))[0]
-
-
-def send_and_reset(sock, text):
-    """Sends as much of <text> as fits. Returns how much was acknowledged before the reset."""
-    sock.setblocking(False)
-    sent, left, since = 0, 0, time.monotonic()
-    while time.monotonic() - since < 0.5 and (sent < len(text) or left):
-        before = sent, left
-        with contextlib.suppress(BlockingIOError):
-            sent += sock.send(text[sent:sent + (1 << 20)])
-        left = unacknowledged(sock)
-        if (sent, left) == before:
-            time.sleep(0.01)
-        else:
-            since = time.monotonic()
-    taken = sent - unacknowledged(sock)
-    graft.reset(sock)
-    return taken
 
 
 def read_to_the_end(sock):

@@ -10,13 +10,12 @@ import os
 import socket
 import time
 
+from lbtest.activation import hand_in
 from lbtest.download import BYTES, paths
 from lbtest.net import BACKEND_ADDR, CLIENT, LB_ADDR
-from lbtest.reloading import config, echo, one, reload  # pylint: disable=unused-import
-from lbtest.reloading import LISTEN as RULE
+from lbtest.reloading import LISTEN as RULE, config, echo, one, reload
 from lbtest.takeover import take_over, wait_ended
 from lbtest.tls_rule import ca, pair  # pylint: disable=unused-import
-from service.test_systemd import hand_in
 
 LISTEN, BACK = (LB_ADDR[4], 6640), (BACKEND_ADDR[4], 7640)
 TIMEOUT_MS = 3000

@@ -17,8 +17,8 @@ from lbtest.daemon import rule
 from lbtest.grafting import sysctls
 from lbtest.net import BACKEND_ADDR, LB, LB_ADDR
 from lbtest.process import wait_until
+from lbtest.resets import send_and_reset, unacknowledged
 from lbtest.tls_rule import AT, BACK, LISTEN, ca, pair, serve  # fixtures, too
-from tcp.test_reset_behind_data import send_and_reset, unacknowledged
 
 # More than the buffers on the path hold, so that the reader lags when the writer has closed.
 STREAM = b"".join(n.to_bytes(4, "big") for n in range(2 << 20))

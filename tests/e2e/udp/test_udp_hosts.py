@@ -15,12 +15,13 @@ from lbtest import hosts
 from lbtest.grafting import endpoint, sysctls
 from lbtest.net import BACKEND, BACKEND_ADDR, CLIENT, CLIENT_ADDR, LB, LB_ADDR
 from lbtest.process import PATIENCE, run, wait_until
+from lbtest.scenarios import scenarios_of, udp_hosts
+from lbtest.scenarios.udp_hosts import FAMILIES, KERNEL_ONLY, change, wait_path
 from lbtest.udp import (BACK, GRAFT, LISTEN, RELAY, WAIT, Client, Server, echo, open_socket, silent,
                         unique)
 
-FAMILIES = pytest.mark.parametrize("family", [4, 6])
-# For what sockets do without any help of ours.
-KERNEL_ONLY = pytest.mark.parametrize("udp_path", [GRAFT])
+globals().update(scenarios_of(udp_hosts))
+
 PORT = 23456
 ONE_PORT = {"port_min": PORT, "port_max": PORT}
 
@@ -49,27 +50,12 @@ def nat(udp, hook, text):
                                      f"priority -100; {text}; }}\n}}\n"))
 
 
-def change(udp, add, remove):
-    """Runs `ip` on the load balancer's host now, and at the end."""
-    udp.net.ip(LB, add)
-    udp.at_end(lambda: run("ip", "-n", udp.net.names[LB], *remove.split(), check=False))
-
-
 def check_stays_on_sockets(udp, client, why):
     first = client.ask()
     udp.check_path(client, RELAY)
     assert client.ask().peer == first.peer
     flow, = udp.daemon.live_flows()
     assert (flow["carrier"], flow["why"]) == (RELAY, "configured" if udp.path == RELAY else why)
-
-
-def wait_path(udp, client, path):
-    """Talks, without a loss, until the flow is on <path>."""
-    def is_there():
-        before = udp.through_sockets()
-        client.ask()
-        return udp.through_sockets() - before == (2 if path == RELAY else 0)
-    wait_until(is_there, WAIT, f"the flow is on {path}")
 
 
 # --- firewalls ------------------------------------------------------------------------------------
@@ -102,29 +88,6 @@ def test_fragments_and_icmp_of_a_flow_that_is_older_than_its_entries_pass_the_fi
     assert client.receive() == large
     servers[first.backend].close()
     assert client.ask().backend != first.backend
-
-
-@pytest.mark.parametrize("hook", ["prerouting priority -300", "input priority -1"])
-def test_a_later_ban_stops_an_open_flow_until_it_is_lifted(udp, hook):
-    udp.serve()
-    udp.start(udp.rule())
-    banned, other = udp.client(), udp.client()
-    peer = banned.ask().peer
-    udp.check_path(banned)
-
-    def is_stopped():
-        data = banned.send()
-        other.ask()
-        while banned.has_mail():
-            banned.receive()
-        return all(seen.data != data for seen in udp.seen)
-
-    with udp.net.nft(LB, f"chain c {{ type filter hook {hook}; udp sport {banned.port} drop; }}"):
-        wait_until(is_stopped, WAIT, "the ban holds")
-        assert all(is_stopped() for _ in range(20))
-        udp.check_path(other)
-    assert banned.ask().peer == peer
-    wait_path(udp, banned, udp.path)
 
 
 def ban(udp, client):
@@ -335,24 +298,6 @@ def test_an_interface_that_is_left_out_stays_on_sockets(udp):
     check_stays_on_sockets(udp, udp.client(), "route")
 
 
-@FAMILIES
-@KERNEL_ONLY
-def test_an_open_flow_follows_a_route_with_a_gateway_and_a_smaller_mtu(udp, family):
-    udp.serve(1, family)
-    udp.start(udp.rule(family=family))
-    client = udp.client(family)
-    udp.check_path(client)
-    to = BACKEND_ADDR[family]
-    change(udp, f"route add {to} via {to} dev lb1 onlink mtu 1300", f"route del {to}")
-
-    def is_fragmented():
-        before = udp.through_sockets()
-        client.ask(unique(1350))
-        return udp.through_sockets() > before
-    wait_until(is_fragmented, WAIT, "a socket sends the large datagram")
-    udp.check_path(client)
-
-
 @pytest.mark.parametrize("protocol", ["udp", "tcp"])
 @KERNEL_ONLY
 def test_a_policy_rule_holds_for_an_open_flow_if_it_is_for(udp, protocol):
@@ -404,21 +349,6 @@ def test_datagrams_leave_with_the_hop_limit_of_this_host(udp, family):
 
 
 # --- the change to the kernel ---------------------------------------------------------------------
-
-
-def test_no_datagram_overtakes_those_that_wait_for_the_daemon(udp):
-    udp.serve(answer=silent)
-    udp.start(udp.rule())
-    client, sent = udp.client(), []
-    udp.daemon.process.signal(signal.SIGSTOP)
-    sent += [client.send() for _ in range(200)]
-    udp.daemon.process.signal(signal.SIGCONT)
-    while len(udp.seen) < 200 and len(sent) < 1000:
-        sent.append(client.send())
-        time.sleep(0.0001)
-    wait_until(lambda: len(udp.seen) == len(sent), WAIT, "all datagrams arrive")
-    assert [seen.data for seen in udp.seen] == sent
-    udp.check_path(client, echoed=False)
 
 
 @KERNEL_ONLY

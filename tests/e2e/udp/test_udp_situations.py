@@ -18,20 +18,12 @@ from lbtest.backends import Backend
 from lbtest.grafting import LB_BACK_ADDR, endpoint
 from lbtest.net import BACKEND, BACKEND_ADDR, CLIENT, CLIENT_ADDR, LB, LB_ADDR
 from lbtest.process import PATIENCE, wait_until
-from lbtest.udp import BACK, LISTEN, RELAY, WAIT, counter, open_socket, silent, unique
-from lbtest.udp import with_nat  # a fixture
+from lbtest.scenarios import scenarios_of, udp_flows
+from lbtest.scenarios.udp_flows import CHECK, DNS, FAMILIES, HOUR, PORT, Checked, ports
+from lbtest.udp import BACK, LISTEN, RELAY, WAIT, counter, open_socket, silent, unique, with_nat
 from lbtest.udp_wire import Stream, crowd, every_icmp_error, member, send_as
 
-FAMILIES = pytest.mark.parametrize("family", [4, pytest.param(6, marks=pytest.mark.long)])
-ONE_WAY, DNS = {"answers": 0}, {"answers": 1}
-CHECK = {"enabled": True, "protocol": "tcp", "interval_ms": 50, "timeout_ms": 1000 * PATIENCE,
-         "rise": 1, "fall": 1}
-PORT = 20000  # the first local port, where a test has few
-HOUR = 3600000
-
-
-def ports(count):
-    return {"port_min": PORT, "port_max": PORT + count - 1}
+globals().update(scenarios_of(udp_flows))
 
 
 def address(udp, side, device, addr):
@@ -43,54 +35,7 @@ def address(udp, side, device, addr):
     return addr
 
 
-class Checked:
-    """A silent backend whose health check goes to the TCP port with the same number."""
-
-    def __init__(self, udp, number):
-        self.udp, self.server = udp, udp.server(number, answer=silent)
-        self._listen()
-
-    def _listen(self):
-        self._tcp = self.udp.enter(self.udp.net.call(
-            BACKEND, lambda: socket.create_server(("", BACK + self.server.number), backlog=4096)))
-
-    def _wait(self, status):
-        self.udp.wait_metric("l4lb_backend_health_status", status,
-                             backend=self.udp.backend(self.server.number))
-        # Each worker answers this, so each has heard of the change before.
-        assert not self.udp.daemon.lbctl("alive").returncode
-
-    def go_down(self):
-        self._tcp.close()
-        self._wait(0)
-
-    def come_back(self):
-        self._listen()
-        self._wait(1)
-
-
 # --- 1 to 3: backends come and go under a stream --------------------------------------------------
-
-
-@pytest.mark.parametrize("how", ["goes_down", "is_removed"])
-def test_1_a_stream_that_never_pauses_leaves_a_backend_that(udp, how):
-    first, second = Checked(udp, 0), Checked(udp, 1)
-    keys = {"udp": ONE_WAY, "balance": "first", "health_check": CHECK,
-            "backend_connection_limit": 10}
-    udp.start(udp.rule(back=(0, 1), **keys))
-    client = udp.client()
-    stream = Stream(client)
-    stream.wait_at(first.server)
-    if how == "goes_down":
-        first.go_down()
-    else:
-        udp.reload(udp.rule(back=(1,), **keys))
-    assert client.tell().backend == 1
-    stream.wait_at(second.server)
-    backends = stream.finish()
-    assert backends == sorted(backends)
-    assert udp.line_of(client)["reason"] == {"goes_down": "backend_down"}.get(how, "drained")
-    udp.check_path(client, echoed=False)
 
 
 def test_2_without_a_backend_nothing_is_sent_and_later_the_stream_resumes(udp):
@@ -231,19 +176,6 @@ def test_13_all_of_many_answers_to_one_datagram_arrive(udp, family, answers):
     client = udp.client(family)
     client.send()
     assert sorted(client.receive() for _ in many) == sorted(many)
-
-
-@pytest.mark.parametrize("end", ["done", "idle"])
-def test_13_a_late_answer_reaches_its_own_client_while_another_wants_the_port(udp, end):
-    server, = udp.serve(answer=lambda seen: [seen.data] * (end == "done"))
-    udp.start(udp.rule(udp={**DNS, "rest_ms": HOUR},
-                       timeouts={"idle_ms": HOUR if end == "done" else 300}), udp=ports(1))
-    first, second = udp.client(), udp.client()
-    seen = first.ask() if end == "done" else first.tell()
-    assert udp.line_of(first)["reason"] == end
-    udp.check_refused(second, "no_port")
-    server.socket.sendto(b"late", seen.peer)
-    assert first.receive() == b"late" and not second.has_mail()
 
 
 def test_13_a_port_changes_hands_when_it_has_rested(udp):
@@ -392,22 +324,6 @@ def test_18_a_closed_port_causes_another_try_and_counts_against_the_backend(udp,
         udp.wait_metric("l4lb_backend_health_status", up, backend=udp.backend(0, family))
     assert len(udp.seen) == 4
     assert d.metric("l4lb_backend_connect_failures_total", backend=udp.backend(0, family)) == 2
-    udp.check_path(client)
-
-
-@FAMILIES
-def test_18_an_open_flow_moves_when_its_backend_closes_the_port(udp, family):
-    udp.enter(every_icmp_error(udp.net, BACKEND))
-    udp.serve(2, family)
-    d = udp.start(udp.rule(back=(0, 1), family=family))
-    client = udp.client(family)
-    first = client.ask().backend
-    udp.check_path(client)
-    udp.servers[first].close()
-    assert client.ask().backend == 1 - first
-    assert d.metric("l4lb_backend_connect_failures_total", backend=udp.backend(first, family)) == 1
-    line = udp.line_of(client)
-    assert (line["reason"], line["error"]) == ("reset_by_backend", "ECONNREFUSED")
     udp.check_path(client)
 
 

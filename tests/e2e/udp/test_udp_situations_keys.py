@@ -12,9 +12,11 @@ from lbtest import keys
 from lbtest.grafting import endpoint
 from lbtest.net import BACKEND, BACKEND_ADDR, CLIENT_ADDR, LB, LB_ADDR
 from lbtest.process import PATIENCE, wait_until
-from lbtest.udp import BACK, LISTEN, RELAY, WAIT, Site, silent, unique
-from lbtest.udp import with_nat  # a fixture
+from lbtest.scenarios import scenarios_of, udp_keys
+from lbtest.udp import BACK, LISTEN, RELAY, WAIT, Site, silent, unique, with_nat  # a fixture
 from lbtest.udp_wire import Stream, crowd, every_icmp_error, member
+
+globals().update(scenarios_of(udp_keys))
 
 A, B, C = (Site.backend(number) for number in range(3))
 SOON = 400 * PATIENCE
@@ -241,22 +243,6 @@ def test_a_drain_by_reload_ends_flows_after_drain_ms(udp):
     wait_until(lambda: client.ask().backend == 1, WAIT, "the client moves")
     assert time.monotonic() - begin >= SOON / 1000
     assert udp.line_of(client)["reason"] == "drained"
-
-
-@pytest.mark.parametrize("answers", [1, 3])
-def test_a_flow_ends_with_the_last_answer_to_its_last_question(udp, answers):
-    server, = udp.serve(answer=silent)
-    d = udp.start(udp.rule(udp={"answers": answers}, timeouts={"idle_ms": 600000}))
-    client = udp.client()
-    peer, = {client.tell().peer for _ in range(4)}
-    for _ in range(4 * answers):
-        assert len(d.live_flows("--rule", "u")) == 1
-        server.socket.sendto(b"answer", peer)
-        assert client.receive() == b"answer"
-    assert client.tell().peer != peer
-    line = udp.line_of(client)
-    assert (line["reason"], line["datagrams_up"], line["datagrams_down"]) == \
-        ("done", "4", str(4 * answers))
 
 
 def test_an_answer_after_rest_ms_reaches_no_client(udp):

@@ -10,7 +10,6 @@ import select
 import signal
 import socket
 import struct
-import threading
 
 import pytest
 
@@ -21,6 +20,7 @@ from lbtest.process import PATIENCE, run, wait_until
 from lbtest.reloading import echo  # a fixture
 from lbtest.shipped import AS_USER, USER, let_in, private
 from lbtest.udp import GRAFT, LISTEN, RELAY, WAIT, open_socket, silent
+from lbtest.udp_upgrade import Talk, upgrade
 from lbtest.versions import NEEDS_OLD, with_version
 
 ON_RELAY = pytest.mark.parametrize("udp_path", [RELAY])
@@ -42,13 +42,6 @@ def write_at(d, offset, data):
         file.write(data)
 
 
-def upgrade(udp, /, *rules, **top):
-    """With <rules>, the new daemon has another configuration."""
-    if rules:
-        udp.daemon.configure(udp.config(*rules, **top))
-    return udp.upgrade()
-
-
 def kill(udp, /, *rules, **top):
     """Like upgrade(), but the old daemon is killed first."""
     udp.daemon.crash()
@@ -64,40 +57,6 @@ BOTH_WAYS = pytest.mark.parametrize("replace", [upgrade, kill])
 def places(clients):
     """The backend of each client, and the address and port that it sees."""
     return [client.ask()[:2] for client in clients]
-
-
-class Talk:
-    """In this context <clients> ask all the time, four questions at once. None may get lost."""
-
-    def __init__(self, clients):
-        self.clients, self.rounds, self.failure = clients, 0, None
-        self._over = threading.Event()
-        self._thread = threading.Thread(target=self._run)
-
-    def _run(self):
-        try:
-            while not self._over.wait(0.001):
-                asked = [(c, {c.send() for _ in range(4)}) for c in self.clients]
-                for client, questions in asked:
-                    assert {client.receive(4 * WAIT) for _ in questions} == questions
-                self.rounds += 1
-        except AssertionError as failure:
-            self.failure = failure
-
-    def go_on(self):
-        enough = self.rounds + 3
-        wait_until(lambda: self.rounds >= enough or self.failure, 5 * WAIT, "more answers")
-
-    def __enter__(self):
-        self._thread.start()
-        self.go_on()
-        return self
-
-    def __exit__(self, *_):
-        self.go_on()
-        self._over.set()
-        self._thread.join()
-        assert not self.failure
 
 
 # --- flows go on ---------------------------------------------------------------------------------

@@ -8,7 +8,6 @@ import os
 import shutil
 import signal
 import socket
-from pathlib import Path
 
 import pytest
 
@@ -17,7 +16,7 @@ from lbtest.daemon import Daemon, rule
 from lbtest.net import BACKEND, CLIENT, LB, LB_ADDR
 from lbtest.process import run, wait_until
 from lbtest.shipped import AS_USER, USER, let_in, private
-from lbtest.takeover import successor, wait_ended
+from lbtest.takeover import successor, upgraded, wait_ended
 from lbtest.versions import NEEDS_OLD, with_version
 
 STRANGER = "10.81.0.77"
@@ -81,18 +80,6 @@ def stop(d):
     """A clean stop, without `--unload`."""
     d.process.signal(signal.SIGTERM)
     d.wait_stopped()
-
-
-@contextlib.contextmanager
-def upgraded(d, *words):
-    """`lbctl upgrade`; <d> then speaks to the new daemon, which is stopped in the end."""
-    pid = d.ctl("upgrade", *words)["pid"]
-    try:
-        yield
-    finally:
-        os.kill(pid, signal.SIGTERM)
-        wait_until(lambda: not Path(f"/proc/{pid}/exe").exists(), 10, "the new daemon has ended")
-    wait_ended(d)
 
 
 def ingress_filters(site):

@@ -12,13 +12,12 @@ import socket
 
 import pytest
 
-from lbtest import ingress, tcx, xdp_programs
-from lbtest import xdp as xdps
+from lbtest import ingress, tcx, xdp as xdps, xdp_programs
 from lbtest.grafting import ACK, has_vlans, mac, segment
 from lbtest.net import BACKEND, CLIENT, LB
 from lbtest.process import run, wait_until
+from lbtest.takeover import upgraded
 from lbtest.talk import Talk, assert_receives, positions
-from xdp.test_xdp_attach import upgraded
 
 UP, DOWN = [("lb0", "lb1")], [("lb1", "lb0")]
 TBF = "tbf rate 50mbit burst 32kb latency 100ms"

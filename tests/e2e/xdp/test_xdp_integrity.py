@@ -11,18 +11,13 @@ import zlib
 
 import pytest
 
-from tcp import test_backpressure
-from tcp import test_half_close
-from tcp import test_integrity
-from admin import test_metrics
-from tcp import test_qdisc
-from tcp import test_reset
 from lbtest import lane as lanes, xdp as xdps
 from lbtest.daemon import LOSSY, Daemon, rule
 from lbtest.grafting import LISTEN, PORT, bad_checksums, endpoint
+from lbtest.lane import SETTLED, both
 from lbtest.net import BACKEND, BACKEND_ADDR, CLIENT, LB_ADDR
 from lbtest.process import run
-from tcp.test_integrity import SETTLED, both
+from lbtest.scenarios import counting, half_close, integrity, qdisc, reset, scenarios_of, stalls
 
 LANES = {"nat4": (lanes.NAT, 4), "graft6": (lanes.GRAFT, 6), "nat6": (lanes.NAT, 6),
          "graft4": (lanes.GRAFT, 4)}
@@ -100,8 +95,8 @@ def assert_forwarded(counts, path, test):
     # Losses look like frames that XDP could not send, so the daemon tries TC. A receiver without
     # memory drops segments too, but then TC does no better, and the pair must not fail.
     doubted = sum(counts.of("l4lb_xdp_passed_total", what=what) for what in ("flow", "pair"))
-    stalls = "stalled" in test  # such a flow is tried at TC too
-    assert lossy or stalls or not doubted or counts.peers_have_missed_segments(), told
+    stalled = "stalled" in test  # such a flow is tried at TC too
+    assert lossy or stalled or not doubted or counts.peers_have_missed_segments(), told
     assert lossy or not counts.of("l4lb_xdp_fallbacks_total"), told
     assert forwarded >= max(100 if lossy else 1, needed - doubted), (needed, told)
     # One checksum in 65536 looks unfinished.
@@ -173,7 +168,7 @@ def at_xdp(test, grafts=True, **values):
 
 NAT_ONLY = {"grafts": False}
 SENT, AFTER = {"sent": [70000, 1 << 20]}, {"after": [100000, 3000000]}
-# {test: arguments of at_xdp()}, or None for a test that is left out
+# {test: arguments of at_xdp()}
 SPECIAL = {
     "test_bytes_sent_before_the_backend_is_connected_arrive_whole": NAT_ONLY,
     "test_a_slow_reader_with_a_tiny_buffer_gets_everything": NAT_ONLY,
@@ -186,24 +181,10 @@ SPECIAL = {
     "test_a_servers_reset_in_the_middle_of_an_upload_reaches_the_client": AFTER,
     "test_data_arrives_over_a_path_that_delays_loses_duplicates_and_reorders": {"family": ["any"]},
     "test_fq_does_not_delay_or_drop_forwarded_packets": {"family": ["any"]},
-    # These are about sockets, or end within the first window.
-    "test_early_bytes_wait_for_a_slow_backend": None,
-    "test_ipv4_and_ipv6_can_be_mixed": None,
-    "test_a_socket_destroyed_from_outside_resets_both_ends": None,
-    "test_a_reset_right_after_the_start_reaches_the_server": None,
-    "test_a_killed_backend_with_unread_bytes_resets_all_five_hundred_clients": None,
-    # XDP uses none of TCP's memory.
-    "test_two_hundred_flows_of_many_megabytes_both_ways": None,
 }
-TESTS = {name: test for module in (test_integrity, test_half_close, test_reset, test_qdisc)
-         for name, test in vars(module).items() if name.startswith("test_")}
-TESTS |= {test.__name__: test for test in (
-    test_backpressure.test_a_flow_that_stalled_goes_on_when_its_reader_does,
-    test_backpressure.test_a_stalled_flow_does_not_hold_up_another,
-    test_metrics.test_bytes_are_exact_while_a_flow_lives)}
+TESTS = scenarios_of(integrity, half_close, reset, qdisc, stalls, counting)
 assert SPECIAL.keys() <= TESTS.keys()
-globals().update({name: at_xdp(test, **how) for name, test in TESTS.items()
-                  if (how := SPECIAL.get(name, {})) is not None})
+globals().update({name: at_xdp(test, **SPECIAL.get(name, {})) for name, test in TESTS.items()})
 
 
 @contextlib.contextmanager

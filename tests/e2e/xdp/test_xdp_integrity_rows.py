@@ -1,26 +1,21 @@
 # SPDX-License-Identifier: MIT
 """
-The rows of test_same_*.py that are about established flows give the same results with
+The rows of lbtest/rows/ that are about established flows give the same results with
 `graft: {hook: xdp}`: headers, source addresses, time limits, drains, firewalls and TCP options.
 XDP must forward for each client of a row that the kernel serves.
 """
 import pytest
 
-from compare import test_same_ends
-from compare import test_same_hosts
-from compare import test_same_keys
-from compare import test_same_peers
-from compare import test_same_tcp
 from lbtest import lane as lanes, xdp as xdps
 from lbtest.daemon import rule
 from lbtest.grafting import endpoint
 from lbtest.net import BACKEND_ADDR, LB_ADDR
+from lbtest.rows import ends, hosts, keys, peers, tcp
+from lbtest.rows.keys import files  # a fixture
 from lbtest.scene import Scene, play
 from lbtest.talk import Talk
-from compare.test_same_keys import files  # pylint: disable=unused-import
 
-TABLES = {**test_same_keys.table, **test_same_hosts.table, **test_same_tcp.table,
-          **test_same_peers.table, **test_same_ends.table}
+TABLES = {**keys.table, **hosts.table, **tcp.table, **peers.table, **ends.table}
 # {acceleration: rows}
 ROWS = {"auto": ["proxy_protocol_v2", "source_client", "idle_ms"],
         "graft": ["drain_ms", "entries_during_and_after_a_connection"]}

@@ -4,9 +4,7 @@ import contextlib
 
 import pytest
 
-from udp import test_udp_programs as programs
-from udp import test_udp_upgrade as upgrades
-from lbtest import xdp as xdps
+from lbtest import udp_programs as programs, udp_upgrade as upgrades, xdp as xdps
 from lbtest.grafting import offloads
 from lbtest.net import BACKEND, CLIENT, CLIENT_ADDR
 from lbtest.process import wait_until
@@ -184,6 +182,6 @@ def test_the_answers_of_nsd_take_xdp(site):
 
 @long
 def test_a_download_by_http3_takes_xdp(site):
-    programs.test_a_download_by_http3_arrives_whole_beside_tcp(site, False)
+    programs.check_download_by_http3(site, moves=False)
     # The file has 7,000 datagrams.
     assert xdps.packets(site.daemon, "lb1", "lb0") > 3500, xdps.describe(site.daemon)

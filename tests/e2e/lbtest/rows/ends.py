@@ -1,0 +1,131 @@
+# SPDX-License-Identifier: MIT
+"""
+When the daemon ends a flow, both peers learn of it, on `relay`, `graft` and `auto`
+(lbtest/scene.py): with data in flight, and behind a firewall that drops what it does not know.
+"""
+import functools
+import signal
+import socket
+import time
+
+from ..net import BACKEND, CLIENT, LB
+from ..process import wait_until
+from ..scene import PORTS
+from ..table import Table
+
+table = Table()
+row = table.row
+TRACKED = "ct state invalid drop; ct state established accept; meta l4proto != tcp accept"
+
+
+def chain(s, side, hook, rules):
+    s.run("nft -f -", side, f"""table inet t {{ chain {hook} {{
+        type filter hook {hook} priority 0; {rules}; }}; }}""")
+
+
+def firewall(s, loose=1):
+    chain(s, LB, "input", f"policy drop; {TRACKED}; iif lo accept; tcp flags syn accept")
+    chain(s, LB, "output", f"policy drop; {TRACKED}; tcp flags syn accept")
+    s.run(f"sysctl -qw net.netfilter.nf_conntrack_tcp_loose={loose}")
+
+
+def kill(s, client):
+    s.daemon.ctl("kill", "--client", client.address)
+    return "killed"
+
+
+def stop(s, _):
+    s.daemon.process.signal(signal.SIGTERM)
+    s.daemon.wait_stopped(cut=1)
+    return "drained"
+
+
+def assert_both_reset(s, client):
+    for side in CLIENT, BACKEND:
+        wait_until(lambda side=side: not s.run("ss -Htn state established", side), 5,
+                   f"the {side} is reset")
+    client.conn.close()
+
+
+def reset_in_mid_flight(end, family, loose, reader, s):
+    """
+    The reader has one of two segments, and its ACK is lost. So the daemon cannot know the number
+    that it expects. It sends nothing but answers to resets.
+    """
+    s.family = family
+    firewall(s, loose)
+    # Linux would not challenge a reset for half a second after the probe that begins a graft.
+    s.run("sysctl -qw net.ipv4.tcp_invalid_ratelimit=0", reader)
+    s.start(timeouts={"drain_ms": 1})
+    client = s.hold()
+    visit = s.visits[client.token]
+    sender = visit.conn if reader == CLIENT else client.conn
+    sender.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
+    s.run("nft 'table inet t { set told { type inet_proto; flags dynamic; }; }'", reader)
+    chain(s, reader, "input", "tcp flags rst add @told { meta l4proto }; "
+                              "meta l4proto tcp meta length > 500 counter drop")
+    chain(s, reader, "output", "meta l4proto @told tcp flags == ack accept; meta l4proto tcp drop")
+    sender.sendall(b"1")
+    wait_until(lambda: client.conn.recv(1) if reader == CLIENT else visit.received > client.up,
+               5, "the first segment arrives")
+    sender.sendall(bytes(600))
+    wait_until(lambda: "packets 0" not in s.run("nft list ruleset", reader), 5, "a loss")
+    client.reason, client.opaque = end(s, client), True
+    assert_both_reset(s, client)
+
+
+for case in ((kill, 4, 0, CLIENT), (kill, 6, 1, BACKEND),
+             (stop, 6, 1, CLIENT), (stop, 4, 0, BACKEND)):
+    row(functools.partial(reset_in_mid_flight, *case), f"{case[0].__name__}_resets_the_{case[3]}")
+
+
+@row
+def a_kill_while_our_socket_still_owes_bytes(s):
+    """The first bytes come with a PROXY header and never arrive, so a graft stays in SPLIT."""
+    firewall(s, loose=0)
+    s.start(accept_proxy_protocol=["0.0.0.0/0"])
+    chain(s, BACKEND, "input", "meta l4proto tcp meta length > 500 drop")
+    client = s.connect(says=b"PROXY UNKNOWN\r\n" + bytes(600), asks=False)
+    wait_until(lambda: s.run("ss -Htn state established", BACKEND), 5, "the backend accepts")
+    if s.acceleration == "graft":
+        wait_until(lambda: s.flow_of(client)["carrier"] == "graft", 5, "the graft begins")
+        assert s.flow_of(client)["rtt_client_us"] is not None
+    client.reason, client.opaque = kill(s, client), True
+    assert_both_reset(s, client)
+
+
+@row
+def a_stop_while_the_clients_ack_is_under_way(s):
+    firewall(s, loose=0)
+    s.start(timeouts={"drain_ms": 1})
+    s.warm()
+    chain(s, CLIENT, "output", "tcp flags == ack drop")
+    client = s.connect(asks=False)
+    s.daemon.process.signal(signal.SIGTERM)
+    s.daemon.wait_stopped()
+    s.run("nft flush ruleset", CLIENT)
+    assert client.echo() == "reset"
+
+
+@row
+def a_killed_client_comes_back_with_its_port(s):
+    firewall(s)
+    s.start()
+    client = s.hold(source_port=800)
+    s.ends(client, "reset", kill(s, client))
+    s.expect("A", source_port=800)
+
+
+@row
+def retransmissions_to_a_dead_host_are_no_activity(s):
+    firewall(s, loose=0)
+    s.start()
+    client = s.hold()
+    chain(s, BACKEND, "input", f"tcp dport {PORTS['A']} drop")
+    client.conn.sendall(b"?")
+    time.sleep(0.9)  # TCP repeats after 0.2 and 0.6 seconds
+    assert s.flow_of(client)["idle_ms"] >= 700
+    s.reload(timeouts={"idle_ms": 1000})
+    assert client.wait_end() in ("closed", "reset")  # only a socket can still deliver the byte
+    client.reason, client.opaque = "idle", True
+    client.conn.close()
