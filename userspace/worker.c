@@ -3,7 +3,6 @@
 #include "worker.h"
 
 #include <errno.h>
-#include <pthread.h>
 #include <stdlib.h>
 #include <string.h>
 
@@ -12,6 +11,7 @@
 #include "base/cleanup.h"
 #include "base/landlock.h"
 #include "base/log.h"
+#include "loop/thread.h"
 #include "tcp/nat/flows.h"
 #include "tcp/session/collect.h"
 #include "tcp/session/stalled.h"
@@ -26,8 +26,7 @@ struct lb_worker {
 	size_t rules_count; /* atomic; later places of opts.rules are not in service */
 	struct lb_watch ring;
 	struct lb_timer stalled;
-	pthread_t thread;
-	bool started;
+	struct lb_thread thread;
 	/* atomic: when lb_worker_silent_ms() sent a message; 0: it is answered */
 	uint64_t asked_ms;
 };
@@ -280,32 +279,23 @@ static void worker_leave_files(const struct lb_worker *w)
 #endif
 }
 
-static void *worker_run(void *arg)
+static void worker_enter(struct lb_thread *t)
 {
-	struct lb_worker *w = arg;
-	char name[16];
-	int err;
+	struct lb_worker *w = lb_container_of(t, struct lb_worker, thread);
 
-	snprintf(name, sizeof(name), "worker-%u", w->opts.index);
-	pthread_setname_np(pthread_self(), name);
 	worker_leave_files(w);
 	lb_timer_init(&w->stalled, worker_on_stalled_look);
 	lb_walk_begin(&w->env, &w->env.stalled);
 	lb_timer_start(w->env.carrier.loop, &w->stalled, LB_STALLED_LOOK_MS);
-	err = lb_loop_run(w->env.carrier.loop);
-	if (err)
-		lb_err("worker %u: the event loop failed: %s", w->opts.index, strerror(-err));
-	return NULL;
 }
 
 int lb_worker_start(struct lb_worker *w)
 {
-	int err = pthread_create(&w->thread, NULL, worker_run, w);
+	char name[sizeof(w->thread.name)];
 
-	if (err)
-		return -err;
-	w->started = true;
-	return 0;
+	snprintf(name, sizeof(name), "worker-%u", w->opts.index);
+	w->thread.enter = worker_enter;
+	return lb_thread_start(&w->thread, w->env.carrier.loop, name);
 }
 
 /* --- messages --------------------------------------------------------------------------------- */
@@ -499,12 +489,11 @@ static void worker_do_stop(void *arg)
 
 void lb_worker_stop(struct lb_worker *w)
 {
-	if (!w->started)
+	if (!w->thread.runs)
 		return;
 	while (lb_loop_post(w->env.carrier.loop, worker_do_stop, w))
 		sched_yield(); /* out of memory: all that can be done is to try again */
-	pthread_join(w->thread, NULL);
-	w->started = false;
+	lb_thread_join(&w->thread);
 }
 
 void lb_worker_free(struct lb_worker **pw)

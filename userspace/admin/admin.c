@@ -11,7 +11,6 @@
 #include "admin/admin.h"
 
 #include <errno.h>
-#include <pthread.h>
 #include <stdlib.h>
 #include <string.h>
 #include <sys/socket.h>
@@ -22,6 +21,7 @@
 #include "base/cleanup.h"
 #include "base/log.h"
 #include "base/shortage.h"
+#include "loop/thread.h"
 
 #define CLIENTS_MAX 16u
 #define RETRY_MS    100u   /* pause after accept(2) has found no descriptor */
@@ -62,8 +62,7 @@ struct lb_admin {
 	uint32_t clients_count;
 	size_t replies;     /* bytes of all replies that wait for their clients */
 	uint32_t answering; /* atomic: number of clients that are not in state READS */
-	pthread_t thread;
-	bool runs;
+	struct lb_thread thread;
 	uint64_t left;             /* how often a job has left for another thread */
 	struct lb_completion back; /* how often one has come back */
 };
@@ -463,18 +462,6 @@ static void admin_on_accept(struct lb_watch *w, uint32_t events)
 
 /* --- start and stop --------------------------------------------------------------------------- */
 
-static void *admin_run(void *arg)
-{
-	struct lb_admin *a = arg;
-	int err;
-
-	pthread_setname_np(pthread_self(), "admin");
-	err = lb_loop_run(a->loop);
-	if (err)
-		lb_err("admin socket: the event loop failed: %s", strerror(-err));
-	return NULL;
-}
-
 static int admin_open_socket(struct lb_admin *a)
 {
 	int err;
@@ -530,12 +517,11 @@ int lb_admin_open(struct lb_admin **ret, const struct lb_admin_opts *opts)
 	if (!err)
 		err = admin_open_socket(a);
 	if (!err)
-		err = -pthread_create(&a->thread, NULL, admin_run, a);
+		err = lb_thread_start(&a->thread, a->loop, "admin");
 	if (err) {
 		admin_tell(a, err);
 		return admin_does_without(a, err) ? 0 : err;
 	}
-	a->runs = true;
 	*ret = LB_TAKE_PTR(a);
 	return 0;
 }
@@ -599,10 +585,7 @@ void lb_admin_close(struct lb_admin **pa)
 	if (!a)
 		return;
 	*pa = NULL;
-	if (a->runs) {
-		lb_loop_stop(a->loop);
-		pthread_join(a->thread, NULL);
-	}
+	lb_thread_stop(&a->thread);
 	while (!lb_list_empty(&a->clients))
 		admin_close_client(lb_container_of(a->clients.next, struct lb_admin_client, node));
 	/* This ends, because workers and health checks run until after lb_admin_close(). */

@@ -6,7 +6,6 @@
 #include "failover/backends.h"
 
 #include <errno.h>
-#include <pthread.h>
 #include <signal.h>
 #include <stdlib.h>
 #include <string.h>
@@ -19,7 +18,7 @@
 #include "failover/drain.h"
 #include "failover/health.h"
 #include "failover/standby.h"
-#include "loop/loop.h"
+#include "loop/thread.h"
 
 /* Interval at which the main thread looks for SIGTERM and SIGINT while names are looked up. */
 #define LOOK_MS 100u
@@ -44,8 +43,7 @@ struct lb_backends {
 	struct lb_backend_set **sets;
 	struct lb_timer look; /* looks for signals until the watching thread runs */
 	bool interrupted;
-	pthread_t thread;
-	bool runs;
+	struct lb_thread thread;
 };
 
 /* --- pools ------------------------------------------------------------------------------------ */
@@ -187,18 +185,6 @@ uint64_t lb_backends_descriptors(const struct lb_backends *b, const struct lb_ru
 
 /* --- the thread ------------------------------------------------------------------------------- */
 
-static void *backends_run(void *arg)
-{
-	struct lb_backends *b = arg;
-	int err;
-
-	pthread_setname_np(pthread_self(), "backends");
-	err = lb_loop_run(b->env.loop);
-	if (err)
-		lb_err("backends: the event loop failed: %s", strerror(-err));
-	return NULL;
-}
-
 static void backends_on_failed(void *arg, const struct lb_rule *rule, struct lb_backend *backend,
 			       enum lb_health_sign sign)
 {
@@ -238,8 +224,7 @@ int lb_backends_start(struct lb_backends *b, struct lb_same_host *same_host,
 			err = lb_backend_set_apply(b->sets[i]);
 	b->env.has_begun = true;
 	if (!err)
-		err = -pthread_create(&b->thread, NULL, backends_run, b);
-	b->runs = !err;
+		err = lb_thread_start(&b->thread, b->env.loop, "backends");
 	if (err)
 		lb_err("backends: cannot watch over them: %s", strerror(-err));
 	return err;
@@ -280,11 +265,7 @@ void lb_backends_stop(struct lb_backends *b)
 {
 	if (!b)
 		return;
-	if (b->runs) {
-		lb_loop_stop(b->env.loop);
-		pthread_join(b->thread, NULL);
-		b->runs = false;
-	}
+	lb_thread_stop(&b->thread);
 	lb_drains_stop(b->env.drains);
 }
 

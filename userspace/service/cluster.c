@@ -3,7 +3,6 @@
 #include "service/cluster.h"
 
 #include <errno.h>
-#include <pthread.h>
 #include <stdio.h>
 #include <stdlib.h>
 #include <string.h>
@@ -17,6 +16,7 @@
 #include "base/hash.h"
 #include "base/log.h"
 #include "base/plural.h"
+#include "loop/thread.h"
 
 /* Interval at which the names of peers are looked up. */
 #define LOOK_UP_MS   60000u
@@ -34,8 +34,8 @@ struct lb_cluster {
 	struct lb_gossip *gossip;
 	struct lb_limits *limits;
 	struct lb_opinions *opinions;
-	pthread_t thread;
-	bool bound, runs;
+	struct lb_thread thread;
+	bool bound;
 	/*
 	 * Only the cluster's thread uses the members below. It looks up one name after the other.
 	 */
@@ -406,18 +406,10 @@ int lb_cluster_open(struct lb_cluster **ret, const struct lb_config *config, boo
 	return 0;
 }
 
-static void *cluster_run(void *arg)
+/* A flood of datagrams must not slow down clients, so this thread has a lower priority. */
+static void cluster_enter(struct lb_thread *t)
 {
-	struct lb_cluster *c = arg;
-	int err;
-
-	pthread_setname_np(pthread_self(), "cluster");
-	/* A flood of datagrams must not slow down clients, so this thread has a lower priority. */
 	(void)setpriority(PRIO_PROCESS, (id_t)gettid(), NICE);
-	err = lb_loop_run(c->loop);
-	if (err)
-		lb_err("cluster: the event loop failed: %s", strerror(-err));
-	return NULL;
 }
 
 int lb_cluster_start(struct lb_cluster *c)
@@ -432,20 +424,18 @@ int lb_cluster_start(struct lb_cluster *c)
 	 */
 	if (!c->bound && cluster_bind_late(c))
 		return 0;
-	err = -pthread_create(&c->thread, NULL, cluster_run, c);
+	c->thread.enter = cluster_enter;
+	err = lb_thread_start(&c->thread, c->loop, "cluster");
 	if (err)
 		lb_err("cluster: cannot start its thread: %s", strerror(-err));
-	c->runs = !err;
 	return err;
 }
 
 void lb_cluster_silence(struct lb_cluster *c)
 {
-	if (!c || !c->runs)
+	if (!c || !c->thread.runs)
 		return;
-	lb_loop_stop(c->loop);
-	pthread_join(c->thread, NULL);
-	c->runs = false;
+	lb_thread_stop(&c->thread);
 	lb_gossip_unbind(c->gossip);
 }
 
@@ -486,11 +476,9 @@ void lb_cluster_close(struct lb_cluster **pc)
 	if (!c)
 		return;
 	*pc = NULL;
-	if (c->runs) {
-		if (lb_loop_post(c->loop, cluster_begin_leaving, c))
-			lb_loop_stop(c->loop);
-		pthread_join(c->thread, NULL);
-	}
+	if (c->thread.runs && lb_loop_post(c->loop, cluster_begin_leaving, c))
+		lb_loop_stop(c->loop);
+	lb_thread_join(&c->thread);
 	lb_resolve_cancel(&c->lookup);
 	lb_gossip_close(&c->gossip);
 	lb_limits_free(&c->limits);
