@@ -73,7 +73,8 @@ WARN := -Wall -Wextra $(if $(filter 1,$(WERROR)),-Werror) -Wshadow -Wstrict-prot
 LB_CPPFLAGS := -D_GNU_SOURCE -DLB_VERSION='"$(VERSION)"' -Iinclude -Iuserspace -I$(O)/bpf \
 	$(shell $(PKG_CONFIG) --cflags $(PKGS) 2>/dev/null)
 ifeq ($(SAN),1)
-LB_CFLAGS  := -std=gnu11 -g -O1 -fno-omit-frame-pointer -fsanitize=address,undefined \
+# -g1: reports need only lines, and tracking variables through instrumented code is slow.
+LB_CFLAGS  := -std=gnu11 -g1 -O1 -fno-omit-frame-pointer -fsanitize=address,undefined \
 	-fno-sanitize-recover=undefined $(WARN)
 LB_LDFLAGS := -fsanitize=address,undefined -Wl,--as-needed
 else ifeq ($(COV),1)
@@ -115,9 +116,11 @@ UNIT_SRC  := $(shell find tests/unit -name '*.c' 2>/dev/null)
 UNIT_BIN  := $(UNIT_SRC:tests/%.c=$(O)/tests/%)
 BPFT_SRC  := $(wildcard tests/bpf/*.c)
 BPFT_BIN  := $(BPFT_SRC:tests/%.c=$(O)/tests/%)
+COST_SRC  := $(wildcard tests/bench/*.c)
+COST_BIN  := $(COST_SRC:tests/%.c=$(O)/tests/%)
 E2E_SRC   := $(wildcard tests/e2e/*.c)
 E2E_BIN   := $(E2E_SRC:tests/%.c=$(O)/tests/%)
-TEST_BIN  := $(UNIT_BIN) $(BPFT_BIN) $(E2E_BIN)
+TEST_BIN  := $(UNIT_BIN) $(BPFT_BIN) $(COST_BIN) $(E2E_BIN)
 # Libraries that tests load with LD_PRELOAD, between the program and its other libraries.
 PRELOAD_SRC := $(wildcard tests/e2e/preload/*.c)
 PRELOAD_SO  := $(PRELOAD_SRC:tests/%.c=$(O)/tests/%.so)
@@ -190,13 +193,19 @@ $(TOOLS): $(O)/%: $(O)/userspace/tools/%/main.o $$(call tool_parts,$$*) $(O)/lib
 # does not register is an unused function, which does not compile. -Wno-dangling-pointer: gcc 12
 # confuses the text from open_memstream with the address of the variable that points to it.
 TEST_CFLAGS := $(LB_CFLAGS) -fno-lto -Werror=unused-function $(if $(LTO),-Wno-dangling-pointer) -Itests
-$(UNIT_BIN) $(BPFT_BIN): TEST_LIBS := -lcmocka
+$(UNIT_BIN) $(BPFT_BIN) $(COST_BIN): TEST_LIBS := -lcmocka
+# Optimising a test takes longer than running it. The code under test stays optimised. Without the
+# optimiser gcc knows no ranges of numbers, and would suspect most calls of snprintf.
+$(UNIT_BIN) $(BPFT_BIN) $(COST_BIN): TEST_QUICK := -O0 -U_FORTIFY_SOURCE \
+	$(if $(LTO),-Wno-format-truncation -Wno-format-overflow -Wno-maybe-uninitialized)
+# gold links faster, but not every toolchain has it.
+TEST_LD := $(shell $(CC) -fuse-ld=gold -Wl,--version >/dev/null 2>&1 && echo -fuse-ld=gold)
 $(TEST_BIN): $(O)/tests/%: tests/%.c $(O)/liblb.a $(STAMP) | toolchain
 	$(call msg,TEST,$@)
 	$(call clear,$@)
 	$(Q)$(CC) $(LB_CPPFLAGS) $(TEST_CFLAGS) -MMD -MP -MF $@.d -MT $@ $(LB_LDFLAGS) -fno-lto -o $@ $< \
-		$(TEST_PARTS) $(O)/liblb.a $(LDLIBS) $(TEST_LIBS)
-$(BPFT_BIN) $(filter $(O)/tests/unit/kernel/%,$(UNIT_BIN)): | $(BPF_SKEL)
+		$(TEST_QUICK) $(TEST_LD) $(TEST_PARTS) $(O)/liblb.a $(LDLIBS) $(TEST_LIBS)
+$(BPFT_BIN) $(COST_BIN) $(filter $(O)/tests/unit/kernel/%,$(UNIT_BIN)): | $(BPF_SKEL)
 # The objects of a tool are in no archive, so tests/unit/tools/NAME/ is linked with those of NAME.
 define tool_tests
 $(filter $(O)/tests/unit/tools/$(1)/%,$(UNIT_BIN)): $(call tool_parts,$(1))
@@ -227,7 +236,7 @@ test: ## install missing packages, build, run the main tests (minutes; TEST_ARGS
 CHURN ?= 1000000
 .PHONY: churn
 churn: ## test grafts with a million short connections that reuse few client ports (CHURN=N)
-	@scripts/install-deps --test
+	@scripts/install-deps --test-all
 	+@$(MAKE) --no-print-directory $(if $(filter 1,$(SAN)),SAN=1) O=$(O) all tests
 	@LB_BUILD=$(O) LB_CHURN=$(CHURN) scripts/test --built --e2e -k churn -- -s
 
@@ -236,7 +245,7 @@ UDP_FLOWS ?= 100000
 UDP_SEED  ?= 1
 .PHONY: udp-load
 udp-load: ## test UDP with five million questions and 100,000 flows (QUESTIONS=N UDP_FLOWS=N)
-	@scripts/install-deps --test
+	@scripts/install-deps --test-all
 	+@$(MAKE) --no-print-directory $(if $(filter 1,$(SAN)),SAN=1) O=$(O) all tests
 	@LB_BUILD=$(O) LB_QUESTIONS=$(QUESTIONS) LB_UDP_FLOWS=$(UDP_FLOWS) LB_UDP_SEED=$(UDP_SEED) \
 		scripts/test --built --e2e -k "udp and (many_questions or many_flows_take)" -- -s
@@ -250,12 +259,14 @@ histories: ## test the programs of nat with a million random histories of flows 
 
 .PHONY: test-all test-long
 test-all: ## run all tests (45 minutes)
+	@scripts/install-deps --test-all
+	@scripts/testing/build-releases
 	+@$(MAKE) --no-print-directory test TEST_ARGS="--all $(TEST_ARGS)"
 test-long: test-all ## the same as test-all
 
 .PHONY: nth-failure
 nth-failure: ## test the daemon while its n-th malloc, accept4 .. fails, n = 1..200 (minutes)
-	@scripts/install-deps --test
+	@scripts/install-deps --test-all
 	+@$(MAKE) --no-print-directory $(if $(filter 1,$(SAN)),SAN=1) O=$(O) all tests
 	@LB_BUILD=$(O) LB_FAULTS=all scripts/test --built --e2e -k nth_failure -- -s
 
@@ -263,7 +274,7 @@ SOAK ?= 600
 SOAK_SEED ?= 1
 .PHONY: soak
 soak: ## two tests with all kinds of clients and changes, ten minutes each (SOAK=SECONDS)
-	@scripts/install-deps --test
+	@scripts/install-deps --test-all
 	+@$(MAKE) --no-print-directory $(if $(filter 1,$(SAN)),SAN=1) O=$(O) all tests
 	@LB_BUILD=$(O) $(if $(filter 1,$(SAN)),LB_SAN=1) LB_SOAK_SECONDS=$(SOAK) \
 		LB_SOAK_SEED=$(SOAK_SEED) scripts/test --built --e2e -k soak -- -s
@@ -282,7 +293,7 @@ coverage: ## report the lines that unit and BPF tests execute; fails below COVER
 
 .PHONY: scan-tls
 scan-tls: ## scan the default TLS configuration with testssl.sh and sslscan (minutes)
-	@scripts/install-deps --test
+	@scripts/install-deps --test-all
 	+@$(MAKE) --no-print-directory $(if $(filter 1,$(SAN)),SAN=1) O=$(O) all tests
 	@LB_BUILD=$(O) LB_SCAN=full scripts/test --built --e2e -k "testssl or sslscan" -- -s
 
@@ -329,11 +340,11 @@ endef
 $(O)/compile_commands.json: $(STAMP) $(O)/.sources
 	$(call msg,JSON,$@)
 	@: $(file >$@,[$(foreach s,$(filter-out $(BPF_SRC),$(TIDY_SRC)),$(call json,$s,$(CLANG) $(LB_CPPFLAGS) $(CLANG_CFLAGS)),$(newline))\
-		$(foreach s,$(UNIT_SRC) $(BPFT_SRC) $(E2E_SRC) $(PRELOAD_SRC),$(call json,$s,$(CLANG) $(LB_CPPFLAGS) $(CLANG_CFLAGS) -Itests),$(newline))\
+		$(foreach s,$(UNIT_SRC) $(BPFT_SRC) $(COST_SRC) $(E2E_SRC) $(PRELOAD_SRC),$(call json,$s,$(CLANG) $(LB_CPPFLAGS) $(CLANG_CFLAGS) -Itests),$(newline))\
 		$(foreach s,$(BPF_SRC),$(call json,$s,$(CLANG) $(BPF_CFLAGS)),$(newline))\
 		{"directory": "$(CURDIR)", "file": "-", "command": "true"}])
 ifneq ($(filter $(O)/compile_commands.json tidy,$(MAKECMDGOALS)),)
-$(call stamp,$(O)/.sources,$(TIDY_SRC) $(UNIT_SRC) $(BPFT_SRC) $(E2E_SRC))
+$(call stamp,$(O)/.sources,$(TIDY_SRC) $(UNIT_SRC) $(BPFT_SRC) $(COST_SRC) $(E2E_SRC))
 endif
 
 # --- install, clean, help --------------------------------------------------------------------------

@@ -8,6 +8,8 @@
 # `make bench-turns` is the first part of `make bench` alone: the close comparisons, with and
 # without a firewall.
 #
+# `make bench-costs` is its last part alone: the programs in tests/bench/.
+#
 # `make bench-tls` compares TLS termination with HAProxy in the same way. `make bench-clients`
 # measures what clients notice at fixed rates, during reloads and when backends fail.
 #
@@ -25,6 +27,13 @@ bench: ## compare the speed with HAProxy, nginx and no load balancer (BENCH_ROUN
 	@scripts/install-deps --bench
 	+@$(MAKE) --no-print-directory O=$(O) all $(O)/tests/e2e/few_ports $(O)/tests/e2e/dns_load
 	$(Q)LB_BUILD=$(O) $(PYTHON) -B scripts/benchmarks/bench.py $(BENCH_OPTIONS)
+	+@$(if $(BENCH_PART)$(BENCH_ARGS),:,$(MAKE) --no-print-directory O=$(O) bench-costs)
+
+.PHONY: bench-costs
+bench-costs: ## print the nanoseconds that a packet takes in each BPF program, and other costs
+	@scripts/install-deps libcmocka-dev
+	+@$(MAKE) --no-print-directory O=$(O) $(COST_BIN)
+	$(Q)set -e; for program in $(COST_BIN); do $$program; done
 
 .PHONY: bench-turns
 bench-turns: BENCH_PART = --turns
@@ -66,7 +75,7 @@ tests: $(PACKETS)
 
 .PHONY: bench-packets
 bench-packets: ## compare the CPU time per packet of routing, nft, TC and XDP (BENCH_ARGS=--help)
-	@scripts/install-deps --test
+	@scripts/install-deps --test-all
 	+@$(MAKE) --no-print-directory O=$(O) all $(PACKETS)
 	$(Q)$(PYTHON) -B scripts/benchmarks/bench_packets.py --program $(O)/layer4-lb \
 		--out $(O)/bench $(BENCH_ARGS)

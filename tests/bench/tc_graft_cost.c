@@ -9,7 +9,7 @@
  */
 #include <stdlib.h>
 
-#include "tc_graft.h"
+#include "bpf/tc_graft.h"
 
 #define ROUND  200u
 #define ROUNDS 400u

@@ -10,7 +10,7 @@
  */
 #include <stdlib.h>
 
-#include "admit.h"
+#include "bpf/admit.h"
 
 #include "acl_cases.h"
 

@@ -12,7 +12,7 @@
  * A SYN's ticket and its copy are timed in single runs, which include reading the clock. The way
  * through the stack to the witness is not timed.
  */
-#include "tc_nat.h"
+#include "bpf/tc_nat.h"
 
 #define ROUND  50u /* below PAIRS */
 #define ROUNDS 200u
