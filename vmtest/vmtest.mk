@@ -8,7 +8,7 @@ VMTEST_FIELD = $(if $(filter --short --ktls --xdp,$(VMTEST_ARGS)),,field)
 
 .PHONY: vmtest vmtest-ktls
 vmtest: ## run unit, BPF and some end-to-end tests on other kernels under qemu (VMTEST_ARGS=--help)
-	@scripts/install-deps --test --vm $(VMTEST_FIELD:%=--%)
+	@scripts/install-deps --test-all --vm $(VMTEST_FIELD:%=--%)
 	+@$(MAKE) --no-print-directory O=$(O) all tests $(VMTEST_FIELD:%=%-tools)
 	@LB_BUILD=$(O) $(PYTHON) -B vmtest/run.py $(VMTEST_ARGS)
 vmtest-ktls: ## run end-to-end tests of TLS on other kernels that have kTLS, under qemu

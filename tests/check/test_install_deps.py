@@ -22,7 +22,7 @@ pytestmark = pytest.mark.skipif(os.geteuid() != 0, reason="only root installs pa
 
 
 class Host:
-    """A host with iptables-persistent, and with all for `make test` but the offered packages."""
+    """A host with iptables-persistent, and with all for the tests but the offered packages."""
 
     def __init__(self, root):
         self.root = root
@@ -59,12 +59,12 @@ class Host:
                              f"SHA256: {hashlib.sha256(package.read_bytes()).hexdigest()}\n")
 
     def install(self):
-        names = ["iptables-persistent", *self.run(SCRIPT, "--test", "--list").stdout.split()]
+        names = ["iptables-persistent", *self.run(SCRIPT, "--test-all", "--list").stdout.split()]
         self.write("var/lib/dpkg/status", "".join(
             FIELDS.format(name) + "Status: install ok installed\n\n"
             for name in names if name not in self.offers))
         self.write("archive/Packages", "\n".join(self.offers.values()))
-        return self.run(SCRIPT, "--test")
+        return self.run(SCRIPT, "--test-all")
 
     def has(self, name):
         return "install ok installed" in self.run("dpkg-query", "-s", name).stdout

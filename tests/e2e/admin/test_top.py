@@ -86,7 +86,7 @@ class Terminal:
 @pytest.fixture
 def terminal(folder):
     if not shutil.which("tmux"):
-        pytest.skip("no tmux: scripts/install-deps --test brings it")
+        pytest.skip("no tmux: scripts/install-deps --test-all brings it")
     opened = []
 
     def make(d, *options, **size):

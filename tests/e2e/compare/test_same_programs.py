@@ -23,7 +23,7 @@ class Installed:
 
     def __init__(self, s, program, *own):
         if not shutil.which(program):
-            pytest.skip(f"{program} is not installed: scripts/install-deps --test")
+            pytest.skip(f"{program} is not installed: scripts/install-deps --test-all")
         self.scene = s
         script = "".join(f"mount -t tmpfs own {d}; " for d in ("/run", "/var/lib", "/var/log"))
         script += "".join(f"cp -a {d} /run/own{n}; mount --bind /run/own{n} {d}; "

@@ -28,7 +28,7 @@ def missing():
     """Why no browser can be started; None when one is installed."""
     if webdriver and shutil.which("chromium") and shutil.which("chromedriver"):
         return None
-    return "no chromium with driver and Selenium: scripts/install-deps --test brings them"
+    return "no chromium with driver and Selenium: scripts/install-deps --test-all brings them"
 
 
 def _driver_listens():

@@ -17,10 +17,15 @@ from datetime import datetime
 import pytest
 import yaml
 
-from lbtest import clusters
-from lbtest.clusters import HOSTS, ReadOnly
 from lbtest.net import CLIENT, LB, LB_ADDR
 from lbtest.process import PATIENCE, ROOT, wait_until
+
+# `make test` collects this file too, but installs no drivers for databases.
+try:
+    from lbtest import clusters
+    from lbtest.clusters import HOSTS, ReadOnly
+except ModuleNotFoundError as lacking:
+    pytestmark = pytest.mark.skip(f"{lacking}: scripts/install-deps --test-all")
 
 PATHS = ("nat", "graft", "relay")
 HAPROXY = "haproxy"
