@@ -23,7 +23,7 @@ from lbtest.nat import start, successor  # fixtures
 from lbtest.net import BACKEND, BACKEND_ADDR, CLIENT, CLIENT_ADDR, LB, LB_ADDR
 from lbtest.process import PATIENCE, run, wait_until
 from lbtest.source_client import net  # fixture
-from lbtest.versions import NEEDS_OLD, with_version
+from lbtest.versions import releases, with_version
 
 WAIT = 10 * PATIENCE
 REQUEST, GREETING = os.urandom(30000), b"220 hello\r\n"
@@ -526,14 +526,14 @@ def test_a_backend_that_has_lost_its_socket_gets_no_second_connection(net, start
             assert_cookie_is_of_no_use(net, e, size, size * shifted)
 
 
-@NEEDS_OLD
+@releases("nat_header")
 @pytest.mark.parametrize("path", ["nat", "graft"])
-def test_old_builds_flows_get_the_guard(net, daemon, successor, cookies, path):
+def test_old_builds_flows_get_the_guard(net, daemon, successor, cookies, path, release):
     config = {"graft": NO_LEASE, "rules": [header_rule("v1", acceleration=path)]}
-    old = with_version(daemon(config), True).start()
+    old = with_version(daemon(config), release).start()
     with Ends(net, "v1") as e:
         size = on_path(old, e, path)
-        with_version(successor(old), False).start()
+        successor(old).start()
         takeover.wait_ended(old)
         assert_cookie_is_of_no_use(net, e, size)
 

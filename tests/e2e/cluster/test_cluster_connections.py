@@ -10,10 +10,10 @@ import pytest
 
 from lbtest import lane as lanes, takeover
 from lbtest.backends import Backend
-from lbtest.daemon import rule
+from lbtest.daemon import PROGRAM, rule
 from lbtest.nodes import OUTSIDE, Nodes
 from lbtest.process import PATIENCE, wait_until
-from lbtest.versions import NEEDS_OLD, with_version
+from lbtest.versions import releases, with_version
 
 NODES = 3
 LISTEN, BACK = 7370, 8370
@@ -52,8 +52,8 @@ class Cluster:
         self.daemons, self.held = [], [[] for _ in range(NODES)]
         self.echoes = [Echo(self.nodes.outside, BACK + i) for i in range(2)]
 
-    def start(self, carrier, backends=1, old=(), **keys):
-        """The nodes with the numbers in <old> run another version."""
+    def start(self, carrier, backends=1, old=(), release=None, **keys):
+        """The nodes with the numbers in <old> run <release>."""
         key = self.folder / "cluster.key"
         key.write_text("44" * 32)
         key.chmod(0o600)
@@ -62,7 +62,7 @@ class Cluster:
                      acceleration="auto" if i in old else carrier,
                      connection_limits={"cluster": True}, **keys)
             d = self.nodes.daemon(i, self.folder, [r], key_file=str(key), nodes=NODES)
-            self.daemons.append(with_version(d, i in old).start())
+            self.daemons.append(with_version(d, release if i in old else PROGRAM).start())
         lanes.skip_without(carrier, self.daemons[0])
         self.wait_all_alive()
 
@@ -300,9 +300,9 @@ def test_reloads_change_a_shared_limit_while_the_kernel_has_connections(cluster)
     assert_full(cluster)
 
 
-@NEEDS_OLD
-def test_old_builds_share_connections_with_the_kernel(cluster):
-    cluster.start("nat", old=(1, 2), backend_connection_limit=LIMIT)
+@releases()
+def test_old_builds_share_connections_with_the_kernel(cluster, release):
+    cluster.start("nat", old=(1, 2), release=release, backend_connection_limit=LIMIT)
     cluster.fill(0, LIMIT)
     assert cluster.daemons[0].metric("l4lb_nat_connections_total", what="established") >= 4
     assert_full(cluster)

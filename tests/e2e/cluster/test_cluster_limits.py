@@ -13,10 +13,10 @@ import pytest
 
 from lbtest import lane as lanes, takeover
 from lbtest.crowd import Crowd, Insistent, best_share, excess
-from lbtest.daemon import rule
+from lbtest.daemon import PROGRAM, rule
 from lbtest.nodes import OUTSIDE, Nodes
 from lbtest.process import BUILD, PATIENCE, wait_until
-from lbtest.versions import NEEDS_OLD, with_version
+from lbtest.versions import releases, with_version
 
 NODES = 5
 LISTEN, BACK = 7350, 8350
@@ -51,8 +51,8 @@ class Cluster:
                      acceleration="auto" if i in self.old else self.path,
                      rate_limit={"enabled": True, "cluster": True, **limit})]
 
-    def start(self, limit, old=(), least=None):
-        """The nodes with the numbers in <old> run another version. <least> is `cluster.nodes`."""
+    def start(self, limit, old=(), release=None, least=None):
+        """The nodes with the numbers in <old> run <release>. <least> is `cluster.nodes`."""
         self.old, key = old, self.folder / "cluster.key"
         key.write_text("33" * 32)
         key.chmod(0o600)
@@ -60,7 +60,7 @@ class Cluster:
                                           key_file=str(key), nodes=least or self.count)
                         for i in range(self.count)]
         for i, d in enumerate(self.daemons):
-            with_version(d, i in old).start()
+            with_version(d, release if i in old else PROGRAM).start()
         lanes.skip_without(self.path, next(d for i, d in enumerate(self.daemons) if i not in old))
         self.wait_all_alive()
 
@@ -317,10 +317,10 @@ def test_the_kernel_follows_when_a_node_leaves_and_returns(three):
     assert_within(crowd, allowed)
 
 
-@NEEDS_OLD
-def test_old_builds_share_a_rate_with_the_kernel(three):
+@releases()
+def test_old_builds_share_a_rate_with_the_kernel(three, release):
     """Quota moves in both directions between the versions. Then an old node is upgraded."""
-    three.start(LIMITS["client"][0], old=(1, 2))
+    three.start(LIMITS["client"][0], old=(1, 2), release=release)
     crowd = borrow(three, 2 * RATE)
     allowed, old = three.allowed(), three.daemons[1]
     wait_served(crowd, RATE)

@@ -5,9 +5,7 @@ for TLS 1.2 and 1.3 and while keys are replaced, but never with another key, or 
 certificates are asked for.
 """
 import glob
-import os
 import re
-from pathlib import Path
 
 import pytest
 
@@ -16,10 +14,10 @@ from lbtest.certs import Authority
 from lbtest.daemon import PROGRAM, Daemon, rule
 from lbtest.nodes import PORT, Nodes
 from lbtest.process import SAN, run, wait_until
+from lbtest.versions import releases
 
 KEY1, KEY2 = "11" * 32, "22" * 32
 VERSIONS = ("tls1_2", "tls1_3")
-OLD = os.environ.get("LB_OLD_BUILD")
 
 
 @pytest.fixture(scope="module")
@@ -113,9 +111,9 @@ def test_a_session_is_resumed_at_the_other_node(nodes, folder, version):
     assert ds[1].metric("l4lb_tls_handshakes_total", result="resumed") == 1
 
 
-@pytest.mark.skipif(not OLD, reason="LB_OLD_BUILD names no build of another version")
-def test_old_build_shares_the_cluster_and_its_tickets(nodes):
-    ds = [nodes.start(0, program=Path(OLD).resolve() / "layer4-lb"), nodes.start(1)]
+@releases()
+def test_old_build_shares_the_cluster_and_its_tickets(nodes, release):
+    ds = [nodes.start(0, program=release), nodes.start(1)]
     wait_until(lambda: all(d.ctl("cluster")["cluster"]["alive"] == 2 for d in ds), 20,
                "each node decrypts the datagrams of the other")
     assert all(d.ctl("cluster")["cluster"]["sealed"] for d in ds)

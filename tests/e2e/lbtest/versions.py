@@ -1,18 +1,42 @@
 # SPDX-License-Identifier: MIT
-"""A build of another version, whose folder LB_OLD_BUILD names."""
+"""
+The daemons of other versions: those of tests/releases.txt, and the one in the folder LB_OLD_BUILD,
+which is taken to have the features of the latest release.
+"""
 import os
 from pathlib import Path
 
 import pytest
 
 from .daemon import PROGRAM
-
-OLD = os.environ.get("LB_OLD_BUILD")
-NEEDS_OLD = pytest.mark.skipif(not OLD, reason="LB_OLD_BUILD names no build of another version")
+from .process import ROOT
 
 
-def with_version(d, old):
-    """Lets <d> run the other version (old) or this one."""
-    if old:
-        d.command[d.command.index(PROGRAM)] = Path(OLD).resolve() / "layer4-lb"
+def _versions():
+    """Yields a pytest parameter and the features of each version."""
+    features = set()
+    for line in (ROOT / "tests/releases.txt").read_text().splitlines():
+        if line and not line.startswith("#"):
+            commit, *added = line.split()
+            features = features.union(added)
+            program = ROOT / "build/releases" / commit / "layer4-lb"
+            built = pytest.mark.skipif(not program.exists(), reason=(
+                f"{commit} is not built: scripts/testing/build-releases builds it from git"))
+            yield pytest.param(program, id=commit, marks=built), features
+    if folder := os.environ.get("LB_OLD_BUILD"):
+        yield pytest.param(Path(folder).resolve() / "layer4-lb", id="LB_OLD_BUILD"), features
+
+
+def releases(*having, without=None):
+    """Runs a test for each version with these features. The parameter `release` is its daemon."""
+    chosen = [version for version, features in _versions()
+              if features.issuperset(having) and without not in features]
+    assert chosen, f"no release has {having} and lacks {without}"
+    return pytest.mark.parametrize("release", chosen)
+
+
+def with_version(d, program):
+    """Lets <d> run <program> from its next start on."""
+    d.command = [program if isinstance(word, Path) and word.name in ("layer4-lb", PROGRAM.name)
+                 else word for word in d.command]
     return d

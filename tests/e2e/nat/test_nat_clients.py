@@ -1,23 +1,21 @@
 # SPDX-License-Identifier: MIT
 """`client_connection_limit` on the path `nat`: exact, whatever happens to flows and daemons."""
 import contextlib
-import os
 import socket
 import struct
 import threading
-from pathlib import Path
 
 import pytest
 
 from lbtest import machine, shipped, takeover
-from lbtest.daemon import NO_LEASE, PROGRAM, rule
+from lbtest.daemon import NO_LEASE, rule
 from lbtest.grafting import SYN, endpoint, forge
 from lbtest.nat import BACK, CLIENTS, LISTEN, TO, addr, ask, echoes, names, nat_rule
 from lbtest.nat import many_clients, serve, start, successor  # pylint: disable=unused-import
 from lbtest.net import BACKEND_ADDR, CLIENT, LB, LB_ADDR
 from lbtest.process import PATIENCE, wait_until
+from lbtest.versions import releases, with_version
 
-OLD = os.environ.get("LB_OLD_BUILD")
 
 
 def limited(limit, **keys):
@@ -281,11 +279,10 @@ def test_an_upgrade_keeps_the_counts(start, held, successor):
     assert_goes_on(new, held)
 
 
-@pytest.mark.skipif(not OLD, reason="LB_OLD_BUILD names no build of another version")
-def test_the_flows_of_an_old_build_count(daemon, held, successor):
+@releases()
+def test_the_flows_of_an_old_build_count(daemon, held, successor, release):
     d = daemon({"rules": [limited(4, acceleration="auto")]})
-    d.command[d.command.index(PROGRAM)] = Path(OLD).resolve() / "layer4-lb"
-    d.start()
+    with_version(d, release).start()
     assert held.fill(3) == 3
     new = successor(d, config(limited(4))).start()
     takeover.wait_ended(d)

@@ -21,7 +21,7 @@ from lbtest.reloading import echo  # a fixture
 from lbtest.shipped import AS_USER, USER, let_in, private
 from lbtest.udp import GRAFT, LISTEN, RELAY, WAIT, open_socket, silent
 from lbtest.udp_upgrade import Talk, upgrade
-from lbtest.versions import NEEDS_OLD, with_version
+from lbtest.versions import releases, with_version
 
 ON_RELAY = pytest.mark.parametrize("udp_path", [RELAY])
 IN_KERNEL = pytest.mark.parametrize("udp_path", [GRAFT])
@@ -320,13 +320,13 @@ def test_listeners_of_tcp_and_udp_at_one_address_are_told_apart(udp, echo):
         reloading.where(udp.net)
 
 
-@NEEDS_OLD
-def test_old_build_takes_over_from_a_daemon_with_udp_and_back(udp):
+@releases(without="udp")
+def test_old_build_takes_over_from_a_daemon_with_udp_and_back(udp, release):
     udp.serve()
     d = udp.start(reloading.one(), udp.rule())
     client = udp.client()
     client.ask()
-    old = with_version(takeover.successor(d, reloading.config(reloading.one())), True)
+    old = with_version(takeover.successor(d, reloading.config(reloading.one())), release)
     udp.enter(contextlib.ExitStack()).callback(old.kill)
     udp.daemon = old.start()
     takeover.wait_ended(d)

@@ -1,7 +1,7 @@
 # SPDX-License-Identifier: MIT
 """
-Flows survive upgrades and downgrades between two versions. Needs a build of another version, whose
-folder LB_OLD_BUILD names. Grafts also survive `kill -9` and a start of the other version.
+Flows survive upgrades and downgrades between this version and each release. Grafts also survive
+`kill -9` and a start of the other version.
 """
 import collections
 import contextlib
@@ -19,10 +19,9 @@ from lbtest.process import wait_until
 from lbtest.reloading import Flow, config, echo, one, wait_carried  # echo is a fixture
 from lbtest.shipped import flow_on_nat
 from lbtest.takeover import successor, wait_ended
-from lbtest.versions import NEEDS_OLD, OLD, with_version
+from lbtest.versions import releases, with_version
 
 FLOWS = 8
-pytestmark = NEEDS_OLD
 
 
 def stop(d, old):
@@ -37,7 +36,7 @@ def stop(d, old):
 
 
 @pytest.fixture
-def family(daemon):
+def family(daemon, release):
     """family(old) starts a daemon; family.follow(d, old) starts one that takes over from <d>."""
     made = []
 
@@ -45,15 +44,18 @@ def family(daemon):
         def __call__(self, old, *carriers):
             rules = [one(c, n, (n,), acceleration=c, timeouts={"drain_ms": 60000})
                      for n, c in enumerate(carriers)]
-            d = with_version(daemon(config(*rules)), old).start()
+            d = self.start(daemon(config(*rules)), old)
             for c in carriers:
                 lanes.skip_without(lanes.GRAFT if c == "auto" else c, d)
             return d
 
+        def start(self, d, old):
+            return with_version(d, release if old else PROGRAM).start()
+
         def follow(self, d, old):
-            new = with_version(successor(d), old)
+            new = successor(d)
             made.append(new)
-            new.start()
+            self.start(new, old)
             wait_until(lambda: d.count_log("has taken over"), 5, "the one before knows")
             wait_ended(d)
             return new
@@ -73,6 +75,7 @@ def exchange_all(flows, when):
     assert not cut, f"{when}: {len(cut)} flows are cut: {cut}"
 
 
+@releases()
 @pytest.mark.parametrize("first_old", [True, False], ids=["old first", "new first"])
 def test_takeovers_between_versions_cut_no_flow(net, family, echo, first_old):
     d = family(first_old, *lanes.CARRIERS)
@@ -91,6 +94,7 @@ def test_takeovers_between_versions_cut_no_flow(net, family, echo, first_old):
     stop(d, first_old)
 
 
+@releases()
 @pytest.mark.parametrize("first_old", [True, False], ids=["old first", "new first"])
 def test_grafts_of_a_killed_daemon_go_on_in_the_other_version(net, family, echo, first_old):
     d = family(first_old, "graft")
@@ -99,8 +103,7 @@ def test_grafts_of_a_killed_daemon_go_on_in_the_other_version(net, family, echo,
     wait_carried(d, "graft", FLOWS)
     d.crash()
     exchange_all(flows, "without a daemon")
-    d.command = [PROGRAM if str(word).endswith("/layer4-lb") else word for word in d.command]
-    with_version(d, not first_old).start()
+    family.start(d, not first_old)
     assert d.count_log(rf"\b{FLOWS} (grafted )?flows of an earlier run") == 1, d.log
     exchange_all(flows, "after the next start")
     for f in flows["graft"]:
@@ -123,6 +126,7 @@ def nat_config():
     return config(one("graft", 0, (0,), acceleration="nat", timeouts={"drain_ms": 60000}))
 
 
+@releases()
 @pytest.mark.parametrize("killed", [False, True], ids=["upgrade", "kill"])
 def test_the_path_nat_opens_after_the_older_version(net, family, echo, killed):
     """The older version's grafts go on, and the kernel begins new connections."""
@@ -134,8 +138,7 @@ def test_the_path_nat_opens_after_the_older_version(net, family, echo, killed):
     if killed:
         d.crash()
         exchange_all(flows, "without a daemon")
-        d.command = [PROGRAM if str(word).endswith("/layer4-lb") else word for word in d.command]
-        d.start()
+        family.start(d, False)
     else:
         old = d.process
         d.pid = d.ctl("upgrade", "--binary", str(PROGRAM.resolve()))["pid"]
@@ -152,6 +155,7 @@ def test_the_path_nat_opens_after_the_older_version(net, family, echo, killed):
     d.check_gone()
 
 
+@releases()
 def test_the_older_version_takes_over_flows_of_the_path_nat(net, daemon, family, echo):
     d = daemon(nat_config()).start()
     lanes.skip_without(lanes.NAT, d)
@@ -168,6 +172,7 @@ def test_the_older_version_takes_over_flows_of_the_path_nat(net, daemon, family,
     stop(d, True)
 
 
+@releases()
 @pytest.mark.parametrize("first_old", [True, False], ids=["old first", "new first"])
 def test_auto_serves_new_clients_after_each_change_of_version(net, family, echo, first_old):
     """Only the newer version begins connections in the kernel, and it takes its ports for them."""
@@ -195,10 +200,10 @@ def change_version(family, d, old, killed):
     if not killed:
         return family.follow(d, old)
     d.crash()
-    d.command = [PROGRAM if str(word).endswith("/layer4-lb") else word for word in d.command]
-    return with_version(d, old).start()
+    return family.start(d, old)
 
 
+@releases()
 @pytest.mark.parametrize("firewall", [False, True], ids=["bare", "firewall"])
 @pytest.mark.parametrize("killed", [False, True], ids=["upgrade", "kill"])
 def test_flows_in_the_kernel_live_through_this_version_and_back(net, family, echo, killed,
@@ -224,11 +229,12 @@ def test_flows_in_the_kernel_live_through_this_version_and_back(net, family, ech
         stop(d, True)
 
 
+@releases(without="chunks")
 @pytest.mark.parametrize("killed", [False, True], ids=["upgrade", "kill"])
 def test_a_large_table_of_the_older_version_is_adopted_whole(net, daemon, family, echo, killed):
     """This version would make it in chunks."""
     rules = [one("graft", 0, (0,), acceleration="auto", timeouts={"drain_ms": 60000})]
-    d = with_version(daemon({"rules": rules}), True).start()
+    d = family.start(daemon({"rules": rules}), True)
     lanes.skip_without(lanes.GRAFT, d)
     flows = {"old": [Flow(net) for _ in range(FLOWS)]}
     for _ in range(100):  # `auto` grafts only flows that are busy
@@ -243,13 +249,12 @@ def test_a_large_table_of_the_older_version_is_adopted_whole(net, daemon, family
     d.stop()
 
 
-def test_a_version_without_chunks_gets_no_table_that_grows(net, daemon, echo):
-    if b"lb_graft_dir" in (Path(OLD) / "layer4-lb").read_bytes():
-        pytest.skip("that version has chunks")
+@releases(without="chunks")
+def test_a_version_without_chunks_gets_no_table_that_grows(net, daemon, echo, release):
     d = daemon({"rules": [{**r, "acceleration": "auto"} for r in nat_config()["rules"]]}).start()
     lanes.skip_without(lanes.NAT, d)
     flow = flow_on_nat(net, d)
-    d.ctl("upgrade", "--binary", str(Path(OLD).resolve() / "layer4-lb"), code=1)
+    d.ctl("upgrade", "--binary", str(release), code=1)
     assert d.count_log("cannot adopt a table of grafts that grows")
     flow.exchange()
     flow.end()

@@ -12,12 +12,12 @@ import socket
 import pytest
 
 from lbtest import clients, machine, xdp as xdps, xdp_programs as programs
-from lbtest.daemon import Daemon, rule
+from lbtest.daemon import PROGRAM, Daemon, rule
 from lbtest.net import BACKEND, CLIENT, LB, LB_ADDR
 from lbtest.process import run, wait_until
 from lbtest.shipped import AS_USER, USER, let_in, private
 from lbtest.takeover import successor, upgraded, wait_ended
-from lbtest.versions import NEEDS_OLD, with_version
+from lbtest.versions import releases, with_version
 
 STRANGER = "10.81.0.77"
 DENY = {"deny_list": [STRANGER]}
@@ -356,26 +356,26 @@ def test_after_a_failed_upgrade_the_old_programs_run_again(xdp):
         assert_serves_at_xdp(site)
 
 
-@NEEDS_OLD
-def test_upgrade_from_and_downgrade_to_a_version_without_the_hook(xdp):
+@releases(without="xdp")
+def test_upgrade_from_and_downgrade_to_a_version_without_the_hook(xdp, release):
     site = guarded(xdp, path="graft")
     plain = {**site.config, "graft": {"max_flows": 4096}}
-    old = with_version(site.daemon, True)
+    old = with_version(site.daemon, release)
     old.configure(plain)
     site.start()
     assert programs.attached(site.net)
     with contextlib.ExitStack() as stack:
-        def follow(config, is_old):
-            before, site.daemon = site.daemon, with_version(successor(site.daemon, config), is_old)
+        def follow(config, program):
+            before, site.daemon = site.daemon, with_version(successor(site.daemon, config), program)
             site.daemon.command[:0] = NO_SYS_ADMIN  # as after `lbctl upgrade`
             stack.callback(site.daemon.kill)
             site.daemon.start()
             wait_ended(before)
-        follow({**plain, "graft": {**plain["graft"], **xdps.HOOK}}, False)
+        follow({**plain, "graft": {**plain["graft"], **xdps.HOOK}}, PROGRAM)
         wait_admission(site.daemon, "xdp_native")
         assert_serves_at_xdp(site)
         with programs.untouched(site.net):
-            follow(plain, True)
+            follow(plain, release)
             assert clients.attempt(site.net, site.listen, STRANGER) == "silence"
             with site.talk(warmed=False) as talk:
                 site.end(talk)

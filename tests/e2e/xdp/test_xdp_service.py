@@ -22,7 +22,7 @@ from lbtest.net import LB
 from lbtest.process import PATIENCE, run, wait_until
 from lbtest.shipped import AS_USER, NO_RIGHTS, USER, let_in, private
 from lbtest.talk import Talk
-from lbtest.versions import NEEDS_OLD, OLD, with_version
+from lbtest.versions import releases, with_version
 
 _SO_RCVBUFFORCE = 33
 
@@ -365,11 +365,11 @@ def test_a_flow_stays_at_xdp_when_an_upgrade_fails(xdp, hook):
         site.end(talk)
 
 
-@NEEDS_OLD
-def test_an_old_build_hands_flows_to_xdp_and_takes_them_back(xdp):
+@releases(without="xdp")
+def test_an_old_build_hands_flows_to_xdp_and_takes_them_back(xdp, release):
     site = xdp(path=lanes.GRAFT)
     old_config = {**site.config, "graft": {"max_flows": site.config["graft"]["max_flows"]}}
-    d = with_version(site.daemon, True)
+    d = with_version(site.daemon, release)
     d.configure(old_config)
     site.start()
     with upgrades(d) as upgrade, site.talk(warmed=False) as talk, Capture(site.net) as capture:
@@ -378,7 +378,7 @@ def test_an_old_build_hands_flows_to_xdp_and_takes_them_back(xdp):
             upgrade("--binary", str(PROGRAM.resolve()))
             wait_forwarding(d)
             d.configure(old_config)
-            upgrade("--binary", str(Path(OLD).resolve() / "layer4-lb"))
+            upgrade("--binary", str(release))
         assert capture.sees(talk, 100000) >= 100000
         d.configure(site.config)
         upgrade("--binary", str(PROGRAM.resolve()))
