@@ -285,10 +285,9 @@ static void without_a_proof_questions_wait_for_an_answer(void **state)
 
 static void the_last_answer_ends_the_flow_and_is_reported(void **state)
 {
-	struct lb_udp_shared *shared = lb_udp_program_shared(program);
-
 	EACH_FAMILY(2)
 	{
+		struct lb_udp_shared *shared = lb_udp_program_shared(program);
 		uint64_t hash = lb_udp_hash(&flow->side[0].key, table.meta->secret);
 
 		shared->polls = (uint32_t)v6;
