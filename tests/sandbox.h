@@ -27,6 +27,7 @@
 #include <sys/mount.h>
 #include <sys/socket.h>
 #include <sys/wait.h>
+#include <time.h>
 #include <unistd.h>
 
 #include <cmocka.h>
@@ -41,12 +42,16 @@
 /* Why the tests cannot run; "" when they can. */
 static char sandbox_missing[256];
 
-#define sandbox_required()                                               \
-	do {                                                             \
-		if (sandbox_missing[0]) {                                \
-			print_message("skipped: %s\n", sandbox_missing); \
-			skip();                                          \
-		}                                                        \
+#define sandbox_skip(why)                            \
+	do {                                         \
+		print_message("skipped: %s\n", why); \
+		skip();                              \
+	} while (0)
+
+#define sandbox_required()                             \
+	do {                                           \
+		if (sandbox_missing[0])                \
+			sandbox_skip(sandbox_missing); \
 	} while (0)
 
 static inline int sandbox_loopback_up(void)
@@ -147,6 +152,15 @@ static inline bool sandbox_readable(int fd, int timeout_ms)
 	struct pollfd p = {.fd = fd, .events = POLLIN};
 
 	return poll(&p, 1, timeout_ms) == 1;
+}
+
+/* The clock of bpf_ktime_get_coarse_ns(). In a busy virtual machine it may be many ticks late. */
+static inline uint64_t sandbox_coarse_ns(void)
+{
+	struct timespec now;
+
+	clock_gettime(CLOCK_MONOTONIC_COARSE, &now);
+	return (uint64_t)now.tv_sec * 1000000000 + (uint64_t)now.tv_nsec;
 }
 
 static inline int sandbox_count_fds(void)

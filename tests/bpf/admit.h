@@ -22,14 +22,13 @@
 #include "tc_admit.skel.h"
 #include "xdp_admit.skel.h"
 
-#define RULE        3u
-#define OTHER       4u
-#define VLAN_Q      0x8100
-#define VLAN_AD     0x88a8
-#define CLIENT      "10.1.2.3:40000"
-#define CLIENT6     "[2001:db8:7:8::9]:40000"
-#define TICK_MAX_NS 10000000ull /* longest tick of the coarse clock: CONFIG_HZ=100 */
-#define HOUR_NS     3600000000000ull
+#define RULE    3u
+#define OTHER   4u
+#define VLAN_Q  0x8100
+#define VLAN_AD 0x88a8
+#define CLIENT  "10.1.2.3:40000"
+#define CLIENT6 "[2001:db8:7:8::9]:40000"
+#define HOUR_NS 3600000000000ull
 
 #define LOOPBACK 1u
 

@@ -19,10 +19,9 @@ static void refuse_all_by(enum lb_admit_refuse refuse)
 /* Waits until this CPU may send SLOT_MAX resets again. */
 static void wait_for_slot(void)
 {
-	uint64_t slot = lb_clock_ns() / SLOT_NS;
+	uint64_t slot = sandbox_coarse_ns() / SLOT_NS;
 
-	/* The programs' clock may be a tick late. */
-	while ((lb_clock_ns() - TICK_MAX_NS) / SLOT_NS <= slot)
+	while (sandbox_coarse_ns() / SLOT_NS <= slot)
 		usleep(1000);
 }
 
@@ -183,9 +182,9 @@ static void a_flood_gets_a_bounded_number_of_resets(void **state)
 
 	sandbox_required();
 	refuse_all_by(LB_ADMIT_REFUSE_RESET);
-	begin = lb_clock_ns() / SLOT_NS;
+	begin = sandbox_coarse_ns() / SLOT_NS;
 	resets = count_resets(20000);
-	slots = (uint32_t)(lb_clock_ns() / SLOT_NS - begin) + 2;
+	slots = (uint32_t)(sandbox_coarse_ns() / SLOT_NS - begin) + 2;
 	/* The scheduler may move this thread to other CPUs. Each of them counts for itself. */
 	assert_in_range(resets, 1, slots * SLOT_MAX * (uint32_t)libbpf_num_possible_cpus());
 }

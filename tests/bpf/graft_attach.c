@@ -201,7 +201,7 @@ static void interfaces_without_an_ethernet_header_are_not_attached(void **state)
 
 	sandbox_required();
 	if (system("ip tuntap add lbtun mode tun 2>/dev/null"))
-		skip();
+		sandbox_skip("this kernel has no tun");
 	run("ip addr add 10.9.2.1/24 dev lbtun");
 	t = open_or_fail();
 	assert_int_equal(lb_graft_table_attach(t, names, 1), -EPROTONOSUPPORT);
@@ -422,7 +422,7 @@ static void what_an_ipsec_policy_may_be_for_is_refused(void **state)
 
 	sandbox_required();
 	if (system("ip xfrm policy list 2>/dev/null"))
-		skip(); /* this kernel has no IPsec */
+		sandbox_skip("this kernel has no IPsec");
 	t = open_or_fail();
 	assert_int_equal(lb_graft_table_attach(t, NULL, 0), 0);
 	for (size_t i = 0; i < LB_ARRAY_SIZE(cases); i++) {
@@ -455,7 +455,7 @@ static void policies_of_before_count_and_so_does_the_default(void **state)
 
 	sandbox_required();
 	if (system("ip xfrm policy add src 10.9.0.1 dst 10.9.0.2 dir out action block 2>/dev/null"))
-		skip();
+		sandbox_skip("this kernel has no IPsec");
 	t = open_or_fail();
 	assert_int_equal(lb_graft_table_attach(t, NULL, 0), 0);
 	expect_route(t, tuple, -EPERM, NULL);
@@ -490,24 +490,6 @@ static void a_local_peer_needs_loopback_attached(void **state)
 	lb_graft_table_close(t, false);
 }
 
-/* Prints the time of a look-up. No time fails the test, because the machine may be busy. */
-static void a_route_takes_microseconds(void **state)
-{
-	struct lb_tuple tuple = tuple4("10.9.0.2", "10.9.0.1", 1, 2);
-	struct lb_route route;
-	struct lb_graft_table *t;
-	uint64_t start;
-
-	sandbox_required();
-	t = open_or_fail();
-	assert_int_equal(lb_graft_table_attach(t, NULL, 0), 0);
-	start = lb_clock_ns();
-	for (unsigned int i = 0; i < 1000; i++)
-		assert_int_equal(lb_graft_table_route(t, &tuple, &route), 0);
-	print_message("a route lookup takes %.1f us\n", (double)(lb_clock_ns() - start) / 1e6);
-	lb_graft_table_close(t, false);
-}
-
 int main(void)
 {
 	const struct CMUnitTest tests[] = {
@@ -529,7 +511,6 @@ int main(void)
 		with_net(what_an_ipsec_policy_may_be_for_is_refused),
 		with_net(policies_of_before_count_and_so_does_the_default),
 		with_net(a_local_peer_needs_loopback_attached),
-		with_net(a_route_takes_microseconds),
 	};
 
 	return cmocka_run_group_tests(tests, sandbox_enter, NULL);

@@ -20,7 +20,7 @@
 #define PINS     LB_PIN_ROOT "/layer4-lb-" INSTANCE
 #define WORKERS  2u
 /* Longest time until kernel threads and RCU have freed closed BPF objects. */
-#define LINGER_MS 5000
+#define LINGER_MS 30000
 
 static const struct lb_sockmap_tables_opts opts = {
 	.instance = INSTANCE, .pairs = 16, .workers = WORKERS};

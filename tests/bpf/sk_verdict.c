@@ -131,8 +131,7 @@ static void the_gate_knows_when_the_last_byte_came(void **state)
 	assert_int_equal(seen(&f.up->last_ns), 0);
 	now = lb_clock_ns();
 	carry(f.client, f.server, 1, 0);
-	/* The program's clock may be late by a jiffy, which is at most 10 ms. */
-	assert_in_range(seen(&f.up->last_ns), now - 10 * 1000000, lb_clock_ns());
+	assert_in_range(seen(&f.up->last_ns), now, lb_clock_ns());
 	assert_int_equal(seen(&f.down->last_ns), 0);
 	flow_close(&f);
 }
@@ -343,7 +342,7 @@ static void while_one_direction_is_with_the_daemon_the_other_one_goes_there_too(
 	send_until_stalled(&f);
 	events = drain_ring(0);
 	assert_int_equal(events.count, 1);
-	for (int i = 0; i < 100 && !sink_is_drained(&f); i++)
+	for (int i = 0; i < PATIENCE_MS && !sink_is_drained(&f); i++)
 		usleep(1000);
 	assert_true(sink_is_drained(&f));
 
@@ -443,39 +442,24 @@ static struct lb_bucket *limit(struct flow *f, uint64_t client_rate, uint64_t ba
 	return b;
 }
 
-/*
- * False when the test took so long that the buckets had no debt any more. Then the result means
- * nothing.
- */
-static bool redirect_while_something_is_owed(void)
-{
-	struct flow f = flow_open_inserted();
-	struct lb_bucket *b = limit(&f, 1000000, 2000000);
-	/* More than a jiffy, and less than half a burst. */
-	uint64_t ahead = lb_clock_ns() + 8000000;
-	bool in_time;
-
-	b[1].tat = b[2].tat = ahead;
-	carry(f.client, f.server, 1000, 0);
-	in_time = lb_clock_ns() < ahead;
-	carry(f.server, f.client, 1000, 0);
-	if (in_time) {
-		assert_int_equal(seen(&f.up->redirected), 1000);
-		assert_int_equal(seen(&b[1].tat), ahead + 1000000);
-		assert_int_equal(seen(&b[2].tat), ahead + 500000);
-	}
-	flow_close(&f);
-	return in_time;
-}
-
+/* The debt outlasts the test, and the burst allows it. So the clock plays no part. */
 static void what_is_redirected_is_charged_to_both_buckets(void **state)
 {
-	int tries = 20;
+	const uint64_t minute_ns = 60000000000, ahead = lb_clock_ns() + minute_ns;
+	struct lb_bucket *b;
+	struct flow f;
 
 	sandbox_required();
-	while (tries && !redirect_while_something_is_owed())
-		tries--;
-	assert_true(tries > 0);
+	f = flow_open_inserted();
+	b = limit(&f, 1000000, 2000000);
+	b[1].burst_ns = b[2].burst_ns = 2 * minute_ns;
+	b[1].tat = b[2].tat = ahead;
+	carry(f.client, f.server, 1000, 0);
+	carry(f.server, f.client, 1000, 0);
+	assert_int_equal(seen(&f.up->redirected), 1000);
+	assert_int_equal(seen(&b[1].tat), ahead + 1000000);
+	assert_int_equal(seen(&b[2].tat), ahead + 500000);
+	flow_close(&f);
 }
 
 static void without_budget_in_either_bucket_bytes_go_to_the_daemon_uncharged(void **state)
@@ -509,23 +493,25 @@ static void without_budget_in_either_bucket_bytes_go_to_the_daemon_uncharged(voi
 	}
 }
 
+/* The debt is 1 ms below or above half a burst. The gate tells when the program has judged it. */
 static void half_a_burst_is_left_to_those_who_wait_in_the_daemon(void **state)
 {
-	struct lb_bucket *b;
-	struct flow f;
-
 	sandbox_required();
-	f = flow_open_inserted();
-	b = limit(&f, 1000000, 0);
-	b[1].tat = lb_clock_ns() + LB_BUCKET_BURST_NS / 2 + 1000000;
-	carry(f.client, f.leg0, 10, 0);
-	assert_int_equal(seen(&f.up->passed), 10);
-	__atomic_store_n(&f.up->user_done, 10, __ATOMIC_RELEASE);
-	/* Part of the debt is paid when the next bytes come. */
-	b[1].tat = lb_clock_ns() + LB_BUCKET_BURST_NS / 2 - 11000000;
-	carry(f.client, f.server, 10, 10);
-	assert_int_equal(seen(&f.up->redirected), 10);
-	flow_close(&f);
+	for (int64_t more_ns = -1000000; more_ns <= 1000000; more_ns += 2000000) {
+		struct flow f = flow_open_inserted();
+		struct pollfd ends[] = {{f.leg0, POLLIN}, {f.server, POLLIN}};
+		struct lb_bucket *b = limit(&f, 1000000, 0);
+		uint64_t from_ns = lb_clock_ns() + more_ns;
+		bool early;
+
+		b[1].tat = from_ns + LB_BUCKET_BURST_NS / 2 - lb_bucket_cost(b[1].price, 1);
+		assert_int_equal(send(f.client, "x", 1, 0), 1);
+		assert_true(poll(ends, 2, PATIENCE_MS) > 0);
+		early = seen(&f.up->last_ns) < from_ns;
+		assert_int_equal(seen(&f.up->passed), early);
+		assert_int_equal(seen(&f.up->redirected), !early);
+		flow_close(&f);
+	}
 }
 
 static void more_than_a_burst_is_the_daemons_to_cut(void **state)

@@ -146,8 +146,7 @@ static void a_dead_daemons_tables_drop_nobody(void **state)
 {
 	sandbox_required();
 	deny_all(RULE);
-	lb_admit_lease(admit,
-		       lb_clock_ns() - TICK_MAX_NS); /* the program's clock may be a tick late */
+	lb_admit_lease(admit, sandbox_coarse_ns() - 1);
 	assert_false(is_client_dropped(CLIENT, 80));
 	lb_admit_lease(admit, lb_clock_ns() + HOUR_NS);
 	assert_true(is_client_dropped(CLIENT, 80));

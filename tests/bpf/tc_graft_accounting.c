@@ -225,11 +225,10 @@ static void packets_leave_their_times(void **state)
 
 	sandbox_required();
 	leg = &pair_open(false, LB_GRAFT_FULL)->leg[1];
-	now = lb_clock_ns();
+	now = sandbox_coarse_ns();
 	send_ack(1, 1000);
 	first = leg->last_ns;
-	/* The program's clock may be late by a jiffy, which is at most 10 ms. */
-	assert_in_range(first, now - 10 * 1000000, lb_clock_ns());
+	assert_in_range(first, now, lb_clock_ns());
 	assert_int_equal(leg->data_ns, 0);
 	assert_int_equal(leg->first_ns, 0);
 	leg->last_ns = 1;

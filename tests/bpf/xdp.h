@@ -80,13 +80,10 @@ static inline void mac_of(uint32_t ifindex, const struct end *e, uint8_t mac[6])
 /* Until the next tick, the programs remember the next hops that they have found. */
 static inline void await_tick(void)
 {
-	struct timespec was, now;
+	uint64_t was = sandbox_coarse_ns();
 
-	clock_gettime(CLOCK_MONOTONIC_COARSE, &was);
-	do {
+	while (sandbox_coarse_ns() == was)
 		usleep(500);
-		clock_gettime(CLOCK_MONOTONIC_COARSE, &now);
-	} while (now.tv_nsec == was.tv_nsec);
 }
 
 static inline void set_neighbour(uint32_t ifindex, const struct end *e, bool known)

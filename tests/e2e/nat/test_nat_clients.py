@@ -17,7 +17,6 @@ from lbtest.process import PATIENCE, wait_until
 from lbtest.versions import releases, with_version
 
 
-
 def limited(limit, **keys):
     return nat_rule([addr()], client_connection_limit=limit, **keys)
 

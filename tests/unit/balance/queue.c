@@ -9,8 +9,6 @@
 
 #include <cmocka.h>
 
-#include "base/clock.h"
-
 #define WAITERS 32
 
 struct fixture {
@@ -167,33 +165,6 @@ static void one_that_has_tried_the_free_backend_is_passed_over_until_it_may_agai
 	teardown();
 }
 
-/* Prints the cost of joining, without a limit for it. */
-static void joining_a_long_queue_costs_so_much(void **state)
-{
-	enum { MANY = 65535 };
-	struct lb_waiter *many = calloc(MANY, sizeof(*many));
-
-	assert_non_null(many);
-	for (int clients = 1; clients <= MANY; clients *= 255) {
-		uint64_t begin;
-
-		setup();
-		assert_non_null(take());
-		begin = lb_clock_ns();
-		for (int i = 0; i < MANY; i++) {
-			many[i].client = 1 + (uint64_t)(i % clients);
-			many[i].wakeups = &fx.wakeups;
-			assert_int_equal(lb_select_wait(fx.select, &many[i], MANY), 0);
-		}
-		for (int i = 0; i < MANY; i++)
-			assert_null(lb_select_leave(fx.select, &many[i]));
-		print_message("%d clients, %d connections: %.0f ns to join and leave\n", clients,
-			      MANY, (double)(lb_clock_ns() - begin) / MANY);
-		teardown();
-	}
-	free(many);
-}
-
 static void a_queue_that_is_full_takes_nobody(void **state)
 {
 	setup();
@@ -297,7 +268,6 @@ int main(void)
 		cmocka_unit_test(a_client_keeps_its_turn_when_one_of_its_connections_gives_up),
 		cmocka_unit_test(
 			one_that_has_tried_the_free_backend_is_passed_over_until_it_may_again),
-		cmocka_unit_test(joining_a_long_queue_costs_so_much),
 		cmocka_unit_test(a_queue_that_is_full_takes_nobody),
 		cmocka_unit_test(room_that_comes_in_between_is_granted_at_once),
 		cmocka_unit_test(who_leaves_at_the_last_moment_has_its_backend),

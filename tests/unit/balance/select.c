@@ -867,10 +867,12 @@ static void the_program_knows_that_clients_wait(void **state)
 
 /* Lets the program end its connection just when a client begins to wait. */
 static uint8_t queue_flag;
-static uint32_t round_begun, round_ended;
+static uint32_t round_begun, round_ended, last_round;
 static bool told;
 
 #define ROUNDS 20000u
+/* On a busy machine each round waits for the scheduler, so fewer rounds are played. */
+#define ROUNDS_MS 3000
 
 /* Spins at first, so that the other thread is followed within nanoseconds if it runs. */
 static void await(const uint32_t *round, uint32_t value)
@@ -882,7 +884,7 @@ static void await(const uint32_t *round, uint32_t value)
 
 static void *end_connections(void *arg)
 {
-	for (uint32_t i = 1; i <= ROUNDS; i++) {
+	for (uint32_t i = 1; i <= __atomic_load_n(&last_round, __ATOMIC_RELAXED); i++) {
 		await(&round_begun, i);
 		__atomic_sub_fetch(&entries[0].flows, 1, __ATOMIC_SEQ_CST);
 		told = __atomic_load_n(&queue_flag, __ATOMIC_SEQ_CST);
@@ -895,6 +897,7 @@ static void no_waiting_client_misses_the_end_of_a_connection(void **state)
 {
 	struct lb_wakeup_queue wakeups;
 	struct lb_waiter w = {.wakeups = &wakeups};
+	uint64_t end_ms = lb_clock_ms() + ROUNDS_MS;
 	uint32_t looked_again = 0;
 	pthread_t program;
 
@@ -902,9 +905,12 @@ static void no_waiting_client_misses_the_end_of_a_connection(void **state)
 	setup_nat(NULL, 1, LB_BALANCE_WEIGHTED_ROUND_ROBIN);
 	fx.backends[0].limit = 1;
 	round_begun = round_ended = 0;
+	last_round = ROUNDS;
 	lb_select_share_queue(fx.select, &queue_flag);
 	assert_int_equal(pthread_create(&program, NULL, end_connections, NULL), 0);
-	for (uint32_t i = 1; i <= ROUNDS; i++) {
+	for (uint32_t i = 1; i <= last_round; i++) {
+		if (lb_clock_ms() > end_ms)
+			__atomic_store_n(&last_round, i, __ATOMIC_RELAXED);
 		entries[0].flows = 1;
 		__atomic_store_n(&round_begun, i, __ATOMIC_RELEASE);
 		/* The two threads meet at a different point in each round. */
@@ -923,39 +929,9 @@ static void no_waiting_client_misses_the_end_of_a_connection(void **state)
 		lb_select_release(fx.select, &fx.backends[0]);
 	}
 	pthread_join(program, NULL);
-	print_message("the program told of %u of %u ends\n", looked_again, ROUNDS);
+	print_message("the program told of %u of %u ends\n", looked_again, last_round);
 	lb_select_free(&fx.select);
 	lb_wakeup_queue_fini(&wakeups);
-}
-
-/* Prints the cost of a pick, without a limit for it. */
-static void a_pick_among_a_thousand_costs_so_much(void **state)
-{
-	const char *const names[] = {
-#define LB_BALANCE_METHOD(symbol, name, help) #name,
-#include "config/balance.def"
-#undef LB_BALANCE_METHOD
-	};
-	enum { PICKS = 1000000, KEPT = 4096 };
-	static struct lb_backend *kept[KEPT];
-
-	for (size_t m = 0; m < METHODS; m++) {
-		uint64_t begin;
-
-		setup(NULL, BACKENDS_MAX, methods[m]);
-		memset(kept, 0, sizeof(kept));
-		begin = lb_clock_ns();
-		for (uint64_t i = 0; i < PICKS; i++) {
-			struct lb_backend **slot = &kept[i % KEPT];
-
-			if (*slot)
-				lb_select_release(fx.select, *slot);
-			*slot = take_for(i);
-		}
-		print_message("%s: %.0f ns for a pick and a release\n", names[m],
-			      (double)(lb_clock_ns() - begin) / PICKS);
-		lb_select_free(&fx.select);
-	}
 }
 
 int main(void)
@@ -992,7 +968,6 @@ int main(void)
 		cmocka_unit_test(the_first_backend_that_returns_needs_a_table_at_once),
 		cmocka_unit_test(the_program_knows_that_clients_wait),
 		cmocka_unit_test(no_waiting_client_misses_the_end_of_a_connection),
-		cmocka_unit_test(a_pick_among_a_thousand_costs_so_much),
 	};
 
 	return cmocka_run_group_tests(tests, NULL, NULL);

@@ -90,8 +90,10 @@ static void one_directory_can_still_be_tidied(void **state)
 	unlinkat(t.fd, "new", AT_REMOVEDIR);
 	close(t.fd);
 	assert_int_equal(rmdir(t.folder), 0);
-	if (t.taken)
+	if (t.taken) {
+		print_message("no Landlock here: %s\n", strerror(-t.taken));
 		skip();
+	}
 	assert_int_equal(t.list, 0);
 	assert_int_equal(t.remove, 0);
 	assert_int_equal(t.gone, 0);

@@ -116,8 +116,10 @@ static void a_full_terminal_stops_no_thread(void **state)
 	int reader = posix_openpt(O_RDWR | O_NOCTTY), writer;
 	struct termios raw;
 
-	if (reader < 0 || unlockpt(reader))
+	if (reader < 0 || unlockpt(reader)) {
+		print_message("no pseudo-terminals here\n");
 		skip();
+	}
 	writer = open(ptsname(reader), O_RDWR | O_NOCTTY);
 	assert_int_equal(tcgetattr(writer, &raw), 0);
 	cfmakeraw(&raw);

@@ -11,7 +11,6 @@
 #include <openssl/evp.h>
 
 #include "base/cleanup.h"
-#include "base/clock.h"
 #include "base/hash.h"
 
 #define WALL 1700000000000ull
@@ -383,24 +382,20 @@ static void what_is_too_long_is_not_encrypted(void **state)
 	lb_cipher_free(&b);
 }
 
-/* Prints what invalid datagrams cost a node. There is no limit for the figures. */
 static void rubbish_is_counted(void **state)
 {
 	struct lb_cipher *a = node(KEY1, 4, 0), *b = node(KEY1, 4, 0);
 	struct datagram good = encrypted(a, "first", 0), forged = encrypted(a, "second", 0), noise;
-	uint64_t random = 88172645463325252ull, start, noise_ns, forged_ns;
+	uint64_t random = 88172645463325252ull;
 	const uint32_t count = 20000;
 
 	assert_int_equal(opened(b, &good, 0), LB_CIPHER_DECRYPTED);
-	start = lb_clock_ns();
 	for (uint32_t i = 0; i < count; i++) {
 		noise.len = lb_random_next(&random) % LB_WIRE_BYTES_MAX;
 		for (size_t at = 0; at + 8 <= sizeof(noise.bytes); at += 256)
 			memcpy(noise.bytes + at, &(uint64_t){lb_random_next(&random)}, 8);
 		assert_int_not_equal(opened(b, &noise, 0), LB_CIPHER_DECRYPTED);
 	}
-	noise_ns = (lb_clock_ns() - start) / count;
-	start = lb_clock_ns();
 	for (uint32_t i = 0; i < count; i++) {
 		/*
 		 * The most expensive forgery has the id of a valid key, the current time, and an
@@ -409,11 +404,8 @@ static void rubbish_is_counted(void **state)
 		memcpy(forged.bytes + 6, &(uint64_t){lb_random_next(&random)}, 8);
 		assert_int_equal(opened(b, &forged, 0), LB_CIPHER_FORGED);
 	}
-	forged_ns = (lb_clock_ns() - start) / count;
 	assert_int_equal(lb_cipher_count(b, LB_CIPHER_FORGED), count);
 	assert_int_equal(lb_cipher_count(b, LB_CIPHER_DECRYPTED), 1);
-	print_message("noise costs %llu ns a datagram, a forged session %llu ns\n",
-		      (unsigned long long)noise_ns, (unsigned long long)forged_ns);
 	lb_cipher_free(&a);
 	lb_cipher_free(&b);
 }

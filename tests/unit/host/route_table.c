@@ -535,7 +535,7 @@ static void a_bridge_is_closed_for_the_family_that_passes_netfilter(void **state
 	sandbox_required();
 	begin();
 	if (access("/proc/sys/net/bridge", F_OK))
-		skip();
+		sandbox_skip("this kernel has no br_netfilter");
 	sandbox_run("ip link add wc type bridge; ip link set wb-peer master wc; ip link set wc up;"
 		    "ip route add " FAR " dev wc; ip -6 route add 2001:db8:5::/48 dev wc;"
 		    "cd /proc/sys/net/bridge; echo 1 >bridge-nf-call-iptables;"

@@ -413,31 +413,18 @@ static void a_limit_slows_the_stream_down_and_changes_no_byte(void **state)
 			begin + (1ull << 20) * 400 + took);
 }
 
-/*
- * Returns false if the stream took longer than the debt lasted. Such a slow machine proves nothing.
- */
-static bool stream_while_something_is_owed(void)
+/* The debt outlasts the test, and the burst allows it. So the clock plays no part. */
+static void both_buckets_are_charged_with_what_moved(void **state)
 {
-	uint64_t owed = lb_clock_ns() + 25000000;
+	const uint64_t minute_ns = 60000000000, owed = lb_clock_ns() + minute_ns;
 
 	limit(100000000, 50000000);
+	client_bucket.burst_ns = backend_bucket.burst_ns = 2 * minute_ns;
 	client_bucket.tat = backend_bucket.tat = owed;
 	stream(300000);
-	if (lb_clock_ns() >= owed)
-		return false;
 	assert_int_equal(client_bucket.tat, owed + 3000000);
 	assert_int_equal(backend_bucket.tat, owed + 6000000);
 	assert_int_equal(budget.waits, 0);
-	return true;
-}
-
-static void both_buckets_are_charged_with_what_moved(void **state)
-{
-	int tries = 20;
-
-	while (tries && !stream_while_something_is_owed())
-		tries--;
-	assert_true(tries > 0);
 }
 
 static void a_stream_far_below_its_limit_still_splices_and_never_waits(void **state)
