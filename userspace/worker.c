@@ -13,7 +13,7 @@
 #include "base/log.h"
 #include "loop/thread.h"
 #include "tcp/nat/flows.h"
-#include "tcp/session/collect.h"
+#include "flow/collect.h"
 #include "tcp/session/stalled.h"
 #include "tcp/sockets/sockmap/sockmap.h"
 #include "tcp/table/table.h"

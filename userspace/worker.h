@@ -89,7 +89,7 @@ void lb_worker_inherit_grafts(struct lb_worker *w);
 
 /*
  * The environment that all flows of the worker share. Functions that visit all flows need it too
- * (tcp/session/flow_iter.h).
+ * (flow/visit.h).
  */
 struct lb_flow_env *lb_worker_env(struct lb_worker *w);
 
@@ -97,7 +97,7 @@ struct lb_flow_env *lb_worker_env(struct lb_worker *w);
 void lb_worker_drain(struct lb_worker *w);
 /*
  * Adds the worker's counters to <sums>, which has an element for each rule. All bytes of open flows
- * are included. The function waits for the worker (tcp/session/collect.h), so any thread but the
+ * are included. The function waits for the worker (flow/collect.h), so any thread but the
  * worker's own may call it. Returns 0 or -ENOMEM.
  */
 int lb_worker_collect(struct lb_worker *w, struct lb_counters *sums);

@@ -11,7 +11,7 @@
 #include <string.h>
 
 #include "admin/flow_details.h"
-#include "tcp/session/flow_iter.h"
+#include "flow/visit.h"
 
 #define CHUNK_FLOWS 256u
 

@@ -7,7 +7,7 @@
 #define LB_ADMIN_COLLECT_H
 
 #include "admin/job.h"
-#include "tcp/session/snapshot.h"
+#include "flow/snapshot.h"
 
 struct lb_collection;
 

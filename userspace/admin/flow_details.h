@@ -8,7 +8,7 @@
 
 #include <jansson.h>
 
-#include "tcp/session/flow_iter.h"
+#include "flow/visit.h"
 
 /* Returns a new object; NULL: out of memory. In the thread of the flow's worker. */
 json_t *lb_admin_flow_details(const struct lb_flow_iter_flow *f);

@@ -14,7 +14,7 @@
 #include "base/clock.h"
 #include "base/log.h"
 #include "base/plural.h"
-#include "tcp/session/flow_iter.h"
+#include "flow/visit.h"
 #include "tcp/session/session.h"
 #include "tcp/table/table.h"
 #include "udp/udp.h"

@@ -1,7 +1,7 @@
 /* SPDX-License-Identifier: MIT */
 /*
  * See drain.h. While a draining backend has flows, a flow iterator visits all flows once in LOOK_MS
- * (tcp/session/flow_iter.h). What it closes, cuts and counts is read when it has ended. This file
+ * (flow/visit.h). What it closes, cuts and counts is read when it has ended. This file
  * must never touch a flow outside of such a visit, nor close a flow as idle that has bytes in
  * flight.
  */
@@ -18,9 +18,9 @@
 #include "failover/rebalance.h"
 #include "failover/standby.h"
 #include "rule/sticky.h"
-#include "tcp/session/flow_iter.h"
+#include "flow/visit.h"
 #include "tcp/session/session.h"
-#include "tcp/session/snapshot.h"
+#include "flow/snapshot.h"
 #include "tcp/table/entries.h"
 #include "tcp/table/table.h"
 #include "udp/report.h"

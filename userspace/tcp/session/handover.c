@@ -13,7 +13,7 @@
 
 #include "base/cleanup.h"
 #include "tcp/session/connect_socket.h"
-#include "tcp/session/flow_iter.h"
+#include "flow/visit.h"
 #include "tcp/session/session.h"
 #include "tcp/session/tls_stage.h"
 #include "tcp/sockets/graft/window.h"

@@ -6,8 +6,8 @@
  * a graft after its visit is visited twice, with the same flow id. UDP flows follow the sessions of
  * their worker.
  */
-#ifndef LB_TCP_SESSION_FLOW_ITER_H
-#define LB_TCP_SESSION_FLOW_ITER_H
+#ifndef LB_FLOW_FLOW_ITER_H
+#define LB_FLOW_FLOW_ITER_H
 
 #include "tcp/session/env.h"
 

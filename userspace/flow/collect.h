@@ -4,8 +4,8 @@
  * worker visits its flows for this, a slice in each event-loop iteration. So no flow waits for a
  * scrape of the metrics, however many flows there are.
  */
-#ifndef LB_TCP_SESSION_COLLECT_H
-#define LB_TCP_SESSION_COLLECT_H
+#ifndef LB_FLOW_COLLECT_H
+#define LB_FLOW_COLLECT_H
 
 #include <stddef.h>
 

@@ -1,6 +1,6 @@
 /* SPDX-License-Identifier: MIT */
 /* See flow_iter.h. This file must never visit more than one slice in an event-loop iteration. */
-#include "tcp/session/flow_iter.h"
+#include "flow/visit.h"
 
 #include <errno.h>
 #include <stdlib.h>

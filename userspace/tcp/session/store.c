@@ -1,6 +1,6 @@
 /* SPDX-License-Identifier: MIT */
 /* See snapshot.h. This file must never change a flow. */
-#include "tcp/session/snapshot.h"
+#include "flow/snapshot.h"
 
 #include <linux/sockios.h>
 #include <linux/tcp.h>

@@ -2,7 +2,7 @@
 /*
  * A scrape of the metrics over more sessions than a worker may visit in one event-loop iteration.
  */
-#include "tcp/session/collect.h"
+#include "flow/collect.h"
 
 #include <pthread.h>
 #include <setjmp.h>

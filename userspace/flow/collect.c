@@ -1,6 +1,6 @@
 /* SPDX-License-Identifier: MIT */
 /* See collect.h. This file must never visit more than one slice in an event-loop iteration. */
-#include "tcp/session/collect.h"
+#include "flow/collect.h"
 
 #include <errno.h>
 #include <stdlib.h>

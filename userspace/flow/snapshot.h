@@ -3,8 +3,8 @@
  * A snapshot describes an open flow at one moment. It may cost a few system calls: it is for
  * commands such as lbctl's, not for the data path. In the thread of the flow's worker.
  */
-#ifndef LB_TCP_SESSION_SNAPSHOT_H
-#define LB_TCP_SESSION_SNAPSHOT_H
+#ifndef LB_FLOW_SNAPSHOT_H
+#define LB_FLOW_SNAPSHOT_H
 
 #include <stdbool.h>
 #include <stdint.h>
