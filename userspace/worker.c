@@ -11,9 +11,9 @@
 #include "base/cleanup.h"
 #include "base/landlock.h"
 #include "base/log.h"
+#include "flow/collect.h"
 #include "loop/thread.h"
 #include "tcp/nat/flows.h"
-#include "flow/collect.h"
 #include "tcp/session/stalled.h"
 #include "tcp/sockets/sockmap/sockmap.h"
 #include "tcp/table/table.h"
@@ -190,6 +190,11 @@ int lb_worker_new(struct lb_worker **ret, const struct lb_worker_opts *opts)
 		err = worker_open_flow_table(w);
 	if (err)
 		return err;
+	env->store = (struct lb_flow_store){.ops = &lb_session_store_ops, .account = &env->account};
+	lb_flow_stores_add(&env->limits->stores, &env->store, opts->index);
+	if (env->flow_table)
+		lb_flow_stores_add(&env->limits->stores, lb_flow_table_store(env->flow_table),
+				   opts->index);
 	*ret = LB_TAKE_PTR(w);
 	return 0;
 }
@@ -316,7 +321,7 @@ void lb_worker_drain(struct lb_worker *w)
 
 int lb_worker_collect(struct lb_worker *w, struct lb_counters *sums)
 {
-	return lb_collect(&w->env, sums, worker_count_rules(w));
+	return lb_collect(&w->env.limits->stores, &w->env.account, sums, worker_count_rules(w));
 }
 
 static void worker_do_turn(void *arg)
@@ -387,90 +392,6 @@ void lb_workers_do(struct lb_worker *const *workers, uint32_t count,
 		lb_loop_call_wait(&calls[i].call);
 }
 
-struct worker_cut {
-	struct lb_flows which;
-	enum lb_reason reason;
-};
-
-static void worker_cut_sessions(struct lb_worker *w, uint32_t index, void *arg)
-{
-	const struct worker_cut *cut = arg;
-
-	lb_session_close_all(&w->env, cut->which, cut->reason);
-}
-
-static void worker_cut_grafts(struct lb_worker *w, uint32_t index, void *arg)
-{
-	const struct worker_cut *cut = arg;
-
-	if (w->env.flow_table)
-		lb_flow_table_cut(w->env.flow_table, cut->which, cut->reason);
-}
-
-struct worker_udp_check {
-	struct lb_udp_selection selection;
-	bool more;
-};
-
-static void worker_check_udp(struct lb_worker *w, uint32_t index, void *arg)
-{
-	struct worker_udp_check *c = arg;
-
-	c->more = lb_udp_select_slice(w->env.udp, &c->selection);
-}
-
-size_t lb_workers_check_udp(struct lb_worker *const *workers, uint32_t count, struct lb_flows which,
-			    enum lb_reason reason, bool cut)
-{
-	struct worker_udp_check c = {.selection = {.which = which, .reason = reason, .cut = cut}};
-
-	c.more = count && __atomic_load_n(&workers[count - 1]->env.udp, __ATOMIC_ACQUIRE);
-	while (c.more)
-		lb_workers_do(&workers[count - 1], 1, worker_check_udp, &c);
-	return c.selection.count;
-}
-
-void lb_workers_cut(struct lb_worker *const *workers, uint32_t count, struct lb_flows which,
-		    enum lb_reason reason)
-{
-	struct worker_cut cut = {which, reason};
-
-	lb_workers_do(workers, count, worker_cut_sessions, &cut);
-	/*
-	 * The sessions have ended, so none can become a grafted flow any more. Worker 0 keeps the
-	 * table of grafted flows.
-	 */
-	lb_workers_do(workers, 1, worker_cut_grafts, &cut);
-	(void)lb_workers_check_udp(workers, count, which, reason, true);
-}
-
-static void worker_look_again(struct lb_worker *w, uint32_t index, void *arg)
-{
-	lb_session_look_again(&w->env, arg);
-}
-
-void lb_workers_look_again(struct lb_worker *const *workers, uint32_t count,
-			   const struct lb_rule *rule)
-{
-	lb_workers_do(workers, count, worker_look_again, (void *)rule);
-}
-
-size_t lb_worker_check_sessions(struct lb_worker *w, struct lb_flows which, enum lb_reason reason,
-				bool cut)
-{
-	size_t n = lb_session_count(&w->env, which);
-
-	if (cut && n)
-		lb_session_close_all(&w->env, which, reason);
-	return n;
-}
-
-size_t lb_worker_check_grafts(struct lb_worker *w, struct lb_flows which, enum lb_reason reason,
-			      bool cut)
-{
-	return w->env.flow_table ? lb_flow_table_select(w->env.flow_table, which, reason, cut) : 0;
-}
-
 /* --- the end ---------------------------------------------------------------------------------- */
 
 static void worker_do_stop(void *arg)
@@ -478,9 +399,10 @@ static void worker_do_stop(void *arg)
 	struct lb_worker *w = arg;
 
 	lb_listeners_stop(&w->listeners, false);
-	lb_session_close_all(&w->env, LB_FLOWS_ALL, LB_REASON_DRAINED);
+	lb_flow_store_cut(&w->env.store, LB_FLOWS_ALL, LB_REASON_DRAINED);
 	if (w->env.flow_table)
-		lb_flow_table_cut(w->env.flow_table, LB_FLOWS_ALL, LB_REASON_DRAINED);
+		lb_flow_store_cut(lb_flow_table_store(w->env.flow_table), LB_FLOWS_ALL,
+				  LB_REASON_DRAINED);
 	worker_stop_nat(w);
 	if (w->env.udp)
 		lb_udp_stop(w->env.udp);

@@ -87,10 +87,7 @@ void lb_worker_lend_grafts(struct lb_worker *w);
 void lb_worker_take_grafts(struct lb_worker *w);
 void lb_worker_inherit_grafts(struct lb_worker *w);
 
-/*
- * The environment that all flows of the worker share. Functions that visit all flows need it too
- * (flow/visit.h).
- */
+/* The environment that all flows of the worker share. */
 struct lb_flow_env *lb_worker_env(struct lb_worker *w);
 
 /* Accepts the clients in the backlogs, then closes the listeners. Any thread may call this. */
@@ -112,30 +109,6 @@ void lb_workers_do(struct lb_worker *const *workers, uint32_t count,
 		   void (*fn)(struct lb_worker *w, uint32_t index, void *arg), void *arg);
 /* Returns when each worker has handled all earlier messages. */
 void lb_workers_sync(struct lb_worker *const *workers, uint32_t count);
-/* Ends <which> flows of the workers, grafted ones included, with <reason> and RST. */
-void lb_workers_cut(struct lb_worker *const *workers, uint32_t count, struct lb_flows which,
-		    enum lb_reason reason);
-/*
- * Counts the UDP flows of <which>. With <cut> it also ends them with <reason>. Their worker serves
- * between the slices.
- */
-size_t lb_workers_check_udp(struct lb_worker *const *workers, uint32_t count, struct lb_flows which,
-			    enum lb_reason reason, bool cut);
-/*
- * Makes flows of <rule> that wait for bandwidth ask for it again, because the limits have changed.
- */
-void lb_workers_look_again(struct lb_worker *const *workers, uint32_t count,
-			   const struct lb_rule *rule);
-/*
- * These functions count the flows of <which>: the sessions of <w>, or the grafted flows that <w>
- * keeps. With <cut> they also end these flows with <reason> and RST. Call them inside of
- * lb_workers_do(). Check the sessions of all workers before the grafted flows, because a session
- * may become a grafted flow meanwhile.
- */
-size_t lb_worker_check_sessions(struct lb_worker *w, struct lb_flows which, enum lb_reason reason,
-				bool cut);
-size_t lb_worker_check_grafts(struct lb_worker *w, struct lb_flows which, enum lb_reason reason,
-			      bool cut);
 /*
  * Sets how many places of lb_worker_opts.rules may hold rules in service. No thread may collect
  * counters during this call.

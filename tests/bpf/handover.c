@@ -53,7 +53,7 @@ static void close_sockmap(struct sockmap *s)
 {
 	struct lb_carrier_env *env = &s->of->env.carrier;
 
-	lb_session_close_all(&s->of->env, LB_FLOWS_ALL, LB_REASON_DRAINED);
+	lb_flow_store_cut(&s->of->env.store, LB_FLOWS_ALL, LB_REASON_DRAINED);
 	assert_int_equal(lb_sockmap_slots_used(env->slots), 0);
 	lb_watch_remove(env->loop, &s->ring);
 	lb_sockmap_slots_free(&env->slots);

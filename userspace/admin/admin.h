@@ -9,7 +9,7 @@
 #ifndef LB_ADMIN_ADMIN_H
 #define LB_ADMIN_ADMIN_H
 
-#include "tcp/session/env.h"
+#include "flow/store.h"
 
 struct lb_admin;
 struct lb_backends;
@@ -21,8 +21,8 @@ struct lb_admin_opts {
 	const char *instance; /* name of the instance; NULL: the default instance */
 	struct lb_service *service;
 	struct lb_backends *backends;
-	struct lb_flow_env *const *envs; /* one per worker; the first one also has the flow table */
-	uint32_t envs_count;
+	const struct lb_flow_stores *stores;
+	uint32_t workers_count;
 	int fd; /* a listening socket of the previous daemon, always taken over; -1: none */
 };
 

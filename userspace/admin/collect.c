@@ -14,6 +14,8 @@
 #include "flow/visit.h"
 
 #define CHUNK_FLOWS 256u
+/* Keeping a snapshot looks up four names. */
+#define PRICE_OF_KEEPING (4 * LB_FLOW_PRICE_OF_LOOK)
 
 struct chunk {
 	struct chunk *next;
@@ -33,7 +35,7 @@ struct lb_collection {
 	struct lb_admin_job *job;
 	const struct lb_admin_request *request;
 	bool legs;
-	struct lb_flow_iter *iter;
+	struct lb_flow_visit visit;
 	struct lb_flow_snapshot **sorted;
 	uint32_t room; /* atomic: number of flows that may still be collected */
 	uint32_t shares_count;
@@ -142,30 +144,25 @@ static void collect_keep(struct lb_collection *c, struct share *share,
 	share->last->count++;
 }
 
-static unsigned int collect_visit(void *arg, const struct lb_flow_iter_flow *flow)
+static void collect_visit(void *arg, const struct lb_flow_ref *flow)
 {
 	struct lb_collection *c = arg;
-	struct share *share = &c->shares[flow->env->carrier.worker];
+	struct share *share = &c->shares[flow->store->worker];
 	struct lb_flow_snapshot f;
 
-	if (flow->session)
-		lb_snapshot_take(flow->session, &f);
-	else if (flow->udp)
-		lb_snapshot_take_udp(flow->env, flow->udp, &f);
-	else
-		lb_snapshot_take_graft(flow->env, flow->entry, &f);
+	lb_flow_snapshot(flow, &f);
 	if (!lb_admin_is_wanted(c->request, &f))
-		return 1;
+		return;
 	/*
 	 * Reading from sockets needs system calls, so it is done only for flows that the request
 	 * selects.
 	 */
-	if (flow->session && c->legs)
-		lb_snapshot_ask(flow->session, &f);
+	if (c->legs)
+		lb_flow_ask(flow, &f);
 	if (c->request->flow && !share->details)
 		share->details = lb_admin_flow_details(flow);
 	collect_keep(c, share, &f);
-	return LB_FLOW_ITER_PRICE_OF_ASKING;
+	flow->at->spent += PRICE_OF_KEEPING;
 }
 
 static void collect_done(void *arg)
@@ -180,10 +177,8 @@ static void collect_done(void *arg)
 int lb_admin_collect(struct lb_collection **ret, struct lb_admin_job *job, bool legs,
 		     void (*next)(struct lb_admin_job *job))
 {
-	uint32_t count = job->opts->envs_count;
+	uint32_t count = job->opts->workers_count;
 	struct lb_collection *c = calloc(1, sizeof(*c) + count * sizeof(c->shares[0]));
-	const struct lb_flow_iter_opts opts = {
-		.visit = collect_visit, .done = collect_done, .arg = c};
 
 	if (!c)
 		return -ENOMEM;
@@ -198,15 +193,9 @@ int lb_admin_collect(struct lb_collection **ret, struct lb_admin_job *job, bool 
 	c->shares_count = count;
 	*ret = c;
 	lb_admin_job_leave(job, next);
-	/*
-	 * With c->iter set, the iteration has started despite the error: it skips some worker and
-	 * then returns the job as usual.
-	 */
-	if (lb_flow_iter_start(&c->iter, job->opts->envs, count, &opts) && !c->iter) {
-		lb_admin_job_stay(job);
-		lb_collection_free(ret);
-		return -ENOMEM;
-	}
+	lb_flow_visit_start(&c->visit, job->opts->stores,
+			    (struct lb_flow_visitor){.visit = collect_visit, .arg = c},
+			    collect_done);
 	return 0;
 }
 
@@ -270,7 +259,7 @@ void lb_collection_free(struct lb_collection **pc)
 	if (!c)
 		return;
 	*pc = NULL;
-	lb_flow_iter_free(&c->iter);
+	lb_flow_visit_wait(&c->visit);
 	for (uint32_t i = 0; i < c->shares_count; i++) {
 		collect_chunks_free(c->shares[i].last);
 		json_decref(c->shares[i].details);

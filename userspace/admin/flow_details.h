@@ -8,9 +8,9 @@
 
 #include <jansson.h>
 
-#include "flow/visit.h"
+#include "flow/store.h"
 
 /* Returns a new object; NULL: out of memory. In the thread of the flow's worker. */
-json_t *lb_admin_flow_details(const struct lb_flow_iter_flow *f);
+json_t *lb_admin_flow_details(const struct lb_flow_ref *f);
 
 #endif

@@ -15,9 +15,6 @@
 #include "base/log.h"
 #include "base/plural.h"
 #include "flow/visit.h"
-#include "tcp/session/session.h"
-#include "tcp/table/table.h"
-#include "udp/udp.h"
 
 #define NO_SUCH_FLOW "no such flow, or it has just ended"
 
@@ -274,40 +271,20 @@ void lb_admin_answer_flows(struct lb_admin_job *job)
 
 struct hunt {
 	struct lb_admin_job *job;
-	struct lb_flow_iter *iter;
+	struct lb_flow_visit visit;
 	uint32_t found; /* atomic: number of flows that were killed */
 };
 
-static bool flows_is_hunted(const struct lb_admin_request *r, const struct lb_flow_iter_flow *f)
+static void flows_visit(void *arg, const struct lb_flow_ref *f)
 {
 	struct lb_flow_snapshot s;
-
-	if (r->flow && !f->udp)
-		return r->flow == (f->session ? lb_snapshot_id(f->session)
-					      : lb_snapshot_graft_id(f->env, f->entry));
-	if (f->session)
-		lb_snapshot_take(f->session, &s);
-	else if (f->udp)
-		lb_snapshot_take_udp(f->env, f->udp, &s);
-	else
-		lb_snapshot_take_graft(f->env, f->entry, &s);
-	return lb_admin_is_wanted(r, &s);
-}
-
-static unsigned int flows_visit(void *arg, const struct lb_flow_iter_flow *f)
-{
 	struct hunt *h = arg;
 
-	if (!flows_is_hunted(&h->job->request, f))
-		return 1;
+	lb_flow_snapshot(f, &s);
+	if (!lb_admin_is_wanted(&h->job->request, &s))
+		return;
 	__atomic_fetch_add(&h->found, 1, __ATOMIC_RELAXED);
-	if (f->session)
-		lb_session_close(f->session, LB_REASON_KILLED, false);
-	else if (f->udp)
-		lb_udp_end(f->udp, LB_REASON_KILLED, 0);
-	else
-		lb_flow_table_end(f->env->flow_table, f->entry, LB_REASON_KILLED);
-	return LB_FLOW_ITER_PRICE_OF_ASKING;
+	f->store->ops->cut(f, LB_REASON_KILLED);
 }
 
 static void flows_done(void *arg)
@@ -337,21 +314,17 @@ static void flows_drop_hunt(struct lb_admin_job *job)
 {
 	struct hunt *h = job->work;
 
-	lb_flow_iter_free(&h->iter);
+	lb_flow_visit_wait(&h->visit);
 }
 
 void lb_admin_answer_kill(struct lb_admin_job *job)
 {
 	struct hunt *h = lb_admin_job_work(job, sizeof(*h), flows_drop_hunt);
-	const struct lb_flow_iter_opts opts = {.visit = flows_visit, .done = flows_done, .arg = h};
 
 	if (!h)
 		return;
 	h->job = job;
 	lb_admin_job_leave(job, flows_on_hunted);
-	if (lb_flow_iter_start(&h->iter, job->opts->envs, job->opts->envs_count, &opts) &&
-	    !h->iter) {
-		lb_admin_job_stay(job);
-		lb_admin_job_refuse(job, "out of memory");
-	}
+	lb_flow_visit_start(&h->visit, job->opts->stores,
+			    (struct lb_flow_visitor){.visit = flows_visit, .arg = h}, flows_done);
 }

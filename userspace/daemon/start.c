@@ -481,8 +481,8 @@ static int start_open_admin(struct start *start)
 		.instance = start->instance,
 		.service = s,
 		.backends = s->backends,
-		.envs = s->envs,
-		.envs_count = s->workers_count,
+		.stores = &s->limits.stores,
+		.workers_count = s->workers_count,
 	};
 	int err;
 
@@ -732,7 +732,7 @@ static int start_bring_up(struct start *start, struct lb_listen_fds *listen_fds)
 	err = start_run_workers(start);
 	if (!err)
 		err = lb_backends_start(s->backends, s->same_host, lb_cluster_opinions(s->cluster),
-					s->workers, s->workers_count);
+					&s->limits.stores);
 	if (!err)
 		err = start_open_admin(start);
 	if (!err && takeover)

@@ -195,8 +195,7 @@ static void backends_on_failed(void *arg, const struct lb_rule *rule, struct lb_
 }
 
 int lb_backends_start(struct lb_backends *b, struct lb_same_host *same_host,
-		      struct lb_opinions *opinions, struct lb_worker *const *workers,
-		      uint32_t workers_count)
+		      struct lb_opinions *opinions, const struct lb_flow_stores *stores)
 {
 	struct lb_health_opts opts = {
 		.loop = b->env.loop,
@@ -204,9 +203,8 @@ int lb_backends_start(struct lb_backends *b, struct lb_same_host *same_host,
 		.failed = backends_on_failed,
 		.arg = b,
 	};
-	struct lb_drains_opts drains = {
-		.loop = b->env.loop, .workers = workers, .workers_count = workers_count};
-	int err = lb_resets_new(&b->env.resets, b->env.loop, workers, workers_count);
+	struct lb_drains_opts drains = {.loop = b->env.loop, .stores = stores};
+	int err = lb_resets_new(&b->env.resets, b->env.loop, stores);
 
 	opts.resets = drains.resets = b->env.resets;
 	if (!err)

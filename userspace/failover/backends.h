@@ -65,8 +65,7 @@ void lb_backends_call(struct lb_backends *b, void (*fn)(void *arg), void *arg);
  * or -errno after a message.
  */
 int lb_backends_start(struct lb_backends *b, struct lb_same_host *same_host,
-		      struct lb_opinions *opinions, struct lb_worker *const *workers,
-		      uint32_t workers_count);
+		      struct lb_opinions *opinions, const struct lb_flow_stores *stores);
 /*
  * Begins the health checks. In a takeover, call this when the state of the previous daemon has been
  * read: a first result would decide alone, and reset flows that this state protects.

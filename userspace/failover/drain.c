@@ -1,7 +1,7 @@
 /* SPDX-License-Identifier: MIT */
 /*
- * See drain.h. While a draining backend has flows, a flow iterator visits all flows once in LOOK_MS
- * (flow/visit.h). What it closes, cuts and counts is read when it has ended. This file
+ * See drain.h. While a draining backend has flows, all flows are visited once in LOOK_MS
+ * (flow/visit.h). What a visit closes, cuts and counts is read when it has ended. This file
  * must never touch a flow outside of such a visit, nor close a flow as idle that has bytes in
  * flight.
  */
@@ -17,21 +17,14 @@
 #include "base/plural.h"
 #include "failover/rebalance.h"
 #include "failover/standby.h"
-#include "rule/sticky.h"
 #include "flow/visit.h"
-#include "tcp/session/session.h"
-#include "flow/snapshot.h"
-#include "tcp/table/entries.h"
-#include "tcp/table/table.h"
-#include "udp/report.h"
+#include "rule/sticky.h"
 
 #define LOOK_MS 500u
 /* Most flows that one lb_drains_end_rule() ends: the main thread waits up to 2 s for them. */
 #define ENDING_MAX 16384u
 /* A flow without a byte for this time is idle; see drain_idle_ns(). */
 #define IDLE_NS 5000000000ull
-/* The price of closing a grafted flow: it takes two sockets for a moment, some 200 microseconds. */
-#define PRICE_OF_CLOSING (LB_FLOW_ITER_SLICE / 8)
 
 /* The state of one backend's drain, to which lb_backend.drain points. */
 struct lb_drain {
@@ -45,11 +38,11 @@ struct lb_drain {
 	bool at_once; /* atomic: the deadline was 0, so idle flows are reset too */
 	uint64_t had; /* number of flows when the drain began */
 	bool done;    /* the backend has no flow any more, and the log says so */
-	/* the flow iterator under way, or the last one, counts the backend from begin to end */
-	bool in_iter;
-	bool over; /* the drain was ended: free it when no flow iterator can reach it any more */
-	/* Flow iterators count in the members below, which are atomic. */
-	uint64_t idle;   /* idle flows that the iterator under way has found */
+	/* the visit under way, or the last one, counts the backend from begin to end */
+	bool in_visit;
+	bool over; /* the drain was ended: free it when no visit can reach it any more */
+	/* Visits count in the members below, which are atomic. */
+	uint64_t idle;   /* idle flows that the visit under way has found */
 	uint64_t closed; /* idle flows that were closed since the drain began */
 	uint64_t cut;    /* flows that were cut at the deadline */
 };
@@ -61,17 +54,16 @@ struct ruleless {
 	uint64_t other_ms;
 	uint64_t since_ms; /* atomic: when their time began; 0: the members above are not set */
 	uint64_t last_ms;  /* when the time of the last of <rules> is over */
-	bool found;        /* atomic: the flow iterator under way, or the last one, has met one */
+	bool found;        /* atomic: the visit under way, or the last one, has met one */
 };
 
 struct lb_drains {
 	struct lb_drains_opts opts;
-	struct lb_flow_env **envs;
 	struct lb_list drains;
 	struct lb_timer look;
-	/* flow iterator that is under way, or has ended and is not yet read */
-	struct lb_flow_iter *iter;
-	bool visited; /* atomic: the flow iterator has ended */
+	/* visit that is under way, or has ended and is not yet read */
+	struct lb_flow_visit visit;
+	bool visited; /* atomic: the visit has ended */
 	bool all;     /* atomic: lb_drains_all() has been called */
 	struct ruleless ruleless;
 };
@@ -90,15 +82,6 @@ static uint64_t drain_until_ms(const struct lb_drain *drain)
 	return __atomic_load_n(&drain->until_ms, __ATOMIC_RELAXED);
 }
 
-/* How a flow iterator treats one flow. When the daemon ends, it visits flows of all backends. */
-struct look {
-	struct lb_flow_env *env;
-	struct lb_drain *drain; /* NULL: the backend of the flow does not drain */
-	uint64_t idle_ns;
-	bool closes; /* idle flows are closed */
-	bool closed; /* the result: this flow was idle, and is closed */
-};
-
 /*
  * Returns after which time without a byte a flow is idle. When the daemon stops, flows of backends
  * that do not drain have half of timeouts.drain_ms, but at least IDLE_NS.
@@ -110,111 +93,58 @@ static uint64_t drain_idle_ns(const struct lb_drain *drain, uint64_t drain_ms)
 	return drain || half < IDLE_NS ? IDLE_NS : half;
 }
 
-static void drain_count_idle(const struct look *l)
+static bool drain_is_idle(const struct lb_flow_ref *f, uint64_t idle_ns,
+			  struct lb_flow_snapshot *ret)
 {
-	if (l->drain)
-		__atomic_fetch_add(&l->drain->idle, 1, __ATOMIC_RELAXED);
+	lb_flow_snapshot(f, ret);
+	/* The forecast is made from the counters of the backend. */
+	f->store->ops->count_bytes(f);
+	if (f->opening || lb_loop_now_ns(f->store->account->loop) < ret->last_ns + idle_ns)
+		return false;
+	lb_flow_ask(f, ret);
+	return !ret->busy;
 }
 
-/* Counts a flow that was closed as idle, or is about to be. */
-static void drain_count_closed(struct look *l, enum lb_carrier_id carrier)
+/*
+ * Counts a flow that is idle, or <closes> it. Returns whether it has closed the flow. <drain> is
+ * NULL if the flow ends with its rule, which gives it <drain_ms>.
+ *
+ * A UDP flow has no close: its client would not notice, and may need the same backend after a
+ * pause. If this host lacks the resources to close a flow now, the next visit tries again.
+ */
+static bool drain_check(const struct lb_flow_ref *f, struct lb_drain *drain, uint64_t drain_ms,
+			bool closes)
 {
-	l->closed = true;
-	lb_count(&l->env->account.ends.idle[carrier], 1);
-	if (l->drain)
-		__atomic_fetch_add(&l->drain->closed, 1, __ATOMIC_RELAXED);
-}
+	struct lb_flow_snapshot s;
+	bool closed;
 
-static bool drain_is_silent(const struct look *l, const struct lb_flow_snapshot *f)
-{
-	return lb_loop_now_ns(l->env->carrier.loop) >= f->last_ns + l->idle_ns;
-}
-
-static unsigned int drain_check_session(struct lb_session *s, struct look *l)
-{
-	struct lb_flow_snapshot f;
-
-	lb_snapshot_take(s, &f);
-	/*
-	 * This adds the flow's bytes to the counters of its backend, from which the forecast is
-	 * made.
-	 */
-	lb_session_count_bytes(s);
-	if (!drain_is_silent(l, &f))
-		return LB_FLOW_ITER_PRICE_OF_ASKING;
-	lb_snapshot_ask(s, &f);
-	if (f.busy)
-		return LB_FLOW_ITER_PRICE_OF_ASKING;
-	if (!l->closes) {
-		drain_count_idle(l);
-		return LB_FLOW_ITER_PRICE_OF_ASKING;
-	}
-	drain_count_closed(l, f.carrier);
-	lb_session_close(s, LB_REASON_DRAINED, true);
-	return LB_FLOW_ITER_PRICE_OF_ASKING;
-}
-
-static unsigned int drain_check_graft(uint32_t entry, struct look *l)
-{
-	struct lb_flow_snapshot f;
-
-	lb_snapshot_take_graft(l->env, entry, &f);
-	lb_flow_table_count_bytes(l->env->flow_table, entry);
-	if (!drain_is_silent(l, &f) || f.busy)
-		return LB_FLOW_ITER_PRICE_OF_ASKING;
-	/* If this host lacks the resources to close the flow now, the next visit tries again. */
-	if (!l->closes || lb_flow_table_close(l->env->flow_table, entry, LB_REASON_DRAINED)) {
-		drain_count_idle(l);
-		return l->closes ? PRICE_OF_CLOSING : LB_FLOW_ITER_PRICE_OF_ASKING;
-	}
-	drain_count_closed(l, f.carrier);
-	return PRICE_OF_CLOSING;
-}
-
-static unsigned int drain_check(const struct lb_flow_iter_flow *f, struct look *l)
-{
-	return f->session ? drain_check_session(f->session, l) : drain_check_graft(f->entry, l);
+	if (!drain_is_idle(f, drain_idle_ns(drain, drain_ms), &s))
+		return false;
+	closed = closes && f->store->ops->close && f->store->ops->close(f, LB_REASON_DRAINED);
+	if (drain)
+		__atomic_fetch_add(closed ? &drain->closed : &drain->idle, 1, __ATOMIC_RELAXED);
+	lb_count(&f->store->account->ends.idle[s.carrier], closed);
+	return closed;
 }
 
 /*
  * Ends a flow whose time is over. An idle flow is still closed, because closing many may take
- * longer than they were given, and a reset costs as much. Returns the price.
+ * longer than they were given, and a reset costs as much.
  */
-static unsigned int drain_finish(const struct lb_flow_iter_flow *f, struct look *l)
+static void drain_finish(const struct lb_flow_ref *f, struct lb_drain *drain, uint64_t drain_ms)
 {
-	unsigned int price = f->session ? LB_FLOW_ITER_PRICE_OF_ASKING : PRICE_OF_CLOSING;
+	bool at_once = drain && __atomic_load_n(&drain->at_once, __ATOMIC_RELAXED);
 
-	if (l->closes && (!f->session || f->session->carrying))
-		(void)drain_check(f, l);
-	if (l->closed)
-		return price;
-	if (l->drain)
-		__atomic_fetch_add(&l->drain->cut, 1, __ATOMIC_RELAXED);
-	if (f->session)
-		lb_session_close(f->session, LB_REASON_DRAINED, false);
-	else
-		lb_flow_table_end(f->env->flow_table, f->entry, LB_REASON_DRAINED);
-	return price;
-}
-
-/* Ends a flow whose rule has given it <drain_ms>, which are over. Returns the price. */
-static unsigned int drain_finish_with_rule(const struct lb_flow_iter_flow *f, uint64_t drain_ms)
-{
-	struct look l = {.env = f->env, .idle_ns = drain_idle_ns(NULL, drain_ms), .closes = true};
-
-	return drain_finish(f, &l);
-}
-
-static const struct lb_graft_owner *drain_owner_of(const struct lb_flow_iter_flow *f)
-{
-	return lb_grafts_owner(f->env->carrier.grafts, f->entry);
+	if (!at_once && f->store->ops->close && drain_check(f, drain, drain_ms, true))
+		return;
+	if (drain)
+		__atomic_fetch_add(&drain->cut, 1, __ATOMIC_RELAXED);
+	f->store->ops->cut(f, LB_REASON_DRAINED);
 }
 
 /* Notes a graft without a rule. Returns whether its time is over; then *drain_ms was that time. */
-static bool drain_is_ruleless_over(struct ruleless *r, const struct lb_flow_iter_flow *f,
-				   uint64_t *drain_ms)
+static bool drain_is_ruleless_over(struct ruleless *r, uint32_t hash, uint64_t *drain_ms)
 {
-	uint32_t hash = lb_graft_table_entry(f->env->carrier.grafts->table, f->entry)->rule_hash;
 	uint64_t since_ms = __atomic_load_n(&r->since_ms, __ATOMIC_ACQUIRE);
 	size_t i = 0;
 
@@ -227,55 +157,22 @@ static bool drain_is_ruleless_over(struct ruleless *r, const struct lb_flow_iter
 	return lb_clock_ms() - since_ms >= *drain_ms;
 }
 
-/*
- * A UDP client does not notice that its flow was closed, and may need the same backend after a
- * pause. So a silent flow is only counted as idle, and stays until the deadline.
- */
-static unsigned int drain_visit_udp(const struct lb_flow_iter_flow *f)
+static void drain_visit(void *arg, const struct lb_flow_ref *f)
 {
-	const struct lb_udp_view v = lb_udp_view(f->udp);
-	struct lb_drain *drain = drain_of(v.backend);
+	struct lb_drains *d = arg;
+	struct lb_drain *drain = drain_of(f->backend);
+	uint64_t drain_ms = f->rule ? f->rule->config->timeouts.drain_ms : 0;
+	bool all = __atomic_load_n(&d->all, __ATOMIC_RELAXED);
 
-	if (!drain)
-		return 1;
-	if (drain_until_ms(drain) <= lb_clock_ms()) {
-		__atomic_fetch_add(&drain->cut, 1, __ATOMIC_RELAXED);
-		lb_udp_end(f->udp, LB_REASON_DRAINED, 0);
-		return LB_UDP_PRICE_OF_ENDING;
-	}
-	if (lb_loop_now_ns(f->env->carrier.loop) >= v.last_ns + IDLE_NS)
-		__atomic_fetch_add(&drain->idle, 1, __ATOMIC_RELAXED);
-	return 1;
-}
-
-static unsigned int drain_visit_tcp(struct lb_drains *d, const struct lb_flow_iter_flow *f)
-{
-	const struct lb_session *s = f->session;
-	const struct lb_rule *rule = s ? s->route : drain_owner_of(f)->rule;
-	struct look l = {
-		.env = f->env,
-		.drain = drain_of(s ? s->backend : drain_owner_of(f)->backend),
-		.closes = __atomic_load_n(&d->all, __ATOMIC_RELAXED),
-	};
-	uint64_t drain_ms = rule ? rule->config->timeouts.drain_ms : 0;
-
-	if (!rule && drain_is_ruleless_over(&d->ruleless, f, &drain_ms))
-		return drain_finish_with_rule(f, drain_ms);
-	if ((!l.drain && !l.closes) || (s && !s->carrying))
-		return 1;
-	l.idle_ns = drain_idle_ns(l.drain, drain_ms);
-	if (l.drain && drain_until_ms(l.drain) <= lb_clock_ms()) {
-		l.closes = !__atomic_load_n(&l.drain->at_once, __ATOMIC_RELAXED);
-		return drain_finish(f, &l);
-	}
-	if (l.drain && drain_until_ms(l.drain) != LB_DRAIN_NEVER)
-		l.closes = true;
-	return drain_check(f, &l);
-}
-
-static unsigned int drain_visit(void *arg, const struct lb_flow_iter_flow *f)
-{
-	return f->udp ? drain_visit_udp(f) : drain_visit_tcp(arg, f);
+	if (f->opening)
+		return;
+	if (!f->rule && drain_is_ruleless_over(&d->ruleless, f->rule_hash, &drain_ms))
+		drain_finish(f, NULL, drain_ms);
+	else if (drain && drain_until_ms(drain) <= lb_clock_ms())
+		drain_finish(f, drain, drain_ms);
+	else if (drain || all)
+		(void)drain_check(f, drain, drain_ms,
+				  all || drain_until_ms(drain) != LB_DRAIN_NEVER);
 }
 
 /* One call of lb_drains_end_rule(). */
@@ -285,30 +182,24 @@ struct ending {
 	bool spared;    /* atomic: a route with a longer drain_ms has flows */
 };
 
-static unsigned int drain_visit_ending(void *arg, const struct lb_flow_iter_flow *f)
+static void drain_visit_ending(void *arg, const struct lb_flow_ref *f)
 {
-	const struct lb_rule *route;
 	struct ending *e = arg;
+	uint64_t drain_ms = e->rule->config->timeouts.drain_ms;
 
-	/* UDP has no close, so lb_workers_cut() ends these flows. */
-	if (f->udp)
-		return 0;
-	route = f->session ? f->session->route : drain_owner_of(f)->rule;
-	if (!route || !lb_rule_is(route, e->rule->id))
-		return 1;
-	if (route->config->timeouts.drain_ms > e->rule->config->timeouts.drain_ms) {
+	/* These flows are left to the cut that follows. */
+	if (!f->rule || !f->store->ops->close)
+		return;
+	if (f->rule->config->timeouts.drain_ms > drain_ms)
 		__atomic_store_n(&e->spared, true, __ATOMIC_RELAXED);
-		return 1;
-	}
-	if (__atomic_fetch_add(&e->found, 1, __ATOMIC_RELAXED) >= ENDING_MAX)
-		return 1;
-	return drain_finish_with_rule(f, e->rule->config->timeouts.drain_ms);
+	else if (__atomic_fetch_add(&e->found, 1, __ATOMIC_RELAXED) < ENDING_MAX)
+		drain_finish(f, NULL, drain_ms);
 }
 
 static void drain_on_visited(void *arg);
 
 /*
- * Called in a worker's thread when the flow iterator has ended. If no message can be posted,
+ * Called in any thread when the visit has ended. If no message can be posted,
  * drain_on_look() notices the end.
  */
 static void drain_done(void *arg)
@@ -402,10 +293,10 @@ static void drain_update(struct lb_drain *drain)
 	uint64_t flows = lb_backend_active(b), now = lb_clock_ms();
 
 	/*
-	 * The bytes are complete only if the flow iterator has counted the backend from begin to
+	 * The bytes are complete only if the visit has counted the backend from begin to
 	 * end. Bytes that are missing now would look like a burst the next time.
 	 */
-	if (drain->in_iter)
+	if (drain->in_visit)
 		lb_forecast_feed(&drain->forecast, now, flows,
 				 __atomic_load_n(&drain->idle, __ATOMIC_RELAXED),
 				 drain_bytes_of(b));
@@ -425,7 +316,7 @@ static bool drain_has_left(const struct lb_drain *drain)
 	return __atomic_load_n(&drain->backend->out, __ATOMIC_RELAXED) & LB_BACKEND_LEFT;
 }
 
-/* Takes the drain off its backend. A flow iterator that is under way may still use it. */
+/* Takes the drain off its backend. A visit that is under way may still use it. */
 static void drain_detach(struct lb_drain *drain)
 {
 	drain->over = true;
@@ -445,7 +336,7 @@ static void drain_on_visited(void *arg)
 
 	if (!__atomic_exchange_n(&d->visited, false, __ATOMIC_ACQ_REL))
 		return;
-	lb_flow_iter_free(&d->iter);
+	lb_flow_visit_wait(&d->visit);
 	for (; node != &d->drains; node = next) {
 		struct lb_drain *drain = lb_container_of(node, struct lb_drain, node);
 
@@ -461,26 +352,24 @@ static void drain_on_visited(void *arg)
 
 static void drain_visit_flows(struct lb_drains *d)
 {
-	const struct lb_flow_iter_opts opts = {.visit = drain_visit, .done = drain_done, .arg = d};
-
 	lb_list_for_each (node, &d->drains) {
 		struct lb_drain *drain = lb_container_of(node, struct lb_drain, node);
 
 		if (drain_is_at_work(drain))
 			drain_move_sticky_clients(d, drain);
-		drain->in_iter = true;
+		drain->in_visit = true;
 		__atomic_store_n(&drain->idle, 0, __ATOMIC_RELAXED);
 	}
 	__atomic_store_n(&d->ruleless.found, false, __ATOMIC_RELAXED);
-	/* A worker that cannot be asked now is asked by the next flow iterator. */
-	(void)lb_flow_iter_start(&d->iter, d->envs, d->opts.workers_count, &opts);
+	lb_flow_visit_start(&d->visit, d->opts.stores,
+			    (struct lb_flow_visitor){.visit = drain_visit, .arg = d}, drain_done);
 }
 
 static void drain_visit_now(void *arg)
 {
 	struct lb_drains *d = arg;
 
-	if (!d->iter)
+	if (!d->visit.running)
 		drain_visit_flows(d);
 	drain_schedule(d);
 }
@@ -489,7 +378,7 @@ static void drain_on_look(struct lb_timer *t)
 {
 	struct lb_drains *d = lb_container_of(t, struct lb_drains, look);
 
-	if (d->iter)
+	if (d->visit.running)
 		drain_on_visited(d); /* drain_done() may have found no memory for its message */
 	else
 		drain_visit_flows(d);
@@ -613,7 +502,7 @@ bool lb_drain_end(struct lb_drains *d, const struct lb_rule *rule, struct lb_bac
 	lb_info("rule %s: backend %s drains no more, after %.1f s; it has %s", rule->config->name,
 		LB_ENTRY_TEXT(b->entry), (double)(lb_clock_ms() - drain->begun_ms) / 1000,
 		LB_COUNTED(lb_backend_active(b), "flow"));
-	if (!d->iter)
+	if (!d->visit.running)
 		drain_free(drain);
 	drain_schedule(d);
 	return true;
@@ -641,7 +530,7 @@ void lb_drain_leave(struct lb_drains *d, struct lb_backend *b)
 	if (!drain || !drain->done)
 		return;
 	drain_detach(drain);
-	if (!d->iter)
+	if (!d->visit.running)
 		drain_free(drain);
 }
 
@@ -655,16 +544,14 @@ void lb_drains_all(struct lb_drains *d)
 bool lb_drains_end_rule(struct lb_drains *d, const struct lb_rule *rule)
 {
 	struct ending e = {.rule = rule};
-	const struct lb_flow_iter_opts opts = {.visit = drain_visit_ending, .arg = &e};
-	struct lb_flow_iter *iter;
+	const struct lb_flow_visitor v = {
+		.which.rule = rule->id, .visit = drain_visit_ending, .arg = &e};
 
-	(void)lb_flow_iter_start(&iter, d->envs, d->opts.workers_count, &opts);
-	lb_flow_iter_free(&iter);
+	lb_flows_visit(d->opts.stores, v);
 	if (e.found > ENDING_MAX || e.spared)
 		return false;
-	/* This needs no memory, and also logs the grafts that have just ended. */
-	lb_workers_cut(d->opts.workers, d->opts.workers_count, LB_FLOWS_OF_RULE(rule->id),
-		       LB_REASON_DRAINED);
+	/* This also logs the grafts that have just ended. */
+	lb_flows_visit(d->opts.stores, LB_FLOW_CUTTER(v.which, LB_REASON_DRAINED));
 	return true;
 }
 
@@ -711,26 +598,21 @@ bool lb_drain_report(const struct lb_drains *d, const struct lb_backend *b,
 
 int lb_drains_new(struct lb_drains **ret, const struct lb_drains_opts *opts)
 {
-	LB_AUTO(lb_drains_free) struct lb_drains *d = calloc(1, sizeof(*d));
+	struct lb_drains *d = calloc(1, sizeof(*d));
 
 	if (!d)
 		return -ENOMEM;
 	d->opts = *opts;
 	lb_list_init(&d->drains);
 	lb_timer_init(&d->look, drain_on_look);
-	d->envs = calloc(opts->workers_count + 1, sizeof(struct lb_flow_env *));
-	if (!d->envs)
-		return -ENOMEM;
-	for (uint32_t i = 0; i < opts->workers_count; i++)
-		d->envs[i] = lb_worker_env(opts->workers[i]);
-	*ret = LB_TAKE_PTR(d);
+	*ret = d;
 	return 0;
 }
 
 void lb_drains_stop(struct lb_drains *d)
 {
 	if (d)
-		lb_flow_iter_free(&d->iter);
+		lb_flow_visit_wait(&d->visit);
 }
 
 void lb_drains_free(struct lb_drains **pd)
@@ -744,6 +626,5 @@ void lb_drains_free(struct lb_drains **pd)
 	while (!lb_list_empty(&d->drains))
 		drain_free(lb_container_of(d->drains.next, struct lb_drain, node));
 	free(d->ruleless.rules);
-	free(d->envs);
 	free(d);
 }

@@ -11,8 +11,8 @@
 
 #include "failover/forecast.h"
 #include "failover/resets.h"
+#include "flow/visit.h"
 #include "tcp/session/env.h"
-#include "worker.h"
 
 struct lb_drains;
 struct lb_loop;
@@ -21,8 +21,7 @@ struct lb_loop;
 struct lb_drains_opts {
 	struct lb_loop *loop;
 	struct lb_resets *resets;
-	struct lb_worker *const *workers;
-	uint32_t workers_count;
+	const struct lb_flow_stores *stores;
 };
 
 /* There is no deadline, and idle flows are left alone. */

@@ -16,8 +16,7 @@
 
 struct lb_resets {
 	struct lb_loop *loop;
-	struct lb_worker *const *workers;
-	uint32_t workers_count;
+	const struct lb_flow_stores *stores;
 	struct lb_list late; /* struct late */
 };
 
@@ -69,8 +68,7 @@ static void resets_on_look(struct lb_timer *t)
 		lb_timer_start(r->loop, t, LOOK_MS);
 		return;
 	}
-	lb_workers_cut(r->workers, r->workers_count, LB_FLOWS_OF_BACKEND(l->backend->id),
-		       l->reason);
+	lb_flows_visit(r->stores, LB_FLOW_CUTTER(LB_FLOWS_OF_BACKEND(l->backend->id), l->reason));
 	l->pause_ms = MIN(l->pause_ms * 2, PAUSE_MAX_MS);
 	lb_timer_start(r->loop, t, l->pause_ms);
 }
@@ -103,10 +101,10 @@ void lb_resets_cut(struct lb_resets *resets, struct lb_backend *b, bool connecti
 	struct late *l;
 
 	which.connecting = connecting;
-	lb_workers_cut(resets->workers, resets->workers_count, which, reason);
+	lb_flows_visit(resets->stores, LB_FLOW_CUTTER(which, reason));
 	/* Handshakes may have ended meanwhile. New clients are admitted before the first look. */
 	if (resets_has_established(resets_late_entry(b)))
-		lb_workers_cut(resets->workers, resets->workers_count, which, reason);
+		lb_flows_visit(resets->stores, LB_FLOW_CUTTER(which, reason));
 	if (!resets_late_entry(b))
 		return;
 	l = resets_late_of(resets, b);
@@ -120,16 +118,14 @@ void lb_resets_cut(struct lb_resets *resets, struct lb_backend *b, bool connecti
 	lb_timer_start(resets->loop, &l->look, LOOK_MS);
 }
 
-int lb_resets_new(struct lb_resets **ret, struct lb_loop *loop, struct lb_worker *const *workers,
-		  uint32_t workers_count)
+int lb_resets_new(struct lb_resets **ret, struct lb_loop *loop, const struct lb_flow_stores *stores)
 {
 	struct lb_resets *r = calloc(1, sizeof(*r));
 
 	if (!r)
 		return -ENOMEM;
 	r->loop = loop;
-	r->workers = workers;
-	r->workers_count = workers_count;
+	r->stores = stores;
 	lb_list_init(&r->late);
 	*ret = r;
 	return 0;

@@ -10,14 +10,14 @@
 #define LB_FAILOVER_RESETS_H
 
 #include "backend/pool.h"
+#include "flow/visit.h"
 #include "loop/loop.h"
-#include "worker.h"
 
 struct lb_resets;
 
 /* All pointers are borrowed. Returns 0 or -ENOMEM. */
-int lb_resets_new(struct lb_resets **ret, struct lb_loop *loop, struct lb_worker *const *workers,
-		  uint32_t workers_count);
+int lb_resets_new(struct lb_resets **ret, struct lb_loop *loop,
+		  const struct lb_flow_stores *stores);
 /* Call this when the loop does not run any more, before the pools are freed. NULL is fine. */
 void lb_resets_free(struct lb_resets **resets);
 

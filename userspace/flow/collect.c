@@ -7,10 +7,6 @@
 #include <string.h>
 
 #include "base/cleanup.h"
-#include "tcp/nat/flows.h"
-#include "tcp/session/session.h"
-#include "tcp/table/table.h"
-#include "udp/report.h"
 
 #define PATIENCE_MS 1000u
 
@@ -22,12 +18,12 @@
  * the two frees it.
  */
 struct collect {
-	struct lb_flow_env *env;
+	const struct lb_flow_stores *stores;
+	struct lb_account *account;
 	struct lb_task task;
-	struct lb_walk walk;
-	uint32_t entry; /* the next entry of the graft table to visit */
-	uint32_t udp_entry;
-	uint32_t nat_slices;
+	uint32_t next; /* index in <stores> */
+	struct lb_flow_cursor at;
+	uint32_t rest_slices;
 	size_t copied;   /* rules whose counters are in <counters> */
 	int holders;     /* atomic */
 	uint64_t slices; /* atomic: slices visited so far */
@@ -51,10 +47,10 @@ static void collect_finish(struct collect *c)
 }
 
 /* Ends a slice; <fn> continues with the next one in the next event-loop iteration. */
-static void collect_rest(struct collect *c, lb_task_fn fn)
+static void collect_pause(struct collect *c, lb_task_fn fn)
 {
 	__atomic_fetch_add(&c->slices, 1, __ATOMIC_RELAXED);
-	lb_loop_again(c->env->carrier.loop, &c->task, fn);
+	lb_loop_again(c->account->loop, &c->task, fn);
 }
 
 static void collect_copy(struct lb_task *t)
@@ -62,98 +58,52 @@ static void collect_copy(struct lb_task *t)
 	struct collect *c = lb_container_of(t, struct collect, task);
 	size_t left = c->count - c->copied, n = left < COPY_RULES ? left : COPY_RULES;
 
-	memcpy(c->counters + c->copied, c->env->account.counters + c->copied,
+	memcpy(c->counters + c->copied, c->account->counters + c->copied,
 	       n * sizeof(c->counters[0]));
 	c->copied += n;
 	if (c->copied < c->count)
-		collect_rest(c, collect_copy);
+		collect_pause(c, collect_copy);
 	else
 		collect_finish(c);
 }
 
-static void collect_grafts(struct lb_task *t)
+static void collect_flow(void *arg, const struct lb_flow_ref *f)
 {
-	struct collect *c = lb_container_of(t, struct collect, task);
-	struct lb_flow_table *k = c->env->flow_table;
-
-	if (k && lb_flow_table_has_flows(k))
-		c->entry = lb_flow_table_count_slice(k, c->entry);
-	else
-		k = NULL;
-	if (k && c->entry < lb_flow_table_entries(k))
-		collect_rest(c, collect_grafts);
-	else
-		collect_copy(t);
+	f->store->ops->count_bytes(f);
 }
 
-static unsigned int collect_udp_flow(void *arg, struct lb_udp_entry *e)
+/* Counts a slice of <store>. Returns whether more is left. */
+static bool collect_slice(struct collect *c, struct lb_flow_store *store)
 {
-	lb_udp_account(e);
-	return 1;
+	if (!c->at.begun && store->ops->count_rest &&
+	    store->ops->count_rest(store, &c->rest_slices))
+		return true;
+	c->rest_slices = 0;
+	c->at.store = store;
+	return lb_flow_slice(&c->at);
 }
 
-static void collect_udp(struct lb_task *t)
+static void collect_stores(struct lb_task *t)
 {
 	struct collect *c = lb_container_of(t, struct collect, task);
 
-	if (c->env->udp && lb_udp_walk(c->env->udp, &c->udp_entry, collect_udp_flow, NULL))
-		collect_rest(c, collect_udp);
-	else
-		collect_grafts(t);
-}
+	for (; c->next < __atomic_load_n(&c->stores->count, __ATOMIC_ACQUIRE); c->next++) {
+		struct lb_flow_store *store = c->stores->all[c->next];
 
-static void collect_sessions(struct lb_task *t)
-{
-	struct collect *c = lb_container_of(t, struct collect, task);
-
-	for (unsigned int i = 0; i < LB_COLLECT_SESSIONS; i++) {
-		struct lb_session *s = lb_walk_next(c->env, &c->walk);
-
-		if (!s) {
-			lb_walk_end(&c->walk);
-			collect_udp(t);
+		if (store->account == c->account && collect_slice(c, store)) {
+			collect_pause(c, collect_stores);
 			return;
 		}
-		lb_session_count_bytes(s);
 	}
-	collect_rest(c, collect_sessions);
+	collect_copy(t);
 }
 
-static void collect_nat(struct lb_task *t)
+static void collect_begin(void *task)
 {
-	struct collect *c = lb_container_of(t, struct collect, task);
-
-	if (lb_nat_flows_read_slice(c->env->nat_flows, &c->nat_slices)) {
-		collect_rest(c, collect_nat);
-		return;
-	}
-	lb_walk_begin(c->env, &c->walk);
-	collect_sessions(t);
-}
-
-static void collect_begin(void *arg)
-{
-	struct collect *c = arg;
-
-	if (c->env->udp)
-		lb_udp_count_overflows(c->env->udp);
-	collect_nat(&c->task);
+	collect_stores(task);
 }
 
 /* --- the thread that asks --------------------------------------------------------------------- */
-
-static struct collect *collect_new(struct lb_flow_env *env, size_t count)
-{
-	struct collect *c = calloc(1, sizeof(*c) + count * sizeof(c->counters[0]));
-
-	if (!c)
-		return NULL;
-	c->done = LB_COMPLETION_INIT;
-	c->env = env;
-	c->count = count;
-	c->holders = 2;
-	return c;
-}
 
 /* Waits for the worker. Returns false when it has made no progress for PATIENCE_MS. */
 static bool collect_wait(struct collect *c)
@@ -168,20 +118,27 @@ static bool collect_wait(struct collect *c)
 	return false;
 }
 
-int lb_collect(struct lb_flow_env *env, struct lb_counters *sums, size_t count)
+int lb_collect(const struct lb_flow_stores *stores, struct lb_account *account,
+	       struct lb_counters *sums, size_t count)
 {
-	struct collect *c = collect_new(env, count);
+	struct collect *c = calloc(1, sizeof(*c) + count * sizeof(c->counters[0]));
 	bool done;
 
 	if (!c)
 		return -ENOMEM;
-	if (lb_loop_post(env->carrier.loop, collect_begin, c)) {
+	c->stores = stores;
+	c->account = account;
+	c->at.visitor = (struct lb_flow_visitor){.visit = collect_flow, .with_ended = true};
+	c->done = LB_COMPLETION_INIT;
+	c->count = count;
+	c->holders = 2;
+	if (lb_loop_post(account->loop, collect_begin, &c->task)) {
 		free(c);
 		return -ENOMEM;
 	}
 	done = collect_wait(c);
 	for (size_t i = 0; i < count; i++)
-		lb_account_add(&sums[i], done ? &c->counters[i] : &env->account.counters[i]);
+		lb_account_add(&sums[i], done ? &c->counters[i] : &account->counters[i]);
 	collect_put(c);
 	return 0;
 }

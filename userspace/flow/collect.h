@@ -9,17 +9,15 @@
 
 #include <stddef.h>
 
-#include "tcp/session/env.h"
-
-/* Sessions that are visited in one event-loop iteration. */
-#define LB_COLLECT_SESSIONS 1024u
+#include "flow/store.h"
 
 /*
- * Adds the counters of the first <count> rules of <env>'s worker to <sums>. It waits for the
+ * Adds the counters of the first <count> rules of <account> to <sums>. It waits for its
  * worker, so workers must not call it; any other thread may. When the worker makes no progress for
  * a second, its counters are added as they stand: bytes that the kernel has forwarded since the
  * last collection are then missing. Returns 0 or -ENOMEM.
  */
-int lb_collect(struct lb_flow_env *env, struct lb_counters *sums, size_t count);
+int lb_collect(const struct lb_flow_stores *stores, struct lb_account *account,
+	       struct lb_counters *sums, size_t count);
 
 #endif

@@ -10,11 +10,8 @@
 #include <stdint.h>
 
 #include "base/addr.h"
-#include "tcp/sockets/carrier.h"
-
-struct lb_flow_env;
-struct lb_session;
-struct lb_udp_entry;
+#include "base/words.h"
+#include "kernel/map_types.h"
 
 enum lb_flow_state {
 	LB_FLOW_OPENING, /* no backend is selected */
@@ -61,25 +58,21 @@ struct lb_flow_snapshot {
 	struct lb_flow_leg_snapshot leg[2];
 };
 
-uint64_t lb_snapshot_id(const struct lb_session *s);
-/* Fills in *ret, except for <leg>, <has_legs>, <backlog> and <busy>. */
-void lb_snapshot_take(const struct lb_session *s, struct lb_flow_snapshot *ret);
-/*
- * Fills in the rest, after lb_snapshot_take(): <leg>, <has_legs>, <backlog> and <busy>. This asks
- * the flow's sockets, with six system calls.
- */
-void lb_snapshot_ask(const struct lb_session *s, struct lb_flow_snapshot *ret);
+/* Where a flow is found on the wire and in the kernel's maps. It begins zeroed. */
+struct lb_flow_details {
+	struct lb_addr peer[2], own[2]; /* by leg; no family: unknown */
+	struct {
+		const char *what;
+		struct lb_map_element element;
+	} maps[6];
+	unsigned int maps_count;
+};
 
-uint64_t lb_snapshot_graft_id(const struct lb_flow_env *env, uint32_t entry);
-/*
- * Describes a graft that lb_flow_table_next() has found. The graft table knows all but the
- * round-trip times and retransmissions, so <leg> stays empty.
- */
-void lb_snapshot_take_graft(const struct lb_flow_env *env, uint32_t entry,
-			    struct lb_flow_snapshot *ret);
-
-/* Describes a UDP flow, which has no <leg> and no <backlog>, and counts its traffic so far. */
-void lb_snapshot_take_udp(const struct lb_flow_env *env, struct lb_udp_entry *e,
-			  struct lb_flow_snapshot *ret);
+static inline void lb_flow_details_add(struct lb_flow_details *d, const char *what,
+				       struct lb_map_element e)
+{
+	d->maps[d->maps_count].what = what;
+	d->maps[d->maps_count++].element = e;
+}
 
 #endif

@@ -1,169 +1,88 @@
 /* SPDX-License-Identifier: MIT */
-/* See flow_iter.h. This file must never visit more than one slice in an event-loop iteration. */
+/* See visit.h. This file must never visit two slices of a store in one event-loop iteration. */
 #include "flow/visit.h"
 
-#include <errno.h>
-#include <stdlib.h>
-
 #include "base/cleanup.h"
-#include "tcp/table/table.h"
-#include "udp/udp.h"
 
-/*
- * Places of the graft table that are looked at in one event-loop iteration: an empty place costs a
- * cache miss.
- */
-#define PAIRS_SLICE 8192u
+static void visit_advance(struct lb_flow_visit *v);
 
-/* The iterator's state for one worker. The first worker's is used again for the grafts. */
-struct part {
-	struct lb_flow_iter *iter;
-	struct lb_flow_env *env;
-	struct lb_task task;
-	struct lb_walk walk;
-	uint32_t entry, udp_entry;
-};
-
-struct lb_flow_iter {
-	struct lb_flow_iter_opts opts;
-	uint32_t left; /* atomic: workers whose sessions are still to be visited */
-	struct lb_completion done;
-	struct part parts[];
-};
-
-/* All flows are visited. Another thread may free the iterator as soon as it is complete. */
-static void iter_finish(struct lb_flow_iter *v)
+static void visit_slice(struct lb_task *t)
 {
-	if (v->opts.done)
-		v->opts.done(v->opts.arg);
-	lb_complete(&v->done);
-}
+	struct lb_flow_visit_part *p = lb_container_of(t, struct lb_flow_visit_part, task);
 
-/* --- grafts ----------------------------------------------------------------------------------- */
-
-static void iter_visit_grafts(struct lb_task *t)
-{
-	struct part *part = lb_container_of(t, struct part, task);
-	struct lb_flow_iter *v = part->iter;
-	struct lb_flow_table *k = part->env->flow_table;
-	uint32_t entries = lb_flow_table_entries(k);
-	uint32_t to = entries - part->entry < PAIRS_SLICE ? entries : part->entry + PAIRS_SLICE;
-
-	for (unsigned int spent = 0; spent < LB_FLOW_ITER_SLICE; part->entry++) {
-		part->entry = lb_flow_table_next(k, part->entry, to);
-		if (part->entry == to)
-			break;
-		spent += v->opts.visit(
-			v->opts.arg,
-			&(struct lb_flow_iter_flow){.env = part->env, .entry = part->entry});
-	}
-	if (part->entry < entries)
-		lb_loop_again(part->env->carrier.loop, t, iter_visit_grafts);
-	else
-		iter_finish(v);
-}
-
-static void iter_begin_grafts(void *arg)
-{
-	struct part *part = arg;
-
-	if (part->env->flow_table && lb_flow_table_has_flows(part->env->flow_table))
-		iter_visit_grafts(&part->task);
-	else
-		iter_finish(part->iter);
-}
-
-/* --- sessions --------------------------------------------------------------------------------- */
-
-/* All sessions of one worker are visited, or there was no memory to ask that worker. */
-static void iter_sessions_done(struct lb_flow_iter *v)
-{
-	struct part *first = &v->parts[0];
-
-	if (__atomic_sub_fetch(&v->left, 1, __ATOMIC_ACQ_REL))
+	if (lb_flow_slice(&p->at)) {
+		lb_loop_again(p->at.store->account->loop, t, visit_slice);
 		return;
-	if (lb_loop_post(first->env->carrier.loop, iter_begin_grafts, first))
-		iter_finish(v);
-}
-
-static unsigned int iter_visit_udp_flow(void *arg, struct lb_udp_entry *e)
-{
-	const struct part *part = arg;
-	const struct lb_flow_iter_opts *opts = &part->iter->opts;
-
-	return opts->visit(opts->arg, &(struct lb_flow_iter_flow){.env = part->env, .udp = e});
-}
-
-static void iter_visit_udp(struct lb_task *t)
-{
-	struct part *part = lb_container_of(t, struct part, task);
-	struct lb_udp *udp = part->env->udp;
-
-	if (udp && lb_udp_walk(udp, &part->udp_entry, iter_visit_udp_flow, part))
-		lb_loop_again(part->env->carrier.loop, t, iter_visit_udp);
-	else
-		iter_sessions_done(part->iter);
-}
-
-static void iter_visit_sessions(struct lb_task *t)
-{
-	struct part *part = lb_container_of(t, struct part, task);
-	struct lb_flow_iter *v = part->iter;
-
-	for (unsigned int spent = 0; spent < LB_FLOW_ITER_SLICE;) {
-		struct lb_session *s = lb_walk_next(part->env, &part->walk);
-
-		if (!s) {
-			lb_walk_end(&part->walk);
-			iter_visit_udp(t);
-			return;
-		}
-		spent += v->opts.visit(v->opts.arg,
-				       &(struct lb_flow_iter_flow){.env = part->env, .session = s});
 	}
-	lb_loop_again(part->env->carrier.loop, t, iter_visit_sessions);
+	visit_advance(p->visit);
+	lb_complete(&p->visit->finished);
 }
 
-static void iter_begin_sessions(void *arg)
+static void visit_first_slice(void *task)
 {
-	struct part *part = arg;
-
-	lb_walk_begin(part->env, &part->walk);
-	iter_visit_sessions(&part->task);
+	visit_slice(task);
 }
 
-/* --- interface -------------------------------------------------------------------------------- */
-
-int lb_flow_iter_start(struct lb_flow_iter **ret, struct lb_flow_env *const *envs, uint32_t count,
-		       const struct lb_flow_iter_opts *opts)
+static void visit_begin_parts(struct lb_flow_visit *v, bool last)
 {
-	struct lb_flow_iter *v = calloc(1, sizeof(*v) + count * sizeof(v->parts[0]));
-	int err = 0;
+	for (struct lb_flow_visit_part *p = v->parts; p < v->parts + v->count; p++)
+		if (p->at.store->ops->is_last == last)
+			lb_loop_call_begin(p->at.store->account->loop, &p->call, visit_first_slice,
+					   &p->task);
+}
 
-	*ret = v;
-	if (!v)
-		return -ENOMEM;
-	v->opts = *opts;
-	v->left = count;
-	v->done = LB_COMPLETION_INIT;
-	for (uint32_t i = 0; i < count; i++)
-		v->parts[i] = (struct part){.iter = v, .env = envs[i]};
-	for (uint32_t i = 0; i < count; i++) {
-		if (!lb_loop_post(envs[i]->carrier.loop, iter_begin_sessions, &v->parts[i]))
+/* Called after each part, and once after the start, because there may be no part to begin with. */
+static void visit_advance(struct lb_flow_visit *v)
+{
+	uint32_t left = __atomic_sub_fetch(&v->left, 1, __ATOMIC_ACQ_REL);
+
+	if (left == v->last_count)
+		visit_begin_parts(v, true);
+	if (!left && v->done)
+		v->done(v->arg);
+}
+
+void lb_flow_visit_start(struct lb_flow_visit *v, const struct lb_flow_stores *stores,
+			 struct lb_flow_visitor visitor, void (*done)(void *arg))
+{
+	v->running = true;
+	v->done = done;
+	v->arg = visitor.arg;
+	v->count = v->last_count = 0;
+	v->finished = LB_COMPLETION_INIT;
+	for (uint32_t i = 0; i < __atomic_load_n(&stores->count, __ATOMIC_ACQUIRE); i++) {
+		struct lb_flow_store *store = stores->all[i];
+
+		if (visitor.changes && !(visitor.changes & store->ops->follows))
 			continue;
-		err = -ENOMEM;
-		iter_sessions_done(v);
+		v->parts[v->count++] = (struct lb_flow_visit_part){
+			.visit = v, .at = {.store = store, .visitor = visitor}};
+		v->last_count += store->ops->is_last;
 	}
-	return err;
+	v->left = v->count + 1;
+	visit_begin_parts(v, false);
+	visit_advance(v);
 }
 
-void lb_flow_iter_free(struct lb_flow_iter **iter)
+size_t lb_flow_visit_wait(struct lb_flow_visit *v)
 {
-	struct lb_flow_iter *v = *iter;
+	size_t flows = 0;
 
-	if (!v)
-		return;
-	*iter = NULL;
-	lb_completion_wait(&v->done, 1);
-	free(v);
+	if (!v->running)
+		return 0;
+	lb_completion_wait(&v->finished, v->count);
+	for (uint32_t i = 0; i < v->count; i++) {
+		lb_loop_call_wait(&v->parts[i].call);
+		flows += v->parts[i].at.count;
+	}
+	v->running = false;
+	return flows;
+}
+
+size_t lb_flows_visit(const struct lb_flow_stores *stores, struct lb_flow_visitor visitor)
+{
+	struct lb_flow_visit v;
+
+	lb_flow_visit_start(&v, stores, visitor, NULL);
+	return lb_flow_visit_wait(&v);
 }

@@ -1,59 +1,46 @@
 /* SPDX-License-Identifier: MIT */
 /*
- * The flow iterator visits every open flow of all workers once. Each flow is visited in its
- * worker's thread, a slice in each event-loop iteration: no byte waits longer than for one slice.
- * Grafted flows come last, so no session can become a graft without a visit. A session that became
- * a graft after its visit is visited twice, with the same flow id. UDP flows follow the sessions of
- * their worker.
+ * A visit comes to every open flow of all stores. The workers do that at the same time, a slice of
+ * each store in each event-loop iteration, so no byte waits long. A flow that moves to another
+ * store is never missed, but may be visited twice.
+ *
+ * A visit needs no memory and cannot fail. Any thread but the workers may call these functions.
  */
-#ifndef LB_FLOW_FLOW_ITER_H
-#define LB_FLOW_FLOW_ITER_H
+#ifndef LB_FLOW_VISIT_H
+#define LB_FLOW_VISIT_H
 
-#include "tcp/session/env.h"
+#include "flow/store.h"
 
-struct lb_flow_iter;
-struct lb_udp_entry;
-
-/* The flow that is being visited. */
-struct lb_flow_iter_flow {
-	struct lb_flow_env *env;
-	struct lb_session *session; /* NULL: a UDP flow, or else a graft */
-	struct lb_udp_entry *udp;
-	uint32_t entry; /* a graft's number in env->flow_table */
-};
-
-struct lb_flow_iter_opts {
-	/*
-	 * Visits a flow, which it may close. Workers call it in their threads, several of them at
-	 * the same time. Returns the cost of the visit: 1 when it only looked, more when it asked
-	 * the kernel (LB_FLOW_ITER_PRICE_OF_ASKING).
-	 */
-	unsigned int (*visit)(void *arg, const struct lb_flow_iter_flow *f);
-	/*
-	 * Called once, in a worker's thread, when all flows are visited. The iterator must outlive
-	 * the call.
-	 */
+/* Callers only read <running>, which is set from the start until the wait. */
+struct lb_flow_visit {
+	bool running;
 	void (*done)(void *arg);
 	void *arg;
+	uint32_t count, last_count; /* of all <parts>, and of those whose store <is_last> */
+	uint32_t left;              /* atomic */
+	struct lb_completion finished;
+	struct lb_flow_visit_part {
+		struct lb_flow_visit *visit;
+		struct lb_flow_cursor at;
+		struct lb_loop_call call;
+		struct lb_task task;
+	} parts[LB_FLOW_STORES_MAX];
 };
 
-/* Limit of a slice: the sum of what visit() returns. */
-#define LB_FLOW_ITER_SLICE 1024u
-/* Cost of a flow whose sockets are asked for their state: 64 such flows make a slice. */
-#define LB_FLOW_ITER_PRICE_OF_ASKING 16u
+/* Begins a visit. After the last flow, some thread calls done(visitor.arg), unless it is NULL. */
+void lb_flow_visit_start(struct lb_flow_visit *v, const struct lb_flow_stores *stores,
+			 struct lb_flow_visitor visitor, void (*done)(void *arg));
+/* Waits for the end, if <v> is running. Returns the number of visited flows; <v> is free then. */
+size_t lb_flow_visit_wait(struct lb_flow_visit *v);
 
-/*
- * Begins to visit. <envs> belong to <count> running workers; the first one has the flow table. They
- * are borrowed until the end. Returns 0 or -ENOMEM. After -ENOMEM, *ret NULL means that no function
- * will be called. Otherwise all flows but those of some workers are visited, and done() is called.
- * Any thread.
- */
-int lb_flow_iter_start(struct lb_flow_iter **ret, struct lb_flow_env *const *envs, uint32_t count,
-		       const struct lb_flow_iter_opts *opts);
-/*
- * Waits until all flows are visited, then frees the iterator. Does nothing if *iter is NULL. Not
- * from a worker's thread.
- */
-void lb_flow_iter_free(struct lb_flow_iter **iter);
+/* Starts a visit and waits for its end. */
+size_t lb_flows_visit(const struct lb_flow_stores *stores, struct lb_flow_visitor visitor);
+
+/* Makes <which> flows follow the <changes> of a reload (enum lb_flow_change). */
+static inline void lb_flows_follow(const struct lb_flow_stores *stores, struct lb_flows which,
+				   unsigned int changes)
+{
+	lb_flows_visit(stores, (struct lb_flow_visitor){.which = which, .changes = changes});
+}
 
 #endif

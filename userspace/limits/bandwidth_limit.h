@@ -61,7 +61,7 @@ void lb_bandwidth_limit_leave(struct lb_bandwidth_share *share, uint64_t now);
 
 /*
  * Changes the rates, also for open flows. Waiting flows must ask again afterwards: see
- * lb_workers_look_again().
+ * LB_FLOW_NEW_BANDWIDTH.
  */
 void lb_bandwidth_limit_change(struct lb_bandwidth_limit *l,
 			       const struct lb_bandwidth_limit_config *config, uint64_t now);

@@ -17,6 +17,7 @@
 #include "base/log.h"
 #include "base/plural.h"
 #include "failover/backends.h"
+#include "flow/visit.h"
 #include "host/bound.h"
 #include "kernel/xdp/hook.h"
 #include "service/access_log.h"
@@ -34,9 +35,7 @@
 #include "service/udp_reload.h"
 #include "service/xdp.h"
 #include "tcp/nat/nat.h"
-#include "tcp/session/admit.h"
 #include "tcp/session/session.h"
-#include "tcp/table/limits.h"
 #include "tls/check.h"
 #include "tls/shared_tickets.h"
 #include "worker.h"
@@ -301,7 +300,7 @@ static const struct lb_rule *apply_find_owner(const struct lb_addr *addr, void *
 }
 
 /*
- * Moves and starts the listeners of one worker, and changes timeouts. New sockets have listened
+ * Moves and starts the listeners of one worker. New sockets have listened
  * since they were opened, so clients may wait in their backlogs already.
  */
 static void apply_commit_worker(struct lb_worker *w, uint32_t index, void *arg)
@@ -315,65 +314,42 @@ static void apply_commit_worker(struct lb_worker *w, uint32_t index, void *arg)
 
 		for (size_t l = index; l < t->listeners_count && !err; l += p->s->workers_count)
 			err = lb_worker_listen(w, &t->listeners[l]);
-		if (t->change.timeouts_changed)
-			lb_session_change_timeouts(lb_worker_env(w), t->change.rule);
-		if (t->change.counts_clients)
-			lb_admit_count_clients(lb_worker_env(w), t->change.rule);
 		if (err)
 			lb_err("rule %s: worker %u cannot listen: %s", t->change.config->name,
 			       index, strerror(-err));
 	}
 }
 
-/* Worker 0 has the grafts. Sessions are counted already, also those that are grafted since. */
-static void apply_count_grafts(struct lb_worker *w, uint32_t index, void *arg)
+static void apply_update_flows(const struct plan *p)
 {
-	const struct plan *p = arg;
-	struct lb_flow_table *table = lb_worker_env(w)->flow_table;
+	const struct lb_flow_stores *stores = &p->s->limits.stores;
+	unsigned int changes = LB_FLOW_NEW_RULES;
 
-	for (size_t i = 0; table && i < p->count; i++)
-		if (p->targets[i].change.counts_clients)
-			lb_flow_table_count_clients(table, p->targets[i].change.rule);
+	for (size_t i = 0; i < p->count; i++) {
+		const struct lb_rule_change *c = &p->targets[i].change;
+
+		if (c->timeouts_changed)
+			lb_flows_follow(stores, LB_FLOWS_OF_RULE(c->rule->id),
+					LB_FLOW_NEW_TIMEOUTS);
+		if (c->counts_clients)
+			changes |= LB_FLOW_NEW_CLIENT_LIMIT;
+	}
+	lb_flows_follow(stores, LB_FLOWS_ALL, changes);
 }
 
-/* Flows whose clients the new lists of a rule deny. */
-struct denied {
-	struct lb_flows which;
-	bool cut;
-	size_t flows; /* atomic: number of these flows */
-};
-
-static void apply_check_sessions(struct lb_worker *w, uint32_t index, void *arg)
-{
-	struct denied *d = arg;
-	size_t n = lb_worker_check_sessions(w, d->which, LB_REASON_ACL_DENIED, d->cut);
-
-	__atomic_fetch_add(&d->flows, n, __ATOMIC_RELAXED);
-}
-
-static void apply_check_grafts(struct lb_worker *w, uint32_t index, void *arg)
-{
-	struct denied *d = arg;
-	size_t n = lb_worker_check_grafts(w, d->which, LB_REASON_ACL_DENIED, d->cut);
-
-	__atomic_fetch_add(&d->flows, n, __ATOMIC_RELAXED);
-}
-
+/* Counts or cuts the flows whose clients the new lists of a rule deny. */
 static void apply_check_flows(struct lb_service *s, const struct lb_rule_change *t)
 {
-	struct denied d = {
-		.which = LB_FLOWS_DENIED(t->rule->id, t->rule->acl),
-		.cut = t->config->acl_cut_existing,
-	};
+	struct lb_flow_visitor v =
+		LB_FLOW_CUTTER(LB_FLOWS_DENIED(t->rule->id, t->rule->acl), LB_REASON_ACL_DENIED);
+	size_t flows;
 
-	lb_workers_do(s->workers, s->workers_count, apply_check_sessions, &d);
-	lb_workers_do(s->workers, s->workers_count, apply_check_grafts, &d);
-	d.flows += lb_workers_check_udp(s->workers, s->workers_count, d.which, LB_REASON_ACL_DENIED,
-					d.cut);
-	if (d.flows)
+	v.cut = t->config->acl_cut_existing;
+	flows = lb_flows_visit(&s->limits.stores, v);
+	if (flows)
 		lb_info("reload: rule %s: %s of clients that are now denied: %s", t->config->name,
-			LB_COUNTED(d.flows, "flow"),
-			d.cut ? "reset" : "not cut (acl_cut_existing: false)");
+			LB_COUNTED(flows, "flow"),
+			v.cut ? "reset" : "not cut (acl_cut_existing: false)");
 }
 
 static bool apply_is_target(const struct plan *p, const struct lb_rule *rule)
@@ -433,8 +409,8 @@ static void apply_commit(struct plan *p)
 		lb_rule_commit_routes(&p->targets[i].change);
 	apply_limit_segments(p);
 	lb_workers_do(s->workers, s->workers_count, apply_commit_worker, p);
-	lb_workers_do(s->workers, 1, apply_count_grafts, p);
 	lb_udp_change_commit(&p->udp, s);
+	apply_update_flows(p);
 	apply_commit_removed(p);
 	/* If the key has not changed, a level that was set at run time stays. */
 	if (p->fresh->log_level != s->config->log_level)

@@ -15,6 +15,7 @@
 #include "base/log.h"
 #include "failover/backends.h"
 #include "failover/drain.h"
+#include "flow/visit.h"
 #include "limits/bandwidth_limit.h"
 #include "limits/client_connection_limit.h"
 #include "limits/rule_limit.h"
@@ -263,7 +264,7 @@ static void rule_commit_limits(struct lb_service *s, struct lb_rule_change *c)
 		return;
 	lb_bandwidth_limit_change(rule->bandwidth_limit, &c->config->bandwidth_limit,
 				  lb_clock_ns());
-	lb_workers_look_again(s->workers, s->workers_count, rule);
+	lb_flows_follow(&s->limits.stores, LB_FLOWS_OF_RULE(rule->id), LB_FLOW_NEW_BANDWIDTH);
 }
 
 void lb_rule_commit(struct lb_service *s, struct lb_rule_change *c)

@@ -12,6 +12,7 @@
 #include "base/cleanup.h"
 #include "base/clock.h"
 #include "failover/backends.h"
+#include "flow/visit.h"
 #include "limits/rule_limit.h"
 #include "service/admission.h"
 #include "service/internal.h"
@@ -84,16 +85,12 @@ static void service_visit_listeners(const struct lb_nat_env *env, lb_nat_listene
 		      &(struct service_visit){fn, arg});
 }
 
-static void service_take_in_worker(struct lb_worker *w, uint32_t index, void *arg)
-{
-	lb_nat_flows_take_limited(lb_worker_env(w)->nat_flows);
-}
-
 static void service_take_flows(const struct lb_nat_env *env)
 {
 	const struct lb_service *s = lb_container_of(env, struct lb_service, nat);
 
-	lb_workers_do(s->workers, 1, service_take_in_worker, NULL);
+	/* The flow table takes over each young flow that a visit comes to. */
+	lb_flows_visit(&s->limits.stores, (struct lb_flow_visitor){});
 }
 
 void lb_service_init_nat(struct lb_service *s)

@@ -99,6 +99,8 @@ int lb_service_run_udp(struct lb_service *s)
 	__atomic_store_n(&env->udp, udp, __ATOMIC_RELEASE);
 	if (err)
 		lb_err("udp: %s", strerror(-err));
+	else
+		lb_flow_stores_add(&s->limits.stores, lb_udp_flows(udp), env->store.worker);
 	return err;
 }
 

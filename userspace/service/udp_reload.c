@@ -20,7 +20,7 @@ struct step {
 	struct lb_udp *udp;
 	struct lb_bound *bound;
 	bool shares;
-	uint32_t at; /* the next address, or the next entry */
+	uint32_t at; /* the next address */
 	bool more;
 	int err;
 };
@@ -111,13 +111,6 @@ static void reload_move(void *arg)
 	}
 }
 
-static void reload_recheck(void *arg)
-{
-	struct step *step = arg;
-
-	step->more = lb_udp_recheck_slice(step->udp, &step->at);
-}
-
 void lb_udp_change_commit(struct lb_udp_change *c, struct lb_service *s)
 {
 	struct step step = {.change = c};
@@ -126,7 +119,6 @@ void lb_udp_change_commit(struct lb_udp_change *c, struct lb_service *s)
 		return;
 	lb_service_observe_udp(s, true);
 	reload_in_worker(s, reload_move, &step);
-	reload_in_worker(s, reload_recheck, &step);
 }
 
 void lb_udp_change_fini(struct lb_udp_change *c)

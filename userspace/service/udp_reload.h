@@ -1,5 +1,5 @@
 /* SPDX-License-Identifier: MIT */
-/* The part of a reload that concerns the listeners and flows of UDP rules. Main thread. */
+/* The part of a reload that concerns the listeners of UDP rules. Main thread. */
 #ifndef LB_SERVICE_UDP_RELOAD_H
 #define LB_SERVICE_UDP_RELOAD_H
 
@@ -21,7 +21,7 @@ struct lb_udp_change {
  */
 int lb_udp_change_prepare(struct lb_udp_change *c, struct lb_service *s,
 			  const struct lb_config *fresh);
-/* Moves, closes and starts listeners. Then ends the flows that may not go on. */
+/* Moves, closes and starts listeners. */
 void lb_udp_change_commit(struct lb_udp_change *c, struct lb_service *s);
 void lb_udp_change_fini(struct lb_udp_change *c);
 

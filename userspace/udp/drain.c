@@ -31,26 +31,23 @@ static bool drain_is_over(const struct lb_udp_entry *e)
 	return now_ns >= (asked_ns > answered_ns ? asked_ns + QUESTION_NS : answered_ns + PAUSE_NS);
 }
 
-static unsigned int drain_visit_flow(void *arg, struct lb_udp_entry *e)
+static void drain_visit_flow(void *arg, const struct lb_flow_ref *f)
 {
+	const struct lb_udp_entry *e = f->item;
+
 	if (lb_udp_stage_of(lb_udp_state(lb_udp_flow_of(e))) == LB_UDP_ANSWERED) {
-		lb_udp_end(e, LB_REASON_DONE, 0);
-		return LB_UDP_PRICE_OF_ENDING;
+		f->store->ops->cut(f, LB_REASON_DONE);
+	} else if (drain_is_over(e)) {
+		f->store->ops->cut(f, LB_REASON_DRAINED);
+		lb_count(&f->store->account->ends.idle[e->carrier], 1);
 	}
-	if (!drain_is_over(e))
-		return 1;
-	lb_udp_end(e, LB_REASON_DRAINED, 0);
-	lb_count(&e->udp->opts.account->ends.idle[e->carrier], 1);
-	return LB_UDP_PRICE_OF_ENDING;
 }
 
 static void drain_on_timer(struct lb_timer *t)
 {
 	struct lb_udp *u = lb_container_of(t, struct lb_udp, drain);
 
-	if (!lb_udp_walk(u, &u->drain_at, drain_visit_flow, NULL))
-		u->drain_at = 0;
-	lb_timer_start(u->loop, t, u->drain_at ? 0 : LOOK_MS);
+	lb_timer_start(u->loop, t, lb_flow_slice(&u->drain_at) ? 0 : LOOK_MS);
 }
 
 void lb_udp_drain(struct lb_udp *u)
@@ -60,6 +57,8 @@ void lb_udp_drain(struct lb_udp *u)
 	lb_udp_close_stocks(u);
 	u->stop_ns = lb_loop_now_ns(u->loop);
 	lb_udp_listeners_leave_group(u);
+	u->drain_at =
+		(struct lb_flow_cursor){.store = &u->store, .visitor.visit = drain_visit_flow};
 	lb_timer_init(&u->drain, drain_on_timer);
 	drain_on_timer(&u->drain);
 }

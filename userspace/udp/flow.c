@@ -35,7 +35,7 @@ static uint64_t flow_read(const __u64 *shared)
 	return __atomic_load_n(shared, __ATOMIC_RELAXED);
 }
 
-static uint64_t flow_last_ns(const struct lb_udp_flow *f)
+uint64_t lb_udp_last_ns(const struct lb_udp_flow *f)
 {
 	uint64_t asked = flow_read(&f->side[LB_LEG_CLIENT].last_ns);
 	uint64_t answered = flow_read(&f->side[LB_LEG_BACKEND].last_ns);
@@ -161,7 +161,7 @@ static void flow_record_end(const struct lb_udp_entry *e, const struct lb_addr *
 {
 	const struct lb_udp_flow *f = lb_udp_flow_of(e);
 	uint64_t now_ns = lb_loop_now_ns(e->udp->loop);
-	uint64_t end_ns = reason == LB_REASON_DONE ? flow_last_ns(f) : now_ns;
+	uint64_t end_ns = reason == LB_REASON_DONE ? lb_udp_last_ns(f) : now_ns;
 	const struct lb_addr peer = lb_udp_key_peer(&f->side[LB_LEG_BACKEND].key);
 	const struct lb_flow_record r = {
 		.udp = true,
@@ -254,7 +254,7 @@ static uint64_t flow_next_visit_ms(const struct lb_udp_entry *e, enum lb_reason 
 {
 	const struct lb_rule_config *config = e->rule->config;
 	const struct lb_udp_flow *f = lb_udp_flow_of(e);
-	uint64_t idle_ms = flow_left_ms(e, flow_last_ns(f), config->timeouts.idle_ms);
+	uint64_t idle_ms = flow_left_ms(e, lb_udp_last_ns(f), config->timeouts.idle_ms);
 	uint64_t life_ms = flow_left_ms(e, f->begin_ns, config->timeouts.max_lifetime_ms);
 
 	*reason = LB_REASON_DONE;

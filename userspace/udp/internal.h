@@ -10,7 +10,7 @@
  *   passive.c   what answers and silence say about a backend
  *   prepare.c   keeps flows ready for the kernel to begin, with supply.c
  *   flow.c      counts, times and ends a flow, and lets its port rest
- *   walk.c      visits many flows, after a change of backends or rules
+ *   store.c     visits many flows
  *   drain.c     ends the flows when the daemon stops
  *   report.c    what lbctl, the metrics and the log show
  *   adopt.c     takes the flows of an earlier daemon, and leaves them to the next
@@ -101,7 +101,7 @@ struct lb_udp_entry {
 struct lb_udp_sweep {
 	struct lb_select_observer observer;
 	struct lb_task task;
-	uint32_t at;
+	struct lb_flow_cursor at;
 	bool again;  /* backends have changed after the walk began */
 	bool posted; /* atomic: a message about a change is on its way */
 };
@@ -120,6 +120,7 @@ struct lb_udp_backlog {
 
 struct lb_udp {
 	struct lb_udp_opts opts;
+	struct lb_flow_store store;
 	struct lb_loop *loop;
 	bool paused; /* another daemon may write the table and read the sockets: see adopt.h */
 	struct lb_udp_offload *offload; /* NULL: the kernel forwards nothing */
@@ -138,7 +139,7 @@ struct lb_udp {
 	struct lb_udp_eligible eligible[64]; /* a cache */
 	uint64_t stop_ns;                    /* when the daemon began to drain; 0: it serves */
 	struct lb_timer drain;
-	uint32_t drain_at;
+	struct lb_flow_cursor drain_at;
 	uint64_t open_count, free_count, late; /* see struct lb_udp_report; any thread reads them */
 	uint64_t on_path[LB_CARRIER_MAX_];     /* the same */
 	uint64_t warn_ms[2];                   /* no warning before then: of ports, of the table */
@@ -296,14 +297,20 @@ void lb_udp_watch(struct lb_udp_entry *e);
 /* Takes <e> out of the lists of open flows. */
 void lb_udp_unwatch(struct lb_udp_entry *e);
 struct lb_addr lb_udp_client_of(const struct lb_udp_flow *f);
+/* Returns the time of the last datagram of either peer. */
+uint64_t lb_udp_last_ns(const struct lb_udp_flow *f);
+/* Adds the flow's traffic since the last call to the counters. */
+void lb_udp_account(struct lb_udp_entry *e);
+/* Ends the open flow <e>: counts and logs it, frees what it holds, and lets its port rest. */
+void lb_udp_end(struct lb_udp_entry *e, enum lb_reason reason, int error);
 /* Whether the backend of <e> may get no further datagram. *ret is then the reason. */
 bool lb_udp_lost_backend(const struct lb_udp_entry *e, enum lb_reason *ret);
 /* Takes the flow from its client, and lets its port rest. <e> still holds its rule and backend. */
 void lb_udp_rest(struct lb_udp_entry *e);
 
-/* --- walk.c ----------------------------------------------------------------------------------- */
+/* --- store.c ---------------------------------------------------------------------------------- */
 
-void lb_udp_walks_init(struct lb_udp *u);
+void lb_udp_flows_init(struct lb_udp *u);
 /* Whether the client's next datagram would come to <e> if it went through the sockets. */
 bool lb_udp_is_reached(const struct lb_udp_entry *e);
 /* Ends the flows whose backend is out, from the next event-loop iteration on. */

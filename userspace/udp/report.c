@@ -8,7 +8,6 @@
 #include <lb/flow.h>
 
 #include "base/cleanup.h"
-#include "rule/paths.h"
 #include "udp/internal.h"
 #include "udp/nat/prepare.h"
 
@@ -62,27 +61,6 @@ void lb_udp_count_overflows(struct lb_udp *u)
 		lb_count(&u->opts.account->ends.dropped[LB_UDP_DROP_OVERFLOW], now - l->overflows);
 		l->overflows = now;
 	}
-}
-
-struct lb_udp_view lb_udp_view(struct lb_udp_entry *e)
-{
-	const struct lb_udp_flow *f = lb_udp_flow_of(e);
-	struct lb_udp_view v = {.rule = e->rule, .backend = e->backend, .begin_ns = f->begin_ns};
-
-	lb_udp_account(e);
-	v.carrier = e->carrier;
-	v.why = lb_why_of_flow(e->why, e->nat_why);
-	v.peer[LB_LEG_CLIENT] = lb_udp_client_of(f);
-	v.peer[LB_LEG_BACKEND] = e->backend->addr;
-	for (unsigned int d = 0; d < 2; d++) {
-		uint64_t last_ns = __atomic_load_n(&f->side[d].last_ns, __ATOMIC_RELAXED);
-
-		v.own[d] = lb_udp_key_own(&f->side[d].key);
-		v.last_ns = MAX(v.last_ns, last_ns);
-		v.bytes[d] = f->counted_bytes[d];
-		v.datagrams[d] = f->counted_datagrams[d];
-	}
-	return v;
 }
 
 void lb_udp_warn_refused(struct lb_udp *u, const struct lb_rule *rule, enum lb_reason reason)

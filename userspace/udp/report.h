@@ -24,18 +24,4 @@ enum lb_why lb_udp_why_not_kernel(const struct lb_udp *u);
 /* Adds to the counters what the kernel has dropped at the listeners since the last call. */
 void lb_udp_count_overflows(struct lb_udp *u);
 
-/* An open flow. */
-struct lb_udp_view {
-	const struct lb_rule *rule;
-	struct lb_backend *backend;
-	struct lb_addr peer[2], own[2]; /* by leg */
-	enum lb_carrier_id carrier;
-	enum lb_why why;
-	uint64_t begin_ns, last_ns;
-	uint64_t bytes[2], datagrams[2]; /* by direction */
-};
-
-/* Brings the counters up to date with <e> too. */
-struct lb_udp_view lb_udp_view(struct lb_udp_entry *e);
-
 #endif

@@ -1,95 +1,110 @@
 /* SPDX-License-Identifier: MIT */
 /*
- * Visits many flows. A walk goes by the numbers of the entries, so it may pause anywhere, and flows
- * may begin and end meanwhile. This file must never do more than one slice in an event-loop
- * iteration while the worker serves.
+ * The UDP entries as a store of flows (flow/store.h), and the visits that follow a change of rules
+ * or backends.
  */
 #include <lb/flow.h>
 
 #include "base/cleanup.h"
-#include "limits/acl.h"
 #include "limits/client_connection_limit.h"
+#include "rule/paths.h"
 #include "udp/internal.h"
 #include "udp/nat/prepare.h"
+#include "udp/report.h"
 
-/* A slice looks at this many entries at most. */
-#define SLICE 4096u
+/* Most flows end without a system call. */
+#define PRICE_OF_ENDING (LB_FLOW_SLICE / 256)
 
-bool lb_udp_walk(struct lb_udp *u, uint32_t *at, lb_udp_visit_fn visit, void *arg)
+static void udp_visit(struct lb_flow_cursor *at, struct lb_udp_entry *e)
 {
-	uint32_t used = u->paused ? 0 : u->opts.table.meta->used;
+	const struct lb_addr client = lb_udp_client_of(lb_udp_flow_of(e));
 
-	lb_udp_collect(u);
-	for (unsigned int spent = 0; *at < used && spent < SLICE; spent++) {
-		struct lb_udp_entry *e = &u->entries[(*at)++];
-
-		if (e->is_open)
-			spent += visit(arg, e);
-	}
-	return *at < used;
-}
-
-static unsigned int walk_end(struct lb_udp_entry *e, enum lb_reason reason)
-{
-	lb_udp_end(e, reason, 0);
-	return LB_UDP_PRICE_OF_ENDING;
-}
-
-/* --- flows that a caller selects -------------------------------------------------------------- */
-
-static bool walk_is_among(const struct lb_udp_entry *e, struct lb_flows which)
-{
-	struct lb_addr client;
-
-	if ((which.rule && !lb_rule_is(e->rule, which.rule)) ||
-	    (which.backend && e->backend->id != which.backend))
-		return false;
-	client = lb_udp_client_of(lb_udp_flow_of(e));
-	return !which.denied_by || !lb_acl_allows(which.denied_by, &client);
-}
-
-static unsigned int walk_select(void *arg, struct lb_udp_entry *e)
-{
-	struct lb_udp_selection *s = arg;
-
-	if (!walk_is_among(e, s->which))
-		return 0;
-	s->count++;
-	return s->cut ? walk_end(e, s->reason) : 0;
+	if (lb_flows_include(&at->visitor.which, e->rule, e->backend, &client))
+		lb_flow_found(at, &(struct lb_flow_ref){
+					  .rule = e->rule, .backend = e->backend, .item = e});
 }
 
 /* Passes no flows of other backends but those that share the list. So many may fail at once. */
-static bool walk_cut_backend(struct lb_udp *u, struct lb_udp_selection *s)
+static bool udp_cut_backend(struct lb_udp *u, struct lb_flow_cursor *at)
 {
-	struct lb_list *list = lb_udp_flows_at(u, s->which.backend), *node;
+	struct lb_list *list = lb_udp_flows_at(u, at->visitor.which.backend), *node = list->next;
 
-	lb_udp_collect(u);
-	node = list->next;
-	for (unsigned int spent = 0; node != list && spent < SLICE;) {
+	while (node != list && at->spent < LB_FLOW_SLICE) {
 		struct lb_udp_entry *e = lb_container_of(node, struct lb_udp_entry, sibling);
 
 		node = node->next;
-		spent += walk_select(s, e);
+		udp_visit(at, e);
 	}
 	return node != list;
 }
 
-bool lb_udp_select_slice(struct lb_udp *u, struct lb_udp_selection *s)
+static bool udp_slice(struct lb_flow_cursor *at)
 {
-	if (s->which.denied_by && !s->at)
+	struct lb_udp *u = lb_container_of(at->store, struct lb_udp, store);
+	const struct lb_flow_visitor *v = &at->visitor;
+
+	/* The kernel must begin no further flow by the old rules. */
+	if (!at->begun && (v->which.denied_by || v->changes))
 		lb_udp_close_stocks(u);
-	if (s->which.backend && s->cut && !u->paused)
-		return walk_cut_backend(u, s);
-	return lb_udp_walk(u, &s->at, walk_select, s);
+	lb_udp_collect(u);
+	if (u->paused)
+		return false;
+	if (v->cut && v->which.backend)
+		return udp_cut_backend(u, at);
+	while (at->index < u->opts.table.meta->used && at->spent < LB_FLOW_SLICE) {
+		struct lb_udp_entry *e = &u->entries[at->index++];
+
+		at->spent += e->is_open ? LB_FLOW_PRICE_OF_LOOK : LB_FLOW_PRICE_OF_EMPTY;
+		if (e->is_open)
+			udp_visit(at, e);
+	}
+	return at->index < u->opts.table.meta->used;
 }
 
-size_t lb_udp_select(struct lb_udp *u, struct lb_flows which, enum lb_reason reason, bool cut)
+static void udp_snapshot(const struct lb_flow_ref *ref, struct lb_flow_snapshot *ret)
 {
-	struct lb_udp_selection s = {.which = which, .reason = reason, .cut = cut};
+	struct lb_udp_entry *e = ref->item;
+	const struct lb_udp_flow *f = lb_udp_flow_of(e);
 
-	while (lb_udp_select_slice(u, &s))
-		continue;
-	return s.count;
+	lb_udp_account(e);
+	*ret = (struct lb_flow_snapshot){
+		.client = lb_udp_client_of(f),
+		.state = LB_FLOW_CARRIED,
+		.carrier = e->carrier,
+		.why = lb_why_of_flow(e->why, e->nat_why),
+		.accept_ns = f->begin_ns,
+		.last_ns = lb_udp_last_ns(f),
+		.bytes = {f->counted_bytes[0], f->counted_bytes[1]},
+		.udp = true,
+		.datagrams = {f->counted_datagrams[0], f->counted_datagrams[1]},
+	};
+}
+
+static void udp_details(const struct lb_flow_ref *ref, struct lb_flow_details *ret)
+{
+	const struct lb_udp_flow *f = lb_udp_flow_of(ref->item);
+
+	ret->peer[LB_LEG_CLIENT] = lb_udp_client_of(f);
+	ret->peer[LB_LEG_BACKEND] = ref->backend->addr;
+	for (unsigned int d = 0; d < 2; d++)
+		ret->own[d] = lb_udp_key_own(&f->side[d].key);
+}
+
+static void udp_count_bytes(const struct lb_flow_ref *f)
+{
+	lb_udp_account(f->item);
+}
+
+static bool udp_count_rest(struct lb_flow_store *store, uint32_t *slices)
+{
+	lb_udp_count_overflows(lb_container_of(store, struct lb_udp, store));
+	return false;
+}
+
+static void udp_cut(const struct lb_flow_ref *f, enum lb_reason reason)
+{
+	f->at->spent += PRICE_OF_ENDING;
+	lb_udp_end(f->item, reason, 0);
 }
 
 /* --- after a reload --------------------------------------------------------------------------- */
@@ -108,59 +123,53 @@ bool lb_udp_is_reached(const struct lb_udp_entry *e)
 	       e->rule->config->udp.per_datagram == (key->variant != f->scope);
 }
 
-static unsigned int walk_recheck(void *arg, struct lb_udp_entry *e)
+/* Ends a flow that has lost its listener, rule, backend or port. */
+static void udp_follow(const struct lb_flow_ref *f, unsigned int changes)
 {
+	struct lb_udp_entry *e = f->item;
 	struct lb_client_connection_limit *limit = e->rule->client_connection_limit;
 	enum lb_reason reason = LB_REASON_DRAINED;
 
 	if (!lb_udp_is_reached(e) || e->port->yielded || lb_udp_lost_backend(e, &reason))
-		return walk_end(e, reason);
-	if (limit && !e->has_client_slot) {
+		udp_cut(f, reason);
+	else if (limit && !e->has_client_slot) {
 		const struct lb_addr client = lb_udp_client_of(lb_udp_flow_of(e));
 
 		e->has_client_slot = lb_client_connection_limit_adopt(limit, &client);
 	}
-	return 1;
-}
-
-bool lb_udp_recheck_slice(struct lb_udp *u, uint32_t *at)
-{
-	if (!*at)
-		lb_udp_close_stocks(u);
-	return lb_udp_walk(u, at, walk_recheck, NULL);
 }
 
 /* --- after a change of backends --------------------------------------------------------------- */
 
-static unsigned int walk_check_backend(void *arg, struct lb_udp_entry *e)
+static void udp_check_backend(void *arg, const struct lb_flow_ref *f)
 {
 	enum lb_reason reason;
 
-	return lb_udp_lost_backend(e, &reason) ? walk_end(e, reason) : 0;
+	if (lb_udp_lost_backend(f->item, &reason))
+		udp_cut(f, reason);
 }
 
-static void walk_on_sweep(struct lb_task *t)
+static void udp_on_sweep(struct lb_task *t)
 {
 	struct lb_udp *u = lb_container_of(t, struct lb_udp, sweep.task);
 	struct lb_udp_sweep *s = &u->sweep;
 
-	if (!lb_udp_walk(u, &s->at, walk_check_backend, NULL)) {
-		s->at = 0;
+	if (!lb_flow_slice(&s->at)) {
 		if (!s->again)
 			return;
 		s->again = false;
 	}
-	lb_loop_again(u->loop, t, walk_on_sweep);
+	lb_loop_again(u->loop, t, udp_on_sweep);
 }
 
 void lb_udp_sweep(struct lb_udp *u)
 {
 	lb_udp_refill(u);
-	u->sweep.again = u->sweep.at;
-	lb_loop_again(u->loop, &u->sweep.task, walk_on_sweep);
+	u->sweep.again = u->sweep.at.begun;
+	lb_loop_again(u->loop, &u->sweep.task, udp_on_sweep);
 }
 
-static void walk_on_message(void *arg)
+static void udp_on_message(void *arg)
 {
 	struct lb_udp *u = arg;
 
@@ -169,18 +178,37 @@ static void walk_on_message(void *arg)
 }
 
 /* Any thread. Without memory for the message, each flow notices the change at its next visit. */
-static void walk_on_table(struct lb_select_observer *o, const struct lb_select_view *view)
+static void udp_on_table(struct lb_select_observer *o, const struct lb_select_view *view)
 {
 	struct lb_udp *u = lb_container_of(o, struct lb_udp, sweep.observer);
 
 	if (!__atomic_exchange_n(&u->sweep.posted, true, __ATOMIC_ACQ_REL) &&
-	    lb_loop_post(u->loop, walk_on_message, u))
+	    lb_loop_post(u->loop, udp_on_message, u))
 		__atomic_store_n(&u->sweep.posted, false, __ATOMIC_RELAXED);
 }
 
-void lb_udp_walks_init(struct lb_udp *u)
+static const struct lb_flow_store_ops udp_ops = {
+	.slice = udp_slice,
+	.snapshot = udp_snapshot,
+	.details = udp_details,
+	.count_bytes = udp_count_bytes,
+	.count_rest = udp_count_rest,
+	.cut = udp_cut,
+	.follow = udp_follow,
+	.follows = LB_FLOW_NEW_RULES,
+};
+
+struct lb_flow_store *lb_udp_flows(struct lb_udp *u)
 {
-	u->sweep.observer.changed = walk_on_table;
+	return &u->store;
+}
+
+void lb_udp_flows_init(struct lb_udp *u)
+{
+	u->store = (struct lb_flow_store){.ops = &udp_ops, .account = u->opts.account};
+	u->sweep.at =
+		(struct lb_flow_cursor){.store = &u->store, .visitor.visit = udp_check_backend};
+	u->sweep.observer.changed = udp_on_table;
 	for (size_t i = 0; i < LB_UDP_BACKEND_LISTS; i++)
 		lb_list_init(&u->by_backend[i]);
 }

@@ -31,7 +31,7 @@ int lb_udp_new(struct lb_udp **ret, const struct lb_udp_opts *opts)
 	lb_list_init(&u->free);
 	lb_list_init(&u->listeners);
 	lb_list_init(&u->closed);
-	lb_udp_walks_init(u);
+	lb_udp_flows_init(u);
 	/* calloc() does not touch the pages of unused entries, so those cost no memory. */
 	u->entries = calloc(opts->table.meta->entries, sizeof(*u->entries));
 	if (!u->entries)
@@ -56,7 +56,7 @@ int lb_udp_new(struct lb_udp **ret, const struct lb_udp_opts *opts)
 void lb_udp_stop(struct lb_udp *u)
 {
 	lb_udp_listeners_close(u);
-	lb_udp_select(u, LB_FLOWS_ALL, LB_REASON_DRAINED, true);
+	lb_flow_store_cut(&u->store, LB_FLOWS_ALL, LB_REASON_DRAINED);
 	lb_udp_offload_stop(u);
 	lb_loop_again_cancel(u->loop, &u->flush);
 	lb_loop_again_cancel(u->loop, &u->sweep.task);

@@ -7,13 +7,12 @@
 #ifndef LB_UDP_UDP_H
 #define LB_UDP_UDP_H
 
-#include "account/account.h"
 #include "base/fd_budget.h"
+#include "flow/store.h"
 #include "udp/table/table.h"
 
 struct lb_steer;
 struct lb_udp;
-struct lb_udp_entry;
 
 /* All pointers are borrowed. */
 struct lb_udp_opts {
@@ -82,36 +81,7 @@ enum lb_why lb_udp_why_not_nat(const struct lb_udp *u, const struct lb_rule *rul
 
 /* --- flows ------------------------------------------------------------------------------------ */
 
-/* Adds the flow's traffic since the last call to the counters. */
-void lb_udp_account(struct lb_udp_entry *e);
-/* Ends the open flow <e>: counts and logs it, frees what it holds, and lets its port rest. */
-void lb_udp_end(struct lb_udp_entry *e, enum lb_reason reason, int error);
-
-/* Visits an open flow, which it may end. Returns the cost: 0 for a look, more for work. */
-typedef unsigned int (*lb_udp_visit_fn)(void *arg, struct lb_udp_entry *e);
-#define LB_UDP_PRICE_OF_ENDING 16u
-/*
- * Visits as many flows as fit into an event-loop iteration. *at is 0 at first. Returns true while
- * more are left, as do the other functions that do a slice.
- */
-bool lb_udp_walk(struct lb_udp *u, uint32_t *at, lb_udp_visit_fn visit, void *arg);
-
-/* Counts the open flows of <which>. With <cut> it also ends them with <reason>. */
-struct lb_udp_selection {
-	struct lb_flows which;
-	enum lb_reason reason;
-	bool cut;
-	size_t count;
-	uint32_t at;
-};
-bool lb_udp_select_slice(struct lb_udp *u, struct lb_udp_selection *s);
-/* Does all slices at once, and returns the count. */
-size_t lb_udp_select(struct lb_udp *u, struct lb_flows which, enum lb_reason reason, bool cut);
-/*
- * After a reload: ends the flows that have lost their listener, rule, backend or port, and counts
- * the others for a new `client_connection_limit`.
- */
-bool lb_udp_recheck_slice(struct lb_udp *u, uint32_t *at);
+struct lb_flow_store *lb_udp_flows(struct lb_udp *u);
 /*
  * From now on, flows of <rule> end as soon as their backend is out, even if no socket sees their
  * datagrams. With <u> NULL that stops, and it must before <u> is freed. Main thread.

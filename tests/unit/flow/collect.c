@@ -15,7 +15,8 @@
 #include "base/cleanup.h"
 #include "tcp/session/session.h"
 
-#define SESSIONS   (3 * LB_COLLECT_SESSIONS + 7)
+#define SLICE      (LB_FLOW_SLICE / LB_FLOW_PRICE_OF_LOOK)
+#define SESSIONS   (3 * SLICE + 7)
 #define BYTES_UP   700u
 #define DIRECTIONS 2
 
@@ -65,6 +66,8 @@ static int setup(void **state)
 	fx.env.account.loop = fx.env.carrier.loop;
 	lb_list_init(&fx.env.sessions);
 	lb_list_init(&fx.env.walks);
+	fx.env.store = (struct lb_flow_store){&lb_session_store_ops, &fx.env.account, 0};
+	lb_flow_stores_add(&fx.limits.stores, &fx.env.store, 0);
 	fx.env.limits = &fx.limits;
 	fx.env.account.counters = fx.counters;
 	fx.sessions = calloc(SESSIONS, sizeof(*fx.sessions));
@@ -91,7 +94,7 @@ static int teardown(void **state)
 
 static void *ask(void *arg)
 {
-	fx.result = lb_collect(&fx.env, fx.sums, 1);
+	fx.result = lb_collect(&fx.limits.stores, &fx.env.account, fx.sums, 1);
 	lb_loop_stop(fx.env.carrier.loop);
 	return NULL;
 }
@@ -108,12 +111,12 @@ static void a_scrape_takes_a_slice_of_each_iteration_and_is_exact(void **state)
 	pthread_join(asker, NULL);
 	assert_int_equal(fx.result, 0);
 	assert_int_equal(fx.sums[0].bytes[0], (uint64_t)SESSIONS * BYTES_UP);
-	assert_true(fx.iterations > SESSIONS / LB_COLLECT_SESSIONS);
+	assert_true(fx.iterations > SESSIONS / SLICE);
 	/*
 	 * The task that notes the number of calls may run before a slice, or after the next one. So
 	 * it may see two slices at once.
 	 */
-	assert_in_range(fx.asked_most, 1, 2 * DIRECTIONS * LB_COLLECT_SESSIONS);
+	assert_in_range(fx.asked_most, 1, 2 * DIRECTIONS * SLICE);
 }
 
 int main(void)

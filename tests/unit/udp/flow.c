@@ -164,14 +164,15 @@ static void ejected_backends_keep_their_flows_while_there_is_no_other(void **sta
 /* Returns the number of slices that it takes to end <which>. */
 static uint32_t cut(struct lb_flows which)
 {
-	struct lb_udp_selection s = {.which = which, .reason = LB_REASON_DRAINED, .cut = true};
+	struct lb_flow_cursor s = {.store = lb_udp_flows(udp),
+				   .visitor = LB_FLOW_CUTTER(which, LB_REASON_DRAINED)};
 	uint32_t slices = 0;
 	bool more;
 
 	do {
 		size_t before = s.count;
 
-		more = lb_udp_select_slice(udp, &s);
+		more = lb_flow_slice(&s);
 		assert_in_range(s.count - before, 0, 256);
 		slices++;
 	} while (more);

@@ -55,6 +55,11 @@ struct lb_nat_flows {
 	const struct lb_rule *waiting; /* clients wait there, and a flow has ended */
 };
 
+static struct lb_nat_flows *nat_of(struct lb_flow_source *s)
+{
+	return lb_container_of(s, struct lb_nat_flows, source);
+}
+
 static uint64_t nat_now_ns(const struct lb_nat_flows *f)
 {
 	return lb_loop_now_ns(f->account->loop);
@@ -167,9 +172,11 @@ static void nat_report_losses(struct lb_nat_flows *f)
 	f->warn_ns = nat_now_ns(f) + LOSSES_NS;
 }
 
-bool lb_nat_flows_read_slice(struct lb_nat_flows *f, uint32_t *slices)
+static bool nat_count_ended(struct lb_flow_source *s, uint32_t *slices)
 {
-	if (!f || !f->table)
+	struct lb_nat_flows *f = nat_of(s);
+
+	if (!f->table)
 		return false;
 	if (!*slices)
 		nat_count_failures(f);
@@ -182,7 +189,7 @@ void lb_nat_flows_read(struct lb_nat_flows *f)
 
 	if (!f || !f->table)
 		return;
-	while (lb_nat_flows_read_slice(f, &slices))
+	while (nat_count_ended(&f->source, &slices))
 		;
 	nat_report_losses(f);
 }
@@ -202,11 +209,6 @@ static void nat_on_ring(struct lb_watch *w, uint32_t events)
 }
 
 /* --- flows that go on ------------------------------------------------------------------------- */
-
-static struct lb_nat_flows *nat_of(struct lb_flow_source *s)
-{
-	return lb_container_of(s, struct lb_nat_flows, source);
-}
 
 static bool nat_has_flows(struct lb_flow_source *s)
 {
@@ -338,20 +340,6 @@ static bool nat_prompt(struct lb_flow_source *s, uint32_t entry)
 		return false;
 	f->prompts++;
 	return !lb_graft_prompt_client(g);
-}
-
-void lb_nat_flows_take_limited(struct lb_nat_flows *f)
-{
-	for (uint32_t i = 0; f && f->table && i < lb_graft_table_entries(f->grafts->table); i++) {
-		const struct lb_graft *g = lb_graft_table_entry(f->grafts->table, i);
-		const struct lb_rule *rule;
-
-		if (!nat_has_flow(g, lb_nat_side(f->nat, i)))
-			continue;
-		rule = lb_flow_table_find_rule(f->table, g->rule_hash);
-		if (rule && rule->client_connection_limit)
-			(void)nat_give_flow(f, i, 0);
-	}
 }
 
 /* Keeps the slot of a flow whose backend has not accepted yet. */
@@ -520,8 +508,8 @@ int lb_nat_flows_new(struct lb_nat_flows **ret, struct lb_nat *nat,
 	f->nat = nat;
 	f->backends = backends;
 	f->grafts = grafts;
-	f->source = (struct lb_flow_source){nat_offer, nat_prompt, nat_half_open, nat_has_flows,
-					    lb_nat_is_adopted(nat)};
+	f->source = (struct lb_flow_source){nat_offer,     nat_prompt,      nat_half_open,
+					    nat_has_flows, nat_count_ended, lb_nat_is_adopted(nat)};
 	f->ring.fd = -1;
 	lb_timer_init(&f->poll, nat_on_poll);
 	lb_timer_init(&f->look, nat_on_look);

@@ -36,15 +36,8 @@ void lb_nat_flows_stop(struct lb_nat_flows *f);
 
 /* These functions may be called with NULL. */
 
-/*
- * Counts and logs a slice of the flows that have ended. True: call it again to see all that had
- * ended before the first call. *slices counts these calls, from 0.
- */
-bool lb_nat_flows_read_slice(struct lb_nat_flows *f, uint32_t *slices);
-/* Reads all those slices at once, and warns of flows that were lost. */
+/* Counts and logs all flows that have ended, and warns of flows that were lost. */
 void lb_nat_flows_read(struct lb_nat_flows *f);
-/* Gives the flow table the established flows of rules with a `client_connection_limit`. */
-void lb_nat_flows_take_limited(struct lb_nat_flows *f);
 /*
  * Gives all established flows to the flow table, before another daemon gets them: it may
  * be of an older version, which knows nothing of this path. The limits here go on counting those

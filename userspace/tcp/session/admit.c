@@ -84,23 +84,19 @@ void lb_admit_leave(struct lb_session *s)
 	s->admitted = false;
 }
 
-void lb_admit_count_clients(struct lb_flow_env *env, const struct lb_rule *rule)
+void lb_admit_count_client(struct lb_session *s)
 {
 	struct lb_client_connection_limit *limit =
-		__atomic_load_n(&rule->client_connection_limit, __ATOMIC_ACQUIRE);
+		__atomic_load_n(&s->rule->client_connection_limit, __ATOMIC_ACQUIRE);
 
-	lb_list_for_each (node, &env->sessions) {
-		struct lb_session *s = lb_container_of(node, struct lb_session, node);
-
-		/* A session that has not passed yet will be counted in the admit stage. */
-		if (s->rule != rule || !(s->passed || s->carrying))
-			continue;
-		lb_session_take_slots_back(s);
-		if (s->vacated)
-			continue;
-		if (!s->admitted)
-			s->admitted = lb_client_connection_limit_adopt(limit, &s->client);
-		if (s->pair.carrier == &lb_graft)
-			lb_session_lend_slots(s);
-	}
+	/* A session that has not passed yet will be counted in the admit stage. */
+	if (!limit || !(s->passed || s->carrying))
+		return;
+	lb_session_take_slots_back(s);
+	if (s->vacated)
+		return;
+	if (!s->admitted)
+		s->admitted = lb_client_connection_limit_adopt(limit, &s->client);
+	if (s->pair.carrier == &lb_graft)
+		lb_session_lend_slots(s);
 }

@@ -11,10 +11,7 @@ enum lb_step lb_admit_enter(struct lb_session *s);
  * session was not admitted.
  */
 void lb_admit_leave(struct lb_session *s);
-/*
- * A reload has given <rule> a limit for the connections of its clients: counts the worker's open
- * ones, which were admitted without.
- */
-void lb_admit_count_clients(struct lb_flow_env *env, const struct lb_rule *rule);
+/* Counts a session that was admitted before a reload gave its rule a limit for each client. */
+void lb_admit_count_client(struct lb_session *s);
 
 #endif

@@ -27,6 +27,7 @@ enum lb_ktls { LB_KTLS_UNTRIED, LB_KTLS_MISSING, LB_KTLS_IN_SERVICE };
 struct lb_flow_limits {
 	struct lb_fd_budget fds; /* counts the sessions */
 	struct lb_segments segments;
+	struct lb_flow_stores stores;
 	struct lb_nat *nat; /* the tables of the path `nat`; NULL: it is off */
 	uint32_t paused;    /* atomic: listeners that have paused accepting */
 	enum lb_ktls ktls;  /* atomic */
@@ -51,6 +52,7 @@ struct lb_flow_env {
 	struct lb_recheck recheck;
 	struct lb_way_back_probes probes;
 	struct lb_list sessions;          /* struct lb_session, oldest first */
+	struct lb_flow_store store;       /* of <sessions> */
 	struct lb_list walks;             /* struct lb_walk: all walks over <sessions> */
 	struct lb_walk stalled;           /* how far stalled.c has looked */
 	struct lb_flow_table *flow_table; /* one worker has it; NULL in the others */

@@ -12,8 +12,8 @@
 #include <string.h>
 
 #include "base/cleanup.h"
+#include "flow/store.h"
 #include "tcp/session/connect_socket.h"
-#include "flow/visit.h"
 #include "tcp/session/session.h"
 #include "tcp/session/tls_stage.h"
 #include "tcp/sockets/graft/window.h"
@@ -171,14 +171,14 @@ size_t lb_handover_sweep_next(struct lb_flow_env *env, struct lb_handover_sweep 
 	size_t frozen = 0;
 
 	*done = false;
-	for (unsigned int spent = 0; spent < LB_FLOW_ITER_SLICE && frozen < max;) {
+	for (unsigned int spent = 0; spent < LB_FLOW_SLICE && frozen < max;) {
 		struct lb_session *s = lb_walk_next(env, &sweep->walk);
 
 		if (!s) {
 			*done = true;
 			break;
 		}
-		spent += LB_FLOW_ITER_PRICE_OF_ASKING;
+		spent += LB_FLOW_PRICE_OF_ASKING;
 		frozen += handover_freeze_into(sweep, s, batch);
 	}
 	return frozen;

@@ -64,7 +64,6 @@
 #include "backend/failed_tries.h"
 #include "backend/source/ports.h"
 #include "base/cleanup.h"
-#include "limits/acl.h"
 #include "limits/client_connection_limit.h"
 #include "limits/rule_limit.h"
 #include "rule/paths.h"
@@ -587,64 +586,19 @@ void lb_session_take_out(struct lb_session *s, int fd[2])
 	lb_session_let_go(s);
 }
 
-/*
- * --- all sessions of a worker ------------------------------------------------------------------
- */
+/* --- for visits ------------------------------------------------------------------------------- */
 
-void lb_session_look_again(struct lb_flow_env *env, const struct lb_rule *rule)
+const struct lb_addr *lb_session_client(const struct lb_session *s)
 {
-	struct lb_list *node = env->sessions.next;
-
-	while (node != &env->sessions) {
-		struct lb_session *s = lb_container_of(node, struct lb_session, node);
-
-		/* lb_carrier_look_again() may end the session. */
-		node = node->next;
-		if (s->rule == rule && s->carrying)
-			lb_carrier_look_again(&s->pair);
-	}
+	return s->stage < STAGE_ADMIT ? NULL : &s->client;
 }
 
-void lb_session_change_timeouts(struct lb_flow_env *env, const struct lb_rule *rule)
+void lb_session_follow(struct lb_session *s, unsigned int changes)
 {
-	lb_list_for_each (node, &env->sessions) {
-		struct lb_session *s = lb_container_of(node, struct lb_session, node);
-
-		if (s->route == rule && s->carrying)
-			session_arm_carry_timer(s, s->pair.carrier->last_ns(&s->pair));
-	}
-}
-
-static bool session_is_one_of(const struct lb_session *s, struct lb_flows which)
-{
-	if (which.rule && !lb_rule_is(s->route, which.rule))
-		return false;
-	/* The admit stage will check the clients that have not reached it yet. */
-	if (which.denied_by &&
-	    (s->stage < STAGE_ADMIT || lb_acl_allows(which.denied_by, &s->client)))
-		return false;
-	return !which.backend ||
-	       (s->backend && (s->carrying || which.connecting) && s->backend->id == which.backend);
-}
-
-size_t lb_session_count(const struct lb_flow_env *env, struct lb_flows which)
-{
-	size_t n = 0;
-
-	lb_list_for_each (node, &env->sessions)
-		n += session_is_one_of(lb_container_of(node, struct lb_session, node), which);
-	return n;
-}
-
-void lb_session_close_all(struct lb_flow_env *env, struct lb_flows which, enum lb_reason reason)
-{
-	struct lb_list *node = env->sessions.next;
-
-	while (node != &env->sessions) {
-		struct lb_session *s = lb_container_of(node, struct lb_session, node);
-
-		node = node->next;
-		if (session_is_one_of(s, which))
-			lb_session_close(s, reason, false);
-	}
+	if (changes & LB_FLOW_NEW_CLIENT_LIMIT)
+		lb_admit_count_client(s);
+	if (changes & LB_FLOW_NEW_TIMEOUTS && s->carrying)
+		session_arm_carry_timer(s, s->pair.carrier->last_ns(&s->pair));
+	if (changes & LB_FLOW_NEW_BANDWIDTH && s->carrying)
+		lb_carrier_look_again(&s->pair);
 }

@@ -157,11 +157,11 @@ void lb_session_try_again(struct lb_session *s);
 /* Continues the worker's sessions in env->wakeups: their wait in the queue is over. */
 void lb_session_granted(struct lb_flow_env *env);
 
-/* The bandwidth limits of <rule> have changed: applies the new limits to its open flows. */
-void lb_session_look_again(struct lb_flow_env *env, const struct lb_rule *rule);
-
-/* The timeouts of a rule or route have changed: applies the new timeouts to its open flows. */
-void lb_session_change_timeouts(struct lb_flow_env *env, const struct lb_rule *rule);
+extern const struct lb_flow_store_ops lb_session_store_ops;
+/* Returns NULL while a PROXY header may still name another client. */
+const struct lb_addr *lb_session_client(const struct lb_session *s);
+/* Applies the <changes> of a reload (enum lb_flow_change). That may end the session. */
+void lb_session_follow(struct lb_session *s, unsigned int changes);
 
 /*
  * Ends a session: counts, logs and closes it. All sessions that end in this daemon end here. With
@@ -169,12 +169,6 @@ void lb_session_change_timeouts(struct lb_flow_env *env, const struct lb_rule *r
  * iteration. Does nothing if the session is closed already.
  */
 void lb_session_close(struct lb_session *s, enum lb_reason reason, bool clean);
-
-/*
- * Ends the worker's sessions that <which> selects, with <reason> and a RST. A session that is still
- * connecting to a backend counts as that backend's only with which.connecting.
- */
-void lb_session_close_all(struct lb_flow_env *env, struct lb_flows which, enum lb_reason reason);
 
 /* For session_graft.c: releases the session's backend, if it has one. */
 void lb_session_leave_backend(struct lb_session *s);
@@ -202,8 +196,5 @@ void lb_session_resume(struct lb_session *s);
  * then on; what the pair holds is freed. The caller must call lb_session_count_bytes() before.
  */
 void lb_session_take_out(struct lb_session *s, int fd[2]);
-
-/* Returns the number of sessions that lb_session_close_all() would end. */
-size_t lb_session_count(const struct lb_flow_env *env, struct lb_flows which);
 
 #endif

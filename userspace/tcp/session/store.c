@@ -1,29 +1,42 @@
 /* SPDX-License-Identifier: MIT */
-/* See snapshot.h. This file must never change a flow. */
-#include "flow/snapshot.h"
-
+/* A worker's sessions as a store of flows (flow/store.h). */
 #include <linux/sockios.h>
 #include <linux/tcp.h>
 #include <sys/ioctl.h>
 
-#include <lb/graft.h>
-
+#include "base/cleanup.h"
+#include "kernel/sockmap/tables.h"
 #include "tcp/session/session.h"
 #include "tcp/sockets/sockmap/sockmap.h"
-#include "tcp/table/close.h"
-#include "tcp/table/entries.h"
-#include "tcp/table/record.h"
 #include "tcp/table/repair.h"
-#include "udp/report.h"
+#include "tcp/table/table.h"
 
-/* --- sessions --------------------------------------------------------------------------------- */
-
-uint64_t lb_snapshot_id(const struct lb_session *s)
+static bool sessions_slice(struct lb_flow_cursor *at)
 {
-	return lb_flow_id(&s->client, s->accept_ns);
+	struct lb_flow_env *env = lb_container_of(at->store, struct lb_flow_env, store);
+	const struct lb_flows *which = &at->visitor.which;
+
+	if (!at->begun)
+		lb_walk_begin(env, &at->walk);
+	for (; at->spent < LB_FLOW_SLICE; at->spent += LB_FLOW_PRICE_OF_LOOK) {
+		struct lb_session *s = lb_walk_next(env, &at->walk);
+
+		if (!s) {
+			lb_walk_end(&at->walk);
+			return false;
+		}
+		if (lb_flows_include(which, s->route,
+				     s->carrying || which->connecting ? s->backend : NULL,
+				     lb_session_client(s)))
+			lb_flow_found(at, &(struct lb_flow_ref){.rule = s->route,
+								.backend = s->backend,
+								.opening = !s->carrying,
+								.item = s});
+	}
+	return true;
 }
 
-static enum lb_flow_state snapshot_state_of(const struct lb_session *s)
+static enum lb_flow_state sessions_state_of(const struct lb_session *s)
 {
 	if (s->carrying)
 		return LB_FLOW_CARRIED;
@@ -32,7 +45,7 @@ static enum lb_flow_state snapshot_state_of(const struct lb_session *s)
 	return s->backend ? LB_FLOW_CONNECTING : LB_FLOW_OPENING;
 }
 
-static uint64_t snapshot_queued(int fd, unsigned long which)
+static uint64_t sessions_queued(int fd, unsigned long which)
 {
 	int bytes = 0;
 
@@ -42,15 +55,15 @@ static uint64_t snapshot_queued(int fd, unsigned long which)
 /*
  * Returns the bytes of direction <d> that the daemon holds, and those in the queues of its sockets.
  */
-static uint64_t snapshot_backlog(const struct lb_pair *p, unsigned int d)
+static uint64_t sessions_backlog(const struct lb_pair *p, unsigned int d)
 {
 	const struct lb_direction *dir = &p->dir[d];
 	uint64_t ours = dir->piped + (dir->held ? dir->held_end - dir->held_at : 0);
 
 	/* Once a FIN has come, SIOCINQ counts it as a byte for ever. */
 	if (!dir->eof)
-		ours += snapshot_queued(p->leg[d].watch.fd, SIOCINQ);
-	return ours + snapshot_queued(p->leg[d ^ 1].watch.fd, SIOCOUTQ);
+		ours += sessions_queued(p->leg[d].watch.fd, SIOCINQ);
+	return ours + sessions_queued(p->leg[d ^ 1].watch.fd, SIOCOUTQ);
 }
 
 /*
@@ -58,7 +71,7 @@ static uint64_t snapshot_backlog(const struct lb_pair *p, unsigned int d)
  * is the time since the socket last received data. That may have been TLS's own messages, and data
  * that skips TCP is missing in it.
  */
-static bool snapshot_awaits_answer(const struct lb_pair *p, const uint32_t silent_ms[2])
+static bool sessions_awaits_answer(const struct lb_pair *p, const uint32_t silent_ms[2])
 {
 	if (!p->carrier->bytes(p, LB_LEG_CLIENT))
 		return false;
@@ -75,11 +88,13 @@ static bool snapshot_awaits_answer(const struct lb_pair *p, const uint32_t silen
 	return silent_ms[LB_LEG_CLIENT] < silent_ms[LB_LEG_BACKEND];
 }
 
-void lb_snapshot_ask(const struct lb_session *s, struct lb_flow_snapshot *ret)
+static void sessions_ask(const struct lb_flow_ref *f, struct lb_flow_snapshot *ret)
 {
+	const struct lb_session *s = f->item;
 	const struct lb_pair *p = &s->pair;
 	uint32_t silent_ms[2];
 
+	f->at->spent += LB_FLOW_PRICE_OF_ASKING;
 	ret->busy = true;
 	if (!s->carrying)
 		return;
@@ -93,28 +108,23 @@ void lb_snapshot_ask(const struct lb_session *s, struct lb_flow_snapshot *ret)
 		silent_ms[i] = info.tcpi_last_data_recv;
 	}
 	for (unsigned int d = 0; d < 2; d++)
-		ret->backlog[d] = snapshot_backlog(p, d);
+		ret->backlog[d] = sessions_backlog(p, d);
 	ret->has_legs = true;
 	ret->busy = ret->backlog[0] || ret->backlog[1] || !p->carrier->clean(p) ||
 		    (p->dir[LB_LEG_CLIENT].eof && !p->dir[LB_LEG_BACKEND].eof) ||
-		    snapshot_awaits_answer(p, silent_ms);
+		    sessions_awaits_answer(p, silent_ms);
 }
 
-void lb_snapshot_take(const struct lb_session *s, struct lb_flow_snapshot *ret)
+static void sessions_snapshot(const struct lb_flow_ref *f, struct lb_flow_snapshot *ret)
 {
+	const struct lb_session *s = f->item;
 	const struct lb_pair *p = &s->pair;
 
 	*ret = (struct lb_flow_snapshot){
-		.id = lb_snapshot_id(s),
-		.rule = s->route->config->name,
-		.of = s->route->of ? s->route->of->config->name : NULL,
-		.backend = s->backend ? s->backend->config->addr : NULL,
-		.backend_name = s->backend ? lb_backend_name(s->backend) : NULL,
 		.client = s->client,
-		.state = snapshot_state_of(s),
+		.state = sessions_state_of(s),
 		.carrier = LB_CARRIER_NONE,
 		.why = lb_session_why(s),
-		.worker = s->env->carrier.worker,
 		.accept_ns = s->accept_ns,
 		.last_ns = s->accept_ns,
 	};
@@ -128,80 +138,65 @@ void lb_snapshot_take(const struct lb_session *s, struct lb_flow_snapshot *ret)
 		ret->bytes[d] = p->carrier->bytes(p, d);
 }
 
-/* --- grafts ----------------------------------------------------------------------------------- */
-
-static struct lb_graft *snapshot_graft_of(const struct lb_flow_env *env, uint32_t entry)
+static void sessions_ask_socket(int fd, struct lb_addr *peer, struct lb_addr *own)
 {
-	return lb_graft_table_entry(env->carrier.grafts->table, entry);
+	socklen_t peer_len = sizeof(*peer), own_len = sizeof(*own);
+
+	if (!getpeername(fd, &peer->sa, &peer_len))
+		lb_addr_unmap(peer);
+	if (!getsockname(fd, &own->sa, &own_len))
+		lb_addr_unmap(own);
 }
 
-uint64_t lb_snapshot_graft_id(const struct lb_flow_env *env, uint32_t entry)
+static void sessions_details(const struct lb_flow_ref *f, struct lb_flow_details *d)
 {
-	const struct lb_graft *g = snapshot_graft_of(env, entry);
-	struct lb_addr client;
+	const struct lb_session *s = f->item;
+	const struct lb_pair *p = &s->pair;
 
-	lb_graft_client(g, &client);
-	return lb_flow_id(&client, g->accept_ns);
-}
-
-/* Returns the bytes that one side has sent and the other side has not acknowledged yet. */
-static uint64_t snapshot_under_way(const struct lb_graft *g, unsigned int d)
-{
-	uint32_t sent = __atomic_load_n(&g->leg[d].seq_end, __ATOMIC_RELAXED);
-	uint32_t acked = __atomic_load_n(&g->leg[d ^ 1].ack_max, __ATOMIC_RELAXED);
-	int32_t bytes = (int32_t)(sent + g->leg[d].seq_shift - acked);
-
-	return bytes > 0 ? (uint64_t)bytes : 0;
-}
-
-void lb_snapshot_take_graft(const struct lb_flow_env *env, uint32_t entry,
-			    struct lb_flow_snapshot *ret)
-{
-	const struct lb_graft_owner *owner = lb_grafts_owner(env->carrier.grafts, entry);
-	const struct lb_graft *g = snapshot_graft_of(env, entry);
-
-	*ret = (struct lb_flow_snapshot){
-		.id = lb_snapshot_graft_id(env, entry),
-		.rule = owner->rule ? owner->rule->config->name : "-",
-		.of = owner->rule && owner->rule->of ? owner->rule->of->config->name : NULL,
-		.backend = owner->backend ? owner->backend->config->addr : NULL,
-		.backend_name = owner->backend ? lb_backend_name(owner->backend) : NULL,
-		.state = LB_FLOW_CARRIED,
-		.carrier = lb_graft_carrier(g),
-		.why = lb_graft_why(g),
-		.worker = env->carrier.worker,
-		.accept_ns = g->accept_ns,
-		.last_ns = lb_graft_last_data_ns(g),
-	};
-	lb_graft_client(g, &ret->client);
-	for (unsigned int d = 0; d < 2; d++) {
-		ret->bytes[d] = __atomic_load_n(&g->leg[d].bytes, __ATOMIC_RELAXED);
-		ret->backlog[d] = snapshot_under_way(g, d);
+	for (unsigned int i = 0; i < (s->carrying ? 2u : 1u); i++) {
+		sessions_ask_socket(p->leg[i].watch.fd, &d->peer[i], &d->own[i]);
+		if (s->carrying && p->carrier == &lb_sockmap)
+			lb_flow_details_add(
+				d, i ? "bytes from the backend" : "bytes from the client",
+				lb_table_gate_element(p->env->kernel, p->sockmap.index + i));
 	}
-	ret->busy = lb_graft_is_busy(g);
+	if (p->graft.state == LB_PAIR_GRAFT_WATCHED || p->graft.state == LB_PAIR_GRAFT_CARRIED)
+		lb_graft_details(d, p->env->grafts->table, p->graft.entry);
 }
 
-/* --- UDP -------------------------------------------------------------------------------------- */
-
-void lb_snapshot_take_udp(const struct lb_flow_env *env, struct lb_udp_entry *e,
-			  struct lb_flow_snapshot *ret)
+static void sessions_count_bytes(const struct lb_flow_ref *f)
 {
-	const struct lb_udp_view v = lb_udp_view(e);
-
-	*ret = (struct lb_flow_snapshot){
-		.id = lb_flow_id(&v.peer[LB_LEG_CLIENT], v.begin_ns),
-		.rule = v.rule->config->name,
-		.backend = v.backend->config->addr,
-		.backend_name = lb_backend_name(v.backend),
-		.client = v.peer[LB_LEG_CLIENT],
-		.state = LB_FLOW_CARRIED,
-		.carrier = v.carrier,
-		.why = v.why,
-		.worker = env->carrier.worker,
-		.accept_ns = v.begin_ns,
-		.last_ns = v.last_ns,
-		.bytes = {v.bytes[0], v.bytes[1]},
-		.udp = true,
-		.datagrams = {v.datagrams[0], v.datagrams[1]},
-	};
+	lb_session_count_bytes(f->item);
 }
+
+static void sessions_cut(const struct lb_flow_ref *f, enum lb_reason reason)
+{
+	f->at->spent += LB_FLOW_PRICE_OF_ASKING;
+	lb_session_close(f->item, reason, false);
+}
+
+static bool sessions_close(const struct lb_flow_ref *f, enum lb_reason reason)
+{
+	f->at->spent += LB_FLOW_PRICE_OF_ASKING;
+	lb_session_close(f->item, reason, true);
+	return true;
+}
+
+static void sessions_follow(const struct lb_flow_ref *f, unsigned int changes)
+{
+	if (changes & (LB_FLOW_NEW_BANDWIDTH | LB_FLOW_NEW_CLIENT_LIMIT))
+		f->at->spent += LB_FLOW_PRICE_OF_ASKING;
+	lb_session_follow(f->item, changes);
+}
+
+const struct lb_flow_store_ops lb_session_store_ops = {
+	.slice = sessions_slice,
+	.snapshot = sessions_snapshot,
+	.ask = sessions_ask,
+	.details = sessions_details,
+	.count_bytes = sessions_count_bytes,
+	.cut = sessions_cut,
+	.close = sessions_close,
+	.follow = sessions_follow,
+	.follows = LB_FLOW_NEW_TIMEOUTS | LB_FLOW_NEW_BANDWIDTH | LB_FLOW_NEW_CLIENT_LIMIT,
+};

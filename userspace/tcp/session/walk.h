@@ -7,18 +7,10 @@
 #ifndef LB_TCP_SESSION_WALK_H
 #define LB_TCP_SESSION_WALK_H
 
-#include <stdint.h>
-
-#include "base/list.h"
+#include "flow/store.h"
 
 struct lb_flow_env;
 struct lb_session;
-
-struct lb_walk {
-	struct lb_list node;  /* in env->walks */
-	struct lb_list *next; /* in env->sessions, or its head */
-	uint64_t begun_ns;
-};
 
 /* Begins a walk, which must be ended with lb_walk_end(). */
 void lb_walk_begin(struct lb_flow_env *env, struct lb_walk *w);

@@ -13,6 +13,7 @@
 #include "backend/source/ports.h"
 #include "balance/select.h"
 #include "base/cleanup.h"
+#include "flow/store.h"
 #include "limits/client_connection_limit.h"
 #include "limits/rule_limit.h"
 #include "rule/sticky.h"
@@ -160,21 +161,14 @@ void lb_flows_away_keep(struct lb_flows_away *away, uint32_t entry, struct lb_fl
 	pthread_mutex_unlock(&away->lock);
 }
 
-static bool away_is_one_of(const struct lb_flow_away *flow, struct lb_flows which)
+void lb_flows_away_cut(struct lb_flows_away *away, uint32_t entry, const struct lb_flows *which,
+		       enum lb_reason reason)
 {
-	return flow->backend && !which.denied_by &&
-	       (!which.rule || lb_rule_is(flow->rule, which.rule)) &&
-	       (!which.backend || flow->backend->id == which.backend);
-}
+	struct lb_flow_away *flow = &away->kept[entry].flow;
 
-void lb_flows_away_cut(struct lb_flows_away *away, struct lb_flows which, enum lb_reason reason)
-{
 	pthread_mutex_lock(&away->lock);
-	for (uint32_t i = 0; i < lb_graft_table_entries(away->grafts->table); i++) {
-		struct lb_flow_away *flow = &away->kept[i].flow;
-
-		if (flow->is_cut || !away_is_one_of(flow, which))
-			continue;
+	if (!flow->is_cut && flow->backend &&
+	    lb_flows_include(which, flow->rule, flow->backend, NULL)) {
 		flow->is_cut = true;
 		flow->reason = reason;
 	}

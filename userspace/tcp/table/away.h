@@ -44,8 +44,9 @@ void lb_flows_away_add(struct lb_flows_away *away, uint32_t entry, const struct 
 		       struct lb_backend *backend, const struct lb_addr *client);
 /* Keeps <flow> for graft <entry>, with the caller's references. Any thread. */
 void lb_flows_away_keep(struct lb_flows_away *away, uint32_t entry, struct lb_flow_away flow);
-/* Sets <is_cut> of the kept flows of a rule or a backend. The flow table's thread. */
-void lb_flows_away_cut(struct lb_flows_away *away, struct lb_flows which, enum lb_reason reason);
+/* Sets <is_cut> of the flow that is kept for <entry>, if <which> has its rule or its backend. */
+void lb_flows_away_cut(struct lb_flows_away *away, uint32_t entry, const struct lb_flows *which,
+		       enum lb_reason reason);
 /*
  * Returns what was kept for <entry>, with its references. If the flow has left the table, its port
  * is freed and the result is empty. The flow table's thread, when no session lends flows any more.

@@ -12,6 +12,7 @@
 
 struct lb_flow_table {
 	struct lb_flow_table_opts opts;
+	struct lb_flow_store store;
 	struct lb_grafts *grafts;
 	struct lb_loop *loop;
 	struct lb_watch ring, netlink;
@@ -61,6 +62,11 @@ static inline bool table_is_kept(const struct lb_flow_table *ft, uint32_t entry)
 	       lb_grafts_owner(ft->grafts, entry)->counted;
 }
 
+static inline bool table_is_living(const struct lb_graft *g)
+{
+	return !g->due_ns && !g->end_reason && !lb_graft_has_ended(g);
+}
+
 static inline uint64_t table_now_ns(const struct lb_flow_table *ft)
 {
 	return lb_loop_now_ns(ft->loop);
@@ -89,6 +95,8 @@ static inline const struct lb_rule *table_timeouts_rule(struct lb_flow_table *ft
 		rule++;
 	return rule;
 }
+
+extern const struct lb_flow_store_ops lb_flow_table_store_ops;
 
 /* Ends the kept flow <entry> with <reason>, or logs it if it has ended by itself. */
 void lb_flow_table_cut_one(struct lb_flow_table *ft, uint32_t entry, enum lb_reason reason);

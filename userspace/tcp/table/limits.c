@@ -51,14 +51,15 @@ void lb_flow_table_leave_limits(struct lb_flow_table *ft, uint32_t entry)
 	lb_client_connection_limit_release(limits_client_limit(owner), &client);
 }
 
-static void limits_client_in(struct lb_flow_table *ft, uint32_t entry)
+void lb_flow_table_count_client(struct lb_flow_table *ft, uint32_t entry)
 {
 	struct lb_graft_owner *owner = lb_grafts_owner(ft->grafts, entry);
 	struct lb_client_connection_limit *limit = limits_client_limit(owner);
 	struct lb_addr client;
 
 	limits_client_of(ft, entry, &client);
-	owner->counts_client = limit && lb_client_connection_limit_adopt(limit, &client);
+	if (!owner->vacated && !owner->counts_client)
+		owner->counts_client = limit && lb_client_connection_limit_adopt(limit, &client);
 }
 
 void lb_flow_table_inherit_client(struct lb_flow_table *ft, uint32_t entry)
@@ -84,22 +85,7 @@ void lb_flow_table_enter_limits(struct lb_flow_table *ft, uint32_t entry)
 	if (owner->rule)
 		lb_rule_limit_adopt(owner->rule->limit);
 	if (!owner->client_waits)
-		limits_client_in(ft, entry);
-}
-
-void lb_flow_table_count_clients(struct lb_flow_table *ft, const struct lb_rule *rule)
-{
-	const struct lb_grafts *grafts = ft->grafts;
-
-	for (uint32_t i = 0; i < lb_graft_table_entries(grafts->table); i++) {
-		const struct lb_graft *g = lb_graft_table_entry(grafts->table, i);
-		const struct lb_graft_owner *owner = &grafts->owners[i];
-
-		/* Until the entry is KEPT, its owner belongs to another worker. */
-		if (__atomic_load_n(&g->owner, __ATOMIC_ACQUIRE) == LB_GRAFT_KEPT && owner->rule &&
-		    lb_rule_whole(owner->rule) == rule && !owner->vacated && !owner->counts_client)
-			limits_client_in(ft, i);
-	}
+		lb_flow_table_count_client(ft, entry);
 }
 
 /* <adopted>: this daemon has not seen the flow begin, so a sticky client may be new to it. */

@@ -43,10 +43,7 @@ void lb_flow_table_leave_limits(struct lb_flow_table *ft, uint32_t entry);
  */
 void lb_flow_table_enter_limits(struct lb_flow_table *ft, uint32_t entry);
 
-/*
- * A reload has given <rule> a limit for the connections of its clients: counts the grafts that the
- * flow table has.
- */
-void lb_flow_table_count_clients(struct lb_flow_table *ft, const struct lb_rule *rule);
+/* Counts an open flow for its client, if its rule has such a limit and does not count it yet. */
+void lb_flow_table_count_client(struct lb_flow_table *ft, uint32_t entry);
 
 #endif

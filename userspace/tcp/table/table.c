@@ -1,7 +1,8 @@
 /* SPDX-License-Identifier: MIT */
 /*
- * See table.h. The table has three more parts: end.c notices and logs the end of a flow, sweep.c
- * visits each flow once a second, and adopt.c takes over the flows of another daemon.
+ * See table.h. The table has four more parts: end.c notices and logs the end of a flow, sweep.c
+ * visits each flow once a second, store.c serves other visits, and adopt.c takes over the flows of
+ * another daemon.
  *
  * The flow table must never touch an entry that a session still owns. In lb_graft_owner, such an
  * entry is not <counted>.
@@ -15,7 +16,6 @@
 
 #include "base/cleanup.h"
 #include "base/hash.h"
-#include "limits/acl.h"
 #include "tcp/table/away.h"
 #include "tcp/table/handle.h"
 #include "tcp/table/limits.h"
@@ -30,22 +30,6 @@ void lb_flow_table_count_bytes(struct lb_flow_table *ft, uint32_t entry)
 uint32_t lb_flow_table_hash(const char *name)
 {
 	return lb_hash_name(name);
-}
-
-/* --- counting --------------------------------------------------------------------------------- */
-
-uint32_t lb_flow_table_count_slice(struct lb_flow_table *ft, uint32_t from)
-{
-	uint32_t left = lb_flow_table_entries(ft) - from;
-	uint32_t to = from + (left < LB_FLOW_TABLE_SLICE ? left : LB_FLOW_TABLE_SLICE);
-
-	for (; from < to; from++) {
-		/* The program counts the bytes of its flows only at their end. */
-		table_ask_source(ft, from, 0);
-		if (table_is_kept(ft, from))
-			lb_flow_table_count_bytes(ft, from);
-	}
-	return to;
 }
 
 /*
@@ -63,36 +47,6 @@ const struct lb_rule *lb_flow_table_find_rule(const struct lb_flow_table *ft, ui
 	return NULL;
 }
 
-static bool table_selects(struct lb_flows which, const struct lb_graft *g,
-			  const struct lb_rule *rule, const struct lb_backend *backend)
-{
-	struct lb_addr client;
-
-	if (which.denied_by) {
-		lb_graft_client(g, &client);
-		if (lb_acl_allows(which.denied_by, &client))
-			return false;
-	}
-	return (!which.rule || lb_rule_is(rule, which.rule)) &&
-	       (!which.backend || (backend && backend->id == which.backend));
-}
-
-/* Resets a handshake of the source whose client may be connected already. It is no flow yet. */
-static void table_cut_half_open(struct lb_flow_table *ft, uint32_t entry, struct lb_flows which)
-{
-	struct lb_flow_source *source = ft->opts.source;
-	const struct lb_graft_owner *owner = source ? source->half_open(source, entry) : NULL;
-	struct lb_graft g;
-
-	if (!owner)
-		return;
-	/* The program may give the entry to another client at any time. */
-	g = *table_entry_of(ft, entry);
-	if (source->half_open(source, entry) == owner &&
-	    table_selects(which, &g, owner->rule, owner->backend))
-		lb_graft_reset_peers(&g);
-}
-
 void lb_flow_table_cut_one(struct lb_flow_table *ft, uint32_t entry, enum lb_reason reason)
 {
 	if (lb_graft_has_ended(table_entry_of(ft, entry)))
@@ -100,33 +54,6 @@ void lb_flow_table_cut_one(struct lb_flow_table *ft, uint32_t entry, enum lb_rea
 	else
 		lb_flow_table_end(ft, entry, reason);
 }
-
-size_t lb_flow_table_select(struct lb_flow_table *ft, struct lb_flows which, enum lb_reason reason,
-			    bool cut)
-{
-	bool lent = ft->lent || lb_grafts_are_lent(ft->grafts);
-	size_t n = 0;
-
-	if (cut && lent)
-		lb_flows_away_cut(ft->grafts->away, which, reason);
-	for (uint32_t i = 0; i < lb_graft_table_entries(ft->grafts->table); i++) {
-		struct lb_graft *g = table_entry_of(ft, i);
-
-		if (cut && !lent)
-			table_cut_half_open(ft, i, which);
-		table_ask_source(ft, i, 0);
-		if (!table_is_kept(ft, i) || g->end_reason ||
-		    !table_selects(which, g, table_timeouts_rule(ft, i),
-				   table_owner_of(ft, i)->backend))
-			continue;
-		n++;
-		if (cut)
-			lb_flow_table_cut_one(ft, i, reason);
-	}
-	return n;
-}
-
-/* --- one by one ------------------------------------------------------------------------------- */
 
 uint32_t lb_flow_table_entries(const struct lb_flow_table *ft)
 {
@@ -142,11 +69,8 @@ bool lb_flow_table_has_flows(const struct lb_flow_table *ft)
 uint32_t lb_flow_table_next(struct lb_flow_table *ft, uint32_t from, uint32_t to)
 {
 	for (; from < to; from++) {
-		const struct lb_graft *g = lb_graft_table_entry(ft->grafts->table, from);
-
 		table_ask_source(ft, from, 0);
-		if (table_is_kept(ft, from) && !g->due_ns && !g->end_reason &&
-		    !lb_graft_has_ended(g))
+		if (table_is_kept(ft, from) && table_is_living(table_entry_of(ft, from)))
 			break;
 	}
 	return from;
@@ -220,6 +144,8 @@ int lb_flow_table_new(struct lb_flow_table **ret, const struct lb_flow_table_opt
 	if (!ft)
 		return -ENOMEM;
 	ft->opts = *opts;
+	ft->store =
+		(struct lb_flow_store){.ops = &lb_flow_table_store_ops, .account = opts->account};
 	ft->grafts = opts->grafts;
 	ft->loop = opts->account->loop;
 	lb_flow_table_init_ends(ft);

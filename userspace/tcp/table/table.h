@@ -13,7 +13,7 @@
 #include <stddef.h>
 #include <stdint.h>
 
-#include "account/account.h"
+#include "flow/store.h"
 #include "tcp/table/entries.h"
 
 struct lb_flow_table;
@@ -32,6 +32,8 @@ struct lb_flow_source {
 	/* The rule and backend of a handshake that lacks only the client's ACK; NULL: none. */
 	const struct lb_graft_owner *(*half_open)(struct lb_flow_source *s, uint32_t entry);
 	bool (*has_flows)(struct lb_flow_source *s);
+	/* Counts and logs a slice of the flows that have ended: lb_flow_store_ops.count_rest. */
+	bool (*count_ended)(struct lb_flow_source *s, uint32_t *slices);
 	/*
 	 * Entries that the source of an earlier daemon had (LB_GRAFT_BY_PROGRAM) belong to this
 	 * one.
@@ -61,26 +63,12 @@ int lb_flow_table_new(struct lb_flow_table **ret, const struct lb_flow_table_opt
 void lb_flow_table_free(struct lb_flow_table **table);
 
 /*
- * Brings the byte counters up to date with the living grafts in the next LB_FLOW_TABLE_SLICE
- * entries of the table, from <from> on. Returns where to go on, which is lb_flow_table_entries() at
- * the end.
+ * Returns the table as a store of flows. Flows whose own rule was removed are selected with the
+ * first rule. Flows that are handed over are not visited, but a cut ends them if they come back.
  */
-uint32_t lb_flow_table_count_slice(struct lb_flow_table *ft, uint32_t from);
-#define LB_FLOW_TABLE_SLICE 1024u
-/*
- * Returns how many grafts <which> selects, also those that the kernel's program still has. With
- * <cut>, it also ends them with <reason> and a RST to both peers. Grafts whose own rule was removed
- * belong to the first rule. A graft that had already ended is logged with its own reason. Grafts
- * that are handed over do not count, and are cut if they are taken back.
- */
-size_t lb_flow_table_select(struct lb_flow_table *ft, struct lb_flows which, enum lb_reason reason,
-			    bool cut);
-static inline void lb_flow_table_cut(struct lb_flow_table *ft, struct lb_flows which,
-				     enum lb_reason reason)
-{
-	(void)lb_flow_table_select(ft, which, reason, true);
-}
-/* --- one by one, see flow_iter.h -------------------------------------------------------------- */
+struct lb_flow_store *lb_flow_table_store(struct lb_flow_table *ft);
+/* Adds the addresses and the map elements of <entry>, which a session may still have. */
+void lb_graft_details(struct lb_flow_details *d, struct lb_graft_table *t, uint32_t entry);
 
 /* Returns the number of entries in the table. */
 uint32_t lb_flow_table_entries(const struct lb_flow_table *ft);

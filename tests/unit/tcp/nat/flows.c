@@ -225,7 +225,7 @@ static void flows_that_open_or_have_ended_are_left_alone(void **state)
 	begin();
 	flow_of(0, 5000)->stage = LB_GRAFT_OPENING;
 	flow_of(1, 5000)->leg[0].flags |= LB_GRAFT_RST;
-	lb_flow_table_cut(fx.flows, LB_FLOWS_ALL, LB_REASON_DRAINED);
+	cut(LB_FLOWS_ALL, LB_REASON_DRAINED);
 	assert_true(!fx.lines && !fx.resets_count && !fx.grafts->kept);
 }
 
@@ -235,8 +235,17 @@ static void a_cut_resets_a_handshake_without_taking_it_over(void **state)
 	begin();
 	flow_of(0, 5000);
 	nat.sides[0].live |= LB_NAT_HALF;
-	lb_flow_table_cut(fx.flows, LB_FLOWS_ALL, LB_REASON_DRAINED);
+	cut(LB_FLOWS_ALL, LB_REASON_DRAINED);
 	assert_true(!fx.lines && fx.resets_count && !fx.grafts->kept);
+}
+
+static size_t count_flows(struct lb_flows which)
+{
+	struct lb_flow_cursor at = {.store = lb_flow_table_store(fx.flows), .visitor.which = which};
+
+	while (lb_flow_slice(&at))
+		continue;
+	return at.count;
 }
 
 static void a_cut_also_ends_young_flows(void **state)
@@ -244,9 +253,9 @@ static void a_cut_also_ends_young_flows(void **state)
 	struct lb_nat_backend *shared = begin();
 
 	flow_of(0, 10);
-	assert_int_equal(lb_flow_table_select(fx.flows, LB_FLOWS_OF_BACKEND(12), 0, false), 0);
-	assert_int_equal(lb_flow_table_select(fx.flows, LB_FLOWS_OF_BACKEND(11), 0, false), 1);
-	lb_flow_table_cut(fx.flows, LB_FLOWS_OF_BACKEND(11), LB_REASON_BACKEND_DOWN);
+	assert_int_equal(count_flows(LB_FLOWS_OF_BACKEND(12)), 0);
+	assert_int_equal(count_flows(LB_FLOWS_OF_BACKEND(11)), 1);
+	cut(LB_FLOWS_OF_BACKEND(11), LB_REASON_BACKEND_DOWN);
 	assert_int_equal(shared->flows, 0);
 	assert_int_equal(fx.counters[0].ends[LB_REASON_BACKEND_DOWN], 1);
 	assert_true(!fx.counters[0].active && !fx.backend.active && !fx.grafts->kept);
@@ -263,7 +272,7 @@ static void a_walk_finds_young_flows(void **state)
 	assert_int_equal(lb_flow_table_next(fx.flows, 0, PAIRS), 3);
 	assert_int_equal(lb_flow_table_next(fx.flows, 4, PAIRS), PAIRS);
 	assert_int_equal(lb_flow_table_next(fx.flows, 0, PAIRS), 3);
-	lb_flow_table_cut(fx.flows, LB_FLOWS_ALL, LB_REASON_DRAINED);
+	cut(LB_FLOWS_ALL, LB_REASON_DRAINED);
 }
 
 /* --- pairs ------------------------------------------------------------------------------------ */
@@ -335,7 +344,7 @@ static void a_daemon_without_the_path_takes_its_pairs_back(void **state)
 	assert_int_equal(fx.table[2].stage, LB_GRAFT_FREE);
 	assert_int_equal(fx.resets_count, 0);
 	assert_int_equal(lb_grafts_count_unused(fx.grafts), PAIRS - 1);
-	lb_flow_table_cut(fx.flows, LB_FLOWS_ALL, LB_REASON_DRAINED);
+	cut(LB_FLOWS_ALL, LB_REASON_DRAINED);
 }
 
 /* --- backends --------------------------------------------------------------------------------- */

@@ -127,6 +127,7 @@ static inline void daemon_open(struct daemon *d)
 	lb_list_init(&d->env.walks);
 	lb_slab_init(&d->env.slab, sizeof(struct lb_session));
 	lb_slab_init(&d->env.shares, sizeof(struct lb_bandwidth_share));
+	d->env.store.ops = &lb_session_store_ops;
 	d->env.limits = &d->limits;
 	d->env.account.counters = d->counters;
 	d->env.account.log_line = keep_line;
@@ -140,7 +141,7 @@ static inline void daemon_open(struct daemon *d)
 
 static inline void daemon_close(struct daemon *d)
 {
-	lb_session_close_all(&d->env, LB_FLOWS_ALL, LB_REASON_DRAINED);
+	lb_flow_store_cut(&d->env.store, LB_FLOWS_ALL, LB_REASON_DRAINED);
 	assert_true(lb_list_empty(&d->env.sessions));
 	assert_int_equal(d->limits.fds.sessions, 0);
 	assert_int_equal(d->counters[0].active, 0);

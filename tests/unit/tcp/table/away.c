@@ -28,7 +28,7 @@ static void a_cut_meanwhile_ends_the_flows_when_they_are_back(void **state)
 	start();
 	living(0);
 	lend();
-	lb_flow_table_cut(fx.flows, LB_FLOWS_OF_BACKEND(fx.backend.id), LB_REASON_BACKEND_DOWN);
+	cut(LB_FLOWS_OF_BACKEND(fx.backend.id), LB_REASON_BACKEND_DOWN);
 	assert_int_equal(fx.resets_count, 0);
 	take_back();
 	assert_int_equal(fx.resets_count, 2);
@@ -41,11 +41,11 @@ static void a_cut_meanwhile_spares_other_flows(void **state)
 	start();
 	living(0);
 	lend();
-	lb_flow_table_cut(fx.flows, LB_FLOWS_OF_BACKEND(fx.backend.id + 1), LB_REASON_BACKEND_DOWN);
-	lb_flow_table_cut(fx.flows, LB_FLOWS_OF_RULE(fx.rule.id + 1), LB_REASON_DRAINED);
+	cut(LB_FLOWS_OF_BACKEND(fx.backend.id + 1), LB_REASON_BACKEND_DOWN);
+	cut(LB_FLOWS_OF_RULE(fx.rule.id + 1), LB_REASON_DRAINED);
 	take_back();
 	lend();
-	lb_flow_table_cut(fx.flows, LB_FLOWS_ALL, LB_REASON_DRAINED);
+	cut(LB_FLOWS_ALL, LB_REASON_DRAINED);
 	/* The other daemon has removed the flow, and uses its entry again. */
 	fx.table[0].accept_ns++;
 	take_back();

@@ -20,16 +20,28 @@ static void close_both_ways(struct lb_graft *g)
 	g->leg[1].flags |= LB_GRAFT_FIN | LB_GRAFT_FIN_ACKED;
 }
 
+static void fold(void *arg, const struct lb_flow_ref *f)
+{
+	f->store->ops->count_bytes(f);
+}
+
+static struct lb_flow_cursor folder(void)
+{
+	return (struct lb_flow_cursor){.store = lb_flow_table_store(fx.flows),
+				       .visitor = {.visit = fold, .with_ended = true}};
+}
+
 /*
  * Counts the bytes of all flows, as a scrape of the metrics does. Returns how many slices that
  * takes.
  */
 static unsigned int fold_all(void)
 {
-	unsigned int slices = 0;
+	struct lb_flow_cursor at = folder();
+	unsigned int slices = 1;
 
-	for (uint32_t at = 0; at < lb_flow_table_entries(fx.flows); slices++)
-		at = lb_flow_table_count_slice(fx.flows, at);
+	while (lb_flow_slice(&at))
+		slices++;
 	return slices;
 }
 
@@ -199,7 +211,7 @@ static void a_flow_that_is_cut_is_reset_with_the_numbers_its_peers_expect(void *
 {
 	start();
 	living(0);
-	lb_flow_table_cut(fx.flows, LB_FLOWS_ALL, LB_REASON_DRAINED);
+	cut(LB_FLOWS_ALL, LB_REASON_DRAINED);
 	assert_counted_out(LB_REASON_DRAINED);
 	assert_gone(0);
 	assert_int_equal(fx.resets_count, 2);
@@ -378,7 +390,7 @@ static void a_cut_ends_what_lives_and_leaves_what_has_ended(void **state)
 	close_both_ways(living(1));
 	tell(1);
 	assert_int_equal(fx.lines, 1);
-	lb_flow_table_cut(fx.flows, LB_FLOWS_OF_RULE(7), LB_REASON_DRAINED);
+	cut(LB_FLOWS_OF_RULE(7), LB_REASON_DRAINED);
 	assert_int_equal(fx.counters[0].ends[LB_REASON_DRAINED], 1);
 	assert_int_equal(fx.counters[0].ends[LB_REASON_DONE], 1);
 	assert_int_equal(fx.lines, 2);
@@ -390,7 +402,7 @@ static void a_cut_of_another_rule_cuts_nobody(void **state)
 {
 	start();
 	living(0);
-	lb_flow_table_cut(fx.flows, LB_FLOWS_OF_RULE(8), LB_REASON_DRAINED);
+	cut(LB_FLOWS_OF_RULE(8), LB_REASON_DRAINED);
 	assert_false(fx.lines);
 }
 
@@ -404,7 +416,7 @@ static void a_pair_that_a_session_still_owns_is_left_alone(void **state)
 	close_both_ways(g);
 	tell(0);
 	advance(5000);
-	lb_flow_table_cut(fx.flows, LB_FLOWS_ALL, LB_REASON_DRAINED);
+	cut(LB_FLOWS_ALL, LB_REASON_DRAINED);
 	assert_true(!fx.lines && !fx.resets_count);
 }
 
@@ -426,15 +438,35 @@ static void bytes_are_folded_once(void **state)
 	assert_int_equal(fx.counters[0].carrier_bytes[LB_CARRIER_GRAFT], 1550);
 }
 
+static void a_backend_with_many_flows_is_cut_in_slices(void **state)
+{
+	struct lb_flow_cursor at = {
+		.visitor = LB_FLOW_CUTTER(LB_FLOWS_OF_BACKEND(11), LB_REASON_BACKEND_DOWN)};
+
+	start();
+	at.store = lb_flow_table_store(fx.flows);
+	for (uint32_t i = 0; i < PAIRS; i++)
+		living(i);
+	for (bool more = true; more; fx.resets_count = 0) {
+		more = lb_flow_slice(&at);
+		assert_in_range(fx.resets_count, 2, 2 * 64);
+	}
+	assert_int_equal(fx.counters[0].ends[LB_REASON_BACKEND_DOWN], PAIRS);
+	assert_int_equal(fx.backend.active, 0);
+}
+
 static void one_slice_of_the_table_is_folded_at_a_time(void **state)
 {
+	struct lb_flow_cursor at;
+
 	start();
 	living(0);
 	for (uint32_t i = 1; i < PAIRS; i++)
 		living(i);
-	assert_int_equal(lb_flow_table_count_slice(fx.flows, 0), LB_FLOW_TABLE_SLICE);
-	assert_int_equal(fx.counters[0].bytes[0], LB_FLOW_TABLE_SLICE * 700);
-	assert_int_equal(fold_all(), PAIRS / LB_FLOW_TABLE_SLICE);
+	at = folder();
+	assert_true(lb_flow_slice(&at));
+	assert_int_equal(fx.counters[0].bytes[0], 1024 * 700);
+	assert_int_equal(fold_all(), PAIRS / 1024);
 	assert_int_equal(fx.counters[0].bytes[0], PAIRS * 700);
 }
 
@@ -569,9 +601,9 @@ static void of_one_backend_only_its_own_are_cut(void **state)
 {
 	start();
 	living(0);
-	lb_flow_table_cut(fx.flows, LB_FLOWS_OF_BACKEND(12), LB_REASON_BACKEND_DOWN);
+	cut(LB_FLOWS_OF_BACKEND(12), LB_REASON_BACKEND_DOWN);
 	assert_int_equal(fx.counters[0].ends[LB_REASON_BACKEND_DOWN], 0);
-	lb_flow_table_cut(fx.flows, LB_FLOWS_OF_BACKEND(11), LB_REASON_BACKEND_DOWN);
+	cut(LB_FLOWS_OF_BACKEND(11), LB_REASON_BACKEND_DOWN);
 	assert_int_equal(fx.counters[0].ends[LB_REASON_BACKEND_DOWN], 1);
 }
 
@@ -587,7 +619,7 @@ static void a_graft_counts_for_its_client_until_its_end(void **state)
 	start();
 	assert_int_equal(lb_client_connection_limit_clients(limit), 1);
 	assert_false(lb_client_connection_limit_take(limit, &client, 0));
-	lb_flow_table_cut(fx.flows, LB_FLOWS_ALL, LB_REASON_DRAINED);
+	cut(LB_FLOWS_ALL, LB_REASON_DRAINED);
 	advance(2000);
 	assert_int_equal(lb_client_connection_limit_clients(limit), 0);
 	lb_client_connection_limit_free(&limit);
@@ -610,7 +642,7 @@ static void a_client_that_a_header_named_is_counted_and_written_down(void **stat
 		lb_graft_set_client(graft(0), &client);
 		start();
 		assert_false(lb_client_connection_limit_take(limit, &client, 0));
-		lb_flow_table_cut(fx.flows, LB_FLOWS_ALL, LB_REASON_DRAINED);
+		cut(LB_FLOWS_ALL, LB_REASON_DRAINED);
 		advance(2000);
 		assert_int_equal(lb_client_connection_limit_clients(limit), 0);
 		snprintf(want, sizeof(want), " client=%s backend=", texts[i]);
@@ -648,6 +680,7 @@ int main(void)
 		TEST(a_client_that_a_header_named_is_counted_and_written_down),
 		TEST(a_pair_that_a_session_still_owns_is_left_alone),
 		TEST(bytes_are_folded_once),
+		TEST(a_backend_with_many_flows_is_cut_in_slices),
 		TEST(one_slice_of_the_table_is_folded_at_a_time),
 		TEST(a_first_byte_is_counted_once_if_the_session_has_not),
 		TEST(a_new_daemon_takes_over_what_is_grafted),

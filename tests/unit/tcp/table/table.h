@@ -27,7 +27,7 @@
 #define PORT_MIN   20000
 #define PORT_MAX   (PORT_MIN + PAIRS)
 #define SECOND     1000000000ull
-#define RESETS_MAX 16
+#define RESETS_MAX 128
 #define BRIDGE     77 /* ifindex */
 
 struct fixture {
@@ -198,6 +198,18 @@ void lb_loop_again_cancel(struct lb_loop *loop, struct lb_task *t)
 }
 
 /* --- fakes: table, sockets -------------------------------------------------------------------- */
+
+struct lb_map_element lb_graft_table_key_element(const struct lb_graft_table *t,
+						 const struct lb_tuple *in)
+{
+	return (struct lb_map_element){};
+}
+
+struct lb_map_element lb_graft_table_entry_element(const struct lb_graft_table *t, uint32_t entry,
+						   bool side)
+{
+	return (struct lb_map_element){};
+}
 
 uint32_t lb_graft_table_entries(const struct lb_graft_table *t)
 {
@@ -761,5 +773,10 @@ static inline void assert_counted_out(enum lb_reason reason)
 }
 
 #define TEST(name) cmocka_unit_test_setup_teardown(name, setup, teardown)
+
+static inline void cut(struct lb_flows which, enum lb_reason reason)
+{
+	lb_flow_store_cut(lb_flow_table_store(fx.flows), which, reason);
+}
 
 #endif

@@ -1,0 +1,195 @@
+/* SPDX-License-Identifier: MIT */
+/* The flow table as a store of flows (flow/store.h). */
+#include "base/cleanup.h"
+#include "tcp/table/away.h"
+#include "tcp/table/close.h"
+#include "tcp/table/handle.h"
+#include "tcp/table/limits.h"
+#include "tcp/table/record.h"
+
+/* Closing a flow takes two sockets for a moment, some 200 microseconds. */
+#define PRICE_OF_CLOSING (LB_FLOW_SLICE / 8)
+
+struct lb_flow_store *lb_flow_table_store(struct lb_flow_table *ft)
+{
+	return &ft->store;
+}
+
+static struct lb_flow_table *table_of(struct lb_flow_store *store)
+{
+	return lb_container_of(store, struct lb_flow_table, store);
+}
+
+static bool table_selects(const struct lb_flows *which, const struct lb_graft *g,
+			  const struct lb_rule *rule, const struct lb_backend *backend)
+{
+	struct lb_addr client;
+
+	lb_graft_client(g, &client);
+	return lb_flows_include(which, rule, backend, &client);
+}
+
+/* Resets a handshake of the source whose client may be connected already. It is no flow yet. */
+static void table_cut_half_open(struct lb_flow_table *ft, struct lb_flow_cursor *at)
+{
+	struct lb_flow_source *source = ft->opts.source;
+	const struct lb_graft_owner *owner = source ? source->half_open(source, at->index) : NULL;
+	struct lb_graft g;
+
+	if (!owner)
+		return;
+	/* The program may give the entry to another client at any time. */
+	g = *table_entry_of(ft, at->index);
+	if (source->half_open(source, at->index) == owner &&
+	    table_selects(&at->visitor.which, &g, owner->rule, owner->backend)) {
+		at->spent += LB_FLOW_PRICE_OF_ASKING;
+		lb_graft_reset_peers(&g);
+	}
+}
+
+/* Whether the table keeps a flow at the cursor. It takes a young flow from the source for that. */
+static bool table_has_flow(struct lb_flow_table *ft, struct lb_flow_cursor *at)
+{
+	if (table_is_kept(ft, at->index))
+		return true;
+	/* The source follows a reload by itself. */
+	if (!at->visitor.changes)
+		table_ask_source(ft, at->index, 0);
+	if (!table_is_kept(ft, at->index))
+		return false;
+	at->spent += LB_FLOW_PRICE_OF_ASKING;
+	return true;
+}
+
+static void table_visit(struct lb_flow_table *ft, struct lb_flow_cursor *at)
+{
+	const struct lb_graft_owner *owner = table_owner_of(ft, at->index);
+	struct lb_graft *g = table_entry_of(ft, at->index);
+
+	if ((at->visitor.with_ended ? !g->end_reason : table_is_living(g)) &&
+	    table_selects(&at->visitor.which, g, table_timeouts_rule(ft, at->index),
+			  owner->backend))
+		lb_flow_found(at, &(struct lb_flow_ref){.rule = owner->rule,
+							.rule_hash = g->rule_hash,
+							.backend = owner->backend,
+							.item = g,
+							.index = at->index});
+}
+
+static bool table_slice(struct lb_flow_cursor *at)
+{
+	struct lb_flow_table *ft = table_of(at->store);
+	const struct lb_flow_visitor *v = &at->visitor;
+	uint32_t entries =
+		v->cut || at->begun || lb_flow_table_has_flows(ft) ? lb_flow_table_entries(ft) : 0;
+	bool lent = ft->lent || lb_grafts_are_lent(ft->grafts);
+
+	for (; at->index < entries && at->spent < LB_FLOW_SLICE; at->index++) {
+		if (v->cut && lent)
+			lb_flows_away_cut(ft->grafts->away, at->index, &v->which, v->reason);
+		else if (v->cut)
+			table_cut_half_open(ft, at);
+		if (!table_has_flow(ft, at)) {
+			at->spent += LB_FLOW_PRICE_OF_EMPTY;
+			continue;
+		}
+		at->spent += LB_FLOW_PRICE_OF_LOOK;
+		table_visit(ft, at);
+	}
+	return at->index < entries;
+}
+
+/* Returns the bytes that one side has sent and the other side has not acknowledged yet. */
+static uint64_t table_under_way(const struct lb_graft *g, unsigned int d)
+{
+	uint32_t sent = __atomic_load_n(&g->leg[d].seq_end, __ATOMIC_RELAXED);
+	uint32_t acked = __atomic_load_n(&g->leg[d ^ 1].ack_max, __ATOMIC_RELAXED);
+	int32_t bytes = (int32_t)(sent + g->leg[d].seq_shift - acked);
+
+	return bytes > 0 ? (uint64_t)bytes : 0;
+}
+
+static void table_snapshot(const struct lb_flow_ref *f, struct lb_flow_snapshot *ret)
+{
+	const struct lb_graft *g = f->item;
+
+	*ret = (struct lb_flow_snapshot){
+		.state = LB_FLOW_CARRIED,
+		.carrier = lb_graft_carrier(g),
+		.why = lb_graft_why(g),
+		.accept_ns = g->accept_ns,
+		.last_ns = lb_graft_last_data_ns(g),
+		.busy = lb_graft_is_busy(g),
+	};
+	lb_graft_client(g, &ret->client);
+	for (unsigned int d = 0; d < 2; d++) {
+		ret->bytes[d] = __atomic_load_n(&g->leg[d].bytes, __ATOMIC_RELAXED);
+		ret->backlog[d] = table_under_way(g, d);
+	}
+}
+
+void lb_graft_details(struct lb_flow_details *d, struct lb_graft_table *t, uint32_t entry)
+{
+	const struct lb_graft *g = lb_graft_table_entry(t, entry);
+
+	for (unsigned int i = 0; i < 2; i++) {
+		struct lb_tuple in;
+
+		lb_graft_tuple(g, i, &in);
+		lb_graft_fill_addr(in.ipv6, in.saddr, in.sport, &d->peer[i]);
+		lb_graft_fill_addr(in.ipv6, in.daddr, in.dport, &d->own[i]);
+		lb_flow_details_add(d, i ? "packets from the backend" : "packets from the client",
+				    lb_graft_table_key_element(t, &in));
+	}
+	lb_flow_details_add(d, "the flow", lb_graft_table_entry_element(t, entry, false));
+	if (g->leg[LB_LEG_CLIENT].flags & LB_GRAFT_BEGAN_AS_NAT)
+		lb_flow_details_add(d, "its handshake",
+				    lb_graft_table_entry_element(t, entry, true));
+}
+
+static void table_details(const struct lb_flow_ref *f, struct lb_flow_details *ret)
+{
+	lb_graft_details(ret, table_of(f->store)->grafts->table, f->index);
+}
+
+static void table_count_bytes(const struct lb_flow_ref *f)
+{
+	lb_flow_table_count_bytes(table_of(f->store), f->index);
+}
+
+static bool table_count_rest(struct lb_flow_store *store, uint32_t *slices)
+{
+	struct lb_flow_source *source = table_of(store)->opts.source;
+
+	return source && source->count_ended(source, slices);
+}
+
+static void table_cut(const struct lb_flow_ref *f, enum lb_reason reason)
+{
+	f->at->spent += LB_FLOW_PRICE_OF_ASKING;
+	lb_flow_table_cut_one(table_of(f->store), f->index, reason);
+}
+
+static bool table_close(const struct lb_flow_ref *f, enum lb_reason reason)
+{
+	f->at->spent += PRICE_OF_CLOSING;
+	return !lb_flow_table_close(table_of(f->store), f->index, reason);
+}
+
+static void table_follow(const struct lb_flow_ref *f, unsigned int changes)
+{
+	lb_flow_table_count_client(table_of(f->store), f->index);
+}
+
+const struct lb_flow_store_ops lb_flow_table_store_ops = {
+	.slice = table_slice,
+	.snapshot = table_snapshot,
+	.details = table_details,
+	.count_bytes = table_count_bytes,
+	.count_rest = table_count_rest,
+	.cut = table_cut,
+	.close = table_close,
+	.follow = table_follow,
+	.follows = LB_FLOW_NEW_CLIENT_LIMIT,
+	.is_last = true,
+};
