@@ -3,10 +3,11 @@
 #ifndef TESTS_BPF_UDP_H
 #define TESTS_BPF_UDP_H
 
+#include <sys/mman.h>
+
 #include "sides.h"
 
 #include "host/route_table.h"
-#include "kernel/mapping.h"
 #include "kernel/object.h"
 #include "kernel/udp/program.h"
 #include "udp/table/table.h"
@@ -134,11 +135,11 @@ static inline void expect_entry(void *arg, uint32_t entry)
 static inline void *map(enum lb_udp_map which)
 {
 	const struct bpf_map_info info = lb_map_info(lb_udp_program_map_fd(program, which));
-	void *memory = NULL;
+	void *memory =
+		mmap(NULL, (size_t)info.max_entries * info.value_size, PROT_READ | PROT_WRITE,
+		     MAP_SHARED, lb_udp_program_map_fd(program, which), 0);
 
-	assert_int_equal(lb_mapping_open(lb_udp_program_map_fd(program, which), info.max_entries,
-					 info.value_size, &memory),
-			 0);
+	assert_ptr_not_equal(memory, MAP_FAILED);
 	return memory;
 }
 

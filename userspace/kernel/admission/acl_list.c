@@ -17,16 +17,14 @@ static int acl_list_make(const struct bpf_object *object, const char *name, cons
 {
 	LB_AUTO_CLOSE int fd =
 		lb_map_make_array(object, name, type, count, BPF_F_INNER_MAP | BPF_F_MMAPABLE);
-	void *to = NULL;
-	int r;
+	LB_AUTO(lb_mappings_close) struct lb_mappings mappings = {};
+	size_t bytes = (size_t)count * node_bytes;
+	void *to;
+	int r = fd < 0 ? fd : lb_mappings_add(&mappings, fd, bytes, &to);
 
-	if (fd < 0)
-		return fd;
-	r = lb_mapping_open(fd, count, node_bytes, &to);
-	if (!to)
+	if (r)
 		return r;
-	memcpy(to, nodes, (size_t)count * node_bytes);
-	lb_mapping_close(to, count, node_bytes);
+	memcpy(to, nodes, bytes);
 	return LB_TAKE_FD(fd);
 }
 

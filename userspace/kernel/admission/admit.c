@@ -17,13 +17,11 @@
 #include "base/clock.h"
 #include "kernel/admission/acl_list.h"
 #include "kernel/admission/handle.h"
-#include "kernel/libbpf_log.h"
-#include "kernel/mapping.h"
 #include "kernel/note.h"
-#include "kernel/object.h"
 #include "kernel/pin.h"
 #include "kernel/probe.h"
 #include "tc_admit.skel.h"
+#include "xdp_admit.skel.h"
 
 #define BATCH    1024u
 #define START_NS 60000000000ull
@@ -32,19 +30,15 @@
 
 static int admit_load(struct lb_admit *a, char *detail, size_t size)
 {
+	const struct lb_object_map maps[] = {
+		{"lb_admit_rules", .memory = &a->rules},
+		{LB_ADMIT_META, .memory = &a->meta},
+		{},
+	};
 	int r;
 
-	lb_libbpf_log_start();
-	a->tc = tc_admit__open();
-	if (!a->tc)
-		return -errno;
-	r = lb_object_load(a->tc->skeleton, detail, size);
-	if (!r)
-		r = lb_mapping_open(bpf_map__fd(a->tc->maps.lb_admit_rules), LB_ADMIT_RULES_MAX,
-				    sizeof(*a->rules), (void **)&a->rules);
-	if (!r)
-		r = lb_mapping_open(bpf_map__fd(a->tc->maps.lb_admit_meta), 1, sizeof(*a->meta),
-				    (void **)&a->meta);
+	a->tc = LB_OBJECT_OPEN(&a->tc_object, tc_admit);
+	r = lb_object_load(&a->tc_object, maps, detail, size);
 	if (r)
 		return r;
 	a->meta->instance = a->handle;
@@ -52,6 +46,22 @@ static int admit_load(struct lb_admit *a, char *detail, size_t size)
 	/* The first lease lasts until the daemon runs. The tables are empty until then. */
 	lb_admit_lease(a, lb_clock_ns() + START_NS);
 	return 0;
+}
+
+int lb_admit_load_xdp(struct lb_admit *a)
+{
+	/* Each hook has its own budget of resets. */
+	static const struct lb_object_map maps[] = {{"lb_admit_resets", .unshared = true}, {}};
+	char detail[128];
+
+	if (a->cards_fd >= 0 || a->xdp_err)
+		return a->xdp_err;
+	a->xdp = LB_OBJECT_OPEN(&a->xdp_object, xdp_admit);
+	lb_object_share(&a->xdp_object, &a->tc_object);
+	a->xdp_err = lb_object_load(&a->xdp_object, maps, detail, sizeof(detail));
+	if (!a->xdp_err)
+		a->cards_fd = bpf_map__fd(a->xdp->maps.lb_admit_cards);
+	return a->xdp_err;
 }
 
 int lb_admit_open(struct lb_admit **ret, const struct lb_admit_opts *opts,
@@ -79,9 +89,7 @@ int lb_admit_open(struct lb_admit **ret, const struct lb_admit_opts *opts,
 	if (r)
 		return r;
 	r = admit_load(a, report->detail, sizeof(report->detail));
-	if (r)
-		lb_object_explain("tc_admit", r, report->detail, sizeof(report->detail));
-	else
+	if (!r)
 		r = lb_admit_attach_open(a);
 	if (r)
 		return LB_REFUSE(report, LB_WHY_LOAD, r);
@@ -97,9 +105,8 @@ void lb_admit_close(struct lb_admit **pa)
 		return;
 	*pa = NULL;
 	lb_admit_attach_close(a);
-	lb_mapping_close(a->rules, LB_ADMIT_RULES_MAX, sizeof(*a->rules));
-	lb_mapping_close(a->meta, 1, sizeof(*a->meta));
-	tc_admit__destroy(a->tc);
+	lb_object_close(&a->xdp_object);
+	lb_object_close(&a->tc_object);
 	pthread_mutex_destroy(&a->lock);
 	free(a);
 }

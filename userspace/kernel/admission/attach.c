@@ -17,7 +17,6 @@
 #include "host/driver.h"
 #include "kernel/admission/handle.h"
 #include "kernel/libbpf_log.h"
-#include "kernel/object.h"
 #include "kernel/tcx.h"
 #include "kernel/xdp/hook.h"
 #include "tc_admit.skel.h"
@@ -46,18 +45,6 @@ static bool admit_pays(const struct lb_netlink_iface *i, char *reason, size_t si
 	else
 		return true;
 	return false;
-}
-
-int lb_admit_load_xdp(struct lb_admit *a)
-{
-	char detail[128];
-
-	if (a->cards_fd < 0 && !a->xdp_err) {
-		a->xdp_err = lb_object_load(a->xdp->skeleton, detail, sizeof(detail));
-		if (!a->xdp_err)
-			a->cards_fd = bpf_map__fd(a->xdp->maps.lb_admit_cards);
-	}
-	return a->xdp_err;
 }
 
 void lb_admit_set_card(struct lb_admit *a, uint32_t ifindex, const uint8_t mac[6])
@@ -290,32 +277,6 @@ size_t lb_admit_links(struct lb_admit *a, struct lb_admit_link *ret, size_t max)
 
 /* --- life ------------------------------------------------------------------------------------- */
 
-/* Makes the XDP program use the tables of the TC program. */
-static int admit_share_tables(struct lb_admit *a)
-{
-	const struct {
-		struct bpf_map *to;
-		const struct bpf_map *from;
-	} pairs[] = {
-		{a->xdp->maps.lb_listeners, a->tc->maps.lb_listeners},
-		{a->xdp->maps.lb_admit_rules, a->tc->maps.lb_admit_rules},
-		{a->xdp->maps.lb_admit_count, a->tc->maps.lb_admit_count},
-		{a->xdp->maps.lb_admit_meta, a->tc->maps.lb_admit_meta},
-		{a->xdp->maps.lb_admit_cards, a->tc->maps.lb_admit_cards},
-		{a->xdp->maps.lb_refused, a->tc->maps.lb_refused},
-		{a->xdp->maps.lb_acl_v4, a->tc->maps.lb_acl_v4},
-		{a->xdp->maps.lb_acl_v6, a->tc->maps.lb_acl_v6},
-	};
-
-	for (size_t i = 0; i < LB_ARRAY_SIZE(pairs); i++) {
-		int r = bpf_map__reuse_fd(pairs[i].to, bpf_map__fd(pairs[i].from));
-
-		if (r)
-			return r;
-	}
-	return 0;
-}
-
 int lb_admit_attach_open(struct lb_admit *a)
 {
 	const struct lb_links_opts opts = {
@@ -331,12 +292,6 @@ int lb_admit_attach_open(struct lb_admit *a)
 	a->seen = calloc(LB_LINKS_MAX, sizeof(*a->seen));
 	if (!a->attachments || !a->seen)
 		return -ENOMEM;
-	a->xdp = xdp_admit__open();
-	if (!a->xdp)
-		return -errno;
-	r = admit_share_tables(a);
-	if (r)
-		return r;
 	r = a->beside ? 0 : lb_admit_sweep(a->handle, true, NULL);
 	/* Without CAP_SYS_ADMIN the programs of dead daemons are not found, but they do no harm. */
 	if (r && r != -EPERM)
@@ -383,7 +338,6 @@ void lb_admit_attach_close(struct lb_admit *a)
 	lb_links_close(&a->links, a->left);
 	lb_host_watch_close(&a->watch);
 	admit_leave_hook(a);
-	xdp_admit__destroy(a->xdp);
 	free(a->attachments);
 	free(a->seen);
 }

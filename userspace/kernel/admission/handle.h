@@ -7,6 +7,7 @@
 
 #include "host/links.h"
 #include "kernel/admission/admit.h"
+#include "kernel/object.h"
 
 struct tc_admit;
 struct xdp_admit;
@@ -31,6 +32,7 @@ struct lb_admit_attachment {
 };
 
 struct lb_admit {
+	struct lb_object tc_object, xdp_object;
 	enum lb_admit_mode mode;
 	uint32_t handle;     /* of our filters; identifies the instance in lb_admit_meta */
 	struct tc_admit *tc; /* owns the tables */
@@ -56,6 +58,9 @@ struct lb_admit {
 	size_t attachments_count;
 };
 
+/* Loads the XDP program, once. 0 or -errno. */
+int lb_admit_load_xdp(struct lb_admit *a);
+
 /* --- attach.c --------------------------------------------------------------------------------- */
 
 /*
@@ -63,8 +68,6 @@ struct lb_admit {
  */
 int lb_admit_attach_open(struct lb_admit *a);
 void lb_admit_attach_close(struct lb_admit *a);
-/* Loads the XDP program, once. 0 or -errno. */
-int lb_admit_load_xdp(struct lb_admit *a);
 /* Tells the XDP program that frames for <mac> that arrive over <ifindex> are for this host. */
 void lb_admit_set_card(struct lb_admit *a, uint32_t ifindex, const uint8_t mac[6]);
 

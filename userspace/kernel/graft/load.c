@@ -15,10 +15,6 @@
 
 #include <lb/limits.h>
 
-#include "base/cleanup.h"
-#include "kernel/libbpf_log.h"
-#include "kernel/mapping.h"
-#include "kernel/object.h"
 #include "tc_graft.skel.h"
 
 #define INDEX_BUCKETS_MIN 1024u
@@ -53,18 +49,6 @@ const char *lb_graft_map_name(enum lb_graft_map which)
 	return names[which];
 }
 
-static struct bpf_map *graft_load_map_of(const struct lb_graft_load *l, enum lb_graft_map which)
-{
-	return bpf_object__find_map_by_name(l->skel->obj, names[which]);
-}
-
-int lb_graft_load_map_fd(const struct lb_graft_load *l, const char *name)
-{
-	const struct bpf_map *map = bpf_object__find_map_by_name(l->skel->obj, name);
-
-	return map && !bpf_map__is_internal(map) ? bpf_map__fd(map) : -1;
-}
-
 /* Earlier versions make a table of <entries> in one piece. <grafts_fd> is -1 for a new table. */
 static uint32_t graft_load_chunk_bits(uint32_t entries, int grafts_fd)
 {
@@ -97,66 +81,49 @@ void lb_graft_load_fit_index(const struct lb_graft_load *l, uint32_t flows)
 		__atomic_store_n(l->index_mask, needs - 1, __ATOMIC_RELAXED);
 }
 
-/* The sizes that the object file leaves open. */
-static int graft_load_set_sizes(const struct lb_graft_load *l, const int *adopted)
+static int graft_load_size_chunks(struct lb_graft_load *l, const int *adopted)
 {
-	const struct {
-		enum lb_graft_map map;
-		uint32_t entries;
-	} sizes[] = {
-		{LB_GRAFT_MAP_V4, l->entries * 2},
-		{LB_GRAFT_MAP_V6, l->entries * 2},
-		{LB_GRAFT_MAP_NAT_FREE, l->entries},
-	};
-	uint32_t chunk = MIN(l->entries, 1u << l->chunk_bits);
-	int r = lb_chunks_set_size(l->skel->maps.lb_grafts, l->skel->maps.lb_graft_dir, chunk,
-				   adopted ? adopted[LB_GRAFT_MAP_GRAFTS] : -1);
+	int grafts_fd = adopted ? adopted[LB_GRAFT_MAP_GRAFTS] : -1;
+	int sides_fd = adopted ? adopted[LB_GRAFT_MAP_NAT_SIDES] : -1;
+	const __typeof__(l->skel->maps) *m = &l->skel->maps;
+	uint32_t chunk;
 
-	if (!r)
-		r = lb_chunks_set_size(l->skel->maps.lb_nat_sides, l->skel->maps.lb_nat_side_dir,
-				       chunk, adopted ? adopted[LB_GRAFT_MAP_NAT_SIDES] : -1);
+	l->chunk_bits = graft_load_chunk_bits(l->entries, grafts_fd);
 	l->skel->rodata->graft_chunk_bits = l->chunk_bits;
-	if (!r)
-		r = bpf_map__set_max_entries(l->skel->maps.lb_graft_index,
-					     graft_load_buckets(l->entries));
-	for (size_t i = 0; i < LB_ARRAY_SIZE(sizes) && !r; i++)
-		r = bpf_map__set_max_entries(graft_load_map_of(l, sizes[i].map), sizes[i].entries);
-	return r;
+	chunk = MIN(l->entries, 1u << l->chunk_bits);
+	return lb_chunks_set_size(m->lb_grafts, m->lb_graft_dir, chunk, grafts_fd)
+		       ?: lb_chunks_set_size(m->lb_nat_sides, m->lb_nat_side_dir, chunk, sides_fd);
 }
 
-/*
- * Whether map <fd> has the type, sizes and flags that <map> gets from the object file and
- * graft_load_set_sizes().
- */
-static bool graft_load_fits(const struct bpf_map *map, int fd)
+static int graft_load_object(struct lb_graft_load *l, const int *adopted, char *detail, size_t size)
 {
-	const struct bpf_map_info info = lb_map_info(fd);
-
-	return info.type == bpf_map__type(map) && info.key_size == bpf_map__key_size(map) &&
-	       info.value_size == bpf_map__value_size(map) &&
-	       info.max_entries == bpf_map__max_entries(map) &&
-	       info.map_flags == bpf_map__map_flags(map);
-}
-
-static int graft_load_reuse(const struct lb_graft_load *l, const int adopted[LB_GRAFT_MAP_MAX_],
-			    char *detail, size_t size)
-{
+	struct lb_object_map maps[] = {
+		[LB_GRAFT_MAP_V4] = {.entries = l->entries * 2},
+		[LB_GRAFT_MAP_V6] = {.entries = l->entries * 2},
+		[LB_GRAFT_MAP_HOPS] = {.memory = &l->hops},
+		[LB_GRAFT_MAP_NAT_FREE] = {.entries = l->entries},
+		[LB_GRAFT_MAP_META] = {.memory = &l->meta},
+		/* The rest has no pins. */
+		[LB_GRAFT_MAP_MAX_] = {"lb_graft_index", .entries = graft_load_buckets(l->entries)},
+		{"lb_graft_mask", .memory = &l->index_mask},
+		{"lb_graft_joined", .memory = &l->joined},
+		{},
+	};
 	int r;
 
 	for (unsigned int i = 0; i < LB_GRAFT_MAP_MAX_; i++) {
-		if (adopted[i] < 0)
-			continue;
-		if (!graft_load_fits(graft_load_map_of(l, i), adopted[i])) {
-			snprintf(detail, size,
-				 "pinned map %s is not one that this version makes for %u grafts",
-				 names[i], l->entries);
-			return -ESTALE;
-		}
-		r = bpf_map__reuse_fd(graft_load_map_of(l, i), adopted[i]);
-		if (r)
-			return r;
+		maps[i].name = names[i];
+		maps[i].pinned = adopted ? &adopted[i] : NULL;
 	}
-	return 0;
+	l->skel = LB_OBJECT_OPEN(&l->object, tc_graft);
+	r = l->skel ? graft_load_size_chunks(l, adopted) : l->object.open_err;
+	if (!r)
+		r = lb_object_load(&l->object, maps, detail, size);
+	if (l->object.stale)
+		snprintf(detail, size,
+			 "pinned map %s is not one that this version makes for %u grafts",
+			 l->object.stale, l->entries);
+	return r;
 }
 
 static int graft_load_describe(struct lb_graft_meta *meta, uint32_t entries)
@@ -170,7 +137,7 @@ static int graft_load_describe(struct lb_graft_meta *meta, uint32_t entries)
 	return 0;
 }
 
-static int graft_load_map_memory(struct lb_graft_load *l)
+static int graft_load_open_chunks(struct lb_graft_load *l)
 {
 	int r;
 
@@ -179,20 +146,6 @@ static int graft_load_map_memory(struct lb_graft_load *l)
 	if (!r)
 		r = lb_chunks_open_with(&l->sides, l->skel->obj, l->skel->maps.lb_nat_side_dir,
 					"lb_nat_side", l->skel->maps.lb_nat_sides);
-	if (!r)
-		r = lb_mapping_open(l->fds[LB_GRAFT_MAP_META], 1, sizeof(*l->meta),
-				    (void **)&l->meta);
-	if (!r)
-		r = lb_mapping_open(l->fds[LB_GRAFT_MAP_HOPS], LB_GRAFT_HOPS_MAX, sizeof(*l->hops),
-				    (void **)&l->hops);
-	if (!r)
-		r = lb_mapping_open(bpf_map__fd(l->skel->maps.lb_graft_mask), 1,
-				    sizeof(*l->index_mask), (void **)&l->index_mask);
-	if (!r)
-		r = lb_mapping_open(bpf_map__fd(l->skel->maps.lb_graft_joined), 1,
-				    sizeof(*l->joined), (void **)&l->joined);
-	if (!r)
-		lb_graft_load_fit_index(l, l->entries);
 	return r;
 }
 
@@ -211,27 +164,18 @@ static void graft_load_forget_hops(struct lb_graft_load *l)
 
 static int graft_load_load(struct lb_graft_load *l, const int *adopted, char *detail, size_t size)
 {
-	int r;
+	int r = graft_load_object(l, adopted, detail, size);
 
-	l->skel = tc_graft__open();
-	if (!l->skel)
-		return -errno;
-	l->chunk_bits =
-		graft_load_chunk_bits(l->entries, adopted ? adopted[LB_GRAFT_MAP_GRAFTS] : -1);
-	r = graft_load_set_sizes(l, adopted);
-	if (!r && adopted)
-		r = graft_load_reuse(l, adopted, detail, size);
-	if (!r)
-		r = lb_object_load(l->skel->skeleton, detail, size);
 	if (r)
 		return r;
 	l->prog_fd = bpf_program__fd(l->skel->progs.tc_graft);
 	for (unsigned int i = 0; i < LB_GRAFT_MAP_MAX_; i++)
-		l->fds[i] = bpf_map__fd(graft_load_map_of(l, i));
+		l->fds[i] = lb_object_fd(&l->object, names[i]);
+	lb_graft_load_fit_index(l, l->entries);
 	/* Adopted flows may end as soon as the program is attached, and need their backends. */
 	r = lb_directory_put(l->fds[LB_GRAFT_MAP_NAT_CHUNKS], 0, l->fds[LB_GRAFT_MAP_NAT_BACKENDS]);
 	if (!r)
-		r = graft_load_map_memory(l);
+		r = graft_load_open_chunks(l);
 	if (!r && adopted && adopted[LB_GRAFT_MAP_HOPS] < 0)
 		graft_load_forget_hops(l);
 	return r || adopted ? r : graft_load_describe(l->meta, l->entries);
@@ -244,7 +188,6 @@ int lb_graft_load_open(struct lb_graft_load *ret, uint32_t entries,
 	int r;
 
 	detail[0] = '\0';
-	lb_libbpf_log_start();
 	r = graft_load_load(&l, adopted, detail, size);
 	if (r) {
 		lb_object_explain(LB_GRAFT_PROGRAM, r, detail, size);
@@ -255,29 +198,10 @@ int lb_graft_load_open(struct lb_graft_load *ret, uint32_t entries,
 	return 0;
 }
 
-int lb_graft_load_share_maps(const struct lb_graft_load *l, struct bpf_object *object)
-{
-	struct bpf_map *map;
-	int r = 0;
-
-	bpf_object__for_each_map(map, object)
-	{
-		int fd = lb_graft_load_map_fd(l, bpf_map__name(map));
-
-		if (fd >= 0 && !r)
-			r = bpf_map__reuse_fd(map, fd);
-	}
-	return r;
-}
-
 void lb_graft_load_close(struct lb_graft_load *l)
 {
 	lb_chunks_close(&l->grafts);
 	lb_chunks_close(&l->sides);
-	lb_mapping_close(l->meta, 1, sizeof(*l->meta));
-	lb_mapping_close(l->hops, LB_GRAFT_HOPS_MAX, sizeof(*l->hops));
-	lb_mapping_close(l->index_mask, 1, sizeof(*l->index_mask));
-	lb_mapping_close(l->joined, 1, sizeof(*l->joined));
-	tc_graft__destroy(l->skel);
+	lb_object_close(&l->object);
 	*l = (struct lb_graft_load){};
 }

@@ -1,8 +1,5 @@
 /* SPDX-License-Identifier: MIT */
-/*
- * Loads the graft program and its maps: open -> sizes -> reuse -> load -> map into memory. Only
- * graft/load.c uses the skeleton.
- */
+/* Loads the graft program and its maps. Only graft/load.c uses the skeleton. */
 #ifndef LB_KERNEL_GRAFT_LOAD_H
 #define LB_KERNEL_GRAFT_LOAD_H
 
@@ -14,8 +11,8 @@
 #include <lb/joined.h>
 
 #include "kernel/chunks.h"
+#include "kernel/object.h"
 
-struct bpf_object;
 struct tc_graft;
 
 /* The maps. META is pinned last and moved last: where it is, all others are too. */
@@ -58,7 +55,8 @@ static inline bool lb_graft_map_may_lack(unsigned int which)
 #define LB_GRAFT_PRIORITY 0xf000u
 
 struct lb_graft_load {
-	struct tc_graft *skel; /* owns every descriptor below */
+	struct lb_object object; /* owns every descriptor below */
+	struct tc_graft *skel;
 	uint32_t entries;
 	uint32_t chunk_bits; /* a chunk has up to 2^chunk_bits of the entries */
 	int prog_fd;
@@ -85,10 +83,6 @@ const char *lb_graft_map_name(enum lb_graft_map which);
  */
 int lb_graft_load_open(struct lb_graft_load *ret, uint32_t entries,
 		       const int adopted[LB_GRAFT_MAP_MAX_], char *detail, size_t size);
-/* The descriptor of the loaded map <name>, also of one without a pin. -1: there is none. */
-int lb_graft_load_map_fd(const struct lb_graft_load *l, const char *name);
-/* Before <object> is loaded: makes it use those of its maps that <l> has. 0 or -errno. */
-int lb_graft_load_share_maps(const struct lb_graft_load *l, struct bpf_object *object);
 /* See lb_graft_table_fit_index(). */
 void lb_graft_load_fit_index(const struct lb_graft_load *l, uint32_t flows);
 /* Harmless on a zeroed struct; leaves it zeroed. */

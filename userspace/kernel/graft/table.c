@@ -452,12 +452,12 @@ uint64_t lb_graft_table_count(struct lb_graft_table *t, enum lb_graft_counter wh
 
 int lb_graft_table_map_fd(const struct lb_graft_table *t, const char *name)
 {
-	return lb_graft_load_map_fd(&t->load, name);
+	return lb_object_fd(&t->load.object, name);
 }
 
-int lb_graft_table_share_maps(const struct lb_graft_table *t, struct bpf_object *object)
+const struct lb_object *lb_graft_table_object(const struct lb_graft_table *t)
 {
-	return lb_graft_load_share_maps(&t->load, object);
+	return &t->load.object;
 }
 
 void lb_graft_table_note_xdp(struct lb_graft_table *t, uint64_t now_ms)

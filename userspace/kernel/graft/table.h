@@ -22,10 +22,10 @@
 #include "host/watch.h"
 #include "kernel/map_types.h"
 
-struct bpf_object;
 struct lb_chunks;
 struct lb_graft_table;
 struct lb_nat_side;
+struct lb_object;
 
 struct lb_graft_table_opts {
 	const char *instance; /* NULL: the default */
@@ -182,8 +182,8 @@ void lb_graft_table_note_xdp(struct lb_graft_table *t, uint64_t now_ms);
 uint64_t lb_graft_table_xdp_ms(const struct lb_graft_table *t);
 /* The descriptor of the map <name>, which belongs to <t>; -1: there is no such map. */
 int lb_graft_table_map_fd(const struct lb_graft_table *t, const char *name);
-/* Before <object> is loaded: makes it use those of its maps that <t> has. 0 or -errno. */
-int lb_graft_table_share_maps(const struct lb_graft_table *t, struct bpf_object *object);
+/* The loaded tc_graft, for lb_object_share(). */
+const struct lb_object *lb_graft_table_object(const struct lb_graft_table *t);
 /*
  * Opens the next chunk of <c>, which is pinned as <name>_<number>. If there is none, <make> makes
  * and pins one. Returns a new descriptor, -ENOENT or another -errno.

@@ -7,11 +7,13 @@
 #include "kernel/nat/conns.h"
 #include "kernel/nat/nat.h"
 #include "kernel/nat/picks.h"
+#include "kernel/object.h"
 #include "kernel/records.h"
 #include "tc_nat.skel.h"
 
 struct lb_nat {
 	struct lb_graft_table *grafts;
+	struct lb_object object;
 	struct tc_nat *skel;
 	struct lb_nat_config *config;
 	struct lb_nat_rule *rules;

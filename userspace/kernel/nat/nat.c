@@ -20,10 +20,7 @@
 #include "base/cleanup.h"
 #include "base/clock.h"
 #include "kernel/admission/acl_list.h"
-#include "kernel/libbpf_log.h"
-#include "kernel/mapping.h"
 #include "kernel/nat/handle.h"
-#include "kernel/object.h"
 
 /* A test run needs a packet with at least an Ethernet header. */
 #define RUN_BYTES 64u
@@ -39,57 +36,32 @@
  * Sizes the tables whose entries are read moments after they were written. Their number depends on
  * how many CPUs write, and each CPU sets 128 aside (LOCAL_FREE_TARGET). The object has the limits.
  */
-static int nat_size_notes(const struct tc_nat *skel)
+static uint32_t nat_size_notes(const struct bpf_map *map)
 {
-	struct bpf_map *const maps[] = {skel->maps.lb_nat_tickets, skel->maps.lb_nat_handed,
-					skel->maps.lb_nat_answers};
-	uint32_t entries =
-		(uint32_t)MAX(libbpf_num_possible_cpus(), NOTES_CPUS_MIN) * NOTES_PER_CPU;
-	int r = 0;
+	uint32_t cpus = (uint32_t)MAX(libbpf_num_possible_cpus(), NOTES_CPUS_MIN);
 
-	for (size_t i = 0; i < LB_ARRAY_SIZE(maps) && !r; i++)
-		r = bpf_map__set_max_entries(maps[i], MIN(entries, bpf_map__max_entries(maps[i])));
-	return r;
+	return MIN(cpus * NOTES_PER_CPU, bpf_map__max_entries(map));
 }
 
 static int nat_load(struct lb_nat *n, char *detail, size_t size)
 {
-	int r;
+	const struct lb_object_map maps[] = {
+		{"lb_nat_tickets", .entries = nat_size_notes(n->skel->maps.lb_nat_tickets)},
+		{"lb_nat_handed", .entries = nat_size_notes(n->skel->maps.lb_nat_handed)},
+		{"lb_nat_answers", .entries = nat_size_notes(n->skel->maps.lb_nat_answers)},
+		{"lb_nat_config", .memory = &n->config},
+		{"lb_nat_rules", .memory = &n->rules},
+		{"lb_nat_terms", .memory = &n->terms},
+		{"lb_nat_quotas", .memory = &n->quotas},
+		{"lb_nat_conn_max", .memory = &n->conns_rules},
+		{},
+	};
 
-	n->skel = tc_nat__open();
-	if (!n->skel)
-		return -errno;
+	n->entries = lb_graft_table_entries(n->grafts);
+	n->sides = lb_graft_table_sides(n->grafts);
 	n->skel->rodata->graft_chunk_bits = lb_graft_table_chunk_bits(n->grafts);
-	r = nat_size_notes(n->skel);
-	if (!r)
-		r = lb_graft_table_share_maps(n->grafts, n->skel->obj);
-	return r ? r : lb_object_load(n->skel->skeleton, detail, size);
-}
-
-static int nat_map_memory(struct lb_nat *n)
-{
-	const struct lb_graft_table *t = n->grafts;
-	int r;
-
-	n->entries = lb_graft_table_entries(t);
-	n->sides = lb_graft_table_sides(t);
-	r = lb_mapping_open(lb_graft_table_map_fd(t, "lb_nat_config"), 1, sizeof(*n->config),
-			    (void **)&n->config);
-	if (!r)
-		r = lb_mapping_open(lb_graft_table_map_fd(t, "lb_nat_rules"), LB_NAT_RULES_MAX,
-				    sizeof(*n->rules), (void **)&n->rules);
-	if (!r)
-		r = lb_mapping_open(bpf_map__fd(n->skel->maps.lb_nat_terms), 1, sizeof(*n->terms),
-				    (void **)&n->terms);
-	if (!r)
-		r = lb_mapping_open(bpf_map__fd(n->skel->maps.lb_nat_quotas), 1, sizeof(*n->quotas),
-				    (void **)&n->quotas);
-	if (!r)
-		r = lb_mapping_open(lb_graft_table_map_fd(t, "lb_nat_conn_max"), LB_NAT_RULES_MAX,
-				    sizeof(*n->conns_rules), (void **)&n->conns_rules);
-	if (!r)
-		r = lb_nat_rule_tables_open(n);
-	return r;
+	lb_object_share(&n->object, lb_graft_table_object(n->grafts));
+	return lb_object_load(&n->object, maps, detail, size);
 }
 
 static void nat_on_ring_record(void *ctx, const void *data, size_t size)
@@ -217,10 +189,10 @@ static void nat_check_free_entries(struct lb_nat *n)
 
 static int nat_bring_up(struct lb_nat *n, const struct lb_nat_opts *opts, char *detail, size_t size)
 {
-	int r = nat_load(n, detail, size);
+	int r = n->skel ? nat_load(n, detail, size) : n->object.open_err;
 
 	if (!r)
-		r = nat_map_memory(n);
+		r = lb_nat_rule_tables_open(n);
 	if (!r)
 		r = nat_make_readers(n);
 	if (!r)
@@ -235,13 +207,8 @@ static void nat_free(struct lb_nat *n)
 	lb_records_close(&n->records);
 	lb_cleanup_close(&n->notes_fd);
 	lb_cleanup_close(&n->conns_fd);
-	lb_mapping_close(n->conns_rules, LB_NAT_RULES_MAX, sizeof(*n->conns_rules));
 	lb_nat_rule_tables_close(n);
-	lb_mapping_close(n->quotas, 1, sizeof(*n->quotas));
-	lb_mapping_close(n->terms, 1, sizeof(*n->terms));
-	lb_mapping_close(n->rules, LB_NAT_RULES_MAX, sizeof(*n->rules));
-	lb_mapping_close(n->config, 1, sizeof(*n->config));
-	tc_nat__destroy(n->skel);
+	lb_object_close(&n->object);
 	free(n);
 }
 
@@ -259,7 +226,7 @@ int lb_nat_open(struct lb_nat **ret, struct lb_graft_table *grafts, const struct
 	}
 	n->grafts = grafts;
 	n->notes_fd = n->conns_fd = -1;
-	lb_libbpf_log_start();
+	n->skel = LB_OBJECT_OPEN(&n->object, tc_nat);
 	r = nat_bring_up(n, opts, detail, size);
 	if (!r) {
 		*ret = n;
@@ -542,8 +509,6 @@ uint64_t lb_nat_count(struct lb_nat *nat, enum lb_nat_counter which)
 	bool first = which < LB_NAT_COUNT_FIRST;
 	int fd = bpf_map__fd(first ? nat->skel->maps.lb_nat_count : nat->skel->maps.lb_nat_count2);
 	uint32_t key = first ? which : which - LB_NAT_COUNT_FIRST;
-	uint64_t sum = 0;
 
-	(void)lb_object_sum(fd, key, &sum, 1);
-	return sum;
+	return lb_object_count(fd, key);
 }

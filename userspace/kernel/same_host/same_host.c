@@ -43,6 +43,7 @@ struct endpoint {
 };
 
 struct lb_same_host {
+	struct lb_object picks_object, moves_object;
 	struct same_host *picks; /* owns the tables both programs use */
 	struct same_host_msg *moves;
 	struct bpf_link *link;
@@ -122,61 +123,33 @@ static int same_host_own_netns(uint64_t *ret)
 	return 0;
 }
 
-static int same_host_open_picks(struct lb_same_host *h, const struct lb_same_host_opts *opts)
-{
-	uint64_t cookie = 0;
-	int r;
-
-	h->picks = same_host__open();
-	if (!h->picks)
-		return -errno;
-	r = same_host_own_netns(&cookie);
-	if (r)
-		return r;
-	h->picks->rodata->netns_cookie = cookie;
-	r = bpf_map__set_max_entries(h->picks->maps.lb_same_socks, opts->sockets);
-	if (!r)
-		r = bpf_map__set_max_entries(h->picks->maps.lb_same_peers, opts->sockets);
-	if (!r)
-		/* One more endpoint, for lb_same_host_try(). */
-		r = bpf_map__set_max_entries(h->picks->maps.lb_same_scope, opts->endpoints + 1);
-	return r;
-}
-
-static int same_host_open_moves(struct lb_same_host *h)
-{
-	int r;
-
-	h->moves = same_host_msg__open();
-	if (!h->moves)
-		return -errno;
-	r = bpf_map__reuse_fd(h->moves->maps.lb_same_socks,
-			      bpf_map__fd(h->picks->maps.lb_same_socks));
-	if (!r)
-		r = bpf_map__reuse_fd(h->moves->maps.lb_same_peers,
-				      bpf_map__fd(h->picks->maps.lb_same_peers));
-	if (!r)
-		r = bpf_map__reuse_fd(h->moves->maps.lb_same_count,
-				      bpf_map__fd(h->picks->maps.lb_same_count));
-	return r;
-}
-
 static int same_host_step_load(struct lb_same_host *h, const struct lb_same_host_opts *opts,
 			       struct lb_same_host_report *report)
 {
+	const struct lb_object_map maps[] = {
+		{"lb_same_socks", .entries = opts->sockets},
+		{"lb_same_peers", .entries = opts->sockets},
+		{"lb_same_scope", .entries = opts->endpoints + 1}, /* one for lb_same_host_try() */
+		{},
+	};
+	uint64_t cookie = 0;
 	int r;
 
-	lb_libbpf_log_start();
-	r = same_host_open_picks(h, opts);
-	if (!r)
-		r = lb_object_load(h->picks->skeleton, report->detail, sizeof(report->detail));
+	h->picks = LB_OBJECT_OPEN(&h->picks_object, same_host);
+	if (!h->picks)
+		return same_host_refuse(report, h->picks_object.open_err, "same_host");
+	r = same_host_own_netns(&cookie);
 	if (r)
 		return same_host_refuse(report, r, "same_host");
-	r = same_host_open_moves(h);
-	if (!r)
-		r = lb_object_load(h->moves->skeleton, report->detail, sizeof(report->detail));
+	h->picks->rodata->netns_cookie = cookie;
+	r = lb_object_load(&h->picks_object, maps, report->detail, sizeof(report->detail));
 	if (r)
-		return same_host_refuse(report, r, "same_host_msg");
+		return r;
+	h->moves = LB_OBJECT_OPEN(&h->moves_object, same_host_msg);
+	lb_object_share(&h->moves_object, &h->picks_object);
+	r = lb_object_load(&h->moves_object, NULL, report->detail, sizeof(report->detail));
+	if (r)
+		return r;
 	/*
 	 * A socket keeps the program that it finds when it is inserted into the map. So this
 	 * program must be attached before any socket comes.
@@ -189,26 +162,18 @@ static int same_host_step_load(struct lb_same_host *h, const struct lb_same_host
 static int same_host_step_pin(struct lb_same_host *h, const char *instance,
 			      struct lb_same_host_report *report)
 {
-	const struct bpf_program *const progs[] = {h->picks->progs.same_host,
-						   h->moves->progs.same_host_msg};
-	const struct bpf_map *const maps[] = {
-		h->picks->maps.lb_same_socks, h->picks->maps.lb_same_peers,
-		h->picks->maps.lb_same_scope, h->picks->maps.lb_same_count,
-		h->moves->maps.lb_same_run,
+	struct lb_pin_object objects[] = {
+		{"same_host", -1},     {"same_host_msg", -1}, {"lb_same_socks", -1},
+		{"lb_same_peers", -1}, {"lb_same_scope", -1}, {"lb_same_count", -1},
+		{"lb_same_run", -1},
 	};
-	struct lb_pin_object objects[LB_PIN_OBJECTS_MAX];
+	const size_t n = LB_ARRAY_SIZE(objects);
 	char name[LB_PIN_NAME_MAX];
-	size_t n = 0;
-	int r;
+	int r = lb_pin_name(instance, name);
 
-	_Static_assert(LB_ARRAY_SIZE(progs) + LB_ARRAY_SIZE(maps) <= LB_PIN_OBJECTS_MAX,
-		       "all of them fit");
-	for (size_t i = 0; i < LB_ARRAY_SIZE(progs); i++)
-		objects[n++] = (struct lb_pin_object){bpf_program__name(progs[i]),
-						      bpf_program__fd(progs[i])};
-	for (size_t i = 0; i < LB_ARRAY_SIZE(maps); i++)
-		objects[n++] = (struct lb_pin_object){bpf_map__name(maps[i]), bpf_map__fd(maps[i])};
-	r = lb_pin_name(instance, name);
+	_Static_assert(LB_ARRAY_SIZE(objects) <= LB_PIN_OBJECTS_MAX, "all of them fit");
+	lb_object_fill_pins(&h->picks_object, objects, n);
+	lb_object_fill_pins(&h->moves_object, objects, n);
 	if (!r)
 		r = lb_pin_open(&h->pin, LB_PIN_ROOT, name, objects, n, report->pin_note,
 				sizeof(report->pin_note));
@@ -313,8 +278,8 @@ void lb_same_host_close(struct lb_same_host *h)
 		return;
 	bpf_link__destroy(h->link);
 	lb_pin_close(&h->pin);
-	same_host_msg__destroy(h->moves);
-	same_host__destroy(h->picks);
+	lb_object_close(&h->moves_object);
+	lb_object_close(&h->picks_object);
 	pthread_mutex_destroy(&h->lock);
 	free(h->endpoints);
 	free(h);
@@ -523,10 +488,7 @@ bool lb_same_host_covers_listener(struct lb_same_host *h, const struct lb_addr *
 
 uint64_t lb_same_host_count(const struct lb_same_host *h, enum lb_same_host_counter which)
 {
-	uint64_t sum = 0;
-
-	(void)lb_object_sum(bpf_map__fd(h->picks->maps.lb_same_count), which, &sum, 1);
-	return sum;
+	return lb_object_count(bpf_map__fd(h->picks->maps.lb_same_count), which);
 }
 
 const char *lb_same_host_counter_word(enum lb_same_host_counter which)

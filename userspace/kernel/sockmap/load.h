@@ -1,8 +1,5 @@
 /* SPDX-License-Identifier: MIT */
-/*
- * Loads the verdict program and its maps: open -> sizes -> load -> map into memory -> attach. Only
- * load.c uses the skeleton.
- */
+/* Loads and attaches the verdict program and its maps. Only load.c uses the skeleton. */
 #ifndef LB_KERNEL_SOCKMAP_LOAD_H
 #define LB_KERNEL_SOCKMAP_LOAD_H
 
@@ -14,12 +11,14 @@
 #include <lb/flow.h>
 
 #include "kernel/chunks.h"
+#include "kernel/object.h"
 #include "kernel/pin.h"
 
 struct sk_verdict;
 
 struct lb_load {
-	struct sk_verdict *skel; /* owns every descriptor below */
+	struct lb_object object; /* owns every descriptor below */
+	struct sk_verdict *skel;
 	uint32_t pairs;
 	uint32_t workers;
 	uint32_t buckets_count;
@@ -39,11 +38,6 @@ struct lb_load {
  */
 int lb_load_open(struct lb_load *ret, uint32_t pairs, uint32_t workers, uint32_t buckets,
 		 char *detail, size_t size);
-/*
- * Opens the skeleton without loading anything, so that lb_load_objects() can give the names of the
- * objects. Their descriptors are then negative.
- */
-int lb_load_names(struct lb_load *ret);
 /* Harmless on a zeroed struct; leaves it zeroed. */
 void lb_load_close(struct lb_load *l);
 
@@ -52,7 +46,7 @@ void lb_load_close(struct lb_load *l);
  */
 int lb_load_set_ring(struct lb_load *l, uint32_t worker, int ring_fd);
 
-/* Fills <ret> with every map and program that gets a pin. Returns their number. */
+/* Lists the maps and programs that get a pin, and returns their number. For NULL only by name. */
 size_t lb_load_objects(const struct lb_load *l, struct lb_pin_object ret[LB_PIN_OBJECTS_MAX]);
 
 #endif

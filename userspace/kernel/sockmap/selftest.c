@@ -58,6 +58,7 @@
 #define SLOT_SINK   1u
 
 struct trial {
+	struct lb_object object;
 	struct selftest *skel;
 	int sender, source, sink, reader;
 	char *pattern;        /* LB_SELFTEST_BYTES */
@@ -218,16 +219,14 @@ static int selftest_step_load(struct trial *t)
 {
 	int r;
 
-	t->skel = selftest__open();
+	t->skel = LB_OBJECT_OPEN(&t->object, selftest);
 	if (!t->skel)
 		return lb_note(t->note, -errno, "open: %s", strerror(errno));
 	t->skel->rodata->lose_second = t->sabotage == LB_SELFTEST_LOSE;
 	t->skel->rodata->hold_second = t->sabotage == LB_SELFTEST_HOLD;
-	r = lb_object_load(t->skel->skeleton, t->note.text, t->note.size);
-	if (r) {
-		lb_object_explain("selftest", r, t->note.text, t->note.size);
+	r = lb_object_load(&t->object, NULL, t->note.text, t->note.size);
+	if (r)
 		return r;
-	}
 	/*
 	 * libbpf loads the program without mapping its counters where it finds that arrays cannot
 	 * be mapped, as before Linux 5.5.
@@ -432,7 +431,7 @@ static void selftest_trial_fini(struct trial *t)
 
 	for (size_t i = 0; i < LB_ARRAY_SIZE(fds); i++)
 		lb_cleanup_close(fds[i]);
-	selftest__destroy(t->skel);
+	lb_object_close(&t->object);
 	free(t->pattern);
 }
 

@@ -310,20 +310,13 @@ int lb_sockmap_tables_unload(const char *instance,
 			     size_t size)
 {
 	struct lb_pin_object objects[LB_PIN_OBJECTS_MAX];
-	struct lb_load names = {};
+	size_t count = lb_load_objects(NULL, objects);
 	char dir[LB_PIN_NAME_MAX];
-	size_t count;
-	int r;
+	int r = lb_pin_name(instance, dir);
 
-	r = lb_pin_name(instance, dir);
-	if (!r)
-		r = lb_load_names(&names);
 	if (r) {
 		snprintf(note, size, "%s", strerror(-r));
 		return r;
 	}
-	count = lb_load_objects(&names, objects);
-	r = lb_pin_remove(LB_PIN_ROOT, dir, objects, count, removed, note, size);
-	lb_load_close(&names);
-	return r;
+	return lb_pin_remove(LB_PIN_ROOT, dir, objects, count, removed, note, size);
 }

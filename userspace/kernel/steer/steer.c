@@ -22,8 +22,6 @@
 #include "base/log.h"
 #include "host/links.h"
 #include "kernel/libbpf_log.h"
-#include "kernel/map_types.h"
-#include "kernel/mapping.h"
 #include "kernel/object.h"
 #include "kernel/pin.h"
 #include "kernel/probe.h"
@@ -38,17 +36,20 @@
 #define LINGER_MS 2000u
 #define STEP_MS   10
 
-static const struct lb_pin_object steer_pins[] = {
-	{"lb_steer_known", -1},
-	{"lb_steer_state", -1},
-	{"lb_steer_udp", -1},
-	{"lb_steer_pieces", -1},
+enum { PIN_KNOWN, PIN_STATE, PIN_UDP, PIN_PIECES, PINS };
+
+static const struct lb_pin_object steer_pins[PINS] = {
+	[PIN_KNOWN] = {"lb_steer_known", -1},
+	[PIN_STATE] = {"lb_steer_state", -1},
+	[PIN_UDP] = {"lb_steer_udp", -1},
+	[PIN_PIECES] = {"lb_steer_pieces", -1},
 };
 
 struct lb_steer {
 	char name[LB_PIN_NAME_MAX];
 	uint32_t handle; /* of the filters */
 	int user_fd;     /* lb_steer_users_join() */
+	struct lb_object object;
 	struct tc_steer *skel;
 	struct lb_steer_state *state; /* shared with the programs */
 	struct lb_host_watch watch;
@@ -76,47 +77,32 @@ static int steer_open_pins(const char *name)
 	return dir_fd;
 }
 
-/* Lets <map> be the one that an earlier daemon has pinned, if there is one of the same kind. */
-static int steer_adopt(struct bpf_map *map, int dir_fd)
-{
-	const char *name = bpf_map__name(map);
-	LB_AUTO_CLOSE int fd = -1;
-	struct bpf_map_info info;
-	char note[192];
-
-	if (lb_pin_check(dir_fd, name, note, sizeof(note)))
-		return 0;
-	fd = lb_pin_get(dir_fd, name);
-	info = lb_map_info(fd);
-	if (info.type != bpf_map__type(map) || info.key_size != bpf_map__key_size(map) ||
-	    info.value_size != bpf_map__value_size(map) ||
-	    info.map_flags != bpf_map__map_flags(map))
-		return 0;
-	return bpf_map__reuse_fd(map, fd);
-}
-
 /* Without pins, the next daemon only lacks the memory of connections that have ended. */
 static int steer_load(struct lb_steer *s, char *detail, size_t size)
 {
+	struct lb_object_map maps[PINS + 1] = {[PIN_STATE] = {.memory = &s->state}};
 	LB_AUTO_CLOSE int dir_fd = steer_open_pins(s->name);
-	struct bpf_map *maps[LB_ARRAY_SIZE(steer_pins)];
-	int r = 0;
+	int pinned[PINS], r;
+	char note[192];
 
-	s->skel = tc_steer__open();
-	if (!s->skel)
-		return -errno;
-	for (size_t i = 0; i < LB_ARRAY_SIZE(maps) && !r; i++) {
-		maps[i] = bpf_object__find_map_by_name(s->skel->obj, steer_pins[i].name);
-		r = dir_fd < 0 ? 0 : steer_adopt(maps[i], dir_fd);
+	for (size_t i = 0; i < PINS; i++) {
+		const char *name = steer_pins[i].name;
+		bool ours = dir_fd >= 0 && !lb_pin_check(dir_fd, name, note, sizeof(note));
+
+		pinned[i] = ours ? lb_pin_get(dir_fd, name) : -1;
+		maps[i].name = name;
+		maps[i].pinned = &pinned[i];
+		maps[i].adoption = LB_ADOPT_OPTIONAL;
 	}
-	if (!r)
-		r = lb_object_load(s->skel->skeleton, detail, size);
-	if (r)
-		return r;
-	for (size_t i = 0; i < LB_ARRAY_SIZE(maps) && dir_fd >= 0; i++)
-		(void)lb_pin_put(dir_fd, steer_pins[i].name, bpf_map__fd(maps[i]));
-	return lb_mapping_open(bpf_map__fd(s->skel->maps.lb_steer_state), 1, sizeof(*s->state),
-			       (void **)&s->state);
+	s->skel = LB_OBJECT_OPEN(&s->object, tc_steer);
+	r = lb_object_load(&s->object, maps, detail, size);
+	for (size_t i = 0; i < PINS; i++) {
+		lb_cleanup_close(&pinned[i]);
+		if (!r && dir_fd >= 0)
+			(void)lb_pin_put(dir_fd, maps[i].name,
+					 lb_object_fd(&s->object, maps[i].name));
+	}
+	return r;
 }
 
 /* The range only grows: sockets of an earlier daemon keep their ports. */
@@ -323,8 +309,8 @@ static int steer_remove(const char *name, bool tell)
 	char note[192];
 
 	return r ? r
-		 : lb_pin_remove(LB_PIN_ROOT, name, steer_pins, LB_ARRAY_SIZE(steer_pins),
-				 tell ? steer_print_pin : NULL, note, sizeof(note));
+		 : lb_pin_remove(LB_PIN_ROOT, name, steer_pins, PINS, tell ? steer_print_pin : NULL,
+				 note, sizeof(note));
 }
 
 int lb_steer_unload(const char *instance, bool tell)
@@ -390,7 +376,6 @@ int lb_steer_open(struct lb_steer **ret, const struct lb_steer_opts *opts, char 
 
 	if (r)
 		return r;
-	lb_libbpf_log_start();
 	s = calloc(1, sizeof(*s));
 	if (s)
 		s->user_fd = -1;
@@ -419,7 +404,6 @@ void lb_steer_close(struct lb_steer **steer)
 		(void)steer_remove(s->name, false);
 	lb_links_close(&s->links, true);
 	lb_host_watch_close(&s->watch);
-	lb_mapping_close(s->state, 1, sizeof(*s->state));
-	tc_steer__destroy(s->skel);
+	lb_object_close(&s->object);
 	free(s);
 }

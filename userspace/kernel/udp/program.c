@@ -15,8 +15,7 @@
 #include "base/cleanup.h"
 #include "host/route_table.h"
 #include "kernel/graft/table.h"
-#include "kernel/libbpf_log.h"
-#include "kernel/mapping.h"
+#include "kernel/map_types.h"
 #include "kernel/object.h"
 #include "kernel/pin.h"
 #include "kernel/records.h"
@@ -25,6 +24,7 @@
 #define HOOK "lb_graft_udp"
 
 struct lb_udp_program {
+	struct lb_object object;
 	struct tc_udp *skel;
 	struct lb_graft_table *grafts;
 	struct lb_udp_shared *shared;
@@ -42,21 +42,14 @@ static const char *const names[LB_UDP_MAP_MAX_] = {
 	[LB_UDP_MAP_META] = "lb_udp_meta",
 };
 
-static struct bpf_map *program_map_of(const struct lb_udp_program *p, enum lb_udp_map which)
+const struct lb_object *lb_udp_program_object(const struct lb_udp_program *p)
 {
-	return bpf_object__find_map_by_name(p->skel->obj, names[which]);
-}
-
-int lb_udp_program_named_map_fd(const struct lb_udp_program *p, const char *name)
-{
-	const struct bpf_map *map = bpf_object__find_map_by_name(p->skel->obj, name);
-
-	return map ? bpf_map__fd(map) : -1;
+	return &p->object;
 }
 
 int lb_udp_program_map_fd(const struct lb_udp_program *p, enum lb_udp_map which)
 {
-	return lb_udp_program_named_map_fd(p, names[which]);
+	return lb_object_fd(&p->object, names[which]);
 }
 
 /* --- pins ------------------------------------------------------------------------------------- */
@@ -120,29 +113,6 @@ void lb_udp_program_remove(const struct lb_graft_table *t)
 
 /* --- loading ---------------------------------------------------------------------------------- */
 
-static int program_adopt(const struct lb_udp_program *p, const int *adopted)
-{
-	int err = 0;
-
-	for (int i = 0; i < LB_UDP_MAP_MAX_ && !err; i++) {
-		const struct bpf_map_info info = lb_map_info(adopted[i]);
-		struct bpf_map *map = program_map_of(p, i);
-
-		if (info.type != bpf_map__type(map) || info.map_flags != bpf_map__map_flags(map) ||
-		    info.value_size != bpf_map__value_size(map))
-			return -ESTALE;
-		err = bpf_map__reuse_fd(map, adopted[i]);
-	}
-	return err;
-}
-
-static int program_set_sizes(const struct lb_udp_program *p, uint32_t entries, uint32_t buckets)
-{
-	int err = bpf_map__set_max_entries(p->skel->maps.lb_udp_flows, entries);
-
-	return err ? err : bpf_map__set_max_entries(p->skel->maps.lb_udp_index, 2 * buckets);
-}
-
 static void program_on_record(void *arg, const void *record, size_t size)
 {
 	struct lb_udp_program *p = arg;
@@ -150,74 +120,58 @@ static void program_on_record(void *arg, const void *record, size_t size)
 	p->fn(p->arg, *(const uint32_t *)record);
 }
 
-static int program_load(struct lb_udp_program *p, char *detail, size_t size)
+static int program_load(struct lb_udp_program *p, uint32_t entries, uint32_t buckets,
+			const int *adopted, char *detail, size_t size)
 {
-	int err = lb_graft_table_share_maps(p->grafts, p->skel->obj);
+	struct lb_object_map maps[] = {
+		[LB_UDP_MAP_INDEX] = {.entries = 2 * buckets},
+		[LB_UDP_MAP_FLOWS] = {.entries = entries},
+		/* The rest has no pins. */
+		[LB_UDP_MAP_MAX_] = {"lb_udp_shared", .memory = &p->shared},
+		{"lb_udp_stocks", .memory = &p->stocks},
+		{"lb_udp_depot", .memory = &p->depot},
+		{},
+	};
 
-	if (!err)
-		err = lb_object_load(p->skel->skeleton, detail, size);
-	if (!err)
-		err = lb_mapping_open(bpf_map__fd(p->skel->maps.lb_udp_shared), 1,
-				      sizeof(*p->shared), (void **)&p->shared);
-	if (!err)
-		err = lb_mapping_open(bpf_map__fd(p->skel->maps.lb_udp_stocks), LB_UDP_STOCKS,
-				      sizeof(*p->stocks), (void **)&p->stocks);
-	if (!err)
-		err = lb_mapping_open(bpf_map__fd(p->skel->maps.lb_udp_depot), 1, sizeof(*p->depot),
-				      (void **)&p->depot);
-	if (err)
-		return err;
-	return lb_records_open(&p->ring, lb_udp_program_ring_fd(p), program_on_record, p);
+	for (int i = 0; i < LB_UDP_MAP_MAX_; i++) {
+		maps[i].name = names[i];
+		maps[i].pinned = adopted ? &adopted[i] : NULL;
+		maps[i].adoption = LB_ADOPT_ANY_SIZE;
+	}
+	p->skel = LB_OBJECT_OPEN(&p->object, tc_udp);
+	lb_object_share(&p->object, lb_graft_table_object(p->grafts));
+	return lb_object_load(&p->object, maps, detail, size)
+		       ?: lb_records_open(&p->ring, lb_udp_program_ring_fd(p), program_on_record,
+					  p);
 }
 
 int lb_udp_program_open(struct lb_udp_program **ret, struct lb_graft_table *t, uint32_t entries,
 			uint32_t buckets, const int *adopted, char *detail, size_t size)
 {
 	LB_AUTO(lb_udp_program_close) struct lb_udp_program *p = calloc(1, sizeof(*p));
-	int err = -ENOMEM;
+	int err;
 
-	detail[0] = '\0';
-	lb_libbpf_log_start();
-	if (p) {
-		p->grafts = t;
-		p->skel = tc_udp__open();
-	}
-	if (p && p->skel)
-		err = adopted ? program_adopt(p, adopted) : program_set_sizes(p, entries, buckets);
-	if (!err)
-		err = program_load(p, detail, size);
+	if (!p)
+		return lb_object_no_memory("tc_udp", detail, size);
+	p->grafts = t;
+	err = program_load(p, entries, buckets, adopted, detail, size);
 	if (!err && !adopted)
 		err = program_pin(p, detail, size);
-	if (err) {
-		lb_object_explain("tc_udp", err, detail, size);
-		return err;
-	}
-	*ret = LB_TAKE_PTR(p);
-	return 0;
+	if (!err)
+		*ret = LB_TAKE_PTR(p);
+	return lb_object_explain("tc_udp", err, detail, size);
 }
 
 int lb_udp_program_try(char *detail, size_t size)
 {
-	struct tc_udp *skel;
-	struct bpf_map *map;
-	int err = -ENOMEM;
+	LB_AUTO(lb_object_close) struct lb_object object = {};
+	const struct tc_udp *skel = LB_OBJECT_OPEN(&object, tc_udp);
 
-	detail[0] = '\0';
-	lb_libbpf_log_start();
-	skel = tc_udp__open();
-	if (skel) {
-		/* Only tc_graft uses the directories, and knows their sizes. */
-		bpf_object__for_each_map(map, skel->obj)
-		{
-			if (bpf_map__type(map) == BPF_MAP_TYPE_ARRAY_OF_MAPS)
-				(void)bpf_map__set_autocreate(map, false);
-		}
-		err = lb_object_load(skel->skeleton, detail, size);
-	}
-	if (err)
-		lb_object_explain("tc_udp", err, detail, size);
-	tc_udp__destroy(skel);
-	return err;
+	/* Only tc_graft uses the directories, and knows their sizes. */
+	for (struct bpf_map *m = NULL; skel && (m = bpf_object__next_map(skel->obj, m));)
+		if (bpf_map__type(m) == BPF_MAP_TYPE_ARRAY_OF_MAPS)
+			(void)bpf_map__set_autocreate(m, false);
+	return lb_object_load(&object, NULL, detail, size);
 }
 
 void lb_udp_program_close(struct lb_udp_program **pp)
@@ -227,10 +181,7 @@ void lb_udp_program_close(struct lb_udp_program **pp)
 	if (!p)
 		return;
 	lb_records_close(&p->ring);
-	lb_mapping_close(p->shared, 1, sizeof(*p->shared));
-	lb_mapping_close(p->stocks, LB_UDP_STOCKS, sizeof(*p->stocks));
-	lb_mapping_close(p->depot, 1, sizeof(*p->depot));
-	tc_udp__destroy(p->skel);
+	lb_object_close(&p->object);
 	free(p);
 }
 
@@ -312,8 +263,5 @@ int lb_udp_program_write_route(void *program, const struct lb_prefix_route *w, b
 
 uint64_t lb_udp_program_count(const struct lb_udp_program *p, enum lb_udp_left which)
 {
-	uint64_t sum = 0;
-
-	(void)lb_object_sum(bpf_map__fd(p->skel->maps.lb_udp_counts), which, &sum, 1);
-	return sum;
+	return lb_object_count(bpf_map__fd(p->skel->maps.lb_udp_counts), which);
 }

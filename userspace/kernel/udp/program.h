@@ -14,6 +14,7 @@
 
 struct lb_graft_table;
 struct lb_host;
+struct lb_object;
 struct lb_prefix_route;
 struct lb_udp_program;
 
@@ -46,8 +47,7 @@ void lb_udp_program_remove(const struct lb_graft_table *t);
 
 /* All of these results belong to <p>. */
 int lb_udp_program_map_fd(const struct lb_udp_program *p, enum lb_udp_map which);
-/* -1: there is no map <name>. */
-int lb_udp_program_named_map_fd(const struct lb_udp_program *p, const char *name);
+const struct lb_object *lb_udp_program_object(const struct lb_udp_program *p);
 struct lb_udp_shared *lb_udp_program_shared(const struct lb_udp_program *p);
 /* LB_UDP_STOCKS of them. */
 struct lb_udp_stock *lb_udp_program_stocks(const struct lb_udp_program *p);

@@ -13,12 +13,11 @@
 #include "base/cleanup.h"
 #include "kernel/graft/load.h"
 #include "kernel/graft/table.h"
-#include "kernel/libbpf_log.h"
-#include "kernel/mapping.h"
 #include "kernel/object.h"
 #include "xdp_graft.skel.h"
 
 struct lb_xdp_program {
+	struct lb_object object;
 	struct xdp_graft *skel;
 	struct lb_xdp_shared *shared;
 	int udp_flows_fd; /* atomic; -1: there is none */
@@ -27,51 +26,35 @@ struct lb_xdp_program {
 static int program_load_xdp(struct lb_xdp_program *p, const struct lb_graft_table *t, char *detail,
 			    size_t size)
 {
-	int err;
+	const struct lb_object_map maps[] = {{"lb_xdp_shared", .memory = &p->shared}, {}};
 
 	p->udp_flows_fd = -1;
-	p->skel = xdp_graft__open();
-	if (!p->skel)
-		return -errno;
-	p->skel->rodata->graft_chunk_bits = lb_graft_table_chunk_bits(t);
-	err = lb_graft_table_share_maps(t, p->skel->obj);
-	if (!err)
-		err = lb_object_load(p->skel->skeleton, detail, size);
-	if (!err)
-		err = lb_mapping_open(bpf_map__fd(p->skel->maps.lb_xdp_shared), 1,
-				      sizeof(*p->shared), (void **)&p->shared);
-	return err;
+	p->skel = LB_OBJECT_OPEN(&p->object, xdp_graft);
+	if (p->skel)
+		p->skel->rodata->graft_chunk_bits = lb_graft_table_chunk_bits(t);
+	lb_object_share(&p->object, lb_graft_table_object(t));
+	return lb_object_load(&p->object, maps, detail, size);
 }
 
 int lb_xdp_program_open(struct lb_xdp_program **ret, const struct lb_graft_table *t, char *detail,
 			size_t size)
 {
 	LB_AUTO(lb_xdp_program_close) struct lb_xdp_program *p = calloc(1, sizeof(*p));
-	int err;
+	int err = p ? program_load_xdp(p, t, detail, size)
+		    : lb_object_no_memory("xdp_graft", detail, size);
 
-	detail[0] = '\0';
-	lb_libbpf_log_start();
-	err = p ? program_load_xdp(p, t, detail, size) : -ENOMEM;
-	if (err) {
-		lb_object_explain("xdp_graft", err, detail, size);
-		return err;
-	}
-	*ret = LB_TAKE_PTR(p);
-	return 0;
+	if (!err)
+		*ret = LB_TAKE_PTR(p);
+	return err;
 }
 
 int lb_xdp_program_try(const struct lb_graft_load *graft, char *detail, size_t size)
 {
-	struct xdp_graft *skel = xdp_graft__open();
-	int err = skel ? lb_graft_load_share_maps(graft, skel->obj) : -ENOMEM;
+	LB_AUTO(lb_object_close) struct lb_object object = {};
 
-	detail[0] = '\0';
-	if (!err)
-		err = lb_object_load(skel->skeleton, detail, size);
-	if (err)
-		lb_object_explain("xdp_graft", err, detail, size);
-	xdp_graft__destroy(skel);
-	return err;
+	(void)LB_OBJECT_OPEN(&object, xdp_graft);
+	lb_object_share(&object, &graft->object);
+	return lb_object_load(&object, NULL, detail, size);
 }
 
 void lb_xdp_program_close(struct lb_xdp_program **program)
@@ -82,10 +65,8 @@ void lb_xdp_program_close(struct lb_xdp_program **program)
 		return;
 	if (p->shared)
 		__atomic_store_n(&p->shared->until_ns, 0, __ATOMIC_RELAXED);
-	lb_mapping_close(p->shared, 1, sizeof(*p->shared));
-	if (p->udp_flows_fd >= 0)
-		close(p->udp_flows_fd);
-	xdp_graft__destroy(p->skel);
+	lb_cleanup_close(&p->udp_flows_fd);
+	lb_object_close(&p->object);
 	free(p);
 }
 
@@ -99,11 +80,14 @@ struct lb_xdp_shared *lb_xdp_program_shared(const struct lb_xdp_program *p)
 	return p->shared;
 }
 
+const struct lb_object *lb_xdp_program_object(const struct lb_xdp_program *p)
+{
+	return &p->object;
+}
+
 int lb_xdp_program_map_fd(const struct lb_xdp_program *p, const char *name)
 {
-	const struct bpf_map *map = bpf_object__find_map_by_name(p->skel->obj, name);
-
-	return map && !bpf_map__is_internal(map) ? bpf_map__fd(map) : -1;
+	return lb_object_fd(&p->object, name);
 }
 
 int lb_xdp_program_set_port(const struct lb_xdp_program *p, uint32_t number, uint32_t ifindex)
@@ -131,17 +115,9 @@ int lb_xdp_program_read_udp_flow(const struct lb_xdp_program *p, uint32_t entry,
 				   ret);
 }
 
-static uint64_t program_sum(const struct bpf_map *counters, uint32_t which)
-{
-	uint64_t sum = 0;
-
-	(void)lb_object_sum(bpf_map__fd(counters), which, &sum, 1);
-	return sum;
-}
-
 uint64_t lb_xdp_program_sent(const struct lb_xdp_program *p, uint32_t in, uint32_t out)
 {
-	return program_sum(p->skel->maps.lb_xdp_sent, lb_xdp_pair(in, out));
+	return lb_object_count(bpf_map__fd(p->skel->maps.lb_xdp_sent), lb_xdp_pair(in, out));
 }
 
 int lb_xdp_program_clear_sent(const struct lb_xdp_program *p, uint32_t number)
@@ -160,5 +136,5 @@ int lb_xdp_program_clear_sent(const struct lb_xdp_program *p, uint32_t number)
 
 uint64_t lb_xdp_program_passed(const struct lb_xdp_program *p, enum lb_xdp_pass why)
 {
-	return program_sum(p->skel->maps.lb_xdp_passed, why);
+	return lb_object_count(bpf_map__fd(p->skel->maps.lb_xdp_passed), why);
 }

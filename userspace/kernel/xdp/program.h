@@ -14,6 +14,7 @@
 
 struct lb_graft_load;
 struct lb_graft_table;
+struct lb_object;
 struct lb_udp_flow;
 struct lb_xdp_program;
 
@@ -28,6 +29,7 @@ void lb_xdp_program_close(struct lb_xdp_program **p);
 /* These results belong to <p>. */
 int lb_xdp_program_fd(const struct lb_xdp_program *p);
 struct lb_xdp_shared *lb_xdp_program_shared(const struct lb_xdp_program *p);
+const struct lb_object *lb_xdp_program_object(const struct lb_xdp_program *p);
 /* The descriptor of the map <name>, also of one that the graft table has; -1: there is none. */
 int lb_xdp_program_map_fd(const struct lb_xdp_program *p, const char *name);
 

@@ -5,12 +5,15 @@
 
 #include <lb/xdp_samples.h>
 
+#include "kernel/object.h"
+
 struct lb_xdp_program;
-struct xdp_trace;
 
 struct lb_xdp_sample_table {
 	struct lb_xdp_samples *pairs; /* by lb_xdp_pair() */
-	struct xdp_trace *refusals;   /* NULL: tracing is not allowed, so no sample is `refused` */
+	bool refusals;                /* false: tracing is not allowed, so no sample is `refused` */
+	struct lb_object trace;
+	struct lb_mappings mappings;
 };
 
 /* <t> is all zero. 0 or -errno; lb_xdp_sample_table_close() may follow either. */

@@ -4,25 +4,20 @@
 
 #include <string.h>
 
-#include "kernel/mapping.h"
-
-static size_t table_maps_buckets(uint32_t entries)
-{
-	return 2 * (size_t)lb_udp_table_buckets(entries);
-}
-
 static int table_maps_map(struct lb_udp_table_maps *m, const int *fds, uint32_t entries)
 {
+	size_t buckets = 2 * (size_t)lb_udp_table_buckets(entries);
+	struct lb_mappings *all = &m->mappings;
 	struct lb_udp_table *t = &m->table;
-	int err = lb_mapping_open(fds[LB_UDP_MAP_META], 1, sizeof(*t->meta), (void **)&t->meta);
+	int err = lb_mappings_add(all, fds[LB_UDP_MAP_META], sizeof(*t->meta), &t->meta);
 
 	m->entries = entries;
 	if (!err)
-		err = lb_mapping_open(fds[LB_UDP_MAP_INDEX], table_maps_buckets(entries),
-				      sizeof(*t->index), (void **)&t->index);
+		err = lb_mappings_add(all, fds[LB_UDP_MAP_INDEX], buckets * sizeof(*t->index),
+				      &t->index);
 	if (!err)
-		err = lb_mapping_open(fds[LB_UDP_MAP_FLOWS], entries, sizeof(*t->flows),
-				      (void **)&t->flows);
+		err = lb_mappings_add(all, fds[LB_UDP_MAP_FLOWS], entries * sizeof(*t->flows),
+				      &t->flows);
 	return err;
 }
 
@@ -69,10 +64,6 @@ const char *lb_udp_table_maps_open(struct lb_udp_table_maps *ret, const int fds[
 
 void lb_udp_table_maps_close(struct lb_udp_table_maps *m)
 {
-	struct lb_udp_table *t = &m->table;
-
-	lb_mapping_close(t->meta, 1, sizeof(*t->meta));
-	lb_mapping_close(t->index, table_maps_buckets(m->entries), sizeof(*t->index));
-	lb_mapping_close(t->flows, m->entries, sizeof(*t->flows));
+	lb_mappings_close(&m->mappings);
 	*m = (struct lb_udp_table_maps){0};
 }

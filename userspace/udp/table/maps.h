@@ -3,6 +3,7 @@
 #ifndef LB_UDP_TABLE_MAPS_H
 #define LB_UDP_TABLE_MAPS_H
 
+#include "kernel/mapping.h"
 #include "kernel/udp/program.h"
 #include "udp/table/table.h"
 
@@ -10,6 +11,7 @@
 struct lb_udp_table_maps {
 	struct lb_udp_table table;
 	uint32_t entries;
+	struct lb_mappings mappings;
 };
 
 /* Makes an empty table in the new maps of <p>. Returns 0 or -errno. */
