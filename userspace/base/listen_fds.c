@@ -13,6 +13,7 @@
 #include <sys/socket.h>
 #include <unistd.h>
 
+#include "base/array.h"
 #include "base/cleanup.h"
 #include "base/log.h"
 
@@ -71,12 +72,11 @@ static int fds_listens_at(int fd, struct lb_addr *addr)
 
 int lb_listen_fds_add(struct lb_listen_fds *l, int fd, const char *name)
 {
-	struct entry *grown = realloc(l->entries, (l->count + 1) * sizeof(*grown)), *e;
+	struct entry *e;
 
-	if (!grown)
+	if (LB_ARRAY_GROW(l->entries, l->count))
 		return -ENOMEM;
-	l->entries = grown;
-	e = &grown[l->count++];
+	e = &l->entries[l->count++];
 	*e = (struct entry){.fd = fd};
 	(void)snprintf(e->name, sizeof(e->name), "%s", name);
 	e->protocol = fds_listens_at(fd, &e->addr);

@@ -11,6 +11,7 @@
 #include <stdlib.h>
 #include <string.h>
 
+#include "base/array.h"
 #include "base/cleanup.h"
 #include "base/hash.h"
 
@@ -50,9 +51,9 @@ struct lb_opinions {
 	void (*heard)(void *arg);
 	void *arg;
 	struct node *nodes; /* all nodes but this one */
-	uint32_t nodes_count, nodes_capacity;
+	uint32_t nodes_count;
 	struct subject *subjects; /* sorted by id */
-	uint32_t count, room;
+	uint32_t count;
 	uint32_t next; /* index of the first subject in the next message */
 };
 
@@ -126,15 +127,8 @@ static bool opinion_is_checker(const struct lb_opinions *o, uint64_t subject, ui
 
 static int opinion_add_node(struct lb_opinions *o, uint64_t id, const char *name)
 {
-	if (o->nodes_count == o->nodes_capacity) {
-		uint32_t room = o->nodes_capacity ? 2 * o->nodes_capacity : 16;
-		struct node *more = reallocarray(o->nodes, room, sizeof(*more));
-
-		if (!more)
-			return -ENOMEM;
-		o->nodes = more;
-		o->nodes_capacity = room;
-	}
+	if (LB_ARRAY_GROW(o->nodes, o->nodes_count))
+		return -ENOMEM;
 	o->nodes[o->nodes_count].id = id;
 	(void)snprintf(o->nodes[o->nodes_count++].name, LB_WIRE_NAME_MAX, "%s", name);
 	return 0;
@@ -191,15 +185,8 @@ static struct subject *opinion_insert(struct lb_opinions *o, uint64_t id)
 {
 	uint32_t i = opinion_place_of(o, id);
 
-	if (o->count == o->room) {
-		uint32_t room = o->room ? 2 * o->room : 16;
-		struct subject *more = reallocarray(o->subjects, room, sizeof(*more));
-
-		if (!more)
-			return NULL;
-		o->subjects = more;
-		o->room = room;
-	}
+	if (LB_ARRAY_GROW(o->subjects, o->count))
+		return NULL;
 	memmove(&o->subjects[i + 1], &o->subjects[i], (o->count - i) * sizeof(*o->subjects));
 	o->count++;
 	o->subjects[i] = (struct subject){.id = id};

@@ -10,6 +10,7 @@
 #include <string.h>
 #include <sys/stat.h>
 
+#include "base/array.h"
 #include "base/cleanup.h"
 
 #define WILDCARDS "*?["
@@ -51,17 +52,10 @@ static bool glob_matches(const char *pattern, const char *name)
 
 static int glob_add_name(struct names *names, const char *name)
 {
-	char **all = names->all;
-
-	/* The array is full whenever <count> is a power of two. */
-	if ((names->count & (names->count - 1)) == 0) {
-		all = realloc(all, (names->count ? names->count * 2 : 1) * sizeof(*all));
-		if (!all)
-			return -ENOMEM;
-		names->all = all;
-	}
-	all[names->count] = strdup(name);
-	if (!all[names->count])
+	if (LB_ARRAY_GROW(names->all, names->count))
+		return -ENOMEM;
+	names->all[names->count] = strdup(name);
+	if (!names->all[names->count])
 		return -ENOMEM;
 	names->count++;
 	return 0;

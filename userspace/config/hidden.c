@@ -5,6 +5,7 @@
 #include <errno.h>
 #include <string.h>
 
+#include "base/array.h"
 #include "base/cleanup.h"
 
 /* The keys of `health_check` that are sent, and that are not always secret. All hold text. */
@@ -37,18 +38,12 @@ hidden_find(const struct lb_config *config, const struct lb_schema_key *key, con
 static int hidden_add(struct lb_config *config, const struct lb_schema_key *key,
 		      const struct lb_yaml_node *node)
 {
-	struct lb_config_hidden *all = config->hidden, *h;
-	size_t count = config->hidden_count;
+	struct lb_config_hidden *h;
 	int r;
 
-	/* The array is full whenever <count> is a power of two. */
-	if ((count & (count - 1)) == 0) {
-		all = realloc(all, (count ? count * 2 : 1) * sizeof(*all));
-		if (!all)
-			return -ENOMEM;
-		config->hidden = all;
-	}
-	h = &all[config->hidden_count++];
+	if (LB_ARRAY_GROW(config->hidden, config->hidden_count))
+		return -ENOMEM;
+	h = &config->hidden[config->hidden_count++];
 	*h = (struct lb_config_hidden){
 		key, .written = {malloc(node->written_count + 1), node->written_count}};
 	if (!h->written.data)

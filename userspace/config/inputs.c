@@ -7,6 +7,8 @@
 #include <string.h>
 #include <sys/stat.h>
 
+#include "base/array.h"
+
 struct lb_config_stamp lb_config_stamp_of(const char *path)
 {
 	struct stat st;
@@ -26,23 +28,17 @@ bool lb_config_stamp_is_same(const struct lb_config_stamp *a, const struct lb_co
 int lb_config_inputs_add(struct lb_config_inputs *inputs, const char *path, bool folder,
 			 bool listed)
 {
-	struct lb_config_input *all = inputs->all;
 	char *copy;
 
-	/* The array is full whenever <count> is a power of two. */
-	if ((inputs->count & (inputs->count - 1)) == 0) {
-		all = realloc(all, (inputs->count ? inputs->count * 2 : 1) * sizeof(*all));
-		if (!all)
-			return -ENOMEM;
-		inputs->all = all;
-	}
+	if (LB_ARRAY_GROW(inputs->all, inputs->count))
+		return -ENOMEM;
 	copy = strdup(path);
 	if (!copy)
 		return -ENOMEM;
-	all[inputs->count++] = (struct lb_config_input){.path = copy,
-							.folder = folder,
-							.listed = listed,
-							.stamp = lb_config_stamp_of(path)};
+	inputs->all[inputs->count++] = (struct lb_config_input){.path = copy,
+								.folder = folder,
+								.listed = listed,
+								.stamp = lb_config_stamp_of(path)};
 	return 0;
 }
 

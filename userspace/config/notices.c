@@ -9,6 +9,7 @@
 #include <stdlib.h>
 #include <string.h>
 
+#include "base/array.h"
 #include "base/blank.h"
 #include "base/plural.h"
 
@@ -56,16 +57,7 @@ static char *notices_make_printable(const char *text)
 
 static struct lb_config_notice *notices_append(struct lb_config_notices *n)
 {
-	struct lb_config_notice *items = n->items;
-
-	/* The array doubles when <count> is a power of two: no capacity needs to be stored. */
-	if ((n->count & (n->count - 1)) == 0) {
-		items = realloc(items, (n->count ? n->count * 2 : 1) * sizeof(*items));
-		if (!items)
-			return NULL;
-		n->items = items;
-	}
-	return &items[n->count];
+	return LB_ARRAY_GROW(n->items, n->count) ? NULL : &n->items[n->count];
 }
 
 int lb_config_place_compare(const void *a, const void *b)

@@ -11,32 +11,11 @@
 #include <stdlib.h>
 #include <string.h>
 
+#include "base/array.h"
 #include "base/blank.h"
 
-#define FIRST_ROOM 1024u
 /* Longer than any valid line. The limit keeps a file without newlines from filling the memory. */
 #define LINE_MAX_BYTES 512u
-
-struct reading {
-	struct lb_prefixes list;
-	size_t room;
-};
-
-static int list_add(struct reading *r, const struct lb_prefix *p)
-{
-	struct lb_prefix *grown;
-	size_t room = r->room ? r->room * 2 : FIRST_ROOM;
-
-	if (r->list.count == r->room) {
-		grown = realloc(r->list.all, room * sizeof(*grown));
-		if (!grown)
-			return -ENOMEM;
-		r->list.all = grown;
-		r->room = room;
-	}
-	r->list.all[r->list.count++] = *p;
-	return 0;
-}
 
 /* Removes what spreadsheets write around the only value of a line: quotation marks, commas. */
 static void list_strip_cell(const char **entry, size_t *size)
@@ -100,7 +79,7 @@ static void list_describe_host_bits(const char *entry, const struct lb_prefix *p
 }
 
 /* <last>: the file ends with this line, which has no newline. */
-static int list_read_line(struct reading *r, char *line, bool last, char *text, size_t size)
+static int list_read_line(struct lb_prefixes *list, char *line, bool last, char *text, size_t size)
 {
 	struct lb_prefix p;
 	char *entry;
@@ -116,11 +95,11 @@ static int list_read_line(struct reading *r, char *line, bool last, char *text, 
 		list_describe_host_bits(entry, &p, last, text, size);
 		return -EINVAL;
 	}
-	if (r->list.count == LB_PREFIX_FILE_MAX) {
+	if (list->count == LB_PREFIX_FILE_MAX) {
 		snprintf(text, size, "more than %u entries", LB_PREFIX_FILE_MAX);
 		return -EINVAL;
 	}
-	return list_add(r, &p);
+	return LB_ARRAY_APPEND(list->all, list->count, p);
 }
 
 /*
@@ -156,14 +135,14 @@ static bool list_is_utf16(const char *line)
 int lb_prefix_file_read(FILE *in, struct lb_prefixes *ret, size_t *line, char *text, size_t size)
 {
 	char buf[LINE_MAX_BYTES] = "";
-	struct reading r = {};
+	struct lb_prefixes list = {};
 	int err = 0, got;
 
 	*line = 0;
 	while (!err && (got = list_next_line(in, buf, sizeof(buf)))) {
 		++*line;
 		if (got > 0) {
-			err = list_read_line(&r, buf, feof(in), text, size);
+			err = list_read_line(&list, buf, feof(in), text, size);
 			continue;
 		}
 		if (*line == 1 && list_is_utf16(buf))
@@ -176,10 +155,10 @@ int lb_prefix_file_read(FILE *in, struct lb_prefixes *ret, size_t *line, char *t
 	if (!err && ferror(in))
 		err = errno ? -errno : -EIO;
 	if (err) {
-		lb_prefixes_free(&r.list);
+		lb_prefixes_free(&list);
 		return err;
 	}
-	*ret = r.list;
+	*ret = list;
 	return 0;
 }
 

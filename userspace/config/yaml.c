@@ -13,6 +13,7 @@
 #include <string.h>
 #include <yaml.h>
 
+#include "base/array.h"
 #include "base/blank.h"
 #include "base/cleanup.h"
 
@@ -420,16 +421,9 @@ static int tree_parse_scalar(struct parser *p, const yaml_event_t *event, struct
 
 static int tree_append(struct lb_yaml_node ***items, size_t count, struct lb_yaml_node *item)
 {
-	struct lb_yaml_node **grown = *items;
-
-	/* The array is full whenever <count> is a power of two. */
-	if ((count & (count - 1)) == 0) {
-		grown = realloc(grown, (count ? count * 2 : 1) * sizeof(*grown));
-		if (!grown)
-			return -ENOMEM;
-		*items = grown;
-	}
-	grown[count] = item;
+	if (LB_ARRAY_GROW(*items, count))
+		return -ENOMEM;
+	(*items)[count] = item;
 	return 0;
 }
 

@@ -6,6 +6,7 @@
 #include <stdlib.h>
 #include <string.h>
 
+#include "base/array.h"
 #include "host/netlink.h"
 
 #define NO_RULE  UINT32_MAX
@@ -29,17 +30,9 @@ static int listeners_by_address(const void *a, const void *b)
 static void listeners_add(struct lb_own_listeners *l, const struct lb_addr *addr, uint16_t port,
 			  uint32_t rule)
 {
-	struct lb_own_listener *grown;
-
-	if (l->count == l->room) {
-		l->room = l->room ? l->room * 2 : 16;
-		grown = realloc(l->all, l->room * sizeof(*grown));
-		l->out_of_memory = l->out_of_memory || !grown;
-		if (!grown) {
-			l->room = l->count;
-			return;
-		}
-		l->all = grown;
+	if (LB_ARRAY_GROW(l->all, l->count)) {
+		l->out_of_memory = true;
+		return;
 	}
 	l->all[l->count] = (struct lb_own_listener){.rule = rule};
 	l->all[l->count].addr.sa.sa_family = addr->sa.sa_family;

@@ -19,7 +19,7 @@ struct lb_own_listeners {
 		struct lb_addr addr;
 		uint32_t rule;
 	} * all;
-	size_t count, room;
+	size_t count;
 	bool out_of_memory;
 };
 

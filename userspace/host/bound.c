@@ -9,24 +9,17 @@
 #include <stdlib.h>
 #include <string.h>
 
+#include "base/array.h"
 #include "host/listening.h"
 
 void lb_bound_add(void *bound, const struct lb_addr *addr, int fd)
 {
 	struct lb_bound *b = bound;
 
-	if (b->count == b->room) {
-		size_t room = b->room ? b->room * 2 : 16;
-		struct lb_bound_socket *grown = realloc(b->all, room * sizeof(*grown));
-
-		if (!grown) {
-			b->out_of_memory = true;
-			return;
-		}
-		b->all = grown;
-		b->room = room;
-	}
-	b->all[b->count++] = (struct lb_bound_socket){*addr, fd};
+	if (LB_ARRAY_GROW(b->all, b->count))
+		b->out_of_memory = true;
+	else
+		b->all[b->count++] = (struct lb_bound_socket){*addr, fd};
 }
 
 void lb_bound_free(struct lb_bound *b)

@@ -20,7 +20,7 @@ struct lb_bound {
 		struct lb_addr addr;
 		int fd; /* borrowed */
 	} * all;
-	size_t count, room;
+	size_t count;
 	bool out_of_memory;
 };
 

@@ -12,6 +12,7 @@
 #include <linux/fib_rules.h>
 #include <linux/rtnetlink.h>
 
+#include "base/array.h"
 #include "host/netlink_ask.h"
 #include "host/prefix.h"
 
@@ -135,16 +136,7 @@ static enum lb_match rules_read_attr(const struct fib_rule_hdr *h, const struct 
 
 static int rules_add(struct lb_ip_rules *to, const struct lb_ip_rule *r)
 {
-	struct lb_ip_rule *all;
-
-	if (to->count == LB_IP_RULES_MAX)
-		return -E2BIG;
-	all = realloc(to->all, (to->count + 1) * sizeof(*all));
-	if (!all)
-		return -ENOMEM;
-	to->all = all;
-	all[to->count++] = *r;
-	return 0;
+	return to->count == LB_IP_RULES_MAX ? -E2BIG : LB_ARRAY_APPEND(to->all, to->count, *r);
 }
 
 static int rules_on_rule(const struct nlmsghdr *n, void *arg)

@@ -12,6 +12,7 @@
 
 #include <linux/xfrm.h>
 
+#include "base/array.h"
 #include "host/netlink_ask.h"
 #include "host/prefix.h"
 
@@ -29,16 +30,13 @@ static void ipsec_add(struct policies *to, const struct xfrm_selector *s, bool o
 					     lb_prefix_of(ipv6, &s->daddr, s->prefixlen_d)};
 	const __be16 ports[] = {s->sport, s->dport}, masks[] = {s->sport_mask, s->dport_mask};
 	uint16_t port = ntohs(ports[!out] & masks[!out]);
-	struct lb_ipsec_policy *all;
 
 	if (s->proto && s->proto != IPPROTO_TCP && s->proto != IPPROTO_UDP)
 		return;
-	all = realloc(to->all, (to->count + 1) * sizeof(*all));
-	if (!all) {
+	if (LB_ARRAY_GROW(to->all, to->count)) {
 		to->lacks_memory = true;
 		return;
 	}
-	to->all = all;
 	to->all[to->count++] = (struct lb_ipsec_policy){
 		.ipv6 = ipv6,
 		.side = {ends[!out], port, port, ntohs(masks[!out])},

@@ -8,6 +8,7 @@
 #include <string.h>
 #include <sys/param.h>
 
+#include "base/array.h"
 #include "base/clock.h"
 #include "host/netlink_ask.h"
 #include "host/route_message.h"
@@ -25,7 +26,7 @@ struct local_route {
 
 struct local_table {
 	struct local_route *all; /* <wide> prefixes, then single addresses in ascending order */
-	size_t count, room, wide;
+	size_t count, wide;
 };
 
 static struct {
@@ -84,14 +85,8 @@ static int networks_on_local_route(const struct nlmsghdr *n, void *arg)
 	lb_route_message_parse(n, &m);
 	if (m.header.rtm_type != RTN_LOCAL && m.header.rtm_type != RTN_BROADCAST)
 		return MNL_CB_OK;
-	if (t->count == t->room) {
-		struct local_route *more = reallocarray(t->all, 2 * t->room + 16, sizeof(*more));
-
-		if (!more)
-			return MNL_CB_ERROR;
-		t->all = more;
-		t->room = 2 * t->room + 16;
-	}
+	if (LB_ARRAY_GROW(t->all, t->count))
+		return MNL_CB_ERROR;
 	t->all[t->count++] = (struct local_route){
 		m.to, m.header.rtm_type == RTN_LOCAL ? LB_HOST_HERE : LB_HOST_BROADCAST};
 	t->wide += !networks_is_single(&m.to);

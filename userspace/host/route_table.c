@@ -18,6 +18,7 @@
 
 #include <linux/fib_rules.h>
 
+#include "base/array.h"
 #include "base/cleanup.h"
 #include "host/host.h"
 #include "host/netlink.h"
@@ -67,10 +68,10 @@ struct host {
 	struct lb_ip_rules rules[2];
 	struct family families[2];
 	struct entry *entries;
-	size_t count, room;
+	size_t count;
 	size_t before_routes;
 	struct lb_routes routes;
-	size_t routes_room, own_routes;
+	size_t own_routes;
 	bool by_source; /* an IPv6 route is for some source addresses only */
 	int err;
 };
@@ -162,16 +163,8 @@ static void routes_add(struct host *h, const struct entry *e)
 {
 	if (!h->err && h->count == LB_NAT_ROUTES_MAX)
 		h->err = -E2BIG;
-	if (!h->err && h->count == h->room) {
-		size_t room = h->room ? h->room * 2 : 256;
-		struct entry *all = realloc(h->entries, room * sizeof(*all));
-
-		h->err = all ? 0 : -ENOMEM;
-		h->entries = all ? all : h->entries;
-		h->room = all ? room : h->room;
-	}
 	if (!h->err)
-		h->entries[h->count++] = *e;
+		h->err = LB_ARRAY_APPEND(h->entries, h->count, *e);
 }
 
 /* The index of the routing table <id>; 0: no rule leads to it. */
@@ -465,16 +458,8 @@ static bool routes_decide(struct host *h, struct lb_prefix_route *w)
 
 static int routes_put(struct host *h, const struct lb_prefix_route *w)
 {
-	if (h->routes.count == h->routes_room) {
-		size_t room = h->routes_room ? h->routes_room * 2 : 256;
-		struct lb_prefix_route *all = realloc(h->routes.all, room * sizeof(*all));
-
-		if (!all)
-			return -ENOMEM;
-		h->routes.all = all;
-		h->routes_room = room;
-	}
-	h->routes.all[h->routes.count++] = *w;
+	if (LB_ARRAY_APPEND(h->routes.all, h->routes.count, *w))
+		return -ENOMEM;
 	h->routes.asks[routes_is_ipv6(&w->prefix)] |= w->value.closed == LB_NAT_ROUTE_ASK;
 	return 0;
 }

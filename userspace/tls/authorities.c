@@ -12,6 +12,7 @@
 
 #include <openssl/x509.h>
 
+#include "base/array.h"
 #include "base/cleanup.h"
 
 /* File with the system's authorities on Debian. */
@@ -23,14 +24,10 @@
  */
 static int authorities_add(struct lb_tls_authorities *a, char *path)
 {
-	char **paths = path ? realloc(a->paths, (a->count + 1) * sizeof(*paths)) : NULL;
-
-	if (!paths) {
+	if (!path || LB_ARRAY_APPEND(a->paths, a->count, path)) {
 		free(path);
 		return -ENOMEM;
 	}
-	a->paths = paths;
-	a->paths[a->count++] = path;
 	return 0;
 }
 

@@ -10,6 +10,7 @@
 
 #include <openssl/x509v3.h>
 
+#include "base/array.h"
 #include "base/plural.h"
 
 #define HOUR_S 3600
@@ -57,18 +58,15 @@ static char *expiry_with_name(const char *before, const X509_NAME *name, const c
 /* Adds a copy of <e>, and takes over its text <what>, also on failure. */
 static int expiry_add(struct lb_expiries *list, const struct lb_expiry *e)
 {
-	struct lb_expiry *grown = realloc(list->all, (list->count + 1) * sizeof(*grown));
 	char *path = strdup(e->path);
 
-	if (grown)
-		list->all = grown;
-	if (!grown || !path || !e->what) {
+	if (!path || !e->what || LB_ARRAY_GROW(list->all, list->count)) {
 		free(path);
 		free(e->what);
 		return -ENOMEM;
 	}
-	grown[list->count] = *e;
-	grown[list->count++].path = path;
+	list->all[list->count] = *e;
+	list->all[list->count++].path = path;
 	return 0;
 }
 

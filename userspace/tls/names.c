@@ -8,6 +8,8 @@
 #include <string.h>
 #include <strings.h>
 
+#include "base/array.h"
+
 size_t lb_tls_name_length(const char *name)
 {
 	size_t len = strlen(name);
@@ -18,16 +20,13 @@ size_t lb_tls_name_length(const char *name)
 int lb_tls_names_add(struct lb_tls_names *n, const char *name, uint32_t certificate)
 {
 	const char *from = name[0] == '*' && name[1] == '.' ? name + 1 : name;
-	struct lb_tls_name *items;
 	char *text;
 
 	/* A name with a star elsewhere matches no server name. */
 	if (!*from || strchr(from, '*'))
 		return -EINVAL;
-	items = realloc(n->items, (n->count + 1) * sizeof(*items));
-	if (!items)
+	if (LB_ARRAY_GROW(n->items, n->count))
 		return -ENOMEM;
-	n->items = items;
 	text = strndup(from, lb_tls_name_length(from));
 	if (!text)
 		return -ENOMEM;

@@ -8,6 +8,8 @@
 #include <stdlib.h>
 #include <string.h>
 
+#include "base/array.h"
+
 static void ranges_forget_free(struct lb_nat_ranges *p, uint64_t now_ms)
 {
 	size_t kept = 0;
@@ -21,7 +23,6 @@ static void ranges_forget_free(struct lb_nat_ranges *p, uint64_t now_ms)
 int lb_nat_ranges_take(struct lb_nat_ranges *p, uint32_t count, uint32_t room, uint64_t now_ms,
 		       uint32_t *at)
 {
-	struct lb_nat_range *grown;
 	uint32_t begin = 0;
 	size_t i = 0;
 
@@ -32,10 +33,8 @@ int lb_nat_ranges_take(struct lb_nat_ranges *p, uint32_t count, uint32_t room, u
 	}
 	if (count > room || begin > room - count)
 		return -ENOSPC;
-	grown = realloc(p->all, (p->count + 1) * sizeof(*p->all));
-	if (!grown)
+	if (LB_ARRAY_GROW(p->all, p->count))
 		return -ENOMEM;
-	p->all = grown;
 	memmove(&p->all[i + 1], &p->all[i], (p->count - i) * sizeof(*p->all));
 	p->all[i] = (struct lb_nat_range){.at = begin, .count = count};
 	p->count++;

@@ -16,6 +16,7 @@
 #include <bpf/bpf.h>
 #include <bpf/libbpf.h>
 
+#include "base/array.h"
 #include "base/cleanup.h"
 #include "base/clock.h"
 #include "kernel/libbpf_log.h"
@@ -316,16 +317,14 @@ static struct endpoint *same_host_find(const struct lb_same_host *h, const struc
 /* Finds or makes the endpoint at <addr>. Other endpoints may move. Returns 0 or -errno. */
 static int same_host_add(struct lb_same_host *h, const struct lb_addr *addr, struct endpoint **ret)
 {
-	struct endpoint *e = same_host_find(h, addr), *grown;
+	struct endpoint *e = same_host_find(h, addr);
 
 	if (!e) {
 		if (h->count == h->max)
 			return -ENOSPC;
-		grown = realloc(h->endpoints, (h->count + 1) * sizeof(*grown));
-		if (!grown)
+		if (LB_ARRAY_GROW(h->endpoints, h->count))
 			return -ENOMEM;
-		h->endpoints = grown;
-		e = &grown[h->count++];
+		e = &h->endpoints[h->count++];
 		*e = (struct endpoint){.addr = *addr};
 	}
 	*ret = e;

@@ -16,6 +16,7 @@
 #include <linux/if_ether.h>
 #include <linux/if_link.h>
 
+#include "base/array.h"
 #include "base/cleanup.h"
 #include "base/log.h"
 #include "host/link_xdp.h"
@@ -344,12 +345,10 @@ static struct place *hook_place_of(struct lb_xdp_hook *h, uint32_t ifindex)
 	/* At each power of two, so that interfaces that come and go cost little on average. */
 	if (!(h->count & (h->count - 1)))
 		hook_forget_gone(h);
-	p = h->count < LB_LINKS_MAX ? reallocarray(h->places, h->count + 1, sizeof(*p)) : NULL;
-	if (!p)
+	if (h->count >= LB_LINKS_MAX || LB_ARRAY_GROW(h->places, h->count))
 		return NULL;
-	h->places = p;
-	p[h->count] = (struct place){.ifindex = ifindex, .link = -1};
-	return &p[h->count++];
+	h->places[h->count] = (struct place){.ifindex = ifindex, .link = -1};
+	return &h->places[h->count++];
 }
 
 static int hook_attach_by_link(struct lb_xdp_hook *h, struct place *p, bool generic)

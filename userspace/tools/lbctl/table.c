@@ -7,6 +7,7 @@
 #include <stdlib.h>
 #include <string.h>
 
+#include "base/array.h"
 #include "base/cleanup.h"
 
 #define GAP 2
@@ -60,21 +61,6 @@ int lb_table_new(struct lb_table **ret, const struct lb_table_column *columns, s
 	return 0;
 }
 
-/* Makes space for one more cell. The array doubles when the number of cells is a power of two. */
-static bool table_make_room(struct lb_table *t)
-{
-	size_t n = t->cells_count;
-	char **grown;
-
-	if (n & (n - 1))
-		return true;
-	grown = realloc(t->cells, (n ? n * 2 : 1) * sizeof(char *));
-	if (!grown)
-		return false;
-	t->cells = grown;
-	return true;
-}
-
 void lb_table_add(struct lb_table *t, const char *text)
 {
 	size_t column = t->cells_count % t->columns_count, width;
@@ -82,7 +68,7 @@ void lb_table_add(struct lb_table *t, const char *text)
 
 	if (t->failed)
 		return;
-	copy = table_make_room(t) ? strdup(text) : NULL;
+	copy = !LB_ARRAY_GROW(t->cells, t->cells_count) ? strdup(text) : NULL;
 	if (!copy) {
 		t->failed = true;
 		return;

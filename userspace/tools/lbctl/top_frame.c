@@ -7,6 +7,7 @@
 #include <stdlib.h>
 #include <string.h>
 
+#include "base/array.h"
 #include "base/cleanup.h"
 #include "tools/lbctl/backend.h"
 #include "tools/lbctl/table.h"
@@ -26,20 +27,15 @@ static const char *const titles[] = {
 static void top_frame_append(struct lb_top_frame *f, const struct lb_top_text *text,
 			     enum lb_top_look look)
 {
-	struct lb_top_line *lines = f->lines;
+	char *copy;
 
 	if (f->failed || f->count >= f->height)
 		return;
-	if (!(f->count & (f->count - 1)))
-		lines = realloc(lines, (f->count ? f->count * 2 : 1) * sizeof(*lines));
-	if (lines) {
-		f->lines = lines;
-		lines[f->count] = (struct lb_top_line){strdup(text->bytes), look};
-	}
-	if (!lines || !lines[f->count].text)
-		f->failed = true;
+	copy = LB_ARRAY_GROW(f->lines, f->count) ? NULL : strdup(text->bytes);
+	if (copy)
+		f->lines[f->count++] = (struct lb_top_line){copy, look};
 	else
-		f->count++;
+		f->failed = true;
 }
 
 static void top_frame_append_string(struct lb_top_frame *f, const char *string,
