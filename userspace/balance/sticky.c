@@ -9,12 +9,9 @@
 #include <stdlib.h>
 #include <string.h>
 #include <sys/param.h>
-#include <sys/random.h>
 
 #include "base/cleanup.h"
-#include "base/hash.h"
 
-#define CHAINS_FEW 64u
 /* Expired clients that a new flow removes. More than one, so that the table shrinks. */
 #define EXPIRE_FEW 4u
 /* Clients or chains that a long job handles before it releases the lock. */
@@ -26,10 +23,7 @@ struct lb_sticky {
 	bool leaves_backups; /* atomic */
 	bool one_writer;     /* atomic */
 	bool one_client;     /* atomic */
-	uint64_t seed;       /* secret, so that no client can make the chains of others long */
-	struct lb_sticky_client **chains;
-	size_t chains_count; /* a power of two; it never shrinks */
-	size_t listed;       /* clients in the chains */
+	struct lb_hash_table listed;
 	struct lb_list busy; /* clients with flows */
 	struct lb_list idle; /* the others, the oldest one first */
 	struct lb_sticky_counts counts;
@@ -43,21 +37,16 @@ static struct lb_sticky_client *sticky_client_of(const struct lb_list *node)
 
 /* --- the hash table, all under the lock ------------------------------------------------------- */
 
-static size_t sticky_hash(const struct lb_sticky *t, const lb_mapped_ip key)
+static struct lb_sticky_client *sticky_client_at(struct lb_hash_item *item)
 {
-	uint64_t high = (uint64_t)key[0] << 32 | key[1], low = (uint64_t)key[2] << 32 | key[3];
-
-	return lb_hash_mix(lb_hash_mix(high ^ t->seed) ^ low);
+	return lb_container_of(item, struct lb_sticky_client, item);
 }
 
-/* Returns the pointer to the client with <key>, or the NULL at the end of its chain. */
-static struct lb_sticky_client **sticky_find(const struct lb_sticky *t, const lb_mapped_ip key)
+static struct lb_sticky_client *sticky_find(const struct lb_sticky *t, const lb_mapped_ip key)
 {
-	struct lb_sticky_client **at = &t->chains[sticky_hash(t, key) & (t->chains_count - 1)];
+	struct lb_hash_item *item = lb_hash_table_find(&t->listed, key);
 
-	while (*at && memcmp((*at)->key, key, sizeof(lb_mapped_ip)) != 0)
-		at = &(*at)->next;
-	return at;
+	return item ? sticky_client_at(item) : NULL;
 }
 
 static uint32_t sticky_bits_of(const struct lb_sticky *t, const lb_mapped_ip addr)
@@ -71,29 +60,6 @@ static void sticky_key_of(const struct lb_sticky *t, const struct lb_addr *addr,
 	lb_sticky_client_of(ret, t->config.ipv4_prefix, t->config.ipv6_prefix, ret);
 }
 
-/* Without memory to grow, the chains get longer. */
-static void sticky_grow(struct lb_sticky *t)
-{
-	size_t count = t->chains_count * 2;
-	struct lb_sticky_client **chains = calloc(count, sizeof(struct lb_sticky_client *));
-
-	if (!chains)
-		return;
-	for (size_t i = 0; i < t->chains_count; i++) {
-		for (struct lb_sticky_client *c = t->chains[i], *next; c; c = next) {
-			struct lb_sticky_client **to =
-				&chains[sticky_hash(t, c->key) & (count - 1)];
-
-			next = c->next;
-			c->next = *to;
-			*to = c;
-		}
-	}
-	free((void *)t->chains);
-	t->chains = chains;
-	t->chains_count = count;
-}
-
 /* Returns a client that is in no list yet, or NULL without memory. <key> must be new. */
 static struct lb_sticky_client *sticky_add(struct lb_sticky *t, const lb_mapped_ip key)
 {
@@ -101,14 +67,11 @@ static struct lb_sticky_client *sticky_add(struct lb_sticky *t, const lb_mapped_
 
 	if (!c)
 		return NULL;
-	if (t->listed >= t->chains_count)
-		sticky_grow(t);
 	c->table = t;
 	c->listed = true;
-	memcpy(c->key, key, sizeof(c->key));
+	memcpy(c->item.key32, key, sizeof(c->item.key32));
 	lb_list_init(&c->node);
-	*sticky_find(t, key) = c;
-	t->listed++;
+	lb_hash_table_add(&t->listed, &c->item);
 	return c;
 }
 
@@ -117,7 +80,7 @@ static void sticky_set_backend(struct lb_sticky *t, struct lb_sticky_client *c, 
 	if (!c->listed || c->backend == identity)
 		return;
 	if (c->mirrored && t->mirror)
-		t->mirror->drop(t->mirror, c->key);
+		t->mirror->drop(t->mirror, c->item.key32);
 	c->mirrored = false;
 	t->counts.clients -= c->backend != 0;
 	t->counts.clients += identity != 0;
@@ -129,9 +92,8 @@ static void sticky_remove(struct lb_sticky *t, struct lb_sticky_client *c)
 {
 	if (c->listed) {
 		sticky_set_backend(t, c, 0);
-		*sticky_find(t, c->key) = c->next;
+		lb_hash_table_remove(&t->listed, &c->item);
 		c->listed = false;
-		t->listed--;
 	}
 	if (c->flows)
 		return;
@@ -151,7 +113,7 @@ static bool sticky_expire(struct lb_sticky *t, uint64_t now_ms, uint32_t max)
 	for (struct lb_list *node = t->idle.next; max && node != &t->idle; max--) {
 		struct lb_sticky_client *c = sticky_client_of(node);
 
-		if (!sticky_has_expired(t, c, now_ms) && t->listed <= t->config.max_clients)
+		if (!sticky_has_expired(t, c, now_ms) && t->listed.count <= t->config.max_clients)
 			return false;
 		node = node->next;
 		sticky_remove(t, c);
@@ -173,15 +135,10 @@ static void sticky_expire_all(struct lb_sticky *t, uint64_t now_ms)
 int lb_sticky_new(struct lb_sticky **ret)
 {
 	LB_AUTO_FREE struct lb_sticky *t = calloc(1, sizeof(*t));
+	int err = t ? lb_hash_table_init(&t->listed) : -ENOMEM;
 
-	if (!t)
-		return -ENOMEM;
-	if (getrandom(&t->seed, sizeof(t->seed), 0) != sizeof(t->seed))
-		return -EIO;
-	t->chains_count = CHAINS_FEW;
-	t->chains = calloc(CHAINS_FEW, sizeof(struct lb_sticky_client *));
-	if (!t->chains)
-		return -ENOMEM;
+	if (err)
+		return err;
 	pthread_mutex_init(&t->lock, NULL);
 	lb_list_init(&t->busy);
 	lb_list_init(&t->idle);
@@ -201,20 +158,20 @@ void lb_sticky_free(struct lb_sticky **pt)
 		free(sticky_client_of(node));
 	}
 	pthread_mutex_destroy(&t->lock);
-	free((void *)t->chains);
+	lb_hash_table_fini(&t->listed, NULL);
 	free(t);
+}
+
+static void sticky_remove_unmirrored(struct lb_hash_item *item, void *table)
+{
+	sticky_client_at(item)->mirrored = false;
+	sticky_remove(table, sticky_client_at(item));
 }
 
 /* The caller holds the lock, and resets the mirror. */
 static void sticky_remove_all(struct lb_sticky *t)
 {
-	for (size_t i = 0; i < t->chains_count; i++) {
-		for (struct lb_sticky_client *c = t->chains[i], *next; c; c = next) {
-			next = c->next;
-			c->mirrored = false;
-			sticky_remove(t, c);
-		}
-	}
+	lb_hash_table_each(&t->listed, sticky_remove_unmirrored, t);
 }
 
 void lb_sticky_configure(struct lb_sticky *t, const struct lb_rule_config *rule, uint64_t now_ms)
@@ -272,7 +229,7 @@ void lb_sticky_set_mirror(struct lb_sticky *t, struct lb_sticky_mirror *m)
 /* A full table gives up the client that has been idle for longest. False: all have flows. */
 static bool sticky_make_room(struct lb_sticky *t)
 {
-	if (t->listed < t->config.max_clients)
+	if (t->listed.count < t->config.max_clients)
 		return true;
 	t->counts.overflows++;
 	if (lb_list_empty(&t->idle))
@@ -289,7 +246,7 @@ static struct lb_sticky_client *sticky_hold(struct lb_sticky *t, const struct lb
 
 	(void)sticky_expire(t, now_ms, EXPIRE_FEW);
 	sticky_key_of(t, addr, key);
-	c = *sticky_find(t, key);
+	c = sticky_find(t, key);
 	if (!c || sticky_has_expired(t, c, now_ms)) {
 		if (!c && sticky_make_room(t))
 			c = sticky_add(t, key);
@@ -346,7 +303,7 @@ void lb_sticky_touch(struct lb_sticky *t, const struct lb_addr *addr, uint64_t n
 
 	pthread_mutex_lock(&t->lock);
 	sticky_key_of(t, addr, key);
-	c = *sticky_find(t, key);
+	c = sticky_find(t, key);
 	if (c && !c->flows)
 		sticky_begin_idle(t, c, now_ms);
 	pthread_mutex_unlock(&t->lock);
@@ -373,7 +330,7 @@ void lb_sticky_served(struct lb_sticky_client *c, const struct lb_backend *b, ui
 
 	pthread_mutex_lock(&t->lock);
 	if (t->mirror && c->backend == b->identity && t->config.ttl_ms > LB_STICKY_MARGIN_MS) {
-		t->mirror->put(t->mirror, c->key, b,
+		t->mirror->put(t->mirror, c->item.key32, b,
 			       now_ms + t->config.ttl_ms - LB_STICKY_MARGIN_MS);
 		c->mirrored = true;
 	}
@@ -400,9 +357,9 @@ static struct lb_sticky_record sticky_record_of(const struct lb_sticky *t,
 	struct lb_sticky_record r = {.backend = c->backend,
 				     .idle_ms = c->flows ? now_ms : c->idle_ms,
 				     .flows = c->flows,
-				     .bits = sticky_bits_of(t, c->key)};
+				     .bits = sticky_bits_of(t, c->item.key32)};
 
-	memcpy(r.key, c->key, sizeof(r.key));
+	memcpy(r.key, c->item.key32, sizeof(r.key));
 	return r;
 }
 
@@ -424,7 +381,7 @@ static bool sticky_is_selected(const struct lb_sticky *t, const struct sticky_wa
 			       const struct lb_sticky_client *c)
 {
 	if (!c->backend || sticky_has_expired(t, c, w->now_ms) ||
-	    (w->which->clients && !sticky_overlaps(t, w, c->key)))
+	    (w->which->clients && !sticky_overlaps(t, w, c->item.key32)))
 		return false;
 	for (size_t i = 0; i < w->which->backends_count; i++)
 		if (w->which->backends[i] == c->backend)
@@ -434,8 +391,10 @@ static bool sticky_is_selected(const struct lb_sticky *t, const struct sticky_wa
 
 static void sticky_walk_chain(struct lb_sticky *t, struct sticky_walk *w, size_t chain)
 {
-	for (struct lb_sticky_client *c = t->chains[chain], *next; c; c = next) {
-		next = c->next;
+	for (struct lb_hash_item *item = t->listed.chains[chain], *next; item; item = next) {
+		struct lb_sticky_client *c = sticky_client_at(item);
+
+		next = item->next;
 		if (!sticky_is_selected(t, w, c))
 			continue;
 		if (w->found < w->max)
@@ -463,9 +422,9 @@ static size_t sticky_walk(struct lb_sticky *t, struct sticky_walk *w)
 		w->bits = clients->bits + (clients->family == AF_INET ? 96 : 0);
 	for (size_t chain = 0; more && !(w->found && w->ends_at_first);) {
 		pthread_mutex_lock(&t->lock);
-		for (size_t end = MIN(chain + STEP, t->chains_count); chain < end; chain++)
+		for (size_t end = MIN(chain + STEP, t->listed.chains_count); chain < end; chain++)
 			sticky_walk_chain(t, w, chain);
-		more = chain < t->chains_count;
+		more = chain < t->listed.chains_count;
 		pthread_mutex_unlock(&t->lock);
 	}
 	return w->found;
@@ -535,11 +494,11 @@ int lb_sticky_save(struct lb_sticky *t, uint64_t now_ms, struct lb_sticky_record
 /* An adopted flow may have brought the client already, with a backend that it has left since. */
 static void sticky_restore(struct lb_sticky *t, const struct lb_sticky_record *r)
 {
-	struct lb_sticky_client *c = *sticky_find(t, r->key);
+	struct lb_sticky_client *c = sticky_find(t, r->key);
 
 	if (!r->backend || r->bits != sticky_bits_of(t, r->key))
 		return;
-	if (!c && t->listed < t->config.max_clients && (c = sticky_add(t, r->key))) {
+	if (!c && t->listed.count < t->config.max_clients && (c = sticky_add(t, r->key))) {
 		c->idle_ms = r->idle_ms;
 		/* Before the first one, because each record is older than the one before. */
 		lb_list_append(t->idle.next, &c->node);

@@ -15,6 +15,7 @@
 #include <lb/sticky.h>
 
 #include "backend/pool.h"
+#include "base/hash_table.h"
 
 struct lb_sticky;
 
@@ -24,12 +25,11 @@ struct lb_sticky_client {
 	/* The table's lock protects the rest. */
 	uint32_t flows;
 	struct lb_sticky *table;
-	struct lb_sticky_client *next; /* in its chain of the hash table */
-	struct lb_list node;           /* among the busy clients, or among the idle ones */
-	uint64_t idle_ms;              /* when its last flow ended */
-	lb_mapped_ip key;
-	bool listed;   /* false: it only waits for the end of its flows */
-	bool mirrored; /* the mirror may have it */
+	struct lb_hash_item item; /* its key is an lb_mapped_ip */
+	struct lb_list node;      /* among the busy clients, or among the idle ones */
+	uint64_t idle_ms;         /* when its last flow ended */
+	bool listed;              /* false: it only waits for the end of its flows */
+	bool mirrored;            /* the mirror may have it */
 };
 
 /* Whether <config> makes all clients one. */

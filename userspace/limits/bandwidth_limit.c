@@ -20,7 +20,7 @@
 #define SWEPT_AT_ONCE 4
 
 struct lb_bandwidth_party {
-	struct lb_client client;    /* a client's node in the table <clients> */
+	struct lb_hash_item client; /* a client's node in the table <clients> */
 	struct lb_addr addr;        /* a backend's address; no family: the party is a client */
 	struct lb_list in_backends; /* a backend's node in the list <backends> */
 	/* node in the list <idle>, while the party has a debt but no flow */
@@ -33,7 +33,7 @@ struct lb_bandwidth_limit {
 	pthread_mutex_t lock;
 	struct lb_buckets *buckets;
 	uint64_t client_rate[2], backend_rate[2];
-	struct lb_client_table clients;
+	struct lb_hash_table clients;
 	struct lb_list backends;
 	struct lb_list idle; /* parties that have a debt but no flow, in no order */
 	size_t idle_count;
@@ -59,7 +59,7 @@ static void bandwidth_set_rates(struct lb_bandwidth_limit *l,
 	l->backend_rate[1] = c->enabled ? c->backend.download_per_sec : 0;
 }
 
-static struct lb_bandwidth_party *bandwidth_party_of(struct lb_client *c)
+static struct lb_bandwidth_party *bandwidth_party_of(struct lb_hash_item *c)
 {
 	return lb_container_of(c, struct lb_bandwidth_party, client);
 }
@@ -69,7 +69,7 @@ static struct lb_bandwidth_party *bandwidth_backend_of(struct lb_list *node)
 	return lb_container_of(node, struct lb_bandwidth_party, in_backends);
 }
 
-static void bandwidth_free_client(struct lb_client *c)
+static void bandwidth_free_client(struct lb_hash_item *c)
 {
 	free(bandwidth_party_of(c));
 }
@@ -87,7 +87,7 @@ int lb_bandwidth_limit_new(struct lb_bandwidth_limit **ret, struct lb_buckets *b
 	lb_list_init(&l->idle);
 	lb_list_init(&l->backends);
 	bandwidth_set_rates(l, config);
-	err = lb_client_table_init(&l->clients);
+	err = lb_hash_table_init(&l->clients);
 	if (err)
 		return err;
 	*ret = LB_TAKE_PTR(l);
@@ -101,7 +101,7 @@ void lb_bandwidth_limit_free(struct lb_bandwidth_limit **pl)
 	if (!l)
 		return;
 	*pl = NULL;
-	lb_client_table_fini(&l->clients, bandwidth_free_client);
+	lb_hash_table_fini(&l->clients, bandwidth_free_client);
 	while (!lb_list_empty(&l->backends)) {
 		struct lb_bandwidth_party *p = bandwidth_backend_of(l->backends.next);
 
@@ -139,7 +139,7 @@ static void bandwidth_forget(struct lb_bandwidth_limit *l, struct lb_bandwidth_p
 	if (p->addr.sa.sa_family)
 		lb_list_remove(&p->in_backends);
 	else
-		lb_client_table_remove(&l->clients, &p->client);
+		lb_hash_table_remove(&l->clients, &p->client);
 	for (unsigned int d = 0; d < 2; d++)
 		lb_buckets_put(l->buckets, p->bucket[d]);
 	free(p);
@@ -203,7 +203,7 @@ static struct lb_bandwidth_party *bandwidth_party_new(struct lb_bandwidth_limit 
 static struct lb_bandwidth_party *bandwidth_enter_client(struct lb_bandwidth_limit *l,
 							 const struct lb_addr *addr, int *err)
 {
-	struct lb_client *c = lb_client_table_find(&l->clients, addr);
+	struct lb_hash_item *c = lb_client_table_find(&l->clients, addr);
 	struct lb_bandwidth_party *p;
 
 	if (!c) {
@@ -304,7 +304,7 @@ struct change {
 	uint64_t now;
 };
 
-static void bandwidth_change_client(struct lb_client *c, void *arg)
+static void bandwidth_change_client(struct lb_hash_item *c, void *arg)
 {
 	const struct change *change = arg;
 
@@ -320,7 +320,7 @@ void lb_bandwidth_limit_change(struct lb_bandwidth_limit *l,
 
 	pthread_mutex_lock(&l->lock);
 	bandwidth_set_rates(l, config);
-	lb_client_table_each(&l->clients, bandwidth_change_client, &change);
+	lb_hash_table_each(&l->clients, bandwidth_change_client, &change);
 	lb_list_for_each (node, &l->backends)
 		for (unsigned int d = 0; d < 2; d++)
 			lb_bucket_change(bandwidth_bucket_of(l, bandwidth_backend_of(node), d),

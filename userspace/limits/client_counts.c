@@ -83,7 +83,7 @@ static int counts_add_in_kernel(struct lb_client_counts *all, struct lb_client_c
 	return answer;
 }
 
-static void counts_spill(struct lb_client *client, void *arg)
+static void counts_spill(struct lb_hash_item *client, void *arg)
 {
 	struct lb_client_counts *all = arg;
 
@@ -91,7 +91,7 @@ static void counts_spill(struct lb_client *client, void *arg)
 		       &lb_container_of(client, struct lb_client_count, client)->spilled);
 }
 
-static void counts_move_out(struct lb_client *client, void *arg)
+static void counts_move_out(struct lb_hash_item *client, void *arg)
 {
 	struct lb_client_count *c = lb_container_of(client, struct lb_client_count, client);
 
@@ -115,12 +115,12 @@ void lb_client_counts_set_nat(struct lb_client_counts *all, struct lb_nat *nat, 
 	if (nat == all->nat)
 		return;
 	lb_client_counts_set_limit(all, 0);
-	lb_client_table_each(&all->table, counts_move_out, all);
+	lb_hash_table_each(&all->table, counts_move_out, all);
 	all->nat = nat;
 	all->rule = rule;
 	if (!nat)
 		return;
-	lb_client_table_each(&all->table, counts_spill, all);
+	lb_hash_table_each(&all->table, counts_spill, all);
 	counts_move_some_in(all, all->table.count);
 	lb_client_counts_set_limit(all, limit);
 }
@@ -130,7 +130,7 @@ void lb_client_counts_set_nat(struct lb_client_counts *all, struct lb_nat *nat, 
 struct lb_client_count *lb_client_counts_find(const struct lb_client_counts *all,
 					      const struct lb_addr *client)
 {
-	struct lb_client *c = lb_client_table_find(&all->table, client);
+	struct lb_hash_item *c = lb_client_table_find(&all->table, client);
 
 	return c ? lb_container_of(c, struct lb_client_count, client) : NULL;
 }
@@ -156,7 +156,7 @@ static void counts_put(struct lb_client_counts *all, struct lb_client_count *c)
 {
 	if (!c->connections) {
 		lb_list_remove(&c->spilled);
-		lb_client_table_remove(&all->table, &c->client);
+		lb_hash_table_remove(&all->table, &c->client);
 		free(c);
 	}
 	/* Only this file writes the flag. The programs read its cache line for each connection. */
@@ -231,7 +231,7 @@ struct visit {
 	void *arg;
 };
 
-static void counts_visit_own(struct lb_client *client, void *arg)
+static void counts_visit_own(struct lb_hash_item *client, void *arg)
 {
 	const struct lb_client_count *c = lb_container_of(client, struct lb_client_count, client);
 	const struct visit *v = arg;
@@ -253,7 +253,7 @@ void lb_client_counts_each(const struct lb_client_counts *all, lb_client_counts_
 {
 	struct visit v = {all, fn, arg};
 
-	lb_client_table_each(&all->table, counts_visit_own, &v);
+	lb_hash_table_each(&all->table, counts_visit_own, &v);
 	if (all->nat)
 		lb_nat_conns_each(all->nat, all->rule, counts_visit_kernel, &v);
 }
@@ -264,10 +264,10 @@ int lb_client_counts_init(struct lb_client_counts *all)
 {
 	*all = (struct lb_client_counts){};
 	lb_list_init(&all->spilled);
-	return lb_client_table_init(&all->table);
+	return lb_hash_table_init(&all->table);
 }
 
-static void counts_free_client(struct lb_client *c)
+static void counts_free_client(struct lb_hash_item *c)
 {
 	free(lb_container_of(c, struct lb_client_count, client));
 }
@@ -275,5 +275,5 @@ static void counts_free_client(struct lb_client *c)
 void lb_client_counts_fini(struct lb_client_counts *all)
 {
 	lb_client_counts_set_nat(all, NULL, 0, 0);
-	lb_client_table_fini(&all->table, counts_free_client);
+	lb_hash_table_fini(&all->table, counts_free_client);
 }

@@ -18,7 +18,7 @@
 struct lb_nat;
 
 struct lb_client_count {
-	struct lb_client client;
+	struct lb_hash_item client;
 	struct lb_list spilled; /* linked: the kernel's table lacks this client */
 	uint32_t connections;   /* in the daemon */
 	/*
@@ -29,7 +29,7 @@ struct lb_client_count {
 };
 
 struct lb_client_counts {
-	struct lb_client_table table;
+	struct lb_hash_table table;
 	struct lb_nat *nat; /* NULL: the daemon has all connections */
 	uint32_t rule;
 	struct lb_list spilled;

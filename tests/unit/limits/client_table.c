@@ -12,8 +12,8 @@
 
 #define MANY 20000
 
-static struct lb_client_table table;
-static struct lb_client clients[MANY];
+static struct lb_hash_table table;
+static struct lb_hash_item clients[MANY];
 
 static struct lb_addr addr(const char *text)
 {
@@ -23,7 +23,7 @@ static struct lb_addr addr(const char *text)
 	return a;
 }
 
-static struct lb_client *find(const char *text)
+static struct lb_hash_item *find(const char *text)
 {
 	struct lb_addr a = addr(text);
 
@@ -40,12 +40,12 @@ static struct lb_addr numbered(int i)
 
 static int setup(void **state)
 {
-	return lb_client_table_init(&table);
+	return lb_hash_table_init(&table);
 }
 
 static int teardown(void **state)
 {
-	lb_client_table_fini(&table, NULL);
+	lb_hash_table_fini(&table, NULL);
 	return 0;
 }
 
@@ -61,12 +61,12 @@ static void a_client_is_found_whatever_its_port_and_family(void **state)
 	assert_ptr_equal(find("[2001:db8::ffff:0:0:2]:80"), &clients[1]);
 	assert_null(find("[2001:db8:0:1::1]:80"));
 	assert_null(find("192.0.2.2:80"));
-	lb_client_table_remove(&table, &clients[0]);
+	lb_hash_table_remove(&table, &clients[0]);
 	assert_null(find("192.0.2.1:80"));
 	assert_int_equal(table.count, 1);
 }
 
-static void count_one(struct lb_client *c, void *arg)
+static void count_one(struct lb_hash_item *c, void *arg)
 {
 	++*(size_t *)arg;
 }
@@ -80,11 +80,11 @@ static void many_are_found_while_the_table_grows_and_shrinks(void **state)
 
 		lb_client_table_add(&table, &clients[i], &a);
 	}
-	assert_true(table.heads_count >= MANY / 2);
-	lb_client_table_each(&table, count_one, &seen);
+	assert_true(table.chains_count >= MANY / 2);
+	lb_hash_table_each(&table, count_one, &seen);
 	assert_int_equal(seen, MANY);
 	for (int i = 0; i < MANY; i += 2)
-		lb_client_table_remove(&table, &clients[i]);
+		lb_hash_table_remove(&table, &clients[i]);
 	for (int i = 0; i < MANY; i++) {
 		struct lb_addr a = numbered(i);
 
