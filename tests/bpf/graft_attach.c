@@ -3,6 +3,7 @@
 #include <libmnl/libmnl.h>
 
 #include "graft.h"
+#include "host/ip_rules.h"
 
 /* --- filters ---------------------------------------------------------------------------------- */
 
@@ -310,13 +311,13 @@ static void a_route_that_only_a_policy_rule_finds_names_its_gateway(void **state
 static void a_rule_that_looks_at_marks_is_found(void **state)
 {
 	sandbox_required();
-	assert_false(lb_netlink_routes_by_mark());
+	assert_false(lb_ip_rules_match_marks());
 	run("ip rule add fwmark 0/0xff lookup 99");
-	assert_true(lb_netlink_routes_by_mark());
+	assert_true(lb_ip_rules_match_marks());
 	run("ip rule del fwmark 0/0xff lookup 99; ip -6 rule add fwmark 7 lookup 99");
-	assert_true(lb_netlink_routes_by_mark());
+	assert_true(lb_ip_rules_match_marks());
 	run("ip -6 rule del fwmark 7 lookup 99");
-	assert_false(lb_netlink_routes_by_mark());
+	assert_false(lb_ip_rules_match_marks());
 }
 
 static void a_route_says_what_its_interface_takes(void **state)

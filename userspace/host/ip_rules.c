@@ -187,15 +187,20 @@ static void rules_forget(void *arg)
 	to->err = 0;
 }
 
-int lb_ip_rules_read(const struct lb_listeners *listeners, struct lb_ip_rules ret[2])
+static int rules_dump(mnl_cb_t on_rule, void (*forget)(void *arg), void *arg)
 {
 	LB_NETLINK_REQUEST buf[64];
 	struct nlmsghdr *n = lb_netlink_request(buf, RTM_GETRULE, NLM_F_DUMP);
-	struct reading to = {.listeners = listeners};
-	int r;
 
 	mnl_nlmsg_put_extra_header(n, sizeof(struct fib_rule_hdr));
-	r = lb_netlink_dump(NETLINK_ROUTE, n, rules_on_rule, rules_forget, &to);
+	return lb_netlink_dump(NETLINK_ROUTE, n, on_rule, forget, arg);
+}
+
+int lb_ip_rules_read(const struct lb_listeners *listeners, struct lb_ip_rules ret[2])
+{
+	struct reading to = {.listeners = listeners};
+	int r = rules_dump(rules_on_rule, rules_forget, &to);
+
 	if (r || to.err)
 		lb_ip_rules_free(to.rules);
 	memcpy(ret, to.rules, sizeof(to.rules));
@@ -208,4 +213,46 @@ void lb_ip_rules_free(struct lb_ip_rules rules[2])
 		free(rules[i].all);
 		rules[i] = (struct lb_ip_rules){};
 	}
+}
+
+/* --- single conditions of all rules ----------------------------------------------------------- */
+
+struct search {
+	void (*source)(void *arg, const struct lb_nat_prefix *from); /* may be NULL */
+	void *arg;
+	bool marks;
+};
+
+static int rules_search(const struct nlmsghdr *n, void *arg)
+{
+	const struct fib_rule_hdr *h = mnl_nlmsg_get_payload(n);
+	bool ipv6 = h->family == AF_INET6;
+	struct search *s = arg;
+	const struct nlattr *a;
+
+	mnl_attr_for_each(a, n, sizeof(*h))
+	{
+		/* A rule has the mask also when the mark has to be 0 (fib_nl_fill_rule). */
+		s->marks |= mnl_attr_get_type(a) == FRA_FWMASK;
+		if (s->source && mnl_attr_get_type(a) == FRA_SRC && h->src_len &&
+		    (ipv6 || h->family == AF_INET)) {
+			const struct lb_nat_prefix from =
+				lb_prefix_of(ipv6, mnl_attr_get_payload(a), h->src_len);
+
+			s->source(s->arg, &from);
+		}
+	}
+	return MNL_CB_OK;
+}
+
+bool lb_ip_rules_match_marks(void)
+{
+	struct search s = {};
+
+	return rules_dump(rules_search, NULL, &s) || s.marks;
+}
+
+int lb_ip_rules_each_source(void (*fn)(void *arg, const struct lb_nat_prefix *from), void *arg)
+{
+	return rules_dump(rules_search, NULL, &(struct search){.source = fn, .arg = arg});
 }

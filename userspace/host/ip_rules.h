@@ -76,4 +76,9 @@ void lb_ip_rules_free(struct lb_ip_rules rules[2]);
 enum lb_match lb_ip_rule_match(const struct lb_ip_rule *rule, const struct lb_nat_prefix *clients,
 			       enum lb_match side);
 
+/* Whether any rule matches packet marks (fwmark); true when that is unknown. */
+bool lb_ip_rules_match_marks(void);
+/* Calls <fn> with the `from` of each rule that has one, for some perhaps twice. 0 or -errno. */
+int lb_ip_rules_each_source(void (*fn)(void *arg, const struct lb_nat_prefix *from), void *arg);
+
 #endif

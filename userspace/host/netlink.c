@@ -11,7 +11,6 @@
 #include <string.h>
 #include <sys/socket.h>
 
-#include <linux/fib_rules.h>
 #include <linux/if_arp.h>
 #include <linux/if_bonding.h>
 #include <linux/ipv6.h>
@@ -232,35 +231,6 @@ int lb_netlink_addresses(void (*fn)(void *arg, const struct lb_addr *addr), void
 
 	mnl_nlmsg_put_extra_header(n, sizeof(struct ifaddrmsg));
 	return lb_netlink_dump(NETLINK_ROUTE, n, netlink_on_own_address, NULL, &to);
-}
-
-/* --- policy rules ----------------------------------------------------------------------------- */
-
-static int netlink_on_rule(const struct nlmsghdr *n, void *arg)
-{
-	const struct nlattr *a;
-	bool *by_mark = arg;
-
-	/*
-	 * A rule that matches marks always has FRA_FWMASK, also when the mark has to be 0
-	 * (fib_nl_fill_rule).
-	 */
-	mnl_attr_for_each(a, n, sizeof(struct fib_rule_hdr))
-	{
-		if (mnl_attr_get_type(a) == FRA_FWMASK)
-			*by_mark = true;
-	}
-	return MNL_CB_OK;
-}
-
-bool lb_netlink_routes_by_mark(void)
-{
-	LB_NETLINK_REQUEST buf[256];
-	struct nlmsghdr *n = lb_netlink_request(buf, RTM_GETRULE, NLM_F_DUMP);
-	bool by_mark = false;
-
-	mnl_nlmsg_put_extra_header(n, sizeof(struct fib_rule_hdr));
-	return lb_netlink_dump(NETLINK_ROUTE, n, netlink_on_rule, NULL, &by_mark) || by_mark;
 }
 
 /* --- filters ---------------------------------------------------------------------------------- */

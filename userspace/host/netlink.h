@@ -82,9 +82,6 @@ struct lb_netlink_qdisc {
 /* Calls <fn> for every qdisc of every interface, for some perhaps twice. 0 or -errno. */
 int lb_netlink_qdiscs(void (*fn)(void *arg, const struct lb_netlink_qdisc *q), void *arg);
 
-/* Whether a policy rule (`ip rule`) matches packet marks (fwmark); true when that is unknown. */
-bool lb_netlink_routes_by_mark(void);
-
 /* Makes sure that <ifindex> has a clsact qdisc. 0 or -errno. */
 int lb_netlink_clsact(uint32_t ifindex);
 

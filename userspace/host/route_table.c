@@ -12,7 +12,6 @@
 #include "host/route_table.h"
 
 #include <errno.h>
-#include <fcntl.h>
 #include <stdlib.h>
 #include <unistd.h>
 
@@ -21,9 +20,11 @@
 #include "base/array.h"
 #include "base/cleanup.h"
 #include "host/host.h"
+#include "host/ip_rules.h"
 #include "host/netlink.h"
 #include "host/obstacles.h"
 #include "host/prefix.h"
+#include "host/sysctl.h"
 
 #define LO 1u /* the ifindex of lo in every namespace */
 
@@ -98,21 +99,17 @@ static int routes_compare_ifaces(const void *one, const void *other)
 /* Whether br_netfilter shows the packets of the bridge <i> to netfilter. */
 static bool routes_bridge_filters(const struct lb_netlink_iface *i, bool ipv6)
 {
-	LB_AUTO_CLOSE int fd = open(ipv6 ? "/proc/sys/net/bridge/bridge-nf-call-ip6tables"
-					 : "/proc/sys/net/bridge/bridge-nf-call-iptables",
-				    O_RDONLY | O_CLOEXEC);
-	char value;
+	LB_AUTO_CLOSE int fd = lb_sysctl_open(ipv6 ? "net/bridge/bridge-nf-call-ip6tables"
+						   : "net/bridge/bridge-nf-call-iptables");
 
-	if (fd < 0)
-		return errno != ENOENT;
-	return i->calls_netfilter[ipv6] || read(fd, &value, 1) != 1 || value != '0';
+	return fd != -ENOENT && (i->calls_netfilter[ipv6] || lb_sysctl_read_number(fd, 1));
 }
 
 static int routes_read_ifaces(struct lb_offloads *offloads, bool udp, struct lb_routes *to)
 {
 	LB_AUTO_FREE struct lb_netlink_iface *all = calloc(LB_NAT_IFACES_MAX, sizeof(*all));
 	int seen = all ? lb_netlink_ifaces(all, LB_NAT_IFACES_MAX) : -ENOMEM;
-	bool by_mark = lb_netlink_routes_by_mark();
+	bool by_mark = lb_ip_rules_match_marks();
 
 	if (seen < 0)
 		return seen;

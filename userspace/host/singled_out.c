@@ -7,18 +7,9 @@
 #include <errno.h>
 #include <stdlib.h>
 
-#include <linux/fib_rules.h>
-#include <linux/rtnetlink.h>
-
 #include "base/cleanup.h"
-#include "host/netlink_ask.h"
+#include "host/ip_rules.h"
 #include "host/prefix.h"
-
-/* Gets the prefix of each policy rule that has one. */
-struct singled_reader {
-	void (*fn)(void *arg, const struct lb_nat_prefix *from);
-	void *arg;
-};
 
 static bool singled_is_ipv6(const struct lb_nat_prefix *p)
 {
@@ -37,38 +28,6 @@ static struct lb_nat_prefix singled_by(const struct lb_nat_prefix *from)
 	return lb_prefix_has(from, family.addr) ? family : *from;
 }
 
-static int singled_on_rule(const struct nlmsghdr *n, void *arg)
-{
-	const struct fib_rule_hdr *h = mnl_nlmsg_get_payload(n);
-	const struct singled_reader *reader = arg;
-	const struct nlattr *a;
-
-	if (n->nlmsg_type != RTM_NEWRULE || (h->family != AF_INET && h->family != AF_INET6) ||
-	    !h->src_len)
-		return MNL_CB_OK;
-	mnl_attr_for_each(a, n, sizeof(*h))
-	{
-		struct lb_nat_prefix from;
-
-		if (mnl_attr_get_type(a) != FRA_SRC)
-			continue;
-		from = lb_prefix_of(h->family == AF_INET6, mnl_attr_get_payload(a), h->src_len);
-		from = singled_by(&from);
-		reader->fn(reader->arg, &from);
-	}
-	return MNL_CB_OK;
-}
-
-/* A prefix may come twice. Returns 0 or -errno. */
-static int singled_read_rules(struct singled_reader reader)
-{
-	LB_NETLINK_REQUEST buf[64];
-	struct nlmsghdr *n = lb_netlink_request(buf, RTM_GETRULE, NLM_F_DUMP);
-
-	mnl_nlmsg_put_extra_header(n, sizeof(struct fib_rule_hdr));
-	return lb_netlink_dump(NETLINK_ROUTE, n, singled_on_rule, NULL, &reader);
-}
-
 /* --- one address ------------------------------------------------------------------------------ */
 
 struct singled_search {
@@ -78,28 +37,29 @@ struct singled_search {
 
 static void singled_compare_source(void *arg, const struct lb_nat_prefix *from)
 {
+	const struct lb_nat_prefix by = singled_by(from);
 	struct singled_search *s = arg;
 
-	s->found |= singled_is_ipv6(from) == singled_is_ipv6(s->source) &&
-		    lb_prefix_covers(from, s->source);
+	s->found |= singled_is_ipv6(&by) == singled_is_ipv6(s->source) &&
+		    lb_prefix_covers(&by, s->source);
 }
 
 bool lb_singled_out_by_rule(const struct lb_nat_prefix *source)
 {
 	struct singled_search s = {.source = source};
 
-	return singled_read_rules((struct singled_reader){singled_compare_source, &s}) || s.found;
+	return lb_ip_rules_each_source(singled_compare_source, &s) || s.found;
 }
 
 /* --- all addresses ---------------------------------------------------------------------------- */
 
-/* Counts on when the list is full. */
-static void singled_add(void *arg, const struct lb_nat_prefix *p)
+/* Adds what a condition on <from> singles out. Counts on when the list is full. */
+static void singled_add(void *arg, const struct lb_nat_prefix *from)
 {
 	struct lb_singled_out *s = arg;
 
 	if (s->count < LB_NAT_SINGLED_MAX)
-		s->all[s->count] = *p;
+		s->all[s->count] = singled_by(from);
 	s->count++;
 }
 
@@ -115,12 +75,11 @@ static void singled_add_policies(struct lb_singled_out *s, struct lb_ipsec *ipse
 	pthread_mutex_lock(&ipsec->lock);
 	for (size_t i = 0; i < ipsec->count; i++) {
 		const struct lb_ipsec_policy *p = &ipsec->policies[i];
-		const struct lb_nat_prefix from = singled_by(&p->side.from);
 
 		/* The route lookup without a source meets a policy for all addresses. */
 		if (lb_ipsec_is_for(p, IPPROTO_TCP) &&
 		    p->side.from.bits > lb_prefix_of(p->ipv6, NULL, 0).bits)
-			singled_add(s, &from);
+			singled_add(s, &p->side.from);
 	}
 	pthread_mutex_unlock(&ipsec->lock);
 }
@@ -134,7 +93,7 @@ int lb_singled_out_read(struct lb_ipsec *ipsec, bool all_ipv6, struct lb_singled
 {
 	LB_AUTO(lb_singled_out_free)
 	struct lb_singled_out s = {.all = malloc(LB_NAT_SINGLED_MAX * sizeof(*s.all))};
-	int err = s.all ? singled_read_rules((struct singled_reader){singled_add, &s}) : -ENOMEM;
+	int err = s.all ? lb_ip_rules_each_source(singled_add, &s) : -ENOMEM;
 
 	if (err)
 		return err;

@@ -3,18 +3,16 @@
 #include "host/tcp_settings.h"
 
 #include <errno.h>
-#include <fcntl.h>
 #include <netinet/in.h>
 #include <netinet/tcp.h>
 #include <stdio.h>
-#include <stdlib.h>
 #include <string.h>
-#include <unistd.h>
 
 #include <libmnl/libmnl.h>
 #include <linux/rtnetlink.h>
 
 #include "base/cleanup.h"
+#include "host/sysctl.h"
 
 #define IPV4_HEADERS 40u
 #define IPV6_HEADERS 60u
@@ -50,39 +48,24 @@ static const struct {
 	{"tcp_timestamps", TCPOPT_TIMESTAMP},
 };
 
-/* Opens net.ipv4.<name>. -1: it is not shown, or *err has been set. */
+/* Opens net.ipv4.<name>. Negative: it is not shown, or *err has been set. */
 static int settings_open(const char *name, int *err)
 {
 	char path[64];
 	int fd;
 
-	(void)snprintf(path, sizeof(path), "/proc/sys/net/ipv4/%s", name);
-	fd = open(path, O_RDONLY | O_CLOEXEC);
-	if (fd < 0 && errno != ENOENT && errno != EACCES)
-		*err = -errno;
+	(void)snprintf(path, sizeof(path), "net/ipv4/%s", name);
+	fd = lb_sysctl_open(path);
+	if (fd < 0 && fd != -ENOENT && fd != -EACCES)
+		*err = fd;
 	return fd;
-}
-
-static bool settings_text_of(int fd, char text[VALUE_MAX])
-{
-	ssize_t n = fd < 0 ? 0 : pread(fd, text, VALUE_MAX - 1, 0);
-
-	text[n < 0 ? 0 : n] = '\0';
-	return n > 0;
-}
-
-static int settings_number_of(int fd, int otherwise)
-{
-	char text[VALUE_MAX];
-
-	return settings_text_of(fd, text) ? (int)strtol(text, NULL, 10) : otherwise;
 }
 
 static int settings_read_number(const char *name, int otherwise, int *err)
 {
 	LB_AUTO_CLOSE int fd = settings_open(name, err);
 
-	return settings_number_of(fd, otherwise);
+	return lb_sysctl_read_number(fd, otherwise);
 }
 
 static const char *settings_find_bar(int *err)
@@ -105,7 +88,8 @@ static enum lb_nat_ecn settings_read_ecn(int *err)
 	LB_AUTO_CLOSE int fd = settings_open("tcp_congestion_control", err);
 	char name[VALUE_MAX];
 
-	if (ECN_ASKS(value) || (settings_text_of(fd, name) && settings_needs_ecn(name)))
+	if (ECN_ASKS(value) ||
+	    (lb_sysctl_read_text(fd, name, sizeof(name)) && settings_needs_ecn(name)))
 		return LB_NAT_ECN_WANTED;
 	return value == ECN_OFF ? LB_NAT_ECN_REFUSED : LB_NAT_ECN_ACCEPTED;
 }
@@ -144,7 +128,7 @@ void lb_graft_sysctls_close(struct lb_graft_sysctls *s)
 bool lb_graft_sysctls_are_set(const struct lb_graft_sysctls *s)
 {
 	for (size_t i = 0; i < LB_GRAFT_SYSCTLS; i++)
-		if (settings_number_of(s->fd[i], 0) >= barring[i].from)
+		if (lb_sysctl_read_number(s->fd[i], 0) >= barring[i].from)
 			return true;
 	return false;
 }

@@ -20,10 +20,10 @@
 #include <unistd.h>
 
 #include "base/cleanup.h"
+#include "host/sysctl.h"
 #include "kernel/pin.h"
 
 #define RESERVED "/proc/sys/net/ipv4/ip_local_reserved_ports"
-#define RANGE    "/proc/sys/net/ipv4/ip_local_port_range"
 #define LINK     "reserved_ports"
 #define LINK_NEW "reserved_ports_new"
 #define DEFAULT  "layer4-lb"
@@ -76,10 +76,12 @@ static int port_range_write_reserved(int fd, const struct lb_port_set *s, bool r
 /* The range from which the kernel picks local ports. All ports if it is unknown. */
 static void port_range_read_range(struct lb_port_set *ret)
 {
-	unsigned int min = 1, max = LB_PORTS_MAX - 1;
-	LB_AUTO_FCLOSE FILE *f = fopen(RANGE, "re");
+	LB_AUTO_CLOSE int fd = lb_sysctl_open("net/ipv4/ip_local_port_range");
+	unsigned int min, max;
+	char text[32];
 
-	if (f && (fscanf(f, "%u %u", &min, &max) != 2 || max >= LB_PORTS_MAX)) {
+	(void)lb_sysctl_read_text(fd, text, sizeof(text));
+	if (sscanf(text, "%u %u", &min, &max) != 2 || max >= LB_PORTS_MAX) {
 		min = 1;
 		max = LB_PORTS_MAX - 1;
 	}

@@ -18,7 +18,7 @@
 #include "base/clock.h"
 #include "host/conntrack.h"
 #include "host/conntrack_zone.h"
-#include "host/netlink.h"
+#include "host/ip_rules.h"
 #include "tcp/table/repair.h"
 
 /* After a connection that has earned no lease, those of the next moments are not examined. */
@@ -53,7 +53,7 @@ static bool lease_may_depend_on_marks(const struct lb_nat_backend *shared, uint3
 	for (uint32_t i = 0; i < shared->source_count; i++)
 		if (!shared->source[i].closed && shared->source[i].ifindex == ifindex)
 			return false;
-	return lb_netlink_routes_by_mark();
+	return lb_ip_rules_match_marks();
 }
 
 static bool lease_is_untranslated(struct lb_nat *nat, const struct lb_nat_backend *shared,

@@ -6,7 +6,7 @@
 
 #include "host/conntrack.h"
 #include "host/host.h"
-#include "host/netlink.h"
+#include "host/ip_rules.h"
 #include "tcp/table/entries.h"
 
 enum lb_why lb_graft_find_route(struct lb_graft_table *table, const struct lb_tuple *tuple,
@@ -85,7 +85,7 @@ static bool reroute_may_depend_on_marks(const struct lb_graft *g, unsigned int l
 {
 	uint32_t leaves_by = g->leg[leg ^ 1].ifindex;
 
-	return leaves_by && g->leg[leg].came_by != leaves_by && lb_netlink_routes_by_mark();
+	return leaves_by && g->leg[leg].came_by != leaves_by && lb_ip_rules_match_marks();
 }
 
 /*

@@ -14,6 +14,7 @@
 
 #include "base/cleanup.h"
 #include "host/netns.h"
+#include "host/sysctl.h"
 
 #define ZFS_SUPER_MAGIC 0x2fc12fc1
 
@@ -27,11 +28,10 @@ _Static_assert(sizeof(struct origin) == 64, "the parts behind it begin at a cach
 
 static struct origin table_file_origin(void)
 {
-	LB_AUTO_CLOSE int fd = open("/proc/sys/kernel/random/boot_id", O_RDONLY | O_CLOEXEC);
+	LB_AUTO_CLOSE int fd = lb_sysctl_open("kernel/random/boot_id");
 	struct origin here = {.magic = "layer4-lb udp", .netns = lb_netns_cookie()};
 
-	if (fd >= 0 && read(fd, here.boot, sizeof(here.boot)) < 0)
-		memset(here.boot, 0, sizeof(here.boot));
+	(void)lb_sysctl_read_text(fd, here.boot, sizeof(here.boot));
 	return here;
 }
 
