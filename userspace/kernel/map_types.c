@@ -19,6 +19,7 @@
 #include <bpf/libbpf.h>
 
 #include "base/cleanup.h"
+#include "base/decimal.h"
 
 /* --- types that print legibly ----------------------------------------------------------------- */
 
@@ -105,9 +106,9 @@ static int types_load_with_ports(const void *raw, uint32_t size)
 	((struct btf_type *)values)[-1].info |= UINT16_MAX;
 	for (uint32_t port = 1; port <= UINT16_MAX; port++) {
 		values[port - 1] = (struct btf_enum){h->str_len, (int16_t)htons((uint16_t)port)};
-		h->str_len += (uint32_t)snprintf(names + h->str_len, sizeof("port_65535"),
-						 "port_%u", port) +
-			      1;
+		/* The byte behind the digits is still 0. */
+		h->str_len = (uint32_t)(lb_decimal(stpcpy(names + h->str_len, "port_"), port) + 1 -
+					names);
 	}
 	h->type_len += (uint32_t)values_bytes;
 	h->str_off += (uint32_t)values_bytes;
