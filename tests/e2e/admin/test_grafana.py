@@ -6,16 +6,16 @@ of a daemon with all kinds of trouble.
 import json
 import re
 import socket
-import threading
 import urllib.parse
 import urllib.request
 
 import pytest
 
 from lbtest import lane as lanes
+from lbtest.backends import Backend, one_byte
 from lbtest.certs import Authority
 from lbtest.daemon import ACCEPTED, rule
-from lbtest.net import BACKEND, CLIENT, LB
+from lbtest.net import CLIENT, LB
 from lbtest.process import ROOT, wait_until
 
 ADDR = "127.0.0.1:19090"
@@ -28,17 +28,6 @@ scrape_configs:
 """
 # What Grafana puts in place of its variables.
 VARIABLES = {"$job": "layer4-lb", "$instance": ".*", "$rule": ".*", "$__rate_interval": "30s"}
-
-
-def serve(listener):
-    while True:
-        try:
-            conn, _ = listener.accept()
-        except OSError:
-            return
-        with conn:
-            if conn.recv(1):
-                conn.sendall(b"!")
 
 
 def visit(port):
@@ -55,8 +44,7 @@ def visit(port):
 @pytest.fixture
 def troubled(net, daemon, folder):
     """A daemon with refused clients, dead and draining backends and a refused reload."""
-    listener = net.call(BACKEND, socket.create_server, ("10.81.1.2", 7690))
-    threading.Thread(target=serve, args=(listener,), daemon=True).start()
+    backend = Backend(net, 7690, one_byte)
     good, dead = "10.81.1.2:7690", "10.81.1.2:7699"
     certs = {"enabled": True, **Authority(folder).issue("app.example").config()}
     checks = {"enabled": True, "interval_ms": 200, "timeout_ms": 200}
@@ -73,8 +61,7 @@ def troubled(net, daemon, folder):
         d.configure({**config, "rules": [{**rules[0], "listen": "nowhere"}]})
         assert d.ctl("reload", code=1)
         yield d
-    listener.shutdown(socket.SHUT_RDWR)
-    listener.close()
+    backend.close()
 
 
 @pytest.fixture

@@ -7,7 +7,6 @@ import gzip
 import os
 import re
 import socket
-import threading
 import time
 import urllib.error
 import urllib.request
@@ -16,6 +15,7 @@ from pathlib import Path
 import pytest
 
 from lbtest import machine
+from lbtest.backends import Backend, one_byte
 from lbtest.daemon import rule
 from lbtest.net import BACKEND, CLIENT, LB
 from lbtest.process import wait_until
@@ -71,18 +71,6 @@ def test_up_to_1000_backends_no_series_is_missing(daemon):
             fetch(d, "?rule=nobody")
 
 
-def serve(listener):
-    """Answers each connection with a byte, until the listener is shut down."""
-    while True:
-        try:
-            conn, _ = listener.accept()
-        except OSError:
-            return
-        with conn:
-            if conn.recv(1):
-                conn.sendall(b"!")
-
-
 @pytest.fixture
 def many(net, daemon):
     """A daemon with RULES rules, each of whose backends has an address of its own."""
@@ -91,13 +79,11 @@ def many(net, daemon):
     rules = [{"name": f"web-{i}", "listen": f"10.81.0.1:{2000 + i}",
               "backends": [f"10.{90 + i // 2000}.{i // 10 % 200}.{i % 10 * 10 + b + 1}:8080"
                            for b in range(BACKENDS)]} for i in range(RULES)]
-    listener = net.call(BACKEND, socket.create_server, ("0.0.0.0", 8080))
-    threading.Thread(target=serve, args=(listener,), daemon=True).start()
+    backend = Backend(net, 8080, one_byte, "0.0.0.0")
     d = daemon({"rules": rules})
     d.start(300)
     yield d
-    listener.shutdown(socket.SHUT_RDWR)
-    listener.close()
+    backend.close()
     d.stop(60)
     net.ip(LB, "route del 10.90.0.0/15 via 10.81.1.2")
     net.ip(BACKEND, "route del local 10.90.0.0/15 dev lo")

@@ -10,6 +10,7 @@ import threading
 
 import pytest
 
+from lbtest.acceptor import Acceptor
 from lbtest.daemon import rule
 from lbtest.grafting import endpoint
 from lbtest.net import BACKEND_ADDR, CLIENT, LB, LB_ADDR
@@ -170,21 +171,23 @@ def local(request, net):
     """The rules `all` and `one` with backends that say their names, and a way to ask them."""
     kind = KINDS[request.param]
 
-    def answer(server, name):
-        with contextlib.suppress(OSError):
-            while kind == socket.SOCK_DGRAM:
-                server.sendto(name.encode(), server.recvfrom(10)[1])
-            while True:
-                with server.accept()[0] as conn:
-                    conn.recv(10)
-                    conn.sendall(name.encode())
-
     def make(name, host):
+        def answer_datagrams():
+            with contextlib.suppress(OSError):
+                while True:
+                    server.sendto(name.encode(), server.recvfrom(10)[1])
+
+        def answer(conn, _):
+            conn.recv(10)
+            conn.sendall(name.encode())
+
         server = stack.enter_context(net.call(LB, socket.socket, socket.AF_INET, kind))
         server.bind(("127.0.0.1", 0))
         if kind == socket.SOCK_STREAM:
             server.listen()
-        threading.Thread(target=answer, args=(server, name), daemon=True).start()
+            stack.callback(Acceptor(server, answer).stop_listening)
+        else:
+            threading.Thread(target=answer_datagrams, daemon=True).start()
         return {"name": name, "listen": f"{host}:{LOCAL}", "protocol": request.param,
                 "backends": ["%s:%d" % server.getsockname()], "timeouts": {"drain_ms": 100}}
 

@@ -12,13 +12,13 @@ import json
 import os
 import signal
 import socket
-import threading
 import time
 from collections import Counter
 
 import pytest
 
 from lbtest import databases, machine
+from lbtest.acceptor import Acceptor
 from lbtest.daemon import LBCTL, PROGRAM
 from lbtest.net import LB, PREFIX, Net
 from lbtest.process import BUILD, ROOT, Process, run, wait_until
@@ -182,25 +182,13 @@ def test_proxy_protocol(stage):
         assert "no PROXY header" in s.makefile().readline()
 
 
-class StandIn:
-    """A server on one port that echoes what it receives."""
-
-    def __init__(self, stage, port, host="127.0.0.1"):
-        self.port = port
-        self.listener = stage.host.call(LB, socket.create_server, (host, port))
-        stage.stack.callback(self.listener.close)
-        threading.Thread(target=self.serve, daemon=True).start()
-
-    def serve(self):
-        with contextlib.suppress(OSError):
-            while True:
-                threading.Thread(target=self.answer, args=(self.listener.accept()[0],),
-                                 daemon=True).start()
-
-    def answer(self, conn):
-        with conn, contextlib.suppress(OSError):
-            while got := conn.recv(4096):
-                conn.sendall(b"%d:" % self.port + got)
+def stand_in(stage, port):
+    """Starts a server that echoes what it receives, after the number of its port."""
+    def answer(conn, _):
+        while got := conn.recv(4096):
+            conn.sendall(b"%d:" % port + got)
+    listener = stage.host.call(LB, socket.create_server, ("127.0.0.1", port))
+    stage.stack.callback(Acceptor(listener, answer).stop_listening)
 
 
 def test_mysql(stage):
@@ -219,7 +207,7 @@ def test_mysql(stage):
 
 def test_kafka_with_stand_ins(stage):
     for port in (9192, 9193, 9194):
-        StandIn(stage, port)
+        stand_in(stage, port)
     stage.balancer("kafka.yaml")
 
     def ask(port):

@@ -169,7 +169,7 @@ def test_a_backup_comes_first_and_gives_its_clients_back(net, begin, serve):
     serve(0)
     assert names(ask(net, 3)) == ["2"] * 3
     with talk(net) as client:
-        spare.listener.close()
+        spare.stop_listening()
         wait_until(lambda: names(ask(net)) == ["0"], 5, "the backup refuses")
         with pytest.raises(ConnectionResetError):
             client.recv(1)

@@ -7,6 +7,7 @@ Helpers of the end-to-end tests. The most important modules:
     peer     the peer program (peer.c): clients and servers that check every byte
     lane     flows of the peer program through one rule, compared with the access log
     talk     one connection with both ends in the test itself
+    backends servers in threads of the test; acceptor has their accept loop
     udp      UDP clients, backends and rules, on each path
     machine  the kernel log, BPF objects, memory and descriptors
 

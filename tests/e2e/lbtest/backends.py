@@ -7,6 +7,7 @@ import socket
 import struct
 import threading
 
+from .acceptor import Acceptor
 from .net import BACKEND, BACKEND_ADDR
 from .process import wait_until
 
@@ -51,6 +52,11 @@ def huge(conn, stop):
     conn.sendall(b"HTTP/1.1 200 OK\r\nContent-Length: 10485760\r\n\r\n" + bytes(10 << 20))
 
 
+def one_byte(conn, stop):
+    if conn.recv(1):
+        conn.sendall(b"!")
+
+
 def silent(conn, stop):
     stop.wait(5)
 
@@ -74,42 +80,24 @@ def endless_headers(conn, stop):
         conn.sendall(b"y" * 1000)
 
 
-class Backend:
+class Backend(Acceptor):
     """Listens until close() and counts connections. <serve> may be replaced while it runs."""
 
     def __init__(self, net, port, serve, addr=None):
-        self.serve, self.stop, self.connections = serve, threading.Event(), 0
+        self.serve, self.stop = serve, threading.Event()
         self.said = []  # what clients sent, for kinds that record it
-        self.listener = net.call(BACKEND, lambda: socket.create_server(
+        listener = net.call(BACKEND, lambda: socket.create_server(
             (addr or BACKEND_ADDR[4], port), backlog=1024,
             family=socket.AF_INET6 if addr and ":" in addr else socket.AF_INET))
-        self.listener.settimeout(0.05)
-        self.thread = threading.Thread(target=self._accept, daemon=True)
-        self.thread.start()
+        super().__init__(listener, self._one)
 
-    def _one(self, conn):
-        with conn:
-            try:
-                conn.settimeout(60)
-                self.serve(conn, self.stop)
-            except OSError:
-                pass  # the client may close or reset at any time
-
-    def _accept(self):
-        while not self.stop.is_set():
-            try:
-                conn, _ = self.listener.accept()
-            except socket.timeout:
-                continue
-            except OSError:
-                return
-            self.connections += 1
-            threading.Thread(target=self._one, args=(conn,), daemon=True).start()
+    def _one(self, conn, _):
+        conn.settimeout(60)
+        self.serve(conn, self.stop)
 
     def close(self):
+        self.stop_listening()
         self.stop.set()
-        self.listener.close()
-        self.thread.join()
 
 
 def wait_status(daemon, want, seconds, **labels):

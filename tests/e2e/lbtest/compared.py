@@ -18,6 +18,7 @@ import pytest
 import yaml
 
 from . import hello
+from .acceptor import Acceptor
 from .daemon import Daemon
 from .net import BACKEND, BACKEND_ADDR, CLIENT, LB, LB_ADDR, Net
 from .process import BUILD, PATIENCE, ROOT, run, wait_until
@@ -42,43 +43,35 @@ class Server:
 
     def listen(self):
         address = BACKEND_ADDR[4], PORTS[self.letter]
-        self.tcp = self.net.call(BACKEND, socket.create_server, address)
+        self.tcp = Acceptor(self.net.call(BACKEND, socket.create_server, address), self._one)
         self.udp = self.net.call(BACKEND, socket.socket, socket.AF_INET, socket.SOCK_DGRAM)
         self.udp.bind(address)
-        self.threads = [threading.Thread(target=t, daemon=True) for t in (self._accept, self._read)]
-        for thread in self.threads:
-            thread.start()
+        self.reader = threading.Thread(target=self._read, daemon=True)
+        self.reader.start()
 
     def refuse(self):
         """Closes the ports. Open connections continue."""
-        for own, thread in zip((self.tcp, self.udp), self.threads):
-            with contextlib.suppress(OSError):
-                own.shutdown(socket.SHUT_RDWR)
-            thread.join()
-            own.close()
+        self.tcp.stop_listening()
+        with contextlib.suppress(OSError):
+            self.udp.shutdown(socket.SHUT_RDWR)
+        self.reader.join()
+        self.udp.close()
 
     def _read(self):
         with contextlib.suppress(OSError):
             while peer := self.udp.recvfrom(100)[1]:
                 self.udp.sendto(self.letter.encode(), peer)
 
-    def _accept(self):
-        with contextlib.suppress(OSError):
-            while True:
-                conn, _ = self.tcp.accept()
-                threading.Thread(target=self._one, args=(conn,), daemon=True).start()
-
-    def _one(self, conn):
-        with conn, contextlib.suppress(OSError):
-            first, answer = conn.recv(4096), self.letter
-            if first.startswith(b"PROXY "):
-                first, answer = first.partition(b"\n")[2] or conn.recv(4096), answer + "+"
-            if first.startswith((b"GET ", b"OPTIONS ", b"PING")):
-                self._answer_check(conn, first)
-            elif first:
-                conn.sendall(answer.encode())
-                while data := conn.recv(4096):
-                    conn.sendall(data)
+    def _one(self, conn, _):
+        first, answer = conn.recv(4096), self.letter
+        if first.startswith(b"PROXY "):
+            first, answer = first.partition(b"\n")[2] or conn.recv(4096), answer + "+"
+        if first.startswith((b"GET ", b"OPTIONS ", b"PING")):
+            self._answer_check(conn, first)
+        elif first:
+            conn.sendall(answer.encode())
+            while data := conn.recv(4096):
+                conn.sendall(data)
 
     def _answer_check(self, conn, question):
         if self.slow:

@@ -19,6 +19,7 @@ from pathlib import Path
 import pytest
 
 from lbtest import lane as lanes, reloading
+from lbtest.acceptor import Acceptor
 from lbtest.activation import HAND_IN, hand_in
 from lbtest.backends import Backend
 from lbtest.daemon import rule
@@ -246,18 +247,14 @@ class Store(Manager):
         self.runtime = folder / "run"
         self.runtime.mkdir()
         self.kept = []  # (name, descriptor)
-        self.server = socket.socket(socket.AF_UNIX)
-        self.server.bind(str(folder / "store"))
-        self.server.listen()
-        threading.Thread(target=self._serve, daemon=True).start()
+        self.store_path = str(folder / "store")
+        self.server = Acceptor(socket.create_server(self.store_path, family=socket.AF_UNIX),
+                               self._hand_back)
 
-    def _serve(self):
-        with contextlib.suppress(OSError):
-            while True:
-                with self.server.accept()[0] as s:
-                    self.listen()
-                    names = ":".join(name for name, _ in self.kept)
-                    socket.send_fds(s, [names.encode() or b"-"], [fd for _, fd in self.kept])
+    def _hand_back(self, conn, _):
+        self.listen()
+        names = ":".join(name for name, _ in self.kept)
+        socket.send_fds(conn, [names.encode() or b"-"], [fd for _, fd in self.kept])
 
     def listen(self):
         with contextlib.suppress(BlockingIOError):
@@ -278,7 +275,7 @@ class Store(Manager):
 
     def wrap(self):
         return [*self.env(RUNTIME_DIRECTORY=self.runtime), sys.executable, "-c", _RESTORE,
-                str(self.server.getsockname())]
+                self.store_path]
 
     def announce_restart(self):
         """What ExecStop= of the unit does when systemd restarts the service."""
@@ -291,7 +288,7 @@ def store(folder):
     yield s
     s.listen()
     s.drop()
-    s.server.close()
+    s.server.stop_listening()
     s.socket.close()
 
 

@@ -18,6 +18,7 @@ import time
 
 import pytest
 
+from lbtest.acceptor import Acceptor
 from lbtest.machine import process_cpu, process_fds, process_rss
 from lbtest.process import BUILD, PATIENCE, Process, run, wait_until
 
@@ -397,7 +398,7 @@ def test_demo_refuses_a_wrong_command_line(arguments):
 
 # --- throughput -----------------------------------------------------------------------------------
 
-class Proxy:
+class Proxy(Acceptor):
     """
     A TCP proxy that damages data: <harm>(direction, offset, piece) returns what to forward instead
     of <piece>, or None to end the connection. Directions: "up" and "down".
@@ -405,17 +406,15 @@ class Proxy:
 
     def __init__(self, upstream, harm):
         self.upstream, self.harm = upstream, harm
-        self.listener = socket.create_server((HOST, 0))
+        super().__init__(socket.create_server((HOST, 0)), self.forward)
         self.port = self.listener.getsockname()[1]
-        threading.Thread(target=self.accept, daemon=True).start()
 
-    def accept(self):
-        with contextlib.suppress(OSError):
-            while True:
-                client, _ = self.listener.accept()
-                server = connect(self.upstream)
-                for direction, a, b in (("up", client, server), ("down", server, client)):
-                    threading.Thread(target=self.pump, args=(direction, a, b), daemon=True).start()
+    def forward(self, client, _):
+        with connect(self.upstream) as server:
+            down = threading.Thread(target=self.pump, args=("down", server, client), daemon=True)
+            down.start()
+            self.pump("up", client, server)
+            down.join()
 
     def pump(self, direction, source, target):
         offset = 0
@@ -434,7 +433,7 @@ class Proxy:
         return self
 
     def __exit__(self, *_):
-        self.listener.close()
+        self.stop_listening()
 
 
 def flip(direction, at):

@@ -4,7 +4,6 @@ Whatever a host does to a client on `relay`, it does on `graft` and `auto` too. 
 or a filter, and says what its clients get (lbtest/scene.py).
 """
 import concurrent.futures
-import contextlib
 import os
 import re
 import signal
@@ -17,6 +16,7 @@ from pathlib import Path
 import pytest
 
 from .. import devices, filters, hosts
+from ..acceptor import Acceptor
 from ..filters import firewall, nft
 from ..grafting import LB_BACK_ADDR, SYN, segment
 from ..hosts import CONTAINER, SERVICE
@@ -540,14 +540,7 @@ def another_program(s, address, port, *options):
         listener.setsockopt(level, option, 1)
     listener.bind((address, port))
     listener.listen()
-    s.stack.callback(listener.shutdown, socket.SHUT_RD)
-
-    def serve():
-        with contextlib.suppress(OSError):
-            while True:
-                with listener.accept()[0] as conn:
-                    conn.recv(100)
-    threading.Thread(target=serve, daemon=True).start()
+    s.stack.callback(Acceptor(listener, lambda conn, _: conn.recv(100)).stop_listening)
 
 
 @row
