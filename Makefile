@@ -179,14 +179,22 @@ $(O)/liblb.a: $(LIB_OBJ) $(O)/.members
 	$(call msg,AR,$@)
 	$(Q)rm -f $@ && $(LTO_AR) rcs $@ $(LIB_OBJ)
 
+# LTO takes about a third of the build's time. With QUICK_LINK=1, programs that are out of date are
+# linked without it and get a mark, so that any other make links them again.
+define link
+$(call msg,LINK,$@)
+$(if $(QUICK_LINK),@touch $@.quick)
+$(Q)$(CC) $(LB_LDFLAGS) $(if $(QUICK_LINK),-fno-lto) -o $@ $^ $(LDLIBS)
+$(if $(QUICK_LINK),,@rm -f $@.quick)
+endef
+.PHONY: $(if $(QUICK_LINK),,$(basename $(wildcard $(O)/*.quick)))
+
 $(O)/layer4-lb: $(O)/userspace/main.o $(O)/liblb.a
-	$(call msg,LINK,$@)
-	$(Q)$(CC) $(LB_LDFLAGS) -o $@ $^ $(LDLIBS)
+	$(link)
 
 .SECONDEXPANSION:
 $(TOOLS): $(O)/%: $(O)/userspace/tools/%/main.o $$(call tool_parts,$$*) $(O)/liblb.a
-	$(call msg,LINK,$@)
-	$(Q)$(CC) $(LB_LDFLAGS) -o $@ $^ $(LDLIBS)
+	$(link)
 
 # --- tests ---------------------------------------------------------------------------------------
 # Every file is a test program and is found without being registered. A test case that its program
@@ -230,7 +238,8 @@ deps: ## install the packages for building and running (root)
 	@scripts/install-deps
 test: ## install missing packages, build, run the main tests (minutes; TEST_ARGS=--help)
 	@scripts/install-deps --test
-	+@$(MAKE) --no-print-directory $(if $(filter 1,$(SAN)),SAN=1) O=$(O) all tests
+	+@$(MAKE) --no-print-directory $(if $(filter 1,$(SAN)),SAN=1) O=$(O) all tests \
+		$(if $(TEST_ARGS),,QUICK_LINK=1)
 	@LB_BUILD=$(O) $(if $(filter 1,$(SAN)),LB_SAN=1) scripts/test --built $(or $(TEST_ARGS),--core)
 
 CHURN ?= 1000000

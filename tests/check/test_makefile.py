@@ -109,6 +109,16 @@ def test_a_source_that_goes_away_leaves_the_archive(tree):
     assert "gone.o" not in members.stdout and "reader.o" in members.stdout
 
 
+def test_a_quickly_linked_program_is_linked_again_and_replaces_no_finished_one(tree):
+    make(tree)
+    assert make(tree, "QUICK_LINK=1") == set()
+    (tree / "build/layer4-lb").unlink()
+    assert make(tree, "QUICK_LINK=1") == {"layer4-lb"}
+    assert make(tree, "QUICK_LINK=1") == set()
+    assert make(tree) == {"layer4-lb"}
+    assert make(tree) == set()
+
+
 def test_the_sanitizer_build_has_a_folder_of_its_own(tree):
     make(tree)
     assert "liblb.a" in make(tree, "SAN=1")
