@@ -45,7 +45,7 @@ def run_bounded(command: list[str], seconds: float, env: dict[str, str], gently:
     child = subprocess.Popen(
         command, cwd=ROOT, env=env, stdin=subprocess.DEVNULL, stdout=output,
         stderr=subprocess.STDOUT if output is not None else None, text=True, errors="replace",
-        start_new_session=True)
+        process_group=0)
     RUNNING[child] = gently
     code = None
     try:

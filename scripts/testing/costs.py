@@ -1,7 +1,7 @@
 # SPDX-License-Identifier: MIT
 """
 Reads and writes tests/costs.txt, which lists how long tests take on a machine with two cores. The
-estimate of the remaining time, the order of test files and the groups of `--group` are based on it.
+estimate of the remaining time, and the order and size of groups of tests are based on it.
 No test's result depends on it.
 """
 from __future__ import annotations
@@ -9,10 +9,10 @@ from __future__ import annotations
 from pathlib import Path
 
 PATH = Path(__file__).resolve().parent.parent.parent / "tests/costs.txt"
-UNKNOWN = 0.5  # seconds for a test whose file is not listed
+UNKNOWN = 2.0  # seconds for a test whose file is not listed
 
 HEAD = """\
-# How long tests take, in seconds, on two cores: `scripts/test --all --note-costs` and
+# How long tests take, in seconds, on two cores: `scripts/test --note-costs` and
 # `scripts/test --core --note-costs` write what they measure. A pass is measured by the clock, a
 # file's tests on average.
 """
@@ -27,6 +27,16 @@ def read(kind: str) -> dict[str, float]:
             if len(words) == 3 and words[0] == kind:
                 found[words[2]] = float(words[1])
     return found
+
+
+def file_of(test: str) -> str:
+    """Returns the file of a test, spelled as in tests/costs.txt."""
+    return test.partition("::")[0].removeprefix("tests/")
+
+
+def of_test(known: dict[str, float], test: str) -> float:
+    """Returns the seconds of one test, never 0. <known> comes from read("test")."""
+    return max(known.get(file_of(test), UNKNOWN), 0.01)
 
 
 def write(passes: dict[str, float], tests: dict[str, float]) -> None:

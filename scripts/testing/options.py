@@ -6,7 +6,6 @@ from __future__ import annotations
 
 import argparse
 import os
-import re
 from dataclasses import dataclass
 from pathlib import Path
 
@@ -14,10 +13,12 @@ from .children import ROOT
 
 SUITES = ("house", "unit", "bpf", "e2e")
 SANITIZER_FACTOR = 4
+# End-to-end tests mostly wait, so several share a processor.
+JOBS = min(3 * len(os.sched_getaffinity(0)), 16)
 
 PARTS = """
-Without any of --core, --rest and --all everything runs except what is marked `long`.
-tests/core.txt lists the end-to-end tests of --core.
+Without --core, --rest or --all, every test function runs, with each value of its parameters at
+least once. tests/core.txt lists the end-to-end tests of --core.
 """
 
 
@@ -25,15 +26,13 @@ tests/core.txt lists the end-to-end tests of --core.
 class Options:
     """What to run, where it was built and how much time it has."""
     suites: tuple[str, ...]
-    part: str  # "core", "rest", "all" or "" for all tests that are not marked `long`
-    group: str  # "K/N": only this one of N groups of end-to-end tests
+    part: str  # "core", "rest", "all" or "" for both "core" and "rest"
     only: str  # "together", "alone" or "" for both
     san: bool
     built: bool
     k: str | None
     jobs: int
     note_costs: bool
-    again: Path | None
     pytest: list[str]
     folder: str  # build folder, spelled as make gets it: it is part of the compiler flags
     build: Path
@@ -44,18 +43,6 @@ class Options:
     def whole(self) -> bool:
         """Whether complete suites run, and not single tests that the user has chosen."""
         return not self.k and not self.pytest
-
-
-def group(text: str) -> str:
-    """
-    Checks the value of --group and returns it as K/N with 1 <= K <= N. A larger K, such as a number
-    of commits, wraps around: 4/3 becomes 1/3.
-    """
-    match = re.fullmatch(r"(\d+)/(\d+)", text)
-    if not match or not int(match.group(2)):
-        raise argparse.ArgumentTypeError(f"{text!r} is not K/N, such as 2/3")
-    number, count = int(match.group(1)), int(match.group(2))
-    return f"{(number - 1) % count + 1}/{count}"
 
 
 def parse(argv: list[str], description: str) -> Options:
@@ -69,12 +56,9 @@ def parse(argv: list[str], description: str) -> Options:
     part.add_argument("--core", action="store_const", const="core", dest="part", default="",
                       help="each promise to users once: what `make test` runs")
     part.add_argument("--rest", action="store_const", const="rest", dest="part",
-                      help="what --core leaves out")
+                      help="what --core leaves out of a plain run")
     part.add_argument("--all", "--long", action="store_const", const="all", dest="part",
-                      help="everything: what `make test-all` runs")
-    parser.add_argument("--group", type=group, metavar="K/N",
-                        help="only group K of N groups of end-to-end tests; all groups take about "
-                             "equally long")
+                      help="all combinations of parameters: what `make test-all` runs")
     only = parser.add_mutually_exclusive_group()
     only.add_argument("--together", action="store_const", const="together", dest="only", default="",
                       help="only end-to-end tests that can run at the same time as others")
@@ -84,12 +68,10 @@ def parse(argv: list[str], description: str) -> Options:
                         help="test the build with AddressSanitizer and UBSan")
     parser.add_argument("--built", action="store_true", help="do not run make first")
     parser.add_argument("-k", metavar="EXPR", help="only tests whose names match, as in pytest")
-    parser.add_argument("--jobs", type=int, default=2 * (os.cpu_count() or 1), metavar="N",
+    parser.add_argument("--jobs", type=int, default=JOBS, metavar="N",
                         help="processes that share the end-to-end tests; 1: one after the other")
     parser.add_argument("--note-costs", action="store_true",
                         help="write to tests/costs.txt how long the tests took")
-    parser.add_argument("--again", type=Path, metavar="FILE",
-                        help="only repeat the tests that failed in earlier runs with LB_AGAIN=FILE")
     parser.add_argument("pytest", nargs="*",
                         help="after `--`: further arguments for the pytest of end-to-end tests")
     given = parser.parse_args(argv)
@@ -100,7 +82,7 @@ def parse(argv: list[str], description: str) -> Options:
         ("house", "e2e") if given.part == "rest" else SUITES
     folder = os.environ.get("LB_BUILD") or ("build/san" if given.san else "build")
     build = (ROOT / folder).resolve()
-    env = dict(os.environ, LB_BUILD=str(build), PYTHONDONTWRITEBYTECODE="1")
+    env = dict(os.environ, LB_BUILD=str(build))
     # Tests start make, too, and it must not inherit the variables of a make that runs the tests.
     for name in ("MAKEFLAGS", "MFLAGS", "MAKELEVEL", "LB_SAN"):
         env.pop(name, None)
@@ -111,6 +93,6 @@ def parse(argv: list[str], description: str) -> Options:
     patience = (SANITIZER_FACTOR if given.san else 1) * int(os.environ.get("LB_PATIENCE", "1"))
     return Options(
         suites=tuple(s for s in SUITES if s in (given.suites or default)), part=given.part,
-        group=given.group or "", only=given.only, san=given.san, built=given.built, k=given.k,
-        jobs=given.jobs, note_costs=given.note_costs, again=given.again, pytest=given.pytest,
+        only=given.only, san=given.san, built=given.built, k=given.k,
+        jobs=given.jobs, note_costs=given.note_costs, pytest=given.pytest,
         folder=folder, build=build, patience=patience, env=env)

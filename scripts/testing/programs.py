@@ -15,7 +15,7 @@ from concurrent.futures import ThreadPoolExecutor
 from .children import ROOT, how_it_ended, run_bounded
 from .options import Options
 from .progress import Progress
-from .tally import Suspect, Tally, selected
+from .tally import Tally, selected
 
 SECONDS = {"unit": 60, "bpf": 120}  # time limit of one program
 
@@ -106,9 +106,6 @@ def run_programs(suite: str, options: Options, progress: Progress) -> Tally:
     # they run one after the other.
     with ThreadPoolExecutor((os.cpu_count() or 1) if suite == "unit" else 1) as pool:
         for name, tally in pool.map(run, names(suite)):
-            if tally.failed:
-                tally.suspects = [Suspect(suite, name, list(tally.reports), options.folder,
-                                          options.san)]
             progress.ended(name, tally)
             total.add(tally)
     return total

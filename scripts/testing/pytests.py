@@ -6,7 +6,6 @@ from __future__ import annotations
 
 import json
 import os
-import sys
 import tempfile
 import threading
 from dataclasses import dataclass
@@ -17,7 +16,7 @@ from . import costs
 from .children import ROOT, how_it_ended, run_bounded
 from .options import Options
 from .progress import Progress
-from .tally import Suspect, Tally
+from .tally import Tally
 
 SECONDS = {"house": 300, "e2e": 3600}  # time limit of one start of pytest
 FOLDERS = {"house": "tests/check", "e2e": "tests/e2e"}
@@ -36,18 +35,16 @@ class Pass:
 def passes(suite: str, options: Options) -> list[Pass]:
     """
     Returns how often and with which arguments pytest starts for a suite. Most end-to-end tests run
-    at the same time, in two processes for each processor, because they mostly wait for something.
-    After them run the tests that need the machine for themselves. Tests that the user has chosen by
-    name run even if they are marked `long`.
+    at the same time. After them run the tests that need the machine for themselves. Tests that the
+    user has chosen by name run with all their parameters.
     """
     chosen = ["-k", options.k] if options.k else []
     if suite != "e2e":
         return [Pass(suite, suite, chosen)]
     if not options.whole:
         return [Pass(suite, suite, [*chosen, *options.pytest])]
-    part = options.part or "short"
-    common = ["-p", "testing.selection", f"--part={part}",
-              *([f"--group={options.group}"] if options.group else [])]
+    part = options.part or "thin"
+    common = ["-p", "testing.selection", f"--part={part}"]
     share = ["-n", str(options.jobs), "--dist", "loadgroup"] if options.jobs > 1 else []
     found = {"together": [*common, *share, "-m", "not alone"], "alone": [*common, "-m", "alone"]}
     return [Pass(suite, f"e2e {part} {name}", arguments) for name, arguments in found.items()
@@ -85,30 +82,23 @@ class Follower(threading.Thread):
             if "tests" in event:
                 known = costs.read("test")
                 self.progress.begin(self.run_of.name, {
-                    name: known.get(file_of(name), costs.UNKNOWN) for name in event["tests"]})
+                    name: costs.of_test(known, name) for name in event["tests"]})
             else:
                 self.count(event["test"], event["outcome"], event["seconds"], event["text"])
 
     def count(self, name: str, outcome: str, seconds: float, text: str) -> None:
         """Counts a test that has ended."""
         result = Tally()
-        self.seconds.setdefault(file_of(name), []).append(seconds)
+        self.seconds.setdefault(costs.file_of(name), []).append(seconds)
         if outcome == "passed":
             result.passed = 1
         elif outcome == "skipped":
             result.skips = [(name, text)]
         else:
             result.fail(f"FAILED {name}\n{text[:TEXT_MAX]}")
-            result.suspects = [Suspect(self.run_of.suite, name, list(result.reports),
-                                       self.options.folder, self.options.san)]
         self.tally.add(result)
         # When the user has chosen tests, pytest's own output is visible and shows the failures.
         self.progress.ended(name, result, quiet=not self.options.whole)
-
-
-def file_of(name: str) -> str:
-    """Returns the file of a test, spelled as in tests/costs.txt."""
-    return name.partition("::")[0].removeprefix("tests/")
 
 
 def new_events(options: Options) -> Path:
@@ -136,6 +126,10 @@ def run_pass(run: Pass, options: Options, progress: Progress) -> Tally:
     follower.start()
     seconds = SECONDS[run.suite] * options.patience
     try:
+        if "-n" in run.arguments:
+            # Fills the cache of compiled tests, or each process would compile them all.
+            run_bounded(command(run.suite, ["--collect-only"]), seconds,
+                        environment(options, Path(os.devnull)))
         with log.open("w", encoding="utf-8") as output:
             code, _ = run_bounded(command(run.suite, run.arguments), seconds,
                                   environment(options, events), gently=True,
@@ -145,7 +139,7 @@ def run_pass(run: Pass, options: Options, progress: Progress) -> Tally:
         follower.join()
         events.unlink()
     tally = follower.tally
-    may_be_empty = options.k or options.group or run.name.endswith(" alone")
+    may_be_empty = options.k or run.name.endswith(" alone")
     if code not in (0, 1, NOTHING_COLLECTED) or (code == 1 and not tally.failed) or \
             (code == NOTHING_COLLECTED and not may_be_empty):
         said = log.read_text(encoding="utf-8", errors="replace")[-TEXT_MAX:]
@@ -166,15 +160,3 @@ def environment(options: Options, events: Path) -> dict[str, str]:
     """Returns the environment of pytest, in which Python finds the plugins of this folder."""
     path = os.pathsep.join(filter(None, (str(ROOT / "scripts"), options.env.get("PYTHONPATH"))))
     return {**options.env, "PYTHONPATH": path, "LB_TEST_EVENTS": str(events)}
-
-
-def run_again(suite: str, name: str, options: Options) -> bool:
-    """Runs one test while no other test runs. Returns whether it passed."""
-    events = new_events(options)
-    code, said = run_bounded(
-        [part for part in command(suite, []) if part != FOLDERS[suite]] + [name],
-        SECONDS[suite] * options.patience, environment(options, events), gently=True)
-    events.unlink()
-    if code:
-        sys.stdout.write(said[-TEXT_MAX:])
-    return code == 0

@@ -1,27 +1,26 @@
 # SPDX-License-Identifier: MIT
 """
-A pytest plugin that selects the end-to-end tests of a whole run, by the options --part and --group
-that `scripts/test` passes on. It also decides in which order the tests run, and which of them share
-a process.
+A pytest plugin that selects the end-to-end tests of a whole run, by the option --part that
+`scripts/test` passes on. It also decides in which order the tests run, and which of them share a
+process.
 """
 from __future__ import annotations
 
-from collections import Counter
-from collections.abc import Generator
+from collections import defaultdict
 from fnmatch import fnmatchcase
 
 import pytest
 
-from . import costs
+from . import costs, thinning
 from .children import ROOT
 
 CORE = ROOT / "tests/core.txt"
+GROUP_SECONDS = 40
 
 
 def pytest_addoption(parser: pytest.Parser) -> None:
     """Adds the options that scripts/test passes to pytest."""
-    parser.addoption("--part", default="all", choices=("core", "rest", "all", "short"))
-    parser.addoption("--group", help="K/N")
+    parser.addoption("--part", default="all", choices=("core", "rest", "all", "thin"))
 
 
 def core_patterns() -> dict[str, list[str]]:
@@ -60,63 +59,51 @@ def core_of(items: list[pytest.Item]) -> set[pytest.Item]:
     return found
 
 
-def seconds_by_file(items: list[pytest.Item]) -> dict[str, float]:
-    """Returns {file: how long its tests take}."""
-    known = costs.read("test")
-    count = Counter(item.path.name for item in items)
-    return {name: number * known.get(f"e2e/{name}", costs.UNKNOWN)
-            for name, number in count.items()}
-
-
-def files_of_group(seconds: dict[str, float], text: str) -> set[str]:
+def sharing(item: pytest.Item) -> str:
     """
-    Returns the files of group K of N, where <text> is K/N. Files are distributed by duration, the
-    longest first, each to the group that has the least so far.
-    """
-    number, count = map(int, text.split("/"))
-    filled = [0.0] * count
-    files = set()
-    for name, cost in sorted(seconds.items(), key=lambda f: (-f[1], f[0])):
-        least = filled.index(min(filled))
-        filled[least] += cost
-        if least == number - 1:
-            files.add(name)
-    return files
-
-
-def process_group(item: pytest.Item) -> str:
-    """
-    Returns the name of a test's xdist group. All tests of a group run in one process. A file is one
-    group, as its tests may share fixtures. Tests on lanes share only the daemon of their carrier
-    (forwarding path), so each carrier is a group of its own.
+    Returns a name for the tests that share fixtures with <item>: those of its file. Tests on lanes
+    share only the daemon of their carrier (forwarding path).
     """
     values = getattr(getattr(item, "callspec", None), "params", {})
     carrier = values.get("carrier") if "lane_of" in getattr(item, "fixturenames", ()) else None
     return f"{item.path.stem}-{carrier}" if carrier else item.path.stem
 
 
-def keep(config: pytest.Config, items: list[pytest.Item], kept: list[pytest.Item]) -> None:
-    """Makes pytest run only the tests <kept>, in that order."""
-    wanted = set(kept)
-    config.hook.pytest_deselected(items=[item for item in items if item not in wanted])
-    items[:] = kept
-
-
-@pytest.hookimpl(hookwrapper=True)
-def pytest_collection_modifyitems(config: pytest.Config,
-                                  items: list[pytest.Item]) -> Generator[None, None, None]:
-    """Applies --part to all tests, and --group to the tests that `-m` has left."""
-    part, group = config.getoption("--part"), config.getoption("--group")
-    if part in ("core", "rest"):
-        core = core_of(items)
-        keep(config, items, [item for item in items if (item in core) == (part == "core")])
-    elif part == "short":
-        keep(config, items, [item for item in items if not item.get_closest_marker("long")])
-    yield
-    seconds = seconds_by_file(items)
-    files = files_of_group(seconds, group) if group else set(seconds)
+def groups_of(items: list[pytest.Item]) -> list[list[pytest.Item]]:
+    """
+    Returns groups of tests that share fixtures, and take about GROUP_SECONDS at most. The longest
+    groups come first, so that all processes end at about the same time.
+    """
+    known = costs.read("test")
+    alike = defaultdict(list)
     for item in items:
-        item.add_marker(pytest.mark.xdist_group(process_group(item)))
-    # Long files first, so that all processes end at about the same time.
-    keep(config, items, sorted((item for item in items if item.path.name in files),
-                               key=lambda item: -seconds[item.path.name]))
+        alike[sharing(item)].append(item)
+    groups = []
+    for tests in alike.values():
+        size = max(1, int(GROUP_SECONDS / costs.of_test(known, tests[0].nodeid)))
+        groups += [tests[first:first + size] for first in range(0, len(tests), size)]
+    return sorted(groups, key=lambda group: -len(group) * costs.of_test(known, group[0].nodeid))
+
+
+def part_of(items: list[pytest.Item], part: str) -> set[pytest.Item]:
+    """Returns the tests that --part names."""
+    if part == "all":
+        return set(items)
+    core = core_of(items)
+    if part == "core":
+        return core
+    thin = thinning.thin(items, core)
+    return thin - core if part == "rest" else thin
+
+
+# This must run before `-m` removes tests, and before xdist reads the marks.
+@pytest.hookimpl(tryfirst=True)
+def pytest_collection_modifyitems(config: pytest.Config, items: list[pytest.Item]) -> None:
+    """Applies --part, and gives each group of tests to one process."""
+    wanted = part_of(items, config.getoption("--part"))
+    config.hook.pytest_deselected(items=[item for item in items if item not in wanted])
+    groups = groups_of([item for item in items if item in wanted])
+    for number, group in enumerate(groups):
+        for item in group:
+            item.add_marker(pytest.mark.xdist_group(str(number)))
+    items[:] = [item for group in groups for item in group]

@@ -4,7 +4,6 @@ scripts/test counts every way in which a test program can end. Each test creates
 own.
 """
 import os
-import re
 import shutil
 import subprocess
 import time
@@ -115,31 +114,26 @@ def test_a_program_that_hangs_fails_after_its_time_limit(tree, tmp_path):
     assert "did not end within 2 s, 1 of 2 cases" in text
 
 
-# A test case that fails in the listed runs; the first run has number 0.
-FAILS_IN = """
-	FILE *f = fopen("%s", "a+"); fputc('x', f); fflush(f); long run = ftell(f) - 1; fclose(f);
-	const char *bad = "%s"; for (; *bad; bad++) assert_int_not_equal(run, *bad - '0');"""
-
-
-def test_a_test_that_fails_one_time_in_three_is_unstable(tree):
+def test_a_failed_test_is_not_repeated(tree, tmp_path):
     add, run = tree
-    add("a", FAILS_IN % ("runs", "0"))
-    code, text, last = run()
-    assert (code, last) == (0, "2 passed, 0 failed, 0 skipped")
-    assert text.count("repeated alone: unit/a") == 1
-    # The first failure is printed below the test's name.
-    assert re.search(r"^UNSTABLE unit/a\n +# 0 == 0$", text, re.M), text
+    add("a", 'FILE *f = fopen("runs", "a"); fputs("x", f); fclose(f); assert_true(0);')
+    assert run()[::2] == (1, "1 passed, 1 failed, 0 skipped")
+    assert (tmp_path / "runs").read_text() == "x"
 
 
-def test_a_test_that_passes_only_one_of_two_repetitions_has_failed(tree):
+@pytest.mark.parametrize("line, last", [
+    ("unit/a:other no such kernel", "1 passed, 0 failed, 1 skipped"),
+    ("unit/a:other no such program", "1 passed, 1 failed, 0 skipped"),
+    ("unit/b:other no such kernel", "1 passed, 1 failed, 0 skipped"),
+])
+def test_in_ci_a_skip_must_be_listed_with_its_reason(tree, tmp_path, line, last):
     add, run = tree
-    add("a", FAILS_IN % ("runs", "02"))
-    code, text, last = run()
-    assert (code, last) == (1, "1 passed, 1 failed, 0 skipped")
-    assert "UNSTABLE" not in text
+    add("a", 'print_message("no such kernel\\n"); skip();')
+    (tmp_path / "tests/skips.txt").write_text(f"# why\n\n{line}\n")
+    assert run(LB_LISTED_SKIPS="1")[::2] == (int("1 failed" in last), last)
 
 
-def test_a_test_that_always_fails_is_a_failure(tree, tmp_path):
+def test_failures_of_programs_and_of_pytest_add_up(tree, tmp_path):
     add, run = tree
     add("a", "assert_true(0);")
     tests = tmp_path / "tests/check"
@@ -148,50 +142,7 @@ def test_a_test_that_always_fails_is_a_failure(tree, tmp_path):
                                      "def test_bad():\n    assert 'this' == 'that'\n")
     code, text, last = run()
     assert (code, last) == (1, "2 passed, 2 failed, 0 skipped")
-    assert "UNSTABLE" not in text
     assert "FAILED tests/check/test_b.py::test_bad" in text and "'this' == 'that'" in text
-
-
-def test_unstable_pytest_tests_are_detected_too(tree, tmp_path):
-    _add, run = tree
-    tests = tmp_path / "tests/check"
-    tests.mkdir(parents=True)
-    (tests / "test_b.py").write_text(f"""
-from pathlib import Path
-def test_sometimes():
-    seen = Path({str(tmp_path / "seen")!r})
-    new, _ = not seen.exists(), seen.touch()
-    assert not new, "the first time"
-""")
-    code, text, last = run()
-    assert (code, last) == (0, "1 passed, 0 failed, 0 skipped")
-    assert re.search(r"^UNSTABLE tests/check/test_b.py::test_sometimes\n +E.*the first time", text,
-                     re.M), text
-
-
-def test_more_than_three_unstable_tests_fail_the_run(tree):
-    add, run = tree
-    for name in "abcd":
-        add(name, FAILS_IN % (f"runs-{name}", "0"))
-    code, text, last = run()
-    assert (code, last) == (1, "4 passed, 4 failed, 0 skipped")
-    assert "4 tests failed, more than 3" in text
-
-
-def test_failures_on_a_busy_machine_can_be_repeated_later(tree, tmp_path):
-    add, run = tree
-    add("a", FAILS_IN % ("runs-a", "0"))
-    add("b", "assert_true(0);")
-    assert run(LB_AGAIN=str(tmp_path / "again"))[::2] == (0, "2 passed, 0 failed, 0 skipped")
-    code, text, last = run("--again", tmp_path / "again")
-    assert (code, last) == (1, "1 passed, 1 failed, 0 skipped")
-    assert "UNSTABLE unit/a" in text and "UNSTABLE unit/b" not in text
-
-
-def test_a_failed_test_that_was_chosen_by_name_is_not_repeated(tree):
-    add, run = tree
-    add("a", FAILS_IN % ("runs", "0"))
-    assert run("-k", "unit")[::2] == (1, "1 passed, 1 failed, 0 skipped")
 
 
 def is_alive(stat):

@@ -1,7 +1,11 @@
 # SPDX-License-Identifier: MIT
 """
-`scripts/test` selects end-to-end tests by tests/core.txt and by groups of files.
+`scripts/test` selects end-to-end tests by tests/core.txt, thins them out and groups them.
 """
+import os
+import re
+import shutil
+import subprocess
 import sys
 from pathlib import Path
 from types import SimpleNamespace
@@ -11,7 +15,6 @@ import pytest
 sys.path.insert(0, str(Path(__file__).resolve().parents[2] / "scripts"))
 
 from testing import selection
-from testing.options import group
 
 
 class Item(SimpleNamespace):
@@ -45,14 +48,51 @@ def test_a_line_without_a_test_is_an_error(core):
         core("test_a.py::test_x\ntest_a.py::test_z\n", "test_x")
 
 
-@pytest.mark.parametrize("count", [1, 2, 3, 7])
-def test_every_file_is_in_one_group_and_groups_take_equally_long(count):
-    seconds = {f"test_{i}.py": float(i) for i in range(1, 41)}
-    groups = [selection.files_of_group(seconds, f"{i + 1}/{count}") for i in range(count)]
-    assert sorted(name for files in groups for name in files) == sorted(seconds)
-    took = [sum(seconds[name] for name in files) for files in groups]
-    assert max(took) - min(took) <= 40
+PRODUCTS = """
+import pytest
+each = pytest.mark.parametrize
+
+@each("size", range(5))
+@each("family", [4, 6])
+@each("carrier", ["relay", "graft", "nat"])
+def test_product(carrier, family, size): pass
+
+@each("a, b", [(0, 0), (0, 1), (1, 0), (1, 1)])
+def test_rows(a, b): pass
+
+@pytest.mark.whole
+@each("a", range(3))
+@each("b", range(3))
+def test_whole(a, b): pass
+
+def test_plain(): pass
+"""
 
 
-def test_numbers_of_commits_go_round_the_groups():
-    assert [group(f"{n}/3") for n in (1, 2, 3, 4, 1000)] == ["1/3", "2/3", "3/3", "1/3", "1/3"]
+@pytest.fixture
+def run(tmp_path):
+    """run(part) gives the output of a real pytest, for a project that has only PRODUCTS."""
+    shutil.copytree(Path(selection.__file__).parent, tmp_path / "scripts/testing")
+    (tmp_path / "tests").mkdir()
+    (tmp_path / "tests/test_a.py").write_text(PRODUCTS)
+    (tmp_path / "tests/core.txt").write_text("test_a.py::test_product[nat-6-3]\n")
+    return lambda part, *more: subprocess.run(
+        [sys.executable, "-m", "pytest", "-v", "-p", "testing.selection", f"--part={part}",
+         f"--basetemp={tmp_path}/tmp", *more],
+        cwd=tmp_path, env={"PATH": os.defpath, "PYTHONPATH": str(tmp_path / "scripts")}, text=True,
+        capture_output=True, check=True).stdout
+
+
+def test_thinning_keeps_each_function_value_and_row_and_each_family_on_each_path(run):
+    said = run("core") + run("rest")
+    product = re.findall(r"test_product\[(\w+)-(\d)-(\d)\] PASSED", said)
+    assert len(product) == len({case[:2] for case in product}) == 6
+    assert {size for _, _, size in product} == set("01234")
+    assert [said.count(f"::test_{name}") for name in ("rows", "whole", "plain")] == [4, 9, 1]
+
+
+def test_all_keeps_the_products_and_a_group_stays_in_one_process(run):
+    said = run("all", "-n", "2", "--dist", "loadgroup")
+    ran = re.findall(r"\[(gw\d)\] .* PASSED \S+@(\d+)", said)
+    assert len(ran) == 44
+    assert len(set(ran)) == len({group for _, group in ran}) == 3

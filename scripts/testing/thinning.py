@@ -1,0 +1,53 @@
+# SPDX-License-Identifier: MIT
+"""
+Thins out the product of a test function's parameters to a list in which each value appears. Each
+forwarding path also meets each address family, because the paths rewrite packets by family.
+
+The choice depends on the tests alone, so every run makes the same one.
+"""
+from __future__ import annotations
+
+from collections import Counter, defaultdict
+from collections.abc import Hashable
+
+import pytest
+
+# The names that tests give to these two kinds of parameters.
+PATHS = ("acceleration", "carrier", "path", "udp_path")
+FAMILIES = ("family",)
+
+
+def values_of(item: pytest.Item) -> set[Hashable]:
+    """Returns what a case covers. A row of one `parametrize` counts as one value."""
+    call = getattr(item, "callspec", None)
+    if call is None:
+        return {item.name}
+    values: set[Hashable] = set(enumerate(call._idlist))  # pylint: disable=protected-access
+    return values | {(str(call.params[path]), str(call.params[family]))
+                     for path in PATHS if path in call.params
+                     for family in FAMILIES if family in call.params}
+
+
+def cover(cases: list[pytest.Item], kept: set[pytest.Item]) -> set[pytest.Item]:
+    """Returns cases of one function that cover all its values, beginning with those in <kept>."""
+    values = {case: values_of(case) for case in cases}
+    chosen = kept.intersection(cases)
+    used = Counter(value for case in chosen for value in values[case])
+    missing = set().union(*values.values()) - used.keys()
+    while missing:
+        # Among equally useful cases, the values that must be repeated take turns.
+        best = max(cases, key=lambda case: (len(values[case] & missing),
+                                            -sum(used[value] for value in values[case])))
+        chosen.add(best)
+        used.update(values[best])
+        missing -= values[best]
+    return chosen
+
+
+def thin(items: list[pytest.Item], kept: set[pytest.Item]) -> set[pytest.Item]:
+    """Returns the cases to run: <kept>, those marked `whole`, and a cover of each function."""
+    kept = kept | {item for item in items if item.get_closest_marker("whole")}
+    functions = defaultdict(list)
+    for item in items:
+        functions[item.nodeid.partition("[")[0]].append(item)
+    return {case for cases in functions.values() for case in cover(cases, kept)}
