@@ -5,6 +5,7 @@ daemon gives back descriptors, memory and BPF objects, it needs no CPU without w
 left after the run.
 """
 import contextlib
+import gc
 import shutil
 import signal
 import threading
@@ -84,6 +85,7 @@ def pytest_collection_modifyitems(items):
 
 def pytest_configure(config):
     config.addinivalue_line("markers", "alone: must not run in parallel with other tests")
+    config.addinivalue_line("markers", "whole: always runs with all combinations of parameters")
     config.addinivalue_line("markers", "long: takes seconds; a similar test always runs")
 
     def stop(number, _):
@@ -92,6 +94,11 @@ def pytest_configure(config):
     # start a worker in another thread, which cannot handle signals.
     if threading.current_thread() is threading.main_thread():
         signal.signal(signal.SIGTERM, stop)
+
+
+def pytest_collection_finish():
+    # A garbage collection that walks all collected tests would halt clients and servers.
+    gc.freeze()
 
 
 def pytest_runtest_setup():
@@ -113,7 +120,7 @@ def pytest_runtest_makereport(item, call):
                 [str(kinds.most_common()), *map(str, rare[-20:])])))
 
 
-@pytest.fixture(scope="session")
+@pytest.fixture(scope="session", autouse=True)
 def ready_to_test():
     assert PROGRAM.exists() and PEER.exists(), f"build first: {PROGRAM} and {PEER}"
     lacking = [p for p in ("ip", "nsenter", "nft", "ss", "bpftool", "ethtool", "setpriv", "prlimit")
@@ -124,24 +131,15 @@ def ready_to_test():
     machine.mount_bpffs()
 
 
-@pytest.fixture(scope="session")
-def shared_net(ready_to_test):
+@pytest.fixture(scope="module")
+def net(ready_to_test):
+    """
+    Each file gets new namespaces, so no test depends on what other files have left in TIME_WAIT,
+    conntrack or the caches of routes. A file may have a fixture of this name with another network.
+    """
     net = nets.Net()
     yield net
     net.close()
-
-
-@pytest.fixture(scope="session")
-def net(shared_net):
-    """A file may have a fixture of this name with a network of its own."""
-    return shared_net
-
-
-@pytest.fixture(scope="module", autouse=True)
-def conntrack_is_left_empty(shared_net):
-    """Entries outlive the rules that made them, and the path `nat` acts otherwise among them."""
-    yield
-    shared_net.flush_conntrack(nets.LB)
 
 
 @pytest.fixture(autouse=True)
@@ -307,7 +305,7 @@ class CarrierDaemon:
             self.daemon.kill()
 
 
-@pytest.fixture(scope="session")
+@pytest.fixture(scope="module")
 def carrier_daemons(net, tmp_path_factory):
     daemons = {c: CarrierDaemon(net, tmp_path_factory.mktemp(c), c)
                for c in LANE_CARRIERS}

@@ -14,7 +14,7 @@ import threading
 
 import pytest
 
-from lbtest import hosts, machine, shipped, tls
+from lbtest import bpf, hosts, shipped, tls
 from lbtest.backends import Backend
 from lbtest.grafting import addresses, bad_checksums, endpoint, links, offloads, sysctls
 from lbtest.net import BACKEND, BACKEND_ADDR, CLIENT, CLIENT_ADDR, LB, LB_ADDR
@@ -470,9 +470,9 @@ def test_after_kill_9_nothing_leaks_and_the_next_daemon_knows_the_connections(ne
         d.start()
         assert_late_data_is_reset(net, BACKEND, 4, listener, lambda: (d.crash(), d.start()))
         assert_reaches(net, 4, listener)
-    held = machine.bpf_held(d.pid)
+    held = bpf.held(d.pid)
     d.crash()
     assert filters(net) == 2
     assert d.unload() == 0
     assert not filters(net) and not filters(net, "lo") and not d.pins()
-    wait_until(lambda: not held.keys() & machine.bpf_objects().keys(), 10, "its objects are gone")
+    wait_until(lambda: not bpf.existing(held), 10, "its objects are gone")

@@ -11,7 +11,7 @@ from concurrent.futures import ThreadPoolExecutor
 
 import pytest
 
-from lbtest import graft, lane as lanes, machine
+from lbtest import bpf, graft, lane as lanes, machine
 from lbtest.daemon import ACCEPTED, ACCEPTED_WHY, rule
 from lbtest.graft_rule import BACK, LISTEN, rules, site
 from lbtest.net import BACKEND, BACKEND_ADDR, CLIENT, LB, LB_ADDR
@@ -316,7 +316,7 @@ def test_a_flow_is_not_grafted_while_the_backend_has_a_closed_window(net, site, 
 
 def in_kernel(net, d):
     """(filters, BPF objects, pins) that a daemon has in the kernel now."""
-    return graft.filters(net), d.held.keys() & machine.bpf_objects().keys(), d.pins()
+    return graft.filters(net), bpf.existing(d.held), d.pins()
 
 
 def test_a_stop_lets_grafts_finish_and_leaves_nothing(net, site):

@@ -9,7 +9,8 @@ Helpers of the end-to-end tests. The most important modules:
     talk     one connection with both ends in the test itself
     backends servers in threads of the test; acceptor has their accept loop
     udp      UDP clients, backends and rules, on each path
-    machine  the kernel log, BPF objects, memory and descriptors
+    machine  the kernel log, memory and descriptors
+    bpf      the BPF objects of a daemon
 
 No test file imports another. Tests that several files run are in rows/ and scenarios/.
 

@@ -9,7 +9,7 @@ import signal
 import time
 from pathlib import Path
 
-from . import machine
+from . import bpf, machine
 from .net import LB, PREFIX
 from .process import BUILD, PATIENCE, SAN, run, wait_until
 
@@ -116,7 +116,7 @@ class Daemon:
         except BaseException:
             self.kill()
             raise
-        self.held = machine.bpf_held(self.pid)
+        self.held = bpf.held(self.pid)
         self.fds = machine.process_fds(self.pid)
         self.rss = machine.process_rss(self.pid)
         return self
@@ -198,8 +198,8 @@ class Daemon:
         if (self.pin_dir / "xdp").exists():
             assert [p.name for p in self.pin_dir.iterdir()] == ["xdp"], self.pins()
             assert self.unload() == 0
-        wait_until(lambda: not self.held.keys() & machine.bpf_objects().keys(), seconds,
-                   lambda: "the BPF objects are gone: " + machine.bpf_holders(self.held),
+        wait_until(lambda: not bpf.existing(self.held), seconds,
+                   lambda: "the BPF objects are gone: " + bpf.holders(self.held),
                    every=0.1)
         left = self.pins()
         assert not left, f"pins left behind: {left}"
@@ -241,7 +241,7 @@ class Daemon:
     def promoted(self):
         """How many flows sockmap carries now: each has both its sockets in the map."""
         ids = [key[1] for key, o in self.held.items() if o["name"] == "lb_cookies"]
-        return sum(machine.map_entries(i) for i in ids) // 2
+        return sum(bpf.count_entries(i) for i in ids) // 2
 
     def fd_names(self):
         """{kind of descriptor: how many are open}"""

@@ -1,10 +1,9 @@
 # SPDX-License-Identifier: MIT
-"""The state of the host: warnings in the kernel log, BPF objects, memory, file descriptors."""
+"""The state of the host: warnings in the kernel log, pins, memory, file descriptors."""
 import contextlib
 import ctypes
 import errno
 import fcntl
-import json
 import os
 import re
 import shutil
@@ -93,51 +92,6 @@ def remove_stale_instances(prefix):
         run_of = re.fullmatch(rf"layer4-lb-({prefix}(\d+)n\d+)", path.name)
         if run_of and not Path(f"/proc/{run_of.group(2)}").exists():
             remove_instance(run_of.group(1))
-
-
-def bpf_objects():
-    """{("prog"|"map", id): what bpftool shows of it}, for the whole host."""
-    found = {}
-    for kind in ("prog", "map"):
-        out = subprocess.run(["bpftool", "-j", kind, "show"], capture_output=True, text=True,
-                             timeout=20, check=False).stdout
-        found.update({(kind, o["id"]): o for o in json.loads(out or "[]")})
-    return found
-
-
-def _bpf_ids(pid):
-    """{("prog"|"map", id)} of all BPF objects that a process has open."""
-    ids = set()
-    for path in Path(f"/proc/{pid}/fdinfo").iterdir():
-        with contextlib.suppress(FileNotFoundError):  # closed in between
-            ids |= set(re.findall(r"^(prog|map)_id:\s+(\d+)", path.read_text(), re.M))
-    return {(kind, int(number)) for kind, number in ids}
-
-
-def bpf_held(pid):
-    """
-    Those of bpf_objects() that a process has open, without arrays of programs. When bpftool opens
-    such a map at the moment of its end, the kernel may forget to free it: it counts a reference for
-    work that is queued already (prog_array_map_clear() in kernel/bpf/arraymap.c).
-    """
-    ids = _bpf_ids(pid)
-    return {key: o for key, o in bpf_objects().items()
-            if key in ids and o.get("type") != "prog_array"}
-
-
-def bpf_holders(keys):
-    """Which of these objects still exist, and which processes have them open: for a message."""
-    told = [f"{kind} {number} {o.get('name')}" for (kind, number), o in bpf_objects().items()
-            if (kind, number) in keys]
-    for process in Path("/proc").glob("[0-9]*"):
-        with contextlib.suppress(OSError):
-            if _bpf_ids(process.name) & set(keys):
-                told.append(f"held by {process.name} {(process / 'comm').read_text().strip()}")
-    return "; ".join(told)
-
-
-def map_entries(number):
-    return len(json.loads(run("bpftool", "-j", "map", "dump", "id", number).stdout or "[]"))
 
 
 def has_landlock():

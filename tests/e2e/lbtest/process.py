@@ -1,8 +1,6 @@
 # SPDX-License-Identifier: MIT
 """Child processes that end with the tests, and waits with a time limit."""
-import ctypes
 import os
-import signal
 import subprocess
 import time
 from pathlib import Path
@@ -13,13 +11,9 @@ BUILD = ROOT / (os.environ.get("LB_BUILD") or ("build/san" if SAN else "build"))
 # How much longer everything may take under sanitizers, and on a machine that says it is slow.
 PATIENCE = (4 if SAN else 1) * int(os.environ.get("LB_PATIENCE", "1"))
 
-_libc = ctypes.CDLL(None, use_errno=True)
-_PR_SET_PDEATHSIG = 1
-
-
-def die_with_parent():
-    # The "parent" is the thread that forked: start processes from the main thread only.
-    _libc.prctl(_PR_SET_PDEATHSIG, signal.SIGKILL, 0, 0, 0)
+# The parent is the thread that started the process, so start processes from the main thread only.
+# With a preexec_fn in place of this prefix, each start would copy the memory map of pytest.
+_DIE_WITH_PARENT = ["/usr/bin/setpriv", "--pdeathsig=KILL", "--"]
 
 
 def wait_until(condition, seconds, what, every=0.01):
@@ -42,9 +36,8 @@ def wait_until(condition, seconds, what, every=0.01):
 
 def run(*command, check=True, seconds=20, stdin=None):
     """Runs a command to its end. Returns the CompletedProcess, with output as text."""
-    done = subprocess.run([str(c) for c in command], input=stdin, capture_output=True, text=True,
-                          errors="replace", timeout=seconds * PATIENCE, check=False,
-                          preexec_fn=die_with_parent)
+    done = subprocess.run([*_DIE_WITH_PARENT, *map(str, command)], input=stdin, capture_output=True,
+                          text=True, errors="replace", timeout=seconds * PATIENCE, check=False)
     if check and done.returncode:
         raise AssertionError(f"{' '.join(map(str, command))}: exit code {done.returncode}\n"
                              f"{done.stdout}{done.stderr}")
@@ -60,8 +53,8 @@ class Process:
         self.out_path = Path(folder) / f"{name}.out"
         self.err_path = Path(folder) / f"{name}.err"
         with open(self.out_path, "wb") as out, open(self.err_path, "wb") as err:
-            self.popen = subprocess.Popen(self.command, stdin=subprocess.PIPE, stdout=out,
-                                          stderr=err, env=env, preexec_fn=die_with_parent)
+            self.popen = subprocess.Popen(_DIE_WITH_PARENT + self.command, stdin=subprocess.PIPE,
+                                          stdout=out, stderr=err, env=env)
 
     @property
     def pid(self):

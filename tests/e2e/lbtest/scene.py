@@ -1,6 +1,6 @@
 # SPDX-License-Identifier: MIT
 """
-The scene of a row in the tables that compare the forwarding paths (test_same_*.py): namespaces of
+The scene of a row in the tables that compare the forwarding paths (lbtest/rows/): namespaces of
 its own, a daemon that runs as the service does, three backends, and clients.
 
 A row says what its clients get, in words: the letter of the backend that serves them, `refused`,
@@ -21,7 +21,6 @@ import signal
 import socket
 import ssl
 import struct
-import threading
 import time
 from collections import Counter
 from collections.abc import Callable, Iterator
@@ -30,6 +29,7 @@ from pathlib import Path
 from typing import Any
 
 from . import lane as lanes
+from .acceptor import Acceptor
 from .daemon import PROGRAM, Daemon, rule
 from .grafting import endpoint
 from .net import BACKEND, BACKEND_ADDR, CLIENT, CLIENT_ADDR, LB, LB_ADDR, Net
@@ -48,10 +48,6 @@ WAIT = 5 * PATIENCE  # and for one that must
 _ERRORS = {errno.ECONNREFUSED: "refused", errno.EHOSTUNREACH: "unreachable",
            errno.EACCES: "unreachable", errno.ECONNRESET: "reset", errno.EPIPE: "reset"}
 _tokens = itertools.count()
-
-
-class LeaseMissed(AssertionError):
-    """The result was right, but the daemon served every client, as happens when the test stalls."""
 
 
 def word_for(error: OSError) -> str:
@@ -117,12 +113,7 @@ class Server:
         self.other: Callable[[socket.socket, bytes], None] = lambda conn, header: None
         self.listener = scene.net.call(side, lambda: socket.create_server(
             ("", port), family=socket.AF_INET6, dualstack_ipv6=True, backlog=1024))
-        threading.Thread(target=self._accept, daemon=True).start()
-
-    def _accept(self) -> None:
-        with contextlib.suppress(OSError):
-            while True:
-                threading.Thread(target=self._one, args=self.listener.accept(), daemon=True).start()
+        self.acceptor = Acceptor(self.listener, self._one)
 
     @staticmethod
     def _header(conn: socket.socket) -> bytes:
@@ -164,9 +155,7 @@ class Server:
             visit.end = word_for(error)
 
     def close(self) -> None:
-        with contextlib.suppress(OSError):
-            self.listener.shutdown(socket.SHUT_RD)
-        self.listener.close()
+        self.acceptor.stop_listening()
 
 
 class Syns:
@@ -267,6 +256,9 @@ class Scene:
         self.graft: str | None = lanes.GRAFT
         self.also: set[str] = set()  # further `why` that single clients of `auto` may have
         self.warms = True  # before each client, another one shows that the path nat is open
+        # A lease that warm() has waited for outlasts the row, however long the test is held up. A
+        # row about the end of a lease sets LEASE.
+        self.lease = 3600.0
         self.counts_syns = True  # health checks make SYNs of their own
         self.clients: list[Client] = []
         self.visits: dict[bytes, Visit] = {}
@@ -305,7 +297,7 @@ class Scene:
     def _config(self) -> dict[str, Any]:
         keys = {"name": "r", "listen": endpoint("::" if self.family == 6 else "0.0.0.0", PORT),
                 "backends": [endpoint(BACKEND_ADDR[self.family], PORTS["A"])], **self.keys}
-        lease = {"lease_ms": int(LEASE * 1000)} if PATIENCE > 1 else {}
+        lease = {"lease_ms": int(self.lease * 1000)}
         return {"workers": 2, **self.top,
                 "graft": {"max_flows": 256, **lease, **self.top.get("graft", {})},
                 "rules": [rule(acceleration=self.acceleration, **keys)]}
@@ -412,12 +404,11 @@ class Scene:
             return
         taken = Counter(c.carrier if c.carrier == lanes.NAT else c.why for c in clients)
         told = f"{dict(taken)} instead of {self.path}"
-        # Any connection may be the one that renews a lease, or that comes before the next ports
+        # Any connection may be the one that earns a lease, or that comes before the next ports
         # are claimed. And the daemon grafts older ones.
         others = {"lease", "conntrack", "none"} if self.path == lanes.NAT else {"none"}
         assert taken.keys() <= {self.path} | others | self.also, told
-        if not taken[self.path]:
-            raise LeaseMissed(told)
+        assert taken[self.path], told
 
     def close(self, client: Client, reset: bool = False) -> None:
         """Ends a connection. The backend must see that end, after all of the client's bytes."""
@@ -555,12 +546,6 @@ def scene(folder: Path, acceleration: str, kind: type[Scene] = Scene) -> Iterato
 
 def play(row: Callable[[Scene], None], folder: Path, acceleration: str,
          kind: type[Scene] = Scene) -> None:
-    """Runs a row. Only a missed lease gives it another try: a wrong result fails at once."""
-    for tries_left in (2, 1, 0):
-        try:
-            with scene(folder / str(tries_left), acceleration, kind) as made:
-                row(made)
-            return
-        except LeaseMissed:
-            if not tries_left:
-                raise
+    """Runs a row."""
+    with scene(folder / "scene", acceleration, kind) as made:
+        row(made)

@@ -39,6 +39,7 @@ class Table(dict[str, Row]):
         return function
 
     def test(self) -> Callable[..., None]:
+        @pytest.mark.whole
         @pytest.mark.parametrize("acceleration", ACCELERATIONS)
         @pytest.mark.parametrize("row", self)
         def test(ready_to_test: None, folder: Path, row: str, acceleration: str) -> None:

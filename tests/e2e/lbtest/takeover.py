@@ -10,7 +10,7 @@ import socket
 import struct
 from pathlib import Path
 
-from . import machine
+from . import bpf, machine
 from .daemon import Daemon
 from .process import wait_until
 
@@ -109,7 +109,7 @@ class Peer:
 def footprint(d):
     """How many descriptors and BPF objects a daemon has open."""
     return {"descriptors": machine.process_fds(d.pid)["other"],
-            "objects": len(machine.bpf_held(d.pid))}
+            "objects": len(bpf.held(d.pid))}
 
 
 def wait_footprint(d, before):

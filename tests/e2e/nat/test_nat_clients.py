@@ -7,7 +7,7 @@ import threading
 
 import pytest
 
-from lbtest import machine, shipped, takeover
+from lbtest import bpf, shipped, takeover
 from lbtest.daemon import NO_LEASE, rule
 from lbtest.grafting import SYN, endpoint, forge
 from lbtest.nat import BACK, CLIENTS, LISTEN, TO, addr, ask, echoes, names, nat_rule
@@ -81,12 +81,12 @@ def held(net, serve):
 
 
 def tables(d):
-    return [key[1] for key, o in machine.bpf_held(d.pid).items() if o["name"] == "lb_conns_table"]
+    return [key[1] for key, o in bpf.held(d.pid).items() if o["name"] == "lb_conns_table"]
 
 
 def wait_no_client(d):
     table, = tables(d)
-    wait_until(lambda: not machine.map_entries(table), 5, "the table of clients is empty")
+    wait_until(lambda: not bpf.count_entries(table), 5, "the table of clients is empty")
 
 
 def counted(d, what):
@@ -314,7 +314,7 @@ def test_the_daemon_serves_clients_exactly_while_the_table_is_full(net, start, s
     with contextlib.ExitStack() as stack:
         for source in CLIENTS[:40]:
             stack.enter_context(net.call(CLIENT, connect, source))
-        assert machine.map_entries(tables(d)[0]) == 16
+        assert bpf.count_entries(tables(d)[0]) == 16
         assert not any(net.call(CLIENT, connect, source) for source in CLIENTS[:40])
     wait_no_client(d)
     begun = counted(d, "begun")

@@ -8,7 +8,7 @@ from pathlib import Path
 
 import pytest
 
-from lbtest import lane as lanes, machine
+from lbtest import bpf, lane as lanes, machine
 from lbtest.daemon import rule
 from lbtest.net import BACKEND, CLIENT, LB_ADDR
 from lbtest.process import PATIENCE, SAN, wait_until
@@ -33,7 +33,7 @@ http {{
 def footprint(d):
     kept = Path(f"/proc/{d.pid}/task")
     return {"descriptors": machine.process_fds(d.pid)["other"],
-            "threads": len(list(kept.iterdir())), "objects": set(machine.bpf_held(d.pid))}
+            "threads": len(list(kept.iterdir())), "objects": set(bpf.held(d.pid))}
 
 
 def test_a_hundred_reloads_in_ten_seconds_under_load(daemon, net, folder, echo):

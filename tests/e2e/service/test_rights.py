@@ -8,7 +8,7 @@ from pathlib import Path
 
 import pytest
 
-from lbtest import lane as lanes, machine
+from lbtest import bpf, lane as lanes, machine
 from lbtest.daemon import PROGRAM, rule
 from lbtest.process import run, wait_until
 from lbtest.shipped import let_in_folder
@@ -195,7 +195,7 @@ def test_pins_of_a_killed_run_are_replaced(folder, daemon):
     assert d.refusal("sockmap") is None, d.log
     lane(d, folder, lanes.SOCKMAP).run({**EXCHANGE, "go": 1},
                                        {**EXCHANGE, "go": 1}).assert_identical()
-    wait_until(lambda: not stale.keys() & machine.bpf_objects().keys(), 10,
+    wait_until(lambda: not bpf.existing(stale), 10,
                "the objects of the killed run are gone", every=0.1)
     d.stop()
 

@@ -13,7 +13,7 @@ from pathlib import Path
 
 import pytest
 
-from lbtest import lane as lanes, machine, peer
+from lbtest import bpf, lane as lanes, peer
 from lbtest.daemon import rule
 from lbtest.net import LB
 from lbtest.process import PATIENCE, run, wait_until
@@ -39,7 +39,6 @@ EXCHANGE = {"send": 10000, "recv": 10000, "go": 1}
 
 def test_a_daemon_can_be_started_after_each_of_twenty_kills(net, folder, daemon):
     d = daemon(config("sockmap"))
-    before = machine.bpf_objects()
     held = {}
     for _ in range(20):
         d.start()
@@ -54,7 +53,7 @@ def test_a_daemon_can_be_started_after_each_of_twenty_kills(net, folder, daemon)
     lane(d, folder, lanes.SOCKMAP).run(EXCHANGE, EXCHANGE).assert_identical()
     held.update(d.held)
     d.stop()
-    left = held.keys() & machine.bpf_objects().keys() - before.keys()
+    left = bpf.existing(held)
     assert not left, left
 
 
@@ -310,7 +309,7 @@ def find_process_1(d):
 def process_1(daemon):
     d = daemon(config("relay", **PATIENT), wrap=AS_PROCESS_1).start()
     find_process_1(d)
-    d.held = machine.bpf_held(d.pid)
+    d.held = bpf.held(d.pid)
     yield d
     d.kill()
 
@@ -319,7 +318,7 @@ def test_it_runs_as_process_1(net, folder, daemon):
     d = daemon(config("sockmap"), wrap=AS_PROCESS_1).start()
     try:
         find_process_1(d)
-        d.held = machine.bpf_held(d.pid)
+        d.held = bpf.held(d.pid)
         lanes.skip_without(lanes.SOCKMAP, d)
         lane(d, folder, lanes.SOCKMAP).run(EXCHANGE, EXCHANGE).assert_identical()
         os.kill(d.pid, signal.SIGTERM)

@@ -16,7 +16,7 @@ from collections import Counter
 
 import pytest
 
-from lbtest import lane as lanes, machine
+from lbtest import bpf, lane as lanes
 from lbtest.nat_counts import check_nothing_left, counted
 from lbtest.net import CLIENT, LB, Net
 from lbtest.process import run, wait_until
@@ -79,7 +79,7 @@ def what_is_left_open(net, d, first):
         check_nothing_is_open(net, d, first)
     except AssertionError as error:
         return [f"left open: {error}"]
-    d.held = machine.bpf_held(d.pid)
+    d.held = bpf.held(d.pid)
     d.stop()
     return []
 

@@ -18,7 +18,7 @@ import threading
 
 import pytest
 
-from lbtest import machine, peer
+from lbtest import bpf, machine, peer
 from lbtest.daemon import rule
 from lbtest.lane import RELAY, SOCKMAP, Lane, skip_without
 from lbtest.net import BACKEND, CLIENT, LB, LB_ADDR
@@ -71,7 +71,7 @@ def attached():
 
 def attached_by(d):
     """The sock_ops programs of this daemon only: other daemons may run beside it."""
-    return attached() & {str(number) for _kind, number in machine.bpf_held(d.pid)}
+    return attached() & {str(number) for _kind, number in bpf.held(d.pid)}
 
 
 @pytest.fixture(autouse=True)

@@ -12,7 +12,7 @@ from pathlib import Path
 
 import pytest
 
-from lbtest import graft, lane as lanes, machine, peer
+from lbtest import bpf, graft, lane as lanes, peer
 from lbtest.daemon import rule
 from lbtest.net import BACKEND, CLIENT, LB
 from lbtest.process import BUILD, PATIENCE, SAN, run, wait_until
@@ -297,7 +297,7 @@ def test_ten_kills_leave_no_stale_entries(started, crowd):
         flows.assert_identical()
         assert_nothing_left(d)
     d.stop()
-    left = held.keys() & machine.bpf_objects().keys()
+    left = bpf.existing(held)
     assert not left, left
 
 

@@ -13,7 +13,7 @@ from pathlib import Path
 
 import pytest
 
-from lbtest import lane as lanes, machine, takeover
+from lbtest import bpf, lane as lanes, machine, takeover
 from lbtest.daemon import without_leases
 from lbtest.net import BACKEND, CLIENT, LB, LB_ADDR
 from lbtest.process import PATIENCE, SAN, run, wait_until
@@ -294,7 +294,7 @@ def test_no_counter_decreases_during_a_takeover(net, daemon, family, echo, busy)
             last = now
         new.wait_ready()
         wait_ended(d)
-        new.held = machine.bpf_held(new.pid)
+        new.held = bpf.held(new.pid)
         d = new
     sum(b.stop() for b in clients)
     now = counters(d)

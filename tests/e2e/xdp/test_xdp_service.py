@@ -15,7 +15,7 @@ from pathlib import Path
 
 import pytest
 
-from lbtest import lane as lanes, machine, xdp as xdps
+from lbtest import bpf, lane as lanes, machine, xdp as xdps
 from lbtest.daemon import PROGRAM, rule
 from lbtest.grafting import LISTEN, endpoint
 from lbtest.net import LB
@@ -95,7 +95,7 @@ def wait_forwarding(d):
 
 
 def xdp_objects(pid):
-    return [o["name"] for o in machine.bpf_held(pid).values() if "xdp" in o.get("name", "")]
+    return [o["name"] for o in bpf.held(pid).values() if "xdp" in o.get("name", "")]
 
 
 def threads(pid):

@@ -22,7 +22,7 @@ from ..grafting import LB_BACK_ADDR, SYN, segment
 from ..hosts import CONTAINER, SERVICE
 from ..net import BACKEND, BACKEND_ADDR, CLIENT, CLIENT_ADDR, LB, LB_ADDR
 from ..process import wait_until
-from ..scene import A, B, C, LEASE, PORT, PORTS, PROBE, SILENCE, USER, WAIT, LeaseMissed, abort
+from ..scene import A, B, C, LEASE, PORT, PORTS, PROBE, SILENCE, USER, WAIT, abort
 from ..table import ANSWERS, BAN, OPTIONS, WITHIN_A_LEASE, ZONES, Table, differs
 
 table = Table()
@@ -224,8 +224,6 @@ def counted_once_when_the_backend_refuses(s):
     client, = s.several(1)
     client.reason = "connect_failed"
     # The daemon has accepted the client by then. The path nat has not, and passes the refusal on.
-    if s.acceleration == "auto" and client.got == "reset":
-        raise LeaseMissed(client)
     assert (client.got, s.syns_seen) == ("refused" if s.acceleration == "auto" else "reset", 1)
     assert counted_syns(s) == 1
 
@@ -603,10 +601,11 @@ def backend_row(name, forbid, words="reset reset", reason="connect_failed", syns
     """A row in which the host gets a filter between the daemon and its backend."""
     def play(s):
         s.group = filters.Cgroup(s) if "cgroup" in name else None
+        s.lease = s.lease if at_once else LEASE
         firewall(s)
         s.start(before=s.group.enter if s.group else (), retries=0,
                 timeouts={"connect_ms": int(2000 * SILENCE)})
-        s.expect("A")
+        s.warm()
         s.warms = False
         if isinstance(forbid, str):
             s.run(forbid)
