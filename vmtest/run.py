@@ -320,7 +320,8 @@ def commands_for(options: argparse.Namespace) -> list[str]:
     xdp = [f"LB_DRIVER=virtio_net {e2e(XDP)} -- -vv -m 'not long' {files}",
            *([] if options.k else [f"{e2e(XDP_HOSTS)} -- -vv {files}"])]
     if options.short:
-        return ["scripts/test --bpf --built"]
+        listed = int(os.environ.get("LB_LISTED_SKIPS") == "1")
+        return [f"LB_LISTED_SKIPS={listed} scripts/test --bpf --built"]
     if options.ktls:
         return [e2e(KTLS)]
     if options.xdp:

@@ -17,8 +17,8 @@ SANITIZER_FACTOR = 4
 JOBS = min(3 * len(os.sched_getaffinity(0)), 16)
 
 PARTS = """
-Without --core, --rest or --all, every test function runs, with each value of its parameters at
-least once. tests/core.txt lists the end-to-end tests of --core.
+By default every test function runs, with each value of its parameters at least once.
+tests/core.txt lists the end-to-end tests of --core.
 """
 
 
@@ -26,7 +26,7 @@ least once. tests/core.txt lists the end-to-end tests of --core.
 class Options:
     """What to run, where it was built and how much time it has."""
     suites: tuple[str, ...]
-    part: str  # "core", "rest", "all" or "" for both "core" and "rest"
+    part: str  # "core", "rest", "thin" (both of these), "all", or "" if the user named none
     only: str  # "together", "alone" or "" for both
     san: bool
     built: bool
@@ -56,7 +56,9 @@ def parse(argv: list[str], description: str) -> Options:
     part.add_argument("--core", action="store_const", const="core", dest="part", default="",
                       help="each promise to users once: what `make test` runs")
     part.add_argument("--rest", action="store_const", const="rest", dest="part",
-                      help="what --core leaves out of a plain run")
+                      help="the other test functions and values")
+    part.add_argument("--thin", action="store_const", const="thin", dest="part",
+                      help="both of these; the default, except with -k")
     part.add_argument("--all", "--long", action="store_const", const="all", dest="part",
                       help="all combinations of parameters: what `make test-all` runs")
     only = parser.add_mutually_exclusive_group()

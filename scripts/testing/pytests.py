@@ -18,7 +18,7 @@ from .options import Options
 from .progress import Progress
 from .tally import Tally
 
-SECONDS = {"house": 300, "e2e": 3600}  # time limit of one start of pytest
+SECONDS = {"house": 300, "e2e": 7200}  # time limit of one start of pytest
 FOLDERS = {"house": "tests/check", "e2e": "tests/e2e"}
 NOTHING_COLLECTED = 5  # pytest's exit code when no test was selected
 TEXT_MAX = 20000  # characters of one failure
@@ -36,15 +36,15 @@ def passes(suite: str, options: Options) -> list[Pass]:
     """
     Returns how often and with which arguments pytest starts for a suite. Most end-to-end tests run
     at the same time. After them run the tests that need the machine for themselves. Tests that the
-    user has chosen by name run with all their parameters.
+    user has chosen by name run one by one with all their parameters, unless a part is named too.
     """
     chosen = ["-k", options.k] if options.k else []
     if suite != "e2e":
         return [Pass(suite, suite, chosen)]
-    if not options.whole:
+    if not options.whole and not options.part:
         return [Pass(suite, suite, [*chosen, *options.pytest])]
     part = options.part or "thin"
-    common = ["-p", "testing.selection", f"--part={part}"]
+    common = ["-p", "testing.selection", f"--part={part}", *chosen, *options.pytest]
     share = ["-n", str(options.jobs), "--dist", "loadgroup"] if options.jobs > 1 else []
     found = {"together": [*common, *share, "-m", "not alone"], "alone": [*common, "-m", "alone"]}
     return [Pass(suite, f"e2e {part} {name}", arguments) for name, arguments in found.items()

@@ -3,7 +3,8 @@
 Thins out the product of a test function's parameters to a list in which each value appears. Each
 forwarding path also meets each address family, because the paths rewrite packets by family.
 
-The choice depends on the tests alone, so every run makes the same one.
+Cases marked `whole` all stay. Cases marked `long` are larger variants of others and go, but no
+function loses its last case. The choice depends on the tests alone, so each run makes the same.
 """
 from __future__ import annotations
 
@@ -32,8 +33,10 @@ def cover(cases: list[pytest.Item], kept: set[pytest.Item]) -> set[pytest.Item]:
     """Returns cases of one function that cover all its values, beginning with those in <kept>."""
     values = {case: values_of(case) for case in cases}
     chosen = kept.intersection(cases)
+    cases = [case for case in cases if not case.get_closest_marker("long")] or cases[:1]
+    chosen |= {case for case in cases if case.get_closest_marker("whole")}
     used = Counter(value for case in chosen for value in values[case])
-    missing = set().union(*values.values()) - used.keys()
+    missing = {value for case in cases for value in values[case]} - used.keys()
     while missing:
         # Among equally useful cases, the values that must be repeated take turns.
         best = max(cases, key=lambda case: (len(values[case] & missing),
@@ -45,8 +48,7 @@ def cover(cases: list[pytest.Item], kept: set[pytest.Item]) -> set[pytest.Item]:
 
 
 def thin(items: list[pytest.Item], kept: set[pytest.Item]) -> set[pytest.Item]:
-    """Returns the cases to run: <kept>, those marked `whole`, and a cover of each function."""
-    kept = kept | {item for item in items if item.get_closest_marker("whole")}
+    """Returns the cases to run: <kept>, and a cover of each function."""
     functions = defaultdict(list)
     for item in items:
         functions[item.nodeid.partition("[")[0]].append(item)

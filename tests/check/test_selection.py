@@ -65,7 +65,9 @@ def test_rows(a, b): pass
 @each("b", range(3))
 def test_whole(a, b): pass
 
-def test_plain(): pass
+@pytest.mark.long
+@each("a", range(2))
+def test_long(a): pass
 """
 
 
@@ -88,11 +90,11 @@ def test_thinning_keeps_each_function_value_and_row_and_each_family_on_each_path
     product = re.findall(r"test_product\[(\w+)-(\d)-(\d)\] PASSED", said)
     assert len(product) == len({case[:2] for case in product}) == 6
     assert {size for _, _, size in product} == set("01234")
-    assert [said.count(f"::test_{name}") for name in ("rows", "whole", "plain")] == [4, 9, 1]
+    assert [said.count(f"::test_{name}") for name in ("rows", "whole", "long")] == [4, 9, 1]
 
 
 def test_all_keeps_the_products_and_a_group_stays_in_one_process(run):
     said = run("all", "-n", "2", "--dist", "loadgroup")
     ran = re.findall(r"\[(gw\d)\] .* PASSED \S+@(\d+)", said)
-    assert len(ran) == 44
+    assert len(ran) == 45
     assert len(set(ran)) == len({group for _, group in ran}) == 3

@@ -27,66 +27,11 @@ from lbtest.peer import PEER
 
 LANES = 4
 
-# Tests that must not run in parallel with others. They measure rates, times or the host's memory,
-# change settings of the host, or use ports of the host's own namespace. A file has a list of
-# beginnings of test names; an empty list means all tests. `-m alone` and `-m "not alone"` select
-# by it.
-ALONE = {
-    "test_admin": ["test_ten_thousand"],
-    "test_backpressure": [],
-    "test_bandwidth_limit": [],
-    "test_cluster_flood": [],
-    "test_cluster_limits": [],
-    "test_docs": [],
-    "test_failover": [],
-    "test_goodbyes": ["test_psql"],
-    "test_graft_many": [],
-    "test_graft_moment": ["test_a_graft_in_mid_transfer"],
-    "test_graft_packets": ["test_grafting_two_hundred"],
-    "test_graft_restart": ["test_a_kill_during_grafting_leaves"],
-    "test_ha": [],
-    "test_health_check": ["test_a_backend_goes_down", "test_slow_start", "test_forty_rules"],
-    "test_health_share": [],
-    "test_hosts": [],
-    "test_integrity": ["test_two_hundred"],
-    "test_names": ["test_each_current_address_is_checked"],
-    "test_nat_change": [],
-    "test_nat_scale": ["test_no_client_misses", "test_half_of_a_thousand"],
-    "test_proxy_protocol": ["test_slow_clients"],
-    "test_rate_limit": [],
-    "test_real_failovers": [],
-    "test_reload": ["test_a_reload_keeps_the_health_status"],
-    "test_reload_admission": ["test_a_new_rate_applies"],
-    "test_reload_load": [],
-    "test_reset": ["test_killing_a_backend_in_mid_stream"],
-    "test_same_host": ["test_a_reader_that_never_reads"],
-    "test_same_hosts": ["test_the_host_treats_clients_alike[connlimit_of_fast"],
-    "test_samples": ["test_limits"],
-    "test_slow_clients": [],
-    "test_soak": [],
-    "test_soak_nat": [],
-    "test_syn_flood": [],
-    "test_tls_abuse": [],
-    "test_tls_programs": ["test_psql"],
-    "test_udp_situations_floods": [],
-}
-
-
-def pytest_collection_modifyitems(items):
-    for module in {item.module for item in items}:
-        for part in ALONE.get(module.__name__, ()):
-            if not any(name.startswith(part.split("[")[0]) for name in vars(module)):
-                raise pytest.UsageError(f"ALONE: {module.__name__} has no test {part}*")
-    for item in items:
-        parts = ALONE.get(item.module.__name__)
-        if parts is not None and (not parts or item.name.startswith(tuple(parts))):
-            item.add_marker(pytest.mark.alone)
-
 
 def pytest_configure(config):
-    config.addinivalue_line("markers", "alone: must not run in parallel with other tests")
+    config.addinivalue_line("markers", "alone: changes or measures the whole host")
     config.addinivalue_line("markers", "whole: always runs with all combinations of parameters")
-    config.addinivalue_line("markers", "long: takes seconds; a similar test always runs")
+    config.addinivalue_line("markers", "long: only for --all; a similar case always runs")
 
     def stop(number, _):
         raise KeyboardInterrupt(signal.Signals(number).name)
