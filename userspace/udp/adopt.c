@@ -10,12 +10,8 @@
 
 #include <lb/flow.h>
 
-#include "balance/select.h"
 #include "base/cleanup.h"
 #include "base/clock.h"
-#include "limits/client_connection_limit.h"
-#include "limits/rule_limit.h"
-#include "rule/sticky.h"
 #include "udp/internal.h"
 #include "udp/nat/prepare.h"
 #include "udp/offload/offload.h"
@@ -186,15 +182,9 @@ static const struct owner *adopt_owner_of(struct adopt *a, const struct lb_udp_f
 static void adopt_enter(struct lb_udp_entry *e, const struct owner *o)
 {
 	const struct lb_addr client = lb_udp_client_of(lb_udp_flow_of(e));
-	struct lb_client_connection_limit *limit =
-		__atomic_load_n(&o->rule->client_connection_limit, __ATOMIC_ACQUIRE);
 
 	e->rule = o->rule;
-	e->backend = o->backend;
-	lb_select_adopt(e->rule->select, e->backend);
-	lb_rule_limit_adopt(e->rule->limit);
-	e->has_client_slot = limit && lb_client_connection_limit_adopt(limit, &client);
-	e->sticky = lb_rule_hold_client(e->rule, &client, e->backend);
+	lb_slots_adopt_all(&e->slots, o->backend, &client);
 	lb_udp_offload_note_path(e, false);
 	lb_account_open(e->udp->opts.account, e->rule, 1);
 	lb_udp_watch(e);
@@ -354,9 +344,7 @@ static void adopt_forget(struct lb_udp_entry *e)
 		return;
 	lb_udp_unwatch(e);
 	lb_account_open(e->udp->opts.account, e->rule, -1);
-	lb_select_release(e->rule->select, LB_TAKE_PTR(e->backend));
-	lb_rule_release_client(&e->sticky);
-	lb_rule_limit_release(e->rule->limit);
+	lb_slots_release(&e->slots, NULL);
 	lb_udp_history_free(&e->history);
 	e->rule = NULL;
 }

@@ -11,10 +11,7 @@
 #include "balance/select.h"
 #include "base/cleanup.h"
 #include "limits/acl.h"
-#include "limits/client_connection_limit.h"
 #include "limits/rate_limit.h"
-#include "limits/rule_limit.h"
-#include "rule/sticky.h"
 #include "udp/internal.h"
 #include "udp/nat/prepare.h"
 #include "udp/offload/offload.h"
@@ -28,10 +25,8 @@ struct begin {
 	const struct lb_udp_client *client;
 	struct lb_tried *tried;
 	struct lb_origin origin; /* only for `source: client`: see begin_origin() */
-	struct lb_sticky_client *sticky;
-	struct lb_backend *backend;
+	LB_FLOW_SLOTS(rule);
 	struct lb_udp_entry *entry;
-	bool has_client_slot, has_rule_slot;
 	enum lb_reason reason; /* why it has not got further */
 };
 
@@ -45,7 +40,7 @@ static bool begin_refuse(struct begin *b, enum lb_reason reason)
 
 static bool begin_is_allowed(struct begin *b)
 {
-	const struct lb_acl *acl = __atomic_load_n(&b->client->rule->acl, __ATOMIC_ACQUIRE);
+	const struct lb_acl *acl = __atomic_load_n(&b->rule->acl, __ATOMIC_ACQUIRE);
 
 	return !acl || lb_acl_allows(acl, &b->client->addr) ||
 	       begin_refuse(b, LB_REASON_ACL_DENIED);
@@ -54,19 +49,15 @@ static bool begin_is_allowed(struct begin *b)
 static bool begin_admit(struct begin *b)
 {
 	const struct lb_udp_client *c = b->client;
-	struct lb_client_connection_limit *limit =
-		__atomic_load_n(&c->rule->client_connection_limit, __ATOMIC_ACQUIRE);
 	struct lb_rate_limit *rate = __atomic_load_n(&c->rule->rate_limit, __ATOMIC_ACQUIRE);
 	uint64_t now_ns = lb_loop_now_ns(b->udp->loop), until_ns;
 
-	if (limit && !lb_client_connection_limit_take(limit, &c->addr, now_ns / 1000))
+	if (!lb_slots_take_client(&b->slots, &c->addr, now_ns))
 		return begin_refuse(b, LB_REASON_CLIENT_LIMIT);
-	b->has_client_slot = limit;
 	if (rate && !c->history &&
 	    lb_rate_limit_take(rate, &c->addr, now_ns, &until_ns) != LB_RATE_LIMIT_TAKEN)
 		return begin_refuse(b, LB_REASON_RATE_LIMITED);
-	b->has_rule_slot = lb_rule_limit_take(c->rule->limit);
-	return b->has_rule_slot || begin_refuse(b, LB_REASON_RULE_LIMIT);
+	return lb_slots_take_rule(&b->slots) || begin_refuse(b, LB_REASON_RULE_LIMIT);
 }
 
 /* --- a backend and a port --------------------------------------------------------------------- */
@@ -81,7 +72,7 @@ static const struct lb_origin *begin_origin(struct begin *b)
 /* As for TCP: the tier that serves, then backups that no check decides on, then ejected ones. */
 static bool begin_select(struct begin *b)
 {
-	const struct lb_rule *rule = b->client->rule;
+	const struct lb_rule *rule = b->rule;
 	bool checked = rule->config->health_check.enabled, full;
 	struct lb_select_ask ask = {
 		.source = lb_select_source_of(&b->client->addr),
@@ -133,9 +124,9 @@ static bool begin_draw_own_port(struct begin *b)
 		const struct lb_addr *own = lb_udp_source_address(b->udp, b->backend, sources[i]);
 
 		if (!own->sa.sa_family) {
-			lb_failed_tries_log(b->client->rule->config->name, b->backend,
-					    LB_TRY_UNREACHABLE, "this host has no route to it", 1);
-			lb_account_failed(b->udp->opts.account, b->client->rule, b->backend, 1);
+			lb_failed_tries_log(b->rule->config->name, b->backend, LB_TRY_UNREACHABLE,
+					    "this host has no route to it", 1);
+			lb_account_failed(b->udp->opts.account, b->rule, b->backend, 1);
 			return begin_refuse(b, LB_REASON_CONNECT_FAILED);
 		}
 		*key = lb_udp_key_of(&b->backend->addr, own);
@@ -175,12 +166,6 @@ static bool begin_draw_port(struct begin *b)
 	return from == LB_FROM_CLIENT ? begin_draw_client_port(b) : begin_draw_own_port(b);
 }
 
-static void begin_release_backend(struct begin *b)
-{
-	if (b->backend)
-		lb_select_release(b->client->rule->select, LB_TAKE_PTR(b->backend));
-}
-
 /* Finds a backend with a port. The first to be tried is b->backend, if there is one. */
 static bool begin_place(struct begin *b)
 {
@@ -189,7 +174,7 @@ static bool begin_place(struct begin *b)
 
 		if (begin_draw_port(b))
 			return true;
-		begin_release_backend(b);
+		lb_slots_release_backend(&b->slots);
 		if (lb_tried_add(b->tried, id))
 			break;
 	}
@@ -205,7 +190,7 @@ static struct lb_udp_key begin_key(const struct begin *b)
 	struct lb_udp_key key = b->client->key;
 
 	key.variant = client->sa.sa_family == AF_INET6 ? client->in6.sin6_scope_id : 0;
-	if (b->client->rule->config->udp.per_datagram)
+	if (b->rule->config->udp.per_datagram)
 		key.variant ^= (uint32_t)b->backend->identity | 1u << 31;
 	return key;
 }
@@ -213,7 +198,7 @@ static struct lb_udp_key begin_key(const struct begin *b)
 /* Gives b->entry a backend and both keys. Its flow is not OPEN yet. */
 static bool begin_fill(struct begin *b)
 {
-	const struct lb_rule_config *config = b->client->rule->config;
+	const struct lb_rule_config *config = b->rule->config;
 	const struct lb_udp_table *table = &b->udp->opts.table;
 	const struct lb_addr *client = &b->client->addr;
 	struct lb_udp_flow *f;
@@ -242,11 +227,8 @@ static struct lb_udp_entry *begin_open(struct begin *b, struct lb_udp_history **
 {
 	struct lb_udp_entry *e = b->entry;
 
-	e->rule = b->client->rule;
-	e->backend = b->backend;
-	e->sticky = b->sticky;
+	e->slots = lb_slots_move(&b->slots);
 	e->history = LB_TAKE_PTR(*history);
-	e->has_client_slot = b->has_client_slot;
 	lb_udp_offload_begin(e);
 	__atomic_fetch_add(&e->backend->counts.connections, 1, __ATOMIC_RELAXED);
 	lb_udp_set_stage(lb_udp_flow_of(e), LB_UDP_OPEN);
@@ -256,8 +238,8 @@ static struct lb_udp_entry *begin_open(struct begin *b, struct lb_udp_history **
 
 static void begin_count(struct begin *b)
 {
-	lb_count(&lb_account_of(b->udp->opts.account, b->client->rule)->connections, 1);
-	lb_account_open(b->udp->opts.account, b->client->rule, 1);
+	lb_count(&lb_account_of(b->udp->opts.account, b->rule)->connections, 1);
+	lb_account_open(b->udp->opts.account, b->rule, 1);
 }
 
 static void begin_give_up(struct begin *b)
@@ -273,12 +255,7 @@ static void begin_give_up(struct begin *b)
 
 	if (b->entry)
 		lb_udp_entry_give_back(b->entry);
-	begin_release_backend(b);
-	lb_rule_release_client(&b->sticky);
-	if (b->has_rule_slot)
-		lb_rule_limit_release(c->rule->limit);
-	if (b->has_client_slot)
-		lb_client_connection_limit_release(c->rule->client_connection_limit, &c->addr);
+	lb_slots_release(&b->slots, &c->addr);
 	lb_udp_warn_refused(b->udp, c->rule, b->reason);
 	begin_count(b);
 	lb_account_end(b->udp->opts.account, c->rule, NULL, &r);
@@ -290,7 +267,7 @@ static struct lb_udp_entry *begin_find(const struct begin *b, const struct lb_ud
 	struct lb_udp_entry *e = lb_udp_find(b->udp, LB_LEG_CLIENT, key);
 	enum lb_reason reason = LB_REASON_DRAINED;
 
-	if (!e || (e->rule == b->client->rule && !lb_udp_lost_backend(e, &reason)))
+	if (!e || (e->rule == b->rule && !lb_udp_lost_backend(e, &reason)))
 		return e;
 	lb_udp_end(e, reason, 0);
 	return NULL;
@@ -301,7 +278,7 @@ static bool begin_look(struct begin *b, struct lb_udp_entry **ret)
 {
 	struct lb_udp_key key;
 
-	if (!b->client->rule->config->udp.per_datagram) {
+	if (!b->rule->config->udp.per_datagram) {
 		*ret = begin_find(b, &b->client->key);
 		return *ret || begin_is_allowed(b);
 	}
@@ -310,7 +287,7 @@ static bool begin_look(struct begin *b, struct lb_udp_entry **ret)
 	key = begin_key(b);
 	*ret = begin_find(b, &key);
 	if (*ret)
-		begin_release_backend(b);
+		lb_slots_release_backend(&b->slots);
 	return true;
 }
 
@@ -321,7 +298,7 @@ static struct lb_udp_entry *begin_flow(struct begin *b, struct lb_udp_history **
 	if (begin_look(b, &e) && (e || begin_admit(b))) {
 		if (e)
 			return e;
-		b->sticky = lb_rule_hold_client(b->client->rule, &b->client->addr, NULL);
+		lb_slots_hold_sticky(&b->slots, &b->client->addr, NULL);
 		if (begin_fill(b)) {
 			begin_count(b);
 			return begin_open(b, history);
@@ -337,6 +314,7 @@ struct lb_udp_entry *lb_udp_flow_for(struct lb_udp *u, struct lb_udp_client *c)
 	struct begin b = {
 		.udp = u,
 		.client = c,
+		.rule = c->rule,
 		.tried = c->history ? &c->history->tried : &tried,
 		.reason = c->history ? LB_REASON_CONNECT_FAILED : LB_REASON_NO_BACKEND,
 	};
@@ -361,8 +339,7 @@ struct lb_udp_entry *lb_udp_move(struct lb_udp_entry *e)
 		.udp = e->udp,
 		.client = &c,
 		.tried = &e->history->tried,
-		.sticky = e->sticky,
-		.has_client_slot = e->has_client_slot,
+		.slots = {.rule = e->rule, .sticky = e->sticky},
 	};
 	LB_AUTO(lb_udp_unlock_client) uint32_t *lock = lb_udp_lock_client(e->udp, &c.key);
 	struct lb_udp_flow *to;
@@ -370,7 +347,7 @@ struct lb_udp_entry *lb_udp_move(struct lb_udp_entry *e)
 	if (!begin_fill(&b)) {
 		if (b.entry)
 			lb_udp_entry_give_back(b.entry);
-		begin_release_backend(&b);
+		lb_slots_release_backend(&b.slots);
 		return NULL;
 	}
 	lb_udp_rest(e);
@@ -381,9 +358,10 @@ struct lb_udp_entry *lb_udp_move(struct lb_udp_entry *e)
 	to->side[LB_LEG_CLIENT].datagrams = from->counted_datagrams[LB_LEG_CLIENT];
 	to->counted_bytes[LB_LEG_CLIENT] = from->counted_bytes[LB_LEG_CLIENT];
 	to->counted_datagrams[LB_LEG_CLIENT] = from->counted_datagrams[LB_LEG_CLIENT];
-	lb_select_release(c.rule->select, LB_TAKE_PTR(e->backend));
+	lb_slots_release_backend(&e->slots);
+	e->backend = b.backend;
+	b.slots = lb_slots_move(&e->slots);
 	e->rule = NULL;
-	e->sticky = NULL;
 	e->moved = true;
 	return begin_open(&b, &e->history);
 }

@@ -9,10 +9,7 @@
 
 #include "balance/select.h"
 #include "base/cleanup.h"
-#include "limits/client_connection_limit.h"
-#include "limits/rule_limit.h"
 #include "rule/paths.h"
-#include "rule/sticky.h"
 #include "udp/internal.h"
 #include "udp/offload/offload.h"
 
@@ -189,15 +186,10 @@ static void flow_record_end(const struct lb_udp_entry *e, const struct lb_addr *
 void lb_udp_end(struct lb_udp_entry *e, enum lb_reason reason, int error)
 {
 	const struct lb_addr client = lb_udp_client_of(lb_udp_flow_of(e));
-	const struct lb_rule *rule = e->rule;
 
 	lb_udp_rest(e);
 	flow_record_end(e, &client, reason, error);
-	lb_select_release(rule->select, LB_TAKE_PTR(e->backend));
-	lb_rule_release_client(&e->sticky);
-	lb_rule_limit_release(rule->limit);
-	if (e->has_client_slot)
-		lb_client_connection_limit_release(rule->client_connection_limit, &client);
+	lb_slots_release(&e->slots, &client);
 	lb_udp_history_free(&e->history);
 	e->rule = NULL;
 }

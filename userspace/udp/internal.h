@@ -23,6 +23,7 @@
 #include "backend/failed_tries.h"
 #include "balance/select.h"
 #include "balance/tried.h"
+#include "flow/slots.h"
 #include "udp/io.h"
 #include "udp/ports.h"
 #include "udp/udp.h"
@@ -75,23 +76,19 @@ struct lb_udp_entry {
 	struct lb_udp *udp;
 	struct lb_udp_port *port;
 	struct lb_udp_pick
-		*pick; /* its turn, from being prepared until the daemon knows its flow */
-	/* The flow holds these four while it is open. They are NULL while it rests. */
-	const struct lb_rule *rule;
-	struct lb_backend *backend;
-	struct lb_sticky_client *sticky;
+		*pick;       /* its turn, from being prepared until the daemon knows its flow */
+	LB_FLOW_SLOTS(rule); /* <rule> is NULL while the port rests */
 	struct lb_udp_history *history; /* NULL: no backend has failed it */
 	uint64_t renew_ms;              /* when its entries in conntrack are due */
-	enum lb_carrier_id carrier;
-	enum lb_why why;      /* it is not in the kernel */
-	enum lb_why nat_why;  /* it has not begun there */
-	uint8_t counted_on;   /* with <is_open>: its index in lb_udp.on_path */
-	bool is_open;         /* from lb_udp_watch() until its port rests */
-	bool opening[2];      /* the gate of that side is in lb_udp_offload.opening */
-	bool has_client_slot; /* `client_connection_limit` counts it */
-	bool answered;        /* the first answer is counted */
-	bool served;          /* the backend has answered, or has long enough not refused */
-	bool moved;           /* it rests, and its flow goes on in another entry */
+	enum lb_carrier_id carrier : 8;
+	enum lb_why why : 8;     /* it is not in the kernel */
+	enum lb_why nat_why : 8; /* it has not begun there */
+	uint8_t counted_on;      /* with <is_open>: its index in lb_udp.on_path */
+	bool is_open;            /* from lb_udp_watch() until its port rests */
+	bool opening[2];         /* the gate of that side is in lb_udp_offload.opening */
+	bool answered;           /* the first answer is counted */
+	bool served;             /* the backend has answered, or has long enough not refused */
+	bool moved;              /* it rests, and its flow goes on in another entry */
 };
 
 #define LB_UDP_BACKEND_LISTS 4096u

@@ -6,7 +6,6 @@
 #include <lb/flow.h>
 
 #include "base/cleanup.h"
-#include "limits/client_connection_limit.h"
 #include "rule/paths.h"
 #include "udp/internal.h"
 #include "udp/nat/prepare.h"
@@ -127,16 +126,13 @@ bool lb_udp_is_reached(const struct lb_udp_entry *e)
 static void udp_follow(const struct lb_flow_ref *f, unsigned int changes)
 {
 	struct lb_udp_entry *e = f->item;
-	struct lb_client_connection_limit *limit = e->rule->client_connection_limit;
+	const struct lb_addr client = lb_udp_client_of(lb_udp_flow_of(e));
 	enum lb_reason reason = LB_REASON_DRAINED;
 
 	if (!lb_udp_is_reached(e) || e->port->yielded || lb_udp_lost_backend(e, &reason))
 		udp_cut(f, reason);
-	else if (limit && !e->has_client_slot) {
-		const struct lb_addr client = lb_udp_client_of(lb_udp_flow_of(e));
-
-		e->has_client_slot = lb_client_connection_limit_adopt(limit, &client);
-	}
+	else
+		lb_slots_adopt_client(&e->slots, &client);
 }
 
 /* --- after a change of backends --------------------------------------------------------------- */

@@ -75,7 +75,7 @@ static struct lb_udp_entry *open_flow(uint64_t ago_ms)
 
 	e->rule = &rule;
 	e->backend = take();
-	assert_true(lb_rule_limit_take(rule.limit));
+	assert_true(lb_slots_take_rule(&e->slots));
 	lb_account_open(&account, &rule, 1);
 	f->begin_ns = lb_loop_now_ns(account.loop) - ago_ms * NS_PER_MS;
 	lb_udp_count(f, LB_LEG_CLIENT, 1, 10, 10, f->begin_ns);

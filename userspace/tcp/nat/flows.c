@@ -347,13 +347,14 @@ static void nat_keep_slot(struct lb_nat_flows *f, uint32_t entry)
 {
 	const struct lb_nat_side *side = lb_nat_side(f->nat, entry);
 	const struct lb_graft_owner *owner = lb_nat_backends_owner(f->backends, side->backend);
+	struct lb_flow_slots slots = {};
 
 	if (lb_graft_table_entry(f->grafts->table, entry)->owner != LB_GRAFT_BY_PROGRAM ||
 	    !(__atomic_load_n(&side->live, __ATOMIC_ACQUIRE) & LB_NAT_SLOT) || !owner)
 		return;
-	lb_select_adopt(owner->rule->select, owner->backend);
-	lb_rule_limit_adopt(owner->rule->limit);
-	lb_flows_away_add(f->grafts->away, entry, owner->rule, owner->backend, NULL);
+	slots.rule = owner->rule;
+	lb_slots_adopt(&slots, owner->backend);
+	lb_flows_away_add(f->grafts->away, entry, slots, NULL);
 }
 
 void lb_nat_flows_lend(struct lb_nat_flows *f)

@@ -9,7 +9,6 @@
 #include "base/cleanup.h"
 #include "kernel/admission/admit.h"
 #include "limits/acl.h"
-#include "limits/client_connection_limit.h"
 #include "limits/rate_limit.h"
 #include "tcp/nat/rates.h"
 #include "tcp/session/session_graft.h"
@@ -53,50 +52,27 @@ static enum lb_step admit_refuse_session(struct lb_session *s, enum lb_reason re
 	return LB_STEP_CLOSE;
 }
 
-static uint64_t admit_now_us(const struct lb_session *s)
-{
-	return lb_loop_now_ns(s->env->carrier.loop) / 1000;
-}
-
 enum lb_step lb_admit_enter(struct lb_session *s)
 {
-	struct lb_client_connection_limit *limit =
-		__atomic_load_n(&s->rule->client_connection_limit, __ATOMIC_ACQUIRE);
 	const struct lb_acl *acl = __atomic_load_n(&s->rule->acl, __ATOMIC_ACQUIRE);
 
 	if (acl && !lb_acl_allows(acl, &s->client))
 		return admit_refuse_session(s, LB_REASON_ACL_DENIED);
-	if (limit) {
-		if (!lb_client_connection_limit_take(limit, &s->client, admit_now_us(s)))
-			return admit_refuse_session(s, LB_REASON_CLIENT_LIMIT);
-		s->admitted = true;
-	}
+	if (!lb_slots_take_client(&s->slots, &s->client, lb_loop_now_ns(s->env->carrier.loop)))
+		return admit_refuse_session(s, LB_REASON_CLIENT_LIMIT);
 	if (!admit_has_token(s))
 		return admit_refuse_session(s, LB_REASON_RATE_LIMITED);
 	s->passed = true;
 	return LB_STEP_NEXT;
 }
 
-void lb_admit_leave(struct lb_session *s)
-{
-	if (s->admitted)
-		lb_client_connection_limit_release(s->rule->client_connection_limit, &s->client);
-	s->admitted = false;
-}
-
 void lb_admit_count_client(struct lb_session *s)
 {
-	struct lb_client_connection_limit *limit =
-		__atomic_load_n(&s->rule->client_connection_limit, __ATOMIC_ACQUIRE);
-
 	/* A session that has not passed yet will be counted in the admit stage. */
-	if (!limit || !(s->passed || s->carrying))
+	if (!s->passed && !s->carrying)
 		return;
 	lb_session_take_slots_back(s);
-	if (s->vacated)
-		return;
-	if (!s->admitted)
-		s->admitted = lb_client_connection_limit_adopt(limit, &s->client);
-	if (s->pair.carrier == &lb_graft)
+	lb_slots_adopt_client(&s->slots, &s->client);
+	if (!s->vacated && s->pair.carrier == &lb_graft)
 		lb_session_lend_slots(s);
 }

@@ -6,11 +6,6 @@
 #include "tcp/session/session.h"
 
 enum lb_step lb_admit_enter(struct lb_session *s);
-/*
- * The session ends: it no longer counts towards its client's connection limit. Does nothing if the
- * session was not admitted.
- */
-void lb_admit_leave(struct lb_session *s);
 /* Counts a session that was admitted before a reload gave its rule a limit for each client. */
 void lb_admit_count_client(struct lb_session *s);
 

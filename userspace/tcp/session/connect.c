@@ -98,8 +98,7 @@ static void connect_backend_drop(struct lb_session *s, bool own_fault)
 	/* If neither the rule nor the route has a bypass, only this backend needed one. */
 	if (!s->rule->same_host && !s->route->same_host)
 		lb_carrier_end_bypass(&s->pair);
-	lb_select_release(s->route->select, s->backend);
-	s->backend = NULL;
+	lb_slots_release_backend(&s->slots);
 	if (moves_sticky)
 		lb_select_sticky_failed(s->route->select, s->sticky, id);
 	s->nat_unanswered = false;
@@ -293,7 +292,8 @@ enum lb_step lb_connect_granted(struct lb_session *s)
 
 	s->waiting = false;
 	if (b && connect_is_relieved(s, b)) {
-		lb_select_release(s->route->select, b);
+		s->backend = b;
+		lb_slots_release_backend(&s->slots);
 		return connect_try_next(s);
 	}
 	step = b ? connect_try_backend(s, b, s->route->config->timeouts.connect_ms)
@@ -303,14 +303,11 @@ enum lb_step lb_connect_granted(struct lb_session *s)
 
 void lb_connect_leave(struct lb_session *s)
 {
-	struct lb_backend *b;
-
 	if (!s->waiting)
 		return;
 	s->waiting = false;
-	b = lb_select_leave(s->route->select, &s->waiter);
-	if (b)
-		lb_select_release(s->route->select, b);
+	s->backend = lb_select_leave(s->route->select, &s->waiter);
+	lb_slots_release_backend(&s->slots);
 }
 
 /* Takes over the tries that have failed on the path `nat`. */
@@ -365,8 +362,7 @@ enum lb_step lb_connect_enter(struct lb_session *s)
 {
 	s->reason = LB_REASON_NO_BACKEND;
 	lb_connect_source_enter(s);
-	if (!s->sticky)
-		s->sticky = lb_rule_hold_client(s->route, &s->client, NULL);
+	lb_slots_hold_sticky(&s->slots, &s->client, NULL);
 	if (s->sticky && !s->tries)
 		s->plan.sticky_before = __atomic_load_n(&s->sticky->backend, __ATOMIC_RELAXED);
 	/* A session that a limit has refused may enter a second time: see recheck.h. */

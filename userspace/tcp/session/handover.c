@@ -204,20 +204,6 @@ const struct lb_rule *lb_handover_rule(const struct lb_rule *rules, size_t count
 	return NULL;
 }
 
-/* Returns the backend of the flow, which now counts the flow as its connection. NULL: no memory. */
-static struct lb_backend *handover_adopt_backend(const struct lb_rule *rule,
-						 const struct lb_handover *h)
-{
-	struct lb_backend *b =
-		lb_pool_adopt(rule->pool, rule->config, h->backend, &h->backend_addr);
-	struct lb_backend *hold = b;
-
-	if (b)
-		lb_select_adopt(rule->select, b);
-	lb_pool_put(&hold);
-	return b;
-}
-
 static void handover_fill_pair(struct lb_pair *p, struct lb_handover *h)
 {
 	for (unsigned int i = 0; i < 2; i++) {
@@ -284,17 +270,17 @@ int lb_handover_resume(struct lb_flow_env *env, const struct lb_rule *rule, stru
 {
 	struct lb_handover *h = *ph;
 	const int fd[2] = {h->leg[0].fd, h->leg[1].fd};
-	struct lb_backend *b = handover_adopt_backend(rule, h);
+	struct lb_backend *b =
+		lb_pool_adopt(rule->pool, rule->config, h->backend, &h->backend_addr);
 	struct lb_session *s;
 	int err;
 
 	if (!b)
 		return -ENOMEM;
 	err = lb_session_restore(&s, env, rule, &h->client, b, fd);
-	if (err) {
-		lb_select_release(rule->select, b);
+	lb_pool_put(&b);
+	if (err)
 		return err;
-	}
 	handover_fill(s, h);
 	h->leg[0].fd = h->leg[1].fd = -1;
 	lb_handover_forget(ph);

@@ -64,10 +64,7 @@
 #include "backend/failed_tries.h"
 #include "backend/source/ports.h"
 #include "base/cleanup.h"
-#include "limits/client_connection_limit.h"
-#include "limits/rule_limit.h"
 #include "rule/paths.h"
-#include "rule/sticky.h"
 #include "tcp/session/admit.h"
 #include "tcp/session/connect.h"
 #include "tcp/session/proxy_protocol_stage.h"
@@ -224,7 +221,7 @@ static void session_on_granted(struct lb_waiter *w)
 {
 	struct lb_session *s = lb_container_of(w, struct lb_session, waiter);
 
-	session_step(s, s->slot == LB_SLOT_AWAITED ? lb_slot_end_wait(s) : lb_connect_granted(s));
+	session_step(s, s->awaits_slot ? lb_slot_end_wait(s) : lb_connect_granted(s));
 }
 
 void lb_session_granted(struct lb_flow_env *env)
@@ -267,7 +264,7 @@ static void session_on_half_closed(struct lb_pair *p)
 				p->carrier->last_ns(p));
 }
 
-static int session_enter_limits(struct lb_session *s)
+static int session_enter_limits(struct lb_session *s, const struct lb_backend *backend)
 {
 	struct lb_slab *slab = &s->env->shares;
 	struct lb_bandwidth_share *share;
@@ -278,8 +275,8 @@ static int session_enter_limits(struct lb_session *s)
 	share = lb_slab_get(slab);
 	if (!share)
 		return -ENOMEM;
-	err = lb_bandwidth_limit_enter(s->rule->bandwidth_limit, share, &s->client,
-				       &s->backend->addr, lb_loop_now_ns(s->env->carrier.loop));
+	err = lb_bandwidth_limit_enter(s->rule->bandwidth_limit, share, &s->client, &backend->addr,
+				       lb_loop_now_ns(s->env->carrier.loop));
 	if (err) {
 		lb_slab_put(slab, share);
 		return err;
@@ -314,7 +311,7 @@ static enum lb_step session_carry_enter(struct lb_session *s)
 		s->reason = LB_REASON_BACKEND_DOWN;
 		return LB_STEP_CLOSE;
 	}
-	if (session_enter_limits(s)) {
+	if (session_enter_limits(s, s->backend)) {
 		s->reason = LB_REASON_FULL;
 		return LB_STEP_CLOSE;
 	}
@@ -452,22 +449,12 @@ static void session_close_leg(struct lb_session *s, struct lb_leg *leg, bool cle
 
 void lb_session_let_go(struct lb_session *s)
 {
-	lb_rule_release_client(&s->sticky);
 	lb_user_timeout_end(s);
 	lb_walk_pass_over(s->env, &s->node);
 	lb_list_remove(&s->node);
 	lb_count(&lb_session_counters(s)->open_sessions, (uint64_t)-1);
 	__atomic_fetch_sub(&s->env->limits->fds.sessions, 1, __ATOMIC_RELAXED);
 	lb_loop_defer(s->env->carrier.loop, &s->release, session_release);
-}
-
-void lb_session_leave_backend(struct lb_session *s)
-{
-	if (s->backend && s->vacated)
-		lb_pool_put(&s->backend);
-	else if (s->backend)
-		lb_select_release(s->route->select, s->backend);
-	s->backend = NULL;
 }
 
 void lb_session_close(struct lb_session *s, enum lb_reason reason, bool clean)
@@ -488,7 +475,8 @@ void lb_session_close(struct lb_session *s, enum lb_reason reason, bool clean)
 	lb_timer_stop(env->carrier.loop, &s->timer);
 	lb_connect_leave(s);
 	lb_trial_end(s);
-	lb_admit_leave(s);
+	/* The client may connect again as soon as it sees the close. */
+	lb_slots_release_client(&s->slots, &s->client);
 	if (s->carrying && s->pair.carrier->quit)
 		s->pair.carrier->quit(&s->pair, clean);
 	session_close_leg(s, &s->pair.leg[LB_LEG_CLIENT], clean);
@@ -499,7 +487,6 @@ void lb_session_close(struct lb_session *s, enum lb_reason reason, bool clean)
 	lb_session_record_end(s, reason);
 	lb_tls_stage_leave(s);
 	session_leave_limits(s);
-	lb_session_leave_backend(s);
 	lb_slot_leave(s);
 	lb_sni_leave(s);
 	lb_session_let_go(s);
@@ -530,10 +517,9 @@ int lb_session_restore(struct lb_session **ret, struct lb_flow_env *env,
 
 	if (!s)
 		return -ENOMEM;
-	s->backend = backend;
 	if (backend->same_host)
 		lb_carrier_bypass(&s->pair);
-	err = session_enter_limits(s);
+	err = session_enter_limits(s, backend);
 	if (!err)
 		err = session_watch_both(s, fd);
 	if (err) {
@@ -542,15 +528,10 @@ int lb_session_restore(struct lb_session **ret, struct lb_flow_env *env,
 		return err;
 	}
 	s->route = route;
-	s->sticky = lb_rule_hold_client(route, client, backend);
+	lb_slots_adopt_all(&s->slots, backend, client);
 	lb_account_route(&env->account, route, 1);
 	s->stage = STAGE_CARRY;
 	s->carrying = true;
-	lb_rule_limit_adopt(rule->limit);
-	s->slot = LB_SLOT_HELD;
-	if (rule->client_connection_limit)
-		s->admitted =
-			lb_client_connection_limit_adopt(rule->client_connection_limit, client);
 	session_enlist(s);
 	*ret = s;
 	return 0;
@@ -572,7 +553,6 @@ void lb_session_take_out(struct lb_session *s, int fd[2])
 	s->closed = true;
 	lb_carrier_quiesce(&s->pair);
 	lb_timer_stop(loop, &s->timer);
-	lb_admit_leave(s);
 	for (unsigned int i = 0; i < 2; i++) {
 		fd[i] = s->pair.leg[i].watch.fd;
 		lb_watch_remove(loop, &s->pair.leg[i].watch);
@@ -580,7 +560,6 @@ void lb_session_take_out(struct lb_session *s, int fd[2])
 	s->pair.carrier->stop(&s->pair);
 	lb_account_open(&s->env->account, s->rule, -1);
 	session_leave_limits(s);
-	lb_session_leave_backend(s);
 	lb_slot_leave(s);
 	lb_sni_leave(s);
 	lb_session_let_go(s);

@@ -6,6 +6,7 @@
 #ifndef LB_TCP_SESSION_SESSION_H
 #define LB_TCP_SESSION_SESSION_H
 
+#include "flow/slots.h"
 #include "limits/bandwidth_limit.h"
 #include "rule/paths.h"
 #include "tcp/session/connect_plan.h"
@@ -26,9 +27,6 @@ enum lb_step {
 	LB_STEP_CLOSE, /* session->reason says why */
 };
 
-/* What a session has of its rule's `max_connections`. */
-enum lb_slot { LB_SLOT_NONE, LB_SLOT_AWAITED, LB_SLOT_HELD };
-
 /* The wait for an answer to the client's own address: see connect_source.h. In milliseconds. */
 struct lb_session_silence {
 	uint64_t since_ms; /* when the first SYN left */
@@ -41,10 +39,8 @@ struct lb_session {
 	struct lb_list node; /* in env->sessions */
 	struct lb_flow_env *env;
 	const struct lb_rule *rule;
-	const struct lb_rule *route; /* its backends serve the session: <rule>, or a route of it */
-	struct lb_backend *backend;  /* connected or being tried */
+	LB_FLOW_SLOTS(route); /* <rule> or a route of it; the backend is connected or tried */
 	struct lb_plan plan;
-	struct lb_sticky_client *sticky;      /* held, in the table of <route>; NULL: not sticky */
 	struct lb_failed_tries *failed_tries; /* for the access log; NULL: none has failed */
 	struct lb_trial *trial;               /* NULL: it does not watch an ejected backend */
 	struct lb_timer timer;                /* of the current stage */
@@ -75,23 +71,17 @@ struct lb_session {
 	 * The session's slots in the connection limits, lent to the flow table while the flow is
 	 * being grafted.
 	 */
-	struct lb_graft_slots slots;
+	struct lb_graft_slots lent;
 	struct lb_half_close half_close;
 	enum lb_reason reason;
 	uint32_t tries;
 	uint32_t queued_ms; /* time from accept until the wait for a slot was over; 0: no wait */
-	uint8_t slot;       /* enum lb_slot */
+	bool awaits_slot;   /* <waiter> waits for a slot of the rule */
 	uint8_t stage;
 	uint8_t nat_why;     /* enum lb_why: why the connection is not on the path `nat` */
 	bool nat_unanswered; /* the path `nat` got no answer from the backend of this try */
-	bool admitted;       /* counted in the client's connection limit */
 	bool passed;         /* the admit stage has let it pass */
 	bool routed;         /* the rule had `sni` routes when the session began */
-	/*
-	 * Both peers have closed: the session still holds a reference to <backend>, which no longer
-	 * counts it as a connection.
-	 */
-	bool vacated;
 	bool rechecked;
 	bool stalled; /* already counted against its backend as stalled */
 	bool carrying;
@@ -170,8 +160,6 @@ void lb_session_follow(struct lb_session *s, unsigned int changes);
  */
 void lb_session_close(struct lb_session *s, enum lb_reason reason, bool clean);
 
-/* For session_graft.c: releases the session's backend, if it has one. */
-void lb_session_leave_backend(struct lb_session *s);
 /*
  * For session_graft.c: removes the session from its worker. The memory is freed at the end of this
  * event-loop iteration, because pending events may still name the session.
@@ -180,11 +168,11 @@ void lb_session_let_go(struct lb_session *s);
 
 /*
  * For tcp/session/handover.c: makes a session of <route> that is carried already. It counts towards
- * its client's connection limit. <backend> was adopted for it (lb_select_adopt()).
+ * all connection limits. <backend> is borrowed.
  *
  * The caller fills in the remaining members, also those of the pair, and calls lb_session_resume(),
  * which may end the session. Returns 0, and the session owns the descriptors; or -errno, with the
- * descriptors and <backend> unchanged.
+ * descriptors unchanged.
  */
 int lb_session_restore(struct lb_session **ret, struct lb_flow_env *env,
 		       const struct lb_rule *route, const struct lb_addr *client,

@@ -12,8 +12,6 @@
 
 #include "backend/source/ports.h"
 #include "base/cleanup.h"
-#include "tcp/session/admit.h"
-#include "tcp/session/slot_stage.h"
 #include "tcp/session/sni_stage.h"
 #include "tcp/table/away.h"
 #include "tcp/table/check/report.h"
@@ -27,21 +25,17 @@
  */
 static void graft_release_slots(struct lb_graft_slots *slots)
 {
-	struct lb_session *s = lb_container_of(slots, struct lb_session, slots);
+	struct lb_session *s = lb_container_of(slots, struct lb_session, lent);
 
-	(void)lb_pool_hold(s->backend);
-	lb_select_release(s->route->select, s->backend);
-	lb_admit_leave(s);
-	lb_slot_leave(s);
-	s->vacated = true;
+	lb_slots_vacate(&s->slots, &s->client);
 }
 
 void lb_session_lend_slots(struct lb_session *s)
 {
 	const struct lb_pair *p = &s->pair;
 
-	s->slots.leave = graft_release_slots;
-	lb_grafts_lend_slots(s->env->carrier.grafts, p->graft.entry, &s->slots);
+	s->lent.leave = graft_release_slots;
+	lb_grafts_lend_slots(s->env->carrier.grafts, p->graft.entry, &s->lent);
 	/* If the program has reported the flow's end before, no slots could be given up yet. */
 	if (lb_graft_is_over(lb_grafts_entry(p)))
 		lb_grafts_release_slots(s->env->carrier.grafts, p->graft.entry);
@@ -100,20 +94,11 @@ static void graft_keep(struct lb_session *s)
 {
 	struct lb_failed_tries *tries = LB_TAKE_PTR(s->failed_tries);
 
-	/*
-	 * The flow table takes over the session's reference to the backend, and its slot in the
-	 * counts of the backend, the route and the rule.
-	 */
 	*lb_grafts_owner(s->env->carrier.grafts, s->pair.graft.entry) =
-		(struct lb_graft_owner){.rule = s->route,
-					.backend = s->backend,
+		(struct lb_graft_owner){.slots = lb_slots_move(&s->slots),
 					.ports = lb_ports_hold(s->pair.ports),
 					.failed_tries = tries,
-					.sticky = s->sticky,
-					.counted = true,
-					.vacated = s->vacated,
-					.counts_client = s->admitted};
-	s->sticky = NULL;
+					.counted = true};
 	__atomic_fetch_add(&s->env->carrier.grafts->kept, 1, __ATOMIC_RELAXED);
 }
 
@@ -124,20 +109,13 @@ static void graft_keep(struct lb_session *s)
 static void graft_hand_on(struct lb_session *s)
 {
 	struct lb_flows_away *away = s->env->carrier.grafts->away;
-	struct lb_flow_away flow = {.rule = s->route,
-				    .backend = lb_pool_hold(s->backend),
-				    .ports = lb_ports_hold(s->pair.ports)};
+	struct lb_flow_away flow = {.ports = lb_ports_hold(s->pair.ports)};
 
-	flow.failed_tries = LB_TAKE_PTR(s->failed_tries);
-	flow.sticky = LB_TAKE_PTR(s->sticky);
 	lb_account_open(&s->env->account, s->rule, -1);
+	lb_flows_away_add(away, s->pair.graft.entry, lb_slots_split(&s->slots), &s->client);
+	flow.slots = lb_slots_move(&s->slots);
+	flow.failed_tries = LB_TAKE_PTR(s->failed_tries);
 	lb_flows_away_keep(away, s->pair.graft.entry, flow);
-	if (!s->vacated) {
-		lb_flows_away_add(away, s->pair.graft.entry, s->route, LB_TAKE_PTR(s->backend),
-				  s->admitted ? &s->client : NULL);
-		s->admitted = false;
-	}
-	lb_session_leave_backend(s);
 	lb_sni_leave(s);
 }
 

@@ -27,17 +27,14 @@ static enum lb_step slot_wait(struct lb_session *s)
 		s->reason = err == -ENOSPC ? LB_REASON_QUEUE_FULL : LB_REASON_FULL;
 		return LB_STEP_CLOSE;
 	}
-	s->slot = LB_SLOT_AWAITED;
+	s->awaits_slot = true;
 	lb_timer_start(loop, &s->timer, queue->timeout_ms);
 	return LB_STEP_WAIT;
 }
 
 enum lb_step lb_slot_enter(struct lb_session *s)
 {
-	if (!lb_rule_limit_take(s->rule->limit))
-		return slot_wait(s);
-	s->slot = LB_SLOT_HELD;
-	return LB_STEP_NEXT;
+	return lb_slots_take_rule(&s->slots) ? LB_STEP_NEXT : slot_wait(s);
 }
 
 enum lb_step lb_slot_event(struct lb_session *s, unsigned int leg, uint32_t events)
@@ -45,18 +42,13 @@ enum lb_step lb_slot_event(struct lb_session *s, unsigned int leg, uint32_t even
 	return lb_session_client_waits(s, events);
 }
 
-static void slot_leave_queue(struct lb_session *s)
-{
-	s->slot = lb_rule_limit_leave(s->rule->limit, &s->waiter) ? LB_SLOT_HELD : LB_SLOT_NONE;
-}
-
 enum lb_step lb_slot_end_wait(struct lb_session *s)
 {
 	struct lb_loop *loop = s->env->carrier.loop;
 
 	lb_timer_stop(loop, &s->timer);
-	slot_leave_queue(s);
-	if (s->slot != LB_SLOT_HELD) {
+	s->awaits_slot = false;
+	if (!lb_slots_end_wait(&s->slots, &s->waiter)) {
 		s->reason = LB_REASON_QUEUE_TIMEOUT;
 		return LB_STEP_CLOSE;
 	}
@@ -70,9 +62,7 @@ enum lb_step lb_slot_end_wait(struct lb_session *s)
 
 void lb_slot_leave(struct lb_session *s)
 {
-	if (s->slot == LB_SLOT_AWAITED)
-		slot_leave_queue(s);
-	if (s->slot == LB_SLOT_HELD)
-		lb_rule_limit_release(s->rule->limit);
-	s->slot = LB_SLOT_NONE;
+	if (s->awaits_slot)
+		(void)lb_slots_end_wait(&s->slots, &s->waiter);
+	lb_slots_release(&s->slots, &s->client);
 }

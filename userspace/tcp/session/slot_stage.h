@@ -12,7 +12,7 @@ enum lb_step lb_slot_enter(struct lb_session *s);
 enum lb_step lb_slot_event(struct lb_session *s, unsigned int leg, uint32_t events);
 /* The wait is over: the session has got a slot, or its time in the queue has run out. */
 enum lb_step lb_slot_end_wait(struct lb_session *s);
-/* Gives up the session's slot or its place in the queue, if it has one. */
+/* The session ends: it leaves the queue, and gives up its slots in all limits. */
 void lb_slot_leave(struct lb_session *s);
 
 #endif

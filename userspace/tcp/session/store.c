@@ -40,7 +40,7 @@ static enum lb_flow_state sessions_state_of(const struct lb_session *s)
 {
 	if (s->carrying)
 		return LB_FLOW_CARRIED;
-	if (s->waiting || s->slot == LB_SLOT_AWAITED)
+	if (s->waiting || s->awaits_slot)
 		return LB_FLOW_QUEUED;
 	return s->backend ? LB_FLOW_CONNECTING : LB_FLOW_OPENING;
 }

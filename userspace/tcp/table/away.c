@@ -11,21 +11,15 @@
 
 #include "backend/failed_tries.h"
 #include "backend/source/ports.h"
-#include "balance/select.h"
 #include "base/cleanup.h"
 #include "flow/store.h"
-#include "limits/client_connection_limit.h"
-#include "limits/rule_limit.h"
-#include "rule/sticky.h"
 
 #define LOOK_MS 100u
 
 struct slot {
 	uint32_t entry;
-	bool counts_client; /* <client> has a slot in the limit of its connections */
 	uint64_t accept_ns;
-	const struct lb_rule *rule;
-	struct lb_backend *backend; /* held; NULL: no slot there */
+	struct lb_flow_slots slots;
 	struct lb_addr client;
 };
 
@@ -45,16 +39,6 @@ struct lb_flows_away {
 	struct slot *slots;
 	size_t count, size;
 };
-
-static void away_give_back(struct slot *p)
-{
-	if (p->backend)
-		lb_select_release(p->rule->select, p->backend);
-	lb_rule_limit_release(p->rule->limit);
-	if (p->counts_client)
-		lb_client_connection_limit_release(lb_rule_whole(p->rule)->client_connection_limit,
-						   &p->client);
-}
 
 /* Whether the flow that was accepted at <accept_ns> has left the entry <g>. */
 static bool away_is_gone(const struct lb_graft *g, uint64_t accept_ns)
@@ -95,7 +79,7 @@ static void away_give_all_back(struct lb_flows_away *a, bool all)
 	size_t at = 0;
 
 	while (away_take_one(a, all, &at, &p))
-		away_give_back(&p);
+		lb_slots_release(&p.slots, &p.client);
 }
 
 static void away_on_look(struct lb_timer *t)
@@ -122,17 +106,15 @@ static struct slot *away_next(struct lb_flows_away *a)
 	return &a->slots[a->count++];
 }
 
-void lb_flows_away_add(struct lb_flows_away *away, uint32_t entry, const struct lb_rule *rule,
-		       struct lb_backend *backend, const struct lb_addr *client)
+void lb_flows_away_add(struct lb_flows_away *away, uint32_t entry, struct lb_flow_slots slots,
+		       const struct lb_addr *client)
 {
-	struct slot p = {.entry = entry, .rule = rule, .backend = backend}, *to;
+	struct slot p = {.entry = entry, .slots = slots}, *to;
 
-	if (!rule)
+	if (!slots.has_rule_slot)
 		return;
-	if (client) {
+	if (client)
 		p.client = *client;
-		p.counts_client = true;
-	}
 	p.accept_ns = lb_graft_table_entry(away->grafts->table, entry)->accept_ns;
 	pthread_mutex_lock(&away->lock);
 	to = away_next(away);
@@ -141,15 +123,14 @@ void lb_flows_away_add(struct lb_flows_away *away, uint32_t entry, const struct 
 	pthread_mutex_unlock(&away->lock);
 	/* Without memory, the limit may be exceeded for the length of an upgrade. */
 	if (!to)
-		away_give_back(&p);
+		lb_slots_release(&p.slots, &p.client);
 }
 
 void lb_flow_away_fini(struct lb_flow_away *flow)
 {
-	lb_rule_release_client(&flow->sticky);
 	lb_failed_tries_free(&flow->failed_tries);
 	lb_ports_close(&flow->ports);
-	lb_pool_put(&flow->backend);
+	lb_slots_release(&flow->slots, NULL);
 }
 
 void lb_flows_away_keep(struct lb_flows_away *away, uint32_t entry, struct lb_flow_away flow)

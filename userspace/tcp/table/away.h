@@ -19,11 +19,9 @@ struct lb_flows_away;
 
 /* A flow that is away. It holds references like lb_graft_owner, but no slots. Any may be NULL. */
 struct lb_flow_away {
-	const struct lb_rule *rule; /* valid only while <backend> is held */
-	struct lb_backend *backend;
+	LB_FLOW_SLOTS(rule); /* vacated; <rule> is valid only while <backend> is held */
 	struct lb_ports *ports;
 	struct lb_failed_tries *failed_tries;
-	struct lb_sticky_client *sticky;
 	bool is_cut; /* the daemon has wanted to end the flow meanwhile, for <reason> */
 	enum lb_reason reason;
 };
@@ -36,12 +34,10 @@ int lb_flows_away_new(struct lb_flows_away **ret, struct lb_grafts *grafts, stru
 /* Gives back all slots. */
 void lb_flows_away_free(struct lb_flows_away **away);
 
-/*
- * Keeps the slots of graft <entry> at <backend>, with the caller's reference, and in the limits of
- * <rule> and <client>. Each may be NULL. Any thread.
- */
-void lb_flows_away_add(struct lb_flows_away *away, uint32_t entry, const struct lb_rule *rule,
-		       struct lb_backend *backend, const struct lb_addr *client);
+/* Keeps <slots> until graft <entry> ends. <client> may be NULL if it has none. Any thread. */
+void lb_flows_away_add(struct lb_flows_away *away, uint32_t entry, struct lb_flow_slots slots,
+		       const struct lb_addr *client);
+
 /* Keeps <flow> for graft <entry>, with the caller's references. Any thread. */
 void lb_flows_away_keep(struct lb_flows_away *away, uint32_t entry, struct lb_flow_away flow);
 /* Sets <is_cut> of the flow that is kept for <entry>, if <which> has its rule or its backend. */

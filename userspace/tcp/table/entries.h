@@ -15,15 +15,13 @@
 #include <lb/flow_end.h>
 
 #include "config/config.h"
+#include "flow/slots.h"
 #include "kernel/graft/table.h"
 #include "tcp/table/check/trust.h"
 
-struct lb_backend;
 struct lb_failed_tries;
 struct lb_flows_away;
 struct lb_ports;
-struct lb_rule;
-struct lb_sticky_client;
 
 /*
  * Rule and backend of a flow without a session (LB_GRAFT_KEPT). The table cannot name them, because
@@ -31,24 +29,16 @@ struct lb_sticky_client;
  * from then on they belong to the flow table. NULL: the rule or the backend no longer exists.
  */
 struct lb_graft_owner {
-	const struct lb_rule *rule;
-	struct lb_backend *backend; /* held, and the flow counts as its connection */
-	struct lb_ports *ports;     /* held: the port allocator that the entry's port is from */
+	LB_FLOW_SLOTS(rule);
+	struct lb_ports *ports; /* held: the port allocator that the entry's port is from */
 	struct lb_failed_tries *failed_tries; /* for the access log; NULL: none is known */
-	struct lb_sticky_client *sticky;      /* held; NULL: the client is not sticky */
 	/*
 	 * The flow is counted in lb_grafts.kept. A flow that is left to the next daemon never
 	 * is.
 	 */
 	bool counted;
-	/*
-	 * Both peers have closed. <backend> is still held, but the flow counts neither as its
-	 * connection nor as one of the client.
-	 */
-	bool vacated;
-	bool counts_client; /* the flow counts as a connection of its client */
-	bool client_waits;  /* its client is left to lb_flow_table_inherit_client() */
-	bool astray;        /* see lb_graft_is_astray() */
+	bool client_waits; /* its client is left to lb_flow_table_inherit_client() */
+	bool astray;       /* see lb_graft_is_astray() */
 	uint32_t asked; /* the last change of routes that the flow table has handled; 0: none yet */
 };
 

@@ -2,25 +2,16 @@
 /* See limits.h. This file must never count a graft twice in any limit. */
 #include "tcp/table/limits.h"
 
-#include "balance/select.h"
-#include "base/cleanup.h"
-#include "limits/client_connection_limit.h"
-#include "limits/rule_limit.h"
-#include "rule/sticky.h"
 #include "tcp/table/away.h"
 #include "tcp/table/handle.h"
 #include "tcp/table/record.h"
 
-static struct lb_client_connection_limit *limits_client_limit(const struct lb_graft_owner *owner)
+static struct lb_addr limits_client_of(struct lb_flow_table *ft, uint32_t entry)
 {
-	return owner->rule ? __atomic_load_n(&lb_rule_whole(owner->rule)->client_connection_limit,
-					     __ATOMIC_ACQUIRE)
-			   : NULL;
-}
+	struct lb_addr client;
 
-static void limits_client_of(const struct lb_flow_table *ft, uint32_t entry, struct lb_addr *ret)
-{
-	lb_graft_client(lb_graft_table_entry(ft->grafts->table, entry), ret);
+	lb_graft_client(table_entry_of(ft, entry), &client);
+	return client;
 }
 
 /* The flag is set only after a flow of the program is counted here, and has been claimed. */
@@ -33,59 +24,33 @@ static bool limits_began_as_nat(const struct lb_flow_table *ft, uint32_t entry)
 
 void lb_flow_table_leave_limits(struct lb_flow_table *ft, uint32_t entry)
 {
-	struct lb_graft_owner *owner = lb_grafts_owner(ft->grafts, entry);
-	struct lb_addr client;
+	const struct lb_addr client = limits_client_of(ft, entry);
 
-	if (owner->vacated)
-		return;
-	owner->vacated = true;
-	/* A graft that has a backend also has a rule. */
-	if (owner->backend)
-		lb_select_release(owner->rule->select, lb_pool_hold(owner->backend));
-	if (owner->rule)
-		lb_rule_limit_release(owner->rule->limit);
-	if (!owner->counts_client)
-		return;
-	owner->counts_client = false;
-	limits_client_of(ft, entry, &client);
-	lb_client_connection_limit_release(limits_client_limit(owner), &client);
+	lb_slots_vacate(&table_owner_of(ft, entry)->slots, &client);
 }
 
 void lb_flow_table_count_client(struct lb_flow_table *ft, uint32_t entry)
 {
-	struct lb_graft_owner *owner = lb_grafts_owner(ft->grafts, entry);
-	struct lb_client_connection_limit *limit = limits_client_limit(owner);
-	struct lb_addr client;
+	const struct lb_addr client = limits_client_of(ft, entry);
 
-	limits_client_of(ft, entry, &client);
-	if (!owner->vacated && !owner->counts_client)
-		owner->counts_client = limit && lb_client_connection_limit_adopt(limit, &client);
+	lb_slots_adopt_client(&table_owner_of(ft, entry)->slots, &client);
 }
 
 void lb_flow_table_inherit_client(struct lb_flow_table *ft, uint32_t entry)
 {
-	struct lb_graft_owner *owner = lb_grafts_owner(ft->grafts, entry);
-	struct lb_client_connection_limit *limit = limits_client_limit(owner);
-	struct lb_addr client;
+	struct lb_graft_owner *owner = table_owner_of(ft, entry);
+	const struct lb_addr client = limits_client_of(ft, entry);
 
-	limits_client_of(ft, entry, &client);
 	owner->client_waits = false;
-	owner->counts_client = limit && lb_client_connection_limit_inherit(limit, &client, entry);
+	lb_slots_inherit_client(&owner->slots, &client, entry);
 }
 
 void lb_flow_table_enter_limits(struct lb_flow_table *ft, uint32_t entry)
 {
-	struct lb_graft_owner *owner = lb_grafts_owner(ft->grafts, entry);
-	struct lb_backend *hold = owner->backend;
+	struct lb_graft_owner *owner = table_owner_of(ft, entry);
 
-	owner->vacated = false;
-	if (hold)
-		lb_select_adopt(owner->rule->select, hold);
-	lb_pool_put(&hold);
-	if (owner->rule)
-		lb_rule_limit_adopt(owner->rule->limit);
-	if (!owner->client_waits)
-		lb_flow_table_count_client(ft, entry);
+	lb_slots_adopt(&owner->slots, owner->backend);
+	lb_flow_table_count_client(ft, entry);
 }
 
 /* <adopted>: this daemon has not seen the flow begin, so a sticky client may be new to it. */
@@ -93,16 +58,16 @@ static void limits_enter(struct lb_flow_table *ft, uint32_t entry, const struct 
 			 struct lb_backend *backend, bool adopted)
 {
 	struct lb_graft_owner *owner = lb_grafts_owner(ft->grafts, entry);
-	struct lb_addr client;
+	const struct lb_addr client = limits_client_of(ft, entry);
 
-	limits_client_of(ft, entry, &client);
-	owner->sticky = lb_rule_hold_client(rule, &client, adopted ? backend : NULL);
-	owner->rule = rule;
-	owner->backend = backend ? lb_pool_hold(backend) : NULL;
+	owner->slots = (struct lb_flow_slots){.rule = rule};
+	lb_slots_hold_sticky(&owner->slots, &client, adopted ? backend : NULL);
+	lb_slots_adopt(&owner->slots, backend);
+	if (!owner->client_waits)
+		lb_slots_adopt_client(&owner->slots, &client);
 	owner->counted = true;
 	owner->asked = 0;
 	lb_account_route(ft->opts.account, rule, 1);
-	lb_flow_table_enter_limits(ft, entry);
 	__atomic_fetch_add(&ft->grafts->kept, 1, __ATOMIC_RELAXED);
 	if (limits_began_as_nat(ft, entry))
 		__atomic_fetch_add(&ft->grafts->kept_of_nat, 1, __ATOMIC_RELAXED);
@@ -133,30 +98,25 @@ void lb_flow_table_enter_unknown(struct lb_flow_table *ft, uint32_t entry)
 	lb_pool_put(&backend);
 }
 
-void lb_flow_table_leave_away(struct lb_flow_table *ft, uint32_t entry)
+struct lb_flow_slots lb_flow_table_leave_away(struct lb_flow_table *ft, uint32_t entry)
 {
-	struct lb_graft_owner *owner = lb_grafts_owner(ft->grafts, entry);
-	struct lb_addr client;
+	struct lb_graft_owner *owner = table_owner_of(ft, entry);
+	const struct lb_addr client = limits_client_of(ft, entry);
+	struct lb_flow_slots vacated;
 
-	if (!owner->vacated) {
-		limits_client_of(ft, entry, &client);
-		lb_flows_away_add(ft->grafts->away, entry, owner->rule, LB_TAKE_PTR(owner->backend),
-				  owner->counts_client ? &client : NULL);
-		owner->vacated = true;
-		owner->counts_client = false;
-	}
+	lb_flows_away_add(ft->grafts->away, entry, lb_slots_split(&owner->slots), &client);
+	vacated = lb_slots_move(&owner->slots);
 	lb_flow_table_leave(ft, entry);
+	return vacated;
 }
 
 void lb_flow_table_leave(struct lb_flow_table *ft, uint32_t entry)
 {
 	struct lb_graft_owner *owner = lb_grafts_owner(ft->grafts, entry);
-	const struct lb_rule *rule = owner->rule;
+	const struct lb_addr client = limits_client_of(ft, entry);
 
-	lb_flow_table_leave_limits(ft, entry);
-	lb_pool_put(&owner->backend);
-	lb_rule_release_client(&owner->sticky);
-	lb_account_route(ft->opts.account, rule, -1);
+	lb_slots_release(&owner->slots, &client);
+	lb_account_route(ft->opts.account, owner->rule, -1);
 	owner->rule = NULL;
 	owner->counted = owner->client_waits = false;
 	if (limits_began_as_nat(ft, entry))

@@ -29,8 +29,11 @@ void lb_flow_table_inherit_client(struct lb_flow_table *ft, uint32_t entry);
 /* Stops counting the graft, and drops the reference to its backend. */
 void lb_flow_table_leave(struct lb_flow_table *ft, uint32_t entry);
 
-/* Like lb_flow_table_leave(), for a flow that another daemon has from now on (away.h). */
-void lb_flow_table_leave_away(struct lb_flow_table *ft, uint32_t entry);
+/*
+ * Like lb_flow_table_leave(), for a flow that another daemon has from now on (away.h). Returns its
+ * vacated slots.
+ */
+struct lb_flow_slots lb_flow_table_leave_away(struct lb_flow_table *ft, uint32_t entry);
 
 /*
  * A graft gives up its slots in the limits when both peers have closed, before the flow is logged.

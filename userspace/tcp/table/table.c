@@ -99,12 +99,9 @@ static void table_hand_over_entry(struct lb_flow_table *ft, uint32_t entry)
 	flow.ports = LB_TAKE_PTR(owner->ports);
 	flow.failed_tries = LB_TAKE_PTR(owner->failed_tries);
 	if (table_is_kept(ft, entry)) {
-		flow.rule = owner->rule;
-		flow.backend = owner->backend ? lb_pool_hold(owner->backend) : NULL;
-		flow.sticky = LB_TAKE_PTR(owner->sticky);
 		lb_flow_table_count_bytes(ft, entry);
 		lb_account_open(ft->opts.account, owner->rule, -1);
-		lb_flow_table_leave_away(ft, entry);
+		flow.slots = lb_flow_table_leave_away(ft, entry);
 	}
 	lb_flows_away_keep(ft->grafts->away, entry, flow);
 }

@@ -13,7 +13,6 @@
 #include "balance/select.h"
 #include "base/cleanup.h"
 #include "limits/acl.h"
-#include "limits/rule_limit.h"
 
 #define NS_PER_MS 1000000ull
 /* Unless the daemon prolongs them, entries expire after this time. So they end with it. */
@@ -56,10 +55,8 @@ void lb_udp_enter_begun(struct lb_udp_entry *e)
 
 	supply_detach(p);
 	e->rule = p->supply->rule;
-	e->backend = p->backend;
 	e->carrier = LB_CARRIER_NAT;
-	lb_select_adopt(e->rule->select, e->backend);
-	lb_rule_limit_adopt(e->rule->limit);
+	lb_slots_adopt(&e->slots, p->backend);
 	__atomic_fetch_add(&e->backend->counts.connections, 1, __ATOMIC_RELAXED);
 	lb_count(&lb_account_of(account, e->rule)->connections, 1);
 	lb_account_open(account, e->rule, 1);

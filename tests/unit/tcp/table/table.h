@@ -696,6 +696,7 @@ static inline struct lb_graft *living(uint32_t pair)
 	*lb_grafts_owner(fx.grafts, pair) =
 		(struct lb_graft_owner){.rule = &fx.rule,
 					.backend = &fx.backend,
+					.has_rule_slot = true,
 					.ports = lb_ports_hold(fx.ports),
 					.counted = true};
 	fx.grafts->kept++;
