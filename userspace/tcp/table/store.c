@@ -9,6 +9,8 @@
 
 /* Closing a flow takes two sockets for a moment, some 200 microseconds. */
 #define PRICE_OF_CLOSING (LB_FLOW_SLICE / 8)
+/* A reset takes nearly as long, but a failover waits for the last one. */
+#define PRICE_OF_CUTTING (LB_FLOW_SLICE / 16)
 
 struct lb_flow_store *lb_flow_table_store(struct lb_flow_table *ft)
 {
@@ -42,7 +44,7 @@ static void table_cut_half_open(struct lb_flow_table *ft, struct lb_flow_cursor 
 	g = *table_entry_of(ft, at->index);
 	if (source->half_open(source, at->index) == owner &&
 	    table_selects(&at->visitor.which, &g, owner->rule, owner->backend)) {
-		at->spent += LB_FLOW_PRICE_OF_ASKING;
+		at->spent += PRICE_OF_CUTTING;
 		lb_graft_reset_peers(&g);
 	}
 }
@@ -166,7 +168,7 @@ static bool table_count_rest(struct lb_flow_store *store, uint32_t *slices)
 
 static void table_cut(const struct lb_flow_ref *f, enum lb_reason reason)
 {
-	f->at->spent += LB_FLOW_PRICE_OF_ASKING;
+	f->at->spent += PRICE_OF_CUTTING;
 	lb_flow_table_cut_one(table_of(f->store), f->index, reason);
 }
 

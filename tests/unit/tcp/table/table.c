@@ -449,7 +449,7 @@ static void a_backend_with_many_flows_is_cut_in_slices(void **state)
 		living(i);
 	for (bool more = true; more; fx.resets_count = 0) {
 		more = lb_flow_slice(&at);
-		assert_in_range(fx.resets_count, 2, 2 * 64);
+		assert_in_range(fx.resets_count, 2, 2 * 16);
 	}
 	assert_int_equal(fx.counters[0].ends[LB_REASON_BACKEND_DOWN], PAIRS);
 	assert_int_equal(fx.backend.active, 0);

@@ -27,7 +27,7 @@
 #define PORT_MIN   20000
 #define PORT_MAX   (PORT_MIN + PAIRS)
 #define SECOND     1000000000ull
-#define RESETS_MAX 128
+#define RESETS_MAX 32
 #define BRIDGE     77 /* ifindex */
 
 struct fixture {
