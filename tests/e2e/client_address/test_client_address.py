@@ -27,6 +27,7 @@ from lbtest.grafting import endpoint
 from lbtest.logging_servers import CONNECTIONS, PLAIN, SERVERS, WAIT_SECONDS
 from lbtest.net import BACKEND, BACKEND_ADDR, CLIENT, CLIENT_ADDR, LB, LB_ADDR, Net
 from lbtest.process import PATIENCE, ROOT, run, wait_until
+from lbtest.settling import skip_address_detection
 from lbtest.soak.changes import loss
 from lbtest.source_client import PORT, connect, kept_rule, routed_net, seen_as, tell
 
@@ -36,8 +37,8 @@ WAYS = {"v1": {"proxy_protocol": "v1"}, "v2": {"proxy_protocol": "v2"},
 LISTEN = {"v1": 7601, "v2": 7602, "source": 7603}
 NETWORKS = {4: ipaddress.ip_network("10.96.0.0/12"), 6: ipaddress.ip_network("fd82::/64")}
 PER_SECOND = 200
-# So few connections go through the daemon to renew a lease, however slow the machine is.
-LEASES = {"lease_ms": 10000}
+# No connection goes through the daemon to renew a lease, however slow the machine is.
+LEASES = {"lease_ms": 3600000}
 
 
 class Client(NamedTuple):
@@ -57,15 +58,18 @@ def net_fixture(ready_to_test):
             net.ip(CLIENT, f"route add local {network} dev lo")
             net.ip(LB, f"route add {network} via {CLIENT_ADDR[family]}")
         net.ip(BACKEND, "route add default via fd81:1::1")
+        skip_address_detection(net)
         yield net
     finally:
         net.close()
 
 
 def rules(server, ways):
+    """With `auto`, the loss of the first forwarded SYN would close the path for a second."""
     return [rule(f"{way}-{family}", endpoint(LB_ADDR[family], LISTEN[way]),
                  [endpoint(BACKEND_ADDR[family], PLAIN if way == "source" else server.header_port)],
-                 timeouts=LOSSY, **WAYS[way]) for way in ways for family in NETWORKS]
+                 acceleration="nat", timeouts=LOSSY, **WAYS[way])
+            for way in ways for family in NETWORKS]
 
 
 def clients_of(ways):

@@ -294,13 +294,14 @@ def test_a_health_check_sends_the_rules_kind_of_header(net, start):
     b = Backend(net, BACK, serve)
     d = start(proxy_protocol="v2", health_check={"enabled": True, "interval_ms": 100,
                                                  "protocol": "http", "send_proxy": True})
-    wait_until(lambda: heard, 3, "a check")
+    wait_until(lambda: heard, 5, "a check")
     assert heard[0].startswith(SIGNATURE + b"\x20\0\0\0GET / HTTP/1.1\r\n"), heard[0]
     b.close()
     d.stop()
 
 
 @pytest.mark.parametrize("slow", ["silent", "two bytes, then silent"])
+@pytest.mark.alone  # measures when 1200 timeouts fire
 def test_slow_clients_are_closed_on_time_and_delay_nobody(net, start, echo, slow):
     count, handshake_s = 1200, 2 * PATIENCE
     d = start(accept_proxy_protocol=["10.81.0.2"], timeouts={"handshake_ms": handshake_s * 1000})

@@ -173,7 +173,7 @@ def test_one_client_port_reaches_one_backend_by_two_rules(net, daemon, tellers):
         made = socket.socket()
         made.settimeout(5)
         made.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEADDR, 1)
-        made.bind((CLIENT_ADDR[4], 40404))
+        made.bind((CLIENT_ADDR[4], 30404))
         made.connect((LB_ADDR[4], LISTEN + listen))
         return made
     with daemon(config(relayed(name="a"), relayed(name="b", listen=1))):

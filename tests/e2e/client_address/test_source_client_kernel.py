@@ -16,10 +16,8 @@ from lbtest.process import PATIENCE, run, wait_until
 from lbtest.scene import PORT, PORTS, PROBE, WAIT, abort, play
 from lbtest.source_client import nothing_leaks, route_back, tunnel
 
-SOON = 400 * PATIENCE
+IDLE_MS = 2000 * PATIENCE
 NAME = "app.example"
-# No client has to renew a lease, so each one takes the path that its row names.
-LEASED = {"graft": {"lease_ms": 60000}}
 ROWS = []
 
 
@@ -72,7 +70,7 @@ def tracked(s):
 @row("auto4")
 def a_retry_has_the_address_that_its_backend_wants(s):
     own, probe = LB_BACK_ADDR[s.family], PROBE[s.family]
-    s.start(LEASED, source="client", proxy_protocol="v1", client_connection_limit=9,
+    s.start(source="client", proxy_protocol="v1", client_connection_limit=9,
             backends=[at(s, "A"), {"addr": at(s, "B"), "source": own}, at(s, "C")])
     s.warms, s.also = False, {"retry"}
     for closed in "A", "B", "AB", "BC":
@@ -112,7 +110,7 @@ def behind_a_router(s):
 def a_router_says_that_a_backend_is_unreachable(s):
     far = behind_a_router(s)
     s.stack.enter_context(nothing_leaks(s.net))
-    s.start(LEASED, source="client", backends=[at(s, "A", far), at(s, "B", far)],
+    s.start(source="client", backends=[at(s, "A", far), at(s, "B", far)],
             timeouts={"connect_ms": 600_000})
     s.warms, s.also = False, {"retry"}
     s.expect("A B " * 3, any_order=True)
@@ -132,7 +130,7 @@ def a_backend_leaves_the_network(s):
     s.run(f"ip addr add {extra} {'nodad' * (s.family == 6)}", BACKEND)
     s.run(f"sysctl -qw net.ipv{s.family}.neigh.lb1.retrans_time_ms=30")
     s.stack.enter_context(nothing_leaks(s.net))
-    s.start(LEASED, source="client", balance="first", backend_connection_limit=100,
+    s.start(source="client", balance="first", backend_connection_limit=100,
             backends=[at(s, "A", gone), at(s, "B")], timeouts={"connect_ms": 600_000})
     s.warm()
     s.run(f"ip addr del {extra}", BACKEND)
@@ -145,7 +143,7 @@ def a_backend_leaves_the_network(s):
 @row("auto4", "graft6")
 def a_router_has_a_small_mtu(s):
     far = behind_a_router(s)
-    s.start(LEASED, source="client", backends=[at(s, "A", far)])
+    s.start(source="client", backends=[at(s, "A", far)])
     with s.net.small_packets():
         client = kept(s)
         s.run(f"ip route add {far} dev far0 mtu lock 1300", BACKEND)
@@ -173,7 +171,7 @@ def a_way_back_gets_lost(s):
 
 @row("auto4")
 def one_client_port_at_two_listeners(s):
-    s.start(LEASED, source="client", listen=[f"{LB_ADDR[4]}:{PORT}-{PORT + 1}"])
+    s.start(source="client", listen=[f"{LB_ADDR[4]}:{PORT}-{PORT + 1}"])
     clients = []
     for port in PORT, PORT + 1:
         s.warm()
@@ -197,7 +195,7 @@ def clients_whose_address_cannot_work(s):
     s.run(f"ip addr add {neighbour}/24 dev eth0", BACKEND)
     s.run(f"ip addr add {routed}/32 dev eth0; ip addr add {link_local}/32 dev eth0", CLIENT)
     s.run(f"for a in {routed} {link_local}; do ip route add $a via {CLIENT_ADDR[4]}; done")
-    s.start(LEASED, source=["client", own], listen=[f"0.0.0.0:{PORT}", f"[::]:{PORT}"])
+    s.start(source=["client", own], listen=[f"0.0.0.0:{PORT}", f"[::]:{PORT}"])
     for source, where in ((LB_ADDR[4], {"side": LB}), (neighbour, {"side": BACKEND}),
                           (BACKEND_ADDR[4], {"side": BACKEND}), (routed, {}), (link_local, {}),
                           (PROBE[6], {"to": LB_ADDR[6]})):
@@ -218,13 +216,13 @@ def one_interface_has_two_networks(s):
           f"ip link set far0 netns {s.net.names[BACKEND]}", CLIENT)
     s.run("ip addr add 10.82.5.2/24 dev far0; ip link set far0 up;"
           "ip route replace default via 10.82.5.1", BACKEND)
-    s.start(LEASED, source=["client", "10.82.5.1"], backends=[at(s, "A", "10.82.5.2")])
+    s.start(source=["client", "10.82.5.1"], backends=[at(s, "A", "10.82.5.2")])
     kept(s)
 
 
 def stays_on_sockets(s, host, why):
     s.path, s.graft, s.warms = why, why, False
-    s.start(LEASED, source="client", backends=[at(s, "A", host)])
+    s.start(source="client", backends=[at(s, "A", host)])
     for _ in range(3):
         client = kept(s)
         assert client.echo(50000) == "echo" and client.carrier not in ("nat", "graft")
@@ -247,8 +245,8 @@ def a_backend_behind_a_tunnel(s):
 @row("graft6")
 def a_proxy_header_names_the_client(s):
     named = {4: "198.51.100.7", 6: "2001:db8::7"}[s.family]
-    s.start(LEASED, source="client", accept_proxy_protocol=[PROBE[s.family]],
-            timeouts={"idle_ms": 3 * SOON})
+    s.start(source="client", accept_proxy_protocol=[PROBE[s.family]],
+            timeouts={"idle_ms": IDLE_MS})
     client = s.connect(says=f"PROXY TCP{s.family} {named} {LB_ADDR[s.family]} 99 80\r\n".encode())
     client.address = endpoint(named, 99)
     wait_until(lambda: s.daemon.grafted(), 10, "the flow is grafted")
@@ -267,7 +265,7 @@ def an_sni_route_and_tls(s):
     def speaks(conn):
         return context.wrap_socket(conn, server_hostname=NAME)
     s.path, s.warms = "sni", False
-    s.start(LEASED, sni=[{"names": [NAME], "backends": [{"addr": at(s, "B"), "source": "client"}]}])
+    s.start(sni=[{"names": [NAME], "backends": [{"addr": at(s, "B"), "source": "client"}]}])
     kept(s, "B", tls=speaks).opaque = True
     s.path = s.graft = "tls"
     s.reload(sni=[], source="client", tls={"cert": str(pair.cert), "key": str(pair.key)})
@@ -285,9 +283,10 @@ def behind_a_firewall(s):
 @row("auto4", "graft6")
 def the_daemon_ends_flows_behind_a_firewall(s):
     behind_a_firewall(s)
-    s.start(LEASED, source="client", timeouts={"idle_ms": 2 * SOON}, acl_cut_existing=True)
+    s.start(source="client", timeouts={"idle_ms": IDLE_MS}, acl_cut_existing=True)
     s.ends(kept(s), "closed", "idle")
     wait_until(lambda: not sockets(s, BACKEND, "state last-ack"), 5, "the last ACK has arrived")
+    s.reload(timeouts={})
     client = kept(s)
     # The reset has the number that the client has acknowledged last.
     wait_until(lambda: "unacked" not in sockets(s, BACKEND, "-i"), 5, "the client's ACK has come")
@@ -298,7 +297,7 @@ def the_daemon_ends_flows_behind_a_firewall(s):
 @row("auto6")
 def probes_keep_a_flow_and_find_a_lost_backend(s):
     behind_a_firewall(s)
-    s.start(LEASED, source="client",
+    s.start(source="client",
             timeouts={"keepalive_ms": 1000, "user_timeout_ms": 1000 * PATIENCE})
     lost, alive = kept(s), kept(s)
     port = s.visits[lost.token].conn.getpeername()[1]
@@ -312,7 +311,7 @@ def probes_keep_a_flow_and_find_a_lost_backend(s):
 
 @row("auto4")
 def the_route_to_the_backend_changes(s):
-    s.start(LEASED, source="client")
+    s.start(source="client")
     client = kept(s)
     second_wire(s.net, BACKEND, 5)
     for side, device, number in (LB, "lb5", 1), (BACKEND, "eth5", 2):
@@ -354,7 +353,7 @@ def a_backend_misses_the_reset(s):
         client.conn.close()
         client.reason = "acl_denied"
     s.stack.enter_context(nothing_leaks(s.net))
-    s.start(LEASED, source="client", acl_cut_existing=True)
+    s.start(source="client", acl_cut_existing=True)
     assert_late_data_is_reset(s, by_client)
     assert_late_data_is_reset(s, by_daemon)
 
@@ -362,7 +361,7 @@ def a_backend_misses_the_reset(s):
 @row("auto4")
 def conntrack_keeps_nothing_of_ended_flows(s):
     s.stack.enter_context(hosts.docker(s.net))
-    s.start(LEASED, source="client")
+    s.start(source="client")
     clients = s.expect("A A A A")
     assert len(tracked(s)) <= sum(c.carrier != "nat" for c in clients)
 
@@ -372,7 +371,7 @@ def conntrack_keeps_nothing_of_ended_flows(s):
 
 @row("auto4")
 def reloads_switch_it_on_and_off(s):
-    s.start(LEASED, acl_cut_existing=True)
+    s.start(acl_cut_existing=True)
     clients = []
     for source in [], "client", [], "client", []:
         s.reload(source=source)
@@ -386,7 +385,7 @@ def reloads_switch_it_on_and_off(s):
 
 @row("auto6")
 def an_upgrade(s):
-    s.start(LEASED, source="client", timeouts={"drain_ms": 60000})
+    s.start(source="client", timeouts={"drain_ms": 60000})
     first, second = kept(s), kept(s)
     s.upgrade()
     third = kept(s)
@@ -397,7 +396,7 @@ def an_upgrade(s):
 
 @row("auto4", "graft4")
 def kill_9(s):
-    s.start(LEASED, source="client")
+    s.start(source="client")
     client = kept(s)
     s.crash()
     assert client.echo() == "echo"

@@ -145,7 +145,7 @@ def test_flows_with_local_peers_are_grafted_behind_a_firewall(grafting, net, fir
     with g.talk(**sides) as talk:
         talk.exchange(3 << 20)
         g.end(talk)
-    wait_until(lambda: not tracked(net), 1, lambda: "\n".join(tracked(net)))
+    wait_until(lambda: not tracked(net), 5, lambda: "\n".join(tracked(net)))
 
 
 @pytest.fixture

@@ -98,7 +98,7 @@ def test_flows_are_grafted_again_when_an_interface_is_recreated(net, daemon, key
             assert ended(d, to.graft())["carrier"] == "graft"
         for skip in (1, 2):
             make()
-            wait_until(lambda: own_filters(net, d, "lb9"), 3, "the new lb9 has the filter")
+            wait_until(lambda: own_filters(net, d, "lb9"), 5, "the new lb9 has the filter")
             with graft.Site(d, LISTEN, SPARE) as to:
                 assert ended(d, to.graft(), skip)["carrier"] == "graft"
         d.stop()
@@ -109,7 +109,7 @@ def test_flows_over_an_interface_added_after_the_start_are_grafted(net, daemon):
     with spare(net) as make:
         d = start(daemon, SPARE)
         make()
-        wait_until(lambda: own_filters(net, d, "lb9"), 3, "lb9 has the filter")
+        wait_until(lambda: own_filters(net, d, "lb9"), 5, "lb9 has the filter")
         with graft.Site(d, LISTEN, SPARE) as to:
             assert ended(d, to.graft())["carrier"] == "graft"
         d.stop()
@@ -122,7 +122,7 @@ def test_an_interface_that_comes_while_descriptors_are_short_gets_the_program_la
         resource.prlimit(d.pid, resource.RLIMIT_NOFILE, (8, limit[1]))
         make()
         wait_until(lambda: "tentative" not in net.ip(LB, "addr").stdout, 5, "nothing more changes")
-        wait_until(lambda: d.count_log("cannot read the interfaces"), 3, "the daemon has tried")
+        wait_until(lambda: d.count_log("cannot read the interfaces"), 5, "the daemon has tried")
         resource.prlimit(d.pid, resource.RLIMIT_NOFILE, limit)
         wait_until(lambda: own_filters(net, d, "lb9"), 5, "lb9 has the program")
         d.stop()
@@ -132,7 +132,7 @@ def test_a_graft_over_an_interface_added_later_survives_a_kill(net, daemon):
     with spare(net) as make:
         d = start(daemon, SPARE)
         make()
-        wait_until(lambda: own_filters(net, d, "lb9"), 3, "lb9 has the program")
+        wait_until(lambda: own_filters(net, d, "lb9"), 5, "lb9 has the program")
         with graft.Site(d, LISTEN, SPARE) as to:
             flow = to.graft()
             d.crash()

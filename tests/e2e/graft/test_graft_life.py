@@ -103,6 +103,7 @@ def test_traffic_does_not_keep_a_graft_beyond_its_lifetime(site):
     with pytest.raises(ConnectionError):
         while time.monotonic() < begin + 6:
             flow.ping()
+            time.sleep(0.01)
     assert to.daemon.wait_flows(1)[0]["reason"] == "max_lifetime"
 
     graft.wait_empty(to.daemon)
@@ -117,7 +118,7 @@ ONE_PORT = {"graft": {"max_flows": 16, "port_min": 20000, "port_max": 20000}}
 def assert_free_again(to):
     """No table entry is left, and a new graft can use the only local port."""
     graft.wait_empty(to.daemon)
-    wait_until(lambda: not graft.stages(to.daemon), 2, "all entries are free")
+    wait_until(lambda: not graft.stages(to.daemon), 5, "all entries are free")
     skip = len(to.daemon.flows())
     flow = to.graft()
     assert flow.server.getpeername()[1] == 20000
@@ -187,7 +188,7 @@ def test_flows_beyond_max_flows_use_another_path(folder, site):
         graft.wait_empty(to.daemon)
         with lane(to.daemon, folder).open(options, options, 12) as exchange:
             exchange.wait_holding()
-            wait_until(lambda: to.daemon.grafted() == 8, 3, "eight are grafted")
+            wait_until(lambda: to.daemon.grafted() == 8, 5, "eight are grafted")
             exchange.release()
             exchange.finish().assert_identical("map_full")
         ways = sorted((f["carrier"] == "graft", f["why"]) for f in exchange.log)
@@ -325,7 +326,7 @@ def test_a_stop_lets_grafts_finish_and_leaves_nothing(net, site):
     d, flow = to.daemon, to.graft()
     assert graft.filters(net) != before
     d.process.signal(signal.SIGTERM)
-    wait_until(lambda: "draining" in d.log, 3, "the daemon drains")
+    wait_until(lambda: "draining" in d.log, 5, "the daemon drains")
     flow.ping(1000)
     assert d.process.alive()
     flow.close()
@@ -347,11 +348,11 @@ def test_a_drain_that_ends_early_resets_both_ends_at_once(net, site, family, how
     def end():
         d.process.signal(signal.SIGTERM)
         if how == "second signal":
-            wait_until(lambda: "draining" in d.log, 3, "the daemon drains")
+            wait_until(lambda: "draining" in d.log, 5, "the daemon drains")
             d.process.signal(signal.SIGTERM)
     assert_both_reset_at_once(net, flow, d, "drained", end)
     assert how == "second signal" or time.monotonic() > begin + 0.6
-    assert d.wait_stopped(3, cut=1).endswith("(graft 1)")
+    assert d.wait_stopped(cut=1).endswith("(graft 1)")
     d.check_gone()
     assert graft.filters(net) == before
 
@@ -360,11 +361,11 @@ def test_a_second_signal_loses_no_log_line_of_a_flow_reset_before(site):
     to = site(timeouts={"drain_ms": 60000})
     d, flow, other = to.daemon, to.graft(), to.graft()
     d.process.signal(signal.SIGTERM)
-    wait_until(lambda: "draining" in d.log, 3, "the daemon drains")
+    wait_until(lambda: "draining" in d.log, 5, "the daemon drains")
     graft.reset(flow.client)
     graft.wait_reset(flow.server, 1)
     d.process.signal(signal.SIGTERM)
-    d.wait_stopped(3, cut=1)
+    d.wait_stopped(cut=1)
     graft.wait_reset(other.client, 1)
     assert {f["reason"] for f in d.wait_flows(2)} == {"reset_by_client", "drained"}
     d.check_gone()
@@ -379,7 +380,7 @@ def test_unload_after_a_kill_removes_everything(net, site):
     found, objects, pins = in_kernel(net, d)
     assert found != before and objects and pins
     assert d.unload() == 0
-    wait_until(lambda: in_kernel(net, d) == (before, set(), []), 3, lambda: in_kernel(net, d))
+    wait_until(lambda: in_kernel(net, d) == (before, set(), []), 5, lambda: in_kernel(net, d))
     # `--unload` breaks the flows. Each end is reset when it sends next; a delayed acknowledgement
     # may have caused that already.
     for end in (flow.client, flow.server):

@@ -49,6 +49,7 @@ def filled(net, daemon):
 
 
 @pytest.mark.skipif(SAN, reason="its allocator keeps memory, and everything takes longer")
+@pytest.mark.alone  # measures CPU time, and ends with a flood of resets
 def test_a_hundred_thousand_idle_grafts_are_cheap_and_end_promptly(filled):
     d = filled
     assert d.grafted() == d.metric("l4lb_backend_active_connections") == COUNT

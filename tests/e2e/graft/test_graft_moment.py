@@ -44,6 +44,7 @@ def counted(net, *names):
 
 @pytest.mark.parametrize("reader", ["fast", "slow"])
 @pytest.mark.parametrize("direction", ["down", "up"])
+@pytest.mark.alone  # a daemon that waits for a CPU causes timeouts of TCP
 def test_a_graft_in_mid_transfer_costs_no_packet_and_no_timeout(start, net, direction, reader):
     g = start(after_bytes=32768 if reader == "fast" else 2 << 20)
     count, size = (200, 2 << 20) if reader == "fast" else (4, 40 << 20)
@@ -69,6 +70,7 @@ def read_slowly(flow, size):
     writer.join()
 
 
+@pytest.mark.alone  # a daemon that waits for a CPU causes timeouts of TCP
 def test_a_graft_in_a_pause_costs_the_next_answer_no_packet(request, start, net):
     """Our socket has promised the backend much more than the slow client takes."""
     g = start(after_bytes=1 << 30, max_rtt_ms=4)

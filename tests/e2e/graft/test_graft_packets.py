@@ -56,6 +56,7 @@ def test_grafting_sixty_four_streaming_flows_loses_no_byte(grafting, who, accele
     promote(g, up, down, **both)
 
 
+@pytest.mark.alone  # brings the host's TCP under memory pressure
 def test_grafting_two_hundred_bulk_flows_loses_no_byte(grafting):
     """
     Some flows may stay ungrafted: those that already end, and those whose buffers do not drain
@@ -282,7 +283,7 @@ def test_the_log_has_the_end_time_and_duration_of_a_graft(grafting):
     assert last - 0.05 <= logged <= end + 0.05, (flow, last, end)
     # The times of grafted packets have the resolution of the kernel's jiffies.
     assert 480 <= int(flow["duration_ms"]) <= (end - begin) * 1000, (flow, begin, end)
-    assert float(flow["connect_ms"]) < 1000, flow
+    assert float(flow["connect_ms"]) < (last - begin - 0.5) * 1000, flow
 
 
 def test_packets_are_counted(grafting):

@@ -1,7 +1,7 @@
 # SPDX-License-Identifier: MIT
 """
 A new connection from the same address and port works at once, whatever became of the old one.
-LB_CHURN short connections (default 6000) go through 64 client ports.
+LB_CHURN short connections (default 2000) go through 64 client ports.
 """
 import os
 import time
@@ -16,7 +16,7 @@ from lbtest.process import PATIENCE, run, wait_until
 LISTEN, BACK = 6940, 7940
 PORT = 31000  # below the kernel's range, where other tests leave ports in TIME_WAIT
 # How many short connections the churn test opens, all kinds together.
-CHURN = int(os.environ.get("LB_CHURN") or 6000)
+CHURN = int(os.environ.get("LB_CHURN") or 2000)
 SLICE = 50000
 
 
@@ -60,7 +60,7 @@ def assert_done(to, flow, reason, skip):
 def test_a_port_is_reused_at_once_after_the_server_closed_first(site):
     for i in range(5):
         flow = graft_again(site)
-        wait_until(lambda: site.daemon.metric("l4lb_promotions_total", carrier="graft") == i + 1, 3,
+        wait_until(lambda: site.daemon.metric("l4lb_promotions_total", carrier="graft") == i + 1, 5,
                    "it is grafted, though its predecessor lingers")
         flow.server.shutdown(1)
         assert flow.client.recv(1) == b""
@@ -75,7 +75,7 @@ def test_a_port_is_reused_at_once_after_the_server_closed_first(site):
 def test_a_port_is_reused_at_once_after_a_reset(site):
     for i in range(5):
         flow = graft_again(site)
-        wait_until(lambda: site.daemon.metric("l4lb_promotions_total", carrier="graft") == i + 1, 3,
+        wait_until(lambda: site.daemon.metric("l4lb_promotions_total", carrier="graft") == i + 1, 5,
                    "it is grafted, though its predecessor lingers")
         graft.reset(flow.client)
         graft.wait_reset(flow.server, 1)

@@ -4,9 +4,7 @@ Something between the load balancer and a peer breaks grafts, for example a fire
 forwarded packets. The daemon has to notice within ten seconds, log a warning, and use another path
 for new flows. It must not raise an alarm for a network that loses all kinds of packets.
 
-Each case has a network and a daemon of its own. A case is a generator: the part before its `yield`
-breaks something, and the part after it checks what the daemon has done. Several cases wait for
-their daemons at the same time.
+Each case has a network and a daemon of its own.
 """
 import contextlib
 import json
@@ -23,14 +21,14 @@ from lbtest import graft, lane as lanes
 from lbtest.daemon import ACCEPTED, NO_LEASE, Daemon, rule
 from lbtest.net import BACKEND, BACKEND_ADDR, CLIENT, CLIENT_ADDR, LB, LB_ADDR, Net
 from lbtest.process import PATIENCE, run, wait_until
+from lbtest.settling import skip_address_detection
 
 LISTEN, BACK = 6930, 7930
 SOON = {"max_flows": 64, "after_bytes": 1}
 # Forwarded packets have one hop less than packets that the load balancer's own sockets send.
 FORWARDED = {4: "ip ttl 63", 6: "ip6 hoplimit 63"}
 CHUNK = 32768
-AT_ONCE = 5  # cases that wait at the same time
-IN_TIME = 12  # seconds: the daemon notices within ten, and a busy machine needs some more
+IN_TIME = 15  # seconds: the daemon notices within ten, and a busy machine needs some more
 
 
 def at(address, port):
@@ -40,11 +38,10 @@ def at(address, port):
 class Lab:
     """A network with a daemon and a backend, for one case."""
 
-    def __init__(self, number, folder):
-        self.folder = folder / f"lab{number}"
-        self.folder.mkdir()
+    def __init__(self, folder):
+        self.folder = folder
         self.stack = contextlib.ExitStack()
-        self.net = Net(f"s{number}")
+        self.net = Net("lab")
         self.stack.callback(self.net.close)
         self.daemon = self.to = None
 
@@ -56,7 +53,7 @@ class Lab:
         usual = BACKEND_ADDR[family]
         # When addresses change, the daemon looks at all routes again, and would repair what a case
         # breaks.
-        wait_until(lambda: "tentative" not in self.net.ip(LB, "addr").stdout, 5, "addresses stay")
+        skip_address_detection(self.net)
         keys = {"idle_ms": 0, "connect_ms": 500}
         path = ACCEPTED if acceleration == "auto" else {"acceleration": acceleration}
         self.daemon = Daemon(self.net, self.folder, {
@@ -116,6 +113,8 @@ def streaming(source, sink):
     arrived.
     """
     done, arrived, errors = threading.Event(), [0], []
+    for end in source, sink:
+        end.settimeout(60 * PATIENCE)  # a segment may be lost several times in a row
 
     def pump():
         try:
@@ -180,24 +179,23 @@ def forwarded_packets_are_dropped(lab, side, family):
     flow = lab.start(family).graft()
     with lab.losing(side, FORWARDED[family]):
         (flow.server if side == CLIENT else flow.client).sendall(b"x" * 1000)
-        yield
         assert_ended(lab, flow)
 
 
 def forwarded_packets_to_the_client_are_dropped(lab):
-    yield from forwarded_packets_are_dropped(lab, CLIENT, 4)
+    forwarded_packets_are_dropped(lab, CLIENT, 4)
 
 
 def forwarded_packets_to_the_client_are_dropped_ipv6(lab):
-    yield from forwarded_packets_are_dropped(lab, CLIENT, 6)
+    forwarded_packets_are_dropped(lab, CLIENT, 6)
 
 
 def forwarded_packets_to_the_backend_are_dropped(lab):
-    yield from forwarded_packets_are_dropped(lab, BACKEND, 4)
+    forwarded_packets_are_dropped(lab, BACKEND, 4)
 
 
 def forwarded_packets_to_the_backend_are_dropped_ipv6(lab):
-    yield from forwarded_packets_are_dropped(lab, BACKEND, 6)
+    forwarded_packets_are_dropped(lab, BACKEND, 6)
 
 
 def the_answer_to_a_question_is_dropped(lab):
@@ -205,7 +203,6 @@ def the_answer_to_a_question_is_dropped(lab):
     with lab.losing(CLIENT, FORWARDED[4]):
         flow.send(1000)
         flow.server.sendall(b"x" * 1000)
-        yield
         assert_ended(lab, flow)
 
 
@@ -214,7 +211,6 @@ def an_upload_loses_its_acknowledgements(lab):
     flow = lab.start().graft()
     with lab.losing(CLIENT, f"{FORWARDED[4]} meta length < 100 tcp flags & (fin|rst|syn) == 0"):
         flow.send(1000)
-        yield
         assert_ended(lab, flow)
 
 
@@ -226,7 +222,6 @@ def a_tc_filter_drops_forwarded_packets(lab):
     run(*lab.net.inside(LB), "tc", "filter", "add", "dev", "lb1", "egress", "bpf", "da",
         "bytecode", code)
     flow.client.sendall(b"x" * 1000)
-    yield
     assert_ended(lab, flow)
 
 
@@ -237,7 +232,6 @@ def every_tenth_forwarded_packet_is_dropped(lab, side=BACKEND):
     with lab.net.small_packets(), \
             lab.losing(side, f"{FORWARDED[4]} numgen random mod 10 == 0"), \
             streaming(source, sink) as arrived:
-        yield
         lab.wait_stalls("lossy")
         assert len(re.findall("warn .* a grafted flow loses packets between lb0 and lb1",
                               lab.daemon.log)) == 1
@@ -248,7 +242,7 @@ def every_tenth_forwarded_packet_is_dropped(lab, side=BACKEND):
 
 
 def every_tenth_packet_of_a_download_is_dropped(lab):
-    yield from every_tenth_forwarded_packet_is_dropped(lab, CLIENT)
+    every_tenth_forwarded_packet_is_dropped(lab, CLIENT)
 
 
 # --- tables, routes and hosts that are broken -----------------------------------------------------
@@ -276,7 +270,6 @@ def a_key_is_deleted_from_the_flow_table(lab):
     key = dump(lab.daemon, "lb_graft_v4")[0]["key"]
     run("bpftool", "map", "delete", "pinned", lab.daemon.pin_dir / "lb_graft_v4", "key", "hex",
         *(byte[2:] for byte in key))
-    yield
     assert_ended(lab, flow, "key_gone")
 
 
@@ -288,7 +281,6 @@ def the_flow_table_names_a_wrong_interface(lab):
     flow = lab.start().graft()
     change_entry(lab.daemon, send_to_lo)
     flow.client.sendall(b"x" * 1000)
-    yield
     flow.server.settimeout(IN_TIME * PATIENCE)
     with contextlib.suppress(ConnectionResetError):
         if flow.server.recv(1000):
@@ -308,7 +300,6 @@ def the_neighbour_entry_of_a_backend_is_wrong(lab):
     backend = flow.server.getsockname()[0]
     lab.net.ip(LB, f"neigh replace {backend} lladdr 02:00:00:00:00:99 dev lb1 nud permanent")
     flow.client.sendall(b"x" * 1000)
-    yield
     assert_silent_host_noticed(lab)
     assert open_working(lab.to).server.getsockname()[0] != backend
 
@@ -339,7 +330,6 @@ def the_link_to_a_backend_is_down(lab):
         flow = to.graft()
     lab.net.ip(BACKEND, "link set eth0 down")
     flow.client.sendall(b"x" * 1000)
-    yield
     assert_silent_host_noticed(lab)
     assert open_working(to).server.getsockname()[0] == CLIENT_ADDR[4]
 
@@ -350,7 +340,6 @@ def a_host_is_gone(lab):
     flow, other = to.graft(), to.graft()
     with lab.losing(CLIENT, f"tcp dport {flow.client.getsockname()[1]}"):
         flow.server.sendall(b"x" * 1000)
-        yield
         assert_silent_host_noticed(lab)
         third = to.graft()
     third.ping()
@@ -363,7 +352,6 @@ def a_rule_with_acceleration_graft_is_watched_too(lab):
     flow = to.graft()
     with lab.losing(BACKEND, FORWARDED[4]):
         flow.client.sendall(b"x" * 1000)
-        yield
         assert lab.daemon.wait_flows(1, seconds=IN_TIME)[0]["reason"] == "stalled"
         assert "a grafted flow hangs" in lab.daemon.log
     assert lab.barred() == 1
@@ -379,7 +367,6 @@ def where_no_graft_works_one_flow_at_a_time_is_tried(lab):
         wait_until(lambda: to.daemon.grafted() == 1, 5, "the first flow is on trial")
         flow.client.sendall(b"x" * 1000)
         others = to.open_busy(5)
-        yield
         line = to.daemon.wait_flows(1, seconds=IN_TIME)[0]
         assert (line["reason"], line["carrier"]) == ("stalled", "graft"), line
         for other in others:
@@ -402,7 +389,6 @@ def a_new_firewall_rule_costs_one_flow(lab):
         wait_until(lambda: to.daemon.grafted() == 3, 5, "the first flow is on trial")
         flow.client.sendall(b"x" * 1000)
         others = to.open_busy(5)
-        yield
         line = to.daemon.wait_flows(1, seconds=IN_TIME)[0]
         assert (line["reason"], line["carrier"]) == ("stalled", "graft"), line
         for other in others:
@@ -425,7 +411,6 @@ def no_client_of_nat_gets_an_answer(lab):
         for _ in range(3):
             to.open().ping()
             time.sleep(0.6)  # with connect_ms a second: only one client a second tries the path
-        yield
         assert_nat_is_closed(lab)
         begin = time.monotonic()
         to.open().ping()
@@ -437,7 +422,6 @@ def a_flow_of_nat_stalls(lab):
     flow.ping()
     with lab.losing(BACKEND, FORWARDED[4]):
         flow.client.sendall(b"x" * 1000)
-        yield
         assert lab.daemon.wait_flows(1, seconds=IN_TIME)[0]["reason"] == "stalled"
         assert_nat_is_closed(lab)
         assert_carried_elsewhere(lab)
@@ -461,7 +445,6 @@ def a_network_that_loses_packets_causes_no_alarm(lab):
     with lab.net.small_packets(), \
             lab.losing(CLIENT, "meta l4proto tcp numgen random mod 20 == 0"), \
             streaming(flow.server, flow.client):
-        yield
         assert_no_alarm(lab, 12)
 
 
@@ -469,7 +452,6 @@ def a_reader_that_does_not_read_causes_no_alarm(lab):
     flow = lab.start().graft()
     flow.server.setsockopt(socket.SOL_SOCKET, socket.SO_RCVBUF, 4096)
     sent = graft.stall(flow.client)
-    yield
     assert_no_alarm(lab, 9)
     flow.server.settimeout(60 * PATIENCE)  # a probe has to find the small window open
     flow.take(sent)
@@ -500,54 +482,13 @@ CASES = [
 ]
 
 
-class CaseRunner:
-    """
-    Begins AT_ONCE cases at a time, so that their waits overlap. Not all at once: after a stall the
-    daemon avoids grafts for a minute only, and each case checks that it does.
-    """
-
-    def __init__(self, folder, cases):
-        self.folder, self.waiting = folder, list(cases)
-        self.begun = {}  # {case: (its lab, its generator, the exception before its yield)}
-
-    def _begin(self, case):
-        lab = Lab(len(self.begun), self.folder)
-        going, error = case(lab), None
-        try:
-            for _ in going:
-                break
-        except BaseException as e:  # pylint: disable=broad-exception-caught
-            error = e  # raised by the case's own test
-        self.begun[case] = (lab, going, error)
-
-    def get(self, case):
-        while case not in self.begun:
-            some, self.waiting = self.waiting[:AT_ONCE], self.waiting[AT_ONCE:]
-            for each in some:
-                self._begin(each)
-        return self.begun[case]
-
-    def close(self):
-        for lab, going, _ in self.begun.values():
-            going.close()
-            lab.close()
-
-
-@pytest.fixture(scope="module")
-def runner(request, ready_to_test, tmp_path_factory):
-    made = CaseRunner(tmp_path_factory.mktemp("labs"),
-                      [item.callspec.params["case"] for item in request.session.items
-                       if item.module is request.module])
-    yield made
-    made.close()
+@pytest.fixture
+def lab(ready_to_test, folder):
+    with contextlib.closing(Lab(folder)) as made:
+        yield made
 
 
 @pytest.mark.parametrize("case", CASES, ids=lambda case: case.__name__)
-def test_the_daemon_detects_broken_grafts_and_raises_no_false_alarm(runner, case):
-    lab, going, error = runner.get(case)
-    if error:
-        raise error
-    for _ in going:
-        raise AssertionError("a case has one yield")
+def test_the_daemon_detects_broken_grafts_and_raises_no_false_alarm(lab, case):
+    case(lab)
     lab.daemon.stop()
-    lab.close()

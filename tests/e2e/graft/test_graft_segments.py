@@ -136,7 +136,7 @@ def test_forged_packets_do_no_more_harm_than_to_a_direct_connection(grafting, ne
             forge(net, from_side, end.getsockname(), end.getpeername(), flags, sends + distance,
                   expects, payload)
         # The forged packets belong to the flow and are forwarded: the receiver decides about them.
-        wait_until(lambda: g.packets() >= before + 3, 2, "the forged packets are forwarded")
+        wait_until(lambda: g.packets() >= before + 3, 5, "the forged packets are forwarded")
         talk.exchange(200000)
         assert g.daemon.grafted() == 1
         g.end(talk)

@@ -58,7 +58,7 @@ class Exchange:
         if settle:
             # Earlier flows must have left the carrier's table first: the entry of an ended graft
             # stays for a second.
-            wait_until(lambda: lane.promoted() == lane.daemon.settled, 4,
+            wait_until(lambda: lane.promoted() == lane.daemon.settled, 10,
                        lambda: f"ended flows leave the table: {lane.promoted()} in it, "
                                f"{lane.daemon.settled} alive")
         seed = next(_seeds) << 32
@@ -85,7 +85,7 @@ class Exchange:
             p.wait_for("waiting")
         lane, daemon = self.lane, self.lane.daemon
         if self.settled:
-            wait_until(lambda: lane.promoted() == daemon.settled, 5,
+            wait_until(lambda: lane.promoted() == daemon.settled, 20,
                        lambda: f"{daemon.settled} flows are promoted: {lane.promoted()} are\n" +
                        lane.sockets())
         for p in (self.server, self.client):

@@ -23,6 +23,7 @@ from .daemon import NO_LEASE, Daemon, rule
 from .grafting import endpoint
 from .net import BACKEND_ADDR, CLIENT, LB_ADDR, Net
 from .process import PATIENCE, wait_until
+from .settling import skip_address_detection, wait_followed
 
 LISTEN, BACK = 7550, 8550
 TO = (LB_ADDR[4], LISTEN)
@@ -44,7 +45,12 @@ Start = Callable[..., Daemon]
 
 
 def _begin(daemon: Callable[..., Daemon], *rules: dict[str, Any], **graft: Any) -> Daemon:
-    d = daemon({"graft": {"max_flows": 4096, **graft}, "rules": list(rules)}).start()
+    d = daemon({"graft": {"max_flows": 4096, **graft}, "rules": list(rules)})
+    if graft.get("lease_ms") == 0:
+        d.start()
+    else:
+        skip_address_detection(d.net)
+        wait_followed(d.start().pid)
     if any(r["acceleration"] != lanes.RELAY for r in rules):
         lanes.skip_without(lanes.NAT, d)
     return d

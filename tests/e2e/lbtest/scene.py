@@ -34,6 +34,7 @@ from .daemon import PROGRAM, Daemon, rule
 from .grafting import endpoint
 from .net import BACKEND, BACKEND_ADDR, CLIENT, CLIENT_ADDR, LB, LB_ADDR, Net
 from .process import PATIENCE, ROOT, run, wait_until
+from .settling import ROUTES_SETTLE, skip_address_detection, wait_asleep, wait_followed
 
 PORT = 7080
 PORTS = {"A": 8081, "B": 8082, "C": 8083}
@@ -263,7 +264,8 @@ class Scene:
         self.clients: list[Client] = []
         self.visits: dict[bytes, Visit] = {}
         self.ports = itertools.count(2000)
-        self.successor = 0
+        self.successor = self.successor_pid = 0
+        self.changed = False  # the daemon may still have to follow a change of its host
         self.net = self.new_net()
         stack.callback(self.net.close)
         self.run(f"sh -ec 'ip addr add {PROBE[4]}/24 dev eth0; "
@@ -277,6 +279,7 @@ class Scene:
         return Net("same")
 
     def run(self, command: str, side: str = LB, stdin: str | None = None) -> str:
+        self.changed |= side == LB
         return run(*self.net.inside(side), "sh", "-ec", command, stdin=stdin).stdout
 
     def serve(self, letter: str, side: str = BACKEND) -> Server:
@@ -313,12 +316,15 @@ class Scene:
             own.mkdir(0o700)
         for own in d.pin_dir, d.admin_socket.parent, self.folder, *self.folder.rglob("*"):
             os.chown(own, USER, USER)
+        if self.acceleration == "auto":
+            skip_address_detection(self.net)
         self.start_again()
         if self.acceleration != lanes.RELAY:
             lanes.skip_without(lanes.GRAFT, d)
 
     def start_again(self) -> None:
         self.daemon.spawn().wait_ready()
+        self.settle()
         status = Path(f"/proc/{self.daemon.pid}/status").read_text()
         assert re.search(rf"^Uid:\s+{USER}\s+{USER}\s", status, re.M), status
 
@@ -333,7 +339,18 @@ class Scene:
         self.daemon.crash()
 
     def upgrade(self) -> None:
-        self.successor = os.pidfd_open(self.daemon.ctl("upgrade")["pid"])
+        self.successor_pid = self.daemon.ctl("upgrade")["pid"]
+        self.successor = os.pidfd_open(self.successor_pid)
+
+    @property
+    def pid(self) -> int:
+        return self.successor_pid or self.daemon.pid
+
+    def settle(self, delay: float = ROUTES_SETTLE) -> None:
+        """Waits until the path nat has followed the host, which it does after <delay> seconds."""
+        if self.acceleration == "auto":
+            wait_followed(self.pid, delay)
+        self.changed = False
 
     def _end_daemon(self) -> None:
         if self.successor:
@@ -449,6 +466,8 @@ class Scene:
             self.close(client)
             return self.acceleration != "auto" or client.carrier == lanes.NAT
         seen: list[dict[str, Any]] = []
+        if self.changed:
+            self.settle()  # or the change would end the lease that is earned here
         wait_until(is_open, 5, lambda: f"the path nat is open: {seen}", 0.002)
 
     def several(self, count: int, *args: Any, keep: bool = False, silent: tuple[int, ...] = (),
@@ -461,7 +480,11 @@ class Scene:
         for number in range(count):
             if self.warms:
                 self.warm()
-            time.sleep(pause)
+            if pause:
+                wait_followed(self.pid, pause)  # the daemon ends entries of conntrack
+                time.sleep(pause)
+            elif self.acceleration == "auto":
+                wait_asleep(self.pid)  # it has granted leases and claimed ports
             self.syns.take()
             client = self.connect(*args, seconds=SILENCE if number in silent else WAIT, **where)
             found.append(client)

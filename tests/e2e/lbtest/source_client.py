@@ -20,6 +20,7 @@ from .daemon import rule
 from .grafting import addresses, endpoint, sysctls
 from .net import BACKEND, BACKEND_ADDR, CLIENT, CLIENT_ADDR, LB, LB_ADDR, Net
 from .process import run
+from .settling import skip_address_detection
 
 LISTEN, PORT = 6870, 7870
 OWN_ADDR = {4: "10.81.1.1", 6: "fd81:1::1"}  # of the load balancer, towards the backends
@@ -43,6 +44,7 @@ def routed_net(tag="kept"):
     made = Net(tag)
     try:
         route_back(made)
+        skip_address_detection(made)
         made.ip(CLIENT, f"addr add {SECOND_CLIENT[4]}/24 dev eth0")
         # The kernel does not choose a deprecated address by itself.
         made.ip(CLIENT, f"addr add {SECOND_CLIENT[6]}/64 dev eth0 nodad preferred_lft 0")

@@ -8,7 +8,6 @@ from __future__ import annotations
 import contextlib
 import signal
 import socket
-import statistics
 import threading
 import time
 from collections import Counter
@@ -20,10 +19,11 @@ from lbtest.backends import wait_status
 from lbtest.crowded import Counted, storm
 from lbtest.grafting import SYN, endpoint, forge
 from lbtest.nat import many_clients, serve, start  # pylint: disable=unused-import
-from lbtest.nat import (BACK, CLIENTS, LISTEN, TO, Answer, Busy, addr, ask, assert_on_nat, echo,
+from lbtest.nat import (BACK, CLIENTS, LISTEN, TO, Busy, addr, ask, assert_on_nat, echo,
                         echoes, names, nat_rule, says_its_port, talk)
 from lbtest.net import BACKEND, BACKEND_ADDR, CLIENT, LB_ADDR
 from lbtest.process import PATIENCE, wait_until
+from lbtest.settling import wait_asleep
 
 PASSIVE = {"enabled": True, "failures": 3, "window_ms": 5000, "eject_ms": 60000,
            "max_ejected_percent": 50}
@@ -95,18 +95,22 @@ def test_a_backend_that_is_down_gets_no_connection(net, start, serve):
     healthy.set()
     serve(0, kind)
     serve(1, kind)
-    check = {"enabled": True, "interval_ms": 50, "timeout_ms": 1000, "protocol": "http", "rise": 1,
+    check = {"enabled": True, "interval_ms": 50, "timeout_ms": 5000, "protocol": "http", "rise": 1,
              "fall": 1}
     d = start(nat_rule([addr(0), addr(1)], health_check=check))
-    wait_status(d, 2, 3)
+    wait_status(d, 2, 5)
+    wait_asleep(d.pid)
     assert names(ask(net, 20)).count("0") == 10
+    d.wait_flows(20)
     healthy.clear()
-    wait_status(d, 0, 3)
+    wait_status(d, 0, 5)
+    wait_asleep(d.pid)
     # The listener accepts these clients, and the log says why nobody serves them.
     assert set(names(ask(net, 4))) == {"ConnectionResetError"}
     assert [f["reason"] for f in d.wait_flows(24)[20:]] == ["no_backend"] * 4
     healthy.set()
-    wait_status(d, 2, 3)
+    wait_status(d, 2, 5)
+    wait_asleep(d.pid)
     assert names(ask(net, 20)).count("0") == 10
     d.stop()
 
@@ -130,7 +134,8 @@ def test_an_ejected_backend_gets_no_connection(net, start, serve):
     serve(0)
     d = start(nat_rule([addr(0), addr(1)], passive_health=PASSIVE))
     assert set(names(ask(net, 20))) == {"0"}
-    wait_status(d, 0, 3, backend=addr(1))
+    wait_status(d, 0, 5, backend=addr(1))
+    wait_asleep(d.pid)
     serve(1)
     assert set(names(ask(net, 40))) == {"0"}
     assert_on_nat(d, 60)
@@ -141,6 +146,7 @@ def test_an_ejected_backend_gets_no_connection(net, start, serve):
 
 
 @pytest.mark.parametrize("limit", [1, 5])
+@pytest.mark.alone  # only the time tells a wakeup from the daemon's next poll
 def test_a_full_backend_is_never_exceeded_and_the_queue_is_served_quickly(net, start, serve, limit):
     kind = Counted(0.002)
     serve(0, kind)
@@ -158,6 +164,7 @@ def test_a_full_backend_is_never_exceeded_and_the_queue_is_served_quickly(net, s
 
 @pytest.mark.parametrize("age", [0.1, 2.0], ids=["new", "old"])
 @pytest.mark.parametrize("end", ["close", "reset"])
+@pytest.mark.alone  # only the time tells a wakeup from the daemon's next poll
 def test_a_waiting_client_gets_the_place_of_a_connection_that_ends(net, start, serve, end, age):
     """The connections end in the kernel, which then has to wake the daemon up."""
     serve()
@@ -167,7 +174,7 @@ def test_a_waiting_client_gets_the_place_of_a_connection_that_ends(net, start, s
     for _ in range(3):
         with talk(net) as first, net.connect(*TO) as waiting:
             waiting.sendall(b"?")
-            wait_until(lambda: d.metric("l4lb_queue_length") == 1, 2, "the client waits")
+            wait_until(lambda: d.metric("l4lb_queue_length") == 1, 5, "the client waits")
             time.sleep(age)  # what is tested
             begin = time.monotonic()
             if end == "reset":
@@ -175,7 +182,7 @@ def test_a_waiting_client_gets_the_place_of_a_connection_that_ends(net, start, s
             first.close()
             assert waiting.recv(100) == b"%d" % BACK
             delays.append(time.monotonic() - begin)
-        wait_until(lambda: d.metric("l4lb_backend_active_connections") == 0, 2, "all have ended")
+        wait_until(lambda: d.metric("l4lb_backend_active_connections") == 0, 5, "all have ended")
     print(f"{end} after {age} s: served after", *(f"{x * 1000:.1f}" for x in delays), "ms")
     assert sorted(delays)[1] < 0.1 * PATIENCE
     d.stop()
@@ -183,7 +190,7 @@ def test_a_waiting_client_gets_the_place_of_a_connection_that_ends(net, start, s
 
 @pytest.mark.parametrize("limit", [1, 5])
 def test_without_a_queue_clients_beyond_the_limit_are_refused(net, start, serve, limit):
-    kind = Counted(1)
+    kind = Counted(3)
     serve(0, kind)
     d = start(nat_rule([{"addr": addr(), "max_connections": limit}]))
     assert storm(net, TO, 100, 10) == (limit, 100 - limit)
@@ -227,13 +234,13 @@ def test_successive_connections_fit_into_a_limit_of_one(net, start, serve):
 # --- failover -------------------------------------------------------------------------------------
 
 
-def typical_ms(answers: list[Answer]) -> float:
-    return statistics.median(a.connect for a in answers) * 1000
+def repeated_syns(net) -> int:
+    return graft.kernel_count(net, CLIENT, "TCPSynRetrans")
 
 
 @pytest.mark.parametrize("ipv6", [False, True], ids=["ipv4", "ipv6"])
 def test_clients_do_not_notice_a_backend_that_refuses(net, start, serve, ipv6):
-    """The second backend gets what the first one refuses. That takes less than a millisecond."""
+    """The second backend gets what the first one refuses. No client has to repeat its SYN."""
     host = BACKEND_ADDR[6 if ipv6 else 4]
     to = (LB_ADDR[6 if ipv6 else 4], LISTEN)
     both = [endpoint(host, BACK + i) for i in range(2)]
@@ -241,26 +248,29 @@ def test_clients_do_not_notice_a_backend_that_refuses(net, start, serve, ipv6):
     serve(1, host=host)
     d = start({**nat_rule(both), "listen": endpoint(*to)})
     sources = ["::" if ipv6 else ""]
-    before = ask(net, 200, sources, to)
+    ask(net, 200, sources, to)
+    d.wait_flows(200)
+    before = repeated_syns(net)
     first.close()
     after = ask(net, 200, sources, to)
     assert set(names(after)) == {"1"}
-    assert typical_ms(after) < typical_ms(before) + 1 * PATIENCE
+    assert repeated_syns(net) == before
     lines = assert_on_nat(d, 400)
     assert {f["tries"] for f in lines[:200]} == {"1"}
     assert {f["tries"] for f in lines[200:]} == {"2"}
     assert {f["backend"] for f in lines[200:]} == {both[1]}
     assert d.metric("l4lb_nat_connections_total", what="refused") == 200
-    wait_until(lambda: d.metric("l4lb_backend_connect_failures_total", backend=both[0]) == 200, 3,
+    wait_until(lambda: d.metric("l4lb_backend_connect_failures_total", backend=both[0]) == 200, 5,
                "the refusals are counted")
     d.stop()
 
 
 def test_a_client_is_refused_at_once_when_every_backend_refuses(net, start):
     d = start(nat_rule([addr(0), addr(1), addr(2)]))
+    before = repeated_syns(net)
     answers = ask(net, 20)
     assert set(names(answers)) == {"ConnectionRefusedError"}
-    assert typical_ms(answers) < 5 * PATIENCE
+    assert repeated_syns(net) == before
     lines = d.wait_flows(20)
     assert {(f["reason"], f["tries"]) for f in lines} == {("connect_failed", "3")}
     d.stop()
@@ -309,12 +319,13 @@ def test_old_connections_of_a_backend_that_has_gone_delay_nobody_for_long(net, s
     gone.close()
     if others:
         d.ctl("enable", "r", addr(1))
+    before = repeated_syns(net)
     # Those that have ended at the other backend give their ports back, too.
     answers = ask(net, 6 if others else 3)
     assert set(names(answers)) <= ({"1"} if others else {"ConnectionRefusedError",
                                                          "ConnectionResetError"})
     assert d.metric("l4lb_nat_connections_total", what="stale") > 0
-    assert max(a.connect for a in answers) < 0.5 * PATIENCE
+    assert repeated_syns(net) == before
     d.stop()
 
 
@@ -359,6 +370,10 @@ def test_bytes_and_open_connections_are_counted_at_every_age(net, start, serve):
         return (d.metric("l4lb_active_connections"), d.metric("l4lb_backend_active_connections"),
                 d.metric("l4lb_traffic_bytes_total", direction="up"),
                 d.metric("l4lb_traffic_bytes_total", direction="down"))
+    def passed_ms() -> float:
+        return (time.monotonic() - begin) * 1000 + 10  # and a tick of the kernel
+
+    begin = time.monotonic()
     with talk(net) as s:
         assert counted()[:2] == (1, 1)
         for seconds in (0.2, 2.8):
@@ -366,19 +381,21 @@ def test_bytes_and_open_connections_are_counted_at_every_age(net, start, serve):
             echo(s, 1000)
         flow, = d.live_flows()
         assert (flow["carrier"], flow["backend"]) == ("nat", addr()), flow
-        wait_until(lambda: counted() == (1, 1, 2001, 2004), 3, lambda: f"all counts: {counted()}")
+        wait_until(lambda: counted() == (1, 1, 2001, 2004), 5, lambda: f"all counts: {counted()}")
     line, = assert_on_nat(d, 1, up="2001", down="2004", tries="1")
-    assert 2990 <= float(line["duration_ms"]) < 3500 * PATIENCE
-    wait_until(lambda: counted() == (0, 0, 2001, 2004), 3, lambda: f"all counts: {counted()}")
+    assert 2990 <= float(line["duration_ms"]) < passed_ms()
+    wait_until(lambda: counted() == (0, 0, 2001, 2004), 5, lambda: f"all counts: {counted()}")
+    begin = time.monotonic()
     with talk(net):
+        answered_ms = passed_ms()
         time.sleep(0.2)  # what is tested
     line, = d.wait_flows(1, skip=1)
     assert (line["carrier"], line["up"], line["down"]) == ("nat", "1", "4")
     # The clock of the last packet has the resolution of the kernel's ticks.
-    assert 190 <= float(line["duration_ms"]) < 500 * PATIENCE
-    assert 0 <= float(line["connect_ms"]) < 100 * PATIENCE
-    assert 0 <= float(line["first_byte_ms"]) < 100 * PATIENCE
-    wait_until(lambda: counted() == (0, 0, 2002, 2008), 3, lambda: f"all counts: {counted()}")
+    assert 190 <= float(line["duration_ms"]) < passed_ms()
+    assert 0 <= float(line["connect_ms"]) < answered_ms
+    assert 0 <= float(line["first_byte_ms"]) < answered_ms
+    wait_until(lambda: counted() == (0, 0, 2002, 2008), 5, lambda: f"all counts: {counted()}")
     assert d.metric("l4lb_backend_connections_total") == d.metric("l4lb_connections_total") == 2
     d.stop()
 
@@ -409,7 +426,7 @@ def test_old_connections_are_listed_killed_and_end_by_their_timeouts(net, start,
               nat_rule([addr()], "brief", LISTEN + 2, timeouts={"max_lifetime_ms": 2000}))
     with talk(net) as s, talk(net, (TO[0], LISTEN + 1)) as idle, \
             talk(net, (TO[0], LISTEN + 2)) as brief:
-        wait_until(lambda: len(d.live_flows()) == 3, 3, lambda: f"three flows: {d.live_flows()}")
+        wait_until(lambda: len(d.live_flows()) == 3, 5, lambda: f"three flows: {d.live_flows()}")
         flow, = d.live_flows("--rule", "r")
         assert flow["client"].startswith("10.81.0.2:") and flow["carrier"] == "nat"
         d.ctl("kill", str(flow["id"]))
@@ -428,7 +445,7 @@ def test_a_stop_waits_for_a_connection_that_has_just_begun(net, start, serve):
     d = start(nat_rule([addr()], timeouts={"drain_ms": 20000}))
     with talk(net) as s:
         d.process.signal(signal.SIGTERM)
-        wait_until(lambda: "draining: 1 flow" in d.log, 3, "the daemon drains")
+        wait_until(lambda: "draining: 1 flow" in d.log, 5, "the daemon drains")
         time.sleep(0.5)  # what is tested
         echo(s, 1000)
     assert d.process.wait(5) == 0

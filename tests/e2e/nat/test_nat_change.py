@@ -29,6 +29,8 @@ FLOWS = 8
 # A lost packet costs a second or more.
 LONGEST_MS = 950 * PATIENCE
 DRAIN = {"drain_ms": 60000}
+# The clients of `load` take all the CPU time that they get, and time each connection.
+FLOODS = pytest.mark.alone
 
 
 @pytest.fixture
@@ -134,6 +136,7 @@ def check_log(d, count, names=("web",), missing=0):
 # --- reloads --------------------------------------------------------------------------------------
 
 
+@FLOODS
 def test_ten_reloads_fail_no_connection(net, started, load, steady):
     d = started()
     long, short = steady(), load()
@@ -166,6 +169,7 @@ def test_ten_reloads_fail_no_connection(net, started, load, steady):
     d.stop()
 
 
+@FLOODS
 def test_a_client_that_gets_denied_does_not_come_in(net, started, load):
     """Not even one connection after the reload has returned."""
     d = started()
@@ -213,6 +217,7 @@ def check_limit(net, d, flows):
         f.exchange(1000)
 
 
+@FLOODS
 def test_upgrades_fail_no_connection(net, started, load, steady):
     d = started(with_rules(*rules(limited())))
     first = d.process
@@ -268,7 +273,9 @@ def test_an_upgrade_spares_connections_on_ports_that_the_path_gets(started, net,
 # --- a killed daemon ------------------------------------------------------------------------------
 
 
-@pytest.mark.parametrize("changed", [False, True], ids=["same", "changed"])
+@pytest.mark.parametrize("changed", [pytest.param(False, marks=pytest.mark.long), True],
+                         ids=["same", "changed"])
+@FLOODS
 def test_a_killed_daemon_fails_no_open_connection(net, started, load, steady, changed):
     """For two seconds there is no daemon. <changed>: the next one has another configuration."""
     more = one("more", 3, (3,), acceleration="nat")
@@ -333,6 +340,7 @@ def test_old_connections_at_the_only_backend_stop_no_client(net, started, echo):
 # --- drains, refusals and stops -------------------------------------------------------------------
 
 
+@FLOODS
 def test_drains_of_a_backend_fail_no_connection(started, load):
     d = started()
     short = load()
@@ -356,6 +364,7 @@ def test_drains_of_a_backend_fail_no_connection(started, load):
 
 
 @pytest.mark.parametrize("leases", [False, True], ids=["kernel", "leases"])
+@FLOODS
 def test_a_backend_that_refuses_fails_no_connection(started, load, leases):
     """At one of the two backends nobody listens. It earns no lease: the daemon has its turns."""
     conf = with_rules(*rules(back=(WEB, WEB + 9)))
@@ -372,6 +381,7 @@ def test_a_backend_that_refuses_fails_no_connection(started, load, leases):
     d.stop()
 
 
+@FLOODS
 def test_a_stop_fails_no_connection_that_began_before(started, load, steady):
     """`shutdown_delay_ms` after SIGTERM the listeners close. From then on clients are refused."""
     d = started(with_rules(*rules(), shutdown_delay_ms=2000))

@@ -19,7 +19,8 @@ from lbtest.nat import serve, start  # pylint: disable=unused-import
 from lbtest.nat import (BACK, LISTEN, TO, Busy, addr, ask, assert_on_nat, echo, echoes, names,
                         nat_rule, talk)
 from lbtest.net import BACKEND, BACKEND_ADDR, CLIENT, LB, LB_ADDR
-from lbtest.process import PATIENCE, wait_until
+from lbtest.process import wait_until
+from lbtest.settling import wait_followed
 from lbtest.talk import Talk
 
 FIRST, SECOND, THIRD = "10.81.1.1", "10.81.1.31", "10.81.1.32"
@@ -123,16 +124,17 @@ def test_a_new_address_of_the_host_is_served_and_a_removed_one_is_not(net, start
     later = "10.81.0.77"
     d = start({**nat_rule([addr()]), "listen": f"0.0.0.0:{LISTEN}"})
     assert names(ask(net, 2)) == ["0", "0"]
+    d.wait_flows(2)
     net.ip(CLIENT, f"neigh replace {later} lladdr {mac(net, LB, 'lb0')} dev eth0")
     try:
         for _ in range(2):
             net.ip(LB, f"addr add {later}/24 dev lb0")
-            time.sleep(0.3 * PATIENCE)  # changes of addresses are followed after 50 ms
+            wait_followed(d.pid)
             skip = len(d.flows())
             assert names(ask(net, 4, to=(later, LISTEN))) == ["0"] * 4
             assert {f["carrier"] for f in d.wait_flows(4, skip=skip)} == {"nat"}
             net.ip(LB, f"addr del {later}/24 dev lb0")
-            time.sleep(0.3 * PATIENCE)
+            wait_followed(d.pid)
             with pytest.raises(OSError):
                 net.connect(later, LISTEN, 0.3)
     finally:

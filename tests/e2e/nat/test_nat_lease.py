@@ -35,12 +35,12 @@ def visit(net, d, count):
 
 def test_the_first_connection_earns_the_lease_and_the_next_ones_take_the_path(net, leased, serve):
     serve(0)
-    d = leased(nat_rule([addr()]))
-    for _ in range(2):
+    d = leased(nat_rule([addr()]), lease_ms=3000)
+    for pause in 0, 3.1:
+        time.sleep(pause)  # the lease runs out
         skip = len(d.flows())
         assert names(ask(net, 5)) == ["0"] * 5
         assert Counter(ways(d.wait_flows(5, skip=skip))) == {EARNS: 1, ON_NAT: 4}
-        time.sleep(1.1)  # the lease runs out
     assert d.metric("l4lb_nat_connections_total", what="lease") == 2
     d.stop()
 
@@ -79,7 +79,7 @@ def test_a_new_rule_against_a_backend_holds_before_its_lease_ends(net, leased, s
     assert visit(net, d, 3) == [EARNS, ON_NAT, ON_NAT]
     ban = f"chain c {{ type filter hook output priority 0; tcp dport {BACK} reject; }}"
     with net.nft(LB, ban):
-        wait_until(lambda: names(ask(net)) != ["0"], 1, "the rule holds")
+        wait_until(lambda: names(ask(net)) != ["0"], 5, "the rule holds")
         assert "0" not in names(ask(net, 10))
     assert names(ask(net, 10)) == ["0"] * 10
     # The daemon may hear only now that the rule is gone, and then ends the lease once more.

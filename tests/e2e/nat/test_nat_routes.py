@@ -2,15 +2,14 @@
 """The path nat with policy rules, several gateways and IPsec policies for clients."""
 import contextlib
 import os
-import time
 
 import pytest
 
 from lbtest.grafting import endpoint, sysctls
 from lbtest.nat import BACK, LISTEN, ask, leased, names, nat_rule, serve
 from lbtest.net import BACKEND_ADDR, CLIENT_ADDR, LB, LB_ADDR
-from lbtest.process import PATIENCE
 from lbtest.routing import CLIENTS, GATEWAYS, WIRES, added, gateways, received
+from lbtest.settling import wait_followed
 
 COUNT = 30  # the kernel hashes all of them to one gateway once in 2^29 runs
 
@@ -29,7 +28,8 @@ def begin(leased, serve, family):
     """Two rules, at LISTEN and the next port."""
     serve(0, host=BACKEND_ADDR[family])
     return leased(*({**nat_rule([endpoint(BACKEND_ADDR[family], BACK)], f"r{i}"),
-                     "listen": endpoint(LB_ADDR[family], LISTEN + i)} for i in range(2)))
+                     "listen": endpoint(LB_ADDR[family], LISTEN + i)} for i in range(2)),
+                  lease_ms=60000)
 
 
 def visit(net, d, family, rule=0, source=None):
@@ -39,7 +39,7 @@ def visit(net, d, family, rule=0, source=None):
     answers = ask(net, COUNT, [source or CLIENTS[family]], (LB_ADDR[family], LISTEN + rule))
     assert names(answers) == ["0"] * COUNT
     on_nat = [f["carrier"] for f in d.wait_flows(COUNT, f"r{rule}", skip)].count("nat")
-    assert on_nat == 0 or on_nat >= COUNT - 5, on_nat  # some renew the backend's lease
+    assert on_nat == 0 or on_nat >= COUNT - 5, on_nat  # some earn the backend's lease
     # Each connection has at least three answers; a few other packets reach every wire.
     return bool(on_nat), [w for w, n in zip(WIRES, before) if received(net, w) - n >= 15]
 
@@ -91,7 +91,7 @@ def test_a_later_ipsec_policy_takes_only_its_listener_off_the_path(net, leased, 
         assert visit(net, d, 4)[0]
         net.ip(LB, f"xfrm policy add {policy} tmpl proto esp mode transport")
         try:
-            time.sleep(0.2 * PATIENCE)
+            wait_followed(d.pid)
             assert [visit(net, d, 4, rule)[0] for rule in range(2)] == [False, True]
         finally:
             net.ip(LB, f"xfrm policy delete {policy}")

@@ -93,6 +93,7 @@ def test_a_hundred_rules_with_ten_thousand_backends_stay_on_nat(net, start, farm
 
 @pytest.mark.parametrize("balance", ["weighted_round_robin", "least_connections", "random_two",
                                      "source_hash", "first"])
+@pytest.mark.alone  # no connection may miss the path, so the daemon has to keep up
 def test_no_client_misses_the_path_while_its_rule_changes(net, start, farm, balance):
     steps = [nat_rule(hosts(0, 3), balance=balance), nat_rule(hosts(2, 700), balance=balance),
              nat_rule(hosts(0, 3), balance=balance, deny_list=["192.0.2.0/24"]),
@@ -184,6 +185,7 @@ def test_backends_beyond_the_table_concern_their_own_rule(net, start, farm):
 
 
 @pytest.mark.parametrize("balance", ["weighted_round_robin", "source_hash"])
+@pytest.mark.alone  # measures CPU time at a thousand checks a second
 def test_half_of_a_thousand_backends_fail_at_once(net, checked, start, farm, many_clients, balance):
     """A second passes until each has had its check. The daemon's work must fit into another."""
     lost = ipaddress.ip_network("10.97.0.0/16")

@@ -20,6 +20,7 @@ from lbtest.daemon import rule
 from lbtest.faults import SEEN, Faults
 from lbtest.net import BACKEND_ADDR, CLIENT, LB_ADDR
 from lbtest.process import PATIENCE, SAN, wait_until
+from lbtest.settling import wait_followed
 
 LISTEN, BACK = 7660, 8660
 KINDS = ("relay", "sockmap", "graft", "tls")
@@ -82,7 +83,7 @@ class Client:
     def __init__(self):
         self.context = tls.client_context(verify=False)
 
-    def ask(self, kind, seconds=3):
+    def ask(self, kind, seconds=10):
         """Whether <kind>'s rule answers correctly."""
         with contextlib.ExitStack() as opened:
             s = opened.enter_context(socket.socket())
@@ -162,7 +163,7 @@ class Load:
 def blocks_at_rest(d, faults):
     """The number of heap blocks in use once all flows have ended."""
     wait_until(lambda: d.metric("l4lb_active_connections") == 0, 10, "no flow is left", every=0.1)
-    time.sleep(0.5)  # let health checks and the operator's last reload finish
+    wait_followed(d.pid, 0.5)  # let health checks and the operator's last reload finish
     return faults.blocks
 
 
@@ -178,7 +179,7 @@ def test_the_nth_call_fails_under_load(net, make, call):
     with Load(net, d, operator=call == "malloc"):
         for n in NUMBERS:
             faults.arm(call, n)
-            wait_until(lambda: faults.fired or not d.process.alive(), 20,
+            wait_until(lambda: faults.fired or not d.process.alive(), 60,
                        lambda: f"{call} number {n} of a daemon under load", every=0.005)
             faults.disarm()
             assert d.process.alive(), f"{call} number {n} ended it: {d.log[-3000:]}"
@@ -198,12 +199,12 @@ def test_the_nth_call_fails_under_load(net, make, call):
 
 
 def start(net, d, faults, client):
-    """Starts a daemon in which one call fails. Returns whether it serves."""
+    """Starts a daemon in which one call fails. Returns whether the start came to that call."""
     d.spawn()
-    wait_until(lambda: not d.process.alive() or "ready:" in d.log, 10,
+    wait_until(lambda: not d.process.alive() or "ready:" in d.log, 60,
                lambda: f"a start or an end: {d.log[-2000:]}")
     if d.process.alive():
-        faults.disarm()
+        reached = faults.disarm()
         for kind in KINDS:
             # It must serve, whatever feature it had to do without.
             try:
@@ -216,7 +217,7 @@ def start(net, d, faults, client):
         d.process.signal(signal.SIGTERM)
         d.wait_stopped()
         d.check_gone()
-        return True
+        return reached
     code = d.process.popen.returncode
     d.forget()
     assert 0 < code < 64, f"ended with {code}: {d.log[-3000:]}"
@@ -224,20 +225,20 @@ def start(net, d, faults, client):
     assert any(cause in d.log for cause in causes), \
         f"ended with {code} and logged {d.log!r}"
     d.check_gone()
-    return False
+    return True
 
 
 @pytest.mark.parametrize("call", SEEN)
 def test_the_nth_call_fails_at_the_start(net, make, call):
-    client, served, wrong = Client(), 0, {}
+    client, wrong = Client(), {}
     numbers = sorted({*STARTS, *FAR.get(call, [])})
     for n in numbers:
         d, faults = make()
         faults.arm(call, n)
         try:
-            served += start(net, d, faults, client)
+            if not start(net, d, faults, client):
+                break  # a start makes fewer calls
         except (AssertionError, OSError) as error:
             wrong[n] = str(error)[:1000]
             d.kill()
-    print(f"{call}: {served} of {len(numbers)} starts served")
     assert not wrong, "\n".join(f"{call} number {n}: {text}" for n, text in wrong.items())

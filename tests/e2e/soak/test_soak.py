@@ -190,15 +190,15 @@ def test_clients_and_operators_at_once_cause_no_failure_and_no_leak(soak):
     rss = machine.process_rss(d.pid)
     changes += work(SECONDS / 2)
     grown = machine.process_rss(d.pid) - rss
+    # Five rules times four kinds of connection.
+    wait_until(lambda: len(set().union(*(c.count for c in clients))) == 20, 60,
+               lambda: f"every kind on every rule: {[(c.count, c.wrong) for c in clients]}")
     for c in clients:
         c.stop()
     assert not any(c.wrong for c in clients), [c.wrong for c in clients]
     wait_until(lambda: d.metric("l4lb_active_connections") == 0, 10 * PATIENCE, "all are over")
     total = sum(sum(c.count.values()) for c in clients)
-    kinds = set().union(*(c.count for c in clients))
     print(f"{total} connections, {changes} changes, {grown >> 10} KiB more in use")
-    # Five rules times four kinds of connection.
-    assert len(kinds) == 20, kinds
     if not SAN:
         assert grown < 8 << 20, grown
     d.check_idle()

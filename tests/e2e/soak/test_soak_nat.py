@@ -92,6 +92,7 @@ def tell(books):
         print(f"on nat: {paths['nat'] / paths.total():.1%} of {name}:", dict(paths.most_common()))
 
 
+@pytest.mark.alone  # the books excuse failures by their time, and demand a share on nat
 def test_the_books_are_right_after_everything_has_changed(net, traffic, operator, folder):
     traffic.start_clients()
     # A new path is tried once a second. A lost trial would weigh too much in a short run.

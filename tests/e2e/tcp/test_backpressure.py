@@ -39,6 +39,7 @@ def growth(lane, server, client):
 
 
 @pytest.mark.parametrize("direction", ["up", "down"])
+@pytest.mark.alone  # measures the host's memory
 def test_a_reader_that_never_reads_stalls_the_sender_within_bounded_memory(lane, direction):
     server, client = (NEVER, FAST) if direction == "up" else (FAST, NEVER)
     for _ in range(TRIES):
@@ -57,6 +58,7 @@ def test_a_reader_that_never_reads_stalls_the_sender_within_bounded_memory(lane,
                "the flows are gone")
 
 
+@pytest.mark.alone  # changes the host's tcp_mem
 def test_flows_go_on_when_all_of_tcp_is_short_of_memory(lane):
     """
     TCP has a few per cent of the memory that the flows' buffers would use. The load balancer's own
@@ -72,6 +74,6 @@ def test_flows_go_on_when_all_of_tcp_is_short_of_memory(lane):
             if lane.has_sockets:
                 # A wrong count stays wrong; a right one may need some last acknowledgements. The
                 # kernel warns too, but only of the first wrong count since it was booted.
-                wait_until(lambda: not lane.miscounted(), 3, lane.miscounted)
+                wait_until(lambda: not lane.miscounted(), 5, lane.miscounted)
             exchange.release()
             exchange.finish().assert_identical()

@@ -19,9 +19,9 @@ globals().update(scenarios_of(reset))
 
 @pytest.mark.parametrize("carrier", lanes.CARRIERS, indirect=True)
 def test_a_reset_right_after_the_start_reaches_the_server(lane):
-    with lane.open({"expect": "rst"}, {"send": 70000, "order": "send", "end": "rst",
-                                       "expect": "any"}) as exchange:
-        exchange.finish()
+    """The client waits for one byte, so that the server has a connection that can be reset."""
+    exchange = lane.run({"send": 1, "end": "keep", "expect": "rst"},
+                        {"send": 70000, "recv": 1, "patient": 1, "end": "rst", "expect": "any"})
     exchange.assert_peers_content()
     exchange.assert_ends("reset_by_client")
 
@@ -40,7 +40,7 @@ def test_a_killed_backend_with_unread_bytes_resets_all_five_hundred_clients(lane
         begin = time.monotonic()
         report = exchange.client.result()
         assert report["ends"] == {"rst": flows}, report
-        assert time.monotonic() - begin < 3
+        assert time.monotonic() - begin < 10, "the daemon waits 30 s for a silent peer"
         exchange.log = lane.daemon.wait_flows(flows, lane.name, exchange.skip)
     exchange.assert_ends("reset_by_backend")
     exchange.assert_carried()

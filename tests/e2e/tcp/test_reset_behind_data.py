@@ -4,6 +4,7 @@ A peer answers and then resets its connection, like a server that closes before 
 whole request. The other peer must get all data that our kernel had received, and then the reset. A
 FIN would say that the answer is complete.
 """
+import random
 import socket
 import threading
 import time
@@ -16,9 +17,10 @@ from lbtest.grafting import endpoint
 from lbtest.net import BACKEND_ADDR, LB_ADDR
 from lbtest.process import PATIENCE, wait_until
 from lbtest.resets import send_and_reset, unacknowledged
+from lbtest.settling import wait_asleep
 
 LISTEN, BACK = 6995, 7995
-TEXT = b"".join(n.to_bytes(4, "big") for n in range(4 << 20))
+TEXT = random.Random(1).randbytes(16 << 20)
 # A small message, data for a few reads, and more data than all buffers on the path hold.
 SIZES = [1000, 300000, len(TEXT)]
 
@@ -127,5 +129,6 @@ def test_a_reset_after_a_fin_loses_no_data(open_on, carrier):
 def test_a_flow_ends_at_once_when_both_ends_have_reset_it(open_on, carrier):
     d, flow = open_on(carrier)
     send_and_reset(flow.server, TEXT)
+    wait_asleep(d.pid)  # it has seen the first reset
     graft.reset(flow.client)
     assert d.wait_flows(1)[0]["reason"] == "reset_by_backend"

@@ -272,6 +272,7 @@ def test_bypassed_data_can_be_read_long_after_the_sender_closed(lane):
 @pytest.mark.parametrize("direction,chunk", [
     ("up", 32), ("down", 65536),
     *(pytest.param(*other, marks=pytest.mark.long) for other in (("up", 65536), ("down", 32)))])
+@pytest.mark.alone  # measures the host's memory
 def test_a_reader_that_never_reads_costs_bounded_memory(lane, direction, chunk):
     # Each 32-byte message wakes three processes, which takes time on a busy machine.
     fast = {**FAST, "chunk": chunk}
@@ -374,7 +375,7 @@ def test_kill_9_leaves_no_bpf_program_attached(daemon):
     assert len(own) == 1
     os.kill(d.pid, signal.SIGKILL)
     d.process.wait(5)
-    wait_until(lambda: not own & attached(), 2, "nothing is attached any more")
+    wait_until(lambda: not own & attached(), 5, "nothing is attached any more")
     d.kill()
     d.check_gone()
 

@@ -22,7 +22,7 @@ from lbtest.takeover import take_over, wait_ended
 
 LISTEN, BACK = 6990, 7990
 # Enough data that splice(2) moves the stream, as relay and kTLS do for bulk data.
-BEFORE = b"".join(n.to_bytes(4, "big") for n in range(6 << 20))
+BEFORE = random.Random(1).randbytes(24 << 20)
 
 
 @pytest.fixture

@@ -612,8 +612,8 @@ def backend_row(name, forbid, words="reset reset", reason="connect_failed", syns
         else:
             forbid(s)
         # The kernel tells the daemon of some changes, which takes a moment.
-        time.sleep(differs(s, WITHIN_A_LEASE, relay=0, graft=0,
-                           auto=SILENCE if at_once else 1.05 * LEASE))
+        s.settle(differs(s, WITHIN_A_LEASE, relay=0, graft=0,
+                         auto=SILENCE if at_once else 1.05 * LEASE))
         s.expect(words, reason=reason, syns=syns)
     row(play, name)
 
@@ -666,7 +666,7 @@ def snat_of_our_connections(s):
     behind_firewall(s)
     s.expect("A")
     s.run("iptables -t nat -I POSTROUTING -o lb1 -j SNAT --to-source 10.81.1.9")
-    time.sleep(differs(s, WITHIN_A_LEASE, relay=0, graft=0, auto=SILENCE))
+    s.settle(differs(s, WITHIN_A_LEASE, relay=0, graft=0, auto=SILENCE))
     s.path, s.graft, s.warms = "lease", "unseen", False
     assert {s.visits[c.token].source for c in s.expect("A A A A")} == {"10.81.1.9"}
 
@@ -724,8 +724,7 @@ def blackhole_route_to_a_client(s):
     behind_firewall(s)
     s.expect("A")
     s.run(f"ip route add blackhole {P}")
-    if s.acceleration == "auto":
-        time.sleep(LEASE)  # the path nat has a copy of the routes, which follows after a moment
+    s.settle()  # the path nat has a copy of the routes, which follows after a moment
     s.expect("silence silence")
 
 

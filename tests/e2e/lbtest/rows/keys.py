@@ -20,6 +20,7 @@ table = Table()
 KEYS = {}  # row -> the keys of its rule
 P, BACK, NAME = PROBE[4], BACKEND_ADDR[4], "app.example"
 SOON = 400 * PATIENCE
+LATER = 5 * SOON  # for a timeout before which the row has steps to take
 FILES = {}  # what `@name` stands for in the rows
 
 
@@ -223,7 +224,7 @@ def retries_each(s):
     assert s.line_of(client)["tries"] == "3"
 
 
-@row(backend_connection_limit=1, queue={"max": 1, "timeout_ms": 2 * SOON})
+@row(backend_connection_limit=1, queue={"max": 1, "timeout_ms": LATER})
 def queue(s):
     warm_one(s)
     waiting = s.connect(asks=False)
@@ -244,12 +245,12 @@ def connect_ms(s):
     s.expect("reset", syns=range(1, 5), reason="connect_timeout")
 
 
-@row(timeouts={"idle_ms": 2 * SOON})
+@row(timeouts={"idle_ms": LATER})
 def idle_ms(s):
     s.ends(warm_one(s), "closed", "idle")
 
 
-@row(timeouts={"max_lifetime_ms": 2 * SOON})
+@row(timeouts={"max_lifetime_ms": LATER})
 def max_lifetime_ms(s):
     s.ends(warm_one(s), "reset", "max_lifetime")
 
@@ -354,7 +355,7 @@ def proxy_protocol_v2(s):
     expect_header(s, "v1")
 
 
-@row("proxy_protocol", accept_proxy_protocol=[P], timeouts={"handshake_ms": SOON})
+@row("proxy_protocol", accept_proxy_protocol=[P], timeouts={"handshake_ms": LATER})
 def accept_proxy_protocol(s):
     s.expect("A", source_port=1999, says=f"PROXY TCP4 {P} 192.0.2.1 1999 80\r\n".encode())
     s.expect("reset", CLIENT_ADDR[4], reason="proxy_untrusted")
@@ -409,17 +410,17 @@ def sni(s):
 
 @row("sni", backends=[], without_tls="forward", backend_connection_limit=1, sni=[
     {"names": ["*"], "backends": [B, C], "balance": "first", "backend_connection_limit": 2,
-     "proxy_protocol": "v1", "timeouts": {"idle_ms": 4 * SOON}}])
+     "proxy_protocol": "v1", "timeouts": {"idle_ms": 2 * LATER}}])
 def settings_of_a_route(s):
     clients = s.expect("B B C C reset", **FULL)
     assert all(s.visits[c.token].header.startswith(b"PROXY TCP4") for c in clients[:4])
     for client in clients[:4]:
-        s.ends(client, "closed", "idle")
+        s.ends(client, "closed", "idle", 2 * WAIT)
 
 
 # --- health ---------------------------------------------------------------------------------------
 
-CHECK = {"enabled": True, "interval_ms": 50 * PATIENCE, "timeout_ms": 1000 * PATIENCE, "rise": 1,
+CHECK = {"enabled": True, "interval_ms": 50 * PATIENCE, "timeout_ms": 3000 * PATIENCE, "rise": 1,
          "fall": 1}
 
 

@@ -6,7 +6,6 @@ hosts.py.
 """
 import socket
 import struct
-import time
 
 from ..filters import nft
 from ..grafting import LB_BACK_ADDR, endpoint
@@ -42,8 +41,7 @@ def start_and_change(s, command, seconds):
     s.start()
     s.expect("A")
     s.run(command)
-    if s.acceleration == "auto":
-        time.sleep(seconds * PATIENCE)
+    s.settle(seconds * PATIENCE)
 
 
 def set_route(s, side, metrics):

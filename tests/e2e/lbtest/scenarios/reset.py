@@ -68,8 +68,8 @@ def test_killing_a_backend_in_mid_stream_never_looks_like_a_clean_end(lane, carr
     with lane.open({**trickle, "expect": "any"}, {**trickle, "expect": "rst"},
                    count=flows) as exchange:
         begin = lane.daemon.metric("l4lb_traffic_bytes_total")
-        wait_until(lambda: lane.daemon.metric("l4lb_traffic_bytes_total") > begin + (32 << 20),
-                   10, "traffic flows", every=0.05)
+        wait_until(lambda: lane.daemon.metric("l4lb_traffic_bytes_total") > begin + (flows << 16),
+                   60, "traffic flows", every=0.05)
         exchange.server.process.kill()
         report = exchange.client.result()
         exchange.log = lane.daemon.wait_flows(flows, lane.name, exchange.skip)

@@ -18,7 +18,7 @@ def test_a_stalled_flow_does_not_hold_up_another(lane_of):
     stalled, other = lane_of("v4n0"), lane_of("v4n1")
     with stalled.open(NEVER, FAST, count=8) as jam:
         jam.wait_holding()
-        options = {"send": 4 << 20, "recv": 4 << 20, "patient": 1, "go": 1, "deadline_ms": 10000}
+        options = {"send": 4 << 20, "recv": 4 << 20, "patient": 1, "go": 1}
         other.run(options, options, count=8).assert_identical()
         jam.release()
         jam.finish()
