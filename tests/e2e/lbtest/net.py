@@ -158,9 +158,13 @@ class Net:
             self.call(side, flush)
 
     @contextlib.contextmanager
-    def loss(self, percent, sides=None):
-        """Every host, or each of <sides>, drops <percent> of the TCP packets that it receives."""
-        rule = f"numgen random mod 1000 < {int(percent * 10)} drop"
+    def loss(self, percent, sides=None, syns=True):
+        """
+        Every host, or each of <sides>, drops <percent> of the TCP packets that it receives. Without
+        <syns> it spares those: the path nat may leave a repeated SYN to the daemon.
+        """
+        rule = "" if syns else "tcp flags & syn == 0 "
+        rule += f"numgen random mod 1000 < {int(percent * 10)} drop"
         chain = f"chain c {{ type filter hook input priority 0; meta l4proto tcp {rule}; }}"
         with self.small_packets(), contextlib.ExitStack() as stack:
             for side in sides or self.names:

@@ -208,7 +208,8 @@ def test_selective_acknowledgements_reach_both_senders(lane, harm):
     def counted():
         return [xdps.tcp_counters(lane.net, side) for side in (CLIENT, BACKEND)]
     before = counted()
-    with lane.net.loss(5, (CLIENT, BACKEND)) if harm == "loss" else reordering(lane.net):
+    loss = lane.net.loss(5, (CLIENT, BACKEND), syns=lane.carrier != lanes.NAT)
+    with loss if harm == "loss" else reordering(lane.net):
         lane.run(*both(1 << 19, 1 << 19, **SETTLED), count=8).assert_identical()
     for old, new in zip(before, counted()):
         more = {name: new[name] - old[name] for name in new if "SACK" in name.upper()}

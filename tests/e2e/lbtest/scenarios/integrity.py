@@ -78,7 +78,7 @@ def test_a_multipath_client_is_served(lane):
 
 def test_one_percent_loss_loses_nothing(lane):
     server, client = both(2 << 20, 2 << 20, **SETTLED)
-    with lane.net.loss(1):
+    with lane.net.loss(1, syns=lane.carrier != lanes.NAT):
         lane.run(server, client, count=8, deadline_ms=40000).assert_identical()
 
 
