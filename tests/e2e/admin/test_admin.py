@@ -103,18 +103,15 @@ def test_lbctl_shows_exact_byte_counts_on_every_path(lane):
 def test_a_flow_keeps_its_id_when_it_is_grafted(net, daemon):
     # after_ms is long, so that bytes trigger the graft, not time.
     with daemon({"graft": {"after_ms": 60000},
-                 **one_rule(**ACCEPTED, timeouts=lanes_timeouts())}) as d:
+                 **one_rule(**ACCEPTED)}) as d:
         lanes.skip_without(lanes.GRAFT, d)
         with Talk(net, LISTEN, BACK) as talk:
+            talk.exchange(1)
             first = d.live_flows()[0]
             assert first["carrier"] == "relay"
             talk.exchange(3 << 20)
             wait_until(lambda: d.live_flows()[0]["carrier"] == "graft", 5, "the flow is grafted")
             assert d.live_flows()[0]["id"] == first["id"]
-
-
-def lanes_timeouts():
-    return {"connect_ms": 2000}
 
 
 def test_the_backlog_shows_unread_bytes(net, daemon):
@@ -172,20 +169,14 @@ def test_lbctl_shows_current_rates(net, daemon):
             assert f["bytes_up"] == 4 << 20 and (f["rate_up"], f["rate_down"]) == (0, 0), f
             # The average since the flow began is not 0.
             assert d.live_flows()[0]["rate_up"] > 0
-    with daemon(one_rule(**RELAY)) as d:
-        with Talk(net, LISTEN, BACK) as talk:
-            s = connect(d)
-            s.sendall(b"flows over_ms=1000\n")
-            end, moved, message = time.monotonic() + 1.2, 0, 10000
-            while time.monotonic() < end:
-                talk.exchange(message)
-                moved += message
-                time.sleep(0.02)
-            f = read_reply(s)["flows"][0]
-            s.close()
-            assert 0.5 * moved < f["rate_up"] < 1.2 * moved, (f, moved)
-            # Each of the two measurements may see a message that has no answer yet.
-            assert abs(f["rate_up"] - f["rate_down"]) <= message, f
+            with connect(d) as s:
+                begin, moved = time.monotonic(), 30000
+                s.sendall(b"flows over_ms=3000\n")
+                time.sleep(1.2)  # far from both ends of the measurement
+                talk.exchange(moved)
+                f = read_reply(s)["flows"][0]
+            assert moved // (time.monotonic() - begin) <= f["rate_up"] < 1.2 * moved / 3, f
+            assert f["rate_up"] == f["rate_down"], f
 
 
 def test_queued_and_connecting_clients_are_shown(net, folder, daemon):
@@ -215,6 +206,7 @@ def test_status_agrees_with_the_metrics(net, daemon):
     with daemon(one_rule(**RELAY)) as d:
         with Talk(net, LISTEN, BACK) as talk:
             talk.exchange(5000)
+            assert not d.lbctl("alive").returncode  # the worker has counted what it has sent
             status = d.ctl("status")
             assert (status["pid"], status["state"]) == (d.pid, "serving")
             assert status["instance"] == d.instance and status["flows"] == 1
@@ -266,7 +258,7 @@ def test_lbctl_kill_ends_only_the_given_flow(net, folder, daemon):
 
 
 def test_the_log_level_changes_at_run_time(daemon):
-    with daemon(one_rule()) as d:
+    with daemon(one_rule(**RELAY)) as d:
         reply = d.ctl("log", "error")
         assert (reply["level"], reply["before"]) == ("error", "info")
         assert d.ctl("status")["log_level"] == "error"
@@ -277,7 +269,7 @@ def test_the_log_level_changes_at_run_time(daemon):
 
 
 def test_exit_codes_tell_what_was_wrong(daemon):
-    with daemon(one_rule()) as d:
+    with daemon(one_rule(**RELAY)) as d:
         assert d.lbctl("status").returncode == 0
         assert d.lbctl("kill", "0123456789abcdef").returncode == 1
         for words in ((), ("nonsense",), ("status", "more"), ("kill",), ("flows", "--nonsense"),
@@ -293,7 +285,7 @@ def test_exit_codes_tell_what_was_wrong(daemon):
 
 
 def test_only_the_owner_can_use_the_socket_and_a_stop_removes_it(daemon):
-    with daemon(one_rule()) as d:
+    with daemon(one_rule(**RELAY)) as d:
         mode = d.admin_socket.lstat().st_mode
         assert stat.S_ISSOCK(mode) and stat.S_IMODE(mode) == 0o600
     assert not d.admin_socket.exists() and not d.admin_socket.parent.exists()
@@ -304,7 +296,7 @@ def test_a_stale_socket_is_replaced_and_one_in_use_fails_the_start(daemon, folde
     d = daemon({**one_rule(**RELAY), "admin": {"metrics": "off", "socket": str(path)}}).start()
     other = daemon({"rules": [rule("r", "10.81.0.1:6959", [TO], **RELAY)],
                     "admin": {"metrics": "off", "socket": str(path)}}).spawn()
-    assert other.process.wait(10) == 3
+    assert other.process.wait(60) == 3
     assert "another process listens on" in other.log, other.log
     other.kill()
     d.crash()
@@ -319,13 +311,13 @@ def test_a_file_that_is_no_socket_is_not_replaced(daemon, folder):
     path = folder / "admin.sock"
     path.write_text("precious")
     d = daemon({**one_rule(**RELAY), "admin": {"socket": str(path)}}).spawn()
-    assert d.process.wait(10) == 3
+    assert d.process.wait(60) == 3
     assert f"admin.socket: {path}: File exists" in d.log, d.log
     assert path.read_text() == "precious"
 
 
 def test_socket_off_creates_no_socket(daemon):
-    with daemon({**one_rule(), "admin": {"socket": "off"}}) as d:
+    with daemon({**one_rule(**RELAY), "admin": {"socket": "off"}}) as d:
         assert not d.admin_socket.exists()
         assert d.lbctl("status").returncode == 3
 
@@ -536,6 +528,7 @@ def cost_of_asking():
 
 
 @pytest.mark.skipif(SAN, reason="it measures time")
+@pytest.mark.alone  # it measures latency, with 40000 sockets
 def test_ten_thousand_flows_are_listed_without_delaying_traffic(crowd, net):
     d = crowd
     # Elapsed times depend on the load of the machine, so they are only printed. The test compares

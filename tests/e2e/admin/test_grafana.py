@@ -47,7 +47,7 @@ def troubled(net, daemon, folder):
     backend = Backend(net, 7690, one_byte)
     good, dead = "10.81.1.2:7690", "10.81.1.2:7699"
     certs = {"enabled": True, **Authority(folder).issue("app.example").config()}
-    checks = {"enabled": True, "interval_ms": 200, "timeout_ms": 200}
+    checks = {"enabled": True, "interval_ms": 200, "timeout_ms": 3000}
     rules = [rule("web", "10.81.0.1:6690", [good, dead, {"addr": "10.81.1.2:7691", "drain": True}],
                   **ACCEPTED),
              rule("checked", "10.81.0.1:6691", [good, dead], health_check=checks),
@@ -91,7 +91,7 @@ def prometheus(net, troubled, folder):
         except OSError:
             return False
         return found and int(found[0]["value"][1]) >= 5
-    wait_until(scraped, 30, lambda: f"Prometheus reads the metrics\n{process.stderr[-2000:]}")
+    wait_until(scraped, 60, lambda: f"Prometheus reads the metrics\n{process.stderr[-2000:]}", 0.2)
     yield get
     process.kill()
 

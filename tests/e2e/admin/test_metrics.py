@@ -93,7 +93,7 @@ def test_the_time_to_a_backends_first_byte_is_measured_on_every_path(lane):
         assert talk.ends(talk.client) == "bytes"
         longest = time.monotonic() - begun
         # The value appears while the flow lives, and is counted only once.
-        wait_until(lambda: d.metric(f"{name}_count", rule=lane.name) == count + 1, 2, "counted")
+        wait_until(lambda: d.metric(f"{name}_count", rule=lane.name) == count + 1, 5, "counted")
         seen = d.metric(f"{name}_sum", rule=lane.name) - took
         assert waited <= seen <= longest + 0.1, (waited, seen, longest)
         talk.server.sendall(b"!")
@@ -151,7 +151,7 @@ def test_the_metrics_are_well_formed_prometheus_text(lane):
 def test_auto_leaves_short_flows_in_relay(net, folder, daemon):
     listen, back = ("10.81.0.1", 6950), ("10.81.1.2", 7950)
     rules = [rule("r", "%s:%d" % listen, ["%s:%d" % back], **ACCEPTED)]
-    with daemon({"rules": rules}) as d:
+    with daemon({"graft": {"after_ms": 60000}, "rules": rules}) as d:
         lanes.skip_without(lanes.SOCKMAP, d)
         on = lanes.Lane(d, folder, "r", listen, back, lanes.RELAY)
         short = on.run({"send": 1000}, {"send": 1000, "recv": 1000, "patient": 1})

@@ -115,7 +115,7 @@ def test_many_rules_have_a_small_page(many):
 
     def counted():
         return many.metric("l4lb_connections_total") == RULES * BACKENDS
-    wait_until(counted, 20, "all connections are counted")
+    wait_until(counted, 20, "all connections are counted", every=0.5)
     busy = measure(many, "all in use")
     there = series(busy)
     for i in (0, RULES - 1):

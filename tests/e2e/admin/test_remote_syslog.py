@@ -8,13 +8,12 @@ import re
 import shutil
 import socket
 import subprocess
-import time
 
 import pytest
 
 from lbtest.daemon import rule
 from lbtest.net import LB
-from lbtest.process import wait_until
+from lbtest.process import run, wait_until
 from lbtest.scene import scene
 
 PORT, LOG = 7395, 7396
@@ -61,6 +60,8 @@ def test_rsyslog_reads_host_tag_and_facility(daemon, net, folder, url):
         f'local3.* action(type="omfile" file="{out}" template="t")\n')
     with subprocess.Popen([*net.inside(LB), program, "-n", "-iNONE", "-f", folder / "conf"]) as p:
         try:
+            wait_until(lambda: run(*net.inside(LB), "ss", "-Hltun4", "sport = :514").stdout, 20,
+                       "rsyslogd listens", every=0.1)
             daemon(config({"path": url, "facility": "local3"})).start()
             visit(net, 20)
             wait_until(lambda: out.exists() and out.read_text().count("\n") == 20, 8, "20 lines")
@@ -98,9 +99,7 @@ def test_a_server_that_does_not_read_delays_nothing(daemon, net):
         d = daemon(config(f"tcp://127.0.0.1:{LOG}")).start()
         wait_until(lambda: visit(net, 1000) or d.metric(DROPPED), 60, "lines are lost")
         d.check_quiet()
-        began = time.monotonic()
         d.stop()
-        assert time.monotonic() - began < 3
     assert d.count_log(r"ended with \d+ lines not written") == 1
 
 

@@ -83,7 +83,7 @@ def three_nodes(sandbox):
     for number in (1, 2, 3):
         sandbox.serve(NODE.format(number), more=number > 1)
     wait_until(lambda: sandbox.run("lbctl cluster")[1][0].startswith("3 nodes alive"), 10,
-               "the nodes have met")
+               "the nodes have met", every=0.2)
 
 
 def sample(sandbox):
@@ -213,8 +213,13 @@ def run_command(sandbox, command):
         f"{command.place}: {command.words}: exit code {code}", *wrong, "it says:", *said])
 
 
-@pytest.mark.parametrize("path", [p for p, c in CONSOLES.items() if not all(map(not_run, c))],
-                         ids=lambda p: str(p.relative_to(ROOT)))
+def page(path):
+    """bpftool shows the objects of the whole host, so a page that uses it runs alone."""
+    alone = any("bpftool" in c.words and not not_run(c) for c in CONSOLES[path])
+    return pytest.param(path, id=str(path.relative_to(ROOT)), marks=[pytest.mark.alone] * alone)
+
+
+@pytest.mark.parametrize("path", [page(p) for p, c in CONSOLES.items() if not all(map(not_run, c))])
 def test_every_command_prints_what_the_page_shows(sandbox, path):
     PREPARED.get(str(path.relative_to(ROOT)), lambda _: None)(sandbox)
     for command in CONSOLES[path]:

@@ -6,6 +6,7 @@ hold for all of them, on every path, through reloads and upgrades.
 import contextlib
 import socket
 import threading
+import time
 
 import pytest
 
@@ -99,18 +100,19 @@ def test_access_lists_and_rate_limits_hold_at_all_addresses(net, daemon, echo):
         assert ask(net, (V6, OTHER)) == 0
         rate = {"rate_limit": {"enabled": True, "connections_per_second": 1, "burst": 2}}
         reload(d, config(several(acceleration="relay", **rate)))
-        served = 0
+        served, begin = 0, time.monotonic()
         for place in PLACES[2:]:
             with contextlib.suppress(OSError), net.connect(*place, seconds=0.3) as c:
+                c.settimeout(5 * PATIENCE)
                 served += c.recv(2) == b"0\n"
-        assert served in (2, 3), served
+        assert 2 <= served <= 2 + time.monotonic() - begin, served
 
 
 def test_addresses_come_and_go_by_a_reload_while_clients_connect(net, daemon, echo):
     over, failed, served = threading.Event(), [], []
 
     def clients():
-        while not over.is_set():
+        while not over.wait(0.001):
             try:
                 served.append(ask(net, (V4, FIRST)))
             except (OSError, AssertionError) as error:

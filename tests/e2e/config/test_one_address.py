@@ -223,7 +223,7 @@ def test_no_client_of_the_one_address_gets_the_other_rule_during_a_start(daemon,
     answers, done = [], threading.Event()
 
     def keep_asking():
-        while not done.is_set():
+        while not done.wait(0.001):
             with contextlib.suppress(OSError):
                 answers.append(ask()[0])
 

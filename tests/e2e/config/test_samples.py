@@ -50,7 +50,7 @@ class Stage:
         process = Process(name, self.host.inside(LB) + list(command), self.folder)
         self.stack.callback(process.kill)
         if ready:
-            wait_until(lambda: ready in process.stderr + process.stdout or not process.alive(), 20,
+            wait_until(lambda: ready in process.stderr + process.stdout or not process.alive(), 60,
                        f"{name} is ready")
             assert process.alive(), process.stderr
         return process
@@ -78,7 +78,7 @@ class Stage:
                 process.kill()
                 machine.remove_instance(instance)
         self.stack.callback(end)
-        wait_until(lambda: "ready: " in process.stderr or not process.alive(), 20, "it is ready")
+        wait_until(lambda: "ready: " in process.stderr or not process.alive(), 60, "it is ready")
         assert process.alive(), process.stderr
         return process
 
@@ -99,9 +99,16 @@ def stage(ready_to_test, folder):
         yield Stage(folder, stack)
 
 
+@pytest.fixture(scope="module")
+def certs(tmp_path_factory):
+    made = tmp_path_factory.mktemp("samples")
+    run("env", f"--chdir={made}", ROOT / "scripts/generate_certs.sh", seconds=60)
+    return made / "certs"
+
+
 @pytest.fixture
-def keys(folder):
-    run(ROOT / "scripts/generate_certs.sh", "-o", folder / "certs")
+def keys(folder, certs):
+    (folder / "certs").symlink_to(certs)
     (folder / "cluster.key").write_text("07" * 32 + "\n")
     (folder / "cluster.key").chmod(0o600)
 
@@ -232,6 +239,7 @@ def test_a_cluster_of_three(stage, keys):
 
 
 def test_the_tls_modes(stage, keys):
+    assert (stage.folder / "certs/server.key").stat().st_mode & 0o77 == 0
     stage.backends("http", 9201)
     stage.balancer(ROOT / "lb_tls_test.yaml")
 

@@ -44,9 +44,12 @@ def echo(serve):
 
 @pytest.fixture
 def start(daemon, pair):
-    """start(tls keys, wrap, **keys of the rule) starts a daemon with one rule for TLS clients."""
+    """
+    start(tls keys, wrap, **keys of the rule) starts a daemon with one rule for TLS clients. Its
+    flows take relay in any case, so by default it loads no other path.
+    """
     def make(keys=None, wrap=(), **more):
-        return daemon({"workers": 2, "rules": [rule(
+        return daemon({"workers": 2, "acceleration": "relay", "rules": [rule(
             "r", f"{LB_ADDR[4]}:{LISTEN}", [f"{BACKEND_ADDR[4]}:{BACK}"],
             tls={"enabled": True, **pair.config(), **(keys or {})}, **more)]}, wrap=wrap).start()
     return make

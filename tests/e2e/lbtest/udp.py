@@ -39,7 +39,7 @@ _serials = itertools.count()
 Seen = namedtuple("Seen", "backend peer data")
 
 
-@pytest.fixture(name="udp_path", params=[*PATHS, pytest.param(NAT, marks=pytest.mark.long)])
+@pytest.fixture(name="udp_path", params=[*PATHS, NAT])
 def with_nat(request):
     """A test file that imports this also runs on `nat`, where the daemon begins the first flows."""
     return request.param
@@ -288,13 +288,15 @@ class Site:
         """
         Fails unless further datagrams of <client>'s open flow take <path>, by default the site's.
         The kernel's counter tells, not the daemon. Sends 8 datagrams, and more if other traffic,
-        such as a health check, has come in between.
+        such as a health check, has come in between, or if the daemon is held up.
         """
         wanted = 8 * (1 + echoed) if (path or self.path) == RELAY else 0
         counts = []
-        while len(counts) < 5 and wanted not in counts:
+
+        def is_on_it():
             before = self.through_sockets()
             for _ in range(8):
                 (client.ask if echoed else client.tell)()
             counts.append(self.through_sockets() - before)
-        assert wanted in counts, f"sockets have read {counts} datagrams instead of {wanted}"
+            return counts[-1] == wanted
+        wait_until(is_on_it, 1, lambda: f"sockets read {wanted} datagrams, not {counts}")

@@ -118,18 +118,15 @@ def worker_tid(pid, name):
 
 
 def test_the_watchdog_gets_no_ping_while_a_worker_hangs(net, daemon, manager):
-    with daemon(config(), wrap=manager.env(WATCHDOG_USEC=1000000)) as d:
-        wait_until(lambda: manager.pings() >= 3, 5, "it says that it is alive")
-        before = d.count_log("a worker has not responded")
+    with daemon(config(), wrap=manager.env(WATCHDOG_USEC=4000000)) as d:
+        wait_until(lambda: manager.pings() >= 2, 10, "it says that it is alive")
         with held_thread(worker_tid(d.pid, "worker-1")):
-            # One ping may be on its way, and one check may still use the worker's previous answer.
-            time.sleep(0.6)
+            wait_until(lambda: d.count_log("a worker has not responded"), 10, "it has noticed")
             silent = manager.pings()
-            time.sleep(1.2)
+            time.sleep(2.5)
             assert manager.pings() == silent
-            # The worker may already have been late when it was suspended.
-            assert 1 <= d.count_log("a worker has not responded") <= before + 1
-        wait_until(lambda: manager.pings() >= silent + 3, 5, "it says so again")
+            assert d.count_log("a worker has not responded") == 1
+        wait_until(lambda: manager.pings() >= silent + 2, 10, "it says so again")
         with Talk(net, LISTEN, BACK) as talk:
             talk.exchange()
             talk.finish()
@@ -214,7 +211,7 @@ def test_a_client_that_came_before_the_start_is_served(net, folder, daemon):
 def test_a_listener_that_would_take_ipv4_at_an_ipv6_address_is_refused(net, daemon):
     rules = [rule("r", f"[::]:{LISTEN[1]}", ["%s:%d" % BACK], acceleration="relay")]
     d = daemon({"rules": rules}, wrap=hand_in("web=tcp,::,%d" % LISTEN[1])).spawn()
-    assert d.process.wait(10) == 3, d.log
+    assert d.process.wait(60) == 3, d.log
     assert "BindIPv6Only=ipv6-only" in d.log, d.log
     d.forget()
     with daemon({"rules": rules}, wrap=hand_in("web=v6only,::,%d" % LISTEN[1])) as d:
@@ -303,6 +300,7 @@ class Clients:
 
     def _run(self):
         while not self.ended:
+            time.sleep(0.002)
             try:
                 with self.net.connect(*LISTEN, seconds=20) as c:
                     c.sendall(b"hello")

@@ -50,7 +50,7 @@ def start(daemon, ca):
     """start(backend_tls keys, **keys of the rule) starts a daemon with one rule."""
     def make(keys=None, count=1, **more):
         keys = {"enabled": True, "ca": str(ca.cert), "name": "app.example", **(keys or {})}
-        return daemon({"workers": 1, "rules": [rule(
+        return daemon({"workers": 1, "acceleration": "relay", "rules": [rule(
             "r", f"{LB_ADDR[4]}:{LISTEN}",
             more.pop("backends", [f"{BACKEND_ADDR[4]}:{BACK + i}" for i in range(count)]),
             backend_tls={k: v for k, v in keys.items() if v is not None}, **more)]}).start()
@@ -86,7 +86,7 @@ def test_a_plain_client_reaches_a_backend_that_speaks_tls(net, start, serve, pai
         received.append(conn.version())
         tls.echo(conn, stop)
     serve(tls.serving(pair, keep, version=version))
-    d = start()
+    d = start(acceleration="auto")
     for _ in range(3):
         with net.connect(*AT) as c:
             ping(c)
@@ -215,7 +215,7 @@ def test_the_systems_authorities_are_read_before_the_first_handshake(net, daemon
             "SSL_CERT_FILE": ("env", f"SSL_CERT_FILE={ca.cert}")}[place]
     config = {"rules": [rule("r", f"{LB_ADDR[4]}:{LISTEN}", [f"{BACKEND_ADDR[4]}:{BACK}"],
                              backend_tls={"enabled": True, "name": "app.example"})]}
-    d = daemon(config, wrap=wrap).start()
+    d = daemon({**config, "acceleration": "relay"}, wrap=wrap).start()
     with net.connect(*AT) as c:
         ping(c)
     if place != "SSL_CERT_FILE":
@@ -333,9 +333,12 @@ def test_backends_are_offered_the_protocol_of_the_client(net, start, serve, ca, 
 
 def s_server(net, folder, pair, port, *options):
     """openssl's server: it refuses clients that offer only other protocols, unlike Python's."""
-    return net.start(BACKEND, "s_server", [
+    server = net.start(BACKEND, "s_server", [
         "openssl", "s_server", "-quiet", "-rev", "-accept", f"{BACKEND_ADDR[4]}:{port}", "-cert",
         str(pair.cert), "-key", str(pair.key), *options], folder)
+    wait_until(lambda: run(*net.inside(BACKEND), "ss", "-Hltn", f"sport = :{port}").stdout, 20,
+               "s_server listens", every=0.1)
+    return server
 
 
 @pytest.mark.parametrize("refuses", [True, False])
@@ -391,7 +394,7 @@ def test_a_check_over_tls_verifies_the_certificate(start, serve, ca):
     serve(tls.serving(ca.issue("other.example"), tls.echo))
     d = start(health_check=CHECK)
     wait_status(d, 0, 20)
-    assert d.count_log("is down: TLS: hostname mismatch") == 1, d.log
+    wait_until(lambda: d.count_log("is down: TLS: hostname mismatch") == 1, 5, lambda: d.log)
     d.stop()
 
 

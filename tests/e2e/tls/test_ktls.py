@@ -18,9 +18,6 @@ from lbtest.tls_rule import (  # fixtures, too
     AT, LISTEN, ca, echo, pair, ping, serve, start)
 
 TCP_ULP = 31  # linux/tcp.h
-# Only kTLS is tested here, and the other forwarding paths would take seconds to start under
-# emulation.
-PLAIN = {"acceleration": "relay"}
 
 
 def kernel_has_it():
@@ -65,7 +62,7 @@ def read_all(sock):
 
 
 def test_the_log_says_once_whether_ktls_is_in_service(net, start, echo, ca):
-    d = start(**PLAIN)
+    d = start()
     with tls.connect(net, AT, tls.client_context(ca.cert)) as c:
         ping(c)
         c.unwrap()
@@ -81,7 +78,7 @@ def test_the_log_says_once_whether_ktls_is_in_service(net, start, echo, ca):
 @needs_ktls
 def test_ktls_is_not_used_when_it_is_off(net, start, echo, ca):
     before = ktls_connections(net)
-    d = start({"ktls": "off"}, **PLAIN)
+    d = start({"ktls": "off"})
     with tls.connect(net, AT, tls.client_context(ca.cert)) as c:
         ping(c)
     assert "kTLS" not in d.log
@@ -105,7 +102,7 @@ def test_data_encrypted_by_the_kernel_arrives_unchanged(net, start, serve, ca, w
     """Large streams are moved by splice(2)."""
     version, ciphers = WAYS[way]
     serve(sends(size))
-    d = start(**PLAIN)
+    d = start()
     before = ktls_connections(net)
     with tls.connect(net, AT, tls.client_context(ca.cert, version=version,
                                                  ciphers=ciphers)) as c:
@@ -125,7 +122,7 @@ def test_a_backends_reset_never_looks_like_a_clean_end_with_ktls(net, start, ser
         conn.sendall(b"half")
         conn.setsockopt(socket.SOL_SOCKET, socket.SO_LINGER, b"\1\0\0\0\0\0\0\0")
     serve(half)
-    d = start(**PLAIN)
+    d = start()
     with tls.connect(net, AT, tls.client_context(ca.cert)) as c:
         c.sendall(b"x")
         with pytest.raises((ConnectionResetError, ssl.SSLEOFError)):
@@ -136,7 +133,7 @@ def test_a_backends_reset_never_looks_like_a_clean_end_with_ktls(net, start, ser
 
 def test_a_key_update_works_or_ends_the_flow(net, start, echo):
     """The daemon cannot renew the kernel's keys and must not send under the old ones."""
-    d = start(**PLAIN)
+    d = start()
     done = run(*net.inside(CLIENT), BUILD / "tests/e2e/tls_flood", AT[0], LISTEN,
                "keyupdate_requested_data", 20)
     flow, = d.wait_flows(1)
@@ -152,7 +149,7 @@ def test_a_key_update_works_or_ends_the_flow(net, start, echo):
 
 @needs_ktls
 def test_a_reload_can_switch_ktls_on(net, start, echo, ca):
-    d = start({"ktls": "off"}, **PLAIN)
+    d = start({"ktls": "off"})
     config = json.loads(d.config.read_text())
     config["rules"][0]["tls"]["ktls"] = "auto"
     reload(d, config)

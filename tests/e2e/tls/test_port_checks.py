@@ -5,7 +5,6 @@ rule waits for TLS or a PROXY header, this is no failure.
 """
 import socket
 import struct
-import time
 
 import pytest
 
@@ -85,7 +84,8 @@ def test_a_client_that_has_sent_a_byte_has_failed(net, start, echo, way):
     d = start()
     for i, said in enumerate([b"\x16", b"\x16", b"P", HEADER + b"\x16"]):
         c = connect(net, i, said)
-        time.sleep(0.2)
+        wait_until(lambda n=i: d.metric("l4lb_connections_total") > n, 5, "it is accepted")
+        assert not d.lbctl("alive").returncode  # the worker has seen the bytes
         way(c)
     reasons = {f["rule"]: f["reason"] for f in d.wait_flows(len(RULES))}
     if way is closes:

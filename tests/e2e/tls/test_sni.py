@@ -198,8 +198,7 @@ def test_a_route_is_drained_and_listed_by_its_name(net, start, servers, ca):
 
 
 def test_each_route_has_its_own_backend_health(net, start, servers, ca):
-    d = start(health_check={"enabled": True, "interval_ms": 200, "timeout_ms": 3000, "tls": True},
-              timeouts={"connect_ms": 300})
+    d = start(health_check={"enabled": True, "interval_ms": 200, "timeout_ms": 3000, "tls": True})
     servers[EXACT].close()
     wait_until(lambda: d.metric("l4lb_backend_health_status", rule="r/a.example.org") == 0, 5,
                lambda: f"it is down\n{d.log[-2000:]}")
@@ -287,7 +286,7 @@ def test_thousands_of_invalid_clients_leak_nothing(net, start, servers, ca):
 
 
 def test_a_reload_changes_routes_and_keeps_their_flows(net, start, servers, ca):
-    d = start(sni=[route(EXACT, NAME)], timeouts={"drain_ms": 700})
+    d = start(sni=[route(EXACT, NAME)], timeouts={"drain_ms": 3000})
     context = tls.client_context(ca.cert)
     context.check_hostname = False
     with tls.connect(net, AT, context, name=NAME) as old:
@@ -295,20 +294,20 @@ def test_a_reload_changes_routes_and_keeps_their_flows(net, start, servers, ca):
         assert port_for(net, ca, "b.example.org") == DEFAULT
         # Add routes, and give the existing route a new name and another backend.
         reload(d, config(sni=[route(WILDCARD, NAME, "c.example.org"), *ROUTES[1:]],
-                         timeouts={"drain_ms": 700}))
+                         timeouts={"drain_ms": 3000}))
         assert port_for(net, ca, NAME) == port_for(net, ca, "b.example.org") == WILDCARD
         assert port_for(net, ca, "h2.example.org", ["h2"]) == H2
         ping(old)
         # Remove the route: its flows are drained like those of a removed rule.
-        reload(d, config(sni=[], timeouts={"drain_ms": 700}))
+        reload(d, config(sni=[], timeouts={"drain_ms": 3000}))
         assert port_for(net, ca, NAME) == DEFAULT
-        wait_end(old, 5)
+        wait_end(old, 10)
     assert "sni: + wild" in d.log and "sni: - a.example.org" in d.log, d.log[-3000:]
     # Two workers write these lines, in any order and perhaps late.
     assert sorted(f["reason"] for f in d.wait_flows(2, rule="r/a.example.org")) == [
         "done", "drained"]
     wait_until(lambda: d.count_log("rule r/.* is gone") == 3, 5, lambda: f"gone\n{d.log[-2000:]}")
-    reload(d, config(timeouts={"drain_ms": 700}))
+    reload(d, config(timeouts={"drain_ms": 3000}))
     assert port_for(net, ca, NAME) == EXACT
     d.check_idle()
     d.stop()

@@ -4,6 +4,7 @@ SNI routes on IPv6, and limits, which apply to all routes of a rule together.
 """
 import contextlib
 import itertools
+import select
 import socket
 import time
 
@@ -144,6 +145,7 @@ def drain(talks, size, piece):
     end = time.monotonic() + 30 * PATIENCE
     while got < size:
         assert time.monotonic() < end, got
+        select.select([t.client for t in talks], [], [], 0.01)
         for t in talks:
             with contextlib.suppress(BlockingIOError):
                 t.server.send(piece())

@@ -23,7 +23,7 @@ AT = (LB_ADDR[4], LISTEN)
 DEFAULT, OWN = 7976, 7977
 NAME, OTHER = "a.b.example.org", "example.net"
 HELLO = {name: hello.records(hello.message(name)) for name in (NAME, OTHER)}
-SOON = 500 * PATIENCE
+SOON = 1000 * PATIENCE
 
 
 def addr(port):
@@ -185,7 +185,7 @@ def test_a_route_has_its_own_check_and_a_reload_reads_its_files(net, start, ca, 
     password.write_text("wrong\n")
     check = {"protocol": "http", "headers": ["X-Key: {password}"], "password_file": str(password),
              "tls_settings": {"ca": str(ca.cert), "name": NAME}}
-    shared = {"interval_ms": 50, "rise": 1, "fall": 1}
+    shared = {"interval_ms": 50, "timeout_ms": 3000, "rise": 1, "fall": 1}
     servers = [Backend(net, OWN, tls.serving(ca.issue(NAME), wants_sesame)),
                Backend(net, DEFAULT, lambda conn, stop: None)]
     try:

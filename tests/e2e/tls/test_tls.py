@@ -4,24 +4,23 @@ TLS termination: certificates, client certificates, sessions, and what log and b
 """
 import re
 import shutil
-import signal
 import ssl
 import time
 
 import pytest
 
-from lbtest import machine, tls
+from lbtest import tls
 from lbtest.certs import Authority
-from lbtest.daemon import PROGRAM, rule
-from lbtest.net import BACKEND_ADDR, CLIENT, LB, LB_ADDR, PREFIX
-from lbtest.process import BUILD, PATIENCE, ROOT, run, wait_until
+from lbtest.daemon import rule
+from lbtest.net import BACKEND_ADDR, CLIENT, LB_ADDR
+from lbtest.process import PATIENCE, run, wait_until
 from lbtest.tls_rule import (  # fixtures, too
     AT, BACK, LISTEN, Recorder, ca, echo, pair, ping, refused, serve, start)
 
 
 @pytest.mark.parametrize("version", [ssl.TLSVersion.TLSv1_2, ssl.TLSVersion.TLSv1_3])
 def test_data_arrives_and_the_log_counts_the_payload(net, start, echo, ca, version):
-    d = start()
+    d = start(acceleration="auto")
     with tls.connect(net, AT, tls.client_context(ca.cert, version=version)) as c:
         ping(c)
         ping(c, bytes(range(256)) * 4000)
@@ -223,7 +222,7 @@ def test_a_session_ticket_is_not_accepted_by_another_rule(net, daemon, echo, ca,
     kinds = {"open": {}, "other": {}, "closed": {"client_ca": str(clients.cert)},
              "optional": {"client_ca": str(clients.cert), "client_auth": "optional"}}
     d = daemon({"rules": [rule(name, f"{LB_ADDR[4]}:{LISTEN + i}", [f"{BACKEND_ADDR[4]}:{BACK}"],
-                               tls={**common, **keys})
+                               tls={**common, **keys}, acceleration="relay")
                           for i, (name, keys) in enumerate(kinds.items())]}).start()
     for version in (ssl.TLSVersion.TLSv1_2, ssl.TLSVersion.TLSv1_3):
         context = tls.client_context(ca.cert, version=version)
@@ -319,32 +318,6 @@ def test_renegotiation_is_refused(net, start, echo):
     assert "RENEGOTIATING" in done.stdout + done.stderr
     assert "no renegotiation" in done.stderr, done.stderr
     d.stop()
-
-
-# --- the sample ---------------------------------------------------------------------------------
-
-
-def test_the_sample_works_in_all_modes_as_shipped(net, folder):
-    run("sh", "-c", f"cd {folder} && {ROOT}/scripts/generate_certs.sh")
-    assert (folder / "certs/server.key").stat().st_mode & 0o77 == 0
-    demo = net.start(LB, "demo", [BUILD / "lb-demo-backend", "--http", "127.0.0.1:9201"], folder)
-    lb = net.start(LB, "sample", [
-        "sh", "-c", f"cd {folder} && exec {PROGRAM} --config {ROOT}/lb_tls_test.yaml "
-        f"--instance {PREFIX}sample"], folder)
-    try:
-        wait_until(lambda: " ready" in lb.stderr, 10, lambda: lb.stderr)
-        wait_until(lambda: "ready" in demo.stderr, 10, lambda: demo.stderr)
-        for url in ("https://localhost:8443/", "https://localhost:8444/", "http://localhost:8445/",
-                    "https://localhost:8446/", "https://localhost:8447/"):
-            done = run(*net.inside(LB), "curl", "-4sS", "--max-time", 5, "--cacert",
-                       folder / "certs/ca.pem", url)
-            assert done.stdout, url
-        lb.signal(signal.SIGTERM)
-        assert lb.wait(10) == 0, lb.stderr
-    finally:
-        demo.kill()
-        lb.kill()
-        machine.remove_instance(f"{PREFIX}sample")
 
 
 # --- together with the PROXY protocol -------------------------------------------------------------

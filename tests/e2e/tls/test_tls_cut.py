@@ -4,6 +4,7 @@ Peers that close without close_notify, as many programs do: all their data arriv
 stream ends as cut.
 """
 import contextlib
+import random
 import socket
 import ssl
 import struct
@@ -21,7 +22,7 @@ from lbtest.resets import send_and_reset, unacknowledged
 from lbtest.tls_rule import AT, BACK, LISTEN, ca, pair, serve  # fixtures, too
 
 # More than the buffers on the path hold, so that the reader lags when the writer has closed.
-STREAM = b"".join(n.to_bytes(4, "big") for n in range(2 << 20))
+STREAM = random.Random(1).randbytes(8 << 20)
 
 
 @pytest.fixture
@@ -29,7 +30,7 @@ def start(daemon, ca, pair):
     def make(*sides, **keys):
         blocks = {"tls": {"enabled": True, "session_tickets": False, **pair.config()},
                   "backend_tls": {"enabled": True, "ca": str(ca.cert), "name": "app.example"}}
-        return daemon({"workers": 1, "rules": [rule(
+        return daemon({"workers": 1, "acceleration": "relay", "rules": [rule(
             "r", f"{LB_ADDR[4]}:{LISTEN}", [f"{BACKEND_ADDR[4]}:{BACK}"],
             **{side: blocks[side] for side in sides}, **keys)]}).start()
     return make

@@ -209,7 +209,7 @@ def test_clients_get_the_whole_chain_of_each_form(net, start, echo, made, folder
 def one_rule(keys):
     """The configuration of the fixture `start`, with other keys of `tls`."""
     return {"workers": 2, "rules": [rule("r", "%s:%d" % AT, [f"{BACKEND_ADDR[4]}:{BACK}"],
-                                         tls={"enabled": True, **keys})]}
+                                         tls={"enabled": True, **keys})], "acceleration": "relay"}
 
 
 @pytest.mark.parametrize("keys", ["tls", "certificates", "backend_tls"])

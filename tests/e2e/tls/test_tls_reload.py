@@ -61,7 +61,7 @@ class Clients(threading.Thread):
 
 
 def test_a_certificate_is_replaced_ten_times_and_no_handshake_fails(net, start, echo, ca, folder):
-    pairs = [ca.issue("app.example", cn=f"number {i}", kind="rsa" if i % 2 else "ec")
+    pairs = [ca.issue("app.example", cn=f"number {i}", kind="rsa" if i == 5 else "ec")
              for i in range(11)]
     kept = put(pairs[0], folder / "own")
     d = start(kept.config())
@@ -165,6 +165,7 @@ def test_a_reload_switches_tls_on_and_off(net, daemon, echo, ca, pair, named):
     d = daemon({"rules": [plain]}).start()
     with net.connect(*AT) as clear, net.connect(*AT) as silent:
         ping(clear)
+        wait_until(lambda: echo.connections == 2, 5, "both have reached the backend")
         reload(d, {"rules": [sealed]})
         with tls.connect(net, AT, context) as c:
             ping(c)
@@ -184,14 +185,14 @@ def test_a_reload_changes_backend_authorities_and_health_checks_over_tls(net, da
     other, believed = Authority(folder, "other"), folder / "believed.pem"
     shutil.copy(ca.cert, believed)
     serve(tls.serving(pair, tls.echo))
-    checks = {"enabled": True, "interval_ms": 100, "timeout_ms": 1000, "rise": 1, "fall": 1,
+    checks = {"enabled": True, "interval_ms": 100, "timeout_ms": 3000, "rise": 1, "fall": 1,
               "protocol": "tcp"}
 
     def config(tls_checks):
         return {"rules": [rule("r", f"{LB_ADDR[4]}:{LISTEN}", [f"{BACKEND_ADDR[4]}:{BACK}"],
                                backend_tls={"enabled": True, "ca": str(believed),
                                             "name": "app.example"},
-                               health_check={**checks, "tls": tls_checks})]}
+                               health_check={**checks, "tls": tls_checks}, acceleration="relay")]}
 
     d = daemon(config(True)).start()
     wait_status(d, 1, 5)

@@ -20,7 +20,7 @@ def start(daemon, ca):
     """One worker with an RSA key, which makes handshakes expensive."""
     def make(**keys):
         own = ca.issue("app.example", kind="rsa")
-        return daemon({"workers": 1, "rules": [rule(
+        return daemon({"workers": 1, "acceleration": "relay", "rules": [rule(
             "r", f"{LB_ADDR[4]}:{LISTEN}", [f"{BACKEND_ADDR[4]}:{BACK}"],
             tls={"enabled": True, **own.config()}, **keys)]}).start()
     return make

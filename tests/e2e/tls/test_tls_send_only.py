@@ -133,7 +133,7 @@ def test_missing_close_notify_applies_to_backends_too(net, daemon, serve, ca, pa
         conn.sendall(STREAM)
         conn.close()
     serve(tls.serving(pair, answer))
-    d = daemon({"workers": 1, "rules": [rule(
+    d = daemon({"workers": 1, "acceleration": "relay", "rules": [rule(
         "r", f"{LB_ADDR[4]}:{LISTEN}", [f"{BACKEND_ADDR[4]}:{BACK}"], missing_close_notify=key,
         backend_tls={"enabled": True, "ca": str(ca.cert), "name": "app.example"})]}).start()
     sink = Sink()
@@ -222,7 +222,7 @@ def web(daemon, serve, ca, pair):
         blocks = {"tls": {"enabled": True, **pair.config()},
                   "backend_tls": {"enabled": True, "ca": str(ca.cert), "name": "app.example"}}
         serve(tls.serving(pair, answer) if "backend_tls" in SIDES[sides] else answer)
-        return daemon({"workers": 1, "rules": [rule(
+        return daemon({"workers": 1, "acceleration": "relay", "rules": [rule(
             "r", f"{LB_ADDR[4]}:{LISTEN}", [f"{BACKEND_ADDR[4]}:{BACK}"],
             **{side: blocks[side] for side in SIDES[sides]})]}).start()
     return make

@@ -119,8 +119,7 @@ def start_sender(net, folder, cards):
     return sender
 
 
-@pytest.mark.long
-@pytest.mark.parametrize("cards", ["spare0", "spare0,spare1"])
+@pytest.mark.parametrize("cards", ["spare0", pytest.param("spare0,spare1", marks=pytest.mark.long)])
 def test_every_way_is_measured_on_cards_that_come_back_as_they_were(machines, folder, cards):
     before = state_of(machines)
     sender = start_sender(machines, folder, cards)
@@ -132,7 +131,6 @@ def test_every_way_is_measured_on_cards_that_come_back_as_they_were(machines, fo
     assert state_of(machines) == before
 
 
-@pytest.mark.long
 def test_an_interrupted_run_gives_the_cards_back(machines, folder):
     before = state_of(machines)
     sender = start_sender(machines, folder, "spare0")

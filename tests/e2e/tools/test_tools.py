@@ -24,7 +24,8 @@ from lbtest.process import BUILD, PATIENCE, Process, run, wait_until
 
 DEMO = BUILD / "lb-demo-backend"
 THROUGHPUT = BUILD / "throughput"
-HOST = "127.0.0.1"
+# A loopback address for this process alone, so that no other test takes a port that was just free.
+HOST = socket.inet_ntoa(struct.pack("!I", 0x7f400000 + os.getpid()))
 SECONDS = 20 * PATIENCE
 MANY = 3000
 PERIOD = 1048573

@@ -228,7 +228,7 @@ def test_open_questions_eject_only_a_backend_that_answers_no_client(udp):
     udp.server(0, answer=lambda seen: [] if seen.data == b"nonsense" else [seen.data])
     udp.server(1)
     udp.enter(crowd(udp.net))
-    d = udp.start(udp.rule(**IN_ORDER, udp={"answers": 1}, timeouts={"idle_ms": 500},
+    d = udp.start(udp.rule(**IN_ORDER, udp={"answers": 1}, timeouts={"idle_ms": 1200},
                            passive_health={"failures": 2, "window_ms": HOUR, "eject_ms": HOUR,
                                            "connects_only": True}))
 
@@ -272,7 +272,6 @@ def test_icmp_of_a_third_host_brings_no_payload_to_a_backend(udp):
     assert d.metric(FAILURES) == 1 and len(udp.seen) == 3
 
 
-@pytest.mark.long
 @both_families
 def test_a_datagram_to_a_missing_host_goes_to_another_backend(udp, family):
     missing = {4: "10.81.1.99:53", 6: "[fd81:1::99]:53"}[family]

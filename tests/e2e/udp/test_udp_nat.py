@@ -278,8 +278,10 @@ def test_two_first_datagrams_on_two_processors_make_one_flow(udp):
 
     def send(cpu):
         os.sched_setaffinity(0, {cpu})
-        for client in clients:
-            together.wait()
+        for number, client in enumerate(clients):
+            # Otherwise all might be sent before the daemon has prepared a flow.
+            wait_until(lambda n=number: len(udp.seen) >= 2 * (n - 10), WAIT, "the daemon keeps up")
+            together.wait(2 * WAIT * PATIENCE)
             client.send(b"%d %s" % (client.port, unique()))
     threads = [threading.Thread(target=send, args=[cpu]) for cpu in (cpus[0], cpus[-1])]
     for thread in threads:

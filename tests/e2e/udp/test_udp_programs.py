@@ -147,7 +147,6 @@ def test_a_wireguard_tunnel_keeps_its_flow_across_a_pause_and_a_reload(site, pau
     site.assert_bulk_path("wireguard")
 
 
-@pytest.mark.long
 @pytest.mark.parametrize("site", udp.PATHS[-1:], indirect=True)
 def test_a_wireguard_client_moves_to_the_standby(site):
     service, _ = [site.listen(host, 22) for host in site.hosts]

@@ -195,7 +195,6 @@ def test_a_drain_keeps_flows_until_its_deadline(udp):
     wait_until(lambda: d.count_log("is drained after .* 1 was cut"), WAIT, lambda: d.log)
 
 
-@pytest.mark.long
 def test_a_drain_does_not_end_a_silent_flow_early(udp):
     udp.serve(2)
     d = udp.start(udp.rule(back=(0, 1)))
@@ -247,9 +246,14 @@ def test_a_stop_lets_a_conversation_go_on_but_begins_none(udp):
     client.tell()
     d.process.signal(signal.SIGTERM)
     wait_until(lambda: client.tell() and "draining:" in d.log, WAIT, "the daemon drains")
+    d.live_flows()  # the worker answers this after it has heard of the stop
+    client.tell()
     refused = late.send()
-    assert client.tell().peer == seen.peer
-    assert d.metric("l4lb_udp_dropped_total", reason="stopping") == 1
+
+    def is_refused():
+        assert client.tell().peer == seen.peer
+        return d.metric("l4lb_udp_dropped_total", reason="stopping") == 1
+    wait_until(is_refused, WAIT, "the late client is refused")
     d.wait_stopped(cut=0)
     assert refused not in [s.data for s in udp.seen]
 
@@ -259,7 +263,7 @@ def test_a_second_daemon_does_not_get_the_address(udp, daemon):
     udp.start(udp.rule())
     second = daemon(udp.config(udp.rule())).spawn()
     udp.at_end(second.kill)
-    assert second.process.wait(10) != 0
+    assert second.process.wait(60) != 0
     assert "rule u: cannot listen on" in second.log and "Address already in use" in second.log
 
 
@@ -327,7 +331,7 @@ def overview(udp):
 
 def test_lbctl_and_the_metrics_show_a_flow_and_kill_ends_it(udp):
     udp.serve()
-    d = udp.start(udp.rule(udp={"rest_ms": 1000}), tcp_rule(udp),
+    d = udp.start(udp.rule(udp={"rest_ms": 2000}), tcp_rule(udp),
                   admin={"metrics": "127.0.0.1:18999", "page": True})
     d.metrics_addr = "127.0.0.1", 18999
     client = udp.client()

@@ -24,6 +24,7 @@ from lbtest.udp import BACK, LISTEN, RELAY, WAIT, counter, open_socket, silent, 
 from lbtest.udp_wire import Stream, crowd, every_icmp_error, member, send_as
 
 globals().update(scenarios_of(udp_flows))
+pytestmark = pytest.mark.whole
 
 
 def address(udp, side, device, addr):
@@ -155,7 +156,6 @@ def test_12_either_direction_keeps_a_flow(udp, talker):
     assert udp.line_of(client)["reason"] == "idle"
 
 
-@pytest.mark.long
 def test_12_by_default_a_flow_outlasts_ten_seconds_of_silence(udp):
     udp.serve(2)
     udp.start(udp.rule(back=(0, 1)))
@@ -191,7 +191,7 @@ def test_13_a_port_changes_hands_when_it_has_rested(udp):
 
 def test_13_answers_that_wait_for_a_stalled_daemon_reach_their_own_client(udp):
     """They came in time, but the rest is over when the daemon reads them."""
-    rest = PATIENCE
+    rest = 2 * PATIENCE
     server, = udp.serve()
     d = udp.start(udp.rule(udp={**DNS, "rest_ms": rest * 1000}), udp=ports(1))
     first, second = udp.client(), udp.client()

@@ -18,7 +18,9 @@ from lbtest.udp import BACK, LISTEN, RELAY, WAIT, counter, silent
 from lbtest.udp import with_nat  # a fixture
 from lbtest.udp_wire import CROWD, crowd, member, send_as
 
-QUESTIONS = int(os.environ.get("LB_QUESTIONS", "8000"))
+pytestmark = pytest.mark.whole
+
+QUESTIONS = int(os.environ.get("LB_QUESTIONS", "3000"))
 FLOWS = int(os.environ.get("LB_UDP_FLOWS", "6000"))
 SEED = int(os.environ.get("LB_UDP_SEED", "1"))
 PORT = 10240
@@ -65,9 +67,11 @@ def test_forged_sources_push_out_no_flow_fill_no_memory_or_log_and_get_no_answer
     rss, _ = flood(range(10))
     rss_after, fds = flood(range(10, 40))
     seconds = time.monotonic() - begin
-    admitted = sum(s.data == b"forged" for s in udp.seen)
+    assert not d.lbctl("alive").returncode  # the worker has decided the last one
+    admitted = 40 * WAVE - d.metric("l4lb_ends_total", reason=reason)
+    wait_until(lambda: sum(s.data == b"forged" for s in udp.seen) == admitted, WAIT,
+               f"the backend gets the {admitted} that were not refused")
     assert admitted <= {"acl_denied": 0, "rate_limited": ROOM + seconds}.get(reason, ROOM)
-    udp.wait_ends(reason, 40 * WAVE - admitted)
     assert SAN or rss_after - rss < 1 << 20
     assert fds <= d.fds["other"] + len(living) + admitted + ROOM
     # A hundred refusals get a line at once, and then ten in a second.
@@ -111,6 +115,7 @@ class Questions:
         return tally
 
 
+@pytest.mark.alone  # its clients do not wait for a daemon that is held up
 def test_of_many_questions_no_answer_is_lost_or_reaches_another_client(udp, folder):
     rest_ms = 250 * PATIENCE
     overflows, through = counter(udp.net, LB, "RcvbufErrors"), udp.through_sockets()

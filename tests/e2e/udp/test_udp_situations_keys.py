@@ -17,6 +17,7 @@ from lbtest.udp import BACK, LISTEN, RELAY, WAIT, Site, silent, unique, with_nat
 from lbtest.udp_wire import Stream, crowd, every_icmp_error, member
 
 globals().update(scenarios_of(udp_keys))
+pytestmark = pytest.mark.whole
 
 A, B, C = (Site.backend(number) for number in range(3))
 SOON = 400 * PATIENCE

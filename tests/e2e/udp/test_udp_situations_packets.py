@@ -22,7 +22,7 @@ from lbtest.udp import BACK, LISTEN, RELAY, WAIT, open_socket, unique, with_nat 
 
 globals().update(scenarios_of(udp_packets))
 
-pytestmark = pytest.mark.parametrize("family", [4, 6])
+pytestmark = [pytest.mark.whole, pytest.mark.parametrize("family", [4, 6])]
 UDP_SEGMENT = 103
 
 

@@ -99,7 +99,6 @@ def test_a_clients_own_datagrams_to_the_backend_pass_this_host_untouched(udp, fa
             assert direct.ask(unique(size)).peer == (CLIENT_ADDR[family], direct.port)
 
 
-@pytest.mark.long
 @both_families
 def test_answers_come_back_through_a_firewall_that_denies_by_default(udp, family):
     udp.serve(1, family)

@@ -97,7 +97,6 @@ def test_upgrades_lose_no_datagram_and_count_each_once(udp):
     assert not udp.daemon.flows()
 
 
-@pytest.mark.long
 @ON_RELAY
 def test_a_listener_holds_more_datagrams_only_around_a_takeover(udp):
     def held():
@@ -188,12 +187,13 @@ def test_a_drain_keeps_its_flows_through_an_upgrade(udp):
     d = udp.start(udp.rule(back=(0, 1)))
     client = udp.client()
     before = places([client])
-    d.ctl("drain", "u", udp.backend(before[0][0]))
+    d.ctl("drain", "u", udp.backend(before[0][0]), "--deadline", "1h")
     upgrade(udp)
     assert places([client]) == before
     assert {udp.client().ask().backend for _ in range(4)} == {1 - before[0][0]}
 
 
+@pytest.mark.alone  # a stop ends a flow whose client pauses for 200 ms
 def test_a_new_daemon_takes_the_flows_of_one_that_stops(udp):
     udp.serve()
     d = udp.start(udp.rule(timeouts={"drain_ms": 600_000}))

@@ -24,7 +24,7 @@ FLOWS = sum(KINDS.values())
 # Bytes in each direction. With the pauses, a flow needs four seconds or more, so that the daemon is
 # killed while bytes move (see is_moving()).
 BULK = {"send": 4 << 20, "recv": 4 << 20, "pause_every": 1 << 16,
-        "pause_ms": 60 * PATIENCE}
+        "pause_ms": 100 * PATIENCE}
 IDLE = {"send": 1000, "recv": 1000}
 PING = {"send": 40000, "recv": 40000, "order": "pingpong", "chunk": 200, "pause_every": 200,
         "pause_ms": 20 * PATIENCE}
@@ -109,7 +109,7 @@ def assert_adopted(d, count, known=True):
 
 def assert_nothing_left(d):
     graft.wait_empty(d)
-    wait_until(lambda: not graft.stages(d), 2, lambda: f"all entries are free: {graft.stages(d)}")
+    wait_until(lambda: not graft.stages(d), 5, lambda: f"all entries are free: {graft.stages(d)}")
     assert d.metric("l4lb_active_connections") == 0
     assert d.metric("l4lb_backend_active_connections") == 0
 
@@ -131,6 +131,7 @@ def test_fifty_grafted_flows_survive_a_kill_and_a_restart(started, crowd):
     d.stop()
 
 
+@pytest.mark.alone  # the kill has to come within a moment
 def test_a_kill_during_grafting_leaves_no_peer_waiting(net, folder, started):
     """
     Bytes that were still in the daemon's sockets are lost, so both peers must be reset. They would
@@ -230,7 +231,7 @@ def test_a_flow_without_a_rule_is_drained_like_those_of_the_first_rule(started):
         d.start()
         assert_adopted(d, 1, known=False)
         flow.ping()  # after a slow start it would be idle, and get a FIN
-        d.stop(5)
+        d.stop()
         for sock in (flow.client, flow.server):
             graft.wait_reset(sock, 1)
         ended = d.wait_flows(1)[0]
@@ -247,7 +248,7 @@ def test_a_failed_start_ends_no_grafted_flow(net, started, crowd):
         listener = net.call(LB, socket.create_server, taken)
         with listener:
             d.spawn()
-            assert d.process.wait(10) == 3, d.log
+            assert d.process.wait(60) == 3, d.log
             assert "in use" in d.log, d.log
             d.forget()
     flows.wait_moved()
@@ -267,7 +268,7 @@ def test_a_failed_start_loses_no_log_line_of_an_ended_flow(net, started, crowd):
     flows.wait_ended()
     with net.call(LB, socket.create_server, ("10.81.0.1", port_of("idle"))):
         d.spawn()
-        assert d.process.wait(10) == 3, d.log
+        assert d.process.wait(60) == 3, d.log
         d.forget()
     d.start()
     flows.assert_identical()
@@ -275,12 +276,13 @@ def test_a_failed_start_loses_no_log_line_of_an_ended_flow(net, started, crowd):
     d.stop()
 
 
-def test_ten_kills_leave_no_stale_entries(started, crowd):
+@pytest.mark.parametrize("kills", [3, pytest.param(10, marks=pytest.mark.long)])
+def test_kills_leave_no_stale_entries(started, crowd, kills):
     d = started()
     flows = crowd(d, {"idle": 4, "ping": 4})
     held = dict(d.held)
     with graft.Site(d, ("10.81.0.1", port_of("bulk")), ("10.81.1.2", port_of("bulk", 7910))) as to:
-        for i in range(10):
+        for i in range(kills):
             # One more flow that stays open, and one that ends while no daemon runs.
             to.graft().ping()
             ended = to.graft()
@@ -304,10 +306,11 @@ def test_ten_kills_leave_no_stale_entries(started, crowd):
 # When a socket leaves TCP_REPAIR, it has no SO_REUSEADDR until its window probe is sent. If the
 # daemon were killed in that moment, a client that stays would block the listener's address for a
 # minute.
-def test_a_kill_during_grafting_never_prevents_a_restart(started):
+@pytest.mark.parametrize("kills", [4, pytest.param(15, marks=pytest.mark.long)])
+def test_a_kill_during_grafting_never_prevents_a_restart(started, kills):
     d = started()
     with graft.Site(d, ("10.81.0.1", port_of("bulk")), ("10.81.1.2", port_of("bulk", 7910))) as to:
-        for _ in range(15):
+        for _ in range(kills):
             for _ in range(3):
                 to.open()
             d.crash()

@@ -23,9 +23,9 @@ LISTEN, PORT = 6950, 7950
 FLOWS = 20 if SAN else 150  # at a time; neighbours open as many connections
 # Both ends send for eight seconds, longer than a busy machine needs to choose all their paths.
 STREAM = {"send": 50000, "recv": 50000, "chunk": 1000, "pause_every": 1000,
-          "pause_ms": 160 * PATIENCE, "patient": 1, "quiet_ms": 6000 * PATIENCE,
-          "deadline_ms": 40000}
-SHORT = {"send": 40000, "recv": 40000, "patient": 1, "quiet_ms": 6000 * PATIENCE,
+          "pause_ms": 160 * PATIENCE, "patient": 1, "quiet_ms": 15000 * PATIENCE,
+          "deadline_ms": 60000}
+SHORT = {"send": 40000, "recv": 40000, "patient": 1, "quiet_ms": 15000 * PATIENCE,
          "deadline_ms": 20000}
 _seeds = itertools.count(1 << 20)
 
@@ -60,7 +60,7 @@ class Crowd:
         if side:
             self.add(peer.client, side, host=self.place.backend, port=PORT, expect="fin")
             wait_until(lambda: len(self.net.tcp_flows(side, f"dport = :{PORT}")) > FLOWS / 2,
-                       10, "most neighbours are connected")
+                       10, "most neighbours are connected", every=0.1)
 
     def is_moving(self):
         return all(p.process.alive() for p in self.peers)

@@ -19,7 +19,7 @@ from lbtest.talk import Talk
 
 PORT, TALK_PORT = 8080, 8081
 BACK, TALK_BACK = 7960, 7961
-RATE = 300
+RATE = 100
 
 
 @pytest.fixture(scope="module")
@@ -64,7 +64,7 @@ class Load(threading.Thread):
     """Clients that connect at a constant rate until finish()."""
 
     def __init__(self, net):
-        super().__init__()
+        super().__init__(daemon=True)
         self.net, self.over = net, threading.Event()
         self.answered = self.asked = 0
         self.start()

@@ -35,7 +35,7 @@ class Busy:
         self.thread.start()
 
     def run(self, net, listen):
-        while not self.over.is_set():
+        while not self.over.wait(0.005):
             try:
                 flow = Flow(net, listen)
                 flow.exchange(500)
@@ -140,7 +140,7 @@ def test_a_takeover_exceeds_no_connection_limit(net, daemon, family, echo, carri
     over, tries, served = threading.Event(), [], []
 
     def client():
-        while not over.is_set():
+        while not over.wait(0.005):
             tries.append(time.monotonic())
             with contextlib.suppress(OSError), net.connect(LB_ADDR[4], LISTEN) as s:
                 s.settimeout(0.03 * PATIENCE)
@@ -235,7 +235,7 @@ def test_a_daemon_started_during_a_drain_takes_over_its_flows(net, daemon, famil
     assert {f["reason"] for f in new.wait_flows(2)} == {"done"}
     # While the new daemon serves, a further one is refused as usual.
     other = plain_successor(new).spawn()
-    assert other.process.wait(10) == 3 and "another layer4-lb runs" in other.log, other.log
+    assert other.process.wait(60) == 3 and "another layer4-lb runs" in other.log, other.log
     other.forget()
     new.held.update(d.held)
     new.stop()
@@ -255,7 +255,7 @@ def test_a_failed_start_during_a_drain_leaves_the_drain_unchanged(net, daemon, f
             return net.call(LB, socket.create_server, (LB_ADDR[4], LISTEN))
     taken = wait_until(take, 5, "it has closed its listener")
     new = plain_successor(d).spawn()
-    assert new.process.wait(20) == 3 and "Address already in use" in new.log, new.log
+    assert new.process.wait(60) == 3 and "Address already in use" in new.log, new.log
     new.forget()
     taken.close()
     flow.exchange(1000)
@@ -292,6 +292,7 @@ def test_no_counter_decreases_during_a_takeover(net, daemon, family, echo, busy)
             now = counters(d)
             fallen += [(k, last[k], now.get(k)) for k in last if now.get(k, 0) < last[k]]
             last = now
+            time.sleep(0.02)
         new.wait_ready()
         wait_ended(d)
         new.held = bpf.held(new.pid)
@@ -409,7 +410,7 @@ def served(net, daemon, echo):
 
 
 def assert_fails(new, words, code=3):
-    assert new.spawn().process.wait(30) == code, new.log
+    assert new.spawn().process.wait(60) == code, new.log
     new.forget()
     assert words in new.log, new.log
 
@@ -437,7 +438,7 @@ def test_a_takeover_without_a_running_daemon_is_an_error(daemon, echo):
 @pytest.mark.parametrize("step", ["takeover: from process", "sockmap is in service"])
 def test_killing_the_new_daemon_before_the_commit_changes_nothing(served, step):
     new = successor(served).spawn()
-    wait_until(lambda: step in new.log, 20, "it is there", every=0.001)
+    wait_until(lambda: step in new.log, 60, "it is there", every=0.001)
     new.crash()
     wait_until(lambda: served.count_log("has failed: it is gone"), 10, "the old one knows")
 
@@ -445,7 +446,7 @@ def test_killing_the_new_daemon_before_the_commit_changes_nothing(served, step):
 def test_killing_the_new_daemon_before_its_report_is_read_changes_nothing(served):
     """The new daemon has reported success, but dies before the old one reads the report."""
     new = successor(served).spawn()
-    wait_until(lambda: "sockmap is in service" in new.log, 20, "it stands still", every=0.001)
+    wait_until(lambda: "sockmap is in service" in new.log, 60, "it stands still", every=0.001)
     served.process.signal(signal.SIGSTOP)
     wait_until(lambda: "admin" in threads(new), 20, "it has come to the last step")
     threading.Event().wait(0.3)
@@ -495,7 +496,7 @@ def test_flows_that_end_around_failed_takeovers_leave_the_table(net, daemon, ech
 def slow_takeover(d, family):
     """Within the block, <d> has lent its grafts. Afterwards the new daemon serves."""
     new = family(successor(d).spawn())
-    wait_until(lambda: "sockmap is in service" in new.log, 20, "it has the tables", every=0.001)
+    wait_until(lambda: "sockmap is in service" in new.log, 60, "it has the tables", every=0.001)
     new.process.signal(signal.SIGSTOP)
     yield
     new.process.signal(signal.SIGCONT)
@@ -576,14 +577,14 @@ BAD = {
 }
 
 
-@pytest.mark.parametrize("what", BAD)
-def test_an_invalid_first_message_changes_nothing(served, what):
-    with Peer(served) as p:
-        BAD[what](p)
-        if what == "nothing":
-            p.socket.shutdown(socket.SHUT_RDWR)
-        assert p.is_closed()
-    wait_until(lambda: served.count_log("takeover") == 1, 5, "it has been noticed")
+def test_an_invalid_first_message_changes_nothing(served):
+    for count, (what, say) in enumerate(BAD.items(), 1):
+        with Peer(served) as p:
+            say(p)
+            if what == "nothing":
+                p.socket.shutdown(socket.SHUT_RDWR)
+            assert p.is_closed()
+        wait_until(lambda n=count: served.count_log("takeover") == n, 5, f"{what} is noticed")
 
 
 def test_unexpected_descriptors_are_closed(served):
@@ -629,8 +630,7 @@ STEPS = {
 }
 
 
-@pytest.mark.parametrize("step", STEPS)
-def test_an_invalid_later_message_changes_nothing(served, step):
+def fail_at(served, step):
     with Peer(served) as p:
         p.hello()
         kinds = p.take_offer()
@@ -645,7 +645,13 @@ def test_an_invalid_later_message_changes_nothing(served, step):
                 assert p.recv()[0] == takeover.FROZEN
         else:
             assert p.is_closed()
-    wait_until(lambda: served.count_log("has failed"), 5, "it has been noticed")
+
+
+def test_an_invalid_later_message_changes_nothing(served):
+    for count, step in enumerate(STEPS, 1):
+        fail_at(served, step)
+        wait_until(lambda n=count: served.count_log("has failed") == n, 5, f"{step} is noticed")
+        assert served.grafted() == 1 and served.ctl("status")["state"] == "serving", step
 
 
 def test_one_takeover_at_a_time(served):

@@ -136,7 +136,6 @@ def test_a_start_that_needs_no_xdp_removes_the_hook(xdp, admission, keys):
     assert not (site.daemon.pin_dir / "xdp").exists()
 
 
-@long
 def test_a_start_removes_the_hook_from_interfaces_that_are_no_longer_listed(xdp):
     site = xdp(wrap=NO_SYS_ADMIN).start()
     stop(site.daemon)
@@ -146,7 +145,6 @@ def test_a_start_removes_the_hook_from_interfaces_that_are_no_longer_listed(xdp)
     assert not programs.attached(site.net, "lb1")
 
 
-@long
 def test_a_start_keeps_the_hook_where_it_is_of_no_use_just_now(xdp):
     site = xdp().start()
     stop(site.daemon)
@@ -234,7 +232,6 @@ def test_a_firewall_sees_packets_before_they_are_forwarded(xdp):
             assert talk.server.recv(1) == b"x"
 
 
-@long
 def test_a_later_program_decides_about_what_the_hook_passes(xdp):
     site = with_dispatcher(guarded(xdp)).start()
     with site.talk() as talk, programs.firewall(site.daemon, drops=True, priority=2000):
@@ -256,7 +253,6 @@ def test_the_hook_joins_and_leaves_a_program_that_was_there_first(xdp):
         assert programs.chain(site.net) == ["xdpfilt_alw_tcp"]
 
 
-@long
 def test_without_sys_admin_the_hook_waits_until_the_interface_is_free(xdp):
     site = guarded(xdp, wrap=NO_SYS_ADMIN)
     with programs.firewall(site.daemon, drops=False), programs.untouched(site.net, ["lb0"]):
@@ -285,7 +281,6 @@ def test_a_hook_that_was_removed_stays_away_until_a_reload(xdp, wrap):
         site.end(talk)
 
 
-@long
 def test_two_instances_share_an_interface_or_the_second_takes_tc(xdp):
     site = guarded(xdp)
     both = programs.has_dispatcher(site.daemon)
@@ -317,7 +312,6 @@ def test_without_lasting_pins_the_hook_ends_with_the_daemon(xdp, mounts):
     assert_serves_at_xdp(site)
 
 
-@long
 def test_a_hook_whose_table_is_lost_is_replaced(xdp):
     """A hook of another version has another table too."""
     site = with_dispatcher(guarded(xdp)).start()

@@ -142,7 +142,6 @@ def test_a_shaper_from_before_the_start_sees_every_byte(xdp):
     assert site.daemon.count_log("bulk transfers") == 1
 
 
-@pytest.mark.long
 def test_a_shaper_on_one_queue_counts_and_the_default_queues_do_not(xdp):
     site = xdp()
     net = site.net
@@ -174,7 +173,6 @@ def test_a_ban_that_runs_before_tc_graft_holds_at_xdp(xdp):
         site.warm(talk)
 
 
-@pytest.mark.long
 def test_what_runs_behind_tc_graft_does_not_count(xdp):
     site = xdp().start()
     tc(site, "qdisc replace dev lb0 clsact")
@@ -235,7 +233,6 @@ def test_a_frame_for_another_mac_address_is_not_forwarded_by_xdp(xdp):
         assert min(repeats_forwarded(site, talk, CLIENT, "eth0", own)) > FRAMES / 2
 
 
-@pytest.mark.long
 def test_a_flow_stays_at_xdp_with_a_new_mac_address_and_a_new_name(xdp):
     site = xdp().start()
     with site.talk() as talk:
@@ -320,7 +317,6 @@ def test_a_later_interface_gets_a_card_and_inherits_nothing_with_its_number(xdp)
         site.end(talk)
 
 
-@pytest.mark.long
 def test_many_veth_interfaces_do_not_all_get_the_hook(xdp):
     site = xdp().start()
     run("ip", "-n", site.net.names[LB], "-batch", "-", stdin="".join(
@@ -346,7 +342,6 @@ def test_a_bridge_and_its_port_stay_at_tc(xdp):
         site.end(talk)
 
 
-@pytest.mark.long
 def test_a_flow_over_a_vlan_stays_at_tc_beside_one_that_does_not(xdp):
     site = xdp()
     net = site.net
@@ -383,7 +378,6 @@ def assert_a_program_at_lb0_bars_the_bond(site):
             wait_barred(site, site.net.pairs[:1], words)
 
 
-@pytest.mark.long
 @pytest.mark.parametrize("wrap", [[], ["setpriv", "--bounding-set=-sys_admin"]],
                          ids=["root", "link"])
 def test_a_card_that_joins_a_bond_gives_it_the_hook(xdp, wrap):
@@ -410,7 +404,6 @@ def test_a_card_that_joins_a_bond_gives_it_the_hook(xdp, wrap):
             site.end(talk)
 
 
-@pytest.mark.long
 @pytest.mark.parametrize("shape", [xdps.DIRECT, xdps.SWITCH])
 def test_a_bond_forwards_at_its_active_member_through_a_failover(xdp, shape):
     site = xdp(shape=shape)

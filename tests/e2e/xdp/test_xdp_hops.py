@@ -278,7 +278,6 @@ def test_flows_avoid_the_dead_one_of_two_gateways(xdp, family, path):
         crowd.end()
 
 
-@pytest.mark.long
 def test_a_flow_takes_xdp_to_the_second_ipv6_router_when_the_first_has_died(xdp):
     site = behind_routers(xdp, 6, "nat")
     hasten(site)
@@ -327,13 +326,13 @@ def test_a_neighbour_is_checked_only_while_xdp_sends_to_it(xdp, family, path):
         wait_talk_at_xdp(site, talk, ["r1"])
         before = left_to_tc(site)
         with xdps.forwards(site.daemon, 3):
-            wait_until(confirmed_again_and_again, 30, lambda: f"checks: {states}")
+            wait_until(confirmed_again_and_again, 30, lambda: f"checks: {states}", every=0.05)
         assert left_to_tc(site) == before and None not in states
 
         def idle():
             entry = json.loads(site.net.ip(LB, f"-j -s neigh show {addr}").stdout)
             return not entry or (entry[0]["state"] == ["STALE"] and entry[0]["updated"] >= 2)
-        wait_until(idle, 20, "the neighbour stays stale, or is collected")
+        wait_until(idle, 20, "the neighbour stays stale, or is collected", every=0.2)
         wait_talk_at_xdp(site, talk, ["r1"])
         site.end(talk)
 

@@ -140,7 +140,6 @@ def test_a_flow_goes_on_when_frames_vanish_and_lbctl_brings_it_back(xdp, pair, p
     assert_nobody_is_blamed(site)
 
 
-@long
 def test_a_pair_that_has_failed_is_tried_again_by_itself(xdp):
     site = xdp().start()
     with site.talk() as talk:
@@ -150,7 +149,6 @@ def test_a_pair_that_has_failed_is_tried_again_by_itself(xdp):
         site.end(talk)
 
 
-@long
 def test_a_flow_goes_on_when_frames_vanish_on_their_way_back_out(xdp):
     """The answers still arrive, and they leave by the same interface."""
     site = xdp(4, "nat", xdps.SWITCH).start()
@@ -161,7 +159,6 @@ def test_a_flow_goes_on_when_frames_vanish_on_their_way_back_out(xdp):
     assert_nobody_is_blamed(site)
 
 
-@long
 def test_acknowledgements_alone_open_a_pair_and_close_it(xdp):
     site = xdp().start()
     with site.talk(warmed=False) as talk:
@@ -202,6 +199,7 @@ def test_a_peer_without_napi_gets_its_packets_from_tc(xdp):
     assert_nobody_is_blamed(site)
 
 
+@pytest.mark.alone  # the daemon has less than a second
 def test_a_flow_whose_frames_alone_vanish_takes_tc_before_its_timeout(xdp):
     site = xdp(keys={"timeouts": {**LOSSY, "user_timeout_ms": 1000}})
     site.net.ip(CLIENT, f"address add {OTHER_CLIENT}/24 dev eth0")
@@ -231,6 +229,7 @@ def retransmissions(s):
                           sys.byteorder)
 
 
+@pytest.mark.alone  # a healthy flow that pauses for DOUBT_MS does not vouch for its pair
 def test_a_dead_peer_fails_no_pair(xdp):
     site = xdp()
     site.net.ip(CLIENT, f"address add {OTHER_CLIENT}/24 dev eth0")
@@ -252,7 +251,6 @@ def test_a_dead_peer_fails_no_pair(xdp):
     assert not xdps.fallbacks(site.daemon)
 
 
-@long
 def test_a_lossy_network_fails_no_pair(xdp):
     site = xdp().start()
     with site.talk() as talk:
@@ -275,6 +273,10 @@ class Datagrams:
         self.server.bind(site.backend)
         self.client.connect(site.listen)
         self.lost = 0
+        # The daemon forwards the first datagram itself, which may take longer than arrives() waits.
+        self.server.settimeout(5 * PATIENCE)
+        self.client.send(b"?")
+        self.server.recv(100)
 
     def arrives(self, s):
         """The sender's address, or None after the time at which a client would ask again."""

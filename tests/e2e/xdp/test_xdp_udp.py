@@ -72,7 +72,6 @@ def test_datagrams_with_unfinished_checksums_take_tc_and_arrive(udp, family):
     check_counted(udp, client)
 
 
-@long
 @FAMILIES
 def test_backends_see_the_clients_address(udp, family):
     route_back(udp.net)
@@ -111,7 +110,6 @@ def test_udp_rules_and_the_hook_come_and_go_by_reloads(udp, first):
     udp.check_at_xdp(udp.client())
 
 
-@long
 @pytest.mark.parametrize("how", ["upgrade", "kill"])
 def test_a_flow_goes_on_at_xdp_under_the_next_daemon(udp, how):
     udp.serve()
@@ -130,7 +128,6 @@ def test_a_flow_goes_on_at_xdp_under_the_next_daemon(udp, how):
     check_counted(udp, client)
 
 
-@long
 def test_the_previous_daemon_forwards_nothing_once_sockets_have_taken_its_flows(udp):
     udp.serve()
     udp.start(udp.rule())
@@ -164,7 +161,6 @@ def site(ready_to_test, folder):
             made.daemon.stop(40)
 
 
-@long
 def test_the_answers_of_nsd_take_xdp(site):
     for host in site.hosts:
         programs.start_nsd(site, host)
@@ -180,7 +176,6 @@ def test_the_answers_of_nsd_take_xdp(site):
     assert {flow["reason"] for flow in d.wait_flows(len(answers), "dns-udp")} == {"done"}
 
 
-@long
 def test_a_download_by_http3_takes_xdp(site):
     programs.check_download_by_http3(site, moves=False)
     # The file has 7,000 datagrams.

@@ -5,10 +5,8 @@ import pytest
 from lbtest.scenarios import scenarios_of, udp_flows, udp_hosts, udp_keys, udp_packets
 from lbtest.udp_xdp import at_xdp, on_graft, own_net  # fixtures
 
-pytestmark = pytest.mark.long
 
-
-@pytest.fixture(params=[4, 6])
+@pytest.fixture(params=[4, pytest.param(6, marks=pytest.mark.long)])
 def family(request):
     return request.param
 

@@ -70,6 +70,7 @@ def test_an_open_flow_follows_a_route_with_a_gateway_and_a_smaller_mtu(udp, fami
     udp.check_path(client)
 
 
+@pytest.mark.alone  # the daemon keeps the order for ORDER_MS only
 def test_no_datagram_overtakes_those_that_wait_for_the_daemon(udp):
     udp.serve(answer=silent)
     udp.start(udp.rule())
