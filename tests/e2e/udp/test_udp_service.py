@@ -246,8 +246,6 @@ def test_a_stop_lets_a_conversation_go_on_but_begins_none(udp):
     client.tell()
     d.process.signal(signal.SIGTERM)
     wait_until(lambda: client.tell() and "draining:" in d.log, WAIT, "the daemon drains")
-    d.live_flows()  # the worker answers this after it has heard of the stop
-    client.tell()
     refused = late.send()
 
     def is_refused():
