@@ -9,9 +9,9 @@
 #include "base/cleanup.h"
 #include "rule/paths.h"
 #include "service/internal.h"
+#include "service/parts/udp.h"
 #include "service/path_trend.h"
 #include "service/rule_path.h"
-#include "service/udp.h"
 
 #define LOOK_MS 1000u
 /* Most rules that a line names. */

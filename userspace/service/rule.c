@@ -24,7 +24,7 @@
 #include "service/cluster.h"
 #include "service/difference.h"
 #include "service/internal.h"
-#include "service/same_host.h"
+#include "service/parts/same_host.h"
 #include "tcp/session/accept.h"
 #include "tcp/sockets/keepalive.h"
 #include "tcp/sockets/segments.h"

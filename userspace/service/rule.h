@@ -7,7 +7,7 @@
 #ifndef LB_SERVICE_RULE_H
 #define LB_SERVICE_RULE_H
 
-#include "service/admission.h"
+#include "service/parts/admission.h"
 #include "service/tls.h"
 #include "tcp/session/env.h"
 

@@ -9,7 +9,7 @@
 #include "base/cleanup.h"
 #include "base/log.h"
 #include "host/bound.h"
-#include "service/udp.h"
+#include "service/parts/udp.h"
 #include "udp/udp.h"
 
 /* Addresses for which the worker opens listeners in one event-loop iteration. */

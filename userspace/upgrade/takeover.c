@@ -18,7 +18,7 @@
 #include "base/log.h"
 #include "service/instance.h"
 #include "service/internal.h"
-#include "service/udp.h"
+#include "service/parts/udp.h"
 #include "upgrade/flows.h"
 #include "upgrade/rates.h"
 #include "upgrade/state.h"

@@ -10,7 +10,7 @@
 #include <unistd.h>
 
 #include "base/cleanup.h"
-#include "service/udp.h"
+#include "service/parts/udp.h"
 #include "udp/adopt.h"
 #include "udp/table/store.h"
 #include "worker.h"

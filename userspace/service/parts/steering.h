@@ -1,7 +1,7 @@
 /* SPDX-License-Identifier: MIT */
 /* Makes sure that `source: client` can work before a configuration with it serves. Main thread. */
-#ifndef LB_SERVICE_STEERING_H
-#define LB_SERVICE_STEERING_H
+#ifndef LB_SERVICE_PARTS_STEERING_H
+#define LB_SERVICE_PARTS_STEERING_H
 
 #include "config/config.h"
 

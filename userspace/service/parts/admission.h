@@ -4,8 +4,8 @@
  * tables in step with the rules and with this host's addresses, and renews the lease without which
  * the kernel's programs let all packets pass. It has a thread of its own.
  */
-#ifndef LB_SERVICE_ADMISSION_H
-#define LB_SERVICE_ADMISSION_H
+#ifndef LB_SERVICE_PARTS_ADMISSION_H
+#define LB_SERVICE_PARTS_ADMISSION_H
 
 #include "kernel/admission/admit.h"
 #include "tcp/session/env.h"

@@ -3,7 +3,7 @@
  * See admission.h. Decides for which rules the kernel's programs check clients. A rule must never
  * serve without its limits when it is to share them with other nodes.
  */
-#include "service/admission.h"
+#include "service/parts/admission.h"
 
 #include <errno.h>
 #include <pthread.h>

@@ -4,8 +4,8 @@
  * TCP rule's address; a UDP rule's address has one socket. Sockets that were handed to this process
  * are used first. All sockets are open before any worker accepts clients. Main thread.
  */
-#ifndef LB_DAEMON_LISTEN_H
-#define LB_DAEMON_LISTEN_H
+#ifndef LB_SERVICE_LISTENERS_H
+#define LB_SERVICE_LISTENERS_H
 
 #include <stdbool.h>
 #include <stddef.h>

@@ -1,6 +1,6 @@
 /* SPDX-License-Identifier: MIT */
 /* See xdp.h. */
-#include "service/xdp.h"
+#include "service/parts/xdp.h"
 
 #include <stdio.h>
 

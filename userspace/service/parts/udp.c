@@ -1,6 +1,6 @@
 /* SPDX-License-Identifier: MIT */
 /* See udp.h. */
-#include "service/udp.h"
+#include "service/parts/udp.h"
 
 #include <string.h>
 

@@ -3,8 +3,8 @@
  * Decides which rules' flows may bypass TCP between two sockets of this host (same_host_bypass),
  * and whether the kernel's part is needed for that. Main thread.
  */
-#ifndef LB_SERVICE_SAME_HOST_H
-#define LB_SERVICE_SAME_HOST_H
+#ifndef LB_SERVICE_PARTS_SAME_HOST_H
+#define LB_SERVICE_PARTS_SAME_HOST_H
 
 #include "kernel/same_host/same_host.h"
 #include "tcp/session/session.h"

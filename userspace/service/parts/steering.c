@@ -1,6 +1,6 @@
 /* SPDX-License-Identifier: MIT */
 /* See steering.h. Backends trust the address, so it must never silently become our own. */
-#include "service/steering.h"
+#include "service/parts/steering.h"
 
 #include <errno.h>
 

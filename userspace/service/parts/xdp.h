@@ -1,7 +1,7 @@
 /* SPDX-License-Identifier: MIT */
 /* Connects forwarding at XDP (xdp/xdp.h) with the other parts of a service. Main thread. */
-#ifndef LB_SERVICE_XDP_H
-#define LB_SERVICE_XDP_H
+#ifndef LB_SERVICE_PARTS_XDP_H
+#define LB_SERVICE_PARTS_XDP_H
 
 struct lb_service;
 

@@ -4,7 +4,7 @@
  * process, or from bind(2). The daemon must never listen at an address where a process listens that
  * is not part of this instance.
  */
-#include "daemon/listen.h"
+#include "service/listeners.h"
 
 #include <errno.h>
 #include <fcntl.h>
@@ -19,8 +19,8 @@
 #include "base/log.h"
 #include "host/bound.h"
 #include "service/internal.h"
+#include "service/parts/udp.h"
 #include "service/rule.h"
-#include "service/udp.h"
 #include "tcp/session/accept.h"
 #include "tcp/session/listener.h"
 #include "udp/udp.h"

@@ -3,8 +3,8 @@
  * Brings udp/ into service: its table, and its part of the last worker. A daemon has neither until
  * a configuration has a rule with `protocol: udp`. Main thread.
  */
-#ifndef LB_SERVICE_UDP_H
-#define LB_SERVICE_UDP_H
+#ifndef LB_SERVICE_PARTS_UDP_H
+#define LB_SERVICE_PARTS_UDP_H
 
 #include "service/internal.h"
 

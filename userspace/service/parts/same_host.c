@@ -8,7 +8,7 @@
  * A flow must never use another path while its bytes may skip TCP. So rules and backends are marked
  * before the kernel watches their connections, and keep the mark for a while afterwards.
  */
-#include "service/same_host.h"
+#include "service/parts/same_host.h"
 
 #include <string.h>
 
