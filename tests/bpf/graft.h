@@ -30,8 +30,9 @@
 /* The version of the tables of another daemon: not LB_GRAFT_ABI. */
 #define OTHER_ABI 77u
 
+static struct lb_host_watch host_watch;
 static const struct lb_graft_table_opts opts = {
-	.instance = INSTANCE, .entries = PAIRS, .create = true};
+	.instance = INSTANCE, .entries = PAIRS, .create = true, .watch = &host_watch};
 
 static inline struct lb_graft_table *open_as(const struct lb_graft_table_opts *o,
 					     struct lb_graft_table_report *report)
@@ -236,7 +237,7 @@ static inline unsigned int follow(struct lb_graft_table *t)
 {
 	unsigned int subjects = 0;
 
-	while (sandbox_readable(lb_graft_table_netlink_fd(t), 100))
+	while (sandbox_readable(host_watch.fd, 100))
 		subjects |= lb_graft_table_follow(t).subjects;
 	return subjects;
 }
@@ -250,7 +251,7 @@ static inline void follow_a_second(struct lb_graft_table *t)
 	uint64_t end = lb_clock_ms() + 1200;
 
 	while (lb_clock_ms() < end)
-		if (sandbox_readable(lb_graft_table_netlink_fd(t), 100))
+		if (sandbox_readable(host_watch.fd, 100))
 			lb_graft_table_follow(t);
 }
 

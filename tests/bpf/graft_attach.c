@@ -165,7 +165,7 @@ static void lost_changes_are_made_up_for(void **state)
 	t = open_or_fail();
 	t->no_tcx = true;
 	assert_int_equal(lb_graft_table_attach(t, NULL, 0), 0);
-	fd = mnl_socket_get_fd(t->host->watch.sockets[0]); /* of LB_CHANGE_LINKS */
+	fd = mnl_socket_get_fd(host_watch.sockets[0]); /* of LB_CHANGE_LINKS */
 	assert_int_equal(setsockopt(fd, SOL_SOCKET, SO_RCVBUF, &bytes, 4), 0);
 	run("for i in 1 2 3 4 5 6 7 8 9; do ip link set lby down; ip link set lby up; done; "
 	    "ip addr add 10.9.1.1/24 dev lby; tc qdisc del dev lbx clsact");
@@ -345,7 +345,7 @@ static struct lb_scope scope_of(struct lb_graft_table *t, const char *command)
 
 	follow(t);
 	run(command);
-	assert_true(sandbox_readable(lb_graft_table_netlink_fd(t), 1000));
+	assert_true(sandbox_readable(host_watch.fd, 1000));
 	changes = lb_graft_table_follow(t);
 	assert_true(changes.subjects & LB_CHANGE_ROUTING);
 	return changes.scope;

@@ -158,12 +158,10 @@ static void while_tables_wait_the_descriptor_asks_to_be_followed(void **state)
 	struct lb_graft_table *t;
 
 	sandbox_required();
-	t = open_as(&opts, &report);
-	assert_int_equal(t->timer_fd, -1);
-	lb_graft_table_close(t, false);
 	leave_foreign_tables();
 	t = open_as(&opts, &report);
-	assert_true(t->timer_fd >= 0);
+	follow(t);
+	assert_true(sandbox_readable(host_watch.fd, 2000));
 	lb_graft_table_close(t, false);
 	expect_nothing_left();
 }

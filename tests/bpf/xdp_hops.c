@@ -15,6 +15,7 @@ static struct lb_graft_table *grafts;
 static struct lb_xdp_program *xdp;
 static struct lb_xdp_hops *hops;
 static struct lb_loop *loop;
+static struct lb_host_watch neighbours;
 static int map_fd;
 
 static void set_card(const char *name, bool there)
@@ -35,7 +36,8 @@ static void begin(void)
 	map_fd = lb_xdp_program_map_fd(xdp, "lb_xdp_hops");
 	set_card("wa", true);
 	assert_int_equal(lb_loop_new(&loop), 0);
-	assert_int_equal(lb_xdp_hops_open(&hops, xdp, loop), 0);
+	neighbours.loop = loop;
+	assert_int_equal(lb_xdp_hops_open(&hops, xdp, &neighbours), 0);
 }
 
 static int end(void **state)

@@ -23,7 +23,6 @@
 #include "daemon/start.h"
 #include "daemon/stop.h"
 #include "failover/backends.h"
-#include "kernel/steer/steer.h"
 #include "service/files.h"
 #include "service/internal.h"
 #include "service/path_watch.h"
@@ -166,7 +165,6 @@ static void run_drain(struct lb_run *r)
 		if (r->before)
 			run_poll_before(r);
 		wanted = run_poll_offer(r);
-		lb_steer_follow(service->steer);
 		(void)lb_watchdog_look(&r->watchdog, service, lb_clock_ms());
 		(void)lb_log_flush();
 		sig = sigtimedwait(&r->signals, NULL, &step);
@@ -274,8 +272,6 @@ static int run_timeout(const struct lb_run *r, int due_ms)
 	ms = run_min_timeout(ms, r->look_ms > now ? (int)(r->look_ms - now) : 0);
 	if (r->end_ms)
 		ms = run_min_timeout(ms, r->end_ms > now ? (int)(r->end_ms - now) : 0);
-	if (r->service->steer)
-		ms = run_min_timeout(ms, LB_STEER_FOLLOW_MS);
 	if (r->service->exporter_waits)
 		ms = run_min_timeout(ms, EXPORTER_MS);
 	return r->ticking || r->settled_ms ? run_min_timeout(ms, TICK_MS) : ms;
@@ -326,7 +322,6 @@ static void run_serve(struct lb_run *r)
 			{.fd = -1},
 			{.fd = -1},
 			{.fd = grafts ? grafts->grow_fd : -1, .events = POLLIN},
-			{.fd = lb_steer_fd(r->service->steer), .events = POLLIN},
 		};
 		int sig, ms = lb_watchdog_look(&r->watchdog, r->service, lb_clock_ms());
 
@@ -349,7 +344,6 @@ static void run_serve(struct lb_run *r)
 			run_poll_before(r);
 		if (grafts && fds[5].revents)
 			lb_grafts_grow(grafts);
-		lb_steer_follow(r->service->steer);
 		if (r->service->exporter_waits)
 			lb_start_exporter_again(r->service);
 		if (lb_clock_ms() >= r->look_ms)

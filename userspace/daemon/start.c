@@ -1,6 +1,6 @@
 /* SPDX-License-Identifier: MIT */
 /*
- * See start.h. Decides the order in which the parts of a service start. During a takeover, this
+ * See start.h. Decides the order in which a service starts. During a takeover, this
  * file must never touch grafts, pins or links before lb_takeover_freeze() has returned: the other
  * daemon still uses them.
  */
@@ -28,57 +28,39 @@
 #include "daemon/stop.h"
 #include "failover/backends.h"
 #include "kernel/caps.h"
-#include "kernel/graft/table.h"
 #include "kernel/migrate.h"
-#include "kernel/nat/nat.h"
 #include "kernel/xdp/hook.h"
-#include "rule/paths.h"
 #include "service/access_log.h"
 #include "service/bandwidth_limit.h"
 #include "service/cluster.h"
-#include "service/graft_ports.h"
 #include "service/instance.h"
 #include "service/internal.h"
 #include "service/listeners.h"
 #include "service/parts/admission.h"
-#include "service/parts/same_host.h"
-#include "service/parts/steering.h"
+#include "service/parts/part.h"
 #include "service/parts/udp.h"
-#include "service/parts/xdp.h"
 #include "service/place.h"
 #include "service/rule.h"
 #include "service/sources.h"
 #include "service/tls.h"
-#include "tcp/nat/flows.h"
-#include "tcp/nat/nat.h"
 #include "tcp/nat/rules.h"
 #include "tcp/session/accept.h"
 #include "tcp/sockets/sockmap/slots.h"
-#include "tcp/table/entries.h"
 #include "tls/shared_tickets.h"
-#include "upgrade/release.h"
 #include "upgrade/takeover.h"
 #include "worker.h"
 #include "xdp/xdp.h"
-
-/*
- * Handshakes towards one backend that the path `nat` has open at once. Beyond that, SYNs go to the
- * listener, whose answers may be SYN cookies.
- */
-#define NAT_HALF_MAX 1024u
 
 /* What exists only while a service starts. */
 struct start {
 	struct lb_service *s;
 	const char *instance; /* name of the run directory; NULL: the default */
-	/* Ports and limits of grafts. With shared listeners, the ports are those of <place>. */
-	struct lb_graft_config graft;
+	struct lb_opening parts;
 	/* borrowed: the daemon to take over from; NULL: there is none */
 	struct lb_takeover *takeover;
 	struct lb_pending_listeners listeners;
 	bool workers_run;
 	int metrics_fd; /* the other daemon's listening socket, for the exporter; -1: none */
-	struct lb_port_set unreserved; /* ports of <graft> that the kernel may give to others */
 };
 
 static void start_fini(struct start *start)
@@ -131,188 +113,17 @@ static int start_build_rules(struct lb_service *s)
 
 /* --- the kernel's part ------------------------------------------------------------------------ */
 
-/* Whether a TCP rule asks for <path>. */
-static bool start_asks_for(const struct lb_config *config, enum lb_carrier_id path)
+static int start_open_parts(struct start *start)
 {
-	for (size_t i = 0; i < config->rules_count; i++)
-		if (!lb_config_is_udp(&config->rules[i]) &&
-		    lb_rule_paths(&config->rules[i]).asked >= path)
-			return true;
-	return false;
-}
+	LB_AUTO_CLOSE int udp_fd = lb_takeover_take(start->takeover, LB_TAKEOVER_UDP_TABLE);
+	struct lb_opening *o = &start->parts;
 
-static bool start_asks_for_graft(const struct lb_config *config)
-{
-	return start_asks_for(config, LB_CARRIER_GRAFT) || lb_service_udp_asks_for_graft(config);
-}
-
-static uint32_t start_count_buckets(const struct lb_service *s)
-{
-	return lb_bandwidth_limit_count(s->rules, s->rules_count, s->limits.fds.max);
-}
-
-/*
- * Opens what sockmap needs. If that fails, userspace carries the flows, and start_log_missing()
- * says so.
- */
-static void start_open_kernel(struct lb_service *s)
-{
-	struct lb_sockmap_tables_report *report = &s->kernel_report;
-	const struct lb_sockmap_tables_opts opts = {
-		.instance = s->name,
-		.pairs = s->limits.fds.max < LB_SOCKMAP_PAIRS_MAX ? (uint32_t)s->limits.fds.max
-								  : LB_SOCKMAP_PAIRS_MAX,
-		.workers = s->workers_count,
-		.buckets = start_count_buckets(s),
-	};
-
-	report->why = LB_WHY_CONFIGURED;
-	if (!start_asks_for(s->config, LB_CARRIER_SOCKMAP)) {
-		/* An earlier daemon that died may have left programs and pins. */
-		(void)lb_sockmap_tables_unload(s->name, NULL, report->pin_note,
-					       sizeof(report->pin_note));
-		return;
-	}
-	if (!lb_sockmap_tables_open(&s->kernel, &opts, report))
-		lb_info("sockmap is in service: %u flows, self-test passed in %.0f ms, pins: %s",
-			lb_sockmap_tables_pairs(s->kernel), report->selftest_ms,
-			*report->pins ? report->pins : report->pin_note);
-}
-
-static int start_attach_graft(struct lb_service *s)
-{
-	char names[256];
-	int err = lb_graft_table_attach(s->graft_table, s->config->interfaces,
-					s->config->interfaces_count);
-
-	if (!err)
-		err = lb_grafts_new(&s->grafts, s->graft_table, &s->graft);
-	if (err) {
-		s->graft_report.why = LB_WHY_LOAD;
-		snprintf(s->graft_report.detail, sizeof(s->graft_report.detail),
-			 "it cannot be attached: %s", strerror(-err));
-		lb_graft_table_close(s->graft_table, s->graft_report.adopted);
-		s->graft_table = NULL;
-		return err;
-	}
-	lb_info("graft is in service: %u flows, on %s, pins: %s",
-		lb_graft_table_entries(s->graft_table),
-		lb_graft_table_attached(s->graft_table, names, sizeof(names)),
-		*s->graft_report.pins ? s->graft_report.pins : s->graft_report.pin_note);
-	return 0;
-}
-
-/*
- * Opens the tables of grafts. This also happens when no rule may use grafts: flows that an earlier
- * daemon grafted go on.
- */
-static void start_open_graft(struct start *start)
-{
-	struct lb_service *s = start->s;
-	struct lb_graft_table_report *report = &s->graft_report;
-	const struct lb_graft_table_opts opts = {
-		.instance = s->name,
-		.entries = s->config->graft.max_flows,
-		.create = start_asks_for_graft(s->config),
-		.beside = start->takeover,
-		.root_fd = lb_takeover_take(start->takeover, LB_TAKEOVER_PINS_ROOT),
-		.dir_fd = lb_takeover_take(start->takeover, LB_TAKEOVER_PINS),
-		.name_fd = lb_takeover_take(start->takeover, LB_TAKEOVER_GRAFTS),
-	};
-
-	if (lb_graft_table_open(&s->graft_table, &opts, report) || start_attach_graft(s))
-		return;
-	lb_graft_ports_reserve(s->ports, s->name, &start->graft, &start->unreserved);
-	if (lb_graft_table_entries(s->graft_table) != opts.entries)
-		lb_warn("graft.max_flows: the tables of the previous daemon keep their size of %u "
-			"flows; stop the daemon and start it to apply %u",
-			lb_graft_table_entries(s->graft_table), opts.entries);
-}
-
-/* The programs of `nat` take their ports from one range, so it must lack the unreserved ones. */
-static void start_narrow_nat_ports(const struct start *start, struct lb_nat_opts *opts)
-{
-	int width = opts->port_max - opts->port_min;
-	bool some = lb_port_set_avoid(&start->unreserved, &opts->port_min, &opts->port_max);
-
-	start->s->nat.lacks_ports = !some;
-	lb_nat_limit_note(&start->s->nat, LB_NAT_LIMIT_PORTS,
-			  opts->port_max - opts->port_min < width);
-}
-
-/*
- * Opens the path `nat`, with the ports from <port_min> on. It is 0 when the path is not wanted. But
- * an earlier daemon may have left it open, and it must not go on without a daemon that knows its
- * rules.
- */
-static void start_open_nat(struct start *start, uint16_t port_min)
-{
-	struct lb_service *s = start->s;
-	struct lb_nat_opts opts = {port_min, start->graft.port_max, NAT_HALF_MAX, start->takeover,
-				   start->graft.lease_ms};
-	bool wanted = port_min != 0;
-	char detail[192];
-	int err;
-
-	if (wanted && !s->grafts)
-		s->nat.why = s->graft_report.why;
-	if (!s->grafts || (!wanted && !lb_nat_was_open(s->graft_table)))
-		return;
-	if (wanted)
-		start_narrow_nat_ports(start, &opts);
-	err = lb_nat_open(&s->nat.nat, s->graft_table, &opts, detail, sizeof(detail));
-	if (!err)
-		err = lb_nat_backends_new(&s->nat.backends, s->nat.nat);
-	if (!err)
-		err = lb_nat_flows_new(&s->nat.flows, s->nat.nat, s->nat.backends, s->grafts);
-	if (!err) {
-		s->nat.table = s->graft_table;
-		s->nat.trust = &s->grafts->trust;
-		s->limits.nat = s->nat.nat;
-		return;
-	}
-	lb_nat_backends_free(&s->nat.backends);
-	lb_nat_close(&s->nat.nat, false);
-	if (!wanted)
-		return;
-	s->nat.why = LB_WHY_LOAD;
-	lb_warn("nat is not in service: %s; new connections go through the daemon",
-		*detail ? detail : strerror(-err));
-}
-
-static int start_open_udp(struct start *start)
-{
-	LB_AUTO_CLOSE int fd = lb_takeover_take(start->takeover, LB_TAKEOVER_UDP_TABLE);
-
-	return lb_service_find_udp(start->s, start->takeover, fd);
-}
-
-/*
- * Logs which of the forwarding paths that the rules ask for are missing. When graft and sockmap are
- * missing for the same reason, the reason is logged once.
- */
-static void start_log_missing(const struct lb_service *s)
-{
-	const struct lb_graft_table_report *graft = &s->graft_report;
-	const struct lb_sockmap_tables_report *sockmap = &s->kernel_report;
-	bool no_sockmap = start_asks_for(s->config, LB_CARRIER_SOCKMAP) && !s->kernel;
-	bool no_graft = start_asks_for_graft(s->config) && !s->graft_table;
-	bool both = no_sockmap && no_graft;
-
-	if (both && graft->why == sockmap->why)
-		lb_warn("graft and sockmap are not in service (%s): %s; userspace carries all "
-			"flows",
-			lb_why_word(graft->why), sockmap->detail);
-	else if (both)
-		lb_warn("graft is not in service (%s): %s; nor is sockmap (%s): %s; userspace "
-			"carries all flows",
-			lb_why_word(graft->why), graft->detail, lb_why_word(sockmap->why),
-			sockmap->detail);
-	else if (no_graft)
-		lb_warn("graft is not in service (%s): %s", lb_why_word(graft->why), graft->detail);
-	else if (no_sockmap)
-		lb_warn("sockmap is not in service (%s): %s%s", lb_why_word(sockmap->why),
-			sockmap->detail, s->graft_table ? "" : "; userspace carries all flows");
+	o->takeover = start->takeover;
+	o->pins_root_fd = lb_takeover_take(start->takeover, LB_TAKEOVER_PINS_ROOT);
+	o->pins_fd = lb_takeover_take(start->takeover, LB_TAKEOVER_PINS);
+	o->grafts_fd = lb_takeover_take(start->takeover, LB_TAKEOVER_GRAFTS);
+	o->udp_table_fd = udp_fd;
+	return lb_parts_open(start->s, o);
 }
 
 /* --- workers ---------------------------------------------------------------------------------- */
@@ -516,15 +327,6 @@ static int start_lock(struct start *start)
 	return err;
 }
 
-/* Checks that the other daemon's grafts can go on here. Returns 0, or -errno after a message. */
-static int start_check_grafts(const struct lb_service *s)
-{
-	if (!s->graft_report.lost)
-		return 0;
-	lb_err("takeover: grafted flows cannot go over: %s", s->graft_report.detail);
-	return -ESTALE;
-}
-
 /*
  * Commits the takeover: the other daemon stops serving, and this one begins. Returns 0, or -errno
  * after a message.
@@ -545,7 +347,7 @@ static int start_commit(struct start *start)
 	if (start->metrics_fd >= 0)
 		(void)start_open_exporter(start);
 	/* Clients that have connected meanwhile wait in the backlogs. */
-	(void)lb_listen_accept(&start->listeners, s, true);
+	(void)lb_listen_accept(&start->listeners, true);
 	lb_takeover_adopt_udp(start->takeover, s);
 	lb_instance_share(s->instance, false);
 	if (s->admin)
@@ -566,7 +368,7 @@ static int start_share(struct start *start)
 	if (err)
 		return err;
 	s->name = *s->place.name ? s->place.name : NULL;
-	start->graft = lb_place_ports(&start->graft, s->place.index);
+	start->parts.graft = lb_place_ports(&start->parts.graft, s->place.index);
 	fd = lb_migrate_load();
 	if (fd < 0)
 		lb_warn("listeners are shared, but clients in the middle of their handshake are "
@@ -577,30 +379,6 @@ static int start_share(struct start *start)
 }
 
 /* --- the order -------------------------------------------------------------------------------- */
-
-/* Lets the kernel begin connections. Without this path, the daemon accepts them all. */
-static void start_open_path(struct lb_service *s)
-{
-	int err = s->nat.nat ? lb_nat_service_new(&s->nat_service, &s->nat) : 0;
-
-	if (err) {
-		lb_warn("nat is not in service: %s", strerror(-err));
-		__atomic_store_n(&s->nat.why, LB_WHY_LOAD, __ATOMIC_RELAXED);
-	}
-	lb_nat_service_open_path(s->nat_service, &s->nat);
-}
-
-static int start_open_hook(struct start *start)
-{
-	struct lb_service *s = start->s;
-	const struct lb_xdp_hook_opts opts = {
-		.instance = s->name,
-		.takeover = start->takeover,
-		.shares = s->shares,
-	};
-
-	return lb_xdp_hook_open(&s->xdp_hook, &opts);
-}
 
 static bool start_is_listed(const void *config, const char *interface)
 {
@@ -620,73 +398,60 @@ static void start_tidy_hook(struct lb_service *s)
 	lb_xdp_hook_end_start(s->xdp_hook, forwards ? start_is_listed : NULL, s->config);
 }
 
+static int start_listen(struct start *start, struct lb_listen_fds *handed)
+{
+	struct lb_pending_listeners *p = &start->listeners;
+	int err = lb_listen_open(p, handed, start->takeover);
+
+	for (size_t i = 0; start->takeover && i < p->count && !err; i++)
+		if (p->all[i].kept)
+			err = lb_takeover_keep(start->takeover, p->all[i].at.addr);
+	return err;
+}
+
 static int start_bring_up(struct start *start, struct lb_listen_fds *listen_fds)
 {
 	struct lb_takeover *takeover = start->takeover;
 	struct lb_service *s = start->s;
-	uint16_t nat_port_min = 0;
 	int err;
 
 	err = start_lock(start);
 	if (!err && s->shares)
 		err = start_share(start);
 	if (!err)
-		err = start_open_hook(start);
+		err = lb_sources_check(s->config);
 	if (err)
 		return err;
-	err = lb_sources_check(s->config);
-	if (err)
-		return err;
-	s->graft = start->graft;
-	s->last_port = start->graft.port_max;
+	s->graft = start->parts.graft;
+	s->last_port = start->parts.graft.port_max;
 	s->nat.why = lb_nat_is_wanted(s->config) ? LB_WHY_NONE : LB_WHY_CONFIGURED;
 	if (s->nat.why == LB_WHY_NONE)
-		s->graft = lb_nat_split_ports(&start->graft, &nat_port_min);
+		s->graft = lb_nat_split_ports(&start->parts.graft, &start->parts.nat_port_min);
 	err = start_build_rules(s);
 	if (err)
 		return err;
-	lb_service_init_nat(s);
-	lb_nat_rules_explain(&s->nat, LB_WHY_CHANGING);
 	lb_service_set_limits(s);
 	/* What follows touches grafts, pins and links, which only one daemon may hold. */
 	if (takeover)
 		err = lb_takeover_freeze(takeover);
+	if (!err)
+		err = start_open_parts(start);
 	if (err)
 		return err;
-	start_open_kernel(s);
-	start_open_graft(start);
-	start_open_nat(start, nat_port_min);
-	lb_graft_ports_share(s->ports);
-	err = start_check_grafts(s) ?: lb_steering_prepare(s, s->config);
-	if (err)
-		return err;
-	start_log_missing(s);
 	lb_tls_open_ktls(&s->limits, s->config);
-	err = lb_bandwidth_limit_open(&s->buckets, s->rules, s->rules_count, s->kernel,
-				      start_count_buckets(s));
+	err = lb_bandwidth_limit_open(
+		&s->buckets, s->rules, s->rules_count, s->kernel,
+		lb_bandwidth_limit_count(s->rules, s->rules_count, s->limits.fds.max));
 	if (err) {
 		lb_err("bandwidth_limit: %s", strerror(-err));
 		return err;
 	}
-	err = lb_service_open_admission(s, takeover);
-	if (err)
-		return err;
-	s->same_host = lb_same_host_apply(s->rules, s->rules_count, &s->limits, s->name);
-	err = lb_service_open_log(s);
-	if (err)
-		return err;
-	err = start_open_udp(start);
+	err = lb_service_open_log(s) ?: start_build_workers(start) ?: lb_parts_join(s);
 	if (!err)
-		err = start_build_workers(start);
-	if (!err)
-		err = lb_service_run_udp(s);
-	if (err)
-		return err;
-	lb_service_follow_xdp(s);
-	err = lb_listen_open(&start->listeners, s, listen_fds, takeover);
+		err = start_listen(start, listen_fds);
 	/* During a takeover the workers begin to accept in start_commit(). */
 	if (!err && !takeover)
-		err = lb_listen_accept(&start->listeners, s, false);
+		err = lb_listen_accept(&start->listeners, false);
 	if (err)
 		return err;
 	err = lb_cluster_open(&s->cluster, s->config, !takeover);
@@ -719,16 +484,12 @@ static int start_bring_up(struct start *start, struct lb_listen_fds *listen_fds)
 	start->metrics_fd = start_take_metrics(start);
 	if (start->metrics_fd < 0)
 		err = start_open_exporter(start);
-	if (err)
-		return err;
-	err = lb_admission_start(s->admission);
 	if (!err)
-		err = lb_service_follow_udp(s);
+		err = lb_parts_start(s);
 	if (err)
 		return err;
 	/* The BPF objects and event loops are open by now, and flows get what is left. */
 	lb_service_set_limits(s);
-	lb_service_observe_udp(s, true);
 	err = start_run_workers(start);
 	if (!err)
 		err = lb_backends_start(s->backends, s->same_host, lb_cluster_opinions(s->cluster),
@@ -739,9 +500,8 @@ static int start_bring_up(struct start *start, struct lb_listen_fds *listen_fds)
 		err = start_commit(start);
 	if (err)
 		return err;
-	lb_xdp_start(s->xdp);
 	lb_backends_begin_checks(s->backends);
-	start_open_path(s);
+	lb_parts_serve(s);
 	/* After a takeover the other daemon accepts no clients any more: nothing may fail now. */
 	lb_admin_start(s->admin);
 	err = lb_cluster_start(s->cluster);
@@ -769,8 +529,9 @@ int lb_start(struct lb_service **ret, const struct lb_config *config,
 	LB_AUTO(start_fini)
 	struct start start = {
 		.s = s,
+		.listeners.s = s,
 		.instance = opts->instance,
-		.graft = config->graft,
+		.parts.graft = config->graft,
 		.takeover = opts->takeover,
 		.metrics_fd = -1,
 	};
@@ -789,12 +550,12 @@ int lb_start(struct lb_service **ret, const struct lb_config *config,
 	s->workers_count = config->workers ? config->workers : start_count_cores();
 	if (s->workers_count > LB_WORKERS_MAX)
 		s->workers_count = LB_WORKERS_MAX;
-	err = lb_xdp_new(&s->xdp);
+	err = lb_xdp_new(&s->xdp, &s->host);
 	if (!err)
 		err = start_bring_up(&start, opts->listen_fds);
 	/* A worker cuts its flows when it stops. Those of an earlier daemon have to go on. */
 	if (err && start.workers_run && s->graft_report.adopted)
-		lb_release_grafts(s);
+		lb_part_graft.release(s);
 	if (err)
 		return err;
 	__atomic_store_n(&s->up, true, __ATOMIC_RELEASE);

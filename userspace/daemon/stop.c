@@ -14,26 +14,16 @@
 #include "base/plural.h"
 #include "failover/backends.h"
 #include "failover/drain.h"
-#include "kernel/graft/table.h"
-#include "kernel/nat/nat.h"
-#include "kernel/port_range.h"
-#include "kernel/steer/steer.h"
-#include "kernel/xdp/hook.h"
 #include "service/cluster.h"
 #include "service/instance.h"
 #include "service/internal.h"
 #include "service/parts/admission.h"
-#include "service/parts/udp.h"
+#include "service/parts/part.h"
 #include "service/rule.h"
-#include "tcp/nat/flows.h"
 #include "tcp/nat/nat.h"
-#include "tcp/sockets/sockmap/slots.h"
-#include "tcp/table/entries.h"
 #include "tls/shared_tickets.h"
-#include "udp/table/store.h"
 #include "upgrade/state.h"
 #include "worker.h"
-#include "xdp/xdp.h"
 
 uint64_t lb_stop_announce(struct lb_service *s)
 {
@@ -80,11 +70,8 @@ uint64_t lb_stop_drain_step(struct lb_service *s, uint64_t elapsed_ms)
 void lb_stop_halt(struct lb_service *s)
 {
 	lb_admin_close(&s->admin);
-	lb_xdp_unload(s->xdp);
-	lb_nat_service_free(&s->nat_service);
+	lb_parts_halt(s);
 	lb_backends_stop(s->backends);
-	lb_service_observe_udp(s, false);
-	lb_admission_stop(s->admission);
 	/*
 	 * Worker 0 keeps the table of grafted flows and ends last: the other workers may still add
 	 * to it.
@@ -97,41 +84,21 @@ void lb_stop_halt(struct lb_service *s)
 void lb_stop_free(struct lb_service **ps)
 {
 	struct lb_service *s = *ps;
-	bool keep;
 
 	if (!s)
 		return;
 	*ps = NULL;
 	lb_stop_halt(s);
 	lb_exporter_close(&s->exporter);
-	lb_xdp_free(&s->xdp);
 	for (size_t i = 0; i < s->rules_count; i++)
 		lb_admission_share_connections(&s->rules[i], NULL, NULL);
 	lb_cluster_close(&s->cluster);
-	lb_admission_free(&s->admission);
-	lb_xdp_hook_close(&s->xdp_hook);
 	for (uint32_t i = 0; s->workers && i < s->workers_count; i++)
 		lb_worker_free(&s->workers[i]);
 	free(s->workers);
 	free(s->envs);
-	lb_udp_store_close(&s->udp_store);
 	lb_access_log_close(&s->access_log);
-	lb_nat_flows_free(&s->nat.flows);
-	lb_nat_backends_free(&s->nat.backends);
-	lb_grafts_free(&s->grafts);
-	/* After a failed start the flows that an earlier daemon grafted go on. */
-	keep = s->left || (!s->up && s->graft_report.adopted);
-	if (s->graft_table && !keep)
-		(void)lb_port_range_release(s->name);
-	lb_nat_close(&s->nat.nat, keep);
-	lb_graft_table_close(s->graft_table, keep);
-	/* A successor that was killed may have attached the programs, although we need none. */
-	if (!s->steer && s->up && lb_steer_is_there(s->name))
-		(void)lb_steer_unload(s->name, false);
-	lb_steer_close(&s->steer);
-	lb_same_host_close(s->same_host);
-	lb_sockmap_slots_free(&s->slots);
-	lb_sockmap_tables_close(s->kernel);
+	lb_parts_close(s);
 	lb_backends_free(&s->backends);
 	for (size_t i = 0; i < s->rules_count; i++)
 		lb_rule_free(s, &s->rules[i]);

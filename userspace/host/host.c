@@ -23,31 +23,32 @@ static void host_on_change(void *arg, const struct lb_change *c)
 		lb_gateways_note(&h->gateways, c, &h->changes);
 		return;
 	}
-	lb_changes_add(&h->changes, c->subject, &c->scope);
+	if (c->subject != LB_CHANGE_TICK)
+		lb_changes_add(&h->changes, c->subject, &c->scope);
 	lb_links_note(h->links, c);
-	if (c->subject == LB_CHANGE_TC)
+	if (c->subject & (LB_CHANGE_TC | LB_CHANGE_TICK))
 		h->opts.on_tc(h->opts.links.arg, c->ifindex);
 }
 
 static void host_publish(struct lb_host *h)
 {
-	pthread_mutex_lock(&h->lock);
+	pthread_mutex_lock(&h->subscribers_lock);
 	lb_list_for_each (node, &h->subscribers) {
 		struct lb_host_subscriber *s =
 			lb_container_of(node, struct lb_host_subscriber, node);
 
-		__atomic_fetch_or(&s->pending, h->changes.subjects, __ATOMIC_SEQ_CST);
+		lb_changes_add(&s->pending, h->changes.subjects, &h->changes.scope);
 		(void)eventfd_write(s->wakeup.fd, 1);
 	}
-	pthread_mutex_unlock(&h->lock);
+	pthread_mutex_unlock(&h->subscribers_lock);
 }
 
 struct lb_changes lb_host_follow(struct lb_host *h)
 {
+	struct lb_changes changes;
 	int err;
 
-	h->changes = (struct lb_changes){};
-	lb_host_watch_read(&h->watch, host_on_change, h);
+	lb_host_watch_read(h->opts.watch);
 	if (lb_offloads_follow(h->offloads, h->changes.subjects & LB_CHANGE_LINKS, lb_clock_ms()))
 		lb_changes_add(&h->changes, LB_CHANGE_LINKS, &(struct lb_scope){});
 	(void)lb_links_follow(h->links);
@@ -58,16 +59,25 @@ struct lb_changes lb_host_follow(struct lb_host *h)
 			strerror(-err));
 	if (h->changes.subjects)
 		host_publish(h);
-	return h->changes;
+	changes = h->changes;
+	h->changes = (struct lb_changes){};
+	return changes;
 }
 
 static void host_on_wakeup(struct lb_watch *w, uint32_t events)
 {
 	struct lb_host_subscriber *s = lb_container_of(w, struct lb_host_subscriber, wakeup);
+	unsigned int subjects;
 	eventfd_t count;
 
-	if (!eventfd_read(w->fd, &count))
-		s->fn(s, __atomic_exchange_n(&s->pending, 0, __ATOMIC_SEQ_CST));
+	if (eventfd_read(w->fd, &count))
+		return;
+	pthread_mutex_lock(&s->host->subscribers_lock);
+	subjects = s->pending.subjects;
+	s->scope = s->pending.scope;
+	s->pending = (struct lb_changes){};
+	pthread_mutex_unlock(&s->host->subscribers_lock);
+	s->fn(s, subjects);
 }
 
 int lb_host_subscribe(struct lb_host *h, struct lb_loop *loop, struct lb_host_subscriber *s)
@@ -80,9 +90,10 @@ int lb_host_subscribe(struct lb_host *h, struct lb_loop *loop, struct lb_host_su
 		return err;
 	}
 	s->loop = loop;
-	pthread_mutex_lock(&h->lock);
+	s->host = h;
+	pthread_mutex_lock(&h->subscribers_lock);
 	lb_list_append(&h->subscribers, &s->node);
-	pthread_mutex_unlock(&h->lock);
+	pthread_mutex_unlock(&h->subscribers_lock);
 	return 0;
 }
 
@@ -92,9 +103,9 @@ void lb_host_unsubscribe(struct lb_host *h, struct lb_host_subscriber *s)
 
 	if (!s->loop)
 		return;
-	pthread_mutex_lock(&h->lock);
+	pthread_mutex_lock(&h->subscribers_lock);
 	lb_list_remove(&s->node);
-	pthread_mutex_unlock(&h->lock);
+	pthread_mutex_unlock(&h->subscribers_lock);
 	lb_watch_remove(s->loop, &s->wakeup);
 	close(fd);
 	s->loop = NULL;
@@ -111,13 +122,15 @@ int lb_host_open(struct lb_host **ret, const struct lb_host_opts *opts)
 		return -ENOMEM;
 	h->opts = *opts;
 	h->gateways.shared = opts->gateways;
-	h->gateways.watch = &h->watch;
+	h->gateways.watch = opts->watch;
+	h->reader = (struct lb_host_reader){opts->watch, ~0u, host_on_change, .arg = h};
+	pthread_mutex_init(&h->subscribers_lock, NULL);
 	pthread_mutex_init(&h->lock, NULL);
 	pthread_mutex_init(&h->gateways.lock, NULL);
 	pthread_mutex_init(&h->ipsec.lock, NULL);
 	lb_list_init(&h->subscribers);
 	/* The watch comes first, so that a change while the host is being read is noticed. */
-	r = lb_host_watch_open(&h->watch, LB_CHANGE_ROUTING | LB_CHANGE_FILTERS);
+	r = lb_host_watch_add(&h->reader);
 	if (!r)
 		r = lb_links_open(&h->links, &opts->links);
 	if (!r)
@@ -142,10 +155,11 @@ void lb_host_close(struct lb_host **ph, bool keep)
 	lb_links_close(&h->links, keep);
 	lb_offloads_close(&h->offloads);
 	lb_netlink_close(&h->route_socket);
-	lb_host_watch_close(&h->watch);
+	lb_host_watch_remove(&h->reader);
 	free(h->ipsec.policies);
 	pthread_mutex_destroy(&h->ipsec.lock);
 	pthread_mutex_destroy(&h->gateways.lock);
 	pthread_mutex_destroy(&h->lock);
+	pthread_mutex_destroy(&h->subscribers_lock);
 	free(h);
 }

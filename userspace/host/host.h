@@ -18,24 +18,26 @@
 #include "loop/loop.h"
 
 struct lb_host_opts {
+	struct lb_host_watch *watch;       /* borrowed; NULL: changes are not followed */
 	struct lb_links_opts links;        /* how the forwarding program is attached */
 	struct lb_graft_gateway *gateways; /* the memory of the map lb_graft_hops; borrowed */
 	struct lb_joined *joined;          /* that of lb_graft_joined; borrowed */
-	/* Gets each LB_CHANGE_TC at once, with links.arg. <ifindex> 0: any interface. */
+	/* Gets each LB_CHANGE_TC and each tick at once, with links.arg. <ifindex> 0: any. */
 	void (*on_tc)(void *arg, uint32_t ifindex);
 };
 
 /* The queries are lb_host_route() in route.h and lb_host_routes() in route_table.h. */
 struct lb_host {
 	struct lb_host_opts opts;
-	struct lb_host_watch watch; /* its descriptor is readable when lb_host_follow() has work */
-	struct lb_changes changes;  /* those that lb_host_follow() is reading */
+	struct lb_host_reader reader;
+	struct lb_changes changes; /* since the last lb_host_follow() */
 	struct lb_links *links;
 	struct lb_offloads *offloads;
 	struct lb_gateways gateways;
 	struct lb_ipsec ipsec;
-	pthread_mutex_t lock; /* protects the next two members */
+	pthread_mutex_t lock; /* protects <route_socket> */
 	struct mnl_socket *route_socket;
+	pthread_mutex_t subscribers_lock;
 	struct lb_list subscribers;
 };
 
@@ -55,11 +57,13 @@ struct lb_changes lb_host_follow(struct lb_host *h);
 struct lb_host_subscriber {
 	/* Gets the LB_CHANGE_* since its last call. The queries know of them by then. */
 	void (*fn)(struct lb_host_subscriber *s, unsigned int subjects);
+	struct lb_scope scope; /* for <fn>: that of the changes in LB_CHANGE_ROUTING */
 	/* The other members are all zero at first, and belong to host.c. */
 	struct lb_list node;
 	struct lb_loop *loop;
 	struct lb_watch wakeup;
-	unsigned int pending; /* atomic */
+	struct lb_host *host;
+	struct lb_changes pending; /* under <subscribers_lock> */
 };
 /* s->fn runs in <loop>. Call both in its thread, or while it does not run. 0 or -errno. */
 int lb_host_subscribe(struct lb_host *h, struct lb_loop *loop, struct lb_host_subscriber *s);

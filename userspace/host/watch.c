@@ -147,33 +147,13 @@ static int watch_open_socket(struct lb_host_watch *w, unsigned int subject)
 	return firewall || r == -EPROTONOSUPPORT ? 0 : r;
 }
 
-int lb_host_watch_open(struct lb_host_watch *w, unsigned int subjects)
-{
-	int r;
-
-	w->subjects = subjects;
-	w->fd = epoll_create1(EPOLL_CLOEXEC);
-	r = w->fd < 0 ? -errno : 0;
-	for (unsigned int i = 0; i < LB_CHANGE_SUBJECTS && !r; i++)
-		r = watch_open_socket(w, 1u << i);
-	return r;
-}
-
-void lb_host_watch_close(struct lb_host_watch *w)
-{
-	if (!w->subjects)
-		return;
-	for (unsigned int i = 0; i < LB_CHANGE_SUBJECTS; i++)
-		lb_netlink_close(&w->sockets[i]);
-	lb_cleanup_close(&w->fd);
-	*w = (struct lb_host_watch){};
-}
-
 int lb_host_watch_neighbours(const struct lb_host_watch *w)
 {
-	struct mnl_socket *s = w->sockets[__builtin_ctz(LB_CHANGE_NEIGHBOURS)];
+	struct mnl_socket *s = w ? w->sockets[__builtin_ctz(LB_CHANGE_NEIGHBOURS)] : NULL;
 	int group = RTNLGRP_NEIGH, bytes = NEIGHBOURS_BYTES;
 
+	if (!s)
+		return -ENOTCONN;
 	/* Without CAP_NET_ADMIN, net.core.rmem_max is the limit. */
 	if (setsockopt(mnl_socket_get_fd(s), SOL_SOCKET, SO_RCVBUFFORCE, &bytes, sizeof(bytes)))
 		(void)setsockopt(mnl_socket_get_fd(s), SOL_SOCKET, SO_RCVBUF, &bytes,
@@ -183,39 +163,105 @@ int lb_host_watch_neighbours(const struct lb_host_watch *w)
 
 /* --- reading ---------------------------------------------------------------------------------- */
 
-struct reader {
+struct reading {
+	const struct lb_host_watch *w;
 	unsigned int source;
-	void (*fn)(void *arg, const struct lb_change *c);
-	void *arg;
 };
+
+static void watch_tell(const struct lb_host_watch *w, const struct lb_change *c)
+{
+	for (const struct lb_host_reader *r = w->readers; r; r = r->next)
+		if (r->subjects & c->subject)
+			r->fn(r->arg, c);
+}
 
 static int watch_on_message(const struct nlmsghdr *n, void *arg)
 {
-	const struct reader *to = arg;
-	struct lb_change c = {.subject = 1u << to->source};
+	const struct reading *of = arg;
+	struct lb_change c = {.subject = 1u << of->source};
 
-	if (!sources[to->source].parse || sources[to->source].parse(n, &c))
-		to->fn(to->arg, &c);
+	if (!sources[of->source].parse || sources[of->source].parse(n, &c))
+		watch_tell(of->w, &c);
 	return MNL_CB_OK;
 }
 
-void lb_host_watch_read(struct lb_host_watch *w, void (*fn)(void *arg, const struct lb_change *c),
-			void *arg)
+void lb_host_watch_read(struct lb_host_watch *w)
 {
-	for (unsigned int i = 0; i < LB_CHANGE_SUBJECTS; i++) {
-		struct reader to = {i, fn, arg};
+	uint64_t ticks;
 
-		if (w->sockets[i] && !lb_netlink_hear(w->sockets[i], watch_on_message, &to))
-			fn(arg, &(struct lb_change){.subject = 1u << i, .lost = true});
-	}
+	for (unsigned int i = 0; i < LB_CHANGE_SUBJECTS; i++)
+		if (w->sockets[i] &&
+		    !lb_netlink_hear(w->sockets[i], watch_on_message, &(struct reading){w, i}))
+			watch_tell(w, &(struct lb_change){.subject = 1u << i, .lost = true});
+	if (read(w->timer_fd, &ticks, sizeof(ticks)) > 0)
+		watch_tell(w, &(struct lb_change){.subject = LB_CHANGE_TICK});
 	/* nf_tables may have been loaded meanwhile, for example with the rules for a container. */
 	(void)watch_open_socket(w, LB_CHANGE_FIREWALL);
 }
 
-int lb_host_watch_add_timer(const struct lb_host_watch *w, unsigned int seconds, int *fd)
+void lb_host_watch_follow(struct lb_host_watch *w)
 {
-	const struct itimerspec each = {.it_interval.tv_sec = seconds, .it_value.tv_sec = seconds};
+	lb_host_watch_read(w);
+	if (w->follow)
+		w->follow(w);
+}
 
-	*fd = timerfd_create(CLOCK_MONOTONIC, TFD_CLOEXEC | TFD_NONBLOCK);
-	return *fd < 0 || timerfd_settime(*fd, 0, &each, NULL) ? -errno : watch_add_fd(w, *fd);
+static void watch_on_readable(struct lb_watch *readable, uint32_t events)
+{
+	lb_host_watch_follow(lb_container_of(readable, struct lb_host_watch, readable));
+}
+
+/* --- readers ---------------------------------------------------------------------------------- */
+
+static int watch_open(struct lb_host_watch *w)
+{
+	const struct itimerspec each_second = {.it_interval.tv_sec = 1, .it_value.tv_sec = 1};
+
+	w->fd = epoll_create1(EPOLL_CLOEXEC);
+	w->timer_fd = timerfd_create(CLOCK_MONOTONIC, TFD_CLOEXEC | TFD_NONBLOCK);
+	if (w->fd < 0 || w->timer_fd < 0 || timerfd_settime(w->timer_fd, 0, &each_second, NULL) ||
+	    watch_add_fd(w, w->timer_fd))
+		return -errno;
+	return w->loop ? lb_watch_add(w->loop, &w->readable, w->fd, EPOLLIN, watch_on_readable) : 0;
+}
+
+int lb_host_watch_add(struct lb_host_reader *r)
+{
+	struct lb_host_watch *w = r->watch;
+	int err;
+
+	if (!w)
+		return 0;
+	err = w->readers ? 0 : watch_open(w);
+	r->next = w->readers;
+	w->readers = r;
+	w->subjects |= r->subjects;
+	for (unsigned int i = 0; i < LB_CHANGE_SUBJECTS && !err; i++)
+		err = watch_open_socket(w, 1u << i);
+	return err;
+}
+
+void lb_host_watch_remove(struct lb_host_reader *r)
+{
+	struct lb_host_watch *w = r->watch;
+
+	if (!w || !w->readers)
+		return;
+	w->subjects = 0;
+	for (struct lb_host_reader **at = &w->readers; *at;) {
+		if (*at == r) {
+			*at = r->next;
+			continue;
+		}
+		w->subjects |= (*at)->subjects;
+		at = &(*at)->next;
+	}
+	for (unsigned int i = 0; i < LB_CHANGE_SUBJECTS; i++)
+		if (w->sockets[i] && !(w->subjects & 1u << i))
+			mnl_socket_close(LB_TAKE_PTR(w->sockets[i]));
+	if (w->readers)
+		return;
+	lb_watch_remove(w->loop, &w->readable);
+	lb_cleanup_close(&w->timer_fd);
+	lb_cleanup_close(&w->fd);
 }

@@ -1,7 +1,8 @@
 /* SPDX-License-Identifier: MIT */
 /*
  * The one reader of the kernel's notifications, in the network namespace of the caller. The kernel
- * reports neither changes by legacy iptables nor changes of tcx programs or sysctls. One thread.
+ * reports neither changes by legacy iptables nor changes of tcx programs or sysctls.
+ * One thread at a time.
  */
 #ifndef LB_HOST_WATCH_H
 #define LB_HOST_WATCH_H
@@ -10,6 +11,7 @@
 
 #include "host/neighbours.h"
 #include "host/scope.h"
+#include "loop/loop.h"
 
 struct mnl_socket;
 
@@ -21,8 +23,9 @@ enum {
 	LB_CHANGE_IPSEC = 1 << 3,      /* policies */
 	LB_CHANGE_TC = 1 << 4,         /* qdiscs or filters */
 	LB_CHANGE_FIREWALL = 1 << 5,   /* rules of nftables */
+	LB_CHANGE_TICK = 1 << 6, /* each second: time to look for what the kernel does not report */
 };
-#define LB_CHANGE_SUBJECTS 6
+#define LB_CHANGE_SUBJECTS 6 /* those that the kernel reports */
 /* Changes after which packets may leave differently, and after which they may be dropped. */
 #define LB_CHANGE_ROUTING \
 	(LB_CHANGE_LINKS | LB_CHANGE_ROUTES | LB_CHANGE_NEIGHBOURS | LB_CHANGE_IPSEC)
@@ -45,22 +48,38 @@ struct lb_changes {
 };
 void lb_changes_add(struct lb_changes *to, unsigned int subject, const struct lb_scope *scope);
 
-/* Each subject has a socket of its own, so that a flood of one loses nothing of another. */
+/*
+ * Each subject that a reader wants has a socket of its own, so that a flood of one loses nothing of
+ * another. A watch without readers has no descriptors. All zero is valid.
+ */
 struct lb_host_watch {
-	unsigned int subjects; /* 0: it is not open */
-	int fd;                /* readable when lb_host_watch_read() has something to read */
+	struct lb_loop *loop; /* reads the changes as they come; NULL: the owner polls <fd> */
+	void (*follow)(struct lb_host_watch *w); /* runs in <loop> after that; may be NULL */
+	/* The other members belong to watch.c. */
+	struct lb_host_reader *readers;
+	unsigned int subjects; /* of all readers */
+	int fd, timer_fd;
+	struct lb_watch readable;
 	struct mnl_socket *sockets[LB_CHANGE_SUBJECTS];
 };
 
-/* <w> is all zero. 0 or -errno; lb_host_watch_close() follows in either case. */
-int lb_host_watch_open(struct lb_host_watch *w, unsigned int subjects);
-void lb_host_watch_close(struct lb_host_watch *w);
-/* Makes w->fd readable every <seconds>, by the timer *fd, which is the caller's. 0 or -errno. */
-int lb_host_watch_add_timer(const struct lb_host_watch *w, unsigned int seconds, int *fd);
+struct lb_host_reader {
+	struct lb_host_watch *watch; /* NULL: the reader gets no changes */
+	unsigned int subjects;
+	void (*fn)(void *arg, const struct lb_change *c);
+	void *arg;
+	struct lb_host_reader *next;
+};
+
+/* 0 or -errno; lb_host_watch_remove() follows in either case. */
+int lb_host_watch_add(struct lb_host_reader *r);
+/* Does nothing when <r> was not added. */
+void lb_host_watch_remove(struct lb_host_reader *r);
 /* Begins to follow neighbours, which most hosts never need. 0 or -errno. Any thread. */
 int lb_host_watch_neighbours(const struct lb_host_watch *w);
-/* Hands all pending changes to <fn>, in the order of the subjects. */
-void lb_host_watch_read(struct lb_host_watch *w, void (*fn)(void *arg, const struct lb_change *c),
-			void *arg);
+/* Hands all pending changes to their readers, in the order of the subjects. */
+void lb_host_watch_read(struct lb_host_watch *w);
+/* The same, and then w->follow(). */
+void lb_host_watch_follow(struct lb_host_watch *w);
 
 #endif

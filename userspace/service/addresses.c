@@ -39,7 +39,7 @@ int lb_addresses_add(struct lb_addresses *a, const struct lb_rule_config *config
 		a->size = size;
 	}
 	for (size_t i = 0; i < config->addresses_count; i++)
-		a->all[a->count++] = (struct lb_address){&config->addresses[i], rule};
+		a->all[a->count++] = (struct lb_address){&config->addresses[i], rule, config};
 	return 0;
 }
 

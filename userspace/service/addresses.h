@@ -16,6 +16,8 @@ struct lb_addresses {
 	struct lb_address {
 		const struct lb_addr *addr; /* borrowed from the rule's configuration */
 		const struct lb_rule *rule;
+		const struct lb_rule_config
+			*config; /* during a reload, <rule> has another or none */
 	} * all;
 	size_t count, size;
 };

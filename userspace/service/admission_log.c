@@ -6,7 +6,7 @@
 
 #include "base/log.h"
 #include "base/plural.h"
-#include "service/service.h"
+#include "service/internal.h"
 
 #define SECOND   1000000000ull
 #define PERIOD_S 60u
@@ -47,10 +47,10 @@ void lb_admission_log_tick(struct lb_admission_log *l, struct lb_service *servic
 
 	if (!l->next_ns)
 		l->next_ns = now_ns + PERIOD_S * SECOND;
-	if (now_ns < l->next_ns)
+	/* A reload may hold the service for long, and the thread `host` must not wait for it. */
+	if (now_ns < l->next_ns || pthread_mutex_trylock(&service->lock))
 		return;
 	l->next_ns = now_ns + PERIOD_S * SECOND;
-	lb_service_hold(service);
 	count = lb_service_rules(service, &rules);
 	for (size_t i = 0; i < count; i++)
 		if (rules[i].config && rules[i].admit && rules[i].index < LB_ADMIT_RULES_MAX &&

@@ -8,6 +8,7 @@
 
 #include <pthread.h>
 
+#include "loop/thread.h"
 #include "service/place.h"
 #include "service/service.h"
 #include "tcp/nat/nat.h"
@@ -76,7 +77,7 @@ struct lb_service {
 	/* The ports and limits of grafts, without the ports that the path `nat` has. */
 	struct lb_graft_config graft;
 	uint16_t last_port; /* of all local ports: those of the path `nat` follow graft.port_max */
-	struct lb_nat_env nat;              /* the path `nat`: lb_service_init_nat() */
+	struct lb_nat_env nat;              /* the path `nat` */
 	struct lb_nat_service *nat_service; /* NULL: that path is not in service */
 	struct lb_port_pool *ports;
 	struct lb_backends *backends;
@@ -93,6 +94,11 @@ struct lb_service {
 	struct lb_exporter *exporter;           /* NULL: metrics are not enabled, or not yet */
 	bool exporter_waits;                    /* another daemon has the metrics address */
 	struct lb_admin *admin;                 /* NULL: the admin socket is not enabled */
+
+	/* --- the host --- */
+	struct lb_host_watch watch;
+	struct lb_thread host;   /* reads <watch> and renews deadlines; never waits for <lock> */
+	struct lb_thread routes; /* copies routes into maps, which may take seconds */
 
 	/* --- rules --- */
 	/*
@@ -132,7 +138,7 @@ struct lb_service {
 
 	/* --- the daemon that takes over from this one --- */
 	struct lb_service_self self;
-	bool released;       /* grafts, pins and links are released: upgrade/release.h */
+	bool released;       /* grafts, pins and links are released: lb_parts_release() */
 	bool left;           /* the other daemon serves, and this one drains */
 	pid_t successor;     /* atomic: the process that has taken over; 0: none has */
 	bool commit_claimed; /* atomic: set by lb_service_claim_commit() */
@@ -144,14 +150,13 @@ struct lb_service {
 	uint32_t failures; /* atomic: how many takeovers have failed */
 };
 
-/* Gives the path `nat` access to the rules and listeners. lb_service.rules must be there. */
-void lb_service_init_nat(struct lb_service *s);
 /* Sets limits.fds from the configuration, and from the descriptors that are open now. */
 void lb_service_set_limits(struct lb_service *s);
-/*
- * Opens the kernel's part of admission if a rule needs it; lb_admission_start() is still to be
- * called. <beside>: another daemon of this instance still serves. Returns 0 or -errno, logged.
- */
-int lb_service_open_admission(struct lb_service *s, bool beside);
+
+/* Whether the kernel's flows outlive this daemon: after a takeover, or a start that has failed. */
+static inline bool lb_service_keeps_flows(const struct lb_service *s)
+{
+	return s->left || (!s->up && s->graft_report.adopted);
+}
 
 #endif

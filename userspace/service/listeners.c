@@ -1,6 +1,6 @@
 /* SPDX-License-Identifier: MIT */
 /*
- * See listen.h. Decides where a worker's socket comes from: from those that were handed to this
+ * See listeners.h. Decides where a worker's socket comes from: from those that were handed to this
  * process, or from bind(2). The daemon must never listen at an address where a process listens that
  * is not part of this instance.
  */
@@ -24,20 +24,24 @@
 #include "tcp/session/accept.h"
 #include "tcp/session/listener.h"
 #include "udp/udp.h"
-#include "upgrade/takeover.h"
 #include "worker.h"
 
-/* The address whose listeners are being opened. */
+/* Addresses for which the worker of UDP opens listeners in one event-loop iteration. */
+#define OPEN_SLICE 64u
+
+/* The work on the addresses of one protocol. */
 struct listening {
 	struct lb_pending_listeners *pending;
 	struct lb_service *s;
-	const struct lb_rule *rule;
-	const struct lb_addr *addr;
+	const struct lb_addresses *wanted;
+	size_t step;          /* counts two passes over <wanted> */
+	struct lb_address at; /* the current address */
+	int err;
+	struct lb_udp *udp; /* it serves, so its worker does the work; NULL: the main thread does */
 	struct lb_listen_fds *handed;
 	/* The sockets of the rule's protocol that were handed in, and our own. */
 	struct lb_bound *bound;
 	bool takeover; /* <handed> are sockets of another daemon, which still serves */
-	int mss;       /* the largest segment that clients may send; 0: any */
 	uint32_t adopted;
 	size_t first; /* index of the first listener at this address in <pending> */
 };
@@ -72,17 +76,16 @@ static bool listen_may_add_own(const struct listening *l)
 /* Returns the first socket at an address for which none was handed in, or -errno. */
 static int listen_open_first(const struct listening *l)
 {
-	int beside = lb_bound_make_room(l->bound, l->addr, !l->s->shares), fd;
+	int beside = lb_bound_make_room(l->bound, l->at.addr, !l->s->shares), fd;
 
 	if (beside < 0)
 		return beside;
-	fd = lb_rule_open_listener(l->rule->config, l->addr, !beside);
-	if (fd == -EADDRINUSE && beside && !l->takeover)
+	fd = lb_rule_open_listener(l->at.config, l->at.addr, !beside);
+	if (fd == -EADDRINUSE && beside && !l->takeover && !l->s->up)
 		lb_info("a listener cannot share its port with a socket of another user: if "
-			"systemd "
-			"hands in one of them, it has to hand in both, with ReusePort=yes");
+			"systemd hands in one of them, it has to hand in both, with ReusePort=yes");
 	if (fd >= 0)
-		lb_bound_add(l->bound, l->addr, fd);
+		lb_bound_add(l->bound, l->at.addr, fd);
 	return fd;
 }
 
@@ -92,27 +95,28 @@ static int listen_open_first(const struct listening *l)
  */
 static int listen_find_socket(const struct listening *l, uint32_t worker)
 {
-	LB_AUTO_CLOSE int fd = lb_listen_fds_get(l->handed, l->addr);
+	LB_AUTO_CLOSE int fd = lb_listen_fds_get(l->handed, l->at.addr);
 	int err;
 
 	if (fd < 0 && l->adopted && !listen_may_add_own(l))
 		return listen_share(l, worker);
 	if (fd < 0)
-		return worker ? lb_rule_open_listener(l->rule->config, l->addr, false)
+		return worker ? lb_rule_open_listener(l->at.config, l->at.addr, false)
 			      : listen_open_first(l);
-	err = lb_bound_check_devices(l->bound, l->addr, fd) ?: lb_accept_adopt(fd);
+	err = lb_bound_check_devices(l->bound, l->at.addr, fd) ?: lb_accept_adopt(fd);
 	return err ? err : LB_TAKE_FD(fd);
 }
 
-/* Returns a new element of <p>, without a listener. NULL: out of memory. */
-static struct lb_pending_listener *listen_append(struct lb_pending_listeners *p, uint32_t worker)
+/* Returns a new element of l->pending, without a listener. NULL: out of memory. */
+static struct lb_pending_listener *listen_append(const struct listening *l, uint32_t worker)
 {
+	struct lb_pending_listeners *p = l->pending;
 	struct lb_pending_listener *grown = realloc(p->all, (p->count + 1) * sizeof(*grown));
 
 	if (!grown)
 		return NULL;
 	p->all = grown;
-	grown[p->count] = (struct lb_pending_listener){.worker = worker};
+	grown[p->count] = (struct lb_pending_listener){.at = l->at, .worker = worker};
 	return &grown[p->count++];
 }
 
@@ -127,32 +131,30 @@ static int listen_add(struct listening *of, uint32_t worker, int fd)
 
 	if (fd < 0)
 		return fd;
-	l = listen_append(of->pending, worker);
-	err = l ? lb_listener_new(&l->listener, of->rule, of->addr, fd) : -ENOMEM;
-	if (err) {
+	l = listen_append(of, worker);
+	err = l ? lb_listener_new(&l->listener, of->at.rule, of->at.addr, fd) : -ENOMEM;
+	if (err)
 		close(fd);
-		return err;
-	}
-	if (of->mss)
-		lb_listener_limit_segments(l->listener, of->mss);
-	return 0;
+	return err;
 }
 
-static void listen_log_refused(const struct lb_rule *rule, const struct lb_addr *at, int err)
+static void listen_log_refused(const struct listening *l)
 {
+	const char *name = l->at.config->name, *why = lb_bound_explain(l->err);
 	char addr[LB_ADDR_STR_MAX];
 
-	lb_addr_format(at, addr);
-	if (err == -EAFNOSUPPORT)
+	lb_addr_format(l->at.addr, addr);
+	if (l->s->up)
+		lb_err("reload: rule %s: cannot listen on %s: %s", name, addr, why);
+	else if (l->err == -EAFNOSUPPORT)
 		lb_err("rule %s: the listener handed in for %s takes IPv4 clients too: it has to "
 		       "be for IPv6 only (systemd: BindIPv6Only=ipv6-only)",
-		       rule->config->name, addr);
+		       name, addr);
 	else
-		lb_err("rule %s: cannot listen on %s: %s%s", rule->config->name, addr,
-		       lb_bound_explain(err),
-		       err == -EADDRNOTAVAIL ? "; for one that comes later: "
-					       "net.ipv4.ip_nonlocal_bind=1"
-					     : "");
+		lb_err("rule %s: cannot listen on %s: %s%s", name, addr, why,
+		       l->err == -EADDRNOTAVAIL ? "; for one that comes later: "
+						  "net.ipv4.ip_nonlocal_bind=1"
+						: "");
 }
 
 /*
@@ -166,7 +168,7 @@ static int listen_take_rest(struct listening *l)
 	int err = 0;
 
 	for (uint32_t i = 0; !err && workers && l->adopted == workers + i; i++) {
-		int fd = lb_listen_fds_get(l->handed, l->addr);
+		int fd = lb_listen_fds_get(l->handed, l->at.addr);
 
 		if (fd < 0)
 			break;
@@ -180,136 +182,223 @@ static int listen_take_rest(struct listening *l)
 	return err;
 }
 
-static int listen_open_address(struct listening l, struct lb_takeover *before)
+static int listen_open_tcp(struct listening *l)
 {
-	char addr[LB_ADDR_STR_MAX];
 	int err = 0;
 
-	for (uint32_t w = 0; w < l.s->workers_count && !err; w++) {
-		bool there = lb_listen_fds_has(l.handed, l.addr);
+	for (uint32_t w = 0; w < l->s->workers_count && !err; w++) {
+		bool there = lb_listen_fds_has(l->handed, l->at.addr);
 
-		err = listen_add(&l, w, listen_find_socket(&l, w));
-		l.adopted += there;
+		err = listen_add(l, w, listen_find_socket(l, w));
+		l->adopted += there;
 	}
-	if (!err)
-		err = listen_take_rest(&l);
-	if (err)
-		listen_log_refused(l.rule, l.addr, err);
-	else if (l.adopted && !before)
-		lb_info("rule %s: the listener at %s was handed in", l.rule->config->name,
-			lb_addr_format(l.addr, addr));
-	else if (l.adopted)
-		err = lb_takeover_keep(before, l.addr);
-	return err;
+	if (!err && l->adopted)
+		l->pending->all[l->first].kept = true;
+	return err ?: listen_take_rest(l);
 }
 
-static int listen_open_udp(struct listening l)
+static int listen_open_udp(struct listening *l)
 {
-	struct lb_pending_listener *to = listen_append(l.pending, lb_service_udp_worker(l.s));
-	LB_AUTO_CLOSE int fd = lb_listen_fds_get_udp(l.handed, l.addr);
-	char addr[LB_ADDR_STR_MAX];
-	bool handed = fd >= 0;
-	int err = handed ? lb_accept_adopt_any(fd) : 0;
+	struct lb_pending_listener *to = listen_append(l, lb_service_udp_worker(l->s));
+	LB_AUTO_CLOSE int fd = lb_listen_fds_get_udp(l->handed, l->at.addr);
+	int err;
 
 	if (!to)
 		return -ENOMEM;
-	if (!handed)
-		err = lb_udp_listener_open(&to->udp, NULL, l.bound, l.rule, l.addr, l.s->shares);
-	else if (!err)
-		err = lb_bound_check_devices(l.bound, l.addr, fd)
-			      ?: lb_udp_listener_new(&to->udp, l.rule, l.addr, fd);
+	if (fd < 0)
+		return lb_udp_listener_open(&to->udp, l->udp, l->bound, l->at.rule, l->at.addr,
+					    l->s->shares);
+	l->adopted = 1;
+	err = lb_accept_adopt_any(fd) ?: lb_bound_check_devices(l->bound, l->at.addr, fd);
+	if (!err)
+		err = lb_udp_listener_new(&to->udp, l->at.rule, l->at.addr, fd);
 	if (!err)
 		(void)LB_TAKE_FD(fd);
-	if (err)
-		listen_log_refused(l.rule, l.addr, err);
-	else if (handed && !l.takeover)
-		lb_info("rule %s: the listener at %s was handed in", l.rule->config->name,
-			lb_addr_format(l.addr, addr));
 	return err;
 }
 
-/* Opens the listeners of l.rule that are on all addresses (<any>), or the others. */
-static int listen_open_rule(struct listening l, struct lb_takeover *before, bool any)
+/* Listeners that are there already move to their new rule with the commit. */
+static int listen_open_address(struct listening *l)
 {
-	int err = 0;
+	char addr[LB_ADDR_STR_MAX];
+	int err;
 
-	l.mss = -1;
-	for (size_t i = 0; i < l.rule->config->addresses_count && !err; i++) {
-		l.addr = &l.rule->config->addresses[i];
-		if (lb_addr_is_any(l.addr) != any)
-			continue;
-		if (l.mss < 0)
-			l.mss = lb_rule_segment(l.s, l.rule);
-		l.first = l.pending->count;
-		err = lb_config_is_udp(l.rule->config) ? listen_open_udp(l)
-						       : listen_open_address(l, before);
-	}
+	l->adopted = 0;
+	l->first = l->pending->count;
+	if (lb_config_is_udp(l->at.config))
+		err = l->udp && lb_udp_listens_at(l->udp, l->at.addr) ? 0 : listen_open_udp(l);
+	else
+		err = lb_addresses_find(&l->pending->was, l->at.addr) ? 0 : listen_open_tcp(l);
+	if (!err && l->adopted && !l->takeover)
+		lb_info("rule %s: the listener at %s was handed in", l->at.config->name,
+			lb_addr_format(l->at.addr, addr));
 	return err;
 }
 
-int lb_listen_open(struct lb_pending_listeners *pending, struct lb_service *s,
-		   struct lb_listen_fds *handed, struct lb_takeover *before)
+/* Listeners on all addresses come in the second pass: see host/bound.h. */
+static void listen_open_slice(void *arg)
 {
-	struct listening l = {.pending = pending, .s = s, .handed = handed, .takeover = before};
-	LB_AUTO(lb_bound_free) struct lb_bound tcp = {.protocol = IPPROTO_TCP};
-	LB_AUTO(lb_bound_free) struct lb_bound udp = {.protocol = IPPROTO_UDP};
-	int err = 0;
+	struct listening *l = arg;
+	size_t count = l->wanted->count;
 
-	lb_listen_fds_visit(handed, IPPROTO_TCP, lb_bound_add, &tcp);
-	lb_listen_fds_visit(handed, IPPROTO_UDP, lb_bound_add, &udp);
-	/* Listeners on all addresses come last: see host/bound.h. */
-	for (int any = 0; any <= 1; any++) {
-		for (size_t r = 0; r < s->config->rules_count && !err; r++) {
-			l.rule = &s->rules[r];
-			l.bound = lb_config_is_udp(l.rule->config) ? &udp : &tcp;
-			err = listen_open_rule(l, before, any);
-		}
+	if (l->udp && !l->step)
+		lb_udp_visit_listeners(l->udp, lb_bound_add, l->bound);
+	for (uint32_t i = 0; i < OPEN_SLICE && l->step < 2 * count && !l->err; i++, l->step++) {
+		bool any = l->step >= count;
+
+		l->at = l->wanted->all[any ? l->step - count : l->step];
+		if (lb_addr_is_any(l->at.addr) == any)
+			l->err = listen_open_address(l);
 	}
-	return err;
 }
 
-/*
- * Starts the listeners of worker <index>. Runs in the worker's thread, or before that is started.
- */
+static void listen_list_sockets(struct lb_worker *w, uint32_t index, void *bound)
+{
+	lb_worker_visit_listeners(w, lb_bound_add, bound);
+}
+
+static int listen_open_all(struct listening l, int protocol)
+{
+	LB_AUTO(lb_bound_free) struct lb_bound bound = {.protocol = protocol};
+
+	l.bound = &bound;
+	l.wanted = protocol == IPPROTO_TCP ? &l.pending->tcp : &l.pending->udp;
+	if (!l.s->up)
+		lb_listen_fds_visit(l.handed, protocol, lb_bound_add, &bound);
+	else if (protocol == IPPROTO_TCP)
+		lb_workers_do(l.s->workers, 1, listen_list_sockets, &bound);
+	else
+		l.udp = lb_service_udp(l.s);
+	while (l.step < 2 * l.wanted->count && !l.err) {
+		if (l.udp)
+			lb_loop_call(l.s->envs[lb_service_udp_worker(l.s)]->carrier.loop,
+				     listen_open_slice, &l);
+		else
+			listen_open_slice(&l);
+	}
+	if (l.err)
+		listen_log_refused(&l);
+	return l.err;
+}
+
+/* The limit depends on the routes to the backends, so the pools must be filled. */
+static void listen_limit_segments(const struct lb_pending_listeners *p)
+{
+	int mss = 0;
+
+	for (size_t i = 0; i < p->count; i++) {
+		if (!i || p->all[i].at.rule != p->all[i - 1].at.rule)
+			mss = lb_rule_segment(p->s, p->all[i].at.rule);
+		if (mss)
+			lb_listener_limit_segments(p->all[i].listener, mss);
+	}
+}
+
+/* Runs in the worker's thread, or before that is started. */
 static void listen_start(struct lb_worker *w, uint32_t index, void *arg)
 {
-	struct lb_pending_listeners *pending = arg;
+	const struct lb_pending_listeners *p = arg;
 
-	for (size_t i = 0; i < pending->count; i++) {
+	for (size_t i = 0; i < p->count; i++) {
+		struct lb_pending_listener *l = &p->all[i];
 		int err;
 
-		if (pending->all[i].worker != index)
+		if (l->worker != index)
 			continue;
-		if (pending->all[i].udp)
-			err = lb_udp_listen(lb_worker_env(w)->udp, &pending->all[i].udp);
-		else
-			err = lb_worker_listen(w, &pending->all[i].listener);
+		err = l->udp ? lb_udp_listen(lb_worker_env(w)->udp, &l->udp)
+			     : lb_worker_listen(w, &l->listener);
 		if (err)
-			lb_err("worker %u cannot listen: %s", index, strerror(-err));
+			lb_err("rule %s: worker %u cannot listen: %s", l->at.config->name, index,
+			       strerror(-err));
 	}
 }
 
-int lb_listen_accept(struct lb_pending_listeners *pending, struct lb_service *s, bool running)
+int lb_listen_want(struct lb_pending_listeners *p, const struct lb_rule *rule,
+		   const struct lb_rule_config *config)
 {
+	return lb_addresses_add(lb_config_is_udp(config) ? &p->udp : &p->tcp, config, rule);
+}
+
+void lb_listen_close(struct lb_pending_listeners *p)
+{
+	for (size_t i = 0; i < p->count; i++) {
+		lb_listener_free(&p->all[i].listener);
+		lb_udp_listener_free(&p->all[i].udp);
+	}
+	free(p->all);
+	lb_addresses_free(&p->tcp);
+	lb_addresses_free(&p->udp);
+	lb_addresses_free(&p->was);
+}
+
+/* --- start ------------------------------------------------------------------------------------ */
+
+int lb_listen_open(struct lb_pending_listeners *p, struct lb_listen_fds *handed, bool takeover)
+{
+	const struct listening l = {
+		.pending = p, .s = p->s, .handed = handed, .takeover = takeover};
 	int err = 0;
 
+	for (size_t i = 0; i < p->s->config->rules_count && !err; i++)
+		err = lb_listen_want(p, &p->s->rules[i], p->s->rules[i].config);
+	err = err ?: listen_open_all(l, IPPROTO_TCP);
+	if (err)
+		return err;
+	listen_limit_segments(p);
+	return listen_open_all(l, IPPROTO_UDP);
+}
+
+int lb_listen_accept(struct lb_pending_listeners *p, bool running)
+{
 	if (running)
-		lb_workers_do(s->workers, s->workers_count, listen_start, pending);
+		lb_workers_do(p->s->workers, p->s->workers_count, listen_start, p);
 	else
-		for (uint32_t i = 0; i < s->workers_count; i++)
-			listen_start(s->workers[i], i, pending);
-	for (size_t i = 0; i < pending->count; i++)
-		err = pending->all[i].listener || pending->all[i].udp ? -ENOMEM : err;
-	lb_listen_close(pending);
+		for (uint32_t i = 0; i < p->s->workers_count; i++)
+			listen_start(p->s->workers[i], i, p);
+	for (size_t i = 0; i < p->count; i++)
+		if (p->all[i].listener || p->all[i].udp)
+			return -ENOMEM;
+	return 0;
+}
+
+/* --- reload ----------------------------------------------------------------------------------- */
+
+int lb_listen_prepare(struct lb_pending_listeners *p, const struct lb_config *fresh)
+{
+	const struct listening l = {.pending = p, .s = p->s};
+	struct lb_service *s = p->s;
+	int err = 0;
+
+	for (size_t i = 0; i < s->rules_count && !err; i++)
+		if (s->rules[i].config && !s->states[i].gone_ms &&
+		    !lb_config_is_udp(s->rules[i].config))
+			err = lb_addresses_add(&p->was, s->rules[i].config, &s->rules[i]);
+	lb_addresses_sort(&p->was);
+	err = err ?: listen_open_all(l, IPPROTO_TCP);
+	err = err ?: lb_service_add_udp(s, fresh) ?: listen_open_all(l, IPPROTO_UDP);
+	lb_addresses_sort(&p->tcp);
+	lb_addresses_sort(&p->udp);
 	return err;
 }
 
-void lb_listen_close(struct lb_pending_listeners *pending)
+static const struct lb_rule *listen_find_owner(const struct lb_addr *addr, void *addresses)
 {
-	for (size_t i = 0; i < pending->count; i++) {
-		lb_listener_free(&pending->all[i].listener);
-		lb_udp_listener_free(&pending->all[i].udp);
-	}
-	free(pending->all);
-	*pending = (struct lb_pending_listeners){0};
+	return lb_addresses_find(addresses, addr);
+}
+
+/* New sockets have listened since they were opened, so clients may wait in their backlogs. */
+static void listen_move(struct lb_worker *w, uint32_t index, void *arg)
+{
+	struct lb_pending_listeners *p = arg;
+
+	lb_worker_hand_listeners(w, listen_find_owner, &p->tcp);
+	if (lb_worker_env(w)->udp)
+		lb_udp_hand_listeners(lb_worker_env(w)->udp, listen_find_owner, &p->udp);
+	listen_start(w, index, p);
+}
+
+void lb_listen_commit(struct lb_pending_listeners *p)
+{
+	listen_limit_segments(p);
+	lb_workers_do(p->s->workers, p->s->workers_count, listen_move, p);
 }

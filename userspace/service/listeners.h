@@ -1,26 +1,28 @@
 /* SPDX-License-Identifier: MIT */
 /*
- * Opens the listening sockets when the daemon starts. Each worker has a socket of its own at every
+ * Opens the listening sockets for starts and reloads. Each worker has a socket of its own at every
  * TCP rule's address; a UDP rule's address has one socket. Sockets that were handed to this process
  * are used first. All sockets are open before any worker accepts clients. Main thread.
  */
 #ifndef LB_SERVICE_LISTENERS_H
 #define LB_SERVICE_LISTENERS_H
 
-#include <stdbool.h>
-#include <stddef.h>
-#include <stdint.h>
+#include "service/addresses.h"
 
 struct lb_listen_fds;
 struct lb_listener;
 struct lb_service;
-struct lb_takeover;
 struct lb_udp_listener;
 
-/* Sockets that listen while their workers do not accept clients yet. All zero: an empty list. */
+/* Sockets that listen while their workers do not accept clients yet. At first only <s> is set. */
 struct lb_pending_listeners {
+	struct lb_service *s;
+	struct lb_addresses tcp, udp; /* where rules are to listen */
+	struct lb_addresses was;      /* where TCP rules listen before a reload */
 	struct lb_pending_listener {
+		struct lb_address at;
 		uint32_t worker;
+		bool kept; /* it is the first TCP socket that was handed in for its address */
 		struct lb_listener *listener; /* owned; NULL: the worker has it */
 		struct lb_udp_listener *udp;  /* the same, for a UDP rule */
 	} * all;
@@ -28,19 +30,22 @@ struct lb_pending_listeners {
 };
 
 /*
- * Fills <pending> with listeners for all rules of <s> and all workers. Sockets in <handed>, which
- * may be NULL, are used where they listen at a rule's address. <before>: the daemon to take over
- * from, for which lb_takeover_keep() notes these addresses; NULL: there is none. Returns 0, or
- * -errno after a message.
+ * For the start: opens the listeners of all rules. <handed> may be NULL. With <takeover>, its
+ * sockets are those of a daemon that still serves. Returns 0, or -errno after a message.
  */
-int lb_listen_open(struct lb_pending_listeners *pending, struct lb_service *s,
-		   struct lb_listen_fds *handed, struct lb_takeover *before);
-/*
- * Makes the workers accept clients. <running>: the workers' threads run already. Returns 0 or
- * -errno, logged.
- */
-int lb_listen_accept(struct lb_pending_listeners *pending, struct lb_service *s, bool running);
+int lb_listen_open(struct lb_pending_listeners *p, struct lb_listen_fds *handed, bool takeover);
+/* Makes the workers accept clients. <running>: their threads run already. 0 or -errno, logged. */
+int lb_listen_accept(struct lb_pending_listeners *p, bool running);
+
+/* For a reload: notes that <rule> is to listen as <config> says. 0 or -ENOMEM. */
+int lb_listen_want(struct lb_pending_listeners *p, const struct lb_rule *rule,
+		   const struct lb_rule_config *config);
+/* Opens those that are missing, and changes nothing that serves. 0, or -errno after a message. */
+int lb_listen_prepare(struct lb_pending_listeners *p, const struct lb_config *fresh);
+/* Moves listeners to their new rules, closes the others, and starts the new ones. */
+void lb_listen_commit(struct lb_pending_listeners *p);
+
 /* Closes the listeners that no worker has taken. */
-void lb_listen_close(struct lb_pending_listeners *pending);
+void lb_listen_close(struct lb_pending_listeners *p);
 
 #endif

@@ -18,51 +18,34 @@
 #include "base/plural.h"
 #include "failover/backends.h"
 #include "flow/visit.h"
-#include "host/bound.h"
-#include "kernel/xdp/hook.h"
 #include "service/access_log.h"
 #include "service/addresses.h"
 #include "service/cluster.h"
 #include "service/difference.h"
 #include "service/graft_ports.h"
 #include "service/internal.h"
+#include "service/listeners.h"
 #include "service/parts/admission.h"
-#include "service/parts/same_host.h"
-#include "service/parts/steering.h"
-#include "service/parts/xdp.h"
+#include "service/parts/part.h"
+#include "service/parts/udp.h"
 #include "service/rule.h"
 #include "service/sources.h"
 #include "service/tls.h"
-#include "service/udp_reload.h"
 #include "tcp/nat/nat.h"
 #include "tcp/session/session.h"
 #include "tls/check.h"
 #include "tls/shared_tickets.h"
 #include "worker.h"
-#include "xdp/xdp.h"
-
-/* A rule or route of the new configuration. */
-struct target {
-	struct lb_rule_change change;
-	/*
-	 * Listeners at the addresses where no rule in service listens: for each of these addresses,
-	 * one for each worker.
-	 */
-	struct lb_listener **listeners;
-	size_t listeners_count;
-};
 
 struct plan {
 	struct lb_service *s;
 	struct lb_config_ref *ref;
 	const struct lb_config *fresh;
-	struct target *targets;
+	struct lb_rule_change *targets; /* the rules and routes of <fresh> */
 	struct lb_backends_change *changes;
-	size_t count;                /* number of <targets> and of <changes> */
-	bool prepared;               /* lb_backends_prepare() has been called */
-	struct lb_addresses was, is; /* where TCP rules listen before and after the reload */
-	struct lb_bound bound;       /* TCP sockets in service, and new ones on all addresses */
-	struct lb_udp_change udp;
+	size_t count;  /* number of <targets> and of <changes> */
+	bool prepared; /* lb_backends_prepare() has been called */
+	struct lb_pending_listeners listeners;
 	struct lb_log_change log;
 	unsigned int changed, added, removed, refused;
 };
@@ -145,18 +128,19 @@ static void apply_on_difference(void *arg, const struct lb_difference *d)
 /*
  * Prepares the change of the rule or route of <config>, and describes the change of its backends.
  */
-static int apply_prepare_target(struct plan *p, struct target *t, struct lb_backends_change *change,
+static int apply_prepare_target(struct plan *p, struct lb_rule_change *t,
+				struct lb_backends_change *change,
 				const struct lb_rule_config *config)
 {
 	/* Rules come before routes in <targets>, so the rule of a route is prepared already. */
 	const struct lb_rule *of =
-		config->of ? p->targets[config->of - p->fresh->rules].change.rule : NULL;
-	int err = lb_rule_prepare(p->s, &t->change, of, config);
+		config->of ? p->targets[config->of - p->fresh->rules].rule : NULL;
+	int err = lb_rule_prepare(p->s, t, of, config);
 
 	*change = (struct lb_backends_change){
-		.rule = t->change.rule,
+		.rule = t->rule,
 		.config = config,
-		.checks_changed = t->change.checks_changed,
+		.checks_changed = t->checks_changed,
 	};
 	return err;
 }
@@ -165,8 +149,8 @@ static const struct lb_rule *apply_find_place(void *arg, size_t i, struct lb_sni
 {
 	struct plan *p = arg;
 
-	*sni = &p->targets[i].change.sni;
-	return p->targets[i].change.rule;
+	*sni = &p->targets[i].sni;
+	return p->targets[i].rule;
 }
 
 static int apply_prepare_targets(struct plan *p)
@@ -186,99 +170,19 @@ static int apply_prepare_targets(struct plan *p)
 	return err;
 }
 
-/* Finds out where the rules in service listen, and where those of the new configuration do. */
-static int apply_index_addresses(struct plan *p)
-{
-	const struct lb_service *s = p->s;
-	int err = 0;
-
-	for (size_t i = 0; i < s->rules_count && !err; i++)
-		if (s->rules[i].config && !s->states[i].gone_ms &&
-		    !lb_config_is_udp(s->rules[i].config))
-			err = lb_addresses_add(&p->was, s->rules[i].config, &s->rules[i]);
-	for (size_t i = 0; i < p->fresh->rules_count && !err; i++)
-		err = lb_addresses_add(lb_config_is_udp(&p->fresh->rules[i]) ? &p->udp.is : &p->is,
-				       &p->fresh->rules[i], p->targets[i].change.rule);
-	lb_addresses_sort(&p->was);
-	lb_addresses_sort(&p->is);
-	return err;
-}
-
-/* Opens the socket of one worker. The <first> at an address looks for other programs there. */
-static int apply_open_listener(struct plan *p, struct target *t, const struct lb_addr *addr,
-			       bool first)
-{
-	int beside = first ? lb_bound_make_room(&p->bound, addr, !p->s->shares) : 1, err;
-	LB_AUTO_CLOSE int fd =
-		beside < 0 ? beside : lb_rule_open_listener(t->change.config, addr, !beside);
-
-	if (fd < 0)
-		return LB_TAKE_FD(fd);
-	err = lb_listener_new(&t->listeners[t->listeners_count], t->change.rule, addr, fd);
-	if (err)
-		return err;
-	if (first)
-		lb_bound_add(&p->bound, addr, fd);
-	(void)LB_TAKE_FD(fd);
-	t->listeners_count++;
-	return 0;
-}
-
-/*
- * Opens listeners at the addresses of a rule where no rule in service listens. The others have
- * listeners already, which move to this rule. <any>: those on all addresses, else the rest.
- */
-static int apply_prepare_listeners(struct plan *p, struct target *t,
-				   const struct lb_rule_config *config, bool any)
-{
-	char text[LB_ADDR_STR_MAX];
-	int err = 0;
-
-	if (!t->listeners)
-		t->listeners = calloc(config->addresses_count * p->s->workers_count,
-				      sizeof(struct lb_listener *));
-	if (!t->listeners)
-		return -ENOMEM;
-	for (size_t i = 0; i < config->addresses_count && !err; i++) {
-		const struct lb_addr *addr = &config->addresses[i];
-
-		if (lb_addr_is_any(addr) != any || lb_addresses_find(&p->was, addr))
-			continue;
-		for (uint32_t w = 0; w < p->s->workers_count && !err; w++)
-			err = apply_open_listener(p, t, addr, !w);
-		if (err)
-			lb_err("reload: rule %s: cannot listen on %s: %s", config->name,
-			       lb_addr_format(addr, text), lb_bound_explain(err));
-	}
-	return err;
-}
-
-static void apply_list_sockets(struct lb_worker *w, uint32_t index, void *arg)
-{
-	lb_worker_visit_listeners(w, lb_bound_add, arg);
-}
-
 static int apply_prepare(struct plan *p)
 {
 	int err = apply_prepare_targets(p);
 
-	err = err ? err : apply_index_addresses(p);
-	if (err)
-		return err;
-	err = lb_rule_build_routes(p->fresh, apply_find_place, p);
+	err = err ? err : lb_rule_build_routes(p->fresh, apply_find_place, p);
 	err = err ? err : lb_log_change_prepare(&p->log, p->s, p->fresh);
 	if (err)
 		return err;
 	p->prepared = true;
 	err = lb_backends_prepare(p->s->backends, p->changes, p->count);
-	lb_workers_do(p->s->workers, 1, apply_list_sockets, &p->bound);
-	/* Listeners on all addresses come last: see host/bound.h. */
-	for (int any = 0; any <= 1; any++)
-		for (size_t i = 0; i < p->fresh->rules_count && !err; i++)
-			if (!lb_config_is_udp(&p->fresh->rules[i]))
-				err = apply_prepare_listeners(p, &p->targets[i],
-							      &p->fresh->rules[i], any);
-	return err ? err : lb_udp_change_prepare(&p->udp, p->s, p->fresh);
+	for (size_t i = 0; i < p->fresh->rules_count && !err; i++)
+		err = lb_listen_want(&p->listeners, p->targets[i].rule, &p->fresh->rules[i]);
+	return err ?: lb_listen_prepare(&p->listeners, p->fresh);
 }
 
 /* Undoes what has been prepared. Nothing in service has changed. */
@@ -287,38 +191,10 @@ static void apply_abandon(struct plan *p)
 	if (p->prepared)
 		lb_backends_abort(p->s->backends, p->changes, p->count);
 	for (size_t i = 0; i < p->count; i++)
-		lb_rule_abort(p->s, &p->targets[i].change);
+		lb_rule_abort(p->s, &p->targets[i]);
 }
 
 /* --- commit ----------------------------------------------------------------------------------- */
-
-static const struct lb_rule *apply_find_owner(const struct lb_addr *addr, void *arg)
-{
-	const struct plan *p = arg;
-
-	return lb_addresses_find(&p->is, addr);
-}
-
-/*
- * Moves and starts the listeners of one worker. New sockets have listened
- * since they were opened, so clients may wait in their backlogs already.
- */
-static void apply_commit_worker(struct lb_worker *w, uint32_t index, void *arg)
-{
-	struct plan *p = arg;
-
-	lb_worker_hand_listeners(w, apply_find_owner, p);
-	for (size_t i = 0; i < p->count; i++) {
-		struct target *t = &p->targets[i];
-		int err = 0;
-
-		for (size_t l = index; l < t->listeners_count && !err; l += p->s->workers_count)
-			err = lb_worker_listen(w, &t->listeners[l]);
-		if (err)
-			lb_err("rule %s: worker %u cannot listen: %s", t->change.config->name,
-			       index, strerror(-err));
-	}
-}
 
 static void apply_update_flows(const struct plan *p)
 {
@@ -326,7 +202,7 @@ static void apply_update_flows(const struct plan *p)
 	unsigned int changes = LB_FLOW_NEW_RULES;
 
 	for (size_t i = 0; i < p->count; i++) {
-		const struct lb_rule_change *c = &p->targets[i].change;
+		const struct lb_rule_change *c = &p->targets[i];
 
 		if (c->timeouts_changed)
 			lb_flows_follow(stores, LB_FLOWS_OF_RULE(c->rule->id),
@@ -355,7 +231,7 @@ static void apply_check_flows(struct lb_service *s, const struct lb_rule_change 
 static bool apply_is_target(const struct plan *p, const struct lb_rule *rule)
 {
 	for (size_t i = 0; i < p->count; i++)
-		if (p->targets[i].change.rule == rule)
+		if (p->targets[i].rule == rule)
 			return true;
 	return false;
 }
@@ -375,41 +251,24 @@ static void apply_commit_removed(struct plan *p)
 	}
 }
 
-/*
- * Limits the segments that clients of new listeners may send. The limit depends on the routes to
- * the backends, so the pools must be filled.
- */
-static void apply_limit_segments(struct plan *p)
-{
-	for (size_t i = 0; i < p->count; i++) {
-		struct target *t = &p->targets[i];
-		int mss = t->listeners_count ? lb_rule_segment(p->s, t->change.rule) : 0;
-
-		for (size_t l = 0; mss && l < t->listeners_count; l++)
-			lb_listener_limit_segments(t->listeners[l], mss);
-	}
-}
-
 static void apply_commit(struct plan *p)
 {
 	struct lb_service *s = p->s;
 
 	for (size_t i = 0; i < p->count; i++)
-		lb_nat_service_expect(s->nat_service, p->targets[i].change.rule,
-				      p->targets[i].change.config);
-	lb_admission_expect(s->admission, &p->was, &p->is);
+		lb_nat_service_expect(s->nat_service, p->targets[i].rule, p->targets[i].config);
+	lb_admission_expect(s->admission, &p->listeners.was, &p->listeners.tcp);
 	lb_service_hold(s);
 	for (size_t i = 0; i < p->count; i++)
-		lb_rule_commit(s, &p->targets[i].change);
+		lb_rule_commit(s, &p->targets[i]);
 	for (uint32_t i = 0; i < s->workers_count; i++)
 		lb_worker_set_rules(s->workers[i], s->rules_count);
 	lb_backends_commit(s->backends, p->changes, p->count);
 	/* The pools of new routes are filled now, so flows may get there. */
 	for (size_t i = 0; i < p->count; i++)
-		lb_rule_commit_routes(&p->targets[i].change);
-	apply_limit_segments(p);
-	lb_workers_do(s->workers, s->workers_count, apply_commit_worker, p);
-	lb_udp_change_commit(&p->udp, s);
+		lb_rule_commit_routes(&p->targets[i]);
+	lb_service_observe_udp(s, true);
+	lb_listen_commit(&p->listeners);
 	apply_update_flows(p);
 	apply_commit_removed(p);
 	/* If the key has not changed, a level that was set at run time stays. */
@@ -423,25 +282,16 @@ static void apply_commit(struct plan *p)
 	lb_tls_open_ktls(&s->limits, s->config);
 	lb_service_let_go(s);
 	lb_log_change_commit(&p->log, s);
-	lb_same_host_follow(s);
-	/* The path gets the new access lists first, so that no denied client escapes the check. */
-	lb_nat_service_open_path(s->nat_service, &s->nat);
+	/*
+	 * The kernel gets the new access lists first, so that no denied client escapes the check.
+	 */
+	lb_parts_reloaded(s);
 	for (size_t i = 0; i < p->count; i++) {
-		const struct lb_rule_change *c = &p->targets[i].change;
+		const struct lb_rule_change *c = &p->targets[i];
 
 		if (c->admission.acl_changed && c->rule->acl)
 			apply_check_flows(s, c);
 	}
-	lb_xdp_hook_retry(s->xdp_hook);
-	/*
-	 * This may be the first configuration with an access list or a rate limit.
-	 * lb_admission_new() logs when the kernel does not help.
-	 */
-	if (!s->admission && !lb_service_open_admission(s, false))
-		(void)lb_admission_start(s->admission);
-	lb_admission_follow_rules(s->admission);
-	lb_service_follow_xdp(s);
-	lb_xdp_start(s->xdp);
 	lb_cluster_renew(s->cluster, s->config);
 	(void)lb_tls_secrets_read(s->secrets, lb_cluster_key_file(s->cluster));
 }
@@ -450,27 +300,18 @@ static void apply_commit(struct plan *p)
 
 static void apply_plan_fini(struct plan *p)
 {
-	for (size_t i = 0; i < p->count; i++) {
-		struct target *t = &p->targets[i];
-
-		for (size_t l = 0; l < t->listeners_count; l++)
-			lb_listener_free(&t->listeners[l]);
-		free(t->listeners);
-		lb_rule_change_fini(&t->change);
-	}
+	lb_listen_close(&p->listeners);
+	for (size_t i = 0; i < p->count; i++)
+		lb_rule_change_fini(&p->targets[i]);
 	free(p->targets);
 	free(p->changes);
-	lb_addresses_free(&p->was);
-	lb_addresses_free(&p->is);
-	lb_bound_free(&p->bound);
-	lb_udp_change_fini(&p->udp);
 	lb_log_change_fini(&p->log);
 	lb_config_ref_put(&p->ref);
 }
 
 static int apply_load(struct lb_service *s, const char *path)
 {
-	LB_AUTO(apply_plan_fini) struct plan p = {.s = s, .bound.protocol = IPPROTO_TCP};
+	LB_AUTO(apply_plan_fini) struct plan p = {.s = s, .listeners.s = s};
 	int err;
 
 	p.ref = calloc(1, sizeof(*p.ref));
@@ -486,7 +327,7 @@ static int apply_load(struct lb_service *s, const char *path)
 		err = -EINVAL;
 	if (err)
 		return err;
-	err = lb_sources_check(p.fresh) ?: lb_steering_prepare(s, p.fresh);
+	err = lb_sources_check(p.fresh) ?: lb_parts_prepare(s, p.fresh);
 	if (err)
 		return err;
 	err = apply_prepare(&p);

@@ -15,7 +15,6 @@
 #include "flow/visit.h"
 #include "limits/rule_limit.h"
 #include "service/internal.h"
-#include "service/parts/admission.h"
 #include "service/parts/udp.h"
 #include "tcp/nat/backends.h"
 #include "tcp/nat/flows.h"
@@ -58,64 +57,6 @@ void lb_service_set_limits(struct lb_service *s)
 			rule->addresses_count * (lb_config_is_udp(rule) ? 1 : s->workers_count);
 	}
 	lb_fd_budget_set(&s->limits.fds, lb_fds_raise_limit(), lb_fds_open(), &needs);
-}
-
-static bool service_is_gone(const struct lb_nat_env *env, size_t index)
-{
-	return lb_service_is_gone(lb_container_of(env, struct lb_service, nat), index);
-}
-
-struct service_visit {
-	lb_nat_listener_fn *fn;
-	void *arg;
-};
-
-static void service_visit_worker(struct lb_worker *w, uint32_t index, void *arg)
-{
-	const struct service_visit *visit = arg;
-
-	lb_worker_visit_rules(w, visit->fn, visit->arg);
-}
-
-static void service_visit_listeners(const struct lb_nat_env *env, lb_nat_listener_fn *fn, void *arg)
-{
-	const struct lb_service *s = lb_container_of(env, struct lb_service, nat);
-
-	lb_workers_do(s->workers, s->workers_count, service_visit_worker,
-		      &(struct service_visit){fn, arg});
-}
-
-static void service_take_flows(const struct lb_nat_env *env)
-{
-	const struct lb_service *s = lb_container_of(env, struct lb_service, nat);
-
-	/* The flow table takes over each young flow that a visit comes to. */
-	lb_flows_visit(&s->limits.stores, (struct lb_flow_visitor){});
-}
-
-void lb_service_init_nat(struct lb_service *s)
-{
-	s->nat.config = &s->config;
-	s->nat.rules = s->rules;
-	s->nat.rules_count = &s->rules_count;
-	s->nat.is_gone = service_is_gone;
-	s->nat.visit_listeners = service_visit_listeners;
-	s->nat.take_flows = service_take_flows;
-}
-
-int lb_service_open_admission(struct lb_service *s, bool beside)
-{
-	const struct lb_admission_opts opts = {
-		.instance = s->name,
-		.config = s->config,
-		.rules = s->rules,
-		.rules_count = s->rules_count,
-		.service = s,
-		.hook = s->xdp_hook,
-		.beside = beside,
-	};
-
-	return lb_admission_new(&s->admission, &opts);
 }
 
 /* --- state that others read ------------------------------------------------------------------- */
@@ -327,11 +268,6 @@ uint64_t lb_service_nat_flows(const struct lb_service *s)
 {
 	return (s->grafts ? lb_count_read(&s->grafts->kept_of_nat) : 0) +
 	       lb_nat_backends_count_flows(s->nat.backends);
-}
-
-struct lb_admit *lb_service_admit(const struct lb_service *s)
-{
-	return lb_admission_admit(s->admission);
 }
 
 struct lb_cluster *lb_service_cluster(const struct lb_service *s)

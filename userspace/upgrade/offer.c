@@ -25,6 +25,7 @@
 #include "base/log.h"
 #include "service/instance.h"
 #include "service/internal.h"
+#include "service/parts/part.h"
 #include "udp/table/store.h"
 #include "upgrade/flows.h"
 #include "upgrade/rates.h"
@@ -279,7 +280,7 @@ static void offer_on_ready(struct lb_takeover_offer *o)
 {
 	int err;
 
-	lb_release_begin(o->service);
+	lb_parts_release(o->service);
 	offer_enter(o, FROZEN);
 	err = lb_takeover_send(o->peer, LB_TAKEOVER_FROZEN, NULL, 0, NULL, 0);
 	if (err)

@@ -14,17 +14,10 @@ struct lb_addr;
 struct lb_service;
 struct lb_takeover_taken;
 
-/* Releases the table of grafted flows, so that they outlive the workers. All workers must run. */
-void lb_release_grafts(struct lb_service *s);
-/*
- * Releases the table of grafted flows, the pins, and the program that picks sockets for
- * same_host_bypass. Flows go on, and new clients are accepted.
- */
-void lb_release_begin(struct lb_service *s);
-/* Call this when the takeover has failed: everything is as it was before lb_release_begin(). */
+/* Call this when the takeover has failed: everything is as it was before lb_parts_release(). */
 void lb_release_undo(struct lb_service *s);
 /*
- * Call this after lb_release_begin(), when process <successor> serves. Listeners at the addresses
+ * Call this after lb_parts_release(), when process <successor> serves. Listeners at the addresses
  * that it <keeps> are closed here, others once their backlogs are empty. Flows go on until they end
  * or are cut.
  */

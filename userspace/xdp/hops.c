@@ -33,8 +33,8 @@ struct lb_xdp_hops {
 	struct lb_loop *loop;
 	const struct lb_xdp_shared *shared;
 	struct lb_xdp_hop_table table;
-	struct lb_host_watch kernel;
-	struct lb_watch changes, reports;
+	struct lb_host_reader reader;
+	struct lb_watch reports;
 	struct lb_timer next_list;
 	uint64_t pause_ends_ms;
 	uint8_t round; /* of lists; it marks the entries that the latest one has confirmed */
@@ -93,10 +93,6 @@ static bool hops_is_confirmed(void *arg, const struct lb_xdp_neighbour *n,
 	return hop->round == h->round;
 }
 
-static void hops_ignore(void *arg, const struct lb_change *c)
-{
-}
-
 static void hops_list_soon(struct lb_xdp_hops *h)
 {
 	uint64_t now = lb_loop_now_ms(h->loop);
@@ -110,7 +106,7 @@ static void hops_list(struct lb_xdp_hops *h)
 	int err;
 
 	/* What waits is older than the list, and the notification that undoes it may be lost. */
-	lb_host_watch_read(&h->kernel, hops_ignore, NULL);
+	lb_host_watch_follow(h->reader.watch);
 	h->round++;
 	err = lb_neighbours_list(hops_on_listed, h);
 	if (err)
@@ -146,13 +142,6 @@ static void hops_on_change(void *arg, const struct lb_change *c)
 		hops_enter(h, &c->neighbour, c->removed);
 }
 
-static void hops_on_changes(struct lb_watch *w, uint32_t events)
-{
-	struct lb_xdp_hops *h = lb_container_of(w, struct lb_xdp_hops, changes);
-
-	lb_host_watch_read(&h->kernel, hops_on_change, h);
-}
-
 static bool hops_on_used(struct lb_xdp_hop_table *t, const struct lb_xdp_neighbour *key)
 {
 	struct lb_xdp_hops *h = lb_container_of(t, struct lb_xdp_hops, table);
@@ -183,27 +172,27 @@ static void hops_on_reports(struct lb_watch *w, uint32_t events)
 
 /* --- open and close --------------------------------------------------------------------------- */
 
-int lb_xdp_hops_open(struct lb_xdp_hops **ret, struct lb_xdp_program *program, struct lb_loop *loop)
+int lb_xdp_hops_open(struct lb_xdp_hops **ret, struct lb_xdp_program *program,
+		     struct lb_host_watch *watch)
 {
 	LB_AUTO(lb_xdp_hops_close) struct lb_xdp_hops *h = calloc(1, sizeof(*h));
 	int err;
 
 	if (!h)
 		return -ENOMEM;
-	h->loop = loop;
+	h->loop = watch->loop;
+	h->reader = (struct lb_host_reader){watch, LB_CHANGE_NEIGHBOURS, hops_on_change, .arg = h};
 	h->shared = lb_xdp_program_shared(program);
 	h->table.on_used = hops_on_used;
-	h->changes.fd = h->reports.fd = -1;
+	h->reports.fd = -1;
 	lb_timer_init(&h->next_list, hops_on_timer);
 	err = lb_xdp_hop_table_open(&h->table, program);
 	if (!err)
-		err = lb_host_watch_open(&h->kernel, LB_CHANGE_NEIGHBOURS);
+		err = lb_host_watch_add(&h->reader);
 	if (!err)
-		err = lb_host_watch_neighbours(&h->kernel);
+		err = lb_host_watch_neighbours(watch);
 	if (!err)
-		err = lb_watch_add(loop, &h->changes, h->kernel.fd, EPOLLIN, hops_on_changes);
-	if (!err)
-		err = lb_watch_add(loop, &h->reports, h->table.fd, EPOLLIN, hops_on_reports);
+		err = lb_watch_add(h->loop, &h->reports, h->table.fd, EPOLLIN, hops_on_reports);
 	if (err)
 		return err;
 	hops_list(h);
@@ -219,8 +208,7 @@ void lb_xdp_hops_close(struct lb_xdp_hops **hops)
 		return;
 	lb_timer_stop(h->loop, &h->next_list);
 	lb_watch_remove(h->loop, &h->reports);
-	lb_watch_remove(h->loop, &h->changes);
-	lb_host_watch_close(&h->kernel);
+	lb_host_watch_remove(&h->reader);
 	lb_xdp_hop_table_close(&h->table);
 	free(h);
 }

@@ -8,13 +8,13 @@
 
 #include <stddef.h>
 
-struct lb_loop;
+struct lb_host_watch;
 struct lb_xdp_hops;
 struct lb_xdp_program;
 
-/* It works in <loop>. Call these functions in its thread, or while it does not run. 0 or -errno. */
+/* Call these functions in the loop of <watch>, or while that does not run. 0 or -errno. */
 int lb_xdp_hops_open(struct lb_xdp_hops **ret, struct lb_xdp_program *program,
-		     struct lb_loop *loop);
+		     struct lb_host_watch *watch);
 /* Does nothing for NULL inside. */
 void lb_xdp_hops_close(struct lb_xdp_hops **h);
 /* The cards in the program's shared memory have changed. Only their neighbours are kept. */

@@ -19,6 +19,7 @@
 #include "kernel/xdp/hook.h"
 #include "kernel/xdp/program.h"
 #include "kernel/xdp/udp.h"
+#include "loop/thread.h"
 #include "xdp/hops.h"
 
 #define RENEW_MS 1000u
@@ -38,17 +39,17 @@ struct xdp_parts {
 	struct lb_host_subscriber changes;
 	struct lb_timer renew;
 	struct lb_task publish;
-	pthread_t thread;
 
 	/* Under the lock: */
-	bool runs;      /* the thread does, and there is a lease */
+	bool runs;      /* there is a lease */
 	bool try_again; /* the pairs that have failed are yet to be told */
 	/* The program's counters, as far as lb_xdp.counts has them. */
 	uint64_t sent[LB_XDP_PAIRS_MAX], passed[LB_XDP_PASS_MAX_], fallbacks;
 };
 
 struct lb_xdp {
-	pthread_mutex_t lock;    /* protects all members, and the lease */
+	struct lb_thread *thread;
+	pthread_mutex_t lock;    /* protects the other members, and the lease */
 	struct xdp_parts *parts; /* NULL: nothing is loaded. Only the main thread changes it */
 	char why[256];           /* nothing is loaded, against the configuration; else "" */
 	bool switched_off;
@@ -61,8 +62,10 @@ struct lb_xdp {
 
 static void xdp_lease(struct xdp_parts *p, uint64_t ns)
 {
-	__atomic_store_n(&lb_xdp_program_shared(p->program)->until_ns,
-			 ns && !p->x->switched_off ? lb_clock_ns() + ns : 0, __ATOMIC_RELEASE);
+	if (p->runs)
+		__atomic_store_n(&lb_xdp_program_shared(p->program)->until_ns,
+				 ns && !p->x->switched_off ? lb_clock_ns() + ns : 0,
+				 __ATOMIC_RELEASE);
 }
 
 /* What a counter has gained since *seen. Those of a card begin anew when its number is reused. */
@@ -175,30 +178,22 @@ static void xdp_on_pairs(void *arg)
 	lb_loop_defer(p->loop, &p->publish, xdp_on_publish);
 }
 
-static void *xdp_run(void *arg)
-{
-	struct xdp_parts *p = arg;
-	int err;
-
-	pthread_setname_np(pthread_self(), "xdp");
-	lb_timer_start(p->loop, &p->renew, RENEW_MS);
-	err = lb_loop_run(p->loop);
-	if (err)
-		lb_err("xdp: the event loop failed: %s; all flows return to TC", strerror(-err));
-	return NULL;
-}
-
-/* Ends the thread. The program forwards for <ns> more. */
+/* Takes all work off the thread. The program forwards for <ns> more. */
 static void xdp_stop(struct xdp_parts *p, uint64_t ns)
 {
-	if (!p->runs)
-		return;
-	lb_loop_stop(p->loop);
-	pthread_join(p->thread, NULL);
+	/* This comes first, so that lb_xdp_switch() posts nothing behind the pause. */
 	pthread_mutex_lock(&p->x->lock);
-	p->runs = false;
 	xdp_lease(p, ns);
+	p->runs = false;
 	pthread_mutex_unlock(&p->x->lock);
+	lb_thread_pause(p->x->thread);
+	if (p->pairs)
+		lb_xdp_pairs_stop(p->pairs);
+	lb_xdp_hops_close(&p->hops);
+	lb_host_unsubscribe(p->host, &p->changes);
+	lb_timer_stop(p->loop, &p->renew);
+	lb_loop_again_cancel(p->loop, &p->publish);
+	lb_thread_resume(p->x->thread);
 }
 
 /* --- load and unload -------------------------------------------------------------------------- */
@@ -209,12 +204,10 @@ static void xdp_parts_free(struct xdp_parts **parts)
 
 	if (!p)
 		return;
-	lb_host_unsubscribe(p->host, &p->changes);
+	xdp_stop(p, 0);
 	lb_gateways_follow_hints(&p->host->gateways, false);
 	lb_xdp_pairs_close(&p->pairs);
-	lb_xdp_hops_close(&p->hops);
 	lb_xdp_cards_close(&p->cards);
-	lb_loop_free(p->loop);
 	lb_xdp_program_close(&p->program);
 	free(p);
 }
@@ -229,13 +222,11 @@ static int xdp_parts_open(struct xdp_parts *p, struct lb_graft_table *grafts, ch
 	p->changes.fn = xdp_on_changes;
 	lb_timer_init(&p->renew, xdp_on_renew);
 	if (!err)
-		err = lb_loop_new(&p->loop);
-	if (!err)
 		err = lb_host_subscribe(p->host, p->loop, &p->changes);
 	if (!err)
 		err = lb_xdp_cards_open(&p->cards, p->program, p->hook, grafts);
 	if (!err)
-		err = lb_xdp_hops_open(&p->hops, p->program, p->loop);
+		err = lb_xdp_hops_open(&p->hops, p->program, p->host->opts.watch);
 	if (err)
 		return err;
 	return lb_xdp_pairs_open(&p->pairs, &(struct lb_xdp_pairs_opts){p->program, grafts, p->loop,
@@ -250,6 +241,7 @@ void lb_xdp_load(struct lb_xdp *x, struct lb_graft_table *grafts, struct lb_xdp_
 
 	if (p) {
 		p->x = x;
+		p->loop = x->thread->loop;
 		p->hook = hook;
 		err = xdp_parts_open(p, grafts, detail, sizeof(detail));
 	}
@@ -291,15 +283,14 @@ void lb_xdp_add_udp(struct lb_xdp *x, const struct lb_udp_program *udp)
 /* The lease comes first, so that no packet takes TC between two daemons. */
 static int xdp_begin(struct xdp_parts *p)
 {
-	int err;
-
+	lb_thread_pause(p->x->thread);
+	xdp_publish(p);
 	pthread_mutex_lock(&p->x->lock);
-	err = -pthread_create(&p->thread, NULL, xdp_run, p);
-	p->runs = !err;
+	p->runs = true;
 	xdp_lease(p, LB_XDP_LEASE_NS);
 	pthread_mutex_unlock(&p->x->lock);
-	if (err)
-		return err;
+	lb_timer_start(p->loop, &p->renew, RENEW_MS);
+	lb_thread_resume(p->x->thread);
 	return lb_xdp_hook_set(p->hook, LB_XDP_FORWARDING, lb_xdp_program_fd(p->program));
 }
 
@@ -310,7 +301,6 @@ void lb_xdp_start(struct lb_xdp *x)
 
 	if (!x->parts || x->parts->runs)
 		return;
-	xdp_publish(x->parts);
 	err = xdp_begin(x->parts);
 	if (!err)
 		return;
@@ -338,13 +328,14 @@ void lb_xdp_unload(struct lb_xdp *x)
 	pthread_mutex_unlock(&x->lock);
 }
 
-int lb_xdp_new(struct lb_xdp **ret)
+int lb_xdp_new(struct lb_xdp **ret, struct lb_thread *thread)
 {
 	struct lb_xdp *x = calloc(1, sizeof(*x));
 
 	if (!x)
 		return -ENOMEM;
 	pthread_mutex_init(&x->lock, NULL);
+	x->thread = thread;
 	*ret = x;
 	return 0;
 }
@@ -368,9 +359,11 @@ void lb_xdp_adopt_pair(struct lb_xdp *x, const char *in, const char *out)
 
 	if (!x->parts || x->parts->runs)
 		return;
+	lb_thread_pause(x->thread);
 	pair = lb_xdp_view_find_pair(&x->view, in, out);
 	if (pair && pair->state == LB_XDP_PAIR_UNTRIED)
 		lb_xdp_pairs_adopt(x->parts->pairs, pair->in_card, pair->out_card);
+	lb_thread_resume(x->thread);
 }
 
 void lb_xdp_adopt_counts(struct lb_xdp *x, const struct lb_xdp_counts *told)

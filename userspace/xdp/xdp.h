@@ -1,8 +1,8 @@
 /* SPDX-License-Identifier: MIT */
 /*
- * Forwarding at XDP (lb/xdp.h) in a daemon. With `graft.hook: xdp` it has the program, and a thread
- * that renews the lease and runs xdp/interfaces.h, hops.h and pairs.h. The counters and the switch
- * of `lbctl xdp` outlast both. Main thread, if nothing else is said.
+ * Forwarding at XDP (lb/xdp.h) in a daemon. With `graft.hook: xdp` it has the program, and the
+ * thread renews the lease and runs xdp/interfaces.h, hops.h and pairs.h. The counters and the
+ * switch of `lbctl xdp` outlast both. Main thread, if nothing else is said.
  *
  *   unused --lb_xdp_load()--> loaded --lb_xdp_start()--> forwarding --lb_xdp_leave()--> left
  *      ^                         |                           |                           |
@@ -15,19 +15,20 @@
 #include "xdp/view.h"
 
 struct lb_graft_table;
+struct lb_thread;
 struct lb_udp_program;
 struct lb_xdp;
 struct lb_xdp_hook;
 
-/* Loads nothing yet. 0 or -ENOMEM. */
-int lb_xdp_new(struct lb_xdp **ret);
+/* Loads nothing yet. <thread> is the one that reads the host's changes. 0 or -ENOMEM. */
+int lb_xdp_new(struct lb_xdp **ret, struct lb_thread *thread);
 /* Unloads too. Does nothing for NULL inside. */
 void lb_xdp_free(struct lb_xdp **x);
 
 /*
  * Loads the program and attaches the hook, which may need the privileges of the start. Changes
  * nothing that a previous daemon still uses. A failure is logged, and leaves the flows at TC.
- * <grafts> and <hook> stay in use until lb_xdp_unload().
+ * <grafts> and <hook> stay in use until lb_xdp_unload(). The thread must be paused.
  */
 void lb_xdp_load(struct lb_xdp *x, struct lb_graft_table *grafts, struct lb_xdp_hook *hook);
 /* In place of lb_xdp_load(): the configuration asks for XDP in vain. Logs <why> if it is new. */
@@ -35,7 +36,7 @@ void lb_xdp_do_without(struct lb_xdp *x, const char *why);
 bool lb_xdp_is_loaded(const struct lb_xdp *x);
 /* Lets a loaded program forward the flows of <udp> too. A failure is logged: they stay at TC. */
 void lb_xdp_add_udp(struct lb_xdp *x, const struct lb_udp_program *udp);
-/* Puts a loaded program into the hook, and starts the thread. Does nothing a second time. */
+/* Puts a loaded program into the hook. Does nothing a second time. */
 void lb_xdp_start(struct lb_xdp *x);
 /* Returns all flows to TC. The hook stays attached. NULL is fine. */
 void lb_xdp_unload(struct lb_xdp *x);

@@ -11,7 +11,6 @@ import signal
 import socket
 import struct
 import threading
-from pathlib import Path
 
 import pytest
 
@@ -96,10 +95,6 @@ def wait_forwarding(d):
 
 def xdp_objects(pid):
     return [o["name"] for o in bpf.held(pid).values() if "xdp" in o.get("name", "")]
-
-
-def threads(pid):
-    return [p.read_text().strip() for p in Path(f"/proc/{pid}/task").glob("*/comm")]
 
 
 def attached(net):
@@ -194,7 +189,7 @@ def test_the_default_has_nothing_of_xdp(xdp):
     site.start()
     with site.talk(warmed=False) as talk:
         site.end(talk)
-    assert not xdp_objects(d.pid) and not attached(site.net) and "xdp" not in threads(d.pid)
+    assert not xdp_objects(d.pid) and not attached(site.net)
     assert not (d.pin_dir / "xdp").exists()
     assert not d.count_log(" xdp") and "xdp" not in d.lbctl("status").stdout
     assert not [name for name, _ in d.metrics() if "xdp" in name]
@@ -269,7 +264,7 @@ def test_reloads_move_a_busy_flow_to_xdp_and_back(xdp, path):
             assert xdps.packets(d) >= before > counted
             counted = xdps.packets(d)
             site.assert_at_tc(talk)
-            assert "xdp_graft" not in xdp_objects(d.pid) and "xdp" not in threads(d.pid)
+            assert "xdp_graft" not in xdp_objects(d.pid)
             assert attached(site.net) == hooks
         site.end(talk)
     assert d.count_log("reload: graft.hook: tc -> xdp") == 3, d.log

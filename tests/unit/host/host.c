@@ -117,9 +117,38 @@ static void a_changed_next_hop_is_a_change_of_routes(void **state)
 		    LB_CHANGE_ROUTES);
 }
 
+static void add_subject(void *sum, const struct lb_change *c)
+{
+	*(unsigned int *)sum |= c->subject;
+}
+
+static void readers_share_the_sockets_and_get_only_their_subjects(void **state)
+{
+	unsigned int heard[2] = {};
+	struct lb_host_watch w = {};
+	struct lb_host_reader links = {&w, LB_CHANGE_LINKS, add_subject, .arg = &heard[0]};
+	struct lb_host_reader both = {&w, LB_CHANGE_LINKS | LB_CHANGE_ROUTES, add_subject,
+				      .arg = &heard[1]};
+
+	sandbox_required();
+	begin();
+	assert_int_equal(lb_host_watch_add(&links), 0);
+	assert_int_equal(lb_host_watch_add(&both), 0);
+	sandbox_run("ip addr add 10.9.2.1/24 dev wa");
+	lb_host_watch_read(&w);
+	assert_int_equal(heard[0], links.subjects);
+	assert_int_equal(heard[1], both.subjects);
+	lb_host_watch_remove(&both);
+	assert_non_null(w.sockets[0]);
+	assert_null(w.sockets[1]);
+	lb_host_watch_remove(&links);
+	assert_null(w.sockets[0]);
+}
+
 int main(void)
 {
 	const struct CMUnitTest tests[] = {
+		cmocka_unit_test(readers_share_the_sockets_and_get_only_their_subjects),
 		cmocka_unit_test(subscribers_get_the_sum_of_the_changes),
 		cmocka_unit_test(of_neighbours_only_the_gateways_of_a_flow_count),
 		cmocka_unit_test(the_gateway_of_a_hint_counts_on_request_when_it_fails_or_returns),

@@ -22,7 +22,7 @@ static uint32_t last_tc; /* the interface whose TC has changed last */
 
 static inline void on_tc(void *arg, uint32_t ifindex)
 {
-	last_tc = ifindex;
+	last_tc = ifindex ?: last_tc;
 }
 
 static inline int attach(void *arg, const struct lb_netlink_iface *i, bool wanted, bool *fresh)
@@ -35,7 +35,9 @@ static inline struct lb_host *open_host(void)
 {
 	static struct lb_graft_gateway gateways[LB_GRAFT_HOPS_MAX];
 	static struct lb_joined joined;
+	static struct lb_host_watch watch;
 	const struct lb_host_opts opts = {
+		.watch = &watch,
 		.links = {.what = "test", .routed = true, .attach = attach},
 		.gateways = gateways,
 		.joined = &joined,

@@ -79,6 +79,7 @@ int lb_admit_open(struct lb_admit **ret, const struct lb_admit_opts *opts,
 	a->mode = opts->mode;
 	a->beside = opts->beside;
 	a->hook = opts->hook;
+	a->reader.watch = opts->watch;
 	a->insists = opts->mode != LB_ADMIT_MODE_AUTO || opts->forwards_at_xdp;
 	r = lb_pin_name(opts->instance, name);
 	if (r)

@@ -19,6 +19,7 @@
 #include "base/words.h"
 
 struct lb_admit;
+struct lb_host_watch;
 struct lb_xdp_hook;
 
 /* The hook that checks SYNs. TC is the fallback for a hook that is not available. */
@@ -32,9 +33,10 @@ enum lb_admit_mode {
 struct lb_admit_opts {
 	const char *instance; /* NULL: the default */
 	enum lb_admit_mode mode;
-	bool beside;              /* another daemon of this instance runs: keep its programs */
-	struct lb_xdp_hook *hook; /* borrowed; may be NULL with LB_ADMIT_MODE_TC */
-	bool forwards_at_xdp;     /* the hook is wanted whatever <mode> says */
+	bool beside;                 /* another daemon of this instance runs: keep its programs */
+	struct lb_xdp_hook *hook;    /* borrowed; may be NULL with LB_ADMIT_MODE_TC */
+	bool forwards_at_xdp;        /* the hook is wanted whatever <mode> says */
+	struct lb_host_watch *watch; /* borrowed: notes the work for lb_admit_follow() */
 };
 
 struct lb_admit_report {
@@ -54,10 +56,10 @@ void lb_admit_close(struct lb_admit **a);
 
 /*
  * Detaches our programs where they are still attached, after another daemon of this instance has
- * attached its own. lb_admit_close() then leaves the interfaces alone. The thread that called
- * lb_admit_follow() has ended. NULL is fine.
+ * attached its own. lb_admit_close() then leaves the interfaces alone. Do not call
+ * lb_admit_follow() afterwards. NULL is fine.
  */
-void lb_admit_cede(struct lb_admit *a);
+void lb_admit_leave_links(struct lb_admit *a);
 /*
  * Attaches our program to TC again, when the daemon that was to take over has failed. Only for the
  * thread that calls lb_admit_follow().
@@ -69,10 +71,8 @@ void lb_admit_reclaim(struct lb_admit *a);
  * the reason.
  */
 int lb_admit_attach(struct lb_admit *a, char *const *interfaces, size_t count);
-/* Descriptor that is readable when lb_admit_follow() has changes to read. */
-int lb_admit_fd(const struct lb_admit *a);
 /*
- * Reads changes of interfaces, and attaches the programs where they are missing. True when
+ * After changes of interfaces, attaches the programs where they are missing. True when
  * addresses may have changed.
  */
 bool lb_admit_follow(struct lb_admit *a);

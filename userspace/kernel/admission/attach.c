@@ -188,11 +188,6 @@ int lb_admit_attach(struct lb_admit *a, char *const *interfaces, size_t count)
 	return lb_links_attach(a->links, interfaces, count);
 }
 
-int lb_admit_fd(const struct lb_admit *a)
-{
-	return a->watch.fd;
-}
-
 /* Forgets interfaces that were removed, or have left the namespace. */
 static void admit_forget_gone(struct lb_admit *a)
 {
@@ -226,7 +221,6 @@ static void admit_refresh_cards(struct lb_admit *a)
 
 bool lb_admit_follow(struct lb_admit *a)
 {
-	lb_host_watch_read(&a->watch, lb_links_note, a->links);
 	if (!lb_links_follow(a->links))
 		return false;
 	admit_forget_gone(a);
@@ -297,8 +291,10 @@ int lb_admit_attach_open(struct lb_admit *a)
 	if (r && r != -EPERM)
 		lb_info("admission: what earlier daemons left cannot be taken away: %s",
 			strerror(-r));
-	r = lb_host_watch_open(&a->watch, LB_CHANGE_LINKS);
-	return r ? r : lb_links_open(&a->links, &opts);
+	r = lb_links_open(&a->links, &opts);
+	a->reader = (struct lb_host_reader){a->reader.watch, LB_CHANGE_LINKS, lb_links_note,
+					    .arg = a->links};
+	return r ? r : lb_host_watch_add(&a->reader);
 }
 
 static void admit_leave_hook(const struct lb_admit *a)
@@ -307,7 +303,7 @@ static void admit_leave_hook(const struct lb_admit *a)
 		(void)lb_xdp_hook_set(a->hook, LB_XDP_ADMISSION, -1);
 }
 
-void lb_admit_cede(struct lb_admit *a)
+void lb_admit_leave_links(struct lb_admit *a)
 {
 	uint32_t ours;
 
@@ -325,6 +321,7 @@ void lb_admit_cede(struct lb_admit *a)
 	}
 	lb_libbpf_log_quiet(false);
 	admit_leave_hook(a);
+	lb_host_watch_remove(&a->reader);
 	a->left = true;
 }
 
@@ -336,7 +333,7 @@ void lb_admit_reclaim(struct lb_admit *a)
 void lb_admit_attach_close(struct lb_admit *a)
 {
 	lb_links_close(&a->links, a->left);
-	lb_host_watch_close(&a->watch);
+	lb_host_watch_remove(&a->reader);
 	admit_leave_hook(a);
 	free(a->attachments);
 	free(a->seen);

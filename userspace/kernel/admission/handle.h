@@ -42,7 +42,7 @@ struct lb_admit {
 	uint32_t refused;   /* atomic: entries of lb_refused */
 
 	/* For attach.c. */
-	struct lb_host_watch watch;
+	struct lb_host_reader reader;
 	struct lb_links *links;
 	struct xdp_admit *xdp;
 	struct lb_netlink_iface *seen; /* LB_LINKS_MAX, scratch */

@@ -166,11 +166,6 @@ struct lb_host *lb_graft_table_host(const struct lb_graft_table *t)
 	return t->host;
 }
 
-int lb_graft_table_netlink_fd(struct lb_graft_table *t)
-{
-	return t->host->watch.fd;
-}
-
 struct lb_changes lb_graft_table_follow(struct lb_graft_table *t)
 {
 	struct lb_changes changes = lb_host_follow(t->host);
@@ -178,8 +173,6 @@ struct lb_changes lb_graft_table_follow(struct lb_graft_table *t)
 	if (changes.subjects & (LB_CHANGE_LINKS | LB_CHANGE_ROUTES))
 		lb_graft_tcx_forget_gone(t->tcx);
 	lb_graft_foreign_check(t, lb_clock_ms());
-	if (lb_graft_guard_follow(t))
-		lb_changes_add(&changes, LB_CHANGE_LINKS, &(struct lb_scope){});
 	return changes;
 }
 
@@ -196,9 +189,10 @@ int lb_graft_table_route(struct lb_graft_table *t, const struct lb_tuple *tuple,
 
 /* --- life ------------------------------------------------------------------------------------- */
 
-int lb_graft_attach_open(struct lb_graft_table *t)
+int lb_graft_attach_open(struct lb_graft_table *t, struct lb_host_watch *watch)
 {
 	const struct lb_host_opts opts = {
+		.watch = watch,
 		.links.what = "graft",
 		.links.routed = true,
 		.links.arg = t,
@@ -214,14 +208,11 @@ int lb_graft_attach_open(struct lb_graft_table *t)
 	lb_conntrack_open();
 	t->handle = lb_links_handle(t->pin.name, LB_GRAFT_ABI);
 	r = lb_graft_tcx_open(&t->tcx, &t->pin);
-	if (!r)
-		r = lb_host_open(&t->host, &opts);
-	return r ? r : lb_graft_guard_open(t);
+	return r ? r : lb_host_open(&t->host, &opts);
 }
 
 void lb_graft_attach_close(struct lb_graft_table *t, bool keep)
 {
-	lb_cleanup_close(&t->guard.timer_fd);
 	lb_host_close(&t->host, keep);
 	lb_graft_tcx_close(&t->tcx, keep);
 }

@@ -69,8 +69,6 @@ void lb_graft_foreign_open(struct lb_graft_table *t)
 	if (t->pin.dir_fd < 0)
 		return;
 	r = foreign_find_all(t);
-	if (!r && t->foreign_count)
-		r = lb_host_watch_add_timer(&t->host->watch, CHECK_MS / 1000, &t->timer_fd);
 	if (r)
 		lb_warn("graft: tables of other versions stay until --unload: %s", strerror(-r));
 }
@@ -119,11 +117,6 @@ static bool foreign_is_done(struct lb_graft_foreign *f, uint64_t now_ms)
 
 void lb_graft_foreign_check(struct lb_graft_table *t, uint64_t now_ms)
 {
-	uint64_t ticks;
-
-	/* The timer is read only so that its descriptor is no longer readable. */
-	while (t->timer_fd >= 0 && read(t->timer_fd, &ticks, sizeof(ticks)) > 0)
-		;
 	if (!t->foreign_count || now_ms - t->foreign_checked_ms < CHECK_MS)
 		return;
 	t->foreign_checked_ms = now_ms;
@@ -155,6 +148,4 @@ void lb_graft_foreign_close(struct lb_graft_table *t, bool keep)
 		foreign_release(&t->foreign[i]);
 	}
 	t->foreign_count = 0;
-	lb_cleanup_close(&t->timer_fd);
-	t->timer_fd = -1;
 }

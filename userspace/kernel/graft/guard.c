@@ -9,13 +9,11 @@
 
 #include <errno.h>
 #include <string.h>
-#include <unistd.h>
 
 #include "base/clock.h"
 #include "base/log.h"
 #include "kernel/graft/handle.h"
 
-#define CHECK_S 1
 /* Long enough for three probes, a second apart, of peers that are silent for three seconds. */
 #define DOUBT_MS 20000u
 #define LOOPBACK 1u /* ifindex of lo in every namespace (include/linux/netdevice.h) */
@@ -25,14 +23,15 @@ struct check {
 	uint32_t ifindex; /* 0: every interface */
 };
 
-static void guard_doubt(struct lb_graft_guard *g, uint32_t ifindex)
+static void guard_doubt(struct lb_graft_table *t, uint32_t ifindex)
 {
+	struct lb_graft_guard *g = &t->guard;
 	uint64_t now_ms = lb_clock_ms();
 	bool another = g->doubted_until_ms > now_ms && g->doubted != ifindex;
 
 	g->doubted = another ? 0 : ifindex;
 	g->doubted_until_ms = now_ms + DOUBT_MS;
-	g->suffered = true;
+	lb_changes_add(&t->host->changes, LB_CHANGE_LINKS, &(struct lb_scope){});
 }
 
 static void guard_bring_back(struct lb_graft_table *t, struct lb_link *link)
@@ -42,7 +41,7 @@ static void guard_bring_back(struct lb_graft_table *t, struct lb_link *link)
 	if (r == -ENODEV)
 		return; /* the interface was removed; a notification of that follows */
 	__atomic_fetch_add(&t->guard.lost, 1, __ATOMIC_RELAXED);
-	guard_doubt(&t->guard, link->ifindex);
+	guard_doubt(t, link->ifindex);
 	link->ahead = 0;
 	if (!r) {
 		lb_warn("graft: another program removed ours from interface %s: attached again; "
@@ -73,7 +72,7 @@ static void guard_check_link(void *arg, struct lb_link *link)
 			"keeps packets to itself, grafted connections over it end, and new ones "
 			"are not grafted",
 			link->name);
-		guard_doubt(&check->t->guard, link->ifindex);
+		guard_doubt(check->t, link->ifindex);
 	}
 	link->ahead = (uint32_t)ahead + 1;
 }
@@ -82,19 +81,8 @@ void lb_graft_guard_check(void *table, uint32_t ifindex)
 {
 	struct check check = {table, ifindex};
 
-	lb_links_each(check.t->host->links, guard_check_link, &check);
-}
-
-bool lb_graft_guard_follow(struct lb_graft_table *t)
-{
-	uint64_t ticks;
-	bool suffered;
-
-	if (read(t->guard.timer_fd, &ticks, sizeof(ticks)) > 0)
-		lb_graft_guard_check(t, 0);
-	suffered = t->guard.suffered;
-	t->guard.suffered = false;
-	return suffered;
+	if (!check.t->released)
+		lb_links_each(check.t->host->links, guard_check_link, &check);
 }
 
 bool lb_graft_table_doubts(const struct lb_graft_table *t, const struct lb_graft *g)
@@ -111,9 +99,4 @@ bool lb_graft_table_doubts(const struct lb_graft_table *t, const struct lb_graft
 uint64_t lb_graft_table_lost(const struct lb_graft_table *t)
 {
 	return __atomic_load_n(&t->guard.lost, __ATOMIC_RELAXED);
-}
-
-int lb_graft_guard_open(struct lb_graft_table *t)
-{
-	return lb_host_watch_add_timer(&t->host->watch, CHECK_S, &t->guard.timer_fd);
 }

@@ -14,25 +14,15 @@
 struct lb_graft_table;
 
 struct lb_graft_guard {
-	int timer_fd;     /* for checks: the kernel sends no notifications of tcx */
-	uint32_t doubted; /* interface whose grafts may have missed packets; 0: several */
-	uint64_t doubted_until_ms;
-	bool suffered; /* lb_graft_guard_follow() has yet to report a doubt */
+	_Atomic uint32_t doubted; /* interface whose grafts may have missed packets; 0: several */
+	_Atomic uint64_t doubted_until_ms;
 	uint64_t lost; /* times that others have detached the program; atomic */
 };
-
-/* Called by lb_graft_attach_open(). 0 or -errno; <timer_fd> is to be closed in either case. */
-int lb_graft_guard_open(struct lb_graft_table *t);
 
 /*
  * Checks <ifindex> of the struct lb_graft_table <table>, or with 0 every interface. Attaches the
  * program again where it is missing, and notes how many programs run before it.
  */
 void lb_graft_guard_check(void *table, uint32_t ifindex);
-/*
- * Checks every interface, once a second. True when grafts may have missed packets since the last
- * call: see lb_graft_table_doubts().
- */
-bool lb_graft_guard_follow(struct lb_graft_table *t);
 
 #endif

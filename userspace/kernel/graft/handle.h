@@ -50,7 +50,7 @@ struct lb_graft_table {
 	struct lb_graft_tcx *tcx;
 	struct lb_host *host; /* any thread may ask it for routes */
 	struct lb_graft_guard guard;
-	int timer_fd; /* readable every minute; -1: there are no tables of other versions */
+	bool released; /* lb_graft_table_release() */
 	struct lb_graft_foreign foreign[LB_GRAFT_FOREIGN_MAX];
 	size_t foreign_count;
 	uint64_t foreign_checked_ms;
@@ -64,7 +64,7 @@ int lb_graft_entries_adopt(struct lb_graft_table *t, int dir_fd);
 /* --- attach.c --------------------------------------------------------------------------------- */
 
 /* 0 or -errno; lb_graft_attach_close() follows in either case. */
-int lb_graft_attach_open(struct lb_graft_table *t);
+int lb_graft_attach_open(struct lb_graft_table *t, struct lb_host_watch *watch);
 /* Attaches the program to <ifindex> again, where it was detached. 0 or -errno. */
 int lb_graft_attach_again(struct lb_graft_table *t, uint32_t ifindex);
 /*
@@ -84,8 +84,7 @@ int lb_graft_attach_sweep(uint32_t handle, uint32_t mask,
 /* --- foreign.c -------------------------------------------------------------------------------- */
 
 /*
- * Finds the tables of other versions that were set aside, and starts their regular checks. Tables
- * that cannot be read stay. Called after lb_graft_attach_open().
+ * Finds the tables of other versions that were set aside. Tables that cannot be read stay.
  */
 void lb_graft_foreign_open(struct lb_graft_table *t);
 /*

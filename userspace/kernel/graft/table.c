@@ -121,7 +121,7 @@ static int table_bring_up(struct lb_graft_table *t, const struct lb_graft_table_
 	r = table_step_load(t, opts->entries, found, report);
 	if (r)
 		return r;
-	r = lb_graft_attach_open(t);
+	r = lb_graft_attach_open(t, opts->watch);
 	if (t->pin.closed)
 		t->handle = lb_links_handle(t->pin.name, LB_GRAFT_ABI_UNPINNED);
 	if (r)
@@ -286,7 +286,7 @@ int lb_graft_table_open(struct lb_graft_table **ret, const struct lb_graft_table
 	t = calloc(1, sizeof(*t));
 	if (!t)
 		return LB_REFUSE(report, LB_WHY_LOAD, -ENOMEM);
-	t->pin.root_fd = t->pin.dir_fd = t->timer_fd = t->guard.timer_fd = t->use_fd = -1;
+	t->pin.root_fd = t->pin.dir_fd = t->use_fd = -1;
 	t->name_fd = opts->name_fd > 0 ? opts->name_fd : -1;
 	r = table_open_pins(t, name, opts, note, sizeof(note));
 	if (r && !t->pin.closed)
@@ -341,10 +341,16 @@ void lb_graft_table_close(struct lb_graft_table *t, bool keep)
 	free(t);
 }
 
+void lb_graft_table_release(struct lb_graft_table *t)
+{
+	t->released = true;
+}
+
 int lb_graft_table_reclaim(struct lb_graft_table *t)
 {
 	int r = lb_graft_pin_reclaim(&t->pin, &t->load);
 
+	t->released = false;
 	if (!r)
 		r = lb_graft_entries_adopt(t, t->pin.dir_fd);
 	return r ? r : lb_links_attach_again(t->host->links);

@@ -39,6 +39,7 @@ struct lb_graft_table_opts {
 	 * hands over. The table owns them from now on. 0 or -1: there is none.
 	 */
 	int root_fd, dir_fd, name_fd;
+	struct lb_host_watch *watch; /* borrowed; lb_graft_table_follow() needs it */
 };
 
 struct lb_graft_table_report {
@@ -83,6 +84,8 @@ int lb_graft_table_name_fd(const struct lb_graft_table *t);
  * pins stay.
  */
 void lb_graft_table_leave(struct lb_graft_table *t);
+/* Lets another daemon replace the program. Until the reclaim, do not follow the host. */
+void lb_graft_table_release(struct lb_graft_table *t);
 /*
  * Takes the grafts back when the daemon that was to take over has failed: the pin and the filters
  * lead to our program again. 0 or -errno. Only the main thread calls this, while no thread is in
@@ -145,12 +148,8 @@ uint64_t lb_graft_table_count(struct lb_graft_table *t, enum lb_graft_counter wh
  * Attaches the program at TC ingress of <interfaces>. With <count> 0, attaches it to every
  * interface that has an address and Ethernet framing, lo included. 0, or -errno when no interface
  * could be attached.
- *
- * To follow interfaces that are added, get an address or are removed, one thread polls
- * lb_graft_table_netlink_fd() for EPOLLIN and calls lb_graft_table_follow().
  */
 int lb_graft_table_attach(struct lb_graft_table *t, char *const *interfaces, size_t count);
-int lb_graft_table_netlink_fd(struct lb_graft_table *t);
 /*
  * Follows the host (lb_host_follow), and attaches the program where it is missing. Packets that may
  * have missed the program count as LB_CHANGE_LINKS.
@@ -163,8 +162,7 @@ const char *lb_graft_table_attached(struct lb_graft_table *t, char *buf, size_t 
 
 /*
  * Whether packets of <g> may lately have missed the program. Our TCP stack may then have reset the
- * peers without a trace in the graft, so the caller asks the peers whether they are alive. Only for
- * the thread that calls lb_graft_table_follow().
+ * peers without a trace in the graft, so the caller asks the peers whether they are alive.
  */
 bool lb_graft_table_doubts(const struct lb_graft_table *t, const struct lb_graft *g);
 /* How often others have removed the program from an interface. */

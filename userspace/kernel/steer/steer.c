@@ -52,7 +52,7 @@ struct lb_steer {
 	struct lb_object object;
 	struct tc_steer *skel;
 	struct lb_steer_state *state; /* shared with the programs */
-	struct lb_host_watch watch;
+	struct lb_host_reader reader;
 	struct lb_links *links;
 	bool doubted; /* filters have changed, and ours may be among them */
 };
@@ -154,6 +154,14 @@ static const char *steer_explain(int err)
 		       : strerror(-err);
 }
 
+static void steer_on_change(void *arg, const struct lb_change *c)
+{
+	struct lb_steer *s = arg;
+
+	s->doubted |= c->subject == LB_CHANGE_TC;
+	lb_links_note(s->links, c);
+}
+
 static int steer_attach(struct lb_steer *s, const struct lb_steer_opts *opts)
 {
 	const struct lb_links_opts links = {
@@ -164,22 +172,18 @@ static int steer_attach(struct lb_steer *s, const struct lb_steer_opts *opts)
 		.attach = steer_attach_one,
 		.explain = steer_explain,
 	};
-	int r = lb_host_watch_open(&s->watch, LB_CHANGE_LINKS | LB_CHANGE_ROUTES | LB_CHANGE_TC);
+	int r;
 
+	s->reader = (struct lb_host_reader){opts->watch,
+					    LB_CHANGE_LINKS | LB_CHANGE_ROUTES | LB_CHANGE_TC,
+					    steer_on_change, .arg = s};
+	r = lb_host_watch_add(&s->reader);
 	if (!r)
 		r = lb_links_open(&s->links, &links);
 	if (!r)
 		r = lb_links_attach(s->links, opts->interfaces, opts->interfaces_count);
 	/* Every packet goes by lo. */
 	return r || lb_links_is_attached(s->links, LOOPBACK) ? r : -ENODEV;
-}
-
-static void steer_on_change(void *arg, const struct lb_change *c)
-{
-	struct lb_steer *s = arg;
-
-	s->doubted |= c->subject == LB_CHANGE_TC;
-	lb_links_note(s->links, c);
 }
 
 static void steer_check_link(void *arg, struct lb_link *link)
@@ -192,16 +196,10 @@ static void steer_check_link(void *arg, struct lb_link *link)
 	lb_links_note(s->links, &(struct lb_change){.subject = LB_CHANGE_LINKS});
 }
 
-int lb_steer_fd(const struct lb_steer *s)
-{
-	return s ? s->watch.fd : -1;
-}
-
 void lb_steer_follow(struct lb_steer *s)
 {
 	if (!s)
 		return;
-	lb_host_watch_read(&s->watch, steer_on_change, s);
 	if (s->doubted)
 		lb_links_each(s->links, steer_check_link, s);
 	s->doubted = false;
@@ -403,7 +401,7 @@ void lb_steer_close(struct lb_steer **steer)
 	if (joined && !lb_steer_users_exist(s->name))
 		(void)steer_remove(s->name, false);
 	lb_links_close(&s->links, true);
-	lb_host_watch_close(&s->watch);
+	lb_host_watch_remove(&s->reader);
 	lb_object_close(&s->object);
 	free(s);
 }

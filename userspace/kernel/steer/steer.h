@@ -1,7 +1,7 @@
 /* SPDX-License-Identifier: MIT */
 /*
  * The programs that take a backend's answers to sockets with a client's address (lb/steer.h): loads
- * them, and keeps them at the interfaces. The main thread only, unless noted.
+ * them, and keeps them at the interfaces. One thread at a time, unless noted.
  *
  * All daemons of an instance share the filters and the maps. A new daemon replaces each filter's
  * program in one step, and the last daemon to end removes everything. After kill -9 everything
@@ -16,16 +16,15 @@
 
 #include "base/addr.h"
 
-/* Longest time between two calls of lb_steer_follow(). */
-#define LB_STEER_FOLLOW_MS 1000
-
+struct lb_host_watch;
 struct lb_steer;
 
 struct lb_steer_opts {
 	const char *instance;        /* NULL: the default */
 	uint16_t port_min, port_max; /* the local ports of the sockets */
 	char *const *interfaces;
-	size_t interfaces_count; /* 0: every interface with an address or a route */
+	size_t interfaces_count;     /* 0: every interface with an address or a route */
+	struct lb_host_watch *watch; /* borrowed: notes the work for lb_steer_follow() */
 };
 
 /* 0, or -errno with the reason in <detail>. */
@@ -40,8 +39,6 @@ void lb_steer_close(struct lb_steer **steer);
 /* Whether an earlier daemon of <instance> has attached the programs. Its sockets may need them. */
 bool lb_steer_is_there(const char *instance);
 
-/* Readable when lb_steer_follow() has work; -1 for NULL. */
-int lb_steer_fd(const struct lb_steer *steer);
 /* Attaches the programs to new interfaces, and where others have removed them. NULL is fine. */
 void lb_steer_follow(struct lb_steer *steer);
 /* Attaches our programs again after a takeover has failed. NULL is fine. */

@@ -6,7 +6,6 @@
 #include "service/parts/admission.h"
 
 #include <errno.h>
-#include <pthread.h>
 #include <stdlib.h>
 #include <string.h>
 
@@ -19,32 +18,24 @@
 #include "limits/client_connection_limit.h"
 #include "limits/rate_limit.h"
 #include "limits/rule_limit.h"
-#include "loop/loop.h"
 #include "service/addresses.h"
 #include "service/admission_log.h"
 #include "service/difference.h"
-#include "service/service.h"
+#include "service/parts/part.h"
 
 #define LEASE_MS 5000u
 #define RENEW_MS 1000u
-#define WAIT_MS  1000u /* lb_admission_follow_rules() waits at most so long */
 
+/* The thread `host` uses this. The main thread pauses it to change more than <admit>'s tables. */
 struct lb_admission_service {
-	struct lb_admission_opts opts;
+	struct lb_service *s;
 	struct lb_admit *admit;
+	struct lb_own_listeners rules;     /* where the rules listen */
 	struct lb_own_listeners listeners; /* those that are in the kernel's tables */
-	struct lb_own_listeners coming;    /* lb_admission_expect(); under lb_service_hold() */
 	struct lb_admission_log log;
-	struct lb_loop *loop;
-	struct lb_watch changes;
 	struct lb_timer renew;
-	pthread_t thread;
-	bool runs;
-	/* -errno of the last update of <listeners>, which is in the log; 0: it succeeded */
-	int logged;
-	bool stale;     /* atomic: <listeners> are out of date, and the next renewal updates them */
-	uint64_t asked; /* updates of <listeners> that the main thread has asked for */
-	struct lb_completion updated;
+	int logged; /* -errno of the last update of <listeners>, which is in the log; 0: none */
+	bool stale; /* <listeners> are out of date, and the next renewal updates them */
 };
 
 /* --- a rule's lists and rates ----------------------------------------------------------------- */
@@ -283,21 +274,14 @@ void lb_admission_commit(struct lb_admission_service *a, struct lb_rule *rule,
 
 /*
  * Collects the addresses of the rules whose clients the kernel checks, and reserves those of the
- * other TCP rules. Holds the service, because rules may change meanwhile.
+ * other TCP rules.
  */
-static void admission_find_rules(const struct lb_admission_service *a, struct lb_own_listeners *ret)
+static void admission_find_rules(const struct lb_service *s, struct lb_own_listeners *ret)
 {
-	struct lb_service *service = a->opts.service;
-	const struct lb_rule *rules;
-	size_t count;
+	for (size_t i = 0; i < s->rules_count; i++) {
+		const struct lb_rule *rule = &s->rules[i];
 
-	lb_service_hold(service);
-	count = lb_service_rules(service, &rules);
-	for (size_t i = 0; i < count; i++) {
-		const struct lb_rule *rule = &rules[i];
-
-		if (!rule->config || lb_config_is_udp(rule->config) ||
-		    lb_service_is_gone(service, i))
+		if (!rule->config || lb_config_is_udp(rule->config) || lb_service_is_gone(s, i))
 			continue;
 		for (size_t j = 0; j < rule->config->addresses_count; j++) {
 			if (rule->admit)
@@ -306,8 +290,6 @@ static void admission_find_rules(const struct lb_admission_service *a, struct lb
 				lb_own_listeners_reserve(ret, &rule->config->addresses[j]);
 		}
 	}
-	lb_own_listeners_join(ret, &a->coming);
-	lb_service_let_go(service);
 }
 
 static int admission_listen(void *arg, const struct lb_addr *addr, uint32_t rule)
@@ -324,25 +306,13 @@ static void admission_unlisten(void *arg, const struct lb_addr *addr)
 	lb_admit_unlisten(a->admit, addr);
 }
 
-static void admission_set_stale(struct lb_admission_service *a, bool stale)
-{
-	__atomic_store_n(&a->stale, stale, __ATOMIC_RELAXED);
-}
-
 static void admission_follow_addresses(struct lb_admission_service *a)
 {
 	const struct lb_own_listeners_ops ops = {admission_listen, admission_unlisten, a};
-	LB_AUTO(lb_own_listeners_free) struct lb_own_listeners rules = {};
-	int err;
+	int err = lb_own_listeners_follow(&a->listeners, &a->rules, &ops);
 
-	admission_set_stale(a, false);
-	admission_find_rules(a, &rules);
-	err = lb_own_listeners_follow(&a->listeners, &rules, &ops);
-	/*
-	 * A table that is full now will still be full in a second, so there is no use in trying
-	 * again.
-	 */
-	admission_set_stale(a, err && err != -E2BIG && err != -ERANGE);
+	/* A table that is full now will still be full in a second. */
+	a->stale = err && err != -E2BIG && err != -ERANGE;
 	if (err && err != a->logged)
 		lb_warn("admission: the kernel does not check clients at all addresses of this "
 			"host%s: %s",
@@ -360,41 +330,21 @@ static void admission_on_renew(struct lb_timer *t)
 	lb_admit_lease(a->admit, now + LEASE_MS * 1000000ull);
 	lb_admit_forget(a->admit, now);
 	lb_admit_check(a->admit);
-	lb_admission_log_tick(&a->log, a->opts.service, now);
-	if (__atomic_load_n(&a->stale, __ATOMIC_RELAXED))
+	lb_admission_log_tick(&a->log, a->s, now);
+	if (a->stale)
 		admission_follow_addresses(a);
-	lb_timer_start(a->loop, t, RENEW_MS);
+	lb_timer_start(a->s->host.loop, t, RENEW_MS);
 }
 
-static void admission_on_changes(struct lb_watch *w, uint32_t events)
-{
-	struct lb_admission_service *a = lb_container_of(w, struct lb_admission_service, changes);
-
-	if (lb_admit_follow(a->admit))
-		admission_follow_addresses(a);
-}
-
-static void admission_do_follow(void *arg)
-{
-	struct lb_admission_service *a = arg;
-
-	admission_follow_addresses(a);
-	lb_complete(&a->updated);
-}
-
-/* Takes over <coming>, and has the thread update the kernel's tables. */
+/* Brings the rules' addresses into the kernel. Takes over the addresses that are <coming>. */
 static void admission_update(struct lb_admission_service *a, struct lb_own_listeners coming)
 {
-	lb_service_hold(a->opts.service);
-	lb_own_listeners_free(&a->coming);
-	a->coming = coming;
-	lb_service_let_go(a->opts.service);
-	/* If no message can be posted, the next renewal updates the listeners. */
-	if (!a->runs || lb_loop_post(a->loop, admission_do_follow, a)) {
-		admission_set_stale(a, true);
-		return;
-	}
-	(void)lb_completion_wait_ms(&a->updated, ++a->asked, WAIT_MS);
+	admission_find_rules(a->s, &coming);
+	lb_thread_pause(&a->s->host);
+	lb_own_listeners_free(&a->rules);
+	a->rules = coming;
+	admission_follow_addresses(a);
+	lb_thread_resume(&a->s->host);
 }
 
 void lb_admission_expect(struct lb_admission_service *a, const struct lb_addresses *was,
@@ -410,46 +360,27 @@ void lb_admission_expect(struct lb_admission_service *a, const struct lb_address
 		admission_update(a, coming);
 }
 
-void lb_admission_follow_rules(struct lb_admission_service *a)
-{
-	if (a)
-		admission_update(a, (struct lb_own_listeners){});
-}
-
-static void *admission_run(void *arg)
-{
-	struct lb_admission_service *a = arg;
-	int err;
-
-	pthread_setname_np(pthread_self(), "admission");
-	admission_on_renew(&a->renew);
-	err = lb_loop_run(a->loop);
-	if (err)
-		lb_err("admission: the event loop failed: %s", strerror(-err));
-	return NULL;
-}
-
-/* --- create and free -------------------------------------------------------------------------- */
+/* --- the part --------------------------------------------------------------------------------- */
 
 /*
  * Whether the kernel is to check the clients of any rule. Places of removed rules may have no
  * config.
  */
-static bool admission_is_wanted(const struct lb_admission_opts *opts)
+static bool admission_is_wanted(const struct lb_service *s)
 {
 	bool wanted = false;
 
-	for (size_t i = 0; i < opts->rules_count; i++)
+	for (size_t i = 0; i < s->rules_count; i++)
 		wanted = wanted ||
-			 (opts->rules[i].config && admission_may_use_kernel(opts->rules[i].config));
-	return wanted && opts->config->admission != LB_ADMISSION_OFF;
+			 (s->rules[i].config && admission_may_use_kernel(s->rules[i].config));
+	return wanted && s->config->admission != LB_ADMISSION_OFF;
 }
 
 /*
  * Loads and attaches the kernel's programs. If the kernel does not help, this logs the reason, and
  * returns 0 with a->admit NULL.
  */
-static int admission_open_kernel(struct lb_admission_service *a)
+static int admission_open_kernel(struct lb_admission_service *a, struct lb_service *s, bool beside)
 {
 	static const enum lb_admit_mode modes[] = {
 		[LB_ADMISSION_AUTO] = LB_ADMIT_MODE_AUTO,
@@ -458,13 +389,14 @@ static int admission_open_kernel(struct lb_admission_service *a)
 		[LB_ADMISSION_TC] = LB_ADMIT_MODE_TC,
 	};
 	const struct lb_admit_opts opts = {
-		.instance = a->opts.instance,
-		.mode = modes[a->opts.config->admission],
-		.beside = a->opts.beside,
-		.hook = a->opts.hook,
-		.forwards_at_xdp = a->opts.config->graft.hook == LB_GRAFT_HOOK_XDP,
+		.instance = s->name,
+		.mode = modes[s->config->admission],
+		.beside = beside,
+		.hook = s->xdp_hook,
+		.watch = &s->watch,
+		.forwards_at_xdp = s->config->graft.hook == LB_GRAFT_HOOK_XDP,
 	};
-	const struct lb_config *config = a->opts.config;
+	const struct lb_config *config = s->config;
 	struct lb_admit_report report;
 	int err;
 
@@ -485,110 +417,87 @@ static int admission_open_kernel(struct lb_admission_service *a)
 	return err == -ENOMEM ? err : 0;
 }
 
-static int admission_build(struct lb_admission_service *a)
+static int admission_part_open(struct lb_service *s, struct lb_opening *o)
 {
-	int err = lb_loop_new(&a->loop);
+	LB_AUTO_FREE struct lb_admission_service *a = NULL;
+	int err;
 
+	if (!admission_is_wanted(s))
+		return 0;
+	a = calloc(1, sizeof(*a));
+	err = a ? admission_open_kernel(a, s, o->takeover) : -ENOMEM;
 	if (err)
+		lb_err("admission: %s", strerror(-err));
+	if (err || !a->admit)
 		return err;
+	a->s = s;
+	for (size_t i = 0; i < s->rules_count; i++)
+		if (s->rules[i].config)
+			lb_admission_add(a, &s->rules[i], s->rules[i].config);
+	admission_update(a, (struct lb_own_listeners){});
 	lb_timer_init(&a->renew, admission_on_renew);
-	err = lb_watch_add(a->loop, &a->changes, lb_admit_fd(a->admit), EPOLLIN,
-			   admission_on_changes);
-	if (err)
-		return err;
-	for (size_t i = 0; i < a->opts.rules_count; i++)
-		if (a->opts.rules[i].config)
-			lb_admission_add(a, &a->opts.rules[i], a->opts.rules[i].config);
-	admission_follow_addresses(a);
+	lb_timer_start(s->host.loop, &a->renew, 0);
+	s->admission = LB_TAKE_PTR(a);
 	return 0;
 }
 
-int lb_admission_new(struct lb_admission_service **ret, const struct lb_admission_opts *opts)
+static void admission_part_follow(struct lb_service *s)
 {
-	LB_AUTO(lb_admission_free) struct lb_admission_service *a = NULL;
-	int err;
+	struct lb_admission_service *a = s->admission;
 
-	if (!admission_is_wanted(opts))
-		return 0;
-	a = calloc(1, sizeof(*a));
-	if (!a)
-		return -ENOMEM;
-	a->opts = *opts;
-	a->changes.fd = -1;
-	a->updated = LB_COMPLETION_INIT;
-	err = admission_open_kernel(a);
-	if (!err && a->admit)
-		err = admission_build(a);
-	if (err)
-		lb_err("admission: %s", strerror(-err));
-	if (!err && a->admit)
-		*ret = LB_TAKE_PTR(a);
-	return err;
+	if (a && a->renew.armed && lb_admit_follow(a->admit))
+		admission_follow_addresses(a);
 }
 
-int lb_admission_start(struct lb_admission_service *a)
+static void admission_part_reloaded(struct lb_service *s)
 {
-	int err;
-
-	if (!a)
-		return 0;
-	err = -pthread_create(&a->thread, NULL, admission_run, a);
-	a->runs = !err;
-	if (err)
-		lb_err("admission: cannot start its thread: %s", strerror(-err));
-	return err;
+	if (s->admission) {
+		admission_update(s->admission, (struct lb_own_listeners){});
+	} else if (admission_is_wanted(s)) {
+		lb_thread_pause(&s->host);
+		(void)admission_part_open(s, &(struct lb_opening){});
+		lb_thread_resume(&s->host);
+	}
 }
 
-void lb_admission_stop(struct lb_admission_service *a)
+static void admission_part_reclaim(struct lb_service *s)
 {
-	if (!a || !a->runs)
+	if (s->admission)
+		lb_admit_reclaim(s->admission->admit);
+}
+
+static void admission_part_leave(struct lb_service *s)
+{
+	if (!s->admission)
 		return;
-	lb_loop_stop(a->loop);
-	pthread_join(a->thread, NULL);
-	a->runs = false;
+	lb_timer_stop(s->host.loop, &s->admission->renew);
+	lb_admit_leave_links(s->admission->admit);
 }
 
-void lb_admission_leave(struct lb_admission_service *a)
+static void admission_part_close(struct lb_service *s)
 {
-	if (!a)
-		return;
-	lb_admission_stop(a);
-	lb_admit_cede(a->admit);
-}
-
-static void admission_do_reclaim(void *arg)
-{
-	struct lb_admission_service *a = arg;
-
-	lb_admit_reclaim(a->admit);
-}
-
-void lb_admission_reclaim(struct lb_admission_service *a)
-{
-	/* If no message can be posted, only the daemon refuses clients. */
-	if (a)
-		(void)lb_loop_post(a->loop, admission_do_reclaim, a);
-}
-
-void lb_admission_free(struct lb_admission_service **pa)
-{
-	struct lb_admission_service *a = *pa;
+	LB_AUTO_FREE struct lb_admission_service *a = LB_TAKE_PTR(s->admission);
 
 	if (!a)
 		return;
-	*pa = NULL;
-	for (size_t i = 0; i < a->opts.rules_count; i++)
-		a->opts.rules[i].admit = NULL;
-	if (a->loop && a->changes.fd >= 0)
-		lb_watch_remove(a->loop, &a->changes);
-	lb_loop_free(a->loop);
+	for (size_t i = 0; i < s->rules_count; i++)
+		s->rules[i].admit = NULL;
+	lb_timer_stop(s->host.loop, &a->renew);
 	lb_admit_close(&a->admit);
 	lb_own_listeners_free(&a->listeners);
-	lb_own_listeners_free(&a->coming);
-	free(a);
+	lb_own_listeners_free(&a->rules);
 }
 
-struct lb_admit *lb_admission_admit(struct lb_admission_service *a)
+const struct lb_part lb_part_admission = {
+	.open = admission_part_open,
+	.follow = admission_part_follow,
+	.reloaded = admission_part_reloaded,
+	.reclaim = admission_part_reclaim,
+	.leave = admission_part_leave,
+	.close = admission_part_close,
+};
+
+struct lb_admit *lb_service_admit(const struct lb_service *s)
 {
-	return a ? a->admit : NULL;
+	return s->admission ? s->admission->admit : NULL;
 }

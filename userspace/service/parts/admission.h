@@ -2,7 +2,7 @@
 /*
  * Access lists and rate limits at run time. This builds them for each rule, keeps the kernel's
  * tables in step with the rules and with this host's addresses, and renews the lease without which
- * the kernel's programs let all packets pass. It has a thread of its own.
+ * the kernel's programs let all packets pass.
  */
 #ifndef LB_SERVICE_PARTS_ADMISSION_H
 #define LB_SERVICE_PARTS_ADMISSION_H
@@ -13,18 +13,6 @@
 struct lb_addresses;
 struct lb_admission_service;
 struct lb_limits;
-struct lb_service;
-
-struct lb_admission_opts {
-	const char *instance; /* name of the instance; NULL: the default */
-	const struct lb_config *config;
-	struct lb_rule *rules; /* borrowed, as are all pointers here */
-	size_t rules_count;
-	struct lb_service *service; /* has the current rules, which reloads change */
-	struct lb_xdp_hook *hook;
-	/* another daemon of this instance still serves: its programs stay */
-	bool beside;
-};
 
 /* Builds the lists and rates of <rule> for <config>, before a worker sees the rule. 0 or -errno. */
 int lb_admission_build(struct lb_rule *rule, const struct lb_rule_config *config);
@@ -69,41 +57,10 @@ void lb_admission_add(struct lb_admission_service *a, struct lb_rule *rule,
 		      const struct lb_rule_config *config);
 
 /*
- * Loads and attaches the kernel's part for rules that are built. One log line says what is in
- * service, and where, or why not. Returns 0, with *ret NULL when no rule needs the kernel's part or
- * the kernel cannot do it; or -errno, logged.
- */
-int lb_admission_new(struct lb_admission_service **ret, const struct lb_admission_opts *opts);
-/*
- * Call this when rules listen elsewhere or have been removed. When it returns, the kernel checks
- * the clients of the current rules. If that takes more than a second, the kernel does so soon
- * after. Main thread. NULL is fine.
- */
-void lb_admission_follow_rules(struct lb_admission_service *a);
-/*
  * Call this before a reload moves TCP rules from the addresses <was> to <is>. The new limits of a
  * rule on all addresses then spare those that it loses. Main thread. NULL is fine.
  */
 void lb_admission_expect(struct lb_admission_service *a, const struct lb_addresses *was,
 			 const struct lb_addresses *is);
-/* Starts the thread. Returns 0 or -errno, logged. NULL is fine. */
-int lb_admission_start(struct lb_admission_service *a);
-/* Ends the thread; the programs stay until lb_admission_free(). NULL is fine. */
-void lb_admission_stop(struct lb_admission_service *a);
-/*
- * Call this when another daemon has taken over and attached its own programs. Ends the thread. NULL
- * is fine.
- */
-void lb_admission_leave(struct lb_admission_service *a);
-/* The takeover has failed: attaches the programs of this daemon again, soon. NULL is fine. */
-void lb_admission_reclaim(struct lb_admission_service *a);
-/* Call this after the workers have ended. NULL inside is fine. */
-void lb_admission_free(struct lb_admission_service **a);
-
-/*
- * Returns the kernel's part, for reports; NULL: the kernel does not help. Any thread may call this
- * until <a> is freed.
- */
-struct lb_admit *lb_admission_admit(struct lb_admission_service *a);
 
 #endif

@@ -15,7 +15,7 @@
 #include "base/clock.h"
 #include "base/log.h"
 #include "failover/backends.h"
-#include "service/internal.h"
+#include "service/parts/part.h"
 
 #define SOCKETS_MAX 262144u
 /* How many endpoints there may at least be, so that reloads can add some. */
@@ -26,31 +26,25 @@
  */
 #define BACKLOG_MS 30000u
 
-/* The rules in service. <states> is NULL at the start, when no rule has been removed yet. */
-struct rules {
-	struct lb_rule *all;
-	const struct lb_rule_state *states;
-	size_t count;
-};
-
-static bool same_host_is_served(const struct rules *r, size_t i)
+static bool same_host_is_served(const struct lb_service *s, size_t i)
 {
-	return r->all[i].config && r->all[i].pool && !lb_config_is_udp(r->all[i].config) &&
-	       !(r->states && r->states[i].gone_ms);
+	return s->rules[i].config && s->rules[i].pool && !lb_config_is_udp(s->rules[i].config) &&
+	       !s->states[i].gone_ms;
 }
 
 /* Counts listeners and backends of the rules whose key says <least> or more. */
-static uint32_t same_host_count_endpoints(const struct rules *r, enum lb_same_host_bypass least)
+static uint32_t same_host_count_endpoints(const struct lb_service *s,
+					  enum lb_same_host_bypass least)
 {
 	uint32_t n = 0;
 
-	for (size_t i = 0; i < r->count; i++) {
+	for (size_t i = 0; i < s->rules_count; i++) {
 		uint32_t all, eligible;
 
-		if (!same_host_is_served(r, i) || r->all[i].config->same_host_bypass < least)
+		if (!same_host_is_served(s, i) || s->rules[i].config->same_host_bypass < least)
 			continue;
-		lb_pool_count(r->all[i].pool, &all, &eligible);
-		n += (uint32_t)r->all[i].config->addresses_count + all;
+		lb_pool_count(s->rules[i].pool, &all, &eligible);
+		n += (uint32_t)s->rules[i].config->addresses_count + all;
 	}
 	return n;
 }
@@ -81,18 +75,18 @@ static int same_host_set_rule_apart(struct lb_same_host *h, const struct lb_rule
 	return err;
 }
 
-static int same_host_name_rules(struct lb_same_host *h, const struct rules *r,
+static int same_host_name_rules(struct lb_same_host *h, const struct lb_service *s,
 				enum lb_same_host_bypass least)
 {
 	int err = 0;
 
 	lb_same_host_begin_change(h);
-	for (size_t i = 0; i < r->count && !err; i++)
-		if (same_host_is_served(r, i) && r->all[i].config->same_host_bypass >= least)
-			err = same_host_name_rule(h, &r->all[i]);
-	for (size_t i = 0; i < r->count && !err; i++)
-		if (same_host_is_served(r, i))
-			err = same_host_set_rule_apart(h, r->all[i].config);
+	for (size_t i = 0; i < s->rules_count && !err; i++)
+		if (same_host_is_served(s, i) && s->rules[i].config->same_host_bypass >= least)
+			err = same_host_name_rule(h, &s->rules[i]);
+	for (size_t i = 0; i < s->rules_count && !err; i++)
+		if (same_host_is_served(s, i))
+			err = same_host_set_rule_apart(h, s->rules[i].config);
 	return err;
 }
 
@@ -133,13 +127,13 @@ static int same_host_mark_rule(struct lb_same_host *h, struct lb_rule *rule, boo
 	return err;
 }
 
-static int same_host_mark_rules(struct lb_same_host *h, const struct rules *r,
+static int same_host_mark_rules(struct lb_same_host *h, const struct lb_service *s,
 				enum lb_same_host_bypass least)
 {
 	int err = 0;
 
-	for (size_t i = 0; i < r->count && !err; i++) {
-		struct lb_rule *rule = &r->all[i];
+	for (size_t i = 0; i < s->rules_count && !err; i++) {
+		struct lb_rule *rule = &s->rules[i];
 		bool fresh = false;
 
 		if (rule->config && rule->pool && !lb_config_is_udp(rule->config))
@@ -160,11 +154,11 @@ static enum lb_same_host_bypass same_host_least(const struct lb_same_host *h)
 }
 
 /* Warns of rules that would get the bypass on another kernel. */
-static void same_host_tell_hidden(const struct lb_same_host *h, const struct rules *r)
+static void same_host_tell_hidden(const struct lb_same_host *h, const struct lb_service *s)
 {
 	if (lb_same_host_hides(h) &&
-	    same_host_count_endpoints(r, LB_SAME_HOST_BYPASS_SAFE) >
-		    same_host_count_endpoints(r, LB_SAME_HOST_BYPASS_ALWAYS))
+	    same_host_count_endpoints(s, LB_SAME_HOST_BYPASS_SAFE) >
+		    same_host_count_endpoints(s, LB_SAME_HOST_BYPASS_ALWAYS))
 		lb_warn("same_host_bypass: true is not in service: %s; local hops go through TCP. "
 			"If all clients and backends on this host read until EAGAIN, use "
 			"same_host_bypass: always",
@@ -175,17 +169,16 @@ static void same_host_tell_hidden(const struct lb_same_host *h, const struct rul
  * Opens the kernel's part, and finds out with which value of same_host_bypass a rule gets the
  * bypass on this kernel. Returns NULL when no rule does, or after an error, which is logged.
  */
-static struct lb_same_host *
-same_host_open(const struct rules *r, const struct lb_flow_limits *limits, const char *instance)
+static struct lb_same_host *same_host_open(const struct lb_service *s)
 {
 	/*
 	 * A flow may have four sockets on this host: both ends of its client-side and its
 	 * server-side connection.
 	 */
-	const uint64_t sockets = limits->fds.max * 4;
-	const uint32_t endpoints = 2 * same_host_count_endpoints(r, LB_SAME_HOST_BYPASS_SAFE);
+	const uint64_t sockets = s->limits.fds.max * 4;
+	const uint32_t endpoints = 2 * same_host_count_endpoints(s, LB_SAME_HOST_BYPASS_SAFE);
 	const struct lb_same_host_opts opts = {
-		.instance = instance,
+		.instance = s->name,
 		.sockets = sockets < SOCKETS_MAX ? (uint32_t)sockets : SOCKETS_MAX,
 		.endpoints = endpoints < ENDPOINTS_MIN ? ENDPOINTS_MIN : endpoints,
 	};
@@ -201,8 +194,8 @@ same_host_open(const struct rules *r, const struct lb_flow_limits *limits, const
 	}
 	/* The trial has to come before the first endpoint. */
 	(void)lb_same_host_try(h, &report);
-	same_host_tell_hidden(h, r);
-	if (!same_host_count_endpoints(r, same_host_least(h))) {
+	same_host_tell_hidden(h, s);
+	if (!same_host_count_endpoints(s, same_host_least(h))) {
 		lb_same_host_close(h);
 		return NULL;
 	}
@@ -215,14 +208,13 @@ same_host_open(const struct rules *r, const struct lb_flow_limits *limits, const
  * Makes the kernel watch connections of the rules that ask for it, and of no others. <workers> is 0
  * when they do not run yet.
  */
-static void same_host_bring(struct lb_same_host *h, const struct rules *r,
-			    struct lb_worker *const *workers, uint32_t workers_count)
+static void same_host_bring(struct lb_same_host *h, const struct lb_service *s, uint32_t workers)
 {
-	int err = same_host_name_rules(h, r, same_host_least(h));
-	int unmarked = same_host_mark_rules(h, r, same_host_least(h)), uncommitted;
+	int err = same_host_name_rules(h, s, same_host_least(h));
+	int unmarked = same_host_mark_rules(h, s, same_host_least(h)), uncommitted;
 
 	/* Each worker must see the marks before the kernel watches the first connection. */
-	lb_workers_sync(workers, workers_count);
+	lb_workers_sync(s->workers, workers);
 	if (unmarked)
 		lb_same_host_begin_change(h);
 	uncommitted = lb_same_host_commit(h);
@@ -233,15 +225,12 @@ static void same_host_bring(struct lb_same_host *h, const struct rules *r,
 			strerror(-err));
 }
 
-struct lb_same_host *lb_same_host_apply(struct lb_rule *rules, size_t count,
-					const struct lb_flow_limits *limits, const char *instance)
+static int same_host_part_open(struct lb_service *s, struct lb_opening *o)
 {
-	const struct rules r = {.all = rules, .count = count};
-	struct lb_same_host *h = same_host_open(&r, limits, instance);
-
-	if (h)
-		same_host_bring(h, &r, NULL, 0);
-	return h;
+	s->same_host = same_host_open(s);
+	if (s->same_host)
+		same_host_bring(s->same_host, s, 0);
+	return 0;
 }
 
 /* --- reloads ---------------------------------------------------------------------------------- */
@@ -255,26 +244,23 @@ static void same_host_set(struct lb_service *s, struct lb_same_host *h)
 	lb_backends_set_same_host(s->backends, h);
 }
 
-void lb_same_host_follow(struct lb_service *s)
+static void same_host_part_reloaded(struct lb_service *s)
 {
-	const struct rules r = {s->rules, s->states, s->rules_count};
-
 	struct lb_same_host *h = s->same_host;
 
 	if (h) {
-		same_host_tell_hidden(h, &r);
+		same_host_tell_hidden(h, s);
 	} else {
-		h = same_host_open(&r, &s->limits, s->name);
+		h = same_host_open(s);
 		if (!h)
 			return;
 		same_host_set(s, h);
 	}
-	same_host_bring(h, &r, s->workers, s->workers_count);
+	same_host_bring(h, s, s->workers_count);
 }
 
 bool lb_same_host_settle(struct lb_service *s)
 {
-	const struct rules r = {s->rules, s->states, s->rules_count};
 	struct lb_same_host *h = s->same_host;
 	uint64_t changed_ms = h ? lb_same_host_changed_ms(h) : 0;
 
@@ -284,11 +270,37 @@ bool lb_same_host_settle(struct lb_service *s)
 	    __atomic_load_n(&s->limits.paused, __ATOMIC_RELAXED))
 		return true;
 	lb_same_host_forget(h);
-	(void)same_host_mark_rules(h, &r, same_host_least(h));
-	if (same_host_count_endpoints(&r, same_host_least(h)))
+	(void)same_host_mark_rules(h, s, same_host_least(h));
+	if (same_host_count_endpoints(s, same_host_least(h)))
 		return false;
 	same_host_set(s, NULL);
 	lb_same_host_close(h);
 	lb_info("same_host_bypass is no longer in service: no rule has it");
 	return false;
 }
+
+static void same_host_part_release(struct lb_service *s)
+{
+	lb_same_host_leave(s->same_host);
+}
+
+static void same_host_part_reclaim(struct lb_service *s)
+{
+	int err = lb_same_host_take(s->same_host, s->name);
+
+	if (err)
+		lb_warn("same_host_bypass is not in service any more: %s", strerror(-err));
+}
+
+static void same_host_part_close(struct lb_service *s)
+{
+	lb_same_host_close(s->same_host);
+}
+
+const struct lb_part lb_part_same_host = {
+	.open = same_host_part_open,
+	.reloaded = same_host_part_reloaded,
+	.release = same_host_part_release,
+	.reclaim = same_host_part_reclaim,
+	.close = same_host_part_close,
+};

@@ -1,14 +1,15 @@
 /* SPDX-License-Identifier: MIT */
-/* See steering.h. Backends trust the address, so it must never silently become our own. */
-#include "service/parts/steering.h"
-
+/*
+ * Makes sure that `source: client` can work before a configuration with it serves. Backends trust
+ * the address, so it must never silently become our own.
+ */
 #include <errno.h>
 
 #include "base/log.h"
 #include "config/routes.h"
 #include "config/source.h"
 #include "kernel/steer/steer.h"
-#include "service/internal.h"
+#include "service/parts/part.h"
 
 /* The kernel sends nothing from a loopback address to another host, so there is no answer. */
 static int steering_check_backends(const struct lb_rule_config *rule)
@@ -33,7 +34,7 @@ static int steering_check_backends(const struct lb_rule_config *rule)
 	return err;
 }
 
-static int steering_open(struct lb_service *s, const struct lb_rule_config *user)
+static int steering_attach(struct lb_service *s, const struct lb_rule_config *user)
 {
 	const struct lb_steer_opts opts = {
 		.instance = s->name,
@@ -41,6 +42,7 @@ static int steering_open(struct lb_service *s, const struct lb_rule_config *user
 		.port_max = s->last_port,
 		.interfaces = s->config->interfaces,
 		.interfaces_count = s->config->interfaces_count,
+		.watch = &s->watch,
 	};
 	char text[256];
 	int err = lb_steer_open(&s->steer, &opts, text, sizeof(text));
@@ -62,7 +64,11 @@ static int steering_open(struct lb_service *s, const struct lb_rule_config *user
 	return err;
 }
 
-int lb_steering_prepare(struct lb_service *s, const struct lb_config *config)
+/*
+ * Attaches the programs if <config> needs them, or if sockets of an earlier daemon may. They then
+ * stay until the daemon ends, because flows outlive their configuration.
+ */
+static int steering_prepare(struct lb_service *s, const struct lb_config *config)
 {
 	const struct lb_rule_config *user = lb_config_first_source_client(config);
 	int err = 0;
@@ -74,5 +80,39 @@ int lb_steering_prepare(struct lb_service *s, const struct lb_config *config)
 	}
 	if (err || s->steer || (!user && !lb_steer_is_there(s->name)))
 		return err;
-	return steering_open(s, user);
+	lb_thread_pause(&s->host);
+	err = steering_attach(s, user);
+	lb_thread_resume(&s->host);
+	return err;
 }
+
+static int steering_open(struct lb_service *s, struct lb_opening *o)
+{
+	return steering_prepare(s, s->config);
+}
+
+static void steering_follow(struct lb_service *s)
+{
+	lb_steer_follow(s->steer);
+}
+
+static void steering_reclaim(struct lb_service *s)
+{
+	lb_steer_reclaim(s->steer);
+}
+
+static void steering_close(struct lb_service *s)
+{
+	/* A successor that was killed may have attached the programs, although we need none. */
+	if (!s->steer && s->up && lb_steer_is_there(s->name))
+		(void)lb_steer_unload(s->name, false);
+	lb_steer_close(&s->steer);
+}
+
+const struct lb_part lb_part_steering = {
+	.open = steering_open,
+	.follow = steering_follow,
+	.prepare = steering_prepare,
+	.reclaim = steering_reclaim,
+	.close = steering_close,
+};

@@ -8,6 +8,7 @@
 #include "base/plural.h"
 #include "rule/paths.h"
 #include "service/instance.h"
+#include "service/parts/part.h"
 #include "udp/adopt.h"
 #include "udp/table/store.h"
 #include "udp/udp.h"
@@ -57,25 +58,16 @@ static int udp_open(struct lb_service *s, const struct lb_config *config, bool f
 	return err;
 }
 
-int lb_service_find_udp(struct lb_service *s, bool beside, int handed_fd)
+static int udp_part_open(struct lb_service *s, struct lb_opening *o)
 {
 	/* The daemon that serves ends the flows that we do not want. A dead one cannot. */
-	return beside && !udp_is_wanted(s->config) ? 0 : udp_open(s, s->config, false, handed_fd);
+	return o->takeover && !udp_is_wanted(s->config)
+		       ? 0
+		       : udp_open(s, s->config, false, o->udp_table_fd);
 }
 
-int lb_service_open_udp(struct lb_service *s, const struct lb_config *config)
-{
-	int err;
-
-	if (s->udp_store || !udp_is_wanted(config))
-		return 0;
-	err = udp_open(s, config, true, -1);
-	if (!err)
-		lb_udp_store_claim(s->udp_store);
-	return err;
-}
-
-int lb_service_run_udp(struct lb_service *s)
+/* Gives the table, if there is one, to its worker. */
+static int udp_part_join(struct lb_service *s)
 {
 	struct lb_flow_env *env = s->envs[lb_service_udp_worker(s)];
 	struct lb_udp_opts opts = {
@@ -104,9 +96,9 @@ int lb_service_run_udp(struct lb_service *s)
 	return err;
 }
 
-int lb_service_follow_udp(struct lb_service *s)
+static int udp_follow_routes(struct lb_service *s)
 {
-	int err = lb_udp_follow_host(lb_service_udp(s));
+	int err = lb_udp_follow_host(lb_service_udp(s), &s->routes);
 
 	if (err)
 		lb_err("udp: cannot follow the routes: %s", strerror(-err));
@@ -144,17 +136,25 @@ static void udp_run_in_worker(void *arg)
 {
 	struct adding *a = arg;
 
-	a->err = lb_service_run_udp(a->s);
+	a->err = udp_part_join(a->s);
 }
 
 int lb_service_add_udp(struct lb_service *s, const struct lb_config *config)
 {
-	struct adding a = {s, lb_service_open_udp(s, config)};
+	struct adding a = {.s = s};
 
-	if (!a.err && !lb_service_udp(s))
+	if (!udp_is_wanted(config))
+		return 0;
+	if (!s->udp_store) {
+		a.err = udp_open(s, config, true, -1);
+		if (a.err)
+			return a.err;
+		lb_udp_store_claim(s->udp_store);
+	}
+	if (!lb_service_udp(s))
 		lb_loop_call(s->envs[lb_service_udp_worker(s)]->carrier.loop, udp_run_in_worker,
 			     &a);
-	return a.err ? a.err : lb_service_follow_udp(s);
+	return a.err ? a.err : udp_follow_routes(s);
 }
 
 void lb_service_observe_udp(struct lb_service *s, bool on)
@@ -165,3 +165,27 @@ void lb_service_observe_udp(struct lb_service *s, bool on)
 		if (s->rules[i].config && lb_config_is_udp(s->rules[i].config))
 			lb_udp_observe(on ? udp : NULL, &s->rules[i]);
 }
+
+static int udp_part_start(struct lb_service *s)
+{
+	lb_service_observe_udp(s, true);
+	return udp_follow_routes(s);
+}
+
+static void udp_part_halt(struct lb_service *s)
+{
+	lb_service_observe_udp(s, false);
+}
+
+static void udp_part_close(struct lb_service *s)
+{
+	lb_udp_store_close(&s->udp_store);
+}
+
+const struct lb_part lb_part_udp = {
+	.open = udp_part_open,
+	.join = udp_part_join,
+	.start = udp_part_start,
+	.halt = udp_part_halt,
+	.close = udp_part_close,
+};

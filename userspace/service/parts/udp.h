@@ -17,23 +17,11 @@ static inline uint32_t lb_service_udp_worker(const struct lb_service *s)
 /* Whether a UDP rule of <config> may use the kernel's program. */
 bool lb_service_udp_asks_for_graft(const struct lb_config *config);
 /*
- * Opens the table at the start, if a rule needs it or a killed daemon has left one. <beside>:
- * another daemon still serves, and <handed_fd> is its lb_udp_store_fd(). Returns 0, or -errno after
- * a message.
- */
-int lb_service_find_udp(struct lb_service *s, bool beside, int handed_fd);
-/*
  * Lets the worker serve UDP, with the flows of the earlier daemon. <orderly>: that one has handed
  * them over. Call this when the workers run and listen, and the start cannot fail any more.
  */
 void lb_service_adopt_udp(struct lb_service *s, bool orderly);
-/* Opens the table if a reload's <config> is the first to need it. 0, or -errno after a message. */
-int lb_service_open_udp(struct lb_service *s, const struct lb_config *config);
-/* Gives the table, if there is one, to its worker. Returns 0, or -errno after a message. */
-int lb_service_run_udp(struct lb_service *s);
-/* lb_udp_follow_host(). Returns 0, or -errno after a message. */
-int lb_service_follow_udp(struct lb_service *s);
-/* Does both for a reload to <config>, while the workers run. */
+/* Brings UDP into service if a reload's <config> needs it. 0, or -errno after a message. */
 int lb_service_add_udp(struct lb_service *s, const struct lb_config *config);
 /* lb_udp_observe() for all UDP rules. Turn it off before the workers stop. */
 void lb_service_observe_udp(struct lb_service *s, bool on);

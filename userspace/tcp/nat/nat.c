@@ -1,9 +1,8 @@
 /* SPDX-License-Identifier: MIT */
 /*
- * See nat.h. The main thread opens and closes the path. The thread of this file keeps the tables in
+ * See nat.h. The main thread opens and closes the path. The thread `routes` keeps the tables in
  * step with addresses and routes while it is open, and ends all leases when the host changes.
- * After a change it asks for the route of each backend, which may take seconds. So it is not the
- * thread that renews the lease of admission.
+ * After a change it asks for the route of each backend, which may take seconds.
  */
 #include "tcp/nat/nat.h"
 
@@ -21,7 +20,7 @@
 #include "host/addresses.h"
 #include "host/host.h"
 #include "kernel/nat/nat.h"
-#include "loop/loop.h"
+#include "loop/thread.h"
 #include "tcp/nat/clients.h"
 #include "tcp/nat/routes.h"
 #include "tcp/nat/rules.h"
@@ -52,11 +51,9 @@ struct lb_nat_service {
 	char obstacle_text[192];
 	uint64_t ports_seen, flows_seen; /* counts at the last warning */
 	uint64_t warned_ms;              /* when that was; 0: never */
-	struct lb_loop *loop;
+	struct lb_thread *thread;
 	struct lb_host_subscriber changes;
 	struct lb_timer check, sysctls;
-	pthread_t thread;
-	bool runs;
 	bool rerouted; /* routes or addresses have changed since the last check */
 };
 
@@ -208,7 +205,7 @@ static void nat_on_host_timer(struct lb_timer *t)
 		lb_nat_void_leases(n->nat);
 	n->rerouted = false;
 	pthread_mutex_unlock(&n->lock);
-	lb_timer_start(n->loop, t, CHECK_MS);
+	lb_timer_start(n->thread->loop, t, CHECK_MS);
 }
 
 static void nat_on_sysctls_timer(struct lb_timer *t)
@@ -221,7 +218,7 @@ static void nat_on_sysctls_timer(struct lb_timer *t)
 	else if (n->open)
 		lb_nat_rules_check_obstacles(n->rules);
 	pthread_mutex_unlock(&n->lock);
-	lb_timer_start(n->loop, t, SYSCTLS_MS);
+	lb_timer_start(n->thread->loop, t, SYSCTLS_MS);
 }
 
 static void nat_on_changes(struct lb_host_subscriber *s, unsigned int subjects)
@@ -239,32 +236,18 @@ static void nat_on_changes(struct lb_host_subscriber *s, unsigned int subjects)
 	if (subjects & (LB_CHANGE_IPSEC | LB_CHANGE_NEIGHBOURS))
 		nat_on_host_timer(&n->check);
 	else if (!settles)
-		lb_timer_start(n->loop, &n->check, SETTLE_MS);
-}
-
-static void *nat_run(void *arg)
-{
-	struct lb_nat_service *n = arg;
-	int err;
-
-	pthread_setname_np(pthread_self(), "nat");
-	lb_timer_start(n->loop, &n->check, CHECK_MS);
-	lb_timer_start(n->loop, &n->sysctls, SYSCTLS_MS);
-	err = lb_loop_run(n->loop);
-	if (err)
-		lb_err("nat: the event loop failed: %s", strerror(-err));
-	return NULL;
+		lb_timer_start(n->thread->loop, &n->check, SETTLE_MS);
 }
 
 static int nat_start(struct lb_nat_service *n)
 {
-	int err = lb_loop_new(&n->loop);
+	int err;
 
-	if (!err)
-		err = lb_host_subscribe(n->host, n->loop, &n->changes);
-	if (!err)
-		err = -pthread_create(&n->thread, NULL, nat_run, n);
-	n->runs = !err;
+	lb_thread_pause(n->thread);
+	lb_timer_start(n->thread->loop, &n->check, CHECK_MS);
+	lb_timer_start(n->thread->loop, &n->sysctls, SYSCTLS_MS);
+	err = lb_host_subscribe(n->host, n->thread->loop, &n->changes);
+	lb_thread_resume(n->thread);
 	return err;
 }
 
@@ -337,13 +320,7 @@ void lb_nat_service_close_path(struct lb_nat_service *n)
 	pthread_mutex_unlock(&n->lock);
 }
 
-void lb_nat_service_recount(struct lb_nat_service *n)
-{
-	if (n)
-		lb_nat_clients_forget(n->env);
-}
-
-void lb_nat_service_leave(struct lb_nat_service *n)
+void lb_nat_service_release(struct lb_nat_service *n)
 {
 	if (!n)
 		return;
@@ -351,7 +328,8 @@ void lb_nat_service_leave(struct lb_nat_service *n)
 	lb_nat_rules_leave(n->rules);
 }
 
-int lb_nat_service_new(struct lb_nat_service **ret, struct lb_nat_env *env)
+int lb_nat_service_new(struct lb_nat_service **ret, struct lb_nat_env *env,
+		       struct lb_thread *thread)
 {
 	LB_AUTO(lb_nat_service_free) struct lb_nat_service *n = calloc(1, sizeof(*n));
 	int err;
@@ -359,6 +337,7 @@ int lb_nat_service_new(struct lb_nat_service **ret, struct lb_nat_env *env)
 	if (!n)
 		return -ENOMEM;
 	n->env = env;
+	n->thread = thread;
 	n->nat = env->nat;
 	n->host = lb_graft_table_host(env->table);
 	n->changes.fn = nat_on_changes;
@@ -383,15 +362,14 @@ void lb_nat_service_free(struct lb_nat_service **pn)
 	if (!n)
 		return;
 	*pn = NULL;
-	if (n->runs) {
-		lb_loop_stop(n->loop);
-		pthread_join(n->thread, NULL);
-	}
-	if (n->rules)
-		lb_nat_service_leave(n);
-	lb_nat_clients_forget(n->env);
+	lb_thread_pause(n->thread);
+	lb_timer_stop(n->thread->loop, &n->check);
+	lb_timer_stop(n->thread->loop, &n->sysctls);
 	lb_host_unsubscribe(n->host, &n->changes);
-	lb_loop_free(n->loop);
+	lb_thread_resume(n->thread);
+	if (n->rules)
+		lb_nat_service_release(n);
+	lb_nat_clients_forget(n->env);
 	lb_own_listeners_free(&n->listeners);
 	lb_own_listeners_free(&n->reserved);
 	lb_nat_routes_fini(&n->routes);

@@ -2,8 +2,7 @@
 /*
  * Brings rules onto the path `nat` (lb/nat.h), on which the kernel begins connections by itself: it
  * tells the programs where rules listen, which backends are next, and how packets leave this host,
- * and keeps that up to date. It has a thread of its own, which follows addresses, routes and
- * filters.
+ * and keeps that up to date. A borrowed thread follows addresses, routes and filters.
  *
  * Only the main thread calls these functions. NULL is fine for all but the first.
  */
@@ -25,6 +24,7 @@ struct lb_nat_flows;
 struct lb_nat_service;
 struct lb_rule;
 struct lb_rule_config;
+struct lb_thread;
 
 typedef void lb_nat_listener_fn(void *arg, const struct lb_rule *rule, int fd);
 
@@ -57,7 +57,8 @@ struct lb_nat_env {
  * Makes the service for <env>, whose .nat and .flows are open. Returns 0 or -errno. The path stays
  * closed until lb_nat_service_open_path().
  */
-int lb_nat_service_new(struct lb_nat_service **ret, struct lb_nat_env *env);
+int lb_nat_service_new(struct lb_nat_service **ret, struct lb_nat_env *env,
+		       struct lb_thread *thread);
 void lb_nat_service_free(struct lb_nat_service **n);
 
 /*
@@ -74,9 +75,7 @@ void lb_nat_service_expect(struct lb_nat_service *n, const struct lb_rule *rule,
  * a drain, and before another daemon takes over.
  */
 void lb_nat_service_close_path(struct lb_nat_service *n);
-/* The programs of another daemon have served: the next opening counts the clients anew. */
-void lb_nat_service_recount(struct lb_nat_service *n);
 /* Lets go of all rules: their backends may be freed, and another daemon may use the tables. */
-void lb_nat_service_leave(struct lb_nat_service *n);
+void lb_nat_service_release(struct lb_nat_service *n);
 
 #endif

@@ -3,7 +3,7 @@
 #ifndef LB_TCP_TABLE_HANDLE_H
 #define LB_TCP_TABLE_HANDLE_H
 
-#include "host/watch.h"
+#include "host/host.h"
 #include "tcp/table/check/check.h"
 #include "tcp/table/table.h"
 
@@ -15,7 +15,8 @@ struct lb_flow_table {
 	struct lb_flow_store store;
 	struct lb_grafts *grafts;
 	struct lb_loop *loop;
-	struct lb_watch ring, netlink;
+	struct lb_watch ring;
+	struct lb_host_subscriber changes;
 	struct lb_timer sweep, due, soon;
 	uint32_t at;     /* the next entry to visit */
 	uint32_t change; /* number of the last route change, counted from 1 */

@@ -60,29 +60,22 @@ static void sweep_filters_changed(struct lb_flow_table *ft)
 
 /* --- routes ----------------------------------------------------------------------------------- */
 
-/* Reads the changes of the host, and acts on those of <subjects>. */
-static void sweep_follow_host(struct lb_flow_table *ft, unsigned int subjects)
+static void sweep_on_changes(struct lb_host_subscriber *s, unsigned int subjects)
 {
-	struct lb_changes changes = lb_graft_table_follow(ft->grafts->table);
+	struct lb_flow_table *ft = lb_container_of(s, struct lb_flow_table, changes);
 
-	if (changes.subjects & subjects & LB_CHANGE_FILTERS)
+	if (subjects & LB_CHANGE_FILTERS)
 		sweep_filters_changed(ft);
-	if (!(changes.subjects & subjects & LB_CHANGE_ROUTING))
+	if (!(subjects & LB_CHANGE_ROUTING))
 		return;
 	lb_graft_trust_renew(&ft->grafts->trust, table_now_ns(ft));
-	ft->scopes[++ft->change % LB_FLOW_CHANGES_KEPT] = changes.scope;
+	ft->scopes[++ft->change % LB_FLOW_CHANGES_KEPT] = s->scope;
 	/* The sweep visits all entries at once, unless it did so less than HURRY_MS ago. */
 	if (table_now_ns(ft) - ft->hurried_ns < HURRY_MS * 1000000ull)
 		return;
 	ft->hurried_ns = table_now_ns(ft);
 	ft->hurry = lb_flow_table_entries(ft);
 	lb_timer_start(ft->loop, &ft->sweep, 0);
-}
-
-static void sweep_on_netlink(struct lb_watch *w, uint32_t events)
-{
-	sweep_follow_host(lb_container_of(w, struct lb_flow_table, netlink),
-			  LB_CHANGE_ROUTING | LB_CHANGE_FILTERS);
 }
 
 /*
@@ -222,21 +215,23 @@ static void sweep_on_timer(struct lb_timer *t)
 
 void lb_flow_table_init_sweep(struct lb_flow_table *ft)
 {
-	ft->netlink.fd = -1;
+	ft->changes.fn = sweep_on_changes;
 	lb_timer_init(&ft->sweep, sweep_on_timer);
 	lb_timer_init(&ft->filters_later, sweep_filters_on_time);
 }
 
 int lb_flow_table_start_sweep(struct lb_flow_table *ft)
 {
-	int err = lb_watch_add(ft->loop, &ft->netlink, lb_graft_table_netlink_fd(ft->grafts->table),
-			       EPOLLIN, sweep_on_netlink);
+	/* No other thread follows the host while the flow table starts. */
+	struct lb_changes missed = lb_graft_table_follow(ft->grafts->table);
+	int err = lb_host_subscribe(lb_graft_table_host(ft->grafts->table), ft->loop, &ft->changes);
 
 	if (err)
 		return err;
 	lb_timer_start(ft->loop, &ft->sweep, SWEEP_MS / SWEEP_PARTS);
 	/* The filters that daemons have attached so far must not delay trials for a later one. */
-	sweep_follow_host(ft, LB_CHANGE_ROUTING);
+	ft->changes.scope = missed.scope;
+	sweep_on_changes(&ft->changes, missed.subjects & LB_CHANGE_ROUTING);
 	return 0;
 }
 
@@ -245,6 +240,5 @@ void lb_flow_table_stop_sweep(struct lb_flow_table *ft)
 	lb_timer_stop(ft->loop, &ft->sweep);
 	lb_flow_checks_stop(&ft->checks);
 	lb_timer_stop(ft->loop, &ft->filters_later);
-	if (ft->netlink.fd >= 0)
-		lb_watch_remove(ft->loop, &ft->netlink);
+	lb_host_unsubscribe(lb_graft_table_host(ft->grafts->table), &ft->changes);
 }

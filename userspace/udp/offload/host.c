@@ -13,6 +13,7 @@
 #include "host/host.h"
 #include "host/route_table.h"
 #include "kernel/udp/program.h"
+#include "loop/thread.h"
 
 /* After it has read the routes, the thread collects further changes for this time. */
 #define SETTLE_MS 50u
@@ -23,12 +24,10 @@
 struct lb_udp_host {
 	struct lb_udp_program *program;
 	struct lb_host *host;
-	struct lb_loop *loop;
+	struct lb_thread *thread; /* NULL: none follows yet */
 	struct lb_host_subscriber changes;
 	struct lb_timer settle, sysctls;
 	struct lb_routes routes; /* as the program has them */
-	pthread_t thread;
-	bool runs;
 	bool outdated;
 	bool failed;
 	bool forwards; /* atomic */
@@ -96,7 +95,7 @@ static void offload_host_on_settle(struct lb_timer *t)
 	if (!h->outdated)
 		return;
 	offload_host_read(h);
-	lb_timer_start(h->loop, t, SETTLE_MS);
+	lb_timer_start(h->thread->loop, t, SETTLE_MS);
 }
 
 static void offload_host_on_change(struct lb_host_subscriber *s, unsigned int subjects)
@@ -118,28 +117,12 @@ static void offload_host_on_sysctls(struct lb_timer *t)
 		offload_host_read(h);
 	else
 		offload_host_read_sysctls(h);
-	lb_timer_start(h->loop, t, SYSCTLS_MS);
-}
-
-static void *offload_host_run(void *arg)
-{
-	struct lb_udp_host *h = arg;
-	int err;
-
-	pthread_setname_np(pthread_self(), "udp-routes");
-	lb_timer_start(h->loop, &h->sysctls, SYSCTLS_MS);
-	err = lb_loop_run(h->loop);
-	if (err)
-		lb_err("udp: the event loop for routes failed: %s", strerror(-err));
-	lb_timer_stop(h->loop, &h->sysctls);
-	lb_timer_stop(h->loop, &h->settle);
-	return NULL;
+	lb_timer_start(h->thread->loop, t, SYSCTLS_MS);
 }
 
 int lb_udp_host_new(struct lb_udp_host **ret, struct lb_udp_program *program)
 {
-	LB_AUTO(lb_udp_host_free) struct lb_udp_host *h = calloc(1, sizeof(*h));
-	int err;
+	struct lb_udp_host *h = calloc(1, sizeof(*h));
 
 	if (!h)
 		return -ENOMEM;
@@ -148,24 +131,24 @@ int lb_udp_host_new(struct lb_udp_host **ret, struct lb_udp_program *program)
 	h->changes.fn = offload_host_on_change;
 	lb_timer_init(&h->settle, offload_host_on_settle);
 	lb_timer_init(&h->sysctls, offload_host_on_sysctls);
-	err = lb_loop_new(&h->loop);
-	if (!err)
-		err = lb_host_subscribe(h->host, h->loop, &h->changes);
-	if (err)
-		return err;
-	*ret = LB_TAKE_PTR(h);
+	*ret = h;
 	return 0;
 }
 
-int lb_udp_host_follow(struct lb_udp_host *h)
+int lb_udp_host_follow(struct lb_udp_host *h, struct lb_thread *thread)
 {
 	int err;
 
-	if (h->runs)
+	if (h->thread)
 		return 0;
-	offload_host_read(h);
-	err = -pthread_create(&h->thread, NULL, offload_host_run, h);
-	h->runs = !err;
+	lb_thread_pause(thread);
+	err = lb_host_subscribe(h->host, thread->loop, &h->changes);
+	if (!err) {
+		h->thread = thread;
+		offload_host_read(h);
+		lb_timer_start(thread->loop, &h->sysctls, SYSCTLS_MS);
+	}
+	lb_thread_resume(thread);
 	return err;
 }
 
@@ -180,13 +163,13 @@ void lb_udp_host_free(struct lb_udp_host **ph)
 
 	if (!h)
 		return;
-	if (h->runs) {
-		lb_loop_stop(h->loop);
-		pthread_join(h->thread, NULL);
+	if (h->thread) {
+		lb_thread_pause(h->thread);
+		lb_timer_stop(h->thread->loop, &h->sysctls);
+		lb_timer_stop(h->thread->loop, &h->settle);
+		lb_host_unsubscribe(h->host, &h->changes);
+		lb_thread_resume(h->thread);
 	}
-	lb_host_unsubscribe(h->host, &h->changes);
-	if (h->loop)
-		lb_loop_free(h->loop);
 	lb_routes_free(&h->routes);
 	free(h);
 }

@@ -77,7 +77,8 @@ struct fixture {
 	uint64_t now_ns;
 	struct lb_timer *timers[8];
 	struct lb_task *again; /* the last that was queued */
-	struct lb_watch *ring, *netlink;
+	struct lb_watch *ring;
+	struct lb_host_subscriber *changes;
 	/*
 	 * Answer of the kernel to each route lookup, the number of lookups, and the addresses that
 	 * a route change concerns.
@@ -85,7 +86,6 @@ struct fixture {
 	int route_err;
 	struct lb_route route;
 	unsigned int asks;
-	unsigned int subjects; /* of the changes that are pending */
 	struct lb_scope scope;
 	/* Whether conntrack is in use, and the calls that changed its entries. */
 	bool conntrack_used;
@@ -166,8 +166,6 @@ int lb_watch_add(struct lb_loop *loop, struct lb_watch *w, int fd, uint32_t even
 	w->fd = fd;
 	if (fd == 100)
 		fx.ring = w;
-	if (fd == 101)
-		fx.netlink = w;
 	if (fd == 103)
 		nat.ring = w;
 	return 0;
@@ -305,17 +303,25 @@ bool lb_offloads_join(struct lb_offloads *o, uint32_t ifindex)
 	return false;
 }
 
-int lb_graft_table_netlink_fd(struct lb_graft_table *t)
+int lb_host_subscribe(struct lb_host *h, struct lb_loop *loop, struct lb_host_subscriber *s)
 {
-	return 101;
+	fx.changes = s;
+	return 0;
+}
+
+void lb_host_unsubscribe(struct lb_host *h, struct lb_host_subscriber *s)
+{
+}
+
+static inline void tell_of(unsigned int subjects)
+{
+	fx.changes->scope = fx.scope;
+	fx.changes->fn(fx.changes, subjects);
 }
 
 struct lb_changes lb_graft_table_follow(struct lb_graft_table *t)
 {
-	const struct lb_changes changes = {fx.subjects, fx.scope};
-
-	fx.subjects = 0;
-	return changes;
+	return (struct lb_changes){};
 }
 
 int lb_graft_table_route(struct lb_graft_table *t, const struct lb_tuple *tuple,

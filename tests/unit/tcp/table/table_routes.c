@@ -15,8 +15,7 @@
 
 static void tell_of_routes(void)
 {
-	fx.subjects = LB_CHANGE_ROUTES;
-	fx.netlink->fn(fx.netlink, EPOLLIN);
+	tell_of(LB_CHANGE_ROUTES);
 }
 
 /*

@@ -260,8 +260,7 @@ static void syns_without_an_answer_bar_nat_for_longer_each_time(void **state)
 
 static void filters_change(void)
 {
-	fx.subjects = LB_CHANGE_FILTERS;
-	fx.netlink->fn(fx.netlink, EPOLLIN);
+	tell_of(LB_CHANGE_FILTERS);
 }
 
 static void filters_that_change_all_the_time_mean_a_trial_every_ten_seconds(void **state)

@@ -1,0 +1,67 @@
+/* SPDX-License-Identifier: MIT */
+/*
+ * The parts of a service: mechanisms with programs in the kernel and a life of their own. A new
+ * part fills in a struct lb_part, and gets its turn in the two arrays of part.c.
+ *
+ *   start     open, join, (capabilities are dropped), start, (threads run), serve
+ *   reload    prepare, (the rules change), reloaded
+ *   takeover  release, then leave; after a failure reclaim and serve
+ *   stop      halt, (workers end), close
+ */
+#ifndef LB_SERVICE_PARTS_PART_H
+#define LB_SERVICE_PARTS_PART_H
+
+#include "base/port_set.h"
+#include "service/internal.h"
+
+/* What the parts need to know only while they open. */
+struct lb_opening {
+	bool takeover; /* another daemon still serves, and has released what it must */
+	int pins_root_fd, pins_fd, grafts_fd; /* from that daemon, or -1; graft takes them */
+	int udp_table_fd;                     /* the same, but borrowed */
+	struct lb_graft_config graft;         /* with the ports of both graft and nat */
+	uint16_t nat_port_min;                /* 0: no rule wants the path nat */
+	struct lb_port_set unreserved; /* ports of <graft> that the kernel may give to others */
+};
+
+/*
+ * Any member may be NULL. Those with a result return 0, or -errno after a message. The main thread
+ * calls them. It pauses the thread `host` for reclaim and leave.
+ */
+struct lb_part {
+	int (*open)(struct lb_service *s, struct lb_opening *o);
+	int (*join)(struct lb_service *s); /* the workers exist */
+	int (*start)(struct lb_service *s);
+	void (*serve)(struct lb_service *s); /* no other daemon serves */
+	/* After changes of the host, and each second. In the thread `host`, or while that waits. */
+	void (*follow)(struct lb_service *s);
+	int (*prepare)(struct lb_service *s, const struct lb_config *fresh);
+	void (*reloaded)(struct lb_service *s);
+	void (*release)(struct lb_service *s); /* what only one daemon may hold */
+	void (*reclaim)(struct lb_service *s);
+	void (*leave)(struct lb_service *s);
+	/* These two also follow a start that has failed at any point. halt may come twice. */
+	void (*halt)(struct lb_service *s);
+	void (*close)(struct lb_service *s);
+};
+
+extern const struct lb_part lb_part_admission, lb_part_graft, lb_part_nat, lb_part_same_host,
+	lb_part_sockmap, lb_part_steering, lb_part_udp, lb_part_xdp, lb_part_xdp_hook;
+
+/* Each calls its verb of all parts, up to the first failure. */
+int lb_parts_open(struct lb_service *s, struct lb_opening *o);
+int lb_parts_join(struct lb_service *s);
+int lb_parts_start(struct lb_service *s);
+void lb_parts_serve(struct lb_service *s);
+int lb_parts_prepare(struct lb_service *s, const struct lb_config *fresh);
+void lb_parts_reloaded(struct lb_service *s);
+void lb_parts_release(struct lb_service *s);
+void lb_parts_reclaim(struct lb_service *s);
+void lb_parts_leave(struct lb_service *s);
+void lb_parts_halt(struct lb_service *s);
+void lb_parts_close(struct lb_service *s);
+
+/* Whether a TCP rule asks for <path>. */
+bool lb_parts_ask_for(const struct lb_config *config, enum lb_carrier_id path);
+
+#endif
