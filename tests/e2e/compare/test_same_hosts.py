@@ -6,7 +6,8 @@ from lbtest.process import ROOT
 from lbtest.rows.hosts import table
 from lbtest.table import DIFFERENCES
 
-test_the_host_treats_clients_alike = table.test()
+# On a busy machine, connections do not follow each other fast.
+test_the_host_treats_clients_alike = table.test(alone=("connlimit_of_fast_successive_connections",))
 
 
 @pytest.mark.parametrize("difference", DIFFERENCES)

@@ -38,10 +38,13 @@ class Table(dict[str, Row]):
         self[name] = function
         return function
 
-    def test(self) -> Callable[..., None]:
+    def test(self, alone: tuple[str, ...] = ()) -> Callable[..., None]:
+        assert self.keys() >= set(alone)
+        rows = [pytest.param(name, marks=[pytest.mark.alone] * (name in alone)) for name in self]
+
         @pytest.mark.whole
         @pytest.mark.parametrize("acceleration", ACCELERATIONS)
-        @pytest.mark.parametrize("row", self)
+        @pytest.mark.parametrize("row", rows)
         def test(ready_to_test: None, folder: Path, row: str, acceleration: str) -> None:
             play(self[row], folder, acceleration)
         return test

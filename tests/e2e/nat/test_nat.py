@@ -370,6 +370,7 @@ def test_bytes_and_open_connections_are_counted_at_every_age(net, start, serve):
         return (d.metric("l4lb_active_connections"), d.metric("l4lb_backend_active_connections"),
                 d.metric("l4lb_traffic_bytes_total", direction="up"),
                 d.metric("l4lb_traffic_bytes_total", direction="down"))
+
     def passed_ms() -> float:
         return (time.monotonic() - begin) * 1000 + 10  # and a tick of the kernel
 

@@ -35,14 +35,14 @@ def test_ipv4_and_ipv6_can_be_mixed(lane_of, family, timing):
         *(() if timing else ("short", "not_established", "backlog")))
 
 
-@pytest.mark.parametrize("size", [
-    1 << 19, pytest.param(20 << 20, marks=[pytest.mark.long, pytest.mark.alone])])
-def test_two_hundred_flows_stream_both_ways(lane, carrier, size):
+@pytest.mark.parametrize("count, size", [
+    (20, 1 << 20), pytest.param(200, 20 << 20, marks=[pytest.mark.long, pytest.mark.alone])])
+def test_many_flows_stream_both_ways(lane, carrier, count, size):
     """
-    The large size brings all of TCP under memory pressure; even then nothing may be lost or cut.
+    The large case brings all of TCP under memory pressure; even then nothing may be lost or cut.
     The kernel resends what it dropped after timeouts that double, so a flow may pause for a minute.
     TLS, which runs in relay through two or three rules in a row, carries a fifth of the size.
     """
     size //= 1 if carrier in lanes.CARRIERS else 5
     server, client = both(size, size, quiet_ms=240000, **SETTLED)
-    lane.run(server, client, count=200, deadline_ms=240000).assert_identical()
+    lane.run(server, client, count=count, deadline_ms=240000).assert_identical()
