@@ -11,7 +11,6 @@ static int table_maps_map(struct lb_udp_table_maps *m, const int *fds, uint32_t 
 	struct lb_udp_table *t = &m->table;
 	int err = lb_mappings_add(all, fds[LB_UDP_MAP_META], sizeof(*t->meta), &t->meta);
 
-	m->entries = entries;
 	if (!err)
 		err = lb_mappings_add(all, fds[LB_UDP_MAP_INDEX], buckets * sizeof(*t->index),
 				      &t->index);

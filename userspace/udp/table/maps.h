@@ -10,7 +10,6 @@
 /* All zero: there is none. */
 struct lb_udp_table_maps {
 	struct lb_udp_table table;
-	uint32_t entries;
 	struct lb_mappings mappings;
 };
 
