@@ -3,13 +3,12 @@
 #include "tcp/nat/routes.h"
 
 #include <errno.h>
-#include <fcntl.h>
 #include <stdlib.h>
-#include <unistd.h>
 
 #include "base/cleanup.h"
 #include "base/log.h"
 #include "host/prefix.h"
+#include "host/sysctl.h"
 #include "kernel/nat/routes.h"
 
 static int nat_routes_read(struct lb_host *host, const struct lb_own_listeners *listeners,
@@ -77,15 +76,11 @@ static int nat_routes_change_singled(struct lb_nat *nat, const struct lb_singled
 
 static void nat_routes_log_sysctl(struct lb_nat_route_tables *w, bool ipv6)
 {
-	LB_AUTO_CLOSE int fd = -1;
-	char value;
+	const char *name = ipv6 ? "net/ipv6/conf/lo/forwarding" : "net/ipv4/conf/lo/forwarding";
 
 	if (!w->now.asks[ipv6] || w->logged[ipv6])
 		return;
-	fd = open(ipv6 ? "/proc/sys/net/ipv6/conf/lo/forwarding"
-		       : "/proc/sys/net/ipv4/conf/lo/forwarding",
-		  O_RDONLY | O_CLOEXEC);
-	w->logged[ipv6] = fd >= 0 && read(fd, &value, 1) == 1 && value == '0';
+	w->logged[ipv6] = !lb_sysctl_number(name, 1);
 	if (w->logged[ipv6])
 		lb_warn("nat: clients whose gateway the kernel chooses for each connection go "
 			"through the daemon: set net.ipv%d.conf.lo.forwarding=1 "

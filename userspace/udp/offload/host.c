@@ -3,15 +3,14 @@
 #include "udp/offload/host.h"
 
 #include <errno.h>
-#include <fcntl.h>
 #include <stdlib.h>
 #include <string.h>
-#include <unistd.h>
 
 #include "base/cleanup.h"
 #include "base/log.h"
 #include "host/host.h"
 #include "host/route_table.h"
+#include "host/sysctl.h"
 #include "kernel/udp/program.h"
 #include "loop/thread.h"
 
@@ -33,27 +32,18 @@ struct lb_udp_host {
 	bool forwards; /* atomic */
 };
 
-static int offload_host_sysctl(const char *path, int otherwise)
-{
-	LB_AUTO_CLOSE int fd = open(path, O_RDONLY | O_CLOEXEC);
-	char text[16] = "";
-
-	return fd >= 0 && read(fd, text, sizeof(text) - 1) > 0 ? (int)strtol(text, NULL, 10)
-							       : otherwise;
-}
-
 static void offload_host_read_sysctls(struct lb_udp_host *h)
 {
 	struct lb_udp_shared *shared = lb_udp_program_shared(h->program);
 	int limits[2] = {
-		offload_host_sysctl("/proc/sys/net/ipv4/ip_default_ttl", HOP_LIMIT_DEFAULT),
-		offload_host_sysctl("/proc/sys/net/ipv6/conf/default/hop_limit", HOP_LIMIT_DEFAULT),
+		lb_sysctl_number("net/ipv4/ip_default_ttl", HOP_LIMIT_DEFAULT),
+		lb_sysctl_number("net/ipv6/conf/default/hop_limit", HOP_LIMIT_DEFAULT),
 	};
-	bool forwards = offload_host_sysctl("/proc/sys/net/ipv4/ip_forward", 1) ||
-			offload_host_sysctl("/proc/sys/net/ipv6/conf/all/forwarding", 0);
+	bool forwards = lb_sysctl_number("net/ipv4/ip_forward", 1) ||
+			lb_sysctl_number("net/ipv6/conf/all/forwarding", 0);
 
 	/* Sockets then do not set DF, and give each datagram an ID. */
-	if (offload_host_sysctl("/proc/sys/net/ipv4/ip_no_pmtu_disc", 0))
+	if (lb_sysctl_number("net/ipv4/ip_no_pmtu_disc", 0))
 		limits[0] = 0;
 	for (int i = 0; i < 2; i++)
 		__atomic_store_n(&shared->hop_limit[i], h->failed ? 0 : (uint8_t)limits[i],
