@@ -8,6 +8,8 @@
 #include <errno.h>
 #include <stdlib.h>
 
+#include "base/array.h"
+
 static int addresses_by_port(const struct lb_addr *a, const struct lb_addr *b)
 {
 	int order = (int)a->sa.sa_family - (int)b->sa.sa_family;
@@ -26,20 +28,11 @@ static int addresses_compare(const void *a, const void *b)
 int lb_addresses_add(struct lb_addresses *a, const struct lb_rule_config *config,
 		     const struct lb_rule *rule)
 {
-	size_t size = a->size ? a->size : 64;
-	struct lb_address *grown;
-
-	while (size < a->count + config->addresses_count)
-		size *= 2;
-	if (size != a->size) {
-		grown = realloc(a->all, size * sizeof(*grown));
-		if (!grown)
+	for (size_t i = 0; i < config->addresses_count; i++) {
+		if (LB_ARRAY_GROW(a->all, a->count))
 			return -ENOMEM;
-		a->all = grown;
-		a->size = size;
+		a->all[a->count++] = (struct lb_address){&config->addresses[i], rule};
 	}
-	for (size_t i = 0; i < config->addresses_count; i++)
-		a->all[a->count++] = (struct lb_address){&config->addresses[i], rule, config};
 	return 0;
 }
 

@@ -19,7 +19,7 @@ struct lb_addresses {
 		const struct lb_rule_config
 			*config; /* during a reload, <rule> has another or none */
 	} * all;
-	size_t count, size;
+	size_t count;
 };
 
 /* Makes room for the addresses of <config>, and adds them as those of <rule>. 0 or -ENOMEM. */

@@ -14,6 +14,7 @@
 #include <sys/stat.h>
 #include <unistd.h>
 
+#include "base/array.h"
 #include "base/cleanup.h"
 #include "base/listen_fds.h"
 #include "base/log.h"
@@ -111,13 +112,11 @@ static int listen_find_socket(const struct listening *l, uint32_t worker)
 static struct lb_pending_listener *listen_append(const struct listening *l, uint32_t worker)
 {
 	struct lb_pending_listeners *p = l->pending;
-	struct lb_pending_listener *grown = realloc(p->all, (p->count + 1) * sizeof(*grown));
 
-	if (!grown)
+	if (LB_ARRAY_GROW(p->all, p->count))
 		return NULL;
-	p->all = grown;
-	grown[p->count] = (struct lb_pending_listener){.at = l->at, .worker = worker};
-	return &grown[p->count++];
+	p->all[p->count] = (struct lb_pending_listener){.at = l->at, .worker = worker};
+	return &p->all[p->count++];
 }
 
 /*

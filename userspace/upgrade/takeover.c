@@ -12,6 +12,7 @@
 #include <sys/un.h>
 #include <unistd.h>
 
+#include "base/array.h"
 #include "base/cleanup.h"
 #include "base/clock.h"
 #include "base/listen_fds.h"
@@ -239,13 +240,7 @@ int lb_takeover_freeze(struct lb_takeover *t)
 
 int lb_takeover_keep(struct lb_takeover *t, const struct lb_addr *addr)
 {
-	struct lb_addr *grown = realloc(t->keeps, (t->keeps_count + 1) * sizeof(*grown));
-
-	if (!grown)
-		return -ENOMEM;
-	t->keeps = grown;
-	t->keeps[t->keeps_count++] = *addr;
-	return 0;
+	return LB_ARRAY_APPEND(t->keeps, t->keeps_count, *addr);
 }
 
 void lb_takeover_keep_own(struct lb_takeover *t, enum lb_takeover_what what)
