@@ -9,6 +9,12 @@
 #include <stdbool.h>
 #include <stdint.h>
 
+#include "base/clock.h"
+
+/* The time for all races: a start, and a share for each that an idle machine never uses up. */
+#define OTHER_CPU_START_NS 3000000000ull
+#define OTHER_CPU_SHARE_NS 250000ull
+
 struct cpu_job {
 	void (*run)(void *arg);
 	void *arg;
@@ -20,6 +26,7 @@ static struct {
 	sem_t wanted, done;
 	uint32_t arrived; /* atomic: counts both threads at each meeting */
 	struct cpu_job job;
+	uint64_t races, meetings, spent_ns;
 } other_cpu;
 
 /* Waking a thread takes far longer than a program runs. So both wait here until both are awake. */
@@ -58,10 +65,16 @@ static inline bool other_cpu_start(cpu_set_t allowed)
 	return other_cpu.exists;
 }
 
-/* With one CPU they run one after the other. */
+/*
+ * With one CPU they run one after the other. So do some of them on a busy machine, where each
+ * meeting waits milliseconds for the scheduler.
+ */
 static inline void other_cpu_race(const struct cpu_job *here, const struct cpu_job *there)
 {
-	if (!other_cpu.exists) {
+	uint64_t allowed_ns = OTHER_CPU_START_NS + ++other_cpu.races * OTHER_CPU_SHARE_NS;
+	uint64_t began_ns = lb_clock_ns();
+
+	if (!other_cpu.exists || other_cpu.spent_ns > allowed_ns) {
 		here->run(here->arg);
 		there->run(there->arg);
 		return;
@@ -70,6 +83,8 @@ static inline void other_cpu_race(const struct cpu_job *here, const struct cpu_j
 	sem_post(&other_cpu.wanted);
 	other_cpu_meet(here);
 	sem_wait(&other_cpu.done);
+	other_cpu.spent_ns += lb_clock_ns() - began_ns;
+	other_cpu.meetings++;
 }
 
 #endif

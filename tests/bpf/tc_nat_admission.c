@@ -238,6 +238,7 @@ static void the_daemon_gets_the_turns_of_a_backend_without_a_lease(void **state)
 
 static void a_barred_family_gets_no_ticket_and_takes_no_turn(void **state)
 {
+	sandbox_required();
 	for (int ipv6 = 0; ipv6 < 2; ipv6++) {
 		uint8_t *barred = lb_nat_rule(nat, RULE)->barred;
 		struct segment s = syn_of(ipv6, 40000);

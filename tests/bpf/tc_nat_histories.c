@@ -130,7 +130,7 @@ static struct history {
 
 static bool trace;
 static struct {
-	uint64_t broken[LAW_MAX_], completed, closed, races, headers, repeated;
+	uint64_t broken[LAW_MAX_], completed, closed, headers, repeated;
 } total;
 
 static uint32_t below(uint32_t n)
@@ -566,7 +566,6 @@ static void race(struct run *one)
 		grow_older(chance(50) ? SECOND : 11 * SECOND);
 	other_cpu_race(&(struct cpu_job){run_now, one, below(1500)},
 		       &(struct cpu_job){run_now, &other, below(1500)});
-	total.races++;
 	/* A SYN may have taken the port that the other packet has just used. */
 	run_finish(one, false);
 	run_finish(&other, false);
@@ -947,7 +946,7 @@ static void the_laws_hold_in_every_history(void **state)
 	}
 	print_message("%" PRIu64 " histories: %" PRIu64 " connections, %" PRIu64
 		      " closed by both peers, %" PRIu64 " meetings of two CPUs\n",
-		      count, total.completed, total.closed, total.races);
+		      count, total.completed, total.closed, other_cpu.meetings);
 	print_message("%" PRIu64 " PROXY headers, %" PRIu64 " of them after a pause\n",
 		      total.headers, total.repeated);
 	for (int law = 0; law < LAW_MAX_; law++)

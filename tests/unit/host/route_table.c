@@ -373,6 +373,13 @@ static const char *word_for(int on, const char *client)
 	return route.ifindex ? if_indextoname(route.ifindex, name) : "local";
 }
 
+static void other_user_required(void)
+{
+	if (seteuid(77))
+		sandbox_skip("cannot become another user, as in a user namespace with only root");
+	assert_int_equal(seteuid(0), 0);
+}
+
 static void a_policy_concerns_only_its_connections(void **state)
 {
 	/* The routes of the two IPv4 listeners to FAR, and of the first one to a neighbour. */
@@ -412,6 +419,7 @@ static void a_policy_concerns_only_its_connections(void **state)
 	};
 
 	sandbox_required();
+	other_user_required();
 	for (size_t i = 0; i < LB_ARRAY_SIZE(cases); i++) {
 		char routes[64];
 		int at;
@@ -514,6 +522,7 @@ static void a_rule_that_tells_root_from_our_user_closes_its_prefixes(void **stat
 	int r;
 
 	sandbox_required();
+	other_user_required();
 	begin();
 	sandbox_run(BY_WB "ip route add default via 10.9.0.2;"
 			  "ip rule add to " FAR " uidrange 77-78 lookup 9");
