@@ -202,9 +202,11 @@ $(TOOLS): $(O)/%: $(O)/userspace/tools/%/main.o $$(call tool_parts,$$*) $(O)/lib
 # confuses the text from open_memstream with the address of the variable that points to it.
 TEST_CFLAGS := $(LB_CFLAGS) -fno-lto -Werror=unused-function $(if $(LTO),-Wno-dangling-pointer) -Itests
 $(UNIT_BIN) $(BPFT_BIN) $(COST_BIN): TEST_LIBS := -lcmocka
-# Optimising a test takes longer than running it. The code under test stays optimised. Without the
-# optimiser gcc knows no ranges of numbers, and would suspect most calls of snprintf.
-$(UNIT_BIN) $(BPFT_BIN) $(COST_BIN): TEST_QUICK := -O0 -U_FORTIFY_SOURCE \
+# Optimising a test takes longer than running it, except for those in TEST_BUSY, which compare many
+# bytes or simulate much. The code under test stays optimised. Without the optimiser gcc knows no
+# ranges of numbers, and would warn in vain.
+TEST_BUSY := %/handover %/relay %/member_scale %/tc_nat_histories
+$(filter-out $(TEST_BUSY),$(UNIT_BIN) $(BPFT_BIN)): TEST_QUICK := -O0 -U_FORTIFY_SOURCE \
 	$(if $(LTO),-Wno-format-truncation -Wno-format-overflow -Wno-maybe-uninitialized)
 # gold links faster, but not every toolchain has it.
 TEST_LD := $(shell $(CC) -fuse-ld=gold -Wl,--version >/dev/null 2>&1 && echo -fuse-ld=gold)
