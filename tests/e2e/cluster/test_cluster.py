@@ -7,6 +7,7 @@ import re
 import signal
 import socket
 import time
+from pathlib import Path
 
 import pytest
 
@@ -207,13 +208,17 @@ def test_invalid_datagrams_are_counted_and_not_answered(cluster):
                 d[random.randrange(len(d))] ^= 1 << random.randrange(8)
             yield bytes(d)
 
+    def is_read():
+        sockets = Path(f"/proc/{ds[0].pid}/net/udp").read_text()
+        return re.search(rf":{PORT:04X} \S+ \S+ \w+:0+ ", sockets)
+
     def throw():
         with socket.socket(socket.AF_INET, socket.SOCK_DGRAM) as s:
             s.bind((stranger.addr, 0))
             for i, d in enumerate(mutated()):
                 s.sendto(d, (target.addr, PORT))
-                if i % 50 == 0:
-                    time.sleep(0.002)  # else the kernel would drop some, which are not counted
+                if i % 50 == 0:  # else the kernel would drop some
+                    wait_until(is_read, SOON, "the node reads its datagrams", every=0.002)
             s.settimeout(2)
             with pytest.raises(TimeoutError):
                 s.recv(2000)

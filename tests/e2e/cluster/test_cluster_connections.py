@@ -75,7 +75,7 @@ class Cluster:
 
     def wait_all_alive(self):
         wait_until(lambda: all(d.ctl("cluster")["cluster"]["alive"] == NODES
-                               for d in self.daemons), 20 * PATIENCE, "all nodes are alive")
+                               for d in self.daemons), 20 * PATIENCE, "all nodes are alive", 0.2)
 
     def open(self, node, seconds=5.0):
         """Opens a connection at a node. None: it was refused."""
@@ -111,7 +111,7 @@ class Cluster:
                 assert more, "a connection was cut"
                 got += len(more)
         wait_until(lambda: sum(len(d.live_flows("--carrier", carrier)) for d in self.daemons) ==
-                   len(self.all()), 5 * PATIENCE, lambda: f"all are on {carrier}")
+                   len(self.all()), 5 * PATIENCE, lambda: f"all are on {carrier}", 0.1)
 
     def begun_on_nat(self):
         return sum(d.metric("l4lb_nat_connections_total", what="established")
@@ -141,7 +141,7 @@ class Cluster:
         """Waits until the nodes other than <node> have leased out <count> connections."""
         others = [d for d in self.daemons if d is not self.daemons[node]]
         wait_until(lambda: sum(r["lent"] for d in others for r in d.ctl("cluster")["limits"]) ==
-                   count, MOVES * PATIENCE, self.tables)
+                   count, MOVES * PATIENCE, self.tables, 0.1)
 
     def all(self):
         return [s for held in self.held for s in held]
@@ -224,6 +224,8 @@ def test_a_backend_limit_holds_under_a_storm_of_clients(cluster, carrier):
         node = 0 if i < 40 else i % NODES
         with socket.create_connection((cluster.nodes.nodes[node].addr, LISTEN), 60) as s:
             assert s.recv(1) == b"!"
+            wait_until(lambda: all(e.most >= LIMIT for e in cluster.echoes), 30,
+                       "both backends have been full", 0.1)
             for _ in range(3):
                 s.sendall(b"x" * 5000)
                 got = 0
@@ -333,13 +335,13 @@ def test_the_limit_holds_through_an_upgrade_and_a_crash(cluster):
     takeover.wait_ended(old)
     cluster.wait_all_alive()
     cluster.exchange_all("graft")
-    time.sleep(1)
+    cluster.wait_lent(0, LIMIT - LIMIT // NODES)
     assert_full(cluster)
     # A node that has leased out its quota crashes. After its start, it does not know of the lease.
     cluster.daemons[1].crash()
     cluster.daemons[1].start()
     cluster.wait_all_alive()
-    time.sleep(1)
+    cluster.wait_lent(0, LIMIT - LIMIT // NODES)
     assert_full(cluster)
     cluster.close_connections(0, 4)
     cluster.fill(1, 4)
@@ -354,7 +356,7 @@ def test_the_limit_holds_during_a_network_partition(cluster, carrier, key):
     cluster.fill(0, 5)
     cluster.nodes.silence(2)
     wait_until(lambda: cluster.daemons[2].ctl("cluster")["cluster"]["dead"] == 2, 30 * PATIENCE,
-               "the isolated node sees the others as dead")
+               "the isolated node sees the others as dead", 0.2)
     for _ in range(3):
         for node in range(NODES):
             while cluster.open(node):
@@ -363,7 +365,7 @@ def test_the_limit_holds_during_a_network_partition(cluster, carrier, key):
     assert 5 < len(cluster.all()) <= LIMIT, cluster.tables()
     cluster.nodes.silence()
     wait_until(lambda: all(d.ctl("cluster")["cluster"]["alive"] == NODES for d in cluster.daemons),
-               60 * PATIENCE, "all nodes are alive again")
+               60 * PATIENCE, "all nodes are alive again", 0.2)
     cluster.fill(1, LIMIT - len(cluster.all()))
     assert_full(cluster)
     cluster.assert_began(carrier, 3)

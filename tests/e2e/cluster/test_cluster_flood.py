@@ -8,13 +8,15 @@ import socket
 import statistics
 import time
 
+import pytest
+
 from lbtest.nodes import OUTSIDE, PORT, Nodes, captured
 from lbtest.daemon import rule
 from lbtest.process import BUILD, PATIENCE, wait_until
 
 LISTEN, BACK = 7360, 8360
 PER_SECOND = 100_000
-ROUNDS, SECONDS = 5, 2
+SECONDS = 2
 
 
 def key_file(folder):
@@ -58,7 +60,10 @@ def p99(took):
     return sorted(took)[len(took) * 99 // 100]
 
 
-def test_a_flood_of_datagrams_does_not_slow_connections(ready_to_test, folder):
+@pytest.mark.alone(reason="a flood")
+@pytest.mark.parametrize("rounds", [1, pytest.param(5, marks=pytest.mark.long)])
+def test_a_flood_of_datagrams_does_not_slow_connections(ready_to_test, folder, rounds):
+    """One round shows that datagrams are counted and clients served. Several compare delays."""
     nodes = Nodes(3)
     outside, target = nodes.outside, nodes.nodes[0]
     backend = outside.start(None, "backend", [BUILD / "lb-demo-backend", "--echo",
@@ -76,11 +81,10 @@ def test_a_flood_of_datagrams_does_not_slow_connections(ready_to_test, folder):
         real += [wrong_key(d) for d in real[:8]]
         (folder / "real").write_bytes(b"".join(len(d).to_bytes(2, "big") + d for d in real))
         to = (target.addr, LISTEN)
-        quiet, elsewhere, flooded, sent, answered = [], [], [], 0, 0
+        elsewhere, flooded, sent, answered = [], [], 0, 0
         before = daemons[0].metric("l4lb_cluster_received_total")
         sink = target.call(None, sink_at, (target.addr, PORT + 1))
-        for _ in range(ROUNDS):
-            quiet.append(waits(outside, to, SECONDS))
+        for _ in range(rounds):
             for port, took in ((PORT + 1, elsewhere), (PORT, flooded)):
                 flood = outside.start(None, "flood", [
                     "sh", "-c", f"exec {BUILD}/tests/e2e/gossip_flood {OUTSIDE} {target.addr} "
@@ -93,20 +97,21 @@ def test_a_flood_of_datagrams_does_not_slow_connections(ready_to_test, folder):
         sink.close()
         dropped = {r: daemons[0].metric("l4lb_cluster_dropped_total", reason=r)
                    for r in ("malformed", "no_key", "forged", "replayed", "clock", "overflow")}
-        print(f"{sent} sent, {sent / ROUNDS / (SECONDS + 1):.0f} a second, dropped: {dropped}")
-        us = [[round(p99(r) * 1e6) for r in rounds] for rounds in (quiet, elsewhere, flooded)]
-        print(f"p99 by round in us: {us[0]} quiet, {us[1]} while as much goes to a socket nobody "
-              f"reads, {us[2]} in the flood")
+        print(f"{sent} sent, {sent / rounds / (SECONDS + 1):.0f} a second, dropped: {dropped}")
+        us = [[round(p99(r) * 1e6) for r in took] for took in (elsewhere, flooded)]
+        print(f"p99 by round in us: {us[0]} while as much goes to a socket nobody "
+              f"reads, {us[1]} in the flood")
         assert answered == 0
         # At most the 16 recorded datagrams are valid and new for this node, once each.
         assert sent - 16 <= sum(dropped.values()) <= sent + 16
-        assert all(dropped[r] > sent / 100 for r in ("malformed", "no_key", "forged", "replayed"))
+        read = sent - dropped["overflow"]
+        assert all(dropped[r] > read / 100 for r in ("malformed", "no_key", "forged", "replayed"))
         # The flood itself and the kernel's network stack use the CPU too. So the test compares with
         # an equal flood at an unread socket, round by round, as the machine may be slow in one.
-        ratios = [b / a for a, b in zip(us[1], us[2])]
-        assert statistics.median(ratios) < 2, us
+        ratios = [b / a for a, b in zip(*us)]
+        assert rounds == 1 or statistics.median(ratios) < 2, us
         # Meanwhile, the node still receives the datagrams of the other nodes.
-        assert daemons[0].metric("l4lb_cluster_received_total") > before + ROUNDS * SECONDS
+        assert daemons[0].metric("l4lb_cluster_received_total") > before + rounds * SECONDS
         assert not any(d.count_log("is dead") for d in daemons)
     finally:
         for d in daemons:

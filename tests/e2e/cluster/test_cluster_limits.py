@@ -21,9 +21,9 @@ from lbtest.versions import releases, with_version
 NODES = 5
 LISTEN, BACK = 7350, 8350
 # Connections per second that a busy machine can open. On an idle one: LB_CLUSTER_RATE=1000.
-RATE = int(os.environ.get("LB_CLUSTER_RATE", "300"))
-# A quarter of a second's connections, because clients and nodes may wait that long for a CPU.
-BURST = RATE // 4
+RATE = int(os.environ.get("LB_CLUSTER_RATE", "150"))
+# Clients and nodes may wait for a CPU. The buckets keep the tokens of that time.
+BURST = RATE * 2 // 3
 SECONDS = 10
 SOURCES = [f"10.82.0.{110 + i}" for i in range(40)]
 PATHS = ["nat", pytest.param("relay", marks=pytest.mark.long)]
@@ -66,7 +66,7 @@ class Cluster:
 
     def wait_all_alive(self):
         wait_until(lambda: all(d.ctl("cluster")["cluster"]["alive"] == self.count
-                               for d in self.daemons), 20 * PATIENCE, "all nodes are alive")
+                               for d in self.daemons), 20 * PATIENCE, "all nodes are alive", 0.2)
 
     def reload(self, d, i, **limit):
         config = json.loads(d.config.read_text())
@@ -121,11 +121,15 @@ def three(ready_to_test, folder):
     f.close()
 
 
-def within(count, seconds, rate=RATE):
-    """Fails unless <count> is the limit within 5 %; a burst may come on top."""
-    wanted = rate * seconds
-    print(f"{count} of {wanted} in {seconds} s")
-    assert wanted * 0.95 <= count <= wanted * 1.05 + BURST, f"{count} of {wanted}"
+def within(crowd, begin, end, rate=RATE, burst=BURST):
+    """
+    Fails unless the clients got the limit within 5 %. A burst may come on top, or be left in the
+    buckets when the machine was busy at the end.
+    """
+    served, wanted = crowd.between(begin, end), rate * (end - begin)
+    print(f"{len(served)} of {wanted:.0f} in {end - begin:.1f} s")
+    assert wanted * 0.95 - burst <= len(served) <= wanted * 1.05 + burst
+    assert best_share(served, rate, (end - begin) / 2) >= 0.95
 
 
 @pytest.mark.parametrize("of", ["client", pytest.param("rule", marks=pytest.mark.long)])
@@ -143,8 +147,8 @@ def test_clients_get_the_whole_limit_at_all_nodes_and_at_one(cluster, of):
     table = cluster.daemons[3].lbctl("cluster").stdout
     crowd.stop()
     cluster.assert_path(len(crowd.served))
-    within(crowd.count(begin, moved), moved - begin)
-    within(crowd.count(moved, end), end - moved)
+    within(crowd, begin, moved)
+    within(crowd, moved, end)
     excess = crowd.excess(RATE)
     print(f"at most {excess:.1f} beyond the rate in any time, {allowed:.1f} allowed")
     assert excess <= allowed
@@ -156,7 +160,8 @@ def test_clients_get_the_whole_limit_at_all_nodes_and_at_one(cluster, of):
 
 
 @pytest.mark.parametrize("path", PATHS)
-@pytest.mark.parametrize("more", [{}, {"burst": 8}])
+@pytest.mark.parametrize("more", [
+    {}, pytest.param({"burst": 8}, marks=[pytest.mark.long, pytest.mark.alone])])
 def test_a_client_of_one_node_gets_its_limit(ready_to_test, folder, more, path):
     """The kernel refuses most of the client's SYNs. It opens eight at a time and retries."""
     rate, nodes = 80, 4
@@ -192,7 +197,7 @@ def test_a_partition_stays_within_the_reported_overshoot(cluster):
     shares = [next(r for r in d.ctl("cluster")["limits"])["share"] for d in cluster.daemons]
     cluster.nodes.silence()
     wait_until(lambda: all(d.ctl("cluster")["cluster"]["alive"] == NODES for d in cluster.daemons),
-               60 * PATIENCE, "all nodes are alive again")
+               60 * PATIENCE, "all nodes are alive again", 0.2)
     crowd.set_rates(0, 0, 0, 0, RATE * 2)
     time.sleep(4)
     healed = time.monotonic()
@@ -203,8 +208,8 @@ def test_a_partition_stays_within_the_reported_overshoot(cluster):
     cluster.assert_path(len(crowd.served))
     # All nodes need more than their own quota, so none leases any to another.
     assert all(abs(s - RATE / NODES) < RATE / 1000 for s in shares), shares
-    within(crowd.count(begin, apart), apart - begin)
-    within(crowd.count(healed, end), end - healed)
+    within(crowd, begin, apart)
+    within(crowd, healed, end)
     excess = crowd.excess(RATE)
     print(f"at most {excess:.1f} beyond the rate in any time, {allowed:.1f} allowed")
     assert excess <= allowed
@@ -239,19 +244,18 @@ def test_the_limit_holds_through_a_reload_and_an_upgrade(cluster):
     last = time.monotonic()
     crowd.stop()
     cluster.assert_path(len(crowd.served))
-    within(crowd.count(begin, changed), changed - begin, RATE // 2)
-    within(crowd.count(changed, taken), taken - changed, RATE // 2)
-    within(crowd.count(taken, end), end - taken, RATE // 2)
+    within(crowd, begin, changed, RATE // 2)
+    within(crowd, changed, taken, RATE // 2)
+    within(crowd, taken, end, RATE // 2)
     assert lent > RATE / 2 / NODES * 0.9
-    own = crowd.count(alone, last)
-    assert RATE * (last - alone) * 0.95 <= own <= RATE * (last - alone) * 1.05 + RATE, own
+    within(crowd, alone, last, burst=RATE)
 
 
 def borrow(cluster, rate):
     """Clients of the first node, which owns a third of RATE, connect at <rate>."""
     crowd = cluster.connect([OUTSIDE], rate, 0, 0)
     wait_until(lambda: cluster.borrowed(0) >= min(rate, RATE * 0.95) - RATE / 3, 10 * PATIENCE,
-               "the first node has borrowed what it lacks")
+               "the first node has borrowed what it lacks", 0.1)
     return crowd
 
 
@@ -269,6 +273,7 @@ def assert_within(crowd, allowed):
     assert excess <= allowed
 
 
+@pytest.mark.alone(reason="the kernel has tokens only while the daemons renew leases on time")
 def test_the_kernel_spends_borrowed_quota(three):
     three.start(LIMITS["client"][0])
     crowd = borrow(three, RATE * 0.7)
@@ -290,7 +295,7 @@ def test_the_limit_holds_while_a_borrower_hangs_and_after_it_is_killed(three):
     crowd.set_rates(RATE, RATE, RATE)
     wait_until(lambda: not any(r["lent"] for d in three.daemons[1:]
                                for r in d.ctl("cluster")["limits"]), 10 * PATIENCE,
-               "the leases have ended")
+               "the leases have ended", 0.1)
     wait_served(crowd, 2 * RATE)
     # The kernel's buckets outlive the daemon, so the next one has no burst to give.
     first.crash()
@@ -301,7 +306,6 @@ def test_the_limit_holds_while_a_borrower_hangs_and_after_it_is_killed(three):
     assert three.on_nat(0) > RATE / 3
 
 
-@pytest.mark.long
 def test_the_kernel_follows_when_a_node_leaves_and_returns(three):
     three.start(LIMITS["client"][0], least=2)
     crowd = borrow(three, 2 * RATE)
@@ -310,7 +314,7 @@ def test_the_kernel_follows_when_a_node_leaves_and_returns(three):
         change()
         wait_until(lambda nodes=nodes: first.metric("l4lb_cluster_share_nodes") == nodes and
                    three.borrowed(0) >= RATE * 0.95 - RATE / nodes, 20 * PATIENCE,
-                   f"the first of {nodes} nodes has the whole limit")
+                   f"the first of {nodes} nodes has the whole limit", 0.1)
         before = three.on_nat(0)
         served = wait_served(crowd, RATE)
         assert three.on_nat(0) - before > served / 2

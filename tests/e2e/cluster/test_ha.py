@@ -97,8 +97,8 @@ def assert_address_moves(site, master, bound, act):
         steady.served()
         since = time.monotonic()
         act()
-        wait_until(lambda: site.masters()[-1:] == [master] or site.masters() == [master], 15,
-                   lambda: f"{master} has the address: {site.masters()}", every=0.02)
+        wait_until(lambda: site.masters()[-1:] == [master], 15,
+                   lambda: f"{master} has the address: {site.masters()}", every=0.2)
         steady.served()
         gap, failed = steady.gap(since)
     print(f"{gap:.2f} s without service, {failed} clients; the bound is {bound:.2f} s")
@@ -129,11 +129,10 @@ def test_vrrp_backup_serves_new_clients_within_the_bound(vrrp):
     wait_until(lambda: vrrp.masters() == [1], 15, "lb-2 keeps the address")
     # Only the load balancer is killed; its host goes on.
     vrrp.daemons[1].crash()
-    since = time.monotonic()
     with Steady(client, to) as steady:
-        wait_until(lambda: vrrp.masters() == [0], 15, "lb-1 has the address", every=0.02)
+        wait_until(lambda: vrrp.masters() == [0], 15, "lb-1 has the address", every=0.2)
         steady.served()
-        down = time.monotonic() - since
+        down, _ = steady.gap()
     print(f"{down:.2f} s from the kill until clients are served; the bound is {failover_s()} s")
     assert down <= failover_s() + patient(1)
 
@@ -142,9 +141,10 @@ def test_vrrp_address_leaves_a_node_that_reaches_no_backend(vrrp):
     for backend in BACKENDS:
         vrrp.nodes[0].ip(None, f"route add unreachable {backend}")
     with Steady(vrrp.nodes[2], (VIP["vrrp"], 80)) as steady:
-        wait_until(lambda: vrrp.daemons[0].lbctl("ready", "web").returncode, 30, "checks notice")
+        wait_until(lambda: vrrp.daemons[0].lbctl("ready", "web").returncode, 30, "checks notice",
+                   every=0.2)
         since = time.monotonic()
-        wait_until(lambda: vrrp.masters() == [1], 15, "lb-2 has the address", every=0.02)
+        wait_until(lambda: vrrp.masters() == [1], 15, "lb-2 has the address", every=0.2)
         print(f"the address moved {time.monotonic() - since:.2f} s after the last check failed")
         steady.served()
     assert not vrrp.daemons[0].lbctl("ready").returncode
@@ -192,7 +192,7 @@ def bgp(ready_to_test, folder, needs):
 
 def wait_route(site, want, seconds=20):
     wait_until(lambda: site.route(ROUTER) == want, seconds,
-               lambda: f"ways to {want}: {site.route(ROUTER)}", every=0.02)
+               lambda: f"ways to {want}: {site.route(ROUTER)}", every=0.2)
 
 
 def chosen(site, times=6):
@@ -289,6 +289,7 @@ def test_bgp_clients_are_served_when_a_node_returns(bgp):
     held.close()
 
 
+@pytest.mark.alone(reason="measures how soon a script and BFD withdraw a route")
 def test_bgp_clients_avoid_a_dead_node_within_seconds(bgp):
     before = chosen(bgp)
     with Steady(bgp.outside, (VIP["bgp"], 80), Outside.SOURCES) as steady:

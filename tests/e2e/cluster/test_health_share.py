@@ -15,11 +15,11 @@ from lbtest.clients import says_y
 from lbtest.daemon import Daemon, rule
 from lbtest.net import Net
 from lbtest.nodes import PORT, Nodes
-from lbtest.process import PATIENCE, wait_until
+from lbtest.process import wait_until
 
-COUNT, INTERVAL_S = 3, 0.2
+COUNT, INTERVAL_S = 3, 0.5
 BACK = "10.82.0.4:7990"
-SOON = 10
+SOON = 20
 
 
 class Site:
@@ -38,7 +38,7 @@ class Site:
             "rules": [rule("r", f"{node.addr}:6990", [BACK], acceleration="relay", retries=0,
                            timeouts={"connect_ms": 500},
                            health_check={"enabled": True, "interval_ms": int(INTERVAL_S * 1000),
-                                         "timeout_ms": 500, "share": share, **check})],
+                                         "timeout_ms": 1000, "share": share, **check})],
             "workers": 1}) for i, node in enumerate(self.nodes.nodes[:COUNT])]
 
     def start(self):
@@ -65,12 +65,12 @@ class Site:
     def wait(self, what, condition, seconds=SOON):
         def told():
             return f"{what}: {[(r['state'], r['checked_by'], r['checks']) for r in self.rows()]}"
-        wait_until(lambda: condition(self.rows()), seconds, told, every=0.05)
+        return wait_until(lambda: condition(rows := self.rows()) and rows, seconds, told, 0.25)
 
     def settled(self):
         """(the nodes that check, the node that does not), as soon as exactly two check."""
-        self.wait("two ask", lambda rows: [r["checked_by"] for r in rows].count("own") == 2)
-        by = [r["checked_by"] for r in self.rows()]
+        seen = self.wait("two ask", lambda rows: [r["checked_by"] for r in rows].count("own") == 2)
+        by = [r["checked_by"] for r in seen]
         return [i for i in range(COUNT) if by[i] == "own"], \
             next(i for i in range(COUNT) if by[i] != "own")
 
@@ -112,10 +112,11 @@ def site(ready_to_test, folder):
         s.close()
 
 
-def count_checks(site, seconds):
-    """How many checks each node makes in <seconds>."""
+def count_checks(site, nodes, count=5):
+    """How many checks each node makes until all of <nodes> have made <count>."""
     before = [r["checks"] for r in site.rows()]
-    time.sleep(seconds)
+    site.wait("they check", lambda rows: all(rows[i]["checks"] >= before[i] + count for i in nodes),
+              4 * count * INTERVAL_S)
     return [r["checks"] - b for r, b in zip(site.rows(), before)]
 
 
@@ -137,24 +138,19 @@ def test_two_nodes_check_for_three(site):
     assert s.row(other)["checked_by"] in [f"node-{i}" for i in askers]
     table = s.daemons[other].lbctl("backends").stdout
     assert re.search(r"^r +10\.82\.0\.4:7990 +up .*  node-\d  ", table, re.M), table
-    made = count_checks(s, 3)
-    print(f"checks in 3 s with share: {made}")
-    assert made[other] == 0 or PATIENCE > 1 and made[other] < 5, made
-    assert all(made[i] >= 8 for i in askers), made
+    assert count_checks(s, askers)[other] == 0
     # When one of the two stops, the third node takes its place.
     gone = s.daemons[askers[0]]
     gone.stop()
     left = [askers[1], other]
-    wait_until(lambda: all(s.row(i)["checked_by"] == "own" for i in left), SOON, "both ask")
+    wait_until(lambda: all(s.row(i)["checked_by"] == "own" for i in left), SOON, "both ask", 0.2)
     gone.start()
     s.settled()
 
 
 def test_every_node_checks_without_share(site):
     s = site(share=False)
-    made = count_checks(s, 3)
-    print(f"checks in 3 s without share: {made}")
-    assert all(n >= 8 for n in made), made
+    count_checks(s, range(COUNT))
     assert all(r["checked_by"] == "own" for r in s.rows())
 
 
@@ -197,8 +193,7 @@ def test_a_wrong_result_of_one_node_does_not_affect_the_others(site):
     with s.blind(askers[0]):
         s.wait("it is wrong", lambda rows: rows[askers[0]]["state"] == "down")
         s.wait("the other one asks by itself", lambda rows: rows[other]["checked_by"] == "own")
-        made = count_checks(s, 2)
-        assert made[other] >= 5, made
+        count_checks(s, [other])
         rows = s.rows()
         assert rows[other]["state"] == rows[askers[1]]["state"] == "up"
         assert "is down" not in s.daemons[other].log + s.daemons[askers[1]].log
@@ -207,7 +202,7 @@ def test_a_wrong_result_of_one_node_does_not_affect_the_others(site):
 
 
 def test_results_about_a_backend_that_is_down_last_for_its_own_interval(site):
-    s = site(interval_ms=100, timeout_ms=200, down_interval_ms=1000)
+    s = site(interval_ms=300, timeout_ms=600, down_interval_ms=3000)
     asking, quiet = s.settled()
     s.close_backend()
     s.wait("one node relies on the others", lambda rows: rows[quiet]["checked_by"] != "own" and

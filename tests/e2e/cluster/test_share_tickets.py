@@ -56,7 +56,7 @@ class Pair:
                         "bind_addr": f"{node.addr}:{PORT}",
                         "key_file": write_keys(self.folder, number, *keys),
                         "peers": [f"{n.addr}:{PORT}" for n in self.nodes.nodes]},
-            "rules": [rule("web", f"{node.addr}:6443", ["127.0.0.1:7999"],
+            "rules": [rule("web", f"{node.addr}:6443", ["127.0.0.1:7999"], acceleration="relay",
                            tls={"enabled": True, "share_tickets": True, **self.pair.config(),
                                 **tls})],
             "workers": 1}, wrap=wrap)
@@ -187,7 +187,8 @@ def test_a_ticket_does_not_replace_a_client_certificate(nodes, ca, version):
     session = nodes.begin(0, version)
     nodes.handshake(1, version, session, code=1)
     assert strict.metric("l4lb_tls_handshakes_total", result="resumed") == 0
-    assert strict.metric("l4lb_tls_handshakes_total", result="failed") == 1
+    wait_until(lambda: strict.metric("l4lb_tls_handshakes_total", result="failed") == 1, 5,
+               "the failure is counted")
     strict.stop()
     # With optional client certificates a full handshake takes place, without a certificate.
     nodes.start(1, client_ca=str(ca.cert), client_auth="optional")

@@ -134,7 +134,7 @@ def test_with_checks_a_client_waits_until_they_say_that_its_backend_is_down(daem
 def test_without_checks_a_backup_serves_when_a_backend_never_answers(net, daemon, serve, connect):
     serve(1)
     hole = f"chain c {{ type filter hook input priority 0; tcp dport {BACK} drop; }}"
-    with net.nft(BACKEND, hole), daemon(config(timeouts={"connect_ms": 300})) as d:
+    with net.nft(BACKEND, hole), daemon(config(timeouts={"connect_ms": 700})) as d:
         client = connect()
         assert answer(client) == 1
         client.close()

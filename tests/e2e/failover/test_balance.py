@@ -93,7 +93,7 @@ def test_a_client_does_not_notice_a_backend_that_refuses(net, folder, daemon, st
 
 def test_a_client_does_not_notice_a_backend_that_never_answers(net, folder, daemon, stop_all):
     hole = f"chain c {{ type filter hook input priority 0; tcp dport {PORTS[0]} drop; }}"
-    rules = [rule("r", AT, [backend(p) for p in PORTS[:2]], timeouts={"connect_ms": 200})]
+    rules = [rule("r", AT, [backend(p) for p in PORTS[:2]], timeouts={"connect_ms": 700})]
     with net.nft(BACKEND, hole), daemon({"rules": rules}) as d:
         stop_all += servers(net, folder, PORTS[1:2], send=100)
         report = clients(net, folder, 20)

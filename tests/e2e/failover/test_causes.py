@@ -48,7 +48,7 @@ def wait_for(d, name, condition, cause=None, meanwhile=lambda: None):
         row.update(rows(d).get(name, {}))
         return row.get("condition") == condition and (
             re.search(cause, row["cause"]) if cause else row["cause"] is None)
-    wait_until(has, 15, lambda: f"{condition}, {cause}: {row}", 0.03)
+    wait_until(has, 15, lambda: f"{condition}, {cause}: {row}", 0.1)
     return row
 
 
@@ -171,7 +171,8 @@ def test_causes_and_their_ages_survive_an_upgrade(net, daemon):
         old.ctl("drain", "drained")
         wait_for(old, "down", "down", "refused")
         wait_for(old, "failing", "up+failing", "refused", lambda: attempt(net, AT))
-        wait_until(lambda: min(r["since_ms"] for r in rows(old).values()) > 1100, 10, "they age")
+        wait_until(lambda: min(r["since_ms"] for r in rows(old).values()) > 1100, 10, "they age",
+                   every=0.2)
         before, dates = rows(old), old.metric(LAST_CHANGE)
         new = takeover.take_over(old)
         try:

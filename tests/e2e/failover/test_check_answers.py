@@ -40,7 +40,7 @@ def serve(net, folder):
             needs(command[0])
             stack.callback(net.start(BACKEND, f"server-{port}", command, folder).kill)
             wait_until(lambda: run(*net.inside(BACKEND), "ss", "-Hltn", f"sport = {port}").stdout,
-                       20, f"{command[0]} listens")
+                       20, f"{command[0]} listens", every=0.1)
         yield start
 
 
@@ -87,7 +87,7 @@ def test_redis_with_passwords_users_and_roles(daemon, redis):
     redis(BACK + 1, *users, f"replicaof 127.0.0.1 {BACK}", f"masterauth {SECRET}")
     login = {"password": SECRET}
     watch, role, blind = ({"user": u, "password": SECRET + "2"} for u in ("watch", "role", "blind"))
-    dialogue = {**login, "timeout_ms": 1000, "steps": [
+    dialogue = {**login, "timeout_ms": 3000, "steps": [
         {"send": "AUTH {password}\r\n"}, {"expect": "+OK"}, {"send": "PING\r\n", "expect": "+PONG"},
         {"send": "info replication\r\n", "expect_contains": "role:master"},
         {"send": "QUIT\r\n", "expect_contains": "+OK"}]}

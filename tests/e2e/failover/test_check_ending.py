@@ -22,7 +22,8 @@ WAIT = 10 * PATIENCE
 
 
 def one(check):
-    return {"rules": [rule("r", f"{LB_ADDR[4]}:{LISTEN}", [f"{BACKEND_ADDR[4]}:{BACK}"],
+    return {"acceleration": "relay",
+            "rules": [rule("r", f"{LB_ADDR[4]}:{LISTEN}", [f"{BACKEND_ADDR[4]}:{BACK}"],
                            health_check=check)]}
 
 
@@ -106,6 +107,6 @@ def test_a_backend_that_never_closes_holds_few_descriptors(net, daemon):
         before = machine.process_fds(d.pid)["other"]
         reload(d, one({"interval_ms": 10, "timeout_ms": 5000}))
         wait_until(lambda: b.connections > 50, 20, "50 checks")
-        wait_until(lambda: machine.process_fds(d.pid)["other"] <= before + 5, 1, "five descriptors")
+        wait_until(lambda: machine.process_fds(d.pid)["other"] <= before + 5, 3, "five descriptors")
         wait_status(d, 1, 1)
     b.close()

@@ -45,7 +45,8 @@ def addr(number=0):
 def one(check, *own, **keys):
     """A rule with a backend for each item of <own>, which is its `check`, or None."""
     listed = [{"addr": addr(i), **({"check": c} if c else {})} for i, c in enumerate(own or [None])]
-    return {"rules": [rule("r", f"{LB_ADDR[4]}:{LISTEN}", listed, health_check=check, **keys)]}
+    return {"acceleration": "relay",
+            "rules": [rule("r", f"{LB_ADDR[4]}:{LISTEN}", listed, health_check=check, **keys)]}
 
 
 def checks(d, number=0):
@@ -94,7 +95,7 @@ def test_a_reload_of_one_backends_check_leaves_the_others_alone(daemon, serve):
 
 def test_a_backend_without_checks_serves_at_once(net, daemon, serve):
     b = serve(BACK + 1, lambda conn, stop: conn.sendall(b"here"))
-    with daemon(one(CHECK, None, {"enabled": False})) as d:
+    with daemon(one(CHECK, None, {"enabled": False}, acceleration="auto")) as d:
         with net.connect(LB_ADDR[4], LISTEN) as client:
             assert client.recv(9) == b"here"
         wait_until(lambda: checks(d, 0) >= 3, 10, "checks of the other backend")
@@ -111,7 +112,7 @@ def test_checks_verify_and_show_certificates_while_flows_stay_plain(net, daemon,
     serve(BACK, lambda conn, stop: conn.sendall(b"plain"))
     config = one({**CHECK, "port": API, "tls_settings": known}, None,
                  {"port": API + 1, "tls_name": "two.example"}, {"port": API + 2, "tls": False},
-                 {"port": API + 1}, {"tls_settings": settings}, retries=4)
+                 {"port": API + 1}, {"tls_settings": settings}, retries=4, acceleration="auto")
     with daemon(config) as d:
         wait_down(d, "TLS: .*mismatch", 3)
         wait_down(d, "(TLS|connection lost): ", 4)

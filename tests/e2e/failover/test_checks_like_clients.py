@@ -57,6 +57,7 @@ def nginx(net, folder, ca):
     (folder / "nginx.conf").write_text(NGINX.format(folder=own, cert=pair.cert, key=pair.key))
     process = net.start(BACKEND, "nginx", ["nginx", "-c", str(folder / "nginx.conf")], folder)
     process.errors = own / "error.log"
+    wait_until((own / "nginx.pid").exists, 20, "nginx listens")
     yield process
     process.kill()
 
@@ -66,7 +67,8 @@ def at(port, addr=BACKEND_ADDR[4]):
 
 
 def one(backend, check, **keys):
-    return {"rules": [rule("r", f"{LB_ADDR[4]}:{LISTEN}", [backend], health_check=check, **keys)]}
+    return {"acceleration": "relay",
+            "rules": [rule("r", f"{LB_ADDR[4]}:{LISTEN}", [backend], health_check=check, **keys)]}
 
 
 def checks_pass(d, count=5):
@@ -180,7 +182,8 @@ def test_a_check_sends_and_expects_any_bytes_and_a_reload_changes_them(net, daem
     assert set(heard) == {b"\x30\x84\0\xff"}
     reload(d, one(at(BACK), {**CHECK, "send_hex": "31", "expect_hex": "32"}))
     wait_status(d, 0, 10)
-    assert 'is down: the answer is another one than `expect`: "*" (' in d.log, d.log
+    told = 'is down: the answer is another one than `expect`: "*" ('
+    wait_until(lambda: told in d.log, 5, lambda: d.log)
     text = d.config.read_text()
     assert text.count('"31"') == 1
     d.config.write_text(text.replace("send_hex", "send").replace("expect_hex", "expect")
@@ -199,7 +202,7 @@ def test_a_check_sends_and_expects_any_bytes_and_a_reload_changes_them(net, daem
      r'the answer is not HTTP/1: "SSH-2.0-\"x\"\r\n"'),
     ({"protocol": "mysql"}, b"HTTP/1.1 400 Bad\r\n",
      r'''the answer is not MySQL's: "HTTP/1.1 400 Bad\r\n"'''),
-    ({"expect": "220 ready", "timeout_ms": 300}, b"220 ", 'no answer in 300 ms, only "220 "'),
+    ({"expect": "220 ready", "timeout_ms": 1500}, b"220 ", 'no answer in 1500 ms, only "220 "'),
 ], ids=["expect", "http", "mysql", "incomplete"])
 def test_the_log_has_what_the_server_answered(net, daemon, check, answer, cause):
     def serve(conn, stop):
@@ -233,6 +236,7 @@ def test_pgbouncer_that_serves_is_up(daemon, spawn, postgres, auth):
     kinds = [{}, {"user": "app"}, {"user": "app", "database": "none"}]
     with databases.pgbouncer(spawn, BACK, BACK + 1, auth_type=auth):
         d = daemon({"rules": [rule(f"r{i}", f"{LB_ADDR[4]}:{LISTEN + i}", [at(BACK)],
+                                   acceleration="relay",
                                    health_check={**CHECK, "protocol": "pgsql", **kind})
                               for i, kind in enumerate(kinds)]}).start()
         wait_status(d, len(kinds), 20)
@@ -263,7 +267,8 @@ def test_a_query_can_tell_a_postgresql_that_does_not_do_its_job(daemon, postgres
     # A reload changes query and database.
     reload(d, one(at(BACK + 1), {**check, "query": "SELECT 1/0"}))
     wait_status(d, 0, 10)
-    assert "is down: error 22012: division by zero (1 in a row)" in d.log, d.log
+    told = "is down: error 22012: division by zero (1 in a row)"
+    wait_until(lambda: told in d.log, 5, lambda: d.log)
     reload(d, one(at(BACK + 1), {**check, "query": "SELECT 1/(current_database()='app')::int",
                                  "database": "app"}))
     wait_status(d, 1, 10)
@@ -287,7 +292,8 @@ def test_a_galera_node_that_refuses_queries_is_down(net, daemon, spawn):
         # The node then answers as after the loss of its cluster.
         set_global("wsrep_reject_queries=ALL")
         wait_status(d, 0, 20)
-        assert "is down: error 1047: WSREP has not yet prepared node for application use" in d.log
+        told = "is down: error 1047: WSREP has not yet prepared node for application use"
+        wait_until(lambda: told in d.log, 5, lambda: d.log)
         # `SELECT 1` still works there. A reload changes the query.
         reload(d, one(at(BACK), {**CHECK, "protocol": "mysql", "query": "SELECT 1"}))
         wait_status(d, 1, 20)

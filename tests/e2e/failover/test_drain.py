@@ -108,6 +108,13 @@ def answer(talk):
     assert_receives(talk.client, b"!")
 
 
+def ask(talk):
+    """The client sends last, so that it waits for an answer and the flow is never idle."""
+    time.sleep(0.05)  # the kernel notes in jiffies who has sent last
+    talk.client.sendall(b"?")
+    assert_receives(talk.server, b"?")
+
+
 def count_connections(net, folder, ports=PORTS, count=10, listen=LISTEN):
     """How many of <count> clients each backend gets."""
     servers = [peer.server(net, folder, host=HOST, port=p, count=0, send=10, deadline_ms=20000)
@@ -210,11 +217,13 @@ def test_idle_flows_are_closed_first(sites):
             begin[s] = time.monotonic()
             idle[s].exchange(1000)
             answer(idle[s])
+            busy[s].exchange(1000)
             s.ctl("drain")
         end = time.monotonic() + (IDLE + 3) * PATIENCE
         while len(how) < len(sites) and time.monotonic() < end:
+            for talk in busy.values():
+                talk.exchange(1000)
             for s in [s for s in sites if s not in how]:
-                busy[s].exchange(1000)
                 ended = idle[s].ends(idle[s].client, 0.03 / PATIENCE)
                 if ended:
                     how[s], took[s] = ended, time.monotonic() - begin[s]
@@ -291,7 +300,7 @@ def test_a_drain_without_a_deadline_keeps_idle_connections(sites):
             s.ctl("drain", "--deadline", "never")
         for s in sites:
             wait_until(lambda: s.backend()["drain"]["idle"] == 1, IDLE + 15,
-                       lambda: f"{s.carrier}: it is idle: {s.backend()['drain']}")
+                       lambda: f"{s.carrier}: it is idle: {s.backend()['drain']}", 0.25)
         time.sleep(1.5)  # until the drain has looked for idle flows at least once more
         for s, talk in idle.items():
             assert not talk.ends(talk.client, 0), s.carrier
@@ -304,15 +313,17 @@ def test_a_drain_without_a_deadline_keeps_idle_connections(sites):
 def test_connections_left_at_the_deadline_are_cut(net, start, carrier):
     with start(carrier, [FIRST]) as d, flow(net, d, carrier) as talk:
         begin = time.monotonic()
-        reply = d.ctl("drain", "r", FIRST, "--deadline", "2s")
-        assert reply["deadline_ms"] == 2000
+        reply = d.ctl("drain", "r", FIRST, "--deadline", "4s")
+        ordered = time.monotonic()
+        assert reply["deadline_ms"] == 4000
         left = []
-        while time.monotonic() < begin + 1:
+        for _ in range(2):
             talk.exchange(1000)
             left.append(backend(d)["drain"]["cut_in_ms"])
-        assert left == sorted(left, reverse=True) and left[0] <= 2000
+        ask(talk)
+        assert left == sorted(left, reverse=True) and left[0] <= 4000
         assert talk.ends(talk.client) == "rst" and talk.ends(talk.server) == "rst"
-        assert 2 <= time.monotonic() - begin < 4 * PATIENCE
+        assert begin + 4 <= time.monotonic() < ordered + 4 + 2 * PATIENCE
         assert [f["reason"] for f in d.wait_flows(1)] == ["drained"]
         wait_until(lambda: d.count_log("0 were idle and closed, 1 was cut"), 3, "a log line")
 
@@ -333,10 +344,14 @@ def test_a_deadline_can_be_changed_and_removed(net, start, carrier):
         assert d.wait_flows(1)[0]["reason"] == "drained"
 
 
+@pytest.mark.alone(reason="the client must keep an even pace")
+@pytest.mark.parametrize("carrier", [
+    c if c == GRAFT else pytest.param(c, marks=pytest.mark.long) for c in CARRIERS])
 def test_the_forecast_shows_pace_and_remaining_time(net, start, carrier):
     with start(carrier, [FIRST]) as d, flow(net, d, carrier) as talk, flow(net, d, carrier):
         for _ in range(10):  # bytes from before the drain must not count for the pace
             talk.exchange(100000)
+        ordered = time.monotonic()
         d.ctl("drain", "r", FIRST, "--deadline", "60s")
         begin, moved, seen = time.monotonic(), 0, []
         while time.monotonic() < begin + 4:
@@ -349,7 +364,8 @@ def test_the_forecast_shows_pace_and_remaining_time(net, start, carrier):
         assert 0.6 * pace < last["bytes_per_second"] < 1.4 * pace, (pace, last)
         assert max(s["bytes_per_second"] for s in seen) < 2 * pace, (pace, seen)
         assert last["flows"] == 2 and last["gone_in_ms"] is None
-        assert 54000 < last["cut_in_ms"] < 57500 and 3500 < last["since_ms"] < 8000
+        most = (time.monotonic() - ordered) * 1000
+        assert 60000 - most < last["cut_in_ms"] < 57500 and 3000 < last["since_ms"] < most
         total = d.metric("l4lb_backend_traffic_bytes_total", backend=FIRST)
         assert total == d.metric("l4lb_traffic_bytes_total")
 
@@ -360,7 +376,7 @@ def test_a_connection_with_unread_bytes_is_not_closed_as_idle(net, start):
         d.ctl("drain", "r", FIRST, "--deadline", "60s")
         # The last bytes of a window are sent in persist probes, which are seconds apart.
         wait_until(lambda: d.live_flows()[0]["idle_ms"] > (IDLE + 2) * 1000, IDLE + 25,
-                   lambda: f"no more bytes move: {d.live_flows()}, {d.flows()}")
+                   lambda: f"no more bytes move: {d.live_flows()}, {d.flows()}", 0.25)
         drain = backend(d)["drain"]
         assert (drain["flows"], drain["idle"], drain["closed_idle"]) == (1, 0, 0), drain
         d.ctl("drain", "r", FIRST, "--deadline", "1s")
@@ -370,7 +386,7 @@ def test_a_connection_with_unread_bytes_is_not_closed_as_idle(net, start):
 
 def test_queued_clients_do_not_get_a_draining_backend(net, folder, start):
     limited = [{"addr": FIRST, "max_connections": 1}]
-    with start("relay", limited, queue={"max": 10, "timeout_ms": 3000}) as d:
+    with start("relay", limited, queue={"max": 10, "timeout_ms": 5000}) as d:
         with flow(net, d, "relay") as talk:
             c = peer.client(net, folder, host=LISTEN[0], port=LISTEN[1], count=1, send=10,
                             expect="rst", deadline_ms=20000)
@@ -391,18 +407,18 @@ def test_drain_in_the_file_works_like_lbctl_drain(net, daemon):
         lanes.skip_without(GRAFT, d)
         with flow(net, d, GRAFT) as talk:
             wait_until(lambda: d.grafted() == 1, 5, "the flow is grafted")
+            ask(talk)
             # The next daemon adopts the flow, and its file says that the backend drains.
             d.crash()
             d.configure(config(GRAFT, [{"addr": FIRST, "drain": True}],
-                               timeouts={"drain_ms": 3000}))
+                               timeouts={"drain_ms": 8000}))
             d.start()
-            begin = time.monotonic()
             shown = backend(d)
             assert shown["state"] == "draining" and shown["drain"]["flows"] == 1, shown
-            assert d.count_log("drains: it has 1 flow; what is left in 3.0 s is cut") == 1
-            while time.monotonic() < begin + 1:
-                talk.exchange(100)
-            assert talk.ends(talk.client, 10) == "rst"
+            assert d.count_log("drains: it has 1 flow; what is left in 8.0 s is cut") == 1
+            talk.exchange(100)
+            ask(talk)
+            assert talk.ends(talk.client, 15) == "rst"
             assert d.wait_flows(1)[0]["reason"] == "drained"
         d.ctl("undrain", "r", FIRST)
         with flow(net, d, GRAFT) as talk:
@@ -411,7 +427,7 @@ def test_drain_in_the_file_works_like_lbctl_drain(net, daemon):
 
 def test_drain_in_the_file_has_a_deadline_only_where_the_file_sets_one(daemon):
     drained = {"addr": FIRST, "drain": True}
-    with daemon({"rules": [
+    with daemon({"acceleration": "relay", "rules": [
             {"name": "r", "listen": AT, "backends": [drained]},
             rule("s", "10.81.0.1:6971", [drained], timeouts={"drain_ms": 60000})]}) as d:
         cut_in = {b["rule"]: b["drain"]["cut_in_ms"] for b in d.ctl("backends")["backends"]}
@@ -437,8 +453,8 @@ def test_a_backend_removed_from_the_file_can_still_be_drained(sites):
             assert s.ctl("drain", "--deadline", "1s")["flows"] == 2
             for talk in (first[s], second[s]):
                 assert talk.ends(talk.client) == "rst", s.carrier
-            assert [b["backend"] for b in d.ctl("backends", "--rule", s.carrier)["backends"]] == \
-                [other]
+        wait_until(lambda: [b["backend"] for b in d.ctl("backends")["backends"]] ==
+                   [other] * len(sites), 5, "the removed backends are gone", 0.1)
 
 
 def test_lbctl_kill_ends_all_connections_of_a_backend(sites):
@@ -525,7 +541,7 @@ def test_a_server_is_taken_out_of_all_rules(daemon):
     def states(d):
         return {(b["rule"], b["backend"]): b["state"] for b in d.ctl("backends")["backends"]}
 
-    with daemon({"rules": rules}) as d:
+    with daemon({"acceleration": "relay", "rules": rules}) as d:
         assert rows(d.ctl("drain", SECOND)) == [("a", SECOND), ("b", SECOND)]
         assert states(d)["a", FIRST] == "up" and states(d)["b", SECOND] == "draining"
         assert rows(d.ctl("undrain", HOST)) == [("a", SECOND), ("b", SECOND)]
@@ -550,7 +566,7 @@ def test_a_missing_word_takes_no_server_out_of_all_rules(daemon):
     """A script's variable may be empty, and a rule may have the name of its server."""
     rules = [rule(HOST, f"10.81.0.1:{LISTEN[1]}", [FIRST]),
              rule("b", f"10.81.0.1:{LISTEN[1] + 1}", [FIRST])]
-    with daemon({"rules": rules}) as d:
+    with daemon({"acceleration": "relay", "rules": rules}) as d:
         for command, *more in (["drain"], ["disable"], ["weight", "7"]):
             assert "expected a rule's name" in d.ctl(command, "", FIRST, *more, code=1)["error"]
             assert "the name of a rule" in d.ctl(command, HOST, *more, code=1)["error"]

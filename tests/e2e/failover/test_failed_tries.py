@@ -35,13 +35,15 @@ def bad(net):
 def test_both_logs_name_each_backend_that_failed(net, daemon, bad, acceleration):
     backends = ["%s:%d" % GOOD, REFUSES, SILENT, AWAY]
     keys = {**ACCEPTED, "acceleration": acceleration, "retries": 3,
-            "timeouts": {"connect_ms": 200}}
+            "timeouts": {"connect_ms": 700}}
     with daemon({"rules": [rule("r", "%s:%d" % AT, backends, **keys)]}) as d:
         for _ in backends:
             with Talk(net, AT, GOOD) as talk:
                 talk.exchange(100000)
                 if acceleration == "graft":
-                    wait_until(d.grafted, 5, "the flow is grafted")
+                    client = "%s:%d" % talk.client.getsockname()
+                    wait_until(lambda c=client: d.live_flows("--client", c, "--carrier", "graft"),
+                               5, "the flow is grafted", 0.05)
                 talk.finish()
         flows = d.wait_flows(len(backends))
         for f in flows:

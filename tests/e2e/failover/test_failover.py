@@ -3,7 +3,6 @@
 Failover as operators test it: nginx servers fail in four ways while wrk sends requests. Only
 requests that were in flight at the failed server may fail.
 """
-import os
 import re
 import signal
 import shutil
@@ -20,8 +19,6 @@ from lbtest.process import wait_until
 LISTEN, BACK = 7190, 8190
 PORTS = [BACK + i for i in range(4)]
 CONNECTIONS = 16
-# Longer with LB_FAILOVER_SECONDS=40.
-SECONDS = max(22, int(os.environ.get("LB_FAILOVER_SECONDS", "22")))
 CHECK = {"enabled": True, "interval_ms": 200, "timeout_ms": 200, "protocol": "http", "rise": 2,
          "fall": 2}
 # Seconds until a dead backend is down, as docs/health.md says, and 0.3 for a busy machine.
@@ -84,6 +81,7 @@ class Dead:
         self.d, self.name = d, f"{BACKEND_ADDR[4]}:{port}"
         wait_status(d, 0, BOUND, backend=self.name)
         self.since, self.until = time.time(), None
+        time.sleep(0.5)  # clients come meanwhile
 
     def ends(self):
         """The backend is about to come back."""
@@ -102,49 +100,41 @@ def errors_of(wrk):
 
 
 @pytest.mark.parametrize("acceleration", ["auto", pytest.param("relay", marks=pytest.mark.long)])
+@pytest.mark.alone(reason="measures how soon checks notice, under full load")
 def test_only_requests_in_flight_fail_when_servers_die_in_four_ways(net, daemon, folder, servers,
                                                                     acceleration):
     d = daemon({"rules": [rule("r", f"{LB_ADDR[4]}:{LISTEN}",
                                [f"{BACKEND_ADDR[4]}:{p}" for p in PORTS], health_check=CHECK,
                                timeouts={"connect_ms": 500}, acceleration=acceleration)]}).start()
     wait_until(lambda: d.metric("l4lb_backend_health_status") == 4, 3, "all backends are up")
-    wrk = net.start(CLIENT, "wrk", ["wrk", "-t1", f"-c{CONNECTIONS}", f"-d{SECONDS}s",
+    wrk = net.start(CLIENT, "wrk", ["wrk", "-t1", f"-c{CONNECTIONS}", "-d120s",
                                     "--timeout", "30s", "-H", "Connection: close",
                                     f"http://{LB_ADDR[4]}:{LISTEN}/"], folder)
-    begin = time.monotonic()
-
-    def until(seconds):
-        time.sleep(max(0, begin + seconds - time.monotonic()))
-    until(2)
+    wait_until(lambda: all(connections(d, p) > 100 for p in PORTS), 10, "all serve", 0.1)
     servers[0].signal(signal.SIGKILL)
     killed = Dead(d, PORTS[0])
-    until(4)
     servers[1].signal(signal.SIGSTOP)
     stopped = Dead(d, PORTS[1])
-    until(6)
     hole = f"chain c {{ type filter hook input priority 0; tcp dport {PORTS[2]} drop; }}"
     with net.nft(BACKEND, hole):
         holed = Dead(d, PORTS[2])
-        until(8)
         for dead in (killed, stopped, holed):
             dead.ends()
     servers[0].process.wait(5)
     servers[0].start()
-    until(9)
     servers[1].signal(signal.SIGCONT)
     wait_status(d, 4, 3)
-    until(11)
     reject = f"chain c {{ type filter hook input priority 0; tcp dport {PORTS[3]} reject with " \
              "tcp reset; }"
     with net.nft(BACKEND, reject):
         rejecting = Dead(d, PORTS[3])
-        until(13)
         rejecting.ends()
     wait_status(d, 4, 3)
-    until(15)
+    time.sleep(1)
     before = [connections(d, p) for p in PORTS]
-    until(SECONDS - 1)
+    time.sleep(3)
     shares = [connections(d, p) - b for p, b in zip(PORTS, before)]
+    wrk.signal(signal.SIGINT)
     assert wrk.wait(60) == 0
     out = wrk.stdout
     connect, read, write, timeout = errors_of(out)

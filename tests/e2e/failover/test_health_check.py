@@ -78,7 +78,8 @@ def one_rule(check, count=1, **keys):
 
 
 def rules_of(kinds):
-    return {"rules": [rule(kind, f"{LB_ADDR[4]}:{LISTEN + i}", [addr(i)],
+    return {"acceleration": "relay",
+            "rules": [rule(kind, f"{LB_ADDR[4]}:{LISTEN + i}", [addr(i)],
                            health_check=KINDS[kind][0]) for i, kind in enumerate(kinds)]}
 
 
@@ -110,22 +111,22 @@ def test_a_failed_check_is_logged_once_with_its_cause(daemon, serve):
 
 def test_a_backend_goes_down_and_up_after_the_configured_number_of_checks(daemon, serve):
     b = serve(BACK, backends.good)
-    d = daemon(one_rule(HTTP)).start()
+    d = daemon(one_rule(HTTP, acceleration="relay")).start()
     wait_until(lambda: d.metric("l4lb_backend_health_checks_total") >= 1, 3, "a first check")
     for _ in range(2):
         b.serve = backends.http(b"HTTP/1.1 500 No\r\n\r\n")
-        wait_status(d, 0, (2 * INTERVAL * 1.1 + 500) / 1000)
+        wait_status(d, 0, 5)
         b.serve = backends.good
-        wait_status(d, 1, (1.5 * INTERVAL * 1.1 + 500) / 1000)
+        wait_status(d, 1, 5)
+    d.stop()
     assert downs(d) == [("status 500", "3")] * 2
     assert d.count_log(r"is up again after \d+\.\d s; 1 of 1 take flows") == 2
-    d.stop()
 
 
 def test_one_failure_less_than_fall_changes_nothing(daemon, serve):
     answers = iter([backends.good] + 50 * [backends.resets, backends.resets, backends.good])
     serve(BACK, lambda conn, stop: next(answers)(conn, stop))
-    d = daemon(one_rule({**HTTP, "interval_ms": 50})).start()
+    d = daemon(one_rule({**HTTP, "interval_ms": 50}, acceleration="relay")).start()
     wait_until(lambda: d.metric("l4lb_backend_health_check_failures_total") >= 8, 5, "failures")
     assert not downs(d)
     d.stop()
@@ -226,20 +227,25 @@ def test_a_backup_serves_only_while_all_other_backends_are_down(net, daemon, ser
 
 def test_slow_start_raises_the_share_of_a_recovered_backend_gradually(net, daemon, serve):
     b = [serve(BACK + i, speak) for i in range(2)]
-    d = daemon(one_rule({**HTTP, "slow_start_ms": 3000}, count=2, acceleration="relay")).start()
+    d = daemon(one_rule({**HTTP, "slow_start_ms": 6000}, count=2, acceleration="relay")).start()
     wait_until(lambda: d.metric("l4lb_backend_health_checks_total") >= 2, 3, "first checks")
     assert ask(net, 20) == {str(BACK): 10, str(BACK + 1): 10}
     b[1].close()
     wait_status(d, 1, 3)
+    before = time.monotonic()
     serve(BACK + 1, speak)
     wait_status(d, 2, 3)
-    begin, shares = time.monotonic(), []
-    while time.monotonic() < begin + 3:
-        shares.append(ask(net, 34).get(str(BACK + 1), 0))
-        time.sleep(0.2)
-    early, late = shares[0], shares[-3:]
-    assert early <= 4 and min(late) >= 9, shares
-    time.sleep(0.5)
+    after = time.monotonic()
+
+    def share(seconds):
+        """How many of 34 clients the backend is due, so long after its recovery."""
+        weight = min(max(seconds / 6, 0), 1)
+        return 34 * weight / (1 + weight)
+    while (begin := time.monotonic()) < after + 7:
+        got = ask(net, 34).get(str(BACK + 1), 0)
+        # The weight rises in steps, and each step begins the round anew.
+        assert share(begin - after - 1) - 4 <= got <= share(time.monotonic() - before) + 4
+        time.sleep(0.5)
     assert ask(net, 40) == {str(BACK): 20, str(BACK + 1): 20}
     d.stop()
 
@@ -278,7 +284,7 @@ def test_flows_of_a_failed_backend_are_kept_or_reset(request, daemon, serve, car
 
 def test_disabled_checks_do_not_contact_the_backend(daemon, serve):
     b = serve(BACK, backends.good)
-    d = daemon(one_rule({**CHECK, "enabled": False})).start()
+    d = daemon(one_rule({**CHECK, "enabled": False}, acceleration="relay")).start()
     time.sleep(3 * INTERVAL / 1000)
     assert b.connections == 0
     assert d.metric("l4lb_backend_health_status") == 1
@@ -323,14 +329,15 @@ def test_an_ipv6_backend_is_checked_and_an_ipv6_client_counted(net, daemon):
 def test_forty_rules_with_every_other_backend_down(daemon, serve):
     for i in range(0, 40, 2):
         serve(BACK + i, backends.silent)
-    d = daemon({"rules": [rule(f"r{i}", f"{LB_ADDR[4]}:{LISTEN + i}", [addr(i)], health_check=CHECK)
+    d = daemon({"rules": [rule(f"r{i}", f"{LB_ADDR[4]}:{LISTEN + i}", [addr(i)],
+                               health_check=PATIENT, acceleration="relay")
                           for i in range(40)]}).start()
     want = {f"r{i}": 1 - i % 2 for i in range(40)}
 
     def states():
         return {dict(labels)["rule"]: value for (name, labels), value in d.metrics().items()
                 if name == "l4lb_backend_health_status"}
-    wait_until(lambda: states() == want, INTERVAL / 1000 + 0.5, lambda: f"{want}, not {states()}")
+    wait_until(lambda: states() == want, 3, lambda: f"{want}, not {states()}", 0.1)
     time.sleep(2 * INTERVAL / 1000)
     assert d.count_log("is down") == 20 and d.count_log("is up") == 0
     d.stop()

@@ -89,7 +89,7 @@ def served_by(net):
 
 def wait_served(net, *addrs):
     wait_until(lambda: served_by(net) == set(addrs), 15,
-               lambda: f"{addrs} serve; it is {served_by(net)}")
+               lambda: f"{addrs} serve; it is {served_by(net)}", 0.1)
 
 
 @pytest.mark.parametrize("port", [BACK, "http"])

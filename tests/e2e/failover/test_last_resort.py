@@ -230,8 +230,8 @@ def test_an_ejection_is_cut_short_when_the_last_backend_resets_its_clients(net, 
 # --- retries: each --------------------------------------------------------------------------------
 
 
-@pytest.mark.parametrize("path, balance", [
-    ("graft", METHODS[0]), *((path, balance) for path in ("relay", "nat") for balance in METHODS)])
+@every_path
+@pytest.mark.parametrize("balance", METHODS)
 def test_each_finds_the_one_backend_that_works(net, begin, serve, balance):
     serve(39)
     d = begin([addr(i) for i in range(40)], retries="each", balance=balance)
@@ -272,7 +272,7 @@ def test_a_client_waits_for_a_full_backend_after_its_tries(net, begin, serve, de
     serve(0, echoes)
     d = begin([addr(i) for i in range(dead + 1)], balance="first", retries=retries,
               backend_connection_limit=1, queue={"max": 5, "timeout_ms": "1min"},
-              timeouts={"connect_ms": 200 if dead == 1 else 5000})
+              timeouts={"connect_ms": 700 if dead == 1 else 5000})
     with talk(net) as first, net.connect(*TO) as second:
         second.sendall(b"?")
         tries = max(dead, 0 if retries == "each" else retries + 1)

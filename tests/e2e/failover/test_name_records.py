@@ -59,7 +59,7 @@ def zones(net):
 
 
 def config(resolve, backends=(f"a.test:{BACK}",), **keys):
-    return {"graft": {"max_flows": 256},
+    return {"graft": {"max_flows": 256}, "acceleration": "relay",
             "rules": [rule("r", f"{LB_ADDR[4]}:{LISTEN}", list(backends), resolve=resolve, **keys)]}
 
 
@@ -84,11 +84,12 @@ def wait_served(net, want, seconds=5, count=12):
         nonlocal got
         got = {ask(net) for _ in range(count)}
         return got == want
-    wait_until(served, seconds, lambda: f"{want} serve; it is {got}")
+    wait_until(served, seconds, lambda: f"{want} serve; it is {got}", 0.1)
 
 
 # Ways to find out that a backend has failed.
-FAILS = [{"acceleration": "relay"}, {"health_check": {"enabled": True, "interval_ms": 200}},
+FAILS = [{"acceleration": "relay"},
+         {"acceleration": "auto", "health_check": {"enabled": True, "interval_ms": 200}},
          {"acceleration": "nat"}]
 
 
@@ -130,9 +131,9 @@ def test_look_ups_of_a_dead_backend_are_a_second_apart(daemon, net, folder, back
     zone = zones({"a.test": [("A", LONG, ADDRS[0])]})
     check = {"enabled": True, "interval_ms": 20, "timeout_ms": 10}
     d = daemon(config(SLOW, health_check=check), wrap=dns.wrap(folder)).start()
-    before = zone.asked
+    begin, before = time.monotonic(), zone.asked
     time.sleep(4)
-    assert 1 <= zone.asked - before <= 5
+    assert 1 <= zone.asked - before <= time.monotonic() - begin + 1.5
     d.stop()
 
 
@@ -163,7 +164,7 @@ def test_an_address_that_fails_once_in_a_while_stays(daemon, net, folder, backen
     for addr in ADDRS[:2]:
         backends(addr).serve = lambda conn, stop: conn.close()
     zones({"a.test": [("A", LONG, addr) for addr in ADDRS[:2]]})
-    d = daemon(config(SLOW), wrap=dns.wrap(folder)).start()
+    d = daemon(config(SLOW, acceleration="auto"), wrap=dns.wrap(folder)).start()
     for _ in range(20):
         ask(net)
     time.sleep(0.5)
@@ -211,11 +212,11 @@ def test_a_service_keeps_its_servers_while_one_host_has_no_answer(daemon, net, f
     zone = zones({
         "one.test": [("A", 1, ADDRS[0])], "two.test": [("A", 1, ADDRS[1])],
         SERVICE: [("SRV", 1, (1, 1, BACK, "one.test")), ("SRV", 1, (1, 1, BACK, "two.test"))]})
-    d = daemon(config({**SLOW, "timeout_ms": 500}, [SERVICE]), wrap=dns.wrap(folder)).start()
+    d = daemon(config({**SLOW, "timeout_ms": 1500}, [SERVICE]), wrap=dns.wrap(folder)).start()
     wait_served(net, at(*ADDRS[:2]))
     find = zone.answer
     zone.answer = lambda query: [] if b"\x03two" in query else find(query)
-    wait_until(lambda: d.count_log(f"{SERVICE} cannot be looked up: "), 5, lambda: d.log)
+    wait_until(lambda: d.count_log(f"{SERVICE} cannot be looked up: "), 10, lambda: d.log)
     wait_served(net, at(*ADDRS[:2]))
     zone.answer = find
     wait_until(lambda: d.count_log("can be looked up again"), 8, lambda: d.log)
@@ -226,12 +227,13 @@ def test_bad_answers_do_not_change_a_service(daemon, net, folder, backends, zone
     backends(ADDRS[0])
     zone = zones({"one.test": [("A", 1, ADDRS[0])],
                   SERVICE: [("SRV", 1, (1, 1, BACK, "one.test"))]})
-    d = daemon(config({**SLOW, "interval_ms": 1000, "timeout_ms": 400}, [SERVICE]),
+    d = daemon(config({**SLOW, "interval_ms": 1000, "timeout_ms": 1000}, [SERVICE]),
                wrap=dns.wrap(folder)).start()
     for kind, answer in dns.BAD.items():
         zone.answer = answer
         before = d.metric("l4lb_backend_lookup_failures_total")
-        wait_until(lambda: d.metric("l4lb_backend_lookup_failures_total") > before + 1, 10, kind)
+        wait_until(lambda: d.metric("l4lb_backend_lookup_failures_total") > before + 1, 20, kind,
+                   every=0.2)
         assert ask(net) == f"{ADDRS[0]}:{BACK}", kind
     d.stop()
 
@@ -336,7 +338,7 @@ def test_the_other_targets_follow_dns_while_one_fails(daemon, folder, zones, c_a
     zone.answer = lambda q: (dns.BAD[kind] if q[12:16] in broken else find)(q)
 
     def wait_for(addrs, log):
-        wait_until(lambda: set(rows(d)) == addrs and d.count_log(log), 15, lambda: d.log)
+        wait_until(lambda: set(rows(d)) == addrs and d.count_log(log), 15, lambda: d.log, 0.2)
     with daemon(config({"timeout_ms": 1000}, [SERVICE]), wrap=dns.wrap(folder) + c_ares) as d:
         wait_for(at(*ADDRS[:2]), r"only for the target new.test \(no address yet\);")
         # A target keeps its address, also when its record gets another port.

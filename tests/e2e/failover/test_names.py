@@ -105,7 +105,7 @@ def are_serving(net, addrs, count=24):
 def follow(net, server, addrs, **names):
     """Changes the name's addresses; soon new flows go to these addresses only."""
     server.set(**(names or {"a": addrs}))
-    wait_until(lambda: are_serving(net, addrs), SOON, f"new flows go to {addrs}", every=0.05)
+    wait_until(lambda: are_serving(net, addrs), SOON, f"new flows go to {addrs}", every=0.2)
 
 
 # --- changes of address ---------------------------------------------------------------------------
@@ -175,7 +175,7 @@ def test_names_in_the_hosts_file_are_followed(daemon, net, folder, server, echo)
     assert served_by(net) == ADDRS[0]
     # Written in place: the bind mount refers to this inode, not to the file's name.
     hosts.write_text(f"127.0.0.1 localhost\n{ADDRS[1]} a.test\n")
-    wait_until(lambda: are_serving(net, ADDRS[1:2]), SOON, "the other one", every=0.05)
+    wait_until(lambda: are_serving(net, ADDRS[1:2]), SOON, "the other one", every=0.2)
     d.stop()
 
 
@@ -215,7 +215,8 @@ def test_a_grafted_flow_to_a_removed_address_survives_a_kill_of_the_daemon(daemo
 @pytest.mark.parametrize("kind", dns.BAD)
 def test_a_bad_name_server_does_not_disturb_clients(daemon, net, folder, server, echo, kind):
     server.set(a=ADDRS[:2])
-    d = daemon(config({**ALL, "timeout_ms": 500}), wrap=dns.wrap(folder)).start()
+    d = daemon(config({**ALL, "timeout_ms": 1000}, acceleration="relay"),
+               wrap=dns.wrap(folder)).start()
     old = Flow(net)
     server.close()
     bad = dns.BadServer(net, dns.BAD[kind])
@@ -231,7 +232,7 @@ def test_a_bad_name_server_does_not_disturb_clients(daemon, net, folder, server,
     assert d.metric("l4lb_backend_lookup_failures_total") >= 1
     server.start()
     server.set(a=ADDRS[2:4])
-    wait_until(lambda: are_serving(net, ADDRS[2:4]), 6 + SOON, "it has recovered", every=0.05)
+    wait_until(lambda: are_serving(net, ADDRS[2:4]), 6 + SOON, "it has recovered", every=0.2)
     assert d.count_log("can be looked up again") == 1
     assert d.count_log("cannot be looked up") == 1
     old.exchange()
@@ -245,7 +246,7 @@ def test_the_daemon_stops_at_once_while_a_look_up_hangs(daemon, net, folder, ser
     server.close()
     bad = dns.BadServer(net, dns.BAD["silent"])
     try:
-        wait_until(lambda: bad.asked, 5, "it asks")
+        wait_until(lambda: bad.asked, 30, "it asks")
         d.stop(seconds=LOOK_UP / 3)
     finally:
         bad.close()
@@ -256,7 +257,7 @@ def test_a_start_that_waits_for_a_look_up_can_be_stopped(daemon, net, folder, se
     bad = dns.BadServer(net, dns.BAD["silent"])
     try:
         d = daemon(config({**ALL, "timeout_ms": LOOK_UP * 1000}), wrap=dns.wrap(folder)).spawn()
-        wait_until(lambda: bad.asked, 5, "it asks")
+        wait_until(lambda: bad.asked, 30, "it asks")
         d.process.signal(15)
         assert d.process.wait(LOOK_UP / 3) == 3
         d.forget()
@@ -279,7 +280,7 @@ def test_an_optional_name_may_get_its_address_after_the_start(daemon, net, folde
     assert are_serving(net, ADDRS[:1])
     assert d.metric("l4lb_backend_health_status", backend=f"b.test:{BACK}") == 0
     server.set(b=ADDRS[1:2])
-    wait_until(lambda: are_serving(net, ADDRS[:2]), 5 + SOON, "both", every=0.05)
+    wait_until(lambda: are_serving(net, ADDRS[:2]), 5 + SOON, "both", every=0.2)
     d.stop()
 
 
@@ -288,7 +289,7 @@ def test_an_optional_name_may_get_its_address_after_the_start(daemon, net, folde
 
 def test_each_current_address_is_checked_exactly_once_per_interval(daemon, net, folder, server):
     interval = 200
-    check = {"enabled": True, "interval_ms": interval, "timeout_ms": 150, "rise": 1, "fall": 2}
+    check = {"enabled": True, "interval_ms": interval, "timeout_ms": 3000, "rise": 1, "fall": 2}
     each = {addr: Backend(net, BACK, greets, addr) for addr in ADDRS[:4]}
     try:
         server.set(a=ADDRS[:2])
@@ -303,13 +304,15 @@ def test_each_current_address_is_checked_exactly_once_per_interval(daemon, net, 
             settle(ADDRS[:4])
             settle(ADDRS[1:2])
         settle(ADDRS[1:4])
-        time.sleep(0.3)
+        time.sleep(1)
+        begin = time.monotonic()
         before = {addr: b.connections for addr, b in each.items()}
-        time.sleep(3)
+        wait_until(lambda: all(each[a].connections >= before[a] + 15 for a in ADDRS[1:4]), 10,
+                   "15 checks of each address")
         checks = {addr: b.connections - before[addr] for addr, b in each.items()}
         assert checks[ADDRS[0]] == 0, checks
-        for addr in ADDRS[1:4]:
-            assert 3000 / interval * 0.7 <= checks[addr] <= 3000 / interval * 1.2, checks
+        # Two checks may have waited in the backend's backlog at the beginning.
+        assert max(checks.values()) <= (time.monotonic() - begin) * 1000 / interval * 1.2 + 2
         # Each address has its own health status.
         each[ADDRS[2]].close()
         wait_status(d, 2, 3)
@@ -332,7 +335,7 @@ def test_limits_hold_for_an_address_that_is_removed_and_returns(daemon, net, fol
     wait_until(lambda: d.count_log(f"stands for {ADDRS[0]}"), SOON, "it is back")
     with pytest.raises(ConnectionResetError):
         net.connect(LB_ADDR[4], LISTEN).recv(1)
-    wait_until(lambda: d.flows("r")[-1]["reason"] == "backend_limit", 3, "its line")
+    wait_until(lambda: any(f["reason"] == "backend_limit" for f in d.flows("r")), 5, "its line")
     old[0].end()
     wait_until(lambda: d.metric("l4lb_backend_active_connections") == 1, 3, "it has ended")
     assert served_by(net) == ADDRS[0]
@@ -372,9 +375,10 @@ def test_a_hundred_changes_under_load_leak_nothing_and_fail_no_request(daemon, n
     nginx = net.start(BACKEND, "nginx", ["nginx", "-c", str(folder / "nginx.conf")], folder)
     names = [f"n{i}" for i in range(NAMES)]
     server.set(**{n: [ADDRS[i % 8]] for i, n in enumerate(names)})
-    check = {"enabled": True, "interval_ms": 500, "timeout_ms": 400}
+    check = {"enabled": True, "interval_ms": 500, "timeout_ms": 5000}
     d = daemon(config(ALL, names=names, health_check=check,
                       passive_health={"enabled": True}), wrap=dns.wrap(folder)).start()
+    wait_status(d, NAMES, 10)
     loads = [wrk(net, folder, "kept"), wrk(net, folder, "closing", "-H", "Connection: close")]
     time.sleep(2)
 

@@ -87,13 +87,13 @@ def test_a_backend_that_resets_its_flows_is_ejected_for_longer_each_time(net, da
     bad = serve(1, resets_when_asked)
     d = daemon(config(2)).start()
     assert ask(net, 6) == {str(BACK): 3, "": 3}
-    wait_status(d, 0, 1, backend=addr(1))
+    wait_status(d, 0, 5, backend=addr(1))
     begin = time.monotonic()
     assert ask(net, 20) == {str(BACK): 20}
     wait_status(d, 1, 5, backend=addr(1))
     assert time.monotonic() - begin < EJECT / 1000 + 1.5
     assert ask(net, 6) == {str(BACK): 3, "": 3}
-    wait_status(d, 0, 1, backend=addr(1))
+    wait_status(d, 0, 5, backend=addr(1))
     bad.serve = speaks
     wait_status(d, 1, 15, backend=addr(1))
     assert ask(net, 20) == {str(BACK): 10, str(BACK + 1): 10}
@@ -125,7 +125,7 @@ def test_failed_connects_eject_a_backend_and_no_client_notices(net, daemon, serv
     serve(0, speaks)  # nothing listens at the other backend's port
     d = daemon(config(2, {**PASSIVE, "eject_ms": 60000})).start()
     assert ask(net, 20) == {str(BACK): 20}
-    wait_status(d, 0, 1, backend=addr(1))
+    wait_status(d, 0, 5, backend=addr(1))
     # Until the health thread has run, every client may still try the failing backend.
     failed = d.metric("l4lb_backend_connect_failures_total", backend=addr(1))
     assert 3 <= failed <= 20
@@ -138,9 +138,9 @@ def test_connect_timeouts_eject_a_backend(net, daemon, serve):
     serve(0, speaks)
     hole = f"chain c {{ type filter hook input priority 0; tcp dport {BACK + 1} drop; }}"
     with net.nft(BACKEND, hole):
-        d = daemon(config(2, timeouts={"connect_ms": 100})).start()
+        d = daemon(config(2, timeouts={"connect_ms": 500})).start()
         assert ask(net, 8) == {str(BACK): 8}
-        wait_status(d, 0, 1, backend=addr(1))
+        wait_status(d, 0, 5, backend=addr(1))
         d.stop()
 
 
@@ -173,6 +173,7 @@ def test_ejections_stop_at_the_configured_share_and_before_the_last_backend(net,
         serve(i, resets_when_asked)
     d = daemon(config(4, passive={**PASSIVE, "eject_ms": 60000})).start()
     assert ask(net, 60) == {"": 60}
+    wait_status(d, 2, 5)
     time.sleep(0.2)
     assert d.metric("l4lb_backend_health_status") == 2
     d.stop()
@@ -205,12 +206,12 @@ def test_a_backend_returns_only_when_its_health_check_agrees(net, daemon, serve)
     serve(1, resets_when_asked)
     d = daemon(config(2, health_check=check)).start()
     assert ask(net, 6) == {str(BACK): 3, "": 3}
-    wait_status(d, 0, 1, backend=addr(1))
+    wait_status(d, 0, 5, backend=addr(1))
     health.serve = backends.resets
-    wait_status(d, 0, 2, backend=addr(0))
+    wait_status(d, 0, 5, backend=addr(0))
     # The ejection is over, but the health checks still fail.
     time.sleep(EJECT / 1000 + 0.3)
     assert d.metric("l4lb_backend_health_status") == 0
     health.serve = backends.good
-    wait_status(d, 2, 2)
+    wait_status(d, 2, 5)
     d.stop()

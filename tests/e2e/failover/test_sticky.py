@@ -14,7 +14,7 @@ table = Table()
 ONE, OTHER = PROBE[4], CLIENT_ADDR[4]
 ON = {"enabled": True}
 ALL = {"ipv4_prefix": 0, "ipv6_prefix": 0}
-CHECK = {"interval_ms": 50, "timeout_ms": 1000 * PATIENCE, "rise": 1, "fall": 1}
+CHECK = {"interval_ms": 50, "timeout_ms": 5000 * PATIENCE, "rise": 1, "fall": 1}
 
 
 def mute(s, side, packets):

@@ -63,11 +63,15 @@ def connects(net, to, source=None, seconds=0.3):
     return net.call(CLIENT, client)
 
 
+def is_established(sock):
+    return sock.getsockopt(socket.IPPROTO_TCP, socket.TCP_INFO, 1) == b"\1"
+
+
 def hammer(net, to, rate, seconds, sources=(None,), patience=0.8, answer=b"y"):
     """
     Opens <rate> connections per second at even intervals, from <sources> in turn, and gives up on
-    each after <patience> seconds. Returns how many were answered with <answer>, by source, and the
-    time from the first to the last connect.
+    a handshake after <patience> seconds. Returns how many were answered with <answer>, by source,
+    and the time from the first connect to the last connect or answer.
     """
     def clients():
         answered = dict.fromkeys(sources, 0)
@@ -90,12 +94,15 @@ def hammer(net, to, rate, seconds, sources=(None,), patience=0.8, answer=b"y"):
                 s, source, _ = open_now.pop(fd)
                 try:
                     answered[source] += s.recv(1) == answer
+                    last = time.monotonic()
                 except OSError:
                     pass
                 s.close()
             for fd, (s, source, since) in list(open_now.items()):
                 if now - since < patience:
                     break
+                if now - since < 5 * PATIENCE and is_established(s):
+                    continue
                 open_now.pop(fd)
                 s.close()
         poll.close()

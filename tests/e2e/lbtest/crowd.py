@@ -9,7 +9,9 @@ import socket
 import threading
 import time
 
-PATIENCE_S = 0.4
+from .clients import is_established
+
+HANDSHAKE_S, ANSWER_S = 0.4, 3  # how long a client of a Crowd waits
 
 
 class Crowd:
@@ -57,12 +59,13 @@ class Crowd:
                     due[i] -= 1
                     self._connect(self.targets[i])
             last = now
-            for fd, events in self._poll.poll(0.001, 512):
+            for fd, events in self._poll.poll(0.003, 512):
                 self._go_on(fd, events)
             for fd, (s, since) in list(self._open.items()):
-                if now - since < PATIENCE_S:
+                if now - since < HANDSHAKE_S:
                     break
-                self._close(fd, s)
+                if now - since > ANSWER_S or not is_established(s):
+                    self._close(fd, s)
         self._poll.close()
 
     def _connect(self, to):
@@ -70,8 +73,8 @@ class Crowd:
         s.setblocking(False)
         s.bind((self.sources[self.opened % len(self.sources)], 0))
         self.opened += 1
-        s.connect_ex(to)
         self._open[s.fileno()] = (s, time.monotonic())
+        s.connect_ex(to)
         self._poll.register(s, select.EPOLLOUT)
 
     def _go_on(self, fd, events):
@@ -96,9 +99,9 @@ class Crowd:
         s.setsockopt(socket.SOL_SOCKET, socket.SO_LINGER, b"\1\0\0\0\0\0\0\0")
         s.close()
 
-    def count(self, begin, end):
-        """How many connections were answered between <begin> and <end>."""
-        return sum(begin <= answer < end for _, answer in self.served)
+    def between(self, begin, end):
+        """The connections that began and were answered in this time."""
+        return [c for c in self.served if begin <= c[0] and c[1] < end]
 
     def excess(self, rate):
         """See excess()."""
@@ -166,8 +169,8 @@ class Insistent:
         s.setblocking(False)
         # Reset at the end: ports in TIME_WAIT would run out.
         s.setsockopt(socket.SOL_SOCKET, socket.SO_LINGER, b"\1\0\0\0\0\0\0\0")
-        s.connect_ex(self.to)
         self._open[s.fileno()] = (s, time.monotonic())
+        s.connect_ex(self.to)
         self._poll.register(s, select.EPOLLOUT)
 
     def _go_on(self, fd, events):

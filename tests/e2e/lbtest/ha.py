@@ -34,6 +34,7 @@ def open_one(to, source, seconds):
         if source:
             s.bind((source, 0))
         s.connect(to)
+        s.settimeout(max(seconds, 1.5))  # unlike the handshake, the answer waits for processes
         return s, s.makefile("rb").readline().decode().strip()
     except BaseException:
         s.close()
@@ -41,7 +42,7 @@ def open_one(to, source, seconds):
 
 
 class Steady:
-    """One client after the other, 50 per second. Each gives up after PATIENCE seconds."""
+    """One client after the other, 50 per second. A handshake may take PATIENCE seconds."""
 
     PATIENCE = 0.2
 

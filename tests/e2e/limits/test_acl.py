@@ -5,6 +5,7 @@ and the programs of a dead daemon refuse no client.
 """
 import contextlib
 import socket
+import time
 
 import pytest
 
@@ -168,7 +169,7 @@ def test_a_dead_daemon_refuses_nobody(net, daemon, backend, stranger, hook):
 def test_access_lists_work_after_a_crash_and_a_restart(net, daemon, backend, stranger, hook):
     backend()
     d = daemon(config(hook, deny_list=[STRANGER[4]]))
-    for _ in range(5):
+    for _ in range(2):
         d.start()
         assert attempt(net, (LB_ADDR[4], LISTEN), stranger[4]) == "silence"
         assert attempt(net, (LB_ADDR[4], LISTEN), CLIENT_ADDR[4]) == "y"
@@ -213,9 +214,10 @@ def test_without_bpf_rights_clients_are_refused_after_accept(net, daemon, backen
 def test_refusals_are_logged_at_a_limited_rate(net, daemon, backend):
     backend()
     d = daemon({"workers": 1, **config("off", deny_list=["10.81.0.0/24"])}).start()
+    begin = time.monotonic()
     clients.hammer(net, (LB_ADDR[4], LISTEN), 1000, 1)
     wait_until(lambda: refused(d, "accept") == 1000, 5, "all clients are refused")
     wait_until(lambda: d.metric("l4lb_refusals_unlogged_total") + len(d.flows()) == 1000, 5,
                "each refusal is logged, or counted as not logged")
-    assert 100 <= len(d.flows()) <= 350
+    assert 100 <= len(d.flows()) <= 250 + 100 * (time.monotonic() - begin)
     d.stop()

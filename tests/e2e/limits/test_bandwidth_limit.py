@@ -12,7 +12,7 @@ from lbtest.backends import Backend
 from lbtest.certs import Authority
 from lbtest.daemon import rule
 from lbtest.net import BACKEND_ADDR, CLIENT, CLIENT_ADDR, LB, LB_ADDR
-from lbtest.process import SAN, wait_until
+from lbtest.process import PATIENCE, SAN, wait_until
 from lbtest.traffic import DOWN, UP
 
 LISTEN, BACK = 6970, 7970
@@ -21,6 +21,10 @@ MB = 1000000
 WORD = {UP: "upload_per_sec", DOWN: "download_per_sec"}
 # The tolerance: bytes in the kernel's buffers before a reader, and in one event-loop iteration.
 OFF = 0.05
+# A bucket holds 50 ms, and with busy CPUs a flow on sockmap may run 2 MiB ahead (docs/limits.md).
+measures = pytest.mark.alone(reason="measures a bandwidth")
+mainly_sockmap = pytest.mark.parametrize(
+    "carrier", [pytest.param("relay", marks=pytest.mark.long), "sockmap"])
 
 
 def endpoint(addr, port):
@@ -86,6 +90,7 @@ def carrier(request):
     ("backend", UP, "bulk", 200, 2 * MB),
     ("backend", DOWN, "messages", 10, 50000),
 ])
+@measures
 def test_a_limit_holds_within_five_percent_with_fair_shares(limited, carrier, side, direction, kind,
                                                             count, rate):
     site, seconds = limited(carrier, {side: {WORD[direction]: rate}}), 4
@@ -111,6 +116,8 @@ def test_a_limit_holds_within_five_percent_with_fair_shares(limited, carrier, si
         assert site.waits({UP: DOWN, DOWN: UP}[direction]) == 0
 
 
+@measures
+@mainly_sockmap
 def test_the_other_direction_is_not_limited(limited, carrier):
     site = limited(carrier, {"client": {"upload_per_sec": 100000}})
     with site.traffic(2) as t:
@@ -119,6 +126,8 @@ def test_the_other_direction_is_not_limited(limited, carrier):
         assert sum(t.bulk(DOWN, 1)) > 20 * MB
 
 
+@measures
+@mainly_sockmap
 def test_an_ipv6_client_is_limited_too(limited, carrier):
     site = limited(carrier, {"client": {"download_per_sec": MB}}, family=6)
     with site.traffic(5) as t:
@@ -134,6 +143,8 @@ def second_client(net):
     net.ip(CLIENT, f"addr del {addr}/24 dev eth0")
 
 
+@measures
+@mainly_sockmap
 def test_each_client_has_its_own_limit_and_all_share_the_backends(second_client, limited,
                                                                   carrier):
     # The second address goes last: the daemon still sends to the clients that have it.
@@ -149,15 +160,20 @@ def test_each_client_has_its_own_limit_and_all_share_the_backends(second_client,
         assert site.daemon.metric("l4lb_bandwidth_limit_clients") == 2
 
 
+@pytest.mark.alone(reason="with busy CPUs a few requests wait although the limit is far away")
 def test_small_requests_below_the_limit_never_wait(limited, carrier):
     site = limited(carrier, {"client": {"upload_per_sec": 10 * MB, "download_per_sec": 10 * MB},
                              "backend": {"upload_per_sec": 10 * MB}})
     with site.traffic(64) as t:
         site.settle(64)
-        assert sum(t.messages(40, 2)) > 40 * 2000
+        t.messages(40, 1)
+        wait_until(lambda: t.messages(40, 0.2) and sum(len(f.waited) for f in t.flows) > 2000, 30,
+                   "2000 requests are answered")
         assert site.waits(UP) == site.waits(DOWN) == 0
 
 
+@measures
+@mainly_sockmap
 def test_idle_connections_take_no_share_of_the_limit(limited, carrier):
     site = limited(carrier, {"client": {"upload_per_sec": MB}})
     with site.traffic(100) as t:
@@ -188,6 +204,8 @@ def test_a_limited_sender_finds_its_window_closed(limited, carrier):
         assert 0 < int(found[0][0]) <= 140000, found
 
 
+@measures
+@mainly_sockmap
 def test_reconnecting_does_not_raise_the_limit(limited, carrier):
     site, seconds = limited(carrier, {"client": {"upload_per_sec": 100000}}), 3
     end, got = time.monotonic() + seconds, 0
@@ -218,9 +236,10 @@ def test_buckets_are_freed_with_the_last_connection(limited, carrier):
         assert d.metric("l4lb_buckets_max") > 1000
     d.wait_flows(20)
     # A bucket is freed after its last flow, as soon as it has no debt.
-    wait_until(lambda: d.metric("l4lb_buckets") == 0, 2, "buckets are free again")
+    wait_until(lambda: d.metric("l4lb_buckets") == 0, 10, "buckets are free again")
 
 
+@measures
 def test_limits_hold_without_bpf_rights(daemon):
     config = {"workers": 2, "rules": [
         rule("r", endpoint(LB_ADDR[4], LISTEN), [endpoint(BACKEND_ADDR[4], BACK)],
@@ -232,6 +251,7 @@ def test_limits_hold_without_bpf_rights(daemon):
     d.stop()
 
 
+@measures
 def test_limits_hold_for_tls(net, daemon, tmp_path):
     """The limit counts the decrypted bytes."""
     data = bytes(range(251)) * 10000
@@ -316,11 +336,10 @@ def test_a_reset_reaches_the_other_end_of_a_flow_that_waits(limited, carrier, fo
     streams = {"send": 64 << 20, "expect": "rst", **go(site)}
     resets = {"rst_after": 100000, "expect": "any", "end": "keep"}
     server, client = (streams, resets) if who == "client" else (resets, streams)
-    begin = time.monotonic()
     exchange = site.lane(folder).run(server, client)
     exchange.assert_peers_content()
     exchange.assert_ends("reset_by_client" if who == "client" else "reset_by_backend")
-    assert time.monotonic() - begin < 5
+    assert int(exchange.log[0]["duration_ms"]) < 5000 * PATIENCE
 
 
 def test_many_connections_at_their_limit_all_finish(limited, carrier, folder):

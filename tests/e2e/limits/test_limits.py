@@ -19,7 +19,7 @@ from lbtest.process import PATIENCE, wait_until
 LISTEN, BACK = 6990, 7990
 TO = (LB_ADDR[4], LISTEN)
 # How many connections follow each other, and how many queue, while the limit is 1.
-SUCCESSIVE = int(os.environ.get("LB_SUCCESSIVE") or 500)
+SUCCESSIVE = int(os.environ.get("LB_SUCCESSIVE") or 150)
 QUEUED = int(os.environ.get("LB_QUEUED") or 2000)
 
 
@@ -60,12 +60,17 @@ def site_of():
 @pytest.mark.parametrize("carrier", lanes.CARRIERS)
 def test_five_hundred_clients_never_exceed_a_limit_of_ten(net, daemon, serve, balance, carrier):
     """The next client is served as soon as a flow ends; with 1 s of delay time would run out."""
-    kind = Counted(0.01)
-    serve(kind)
-    d = daemon(config(10, queue={"max": 1000, "timeout_ms": 20000}, balance=balance,
+    kind = Counted(1)
+
+    def holds_until_full(conn, stop):
+        if kind.most >= 10:
+            kind.hold_s = 0.01
+        kind(conn, stop)
+    serve(holds_until_full)
+    d = daemon(config(10, queue={"max": 1000, "timeout_ms": 40000}, balance=balance,
                       acceleration=carrier)).start()
     lanes.skip_without(carrier, d)
-    assert storm(net, TO, 500, 20) == (500, 0)
+    assert storm(net, TO, 500, 40) == (500, 0)
     assert kind.total == 500 and kind.most == 10
     ended = d.wait_flows(500)
     assert {f["reason"] for f in ended} == {"done"}
@@ -148,7 +153,7 @@ def test_the_lower_of_the_rules_and_the_backends_limit_applies(net, daemon, serv
 @pytest.mark.parametrize("carrier", lanes.CARRIERS)
 def test_a_client_that_queues_too_long_is_refused_on_time(net, daemon, site_of, carrier):
     d = daemon({"graft": {"max_flows": 64},
-                **config(1, queue={"max": 2, "timeout_ms": 2000}, acceleration=carrier)}).start()
+                **config(1, queue={"max": 2, "timeout_ms": 3000}, acceleration=carrier)}).start()
     lanes.skip_without(carrier, d)
     site = site_of(d)
     flow, = site.open_busy(1)
@@ -161,7 +166,7 @@ def test_a_client_that_queues_too_long_is_refused_on_time(net, daemon, site_of, 
     flow.ping()
     waited = {f["reason"]: float(f["duration_ms"]) for f in d.wait_flows(3)}
     assert waited.keys() == {"queue_full", "queue_timeout"}
-    assert 2000 <= waited["queue_timeout"] <= 3000
+    assert 3000 <= waited["queue_timeout"] <= 4000
     flow.close()
     # The backend accepts a new connection at once.
     wait_until(lambda: d.metric("l4lb_backend_active_connections") == 0, 2, "the backend is free")

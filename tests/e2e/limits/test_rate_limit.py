@@ -3,6 +3,7 @@
 rate_limit: clients get exactly the configured rate of new connections, at every hook. Forged SYNs
 use up nothing.
 """
+import random
 import socket
 import time
 
@@ -19,6 +20,9 @@ from lbtest.process import wait_until
 LISTEN, BACK = 7290, 8290
 TO = {4: (LB_ADDR[4], LISTEN), 6: (LB_ADDR[6], LISTEN)}
 OTHER = {4: "10.81.0.78", 6: "fd81:0:0:1::78"}
+# The bucket keeps the tokens while a busy machine holds up the clients or the daemon.
+RATE, BURST = 40, 32
+BURSTS = 12  # a measurement lasts until the bucket was filled so many times
 
 
 def config(hook="auto", family=4, **limit):
@@ -44,17 +48,20 @@ def refused(d, hook, reason="rate_limited"):
     return int(d.metric("l4lb_refusals_total", hook=hook, reason=reason))
 
 
+def assert_rate(count, seconds, rate=RATE, burst=BURST):
+    """In t seconds clients get between r*t and r*t + b connections, +-2 % and one connection."""
+    assert rate * seconds * 0.98 - 1 <= count <= (rate * seconds + burst) * 1.02 + 1
+
+
 @pytest.mark.parametrize("hook,family", [("native", 4), ("native", 6), ("generic", 4), ("tc", 4),
                                          ("tc", 6), ("off", 6)])
-@pytest.mark.parametrize("rate,burst", [pytest.param(20, 5, marks=pytest.mark.long), (200, 50)])
+@pytest.mark.parametrize("rate,burst", [
+    (RATE, BURST), pytest.param(200, 50, marks=[pytest.mark.long, pytest.mark.alone])])
 def test_a_client_gets_its_rate_and_no_more(net, daemon, backend, family, hook, rate, burst):
     b = backend(family)
     d = daemon(config(hook, family, requests_per_second=rate, burst=burst)).start()
-    answered, seconds = hammer(net, TO[family], rate * 4, 3)
-    most = rate * seconds + burst
-    # In t seconds a client gets between r*t and r*t + b connections, +-2 % and one connection.
-    assert rate * seconds * 0.98 - 1 <= answered[None] <= most * 1.02 + 1, \
-        f"{answered[None]} of {rate * seconds:.0f}..{most:.0f}"
+    answered, seconds = hammer(net, TO[family], rate * 3, BURSTS * burst / rate)
+    assert_rate(answered[None], seconds, rate, burst)
     assert b.connections == answered[None]
     kernel = refused(d, "xdp") + refused(d, "tc")
     assert kernel > 0 if hook != "off" else kernel == 0
@@ -65,13 +72,14 @@ def test_a_client_gets_its_rate_and_no_more(net, daemon, backend, family, hook, 
 def test_connections_of_the_kernel_and_of_the_daemon_share_a_rate(net, daemon, backend):
     """The kernel begins connections itself (path nat), but not those whose SYN has IP options."""
     b = backend()
-    conf = config("off", connections_per_second=100, burst=20)
+    conf = config("off", connections_per_second=RATE, burst=BURST)
     conf["rules"][0]["acceleration"] = "nat"
 
     def clients_in_turn():
         answered, begin, last = [0, 0], time.monotonic(), 0
-        while last < 2:
+        while last < BURSTS * BURST / RATE:
             for way in (0, 1):
+                time.sleep(random.uniform(0, 0.2 / RATE))  # out of step with the tokens
                 with socket.socket() as s:
                     s.settimeout(5)
                     if way:
@@ -86,7 +94,7 @@ def test_connections_of_the_kernel_and_of_the_daemon_share_a_rate(net, daemon, b
 
     d = daemon(conf).start()
     answered, seconds = net.call(CLIENT, clients_in_turn)
-    assert 98 * seconds - 1 <= sum(answered) <= 102 * seconds + 21, (answered, seconds)
+    assert_rate(sum(answered), seconds)
     assert b.connections == sum(answered)
     assert min(answered) > 20, answered
     assert d.metric("l4lb_nat_connections_total", what="established") > 20
@@ -98,12 +106,13 @@ def test_a_busy_client_does_not_use_up_the_rate_of_others(net, daemon, backend):
     backend()
     with clients.address(net, CLIENT, OTHER[4]):
         d = daemon(config(requests_per_second=10, burst=10)).start()
-        answered, _ = hammer(net, TO[4], 210, 2, [CLIENT_ADDR[4]] * 20 + [OTHER[4]])
-        assert answered[CLIENT_ADDR[4]] <= 32
+        answered, seconds = hammer(net, TO[4], 210, 2, [CLIENT_ADDR[4]] * 20 + [OTHER[4]])
+        assert answered[CLIENT_ADDR[4]] <= 10 * seconds + 12
         assert answered[OTHER[4]] == 20
         d.stop()
 
 
+@pytest.mark.alone(reason="several steps must fit between two tokens")
 def test_addresses_of_one_ipv6_64_share_a_rate(net, daemon, backend):
     backend(6)
     with clients.address(net, CLIENT, "fd81::79"), clients.address(net, CLIENT, OTHER[6]):
@@ -125,10 +134,9 @@ def test_the_rules_rate_limits_all_clients_together(net, daemon, backend, hook):
         net.ip(CLIENT, f"addr add {s}/24 dev eth0")
     try:
         d = daemon(config(hook, requests_per_second=1000, burst=1000,
-                          rule_requests_per_second=100, rule_burst=20)).start()
-        answered, seconds = hammer(net, TO[4], 800, 4, sources)
-        total, most = sum(answered.values()), 100 * seconds + 20
-        assert 98 * seconds - 1 <= total <= most * 1.02 + 1
+                          rule_requests_per_second=RATE, rule_burst=BURST)).start()
+        answered, seconds = hammer(net, TO[4], RATE * 3, BURSTS * BURST / RATE, sources)
+        assert_rate(sum(answered.values()), seconds)
         assert min(answered.values()) > 0
         d.stop()
     finally:
@@ -151,9 +159,10 @@ def test_forged_syns_do_not_use_up_the_rate_of_the_real_client(net, daemon, back
         d.stop()
 
 
+@pytest.mark.alone(reason="several steps must fit between two tokens")
 def test_limited_clients_appear_in_the_metrics_until_their_bucket_is_full(net, daemon, backend):
     backend()
-    d = daemon(config("tc", requests_per_second=2, burst=1)).start()
+    d = daemon(config("tc", requests_per_second=1, burst=1)).start()
     assert attempt(net, TO[4]) == "y"
     assert d.metric("l4lb_rate_limit_clients", rule="r") == 1
     assert attempt(net, TO[4], seconds=0.3) == "reset"
@@ -164,6 +173,7 @@ def test_limited_clients_appear_in_the_metrics_until_their_bucket_is_full(net, d
     d.stop()
 
 
+@pytest.mark.alone(reason="several steps must fit between two tokens")
 def test_a_client_whose_syn_was_dropped_connects_with_the_repeated_syn(net, daemon, backend):
     backend()
     d = daemon(config("tc", requests_per_second=1, burst=1, refuse="drop")).start()

@@ -22,6 +22,10 @@ RATE = 15000  # SYNs per second; limited, because sender and receiver share the 
 DENIED = [f"198.18.{i // 250}.{i % 250 + 1}" for i in range(4000)]
 STRANGERS = [f"198.51.100.{i + 1}" for i in range(250)]
 
+pytestmark = pytest.mark.alone(reason="a flood")
+# One round shows that clients are served and SYNs counted. Only several can compare speeds.
+ROUNDS = pytest.mark.parametrize("rounds", [1, pytest.param(3, marks=pytest.mark.long)])
+
 
 def config(hook, **keys):
     return {"admission": hook,
@@ -63,7 +67,8 @@ class Flood:
     ("denied", "native"), ("strangers", "tc"),
     *(pytest.param(*other, marks=pytest.mark.long)
       for other in (("denied", "tc"), ("strangers", "native")))])
-def test_established_flows_keep_their_throughput(net, daemon, folder, hook, who):
+@ROUNDS
+def test_established_flows_keep_their_throughput(net, daemon, folder, hook, who, rounds):
     d = daemon(config(hook)).start()
     sink = net.start(BACKEND, "sink", [BUILD / "throughput", "sink", f"{BACKEND_ADDR[4]}:{BACK}"],
                      folder)
@@ -79,7 +84,7 @@ def test_established_flows_keep_their_throughput(net, daemon, folder, hook, who)
                                               f"{LB_ADDR[4]}:{LISTEN}"], folder)
         wait_until(lambda: d.metric("l4lb_active_connections") >= 1, 5, "a flow is established")
         ratios, sent = [], 0
-        for _ in range(3):
+        for _ in range(rounds):
             flood = Flood(net, idle)
             without = throughput_of(d, 1)
             flood.close()
@@ -88,7 +93,7 @@ def test_established_flows_keep_their_throughput(net, daemon, folder, hook, who)
             sent += flood.close()
         ratio = sorted(ratios)[len(ratios) // 2]
         print(f"{hook}, {who}: {ratio:.2f} of the throughput, {sent} SYNs")
-        assert ratio >= 0.8, ratios
+        assert ratio > 0 and (rounds == 1 or ratio >= 0.8), ratios
         hook_name = "xdp" if hook == "native" else hook
 
         def counted():
@@ -119,7 +124,8 @@ def test_a_client_is_served_during_a_syn_flood(net, daemon):
     d.stop()
 
 
-def test_the_path_nat_serves_as_many_clients_as_relay(net, daemon, folder):
+@ROUNDS
+def test_the_path_nat_serves_as_many_clients_as_relay(net, daemon, folder, rounds):
     """The kernel answers forged SYNs with cookies, so `relay` has no work with them either."""
     if not shutil.which("nginx"):
         pytest.skip("nginx is not installed")
@@ -130,7 +136,7 @@ def test_the_path_nat_serves_as_many_clients_as_relay(net, daemon, folder):
     lanes.skip_without(lanes.NAT, d)
     served, ratios = {}, []
     with web.nginx(net, folder, range(BACK, BACK + 1)), web.loads(net, folder) as load:
-        for _ in range(3):
+        for _ in range(rounds):
             for path, port in ports.items():
                 to = (LB_ADDR[4], port)
                 flood = Flood(net, clients.syns(net, STRANGERS * 64, to), 50000)
@@ -141,5 +147,5 @@ def test_the_path_nat_serves_as_many_clients_as_relay(net, daemon, folder):
                 print(f"{path}: {served[path]} connections beside {sent} forged SYNs")
                 assert sent > 10000
             ratios.append(served["nat"] / served["relay"])
-    assert statistics.median(ratios) >= 0.8, ratios
+    assert min(ratios) > 0 and (rounds == 1 or statistics.median(ratios) >= 0.8), ratios
     d.stop()

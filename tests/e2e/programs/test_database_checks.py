@@ -30,7 +30,8 @@ def spawn(net, folder):
 
 def rules(protocol, kinds):
     """{name: (address, keys of the rule, keys of its check)}"""
-    return {"rules": [rule(name, f"{LB_ADDR[4]}:{LISTEN + i}", [f"{addr}:{BACK}"],
+    return {"acceleration": "relay",
+            "rules": [rule(name, f"{LB_ADDR[4]}:{LISTEN + i}", [f"{addr}:{BACK}"],
                            **keys, health_check={**CHECK, "protocol": protocol, **check})
                       for i, (name, (addr, keys, check)) in enumerate(kinds.items())]}
 

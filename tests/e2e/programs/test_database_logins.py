@@ -45,7 +45,8 @@ def tls(ca, name="db.example"):
 
 
 def one(check):
-    return {"rules": [rule("r", f"{LB_ADDR[4]}:{LISTEN}", [f"{BACKEND_ADDR[4]}:{BACK}"],
+    return {"acceleration": "relay",
+            "rules": [rule("r", f"{LB_ADDR[4]}:{LISTEN}", [f"{BACKEND_ADDR[4]}:{BACK}"],
                            health_check=check)]}
 
 
@@ -53,12 +54,13 @@ def one(check):
 def judge(daemon):
     """Checks each case once, and compares the results."""
     def judged(protocol, cases, port=BACK):
-        d = daemon({"rules": [
+        d = daemon({"acceleration": "relay", "rules": [
             rule(f"r{i}", f"{LB_ADDR[4]}:{LISTEN + i}", [f"{BACKEND_ADDR[4]}:{port}"],
                  health_check={**CHECK, "protocol": protocol, "user": user, **keys})
             for i, (user, keys, _) in enumerate(cases)]}).start()
         wait_until(lambda: all(value >= 1 for (name, _), value in d.metrics().items()
-                               if name == "l4lb_backend_health_checks_total"), 60, lambda: d.log)
+                               if name == "l4lb_backend_health_checks_total"), 60, lambda: d.log,
+                   every=0.1)
         d.stop()
         wrong = []
         for i, (user, keys, cause) in enumerate(cases):
@@ -150,14 +152,14 @@ def test_mariadb(net, spawn, judge, ca):
 
 
 def test_a_login_is_completed_after_its_check_has_timed_out(net, spawn, daemon):
-    check = {**CHECK, "timeout_ms": 100, "protocol": "mysql", "user": "late", **SECRET}
+    check = {**CHECK, "timeout_ms": 1000, "protocol": "mysql", "user": "late", **SECRET}
     with databases.mariadb(spawn, f"--port={BACK}", "--performance-schema", "--userstat",
                            sql=["create user late identified by 'secret'"], clients=OURS) as server:
         server.signal(signal.SIGSTOP)
         d = daemon(one(check)).start()
-        wait_until(lambda: "is down: no answer in 100 ms" in d.log, 30, "the timeout")
+        wait_until(lambda: "is down: no answer in 1000 ms" in d.log, 30, "the timeout")
         server.signal(signal.SIGCONT)
-        wait_until(lambda: "late" in ask(net, "show user_statistics"), 30, "the login")
+        wait_until(lambda: "late" in ask(net, "show user_statistics"), 30, "the login", 0.2)
         d.stop()
         assert_no_errors_counted(net)
 

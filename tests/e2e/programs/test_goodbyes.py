@@ -49,6 +49,7 @@ def assert_reasons(d, reason, each, late=0):
         assert reason != "done" or all("error" not in f for f in flows if f not in other), flows
 
 
+@pytest.mark.alone(reason="a psql that is held up before close() resets its connection")
 def test_psql(net, balancer, spawn, tmp_path):
     pair = Authority(tmp_path).issue("app.example")
     with databases.postgres(spawn, listen_addresses=BACKEND_ADDR[4], port=BACK, ssl="on",
@@ -111,7 +112,7 @@ def test_smtp(net, balancer):
             assert c.recv(100).startswith(b"220")
             c.sendall(b"NOOP\r\n")
             assert c.recv(100).startswith(b"250")
-            c.sendall(b"QUIT\r\n")
+            c.sendall(b"QUIT\r\n", socket.MSG_MORE)  # with the FIN
     assert_reasons(balancer, "done", 1)
     server.close()
 

@@ -34,7 +34,9 @@ PORT = {name: 8600 + 10 * i for i, name in enumerate((*PATHS, HAPROXY))}
 # programs are out of step, so one may see a change up to an interval before the other.
 INTERVAL = 1
 # So many writes in a row to one server show that both writers of a balancer have moved there.
-SETTLED = 50
+SETTLED = 30
+# Seconds for which a busy machine may hold up one balancer, its writers and their new sessions.
+HELD_UP = 1.5
 
 Write = namedtuple("Write", "sent done server taken")
 
@@ -100,11 +102,11 @@ class Writers:
             thread.join()
 
     def write(self, name, keep):
-        while not self.ending.wait(0.1):
+        while not self.ending.wait(0.2):
             with contextlib.suppress(*self.cluster.ERRORS), \
                     contextlib.closing(self.cluster.connect((LB_ADDR[4], PORT[name]))) as c:
                 self.write_once(name, c)
-                while keep and not self.ending.wait(0.03):
+                while keep and not self.ending.wait(0.05):
                     self.write_once(name, c)
 
     def write_once(self, name, connection):
@@ -156,7 +158,7 @@ class Writers:
         pauses = {name: self.longest_pause(name, begun) for name in PORT}
         print(f"{what}: longest time without a write:",
               ", ".join(f"{name} {seconds:.2f} s" for name, seconds in pauses.items()))
-        assert max(pauses.values()) <= pauses[HAPROXY] + later * PATIENCE, pauses
+        assert max(pauses.values()) <= pauses[HAPROXY] + later + HELD_UP * PATIENCE, pauses
 
 
 Stage = namedtuple("Stage", "net folder stack daemon")

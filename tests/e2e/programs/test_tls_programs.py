@@ -119,6 +119,7 @@ def postgres(net, folder, pair):
         yield process
 
 
+@pytest.mark.alone(reason="a psql that is held up before close() resets its connection")
 def test_psql_works(net, start, postgres, ca):
     d = start()
     asked = "select ssl, version from pg_stat_ssl where pid = pg_backend_pid(); " \

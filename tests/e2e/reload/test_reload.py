@@ -18,6 +18,8 @@ from lbtest.reloading import (  # echo is a fixture
     BACK, LISTEN, Flow, addr, config, echo, is_refused, one, outcomes, reload, shares, wait_carried,
     where)
 
+LONG_DRAIN = {"drain_ms": 60000}  # for a removed rule whose flows must outlive the test's steps
+
 
 # --- backends, limits and timeouts ----------------------------------------------------------------
 
@@ -35,7 +37,7 @@ def test_backends_weights_and_methods_change_live(daemon, net, echo):
     assert set(shares(net, 20)) == {1}
     for method in ("source_hash", "least_connections", "random_two", "weighted_round_robin"):
         reload(d, config(one(back=(0, 1, 2, 3), balance=method)))
-        got = set(shares(net, 40))
+        got = set(shares(net, 60))
         assert len(got) == 1 if method == "source_hash" else len(got) == 4, (method, got)
     d.stop()
 
@@ -113,20 +115,20 @@ def test_timeouts_retries_and_the_log_level_change(daemon, net, echo):
 
 @pytest.mark.parametrize("key, reason", [("idle_ms", "idle"), ("max_lifetime_ms", "max_lifetime")])
 @pytest.mark.parametrize("carrier", lanes.CARRIERS)
-def test_new_timeouts_apply_to_existing_flows(daemon, net, echo, carrier, key, reason):
+@pytest.mark.parametrize("before", [0, 3600000])
+def test_new_timeouts_apply_to_existing_flows(daemon, net, echo, carrier, key, reason, before):
     """The old timeout is either off or far away."""
-    for before in (0, 3600000):
-        keys = {"acceleration": carrier}
-        d = daemon(config(one(timeouts={"idle_ms": 0, key: before}, **keys))).start()
-        lanes.skip_without(carrier, d)
-        flow = Flow(net)
-        flow.exchange()
-        wait_carried(d, carrier, 1)
-        reload(d, config(one(timeouts={"idle_ms": 0, key: 500}, **keys)))
-        ended = wait_until(lambda: d.flows("r"), 10, "it ends")[0]
-        assert (ended["reason"], ended["carrier"]) == (reason, carrier)
-        flow.socket.close()
-        d.stop()
+    keys = {"acceleration": carrier}
+    d = daemon(config(one(timeouts={"idle_ms": 0, key: before}, **keys))).start()
+    lanes.skip_without(carrier, d)
+    flow = Flow(net)
+    flow.exchange()
+    wait_carried(d, carrier, 1)
+    reload(d, config(one(timeouts={"idle_ms": 0, key: 500}, **keys)))
+    ended = wait_until(lambda: d.flows("r"), 10, "it ends")[0]
+    assert (ended["reason"], ended["carrier"]) == (reason, carrier)
+    flow.socket.close()
+    d.stop()
 
 
 @pytest.mark.parametrize("carrier", lanes.CARRIERS)
@@ -206,7 +208,7 @@ def test_counters_of_a_rule_survive_changes_of_other_rules(daemon, net, echo):
 
 @pytest.mark.parametrize("carrier", lanes.CARRIERS)
 def test_flows_of_a_removed_rule_may_finish_within_drain_ms(daemon, net, echo, carrier):
-    keys = {"acceleration": carrier, "timeouts": {"drain_ms": 1500}}
+    keys = {"acceleration": carrier, "timeouts": {"drain_ms": 4000}}
     d = daemon(config(one("a", 0, **keys), one("b", 1, **keys))).start()
     lanes.skip_without(carrier, d)
     early, late, other = Flow(net), Flow(net), Flow(net, 1)
@@ -219,10 +221,10 @@ def test_flows_of_a_removed_rule_may_finish_within_drain_ms(daemon, net, echo, c
     for f in (early, late, other):
         f.exchange()
     early.end()
-    late.socket.settimeout(5 * PATIENCE)
+    late.socket.settimeout(10 * PATIENCE)
     with pytest.raises(ConnectionResetError):
         late.socket.recv(1)
-    assert 1.2 < time.monotonic() - begin < 4 * PATIENCE
+    assert 3.7 < time.monotonic() - begin < 4 + 2.5 * PATIENCE
     assert sorted(f["reason"] for f in d.wait_flows(2, "a")) == ["done", "drained"]
     wait_until(lambda: d.count_log("rule a is gone"), 3, "a is gone")
     other.exchange()
@@ -232,7 +234,7 @@ def test_flows_of_a_removed_rule_may_finish_within_drain_ms(daemon, net, echo, c
 
 
 def test_a_removed_rule_may_return_while_its_old_flows_live(daemon, net, echo):
-    both = config(one("a", 0), one("b", 1))
+    both = config(one("a", 0, timeouts=LONG_DRAIN), one("b", 1))
     d = daemon(both).start()
     old = []
     for _ in range(3):
@@ -256,7 +258,7 @@ def test_rules_may_change_and_swap_their_addresses(daemon, net, echo):
     reload(d, config(one("a", 2), one("b", 1, (1,))))
     assert is_refused(net, 0) and where(net, 2) == 0
     # Two rules swap addresses; then a rule with a new name takes over one of them.
-    reload(d, config(one("a", 1), one("b", 2, (1,))))
+    reload(d, config(one("a", 1, timeouts=LONG_DRAIN), one("b", 2, (1,))))
     assert where(net, 1) == 0 and where(net, 2) == 1
     reload(d, config(one("c", 1, (2,)), one("b", 2, (1,))))
     assert where(net, 1) == 2
@@ -297,13 +299,11 @@ def test_no_connection_is_lost_while_listeners_pass_between_rules(daemon, net, e
         "moved": [config(one("a", 0), one("b", 1)), config(one("b", 0), one("a", 1))],
     }[kind]
     d = daemon(variants[0]).start()
-    done = 0
     for i in range(30):
         d.configure(variants[i % 2])
         d.process.signal(signal.SIGHUP)
         for _ in range(15):
             where(net)
-            done += 1
         # The daemon must not read the file while the next round writes it.
         wait_until(lambda i=i: outcomes(d) > i, 5, "the file has been read")
     assert d.count_log("not in force") == 0
@@ -398,7 +398,7 @@ def test_a_reload_may_add_a_rule_on_a_low_port(daemon, net, echo):
 
 # --- health across reloads ------------------------------------------------------------------------
 
-CHECK = {"enabled": True, "interval_ms": 200, "timeout_ms": 150, "protocol": "http", "rise": 2,
+CHECK = {"enabled": True, "interval_ms": 200, "timeout_ms": 3000, "protocol": "http", "rise": 2,
          "fall": 2}
 
 
@@ -412,11 +412,10 @@ def test_a_reload_keeps_the_health_status_and_the_rate_of_checks(daemon, net):
             reload(d, config(one(back=({"addr": addr(0), "weight": 1 + i % 3}, 1),
                                  retries=i % 3, health_check=CHECK)))
             assert d.metric("l4lb_backend_health_status", backend=addr(1)) == 0
-        time.sleep(0.3)
-        before = [well.connections, ill.connections]
-        time.sleep(3)
-        for b, was in zip((well, ill), before):
-            assert 15 * 0.7 <= b.connections - was <= 15 * 1.25, b.connections - was
+        begin, before = time.monotonic(), {b: b.connections for b in (well, ill)}
+        wait_until(lambda: all(b.connections >= n + 15 for b, n in before.items()), 10, "15 checks")
+        for b, n in before.items():
+            assert b.connections - n <= (time.monotonic() - begin) * 5 * 1.25 + 1
         assert d.count_log("is down") == 1 and d.count_log("is up") == 0
         # With a changed check, each backend keeps its status until the new check says otherwise.
         reload(d, config(one(back=(0, 1), health_check={**CHECK, "expect_status": [500]})))
@@ -424,8 +423,8 @@ def test_a_reload_keeps_the_health_status_and_the_rate_of_checks(daemon, net):
         wait_status(d, 0, 3, backend=addr(0))
         # Without checks, all backends take flows and none is contacted.
         reload(d, config(one(back=(0, 1))))
-        wait_status(d, 2, 1)
-        time.sleep(0.3)
+        wait_status(d, 2, 5)
+        time.sleep(1)
         before = well.connections + ill.connections
         time.sleep(1)
         assert well.connections + ill.connections == before

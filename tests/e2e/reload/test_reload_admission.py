@@ -1,5 +1,7 @@
 # SPDX-License-Identifier: MIT
 """A reload changes access lists and rates for new clients, and for existing flows if asked to."""
+import time
+
 import pytest
 
 from lbtest import clients, lane as lanes
@@ -124,10 +126,12 @@ def test_a_new_rate_applies_to_clients_that_were_limited_before(daemon, net, ech
         return config(one(rate_limit={"enabled": True, "requests_per_second": rate,
                                       "burst": burst}))
     d = daemon(limit(1, 2)).start()
-    assert [attempt(net, TO, seconds=0.2).startswith("0") for _ in range(3)] == [True, True, False]
-    reload(d, limit(200, 50))
-    answered, seconds = hammer(net, TO, 800, 2, answer=b"0")
-    assert 200 * seconds * 0.98 - 2 <= answered[None] <= 200 * seconds + 52
+    assert is_served(net, None) and is_served(net, None)
+    wait_until(lambda: not is_served(net, None), 10, "the client is limited")
+    reload(d, limit(50, 40))
+    time.sleep(0.8)  # the bucket fills, and makes up for delays on a busy machine
+    answered, seconds = hammer(net, TO, 150, 6, answer=b"0")
+    assert 50 * seconds * 0.98 - 2 <= answered[None] <= 50 * seconds + 42
     reload(d, config(one()))
     assert all(is_served(net, CLIENT_ADDR[4]) for _ in range(20))
     d.stop()

@@ -12,10 +12,13 @@ import time
 
 import pytest
 
-from lbtest import machine
+from lbtest import machine, reloading
 from lbtest.process import run, wait_until
-from lbtest.reloading import (  # echo is a fixture
-    config, echo, one, outcomes, reload, where)
+from lbtest.reloading import echo, one, outcomes, reload, where  # echo is a fixture
+
+
+def config(*rules, **top):
+    return reloading.config(*rules, acceleration="relay", **top)
 
 
 def in_place(d, text):
@@ -63,19 +66,19 @@ def written_slowly(d, text):
                                  written_slowly])
 def test_each_change_of_the_file_causes_one_reload(daemon, net, echo, way):
     keys = {"reload_on_change": True}
-    d = daemon(config(one(), **keys)).start()
-    before = machine.process_fds(d.pid)["other"]
+    d = daemon({})
     text = [None, None]
     for i in (1, 0):
         d.configure(config(one(back=(i,)), **keys))
         text[i] = d.config.read_text()
-    d.process.signal(signal.SIGHUP)
-    wait_until(lambda: outcomes(d) == 1, 3, "begin")
+    d.start()
+    before = machine.process_fds(d.pid)["other"]
+    reload(d)
     time.sleep(0.5)
     assert outcomes(d) == 1
     for i in range(4):
         way(d, text[(i + 1) % 2])
-        wait_until(lambda: outcomes(d) >= i + 2, 3, lambda: f"change {i}\n{d.log[-1500:]}")
+        wait_until(lambda: outcomes(d) >= i + 2, 10, lambda: f"change {i}\n{d.log[-1500:]}")
         time.sleep(0.5)
         assert outcomes(d) == i + 2, d.log[-1500:]
         assert where(net) == (i + 1) % 2
@@ -108,7 +111,7 @@ def test_an_updated_kubernetes_config_map_causes_one_reload(daemon, net, folder,
     for i in range(1, 5):
         fill(i, i % 2)
         shutil.rmtree(home / f"..{i - 1}")
-        wait_until(lambda: outcomes(d) >= i, 3, lambda: f"swap {i}\n{d.log[-1500:]}")
+        wait_until(lambda: outcomes(d) >= i, 10, lambda: f"swap {i}\n{d.log[-1500:]}")
         time.sleep(0.5)
         assert outcomes(d) == i
         assert where(net) == i % 2
@@ -152,7 +155,7 @@ def test_included_files_that_come_change_and_go_cause_one_reload_each(daemon, ne
     d.start()
 
     def expect(count, backend):
-        wait_until(lambda: outcomes(d) >= count, 3, lambda: f"change {count}\n{d.log[-1500:]}")
+        wait_until(lambda: outcomes(d) >= count, 10, lambda: f"change {count}\n{d.log[-1500:]}")
         time.sleep(0.5)
         assert (outcomes(d), where(net)) == (count, backend), d.log[-1500:]
 
