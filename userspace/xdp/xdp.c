@@ -161,6 +161,9 @@ static void xdp_do_try_again(void *arg)
 {
 	struct xdp_parts *p = arg;
 
+	/* The post may have waited in a pause, in which lb_xdp_leave() came. */
+	if (!p->hops)
+		return;
 	lb_xdp_hook_retry(p->hook);
 	if (!xdp_follow(p, 0))
 		xdp_publish(p);
