@@ -31,7 +31,7 @@ int lb_addresses_add(struct lb_addresses *a, const struct lb_rule_config *config
 	for (size_t i = 0; i < config->addresses_count; i++) {
 		if (LB_ARRAY_GROW(a->all, a->count))
 			return -ENOMEM;
-		a->all[a->count++] = (struct lb_address){&config->addresses[i], rule};
+		a->all[a->count++] = (struct lb_address){&config->addresses[i], rule, config};
 	}
 	return 0;
 }
