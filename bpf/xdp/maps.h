@@ -7,7 +7,7 @@
 
 #include "lib/hook.h"
 
-/* The lease, the interfaces, and which of them are in use together. */
+/* The deadline, the interfaces, and which of them are in use together. */
 struct {
 	__uint(type, BPF_MAP_TYPE_ARRAY);
 	__uint(max_entries, 1);

@@ -44,8 +44,9 @@ static __always_inline const struct lb_xdp_card *xdp_card_of(const struct lb_xdp
 }
 
 /*
- * Whether the lease holds, and the frame is for this host. The kernel has not looked at its address
- * yet, and a card in promiscuous mode also delivers frames that are bridged or for other hosts.
+ * Whether the deadline is ahead, and the frame is for this host. The kernel has not looked at its
+ * address yet, and a card in promiscuous mode also delivers frames that are bridged or for other
+ * hosts.
  */
 static __always_inline bool xdp_arrive(const struct xdp_md *ctx, struct xdp_way *w)
 {

@@ -88,7 +88,7 @@ struct lb_admit_refusal {
 };
 
 struct lb_admit_meta {
-	__u64 lease_ns; /* CLOCK_MONOTONIC. The daemon moves it on; after it, nothing is dropped */
+	__u64 lease_ns; /* the deadline, CLOCK_MONOTONIC: after it, nothing is dropped */
 	__u32 instance; /* the daemon's instance: a hash of its name */
 	__u32 abi;
 };

@@ -6,7 +6,7 @@
  *
  * XDP has no routes, neighbours or queues, and learns nothing when a frame cannot be sent. The
  * daemon therefore says which interfaces may be used together, and keeps the next hops. All of that
- * holds only for a lease, so the flows of a daemon that hangs or has died return to TC.
+ * holds only until a deadline, so the flows of a daemon that hangs or has died return to TC.
  *
  *	lb_xdp_shared   struct lb_xdp_shared, one; mapped into the daemon
  *	lb_xdp_hops     struct lb_xdp_neighbour -> struct lb_xdp_hop
@@ -25,9 +25,9 @@
 
 #define LB_XDP_CARDS_MAX 64u /* the bits of a word */
 /* A card's number is its ifindex modulo LB_XDP_CARDS_MAX, or one of the next few. */
-#define LB_XDP_CARD_TRIES 4u
-#define LB_XDP_HOPS_MAX   65536u
-#define LB_XDP_LEASE_NS   5000000000ull
+#define LB_XDP_CARD_TRIES  4u
+#define LB_XDP_HOPS_MAX    65536u
+#define LB_XDP_DEADLINE_NS 5000000000ull
 
 /* An interface at which the programs receive or send. One cache line. */
 struct lb_xdp_card {
@@ -54,7 +54,7 @@ struct lb_xdp_card {
 _Static_assert(sizeof(struct lb_xdp_card) == 64, "a cache line");
 
 struct lb_xdp_shared {
-	__u64 until_ns; /* CLOCK_MONOTONIC when the lease ends; 0 sends all packets to TC */
+	__u64 until_ns; /* the deadline, CLOCK_MONOTONIC; 0 sends all packets to TC */
 	__u64 pad[7];
 	struct lb_xdp_card cards[LB_XDP_CARDS_MAX];
 };

@@ -86,7 +86,7 @@ static inline int admit_fresh(void **state)
 		assert_int_equal(lb_admit_set_acl(admit, rule, NULL, 0, NULL, 0), 0);
 		lb_admit_set_rate_limit(admit, rule, false, 64, LB_ADMIT_REFUSE_DROP);
 	}
-	lb_admit_lease(admit, lb_clock_ns() + HOUR_NS);
+	lb_admit_set_deadline(admit, lb_clock_ns() + HOUR_NS);
 	return 0;
 }
 

@@ -146,9 +146,9 @@ static void a_dead_daemons_tables_drop_nobody(void **state)
 {
 	sandbox_required();
 	deny_all(RULE);
-	lb_admit_lease(admit, sandbox_coarse_ns() - 1);
+	lb_admit_set_deadline(admit, sandbox_coarse_ns() - 1);
 	assert_false(is_client_dropped(CLIENT, 80));
-	lb_admit_lease(admit, lb_clock_ns() + HOUR_NS);
+	lb_admit_set_deadline(admit, lb_clock_ns() + HOUR_NS);
 	assert_true(is_client_dropped(CLIENT, 80));
 }
 

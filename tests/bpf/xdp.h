@@ -1,7 +1,7 @@
 /* SPDX-License-Identifier: MIT */
 /*
  * What the tests of xdp_graft and xdp_udp share. The programs are loaded as a daemon does it, and
- * the test plays its part: the lease, two cards and the next hops. Frames arrive at the card IN.
+ * the test plays its part: the deadline, two cards and the next hops. Frames arrive at the card IN.
  *
  * LB_CASES says how many random cases are run, and LB_SEED the number of the first one.
  */
@@ -104,7 +104,7 @@ static inline struct end gateway_of(uint32_t hop)
 	return (struct end){{0xfe, 0x80, [15] = 254}, 0};
 }
 
-/* Begins the lease, and opens all pairs. */
+/* Sets the deadline, and opens all pairs. */
 static inline void open_cards(void)
 {
 	static const uint8_t all[] = {IN, OUT, BOND};

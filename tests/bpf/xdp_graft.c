@@ -423,7 +423,7 @@ static void ip_options_fragments_and_tags_pass(void **state)
 	}
 }
 
-static void without_a_lease_or_for_another_host_frames_pass(void **state)
+static void after_the_deadline_or_for_another_host_frames_pass(void **state)
 {
 	EACH_FAMILY
 	{
@@ -541,7 +541,7 @@ int main(void)
 		cmocka_unit_test(syn_and_rst_pass_and_fin_does_not),
 		cmocka_unit_test(a_flow_that_is_not_established_or_ends_on_this_host_passes),
 		cmocka_unit_test(ip_options_fragments_and_tags_pass),
-		cmocka_unit_test(without_a_lease_or_for_another_host_frames_pass),
+		cmocka_unit_test(after_the_deadline_or_for_another_host_frames_pass),
 		cmocka_unit_test(a_pair_that_is_not_open_passes),
 		cmocka_unit_test(a_flow_that_the_daemon_has_moved_to_tc_passes),
 		cmocka_unit_test(a_member_of_a_bond_counts_as_the_bond),

@@ -215,7 +215,7 @@ static void expect_pass_for(struct frame_bytes f, unsigned int side, enum lb_xdp
 	assert_int_equal(lb_xdp_program_passed(xdp, why), passed + 1);
 }
 
-static void without_a_flow_an_open_gate_or_a_lease_datagrams_pass(void **state)
+static void without_a_flow_or_an_open_gate_or_after_the_deadline_datagrams_pass(void **state)
 {
 	EACH_SIDE(0)
 	{
@@ -391,7 +391,8 @@ static int unload(void **state)
 int main(void)
 {
 	const struct CMUnitTest tests[] = {
-		cmocka_unit_test(without_a_flow_an_open_gate_or_a_lease_datagrams_pass),
+		cmocka_unit_test(
+			without_a_flow_or_an_open_gate_or_after_the_deadline_datagrams_pass),
 		cmocka_unit_test(the_first_datagram_behind_those_for_the_sockets_takes_tc),
 		cmocka_unit_test(the_last_answer_is_reported),
 		cmocka_unit_test(a_checksum_of_zero_is_sent_as_ones_and_none_stays_none),

@@ -168,7 +168,7 @@ static void share_resize(struct lb_share *s, uint32_t known, uint64_t now_us)
 /* --- connections ------------------------------------------------------------------------------ */
 
 /* What the other node currently leases to this one. */
-static uint64_t share_leased(const struct pair *p, uint64_t now_us)
+static uint64_t share_loan(const struct pair *p, uint64_t now_us)
 {
 	return now_us < p->borrowed_us ? p->borrowed : 0;
 }
@@ -193,18 +193,18 @@ static void share_held_cover(const struct lb_share *s, struct key *k, uint64_t n
 	uint64_t left = share_borrowed_use(s, k), lent = 0;
 
 	for (uint32_t i = 0; i < s->nodes_count; i++)
-		lent += share_leased(&k->pairs[i], now_us);
+		lent += share_loan(&k->pairs[i], now_us);
 	lent = share_smaller(lent, left);
 	left -= lent;
 	for (uint32_t i = 0; i < s->nodes_count; i++) {
 		struct pair *p = &k->pairs[i];
-		uint64_t now = share_smaller(share_leased(p, now_us), lent);
+		uint64_t now = share_smaller(share_loan(p, now_us), lent);
 		uint64_t once = share_smaller(p->kept - share_smaller(p->kept, now), left);
 
 		lent -= now;
 		left -= once;
 		/* The whole loan may be in use before the next tick counts the connections. */
-		p->kept = share_larger(now + once, share_leased(p, now_us));
+		p->kept = share_larger(now + once, share_loan(p, now_us));
 	}
 	k->excess = left;
 }
@@ -274,7 +274,7 @@ uint64_t share_held_demand(const struct key *k, uint32_t node, uint64_t now_us)
 	uint64_t demand = k->demand;
 
 	for (uint32_t i = 0; i < node && k->held; i++)
-		demand -= share_smaller(demand, share_leased(&k->pairs[i], now_us));
+		demand -= share_smaller(demand, share_loan(&k->pairs[i], now_us));
 	return demand;
 }
 

@@ -18,7 +18,7 @@
 
 #define BUSY_MS 10u /* between two looks while a sample is awaited */
 #define IDLE_MS 40u
-/* After a longer gap between two looks the lease may have lapsed, so samples prove nothing. */
+/* After a longer gap between two looks the deadline may have passed, so samples prove nothing. */
 #define GAP_MS 2000u
 /* An open pair offers so many packets as samples between two looks. */
 #define OFFERS 64
@@ -192,20 +192,20 @@ static void pairs_on_timer(struct lb_timer *timer)
 {
 	struct lb_xdp_pairs *p = lb_container_of(timer, struct lb_xdp_pairs, timer);
 	uint64_t now_ms = lb_loop_now_ms(p->opts.loop);
-	bool leased = __atomic_load_n(&p->shared->until_ns, __ATOMIC_RELAXED) / 1000000 > now_ms;
+	bool in_time = __atomic_load_n(&p->shared->until_ns, __ATOMIC_RELAXED) / 1000000 > now_ms;
 	bool awaits = false;
 
 	for (uint32_t in = 0; in < LB_XDP_CARDS_MAX; in++) {
 		for (uint64_t left = p->known[in].allowed; left; left &= left - 1) {
 			uint32_t pair = lb_xdp_pair(in, (uint32_t)__builtin_ctzll(left));
 
-			if (!leased || now_ms - p->looked_ms > GAP_MS)
+			if (!in_time || now_ms - p->looked_ms > GAP_MS)
 				pairs_free_slots(&p->samples.pairs[pair], LB_XDP_DATA);
 			awaits |= pairs_follow(p, pair, now_ms);
 		}
 		pairs_publish(p, in, now_ms);
 	}
-	if (leased)
+	if (in_time)
 		lb_graft_table_note_xdp(p->opts.grafts, now_ms);
 	p->looked_ms = now_ms;
 	lb_timer_start(p->opts.loop, timer, awaits ? BUSY_MS : IDLE_MS);

@@ -23,7 +23,7 @@
 #include "xdp/hops.h"
 
 #define RENEW_MS 1000u
-/* The last lease, in which the next daemon puts its own program into the hook. */
+/* The last deadline, before which the next daemon puts its own program into the hook. */
 #define FAREWELL_NS 250000000ull
 
 /* What exists while the program is loaded. The parts are the thread's while it runs. */
@@ -41,7 +41,7 @@ struct xdp_parts {
 	struct lb_task publish;
 
 	/* Under the lock: */
-	bool runs;      /* there is a lease */
+	bool runs;      /* there is a deadline */
 	bool try_again; /* the pairs that have failed are yet to be told */
 	/* The program's counters, as far as lb_xdp.counts has them. */
 	uint64_t sent[LB_XDP_PAIRS_MAX], passed[LB_XDP_PASS_MAX_], fallbacks;
@@ -49,7 +49,7 @@ struct xdp_parts {
 
 struct lb_xdp {
 	struct lb_thread *thread;
-	pthread_mutex_t lock;    /* protects the other members, and the lease */
+	pthread_mutex_t lock;    /* protects the other members, and the deadline */
 	struct xdp_parts *parts; /* NULL: nothing is loaded. Only the main thread changes it */
 	char why[256];           /* nothing is loaded, against the configuration; else "" */
 	bool switched_off;
@@ -60,7 +60,7 @@ struct lb_xdp {
 
 /* --- under the lock --------------------------------------------------------------------------- */
 
-static void xdp_lease(struct xdp_parts *p, uint64_t ns)
+static void xdp_set_deadline(struct xdp_parts *p, uint64_t ns)
 {
 	if (p->runs)
 		__atomic_store_n(&lb_xdp_program_shared(p->program)->until_ns,
@@ -152,7 +152,7 @@ static void xdp_on_renew(struct lb_timer *t)
 	if (!xdp_follow(p, 0))
 		xdp_publish(p);
 	pthread_mutex_lock(&p->x->lock);
-	xdp_lease(p, LB_XDP_LEASE_NS);
+	xdp_set_deadline(p, LB_XDP_DEADLINE_NS);
 	pthread_mutex_unlock(&p->x->lock);
 	lb_timer_start(p->loop, t, RENEW_MS);
 }
@@ -186,7 +186,7 @@ static void xdp_stop(struct xdp_parts *p, uint64_t ns)
 {
 	/* This comes first, so that lb_xdp_switch() posts nothing behind the pause. */
 	pthread_mutex_lock(&p->x->lock);
-	xdp_lease(p, ns);
+	xdp_set_deadline(p, ns);
 	p->runs = false;
 	pthread_mutex_unlock(&p->x->lock);
 	lb_thread_pause(p->x->thread);
@@ -283,14 +283,14 @@ void lb_xdp_add_udp(struct lb_xdp *x, const struct lb_udp_program *udp)
 		lb_warn("xdp: UDP flows take TC: %s", detail);
 }
 
-/* The lease comes first, so that no packet takes TC between two daemons. */
+/* The deadline comes first, so that no packet takes TC between two daemons. */
 static int xdp_begin(struct xdp_parts *p)
 {
 	lb_thread_pause(p->x->thread);
 	xdp_publish(p);
 	pthread_mutex_lock(&p->x->lock);
 	p->runs = true;
-	xdp_lease(p, LB_XDP_LEASE_NS);
+	xdp_set_deadline(p, LB_XDP_DEADLINE_NS);
 	pthread_mutex_unlock(&p->x->lock);
 	lb_timer_start(p->loop, &p->renew, RENEW_MS);
 	lb_thread_resume(p->x->thread);
@@ -409,7 +409,7 @@ void lb_xdp_switch(struct lb_xdp *x, bool on)
 				      : "switched off: all flows take TC until `lbctl xdp on`");
 	x->switched_off = !on;
 	if (x->parts && x->parts->runs) {
-		xdp_lease(x->parts, LB_XDP_LEASE_NS);
+		xdp_set_deadline(x->parts, LB_XDP_DEADLINE_NS);
 		if (on)
 			xdp_ask_for_trials(x->parts);
 	}

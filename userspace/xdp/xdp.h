@@ -1,7 +1,7 @@
 /* SPDX-License-Identifier: MIT */
 /*
  * Forwarding at XDP (lb/xdp.h) in a daemon. With `graft.hook: xdp` it has the program, and the
- * thread renews the lease and runs xdp/interfaces.h, hops.h and pairs.h. The counters and the
+ * thread renews the deadline and runs xdp/interfaces.h, hops.h and pairs.h. The counters and the
  * switch of `lbctl xdp` outlast both. Main thread, if nothing else is said.
  *
  *   unused --lb_xdp_load()--> loaded --lb_xdp_start()--> forwarding --lb_xdp_leave()--> left

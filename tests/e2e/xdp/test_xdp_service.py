@@ -385,9 +385,9 @@ def test_an_old_build_hands_flows_to_xdp_and_takes_them_back(xdp, release):
 
 
 def wait_for_tc(talk, capture):
-    """The flow goes on, first at XDP, and at TC once the lease has ended."""
+    """The flow goes on, first at XDP, and at TC once the deadline has passed."""
     assert not capture.sees(talk)
-    wait_until(lambda: capture.sees(talk), 10, "the lease has ended")
+    wait_until(lambda: capture.sees(talk), 10, "the deadline has passed")
     assert capture.sees(talk, 100000) >= 100000
 
 

@@ -43,8 +43,8 @@ static int admit_load(struct lb_admit *a, char *detail, size_t size)
 		return r;
 	a->meta->instance = a->handle;
 	a->meta->abi = LB_ADMIT_ABI;
-	/* The first lease lasts until the daemon runs. The tables are empty until then. */
-	lb_admit_lease(a, lb_clock_ns() + START_NS);
+	/* The first deadline leaves the daemon time to start. The tables are empty until then. */
+	lb_admit_set_deadline(a, lb_clock_ns() + START_NS);
 	return 0;
 }
 
@@ -112,7 +112,7 @@ void lb_admit_close(struct lb_admit **pa)
 	free(a);
 }
 
-void lb_admit_lease(struct lb_admit *a, uint64_t until_ns)
+void lb_admit_set_deadline(struct lb_admit *a, uint64_t until_ns)
 {
 	__atomic_store_n(&a->meta->lease_ns, until_ns, __ATOMIC_RELAXED);
 }

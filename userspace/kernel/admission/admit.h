@@ -86,7 +86,7 @@ void lb_admit_check(struct lb_admit *a);
  * Lets the programs drop SYNs until <until_ns> (CLOCK_MONOTONIC). After that the daemon counts as
  * dead, and the programs drop nothing.
  */
-void lb_admit_lease(struct lb_admit *a, uint64_t until_ns);
+void lb_admit_set_deadline(struct lb_admit *a, uint64_t until_ns);
 
 /*
  * Sets the access lists of rule <rule>: the nodes of their search trees, as limits/acl makes them.

@@ -75,8 +75,8 @@ void lb_admit_set_card(struct lb_admit *a, uint32_t ifindex, const uint8_t mac[6
 
 /*
  * Detaches admission programs from every interface of this network namespace: those of <instance>
- * (a handle), and with <dead_too> also those whose daemon's lease has ended. Calls <removed> (may
- * be NULL) for each. 0 or the first -errno. Needs CAP_SYS_ADMIN.
+ * (a handle), and with <dead_too> also those whose daemon's deadline has passed. Calls <removed>
+ * (may be NULL) for each. 0 or the first -errno. Needs CAP_SYS_ADMIN.
  */
 int lb_admit_sweep(uint32_t instance, bool dead_too,
 		   void (*removed)(const char *interface, const char *program));

@@ -1,7 +1,7 @@
 /* SPDX-License-Identifier: MIT */
 /*
  * The program xdp_graft and its maps (lb/xdp.h), on the tables of a struct lb_graft_table. It runs
- * once hook.h has it, and forwards nothing before its lease begins.
+ * once hook.h has it, and forwards nothing before it has a deadline.
  */
 #ifndef LB_KERNEL_XDP_PROGRAM_H
 #define LB_KERNEL_XDP_PROGRAM_H
@@ -23,7 +23,7 @@ int lb_xdp_program_open(struct lb_xdp_program **ret, const struct lb_graft_table
 			size_t size);
 /* Loads the program on the maps of <graft>, and unloads it. 0, or -errno with a <detail>. */
 int lb_xdp_program_try(const struct lb_graft_load *graft, char *detail, size_t size);
-/* Ends the lease. Does nothing for NULL inside. */
+/* Clears the deadline. Does nothing for NULL inside. */
 void lb_xdp_program_close(struct lb_xdp_program **p);
 
 /* These results belong to <p>. */

@@ -23,8 +23,8 @@
 #include "service/difference.h"
 #include "service/parts/part.h"
 
-#define LEASE_MS 5000u
-#define RENEW_MS 1000u
+#define DEADLINE_MS 5000u
+#define RENEW_MS    1000u
 
 /* The thread `host` uses this. The main thread pauses it to change more than <admit>'s tables. */
 struct lb_admission_service {
@@ -327,7 +327,7 @@ static void admission_on_renew(struct lb_timer *t)
 	struct lb_admission_service *a = lb_container_of(t, struct lb_admission_service, renew);
 	uint64_t now = lb_clock_ns();
 
-	lb_admit_lease(a->admit, now + LEASE_MS * 1000000ull);
+	lb_admit_set_deadline(a->admit, now + DEADLINE_MS * 1000000ull);
 	lb_admit_forget(a->admit, now);
 	lb_admit_check(a->admit);
 	lb_admission_log_tick(&a->log, a->s, now);

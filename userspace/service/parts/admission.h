@@ -1,7 +1,7 @@
 /* SPDX-License-Identifier: MIT */
 /*
  * Access lists and rate limits at run time. This builds them for each rule, keeps the kernel's
- * tables in step with the rules and with this host's addresses, and renews the lease without which
+ * tables in step with the rules and with this host's addresses, and renews the deadline after which
  * the kernel's programs let all packets pass.
  */
 #ifndef LB_SERVICE_PARTS_ADMISSION_H

@@ -246,7 +246,7 @@ void lb_udp_store_claim(struct lb_udp_store *s)
 
 	if (s->grafts && !s->program)
 		lb_udp_program_remove(s->grafts);
-	/* The earlier daemon's xdp_udp runs until its lease ends, and would count in that table. */
+	/* The earlier daemon's xdp_udp runs until its deadline, and would count in that table. */
 	if (s->former.maps.table.meta)
 		lb_udp_table_next_epoch(former);
 	lost = former->meta ? lb_udp_table_copy(&s->table, former) : 0;
