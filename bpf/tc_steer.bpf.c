@@ -130,7 +130,7 @@ static __always_inline enum steer_verdict steer_judge(struct __sk_buff *skb, __u
 		steer_remember(&p->key);
 	} else if (socket == STEER_NO_SOCKET && p->th.syn && !p->icmp &&
 		   now > *known_ns + LB_STEER_SYN_ACK_NS) {
-		/* The client itself connects, and its SYN has taken another way. */
+		/* The client itself connects, and its SYN has taken another route. */
 		bpf_map_delete_elem(&lb_steer_known, &p->key);
 		return STEER_NOT_OURS;
 	}

@@ -44,7 +44,7 @@ static __always_inline int udp_on_flow(struct __sk_buff *skb, struct udp_packet 
 {
 	struct lb_udp_flow *f = udp_element_of(&lb_udp_flows, found->entry);
 	__u32 left, hop_limit = udp_hop_limit(shared, p);
-	struct lb_nat_route way = {};
+	struct lb_nat_route route = {};
 	struct lb_udp_side *from;
 	struct lb_udp_key to;
 
@@ -55,7 +55,7 @@ static __always_inline int udp_on_flow(struct __sk_buff *skb, struct udp_packet 
 	udp_note_seen(from);
 	if (!udp_read_segments(skb, p))
 		return udp_leave(from, p, shared, LB_UDP_LEFT_IRREGULAR);
-	left = hop_limit ? udp_route(p, skb->ifindex, &to, &way) : LB_UDP_LEFT_ROUTE;
+	left = hop_limit ? udp_route(p, skb->ifindex, &to, &route) : LB_UDP_LEFT_ROUTE;
 	if (left)
 		return udp_leave(from, p, shared, left);
 	if (!udp_passes_gate(from, epoch, udp_is_proven(f), p->count))
@@ -64,7 +64,7 @@ static __always_inline int udp_on_flow(struct __sk_buff *skb, struct udp_packet 
 		return udp_leave(from, p, shared, LB_UDP_LEFT_IRREGULAR);
 	if (!udp_note(f, found, p, shared))
 		return udp_on_miss(p, shared);
-	return udp_send(skb, p, &to, &way, hop_limit);
+	return udp_send(skb, p, &to, &route, hop_limit);
 }
 
 SEC("tc")

@@ -13,9 +13,9 @@
 #include "graft/index.h"
 #include "graft/ip.h"
 #include "graft/tcp.h"
+#include "xdp/route.h"
 #include "xdp/segment.h"
 #include "xdp/trial.h"
-#include "xdp/way.h"
 
 /* The program for datagrams. It is empty in a daemon without UDP rules. */
 struct {
@@ -47,18 +47,18 @@ static __always_inline bool xdp_is_suspect(const struct packet *p, struct lb_gra
 	return g->leg[1].flags & COOKIE_FLOWS && cookie_needs_tc(p, g);
 }
 
-static __always_inline bool xdp_find_way(const struct xdp_md *ctx, struct xdp_way *w,
-					 const struct packet *p, const struct lb_graft_leg *leg,
-					 const struct lb_graft_leg *other)
+static __always_inline bool xdp_find_route(const struct xdp_md *ctx, struct xdp_route *route,
+					   const struct packet *p, const struct lb_graft_leg *leg,
+					   const struct lb_graft_leg *other)
 {
-	if (!xdp_aim(w, leg->ifindex, other->ifindex))
+	if (!xdp_aim(route, leg->ifindex, other->ifindex))
 		return false;
 	if (xdp_sum_is_unfinished(p))
 		return xdp_leave(LB_XDP_PASS_CHECKSUM);
 	/* Bytes behind the packet leave with it, such as those of rx-fcs. */
-	return xdp_find_hop(w, leg->flags >> LB_GRAFT_HOP_SHIFT, p->ipv6, leg->daddr,
+	return xdp_find_hop(route, leg->flags >> LB_GRAFT_HOP_SHIFT, p->ipv6, leg->daddr,
 			    xdp_end_of(ctx) - (const void *)xdp_ip_of(ctx)) &&
-	       xdp_admits_segment(w, p, leg, other);
+	       xdp_admits_segment(route, p, leg, other);
 }
 
 static __always_inline void xdp_rewrite(struct packet *p, struct lb_graft *g,
@@ -77,12 +77,12 @@ static __always_inline int xdp_forward(struct xdp_md *ctx, struct packet *p)
 {
 	const __u64 hash = graft_index_hash(p);
 	struct lb_graft_leg *leg, *other;
-	struct xdp_way w;
+	struct xdp_route route;
 	struct lb_graft *g;
 	int verdict;
 
 	graft_index_prefetch(hash);
-	if (p->f.th.syn || p->f.th.rst || !xdp_arrive(ctx, &w))
+	if (p->f.th.syn || p->f.th.rst || !xdp_arrive(ctx, &route))
 		return XDP_PASS;
 	g = graft_find_quickly(p, hash);
 	if (!g)
@@ -90,15 +90,15 @@ static __always_inline int xdp_forward(struct xdp_md *ctx, struct packet *p)
 	leg = &g->leg[p->leg & 1];
 	other = &g->leg[(p->leg & 1) ^ 1];
 	if (!xdp_is_established(g, leg) || xdp_is_suspect(p, g, leg, other) ||
-	    !xdp_find_way(ctx, &w, p, leg, other))
+	    !xdp_find_route(ctx, &route, p, leg, other))
 		return XDP_PASS;
-	verdict = xdp_verdict(&w);
+	verdict = xdp_verdict(&route);
 	if (verdict == XDP_PASS)
 		return XDP_PASS;
 
-	xdp_send(ctx, &w);
+	xdp_send(ctx, &route);
 	p->window = graft_window_of(p, leg);
-	graft_account(p, leg, other, 1, w.now, false);
+	graft_account(p, leg, other, 1, route.now, false);
 	xdp_rewrite(p, g, leg, other);
 	if (p->ipv6)
 		xdp_write_segment(ctx, true, p);

@@ -11,8 +11,8 @@
 #include "udp/flow.h"
 #include "udp/rewrite.h"
 #include "udp/route.h"
+#include "xdp/route.h"
 #include "xdp/trial.h"
-#include "xdp/way.h"
 
 /* Keeps clang from giving each member of a struct 8 bytes of the stack. */
 #define XDP_UDP_KEEP_WHOLE(variable) asm volatile("" : : "r"(&(variable)) : "memory")
@@ -32,21 +32,22 @@ static __always_inline bool xdp_udp_is_open(const struct lb_udp_flow *f, __u32 s
 	       (side || (from->forwarded && udp_is_proven(f)));
 }
 
-static __always_inline bool xdp_udp_find_way(struct xdp_way *w, const struct udp_packet *p,
-					     const struct lb_udp_flow *f,
-					     const struct udp_found *found,
-					     const struct lb_udp_key *to)
+static __always_inline bool xdp_udp_find_route(struct xdp_route *route, const struct udp_packet *p,
+					       const struct lb_udp_flow *f,
+					       const struct udp_found *found,
+					       const struct lb_udp_key *to)
 {
-	struct lb_nat_route way = {};
+	struct lb_nat_route to_peer = {};
 
 	/* Routes name a bond, and not its member. udp_route() also checks the way back. */
-	if (udp_route(p, w->in->ifindex, to, &way) || !xdp_aim(w, way.ifindex, w->in->ifindex))
+	if (udp_route(p, route->in->ifindex, to, &to_peer) ||
+	    !xdp_aim(route, to_peer.ifindex, route->in->ifindex))
 		return false;
 	if (udp_has_pseudo_sum(p))
 		return xdp_leave(LB_XDP_PASS_CHECKSUM);
-	return xdp_find_hop(w, way.hop, p->ipv6, p->ipv6 ? to->peer : &to->peer[3],
+	return xdp_find_hop(route, to_peer.hop, p->ipv6, p->ipv6 ? to->peer : &to->peer[3],
 			    udp_ip_len(p) + sizeof(p->uh) + p->bytes) &&
-	       xdp_admits_datagram(w, f, found->entry, found->side);
+	       xdp_admits_datagram(route, f, found->entry, found->side);
 }
 
 static __always_inline void xdp_udp_rewrite(struct udp_packet *p, const struct lb_udp_key *to,
@@ -96,11 +97,11 @@ static __always_inline int xdp_udp_forward(struct xdp_md *ctx, struct udp_packet
 	struct udp_found found = {};
 	struct lb_udp_flow *f;
 	struct lb_udp_key to;
-	struct xdp_way w;
+	struct xdp_route route;
 	__u32 hop_limit;
 	int verdict;
 
-	if (!meta || !shared || !xdp_arrive(ctx, &w))
+	if (!meta || !shared || !xdp_arrive(ctx, &route))
 		return XDP_PASS;
 	p->hash = lb_udp_hash(&p->key, meta->secret);
 	if (!udp_find(p, meta->buckets, 0, &found) && !udp_find(p, meta->buckets, 1, &found))
@@ -111,16 +112,16 @@ static __always_inline int xdp_udp_forward(struct xdp_md *ctx, struct udp_packet
 	to = found.side ? f->side[0].key : f->side[1].key;
 	XDP_UDP_KEEP_WHOLE(to);
 	hop_limit = udp_hop_limit(shared, p);
-	if (!hop_limit || !xdp_udp_find_way(&w, p, f, &found, &to))
+	if (!hop_limit || !xdp_udp_find_route(&route, p, f, &found, &to))
 		return XDP_PASS;
-	verdict = xdp_verdict(&w);
+	verdict = xdp_verdict(&route);
 	if (verdict == XDP_PASS)
 		return XDP_PASS;
 	udp_note_seen(found.side ? &f->side[1] : &f->side[0]);
 	if (!udp_note(f, &found, p, shared))
 		return XDP_PASS;
 
-	xdp_send(ctx, &w);
+	xdp_send(ctx, &route);
 	xdp_udp_rewrite(p, &to, hop_limit);
 	if (p->ipv6)
 		xdp_udp_write(ctx, true, p);

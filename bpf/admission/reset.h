@@ -3,7 +3,7 @@
  * Answers a SYN with a TCP reset, so that its client need not wait for an answer. The SYN itself
  * becomes the reset. It leaves through the interface that the SYN came from, to the host or router
  * that sent it: this needs no route, and costs no look-up. Where packets to the client take another
- * way, and that router does not forward the reset, the client repeats its SYN as after a drop.
+ * route, and that router does not forward the reset, the client repeats its SYN as after a drop.
  *
  * The source of a SYN may be forged. So the answer is never longer than the SYN, there is one at
  * most, and each CPU sends a limited number per second.

@@ -32,7 +32,7 @@ static __always_inline bool graft_may_be_cut(const struct packet *p)
 	       ip->ttl != 128 && ip->ttl != 255;
 }
 
-/* Replaces the packet by <message>, and sends it the way of <back>. */
+/* Replaces the packet by <message>, and sends it by the route of <back>. */
 static __always_inline int graft_answer_with(struct __sk_buff *skb, const struct lb_graft_leg *back,
 					     const void *message, __u32 len)
 {

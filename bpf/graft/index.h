@@ -1,6 +1,6 @@
 /* SPDX-License-Identifier: GPL-2.0-only OR MIT */
 /*
- * A short way from a packet to its established flow. A look-up in lb_graft_v4 or lb_graft_v6 reads
+ * A shortcut from a packet to its established flow. A look-up in lb_graft_v4 or lb_graft_v6 reads
  * a bucket and an element, each in a page of its own, before it knows the entry. With many flows
  * the CPU waits for both. The index is small enough to stay in its cache.
  *

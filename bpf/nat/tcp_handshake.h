@@ -102,7 +102,7 @@ static __always_inline bool nat_is_silent(struct __sk_buff *skb, struct nat_scra
 		return false;
 	if (waited_ms < nat_patience_ms(rule))
 		return false;
-	/* Only the daemon can tell a silent backend from one whose answers go another way. */
+	/* Only the daemon can tell a silent backend from one whose answers take another route. */
 	if (rule->silent_ms < LB_NAT_REPEAT_MS && !(g->leg[1].flags & LB_GRAFT_TRANSPARENT) &&
 	    !(rule->flags & LB_NAT_RULE_ONE_BACKEND))
 		return nat_time_out(skb, r, g, s, now);

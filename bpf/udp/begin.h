@@ -110,16 +110,16 @@ __noinline int udp_peek(const struct udp_packet *p, struct udp_search *s)
 __noinline int udp_ask_stack(struct __sk_buff *skb, const struct udp_packet *p, __u32 epoch)
 {
 	struct udp_search s = {};
-	struct lb_nat_route way;
+	struct lb_nat_route route;
 	struct lb_udp_flow *f;
 
 	if (!p || skb->tc_index == UDP_ASKED || skb->tc_index == UDP_ADMITTED || skb->gso_size ||
 	    skb->vlan_present || !p->key.peer_port || !udp_find_stock(p, &s) || !udp_peek(p, &s))
 		return false;
 	f = udp_element_of(&lb_udp_flows, (__u32)s.entry);
-	__builtin_memset(&way, 0, sizeof(way));
+	__builtin_memset(&route, 0, sizeof(route));
 	return f && f->side[0].gate == epoch &&
-	       !udp_route(p, skb->ifindex, &f->side[1].key, &way) &&
+	       !udp_route(p, skb->ifindex, &f->side[1].key, &route) &&
 	       udp_issue_ticket(skb, p, &s.served, s.now_ns);
 }
 

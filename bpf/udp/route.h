@@ -1,6 +1,6 @@
 /* SPDX-License-Identifier: GPL-2.0-only OR MIT */
 /*
- * The ways to peers, at any hook. Each datagram looks them up, so no flow keeps a route that may
+ * The routes to peers, at any hook. Each datagram looks them up, so no flow keeps a route that may
  * become wrong.
  */
 #ifndef LB_BPF_UDP_ROUTE_H
@@ -16,15 +16,15 @@ static __always_inline __u32 udp_hop_limit(const struct lb_udp_shared *shared,
 	return p->ipv6 ? shared->hop_limit[1] : shared->hop_limit[0];
 }
 
-/* Finds the way to <peer>. Returns the enum lb_udp_left; *ret is valid if that is NONE. */
-static __always_inline __u32 udp_way_to(const lb_mapped_ip peer, struct lb_nat_route *ret)
+/* Finds the route to <peer>. Returns the enum lb_udp_left; *ret is valid if that is NONE. */
+static __always_inline __u32 udp_route_to(const lb_mapped_ip peer, struct lb_nat_route *ret)
 {
 	const struct lb_nat_prefix key = {128, {peer[0], peer[1], peer[2], peer[3]}};
-	const struct lb_nat_route *way = bpf_map_lookup_elem(&lb_udp_ways, &key);
+	const struct lb_nat_route *route = bpf_map_lookup_elem(&lb_udp_ways, &key);
 
-	if (!way)
+	if (!route)
 		return LB_UDP_LEFT_ROUTE;
-	*ret = *way;
+	*ret = *route;
 	if (ret->closed == LB_NAT_ROUTE_IPSEC)
 		return LB_UDP_LEFT_IPSEC;
 	if (ret->closed == LB_NAT_ROUTE_BRIDGE)
@@ -47,8 +47,8 @@ static __always_inline bool udp_is_too_big(const struct lb_udp_shared *shared,
 }
 
 /*
- * Finds the way for <p>, which has come by <ifindex>, to the peer of <to>. Returns the enum
- * lb_udp_left. A datagram that does not come by the way to its sender is for the stack to judge:
+ * Finds the route for <p>, which has come by <ifindex>, to the peer of <to>. Returns the enum
+ * lb_udp_left. A datagram that does not come by the route to its sender is for the stack to judge:
  * rp_filter, a rule for its interface or a route by marks may concern it.
  */
 UDP_STEP int udp_route(const struct udp_packet *p, __u32 ifindex, const struct lb_udp_key *to,
@@ -61,12 +61,12 @@ UDP_STEP int udp_route(const struct udp_packet *p, __u32 ifindex, const struct l
 		return LB_UDP_LEFT_ROUTE;
 	if (lb_ip_is_mapped(to->peer) == p->ipv6)
 		return LB_UDP_LEFT_FAMILY;
-	left = udp_way_to(p->key.peer, ret);
+	left = udp_route_to(p->key.peer, ret);
 	if (left)
 		return left;
 	if (ret->ifindex != ifindex || to->variant)
 		return LB_UDP_LEFT_ROUTE;
-	left = udp_way_to(to->peer, ret);
+	left = udp_route_to(to->peer, ret);
 	if (left)
 		return left;
 	bytes = udp_ip_len(p) + sizeof(p->uh) + p->size;

@@ -55,34 +55,34 @@ static __always_inline void udp_write(struct __sk_buff *skb, struct udp_packet *
 }
 
 /*
- * Sends <p> by <way> to the peer of <to>, after udp_make_writable(). Returns the program's verdict.
- * Not static: the verifier checks it once.
+ * Sends <p> by <route> to the peer of <to>, after udp_make_writable(). Returns the program's
+ * verdict. Not static: the verifier checks it once.
  */
 __noinline int udp_send(struct __sk_buff *skb, struct udp_packet *p, const struct lb_udp_key *to,
-			const struct lb_nat_route *way, __u32 hop_limit)
+			const struct lb_nat_route *route, __u32 hop_limit)
 {
 	struct bpf_redir_neigh next = {};
 	const struct lb_graft_gateway *gateway = NULL;
 
-	if (!p || !to || !way)
+	if (!p || !to || !route)
 		return TC_ACT_SHOT;
 	udp_write(skb, p, udp_rewrite(p, to, hop_limit));
 	skb->mark = 0;
 	udp_count(LB_UDP_LEFT_NONE, p->count);
-	if (way->hop == LB_GRAFT_HOP_PEER) {
+	if (route->hop == LB_GRAFT_HOP_PEER) {
 		next.nh_family = p->ipv6 ? AF_INET6 : AF_INET;
 		__builtin_memcpy(next.ipv6_nh, to->peer, sizeof(next.ipv6_nh));
 		if (!p->ipv6)
 			next.ipv4_nh = to->peer[3];
-		return bpf_redirect_neigh(way->ifindex, &next, sizeof(next), 0);
+		return bpf_redirect_neigh(route->ifindex, &next, sizeof(next), 0);
 	}
-	if (way->hop && !lb_graft_hop_is_hint(way->hop))
-		gateway = udp_element_of(&lb_graft_hops, way->hop);
+	if (route->hop && !lb_graft_hop_is_hint(route->hop))
+		gateway = udp_element_of(&lb_graft_hops, route->hop);
 	if (!gateway)
-		return bpf_redirect_neigh(way->ifindex, NULL, 0, 0);
+		return bpf_redirect_neigh(route->ifindex, NULL, 0, 0);
 	next.nh_family = gateway->family;
 	__builtin_memcpy(next.ipv6_nh, gateway->addr, sizeof(next.ipv6_nh));
-	return bpf_redirect_neigh(way->ifindex, &next, sizeof(next), 0);
+	return bpf_redirect_neigh(route->ifindex, &next, sizeof(next), 0);
 }
 
 #endif

@@ -9,8 +9,8 @@
 
 #include <lb/udp.h>
 
+#include "xdp/route.h"
 #include "xdp/samples.h"
-#include "xdp/way.h"
 
 /* Added to the number of a pair: a packet that is no sample takes TC. */
 #define XDP_ON_TRIAL LB_XDP_PAIRS_MAX
@@ -171,20 +171,21 @@ __noinline int xdp_sample_datagram(__u32 pair, __u32 flow, __u64 begin_ns, __u32
 	return s && xdp_publish_sample(s, flow, begin_ns, answers);
 }
 
-/* The pair of <w>, as the functions above take it. */
-static __always_inline __u32 xdp_sampled_pair(const struct xdp_way *w)
+/* The pair of <route>, as the functions above take it. */
+static __always_inline __u32 xdp_sampled_pair(const struct xdp_route *route)
 {
-	return lb_xdp_pair(w->in->master, w->out->master) % XDP_ON_TRIAL +
-	       (xdp_has_bit(w->in->open, w->out) ? 0 : XDP_ON_TRIAL);
+	return lb_xdp_pair(route->in->master, route->out->master) % XDP_ON_TRIAL +
+	       (xdp_has_bit(route->in->open, route->out) ? 0 : XDP_ON_TRIAL);
 }
 
-static __always_inline bool xdp_takes_no_samples(const struct xdp_way *w)
+static __always_inline bool xdp_takes_no_samples(const struct xdp_route *route)
 {
-	return __builtin_expect(xdp_has_bit(w->in->open & ~w->in->watched, w->out), 1);
+	return __builtin_expect(xdp_has_bit(route->in->open & ~route->in->watched, route->out), 1);
 }
 
-/* Whether the segment <p> of <leg> may take <w>. Called last before xdp_verdict(). */
-static __always_inline bool xdp_admits_segment(const struct xdp_way *w, const struct packet *p,
+/* Whether the segment <p> of <leg> may take <route>. Called last before xdp_verdict(). */
+static __always_inline bool xdp_admits_segment(const struct xdp_route *route,
+					       const struct packet *p,
 					       const struct lb_graft_leg *leg,
 					       const struct lb_graft_leg *other)
 {
@@ -194,9 +195,9 @@ static __always_inline bool xdp_admits_segment(const struct xdp_way *w, const st
 
 	if ((p->leg & 1 ? leg : other)->flags & LB_GRAFT_AT_TC)
 		return xdp_leave(LB_XDP_PASS_FLOW);
-	if (xdp_takes_no_samples(w))
+	if (xdp_takes_no_samples(route))
 		return true;
-	pair = xdp_sampled_pair(w);
+	pair = xdp_sampled_pair(route);
 	flow = LB_XDP_SLOT_FLOW + p->entry * 2 + (p->leg & 1);
 	if (p->payload || th->fin)
 		is_sample = xdp_sample_data(pair, flow, bpf_ntohl(th->seq), p->payload, th->fin);
@@ -207,14 +208,15 @@ static __always_inline bool xdp_admits_segment(const struct xdp_way *w, const st
 }
 
 /* The same for a datagram from <side> of the flow <f> in <entry>. */
-static __always_inline bool
-xdp_admits_datagram(const struct xdp_way *w, const struct lb_udp_flow *f, __u32 entry, __u32 side)
+static __always_inline bool xdp_admits_datagram(const struct xdp_route *route,
+						const struct lb_udp_flow *f, __u32 entry,
+						__u32 side)
 {
 	__u32 pair;
 
-	if (xdp_takes_no_samples(w))
+	if (xdp_takes_no_samples(route))
 		return true;
-	pair = xdp_sampled_pair(w);
+	pair = xdp_sampled_pair(route);
 	return xdp_sample_datagram(pair, LB_XDP_SLOT_FLOW + entry * 2 + side, f->begin_ns,
 				   side ? f->side[0].datagrams : f->side[1].datagrams) ||
 	       !(pair & XDP_ON_TRIAL) || xdp_leave(LB_XDP_PASS_PAIR);

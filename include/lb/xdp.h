@@ -38,8 +38,8 @@ struct lb_xdp_card {
 	 */
 	__u8 master;
 	/*
-	 * 1: a packet is forwarded only if the way to its sender leads over this card. The card may
-	 * have removed a VLAN tag, and the packet would then belong to another interface.
+	 * 1: a packet is forwarded only if the route to its sender leads over this card. The card
+	 * may have removed a VLAN tag, and the packet would then belong to another interface.
 	 */
 	__u8 symmetric;
 	__u16 mtu;

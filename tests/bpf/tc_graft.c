@@ -284,7 +284,7 @@ static void only_a_credible_packet_fixes_the_clock(void **state)
 	}
 }
 
-/* --- the way ---------------------------------------------------------------------------------- */
+/* --- the route -------------------------------------------------------------------------------- */
 
 static void a_packet_leaves_this_host_with_enough_hops(void **state)
 {

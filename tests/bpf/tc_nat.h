@@ -97,7 +97,7 @@ static inline void words_of(bool ipv6, const struct end *e, __be32 ret[4])
 static inline void rule_open(bool ipv6)
 {
 	const struct lb_nat_prefix all = {.bits = 0};
-	const struct lb_nat_route way = {.ifindex = clients, .mtu = MTU};
+	const struct lb_nat_route route = {.ifindex = clients, .mtu = MTU};
 	struct end own = ipv6 ? end6(1, 1, 0) : end4(10, 1, 0, 1, 0), to = listener(ipv6);
 	struct lb_addr listen = addr_of(ipv6, &to);
 	uint32_t picks[BACKENDS];
@@ -123,7 +123,7 @@ static inline void rule_open(bool ipv6)
 	}
 	assert_int_equal(lb_nat_set_picks(nat, RULE, picks, BACKENDS), 0);
 	assert_int_equal(lb_nat_listen(nat, &listen, RULE), 0);
-	assert_int_equal(lb_nat_set_route(nat, &all, &way), 0);
+	assert_int_equal(lb_nat_set_route(nat, &all, &route), 0);
 	*lb_nat_terms(nat) = (struct lb_nat_terms){};
 	lb_nat_config(nat)->closed = 0;
 }

@@ -77,7 +77,7 @@ enum temper {
 
 struct packet {
 	struct segment s;
-	enum { TO_PROGRAM, COPY, ICMP, TO_PEER } way; /* ICMP: a router's message about <s> */
+	enum { TO_PROGRAM, COPY, ICMP, TO_PEER } kind; /* ICMP: a router's message about <s> */
 };
 
 /* What the network has seen of a client's connection. */
@@ -162,10 +162,10 @@ static void show(const char *what, const struct segment *s)
 
 /* --- the network ------------------------------------------------------------------------------ */
 
-static void fly(const struct segment *s, int way)
+static void fly(const struct segment *s, int kind)
 {
 	if (h.flying_count < FLYING_MAX)
-		h.flying[h.flying_count++] = (struct packet){*s, way};
+		h.flying[h.flying_count++] = (struct packet){*s, kind};
 }
 
 /* Takes a packet off the network: mostly the oldest. It may stay there, to come once more. */
@@ -175,8 +175,8 @@ static struct packet take_packet(void)
 	struct packet p = h.flying[at];
 
 	memmove(&h.flying[at], &h.flying[at + 1], (--h.flying_count - at) * sizeof(p));
-	if (p.way != COPY && chance(h.loss))
-		fly(&p.s, p.way);
+	if (p.kind != COPY && chance(h.loss))
+		fly(&p.s, p.kind);
 	return p;
 }
 
@@ -347,7 +347,7 @@ static void run_prepare(struct run *r, const struct packet *p)
 	if (!p)
 		return;
 	r->packet = *p;
-	r->in = p->way == ICMP ? unreachable(&p->s) : build(&p->s);
+	r->in = p->kind == ICMP ? unreachable(&p->s) : build(&p->s);
 	/* How long this machine takes must not matter. */
 	lb_nat_config(nat)->asked_ms = 0;
 	for (uint32_t i = 0; i < BACKENDS; i++)
@@ -361,7 +361,7 @@ static void run_now(void *arg)
 	if (r->sweeps)
 		lb_nat_sweep(nat, 0, GIVEN);
 	else
-		r->code = run_frame(r->packet.way == COPY ? as_copy : table->load.prog_fd, &r->in,
+		r->code = run_frame(r->packet.kind == COPY ? as_copy : table->load.prog_fd, &r->in,
 				    &r->out, 0);
 }
 
@@ -517,9 +517,9 @@ static void run_finish(const struct run *r, bool syns)
 	if (r->sweeps)
 		return;
 	if (syns)
-		show(r->packet.way == COPY ? "copy" : r->packet.way == ICMP ? "icmp" : "in", in);
+		show(r->packet.kind == COPY ? "copy" : r->packet.kind == ICMP ? "icmp" : "in", in);
 	if (syns && r->code == TC_ACT_UNSPEC && in->flags == SYN && is_client(&in->from))
-		give_to_host(in, r->packet.way != COPY);
+		give_to_host(in, r->packet.kind != COPY);
 	if (r->code != TC_ACT_REDIRECT)
 		return;
 	out = read_frame(&r->out);
@@ -557,11 +557,11 @@ static void grow_older(uint64_t ns)
 static void race(struct run *one)
 {
 	static struct run other;
-	struct packet p = {.way = TO_PEER};
+	struct packet p = {.kind = TO_PEER};
 
-	while (h.flying_count && (p = take_packet()).way == TO_PEER)
+	while (h.flying_count && (p = take_packet()).kind == TO_PEER)
 		arrive(&p.s);
-	run_prepare(&other, p.way == TO_PEER ? NULL : &p);
+	run_prepare(&other, p.kind == TO_PEER ? NULL : &p);
 	if (other.sweeps && chance(50))
 		grow_older(chance(50) ? SECOND : 11 * SECOND);
 	other_cpu_race(&(struct cpu_job){run_now, one, below(1500)},
@@ -581,7 +581,7 @@ static void deliver(void)
 
 	if (chance(h.loss))
 		return;
-	if (p.way == TO_PEER) {
+	if (p.kind == TO_PEER) {
 		arrive(&p.s);
 		return;
 	}

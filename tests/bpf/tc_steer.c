@@ -233,7 +233,7 @@ static void let_time_pass(void)
 		assert_int_equal(bpf_map_update_elem(fd, &keys[n], &boot, BPF_EXIST), 0);
 }
 
-static void a_much_later_syn_ack_is_for_the_client_whose_syn_took_another_way(void **state)
+static void a_much_later_syn_ack_is_for_the_client_whose_syn_took_another_route(void **state)
 {
 	sandbox_required();
 	for (int ipv6 = 0; ipv6 < 2; ipv6++) {
@@ -322,7 +322,8 @@ int main(void)
 		cmocka_unit_test(a_packet_for_a_socket_that_has_ended_is_reset),
 		cmocka_unit_test(a_syn_ack_that_comes_after_the_timeout_is_reset),
 		cmocka_unit_test(a_syn_of_the_client_makes_the_connection_its_own),
-		cmocka_unit_test(a_much_later_syn_ack_is_for_the_client_whose_syn_took_another_way),
+		cmocka_unit_test(
+			a_much_later_syn_ack_is_for_the_client_whose_syn_took_another_route),
 		cmocka_unit_test(a_packet_that_ends_within_its_headers_passes),
 		cmocka_unit_test(no_socket_is_made_that_would_have_our_own_address),
 	};

@@ -190,7 +190,7 @@ static void fragments_and_a_wrong_ip_checksum_go_up(void **state)
 static void a_route_that_the_program_cannot_follow_leaves_both_directions(void **state)
 {
 	static const struct {
-		struct lb_nat_route way;
+		struct lb_nat_route route;
 		enum lb_udp_left why;
 	} cases[] = {
 		{{0, 0, MTU, LB_NAT_ROUTE_OPEN}, LB_UDP_LEFT_ROUTE},
@@ -203,11 +203,11 @@ static void a_route_that_the_program_cannot_follow_leaves_both_directions(void *
 	EACH_FAMILY(0)
 	{
 		for (size_t i = 0; i < LB_ARRAY_SIZE(cases); i++) {
-			set_way(1, cases[i].way);
+			set_route(1, cases[i].route);
 			expect_left_for(0, 10, cases[i].why);
 			expect_left_for(1, 10, cases[i].why);
 		}
-		set_way(1, (struct lb_nat_route){LO + 1, 0, MTU, 0});
+		set_route(1, (struct lb_nat_route){LO + 1, 0, MTU, 0});
 		expect_left_for(1, 10, LB_UDP_LEFT_ROUTE);
 		expect_forwarded(from(0, 10), to(1, 10));
 		flow->side[1].key.peer[2] ^= LB_MAPPED_WORD;
@@ -414,7 +414,7 @@ static void only_a_datagram_that_fits_the_next_turn_gets_a_ticket(void **state)
 		EXPECT_NO_TICKET_WITH(peers[0].port, 0);
 		assert_true(gets_ticket());
 		assert_int_equal(stock->head, UINT32_MAX); /* nothing has stamped it */
-		set_way(1, (struct lb_nat_route){0});
+		set_route(1, (struct lb_nat_route){0});
 		assert_false(gets_ticket());
 	}
 }
@@ -451,7 +451,7 @@ static void a_stock_searches_all_levels_of_its_access_list(void **state)
 		lb_acl_free(&acl);
 		for (uint8_t host = 0; host < 250; host += 3) {
 			peers[0].addr[15] = host;
-			set_way(0, (struct lb_nat_route){LO, LB_GRAFT_HOP_PEER, MTU, 0});
+			set_route(0, (struct lb_nat_route){LO, LB_GRAFT_HOP_PEER, MTU, 0});
 			assert_int_equal(gets_ticket(), host % 2 == 0);
 		}
 	}

@@ -25,7 +25,7 @@ static struct lb_udp_table table;
 static struct lb_udp_flow *flow;
 static uint8_t next_host = 2; /* of the peers */
 
-static inline void set_way(unsigned int side, struct lb_nat_route value)
+static inline void set_route(unsigned int side, struct lb_nat_route value)
 {
 	struct lb_prefix_route w = {.prefix.bits = 128, .value = value};
 
@@ -53,7 +53,7 @@ static inline void open_flow(bool v6, uint32_t answers)
 		s->key.own_port = htons(owns[d].port);
 		s->gate = EPOCH;
 		assert_true(lb_udp_table_link(&table, d, ENTRY));
-		set_way(d, (struct lb_nat_route){LO, LB_GRAFT_HOP_PEER, MTU, 0});
+		set_route(d, (struct lb_nat_route){LO, LB_GRAFT_HOP_PEER, MTU, 0});
 	}
 	flow->side[1].proof = LB_UDP_UNTRANSLATED;
 	flow->answers = answers;

@@ -185,8 +185,8 @@ static inline uint64_t sent(void)
 }
 
 /* The frame <f> has got <verdict>, and must leave by <out> and <hop> for <peer>. */
-static inline void expect_way(const struct frame_bytes *f, int verdict, uint32_t out, uint32_t hop,
-			      const struct end *peer)
+static inline void expect_route(const struct frame_bytes *f, int verdict, uint32_t out,
+				uint32_t hop, const struct end *peer)
 {
 	const struct end next = hop == LB_GRAFT_HOP_PEER ? *peer : gateway_of(hop);
 	uint8_t mac[6];

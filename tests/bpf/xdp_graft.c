@@ -153,8 +153,8 @@ static bool check(struct frame_bytes in, uint32_t leg)
 		expect(!x.forwarded && !x.events && !x.sent);
 		return false;
 	}
-	expect_way(&x.frame, x.verdict, g->leg[leg].ifindex,
-		   g->leg[leg].flags >> LB_GRAFT_HOP_SHIFT, &peers[!leg]);
+	expect_route(&x.frame, x.verdict, g->leg[leg].ifindex,
+		     g->leg[leg].flags >> LB_GRAFT_HOP_SHIFT, &peers[!leg]);
 	tc = run_at(run_tc, &in);
 	expect(tc.verdict == TC_ACT_REDIRECT);
 	expect_same_packet(&x.frame, &tc.frame);

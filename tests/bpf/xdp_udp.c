@@ -5,9 +5,9 @@
 
 #include "kernel/xdp/udp.h"
 
-/* The flow that a case has begun with, and the ways to its peers. */
+/* The flow that a case has begun with, and the routes to its peers. */
 static struct lb_udp_flow before;
-static struct lb_nat_route ways[2];
+static struct lb_nat_route routes[2];
 
 /* All that a program may change. */
 struct effect {
@@ -20,8 +20,8 @@ struct effect {
 
 static void route(unsigned int side, uint32_t ifindex, uint16_t hop)
 {
-	ways[side] = (struct lb_nat_route){ifindex, hop, MTU, LB_NAT_ROUTE_OPEN};
-	set_way(side, ways[side]);
+	routes[side] = (struct lb_nat_route){ifindex, hop, MTU, LB_NAT_ROUTE_OPEN};
+	set_route(side, routes[side]);
 	set_neighbour(ifindex, &peers[side], true);
 }
 
@@ -87,11 +87,13 @@ static bool check(struct frame_bytes in, unsigned int side)
 		expect(!memcmp(last.frame.b, in.b, 12) && !last.sent);
 		return false;
 	}
-	expect_way(&last.frame, last.verdict, ways[!side].ifindex, ways[!side].hop, &peers[!side]);
+	expect_route(&last.frame, last.verdict, routes[!side].ifindex, routes[!side].hop,
+		     &peers[!side]);
 	/* A test run at TC arrives at lo, also in place of a bond. */
-	set_way(side, (struct lb_nat_route){LO, ways[side].hop, ways[side].mtu, ways[side].closed});
+	set_route(side, (struct lb_nat_route){LO, routes[side].hop, routes[side].mtu,
+					      routes[side].closed});
 	tc = run_at(run_tc, &in, side);
-	set_way(side, ways[side]);
+	set_route(side, routes[side]);
 	expect(tc.verdict == TC_ACT_REDIRECT && last.sent == 1);
 	expect_same_effect(&last, &tc);
 	return true;
@@ -126,9 +128,9 @@ static bool vary_flow(unsigned int side)
 		return true;
 	case 4:
 		side = below(2);
-		ways[side].closed = (uint8_t)below(5);
-		ways[side].mtu = (uint16_t)below(MTU);
-		set_way(side, ways[side]);
+		routes[side].closed = (uint8_t)below(5);
+		routes[side].mtu = (uint16_t)below(MTU);
+		set_route(side, routes[side]);
 		return true;
 	case 5:
 		route(side, OUT, LB_GRAFT_HOP_PEER);

@@ -109,7 +109,7 @@ int lb_nat_set_lists(struct lb_nat *nat, uint32_t rule, const struct lb_acl_v4_n
 		     uint32_t v4_count, const struct lb_acl_v6_node *v6, uint32_t v6_count);
 
 /*
- * Begins with empty tables and our own programs: removes all listeners, picks and ways. Flows go
+ * Begins with empty tables and our own programs: removes all listeners, picks and routes. Flows go
  * on. The path stays closed. Returns 0 or -errno.
  */
 int lb_nat_begin(struct lb_nat *nat);

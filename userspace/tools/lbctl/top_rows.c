@@ -314,15 +314,15 @@ static int top_rows_compare(const void *a, const void *b, void *arg)
 	const struct lb_top_row *x = a, *y = b;
 	const struct order *o = arg;
 	const struct lb_top_cell *c = &x->cells[o->column], *d = &y->cells[o->column];
-	int way = o->upside_down ? -1 : 1, by;
+	int sign = o->upside_down ? -1 : 1, by;
 	double n = c->n + c->m, m = d->n + d->m;
 
 	if (o->is_text)
-		by = strcmp(c->text, d->text) * way;
+		by = strcmp(c->text, d->text) * sign;
 	else if ((n < 0) != (m < 0))
 		by = n < 0 ? 1 : -1; /* unknown values are last in either order */
 	else
-		by = (n < m) * way - (n > m) * way;
+		by = (n < m) * sign - (n > m) * sign;
 	return by ? by : strcmp(x->key, y->key);
 }
 

@@ -22,7 +22,7 @@ static void tell_of_routes(void)
  * Pair 0. Packets from the client leave through interface 2, and the flow table has found that
  * route to be good.
  */
-static struct lb_graft *with_a_way(void)
+static struct lb_graft *with_a_route(void)
 {
 	struct lb_graft *g;
 
@@ -38,7 +38,7 @@ static struct lb_graft *with_a_way(void)
 
 static void a_flow_follows_its_route_and_stays_where_there_is_none(void **state)
 {
-	struct lb_graft *g = with_a_way();
+	struct lb_graft *g = with_a_route();
 
 	fx.route.ifindex = 3;
 	tell_of_routes();
@@ -55,7 +55,7 @@ static void a_flow_follows_its_route_and_stays_where_there_is_none(void **state)
 
 static void a_flow_follows_its_gateway_and_keeps_the_programs_flags(void **state)
 {
-	struct lb_graft *g = with_a_way();
+	struct lb_graft *g = with_a_route();
 
 	g->leg[LB_LEG_CLIENT].flags = LB_GRAFT_SEEN | LB_GRAFT_FIN;
 	for (uint32_t hop = LB_GRAFT_HOPS_MAX - 1; hop; hop >>= 4) {
@@ -73,7 +73,7 @@ static void a_flow_follows_its_gateway_and_keeps_the_programs_flags(void **state
 
 static void a_flow_without_a_route_loses_its_hint_until_it_has_one_again(void **state)
 {
-	struct lb_graft *g = with_a_way();
+	struct lb_graft *g = with_a_route();
 
 	fx.route.hop = LB_GRAFT_HOP_HINTS;
 	for (int i = 0; i < 3; i++) {
@@ -87,7 +87,7 @@ static void a_flow_without_a_route_loses_its_hint_until_it_has_one_again(void **
 
 static void a_flow_that_ipsec_wants_is_reset(void **state)
 {
-	with_a_way();
+	with_a_route();
 	fx.route_err = -EPERM;
 	tell_of_routes();
 	advance(100);
@@ -98,7 +98,7 @@ static void a_flow_that_ipsec_wants_is_reset(void **state)
 
 static void a_flow_whose_segments_do_not_fit_any_more_is_reset(void **state)
 {
-	with_a_way();
+	with_a_route();
 	fx.route.mtu = 1400;
 	tell_of_routes();
 	advance(1100);
@@ -111,7 +111,7 @@ static void a_flow_whose_segments_do_not_fit_any_more_is_reset(void **state)
 }
 
 /* The route changed while the flow was on its way from its session to the flow table. */
-static void the_way_of_a_new_graft_is_asked_for(void **state)
+static void the_route_of_a_new_graft_is_asked_for(void **state)
 {
 	start();
 	tell_of_routes();
@@ -147,7 +147,7 @@ static void news_of_routes_make_no_turn_long(void **state)
 
 static void only_news_of_its_peers_make_the_keeper_ask(void **state)
 {
-	with_a_way();
+	with_a_route();
 	fx.asks = 0;
 	fx.scope = (struct lb_scope){AF_INET, 24, {htonl(0xc6336400)}};
 	tell_of_routes();
@@ -169,7 +169,7 @@ static void only_news_of_its_peers_make_the_keeper_ask(void **state)
 
 static void a_flow_is_idle_also_while_routes_change_all_the_time(void **state)
 {
-	with_a_way();
+	with_a_route();
 	for (unsigned int ms = 0; ms < 62000; ms += 10) {
 		tell_of_routes();
 		advance(10);
@@ -185,7 +185,7 @@ int main(void)
 		TEST(a_flow_without_a_route_loses_its_hint_until_it_has_one_again),
 		TEST(a_flow_that_ipsec_wants_is_reset),
 		TEST(a_flow_whose_segments_do_not_fit_any_more_is_reset),
-		TEST(the_way_of_a_new_graft_is_asked_for),
+		TEST(the_route_of_a_new_graft_is_asked_for),
 		TEST(news_of_routes_make_no_turn_long),
 		TEST(only_news_of_its_peers_make_the_keeper_ask),
 		TEST(a_flow_is_idle_also_while_routes_change_all_the_time),

@@ -61,12 +61,12 @@ static int watch_add_keys(struct lb_pair *p, const struct lb_tuple tuple[2])
  * 16 KiB, and the window of a small device would look shut for ever. A window of at least two steps
  * looks open whenever the peer has read what it got.
  */
-static bool watch_windows_show(const struct lb_pair *p, const struct lb_graft_routes *ways)
+static bool watch_windows_show(const struct lb_pair *p, const struct lb_graft_routes *routes)
 {
 	for (unsigned int i = 0; i < 2; i++) {
 		uint32_t least = 2u << lb_grafts_entry(p)->leg[i].wscale_out;
 
-		if (ways->info[i].tcpi_snd_wnd < least &&
+		if (routes->info[i].tcpi_snd_wnd < least &&
 		    lb_graft_socket_largest_window(p->leg[i].watch.fd) < least)
 			return false;
 	}
@@ -104,37 +104,37 @@ static int watch_read_positions(struct lb_pair *p)
 static enum lb_why watch_start(struct lb_pair *p)
 {
 	struct lb_grafts *grafts = p->env->grafts;
-	struct lb_graft_routes ways;
-	enum lb_why why = lb_graft_eligible(p, &ways);
+	struct lb_graft_routes routes;
+	enum lb_why why = lb_graft_eligible(p, &routes);
 	struct lb_graft *g;
 	int err;
 
 	if (why != LB_WHY_NONE)
 		return why;
-	why = lb_graft_is_too_far(p, ways.info) ? LB_WHY_DISTANCE : lb_graft_expected_failure(p);
+	why = lb_graft_is_too_far(p, routes.info) ? LB_WHY_DISTANCE : lb_graft_expected_failure(p);
 	if (why != LB_WHY_NONE)
 		return why;
 	err = lb_grafts_get(grafts, &p->graft.entry);
 	if (err)
 		return err == -EBUSY ? LB_WHY_SUCCESSOR : LB_WHY_MAP_FULL;
 	g = lb_grafts_entry(p);
-	lb_graft_fill(g, &ways);
+	lb_graft_fill(g, &routes);
 	__atomic_store_n(&g->stage, LB_GRAFT_PASS, __ATOMIC_RELEASE);
-	if (watch_add_keys(p, ways.tuple)) {
+	if (watch_add_keys(p, routes.tuple)) {
 		lb_grafts_put(grafts, p->graft.entry);
 		return LB_WHY_MAP_FULL;
 	}
-	lb_ports_take(p->ports, ntohs(ways.tuple[LB_LEG_BACKEND].dport));
+	lb_ports_take(p->ports, ntohs(routes.tuple[LB_LEG_BACKEND].dport));
 	p->graft.state = LB_PAIR_GRAFT_WATCHED;
 	/*
 	 * This is checked after our own keys are in the table: of two grafts that begin at the same
 	 * time, at least one sees the other.
 	 */
-	if (lb_graft_is_chained(grafts->table, &ways))
+	if (lb_graft_is_chained(grafts->table, &routes))
 		return LB_WHY_CHAINED;
 	p->graft.since_ns = lb_loop_now_ns(p->env->loop);
 	lb_graft_window_begin(p);
-	return watch_windows_show(p, &ways) ? LB_WHY_NONE : LB_WHY_WINDOW;
+	return watch_windows_show(p, &routes) ? LB_WHY_NONE : LB_WHY_WINDOW;
 }
 
 void lb_graft_unwatch(struct lb_pair *p)

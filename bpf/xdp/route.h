@@ -1,10 +1,10 @@
 /* SPDX-License-Identifier: GPL-2.0-only OR MIT */
 /*
- * The way of a frame through XDP, for any protocol. A program calls xdp_arrive(), xdp_aim() and
+ * The route of a frame through XDP, for any protocol. A program calls xdp_arrive(), xdp_aim() and
  * xdp_find_hop(), and passes the frame when one of them fails. Only xdp_send() changes the frame.
  */
-#ifndef LB_BPF_XDP_WAY_H
-#define LB_BPF_XDP_WAY_H
+#ifndef LB_BPF_XDP_ROUTE_H
+#define LB_BPF_XDP_ROUTE_H
 
 #include <linux/if_ether.h>
 
@@ -14,7 +14,7 @@
 #include "xdp/hop.h"
 #include "xdp/maps.h"
 
-struct xdp_way {
+struct xdp_route {
 	struct lb_xdp_shared *shared;
 	const struct lb_xdp_card *in, *out;
 	const __u8 *hop; /* its MAC address */
@@ -48,18 +48,18 @@ static __always_inline const struct lb_xdp_card *xdp_card_of(const struct lb_xdp
  * address yet, and a card in promiscuous mode also delivers frames that are bridged or for other
  * hosts.
  */
-static __always_inline bool xdp_arrive(const struct xdp_md *ctx, struct xdp_way *w)
+static __always_inline bool xdp_arrive(const struct xdp_md *ctx, struct xdp_route *route)
 {
 	const __u32 zero = 0;
 	const struct ethhdr *eth;
 
-	w->shared = bpf_map_lookup_elem(&lb_xdp_shared, &zero);
-	w->now = bpf_ktime_get_coarse_ns();
-	if (!w->shared || w->now >= w->shared->until_ns)
+	route->shared = bpf_map_lookup_elem(&lb_xdp_shared, &zero);
+	route->now = bpf_ktime_get_coarse_ns();
+	if (!route->shared || route->now >= route->shared->until_ns)
 		return false;
-	w->in = xdp_card_of(w->shared, ctx->ingress_ifindex);
+	route->in = xdp_card_of(route->shared, ctx->ingress_ifindex);
 	eth = xdp_ethernet_of(ctx);
-	return w->in && eth && xdp_same_mac(eth->h_dest, w->in->mac);
+	return route->in && eth && xdp_same_mac(eth->h_dest, route->in->mac);
 }
 
 static __always_inline bool xdp_has_bit(__u64 cards, const struct lb_xdp_card *card)
@@ -71,11 +71,11 @@ static __always_inline bool xdp_has_bit(__u64 cards, const struct lb_xdp_card *c
  * Whether the frame may leave by <ifindex>, if only for a trial. <back> is the interface that leads
  * to its sender.
  */
-static __always_inline bool xdp_aim(struct xdp_way *w, __u32 ifindex, __u32 back)
+static __always_inline bool xdp_aim(struct xdp_route *route, __u32 ifindex, __u32 back)
 {
-	w->out = xdp_card_of(w->shared, ifindex);
-	if (!w->out || !xdp_has_bit(w->in->open | w->in->on_trial, w->out) ||
-	    (w->in->symmetric && back != w->in->ifindex))
+	route->out = xdp_card_of(route->shared, ifindex);
+	if (!route->out || !xdp_has_bit(route->in->open | route->in->on_trial, route->out) ||
+	    (route->in->symmetric && back != route->in->ifindex))
 		return xdp_leave(LB_XDP_PASS_PAIR);
 	return true;
 }
@@ -84,12 +84,12 @@ static __always_inline bool xdp_aim(struct xdp_way *w, __u32 ifindex, __u32 back
  * Finds the MAC address for an IP packet of <bytes> to <peer>, which has one word or four. <hop> is
  * an index in lb_graft_hops, or LB_GRAFT_HOP_PEER. With 0 only the kernel knows the route.
  */
-static __always_inline bool xdp_find_hop(struct xdp_way *w, __u32 hop, bool ipv6,
+static __always_inline bool xdp_find_hop(struct xdp_route *route, __u32 hop, bool ipv6,
 					 const __be32 *peer, __u32 bytes)
 {
-	struct lb_xdp_neighbour next = {.ifindex = w->out->ifindex};
+	struct lb_xdp_neighbour next = {.ifindex = route->out->ifindex};
 
-	if (bytes > w->out->mtu)
+	if (bytes > route->out->mtu)
 		return xdp_leave(LB_XDP_PASS_SIZE);
 	if (hop != LB_GRAFT_HOP_PEER) {
 		const struct lb_graft_gateway *gateway = bpf_map_lookup_elem(&lb_graft_hops, &hop);
@@ -102,30 +102,31 @@ static __always_inline bool xdp_find_hop(struct xdp_way *w, __u32 hop, bool ipv6
 	lb_ip_map(next.addr, peer[0]);
 	for (int i = 0; ipv6 && i < 4; i++)
 		next.addr[i] = peer[i];
-	w->hop = xdp_mac_of(&next, w->now);
-	return w->hop || xdp_leave(LB_XDP_PASS_HOP);
+	route->hop = xdp_mac_of(&next, route->now);
+	return route->hop || xdp_leave(LB_XDP_PASS_HOP);
 }
 
 /*
  * The last step that can fail. Returns the program's verdict: XDP_PASS, or one that it must give
  * after xdp_send().
  */
-static __always_inline int xdp_verdict(const struct xdp_way *w)
+static __always_inline int xdp_verdict(const struct xdp_route *route)
 {
-	return w->in == w->out ? XDP_TX
-			       : (int)bpf_redirect_map(&lb_xdp_ports, w->out->master, XDP_PASS);
+	return route->in == route->out
+		       ? XDP_TX
+		       : (int)bpf_redirect_map(&lb_xdp_ports, route->out->master, XDP_PASS);
 }
 
 /* Addresses the frame to the next hop, and counts it. */
-static __always_inline void xdp_send(const struct xdp_md *ctx, const struct xdp_way *w)
+static __always_inline void xdp_send(const struct xdp_md *ctx, const struct xdp_route *route)
 {
 	struct ethhdr *eth = xdp_ethernet_of(ctx);
 
 	if (!eth)
 		return;
-	xdp_copy_mac(eth->h_dest, w->hop);
-	xdp_copy_mac(eth->h_source, w->out->mac);
-	xdp_count(&lb_xdp_sent, lb_xdp_pair(w->in->master, w->out->master));
+	xdp_copy_mac(eth->h_dest, route->hop);
+	xdp_copy_mac(eth->h_source, route->out->mac);
+	xdp_count(&lb_xdp_sent, lb_xdp_pair(route->in->master, route->out->master));
 }
 
 #endif

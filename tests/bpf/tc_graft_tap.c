@@ -70,7 +70,7 @@ static int tap_open(void)
 	return r ? r : know(fd, 7, GATEWAY);
 }
 
-static int way_setup(void **state)
+static int tap_setup(void **state)
 {
 	LIBBPF_OPTS(bpf_tc_hook, hook, .attach_point = BPF_TC_INGRESS);
 	LIBBPF_OPTS(bpf_tc_opts, opts);
@@ -340,7 +340,7 @@ static void a_full_frame_leaves_without_its_check_sequence(void **state)
 	assert_leaves("rx-fcs", &f, &want);
 }
 
-static int way_teardown(void **state)
+static int tap_teardown(void **state)
 {
 	lb_cleanup_close(&tap);
 	return graft_teardown(state);
@@ -362,5 +362,5 @@ int main(void)
 		cmocka_unit_test(a_full_frame_leaves_without_its_check_sequence),
 	};
 
-	return cmocka_run_group_tests(tests, way_setup, way_teardown);
+	return cmocka_run_group_tests(tests, tap_setup, tap_teardown);
 }
