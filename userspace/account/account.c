@@ -74,10 +74,10 @@ void lb_account_open(struct lb_account *a, const struct lb_rule *rule, int64_t f
 		lb_count(&lb_account_of(a, rule)->active, (uint64_t)flows);
 }
 
-void lb_account_route(struct lb_account *a, const struct lb_rule *route, int64_t flows)
+void lb_account_sni_route(struct lb_account *a, const struct lb_rule *sni_route, int64_t flows)
 {
-	if (route && route->of)
-		lb_count(&a->counters[route->index].active, (uint64_t)flows);
+	if (sni_route && sni_route->of)
+		lb_count(&a->counters[sni_route->index].active, (uint64_t)flows);
 }
 
 void lb_account_failed(struct lb_account *a, const struct lb_rule *rule, struct lb_backend *b,

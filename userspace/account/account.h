@@ -108,7 +108,7 @@ static inline uint64_t lb_count_read(const uint64_t *counter)
 void lb_account_add(struct lb_counters *to, const struct lb_counters *from);
 void lb_account_add_ends(struct lb_ends *to, const struct lb_ends *from);
 
-/* Returns the counters of <rule>. The flows of a route count for the rule that it belongs to. */
+/* Returns the counters of <rule>. The flows of an SNI route count for its rule. */
 static inline struct lb_counters *lb_account_of(const struct lb_account *a,
 						const struct lb_rule *rule)
 {
@@ -116,14 +116,14 @@ static inline struct lb_counters *lb_account_of(const struct lb_account *a,
 }
 
 /*
- * In these functions <rule> is the flow's rule or route, and <b> its backend. Each is NULL when it
- * no longer exists: a flow of an earlier daemon may have lost both.
+ * In these functions <rule> is the flow's rule or SNI route, and <b> its backend. Each is NULL when
+ * it no longer exists: a flow of an earlier daemon may have lost both.
  */
 
 /* Adds <flows>, 1 or -1, to the open flows of the rule. lb_account_end() subtracts one itself. */
 void lb_account_open(struct lb_account *a, const struct lb_rule *rule, int64_t flows);
-/* Adds <flows>, 1 or -1, to the open flows of <route>. Does nothing if that is a rule. */
-void lb_account_route(struct lb_account *a, const struct lb_rule *route, int64_t flows);
+/* Adds <flows>, 1 or -1, to the open flows of <sni_route>. Does nothing if that is a rule. */
+void lb_account_sni_route(struct lb_account *a, const struct lb_rule *sni_route, int64_t flows);
 /* Counts <count> connects that have failed, and reports them to passive health. Neither is NULL. */
 void lb_account_failed(struct lb_account *a, const struct lb_rule *rule, struct lb_backend *b,
 		       uint32_t count);

@@ -138,7 +138,7 @@ static void metrics_queues(const struct view *v)
 	}
 }
 
-/* Writes one of the two metrics of rules and routes with `sticky`. */
+/* Writes one of the two metrics of rules and SNI routes with `sticky`. */
 static void metrics_sticky(const struct view *v, enum lb_metric m)
 {
 	lb_metric_head(v->out, m);
@@ -647,7 +647,7 @@ static bool metrics_is_wanted(const struct lb_metrics_selection *selection,
 	       (rule->of && metrics_is_selected(selection, rule->of->config->name));
 }
 
-/* Finds the selected rules and routes, and reads their backends. Returns 0 or -ENOMEM. */
+/* Finds the selected rules and SNI routes, and reads their backends. Returns 0 or -ENOMEM. */
 static int metrics_find_places(struct view *v, const struct lb_service *s,
 			       const struct lb_metrics_selection *selection,
 			       const struct lb_counters *sums)

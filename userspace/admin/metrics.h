@@ -7,8 +7,8 @@
 #include <stdio.h>
 
 /*
- * With `admin.metrics_detail: auto`, the page has every series as long as all rules and routes on
- * it have at most this many backends together.
+ * With `admin.metrics_detail: auto`, the page has every series as long as all rules and SNI routes
+ * on it have at most this many backends together.
  */
 #define LB_METRICS_BACKENDS_ALL 1000u
 /* With more backends, but at most this many rules and routes, it has the histograms of rules. */

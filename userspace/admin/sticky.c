@@ -1,7 +1,7 @@
 /* SPDX-License-Identifier: MIT */
 /*
  * Answers `sticky` and `unstick`. The admin thread walks the tables itself, while it holds the
- * service. A rule's name also means its routes.
+ * service. A rule's name also means its SNI routes.
  */
 #include <errno.h>
 #include <string.h>

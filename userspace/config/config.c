@@ -20,10 +20,10 @@
 #include "config/locations.h"
 #include "config/merge_keys.h"
 #include "config/questions.h"
-#include "config/routes.h"
 #include "config/rules.h"
 #include "config/schema/schema.h"
 #include "config/secrets.h"
+#include "config/sni_routes.h"
 #include "config/yaml.h"
 
 /* --- defaults that are computed --------------------------------------------------------------- */
@@ -126,7 +126,7 @@ static int config_build(struct lb_config *config, const struct lb_yaml_node *roo
 			extra_check(config, root, notices);
 		if (!r && !notices->errors) {
 			lb_config_merge_backends(config);
-			r = lb_config_routes_build(config);
+			r = lb_config_sni_routes_build(config);
 		}
 	}
 	if (r || notices->out_of_memory)
@@ -197,7 +197,7 @@ void lb_config_free(struct lb_config **config)
 	if (!*config)
 		return;
 	lb_config_rules_free(*config);
-	lb_config_routes_free(*config);
+	lb_config_sni_routes_free(*config);
 	lb_config_listen_free(*config);
 	lb_schema_free(&lb_schema_root, *config);
 	lb_config_hidden_free(*config);

@@ -108,8 +108,8 @@ struct lb_config {
 	 * with a name and backends of its own. It has no listener, no access lists and no limits
 	 * for clients: the rule applies those.
 	 */
-	struct lb_rule_config *routes;
-	size_t routes_count;
+	struct lb_rule_config *sni_routes;
+	size_t sni_routes_count;
 	enum lb_log_level log_level;
 	enum lb_log_format log_format;
 	bool reload_on_change; /* reload when the file changes */
@@ -163,17 +163,17 @@ int lb_config_parse(struct lb_config **ret, const char *data, size_t size,
  */
 void lb_config_print(const struct lb_config *config, FILE *out);
 
-/* The name that distinguishes a route from the other routes of its rule. */
-const char *lb_config_route_name(const struct lb_sni_config *route);
-/* "rule/route", the route's name in logs and metrics. Free it with free(3); NULL: out of memory. */
-char *lb_config_route_title(const struct lb_rule_config *rule, const struct lb_sni_config *sni);
+/* The name that distinguishes an SNI route from the other routes of its rule. */
+const char *lb_config_sni_route_name(const struct lb_sni_config *route);
+/* "rule/route", its name in logs and metrics. Free it with free(3); NULL: out of memory. */
+char *lb_config_sni_route_title(const struct lb_rule_config *rule, const struct lb_sni_config *sni);
 /*
  * The number of rules and SNI routes together. They share one numbering: all rules first, then all
  * routes. lb_config_all_at() returns the rule or route with a number.
  */
 static inline size_t lb_config_all_count(const struct lb_config *config)
 {
-	return config->rules_count + config->routes_count;
+	return config->rules_count + config->sni_routes_count;
 }
 const struct lb_rule_config *lb_config_all_at(const struct lb_config *config, size_t i);
 

@@ -1,5 +1,5 @@
 /* SPDX-License-Identifier: MIT */
-/* See config/hidden.h. Values are found by their content, because routes have copies of them. */
+/* See config/hidden.h. Values are found by content, because SNI routes have copies of them. */
 #include "config/hidden.h"
 
 #include <errno.h>

@@ -33,7 +33,7 @@ const struct lb_backend_config *lb_config_find_own_check(const struct lb_rule_co
 /* Size of a key's path below its rule: "sni[1].backends[2].check". */
 #define LB_CHECK_PATH_BYTES 64
 
-/* A backend of a rule or of one of its routes, and where lb.yaml has its `check`. */
+/* A backend of a rule or of one of its SNI routes, and where lb.yaml has its `check`. */
 struct lb_own_check {
 	struct lb_backend_config *backend;
 	const struct lb_yaml_node *node; /* the value of `check` */
@@ -41,7 +41,7 @@ struct lb_own_check {
 };
 
 /*
- * Calls <fn> for each backend that has `check`, of <rule> and of its routes without settings.
+ * Calls <fn> for each backend that has `check`, of <rule> and of its SNI routes without settings.
  * <node> is the rule in the tree; NULL: the nodes are not needed.
  */
 void lb_config_each_own_check(const struct lb_rule_config *rule, const struct lb_yaml_node *node,

@@ -339,19 +339,19 @@ static bool questions_is_within(const struct lb_yaml_node *node, const struct lb
 	return node == tree;
 }
 
-/* <home> is a rule or a route. */
+/* <home> is a rule or an SNI route. */
 static bool questions_is_secret_of(const struct lb_yaml_node *home, const struct lb_yaml_node *node)
 {
 	const struct lb_schema_block *keys = lb_schema_find(&lb_schema_rule, "health_check")->block;
 	const struct lb_yaml_node *check = lb_yaml_get(home, "health_check");
-	const struct lb_yaml_node *routes = lb_yaml_get(home, "sni");
+	const struct lb_yaml_node *sni_routes = lb_yaml_get(home, "sni");
 
 	for (size_t i = 0; check && i < keys->count; i++)
 		if (keys->keys[i].secret &&
 		    questions_is_within(node, lb_yaml_get(check, keys->keys[i].name)))
 			return true;
-	for (size_t i = 0; lb_yaml_at(routes, i); i++)
-		if (questions_is_secret_of(lb_yaml_at(routes, i), node))
+	for (size_t i = 0; lb_yaml_at(sni_routes, i); i++)
+		if (questions_is_secret_of(lb_yaml_at(sni_routes, i), node))
 			return true;
 	return false;
 }

@@ -367,7 +367,7 @@ struct lb_health_check_config {
 	enum lb_dns_rcode *expect_rcode; /* none: see backend/check/dns.c */
 	size_t expect_rcode_count;
 	bool allow_silence;
-	/* lb.yaml has these keys. The canonical form of a route keeps them even with defaults. */
+	/* lb.yaml has these keys. An SNI route's canonical form keeps them even with defaults. */
 	bool has_tls_settings, has_dns_type, has_expect_rcode, has_allow_silence;
 	bool by_datagram;       /* checks use UDP: `protocol` is udp, or dns in a rule for UDP */
 	uint64_t slow_start_ms; /* 0: full weight at once */
@@ -405,7 +405,7 @@ struct lb_passive_health_config {
 
 /* An SNI route: clients of a rule that ask for one of <names> go to <backends>. */
 struct lb_sni_config {
-	char *name; /* NULL: the first one of <names>, see lb_config_route_name() */
+	char *name; /* NULL: the first one of <names>, see lb_config_sni_route_name() */
 	char **names;
 	size_t names_count;
 	char **alpn; /* none: clients may offer any protocol */
@@ -414,7 +414,7 @@ struct lb_sni_config {
 	size_t backends_count;
 	/*
 	 * lb.yaml gives the route one of the keys below. They then all have the values in effect,
-	 * inherited ones too. Otherwise they mean nothing: see lb_config_route_as_rule().
+	 * inherited ones too. Otherwise they mean nothing: see lb_config_sni_route_as_rule().
 	 */
 	bool has_settings;
 	struct lb_resolve_config resolve;
@@ -514,7 +514,7 @@ struct lb_rule_config {
 	enum lb_why obstacle[LB_CARRIER_MAX_];
 	/* The rule whose SNI route this is; NULL: this is a rule itself. */
 	const struct lb_rule_config *of;
-	/* A route's first name without a wildcard. NULL for a route without one, and for a rule. */
+	/* An SNI route's first name without a wildcard. NULL if it has none, and for a rule. */
 	const char *server_name;
 };
 

@@ -12,9 +12,9 @@
 #include "config/probe.h"
 #include "config/protocol.h"
 #include "config/questions.h"
-#include "config/route_parts.h"
-#include "config/routes.h"
 #include "config/schema/schema.h"
+#include "config/sni_route_parts.h"
+#include "config/sni_routes.h"
 #include "config/yaml.h"
 
 const struct lb_check_protocol lb_check_protocols[LB_HEALTH_CHECK_MAX_] = {
@@ -51,7 +51,7 @@ static void rules_cut_dot(char *name)
 		name[len - 1] = '\0';
 }
 
-/* Fills in the defaults of the keys that routes may have too. */
+/* Fills in the defaults of the keys that SNI routes may have too. */
 static void rules_fill_in_part(void *arg, struct lb_rule_config *part, size_t index,
 			       const struct lb_yaml_node *node, struct lb_config_notices *notices)
 {
@@ -83,10 +83,10 @@ void lb_config_rules_fill_in(struct lb_config *config, const struct lb_yaml_node
 
 		if (!lb_yaml_get(node, "acceleration"))
 			rule->acceleration = config->acceleration;
-		lb_config_routes_inherit(rule, i, node, &inherited, notices);
+		lb_config_sni_routes_inherit(rule, i, node, &inherited, notices);
 		if (notices->errors > errors || notices->out_of_memory)
 			return;
-		/* A rule for UDP cannot have routes, which is the only thing to say about them. */
+		/* A UDP rule cannot have SNI routes, which is all there is to say about them. */
 		if (lb_config_is_udp(rule))
 			rules_fill_in_part(NULL, rule, i, node, notices);
 		else
@@ -196,17 +196,18 @@ static void rules_read_password(void *arg, struct lb_rule_config *part, size_t i
 static int rules_read_passwords(struct lb_config *config, const struct lb_yaml_node *root,
 				struct lb_config_notices *notices)
 {
-	struct lb_rule_config *route = config->routes;
+	struct lb_rule_config *sni_route = config->sni_routes;
 
 	for (size_t i = 0; i < config->rules_count; i++) {
 		struct lb_rule_config *rule = &config->rules[i];
 
 		lb_config_each_part(rule, i, lb_yaml_at(lb_yaml_get(root, "rules"), i), notices,
 				    rules_read_password, NULL);
-		/* The entries of <routes> are copies that were made before. */
-		for (size_t j = 0; j < rule->sni_count; j++, route++)
-			route->health_check = rule->sni[j].has_settings ? rule->sni[j].health_check
-									: rule->health_check;
+		/* The entries of <sni_routes> are copies that were made before. */
+		for (size_t j = 0; j < rule->sni_count; j++, sni_route++)
+			sni_route->health_check = rule->sni[j].has_settings
+							  ? rule->sni[j].health_check
+							  : rule->health_check;
 	}
 	lb_config_notices_sort(notices);
 	if (notices->out_of_memory)
@@ -255,7 +256,7 @@ void lb_config_rules_free(struct lb_config *config)
 		for (size_t j = 0; j < rule->sni_count; j++) {
 			if (!rule->sni[j].has_settings)
 				continue;
-			lb_config_route_as_rule(&part, rule, &rule->sni[j]);
+			lb_config_sni_route_as_rule(&part, rule, &rule->sni[j]);
 			rules_free_checks(&part);
 		}
 	}

@@ -2,7 +2,7 @@
 /* See config/source.h. A backend's `source` replaces that of its rule as a whole. */
 #include "config/source.h"
 
-#include "config/routes.h"
+#include "config/sni_routes.h"
 
 struct lb_source_config lb_config_source(const struct lb_rule_config *rule,
 					 const struct lb_backend_config *backend)

@@ -14,9 +14,9 @@ struct lb_source_config {
 struct lb_source_config lb_config_source(const struct lb_rule_config *rule,
 					 const struct lb_backend_config *backend);
 
-/* Whether `source: client` holds for a backend of <rule>, not counting those of its routes. */
+/* Whether `source: client` holds for a backend of <rule>, not counting those of its SNI routes. */
 bool lb_config_rule_has_source_client(const struct lb_rule_config *rule);
-/* Returns the first rule or route for which it does, or NULL. */
+/* Returns the first rule or SNI route for which it does, or NULL. */
 const struct lb_rule_config *lb_config_first_source_client(const struct lb_config *config);
 
 #endif

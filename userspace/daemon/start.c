@@ -71,7 +71,7 @@ static void start_fini(struct start *start)
 
 /* --- rules ------------------------------------------------------------------------------------ */
 
-/* The lb_rule_place_fn for lb_rule_build_routes(). */
+/* The lb_rule_place_fn for lb_rule_build_sni_routes(). */
 static const struct lb_rule *start_find_place(void *arg, size_t i, struct lb_sni ***sni)
 {
 	struct lb_service *s = arg;
@@ -107,7 +107,7 @@ static int start_build_rules(struct lb_service *s)
 		s->rules_count++;
 		err = lb_rule_build(&s->rules[i], place);
 	}
-	err = err ? err : lb_rule_build_routes(config, start_find_place, s);
+	err = err ? err : lb_rule_build_sni_routes(config, start_find_place, s);
 	return err ? err : lb_backends_resolve(s->backends, s->rules, s->rules_count);
 }
 

@@ -179,7 +179,7 @@ static void drain_visit(void *arg, const struct lb_flow_ref *f)
 struct ending {
 	const struct lb_rule *rule;
 	uint64_t found; /* atomic: flows of the rule */
-	bool spared;    /* atomic: a route with a longer drain_ms has flows */
+	bool spared;    /* atomic: an SNI route with a longer drain_ms has flows */
 };
 
 static void drain_visit_ending(void *arg, const struct lb_flow_ref *f)

@@ -29,8 +29,8 @@ struct lb_flow_leg_snapshot {
 struct lb_flow_snapshot {
 	uint64_t id; /* of the flow; stays the same on every carrier */
 	/*
-	 * Borrowed, valid as long as the flow. <of> is the rule that the route <rule> belongs to;
-	 * NULL: <rule> is no route.
+	 * Borrowed, valid as long as the flow. <of> is the rule that the SNI route <rule> belongs
+	 * to; NULL: <rule> is no route.
 	 */
 	const char *rule, *of, *backend; /* <backend> NULL: none yet */
 	const char *backend_name;        /* NULL: it has none */

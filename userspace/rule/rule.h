@@ -39,7 +39,7 @@ struct lb_rule {
 	const struct lb_rule *of;
 	struct lb_pool *pool;
 	struct lb_select *select;
-	struct lb_rule_limit *limit; /* counts its connections; a route has that of its rule */
+	struct lb_rule_limit *limit; /* counts its connections; an SNI route has that of its rule */
 	struct lb_sticky *sticky;    /* a reload may add it, and then it stays: see sticky.h */
 	/*
 	 * A reload may add these two, and then they stay. Workers load them atomically. Without a
@@ -82,13 +82,13 @@ struct lb_rule {
 	enum lb_why nat_why_lately;
 };
 
-/* Returns the rule that the route <rule> belongs to, or <rule> itself when it is no route. */
+/* Returns the rule that the SNI route <rule> belongs to, or <rule> itself when it is no route. */
 static inline const struct lb_rule *lb_rule_whole(const struct lb_rule *rule)
 {
 	return rule->of ? rule->of : rule;
 }
 
-/* Whether <rule> has the id <id>, or is a route of the rule that has it. */
+/* Whether <rule> has the id <id>, or is an SNI route of the rule that has it. */
 static inline bool lb_rule_is(const struct lb_rule *rule, uint64_t id)
 {
 	return rule->id == id || (rule->of && rule->of->id == id);
@@ -131,7 +131,7 @@ static inline void lb_rule_recovered(const struct lb_rule *rule, struct lb_backe
 }
 
 /*
- * Selects flows by the id of their rule or route, and by the id of their backend. An id of 0
+ * Selects flows by the id of their rule or SNI route, and by the id of their backend. An id of 0
  * selects the flows of all.
  */
 struct lb_flows {

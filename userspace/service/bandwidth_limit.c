@@ -8,7 +8,7 @@
 
 #define LATER_RULES 8u
 
-/* Counts the backends of a rule and of its routes, whose flows are under the rule's limits too. */
+/* Counts the backends of a rule and its SNI routes, whose flows are under the rule's limits too. */
 static size_t bandwidth_count_backends(const struct lb_rule_config *config)
 {
 	size_t n = config->backends_count;

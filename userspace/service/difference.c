@@ -15,8 +15,8 @@
 #include "base/plural.h"
 #include "config/hidden.h"
 #include "config/probe.h"
-#include "config/routes.h"
 #include "config/schema/schema.h"
+#include "config/sni_routes.h"
 
 #define PATH_BYTES 512
 
@@ -227,7 +227,7 @@ static void difference_walk_backend_tls(struct walk *w, const char *block,
 
 /* --- backends --------------------------------------------------------------------------------- */
 
-/* The backends of a rule or of one of its routes. */
+/* The backends of a rule or of one of its SNI routes. */
 struct list {
 	const struct lb_backend_config *all;
 	size_t count;
@@ -302,27 +302,27 @@ static bool difference_is_by_order(const struct lb_rule_config *rule)
 	return lb_balance_methods[rule->balance]->fallback == LB_BALANCE_BY_ORDER;
 }
 
-/* --- routes ----------------------------------------------------------------------------------- */
+/* --- SNI routes ------------------------------------------------------------------------------- */
 
-static const struct lb_sni_config *difference_find_route(const struct lb_rule_config *rule,
-							 const char *name)
+static const struct lb_sni_config *difference_find_sni_route(const struct lb_rule_config *rule,
+							     const char *name)
 {
 	for (size_t i = 0; i < rule->sni_count; i++)
-		if (!strcmp(lb_config_route_name(&rule->sni[i]), name))
+		if (!strcmp(lb_config_sni_route_name(&rule->sni[i]), name))
 			return &rule->sni[i];
 	return NULL;
 }
 
-/* Compares the settings in effect of two routes, which are written as rules. */
+/* Compares the settings in effect of two SNI routes, which are written as rules. */
 static void difference_walk_settings(struct walk *w, const char *path, struct lb_rule_config *was,
 				     const struct lb_rule_config *is)
 {
 	char prefix[PATH_BYTES + 1];
 
-	/* Routes do not have this key. */
+	/* SNI routes do not have this key. */
 	was->timeouts.handshake_ms = is->timeouts.handshake_ms;
-	for (size_t i = 0; i < lb_schema_route.count; i++) {
-		const struct lb_schema_key *key = &lb_schema_route.keys[i];
+	for (size_t i = 0; i < lb_schema_sni_route.count; i++) {
+		const struct lb_schema_key *key = &lb_schema_sni_route.keys[i];
 
 		if (lb_schema_is_inherited(key))
 			difference_walk_key(w, lb_schema_find(&lb_schema_rule, key->name), path,
@@ -332,20 +332,20 @@ static void difference_walk_settings(struct walk *w, const char *path, struct lb
 	difference_walk_check_files(w, prefix, was, is);
 }
 
-static void difference_walk_route(struct walk *w, const struct lb_rule_config *was_of,
-				  const struct lb_sni_config *was,
-				  const struct lb_rule_config *is_of,
-				  const struct lb_sni_config *is)
+static void difference_walk_sni_route(struct walk *w, const struct lb_rule_config *was_of,
+				      const struct lb_sni_config *was,
+				      const struct lb_rule_config *is_of,
+				      const struct lb_sni_config *is)
 {
 	char path[PATH_BYTES], backends[PATH_BYTES + sizeof(".backends")];
 	struct lb_rule_config before, after;
 
-	lb_config_route_as_rule(&before, was_of, was);
-	lb_config_route_as_rule(&after, is_of, is);
-	snprintf(path, sizeof(path), "sni[%s]", lb_config_route_name(is));
+	lb_config_sni_route_as_rule(&before, was_of, was);
+	lb_config_sni_route_as_rule(&after, is_of, is);
+	snprintf(path, sizeof(path), "sni[%s]", lb_config_sni_route_name(is));
 	snprintf(backends, sizeof(backends), "%s.backends", path);
-	difference_walk_key(w, lb_schema_find(&lb_schema_route, "names"), path, was, is);
-	difference_walk_key(w, lb_schema_find(&lb_schema_route, "alpn"), path, was, is);
+	difference_walk_key(w, lb_schema_find(&lb_schema_sni_route, "names"), path, was, is);
+	difference_walk_key(w, lb_schema_find(&lb_schema_sni_route, "alpn"), path, was, is);
 	w->by_order = difference_is_by_order(&after);
 	difference_walk_backends(w, backends, (struct list){was->backends, was->backends_count},
 				 (struct list){is->backends, is->backends_count});
@@ -354,7 +354,7 @@ static void difference_walk_route(struct walk *w, const struct lb_rule_config *w
 		difference_walk_settings(w, path, &before, &after);
 }
 
-/* Whether the routes that are in both configurations have the same order in both. */
+/* Whether the SNI routes that are in both configurations have the same order in both. */
 static bool difference_is_in_order(const struct lb_rule_config *was,
 				   const struct lb_rule_config *is)
 {
@@ -362,7 +362,7 @@ static bool difference_is_in_order(const struct lb_rule_config *was,
 
 	for (size_t i = 0; i < is->sni_count; i++) {
 		const struct lb_sni_config *found =
-			difference_find_route(was, lb_config_route_name(&is->sni[i]));
+			difference_find_sni_route(was, lb_config_sni_route_name(&is->sni[i]));
 
 		if (found && found < last)
 			return false;
@@ -375,21 +375,21 @@ static void difference_walk_sni(struct walk *w, const struct lb_rule_config *was
 				const struct lb_rule_config *is)
 {
 	for (size_t i = 0; i < was->sni_count; i++) {
-		const char *name = lb_config_route_name(&was->sni[i]);
-		const struct lb_sni_config *now = difference_find_route(is, name);
+		const char *name = lb_config_sni_route_name(&was->sni[i]);
+		const struct lb_sni_config *now = difference_find_sni_route(is, name);
 
 		if (now)
-			difference_walk_route(w, was, &was->sni[i], is, now);
+			difference_walk_sni_route(w, was, &was->sni[i], is, now);
 		else
 			difference_report_entry(w, "sni", name, "");
 	}
 	for (size_t i = 0; i < is->sni_count; i++) {
-		const char *name = lb_config_route_name(&is->sni[i]);
+		const char *name = lb_config_sni_route_name(&is->sni[i]);
 
-		if (!difference_find_route(was, name))
+		if (!difference_find_sni_route(was, name))
 			difference_report_entry(w, "sni", "", name);
 	}
-	/* The order matters: if several routes match a client, the first one gets it. */
+	/* The order matters: if several SNI routes match a client, the first one gets it. */
 	if (!difference_is_in_order(was, is))
 		difference_report_entry(w, "sni", NULL, "the routes have another order");
 }

@@ -19,7 +19,7 @@
 #include "base/regular_file.h"
 #include "config/notices.h"
 #include "config/probe.h"
-#include "config/routes.h"
+#include "config/sni_routes.h"
 #include "kernel/caps.h"
 #include "service/internal.h"
 #include "tls/backend.h"
@@ -89,7 +89,7 @@ static void files_visit_backend_tls(const struct visit *v, const struct lb_backe
 struct visit_of_rule {
 	const struct visit *visit;
 	size_t index;
-	const char *route; /* "sni[1].", or "" for the rule itself */
+	const char *sni_route; /* "sni[1].", or "" for the rule itself */
 };
 
 static void files_visit_own_check(void *arg, const struct lb_own_check *own)
@@ -97,13 +97,13 @@ static void files_visit_own_check(void *arg, const struct lb_own_check *own)
 	const struct visit_of_rule *of = arg;
 	char block[KEY_BYTES];
 
-	snprintf(block, sizeof(block), "%s%s.tls_settings", of->route, own->path);
+	snprintf(block, sizeof(block), "%s%s.tls_settings", of->sni_route, own->path);
 	if (own->backend->check.enabled)
 		files_visit_backend_tls(of->visit, &own->backend->check.tls_settings, of->index,
 					block);
 }
 
-/* <part> is a rule, or a route with settings. */
+/* <part> is a rule, or an SNI route with settings. */
 static void files_visit_checks(struct visit_of_rule of, const struct lb_rule_config *part)
 {
 	char block[KEY_BYTES];
@@ -111,8 +111,8 @@ static void files_visit_checks(struct visit_of_rule of, const struct lb_rule_con
 	if (!part->health_check.enabled)
 		return;
 	files_visit(of.visit, part->health_check.password_file,
-		    "rules[%zu].%shealth_check.password_file", of.index, of.route);
-	snprintf(block, sizeof(block), "%shealth_check.tls_settings", of.route);
+		    "rules[%zu].%shealth_check.password_file", of.index, of.sni_route);
+	snprintf(block, sizeof(block), "%shealth_check.tls_settings", of.sni_route);
 	files_visit_backend_tls(of.visit, &part->health_check.tls_settings, of.index, block);
 	lb_config_each_own_check(part, NULL, files_visit_own_check, &of);
 }
@@ -127,13 +127,13 @@ static void files_visit_rule(const struct visit *v, const struct lb_rule_config 
 	files_visit_checks((struct visit_of_rule){v, i, ""}, rule);
 	for (size_t j = 0; j < rule->sni_count; j++) {
 		struct lb_rule_config part;
-		char route[32];
+		char sni_route[32];
 
 		if (!rule->sni[j].has_settings)
 			continue;
-		snprintf(route, sizeof(route), "sni[%zu].", j);
-		lb_config_route_as_rule(&part, rule, &rule->sni[j]);
-		files_visit_checks((struct visit_of_rule){v, i, route}, &part);
+		snprintf(sni_route, sizeof(sni_route), "sni[%zu].", j);
+		lb_config_sni_route_as_rule(&part, rule, &rule->sni[j]);
+		files_visit_checks((struct visit_of_rule){v, i, sni_route}, &part);
 	}
 }
 

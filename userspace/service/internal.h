@@ -30,7 +30,7 @@ struct lb_steer;
 struct lb_udp_store;
 struct lb_worker;
 
-/* How many rules and routes there may be, retired ones that still have flows included. */
+/* How many rules and SNI routes there may be, retired ones that still have flows included. */
 #define LB_RULES_MAX 8192u
 
 /*

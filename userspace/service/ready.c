@@ -11,10 +11,10 @@ struct ready_tally {
 	uint32_t serving, down, taken_out;
 };
 
-/* Finds the rule in service with this name, or else the route. The service is held. */
+/* Finds the rule in service with this name, or else the SNI route. The service is held. */
 static const struct lb_rule *ready_find(const struct lb_service *s, const char *name)
 {
-	const struct lb_rule *rules, *route = NULL;
+	const struct lb_rule *rules, *sni_route = NULL;
 	size_t count = lb_service_rules(s, &rules);
 
 	for (size_t i = 0; i < count; i++) {
@@ -23,9 +23,9 @@ static const struct lb_rule *ready_find(const struct lb_service *s, const char *
 			continue;
 		if (!rules[i].of)
 			return &rules[i];
-		route = &rules[i];
+		sni_route = &rules[i];
 	}
-	return route;
+	return sni_route;
 }
 
 /* An ejected backend serves: clients try it when no other one is left. */

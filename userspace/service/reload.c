@@ -41,7 +41,7 @@ struct plan {
 	struct lb_service *s;
 	struct lb_config_ref *ref;
 	const struct lb_config *fresh;
-	struct lb_rule_change *targets; /* the rules and routes of <fresh> */
+	struct lb_rule_change *targets; /* the rules and SNI routes of <fresh> */
 	struct lb_backends_change *changes;
 	size_t count;  /* number of <targets> and of <changes> */
 	bool prepared; /* lb_backends_prepare() has been called */
@@ -126,13 +126,14 @@ static void apply_on_difference(void *arg, const struct lb_difference *d)
 /* --- prepare ---------------------------------------------------------------------------------- */
 
 /*
- * Prepares the change of the rule or route of <config>, and describes the change of its backends.
+ * Prepares the change of the rule or SNI route of <config>, and describes the change of its
+ * backends.
  */
 static int apply_prepare_target(struct plan *p, struct lb_rule_change *t,
 				struct lb_backends_change *change,
 				const struct lb_rule_config *config)
 {
-	/* Rules come before routes in <targets>, so the rule of a route is prepared already. */
+	/* Rules come before SNI routes in <targets>, so the rule of a route is prepared already. */
 	const struct lb_rule *of =
 		config->of ? p->targets[config->of - p->fresh->rules].rule : NULL;
 	int err = lb_rule_prepare(p->s, t, of, config);
@@ -174,7 +175,7 @@ static int apply_prepare(struct plan *p)
 {
 	int err = apply_prepare_targets(p);
 
-	err = err ? err : lb_rule_build_routes(p->fresh, apply_find_place, p);
+	err = err ? err : lb_rule_build_sni_routes(p->fresh, apply_find_place, p);
 	err = err ? err : lb_log_change_prepare(&p->log, p->s, p->fresh);
 	if (err)
 		return err;
@@ -264,9 +265,9 @@ static void apply_commit(struct plan *p)
 	for (uint32_t i = 0; i < s->workers_count; i++)
 		lb_worker_set_rules(s->workers[i], s->rules_count);
 	lb_backends_commit(s->backends, p->changes, p->count);
-	/* The pools of new routes are filled now, so flows may get there. */
+	/* The pools of new SNI routes are filled now, so flows may get there. */
 	for (size_t i = 0; i < p->count; i++)
-		lb_rule_commit_routes(&p->targets[i]);
+		lb_rule_commit_sni_routes(&p->targets[i]);
 	lb_service_observe_udp(s, true);
 	lb_listen_commit(&p->listeners);
 	apply_update_flows(p);

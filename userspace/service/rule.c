@@ -70,19 +70,19 @@ int lb_rule_build(struct lb_rule *rule, const struct lb_rule_config *config)
 	return err;
 }
 
-int lb_rule_build_routes(const struct lb_config *config, lb_rule_place_fn place, void *arg)
+int lb_rule_build_sni_routes(const struct lb_config *config, lb_rule_place_fn place, void *arg)
 {
-	LB_AUTO_FREE const struct lb_rule **routes =
-		calloc(config->routes_count + 1, sizeof(const struct lb_rule *));
+	LB_AUTO_FREE const struct lb_rule **sni_routes =
+		calloc(config->sni_routes_count + 1, sizeof(const struct lb_rule *));
 	size_t next = 0;
-	int err = routes ? 0 : -ENOMEM;
+	int err = sni_routes ? 0 : -ENOMEM;
 	struct lb_sni **sni;
 
-	for (size_t i = 0; i < config->routes_count && !err; i++)
-		routes[i] = place(arg, config->rules_count + i, &sni);
+	for (size_t i = 0; i < config->sni_routes_count && !err; i++)
+		sni_routes[i] = place(arg, config->rules_count + i, &sni);
 	for (size_t i = 0; i < config->rules_count && !err; i++) {
 		(void)place(arg, i, &sni);
-		err = lb_sni_new(sni, &config->rules[i], routes + next);
+		err = lb_sni_new(sni, &config->rules[i], sni_routes + next);
 		next += config->rules[i].sni_count;
 	}
 	return err;
@@ -92,13 +92,14 @@ int lb_rule_build_routes(const struct lb_config *config, lb_rule_place_fn place,
 
 /*
  * Returns the largest segment that fits the network paths to all backends that a client of <rule>
- * may get. <routes>: the rule has routes, whose backends count too.
+ * may get. <sni_routes>: the rule has routes, whose backends count too.
  */
-static int rule_least_segment(const struct lb_service *s, const struct lb_rule *rule, bool routes)
+static int rule_least_segment(const struct lb_service *s, const struct lb_rule *rule,
+			      bool sni_routes)
 {
 	int least = lb_segments_carried(rule->pool), mss = least;
 
-	for (const struct lb_rule *r = s->rules; routes && r < s->rules + LB_RULES_MAX; r++) {
+	for (const struct lb_rule *r = s->rules; sni_routes && r < s->rules + LB_RULES_MAX; r++) {
 		if (r->of == rule && r->pool)
 			mss = lb_segments_carried(r->pool);
 		least = mss < least ? mss : least;
@@ -129,8 +130,8 @@ int lb_rule_open_listener(const struct lb_rule_config *config, const struct lb_a
 /* --- change ----------------------------------------------------------------------------------- */
 
 /*
- * Returns the rule in service with this name, or the route with this name of the rule <of>. <of> is
- * NULL for rules. The distinction is needed because a rule may have the name of a route.
+ * Returns the rule in service with this name, or the SNI route with this name of the rule <of>.
+ * <of> is NULL for rules. The distinction is needed because a rule may have the name of a route.
  */
 static struct lb_rule *rule_find(const struct lb_service *s, const char *name,
 				 const struct lb_rule *of)
@@ -288,7 +289,7 @@ void lb_rule_commit(struct lb_service *s, struct lb_rule_change *c)
 		rule->same_host = true;
 }
 
-void lb_rule_commit_routes(struct lb_rule_change *c)
+void lb_rule_commit_sni_routes(struct lb_rule_change *c)
 {
 	struct lb_sni *old = c->rule->sni;
 
@@ -332,7 +333,7 @@ static uint64_t rule_count_flows(const struct lb_service *s, const struct lb_rul
 	return n;
 }
 
-static bool rule_has_routes(const struct lb_service *s, const struct lb_rule *rule)
+static bool rule_has_sni_routes(const struct lb_service *s, const struct lb_rule *rule)
 {
 	for (size_t i = 0; i < s->rules_count; i++)
 		if (s->rules[i].of == rule)
@@ -342,8 +343,8 @@ static bool rule_has_routes(const struct lb_service *s, const struct lb_rule *ru
 
 /*
  * Whether no flow can reach <rule> any more. A client of a retired rule may still be on its way to
- * one of the routes. So the routes stay while their rule has flows, and the rule stays until its
- * routes are gone.
+ * one of the SNI routes. So the routes stay while their rule has flows, and the rule stays until
+ * its routes are gone.
  */
 static bool rule_is_unused(const struct lb_service *s, const struct lb_rule *rule)
 {
@@ -351,7 +352,7 @@ static bool rule_is_unused(const struct lb_service *s, const struct lb_rule *rul
 		return false;
 	if (rule->of)
 		return !s->states[rule->of->index].gone_ms || !rule_count_flows(s, rule->of);
-	return !rule_has_routes(s, rule);
+	return !rule_has_sni_routes(s, rule);
 }
 
 static void rule_reset_counters(struct lb_worker *w, uint32_t index, void *arg)

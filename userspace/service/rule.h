@@ -1,6 +1,6 @@
 /* SPDX-License-Identifier: MIT */
 /*
- * A rule's life. A rule or route is built in a free place of service->rules, changed by reloads
+ * A rule's life. A rule or SNI route is built in a free place of service->rules, changed by reloads
  * while it serves, retired when the configuration has it no more, and freed when its last flow has
  * ended. Main thread.
  */
@@ -23,10 +23,10 @@ int lb_rule_build(struct lb_rule *rule, const struct lb_rule_config *config);
  */
 typedef const struct lb_rule *(*lb_rule_place_fn)(void *arg, size_t i, struct lb_sni ***sni);
 /*
- * Builds the tables by which the rules of <config> choose a client's route. All rules and routes
- * have their places. 0 or -ENOMEM.
+ * Builds the tables by which the rules of <config> choose a client's SNI route. All rules and
+ * routes have their places. 0 or -ENOMEM.
  */
-int lb_rule_build_routes(const struct lb_config *config, lb_rule_place_fn place, void *arg);
+int lb_rule_build_sni_routes(const struct lb_config *config, lb_rule_place_fn place, void *arg);
 
 /* --- listeners -------------------------------------------------------------------------------- */
 
@@ -45,7 +45,7 @@ int lb_rule_segment(const struct lb_service *s, const struct lb_rule *rule);
 
 /* --- change ----------------------------------------------------------------------------------- */
 
-/* What a reload changes in a rule or route. */
+/* What a reload changes in a rule or SNI route. */
 struct lb_rule_change {
 	struct lb_rule *rule; /* the rule in service, or the place of a new one */
 	const struct lb_rule_config *config;
@@ -68,21 +68,22 @@ struct lb_rule_change {
 };
 
 /*
- * Prepares the change, and does everything that may fail. <of>: the rule whose route this is; NULL:
- * this is a rule. Returns 0, or -errno after a message. Call lb_rule_change_fini() in either case.
+ * Prepares the change, and does everything that may fail. <of>: the rule whose SNI route this is;
+ * NULL: this is a rule. Returns 0, or -errno after a message. Call lb_rule_change_fini() in either
+ * case.
  */
 int lb_rule_prepare(struct lb_service *s, struct lb_rule_change *c, const struct lb_rule *of,
 		    const struct lb_rule_config *config);
 /* Undoes lb_rule_prepare(): frees the place of a rule that was added. */
 void lb_rule_abort(struct lb_service *s, struct lb_rule_change *c);
 /*
- * Brings the change into force for new connections, except for the routes. The service is held, and
- * rule->config is still the old one. Workers may read the old parts until each of them has ended
- * its event-loop iteration.
+ * Brings the change into force for new connections, except for the SNI routes. The service is held,
+ * and rule->config is still the old one. Workers may read the old parts until each of them has
+ * ended its event-loop iteration.
  */
 void lb_rule_commit(struct lb_service *s, struct lb_rule_change *c);
 /* Brings the routes into force. Call this when the pools of new routes are filled. */
-void lb_rule_commit_routes(struct lb_rule_change *c);
+void lb_rule_commit_sni_routes(struct lb_rule_change *c);
 void lb_rule_change_fini(struct lb_rule_change *c);
 
 /* --- retire and free -------------------------------------------------------------------------- */

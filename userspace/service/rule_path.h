@@ -17,7 +17,7 @@ struct lb_rule_path {
 	enum lb_why why; /* LB_WHY_NONE: <carrier> is `nat` */
 };
 
-/* <rule> is not a route. The service is held, or the caller is the main thread. */
+/* <rule> is not an SNI route. The service is held, or the caller is the main thread. */
 struct lb_rule_path lb_rule_path(const struct lb_service *s, const struct lb_rule *rule);
 
 /* Why `nat` is in service for neither TCP nor UDP. Any thread. */

@@ -49,7 +49,7 @@ void lb_service_set_limits(struct lb_service *s)
 		.several_rules = s->config->rules_count > 1,
 	};
 
-	/* Removed rules and routes have no listeners. */
+	/* Removed rules and SNI routes have no listeners. */
 	for (size_t i = 0; i < s->config->rules_count; i++) {
 		const struct lb_rule_config *rule = &s->config->rules[i];
 
@@ -161,15 +161,15 @@ struct lb_service_pools lb_service_pools(const struct lb_service *s, const struc
 
 	lb_pool_count(rule->pool, &sum.all, &sum.eligible);
 	for (size_t i = 0; rule->config->sni_count && i < s->rules_count; i++) {
-		const struct lb_rule *route = &s->rules[i];
+		const struct lb_rule *sni_route = &s->rules[i];
 		uint32_t all, eligible;
 
-		if (route->of != rule || !route->config || lb_service_is_gone(s, i))
+		if (sni_route->of != rule || !sni_route->config || lb_service_is_gone(s, i))
 			continue;
-		lb_pool_count(route->pool, &all, &eligible);
+		lb_pool_count(sni_route->pool, &all, &eligible);
 		sum.all += all;
 		sum.eligible += eligible;
-		sum.queued += lb_service_queued(route);
+		sum.queued += lb_service_queued(sni_route);
 	}
 	return sum;
 }

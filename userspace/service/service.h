@@ -86,13 +86,13 @@ bool lb_service_is_gone(const struct lb_service *s, size_t rule);
  * held.
  */
 bool lb_service_stands_for_name(const struct lb_service *s, size_t rule);
-/* Number of clients that wait at <rule>, without those at its routes. The service is held. */
+/* Number of clients that wait at <rule>, without those at its SNI routes. The service is held. */
 uint32_t lb_service_queued(const struct lb_rule *rule);
-/* Backends of a rule, and clients that wait: at its own pool and at those of its routes. */
+/* Backends of a rule, and clients that wait: at its own pool and at those of its SNI routes. */
 struct lb_service_pools {
 	uint32_t all, eligible, queued;
 };
-/* <rule> must not be a route. The service is held. */
+/* <rule> must not be an SNI route. The service is held. */
 struct lb_service_pools lb_service_pools(const struct lb_service *s, const struct lb_rule *rule);
 /*
  * Returns the counters of all workers, open flows included, with an element for each place; free

@@ -53,7 +53,7 @@ int lb_sources_check(const struct lb_config *config)
 
 	for (size_t i = 0; i < lb_config_all_count(config); i++) {
 		const struct lb_rule_config *rule = lb_config_all_at(config, i);
-		/* Source addresses that a route inherits are checked once, with its rule. */
+		/* Source addresses that an SNI route inherits are checked once, with its rule. */
 		int one = rule->of && lb_difference_is_same(rule, rule->of, "source")
 				  ? 0
 				  : sources_check_list(rule->name, NULL, rule->source,

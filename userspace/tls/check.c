@@ -10,7 +10,7 @@
 
 #include "base/cleanup.h"
 #include "config/probe.h"
-#include "config/route_parts.h"
+#include "config/sni_route_parts.h"
 #include "config/yaml.h"
 #include "tls/backend.h"
 #include "tls/context.h"

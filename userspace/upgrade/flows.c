@@ -30,7 +30,7 @@
 struct lb_takeover_flows {
 	struct lb_service *s;
 	int fd;
-	uint64_t refused[REFUSED_MAX]; /* ids of rules and routes whose flows are not taken */
+	uint64_t refused[REFUSED_MAX]; /* ids of rules and SNI routes whose flows are not taken */
 	size_t refused_count;
 	bool over;                         /* the other daemon has ended, or does not answer */
 	struct lb_handover_sweep sweeps[]; /* one for each worker */
@@ -48,7 +48,7 @@ static bool takeover_flows_is_refused(const struct lb_takeover_flows *f, uint64_
 
 static bool takeover_flows_wants(void *arg, const struct lb_session *s)
 {
-	return !takeover_flows_is_refused(arg, s->route->id);
+	return !takeover_flows_is_refused(arg, s->served_by->id);
 }
 
 /* A sweep through the flows of one worker. */

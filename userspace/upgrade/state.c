@@ -382,11 +382,11 @@ static void takeover_state_drop_rules(struct lb_service *s, json_t *rules)
 	json_object_foreach(dropped, name, rule)
 	{
 		const json_t *ms = json_object_get(rule, "drain_ms");
-		const char *route = strchr(name, '/');
+		const char *sni_route = strchr(name, '/');
 
 		if (former)
 			former[count++] = (struct lb_former_rule){
-				.hash = lb_flow_table_hash(route ? route + 1 : name),
+				.hash = lb_flow_table_hash(sni_route ? sni_route + 1 : name),
 				.drain_ms = ms ? takeover_state_number(ms) : first_ms,
 			};
 	}

@@ -29,7 +29,7 @@ void lb_takeover_sticky_freeze(struct lb_service *s, bool on)
 	}
 }
 
-/* A rule may have the name of another rule's route, so routes begin with a control character. */
+/* A rule may be named like another rule's SNI route, so routes begin with a control character. */
 static struct lb_takeover_rule takeover_sticky_name_of(const struct lb_rule *rule)
 {
 	struct lb_takeover_rule name = {{0}};

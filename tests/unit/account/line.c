@@ -46,7 +46,7 @@ static struct lb_flow_record longest(char rule[383], char certified[256], char b
 	static char sni[256];
 	struct lb_flow_record r = record();
 
-	/* The longest name is that of a route: "rule/route". */
+	/* The longest name is that of an SNI route: "rule/route". */
 	memset(rule, '"', 382);
 	memset(certified, '\x01', 255);
 	memset(sni, '"', 255);

@@ -76,7 +76,7 @@ static int setup(void **state)
 		struct lb_session *s = &fx.sessions[i];
 
 		s->env = &fx.env;
-		s->rule = s->route = &fx.rule;
+		s->rule = s->served_by = &fx.rule;
 		s->carrying = true;
 		s->pair.carrier = &noted;
 		lb_list_append(&fx.env.sessions, &s->node);

@@ -101,8 +101,8 @@ static void moved_and_split_slots_are_given_back_once(void **state)
 
 static void adoption_exceeds_the_limits_and_counts_a_client_once(void **state)
 {
-	const struct lb_rule route = {.of = &rule, .select = rule.select, .limit = rule.limit};
-	struct lb_flow_slots first = admitted(), second = {.rule = &route};
+	const struct lb_rule sni_route = {.of = &rule, .select = rule.select, .limit = rule.limit};
+	struct lb_flow_slots first = admitted(), second = {.rule = &sni_route};
 
 	lb_slots_adopt_all(&second, first.backend, &client);
 	lb_slots_adopt_client(&second, &client);

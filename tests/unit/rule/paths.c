@@ -23,7 +23,7 @@
 /* The linker takes this in place of the real method. It says nothing about the kernel. */
 const struct lb_balance_ops lb_balance_random_two = {.fallback = LB_BALANCE_BY_LOAD};
 
-/* A rule with <keys>, and each of its routes, gives <want> for sockmap, graft and nat. */
+/* A rule with <keys>, and each of its SNI routes, gives <want> for sockmap, graft and nat. */
 static void assert_whys(const char *keys, const char *want)
 {
 	LB_AUTO(lb_config_free) struct lb_config *config = NULL;
@@ -36,8 +36,8 @@ static void assert_whys(const char *keys, const char *want)
 		 keys);
 	config = loaded(text, &notices);
 	lb_config_notices_fini(&notices);
-	for (size_t i = 0; i < config->rules_count + config->routes_count; i++) {
-		const struct lb_rule_config *rule = i ? &config->routes[i - 1] : config->rules;
+	for (size_t i = 0; i < config->rules_count + config->sni_routes_count; i++) {
+		const struct lb_rule_config *rule = i ? &config->sni_routes[i - 1] : config->rules;
 
 		assert_int_equal(lb_rule_why_not(rule, LB_CARRIER_RELAY), LB_WHY_NONE);
 		snprintf(text, sizeof(text), "%s %s %s",

@@ -52,7 +52,7 @@ struct lb_health_checks {
 
 /*
  * Returns the name that clients ask for, if the rule passes their TLS through; else NULL. The name
- * of the route comes before that in `host`, which all routes share. The result may be <buf>.
+ * of the SNI route comes before that in `host`, which all routes share. The result may be <buf>.
  */
 static const char *check_name_of_clients(const struct lb_rule_config *rule,
 					 const struct lb_check_target *to, char buf[NAME_BYTES])
@@ -329,7 +329,7 @@ static void check_free(struct lb_health_check **pc)
 }
 
 /* Where and how the probes of a backend connect. */
-struct route {
+struct setup {
 	struct lb_addr addr, source;
 	enum lb_proxy_protocol proxy;
 	struct lb_backend_tls *tls; /* borrowed */
@@ -366,14 +366,14 @@ static struct lb_addr check_other_source(const struct lb_backend *b,
 	return (struct lb_addr){0};
 }
 
-static void check_find_route(struct route *r, const struct lb_backend *b,
+static void check_find_setup(struct setup *r, const struct lb_backend *b,
 			     const struct lb_rule_config *rule, const struct lb_check_contexts *tls)
 {
 	const struct lb_check_target to =
 		lb_config_check_target(rule, lb_config_find_own_check(rule, b->config->addr));
 	char buf[NAME_BYTES];
 
-	*r = (struct route){.addr = to.address.sa.sa_family != AF_UNSPEC ? to.address : b->addr};
+	*r = (struct setup){.addr = to.address.sa.sa_family != AF_UNSPEC ? to.address : b->addr};
 	lb_addr_set_port(&r->addr, to.port ? to.port : lb_addr_port(&b->addr));
 	r->source = check_other_source(b, rule, &r->addr);
 	if (to.send_proxy)
@@ -390,7 +390,7 @@ static void check_find_route(struct route *r, const struct lb_backend *b,
 		 check_server_name(b->config, rule, &to, buf));
 }
 
-static bool check_has_route(const struct lb_health_check *c, const struct route *r)
+static bool check_has_setup(const struct lb_health_check *c, const struct setup *r)
 {
 	return lb_addr_equal(&c->probe.addr, &r->addr) && c->probe.proxy == r->proxy &&
 	       c->probe.tls == r->tls && c->probe.tls_within == r->tls_within && !c->lacks_tls &&
@@ -398,7 +398,7 @@ static bool check_has_route(const struct lb_health_check *c, const struct route 
 }
 
 /* No probe may run. Returns 0 or -ENOMEM. */
-static int check_set_route(struct lb_health_check *c, const struct route *r)
+static int check_set_setup(struct lb_health_check *c, const struct setup *r)
 {
 	lb_backend_tls_free(&c->probe.tls);
 	c->probe.tls = r->tls ? lb_backend_tls_hold(r->tls) : NULL;
@@ -416,7 +416,7 @@ int lb_health_checks_add(struct lb_health_checks *h, const struct lb_rule_config
 			 struct lb_health_check **ret)
 {
 	LB_AUTO(check_free) struct lb_health_check *c = calloc(1, sizeof(*c));
-	struct route route;
+	struct setup setup;
 	int err;
 
 	if (!c)
@@ -430,8 +430,8 @@ int lb_health_checks_add(struct lb_health_checks *h, const struct lb_rule_config
 	c->probe.hang_ups = &h->hang_ups;
 	c->probe.done = check_on_done;
 	c->probe.backend = b;
-	check_find_route(&route, b, rule, tls);
-	err = check_set_route(c, &route);
+	check_find_setup(&setup, b, rule, tls);
+	err = check_set_setup(c, &setup);
 	if (err)
 		return err;
 	lb_probe_init(&c->probe);
@@ -475,19 +475,19 @@ static void check_give_up(struct lb_health_check *c)
 int lb_health_checks_renew(struct lb_health_check *c, const struct lb_rule_config *rule,
 			   const struct lb_check_contexts *tls, bool changed)
 {
-	struct route route;
+	struct setup setup;
 
-	check_find_route(&route, c->backend, rule, tls);
-	changed = changed || !check_has_route(c, &route);
+	check_find_setup(&setup, c->backend, rule, tls);
+	changed = changed || !check_has_setup(c, &setup);
 	if (changed)
 		check_give_up(c);
 	c->config = c->probe.config = c->probe.answer.config = &rule->health_check;
-	c->probe.other_source = route.source;
+	c->probe.other_source = setup.source;
 	if (!changed)
 		return 0;
 	c->warned = false;
 	lb_timer_start(c->all->opts.loop, &c->timer, 0);
-	return check_set_route(c, &route);
+	return check_set_setup(c, &setup);
 }
 
 bool lb_health_check_known(const struct lb_health_check *c, bool *up)

@@ -10,7 +10,7 @@
 #include <string.h>
 
 #include "base/cleanup.h"
-#include "config/route_parts.h"
+#include "config/sni_route_parts.h"
 
 #define KEY_BYTES 96
 /* Most pairs of an allowed and a denied prefix that are compared for one rule. */
@@ -22,7 +22,7 @@ struct check {
 	struct lb_config_notices *notices;
 };
 
-/* A rule, or a route with settings: its index in `rules`, and its node in the tree. */
+/* A rule, or an SNI route with settings: its index in `rules`, and its node in the tree. */
 struct rule_in_file {
 	const struct lb_rule_config *config;
 	size_t index;
@@ -253,7 +253,7 @@ static void check_page(struct check *c)
 				      lb_addr_format(&c->config->metrics_addr, addr));
 }
 
-/* The checks that a route with settings needs too. <arg> is the struct check of the file. */
+/* The checks that an SNI route with settings needs too. <arg> is the struct check of the file. */
 static void check_part(void *arg, struct lb_rule_config *part, size_t index,
 		       const struct lb_yaml_node *node, struct lb_config_notices *notices)
 {

@@ -221,7 +221,7 @@ static void sni_titles_free(struct titles *t)
 static int sni_add_title(struct titles *t, const struct lb_rule_config *rule,
 			 const struct lb_sni_config *sni, struct name at)
 {
-	char *text = sni ? lb_config_route_title(rule, sni) : strdup(rule->name);
+	char *text = sni ? lb_config_sni_route_title(rule, sni) : strdup(rule->name);
 
 	if (!text)
 		return -ENOMEM;

@@ -12,7 +12,7 @@
 /* Sets of address families. */
 enum { IPV4 = 1, IPV6 = 2, BOTH = IPV4 | IPV6 };
 
-/* The backends of a rule, or those of one of its routes. */
+/* The backends of a rule, or those of one of its SNI routes. */
 struct list {
 	const struct lb_rule_config *rule;
 	const struct lb_backend_config *all;

@@ -5,8 +5,8 @@
  */
 #include <string.h>
 
-#include "config/routes.h"
 #include "config/schema/schema.h"
+#include "config/sni_routes.h"
 
 static const char intro[] =
 	".\\\" SPDX-License-Identifier: MIT\n"
@@ -135,7 +135,7 @@ static void man_print_section(const struct lb_schema_block *block, const char *p
 	for (size_t i = 0; i < block->count; i++)
 		if (!lb_schema_is_inherited(&block->keys[i]))
 			man_print_key(&block->keys[i], out);
-	if (block != &lb_schema_route)
+	if (block != &lb_schema_sni_route)
 		return;
 	fputs(".PP\nA route may also have these keys of its rule, which it overrides key by key:\n",
 	      out);

@@ -7,8 +7,8 @@
 #include <inttypes.h>
 #include <string.h>
 
-#include "config/routes.h"
 #include "config/schema/schema.h"
+#include "config/sni_routes.h"
 
 static const char intro[] =
 	"# Configuration\n"
@@ -200,7 +200,7 @@ static void markdown_print_section(const struct lb_schema_block *block, const ch
 	for (size_t i = 0; i < block->count; i++)
 		if (!lb_schema_is_inherited(&block->keys[i]))
 			markdown_print_row(&block->keys[i], path, out);
-	if (block == &lb_schema_route)
+	if (block == &lb_schema_sni_route)
 		fputs("\nA route may also override [keys of its "
 		      "rule](tls.md#settings-of-a-route).\n",
 		      out);

@@ -2,8 +2,8 @@
 /* Finds the row of a key and its field in a struct, and walks over all blocks in order. */
 #include <string.h>
 
-#include "config/routes.h"
 #include "config/schema/schema.h"
+#include "config/sni_routes.h"
 
 #define PATH_BYTES 160
 
@@ -55,7 +55,7 @@ static void find_walk(const struct lb_schema_block *block, const char *path, lb_
 		const struct lb_schema_key *key = &block->keys[i];
 		char below[PATH_BYTES];
 
-		/* The blocks that a route inherits have been visited with the rule. */
+		/* The blocks that an SNI route inherits have been visited with the rule. */
 		if (key->type != LB_SCHEMA_BLOCK || lb_schema_is_inherited(key))
 			continue;
 		snprintf(below, sizeof(below), "%s%s%s%s", path, path[0] ? "." : "", key->name,

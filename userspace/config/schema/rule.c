@@ -1,9 +1,9 @@
 /* SPDX-License-Identifier: MIT */
 /* The keys of a rule. The first comment of schema.c holds for this table too. */
 #include "config/config.h"
-#include "config/routes.h"
 #include "config/schema/rows.h"
 #include "config/schema/words.h"
+#include "config/sni_routes.h"
 
 static const struct lb_schema_key backend_tls_keys[] = {
 	{SWITCH(lb_backend_tls_config), .help = "Encrypt connections to backends with TLS."},
@@ -179,8 +179,8 @@ static const struct lb_schema_key timeouts_keys[] = {
 		 "leaves the decision to the kernel."},
 };
 static const struct lb_schema_block timeouts_block = {KEYS(timeouts_keys)};
-/* Without handshake_ms: a client's route is known only after its ClientHello. */
-static const struct lb_schema_block route_timeouts_block = {
+/* Without handshake_ms: a client's SNI route is known only after its ClientHello. */
+static const struct lb_schema_block sni_route_timeouts_block = {
 	.keys = timeouts_keys + 1, .count = LB_ARRAY_SIZE(timeouts_keys) - 1};
 
 static const struct lb_schema_key queue_keys[] = {
@@ -489,7 +489,7 @@ static const struct lb_schema_word retries_words[] = {{"each", LB_RETRIES_EACH},
 
 /*
  * A key that a route takes from its rule, unless it has the key itself. Such a row has no default:
- * config/routes.c reads the merged value by the rule's row.
+ * config/sni_routes.c reads the merged value by the rule's row.
  */
 #define INHERITED                                 \
 	RARE, GIVEN(lb_sni_config, has_settings), \
@@ -510,7 +510,7 @@ static const struct lb_schema_key sni_keys[] = {
 	{"resolve", BLOCK(lb_sni_config, resolve, resolve_block), INHERITED},
 	{"balance", WORD(lb_sni_config, balance, balance_words), INHERITED},
 	{"sticky", BLOCK(lb_sni_config, sticky, sticky_block), INHERITED},
-	{"timeouts", BLOCK(lb_sni_config, timeouts, route_timeouts_block), INHERITED},
+	{"timeouts", BLOCK(lb_sni_config, timeouts, sni_route_timeouts_block), INHERITED},
 	{"retries", NUMBER(lb_sni_config, retries), RANGE(0, 255), .words = retries_words,
 	 INHERITED},
 	{"redispatch", BOOL(lb_sni_config, redispatch), INHERITED},
@@ -526,7 +526,7 @@ static const struct lb_schema_key sni_keys[] = {
 	{"on_down", WORD(lb_sni_config, on_down, on_down_words), INHERITED},
 	{"on_up", WORD(lb_sni_config, on_up, on_up_words), INHERITED},
 };
-const struct lb_schema_block lb_schema_route = {KEYS(sni_keys)};
+const struct lb_schema_block lb_schema_sni_route = {KEYS(sni_keys)};
 
 bool lb_schema_is_inherited(const struct lb_schema_key *key)
 {
@@ -637,7 +637,7 @@ static const struct lb_schema_key rule_keys[] = {
 	 .help = "How to end the other side's connection when a TLS stream ends without the "
 		 "closing message `close_notify`, and so may be incomplete. `reset`: with a TCP "
 		 "reset. `fin`: like a normal end."},
-	{"sni", .type = LB_SCHEMA_BLOCK, .block = &lb_schema_route, ITEMS(0, 1024),
+	{"sni", .type = LB_SCHEMA_BLOCK, .block = &lb_schema_sni_route, ITEMS(0, 1024),
 	 LIST(lb_rule_config, sni, struct lb_sni_config), UP_TO(GRAFT, SNI),
 	 TCP_ONLY("names in DTLS and QUIC are not read; give each name an address and a rule of "
 		  "its own"),

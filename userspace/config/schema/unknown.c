@@ -16,7 +16,7 @@
 #define SAY(buf, ...) \
 	((void)snprintf(buf, LB_SCHEMA_ADVICE_BYTES, __VA_ARGS__), (const char *)(buf))
 
-/* The mappings, by their keys. Routes and `defaults` have keys of a rule. */
+/* The mappings, by their keys. SNI routes and `defaults` have keys of a rule. */
 #define TOP     "top "
 #define RULE    "rules sni defaults "
 #define BACKEND "backends "

@@ -6,7 +6,7 @@
 #include <errno.h>
 
 #include "base/log.h"
-#include "config/routes.h"
+#include "config/sni_routes.h"
 #include "config/source.h"
 #include "kernel/steer/steer.h"
 #include "service/parts/part.h"

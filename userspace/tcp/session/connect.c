@@ -62,7 +62,7 @@ static void connect_note_failure(struct lb_session *s, enum lb_try_failure failu
 
 	lb_failed_tries_add(&s->failed_tries, &t);
 	if (cause)
-		lb_failed_tries_log(s->route->config->name, s->backend, failure, cause, 1);
+		lb_failed_tries_log(s->served_by->config->name, s->backend, failure, cause, 1);
 }
 
 static void connect_note_error(struct lb_session *s, int error)
@@ -79,7 +79,7 @@ static void connect_note_error(struct lb_session *s, int error)
 static bool connect_moves_sticky(const struct lb_session *s)
 {
 	return s->sticky &&
-	       (s->route->config->redispatch || s->backend->identity != s->plan.sticky_before);
+	       (s->served_by->config->redispatch || s->backend->identity != s->plan.sticky_before);
 }
 
 /*
@@ -94,13 +94,13 @@ static void connect_backend_drop(struct lb_session *s, bool own_fault)
 	int fd = leg->watch.fd;
 
 	if (!own_fault)
-		lb_account_failed(&s->env->account, s->route, s->backend, 1);
-	/* If neither the rule nor the route has a bypass, only this backend needed one. */
-	if (!s->rule->same_host && !s->route->same_host)
+		lb_account_failed(&s->env->account, s->served_by, s->backend, 1);
+	/* If neither the rule nor the SNI route has a bypass, only this backend needed one. */
+	if (!s->rule->same_host && !s->served_by->same_host)
 		lb_carrier_end_bypass(&s->pair);
 	lb_slots_release_backend(&s->slots);
 	if (moves_sticky)
-		lb_select_sticky_failed(s->route->select, s->sticky, id);
+		lb_select_sticky_failed(s->served_by->select, s->sticky, id);
 	s->nat_unanswered = false;
 	lb_tls_relay_leave(leg);
 	leg->lead_out = 0;
@@ -156,7 +156,7 @@ static enum lb_step connect_give_up_waiting(struct lb_session *s, enum lb_reason
 /* Puts the session into the queue, because every backend that <ask> accepts is full. */
 static enum lb_step connect_wait_for_room(struct lb_session *s, const struct lb_select_ask *ask)
 {
-	const struct lb_queue_config *queue = &s->route->config->queue;
+	const struct lb_queue_config *queue = &s->served_by->config->queue;
 	uint64_t now_ms = lb_loop_now_ms(s->env->carrier.loop);
 	int err;
 
@@ -165,7 +165,7 @@ static enum lb_step connect_wait_for_room(struct lb_session *s, const struct lb_
 	s->waiter.ask = *ask;
 	s->waiter.client = lb_client_hash(&s->client);
 	s->waiter.wakeups = &s->env->wakeups;
-	err = lb_select_wait(s->route->select, &s->waiter, queue->max);
+	err = lb_select_wait(s->served_by->select, &s->waiter, queue->max);
 	if (err == -ENOSPC)
 		return connect_give_up_waiting(s, LB_REASON_QUEUE_FULL);
 	s->reason = err ? LB_REASON_FULL : LB_REASON_BACKEND_LIMIT;
@@ -182,7 +182,7 @@ static enum lb_step connect_wait_for_room(struct lb_session *s, const struct lb_
 /* Like connect_start_connect(), but waits first while the rule's old connections are reset. */
 static int connect_start_when_free(struct lb_session *s, uint64_t ms)
 {
-	s->held = lb_select_is_held(s->route->select);
+	s->held = lb_select_is_held(s->served_by->select);
 	if (!s->held)
 		return connect_start_connect(s, ms);
 	lb_timer_start(s->env->carrier.loop, &s->timer, HELD_MS);
@@ -279,15 +279,15 @@ static enum lb_step connect_try_next(struct lb_session *s)
  */
 static bool connect_is_relieved(const struct lb_session *s, const struct lb_backend *b)
 {
-	const struct lb_rule_config *config = s->route->config;
+	const struct lb_rule_config *config = s->served_by->config;
 
 	return config->backups == LB_BACKUPS_FIRST && config->health_check.enabled && b->backup &&
-	       lb_backend_is_eligible(b) && !lb_select_is_serving(s->route->select, b);
+	       lb_backend_is_eligible(b) && !lb_select_is_serving(s->served_by->select, b);
 }
 
 enum lb_step lb_connect_granted(struct lb_session *s)
 {
-	struct lb_backend *b = lb_select_leave(s->route->select, &s->waiter);
+	struct lb_backend *b = lb_select_leave(s->served_by->select, &s->waiter);
 	enum lb_step step;
 
 	s->waiting = false;
@@ -296,7 +296,7 @@ enum lb_step lb_connect_granted(struct lb_session *s)
 		lb_slots_release_backend(&s->slots);
 		return connect_try_next(s);
 	}
-	step = b ? connect_try_backend(s, b, s->route->config->timeouts.connect_ms)
+	step = b ? connect_try_backend(s, b, s->served_by->config->timeouts.connect_ms)
 		 : connect_give_up_waiting(s, LB_REASON_QUEUE_TIMEOUT);
 	return step == LB_STEP_NEXT ? connect_try_next(s) : step;
 }
@@ -306,7 +306,7 @@ void lb_connect_leave(struct lb_session *s)
 	if (!s->waiting)
 		return;
 	s->waiting = false;
-	s->backend = lb_select_leave(s->route->select, &s->waiter);
+	s->backend = lb_select_leave(s->served_by->select, &s->waiter);
 	lb_slots_release_backend(&s->slots);
 }
 
@@ -319,8 +319,8 @@ static void connect_note_nat_tries(struct lb_session *s, struct lb_nat *nat,
 	_Static_assert(LB_NAT_TRIES_MAX <= LB_TRIED_FEW, "adding them cannot fail");
 	for (uint32_t i = 0; i < failed->count; i++)
 		(void)lb_plan_note_try(&s->plan, lb_nat_backend(nat, failed->backend[i])->id);
-	if (s->sticky && s->route->config->redispatch)
-		lb_select_sticky_failed(s->route->select, s->sticky, s->plan.last_tried);
+	if (s->sticky && s->served_by->config->redispatch)
+		lb_select_sticky_failed(s->served_by->select, s->sticky, s->plan.last_tried);
 	s->tries = failed->count;
 	s->try_ns = lb_loop_now_ns(s->env->carrier.loop);
 	s->reason = LB_REASON_CONNECT_FAILED;
@@ -330,7 +330,7 @@ static void connect_note_nat_tries(struct lb_session *s, struct lb_nat *nat,
 /* Goes on where the path `nat` has left the client: HANDED, RETRIES and TIMEOUTS in lb/nat.h. */
 static enum lb_step connect_resume(struct lb_session *s, struct lb_nat *nat)
 {
-	uint64_t ms = s->route->config->timeouts.connect_ms, selected = 0;
+	uint64_t ms = s->served_by->config->timeouts.connect_ms, selected = 0;
 	struct lb_loop *loop = s->env->carrier.loop;
 	struct lb_nat_handed handed;
 	uint64_t waited_ms;
@@ -346,7 +346,7 @@ static enum lb_step connect_resume(struct lb_session *s, struct lb_nat *nat)
 	if (handed.backend < LB_NAT_BACKENDS_MAX)
 		selected = lb_nat_backend(nat, handed.backend)->id;
 	/* The program has begun a try at that backend. */
-	if (selected && !s->route->config->redispatch &&
+	if (selected && !s->served_by->config->redispatch &&
 	    (s->nat_unanswered || handed.why == LB_NAT_COUNT_UP_RETRY))
 		s->plan.last_tried = selected;
 	step = connect_try_from(s, selected);
@@ -410,7 +410,7 @@ enum lb_step lb_connect_event(struct lb_session *s, unsigned int leg, uint32_t e
 		return LB_STEP_WAIT;
 	lb_timer_stop(s->env->carrier.loop, &s->timer);
 	s->connected_ns = lb_loop_now_ns(s->env->carrier.loop);
-	lb_account_connected(&s->env->account, s->route, s->backend,
+	lb_account_connected(&s->env->account, s->served_by, s->backend,
 			     (s->connected_ns - s->try_ns) / 1000);
 	lb_connect_source_connected(s);
 	if (s->env->limits->nat)
@@ -434,7 +434,7 @@ static enum lb_step connect_on_wait_timeout(struct lb_session *s)
 	if (lb_loop_now_ms(s->env->carrier.loop) < s->wait_until_ms) {
 		/* Other workers read the ids until the queue has forgotten them. */
 		if (lb_plan_round_ms(s)) {
-			lb_select_forget_tried(s->route->select, &s->waiter);
+			lb_select_forget_tried(s->served_by->select, &s->waiter);
 			lb_tried_clear(&s->plan.tried);
 		}
 		connect_start_wait_timer(s);
@@ -450,7 +450,7 @@ static enum lb_step connect_on_held_timeout(struct lb_session *s)
 	int err;
 
 	s->try_ns = lb_loop_now_ns(s->env->carrier.loop);
-	err = connect_start_when_free(s, s->route->config->timeouts.connect_ms);
+	err = connect_start_when_free(s, s->served_by->config->timeouts.connect_ms);
 	step = err ? connect_on_start_failed(s, err) : LB_STEP_WAIT;
 	return step == LB_STEP_NEXT ? connect_try_next(s) : step;
 }
@@ -474,7 +474,7 @@ static enum lb_step connect_on_silence(struct lb_session *s, enum lb_silence sil
 		break;
 	case LB_SILENCE_BACKEND:
 		connect_note_failure(s, LB_TRY_NO_WAY_BACK, 0, NULL);
-		lb_account_unanswered(&s->env->account, s->route, s->backend);
+		lb_account_unanswered(&s->env->account, s->served_by, s->backend);
 		s->reason = LB_REASON_NO_WAY_BACK;
 		break;
 	case LB_SILENCE_CLIENT:

@@ -27,7 +27,7 @@ static uint64_t plan_now_ms(const struct lb_session *s)
 
 static bool plan_tries_each(const struct lb_session *s)
 {
-	return s->route->config->retries == LB_RETRIES_EACH;
+	return s->served_by->config->retries == LB_RETRIES_EACH;
 }
 
 /* The number of tries after the first one, as `retries` counts them; -1 before the first. */
@@ -38,7 +38,7 @@ static int64_t plan_retried(const struct lb_session *s)
 
 static uint64_t plan_pause_ms(const struct lb_session *s)
 {
-	return MIN(s->route->config->timeouts.connect_ms, PAUSE_MS);
+	return MIN(s->served_by->config->timeouts.connect_ms, PAUSE_MS);
 }
 
 /*
@@ -48,7 +48,7 @@ static uint64_t plan_pause_ms(const struct lb_session *s)
  */
 static bool plan_can_wait(const struct lb_session *s)
 {
-	return s->route->config->queue.max || lb_recheck_is_left(s);
+	return s->served_by->config->queue.max || lb_recheck_is_left(s);
 }
 
 /* Whether the last try has shown that its backend has no way back to the client. */
@@ -85,10 +85,10 @@ static struct lb_plan_step plan_pause(uint64_t ms)
 static struct lb_plan_step plan_take(struct lb_session *s, struct lb_select_ask ask)
 {
 	bool full;
-	struct lb_backend *b = lb_select_take(s->route->select, &ask, &full);
+	struct lb_backend *b = lb_select_take(s->served_by->select, &ask, &full);
 
 	if (b)
-		return plan_connect(b, s->route->config->timeouts.connect_ms);
+		return plan_connect(b, s->served_by->config->timeouts.connect_ms);
 	if (!full)
 		return plan_refusal;
 	s->plan.met_full = true;
@@ -109,13 +109,13 @@ static struct lb_plan_step plan_take_backup(struct lb_session *s)
 /* Where the backend of the session's last try stands. */
 static struct lb_select_standing plan_standing(const struct lb_session *s)
 {
-	return lb_select_standing(s->route->select, s->plan.last_tried);
+	return lb_select_standing(s->served_by->select, s->plan.last_tried);
 }
 
 /* Whether health checks can find out that the session's backends have <failed>. */
 static bool plan_is_checked(const struct lb_session *s, struct lb_select_standing failed)
 {
-	return s->route->config->health_check.enabled && !failed.unchecked;
+	return s->served_by->config->health_check.enabled && !failed.unchecked;
 }
 
 /* Waits for the health checks, for as long as the session's last try might have taken. */
@@ -123,8 +123,8 @@ static struct lb_plan_step plan_await_checks(const struct lb_session *s)
 {
 	uint64_t since_ms = (lb_loop_now_ns(s->env->carrier.loop) - s->try_ns) / 1000000;
 
-	return since_ms < s->route->config->timeouts.connect_ms ? plan_pause(plan_pause_ms(s))
-								: plan_refusal;
+	return since_ms < s->served_by->config->timeouts.connect_ms ? plan_pause(plan_pause_ms(s))
+								    : plan_refusal;
 }
 
 /*
@@ -134,10 +134,11 @@ static struct lb_plan_step plan_await_checks(const struct lb_session *s)
  */
 static bool plan_gets_extra_try(const struct lb_session *s, struct lb_select_standing failed)
 {
-	bool is_first = plan_retried(s) <= s->route->config->retries;
+	bool is_first = plan_retried(s) <= s->served_by->config->retries;
 
 	if (plan_is_checked(s, failed))
-		return !failed.serves || (is_first && lb_select_serves_backups(s->route->select));
+		return !failed.serves ||
+		       (is_first && lb_select_serves_backups(s->served_by->select));
 	return is_first || failed.has_later;
 }
 
@@ -154,7 +155,7 @@ static struct lb_plan_step plan_backup(struct lb_session *s)
 
 	/* Checks will not find that out. The selection goes to a backup if nothing else is left. */
 	if (plan_found_no_way_back(s))
-		return failed.has_later && plan_retried(s) <= s->route->config->retries
+		return failed.has_later && plan_retried(s) <= s->served_by->config->retries
 			       ? plan_take(s, plan_ask_of(s))
 			       : plan_refusal;
 	if (checked && failed.serves && failed.has_later)
@@ -175,7 +176,7 @@ static bool plan_allows_later_tier(const struct lb_session *s)
 	if (s->plan.phase != LB_PLAN_LAST_RESORT || s->reason == LB_REASON_QUEUE_FULL ||
 	    s->reason == LB_REASON_QUEUE_TIMEOUT)
 		return false;
-	return s->reason == LB_REASON_BACKEND_LIMIT || !s->route->config->health_check.enabled;
+	return s->reason == LB_REASON_BACKEND_LIMIT || !s->served_by->config->health_check.enabled;
 }
 
 /* Takes one of the ejected backends that <which> names. NULL: there is none left to try. */
@@ -185,13 +186,13 @@ static struct lb_backend *plan_take_ejected(struct lb_session *s, enum lb_select
 	uint64_t came_ms = s->came_ns / 1000000;
 	struct lb_backend *b;
 
-	if (!s->route->config->passive_health.enabled ||
+	if (!s->served_by->config->passive_health.enabled ||
 	    (s->plan.ejected_in_row >= EJECTED_MAX && !plan_tries_each(s)))
 		return NULL;
 	ask.ejected = which;
 	/* A try on the path `nat` may have come before the session. */
-	ask.since_ms = came_ms - MIN(came_ms, s->route->config->timeouts.connect_ms);
-	b = lb_select_take_ejected(s->route->select, &ask, plan_allows_later_tier(s),
+	ask.since_ms = came_ms - MIN(came_ms, s->served_by->config->timeouts.connect_ms);
+	b = lb_select_take_ejected(s->served_by->select, &ask, plan_allows_later_tier(s),
 				   plan_now_ms(s));
 	s->plan.ejected_in_row += !!b;
 	s->plan.uncounted += !!b;
@@ -214,8 +215,8 @@ static struct lb_plan_step plan_continue_pause(struct lb_session *s)
 
 	s->reason = s->plan.reason;
 	/* A backup that is in reserve comes before an ejected backend, after the last round. */
-	if (left && s->route->config->passive_health.enabled &&
-	    !lb_select_has_spare_backup(s->route->select))
+	if (left && s->served_by->config->passive_health.enabled &&
+	    !lb_select_has_spare_backup(s->served_by->select))
 		b = plan_take_ejected(s, LB_SELECT_EJECTED_UNREACHED);
 	if (b)
 		return plan_connect(b, left);
@@ -238,7 +239,7 @@ static struct lb_plan_step plan_last_resort(struct lb_session *s)
 	b = plan_take_ejected(s, LB_SELECT_EJECTED_UNREACHED);
 	if (!b)
 		b = plan_take_ejected(s, LB_SELECT_EJECTED_ANY);
-	return b ? plan_connect(b, s->route->config->timeouts.connect_ms) : plan_refusal;
+	return b ? plan_connect(b, s->served_by->config->timeouts.connect_ms) : plan_refusal;
 }
 
 /* --- `redispatch: false` ---------------------------------------------------------------------- */
@@ -246,7 +247,7 @@ static struct lb_plan_step plan_last_resort(struct lb_session *s)
 /* Whether the session has a backend that it may not leave. */
 static bool plan_is_bound(const struct lb_session *s)
 {
-	return !s->route->config->redispatch && s->plan.last_tried;
+	return !s->served_by->config->redispatch && s->plan.last_tried;
 }
 
 /*
@@ -256,7 +257,7 @@ static bool plan_is_bound(const struct lb_session *s)
  */
 static struct lb_select_ask plan_ask_for_same(const struct lb_session *s)
 {
-	const struct lb_rule_config *config = s->route->config;
+	const struct lb_rule_config *config = s->served_by->config;
 	struct lb_select_ask ask = {
 		.sticky = s->sticky,
 		.only.id = s->plan.last_tried,
@@ -273,7 +274,7 @@ static struct lb_select_ask plan_ask_for_same(const struct lb_session *s)
 
 static struct lb_plan_step plan_retry_same(struct lb_session *s)
 {
-	uint32_t retries = plan_tries_each(s) ? 0 : s->route->config->retries;
+	uint32_t retries = plan_tries_each(s) ? 0 : s->served_by->config->retries;
 	bool has_failed = s->plan.tried.count;
 
 	/* A pause does not mend a certificate or a route. */
@@ -298,7 +299,7 @@ static bool plan_has_next_round(const struct lb_session *s)
 	struct lb_select_ask ask = plan_ask_of(s);
 
 	ask.tried_count = 0;
-	return !ask.origin || lb_select_accepts_any(s->route->select, &ask);
+	return !ask.origin || lb_select_accepts_any(s->served_by->select, &ask);
 }
 
 /* All backends that may serve the session have failed, and it has tries left. */
@@ -335,7 +336,7 @@ static struct lb_plan_step plan_insist(struct lb_session *s)
 	s->plan.insists = true;
 	step = plan_take(s, plan_ask_of(s));
 	if (step.action == LB_PLAN_REFUSE && !s->tries &&
-	    lb_select_serving(s->route->select).tier != LB_SELECT_NO_TIER)
+	    lb_select_serving(s->served_by->select).tier != LB_SELECT_NO_TIER)
 		s->reason = LB_REASON_NO_SOURCE;
 	return step;
 }
@@ -345,9 +346,9 @@ static struct lb_plan_step plan_retry(struct lb_session *s, uint64_t selected)
 	struct lb_select_ask ask = plan_ask_of(s);
 	struct lb_plan_step step;
 
-	if (ask.tried_count && s->route->config->queue.max && !s->plan.met_full)
-		s->plan.met_full = lb_select_has_full(s->route->select, &ask);
-	if (plan_retried(s) >= s->route->config->retries)
+	if (ask.tried_count && s->served_by->config->queue.max && !s->plan.met_full)
+		s->plan.met_full = lb_select_has_full(s->served_by->select, &ask);
+	if (plan_retried(s) >= s->served_by->config->retries)
 		return plan_backup(s);
 	ask.selected = selected;
 	step = plan_take(s, ask);
@@ -378,8 +379,8 @@ struct lb_plan_step lb_plan_next(struct lb_session *s, uint64_t selected)
 		p->phase = LB_PLAN_FULL;
 	}
 	if (p->phase == LB_PLAN_FULL) {
-		step = p->met_full && s->route->config->queue.max ? plan_take(s, plan_ask_of(s))
-								  : plan_refusal;
+		step = p->met_full && s->served_by->config->queue.max ? plan_take(s, plan_ask_of(s))
+								      : plan_refusal;
 		if (step.action != LB_PLAN_REFUSE)
 			return step;
 		plan_begin_last_resort(s);

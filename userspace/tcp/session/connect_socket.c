@@ -26,7 +26,7 @@ static int connect_socket_prepare(int fd, void *arg)
 	if (setsockopt(fd, IPPROTO_TCP, TCP_NODELAY, &one, sizeof(one)) ||
 	    setsockopt(fd, SOL_SOCKET, SO_OOBINLINE, &one, sizeof(one)))
 		return -errno;
-	lb_keepalive_set(fd, &s->route->config->timeouts);
+	lb_keepalive_set(fd, &s->served_by->config->timeouts);
 	return 0;
 }
 
@@ -85,7 +85,7 @@ static void connect_socket_tell(const struct lb_session *s, struct lb_source *fr
 		"ports of net.ipv4.ip_local_port_range; clients go to other backends or are "
 		"refused (reason=no_port); give the rule more addresses with `source`, or widen "
 		"the range",
-		s->route->config->name, own, lb_backend_describe(s->backend, backend),
+		s->served_by->config->name, own, lb_backend_describe(s->backend, backend),
 		lb_ports_shared_count(from->ports));
 }
 
@@ -97,7 +97,7 @@ static void connect_socket_tell_client(const struct lb_session *s, const struct 
 		"client`, the daemon has %u ports for each client address; its connections go to "
 		"other backends or are refused (reason=no_port); widen graft.port_min to "
 		"graft.port_max",
-		s->route->config->name, lb_addr_format_host(&s->client, client),
+		s->served_by->config->name, lb_addr_format_host(&s->client, client),
 		lb_backend_describe(s->backend, backend), lb_ports_count(ports));
 }
 

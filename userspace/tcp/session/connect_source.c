@@ -47,7 +47,7 @@ static void connect_source_locate(struct lb_session *s)
 
 void lb_connect_source_enter(struct lb_session *s)
 {
-	if (__atomic_load_n(&s->route->pool->keeps_clients, __ATOMIC_RELAXED))
+	if (__atomic_load_n(&s->served_by->pool->keeps_clients, __ATOMIC_RELAXED))
 		connect_source_locate(s);
 }
 
@@ -94,7 +94,7 @@ static void connect_source_suspect(struct lb_session *s, bool neighbour)
 			suspect.witness = proxy;
 	}
 	s->silence.ask_ms = now_ns / 1000000 + ASK_MS;
-	lb_way_back_probe(s->env, s->route, b, &suspect);
+	lb_way_back_probe(s->env, s->served_by, b, &suspect);
 }
 
 /* The time is over without a verdict. */
@@ -132,8 +132,8 @@ void lb_connect_source_connected(struct lb_session *s)
 {
 	if (!s->from_client)
 		return;
-	lb_way_back_note_answer(s->route, s->backend, &s->origin, s->connected_ns);
-	lb_way_back_check_masquerade(s->route->config->name, s->backend, &s->origin,
+	lb_way_back_note_answer(s->served_by, s->backend, &s->origin, s->connected_ns);
+	lb_way_back_check_masquerade(s->served_by->config->name, s->backend, &s->origin,
 				     s->pair.leg[LB_LEG_BACKEND].watch.fd,
 				     s->connected_ns / 1000000);
 }

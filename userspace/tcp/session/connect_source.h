@@ -9,7 +9,7 @@
 
 #include "tcp/session/session.h"
 
-/* Finds out where the client comes from, if a backend of the session's route keeps addresses. */
+/* Finds out where the client comes from, if a backend of lb_session.served_by keeps addresses. */
 void lb_connect_source_enter(struct lb_session *s);
 /* Sets s->from_client for a try at s->backend. False: no address can be used for that backend. */
 bool lb_connect_source_choose(struct lb_session *s);

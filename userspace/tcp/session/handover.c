@@ -104,7 +104,7 @@ static void handover_describe(struct lb_handover *h, const struct lb_session *s)
 {
 	handover_describe_pair(h, &s->pair);
 	/* The configuration's limits keep both names shorter than these buffers. */
-	snprintf(h->rule, sizeof(h->rule), "%s", s->route->config->name);
+	snprintf(h->rule, sizeof(h->rule), "%s", s->served_by->config->name);
 	snprintf(h->backend, sizeof(h->backend), "%s", s->backend->config->addr);
 	h->backend_addr = s->backend->addr;
 	h->client = s->client;

@@ -71,7 +71,7 @@ struct lb_handover {
 	struct lb_list node; /* for lists of the owner; in no list at first */
 	struct lb_handover_leg leg[2];
 	struct lb_handover_direction dir[2];
-	char rule[LB_HANDOVER_RULE_MAX];       /* the rule's name; a route is "RULE/ROUTE" */
+	char rule[LB_HANDOVER_RULE_MAX];       /* the rule's name; an SNI route is "RULE/ROUTE" */
 	char backend[LB_HANDOVER_BACKEND_MAX]; /* the backend as lb.yaml writes it */
 	struct lb_addr backend_addr;           /* the address that <backend> had */
 	struct lb_addr client;
@@ -171,9 +171,9 @@ void lb_handover_reset(struct lb_handover **h);
 /* --- the new daemon --------------------------------------------------------------------------- */
 
 /*
- * Returns the rule or route in <rules> that <h> is a flow of. NULL: no rule has that name, or the
- * rule speaks TLS now. The flow then stays in the old daemon, like a flow of a rule that a reload
- * removes. The caller makes sure that <rules> do not change while it uses the result.
+ * Returns the rule or SNI route in <rules> that <h> is a flow of. NULL: no rule has that name, or
+ * the rule speaks TLS now. The flow then stays in the old daemon, like a flow of a rule that a
+ * reload removes. The caller makes sure that <rules> do not change while it uses the result.
  */
 const struct lb_rule *lb_handover_rule(const struct lb_rule *rules, size_t count,
 				       const struct lb_handover *h);

@@ -204,7 +204,7 @@ static size_t proxy_write_header(const struct lb_session *s, uint8_t buf[LB_PROX
 	}
 
 	lb_addr_unmap(&header.source);
-	return lb_proxy_protocol_write(s->route->config->proxy_protocol, &header, buf);
+	return lb_proxy_protocol_write(s->served_by->config->proxy_protocol, &header, buf);
 }
 
 /*
@@ -233,7 +233,7 @@ static enum lb_step proxy_say(struct lb_session *s)
 
 enum lb_step lb_proxy_protocol_out_enter(struct lb_session *s)
 {
-	const struct lb_rule_config *config = s->route->config;
+	const struct lb_rule_config *config = s->served_by->config;
 
 	if (config->proxy_protocol == LB_PROXY_PROTOCOL_OFF)
 		return LB_STEP_NEXT;

@@ -41,7 +41,7 @@ void lb_session_count_bytes(struct lb_session *s)
 		return;
 	if (!s->first_counted && record_first_byte_us(s, &us)) {
 		s->first_counted = true;
-		lb_account_first_byte(&s->env->account, s->route, s->backend, us);
+		lb_account_first_byte(&s->env->account, s->served_by, s->backend, us);
 	}
 	for (unsigned int d = 0; d < 2; d++) {
 		moved[d] = (s->closed ? p->dir[d].bytes : p->carrier->bytes(p, d)) -
@@ -49,7 +49,7 @@ void lb_session_count_bytes(struct lb_session *s)
 		s->counted_bytes[d] += moved[d];
 		record_count_waits(s, d);
 	}
-	lb_account_bytes(&s->env->account, s->route, s->backend, lb_carrier_of(p), moved);
+	lb_account_bytes(&s->env->account, s->served_by, s->backend, lb_carrier_of(p), moved);
 }
 
 /* Adds what the client has said in its TLS handshake, which <tls> keeps. */
@@ -92,5 +92,5 @@ void lb_session_record_end(struct lb_session *s, enum lb_reason reason)
 	r.answered = s->carrying && record_first_byte_us(s, &r.first_byte_us);
 	if (account->log_line)
 		record_fill_tls(&r, &p->leg[LB_LEG_CLIENT].tls, &tls);
-	lb_account_end(account, s->route, s->backend, &r);
+	lb_account_end(account, s->served_by, s->backend, &r);
 }

@@ -62,7 +62,7 @@ static bool trial_look(const struct lb_session *s)
 		return true;
 	if (!trial_is_passed(s))
 		return false;
-	lb_rule_recovered(s->route, s->backend);
+	lb_rule_recovered(s->served_by, s->backend);
 	return true;
 }
 

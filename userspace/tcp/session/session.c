@@ -246,7 +246,7 @@ static void session_on_pair_end(struct lb_pair *p, enum lb_reason reason, bool c
  */
 static void session_arm_carry_timer(struct lb_session *s, uint64_t last_ns)
 {
-	const struct lb_timeouts_config *t = &s->route->config->timeouts;
+	const struct lb_timeouts_config *t = &s->served_by->config->timeouts;
 	uint64_t now = lb_loop_now_ms(s->env->carrier.loop);
 	uint64_t due = lb_half_close_due_ms(&s->half_close, &s->pair, t->half_closed_ms);
 
@@ -301,7 +301,7 @@ static void session_leave_limits(struct lb_session *s)
 /* Whether `on_down: reset` has ended the other flows of the backend while this one connected. */
 static bool session_has_missed_reset(const struct lb_session *s)
 {
-	return s->route->config->on_down == LB_ON_DOWN_RESET &&
+	return s->served_by->config->on_down == LB_ON_DOWN_RESET &&
 	       __atomic_load_n(&s->backend->out, __ATOMIC_RELAXED) & LB_BACKEND_DOWN;
 }
 
@@ -320,7 +320,7 @@ static enum lb_step session_carry_enter(struct lb_session *s)
 	session_arm_carry_timer(s, s->connected_ns);
 	lb_user_timeout_begin(s);
 	lb_trial_begin(s);
-	s->pair.rule_id = s->route->id;
+	s->pair.rule_id = s->served_by->id;
 	lb_carrier_begin(&s->pair);
 	return LB_STEP_WAIT;
 }
@@ -333,7 +333,7 @@ static enum lb_step session_carry_event(struct lb_session *s, unsigned int leg, 
 
 static enum lb_step session_carry_timeout(struct lb_session *s)
 {
-	const struct lb_timeouts_config *t = &s->route->config->timeouts;
+	const struct lb_timeouts_config *t = &s->served_by->config->timeouts;
 	uint64_t now_ms = lb_loop_now_ms(s->env->carrier.loop);
 	uint64_t last_ns = s->pair.carrier->last_ns(&s->pair);
 
@@ -366,7 +366,7 @@ static struct lb_session *session_make(struct lb_flow_env *env, const struct lb_
 	if (!s)
 		return NULL;
 	s->env = env;
-	s->rule = s->route = rule;
+	s->rule = s->served_by = rule;
 	s->client = *client;
 	s->came_ns = lb_loop_now_ns(env->carrier.loop);
 	lb_timer_init(&s->timer, session_on_timer);
@@ -508,10 +508,10 @@ static int session_watch_both(struct lb_session *s, const int fd[2])
 }
 
 int lb_session_restore(struct lb_session **ret, struct lb_flow_env *env,
-		       const struct lb_rule *route, const struct lb_addr *client,
+		       const struct lb_rule *served_by, const struct lb_addr *client,
 		       struct lb_backend *backend, const int fd[2])
 {
-	const struct lb_rule *rule = lb_rule_whole(route);
+	const struct lb_rule *rule = lb_rule_whole(served_by);
 	struct lb_session *s = session_make(env, rule, client);
 	int err;
 
@@ -527,9 +527,9 @@ int lb_session_restore(struct lb_session **ret, struct lb_flow_env *env,
 		lb_slab_put(&env->slab, s);
 		return err;
 	}
-	s->route = route;
+	s->served_by = served_by;
 	lb_slots_adopt_all(&s->slots, backend, client);
-	lb_account_route(&env->account, route, 1);
+	lb_account_sni_route(&env->account, served_by, 1);
 	s->stage = STAGE_CARRY;
 	s->carrying = true;
 	session_enlist(s);
@@ -541,7 +541,7 @@ void lb_session_resume(struct lb_session *s)
 {
 	session_arm_carry_timer(s, s->pair.last_ns);
 	lb_user_timeout_resume(s);
-	s->pair.rule_id = s->route->id;
+	s->pair.rule_id = s->served_by->id;
 	lb_carrier_resume(&s->pair);
 }
 

@@ -39,7 +39,8 @@ struct lb_session {
 	struct lb_list node; /* in env->sessions */
 	struct lb_flow_env *env;
 	const struct lb_rule *rule;
-	LB_FLOW_SLOTS(route); /* <rule> or a route of it; the backend is connected or tried */
+	/* <rule> or an SNI route of it; the backend is connected or tried */
+	LB_FLOW_SLOTS(served_by);
 	struct lb_plan plan;
 	struct lb_failed_tries *failed_tries; /* for the access log; NULL: none has failed */
 	struct lb_trial *trial;               /* NULL: it does not watch an ejected backend */
@@ -167,15 +168,15 @@ void lb_session_close(struct lb_session *s, enum lb_reason reason, bool clean);
 void lb_session_let_go(struct lb_session *s);
 
 /*
- * For tcp/session/handover.c: makes a session of <route> that is carried already. It counts towards
- * all connection limits. <backend> is borrowed.
+ * For tcp/session/handover.c: makes a session of <served_by> that is carried already. It counts
+ * towards all connection limits. <backend> is borrowed.
  *
  * The caller fills in the remaining members, also those of the pair, and calls lb_session_resume(),
  * which may end the session. Returns 0, and the session owns the descriptors; or -errno, with the
  * descriptors unchanged.
  */
 int lb_session_restore(struct lb_session **ret, struct lb_flow_env *env,
-		       const struct lb_rule *route, const struct lb_addr *client,
+		       const struct lb_rule *served_by, const struct lb_addr *client,
 		       struct lb_backend *backend, const int fd[2]);
 void lb_session_resume(struct lb_session *s);
 /*

@@ -61,7 +61,7 @@ static void graft_record(const struct lb_session *s, struct lb_graft *g)
 	g->connect_us = (uint32_t)((s->connected_ns - s->try_ns) / 1000);
 	g->leg[LB_LEG_BACKEND].start.connected_us = graft_connected_us(s);
 	g->tries = (uint8_t)MIN(s->tries, UINT8_MAX);
-	g->rule_hash = lb_flow_table_hash(s->route->config->name);
+	g->rule_hash = lb_flow_table_hash(s->served_by->config->name);
 	if (s->nat_why != LB_WHY_CONFIGURED)
 		lb_graft_set_why(g, (enum lb_why)s->nat_why);
 	if (s->client_named)
@@ -85,7 +85,7 @@ void lb_session_on_promoted(struct lb_pair *p, const struct lb_carrier *to)
 
 void lb_session_report_stall(const struct lb_session *s)
 {
-	lb_graft_report_stall(s->env->carrier.grafts, lb_grafts_entry(&s->pair), s->route,
+	lb_graft_report_stall(s->env->carrier.grafts, lb_grafts_entry(&s->pair), s->served_by,
 			      s->backend, LB_GRAFT_UNFINISHED,
 			      lb_loop_now_ns(s->env->carrier.loop));
 }

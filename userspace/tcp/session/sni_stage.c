@@ -93,7 +93,7 @@ static void sni_stop_waiting(struct lb_session *s)
 static void sni_set_keepalive(struct lb_session *s)
 {
 	const struct lb_timeouts_config *shared = &s->rule->config->timeouts;
-	const struct lb_timeouts_config *own = &s->route->config->timeouts;
+	const struct lb_timeouts_config *own = &s->served_by->config->timeouts;
 
 	if (own->keepalive_ms != shared->keepalive_ms ||
 	    own->user_timeout_ms != shared->user_timeout_ms)
@@ -101,7 +101,7 @@ static void sni_set_keepalive(struct lb_session *s)
 }
 
 /*
- * Continues with <route>, or with the rule's own backends if it is NULL. A route that a reload
+ * Continues with <served_by>, or with the rule's own backends if it is NULL. A route that a reload
  * removes stays until it counts no flow any more.
  */
 static enum lb_step sni_take(struct lb_session *s, const struct lb_rule *route)
@@ -113,11 +113,11 @@ static enum lb_step sni_take(struct lb_session *s, const struct lb_rule *route)
 	 */
 	s->pair.leg[LB_LEG_CLIENT].readable = s->pair.leg[LB_LEG_CLIENT].ask_urgent = true;
 	if (route) {
-		s->route = route;
+		s->served_by = route;
 		sni_set_keepalive(s);
 		if (route->same_host)
 			lb_carrier_bypass(&s->pair);
-		lb_account_route(&s->env->account, route, 1);
+		lb_account_sni_route(&s->env->account, route, 1);
 	}
 	return LB_STEP_NEXT;
 }
@@ -151,8 +151,8 @@ static bool sni_forgives(const struct lb_session *s, int err)
 
 void lb_sni_leave(struct lb_session *s)
 {
-	lb_account_route(&s->env->account, s->route, -1);
-	s->route = s->rule;
+	lb_account_sni_route(&s->env->account, s->served_by, -1);
+	s->served_by = s->rule;
 }
 
 /*

@@ -37,10 +37,10 @@ void lb_stalled_check(struct lb_flow_env *env)
 			lb_walk_begin(env, walk);
 			return;
 		}
-		if (!s->route->failed || !s->carrying || s->stalled || !stalled_has_repeated(s))
+		if (!s->served_by->failed || !s->carrying || s->stalled || !stalled_has_repeated(s))
 			continue;
 		s->stalled = true;
 		lb_causes_flow_failed(s->backend, "data was not acknowledged");
-		lb_rule_failed(s->route, s->backend, LB_FAILURE_STALLED, 0);
+		lb_rule_failed(s->served_by, s->backend, LB_FAILURE_STALLED, 0);
 	}
 }

@@ -25,10 +25,10 @@ static bool sessions_slice(struct lb_flow_cursor *at)
 			lb_walk_end(&at->walk);
 			return false;
 		}
-		if (lb_flows_include(which, s->route,
+		if (lb_flows_include(which, s->served_by,
 				     s->carrying || which->connecting ? s->backend : NULL,
 				     lb_session_client(s)))
-			lb_flow_found(at, &(struct lb_flow_ref){.rule = s->route,
+			lb_flow_found(at, &(struct lb_flow_ref){.rule = s->served_by,
 								.backend = s->backend,
 								.opening = !s->carrying,
 								.item = s});

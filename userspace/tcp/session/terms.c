@@ -24,6 +24,6 @@ void lb_terms_begin(struct lb_session *s)
 
 void lb_terms_connected(struct lb_session *s)
 {
-	if (s->rule->same_host || s->route->same_host || s->backend->same_host)
+	if (s->rule->same_host || s->served_by->same_host || s->backend->same_host)
 		lb_carrier_bypass(&s->pair);
 }

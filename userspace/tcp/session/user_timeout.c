@@ -158,7 +158,7 @@ static void user_timeout_look(struct lb_timer *timer)
 
 void lb_user_timeout_begin(struct lb_session *s)
 {
-	uint64_t ms = s->route->config->timeouts.user_timeout_ms;
+	uint64_t ms = s->served_by->config->timeouts.user_timeout_ms;
 	struct lb_user_timeout *t = ms ? calloc(1, sizeof(*t)) : NULL;
 	const int off = 0;
 
@@ -179,7 +179,7 @@ void lb_user_timeout_begin(struct lb_session *s)
 void lb_user_timeout_resume(struct lb_session *s)
 {
 	for (unsigned int i = 0; i < 2; i++)
-		lb_keepalive_replace(s->pair.leg[i].watch.fd, &s->route->config->timeouts);
+		lb_keepalive_replace(s->pair.leg[i].watch.fd, &s->served_by->config->timeouts);
 	lb_user_timeout_begin(s);
 }
 

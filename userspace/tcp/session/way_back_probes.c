@@ -55,8 +55,8 @@ struct probe {
 struct prober {
 	struct lb_list node; /* in env->probes.backends */
 	struct lb_flow_env *env;
-	const struct lb_rule *route; /* lives as long as a backend of it is held */
-	struct lb_backend *backend;  /* held */
+	const struct lb_rule *served_by; /* lives as long as a backend of it is held */
+	struct lb_backend *backend;      /* held */
 	struct lb_timer timer;
 	struct lb_task release;
 	struct lb_way_back_work work;
@@ -103,7 +103,7 @@ struct lb_origin lb_way_back_find_witness(struct lb_backend *b, const struct lb_
 	return (struct lb_origin){0};
 }
 
-void lb_way_back_note_answer(const struct lb_rule *route, struct lb_backend *b,
+void lb_way_back_note_answer(const struct lb_rule *served_by, struct lb_backend *b,
 			     const struct lb_origin *client, uint64_t now_ns)
 {
 	bool neighbour = lb_origin_is_neighbour(client, b, now_ns);
@@ -113,9 +113,9 @@ void lb_way_back_note_answer(const struct lb_rule *route, struct lb_backend *b,
 		return;
 	lb_witnesses_note(&b->way_back.witnesses, client, now_ns / 1000000);
 	lb_witnesses_note(prober_witnesses_of_rule(b), client, now_ns / 1000000);
-	lb_way_back_report_found(route->config->name, b);
+	lb_way_back_report_found(served_by->config->name, b);
 	if (returns)
-		lb_select_look_again(route->select);
+		lb_select_look_again(served_by->select);
 }
 
 /* --- one probe -------------------------------------------------------------------------------- */
@@ -145,7 +145,7 @@ static void prober_close(struct probe *one)
 
 static uint64_t prober_step_ms(const struct prober *p)
 {
-	uint64_t part = p->route->config->timeouts.connect_ms / STEP_PARTS;
+	uint64_t part = p->served_by->config->timeouts.connect_ms / STEP_PARTS;
 
 	return MIN(MAX(part, STEP_MIN_MS), STEP_MAX_MS);
 }
@@ -171,7 +171,7 @@ static void prober_on_event(struct lb_watch *w, uint32_t events)
 		__atomic_store_n(&p->backend->way_back.answered_ms, lb_loop_now_ms(loop),
 				 __ATOMIC_RELAXED);
 	else if (accepted)
-		lb_way_back_note_answer(p->route, p->backend, &one->from, lb_loop_now_ns(loop));
+		lb_way_back_note_answer(p->served_by, p->backend, &one->from, lb_loop_now_ns(loop));
 }
 
 /* Returns a socket that connects from <from>, or -errno. */
@@ -256,7 +256,7 @@ static void prober_judge(struct prober *p, uint32_t slot)
 		lb_way_back_judge(&p->backend->way_back, slot, one->answer, now_ms);
 
 	if (verdict != LB_WAY_BACK_OPEN)
-		lb_way_back_report_missing(p->route->config->name, p->backend,
+		lb_way_back_report_missing(p->served_by->config->name, p->backend,
 					   &p->work.suspects[slot], verdict, one->watch.fd, steer);
 	if (verdict == LB_WAY_BACK_BACKEND) {
 		p->retries = 0;
@@ -330,37 +330,37 @@ static void prober_on_timer(struct lb_timer *t)
 		lb_timer_start(loop, t, prober_step_ms(p));
 }
 
-static void prober_start(struct prober *p, struct lb_flow_env *env, const struct lb_rule *route,
+static void prober_start(struct prober *p, struct lb_flow_env *env, const struct lb_rule *served_by,
 			 struct lb_backend *b)
 {
 	p->env = env;
-	p->route = route;
+	p->served_by = served_by;
 	p->backend = lb_pool_hold(b);
 	lb_list_append(&env->probes.backends, &p->node);
 	lb_timer_init(&p->timer, prober_on_timer);
 	lb_timer_start(prober_loop(p), &p->timer, 0);
 }
 
-void lb_way_back_probe(struct lb_flow_env *env, const struct lb_rule *route, struct lb_backend *b,
-		       const struct lb_suspect *suspect)
+void lb_way_back_probe(struct lb_flow_env *env, const struct lb_rule *served_by,
+		       struct lb_backend *b, const struct lb_suspect *suspect)
 {
 	/* Allocated first: once this worker is to run the rounds, it must not fail. */
 	struct prober *p = calloc(1, sizeof(*p));
 
 	if (p && lb_way_back_suspect(&b->way_back, suspect))
-		prober_start(p, env, route, b);
+		prober_start(p, env, served_by, b);
 	else
 		free(p);
 }
 
-void lb_way_back_resume(struct lb_flow_env *env, const struct lb_rule *route, struct lb_backend *b,
-			const struct lb_addr *client)
+void lb_way_back_resume(struct lb_flow_env *env, const struct lb_rule *served_by,
+			struct lb_backend *b, const struct lb_addr *client)
 {
 	const struct lb_origin missed = lb_origin_of(client, lb_loop_now_ns(env->carrier.loop));
 	struct prober *p = calloc(1, sizeof(*p));
 
 	if (p && lb_way_back_inherit(&b->way_back, &missed))
-		prober_start(p, env, route, b);
+		prober_start(p, env, served_by, b);
 	else
 		free(p);
 }

@@ -23,14 +23,14 @@ struct lb_way_back_probes {
 	uint32_t sockets;        /* that their rounds have open */
 };
 
-/* Has the way back from <b>, a backend of <route>, probed for <suspect>. */
-void lb_way_back_probe(struct lb_flow_env *env, const struct lb_rule *route, struct lb_backend *b,
-		       const struct lb_suspect *suspect);
+/* Has the way back from <b>, a backend of <served_by>, probed for <suspect>. */
+void lb_way_back_probe(struct lb_flow_env *env, const struct lb_rule *served_by,
+		       struct lb_backend *b, const struct lb_suspect *suspect);
 /* The previous daemon has found no way back from <b> to <client>. Goes on with its probes. */
-void lb_way_back_resume(struct lb_flow_env *env, const struct lb_rule *route, struct lb_backend *b,
-			const struct lb_addr *client);
+void lb_way_back_resume(struct lb_flow_env *env, const struct lb_rule *served_by,
+			struct lb_backend *b, const struct lb_addr *client);
 /* <b> has accepted a connect from the address of <client>. */
-void lb_way_back_note_answer(const struct lb_rule *route, struct lb_backend *b,
+void lb_way_back_note_answer(const struct lb_rule *served_by, struct lb_backend *b,
 			     const struct lb_origin *client, uint64_t now_ns);
 /* Returns another client than <client> that has worked lately. Its hash is 0 if there is none. */
 struct lb_origin lb_way_back_find_witness(struct lb_backend *b, const struct lb_origin *client,

@@ -67,7 +67,7 @@ static void limits_enter(struct lb_flow_table *ft, uint32_t entry, const struct 
 		lb_slots_adopt_client(&owner->slots, &client);
 	owner->counted = true;
 	owner->asked = 0;
-	lb_account_route(ft->opts.account, rule, 1);
+	lb_account_sni_route(ft->opts.account, rule, 1);
 	__atomic_fetch_add(&ft->grafts->kept, 1, __ATOMIC_RELAXED);
 	if (limits_began_as_nat(ft, entry))
 		__atomic_fetch_add(&ft->grafts->kept_of_nat, 1, __ATOMIC_RELAXED);
@@ -116,7 +116,7 @@ void lb_flow_table_leave(struct lb_flow_table *ft, uint32_t entry)
 	const struct lb_addr client = limits_client_of(ft, entry);
 
 	lb_slots_release(&owner->slots, &client);
-	lb_account_route(ft->opts.account, owner->rule, -1);
+	lb_account_sni_route(ft->opts.account, owner->rule, -1);
 	owner->rule = NULL;
 	owner->counted = owner->client_waits = false;
 	if (limits_began_as_nat(ft, entry))

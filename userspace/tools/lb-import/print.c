@@ -103,7 +103,7 @@ static bool print_is_under(const struct lb_node *node, const char *keys)
 	return node->parent && node->parent->key && lb_word_among(node->parent->key, keys);
 }
 
-/* Rules, routes and lists of mappings read better with a line for each entry. */
+/* Rules, SNI routes and lists of mappings read better with a line for each entry. */
 static bool print_needs_lines(const struct lb_node *node)
 {
 	if (!node->count)

@@ -5,7 +5,7 @@
 
 #include "tools/lb-import/output.h"
 
-/* These keys say what a rule or route is, so they stay with it. */
+/* These keys say what a rule or SNI route is, so they stay with it. */
 #define IDENTITY "name|names|alpn|listen|protocol|backends|sni|without_tls|tls|udp"
 
 /* The value that most of <values> have, if more than half of them and at least two do. */
@@ -96,7 +96,7 @@ static void shorten_routes(struct lb_job *job, struct lb_node *rule, struct lb_n
 	shorten_share_list(job, routes, rule);
 	lb_node_each (route, routes)
 		shorten_backends(route);
-	/* A route for all names with nothing but its name and backends is the rule's own. */
+	/* An SNI route for all names with nothing but its name and backends is the rule's own. */
 	if (routes->count > 1 && last->count == 3 && names->count == 1 &&
 	    !strcmp(names->first->text, "*")) {
 		lb_node_move(lb_node_get(last, "backends"), rule);

@@ -39,7 +39,7 @@ static int setup(void **state)
 	fx.config.timeouts.handshake_ms = fx.config.timeouts.connect_ms = 1000;
 	fx.rule.config = &fx.config;
 	fx.s.env = &fx.env;
-	fx.s.rule = fx.s.route = &fx.rule;
+	fx.s.rule = fx.s.served_by = &fx.rule;
 	assert_int_equal(lb_addr_parse("203.0.113.9:4000", &fx.s.client), 0);
 	lb_timer_init(&fx.s.timer, NULL);
 	for (int i = 0; i < 2; i++) {

@@ -130,8 +130,8 @@ static unsigned int routed_port(const struct lb_config *config, const char *name
 	struct lb_sni *sni = NULL;
 
 	snprintf(hello.name, sizeof(hello.name), "%s", name);
-	for (size_t i = 0; i < config->routes_count; i++)
-		targets[i] = (const void *)&config->routes[i];
+	for (size_t i = 0; i < config->sni_routes_count; i++)
+		targets[i] = (const void *)&config->sni_routes[i];
 	assert_int_equal(lb_sni_new(&sni, config->rules, targets), 0);
 	if (sni)
 		route = (const void *)lb_sni_find(sni, &hello);

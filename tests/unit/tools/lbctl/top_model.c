@@ -249,11 +249,11 @@ static void a_rule_leads_to_its_routes(void **state)
 	assert_non_null(strstr(seen(t, ROW), "a:80"));
 	assert_non_null(strstr(seen(t, ROW + 1), "c:80                  mail/in "));
 	assert_string_equal(seen(t, ROW + 2), "");
-	/* The flows of a rule include those of its routes. */
+	/* The flows of a rule include those of its SNI routes. */
 	lb_top_press(t, LB_TOP_KEY_VIEW + LB_TOP_FLOWS);
 	assert_non_null(strstr(seen(t, ROW), "10.9.0.5:1005"));
 	assert_non_null(strstr(seen(t, ROW + 1), "[fd00::1]:1003"));
-	/* The flows of a route are only its own. */
+	/* The flows of an SNI route are only its own. */
 	lb_top_press(t, LB_TOP_KEY_VIEW + LB_TOP_BACKENDS);
 	lb_top_press(t, LB_TOP_KEY_DOWN);
 	lb_top_press(t, LB_TOP_KEY_ENTER);

@@ -399,7 +399,7 @@ static void check_transport(struct check *c)
 	}
 	tls |= lb_stmt_is(c->option, "option ssl-hello-chk");
 	if (tls != has_tls || (tls && elsewhere) ||
-	    (c->use->is_route && lb_stmt_is(c->option, "option httpchk")))
+	    (c->use->is_sni_route && lb_stmt_is(c->option, "option httpchk")))
 		lb_node_word(c->node, "tls", tls ? "true" : "false");
 	if (header != has_header || (header && elsewhere))
 		lb_node_word(c->node, "send_proxy", header ? "true" : "false");

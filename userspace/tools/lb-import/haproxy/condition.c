@@ -7,7 +7,7 @@
 #include "base/regular_file.h"
 #include "config/prefix_file.h"
 #include "tools/lb-import/haproxy/haproxy.h"
-#include "tools/lb-import/routes.h"
+#include "tools/lb-import/sni_routes.h"
 
 #define SNI  "req_ssl_sni|req.ssl_sni|req_ssl_sni,lower|req.ssl_sni,lower"
 #define ALPN "req.ssl_alpn"
@@ -101,9 +101,9 @@ static bool condition_add_name(const struct test *t, const char *value, struct l
 	struct lb_job *job = t->s->job;
 
 	if (!t->any_case)
-		lb_routes_check_case(t->s, value);
+		lb_sni_routes_check_case(t->s, value);
 	if (!strcmp(t->method, "reg"))
-		return lb_routes_of_regex(t->s, value, names);
+		return lb_sni_routes_of_regex(t->s, value, names);
 	if (strchr(value, '*')) {
 		lb_remark_note(t->s, "%.80s is left out: for HAProxy the star is no wildcard",
 			       value);

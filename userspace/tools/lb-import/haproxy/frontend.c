@@ -7,11 +7,11 @@
 #include <string.h>
 
 #include "tools/lb-import/haproxy/haproxy.h"
-#include "tools/lb-import/routes.h"
+#include "tools/lb-import/sni_routes.h"
 
 #define PORTS_MAX     256  /* of a frontend that needs a rule for each */
 #define BACKLOG_MAX   4096 /* net.core.somaxconn */
-#define SERVER_TARGET ' '  /* separates backend and server in the target of a route */
+#define SERVER_TARGET ' '  /* separates backend and server in the target of an SNI route */
 
 struct frontend {
 	const struct lb_stmt *s;
@@ -21,7 +21,7 @@ struct frontend {
 	uint16_t port_number;
 	struct lb_array routes;
 	bool has_other_backends;        /* than <fallback> */
-	const struct lb_stmt *fallback; /* the backend of clients without a route, or NULL */
+	const struct lb_stmt *fallback; /* the backend of clients without an SNI route, or NULL */
 };
 
 static const struct lb_stmt *frontend_backend_named(const struct lb_stmt *s, const char *name)
@@ -60,7 +60,7 @@ static bool frontend_has_servers(const struct lb_stmt *backend)
 	       !lb_stmt_find(backend, "disabled");
 }
 
-/* Adds the routes of `use_backend` or `use-server`. Returns whether <s> takes all other clients. */
+/* Adds the SNI routes of `use_backend` or `use-server`. True: <s> takes all other clients. */
 static bool frontend_add_routes(struct frontend *f, const struct lb_stmt *s, const char *target)
 {
 	struct lb_array clauses = lb_haproxy_condition(s, f->port_number);
@@ -80,9 +80,9 @@ static bool frontend_add_routes(struct frontend *f, const struct lb_stmt *s, con
 			continue;
 		}
 		if (!c->has_names)
-			lb_routes_add(&f->routes, s, target, "*", c->alpn);
+			lb_sni_routes_add(&f->routes, s, target, "*", c->alpn);
 		for (size_t j = 0; j < c->names.count; j++)
-			lb_routes_add(&f->routes, s, target, c->names.at[j], c->alpn);
+			lb_sni_routes_add(&f->routes, s, target, c->names.at[j], c->alpn);
 	}
 	return false;
 }
@@ -135,7 +135,7 @@ static void frontend_use(struct frontend *f, struct lb_node *pool, const struct 
 					  lb_stmt_word(s, 0));
 }
 
-static void frontend_write_route(struct frontend *f, const struct lb_route *route)
+static void frontend_write_route(struct frontend *f, const struct lb_sni_route *route)
 {
 	const char *server = strchr(route->target, SERVER_TARGET);
 	const char *name = lb_job_copy(f->s->job, route->target, strcspn(route->target, " "));
@@ -147,7 +147,7 @@ static void frontend_write_route(struct frontend *f, const struct lb_route *rout
 				  "this route is left out: its backend has no servers");
 		return;
 	}
-	pool = lb_routes_write(f->rule, route, server ? server + 1 : name);
+	pool = lb_sni_routes_write(f->rule, route, server ? server + 1 : name);
 	frontend_use(f, pool, backend, server ? server + 1 : NULL);
 	only = server ? lb_node_get(pool, "backends") : NULL;
 	if (only && (lb_node_get(pool, "health_check") || lb_node_get(only->first, "drain")))
@@ -157,7 +157,7 @@ static void frontend_write_route(struct frontend *f, const struct lb_route *rout
 
 static void frontend_write_routes(struct frontend *f)
 {
-	struct lb_route others = {.from = f->fallback};
+	struct lb_sni_route others = {.from = f->fallback};
 
 	for (size_t i = 0; i < f->routes.count; i++)
 		frontend_write_route(f, f->routes.at[i]);
@@ -168,7 +168,7 @@ static void frontend_write_routes(struct frontend *f)
 		return;
 	}
 	lb_job_push(f->s->job, &others.names, "*");
-	frontend_use(f, lb_routes_write(f->rule, &others, lb_stmt_word(f->fallback, 1)),
+	frontend_use(f, lb_sni_routes_write(f->rule, &others, lb_stmt_word(f->fallback, 1)),
 		     f->fallback, NULL);
 }
 
@@ -260,7 +260,7 @@ static void frontend_fill_rule(struct frontend *f, const struct lb_haproxy_bind 
 	lb_haproxy_bind_options(f->rule, bind);
 	f->routes = (struct lb_array){0};
 	frontend_find_routes(f);
-	lb_routes_fit(&f->routes);
+	lb_sni_routes_fit(&f->routes);
 	idle = f->fallback;
 	if (!frontend_has_servers(f->fallback))
 		f->fallback = NULL;

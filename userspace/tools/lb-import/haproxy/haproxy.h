@@ -107,18 +107,18 @@ void lb_haproxy_server_tls(struct lb_node *pool, const char *path, const struct 
 
 /* --- haproxy/check.c, haproxy/backend.c, haproxy/frontend.c ----------------------------------- */
 
-/* One use of a backend, by a rule or by a route. */
+/* One use of a backend, by a rule or by an SNI route. */
 struct lb_haproxy_use {
 	const struct lb_stmt *frontend, *backend;
 	const char *server; /* `use-server`: this one alone; NULL: all */
 	const char *port;   /* to which the client has connected; NULL: not known */
-	bool is_route;
-	bool is_repeated; /* another rule or route has this backend too */
+	bool is_sni_route;
+	bool is_repeated; /* another rule or SNI route has this backend too */
 };
 
 void lb_haproxy_check(struct lb_node *pool, const struct lb_haproxy_use *use,
 		      const struct lb_array *servers);
-/* Writes the backends and their settings into <pool>, a rule or a route. */
+/* Writes the backends and their settings into <pool>, a rule or an SNI route. */
 void lb_haproxy_backend(struct lb_node *pool, const struct lb_haproxy_use *use);
 /* Whether a server of <backend> takes its port from the client's connection. */
 bool lb_haproxy_backend_needs_port(const struct lb_stmt *backend);

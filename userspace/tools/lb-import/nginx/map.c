@@ -3,7 +3,7 @@
 #include <string.h>
 
 #include "tools/lb-import/nginx/nginx.h"
-#include "tools/lb-import/routes.h"
+#include "tools/lb-import/sni_routes.h"
 
 struct map {
 	const struct lb_stmt *block;
@@ -25,15 +25,15 @@ static bool map_is_entry(const struct lb_stmt *s)
 static void map_add_name(struct map *m, const struct lb_stmt *s, const char *name)
 {
 	const char *target = map_target(m, s);
-	struct lb_route *route = NULL;
+	struct lb_sni_route *route = NULL;
 
 	lb_job_spend(s->job, 4 * m->routes.count);
 	for (size_t i = 0; i < m->routes.count; i++)
-		if (!strcmp(((struct lb_route *)m->routes.at[i])->target, target))
+		if (!strcmp(((struct lb_sni_route *)m->routes.at[i])->target, target))
 			route = m->routes.at[i];
 	if (!route) {
-		route = lb_job_new(s->job, struct lb_route);
-		*route = (struct lb_route){.from = s, .target = target};
+		route = lb_job_new(s->job, struct lb_sni_route);
+		*route = (struct lb_sni_route){.from = s, .target = target};
 		lb_job_push(s->job, &m->routes, route);
 	}
 	lb_job_push(s->job, &route->names, name);
@@ -65,15 +65,16 @@ static void map_add_regex(struct map *m, const struct lb_stmt *s)
 	const char *regex = lb_stmt_word(s, 0) + 1;
 	struct lb_array names = {0};
 
-	if (!lb_routes_of_regex(s, regex + (regex[0] == '*'), &names)) {
+	if (!lb_sni_routes_of_regex(s, regex + (regex[0] == '*'), &names)) {
 		lb_remark_differs(
 			s, "this entry is left out: wildcards cannot say its regular expression");
 		return;
 	}
 	for (size_t i = 0; i < names.count; i++) {
 		if (regex[0] != '*')
-			lb_routes_check_case(s, names.at[i]);
-		lb_routes_add(&m->routes, s, map_target(m, s), names.at[i], (struct lb_array){0});
+			lb_sni_routes_check_case(s, names.at[i]);
+		lb_sni_routes_add(&m->routes, s, map_target(m, s), names.at[i],
+				  (struct lb_array){0});
 	}
 }
 
@@ -94,9 +95,10 @@ static void map_read(struct map *m)
 }
 
 static void map_write_route(struct lb_node *rule, const struct lb_stmt *server,
-			    const struct lb_route *route)
+			    const struct lb_sni_route *route)
 {
-	struct lb_node *node = lb_routes_write(rule, route, route->target), *routes = node->parent;
+	struct lb_node *node = lb_sni_routes_write(rule, route, route->target),
+		       *routes = node->parent;
 
 	lb_nginx_upstream(node, server, route->from, route->target);
 	if (lb_node_get(node, "backends"))
@@ -121,7 +123,7 @@ void lb_nginx_map(struct lb_node *rule, const struct lb_stmt *server, const stru
 	struct map m = {.block = map_find(server->parent, variable),
 			.behind = word + strlen(variable)};
 	const struct lb_stmt *set = lb_stmt_named(server, "set", variable), *fallback;
-	struct lb_route others = {0};
+	struct lb_sni_route others = {0};
 
 	if (!m.block) {
 		lb_nginx_upstream(rule, server, s,
@@ -137,7 +139,7 @@ void lb_nginx_map(struct lb_node *rule, const struct lb_stmt *server, const stru
 			s, "all clients get the default of the map, because `ssl_preread` is off");
 	else
 		map_read(&m);
-	lb_routes_fit(&m.routes);
+	lb_sni_routes_fit(&m.routes);
 	for (size_t i = 0; i < m.routes.count; i++)
 		map_write_route(rule, server, m.routes.at[i]);
 	fallback = lb_stmt_find(m.block, "default");
@@ -150,7 +152,7 @@ void lb_nginx_map(struct lb_node *rule, const struct lb_stmt *server, const stru
 		lb_nginx_upstream(rule, server, fallback, map_target(&m, fallback));
 		return;
 	}
-	others = (struct lb_route){.from = fallback, .target = map_target(&m, fallback)};
+	others = (struct lb_sni_route){.from = fallback, .target = map_target(&m, fallback)};
 	lb_job_push(s->job, &others.names, "*");
 	map_write_route(rule, server, &others);
 	lb_node_word(rule, "without_tls", "forward");

@@ -32,7 +32,7 @@ void lb_nginx_set_file(struct lb_node *map, const char *path, const struct lb_st
 /* Writes the backends of <target>, an upstream or an address in <s>, for the block <server>. */
 void lb_nginx_upstream(struct lb_node *pool, const struct lb_stmt *server, const struct lb_stmt *s,
 		       const char *target);
-/* Writes the backends or routes of <s>, a `proxy_pass` with a variable. */
+/* Writes the backends or SNI routes of <s>, a `proxy_pass` with a variable. */
 void lb_nginx_map(struct lb_node *rule, const struct lb_stmt *server, const struct lb_stmt *s);
 void lb_nginx_tls(struct lb_node *rule, const struct lb_stmt *server);
 void lb_nginx_backend_tls(struct lb_node *rule, const struct lb_stmt *server);

@@ -1,12 +1,12 @@
 /* SPDX-License-Identifier: MIT */
-/* See config/route_parts.h. Decides which messages are shown, and under which key. */
-#include "config/route_parts.h"
+/* See config/sni_route_parts.h. Decides which messages are shown, and under which key. */
+#include "config/sni_route_parts.h"
 
 #include <string.h>
 
 #include "base/cleanup.h"
-#include "config/route_node.h"
-#include "config/routes.h"
+#include "config/sni_route_node.h"
+#include "config/sni_routes.h"
 
 #define KEY_BYTES 256
 #define NO_EFFECT "does nothing"
@@ -36,7 +36,7 @@ static const struct lb_schema_key *parts_key_of(const struct lb_config_notice *n
 	char name[KEY_BYTES];
 
 	snprintf(name, sizeof(name), "%.*s", (int)strcspn(path, ".["), path);
-	key = lb_schema_find(&lb_schema_route, name);
+	key = lb_schema_find(&lb_schema_sni_route, name);
 	return key && (lb_schema_is_inherited(key) || !strcmp(name, "backends")) ? key : NULL;
 }
 
@@ -149,15 +149,15 @@ void lb_config_each_part(struct lb_rule_config *rule, size_t index, const struct
 		LB_AUTO(lb_config_notices_fini) struct lb_config_notices own = {0};
 		const struct lb_yaml_node *merged;
 		struct lb_rule_config part;
-		struct lb_route_node space;
+		struct lb_sni_route_node space;
 
 		serves = serves || !rule->sni[i].has_settings;
 		if (!rule->sni[i].has_settings)
 			continue;
-		merged = lb_route_node_merge(&space, rule, node, i);
-		lb_config_route_as_rule(&part, rule, &rule->sni[i]);
+		merged = lb_sni_route_node_merge(&space, rule, node, i);
+		lb_config_sni_route_as_rule(&part, rule, &rule->sni[i]);
 		fn(arg, &part, index, merged, &own);
-		lb_config_route_keep(&rule->sni[i], &part);
+		lb_config_sni_route_keep(&rule->sni[i], &part);
 		parts_judge(&v, &own, merged);
 		parts_report_route(notices, &v, &own, node, index, i);
 	}

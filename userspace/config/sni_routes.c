@@ -2,16 +2,16 @@
 /*
  * Decides what an SNI route inherits from its rule: all settings for backends and flows. Access
  * lists and limits for clients stay with the rule, because clients would otherwise be counted
- * twice. An entry of lb_config.routes owns only its name.
+ * twice. An entry of lb_config.sni_routes owns only its name.
  */
-#include "config/routes.h"
+#include "config/sni_routes.h"
 
 #include <errno.h>
 #include <stdlib.h>
 #include <string.h>
 
 #include "base/cleanup.h"
-#include "config/route_node.h"
+#include "config/sni_route_node.h"
 
 /* Copies the members that struct lb_sni_config and struct lb_rule_config both have as settings. */
 #define COPY_SETTINGS(to, from)                                                    \
@@ -35,7 +35,7 @@
 		(to)->on_up = (from)->on_up;                                       \
 	} while (0)
 
-const char *lb_config_route_name(const struct lb_sni_config *route)
+const char *lb_config_sni_route_name(const struct lb_sni_config *route)
 {
 	return route->name ? route->name : route->names[0];
 }
@@ -43,14 +43,15 @@ const char *lb_config_route_name(const struct lb_sni_config *route)
 const struct lb_rule_config *lb_config_all_at(const struct lb_config *config, size_t i)
 {
 	return i < config->rules_count ? &config->rules[i]
-				       : &config->routes[i - config->rules_count];
+				       : &config->sni_routes[i - config->rules_count];
 }
 
-char *lb_config_route_title(const struct lb_rule_config *rule, const struct lb_sni_config *sni)
+char *lb_config_sni_route_title(const struct lb_rule_config *rule, const struct lb_sni_config *sni)
 {
 	char *text = NULL;
 
-	return asprintf(&text, "%s/%s", rule->name, lb_config_route_name(sni)) < 0 ? NULL : text;
+	return asprintf(&text, "%s/%s", rule->name, lb_config_sni_route_name(sni)) < 0 ? NULL
+										       : text;
 }
 
 /* The name that health checks ask a server of the route for. */
@@ -62,8 +63,8 @@ static const char *routes_server_name_of(const struct lb_sni_config *sni)
 	return NULL;
 }
 
-void lb_config_route_as_rule(struct lb_rule_config *ret, const struct lb_rule_config *rule,
-			     const struct lb_sni_config *sni)
+void lb_config_sni_route_as_rule(struct lb_rule_config *ret, const struct lb_rule_config *rule,
+				 const struct lb_sni_config *sni)
 {
 	*ret = *rule;
 	if (sni->has_settings)
@@ -80,7 +81,7 @@ void lb_config_route_as_rule(struct lb_rule_config *ret, const struct lb_rule_co
 	ret->allow_file = ret->deny_file = (struct lb_prefixes){0};
 }
 
-void lb_config_route_keep(struct lb_sni_config *sni, const struct lb_rule_config *part)
+void lb_config_sni_route_keep(struct lb_sni_config *sni, const struct lb_rule_config *part)
 {
 	COPY_SETTINGS(sni, part);
 }
@@ -144,25 +145,26 @@ static void routes_report(const struct lb_config_notices *said, size_t index, si
 	notices->out_of_memory |= said->out_of_memory;
 }
 
-void lb_config_routes_inherit(struct lb_rule_config *rule, size_t index,
-			      const struct lb_yaml_node *node, size_t *bytes,
-			      struct lb_config_notices *notices)
+void lb_config_sni_routes_inherit(struct lb_rule_config *rule, size_t index,
+				  const struct lb_yaml_node *node, size_t *bytes,
+				  struct lb_config_notices *notices)
 {
 	for (size_t i = 0; i < rule->sni_count && *bytes <= LB_YAML_TEXT_MAX; i++) {
 		LB_AUTO(lb_config_notices_fini) struct lb_config_notices said = {0};
 		const struct lb_yaml_node *merged;
 		struct lb_rule_config part = {};
-		struct lb_route_node space;
+		struct lb_sni_route_node space;
 
 		if (!rule->sni[i].has_settings)
 			continue;
-		merged = lb_route_node_merge(&space, rule, node, i);
-		for (size_t k = 0; k < lb_schema_route.count; k++)
-			if (lb_schema_is_inherited(&lb_schema_route.keys[k]))
+		merged = lb_sni_route_node_merge(&space, rule, node, i);
+		for (size_t k = 0; k < lb_schema_sni_route.count; k++)
+			if (lb_schema_is_inherited(&lb_schema_sni_route.keys[k]))
 				*bytes += routes_read_key(&rule->sni[i], &part,
-							  &lb_schema_route.keys[k], merged, &said);
+							  &lb_schema_sni_route.keys[k], merged,
+							  &said);
 		part.timeouts.handshake_ms = rule->timeouts.handshake_ms;
-		lb_config_route_keep(&rule->sni[i], &part);
+		lb_config_sni_route_keep(&rule->sni[i], &part);
 		routes_report(&said, index, i, notices);
 		if (*bytes > LB_YAML_TEXT_MAX)
 			lb_config_notices_add(notices, LB_CONFIG_ERROR, merged->line,
@@ -172,12 +174,12 @@ void lb_config_routes_inherit(struct lb_rule_config *rule, size_t index,
 	}
 }
 
-/* --- lb_config.routes ------------------------------------------------------------------------- */
+/* --- lb_config.sni_routes --------------------------------------------------------------------- */
 
 static int routes_derive(struct lb_rule_config *route, const struct lb_rule_config *rule,
 			 const struct lb_sni_config *sni)
 {
-	lb_config_route_as_rule(route, rule, sni);
+	lb_config_sni_route_as_rule(route, rule, sni);
 	route->listen = (struct lb_addr){.sa.sa_family = AF_UNSPEC};
 	route->listen_on = NULL;
 	route->addresses = NULL;
@@ -186,11 +188,11 @@ static int routes_derive(struct lb_rule_config *route, const struct lb_rule_conf
 	route->max_connections = route->client_connection_limit = 0;
 	route->rate_limit = (struct lb_rate_limit_config){0};
 	route->bandwidth_limit = (struct lb_bandwidth_limit_config){0};
-	route->name = lb_config_route_title(rule, sni);
+	route->name = lb_config_sni_route_title(rule, sni);
 	return route->name ? 0 : -ENOMEM;
 }
 
-int lb_config_routes_build(struct lb_config *config)
+int lb_config_sni_routes_build(struct lb_config *config)
 {
 	size_t count = 0;
 	int err = 0;
@@ -199,24 +201,24 @@ int lb_config_routes_build(struct lb_config *config)
 		count += config->rules[i].sni_count;
 	if (!count)
 		return 0;
-	config->routes = calloc(count, sizeof(*config->routes));
-	if (!config->routes)
+	config->sni_routes = calloc(count, sizeof(*config->sni_routes));
+	if (!config->sni_routes)
 		return -ENOMEM;
 	for (size_t i = 0; i < config->rules_count && !err; i++) {
 		const struct lb_rule_config *rule = &config->rules[i];
 
 		for (size_t j = 0; j < rule->sni_count && !err; j++)
-			err = routes_derive(&config->routes[config->routes_count++], rule,
+			err = routes_derive(&config->sni_routes[config->sni_routes_count++], rule,
 					    &rule->sni[j]);
 	}
 	return err;
 }
 
-void lb_config_routes_free(struct lb_config *config)
+void lb_config_sni_routes_free(struct lb_config *config)
 {
-	for (size_t i = 0; i < config->routes_count; i++)
-		free(config->routes[i].name);
-	free(config->routes);
-	config->routes = NULL;
-	config->routes_count = 0;
+	for (size_t i = 0; i < config->sni_routes_count; i++)
+		free(config->sni_routes[i].name);
+	free(config->sni_routes);
+	config->sni_routes = NULL;
+	config->sni_routes_count = 0;
 }

@@ -1,5 +1,5 @@
 /* SPDX-License-Identifier: MIT */
-#include "tools/lb-import/routes.h"
+#include "tools/lb-import/sni_routes.h"
 
 #include <ctype.h>
 #include <string.h>
@@ -43,8 +43,8 @@ static bool routes_has(const struct lb_array *list, const char *text)
 }
 
 /* Returns false if <earlier> takes all clients of <name>. */
-static bool routes_yield_to(struct lb_route *earlier, const struct lb_stmt *s, const char *target,
-			    const char *name)
+static bool routes_yield_to(struct lb_sni_route *earlier, const struct lb_stmt *s,
+			    const char *target, const char *name)
 {
 	bool same_target = !strcmp(earlier->target, target);
 
@@ -69,22 +69,22 @@ static bool routes_yield_to(struct lb_route *earlier, const struct lb_stmt *s, c
 	return true;
 }
 
-void lb_routes_check_case(const struct lb_stmt *s, const char *name)
+void lb_sni_routes_check_case(const struct lb_stmt *s, const char *name)
 {
 	if (strpbrk(name, "ABCDEFGHIJKLMNOPQRSTUVWXYZ"))
 		lb_remark_differs(s, "%.80s now matches in small letters too", name);
 }
 
-void lb_routes_add(struct lb_array *routes, const struct lb_stmt *s, const char *target,
-		   const char *name, struct lb_array alpn)
+void lb_sni_routes_add(struct lb_array *routes, const struct lb_stmt *s, const char *target,
+		       const char *name, struct lb_array alpn)
 {
 	char *lower = lb_job_print(s->job, "%s", name);
-	struct lb_route *route = NULL;
+	struct lb_sni_route *route = NULL;
 
 	for (char *c = lower; *c; c++)
 		*c = (char)tolower((unsigned char)*c);
 	for (size_t i = 0; i < routes->count; i++) {
-		struct lb_route *earlier = routes->at[i];
+		struct lb_sni_route *earlier = routes->at[i];
 
 		if (!routes_yield_to(earlier, s, target, lower))
 			return;
@@ -94,8 +94,8 @@ void lb_routes_add(struct lb_array *routes, const struct lb_stmt *s, const char 
 			route = NULL; /* the new name must stand behind this route */
 	}
 	if (!route) {
-		route = lb_job_new(s->job, struct lb_route);
-		*route = (struct lb_route){.from = s, .target = target, .alpn = alpn};
+		route = lb_job_new(s->job, struct lb_sni_route);
+		*route = (struct lb_sni_route){.from = s, .target = target, .alpn = alpn};
 		lb_job_push(s->job, routes, route);
 	}
 	if (!routes_has(&route->names, lower))
@@ -137,7 +137,7 @@ static bool routes_of_simple(const struct lb_stmt *s, const char *regex, struct 
 }
 
 /* Writes out the first group, such as (www|mail) or (.*\.)?, once for each of its choices. */
-bool lb_routes_of_regex(const struct lb_stmt *s, const char *regex, struct lb_array *names)
+bool lb_sni_routes_of_regex(const struct lb_stmt *s, const char *regex, struct lb_array *names)
 {
 	const char *open = strchr(regex, '('), *close = open ? strchr(open, ')') : NULL;
 	const char *choice, *behind;
@@ -154,15 +154,16 @@ bool lb_routes_of_regex(const struct lb_stmt *s, const char *regex, struct lb_ar
 	if (memchr(choice, '(', (size_t)(close - choice)) || (*behind && strchr("*+{?", *behind)))
 		return false;
 	if (close[1] == '?' &&
-	    !lb_routes_of_regex(s, lb_job_print(s->job, "%.*s%s", before, regex, behind), names))
+	    !lb_sni_routes_of_regex(s, lb_job_print(s->job, "%.*s%s", before, regex, behind),
+				    names))
 		return false;
 	/* In (^|\.)example\.org$, the first choice is the anchor. */
 	for (size_t size; choice <= close; choice += size + 1) {
 		size = strcspn(choice, "|)");
-		if (!lb_routes_of_regex(s,
-					lb_job_print(s->job, "%.*s%.*s%s", before, regex, (int)size,
-						     choice, behind),
-					names))
+		if (!lb_sni_routes_of_regex(s,
+					    lb_job_print(s->job, "%.*s%.*s%s", before, regex,
+							 (int)size, choice, behind),
+					    names))
 			return false;
 	}
 	return true;
@@ -173,7 +174,7 @@ static size_t routes_most(const struct lb_schema_block *block, const char *key)
 	return lb_schema_find(block, key)->items_max;
 }
 
-void lb_routes_fit(struct lb_array *routes)
+void lb_sni_routes_fit(struct lb_array *routes)
 {
 	size_t names_max = routes_most(lb_schema_find(&lb_schema_rule, "sni")->block, "names");
 	size_t routes_max = routes_most(&lb_schema_rule, "sni") - 1; /* one is for the default */
@@ -181,12 +182,12 @@ void lb_routes_fit(struct lb_array *routes)
 
 	*routes = (struct lb_array){0};
 	for (size_t i = 0; i < all.count; i++) {
-		const struct lb_route *route = all.at[i];
+		const struct lb_sni_route *route = all.at[i];
 		struct lb_job *job = route->from->job;
 
 		for (size_t first = 0; first < route->names.count; first += names_max) {
 			size_t rest = route->names.count - first;
-			struct lb_route *part = lb_job_new(job, struct lb_route);
+			struct lb_sni_route *part = lb_job_new(job, struct lb_sni_route);
 
 			*part = *route;
 			part->names.at += first;
@@ -202,8 +203,8 @@ void lb_routes_fit(struct lb_array *routes)
 	}
 }
 
-struct lb_node *lb_routes_write(struct lb_node *rule, const struct lb_route *route,
-				const char *name)
+struct lb_node *lb_sni_routes_write(struct lb_node *rule, const struct lb_sni_route *route,
+				    const char *name)
 {
 	struct lb_node *node = lb_node_map(rule, "sni[]");
 

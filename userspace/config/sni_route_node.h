@@ -1,21 +1,21 @@
 /* SPDX-License-Identifier: MIT */
 /* Merges the keys of an SNI route over those of its rule, as if it were a rule in lb.yaml. */
-#ifndef LB_CONFIG_ROUTE_NODE_H
-#define LB_CONFIG_ROUTE_NODE_H
+#ifndef LB_CONFIG_SNI_ROUTE_NODE_H
+#define LB_CONFIG_SNI_ROUTE_NODE_H
 
 #include "config/config.h"
 #include "config/yaml.h"
 
 /* A unit test holds these limits against the schema. */
-#define LB_ROUTE_NODE_MAPPINGS 12u /* the route, and the blocks that it may inherit */
-#define LB_ROUTE_NODE_KEYS     64u /* of one of them */
+#define LB_SNI_ROUTE_NODE_MAPPINGS 12u /* the route, and the blocks that it may inherit */
+#define LB_SNI_ROUTE_NODE_KEYS     64u /* of one of them */
 
 /* Space for the merged mappings. All other nodes are borrowed from the file's tree. */
-struct lb_route_node {
-	struct lb_route_mapping {
+struct lb_sni_route_node {
+	struct lb_sni_route_mapping {
 		struct lb_yaml_node node;
-		struct lb_yaml_node *keys[LB_ROUTE_NODE_KEYS], *items[LB_ROUTE_NODE_KEYS];
-	} all[LB_ROUTE_NODE_MAPPINGS];
+		struct lb_yaml_node *keys[LB_SNI_ROUTE_NODE_KEYS], *items[LB_SNI_ROUTE_NODE_KEYS];
+	} all[LB_SNI_ROUTE_NODE_MAPPINGS];
 	size_t count;
 };
 
@@ -24,8 +24,8 @@ struct lb_route_node {
  * which the schema has accepted. The mapping has the route's `backends`, but no `sni` and no access
  * lists.
  */
-const struct lb_yaml_node *lb_route_node_merge(struct lb_route_node *space,
-					       const struct lb_rule_config *rule,
-					       const struct lb_yaml_node *node, size_t route);
+const struct lb_yaml_node *lb_sni_route_node_merge(struct lb_sni_route_node *space,
+						   const struct lb_rule_config *rule,
+						   const struct lb_yaml_node *node, size_t route);
 
 #endif

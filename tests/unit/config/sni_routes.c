@@ -1,6 +1,6 @@
 /* SPDX-License-Identifier: MIT */
 /* What an SNI route inherits from its rule, in the file and again in its canonical form. */
-#include "config/routes.h"
+#include "config/sni_routes.h"
 
 #include <errno.h>
 #include <setjmp.h>
@@ -9,7 +9,7 @@
 #include <cmocka.h>
 
 #include "base/cleanup.h"
-#include "config/route_node.h"
+#include "config/sni_route_node.h"
 
 #include "support.h"
 
@@ -36,12 +36,12 @@ static struct lb_config *load_route(const char *rule, const char *route)
 static void check_same_settings(const struct lb_config *a, const struct lb_config *b,
 				const char *row)
 {
-	for (size_t i = 0; i < lb_schema_route.count; i++) {
-		const struct lb_schema_key *key = &lb_schema_route.keys[i];
+	for (size_t i = 0; i < lb_schema_sni_route.count; i++) {
+		const struct lb_schema_key *key = &lb_schema_sni_route.keys[i];
 
 		if (lb_schema_is_inherited(key) &&
-		    !lb_schema_is_key_equal(lb_schema_find(&lb_schema_rule, key->name), a->routes,
-					    b->routes))
+		    !lb_schema_is_key_equal(lb_schema_find(&lb_schema_rule, key->name),
+					    a->sni_routes, b->sni_routes))
 			fail_msg("%s differs with %s", key->name, row);
 	}
 }
@@ -119,14 +119,14 @@ static void the_keys_of_a_route_leave_its_rule_alone(void **state)
 {
 	LB_AUTO(lb_config_free) struct lb_config *is = load_route("", ALL_KEYS);
 
-	for (size_t i = 0; i < lb_schema_route.count; i++) {
-		const struct lb_schema_key *key = &lb_schema_route.keys[i];
+	for (size_t i = 0; i < lb_schema_sni_route.count; i++) {
+		const struct lb_schema_key *key = &lb_schema_sni_route.keys[i];
 
 		if (!lb_schema_is_inherited(key))
 			continue;
 		key = lb_schema_find(&lb_schema_rule, key->name);
 		assert_true(lb_schema_is_default(key, is->rules));
-		if (lb_schema_is_default(key, is->routes))
+		if (lb_schema_is_default(key, is->sni_routes))
 			fail_msg("%s is missing in ALL_KEYS or in COPY_SETTINGS()", key->name);
 	}
 }
@@ -141,7 +141,7 @@ static size_t check_inherited_block(const struct lb_schema_key *key)
 		fail_msg("%s is RARE, and needs GIVEN()", key->name);
 	if (!key->block || key->list)
 		return 0;
-	assert_true(key->block->count < LB_ROUTE_NODE_KEYS);
+	assert_true(key->block->count < LB_SNI_ROUTE_NODE_KEYS);
 	for (size_t i = 0; i < key->block->count; i++)
 		mappings += check_inherited_block(&key->block->keys[i]);
 	return mappings;
@@ -151,11 +151,11 @@ static void the_schema_fits_the_merge(void **state)
 {
 	size_t mappings = 1;
 
-	assert_true(lb_schema_rule.count <= LB_ROUTE_NODE_KEYS);
-	for (size_t i = 0; i < lb_schema_route.count; i++)
-		if (lb_schema_is_inherited(&lb_schema_route.keys[i]))
-			mappings += check_inherited_block(&lb_schema_route.keys[i]);
-	assert_true(mappings <= LB_ROUTE_NODE_MAPPINGS);
+	assert_true(lb_schema_rule.count <= LB_SNI_ROUTE_NODE_KEYS);
+	for (size_t i = 0; i < lb_schema_sni_route.count; i++)
+		if (lb_schema_is_inherited(&lb_schema_sni_route.keys[i]))
+			mappings += check_inherited_block(&lb_schema_sni_route.keys[i]);
+	assert_true(mappings <= LB_SNI_ROUTE_NODE_MAPPINGS);
 }
 
 static void routes_cannot_multiply_a_small_file_without_bounds(void **state)

@@ -1,11 +1,11 @@
 /* SPDX-License-Identifier: MIT */
-/* See config/route_node.h. Blocks are merged key by key; lists and single values are replaced. */
-#include "config/route_node.h"
+/* See sni_route_node.h. Blocks are merged key by key; lists and single values are replaced. */
+#include "config/sni_route_node.h"
 
 #include <string.h>
 
 #include "base/cleanup.h"
-#include "config/routes.h"
+#include "config/sni_routes.h"
 
 /*
  * Keys of `health_check` that exclude each other. A route cannot remove an inherited key, so its
@@ -71,9 +71,10 @@ static bool node_is_off(const struct lb_schema_block *block, const struct lb_yam
 }
 
 /* Returns an empty mapping at the position of <like>. */
-static struct lb_yaml_node *node_begin(struct lb_route_node *space, const struct lb_yaml_node *like)
+static struct lb_yaml_node *node_begin(struct lb_sni_route_node *space,
+				       const struct lb_yaml_node *like)
 {
-	struct lb_route_mapping *m = &space->all[space->count++];
+	struct lb_sni_route_mapping *m = &space->all[space->count++];
 
 	m->node = *like;
 	m->node.keys = m->keys;
@@ -90,7 +91,7 @@ static void node_add(struct lb_yaml_node *map, const struct lb_yaml_node *key,
 }
 
 /* Returns the value of <key> for a route that says <own>, where its rule says <shared> or NULL. */
-static const struct lb_yaml_node *node_merge(struct lb_route_node *space,
+static const struct lb_yaml_node *node_merge(struct lb_sni_route_node *space,
 					     const struct lb_rule_config *rule,
 					     const struct lb_schema_key *key,
 					     const struct lb_yaml_node *shared,
@@ -123,9 +124,9 @@ static bool node_is_left_out(const char *key)
 	return false;
 }
 
-const struct lb_yaml_node *lb_route_node_merge(struct lb_route_node *space,
-					       const struct lb_rule_config *rule,
-					       const struct lb_yaml_node *node, size_t route)
+const struct lb_yaml_node *lb_sni_route_node_merge(struct lb_sni_route_node *space,
+						   const struct lb_rule_config *rule,
+						   const struct lb_yaml_node *node, size_t route)
 {
 	const struct lb_yaml_node *own = lb_yaml_at(lb_yaml_get(node, "sni"), route);
 	struct lb_yaml_node *map;
@@ -134,7 +135,7 @@ const struct lb_yaml_node *lb_route_node_merge(struct lb_route_node *space,
 	map = node_begin(space, own);
 	for (size_t i = 0; i < own->count; i++) {
 		const char *name = own->keys[i]->text;
-		const struct lb_schema_key *key = lb_schema_find(&lb_schema_route, name);
+		const struct lb_schema_key *key = lb_schema_find(&lb_schema_sni_route, name);
 
 		if (lb_schema_is_inherited(key) || !strcmp(name, "backends"))
 			node_add(map, own->keys[i],

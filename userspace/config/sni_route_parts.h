@@ -4,8 +4,8 @@
  * A rule's parts are the rule itself, together with its routes that have no settings, and each
  * route that has some.
  */
-#ifndef LB_CONFIG_ROUTE_PARTS_H
-#define LB_CONFIG_ROUTE_PARTS_H
+#ifndef LB_CONFIG_SNI_ROUTE_PARTS_H
+#define LB_CONFIG_SNI_ROUTE_PARTS_H
 
 #include "config/config.h"
 #include "config/yaml.h"
