@@ -50,8 +50,8 @@ static __always_inline int udp_on_flow(struct __sk_buff *skb, struct udp_packet 
 
 	if (!f)
 		return TC_ACT_UNSPEC;
-	from = found->side ? &f->side[1] : &f->side[0];
-	to = found->side ? f->side[0].key : f->side[1].key;
+	from = found->leg ? &f->side[1] : &f->side[0];
+	to = found->leg ? f->side[0].key : f->side[1].key;
 	udp_note_seen(from);
 	if (!udp_read_segments(skb, p))
 		return udp_leave(from, p, shared, LB_UDP_LEFT_IRREGULAR);

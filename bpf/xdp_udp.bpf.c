@@ -18,18 +18,18 @@
 #define XDP_UDP_KEEP_WHOLE(variable) asm volatile("" : : "r"(&(variable)) : "memory")
 
 /*
- * Whether the gate of <side> is open, and has no datagram behind it.
+ * Whether the gate of <leg> is open, and has no datagram behind it.
  *
  * A datagram that was passed waits for the end of the driver's batch before tc_udp counts it, and
  * the daemon may open the gate meanwhile. So tc_udp forwards the first datagram after those for the
  * sockets, and with it the rest of that batch. Answers begin with an open gate.
  */
-static __always_inline bool xdp_udp_is_open(const struct lb_udp_flow *f, __u32 side, __u32 epoch)
+static __always_inline bool xdp_udp_is_open(const struct lb_udp_flow *f, __u32 leg, __u32 epoch)
 {
-	const struct lb_udp_side *from = side ? &f->side[1] : &f->side[0];
+	const struct lb_udp_side *from = leg ? &f->side[1] : &f->side[0];
 
 	return udp_gate_is_open(UDP_READ(from->gate), epoch) && from->left == LB_UDP_LEFT_NONE &&
-	       (side || (from->forwarded && udp_is_proven(f)));
+	       (leg || (from->forwarded && udp_is_proven(f)));
 }
 
 static __always_inline bool xdp_udp_find_route(struct xdp_route *route, const struct udp_packet *p,
@@ -47,7 +47,7 @@ static __always_inline bool xdp_udp_find_route(struct xdp_route *route, const st
 		return xdp_leave(LB_XDP_PASS_CHECKSUM);
 	return xdp_find_hop(route, to_peer.hop, p->ipv6, p->ipv6 ? to->peer : &to->peer[3],
 			    udp_ip_len(p) + sizeof(p->uh) + p->bytes) &&
-	       xdp_admits_datagram(route, f, found->entry, found->side);
+	       xdp_admits_datagram(route, f, found->entry, found->leg);
 }
 
 static __always_inline void xdp_udp_rewrite(struct udp_packet *p, const struct lb_udp_key *to,
@@ -107,9 +107,9 @@ static __always_inline int xdp_udp_forward(struct xdp_md *ctx, struct udp_packet
 	if (!udp_find(p, meta->buckets, 0, &found) && !udp_find(p, meta->buckets, 1, &found))
 		return XDP_PASS;
 	f = udp_element_of(&lb_udp_flows, found.entry);
-	if (!f || !xdp_udp_is_open(f, found.side, meta->epoch))
+	if (!f || !xdp_udp_is_open(f, found.leg, meta->epoch))
 		return XDP_PASS;
-	to = found.side ? f->side[0].key : f->side[1].key;
+	to = found.leg ? f->side[0].key : f->side[1].key;
 	XDP_UDP_KEEP_WHOLE(to);
 	hop_limit = udp_hop_limit(shared, p);
 	if (!hop_limit || !xdp_udp_find_route(&route, p, f, &found, &to))
@@ -117,7 +117,7 @@ static __always_inline int xdp_udp_forward(struct xdp_md *ctx, struct udp_packet
 	verdict = xdp_verdict(&route);
 	if (verdict == XDP_PASS)
 		return XDP_PASS;
-	udp_note_seen(found.side ? &f->side[1] : &f->side[0]);
+	udp_note_seen(found.leg ? &f->side[1] : &f->side[0]);
 	if (!udp_note(f, &found, p, shared))
 		return XDP_PASS;
 

@@ -137,7 +137,7 @@ static __always_inline bool udp_take_turn(const struct udp_packet *p, struct udp
 	return false;
 }
 
-/* Puts <to> into the first slot of side 0 for <p> that has <from>. Not static, as above. */
+/* Puts <to> into the first slot of leg 0 for <p> that has <from>. Not static, as above. */
 __noinline int udp_replace_slot(const struct udp_packet *p, __u32 buckets, __u32 from, __u32 to)
 {
 	struct lb_udp_bucket *b =

@@ -11,11 +11,11 @@
 
 struct udp_found {
 	__u64 state; /* under which the key was read */
-	__u32 entry, side;
+	__u32 entry, leg;
 };
 
 /*
- * Whether the entry in <ret> takes datagrams with the key of <p>, on the side in <ret>. Sets the
+ * Whether the entry in <ret> takes datagrams with the key of <p>, on the leg in <ret>. Sets the
  * state in <ret>.
  */
 UDP_STEP int udp_is_of(const struct udp_packet *p, struct udp_found *ret)
@@ -26,21 +26,21 @@ UDP_STEP int udp_is_of(const struct udp_packet *p, struct udp_found *ret)
 		return false;
 	/* For U3 the key must be read after the state. */
 	ret->state = UDP_ACQUIRE(f->state);
-	return lb_udp_takes(ret->state, ret->side) &&
-	       lb_udp_key_equal(ret->side ? &f->side[1].key : &f->side[0].key, &p->key);
+	return lb_udp_takes(ret->state, ret->leg) &&
+	       lb_udp_key_equal(ret->leg ? &f->side[1].key : &f->side[0].key, &p->key);
 }
 
-/* Looks for a flow that takes <p> from <side>. */
-UDP_STEP int udp_find(const struct udp_packet *p, __u32 buckets, __u32 side, struct udp_found *ret)
+/* Looks for a flow that takes <p> from <leg>. */
+UDP_STEP int udp_find(const struct udp_packet *p, __u32 buckets, __u32 leg, struct udp_found *ret)
 {
 	const struct lb_udp_bucket *b;
 	__u32 tag;
 
 	if (!p || !ret)
 		return false;
-	b = udp_element_of(&lb_udp_index, lb_udp_bucket_of(p->hash, buckets, side));
+	b = udp_element_of(&lb_udp_index, lb_udp_bucket_of(p->hash, buckets, leg));
 	tag = lb_udp_tag(p->hash);
-	ret->side = side;
+	ret->leg = leg;
 	for (__u32 i = 0; b && i < LB_UDP_SLOTS; i++) {
 		__u32 slot = UDP_READ(b->slot[i]);
 
@@ -99,14 +99,14 @@ static __always_inline void udp_report(struct lb_udp_shared *shared, __u32 entry
 static __always_inline bool udp_note(struct lb_udp_flow *f, const struct udp_found *found,
 				     const struct udp_packet *p, struct lb_udp_shared *shared)
 {
-	enum lb_udp_verdict verdict = lb_udp_pass(f, found->state, found->side, p->count);
-	struct lb_udp_side *from = found->side ? &f->side[1] : &f->side[0];
+	enum lb_udp_verdict verdict = lb_udp_pass(f, found->state, found->leg, p->count);
+	struct lb_udp_side *from = found->leg ? &f->side[1] : &f->side[0];
 
 	if (verdict == LB_UDP_MISSED)
 		return false;
 	from->left = LB_UDP_LEFT_NONE;
 	from->forwarded = LB_UDP_LATELY;
-	lb_udp_count(f, found->side, p->count, p->bytes, p->size, bpf_ktime_get_ns());
+	lb_udp_count(f, found->leg, p->count, p->bytes, p->size, bpf_ktime_get_ns());
 	if (verdict == LB_UDP_PASSED_LAST)
 		udp_report(shared, found->entry);
 	return true;

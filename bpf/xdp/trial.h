@@ -207,18 +207,17 @@ static __always_inline bool xdp_admits_segment(const struct xdp_route *route,
 	return is_sample || !(pair & XDP_ON_TRIAL) || xdp_leave(LB_XDP_PASS_PAIR);
 }
 
-/* The same for a datagram from <side> of the flow <f> in <entry>. */
+/* The same for a datagram from <leg> of the flow <f> in <entry>. */
 static __always_inline bool xdp_admits_datagram(const struct xdp_route *route,
-						const struct lb_udp_flow *f, __u32 entry,
-						__u32 side)
+						const struct lb_udp_flow *f, __u32 entry, __u32 leg)
 {
 	__u32 pair;
 
 	if (xdp_takes_no_samples(route))
 		return true;
 	pair = xdp_sampled_pair(route);
-	return xdp_sample_datagram(pair, LB_XDP_SLOT_FLOW + entry * 2 + side, f->begin_ns,
-				   side ? f->side[0].datagrams : f->side[1].datagrams) ||
+	return xdp_sample_datagram(pair, LB_XDP_SLOT_FLOW + entry * 2 + leg, f->begin_ns,
+				   leg ? f->side[0].datagrams : f->side[1].datagrams) ||
 	       !(pair & XDP_ON_TRIAL) || xdp_leave(LB_XDP_PASS_PAIR);
 }
 

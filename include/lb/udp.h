@@ -3,7 +3,7 @@
  * The table of UDP flows. The daemon's sockets and the kernel's program work on the same memory, so
  * a flow has one backend and one port, whichever of them forwards a datagram.
  *
- * A flow has two sides: 0 faces the client and 1 the backend. Each side has a key, the addresses of
+ * A flow has two legs: 0 faces the client and 1 the backend. Each leg has a key, the addresses of
  * the datagrams that arrive from its peer. An index leads from a key to the flow's entry.
  *
  *              the first datagram          the last awaited answer
@@ -15,7 +15,7 @@
  *
  * Invariants
  *  U1  A client's datagram finds only an OPEN flow. Without one, it begins another.
- *  U2  The key of side 1 stays in the index until the entry is FREE. So long the port belongs to
+ *  U2  The key of leg 1 stays in the index until the entry is FREE. So long the port belongs to
  *      this client, and answers go to it.
  *  U3  Keys do not change while an entry is in use. Each use has another generation. A reader takes
  *      <state> before it reads a key, and lb_udp_pass() fails if the entry has changed hands since.
@@ -58,7 +58,7 @@ struct lb_udp_bucket {
 struct lb_udp_meta {
 	__u32 abi;     /* LB_UDP_ABI; written last */
 	__u32 entries; /* of struct lb_udp_flow */
-	__u32 buckets; /* for each side; a power of two */
+	__u32 buckets; /* for each leg; a power of two */
 	__u32 used;    /* the entries from this one on have never been used */
 	__u64 secret;  /* keeps senders from filling one bucket */
 	__u32 epoch;   /* the value of an open gate: lb/udp_offload.h */
@@ -89,10 +89,10 @@ static inline bool lb_udp_key_equal(const struct lb_udp_key *a, const struct lb_
 	return !diff && a->variant == b->variant;
 }
 
-/* The number of the bucket for a key of <side>. */
-static inline __u32 lb_udp_bucket_of(__u64 hash, __u32 buckets, __u32 side)
+/* The number of the bucket for a key of <leg>. */
+static inline __u32 lb_udp_bucket_of(__u64 hash, __u32 buckets, __u32 leg)
 {
-	return ((__u32)hash & (buckets - 1)) * 2 + side;
+	return ((__u32)hash & (buckets - 1)) * 2 + leg;
 }
 
 /* The bits of a slot above its entry. Never 0. */
@@ -134,13 +134,13 @@ static inline __u64 lb_udp_in_stage(__u64 state, enum lb_udp_stage stage)
 	return (state & ~LB_UDP_STAGE_MASK) | (__u64)stage << LB_UDP_STAGE_SHIFT;
 }
 
-/* Whether a datagram from <side> belongs to a flow in <state>: U1 and U2. */
-static inline bool lb_udp_takes(__u64 state, __u32 side)
+/* Whether a datagram from <leg> belongs to a flow in <state>: U1 and U2. */
+static inline bool lb_udp_takes(__u64 state, __u32 leg)
 {
 	enum lb_udp_stage stage = lb_udp_stage_of(state);
 
 	return stage == LB_UDP_OPEN ||
-	       (side && (stage == LB_UDP_ANSWERED || stage == LB_UDP_RESTING));
+	       (leg && (stage == LB_UDP_ANSWERED || stage == LB_UDP_RESTING));
 }
 
 /* A peer, and what has come from it. Times are of CLOCK_MONOTONIC. */
@@ -150,7 +150,7 @@ struct lb_udp_side {
 	__u32 gate;      /* atomic */
 	__u8 seen;       /* 1: a datagram has arrived at the program with this key */
 	__u8 left;       /* enum lb_udp_left: why the program has last left one to the sockets */
-	__u8 proof;      /* enum lb_udp_proof; only side 1 has it */
+	__u8 proof;      /* enum lb_udp_proof; only leg 1 has it */
 	__u8 forwarded;  /* enum lb_udp_when: the program has forwarded a datagram */
 	__u32 relayed;   /* <bytes> of the sockets that no daemon has counted yet */
 	__u32 sizes;     /* of the last two datagrams, 16 bits each; the last one is low */
@@ -160,11 +160,11 @@ struct lb_udp_side {
 };
 
 struct lb_udp_flow {
-	__u64 state;   /* atomic */
-	__u32 answers; /* that each question awaits; 0: answers do not end the flow */
-	__u32 rule;    /* lb_hash_name() of the rule's name */
-	struct lb_udp_side side[2];
-	__u64 first_ns; /* of the first answer; 0: there was none */
+	__u64 state;                /* atomic */
+	__u32 answers;              /* that each question awaits; 0: answers do not end the flow */
+	__u32 rule;                 /* lb_hash_name() of the rule's name */
+	struct lb_udp_side side[2]; /* by leg */
+	__u64 first_ns;             /* of the first answer; 0: there was none */
 	/* The program needs none of the following members. */
 	__u64 begin_ns;
 	__u64 rest_until_ns;
@@ -172,7 +172,7 @@ struct lb_udp_flow {
 		[2]; /* the part of side[].bytes that a daemon has added to its metrics */
 	__u64 counted_datagrams[2];
 	__u32 scope;        /* the interface of a link-local client */
-	__u32 from_client;  /* 1: side 1 has the client's address as its own (`source: client`) */
+	__u32 from_client;  /* 1: leg 1 has the client's address as its own (`source: client`) */
 	__u32 was_prepared; /* 1: the program has begun the flow */
 	__u32 pad[3];
 };
@@ -184,14 +184,14 @@ enum lb_udp_verdict {
 	LB_UDP_PASSED_LAST, /* they have made the flow ANSWERED, and the daemon must end it */
 };
 
-/* The state after <count> datagrams from <side>. */
-static inline __u64 lb_udp_after(__u64 state, __u32 side, __u32 count, __u32 answers)
+/* The state after <count> datagrams from <leg>. */
+static inline __u64 lb_udp_after(__u64 state, __u32 leg, __u32 count, __u32 answers)
 {
 	__u32 awaited = (__u32)state;
 
 	if (!answers || lb_udp_stage_of(state) != LB_UDP_OPEN)
 		return state;
-	if (!side)
+	if (!leg)
 		return awaited < LB_UDP_AWAITED_MAX ? state + (__u64)count * answers : state;
 	return awaited > count ? state - count : lb_udp_in_stage(state - awaited, LB_UDP_ANSWERED);
 }
@@ -203,15 +203,15 @@ static inline __u64 lb_udp_after(__u64 state, __u32 side, __u32 count, __u32 ans
  * Notes <count> questions or answers in the state of <f>, before they are forwarded. <seen> is the
  * state under which the caller has read the keys.
  */
-static inline enum lb_udp_verdict lb_udp_pass(struct lb_udp_flow *f, __u64 seen, __u32 side,
+static inline enum lb_udp_verdict lb_udp_pass(struct lb_udp_flow *f, __u64 seen, __u32 leg,
 					      __u32 count)
 {
 	__u64 state = seen;
 
 	for (int i = 0; i < LB_UDP_PASS_TRIES; i++) {
-		__u64 next = lb_udp_after(state, side, count, f->answers), was;
+		__u64 next = lb_udp_after(state, leg, count, f->answers), was;
 
-		if ((state ^ seen) >= LB_UDP_GENERATION || !lb_udp_takes(state, side))
+		if ((state ^ seen) >= LB_UDP_GENERATION || !lb_udp_takes(state, leg))
 			break;
 		was = __sync_val_compare_and_swap(&f->state, state, next);
 		if (was == state)
@@ -222,17 +222,17 @@ static inline enum lb_udp_verdict lb_udp_pass(struct lb_udp_flow *f, __u64 seen,
 	return LB_UDP_MISSED;
 }
 
-/* Counts <count> datagrams from <side> that have <bytes> together, and at most <size> each. */
-static inline void lb_udp_count(struct lb_udp_flow *f, __u32 side, __u32 count, __u32 bytes,
+/* Counts <count> datagrams from <leg> that have <bytes> together, and at most <size> each. */
+static inline void lb_udp_count(struct lb_udp_flow *f, __u32 leg, __u32 count, __u32 bytes,
 				__u32 size, __u64 now_ns)
 {
-	struct lb_udp_side *s = side ? &f->side[1] : &f->side[0];
+	struct lb_udp_side *s = leg ? &f->side[1] : &f->side[0];
 
 	LB_ADD_UNORDERED(&s->datagrams, count);
 	LB_ADD_UNORDERED(&s->bytes, bytes);
 	s->sizes = s->sizes << 16 | (size & 0xffff);
 	s->last_ns = now_ns;
-	if (side && !f->first_ns)
+	if (leg && !f->first_ns)
 		f->first_ns = now_ns;
 }
 

@@ -3,7 +3,7 @@
  * How the program tc_udp forwards the flows of lb/udp.h. It may leave any datagram to the daemon's
  * sockets, which forward it for the same flow.
  *
- * Each side of a flow has a gate. The program forwards datagrams from that side only while the gate
+ * Each leg of a flow has a gate. The program forwards datagrams from that leg only while the gate
  * equals lb_udp_meta.epoch. The daemon opens it after it has forwarded a datagram itself, which has
  * thus passed the firewall. A new epoch closes all gates. A gate without LB_UDP_GATE_EPOCH counts
  * the datagrams that the program has left and the daemon has not read yet. The daemon waits for 0,

@@ -2,18 +2,18 @@
 /*
  * The path `nat` for UDP: the kernel's program begins flows (lb/udp.h) that the daemon has
  * prepared. The daemon selects a rule's next backends ahead of time. Each such turn gets an entry
- * with its port and its key of side 1, and waits in the rule's stock for a client.
+ * with its port and its key of leg 1, and waits in the rule's stock for a client.
  *
  *           the daemon             the program              the program
  *     FREE -----------> PREPARED --------------> CLAIMED --------------> OPEN
- *      ^                    |                          side 0 is linked
+ *      ^                    |                          leg 0 is linked
  *      +--------------------+ the daemon withdraws it
  *
  * Invariants
  *  S1  Turns are taken in their order. If the next one has no entry that fits, the datagram goes to
  *      the daemon, which takes that turn. So weights hold over both paths.
  *  S2  An entry leaves PREPARED by compare-and-swap, so it is either claimed or withdrawn.
- *  S3  A key of side 0 is linked only under its lock, after a search in vain. So a client has one
+ *  S3  A key of leg 0 is linked only under its lock, after a search in vain. So a client has one
  *      flow. The program never waits for a lock.
  *  S4  The access list changes only while the stock has no entry.
  *

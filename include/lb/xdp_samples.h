@@ -27,7 +27,7 @@ enum lb_xdp_kind {
 /* Values of lb_xdp_sample.flow. */
 #define LB_XDP_SLOT_FREE    0u
 #define LB_XDP_SLOT_CLAIMED 1u
-#define LB_XDP_SLOT_FLOW    0x80000000u /* plus entry * 2, plus the sender's leg or side */
+#define LB_XDP_SLOT_FLOW    0x80000000u /* plus entry * 2, plus the sender's leg */
 
 struct lb_xdp_sample {
 	__u32 flow;     /* written last */

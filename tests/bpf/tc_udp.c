@@ -9,11 +9,11 @@
 #include "limits/acl.h"
 
 /* What a socket would send for it. */
-static struct frame_bytes to(unsigned int side, size_t payload)
+static struct frame_bytes to(unsigned int leg, size_t payload)
 {
 	return datagram_of(&(struct segment){.ipv6 = ipv6,
-					     .from = owns[side],
-					     .to = peers[side],
+					     .from = owns[leg],
+					     .to = peers[leg],
 					     .tos = 0xb9,
 					     .ttl = HOPS,
 					     .frag = DF,
@@ -69,12 +69,12 @@ static void expect_left(struct frame_bytes in)
 	expect_left_gso(in, 0);
 }
 
-static void expect_left_for(unsigned int side, size_t payload, enum lb_udp_left why)
+static void expect_left_for(unsigned int leg, size_t payload, enum lb_udp_left why)
 {
 	uint64_t before = lb_udp_program_count(program, why);
 
-	expect_left(from(side, payload));
-	assert_int_equal(flow->side[side].left, why);
+	expect_left(from(leg, payload));
+	assert_int_equal(flow->side[leg].left, why);
 	assert_int_equal(lb_udp_program_count(program, why), before + 1);
 }
 
@@ -216,10 +216,10 @@ static void a_route_that_the_program_cannot_follow_leaves_both_directions(void *
 	}
 }
 
-/* The message of a router that cannot forward packets above <mtu> to the peer of <side>. */
-static struct frame_bytes too_big(unsigned int side, uint16_t mtu)
+/* The message of a router that cannot forward packets above <mtu> to the peer of <leg>. */
+static struct frame_bytes too_big(unsigned int leg, uint16_t mtu)
 {
-	struct frame_bytes f = from(side, 100), quoted = to(side, 1200);
+	struct frame_bytes f = from(leg, 100), quoted = to(leg, 1200);
 	uint8_t *icmp = f.b + udp_at();
 
 	f.b[ETH_LEN + (ipv6 ? 6 : 9)] = ipv6 ? IPPROTO_ICMPV6 : IPPROTO_ICMP;

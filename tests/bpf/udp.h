@@ -5,7 +5,7 @@
 
 #include <sys/mman.h>
 
-#include "sides.h"
+#include "legs.h"
 
 #include "host/route_table.h"
 #include "kernel/object.h"
@@ -25,11 +25,11 @@ static struct lb_udp_table table;
 static struct lb_udp_flow *flow;
 static uint8_t next_host = 2; /* of the peers */
 
-static inline void set_route(unsigned int side, struct lb_nat_route value)
+static inline void set_route(unsigned int leg, struct lb_nat_route value)
 {
 	struct lb_prefix_route w = {.prefix.bits = 128, .value = value};
 
-	memcpy(w.prefix.addr, peers[side].addr, sizeof(w.prefix.addr));
+	memcpy(w.prefix.addr, peers[leg].addr, sizeof(w.prefix.addr));
 	assert_int_equal(lb_udp_program_write_route(program, &w, false), 0);
 }
 
@@ -98,19 +98,19 @@ static inline struct frame_bytes datagram_of(const struct segment *s)
 	return f;
 }
 
-static inline struct segment arriving(unsigned int side, size_t payload)
+static inline struct segment arriving(unsigned int leg, size_t payload)
 {
 	return (struct segment){.ipv6 = ipv6,
-				.from = peers[side],
-				.to = owns[side],
+				.from = peers[leg],
+				.to = owns[leg],
 				.tos = 0xb9,
 				.ttl = 1,
 				.payload = payload};
 }
 
-static inline struct frame_bytes from(unsigned int side, size_t payload)
+static inline struct frame_bytes from(unsigned int leg, size_t payload)
 {
-	const struct segment s = arriving(side, payload);
+	const struct segment s = arriving(leg, payload);
 
 	return datagram_of(&s);
 }

@@ -8,7 +8,7 @@
 #ifndef TESTS_BPF_XDP_H
 #define TESTS_BPF_XDP_H
 
-#include "sides.h"
+#include "legs.h"
 
 #include <inttypes.h>
 

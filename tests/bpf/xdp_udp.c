@@ -18,29 +18,29 @@ struct effect {
 	uint32_t records, polls, stray;
 };
 
-static void route(unsigned int side, uint32_t ifindex, uint16_t hop)
+static void route(unsigned int leg, uint32_t ifindex, uint16_t hop)
 {
-	routes[side] = (struct lb_nat_route){ifindex, hop, MTU, LB_NAT_ROUTE_OPEN};
-	set_route(side, routes[side]);
-	set_neighbour(ifindex, &peers[side], true);
+	routes[leg] = (struct lb_nat_route){ifindex, hop, MTU, LB_NAT_ROUTE_OPEN};
+	set_route(leg, routes[leg]);
+	set_neighbour(ifindex, &peers[leg], true);
 }
 
-/* A flow that TC has forwarded, whose <side> is at IN and whose other side is at OUT. */
-static void establish(unsigned int side)
+/* A flow that TC has forwarded, whose <leg> is at IN and whose other leg is at OUT. */
+static void establish(unsigned int leg)
 {
 	open_cards();
-	route(side, IN, LB_GRAFT_HOP_PEER);
-	route(!side, OUT, LB_GRAFT_HOP_PEER);
+	route(leg, IN, LB_GRAFT_HOP_PEER);
+	route(!leg, OUT, LB_GRAFT_HOP_PEER);
 	flow->side[0].forwarded = LB_UDP_EARLIER;
 }
 
 /* --- both hooks ------------------------------------------------------------------------------- */
 
 static struct effect run_at(int (*hook)(struct frame_bytes *), const struct frame_bytes *in,
-			    unsigned int side)
+			    unsigned int leg)
 {
 	struct lb_udp_shared *s = lb_udp_program_shared(program);
-	__u32 *stray = lb_udp_stray_of(s, lb_udp_hash(&flow->side[side].key, table.meta->secret));
+	__u32 *stray = lb_udp_stray_of(s, lb_udp_hash(&flow->side[leg].key, table.meta->secret));
 	struct effect e = {.frame = *in, .sent = sent()};
 	uint64_t began_ns = lb_clock_ns();
 
@@ -74,26 +74,26 @@ static void expect_same_effect(const struct effect *got, const struct effect *wa
 /* What XDP has made of the last frame. */
 static struct effect last;
 
-/* The property, for a frame from the peer of <side>. Returns whether XDP has forwarded it. */
-static bool check(struct frame_bytes in, unsigned int side)
+/* The property, for a frame from the peer of <leg>. Returns whether XDP has forwarded it. */
+static bool check(struct frame_bytes in, unsigned int leg)
 {
 	struct effect tc;
 
 	before = *flow;
 	in = for_us(in);
-	last = run_at(run_xdp, &in, side);
+	last = run_at(run_xdp, &in, leg);
 	if (last.verdict == XDP_PASS) {
 		expect_same_effect(&last, &(struct effect){.frame = in, .flow = before});
 		expect(!memcmp(last.frame.b, in.b, 12) && !last.sent);
 		return false;
 	}
-	expect_route(&last.frame, last.verdict, routes[!side].ifindex, routes[!side].hop,
-		     &peers[!side]);
+	expect_route(&last.frame, last.verdict, routes[!leg].ifindex, routes[!leg].hop,
+		     &peers[!leg]);
 	/* A test run at TC arrives at lo, also in place of a bond. */
-	set_route(side, (struct lb_nat_route){LO, routes[side].hop, routes[side].mtu,
-					      routes[side].closed});
-	tc = run_at(run_tc, &in, side);
-	set_route(side, routes[side]);
+	set_route(leg,
+		  (struct lb_nat_route){LO, routes[leg].hop, routes[leg].mtu, routes[leg].closed});
+	tc = run_at(run_tc, &in, leg);
+	set_route(leg, routes[leg]);
 	expect(tc.verdict == TC_ACT_REDIRECT && last.sent == 1);
 	expect_same_effect(&last, &tc);
 	return true;
@@ -101,12 +101,12 @@ static bool check(struct frame_bytes in, unsigned int side)
 
 /* --- random cases ----------------------------------------------------------------------------- */
 
-/* Returns whether XDP still has to forward what TC forwards from <side>. */
-static bool vary_flow(unsigned int side)
+/* Returns whether XDP still has to forward what TC forwards from <leg>. */
+static bool vary_flow(unsigned int leg)
 {
-	struct lb_udp_side *s = &flow->side[side];
+	struct lb_udp_side *s = &flow->side[leg];
 
-	route(!side, one_in(3) ? IN : OUT,
+	route(!leg, one_in(3) ? IN : OUT,
 	      one_in(3) ? GATEWAY + (ipv6 || one_in(2)) : LB_GRAFT_HOP_PEER);
 	flow->state += below(4);
 	flow->first_ns = 2ull * below(2);
@@ -127,19 +127,19 @@ static bool vary_flow(unsigned int side)
 		s->gate = one_in(2) ? below(3) : EPOCH - 1;
 		return true;
 	case 4:
-		side = below(2);
-		routes[side].closed = (uint8_t)below(5);
-		routes[side].mtu = (uint16_t)below(MTU);
-		set_route(side, routes[side]);
+		leg = below(2);
+		routes[leg].closed = (uint8_t)below(5);
+		routes[leg].mtu = (uint16_t)below(MTU);
+		set_route(leg, routes[leg]);
 		return true;
 	case 5:
-		route(side, OUT, LB_GRAFT_HOP_PEER);
+		route(leg, OUT, LB_GRAFT_HOP_PEER);
 		return true;
 	case 6:
-		flow->side[!side].key.variant = 1;
+		flow->side[!leg].key.variant = 1;
 		return true;
 	case 7:
-		route(!side, OUT, 0);
+		route(!leg, OUT, 0);
 		return false;
 	case 8:
 		s->left = (uint8_t)below(LB_UDP_LEFT_MAX_);
@@ -152,7 +152,7 @@ static bool vary_flow(unsigned int side)
 
 static bool one_case(void)
 {
-	unsigned int side = below(2);
+	unsigned int leg = below(2);
 	struct frame_bytes f;
 	struct segment s;
 	bool ordinary;
@@ -160,10 +160,10 @@ static bool one_case(void)
 	next_host = (uint8_t)(2 + below(200));
 	open_flow(one_in(2), below(3));
 	flow->state = lb_udp_in_stage(any() * LB_UDP_GENERATION, LB_UDP_OPEN);
-	establish(side);
-	ordinary = vary_flow(side);
+	establish(leg);
+	ordinary = vary_flow(leg);
 	ordinary &= vary_pairs();
-	s = arriving(side, below(one_in(2) ? 20 : MTU));
+	s = arriving(leg, below(one_in(2) ? 20 : MTU));
 	s.tos = (uint8_t)any();
 	s.ttl = (uint8_t)any();
 	s.frag = one_in(2) ? DF : 0;
@@ -176,9 +176,9 @@ static bool one_case(void)
 		damage(&f, udp_at() + 8);
 		ordinary = false;
 	}
-	if (check(f, side))
+	if (check(f, leg))
 		return true;
-	expect(!ordinary || run_at(run_tc, &f, side).verdict == TC_ACT_UNSPEC);
+	expect(!ordinary || run_at(run_tc, &f, leg).verdict == TC_ACT_UNSPEC);
 	return false;
 }
 
@@ -189,46 +189,46 @@ static void any_datagram_is_forwarded_as_at_tc_or_passed_untouched(void **state)
 
 /* --- single cases ----------------------------------------------------------------------------- */
 
-#define EACH_SIDE(answers)   \
+#define EACH_LEG(answers)    \
 	EACH_FAMILY(answers) \
-	for (unsigned int side = 0; side < 2 && (establish(side), true); side++)
+	for (unsigned int leg = 0; leg < 2 && (establish(leg), true); leg++)
 
-static bool forwards(unsigned int side)
+static bool forwards(unsigned int leg)
 {
-	return check(from(side, 100), side);
+	return check(from(leg, 100), leg);
 }
 
-/* With <value> in <field>, datagrams from <side> pass. */
-#define EXPECT_PASS_WITH(field, value)        \
-	do {                                  \
-		typeof(field) was = field;    \
-                                              \
-		assert_true(forwards(side));  \
-		field = value;                \
-		assert_false(forwards(side)); \
-		field = was;                  \
+/* With <value> in <field>, datagrams from <leg> pass. */
+#define EXPECT_PASS_WITH(field, value)       \
+	do {                                 \
+		typeof(field) was = field;   \
+                                             \
+		assert_true(forwards(leg));  \
+		field = value;               \
+		assert_false(forwards(leg)); \
+		field = was;                 \
 	} while (0)
 
-static void expect_pass_for(struct frame_bytes f, unsigned int side, enum lb_xdp_pass why)
+static void expect_pass_for(struct frame_bytes f, unsigned int leg, enum lb_xdp_pass why)
 {
 	uint64_t passed = lb_xdp_program_passed(xdp, why);
 
-	assert_false(check(f, side));
+	assert_false(check(f, leg));
 	assert_int_equal(lb_xdp_program_passed(xdp, why), passed + 1);
 }
 
 static void without_a_flow_or_an_open_gate_or_after_the_deadline_datagrams_pass(void **state)
 {
-	EACH_SIDE(0)
+	EACH_LEG(0)
 	{
-		EXPECT_PASS_WITH(peers[side].port, 1);
+		EXPECT_PASS_WITH(peers[leg].port, 1);
 		EXPECT_PASS_WITH(flow->state, 0);
-		EXPECT_PASS_WITH(flow->side[side].gate, 0);
+		EXPECT_PASS_WITH(flow->side[leg].gate, 0);
 		EXPECT_PASS_WITH(table.meta->epoch, EPOCH + 1);
 		EXPECT_PASS_WITH(lb_udp_program_shared(program)->hop_limit[ipv6], 0);
 		EXPECT_PASS_WITH(shared->until_ns, 0);
 		EXPECT_PASS_WITH(shared->cards[IN].open, 0);
-		if (!side)
+		if (!leg)
 			EXPECT_PASS_WITH(flow->side[1].proof, LB_UDP_UNSHARED);
 	}
 }
@@ -236,18 +236,18 @@ static void without_a_flow_or_an_open_gate_or_after_the_deadline_datagrams_pass(
 /* Others that XDP has passed may still be on their way to TC. */
 static void the_first_datagram_behind_those_for_the_sockets_takes_tc(void **state)
 {
-	EACH_SIDE(0)
+	EACH_LEG(0)
 	{
-		struct frame_bytes f = from(side, 10);
+		struct frame_bytes f = from(leg, 10);
 
-		if (!side)
+		if (!leg)
 			EXPECT_PASS_WITH(flow->side[0].forwarded, LB_UDP_NEVER);
-		flow->side[side].gate = 0;
+		flow->side[leg].gate = 0;
 		assert_int_equal(run_tc(&f), TC_ACT_UNSPEC);
-		flow->side[side].gate = EPOCH;
-		assert_false(forwards(side));
+		flow->side[leg].gate = EPOCH;
+		assert_false(forwards(leg));
 		assert_int_equal(run_tc(&f), TC_ACT_REDIRECT);
-		assert_true(forwards(side));
+		assert_true(forwards(leg));
 	}
 }
 
@@ -265,28 +265,28 @@ static void the_last_answer_is_reported(void **state)
 
 static void a_checksum_of_zero_is_sent_as_ones_and_none_stays_none(void **state)
 {
-	EACH_SIDE(0)
+	EACH_LEG(0)
 	{
-		struct frame_bytes f = from(side, 100);
+		struct frame_bytes f = from(leg, 100);
 
-		assert_true(check(f, side));
+		assert_true(check(f, leg));
 		add_to_payload(&f, get16(last.frame.b + udp_at() + 6));
-		assert_true(check(f, side));
+		assert_true(check(f, leg));
 		assert_int_equal(get16(last.frame.b + udp_at() + 6), 0xffff);
 		put16(f.b + udp_at() + 6, 0);
-		assert_int_equal(check(f, side), !ipv6);
+		assert_int_equal(check(f, leg), !ipv6);
 		assert_int_equal(get16(last.frame.b + udp_at() + 6), 0);
 	}
 }
 
 static void an_unfinished_checksum_passes(void **state)
 {
-	EACH_SIDE(0)
+	EACH_LEG(0)
 	{
-		struct frame_bytes f = from(side, 33);
+		struct frame_bytes f = from(leg, 33);
 
 		put16(f.b + udp_at() + 6, unfinished_sum(&f, IPPROTO_UDP));
-		expect_pass_for(f, side, LB_XDP_PASS_CHECKSUM);
+		expect_pass_for(f, leg, LB_XDP_PASS_CHECKSUM);
 	}
 }
 
@@ -307,48 +307,48 @@ static void ip_options_fragments_tags_and_frames_for_others_pass(void **state)
 	static const uint8_t options[8] = {1, 1, 1, 1, 1, 1, 1, 1},
 			     header[8] = {IPPROTO_UDP, 0, 1, 4};
 
-	EACH_SIDE(0)
+	EACH_LEG(0)
 	{
-		struct frame_bytes f = from(side, 96);
-		struct segment s = arriving(side, 96);
+		struct frame_bytes f = from(leg, 96);
+		struct segment s = arriving(leg, 96);
 
 		assert_int_equal(run_xdp(&f), XDP_PASS);
-		assert_false(check(with_tag(f, 0), side));
+		assert_false(check(with_tag(f, 0), leg));
 		s.frag = 0x2000;
-		assert_int_equal(check(datagram_of(&s), side), ipv6);
+		assert_int_equal(check(datagram_of(&s), leg), ipv6);
 		s.frag = 0;
 		s.between = ipv6 ? header : options;
 		s.between_n = 8;
 		s.next = IPPROTO_DSTOPTS;
-		assert_false(check(datagram_of(&s), side));
+		assert_false(check(datagram_of(&s), leg));
 	}
 }
 
 static void a_member_of_a_bond_counts_as_the_bond(void **state)
 {
-	EACH_SIDE(0)
+	EACH_LEG(0)
 	{
 		shared->cards[IN] = (struct lb_xdp_card){.ifindex = IN, .master = BOND};
-		assert_false(forwards(side));
-		route(side, BOND, LB_GRAFT_HOP_PEER);
-		assert_true(forwards(side));
-		route(!side, BOND, LB_GRAFT_HOP_PEER);
-		assert_true(forwards(side));
+		assert_false(forwards(leg));
+		route(leg, BOND, LB_GRAFT_HOP_PEER);
+		assert_true(forwards(leg));
+		route(!leg, BOND, LB_GRAFT_HOP_PEER);
+		assert_true(forwards(leg));
 	}
 }
 
 static void without_room_a_next_hop_or_a_port_datagrams_pass(void **state)
 {
-	EACH_SIDE(0)
+	EACH_LEG(0)
 	{
 		shared->cards[OUT].mtu = (uint16_t)(ip_len() + 8 + 100);
-		assert_true(forwards(side));
-		expect_pass_for(from(side, 101), side, LB_XDP_PASS_SIZE);
+		assert_true(forwards(leg));
+		expect_pass_for(from(leg, 101), leg, LB_XDP_PASS_SIZE);
 		assert_int_equal(lb_xdp_program_set_port(xdp, OUT, 0), 0);
-		assert_false(forwards(side));
+		assert_false(forwards(leg));
 		assert_int_equal(lb_xdp_program_set_port(xdp, OUT, IN), 0);
-		set_neighbour(OUT, &peers[!side], false);
-		expect_pass_for(from(side, 100), side, LB_XDP_PASS_HOP);
+		set_neighbour(OUT, &peers[!leg], false);
+		expect_pass_for(from(leg, 100), leg, LB_XDP_PASS_HOP);
 	}
 }
 

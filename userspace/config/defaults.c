@@ -73,9 +73,9 @@ static bool defaults_holds(const struct merger *m, const struct lb_schema_key *k
 static bool defaults_is_displaced(const struct lb_schema_key *key, const struct lb_yaml_node *own)
 {
 	for (size_t i = 0; i < LB_ARRAY_SIZE(rivals); i++)
-		for (size_t side = 0; side < 2; side++)
-			if (!strcmp(key->name, rivals[i][side]) &&
-			    lb_yaml_get(own, rivals[i][!side]))
+		for (size_t which = 0; which < 2; which++)
+			if (!strcmp(key->name, rivals[i][which]) &&
+			    lb_yaml_get(own, rivals[i][!which]))
 				return true;
 	/* An OCSP response is about one certificate. */
 	if (!strcmp(key->name, "ocsp") && lb_yaml_get(own, "cert"))

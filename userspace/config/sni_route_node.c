@@ -24,10 +24,10 @@ static const char *const left_out[] = {"backends", "sni", "allow_list", "deny_li
 static bool node_has_rival(const struct lb_yaml_node *own, const char *key)
 {
 	for (size_t i = 0; i < LB_ARRAY_SIZE(rivals); i++) {
-		for (size_t side = 0; side < 2; side++) {
-			const struct lb_yaml_node *rival = lb_yaml_get(own, rivals[i][!side]);
+		for (size_t which = 0; which < 2; which++) {
+			const struct lb_yaml_node *rival = lb_yaml_get(own, rivals[i][!which]);
 
-			if (rival && !strcmp(key, rivals[i][side]) &&
+			if (rival && !strcmp(key, rivals[i][which]) &&
 			    (rival->kind != LB_YAML_SEQUENCE || rival->count))
 				return true;
 		}

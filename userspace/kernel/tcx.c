@@ -23,11 +23,11 @@ static int tcx_translate(int err)
 	return err == -EINVAL ? -EOPNOTSUPP : err;
 }
 
-static int tcx_query(uint32_t ifindex, enum bpf_attach_type side, struct lb_tcx_programs *ret)
+static int tcx_query(uint32_t ifindex, enum bpf_attach_type direction, struct lb_tcx_programs *ret)
 {
 	struct lb_tcx_programs found = {};
 	LIBBPF_OPTS(bpf_prog_query_opts, o, .prog_ids = found.id, .prog_cnt = LB_TCX_PROGRAMS_MAX);
-	int r = bpf_prog_query_opts((int)ifindex, side, &o);
+	int r = bpf_prog_query_opts((int)ifindex, direction, &o);
 
 	/* The kernel answers -ENOENT for an interface that never had a program (tcx_prog_query). */
 	if (r == -ENOENT)

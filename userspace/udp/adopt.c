@@ -85,29 +85,29 @@ static void adopt_clear(const struct adopt *a, uint32_t entry)
 static bool adopt_slot_is_right(const struct lb_udp_table *t, uint32_t bucket, uint32_t at)
 {
 	const uint32_t *slots = t->index[bucket].slot;
-	uint32_t entry = slots[at] % LB_UDP_FLOWS_MAX, side = bucket % 2;
+	uint32_t entry = slots[at] % LB_UDP_FLOWS_MAX, leg = bucket % 2;
 	uint64_t hash;
 
-	if (entry >= t->meta->used || !lb_udp_takes(lb_udp_state(&t->flows[entry]), side))
+	if (entry >= t->meta->used || !lb_udp_takes(lb_udp_state(&t->flows[entry]), leg))
 		return false;
 	for (uint32_t i = 0; i < at; i++)
 		if (slots[i] == slots[at])
 			return false;
-	hash = lb_udp_hash(&t->flows[entry].side[side].key, t->meta->secret);
+	hash = lb_udp_hash(&t->flows[entry].side[leg].key, t->meta->secret);
 	return lb_udp_slot_has(slots[at], lb_udp_tag(hash)) &&
-	       lb_udp_bucket_of(hash, t->meta->buckets, side) == bucket;
+	       lb_udp_bucket_of(hash, t->meta->buckets, leg) == bucket;
 }
 
-/* Makes the index lead to <entry> from each side that it takes. False: another has its key. */
+/* Makes the index lead to <entry> from each leg that it takes. False: another has its key. */
 static bool adopt_link(const struct lb_udp_table *t, uint32_t entry)
 {
 	const struct lb_udp_flow *f = &t->flows[entry];
 
-	for (unsigned int side = 0; side < 2; side++) {
-		uint32_t found = lb_udp_table_find(t, side, &f->side[side].key);
+	for (unsigned int leg = 0; leg < 2; leg++) {
+		uint32_t found = lb_udp_table_find(t, leg, &f->side[leg].key);
 
-		if (found != entry && lb_udp_takes(lb_udp_state(f), side) &&
-		    (found != LB_UDP_NO_ENTRY || !lb_udp_table_link(t, side, entry)))
+		if (found != entry && lb_udp_takes(lb_udp_state(f), leg) &&
+		    (found != LB_UDP_NO_ENTRY || !lb_udp_table_link(t, leg, entry)))
 			return false;
 	}
 	return true;

@@ -154,7 +154,7 @@ static bool begin_draw_client_port(struct begin *b)
 	return begin_refuse(b, LB_REASON_NO_SOURCE);
 }
 
-/* Gives the entry its side towards the backend. backend/source/origin.h says from which address. */
+/* Gives the entry its leg towards the backend. backend/source/origin.h says from which address. */
 static bool begin_draw_port(struct begin *b)
 {
 	enum lb_origin_choice from = LB_FROM_OWN;

@@ -49,8 +49,8 @@ static void forward_send(struct lb_udp *u, struct lb_udp_socket s, const struct 
 	lb_udp_io_send(u->io, s, m, tag);
 }
 
-/* Notes in the flow that <m> has come from <side>. One that comes <again> is not counted. */
-static enum lb_udp_verdict forward_note(struct lb_udp_entry *e, unsigned int side,
+/* Notes in the flow that <m> has come from <leg>. One that comes <again> is not counted. */
+static enum lb_udp_verdict forward_note(struct lb_udp_entry *e, unsigned int leg,
 					const struct lb_udp_message *m, bool again)
 {
 	struct lb_udp_flow *f = lb_udp_flow_of(e);
@@ -58,14 +58,14 @@ static enum lb_udp_verdict forward_note(struct lb_udp_entry *e, unsigned int sid
 	enum lb_udp_verdict verdict;
 
 	do
-		verdict = lb_udp_pass(f, lb_udp_state(f), side, count);
-	while (verdict == LB_UDP_MISSED && lb_udp_takes(lb_udp_state(f), side));
+		verdict = lb_udp_pass(f, lb_udp_state(f), leg, count);
+	while (verdict == LB_UDP_MISSED && lb_udp_takes(lb_udp_state(f), leg));
 	if (verdict == LB_UDP_MISSED)
 		return verdict;
-	lb_udp_count(f, side, again ? 0 : count, again ? 0 : m->bytes, m->size,
+	lb_udp_count(f, leg, again ? 0 : count, again ? 0 : m->bytes, m->size,
 		     lb_loop_now_ns(e->udp->loop));
 	if (!again)
-		lb_udp_offload_passed(e, side, m);
+		lb_udp_offload_passed(e, leg, m);
 	return verdict;
 }
 

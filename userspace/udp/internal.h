@@ -85,7 +85,7 @@ struct lb_udp_entry {
 	enum lb_why nat_why : 8; /* it has not begun there */
 	uint8_t counted_on;      /* with <is_open>: its index in lb_udp.on_path */
 	bool is_open;            /* from lb_udp_watch() until its port rests */
-	bool opening[2];         /* the gate of that side is in lb_udp_offload.opening */
+	bool opening[2];         /* the gate of that leg is in lb_udp_offload.opening */
 	bool answered;           /* the first answer is counted */
 	bool served;             /* the backend has answered, or has long enough not refused */
 	bool moved;              /* it rests, and its flow goes on in another entry */
@@ -175,11 +175,11 @@ static inline enum lb_carrier_id lb_udp_kernel_path(const struct lb_udp_flow *f)
 /* Counts the flow that the kernel has begun with the prepared entry <e>, like any other. */
 void lb_udp_enter_begun(struct lb_udp_entry *e);
 
-/* Returns the entry that takes datagrams with <key> from <side>; NULL: there is none. */
-static inline struct lb_udp_entry *lb_udp_find(struct lb_udp *u, unsigned int side,
+/* Returns the entry that takes datagrams with <key> from <leg>; NULL: there is none. */
+static inline struct lb_udp_entry *lb_udp_find(struct lb_udp *u, unsigned int leg,
 					       const struct lb_udp_key *key)
 {
-	uint32_t entry = lb_udp_table_find(&u->opts.table, side, key);
+	uint32_t entry = lb_udp_table_find(&u->opts.table, leg, key);
 
 	if (entry == LB_UDP_NO_ENTRY)
 		return NULL;

@@ -17,9 +17,9 @@
  */
 #define DOUBT_NS 4000000000ull
 
-static uint64_t passive_last_ns(const struct lb_udp_entry *e, unsigned int side)
+static uint64_t passive_last_ns(const struct lb_udp_entry *e, unsigned int leg)
 {
-	return __atomic_load_n(&lb_udp_flow_of(e)->side[side].last_ns, __ATOMIC_RELAXED);
+	return __atomic_load_n(&lb_udp_flow_of(e)->side[leg].last_ns, __ATOMIC_RELAXED);
 }
 
 /* The backend of <e> has worked at <ns>. */

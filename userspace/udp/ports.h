@@ -53,7 +53,7 @@ int lb_udp_ports_new(struct lb_udp_ports **ret, const struct lb_udp_ports_opts *
 void lb_udp_ports_free(struct lb_udp_ports **p);
 
 /*
- * Sets key->own_port so that no flow has <key> at its side 1, and counts a flow at that port.
+ * Sets key->own_port so that no flow has <key> at its leg 1, and counts a flow at that port.
  * Returns NULL if there is no such port, or no descriptor for it.
  */
 struct lb_udp_port *lb_udp_ports_draw(struct lb_udp_ports *p, struct lb_udp_key *key);

@@ -126,10 +126,9 @@ void lb_udp_refused(struct lb_udp_entry *e, const struct lb_udp_message *m, int 
 
 /* --- ICMP ------------------------------------------------------------------------------------- */
 
-static bool retry_is_within(const struct lb_udp_entry *e, unsigned int side, uint64_t ns)
+static bool retry_is_within(const struct lb_udp_entry *e, unsigned int leg, uint64_t ns)
 {
-	uint64_t last_ns =
-		__atomic_load_n(&lb_udp_flow_of(e)->side[side].last_ns, __ATOMIC_RELAXED);
+	uint64_t last_ns = __atomic_load_n(&lb_udp_flow_of(e)->side[leg].last_ns, __ATOMIC_RELAXED);
 
 	return last_ns && last_ns + ns > lb_loop_now_ns(e->udp->loop);
 }

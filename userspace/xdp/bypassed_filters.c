@@ -188,7 +188,7 @@ void lb_xdp_skips_explain(const struct lb_xdp_skips *s, size_t n, bool out,
 {
 	const struct lb_xdp_skipped *at = &s->at[n];
 	const struct lb_xdp_skipped_way *way = out ? &at->out : &at->in;
-	const char *name = at->link->name, *side = out ? "egress" : "ingress", *what = NULL;
+	const char *name = at->link->name, *direction = out ? "egress" : "ingress", *what = NULL;
 
 	if (why[0])
 		return;
@@ -205,6 +205,6 @@ void lb_xdp_skips_explain(const struct lb_xdp_skips *s, size_t n, bool out,
 		snprintf(why, LB_XDP_WHY_MAX, "XDP would skip the queueing discipline %s of %s",
 			 at->qdisc, name);
 	else if (what)
-		snprintf(why, LB_XDP_WHY_MAX, "XDP would skip %s at the %s of %s", what, side,
+		snprintf(why, LB_XDP_WHY_MAX, "XDP would skip %s at the %s of %s", what, direction,
 			 name);
 }

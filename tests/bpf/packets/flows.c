@@ -45,12 +45,12 @@ static uint32_t flows_now_ms(void)
 }
 
 /* A packet that cannot be sent is lost, and its flow asks again. */
-static void flows_send(const struct flows *f, enum wire_side side, const struct packet *p)
+static void flows_send(const struct flows *f, enum wire_leg leg, const struct packet *p)
 {
 	struct frame frame;
-	size_t length = frame_write(&frame, f->format, &f->ports[side], p);
+	size_t length = frame_write(&frame, f->format, &f->ports[leg], p);
 
-	send(f->sockets[side], &frame.eth, length, 0);
+	send(f->sockets[leg], &frame.eth, length, 0);
 }
 
 static struct packet flows_packet_of(const struct flows *f, uint32_t number, uint8_t flags)
@@ -170,11 +170,11 @@ static void flows_serve(struct flows *f)
 	const uint32_t start = flows_now_ms();
 
 	while (f->waiting && flows_now_ms() - start < REPEAT_MS && poll(fds, 2, REPEAT_MS) > 0)
-		for (int side = 0; side < WIRE_SIDES; side++)
+		for (int leg = 0; leg < WIRE_LEGS; leg++)
 			for (uint32_t i = 0; i < BATCH; i++) {
 				struct frame frame = {};
 				struct packet in;
-				ssize_t length = recv(f->sockets[side], &frame.eth,
+				ssize_t length = recv(f->sockets[leg], &frame.eth,
 						      ETH_HLEN + sizeof(frame.ip), MSG_DONTWAIT);
 
 				if (length < 0)

@@ -15,8 +15,8 @@ struct flow;
 struct flows {
 	struct wire_format format;
 	bool translated; /* false: packets arrive with the addresses that they were sent with */
-	const struct wire_port *ports; /* by side */
-	int sockets[WIRE_SIDES];       /* packet sockets; one interface has the same twice */
+	const struct wire_port *ports; /* by leg */
+	int sockets[WIRE_LEGS];        /* packet sockets; one interface has the same twice */
 	struct flow *all;
 	uint32_t count;
 	uint32_t last;    /* the flow that has sent the last packet of the load */

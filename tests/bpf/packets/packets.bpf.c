@@ -11,7 +11,7 @@
 
 #define PAYLOAD_WORDS (sizeof(struct wire_payload) / 4)
 
-struct wire_port ports[WIRE_SIDES];
+struct wire_port ports[WIRE_LEGS];
 struct wire_format format;
 
 /* What the sink has seen. */
@@ -22,10 +22,10 @@ struct {
 	__type(value, struct wire_counts);
 } counts SEC(".maps");
 
-/* The interface of each side, for the bare redirect. */
+/* The interface of each leg, for the bare redirect. */
 struct {
 	__uint(type, BPF_MAP_TYPE_DEVMAP);
-	__uint(max_entries, WIRE_SIDES);
+	__uint(max_entries, WIRE_LEGS);
 	__type(key, __u32);
 	__type(value, __u32);
 } exits SEC(".maps");
@@ -41,17 +41,17 @@ int packets_feed(struct xdp_md *ctx)
 SEC("xdp")
 int packets_bare(struct xdp_md *ctx)
 {
-	__u32 side = ctx->ingress_ifindex == ports[WIRE_CLIENTS].ifindex;
-	const __u32 *macs = (const __u32 *)ports[side].macs;
+	__u32 leg = ctx->ingress_ifindex == ports[WIRE_CLIENTS].ifindex;
+	const __u32 *macs = (const __u32 *)ports[leg].macs;
 	__u32 *frame = (void *)(long)ctx->data;
 
 	if ((void *)(frame + 3) > (void *)(long)ctx->data_end || frame[0] & bpf_htonl(1 << 24))
 		return XDP_PASS; /* multicast */
 	for (int i = 0; i < 3; i++)
 		frame[i] = macs[i];
-	if (ports[side].ifindex == ctx->ingress_ifindex)
+	if (ports[leg].ifindex == ctx->ingress_ifindex)
 		return XDP_TX;
-	return (int)bpf_redirect_map(&exits, side, 0);
+	return (int)bpf_redirect_map(&exits, leg, 0);
 }
 
 static __always_inline bool sink_is_right(const struct xdp_md *ctx, const struct ethhdr *eth,

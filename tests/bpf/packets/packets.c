@@ -4,15 +4,15 @@
  *
  *	packets CLIENTS BACKENDS [FEED FEED_PEER]
  *
- * CLIENTS and BACKENDS are the interfaces of the two sides, and may be the same. With the veth pair
+ * CLIENTS and BACKENDS are the interfaces of the two legs, and may be the same. With the veth pair
  * FEED, the load enters the ring behind the veth CLIENTS as XDP frames. The program prints the MAC
- * addresses of both sides. Then it reads commands, and answers each with `ok` and its figures:
+ * addresses of both legs. Then it reads commands, and answers each with `ok` and its figures:
  *
  *	aim MAC MAC IPV6 UDP TRANSLATED   the other ends of both links, and three times 0 or 1
  *	open FLOWS                        until there are so many -> flows that were opened
  *	load PACKETS                      -> packets that have arrived, were checked, were wrong
  *	settle                            see flows_settle() -> flows that were answered
- *	redirect                          forward between the sides instead
+ *	redirect                          forward between the legs instead
  *
  * It ends with its input, or with an answer that says what has failed. Nothing stays attached.
  */
@@ -45,7 +45,7 @@ struct generator {
 	struct packets *bpf;
 	struct wire_port *ports;
 	struct flows flows;
-	int links[WIRE_SIDES];
+	int links[WIRE_LEGS];
 	int feed; /* a packet socket, or -1 */
 };
 
@@ -100,32 +100,32 @@ static int packets_attach(const struct bpf_program *program, uint32_t ifindex)
 		"attach a program to XDP in the driver");
 }
 
-static void packets_open_side(struct generator *g, enum wire_side side, const char *name)
+static void packets_open_leg(struct generator *g, enum wire_leg leg, const char *name)
 {
-	struct wire_port *port = &g->ports[side];
+	struct wire_port *port = &g->ports[leg];
 	struct ifreq request = {};
 
 	port->ifindex = packets_ifindex(name);
-	if (side == WIRE_BACKENDS && port->ifindex == g->ports[WIRE_CLIENTS].ifindex) {
-		g->flows.sockets[side] = g->flows.sockets[WIRE_CLIENTS];
-		g->links[side] = g->links[WIRE_CLIENTS];
+	if (leg == WIRE_BACKENDS && port->ifindex == g->ports[WIRE_CLIENTS].ifindex) {
+		g->flows.sockets[leg] = g->flows.sockets[WIRE_CLIENTS];
+		g->links[leg] = g->links[WIRE_CLIENTS];
 	} else {
-		g->flows.sockets[side] = packets_socket(port->ifindex, ETH_P_ALL);
-		g->links[side] = packets_attach(g->bpf->progs.packets_sink, port->ifindex);
+		g->flows.sockets[leg] = packets_socket(port->ifindex, ETH_P_ALL);
+		g->links[leg] = packets_attach(g->bpf->progs.packets_sink, port->ifindex);
 	}
 	snprintf(request.ifr_name, sizeof(request.ifr_name), "%s", name);
-	packets_must(ioctl(g->flows.sockets[side], SIOCGIFHWADDR, &request), "read a MAC address");
+	packets_must(ioctl(g->flows.sockets[leg], SIOCGIFHWADDR, &request), "read a MAC address");
 	memcpy(port->macs + ETH_ALEN, request.ifr_hwaddr.sa_data, ETH_ALEN);
 }
 
-static void packets_aim(struct generator *g, char macs[WIRE_SIDES][18], const int flags[3])
+static void packets_aim(struct generator *g, char macs[WIRE_LEGS][18], const int flags[3])
 {
-	for (int side = 0; side < WIRE_SIDES; side++) {
+	for (int leg = 0; leg < WIRE_LEGS; leg++) {
 		struct ether_addr mac;
 
-		if (!ether_aton_r(macs[side], &mac))
-			packets_fail("cannot read the MAC address %s", macs[side]);
-		memcpy(g->ports[side].macs, &mac, ETH_ALEN);
+		if (!ether_aton_r(macs[leg], &mac))
+			packets_fail("cannot read the MAC address %s", macs[leg]);
+		memcpy(g->ports[leg].macs, &mac, ETH_ALEN);
 	}
 	flows_forget(&g->flows);
 	g->bpf->bss->format = g->flows.format = (struct wire_format){flags[0], flags[1]};
@@ -135,11 +135,11 @@ static void packets_aim(struct generator *g, char macs[WIRE_SIDES][18], const in
 
 static void packets_redirect(const struct generator *g)
 {
-	for (uint32_t side = 0; side < WIRE_SIDES; side++) {
-		packets_must(bpf_map_update_elem(bpf_map__fd(g->bpf->maps.exits), &side,
-						 &g->ports[side].ifindex, BPF_ANY),
+	for (uint32_t leg = 0; leg < WIRE_LEGS; leg++) {
+		packets_must(bpf_map_update_elem(bpf_map__fd(g->bpf->maps.exits), &leg,
+						 &g->ports[leg].ifindex, BPF_ANY),
 			     "redirect to an interface");
-		packets_must(bpf_link_update(g->links[side],
+		packets_must(bpf_link_update(g->links[leg],
 					     bpf_program__fd(g->bpf->progs.packets_bare), NULL),
 			     "exchange the XDP program");
 	}
@@ -227,7 +227,7 @@ static void packets_report_settled(const struct flows *flows, bool answered)
 
 static void packets_obey(struct generator *g, const char *line)
 {
-	char macs[WIRE_SIDES][18];
+	char macs[WIRE_LEGS][18];
 	unsigned int number;
 	int flags[3];
 
@@ -259,15 +259,15 @@ int main(int argc, char **argv)
 	if (!g.bpf)
 		packets_fail("cannot load the BPF programs: %m");
 	g.flows.ports = g.ports = g.bpf->bss->ports;
-	for (int side = 0; side < WIRE_SIDES; side++)
-		packets_open_side(&g, side, argv[1 + side]);
+	for (int leg = 0; leg < WIRE_LEGS; leg++)
+		packets_open_leg(&g, leg, argv[1 + leg]);
 	if (argc == 5) {
 		g.feed = packets_socket(packets_ifindex(argv[3]), 0);
 		packets_attach(g.bpf->progs.packets_feed, packets_ifindex(argv[4]));
 	}
 	fputs("ok", stdout);
-	for (int side = 0; side < WIRE_SIDES; side++)
-		printf(" %s", ether_ntoa((struct ether_addr *)(g.ports[side].macs + ETH_ALEN)));
+	for (int leg = 0; leg < WIRE_LEGS; leg++)
+		printf(" %s", ether_ntoa((struct ether_addr *)(g.ports[leg].macs + ETH_ALEN)));
 	putchar('\n');
 	while (fgets(line, sizeof(line), stdin))
 		packets_obey(&g, line);

@@ -27,7 +27,7 @@ struct wire_format {
 	bool ipv6, udp;
 };
 
-enum wire_side { WIRE_CLIENTS, WIRE_BACKENDS, WIRE_SIDES };
+enum wire_leg { WIRE_CLIENTS, WIRE_BACKENDS, WIRE_LEGS };
 
 /* An interface, and the start of the frames that leave by it: destination and source. */
 struct wire_port {

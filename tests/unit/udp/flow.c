@@ -98,7 +98,7 @@ static void run_until_ends(uint64_t count)
 	}
 }
 
-static void a_datagram_of_either_side_keeps_a_flow(void **state)
+static void a_datagram_of_either_leg_keeps_a_flow(void **state)
 {
 	struct lb_udp_entry *answered;
 
@@ -195,7 +195,7 @@ int main(void)
 {
 #define TEST(name) cmocka_unit_test_setup_teardown(name, begin, end)
 	const struct CMUnitTest tests[] = {
-		TEST(a_datagram_of_either_side_keeps_a_flow),
+		TEST(a_datagram_of_either_leg_keeps_a_flow),
 		TEST(an_entry_is_taken_again_only_after_its_rest),
 		TEST(the_flows_of_an_ejected_backend_end_in_the_next_iterations),
 		TEST(ejected_backends_keep_their_flows_while_there_is_no_other),

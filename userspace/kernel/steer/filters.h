@@ -10,10 +10,11 @@
 #include <stdbool.h>
 #include <stdint.h>
 
-enum lb_steer_side { LB_STEER_IN, LB_STEER_OUT, LB_STEER_SIDES };
+enum lb_steer_direction { LB_STEER_IN, LB_STEER_OUT, LB_STEER_DIRECTIONS };
 
 /* Attaches or replaces both programs. 0 or -errno. */
-int lb_steer_filters_attach(uint32_t ifindex, uint32_t handle, const int prog_fd[LB_STEER_SIDES]);
+int lb_steer_filters_attach(uint32_t ifindex, uint32_t handle,
+			    const int prog_fd[LB_STEER_DIRECTIONS]);
 /* Returns how many of the filters are there. */
 unsigned int lb_steer_filters_count(uint32_t ifindex, uint32_t handle);
 /* Returns how many filters it has removed, or -errno. */

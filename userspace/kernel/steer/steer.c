@@ -124,7 +124,7 @@ static bool steer_is_bare_ip(const struct lb_netlink_iface *i)
 static int steer_attach_pair(const struct lb_steer *s, uint32_t ifindex,
 			     const struct bpf_program *in, const struct bpf_program *out)
 {
-	const int fds[LB_STEER_SIDES] = {bpf_program__fd(in), bpf_program__fd(out)};
+	const int fds[LB_STEER_DIRECTIONS] = {bpf_program__fd(in), bpf_program__fd(out)};
 
 	return lb_steer_filters_attach(ifindex, s->handle, fds);
 }
@@ -190,7 +190,7 @@ static void steer_check_link(void *arg, struct lb_link *link)
 {
 	struct lb_steer *s = arg;
 
-	if (lb_steer_filters_count(link->ifindex, s->handle) == LB_STEER_SIDES)
+	if (lb_steer_filters_count(link->ifindex, s->handle) == LB_STEER_DIRECTIONS)
 		return;
 	lb_links_lose(s->links, link);
 	lb_links_note(s->links, &(struct lb_change){.subject = LB_CHANGE_LINKS});

@@ -68,7 +68,7 @@ size_t lb_handover_size(const struct lb_handover *h)
 	return LB_HANDOVER_HEAD_BYTES + h->dir[0].held_size + h->dir[1].held_size;
 }
 
-static void wire_write_sides(struct wire *w, const struct lb_handover *h)
+static void wire_write_legs(struct wire *w, const struct lb_handover *h)
 {
 	for (unsigned int i = 0; i < 2; i++) {
 		w->bytes[i] = h->dir[i].bytes;
@@ -103,7 +103,7 @@ void lb_handover_encode(const struct lb_handover *h, uint8_t *buf)
 	};
 
 	memcpy(w.magic, magic, sizeof(magic));
-	wire_write_sides(&w, h);
+	wire_write_legs(&w, h);
 	wire_write_addr(&w.client, &h->client);
 	wire_write_addr(&w.backend_addr, &h->backend_addr);
 	memcpy(w.rule, h->rule, strlen(h->rule));
@@ -204,7 +204,7 @@ static bool wire_are_words(const struct wire *w)
 	       wire_is_word(w->backend, sizeof(w->backend));
 }
 
-static void wire_read_sides(struct lb_handover *h, const struct wire *w)
+static void wire_read_legs(struct lb_handover *h, const struct wire *w)
 {
 	for (unsigned int i = 0; i < 2; i++) {
 		h->leg[i] = (struct lb_handover_leg){
@@ -224,7 +224,7 @@ static void wire_read_sides(struct lb_handover *h, const struct wire *w)
 
 static void wire_read_record_head(struct lb_handover *h, const struct wire *w)
 {
-	wire_read_sides(h, w);
+	wire_read_legs(h, w);
 	memcpy(h->rule, w->rule, sizeof(h->rule));
 	memcpy(h->backend, w->backend, sizeof(h->backend));
 	h->client_named = w->client_named;

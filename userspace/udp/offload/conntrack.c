@@ -68,7 +68,7 @@ void lb_udp_conntrack_check_fresh(struct lb_udp_entry *const *entries, uint32_t 
 			taken >> i & 1 ? LB_UDP_TRANSLATED : LB_UDP_UNSHARED;
 }
 
-bool lb_udp_conntrack_prove(struct lb_udp_entry *e, unsigned int side)
+bool lb_udp_conntrack_prove(struct lb_udp_entry *e, unsigned int leg)
 {
 	struct lb_udp_flow *f = lb_udp_flow_of(e);
 	struct lb_udp_side *backend = &f->side[LB_LEG_BACKEND];
@@ -76,7 +76,7 @@ bool lb_udp_conntrack_prove(struct lb_udp_entry *e, unsigned int side)
 
 	if (backend->proof > LB_UDP_UNSHARED)
 		return backend->proof == LB_UDP_UNTRANSLATED;
-	if (backend->proof == LB_UDP_UNSHARED && (side == LB_LEG_BACKEND || backend->seen ||
+	if (backend->proof == LB_UDP_UNSHARED && (leg == LB_LEG_BACKEND || backend->seen ||
 						  f->side[LB_LEG_CLIENT].datagrams < ASK_AFTER))
 		return true;
 	answers = offload_conntrack_tuple(&backend->key, false);

@@ -99,9 +99,9 @@ static void offload_keep_ticking(struct lb_udp_offload *o)
 		lb_timer_start(o->udp->loop, &o->tick, TICK_MS);
 }
 
-static void offload_set_gate(struct lb_udp_entry *e, unsigned int side, uint32_t gate)
+static void offload_set_gate(struct lb_udp_entry *e, unsigned int leg, uint32_t gate)
 {
-	__atomic_store_n(&lb_udp_flow_of(e)->side[side].gate, gate, __ATOMIC_RELEASE);
+	__atomic_store_n(&lb_udp_flow_of(e)->side[leg].gate, gate, __ATOMIC_RELEASE);
 }
 
 static void offload_close_gates(struct lb_udp_entry *e)
@@ -172,33 +172,32 @@ static void offload_count_down(__u32 *gate, uint32_t count)
 		continue;
 }
 
-void lb_udp_offload_passed(struct lb_udp_entry *e, unsigned int side,
-			   const struct lb_udp_message *m)
+void lb_udp_offload_passed(struct lb_udp_entry *e, unsigned int leg, const struct lb_udp_message *m)
 {
 	struct lb_udp_offload *o = e->udp->offload;
 	struct lb_udp_flow *f = lb_udp_flow_of(e);
 
-	f->side[side].relayed += m->bytes;
+	f->side[leg].relayed += m->bytes;
 	if (!o || !e->rule)
 		return;
 	e->renew_ms = 0;
 	/* This also finds NAT that conntrack does not show: in another zone, or without state. */
-	if (side == LB_LEG_BACKEND && !f->side[side].seen && m->size <= NEVER_CUT_BYTES) {
-		f->side[side].proof = LB_UDP_TRANSLATED;
+	if (leg == LB_LEG_BACKEND && !f->side[leg].seen && m->size <= NEVER_CUT_BYTES) {
+		f->side[leg].proof = LB_UDP_TRANSLATED;
 		offload_close_gates(e);
 		lb_udp_conntrack_saw_nat(o);
 	}
-	if (side == LB_LEG_CLIENT && f->side[LB_LEG_BACKEND].proof == LB_UDP_UNTRANSLATED)
+	if (leg == LB_LEG_CLIENT && f->side[LB_LEG_BACKEND].proof == LB_UDP_UNTRANSLATED)
 		lb_udp_grant_lease(e);
-	offload_count_down(&f->side[side].gate, lb_udp_message_count(m));
-	if (e->opening[side] || lb_udp_gate_is_open(e, side) ||
+	offload_count_down(&f->side[leg].gate, lb_udp_message_count(m));
+	if (e->opening[leg] || lb_udp_gate_is_open(e, leg) ||
 	    o->opening_count == LB_UDP_OPENING_MAX || offload_why_not(e))
 		return;
 	/* Most flows that await answers have ended by the next tick. */
 	o->opens_at_once |= !f->answers && !o->opening_count;
-	e->opening[side] = true;
+	e->opening[leg] = true;
 	o->opening[o->opening_count++] = (struct lb_udp_opening){
-		lb_udp_state(f), lb_loop_now_ms(e->udp->loop), lb_udp_number(e), side};
+		lb_udp_state(f), lb_loop_now_ms(e->udp->loop), lb_udp_number(e), leg};
 	offload_keep_ticking(o);
 }
 
@@ -208,13 +207,13 @@ struct offload_asked {
 	bool is_empty;
 };
 
-/* Whether the socket of <side> has no datagram, not even one that came before the flow. */
-static bool offload_is_read(struct lb_udp_entry *e, unsigned int side, struct offload_asked *last)
+/* Whether the socket of <leg> has no datagram, not even one that came before the flow. */
+static bool offload_is_read(struct lb_udp_entry *e, unsigned int leg, struct offload_asked *last)
 {
 	struct pollfd p = {.fd = e->port->socket.fd, .events = POLLIN};
 
-	if (side == LB_LEG_CLIENT) {
-		const struct lb_addr own = lb_udp_key_own(&lb_udp_flow_of(e)->side[side].key);
+	if (leg == LB_LEG_CLIENT) {
+		const struct lb_addr own = lb_udp_key_own(&lb_udp_flow_of(e)->side[leg].key);
 		const struct lb_udp_listener *l = lb_udp_listener_at(e->udp, &own);
 
 		p.fd = l ? l->socket.fd : -1;
@@ -228,21 +227,21 @@ static bool offload_is_read(struct lb_udp_entry *e, unsigned int side, struct of
 static bool offload_try_gate(struct lb_udp_entry *e, const struct lb_udp_opening *w,
 			     struct offload_asked *last)
 {
-	__u32 *gate = &lb_udp_flow_of(e)->side[w->side].gate;
+	__u32 *gate = &lb_udp_flow_of(e)->side[w->leg].gate;
 	uint32_t was = __atomic_load_n(gate, __ATOMIC_RELAXED);
 	uint32_t epoch = e->udp->opts.table.meta->epoch;
 
 	if (!e->rule || was == epoch || offload_why_not(e))
 		return true;
-	if (!lb_udp_conntrack_prove(e, w->side)) {
+	if (!lb_udp_conntrack_prove(e, w->leg)) {
 		offload_close_gates(e);
 		return true;
 	}
 	if (lb_loop_now_ms(e->udp->loop) - w->since_ms >= ORDER_MS) {
-		offload_set_gate(e, w->side, epoch);
+		offload_set_gate(e, w->leg, epoch);
 		return true;
 	}
-	return !lb_udp_gate_waiting(was) && offload_is_read(e, w->side, last) &&
+	return !lb_udp_gate_waiting(was) && offload_is_read(e, w->leg, last) &&
 	       __sync_bool_compare_and_swap(gate, was, epoch);
 }
 
@@ -258,7 +257,7 @@ static void offload_try_gates(struct lb_udp_offload *o, bool open)
 		if ((lb_udp_state(lb_udp_flow_of(e)) ^ w->state) >= LB_UDP_GENERATION)
 			continue;
 		if (!open || offload_try_gate(e, w, &last))
-			e->opening[w->side] = false;
+			e->opening[w->leg] = false;
 		else
 			o->opening[kept++] = *w;
 	}

@@ -37,7 +37,7 @@ struct lb_udp_offload {
 	struct lb_udp_opening {
 		uint64_t state; /* has the generation of the entry */
 		uint64_t since_ms;
-		uint32_t entry, side;
+		uint32_t entry, leg;
 	} opening[LB_UDP_OPENING_MAX];
 	/* New flows whose addresses a masqueraded connection may have. */
 	uint32_t fresh_count;
@@ -58,8 +58,8 @@ void lb_udp_offload_free(struct lb_udp *u);
 
 /* The flow of <e> is about to become OPEN. Its first question is not sent yet. */
 void lb_udp_offload_begin(struct lb_udp_entry *e);
-/* The sockets forward <m> from <side> of <e>. */
-void lb_udp_offload_passed(struct lb_udp_entry *e, unsigned int side,
+/* The sockets forward <m> from <leg> of <e>. */
+void lb_udp_offload_passed(struct lb_udp_entry *e, unsigned int leg,
 			   const struct lb_udp_message *m);
 /* Sends the datagrams that are queued, and opens the gates behind them. */
 void lb_udp_offload_flush(struct lb_udp *u);
@@ -70,9 +70,9 @@ void lb_udp_offload_note_path(struct lb_udp_entry *e, bool moved);
 /* Call this about once a second for each open flow. */
 void lb_udp_offload_visit(struct lb_udp_entry *e);
 
-static inline bool lb_udp_gate_is_open(const struct lb_udp_entry *e, unsigned int side)
+static inline bool lb_udp_gate_is_open(const struct lb_udp_entry *e, unsigned int leg)
 {
-	return __atomic_load_n(&lb_udp_flow_of(e)->side[side].gate, __ATOMIC_RELAXED) ==
+	return __atomic_load_n(&lb_udp_flow_of(e)->side[leg].gate, __ATOMIC_RELAXED) ==
 	       e->udp->opts.table.meta->epoch;
 }
 
@@ -86,8 +86,8 @@ void lb_udp_conntrack_saw_nat(struct lb_udp_offload *o);
 bool lb_udp_conntrack_may_share(const struct lb_udp_offload *o);
 /* Sets the proof of <count> new flows, LB_CONNTRACK_BATCH at most, before their first question. */
 void lb_udp_conntrack_check_fresh(struct lb_udp_entry *const *entries, uint32_t count);
-/* Improves the proof of <e> after a question. Returns whether the gate of <side> may open. */
-bool lb_udp_conntrack_prove(struct lb_udp_entry *e, unsigned int side);
+/* Improves the proof of <e> after a question. Returns whether the gate of <leg> may open. */
+bool lb_udp_conntrack_prove(struct lb_udp_entry *e, unsigned int leg);
 /* Keeps the entries of <e> in conntrack. False: it is too full, so sockets have to. */
 bool lb_udp_conntrack_hold(struct lb_udp_entry *e);
 

@@ -34,38 +34,38 @@ bool lb_udp_table_is_sound(const struct lb_udp_meta *meta)
 }
 
 /* Returns the slots among which <key> belongs, and its tag in *tag. */
-static uint32_t *table_slots(const struct lb_udp_table *t, unsigned int side,
+static uint32_t *table_slots(const struct lb_udp_table *t, unsigned int leg,
 			     const struct lb_udp_key *key, uint32_t *tag)
 {
 	uint64_t hash = lb_udp_hash(key, t->meta->secret);
 
 	*tag = lb_udp_tag(hash);
-	return t->index[lb_udp_bucket_of(hash, t->meta->buckets, side)].slot;
+	return t->index[lb_udp_bucket_of(hash, t->meta->buckets, leg)].slot;
 }
 
-uint32_t lb_udp_table_find(const struct lb_udp_table *t, unsigned int side,
+uint32_t lb_udp_table_find(const struct lb_udp_table *t, unsigned int leg,
 			   const struct lb_udp_key *key)
 {
 	uint32_t tag;
-	const uint32_t *slots = table_slots(t, side, key, &tag);
+	const uint32_t *slots = table_slots(t, leg, key, &tag);
 
 	for (uint32_t i = 0; i < LB_UDP_SLOTS; i++) {
 		uint32_t slot = __atomic_load_n(&slots[i], __ATOMIC_ACQUIRE), entry = slot ^ tag;
 
 		if (lb_udp_slot_has(slot, tag) && entry < t->meta->entries &&
-		    lb_udp_takes(lb_udp_state(&t->flows[entry]), side) &&
-		    lb_udp_key_equal(&t->flows[entry].side[side].key, key))
+		    lb_udp_takes(lb_udp_state(&t->flows[entry]), leg) &&
+		    lb_udp_key_equal(&t->flows[entry].side[leg].key, key))
 			return entry;
 	}
 	return LB_UDP_NO_ENTRY;
 }
 
-void lb_udp_table_prefetch(const struct lb_udp_table *t, unsigned int side,
+void lb_udp_table_prefetch(const struct lb_udp_table *t, unsigned int leg,
 			   const struct lb_udp_key *key)
 {
 	uint32_t tag;
 
-	__builtin_prefetch(table_slots(t, side, key, &tag), 1);
+	__builtin_prefetch(table_slots(t, leg, key, &tag), 1);
 }
 
 bool lb_udp_table_has_port(const struct lb_udp_table *t, const struct lb_udp_key *key)
@@ -73,7 +73,7 @@ bool lb_udp_table_has_port(const struct lb_udp_table *t, const struct lb_udp_key
 	uint32_t tag;
 	const uint32_t *slots = table_slots(t, 1, key, &tag);
 
-	/* Only the daemon links side 1. */
+	/* Only the daemon links leg 1. */
 	for (uint32_t i = 0; i < LB_UDP_SLOTS; i++)
 		if (lb_udp_slot_has(slots[i], tag) && (slots[i] ^ tag) < t->meta->entries &&
 		    lb_udp_key_equal(&t->flows[slots[i] ^ tag].side[1].key, key))
@@ -90,18 +90,18 @@ static bool table_replace(uint32_t *slots, uint32_t old, uint32_t new)
 	return false;
 }
 
-bool lb_udp_table_link(const struct lb_udp_table *t, unsigned int side, uint32_t entry)
+bool lb_udp_table_link(const struct lb_udp_table *t, unsigned int leg, uint32_t entry)
 {
 	uint32_t tag;
-	uint32_t *slots = table_slots(t, side, &t->flows[entry].side[side].key, &tag);
+	uint32_t *slots = table_slots(t, leg, &t->flows[entry].side[leg].key, &tag);
 
 	return table_replace(slots, 0, tag | entry);
 }
 
-void lb_udp_table_unlink(const struct lb_udp_table *t, unsigned int side, uint32_t entry)
+void lb_udp_table_unlink(const struct lb_udp_table *t, unsigned int leg, uint32_t entry)
 {
 	uint32_t tag;
-	uint32_t *slots = table_slots(t, side, &t->flows[entry].side[side].key, &tag);
+	uint32_t *slots = table_slots(t, leg, &t->flows[entry].side[leg].key, &tag);
 
 	table_replace(slots, tag | entry, 0);
 }

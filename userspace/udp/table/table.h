@@ -22,7 +22,7 @@ struct lb_udp_table {
 
 #define LB_UDP_NO_ENTRY UINT32_MAX
 
-/* The number of buckets that each side needs for so many entries. */
+/* The number of buckets that each leg needs for so many entries. */
 uint32_t lb_udp_table_buckets(uint32_t entries);
 /* Makes zeroed memory an empty table. Returns 0 or -errno. */
 int lb_udp_table_format(const struct lb_udp_table *t, uint32_t entries);
@@ -36,18 +36,18 @@ void lb_udp_table_next_epoch(const struct lb_udp_table *t);
  */
 uint32_t lb_udp_table_copy(const struct lb_udp_table *to, const struct lb_udp_table *from);
 
-/* Returns the entry that takes datagrams with <key> from <side>, or LB_UDP_NO_ENTRY. */
-uint32_t lb_udp_table_find(const struct lb_udp_table *t, unsigned int side,
+/* Returns the entry that takes datagrams with <key> from <leg>, or LB_UDP_NO_ENTRY. */
+uint32_t lb_udp_table_find(const struct lb_udp_table *t, unsigned int leg,
 			   const struct lb_udp_key *key);
 /* Begins to load the bucket of <key>. A large index is seldom in the processor's cache. */
-void lb_udp_table_prefetch(const struct lb_udp_table *t, unsigned int side,
+void lb_udp_table_prefetch(const struct lb_udp_table *t, unsigned int leg,
 			   const struct lb_udp_key *key);
-/* Whether an entry has <key> at its side 1, even one without a client yet. */
+/* Whether an entry has <key> at its leg 1, even one without a client yet. */
 bool lb_udp_table_has_port(const struct lb_udp_table *t, const struct lb_udp_key *key);
-/* Adds the key that <entry> has for <side> to the index. False: its bucket is full. */
-bool lb_udp_table_link(const struct lb_udp_table *t, unsigned int side, uint32_t entry);
+/* Adds the key that <entry> has for <leg> to the index. False: its bucket is full. */
+bool lb_udp_table_link(const struct lb_udp_table *t, unsigned int leg, uint32_t entry);
 /* Removes that key, if it is there. */
-void lb_udp_table_unlink(const struct lb_udp_table *t, unsigned int side, uint32_t entry);
+void lb_udp_table_unlink(const struct lb_udp_table *t, unsigned int leg, uint32_t entry);
 
 static inline uint64_t lb_udp_state(const struct lb_udp_flow *f)
 {

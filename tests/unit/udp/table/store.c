@@ -57,18 +57,18 @@ static void add(const struct lb_udp_store *s, uint16_t port, enum lb_udp_stage s
 	uint32_t entry = s->table.meta->used++;
 	struct lb_udp_flow *f = &s->table.flows[entry];
 
-	for (unsigned int side = 0; side < 2; side++) {
-		f->side[side].key = key_of(port);
-		assert_true(lb_udp_table_link(&s->table, side, entry));
+	for (unsigned int leg = 0; leg < 2; leg++) {
+		f->side[leg].key = key_of(port);
+		assert_true(lb_udp_table_link(&s->table, leg, entry));
 	}
 	lb_udp_set_stage(f, stage);
 }
 
-static bool takes(const struct lb_udp_store *s, unsigned int side, uint16_t port)
+static bool takes(const struct lb_udp_store *s, unsigned int leg, uint16_t port)
 {
 	const struct lb_udp_key key = key_of(port);
 
-	return lb_udp_table_find(&s->table, side, &key) != LB_UDP_NO_ENTRY;
+	return lb_udp_table_find(&s->table, leg, &key) != LB_UDP_NO_ENTRY;
 }
 
 static void serve(int dir_fd)

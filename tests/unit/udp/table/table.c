@@ -9,7 +9,7 @@
 #include <cmocka.h>
 
 #define ENTRIES 64u
-#define KEYS    96u /* of each side */
+#define KEYS    96u /* of each leg */
 #define STEPS   20000u
 
 static struct lb_udp_meta meta;
@@ -40,7 +40,7 @@ static void format(uint32_t entries, uint64_t secret)
 	meta.secret = seed = secret;
 }
 
-/* Keys differ in a single member each, and both sides have the same ones. */
+/* Keys differ in a single member each, and both legs have the same ones. */
 static struct lb_udp_key key_of(uint32_t n)
 {
 	struct lb_udp_key key = {0};
@@ -54,22 +54,22 @@ static struct lb_udp_key key_of(uint32_t n)
 	return key;
 }
 
-static uint32_t find(unsigned int side, uint32_t n)
+static uint32_t find(unsigned int leg, uint32_t n)
 {
 	const struct lb_udp_key key = key_of(n);
 
-	return lb_udp_table_find(&table, side, &key);
+	return lb_udp_table_find(&table, leg, &key);
 }
 
-static bool model_takes(const struct model *m, unsigned int side)
+static bool model_takes(const struct model *m, unsigned int leg)
 {
-	return side ? m->stage != LB_UDP_FREE : m->stage == LB_UDP_OPEN;
+	return leg ? m->stage != LB_UDP_FREE : m->stage == LB_UDP_OPEN;
 }
 
-static uint32_t model_find(unsigned int side, uint32_t n)
+static uint32_t model_find(unsigned int leg, uint32_t n)
 {
 	for (uint32_t i = 0; i < ENTRIES; i++)
-		if (model_takes(&models[i], side) && models[i].key[side] == n)
+		if (model_takes(&models[i], leg) && models[i].key[leg] == n)
 			return i;
 	return LB_UDP_NO_ENTRY;
 }
@@ -78,12 +78,12 @@ static void begin(uint32_t entry)
 {
 	struct model *m = &models[entry];
 
-	for (unsigned int side = 0; side < 2; side++) {
+	for (unsigned int leg = 0; leg < 2; leg++) {
 		do
-			m->key[side] = below(KEYS);
-		while (model_find(side, m->key[side]) != LB_UDP_NO_ENTRY);
-		flows[entry].side[side].key = key_of(m->key[side]);
-		assert_true(lb_udp_table_link(&table, side, entry));
+			m->key[leg] = below(KEYS);
+		while (model_find(leg, m->key[leg]) != LB_UDP_NO_ENTRY);
+		flows[entry].side[leg].key = key_of(m->key[leg]);
+		assert_true(lb_udp_table_link(&table, leg, entry));
 	}
 	flows[entry].answers = below(3);
 	assert_int_equal(lb_udp_set_stage(&flows[entry], LB_UDP_OPEN), LB_UDP_FREE);
@@ -107,17 +107,17 @@ static void end(uint32_t entry)
 	m->stage = LB_UDP_RESTING;
 }
 
-static void pass(uint32_t entry, unsigned int side, uint32_t count)
+static void pass(uint32_t entry, unsigned int leg, uint32_t count)
 {
 	struct lb_udp_flow *f = &flows[entry];
 	struct model *m = &models[entry];
-	enum lb_udp_verdict wanted = model_takes(m, side) ? LB_UDP_PASSED : LB_UDP_MISSED;
+	enum lb_udp_verdict wanted = model_takes(m, leg) ? LB_UDP_PASSED : LB_UDP_MISSED;
 
 	/* A reader that found the entry in its previous use must not touch this one. */
 	if (m->earlier)
-		assert_int_equal(lb_udp_pass(f, m->earlier, side, count), LB_UDP_MISSED);
+		assert_int_equal(lb_udp_pass(f, m->earlier, leg, count), LB_UDP_MISSED);
 	if (m->stage == LB_UDP_OPEN && f->answers) {
-		if (!side) {
+		if (!leg) {
 			m->awaited += count * f->answers;
 		} else if (m->awaited > count) {
 			m->awaited -= count;
@@ -126,12 +126,12 @@ static void pass(uint32_t entry, unsigned int side, uint32_t count)
 			wanted = LB_UDP_PASSED_LAST;
 		}
 	}
-	assert_int_equal(lb_udp_pass(f, lb_udp_state(f), side, count), wanted);
+	assert_int_equal(lb_udp_pass(f, lb_udp_state(f), leg, count), wanted);
 }
 
 static void step(void)
 {
-	uint32_t entry = below(ENTRIES), key = below(KEYS), side = below(2);
+	uint32_t entry = below(ENTRIES), key = below(KEYS), leg = below(2);
 
 	if (models[entry].stage == LB_UDP_FREE)
 		begin(entry);
@@ -142,7 +142,7 @@ static void step(void)
 	for (unsigned int i = 0; i < 2; i++)
 		assert_int_equal(find(i, models[entry].key[i]),
 				 model_find(i, models[entry].key[i]));
-	assert_int_equal(find(side, key), model_find(side, key));
+	assert_int_equal(find(leg, key), model_find(leg, key));
 }
 
 static void random_lives_of_flows_agree_with_a_model(void **state)

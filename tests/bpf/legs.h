@@ -1,7 +1,7 @@
 /* SPDX-License-Identifier: MIT */
-/* The tables that a test has opened as a daemon does, and the two sides of its flow. */
-#ifndef TESTS_BPF_SIDES_H
-#define TESTS_BPF_SIDES_H
+/* The tables that a test has opened as a daemon does, and the two legs of its flow. */
+#ifndef TESTS_BPF_LEGS_H
+#define TESTS_BPF_LEGS_H
 
 #include "graft.h"
 
@@ -9,7 +9,7 @@
 
 static struct lb_graft_table *grafts;
 static bool ipv6;
-/* The peer and this host, for each side. */
+/* The peer and this host, for each leg. */
 static struct end peers[2], owns[2];
 
 /* An IPv4 address is mapped. */
