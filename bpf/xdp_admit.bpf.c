@@ -17,15 +17,15 @@
 static __always_inline bool admit_is_for_us(const struct xdp_md *ctx)
 {
 	const struct ethhdr *eth = (void *)(long)ctx->data;
-	__u32 interface = ctx->ingress_ifindex, at = interface % LB_ADMIT_CARDS_MAX;
-	const struct lb_admit_card *card = bpf_map_lookup_elem(&lb_admit_cards, &at);
+	__u32 interface = ctx->ingress_ifindex, at = interface % LB_ADMIT_IFACES_MAX;
+	const struct lb_admit_card *iface = bpf_map_lookup_elem(&lb_admit_cards, &at);
 	__u8 differs = 0;
 
-	if (!card || card->interface != interface ||
+	if (!iface || iface->interface != interface ||
 	    (const void *)(eth + 1) > (void *)(long)ctx->data_end)
 		return false;
 	for (int i = 0; i < ETH_ALEN; i++)
-		differs |= card->mac[i] ^ eth->h_dest[i];
+		differs |= iface->mac[i] ^ eth->h_dest[i];
 	return !differs;
 }
 

@@ -50,8 +50,8 @@ struct {
 /* The MAC address of each interface. Only xdp_admit reads it. */
 struct {
 	__uint(type, BPF_MAP_TYPE_ARRAY);
-	__uint(max_entries, LB_ADMIT_CARDS_MAX);
-	__type(key, __u32); /* interface % LB_ADMIT_CARDS_MAX */
+	__uint(max_entries, LB_ADMIT_IFACES_MAX);
+	__type(key, __u32); /* interface % LB_ADMIT_IFACES_MAX */
 	__type(value, struct lb_admit_card);
 } lb_admit_cards SEC(".maps");
 

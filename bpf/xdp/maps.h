@@ -34,8 +34,8 @@ struct {
 /* The interfaces that frames are redirected to. */
 struct {
 	__uint(type, BPF_MAP_TYPE_DEVMAP);
-	__uint(max_entries, LB_XDP_CARDS_MAX);
-	__type(key, __u32);   /* the number of a card */
+	__uint(max_entries, LB_XDP_IFACES_MAX);
+	__type(key, __u32);   /* an interface's number */
 	__type(value, __u32); /* ifindex */
 } lb_xdp_ports SEC(".maps");
 

@@ -30,17 +30,17 @@ static __always_inline bool xdp_same_mac(const __u8 *a, const __u8 *b)
 	return !differs;
 }
 
-/* The card that routes name for <ifindex>, or NULL. */
-static __always_inline const struct lb_xdp_card *xdp_card_of(const struct lb_xdp_shared *shared,
-							     __u32 ifindex)
+/* The interface that routes name for <ifindex>, or NULL. */
+static __always_inline const struct lb_xdp_card *xdp_iface_of(const struct lb_xdp_shared *shared,
+							      __u32 ifindex)
 {
-	int number = lb_xdp_card_number(shared, ifindex);
+	int number = lb_xdp_iface_number(shared, ifindex);
 
 	if (number < 0)
 		return NULL;
 	asm volatile("" : "+r"(number)); /* the verifier needs the bound that clang would drop */
-	number = shared->cards[number & (LB_XDP_CARDS_MAX - 1)].master;
-	return &shared->cards[number & (LB_XDP_CARDS_MAX - 1)];
+	number = shared->cards[number & (LB_XDP_IFACES_MAX - 1)].master;
+	return &shared->cards[number & (LB_XDP_IFACES_MAX - 1)];
 }
 
 /*
@@ -57,14 +57,14 @@ static __always_inline bool xdp_arrive(const struct xdp_md *ctx, struct xdp_rout
 	route->now = bpf_ktime_get_coarse_ns();
 	if (!route->shared || route->now >= route->shared->until_ns)
 		return false;
-	route->in = xdp_card_of(route->shared, ctx->ingress_ifindex);
+	route->in = xdp_iface_of(route->shared, ctx->ingress_ifindex);
 	eth = xdp_ethernet_of(ctx);
 	return route->in && eth && xdp_same_mac(eth->h_dest, route->in->mac);
 }
 
-static __always_inline bool xdp_has_bit(__u64 cards, const struct lb_xdp_card *card)
+static __always_inline bool xdp_has_bit(__u64 ifaces, const struct lb_xdp_card *iface)
 {
-	return cards >> (card->master % LB_XDP_CARDS_MAX) & 1;
+	return ifaces >> (iface->master % LB_XDP_IFACES_MAX) & 1;
 }
 
 /*
@@ -73,7 +73,7 @@ static __always_inline bool xdp_has_bit(__u64 cards, const struct lb_xdp_card *c
  */
 static __always_inline bool xdp_aim(struct xdp_route *route, __u32 ifindex, __u32 back)
 {
-	route->out = xdp_card_of(route->shared, ifindex);
+	route->out = xdp_iface_of(route->shared, ifindex);
 	if (!route->out || !xdp_has_bit(route->in->open | route->in->on_trial, route->out) ||
 	    (route->in->symmetric && back != route->in->ifindex))
 		return xdp_leave(LB_XDP_PASS_PAIR);

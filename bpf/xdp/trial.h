@@ -27,8 +27,8 @@ static __always_inline struct lb_xdp_samples *xdp_offer(__u32 pair)
 	shared = bpf_map_lookup_elem(&lb_xdp_shared, &zero);
 	if (shared)
 		__sync_fetch_and_and(
-			&shared->cards[pair / LB_XDP_CARDS_MAX % LB_XDP_CARDS_MAX].watched,
-			~(1ull << pair % LB_XDP_CARDS_MAX));
+			&shared->cards[pair / LB_XDP_IFACES_MAX % LB_XDP_IFACES_MAX].watched,
+			~(1ull << pair % LB_XDP_IFACES_MAX));
 	return all;
 }
 

@@ -38,7 +38,7 @@
 #define LB_ADMIT_RULES_MAX     4096u   /* rules whose clients the programs can refuse */
 #define LB_ADMIT_LISTENERS_MAX 65536u  /* addresses and ports that all rules listen on */
 #define LB_ADMIT_REFUSED_MAX   131072u /* entries of lb_refused: clients without a token */
-#define LB_ADMIT_CARDS_MAX     4096u   /* entries of lb_admit_cards: a power of two */
+#define LB_ADMIT_IFACES_MAX    4096u   /* entries of lb_admit_cards: a power of two */
 /* SYNs that lb_admit_refusal.refused counts. Then CPUs in a flood no longer share a cache line. */
 #define LB_ADMIT_COUNTED_MAX 1024u
 

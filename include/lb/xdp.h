@@ -11,7 +11,7 @@
  *	lb_xdp_shared   struct lb_xdp_shared, one; mapped into the daemon
  *	lb_xdp_hops     struct lb_xdp_neighbour -> struct lb_xdp_hop
  *	lb_xdp_used     ring of struct lb_xdp_neighbour: stale ones that packets have left by
- *	lb_xdp_ports    the number of a card -> its ifindex, for the redirect
+ *	lb_xdp_ports    an interface's number -> its ifindex, for the redirect
  *	lb_xdp_sent     per CPU: packets forwarded, by lb_xdp_pair()
  *	lb_xdp_passed   per CPU: packets of flows that were left to TC, by xdp_passes.def
  *	lb_xdp_udp      the program that xdp_graft calls for datagrams
@@ -23,9 +23,9 @@
 
 #include <lb/address.h>
 
-#define LB_XDP_CARDS_MAX 64u /* the bits of a word */
-/* A card's number is its ifindex modulo LB_XDP_CARDS_MAX, or one of the next few. */
-#define LB_XDP_CARD_TRIES  4u
+#define LB_XDP_IFACES_MAX 64u /* the bits of a word */
+/* An interface's number is its ifindex modulo LB_XDP_IFACES_MAX, or one of the next few. */
+#define LB_XDP_IFACE_TRIES 4u
 #define LB_XDP_HOPS_MAX    65536u
 #define LB_XDP_DEADLINE_NS 5000000000ull
 
@@ -33,19 +33,19 @@
 struct lb_xdp_card {
 	__u32 ifindex; /* 0: the number is free. It is written last */
 	/*
-	 * The number of the card that routes name. For a member of a bond that is the bond's, whose
-	 * other members then count. Otherwise it is the card's own.
+	 * The number of the interface that routes name. For a member of a bond that is the bond's,
+	 * whose other members then count. Otherwise it is its own.
 	 */
 	__u8 master;
 	/*
-	 * 1: a packet is forwarded only if the route to its sender leads over this card. The card
-	 * may have removed a VLAN tag, and the packet would then belong to another interface.
+	 * 1: a packet is forwarded only if the route to its sender leads over this interface. Its
+	 * card may have removed a VLAN tag, and the packet would then belong to another interface.
 	 */
 	__u8 symmetric;
 	__u16 mtu;
 	lb_mac mac;
 	__u8 pad[2];
-	/* Bit n stands for packets that arrive here and leave by card n. */
+	/* Bit n stands for packets that arrive here and leave by interface n. */
 	__u64 open;     /* they are forwarded */
 	__u64 on_trial; /* bpf/xdp/trial.h selects some */
 	__u64 watched;  /* they are forwarded, and some become samples (lb/xdp_samples.h) */
@@ -56,14 +56,14 @@ _Static_assert(sizeof(struct lb_xdp_card) == 64, "a cache line");
 struct lb_xdp_shared {
 	__u64 until_ns; /* the deadline, CLOCK_MONOTONIC; 0 sends all packets to TC */
 	__u64 pad[7];
-	struct lb_xdp_card cards[LB_XDP_CARDS_MAX];
+	struct lb_xdp_card cards[LB_XDP_IFACES_MAX];
 };
 
-/* The number of the card that has <ifindex>, or -1. */
-static inline int lb_xdp_card_number(const struct lb_xdp_shared *shared, __u32 ifindex)
+/* The number of the interface that has <ifindex>, or -1. */
+static inline int lb_xdp_iface_number(const struct lb_xdp_shared *shared, __u32 ifindex)
 {
-	for (__u32 i = 0; i < LB_XDP_CARD_TRIES && ifindex; i++) {
-		__u32 number = (ifindex + i) % LB_XDP_CARDS_MAX;
+	for (__u32 i = 0; i < LB_XDP_IFACE_TRIES && ifindex; i++) {
+		__u32 number = (ifindex + i) % LB_XDP_IFACES_MAX;
 
 		if (shared->cards[number].ifindex == ifindex)
 			return (int)number;
@@ -71,11 +71,11 @@ static inline int lb_xdp_card_number(const struct lb_xdp_shared *shared, __u32 i
 	return -1;
 }
 
-#define LB_XDP_PAIRS_MAX (LB_XDP_CARDS_MAX * LB_XDP_CARDS_MAX)
+#define LB_XDP_PAIRS_MAX (LB_XDP_IFACES_MAX * LB_XDP_IFACES_MAX)
 
 static inline __u32 lb_xdp_pair(__u32 in, __u32 out)
 {
-	return in * LB_XDP_CARDS_MAX + out;
+	return in * LB_XDP_IFACES_MAX + out;
 }
 
 /* A gateway, or a peer on the link. */

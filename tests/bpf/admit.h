@@ -33,7 +33,7 @@
 #define LOOPBACK 1u
 
 static struct lb_admit *admit;
-static bool to_another_card;
+static bool to_another_iface;
 
 static inline struct lb_addr addr(const char *text)
 {
@@ -63,7 +63,7 @@ static inline int admit_setup(void **state)
 	}
 	if (lb_admit_load_xdp(admit))
 		return -1;
-	lb_admit_set_card(admit, LOOPBACK, (const uint8_t[6]){0});
+	lb_admit_set_iface(admit, LOOPBACK, (const uint8_t[6]){0});
 	return 0;
 }
 
@@ -146,7 +146,7 @@ static inline uint32_t answer(enum lb_admit_hook hook, const struct frame_bytes 
 	struct frame_bytes ours = *f;
 	LIBBPF_OPTS(bpf_test_run_opts, opts, .data_in = ours.b, .data_size_in = (uint32_t)f->n);
 
-	if (!to_another_card)
+	if (!to_another_iface)
 		memset(ours.b, 0, 6); /* the MAC address of loopback, where a test run arrives */
 	assert_int_equal(bpf_prog_test_run_opts(fd, &opts), 0);
 	return opts.retval;

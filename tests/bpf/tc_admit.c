@@ -163,9 +163,9 @@ static void what_goes_elsewhere_is_not_judged(void **state)
 	s.to.addr[15]++; /* an address that no rule listens on */
 	assert_false(is_segment_dropped(&s));
 	s = syn_from(CLIENT, 80);
-	to_another_card = true;
+	to_another_iface = true;
 	assert_false(is_segment_dropped(&s));
-	to_another_card = false;
+	to_another_iface = false;
 	assert_true(is_segment_dropped(&s));
 	lb_admit_unlisten(admit, &(struct lb_addr){.in4 = {.sin_family = AF_INET,
 							   .sin_port = htons(80),

@@ -1,7 +1,7 @@
 /* SPDX-License-Identifier: MIT */
 /*
  * What the tests of xdp_graft and xdp_udp share. The programs are loaded as a daemon does it, and
- * the test plays its part: the deadline, two cards and the next hops. Frames arrive at the card IN.
+ * the test plays its part: the deadline, two interfaces and the next hops. Frames arrive at IN.
  *
  * LB_CASES says how many random cases are run, and LB_SEED the number of the first one.
  */
@@ -20,12 +20,12 @@
 #include "kernel/xdp/hop_table.h"
 #include "kernel/xdp/program.h"
 
-/* Interfaces, and the numbers of their cards. Only lo exists: a test run sends nothing. */
-#define IN       1u
-#define OUT      7u
-#define BOND     9u
-#define CARD_MTU 1400u
-#define GATEWAY  3u /* an index in lb_graft_hops; for IPv6 the next one */
+/* Interfaces, and their numbers. Only lo exists: a test run sends nothing. */
+#define IN        1u
+#define OUT       7u
+#define BOND      9u
+#define IFACE_MTU 1400u
+#define GATEWAY   3u /* an index in lb_graft_hops; for IPv6 the next one */
 
 static struct lb_xdp_program *xdp;
 static struct lb_xdp_shared *shared;
@@ -105,7 +105,7 @@ static inline struct end gateway_of(uint32_t hop)
 }
 
 /* Sets the deadline, and opens all pairs. */
-static inline void open_cards(void)
+static inline void open_ifaces(void)
 {
 	static const uint8_t all[] = {IN, OUT, BOND};
 
@@ -114,7 +114,7 @@ static inline void open_cards(void)
 		shared->cards[all[i]] = (struct lb_xdp_card){
 			.ifindex = all[i],
 			.master = all[i],
-			.mtu = CARD_MTU,
+			.mtu = IFACE_MTU,
 			.mac = {2, 1, 2, 3, 4, all[i]},
 			.open = 1 << IN | 1 << OUT | 1 << BOND,
 		};
@@ -124,7 +124,7 @@ static inline void open_cards(void)
 static inline bool vary_pairs(void)
 {
 	static const struct lb_xdp_samples none;
-	struct lb_xdp_card *card = &shared->cards[IN];
+	struct lb_xdp_card *iface = &shared->cards[IN];
 	int fd = lb_xdp_program_map_fd(xdp, "lb_xdp_samples");
 
 	if (!one_in(6))
@@ -132,22 +132,22 @@ static inline bool vary_pairs(void)
 	expect(!bpf_map_update_elem(fd, &(uint32_t){lb_xdp_pair(IN, IN)}, &none, 0));
 	expect(!bpf_map_update_elem(fd, &(uint32_t){lb_xdp_pair(IN, OUT)}, &none, 0));
 	if (one_in(2)) {
-		card->watched = card->open;
+		iface->watched = iface->open;
 	} else {
-		card->on_trial = card->open;
-		card->open = 0;
+		iface->on_trial = iface->open;
+		iface->open = 0;
 	}
-	return card->open;
+	return iface->open;
 }
 
-static inline const struct lb_xdp_card *card_in(void)
+static inline const struct lb_xdp_card *iface_in(void)
 {
 	return &shared->cards[shared->cards[IN].master];
 }
 
 static inline struct frame_bytes for_us(struct frame_bytes f)
 {
-	memcpy(f.b, card_in()->mac, 6);
+	memcpy(f.b, iface_in()->mac, 6);
 	return f;
 }
 
@@ -176,7 +176,7 @@ static inline int run_tc(struct frame_bytes *f)
 /* All frames that XDP has counted as forwarded. */
 static inline uint64_t sent_by(uint32_t out)
 {
-	return lb_xdp_program_sent(xdp, card_in()->master, out);
+	return lb_xdp_program_sent(xdp, iface_in()->master, out);
 }
 
 static inline uint64_t sent(void)
@@ -192,7 +192,7 @@ static inline void expect_route(const struct frame_bytes *f, int verdict, uint32
 	uint8_t mac[6];
 
 	mac_of(out, &next, mac);
-	expect(verdict == (out == card_in()->ifindex ? XDP_TX : XDP_REDIRECT));
+	expect(verdict == (out == iface_in()->ifindex ? XDP_TX : XDP_REDIRECT));
 	expect(!memcmp(f->b, mac, 6));
 	expect(!memcmp(f->b + 6, shared->cards[out].mac, 6));
 }

@@ -45,7 +45,7 @@ static void open_flow(bool v6)
 {
 	sandbox_required();
 	name_ends(v6);
-	open_cards();
+	open_ifaces();
 	*g = (struct lb_graft){.stage = LB_GRAFT_FULL, .owner = LB_GRAFT_KEPT};
 	for (uint32_t i = 0; i < 2; i++) {
 		struct lb_graft_leg *leg = &g->leg[i], *other = &g->leg[!i];
@@ -478,8 +478,8 @@ static void a_segment_above_the_mtu_passes(void **state)
 {
 	EACH_FAMILY
 	{
-		assert_true(check(frame_of(next_of(0, CARD_MTU - ip_len() - TCP_LEN)), 0));
-		expect_pass_for(frame_of(next_of(0, CARD_MTU - ip_len() - TCP_LEN + 1)),
+		assert_true(check(frame_of(next_of(0, IFACE_MTU - ip_len() - TCP_LEN)), 0));
+		expect_pass_for(frame_of(next_of(0, IFACE_MTU - ip_len() - TCP_LEN + 1)),
 				LB_XDP_PASS_SIZE);
 	}
 }

@@ -18,11 +18,12 @@ static struct lb_loop *loop;
 static struct lb_host_watch neighbours;
 static int map_fd;
 
-static void set_card(const char *name, bool there)
+static void set_iface(const char *name, bool there)
 {
 	uint32_t ifindex = if_nametoindex(name);
 
-	lb_xdp_program_shared(xdp)->cards[ifindex % LB_XDP_CARDS_MAX].ifindex = there ? ifindex : 0;
+	lb_xdp_program_shared(xdp)->cards[ifindex % LB_XDP_IFACES_MAX].ifindex =
+		there ? ifindex : 0;
 }
 
 static void begin(void)
@@ -34,7 +35,7 @@ static void begin(void)
 	if (lb_xdp_program_open(&xdp, grafts, detail, sizeof(detail)))
 		fail_msg("%s", detail);
 	map_fd = lb_xdp_program_map_fd(xdp, "lb_xdp_hops");
-	set_card("wa", true);
+	set_iface("wa", true);
 	assert_int_equal(lb_loop_new(&loop), 0);
 	neighbours.loop = loop;
 	assert_int_equal(lb_xdp_hops_open(&hops, xdp, &neighbours), 0);
@@ -102,7 +103,7 @@ static void the_table_follows_each_change_of_a_neighbour(void **state)
 	assert_int_equal(hop_of("wa", both[0][1]).mac[5], 0);
 }
 
-static void only_the_neighbours_of_cards_are_kept(void **state)
+static void only_the_neighbours_of_its_interfaces_are_kept(void **state)
 {
 	sandbox_required();
 	begin();
@@ -110,9 +111,9 @@ static void only_the_neighbours_of_cards_are_kept(void **state)
 		       "2");
 	assert_int_equal(hop_of("wa", "fe80::2").mac[5], 1);
 	assert_int_equal(hop_of("wb", "fe80::2").mac[5], 0);
-	set_card("wa", false);
-	set_card("wb", true);
-	lb_xdp_hops_follow_cards(hops);
+	set_iface("wa", false);
+	set_iface("wb", true);
+	lb_xdp_hops_follow_ifaces(hops);
 	assert_int_equal(hop_of("wa", "fe80::2").mac[5], 0);
 	assert_int_equal(hop_of("wb", "fe80::2").mac[5], 2);
 }
@@ -167,7 +168,7 @@ static void a_full_table_still_follows_the_neighbours_that_it_has(void **state)
 	begin();
 	follow_command("ip neigh add fd00::2 dev wa " MAC "1");
 	add_many(LB_XDP_HOPS_MAX + 100);
-	lb_xdp_hops_follow_cards(hops);
+	lb_xdp_hops_follow_ifaces(hops);
 	assert_int_equal(entries(), LB_XDP_HOPS_MAX);
 	follow_command("ip neigh change fd00::2 dev wa " MAC "2");
 	assert_int_equal(hop_of("wa", "fd00::2").mac[5], 2);
@@ -192,7 +193,7 @@ int main(void)
 {
 	const struct CMUnitTest tests[] = {
 		cmocka_unit_test_teardown(the_table_follows_each_change_of_a_neighbour, end),
-		cmocka_unit_test_teardown(only_the_neighbours_of_cards_are_kept, end),
+		cmocka_unit_test_teardown(only_the_neighbours_of_its_interfaces_are_kept, end),
 		cmocka_unit_test_teardown(lost_notifications_are_made_up_for, end),
 		cmocka_unit_test_teardown(a_full_table_still_follows_the_neighbours_that_it_has,
 					  end),

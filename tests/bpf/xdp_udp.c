@@ -28,7 +28,7 @@ static void route(unsigned int leg, uint32_t ifindex, uint16_t hop)
 /* A flow that TC has forwarded, whose <leg> is at IN and whose other leg is at OUT. */
 static void establish(unsigned int leg)
 {
-	open_cards();
+	open_ifaces();
 	route(leg, IN, LB_GRAFT_HOP_PEER);
 	route(!leg, OUT, LB_GRAFT_HOP_PEER);
 	flow->side[0].forwarded = LB_UDP_EARLIER;

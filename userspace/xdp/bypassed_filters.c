@@ -13,7 +13,7 @@
 #include "kernel/tcx.h"
 
 #define for_each_skipped(one, s) \
-	for (struct lb_xdp_skipped *one = (s)->at; one < (s)->at + LB_XDP_CARDS_MAX; one++)
+	for (struct lb_xdp_skipped *one = (s)->at; one < (s)->at + LB_XDP_IFACES_MAX; one++)
 
 /* --- qdiscs and filters ----------------------------------------------------------------------- */
 
@@ -135,7 +135,7 @@ static int skipped_read_programs(const struct lb_xdp_skips *s, struct lb_xdp_ski
 		err = lb_tcx_egress_programs(at->link->ifindex, &out);
 	place = err || at->member ? -ENOENT : skipped_find_graft(s, at, &in);
 	at->graft_at_tcx = place >= 0;
-	/* A member may have tc_graft too: a card keeps it when it joins a bond. */
+	/* A member may have tc_graft too: an interface keeps it when it joins a bond. */
 	ours = lb_tcx_find(&in, s->graft_id) >= 0;
 	at->in.program = at->graft_at_tcx ? place > 0 : in.count > ours;
 	at->out.program = out.count;

@@ -33,7 +33,7 @@ struct lb_xdp_skips {
 	uint32_t graft_id;
 	uint32_t rules_generation;
 	int err; /* of the last reading; 0 or -errno */
-	struct lb_xdp_skipped at[LB_XDP_CARDS_MAX];
+	struct lb_xdp_skipped at[LB_XDP_IFACES_MAX];
 };
 
 /*

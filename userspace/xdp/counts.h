@@ -1,7 +1,7 @@
 /* SPDX-License-Identifier: MIT */
 /*
- * The counters of XDP as users see them. A program counts by the numbers of cards, and ends with a
- * reload or an upgrade. These sums go by the names of interfaces, and never fall.
+ * The counters of XDP as users see them. A program counts by the numbers of interfaces, and ends
+ * with a reload or an upgrade. These sums go by the names of interfaces, and never fall.
  */
 #ifndef LB_XDP_COUNTS_H
 #define LB_XDP_COUNTS_H

@@ -53,7 +53,7 @@ static bool hops_key_of(const struct lb_xdp_hops *h, const struct lb_neighbour *
 		return false;
 	else
 		memcpy(ret->addr, n->addr, sizeof(ret->addr));
-	return lb_xdp_card_number(h->shared, n->ifindex) >= 0;
+	return lb_xdp_iface_number(h->shared, n->ifindex) >= 0;
 }
 
 static void hops_warn_once(struct lb_xdp_hops *h, const char *what, int err)
@@ -125,7 +125,7 @@ static void hops_on_timer(struct lb_timer *t)
 	hops_list(lb_container_of(t, struct lb_xdp_hops, next_list));
 }
 
-void lb_xdp_hops_follow_cards(struct lb_xdp_hops *h)
+void lb_xdp_hops_follow_ifaces(struct lb_xdp_hops *h)
 {
 	hops_list(h);
 }

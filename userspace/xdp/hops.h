@@ -17,7 +17,7 @@ int lb_xdp_hops_open(struct lb_xdp_hops **ret, struct lb_xdp_program *program,
 		     struct lb_host_watch *watch);
 /* Does nothing for NULL inside. */
 void lb_xdp_hops_close(struct lb_xdp_hops **h);
-/* The cards in the program's shared memory have changed. Only their neighbours are kept. */
-void lb_xdp_hops_follow_cards(struct lb_xdp_hops *h);
+/* The interfaces in the program's shared memory have changed. Only their neighbours are kept. */
+void lb_xdp_hops_follow_ifaces(struct lb_xdp_hops *h);
 
 #endif

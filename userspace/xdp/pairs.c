@@ -32,18 +32,18 @@ struct lb_xdp_pairs {
 	struct lb_timer timer;
 	uint64_t looked_ms;
 	uint64_t fallbacks; /* atomic */
-	const struct lb_xdp_interface *cards[LB_XDP_CARDS_MAX];
-	struct pairs_card {
+	const struct lb_xdp_interface *ifaces[LB_XDP_IFACES_MAX];
+	struct pairs_iface {
 		uint32_t ifindex, generation;
-		uint64_t allowed; /* bit n: the pair with card n is not barred */
-	} known[LB_XDP_CARDS_MAX];
+		uint64_t allowed; /* bit n: the pair with interface n is not barred */
+	} known[LB_XDP_IFACES_MAX];
 	struct lb_xdp_trial trials[LB_XDP_PAIRS_MAX];
 };
 
 /* Why the interfaces rule the pair out, or NULL. */
 static const char *pairs_barrier(const struct lb_xdp_pairs *p, uint32_t in, uint32_t out)
 {
-	const struct lb_xdp_interface *from = p->cards[in], *to = p->cards[out];
+	const struct lb_xdp_interface *from = p->ifaces[in], *to = p->ifaces[out];
 
 	if (!from || !to)
 		return "an interface is gone";
@@ -156,7 +156,7 @@ static bool pairs_follow(struct lb_xdp_pairs *p, uint32_t pair, uint64_t now_ms)
 
 /* --- what the programs see -------------------------------------------------------------------- */
 
-/* Writes only what has changed, as each packet reads the line of its card. */
+/* Writes only what has changed, as each packet reads the line of its interface. */
 static void pairs_store(__u64 *word, uint64_t value)
 {
 	if (__atomic_load_n(word, __ATOMIC_RELAXED) != value)
@@ -165,7 +165,7 @@ static void pairs_store(__u64 *word, uint64_t value)
 
 static void pairs_publish(struct lb_xdp_pairs *p, uint32_t in, uint64_t now_ms)
 {
-	struct lb_xdp_card *card = &p->shared->cards[in];
+	struct lb_xdp_card *iface = &p->shared->cards[in];
 	uint64_t open = 0, on_trial = 0, watched = 0;
 
 	for (uint64_t left = p->known[in].allowed; left; left &= left - 1) {
@@ -182,10 +182,10 @@ static void pairs_publish(struct lb_xdp_pairs *p, uint32_t in, uint64_t now_ms)
 		__atomic_store_n(&all->offers, OFFERS, __ATOMIC_RELAXED);
 	}
 	/* A packet between the two states would take TC unseen. */
-	pairs_store(&card->on_trial, on_trial | card->on_trial);
-	pairs_store(&card->open, open);
-	pairs_store(&card->on_trial, on_trial);
-	pairs_store(&card->watched, watched);
+	pairs_store(&iface->on_trial, on_trial | iface->on_trial);
+	pairs_store(&iface->open, open);
+	pairs_store(&iface->on_trial, on_trial);
+	pairs_store(&iface->watched, watched);
 }
 
 static void pairs_on_timer(struct lb_timer *timer)
@@ -195,7 +195,7 @@ static void pairs_on_timer(struct lb_timer *timer)
 	bool in_time = __atomic_load_n(&p->shared->until_ns, __ATOMIC_RELAXED) / 1000000 > now_ms;
 	bool awaits = false;
 
-	for (uint32_t in = 0; in < LB_XDP_CARDS_MAX; in++) {
+	for (uint32_t in = 0; in < LB_XDP_IFACES_MAX; in++) {
 		for (uint64_t left = p->known[in].allowed; left; left &= left - 1) {
 			uint32_t pair = lb_xdp_pair(in, (uint32_t)__builtin_ctzll(left));
 
@@ -254,11 +254,11 @@ static void pairs_forget(struct lb_xdp_pairs *p, uint32_t pair)
 	pairs_free_slots(&p->samples.pairs[pair], LB_XDP_DATA);
 }
 
-/* Notes the interface of card <n>. True: it is another one, or may treat frames differently. */
+/* Notes the interface with number <n>. True: it is another one, or may treat frames differently. */
 static bool pairs_is_new(struct lb_xdp_pairs *p, uint32_t n)
 {
-	const struct lb_xdp_interface *i = p->cards[n];
-	struct pairs_card *known = &p->known[n];
+	const struct lb_xdp_interface *i = p->ifaces[n];
+	struct pairs_iface *known = &p->known[n];
 
 	if (!i || (known->ifindex == i->ifindex && known->generation == i->generation))
 		return false;
@@ -267,22 +267,22 @@ static bool pairs_is_new(struct lb_xdp_pairs *p, uint32_t n)
 	return true;
 }
 
-void lb_xdp_pairs_follow_cards(struct lb_xdp_pairs *p, const struct lb_xdp_interface *list,
-			       size_t count)
+void lb_xdp_pairs_follow_ifaces(struct lb_xdp_pairs *p, const struct lb_xdp_interface *list,
+				size_t count)
 {
 	uint64_t fresh = 0;
 
-	for (uint32_t n = 0; n < LB_XDP_CARDS_MAX; n++)
-		p->cards[n] = NULL;
+	for (uint32_t n = 0; n < LB_XDP_IFACES_MAX; n++)
+		p->ifaces[n] = NULL;
 	for (size_t i = 0; i < count; i++)
-		if (list[i].card >= 0)
-			p->cards[list[i].card] = &list[i];
-	for (uint32_t n = 0; n < LB_XDP_CARDS_MAX; n++)
+		if (list[i].number >= 0)
+			p->ifaces[list[i].number] = &list[i];
+	for (uint32_t n = 0; n < LB_XDP_IFACES_MAX; n++)
 		fresh |= (uint64_t)pairs_is_new(p, n) << n;
-	for (uint32_t in = 0; in < LB_XDP_CARDS_MAX; in++) {
+	for (uint32_t in = 0; in < LB_XDP_IFACES_MAX; in++) {
 		uint64_t kept = fresh >> in & 1 ? 0 : p->known[in].allowed & ~fresh, allowed = 0;
 
-		for (uint32_t out = 0; out < LB_XDP_CARDS_MAX; out++) {
+		for (uint32_t out = 0; out < LB_XDP_IFACES_MAX; out++) {
 			if (pairs_barrier(p, in, out))
 				continue;
 			allowed |= 1ull << out;
@@ -296,7 +296,7 @@ void lb_xdp_pairs_follow_cards(struct lb_xdp_pairs *p, const struct lb_xdp_inter
 
 void lb_xdp_pairs_try_again(struct lb_xdp_pairs *p)
 {
-	for (uint32_t in = 0; in < LB_XDP_CARDS_MAX; in++) {
+	for (uint32_t in = 0; in < LB_XDP_IFACES_MAX; in++) {
 		for (uint64_t left = p->known[in].allowed; left; left &= left - 1) {
 			uint32_t pair = lb_xdp_pair(in, (uint32_t)__builtin_ctzll(left));
 

@@ -36,14 +36,14 @@ int lb_xdp_pairs_open(struct lb_xdp_pairs **ret, const struct lb_xdp_pairs_opts 
 void lb_xdp_pairs_close(struct lb_xdp_pairs **p);
 /* Leaves the loop. Another thread may then close the pairs. */
 void lb_xdp_pairs_stop(struct lb_xdp_pairs *p);
-/* Takes the list of lb_xdp_cards_list(), which stays valid until the next call. */
-void lb_xdp_pairs_follow_cards(struct lb_xdp_pairs *p, const struct lb_xdp_interface *list,
-			       size_t count);
+/* Takes the list of lb_xdp_ifaces_list(), which stays valid until the next call. */
+void lb_xdp_pairs_follow_ifaces(struct lb_xdp_pairs *p, const struct lb_xdp_interface *list,
+				size_t count);
 /* Gives the pairs that have failed another trial. */
 void lb_xdp_pairs_try_again(struct lb_xdp_pairs *p);
 /* Opens a pair without a trial, as the previous daemon had it open. It is watched as usual. */
 void lb_xdp_pairs_adopt(struct lb_xdp_pairs *p, uint32_t in, uint32_t out);
-/* <in> and <out> are numbers of cards. *why can follow "as", and is "" for an open pair. */
+/* <in> and <out> are numbers of interfaces. *why can follow "as", and is "" for an open pair. */
 enum lb_xdp_pair_state lb_xdp_pairs_state(const struct lb_xdp_pairs *p, uint32_t in, uint32_t out,
 					  const char **why);
 /* How often a pair has failed. Any thread. */

@@ -21,5 +21,5 @@ static void selftest_on_interface(void *arg, const struct lb_xdp_interface *i)
 
 int lb_xdp_selftest(lb_report_interface_fn print)
 {
-	return lb_xdp_cards_preview(NULL, 0, selftest_on_interface, &print);
+	return lb_xdp_ifaces_preview(NULL, 0, selftest_on_interface, &print);
 }

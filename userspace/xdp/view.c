@@ -11,7 +11,7 @@
 
 struct lb_xdp_interface_view lb_xdp_view_interface(const struct lb_xdp_interface *i)
 {
-	struct lb_xdp_interface_view v = {.at_xdp = i->card >= 0 && !i->why_not_in[0]};
+	struct lb_xdp_interface_view v = {.at_xdp = i->number >= 0 && !i->why_not_in[0]};
 
 	memcpy(v.name, i->name, sizeof(v.name));
 	if (!v.at_xdp)
@@ -50,13 +50,13 @@ static struct lb_xdp_pair_view view_pair(const struct lb_xdp_interface *in,
 					 const struct lb_xdp_interface *out,
 					 const struct lb_xdp_pairs *pairs)
 {
-	struct lb_xdp_pair_view v = {.in_card = (uint32_t)in->card,
-				     .out_card = (uint32_t)out->card};
+	struct lb_xdp_pair_view v = {.in_number = (uint32_t)in->number,
+				     .out_number = (uint32_t)out->number};
 	const char *why;
 
 	memcpy(v.in, in->name, sizeof(v.in));
 	memcpy(v.out, out->name, sizeof(v.out));
-	v.state = lb_xdp_pairs_state(pairs, v.in_card, v.out_card, &why);
+	v.state = lb_xdp_pairs_state(pairs, v.in_number, v.out_number, &why);
 	snprintf(v.why, sizeof(v.why), "%s", why);
 	return v;
 }
@@ -64,19 +64,19 @@ static struct lb_xdp_pair_view view_pair(const struct lb_xdp_interface *in,
 int lb_xdp_view_build(struct lb_xdp_view *ret, const struct lb_xdp_interface *list, size_t count,
 		      const struct lb_xdp_pairs *pairs)
 {
-	const struct lb_xdp_interface *cards[LB_XDP_CARDS_MAX];
+	const struct lb_xdp_interface *ifaces[LB_XDP_IFACES_MAX];
 	size_t n = 0;
 
-	for (size_t i = 0; i < count && n < LB_XDP_CARDS_MAX; i++)
-		if (list[i].card >= 0)
-			cards[n++] = &list[i];
+	for (size_t i = 0; i < count && n < LB_XDP_IFACES_MAX; i++)
+		if (list[i].number >= 0)
+			ifaces[n++] = &list[i];
 	if (view_allocate(ret, count, n * n))
 		return -ENOMEM;
 	for (size_t i = 0; i < count; i++)
 		ret->interfaces[i] = lb_xdp_view_interface(&list[i]);
 	for (size_t in = 0; in < n; in++)
 		for (size_t out = 0; out < n; out++)
-			ret->pairs[in * n + out] = view_pair(cards[in], cards[out], pairs);
+			ret->pairs[in * n + out] = view_pair(ifaces[in], ifaces[out], pairs);
 	return 0;
 }
 

@@ -19,7 +19,7 @@ struct lb_xdp_interface_view {
 
 struct lb_xdp_pair_view {
 	char in[IF_NAMESIZE], out[IF_NAMESIZE];
-	uint32_t in_card, out_card;
+	uint32_t in_number, out_number;
 	enum lb_xdp_pair_state state;
 	char why[LB_XDP_WHY_MAX];
 	enum lb_xdp_pair_state logged; /* the state that the log has told last */
@@ -29,7 +29,7 @@ struct lb_xdp_pair_view {
 struct lb_xdp_view {
 	struct lb_xdp_interface_view *interfaces;
 	size_t interfaces_count;
-	struct lb_xdp_pair_view *pairs; /* of all interfaces that have a card */
+	struct lb_xdp_pair_view *pairs; /* of all interfaces that have a number */
 	size_t pairs_count;
 };
 

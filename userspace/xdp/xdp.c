@@ -1,7 +1,7 @@
 /* SPDX-License-Identifier: MIT */
 /*
  * See xdp.h. The thread may wait seconds for a driver. So it must never hold the lock while it
- * follows the cards, and no other thread but the main thread may wait for it.
+ * follows the interfaces, and no other thread but the main thread may wait for it.
  */
 #include "xdp/xdp.h"
 
@@ -32,7 +32,7 @@ struct xdp_parts {
 	struct lb_xdp_hook *hook;
 	struct lb_host *host;
 	struct lb_xdp_program *program;
-	struct lb_xdp_cards *cards;
+	struct lb_xdp_ifaces *ifaces;
 	struct lb_xdp_hops *hops;
 	struct lb_xdp_pairs *pairs;
 	struct lb_loop *loop;
@@ -68,7 +68,7 @@ static void xdp_set_deadline(struct xdp_parts *p, uint64_t ns)
 				 __ATOMIC_RELEASE);
 }
 
-/* What a counter has gained since *seen. Those of a card begin anew when its number is reused. */
+/* What a counter has gained since *seen. It begins anew when an interface's number is reused. */
 static uint64_t xdp_gain(uint64_t *seen, uint64_t now)
 {
 	uint64_t gain = now >= *seen ? now - *seen : now;
@@ -85,8 +85,8 @@ static void xdp_collect(struct xdp_parts *p)
 	for (const struct lb_xdp_pair_view *i = v->pairs; i < v->pairs + v->pairs_count; i++)
 		lb_xdp_counts_add_packets(
 			c, i->in, i->out,
-			xdp_gain(&p->sent[lb_xdp_pair(i->in_card, i->out_card)],
-				 lb_xdp_program_sent(p->program, i->in_card, i->out_card)));
+			xdp_gain(&p->sent[lb_xdp_pair(i->in_number, i->out_number)],
+				 lb_xdp_program_sent(p->program, i->in_number, i->out_number)));
 	for (enum lb_xdp_pass i = 0; i < LB_XDP_PASS_MAX_; i++)
 		c->passed[i] += xdp_gain(&p->passed[i], lb_xdp_program_passed(p->program, i));
 	c->fallbacks += xdp_gain(&p->fallbacks, lb_xdp_pairs_fallbacks(p->pairs));
@@ -98,7 +98,7 @@ static void xdp_collect(struct xdp_parts *p)
 static void xdp_publish(struct xdp_parts *p)
 {
 	const struct lb_xdp_interface *list;
-	size_t count = lb_xdp_cards_list(p->cards, &list);
+	size_t count = lb_xdp_ifaces_list(p->ifaces, &list);
 	struct lb_xdp *x = p->x;
 	struct lb_xdp_view view;
 
@@ -130,11 +130,11 @@ static bool xdp_follow(struct xdp_parts *p, unsigned int subjects)
 	/* An interface may be about to lose its name or its number. */
 	if (subjects & LB_CHANGE_LINKS)
 		xdp_collect_now(p);
-	if (!lb_xdp_cards_follow(p->cards, subjects))
+	if (!lb_xdp_ifaces_follow(p->ifaces, subjects))
 		return false;
-	count = lb_xdp_cards_list(p->cards, &list);
-	lb_xdp_hops_follow_cards(p->hops);
-	lb_xdp_pairs_follow_cards(p->pairs, list, count);
+	count = lb_xdp_ifaces_list(p->ifaces, &list);
+	lb_xdp_hops_follow_ifaces(p->hops);
+	lb_xdp_pairs_follow_ifaces(p->pairs, list, count);
 	xdp_publish(p);
 	xdp_collect_now(p);
 	return true;
@@ -210,7 +210,7 @@ static void xdp_parts_free(struct xdp_parts **parts)
 	xdp_stop(p, 0);
 	lb_gateways_follow_hints(&p->host->gateways, false);
 	lb_xdp_pairs_close(&p->pairs);
-	lb_xdp_cards_close(&p->cards);
+	lb_xdp_ifaces_close(&p->ifaces);
 	lb_xdp_program_close(&p->program);
 	free(p);
 }
@@ -227,7 +227,7 @@ static int xdp_parts_open(struct xdp_parts *p, struct lb_graft_table *grafts, ch
 	if (!err)
 		err = lb_host_subscribe(p->host, p->loop, &p->changes);
 	if (!err)
-		err = lb_xdp_cards_open(&p->cards, p->program, p->hook, grafts);
+		err = lb_xdp_ifaces_open(&p->ifaces, p->program, p->hook, grafts);
 	if (!err)
 		err = lb_xdp_hops_open(&p->hops, p->program, p->host->opts.watch);
 	if (err)
@@ -365,7 +365,7 @@ void lb_xdp_adopt_pair(struct lb_xdp *x, const char *in, const char *out)
 	lb_thread_pause(x->thread);
 	pair = lb_xdp_view_find_pair(&x->view, in, out);
 	if (pair && pair->state == LB_XDP_PAIR_UNTRIED)
-		lb_xdp_pairs_adopt(x->parts->pairs, pair->in_card, pair->out_card);
+		lb_xdp_pairs_adopt(x->parts->pairs, pair->in_number, pair->out_number);
 	lb_thread_resume(x->thread);
 }
 

@@ -53,10 +53,10 @@ static const char *look(enum lb_xdp_pair_state state)
 
 static int begin(void **state)
 {
-	list[0] = (struct lb_xdp_interface){.name = "a", .card = 5};
-	list[1] =
-		(struct lb_xdp_interface){.name = "lo", .card = -1, .why_not_in = "it is loopback"};
-	list[2] = (struct lb_xdp_interface){.name = "b", .card = 6};
+	list[0] = (struct lb_xdp_interface){.name = "a", .number = 5};
+	list[1] = (struct lb_xdp_interface){
+		.name = "lo", .number = -1, .why_not_in = "it is loopback"};
+	list[2] = (struct lb_xdp_interface){.name = "b", .number = 6};
 	look(LB_XDP_PAIR_UNTRIED);
 	return 0;
 }

@@ -54,13 +54,13 @@ int lb_admit_load_xdp(struct lb_admit *a)
 	static const struct lb_object_map maps[] = {{"lb_admit_resets", .unshared = true}, {}};
 	char detail[128];
 
-	if (a->cards_fd >= 0 || a->xdp_err)
+	if (a->ifaces_fd >= 0 || a->xdp_err)
 		return a->xdp_err;
 	a->xdp = LB_OBJECT_OPEN(&a->xdp_object, xdp_admit);
 	lb_object_share(&a->xdp_object, &a->tc_object);
 	a->xdp_err = lb_object_load(&a->xdp_object, maps, detail, sizeof(detail));
 	if (!a->xdp_err)
-		a->cards_fd = bpf_map__fd(a->xdp->maps.lb_admit_cards);
+		a->ifaces_fd = bpf_map__fd(a->xdp->maps.lb_admit_cards);
 	return a->xdp_err;
 }
 
@@ -74,7 +74,7 @@ int lb_admit_open(struct lb_admit **ret, const struct lb_admit_opts *opts,
 	*report = (struct lb_admit_report){};
 	if (!a)
 		return LB_REFUSE(report, LB_WHY_LOAD, -ENOMEM);
-	a->cards_fd = -1;
+	a->ifaces_fd = -1;
 	pthread_mutex_init(&a->lock, NULL);
 	a->mode = opts->mode;
 	a->beside = opts->beside;

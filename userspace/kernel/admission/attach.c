@@ -47,18 +47,18 @@ static bool admit_pays(const struct lb_netlink_iface *i, char *reason, size_t si
 	return false;
 }
 
-void lb_admit_set_card(struct lb_admit *a, uint32_t ifindex, const uint8_t mac[6])
+void lb_admit_set_iface(struct lb_admit *a, uint32_t ifindex, const uint8_t mac[6])
 {
-	struct lb_admit_card card = {.interface = ifindex};
-	uint32_t at = ifindex % LB_ADMIT_CARDS_MAX;
+	struct lb_admit_card iface = {.interface = ifindex};
+	uint32_t at = ifindex % LB_ADMIT_IFACES_MAX;
 
-	memcpy(card.mac, mac, sizeof(card.mac));
+	memcpy(iface.mac, mac, sizeof(iface.mac));
 	/*
 	 * Without this entry the XDP program lets everything pass, and the daemon refuses the
 	 * clients itself.
 	 */
-	if (a->cards_fd >= 0)
-		(void)bpf_map_update_elem(a->cards_fd, &at, &card, BPF_ANY);
+	if (a->ifaces_fd >= 0)
+		(void)bpf_map_update_elem(a->ifaces_fd, &at, &iface, BPF_ANY);
 }
 
 /*
@@ -154,7 +154,7 @@ static int admit_attach_one(void *arg, const struct lb_netlink_iface *i, bool wa
 		attachment.wants_xdp =
 			admit_wants_xdp(a, i, attachment.reason, sizeof(attachment.reason));
 	if (!old && attachment.wants_xdp && !admit_attach_xdp(a, &attachment))
-		lb_admit_set_card(a, i->ifindex, i->mac);
+		lb_admit_set_iface(a, i->ifindex, i->mac);
 	if (attachment.at == LB_ADMIT_AT_TC)
 		r = admit_attach_tc(a, &attachment);
 	if (r)
@@ -206,16 +206,16 @@ static void admit_forget_gone(struct lb_admit *a)
 }
 
 /* Updates the MAC addresses that the XDP program knows, because they may have changed. */
-static void admit_refresh_cards(struct lb_admit *a)
+static void admit_refresh_ifaces(struct lb_admit *a)
 {
-	int seen = a->cards_fd < 0 ? 0 : lb_netlink_ifaces(a->seen, LB_LINKS_MAX);
+	int seen = a->ifaces_fd < 0 ? 0 : lb_netlink_ifaces(a->seen, LB_LINKS_MAX);
 
 	for (int i = 0; i < seen; i++) {
 		const struct lb_admit_attachment *attachment =
 			admit_attachment_of(a, a->seen[i].ifindex);
 
 		if (attachment && attachment->at != LB_ADMIT_AT_TC)
-			lb_admit_set_card(a, attachment->ifindex, a->seen[i].mac);
+			lb_admit_set_iface(a, attachment->ifindex, a->seen[i].mac);
 	}
 }
 
@@ -224,7 +224,7 @@ bool lb_admit_follow(struct lb_admit *a)
 	if (!lb_links_follow(a->links))
 		return false;
 	admit_forget_gone(a);
-	admit_refresh_cards(a);
+	admit_refresh_ifaces(a);
 	return true;
 }
 
@@ -242,7 +242,7 @@ static void admit_check_one(struct lb_admit *a, const struct lb_admit_attachment
 		return;
 	admit_remember(a, &now);
 	admit_log(&now);
-	admit_refresh_cards(a);
+	admit_refresh_ifaces(a);
 	if (was_at_tc)
 		(void)lb_tc_detach(now.ifindex, LB_ADMIT_PRIORITY, a->handle);
 }

@@ -46,7 +46,7 @@ struct lb_admit {
 	struct lb_links *links;
 	struct xdp_admit *xdp;
 	struct lb_netlink_iface *seen; /* LB_LINKS_MAX, scratch */
-	int cards_fd;                  /* lb_admit_cards; -1: XDP is not loaded */
+	int ifaces_fd;                 /* lb_admit_cards; -1: XDP is not loaded */
 	int xdp_err;                   /* why it cannot be loaded */
 	struct lb_xdp_hook *hook;
 	bool insists; /* the configuration asks for XDP explicitly */
@@ -69,7 +69,7 @@ int lb_admit_load_xdp(struct lb_admit *a);
 int lb_admit_attach_open(struct lb_admit *a);
 void lb_admit_attach_close(struct lb_admit *a);
 /* Tells the XDP program that frames for <mac> that arrive over <ifindex> are for this host. */
-void lb_admit_set_card(struct lb_admit *a, uint32_t ifindex, const uint8_t mac[6]);
+void lb_admit_set_iface(struct lb_admit *a, uint32_t ifindex, const uint8_t mac[6]);
 
 /* --- sweep.c ---------------------------------------------------------------------------------- */
 

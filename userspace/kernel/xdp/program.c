@@ -126,7 +126,7 @@ int lb_xdp_program_clear_sent(const struct lb_xdp_program *p, uint32_t number)
 	LB_AUTO_FREE uint64_t *zeros = cpus > 0 ? calloc((size_t)cpus, sizeof(*zeros)) : NULL;
 	int err = zeros ? 0 : -ENOMEM;
 
-	for (uint32_t i = 0; i < 2 * LB_XDP_CARDS_MAX && !err; i++) {
+	for (uint32_t i = 0; i < 2 * LB_XDP_IFACES_MAX && !err; i++) {
 		uint32_t pair = i % 2 ? lb_xdp_pair(number, i / 2) : lb_xdp_pair(i / 2, number);
 
 		err = bpf_map_update_elem(fd, &pair, zeros, BPF_ANY);

@@ -33,7 +33,7 @@ const struct lb_object *lb_xdp_program_object(const struct lb_xdp_program *p);
 /* The descriptor of the map <name>, also of one that the graft table has; -1: there is none. */
 int lb_xdp_program_map_fd(const struct lb_xdp_program *p, const char *name);
 
-/* Lets frames for card <number> leave by <ifindex>; 0: by none. 0 or -errno. */
+/* Lets frames for interface <number> leave by <ifindex>; 0: by none. 0 or -errno. */
 int lb_xdp_program_set_port(const struct lb_xdp_program *p, uint32_t number, uint32_t ifindex);
 
 /* Keeps a copy of the descriptor of lb_udp_flows, which xdp_udp uses. 0 or -errno. */
@@ -42,10 +42,10 @@ int lb_xdp_program_set_udp_flows(struct lb_xdp_program *p, int map_fd);
 int lb_xdp_program_read_udp_flow(const struct lb_xdp_program *p, uint32_t entry,
 				 struct lb_udp_flow *ret);
 
-/* Packets so far. Any thread. <in> and <out> are numbers of cards. */
+/* Packets so far. Any thread. <in> and <out> are numbers of interfaces. */
 uint64_t lb_xdp_program_sent(const struct lb_xdp_program *p, uint32_t in, uint32_t out);
 uint64_t lb_xdp_program_passed(const struct lb_xdp_program *p, enum lb_xdp_pass why);
-/* Sets the packets from and to card <number> to 0. 0 or -errno. */
+/* Sets the packets from and to interface <number> to 0. 0 or -errno. */
 int lb_xdp_program_clear_sent(const struct lb_xdp_program *p, uint32_t number);
 
 #endif
