@@ -366,7 +366,7 @@ static __always_inline __u32 nat_take_entry(struct __sk_buff *skb, struct nat_sc
 	return why;
 }
 
-/* Begins the flow of the copy in <r>. Its place at the backend is counted already. */
+/* Begins the flow of the copy in <r>. Its slot at the backend is counted already. */
 static __always_inline int nat_begin(struct __sk_buff *skb, struct nat_scratch *r,
 				     struct lb_nat_config *c, __u64 now)
 {

@@ -23,7 +23,7 @@ struct lb_worker {
 	struct lb_worker_opts opts;
 	struct lb_flow_env env;
 	struct lb_list listeners;
-	size_t rules_count; /* atomic; later places of opts.rules are not in service */
+	size_t rules_count; /* atomic; later elements of opts.rules are not in service */
 	struct lb_watch ring;
 	struct lb_timer stalled;
 	struct lb_thread thread;
@@ -177,7 +177,7 @@ int lb_worker_new(struct lb_worker **ret, const struct lb_worker_opts *opts)
 	env->account.log_line = opts->log_line ? worker_log_line : NULL;
 	env->carrier.worker = opts->index;
 	env->carrier.scratch = malloc(LB_SCRATCH_BYTES);
-	/* calloc() does not touch the pages of unused places, so those cost no memory. */
+	/* calloc() does not touch the pages of unused elements, so those cost no memory. */
 	env->account.counters = calloc(opts->rules_max, sizeof(*env->account.counters));
 	if (!env->carrier.scratch || !env->account.counters)
 		return -ENOMEM;

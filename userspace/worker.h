@@ -110,7 +110,7 @@ void lb_workers_do(struct lb_worker *const *workers, uint32_t count,
 /* Returns when each worker has handled all earlier messages. */
 void lb_workers_sync(struct lb_worker *const *workers, uint32_t count);
 /*
- * Sets how many places of lb_worker_opts.rules may hold rules in service. No thread may collect
+ * Sets how many elements of lb_worker_opts.rules may hold rules in service. No thread may collect
  * counters during this call.
  */
 void lb_worker_set_rules(struct lb_worker *w, size_t count);

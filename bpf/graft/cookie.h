@@ -41,8 +41,8 @@ static __always_inline bool cookie_concerns(const struct packet *p)
 	return !p->leg && p->f.th.ack && !p->f.th.syn && !p->f.th.rst;
 }
 
-/* The place of the backend's numbers among the avoided distances. From COOKIE_ZONE on: none. */
-static __always_inline __u32 cookie_place(const struct lb_graft *g, __u32 seq, __u32 ack)
+/* The offset of the backend's numbers among the avoided distances. From COOKIE_ZONE on: none. */
+static __always_inline __u32 cookie_offset(const struct lb_graft *g, __u32 seq, __u32 ack)
 {
 	return ack - seq - LB_GRAFT_COOKIE(&g->leg[0])->distance + COOKIE_SLACK;
 }
@@ -73,33 +73,33 @@ static __always_inline bool cookie_is_guess(const struct packet *p, const struct
  */
 static __always_inline void cookie_move_bare(struct lb_graft *g, __u32 *seq, __u32 *ack)
 {
-	__u32 ahead = LB_GRAFT_COOKIE(&g->leg[0])->ahead, edge = g->leg[1].edge, place;
+	__u32 ahead = LB_GRAFT_COOKIE(&g->leg[0])->ahead, edge = g->leg[1].edge, offset;
 	bool probes = (__s32)(*seq - g->leg[1].ack_max) < 0;
 
 	if (!probes && ahead && ahead - *seq <= COOKIE_LEAD_MAX)
 		*seq = ahead;
-	place = cookie_place(g, *seq, *ack);
-	if (place >= COOKIE_ZONE)
+	offset = cookie_offset(g, *seq, *ack);
+	if (offset >= COOKIE_ZONE)
 		return;
 	if (probes) {
-		*seq -= COOKIE_ZONE - place;
-	} else if ((__s32)(edge - *seq) > (__s32)place) {
-		*seq += place + 1;
+		*seq -= COOKIE_ZONE - offset;
+	} else if ((__s32)(edge - *seq) > (__s32)offset) {
+		*seq += offset + 1;
 		LB_GRAFT_COOKIE(&g->leg[0])->ahead = *seq;
 	} else {
-		*ack -= place + 1;
+		*ack -= offset + 1;
 	}
 }
 
 /* By how much a packet with data or a FIN must lower its ACK, so that none of its segments fits. */
-static __always_inline __u32 cookie_excess(__u32 place, __u32 payload, __u32 gso_size)
+static __always_inline __u32 cookie_excess(__u32 offset, __u32 payload, __u32 gso_size)
 {
-	if (place >= COOKIE_ZONE + (gso_size ? payload : 0))
+	if (offset >= COOKIE_ZONE + (gso_size ? payload : 0))
 		return 0;
 	if (gso_size <= COOKIE_ZONE)
-		return place + 1;
-	place %= gso_size;
-	return place < COOKIE_ZONE ? place + 1 : 0;
+		return offset + 1;
+	offset %= gso_size;
+	return offset < COOKIE_ZONE ? offset + 1 : 0;
 }
 
 /*
@@ -115,7 +115,7 @@ __noinline int cookie_avoid(struct packet *p, struct lb_graft *g, __u32 gso_size
 	seq = bpf_ntohl(p->f.th.seq);
 	ack = bpf_ntohl(p->f.th.ack_seq);
 	if (cookie_has_content(p)) {
-		excess = cookie_excess(cookie_place(g, seq, ack), p->payload, gso_size);
+		excess = cookie_excess(cookie_offset(g, seq, ack), p->payload, gso_size);
 	} else {
 		if (g->leg[1].flags & LB_GRAFT_HEADER_RESET) {
 			seq = g->leg[1].ack_max - 1;
@@ -140,8 +140,8 @@ __noinline int cookie_needs_tc(const struct packet *p, const struct lb_graft *g)
 		return false;
 	return cookie_is_guess(p, g) ||
 	       (cookie_has_content(p) &&
-		cookie_place(g, bpf_ntohl(p->f.th.seq) + g->leg[0].seq_shift,
-			     bpf_ntohl(p->f.th.ack_seq) + g->leg[0].ack_shift) < COOKIE_ZONE);
+		cookie_offset(g, bpf_ntohl(p->f.th.seq) + g->leg[0].seq_shift,
+			      bpf_ntohl(p->f.th.ack_seq) + g->leg[0].ack_shift) < COOKIE_ZONE);
 }
 
 #endif

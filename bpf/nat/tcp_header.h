@@ -3,8 +3,8 @@
  * The PROXY header of a flow on the path `nat`: what tc_graft does with the flow's packets until
  * the backend has acknowledged the header. See HEADER in include/lb/nat.h.
  *
- * The header has a fixed place in the stream, so TCP delivers it once however often it is sent. A
- * program has no timer and cannot allocate a packet. So a packet of either peer turns into the
+ * The header has a fixed position in the stream, so TCP delivers it once however often it is sent.
+ * A program has no timer and cannot allocate a packet. So a packet of either peer turns into the
  * header (nat/tcp_header_send.h): when the header is lost, one of them repeats something.
  *
  * Until the header is acknowledged, the client gets nothing from the backend but resets. All other

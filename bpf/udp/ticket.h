@@ -59,7 +59,7 @@ static __always_inline struct udp_ticket *udp_ticket_of(__u64 id)
 	return udp_element_of(&lb_udp_tickets, (id >> 32) % UDP_TICKETS);
 }
 
-/* Step 1. False: the ticket's place is taken, or there is no copy. */
+/* Step 1. False: the ticket's element is taken, or there is no copy. */
 static __always_inline bool udp_issue_ticket(struct __sk_buff *skb, const struct udp_packet *p,
 					     const struct lb_udp_served *served, __u64 now_ns)
 {

@@ -15,8 +15,8 @@
  * go at the same moment. The excess is charged too, and the next bytes wait for it.
  *
  * A flow that must wait charges its next few bytes beforehand. The value of <tat> before that
- * addition is its place in the queue: the flow may move the bytes from that time, plus their cost,
- * minus the burst, on. All other flows see a later <tat> and wait behind it.
+ * addition is its position in the queue: the flow may move the bytes from that time, plus their
+ * cost, minus the burst, on. All other flows see a later <tat> and wait behind it.
  *
  * A charge is rounded to the nearest ns: a million charges per second are off by 0.05 % at most.
  */

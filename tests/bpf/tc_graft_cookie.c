@@ -47,7 +47,7 @@ static struct numbers moved(const struct segment *s, uint32_t gso_size)
 	return (struct numbers){seq - plain.seq, ack - plain.ack};
 }
 
-static void data_keeps_its_place_and_a_bare_ack_its_news(void **state)
+static void data_keeps_its_position_and_a_bare_ack_its_news(void **state)
 {
 	sandbox_required();
 	for (unsigned int kind = 0; kind < 16; kind++)
@@ -148,7 +148,7 @@ static void after_its_reset_a_backend_gets_only_probes_until_it_speaks(void **st
 int main(void)
 {
 	const struct CMUnitTest tests[] = {
-		cmocka_unit_test(data_keeps_its_place_and_a_bare_ack_its_news),
+		cmocka_unit_test(data_keeps_its_position_and_a_bare_ack_its_news),
 		cmocka_unit_test(no_segment_of_a_joined_packet_fits),
 		cmocka_unit_test(bare_acks_never_go_back_or_beyond_the_window),
 		cmocka_unit_test(a_probe_stays_a_probe),

@@ -88,7 +88,7 @@ static void a_handshake_reaches_the_backend_and_the_client(void **state)
 	}
 }
 
-static void a_flow_that_both_close_is_recorded_and_gives_back_its_place(void **state)
+static void a_flow_that_both_close_is_recorded_and_gives_back_its_slot(void **state)
 {
 	for (int ipv6 = 0; ipv6 < 2; ipv6++) {
 		struct segment out;
@@ -828,7 +828,7 @@ int main(void)
 {
 	const struct CMUnitTest tests[] = {
 		cmocka_unit_test(a_handshake_reaches_the_backend_and_the_client),
-		cmocka_unit_test(a_flow_that_both_close_is_recorded_and_gives_back_its_place),
+		cmocka_unit_test(a_flow_that_both_close_is_recorded_and_gives_back_its_slot),
 		cmocka_unit_test(a_refusal_becomes_the_syn_to_the_next_backend),
 		cmocka_unit_test(when_all_backends_refuse_so_does_the_path),
 		cmocka_unit_test(a_client_with_tries_left_goes_to_the_listener_with_its_own_syn),

@@ -143,7 +143,7 @@ static void a_stamp_admits_no_other_syn(void **state)
 			give_ticket(&others[i]);
 			assert_int_equal(run_copy(&others[i]).code, TC_ACT_SHOT);
 		}
-		/* A stamp holds no place: its copy may get lost. */
+		/* A stamp holds no slot: its copy may get lost. */
 		assert_flows(0);
 		assert_int_equal(run_copy(&s).code, TC_ACT_REDIRECT);
 		assert_flows(1);

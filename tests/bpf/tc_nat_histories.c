@@ -25,7 +25,7 @@
 #define STEPS        70u
 #define CLIENT_PORTS 3u
 #define PORTS        (PORT_MAX - PORT_MIN + 1)
-#define PLACES       (2 * PORTS) /* each port under our address, and under the client's */
+#define SOURCES      (2 * PORTS) /* each port under our address, and under the client's */
 #define GIVEN        12u         /* pairs that the programs have */
 #define FLYING_MAX   48u
 #define FIRST_PORT   40000u
@@ -110,9 +110,9 @@ static struct history {
 	bool shares;                   /* a cluster shares the limits, at least at first */
 	uint32_t next_isn;
 	uint64_t passed_ns;
-	struct peer clients[CLIENT_PORTS], servers[BACKENDS][PLACES];
-	uint16_t opened_by[BACKENDS][PLACES]; /* tag of the last SYN that the program sent there */
-	struct stream streams[BACKENDS][PLACES];
+	struct peer clients[CLIENT_PORTS], servers[BACKENDS][SOURCES];
+	uint16_t opened_by[BACKENDS][SOURCES]; /* tag of the last SYN that the program sent there */
+	struct stream streams[BACKENDS][SOURCES];
 	enum temper tempers[BACKENDS];
 	uint32_t failures[BACKENDS][LB_NAT_FAILURE_MAX_]; /* that it has really had */
 	struct connection connections[STEPS];
@@ -196,7 +196,7 @@ static bool has_clients_address(const struct end *e)
 }
 
 /* Which of a backend's connections comes from <e>. */
-static uint32_t place_of(const struct end *e)
+static uint32_t source_index(const struct end *e)
 {
 	return e->port - PORT_MIN + (has_clients_address(e) ? PORTS : 0);
 }
@@ -253,7 +253,7 @@ static void arrive(const struct segment *s)
 {
 	bool to_client = is_client(&s->to);
 	struct peer *p = to_client ? &h.clients[s->to.port - FIRST_PORT]
-				   : &h.servers[backend_at(&s->to)][place_of(&s->from)];
+				   : &h.servers[backend_at(&s->to)][source_index(&s->from)];
 
 	if (!to_client && s->flags == SYN && server_takes_syn(p, h.tempers[backend_at(&s->to)])) {
 		server_on_syn(p, s);
@@ -374,7 +374,7 @@ static void judge_output(const struct segment *s)
 	if (is_client(&s->to))
 		own = c && c->port == s->to.port - FIRST_PORT;
 	else
-		own = c && h.opened_by[backend_at(&s->to)][place_of(&s->from)] == s->window;
+		own = c && h.opened_by[backend_at(&s->to)][source_index(&s->from)] == s->window;
 	require(LAW_STRANGER, own || !s->payload);
 	if (own && !is_client(&s->to) && (s->flags & (SYN | RST | ACK)) == ACK)
 		c->completed = true;
@@ -387,7 +387,7 @@ static void judge_source(const struct segment *s)
 {
 	uint32_t b = backend_at(&s->to);
 
-	if (h.opened_by[b][place_of(&s->from)] != s->window)
+	if (h.opened_by[b][source_index(&s->from)] != s->window)
 		require(LAW_SOURCE,
 			has_clients_address(&s->from) == lb_nat_lease(nat, b)->transparent);
 	for (uint32_t pair = 0; pair < GIVEN; pair++) {
@@ -427,7 +427,7 @@ static void note_version(struct connection *c)
 /* The SYN <s> goes to a backend, which must get the header that the daemon would write. */
 static void expect_header(const struct segment *s)
 {
-	struct stream *stream = &h.streams[backend_at(&s->to)][place_of(&s->from)];
+	struct stream *stream = &h.streams[backend_at(&s->to)][source_index(&s->from)];
 	struct connection *c = connection_of(s);
 	const struct peer *p = &h.clients[c->port];
 	const struct lb_proxy_header of = {addr_of(h.ipv6, &p->own), addr_of(h.ipv6, &p->other)};
@@ -440,16 +440,16 @@ static void expect_header(const struct segment *s)
 	memcpy(stream->header, text, stream->header_len);
 }
 
-/* Judges the place and the bytes of <out> in a backend's stream. True: it is of the header. */
+/* Judges the position and the bytes of <out> in a backend's stream. True: it is of the header. */
 static bool judge_stream(const struct run *r, const struct segment *out)
 {
-	const struct stream *stream = &h.streams[backend_at(&out->to)][place_of(&out->from)];
+	const struct stream *stream = &h.streams[backend_at(&out->to)][source_index(&out->from)];
 	const struct segment *in = &r->packet.s;
 	uint32_t at = out->seq - stream->first;
 
 	if (!out->payload && !(out->flags & FIN))
 		return false;
-	if (h.opened_by[backend_at(&out->to)][place_of(&out->from)] != out->window)
+	if (h.opened_by[backend_at(&out->to)][source_index(&out->from)] != out->window)
 		return false;
 	if (at >= stream->header_len) {
 		require(LAW_HEADER,
@@ -533,7 +533,7 @@ static void run_finish(const struct run *r, bool syns)
 	if (out.flags == SYN) {
 		judge_source(&out);
 		expect_header(&out);
-		h.opened_by[backend_at(&out.to)][place_of(&out.from)] = out.window;
+		h.opened_by[backend_at(&out.to)][source_index(&out.from)] = out.window;
 	}
 	if (is_client(&out.to) && !is_client(&in->from))
 		judge_ack(&out);

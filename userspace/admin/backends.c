@@ -180,7 +180,7 @@ bool lb_backend_is_called(const struct lb_backend *b, const char *name)
 	return backends_match(b, name) != NOT_MEANT || backends_match_server(b, name) != NOT_MEANT;
 }
 
-/* Whether the entry of the backend in place <i> has an earlier backend, which stands for both. */
+/* Whether the entry of the backend at <i> has an earlier backend, which stands for both. */
 static bool backends_is_again(const struct target *t, uint32_t i)
 {
 	for (uint32_t j = 0; j < i; j++)

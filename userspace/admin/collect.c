@@ -100,7 +100,7 @@ bool lb_admin_is_wanted(const struct lb_admin_request *r, const struct lb_flow_s
 	return !r->by_client || collect_is_from(r, &f->client);
 }
 
-static struct lb_flow_snapshot *collect_next_place(struct lb_collection *c, struct share *share)
+static struct lb_flow_snapshot *collect_next_snapshot(struct lb_collection *c, struct share *share)
 {
 	struct chunk *chunk = share->last;
 
@@ -125,22 +125,22 @@ static struct lb_flow_snapshot *collect_next_place(struct lb_collection *c, stru
 static void collect_keep(struct lb_collection *c, struct share *share,
 			 const struct lb_flow_snapshot *f)
 {
-	struct lb_flow_snapshot *place = collect_next_place(c, share);
+	struct lb_flow_snapshot *kept = collect_next_snapshot(c, share);
 	const char *rule = collect_keep_name(share, f->rule);
 	const char *of = f->of ? collect_keep_name(share, f->of) : NULL;
 	const char *backend = f->backend ? collect_keep_name(share, f->backend) : NULL;
 	const char *name = f->backend_name ? collect_keep_name(share, f->backend_name) : NULL;
 
-	if (!place || !rule || (f->of && !of) || (f->backend && !backend) ||
+	if (!kept || !rule || (f->of && !of) || (f->backend && !backend) ||
 	    (f->backend_name && !name)) {
 		share->missing++;
 		return;
 	}
-	*place = *f;
-	place->rule = rule;
-	place->of = of;
-	place->backend = backend;
-	place->backend_name = name;
+	*kept = *f;
+	kept->rule = rule;
+	kept->of = of;
+	kept->backend = backend;
+	kept->backend_name = name;
 	share->last->count++;
 }
 

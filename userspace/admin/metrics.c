@@ -27,7 +27,7 @@
 #include "tls/tls.h"
 
 /* A rule, or an SNI route: a route has backends and a queue of its own, but no counters. */
-struct place {
+struct subject {
 	const struct lb_rule *rule;
 	const struct lb_counters *sums;
 	struct lb_pool_row *backends;
@@ -38,17 +38,17 @@ struct view {
 	FILE *out;
 	const struct lb_service *service;
 	enum lb_metrics_detail detail; /* never LB_METRICS_DETAIL_AUTO */
-	struct place *places;
+	struct subject *subjects;
 	size_t count;
 };
 
 static const char *const directions[] = {"up", "down"};
 
-#define for_each_place(v, p) \
-	for (const struct place *p = (v)->places; p < (v)->places + (v)->count; p++)
+#define for_each_subject(v, p) \
+	for (const struct subject *p = (v)->subjects; p < (v)->subjects + (v)->count; p++)
 
-#define for_each_rule(v, p)   \
-	for_each_place (v, p) \
+#define for_each_rule(v, p)     \
+	for_each_subject (v, p) \
 		if (!p->rule->of)
 
 /*
@@ -60,14 +60,14 @@ static bool metrics_shows(const struct view *v, uint64_t value)
 	return value || v->detail == LB_METRICS_DETAIL_ALL;
 }
 
-static const char *metrics_name(const struct place *p)
+static const char *metrics_name(const struct subject *p)
 {
 	return p->rule->config->name;
 }
 
 /* --- rules ------------------------------------------------------------------------------------ */
 
-static uint64_t metrics_counter(const struct place *p, size_t offset)
+static uint64_t metrics_counter(const struct subject *p, size_t offset)
 {
 	return *(const uint64_t *)((const char *)p->sums + offset);
 }
@@ -130,7 +130,7 @@ static const char *metrics_side(unsigned int i)
 static void metrics_queues(const struct view *v)
 {
 	lb_metric_head(v->out, LB_METRIC_QUEUE);
-	for_each_place (v, p) {
+	for_each_subject (v, p) {
 		uint32_t waiting = lb_service_queued(p->rule);
 
 		if (p->rule->config->queue.max || metrics_shows(v, waiting))
@@ -142,7 +142,7 @@ static void metrics_queues(const struct view *v)
 static void metrics_sticky(const struct view *v, enum lb_metric m)
 {
 	lb_metric_head(v->out, m);
-	for_each_place (v, p) {
+	for_each_subject (v, p) {
 		struct lb_sticky_counts n;
 
 		if (!p->rule->config->sticky.enabled)
@@ -288,7 +288,7 @@ static void metrics_bandwidth(const struct view *v)
 
 /* --- TLS -------------------------------------------------------------------------------------- */
 
-static void metrics_handshakes(const struct view *v, const struct place *p, unsigned int side)
+static void metrics_handshakes(const struct view *v, const struct subject *p, unsigned int side)
 {
 	static const char *const results[] = {"full", "resumed", "failed"};
 	bool has_tls = side ? p->rule->backend_tls != NULL : p->rule->tls != NULL;
@@ -324,7 +324,7 @@ static void metrics_tls(const struct view *v)
 	}
 }
 
-static void metrics_expiries(const struct view *v, const struct place *p, const char *block,
+static void metrics_expiries(const struct view *v, const struct subject *p, const char *block,
 			     const struct lb_expiries *expiries)
 {
 	char key[384]; /* may have the host name of a backend in it */
@@ -339,7 +339,7 @@ static void metrics_expiries(const struct view *v, const struct place *p, const 
 	}
 }
 
-static void metrics_check_expiries(const struct view *v, const struct place *p)
+static void metrics_check_expiries(const struct view *v, const struct subject *p)
 {
 	const struct lb_check_contexts *set = p->rule->check_tls;
 
@@ -365,7 +365,7 @@ static void metrics_files(const struct view *v)
 /* --- backends --------------------------------------------------------------------------------- */
 
 #define for_each_backend(v, p, b)                               \
-	for_each_place (v, p)                                   \
+	for_each_subject (v, p)                                 \
 		for (const struct lb_pool_row *b = p->backends; \
 		     b < p->backends + p->backends_count; b++)
 
@@ -520,7 +520,7 @@ static const char *const admit_verdicts[] = {
 };
 
 /* Writes how many clients of a rule the BPF programs refused, for each hook. */
-static void metrics_kernel_refusals(const struct view *v, const struct place *p)
+static void metrics_kernel_refusals(const struct view *v, const struct subject *p)
 {
 	struct lb_admit *admit = p->rule->admit;
 
@@ -648,20 +648,20 @@ static bool metrics_is_wanted(const struct lb_metrics_selection *selection,
 }
 
 /* Finds the selected rules and SNI routes, and reads their backends. Returns 0 or -ENOMEM. */
-static int metrics_find_places(struct view *v, const struct lb_service *s,
-			       const struct lb_metrics_selection *selection,
-			       const struct lb_counters *sums)
+static int metrics_find_subjects(struct view *v, const struct lb_service *s,
+				 const struct lb_metrics_selection *selection,
+				 const struct lb_counters *sums)
 {
 	const struct lb_rule *rules;
 	size_t count = lb_service_rules(s, &rules);
 
 	for (size_t i = 0; i < count; i++) {
-		struct place *p = &v->places[v->count];
+		struct subject *p = &v->subjects[v->count];
 		int err;
 
 		if (!lb_service_stands_for_name(s, i) || !metrics_is_wanted(selection, &rules[i]))
 			continue;
-		*p = (struct place){.rule = &rules[i], .sums = &sums[i]};
+		*p = (struct subject){.rule = &rules[i], .sums = &sums[i]};
 		err = lb_pool_rows(rules[i].pool, &p->backends, &p->backends_count);
 		if (err)
 			return err;
@@ -675,7 +675,7 @@ static enum lb_metrics_detail metrics_choose_detail(const struct view *v)
 {
 	size_t backends = 0;
 
-	for_each_place (v, p)
+	for_each_subject (v, p)
 		backends += p->backends_count;
 	if (backends <= LB_METRICS_BACKENDS_ALL)
 		return LB_METRICS_DETAIL_ALL;
@@ -689,10 +689,12 @@ static int metrics_write_rules(FILE *out, struct lb_service *s,
 	const struct lb_rule *rules;
 	size_t count = lb_service_rules(s, &rules);
 	LB_AUTO_FREE struct lb_counters *sums = lb_service_collect(s);
-	LB_AUTO_FREE struct place *places = calloc(count + 1, sizeof(*places));
-	struct view v = {
-		.out = out, .service = s, .places = places, .detail = lb_service_metrics_detail(s)};
-	int err = sums && places ? metrics_find_places(&v, s, selection, sums) : -ENOMEM;
+	LB_AUTO_FREE struct subject *subjects = calloc(count + 1, sizeof(*subjects));
+	struct view v = {.out = out,
+			 .service = s,
+			 .subjects = subjects,
+			 .detail = lb_service_metrics_detail(s)};
+	int err = sums && subjects ? metrics_find_subjects(&v, s, selection, sums) : -ENOMEM;
 
 	if (!err && !v.count && !metrics_is_selected(selection, ""))
 		err = -ENOENT;
@@ -701,7 +703,7 @@ static int metrics_write_rules(FILE *out, struct lb_service *s,
 	if (!err)
 		metrics_write(&v);
 	for (size_t i = 0; i < v.count; i++)
-		lb_pool_rows_free(&places[i].backends, places[i].backends_count);
+		lb_pool_rows_free(&subjects[i].backends, subjects[i].backends_count);
 	return err;
 }
 

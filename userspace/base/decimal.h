@@ -11,7 +11,7 @@
 
 #define LB_DECIMAL_MAX 20 /* digits of UINT64_MAX */
 
-/* Writes the digits of <value> to <at>, without a NUL. Returns the place behind them. */
+/* Writes the digits of <value> to <at>, without a NUL. Returns the position behind them. */
 static inline char *lb_decimal(char *at, uint64_t value)
 {
 	char *end = at + 1;

@@ -159,7 +159,7 @@ void lb_opinions_leave(struct lb_opinions *o, uint64_t id)
 /* --- subjects --------------------------------------------------------------------------------- */
 
 /* Returns the index of the first subject whose id is not below <id>. */
-static uint32_t opinion_place_of(const struct lb_opinions *o, uint64_t id)
+static uint32_t opinion_index_of(const struct lb_opinions *o, uint64_t id)
 {
 	uint32_t from = 0, to = o->count;
 
@@ -176,14 +176,14 @@ static uint32_t opinion_place_of(const struct lb_opinions *o, uint64_t id)
 
 static struct subject *opinion_find(struct lb_opinions *o, uint64_t id)
 {
-	uint32_t i = opinion_place_of(o, id);
+	uint32_t i = opinion_index_of(o, id);
 
 	return i < o->count && o->subjects[i].id == id ? &o->subjects[i] : NULL;
 }
 
 static struct subject *opinion_insert(struct lb_opinions *o, uint64_t id)
 {
-	uint32_t i = opinion_place_of(o, id);
+	uint32_t i = opinion_index_of(o, id);
 
 	if (LB_ARRAY_GROW(o->subjects, o->count))
 		return NULL;
@@ -318,7 +318,7 @@ static uint64_t opinion_get(const uint8_t *at, unsigned int bytes)
 
 /*
  * Returns where a result of <node> is stored: in place of its previous one, or of one from a node
- * that is no longer a checker. NULL: there is no place.
+ * that is no longer a checker. NULL: there is no room.
  */
 static struct rumour *opinion_slot_of(struct lb_opinions *o, struct subject *s, uint64_t node)
 {
@@ -349,7 +349,7 @@ static bool opinion_hear(struct lb_opinions *o, uint64_t node, const uint8_t *en
 	if (!s || !opinion_is_checker(o, s->id, node))
 		return false;
 	r = opinion_slot_of(o, s, node);
-	/* There is no place for the result, or it is older than the stored one and arrived late. */
+	/* There is no room for the result, or it is older than the stored one and arrived late. */
 	if (!r || (r->node == node && fresh.at_ms < r->at_ms))
 		return false;
 	new = r->node != node || r->good != fresh.good || !opinion_is_fresh(s, r, now_ms);

@@ -510,7 +510,7 @@ static int share_grow_pairs(struct lb_share *s, uint32_t room)
 	return 0;
 }
 
-/* Returns NULL and sets *err if there is no free place. */
+/* Returns NULL and sets *err if there is no room. */
 static struct node *share_new_node(struct lb_share *s, int *err)
 {
 	struct node *n = share_node(s, 0);

@@ -89,7 +89,7 @@ struct lb_share {
 /* --- share.c ---------------------------------------------------------------------------------- */
 /* Finds a tracked key. NULL: the key is not tracked. */
 struct key *share_find(const struct lb_share *s, uint64_t key);
-/* Tracks a key of connections (<held>) or of a rate. NULL: there is no place for it. */
+/* Tracks a key of connections (<held>) or of a rate. NULL: there is no room for it. */
 struct key *share_add(struct lb_share *s, uint64_t key, bool held, uint32_t most, uint64_t now_us);
 /* Finds a node. <id> 0 finds a free entry. NULL: there is none. */
 struct node *share_node(const struct lb_share *s, uint64_t id);

@@ -138,7 +138,7 @@ static int config_build(struct lb_config *config, const struct lb_yaml_node *roo
 static int config_finish(struct lb_config **ret, struct lb_config **config,
 			 const struct lb_yaml *doc, int r, struct lb_config_notices *notices)
 {
-	lb_config_places_settle(notices, &(*config)->inputs, doc);
+	lb_config_locations_settle(notices, &(*config)->inputs, doc);
 	if (notices->out_of_memory)
 		return -ENOMEM;
 	if (!r)

@@ -166,7 +166,7 @@ static struct lb_yaml_node *defaults_merge_rules(struct merger *m, struct lb_yam
 
 static void defaults_note_tree(struct lb_config_notices *notices, const struct lb_yaml_node *node)
 {
-	notices->shared[notices->shared_count++] = lb_config_place(node->line, node->column);
+	notices->shared[notices->shared_count++] = lb_config_location(node->line, node->column);
 	for (size_t i = 0; i < node->count; i++) {
 		if (node->keys)
 			defaults_note_tree(notices, node->keys[i]);
@@ -174,8 +174,8 @@ static void defaults_note_tree(struct lb_config_notices *notices, const struct l
 	}
 }
 
-static int defaults_note_places(struct lb_config_notices *notices,
-				const struct lb_yaml_node *shared)
+static int defaults_note_locations(struct lb_config_notices *notices,
+				   const struct lb_yaml_node *shared)
 {
 	/* The weight counts all values, and each has at most one key. */
 	notices->shared = calloc(shared->weight, 2 * sizeof(*notices->shared));
@@ -183,7 +183,7 @@ static int defaults_note_places(struct lb_config_notices *notices,
 		return -ENOMEM;
 	defaults_note_tree(notices, shared);
 	qsort(notices->shared, notices->shared_count, sizeof(*notices->shared),
-	      lb_config_place_compare);
+	      lb_config_location_compare);
 	return 0;
 }
 
@@ -251,7 +251,7 @@ int lb_config_defaults_apply(struct lb_yaml *doc, struct lb_config_notices *noti
 	/* The reader refuses what is no mapping. */
 	if (!shared || shared->kind != LB_YAML_MAPPING)
 		return 0;
-	m.err = defaults_note_places(notices, shared);
+	m.err = defaults_note_locations(notices, shared);
 	shared = defaults_drop_identity(&m, shared, notices);
 	if (!m.err)
 		m.err = defaults_check(key, shared, notices);

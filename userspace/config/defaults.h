@@ -15,8 +15,8 @@
 #include "config/yaml.h"
 
 /*
- * Gives <doc> a root without `defaults`. Inherited nodes keep their place in the file, and
- * <notices> learns these places. Returns 0, also after mistakes in single keys; -EINVAL when the
+ * Gives <doc> a root without `defaults`. Inherited nodes keep their location in the file, and
+ * <notices> learns these locations. Returns 0, also after mistakes in single keys; -EINVAL when the
  * rules cannot be read; -ENOMEM.
  */
 int lb_config_defaults_apply(struct lb_yaml *doc, struct lb_config_notices *notices);

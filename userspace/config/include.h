@@ -7,7 +7,7 @@
  * their file. The limits of yaml.h hold for all files together.
  *
  * The lines of all files have one numbering in the tree and in messages, until
- * lb_config_places_settle() gives each message its file.
+ * lb_config_locations_settle() gives each message its file.
  */
 #ifndef LB_CONFIG_INCLUDE_H
 #define LB_CONFIG_INCLUDE_H

@@ -15,8 +15,9 @@
 /* --- defaults --------------------------------------------------------------------------------- */
 
 /* Rewrites a message that some of <rules> have about an inherited key. False: it is to go. */
-static bool places_name_defaults(struct lb_config_notices *notices, struct lb_config_notice *notice,
-				 const struct lb_yaml_node *rules)
+static bool locations_name_defaults(struct lb_config_notices *notices,
+				    struct lb_config_notice *notice,
+				    const struct lb_yaml_node *rules)
 {
 	const struct lb_yaml_node *name;
 	char text[TEXT_BYTES], more[48] = "";
@@ -46,8 +47,8 @@ static bool places_name_defaults(struct lb_config_notices *notices, struct lb_co
 
 /* --- included files --------------------------------------------------------------------------- */
 
-static const struct lb_config_input *places_find_line(const struct lb_config_inputs *inputs,
-						      uint32_t line)
+static const struct lb_config_input *locations_find_line(const struct lb_config_inputs *inputs,
+							 uint32_t line)
 {
 	for (size_t i = inputs->count - 1; i > 0; i--)
 		if (inputs->all[i].lines_before && inputs->all[i].lines_before < line)
@@ -55,8 +56,8 @@ static const struct lb_config_input *places_find_line(const struct lb_config_inp
 	return inputs->all;
 }
 
-static const struct lb_config_input *places_find_rule(const struct lb_config_inputs *inputs,
-						      size_t rule)
+static const struct lb_config_input *locations_find_rule(const struct lb_config_inputs *inputs,
+							 size_t rule)
 {
 	for (const struct lb_config_input *in = inputs->all; in < inputs->all + inputs->count; in++)
 		if (rule >= in->first_rule && rule - in->first_rule < in->rules)
@@ -65,9 +66,9 @@ static const struct lb_config_input *places_find_rule(const struct lb_config_inp
 }
 
 /* Renumbers each "rules[N]" in *field, and names the rule's file unless that is <here>. */
-static void places_renumber(struct lb_config_notices *notices, char **field,
-			    const struct lb_config_inputs *inputs,
-			    const struct lb_config_input *here)
+static void locations_renumber(struct lb_config_notices *notices, char **field,
+			       const struct lb_config_inputs *inputs,
+			       const struct lb_config_input *here)
 {
 	LB_AUTO_FREE char *text = NULL;
 	size_t size = 0;
@@ -78,7 +79,7 @@ static void places_renumber(struct lb_config_notices *notices, char **field,
 		size_t rule, length;
 
 		if (lb_config_notice_names_rule(at, &rule, &rest))
-			home = places_find_rule(inputs, rule);
+			home = locations_find_rule(inputs, rule);
 		if (!home) {
 			fputc(*at++, out);
 			continue;
@@ -95,21 +96,21 @@ static void places_renumber(struct lb_config_notices *notices, char **field,
 		lb_config_notice_set(notices, field, text);
 }
 
-static void places_name_file(struct lb_config_notices *notices, struct lb_config_notice *notice,
-			     const struct lb_config_inputs *inputs)
+static void locations_name_file(struct lb_config_notices *notices, struct lb_config_notice *notice,
+				const struct lb_config_inputs *inputs)
 {
-	const struct lb_config_input *here = places_find_line(inputs, notice->line);
+	const struct lb_config_input *here = locations_find_line(inputs, notice->line);
 
 	notice->line -= here->lines_before;
 	if (here != inputs->all)
 		lb_config_notice_set(notices, &notice->file, here->path);
 	if (notice->key)
-		places_renumber(notices, &notice->key, inputs, here);
-	places_renumber(notices, &notice->text, inputs, here);
+		locations_renumber(notices, &notice->key, inputs, here);
+	locations_renumber(notices, &notice->text, inputs, here);
 }
 
-void lb_config_places_settle(struct lb_config_notices *notices,
-			     const struct lb_config_inputs *inputs, const struct lb_yaml *doc)
+void lb_config_locations_settle(struct lb_config_notices *notices,
+				const struct lb_config_inputs *inputs, const struct lb_yaml *doc)
 {
 	const struct lb_yaml_node *rules = doc ? lb_yaml_get(doc->root, "rules") : NULL;
 
@@ -117,9 +118,9 @@ void lb_config_places_settle(struct lb_config_notices *notices,
 	notices->shared_count = 0;
 	lb_config_notices_sort(notices);
 	for (size_t i = notices->count; i-- > 0;) {
-		if (!places_name_defaults(notices, &notices->items[i], rules))
+		if (!locations_name_defaults(notices, &notices->items[i], rules))
 			lb_config_notices_remove(notices, i);
 		else if (inputs->count > 1)
-			places_name_file(notices, &notices->items[i], inputs);
+			locations_name_file(notices, &notices->items[i], inputs);
 	}
 }

@@ -16,7 +16,7 @@
  * concerns all. The warning that such a key does nothing stays only if that is so in all rules.
  * Call it once, after the last check. <doc> may be NULL.
  */
-void lb_config_places_settle(struct lb_config_notices *notices,
-			     const struct lb_config_inputs *inputs, const struct lb_yaml *doc);
+void lb_config_locations_settle(struct lb_config_notices *notices,
+				const struct lb_config_inputs *inputs, const struct lb_yaml *doc);
 
 #endif

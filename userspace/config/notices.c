@@ -60,7 +60,7 @@ static struct lb_config_notice *notices_append(struct lb_config_notices *n)
 	return LB_ARRAY_GROW(n->items, n->count) ? NULL : &n->items[n->count];
 }
 
-int lb_config_place_compare(const void *a, const void *b)
+int lb_config_location_compare(const void *a, const void *b)
 {
 	const uint64_t *x = a, *y = b;
 
@@ -85,20 +85,20 @@ bool lb_config_notice_names_rule(const char *text, size_t *index, const char **r
 
 static bool notices_is_shared(const struct lb_config_notices *n, uint32_t line, uint32_t column)
 {
-	const uint64_t place = lb_config_place(line, column);
+	const uint64_t location = lb_config_location(line, column);
 
-	return n->shared_count &&
-	       bsearch(&place, n->shared, n->shared_count, sizeof(place), lb_config_place_compare);
+	return n->shared_count && bsearch(&location, n->shared, n->shared_count, sizeof(location),
+					  lb_config_location_compare);
 }
 
-/* Whether <fresh>, which is about a shared place, is there already. Counts its rule then. */
+/* Whether <fresh>, which is about a shared location, is there already. Counts its rule then. */
 static bool notices_count_repeat(struct lb_config_notices *n, const struct lb_config_notice *fresh)
 {
 	for (struct lb_config_notice *old = n->items; old && old < n->items + n->count; old++) {
 		if (old->line != fresh->line || old->column != fresh->column ||
 		    strcmp(old->text, fresh->text) != 0)
 			continue;
-		/* Two required keys are missing at one place, and the texts may be the same. */
+		/* Two required keys are missing at one location, and the texts may be the same. */
 		if (old->key && fresh->key && strchr(old->key, '.') && strchr(fresh->key, '.') &&
 		    strcmp(strrchr(old->key, '.'), strrchr(fresh->key, '.')) != 0)
 			continue;
@@ -205,17 +205,17 @@ void lb_config_notices_sort(struct lb_config_notices *n)
 int lb_config_notice_format(const struct lb_config_notice *notice, const char *path, char *buf,
 			    size_t size)
 {
-	char place[32] = "";
+	char location[32] = "";
 
 	if (notice->file)
 		path = notice->file;
 	if (notice->line)
-		snprintf(place, sizeof(place), "%u:%u: ", notice->line, notice->column);
+		snprintf(location, sizeof(location), "%u:%u: ", notice->line, notice->column);
 	return snprintf(buf, size, "%s%s%s%s%s%s%s", path ? path : "",
 			!path          ? ""
 			: notice->line ? ":"
 				       : ": ",
-			place, notice->severity == LB_CONFIG_ERROR ? "" : "warning: ",
+			location, notice->severity == LB_CONFIG_ERROR ? "" : "warning: ",
 			notice->key ? notice->key : "", notice->key ? ": " : "", notice->text);
 }
 

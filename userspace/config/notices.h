@@ -15,12 +15,12 @@ enum lb_config_severity {
 
 struct lb_config_notice {
 	enum lb_config_severity severity;
-	uint32_t line;   /* from 1; 0: the message is about no place in the file */
+	uint32_t line;   /* from 1; 0: the message is about no location in the file */
 	uint32_t column; /* from 1, in characters */
 	char *key;       /* "rules[0].tls"; NULL: the message is about the file as a whole */
 	char *text;      /* one printable line */
 	char *file;      /* the included file that has the line; NULL: the main file */
-	/* For a place in `defaults`: how many rules have this message, and the last of them. */
+	/* For a location in `defaults`: how many rules have this message, and the last of them. */
 	size_t rules, last_rule;
 };
 
@@ -32,20 +32,20 @@ struct lb_config_notices {
 	size_t warnings; /* the same with LB_CONFIG_WARNINGS_KEPT */
 	bool out_of_memory; /* at least one message was lost */
 	/*
-	 * While a file is loaded: the sorted places in `defaults`, see lb_config_place(). All rules
-	 * share them, so a message about such a place is kept only once.
+	 * While a file is loaded: the sorted locations in `defaults`, see lb_config_location(). All
+	 * rules share them, so a message about such a location is kept only once.
 	 */
 	uint64_t *shared;
 	size_t shared_count;
 };
 
-static inline uint64_t lb_config_place(uint32_t line, uint32_t column)
+static inline uint64_t lb_config_location(uint32_t line, uint32_t column)
 {
 	return (uint64_t)line << 32 | column;
 }
 
-/* Compares two results of lb_config_place(), for qsort(3). */
-int lb_config_place_compare(const void *a, const void *b);
+/* Compares two results of lb_config_location(), for qsort(3). */
+int lb_config_location_compare(const void *a, const void *b);
 
 /* Messages beyond these numbers are counted, but not kept. */
 #define LB_CONFIG_ERRORS_KEPT   50
@@ -66,7 +66,7 @@ void lb_config_notice_set(struct lb_config_notices *n, char **field, const char 
 /* Removes message number <i>. */
 void lb_config_notices_remove(struct lb_config_notices *n, size_t i);
 
-/* Sorts messages by their place in the file. Messages without a place come first. */
+/* Sorts messages by their location in the file. Messages without a location come first. */
 void lb_config_notices_sort(struct lb_config_notices *n);
 
 /*

@@ -1,5 +1,5 @@
 /* SPDX-License-Identifier: MIT */
-/* See config/probe.h. The canonical form must connect to the same places as the file it is of. */
+/* See config/probe.h. The canonical form must connect to the same addresses as its file. */
 #include "config/probe.h"
 
 #include "config/schema/schema.h"

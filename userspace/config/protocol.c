@@ -16,7 +16,7 @@
 #define PER_DATAGRAM "cannot hold with udp.per_datagram"
 
 /* A mapping in a rule. */
-struct place {
+struct location {
 	struct lb_config_notices *notices;
 	const struct lb_yaml_node *rule;
 	bool udp;
@@ -24,18 +24,18 @@ struct place {
 	char path[KEY_BYTES];
 };
 
-static struct place protocol_enter(const struct place *at, const char *key)
+static struct location protocol_enter(const struct location *at, const char *key)
 {
-	struct place in = *at;
+	struct location in = *at;
 
 	in.node = lb_yaml_get(at->node, key);
 	snprintf(in.path, sizeof(in.path), "%.80s.%.32s", at->path, key);
 	return in;
 }
 
-static struct place protocol_enter_item(const struct place *at, const char *key, size_t i)
+static struct location protocol_enter_item(const struct location *at, const char *key, size_t i)
 {
-	struct place in = *at;
+	struct location in = *at;
 
 	in.node = lb_yaml_at(lb_yaml_get(at->node, key), i);
 	snprintf(in.path, sizeof(in.path), "%.80s.%.32s[%u]", at->path, key, (unsigned int)i);
@@ -43,13 +43,13 @@ static struct place protocol_enter_item(const struct place *at, const char *key,
 }
 
 /* An anchor stands before its aliases, so what it brings stands before the rule. */
-static bool protocol_is_from_anchor(const struct place *at, const struct lb_yaml_node *key)
+static bool protocol_is_from_anchor(const struct location *at, const struct lb_yaml_node *key)
 {
 	return key->line != at->rule->line ? key->line < at->rule->line
 					   : key->column < at->rule->column;
 }
 
-static void protocol_report(const struct place *at, enum lb_config_severity severity,
+static void protocol_report(const struct location *at, enum lb_config_severity severity,
 			    const char *key, const char *text)
 {
 	const struct lb_yaml_node *where = lb_yaml_get_key(at->node, key);
@@ -60,7 +60,7 @@ static void protocol_report(const struct place *at, enum lb_config_severity seve
 }
 
 /* Reports <key>, if the file has it. <what> is its value, or "" for any value. */
-static void protocol_refuse(const struct place *at, const char *key, const char *what,
+static void protocol_refuse(const struct location *at, const char *key, const char *what,
 			    bool harmless, const char *instead)
 {
 	const struct lb_yaml_node *where = lb_yaml_get_key(at->node, key);
@@ -91,13 +91,13 @@ static void protocol_set_default(const struct lb_schema_key *key, void *base)
 		(void)lb_schema_value_parse(key, key->def, true, field);
 }
 
-static void protocol_check_keys(const struct place *at, const struct lb_schema_block *block,
+static void protocol_check_keys(const struct location *at, const struct lb_schema_block *block,
 				void *base);
 
-static void protocol_check_below(const struct place *at, const struct lb_schema_key *key,
+static void protocol_check_below(const struct location *at, const struct lb_schema_key *key,
 				 void *base)
 {
-	struct place in;
+	struct location in;
 
 	if (!key->list) {
 		in = protocol_enter(at, key->name);
@@ -111,7 +111,7 @@ static void protocol_check_below(const struct place *at, const struct lb_schema_
 }
 
 /* A key with its default, or a block that is turned off, asks for nothing. */
-static void protocol_check_keys(const struct place *at, const struct lb_schema_block *block,
+static void protocol_check_keys(const struct location *at, const struct lb_schema_block *block,
 				void *base)
 {
 	for (const struct lb_schema_key *key = block->keys; key < block->keys + block->count;
@@ -131,9 +131,9 @@ static void protocol_check_keys(const struct place *at, const struct lb_schema_b
 
 /* --- values of a UDP rule --------------------------------------------------------------------- */
 
-static void protocol_settle_words(const struct place *at, struct lb_rule_config *rule)
+static void protocol_settle_words(const struct location *at, struct lb_rule_config *rule)
 {
-	const struct place rate = protocol_enter(at, "rate_limit");
+	const struct location rate = protocol_enter(at, "rate_limit");
 
 	if (rule->acceleration == LB_ACCELERATION_SOCKMAP) {
 		protocol_refuse(at, "acceleration", "sockmap", true,
@@ -152,9 +152,9 @@ static void protocol_settle_words(const struct place *at, struct lb_rule_config 
 	}
 }
 
-static void protocol_settle_idle(const struct place *at, struct lb_rule_config *rule)
+static void protocol_settle_idle(const struct location *at, struct lb_rule_config *rule)
 {
-	const struct place timeouts = protocol_enter(at, "timeouts");
+	const struct location timeouts = protocol_enter(at, "timeouts");
 	uint32_t answers = rule->udp.answers;
 
 	if (!lb_yaml_get(timeouts.node, "idle_ms"))
@@ -167,7 +167,8 @@ static void protocol_settle_idle(const struct place *at, struct lb_rule_config *
 				"here or in max_lifetime_ms");
 }
 
-static void protocol_check_per_datagram(const struct place *at, const struct lb_rule_config *rule)
+static void protocol_check_per_datagram(const struct location *at,
+					const struct lb_rule_config *rule)
 {
 	static const char limit[] =
 		PER_DATAGRAM ": a client has a flow to each backend, and would lose a part of its "
@@ -190,7 +191,7 @@ static void protocol_check_per_datagram(const struct place *at, const struct lb_
 		if (errors[i].given)
 			protocol_report(at, LB_CONFIG_ERROR, errors[i].key, errors[i].text);
 	for (size_t i = 0; i < rule->backends_count; i++) {
-		const struct place backend = protocol_enter_item(at, "backends", i);
+		const struct location backend = protocol_enter_item(at, "backends", i);
 
 		if (rule->backends[i].max_connections)
 			protocol_report(&backend, LB_CONFIG_ERROR, "max_connections", limit);
@@ -205,7 +206,7 @@ static bool protocol_is_group(const struct lb_addr *a)
 	       a->in4.sin_addr.s_addr == htonl(INADDR_BROADCAST);
 }
 
-static void protocol_check_listen(const struct place *at, const struct lb_rule_config *rule)
+static void protocol_check_listen(const struct location *at, const struct lb_rule_config *rule)
 {
 	for (size_t i = 0; i < rule->listen_on_count; i++)
 		if (protocol_is_group(&rule->listen_on[i].addr))
@@ -215,7 +216,7 @@ static void protocol_check_listen(const struct place *at, const struct lb_rule_c
 }
 
 /* Resolvers take a new port for each question, so flows that wait for minutes use up ours. */
-static void protocol_check_dns(const struct place *at, const struct lb_rule_config *rule)
+static void protocol_check_dns(const struct location *at, const struct lb_rule_config *rule)
 {
 	if (lb_yaml_get(lb_yaml_get(at->node, "udp"), "answers") ||
 	    lb_yaml_get(lb_yaml_get(at->node, "timeouts"), "idle_ms"))
@@ -231,9 +232,9 @@ static void protocol_check_dns(const struct place *at, const struct lb_rule_conf
 }
 
 /* A server of UDP seldom has the same port open for TCP. The default would fail them all. */
-static void protocol_check_health(const struct place *at, const struct lb_rule_config *rule)
+static void protocol_check_health(const struct location *at, const struct lb_rule_config *rule)
 {
-	const struct place check = protocol_enter(at, "health_check");
+	const struct location check = protocol_enter(at, "health_check");
 
 	if (!rule->health_check.enabled || rule->health_check.port ||
 	    lb_yaml_get(check.node, "protocol"))
@@ -251,7 +252,7 @@ static void protocol_check_health(const struct place *at, const struct lb_rule_c
 void lb_config_protocol_apply(struct lb_rule_config *rule, size_t index,
 			      const struct lb_yaml_node *node, struct lb_config_notices *notices)
 {
-	struct place at = {notices, node, lb_config_is_udp(rule), node, ""};
+	struct location at = {notices, node, lb_config_is_udp(rule), node, ""};
 
 	snprintf(at.path, sizeof(at.path), "rules[%zu]", index);
 	protocol_check_keys(&at, &lb_schema_rule, rule);

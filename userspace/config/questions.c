@@ -21,15 +21,15 @@
 #define TOKEN "!#$%&'*+-.^_`|~0123456789ABCDEFGHIJKLMNOPQRSTUVWXYZabcdefghijklmnopqrstuvwxyz"
 
 /* A node of the file that messages are about. */
-struct place {
+struct location {
 	struct lb_config_notices *notices;
 	const struct lb_yaml_node *node;
 	char path[KEY_BYTES];
 };
 
-/* Reports an error at <key> of the place; NULL: at the place itself. */
+/* Reports an error at <key> of the location; NULL: at the location itself. */
 __attribute__((format(printf, 3, 4))) static void
-questions_refuse(const struct place *at, const char *key, const char *format, ...)
+questions_refuse(const struct location *at, const char *key, const char *format, ...)
 {
 	const struct lb_yaml_node *where = key ? lb_yaml_get_key(at->node, key) : NULL;
 	char path[2 * KEY_BYTES], text[TEXT_BYTES];
@@ -44,9 +44,9 @@ questions_refuse(const struct place *at, const char *key, const char *format, ..
 			      text);
 }
 
-static struct place questions_item(const struct place *at, const char *key, size_t i)
+static struct location questions_item(const struct location *at, const char *key, size_t i)
 {
-	struct place item = {at->notices, lb_yaml_at(lb_yaml_get(at->node, key), i), ""};
+	struct location item = {at->notices, lb_yaml_at(lb_yaml_get(at->node, key), i), ""};
 
 	snprintf(item.path, sizeof(item.path), "%.48s.%.16s[%u]", at->path, key, (unsigned int)i);
 	return item;
@@ -60,8 +60,8 @@ static bool questions_have_password(const struct lb_health_check_config *check)
 }
 
 /* Returns the most bytes that <text> may have when the password is filled in. */
-static size_t questions_measure(const struct lb_health_check_config *check, const struct place *at,
-				const char *key, struct lb_text text)
+static size_t questions_measure(const struct lb_health_check_config *check,
+				const struct location *at, const char *key, struct lb_text text)
 {
 	size_t size = text.size;
 
@@ -117,7 +117,7 @@ const char *lb_config_questions_read_password(struct lb_health_check_config *che
 
 /* --- searches and steps ----------------------------------------------------------------------- */
 
-static void questions_compile(struct lb_check_search *search, const struct place *at)
+static void questions_compile(struct lb_check_search *search, const struct location *at)
 {
 	char problem[LB_PATTERN_PROBLEM_BYTES];
 
@@ -126,7 +126,7 @@ static void questions_compile(struct lb_check_search *search, const struct place
 		questions_refuse(at, "expect_pattern", "%s", problem);
 }
 
-static void questions_check_step(const struct lb_check_step *step, const struct place *at)
+static void questions_check_step(const struct lb_check_step *step, const struct location *at)
 {
 	if (!at->node->count)
 		questions_refuse(at, NULL, "expected something to send or to expect");
@@ -140,14 +140,14 @@ static void questions_check_step(const struct lb_check_step *step, const struct 
 
 /* Follows the dialogue: a turn is what is sent at once, and the answer to it. */
 static void questions_check_turns(const struct lb_health_check_config *check,
-				  const struct place *block)
+				  const struct location *block)
 {
 	bool awaits = false, lacks = false;
 	size_t bytes = 0;
 
 	for (size_t i = 0; i < check->steps_count; i++) {
 		const struct lb_check_step *step = &check->steps[i];
-		const struct place at = questions_item(block, "steps", i);
+		const struct location at = questions_item(block, "steps", i);
 		size_t size =
 			step->send_hex.size + questions_measure(check, &at, "send", step->send);
 
@@ -170,7 +170,8 @@ static void questions_check_turns(const struct lb_health_check_config *check,
 	}
 }
 
-static void questions_build_steps(struct lb_health_check_config *check, const struct place *block)
+static void questions_build_steps(struct lb_health_check_config *check,
+				  const struct location *block)
 {
 	const struct lb_schema_block *keys =
 		lb_schema_find(lb_schema_find(&lb_schema_rule, "health_check")->block, "steps")
@@ -182,7 +183,7 @@ static void questions_build_steps(struct lb_health_check_config *check, const st
 			questions_refuse(block, keys->keys[i].name,
 					 "steps is given, too; move this key into a step");
 	for (size_t i = 0; i < check->steps_count; i++) {
-		const struct place at = questions_item(block, "steps", i);
+		const struct location at = questions_item(block, "steps", i);
 
 		questions_check_step(&check->steps[i], &at);
 		questions_compile(&check->steps[i].search, &at);
@@ -193,7 +194,7 @@ static void questions_build_steps(struct lb_health_check_config *check, const st
 /* --- HTTP ------------------------------------------------------------------------------------- */
 
 static void questions_check_header(const struct lb_health_check_config *check, char *header,
-				   const struct place *at)
+				   const struct location *at)
 {
 	size_t name = strspn(header, TOKEN);
 
@@ -208,7 +209,7 @@ static void questions_check_header(const struct lb_health_check_config *check, c
 }
 
 static void questions_check_http(const struct lb_health_check_config *check,
-				 const struct place *block)
+				 const struct location *block)
 {
 	if (check->method && check->method[strspn(check->method, TOKEN)])
 		questions_refuse(block, "method", "expected one word like GET or OPTIONS");
@@ -216,7 +217,7 @@ static void questions_check_http(const struct lb_health_check_config *check,
 	    !strcmp(check->method, "HEAD") && lb_check_search_is_given(&check->search))
 		questions_refuse(block, "method", "the response to HEAD has no body to search");
 	for (size_t i = 0; i < check->headers_count; i++) {
-		const struct place at = questions_item(block, "headers", i);
+		const struct location at = questions_item(block, "headers", i);
 
 		questions_check_header(check, check->headers[i], &at);
 	}
@@ -246,7 +247,7 @@ static bool questions_use_password(const struct lb_yaml_node *block)
 	return false;
 }
 
-static void questions_warn(const struct place *block, const char *key, const char *text)
+static void questions_warn(const struct location *block, const char *key, const char *text)
 {
 	const struct lb_yaml_node *where = lb_yaml_get_key(block->node, key);
 	char path[2 * KEY_BYTES];
@@ -257,7 +258,8 @@ static void questions_warn(const struct place *block, const char *key, const cha
 				      path, "%s", text);
 }
 
-static void questions_build_login(struct lb_health_check_config *check, const struct place *block)
+static void questions_build_login(struct lb_health_check_config *check,
+				  const struct location *block)
 {
 	const char *key = check->password ? "password" : "password_file";
 	bool http = check->protocol == LB_HEALTH_CHECK_HTTP;
@@ -281,7 +283,7 @@ static void questions_build_login(struct lb_health_check_config *check, const st
 			       " in headers or body");
 }
 
-static void questions_check_dns_name(const char *name, const struct place *block)
+static void questions_check_dns_name(const char *name, const struct location *block)
 {
 	bool good = !strchr(name, ' ') &&
 		    (strlen(name) < LB_DNS_NAME_MAX || name[LB_DNS_NAME_MAX - 1] == '.');
@@ -296,7 +298,7 @@ static void questions_check_dns_name(const char *name, const struct place *block
 		questions_refuse(block, "dns_name", "expected a name such as example.org");
 }
 
-static void questions_build_udp(struct lb_health_check_config *check, const struct place *block)
+static void questions_build_udp(struct lb_health_check_config *check, const struct location *block)
 {
 	if (!check->allow_silence && !lb_health_check_expect(check)->data &&
 	    !lb_check_search_is_given(&check->search))
@@ -316,7 +318,7 @@ static void questions_build_udp(struct lb_health_check_config *check, const stru
 void lb_config_questions_build(struct lb_health_check_config *check, size_t index,
 			       const struct lb_yaml_node *rule, struct lb_config_notices *notices)
 {
-	struct place block = {notices, lb_yaml_get(rule, "health_check"), ""};
+	struct location block = {notices, lb_yaml_get(rule, "health_check"), ""};
 
 	if (!check->enabled)
 		return;

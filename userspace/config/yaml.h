@@ -107,7 +107,7 @@ int lb_yaml_parse_with(struct lb_yaml **ret, const char *data, size_t size,
  * The next three functions build new trees from the nodes of parsed ones. Their caller keeps the
  * invariants.
  */
-/* Returns an empty sequence or mapping of <doc> with the place of <at>; NULL: out of memory. */
+/* Returns an empty sequence or mapping of <doc> with the location of <at>; NULL: out of memory. */
 struct lb_yaml_node *lb_yaml_new(struct lb_yaml *doc, enum lb_yaml_kind kind,
 				 const struct lb_yaml_node *at);
 /* Appends a pair to a mapping, or with <key> NULL an item to a sequence. 0 or -ENOMEM. */

@@ -71,8 +71,8 @@ static void start_fini(struct start *start)
 
 /* --- rules ------------------------------------------------------------------------------------ */
 
-/* The lb_rule_place_fn for lb_rule_build_sni_routes(). */
-static const struct lb_rule *start_find_place(void *arg, size_t i, struct lb_sni ***sni)
+/* The lb_rule_at_fn for lb_rule_build_sni_routes(). */
+static const struct lb_rule *start_rule_at(void *arg, size_t i, struct lb_sni ***sni)
 {
 	struct lb_service *s = arg;
 
@@ -86,7 +86,7 @@ static int start_build_rules(struct lb_service *s)
 	struct lb_backends_opts opts = {.graft = s->graft, .rules_max = LB_RULES_MAX};
 	int err = lb_port_pool_new(&s->ports);
 
-	/* Pages of unused places are never touched, so they cost no memory. */
+	/* Pages of unused elements are never touched, so they cost no memory. */
 	s->rules = calloc(LB_RULES_MAX, sizeof(*s->rules));
 	s->states = calloc(LB_RULES_MAX, sizeof(*s->states));
 	if (err || !s->rules || !s->states)
@@ -97,17 +97,17 @@ static int start_build_rules(struct lb_service *s)
 	if (!err)
 		err = lb_backends_new(&s->backends, &opts);
 	for (size_t i = 0; i < lb_config_all_count(config) && !err; i++) {
-		const struct lb_rule_config *place = lb_config_all_at(config, i);
+		const struct lb_rule_config *listed = lb_config_all_at(config, i);
 
-		s->rules[i].config = place;
+		s->rules[i].config = listed;
 		s->rules[i].index = (uint32_t)i;
 		s->rules[i].secrets = s->secrets;
 		s->rules[i].id = ++s->last_id;
-		s->rules[i].of = place->of ? &s->rules[place->of - config->rules] : NULL;
+		s->rules[i].of = listed->of ? &s->rules[listed->of - config->rules] : NULL;
 		s->rules_count++;
-		err = lb_rule_build(&s->rules[i], place);
+		err = lb_rule_build(&s->rules[i], listed);
 	}
-	err = err ? err : lb_rule_build_sni_routes(config, start_find_place, s);
+	err = err ? err : lb_rule_build_sni_routes(config, start_rule_at, s);
 	return err ? err : lb_backends_resolve(s->backends, s->rules, s->rules_count);
 }
 

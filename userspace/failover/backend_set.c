@@ -24,7 +24,7 @@
 #define LIST_BYTES 256
 
 /* An entry of `backends`: an address or a name. */
-struct place {
+struct item {
 	struct lb_backend_set *set;
 	const struct lb_backend_config *config; /* borrowed from the configuration of the set */
 	/* the entry in the pool; until the commit <twin> owns it; NULL: a newer set owns it */
@@ -35,7 +35,7 @@ struct place {
 	struct lb_timer look;
 	struct lb_backend *suspect; /* may have failed; with a reference; NULL: none */
 	bool down;                  /* its health checks have found <suspect> down */
-	struct place *twin;         /* before the commit: the same entry in the old set */
+	struct item *twin;          /* before the commit: the same entry in the old set */
 	bool returns;               /* an earlier reload has removed <entry> */
 	bool pending;               /* its first look-up has not ended yet */
 	char cause[64];             /* why the last look-up failed */
@@ -45,7 +45,7 @@ struct lb_backend_set {
 	struct lb_backend_set_env *env;
 	const struct lb_rule *rule;
 	const struct lb_rule_config *config; /* when the set is in force, this is rule->config */
-	struct place **places;
+	struct item **items;
 	bool in_force;
 	uint32_t count;
 	struct lb_timer retry;
@@ -57,12 +57,12 @@ static bool backend_set_is_service(const struct lb_backend_config *config)
 	return !config->port || lb_config_is_service(config->host);
 }
 
-static struct lb_name *backend_set_name_of(const struct place *p)
+static struct lb_name *backend_set_name_of(const struct item *p)
 {
 	return p->name || !p->twin ? p->name : p->twin->name;
 }
 
-static uint32_t backend_set_addresses_of(const struct place *p, const struct lb_resolved **ret)
+static uint32_t backend_set_addresses_of(const struct item *p, const struct lb_resolved **ret)
 {
 	if (backend_set_name_of(p))
 		return lb_name_addresses(backend_set_name_of(p), ret);
@@ -76,7 +76,7 @@ static uint32_t backend_set_addresses_of(const struct place *p, const struct lb_
  * Sets the addresses that connections to <b> leave from: those of its entry, else those of the
  * rule. Returns 0 or -ENOMEM.
  */
-static int backend_set_choose_sources(const struct lb_backend_set *r, const struct place *p,
+static int backend_set_choose_sources(const struct lb_backend_set *r, const struct item *p,
 				      struct lb_backend *b)
 {
 	const struct lb_sources_env env = {.ports = r->env->ports,
@@ -95,7 +95,7 @@ static int backend_set_choose_sources(const struct lb_backend_set *r, const stru
  * Sets what a backend must have before it is in the pool, where workers see it. Returns 0 or
  * -ENOMEM.
  */
-static int backend_set_prepare_backend(const struct lb_backend_set *r, const struct place *p,
+static int backend_set_prepare_backend(const struct lb_backend_set *r, const struct item *p,
 				       struct lb_backend *b)
 {
 	const struct lb_backend_set_env *env = r->env;
@@ -104,7 +104,7 @@ static int backend_set_prepare_backend(const struct lb_backend_set *r, const str
 	return backend_set_choose_sources(r, p, b);
 }
 
-static int backend_set_make_backend(const struct lb_backend_set *r, const struct place *p,
+static int backend_set_make_backend(const struct lb_backend_set *r, const struct item *p,
 				    const struct lb_addr *addr, struct lb_backend **ret)
 {
 	const struct lb_rule_config *config = r->config;
@@ -129,7 +129,7 @@ struct held {
 	uint32_t count;
 };
 
-static struct lb_backend *backend_set_find(const struct held *held, const struct place *p,
+static struct lb_backend *backend_set_find(const struct held *held, const struct item *p,
 					   const struct lb_addr *addr)
 {
 	for (uint32_t i = 0; i < held->count; i++)
@@ -139,7 +139,7 @@ static struct lb_backend *backend_set_find(const struct held *held, const struct
 }
 
 /* Adds the backend at <at> to <fresh>: the one that exists already, or a new one. */
-static int backend_set_add(const struct lb_backend_set *r, const struct place *p,
+static int backend_set_add(const struct lb_backend_set *r, const struct item *p,
 			   const struct lb_resolved *at, const struct held *old, struct held *fresh)
 {
 	struct lb_backend *b = backend_set_find(old, p, &at->addr);
@@ -161,10 +161,10 @@ static int backend_set_fill(const struct lb_backend_set *r, const struct held *o
 
 	for (uint32_t i = 0; i < r->count; i++) {
 		const struct lb_resolved *addrs;
-		uint32_t n = backend_set_addresses_of(r->places[i], &addrs);
+		uint32_t n = backend_set_addresses_of(r->items[i], &addrs);
 
 		for (uint32_t j = 0; j < n && !err; j++)
-			err = backend_set_add(r, r->places[i], &addrs[j], old, fresh);
+			err = backend_set_add(r, r->items[i], &addrs[j], old, fresh);
 	}
 	return err;
 }
@@ -176,7 +176,7 @@ static uint32_t backend_set_count_addresses(const struct lb_backend_set *r)
 	for (uint32_t i = 0; i < r->count; i++) {
 		const struct lb_resolved *addrs;
 
-		n += backend_set_addresses_of(r->places[i], &addrs);
+		n += backend_set_addresses_of(r->items[i], &addrs);
 	}
 	return n;
 }
@@ -258,7 +258,7 @@ static void backend_set_on_retry(struct lb_timer *t)
 
 /* --- names ------------------------------------------------------------------------------------ */
 
-static void backend_set_list_addresses(const struct place *p, char list[LIST_BYTES])
+static void backend_set_list_addresses(const struct item *p, char list[LIST_BYTES])
 {
 	const struct lb_resolved *addrs;
 	uint32_t n = backend_set_addresses_of(p, &addrs);
@@ -277,7 +277,7 @@ static void backend_set_list_addresses(const struct place *p, char list[LIST_BYT
 	}
 }
 
-static void backend_set_on_changed(struct place *p)
+static void backend_set_on_changed(struct item *p)
 {
 	struct lb_backend_set *r = p->set;
 	char list[LIST_BYTES], suspect[LB_ADDR_STR_MAX];
@@ -303,7 +303,7 @@ static void backend_set_on_changed(struct place *p)
 			LB_ENTRY_TEXT(p->entry), list);
 }
 
-static void backend_set_on_failed(struct place *p, const char *cause)
+static void backend_set_on_failed(struct item *p, const char *cause)
 {
 	const struct lb_resolved *addrs;
 	uint32_t n = lb_name_addresses(p->name, &addrs);
@@ -322,7 +322,7 @@ static void backend_set_on_failed(struct place *p, const char *cause)
 
 static void backend_set_on_event(void *owner, enum lb_name_event event, const char *cause)
 {
-	struct place *p = owner;
+	struct item *p = owner;
 
 	if (event == LB_NAME_CHANGED)
 		backend_set_on_changed(p);
@@ -337,7 +337,7 @@ static void backend_set_on_event(void *owner, enum lb_name_event event, const ch
  * Logs that a service has no endpoint at its first look-up. No event reports it, because nothing
  * has changed. If the rule needs the service, the start fails with a message of its own.
  */
-static void backend_set_log_empty(const struct place *p)
+static void backend_set_log_empty(const struct item *p)
 {
 	const struct lb_resolved *addrs;
 
@@ -348,7 +348,7 @@ static void backend_set_log_empty(const struct place *p)
 
 static void backend_set_on_asked(void *owner, bool good)
 {
-	struct place *p = owner;
+	struct item *p = owner;
 	struct lb_backend_set_env *env = p->set->env;
 	const struct lb_resolved *addrs;
 
@@ -374,14 +374,14 @@ const struct lb_pool_entry *lb_backend_set_missing(const struct lb_backend_set *
 	for (uint32_t i = 0; i < r->count && r->config->resolve.required; i++) {
 		const struct lb_resolved *addrs;
 
-		if (backend_set_addresses_of(r->places[i], &addrs))
+		if (backend_set_addresses_of(r->items[i], &addrs))
 			continue;
-		*cause = r->places[i]->cause;
-		if (!**cause && backend_set_is_service(r->places[i]->config))
+		*cause = r->items[i]->cause;
+		if (!**cause && backend_set_is_service(r->items[i]->config))
 			*cause = "the service has no endpoint";
 		else if (!**cause)
 			*cause = "it cannot be looked up";
-		return r->places[i]->entry;
+		return r->items[i]->entry;
 	}
 	return NULL;
 }
@@ -391,13 +391,13 @@ uint32_t lb_backend_set_names_count(const struct lb_backend_set *r)
 	uint32_t n = 0;
 
 	for (uint32_t i = 0; i < r->count; i++)
-		n += backend_set_name_of(r->places[i]) != NULL;
+		n += backend_set_name_of(r->items[i]) != NULL;
 	return n;
 }
 
 /* --- addresses that fail: `addresses: first` -------------------------------------------------- */
 
-static void backend_set_start_search(struct place *p)
+static void backend_set_start_search(struct item *p)
 {
 	struct held all = {NULL, 0};
 
@@ -409,7 +409,7 @@ static void backend_set_start_search(struct place *p)
 }
 
 /* Uses the first address again that has served a client since the search began. */
-static void backend_set_search(struct place *p)
+static void backend_set_search(struct item *p)
 {
 	struct held all = {NULL, 0};
 
@@ -426,7 +426,7 @@ static void backend_set_search(struct place *p)
 		lb_timer_start(p->set->env->loop, &p->look, SEARCH_MS);
 }
 
-static void backend_set_check_suspect(struct place *p)
+static void backend_set_check_suspect(struct item *p)
 {
 	const struct lb_backend *b = p->suspect;
 
@@ -439,7 +439,7 @@ static void backend_set_check_suspect(struct place *p)
 
 static void backend_set_on_look(struct lb_timer *t)
 {
-	struct place *p = lb_container_of(t, struct place, look);
+	struct item *p = lb_container_of(t, struct item, look);
 
 	if (p->suspect)
 		backend_set_check_suspect(p);
@@ -447,18 +447,18 @@ static void backend_set_on_look(struct lb_timer *t)
 		backend_set_search(p);
 }
 
-static struct place *backend_set_find_place(const struct lb_backend_set *r,
-					    const struct lb_pool_entry *entry)
+static struct item *backend_set_find_item(const struct lb_backend_set *r,
+					  const struct lb_pool_entry *entry)
 {
 	for (uint32_t i = 0; i < r->count; i++)
-		if (r->places[i]->entry == entry)
-			return r->places[i];
+		if (r->items[i]->entry == entry)
+			return r->items[i];
 	return NULL;
 }
 
 void lb_backend_set_failed(struct lb_backend_set *r, struct lb_backend *b, enum lb_health_sign sign)
 {
-	struct place *p = backend_set_find_place(r, b->entry);
+	struct item *p = backend_set_find_item(r, b->entry);
 
 	if (!p || !p->name)
 		return;
@@ -484,12 +484,12 @@ void lb_backend_set_failed(struct lb_backend_set *r, struct lb_backend *b, enum 
 /* --- from the old set to the new one ---------------------------------------------------------- */
 
 /*
- * Moves the pool entry and the name from the old set's place to <p>. If <p> has looked up the name
+ * Moves the pool entry and the name from the old set's item to <p>. If <p> has looked up the name
  * too, the new answer counts.
  */
-static void backend_set_inherit(struct place *p)
+static void backend_set_inherit(struct item *p)
 {
-	struct place *twin = p->twin;
+	struct item *twin = p->twin;
 
 	if (!twin)
 		return;
@@ -538,14 +538,14 @@ int lb_backend_set_commit(struct lb_backend_set *r, struct lb_backend_set **old,
 	int err, one = 0;
 
 	for (uint32_t i = 0; i < r->count; i++) {
-		bool listed = r->places[i]->twin != NULL;
+		bool listed = r->items[i]->twin != NULL;
 
-		backend_set_inherit(r->places[i]);
-		lb_pool_settle(r->places[i]->entry, config, &config->backends[i]);
-		if (r->places[i]->returns)
-			lb_pool_reset_entry(r->places[i]->entry, config);
+		backend_set_inherit(r->items[i]);
+		lb_pool_settle(r->items[i]->entry, config, &config->backends[i]);
+		if (r->items[i]->returns)
+			lb_pool_reset_entry(r->items[i]->entry, config);
 		if (!listed)
-			lb_pool_list_entry(r->places[i]->entry);
+			lb_pool_list_entry(r->items[i]->entry);
 	}
 	lb_select_set_backups(r->rule->select, config->backups);
 	__atomic_store_n(&r->rule->pool->keeps_clients, lb_config_rule_has_source_client(config),
@@ -586,9 +586,9 @@ void lb_backend_set_empty(struct lb_backend_set_env *env, const struct lb_rule *
 
 /* --- life ------------------------------------------------------------------------------------- */
 
-static void backend_set_place_free(struct place **pp)
+static void backend_set_item_free(struct item **pp)
 {
-	struct place *p = *pp;
+	struct item *p = *pp;
 
 	if (!p)
 		return;
@@ -608,12 +608,12 @@ static bool backend_set_is_same_string(const char *a, const char *b)
 	return a && b ? !strcmp(a, b) : a == b;
 }
 
-static struct place *backend_set_find_twin(const struct lb_backend_set *old,
-					   const struct lb_backend_config *config)
+static struct item *backend_set_find_twin(const struct lb_backend_set *old,
+					  const struct lb_backend_config *config)
 {
 	for (uint32_t i = 0; old && i < old->count; i++)
-		if (lb_pool_entry_is(old->places[i]->entry, config))
-			return old->places[i];
+		if (lb_pool_entry_is(old->items[i]->entry, config))
+			return old->items[i];
 	return NULL;
 }
 
@@ -631,7 +631,7 @@ static bool backend_set_is_answer_good(const struct lb_resolve_config *was,
 	return true;
 }
 
-static int backend_set_look_up(struct place *p)
+static int backend_set_look_up(struct item *p)
 {
 	struct lb_backend_set_env *env = p->set->env;
 	const struct lb_backend_config *config = &p->entry->config;
@@ -645,10 +645,10 @@ static int backend_set_look_up(struct place *p)
 	return 0;
 }
 
-static int backend_set_place_new(struct lb_backend_set *r, const struct lb_backend_config *config,
-				 struct lb_backend_set *old, struct place **ret)
+static int backend_set_item_new(struct lb_backend_set *r, const struct lb_backend_config *config,
+				struct lb_backend_set *old, struct item **ret)
 {
-	LB_AUTO(backend_set_place_free) struct place *p = calloc(1, sizeof(*p));
+	LB_AUTO(backend_set_item_free) struct item *p = calloc(1, sizeof(*p));
 	int err = 0;
 
 	if (!p)
@@ -686,11 +686,11 @@ int lb_backend_set_new(struct lb_backend_set **ret, struct lb_backend_set_env *e
 	r->rule = rule;
 	r->config = config;
 	lb_timer_init(&r->retry, backend_set_on_retry);
-	r->places = calloc(count + 1, sizeof(struct place *));
-	if (!r->places)
+	r->items = calloc(count + 1, sizeof(struct item *));
+	if (!r->items)
 		return -ENOMEM;
 	for (uint32_t i = 0; i < count && !err; i++) {
-		err = backend_set_place_new(r, &config->backends[i], old, &r->places[i]);
+		err = backend_set_item_new(r, &config->backends[i], old, &r->items[i]);
 		r->count += !err;
 	}
 	if (!err)
@@ -707,7 +707,7 @@ void lb_backend_set_free(struct lb_backend_set **pr)
 	*pr = NULL;
 	lb_timer_stop(r->env->loop, &r->retry);
 	for (uint32_t i = 0; i < r->count; i++)
-		backend_set_place_free(&r->places[i]);
-	free(r->places);
+		backend_set_item_free(&r->items[i]);
+	free(r->items);
 	free(r);
 }

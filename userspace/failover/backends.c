@@ -370,13 +370,13 @@ static void backends_do_commit(void *arg)
 
 	for (size_t i = 0; i < w->count; i++) {
 		struct lb_backends_change *c = &w->changes[i];
-		struct lb_backend_set **place = &w->b->sets[c->rule->index];
-		struct lb_backend_set *old = *place;
+		struct lb_backend_set **current = &w->b->sets[c->rule->index];
+		struct lb_backend_set *old = *current;
 
 		__atomic_store_n(&c->rule->config, c->config, __ATOMIC_RELEASE);
 		backends_listen_to_flows(c->rule);
-		*place = LB_TAKE_PTR(c->set);
-		if (lb_backend_set_commit(*place, &old, c->checks_changed))
+		*current = LB_TAKE_PTR(c->set);
+		if (lb_backend_set_commit(*current, &old, c->checks_changed))
 			lb_warn("rule %s: short of memory: it is not yet as it should be",
 				c->config->name);
 	}
@@ -437,7 +437,7 @@ static void backends_do_try_free(void *arg)
 	lb_backend_set_empty(&w->b->env, rule);
 	w->err = lb_pool_is_unused(rule->pool) ? 0 : -EBUSY;
 	if (!w->err) {
-		/* Other functions of this thread skip places without a config. */
+		/* Other functions of this thread skip elements without a config. */
 		__atomic_store_n(&rule->config, NULL, __ATOMIC_RELEASE);
 		lb_backends_free_pool(rule);
 	}

@@ -42,11 +42,11 @@ uint64_t lb_backends_descriptors(const struct lb_backends *b, const struct lb_ru
 				 size_t count);
 
 /*
- * Sets *rules to the places of all rules, and returns how many there are. A rule that is not served
+ * Sets *rules to the array of all rules, and returns its length. A rule that is not served
  * has no backend set. The watching thread.
  */
 size_t lb_backends_rules(const struct lb_backends *b, struct lb_rule **rules);
-/* Whether the rule in place <index> is in the configuration. */
+/* Whether the rule at <index> is in the configuration. */
 bool lb_backends_is_served(const struct lb_backends *b, size_t index);
 struct lb_drains *lb_backends_drains(const struct lb_backends *b);
 /* Has lb_standby_adopted() called for each rule, without waiting for that. Any thread. */

@@ -305,8 +305,8 @@ static int netlink_on_filter(const struct nlmsghdr *n, void *arg)
 	return MNL_CB_OK;
 }
 
-/* Calls <fn> for the filters at <place> of <ifindex>. 0, also when there are none, or -errno. */
-static int netlink_dump_filters(uint32_t ifindex, enum lb_netlink_place place, mnl_cb_t fn,
+/* Calls <fn> for the filters at <parent> of <ifindex>. 0, also when there are none, or -errno. */
+static int netlink_dump_filters(uint32_t ifindex, enum lb_netlink_parent parent, mnl_cb_t fn,
 				void (*restart)(void *arg), void *arg)
 {
 	static const uint32_t parents[] = {
@@ -320,7 +320,7 @@ static int netlink_dump_filters(uint32_t ifindex, enum lb_netlink_place place, m
 	int r;
 
 	m->tcm_ifindex = (int)ifindex;
-	m->tcm_parent = parents[place];
+	m->tcm_parent = parents[parent];
 	r = lb_netlink_dump(NETLINK_ROUTE, n, fn, restart, arg);
 	/*
 	 * The kernel answers one of these errors when there is no clsact qdisc or no such
@@ -384,11 +384,11 @@ static int netlink_on_searched(const struct nlmsghdr *n, void *arg)
 	return s->found ? MNL_CB_STOP : MNL_CB_OK;
 }
 
-int lb_netlink_has_filter(uint32_t ifindex, enum lb_netlink_place place,
+int lb_netlink_has_filter(uint32_t ifindex, enum lb_netlink_parent parent,
 			  bool (*counts)(const struct lb_netlink_filter *f))
 {
 	struct search s = {.counts = counts};
-	int r = netlink_dump_filters(ifindex, place, netlink_on_searched, NULL, &s);
+	int r = netlink_dump_filters(ifindex, parent, netlink_on_searched, NULL, &s);
 
 	return r ? r : s.found;
 }

@@ -66,12 +66,12 @@ int lb_netlink_filters(uint32_t ifindex, void (*fn)(void *arg, const struct lb_n
  */
 int lb_netlink_filters_before(uint32_t ifindex, uint32_t priority);
 
-enum lb_netlink_place { LB_NETLINK_INGRESS, LB_NETLINK_EGRESS, LB_NETLINK_ROOT_QDISC };
+enum lb_netlink_parent { LB_NETLINK_INGRESS, LB_NETLINK_EGRESS, LB_NETLINK_ROOT_QDISC };
 /*
- * Whether <ifindex> has a filter of any kind at <place> that <counts>: 1, 0 or -errno. A qdisc of
+ * Whether <ifindex> has a filter of any kind at <parent> that <counts>: 1, 0 or -errno. A qdisc of
  * the kind "ingress" shows its filters for LB_NETLINK_EGRESS too.
  */
-int lb_netlink_has_filter(uint32_t ifindex, enum lb_netlink_place place,
+int lb_netlink_has_filter(uint32_t ifindex, enum lb_netlink_parent parent,
 			  bool (*counts)(const struct lb_netlink_filter *f));
 
 struct lb_netlink_qdisc {

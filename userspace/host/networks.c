@@ -21,7 +21,7 @@
 
 struct local_route {
 	struct lb_scope to;
-	enum lb_host_place place;
+	enum lb_host_locality locality;
 };
 
 struct local_table {
@@ -138,7 +138,7 @@ static void networks_keep_fresh(uint64_t now_ns)
 	pthread_mutex_unlock(&local.reading);
 }
 
-static enum lb_host_place networks_find(const struct local_table *t, const struct lb_addr *addr)
+static enum lb_host_locality networks_find(const struct local_table *t, const struct lb_addr *addr)
 {
 	const struct local_route key = {.to = networks_scope_of(addr)}, *found;
 
@@ -146,22 +146,22 @@ static enum lb_host_place networks_find(const struct local_table *t, const struc
 		return LB_HOST_ELSEWHERE;
 	found = bsearch(&key, t->all + t->wide, t->count - t->wide, sizeof(key), networks_compare);
 	if (found)
-		return found->place;
+		return found->locality;
 	for (size_t i = 0; i < t->wide; i++)
 		if (lb_network_has(&t->all[i].to, addr))
-			return t->all[i].place;
+			return t->all[i].locality;
 	return LB_HOST_ELSEWHERE;
 }
 
-enum lb_host_place lb_host_place_of(const struct lb_addr *addr, uint64_t now_ns)
+enum lb_host_locality lb_host_locality_of(const struct lb_addr *addr, uint64_t now_ns)
 {
-	enum lb_host_place place;
+	enum lb_host_locality locality;
 
 	networks_keep_fresh(now_ns);
 	pthread_rwlock_rdlock(&local.lock);
-	place = networks_find(&local.table, addr);
+	locality = networks_find(&local.table, addr);
 	pthread_rwlock_unlock(&local.lock);
-	return place;
+	return locality;
 }
 
 /* --- the network of a peer -------------------------------------------------------------------- */

@@ -6,7 +6,7 @@
 #include "base/addr.h"
 #include "host/scope.h"
 
-enum lb_host_place {
+enum lb_host_locality {
 	LB_HOST_ELSEWHERE,
 	LB_HOST_HERE,      /* an address of this host, also as part of a local prefix */
 	LB_HOST_BROADCAST, /* the broadcast address of one of its networks */
@@ -16,7 +16,7 @@ enum lb_host_place {
  * Looks <addr> up in a copy of the local routing table. That needs no system call, except when the
  * copy is a second old at <now_ns>, which is of lb_clock_ns().
  */
-enum lb_host_place lb_host_place_of(const struct lb_addr *addr, uint64_t now_ns);
+enum lb_host_locality lb_host_locality_of(const struct lb_addr *addr, uint64_t now_ns);
 
 /*
  * Asks the kernel for the network that this host shares with <peer>. False: there is none, because

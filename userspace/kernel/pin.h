@@ -23,8 +23,8 @@
 
 #define LB_PIN_ROOT "/sys/fs/bpf"
 /*
- * A second place for the BPF file system. `ip netns exec` gives each process a /sys of its own
- * without a BPF file system, and a file system that is mounted there ends with the process. An
+ * A second mount point for the BPF file system. `ip netns exec` gives each process a /sys of its
+ * own without a BPF file system, and a file system that is mounted there ends with the process. An
  * administrator may therefore bind-mount the host's BPF file system here. Instance names have no
  * dot, so no instance has this path as its run directory.
  */

@@ -29,7 +29,7 @@ struct lb_tcx_programs {
 int lb_tcx_programs(uint32_t ifindex, struct lb_tcx_programs *ret);
 /* The same for the programs at its egress. */
 int lb_tcx_egress_programs(uint32_t ifindex, struct lb_tcx_programs *ret);
-/* The place of program <id> in <p>, or -ENOENT. */
+/* The position of program <id> in <p>, or -ENOENT. */
 int lb_tcx_find(const struct lb_tcx_programs *p, uint32_t id);
 
 /*

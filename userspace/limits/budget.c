@@ -1,7 +1,7 @@
 /* SPDX-License-Identifier: MIT */
 /*
  * See budget.h. A byte must never be charged twice, and a flow without bytes must never keep a
- * place in the queue.
+ * position in the queue.
  */
 #include "limits/budget.h"
 
@@ -81,7 +81,8 @@ uint64_t lb_budget_allowance(struct lb_budget *b, uint64_t now)
 	if (!b)
 		return UINT64_MAX;
 	/*
-	 * A rate has changed since the reservation, so the place in the queue is no longer valid.
+	 * A rate has changed since the reservation, so the position in the queue is no longer
+	 * valid.
 	 */
 	if (b->reserved && b->changes != budget_changes_of(b))
 		lb_budget_return(b);

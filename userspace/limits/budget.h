@@ -1,6 +1,6 @@
 /* SPDX-License-Identifier: MIT */
 /*
- * The bandwidth budget of one direction of a flow: its buckets, and its place in their queues.
+ * The bandwidth budget of one direction of a flow: its buckets, and its position in their queues.
  *
  *	free ---- too little left for a turn: lb_budget_reserve() ----> waits until start_ns
  *	  ^                                                               |
@@ -59,8 +59,8 @@ uint64_t lb_budget_allowance(struct lb_budget *b, uint64_t now);
  */
 uint32_t lb_budget_turn(const struct lb_budget *b, uint64_t now);
 /*
- * Takes a place in the queue for <waiting> bytes, at least one, for which lb_budget_allowance() had
- * no budget. Returns how many bytes may move now; 0: the flow waits.
+ * Takes a position in the queue for <waiting> bytes, at least one, for which lb_budget_allowance()
+ * had no budget. Returns how many bytes may move now; 0: the flow waits.
  */
 uint32_t lb_budget_reserve(struct lb_budget *b, uint32_t waiting, uint64_t now);
 /* Returns the remaining time to wait; 0: none. */

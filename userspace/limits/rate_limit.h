@@ -7,7 +7,7 @@
  *
  * A client is an IPv4 address or an IPv6 prefix. A bucket is stored as the time at which it will be
  * full again (GCRA's "theoretical arrival time"). A full bucket need not be stored, so the table
- * forgets idle clients by itself. Its memory is bounded: each client has a few possible places in
+ * forgets idle clients by itself. Its memory is bounded: each client has a few possible entries in
  * the table. If none of them is free, the client with the fullest bucket there is removed, and
  * counted as evicted.
  *

@@ -48,7 +48,7 @@ static unsigned wheel_level_of(const struct lb_wheel *w, uint64_t due_ms)
 }
 
 /* Puts an unlinked timer, due now or later, into its slot. */
-static void wheel_place(struct lb_wheel *w, struct lb_timer *t)
+static void wheel_insert(struct lb_wheel *w, struct lb_timer *t)
 {
 	uint64_t ahead = t->due_ms - w->now_ms;
 	uint64_t at = ahead < HORIZON_MS ? t->due_ms : w->now_ms + HORIZON_MS;
@@ -93,7 +93,7 @@ void lb_wheel_start(struct lb_wheel *w, struct lb_timer *t, uint64_t due_ms)
 		wheel_unlink_timer(w, t);
 	t->armed = true;
 	t->due_ms = due_ms;
-	wheel_place(w, t);
+	wheel_insert(w, t);
 }
 
 void lb_wheel_stop(struct lb_wheel *w, struct lb_timer *t)
@@ -141,7 +141,7 @@ static void wheel_empty_slot(struct lb_wheel *w, size_t index)
 		if (t->due_ms <= w->now_ms)
 			lb_list_append(&w->due, &t->node);
 		else
-			wheel_place(w, t);
+			wheel_insert(w, t);
 	}
 }
 

@@ -42,7 +42,7 @@ void lb_addresses_sort(struct lb_addresses *a)
 		qsort(a->all, a->count, sizeof(*a->all), addresses_compare);
 }
 
-/* Returns the first place whose family and port are not less than those of <addr>. */
+/* Returns the first index whose family and port are not less than those of <addr>. */
 static size_t addresses_first(const struct lb_addresses *a, const struct lb_addr *addr)
 {
 	size_t from = 0, to = a->count;

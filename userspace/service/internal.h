@@ -45,7 +45,7 @@ struct lb_config_ref {
 void lb_config_ref_put(struct lb_config_ref **pr);
 
 /*
- * What the service notes of a rule. lb_service.states has one for each place of a rule. Only the
+ * What the service notes of a rule. lb_service.states has one for each rule. Only the
  * main thread changes it.
  */
 struct lb_rule_state {
@@ -102,12 +102,12 @@ struct lb_service {
 
 	/* --- rules --- */
 	/*
-	 * LB_RULES_MAX places. The first <rules_count> places have been used; a place without a
-	 * config is free. Only the main thread changes places, and it holds <lock> then. Other
-	 * threads hold <lock> while they read: lb_service_hold().
+	 * LB_RULES_MAX elements. The first <rules_count> elements have been used; an element
+	 * without a config is free. Only the main thread changes elements, and it holds <lock>
+	 * then. Other threads hold <lock> while they read: lb_service_hold().
 	 */
 	struct lb_rule *rules;
-	struct lb_rule_state *states; /* one for each place; <lock> guards them like <rules> */
+	struct lb_rule_state *states; /* one for each rule; <lock> guards them like <rules> */
 	size_t rules_count;
 	uint64_t last_id; /* the highest lb_rule.id so far */
 	pthread_mutex_t lock;
@@ -127,7 +127,7 @@ struct lb_service {
 
 	/* --- the daemon that this one has taken over from --- */
 	/*
-	 * Counters of the previous daemon, by place of the rule, under <lock>; NULL: there was no
+	 * Counters of the previous daemon, by index of the rule, under <lock>; NULL: there was no
 	 * such daemon.
 	 */
 	struct lb_counters *before_counters;

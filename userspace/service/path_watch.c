@@ -19,7 +19,7 @@
 /* A backend under load renews its lease 1.3 times in a lease's time. */
 #define RENEWALS_PER_LEASE 2u
 
-/* What is known of the rule in one place. */
+/* What is known of the rule at one index. */
 struct watched {
 	uint64_t id;              /* of that rule; another one begins anew */
 	struct lb_rule_path told; /* what the log has said, if <has_told> */
@@ -32,7 +32,7 @@ struct watched {
 struct lb_path_watch {
 	uint64_t looked_ms;
 	bool wanted;                        /* a rule asks for `nat`, or for UDP in the kernel */
-	struct watched rules[LB_RULES_MAX]; /* pages of unused places are never touched */
+	struct watched rules[LB_RULES_MAX]; /* pages of unused elements are never touched */
 };
 
 /* Rules that have the same new path. */
@@ -42,8 +42,8 @@ struct news {
 	bool bad; /* one of them had another path before, and has not chosen this one */
 };
 
-/* Returns NULL when no rule takes connections in the place <i>. */
-static struct watched *watch_place(struct lb_path_watch *w, const struct lb_service *s, size_t i)
+/* Returns NULL when no rule takes connections at <i>. */
+static struct watched *watch_rule_at(struct lb_path_watch *w, const struct lb_service *s, size_t i)
 {
 	const struct lb_rule *rule = &s->rules[i];
 
@@ -179,7 +179,7 @@ void lb_path_watch_tell(struct lb_path_watch *w, const struct lb_service *s)
 
 	w->wanted = false;
 	for (size_t i = 0; i < s->rules_count; i++) {
-		struct watched *r = watch_place(w, s, i);
+		struct watched *r = watch_rule_at(w, s, i);
 		struct lb_rule_path path;
 		struct news *news;
 
@@ -219,7 +219,7 @@ int lb_path_watch_look(struct lb_path_watch *w, struct lb_service *s, uint64_t n
 		return (int)(LOOK_MS - elapsed_ms);
 	w->looked_ms = now_ms;
 	for (size_t i = 0; i < s->rules_count; i++) {
-		struct watched *r = watch_place(w, s, i);
+		struct watched *r = watch_rule_at(w, s, i);
 
 		if (r && lb_config_is_udp(s->rules[i].config))
 			watch_follow_udp(r, s, &s->rules[i]);

@@ -146,7 +146,7 @@ static int apply_prepare_target(struct plan *p, struct lb_rule_change *t,
 	return err;
 }
 
-static const struct lb_rule *apply_find_place(void *arg, size_t i, struct lb_sni ***sni)
+static const struct lb_rule *apply_rule_at(void *arg, size_t i, struct lb_sni ***sni)
 {
 	struct plan *p = arg;
 
@@ -175,7 +175,7 @@ static int apply_prepare(struct plan *p)
 {
 	int err = apply_prepare_targets(p);
 
-	err = err ? err : lb_rule_build_sni_routes(p->fresh, apply_find_place, p);
+	err = err ? err : lb_rule_build_sni_routes(p->fresh, apply_rule_at, p);
 	err = err ? err : lb_log_change_prepare(&p->log, p->s, p->fresh);
 	if (err)
 		return err;

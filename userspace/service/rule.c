@@ -70,7 +70,7 @@ int lb_rule_build(struct lb_rule *rule, const struct lb_rule_config *config)
 	return err;
 }
 
-int lb_rule_build_sni_routes(const struct lb_config *config, lb_rule_place_fn place, void *arg)
+int lb_rule_build_sni_routes(const struct lb_config *config, lb_rule_at_fn rule_at, void *arg)
 {
 	LB_AUTO_FREE const struct lb_rule **sni_routes =
 		calloc(config->sni_routes_count + 1, sizeof(const struct lb_rule *));
@@ -79,9 +79,9 @@ int lb_rule_build_sni_routes(const struct lb_config *config, lb_rule_place_fn pl
 	struct lb_sni **sni;
 
 	for (size_t i = 0; i < config->sni_routes_count && !err; i++)
-		sni_routes[i] = place(arg, config->rules_count + i, &sni);
+		sni_routes[i] = rule_at(arg, config->rules_count + i, &sni);
 	for (size_t i = 0; i < config->rules_count && !err; i++) {
-		(void)place(arg, i, &sni);
+		(void)rule_at(arg, i, &sni);
 		err = lb_sni_new(sni, &config->rules[i], sni_routes + next);
 		next += config->rules[i].sni_count;
 	}
@@ -144,10 +144,10 @@ static struct lb_rule *rule_find(const struct lb_service *s, const char *name,
 }
 
 /*
- * Finds a place that is neither in service nor taken by an earlier rule of the same reload. NULL:
- * there is none.
+ * Finds an element that is neither in service nor taken by an earlier rule of the same reload.
+ * NULL: there is none.
  */
-static struct lb_rule *rule_find_place(struct lb_service *s)
+static struct lb_rule *rule_find_free(struct lb_service *s)
 {
 	for (uint32_t i = 0; i < LB_RULES_MAX; i++)
 		if (!s->rules[i].config && !s->rules[i].pool) {
@@ -209,7 +209,7 @@ int lb_rule_prepare(struct lb_service *s, struct lb_rule_change *c, const struct
 		err = err ? err : rule_prepare_limits(s, c, rule, config);
 		return err ? err : lb_admission_prepare(&c->admission, rule, config);
 	}
-	rule = rule_find_place(s);
+	rule = rule_find_free(s);
 	if (!rule) {
 		lb_err("reload: too many rules: those that were removed still have flows");
 		return -ENOSPC;
@@ -217,7 +217,7 @@ int lb_rule_prepare(struct lb_service *s, struct lb_rule_change *c, const struct
 	c->rule = rule;
 	c->added = true;
 	rule->of = of;
-	/* lb_rule_build() sets rule->pool, and so marks the place as taken. */
+	/* lb_rule_build() sets rule->pool, and so marks the element as taken. */
 	err = lb_rule_build(rule, config);
 	err = err ? err : rule_prepare_limits(s, c, rule, config);
 	return err ? err : lb_admission_share(rule, config, c->admission.limits);

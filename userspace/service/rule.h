@@ -1,8 +1,8 @@
 /* SPDX-License-Identifier: MIT */
 /*
- * A rule's life. A rule or SNI route is built in a free place of service->rules, changed by reloads
- * while it serves, retired when the configuration has it no more, and freed when its last flow has
- * ended. Main thread.
+ * A rule's life. A rule or SNI route is built in a free element of service->rules, changed by
+ * reloads while it serves, retired when the configuration has it no more, and freed when its last
+ * flow has ended. Main thread.
  */
 #ifndef LB_SERVICE_RULE_H
 #define LB_SERVICE_RULE_H
@@ -15,18 +15,18 @@ struct lb_service;
 
 /* --- build ------------------------------------------------------------------------------------ */
 
-/* Builds what <rule>, in a free place, needs to serve <config>. 0, or -errno after a message. */
+/* Builds what <rule>, in a free element, needs to serve <config>. 0, or -errno after a message. */
 int lb_rule_build(struct lb_rule *rule, const struct lb_rule_config *config);
 /*
  * Finds the rule or route of lb_config_all_at(config, i). For a rule, *sni is where the table of
  * its routes belongs.
  */
-typedef const struct lb_rule *(*lb_rule_place_fn)(void *arg, size_t i, struct lb_sni ***sni);
+typedef const struct lb_rule *(*lb_rule_at_fn)(void *arg, size_t i, struct lb_sni ***sni);
 /*
  * Builds the tables by which the rules of <config> choose a client's SNI route. All rules and
- * routes have their places. 0 or -ENOMEM.
+ * routes have their indexes. 0 or -ENOMEM.
  */
-int lb_rule_build_sni_routes(const struct lb_config *config, lb_rule_place_fn place, void *arg);
+int lb_rule_build_sni_routes(const struct lb_config *config, lb_rule_at_fn rule_at, void *arg);
 
 /* --- listeners -------------------------------------------------------------------------------- */
 
@@ -47,7 +47,7 @@ int lb_rule_segment(const struct lb_service *s, const struct lb_rule *rule);
 
 /* What a reload changes in a rule or SNI route. */
 struct lb_rule_change {
-	struct lb_rule *rule; /* the rule in service, or the place of a new one */
+	struct lb_rule *rule; /* the rule in service, or a new one */
 	const struct lb_rule_config *config;
 	bool added;            /* the rule is new */
 	bool checks_changed;   /* the configuration of its health checks has changed */
@@ -74,7 +74,7 @@ struct lb_rule_change {
  */
 int lb_rule_prepare(struct lb_service *s, struct lb_rule_change *c, const struct lb_rule *of,
 		    const struct lb_rule_config *config);
-/* Undoes lb_rule_prepare(): frees the place of a rule that was added. */
+/* Undoes lb_rule_prepare(): frees the element of a rule that was added. */
 void lb_rule_abort(struct lb_service *s, struct lb_rule_change *c);
 /*
  * Brings the change into force for new connections, except for the SNI routes. The service is held,
@@ -98,7 +98,7 @@ void lb_rule_retire(struct lb_service *s, struct lb_rule *rule);
  * is over. Returns true when retired rules are left: then call this again soon.
  */
 bool lb_rule_free_retired(struct lb_service *s);
-/* Frees all parts of <rule>, and its place. It has no flow, and no thread looks at it. */
+/* Frees all parts of <rule>, and its element. It has no flow, and no thread looks at it. */
 void lb_rule_free(struct lb_service *s, struct lb_rule *rule);
 
 #endif

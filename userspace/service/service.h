@@ -74,16 +74,16 @@ struct lb_reload_report lb_service_reloads(struct lb_service *s);
 /* --- rules ------------------------------------------------------------------------------------ */
 
 /*
- * Sets *rules to the places of all rules, and returns how many places there are. A place without a
- * config is free. A rule that is no longer in the configuration keeps its place while it has flows:
+ * Sets *rules to the array of all rules, and returns its length. An element without a
+ * config is free. A rule that is no longer in the configuration keeps its index while it has flows:
  * lb_service_is_gone(). The service is held.
  */
 size_t lb_service_rules(const struct lb_service *s, const struct lb_rule **rules);
 bool lb_service_is_gone(const struct lb_service *s, size_t rule);
 /*
- * Whether reports show the counters of <rule> under its name. Several places may hold rules of one
- * name: reports show the rule that is served, or else the one that was removed last. The service is
- * held.
+ * Whether reports show the counters of <rule> under its name. Several elements may hold rules of
+ * one name: reports show the rule that is served, or else the one that was removed last. The
+ * service is held.
  */
 bool lb_service_stands_for_name(const struct lb_service *s, size_t rule);
 /* Number of clients that wait at <rule>, without those at its SNI routes. The service is held. */
@@ -95,7 +95,7 @@ struct lb_service_pools {
 /* <rule> must not be an SNI route. The service is held. */
 struct lb_service_pools lb_service_pools(const struct lb_service *s, const struct lb_rule *rule);
 /*
- * Returns the counters of all workers, open flows included, with an element for each place; free
+ * Returns the counters of all workers, open flows included, with an element for each rule; free
  * them with free(3). NULL: out of memory. The service is held. Not from a worker's thread.
  */
 struct lb_counters *lb_service_collect(struct lb_service *s);

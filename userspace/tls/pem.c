@@ -31,20 +31,20 @@
 
 struct reader {
 	const char *at, *end;
-	const char *counted; /* <line> is the number of the line of this place */
+	const char *counted; /* <line> is the number of the line of this position */
 	size_t line;
 	char *out;
 	size_t used;
 	struct lb_pem_fault *fault;
 };
 
-/* Sets the fault at <place> and returns -EINVAL. */
-__attribute__((format(printf, 3, 4))) static int pem_refuse(struct reader *r, const char *place,
+/* Sets the fault at <position> and returns -EINVAL. */
+__attribute__((format(printf, 3, 4))) static int pem_refuse(struct reader *r, const char *position,
 							    const char *fmt, ...)
 {
 	va_list args;
 
-	for (; r->counted < place; r->counted++)
+	for (; r->counted < position; r->counted++)
 		r->line += *r->counted == '\n' || (*r->counted == '\r' && r->counted + 1 < r->end &&
 						   r->counted[1] != '\n');
 	r->fault->line = r->line;
@@ -103,7 +103,7 @@ static int pem_read_label(struct reader *r, const char *begin, char label[LABEL_
 	return 0;
 }
 
-/* Finds the end of the block that begins at <begin>. Returns 0 with the place of "-----END". */
+/* Finds the end of the block that begins at <begin>. Returns 0 with the position of "-----END". */
 static int pem_find_end(struct reader *r, const char *begin, const char *label, const char **ret)
 {
 	const char *end = pem_find(r->at, r->end, END), *next = pem_find(r->at, r->end, BEGIN);

@@ -167,7 +167,7 @@ static bool begin_draw_port(struct begin *b)
 }
 
 /* Finds a backend with a port. The first to be tried is b->backend, if there is one. */
-static bool begin_place(struct begin *b)
+static bool begin_find_backend(struct begin *b)
 {
 	for (uint32_t i = 0; i < PASSED_MAX && (b->backend || begin_select(b)); i++) {
 		uint64_t id = b->backend->id;
@@ -208,7 +208,7 @@ static bool begin_fill(struct begin *b)
 		b->entry = lb_udp_entry_take(b->udp);
 	if (!b->entry)
 		return begin_refuse(b, LB_REASON_FULL);
-	if (!begin_place(b))
+	if (!begin_find_backend(b))
 		return false;
 	f = lb_udp_flow_of(b->entry);
 	f->side[LB_LEG_CLIENT].key = begin_key(b);

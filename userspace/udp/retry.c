@@ -156,7 +156,7 @@ static bool retry_trusts_quote(const struct lb_udp *u, const struct lb_udp_error
 
 	lb_addr_set_port(&backend, 0);
 	return lb_addr_equal(&report->reporter, &backend) ||
-	       lb_host_place_of(&report->reporter, lb_loop_now_ns(u->loop)) == LB_HOST_HERE;
+	       lb_host_locality_of(&report->reporter, lb_loop_now_ns(u->loop)) == LB_HOST_HERE;
 }
 
 /* Whether <quoted> is a whole datagram of <f>. Some systems quote only a few bytes. */

@@ -105,7 +105,7 @@ bool lb_udp_lost_source(const struct lb_udp_entry *e, bool failed)
 
 	lb_addr_set_port(&own, 0);
 	if (f->from_client || !sources ||
-	    (!failed && lb_host_place_of(&own, lb_loop_now_ns(e->udp->loop)) == LB_HOST_HERE) ||
+	    (!failed && lb_host_locality_of(&own, lb_loop_now_ns(e->udp->loop)) == LB_HOST_HERE) ||
 	    lb_own_address_is_here(&own))
 		return false;
 	lb_sources_look_again(sources);

@@ -105,14 +105,14 @@ static int skipped_read_tc(struct lb_xdp_skips *s)
 
 /* --- tcx and nftables ------------------------------------------------------------------------- */
 
-/* The place of tc_graft among the programs <in> of a kernel with tcx, or -ENOENT. */
+/* The position of tc_graft among the programs <in> of a kernel with tcx, or -ENOENT. */
 static int skipped_find_graft(const struct lb_xdp_skips *s, const struct lb_xdp_skipped *at,
 			      const struct lb_tcx_programs *in)
 {
-	int place = lb_tcx_find(in, s->graft_id);
+	int position = lb_tcx_find(in, s->graft_id);
 
-	if (place >= 0)
-		return place;
+	if (position >= 0)
+		return position;
 	/* During an upgrade, tc_graft may be the program of the other daemon. */
 	if (s->graft_id && at->graft_filter)
 		return lb_tcx_find(in, at->graft_filter);
@@ -128,16 +128,16 @@ static int skipped_find_graft(const struct lb_xdp_skips *s, const struct lb_xdp_
 static int skipped_read_programs(const struct lb_xdp_skips *s, struct lb_xdp_skipped *at)
 {
 	struct lb_tcx_programs in = {}, out = {};
-	int err = lb_tcx_programs(at->link->ifindex, &in), place;
+	int err = lb_tcx_programs(at->link->ifindex, &in), position;
 	size_t ours;
 
 	if (!err)
 		err = lb_tcx_egress_programs(at->link->ifindex, &out);
-	place = err || at->member ? -ENOENT : skipped_find_graft(s, at, &in);
-	at->graft_at_tcx = place >= 0;
+	position = err || at->member ? -ENOENT : skipped_find_graft(s, at, &in);
+	at->graft_at_tcx = position >= 0;
 	/* A member may have tc_graft too: an interface keeps it when it joins a bond. */
 	ours = lb_tcx_find(&in, s->graft_id) >= 0;
-	at->in.program = at->graft_at_tcx ? place > 0 : in.count > ours;
+	at->in.program = at->graft_at_tcx ? position > 0 : in.count > ours;
 	at->out.program = out.count;
 	return err == -EOPNOTSUPP || err == -ENODEV ? 0 : err;
 }

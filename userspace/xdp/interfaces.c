@@ -32,7 +32,7 @@
 struct slot {
 	struct lb_netlink_iface link; /* its ifindex is 0 while the number is free */
 	uint32_t master;              /* the number of its master, or its own */
-	size_t listed;                /* its place in the list; not for members */
+	size_t listed;                /* its index in the list; not for members */
 	bool symmetric;
 	bool incomplete; /* one of its members has no number */
 	bool hooked;
@@ -329,7 +329,7 @@ static void ifaces_list(struct lb_xdp_ifaces *c, size_t at, const struct lb_xdp_
 	c->changed = true;
 }
 
-/* Lists the interfaces without a number, and leaves a place for each of the others. */
+/* Lists the interfaces without a number, and leaves a gap for each of the others. */
 static void ifaces_lay_out_list(struct lb_xdp_ifaces *c)
 {
 	size_t count = 0;

@@ -98,7 +98,7 @@ void lb_xdp_view_fini(struct lb_xdp_view *v)
 	*v = (struct lb_xdp_view){};
 }
 
-/* Two views mostly have the same order, so the search for a row begins at its place <from>. */
+/* Two views mostly have the same order, so the search for a row begins at its index <from>. */
 static const struct lb_xdp_pair_view *view_find_pair(const struct lb_xdp_view *v, size_t from,
 						     const char *in, const char *out)
 {

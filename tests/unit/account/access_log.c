@@ -25,15 +25,15 @@
 #define PATIENCE_MS 10000
 
 /* A temporary directory, and names in it. */
-struct place {
+struct fixture {
 	char dir[32];
 	char file[64], moved[64], fifo[64];
 	int fifo_fd; /* reading end of <fifo>, non-blocking */
 };
 
-static int setup_place(void **state)
+static int setup_fixture(void **state)
 {
-	static struct place p;
+	static struct fixture p;
 
 	strcpy(p.dir, "/tmp/lb-access-log-XXXXXX");
 	if (!mkdtemp(p.dir))
@@ -49,9 +49,9 @@ static int setup_place(void **state)
 	return p.fifo_fd < 0 ? -1 : 0;
 }
 
-static int teardown_place(void **state)
+static int teardown_fixture(void **state)
 {
-	struct place *p = *state;
+	struct fixture *p = *state;
 
 	if (p->fifo_fd >= 0)
 		close(p->fifo_fd);
@@ -205,7 +205,7 @@ static void join_workers(struct worker workers[WORKERS])
 
 static void what_was_queued_is_in_the_file_after_close(void **state)
 {
-	struct place *p = *state;
+	struct fixture *p = *state;
 	struct lb_access_log *log = opened(p->file, 2);
 
 	write_text(log, 0, "one");
@@ -219,7 +219,7 @@ static void what_was_queued_is_in_the_file_after_close(void **state)
 
 static void file_is_appended_to_and_closed_to_others(void **state)
 {
-	struct place *p = *state;
+	struct fixture *p = *state;
 	mode_t before = umask(0);
 	struct stat st;
 
@@ -237,7 +237,7 @@ static void file_is_appended_to_and_closed_to_others(void **state)
 
 static void file_that_cannot_be_opened_is_an_error(void **state)
 {
-	struct place *p = *state;
+	struct fixture *p = *state;
 	struct lb_access_log *log = (void *)state;
 
 	assert_int_equal(try_open(&log, p->dir, 1), -EISDIR);
@@ -250,7 +250,7 @@ static void file_that_cannot_be_opened_is_an_error(void **state)
 
 static void lines_of_many_workers_are_whole_in_order_and_accounted_for(void **state)
 {
-	struct place *p = *state;
+	struct fixture *p = *state;
 	struct lb_access_log *log = opened(p->file, WORKERS);
 	struct worker workers[WORKERS];
 	struct reader r = {0};
@@ -270,7 +270,7 @@ static void lines_of_many_workers_are_whole_in_order_and_accounted_for(void **st
  */
 static void lines_go_round_the_end_of_the_ring_whole(void **state)
 {
-	struct place *p = *state;
+	struct fixture *p = *state;
 	struct lb_access_log *log = opened(p->file, 1);
 	struct reader r = {0};
 	char line[512];
@@ -292,7 +292,7 @@ static void lines_go_round_the_end_of_the_ring_whole(void **state)
 
 static void line_larger_than_the_ring_is_dropped_and_counted(void **state)
 {
-	struct place *p = *state;
+	struct fixture *p = *state;
 	struct lb_access_log *log = opened(p->file, 1);
 	char *line = malloc(RING_BYTES), *text;
 
@@ -323,7 +323,7 @@ static void log_that_is_switched_off_takes_every_call(void **state)
 
 static void reopen_makes_the_file_anew_and_loses_no_line(void **state)
 {
-	struct place *p = *state;
+	struct fixture *p = *state;
 	struct lb_access_log *log = opened(p->file, WORKERS);
 	struct worker workers[WORKERS];
 	struct reader r = {0};
@@ -344,7 +344,7 @@ static void reopen_makes_the_file_anew_and_loses_no_line(void **state)
 
 static void failed_reopen_keeps_the_old_file(void **state)
 {
-	struct place *p = *state;
+	struct fixture *p = *state;
 	struct lb_access_log *log = opened(p->file, 1);
 
 	assert_int_equal(rename(p->file, p->moved), 0);
@@ -373,7 +373,7 @@ static size_t read_some(int fd, char *buf, size_t size)
 
 static void one_line_wakes_the_writer(void **state)
 {
-	struct place *p = *state;
+	struct fixture *p = *state;
 	struct lb_access_log *log = opened(p->fifo, 2);
 	char buf[64];
 
@@ -393,7 +393,7 @@ static void *close_log(void *arg)
 
 static void stuck_output_costs_lines_but_no_worker_time(void **state)
 {
-	struct place *p = *state;
+	struct fixture *p = *state;
 	struct lb_access_log *log = opened(p->fifo, WORKERS);
 	struct worker workers[WORKERS];
 	struct reader r = {0};
@@ -422,7 +422,7 @@ static void stuck_output_costs_lines_but_no_worker_time(void **state)
 /* Even the write(2) that fills the pipe consists of whole lines. */
 static void pipe_gets_whole_lines_per_write(void **state)
 {
-	struct place *p = *state;
+	struct fixture *p = *state;
 	struct lb_access_log *log = opened(p->fifo, WORKERS);
 	struct worker workers[WORKERS];
 	struct reader r = {0};
@@ -441,7 +441,7 @@ static void pipe_gets_whole_lines_per_write(void **state)
 /* SIGPIPE must not end the process either. */
 static void output_whose_reader_is_gone_does_not_hold_up_close(void **state)
 {
-	struct place *p = *state;
+	struct fixture *p = *state;
 	struct lb_access_log *log = opened(p->fifo, 1);
 	uint64_t before_ms;
 
@@ -466,7 +466,7 @@ static void full_file_system_does_not_hold_up_close(void **state)
 
 static void standard_output_is_used_and_left_open(void **state)
 {
-	struct place *p = *state;
+	struct fixture *p = *state;
 	int saved = dup(STDOUT_FILENO), fd = open(p->fifo, O_WRONLY);
 	struct lb_access_log *log;
 	char buf[64];
@@ -489,26 +489,26 @@ static void standard_output_is_used_and_left_open(void **state)
 	assert_memory_equal(buf, "line\n", 5);
 }
 
-#define place_test(f) cmocka_unit_test_setup_teardown(f, setup_place, teardown_place)
+#define fixture_test(f) cmocka_unit_test_setup_teardown(f, setup_fixture, teardown_fixture)
 
 int main(void)
 {
 	const struct CMUnitTest tests[] = {
-		place_test(what_was_queued_is_in_the_file_after_close),
-		place_test(file_is_appended_to_and_closed_to_others),
-		place_test(file_that_cannot_be_opened_is_an_error),
-		place_test(lines_of_many_workers_are_whole_in_order_and_accounted_for),
-		place_test(lines_go_round_the_end_of_the_ring_whole),
-		place_test(line_larger_than_the_ring_is_dropped_and_counted),
+		fixture_test(what_was_queued_is_in_the_file_after_close),
+		fixture_test(file_is_appended_to_and_closed_to_others),
+		fixture_test(file_that_cannot_be_opened_is_an_error),
+		fixture_test(lines_of_many_workers_are_whole_in_order_and_accounted_for),
+		fixture_test(lines_go_round_the_end_of_the_ring_whole),
+		fixture_test(line_larger_than_the_ring_is_dropped_and_counted),
 		cmocka_unit_test(log_that_is_switched_off_takes_every_call),
-		place_test(reopen_makes_the_file_anew_and_loses_no_line),
-		place_test(failed_reopen_keeps_the_old_file),
-		place_test(one_line_wakes_the_writer),
-		place_test(stuck_output_costs_lines_but_no_worker_time),
-		place_test(pipe_gets_whole_lines_per_write),
-		place_test(output_whose_reader_is_gone_does_not_hold_up_close),
-		place_test(full_file_system_does_not_hold_up_close),
-		place_test(standard_output_is_used_and_left_open),
+		fixture_test(reopen_makes_the_file_anew_and_loses_no_line),
+		fixture_test(failed_reopen_keeps_the_old_file),
+		fixture_test(one_line_wakes_the_writer),
+		fixture_test(stuck_output_costs_lines_but_no_worker_time),
+		fixture_test(pipe_gets_whole_lines_per_write),
+		fixture_test(output_whose_reader_is_gone_does_not_hold_up_close),
+		fixture_test(full_file_system_does_not_hold_up_close),
+		fixture_test(standard_output_is_used_and_left_open),
 	};
 
 	return cmocka_run_group_tests(tests, NULL, NULL);

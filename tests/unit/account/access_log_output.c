@@ -23,13 +23,13 @@
 #define PATIENCE_MS 10000
 #define FULL        4096 /* lines: many times what a socket's queue holds */
 
-struct place {
+struct fixture {
 	char dir[40], path[64];
 	int reader;
 	struct lb_access_log *log;
 };
 
-static void listen_there(struct place *p)
+static void listen_there(struct fixture *p)
 {
 	struct sockaddr_un addr = {.sun_family = AF_UNIX};
 
@@ -40,7 +40,7 @@ static void listen_there(struct place *p)
 
 static int setup(void **state)
 {
-	static struct place p;
+	static struct fixture p;
 
 	strcpy(p.dir, "/tmp/lb-access-log-output-XXXXXX");
 	if (!mkdtemp(p.dir))
@@ -54,7 +54,7 @@ static int setup(void **state)
 
 static int teardown(void **state)
 {
-	struct place *p = *state;
+	struct fixture *p = *state;
 
 	lb_access_log_close(&p->log);
 	if (p->reader >= 0)
@@ -63,7 +63,7 @@ static int teardown(void **state)
 	return rmdir(p->dir);
 }
 
-static void open_log(struct place *p)
+static void open_log(struct fixture *p)
 {
 	const struct lb_access_log_opts opts = {.path = LB_ACCESS_LOG_SYSLOG,
 						.facility = LOG_LOCAL0,
@@ -74,7 +74,7 @@ static void open_log(struct place *p)
 	assert_int_equal(lb_access_log_start(p->log), 0);
 }
 
-static void write_number(struct place *p, unsigned int number)
+static void write_number(struct fixture *p, unsigned int number)
 {
 	char line[16];
 
@@ -82,7 +82,7 @@ static void write_number(struct place *p, unsigned int number)
 }
 
 /* Returns the number in the next datagram, which must contain exactly one line. */
-static unsigned int next_number(struct place *p)
+static unsigned int next_number(struct fixture *p)
 {
 	struct pollfd in = {.fd = p->reader, .events = POLLIN};
 	char text[256];
@@ -99,7 +99,7 @@ static unsigned int next_number(struct place *p)
 
 static void every_line_is_a_datagram(void **state)
 {
-	struct place *p = *state;
+	struct fixture *p = *state;
 
 	listen_there(p);
 	open_log(p);
@@ -115,7 +115,7 @@ static void every_line_is_a_datagram(void **state)
 /* The queue of the syslog's socket holds only a few lines (net.unix.max_dgram_qlen). */
 static void a_syslog_that_is_behind_gets_all_in_order_when_it_reads(void **state)
 {
-	struct place *p = *state;
+	struct fixture *p = *state;
 
 	listen_there(p);
 	open_log(p);
@@ -129,7 +129,7 @@ static void a_syslog_that_is_behind_gets_all_in_order_when_it_reads(void **state
 static void what_finds_no_room_is_dropped_and_counted(void **state)
 {
 	static char line[2000];
-	struct place *p = *state;
+	struct fixture *p = *state;
 	uint64_t begun_ms;
 
 	listen_there(p);
@@ -148,7 +148,7 @@ static void what_finds_no_room_is_dropped_and_counted(void **state)
 
 static void a_syslog_that_comes_later_gets_what_was_kept(void **state)
 {
-	struct place *p = *state;
+	struct fixture *p = *state;
 
 	open_log(p);
 	write_number(p, 7);
@@ -158,7 +158,7 @@ static void a_syslog_that_comes_later_gets_what_was_kept(void **state)
 
 static void a_syslog_that_never_comes_does_not_hold_up_close(void **state)
 {
-	struct place *p = *state;
+	struct fixture *p = *state;
 	uint64_t begun_ms;
 
 	open_log(p);

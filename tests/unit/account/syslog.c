@@ -16,13 +16,13 @@
 #include <cmocka.h>
 
 /* A temporary directory with the socket of a syslog daemon. */
-struct place {
+struct fixture {
 	char dir[32], path[64];
 	int reader;
 	struct lb_syslog s;
 };
 
-static void listen_there(struct place *p)
+static void listen_there(struct fixture *p)
 {
 	struct sockaddr_un addr = {.sun_family = AF_UNIX};
 
@@ -31,7 +31,7 @@ static void listen_there(struct place *p)
 	assert_int_equal(bind(p->reader, (struct sockaddr *)&addr, sizeof(addr)), 0);
 }
 
-static void go_away(struct place *p)
+static void go_away(struct fixture *p)
 {
 	if (p->reader >= 0)
 		close(p->reader);
@@ -41,7 +41,7 @@ static void go_away(struct place *p)
 
 static int setup(void **state)
 {
-	static struct place p;
+	static struct fixture p;
 
 	strcpy(p.dir, "/tmp/lb-syslog-XXXXXX");
 	if (!mkdtemp(p.dir))
@@ -55,19 +55,19 @@ static int setup(void **state)
 
 static int teardown(void **state)
 {
-	struct place *p = *state;
+	struct fixture *p = *state;
 
 	lb_syslog_fini(&p->s);
 	go_away(p);
 	return rmdir(p->dir);
 }
 
-static int send_text(struct place *p, const char *text)
+static int send_text(struct fixture *p, const char *text)
 {
 	return lb_syslog_send(&p->s, text, strlen(text));
 }
 
-static const char *received(struct place *p)
+static const char *received(struct fixture *p)
 {
 	static char text[4096];
 	ssize_t len = recv(p->reader, text, sizeof(text) - 1, 0);
@@ -78,7 +78,7 @@ static const char *received(struct place *p)
 
 static void a_line_is_one_datagram_with_priority_time_and_name(void **state)
 {
-	struct place *p = *state;
+	struct fixture *p = *state;
 	char month[4], end[64];
 	int priority, day, n = 0;
 	unsigned t[3];
@@ -96,7 +96,7 @@ static void a_line_is_one_datagram_with_priority_time_and_name(void **state)
 
 static void without_a_reader_it_says_so_and_finds_the_next_one(void **state)
 {
-	struct place *p = *state;
+	struct fixture *p = *state;
 
 	assert_int_equal(send_text(p, "one"), 0);
 	go_away(p);
@@ -109,7 +109,7 @@ static void without_a_reader_it_says_so_and_finds_the_next_one(void **state)
 
 static void a_reader_that_does_not_read_makes_nobody_wait(void **state)
 {
-	struct place *p = *state;
+	struct fixture *p = *state;
 	struct pollfd out = {.events = POLLOUT};
 	int sent = 0, err;
 
@@ -127,7 +127,7 @@ static void a_reader_that_does_not_read_makes_nobody_wait(void **state)
 static void a_line_no_datagram_can_hold_is_told_apart(void **state)
 {
 	static char text[4 << 20];
-	struct place *p = *state;
+	struct fixture *p = *state;
 
 	memset(text, 'x', sizeof(text) - 1);
 	assert_int_equal(send_text(p, text), -EMSGSIZE);

@@ -58,7 +58,7 @@ static void every_verb_is_known_by_its_word(void **state)
 	}
 }
 
-static void what_a_verb_needs_stands_in_its_place(void **state)
+static void what_a_verb_needs_stands_in_its_position(void **state)
 {
 	parses("weight web 10.0.0.1:80 256");
 	assert_string_equal(r.rule, "web");
@@ -248,7 +248,7 @@ int main(void)
 {
 	const struct CMUnitTest tests[] = {
 		cmocka_unit_test(every_verb_is_known_by_its_word),
-		cmocka_unit_test(what_a_verb_needs_stands_in_its_place),
+		cmocka_unit_test(what_a_verb_needs_stands_in_its_position),
 		cmocka_unit_test(a_command_for_a_backend_may_omit_the_rule),
 		cmocka_unit_test(without_options_there_are_defaults),
 		cmocka_unit_test(options_come_in_any_order),

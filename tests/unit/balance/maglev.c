@@ -176,7 +176,7 @@ static void nodes_agree_while_some_are_down(void **state)
 	end(&other);
 }
 
-static void an_address_has_its_place_however_it_is_written(void **state)
+static void an_address_has_its_position_however_it_is_written(void **state)
 {
 	const char *const same[][2] = {
 		{"[2001:db8::1]:80", "[2001:DB8:0:0::0:1]:80"},
@@ -200,7 +200,7 @@ static void an_address_has_its_place_however_it_is_written(void **state)
  * During an upgrade, nodes of two versions serve the same clients. So a backend's identity never
  * changes.
  */
-static void the_place_of_a_backend_is_for_ever(void **state)
+static void the_position_of_a_backend_is_for_ever(void **state)
 {
 	struct node n;
 
@@ -216,8 +216,8 @@ int main(void)
 		cmocka_unit_test(nodes_agree_in_whatever_order_backends_are_listed),
 		cmocka_unit_test(nodes_agree_on_who_is_next_when_backends_fail),
 		cmocka_unit_test(nodes_agree_while_some_are_down),
-		cmocka_unit_test(an_address_has_its_place_however_it_is_written),
-		cmocka_unit_test(the_place_of_a_backend_is_for_ever),
+		cmocka_unit_test(an_address_has_its_position_however_it_is_written),
+		cmocka_unit_test(the_position_of_a_backend_is_for_ever),
 	};
 
 	return cmocka_run_group_tests(tests, NULL, NULL);

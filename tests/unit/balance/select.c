@@ -408,16 +408,16 @@ static void random_two_draws_by_weight(void **state)
 	lb_select_free(&fx.select);
 }
 
-static uint32_t places[100000];
+static uint32_t chosen[100000];
 
-static void a_client_keeps_its_place_when_another_backend_goes(void **state)
+static void a_client_keeps_its_backend_when_another_backend_goes(void **state)
 {
 	uint32_t moved = 0, others = 0;
 
 	setup(NULL, 10, LB_BALANCE_SOURCE_HASH);
 	for (uint64_t c = 0; c < 100000; c++) {
-		places[c] = take_for(c)->index;
-		fx.got[places[c]]++;
+		chosen[c] = take_for(c)->index;
+		fx.got[chosen[c]]++;
 	}
 	for (int i = 0; i < 10; i++)
 		assert_in_range(fx.got[i], 9500, 10500);
@@ -426,15 +426,15 @@ static void a_client_keeps_its_place_when_another_backend_goes(void **state)
 		uint32_t now = take_for(c)->index;
 
 		assert_int_not_equal(now, 4);
-		others += places[c] != 4;
-		moved += places[c] != 4 && now != places[c];
+		others += chosen[c] != 4;
+		moved += chosen[c] != 4 && now != chosen[c];
 	}
 	print_message("%.2f %% of the other nine's clients moved\n", 100.0 * moved / others);
 	assert_true(moved * 50 <= others);
 	/* When the backend returns, each client gets the same backend as before. */
 	note(4, true);
 	for (uint64_t c = 0; c < 100000; c++)
-		assert_int_equal(take_for(c)->index, places[c]);
+		assert_int_equal(take_for(c)->index, chosen[c]);
 	lb_select_free(&fx.select);
 }
 
@@ -954,7 +954,7 @@ int main(void)
 		cmocka_unit_test(random_two_spreads_and_prefers_the_idle),
 		cmocka_unit_test(random_two_never_draws_a_backend_twice),
 		cmocka_unit_test(random_two_draws_by_weight),
-		cmocka_unit_test(a_client_keeps_its_place_when_another_backend_goes),
+		cmocka_unit_test(a_client_keeps_its_backend_when_another_backend_goes),
 		cmocka_unit_test(source_hash_keeps_to_weights),
 		cmocka_unit_test(shares_are_exact_over_all_workers_together),
 		cmocka_unit_test(no_storm_gets_over_a_limit),

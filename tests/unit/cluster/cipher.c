@@ -354,7 +354,7 @@ static void sessions_have_bounded_room(void **state)
 	assert_int_equal(opened(b, &d[2], 0), LB_CIPHER_FULL);
 	/*
 	 * The first two nodes have been silent for so long that their old datagrams are no longer
-	 * valid. So another node can take a place.
+	 * valid. So another node can get an entry.
 	 */
 	late = encrypted(a[3], "x", LB_CIPHER_SKEW_MS + 10);
 	assert_int_equal(opened(b, &late, LB_CIPHER_SKEW_MS + 10), LB_CIPHER_DECRYPTED);

@@ -48,7 +48,7 @@ static void control_characters_do_not_get_through_and_invisible_ones_show(void *
 	lb_config_notices_fini(&n);
 }
 
-static void sorted_by_place_with_the_placeless_first(void **state)
+static void sorted_by_location_with_those_without_one_first(void **state)
 {
 	struct lb_config_notices n = {0};
 	LB_AUTO_FREE char *lines = NULL;
@@ -84,7 +84,7 @@ int main(void)
 	const struct CMUnitTest tests[] = {
 		cmocka_unit_test(errors_and_warnings_look_like_a_compilers),
 		cmocka_unit_test(control_characters_do_not_get_through_and_invisible_ones_show),
-		cmocka_unit_test(sorted_by_place_with_the_placeless_first),
+		cmocka_unit_test(sorted_by_location_with_those_without_one_first),
 		cmocka_unit_test(errors_beyond_the_bound_are_counted_only),
 	};
 

@@ -158,7 +158,7 @@ static void keys_and_anchors_are_bounded(void **state)
 	free(text);
 }
 
-static void refusals_name_the_place(void **state)
+static void refusals_name_the_location(void **state)
 {
 	static const struct {
 		const char *text;
@@ -252,7 +252,7 @@ int main(void)
 		cmocka_unit_test(number_of_values_is_bounded_exactly),
 		cmocka_unit_test(size_is_bounded_exactly),
 		cmocka_unit_test(keys_and_anchors_are_bounded),
-		cmocka_unit_test(refusals_name_the_place),
+		cmocka_unit_test(refusals_name_the_location),
 		cmocka_unit_test(an_escape_with_x_can_be_read_as_one_byte),
 		cmocka_unit_test(utf16_is_no_way_around_the_checks),
 	};

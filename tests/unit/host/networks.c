@@ -23,11 +23,11 @@ static struct lb_addr address(const char *text)
 	return a;
 }
 
-static enum lb_host_place place(const char *text)
+static enum lb_host_locality locality(const char *text)
 {
 	const struct lb_addr a = address(text);
 
-	return lb_host_place_of(&a, now_ns);
+	return lb_host_locality_of(&a, now_ns);
 }
 
 static bool are_neighbours(const char *peer, const char *other)
@@ -45,13 +45,13 @@ static void addresses_and_local_prefixes_are_here(void **state)
 	sandbox_run("ip route add local 10.7.0.0/16 dev lo;"
 		    "ip route add local default dev lo table 100");
 	now_ns += MINUTE;
-	assert_int_equal(place("10.9.1.1"), LB_HOST_HERE);
-	assert_int_equal(place("10.7.3.4"), LB_HOST_HERE);
-	assert_int_equal(place("2001:db8:1::1"), LB_HOST_HERE);
-	assert_int_equal(place("10.9.0.255"), LB_HOST_BROADCAST);
-	assert_int_equal(place("10.9.0.2"), LB_HOST_ELSEWHERE);
-	assert_int_equal(place("2001:db8::2"), LB_HOST_ELSEWHERE);
-	assert_int_equal(place("a09:1::"), LB_HOST_ELSEWHERE);
+	assert_int_equal(locality("10.9.1.1"), LB_HOST_HERE);
+	assert_int_equal(locality("10.7.3.4"), LB_HOST_HERE);
+	assert_int_equal(locality("2001:db8:1::1"), LB_HOST_HERE);
+	assert_int_equal(locality("10.9.0.255"), LB_HOST_BROADCAST);
+	assert_int_equal(locality("10.9.0.2"), LB_HOST_ELSEWHERE);
+	assert_int_equal(locality("2001:db8::2"), LB_HOST_ELSEWHERE);
+	assert_int_equal(locality("a09:1::"), LB_HOST_ELSEWHERE);
 }
 
 static void the_kernel_is_asked_again_only_when_the_copy_is_old(void **state)
@@ -59,11 +59,11 @@ static void the_kernel_is_asked_again_only_when_the_copy_is_old(void **state)
 	sandbox_required();
 	begin();
 	now_ns += MINUTE;
-	assert_int_equal(place("10.9.0.7"), LB_HOST_ELSEWHERE);
+	assert_int_equal(locality("10.9.0.7"), LB_HOST_ELSEWHERE);
 	sandbox_run("ip addr add 10.9.0.7/32 dev wa");
-	assert_int_equal(place("10.9.0.7"), LB_HOST_ELSEWHERE);
+	assert_int_equal(locality("10.9.0.7"), LB_HOST_ELSEWHERE);
 	now_ns += MINUTE;
-	assert_int_equal(place("10.9.0.7"), LB_HOST_HERE);
+	assert_int_equal(locality("10.9.0.7"), LB_HOST_HERE);
 }
 
 static void only_a_route_without_a_gateway_is_a_network(void **state)

@@ -134,7 +134,7 @@ static void closing_and_opening_again_forgives_no_debt(void **state)
 	teardown();
 }
 
-static void a_place_in_the_queue_is_given_back_at_the_end(void **state)
+static void a_position_in_the_queue_is_given_back_at_the_end(void **state)
 {
 	struct flow f, g;
 
@@ -293,7 +293,7 @@ int main(void)
 		cmocka_unit_test(connections_of_a_client_and_to_a_backend_share_their_buckets),
 		cmocka_unit_test(all_addresses_of_an_ipv6_prefix_share_theirs),
 		cmocka_unit_test(closing_and_opening_again_forgives_no_debt),
-		cmocka_unit_test(a_place_in_the_queue_is_given_back_at_the_end),
+		cmocka_unit_test(a_position_in_the_queue_is_given_back_at_the_end),
 		cmocka_unit_test(those_who_owe_are_remembered_within_bounds),
 		cmocka_unit_test(backends_whose_addresses_change_are_forgotten),
 		cmocka_unit_test(without_a_bucket_a_flow_is_not_let_in),

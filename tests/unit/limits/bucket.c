@@ -45,7 +45,7 @@ static void every_case_is_as_the_contract_says(void **state)
 	}
 }
 
-static void a_reservation_is_a_place_in_the_queue(void **state)
+static void a_reservation_is_a_position_in_the_queue(void **state)
 {
 	struct lb_bucket b = bucket(1000000, 0);
 
@@ -181,7 +181,7 @@ int main(void)
 {
 	const struct CMUnitTest tests[] = {
 		cmocka_unit_test(every_case_is_as_the_contract_says),
-		cmocka_unit_test(a_reservation_is_a_place_in_the_queue),
+		cmocka_unit_test(a_reservation_is_a_position_in_the_queue),
 		cmocka_unit_test(what_is_given_back_is_there_for_the_next),
 		cmocka_unit_test(giving_back_never_leads_to_a_debt),
 		cmocka_unit_test(another_rate_makes_no_debt_longer),

@@ -197,7 +197,7 @@ static void nobody_waits_long_among_many(void **state)
 		assert_true(flows[i].budget.waited_ns / flows[i].budget.waits < 200 * MS);
 }
 
-static void who_cannot_move_gives_its_place_away(void **state)
+static void who_cannot_move_gives_its_position_away(void **state)
 {
 	struct lb_budget *a = &flows[0].budget, *b = &flows[1].budget;
 
@@ -270,7 +270,7 @@ int main(void)
 		cmocka_unit_test(messages_below_the_rate_never_wait),
 		cmocka_unit_test(few_flows_make_few_looks),
 		cmocka_unit_test(nobody_waits_long_among_many),
-		cmocka_unit_test(who_cannot_move_gives_its_place_away),
+		cmocka_unit_test(who_cannot_move_gives_its_position_away),
 		cmocka_unit_test(whoever_waits_sees_that_the_rate_has_changed),
 		cmocka_unit_test(a_flow_begins_with_small_turns),
 		cmocka_unit_test(without_a_budget_everything_may_move),

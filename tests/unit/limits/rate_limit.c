@@ -185,7 +185,7 @@ static void idle_clients_are_forgotten_and_others_are_not(void **state)
 	assert_int_equal(lb_rate_limit_clients(limit, START + 2 * SECOND), 0);
 }
 
-static void more_clients_than_places_are_counted(void **state)
+static void more_clients_than_entries_are_counted(void **state)
 {
 	uint32_t max = lb_rate_limit_clients_max(), clients = max + max / 2;
 
@@ -287,7 +287,7 @@ int main(void)
 		cmocka_unit_test_teardown(all_clients_together_have_a_limit_of_their_own, teardown),
 		cmocka_unit_test_teardown(new_rates_hold_for_living_buckets, teardown),
 		cmocka_unit_test_teardown(idle_clients_are_forgotten_and_others_are_not, teardown),
-		cmocka_unit_test_teardown(more_clients_than_places_are_counted, teardown),
+		cmocka_unit_test_teardown(more_clients_than_entries_are_counted, teardown),
 		cmocka_unit_test_teardown(what_is_lacked_is_lacked_at_the_next_daemon, teardown),
 		cmocka_unit_test_teardown(what_all_lack_together_goes_on_too, teardown),
 		cmocka_unit_test_teardown(threads_share_a_bucket, teardown),

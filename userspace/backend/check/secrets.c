@@ -65,7 +65,7 @@ static void secrets_each_sent(const struct lb_health_check_config *config, lb_ch
 
 /* --- echoes ----------------------------------------------------------------------------------- */
 
-/* The search for an echo that begins at one place of a server's text. */
+/* The search for an echo that begins at one position of a server's text. */
 struct echo {
 	const unsigned char *text;
 	size_t left;     /* bytes from <text> on */

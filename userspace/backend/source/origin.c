@@ -27,17 +27,17 @@ static bool origin_is_routable(const struct lb_addr *a)
 
 static enum lb_origin_kind origin_kind_of(const struct lb_addr *a, uint64_t now_ns)
 {
-	enum lb_host_place place;
+	enum lb_host_locality locality;
 
 	if (lb_addr_is_loopback(a))
 		return LB_ORIGIN_THIS_HOST;
 	/* A host on another link may have the same link-local address as this one. */
 	if (!origin_is_routable(a))
 		return LB_ORIGIN_UNUSABLE;
-	place = lb_host_place_of(a, now_ns);
-	if (place == LB_HOST_ELSEWHERE)
+	locality = lb_host_locality_of(a, now_ns);
+	if (locality == LB_HOST_ELSEWHERE)
 		return LB_ORIGIN_OUTSIDE;
-	return place == LB_HOST_HERE ? LB_ORIGIN_THIS_HOST : LB_ORIGIN_UNUSABLE;
+	return locality == LB_HOST_HERE ? LB_ORIGIN_THIS_HOST : LB_ORIGIN_UNUSABLE;
 }
 
 struct lb_origin lb_origin_of(const struct lb_addr *client, uint64_t now_ns)

@@ -378,7 +378,7 @@ uint32_t lb_ports_shared_count(const struct lb_ports *p)
 }
 
 /* Returns the index of <port> in the range, or <count> if it is outside. */
-static uint32_t ports_place(const struct lb_ports *p, uint16_t port)
+static uint32_t ports_index_of(const struct lb_ports *p, uint16_t port)
 {
 	return port >= p->min && (uint32_t)(port - p->min) < p->count ? (uint32_t)(port - p->min)
 								      : p->count;
@@ -386,7 +386,7 @@ static uint32_t ports_place(const struct lb_ports *p, uint16_t port)
 
 void lb_ports_take(struct lb_ports *p, uint16_t port)
 {
-	uint32_t i = ports_place(p, port);
+	uint32_t i = ports_index_of(p, port);
 	uint64_t bit = 1ull << i % WORD_BITS;
 
 	if (i < p->count &&
@@ -396,7 +396,7 @@ void lb_ports_take(struct lb_ports *p, uint16_t port)
 
 void lb_ports_leave(struct lb_ports *p, uint16_t port)
 {
-	uint32_t i = ports_place(p, port);
+	uint32_t i = ports_index_of(p, port);
 	uint64_t bit = 1ull << i % WORD_BITS;
 
 	if (i < p->count &&
@@ -406,7 +406,7 @@ void lb_ports_leave(struct lb_ports *p, uint16_t port)
 
 bool lb_ports_may_graft(const struct lb_ports *p, uint16_t port)
 {
-	uint32_t i = ports_place(p, port);
+	uint32_t i = ports_index_of(p, port);
 
 	return i < p->count && !ports_is_out_of_reach(p, i);
 }

@@ -72,7 +72,7 @@ void lb_ports_skip(struct lb_ports *p);
 uint32_t lb_ports_count(const struct lb_ports *p);
 /* The next port of the range, also if a graft uses it or it is excluded. */
 uint16_t lb_ports_next_of_all(struct lb_ports *p);
-/* The port that comes <step> places after <port> in the range, wrapping around. */
+/* The port that comes <step> positions after <port> in the range, wrapping around. */
 uint16_t lb_ports_after(const struct lb_ports *p, uint16_t port, uint32_t step);
 /* The next port after <port> that the kernel gives out, wrapping around; 0: there is none. */
 uint16_t lb_ports_next_shared(const struct lb_ports *p, uint16_t port);

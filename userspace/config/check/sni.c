@@ -17,7 +17,7 @@
  * Most rules and SNI routes in one file. Each has a slot in the daemon's table, whose size is
  * LB_RULES_MAX. Some slots remain for rules that a reload has removed, but that still have flows.
  */
-#define PLACES_MAX 4096u
+#define RULES_MAX 4096u
 
 struct check {
 	const struct lb_config *config;
@@ -280,9 +280,9 @@ int lb_config_check_sni(const struct lb_config *config, const struct lb_yaml_nod
 		sni_check_without_tls(&c, i);
 		err = sni_check_names(&c, i);
 	}
-	if (!err && count > PLACES_MAX)
+	if (!err && count > RULES_MAX)
 		lb_config_notices_add(notices, LB_CONFIG_ERROR, c.rules->line, c.rules->column,
 				      "rules", "expected at most %u rules and routes, found %zu",
-				      PLACES_MAX, count);
+				      RULES_MAX, count);
 	return err ? err : sni_check_titles(&c, count);
 }

@@ -1,7 +1,7 @@
 /* SPDX-License-Identifier: MIT */
 /*
  * Checks a tree against the table and moves its values into the structs. Every message names the
- * place, the key, what was expected and what was found. The reader must never stop at the first
+ * location, the key, what was expected and what was found. The reader must never stop at the first
  * error, and never ignore a key: a key without a row in the table is an error.
  */
 #include <errno.h>

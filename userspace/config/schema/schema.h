@@ -274,7 +274,7 @@ int lb_schema_print_json(FILE *out);
  * values. Takes over the reference. Implemented in print/json_spellings.c.
  */
 struct json_t *lb_schema_json_add_spellings(const struct lb_schema_key *key, struct json_t *value);
-/* Lets each list in <schema> take a single item. <pointer> is its place, "#" for the root. */
+/* Lets each list in <schema> take a single item. <pointer> is its location, "#" for the root. */
 void lb_schema_json_allow_one(struct json_t *schema, const char *pointer);
 
 #endif

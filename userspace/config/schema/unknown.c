@@ -22,9 +22,9 @@
 #define BACKEND "backends "
 #define CHECK   "health_check "
 
-/* Keys of other balancers. Each word in <places> and <names> ends with a blank. */
+/* Keys of other balancers. Each word in <parents> and <names> ends with a blank. */
 static const struct {
-	const char *places, *names, *advice;
+	const char *parents, *names, *advice;
 } foreign[] = {
 	{TOP,
 	 "frontend frontends backend upstream upstreams server servers stream listeners clusters "
@@ -147,15 +147,15 @@ static bool unknown_is_among(const char *word, const char *words)
 static const char *unknown_translate(const char *path, const char *name)
 {
 	const char *last = strrchr(path, '.');
-	char place[WORD_BYTES], word[WORD_BYTES];
+	char parent[WORD_BYTES], word[WORD_BYTES];
 
 	last = last ? last + 1 : path[0] ? path : "top";
-	(void)snprintf(place, sizeof(place), "%.*s", (int)strcspn(last, "["), last);
+	(void)snprintf(parent, sizeof(parent), "%.*s", (int)strcspn(last, "["), last);
 	(void)snprintf(word, sizeof(word), "%.*s", WORD_BYTES - 1, name);
 	for (char *p = word; *p; p++)
 		*p = (char)(*p == '-' || *p == ' ' ? '_' : tolower((unsigned char)*p));
 	for (size_t i = 0; i < LB_ARRAY_SIZE(foreign); i++)
-		if (unknown_is_among(place, foreign[i].places) &&
+		if (unknown_is_among(parent, foreign[i].parents) &&
 		    unknown_is_among(word, foreign[i].names))
 			return foreign[i].advice;
 	return NULL;

@@ -2,7 +2,7 @@
 /*
  * graft_unload: implements `--unload`. It removes what daemons of an instance, of any version, have
  * left for their flows: first the filters, then the pins. It must never touch anything that is not
- * ours by owner, place and name, and it leaves the pins of sockmap alone.
+ * ours by owner, location and name, and it leaves the pins of sockmap alone.
  */
 #include <dirent.h>
 #include <errno.h>

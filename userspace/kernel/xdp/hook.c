@@ -36,7 +36,7 @@
 #define HOST_PID_NAMESPACE 0xeffffffcu
 
 /* An interface at which the hook is wanted. */
-struct place {
+struct attachment {
 	uint32_t ifindex;
 	struct lb_link_xdp seen; /* what the interface was like when <err> was found */
 	int err;                 /* 0: the hook is there */
@@ -57,7 +57,7 @@ struct lb_xdp_hook {
 	struct xdp_hook *plain;      /* the hook for links; NULL: not loaded yet */
 	struct xdp_hook *extension;  /* the hook for libxdp's dispatcher */
 	bool no_extension;           /* the kernel has refused it */
-	struct place *places;
+	struct attachment *attachments;
 	size_t count;
 };
 
@@ -304,11 +304,11 @@ static int hook_detach(const struct lb_xdp_hook *h, uint32_t ifindex)
 
 /* --- attaching -------------------------------------------------------------------------------- */
 
-static struct place *hook_find_place(const struct lb_xdp_hook *h, uint32_t ifindex)
+static struct attachment *hook_find_attachment(const struct lb_xdp_hook *h, uint32_t ifindex)
 {
 	for (size_t i = 0; i < h->count; i++)
-		if (h->places[i].ifindex == ifindex)
-			return &h->places[i];
+		if (h->attachments[i].ifindex == ifindex)
+			return &h->attachments[i];
 	return NULL;
 }
 
@@ -317,13 +317,13 @@ static void hook_forget_gone(struct lb_xdp_hook *h)
 	struct lb_link_xdp now;
 
 	for (size_t i = h->count; i--;) {
-		if (lb_link_xdp_read(h->places[i].ifindex, &now) != -ENODEV)
+		if (lb_link_xdp_read(h->attachments[i].ifindex, &now) != -ENODEV)
 			continue;
 		/* An interface takes its program along to another namespace. */
-		if (!h->places[i].err)
-			(void)lb_hook_pins_remove_link(h->folder, h->places[i].ifindex);
-		hook_close_fd(&h->places[i].link);
-		h->places[i] = h->places[--h->count];
+		if (!h->attachments[i].err)
+			(void)lb_hook_pins_remove_link(h->folder, h->attachments[i].ifindex);
+		hook_close_fd(&h->attachments[i].link);
+		h->attachments[i] = h->attachments[--h->count];
 	}
 	lb_hook_pins_prune(h->folder);
 }
@@ -335,23 +335,23 @@ void lb_xdp_hook_forget_gone(struct lb_xdp_hook *h)
 	pthread_mutex_unlock(&h->lock);
 }
 
-/* Finds or adds the place of <ifindex>. NULL: there is no room. */
-static struct place *hook_place_of(struct lb_xdp_hook *h, uint32_t ifindex)
+/* Finds or adds the attachment of <ifindex>. NULL: there is no room. */
+static struct attachment *hook_attachment_of(struct lb_xdp_hook *h, uint32_t ifindex)
 {
-	struct place *p = hook_find_place(h, ifindex);
+	struct attachment *p = hook_find_attachment(h, ifindex);
 
 	if (p)
 		return p;
 	/* At each power of two, so that interfaces that come and go cost little on average. */
 	if (!(h->count & (h->count - 1)))
 		hook_forget_gone(h);
-	if (h->count >= LB_LINKS_MAX || LB_ARRAY_GROW(h->places, h->count))
+	if (h->count >= LB_LINKS_MAX || LB_ARRAY_GROW(h->attachments, h->count))
 		return NULL;
-	h->places[h->count] = (struct place){.ifindex = ifindex, .link = -1};
-	return &h->places[h->count++];
+	h->attachments[h->count] = (struct attachment){.ifindex = ifindex, .link = -1};
+	return &h->attachments[h->count++];
 }
 
-static int hook_attach_by_link(struct lb_xdp_hook *h, struct place *p, bool generic)
+static int hook_attach_by_link(struct lb_xdp_hook *h, struct attachment *p, bool generic)
 {
 	LIBBPF_OPTS(bpf_link_create_opts, opts,
 		    .flags = generic ? XDP_FLAGS_SKB_MODE : XDP_FLAGS_DRV_MODE);
@@ -395,7 +395,7 @@ static bool hook_can_use_libxdp(struct lb_xdp_hook *h, bool taken)
  * that compare changes_pkt_data (kernel/bpf/verifier.c, bpf_check_attach_target): a tail call may
  * move the packet, and the functions of its dispatcher may not.
  */
-static int hook_attach_anew(struct lb_xdp_hook *h, struct place *p, bool generic, bool taken)
+static int hook_attach_anew(struct lb_xdp_hook *h, struct attachment *p, bool generic, bool taken)
 {
 	int r = hook_open_table(h);
 
@@ -415,7 +415,7 @@ static int hook_attach_anew(struct lb_xdp_hook *h, struct place *p, bool generic
 }
 
 /* Finds out anew whether the hook is at <p>, which is like <now>, and attaches it if it may. */
-static int hook_settle(struct lb_xdp_hook *h, struct place *p, bool generic,
+static int hook_settle(struct lb_xdp_hook *h, struct attachment *p, bool generic,
 		       struct lb_link_xdp *now)
 {
 	int r = hook_find_table(h);
@@ -461,7 +461,7 @@ static int hook_attach(struct lb_xdp_hook *h, uint32_t ifindex, bool generic, st
 {
 	struct lb_link_xdp now;
 	int r = lb_link_xdp_read(ifindex, &now);
-	struct place *p = r ? NULL : hook_place_of(h, ifindex);
+	struct attachment *p = r ? NULL : hook_attachment_of(h, ifindex);
 
 	if (!p)
 		return hook_explain(r ? r : -ENOMEM, &now, why);
@@ -495,7 +495,7 @@ void lb_xdp_hook_retry(struct lb_xdp_hook *h)
 {
 	pthread_mutex_lock(&h->lock);
 	for (size_t i = 0; i < h->count; i++)
-		h->places[i].settled = false;
+		h->attachments[i].settled = false;
 	pthread_mutex_unlock(&h->lock);
 }
 
@@ -513,7 +513,7 @@ static int hook_tidy_one(void *tidy, const struct lb_netlink_iface *i)
 	const struct lb_xdp_hook *h = t->h;
 	int r;
 
-	if (hook_find_place(h, i->ifindex) || (t->keeps && t->keeps(t->arg, i->name))) {
+	if (hook_find_attachment(h, i->ifindex) || (t->keeps && t->keeps(t->arg, i->name))) {
 		(void)lb_xdp_dispatcher_detach(i->ifindex, hook_is_outdated, h);
 		return 0;
 	}
@@ -540,7 +540,7 @@ static bool hook_is_used(const struct lb_xdp_hook *h)
 		if (h->programs[user] >= 0)
 			return true;
 	for (size_t i = 0; i < h->count; i++)
-		if (!h->places[i].err)
+		if (!h->attachments[i].err)
 			return true;
 	return false;
 }
@@ -562,12 +562,12 @@ void lb_xdp_hook_end_start(struct lb_xdp_hook *h, bool (*keeps)(const void *arg,
 
 int lb_xdp_hook_make_way(struct lb_xdp_hook *h, uint32_t member, uint32_t bond)
 {
-	struct place *from, *to;
+	struct attachment *from, *to;
 	int r = 1;
 
 	pthread_mutex_lock(&h->lock);
-	from = hook_find_place(h, member);
-	to = hook_find_place(h, bond);
+	from = hook_find_attachment(h, member);
+	to = hook_find_attachment(h, bond);
 	if (from && from->link >= 0)
 		hook_close_fd(&from->link);
 	else
@@ -635,9 +635,9 @@ void lb_xdp_hook_close(struct lb_xdp_hook **hook)
 	for (uint32_t user = 0; user < LB_XDP_USERS_; user++)
 		hook_unset(h, user);
 	for (size_t i = 0; i < h->count; i++)
-		hook_close_fd(&h->places[i].link);
+		hook_close_fd(&h->attachments[i].link);
 	hook_drop_table(h);
 	pthread_mutex_destroy(&h->lock);
-	free(h->places);
+	free(h->attachments);
 	free(h);
 }

@@ -1,8 +1,8 @@
 /* SPDX-License-Identifier: MIT */
 /*
- * Our place at XDP. The first attach and the last detach reset some cards for seconds. So only the
- * small program xdp_hook is attached, once. It calls the programs in a pinned table, and those are
- * exchanged without a word to the driver, and without CAP_SYS_ADMIN.
+ * Our program at XDP. The first attach and the last detach reset some cards for seconds. So only
+ * the small program xdp_hook is attached, once. It calls the programs in a pinned table, and those
+ * are exchanged without a word to the driver, and without CAP_SYS_ADMIN.
  *
  * With CAP_SYS_ADMIN, so during a start as root, libxdp attaches the hook beside other programs.
  * Otherwise the hook takes an interface that has no program, by a BPF link. The link is pinned

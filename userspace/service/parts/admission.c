@@ -220,8 +220,8 @@ static void admission_bring_in(struct lb_admission_service *a, struct lb_rule *r
 		[LB_REFUSE_DROP] = LB_ADMIT_REFUSE_DROP,
 	};
 	/*
-	 * The kernel's tables have LB_ADMIT_RULES_MAX places. Clients of rules in later places are
-	 * checked after accept.
+	 * The kernel's tables hold LB_ADMIT_RULES_MAX rules. Clients of rules with a higher index
+	 * are checked after accept.
 	 */
 	bool may = admission_may_use_kernel(config) && rule->index < LB_ADMIT_RULES_MAX;
 
@@ -236,7 +236,7 @@ void lb_admission_add(struct lb_admission_service *a, struct lb_rule *rule,
 {
 	if (!a)
 		return;
-	/* Do this for rules without limits too: the place may have been another rule's. */
+	/* Do this for rules without limits too: the index may have been another rule's. */
 	lb_admit_reset_clients(a->admit, rule->index);
 	admission_bring_in_acl(a, rule, config);
 	admission_bring_in(a, rule, config);
@@ -363,7 +363,7 @@ void lb_admission_expect(struct lb_admission_service *a, const struct lb_address
 /* --- the part --------------------------------------------------------------------------------- */
 
 /*
- * Whether the kernel is to check the clients of any rule. Places of removed rules may have no
+ * Whether the kernel is to check the clients of any rule. Removed rules may have no
  * config.
  */
 static bool admission_is_wanted(const struct lb_service *s)

@@ -11,7 +11,7 @@
 #include "tcp/table/entries.h"
 
 /*
- * After its last flow an entry rests for so long. A flow that was reset gives up its place at once,
+ * After its last flow an entry rests for so long. A flow that was reset gives up its slot at once,
  * and is recorded up to two seconds later.
  */
 #define LB_NAT_REST_S 5u

@@ -255,7 +255,7 @@ static void handover_fill(struct lb_session *s, struct lb_handover *h)
 	s->first_counted = h->first_counted;
 	s->tries = h->tries;
 	/*
-	 * The record has no place for this reason that earlier versions would accept. What holds
+	 * The record has no field for this reason that earlier versions would accept. What holds
 	 * for all connections of the rule is known here too. Else the upgrade is the likely one.
 	 */
 	s->nat_why = (uint8_t)(nat_why ? nat_why : LB_WHY_CHANGING);

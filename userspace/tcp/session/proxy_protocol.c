@@ -280,7 +280,7 @@ static size_t proxy_write_v1(const struct lb_proxy_header *h, uint8_t *buf)
 	return t.len;
 }
 
-/* Writes a type-length-value at <at>. Returns the place after it. */
+/* Writes a type-length-value at <at>. Returns the position after it. */
 static uint8_t *proxy_put_tlv(uint8_t *at, uint8_t type, const void *data, size_t len)
 {
 	*at = type;

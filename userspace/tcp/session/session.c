@@ -94,7 +94,7 @@ static enum lb_step session_carry_event(struct lb_session *s, unsigned int leg, 
 static enum lb_step session_carry_timeout(struct lb_session *s);
 
 /*
- * Places in stages[]. The admit stage has no event and no timeout handler: a session waits in it
+ * Indexes in stages[]. The admit stage has no event and no timeout handler: a session waits in it
  * only for a second look at a limit (recheck.c), during which this file handles both.
  */
 #define STAGE_ADMIT 1

@@ -34,7 +34,7 @@
 /* While a worker has so many probes open, further rounds wait. */
 #define SOCKETS_MAX 64u
 
-/* Places in struct prober. Our own probe starts last, so the others are never late for that. */
+/* Indexes in struct prober. Our own probe starts last, so the others are never late for that. */
 enum {
 	SUSPECTS = 0,
 	WITNESSES = SUSPECTS + LB_WAY_BACK_SUSPECTS,
@@ -206,13 +206,13 @@ static void prober_open(struct prober *p, struct probe *one)
 
 /* --- a round ---------------------------------------------------------------------------------- */
 
-/* Gives the probe at <place> the address <from>, unless an earlier probe has it. */
-static void prober_add_once(struct prober *p, uint32_t place, const struct lb_origin *from)
+/* Gives the probe at <index> the address <from>, unless an earlier probe has it. */
+static void prober_add_once(struct prober *p, uint32_t index, const struct lb_origin *from)
 {
-	for (uint32_t i = 0; i < place; i++)
+	for (uint32_t i = 0; i < index; i++)
 		if (p->probes[i].from.hash == from->hash)
 			return;
-	p->probes[place].from = *from;
+	p->probes[index].from = *from;
 }
 
 static void prober_add_recent(struct prober *p)

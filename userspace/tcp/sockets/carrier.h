@@ -258,7 +258,7 @@ struct lb_pair {
 		bool end_clean;            /* whether it then ends with a FIN */
 		bool fin_for_cut;          /* the rule says missing_close_notify: fin */
 	} tls;
-	/* Sockmap: the pair's place in the kernel's tables, and the memory of its sockets. */
+	/* Sockmap: the pair's index in the kernel's tables, and the memory of its sockets. */
 	struct lb_pair_sockmap {
 		uint32_t index;             /* index of leg 0; leg 1 has the next one */
 		bool off;                   /* not wanted, or refused once and for all */

@@ -208,7 +208,7 @@ enum lb_pumped lb_pump(struct lb_pair *p, unsigned int d, unsigned int rounds, l
 		if (pumped == LB_PUMP_MOVED && p->leg[d].readable && lb_throttle_is_short(p, d))
 			break;
 	}
-	/* A flow that cannot move bytes now gives up its place in the queue for bandwidth. */
+	/* A flow that cannot move bytes now gives up its position in the queue for bandwidth. */
 	if (pumped != LB_PUMP_THROTTLED)
 		lb_budget_return(dir->budget);
 	if (!dir->piped)

@@ -1,7 +1,7 @@
 /* SPDX-License-Identifier: MIT */
 /*
  * Urgent data (MSG_OOB, RFC 6093): a byte of the stream that its sender has marked. It arrives at
- * the other peer at the same place, as urgent data.
+ * the other peer at the same position, as urgent data.
  *
  * SO_OOBINLINE is set on every socket of a flow. So the byte is read and counted like any other,
  * and when a mark goes unnoticed, only the mark is lost, not the byte. recv(2) and splice(2) stop

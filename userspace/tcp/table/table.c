@@ -33,8 +33,8 @@ uint32_t lb_flow_table_hash(const char *name)
 }
 
 /*
- * Finds a rule by the hash of its name. A reload that removes a rule leaves a place without config,
- * also in front of other rules.
+ * Finds a rule by the hash of its name. A reload that removes a rule leaves an element without
+ * config, also in front of other rules.
  */
 const struct lb_rule *lb_flow_table_find_rule(const struct lb_flow_table *ft, uint32_t hash)
 {

@@ -46,7 +46,7 @@ struct lb_flow_table_opts {
 	struct lb_grafts *grafts;
 	struct lb_flow_source *source; /* NULL: none */
 	const struct lb_rule *rules;
-	size_t rules_count;         /* places in <rules>; a place without config has no rule */
+	size_t rules_count;         /* elements in <rules>; an element without config has no rule */
 	struct lb_port_pool *ports; /* the allocator that has the local ports of adopted flows */
 	/* The previous daemon still runs. Entries that are neither kept nor free belong to it until
 	 * it lets go of them. */

@@ -14,7 +14,7 @@ void lb_remark_unknown(const struct lb_stmt *s);
 /* <s>, or its option <keyword> (may be NULL), has no effect on clients. These share one note. */
 void lb_remark_skip(const struct lb_stmt *s, const char *keyword);
 
-/* Ends the remarks, and sorts them by their place. Returns the number of differences. */
+/* Ends the remarks, and sorts them by their location. Returns the number of differences. */
 size_t lb_remarks_finish(struct lb_job *job);
 /* Adds all remarks, one per line. */
 void lb_remarks_list(struct lb_buffer *b);

@@ -193,7 +193,7 @@ enum lb_ctl_exit lb_top_run(const struct lb_top_opts *opts)
 	lb_top_init(&r.top);
 	r.top.interval_ms = opts->interval_ms;
 	if (opts->rule)
-		(void)snprintf(r.top.places[0].rule, LB_TOP_NAME_MAX, "%s", opts->rule);
+		(void)snprintf(r.top.levels[0].rule, LB_TOP_NAME_MAX, "%s", opts->rule);
 	lb_top_talk_init(&r.talk, opts->path);
 	end = opts->once ? top_run_once(&r) : top_run_on_terminal(&r);
 	lb_top_talk_fini(&r.talk);

@@ -276,9 +276,9 @@ static void top_frame_append_tabs(struct lb_top_frame *f, const struct lb_top *t
  * Appends the current filters: "rule web, backend 10.0.0.1:80, by DOWN/S; the fastest 1000 of
  * 12345".
  */
-static void top_frame_append_place(struct lb_top_frame *f, const struct lb_top *t)
+static void top_frame_append_level(struct lb_top_frame *f, const struct lb_top *t)
 {
-	const struct lb_top_place *here = lb_top_here(t);
+	const struct lb_top_level *here = lb_top_here(t);
 	const struct lb_top_column *columns;
 	bool of_flows = here->view == LB_TOP_FLOWS || here->view == LB_TOP_CLIENTS;
 	double shown = lb_top_number(t->flows, "shown"), all = lb_top_number(t->flows, "matched");
@@ -382,7 +382,7 @@ static void top_frame_append_help(struct lb_top_frame *f)
 }
 
 /* Scrolls so that the selected row is visible. */
-static void top_frame_scroll(struct lb_top_place *here, size_t selected, size_t page, size_t count)
+static void top_frame_scroll(struct lb_top_level *here, size_t selected, size_t page, size_t count)
 {
 	if (selected < here->first)
 		here->first = selected;
@@ -394,7 +394,7 @@ static void top_frame_scroll(struct lb_top_place *here, size_t selected, size_t 
 
 static void top_frame_append_page(struct lb_top_frame *f, struct lb_top *t)
 {
-	struct lb_top_place *here = lb_top_here(t);
+	struct lb_top_level *here = lb_top_here(t);
 	struct lb_top_rows rows;
 	size_t selected;
 	bool causes;
@@ -427,7 +427,7 @@ int lb_top_frame_draw(struct lb_top_frame *f, struct lb_top *t, const char *trou
 	*f = (struct lb_top_frame){.width = width, .height = height};
 	top_frame_append_head(f, t);
 	top_frame_append_tabs(f, t);
-	top_frame_append_place(f, t);
+	top_frame_append_level(f, t);
 	if (t->help)
 		top_frame_append_help(f);
 	else if (lb_top_here(t)->view == LB_TOP_FLOW)
@@ -447,7 +447,7 @@ int lb_top_frame_draw(struct lb_top_frame *f, struct lb_top *t, const char *trou
 
 int lb_top_frame_draw_all(struct lb_top_frame *f, struct lb_top *t, size_t width, size_t rows_max)
 {
-	struct lb_top_place *here = lb_top_here(t);
+	struct lb_top_level *here = lb_top_here(t);
 
 	*f = (struct lb_top_frame){.width = width, .height = SIZE_MAX};
 	top_frame_append_head(f, t);

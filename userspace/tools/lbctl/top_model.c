@@ -36,9 +36,9 @@ void lb_top_fini(struct lb_top *t)
 	*t = (struct lb_top){0};
 }
 
-struct lb_top_place *lb_top_here(const struct lb_top *t)
+struct lb_top_level *lb_top_here(const struct lb_top *t)
 {
-	return (struct lb_top_place *)&t->places[t->depth];
+	return (struct lb_top_level *)&t->levels[t->depth];
 }
 
 /* --- samples ---------------------------------------------------------------------------------- */
@@ -129,7 +129,7 @@ int lb_top_take_flows(struct lb_top *t, json_t *reply)
 
 void lb_top_ask_flows(const struct lb_top *t, struct lb_ask *ask, uint32_t over_ms)
 {
-	const struct lb_top_place *here = lb_top_here(t);
+	const struct lb_top_level *here = lb_top_here(t);
 	const struct {
 		const char *key, *value;
 	} words[] = {{"rule", here->rule},
@@ -201,7 +201,7 @@ double lb_top_rate_in(const struct lb_top *t, const char *name, const json_t *ro
 
 static void top_model_show_view(struct lb_top *t, enum lb_top_view view)
 {
-	struct lb_top_place *here = lb_top_here(t);
+	struct lb_top_level *here = lb_top_here(t);
 
 	if (here->view == LB_TOP_FLOW && t->depth) {
 		t->depth--;
@@ -266,7 +266,7 @@ static bool top_model_narrow(char *name, size_t size, const json_t *row, const c
 	return *text;
 }
 
-static bool top_model_step_into(struct lb_top_place *p, const json_t *row)
+static bool top_model_step_into(struct lb_top_level *p, const json_t *row)
 {
 	switch (p->view) {
 	case LB_TOP_RULES:
@@ -298,7 +298,7 @@ static bool top_model_step_into(struct lb_top_place *p, const json_t *row)
 
 static void top_model_enter(struct lb_top *t)
 {
-	struct lb_top_place next = *lb_top_here(t);
+	struct lb_top_level next = *lb_top_here(t);
 	struct lb_top_rows rows;
 
 	if (next.view >= LB_TOP_TABLES_ || t->depth + 1 == LB_TOP_DEPTH_MAX ||
@@ -307,7 +307,7 @@ static void top_model_enter(struct lb_top *t)
 	if (rows.count && top_model_step_into(&next, rows.rows[lb_top_selected(t, &rows)].json)) {
 		next.first = 0;
 		*next.selected = '\0';
-		t->places[++t->depth] = next;
+		t->levels[++t->depth] = next;
 	}
 	lb_top_rows_fini(&rows);
 }

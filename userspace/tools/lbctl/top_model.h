@@ -60,7 +60,7 @@ enum lb_top_key {
 #define LB_TOP_KEY_BYTES 800
 
 /* A view and its filters. An empty name does not filter. */
-struct lb_top_place {
+struct lb_top_level {
 	enum lb_top_view view;
 	char rule[LB_TOP_NAME_MAX], backend[LB_TOP_NAME_MAX], client[LB_TOP_NAME_MAX], carrier[16];
 	char flow[20];
@@ -80,8 +80,8 @@ struct lb_top {
 	json_t *clients;      /* array of clients, computed from <flows> */
 	json_t *refusals;     /* array of refusals, computed from <now> */
 	json_t *backends;     /* array: lb_reply_backends() of <now> */
-	struct lb_top_place places[LB_TOP_DEPTH_MAX];
-	size_t depth; /* index of the current place in <places> */
+	struct lb_top_level levels[LB_TOP_DEPTH_MAX];
+	size_t depth; /* index of the current level in <levels> */
 	uint8_t sort[LB_TOP_TABLES_];
 	bool upside_down[LB_TOP_TABLES_];
 	uint32_t interval_ms;
@@ -91,7 +91,7 @@ struct lb_top {
 
 void lb_top_init(struct lb_top *t);
 void lb_top_fini(struct lb_top *t);
-struct lb_top_place *lb_top_here(const struct lb_top *t);
+struct lb_top_level *lb_top_here(const struct lb_top *t);
 
 /*
  * Store a reply, which they take over. Return 0; -EINVAL when it is an error or has other content,
@@ -102,7 +102,7 @@ int lb_top_take_overview(struct lb_top *t, json_t *reply);
 int lb_top_take_flows(struct lb_top *t, json_t *reply);
 /* Call it when the connection is lost. Values stay visible; the next sample has no rates. */
 void lb_top_forget(struct lb_top *t);
-/* Writes the request for the fastest flows of the current place, measured over <over_ms>. */
+/* Writes the request for the fastest flows of the current level, measured over <over_ms>. */
 void lb_top_ask_flows(const struct lb_top *t, struct lb_ask *ask, uint32_t over_ms);
 
 void lb_top_press(struct lb_top *t, unsigned int key);

@@ -267,7 +267,7 @@ static const char *top_rows_host_of(const char *client, char host[LB_TOP_NAME_MA
  * True when the row matches the current filters. The sample may have been requested with other
  * filters.
  */
-static bool top_rows_belongs(const struct lb_top_place *here, const json_t *row)
+static bool top_rows_belongs(const struct lb_top_level *here, const json_t *row)
 {
 	char host[LB_TOP_NAME_MAX];
 
@@ -328,7 +328,7 @@ static int top_rows_compare(const void *a, const void *b, void *arg)
 
 int lb_top_rows_of(const struct lb_top *t, struct lb_top_rows *ret)
 {
-	const struct lb_top_place *here = lb_top_here(t);
+	const struct lb_top_level *here = lb_top_here(t);
 	const json_t *list = top_rows_list_of(t, here->view);
 	struct order order = {.column = t->sort[here->view],
 			      .upside_down = t->upside_down[here->view]};

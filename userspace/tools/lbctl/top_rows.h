@@ -59,7 +59,7 @@ size_t lb_top_columns(enum lb_top_view view, const struct lb_top_column **ret);
 uint8_t lb_top_sort_by_default(enum lb_top_view view);
 
 /*
- * Returns the rows of the current place, which must not be LB_TOP_FLOW. They are valid until the
+ * Returns the rows of the current level, which must not be LB_TOP_FLOW. They are valid until the
  * next sample. Returns 0 or -ENOMEM.
  */
 int lb_top_rows_of(const struct lb_top *t, struct lb_top_rows *ret);

@@ -24,7 +24,7 @@ static uint32_t number_of(const struct lb_addr *a)
 	return a->sa.sa_family == AF_INET ? ntohl(a->in4.sin_addr.s_addr) : 0;
 }
 
-enum lb_host_place lb_host_place_of(const struct lb_addr *addr, uint64_t now_ns)
+enum lb_host_locality lb_host_locality_of(const struct lb_addr *addr, uint64_t now_ns)
 {
 	if (number_of(addr) == 0x0a01ffff)
 		return LB_HOST_BROADCAST;

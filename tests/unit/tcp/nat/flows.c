@@ -458,7 +458,7 @@ static void on_wakeup(struct lb_wakeup_queue *wakeups)
 {
 }
 
-static void a_client_in_the_queue_gets_the_place_of_a_flow_that_has_ended(void **state)
+static void a_client_in_the_queue_gets_the_slot_of_a_flow_that_has_ended(void **state)
 {
 	struct lb_nat_backend *shared;
 	struct lb_wakeup_queue wakeups;
@@ -651,7 +651,7 @@ int main(void)
 		TEST(the_path_comes_back_when_the_next_daemon_fails),
 		TEST(refusals_count_as_failures_of_the_backend),
 		TEST(a_syn_is_repeated_after_each_timeout_until_a_backend_answers),
-		TEST(a_client_in_the_queue_gets_the_place_of_a_flow_that_has_ended),
+		TEST(a_client_in_the_queue_gets_the_slot_of_a_flow_that_has_ended),
 		TEST(an_end_after_a_pause_wakes_the_daemon_and_further_ones_are_polled),
 		TEST(the_next_connection_from_the_same_port_keeps_an_entry),
 		TEST(without_conntrack_no_end_wakes_the_daemon),

@@ -14,7 +14,7 @@
 #define HELD 5
 
 /* Offsets of the fields in a record; see handover_wire.c. */
-enum place {
+enum position {
 	VERSION = 8,
 	SIZE = 12,
 	HELD_SIZE = 32,
@@ -138,7 +138,7 @@ static void another_version_is_not_read(void **state)
 
 /* Each of these changes alone makes the record invalid. */
 static const struct {
-	enum place place;
+	enum position position;
 	uint8_t value;
 } lies[] = {
 	{0, 'L'},
@@ -176,12 +176,12 @@ static const struct {
 static void what_cannot_be_is_refused(void **state)
 {
 	for (size_t i = 0; i < LB_ARRAY_SIZE(lies); i++) {
-		uint8_t was = bytes[lies[i].place];
+		uint8_t was = bytes[lies[i].position];
 
 		assert_int_not_equal(was, lies[i].value);
-		bytes[lies[i].place] = lies[i].value;
+		bytes[lies[i].position] = lies[i].value;
 		assert_refused();
-		bytes[lies[i].place] = was;
+		bytes[lies[i].position] = was;
 	}
 }
 

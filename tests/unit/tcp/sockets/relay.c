@@ -486,7 +486,7 @@ static void who_waits_goes_on_when_the_limit_is_lifted(void **state)
 	assert_int_equal(received, to_send);
 }
 
-static void a_sink_that_does_not_read_keeps_no_place_in_the_queue(void **state)
+static void a_sink_that_does_not_read_keeps_no_position_in_the_queue(void **state)
 {
 	limit(50000000, 0);
 	to_send = 64 << 20;
@@ -541,7 +541,7 @@ int main(void)
 		TEST(an_end_behind_bytes_that_wait_comes_behind_them),
 		TEST(a_reset_is_seen_while_bytes_wait),
 		TEST(who_waits_goes_on_when_the_limit_is_lifted),
-		TEST(a_sink_that_does_not_read_keeps_no_place_in_the_queue),
+		TEST(a_sink_that_does_not_read_keeps_no_position_in_the_queue),
 	};
 
 	signal(SIGPIPE, SIG_IGN);

@@ -86,14 +86,14 @@ static void what_has_to_wait_is_not_read(void **state)
 	assert_int_equal(peeked, 5);
 	assert_int_equal(budget.reserved, 5);
 	assert_in_range(lb_throttle_wait_ms(&pair), 900, 1000);
-	/* Asking again takes no second place in the queue. */
+	/* Asking again takes no second position in the queue. */
 	assert_int_equal(lb_throttle_allowance(&pair, 0, &peeked), 0);
 	assert_int_equal(peeked, 1);
 	assert_int_equal(budget.waits, 1);
 	assert_int_equal(recv(pair.leg[0].watch.fd, buf, sizeof(buf), 0), 5);
 }
 
-static void without_bytes_no_place_is_taken(void **state)
+static void without_bytes_no_position_is_taken(void **state)
 {
 	uint64_t tat;
 	ssize_t peeked;
@@ -135,7 +135,7 @@ int main(void)
 	const struct CMUnitTest tests[] = {
 		TEST(a_source_is_promised_a_quarter_of_a_second_within_bounds),
 		TEST(what_has_to_wait_is_not_read),
-		TEST(without_bytes_no_place_is_taken),
+		TEST(without_bytes_no_position_is_taken),
 		TEST(an_end_is_seen_without_budget),
 		TEST(without_a_limit_nothing_is_asked),
 	};

@@ -84,7 +84,7 @@ static void a_flow_left_to_the_next_daemon_is_not_counted_out_here(void **state)
 }
 
 /* This daemon still accepts clients, so its limits must not forget the flows. */
-static void a_flow_that_another_daemon_has_keeps_its_place_until_it_ends(void **state)
+static void a_flow_that_another_daemon_has_keeps_its_slot_until_it_ends(void **state)
 {
 	start();
 	living(0);
@@ -303,9 +303,9 @@ static void a_client_that_closed_first_waits_for_its_answer(void **state)
 	assert_int_equal(fx.lines, 0);
 }
 
-/* --- places in the connection limits ---------------------------------------------------------- */
+/* --- slots in the connection limits ----------------------------------------------------------- */
 
-static void a_place_is_free_before_the_last_acknowledgement(void **state)
+static void a_slot_is_free_before_the_last_acknowledgement(void **state)
 {
 	struct lb_graft *g;
 
@@ -320,7 +320,7 @@ static void a_place_is_free_before_the_last_acknowledgement(void **state)
 	assert_counted_out(LB_REASON_DONE);
 }
 
-static void a_reset_that_is_taken_back_takes_the_place_back(void **state)
+static void a_reset_that_is_taken_back_takes_the_slot_back(void **state)
 {
 	struct lb_graft *g;
 
@@ -338,7 +338,7 @@ static void a_reset_that_is_taken_back_takes_the_place_back(void **state)
 
 static unsigned int left_count;
 
-static void on_leave(struct lb_graft_slots *places)
+static void on_leave(struct lb_graft_slots *slots)
 {
 	left_count++;
 }
@@ -347,23 +347,23 @@ static void on_leave(struct lb_graft_slots *places)
  * The session is about to leave its flow to the flow table, and would hear of the flow's end only
  * about 20 ms later.
  */
-static void a_session_that_still_has_the_flow_loses_its_places_at_once(void **state)
+static void a_session_that_still_has_the_flow_loses_its_slots_at_once(void **state)
 {
-	struct lb_graft_slots places = {.leave = on_leave};
+	struct lb_graft_slots slots = {.leave = on_leave};
 	struct lb_graft *g;
 
 	left_count = 0;
 	start();
 	g = living(0);
 	g->owner = LB_GRAFT_SESSION;
-	lb_grafts_lend_slots(fx.grafts, 0, &places);
+	lb_grafts_lend_slots(fx.grafts, 0, &slots);
 	tell(0);
 	assert_int_equal(left_count, 0);
 	close_both_ways(g);
 	tell(0);
 	tell(0);
 	assert_int_equal(left_count, 1);
-	lb_grafts_lend_slots(fx.grafts, 0, &places);
+	lb_grafts_lend_slots(fx.grafts, 0, &slots);
 	lb_grafts_lend_slots(fx.grafts, 0, NULL);
 	advance(50);
 	assert_int_equal(left_count, 1);
@@ -656,7 +656,7 @@ int main(void)
 	const struct CMUnitTest tests[] = {
 		TEST(two_acknowledged_fins_are_written_down_at_once_and_linger),
 		TEST(a_flow_left_to_the_next_daemon_is_not_counted_out_here),
-		TEST(a_flow_that_another_daemon_has_keeps_its_place_until_it_ends),
+		TEST(a_flow_that_another_daemon_has_keeps_its_slot_until_it_ends),
 		TEST(a_flow_that_lingers_through_a_failed_takeover_is_removed_in_time),
 		TEST(a_failed_takeover_costs_no_port),
 		TEST(a_half_closed_flow_lives),
@@ -669,9 +669,9 @@ int main(void)
 		TEST(a_flow_that_rests_half_closed_ends_with_a_fin_to_both),
 		TEST(a_half_closed_flow_that_has_something_under_way_goes_on),
 		TEST(a_client_that_closed_first_waits_for_its_answer),
-		TEST(a_place_is_free_before_the_last_acknowledgement),
-		TEST(a_reset_that_is_taken_back_takes_the_place_back),
-		TEST(a_session_that_still_has_the_flow_loses_its_places_at_once),
+		TEST(a_slot_is_free_before_the_last_acknowledgement),
+		TEST(a_reset_that_is_taken_back_takes_the_slot_back),
+		TEST(a_session_that_still_has_the_flow_loses_its_slots_at_once),
 		TEST(a_flow_ends_at_its_lifetime),
 		TEST(a_cut_ends_what_lives_and_leaves_what_has_ended),
 		TEST(a_cut_of_another_rule_cuts_nobody),

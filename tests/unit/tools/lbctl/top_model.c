@@ -117,7 +117,7 @@ static const char *seen(struct lb_top *t, size_t line)
 }
 
 #define TABS  4
-#define PLACE 5
+#define LEVEL 5
 #define HEAD  6
 #define ROW   7
 
@@ -209,29 +209,29 @@ static void one_goes_from_a_rule_to_one_flow_and_back(void **state)
 	/* Goes from mail to web. The rules have no download traffic, so their names decide. */
 	lb_top_press(t, LB_TOP_KEY_DOWN);
 	lb_top_press(t, LB_TOP_KEY_ENTER);
-	assert_string_equal(seen(t, PLACE), "by DOWN/S; rule web");
+	assert_string_equal(seen(t, LEVEL), "by DOWN/S; rule web");
 	assert_string_equal(seen(t, ROW),
 			    "a:80                  web      up             5     20      "
 			    "  -      0      0");
 	assert_non_null(strstr(seen(t, ROW + 1), "b:80"));
 	assert_string_equal(seen(t, ROW + 2), "");
 	lb_top_press(t, LB_TOP_KEY_ENTER);
-	assert_string_equal(seen(t, PLACE),
+	assert_string_equal(seen(t, LEVEL),
 			    "by DOWN/S; the fastest 4 of 9 flows; rule web; backend a:80");
 	assert_non_null(strstr(seen(t, ROW), "10.9.0.1:1004"));
 	assert_non_null(strstr(seen(t, ROW + 1), "10.9.0.1:1001"));
 	assert_string_equal(seen(t, ROW + 2), "");
 	lb_top_press(t, LB_TOP_KEY_ENTER);
-	assert_string_equal(seen(t, PLACE), "flow dd; rule web; backend a:80");
-	assert_string_equal(seen(t, PLACE + 1), "client                    10.9.0.1:1004");
-	assert_string_equal(seen(t, PLACE + 5), "carrier                   relay");
-	assert_string_equal(seen(t, PLACE + 6), "why not a faster one      short");
-	assert_string_equal(seen(t, PLACE + 11), "backlog up/down           3/4");
+	assert_string_equal(seen(t, LEVEL), "flow dd; rule web; backend a:80");
+	assert_string_equal(seen(t, LEVEL + 1), "client                    10.9.0.1:1004");
+	assert_string_equal(seen(t, LEVEL + 5), "carrier                   relay");
+	assert_string_equal(seen(t, LEVEL + 6), "why not a faster one      short");
+	assert_string_equal(seen(t, LEVEL + 11), "backlog up/down           3/4");
 	/* The RTT of one of the two connections is unknown. */
-	assert_string_equal(seen(t, PLACE + 12), "RTT client/backend        -");
+	assert_string_equal(seen(t, LEVEL + 12), "RTT client/backend        -");
 	for (int i = 0; i < 3; i++)
 		lb_top_press(t, LB_TOP_KEY_BACK);
-	assert_string_equal(seen(t, PLACE), "by DOWN/S");
+	assert_string_equal(seen(t, LEVEL), "by DOWN/S");
 	lb_top_press(t, LB_TOP_KEY_BACK);
 	assert_int_equal(t->depth, 0);
 }
@@ -257,7 +257,7 @@ static void a_rule_leads_to_its_routes(void **state)
 	lb_top_press(t, LB_TOP_KEY_VIEW + LB_TOP_BACKENDS);
 	lb_top_press(t, LB_TOP_KEY_DOWN);
 	lb_top_press(t, LB_TOP_KEY_ENTER);
-	assert_non_null(strstr(seen(t, PLACE), "rule mail/in; backend c:80"));
+	assert_non_null(strstr(seen(t, LEVEL), "rule mail/in; backend c:80"));
 	assert_non_null(strstr(seen(t, ROW), "10.9.0.5:1005"));
 	assert_string_equal(seen(t, ROW + 1), "");
 }
@@ -310,7 +310,7 @@ static void refusals_are_shown_by_reason_and_rule(void **state)
 	assert_string_equal(seen(t, ROW),
 			    "acl_denied           web                   1.5        3");
 	lb_top_press(t, LB_TOP_KEY_ENTER);
-	assert_string_equal(seen(t, PLACE), "by DOWN/S; rule web");
+	assert_string_equal(seen(t, LEVEL), "by DOWN/S; rule web");
 }
 
 static void carriers_have_their_shares(void **state)
@@ -331,18 +331,18 @@ static void rows_are_sorted_by_any_column_both_ways(void **state)
 	lb_top_press(t, LB_TOP_KEY_VIEW + LB_TOP_FLOWS);
 	for (int i = 0; i < 4; i++)
 		lb_top_press(t, LB_TOP_KEY_SORT); /* the last three are RETR, BACKLOG and CLIENT */
-	assert_non_null(strstr(seen(t, PLACE), "by CLIENT"));
+	assert_non_null(strstr(seen(t, LEVEL), "by CLIENT"));
 	assert_non_null(strstr(seen(t, ROW), "10.9.0.1:1001"));
 	lb_top_press(t, LB_TOP_KEY_REVERSE);
 	assert_non_null(strstr(seen(t, ROW), "[fd00::1]:1003"));
 	lb_top_press(t, LB_TOP_KEY_SORT_BACK);
-	assert_non_null(strstr(seen(t, PLACE), "by BACKLOG"));
+	assert_non_null(strstr(seen(t, LEVEL), "by BACKLOG"));
 	/*
 	 * Unknown values come last in both directions. Rows with equal values are sorted by their
 	 * key.
 	 */
 	lb_top_press(t, LB_TOP_KEY_SORT_BACK);
-	assert_non_null(strstr(seen(t, PLACE), "by RETR"));
+	assert_non_null(strstr(seen(t, LEVEL), "by RETR"));
 	assert_non_null(strstr(seen(t, ROW), "10.9.0.1:1001"));
 }
 
@@ -368,7 +368,7 @@ static void a_flow_that_has_ended_says_so(void **state)
 	lb_top_press(t, LB_TOP_KEY_ENTER);
 	assert_int_equal(lb_top_take_flows(t, json_loads("{\"ok\":true,\"flows\":[]}", 0, NULL)),
 			 0);
-	assert_non_null(strstr(seen(t, PLACE + 1), "It has ended"));
+	assert_non_null(strstr(seen(t, LEVEL + 1), "It has ended"));
 	/* Choosing another table leaves the flow. */
 	lb_top_press(t, LB_TOP_KEY_VIEW + LB_TOP_RULES);
 	assert_int_equal(lb_top_here(t)->view, LB_TOP_RULES);
@@ -394,7 +394,7 @@ static void keys_change_what_they_are_for(void **state)
 	lb_top_press(t, LB_TOP_KEY_PAUSE);
 	assert_non_null(strstr(seen(t, TABS), "PAUSED"));
 	lb_top_press(t, LB_TOP_KEY_HELP);
-	assert_non_null(strstr(seen(t, PLACE + 1), "rules, backends, flows"));
+	assert_non_null(strstr(seen(t, LEVEL + 1), "rules, backends, flows"));
 	lb_top_press(t, LB_TOP_KEY_PAUSE); /* while the help is open, any key only closes it */
 	assert_true(t->paused && !t->help);
 	lb_top_press(t, LB_TOP_KEY_PREVIOUS);

@@ -68,8 +68,8 @@ static uint64_t leave_unread(const struct lb_pair *p, unsigned int d)
 }
 
 /*
- * True when the held bytes include an urgent byte. Only the gate's count tells its place, and relay
- * does not have the gate.
+ * True when the held bytes include an urgent byte. Only the gate's count tells its position, and
+ * relay does not have the gate.
  */
 static bool leave_holds_urgent(const struct lb_pair *p, unsigned int d)
 {

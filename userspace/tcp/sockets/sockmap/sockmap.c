@@ -47,7 +47,7 @@
  *      before the first recv(2). That call would undo what a redirect does to copied_seq, and the
  *      bytes would count as unread for ever (tcp_bpf_recvmsg_parser, since Linux 6.4).
  *  S11 A redirect would lose the mark of an urgent byte, and recv(2) does not stop in front of the
- *      mark here. So the program passes the skb with that byte, and stores the byte's place in the
+ *      mark here. So the program passes the skb with that byte, and stores its position in the
  *      count of passed bytes. The daemon writes the byte alone.
  *
  * A reset is passed on as peer_reset.h says. The program drops what still comes for the leg that
@@ -608,7 +608,8 @@ static void sockmap_service(struct lb_pair *p)
 				carried = absorbed;
 		}
 		/*
-		 * A flow that cannot move bytes now gives up its place in the queue for bandwidth.
+		 * A flow that cannot move bytes now gives up its position in the queue for
+		 * bandwidth.
 		 */
 		if (carried != THROTTLED)
 			lb_budget_return(dir->budget);

@@ -133,7 +133,7 @@ static void haproxy_read_section(struct reader *r)
 	r->section = s;
 }
 
-static void haproxy_read_place(struct reader *r)
+static void haproxy_read_dispatch(struct reader *r)
 {
 	if (lb_stmt_is(r->line, ".*"))
 		haproxy_read_directive(r);
@@ -159,7 +159,7 @@ void lb_haproxy_read(struct lb_stmt *root, const struct lb_source *source)
 			r.line = lb_stmt_new(root->job, source->path, number);
 			for (; *r.at && !strchr("#\n", *r.at); r.at += strspn(r.at, " \t"))
 				haproxy_read_word(&r);
-			haproxy_read_place(&r);
+			haproxy_read_dispatch(&r);
 		}
 		r.at = strchrnul(r.at, '\n');
 	}
