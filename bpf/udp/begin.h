@@ -177,14 +177,14 @@ static __always_inline bool udp_open(const struct udp_packet *p, const struct ud
  */
 __noinline int udp_begin(const struct udp_packet *p, __u32 buckets, struct udp_found *ret)
 {
-	struct lb_udp_depot *depot = udp_element_of(&lb_udp_depot, 0);
+	struct lb_udp_depot *common = udp_element_of(&lb_udp_depot, 0);
 	struct udp_search s = {};
 	__u32 *lock;
 	bool found;
 
-	if (!p || !ret || !depot || !udp_find_stock(p, &s))
+	if (!p || !ret || !common || !udp_find_stock(p, &s))
 		return false;
-	lock = lb_udp_try_lock(depot, p->hash);
+	lock = lb_udp_try_lock(common, p->hash);
 	if (!lock)
 		return false;
 	found = udp_find(p, buckets, 0, ret) ||

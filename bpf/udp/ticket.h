@@ -102,7 +102,7 @@ static __always_inline bool udp_read_addresses(struct __sk_buff *skb, struct lb_
 /* Step 2. Returns whether the copy takes the place of this datagram. */
 static __always_inline bool udp_stamp_ticket(struct __sk_buff *skb)
 {
-	struct lb_udp_depot *depot = udp_element_of(&lb_udp_depot, 0);
+	struct lb_udp_depot *common = udp_element_of(&lb_udp_depot, 0);
 	const struct lb_udp_meta *meta = udp_element_of(&lb_udp_meta, 0);
 	struct lb_udp_key key = {};
 	struct udp_ticket *t;
@@ -117,12 +117,12 @@ static __always_inline bool udp_stamp_ticket(struct __sk_buff *skb)
 	key.own_port = uh.dest;
 	id = udp_ticket_id(lb_udp_hash(&key, meta->secret), &uh);
 	t = udp_ticket_of(id);
-	if (!t || !depot || t->served.cookie != bpf_get_socket_cookie(skb))
+	if (!t || !common || t->served.cookie != bpf_get_socket_cookie(skb))
 		return false;
 	listener = t->served.listener;
 	if (__sync_val_compare_and_swap(&t->id, id, id | UDP_STAMP) != id)
 		return false;
-	__sync_fetch_and_add(&depot->stamps[listener % LB_UDP_ADDRESSES], 1);
+	__sync_fetch_and_add(&common->stamps[listener % LB_UDP_ADDRESSES], 1);
 	return true;
 }
 

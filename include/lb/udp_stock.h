@@ -72,9 +72,9 @@ struct lb_udp_depot {
 };
 
 /* Returns the lock of the key with <hash>, or NULL if it is taken. */
-static inline __u32 *lb_udp_try_lock(struct lb_udp_depot *depot, __u64 hash)
+static inline __u32 *lb_udp_try_lock(struct lb_udp_depot *common, __u64 hash)
 {
-	__u32 *word = &depot->locks[hash % LB_UDP_LOCKS];
+	__u32 *word = &common->locks[hash % LB_UDP_LOCKS];
 
 	return __sync_val_compare_and_swap(word, 0, 1) ? (__u32 *)0 : word;
 }

@@ -8,7 +8,7 @@
  *   source.c    flows that leave from the client's address, or from one that is gone
  *   retry.c     a backend has refused a datagram
  *   passive.c   what answers and silence say about a backend
- *   prepare.c   keeps flows ready for the kernel to begin, with supply.c
+ *   prepare.c   keeps flows ready for the kernel to begin, with stock.c
  *   flow.c      counts, times and ends a flow, and lets its port rest
  *   store.c     visits many flows
  *   drain.c     ends the flows when the daemon stops

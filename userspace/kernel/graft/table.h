@@ -110,7 +110,7 @@ uint32_t lb_graft_table_entries_made(const struct lb_graft_table *t);
 int lb_graft_table_grow(struct lb_graft_table *t);
 /* Uses no more of lb_graft_index than <flows> need, so that it stays in the cache. Any thread. */
 void lb_graft_table_fit_index(const struct lb_graft_table *t, uint32_t flows);
-/* Takes a free entry from those that the path `nat` has in stock. 0 or -ENOSPC. */
+/* Takes a free entry from those that the path `nat` keeps ready. 0 or -ENOSPC. */
 int lb_graft_table_take_back(struct lb_graft_table *t, uint32_t *ret);
 /* The graft in <entry>, in shared memory that is valid until lb_graft_table_close(). */
 struct lb_graft *lb_graft_table_entry(struct lb_graft_table *t, uint32_t entry);

@@ -29,7 +29,7 @@ struct lb_udp_program {
 	struct lb_graft_table *grafts;
 	struct lb_udp_shared *shared;
 	struct lb_udp_stock *stocks;
-	struct lb_udp_depot *depot;
+	struct lb_udp_depot *common;
 	struct lb_records ring;
 	/* During lb_udp_program_consume(). */
 	void (*fn)(void *arg, uint32_t entry);
@@ -129,7 +129,7 @@ static int program_load(struct lb_udp_program *p, uint32_t entries, uint32_t buc
 		/* The rest has no pins. */
 		[LB_UDP_MAP_MAX_] = {"lb_udp_shared", .memory = &p->shared},
 		{"lb_udp_stocks", .memory = &p->stocks},
-		{"lb_udp_depot", .memory = &p->depot},
+		{"lb_udp_depot", .memory = &p->common},
 		{},
 	};
 
@@ -215,9 +215,9 @@ struct lb_udp_stock *lb_udp_program_stocks(const struct lb_udp_program *p)
 	return p->stocks;
 }
 
-struct lb_udp_depot *lb_udp_program_depot(const struct lb_udp_program *p)
+struct lb_udp_depot *lb_udp_program_stocks_common(const struct lb_udp_program *p)
 {
-	return p->depot;
+	return p->common;
 }
 
 int lb_udp_program_witness_fd(const struct lb_udp_program *p)

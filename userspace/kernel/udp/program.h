@@ -51,7 +51,7 @@ const struct lb_object *lb_udp_program_object(const struct lb_udp_program *p);
 struct lb_udp_shared *lb_udp_program_shared(const struct lb_udp_program *p);
 /* LB_UDP_STOCKS of them. */
 struct lb_udp_stock *lb_udp_program_stocks(const struct lb_udp_program *p);
-struct lb_udp_depot *lb_udp_program_depot(const struct lb_udp_program *p);
+struct lb_udp_depot *lb_udp_program_stocks_common(const struct lb_udp_program *p);
 /* For SO_ATTACH_BPF. */
 int lb_udp_program_witness_fd(const struct lb_udp_program *p);
 struct lb_host *lb_udp_program_host(const struct lb_udp_program *p);

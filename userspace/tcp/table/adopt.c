@@ -137,7 +137,7 @@ static void adopt_lingering(struct lb_flow_table *ft, uint32_t entry)
 	lb_flow_table_queue(ft, entry);
 }
 
-static void adopt_take_stock_of(struct lb_flow_table *ft, uint32_t entry)
+static void adopt_or_free(struct lb_flow_table *ft, uint32_t entry)
 {
 	struct lb_graft *g = table_entry_of(ft, entry);
 	bool is_free = g->stage == LB_GRAFT_FREE && g->owner != LB_GRAFT_BY_PROGRAM;
@@ -158,10 +158,10 @@ static void adopt_take_stock_of(struct lb_flow_table *ft, uint32_t entry)
 	}
 }
 
-void lb_flow_table_take_stock(struct lb_flow_table *ft)
+void lb_flow_table_adopt_all(struct lb_flow_table *ft)
 {
 	for (uint32_t i = 0; i < lb_graft_table_entries(ft->grafts->table); i++)
-		adopt_take_stock_of(ft, i);
+		adopt_or_free(ft, i);
 	lb_grafts_count_free(ft->grafts);
 }
 

@@ -118,7 +118,7 @@ void lb_flow_table_queue(struct lb_flow_table *ft, uint32_t entry);
 /* --- adopt.c ---------------------------------------------------------------------------------- */
 
 /* Adopts or frees all entries that the kernel's table holds, then counts the free ones. */
-void lb_flow_table_take_stock(struct lb_flow_table *ft);
+void lb_flow_table_adopt_all(struct lb_flow_table *ft);
 /* Adopts the flows again that were handed over. */
 void lb_flow_table_adopt_again(struct lb_flow_table *ft);
 /*

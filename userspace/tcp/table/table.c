@@ -165,7 +165,7 @@ int lb_flow_table_new(struct lb_flow_table **ret, const struct lb_flow_table_opt
 		err = table_watch(ft);
 	if (err)
 		return err;
-	lb_flow_table_take_stock(ft);
+	lb_flow_table_adopt_all(ft);
 	*ret = LB_TAKE_PTR(ft);
 	return 0;
 }

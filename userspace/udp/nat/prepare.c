@@ -19,7 +19,7 @@
 #include "kernel/udp/program.h"
 #include "limits/acl.h"
 #include "rule/paths.h"
-#include "udp/nat/supply.h"
+#include "udp/nat/stock.h"
 #include "udp/offload/offload.h"
 
 #define NS_PER_MS 1000000ull
@@ -46,7 +46,7 @@ struct lb_udp_stocker {
 	bool leases_changed;
 	uint32_t served_count;
 	struct lb_udp_address served[SERVED_MAX];
-	struct lb_udp_supply supply;
+	struct lb_udp_stock_handle stock;
 };
 
 /* --- which rules ------------------------------------------------------------------------------ */
@@ -139,18 +139,18 @@ static enum lb_why prepare_why_not_here(const struct lb_udp *u)
 static struct lb_udp_stocker *prepare_stocker_of(const struct lb_udp *u, const struct lb_rule *rule)
 {
 	for (uint32_t i = 0; i < u->stockers_end; i++)
-		if (u->stockers[i] && u->stockers[i]->supply.rule == rule)
+		if (u->stockers[i] && u->stockers[i]->stock.rule == rule)
 			return u->stockers[i];
 	return NULL;
 }
 
 static void prepare_close(struct lb_udp_stocker *s)
 {
-	struct lb_udp *u = s->supply.udp;
+	struct lb_udp *u = s->stock.udp;
 
 	for (uint32_t i = 0; i < s->served_count; i++)
 		(void)lb_udp_program_serve(u->opts.program, &s->served[i], NULL);
-	lb_udp_supply_fini(&s->supply);
+	lb_udp_stock_fini(&s->stock);
 	lb_timer_stop(u->loop, &s->timer);
 	u->stockers[s->number] = NULL;
 	while (u->stockers_end && !u->stockers[u->stockers_end - 1])
@@ -161,14 +161,14 @@ static void prepare_close(struct lb_udp_stocker *s)
 static void prepare_on_tick(struct lb_timer *t)
 {
 	struct lb_udp_stocker *s = lb_container_of(t, struct lb_udp_stocker, timer);
-	struct lb_udp *u = s->supply.udp;
-	uint32_t head = __atomic_load_n(&s->supply.stock->head, __ATOMIC_RELAXED);
+	struct lb_udp *u = s->stock.udp;
+	uint32_t head = __atomic_load_n(&s->stock.mapped->head, __ATOMIC_RELAXED);
 	uint32_t taken = head - s->head_at_tick;
 	uint64_t now_ms = lb_loop_now_ms(u->loop);
 	bool renews = s->leases_changed || now_ms - s->renewed_ms >= RENEW_MS;
 
-	prepare_count(u, s->supply.rule, &s->pace, taken);
-	if (prepare_why_not_here(u) || prepare_is_quiet(u, s->supply.rule, now_ms)) {
+	prepare_count(u, s->stock.rule, &s->pace, taken);
+	if (prepare_why_not_here(u) || prepare_is_quiet(u, s->stock.rule, now_ms)) {
 		prepare_close(s);
 		return;
 	}
@@ -179,11 +179,11 @@ static void prepare_on_tick(struct lb_timer *t)
 	s->head_at_tick = head;
 	s->depth = MAX(s->depth - s->depth / 8, TICKS_AHEAD * taken);
 	s->depth = MIN(MAX(s->depth, DEPTH_MIN), LB_UDP_STOCK_TURNS);
-	s->has_entries = lb_udp_supply_fill(&s->supply, s->depth, renews);
+	s->has_entries = lb_udp_stock_fill(&s->stock, s->depth, renews);
 	if (renews)
 		s->renewed_ms = now_ms;
 	s->leases_changed = false;
-	if (s->has_entries || s->supply.rule->config->acceleration == LB_ACCELERATION_AUTO)
+	if (s->has_entries || s->stock.rule->config->acceleration == LB_ACCELERATION_AUTO)
 		lb_timer_start(u->loop, t, taken ? TICK_MS : RENEW_MS);
 	else
 		lb_timer_stop(u->loop, t);
@@ -191,7 +191,7 @@ static void prepare_on_tick(struct lb_timer *t)
 
 static void prepare_tick_within(struct lb_udp_stocker *s, uint64_t ms)
 {
-	struct lb_loop *loop = s->supply.udp->loop;
+	struct lb_loop *loop = s->stock.udp->loop;
 
 	if (!s->timer.armed || s->timer.due_ms > lb_loop_now_ms(loop) + ms + 1)
 		lb_timer_start(loop, &s->timer, ms);
@@ -216,21 +216,21 @@ static struct lb_udp_stocker *prepare_open(struct lb_udp *u, const struct lb_rul
 {
 	uint32_t number = prepare_make_room(u);
 	struct lb_udp_stocker *s;
-	struct lb_udp_stock *stock;
+	struct lb_udp_stock *mapped;
 
 	if (number == LB_UDP_STOCKS || prepare_why_not(rule))
 		return NULL;
 	s = calloc(1, sizeof(*s));
 	if (!s)
 		return NULL;
-	stock = &lb_udp_program_stocks(u->opts.program)[number];
-	if (!lb_udp_supply_init(&s->supply, u, rule, stock)) {
+	mapped = &lb_udp_program_stocks(u->opts.program)[number];
+	if (!lb_udp_stock_init(&s->stock, u, rule, mapped)) {
 		free(s);
 		return NULL;
 	}
 	lb_timer_init(&s->timer, prepare_on_tick);
 	s->number = number;
-	s->head_at_tick = stock->head;
+	s->head_at_tick = mapped->head;
 	u->stockers[number] = s;
 	u->stockers_end = MAX(u->stockers_end, number + 1);
 	return s;
@@ -273,7 +273,7 @@ static bool prepare_attach_witness(struct lb_udp_listener *l)
 	    setsockopt(l->socket.fd, SOL_SOCKET, SO_ATTACH_BPF, &witness, sizeof(witness)))
 		return false;
 	l->nat.number = u->witnesses++;
-	l->nat.stamps = &lb_udp_program_depot(u->opts.program)->stamps[l->nat.number];
+	l->nat.stamps = &lb_udp_program_stocks_common(u->opts.program)->stamps[l->nat.number];
 	return true;
 }
 
@@ -339,7 +339,7 @@ uint64_t lb_udp_take_turn(struct lb_udp *u, const struct lb_rule *rule)
 {
 	struct lb_udp_stocker *s = prepare_stocker_of(u, rule);
 
-	return s ? lb_udp_supply_take_turn(&s->supply) : 0;
+	return s ? lb_udp_stock_take_turn(&s->stock) : 0;
 }
 
 /* --- leases ----------------------------------------------------------------------------------- */
@@ -399,7 +399,7 @@ uint32_t *lb_udp_lock_client(struct lb_udp *u, const struct lb_udp_key *key)
 		return NULL;
 	hash = lb_udp_hash(key, u->opts.table.meta->secret);
 	/* A program cannot sleep or loop for long, so the wait is short. */
-	while (!(lock = lb_udp_try_lock(lb_udp_program_depot(u->opts.program), hash)))
+	while (!(lock = lb_udp_try_lock(lb_udp_program_stocks_common(u->opts.program), hash)))
 		sched_yield();
 	return lock;
 }
@@ -414,7 +414,7 @@ void lb_udp_collect(struct lb_udp *u)
 {
 	for (uint32_t i = 0; i < u->stockers_end; i++)
 		if (u->stockers[i])
-			lb_udp_supply_collect(&u->stockers[i]->supply);
+			lb_udp_stock_collect(&u->stockers[i]->stock);
 }
 
 void lb_udp_refill(struct lb_udp *u)
@@ -422,7 +422,7 @@ void lb_udp_refill(struct lb_udp *u)
 	for (uint32_t i = 0; i < u->stockers_end; i++) {
 		struct lb_udp_stocker *s = u->stockers[i];
 
-		if (s && __atomic_load_n(&s->supply.stock->closed, __ATOMIC_RELAXED))
+		if (s && __atomic_load_n(&s->stock.mapped->closed, __ATOMIC_RELAXED))
 			prepare_tick_within(s, 0);
 	}
 }
@@ -436,7 +436,7 @@ bool lb_udp_withdraw(struct lb_udp *u)
 
 		if (!s || !s->has_entries)
 			continue;
-		any |= lb_udp_supply_withdraw(&s->supply);
+		any |= lb_udp_stock_withdraw(&s->stock);
 		s->has_entries = false;
 	}
 	lb_udp_note_scarcity(u);

@@ -1,6 +1,6 @@
 /* SPDX-License-Identifier: MIT */
-/* See supply.h. */
-#include "udp/nat/supply.h"
+/* See stock.h. */
+#include "udp/nat/stock.h"
 
 #include <sched.h>
 #include <string.h>
@@ -24,26 +24,26 @@ void lb_udp_note_scarcity(struct lb_udp *u)
 	u->scarce_until_ns = lb_loop_now_ns(u->loop) + SCARCE_NS;
 }
 
-static struct lb_udp_pick *supply_pick_at(struct lb_udp_supply *s, uint32_t at)
+static struct lb_udp_pick *stock_pick_at(struct lb_udp_stock_handle *s, uint32_t at)
 {
 	return &s->picks[at % LB_UDP_STOCK_TURNS];
 }
 
-static struct lb_udp_turn *supply_turn_of(const struct lb_udp_pick *p)
+static struct lb_udp_turn *stock_turn_of(const struct lb_udp_pick *p)
 {
-	return &p->supply->stock->turns[p - p->supply->picks];
+	return &p->stock->mapped->turns[p - p->stock->picks];
 }
 
-static uint32_t supply_head(const struct lb_udp_supply *s)
+static uint32_t stock_head(const struct lb_udp_stock_handle *s)
 {
-	return __atomic_load_n(&s->stock->head, __ATOMIC_ACQUIRE);
+	return __atomic_load_n(&s->mapped->head, __ATOMIC_ACQUIRE);
 }
 
 /* --- entries that leave the stock ------------------------------------------------------------- */
 
-static struct lb_udp_entry *supply_detach(struct lb_udp_pick *p)
+static struct lb_udp_entry *stock_detach(struct lb_udp_pick *p)
 {
-	__atomic_store_n(&supply_turn_of(p)->entry, 0, __ATOMIC_RELAXED);
+	__atomic_store_n(&stock_turn_of(p)->entry, 0, __ATOMIC_RELAXED);
 	p->entry->pick = NULL;
 	return LB_TAKE_PTR(p->entry);
 }
@@ -53,8 +53,8 @@ void lb_udp_enter_begun(struct lb_udp_entry *e)
 	struct lb_udp_pick *p = e->pick;
 	struct lb_account *account = e->udp->opts.account;
 
-	supply_detach(p);
-	e->rule = p->supply->rule;
+	stock_detach(p);
+	e->rule = p->stock->rule;
 	e->carrier = LB_CARRIER_NAT;
 	lb_slots_adopt(&e->slots, p->backend);
 	__atomic_fetch_add(&e->backend->counts.connections, 1, __ATOMIC_RELAXED);
@@ -64,7 +64,7 @@ void lb_udp_enter_begun(struct lb_udp_entry *e)
 }
 
 /* Enters the flow of <p>, or withdraws its entry. False: the program is just beginning the flow. */
-static bool supply_settle(struct lb_udp_pick *p)
+static bool stock_settle(struct lb_udp_pick *p)
 {
 	struct lb_udp_flow *f;
 	uint64_t state;
@@ -78,66 +78,66 @@ static bool supply_settle(struct lb_udp_pick *p)
 	else if (lb_udp_stage_of(state) != LB_UDP_CLAIMED &&
 		 __sync_bool_compare_and_swap(&f->state, state,
 					      lb_udp_in_stage(state, LB_UDP_FREE)))
-		lb_udp_entry_give_back(supply_detach(p));
+		lb_udp_entry_give_back(stock_detach(p));
 	return !p->entry;
 }
 
 /* A program cannot sleep or loop for long, so the wait is short. */
-static void supply_settle_now(struct lb_udp_pick *p)
+static void stock_settle_now(struct lb_udp_pick *p)
 {
-	while (!supply_settle(p))
+	while (!stock_settle(p))
 		sched_yield();
 }
 
-void lb_udp_supply_collect(struct lb_udp_supply *s)
+void lb_udp_stock_collect(struct lb_udp_stock_handle *s)
 {
-	for (uint32_t head = supply_head(s); s->collected != head; s->collected++) {
-		struct lb_udp_pick *p = supply_pick_at(s, s->collected);
+	for (uint32_t head = stock_head(s); s->collected != head; s->collected++) {
+		struct lb_udp_pick *p = stock_pick_at(s, s->collected);
 
-		supply_settle_now(p);
+		stock_settle_now(p);
 		lb_pool_put(&p->backend);
 	}
 }
 
-bool lb_udp_supply_withdraw(struct lb_udp_supply *s)
+bool lb_udp_stock_withdraw(struct lb_udp_stock_handle *s)
 {
 	bool any = false;
 
-	for (uint32_t at = s->collected; at != s->stock->tail; at++) {
-		any |= supply_pick_at(s, at)->entry != NULL;
-		supply_settle_now(supply_pick_at(s, at));
+	for (uint32_t at = s->collected; at != s->mapped->tail; at++) {
+		any |= stock_pick_at(s, at)->entry != NULL;
+		stock_settle_now(stock_pick_at(s, at));
 	}
 	if (any)
 		lb_udp_ports_look_again(s->udp->ports);
 	return any;
 }
 
-static void supply_drop_turns(struct lb_udp_supply *s)
+static void stock_drop_turns(struct lb_udp_stock_handle *s)
 {
-	__atomic_store_n(&s->stock->head, s->stock->tail, __ATOMIC_SEQ_CST);
-	lb_udp_supply_collect(s);
+	__atomic_store_n(&s->mapped->head, s->mapped->tail, __ATOMIC_SEQ_CST);
+	lb_udp_stock_collect(s);
 	lb_udp_ports_look_again(s->udp->ports);
 }
 
 /* The selection sets <closed> again with any change from here on. */
-static void supply_follow_changes(struct lb_udp_supply *s)
+static void stock_follow_changes(struct lb_udp_stock_handle *s)
 {
-	if (!__atomic_load_n(&s->stock->closed, __ATOMIC_SEQ_CST))
+	if (!__atomic_load_n(&s->mapped->closed, __ATOMIC_SEQ_CST))
 		return;
-	supply_drop_turns(s);
-	__atomic_store_n(&s->stock->closed, 0, __ATOMIC_SEQ_CST);
+	stock_drop_turns(s);
+	__atomic_store_n(&s->mapped->closed, 0, __ATOMIC_SEQ_CST);
 }
 
-uint64_t lb_udp_supply_take_turn(struct lb_udp_supply *s)
+uint64_t lb_udp_stock_take_turn(struct lb_udp_stock_handle *s)
 {
 	uint32_t head;
 
-	supply_follow_changes(s);
+	stock_follow_changes(s);
 	/* The program takes turns too, but only so many as wait. */
-	while ((head = supply_head(s)) != s->stock->tail) {
-		if (__sync_bool_compare_and_swap(&s->stock->head, head, head + 1)) {
-			supply_settle_now(supply_pick_at(s, head));
-			return supply_pick_at(s, head)->backend->id;
+	while ((head = stock_head(s)) != s->mapped->tail) {
+		if (__sync_bool_compare_and_swap(&s->mapped->head, head, head + 1)) {
+			stock_settle_now(stock_pick_at(s, head));
+			return stock_pick_at(s, head)->backend->id;
 		}
 	}
 	return 0;
@@ -146,7 +146,7 @@ uint64_t lb_udp_supply_take_turn(struct lb_udp_supply *s)
 /* --- preparing -------------------------------------------------------------------------------- */
 
 /* Until when an entry with <lease> may be claimed. */
-static uint64_t supply_until_ns(const struct lb_udp *u, const struct lb_udp_lease *lease)
+static uint64_t stock_until_ns(const struct lb_udp *u, const struct lb_udp_lease *lease)
 {
 	uint64_t until_ns = lb_loop_now_ns(u->loop) + LIFE_NS, lease_ms = u->opts.lease_ms;
 
@@ -155,26 +155,26 @@ static uint64_t supply_until_ns(const struct lb_udp *u, const struct lb_udp_leas
 	return lease_ms ? MIN(until_ns, lease->granted_ns + lease_ms * NS_PER_MS) : until_ns;
 }
 
-static bool supply_holds(const struct lb_udp *u, const struct lb_udp_lease *lease)
+static bool stock_holds(const struct lb_udp *u, const struct lb_udp_lease *lease)
 {
-	return supply_until_ns(u, lease) > lb_loop_now_ns(u->loop);
+	return stock_until_ns(u, lease) > lb_loop_now_ns(u->loop);
 }
 
-static const struct lb_udp_lease *supply_find_lease(const struct lb_udp *u, struct lb_backend *b)
+static const struct lb_udp_lease *stock_find_lease(const struct lb_udp *u, struct lb_backend *b)
 {
 	struct lb_source *sources[LB_SOURCES_MAX];
 	uint32_t count = lb_sources_list(__atomic_load_n(&b->sources, __ATOMIC_ACQUIRE), sources);
 
 	for (uint32_t i = 0; i < count; i++)
-		if (supply_holds(u, &sources[i]->lease))
+		if (stock_holds(u, &sources[i]->lease))
 			return &sources[i]->lease;
 	return NULL;
 }
 
 /* Gives <e> all but its client. False: there is no port for it. */
-static bool supply_fill_entry(const struct lb_udp_pick *p, struct lb_udp_entry *e)
+static bool stock_fill_entry(const struct lb_udp_pick *p, struct lb_udp_entry *e)
 {
-	const struct lb_rule_config *config = p->supply->rule->config;
+	const struct lb_rule_config *config = p->stock->rule->config;
 	struct lb_udp_flow *f = lb_udp_flow_of(e);
 	struct lb_udp_key *key = &f->side[LB_LEG_BACKEND].key;
 
@@ -189,24 +189,24 @@ static bool supply_fill_entry(const struct lb_udp_pick *p, struct lb_udp_entry *
 	return e->port && lb_udp_table_link(&e->udp->opts.table, LB_LEG_BACKEND, lb_udp_number(e));
 }
 
-static void supply_prolong(const struct lb_udp_pick *p)
+static void stock_prolong(const struct lb_udp_pick *p)
 {
-	__atomic_store_n(&supply_turn_of(p)->until_ns, supply_until_ns(p->supply->udp, p->lease),
+	__atomic_store_n(&stock_turn_of(p)->until_ns, stock_until_ns(p->stock->udp, p->lease),
 			 __ATOMIC_RELAXED);
 }
 
-static void supply_prepare(struct lb_udp_pick *p)
+static void stock_prepare(struct lb_udp_pick *p)
 {
-	struct lb_udp *u = p->supply->udp;
+	struct lb_udp *u = p->stock->udp;
 	struct lb_udp_entry *e;
 
 	if (lb_loop_now_ns(u->loop) < u->scarce_until_ns)
 		return;
-	p->lease = supply_find_lease(u, p->backend);
+	p->lease = stock_find_lease(u, p->backend);
 	if (!p->lease)
 		return;
 	e = lb_udp_entry_take(u);
-	if (!e || !supply_fill_entry(p, e)) {
+	if (!e || !stock_fill_entry(p, e)) {
 		if (e)
 			lb_udp_entry_give_back(e);
 		lb_udp_note_scarcity(u);
@@ -214,93 +214,93 @@ static void supply_prepare(struct lb_udp_pick *p)
 	}
 	e->pick = p;
 	p->entry = e;
-	supply_prolong(p);
+	stock_prolong(p);
 	lb_udp_set_stage(lb_udp_flow_of(e), LB_UDP_PREPARED);
-	__atomic_store_n(&supply_turn_of(p)->entry,
+	__atomic_store_n(&stock_turn_of(p)->entry,
 			 lb_udp_state(lb_udp_flow_of(e)) | lb_udp_number(e), __ATOMIC_RELEASE);
 }
 
 /* Whether the entry of <p> still has the lease that it was prepared with. */
-static bool supply_keeps_lease(const struct lb_udp_pick *p)
+static bool stock_keeps_lease(const struct lb_udp_pick *p)
 {
 	const struct lb_udp_flow *f = lb_udp_flow_of(p->entry);
 	const struct lb_udp_key key = lb_udp_key_of(&p->backend->addr, &p->lease->own);
 
-	return supply_holds(p->supply->udp, p->lease) &&
+	return stock_holds(p->stock->udp, p->lease) &&
 	       f->side[LB_LEG_CLIENT].gate == p->lease->epoch &&
 	       !memcmp(key.own, f->side[LB_LEG_BACKEND].key.own, sizeof(key.own));
 }
 
 /* Looks at a turn that has waited. */
-static void supply_renew(struct lb_udp_pick *p)
+static void stock_renew(struct lb_udp_pick *p)
 {
-	if (p->entry && supply_keeps_lease(p)) {
-		supply_prolong(p);
+	if (p->entry && stock_keeps_lease(p)) {
+		stock_prolong(p);
 		return;
 	}
-	supply_settle_now(p);
-	supply_prepare(p);
+	stock_settle_now(p);
+	stock_prepare(p);
 }
 
-static bool supply_add_turn(struct lb_udp_supply *s)
+static bool stock_add_turn(struct lb_udp_stock_handle *s)
 {
 	const struct lb_select_ask ask = {.backups = LB_SELECT_BACKUPS_WHEN_FULL};
-	struct lb_udp_pick *p = supply_pick_at(s, s->stock->tail);
+	struct lb_udp_pick *p = stock_pick_at(s, s->mapped->tail);
 	struct lb_backend *b = NULL;
 
 	if (!lb_select_is_held(s->rule->select))
 		b = lb_select_take(s->rule->select, &ask, NULL);
 	if (!b)
 		return false;
-	*p = (struct lb_udp_pick){.supply = s, .backend = lb_pool_hold(b)};
+	*p = (struct lb_udp_pick){.stock = s, .backend = lb_pool_hold(b)};
 	lb_select_release(s->rule->select, b);
-	supply_prepare(p);
-	__atomic_store_n(&s->stock->tail, s->stock->tail + 1, __ATOMIC_RELEASE);
+	stock_prepare(p);
+	__atomic_store_n(&s->mapped->tail, s->mapped->tail + 1, __ATOMIC_RELEASE);
 	return true;
 }
 
-bool lb_udp_supply_fill(struct lb_udp_supply *s, uint32_t depth, bool all)
+bool lb_udp_stock_fill(struct lb_udp_stock_handle *s, uint32_t depth, bool all)
 {
 	bool any = !all;
 
-	supply_follow_changes(s);
-	lb_udp_supply_collect(s);
-	for (uint32_t at = s->collected; all && at != s->stock->tail; at++) {
-		supply_renew(supply_pick_at(s, at));
-		any |= supply_pick_at(s, at)->entry != NULL;
+	stock_follow_changes(s);
+	lb_udp_stock_collect(s);
+	for (uint32_t at = s->collected; all && at != s->mapped->tail; at++) {
+		stock_renew(stock_pick_at(s, at));
+		any |= stock_pick_at(s, at)->entry != NULL;
 	}
-	while (s->stock->tail - s->collected < depth && supply_add_turn(s))
-		any |= supply_pick_at(s, s->stock->tail - 1)->entry != NULL;
+	while (s->mapped->tail - s->collected < depth && stock_add_turn(s))
+		any |= stock_pick_at(s, s->mapped->tail - 1)->entry != NULL;
 	return any;
 }
 
 /* --- beginning and end ------------------------------------------------------------------------ */
 
-bool lb_udp_supply_init(struct lb_udp_supply *s, struct lb_udp *u, const struct lb_rule *rule,
-			struct lb_udp_stock *stock)
+bool lb_udp_stock_init(struct lb_udp_stock_handle *s, struct lb_udp *u, const struct lb_rule *rule,
+		       struct lb_udp_stock *mapped)
 {
 	const struct lb_acl *acl = __atomic_load_n(&rule->acl, __ATOMIC_ACQUIRE);
 
-	stock->v4_nodes = stock->v6_nodes = 0;
+	mapped->v4_nodes = mapped->v6_nodes = 0;
 	if (acl) {
-		const struct lb_acl_v4_node *v4 = lb_acl_v4_nodes(acl, &stock->v4_nodes);
-		const struct lb_acl_v6_node *v6 = lb_acl_v6_nodes(acl, &stock->v6_nodes);
+		const struct lb_acl_v4_node *v4 = lb_acl_v4_nodes(acl, &mapped->v4_nodes);
+		const struct lb_acl_v6_node *v6 = lb_acl_v6_nodes(acl, &mapped->v6_nodes);
 
-		if (MAX(stock->v4_nodes, stock->v6_nodes) > LB_UDP_STOCK_NODES)
+		if (MAX(mapped->v4_nodes, mapped->v6_nodes) > LB_UDP_STOCK_NODES)
 			return false;
-		memcpy(stock->v4, v4, stock->v4_nodes * sizeof(*v4));
-		memcpy(stock->v6, v6, stock->v6_nodes * sizeof(*v6));
+		memcpy(mapped->v4, v4, mapped->v4_nodes * sizeof(*v4));
+		memcpy(mapped->v6, v6, mapped->v6_nodes * sizeof(*v6));
 	}
 	s->udp = u;
 	s->rule = rule;
-	s->stock = stock;
-	s->collected = stock->tail;
-	lb_select_share_changes(rule->select, &stock->closed);
+	s->mapped = mapped;
+	s->collected = mapped->tail;
+	lb_select_share_changes(rule->select, &mapped->closed);
 	return true;
 }
 
-void lb_udp_supply_fini(struct lb_udp_supply *s)
+void lb_udp_stock_fini(struct lb_udp_stock_handle *s)
 {
 	lb_select_share_changes(s->rule->select, NULL);
-	supply_drop_turns(s);
+	stock_drop_turns(s);
 }
