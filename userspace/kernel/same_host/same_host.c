@@ -233,11 +233,12 @@ static int same_host_count_from_zero(const struct lb_same_host *h)
 
 int lb_same_host_try(struct lb_same_host *h, struct lb_same_host_report *report)
 {
-	int r = lb_same_host_trial(bpf_map__fd(h->picks->maps.lb_same_scope),
-				   bpf_map__fd(h->picks->maps.lb_same_peers), report->detail,
-				   sizeof(report->detail));
+	int r = lb_same_host_selftest(bpf_map__fd(h->picks->maps.lb_same_scope),
+				      bpf_map__fd(h->picks->maps.lb_same_peers), report->detail,
+				      sizeof(report->detail));
 	/*
-	 * The counters start from zero again, because the messages of the trial belong to no rule.
+	 * The counters start from zero again, because the messages of the self-test belong to no
+	 * rule.
 	 */
 	int err = same_host_count_from_zero(h);
 

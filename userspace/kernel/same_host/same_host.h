@@ -44,12 +44,12 @@ struct lb_same_host_report {
 int lb_same_host_open(struct lb_same_host **ret, const struct lb_same_host_opts *opts,
 		      struct lb_same_host_report *report);
 /*
- * Tests whether programs on this host find every byte of a bypassed connection (trial.h).
+ * Tests whether programs on this host find every byte of a bypassed connection (selftest.h).
  * Called before the first endpoint is named. 0; -EOPNOTSUPP when this kernel hides some bytes, or
  * -errno, with a sentence in report->detail.
  */
 int lb_same_host_try(struct lb_same_host *h, struct lb_same_host_report *report);
-/* Returns why programs would miss bytes, as the last trial has found; NULL: they would not. */
+/* Returns why programs would miss bytes, as the last self-test has found; NULL: they would not. */
 const char *lb_same_host_hides(const struct lb_same_host *h);
 /* NULL is fine. */
 void lb_same_host_close(struct lb_same_host *h);

@@ -1,6 +1,7 @@
 /* SPDX-License-Identifier: MIT */
 /*
- * same_host_trial: decides whether programs on this host can read what same_host_bypass gives them.
+ * same_host_selftest: decides whether programs on this host can read what same_host_bypass gives
+ * them.
  *
  * A bypassed socket has two queues: one for the bytes that skipped TCP, and one for the bytes that
  * came through TCP. A program that is woken once for all bytes that have come (EPOLLET) finds out
@@ -12,7 +13,8 @@
  *
  * A program that learns of too few bytes waits for ever: nginx does, in the middle of an upload.
  *
- * Distributions backport fixes for this, so the trial tests the kernel and ignores its version.
+ * Distributions backport fixes for this, so the self-test checks the kernel and ignores its
+ * version.
  */
 #include "kernel/same_host/selftest.h"
 
@@ -37,7 +39,7 @@
 
 /* --- a connection under watch ----------------------------------------------------------------- */
 
-static int trial_connect_ends(int listener, const struct lb_addr *addr, int *sender, int *reader)
+static int selftest_connect_ends(int listener, const struct lb_addr *addr, int *sender, int *reader)
 {
 	const struct timeval limit = {.tv_usec = DEADLINE_MS * 1000};
 	const struct linger reset = {.l_onoff = 1};
@@ -63,7 +65,7 @@ static int trial_connect_ends(int listener, const struct lb_addr *addr, int *sen
 	return 0;
 }
 
-static int trial_watched_ends(int scope, int *sender, int *reader)
+static int selftest_watched_ends(int scope, int *sender, int *reader)
 {
 	struct lb_same_host_endpoint key = {.addr = {0, 0, LB_MAPPED_WORD, htonl(INADDR_LOOPBACK)}};
 	LB_AUTO_CLOSE int listener = socket(AF_INET, SOCK_STREAM | SOCK_CLOEXEC, IPPROTO_TCP);
@@ -79,7 +81,7 @@ static int trial_watched_ends(int scope, int *sender, int *reader)
 	r = bpf_map_update_elem(scope, &key, &value, BPF_ANY);
 	if (r)
 		return r;
-	r = trial_connect_ends(listener, &addr, sender, reader);
+	r = selftest_connect_ends(listener, &addr, sender, reader);
 	bpf_map_delete_elem(scope, &key);
 	return r;
 }
@@ -87,7 +89,7 @@ static int trial_watched_ends(int scope, int *sender, int *reader)
 /* --- two bytes, two ways ---------------------------------------------------------------------- */
 
 /* Removes all peers from their table. Bytes that are sent from now on go through TCP. */
-static void trial_forget_peers(int peers)
+static void selftest_forget_peers(int peers)
 {
 	struct lb_same_host_tuple t;
 
@@ -95,7 +97,7 @@ static void trial_forget_peers(int peers)
 		;
 }
 
-static uint64_t trial_received_by_tcp(int fd)
+static uint64_t selftest_received_by_tcp(int fd)
 {
 	struct tcp_info info = {};
 	socklen_t len = sizeof(info);
@@ -104,23 +106,23 @@ static uint64_t trial_received_by_tcp(int fd)
 }
 
 /* Sends one byte past TCP and one through it. 0 when each queue of the reader has a byte. */
-static int trial_send_both_ways(int sender, int reader, int peers)
+static int selftest_send_both_ways(int sender, int reader, int peers)
 {
 	if (send(sender, "a", 1, MSG_NOSIGNAL) != 1)
 		return -errno;
-	trial_forget_peers(peers);
+	selftest_forget_peers(peers);
 	if (send(sender, "b", 1, MSG_NOSIGNAL) != 1)
 		return -errno;
-	for (int ms = 0; !trial_received_by_tcp(reader); ms++) {
+	for (int ms = 0; !selftest_received_by_tcp(reader); ms++) {
 		if (ms == DEADLINE_MS)
 			return -ETIMEDOUT;
 		poll(NULL, 0, 1);
 	}
 	/* When memory is short, the program sends both bytes through TCP. */
-	return trial_received_by_tcp(reader) == 1 ? 0 : -ENOBUFS;
+	return selftest_received_by_tcp(reader) == 1 ? 0 : -ENOBUFS;
 }
 
-static int trial_ask_reader(int fd, char *detail, size_t size)
+static int selftest_ask_reader(int fd, char *detail, size_t size)
 {
 	char buf[16];
 	int removed = 0;
@@ -138,17 +140,17 @@ static int trial_ask_reader(int fd, char *detail, size_t size)
 	return -EOPNOTSUPP;
 }
 
-int lb_same_host_trial(int scope, int peers, char *detail, size_t size)
+int lb_same_host_selftest(int scope, int peers, char *detail, size_t size)
 {
 	LB_AUTO_CLOSE int sender = -1, reader = -1;
 	int r;
 
 	detail[0] = '\0';
-	r = trial_watched_ends(scope, &sender, &reader);
+	r = selftest_watched_ends(scope, &sender, &reader);
 	if (!r)
-		r = trial_send_both_ways(sender, reader, peers);
+		r = selftest_send_both_ways(sender, reader, peers);
 	if (!r)
-		r = trial_ask_reader(reader, detail, size);
+		r = selftest_ask_reader(reader, detail, size);
 	if (r && !detail[0])
 		snprintf(detail, size, "it cannot be tried over 127.0.0.1: %s", strerror(-r));
 	return r;

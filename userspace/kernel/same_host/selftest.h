@@ -13,6 +13,6 @@
  *
  * 0; -EOPNOTSUPP when a program would miss a byte, or -errno, with a sentence in <detail>.
  */
-int lb_same_host_trial(int scope, int peers, char *detail, size_t size);
+int lb_same_host_selftest(int scope, int peers, char *detail, size_t size);
 
 #endif

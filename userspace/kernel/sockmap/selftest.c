@@ -57,7 +57,7 @@
 #define SLOT_SOURCE 0u
 #define SLOT_SINK   1u
 
-struct trial {
+struct selftest_run {
 	struct lb_object object;
 	struct selftest *skel;
 	int sender, source, sink, reader;
@@ -68,14 +68,14 @@ struct trial {
 	struct lb_note note;
 };
 
-static int selftest_remaining_ms(const struct trial *t)
+static int selftest_remaining_ms(const struct selftest_run *t)
 {
 	uint64_t now = lb_clock_ns();
 
 	return now >= t->deadline_ns ? 0 : (int)((t->deadline_ns - now + 999999) / 1000000);
 }
 
-static void selftest_note_progress(struct trial *t)
+static void selftest_note_progress(struct selftest_run *t)
 {
 	uint64_t next = lb_clock_ns() + t->patience_ns;
 
@@ -83,7 +83,7 @@ static void selftest_note_progress(struct trial *t)
 }
 
 /* 0 when <fd> is ready, -ETIMEDOUT at the deadline. */
-static int selftest_wait_for(const struct trial *t, int fd, short events)
+static int selftest_wait_for(const struct selftest_run *t, int fd, short events)
 {
 	struct pollfd p = {.fd = fd, .events = events};
 	int n;
@@ -97,7 +97,7 @@ static int selftest_wait_for(const struct trial *t, int fd, short events)
 }
 
 /* False once the deadline is over; else sleeps a little. */
-static bool selftest_sleep(const struct trial *t)
+static bool selftest_sleep(const struct selftest_run *t)
 {
 	int left = selftest_remaining_ms(t);
 
@@ -153,7 +153,8 @@ static int selftest_listen_loopback(sa_family_t family, int *ret, struct lb_addr
  * Connects two sockets over loopback. The accepting one gets a fixed receive buffer, because hosts
  * have different defaults.
  */
-static int selftest_connect_pair(struct trial *t, sa_family_t family, int *active, int *passive)
+static int selftest_connect_pair(struct selftest_run *t, sa_family_t family, int *active,
+				 int *passive)
 {
 	LB_AUTO_CLOSE int listener = -1, a = -1, p = -1;
 	const int rcvbuf = READER_RCVBUF;
@@ -179,7 +180,7 @@ static int selftest_connect_pair(struct trial *t, sa_family_t family, int *activ
 	return 0;
 }
 
-static int selftest_connect_family(struct trial *t, sa_family_t family)
+static int selftest_connect_family(struct selftest_run *t, sa_family_t family)
 {
 	LB_AUTO_CLOSE int sender = -1, source = -1;
 	int r;
@@ -194,7 +195,7 @@ static int selftest_connect_family(struct trial *t, sa_family_t family)
 	return 0;
 }
 
-static int selftest_step_connect(struct trial *t)
+static int selftest_step_connect(struct selftest_run *t)
 {
 	const int sndbuf = SINK_SNDBUF;
 	int r4, r6;
@@ -215,7 +216,7 @@ static int selftest_step_connect(struct trial *t)
 	return 0;
 }
 
-static int selftest_step_load(struct trial *t)
+static int selftest_step_load(struct selftest_run *t)
 {
 	int r;
 
@@ -241,7 +242,7 @@ static int selftest_step_load(struct trial *t)
 	return 0;
 }
 
-static int selftest_insert(struct trial *t, uint32_t slot, int fd)
+static int selftest_insert(struct selftest_run *t, uint32_t slot, int fd)
 {
 	uint64_t value = (uint64_t)fd;
 	int r;
@@ -251,7 +252,7 @@ static int selftest_insert(struct trial *t, uint32_t slot, int fd)
 	return r ? lb_note(t->note, r, "a socket was refused by the sockmap: %s", strerror(-r)) : 0;
 }
 
-static int selftest_step_insert(struct trial *t)
+static int selftest_step_insert(struct selftest_run *t)
 {
 	int r = selftest_insert(t, SLOT_SINK, t->sink);
 
@@ -265,7 +266,7 @@ static __u64 selftest_counter(const __u64 *c)
 }
 
 /* There is no backpressure: the kernel takes all of it although no socket reads. */
-static int selftest_step_push(struct trial *t)
+static int selftest_step_push(struct selftest_run *t)
 {
 	size_t sent = 0;
 
@@ -306,7 +307,7 @@ static uint64_t selftest_written(int fd)
  * Waits until the sink is full. Without that there are no partial sends, and the test would prove
  * nothing.
  */
-static int selftest_step_stall(struct trial *t)
+static int selftest_step_stall(struct selftest_run *t)
 {
 	uint64_t before, now = selftest_written(t->sink);
 
@@ -323,7 +324,7 @@ static int selftest_step_stall(struct trial *t)
 	return 0;
 }
 
-static int selftest_step_drain(struct trial *t)
+static int selftest_step_drain(struct selftest_run *t)
 {
 	char buf[READ_CHUNK];
 	size_t got = 0;
@@ -353,7 +354,7 @@ static int selftest_step_drain(struct trial *t)
  * Sends a FIN without data. The program drops its skb, and the source must see the end of the
  * stream all the same.
  */
-static int selftest_step_fin(struct trial *t)
+static int selftest_step_fin(struct selftest_run *t)
 {
 	char byte;
 
@@ -376,7 +377,7 @@ static int selftest_step_fin(struct trial *t)
  * A byte that we write to the sink ourselves must arrive right behind the redirected bytes, with
  * nothing in between.
  */
-static int selftest_step_marker(struct trial *t)
+static int selftest_step_marker(struct selftest_run *t)
 {
 	char sent = MARKER, got[2] = {};
 	ssize_t n;
@@ -407,9 +408,9 @@ static char *selftest_make_pattern(void)
 	return (char *)words;
 }
 
-static int selftest_run_steps(struct trial *t)
+static int selftest_run_steps(struct selftest_run *t)
 {
-	static int (*const steps[])(struct trial * t) = {
+	static int (*const steps[])(struct selftest_run * t) = {
 		selftest_step_load, selftest_step_connect, selftest_step_insert,
 		selftest_step_push, selftest_step_stall,   selftest_step_drain,
 		selftest_step_fin,  selftest_step_marker,
@@ -425,7 +426,7 @@ static int selftest_run_steps(struct trial *t)
 }
 
 /* The sockets are closed first: that is the only clean way to take a socket out of a sockmap. */
-static void selftest_trial_fini(struct trial *t)
+static void selftest_run_fini(struct selftest_run *t)
 {
 	int *fds[] = {&t->sender, &t->source, &t->sink, &t->reader};
 
@@ -440,7 +441,7 @@ int lb_selftest_run(unsigned int deadline_ms, enum lb_selftest_sabotage sabotage
 {
 	uint64_t start_ns = lb_clock_ns();
 	uint64_t patience_ns = (deadline_ms ? deadline_ms : DEADLINE_MS) * 1000000ull;
-	struct trial t = {
+	struct selftest_run t = {
 		.sender = -1,
 		.source = -1,
 		.sink = -1,
@@ -456,7 +457,7 @@ int lb_selftest_run(unsigned int deadline_ms, enum lb_selftest_sabotage sabotage
 	lb_libbpf_log_start();
 	*ret = (struct lb_selftest){};
 	r = selftest_run_steps(&t);
-	selftest_trial_fini(&t);
+	selftest_run_fini(&t);
 	ret->ms = (double)(lb_clock_ns() - start_ns) / 1e6;
 	return r;
 }

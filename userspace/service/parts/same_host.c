@@ -192,7 +192,7 @@ static struct lb_same_host *same_host_open(const struct lb_service *s)
 			report.detail);
 		return NULL;
 	}
-	/* The trial has to come before the first endpoint. */
+	/* The self-test has to come before the first endpoint. */
 	(void)lb_same_host_try(h, &report);
 	same_host_tell_hidden(h, s);
 	if (!same_host_count_endpoints(s, same_host_least(h))) {

@@ -1,5 +1,5 @@
 /* SPDX-License-Identifier: MIT */
-/* See trial.h. */
+/* See recovery.h. */
 #include "tcp/session/recovery.h"
 
 #include <linux/tcp.h>
@@ -16,22 +16,22 @@
 /* A flow of this age shows that its backend accepts connections. */
 #define LASTED_MS 1000u
 
-struct lb_trial {
+struct lb_recovery {
 	struct lb_timer timer;
 	struct lb_session *session;
 };
 
-static bool trial_is_ejected(const struct lb_backend *b)
+static bool recovery_is_ejected(const struct lb_backend *b)
 {
 	return __atomic_load_n(&b->out, __ATOMIC_RELAXED) & LB_BACKEND_EJECTED;
 }
 
-static uint64_t trial_age_ms(const struct lb_session *s)
+static uint64_t recovery_age_ms(const struct lb_session *s)
 {
 	return (lb_loop_now_ns(s->env->carrier.loop) - s->pair.start_ns) / 1000000;
 }
 
-static bool trial_is_acknowledged(const struct lb_session *s)
+static bool recovery_is_acknowledged(const struct lb_session *s)
 {
 	struct tcp_info info;
 
@@ -40,72 +40,72 @@ static bool trial_is_acknowledged(const struct lb_session *s)
 	       !info.tcpi_retransmits && (!info.tcpi_unacked || s->closed);
 }
 
-static bool trial_is_passed(const struct lb_session *s)
+static bool recovery_is_passed(const struct lb_session *s)
 {
 	bool done = s->closed && s->reason == LB_REASON_DONE;
 	bool served = s->pair.first_ns || (done && s->pair.dir[LB_LEG_CLIENT].bytes);
 
 	switch (lb_backend_last_failure(s->backend)) {
 	case LB_FAILURE_CONNECT:
-		return served || done || (!s->closed && trial_age_ms(s) >= LASTED_MS);
+		return served || done || (!s->closed && recovery_age_ms(s) >= LASTED_MS);
 	case LB_FAILURE_STALLED:
-		return served && trial_is_acknowledged(s);
+		return served && recovery_is_acknowledged(s);
 	default:
 		return served;
 	}
 }
 
 /* Returns true if there is nothing left to find out. */
-static bool trial_look(const struct lb_session *s)
+static bool recovery_look(const struct lb_session *s)
 {
-	if (!trial_is_ejected(s->backend))
+	if (!recovery_is_ejected(s->backend))
 		return true;
-	if (!trial_is_passed(s))
+	if (!recovery_is_passed(s))
 		return false;
 	lb_rule_recovered(s->served_by, s->backend);
 	return true;
 }
 
-static void trial_free(struct lb_session *s)
+static void recovery_free(struct lb_session *s)
 {
-	lb_timer_stop(s->env->carrier.loop, &s->trial->timer);
-	free(LB_TAKE_PTR(s->trial));
+	lb_timer_stop(s->env->carrier.loop, &s->recovery->timer);
+	free(LB_TAKE_PTR(s->recovery));
 	s->pair.stays = false;
 }
 
-static void trial_on_timer(struct lb_timer *t)
+static void recovery_on_timer(struct lb_timer *t)
 {
-	struct lb_session *s = lb_container_of(t, struct lb_trial, timer)->session;
+	struct lb_session *s = lb_container_of(t, struct lb_recovery, timer)->session;
 
-	if (!trial_look(s)) {
+	if (!recovery_look(s)) {
 		lb_timer_start(s->env->carrier.loop, t,
-			       MIN(MAX(trial_age_ms(s), LOOK_MIN_MS), LOOK_MAX_MS));
+			       MIN(MAX(recovery_age_ms(s), LOOK_MIN_MS), LOOK_MAX_MS));
 		return;
 	}
-	trial_free(s);
+	recovery_free(s);
 	/* The flow may move to a faster path now. */
 	lb_carrier_again(&s->pair);
 }
 
-void lb_trial_begin(struct lb_session *s)
+void lb_recovery_begin(struct lb_session *s)
 {
 	/* A backend that fails only some of its flows has others under way when it is ejected. */
 	if (!lb_plan_took_ejected(&s->plan))
 		return;
 	/* Without memory, a later flow or the time ends the ejection. */
-	s->trial = calloc(1, sizeof(*s->trial));
-	if (!s->trial)
+	s->recovery = calloc(1, sizeof(*s->recovery));
+	if (!s->recovery)
 		return;
-	s->trial->session = s;
+	s->recovery->session = s;
 	s->pair.stays = true;
-	lb_timer_init(&s->trial->timer, trial_on_timer);
-	lb_timer_start(s->env->carrier.loop, &s->trial->timer, LOOK_MIN_MS);
+	lb_timer_init(&s->recovery->timer, recovery_on_timer);
+	lb_timer_start(s->env->carrier.loop, &s->recovery->timer, LOOK_MIN_MS);
 }
 
-void lb_trial_end(struct lb_session *s)
+void lb_recovery_end(struct lb_session *s)
 {
-	if (!s->trial)
+	if (!s->recovery)
 		return;
-	(void)trial_look(s);
-	trial_free(s);
+	(void)recovery_look(s);
+	recovery_free(s);
 }

@@ -17,8 +17,8 @@
 struct lb_session;
 
 /* Begins to watch <s>, which is about to be carried, if it chose an ejected backend. */
-void lb_trial_begin(struct lb_session *s);
+void lb_recovery_begin(struct lb_session *s);
 /* Takes a last look at <s>, which still has its sockets. Does nothing if it is not watched. */
-void lb_trial_end(struct lb_session *s);
+void lb_recovery_end(struct lb_session *s);
 
 #endif

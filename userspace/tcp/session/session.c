@@ -319,7 +319,7 @@ static enum lb_step session_carry_enter(struct lb_session *s)
 	s->carrying = true;
 	session_arm_carry_timer(s, s->connected_ns);
 	lb_user_timeout_begin(s);
-	lb_trial_begin(s);
+	lb_recovery_begin(s);
 	s->pair.rule_id = s->served_by->id;
 	lb_carrier_begin(&s->pair);
 	return LB_STEP_WAIT;
@@ -474,7 +474,7 @@ void lb_session_close(struct lb_session *s, enum lb_reason reason, bool clean)
 	lb_carrier_quiesce(&s->pair);
 	lb_timer_stop(env->carrier.loop, &s->timer);
 	lb_connect_leave(s);
-	lb_trial_end(s);
+	lb_recovery_end(s);
 	/* The client may connect again as soon as it sees the close. */
 	lb_slots_release_client(&s->slots, &s->client);
 	if (s->carrying && s->pair.carrier->quit)
@@ -549,7 +549,7 @@ void lb_session_take_out(struct lb_session *s, int fd[2])
 {
 	struct lb_loop *loop = s->env->carrier.loop;
 
-	lb_trial_end(s);
+	lb_recovery_end(s);
 	s->closed = true;
 	lb_carrier_quiesce(&s->pair);
 	lb_timer_stop(loop, &s->timer);

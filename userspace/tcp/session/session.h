@@ -16,7 +16,7 @@
 #include "tcp/table/entries.h"
 
 struct lb_failed_tries;
-struct lb_trial;
+struct lb_recovery;
 struct lb_user_timeout;
 
 /* What a stage returns: how the session goes on. */
@@ -43,7 +43,7 @@ struct lb_session {
 	LB_FLOW_SLOTS(served_by);
 	struct lb_plan plan;
 	struct lb_failed_tries *failed_tries; /* for the access log; NULL: none has failed */
-	struct lb_trial *trial;               /* NULL: it does not watch an ejected backend */
+	struct lb_recovery *recovery;         /* NULL: it does not watch an ejected backend */
 	struct lb_timer timer;                /* of the current stage */
 	struct lb_user_timeout *user_timeout; /* NULL: not configured, or not carried yet */
 	struct lb_task release;
