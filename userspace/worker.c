@@ -49,15 +49,15 @@ static int worker_open_kernel(struct lb_worker *w)
 	struct lb_carrier_env *env = &w->env.carrier;
 	int err;
 
-	env->kernel_why = w->opts.kernel_why;
-	if (!w->opts.kernel)
+	env->sockmap_why = w->opts.sockmap_why;
+	if (!w->opts.sockmap)
 		return 0;
 	env->slots = w->opts.slots;
-	err = lb_watch_add(env->loop, &w->ring, lb_ring_fd(w->opts.kernel, w->opts.index), EPOLLIN,
+	err = lb_watch_add(env->loop, &w->ring, lb_ring_fd(w->opts.sockmap, w->opts.index), EPOLLIN,
 			   worker_on_ring);
 	if (err)
 		return err;
-	env->kernel = w->opts.kernel;
+	env->sockmap = w->opts.sockmap;
 	return 0;
 }
 

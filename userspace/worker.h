@@ -14,12 +14,12 @@ struct lb_worker;
 
 struct lb_worker_opts {
 	uint32_t index;
-	struct lb_rule *rules;            /* borrowed, as are all pointers here */
-	size_t rules_count;               /* rules in use at the start */
-	uint32_t rules_max;               /* size of <rules> */
-	struct lb_sockmap_tables *kernel; /* NULL: sockmap is not in service, see <kernel_why> */
-	struct lb_sockmap_slots *slots;   /* slots of the sockmap tables; all workers share them */
-	enum lb_why kernel_why;
+	struct lb_rule *rules;             /* borrowed, as are all pointers here */
+	size_t rules_count;                /* rules in use at the start */
+	uint32_t rules_max;                /* size of <rules> */
+	struct lb_sockmap_tables *sockmap; /* NULL: sockmap is not in service, see <sockmap_why> */
+	struct lb_sockmap_slots *slots;    /* slots of the sockmap tables; all workers share them */
+	enum lb_why sockmap_why;
 	struct lb_grafts *grafts; /* NULL: graft is not in service, see <graft_why> */
 	bool grafts_shared;       /* the previous daemon still runs, and owns some grafted flows */
 	enum lb_why graft_why;

@@ -57,16 +57,17 @@ static inline uint64_t seen(const __u64 *counter)
 
 static inline void insert(struct flow *f, uint32_t index, int fd)
 {
-	struct lb_gate *gate = lb_table_gate(kernel, index);
+	struct lb_gate *gate = lb_sockmap_tables_gate(kernel, index);
 
 	*gate = (struct lb_gate){};
 	f->cookie[index] = sandbox_cookie(fd);
-	assert_int_equal(lb_table_insert(kernel, index, fd, f->cookie[index]), 0);
+	assert_int_equal(lb_sockmap_tables_insert(kernel, index, fd, f->cookie[index]), 0);
 }
 
 static inline struct flow flow_open(void)
 {
-	struct flow f = {.up = lb_table_gate(kernel, LEG0), .down = lb_table_gate(kernel, LEG1)};
+	struct flow f = {.up = lb_sockmap_tables_gate(kernel, LEG0),
+			 .down = lb_sockmap_tables_gate(kernel, LEG1)};
 
 	sandbox_connect(FLOW_BUFFER, &f.client, &f.leg0);
 	sandbox_connect(FLOW_BUFFER, &f.leg1, &f.server);
@@ -90,7 +91,7 @@ static inline void flow_close(struct flow *f)
 	lb_cleanup_close(&f->server);
 	for (uint32_t i = 0; i < 2; i++)
 		if (f->cookie[i])
-			lb_table_forget(kernel, f->cookie[i]);
+			lb_sockmap_tables_forget(kernel, f->cookie[i]);
 	drain_ring(0);
 }
 

@@ -42,10 +42,11 @@ static void open_sockmap(struct sockmap *s, struct daemon *d, const char *instan
 	struct lb_sockmap_tables_report report;
 
 	*s = (struct sockmap){.of = d, .ring.fd = -1};
-	assert_int_equal(lb_sockmap_tables_open(&env->kernel, &opts, &report), 0);
+	assert_int_equal(lb_sockmap_tables_open(&env->sockmap, &opts, &report), 0);
 	assert_int_equal(lb_sockmap_slots_new(&env->slots, PAIRS), 0);
 	assert_int_equal(
-		lb_watch_add(env->loop, &s->ring, lb_ring_fd(env->kernel, 0), EPOLLIN, on_ring), 0);
+		lb_watch_add(env->loop, &s->ring, lb_ring_fd(env->sockmap, 0), EPOLLIN, on_ring),
+		0);
 	d->config.acceleration = LB_ACCELERATION_SOCKMAP;
 }
 
@@ -57,7 +58,7 @@ static void close_sockmap(struct sockmap *s)
 	assert_int_equal(lb_sockmap_slots_used(env->slots), 0);
 	lb_watch_remove(env->loop, &s->ring);
 	lb_sockmap_slots_free(&env->slots);
-	lb_sockmap_tables_close(env->kernel);
+	lb_sockmap_tables_close(env->sockmap);
 }
 
 static int setup_sockmap(void **state)

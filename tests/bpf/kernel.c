@@ -71,9 +71,9 @@ static void more_pairs_than_the_contract_allows_are_clamped(void **state)
 	assert_int_equal(lb_sockmap_tables_open(&k, &huge, &report), 0);
 	assert_int_equal(lb_sockmap_tables_pairs(k), LB_SOCKMAP_PAIRS_MAX);
 	last = LB_SOCKMAP_PAIRS_MAX * 2 - 1;
-	assert_int_equal(lb_table_make_gate(k, last), 0);
-	lb_table_gate(k, last)->user_done = 1;
-	assert_int_equal(lb_table_gate(k, last)->user_done, 1);
+	assert_int_equal(lb_sockmap_tables_make_gate(k, last), 0);
+	lb_sockmap_tables_gate(k, last)->user_done = 1;
+	assert_int_equal(lb_sockmap_tables_gate(k, last)->user_done, 1);
 	lb_sockmap_tables_close(k);
 }
 
@@ -346,9 +346,9 @@ static bool works_after_drop(void)
 	if (lb_sockmap_tables_open(&k, &opts, &report) || lb_caps_drop())
 		return false;
 	sandbox_connect(65536, &client, &leg);
-	good = !lb_table_insert(k, 0, leg, sandbox_cookie(leg));
+	good = !lb_sockmap_tables_insert(k, 0, leg, sandbox_cookie(leg));
 	close(leg);
-	lb_table_forget(k, sandbox_cookie(client));
+	lb_sockmap_tables_forget(k, sandbox_cookie(client));
 	close(client);
 	lb_sockmap_tables_close(k);
 	return good && !pinned();

@@ -418,7 +418,7 @@ static void an_unknown_cookie_is_passed_and_not_counted(void **state)
 
 	sandbox_required();
 	f = flow_open_inserted();
-	lb_table_forget(kernel, f.cookie[LEG0]);
+	lb_sockmap_tables_forget(kernel, f.cookie[LEG0]);
 	carry(f.client, f.leg0, 1000, 0);
 	assert_int_equal(seen(&f.up->passed), 0);
 	assert_int_equal(seen(&f.up->redirected), 0);
@@ -433,7 +433,7 @@ static void an_unknown_cookie_is_passed_and_not_counted(void **state)
  */
 static struct lb_bucket *limit(struct flow *f, uint64_t client_rate, uint64_t backend_rate)
 {
-	struct lb_bucket *b = lb_table_buckets(kernel);
+	struct lb_bucket *b = lb_sockmap_tables_buckets(kernel);
 
 	lb_bucket_init(&b[1], client_rate);
 	lb_bucket_init(&b[2], backend_rate);

@@ -24,7 +24,7 @@ static void a_leg_that_is_closing_is_refused_without_a_trace(void **state)
 	cookie = sandbox_cookie(f.leg0);
 	assert_int_equal(shutdown(f.client, SHUT_WR), 0);
 	assert_int_equal(recv(f.leg0, &byte, 1, 0), 0);
-	assert_int_equal(lb_table_insert(kernel, LEG0, f.leg0, cookie), -EOPNOTSUPP);
+	assert_int_equal(lb_sockmap_tables_insert(kernel, LEG0, f.leg0, cookie), -EOPNOTSUPP);
 	assert_cookie_is_unknown(cookie);
 	flow_close(&f);
 }
@@ -37,7 +37,7 @@ static void a_slot_that_is_taken_keeps_its_socket(void **state)
 	sandbox_required();
 	f = flow_open_inserted();
 	cookie = sandbox_cookie(f.server);
-	assert_int_equal(lb_table_insert(kernel, LEG0, f.server, cookie), -EEXIST);
+	assert_int_equal(lb_sockmap_tables_insert(kernel, LEG0, f.server, cookie), -EEXIST);
 	assert_cookie_is_unknown(cookie);
 	carry(f.client, f.server, 100, 0);
 	assert_int_equal(seen(&f.up->redirected), 100);
@@ -63,9 +63,11 @@ static void what_does_not_fit_is_refused_as_full(void **state)
 	sandbox_required();
 	beyond = lb_sockmap_tables_pairs(kernel) * 2;
 	f = flow_open();
-	assert_int_equal(lb_table_insert(kernel, beyond, f.leg0, sandbox_cookie(f.leg0)), -ENOSPC);
+	assert_int_equal(lb_sockmap_tables_insert(kernel, beyond, f.leg0, sandbox_cookie(f.leg0)),
+			 -ENOSPC);
 	assert_cookie_is_unknown(sandbox_cookie(f.leg0));
-	assert_int_equal(lb_table_insert(kernel, beyond - 1, f.leg0, sandbox_cookie(f.leg0)), 0);
+	assert_int_equal(
+		lb_sockmap_tables_insert(kernel, beyond - 1, f.leg0, sandbox_cookie(f.leg0)), 0);
 	f.cookie[0] = sandbox_cookie(f.leg0);
 	flow_close(&f);
 }

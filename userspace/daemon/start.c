@@ -142,7 +142,7 @@ static int start_build_workers(struct start *start)
 	s->workers = calloc(s->workers_count, sizeof(struct lb_worker *));
 	s->envs = calloc(s->workers_count, sizeof(struct lb_flow_env *));
 	if (!s->workers || !s->envs ||
-	    (s->kernel && lb_sockmap_slots_new(&s->slots, lb_sockmap_tables_pairs(s->kernel))))
+	    (s->sockmap && lb_sockmap_slots_new(&s->slots, lb_sockmap_tables_pairs(s->sockmap))))
 		return -ENOMEM;
 	for (uint32_t i = 0; i < s->workers_count; i++) {
 		const struct lb_worker_opts opts = {
@@ -150,9 +150,9 @@ static int start_build_workers(struct start *start)
 			.rules = s->rules,
 			.rules_count = s->rules_count,
 			.rules_max = LB_RULES_MAX,
-			.kernel = s->kernel,
+			.sockmap = s->sockmap,
 			.slots = s->slots,
-			.kernel_why = s->kernel_report.why,
+			.sockmap_why = s->sockmap_report.why,
 			.grafts = s->grafts,
 			.grafts_shared = start->takeover,
 			.graft_why = s->graft_report.why,
@@ -440,7 +440,7 @@ static int start_bring_up(struct start *start, struct lb_listen_fds *listen_fds)
 		return err;
 	lb_tls_open_ktls(&s->limits, s->config);
 	err = lb_bandwidth_limit_open(
-		&s->buckets, s->rules, s->rules_count, s->kernel,
+		&s->buckets, s->rules, s->rules_count, s->sockmap,
 		lb_bandwidth_limit_count(s->rules, s->rules_count, s->limits.fds.max));
 	if (err) {
 		lb_err("bandwidth_limit: %s", strerror(-err));

@@ -42,14 +42,14 @@ uint32_t lb_bandwidth_limit_count(const struct lb_rule *rules, size_t rules_coun
 }
 
 int lb_bandwidth_limit_open(struct lb_buckets **ret, struct lb_rule *rules, size_t rules_count,
-			    struct lb_sockmap_tables *kernel, uint32_t count)
+			    struct lb_sockmap_tables *sockmap, uint32_t count)
 {
 	int err;
 
 	if (!count)
 		return 0;
 	/* The BPF verdict program and the daemon take tokens from the same buckets. */
-	err = lb_buckets_new(ret, kernel ? lb_table_buckets(kernel) : NULL, count);
+	err = lb_buckets_new(ret, sockmap ? lb_sockmap_tables_buckets(sockmap) : NULL, count);
 	for (size_t i = 0; i < rules_count && !err; i++) {
 		const struct lb_bandwidth_limit_config *config = &rules[i].config->bandwidth_limit;
 

@@ -18,11 +18,11 @@ uint32_t lb_bandwidth_limit_count(const struct lb_rule *rules, size_t rules_coun
 				  uint64_t sessions_max);
 /*
  * Makes the bandwidth limits of the rules that have some, with <count> buckets in the kernel's
- * table, or on the heap when <kernel> is NULL. Returns 0 or -errno. In both cases the caller frees
+ * table, or on the heap when <sockmap> is NULL. Returns 0 or -errno. In both cases the caller frees
  * what was made.
  */
 int lb_bandwidth_limit_open(struct lb_buckets **ret, struct lb_rule *rules, size_t rules_count,
-			    struct lb_sockmap_tables *kernel, uint32_t count);
+			    struct lb_sockmap_tables *sockmap, uint32_t count);
 /*
  * Makes the limits of a rule that gets its first ones by a reload. If no rule had any at the start,
  * *buckets is NULL, and becomes a table on the heap: the kernel's cannot grow. Then flows with

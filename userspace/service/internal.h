@@ -66,10 +66,10 @@ struct lb_service {
 	struct lb_place place; /* the place among them */
 
 	/* --- what all rules share --- */
-	struct lb_instance *instance;     /* the lock file; NULL: /run is not writable */
-	struct lb_sockmap_tables *kernel; /* NULL: sockmap is not in service */
-	struct lb_sockmap_tables_report kernel_report;
-	struct lb_sockmap_slots *slots;     /* NULL: there is no <kernel> */
+	struct lb_instance *instance;      /* the lock file; NULL: /run is not writable */
+	struct lb_sockmap_tables *sockmap; /* NULL: sockmap is not in service */
+	struct lb_sockmap_tables_report sockmap_report;
+	struct lb_sockmap_slots *slots;     /* NULL: there is no <sockmap> */
 	struct lb_graft_table *graft_table; /* NULL: graft is not in service */
 	struct lb_graft_table_report graft_report;
 	struct lb_grafts *grafts; /* NULL: there is no <graft_table> */

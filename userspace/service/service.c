@@ -210,7 +210,7 @@ uint32_t lb_service_workers(const struct lb_service *s)
 
 const struct lb_sockmap_tables_report *lb_service_kernel(const struct lb_service *s)
 {
-	return &s->kernel_report;
+	return &s->sockmap_report;
 }
 
 const struct lb_graft_table_report *lb_service_graft(const struct lb_service *s)

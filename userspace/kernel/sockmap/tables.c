@@ -128,7 +128,7 @@ uint32_t lb_sockmap_tables_pairs(const struct lb_sockmap_tables *k)
 	return k->load.pairs;
 }
 
-int lb_table_make_gate(struct lb_sockmap_tables *k, uint32_t index)
+int lb_sockmap_tables_make_gate(struct lb_sockmap_tables *k, uint32_t index)
 {
 	int r;
 
@@ -140,22 +140,23 @@ int lb_table_make_gate(struct lb_sockmap_tables *k, uint32_t index)
 	return r ? -ENOSPC : 0;
 }
 
-struct lb_gate *lb_table_gate(struct lb_sockmap_tables *k, uint32_t index)
+struct lb_gate *lb_sockmap_tables_gate(struct lb_sockmap_tables *k, uint32_t index)
 {
 	return (struct lb_gate *)k->load.gates.memory + index;
 }
 
-struct lb_map_element lb_table_gate_element(const struct lb_sockmap_tables *k, uint32_t index)
+struct lb_map_element lb_sockmap_tables_gate_element(const struct lb_sockmap_tables *k,
+						     uint32_t index)
 {
 	return lb_chunks_element(&k->load.gates, "lb_gates", index);
 }
 
-struct lb_bucket *lb_table_buckets(struct lb_sockmap_tables *k)
+struct lb_bucket *lb_sockmap_tables_buckets(struct lb_sockmap_tables *k)
 {
 	return k->load.buckets;
 }
 
-int lb_table_insert(struct lb_sockmap_tables *k, uint32_t index, int fd, uint64_t cookie)
+int lb_sockmap_tables_insert(struct lb_sockmap_tables *k, uint32_t index, int fd, uint64_t cookie)
 {
 	uint64_t value = (uint64_t)fd;
 	int r;
@@ -168,16 +169,16 @@ int lb_table_insert(struct lb_sockmap_tables *k, uint32_t index, int fd, uint64_
 		return r == -E2BIG ? -ENOSPC : r;
 	r = bpf_map_update_elem(k->load.socks_fd, &index, &value, BPF_NOEXIST);
 	if (r)
-		lb_table_forget(k, cookie);
+		lb_sockmap_tables_forget(k, cookie);
 	return r;
 }
 
-void lb_table_remove(struct lb_sockmap_tables *k, uint32_t index)
+void lb_sockmap_tables_remove(struct lb_sockmap_tables *k, uint32_t index)
 {
 	bpf_map_delete_elem(k->load.socks_fd, &index);
 }
 
-void lb_table_forget(struct lb_sockmap_tables *k, uint64_t cookie)
+void lb_sockmap_tables_forget(struct lb_sockmap_tables *k, uint64_t cookie)
 {
 	bpf_map_delete_elem(k->load.cookies_fd, &cookie);
 }

@@ -82,11 +82,12 @@ uint32_t lb_sockmap_tables_pairs(const struct lb_sockmap_tables *k);
  * Lets the table of gates grow until it has the pair of leg <index>. Call it before the pair's
  * first use. 0 or -ENOSPC.
  */
-int lb_table_make_gate(struct lb_sockmap_tables *k, uint32_t index);
+int lb_sockmap_tables_make_gate(struct lb_sockmap_tables *k, uint32_t index);
 /* The gate whose source is leg <index>; shared memory, valid until lb_sockmap_tables_close(). */
-struct lb_gate *lb_table_gate(struct lb_sockmap_tables *k, uint32_t index);
+struct lb_gate *lb_sockmap_tables_gate(struct lb_sockmap_tables *k, uint32_t index);
 /* Where bpftool finds that gate. */
-struct lb_map_element lb_table_gate_element(const struct lb_sockmap_tables *k, uint32_t index);
+struct lb_map_element lb_sockmap_tables_gate_element(const struct lb_sockmap_tables *k,
+						     uint32_t index);
 
 /*
  * Enters the socket of leg <index> into the cookie index and then into the sockmap. From then on
@@ -98,26 +99,26 @@ struct lb_map_element lb_table_gate_element(const struct lb_sockmap_tables *k, u
  * or <index> is out of range. After a failure nothing of this leg is left in the tables.
  *
  * To undo this, close(2) the socket, which empties the slot before it returns, and then call
- * lb_table_forget().
+ * lb_sockmap_tables_forget().
  */
-int lb_table_insert(struct lb_sockmap_tables *k, uint32_t index, int fd, uint64_t cookie);
+int lb_sockmap_tables_insert(struct lb_sockmap_tables *k, uint32_t index, int fd, uint64_t cookie);
 /*
  * Removes the open socket of leg <index> from the sockmap. Bytes that are queued for the socket
  * there are lost, and the connection can hang. So callers first make sure that none are queued
  * (tcp/sockets/sockmap/leave.c).
  */
-void lb_table_remove(struct lb_sockmap_tables *k, uint32_t index);
+void lb_sockmap_tables_remove(struct lb_sockmap_tables *k, uint32_t index);
 /*
  * Removes the socket's entry from the cookie index, after the socket was closed or
- * lb_table_remove() was called.
+ * lb_sockmap_tables_remove() was called.
  */
-void lb_table_forget(struct lb_sockmap_tables *k, uint64_t cookie);
+void lb_sockmap_tables_forget(struct lb_sockmap_tables *k, uint64_t cookie);
 
 /*
  * The token buckets of bandwidth limits, lb_sockmap_tables_opts.buckets of them, all zero at first.
  * The memory is shared with the kernel and valid until lb_sockmap_tables_close().
  */
-struct lb_bucket *lb_table_buckets(struct lb_sockmap_tables *k);
+struct lb_bucket *lb_sockmap_tables_buckets(struct lb_sockmap_tables *k);
 
 /* --- ring: one per worker --------------------------------------------------------------------- */
 

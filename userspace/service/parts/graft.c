@@ -72,8 +72,8 @@ static void graft_part_open_table(struct lb_service *s, struct lb_opening *o)
 static void graft_part_log_missing(const struct lb_service *s)
 {
 	const struct lb_graft_table_report *graft = &s->graft_report;
-	const struct lb_sockmap_tables_report *sockmap = &s->kernel_report;
-	bool no_sockmap = lb_parts_ask_for(s->config, LB_CARRIER_SOCKMAP) && !s->kernel;
+	const struct lb_sockmap_tables_report *sockmap = &s->sockmap_report;
+	bool no_sockmap = lb_parts_ask_for(s->config, LB_CARRIER_SOCKMAP) && !s->sockmap;
 	bool no_graft = graft_part_is_wanted(s->config) && !s->graft_table;
 	bool both = no_sockmap && no_graft;
 

@@ -7,7 +7,7 @@
 /* If this fails, userspace carries the flows, and graft_part_log_missing() says so. */
 static int sockmap_part_open(struct lb_service *s, struct lb_opening *o)
 {
-	struct lb_sockmap_tables_report *report = &s->kernel_report;
+	struct lb_sockmap_tables_report *report = &s->sockmap_report;
 	const struct lb_sockmap_tables_opts opts = {
 		.instance = s->name,
 		.pairs = s->limits.fds.max < LB_SOCKMAP_PAIRS_MAX ? (uint32_t)s->limits.fds.max
@@ -23,27 +23,27 @@ static int sockmap_part_open(struct lb_service *s, struct lb_opening *o)
 					       sizeof(report->pin_note));
 		return 0;
 	}
-	if (!lb_sockmap_tables_open(&s->kernel, &opts, report))
+	if (!lb_sockmap_tables_open(&s->sockmap, &opts, report))
 		lb_info("sockmap is in service: %u flows, self-test passed in %.0f ms, pins: %s",
-			lb_sockmap_tables_pairs(s->kernel), report->selftest_ms,
+			lb_sockmap_tables_pairs(s->sockmap), report->selftest_ms,
 			*report->pins ? report->pins : report->pin_note);
 	return 0;
 }
 
 static void sockmap_part_release(struct lb_service *s)
 {
-	lb_sockmap_tables_leave_pins(s->kernel);
+	lb_sockmap_tables_leave_pins(s->sockmap);
 }
 
 static void sockmap_part_reclaim(struct lb_service *s)
 {
-	lb_sockmap_tables_take_pins(s->kernel, s->name);
+	lb_sockmap_tables_take_pins(s->sockmap, s->name);
 }
 
 static void sockmap_part_close(struct lb_service *s)
 {
 	lb_sockmap_slots_free(&s->slots);
-	lb_sockmap_tables_close(s->kernel);
+	lb_sockmap_tables_close(s->sockmap);
 }
 
 const struct lb_part lb_part_sockmap = {

@@ -156,9 +156,10 @@ static void sessions_details(const struct lb_flow_ref *f, struct lb_flow_details
 	for (unsigned int i = 0; i < (s->carrying ? 2u : 1u); i++) {
 		sessions_ask_socket(p->leg[i].watch.fd, &d->peer[i], &d->own[i]);
 		if (s->carrying && p->carrier == &lb_sockmap)
-			lb_flow_details_add(
-				d, i ? "bytes from the backend" : "bytes from the client",
-				lb_table_gate_element(p->env->kernel, p->sockmap.index + i));
+			lb_flow_details_add(d,
+					    i ? "bytes from the backend" : "bytes from the client",
+					    lb_sockmap_tables_gate_element(p->env->sockmap,
+									   p->sockmap.index + i));
 	}
 	if (p->graft.state == LB_PAIR_GRAFT_WATCHED || p->graft.state == LB_PAIR_GRAFT_CARRIED)
 		lb_graft_details(d, p->env->grafts->table, p->graft.entry);

@@ -62,11 +62,11 @@ void lb_carrier_init(struct lb_pair *p, struct lb_carrier_env *env,
 		p->leg[i].mask = LB_LEG_EVENTS;
 	}
 	lb_timer_init(&p->poll, carrier_on_poll);
-	p->sockmap.off = acceleration == LB_ACCELERATION_RELAY || !env->kernel;
+	p->sockmap.off = acceleration == LB_ACCELERATION_RELAY || !env->sockmap;
 	if (acceleration == LB_ACCELERATION_RELAY) {
 		p->why = LB_WHY_CONFIGURED;
 	} else if (acceleration == LB_ACCELERATION_SOCKMAP) {
-		p->why = env->kernel ? LB_WHY_SHORT : env->kernel_why;
+		p->why = env->sockmap ? LB_WHY_SHORT : env->sockmap_why;
 	} else {
 		p->why = env->grafts ? LB_WHY_SHORT : env->graft_why;
 		p->graft.state = env->grafts ? LB_PAIR_GRAFT_OPEN : LB_PAIR_GRAFT_OFF;

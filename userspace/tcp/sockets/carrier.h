@@ -91,11 +91,11 @@ struct lb_graft_results {
 /* What all pairs of a worker share. */
 struct lb_carrier_env {
 	struct lb_loop *loop;
-	struct lb_sockmap_tables *kernel; /* NULL: sockmap is not available */
-	enum lb_why kernel_why;           /* why <kernel> is NULL */
-	struct lb_grafts *grafts;         /* shared by all workers; NULL: graft is not available */
-	enum lb_why graft_why;            /* why <grafts> is NULL */
-	struct lb_segments *segments;     /* shared by all workers */
+	struct lb_sockmap_tables *sockmap; /* NULL: sockmap is not available */
+	enum lb_why sockmap_why;           /* why <sockmap> is NULL */
+	struct lb_grafts *grafts;          /* shared by all workers; NULL: graft is not available */
+	enum lb_why graft_why;             /* why <grafts> is NULL */
+	struct lb_segments *segments;      /* shared by all workers */
 	uint32_t worker;
 	struct lb_pipe_pool pipes;
 	char *scratch;                  /* LB_SCRATCH_BYTES; holds nothing between calls */

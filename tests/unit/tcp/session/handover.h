@@ -118,7 +118,7 @@ static inline void daemon_open(struct daemon *d)
 	struct lb_carrier_env *env = &d->env.carrier;
 
 	memset(d, 0, sizeof(*d));
-	env->kernel_why = env->graft_why = LB_WHY_NO_CAP;
+	env->sockmap_why = env->graft_why = LB_WHY_NO_CAP;
 	env->scratch = malloc(LB_SCRATCH_BYTES);
 	assert_non_null(env->scratch);
 	assert_int_equal(lb_loop_new(&env->loop), 0);

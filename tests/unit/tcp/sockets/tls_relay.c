@@ -203,7 +203,7 @@ static int setup(void **state)
 {
 	memset(&fx, 0, sizeof(fx));
 	signal(SIGPIPE, SIG_IGN);
-	fx.env.kernel_why = fx.env.graft_why = LB_WHY_NO_CAP;
+	fx.env.sockmap_why = fx.env.graft_why = LB_WHY_NO_CAP;
 	fx.env.scratch = malloc(LB_SCRATCH_BYTES);
 	assert_non_null(fx.env.scratch);
 	assert_int_equal(lb_loop_new(&fx.env.loop), 0);

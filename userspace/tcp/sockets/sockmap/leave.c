@@ -94,7 +94,7 @@ static bool leave_is_at_rest(struct lb_pair *p, unsigned int d)
  */
 static bool leave_is_whole(const struct lb_pair *p, unsigned int i)
 {
-	const struct lb_gate *gate = lb_table_gate(p->env->kernel, p->sockmap.index + i);
+	const struct lb_gate *gate = lb_sockmap_tables_gate(p->env->sockmap, p->sockmap.index + i);
 	const struct lb_direction *dir = &p->dir[i];
 	uint64_t carried = p->leg[i].lead_in + dir->bytes + dir->sockmap.read_bytes +
 			   __atomic_load_n(&gate->redirected, __ATOMIC_ACQUIRE);
@@ -190,7 +190,7 @@ int lb_sockmap_leave(struct lb_pair *p)
 	}
 	for (unsigned int i = 0; i < 2; i++)
 		if (lb_sockmap_is_in_map(p, i))
-			lb_table_remove(p->env->kernel, p->sockmap.index + i);
+			lb_sockmap_tables_remove(p->env->sockmap, p->sockmap.index + i);
 	if (leave_is_whole(p, 0) && leave_is_whole(p, 1) && leave_is_at_rest(p, 0) &&
 	    leave_is_at_rest(p, 1))
 		return 0;
@@ -209,7 +209,7 @@ void lb_sockmap_become_relay(struct lb_pair *p)
 	for (unsigned int i = 0; i < 2; i++) {
 		p->dir[i].bytes = bytes[i];
 		p->dir[i].sockmap.user = false;
-		lb_table_forget(p->env->kernel, p->leg[i].sockmap.cookie);
+		lb_sockmap_tables_forget(p->env->sockmap, p->leg[i].sockmap.cookie);
 	}
 	lb_sockmap_slots_put(p->env->slots, p->sockmap.index);
 	lb_sockmap_memory_end(p);

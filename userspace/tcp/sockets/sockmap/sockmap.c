@@ -143,10 +143,10 @@ static int sockmap_prepare_leg(struct lb_pair *p, unsigned int i)
 
 static int sockmap_start(struct lb_pair *p)
 {
-	struct lb_sockmap_tables *k = p->env->kernel;
+	struct lb_sockmap_tables *k = p->env->sockmap;
 	int err = lb_sockmap_slots_take(p->env->slots, p->env->worker, p, &p->sockmap.index);
 
-	if (!err && lb_table_make_gate(k, p->sockmap.index)) {
+	if (!err && lb_sockmap_tables_make_gate(k, p->sockmap.index)) {
 		lb_sockmap_slots_put(p->env->slots, p->sockmap.index);
 		err = -ENOSPC;
 	}
@@ -157,8 +157,8 @@ static int sockmap_start(struct lb_pair *p)
 	for (unsigned int i = 0; i < 2 && !err; i++)
 		err = sockmap_prepare_leg(p, i);
 	if (!err)
-		err = lb_table_insert(k, p->sockmap.index, p->leg[0].watch.fd,
-				      p->leg[0].sockmap.cookie);
+		err = lb_sockmap_tables_insert(k, p->sockmap.index, p->leg[0].watch.fd,
+					       p->leg[0].sockmap.cookie);
 	if (err) {
 		lb_sockmap_slots_put(p->env->slots, p->sockmap.index);
 		p->why = err == -EOPNOTSUPP ? LB_WHY_NOT_ESTABLISHED : LB_WHY_REFUSED;
@@ -169,8 +169,8 @@ static int sockmap_start(struct lb_pair *p)
 	 * just arrived. Then leg 0 stays in the map, the program passes all of its bytes, and the
 	 * daemon carries both directions.
 	 */
-	err = lb_table_insert(k, p->sockmap.index + 1, p->leg[1].watch.fd,
-			      p->leg[1].sockmap.cookie);
+	err = lb_sockmap_tables_insert(k, p->sockmap.index + 1, p->leg[1].watch.fd,
+				       p->leg[1].sockmap.cookie);
 	p->sockmap.client_only = err != 0;
 	lb_sockmap_check_queues(p); /* for bytes that have arrived before: S10 */
 	for (unsigned int d = 0; d < 2; d++) {
@@ -682,7 +682,7 @@ static void sockmap_gate_event(void *arg, const struct lb_event *e)
 
 void lb_sockmap_ring_event(struct lb_carrier_env *env)
 {
-	if (!lb_ring_consume(env->kernel, env->worker, sockmap_gate_event, env))
+	if (!lb_ring_consume(env->sockmap, env->worker, sockmap_gate_event, env))
 		return;
 	for (uint32_t i = 0; i < lb_sockmap_slots_count(env->slots); i++) {
 		struct lb_pair *p = lb_sockmap_slots_pair(env->slots, env->worker, 2 * i);
@@ -745,7 +745,7 @@ static void sockmap_stop(struct lb_pair *p)
 	for (unsigned int d = 0; d < 2; d++) {
 		p->dir[d].bytes = sockmap_bytes(p, d);
 		lb_carrier_release(&p->dir[d]);
-		lb_table_forget(p->env->kernel, p->leg[d].sockmap.cookie);
+		lb_sockmap_tables_forget(p->env->sockmap, p->leg[d].sockmap.cookie);
 	}
 	p->first_ns = sockmap_first_ns(p);
 	lb_sockmap_slots_put(p->env->slots, p->sockmap.index);

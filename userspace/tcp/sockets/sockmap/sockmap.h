@@ -17,7 +17,7 @@ void lb_sockmap_ring_event(struct lb_carrier_env *env);
 /* The gate of direction <d>. The verdict program writes it under the source socket's lock. */
 static inline struct lb_gate *lb_sockmap_gate(const struct lb_pair *p, unsigned int d)
 {
-	return lb_table_gate(p->env->kernel, p->sockmap.index + d);
+	return lb_sockmap_tables_gate(p->env->sockmap, p->sockmap.index + d);
 }
 
 /* False for leg 1 when the kernel refused its socket. The daemon then carries both directions. */
