@@ -29,7 +29,7 @@ static __always_inline int udp_on_miss(const struct udp_packet *p, struct lb_udp
 }
 
 static __always_inline int udp_leave(struct lb_udp_side *from, const struct udp_packet *p,
-				     struct lb_udp_shared *shared, enum lb_udp_left why)
+				     struct lb_udp_shared *shared, enum lb_udp_pass why)
 {
 	/* The flow may end before the daemon reads the datagram, which then begins the next. */
 	udp_note_stray(shared, p);
@@ -43,7 +43,7 @@ static __always_inline int udp_on_flow(struct __sk_buff *skb, struct udp_packet 
 				       struct lb_udp_shared *shared)
 {
 	struct lb_udp_flow *f = udp_element_of(&lb_udp_flows, found->entry);
-	__u32 left, hop_limit = udp_hop_limit(shared, p);
+	__u32 reason, hop_limit = udp_hop_limit(shared, p);
 	struct lb_nat_route route = {};
 	struct lb_udp_side *from;
 	struct lb_udp_key to;
@@ -54,14 +54,14 @@ static __always_inline int udp_on_flow(struct __sk_buff *skb, struct udp_packet 
 	to = found->leg ? f->side[0].key : f->side[1].key;
 	udp_note_seen(from);
 	if (!udp_read_segments(skb, p))
-		return udp_leave(from, p, shared, LB_UDP_LEFT_IRREGULAR);
-	left = hop_limit ? udp_route(p, skb->ifindex, &to, &route) : LB_UDP_LEFT_ROUTE;
-	if (left)
-		return udp_leave(from, p, shared, left);
+		return udp_leave(from, p, shared, LB_UDP_PASS_IRREGULAR);
+	reason = hop_limit ? udp_route(p, skb->ifindex, &to, &route) : LB_UDP_PASS_ROUTE;
+	if (reason)
+		return udp_leave(from, p, shared, reason);
 	if (!udp_passes_gate(from, epoch, udp_is_proven(f), p->count))
-		return udp_leave(from, p, shared, LB_UDP_LEFT_GATE);
+		return udp_leave(from, p, shared, LB_UDP_PASS_GATE);
 	if (!udp_make_writable(skb, p))
-		return udp_leave(from, p, shared, LB_UDP_LEFT_IRREGULAR);
+		return udp_leave(from, p, shared, LB_UDP_PASS_IRREGULAR);
 	if (!udp_note(f, found, p, shared))
 		return udp_on_miss(p, shared);
 	return udp_send(skb, p, &to, &route, hop_limit);

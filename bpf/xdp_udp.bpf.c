@@ -28,7 +28,7 @@ static __always_inline bool xdp_udp_is_open(const struct lb_udp_flow *f, __u32 l
 {
 	const struct lb_udp_side *from = leg ? &f->side[1] : &f->side[0];
 
-	return udp_gate_is_open(UDP_READ(from->gate), epoch) && from->left == LB_UDP_LEFT_NONE &&
+	return udp_gate_is_open(UDP_READ(from->gate), epoch) && from->left == LB_UDP_PASS_NONE &&
 	       (leg || (from->forwarded && udp_is_proven(f)));
 }
 
@@ -127,7 +127,7 @@ static __always_inline int xdp_udp_forward(struct xdp_md *ctx, struct udp_packet
 		xdp_udp_write(ctx, true, p);
 	else
 		xdp_udp_write(ctx, false, p);
-	udp_count(LB_UDP_LEFT_NONE, 1);
+	udp_count(LB_UDP_PASS_NONE, 1);
 	return verdict;
 }
 

@@ -99,15 +99,15 @@ static __always_inline void udp_report(struct lb_udp_shared *shared, __u32 entry
 static __always_inline bool udp_note(struct lb_udp_flow *f, const struct udp_found *found,
 				     const struct udp_packet *p, struct lb_udp_shared *shared)
 {
-	enum lb_udp_verdict verdict = lb_udp_pass(f, found->state, found->leg, p->count);
+	enum lb_udp_verdict verdict = lb_udp_advance(f, found->state, found->leg, p->count);
 	struct lb_udp_side *from = found->leg ? &f->side[1] : &f->side[0];
 
 	if (verdict == LB_UDP_MISSED)
 		return false;
-	from->left = LB_UDP_LEFT_NONE;
+	from->left = LB_UDP_PASS_NONE;
 	from->forwarded = LB_UDP_LATELY;
 	lb_udp_count(f, found->leg, p->count, p->bytes, p->size, bpf_ktime_get_ns());
-	if (verdict == LB_UDP_PASSED_LAST)
+	if (verdict == LB_UDP_TAKEN_LAST)
 		udp_report(shared, found->entry);
 	return true;
 }

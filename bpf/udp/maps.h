@@ -70,8 +70,8 @@ struct {
 /* Datagrams of flows, by what became of them. */
 struct {
 	__uint(type, BPF_MAP_TYPE_PERCPU_ARRAY);
-	__uint(max_entries, LB_UDP_LEFT_MAX_);
-	__type(key, __u32); /* enum lb_udp_left */
+	__uint(max_entries, LB_UDP_PASS_MAX_);
+	__type(key, __u32); /* enum lb_udp_pass */
 	__type(value, __u64);
 } lb_udp_counts SEC(".maps");
 
@@ -95,7 +95,7 @@ static __always_inline void *udp_element_of(void *array, __u32 index)
 	return bpf_map_lookup_elem(array, &index);
 }
 
-static __always_inline void udp_count(enum lb_udp_left what, __u32 datagrams)
+static __always_inline void udp_count(enum lb_udp_pass what, __u32 datagrams)
 {
 	__u64 *n = udp_element_of(&lb_udp_counts, what);
 

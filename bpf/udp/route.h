@@ -16,20 +16,20 @@ static __always_inline __u32 udp_hop_limit(const struct lb_udp_shared *shared,
 	return p->ipv6 ? shared->hop_limit[1] : shared->hop_limit[0];
 }
 
-/* Finds the route to <peer>. Returns the enum lb_udp_left; *ret is valid if that is NONE. */
+/* Finds the route to <peer>. Returns the enum lb_udp_pass; *ret is valid if that is NONE. */
 static __always_inline __u32 udp_route_to(const lb_mapped_ip peer, struct lb_nat_route *ret)
 {
 	const struct lb_nat_prefix key = {128, {peer[0], peer[1], peer[2], peer[3]}};
 	const struct lb_nat_route *route = bpf_map_lookup_elem(&lb_udp_ways, &key);
 
 	if (!route)
-		return LB_UDP_LEFT_ROUTE;
+		return LB_UDP_PASS_ROUTE;
 	*ret = *route;
 	if (ret->closed == LB_NAT_ROUTE_IPSEC)
-		return LB_UDP_LEFT_IPSEC;
+		return LB_UDP_PASS_IPSEC;
 	if (ret->closed == LB_NAT_ROUTE_BRIDGE)
-		return LB_UDP_LEFT_BRIDGE;
-	return ret->closed || !ret->ifindex ? LB_UDP_LEFT_ROUTE : LB_UDP_LEFT_NONE;
+		return LB_UDP_PASS_BRIDGE;
+	return ret->closed || !ret->ifindex ? LB_UDP_PASS_ROUTE : LB_UDP_PASS_NONE;
 }
 
 /* Whether ICMP has said that the path to <peer> is too narrow for packets of <bytes>. */
@@ -48,31 +48,31 @@ static __always_inline bool udp_is_too_big(const struct lb_udp_shared *shared,
 
 /*
  * Finds the route for <p>, which has come by <ifindex>, to the peer of <to>. Returns the enum
- * lb_udp_left. A datagram that does not come by the route to its sender is for the stack to judge:
+ * lb_udp_pass. A datagram that does not come by the route to its sender is for the stack to judge:
  * rp_filter, a rule for its interface or a route by marks may concern it.
  */
 UDP_STEP int udp_route(const struct udp_packet *p, __u32 ifindex, const struct lb_udp_key *to,
 		       struct lb_nat_route *ret)
 {
 	const struct lb_udp_shared *shared = udp_element_of(&lb_udp_shared, 0);
-	__u32 left, bytes;
+	__u32 reason, bytes;
 
 	if (!p || !to || !ret || !shared)
-		return LB_UDP_LEFT_ROUTE;
+		return LB_UDP_PASS_ROUTE;
 	if (lb_ip_is_mapped(to->peer) == p->ipv6)
-		return LB_UDP_LEFT_FAMILY;
-	left = udp_route_to(p->key.peer, ret);
-	if (left)
-		return left;
+		return LB_UDP_PASS_FAMILY;
+	reason = udp_route_to(p->key.peer, ret);
+	if (reason)
+		return reason;
 	if (ret->ifindex != ifindex || to->variant)
-		return LB_UDP_LEFT_ROUTE;
-	left = udp_route_to(to->peer, ret);
-	if (left)
-		return left;
+		return LB_UDP_PASS_ROUTE;
+	reason = udp_route_to(to->peer, ret);
+	if (reason)
+		return reason;
 	bytes = udp_ip_len(p) + sizeof(p->uh) + p->size;
 	if (bytes > ret->mtu || udp_is_too_big(shared, to->peer, bytes))
-		return LB_UDP_LEFT_SIZE;
-	return LB_UDP_LEFT_NONE;
+		return LB_UDP_PASS_SIZE;
+	return LB_UDP_PASS_NONE;
 }
 
 #endif

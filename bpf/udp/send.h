@@ -68,7 +68,7 @@ __noinline int udp_send(struct __sk_buff *skb, struct udp_packet *p, const struc
 		return TC_ACT_SHOT;
 	udp_write(skb, p, udp_rewrite(p, to, hop_limit));
 	skb->mark = 0;
-	udp_count(LB_UDP_LEFT_NONE, p->count);
+	udp_count(LB_UDP_PASS_NONE, p->count);
 	if (route->hop == LB_GRAFT_HOP_PEER) {
 		next.nh_family = p->ipv6 ? AF_INET6 : AF_INET;
 		__builtin_memcpy(next.ipv6_nh, to->peer, sizeof(next.ipv6_nh));

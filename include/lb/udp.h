@@ -18,7 +18,7 @@
  *  U2  The key of leg 1 stays in the index until the entry is FREE. So long the port belongs to
  *      this client, and answers go to it.
  *  U3  Keys do not change while an entry is in use. Each use has another generation. A reader takes
- *      <state> before it reads a key, and lb_udp_pass() fails if the entry has changed hands since.
+ *      <state> before it reads a key, and lb_udp_advance() fails if the entry was reused since.
  *  U4  Only one daemon at a time writes the flows. The next one finds in it all that it needs.
  */
 #ifndef LB_UDP_H
@@ -149,7 +149,7 @@ struct lb_udp_side {
 	/* For the program: see lb/udp_offload.h. */
 	__u32 gate;      /* atomic */
 	__u8 seen;       /* 1: a datagram has arrived at the program with this key */
-	__u8 left;       /* enum lb_udp_left: why the program has last left one to the sockets */
+	__u8 left;       /* enum lb_udp_pass: why the program has last left one to the sockets */
 	__u8 proof;      /* enum lb_udp_proof; only leg 1 has it */
 	__u8 forwarded;  /* enum lb_udp_when: the program has forwarded a datagram */
 	__u32 relayed;   /* <bytes> of the sockets that no daemon has counted yet */
@@ -180,8 +180,8 @@ _Static_assert(sizeof(struct lb_udp_flow) == 256, "four cache lines");
 
 enum lb_udp_verdict {
 	LB_UDP_MISSED, /* the flow does not take the datagrams any more */
-	LB_UDP_PASSED,
-	LB_UDP_PASSED_LAST, /* they have made the flow ANSWERED, and the daemon must end it */
+	LB_UDP_TAKEN,
+	LB_UDP_TAKEN_LAST, /* they have made the flow ANSWERED, and the daemon must end it */
 };
 
 /* The state after <count> datagrams from <leg>. */
@@ -196,27 +196,27 @@ static inline __u64 lb_udp_after(__u64 state, __u32 leg, __u32 count, __u32 answ
 	return awaited > count ? state - count : lb_udp_in_stage(state - awaited, LB_UDP_ANSWERED);
 }
 
-/* How often lb_udp_pass() tries while other processors change the state. */
-#define LB_UDP_PASS_TRIES 16
+/* How often lb_udp_advance() tries while other processors change the state. */
+#define LB_UDP_ADVANCE_TRIES 16
 
 /*
  * Notes <count> questions or answers in the state of <f>, before they are forwarded. <seen> is the
  * state under which the caller has read the keys.
  */
-static inline enum lb_udp_verdict lb_udp_pass(struct lb_udp_flow *f, __u64 seen, __u32 leg,
-					      __u32 count)
+static inline enum lb_udp_verdict lb_udp_advance(struct lb_udp_flow *f, __u64 seen, __u32 leg,
+						 __u32 count)
 {
 	__u64 state = seen;
 
-	for (int i = 0; i < LB_UDP_PASS_TRIES; i++) {
+	for (int i = 0; i < LB_UDP_ADVANCE_TRIES; i++) {
 		__u64 next = lb_udp_after(state, leg, count, f->answers), was;
 
 		if ((state ^ seen) >= LB_UDP_GENERATION || !lb_udp_takes(state, leg))
 			break;
 		was = __sync_val_compare_and_swap(&f->state, state, next);
 		if (was == state)
-			return (state ^ next) & LB_UDP_STAGE_MASK ? LB_UDP_PASSED_LAST
-								  : LB_UDP_PASSED;
+			return (state ^ next) & LB_UDP_STAGE_MASK ? LB_UDP_TAKEN_LAST
+								  : LB_UDP_TAKEN;
 		state = was;
 	}
 	return LB_UDP_MISSED;

@@ -15,7 +15,7 @@
  *	lb_udp_mtus     struct lb_udp_peer -> struct lb_udp_mtu, from ICMP
  *	lb_udp_shared   struct lb_udp_shared, one
  *	lb_udp_ring     the number (__u32) of each entry that the program has made ANSWERED
- *	lb_udp_counts   datagrams by enum lb_udp_left
+ *	lb_udp_counts   datagrams by enum lb_udp_pass
  *
  * The last five belong to one program, so each daemon has its own.
  */
@@ -48,11 +48,11 @@ enum lb_udp_proof {
 enum lb_udp_when { LB_UDP_NEVER, LB_UDP_EARLIER, LB_UDP_LATELY };
 
 /* What the program has done with a packet of a flow. */
-enum lb_udp_left {
-#define LB_UDP_LEFT(symbol, word, why, help) LB_UDP_LEFT_##symbol,
-#include <lb/udp_lefts.def>
-#undef LB_UDP_LEFT
-	LB_UDP_LEFT_MAX_
+enum lb_udp_pass {
+#define LB_UDP_PASS(symbol, word, why, help) LB_UDP_PASS_##symbol,
+#include <lb/udp_passes.def>
+#undef LB_UDP_PASS
+	LB_UDP_PASS_MAX_
 };
 
 #define LB_UDP_RING_BYTES (512u * 1024u) /* 32,768 entries */

@@ -50,7 +50,7 @@ static void expect_forwarded(struct frame_bytes in, struct frame_bytes want)
 }
 
 /* The packet goes up as it came, and the flow has not counted it. */
-static void expect_left_gso(struct frame_bytes in, uint32_t gso_size)
+static void expect_pass_gso(struct frame_bytes in, uint32_t gso_size)
 {
 	const struct lb_udp_flow before = *flow;
 	struct frame_bytes out = in;
@@ -64,16 +64,16 @@ static void expect_left_gso(struct frame_bytes in, uint32_t gso_size)
 	}
 }
 
-static void expect_left(struct frame_bytes in)
+static void expect_pass(struct frame_bytes in)
 {
-	expect_left_gso(in, 0);
+	expect_pass_gso(in, 0);
 }
 
-static void expect_left_for(unsigned int leg, size_t payload, enum lb_udp_left why)
+static void expect_pass_for(unsigned int leg, size_t payload, enum lb_udp_pass why)
 {
 	uint64_t before = lb_udp_program_count(program, why);
 
-	expect_left(from(leg, payload));
+	expect_pass(from(leg, payload));
 	assert_int_equal(flow->side[leg].left, why);
 	assert_int_equal(lb_udp_program_count(program, why), before + 1);
 }
@@ -113,7 +113,7 @@ static void no_checksum_stays_none_and_ipv6_needs_one(void **state)
 		put16(in.b + udp_at() + 6, 0);
 		put16(want.b + udp_at() + 6, 0);
 		if (ipv6)
-			expect_left(in);
+			expect_pass(in);
 		else
 			expect_forwarded(in, want);
 	}
@@ -158,16 +158,16 @@ static void unusual_and_damaged_packets_go_up(void **state)
 		s.between = ipv6 ? header : options;
 		s.between_n = 8;
 		s.next = IPPROTO_DSTOPTS;
-		expect_left(datagram_of(&s));
+		expect_pass(datagram_of(&s));
 		f = from(0, 100);
 		f.n--;
-		expect_left(f);
+		expect_pass(f);
 		f = from(0, 100);
 		put16(f.b + udp_at() + 4, 50);
-		expect_left(f);
+		expect_pass(f);
 		f = from(0, 100);
 		f.b[0] = 2; /* for another host */
-		expect_left(f);
+		expect_pass(f);
 	}
 }
 
@@ -179,40 +179,40 @@ static void fragments_and_a_wrong_ip_checksum_go_up(void **state)
 	open_flow(false, 0);
 	s = arriving(0, 96);
 	s.frag = 0x2000;
-	expect_left(datagram_of(&s));
+	expect_pass(datagram_of(&s));
 	s.frag = 13;
-	expect_left(datagram_of(&s));
+	expect_pass(datagram_of(&s));
 	f = from(0, 96);
 	f.b[ETH_LEN + 10] ^= 1;
-	expect_left(f);
+	expect_pass(f);
 }
 
 static void a_route_that_the_program_cannot_follow_leaves_both_directions(void **state)
 {
 	static const struct {
 		struct lb_nat_route route;
-		enum lb_udp_left why;
+		enum lb_udp_pass why;
 	} cases[] = {
-		{{0, 0, MTU, LB_NAT_ROUTE_OPEN}, LB_UDP_LEFT_ROUTE},
-		{{LO, 0, MTU, LB_NAT_ROUTE_CLOSED}, LB_UDP_LEFT_ROUTE},
-		{{LO, 0, MTU, LB_NAT_ROUTE_ASK}, LB_UDP_LEFT_ROUTE},
-		{{LO, 0, MTU, LB_NAT_ROUTE_IPSEC}, LB_UDP_LEFT_IPSEC},
-		{{LO, 0, MTU, LB_NAT_ROUTE_BRIDGE}, LB_UDP_LEFT_BRIDGE},
+		{{0, 0, MTU, LB_NAT_ROUTE_OPEN}, LB_UDP_PASS_ROUTE},
+		{{LO, 0, MTU, LB_NAT_ROUTE_CLOSED}, LB_UDP_PASS_ROUTE},
+		{{LO, 0, MTU, LB_NAT_ROUTE_ASK}, LB_UDP_PASS_ROUTE},
+		{{LO, 0, MTU, LB_NAT_ROUTE_IPSEC}, LB_UDP_PASS_IPSEC},
+		{{LO, 0, MTU, LB_NAT_ROUTE_BRIDGE}, LB_UDP_PASS_BRIDGE},
 	};
 
 	EACH_FAMILY(0)
 	{
 		for (size_t i = 0; i < LB_ARRAY_SIZE(cases); i++) {
 			set_route(1, cases[i].route);
-			expect_left_for(0, 10, cases[i].why);
-			expect_left_for(1, 10, cases[i].why);
+			expect_pass_for(0, 10, cases[i].why);
+			expect_pass_for(1, 10, cases[i].why);
 		}
 		set_route(1, (struct lb_nat_route){LO + 1, 0, MTU, 0});
-		expect_left_for(1, 10, LB_UDP_LEFT_ROUTE);
+		expect_pass_for(1, 10, LB_UDP_PASS_ROUTE);
 		expect_forwarded(from(0, 10), to(1, 10));
 		flow->side[1].key.peer[2] ^= LB_MAPPED_WORD;
 		flow->side[1].key.peer[0] = flow->side[1].key.peer[1] = 0;
-		expect_left_for(0, 10, LB_UDP_LEFT_FAMILY);
+		expect_pass_for(0, 10, LB_UDP_PASS_FAMILY);
 	}
 }
 
@@ -236,11 +236,11 @@ static void a_datagram_above_the_mtu_of_route_or_path_goes_up(void **state)
 		size_t headers = udp_at() - ETH_LEN + 8;
 
 		expect_forwarded(from(0, MTU - headers), to(1, MTU - headers));
-		expect_left_for(0, MTU - headers + 1, LB_UDP_LEFT_SIZE);
-		expect_left(too_big(1, 1300));
-		expect_left(too_big(1, 1350));
+		expect_pass_for(0, MTU - headers + 1, LB_UDP_PASS_SIZE);
+		expect_pass(too_big(1, 1300));
+		expect_pass(too_big(1, 1350));
 		expect_forwarded(from(0, 1300 - headers), to(1, 1300 - headers));
-		expect_left_for(0, 1300 - headers + 1, LB_UDP_LEFT_SIZE);
+		expect_pass_for(0, 1300 - headers + 1, LB_UDP_PASS_SIZE);
 		expect_forwarded(from(1, MTU - headers), to(0, MTU - headers));
 	}
 }
@@ -252,9 +252,9 @@ static void joined_datagrams_count_singly_and_a_list_goes_up(void **state)
 		struct frame_bytes f = from(0, 2500);
 		uint32_t pseudo = pseudo_sum(ipv6, f.b + ETH_LEN, IPPROTO_UDP, 2508);
 
-		expect_left_gso(f, 1000);
+		expect_pass_gso(f, 1000);
 		put16(f.b + udp_at() + 6, (uint16_t)sum16(NULL, 0, pseudo));
-		expect_left_gso(f, MTU);
+		expect_pass_gso(f, MTU);
 		assert_int_equal(run_gso(&f, 1000), TC_ACT_REDIRECT);
 		assert_int_equal(flow->side[0].datagrams, 3);
 		assert_int_equal(flow->side[0].bytes, 2500);
@@ -266,8 +266,8 @@ static void a_closed_gate_counts_what_waits(void **state)
 {
 	open_flow(false, 0);
 	flow->side[0].gate = EPOCH - 1;
-	expect_left_for(0, 10, LB_UDP_LEFT_GATE);
-	expect_left_for(0, 10, LB_UDP_LEFT_GATE);
+	expect_pass_for(0, 10, LB_UDP_PASS_GATE);
+	expect_pass_for(0, 10, LB_UDP_PASS_GATE);
 	assert_int_equal(flow->side[0].gate, 2);
 	expect_forwarded(from(1, 10), to(0, 10));
 }
@@ -276,7 +276,7 @@ static void without_a_proof_questions_wait_for_an_answer(void **state)
 {
 	open_flow(false, 0);
 	flow->side[1].proof = LB_UDP_UNSHARED;
-	expect_left_for(0, 10, LB_UDP_LEFT_GATE);
+	expect_pass_for(0, 10, LB_UDP_PASS_GATE);
 	assert_int_equal(flow->side[0].gate, 1);
 	expect_forwarded(from(1, 10), to(0, 10));
 	flow->side[0].gate = EPOCH;
@@ -300,10 +300,10 @@ static void the_last_answer_ends_the_flow_and_is_reported(void **state)
 		expect_forwarded(from(1, 10), to(0, 10));
 		/* The second record is the wakeup. */
 		assert_int_equal(lb_udp_program_consume(program, expect_entry, NULL), v6 ? 1 : 2);
-		expect_left(from(0, 10));
+		expect_pass(from(0, 10));
 		assert_int_equal(*lb_udp_stray_of(shared, hash), lb_udp_tag(hash));
 		lb_udp_clear(flow);
-		expect_left(from(1, 10));
+		expect_pass(from(1, 10));
 	}
 }
 
@@ -326,7 +326,7 @@ static void the_next_program_adopts_the_pinned_table_until_it_is_removed(void **
 		close(fds[i]);
 	expect_forwarded(from(0, 10), to(1, 10));
 	lb_udp_program_remove(grafts);
-	expect_left(from(0, 10));
+	expect_pass(from(0, 10));
 	assert_int_equal(lb_udp_program_find(grafts, fds), -ENOENT);
 }
 
@@ -363,7 +363,7 @@ static bool gets_ticket(void)
 	for (uint32_t i = 0; i < count; i++)
 		keys[i] = i;
 	assert_int_equal(bpf_map_update_batch(fd, keys, values, &count, NULL), 0);
-	expect_left(from(0, 10));
+	expect_pass(from(0, 10));
 	(void)bpf_map_lookup_batch(fd, NULL, &next, keys, values, &count, NULL);
 	assert_int_equal(count, info.max_entries);
 	for (size_t i = 0; i < (size_t)count * info.value_size; i++)
@@ -424,7 +424,7 @@ static void a_prepared_entry_takes_no_answer(void **state)
 	EACH_FAMILY(1)
 	{
 		prepare_flow();
-		expect_left(from(1, 10));
+		expect_pass(from(1, 10));
 	}
 }
 

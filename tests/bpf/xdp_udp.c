@@ -14,7 +14,7 @@ struct effect {
 	int verdict;
 	struct frame_bytes frame;
 	struct lb_udp_flow flow;
-	uint64_t counts[LB_UDP_LEFT_MAX_], sent;
+	uint64_t counts[LB_UDP_PASS_MAX_], sent;
 	uint32_t records, polls, stray;
 };
 
@@ -45,10 +45,10 @@ static struct effect run_at(int (*hook)(struct frame_bytes *), const struct fram
 	uint64_t began_ns = lb_clock_ns();
 
 	*stray = s->polls = 0;
-	for (int i = 0; i < LB_UDP_LEFT_MAX_; i++)
+	for (int i = 0; i < LB_UDP_PASS_MAX_; i++)
 		e.counts[i] = lb_udp_program_count(program, i);
 	e.verdict = hook(&e.frame);
-	for (int i = 0; i < LB_UDP_LEFT_MAX_; i++)
+	for (int i = 0; i < LB_UDP_PASS_MAX_; i++)
 		e.counts[i] = lb_udp_program_count(program, i) - e.counts[i];
 	e.sent = sent() - e.sent;
 	e.records = lb_udp_program_consume(program, expect_entry, NULL);
@@ -142,7 +142,7 @@ static bool vary_flow(unsigned int leg)
 		route(!leg, OUT, 0);
 		return false;
 	case 8:
-		s->left = (uint8_t)below(LB_UDP_LEFT_MAX_);
+		s->left = (uint8_t)below(LB_UDP_PASS_MAX_);
 		s->forwarded = (uint8_t)below(3);
 		return false;
 	default:

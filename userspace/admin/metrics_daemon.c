@@ -144,13 +144,13 @@ static void metrics_xdp(struct lb_xdp *x, FILE *out)
 static void metrics_udp_kernel(const struct lb_udp_program *program, FILE *out)
 {
 	static const char *const words[] = {
-#define LB_UDP_LEFT(symbol, word, why, help) #word,
-#include <lb/udp_lefts.def>
-#undef LB_UDP_LEFT
+#define LB_UDP_PASS(symbol, word, why, help) #word,
+#include <lb/udp_passes.def>
+#undef LB_UDP_PASS
 	};
 
 	lb_metric_head(out, LB_METRIC_UDP_KERNEL);
-	for (enum lb_udp_left i = 0; i < LB_UDP_LEFT_MAX_; i++)
+	for (enum lb_udp_pass i = 0; i < LB_UDP_PASS_MAX_; i++)
 		lb_metric_sample(out, LB_METRIC_UDP_KERNEL, lb_udp_program_count(program, i),
 				 words[i]);
 }

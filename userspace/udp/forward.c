@@ -58,7 +58,7 @@ static enum lb_udp_verdict forward_note(struct lb_udp_entry *e, unsigned int leg
 	enum lb_udp_verdict verdict;
 
 	do
-		verdict = lb_udp_pass(f, lb_udp_state(f), leg, count);
+		verdict = lb_udp_advance(f, lb_udp_state(f), leg, count);
 	while (verdict == LB_UDP_MISSED && lb_udp_takes(lb_udp_state(f), leg));
 	if (verdict == LB_UDP_MISSED)
 		return verdict;
@@ -224,7 +224,7 @@ static void forward_answer(struct lb_udp_entry *e, const struct lb_udp_message *
 	out.own = lb_udp_key_own(&f->side[LB_LEG_CLIENT].key);
 	if (out.own.sa.sa_family == AF_INET6 && IN6_IS_ADDR_LINKLOCAL(&out.own.in6.sin6_addr))
 		out.own.in6.sin6_scope_id = f->scope;
-	if (forward_note(e, LB_LEG_BACKEND, m, false) == LB_UDP_PASSED_LAST)
+	if (forward_note(e, LB_LEG_BACKEND, m, false) == LB_UDP_TAKEN_LAST)
 		lb_udp_end(e, LB_REASON_DONE, 0);
 	l = lb_udp_listener_at(e->udp, &out.own);
 	if (l && !lb_addr_is_any(&out.peer))

@@ -175,9 +175,9 @@ static void print_drops(FILE *out)
 static void print_lefts(FILE *out)
 {
 	fputs("\n| word | |\n|---|---|\n", out);
-#define LB_UDP_LEFT(symbol, word, why, help) print_word(#word, help, out);
-#include <lb/udp_lefts.def>
-#undef LB_UDP_LEFT
+#define LB_UDP_PASS(symbol, word, why, help) print_word(#word, help, out);
+#include <lb/udp_passes.def>
+#undef LB_UDP_PASS
 }
 
 static void print_passes(FILE *out)

@@ -261,7 +261,7 @@ int lb_udp_program_write_route(void *program, const struct lb_prefix_route *w, b
 		      : bpf_map_update_elem(fd, &w->prefix, &w->value, BPF_ANY);
 }
 
-uint64_t lb_udp_program_count(const struct lb_udp_program *p, enum lb_udp_left which)
+uint64_t lb_udp_program_count(const struct lb_udp_program *p, enum lb_udp_pass which)
 {
 	return lb_object_count(bpf_map__fd(p->skel->maps.lb_udp_counts), which);
 }

@@ -67,6 +67,6 @@ int lb_udp_program_serve(const struct lb_udp_program *p, const struct lb_udp_add
 /* An lb_routes_write_fn for the struct lb_udp_program <program>. Any thread. */
 int lb_udp_program_write_route(void *program, const struct lb_prefix_route *w, bool remove);
 /* The datagrams that this program has treated so. Any thread. */
-uint64_t lb_udp_program_count(const struct lb_udp_program *p, enum lb_udp_left which);
+uint64_t lb_udp_program_count(const struct lb_udp_program *p, enum lb_udp_pass which);
 
 #endif

@@ -31,10 +31,10 @@
 
 /* --- which path a flow is on ------------------------------------------------------------------ */
 
-static const enum lb_why offload_whys[LB_UDP_LEFT_MAX_] = {
-#define LB_UDP_LEFT(symbol, word, why, help) LB_WHY_##why,
-#include <lb/udp_lefts.def>
-#undef LB_UDP_LEFT
+static const enum lb_why offload_whys[LB_UDP_PASS_MAX_] = {
+#define LB_UDP_PASS(symbol, word, why, help) LB_WHY_##why,
+#include <lb/udp_passes.def>
+#undef LB_UDP_PASS
 };
 
 /* Why the program may not forward for <e>, as far as the daemon knows. */
@@ -55,13 +55,13 @@ static enum lb_why offload_why_not(const struct lb_udp_entry *e)
 }
 
 /* Why the program has last left a datagram of <f>, unless it only waited for a gate. */
-static enum lb_why offload_why_left(const struct lb_udp_flow *f)
+static enum lb_why offload_pass_reason(const struct lb_udp_flow *f)
 {
 	for (unsigned int d = 0; d < 2; d++) {
-		uint8_t left = __atomic_load_n(&f->side[d].left, __ATOMIC_RELAXED);
+		uint8_t reason = __atomic_load_n(&f->side[d].left, __ATOMIC_RELAXED);
 
-		if (left > LB_UDP_LEFT_GATE && left < LB_UDP_LEFT_MAX_)
-			return offload_whys[left];
+		if (reason > LB_UDP_PASS_GATE && reason < LB_UDP_PASS_MAX_)
+			return offload_whys[reason];
 	}
 	return LB_WHY_NONE;
 }
@@ -73,8 +73,8 @@ void lb_udp_offload_note_path(struct lb_udp_entry *e, bool moved)
 	uint8_t forwarded = 0;
 
 	/* An answer is also unseen if it comes by an interface without the program. */
-	if ((!why || why == LB_WHY_UNSEEN) && offload_why_left(f))
-		why = offload_why_left(f);
+	if ((!why || why == LB_WHY_UNSEEN) && offload_pass_reason(f))
+		why = offload_pass_reason(f);
 	for (unsigned int d = 0; d < 2; d++)
 		forwarded =
 			MAX(forwarded, __atomic_load_n(&f->side[d].forwarded, __ATOMIC_RELAXED));

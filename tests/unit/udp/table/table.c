@@ -111,11 +111,11 @@ static void pass(uint32_t entry, unsigned int leg, uint32_t count)
 {
 	struct lb_udp_flow *f = &flows[entry];
 	struct model *m = &models[entry];
-	enum lb_udp_verdict wanted = model_takes(m, leg) ? LB_UDP_PASSED : LB_UDP_MISSED;
+	enum lb_udp_verdict wanted = model_takes(m, leg) ? LB_UDP_TAKEN : LB_UDP_MISSED;
 
 	/* A reader that found the entry in its previous use must not touch this one. */
 	if (m->earlier)
-		assert_int_equal(lb_udp_pass(f, m->earlier, leg, count), LB_UDP_MISSED);
+		assert_int_equal(lb_udp_advance(f, m->earlier, leg, count), LB_UDP_MISSED);
 	if (m->stage == LB_UDP_OPEN && f->answers) {
 		if (!leg) {
 			m->awaited += count * f->answers;
@@ -123,10 +123,10 @@ static void pass(uint32_t entry, unsigned int leg, uint32_t count)
 			m->awaited -= count;
 		} else {
 			m->stage = LB_UDP_ANSWERED;
-			wanted = LB_UDP_PASSED_LAST;
+			wanted = LB_UDP_TAKEN_LAST;
 		}
 	}
-	assert_int_equal(lb_udp_pass(f, lb_udp_state(f), leg, count), wanted);
+	assert_int_equal(lb_udp_advance(f, lb_udp_state(f), leg, count), wanted);
 }
 
 static void step(void)
@@ -180,8 +180,8 @@ static void unanswered_questions_never_overflow_into_the_stage(void **state)
 	flows[0].answers = 1000;
 	lb_udp_set_stage(&flows[0], LB_UDP_OPEN);
 	for (uint32_t i = 0; i < 100000; i++)
-		assert_int_equal(lb_udp_pass(&flows[0], lb_udp_state(&flows[0]), 0, 128),
-				 LB_UDP_PASSED);
+		assert_int_equal(lb_udp_advance(&flows[0], lb_udp_state(&flows[0]), 0, 128),
+				 LB_UDP_TAKEN);
 	assert_int_equal(lb_udp_stage_of(lb_udp_state(&flows[0])), LB_UDP_OPEN);
 }
 
@@ -189,10 +189,10 @@ static void unanswered_questions_never_overflow_into_the_stage(void **state)
 static void *answer(void *arg)
 {
 	for (uint32_t passed = 0; passed < STEPS;) {
-		enum lb_udp_verdict v = lb_udp_pass(&flows[0], lb_udp_state(&flows[0]), 1, 1);
+		enum lb_udp_verdict v = lb_udp_advance(&flows[0], lb_udp_state(&flows[0]), 1, 1);
 
 		passed += v != LB_UDP_MISSED;
-		*(uint32_t *)arg += v == LB_UDP_PASSED_LAST;
+		*(uint32_t *)arg += v == LB_UDP_TAKEN_LAST;
 	}
 	return NULL;
 }
@@ -205,7 +205,7 @@ static void of_answers_on_two_processors_exactly_one_is_the_last(void **state)
 	format(ENTRIES, 1);
 	flows[0].answers = 2;
 	lb_udp_set_stage(&flows[0], LB_UDP_OPEN);
-	lb_udp_pass(&flows[0], lb_udp_state(&flows[0]), 0, STEPS);
+	lb_udp_advance(&flows[0], lb_udp_state(&flows[0]), 0, STEPS);
 	assert_int_equal(pthread_create(&other, NULL, answer, &last[1]), 0);
 	answer(&last[0]);
 	assert_int_equal(pthread_join(other, NULL), 0);
