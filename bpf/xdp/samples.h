@@ -8,7 +8,7 @@
 
 #include "lib/hook.h"
 
-/* Packets whose fate tells whether a pair of interfaces works. */
+/* Packets whose arrival tells whether a pair of interfaces works. */
 struct {
 	__uint(type, BPF_MAP_TYPE_ARRAY);
 	__uint(max_entries, LB_XDP_PAIRS_MAX);

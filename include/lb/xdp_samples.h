@@ -1,6 +1,6 @@
 /* SPDX-License-Identifier: MIT */
 /*
- * Samples: packets that XDP has forwarded, and whose fate the daemon follows in the flow tables.
+ * Samples: packets forwarded by XDP that the daemon follows in the flow tables.
  * They tell whether frames arrive, for each pair of interfaces.
  *
  * On trial, XDP forwards only samples. An open pair forwards everything, and takes samples while

@@ -61,7 +61,7 @@ void lb_member_run(struct lb_membership *g, uint64_t now_us)
 {
 	member_advance(g, now_us);
 	if (!g->leaving) {
-		member_fates(g);
+		member_expire(g);
 		member_probe_run(g);
 		member_sync_run(g);
 	}

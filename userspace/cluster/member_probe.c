@@ -84,7 +84,7 @@ static void probe_knock(struct lb_membership *g)
 		return;
 	skip = member_random(g, g->dead);
 	lb_list_for_each (it, &g->gone) {
-		const struct member *m = lb_container_of(it, struct member, fate);
+		const struct member *m = lb_container_of(it, struct member, expiring);
 
 		if (m->state == LB_MEMBER_DEAD && !skip--) {
 			probe_ping(g, m, g->seq++);

@@ -78,11 +78,11 @@ static void rumour_set_state(struct lb_membership *g, struct member *m, enum lb_
 	g->dead = g->dead + (state == LB_MEMBER_DEAD) - (m->state == LB_MEMBER_DEAD);
 	m->state = (uint8_t)state;
 	m->since_us = g->now_us;
-	lb_list_remove(&m->fate);
+	lb_list_remove(&m->expiring);
 	if (state == LB_MEMBER_SUSPECT)
-		lb_list_append(&g->suspects, &m->fate);
+		lb_list_append(&g->suspects, &m->expiring);
 	else if (!is_there)
-		lb_list_append(&g->gone, &m->fate);
+		lb_list_append(&g->gone, &m->expiring);
 	if (state == LB_MEMBER_ALIVE || state == LB_MEMBER_LEFT)
 		m->accusers_count = 0;
 	member_announce(g, m);
@@ -120,12 +120,12 @@ static void rumour_forget(struct lb_membership *g, struct member *m)
 	member_remove(g, m);
 }
 
-void member_fates(struct lb_membership *g)
+void member_expire(struct lb_membership *g)
 {
 	struct lb_list *it, *next;
 
 	for (it = g->suspects.next; it != &g->suspects; it = next) {
-		struct member *m = lb_container_of(it, struct member, fate);
+		struct member *m = lb_container_of(it, struct member, expiring);
 		uint32_t others = m->accusers_count > 1 ? m->accusers_count - 1u : 0;
 
 		next = it->next;
@@ -135,7 +135,7 @@ void member_fates(struct lb_membership *g)
 			rumour_die(g, m);
 	}
 	while (!lb_list_empty(&g->gone)) {
-		struct member *m = lb_container_of(g->gone.next, struct member, fate);
+		struct member *m = lb_container_of(g->gone.next, struct member, expiring);
 
 		if (g->now_us - m->since_us < LB_MEMBER_FORGET_MS * 1000ull)
 			break;
@@ -201,7 +201,7 @@ static void rumour_meet(struct lb_membership *g, const struct lb_wire_update *u)
 	if (!u->has_identity || u->state > LB_MEMBER_SUSPECT)
 		return;
 	if (g->count >= g->params.members_max && !lb_list_empty(&g->gone))
-		rumour_forget(g, lb_container_of(g->gone.next, struct member, fate));
+		rumour_forget(g, lb_container_of(g->gone.next, struct member, expiring));
 	m = member_add(g, u->id, u->identity.name);
 	if (!m)
 		return;

@@ -27,9 +27,9 @@ struct member {
 	uint8_t sent;
 	uint8_t accusers_count;
 	uint32_t accusers[LB_WIRE_ACCUSERS];
-	uint64_t since_us;   /* start of its state, on the clock lb_membership.now_us */
-	struct lb_list node; /* in lb_membership.changes */
-	struct lb_list fate; /* in lb_membership.suspects or .gone */
+	uint64_t since_us;       /* start of its state, on the clock lb_membership.now_us */
+	struct lb_list node;     /* in lb_membership.changes */
+	struct lb_list expiring; /* in lb_membership.suspects or .gone */
 	char version[LB_WIRE_VERSION_MAX];
 	char name[];
 };
@@ -154,7 +154,7 @@ void member_accuse(struct lb_membership *g, struct member *m);
  * Declares suspects dead whose time to object is over. Removes members that have been dead or have
  * left for LB_MEMBER_FORGET_MS.
  */
-void member_fates(struct lb_membership *g);
+void member_expire(struct lb_membership *g);
 /*
  * Adds to <out> what this node believes about <sender>, unless that is "alive" with at most
  * <incarnation>, which <sender> reports itself.

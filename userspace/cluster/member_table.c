@@ -105,7 +105,7 @@ struct member *member_add(struct lb_membership *g, uint64_t id, const char *name
 	memcpy(m->name, name, bytes);
 	m->since_us = g->now_us;
 	lb_list_init(&m->node);
-	lb_list_init(&m->fate);
+	lb_list_init(&m->expiring);
 	at = member_lower_bound(g, id);
 	memmove(&g->sorted[at + 1], &g->sorted[at], (g->count - at) * sizeof(*g->sorted));
 	g->sorted[at] = (struct slot){id, m};
@@ -126,7 +126,7 @@ void member_remove(struct lb_membership *g, struct member *m)
 	uint32_t at = member_lower_bound(g, m->id);
 
 	table_dequeue_change(g, m);
-	lb_list_remove(&m->fate);
+	lb_list_remove(&m->expiring);
 	g->count--;
 	memmove(&g->sorted[at], &g->sorted[at + 1], (g->count - at) * sizeof(*g->sorted));
 	if (m->index < g->count)

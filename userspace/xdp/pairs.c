@@ -1,8 +1,8 @@
 /* SPDX-License-Identifier: MIT */
 /*
- * See pairs.h. A timer takes the samples of each pair to xdp/sample_result.h, their fates to
- * trial.h, and the result to the programs. Its cost depends on the number of pairs, and not on that
- * of flows.
+ * See pairs.h. A timer takes the samples of each pair to xdp/sample_result.h, their results to
+ * trial.h, and its decision to the programs. Its cost depends on the number of pairs, and not on
+ * that of flows.
  */
 #include "xdp/pairs.h"
 
@@ -77,20 +77,22 @@ static void pairs_free_slots(struct lb_xdp_samples *all, enum lb_xdp_kind first)
 			pairs_free_slot(&all->slot[kind][i]);
 }
 
-static enum lb_xdp_fate pairs_fate(const struct lb_xdp_pairs *p, enum lb_xdp_kind kind,
-				   const struct lb_xdp_sample *s, uint64_t now_ms)
+static enum lb_xdp_sample_result pairs_result(const struct lb_xdp_pairs *p, enum lb_xdp_kind kind,
+					      const struct lb_xdp_sample *s, uint64_t now_ms)
 {
 	uint32_t entry = (s->flow - LB_XDP_SLOT_FLOW) / 2;
 	struct lb_udp_flow f;
 
 	if (kind == LB_XDP_DATA)
-		return lb_xdp_fate_of_data(s, lb_graft_table_entry(p->opts.grafts, entry), now_ms);
+		return lb_xdp_result_of_data(s, lb_graft_table_entry(p->opts.grafts, entry),
+					     now_ms);
 	if (kind == LB_XDP_ACKS)
-		return lb_xdp_fate_of_acks(s, lb_graft_table_entry(p->opts.grafts, entry), now_ms);
+		return lb_xdp_result_of_acks(s, lb_graft_table_entry(p->opts.grafts, entry),
+					     now_ms);
 	/* A peer may send whether it hears or not. So the driver has to agree. */
 	if (!p->samples.refusals || lb_xdp_program_read_udp_flow(p->opts.program, entry, &f))
 		f = (struct lb_udp_flow){.begin_ns = ~s->use};
-	return lb_xdp_fate_of_datagram(s, &f, now_ms);
+	return lb_xdp_result_of_datagram(s, &f, now_ms);
 }
 
 /* Follows the sample in slot <i>, if there is one. True: it is still awaited. */
@@ -100,20 +102,20 @@ static bool pairs_follow_sample(struct lb_xdp_pairs *p, uint32_t pair, enum lb_x
 	struct lb_xdp_samples *all = &p->samples.pairs[pair];
 	struct lb_xdp_sample *s = &all->slot[kind][i];
 	struct lb_xdp_trial *t = &p->trials[pair];
-	enum lb_xdp_fate fate;
+	enum lb_xdp_sample_result result;
 	int32_t age_ms;
 
 	if (!pairs_is_taken(s))
 		return false;
-	fate = pairs_fate(p, kind, s, now_ms);
+	result = pairs_result(p, kind, s, now_ms);
 	age_ms = lb_xdp_sample_age_ms(s, now_ms);
-	lb_xdp_trial_note(t, kind, fate, age_ms, now_ms);
-	if (t->phase == LB_XDP_OPEN && fate == LB_XDP_ARRIVED) {
+	lb_xdp_trial_note(t, kind, result, age_ms, now_ms);
+	if (t->phase == LB_XDP_OPEN && result == LB_XDP_ARRIVED) {
 		/* The others say no more than that their peers are slow or dead. */
 		pairs_free_slots(all, kind == LB_XDP_DATAGRAM ? kind : LB_XDP_DATA);
 		return false;
 	}
-	if ((fate == LB_XDP_AWAITED || fate == LB_XDP_OVERDUE) &&
+	if ((result == LB_XDP_AWAITED || result == LB_XDP_OVERDUE) &&
 	    (t->phase != LB_XDP_OPEN || i < LB_XDP_SLOTS / 2 || age_ms < TURN_MS))
 		return true;
 	pairs_free_slot(s);

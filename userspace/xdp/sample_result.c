@@ -18,8 +18,8 @@
 
 #define READ(x) __atomic_load_n(&(x), __ATOMIC_ACQUIRE)
 
-enum lb_xdp_fate lb_xdp_fate_of_data(const struct lb_xdp_sample *s, const struct lb_graft *g,
-				     uint64_t now_ms)
+enum lb_xdp_sample_result lb_xdp_result_of_data(const struct lb_xdp_sample *s,
+						const struct lb_graft *g, uint64_t now_ms)
 {
 	const struct lb_graft_leg *to = &g->leg[(s->flow & 1) ^ 1];
 	bool acked = (int32_t)(READ(to->ack_max) - s->goal) >= 0;
@@ -44,8 +44,8 @@ enum lb_xdp_fate lb_xdp_fate_of_data(const struct lb_xdp_sample *s, const struct
 	return repeats && age_ms >= OVERDUE_MS ? LB_XDP_OVERDUE : LB_XDP_AWAITED;
 }
 
-enum lb_xdp_fate lb_xdp_fate_of_acks(const struct lb_xdp_sample *s, const struct lb_graft *g,
-				     uint64_t now_ms)
+enum lb_xdp_sample_result lb_xdp_result_of_acks(const struct lb_xdp_sample *s,
+						const struct lb_graft *g, uint64_t now_ms)
 {
 	const struct lb_graft_leg *to = &g->leg[(s->flow & 1) ^ 1];
 	bool beyond = lb_xdp_is_beyond(to, s->goal);
@@ -77,8 +77,8 @@ enum lb_xdp_fate lb_xdp_fate_of_acks(const struct lb_xdp_sample *s, const struct
 	return lb_xdp_sample_age_ms(s, now_ms) < ACKS_MS ? LB_XDP_AWAITED : LB_XDP_UNKNOWN;
 }
 
-enum lb_xdp_fate lb_xdp_fate_of_datagram(const struct lb_xdp_sample *s, const struct lb_udp_flow *f,
-					 uint64_t now_ms)
+enum lb_xdp_sample_result lb_xdp_result_of_datagram(const struct lb_xdp_sample *s,
+						    const struct lb_udp_flow *f, uint64_t now_ms)
 {
 	const struct lb_udp_side *to = &f->side[(s->flow & 1) ^ 1];
 

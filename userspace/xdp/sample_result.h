@@ -8,7 +8,7 @@
 #include <lb/udp.h>
 #include <lb/xdp_samples.h>
 
-enum lb_xdp_fate {
+enum lb_xdp_sample_result {
 	LB_XDP_AWAITED,
 	LB_XDP_OVERDUE, /* it is still awaited, and its sender repeats data in vain */
 	LB_XDP_ARRIVED,
@@ -19,12 +19,12 @@ enum lb_xdp_fate {
 };
 
 /* <s> may change meanwhile, and so may the flow. */
-enum lb_xdp_fate lb_xdp_fate_of_data(const struct lb_xdp_sample *s, const struct lb_graft *g,
-				     uint64_t now_ms);
-enum lb_xdp_fate lb_xdp_fate_of_acks(const struct lb_xdp_sample *s, const struct lb_graft *g,
-				     uint64_t now_ms);
-enum lb_xdp_fate lb_xdp_fate_of_datagram(const struct lb_xdp_sample *s, const struct lb_udp_flow *f,
-					 uint64_t now_ms);
+enum lb_xdp_sample_result lb_xdp_result_of_data(const struct lb_xdp_sample *s,
+						const struct lb_graft *g, uint64_t now_ms);
+enum lb_xdp_sample_result lb_xdp_result_of_acks(const struct lb_xdp_sample *s,
+						const struct lb_graft *g, uint64_t now_ms);
+enum lb_xdp_sample_result lb_xdp_result_of_datagram(const struct lb_xdp_sample *s,
+						    const struct lb_udp_flow *f, uint64_t now_ms);
 
 static inline int32_t lb_xdp_sample_age_ms(const struct lb_xdp_sample *s, uint64_t now_ms)
 {

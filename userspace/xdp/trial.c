@@ -46,7 +46,7 @@ static void trial_enter(struct lb_xdp_trial *t, enum lb_xdp_phase phase, uint64_
 	t->losses = t->answers = t->silences = 0;
 }
 
-static void trial_doubt(struct lb_xdp_trial *t, enum lb_xdp_fate cause, uint64_t now_ms)
+static void trial_doubt(struct lb_xdp_trial *t, enum lb_xdp_sample_result cause, uint64_t now_ms)
 {
 	if (now_ms - t->since_ms >= SETTLED_MS)
 		t->pauses = t->datagram_pauses = t->refusals = 0;
@@ -56,7 +56,7 @@ static void trial_doubt(struct lb_xdp_trial *t, enum lb_xdp_fate cause, uint64_t
 	trial_enter(t, LB_XDP_TRYING, now_ms);
 }
 
-static void trial_fail(struct lb_xdp_trial *t, enum lb_xdp_fate cause, uint64_t now_ms)
+static void trial_fail(struct lb_xdp_trial *t, enum lb_xdp_sample_result cause, uint64_t now_ms)
 {
 	t->cause = cause;
 	t->failed = true;
@@ -85,37 +85,38 @@ static bool trial_counts(struct lb_xdp_trial *t, int32_t age_ms, uint64_t now_ms
 	return true;
 }
 
-static void trial_note_open(struct lb_xdp_trial *t, enum lb_xdp_kind kind, enum lb_xdp_fate fate,
-			    int32_t age_ms, uint64_t now_ms)
+static void trial_note_open(struct lb_xdp_trial *t, enum lb_xdp_kind kind,
+			    enum lb_xdp_sample_result result, int32_t age_ms, uint64_t now_ms)
 {
-	if (fate == LB_XDP_ARRIVED) {
+	if (result == LB_XDP_ARRIVED) {
 		t->silences = 0;
 		t->until_ms = now_ms + REST_MS;
 		if (kind != LB_XDP_DATAGRAM) {
 			t->doubt_ms = 0;
 			t->by_datagrams = false;
 		}
-	} else if (fate == LB_XDP_REFUSED) {
+	} else if (result == LB_XDP_REFUSED) {
 		trial_refuse(t, now_ms);
-	} else if (fate == LB_XDP_OVERDUE || (fate == LB_XDP_UNANSWERED && kind == LB_XDP_DATA)) {
+	} else if (result == LB_XDP_OVERDUE ||
+		   (result == LB_XDP_UNANSWERED && kind == LB_XDP_DATA)) {
 		t->doubt_ms = now_ms;
-	} else if (fate == LB_XDP_LOST && !t->doubt_ms) {
+	} else if (result == LB_XDP_LOST && !t->doubt_ms) {
 		t->doubt_ms = now_ms + DOUBT_MS;
-	} else if (fate == LB_XDP_UNANSWERED && trial_counts(t, age_ms, now_ms)) {
+	} else if (result == LB_XDP_UNANSWERED && trial_counts(t, age_ms, now_ms)) {
 		t->silences++;
 	}
 }
 
-static void trial_note_trying(struct lb_xdp_trial *t, enum lb_xdp_kind kind, enum lb_xdp_fate fate,
-			      int32_t age_ms, uint64_t now_ms)
+static void trial_note_trying(struct lb_xdp_trial *t, enum lb_xdp_kind kind,
+			      enum lb_xdp_sample_result result, int32_t age_ms, uint64_t now_ms)
 {
 	bool datagram = kind == LB_XDP_DATAGRAM;
 
-	if (fate == LB_XDP_LOST || fate == LB_XDP_REFUSED) {
+	if (result == LB_XDP_LOST || result == LB_XDP_REFUSED) {
 		t->answers = 0;
 		if (trial_counts(t, age_ms, now_ms) && (++t->losses >= LOSSES || t->failed))
-			trial_fail(t, fate, now_ms);
-	} else if (fate == LB_XDP_ARRIVED) {
+			trial_fail(t, result, now_ms);
+	} else if (result == LB_XDP_ARRIVED) {
 		t->silences = 0;
 		/* Datagrams cannot see what TCP has lost without a word from the driver. */
 		if (datagram &&
@@ -127,19 +128,19 @@ static void trial_note_trying(struct lb_xdp_trial *t, enum lb_xdp_kind kind, enu
 		t->failed = false;
 		t->by_datagrams = datagram;
 		trial_enter(t, LB_XDP_OPEN, now_ms);
-	} else if (fate == LB_XDP_UNANSWERED && datagram && now_ms >= t->datagrams_ms &&
+	} else if (result == LB_XDP_UNANSWERED && datagram && now_ms >= t->datagrams_ms &&
 		   ++t->silences >= SILENCES) {
 		trial_pause_datagrams(t, now_ms);
 	}
 }
 
-void lb_xdp_trial_note(struct lb_xdp_trial *t, enum lb_xdp_kind kind, enum lb_xdp_fate fate,
-		       int32_t age_ms, uint64_t now_ms)
+void lb_xdp_trial_note(struct lb_xdp_trial *t, enum lb_xdp_kind kind,
+		       enum lb_xdp_sample_result result, int32_t age_ms, uint64_t now_ms)
 {
 	if (t->phase == LB_XDP_OPEN)
-		trial_note_open(t, kind, fate, age_ms, now_ms);
+		trial_note_open(t, kind, result, age_ms, now_ms);
 	else if (t->phase == LB_XDP_TRYING)
-		trial_note_trying(t, kind, fate, age_ms, now_ms);
+		trial_note_trying(t, kind, result, age_ms, now_ms);
 }
 
 void lb_xdp_trial_advance(struct lb_xdp_trial *t, uint64_t now_ms)

@@ -28,32 +28,32 @@ static int set_up(void **state)
 	return 0;
 }
 
-#define assert_fate(kind, flow, ms, fate) \
-	assert_int_equal(lb_xdp_fate_of_##kind(&s, &(flow), TAKEN_MS + (ms)), LB_XDP_##fate)
+#define assert_result(kind, flow, ms, result) \
+	assert_int_equal(lb_xdp_result_of_##kind(&s, &(flow), TAKEN_MS + (ms)), LB_XDP_##result)
 
 static void data_has_arrived_if_it_is_acknowledged_without_help_from_tc(void **state)
 {
-	assert_fate(data, g, -4, AWAITED);
+	assert_result(data, g, -4, AWAITED);
 	s.missed = 1;
-	assert_fate(data, g, 300, AWAITED);
+	assert_result(data, g, 300, AWAITED);
 	backend->ack_max = GOAL;
-	assert_fate(data, g, 300, LOST);
+	assert_result(data, g, 300, LOST);
 	s.missed = 0;
-	assert_fate(data, g, 300, ARRIVED);
+	assert_result(data, g, 300, ARRIVED);
 	backend->flags = LB_GRAFT_AT_TC;
-	assert_fate(data, g, 300, UNKNOWN);
+	assert_result(data, g, 300, UNKNOWN);
 }
 
 static void data_is_overdue_only_if_its_sender_repeats(void **state)
 {
-	assert_fate(data, g, 1999, AWAITED);
-	assert_fate(data, g, 2000, UNKNOWN);
+	assert_result(data, g, 1999, AWAITED);
+	assert_result(data, g, 2000, UNKNOWN);
 	client->came.payload += 100;
-	assert_fate(data, g, 399, AWAITED);
-	assert_fate(data, g, 400, OVERDUE);
-	assert_fate(data, g, 2000, UNANSWERED);
+	assert_result(data, g, 399, AWAITED);
+	assert_result(data, g, 400, OVERDUE);
+	assert_result(data, g, 2000, UNANSWERED);
 	backend->flags = LB_GRAFT_RST;
-	assert_fate(data, g, 400, UNKNOWN);
+	assert_result(data, g, 400, UNKNOWN);
 }
 
 static void the_next_flow_in_an_entry_proves_nothing(void **state)
@@ -64,47 +64,47 @@ static void the_next_flow_in_an_entry_proves_nothing(void **state)
 	backend->seq_end++;
 	f.side[1].datagrams++;
 	f.side[1].last_ns = TAKEN_MS * 1000000;
-	assert_fate(data, g, 10, UNKNOWN);
-	assert_fate(acks, g, 10, UNKNOWN);
-	assert_fate(datagram, f, 400, UNANSWERED);
+	assert_result(data, g, 10, UNKNOWN);
+	assert_result(acks, g, 10, UNKNOWN);
+	assert_result(datagram, f, 400, UNANSWERED);
 	s.missed = 1;
-	assert_fate(data, g, 10, LOST);
+	assert_result(data, g, 10, LOST);
 }
 
 static void acknowledgements_have_arrived_if_the_sender_passes_their_window(void **state)
 {
-	assert_fate(acks, g, 10, AWAITED);
+	assert_result(acks, g, 10, AWAITED);
 	backend->seq_end++;
-	assert_fate(acks, g, 10, ARRIVED);
+	assert_result(acks, g, 10, ARRIVED);
 	s.missed = 1;
-	assert_fate(acks, g, 10, LOST);
+	assert_result(acks, g, 10, LOST);
 	s.bypassed = 1;
-	assert_fate(acks, g, 10, UNKNOWN);
+	assert_result(acks, g, 10, UNKNOWN);
 }
 
 static void acknowledgements_have_arrived_if_the_sender_goes_on_and_repeats_nothing(void **state)
 {
-	assert_fate(acks, g, 1000, UNANSWERED);
+	assert_result(acks, g, 1000, UNANSWERED);
 	s.news = 1;
 	backend->data_ns = (TAKEN_MS + 999) * 1000000;
-	assert_fate(acks, g, 3999, AWAITED);
-	assert_fate(acks, g, 4000, UNKNOWN);
+	assert_result(acks, g, 3999, AWAITED);
+	assert_result(acks, g, 4000, UNKNOWN);
 	backend->data_ns += 1000000;
-	assert_fate(acks, g, 1000, ARRIVED);
+	assert_result(acks, g, 1000, ARRIVED);
 	backend->came.payload++;
-	assert_fate(acks, g, 1000, UNANSWERED);
+	assert_result(acks, g, 1000, UNANSWERED);
 	backend->flags = LB_GRAFT_FIN;
-	assert_fate(acks, g, 1000, UNKNOWN);
+	assert_result(acks, g, 1000, UNKNOWN);
 }
 
 static void a_datagram_has_arrived_if_its_receiver_sends_promptly(void **state)
 {
 	f.side[1].last_ns = (TAKEN_MS + 150) * 1000000;
-	assert_fate(datagram, f, 200, AWAITED);
+	assert_result(datagram, f, 200, AWAITED);
 	f.side[1].datagrams++;
-	assert_fate(datagram, f, 200, ARRIVED);
+	assert_result(datagram, f, 200, ARRIVED);
 	f.side[1].last_ns += 1000000;
-	assert_fate(datagram, f, 400, UNANSWERED);
+	assert_result(datagram, f, 400, UNANSWERED);
 }
 
 static void a_refusal_outweighs_any_answer(void **state)
@@ -114,9 +114,9 @@ static void a_refusal_outweighs_any_answer(void **state)
 	backend->seq_end++;
 	f.side[1].datagrams++;
 	f.side[1].last_ns = TAKEN_MS * 1000000;
-	assert_fate(data, g, 0, REFUSED);
-	assert_fate(acks, g, 0, REFUSED);
-	assert_fate(datagram, f, 0, REFUSED);
+	assert_result(data, g, 0, REFUSED);
+	assert_result(acks, g, 0, REFUSED);
+	assert_result(datagram, f, 0, REFUSED);
 }
 
 #define TEST(name) cmocka_unit_test_setup(name, set_up)

@@ -24,19 +24,20 @@ static void wait_ms(uint64_t ms)
 	lb_xdp_trial_advance(&t, now_ms);
 }
 
-/* <count> samples are taken at once, and have their fate after <ms>. */
-static void together(unsigned int count, enum lb_xdp_kind kind, enum lb_xdp_fate fate, int32_t ms)
+/* <count> samples are taken at once, and have their result after <ms>. */
+static void together(unsigned int count, enum lb_xdp_kind kind, enum lb_xdp_sample_result result,
+		     int32_t ms)
 {
 	now_ms += (uint64_t)ms;
 	while (count--)
-		lb_xdp_trial_note(&t, kind, fate, ms, now_ms);
+		lb_xdp_trial_note(&t, kind, result, ms, now_ms);
 	wait_ms(0);
 }
 
-static void in_a_row(unsigned int count, enum lb_xdp_kind kind, enum lb_xdp_fate fate)
+static void in_a_row(unsigned int count, enum lb_xdp_kind kind, enum lb_xdp_sample_result result)
 {
 	while (count--)
-		together(1, kind, fate, 400);
+		together(1, kind, result, 400);
 }
 
 static void open_by_tcp(void)
