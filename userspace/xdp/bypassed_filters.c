@@ -12,13 +12,13 @@
 #include "kernel/graft/load.h"
 #include "kernel/tcx.h"
 
-#define for_each_skipped(one, s) \
-	for (struct lb_xdp_skipped *one = (s)->at; one < (s)->at + LB_XDP_IFACES_MAX; one++)
+#define for_each_bypassed(one, s) \
+	for (struct lb_xdp_bypassed_iface *one = (s)->at; one < (s)->at + LB_XDP_IFACES_MAX; one++)
 
 /* --- qdiscs and filters ----------------------------------------------------------------------- */
 
 /* Whether <q> neither limits packets nor was chosen to order them. The queues of mq come singly. */
-static bool skipped_is_default(const struct lb_netlink_qdisc *q)
+static bool bypassed_is_default(const struct lb_netlink_qdisc *q)
 {
 	static const char *const kinds[] = {"noqueue", "pfifo_fast", "mq", "clsact", "ingress"};
 
@@ -28,15 +28,15 @@ static bool skipped_is_default(const struct lb_netlink_qdisc *q)
 	return !q->handle;
 }
 
-static void skipped_on_qdisc(void *arg, const struct lb_netlink_qdisc *q)
+static void bypassed_on_qdisc(void *arg, const struct lb_netlink_qdisc *q)
 {
-	struct lb_xdp_skips *s = arg;
+	struct lb_xdp_bypassed *s = arg;
 
-	for_each_skipped (at, s) {
+	for_each_bypassed (at, s) {
 		if (!at->link || at->link->ifindex != q->ifindex)
 			continue;
 		at->clsact |= !strcmp(q->kind, "clsact");
-		if (!at->qdisc[0] && !skipped_is_default(q))
+		if (!at->qdisc[0] && !bypassed_is_default(q))
 			snprintf(at->qdisc, sizeof(at->qdisc), "%s", q->kind);
 	}
 }
@@ -45,7 +45,7 @@ static void skipped_on_qdisc(void *arg, const struct lb_netlink_qdisc *q)
  * Our own filters do nothing to the packets that XDP forwards. tc_admit decides about SYNs. Of
  * forwarded packets, tc_steer looks only at resets.
  */
-static bool skipped_is_foreign(const struct lb_netlink_filter *f)
+static bool bypassed_is_foreign(const struct lb_netlink_filter *f)
 {
 	static const char *const ours[] = {LB_GRAFT_PROGRAM, "tc_admit", "tc_steer_in",
 					   "tc_steer_out"};
@@ -56,49 +56,49 @@ static bool skipped_is_foreign(const struct lb_netlink_filter *f)
 	return true;
 }
 
-static bool skipped_is_before_graft(const struct lb_netlink_filter *f)
+static bool bypassed_is_before_graft(const struct lb_netlink_filter *f)
 {
-	return f->priority <= LB_GRAFT_PRIORITY && skipped_is_foreign(f);
+	return f->priority <= LB_GRAFT_PRIORITY && bypassed_is_foreign(f);
 }
 
-static void skipped_on_filter(void *arg, const struct lb_netlink_filter *f)
+static void bypassed_on_filter(void *arg, const struct lb_netlink_filter *f)
 {
-	struct lb_xdp_skipped *at = arg;
+	struct lb_xdp_bypassed_iface *at = arg;
 
 	if (!strcmp(f->program, LB_GRAFT_PROGRAM))
 		at->graft_filter = f->program_id;
 }
 
-static int skipped_read_filters(struct lb_xdp_skipped *at)
+static int bypassed_read_filters(struct lb_xdp_bypassed_iface *at)
 {
 	uint32_t ifindex = at->link->ifindex;
 	int in = lb_netlink_has_filter(ifindex, LB_NETLINK_INGRESS,
-				       at->member ? skipped_is_foreign : skipped_is_before_graft);
+				       at->member ? bypassed_is_foreign : bypassed_is_before_graft);
 	/* A default qdisc, such as fq_codel, takes filters too. */
-	int out = lb_netlink_has_filter(ifindex, LB_NETLINK_ROOT_QDISC, skipped_is_foreign);
+	int out = lb_netlink_has_filter(ifindex, LB_NETLINK_ROOT_QDISC, bypassed_is_foreign);
 
 	if (!out && at->clsact)
-		out = lb_netlink_has_filter(ifindex, LB_NETLINK_EGRESS, skipped_is_foreign);
+		out = lb_netlink_has_filter(ifindex, LB_NETLINK_EGRESS, bypassed_is_foreign);
 	at->in.filter = in;
 	at->out.filter = out;
 	if (in < 0)
 		return in;
 	at->graft_filter = 0;
-	return out < 0 ? out : lb_netlink_filters(ifindex, skipped_on_filter, at);
+	return out < 0 ? out : lb_netlink_filters(ifindex, bypassed_on_filter, at);
 }
 
-static int skipped_read_tc(struct lb_xdp_skips *s)
+static int bypassed_read_tc(struct lb_xdp_bypassed *s)
 {
 	int err;
 
-	for_each_skipped (at, s) {
+	for_each_bypassed (at, s) {
 		at->clsact = false;
 		at->qdisc[0] = '\0';
 	}
-	err = lb_netlink_qdiscs(skipped_on_qdisc, s);
-	for_each_skipped (at, s) {
+	err = lb_netlink_qdiscs(bypassed_on_qdisc, s);
+	for_each_bypassed (at, s) {
 		if (at->link && !err)
-			err = skipped_read_filters(at);
+			err = bypassed_read_filters(at);
 	}
 	return err;
 }
@@ -106,8 +106,9 @@ static int skipped_read_tc(struct lb_xdp_skips *s)
 /* --- tcx and nftables ------------------------------------------------------------------------- */
 
 /* The position of tc_graft among the programs <in> of a kernel with tcx, or -ENOENT. */
-static int skipped_find_graft(const struct lb_xdp_skips *s, const struct lb_xdp_skipped *at,
-			      const struct lb_tcx_programs *in)
+static int bypassed_find_graft(const struct lb_xdp_bypassed *s,
+			       const struct lb_xdp_bypassed_iface *at,
+			       const struct lb_tcx_programs *in)
 {
 	int position = lb_tcx_find(in, s->graft_id);
 
@@ -125,7 +126,7 @@ static int skipped_find_graft(const struct lb_xdp_skips *s, const struct lb_xdp_
 	return (int)in->count;
 }
 
-static int skipped_read_programs(const struct lb_xdp_skips *s, struct lb_xdp_skipped *at)
+static int bypassed_read_programs(const struct lb_xdp_bypassed *s, struct lb_xdp_bypassed_iface *at)
 {
 	struct lb_tcx_programs in = {}, out = {};
 	int err = lb_tcx_programs(at->link->ifindex, &in), position;
@@ -133,7 +134,7 @@ static int skipped_read_programs(const struct lb_xdp_skips *s, struct lb_xdp_ski
 
 	if (!err)
 		err = lb_tcx_egress_programs(at->link->ifindex, &out);
-	position = err || at->member ? -ENOENT : skipped_find_graft(s, at, &in);
+	position = err || at->member ? -ENOENT : bypassed_find_graft(s, at, &in);
 	at->graft_at_tcx = position >= 0;
 	/* A member may have tc_graft too: an interface keeps it when it joins a bond. */
 	ours = lb_tcx_find(&in, s->graft_id) >= 0;
@@ -142,11 +143,11 @@ static int skipped_read_programs(const struct lb_xdp_skips *s, struct lb_xdp_ski
 	return err == -EOPNOTSUPP || err == -ENODEV ? 0 : err;
 }
 
-static void skipped_on_chain(void *arg, const struct lb_nftables_hook *h)
+static void bypassed_on_chain(void *arg, const struct lb_nftables_hook *h)
 {
-	struct lb_xdp_skips *s = arg;
+	struct lb_xdp_bypassed *s = arg;
 
-	for_each_skipped (at, s) {
+	for_each_bypassed (at, s) {
 		if (!at->link || !lb_nftables_hook_is_at(h, at->link->name))
 			continue;
 		at->out.chain |= h->egress;
@@ -156,47 +157,47 @@ static void skipped_on_chain(void *arg, const struct lb_nftables_hook *h)
 }
 
 /* Asks each time, because nf_tables may be loaded with the first rules, which go unreported. */
-static int skipped_read_chains(struct lb_xdp_skips *s, bool anew)
+static int bypassed_read_chains(struct lb_xdp_bypassed *s, bool anew)
 {
 	uint32_t before = s->rules_generation;
 	int err = lb_nftables_generation(&s->rules_generation);
 
 	if (err || (!anew && s->rules_generation == before))
 		return err;
-	for_each_skipped (at, s)
+	for_each_bypassed (at, s)
 		at->in.chain = at->out.chain = false;
-	return lb_nftables_hooks(skipped_on_chain, s);
+	return lb_nftables_hooks(bypassed_on_chain, s);
 }
 
 /* --- all of it -------------------------------------------------------------------------------- */
 
-void lb_xdp_skips_read(struct lb_xdp_skips *s, unsigned int subjects)
+void lb_xdp_bypassed_read(struct lb_xdp_bypassed *s, unsigned int subjects)
 {
 	bool anew = s->err || subjects & LB_CHANGE_LINKS;
 
-	s->err = anew || subjects & LB_CHANGE_TC ? skipped_read_tc(s) : 0;
+	s->err = anew || subjects & LB_CHANGE_TC ? bypassed_read_tc(s) : 0;
 	if (!s->err)
-		s->err = skipped_read_chains(s, anew);
-	for_each_skipped (at, s) {
+		s->err = bypassed_read_chains(s, anew);
+	for_each_bypassed (at, s) {
 		if (at->link && !s->err)
-			s->err = skipped_read_programs(s, at);
+			s->err = bypassed_read_programs(s, at);
 	}
 }
 
-void lb_xdp_skips_explain(const struct lb_xdp_skips *s, size_t n, bool out,
-			  char why[LB_XDP_WHY_MAX])
+void lb_xdp_bypassed_explain(const struct lb_xdp_bypassed *s, size_t n, bool out,
+			     char why[LB_XDP_WHY_MAX])
 {
-	const struct lb_xdp_skipped *at = &s->at[n];
-	const struct lb_xdp_skipped_way *way = out ? &at->out : &at->in;
+	const struct lb_xdp_bypassed_iface *at = &s->at[n];
+	const struct lb_xdp_bypassed_hook *hook = out ? &at->out : &at->in;
 	const char *name = at->link->name, *direction = out ? "egress" : "ingress", *what = NULL;
 
 	if (why[0])
 		return;
-	if (way->program)
+	if (hook->program)
 		what = "a tcx program";
-	else if (way->filter && (out || !at->graft_at_tcx))
+	else if (hook->filter && (out || !at->graft_at_tcx))
 		what = "a TC filter";
-	else if (way->chain)
+	else if (hook->chain)
 		what = "an nftables chain";
 	if (s->err)
 		snprintf(why, LB_XDP_WHY_MAX, "the filters of %s cannot be read: %s", name,

@@ -53,7 +53,7 @@ struct lb_xdp_ifaces {
 	uint32_t generations;
 	uint64_t used; /* the numbers that have had an owner */
 	struct slot slots[LB_XDP_IFACES_MAX];
-	struct lb_xdp_skips skips; /* in the order of <slots> */
+	struct lb_xdp_bypassed bypassed; /* in the order of <slots> */
 	size_t wanted_count, seen_count, count;
 	uint32_t wanted[LB_LINKS_MAX];              /* the interfaces of tc_graft, sorted */
 	struct lb_netlink_iface seen[LB_LINKS_MAX]; /* those of the host, sorted */
@@ -256,8 +256,8 @@ static void ifaces_assign(struct lb_xdp_ifaces *c)
 
 		s->symmetric = too_many;
 		s->incomplete |= too_many && ifaces_is_kind(&s->link, "bond");
-		c->skips.at[n].link = s->link.ifindex ? &s->link : NULL;
-		c->skips.at[n].member = s->master != n;
+		c->bypassed.at[n].link = s->link.ifindex ? &s->link : NULL;
+		c->bypassed.at[n].member = s->master != n;
 	}
 	for (const struct lb_netlink_iface *i = c->seen; i < c->seen + c->seen_count; i++) {
 		int lower = ifaces_number(c, i->lower, false);
@@ -315,8 +315,8 @@ static void ifaces_explain(const struct lb_xdp_ifaces *c, uint32_t n, struct lb_
 	for (uint32_t part = 0; part < LB_XDP_IFACES_MAX; part++) {
 		if (!ifaces_is_part(c, part, n))
 			continue;
-		lb_xdp_skips_explain(&c->skips, part, false, ret->why_not_in);
-		lb_xdp_skips_explain(&c->skips, part, true, ret->why_not_out);
+		lb_xdp_bypassed_explain(&c->bypassed, part, false, ret->why_not_in);
+		lb_xdp_bypassed_explain(&c->bypassed, part, true, ret->why_not_out);
 	}
 	ifaces_explain_driver(s, ret);
 }
@@ -557,7 +557,7 @@ static int ifaces_read(struct lb_xdp_ifaces *c, unsigned int subjects)
 		err = ifaces_read_links(c);
 		subjects |= LB_CHANGE_LINKS;
 	}
-	lb_xdp_skips_read(&c->skips, subjects);
+	lb_xdp_bypassed_read(&c->bypassed, subjects);
 	for (uint32_t n = 0; n < LB_XDP_IFACES_MAX; n++)
 		if (ifaces_is_master(c, n))
 			ifaces_examine(c, n);
@@ -597,7 +597,7 @@ int lb_xdp_ifaces_open(struct lb_xdp_ifaces **ret, struct lb_xdp_program *progra
 	c->hook = hook;
 	c->links = lb_graft_table_host(grafts)->links;
 	c->family = lb_driver_family();
-	c->skips.graft_id = lb_graft_table_program_id(grafts);
+	c->bypassed.graft_id = lb_graft_table_program_id(grafts);
 	*ret = c;
 	return 0;
 }
