@@ -42,8 +42,8 @@ uint64_t lb_backends_descriptors(const struct lb_backends *b, const struct lb_ru
 				 size_t count);
 
 /*
- * Sets *rules to the array of all rules, and returns its length. A rule that is not served
- * has no backend set. The watching thread.
+ * Sets *rules to the array of all rules, and returns its length. A rule that is not served has no
+ * backend set. The watching thread.
  */
 size_t lb_backends_rules(const struct lb_backends *b, struct lb_rule **rules);
 /* Whether the rule at <index> is in the configuration. */

@@ -45,8 +45,8 @@ struct lb_config_ref {
 void lb_config_ref_put(struct lb_config_ref **pr);
 
 /*
- * What the service notes of a rule. lb_service.states has one for each rule. Only the
- * main thread changes it.
+ * What the service notes of a rule. lb_service.states has one for each rule. Only the main thread
+ * changes it.
  */
 struct lb_rule_state {
 	uint64_t gone_ms; /* when a reload removed the rule, by lb_clock_ms(); 0: it is served */

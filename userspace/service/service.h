@@ -74,8 +74,8 @@ struct lb_reload_report lb_service_reloads(struct lb_service *s);
 /* --- rules ------------------------------------------------------------------------------------ */
 
 /*
- * Sets *rules to the array of all rules, and returns its length. An element without a
- * config is free. A rule that is no longer in the configuration keeps its index while it has flows:
+ * Sets *rules to the array of all rules, and returns its length. An element without a config is
+ * free. A rule that is no longer in the configuration keeps its index while it has flows:
  * lb_service_is_gone(). The service is held.
  */
 size_t lb_service_rules(const struct lb_service *s, const struct lb_rule **rules);

@@ -31,8 +31,8 @@ uint32_t lb_udp_program_entries(const int fds[LB_UDP_MAP_MAX_]);
 /*
  * Loads the program, which forwards nothing yet. It uses the maps <adopted>, which stay the
  * caller's and keep their size. With NULL it gets zeroed ones for <entries> flows and <buckets> on
- * each leg, and these replace the pins. 0, or -errno with a <detail>. -ESTALE: the adopted maps
- * are not those of this version.
+ * each leg, and these replace the pins. 0, or -errno with a <detail>. -ESTALE: the adopted maps are
+ * not those of this version.
  */
 int lb_udp_program_open(struct lb_udp_program **ret, struct lb_graft_table *t, uint32_t entries,
 			uint32_t buckets, const int *adopted, char *detail, size_t size);

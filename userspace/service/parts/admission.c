@@ -362,10 +362,7 @@ void lb_admission_expect(struct lb_admission_service *a, const struct lb_address
 
 /* --- the part --------------------------------------------------------------------------------- */
 
-/*
- * Whether the kernel is to check the clients of any rule. Removed rules may have no
- * config.
- */
+/* Whether the kernel is to check the clients of any rule. Removed rules may have no config. */
 static bool admission_is_wanted(const struct lb_service *s)
 {
 	bool wanted = false;
