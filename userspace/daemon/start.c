@@ -550,7 +550,7 @@ int lb_start(struct lb_service **ret, const struct lb_config *config,
 	s->workers_count = config->workers ? config->workers : start_count_cores();
 	if (s->workers_count > LB_WORKERS_MAX)
 		s->workers_count = LB_WORKERS_MAX;
-	err = lb_xdp_new(&s->xdp, &s->host);
+	err = lb_xdp_new(&s->xdp);
 	if (!err)
 		err = start_bring_up(&start, opts->listen_fds);
 	/* A worker cuts its flows when it stops. Those of an earlier daemon have to go on. */

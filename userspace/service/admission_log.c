@@ -47,7 +47,7 @@ void lb_admission_log_tick(struct lb_admission_log *l, struct lb_service *servic
 
 	if (!l->next_ns)
 		l->next_ns = now_ns + PERIOD_S * SECOND;
-	/* A reload may hold the service for long, and the thread `host` must not wait for it. */
+	/* A reload may hold the service for long, and this thread must not wait for it. */
 	if (now_ns < l->next_ns || pthread_mutex_trylock(&service->lock))
 		return;
 	l->next_ns = now_ns + PERIOD_S * SECOND;

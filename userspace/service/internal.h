@@ -97,8 +97,7 @@ struct lb_service {
 
 	/* --- the host --- */
 	struct lb_host_watch watch;
-	struct lb_thread host;   /* reads <watch> and renews deadlines; never waits for <lock> */
-	struct lb_thread routes; /* copies routes into maps, which may take seconds */
+	struct lb_thread host; /* reads <watch> for graft and steering; must not wait for seconds */
 
 	/* --- rules --- */
 	/*

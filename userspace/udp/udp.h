@@ -9,7 +9,7 @@
 
 #include "base/fd_budget.h"
 #include "flow/store.h"
-#include "loop/thread.h"
+#include "loop/loop.h"
 #include "udp/table/table.h"
 
 struct lb_steer;
@@ -38,7 +38,7 @@ void lb_udp_drain(struct lb_udp *u);
  * forwards nothing. Main thread, after it has dropped its capabilities. <u> may be NULL. Returns 0
  * or -errno.
  */
-int lb_udp_follow_host(struct lb_udp *u, struct lb_thread *thread);
+int lb_udp_follow_host(struct lb_udp *u);
 /* Closes the listeners, and ends the flows as `drained`. */
 void lb_udp_stop(struct lb_udp *u);
 /* Stops <u> and closes all sockets. Does nothing for NULL inside. */

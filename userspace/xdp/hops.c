@@ -106,7 +106,7 @@ static void hops_list(struct lb_xdp_hops *h)
 	int err;
 
 	/* What waits is older than the list, and the notification that undoes it may be lost. */
-	lb_host_watch_follow(h->reader.watch);
+	lb_host_watch_read(h->reader.watch);
 	h->round++;
 	err = lb_neighbours_list(hops_on_listed, h);
 	if (err)

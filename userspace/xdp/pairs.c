@@ -233,19 +233,13 @@ int lb_xdp_pairs_open(struct lb_xdp_pairs **ret, const struct lb_xdp_pairs_opts 
 	return 0;
 }
 
-void lb_xdp_pairs_stop(struct lb_xdp_pairs *p)
-{
-	if (p->timer.armed)
-		lb_timer_stop(p->opts.loop, &p->timer);
-}
-
 void lb_xdp_pairs_close(struct lb_xdp_pairs **pairs)
 {
 	struct lb_xdp_pairs *p = LB_TAKE_PTR(*pairs);
 
 	if (!p)
 		return;
-	lb_xdp_pairs_stop(p);
+	lb_timer_stop(p->opts.loop, &p->timer);
 	lb_xdp_sample_table_close(&p->samples);
 	free(p);
 }

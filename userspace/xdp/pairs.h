@@ -34,8 +34,6 @@ struct lb_xdp_pairs_opts {
 int lb_xdp_pairs_open(struct lb_xdp_pairs **ret, const struct lb_xdp_pairs_opts *opts);
 /* Does nothing for NULL inside. */
 void lb_xdp_pairs_close(struct lb_xdp_pairs **p);
-/* Leaves the loop. Another thread may then close the pairs. */
-void lb_xdp_pairs_stop(struct lb_xdp_pairs *p);
 /* Takes the list of lb_xdp_ifaces_list(), which stays valid until the next call. */
 void lb_xdp_pairs_follow_ifaces(struct lb_xdp_pairs *p, const struct lb_xdp_interface *list,
 				size_t count);

@@ -1,7 +1,7 @@
 /* SPDX-License-Identifier: MIT */
 /*
- * See xdp.h. The thread may wait seconds for a driver. So it must never hold the lock while it
- * follows the interfaces, and no other thread but the main thread may wait for it.
+ * See xdp.h. The thread `xdp` may wait seconds for a driver. So it must never hold the lock while
+ * it follows the interfaces, and the main thread waits for it only to end it.
  */
 #include "xdp/xdp.h"
 
@@ -39,17 +39,18 @@ struct xdp_parts {
 	struct lb_host_subscriber changes;
 	struct lb_timer renew;
 	struct lb_task publish;
+	struct lb_host_watch neighbours; /* <hops> must read them in step with its lists */
+	struct lb_thread thread;
 
 	/* Under the lock: */
-	bool runs;      /* there is a deadline */
+	bool runs;      /* the thread does, and there is a deadline */
 	bool try_again; /* the pairs that have failed are yet to be told */
 	/* The program's counters, as far as lb_xdp.counts has them. */
 	uint64_t sent[LB_XDP_PAIRS_MAX], passed[LB_XDP_PASS_MAX_], fallbacks;
 };
 
 struct lb_xdp {
-	struct lb_thread *thread;
-	pthread_mutex_t lock;    /* protects the other members, and the deadline */
+	pthread_mutex_t lock;    /* protects all members, and the deadline */
 	struct xdp_parts *parts; /* NULL: nothing is loaded. Only the main thread changes it */
 	char why[256];           /* nothing is loaded, against the configuration; else "" */
 	bool switched_off;
@@ -62,10 +63,8 @@ struct lb_xdp {
 
 static void xdp_set_deadline(struct xdp_parts *p, uint64_t ns)
 {
-	if (p->runs)
-		__atomic_store_n(&lb_xdp_program_shared(p->program)->until_ns,
-				 ns && !p->x->switched_off ? lb_clock_ns() + ns : 0,
-				 __ATOMIC_RELEASE);
+	__atomic_store_n(&lb_xdp_program_shared(p->program)->until_ns,
+			 ns && !p->x->switched_off ? lb_clock_ns() + ns : 0, __ATOMIC_RELEASE);
 }
 
 /* What a counter has gained since *seen. It begins anew when an interface's number is reused. */
@@ -161,9 +160,6 @@ static void xdp_do_try_again(void *arg)
 {
 	struct xdp_parts *p = arg;
 
-	/* The post may have waited in a pause, in which lb_xdp_leave() came. */
-	if (!p->hops)
-		return;
 	lb_xdp_hook_retry(p->hook);
 	if (!xdp_follow(p, 0))
 		xdp_publish(p);
@@ -181,22 +177,16 @@ static void xdp_on_pairs(void *arg)
 	lb_loop_defer(p->loop, &p->publish, xdp_on_publish);
 }
 
-/* Takes all work off the thread. The program forwards for <ns> more. */
+/* Ends the thread. The program forwards for <ns> more. */
 static void xdp_stop(struct xdp_parts *p, uint64_t ns)
 {
-	/* This comes first, so that lb_xdp_switch() posts nothing behind the pause. */
+	if (!p->runs)
+		return;
+	lb_thread_stop(&p->thread);
 	pthread_mutex_lock(&p->x->lock);
-	xdp_set_deadline(p, ns);
 	p->runs = false;
+	xdp_set_deadline(p, ns);
 	pthread_mutex_unlock(&p->x->lock);
-	lb_thread_pause(p->x->thread);
-	if (p->pairs)
-		lb_xdp_pairs_stop(p->pairs);
-	lb_xdp_hops_close(&p->hops);
-	lb_host_unsubscribe(p->host, &p->changes);
-	lb_timer_stop(p->loop, &p->renew);
-	lb_loop_again_cancel(p->loop, &p->publish);
-	lb_thread_resume(p->x->thread);
 }
 
 /* --- load and unload -------------------------------------------------------------------------- */
@@ -207,10 +197,12 @@ static void xdp_parts_free(struct xdp_parts **parts)
 
 	if (!p)
 		return;
-	xdp_stop(p, 0);
+	lb_host_unsubscribe(p->host, &p->changes);
 	lb_gateways_follow_hints(&p->host->gateways, false);
 	lb_xdp_pairs_close(&p->pairs);
+	lb_xdp_hops_close(&p->hops);
 	lb_xdp_ifaces_close(&p->ifaces);
+	lb_loop_free(p->loop);
 	lb_xdp_program_close(&p->program);
 	free(p);
 }
@@ -225,11 +217,14 @@ static int xdp_parts_open(struct xdp_parts *p, struct lb_graft_table *grafts, ch
 	p->changes.fn = xdp_on_changes;
 	lb_timer_init(&p->renew, xdp_on_renew);
 	if (!err)
+		err = lb_loop_new(&p->loop);
+	p->neighbours.loop = p->loop;
+	if (!err)
 		err = lb_host_subscribe(p->host, p->loop, &p->changes);
 	if (!err)
 		err = lb_xdp_ifaces_open(&p->ifaces, p->program, p->hook, grafts);
 	if (!err)
-		err = lb_xdp_hops_open(&p->hops, p->program, p->host->opts.watch);
+		err = lb_xdp_hops_open(&p->hops, p->program, &p->neighbours);
 	if (err)
 		return err;
 	return lb_xdp_pairs_open(&p->pairs, &(struct lb_xdp_pairs_opts){p->program, grafts, p->loop,
@@ -244,7 +239,6 @@ void lb_xdp_load(struct lb_xdp *x, struct lb_graft_table *grafts, struct lb_xdp_
 
 	if (p) {
 		p->x = x;
-		p->loop = x->thread->loop;
 		p->hook = hook;
 		err = xdp_parts_open(p, grafts, detail, sizeof(detail));
 	}
@@ -286,14 +280,16 @@ void lb_xdp_add_udp(struct lb_xdp *x, const struct lb_udp_program *udp)
 /* The deadline comes first, so that no packet takes TC between two daemons. */
 static int xdp_begin(struct xdp_parts *p)
 {
-	lb_thread_pause(p->x->thread);
-	xdp_publish(p);
+	int err;
+
+	lb_timer_start(p->loop, &p->renew, RENEW_MS);
 	pthread_mutex_lock(&p->x->lock);
-	p->runs = true;
+	err = lb_thread_start(&p->thread, p->loop, "xdp");
+	p->runs = !err;
 	xdp_set_deadline(p, LB_XDP_DEADLINE_NS);
 	pthread_mutex_unlock(&p->x->lock);
-	lb_timer_start(p->loop, &p->renew, RENEW_MS);
-	lb_thread_resume(p->x->thread);
+	if (err)
+		return err;
 	return lb_xdp_hook_set(p->hook, LB_XDP_FORWARDING, lb_xdp_program_fd(p->program));
 }
 
@@ -304,6 +300,7 @@ void lb_xdp_start(struct lb_xdp *x)
 
 	if (!x->parts || x->parts->runs)
 		return;
+	xdp_publish(x->parts);
 	err = xdp_begin(x->parts);
 	if (!err)
 		return;
@@ -331,14 +328,13 @@ void lb_xdp_unload(struct lb_xdp *x)
 	pthread_mutex_unlock(&x->lock);
 }
 
-int lb_xdp_new(struct lb_xdp **ret, struct lb_thread *thread)
+int lb_xdp_new(struct lb_xdp **ret)
 {
 	struct lb_xdp *x = calloc(1, sizeof(*x));
 
 	if (!x)
 		return -ENOMEM;
 	pthread_mutex_init(&x->lock, NULL);
-	x->thread = thread;
 	*ret = x;
 	return 0;
 }
@@ -362,11 +358,9 @@ void lb_xdp_adopt_pair(struct lb_xdp *x, const char *in, const char *out)
 
 	if (!x->parts || x->parts->runs)
 		return;
-	lb_thread_pause(x->thread);
 	pair = lb_xdp_view_find_pair(&x->view, in, out);
 	if (pair && pair->state == LB_XDP_PAIR_UNTRIED)
 		lb_xdp_pairs_adopt(x->parts->pairs, pair->in_number, pair->out_number);
-	lb_thread_resume(x->thread);
 }
 
 void lb_xdp_adopt_counts(struct lb_xdp *x, const struct lb_xdp_counts *told)

@@ -15,20 +15,19 @@
 #include "xdp/view.h"
 
 struct lb_graft_table;
-struct lb_thread;
 struct lb_udp_program;
 struct lb_xdp;
 struct lb_xdp_hook;
 
-/* Loads nothing yet. <thread> is the one that reads the host's changes. 0 or -ENOMEM. */
-int lb_xdp_new(struct lb_xdp **ret, struct lb_thread *thread);
+/* Loads nothing yet. 0 or -ENOMEM. */
+int lb_xdp_new(struct lb_xdp **ret);
 /* Unloads too. Does nothing for NULL inside. */
 void lb_xdp_free(struct lb_xdp **x);
 
 /*
  * Loads the program and attaches the hook, which may need the privileges of the start. Changes
  * nothing that a previous daemon still uses. A failure is logged, and leaves the flows at TC.
- * <grafts> and <hook> stay in use until lb_xdp_unload(). The thread must be paused.
+ * <grafts> and <hook> stay in use until lb_xdp_unload().
  */
 void lb_xdp_load(struct lb_xdp *x, struct lb_graft_table *grafts, struct lb_xdp_hook *hook);
 /* In place of lb_xdp_load(): the configuration asks for XDP in vain. Logs <why> if it is new. */

@@ -172,14 +172,8 @@ static int steer_attach(struct lb_steer *s, const struct lb_steer_opts *opts)
 		.attach = steer_attach_one,
 		.explain = steer_explain,
 	};
-	int r;
+	int r = lb_links_open(&s->links, &links);
 
-	s->reader = (struct lb_host_reader){opts->watch,
-					    LB_CHANGE_LINKS | LB_CHANGE_ROUTES | LB_CHANGE_TC,
-					    steer_on_change, .arg = s};
-	r = lb_host_watch_add(&s->reader);
-	if (!r)
-		r = lb_links_open(&s->links, &links);
 	if (!r)
 		r = lb_links_attach(s->links, opts->interfaces, opts->interfaces_count);
 	/* Every packet goes by lo. */
@@ -204,6 +198,27 @@ void lb_steer_follow(struct lb_steer *s)
 		lb_links_each(s->links, steer_check_link, s);
 	s->doubted = false;
 	(void)lb_links_follow(s->links);
+}
+
+int lb_steer_watch(struct lb_steer *s, struct lb_host_watch *watch, char *detail, size_t size)
+{
+	int r;
+
+	s->reader =
+		(struct lb_host_reader){watch, LB_CHANGE_LINKS | LB_CHANGE_ROUTES | LB_CHANGE_TC,
+					steer_on_change, .arg = s};
+	r = lb_host_watch_add(&s->reader);
+	if (r) {
+		lb_host_watch_remove(&s->reader);
+		s->reader.watch = NULL;
+		(void)snprintf(detail, size, "tc_steer cannot be attached: %s", strerror(-r));
+		return r;
+	}
+	/* Filters and interfaces may have changed since the programs were attached. */
+	s->doubted = true;
+	lb_links_note(s->links, &(struct lb_change){.subject = LB_CHANGE_LINKS});
+	lb_steer_follow(s);
+	return 0;
 }
 
 void lb_steer_reclaim(struct lb_steer *s)

@@ -23,8 +23,7 @@ struct lb_steer_opts {
 	const char *instance;        /* NULL: the default */
 	uint16_t port_min, port_max; /* the local ports of the sockets */
 	char *const *interfaces;
-	size_t interfaces_count;     /* 0: every interface with an address or a route */
-	struct lb_host_watch *watch; /* borrowed: notes the work for lb_steer_follow() */
+	size_t interfaces_count; /* 0: every interface with an address or a route */
 };
 
 /* 0, or -errno with the reason in <detail>. */
@@ -41,6 +40,8 @@ bool lb_steer_is_there(const char *instance);
 
 /* Attaches the programs to new interfaces, and where others have removed them. NULL is fine. */
 void lb_steer_follow(struct lb_steer *steer);
+/* Lets <watch> note the work for lb_steer_follow(). 0, or -errno with the reason in <detail>. */
+int lb_steer_watch(struct lb_steer *steer, struct lb_host_watch *watch, char *detail, size_t size);
 /* Attaches our programs again after a takeover has failed. NULL is fine. */
 void lb_steer_reclaim(struct lb_steer *steer);
 

@@ -26,13 +26,18 @@
 #define DEADLINE_MS 5000u
 #define RENEW_MS    1000u
 
-/* The thread `host` uses this. The main thread pauses it to change more than <admit>'s tables. */
+/*
+ * Admission has a thread of its own, because the hook may wait seconds for a driver. The main
+ * thread pauses it to change more than <admit>'s tables.
+ */
 struct lb_admission_service {
 	struct lb_service *s;
 	struct lb_admit *admit;
 	struct lb_own_listeners rules;     /* where the rules listen */
 	struct lb_own_listeners listeners; /* those that are in the kernel's tables */
 	struct lb_admission_log log;
+	struct lb_thread thread;
+	struct lb_host_watch watch;
 	struct lb_timer renew;
 	int logged; /* -errno of the last update of <listeners>, which is in the log; 0: none */
 	bool stale; /* <listeners> are out of date, and the next renewal updates them */
@@ -322,6 +327,14 @@ static void admission_follow_addresses(struct lb_admission_service *a)
 
 /* --- the thread ------------------------------------------------------------------------------- */
 
+static void admission_on_changes(struct lb_host_watch *w)
+{
+	struct lb_admission_service *a = lb_container_of(w, struct lb_admission_service, watch);
+
+	if (lb_admit_follow(a->admit))
+		admission_follow_addresses(a);
+}
+
 static void admission_on_renew(struct lb_timer *t)
 {
 	struct lb_admission_service *a = lb_container_of(t, struct lb_admission_service, renew);
@@ -331,20 +344,25 @@ static void admission_on_renew(struct lb_timer *t)
 	lb_admit_forget(a->admit, now);
 	lb_admit_check(a->admit);
 	lb_admission_log_tick(&a->log, a->s, now);
+	if (a->rules.out_of_memory && !pthread_mutex_trylock(&a->s->lock)) {
+		lb_own_listeners_free(&a->rules);
+		admission_find_rules(a->s, &a->rules);
+		lb_service_let_go(a->s);
+	}
 	if (a->stale)
 		admission_follow_addresses(a);
-	lb_timer_start(a->s->host.loop, t, RENEW_MS);
+	lb_timer_start(a->watch.loop, t, RENEW_MS);
 }
 
 /* Brings the rules' addresses into the kernel. Takes over the addresses that are <coming>. */
 static void admission_update(struct lb_admission_service *a, struct lb_own_listeners coming)
 {
 	admission_find_rules(a->s, &coming);
-	lb_thread_pause(&a->s->host);
+	lb_thread_pause(&a->thread);
 	lb_own_listeners_free(&a->rules);
 	a->rules = coming;
 	admission_follow_addresses(a);
-	lb_thread_resume(&a->s->host);
+	lb_thread_resume(&a->thread);
 }
 
 void lb_admission_expect(struct lb_admission_service *a, const struct lb_addresses *was,
@@ -390,7 +408,7 @@ static int admission_open_kernel(struct lb_admission_service *a, struct lb_servi
 		.mode = modes[s->config->admission],
 		.beside = beside,
 		.hook = s->xdp_hook,
-		.watch = &s->watch,
+		.watch = &a->watch,
 		.forwards_at_xdp = s->config->graft.hook == LB_GRAFT_HOOK_XDP,
 	};
 	const struct lb_config *config = s->config;
@@ -414,83 +432,98 @@ static int admission_open_kernel(struct lb_admission_service *a, struct lb_servi
 	return err == -ENOMEM ? err : 0;
 }
 
+static void admission_free(struct lb_admission_service **pa)
+{
+	LB_AUTO_FREE struct lb_admission_service *a = LB_TAKE_PTR(*pa);
+
+	if (!a)
+		return;
+	lb_admit_close(&a->admit);
+	lb_loop_free(a->watch.loop);
+	lb_own_listeners_free(&a->listeners);
+	lb_own_listeners_free(&a->rules);
+}
+
 static int admission_part_open(struct lb_service *s, struct lb_opening *o)
 {
-	LB_AUTO_FREE struct lb_admission_service *a = NULL;
+	LB_AUTO(admission_free) struct lb_admission_service *a = NULL;
 	int err;
 
 	if (!admission_is_wanted(s))
 		return 0;
 	a = calloc(1, sizeof(*a));
-	err = a ? admission_open_kernel(a, s, o->takeover) : -ENOMEM;
+	err = a ? lb_loop_new(&a->watch.loop) : -ENOMEM;
+	if (!err)
+		err = admission_open_kernel(a, s, o->takeover);
 	if (err)
 		lb_err("admission: %s", strerror(-err));
 	if (err || !a->admit)
 		return err;
 	a->s = s;
+	a->watch.follow = admission_on_changes;
 	for (size_t i = 0; i < s->rules_count; i++)
 		if (s->rules[i].config)
 			lb_admission_add(a, &s->rules[i], s->rules[i].config);
 	admission_update(a, (struct lb_own_listeners){});
 	lb_timer_init(&a->renew, admission_on_renew);
-	lb_timer_start(s->host.loop, &a->renew, 0);
+	lb_timer_start(a->watch.loop, &a->renew, 0);
 	s->admission = LB_TAKE_PTR(a);
 	return 0;
 }
 
-static void admission_part_follow(struct lb_service *s)
+static int admission_part_start(struct lb_service *s)
 {
 	struct lb_admission_service *a = s->admission;
+	int err = a ? lb_thread_start(&a->thread, a->watch.loop, "admission") : 0;
 
-	if (a && a->renew.armed && lb_admit_follow(a->admit))
-		admission_follow_addresses(a);
+	if (err)
+		lb_err("admission: cannot start its thread: %s", strerror(-err));
+	return err;
 }
 
 static void admission_part_reloaded(struct lb_service *s)
 {
-	if (s->admission) {
+	if (s->admission)
 		admission_update(s->admission, (struct lb_own_listeners){});
-	} else if (admission_is_wanted(s)) {
-		lb_thread_pause(&s->host);
-		(void)admission_part_open(s, &(struct lb_opening){});
-		lb_thread_resume(&s->host);
-	}
+	else if (!admission_part_open(s, &(struct lb_opening){}))
+		(void)admission_part_start(s);
 }
 
 static void admission_part_reclaim(struct lb_service *s)
 {
+	if (!s->admission)
+		return;
+	lb_thread_pause(&s->admission->thread);
+	lb_admit_reclaim(s->admission->admit);
+	lb_thread_resume(&s->admission->thread);
+}
+
+static void admission_part_halt(struct lb_service *s)
+{
 	if (s->admission)
-		lb_admit_reclaim(s->admission->admit);
+		lb_thread_stop(&s->admission->thread);
 }
 
 static void admission_part_leave(struct lb_service *s)
 {
-	if (!s->admission)
-		return;
-	lb_timer_stop(s->host.loop, &s->admission->renew);
-	lb_admit_leave_links(s->admission->admit);
+	admission_part_halt(s);
+	lb_admit_leave_links(lb_service_admit(s));
 }
 
 static void admission_part_close(struct lb_service *s)
 {
-	LB_AUTO_FREE struct lb_admission_service *a = LB_TAKE_PTR(s->admission);
-
-	if (!a)
-		return;
-	for (size_t i = 0; i < s->rules_count; i++)
+	for (size_t i = 0; s->admission && i < s->rules_count; i++)
 		s->rules[i].admit = NULL;
-	lb_timer_stop(s->host.loop, &a->renew);
-	lb_admit_close(&a->admit);
-	lb_own_listeners_free(&a->listeners);
-	lb_own_listeners_free(&a->rules);
+	admission_free(&s->admission);
 }
 
 const struct lb_part lb_part_admission = {
 	.open = admission_part_open,
-	.follow = admission_part_follow,
+	.start = admission_part_start,
 	.reloaded = admission_part_reloaded,
 	.reclaim = admission_part_reclaim,
 	.leave = admission_part_leave,
+	.halt = admission_part_halt,
 	.close = admission_part_close,
 };
 

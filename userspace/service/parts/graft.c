@@ -3,6 +3,7 @@
 #include <errno.h>
 #include <string.h>
 
+#include "host/host.h"
 #include "kernel/port_range.h"
 #include "service/graft_ports.h"
 #include "service/parts/part.h"
@@ -145,8 +146,11 @@ static void graft_part_release(struct lb_service *s)
 
 static void graft_part_reclaim(struct lb_service *s)
 {
-	int err = s->grafts ? lb_graft_table_reclaim(s->graft_table) : 0;
+	int err;
 
+	lb_thread_pause(&s->host);
+	err = s->grafts ? lb_graft_table_reclaim(s->graft_table) : 0;
+	lb_thread_resume(&s->host);
 	if (err)
 		lb_warn("graft: the program is not attached everywhere: %s", strerror(-err));
 }
@@ -165,8 +169,13 @@ static void graft_part_serve(struct lb_service *s)
 
 static void graft_part_leave(struct lb_service *s)
 {
-	if (s->grafts)
-		lb_graft_table_leave(s->graft_table);
+	if (!s->grafts)
+		return;
+	lb_thread_pause(&s->host);
+	/* The reader keeps its sockets, because any thread may still ask for neighbours. */
+	lb_graft_table_host(s->graft_table)->reader.subjects = 0;
+	lb_graft_table_leave(s->graft_table);
+	lb_thread_resume(&s->host);
 }
 
 static void graft_part_close(struct lb_service *s)

@@ -1,5 +1,5 @@
 /* SPDX-License-Identifier: MIT */
-/* See part.h. Decides the order of the parts, and runs the two threads that they share. */
+/* See part.h. Decides the order of the parts, and runs the thread `host`. */
 #include "service/parts/part.h"
 
 #include <string.h>
@@ -27,35 +27,28 @@ _Static_assert(sizeof(serving) == sizeof(opening), "each part is in both arrays"
 			err_ = opening[i]->verb ? opening[i]->verb(__VA_ARGS__) : 0; \
 		err_;                                                                \
 	})
-#define FORWARDS(verb, s)                  \
-	for (size_t i = 0; i < PARTS; i++) \
-	serving[i]->verb ? serving[i]->verb(s) : (void)0
-#define BACKWARDS(verb, s)               \
-	for (size_t i = PARTS; i-- > 0;) \
-	serving[i]->verb ? serving[i]->verb(s) : (void)0
+#define CALL(part, verb, s) ((part)->verb ? (part)->verb(s) : (void)0)
 
-/* Graft reads the watch once more, so no other reader may come before it. */
 static void parts_follow(struct lb_host_watch *w)
 {
 	for (size_t i = 0; i < PARTS; i++)
-		if (opening[i]->follow)
-			opening[i]->follow(lb_container_of(w, struct lb_service, watch));
+		CALL(opening[i], follow, lb_container_of(w, struct lb_service, watch));
 }
 
-static int parts_check_threads(int err)
+static int parts_check_thread(int err)
 {
 	if (err)
-		lb_err("cannot start the threads that follow the host: %s", strerror(-err));
+		lb_err("cannot start the thread that follows the host: %s", strerror(-err));
 	return err;
 }
 
 int lb_parts_open(struct lb_service *s, struct lb_opening *o)
 {
-	int err = lb_loop_new(&s->host.loop) ?: lb_loop_new(&s->routes.loop);
+	int err = lb_loop_new(&s->host.loop);
 
 	s->watch.loop = s->host.loop;
 	s->watch.follow = parts_follow;
-	return parts_check_threads(err) ?: TRY_EACH(open, s, o);
+	return parts_check_thread(err) ?: TRY_EACH(open, s, o);
 }
 
 int lb_parts_join(struct lb_service *s)
@@ -65,17 +58,15 @@ int lb_parts_join(struct lb_service *s)
 
 int lb_parts_start(struct lb_service *s)
 {
-	int err = TRY_EACH(start, s);
+	int err = lb_thread_start(&s->host, s->host.loop, "host");
 
-	if (err)
-		return err;
-	err = lb_thread_start(&s->host, s->host.loop, "host");
-	return parts_check_threads(err ?: lb_thread_start(&s->routes, s->routes.loop, "routes"));
+	return parts_check_thread(err) ?: TRY_EACH(start, s);
 }
 
 void lb_parts_serve(struct lb_service *s)
 {
-	FORWARDS(serve, s);
+	for (size_t i = 0; i < PARTS; i++)
+		CALL(serving[i], serve, s);
 }
 
 int lb_parts_prepare(struct lb_service *s, const struct lb_config *fresh)
@@ -85,40 +76,40 @@ int lb_parts_prepare(struct lb_service *s, const struct lb_config *fresh)
 
 void lb_parts_reloaded(struct lb_service *s)
 {
-	FORWARDS(reloaded, s);
+	for (size_t i = 0; i < PARTS; i++)
+		CALL(serving[i], reloaded, s);
 }
 
 void lb_parts_release(struct lb_service *s)
 {
-	BACKWARDS(release, s);
+	for (size_t i = PARTS; i--;)
+		CALL(serving[i], release, s);
 }
 
 void lb_parts_reclaim(struct lb_service *s)
 {
-	lb_thread_pause(&s->host);
-	FORWARDS(reclaim, s);
-	lb_thread_resume(&s->host);
+	for (size_t i = 0; i < PARTS; i++)
+		CALL(serving[i], reclaim, s);
 }
 
 void lb_parts_leave(struct lb_service *s)
 {
-	lb_thread_pause(&s->host);
-	BACKWARDS(leave, s);
-	lb_thread_resume(&s->host);
+	for (size_t i = PARTS; i--;)
+		CALL(serving[i], leave, s);
 }
 
 void lb_parts_halt(struct lb_service *s)
 {
 	lb_thread_stop(&s->host);
-	lb_thread_stop(&s->routes);
-	BACKWARDS(halt, s);
+	for (size_t i = PARTS; i--;)
+		CALL(serving[i], halt, s);
 }
 
 void lb_parts_close(struct lb_service *s)
 {
-	BACKWARDS(close, s);
+	for (size_t i = PARTS; i--;)
+		CALL(serving[i], close, s);
 	lb_loop_free(s->host.loop);
-	lb_loop_free(s->routes.loop);
 }
 
 bool lb_parts_ask_for(const struct lb_config *config, enum lb_carrier_id path)

@@ -3,7 +3,7 @@
  * The parts of a service: mechanisms with programs in the kernel and a life of their own. A new
  * part fills in a struct lb_part, and gets its turn in the two arrays of part.c.
  *
- *   start     open, join, (capabilities are dropped), start, (threads run), serve
+ *   start     open, join, (capabilities are dropped), start, (workers run), serve
  *   reload    prepare, (the rules change), reloaded
  *   takeover  release, then leave; after a failure reclaim and serve
  *   stop      halt, (workers end), close
@@ -26,7 +26,7 @@ struct lb_opening {
 
 /*
  * Any member may be NULL. Those with a result return 0, or -errno after a message. The main thread
- * calls them. It pauses the thread `host` for reclaim and leave.
+ * calls them. A part pauses the thread `host` to change what its follow() uses.
  */
 struct lb_part {
 	int (*open)(struct lb_service *s, struct lb_opening *o);

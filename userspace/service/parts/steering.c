@@ -5,6 +5,7 @@
  */
 #include <errno.h>
 
+#include "base/cleanup.h"
 #include "base/log.h"
 #include "config/sni_routes.h"
 #include "config/source.h"
@@ -42,11 +43,17 @@ static int steering_attach(struct lb_service *s, const struct lb_rule_config *us
 		.port_max = s->last_port,
 		.interfaces = s->config->interfaces,
 		.interfaces_count = s->config->interfaces_count,
-		.watch = &s->watch,
 	};
+	LB_AUTO(lb_steer_close) struct lb_steer *steer = NULL;
 	char text[256];
-	int err = lb_steer_open(&s->steer, &opts, text, sizeof(text));
+	int err = lb_steer_open(&steer, &opts, text, sizeof(text));
 
+	if (!err) {
+		lb_thread_pause(&s->host);
+		err = lb_steer_watch(steer, &s->watch, text, sizeof(text));
+		s->steer = err ? NULL : LB_TAKE_PTR(steer);
+		lb_thread_resume(&s->host);
+	}
 	if (!err) {
 		__atomic_store_n(&s->limits.steer, s->steer, __ATOMIC_RELEASE);
 		lb_info("source: client is in service on %s",
@@ -80,10 +87,7 @@ static int steering_prepare(struct lb_service *s, const struct lb_config *config
 	}
 	if (err || s->steer || (!user && !lb_steer_is_there(s->name)))
 		return err;
-	lb_thread_pause(&s->host);
-	err = steering_attach(s, user);
-	lb_thread_resume(&s->host);
-	return err;
+	return steering_attach(s, user);
 }
 
 static int steering_open(struct lb_service *s, struct lb_opening *o)
@@ -98,7 +102,9 @@ static void steering_follow(struct lb_service *s)
 
 static void steering_reclaim(struct lb_service *s)
 {
+	lb_thread_pause(&s->host);
 	lb_steer_reclaim(s->steer);
+	lb_thread_resume(&s->host);
 }
 
 static void steering_close(struct lb_service *s)

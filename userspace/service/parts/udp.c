@@ -98,7 +98,7 @@ static int udp_part_join(struct lb_service *s)
 
 static int udp_follow_routes(struct lb_service *s)
 {
-	int err = lb_udp_follow_host(lb_service_udp(s), &s->routes);
+	int err = lb_udp_follow_host(lb_service_udp(s));
 
 	if (err)
 		lb_err("udp: cannot follow the routes: %s", strerror(-err));

@@ -19,15 +19,12 @@ static void xdp_explain_no_table(const struct lb_service *s)
 /* Loads or unloads, as the configuration says. Where XDP cannot be used, the log says why. */
 static int xdp_part_join(struct lb_service *s)
 {
-	if (s->config->graft.hook != LB_GRAFT_HOOK_XDP) {
+	if (s->config->graft.hook != LB_GRAFT_HOOK_XDP)
 		lb_xdp_unload(s->xdp);
-	} else if (!s->graft_table) {
+	else if (!s->graft_table)
 		xdp_explain_no_table(s);
-	} else if (!lb_xdp_is_loaded(s->xdp)) {
-		lb_thread_pause(&s->host);
+	else if (!lb_xdp_is_loaded(s->xdp))
 		lb_xdp_load(s->xdp, s->graft_table, s->xdp_hook);
-		lb_thread_resume(&s->host);
-	}
 	if (s->udp_store && s->udp_store->program)
 		lb_xdp_add_udp(s->xdp, s->udp_store->program);
 	return 0;

@@ -1,6 +1,6 @@
 /* SPDX-License-Identifier: MIT */
 /*
- * See nat.h. The main thread opens and closes the path. The thread `routes` keeps the tables in
+ * See nat.h. The main thread opens and closes the path. The thread `nat` keeps the tables in
  * step with addresses and routes while it is open, and ends all leases when the host changes.
  * After a change it asks for the route of each backend, which may take seconds.
  */
@@ -51,7 +51,7 @@ struct lb_nat_service {
 	char obstacle_text[192];
 	uint64_t ports_seen, flows_seen; /* counts at the last warning */
 	uint64_t warned_ms;              /* when that was; 0: never */
-	struct lb_thread *thread;
+	struct lb_thread thread;
 	struct lb_host_subscriber changes;
 	struct lb_timer check, sysctls;
 	bool rerouted; /* routes or addresses have changed since the last check */
@@ -205,7 +205,7 @@ static void nat_on_host_timer(struct lb_timer *t)
 		lb_nat_void_leases(n->nat);
 	n->rerouted = false;
 	pthread_mutex_unlock(&n->lock);
-	lb_timer_start(n->thread->loop, t, CHECK_MS);
+	lb_timer_start(n->thread.loop, t, CHECK_MS);
 }
 
 static void nat_on_sysctls_timer(struct lb_timer *t)
@@ -218,7 +218,7 @@ static void nat_on_sysctls_timer(struct lb_timer *t)
 	else if (n->open)
 		lb_nat_rules_check_obstacles(n->rules);
 	pthread_mutex_unlock(&n->lock);
-	lb_timer_start(n->thread->loop, t, SYSCTLS_MS);
+	lb_timer_start(n->thread.loop, t, SYSCTLS_MS);
 }
 
 static void nat_on_changes(struct lb_host_subscriber *s, unsigned int subjects)
@@ -236,19 +236,19 @@ static void nat_on_changes(struct lb_host_subscriber *s, unsigned int subjects)
 	if (subjects & (LB_CHANGE_IPSEC | LB_CHANGE_NEIGHBOURS))
 		nat_on_host_timer(&n->check);
 	else if (!settles)
-		lb_timer_start(n->thread->loop, &n->check, SETTLE_MS);
+		lb_timer_start(n->thread.loop, &n->check, SETTLE_MS);
 }
 
 static int nat_start(struct lb_nat_service *n)
 {
-	int err;
+	int err = lb_loop_new(&n->thread.loop);
 
-	lb_thread_pause(n->thread);
-	lb_timer_start(n->thread->loop, &n->check, CHECK_MS);
-	lb_timer_start(n->thread->loop, &n->sysctls, SYSCTLS_MS);
-	err = lb_host_subscribe(n->host, n->thread->loop, &n->changes);
-	lb_thread_resume(n->thread);
-	return err;
+	if (err)
+		return err;
+	lb_timer_start(n->thread.loop, &n->check, CHECK_MS);
+	lb_timer_start(n->thread.loop, &n->sysctls, SYSCTLS_MS);
+	err = lb_host_subscribe(n->host, n->thread.loop, &n->changes);
+	return err ? err : lb_thread_start(&n->thread, n->thread.loop, "nat");
 }
 
 /* --- open and close --------------------------------------------------------------------------- */
@@ -328,8 +328,7 @@ void lb_nat_service_release(struct lb_nat_service *n)
 	lb_nat_rules_leave(n->rules);
 }
 
-int lb_nat_service_new(struct lb_nat_service **ret, struct lb_nat_env *env,
-		       struct lb_thread *thread)
+int lb_nat_service_new(struct lb_nat_service **ret, struct lb_nat_env *env)
 {
 	LB_AUTO(lb_nat_service_free) struct lb_nat_service *n = calloc(1, sizeof(*n));
 	int err;
@@ -337,7 +336,6 @@ int lb_nat_service_new(struct lb_nat_service **ret, struct lb_nat_env *env,
 	if (!n)
 		return -ENOMEM;
 	n->env = env;
-	n->thread = thread;
 	n->nat = env->nat;
 	n->host = lb_graft_table_host(env->table);
 	n->changes.fn = nat_on_changes;
@@ -362,11 +360,9 @@ void lb_nat_service_free(struct lb_nat_service **pn)
 	if (!n)
 		return;
 	*pn = NULL;
-	lb_thread_pause(n->thread);
-	lb_timer_stop(n->thread->loop, &n->check);
-	lb_timer_stop(n->thread->loop, &n->sysctls);
+	lb_thread_stop(&n->thread);
 	lb_host_unsubscribe(n->host, &n->changes);
-	lb_thread_resume(n->thread);
+	lb_loop_free(n->thread.loop);
 	if (n->rules)
 		lb_nat_service_release(n);
 	lb_nat_clients_forget(n->env);

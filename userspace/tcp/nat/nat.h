@@ -24,7 +24,6 @@ struct lb_nat_flows;
 struct lb_nat_service;
 struct lb_rule;
 struct lb_rule_config;
-struct lb_thread;
 
 typedef void lb_nat_listener_fn(void *arg, const struct lb_rule *rule, int fd);
 
@@ -57,8 +56,7 @@ struct lb_nat_env {
  * Makes the service for <env>, whose .nat and .flows are open. Returns 0 or -errno. The path stays
  * closed until lb_nat_service_open_path().
  */
-int lb_nat_service_new(struct lb_nat_service **ret, struct lb_nat_env *env,
-		       struct lb_thread *thread);
+int lb_nat_service_new(struct lb_nat_service **ret, struct lb_nat_env *env);
 void lb_nat_service_free(struct lb_nat_service **n);
 
 /*

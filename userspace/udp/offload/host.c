@@ -23,7 +23,7 @@
 struct lb_udp_host {
 	struct lb_udp_program *program;
 	struct lb_host *host;
-	struct lb_thread *thread; /* NULL: none follows yet */
+	struct lb_thread thread;
 	struct lb_host_subscriber changes;
 	struct lb_timer settle, sysctls;
 	struct lb_routes routes; /* as the program has them */
@@ -85,7 +85,7 @@ static void offload_host_on_settle(struct lb_timer *t)
 	if (!h->outdated)
 		return;
 	offload_host_read(h);
-	lb_timer_start(h->thread->loop, t, SETTLE_MS);
+	lb_timer_start(h->thread.loop, t, SETTLE_MS);
 }
 
 static void offload_host_on_change(struct lb_host_subscriber *s, unsigned int subjects)
@@ -107,12 +107,13 @@ static void offload_host_on_sysctls(struct lb_timer *t)
 		offload_host_read(h);
 	else
 		offload_host_read_sysctls(h);
-	lb_timer_start(h->thread->loop, t, SYSCTLS_MS);
+	lb_timer_start(h->thread.loop, t, SYSCTLS_MS);
 }
 
 int lb_udp_host_new(struct lb_udp_host **ret, struct lb_udp_program *program)
 {
-	struct lb_udp_host *h = calloc(1, sizeof(*h));
+	LB_AUTO(lb_udp_host_free) struct lb_udp_host *h = calloc(1, sizeof(*h));
+	int err;
 
 	if (!h)
 		return -ENOMEM;
@@ -121,25 +122,21 @@ int lb_udp_host_new(struct lb_udp_host **ret, struct lb_udp_program *program)
 	h->changes.fn = offload_host_on_change;
 	lb_timer_init(&h->settle, offload_host_on_settle);
 	lb_timer_init(&h->sysctls, offload_host_on_sysctls);
-	*ret = h;
-	return 0;
+	err = lb_loop_new(&h->thread.loop);
+	if (!err)
+		err = lb_host_subscribe(h->host, h->thread.loop, &h->changes);
+	if (!err)
+		*ret = LB_TAKE_PTR(h);
+	return err;
 }
 
-int lb_udp_host_follow(struct lb_udp_host *h, struct lb_thread *thread)
+int lb_udp_host_follow(struct lb_udp_host *h)
 {
-	int err;
-
-	if (h->thread)
+	if (h->thread.runs)
 		return 0;
-	lb_thread_pause(thread);
-	err = lb_host_subscribe(h->host, thread->loop, &h->changes);
-	if (!err) {
-		h->thread = thread;
-		offload_host_read(h);
-		lb_timer_start(thread->loop, &h->sysctls, SYSCTLS_MS);
-	}
-	lb_thread_resume(thread);
-	return err;
+	offload_host_read(h);
+	lb_timer_start(h->thread.loop, &h->sysctls, SYSCTLS_MS);
+	return lb_thread_start(&h->thread, h->thread.loop, "udp-routes");
 }
 
 bool lb_udp_host_forwards(const struct lb_udp_host *h)
@@ -153,13 +150,9 @@ void lb_udp_host_free(struct lb_udp_host **ph)
 
 	if (!h)
 		return;
-	if (h->thread) {
-		lb_thread_pause(h->thread);
-		lb_timer_stop(h->thread->loop, &h->sysctls);
-		lb_timer_stop(h->thread->loop, &h->settle);
-		lb_host_unsubscribe(h->host, &h->changes);
-		lb_thread_resume(h->thread);
-	}
+	lb_thread_stop(&h->thread);
+	lb_host_unsubscribe(h->host, &h->changes);
+	lb_loop_free(h->thread.loop);
 	lb_routes_free(&h->routes);
 	free(h);
 }

@@ -1,21 +1,20 @@
 /* SPDX-License-Identifier: MIT */
 /*
  * Keeps tc_udp's routes, and the sysctls that it imitates, up to date. Reading all routes may take
- * long, so the thread `routes` does it.
+ * long, so the thread `udp-routes` does it.
  */
 #ifndef LB_UDP_OFFLOAD_HOST_H
 #define LB_UDP_OFFLOAD_HOST_H
 
 #include <stdbool.h>
 
-struct lb_thread;
 struct lb_udp_host;
 struct lb_udp_program;
 
 /* Returns 0 or -errno. */
 int lb_udp_host_new(struct lb_udp_host **ret, struct lb_udp_program *program);
-/* Fills the program's tables, and lets <thread> follow. 0 or -errno. No worker may (Landlock). */
-int lb_udp_host_follow(struct lb_udp_host *h, struct lb_thread *thread);
+/* Fills the program's tables, and starts the thread. 0 or -errno. No worker may (Landlock). */
+int lb_udp_host_follow(struct lb_udp_host *h);
 /* Whether this host routes packets of others, so that it may masquerade them. Any thread. */
 bool lb_udp_host_forwards(const struct lb_udp_host *h);
 /* In the main thread, or while that waits for the caller. Does nothing for NULL inside. */

@@ -435,9 +435,9 @@ int lb_udp_offload_new(struct lb_udp *u)
 	return lb_udp_host_new(&o->host, o->program);
 }
 
-int lb_udp_follow_host(struct lb_udp *u, struct lb_thread *thread)
+int lb_udp_follow_host(struct lb_udp *u)
 {
-	return u && u->offload ? lb_udp_host_follow(u->offload->host, thread) : 0;
+	return u && u->offload ? lb_udp_host_follow(u->offload->host) : 0;
 }
 
 static int offload_enter_loop(struct lb_udp_offload *o)
