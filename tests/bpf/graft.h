@@ -232,13 +232,19 @@ static inline bool die_with_a_graft(void)
 	return die_with_a_graft_at(false);
 }
 
+static inline struct lb_changes follow_once(struct lb_graft_table *t)
+{
+	lb_host_watch_read(&host_watch);
+	return lb_graft_table_follow(t);
+}
+
 /* Handles notifications until none come for 100 ms. Returns their subjects. */
 static inline unsigned int follow(struct lb_graft_table *t)
 {
 	unsigned int subjects = 0;
 
 	while (sandbox_readable(host_watch.fd, 100))
-		subjects |= lb_graft_table_follow(t).subjects;
+		subjects |= follow_once(t).subjects;
 	return subjects;
 }
 
@@ -252,7 +258,7 @@ static inline void follow_a_second(struct lb_graft_table *t)
 
 	while (lb_clock_ms() < end)
 		if (sandbox_readable(host_watch.fd, 100))
-			lb_graft_table_follow(t);
+			follow_once(t);
 }
 
 static inline void expect_attached(struct lb_graft_table *t, const char *list)

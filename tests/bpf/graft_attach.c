@@ -346,7 +346,7 @@ static struct lb_scope scope_of(struct lb_graft_table *t, const char *command)
 	follow(t);
 	run(command);
 	assert_true(sandbox_readable(host_watch.fd, 1000));
-	changes = lb_graft_table_follow(t);
+	changes = follow_once(t);
 	assert_true(changes.subjects & LB_CHANGE_ROUTING);
 	return changes.scope;
 }

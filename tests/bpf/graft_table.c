@@ -545,7 +545,7 @@ static bool works_after_drop(void)
 	lb_graft_table_remove(t, &tuple, 1);
 	tuple = tuple4("127.0.0.1", "127.0.0.1", 1, 2);
 	good = good && !lb_graft_table_route(t, &tuple, &route);
-	lb_graft_table_follow(t);
+	follow_once(t);
 	lb_graft_table_close(t, false);
 	return good && !exists(PINS) && programs_at_lo() == 0;
 }

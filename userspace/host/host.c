@@ -48,7 +48,6 @@ struct lb_changes lb_host_follow(struct lb_host *h)
 	struct lb_changes changes;
 	int err;
 
-	lb_host_watch_read(h->opts.watch);
 	if (lb_offloads_follow(h->offloads, h->changes.subjects & LB_CHANGE_LINKS, lb_clock_ms()))
 		lb_changes_add(&h->changes, LB_CHANGE_LINKS, &(struct lb_scope){});
 	(void)lb_links_follow(h->links);
@@ -82,7 +81,8 @@ static void host_on_wakeup(struct lb_watch *w, uint32_t events)
 
 int lb_host_subscribe(struct lb_host *h, struct lb_loop *loop, struct lb_host_subscriber *s)
 {
-	int fd = eventfd(0, EFD_CLOEXEC | EFD_NONBLOCK);
+	/* Changes may be left from an earlier subscription. */
+	int fd = eventfd(s->pending.subjects != 0, EFD_CLOEXEC | EFD_NONBLOCK);
 	int err = fd < 0 ? -errno : lb_watch_add(loop, &s->wakeup, fd, EPOLLIN, host_on_wakeup);
 
 	if (err) {

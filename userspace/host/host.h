@@ -47,7 +47,7 @@ int lb_host_open(struct lb_host **ret, const struct lb_host_opts *opts);
 void lb_host_close(struct lb_host **h, bool keep);
 
 /*
- * Reads the pending changes, brings interfaces, gateways and IPsec policies up to date, and then
+ * After lb_host_watch_read(): brings interfaces, gateways and IPsec policies up to date, and then
  * wakes the subscribers. Of neighbours, only gateways that fail or come back count as a change.
  * Call it at least once a second.
  */

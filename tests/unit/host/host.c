@@ -25,6 +25,7 @@ static void on_changes(struct lb_host_subscriber *s, unsigned int subjects)
 static unsigned int subjects_of(struct lb_host *host, const char *command)
 {
 	sandbox_run(command);
+	lb_host_watch_read(host->opts.watch);
 	return lb_host_follow(host).subjects;
 }
 

@@ -32,8 +32,8 @@ bool lb_graft_tcx_has(struct lb_graft_tcx *x, uint32_t ifindex);
  * -EOPNOTSUPP: this kernel has no tcx; -errno.
  *
  * When *lasting becomes false, the link ends with the daemon although the tables stay. That is so
- * when the pins' file system ends with the daemon, and in workers, which may make no pins
- * (landlock.h). The next call from the main thread then makes the missing pin.
+ * when the pins' file system ends with the daemon, or when the pin cannot be made. The next call
+ * then tries again.
  */
 int lb_graft_tcx_attach(struct lb_graft_tcx *x, uint32_t ifindex, int prog_fd, bool *lasting);
 void lb_graft_tcx_detach(struct lb_graft_tcx *x, uint32_t ifindex);

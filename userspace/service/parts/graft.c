@@ -109,7 +109,7 @@ static int graft_part_open(struct lb_service *s, struct lb_opening *o)
 static void graft_part_follow(struct lb_service *s)
 {
 	if (s->grafts && !s->released)
-		(void)lb_graft_table_follow(s->graft_table);
+		s->grafts->last_changes = lb_graft_table_follow(s->graft_table);
 }
 
 static void graft_part_lend(struct lb_worker *w, uint32_t index, void *arg)
@@ -162,8 +162,10 @@ static void graft_part_serve(struct lb_service *s)
 		return;
 	lb_thread_pause(&s->host);
 	s->released = false;
-	if (s->grafts)
+	if (s->grafts) {
+		lb_host_watch_follow(&s->watch);
 		graft_part_move(s, false);
+	}
 	lb_thread_resume(&s->host);
 }
 

@@ -48,7 +48,11 @@ int lb_parts_open(struct lb_service *s, struct lb_opening *o)
 
 	s->watch.loop = s->host.loop;
 	s->watch.follow = parts_follow;
-	return parts_check_thread(err) ?: TRY_EACH(open, s, o);
+	err = parts_check_thread(err) ?: TRY_EACH(open, s, o);
+	/* The flow table must not take our own filters for a change. */
+	if (!err && s->grafts)
+		lb_host_watch_follow(&s->watch);
+	return err;
 }
 
 int lb_parts_join(struct lb_service *s)

@@ -74,6 +74,8 @@ struct lb_grafts {
 	uint64_t kept;              /* atomic: flows without a session */
 	uint64_t kept_of_nat;       /* atomic: those of <kept> that began on the path `nat` */
 	struct lb_flows_away *away; /* flows that another daemon has; the flow table makes it */
+	/* The last result of lb_graft_table_follow(), for a flow table that starts. */
+	struct lb_changes last_changes;
 };
 
 /* Prepares the entries of <table>. Those that are free by their stage can be taken. 0 or -errno. */

@@ -222,8 +222,8 @@ void lb_flow_table_init_sweep(struct lb_flow_table *ft)
 
 int lb_flow_table_start_sweep(struct lb_flow_table *ft)
 {
-	/* No other thread follows the host while the flow table starts. */
-	struct lb_changes missed = lb_graft_table_follow(ft->grafts->table);
+	/* The main thread has just followed the host, and no thread does so now. */
+	struct lb_changes missed = ft->grafts->last_changes;
 	int err = lb_host_subscribe(lb_graft_table_host(ft->grafts->table), ft->loop, &ft->changes);
 
 	if (err)

@@ -319,11 +319,6 @@ static inline void tell_of(unsigned int subjects)
 	fx.changes->fn(fx.changes, subjects);
 }
 
-struct lb_changes lb_graft_table_follow(struct lb_graft_table *t)
-{
-	return (struct lb_changes){};
-}
-
 int lb_graft_table_route(struct lb_graft_table *t, const struct lb_tuple *tuple,
 			 struct lb_route *ret)
 {
