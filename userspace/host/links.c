@@ -66,6 +66,11 @@ static struct lb_link *links_find(struct lb_links *l, uint32_t ifindex)
 	return NULL;
 }
 
+static bool links_is_sure(const struct lb_link *link)
+{
+	return link && link->attached && !link->doubted;
+}
+
 static void links_add(struct lb_links *l, const struct lb_link *link)
 {
 	struct lb_link *old = links_find(l, link->ifindex);
@@ -84,7 +89,7 @@ static void links_on_gone(struct lb_links *l, uint32_t ifindex)
 
 	if (!link)
 		return;
-	if (link->attached)
+	if (links_is_sure(link))
 		lb_info("%s: interface %s is gone", l->opts.what, link->name);
 	pthread_mutex_lock(&l->lock);
 	*link = l->links[--l->count];
@@ -132,7 +137,7 @@ static bool links_is_wanted(struct lb_links *l, size_t seen, const struct lb_net
 	for (size_t n = 0; n < seen; n++)
 		if (l->seen[n].ifindex == i->lower)
 			return links_is_selected(l, &l->seen[n]) ||
-			       lb_links_is_attached(l, i->lower);
+			       links_is_sure(links_find(l, i->lower));
 	return false;
 }
 
@@ -176,7 +181,7 @@ static void links_add_routed(struct lb_links *l, size_t seen)
 	l->routes_ms = lb_clock_ms();
 	for (struct lb_netlink_iface *i = l->seen; u.all && i < l->seen + seen; i++)
 		if ((i->framed || l->opts.unframed) && !i->addressed && !i->loopback &&
-		    !lb_links_is_attached(l, i->ifindex))
+		    !links_is_sure(links_find(l, i->ifindex)))
 			u.all[u.count++] = i;
 	/* A dump that changes interrupt is good enough, because their notifications follow. */
 	for (size_t i = 0; i < LB_ARRAY_SIZE(families) && u.count; i++) {
@@ -213,7 +218,7 @@ static int links_attach_one(struct lb_links *l, const struct lb_netlink_iface *i
 	bool fresh = false;
 	int r;
 
-	if (old && old->attached && !strcmp(old->name, i->name)) {
+	if (links_is_sure(old) && !strcmp(old->name, i->name)) {
 		pthread_mutex_lock(&l->lock);
 		old->mtu = i->mtu;
 		pthread_mutex_unlock(&l->lock);
@@ -226,6 +231,11 @@ static int links_attach_one(struct lb_links *l, const struct lb_netlink_iface *i
 	if (!wanted && !first && !old)
 		return 0;
 	r = l->opts.attach(l->opts.arg, i, wanted, &fresh);
+	if (r && old && old->doubted) {
+		pthread_mutex_lock(&l->lock);
+		old->attached = false;
+		pthread_mutex_unlock(&l->lock);
+	}
 	if (r == LB_LINKS_NOT_THERE)
 		return 0;
 	if (r == -ENODEV)
@@ -299,7 +309,7 @@ int lb_links_attach(struct lb_links *l, char *const *interfaces, size_t count)
 static void links_doubt_all(struct lb_links *l)
 {
 	for (size_t i = 0; i < l->count; i++)
-		l->links[i].attached = false;
+		l->links[i].doubted = true;
 }
 
 int lb_links_attach_again(struct lb_links *l)
@@ -311,7 +321,7 @@ int lb_links_attach_again(struct lb_links *l)
 void lb_links_each(struct lb_links *l, void (*fn)(void *arg, struct lb_link *link), void *arg)
 {
 	for (size_t i = 0; i < l->count; i++)
-		if (l->links[i].attached)
+		if (links_is_sure(&l->links[i]))
 			fn(arg, &l->links[i]);
 }
 

@@ -38,6 +38,7 @@ struct lb_link {
 	uint32_t ifindex;
 	uint32_t mtu;
 	bool attached;
+	bool doubted;    /* it is to be attached again; other threads go by <attached> meanwhile */
 	bool complained; /* the log already says why it is not attached */
 	/*
 	 * For the program's owner, 0 at first; only the thread that calls lb_links_follow() uses
