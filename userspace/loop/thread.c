@@ -22,6 +22,8 @@ static void *thread_run(void *arg)
 	}
 	if (err)
 		lb_err("%s: the event loop failed: %s", t->name, strerror(-err));
+	t->ended = true;
+	lb_complete(&t->paused); /* a pause may be waiting already */
 	return NULL;
 }
 
@@ -30,6 +32,7 @@ int lb_thread_start(struct lb_thread *t, struct lb_loop *loop, const char *name)
 	int err;
 
 	t->loop = loop;
+	t->ended = false;
 	t->pauses = 0;
 	t->paused = LB_COMPLETION_INIT;
 	t->resumed = LB_COMPLETION_INIT;
@@ -55,7 +58,7 @@ void lb_thread_stop(struct lb_thread *t)
 
 void lb_thread_pause(struct lb_thread *t)
 {
-	if (!t->runs || t->depth++)
+	if (!t->runs || t->depth++ || t->ended)
 		return;
 	lb_loop_stop(t->loop);
 	lb_completion_wait(&t->paused, ++t->pauses);

@@ -17,6 +17,7 @@ struct lb_thread {
 	char name[16];
 	pthread_t id;
 	_Atomic unsigned int depth; /* calls of lb_thread_pause() that are yet to be undone */
+	_Atomic bool ended;
 	uint64_t pauses;
 	struct lb_completion paused, resumed;
 };
