@@ -28,7 +28,6 @@
 #include "base/addr.h"
 #include "base/cleanup.h"
 #include "base/clock.h"
-#include "kernel/libbpf_log.h"
 #include "kernel/note.h"
 #include "kernel/object.h"
 #include "selftest.skel.h"
@@ -454,7 +453,6 @@ int lb_selftest_run(unsigned int deadline_ms, enum lb_selftest_sabotage sabotage
 	};
 	int r;
 
-	lb_libbpf_log_start();
 	*ret = (struct lb_selftest){};
 	r = selftest_run_steps(&t);
 	selftest_run_fini(&t);
