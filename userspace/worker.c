@@ -277,7 +277,7 @@ static void worker_on_stalled_look(struct lb_timer *t)
 static void worker_leave_files(const struct lb_worker *w)
 {
 #ifndef __SANITIZE_ADDRESS__ /* AddressSanitizer reads the program's file for its reports */
-	int err = lb_landlock_no_files(w->opts.tidied_fd);
+	int err = lb_landlock_no_files();
 
 	if (err && !w->opts.index)
 		lb_info("workers could open files, keys too: Landlock: %s", strerror(-err));

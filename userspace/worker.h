@@ -24,9 +24,7 @@ struct lb_worker_opts {
 	bool grafts_shared;       /* the previous daemon still runs, and owns some grafted flows */
 	enum lb_why graft_why;
 	struct lb_nat_flows *nat_flows; /* NULL: the path `nat` is not in service */
-	/* directory of BPF pins in which the worker removes old pins; -1: none */
-	int tidied_fd;
-	struct lb_port_pool *ports; /* local ports for connections to backends */
+	struct lb_port_pool *ports;     /* local ports for connections to backends */
 	struct lb_flow_limits *limits;
 	enum lb_log_format log_format; /* format of the access log */
 	/*

@@ -1,9 +1,5 @@
 /* SPDX-License-Identifier: MIT */
 /* graft_foreign, graft_unload: tables of another version, and the removal of all tables. */
-#include <pthread.h>
-#include <sys/prctl.h>
-
-#include "base/landlock.h"
 #include "graft.h"
 
 /* --- another version -------------------------------------------------------------------------- */
@@ -113,45 +109,6 @@ static void tables_of_another_version_go_after_a_quiet_quarter_of_an_hour(void *
 	expect_nothing_left();
 }
 
-/*
- * Checks the tables in a thread without access to files, like the worker that has the flow table.
- */
-static void *look_after_a_quiet_quarter_of_an_hour(void *arg)
-{
-	static int taken;
-	uint64_t now = lb_clock_ms();
-	struct lb_graft_table *t = arg;
-
-	taken = lb_landlock_no_files(lb_graft_table_pins_fd(t, false));
-	for (unsigned int i = 0; i <= 16; i++)
-		lb_graft_foreign_check(t, now += MINUTE);
-	return &taken;
-}
-
-static void a_worker_that_can_open_no_file_removes_them_all_the_same(void **state)
-{
-	struct lb_graft_table_report report;
-	struct lb_graft_table *t;
-	pthread_t thread;
-	void *taken;
-
-	sandbox_required();
-	leave_foreign_tables();
-	t = open_as(&opts, &report);
-	assert_int_equal(lb_graft_table_attach(t, NULL, 0), 0);
-	assert_int_equal(prctl(PR_SET_NO_NEW_PRIVS, 1, 0, 0, 0), 0);
-	assert_int_equal(pthread_create(&thread, NULL, look_after_a_quiet_quarter_of_an_hour, t),
-			 0);
-	pthread_join(thread, &taken);
-	if (*(int *)taken)
-		print_message("no Landlock here: %s\n", strerror(-*(int *)taken));
-	assert_false(exists(PINS "/abi77"));
-	assert_int_equal(filters("lo").ours, 1);
-	assert_true(exists(PINS "/lb_graft_meta"));
-	lb_graft_table_close(t, false);
-	expect_nothing_left();
-}
-
 static void while_tables_wait_the_descriptor_asks_to_be_followed(void **state)
 {
 	struct lb_graft_table_report report;
@@ -199,7 +156,6 @@ int main(void)
 		cmocka_unit_test(tables_of_another_version_are_set_aside_and_go_on),
 		cmocka_unit_test(a_version_that_comes_back_finds_its_own_tables),
 		cmocka_unit_test(tables_of_another_version_go_after_a_quiet_quarter_of_an_hour),
-		cmocka_unit_test(a_worker_that_can_open_no_file_removes_them_all_the_same),
 		cmocka_unit_test(while_tables_wait_the_descriptor_asks_to_be_followed),
 		cmocka_unit_test(unload_leaves_nothing_of_any_version),
 		cmocka_unit_test(unload_touches_no_planted_pin),

@@ -29,29 +29,12 @@ static uint64_t landlock_rights(void)
 	return version >= TRUNCATE_VERSION ? ALL_FILES | TRUNCATE : ALL_FILES;
 }
 
-/*
- * Allows to list and remove beneath <dir_fd>. A failure is ignored: then these are denied like
- * everything else.
- */
-static void landlock_allow_tidying(int ruleset, int dir_fd)
-{
-	const struct landlock_path_beneath_attr rule = {
-		.allowed_access = LANDLOCK_ACCESS_FS_READ_DIR | LANDLOCK_ACCESS_FS_REMOVE_DIR |
-				  LANDLOCK_ACCESS_FS_REMOVE_FILE,
-		.parent_fd = dir_fd,
-	};
-
-	(void)syscall(SYS_landlock_add_rule, ruleset, LANDLOCK_RULE_PATH_BENEATH, &rule, 0);
-}
-
-int lb_landlock_no_files(int dir_fd)
+int lb_landlock_no_files(void)
 {
 	const struct landlock_ruleset_attr attr = {.handled_access_fs = landlock_rights()};
 	LB_AUTO_CLOSE int ruleset =
 		(int)syscall(SYS_landlock_create_ruleset, &attr, sizeof(attr.handled_access_fs), 0);
 
-	if (ruleset >= 0 && dir_fd >= 0)
-		landlock_allow_tidying(ruleset, dir_fd);
 	/* Landlock denies every access that no rule allows. */
 	if (ruleset < 0 || syscall(SYS_landlock_restrict_self, ruleset, 0))
 		return -errno;

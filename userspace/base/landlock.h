@@ -11,10 +11,9 @@
 /*
  * From now on the calling thread, and threads that it starts, can open no file for reading, writing
  * or executing, list no directory, and create or remove no file or directory (EACCES). Descriptors
- * that are open already keep working. Beneath directory <dir_fd> (-1: none) the threads may still
- * list directories, and remove files and directories. Needs no_new_privs. 0 or -errno: -ENOSYS or
- * -EOPNOTSUPP without Landlock, -EPERM where a container forbids it.
+ * that are open already keep working. Needs no_new_privs. 0 or -errno: -ENOSYS or -EOPNOTSUPP
+ * without Landlock, -EPERM where a container forbids it.
  */
-int lb_landlock_no_files(int dir_fd);
+int lb_landlock_no_files(void);
 
 #endif

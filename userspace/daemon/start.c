@@ -156,10 +156,6 @@ static int start_build_workers(struct start *start)
 			.grafts = s->grafts,
 			.grafts_shared = start->takeover,
 			.graft_why = s->graft_report.why,
-			/* Worker 0 keeps the table of grafted flows, and removes old pins of it. */
-			.tidied_fd = i || !s->graft_table
-					     ? -1
-					     : lb_graft_table_pins_fd(s->graft_table, false),
 			.nat_flows = i ? NULL : s->nat.flows,
 			.ports = s->ports,
 			.limits = &s->limits,

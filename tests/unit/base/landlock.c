@@ -42,7 +42,7 @@ static void *look(void *arg)
 	char c, other[80];
 
 	snprintf(other, sizeof(other), "%s.new", s->name);
-	s->taken = lb_landlock_no_files(-1);
+	s->taken = lb_landlock_no_files();
 	s->read = error_of(open(s->name, O_RDONLY | O_CLOEXEC));
 	s->write = error_of(open(s->name, O_WRONLY | O_CLOEXEC));
 	s->list = error_of(open("/", O_RDONLY | O_DIRECTORY | O_CLOEXEC));
@@ -51,55 +51,6 @@ static void *look(void *arg)
 	s->truncate = truncate(s->name, 1) ? errno : 0;
 	s->old = pread(s->fd, &c, 1, 0);
 	return NULL;
-}
-
-/* A directory with a file, and the results of calls on them: 0 or an errno. */
-struct tidied {
-	char folder[64];
-	int fd, taken;
-	int list, remove, make, read, elsewhere, gone;
-};
-
-static void *tidy(void *arg)
-{
-	struct tidied *t = arg;
-
-	t->taken = lb_landlock_no_files(t->fd);
-	t->list = error_of(openat(t->fd, ".", O_RDONLY | O_DIRECTORY | O_CLOEXEC));
-	t->read = error_of(openat(t->fd, "file", O_RDONLY | O_CLOEXEC));
-	t->make = mkdirat(t->fd, "new", 0700) ? errno : 0;
-	t->remove = unlinkat(t->fd, "file", 0) ? errno : 0;
-	t->gone = unlinkat(t->fd, "below", AT_REMOVEDIR) ? errno : 0;
-	t->elsewhere = error_of(open("/tmp", O_RDONLY | O_DIRECTORY | O_CLOEXEC));
-	return NULL;
-}
-
-static void one_directory_can_still_be_tidied(void **state)
-{
-	struct tidied t = {.folder = "/tmp/lb-landlock-XXXXXX"};
-	pthread_t thread;
-
-	assert_non_null(mkdtemp(t.folder));
-	t.fd = open(t.folder, O_RDONLY | O_DIRECTORY | O_CLOEXEC);
-	assert_int_equal(mkdirat(t.fd, "below", 0700), 0);
-	assert_int_equal(error_of(openat(t.fd, "file", O_CREAT | O_WRONLY | O_CLOEXEC, 0600)), 0);
-	assert_int_equal(prctl(PR_SET_NO_NEW_PRIVS, 1, 0, 0, 0), 0);
-	assert_int_equal(pthread_create(&thread, NULL, tidy, &t), 0);
-	pthread_join(thread, NULL);
-
-	unlinkat(t.fd, "new", AT_REMOVEDIR);
-	close(t.fd);
-	assert_int_equal(rmdir(t.folder), 0);
-	if (t.taken) {
-		print_message("no Landlock here: %s\n", strerror(-t.taken));
-		skip();
-	}
-	assert_int_equal(t.list, 0);
-	assert_int_equal(t.remove, 0);
-	assert_int_equal(t.gone, 0);
-	assert_int_equal(t.read, EACCES);
-	assert_int_equal(t.make, EACCES);
-	assert_int_equal(t.elsewhere, EACCES);
 }
 
 static void no_file_opens_for_that_thread_alone(void **state)
@@ -137,7 +88,6 @@ int main(void)
 {
 	const struct CMUnitTest tests[] = {
 		cmocka_unit_test(no_file_opens_for_that_thread_alone),
-		cmocka_unit_test(one_directory_can_still_be_tidied),
 	};
 
 	return cmocka_run_group_tests(tests, NULL, NULL);
