@@ -27,8 +27,8 @@ static void the_state_passes_through_two_daemons_and_counts_once(void **state)
 	LB_AUTO(lb_xdp_report_free) struct lb_xdp_report *r = NULL;
 	json_t *j;
 
-	assert_int_equal(lb_xdp_new(&second, NULL), 0);
-	assert_int_equal(lb_xdp_new(&third, NULL), 0);
+	assert_int_equal(lb_xdp_new(&second), 0);
+	assert_int_equal(lb_xdp_new(&third), 0);
 	tell(second, "{\"off\":true,\"counts\":{\"sent\":[[\"a\",\"b\",5]]}}", false);
 	tell(second,
 	     "{\"counts\":{\"sent\":[[\"a\",\"b\",7]],\"fallbacks\":1,"
@@ -50,7 +50,7 @@ static void a_missing_or_wrong_state_changes_nothing(void **state)
 	LB_AUTO(lb_xdp_free) struct lb_xdp *x = NULL;
 	LB_AUTO(lb_xdp_report_free) struct lb_xdp_report *r = NULL;
 
-	assert_int_equal(lb_xdp_new(&x, NULL), 0);
+	assert_int_equal(lb_xdp_new(&x), 0);
 	lb_takeover_xdp_read(x, NULL, false);
 	tell(x, "[1]", false);
 	tell(x,
