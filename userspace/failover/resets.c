@@ -46,6 +46,24 @@ static bool resets_has_established(const struct lb_nat_backend *nat)
 			      __atomic_load_n(&nat->half, __ATOMIC_RELAXED);
 }
 
+/*
+ * Between two slices, the flow table may take a new connection from the program at an entry that
+ * the visit has passed. So the visit is repeated if the program has fewer connections afterwards.
+ */
+static void resets_visit(const struct lb_resets *r, const struct lb_backend *b,
+			 struct lb_flows which, enum lb_reason reason)
+{
+	const struct lb_nat_backend *nat;
+	uint32_t before;
+
+	do {
+		nat = resets_late_entry(b);
+		before = nat ? __atomic_load_n(&nat->flows, __ATOMIC_RELAXED) : 0;
+		lb_flows_visit(r->stores, LB_FLOW_CUTTER(which, reason));
+	} while (nat && __atomic_load_n(&nat->out, __ATOMIC_RELAXED) &&
+		 __atomic_load_n(&nat->flows, __ATOMIC_RELAXED) < before);
+}
+
 static void resets_late_free(struct late *l)
 {
 	lb_timer_stop(l->resets->loop, &l->look);
@@ -68,7 +86,7 @@ static void resets_on_look(struct lb_timer *t)
 		lb_timer_start(r->loop, t, LOOK_MS);
 		return;
 	}
-	lb_flows_visit(r->stores, LB_FLOW_CUTTER(LB_FLOWS_OF_BACKEND(l->backend->id), l->reason));
+	resets_visit(r, l->backend, LB_FLOWS_OF_BACKEND(l->backend->id), l->reason);
 	l->pause_ms = MIN(l->pause_ms * 2, PAUSE_MAX_MS);
 	lb_timer_start(r->loop, t, l->pause_ms);
 }
@@ -101,10 +119,10 @@ void lb_resets_cut(struct lb_resets *resets, struct lb_backend *b, bool connecti
 	struct late *l;
 
 	which.connecting = connecting;
-	lb_flows_visit(resets->stores, LB_FLOW_CUTTER(which, reason));
+	resets_visit(resets, b, which, reason);
 	/* Handshakes may have ended meanwhile. New clients are admitted before the first look. */
 	if (resets_has_established(resets_late_entry(b)))
-		lb_flows_visit(resets->stores, LB_FLOW_CUTTER(which, reason));
+		resets_visit(resets, b, which, reason);
 	if (!resets_late_entry(b))
 		return;
 	l = resets_late_of(resets, b);
