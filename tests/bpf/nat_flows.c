@@ -4,6 +4,7 @@
 
 #include "backend/source/ports.h"
 #include "balance/select.h"
+#include "base/hash.h"
 #include "tc_nat.h"
 #include "tcp/table/table.h"
 
@@ -77,7 +78,7 @@ static int daemon_start(void **state)
 		.config = &daemon_.config, .id = 7, .index = RULE, .pool = &daemon_.pool};
 	assert_int_equal(lb_select_new(&LISTEN_RULE->select, &daemon_.pool, 0), 0);
 	rule_open(false);
-	lb_nat_rule(nat, RULE)->name_hash = lb_flow_table_hash("web");
+	lb_nat_rule(nat, RULE)->name_hash = lb_hash_name("web");
 	assert_int_equal(lb_nat_set_picks(nat, RULE, &(uint32_t){0}, 1), 0);
 	assert_int_equal(lb_port_pool_new(&daemon_.ports), 0);
 	assert_int_equal(lb_grafts_new(&daemon_.grafts, table, &config), 0);

@@ -17,6 +17,7 @@
 #include <string.h>
 
 #include "base/clock.h"
+#include "base/hash.h"
 #include "kernel/graft/table.h"
 #include "tcp/table/table.h"
 
@@ -101,7 +102,7 @@ int main(int argc, char **argv)
 	}
 	err = lb_graft_table_attach(table, NULL, 0);
 	for (uint32_t i = 0; i < opts.entries && !err; i++)
-		err = add(table, i, lb_flow_table_hash(argv[2]));
+		err = add(table, i, lb_hash_name(argv[2]));
 	if (err)
 		fprintf(stderr, "graft_fill: %s\n", strerror(-err));
 	lb_graft_table_close(table, !err);

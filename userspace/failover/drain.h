@@ -72,7 +72,7 @@ bool lb_drains_end_rule(struct lb_drains *d, const struct lb_rule *rule);
 
 /* A rule that the previous daemon had, and this one lacks. */
 struct lb_former_rule {
-	uint32_t hash; /* lb_flow_table_hash() of its name */
+	uint32_t hash; /* lb_hash_name() of its name */
 	uint64_t drain_ms;
 };
 

@@ -52,7 +52,7 @@ struct plan {
 
 /* --- reading ---------------------------------------------------------------------------------- */
 
-static void apply_log_notices(const struct lb_config_notices *notices, const char *path)
+static void reload_log_notices(const struct lb_config_notices *notices, const char *path)
 {
 	for (size_t i = 0; i < notices->count; i++) {
 		char line[1024];
@@ -65,7 +65,7 @@ static void apply_log_notices(const struct lb_config_notices *notices, const cha
 	}
 }
 
-static void apply_complain(const char *path, const char *why, FILE *out)
+static void reload_complain(const char *path, const char *why, FILE *out)
 {
 	if (out)
 		fprintf(out, "%s: %s\n", path, why);
@@ -85,21 +85,21 @@ int lb_apply_read(const char *path, struct lb_config **ret, FILE *out)
 	 * until a writer comes.
 	 */
 	if (!stat(path, &st) && !S_ISREG(st.st_mode)) {
-		apply_complain(path, "not a regular file: it cannot be read again", out);
+		reload_complain(path, "not a regular file: it cannot be read again", out);
 		return -EINVAL;
 	}
 	err = lb_config_load(&config, path, lb_tls_check, &notices);
 	if (out)
 		lb_config_notices_print(&notices, path, out);
 	else
-		apply_log_notices(&notices, path);
+		reload_log_notices(&notices, path);
 	if (!err)
 		*ret = LB_TAKE_PTR(config);
 	return err;
 }
 
 /* Logs the difference, and counts it in the plan. */
-static void apply_on_difference(void *arg, const struct lb_difference *d)
+static void reload_on_difference(void *arg, const struct lb_difference *d)
 {
 	LB_AUTO_FREE char *text = NULL;
 	struct plan *p = arg;
@@ -129,9 +129,9 @@ static void apply_on_difference(void *arg, const struct lb_difference *d)
  * Prepares the change of the rule or SNI route of <config>, and describes the change of its
  * backends.
  */
-static int apply_prepare_target(struct plan *p, struct lb_rule_change *t,
-				struct lb_backends_change *change,
-				const struct lb_rule_config *config)
+static int reload_prepare_target(struct plan *p, struct lb_rule_change *t,
+				 struct lb_backends_change *change,
+				 const struct lb_rule_config *config)
 {
 	/* Rules come before SNI routes in <targets>, so the rule of a route is prepared already. */
 	const struct lb_rule *of =
@@ -146,7 +146,7 @@ static int apply_prepare_target(struct plan *p, struct lb_rule_change *t,
 	return err;
 }
 
-static const struct lb_rule *apply_rule_at(void *arg, size_t i, struct lb_sni ***sni)
+static const struct lb_rule *reload_rule_at(void *arg, size_t i, struct lb_sni ***sni)
 {
 	struct plan *p = arg;
 
@@ -154,7 +154,7 @@ static const struct lb_rule *apply_rule_at(void *arg, size_t i, struct lb_sni **
 	return p->targets[i].rule;
 }
 
-static int apply_prepare_targets(struct plan *p)
+static int reload_prepare_targets(struct plan *p)
 {
 	const struct lb_config *fresh = p->fresh;
 	int err = 0;
@@ -165,17 +165,17 @@ static int apply_prepare_targets(struct plan *p)
 		return -ENOMEM;
 	for (size_t i = 0; i < lb_config_all_count(fresh) && !err; i++) {
 		p->count++;
-		err = apply_prepare_target(p, &p->targets[i], &p->changes[i],
-					   lb_config_all_at(fresh, i));
+		err = reload_prepare_target(p, &p->targets[i], &p->changes[i],
+					    lb_config_all_at(fresh, i));
 	}
 	return err;
 }
 
-static int apply_prepare(struct plan *p)
+static int reload_prepare(struct plan *p)
 {
-	int err = apply_prepare_targets(p);
+	int err = reload_prepare_targets(p);
 
-	err = err ? err : lb_rule_build_sni_routes(p->fresh, apply_rule_at, p);
+	err = err ? err : lb_rule_build_sni_routes(p->fresh, reload_rule_at, p);
 	err = err ? err : lb_log_change_prepare(&p->log, p->s, p->fresh);
 	if (err)
 		return err;
@@ -187,7 +187,7 @@ static int apply_prepare(struct plan *p)
 }
 
 /* Undoes what has been prepared. Nothing in service has changed. */
-static void apply_abandon(struct plan *p)
+static void reload_abandon(struct plan *p)
 {
 	if (p->prepared)
 		lb_backends_abort(p->s->backends, p->changes, p->count);
@@ -197,25 +197,23 @@ static void apply_abandon(struct plan *p)
 
 /* --- commit ----------------------------------------------------------------------------------- */
 
-static void apply_update_flows(const struct plan *p)
+static void reload_update_flows(const struct plan *p)
 {
-	const struct lb_flow_stores *stores = &p->s->limits.stores;
 	unsigned int changes = LB_FLOW_NEW_RULES;
 
 	for (size_t i = 0; i < p->count; i++) {
 		const struct lb_rule_change *c = &p->targets[i];
 
 		if (c->timeouts_changed)
-			lb_flows_follow(stores, LB_FLOWS_OF_RULE(c->rule->id),
-					LB_FLOW_NEW_TIMEOUTS);
+			changes |= LB_FLOW_NEW_TIMEOUTS;
 		if (c->counts_clients)
 			changes |= LB_FLOW_NEW_CLIENT_LIMIT;
 	}
-	lb_flows_follow(stores, LB_FLOWS_ALL, changes);
+	lb_flows_follow(&p->s->limits.stores, LB_FLOWS_ALL, changes);
 }
 
 /* Counts or cuts the flows whose clients the new lists of a rule deny. */
-static void apply_check_flows(struct lb_service *s, const struct lb_rule_change *t)
+static void reload_check_flows(struct lb_service *s, const struct lb_rule_change *t)
 {
 	struct lb_flow_visitor v =
 		LB_FLOW_CUTTER(LB_FLOWS_DENIED(t->rule->id, t->rule->acl), LB_REASON_ACL_DENIED);
@@ -229,7 +227,7 @@ static void apply_check_flows(struct lb_service *s, const struct lb_rule_change 
 			v.cut ? "reset" : "not cut (acl_cut_existing: false)");
 }
 
-static bool apply_is_target(const struct plan *p, const struct lb_rule *rule)
+static bool reload_is_target(const struct plan *p, const struct lb_rule *rule)
 {
 	for (size_t i = 0; i < p->count; i++)
 		if (p->targets[i].rule == rule)
@@ -241,18 +239,18 @@ static bool apply_is_target(const struct plan *p, const struct lb_rule *rule)
  * Retires the rules that are not in the new configuration. They keep all their parts until their
  * last flow has ended.
  */
-static void apply_commit_removed(struct plan *p)
+static void reload_commit_removed(struct plan *p)
 {
 	struct lb_service *s = p->s;
 
 	for (size_t i = 0; i < s->rules_count; i++) {
 		if (s->rules[i].config && !s->states[i].gone_ms &&
-		    !apply_is_target(p, &s->rules[i]))
+		    !reload_is_target(p, &s->rules[i]))
 			lb_rule_retire(s, &s->rules[i]);
 	}
 }
 
-static void apply_commit(struct plan *p)
+static void reload_commit(struct plan *p)
 {
 	struct lb_service *s = p->s;
 
@@ -270,8 +268,8 @@ static void apply_commit(struct plan *p)
 		lb_rule_commit_sni_routes(&p->targets[i]);
 	lb_service_observe_udp(s, true);
 	lb_listen_commit(&p->listeners);
-	apply_update_flows(p);
-	apply_commit_removed(p);
+	reload_update_flows(p);
+	reload_commit_removed(p);
 	/* If the key has not changed, a level that was set at run time stays. */
 	if (p->fresh->log_level != s->config->log_level)
 		lb_log_set_level(p->fresh->log_level);
@@ -291,7 +289,7 @@ static void apply_commit(struct plan *p)
 		const struct lb_rule_change *c = &p->targets[i];
 
 		if (c->admission.acl_changed && c->rule->acl)
-			apply_check_flows(s, c);
+			reload_check_flows(s, c);
 	}
 	lb_cluster_renew(s->cluster, s->config);
 	(void)lb_tls_secrets_read(s->secrets, lb_cluster_key_file(s->cluster));
@@ -299,7 +297,7 @@ static void apply_commit(struct plan *p)
 
 /* --- the whole reload ------------------------------------------------------------------------- */
 
-static void apply_plan_fini(struct plan *p)
+static void reload_plan_fini(struct plan *p)
 {
 	lb_listen_close(&p->listeners);
 	for (size_t i = 0; i < p->count; i++)
@@ -310,9 +308,9 @@ static void apply_plan_fini(struct plan *p)
 	lb_config_ref_put(&p->ref);
 }
 
-static int apply_load(struct lb_service *s, const char *path)
+static int reload_load(struct lb_service *s, const char *path)
 {
-	LB_AUTO(apply_plan_fini) struct plan p = {.s = s, .listeners.s = s};
+	LB_AUTO(reload_plan_fini) struct plan p = {.s = s, .listeners.s = s};
 	int err;
 
 	p.ref = calloc(1, sizeof(*p.ref));
@@ -323,7 +321,7 @@ static int apply_load(struct lb_service *s, const char *path)
 	if (err)
 		return err;
 	p.fresh = p.ref->config;
-	err = lb_difference_find(s->first, s->config, p.fresh, apply_on_difference, &p);
+	err = lb_difference_find(s->first, s->config, p.fresh, reload_on_difference, &p);
 	if (!err && p.refused)
 		err = -EINVAL;
 	if (err)
@@ -331,12 +329,12 @@ static int apply_load(struct lb_service *s, const char *path)
 	err = lb_sources_check(p.fresh) ?: lb_parts_prepare(s, p.fresh);
 	if (err)
 		return err;
-	err = apply_prepare(&p);
+	err = reload_prepare(&p);
 	if (err) {
-		apply_abandon(&p);
+		reload_abandon(&p);
 		return err;
 	}
-	apply_commit(&p);
+	reload_commit(&p);
 	/* The range of ports that the kernel gives out may have grown since the last reload. */
 	lb_graft_ports_share(s->ports);
 	lb_info("reload: %s is in force: %s, %s added, %u removed", path,
@@ -345,7 +343,7 @@ static int apply_load(struct lb_service *s, const char *path)
 }
 
 /* Writes to <ret> why the reload has failed: the last error in the log, or else <err> as text. */
-static void apply_find_why(int err, char ret[LB_LOG_LAST_MAX])
+static void reload_find_why(int err, char ret[LB_LOG_LAST_MAX])
 {
 	static const char head[] = "reload: ";
 	char said[LB_LOG_LAST_MAX];
@@ -366,9 +364,9 @@ int lb_apply_file(struct lb_service *s, const char *path)
 	s->reloads.begun++;
 	lb_service_let_go(s);
 	lb_log_forget_error();
-	err = apply_load(s, path);
+	err = reload_load(s, path);
 	if (err)
-		apply_find_why(err, why);
+		reload_find_why(err, why);
 	if (err == -EINVAL)
 		lb_err("reload: %s is not in force: everything stays as it was", path);
 	else if (err)
@@ -392,7 +390,7 @@ struct explanation {
 	bool any, refused;
 };
 
-static void apply_explain(void *arg, const struct lb_difference *d)
+static void reload_explain(void *arg, const struct lb_difference *d)
 {
 	struct explanation *e = arg;
 
@@ -412,7 +410,7 @@ int lb_apply_explain(struct lb_service *s, const char *path, FILE *out)
 		return err;
 	/* The main thread may be applying a reload meanwhile. */
 	lb_service_hold(s);
-	err = lb_difference_find(s->first, s->config, config, apply_explain, &e);
+	err = lb_difference_find(s->first, s->config, config, reload_explain, &e);
 	lb_service_let_go(s);
 	if (!err && !e.any)
 		fputs("no changes\n", out);

@@ -13,6 +13,7 @@
 
 #include "account/account.h"
 #include "base/cleanup.h"
+#include "base/hash.h"
 #include "failover/backends.h"
 #include "failover/drain.h"
 #include "service/internal.h"
@@ -386,7 +387,7 @@ static void takeover_state_drop_rules(struct lb_service *s, json_t *rules)
 
 		if (former)
 			former[count++] = (struct lb_former_rule){
-				.hash = lb_flow_table_hash(sni_route ? sni_route + 1 : name),
+				.hash = lb_hash_name(sni_route ? sni_route + 1 : name),
 				.drain_ms = ms ? takeover_state_number(ms) : first_ms,
 			};
 	}

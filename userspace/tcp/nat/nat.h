@@ -45,7 +45,7 @@ struct lb_nat_env {
 	bool (*is_gone)(const struct lb_nat_env *env, size_t index);
 	/* Calls <fn> for each listener, in the thread of its worker, and waits for all. */
 	void (*visit_listeners)(const struct lb_nat_env *env, lb_nat_listener_fn *fn, void *arg);
-	/* Calls lb_nat_flows_take_limited() in the thread of the flow table, and waits for it. */
+	/* Moves the young flows of all rules into the flow table, and waits for that. */
 	void (*take_flows)(const struct lb_nat_env *env);
 
 	enum lb_why why;                /* atomic: why all SYNs go to the listeners */

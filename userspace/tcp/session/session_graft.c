@@ -12,6 +12,7 @@
 
 #include "backend/source/ports.h"
 #include "base/cleanup.h"
+#include "base/hash.h"
 #include "tcp/session/sni_stage.h"
 #include "tcp/table/away.h"
 #include "tcp/table/check/report.h"
@@ -61,7 +62,7 @@ static void graft_record(const struct lb_session *s, struct lb_graft *g)
 	g->connect_us = (uint32_t)((s->connected_ns - s->try_ns) / 1000);
 	g->leg[LB_LEG_BACKEND].start.connected_us = graft_connected_us(s);
 	g->tries = (uint8_t)MIN(s->tries, UINT8_MAX);
-	g->rule_hash = lb_flow_table_hash(s->served_by->config->name);
+	g->rule_hash = lb_hash_name(s->served_by->config->name);
 	if (s->nat_why != LB_WHY_CONFIGURED)
 		lb_graft_set_why(g, (enum lb_why)s->nat_why);
 	if (s->client_named)

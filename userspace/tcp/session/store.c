@@ -185,6 +185,10 @@ static bool sessions_close(const struct lb_flow_ref *f, enum lb_reason reason)
 
 static void sessions_follow(const struct lb_flow_ref *f, unsigned int changes)
 {
+	const struct lb_session *s = f->item;
+
+	if (!s->rule->config->client_connection_limit)
+		changes &= ~LB_FLOW_NEW_CLIENT_LIMIT;
 	if (changes & (LB_FLOW_NEW_BANDWIDTH | LB_FLOW_NEW_CLIENT_LIMIT))
 		f->at->spent += LB_FLOW_PRICE_OF_ASKING;
 	lb_session_follow(f->item, changes);

@@ -27,11 +27,6 @@ void lb_flow_table_count_bytes(struct lb_flow_table *ft, uint32_t entry)
 			     table_entry_of(ft, entry));
 }
 
-uint32_t lb_flow_table_hash(const char *name)
-{
-	return lb_hash_name(name);
-}
-
 /*
  * Finds a rule by the hash of its name. A reload that removes a rule leaves an element without
  * config, also in front of other rules.
@@ -41,7 +36,7 @@ const struct lb_rule *lb_flow_table_find_rule(const struct lb_flow_table *ft, ui
 	for (size_t i = 0; i < ft->opts.rules_count; i++) {
 		const struct lb_rule *rule = &ft->opts.rules[i];
 
-		if (rule->config && lb_flow_table_hash(rule->config->name) == hash)
+		if (rule->config && lb_hash_name(rule->config->name) == hash)
 			return rule;
 	}
 	return NULL;

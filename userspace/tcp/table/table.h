@@ -115,7 +115,5 @@ uint32_t lb_flow_table_adopted(const struct lb_flow_table *ft);
 
 /* Finds the rule whose name has this hash; NULL: there is none any more. */
 const struct lb_rule *lb_flow_table_find_rule(const struct lb_flow_table *ft, uint32_t hash);
-/* Returns the hash by which the kernel's table remembers a rule's name (lb_graft.rule_hash). */
-uint32_t lb_flow_table_hash(const char *name);
 
 #endif

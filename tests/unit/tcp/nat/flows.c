@@ -14,6 +14,7 @@
 #include <cmocka.h>
 
 #include "base/clock.h"
+#include "base/hash.h"
 #include "tcp/nat/conntrack.h"
 #include "unit/tcp/table/table.h"
 
@@ -46,7 +47,7 @@ static int nat_setup(void **state)
 	nat.adopted = true;
 	failures = 0;
 	setup(state);
-	nat.rules[0].name_hash = lb_flow_table_hash("web");
+	nat.rules[0].name_hash = lb_hash_name("web");
 	fx.rule.failed = on_failure;
 	return 0;
 }
@@ -70,7 +71,7 @@ static struct lb_nat_record *record(void)
 				    .server = {htonl(0xc0000201)},
 				    .client_port = htons(4000),
 				    .server_port = htons(80),
-				    .rule_hash = lb_flow_table_hash("web"),
+				    .rule_hash = lb_hash_name("web"),
 				    .tries = 1,
 				    .accept_ns = fx.now_ns - 30000000,
 				    .last_ns = fx.now_ns,
@@ -359,7 +360,7 @@ static void the_entry_of_an_earlier_daemon_is_used_again(void **state)
 				       .rule = 1,
 				       .flows = 4,
 				       .failed = {9}};
-	nat.rules[1].name_hash = lb_flow_table_hash("web");
+	nat.rules[1].name_hash = lb_hash_name("web");
 	*other = *old;
 	other->rule = 2;
 	assert_ptr_equal(begin(), old);

@@ -14,6 +14,7 @@
 #include "backend/source/ports.h"
 #include "balance/queue.h"
 #include "base/cleanup.h"
+#include "base/hash.h"
 #include "host/conntrack.h"
 #include "host/host.h"
 #include "host/watch.h"
@@ -675,7 +676,7 @@ static inline struct lb_graft *graft(uint32_t pair)
 	g->leg[0].last_ns = g->leg[0].data_ns = fx.now_ns;
 	g->accept_ns = fx.now_ns - 5 * SECOND;
 	g->tries = 1;
-	g->rule_hash = lb_flow_table_hash("web");
+	g->rule_hash = lb_hash_name("web");
 	g->stage = LB_GRAFT_FULL;
 	g->owner = LB_GRAFT_KEPT;
 	fx.hooked[pair * 2] = fx.hooked[pair * 2 + 1] = true;
