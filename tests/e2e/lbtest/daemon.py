@@ -32,7 +32,7 @@ _START_SECONDS = 60
 
 # Timeouts for a network that loses packets: a connect may need several SYNs, 1, 2 and 4 s apart. A
 # TLS handshake takes even longer on an emulated processor that is busy with other flows.
-LOSSY = {"connect_ms": 15000 * PATIENCE, "handshake_ms": 10000 * PATIENCE}
+LOSSY = {"connect_ms": 15000 * PATIENCE, "handshake_ms": 60000 * PATIENCE}
 
 
 # With `auto`, the kernel begins most connections. It leaves them to the daemon when a rule has

@@ -225,7 +225,6 @@ def test_a_daemon_without_grafts_says_why_and_serves(xdp, path, wrap, why):
     assert not d.ctl("xdp", "on")["xdp"]["enabled"] and not attached(site.net)
 
 
-@pytest.mark.long
 def test_the_user_of_the_service_forwards_at_xdp_also_after_an_upgrade(xdp, folder):
     if not machine.mount_bpffs():
         pytest.skip("no BPF file system can be mounted here")
@@ -271,7 +270,7 @@ def test_reloads_move_a_busy_flow_to_xdp_and_back(xdp, path):
 
 
 def test_a_flow_stays_at_xdp_while_the_daemon_drains(xdp):
-    site = xdp().start()
+    site = xdp(keys={"timeouts": {"drain_ms": 60000}}).start()
     with site.talk() as talk:
         site.daemon.process.signal(signal.SIGTERM)
         wait_until(lambda: site.daemon.count_log("draining: 1 flow"), 5, "it drains")
@@ -327,7 +326,6 @@ def test_lbctl_xdp_off_outlasts_an_upgrade(xdp):
         site.end(talk)
 
 
-@pytest.mark.long
 def test_an_upgrade_changes_the_hook_both_ways(xdp):
     site = xdp(graft={"hook": "tc"}).start()
     d = site.daemon
@@ -403,7 +401,6 @@ def test_a_flow_outlives_kill_9_and_the_next_daemon_returns_it_to_xdp(xdp):
         site.end(talk)
 
 
-@pytest.mark.long
 @pytest.mark.parametrize("hook", ["xdp", "tc"])
 def test_the_next_daemon_replaces_a_killed_one_within_its_lease(xdp, hook):
     site = xdp().start()
@@ -420,7 +417,6 @@ def test_the_next_daemon_replaces_a_killed_one_within_its_lease(xdp, hook):
         site.end(talk)
 
 
-@pytest.mark.long
 def test_the_flows_of_a_stopped_process_take_tc_until_it_continues(xdp):
     site = xdp().start()
     with site.talk() as talk, Capture(site.net) as capture:
