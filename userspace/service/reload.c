@@ -390,7 +390,7 @@ struct explanation {
 	bool any, refused;
 };
 
-static void reload_explain(void *arg, const struct lb_difference *d)
+static void reload_print_difference(void *arg, const struct lb_difference *d)
 {
 	struct explanation *e = arg;
 
@@ -410,7 +410,7 @@ int lb_apply_explain(struct lb_service *s, const char *path, FILE *out)
 		return err;
 	/* The main thread may be applying a reload meanwhile. */
 	lb_service_hold(s);
-	err = lb_difference_find(s->first, s->config, config, reload_explain, &e);
+	err = lb_difference_find(s->first, s->config, config, reload_print_difference, &e);
 	lb_service_let_go(s);
 	if (!err && !e.any)
 		fputs("no changes\n", out);
