@@ -269,7 +269,7 @@ histories: ## test the programs of nat with a million random histories of flows 
 	@LB_HISTORIES=$(HISTORIES) $(O)/tests/bpf/tc_nat_histories
 
 .PHONY: test-all test-long
-test-all: ## run all tests (45 minutes)
+test-all: ## run all tests with all combinations of their parameters; installs many servers
 	@scripts/install-deps --test-all
 	@scripts/testing/build-releases
 	+@$(MAKE) --no-print-directory test TEST_ARGS="--all $(TEST_ARGS)"
