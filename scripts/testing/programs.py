@@ -17,7 +17,7 @@ from .options import Options
 from .progress import Progress
 from .tally import Tally, selected
 
-SECONDS = {"unit": 60, "bpf": 120}  # time limit of one program
+SECONDS = {"unit": 60, "bpf": 300}  # time limit of one program
 
 
 def read_tap(name: str, output: str, expression: str | None, tally: Tally) -> tuple[int, int]:

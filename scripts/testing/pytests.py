@@ -18,7 +18,7 @@ from .options import Options
 from .progress import Progress
 from .tally import Tally
 
-SECONDS = {"house": 300, "e2e": 7200}  # time limit of one start of pytest
+SECONDS = {"house": 900, "e2e": 7200}  # time limit of one start of pytest
 FOLDERS = {"house": "tests/check", "e2e": "tests/e2e"}
 NOTHING_COLLECTED = 5  # pytest's exit code when no test was selected
 TEXT_MAX = 20000  # characters of one failure

@@ -105,6 +105,8 @@ def folder(tmp_path):
 @pytest.fixture
 def daemon(net, folder):
     """daemon(config, ..) creates a Daemon, not yet started, that ends with the test."""
+    # A backend may take a SYN for a part of an earlier test's connection, which changes its path.
+    net.flush_time_wait()
     made = []
 
     def make(config, **options):

@@ -103,7 +103,7 @@ def test_the_completion_offers_the_names_of_the_running_daemon(daemon):
 def test_install_includes_manual_pages_and_completion(tmp_path):
     # Keep the build folder's original name: under another name make would rebuild everything.
     run("make", "-C", ROOT, "-s", f"O={os.path.relpath(LBCTL.parent, ROOT)}", f"SAN={int(SAN)}",
-        f"DESTDIR={tmp_path}", "PREFIX=/usr", "install", seconds=300)
+        f"DESTDIR={tmp_path}", "PREFIX=/usr", "--old-file=all", "install", seconds=300)
     for path in ("bin/lbctl", "bin/layer4-lb", "share/man/man1/lbctl.1",
                  "share/bash-completion/completions/lbctl"):
         assert (tmp_path / "usr" / path).is_file(), path

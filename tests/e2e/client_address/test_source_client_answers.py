@@ -13,7 +13,7 @@ import pytest
 from lbtest.grafting import LB_BACK_ADDR, endpoint
 from lbtest.net import BACKEND, BACKEND_ADDR, CLIENT, CLIENT_ADDR, LB
 from lbtest.process import PATIENCE, wait_until
-from lbtest.scene import PORT, PORTS, PROBE, Scene
+from lbtest.scene import LEASE, PORT, PORTS, PROBE, Scene
 
 # A second address of the backends' host, whose answers the tests can send astray.
 ASTRAY = {4: "10.81.1.3", 6: "fd81:1::3"}
@@ -33,6 +33,7 @@ WAIT = 15 * PATIENCE
 def s(request, ready_to_test, folder):
     with contextlib.ExitStack() as stack:
         made = Scene(stack, folder, getattr(request, "param", "auto"))
+        made.lease = LEASE  # only connections of the daemon examine the way back
         made.run(f"ip addr add {ASTRAY[4]}/24 dev eth0; ip addr add {NEIGHBOUR}/24 dev eth0;"
                  f"ip addr add {ASTRAY[6]}/64 dev eth0 nodad preferred_lft 0;"
                  f"ip -6 route add default via {LB_BACK_ADDR[6]}", BACKEND)

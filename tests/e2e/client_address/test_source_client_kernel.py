@@ -13,7 +13,7 @@ from lbtest.certs import Authority
 from lbtest.grafting import LB_BACK_ADDR, addresses, endpoint, second_wire
 from lbtest.net import BACKEND, BACKEND_ADDR, CLIENT, CLIENT_ADDR, LB, LB_ADDR
 from lbtest.process import PATIENCE, run, wait_until
-from lbtest.scene import PORT, PORTS, PROBE, WAIT, abort, play
+from lbtest.scene import LEASE, PORT, PORTS, PROBE, WAIT, abort, play
 from lbtest.source_client import nothing_leaks, route_back, tunnel
 
 IDLE_MS = 2000 * PATIENCE
@@ -152,6 +152,7 @@ def a_router_has_a_small_mtu(s):
 
 @row("auto4")
 def a_way_back_gets_lost(s):
+    s.lease = LEASE  # only a connection of the daemon finds the way back again
     s.start(source="client", timeouts={"connect_ms": 600_000})
     kept(s)
     s.warm()

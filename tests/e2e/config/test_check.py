@@ -2,6 +2,8 @@
 """`--check` refuses a bad configuration, with file:line:column and a sentence for people."""
 import random
 import re
+import time
+import timeit
 
 import pytest
 
@@ -113,12 +115,13 @@ COSTLY = {
 
 @pytest.mark.parametrize("name", COSTLY)
 def test_a_costly_file_is_refused_at_once(folder, name):
-    """CPU time does not depend on how busy the machine is."""
+    """The limit is CPU time, and grows on a processor that is slower at a fixed sum."""
+    seconds = max(3, 30 * timeit.timeit("sum(range(10 ** 7))", number=1, timer=time.thread_time))
     text, word = COSTLY[name]
     path = folder / f"{name}.yaml"
     path.write_text(text())
-    done = run("prlimit", f"--cpu={round(3 * PATIENCE)}", PROGRAM, "--config", path, "--check",
-               check=False, seconds=60)
+    done = run("prlimit", f"--cpu={round(seconds * PATIENCE)}", PROGRAM, "--config", path,
+               "--check", check=False, seconds=60)
     assert_refused(done, path, word)
 
 

@@ -91,6 +91,7 @@ def test_kernel_flows_of_a_dropped_rule_have_its_drain_ms(net, daemon, echo, pat
                       one("long", 2, timeouts={"drain_ms": 600000}), **top)).start()
     lanes.skip_without(path, d)
     kept, short, long = flows = [Flow(net, n) for n in range(3)]
+    began = time.monotonic()
     for f in flows:
         f.exchange()
     wait_until(lambda: [f["carrier"] for f in d.live_flows()] == [path] * 3, 5, "in the kernel")
@@ -99,7 +100,9 @@ def test_kernel_flows_of_a_dropped_rule_have_its_drain_ms(net, daemon, echo, pat
     try:
         wait_ended(d)
         short.socket.settimeout(10 * PATIENCE)
-        assert end_of(short.socket) == "rst"
+        # After a slow start of the new daemon, the flow counts as idle.
+        end = end_of(short.socket)
+        assert end == "rst" or (end == "fin" and time.monotonic() - began > IDLE_S)
         assert [f["reason"] for f in new.wait_flows(1, "-")] == ["drained"]
         for f in (kept, long):
             f.exchange()

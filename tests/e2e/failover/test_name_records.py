@@ -456,9 +456,8 @@ CONSUL = {"interval_ms": 1000, "server": f"{dns.SERVER}:{DNS_PORT}"}
 @pytest.fixture
 def consul(net, folder):
     """A Consul agent. Yields a function that makes <ports> the servers of the service web."""
-    if not shutil.which("consul"):
-        pytest.skip("consul is not installed")
-    agent = net.start(LB, "consul", ["consul", "agent", "-dev", "-client", dns.SERVER, "-bind",
+    program = extra("consul") / "bin/consul"
+    agent = net.start(LB, "consul", [program, "agent", "-dev", "-client", dns.SERVER, "-bind",
                                      dns.SERVER, "-dns-port", DNS_PORT, "-log-level", "warn",
                                      "-hcl", "disable_update_check = true"], folder)
     known = set()

@@ -146,6 +146,7 @@ def reset_backups_brings_clients_back(s):
     s.start(backends=[A, {"addr": B, "backup": True}], sticky=ON, on_up="reset_backups")
     s.daemon.ctl("disable", A)
     client = stays(s, "B", keep=True)
+    s.check_log()  # the earlier connections are over
     s.daemon.ctl("enable", A)
     s.ends(client, "reset", "primary_up")
     stays(s, "A")

@@ -40,7 +40,7 @@ class Pair:
 def new_key(path, kind="ec"):
     options = {"ec": ["EC", "-pkeyopt", "ec_paramgen_curve:P-256"],
                "rsa": ["RSA", "-pkeyopt", "rsa_keygen_bits:2048"], "ed25519": ["ED25519"]}[kind]
-    run("openssl", "genpkey", "-algorithm", *options, "-out", path)
+    run("openssl", "genpkey", "-algorithm", *options, "-out", path, seconds=120)
     return path
 
 

@@ -148,6 +148,12 @@ class Net:
                 offload("off")
             yield
 
+    def flush_time_wait(self):
+        """Ends all sockets in TIME_WAIT, if the kernel can."""
+        for side in self.names:
+            if " tw 0 " not in self.call(side, Path("/proc/thread-self/net/sockstat").read_text):
+                run(*self.inside(side), "ss", "-Ktn", "state", "time-wait", check=False)
+
     def flush_conntrack(self, side):
         """Deletes all entries of connection tracking, if the kernel has it."""
         def flush():

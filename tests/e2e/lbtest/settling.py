@@ -7,8 +7,8 @@ from pathlib import Path
 from .net import LB, Net
 from .process import run, wait_until
 
-# A little more than SETTLE_MS of userspace/tcp/nat/nat.c.
-ROUTES_SETTLE = 0.07
+# SETTLE_MS of userspace/tcp/nat/nat.c, and what a timer may be late on a busy virtual machine.
+ROUTES_SETTLE = 0.05 + 0.15
 
 
 def _is_asleep(pid: int) -> bool:
@@ -37,6 +37,8 @@ def skip_address_detection(net: Net) -> None:
     so a second or two later, and that change of the host would end all leases of the path nat.
     """
     run(*net.inside(LB), "sh", "-ec", """
+        # Asking for one link makes the kernel report its carrier now (linkwatch_sync_dev).
+        ip -br link | sed 's/[@ ].*//; s/^/link show dev /' | ip -batch -
         for key in /proc/sys/net/ipv6/conf/*/accept_dad; do echo 0 >$key; done
         ip -o -6 addr show scope link tentative | while read -r _ device _ address _; do
             echo addr del $address dev $device; echo addr add $address dev $device nodad

@@ -18,7 +18,7 @@ def make(tmp_path):
     def call(target, **variables):
         # Keep the build folder's original name: under another name make would rebuild everything.
         run("make", "-C", ROOT, "-s", f"O={os.path.relpath(LBCTL.parent, ROOT)}",
-            f"SAN={int(SAN)}", f"DESTDIR={tmp_path}/root", target,
+            f"SAN={int(SAN)}", f"DESTDIR={tmp_path}/root", "--old-file=all", target,
             *(f"{name}={value}" for name, value in variables.items()), seconds=300)
         root = tmp_path / "root"
         return {str(p.relative_to(root)): p for p in root.rglob("*") if not p.is_dir()}

@@ -200,9 +200,10 @@ def test_an_idle_flow_ends_with_close_notify(net, start, echo, ca):
 
 @pytest.mark.skipif(SAN, reason="its allocator keeps memory")
 @pytest.mark.parametrize("sealed_twice", [False, True], ids=["termination", "re-encryption"])
-def test_an_idle_tls_flow_takes_little_memory(net, daemon, ca, pair, folder, sealed_twice):
-    """2000 idle flows that have each exchanged some data. Re-encrypted flows count twice."""
-    count, listen = 2000, f"{LB_ADDR[4]}:{LISTEN}"
+@pytest.mark.parametrize("count", [400, pytest.param(2000, marks=pytest.mark.long)])
+def test_an_idle_tls_flow_takes_little_memory(net, daemon, ca, pair, folder, sealed_twice, count):
+    """Idle flows that have each exchanged some data. Re-encrypted flows count twice."""
+    listen = f"{LB_ADDR[4]}:{LISTEN}"
     sealed = {"enabled": True, **pair.config()}
     back = f"{BACKEND_ADDR[4]}:{BACK}"
     ends_tls = rule("r", listen, [back], tls=sealed)
