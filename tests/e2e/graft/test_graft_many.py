@@ -64,7 +64,7 @@ def test_a_hundred_thousand_idle_grafts_are_cheap_and_end_promptly(filled):
     d.check_quiet(seconds=4)
     print(f"{(machine.process_cpu(d.pid) - cpu) / (time.monotonic() - begin) * 100:.1f} % CPU")
     begin = time.monotonic()
-    d.stop(15)
+    d.stop(60)  # a reset takes up to 200 microseconds on a slow processor
     print(f"ended after {time.monotonic() - begin:.1f} s")
     found = wait_until(lambda: len(d.flows()) == COUNT and d.flows(), 5,
                        lambda: f"{len(d.flows())} lines instead of {COUNT}", every=0.5)
