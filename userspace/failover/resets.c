@@ -28,6 +28,7 @@ struct late {
 	enum lb_reason reason;
 	struct lb_timer look;
 	uint64_t pause_ms;
+	uint64_t given; /* lb_backend.nat_given before the last visit */
 };
 
 /* Returns the entry of <b> if the kernel's program has connections to <b> and begins no more. */
@@ -37,7 +38,7 @@ static const struct lb_nat_backend *resets_late_entry(const struct lb_backend *b
 
 	if (!nat || !__atomic_load_n(&nat->out, __ATOMIC_RELAXED))
 		return NULL;
-	return __atomic_load_n(&nat->flows, __ATOMIC_RELAXED) ? nat : NULL;
+	return __atomic_load_n(&nat->flows, __ATOMIC_SEQ_CST) ? nat : NULL;
 }
 
 static bool resets_has_established(const struct lb_nat_backend *nat)
@@ -46,22 +47,29 @@ static bool resets_has_established(const struct lb_nat_backend *nat)
 			      __atomic_load_n(&nat->half, __ATOMIC_RELAXED);
 }
 
-/*
- * Between two slices, the flow table may take a new connection from the program at an entry that
- * the visit has passed. So the visit is repeated if the program has fewer connections afterwards.
- */
-static void resets_visit(const struct lb_resets *r, const struct lb_backend *b,
-			 struct lb_flows which, enum lb_reason reason)
+/* Whether the flow table has taken a late connection since lb_backend.nat_given was <given>. */
+static bool resets_has_moved(const struct lb_backend *b, uint64_t given)
 {
-	const struct lb_nat_backend *nat;
-	uint32_t before;
+	const struct lb_nat_backend *nat = __atomic_load_n(&b->nat, __ATOMIC_ACQUIRE);
+
+	return nat && __atomic_load_n(&nat->out, __ATOMIC_RELAXED) &&
+	       __atomic_load_n(&b->nat_given, __ATOMIC_SEQ_CST) != given;
+}
+
+/*
+ * Between two slices, the flow table may take a connection from the program at an entry that the
+ * visit has passed. The visit is then repeated. Returns the last lb_backend.nat_given.
+ */
+static uint64_t resets_visit(const struct lb_resets *r, const struct lb_backend *b,
+			     struct lb_flows which, enum lb_reason reason)
+{
+	uint64_t given;
 
 	do {
-		nat = resets_late_entry(b);
-		before = nat ? __atomic_load_n(&nat->flows, __ATOMIC_RELAXED) : 0;
+		given = __atomic_load_n(&b->nat_given, __ATOMIC_SEQ_CST);
 		lb_flows_visit(r->stores, LB_FLOW_CUTTER(which, reason));
-	} while (nat && __atomic_load_n(&nat->out, __ATOMIC_RELAXED) &&
-		 __atomic_load_n(&nat->flows, __ATOMIC_RELAXED) < before);
+	} while (resets_has_moved(b, given));
+	return given;
 }
 
 static void resets_late_free(struct late *l)
@@ -78,15 +86,14 @@ static void resets_on_look(struct lb_timer *t)
 	const struct lb_nat_backend *nat = resets_late_entry(l->backend);
 	const struct lb_resets *r = l->resets;
 
-	if (!nat) {
-		resets_late_free(l);
+	if (!resets_has_established(nat) && !resets_has_moved(l->backend, l->given)) {
+		if (nat)
+			lb_timer_start(r->loop, t, LOOK_MS);
+		else
+			resets_late_free(l);
 		return;
 	}
-	if (!resets_has_established(nat)) {
-		lb_timer_start(r->loop, t, LOOK_MS);
-		return;
-	}
-	resets_visit(r, l->backend, LB_FLOWS_OF_BACKEND(l->backend->id), l->reason);
+	l->given = resets_visit(r, l->backend, LB_FLOWS_OF_BACKEND(l->backend->id), l->reason);
 	l->pause_ms = MIN(l->pause_ms * 2, PAUSE_MAX_MS);
 	lb_timer_start(r->loop, t, l->pause_ms);
 }
@@ -117,13 +124,14 @@ void lb_resets_cut(struct lb_resets *resets, struct lb_backend *b, bool connecti
 	struct lb_flows which = LB_FLOWS_OF_BACKEND(b->id);
 	char name[LB_BACKEND_NAME_MAX];
 	struct late *l;
+	uint64_t given;
 
 	which.connecting = connecting;
-	resets_visit(resets, b, which, reason);
+	given = resets_visit(resets, b, which, reason);
 	/* Handshakes may have ended meanwhile. New clients are admitted before the first look. */
 	if (resets_has_established(resets_late_entry(b)))
-		resets_visit(resets, b, which, reason);
-	if (!resets_late_entry(b))
+		given = resets_visit(resets, b, which, reason);
+	if (!resets_late_entry(b) && !resets_has_moved(b, given))
 		return;
 	l = resets_late_of(resets, b);
 	if (!l) {
@@ -132,6 +140,7 @@ void lb_resets_cut(struct lb_resets *resets, struct lb_backend *b, bool connecti
 		return;
 	}
 	l->reason = reason;
+	l->given = given;
 	l->pause_ms = LOOK_MS;
 	lb_timer_start(resets->loop, &l->look, LOOK_MS);
 }

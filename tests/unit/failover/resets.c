@@ -8,25 +8,27 @@
 #include <cmocka.h>
 
 static struct lb_nat_backend program;
-static unsigned int in_table, visits;
+static struct lb_backend b = {.nat = &program};
+static unsigned int in_table, completing, visits;
 
-/* Stands in for flow/visit.c. The program's flows move into the table behind the cursor. */
+/* Stands in for flow/visit.c. Completed handshakes move into the table behind the cursor. */
 size_t lb_flows_visit(const struct lb_flow_stores *stores, struct lb_flow_visitor visitor)
 {
 	size_t cut = in_table;
 
 	visits++;
-	in_table = program.flows;
-	program.flows = program.half = 0;
+	in_table = completing;
+	b.nat_given += completing;
+	program.flows = program.half = completing = 0;
 	return cut;
 }
 
-static void cut_with_handshakes(uint32_t handshakes)
+static void cut_with_handshakes(uint32_t complete)
 {
-	struct lb_backend b = {.nat = &program};
 	struct lb_resets *resets;
 
-	program = (struct lb_nat_backend){.out = 1, .flows = handshakes, .half = handshakes};
+	program = (struct lb_nat_backend){.out = 1, .flows = 5, .half = 5};
+	completing = complete;
 	in_table = 10;
 	visits = 0;
 	assert_int_equal(lb_resets_new(&resets, NULL, NULL), 0);
@@ -40,7 +42,7 @@ static void a_flow_that_enters_the_table_behind_the_visit_is_cut(void **state)
 	assert_int_equal(in_table, 0);
 }
 
-static void without_handshakes_one_visit_is_enough(void **state)
+static void handshakes_that_fail_cause_no_further_visit(void **state)
 {
 	cut_with_handshakes(0);
 	assert_int_equal(visits, 1);
@@ -50,7 +52,7 @@ int main(void)
 {
 	const struct CMUnitTest tests[] = {
 		cmocka_unit_test(a_flow_that_enters_the_table_behind_the_visit_is_cut),
-		cmocka_unit_test(without_handshakes_one_visit_is_enough),
+		cmocka_unit_test(handshakes_that_fail_cause_no_further_visit),
 	};
 
 	return cmocka_run_group_tests(tests, NULL, NULL);

@@ -264,6 +264,7 @@ static bool nat_give_flow(struct lb_nat_flows *f, uint32_t entry, uint64_t age_n
 {
 	struct lb_graft *g;
 	struct lb_nat_side *side;
+	struct lb_backend *backend;
 	uint64_t accept_ns;
 
 	if (!f->table)
@@ -290,6 +291,10 @@ static bool nat_give_flow(struct lb_nat_flows *f, uint32_t entry, uint64_t age_n
 	/* The flow keeps its mark if its rule has lost the limit. */
 	(void)lb_nat_conns_ask(f->nat,
 			       &(struct lb_nat_conns_ask){LB_NAT_CONNS_PAY, .entry = entry});
+	/* failover/resets.c reads these two counts in the opposite order. */
+	backend = lb_grafts_owner(f->grafts, entry)->backend;
+	if (backend)
+		__atomic_fetch_add(&backend->nat_given, 1, __ATOMIC_SEQ_CST);
 	__atomic_fetch_sub(&lb_nat_backend(f->nat, side->backend)->flows, 1, __ATOMIC_SEQ_CST);
 	__atomic_fetch_or(&g->leg[LB_LEG_CLIENT].flags, LB_GRAFT_BEGAN_AS_NAT, __ATOMIC_RELAXED);
 	lb_nat_record_begin(f->account, lb_grafts_owner(f->grafts, entry), g);
