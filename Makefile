@@ -236,10 +236,12 @@ tests: $(TEST_BIN) $(PRELOAD_SO)
 
 # Installs packages first and then starts a new make, which reads pkg-config's output again.
 .PHONY: deps test
+# Whether TEST_ARGS may select end-to-end or house tests that need more packages.
+BEYOND_CORE = $(if $(filter --core --help,$(TEST_ARGS)),,$(filter-out --unit --bpf --san,$(TEST_ARGS)))
 deps: ## install the packages for building and running (root)
 	@scripts/install-deps
 test: ## install missing packages, build, run the main tests (minutes; TEST_ARGS=--help)
-	@scripts/install-deps --test
+	@scripts/install-deps --test$(if $(BEYOND_CORE),-all)
 	+@$(MAKE) --no-print-directory $(if $(filter 1,$(SAN)),SAN=1) O=$(O) all tests \
 		$(if $(TEST_ARGS),,QUICK_LINK=1)
 	@LB_BUILD=$(O) $(if $(filter 1,$(SAN)),LB_SAN=1) scripts/test --built $(or $(TEST_ARGS),--core)
@@ -288,7 +290,7 @@ soak: ## two tests with all kinds of clients and changes, ten minutes each (SOAK
 	@scripts/install-deps --test-all
 	+@$(MAKE) --no-print-directory $(if $(filter 1,$(SAN)),SAN=1) O=$(O) all tests
 	@LB_BUILD=$(O) $(if $(filter 1,$(SAN)),LB_SAN=1) LB_SOAK_SECONDS=$(SOAK) \
-		LB_SOAK_SEED=$(SOAK_SEED) scripts/test --built --e2e -k soak -- -s
+		LB_SOAK_SEED=$(SOAK_SEED) scripts/test --built --e2e -k test_soak -- -s
 
 COVERAGE_FLOOR ?= 52
 .PHONY: coverage
