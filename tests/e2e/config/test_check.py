@@ -2,11 +2,10 @@
 """`--check` refuses a bad configuration, with file:line:column and a sentence for people."""
 import random
 import re
-import time
-import timeit
 
 import pytest
 
+from lbtest import machine
 from lbtest.daemon import PROGRAM
 from lbtest.process import PATIENCE, ROOT, run
 
@@ -115,8 +114,8 @@ COSTLY = {
 
 @pytest.mark.parametrize("name", COSTLY)
 def test_a_costly_file_is_refused_at_once(folder, name):
-    """The limit is CPU time, and grows on a processor that is slower at a fixed sum."""
-    seconds = max(3, 30 * timeit.timeit("sum(range(10 ** 7))", number=1, timer=time.thread_time))
+    """CPU time does not depend on how busy the machine is."""
+    seconds = 3 * machine.slowness()
     text, word = COSTLY[name]
     path = folder / f"{name}.yaml"
     path.write_text(text())

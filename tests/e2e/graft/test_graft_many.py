@@ -23,11 +23,11 @@ def own_memory(pid):
     return int(re.search(r"RssAnon:\s+(\d+) kB", status).group(1)) * 1024
 
 
-def is_quiet(d):
+def is_quiet(d, slowness):
     """Whether the daemon uses less than 20 ms of CPU in half a second."""
     cpu = machine.process_cpu(d.pid)
     time.sleep(0.5)
-    return machine.process_cpu(d.pid) - cpu < 0.02
+    return machine.process_cpu(d.pid) - cpu < 0.02 * slowness
 
 
 @pytest.fixture
@@ -51,7 +51,7 @@ def filled(net, daemon):
 @pytest.mark.skipif(SAN, reason="its allocator keeps memory, and everything takes longer")
 @pytest.mark.alone  # measures CPU time, and ends with a flood of resets
 def test_a_hundred_thousand_idle_grafts_are_cheap_and_end_promptly(filled):
-    d = filled
+    d, slowness = filled, machine.slowness()
     assert d.grafted() == d.metric("l4lb_backend_active_connections") == COUNT
     pins = [p for p in d.pin_dir.iterdir() if p.name.startswith("lb_graft")]
     maps = {p.name: json.loads(run("bpftool", "-j", "map", "show", "pinned", p).stdout)
@@ -59,12 +59,12 @@ def test_a_hundred_thousand_idle_grafts_are_cheap_and_end_promptly(filled):
     own = own_memory(d.pid)
     print(f"maps {sum(maps.values()) >> 10} KiB {maps}, process {own >> 10} KiB")
     assert own + sum(maps.values()) <= LIMIT, (own, maps)
-    wait_until(lambda: is_quiet(d), 60, "the daemon has looked up all routes", every=0)
+    wait_until(lambda: is_quiet(d, slowness), 60, "the daemon has looked up all routes", every=0)
     cpu, begin = machine.process_cpu(d.pid), time.monotonic()
-    d.check_quiet(seconds=4)
+    d.check_quiet(seconds=4, share=0.05 * slowness)
     print(f"{(machine.process_cpu(d.pid) - cpu) / (time.monotonic() - begin) * 100:.1f} % CPU")
     begin = time.monotonic()
-    d.stop(60)  # a reset takes up to 200 microseconds on a slow processor
+    d.stop(15 * slowness)
     print(f"ended after {time.monotonic() - begin:.1f} s")
     found = wait_until(lambda: len(d.flows()) == COUNT and d.flows(), 5,
                        lambda: f"{len(d.flows())} lines instead of {COUNT}", every=0.5)

@@ -8,6 +8,8 @@ import os
 import re
 import shutil
 import subprocess
+import time
+import timeit
 from pathlib import Path
 
 from .process import run
@@ -138,6 +140,11 @@ def process_rss(pid):
     """The resident memory of a process, in bytes."""
     status = Path(f"/proc/{pid}/status").read_text()
     return int(re.search(r"VmRSS:\s+(\d+) kB", status).group(1)) * 1024
+
+
+def slowness():
+    """A factor for limits on CPU time: above 1 where a fixed sum takes more than 0.1 s."""
+    return max(1, timeit.timeit("sum(range(10 ** 7))", number=1, timer=time.thread_time) / 0.1)
 
 
 def process_cpu(pid):
