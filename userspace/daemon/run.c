@@ -378,17 +378,17 @@ int lb_run_open(struct lb_run *r, const struct lb_config *config)
 
 bool lb_run_serve(struct lb_run *r)
 {
+	if (lb_takeover_offer_open(&r->offer, r->service, r->instance,
+				   lb_takeover_socket(r->before)))
+		lb_warn("`lbctl upgrade` will not work: out of memory");
+	run_note_before(r);
+	run_look_at_named_files(r, true);
 	lb_path_watch_tell(r->paths, r->service);
 	lb_info("ready: %s, %s", LB_COUNTED(r->service->config->rules_count, "rule"),
 		LB_COUNTED(lb_service_workers(r->service), "worker"));
 	lb_watchdog_init(&r->watchdog);
 	lb_restart_end();
 	run_notify_ready(r->service);
-	if (lb_takeover_offer_open(&r->offer, r->service, r->instance,
-				   lb_takeover_socket(r->before)))
-		lb_warn("`lbctl upgrade` will not work: out of memory");
-	run_note_before(r);
-	run_look_at_named_files(r, true);
 	run_serve(r);
 	return run_stop(r);
 }

@@ -394,3 +394,12 @@ def test_as_process_1_it_can_be_stopped_before_it_is_ready(folder, daemon):
         d.wait_stopped(10, cut=0)
     finally:
         d.kill()
+
+
+def test_the_socket_for_a_takeover_is_opened_before_the_daemon_is_ready(daemon):
+    """Only a failure is logged, so a folder stands in the way."""
+    d = daemon(config("relay"))
+    d.admin_socket.parent.mkdir(0o700)
+    d.admin_socket.with_name("takeover.sock").mkdir()
+    d.start()
+    assert "`lbctl upgrade` will not work" in d.log.partition("ready: ")[0]
