@@ -86,7 +86,8 @@ def parse(argv: list[str], description: str) -> Options:
     build = (ROOT / folder).resolve()
     env = dict(os.environ, LB_BUILD=str(build))
     # Tests start make, too, and it must not inherit the variables of a make that runs the tests.
-    for name in ("MAKEFLAGS", "MFLAGS", "MAKELEVEL", "LB_SAN"):
+    # Without __pycache__, each process of pytest would compile all tests again.
+    for name in ("MAKEFLAGS", "MFLAGS", "MAKELEVEL", "LB_SAN", "PYTHONDONTWRITEBYTECODE"):
         env.pop(name, None)
     if given.san:
         env["LB_SAN"] = "1"

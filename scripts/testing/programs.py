@@ -18,6 +18,7 @@ from .progress import Progress
 from .tally import Tally, selected
 
 SECONDS = {"unit": 60, "bpf": 300}  # time limit of one program
+ALONE = {"bpf/sk_verdict_memory"}  # changes net.ipv4.tcp_mem of the whole host
 
 
 def read_tap(name: str, output: str, expression: str | None, tally: Tally) -> tuple[int, int]:
@@ -102,10 +103,9 @@ def run_programs(suite: str, options: Options, progress: Progress) -> Tally:
     def run(name: str) -> tuple[str, Tally]:
         return name, run_program(suite, name, options)
 
-    # Unit tests share nothing, so they run in parallel. BPF tests observe the whole machine, so
-    # they run one after the other.
-    with ThreadPoolExecutor((os.cpu_count() or 1) if suite == "unit" else 1) as pool:
-        for name, tally in pool.map(run, names(suite)):
-            progress.ended(name, tally)
-            total.add(tally)
+    for alone in (False, True):
+        with ThreadPoolExecutor(1 if alone else len(os.sched_getaffinity(0))) as pool:
+            for name, tally in pool.map(run, [n for n in names(suite) if (n in ALONE) == alone]):
+                progress.ended(name, tally)
+                total.add(tally)
     return total
