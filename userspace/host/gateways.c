@@ -133,7 +133,11 @@ void lb_gateways_note(struct lb_gateways *g, const struct lb_change *c, struct l
 	for (uint32_t i = 1; i < LB_GRAFT_HOP_HINTS && g->shared[i].family; i++) {
 		struct lb_gateway_state *s = &g->states[i];
 
-		if (s->state == UNUSED || s->state == state ||
+		/*
+		 * Each failure counts. A packet may have made the kernel ask for the gateway again
+		 * before the routes were looked up, and IPv6 still selects it while it asks.
+		 */
+		if (s->state == UNUSED || (s->state == state && state != FAILED) ||
 		    (!c->lost && !gateways_is_same(&g->shared[i], &neighbour)))
 			continue;
 		s->state = state;

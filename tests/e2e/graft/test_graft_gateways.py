@@ -4,12 +4,14 @@ Clients behind two gateways at one interface. Grafted packets use the gateway th
 chooses for their flow, and the other one when it has died.
 """
 import contextlib
+import signal
 from concurrent.futures import ThreadPoolExecutor
 
 import pytest
 
-from lbtest.net import CLIENT
-from lbtest.routing import CLIENTS, WIRES, gateways, received
+from lbtest.net import CLIENT, LB
+from lbtest.process import wait_until
+from lbtest.routing import CLIENTS, GATEWAYS, WIRES, gateways, received
 
 FLOWS = 20  # the kernel hashes all of them to one gateway once in 2^19 runs
 
@@ -28,5 +30,24 @@ def test_grafts_use_both_gateways_and_avoid_a_dead_one(grafting, net, family, vi
         with ThreadPoolExecutor(FLOWS) as pool:  # in parallel: each flow waits for the kernel
             list(pool.map(lambda talk: talk.exchange(1000, seconds=30), talks))
         assert g.daemon.grafted() == FLOWS
+        for talk in talks:
+            g.end(talk)
+
+
+def test_grafts_leave_a_dead_gateway_that_the_kernel_asks_for_again(grafting, net):
+    """The daemon hears of the failure only when the next packet has begun a new search."""
+    dead = f"{GATEWAYS[6][0]} dev lb8"
+    with gateways(net, 6), contextlib.ExitStack() as opened:
+        g = grafting(6)
+        talks = [opened.enter_context(g.talk(source=CLIENTS[6])) for _ in range(FLOWS)]
+        g.daemon.process.signal(signal.SIGSTOP)
+        net.ip(CLIENT, "link set eth90 down")
+        net.ip(LB, f"neigh replace {dead} nud failed")
+        with ThreadPoolExecutor(FLOWS) as pool:
+            done = pool.map(lambda talk: talk.exchange(1000, seconds=30), talks)
+            wait_until(lambda: "INCOMPLETE" in net.ip(LB, f"neigh show {dead}").stdout, 10,
+                       "the kernel asks again")
+            g.daemon.process.signal(signal.SIGCONT)
+            list(done)
         for talk in talks:
             g.end(talk)
