@@ -36,6 +36,7 @@ class Options:
     pytest: list[str]
     folder: str  # build folder, spelled as make gets it: it is part of the compiler flags
     build: Path
+    listed_skips: bool  # a skip fails unless tests/skips.txt has it
     patience: int  # factor for all time limits
     env: dict[str, str]
 
@@ -89,6 +90,7 @@ def parse(argv: list[str], description: str) -> Options:
     # Without __pycache__, each process of pytest would compile all tests again.
     for name in ("MAKEFLAGS", "MFLAGS", "MAKELEVEL", "LB_SAN", "PYTHONDONTWRITEBYTECODE"):
         env.pop(name, None)
+    listed_skips = env.pop("LB_LISTED_SKIPS", "") == "1"
     if given.san:
         env["LB_SAN"] = "1"
         env.setdefault("ASAN_OPTIONS", "detect_stack_use_after_return=1")
@@ -98,4 +100,4 @@ def parse(argv: list[str], description: str) -> Options:
         suites=tuple(s for s in SUITES if s in (given.suites or default)), part=given.part,
         only=given.only, san=given.san, built=given.built, k=given.k,
         jobs=given.jobs, note_costs=given.note_costs, pytest=given.pytest,
-        folder=folder, build=build, patience=patience, env=env)
+        folder=folder, build=build, listed_skips=listed_skips, patience=patience, env=env)
