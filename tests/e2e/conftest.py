@@ -105,8 +105,9 @@ def folder(tmp_path):
 @pytest.fixture
 def daemon(net, folder):
     """daemon(config, ..) creates a Daemon, not yet started, that ends with the test."""
-    # A backend may take a SYN for a part of an earlier test's connection, which changes its path.
+    # What earlier tests have left of their connections may keep a SYN off the path nat.
     net.flush_time_wait()
+    net.flush_conntrack(nets.LB)
     made = []
 
     def make(config, **options):

@@ -4,6 +4,7 @@
 (lbtest/scene.py). Its host does not forward, and has a strict rp_filter.
 """
 import re
+import socket
 import ssl
 
 import pytest
@@ -103,6 +104,8 @@ def behind_a_router(s):
     s.run(f"ip route add 10.82.8.0/24 via {BACKEND_ADDR[4]};"
           f"ip route add fd82:8::/64 via {BACKEND_ADDR[6]}")
     s.move_backends("far")
+    # The new link may lose its first packets, and rows count SYNs.
+    s.net.call(LB, socket.create_connection, ("fd82:8::2", PORTS["C"]), 4 * WAIT).close()
     return {4: "10.82.8.2", 6: "fd82:8::2"}[s.family]
 
 
@@ -145,6 +148,7 @@ def a_router_has_a_small_mtu(s):
     far = behind_a_router(s)
     s.start(source="client", backends=[at(s, "A", far)])
     with s.net.small_packets():
+        s.settle()
         client = kept(s)
         s.run(f"ip route add {far} dev far0 mtu lock 1300", BACKEND)
         assert client.echo(50000) == "echo"

@@ -31,9 +31,10 @@ PREFIX = "l4e"
 
 # A namespace inherits its host's settings; with these, tests are the same everywhere. Congestion
 # control: bbr without fq paces by timers of its own, and reno is allowed everywhere. The buffer
-# sizes are the kernel's defaults.
+# sizes are the kernel's defaults. The end of duplicate address detection would change a new host in
+# mid-test.
 _SYSCTLS = ["net.ipv4.tcp_congestion_control=reno", "net.ipv4.tcp_rmem=4096 131072 6291456",
-            "net.ipv4.tcp_wmem=4096 16384 4194304"]
+            "net.ipv4.tcp_wmem=4096 16384 4194304", "net.ipv6.conf.default.accept_dad=0"]
 
 
 def remove_stale():

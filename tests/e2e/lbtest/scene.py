@@ -347,9 +347,11 @@ class Scene:
         return self.successor_pid or self.daemon.pid
 
     def settle(self, delay: float = ROUTES_SETTLE) -> None:
-        """Waits until the path nat has followed the host, which it does after <delay> seconds."""
+        """Waits until the daemon has followed the host. The path nat does after <delay> seconds."""
         if self.acceleration == "auto":
             wait_followed(self.pid, delay)
+        elif self.acceleration == lanes.GRAFT:
+            wait_asleep(self.pid)
         self.changed = False
 
     def _end_daemon(self) -> None:

@@ -9,6 +9,7 @@ from lbtest import graft
 from lbtest.daemon import NO_LEASE, rule
 from lbtest.net import BACKEND_ADDR, LB_ADDR
 from lbtest.process import wait_until
+from lbtest.settling import wait_followed
 
 LISTEN, BACK = 6940, 7940
 
@@ -75,7 +76,7 @@ def test_flows_of_every_age_go_on_after_a_kill(site):
         to.open()  # no flow begins without a daemon
     for flow in (old, young):
         flow.ping(100)
-    to.daemon.start()
+    wait_followed(to.daemon.start().pid)
     for i, flow in enumerate((to.open(), young, old)):
         flow.ping(100)
         flow.close()

@@ -18,8 +18,9 @@ from lbtest import lane as lanes, takeover
 from lbtest.daemon import NO_LEASE
 from lbtest.nat import LISTEN, TO, addr, ask, echo, echoes, names, nat_rule, talk
 from lbtest.nat import serve, start, successor  # fixtures
-from lbtest.net import CLIENT, LB, LB_ADDR
+from lbtest.net import CLIENT, CLIENT_ADDR, LB, LB_ADDR
 from lbtest.process import PATIENCE, wait_until
+from lbtest.routing import added
 
 PORTS = {"port_min": 20000, "port_max": 20999}
 
@@ -206,6 +207,8 @@ def test_a_third_daemon_leaves_the_first_one_its_pairs(net, daemon, serve, succe
     first = daemon(config(the_rule, after_ms=1000, lease_ms=1000)).start()
     lanes.skip_without(lanes.GRAFT, first)
     with contextlib.ExitStack() as stack:
+        # No graft begins once our socket has counted the data as lost.
+        stack.enter_context(added(net, (LB, "route", f"{CLIENT_ADDR[4]} dev lb0 rto_min 3s")))
         with net.nft(CLIENT, hole):
             client = stack.enter_context(net.connect(*TO))
             client.sendall(b"x" * 1000)
@@ -220,6 +223,6 @@ def test_a_third_daemon_leaves_the_first_one_its_pairs(net, daemon, serve, succe
                 successor(d, config(the_rule)).start()
                 takeover.wait_ended(d)
             assert first.process.alive()
-        client.settimeout(30 * PATIENCE)
+        client.settimeout(60 * PATIENCE)
         assert client.recv(1000) == b"x" * 1000
         echo(client, 1000)

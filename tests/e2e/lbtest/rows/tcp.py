@@ -56,6 +56,7 @@ def set_sysctls(s, *settings):
 def drop_large_packets(s, side, mtu):
     """Without ICMP, as a tunnel may do. Packets are as small as on a wire."""
     s.stack.enter_context(s.net.small_packets())
+    s.changed = True
     nft(s, "prerouting", f"meta length > {mtu} drop", side=side)
 
 
