@@ -37,6 +37,10 @@ def filled(net, daemon):
     d = daemon({"graft": {"max_flows": COUNT},
                 "rules": [rule("r", "10.81.0.1:6980", backends, acceleration="graft",
                                timeouts={"drain_ms": 200, "idle_ms": 3600000})]})
+    # The daemon drops lines rather than wait for a busy disk.
+    in_memory = Path("/dev/shm") / f"{d.instance}.access"
+    in_memory.touch()
+    d.access_log.symlink_to(in_memory)
     # A route for resets to the clients, which do not exist.
     net.ip(LB, "route add 198.18.0.0/15 via 10.81.0.2")
     try:
@@ -45,6 +49,7 @@ def filled(net, daemon):
         lanes.skip_without(lanes.GRAFT, d)
         yield d
     finally:
+        in_memory.unlink()
         net.ip(LB, "route del 198.18.0.0/15")
 
 
