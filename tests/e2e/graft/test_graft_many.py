@@ -14,7 +14,8 @@ from lbtest.process import BUILD, SAN, run, wait_until
 
 FILL = BUILD / "tests/e2e/graft_fill"
 COUNT = 100000
-LIMIT = 64 << 20
+LIMIT = 64 << 20  # at the start
+SWEPT_LIMIT = 84 << 20  # when the first sweep has touched the state of each flow's checks
 
 
 def own_memory(pid):
@@ -56,15 +57,16 @@ def filled(net, daemon):
 @pytest.mark.skipif(SAN, reason="its allocator keeps memory, and everything takes longer")
 @pytest.mark.alone  # measures CPU time, and ends with a flood of resets
 def test_a_hundred_thousand_idle_grafts_are_cheap_and_end_promptly(filled):
+    own = own_memory(filled.pid)
     d, slowness = filled, machine.slowness()
     assert d.grafted() == d.metric("l4lb_backend_active_connections") == COUNT
     pins = [p for p in d.pin_dir.iterdir() if p.name.startswith("lb_graft")]
     maps = {p.name: json.loads(run("bpftool", "-j", "map", "show", "pinned", p).stdout)
             ["bytes_memlock"] for p in pins}
-    own = own_memory(d.pid)
     print(f"maps {sum(maps.values()) >> 10} KiB {maps}, process {own >> 10} KiB")
     assert own + sum(maps.values()) <= LIMIT, (own, maps)
     wait_until(lambda: is_quiet(d, slowness), 60, "the daemon has looked up all routes", every=0)
+    assert own_memory(d.pid) + sum(maps.values()) <= SWEPT_LIMIT
     cpu, begin = machine.process_cpu(d.pid), time.monotonic()
     d.check_quiet(seconds=4, share=0.05 * slowness)
     print(f"{(machine.process_cpu(d.pid) - cpu) / (time.monotonic() - begin) * 100:.1f} % CPU")
