@@ -22,7 +22,8 @@ static uint32_t last_tc; /* the interface whose TC has changed last */
 
 static inline void on_tc(void *arg, uint32_t ifindex)
 {
-	last_tc = ifindex ?: last_tc;
+	if (ifindex)
+		last_tc = ifindex;
 }
 
 static inline int attach(void *arg, const struct lb_netlink_iface *i, bool wanted, bool *fresh)
