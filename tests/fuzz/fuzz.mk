@@ -72,6 +72,8 @@ fuzz: $(FUZZ_TARGETS:%=fuzz-%) ## fuzz each parser of untrusted input for FUZZ_S
 FUZZ_RUNS ?= 100000
 # Each input of lb-import is a whole file, which is translated and loaded twice.
 fuzz-import: FUZZ_RUNS = 5000
+# Each answer goes through all protocols and searches, in pieces of several sizes.
+fuzz-answer: FUZZ_RUNS = 10000
 ifdef FUZZ_SEED
 fuzz_corpus = $(O)/fuzz/$*.seeded
 fuzz_start  = rm -rf $(fuzz_corpus)/* && setarch -R
