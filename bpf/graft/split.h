@@ -89,6 +89,8 @@ static __always_inline bool graft_find_socket(struct __sk_buff *skb, const struc
 
 		*ret = (struct position){tp->rcv_nxt, tp->snd_nxt, tp->rcv_wnd, tp->snd_una,
 					 tp->write_seq};
+		/* Else clang loads from one of two addresses, and 7.3 verifies everything twice. */
+		asm volatile("" : "+r"(ret->snd_nxt));
 		/* Over lo or veth, the answer to send(2) is here before that call has moved snd_nxt
 		 * (tcp_event_new_data_sent). The socket reads it afterwards. */
 		if (((const struct sock *)tp)->sk_lock.owned)

@@ -60,7 +60,14 @@ static __always_inline struct lb_quota *nat_quota_at(__u64 at)
 	struct lb_quotas *all = nat_quotas();
 
 	asm volatile("" : "+r"(at)); /* keeps clang from testing a copy of it */
-	return all && at < LB_QUOTAS_MAX ? &all->all[at] : NULL;
+	if (!all || at >= LB_QUOTAS_MAX)
+		return NULL;
+	/*
+	 * Keeps the address behind the test. Otherwise the verifier of 7.3 loses the bounds where
+	 * both branches meet, and checks the whole program a second time.
+	 */
+	asm volatile("" : "+r"(at));
+	return &all->all[at];
 }
 
 /*
