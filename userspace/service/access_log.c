@@ -15,7 +15,7 @@ static struct lb_access_log_opts log_opts_of(const struct lb_service *s,
 	return (struct lb_access_log_opts){
 		.path = config->access_log.path,
 		.facility = config->access_log.facility,
-		.bursts = s->nat.nat != NULL,
+		.bursts = s->grafts != NULL,
 		.workers = s->workers_count,
 	};
 }
