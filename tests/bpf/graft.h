@@ -78,12 +78,6 @@ static inline bool exists(const char *path)
 	return !lstat(path, &st);
 }
 
-static inline void run(const char *command)
-{
-	if (system(command))
-		fail_msg("failed: %s", command);
-}
-
 static inline uint32_t index_of(const char *ifname)
 {
 	return if_nametoindex(ifname);
@@ -343,10 +337,10 @@ static inline void expect_nothing_left(void)
 static inline int with_veth(void **state)
 {
 	if (!sandbox_missing[0])
-		return system("ip link add lbx type veth peer name lby && "
-			      "ip addr add 10.9.0.1/24 dev lbx && "
-			      "ip -6 addr add 2001:db8::1/64 dev lbx nodad && "
-			      "ip link set lbx up && ip link set lby up");
+		sandbox_run("ip link add lbx type veth peer name lby && "
+			    "ip addr add 10.9.0.1/24 dev lbx && "
+			    "ip -6 addr add 2001:db8::1/64 dev lbx nodad && "
+			    "ip link set lbx up && ip link set lby up");
 	return 0;
 }
 

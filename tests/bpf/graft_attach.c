@@ -64,11 +64,11 @@ static void interfaces_with_an_address_are_attached_and_the_others_not(void **st
 	assert_int_equal(lb_graft_table_attach(t, NULL, 0), 0);
 	expect_attached(t, "lo, lbx");
 	assert_int_equal(filters("lby").ours, 0);
-	run("ip addr add 10.9.1.1/24 dev lby");
+	sandbox_run("ip addr add 10.9.1.1/24 dev lby");
 	follow(t);
 	assert_int_equal(filters("lby").ours, 1);
 	/* Without an address the program stays attached, because addresses may come back. */
-	run("ip addr del 10.9.1.1/24 dev lby");
+	sandbox_run("ip addr del 10.9.1.1/24 dev lby");
 	follow(t);
 	assert_int_equal(filters("lby").ours, 1);
 	lb_graft_table_close(t, false);
@@ -80,11 +80,11 @@ static void a_global_ipv6_address_counts_and_a_link_local_one_does_not(void **st
 	struct lb_graft_table *t;
 
 	sandbox_required();
-	run("ip -6 addr add fe80::77/64 dev lby nodad");
+	sandbox_run("ip -6 addr add fe80::77/64 dev lby nodad");
 	t = open_or_fail();
 	assert_int_equal(lb_graft_table_attach(t, NULL, 0), 0);
 	expect_attached(t, "lo, lbx");
-	run("ip -6 addr add 2001:db8:1::1/64 dev lby nodad");
+	sandbox_run("ip -6 addr add 2001:db8:1::1/64 dev lby nodad");
 	follow(t);
 	assert_int_equal(filters("lby").ours, 1);
 	lb_graft_table_close(t, false);
@@ -101,17 +101,17 @@ static void an_interface_without_an_address_counts_when_a_route_leads_over_it(vo
 	char command[256];
 
 	sandbox_required();
-	run("ip -6 addr add fe80::77/64 dev lby nodad");
+	sandbox_run("ip -6 addr add fe80::77/64 dev lby nodad");
 	for (size_t i = 0; i < LB_ARRAY_SIZE(routes); i++) {
 		t = open_or_fail();
 		assert_int_equal(lb_graft_table_attach(t, NULL, 0), 0);
 		expect_attached(t, "lo, lbx");
 		snprintf(command, sizeof(command), "ip route add %s", routes[i]);
-		run(command);
+		sandbox_run(command);
 		follow_a_second(t);
 		expect_attached(t, "lo, lbx, lby");
 		lb_graft_table_close(t, false);
-		run("ip route del 10.77.0.0/16");
+		sandbox_run("ip route del 10.77.0.0/16");
 	}
 }
 
@@ -122,7 +122,7 @@ static void an_interface_that_goes_and_comes_again_is_attached_again(void **stat
 	sandbox_required();
 	t = open_or_fail();
 	assert_int_equal(lb_graft_table_attach(t, NULL, 0), 0);
-	run("ip link del lbx");
+	sandbox_run("ip link del lbx");
 	follow(t);
 	expect_attached(t, "lo");
 	assert_int_equal(with_veth(NULL), 0);
@@ -148,7 +148,7 @@ static void an_interface_that_is_exchanged_unseen_is_attached_again(void **state
 		 "i=%u; ip link del lbx && ip link add lbx index $i type veth peer name lby && "
 		 "ip addr add 10.9.0.1/24 dev lbx",
 		 index_of("lbx"));
-	run(command);
+	sandbox_run(command);
 	assert_int_equal(filters("lbx").ours, 0);
 	follow(t);
 	expect_attached(t, "lo, lbx");
@@ -167,8 +167,9 @@ static void lost_changes_are_made_up_for(void **state)
 	assert_int_equal(lb_graft_table_attach(t, NULL, 0), 0);
 	fd = mnl_socket_get_fd(host_watch.sockets[0]); /* of LB_CHANGE_LINKS */
 	assert_int_equal(setsockopt(fd, SOL_SOCKET, SO_RCVBUF, &bytes, 4), 0);
-	run("for i in 1 2 3 4 5 6 7 8 9; do ip link set lby down; ip link set lby up; done; "
-	    "ip addr add 10.9.1.1/24 dev lby; tc qdisc del dev lbx clsact");
+	sandbox_run(
+		"for i in 1 2 3 4 5 6 7 8 9; do ip link set lby down; ip link set lby up; done; "
+		"ip addr add 10.9.1.1/24 dev lby; tc qdisc del dev lbx clsact");
 	follow(t);
 	assert_int_equal(filters("lby").ours, 1);
 	assert_int_equal(filters("lbx").ours, 1);
@@ -185,11 +186,11 @@ static void named_interfaces_are_attached_when_they_come(void **state)
 	assert_int_equal(lb_graft_table_attach(t, names, 1), -ENODEV);
 	assert_int_equal(lb_graft_table_attach(t, names, 2), 0);
 	expect_attached(t, "lby");
-	run("ip link add later type veth peer name even-later");
+	sandbox_run("ip link add later type veth peer name even-later");
 	follow(t);
 	expect_attached(t, "lby, later");
 	assert_int_equal(filters("lo").ours, 0);
-	run("ip link del later");
+	sandbox_run("ip link del later");
 	follow(t);
 	expect_attached(t, "lby");
 	lb_graft_table_close(t, false);
@@ -203,13 +204,13 @@ static void interfaces_without_an_ethernet_header_are_not_attached(void **state)
 	sandbox_required();
 	if (system("ip tuntap add lbtun mode tun 2>/dev/null"))
 		sandbox_skip("this kernel has no tun");
-	run("ip addr add 10.9.2.1/24 dev lbtun");
+	sandbox_run("ip addr add 10.9.2.1/24 dev lbtun");
 	t = open_or_fail();
 	assert_int_equal(lb_graft_table_attach(t, names, 1), -EPROTONOSUPPORT);
 	assert_int_equal(lb_graft_table_attach(t, NULL, 0), 0);
 	assert_int_equal(filters("lbtun").ours, 0);
 	lb_graft_table_close(t, false);
-	run("ip tuntap del lbtun mode tun");
+	sandbox_run("ip tuntap del lbtun mode tun");
 }
 
 /* --- routes ----------------------------------------------------------------------------------- */
@@ -229,11 +230,12 @@ static void routes_are_the_kernels_own(void **state)
 	struct lb_graft_table *t;
 
 	sandbox_required();
-	run("ip route add blackhole 10.66.0.0/16; ip route add unreachable 10.67.0.0/16; "
-	    "ip route add prohibit 10.68.0.0/16; ip -6 route add unreachable 2001:db8:67::/48; "
-	    "ip -6 route add blackhole 2001:db8:66::/48; ip route add 10.70.0.0/16 dev lby; "
-	    "ip -6 route add 2001:db8:70::/48 via 2001:db8::9 dev lbx; "
-	    "ip route add 10.71.0.0/16 via 10.9.0.9");
+	sandbox_run(
+		"ip route add blackhole 10.66.0.0/16; ip route add unreachable 10.67.0.0/16; "
+		"ip route add prohibit 10.68.0.0/16; ip -6 route add unreachable 2001:db8:67::/48; "
+		"ip -6 route add blackhole 2001:db8:66::/48; ip route add 10.70.0.0/16 dev lby; "
+		"ip -6 route add 2001:db8:70::/48 via 2001:db8::9 dev lbx; "
+		"ip route add 10.71.0.0/16 via 10.9.0.9");
 	t = open_or_fail();
 	assert_int_equal(lb_graft_table_attach(t, names, 2), 0);
 
@@ -260,9 +262,10 @@ static void routes_are_the_kernels_own(void **state)
 	expect_route(t, tuple4("224.0.0.1", "10.9.0.1", 1, 2), -EOPNOTSUPP, NULL);
 	expect_route(t, tuple6("fe80::2", "fe80::1", 1, 2), -EOPNOTSUPP, NULL);
 	lb_graft_table_close(t, false);
-	run("ip route del blackhole 10.66.0.0/16; ip route del unreachable 10.67.0.0/16; "
-	    "ip route del prohibit 10.68.0.0/16; ip -6 route del unreachable 2001:db8:67::/48; "
-	    "ip -6 route del blackhole 2001:db8:66::/48");
+	sandbox_run(
+		"ip route del blackhole 10.66.0.0/16; ip route del unreachable 10.67.0.0/16; "
+		"ip route del prohibit 10.68.0.0/16; ip -6 route del unreachable 2001:db8:67::/48; "
+		"ip -6 route del blackhole 2001:db8:66::/48");
 }
 
 /* Asserts the gateway that the program is told for <tuple>. With <hint> the kernel finds it. */
@@ -287,12 +290,13 @@ static void a_route_that_only_a_policy_rule_finds_names_its_gateway(void **state
 	struct lb_graft_table *t;
 
 	sandbox_required();
-	run("ip route add 10.71.0.0/16 via 10.9.0.9; ip route add 10.71.0.0/16 via 10.9.0.8 table "
-	    "99; "
-	    "ip -6 route add 2001:db8:71::/48 via 2001:db8::9; "
-	    "ip -6 route add 2001:db8:71::/48 via 2001:db8::8 table 99; "
-	    "ip rule add ipproto tcp sport 443 lookup 99; "
-	    "ip -6 rule add ipproto tcp sport 443 lookup 99");
+	sandbox_run("ip route add 10.71.0.0/16 via 10.9.0.9; ip route add 10.71.0.0/16 via "
+		    "10.9.0.8 table "
+		    "99; "
+		    "ip -6 route add 2001:db8:71::/48 via 2001:db8::9; "
+		    "ip -6 route add 2001:db8:71::/48 via 2001:db8::8 table 99; "
+		    "ip rule add ipproto tcp sport 443 lookup 99; "
+		    "ip -6 rule add ipproto tcp sport 443 lookup 99");
 	t = open_or_fail();
 	assert_int_equal(lb_graft_table_attach(t, NULL, 0), 0);
 	expect_gateway(t, tuple4("10.71.0.2", "10.9.0.1", 1, 80), "10.9.0.9", true);
@@ -300,23 +304,23 @@ static void a_route_that_only_a_policy_rule_finds_names_its_gateway(void **state
 	expect_gateway(t, tuple6("2001:db8:71::2", "2001:db8::1", 1, 80), "2001:db8::9", true);
 	expect_gateway(t, tuple6("2001:db8:71::2", "2001:db8::1", 1, 443), "2001:db8::8", false);
 	/* A route from the same table may have several gateways. */
-	run("ip route add 10.72.0.0/16 nexthop via 10.9.0.8 nexthop via 10.9.0.9");
+	sandbox_run("ip route add 10.72.0.0/16 nexthop via 10.9.0.8 nexthop via 10.9.0.9");
 	for (uint16_t port = 1; port < 32; port++)
 		expect_route(t, tuple4("10.72.0.2", "10.9.0.1", port, 80), 0, "lbx");
 	lb_graft_table_close(t, false);
-	run("ip rule del ipproto tcp sport 443 lookup 99; "
-	    "ip -6 rule del ipproto tcp sport 443 lookup 99");
+	sandbox_run("ip rule del ipproto tcp sport 443 lookup 99; "
+		    "ip -6 rule del ipproto tcp sport 443 lookup 99");
 }
 
 static void a_rule_that_looks_at_marks_is_found(void **state)
 {
 	sandbox_required();
 	assert_false(lb_ip_rules_match_marks());
-	run("ip rule add fwmark 0/0xff lookup 99");
+	sandbox_run("ip rule add fwmark 0/0xff lookup 99");
 	assert_true(lb_ip_rules_match_marks());
-	run("ip rule del fwmark 0/0xff lookup 99; ip -6 rule add fwmark 7 lookup 99");
+	sandbox_run("ip rule del fwmark 0/0xff lookup 99; ip -6 rule add fwmark 7 lookup 99");
 	assert_true(lb_ip_rules_match_marks());
-	run("ip -6 rule del fwmark 7 lookup 99");
+	sandbox_run("ip -6 rule del fwmark 7 lookup 99");
 	assert_false(lb_ip_rules_match_marks());
 }
 
@@ -331,7 +335,7 @@ static void a_route_says_what_its_interface_takes(void **state)
 	assert_int_equal(lb_graft_table_attach(t, NULL, 0), 0);
 	assert_int_equal(lb_graft_table_route(t, &tuple, &route), 0);
 	assert_int_equal(route.mtu, 1500);
-	run("ip link set lbx mtu 1300");
+	sandbox_run("ip link set lbx mtu 1300");
 	follow(t);
 	assert_int_equal(lb_graft_table_route(t, &tuple, &route), 0);
 	assert_int_equal(route.mtu, 1300);
@@ -344,7 +348,7 @@ static struct lb_scope scope_of(struct lb_graft_table *t, const char *command)
 	struct lb_changes changes;
 
 	follow(t);
-	run(command);
+	sandbox_run(command);
 	assert_true(sandbox_readable(host_watch.fd, 1000));
 	changes = follow_once(t);
 	assert_true(changes.subjects & LB_CHANGE_ROUTING);
@@ -367,7 +371,7 @@ static void changes_say_whose_routes_may_have_changed(void **state)
 	sandbox_required();
 	/* Link-local addresses would cause a notification too, when the check for duplicates has
 	 * ended. */
-	run("ip -6 addr flush dev lbx scope link; ip -6 addr flush dev lby scope link");
+	sandbox_run("ip -6 addr flush dev lbx scope link; ip -6 addr flush dev lby scope link");
 	t = open_or_fail();
 	assert_int_equal(lb_graft_table_attach(t, NULL, 0), 0);
 	s = scope_of(t, "ip route add 10.73.16.0/20 via 10.9.0.9");
@@ -433,7 +437,7 @@ static void what_an_ipsec_policy_may_be_for_is_refused(void **state)
 
 		snprintf(command, sizeof(command), "ip xfrm policy add %s dir %s",
 			 cases[i].selector, cases[i].rest);
-		run(command);
+		sandbox_run(command);
 		assert_true(follow(t) & LB_CHANGE_IPSEC);
 		expect_route(t, tuple, cases[i].guards ? -EPERM : 0, "lbx");
 		/* The policy concerns neither the other address family nor packets to this host. */
@@ -442,7 +446,7 @@ static void what_an_ipsec_policy_may_be_for_is_refused(void **state)
 				  : tuple6("2001:db8::2", "2001:db8::1", 1, 443),
 			     0, "lbx");
 		expect_route(t, tuple4("10.9.0.1", "10.9.0.1", 1, 443), 0, NULL);
-		run("ip xfrm policy flush");
+		sandbox_run("ip xfrm policy flush");
 		follow(t);
 		expect_route(t, tuple, 0, "lbx");
 	}
@@ -461,19 +465,19 @@ static void policies_of_before_count_and_so_does_the_default(void **state)
 	assert_int_equal(lb_graft_table_attach(t, NULL, 0), 0);
 	expect_route(t, tuple, -EPERM, NULL);
 	/* A flow keeps its route while it has no route, so the policy has to end it then too. */
-	run("ip route add blackhole 10.9.0.2");
+	sandbox_run("ip route add blackhole 10.9.0.2");
 	expect_route(t, tuple, -EPERM, NULL);
-	run("ip route del blackhole 10.9.0.2; ip xfrm policy flush");
+	sandbox_run("ip route del blackhole 10.9.0.2; ip xfrm policy flush");
 	follow(t);
 	expect_route(t, tuple, 0, "lbx");
 	if (!system("ip xfrm policy setdefault out block 2>/dev/null")) {
 		follow(t);
 		expect_route(t, tuple, -EPERM, NULL);
 		expect_route(t, tuple6("2001:db8::2", "2001:db8::1", 1, 443), -EPERM, NULL);
-		run("ip xfrm policy setdefault out accept in block");
+		sandbox_run("ip xfrm policy setdefault out accept in block");
 		follow(t);
 		expect_route(t, tuple, -EPERM, NULL);
-		run("ip xfrm policy setdefault in accept");
+		sandbox_run("ip xfrm policy setdefault in accept");
 	}
 	lb_graft_table_close(t, false);
 }

@@ -92,7 +92,7 @@ static void links_of_interfaces_that_went_without_a_daemon_are_forgotten(void **
 	lb_graft_table_close(t, true);
 	snprintf(pin, sizeof(pin), PINS "/links/%u-%u", LB_GRAFT_ABI, index_of("lbx"));
 	assert_true(exists(pin));
-	run("ip link del lbx");
+	sandbox_run("ip link del lbx");
 	t = open_or_fail();
 	assert_false(exists(pin));
 	assert_int_equal(lb_graft_table_attach(t, NULL, 0), 0);
@@ -125,7 +125,7 @@ static void a_filter_that_somebody_removes_is_back_at_once(void **state)
 	follow(t);
 	assert_false(is_doubted(t, "lbx"));
 	for (size_t i = 0; i < LB_ARRAY_SIZE(ways); i++) {
-		run(ways[i]);
+		sandbox_run(ways[i]);
 		assert_int_equal(filters("lbx").ours, 0);
 		follow(t);
 		assert_int_equal(filters("lbx").ours, 1);
@@ -169,11 +169,11 @@ static void a_filter_that_comes_before_ours_raises_doubts(void **state)
 	t->no_tcx = true;
 	assert_int_equal(lb_graft_table_attach(t, NULL, 0), 0);
 	snprintf(command, sizeof(command), add, LB_GRAFT_PRIORITY + 1);
-	run(command);
+	sandbox_run(command);
 	follow(t);
 	assert_false(is_doubted(t, "lbx"));
 	snprintf(command, sizeof(command), add, 10u);
-	run(command);
+	sandbox_run(command);
 	follow(t);
 	assert_true(is_doubted(t, "lbx"));
 	assert_int_equal(lb_graft_table_lost(t), 0);
