@@ -191,10 +191,15 @@ static inline int nat_teardown(void **state)
 
 static inline void empty_map(const struct bpf_map *map)
 {
-	char key[64];
+	char key[64], next[64];
+	int fd = bpf_map__fd(map), err = bpf_map_get_next_key(fd, NULL, next);
 
-	while (!bpf_map_get_next_key(bpf_map__fd(map), NULL, key))
-		assert_int_equal(bpf_map_delete_elem(bpf_map__fd(map), key), 0);
+	/* Asking for the first key each time would search the emptied buckets again and again. */
+	while (!err) {
+		memcpy(key, next, sizeof(key));
+		err = bpf_map_get_next_key(fd, key, next);
+		assert_int_equal(bpf_map_delete_elem(fd, key), 0);
+	}
 }
 
 /* Empties the tables of flows and SYNs, and gives all pairs to the path. */
