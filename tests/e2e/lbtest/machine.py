@@ -10,6 +10,7 @@ import shutil
 import subprocess
 import time
 import timeit
+import warnings
 from pathlib import Path
 
 from .process import run
@@ -19,6 +20,10 @@ BPFFS = Path("/sys/fs/bpf")
 _COMPLAINT = re.compile(
     r"recvmsg seq #|WARNING:|BUG:|Oops|Call Trace|general protection|refcount_t:|use-after-free"
     r"|hung task|blocked for more than|soft lockup|segfault|traps:|Out of memory|TCP: .*bug", re.I)
+
+# A fault of the kernel's sockmap that no program can rule out: see docs/architecture.md. The kernel
+# warns only once after its boot, so Lane.miscounted() is what tests the daemon's precautions.
+_MISCOUNT = re.compile(r"WARNING:.* inet_sock_destruct\+")
 
 # Lines of the kernel log that are at most this far apart belong to the same event.
 TOGETHER_US = 1000000
@@ -51,7 +56,7 @@ class KernelLog:
 
     def complaints(self):
         """Warnings and errors since the last call that no other test has reported."""
-        found = []
+        found, miscount = [], False
         while True:
             try:
                 record = os.read(self.fd, 8192).decode(errors="replace")
@@ -64,6 +69,13 @@ class KernelLog:
                 continue
             head, _, text = record.partition(";")
             text = text.strip()
+            if _MISCOUNT.search(text):
+                miscount = True
+                warnings.warn(f"sockmap has miscounted a socket's memory: {text}")
+                continue
+            if miscount and text == "Call Trace:":
+                miscount = False
+                continue
             # The head is "priority,number,microseconds,flags".
             if _COMPLAINT.search(text) and is_first_to_tell(self.told, int(head.split(",")[2])):
                 found.append(text)

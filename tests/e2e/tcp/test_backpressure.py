@@ -11,7 +11,7 @@ import os
 
 import pytest
 
-from lbtest import machine
+from lbtest import lane as lanes, machine
 from lbtest.process import wait_until
 from lbtest.scenarios import scenarios_of, stalls
 from lbtest.scenarios.stalls import FAST, NEVER
@@ -58,22 +58,35 @@ def test_a_reader_that_never_reads_stalls_the_sender_within_bounded_memory(lane,
                "the flows are gone")
 
 
-@pytest.mark.alone  # changes the host's tcp_mem
-def test_flows_go_on_when_all_of_tcp_is_short_of_memory(lane):
+def stream_with_little_memory(lane, low, exact):
     """
-    TCP has a few per cent of the memory that the flows' buffers would use. The load balancer's own
-    unread bytes must not use it up, or it could not send them on.
+    TCP gets a few per cent of the memory that the flows' buffers would use. <low> is tcp_mem[0].
+    With <exact>, the kernel must count the memory of each socket correctly.
     """
-    size = 6 << 20
+    size = (6 if lane.carrier == lanes.SOCKMAP else 2) << 20
     options = {"send": size, "recv": size, "go": 1, "hold": 1, "deadline_ms": 20000}
     if not os.access(machine.TCP_MEM, os.W_OK):
         pytest.skip("net.ipv4.tcp_mem cannot be changed here")
-    with machine.tcp_memory(10000, 15000, 30000):
+    with machine.tcp_memory(low, 15000, 30000):
         with lane.open(options, options, count=100) as exchange:
             exchange.wait_holding()
-            if lane.has_sockets:
-                # A wrong count stays wrong; a right one may need some last acknowledgements. The
-                # kernel warns too, but only of the first wrong count since it was booted.
+            if exact:
+                # A wrong count stays wrong; a right one may need some last acknowledgements.
                 wait_until(lambda: not lane.miscounted(), 5, lane.miscounted)
             exchange.release()
             exchange.finish().assert_identical()
+
+
+@pytest.mark.alone  # changes the host's tcp_mem
+def test_flows_go_on_when_all_of_tcp_is_short_of_memory(lane):
+    """
+    The load balancer's own unread bytes must not use the memory up, or it could not send them on.
+    On sockmap, a shortage this sudden finds both queues of a flow full if the kernel's worker lags.
+    """
+    stream_with_little_memory(lane, 10000, exact=lane.has_sockets and lane.carrier != lanes.SOCKMAP)
+
+
+@pytest.mark.parametrize("carrier", [lanes.SOCKMAP])
+@pytest.mark.alone  # changes the host's tcp_mem
+def test_sockmap_miscounts_no_memory_if_it_runs_low_before_the_queues_fill(lane):
+    stream_with_little_memory(lane, 0, exact=True)
