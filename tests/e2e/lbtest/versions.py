@@ -8,6 +8,7 @@ from pathlib import Path
 
 import pytest
 
+from . import extras
 from .daemon import PROGRAM
 from .process import ROOT
 
@@ -19,7 +20,7 @@ def _versions():
         if line and not line.startswith("#"):
             commit, *added = line.split()
             features = features.union(added)
-            program = ROOT / "build/releases" / commit / "layer4-lb"
+            program = extras.FOLDER / "releases" / commit / "layer4-lb"
             built = pytest.mark.skipif(not program.exists(), reason=(
                 f"{commit} is not built: scripts/testing/build-releases builds it from git"))
             yield pytest.param(program, id=commit, marks=built), features
