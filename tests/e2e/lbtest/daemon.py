@@ -126,7 +126,7 @@ class Daemon:
             assert self.process.alive(), \
                 f"ended with {self.process.popen.returncode} before ready:\n{self.log}"
             return re.search(r'^(\S+ info +)?ready\b|"message":"ready\b', self.log, re.M)
-        wait_until(ready, seconds, lambda: f"the daemon is ready\n{self.log}")
+        wait_until(ready, seconds, lambda: f"the daemon is ready\n{self.log}", every=0.03)
 
     def stop(self, seconds=10):
         """Sends SIGTERM. Fails unless the daemon ends well and leaves nothing behind."""
@@ -229,7 +229,7 @@ class Daemon:
 
     def refusal(self, carrier):
         """None when <carrier>, sockmap or graft, is in service; else the reason why it is not."""
-        for (name, labels), value in self.metrics().items():
+        for (name, labels), value in self.metrics(f"l4lb_{carrier}").items():
             if name == f"l4lb_{carrier}_in_service":
                 return None if value else dict(labels)["reason"]
         raise AssertionError(f"l4lb_{carrier}_in_service is missing")
@@ -302,8 +302,8 @@ class Daemon:
         """Open flows, as `lbctl flows` shows them."""
         return self.ctl("flows", "--limit", "131072", *options)["flows"]
 
-    def metrics(self):
-        """{(name, frozenset of labels): value}."""
+    def metrics(self, prefix=""):
+        """{(name, frozenset of labels): value} of the metrics whose names begin with <prefix>."""
         def fetch():
             connection = http.client.HTTPConnection(*self.metrics_addr, timeout=5 * PATIENCE)
             try:
@@ -315,7 +315,7 @@ class Daemon:
                 connection.close()
         found = {}
         for line in self.net.call(LB, fetch).splitlines():
-            sample = re.fullmatch(r"(\w+)(?:\{(.*)\})? (\S+)", line)
+            sample = line.startswith(prefix) and re.fullmatch(r"(\w+)(?:\{(.*)\})? (\S+)", line)
             if sample:
                 key = sample.group(1), frozenset(re.findall(r'(\w+)="([^"]*)"',
                                                             sample.group(2) or ""))
@@ -326,4 +326,4 @@ class Daemon:
     def metric(self, name, **labels):
         """The sum of all samples of a metric that have these labels."""
         want = set(labels.items())
-        return sum(v for (n, have), v in self.metrics().items() if n == name and want <= have)
+        return sum(v for (n, have), v in self.metrics(name).items() if n == name and want <= have)

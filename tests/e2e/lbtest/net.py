@@ -6,6 +6,7 @@ removes the namespaces of one that was killed.
 """
 import contextlib
 import ctypes
+import fcntl
 import json
 import os
 import re
@@ -14,10 +15,11 @@ import struct
 import threading
 from pathlib import Path
 
-from .process import Process, run
+from .process import Process, run, wait_until
 
 _libc = ctypes.CDLL(None, use_errno=True)
 _CLONE_NEWNET = 0x40000000
+_SIOCSIFFLAGS, _IFF_UP = 0x8914, 1
 _NETLINK_NETFILTER, _CT_DELETE, _NLM_F_REQUEST = 12, 0x102, 1
 
 CLIENT, LB, BACKEND = "client", "lb", "backend"
@@ -33,8 +35,27 @@ PREFIX = "l4e"
 # control: bbr without fq paces by timers of its own, and reno is allowed everywhere. The buffer
 # sizes are the kernel's defaults. The end of duplicate address detection would change a new host in
 # mid-test.
-_SYSCTLS = ["net.ipv4.tcp_congestion_control=reno", "net.ipv4.tcp_rmem=4096 131072 6291456",
-            "net.ipv4.tcp_wmem=4096 16384 4194304", "net.ipv6.conf.default.accept_dad=0"]
+_SYSCTLS = {"ipv4/tcp_congestion_control": "reno", "ipv4/tcp_rmem": "4096 131072 6291456",
+            "ipv4/tcp_wmem": "4096 16384 4194304", "ipv6/conf/default/accept_dad": "0"}
+
+
+def _set_up_host():
+    """Prepares the new namespace of this thread. Starting programs for that would take longer."""
+    with socket.socket() as s:
+        fcntl.ioctl(s, _SIOCSIFFLAGS, struct.pack("16sH22x", b"lo", _IFF_UP))
+    for key, value in _SYSCTLS.items():
+        Path("/proc/sys/net", key).write_text(value)
+
+
+def _has_ipv6():
+    """
+    Whether each IPv6 address of this thread's namespace works. Even with `nodad`, a worker of the
+    kernel adds its local route later (addrconf_dad_work). It also adds the link-local addresses.
+    """
+    routes = Path("/proc/thread-self/net/ipv6_route").read_text()
+    own = [line.split() for line in Path("/proc/thread-self/net/if_inet6").read_text().splitlines()]
+    linked = {device for address, *_, device in own if address.startswith("fe80")} | {"lo"}
+    return all(f"{address} 80 " in routes and device in linked for address, *_, device in own)
 
 
 def remove_stale():
@@ -64,33 +85,38 @@ class Net:
         """Adds a namespace. No two sides may begin with the same letter."""
         name = self.names.setdefault(side, self.names[LB][:-1] + side[0])
         run("ip", "netns", "add", name)
-        self.ip(side, "link set lo up")
-        run(*self.inside(side), "sysctl", "-qw", *_SYSCTLS)
+        self.call(side, _set_up_host)
 
     def _lay_out(self):
         self._join(CLIENT, 0)
         self._join(BACKEND, 1)
+        for side in (CLIENT, LB, BACKEND):
+            self.call(side, wait_until, _has_ipv6, 20, f"IPv6 works on {side}")
 
     def wire(self, side, device, other, other_device):
         """Joins two namespaces. The new interfaces are down."""
         run("ip", "link", "add", device, "netns", self.names[side], "type", "veth",
             "peer", "name", other_device, "netns", self.names[other])
 
-    def address(self, side, device, number, host):
-        """Gives an interface the addresses of <host> in network <number>, and sets it up."""
+    def address(self, side, device, number, host, *then):
+        """
+        Gives an interface the addresses of <host> in network <number>, and sets it up. <then> are
+        further commands of `ip`.
+        """
         v6 = f"fd81:{number}::" if number else "fd81::"
-        self.ip(side, f"addr add 10.81.{number}.{host}/24 dev {device}")
-        self.ip(side, f"addr add {v6}{host}/64 dev {device} nodad")
-        self.ip(side, f"link set {device} up")
+        self.ip(side, f"addr add 10.81.{number}.{host}/24 dev {device}",
+                f"addr add {v6}{host}/64 dev {device} nodad", f"link set {device} up", *then)
 
     def _join(self, side, number):
         self.wire(LB, f"lb{number}", side, "eth0")
         self.address(LB, f"lb{number}", number, 1)
-        self.address(side, "eth0", number, 2)
-        self.ip(side, f"route add default via 10.81.{number}.1")
+        self.address(side, "eth0", number, 2, f"route add default via 10.81.{number}.1")
 
-    def ip(self, side, text):
-        return run("ip", "-n", self.names[side], *text.split())
+    def ip(self, side, text, *more):
+        """Runs commands of `ip`. Only a single command may have options."""
+        if more:
+            return self.call(side, lambda: run("ip", "-batch", "-", stdin="\n".join((text, *more))))
+        return self.call(side, run, "ip", *text.split())
 
     def inside(self, side):
         """The command prefix for a namespace. Not `ip netns exec`: that hides /sys/fs/bpf."""
@@ -205,5 +231,5 @@ class Net:
         return [line.split() for line in out.splitlines()]
 
     def close(self):
-        for name in self.names.values():
-            run("ip", "netns", "del", name, check=False)
+        run("ip", "-force", "-batch", "-", check=False,
+            stdin="".join(f"netns del {name}\n" for name in self.names.values()))

@@ -14,6 +14,8 @@ PATIENCE = (4 if SAN else 1) * int(os.environ.get("LB_PATIENCE", "1"))
 # The parent is the thread that started the process, so start processes from the main thread only.
 # With a preexec_fn in place of this prefix, each start would copy the memory map of pytest.
 _DIE_WITH_PARENT = ["/usr/bin/setpriv", "--pdeathsig=KILL", "--"]
+# These programs end by themselves at once, and that prefix would double their cost.
+_BRIEF = {"bpftool", "conntrack", "ethtool", "ip", "lbctl", "nft", "ss", "sysctl", "tc"}
 
 
 def wait_until(condition, seconds, what, every=0.01):
@@ -36,10 +38,13 @@ def wait_until(condition, seconds, what, every=0.01):
 
 def run(*command, check=True, seconds=20, stdin=None):
     """Runs a command to its end. Returns the CompletedProcess, with output as text."""
-    done = subprocess.run([*_DIE_WITH_PARENT, *map(str, command)], input=stdin, capture_output=True,
-                          text=True, errors="replace", timeout=seconds * PATIENCE, check=False)
+    words = [str(word) for word in command]
+    program = words[3] if words[:3:2] == ["nsenter", "--"] else words[0]
+    prefix = [] if os.path.basename(program) in _BRIEF else _DIE_WITH_PARENT
+    done = subprocess.run(prefix + words, input=stdin, capture_output=True, text=True,
+                          errors="replace", timeout=seconds * PATIENCE, check=False)
     if check and done.returncode:
-        raise AssertionError(f"{' '.join(map(str, command))}: exit code {done.returncode}\n"
+        raise AssertionError(f"{' '.join(words)}: exit code {done.returncode}\n"
                              f"{done.stdout}{done.stderr}")
     return done
 

@@ -268,8 +268,8 @@ class Scene:
         self.changed = False  # the daemon may still have to follow a change of its host
         self.net = self.new_net()
         stack.callback(self.net.close)
-        self.run(f"sh -ec 'ip addr add {PROBE[4]}/24 dev eth0; "
-                 f"ip addr add {PROBE[6]}/64 dev eth0 nodad preferred_lft 0'", CLIENT)
+        self.net.ip(CLIENT, f"addr add {PROBE[4]}/24 dev eth0",
+                    f"addr add {PROBE[6]}/64 dev eth0 nodad preferred_lft 0")
         self.servers: dict[str, Server] = {}
         self.move_backends(BACKEND)
 
