@@ -182,7 +182,7 @@ class Machine:
 
     # Each machine has two serial lines: the kernel's console, and the one that this program reads.
     QEMU = {"kvm": "qemu-system-x86_64 -accel kvm -cpu host -serial stdio",
-            "tcg": "qemu-system-x86_64 -accel tcg,thread=multi -cpu max -serial stdio",
+            "tcg": "qemu-system-x86_64 -accel tcg,thread=multi -cpu Westmere -serial stdio",
             "arm64": "qemu-system-aarch64 -accel tcg,thread=multi -machine virt -cpu cortex-a72 "
                      "-chardev stdio,id=line -device pci-serial,chardev=line"}
 
@@ -196,7 +196,9 @@ class Machine:
         qemu, *machine = self.QEMU["arm64" if options.arm64 else accelerator].split()
         arguments = {"VMTEST_TREE": ROOT, "VMTEST_MODULES": kernel.modules,
                      "VMTEST_COMMANDS": script, "VMTEST_SYSTEM": kernel.system, "VMTEST_LINE": line}
-        append = " ".join([f"console={console} quiet panic=-1 oops=panic",
+        # These protections are slow under emulation. `mitigations=off` would change the verifier.
+        append = " ".join([f"console={console} quiet panic=-1 oops=panic init_on_alloc=0 pti=off",
+                           "spectre_v2=off mds=off",
                            *(f"{key}={value}" for key, value in arguments.items())])
         self.console = work / "console"
         switch = []
@@ -321,7 +323,9 @@ def commands_for(options: argparse.Namespace) -> list[str]:
            *([] if options.k else [f"{e2e(XDP_HOSTS)} -- -vv {files}"])]
     if options.short:
         listed = int(os.environ.get("LB_LISTED_SKIPS") == "1")
-        return [f"LB_LISTED_SKIPS={listed} scripts/test --bpf --built"]
+        # Emulation is ten times slower, and graft_table loads the same program a hundred times.
+        return [f"LB_LISTED_SKIPS={listed} LB_HISTORIES=400 LB_CASES=1000 "
+                "scripts/test --bpf --built -k 'not graft_table'"]
     if options.ktls:
         return [e2e(KTLS)]
     if options.xdp:
@@ -341,7 +345,7 @@ def parse_options() -> argparse.Namespace:
                         help="kernel to test; default: all of them")
     parser.add_argument("-k", metavar="EXPR", help=f"end-to-end tests to run, as in pytest [{E2E}]")
     parser.add_argument("--short", action="store_true",
-                        help="run only the BPF tests, on the oldest kernel with one processor")
+                        help="run most BPF tests, on the oldest kernel with one processor")
     parser.add_argument("--ktls", action="store_true",
                         help="run only the end-to-end tests of kTLS, on one processor")
     parser.add_argument("--xdp", action="store_true",
