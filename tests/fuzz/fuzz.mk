@@ -70,10 +70,10 @@ fuzz: $(FUZZ_TARGETS:%=fuzz-%) ## fuzz each parser of untrusted input for FUZZ_S
 # pointers too. Two targets still vary a little: handover reads the clock, and cluster_cipher draws
 # random sessions.
 FUZZ_RUNS ?= 100000
-# Each input of lb-import is a whole file, which is translated and loaded twice.
-fuzz-import: FUZZ_RUNS = 5000
-# Each answer goes through all protocols and searches, in pieces of several sizes.
-fuzz-answer: FUZZ_RUNS = 10000
+# Slow targets get fewer inputs, so that each takes about a quarter of a minute.
+fuzz-config fuzz-client_hello fuzz-cluster_share: FUZZ_RUNS = 20000
+fuzz-answer: FUZZ_RUNS = 3000
+fuzz-import: FUZZ_RUNS = 1000
 ifdef FUZZ_SEED
 fuzz_corpus = $(O)/fuzz/$*.seeded
 fuzz_start  = rm -rf $(fuzz_corpus)/* && setarch -R
