@@ -18,6 +18,7 @@ from .progress import Progress
 from .tally import Suspect, Tally, selected
 
 SECONDS = {"unit": 60, "bpf": 300}  # time limit of one program
+JOBS = 2 * len(os.sched_getaffinity(0)) - 1  # some programs mostly wait
 ALONE = {"bpf/sk_verdict_memory"}  # changes net.ipv4.tcp_mem of the whole host
 
 
@@ -108,7 +109,7 @@ def run_programs(suite: str, options: Options, progress: Progress) -> Tally:
         return name, tally
 
     for alone in (False, True):
-        with ThreadPoolExecutor(1 if alone else len(os.sched_getaffinity(0))) as pool:
+        with ThreadPoolExecutor(1 if alone else JOBS) as pool:
             for name, tally in pool.map(run, [n for n in names(suite) if (n in ALONE) == alone]):
                 progress.ended(name, tally)
                 total.add(tally)
