@@ -102,6 +102,16 @@ uint32_t lb_gateways_follow(struct lb_gateways *g, const struct lb_graft_gateway
 	return i;
 }
 
+bool lb_gateways_has_failed(struct lb_gateways *g, uint32_t hop)
+{
+	bool failed;
+
+	pthread_mutex_lock(&g->lock);
+	failed = g->states[hop].state == FAILED;
+	pthread_mutex_unlock(&g->lock);
+	return failed;
+}
+
 /* Whether <gateway> has a hint, and has just failed or come back. */
 static bool gateways_hint_has_turned(struct lb_gateways *g, const struct lb_graft_gateway *gateway,
 				     bool failed)
@@ -133,11 +143,7 @@ void lb_gateways_note(struct lb_gateways *g, const struct lb_change *c, struct l
 	for (uint32_t i = 1; i < LB_GRAFT_HOP_HINTS && g->shared[i].family; i++) {
 		struct lb_gateway_state *s = &g->states[i];
 
-		/*
-		 * Each failure counts. A packet may have made the kernel ask for the gateway again
-		 * before the routes were looked up, and IPv6 still selects it while it asks.
-		 */
-		if (s->state == UNUSED || (s->state == state && state != FAILED) ||
+		if (s->state == UNUSED || s->state == state ||
 		    (!c->lost && !gateways_is_same(&g->shared[i], &neighbour)))
 			continue;
 		s->state = state;

@@ -40,6 +40,8 @@ void lb_gateways_follow_hints(struct lb_gateways *g, bool on);
 /* Like lb_gateways_enter(), and from now on a change of <gateway> is one for the peers <to>. */
 uint32_t lb_gateways_follow(struct lb_gateways *g, const struct lb_graft_gateway *gateway,
 			    const struct lb_scope *to);
+/* Whether the followed entry <hop> has failed, and has not answered since. */
+bool lb_gateways_has_failed(struct lb_gateways *g, uint32_t hop);
 /* Adds the peers to <ret> for which the kernel may choose another gateway after <c>. */
 void lb_gateways_note(struct lb_gateways *g, const struct lb_change *c, struct lb_changes *ret);
 

@@ -138,12 +138,23 @@ static unsigned int route_find_hop(struct lb_host *h, const struct lb_tuple *tup
 		*hop = lb_gateways_hint(&h->gateways, &chosen->gateway);
 		return 0;
 	}
-	/* The kernel may choose the other gateways when this one has failed. */
-	for (size_t i = 0; i < programs.hops_count; i++)
-		if (programs.hops[i].gateway.family)
-			(void)lb_gateways_follow(&h->gateways, &programs.hops[i].gateway,
-						 &programs.to);
 	*hop = lb_gateways_follow(&h->gateways, &chosen->gateway, &programs.to);
+	/* The kernel may choose the other gateways when this one has failed. */
+	for (size_t i = 0; i < programs.hops_count; i++) {
+		const struct lb_next_hop *next = &programs.hops[i];
+		uint32_t other = 0;
+
+		if (next->gateway.family)
+			other = lb_gateways_follow(&h->gateways, &next->gateway, &programs.to);
+		/*
+		 * IPv6 selects a dead gateway while any packet makes the kernel ask for it again
+		 * (rt6_check_neigh). A socket gets over that, but a graft would keep the answer.
+		 */
+		if (tuple->ipv6 && other && next->ifindex == chosen->ifindex &&
+		    lb_gateways_has_failed(&h->gateways, *hop) &&
+		    !lb_gateways_has_failed(&h->gateways, other))
+			*hop = other;
+	}
 	return 0;
 }
 
