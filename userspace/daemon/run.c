@@ -134,8 +134,8 @@ static void run_poll_before(struct lb_run *r)
 }
 
 /*
- * Used during the drain. Hands flows to the daemon that has taken over, and lets a daemon that is
- * started now take over. Returns true while a takeover is under way.
+ * Lets a daemon that is started during the drain take over. Returns true while a takeover is under
+ * way.
  */
 static bool run_poll_offer(struct lb_run *r)
 {
@@ -144,7 +144,6 @@ static bool run_poll_offer(struct lb_run *r)
 	lb_takeover_offer_poll(r->offer, fds);
 	(void)poll(fds, LB_ARRAY_SIZE(fds), 0);
 	(void)lb_takeover_offer_look(r->offer, fds);
-	lb_takeover_offer_move(r->offer);
 	return lb_takeover_offer_timeout(r->offer) >= 0;
 }
 
@@ -158,13 +157,14 @@ static void run_drain(struct lb_run *r)
 		lb_stop_drain(service);
 	lb_info("draining: %s", LB_COUNTED(lb_service_flows(service), "flow"));
 	for (;;) {
-		bool wanted;
+		bool wanted, moving;
 		int sig;
 
 		run_notify_draining(r, lb_clock_ms() - begin, &tell_ms);
 		if (r->before)
 			run_poll_before(r);
 		wanted = run_poll_offer(r);
+		moving = lb_takeover_offer_move(r->offer);
 		(void)lb_watchdog_look(&r->watchdog, service, lb_clock_ms());
 		(void)lb_log_flush();
 		sig = sigtimedwait(&r->signals, NULL, &step);
@@ -176,7 +176,8 @@ static void run_drain(struct lb_run *r)
 		}
 		if (sig == SIGUSR1)
 			run_reopen_log(service);
-		if (lb_stop_drain_step(service, lb_clock_ms() - begin) || wanted)
+		/* `drain_ms` is the time limit of flows that cannot move. */
+		if (moving || lb_stop_drain_step(service, lb_clock_ms() - begin) || wanted)
 			continue;
 		/* `lbctl upgrade` may still wait for its answer. */
 		if (!lb_takeover_offer_successor(r->offer) || !service->admin ||

@@ -32,6 +32,7 @@ struct lb_takeover_flows {
 	int fd;
 	uint64_t refused[REFUSED_MAX]; /* ids of rules and SNI routes whose flows are not taken */
 	size_t refused_count;
+	size_t taken;                      /* flows that the other daemon has taken */
 	bool over;                         /* the other daemon has ended, or does not answer */
 	struct lb_handover_sweep sweeps[]; /* one for each worker */
 };
@@ -165,6 +166,7 @@ static void takeover_flows_settle(struct lb_takeover_flows *f, uint32_t worker,
 		if (!f->over)
 			taken = takeover_flows_answer(f);
 		f->over = f->over || taken < 0;
+		f->taken += taken == 1;
 		if (taken == 1 || taken == -ETIMEDOUT)
 			takeover_flows_forget(takeover_flows_first_of(sent));
 		else
@@ -201,20 +203,22 @@ static void takeover_flows_move_from(struct lb_takeover_flows *f, uint32_t worke
 	struct look l = {.f = f};
 
 	lb_workers_do(w, 1, takeover_flows_begin_sweep, f);
-	while (!l.done && !f->over && lb_clock_ms() < until_ms) {
+	do {
 		lb_list_init(&l.batch);
 		lb_workers_do(w, 1, takeover_flows_freeze_some, &l);
 		takeover_flows_send_batch(f, worker, &l.batch);
-	}
+	} while (!l.done && !f->over && lb_clock_ms() < until_ms);
 	lb_workers_do(w, 1, takeover_flows_end_sweep, f);
 }
 
-void lb_takeover_flows_step(struct lb_takeover_flows *f, unsigned int ms)
+bool lb_takeover_flows_step(struct lb_takeover_flows *f, unsigned int ms)
 {
 	uint64_t until = lb_clock_ms() + ms;
+	size_t before = f->taken;
 
 	for (uint32_t i = 0; i < f->s->workers_count && !f->over; i++)
 		takeover_flows_move_from(f, i, until);
+	return f->taken > before && lb_clock_ms() >= until;
 }
 
 int lb_takeover_flows_new(struct lb_takeover_flows **ret, struct lb_service *s, int fd)

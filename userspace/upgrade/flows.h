@@ -17,8 +17,11 @@ struct lb_takeover_message;
 
 /* <fd>: the connection to the other daemon; borrowed. 0 or -ENOMEM. */
 int lb_takeover_flows_new(struct lb_takeover_flows **ret, struct lb_service *s, int fd);
-/* Hands over flows for <ms> milliseconds at most. The next call looks at all flows again. */
-void lb_takeover_flows_step(struct lb_takeover_flows *f, unsigned int ms);
+/*
+ * Hands over flows for about <ms> milliseconds. The next call looks at all flows again. True: flows
+ * were still moving when the time was over.
+ */
+bool lb_takeover_flows_step(struct lb_takeover_flows *f, unsigned int ms);
 /* Call this while the workers still run. NULL inside is fine. */
 void lb_takeover_flows_free(struct lb_takeover_flows **f);
 

@@ -476,10 +476,9 @@ bool lb_takeover_offer_look(struct lb_takeover_offer *o, const struct pollfd fds
 	return o->state == LEFT;
 }
 
-void lb_takeover_offer_move(struct lb_takeover_offer *o)
+bool lb_takeover_offer_move(struct lb_takeover_offer *o)
 {
-	if (o && o->flows)
-		lb_takeover_flows_step(o->flows, MOVE_MS);
+	return o && o->flows && lb_takeover_flows_step(o->flows, MOVE_MS);
 }
 
 /* Returns in how many ms the last flow is cut, when the drain began <elapsed_ms> ago. */

@@ -40,8 +40,8 @@ bool lb_takeover_offer_look(struct lb_takeover_offer *o, const struct pollfd fds
  * none.
  */
 void lb_takeover_offer_cancel(struct lb_takeover_offer *o, const char *why);
-/* While this daemon drains: hands over the flows that can move. */
-void lb_takeover_offer_move(struct lb_takeover_offer *o);
+/* While this daemon drains: hands over the flows that can move. True: more are to follow. */
+bool lb_takeover_offer_move(struct lb_takeover_offer *o);
 /*
  * While this daemon drains: tells the other one how many flows are left, and when the last is cut.
  */

@@ -9,6 +9,7 @@ import signal
 import socket
 import threading
 import time
+from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 
 import pytest
@@ -125,6 +126,25 @@ def test_five_takeovers_cut_no_flow_and_refuse_no_client(net, daemon, family, ec
     assert {f["reason"] for f in d.flows("web")} == {"done"}
     d.held.update(first.held)
     d.stop()
+
+
+def test_a_handover_that_takes_longer_than_the_drain_cuts_no_flow(net, daemon, family, echo):
+    d = daemon(config(one("r", 0, acceleration="relay", timeouts={"drain_ms": 1}))).start()
+    flows = [Flow(net) for _ in range(300)]
+    new = family(successor(d).spawn())
+    # The new daemon gets the processor only now and then, as on an overloaded machine.
+    with ThreadPoolExecutor(1) as pool:
+        ended = pool.submit(d.process.wait, 120)
+        while not ended.done():
+            if d.count_log("draining:"):
+                new.process.signal(signal.SIGSTOP)
+                time.sleep(0.15)
+                new.process.signal(signal.SIGCONT)
+            time.sleep(0.001)
+    assert ended.result() == 0, d.log
+    for flow in flows:
+        flow.exchange()
+        flow.end()
 
 
 @pytest.mark.parametrize("carrier", ["graft", "nat"])
