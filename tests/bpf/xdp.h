@@ -94,7 +94,9 @@ static inline void set_neighbour(uint32_t ifindex, const struct end *e, bool kno
 	memcpy(n.addr, e->addr, sizeof(n.addr));
 	mac_of(ifindex, e, hop.mac);
 	assert_int_equal(lb_xdp_hop_table_set(&hop_table, &n, known ? &hop : NULL), 0);
-	await_tick();
+	/* A neighbour always has the same address, so only its removal outdates that memory. */
+	if (!known)
+		await_tick();
 }
 
 static inline struct end gateway_of(uint32_t hop)
