@@ -22,7 +22,8 @@ _COMPLAINT = re.compile(
     r"|hung task|blocked for more than|soft lockup|segfault|traps:|Out of memory|TCP: .*bug", re.I)
 
 # A fault of the kernel's sockmap that no program can rule out: see docs/architecture.md. The kernel
-# warns only once after its boot, so Lane.miscounted() is what tests the daemon's precautions.
+# warns only once after its boot, so Lane.miscounted() is what tests the daemon's precautions. The
+# other warnings of this function differ only by their line, which depends on the kernel.
 _MISCOUNT = re.compile(r"WARNING:.* inet_sock_destruct\+")
 
 # Lines of the kernel log that are at most this far apart belong to the same event.
