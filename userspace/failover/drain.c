@@ -445,6 +445,16 @@ static int drain_add(struct lb_drains *d, const struct lb_rule *rule, struct lb_
 	return 0;
 }
 
+/* Flows that the drain has closed or cut before count too. */
+static void drain_count_flows(struct lb_drain *drain)
+{
+	uint64_t gone = drain_closed_of(drain) + drain_cut_of(drain);
+	uint64_t had = gone + lb_backend_active(drain->backend);
+
+	if (drain->had < had)
+		drain->had = had;
+}
+
 static void drain_log_begin(const struct lb_drain *drain, uint64_t ms)
 {
 	char when[64] = "none is ever cut";
@@ -470,12 +480,8 @@ int lb_drain_begin(struct lb_drains *d, const struct lb_rule *rule, struct lb_ba
 	held = ms || !lb_backend_active(b) ? NULL : lb_standby_hold_for_leave(rule, b);
 	lb_select_mark_only(rule->select, b, LB_BACKEND_DRAINS, true);
 	lb_rebalance_now(rule);
-	/*
-	 * Count the flows after the mark: from here on there are no new ones. Flows that this drain
-	 * has closed or cut before count too.
-	 */
-	if (drain->had < lb_backend_active(b) + drain_closed_of(drain) + drain_cut_of(drain))
-		drain->had = lb_backend_active(b) + drain_closed_of(drain) + drain_cut_of(drain);
+	/* Count the flows after the mark: from here on there are no new ones. */
+	drain_count_flows(drain);
 	drain->done = !lb_backend_active(b) && !drain_has_sticky_clients(drain);
 	__atomic_store_n(&drain->at_once, !ms, __ATOMIC_RELAXED);
 	__atomic_store_n(&drain->until_ms, until, __ATOMIC_RELAXED);
@@ -532,6 +538,29 @@ void lb_drain_leave(struct lb_drains *d, struct lb_backend *b)
 	drain_detach(drain);
 	if (!d->visit.running)
 		drain_free(drain);
+}
+
+static void drain_resume(void *arg)
+{
+	struct lb_drains *d = arg;
+	bool resumed = false;
+
+	lb_list_for_each (node, &d->drains) {
+		struct lb_drain *drain = lb_container_of(node, struct lb_drain, node);
+
+		if (drain->over || !lb_backend_active(drain->backend))
+			continue;
+		drain_count_flows(drain);
+		resumed |= drain->done;
+		drain->done = false;
+	}
+	if (resumed)
+		drain_schedule(d);
+}
+
+void lb_drains_resume(struct lb_drains *d)
+{
+	(void)lb_loop_post(d->opts.loop, drain_resume, d);
 }
 
 void lb_drains_all(struct lb_drains *d)

@@ -128,6 +128,22 @@ def test_five_takeovers_cut_no_flow_and_refuse_no_client(net, daemon, family, ec
     d.stop()
 
 
+@pytest.mark.parametrize("carrier", lanes.CARRIERS)
+def test_the_next_daemon_finishes_a_drain(net, daemon, family, echo, carrier):
+    d = daemon(config(one("r", 0, (0, 1), acceleration=carrier, timeouts=DRAIN))).start()
+    flows = [Flow(net) for _ in range(4)]
+    d.ctl("drain", "r", addr(0), "--deadline", "60s")
+    family(take_over(d))
+    wait_ended(d)
+    for flow in flows:
+        if flow.at:
+            flow.exchange()
+        else:
+            flow.socket.settimeout(20 * PATIENCE)
+            assert flow.socket.recv(1) == b""
+        flow.socket.close()
+
+
 def test_a_handover_that_takes_longer_than_the_drain_cuts_no_flow(net, daemon, family, echo):
     d = daemon(config(one("r", 0, acceleration="relay", timeouts={"drain_ms": 1}))).start()
     flows = [Flow(net) for _ in range(300)]
