@@ -62,6 +62,7 @@ def up_fixture(tmp_path, temporary):
         temporary.mkdir()
 
 
+@pytest.mark.alone  # streams whose readers always lag have no moment for a graft
 def test_once_shows_the_shares_of_backends_and_the_forwarding_paths():
     done = run(*command("--once"), seconds=60)
     spread = dict(re.findall(r"^ +(web-\d+) +\d+ +[\d.]+ +(\d+)$", done.stdout, re.M))
