@@ -13,8 +13,8 @@ from .children import ROOT
 
 SUITES = ("house", "unit", "bpf", "e2e")
 SANITIZER_FACTOR = 4
-# End-to-end tests wait for half of their time. More processes would only make each one slower.
-JOBS = min(2 * len(os.sched_getaffinity(0)) + 1, 16)
+# End-to-end tests wait for most of their time. More processes would only make each one slower.
+JOBS = min(3 * len(os.sched_getaffinity(0)), 16)
 
 PARTS = """
 By default every test function runs, with each value of its parameters at least once.
