@@ -68,6 +68,8 @@ static void the_old_set_is_there(void)
 static void wherever_descriptors_run_out_nothing_is_left(void **state)
 {
 	sandbox_required();
+	/* libbpf probes the kernel once, and would remember a failure as a missing feature. */
+	lb_graft_table_close(open_or_fail(), false);
 	expect_unchanged_wherever_descriptors_run_out(nothing_is_there, false);
 }
 
