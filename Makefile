@@ -73,8 +73,8 @@ WARN := -Wall -Wextra $(if $(filter 1,$(WERROR)),-Werror) -Wshadow -Wstrict-prot
 LB_CPPFLAGS := -D_GNU_SOURCE -DLB_VERSION='"$(VERSION)"' -Iinclude -Iuserspace -I$(O)/bpf \
 	$(shell $(PKG_CONFIG) --cflags $(PKGS) 2>/dev/null)
 ifeq ($(SAN),1)
-# -g1 and -Og: reports need only lines, and instrumented code is slow to compile.
-LB_CFLAGS  := -std=gnu11 -g1 -Og -fno-omit-frame-pointer -fsanitize=address,undefined \
+# -g1: reports need only lines, and tracking variables through instrumented code is slow.
+LB_CFLAGS  := -std=gnu11 -g1 -O1 -fno-omit-frame-pointer -fsanitize=address,undefined \
 	-fno-sanitize-recover=undefined $(WARN)
 LB_LDFLAGS := -fsanitize=address,undefined -Wl,--as-needed
 else ifeq ($(COV),1)
