@@ -62,7 +62,6 @@ def up_fixture(tmp_path, temporary):
         temporary.mkdir()
 
 
-@pytest.mark.alone  # streams whose readers always lag have no moment for a graft
 def test_once_shows_the_shares_of_backends_and_the_forwarding_paths():
     done = run(*command("--once"), seconds=60)
     spread = dict(re.findall(r"^ +(web-\d+) +\d+ +[\d.]+ +(\d+)$", done.stdout, re.M))
@@ -73,7 +72,7 @@ def test_once_shows_the_shares_of_backends_and_the_forwarding_paths():
     assert "4 of 4 connections complete, every byte verified" in done.stdout
     carried = re.findall(r"^ +(web|echo) +(relay|sockmap|graft|nat) +(\d+) +(\d+)$", done.stdout,
                          re.M)
-    assert sum(int(flows) for rule, _, flows, _ in carried if rule == "echo") == 4
+    assert sum(int(flows) for rule, _, flows, _ in carried if rule == "echo") == 5
     assert sum(int(size) for rule, _, _, size in carried if rule == "web") > 100000000
     if "graft is in service" in done.stdout:
         assert "echo" in {rule for rule, carrier, _, _ in carried
