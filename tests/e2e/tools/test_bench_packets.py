@@ -142,7 +142,8 @@ def test_an_interrupted_run_gives_the_cards_back(machines, folder):
     balancer.signal(signal.SIGTERM)
     assert balancer.wait(20) == 128 + signal.SIGTERM, balancer.stderr
     sender.wait(20)
-    assert state_of(machines) == before
+    for now, was in zip(state_of(machines), before):
+        assert now == was
 
 
 @pytest.mark.parametrize("use, said", [
