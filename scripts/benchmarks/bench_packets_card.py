@@ -92,8 +92,8 @@ def borrowed(host: Host, card: str) -> Iterator[str]:
         undo.callback(restore, card, features_of(card), sysctls_of(card), "UP" in link["flags"])
         # One core would poll many queues with few packets each, which no busy host does.
         for kind, count in channels_of(card).items():
-            must(["ethtool", "-L", card, kind, "1"])
             undo.callback(must, ["ethtool", "-L", card, kind, count])
+            must(["ethtool", "-L", card, kind, "1"])
         ip("link", "set", "dev", card, "netns", host.name(LB), "name", name)
         undo.callback(host.ip, "link", "set", "dev", name, "netns", str(os.getpid()), "name", card)
         host.ip("link", "set", "dev", name, "up")

@@ -108,10 +108,11 @@ class Host(bench_net.Net):
                           subprocess.PIPE, subprocess.PIPE)
         return Generator(proc.stdin, proc.stdout)
 
-    def set_threaded(self, card: str, value: str) -> str:
-        """Returns the former value."""
+    def threaded(self, card: str, value: str = "") -> str:
+        """Returns whether threads poll <card>, or sets that to <value>."""
         # Only `ip netns exec` mounts the namespace's own /sys.
-        return ip("netns", "exec", self.name(LB), "sh", "-c", 'cat "$0" && echo "$1" > "$0"',
+        return ip("netns", "exec", self.name(LB), "sh", "-c",
+                  'echo "$1" > "$0"' if value else 'cat "$0"',
                   f"/sys/class/net/{card}/threaded", value).strip()
 
 
@@ -156,7 +157,8 @@ def polled_on(host: Host, cards: set[str], cpu: int) -> Iterator[list[int]]:
     with contextlib.ExitStack() as undo:
         threads = []
         for card in cards:
-            undo.callback(host.set_threaded, card, host.set_threaded(card, "1"))
+            undo.callback(host.threaded, card, host.threaded(card))
+            host.threaded(card, "1")
             threads += poll_threads(card)
         for thread in threads:
             undo.callback(release, thread, os.sched_getaffinity(thread))
