@@ -132,6 +132,7 @@ def test_five_takeovers_cut_no_flow_and_refuse_no_client(net, daemon, family, ec
 def test_the_next_daemon_finishes_a_drain(net, daemon, family, echo, carrier):
     d = daemon(config(one("r", 0, (0, 1), acceleration=carrier, timeouts=DRAIN))).start()
     flows = [Flow(net) for _ in range(4)]
+    assert {flow.at for flow in flows} == {0, 1}
     d.ctl("drain", "r", addr(0), "--deadline", "60s")
     family(take_over(d))
     wait_ended(d)
