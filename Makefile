@@ -327,7 +327,8 @@ check: ## check format, project rules and static analysis: file, line and rule o
 TIDY_SRC := $(LIB_SRC) $(MAIN_SRC) $(TOOL_SRC) $(BPF_SRC)
 # The static analyzer takes 95 % of the time; sources in TIDY_QUICK are checked without it.
 TIDY_QUICK ?=
-TIDY_SKIP  ?=
+# Sources in TIDY_SKIP are not checked.
+TIDY_SKIP ?=
 TIDY_NOW := $(filter-out $(TIDY_SKIP),$(TIDY_SRC))
 TIDY_OK  := $(patsubst %.c,$(O)/tidy/%.ok,$(filter-out $(TIDY_QUICK),$(TIDY_NOW))) \
 	$(patsubst %.c,$(O)/tidy/%.quick,$(filter $(TIDY_QUICK),$(TIDY_NOW)))

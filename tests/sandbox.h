@@ -221,7 +221,10 @@ static inline void sandbox_run(const char *command)
 {
 	if (system(command))
 		fail_msg("failed: %s", command);
-	/* Even with `nodad`, the kernel adds the local route later (addrconf_dad_work). */
+	/*
+	 * Even with `nodad`, the kernel adds the local route later (addrconf_dad_work). The flags
+	 * 82 are IFA_F_PERMANENT and IFA_F_NODAD.
+	 */
 	if (strstr(command, "nodad") &&
 	    system("timeout 20 sh -c 'while read a _ _ _ flags _; do [ $flags != 82 ] ||"
 		   " until grep -q \"^$a 80 \" /proc/net/ipv6_route; do sleep 0.01; done;"

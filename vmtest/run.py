@@ -323,7 +323,7 @@ def commands_for(options: argparse.Namespace) -> list[str]:
            *([] if options.k else [f"{e2e(XDP_HOSTS)} -- -vv {files}"])]
     if options.short:
         listed = int(os.environ.get("LB_LISTED_SKIPS") == "1")
-        # Emulation is ten times slower, and graft_descriptors loads one program over and over.
+        # Emulation is slow, and graft_descriptors loads one program over and over.
         return [f"LB_LISTED_SKIPS={listed} LB_HISTORIES=400 LB_CASES=1000 "
                 "scripts/test --bpf --built -k 'not graft_descriptors'"]
     if options.ktls:

@@ -70,7 +70,7 @@ fuzz: $(FUZZ_TARGETS:%=fuzz-%) ## fuzz each parser of untrusted input for FUZZ_S
 # pointers too. Two targets still vary a little: handover reads the clock, and cluster_cipher draws
 # random sessions.
 FUZZ_RUNS ?= 100000
-# Slow targets get fewer inputs, so that each takes about a quarter of a minute.
+# Slow targets get fewer inputs.
 fuzz-config fuzz-client_hello fuzz-cluster_share: FUZZ_RUNS = 20000
 fuzz-answer: FUZZ_RUNS = 3000
 fuzz-import: FUZZ_RUNS = 1000

@@ -14,7 +14,7 @@ PATIENCE = (4 if SAN else 1) * int(os.environ.get("LB_PATIENCE", "1"))
 # The parent is the thread that started the process, so start processes from the main thread only.
 # With a preexec_fn in place of this prefix, each start would copy the memory map of pytest.
 _DIE_WITH_PARENT = ["/usr/bin/setpriv", "--pdeathsig=KILL", "--"]
-# These programs end by themselves at once, and that prefix would double their cost.
+# These programs end by themselves at once, so they save the start of setpriv.
 _BRIEF = {"bpftool", "conntrack", "ethtool", "ip", "lbctl", "nft", "ss", "sysctl", "tc"}
 
 
