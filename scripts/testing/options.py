@@ -33,12 +33,10 @@ class Options:
     k: str | None
     jobs: int
     note_costs: bool
-    again: Path | None
     pytest: list[str]
     folder: str  # build folder, spelled as make gets it: it is part of the compiler flags
     build: Path
     listed_skips: bool  # a skip fails unless tests/skips.txt has it
-    later: str  # LB_AGAIN, see second_chance.py
     patience: int  # factor for all time limits
     env: dict[str, str]
 
@@ -77,8 +75,6 @@ def parse(argv: list[str], description: str) -> Options:
                         help="processes that share the end-to-end tests; 1: one after the other")
     parser.add_argument("--note-costs", action="store_true",
                         help="write to tests/costs.txt how long the tests took")
-    parser.add_argument("--again", type=Path, metavar="FILE",
-                        help="only repeat the tests that failed in earlier runs with LB_AGAIN=FILE")
     parser.add_argument("pytest", nargs="*",
                         help="after `--`: further arguments for the pytest of end-to-end tests")
     given = parser.parse_args(argv)
@@ -94,8 +90,7 @@ def parse(argv: list[str], description: str) -> Options:
     # Without __pycache__, each process of pytest would compile all tests again.
     for name in ("MAKEFLAGS", "MFLAGS", "MAKELEVEL", "LB_SAN", "PYTHONDONTWRITEBYTECODE"):
         env.pop(name, None)
-    # Tests start this runner, too.
-    listed_skips, later = env.pop("LB_LISTED_SKIPS", "") == "1", env.pop("LB_AGAIN", "")
+    listed_skips = env.pop("LB_LISTED_SKIPS", "") == "1"
     if given.san:
         env["LB_SAN"] = "1"
         env.setdefault("ASAN_OPTIONS", "detect_stack_use_after_return=1")
@@ -104,6 +99,5 @@ def parse(argv: list[str], description: str) -> Options:
     return Options(
         suites=tuple(s for s in SUITES if s in (given.suites or default)), part=given.part,
         only=given.only, san=given.san, built=given.built, k=given.k,
-        jobs=given.jobs, note_costs=given.note_costs, again=given.again, pytest=given.pytest,
-        folder=folder, build=build, listed_skips=listed_skips, later=later, patience=patience,
-        env=env)
+        jobs=given.jobs, note_costs=given.note_costs, pytest=given.pytest,
+        folder=folder, build=build, listed_skips=listed_skips, patience=patience, env=env)

@@ -15,7 +15,7 @@ from concurrent.futures import ThreadPoolExecutor
 from .children import ROOT, how_it_ended, run_bounded
 from .options import Options
 from .progress import Progress
-from .tally import Suspect, Tally, selected
+from .tally import Tally, selected
 
 SECONDS = {"unit": 60, "bpf": 300}  # time limit of one program
 JOBS = 2 * len(os.sched_getaffinity(0)) - 1  # some programs mostly wait
@@ -102,11 +102,7 @@ def run_programs(suite: str, options: Options, progress: Progress) -> Tally:
     progress.begin(suite, {name: 1.0 for name in names(suite)})
 
     def run(name: str) -> tuple[str, Tally]:
-        tally = run_program(suite, name, options)
-        if tally.failed:
-            tally.suspects = [Suspect(suite, name, list(tally.reports), options.folder,
-                                      options.san)]
-        return name, tally
+        return name, run_program(suite, name, options)
 
     for alone in (False, True):
         with ThreadPoolExecutor(1 if alone else JOBS) as pool:

@@ -6,7 +6,6 @@ from __future__ import annotations
 
 import json
 import os
-import sys
 import tempfile
 import threading
 from dataclasses import dataclass
@@ -17,7 +16,7 @@ from . import costs
 from .children import ROOT, how_it_ended, run_bounded
 from .options import Options
 from .progress import Progress
-from .tally import Suspect, Tally
+from .tally import Tally
 
 SECONDS = {"house": 900, "e2e": 7200}  # time limit of one start of pytest
 FOLDERS = {"house": "tests/check", "e2e": "tests/e2e"}
@@ -97,8 +96,6 @@ class Follower(threading.Thread):
             result.skips = [(name, text)]
         else:
             result.fail(f"FAILED {name}\n{text[:TEXT_MAX]}")
-            result.suspects = [Suspect(self.run_of.suite, name, list(result.reports),
-                                       self.options.folder, self.options.san)]
         self.tally.add(result)
         # When the user has chosen tests, pytest's own output is visible and shows the failures.
         self.progress.ended(name, result, quiet=not self.options.whole)
@@ -163,15 +160,3 @@ def environment(options: Options, events: Path) -> dict[str, str]:
     """Returns the environment of pytest, in which Python finds the plugins of this folder."""
     path = os.pathsep.join(filter(None, (str(ROOT / "scripts"), options.env.get("PYTHONPATH"))))
     return {**options.env, "PYTHONPATH": path, "LB_TEST_EVENTS": str(events)}
-
-
-def run_again(suite: str, name: str, options: Options) -> bool:
-    """Runs one test while no other test runs. Returns whether it passed."""
-    events = new_events(options)
-    code, said = run_bounded(
-        [part for part in command(suite, []) if part != FOLDERS[suite]] + [name],
-        SECONDS[suite] * options.patience, environment(options, events), gently=True)
-    events.unlink()
-    if code:
-        sys.stdout.write(said[-TEXT_MAX:])
-    return code == 0

@@ -10,12 +10,11 @@ from dataclasses import dataclass, field
 
 @dataclass
 class Tally:
-    """Results of some tests. <suspects> are failed tests that may be repeated alone."""
+    """Results of some tests."""
     passed: int = 0
     failed: int = 0
     skips: list[tuple[str, str]] = field(default_factory=list)  # (name, reason)
     reports: list[str] = field(default_factory=list)  # texts of failures
-    suspects: list[Suspect] = field(default_factory=list)
 
     def fail(self, report: str) -> None:
         """Counts one failure and keeps its text."""
@@ -28,24 +27,10 @@ class Tally:
         self.failed += other.failed
         self.skips += other.skips
         self.reports += other.reports
-        self.suspects += other.suspects
 
     def line(self) -> str:
         """Returns the closing line of the output. Other programs parse it."""
         return f"{self.passed} passed, {self.failed} failed, {len(self.skips)} skipped"
-
-
-@dataclass
-class Suspect:
-    """
-    A failed test that may be repeated: a test of pytest, or a whole program, in which several cases
-    may have failed.
-    """
-    suite: str
-    name: str
-    reports: list[str]
-    folder: str  # build folder
-    san: bool
 
 
 def selected(expression: str | None, name: str) -> bool:

@@ -145,32 +145,6 @@ def test_failures_of_programs_and_of_pytest_add_up(tree, tmp_path):
     assert "FAILED tests/check/test_b.py::test_bad" in text and "'this' == 'that'" in text
 
 
-# A test case that fails in the listed runs; the first run has number 0.
-FAILS_IN = """
-	FILE *f = fopen("%s", "a+"); fputc('x', f); fflush(f); long run = ftell(f) - 1; fclose(f);
-	const char *bad = "%s"; for (; *bad; bad++) assert_int_not_equal(run, *bad - '0');"""
-
-
-def test_failures_on_a_busy_machine_can_be_repeated_later(tree, tmp_path):
-    add, run = tree
-    add("a", FAILS_IN % ("runs-a", "0"))
-    add("b", "assert_true(0);")
-    assert run(LB_AGAIN=str(tmp_path / "again"))[::2] == (0, "2 passed, 0 failed, 0 skipped")
-    code, text, last = run("--again", tmp_path / "again")
-    assert (code, last) == (1, "1 passed, 1 failed, 0 skipped")
-    assert "UNSTABLE unit/a" in text and "UNSTABLE unit/b" not in text
-
-
-@pytest.mark.parametrize("names, bad_runs", [("a", "02"), ("abcd", "0")])
-def test_a_failed_repetition_and_a_fourth_unstable_test_fail(tree, tmp_path, names, bad_runs):
-    add, run = tree
-    for name in names:
-        add(name, FAILS_IN % (f"runs-{name}", bad_runs))
-    run(LB_AGAIN=str(tmp_path / "again"))
-    last = f"0 passed, {len(names)} failed, 0 skipped"
-    assert run("--again", tmp_path / "again")[::2] == (1, last)
-
-
 def is_alive(stat):
     try:
         return stat.read_text().rpartition(")")[2].split()[0] not in "ZX"
