@@ -167,9 +167,16 @@ def process_cpu(pid):
 
 
 def memory():
-    """Bytes of the host's memory in use: in total, in unreclaimable slabs, in TCP buffers."""
-    meminfo = dict(re.findall(r"^(\w+):\s+(\d+) kB", Path("/proc/meminfo").read_text(), re.M))
+    """
+    Bytes that the kernel uses: in total, in unreclaimable slabs, in TCP buffers. Pages of processes
+    and files do not count, so a compiler may run meanwhile.
+    """
+    page = os.sysconf("SC_PAGE_SIZE")
+    info = {name: int(size) * 1024 for name, size in
+            re.findall(r"^(\w+):\s+(\d+) kB", Path("/proc/meminfo").read_text(), re.M)}
+    # MemFree lacks the free pages that each CPU keeps for itself.
+    kept = re.findall(r"^ +count: +(\d+)", Path("/proc/zoneinfo").read_text(), re.M)
+    other = sum(info[name] for name in ("MemFree", "Active", "Inactive", "SReclaimable"))
     tcp = re.search(r"^TCP:.* mem (\d+)", Path("/proc/net/sockstat").read_text(), re.M)
-    return {"used": -int(meminfo["MemAvailable"]) * 1024,
-            "slab": int(meminfo["SUnreclaim"]) * 1024,
-            "tcp": int(tcp.group(1)) * os.sysconf("SC_PAGE_SIZE")}
+    return {"used": info["MemTotal"] - other - sum(map(int, kept)) * page,
+            "slab": info["SUnreclaim"], "tcp": int(tcp.group(1)) * page}
