@@ -3,6 +3,7 @@
 import json
 import re
 import time
+from collections import Counter
 from pathlib import Path
 
 import pytest
@@ -73,6 +74,4 @@ def test_a_hundred_thousand_idle_grafts_are_cheap_and_end_promptly(filled):
     begin = time.monotonic()
     d.stop(15 * slowness)
     print(f"ended after {time.monotonic() - begin:.1f} s")
-    found = wait_until(lambda: len(d.flows()) == COUNT and d.flows(), 5,
-                       lambda: f"{len(d.flows())} lines instead of {COUNT}", every=0.5)
-    assert {f["reason"] for f in found} == {"drained"}
+    assert Counter(f["reason"] for f in d.flows()) == {"drained": COUNT}
