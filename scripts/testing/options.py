@@ -64,15 +64,15 @@ def parse(argv: list[str], description: str) -> Options:
                       help="all combinations of parameters: what `make test-all` runs")
     only = parser.add_mutually_exclusive_group()
     only.add_argument("--together", action="store_const", const="together", dest="only", default="",
-                      help="only end-to-end tests that can run at the same time as others")
+                      help="only tests that can run at the same time as others")
     only.add_argument("--alone", action="store_const", const="alone", dest="only",
-                      help="only end-to-end tests that need the machine for themselves")
+                      help="only tests that need the machine for themselves")
     parser.add_argument("--san", action="store_true", default=os.environ.get("LB_SAN") == "1",
                         help="test the build with AddressSanitizer and UBSan")
     parser.add_argument("--built", action="store_true", help="do not run make first")
     parser.add_argument("-k", metavar="EXPR", help="only tests whose names match, as in pytest")
     parser.add_argument("--jobs", type=int, default=JOBS, metavar="N",
-                        help="processes that share the end-to-end tests; 1: one after the other")
+                        help="at most so many tests run at the same time")
     parser.add_argument("--note-costs", action="store_true",
                         help="write to tests/costs.txt how long the tests took")
     parser.add_argument("pytest", nargs="*",

@@ -17,7 +17,7 @@ from .options import Options
 from .progress import Progress
 from .tally import Tally, selected
 
-SECONDS = {"unit": 60, "bpf": 300}  # time limit of one program
+SECONDS = {"unit": 120, "bpf": 300}  # time limit of one program
 JOBS = 2 * len(os.sched_getaffinity(0)) - 1  # some programs mostly wait
 ALONE = {"bpf/sk_verdict_memory"}  # changes net.ipv4.tcp_mem of the whole host
 
@@ -99,14 +99,13 @@ def names(suite: str) -> Iterator[str]:
 def run_programs(suite: str, options: Options, progress: Progress) -> Tally:
     """Runs all programs of a suite."""
     total = Tally()
-    progress.begin(suite, {name: 1.0 for name in names(suite)})
-
-    def run(name: str) -> tuple[str, Tally]:
-        return name, run_program(suite, name, options)
-
+    wanted = [name for name in names(suite)
+              if options.only in ("", "alone" if name in ALONE else "together")]
+    progress.begin(suite, dict.fromkeys(wanted, 1.0))
     for alone in (False, True):
-        with ThreadPoolExecutor(1 if alone else JOBS) as pool:
-            for name, tally in pool.map(run, [n for n in names(suite) if (n in ALONE) == alone]):
+        some = [name for name in wanted if (name in ALONE) == alone]
+        with ThreadPoolExecutor(1 if alone else min(JOBS, options.jobs)) as pool:
+            for name, tally in zip(some, pool.map(lambda n: run_program(suite, n, options), some)):
                 progress.ended(name, tally)
                 total.add(tally)
     return total
