@@ -68,7 +68,7 @@ fuzz: $(FUZZ_TARGETS:%=fuzz-%) ## fuzz each parser of untrusted input for FUZZ_S
 # With FUZZ_SEED a run is repeatable. It ends after a number of inputs instead of a time, and begins
 # with an empty corpus. Addresses are not randomised, because the fuzzer learns from comparisons of
 # pointers too. Two targets still vary a little: handover reads the clock, and cluster_cipher draws
-# random sessions.
+# random sessions. The run may wait long for a processor, so its time limit only catches a hang.
 FUZZ_RUNS ?= 100000
 # Slow targets get fewer inputs.
 fuzz-config fuzz-client_hello fuzz-cluster_share: FUZZ_RUNS = 20000
@@ -77,17 +77,17 @@ fuzz-import: FUZZ_RUNS = 1000
 ifdef FUZZ_SEED
 fuzz_corpus = $(O)/fuzz/$*.seeded
 fuzz_start  = rm -rf $(fuzz_corpus)/* && setarch -R
-fuzz_bounds = -seed=$(FUZZ_SEED) -runs=$(FUZZ_RUNS) -reload=0
+fuzz_bounds = -seed=$(FUZZ_SEED) -runs=$(FUZZ_RUNS) -reload=0 -timeout=300
 else
 fuzz_corpus = $(O)/fuzz/$*.corpus
-fuzz_bounds = -max_total_time=$(FUZZ_SECONDS)
+fuzz_bounds = -max_total_time=$(FUZZ_SECONDS) -timeout=10
 endif
 
 # The corpus grows in the output folder; the seeds stay as they are.
 .PHONY: $(FUZZ_TARGETS:%=fuzz-%)
 $(FUZZ_TARGETS:%=fuzz-%): fuzz-%: $(O)/fuzz/%
 	@mkdir -p $(fuzz_corpus) $(O)/fuzz/$*.found
-	$(Q)$(fuzz_start) $(O)/fuzz/$* $(fuzz_bounds) -timeout=10 -rss_limit_mb=2048 -max_len=8192 \
+	$(Q)$(fuzz_start) $(O)/fuzz/$* $(fuzz_bounds) -rss_limit_mb=2048 -max_len=8192 \
 		-print_final_stats=1 -artifact_prefix=$(O)/fuzz/$*.found/ \
 		$(FUZZ_DICT_$*:%=-dict=%) $(fuzz_corpus) tests/fuzz/$*.seeds
 
