@@ -20,7 +20,6 @@ globals().update(scenarios_of(stalls))
 
 FLOWS = 4
 LIMIT = 16 << 20  # per flow
-TRIES = 3         # other processes use the same memory
 
 
 def growth(lane, server, client):
@@ -42,15 +41,12 @@ def growth(lane, server, client):
 @pytest.mark.alone  # measures the host's memory
 def test_a_reader_that_never_reads_stalls_the_sender_within_bounded_memory(lane, direction):
     server, client = (NEVER, FAST) if direction == "up" else (FAST, NEVER)
-    for _ in range(TRIES):
-        exchange, grown = growth(lane, server, client)
-        sender = exchange.client_report if direction == "up" else exchange.server_report
-        # This count is exact, whatever else the machine does: no byte was read, so all bytes that
-        # were sent are stored.
-        assert sender["sends"] == {"timeout": FLOWS}, sender
-        assert sender["sent"] < LIMIT * FLOWS, f"{sender['sent'] / FLOWS} bytes per flow"
-        if grown["used"] < LIMIT * FLOWS:
-            break
+    exchange, grown = growth(lane, server, client)
+    sender = exchange.client_report if direction == "up" else exchange.server_report
+    # This count is exact, whatever else the machine does: no byte was read, so all bytes that
+    # were sent are stored.
+    assert sender["sends"] == {"timeout": FLOWS}, sender
+    assert sender["sent"] < LIMIT * FLOWS, f"{sender['sent'] / FLOWS} bytes per flow"
     assert grown["used"] < LIMIT * FLOWS, grown
     assert grown["process"] < LIMIT * FLOWS, grown
     # The kernel keeps no socket of the flows.

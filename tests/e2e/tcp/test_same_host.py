@@ -25,7 +25,6 @@ from lbtest.net import BACKEND, CLIENT, LB, LB_ADDR
 from lbtest.process import PATIENCE, run, wait_until
 
 LIMIT = 16 << 20  # per flow
-TRIES = 3  # other processes use the same memory
 FAST = {"send": 1 << 30, "hold": 1, "quiet_ms": 1500, "expect": "any", "go": 1, "sndbuf": 65536}
 NEVER = {"rx": "never", "expect": "any", "end": "keep", "rcvbuf": 65536}
 
@@ -277,19 +276,16 @@ def test_a_reader_that_never_reads_costs_bounded_memory(lane, direction, chunk):
     # Each 32-byte message wakes three processes, which takes time on a busy machine.
     fast = {**FAST, "chunk": chunk}
     server, client = (NEVER, fast) if direction == "up" else (fast, NEVER)
-    for _ in range(TRIES):
-        before = machine.memory()
-        with lane.open(server, client, count=2, deadline_ms=90000) as exchange:
-            exchange.wait_holding(80)
-            grown = {kind: n - before[kind] for kind, n in machine.memory().items()}
-            exchange.release()
-            exchange.finish()
-        sender = exchange.client_report if direction == "up" else exchange.server_report
-        assert sender["sends"] == {"timeout": 2}, (sender, str(counts(lane.daemon)))
-        assert sender["sent"] < LIMIT * 2, f"{sender['sent'] / 2} bytes per flow"
-        if grown["slab"] < LIMIT * 2:  # kernel memory for messages, beyond their data
-            break
-    assert grown["slab"] < LIMIT * 2, grown
+    before = machine.memory()
+    with lane.open(server, client, count=2, deadline_ms=90000) as exchange:
+        exchange.wait_holding(80)
+        grown = {kind: n - before[kind] for kind, n in machine.memory().items()}
+        exchange.release()
+        exchange.finish()
+    sender = exchange.client_report if direction == "up" else exchange.server_report
+    assert sender["sends"] == {"timeout": 2}, (sender, str(counts(lane.daemon)))
+    assert sender["sent"] < LIMIT * 2, f"{sender['sent'] / 2} bytes per flow"
+    assert grown["slab"] < LIMIT * 2, grown  # kernel memory for messages, beyond their data
     assert same_host(lane.daemon, "redirects_total") > 0 or not had_memory(lane.daemon)
 
 
