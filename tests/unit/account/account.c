@@ -98,12 +98,20 @@ static void a_backend_that_resets_without_an_answer_fails_on_every_path(void **s
 	}
 }
 
-static void a_flood_of_refusals_is_no_flood_of_lines_on_any_path(void **state)
+static void refuse_many(void *arg)
 {
 	for (int i = 0; i < 500; i++) {
 		end(LB_CARRIER_NONE, LB_REASON_RATE_LIMITED, 0, 0);
 		end(LB_CARRIER_NAT, LB_REASON_RATE_LIMITED, 0, 0);
 	}
+}
+
+/* The flood comes within one event-loop iteration, in which the time stands still. */
+static void a_flood_of_refusals_is_no_flood_of_lines_on_any_path(void **state)
+{
+	assert_int_equal(lb_loop_post(account.loop, refuse_many, NULL), 0);
+	lb_loop_stop(account.loop);
+	assert_int_equal(lb_loop_run(account.loop), 0);
 	assert_int_equal(lines, 100);
 	assert_int_equal(c.unlogged, 900);
 	assert_int_equal(c.ends[LB_REASON_RATE_LIMITED], 1000);

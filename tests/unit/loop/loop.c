@@ -481,14 +481,21 @@ static void event_can_stop_a_timer_that_is_due_in_the_same_turn(void **state)
 	assert_string_equal(b->notes, "a");
 }
 
+static void start_three_timers(void *arg)
+{
+	struct bench *b = arg;
+
+	lb_timer_start(b->loop, &b->things[0].timer, 90);
+	lb_timer_start(b->loop, &b->things[1].timer, 30);
+	lb_timer_start(b->loop, &b->things[2].timer, 60);
+}
+
 static void timers_fire_in_the_order_of_their_due_times(void **state)
 {
 	struct bench *b = *state;
 
-	/* The clock may advance between these calls. */
-	lb_timer_start(b->loop, &b->things[0].timer, 90);
-	lb_timer_start(b->loop, &b->things[1].timer, 30);
-	lb_timer_start(b->loop, &b->things[2].timer, 60);
+	/* Within an iteration, all delays count from the same time. */
+	assert_int_equal(lb_loop_post(b->loop, start_three_timers, b), 0);
 	b->things[0].then = stop;
 	assert_int_equal(lb_loop_run(b->loop), 0);
 	assert_string_equal(b->notes, "bca");

@@ -450,7 +450,7 @@ static void an_end_behind_bytes_that_wait_comes_behind_them(void **state)
 
 static bool waits(struct fixture *f)
 {
-	return budget.reserved;
+	return lb_budget_wait_ns(&budget, lb_loop_now_ns(f->env.loop)) > 0;
 }
 
 static void a_reset_is_seen_while_bytes_wait(void **state)
@@ -479,7 +479,6 @@ static void who_waits_goes_on_when_the_limit_is_lifted(void **state)
 	reads = true;
 	(void)pump_stream(&fx);
 	run(waits);
-	assert_true(lb_budget_wait_ns(&budget, lb_clock_ns()) > 0);
 	lb_bucket_change(&client_bucket, 100000000, lb_clock_ns());
 	lb_carrier_look_again(&fx.pair);
 	run(pump_stream);

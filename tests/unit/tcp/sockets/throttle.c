@@ -67,16 +67,17 @@ static void a_source_is_promised_a_quarter_of_a_second_within_bounds(void **stat
 	assert_int_equal(lb_throttle_window(&pair, 1), UINT32_MAX);
 }
 
-/* Puts the client's bucket in debt for at least a second. */
+/* Puts the client's bucket in debt for a minute. */
 static void owe(void)
 {
 	lb_bucket_init(&client, 1000);
 	lb_bucket_init(&backend, 0);
-	client.tat = lb_clock_ns() + 1000000000;
+	client.tat = lb_clock_ns() + 60000000000;
 }
 
 static void what_has_to_wait_is_not_read(void **state)
 {
+	uint64_t began_ms = lb_clock_ms(), wait_ms;
 	char buf[8];
 	ssize_t peeked;
 
@@ -85,7 +86,8 @@ static void what_has_to_wait_is_not_read(void **state)
 	assert_int_equal(lb_throttle_allowance(&pair, 0, &peeked), 0);
 	assert_int_equal(peeked, 5);
 	assert_int_equal(budget.reserved, 5);
-	assert_in_range(lb_throttle_wait_ms(&pair), 900, 1000);
+	wait_ms = lb_throttle_wait_ms(&pair);
+	assert_in_range(wait_ms, 59900 - (lb_clock_ms() - began_ms), 60000);
 	/* Asking again takes no second position in the queue. */
 	assert_int_equal(lb_throttle_allowance(&pair, 0, &peeked), 0);
 	assert_int_equal(peeked, 1);
