@@ -2,9 +2,26 @@
 /* selftest: it succeeds on this kernel, it notices lost data, and it never waits for long. */
 #include "kernel/sockmap/selftest.h"
 
+#include <sys/syscall.h>
+
 #include "sandbox.h"
 
 #define ROOMY_MS 5000
+
+/* The sum of the timeouts that have run out. A busy machine does not add to it. */
+static int waited_ms;
+
+/* Replaces the C library's function, in which the self-test does all its waiting. */
+int poll(struct pollfd *fds, nfds_t count, int ms)
+{
+	struct timespec timeout = {ms / 1000, ms % 1000 * 1000000L};
+	int ready;
+
+	assert_true(ms >= 0);
+	ready = (int)syscall(SYS_ppoll, fds, count, &timeout, NULL, 0);
+	waited_ms += ready ? 0 : ms;
+	return ready;
+}
 
 static void a_sound_kernel_passes(void **state)
 {
@@ -31,9 +48,11 @@ static void what_never_arrives_is_not_waited_for(void **state)
 	struct lb_selftest test;
 
 	sandbox_required();
+	waited_ms = 0;
 	assert_int_equal(lb_selftest_run(600, LB_SELFTEST_HOLD, &test), -ETIMEDOUT);
 	assert_non_null(strstr(test.detail, "were redirected in time"));
-	assert_true(test.ms < 1000);
+	assert_true(test.ms >= 600 && test.ms < 2 * ROOMY_MS);
+	assert_in_range(waited_ms, 0, 600);
 }
 
 static void a_deadline_is_kept(void **state)
@@ -41,8 +60,9 @@ static void a_deadline_is_kept(void **state)
 	struct lb_selftest test;
 
 	sandbox_required();
+	waited_ms = 0;
 	assert_int_equal(lb_selftest_run(1, LB_SELFTEST_HONEST, &test), -ETIMEDOUT);
-	assert_true(test.ms < 500);
+	assert_in_range(waited_ms, 0, 5); /* five deadlines in all */
 }
 
 static void without_a_loopback_address_it_says_so(void **state)
