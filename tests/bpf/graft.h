@@ -242,17 +242,12 @@ static inline unsigned int follow(struct lb_graft_table *t)
 	return subjects;
 }
 
-/*
- * Handles notifications for a bit more than a second, in which the guard checks the programs once.
- * The kernel does not notify about changes of tcx.
- */
-static inline void follow_a_second(struct lb_graft_table *t)
+/* Handles the next LB_CHANGE_TICK, which comes each second, and the notifications until then. */
+static inline void follow_tick(struct lb_graft_table *t)
 {
-	uint64_t end = lb_clock_ms() + 1200;
-
-	while (lb_clock_ms() < end)
-		if (sandbox_readable(host_watch.fd, 100))
-			follow_once(t);
+	assert_true(sandbox_readable(host_watch.timer_fd, 2000));
+	assert_true(sandbox_readable(host_watch.fd, 2000));
+	follow_once(t);
 }
 
 static inline void expect_attached(struct lb_graft_table *t, const char *list)

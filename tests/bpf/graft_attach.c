@@ -108,7 +108,10 @@ static void an_interface_without_an_address_counts_when_a_route_leads_over_it(vo
 		expect_attached(t, "lo, lbx");
 		snprintf(command, sizeof(command), "ip route add %s", routes[i]);
 		sandbox_run(command);
-		follow_a_second(t);
+		/* Routes are read at most twice a second (ROUTES_MS in host/links.c). */
+		follow_once(t);
+		usleep(500000);
+		follow_tick(t);
 		expect_attached(t, "lo, lbx, lby");
 		lb_graft_table_close(t, false);
 		sandbox_run("ip route del 10.77.0.0/16");

@@ -149,7 +149,7 @@ static void a_link_that_somebody_detaches_is_back_within_a_second(void **state)
 	link = bpf_obj_get(pin);
 	assert_int_equal(bpf_link_detach(link), 0);
 	assert_int_equal(filters("lbx").ours, 0);
-	follow_a_second(t);
+	follow_tick(t); /* the kernel does not notify about changes of tcx */
 	assert_int_equal(filters("lbx").ours, 1);
 	assert_int_equal(lb_graft_table_lost(t), 1);
 	assert_true(is_doubted(t, "lbx"));
