@@ -265,8 +265,8 @@ static void a_socket_that_returns_closes_in_good_order(void **state)
 }
 
 /*
- * The kernel limits its answers to probes (net.ipv4.tcp_invalid_ratelimit, 500 ms), and it has just
- * answered one.
+ * The kernel limits its answers to probes, and it has just answered one. The test extends the usual
+ * 500 ms between two answers to a minute.
  */
 static void a_nudge_is_answered_where_a_probe_is_not(void **state)
 {
@@ -275,6 +275,7 @@ static void a_nudge_is_answered_where_a_probe_is_not(void **state)
 	uint32_t before, probes;
 
 	sandbox_required();
+	sandbox_run("echo 60000 >/proc/sys/net/ipv4/tcp_invalid_ratelimit");
 	for (int ipv6 = 0; ipv6 < 2; ipv6++) {
 		open_connection(&c, ipv6);
 		before = answers(c.peer);
@@ -291,6 +292,7 @@ static void a_nudge_is_answered_where_a_probe_is_not(void **state)
 		close(c.peer);
 		assert_int_equal(sandbox_count_fds(), fds);
 	}
+	sandbox_run("echo 500 >/proc/sys/net/ipv4/tcp_invalid_ratelimit");
 }
 
 static void a_probe_swallows_no_delayed_acknowledgement(void **state)

@@ -93,7 +93,7 @@ static void carry(struct flow *f, uint64_t bytes)
 /* --- the daemon's part ------------------------------------------------------------------------ */
 
 struct numbers {
-	uint32_t in, out, rcv_nxt, snd_una, ts;
+	uint32_t in, out, rcv_nxt, snd_una, ts_clock;
 	struct tcp_info ti;
 	struct sockaddr_in us, peer;
 };
@@ -103,7 +103,7 @@ static struct numbers numbers_of(int fd)
 	int on = TCP_REPAIR_ON, off = TCP_REPAIR_OFF_NO_WP, queue;
 	socklen_t len = sizeof(uint32_t), addr_len = sizeof(struct sockaddr_in);
 	struct numbers n;
-	uint32_t write_seq;
+	uint32_t write_seq, now_ms;
 	int unacked;
 
 	assert_int_equal(setsockopt(fd, IPPROTO_TCP, TCP_REPAIR, &on, sizeof(on)), 0);
@@ -114,7 +114,10 @@ static struct numbers numbers_of(int fd)
 	assert_int_equal(setsockopt(fd, IPPROTO_TCP, TCP_REPAIR_QUEUE, &queue, sizeof(queue)), 0);
 	assert_int_equal(getsockopt(fd, IPPROTO_TCP, TCP_QUEUE_SEQ, &write_seq, &len), 0);
 	assert_int_equal(setsockopt(fd, IPPROTO_TCP, TCP_REPAIR, &off, sizeof(off)), 0);
-	assert_int_equal(getsockopt(fd, IPPROTO_TCP, TCP_TIMESTAMP, &n.ts, &len), 0);
+	/* In this order a delay cannot make timestamps go back, which the peer would refuse. */
+	now_ms = (uint32_t)lb_clock_ms();
+	assert_int_equal(getsockopt(fd, IPPROTO_TCP, TCP_TIMESTAMP, &n.ts_clock, &len), 0);
+	n.ts_clock -= now_ms;
 	assert_int_equal(ioctl(fd, SIOCOUTQ, &unacked), 0);
 	assert_int_equal(getsockname(fd, (struct sockaddr *)&n.us, &addr_len), 0);
 	assert_int_equal(getpeername(fd, (struct sockaddr *)&n.peer, &addr_len), 0);
@@ -148,7 +151,7 @@ static struct lb_graft *graft_prepare(struct flow *f)
 		leg->seq_shift = b->out - a->in;
 		leg->ack_shift = b->in - a->out;
 		leg->ifindex = LOCAL;
-		leg->ts_clock = b->ts - (uint32_t)(lb_clock_ns() / 1000000) + MARGIN_MS;
+		leg->ts_clock = b->ts_clock + MARGIN_MS;
 		leg->wscale_in = a->ti.tcpi_snd_wscale;
 		leg->wscale_out = b->ti.tcpi_rcv_wscale;
 		leg->fixed = LB_GRAFT_TIMESTAMPS;
