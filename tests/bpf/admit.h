@@ -19,6 +19,7 @@
 #include "kernel/admission/handle.h"
 #include "limits/acl.h"
 #include "packet.h"
+#include "parse_addr.h"
 #include "tc_admit.skel.h"
 #include "xdp_admit.skel.h"
 
@@ -34,14 +35,6 @@
 
 static struct lb_admit *admit;
 static bool to_another_iface;
-
-static inline struct lb_addr addr(const char *text)
-{
-	struct lb_addr a;
-
-	assert_int_equal(lb_addr_parse(text, &a), 0);
-	return a;
-}
 
 static inline void listen_on(const char *text, uint32_t rule)
 {

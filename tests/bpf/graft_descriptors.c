@@ -4,15 +4,6 @@
 
 #include "graft.h"
 
-static void limit_fds(rlim_t soft)
-{
-	struct rlimit limit;
-
-	assert_int_equal(getrlimit(RLIMIT_NOFILE, &limit), 0);
-	limit.rlim_cur = soft;
-	assert_int_equal(setrlimit(RLIMIT_NOFILE, &limit), 0);
-}
-
 /*
  * Opens the tables with more and more free descriptors until that succeeds. After each failure,
  * <unchanged> checks what is left.
@@ -31,9 +22,9 @@ static void expect_unchanged_wherever_descriptors_run_out(void (*unchanged)(void
 		LB_AUTO_CLOSE int lowest = dup(0);
 
 		assert_true(lowest >= 0);
-		limit_fds((rlim_t)lowest + 1 + spare);
+		sandbox_limit_fds((rlim_t)lowest + 1 + spare);
 		r = lb_graft_table_open(&t, &opts, &report);
-		limit_fds(before.rlim_cur);
+		sandbox_limit_fds(before.rlim_cur);
 		close(LB_TAKE_FD(lowest));
 		if (!r)
 			break;

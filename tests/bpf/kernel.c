@@ -152,15 +152,6 @@ static void after_close_every_object_is_gone(void **state)
 			fail_msg("object %zu (id %u) is still there", i, ids[i]);
 }
 
-static void limit_fds(rlim_t soft)
-{
-	struct rlimit limit;
-
-	assert_int_equal(getrlimit(RLIMIT_NOFILE, &limit), 0);
-	limit.rlim_cur = soft;
-	assert_int_equal(setrlimit(RLIMIT_NOFILE, &limit), 0);
-}
-
 /*
  * Runs out of descriptors at the first one, then at the second one, and so on, so that every step
  * fails once.
@@ -183,9 +174,9 @@ static void wherever_descriptors_run_out_nothing_is_left(void **state)
 		int r;
 
 		assert_true(lowest >= 0);
-		limit_fds((rlim_t)lowest + 1 + spare);
+		sandbox_limit_fds((rlim_t)lowest + 1 + spare);
 		r = lb_sockmap_tables_open(&k, &opts, &report);
-		limit_fds(before.rlim_cur);
+		sandbox_limit_fds(before.rlim_cur);
 		whys[report.why] = true;
 		assert_int_equal(!r, report.why == LB_WHY_NONE);
 		if (r)

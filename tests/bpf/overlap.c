@@ -13,19 +13,6 @@
 #define IP_HEADER  20u
 #define SEGMENT    32768u
 
-static uint32_t sequence(int fd, int queue)
-{
-	int on = TCP_REPAIR_ON, off = TCP_REPAIR_OFF_NO_WP;
-	socklen_t len = sizeof(uint32_t);
-	uint32_t seq = 0;
-
-	assert_int_equal(setsockopt(fd, IPPROTO_TCP, TCP_REPAIR, &on, sizeof(on)), 0);
-	assert_int_equal(setsockopt(fd, IPPROTO_TCP, TCP_REPAIR_QUEUE, &queue, sizeof(queue)), 0);
-	assert_int_equal(getsockopt(fd, IPPROTO_TCP, TCP_QUEUE_SEQ, &seq, &len), 0);
-	assert_int_equal(setsockopt(fd, IPPROTO_TCP, TCP_REPAIR, &off, sizeof(off)), 0);
-	return seq;
-}
-
 /*
  * The checksum of a TCP segment of <len> bytes (RFC 1071), with the pseudo header for 127.0.0.1 at
  * both ends.
@@ -70,8 +57,8 @@ static void inject(int client, uint64_t sent, uint32_t old, uint32_t more)
 	*(struct tcphdr *)segment = (struct tcphdr){
 		.source = from.sin_port,
 		.dest = to.sin_port,
-		.seq = htonl(sequence(client, TCP_SEND_QUEUE) - old),
-		.ack_seq = htonl(sequence(client, TCP_RECV_QUEUE)),
+		.seq = htonl(sandbox_queue_seq(client, TCP_SEND_QUEUE) - old),
+		.ack_seq = htonl(sandbox_queue_seq(client, TCP_RECV_QUEUE)),
 		.doff = TCP_HEADER / 4,
 		.ack = 1,
 		.psh = 1,

@@ -126,7 +126,7 @@ static void no_copy_acknowledges_more_than_our_socket_sent(void **state)
 		assert_told(&c, sent + 1, sent);
 		assert_told(&c, sent + 0x7fffffff, sent);
 		unsent = write_beyond_window(&c);
-		sent = queue_seq(c.ours, TCP_SEND_QUEUE) - unsent;
+		sent = sandbox_queue_seq(c.ours, TCP_SEND_QUEUE) - unsent;
 		assert_told(&c, sent, sent);
 		assert_told(&c, sent + 1, sent);
 		assert_told(&c, sent + unsent, sent);

@@ -100,20 +100,13 @@ struct numbers {
 
 static struct numbers numbers_of(int fd)
 {
-	int on = TCP_REPAIR_ON, off = TCP_REPAIR_OFF_NO_WP, queue;
 	socklen_t len = sizeof(uint32_t), addr_len = sizeof(struct sockaddr_in);
 	struct numbers n;
 	uint32_t write_seq, now_ms;
 	int unacked;
 
-	assert_int_equal(setsockopt(fd, IPPROTO_TCP, TCP_REPAIR, &on, sizeof(on)), 0);
-	queue = TCP_RECV_QUEUE;
-	assert_int_equal(setsockopt(fd, IPPROTO_TCP, TCP_REPAIR_QUEUE, &queue, sizeof(queue)), 0);
-	assert_int_equal(getsockopt(fd, IPPROTO_TCP, TCP_QUEUE_SEQ, &n.rcv_nxt, &len), 0);
-	queue = TCP_SEND_QUEUE;
-	assert_int_equal(setsockopt(fd, IPPROTO_TCP, TCP_REPAIR_QUEUE, &queue, sizeof(queue)), 0);
-	assert_int_equal(getsockopt(fd, IPPROTO_TCP, TCP_QUEUE_SEQ, &write_seq, &len), 0);
-	assert_int_equal(setsockopt(fd, IPPROTO_TCP, TCP_REPAIR, &off, sizeof(off)), 0);
+	n.rcv_nxt = sandbox_queue_seq(fd, TCP_RECV_QUEUE);
+	write_seq = sandbox_queue_seq(fd, TCP_SEND_QUEUE);
 	/* In this order a delay cannot make timestamps go back, which the peer would refuse. */
 	now_ms = (uint32_t)lb_clock_ms();
 	assert_int_equal(getsockopt(fd, IPPROTO_TCP, TCP_TIMESTAMP, &n.ts_clock, &len), 0);

@@ -76,7 +76,7 @@ static void much_under_way_proves_nothing(void **state)
 		for (int i = 0; i < 4; i++)
 			assert_int_equal(send(c.ours, bytes, sizeof(bytes), MSG_DONTWAIT),
 					 sizeof(bytes));
-		s.ack = queue_seq(c.ours, TCP_SEND_QUEUE);
+		s.ack = sandbox_queue_seq(c.ours, TCP_SEND_QUEUE);
 		assert_int_equal(noted(&s), LB_GRAFT_SEEN);
 		connection_close(&c);
 	}

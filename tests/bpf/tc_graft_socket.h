@@ -31,19 +31,6 @@ static inline struct end end_of(bool ipv6, int fd)
 	return e;
 }
 
-static inline uint32_t queue_seq(int fd, int queue)
-{
-	int on = TCP_REPAIR_ON, off = TCP_REPAIR_OFF_NO_WP;
-	uint32_t seq = 0;
-	socklen_t len = sizeof(seq);
-
-	assert_int_equal(setsockopt(fd, IPPROTO_TCP, TCP_REPAIR, &on, sizeof(on)), 0);
-	assert_int_equal(setsockopt(fd, IPPROTO_TCP, TCP_REPAIR_QUEUE, &queue, sizeof(queue)), 0);
-	assert_int_equal(getsockopt(fd, IPPROTO_TCP, TCP_QUEUE_SEQ, &seq, &len), 0);
-	assert_int_equal(setsockopt(fd, IPPROTO_TCP, TCP_REPAIR, &off, sizeof(off)), 0);
-	return seq;
-}
-
 static inline struct connection connection_open(bool ipv6, uint32_t stage)
 {
 	struct connection c = {.ipv6 = ipv6};
@@ -57,8 +44,8 @@ static inline struct connection connection_open(bool ipv6, uint32_t stage)
 	assert_true(sandbox_readable(c.ours, 5000));
 	c.peer_end = end_of(ipv6, c.peer);
 	c.our_end = end_of(ipv6, c.ours);
-	c.expected = queue_seq(c.ours, TCP_RECV_QUEUE);
-	c.written = queue_seq(c.ours, TCP_SEND_QUEUE);
+	c.expected = sandbox_queue_seq(c.ours, TCP_RECV_QUEUE);
+	c.written = sandbox_queue_seq(c.ours, TCP_SEND_QUEUE);
 	pair_open(ipv6, stage);
 	add_key(ipv6, &c.peer_end, &c.our_end, PAIR * 2);
 	return c;

@@ -13,16 +13,9 @@
 #include "base/hash.h"
 
 #include "acl_cases.h"
+#include "parse_addr.h"
 
 #define MANY 4000u
-
-static struct lb_addr addr(const char *text)
-{
-	struct lb_addr a;
-
-	assert_int_equal(lb_addr_parse(text, &a), 0);
-	return a;
-}
 
 static void the_table_of_cases(void **state)
 {

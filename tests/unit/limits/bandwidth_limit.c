@@ -11,6 +11,7 @@
 #include <cmocka.h>
 
 #include "base/cleanup.h"
+#include "parse_addr.h"
 
 #define NOW    3000000000000ull
 #define SECOND 1000000000ull
@@ -26,14 +27,6 @@ static struct lb_bandwidth_limit *limit;
 struct flow {
 	struct lb_bandwidth_share share;
 };
-
-static struct lb_addr addr(const char *text)
-{
-	struct lb_addr a;
-
-	assert_int_equal(lb_addr_parse(text, &a), 0);
-	return a;
-}
 
 static void setup(uint32_t count)
 {

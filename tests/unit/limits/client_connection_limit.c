@@ -9,15 +9,9 @@
 
 #include <cmocka.h>
 
+#include "parse_addr.h"
+
 static struct lb_client_connection_limit *limit;
-
-static struct lb_addr addr(const char *text)
-{
-	struct lb_addr a;
-
-	assert_int_equal(lb_addr_parse(text, &a), 0);
-	return a;
-}
 
 static void setup(uint32_t max)
 {

@@ -9,13 +9,7 @@
 
 #include <cmocka.h>
 
-static struct lb_addr addr(const char *text)
-{
-	struct lb_addr a;
-
-	assert_int_equal(lb_addr_parse(text, &a), 0);
-	return a;
-}
+#include "parse_addr.h"
 
 static bool is_one(const char *one, const char *other, uint32_t ipv6_prefix)
 {

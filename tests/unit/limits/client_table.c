@@ -9,19 +9,12 @@
 #include <cmocka.h>
 
 #include "base/cleanup.h"
+#include "parse_addr.h"
 
 #define MANY 20000
 
 static struct lb_hash_table table;
 static struct lb_hash_item clients[MANY];
-
-static struct lb_addr addr(const char *text)
-{
-	struct lb_addr a;
-
-	assert_int_equal(lb_addr_parse(text, &a), 0);
-	return a;
-}
 
 static struct lb_hash_item *find(const char *text)
 {
