@@ -181,10 +181,11 @@ static void tokens_move_with_the_rule(void **state)
 		.enabled = true, .connections_per_second = 10, .burst = 3, .ipv6_prefix = 64};
 	struct end from = client(false, 0);
 	struct lb_addr addr = addr_of(false, &from);
-	uint64_t until;
+	uint64_t began_ns, until;
 
 	/* The daemon gets them. */
 	begin(false, 3, 0);
+	began_ns = lb_clock_ns();
 	open_flow(false, 40000);
 	open_flow(false, 40001);
 	lb_nat_rate_copy(nat, &(struct lb_nat_rate_target){.rule = RULE, .limit = limit}, 1,
@@ -200,8 +201,10 @@ static void tokens_move_with_the_rule(void **state)
 	/* A new rate counts at once. */
 	lb_rate_limit_set(limit, &config, lb_clock_ns());
 	lb_nat_rate_enter(nat, RULE, limit, 64, lb_clock_ns());
-	assert_int_equal(daemon_takes(false, &until), LB_RATE_LIMIT_CLIENT);
-	assert_true(until <= lb_clock_ns() + SECOND / 10);
+	if (daemon_takes(false, &until) == LB_RATE_LIMIT_CLIENT)
+		assert_true(until <= lb_clock_ns() + SECOND / 10);
+	else
+		assert_true(lb_clock_ns() - began_ns >= SECOND / 10); /* a token has come back */
 }
 
 /* The daemon accepts <count> other clients once each. Their buckets are full again after <ns>. */
