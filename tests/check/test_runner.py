@@ -107,8 +107,8 @@ def test_a_program_that_hangs_fails_after_its_time_limit(tree, tmp_path):
     add("a", "pause();")
     script = tmp_path / "scripts/testing/programs.py"
     text = script.read_text()
-    assert '"unit": 60' in text
-    script.write_text(text.replace('"unit": 60', '"unit": 2'))
+    assert '"unit": 120' in text
+    script.write_text(text.replace('"unit": 120', '"unit": 2'))
     code, text, last = run()
     assert (code, last) == (1, "1 passed, 1 failed, 0 skipped")
     assert "did not end within 2 s, 1 of 2 cases" in text
