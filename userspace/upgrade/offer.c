@@ -23,6 +23,7 @@
 #include "base/cleanup.h"
 #include "base/clock.h"
 #include "base/log.h"
+#include "failover/backends.h"
 #include "service/instance.h"
 #include "service/internal.h"
 #include "service/parts/part.h"
@@ -276,10 +277,16 @@ static void offer_on_hello(struct lb_takeover_offer *o)
 
 /* --- the commit ------------------------------------------------------------------------------- */
 
+static void offer_do_nothing(void *arg)
+{
+}
+
 static void offer_on_ready(struct lb_takeover_offer *o)
 {
 	int err;
 
+	/* Waits for a reset that is under way: its later slices could not cut in a lent table. */
+	lb_backends_call(o->service->backends, offer_do_nothing, NULL);
 	lb_parts_release(o->service);
 	offer_enter(o, FROZEN);
 	err = lb_takeover_send(o->peer, LB_TAKEOVER_FROZEN, NULL, 0, NULL, 0);
