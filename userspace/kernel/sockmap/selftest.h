@@ -23,7 +23,7 @@ struct lb_selftest {
 /*
  * Runs the test in the calling thread, over loopback. It fails when no byte moves for <deadline_ms>
  * (0: the default, 2 s), or when it takes five times as long in all. The time to load a small
- * program comes on top. Leaves nothing behind.
+ * program counts too. Leaves nothing behind.
  *
  * 0, or -errno with ret->detail. -EILSEQ: the stream is not the one that was sent. -ETIMEDOUT: it
  * did not get through in time. -EADDRNOTAVAIL: there is no loopback address. Otherwise the kernel's
