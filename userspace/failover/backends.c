@@ -296,12 +296,13 @@ static void backends_do_adopted(void *arg)
 	for (uint32_t i = 0; i < b->rules_max; i++)
 		if (b->sets[i])
 			lb_standby_adopted(b->env.resets, &b->rules[i]);
+	lb_drains_resume(b->env.drains);
 }
 
 void lb_backends_adopted(struct lb_backends *b)
 {
 	if (lb_loop_post(b->env.loop, backends_do_adopted, b))
-		lb_warn("out of memory: the connections of backups continue");
+		lb_warn("out of memory: the connections of backups and drained backends continue");
 }
 
 int lb_backends_post(struct lb_backends *b, void (*fn)(void *arg), void *arg)

@@ -49,7 +49,7 @@ size_t lb_backends_rules(const struct lb_backends *b, struct lb_rule **rules);
 /* Whether the rule at <index> is in the configuration. */
 bool lb_backends_is_served(const struct lb_backends *b, size_t index);
 struct lb_drains *lb_backends_drains(const struct lb_backends *b);
-/* Has lb_standby_adopted() called for each rule, without waiting for that. Any thread. */
+/* Applies drains and the order of backups to adopted flows, without waiting. Any thread. */
 void lb_backends_adopted(struct lb_backends *b);
 /* Tells lb_health_came_up() that <backend> may take flows again. The watching thread. */
 void lb_backends_came_up(const struct lb_backends *b, const struct lb_rule *rule,

@@ -16,8 +16,6 @@
 #include "base/clock.h"
 #include "base/list.h"
 #include "base/log.h"
-#include "failover/backends.h"
-#include "failover/drain.h"
 #include "service/internal.h"
 #include "tcp/session/handover.h"
 #include "tcp/session/session.h"
@@ -295,7 +293,5 @@ bool lb_takeover_flow_take(struct lb_service *s, struct lb_takeover_message *m)
 			      takeover_flows_resume, &g);
 	if (g.err)
 		lb_handover_forget(&g.h);
-	else
-		lb_drains_resume(lb_backends_drains(s->backends));
 	return !g.err;
 }

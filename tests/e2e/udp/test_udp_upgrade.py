@@ -193,6 +193,18 @@ def test_a_drain_keeps_its_flows_through_an_upgrade(udp):
     assert {udp.client().ask().backend for _ in range(4)} == {1 - before[0][0]}
 
 
+@BOTH_WAYS
+def test_the_next_daemon_cuts_the_flows_of_a_drained_backend(udp, replace):
+    udp.serve(2)
+    udp.start(udp.rule())
+    client = udp.client()
+    assert client.ask().backend == 0
+    replace(udp, udp.rule(back=({"addr": udp.backend(0), "drain": True}, 1),
+                          timeouts={"drain_ms": 2000}))
+    assert udp.daemon.wait_flows(1, seconds=15)[0]["reason"] == "drained"
+    assert client.ask().backend == 1
+
+
 @pytest.mark.alone  # a stop ends a flow whose client pauses for 200 ms
 def test_a_new_daemon_takes_the_flows_of_one_that_stops(udp):
     udp.serve()

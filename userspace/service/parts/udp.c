@@ -6,6 +6,7 @@
 
 #include "base/log.h"
 #include "base/plural.h"
+#include "failover/backends.h"
 #include "rule/paths.h"
 #include "service/instance.h"
 #include "service/parts/part.h"
@@ -119,6 +120,8 @@ void lb_service_adopt_udp(struct lb_service *s, bool orderly)
 	lb_udp_store_claim(s->udp_store);
 	lb_workers_do(&s->workers[lb_service_udp_worker(s)], 1, udp_adopt_in_worker, &a);
 	lb_udp_store_tidy(s->udp_store);
+	if (a.adopted)
+		lb_backends_adopted(s->backends);
 	if (a.adopted || a.ended)
 		lb_info("udp: adopted %s; %u more had lost their rule, backend or port",
 			LB_COUNTED(a.adopted, "flow"), a.ended);
