@@ -56,6 +56,16 @@ def postgres_programs():
     return found[-1].parent
 
 
+def ahead_of(server):
+    """
+    A command prefix for a client that <server> cannot overtake: they share a CPU, where the client
+    has priority. psql resets its connection if the server's close_notify comes before its close().
+    """
+    cpu = min(os.sched_getaffinity(0))
+    os.sched_setaffinity(server.pid, {cpu})
+    return ["taskset", "--cpu-list", cpu, "chrt", "--fifo", 1]
+
+
 @contextlib.contextmanager
 def postgres(spawn, hba="host all all all trust\n", files=(), **settings):
     """PostgreSQL with superuser `tester`. <files>: {name in its data folder: file to copy}."""

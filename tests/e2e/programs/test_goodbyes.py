@@ -40,27 +40,24 @@ def spawn(net, folder):
     return lambda name, *command: net.start(BACKEND, name, command, folder)
 
 
-def assert_reasons(d, reason, each, late=0):
-    """Every path has logged <each> connections, all but <late> of them with this reason."""
+def assert_reasons(d, reason, each):
+    """Every path has logged <each> connections, all with this reason."""
     for path in PATHS:
         flows = d.wait_flows(each, rule=path, seconds=8)
-        other = [f for f in flows if f["reason"] != reason]
-        assert len(other) <= late, (path, other)
-        assert reason != "done" or all("error" not in f for f in flows if f not in other), flows
+        assert {f["reason"] for f in flows} == {reason}, (path, flows)
+        assert reason != "done" or all("error" not in f for f in flows), flows
 
 
-@pytest.mark.alone(reason="a psql that is held up before close() resets its connection")
 def test_psql(net, balancer, spawn, tmp_path):
     pair = Authority(tmp_path).issue("app.example")
     with databases.postgres(spawn, listen_addresses=BACKEND_ADDR[4], port=BACK, ssl="on",
-                            files={"server.crt": pair.cert, "server.key": pair.key}):
+                            files={"server.crt": pair.cert, "server.key": pair.key}) as server:
+        psql = [*net.inside(CLIENT), *databases.ahead_of(server), "psql"]
         for port in AT.values():
             for mode in ("disable", "require", "require", "require"):
-                run(*net.inside(CLIENT), "psql", "-XAtc", "select repeat('x', 50000)",
+                run(*psql, "-XAtc", "select repeat('x', 50000)",
                     f"host={LB_ADDR[4]} port={port} dbname=postgres user=tester sslmode={mode}")
-        # On a busy machine psql may have to wait before its close(). If the server's close_notify
-        # has come by then, psql's kernel resets the connection before the server closes it.
-        assert_reasons(balancer, "done", 4, late=1)
+        assert_reasons(balancer, "done", 4)
 
 
 def test_mariadb(net, balancer, spawn):

@@ -119,13 +119,12 @@ def postgres(net, folder, pair):
         yield process
 
 
-@pytest.mark.alone(reason="a psql that is held up before close() resets its connection")
 def test_psql_works(net, start, postgres, ca):
     d = start()
     asked = "select ssl, version from pg_stat_ssl where pid = pg_backend_pid(); " \
             "select sum(length(repeat(md5(n::text), 100))) from generate_series(1, 5000) n"
     for mode in ("require", "verify-full"):
-        done = run(*net.inside(CLIENT), "psql", "-XAtc", asked,
+        done = run(*net.inside(CLIENT), *databases.ahead_of(postgres), "psql", "-XAtc", asked,
                    f"host=app.example hostaddr={LB_ADDR[4]} port={PASSED} dbname=postgres "
                    f"user=tester connect_timeout=5 sslmode={mode} sslrootcert={ca.cert}")
         assert done.stdout == "t|TLSv1.3\n16000000\n"
