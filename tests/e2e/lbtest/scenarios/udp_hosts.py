@@ -75,17 +75,12 @@ def test_no_datagram_overtakes_those_that_wait_for_the_daemon(udp):
     udp.serve(answer=silent)
     udp.start(udp.rule())
     client, sent = udp.client(), []
-    ordered_until = time.monotonic() + 0.1  # ORDER_MS of userspace/udp/offload/offload.c
     udp.daemon.process.signal(signal.SIGSTOP)
     sent += [client.send() for _ in range(200)]
-    in_time = len(sent)
     udp.daemon.process.signal(signal.SIGCONT)
     while len(udp.seen) < 200 and len(sent) < 1000:
         sent.append(client.send())
-        in_time += time.monotonic() < ordered_until
         time.sleep(0.0001)
     wait_until(lambda: len(udp.seen) == len(sent), WAIT, "all datagrams arrive")
-    arrived = [sent.index(seen.data) for seen in udp.seen]
-    assert sorted(arrived) == list(range(len(sent)))
-    assert [number for number in arrived if number < in_time] == list(range(in_time))
+    assert [seen.data for seen in udp.seen] == sent
     udp.check_path(client, echoed=False)
