@@ -540,8 +540,9 @@ void lb_drain_leave(struct lb_drains *d, struct lb_backend *b)
 		drain_free(drain);
 }
 
-void lb_drains_resume(struct lb_drains *d)
+static void drain_resume(void *arg)
 {
+	struct lb_drains *d = arg;
 	bool resumed = false;
 
 	lb_list_for_each (node, &d->drains) {
@@ -555,6 +556,11 @@ void lb_drains_resume(struct lb_drains *d)
 	}
 	if (resumed)
 		drain_schedule(d);
+}
+
+void lb_drains_resume(struct lb_drains *d)
+{
+	(void)lb_loop_post(d->opts.loop, drain_resume, d);
 }
 
 void lb_drains_all(struct lb_drains *d)

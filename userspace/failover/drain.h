@@ -60,7 +60,7 @@ int lb_drain_follow(struct lb_drains *d, const struct lb_rule *rule, struct lb_b
 /* Notes that <b> has left the pool. The drain goes on while <b> has flows. */
 void lb_drain_leave(struct lb_drains *d, struct lb_backend *b);
 
-/* Resumes drains that were done, if their backends have got flows of an earlier daemon. */
+/* Resumes drains that were done, because flows of an earlier daemon have come. Any thread. */
 void lb_drains_resume(struct lb_drains *d);
 /* Closes idle flows of all backends from now on, because the daemon ends. Any thread. */
 void lb_drains_all(struct lb_drains *d);

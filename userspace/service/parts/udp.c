@@ -7,6 +7,7 @@
 #include "base/log.h"
 #include "base/plural.h"
 #include "failover/backends.h"
+#include "failover/drain.h"
 #include "rule/paths.h"
 #include "service/instance.h"
 #include "service/parts/part.h"
@@ -121,7 +122,7 @@ void lb_service_adopt_udp(struct lb_service *s, bool orderly)
 	lb_workers_do(&s->workers[lb_service_udp_worker(s)], 1, udp_adopt_in_worker, &a);
 	lb_udp_store_tidy(s->udp_store);
 	if (a.adopted)
-		lb_backends_adopted(s->backends);
+		lb_drains_resume(lb_backends_drains(s->backends));
 	if (a.adopted || a.ended)
 		lb_info("udp: adopted %s; %u more had lost their rule, backend or port",
 			LB_COUNTED(a.adopted, "flow"), a.ended);
