@@ -29,6 +29,8 @@
  * have a million routes, and those over its uplinks are soon found.
  */
 #define ROUTES_MAX 16384u
+/* So many names of removed interfaces are remembered. */
+#define GONE_MAX 256u
 
 /* An interface that the configuration names. */
 struct wish {
@@ -44,6 +46,8 @@ struct lb_links {
 	bool new_links;                /* interfaces or addresses have changed */
 	bool new_routes;               /* routes have changed since routes_ms */
 	uint64_t routes_ms;
+	char gone[GONE_MAX][IF_NAMESIZE]; /* a ring: removed interfaces that had the program */
+	size_t gone_count;
 	/*
 	 * Only the thread that calls lb_links_follow() writes these members, and it holds the lock
 	 * then. So this thread may read them without the lock.
@@ -91,6 +95,8 @@ static void links_on_gone(struct lb_links *l, uint32_t ifindex)
 		return;
 	if (links_is_sure(link))
 		lb_info("%s: interface %s is gone", l->opts.what, link->name);
+	if (link->attached)
+		memcpy(l->gone[l->gone_count++ % GONE_MAX], link->name, IF_NAMESIZE);
 	pthread_mutex_lock(&l->lock);
 	*link = l->links[--l->count];
 	pthread_mutex_unlock(&l->lock);
@@ -114,10 +120,23 @@ static void links_drop_gone(struct lb_links *l, size_t seen)
 
 /* --- what is wanted --------------------------------------------------------------------------- */
 
+/*
+ * `ifdown` and `ifup` replace a VLAN or a bond while its flows live. The program must be back
+ * before the address is, because the host's stack resets a flow that has no socket.
+ */
+static bool links_is_back(const struct lb_links *l, const struct lb_netlink_iface *i)
+{
+	for (size_t n = 0; n < l->gone_count && n < GONE_MAX; n++)
+		if (!strcmp(l->gone[n], i->name))
+			return true;
+	return false;
+}
+
 static bool links_is_selected(const struct lb_links *l, const struct lb_netlink_iface *i)
 {
 	if (!l->wish_count)
-		return (i->framed || l->opts.unframed) && (i->loopback || i->addressed);
+		return (i->framed || l->opts.unframed) &&
+		       (i->loopback || i->addressed || links_is_back(l, i));
 	for (size_t w = 0; w < l->wish_count; w++)
 		if (!strcmp(l->wishes[w].name, i->name))
 			return true;

@@ -388,6 +388,8 @@ def test_a_new_interface_with_the_index_of_an_old_one_gets_the_hook(xdp):
         net.ip(LB, "link del lb1")
         wait_gone(site, "lb1")
         net.ip(LB, f"link add lb1 index {index} type veth peer eth0 netns {net.names[BACKEND]}")
+        wait_until(lambda: site.daemon.count_log("graft: attached to lb1"), 10,
+                   "the program is back before the address, so the host resets no flow")
         net.suit_xdp(BACKEND, "eth0")
         net.address(BACKEND, "eth0", 1, 2)
         net.address(LB, "lb1", 1, 1)
