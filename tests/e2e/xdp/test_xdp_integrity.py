@@ -18,6 +18,7 @@ from lbtest.lane import SETTLED, both
 from lbtest.net import BACKEND, BACKEND_ADDR, CLIENT, LB_ADDR
 from lbtest.process import run
 from lbtest.scenarios import counting, half_close, integrity, qdisc, reset, scenarios_of, stalls
+from lbtest.talk import Talk
 
 LANES = {"nat4": (lanes.NAT, 4), "graft6": (lanes.GRAFT, 6), "nat6": (lanes.NAT, 6),
          "graft4": (lanes.GRAFT, 4)}
@@ -57,6 +58,10 @@ class Lanes:
             return self.site.daemon
         self.site.daemon.ctl("xdp", "on")
         with self.site.talk() as talk:
+            self.site.end(talk)
+        # IPv6 has its own neighbours. Packets take TC until the daemon has heard of them.
+        with Talk(self.site.net, *self.places["nat6"][:2]) as talk:
+            self.site.warm(talk)
             self.site.end(talk)
         return self.site.daemon
 
@@ -98,7 +103,7 @@ def assert_forwarded(counts, path, test):
     stalled = "stalled" in test  # such a flow is tried at TC too
     assert lossy or stalled or not doubted or counts.peers_have_missed_segments(), told
     assert lossy or not counts.of("l4lb_xdp_fallbacks_total"), told
-    assert forwarded >= max(100 if lossy else 1, needed - doubted), (needed, told)
+    assert forwarded >= max(100 if lossy else 1, needed - doubted), told
     # One checksum in 65536 looks unfinished.
     assert counts.of("l4lb_xdp_passed_total") - doubted <= 3 + forwarded / 10000, told
 
