@@ -1,13 +1,7 @@
 /* SPDX-License-Identifier: MIT */
-/* Sizes and the version of the contract between the BPF programs and the daemon. */
+/* Sizes in the contract between the BPF programs and the daemon. */
 #ifndef LB_LIMITS_H
 #define LB_LIMITS_H
-
-/*
- * The version of this interface: raised when the layout or meaning of anything in include/lb
- * changes.
- */
-#define LB_ABI_VERSION 3
 
 /*
  * Most pairs (one for each flow) that the sockmap carrier can hold. The daemon may ask for fewer.

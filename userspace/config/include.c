@@ -48,7 +48,7 @@ static int include_parse(struct lb_yaml **ret, const char *data, size_t size,
 	const struct lb_yaml_options options = {
 		.may_be_empty = env.lines_before > 0, .expand = lb_config_env_expand, .arg = &env};
 	struct lb_yaml_error error = {0};
-	int r = lb_yaml_parse_with(ret, data, size, &options, &error);
+	int r = lb_yaml_parse(ret, data, size, &options, &error);
 
 	if (r == -EINVAL)
 		lb_config_notices_add(env.notices, LB_CONFIG_ERROR, env.lines_before + error.line,

@@ -831,8 +831,8 @@ static int tree_parse(struct parser *p, struct lb_yaml **ret)
 	return 0;
 }
 
-int lb_yaml_parse_with(struct lb_yaml **ret, const char *data, size_t size,
-		       const struct lb_yaml_options *options, struct lb_yaml_error *error)
+int lb_yaml_parse(struct lb_yaml **ret, const char *data, size_t size,
+		  const struct lb_yaml_options *options, struct lb_yaml_error *error)
 {
 	struct parser *p = calloc(1, sizeof(*p));
 	int r;
@@ -856,11 +856,6 @@ int lb_yaml_parse_with(struct lb_yaml **ret, const char *data, size_t size,
 	tree_free_nodes(p->all);
 	free(p);
 	return r;
-}
-
-int lb_yaml_parse(struct lb_yaml **ret, const char *data, size_t size, struct lb_yaml_error *error)
-{
-	return lb_yaml_parse_with(ret, data, size, &(struct lb_yaml_options){0}, error);
 }
 
 struct lb_yaml_node *lb_yaml_new(struct lb_yaml *doc, enum lb_yaml_kind kind,

@@ -82,12 +82,6 @@ struct lb_yaml_error {
 	char text[256];
 };
 
-/*
- * Parses exactly one document, which must have a value. Returns 0; -EINVAL with *error filled in;
- * -ENOMEM. *ret is untouched on failure. Free with lb_yaml_free(). <data> is not kept. Any thread.
- */
-int lb_yaml_parse(struct lb_yaml **ret, const char *data, size_t size, struct lb_yaml_error *error);
-
 struct lb_yaml_options {
 	/* A file without a value is no error, and gives an empty mapping. */
 	bool may_be_empty;
@@ -99,9 +93,12 @@ struct lb_yaml_options {
 	void *arg;
 };
 
-/* Like lb_yaml_parse(), with options. */
-int lb_yaml_parse_with(struct lb_yaml **ret, const char *data, size_t size,
-		       const struct lb_yaml_options *options, struct lb_yaml_error *error);
+/*
+ * Parses exactly one document, which must have a value. Returns 0; -EINVAL with *error filled in;
+ * -ENOMEM. *ret is untouched on failure. Free with lb_yaml_free(). <data> is not kept. Any thread.
+ */
+int lb_yaml_parse(struct lb_yaml **ret, const char *data, size_t size,
+		  const struct lb_yaml_options *options, struct lb_yaml_error *error);
 
 /*
  * The next three functions build new trees from the nodes of parsed ones. Their caller keeps the

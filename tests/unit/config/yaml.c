@@ -12,12 +12,14 @@
 
 #include "base/cleanup.h"
 
+static const struct lb_yaml_options plain;
+
 static struct lb_yaml *parsed(const char *text)
 {
 	struct lb_yaml_error error = {0};
 	struct lb_yaml *doc = NULL;
 
-	if (lb_yaml_parse(&doc, text, strlen(text), &error))
+	if (lb_yaml_parse(&doc, text, strlen(text), &plain, &error))
 		fail_msg("%u:%u: %s in:\n%s", error.line, error.column, error.text, text);
 	return doc;
 }
@@ -29,7 +31,7 @@ static void check_refused(const char *text, size_t size, uint32_t line, uint32_t
 	struct lb_yaml_error error = {0};
 	struct lb_yaml *doc = NULL;
 
-	assert_int_equal(lb_yaml_parse(&doc, text, size, &error), -EINVAL);
+	assert_int_equal(lb_yaml_parse(&doc, text, size, &plain, &error), -EINVAL);
 	assert_null(doc);
 	if (error.line != line || error.column != column || !strstr(error.text, words))
 		fail_msg("%u:%u: %s instead of %u:%u and \"%s\"", error.line, error.column,
@@ -134,7 +136,7 @@ static void size_is_bounded_exactly(void **state)
 	assert_non_null(text);
 	memset(text, '#', LB_YAML_BYTES_MAX + 1);
 	memcpy(text, "a\n", 2);
-	assert_int_equal(lb_yaml_parse(&doc, text, LB_YAML_BYTES_MAX, &error), 0);
+	assert_int_equal(lb_yaml_parse(&doc, text, LB_YAML_BYTES_MAX, &plain, &error), 0);
 	check_refused(text, LB_YAML_BYTES_MAX + 1, 1, 1, "too large");
 }
 

@@ -147,24 +147,6 @@ void lb_handover_sweep_begin(struct lb_flow_env *env, struct lb_handover_sweep *
 	lb_walk_begin(env, &sweep->walk);
 }
 
-/* Freezes <s> and appends it to <batch>. Returns false when that failed. */
-static bool handover_freeze_into(struct lb_handover_sweep *sweep, struct lb_session *s,
-				 struct lb_list *batch)
-{
-	struct lb_handover *h;
-	int err = -EOPNOTSUPP;
-
-	if (!sweep->wants || sweep->wants(sweep->arg, s))
-		err = lb_handover_freeze(s, &h);
-	if (!err)
-		lb_list_append(batch, &h->node);
-	else if (err == -ECONNABORTED)
-		sweep->lost++;
-	else
-		*(err == -EOPNOTSUPP ? &sweep->stay : &sweep->later) += 1;
-	return !err;
-}
-
 size_t lb_handover_sweep_next(struct lb_flow_env *env, struct lb_handover_sweep *sweep,
 			      struct lb_list *batch, size_t max, bool *done)
 {
@@ -173,13 +155,17 @@ size_t lb_handover_sweep_next(struct lb_flow_env *env, struct lb_handover_sweep 
 	*done = false;
 	for (unsigned int spent = 0; spent < LB_FLOW_SLICE && frozen < max;) {
 		struct lb_session *s = lb_walk_next(env, &sweep->walk);
+		struct lb_handover *h;
 
 		if (!s) {
 			*done = true;
 			break;
 		}
 		spent += LB_FLOW_PRICE_OF_ASKING;
-		frozen += handover_freeze_into(sweep, s, batch);
+		if ((sweep->wants && !sweep->wants(sweep->arg, s)) || lb_handover_freeze(s, &h))
+			continue;
+		lb_list_append(batch, &h->node);
+		frozen++;
 	}
 	return frozen;
 }

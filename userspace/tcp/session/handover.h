@@ -119,9 +119,6 @@ struct lb_handover_sweep {
 	 */
 	bool (*wants)(void *arg, const struct lb_session *s);
 	void *arg;
-	uint32_t later; /* flows that could not be frozen yet */
-	uint32_t stay;  /* flows that can never be handed over */
-	uint32_t lost;  /* flows that lost bytes and were reset */
 };
 
 /*

@@ -9,8 +9,9 @@
 
 #define FLOWS 100
 
-static bool is_even(void *arg, const struct lb_session *s)
+static bool is_even(void *asked, const struct lb_session *s)
 {
+	++*(size_t *)asked;
 	return lb_addr_port(&s->client) % 2 == 0;
 }
 
@@ -40,8 +41,6 @@ static void a_sweep_meets_each_once_in_batches(void **state)
 	lb_handover_sweep_end(&sweep);
 	session_of(&old)->carrying = true;
 	assert_int_equal(moved, FLOWS - 1);
-	assert_int_equal(sweep.later, 1);
-	assert_int_equal(sweep.stay, 0);
 	for (int i = 0; i < FLOWS - 1; i++) {
 		e = ends[i];
 		streams(1000, 1000);
@@ -59,21 +58,21 @@ static void a_sweep_meets_each_once_in_batches(void **state)
 static void a_turn_looks_at_no_more_than_it_has_time_for(void **state)
 {
 	static struct ends ends[FLOWS];
-	struct lb_handover_sweep sweep = {.wants = is_even};
+	size_t asked = 0;
+	struct lb_handover_sweep sweep = {.wants = is_even, .arg = &asked};
 	struct lb_list batch;
 	bool done;
-	size_t n;
 
 	for (int i = 0; i < FLOWS; i++)
 		ends[i] = open_flow(&old);
 	lb_list_init(&batch);
 	lb_handover_sweep_begin(&old.env, &sweep);
-	n = lb_handover_sweep_next(&old.env, &sweep, &batch, SIZE_MAX, &done);
+	lb_handover_sweep_next(&old.env, &sweep, &batch, SIZE_MAX, &done);
 	assert_false(done);
-	assert_true(n + sweep.stay < FLOWS);
-	n += lb_handover_sweep_next(&old.env, &sweep, &batch, SIZE_MAX, &done);
+	assert_true(asked < FLOWS);
+	lb_handover_sweep_next(&old.env, &sweep, &batch, SIZE_MAX, &done);
 	assert_true(done);
-	assert_int_equal(n + sweep.stay, FLOWS);
+	assert_int_equal(asked, FLOWS);
 	lb_handover_sweep_end(&sweep);
 	while (!lb_list_empty(&batch)) {
 		struct lb_handover *h = lb_container_of(batch.next, struct lb_handover, node);
