@@ -1,6 +1,8 @@
 # SPDX-License-Identifier: MIT
 """Child processes that end with the tests, and waits with a time limit."""
+import contextlib
 import os
+import signal
 import subprocess
 import time
 from pathlib import Path
@@ -49,6 +51,16 @@ def run(*command, check=True, seconds=20, stdin=None):
     return done
 
 
+def thread_states(pid: int) -> set[str]:
+    """The states of a process's threads, as the letters that `ps` shows."""
+    states = set()
+    with contextlib.suppress(FileNotFoundError, ProcessLookupError):
+        for task in Path(f"/proc/{pid}/task").iterdir():
+            with contextlib.suppress(FileNotFoundError, ProcessLookupError):
+                states.add((task / "stat").read_text().rpartition(") ")[2][0])
+    return states
+
+
 class Process:
     """A process in the background. Its output goes to files in <folder>, kept by pytest."""
 
@@ -83,6 +95,13 @@ class Process:
 
     def signal(self, number):
         self.popen.send_signal(number)
+        if number == signal.SIGSTOP:
+            self.wait_frozen()
+
+    def wait_frozen(self):
+        """After SIGSTOP, all threads run on until the one that has got the signal is scheduled."""
+        wait_until(lambda: thread_states(self.pid) <= set("TZ"), 20, f"{self.name} is stopped",
+                   every=0.001)
 
     def wait(self, seconds):
         """Waits for the exit code. AssertionError: the process did not end in time."""

@@ -1,21 +1,16 @@
 # SPDX-License-Identifier: MIT
 """Waits for work of the daemon that leaves no trace, such as following a change of its host."""
-import contextlib
 import time
-from pathlib import Path
 
 from .net import LB, Net
-from .process import run, wait_until
+from .process import run, thread_states, wait_until
 
 # SETTLE_MS of userspace/tcp/nat/nat.c, and what a timer may be late on a busy virtual machine.
 ROUTES_SETTLE = 0.05 + 0.15
 
 
 def _is_asleep(pid: int) -> bool:
-    with contextlib.suppress(FileNotFoundError, ProcessLookupError):
-        return not any((task / "stat").read_text().rpartition(") ")[2][0] in "RD"
-                       for task in Path(f"/proc/{pid}/task").iterdir())
-    return not Path(f"/proc/{pid}").exists()
+    return not thread_states(pid) & set("RD")
 
 
 def wait_asleep(pid: int) -> None:

@@ -4,7 +4,6 @@ UDP on hosts with firewalls, NAT, containers and unusual routes. Most tests run 
 the kernel has to give the result that sockets give.
 """
 import contextlib
-import os
 import signal
 import socket
 import time
@@ -120,14 +119,14 @@ def test_datagrams_from_before_a_ban_do_not_take_their_flow_past_it(udp):
     udp.serve(answer=silent)
     d = udp.start(udp.rule())
     banned, other = udp.client(), udp.client()
-    os.kill(d.pid, signal.SIGSTOP)
+    d.process.signal(signal.SIGSTOP)
     try:
         for _ in range(4000):
             other.send()
         last = [banned.send() for _ in range(5)][-1]
         ban(udp, banned)
     finally:
-        os.kill(d.pid, signal.SIGCONT)
+        d.process.signal(signal.SIGCONT)
     udp.wait_seen(last)
     time.sleep(0.2)  # the gate opens
     wait_until(lambda: not gets_past(udp, banned, other), WAIT, "the ban holds", every=0.1)

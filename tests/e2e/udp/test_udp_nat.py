@@ -343,14 +343,14 @@ def test_the_stock_of_a_daemon_that_hangs_expires(udp):
     udp.serve()
     d = start(udp, udp.rule())
     in_kernel(udp)
-    os.kill(d.pid, signal.SIGSTOP)
+    d.process.signal(signal.SIGSTOP)
     try:
         time.sleep(0.6 * PATIENCE)
         taken, client = counter(udp.net, LB, "InErrors"), udp.client()
         data = client.send()
         assert counter(udp.net, LB, "InErrors") == taken and not client.has_mail()
     finally:
-        os.kill(d.pid, signal.SIGCONT)
+        d.process.signal(signal.SIGCONT)
     assert client.receive() == data
 
 

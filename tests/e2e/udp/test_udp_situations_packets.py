@@ -5,7 +5,6 @@ datagrams in one packet. Each is tried in both directions, on every path and wit
 """
 import contextlib
 import itertools
-import os
 import signal
 import socket
 import struct
@@ -171,11 +170,11 @@ def test_answers_that_wait_together_keep_their_borders_and_order(udp, family):
     peer = client.ask().peer
     sizes = [100] * 70 + [60, 100, 0, 0, 1232, 1232, 1233, 1233, 30, 30]
     answers = [unique(size) if size else b"" for size in sizes]
-    os.kill(d.pid, signal.SIGSTOP)
+    d.process.signal(signal.SIGSTOP)
     try:
         for answer in answers:
             server.socket.sendto(answer, peer)
     finally:
-        os.kill(d.pid, signal.SIGCONT)
+        d.process.signal(signal.SIGCONT)
     assert [client.receive() for _ in answers] == answers
     udp.wait_metric("l4lb_udp_datagrams_total", 1 + len(answers), direction="down")

@@ -146,11 +146,11 @@ def ban_of_a_client_that_resets_and_comes_back_at_once(s):
     wait_until(lambda: (P, 1999, PORT) in open_entries(s, "ESTABLISHED"), 5, "it has an entry")
     s.run(f"iptables -I rules -s {P} -j DROP")
     s.warm()
-    os.kill(s.daemon.pid, signal.SIGSTOP)
+    s.daemon.process.signal(signal.SIGSTOP)
     abort(client.conn)
     client.reason = "reset_by_client"
     again = s.connect(source_port=1999, seconds=SILENCE, asks=False)
-    os.kill(s.daemon.pid, signal.SIGCONT)
+    s.daemon.process.signal(signal.SIGCONT)
     assert again.got == "silence"
 
 
