@@ -20,10 +20,11 @@
 
 #define TICK_MS 2u
 /*
- * After this time a gate opens although datagrams seem to wait. Either they were dropped on their
- * way up, or they come faster than the daemon reads them, and need the kernel most.
+ * After so many ticks a gate opens although datagrams seem to wait. Either they were dropped on
+ * their way up, or they come faster than the daemon reads them, and need the kernel most. A clock
+ * would also count the time in which the daemon could not read, as under a CPU quota.
  */
-#define ORDER_MS 100u
+#define ORDER_TICKS 50u
 /* In this time the daemon reads all that a listener holds. */
 #define STALE_MS 1000u
 /* A larger datagram may have come in fragments, which the program does not look at. */
@@ -196,8 +197,8 @@ void lb_udp_offload_passed(struct lb_udp_entry *e, unsigned int leg, const struc
 	/* Most flows that await answers have ended by the next tick. */
 	o->opens_at_once |= !f->answers && !o->opening_count;
 	e->opening[leg] = true;
-	o->opening[o->opening_count++] = (struct lb_udp_opening){
-		lb_udp_state(f), lb_loop_now_ms(e->udp->loop), lb_udp_number(e), leg};
+	o->opening[o->opening_count++] =
+		(struct lb_udp_opening){lb_udp_state(f), o->ticks, lb_udp_number(e), leg};
 	offload_keep_ticking(o);
 }
 
@@ -237,7 +238,7 @@ static bool offload_try_gate(struct lb_udp_entry *e, const struct lb_udp_opening
 		offload_close_gates(e);
 		return true;
 	}
-	if (lb_loop_now_ms(e->udp->loop) - w->since_ms >= ORDER_MS) {
+	if (e->udp->offload->ticks - w->since >= ORDER_TICKS) {
 		offload_set_gate(e, w->leg, epoch);
 		return true;
 	}
@@ -404,6 +405,7 @@ static void offload_on_tick(struct lb_timer *t)
 
 	if (o->udp->paused)
 		return;
+	o->ticks++;
 	/* The program writes its record before it looks, so one of us sees the other. */
 	if (!o->is_busy)
 		__atomic_store_n(&o->shared->polls, 0, __ATOMIC_SEQ_CST);

@@ -33,10 +33,11 @@ struct lb_udp_offload {
 	struct lb_timer tick; /* runs while the ring is polled or a gate waits */
 	bool is_busy;         /* the ring has had records since the last tick */
 	bool opens_at_once;   /* after the next flush, and not at the next tick */
+	uint64_t ticks;
 	uint32_t opening_count;
 	struct lb_udp_opening {
 		uint64_t state; /* has the generation of the entry */
-		uint64_t since_ms;
+		uint64_t since; /* <ticks> when the gate began to wait */
 		uint32_t entry, leg;
 	} opening[LB_UDP_OPENING_MAX];
 	/* New flows whose addresses a masqueraded connection may have. */

@@ -1,5 +1,7 @@
 # SPDX-License-Identifier: MIT
 """Open UDP flows while the host's filters and routes change, or the daemon lags."""
+import fcntl
+import os
 import signal
 import time
 
@@ -70,15 +72,27 @@ def test_an_open_flow_follows_a_route_with_a_gateway_and_a_smaller_mtu(udp, fami
     udp.check_path(client)
 
 
-@pytest.mark.alone  # the daemon keeps the order for ORDER_MS only
+def pause_at_first_datagram(process, server):
+    """Lets a stopped daemon forward a little, and stops it again, as a CPU quota would."""
+    fcntl.fcntl(server.socket, fcntl.F_SETOWN, process.pid)
+    fcntl.fcntl(server.socket, fcntl.F_SETSIG, signal.SIGSTOP)
+    fcntl.fcntl(server.socket, fcntl.F_SETFL, os.O_ASYNC)
+    process.signal(signal.SIGCONT)
+    process.wait_frozen()
+    fcntl.fcntl(server.socket, fcntl.F_SETFL, 0)
+    time.sleep(0.2)
+
+
+@pytest.mark.alone  # a busy CPU holds packets in its backlog, while another delivers later ones
 def test_no_datagram_overtakes_those_that_wait_for_the_daemon(udp):
-    udp.serve(answer=silent)
-    udp.start(udp.rule())
-    client, sent = udp.client(), []
-    udp.daemon.process.signal(signal.SIGSTOP)
-    sent += [client.send() for _ in range(200)]
-    udp.daemon.process.signal(signal.SIGCONT)
-    while len(udp.seen) < 200 and len(sent) < 1000:
+    server = udp.server(answer=silent)
+    process = udp.start(udp.rule()).process
+    client = udp.client()
+    process.signal(signal.SIGSTOP)
+    sent = [client.send() for _ in range(800)]
+    pause_at_first_datagram(process, server)
+    process.signal(signal.SIGCONT)
+    while len(udp.seen) < 800 and len(sent) < 1200:
         sent.append(client.send())
         time.sleep(0.0001)
     wait_until(lambda: len(udp.seen) == len(sent), WAIT, "all datagrams arrive")
