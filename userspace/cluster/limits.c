@@ -123,6 +123,23 @@ static void limits_use(void *arg, const struct lb_share_label *label, uint32_t m
 	}
 }
 
+static void limits_let_holders_look(struct lb_limits *l, uint64_t now_us)
+{
+	lb_list_for_each (node, &l->holders) {
+		struct lb_limits_holder *h = limits_holder_at(node);
+
+		h->look(h, l, lb_share_has_strangers(l->share), now_us);
+	}
+}
+
+void lb_limits_apply(struct lb_limits *l, uint64_t now_us)
+{
+	pthread_mutex_lock(&l->lock);
+	limits_let_holders_look(l, now_us);
+	lb_share_announce(l->share);
+	pthread_mutex_unlock(&l->lock);
+}
+
 uint32_t lb_limits_own(const struct lb_limits *l, uint32_t limit)
 {
 	return limit / lb_limits_size(l);
@@ -219,11 +236,7 @@ void lb_limits_tick(struct lb_limits *l, uint64_t now_us,
 {
 	l->messages_count = 0;
 	pthread_mutex_lock(&l->lock);
-	lb_list_for_each (node, &l->holders) {
-		struct lb_limits_holder *h = limits_holder_at(node);
-
-		h->look(h, l, lb_share_has_strangers(l->share), now_us);
-	}
+	limits_let_holders_look(l, now_us);
 	lb_share_tick(l->share, now_us);
 	limits_unlock(l);
 	for (size_t i = 0; i < l->messages_count; i++)

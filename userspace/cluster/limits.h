@@ -81,6 +81,11 @@ struct lb_limits_holder {
 void lb_limits_add_holder(struct lb_limits *l, struct lb_limits_holder *h);
 /* Removes <h>. Does nothing if it was not added. */
 void lb_limits_remove_holder(struct lb_limits *l, struct lb_limits_holder *h);
+/*
+ * Tells all holders their shares, without waiting for a tick. A new holder or backend assumes the
+ * whole own quota, which other nodes may have borrowed already.
+ */
+void lb_limits_apply(struct lb_limits *l, uint64_t now_us);
 
 /* The own quota of one node for <limit>, without leased quota. Takes no lock. */
 uint32_t lb_limits_own(const struct lb_limits *l, uint32_t limit);

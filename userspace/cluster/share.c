@@ -219,6 +219,13 @@ static void share_held_use(const struct lb_share *s, const struct key *k, uint64
 		s->params.use(s->params.arg, &k->label, share_held_max(k, max), use);
 }
 
+void lb_share_announce(const struct lb_share *s)
+{
+	for (const struct key *k = s->keys; k < s->keys + s->keys_count; k++)
+		if (k->held)
+			share_held_use(s, k, k->share, &(struct lb_share_use){});
+}
+
 /*
  * Updates how many refused connections count as demand. When there is capacity again and no client
  * has been refused since the last tick, only one still counts.

@@ -223,6 +223,8 @@ void lb_share_name(struct lb_share *s, const struct lb_share_ask *ask, uint64_t 
  * Otherwise they are not counted.
  */
 bool lb_share_has_strangers(const struct lb_share *s);
+/* Calls lb_share_params.use for each key of connections, as a tick does. */
+void lb_share_announce(const struct lb_share *s);
 /* To be called every LB_SHARE_TICK_MS. */
 void lb_share_tick(struct lb_share *s, uint64_t now_us);
 /* Handles a message from node <id>: the bytes that lb_share_params.send was given there. */

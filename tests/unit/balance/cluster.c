@@ -283,6 +283,17 @@ static void alone_it_is_this_node_s(void **state)
 	finish();
 }
 
+static void a_node_that_shares_later_spends_no_quota_that_it_has_lent(void **state)
+{
+	begin();
+	lb_select_share(nodes[0].select, NULL, NULL);
+	assert_int_equal(take_all(&nodes[1], 10), BACKENDS * LIMIT);
+	lb_select_share(nodes[0].select, nodes[0].limits, "r");
+	lb_limits_apply(nodes[0].limits, now_us);
+	assert_false(take(&nodes[0]));
+	finish();
+}
+
 static void without_a_limit_nothing_is_shared(void **state)
 {
 	struct lb_limits_report r;
@@ -309,6 +320,7 @@ int main(void)
 		cmocka_unit_test(a_limit_that_changes_is_one_for_all),
 		cmocka_unit_test(the_kernel_has_the_share_of_its_node),
 		cmocka_unit_test(alone_it_is_this_node_s),
+		cmocka_unit_test(a_node_that_shares_later_spends_no_quota_that_it_has_lent),
 		cmocka_unit_test(without_a_limit_nothing_is_shared),
 	};
 
