@@ -126,6 +126,8 @@ static void links_drop_gone(struct lb_links *l, size_t seen)
  */
 static bool links_is_back(const struct lb_links *l, const struct lb_netlink_iface *i)
 {
+	if (!l->opts.early || (i->master && !i->in_vrf))
+		return false;
 	for (size_t n = 0; n < l->gone_count && n < GONE_MAX; n++)
 		if (!strcmp(l->gone[n], i->name))
 			return true;

@@ -56,6 +56,7 @@ struct lb_links_opts {
 	const char *what; /* first word of log lines */
 	bool routed;      /* an interface without an address counts when a route leads over it */
 	bool unframed;    /* interfaces without Ethernet framing count too */
+	bool early;       /* a recreated interface counts before it has its address again */
 	void *arg;        /* first argument of the functions below */
 	/*
 	 * Attaches the program to <i>, or makes sure that it is attached. When the interface is not

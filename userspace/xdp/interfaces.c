@@ -117,6 +117,9 @@ static bool ifaces_is_fit(const struct lb_xdp_ifaces *c, const struct lb_netlink
 	/* A VRF selects the routes, and sees the packets of tc_graft in neither direction. */
 	else if (i->master && !i->in_vrf)
 		ifaces_say(why, "%s belongs to %s", i->name, master ? master->name : "a master");
+	/* With a program, it would refuse members that cannot run it (bond_enslave). */
+	else if (ifaces_is_kind(i, "bond") && !i->addressed && !i->carrier)
+		ifaces_say(why, "%s has no working member yet", i->name);
 	return !why[0];
 }
 

@@ -195,6 +195,7 @@ int lb_graft_attach_open(struct lb_graft_table *t, struct lb_host_watch *watch)
 		.watch = watch,
 		.links.what = "graft",
 		.links.routed = true,
+		.links.early = true,
 		.links.arg = t,
 		.links.attach = graft_attach_one,
 		.links.detach = graft_detach,

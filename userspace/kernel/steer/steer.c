@@ -167,6 +167,7 @@ static int steer_attach(struct lb_steer *s, const struct lb_steer_opts *opts)
 	const struct lb_links_opts links = {
 		.what = WHAT,
 		.routed = true,
+		.early = true,
 		.unframed = true,
 		.arg = s,
 		.attach = steer_attach_one,
