@@ -69,9 +69,9 @@ struct lb_limits_holder {
 	void (*use)(struct lb_limits_holder *h, const struct lb_share_label *label, uint32_t max,
 		    struct lb_share_use *ret);
 	/*
-	 * Called before <use>, once a tick. Calls lb_limits_follow() for the keys that are near
-	 * this node's quota. With <strangers>, it calls lb_limits_follow() for all keys: other
-	 * nodes have asked for keys that may be among them.
+	 * Called before <use>, in each tick and by lb_limits_apply(). Calls lb_limits_follow() for
+	 * the keys that are near this node's quota. With <strangers>, it does so for all keys:
+	 * other nodes have asked for keys that may be among them.
 	 */
 	void (*look)(struct lb_limits_holder *h, struct lb_limits *l, bool strangers,
 		     uint64_t now_us);

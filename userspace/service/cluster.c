@@ -445,7 +445,6 @@ void lb_cluster_renew(struct lb_cluster *c, const struct lb_config *config)
 
 	if (!c)
 		return;
-	lb_limits_apply(c->limits, cluster_now_us());
 	lb_gossip_set_config(c->gossip, lb_cluster_config_hash(config));
 	if (c->config->key_file && lb_gossip_read_keys(c->gossip, c->config->key_file, why))
 		lb_err("cluster: %s; the old keys stay", why);

@@ -31,9 +31,9 @@ int lb_cluster_start(struct lb_cluster *c);
  */
 void lb_cluster_silence(struct lb_cluster *c);
 /*
- * Call this after a reload. Gives new limits their shares, tells other nodes of the new
- * configuration, and reads the keys again, which may have changed in the same file. If the file
- * cannot be read, the log says so and the old keys stay. NULL is fine.
+ * Call this after a reload. Tells other nodes of the new configuration, and reads the keys again,
+ * which may have changed in the same file. If the file cannot be read, the log says so and the old
+ * keys stay. NULL is fine.
  */
 void lb_cluster_renew(struct lb_cluster *c, const struct lb_config *config);
 /*

@@ -14,8 +14,10 @@
 #include <time.h>
 
 #include "base/cleanup.h"
+#include "base/clock.h"
 #include "base/log.h"
 #include "base/plural.h"
+#include "cluster/limits.h"
 #include "failover/backends.h"
 #include "flow/visit.h"
 #include "service/access_log.h"
@@ -263,6 +265,8 @@ static void reload_commit(struct plan *p)
 	for (uint32_t i = 0; i < s->workers_count; i++)
 		lb_worker_set_rules(s->workers[i], s->rules_count);
 	lb_backends_commit(s->backends, p->changes, p->count);
+	if (s->cluster)
+		lb_limits_apply(lb_cluster_limits(s->cluster), lb_clock_ns() / 1000);
 	/* The pools of new SNI routes are filled now, so flows may get there. */
 	for (size_t i = 0; i < p->count; i++)
 		lb_rule_commit_sni_routes(&p->targets[i]);
