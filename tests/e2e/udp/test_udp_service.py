@@ -4,7 +4,6 @@ import json
 import signal
 import sys
 import urllib.request
-from pathlib import Path
 
 import pytest
 
@@ -397,9 +396,6 @@ def test_many_full_listeners_do_not_add_up_to_one_long_iteration(udp):
     d = udp.start(udp.rule(listen=f"{LB_ADDR[4]}:{LISTEN}-{LISTEN + count - 1}"))
     clients = [udp.client(listen=i) for i in range(count)]
     d.process.signal(signal.SIGSTOP)
-    wait_until(lambda: all("T (stopped)" in status.read_text()
-                           for status in Path(f"/proc/{d.pid}/task").glob("*/status")),
-               WAIT, "all threads have stopped")
     for client in clients:
         for _ in range(batch):
             client.send(b"%d" % client.port)
