@@ -23,7 +23,7 @@ import pytest
 from . import reloading, takeover
 from .grafting import endpoint, offloads
 from .net import BACKEND, BACKEND_ADDR, CLIENT, LB, LB_ADDR
-from .process import PATIENCE, wait_until
+from .process import PATIENCE, run, wait_until
 
 RELAY, GRAFT, NAT = "relay", "graft", "nat"
 PATHS = [RELAY, GRAFT]
@@ -283,6 +283,13 @@ class Site:
     def through_sockets(self):
         """How many messages programs on the load balancer's host have read from UDP sockets."""
         return counter(self.net, LB, "InDatagrams")
+
+    def describe_losses(self):
+        """Where datagrams were dropped or still wait, for the message of a failure."""
+        script = "nstat -as 'Ip[IO]*' 'Udp*'; cat /proc/net/dev; ss -Huan | awk '$2 || $3'"
+        return "\n".join([str(self.daemon.metrics("l4lb_udp_dropped_total")), *(
+            f"{side}: {run(*self.net.inside(side), 'sh', '-c', script).stdout}"
+            for side in (CLIENT, LB, BACKEND))])
 
     def check_path(self, client, path=None, echoed=True):
         """

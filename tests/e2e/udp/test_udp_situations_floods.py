@@ -173,7 +173,8 @@ def test_many_flows_take_little_memory_and_stay_when_the_next_client_gets(udp, r
             for number in range(first, min(first + WAVE, FLOWS)):
                 send_as(sender, member(number), b"%d" % number)
             wait_until(lambda count=number: len(udp.seen) > count, WAIT,
-                       lambda: f"more than {len(udp.seen)} datagrams arrive", every=0.002)
+                       lambda: f"more than {len(udp.seen)} arrive\n{udp.describe_losses()}",
+                       every=0.002)
         return {s.data: s[:2] for s in udp.seen}
     flows = one_round()
     assert len(set(flows.values())) == FLOWS
