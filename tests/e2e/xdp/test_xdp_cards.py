@@ -372,6 +372,21 @@ def add_bond(net):
         pytest.skip("this kernel has no bonds")
 
 
+def test_a_recreated_bond_still_takes_members_that_cannot_run_xdp(xdp):
+    # With CAP_SYS_ADMIN libxdp attaches the hook, and its pins outlive a removed interface.
+    site = xdp(keys={"deny_list": ["192.0.2.1"]}, top={"admission": "native"},
+               wrap=["setpriv", "--bounding-set=-sys_admin"])
+    net = site.net
+    add_bond(net)
+    net.address(LB, "bond0", 7, 1)
+    site.start()
+    net.ip(LB, "link del bond0")
+    add_bond(net)
+    wait_left_to_tc(site, "bond0", "no working member")
+    net.ip(LB, "link add member type dummy")
+    net.ip(LB, "link set member master bond0")
+
+
 def assert_a_program_at_lb0_bars_the_bond(site):
     if ingress.programs(site.net, LB, "lb0") is not None:
         with a_program(site, "lb0", "ingress") as words:
