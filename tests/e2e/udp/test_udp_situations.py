@@ -223,6 +223,9 @@ def test_14_flows_keep_backend_and_port_through(udp, change):
     elif change == "an_upgrade":
         udp.upgrade()
     else:
+        # The first answer may arrive before the daemon has given the flow to the kernel.
+        for client in clients:
+            udp.check_path(client)
         d.crash()
         if udp.path != RELAY:
             assert [c.ask()[:2] for c in clients] == before
