@@ -65,6 +65,8 @@ def test_grafting_two_hundred_bulk_flows_loses_no_byte(grafting):
     g = grafting(acceleration="auto", after_bytes=1 << 20, after_ms=60000)
     # Segments that the kernel drops for lack of memory are sent again after growing timeouts.
     both = {"send": 10 << 20, "recv": 10 << 20, "patient": 1, "quiet_ms": 240000}
+    # Without a pause, a fast machine ends many flows before the daemon's next try.
+    both.update(pause_every=8 << 20, pause_ms=2000)
     exchange = g.lane().run(both, both, count=200, deadline_ms=240000)
     exchange.assert_identical(ACCEPTED_WHY, "not_established", "backlog")
     assert sum(f["carrier"] == "graft" for f in exchange.log) >= 150, exchange.log[:3]
