@@ -444,14 +444,18 @@ def test_a_failed_upgrade_changes_nothing(net, daemon, tellers, had):
 
 
 def test_a_drain_serves_its_flows_and_the_backend_sees_their_end(net, daemon, tellers):
+    def waiting_for_last_ack():
+        listed = run(*net.inside(BACKEND), "ss", "-Htn", "state", "last-ack").stdout
+        return {line.split()[-1] for line in listed.splitlines()}
     d = daemon(config(relayed(timeouts=LONG_DRAIN))).start()
+    of_earlier_tests = waiting_for_last_ack()
     with nothing_leaks(net):
         with served(net) as client:
             d.process.signal(signal.SIGTERM)
             wait_until(lambda: d.count_log("draining: 1 flow"), 5, "it has heard")
             exchange(client)
         d.wait_stopped(cut=0)
-        assert not run(*net.inside(BACKEND), "ss", "-Htn", "state", "last-ack").stdout
+        assert waiting_for_last_ack() <= of_earlier_tests
     d.check_gone()
 
 
