@@ -64,7 +64,7 @@ def test_five_hundred_clients_never_exceed_a_limit_of_ten(net, daemon, serve, ba
 
     def holds_until_full(conn, stop):
         if kind.most >= 10:
-            kind.hold_s = 0.01
+            kind.hold_s = 0.1 if carrier == lanes.GRAFT else 0.01  # a graft takes several steps
         kind(conn, stop)
     serve(holds_until_full)
     d = daemon(config(10, queue={"max": 1000, "timeout_ms": 40000}, balance=balance,
