@@ -31,6 +31,13 @@ def bad(net):
     net.ip(LB, "route del unreachable 10.99.0.0/24")
 
 
+def wait_carrier(d, talk, carrier):
+    def has_it():
+        talk.exchange(1)
+        return d.live_flows("--client", "%s:%d" % talk.client.getsockname(), "--carrier", carrier)
+    wait_until(has_it, 5, f"the flow is on {carrier}", 0.05)
+
+
 @pytest.mark.parametrize("acceleration", ["relay", "sockmap", "graft"])
 def test_both_logs_name_each_backend_that_failed(net, daemon, bad, acceleration):
     backends = ["%s:%d" % GOOD, REFUSES, SILENT, AWAY]
@@ -40,10 +47,7 @@ def test_both_logs_name_each_backend_that_failed(net, daemon, bad, acceleration)
         for _ in backends:
             with Talk(net, AT, GOOD) as talk:
                 talk.exchange(100000)
-                if acceleration == "graft":
-                    client = "%s:%d" % talk.client.getsockname()
-                    wait_until(lambda c=client: d.live_flows("--client", c, "--carrier", "graft"),
-                               5, "the flow is grafted", 0.05)
+                wait_carrier(d, talk, acceleration)
                 talk.finish()
         flows = d.wait_flows(len(backends))
         for f in flows:
