@@ -17,6 +17,7 @@ from lbtest.net import BACKEND, BACKEND_ADDR, CLIENT, LB
 from lbtest.process import PATIENCE
 from lbtest.scenarios import scenarios_of, udp_packets
 from lbtest.scenarios.udp_packets import LARGEST, UNFRAGMENTED, Flow
+from lbtest.settling import wait_followed
 from lbtest.udp import BACK, LISTEN, RELAY, WAIT, open_socket, unique, with_nat  # a fixture
 
 globals().update(scenarios_of(udp_packets))
@@ -76,6 +77,7 @@ def test_8_a_datagram_is_fragmented_for_a_smaller_mtu_towards_the(udp, family, s
     peer = client.ask().peer
     edge = UNFRAGMENTED[family] - 200
     with mtu(udp.net, [side], 1300):
+        wait_followed(udp.daemon.pid)  # until then, the program goes by the old MTU
         for size in edge, edge + 1, UNFRAGMENTED[family], 5000:
             assert client.ask(unique(size)).peer == peer
         udp.check_path(client)
