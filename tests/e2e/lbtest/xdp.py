@@ -261,7 +261,7 @@ class Site:
         """Ends a flow in good order. Returns its line of the log, which has the exact bytes."""
         client = endpoint(*talk.client.getsockname()[:2])
         talk.finish()
-        flow, = wait_until(lambda: [f for f in self.daemon.flows() if f["client"] == client], 10,
+        flow, = wait_until(lambda: [f for f in self.daemon.flows("r") if f["client"] == client], 10,
                            f"a line for {client}")
         assert (flow["reason"], int(flow["up"]), int(flow["down"])) == \
             ("done", talk.bytes, talk.bytes), flow

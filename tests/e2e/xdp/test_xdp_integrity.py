@@ -60,9 +60,11 @@ class Lanes:
         with self.site.talk() as talk:
             self.site.end(talk)
         # IPv6 has its own neighbours. Packets take TC until the daemon has heard of them.
+        ended = len(self.site.daemon.flows("nat6"))
         with Talk(self.site.net, *self.places["nat6"][:2]) as talk:
             self.site.warm(talk)
-            self.site.end(talk)
+            talk.finish()
+        self.site.daemon.wait_flows(ended + 1, "nat6")
         return self.site.daemon
 
 
