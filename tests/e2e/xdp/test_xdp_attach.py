@@ -381,9 +381,10 @@ def wait_gone(site, name):
     wait_until(lambda: not xdps.interface(site.daemon, name), 10, f"{name} is not listed")
 
 
-def test_a_new_interface_with_the_index_of_an_old_one_gets_the_hook(xdp):
+@pytest.mark.parametrize("offset", [0, 100], ids=["old_index", "new_index"])
+def test_a_recreated_interface_keeps_its_flows_and_gets_the_hook(xdp, offset):
     site = xdp().start()
-    net, index = site.net, programs.link(site.net, "lb1")["ifindex"]
+    net, index = site.net, programs.link(site.net, "lb1")["ifindex"] + offset
     with site.talk() as talk:
         net.ip(LB, "link del lb1")
         wait_gone(site, "lb1")
