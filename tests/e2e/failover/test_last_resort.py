@@ -56,10 +56,16 @@ def is_in(d, number):
     return d.metric("l4lb_backend_health_status", backend=addr(number)) == 1
 
 
+def wait_free(d):
+    """A client that has closed keeps its slot until its backend has closed too."""
+    wait_until(lambda: d.metric("l4lb_backend_active_connections") == 0, 5, "all slots are free")
+
+
 def eject(net, d, *numbers):
     """Sends clients until these backends, which fail, are ejected."""
     wait_until(lambda: ask(net, 16, CLIENTS) and not any(is_in(d, n) for n in numbers), 10,
                "the backends are ejected", every=0.05)
+    wait_free(d)
 
 
 def wait_queued(d):
@@ -209,6 +215,7 @@ def test_a_sticky_client_stays_with_its_last_resort(net, begin, serve):
     with talk(net), talk(net):
         assert names(ask(net))[0] in REFUSED
     assert back.connections == 0
+    wait_free(d)
     last.close()
     assert names(ask(net)) == ["0"]
     wait_status(d, 1, 5, backend=addr(0))

@@ -194,6 +194,9 @@ def test_access_lists_apply_to_new_interfaces(net, daemon, backend, stranger):
                    "the new interface is in service")
         assert attempt(net, ("10.82.0.1", LISTEN), "10.82.0.2") == "silence"
         assert attempt(net, ("10.82.0.1", LISTEN), "10.82.0.3") == "y"
+        # A socket that cannot finish its close would hold the listener's BPF filter for minutes.
+        wait_until(lambda: not run(*net.inside(LB), "ss", "-Htn", "dst", "10.82.0.3").stdout, 5,
+                   "the connection has ended")
     finally:
         net.ip(LB, "link del lb9")
     wait_until(lambda: d.metric("l4lb_admission_in_service", interface="lb9") == 0, 5,
