@@ -15,6 +15,7 @@ from . import lane as lanes
 from .daemon import ACCEPTED, ACCEPTED_WHY, LOSSY, rule
 from .net import BACKEND, BACKEND_ADDR, CLIENT, LB, LB_ADDR
 from .process import run, wait_until
+from .settling import wait_asleep
 from .talk import Talk
 
 LISTEN, PORT = 6900, 7900
@@ -84,6 +85,8 @@ class Grafting:
     @contextlib.contextmanager
     def talk(self, grafted=True, **sides):
         """A flow that has carried bytes. With <grafted>, waits until it is grafted."""
+        if grafted:
+            wait_asleep(self.daemon.pid)  # it knows that the test has removed an obstacle
         before = self.daemon.grafted()
         with Talk(self.net, self.listen, self.backend, **sides) as talk:
             talk.exchange(1000)

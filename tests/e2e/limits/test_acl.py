@@ -15,6 +15,7 @@ from lbtest.clients import attempt
 from lbtest.daemon import rule
 from lbtest.net import BACKEND_ADDR, CLIENT, CLIENT_ADDR, LB, LB_ADDR
 from lbtest.process import run, wait_until
+from lbtest.settling import wait_asleep
 
 LISTEN, BACK = 7190, 8190
 STRANGER = {4: "10.81.0.77", 6: "fd81::77"}
@@ -192,6 +193,7 @@ def test_access_lists_apply_to_new_interfaces(net, daemon, backend, stranger):
         net.ip(CLIENT, "addr add 10.82.0.3/24 dev eth9")
         wait_until(lambda: d.metric("l4lb_admission_in_service", interface="lb9") == 1, 5,
                    "the new interface is in service")
+        wait_asleep(d.pid)  # its address follows
         assert attempt(net, ("10.82.0.1", LISTEN), "10.82.0.2") == "silence"
         assert attempt(net, ("10.82.0.1", LISTEN), "10.82.0.3") == "y"
         # A socket that cannot finish its close would hold the listener's BPF filter for minutes.

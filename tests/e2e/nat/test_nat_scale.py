@@ -16,6 +16,7 @@ from lbtest.nat import (BACK, CLIENTS, LISTEN, Busy, addr, ask, assert_on_nat, l
                         many_clients, names, nat_rule, serve, start, talk)  # fixtures too
 from lbtest.net import BACKEND, BACKEND_ADDR, LB, LB_ADDR
 from lbtest.process import BUILD, PATIENCE, run, wait_until
+from lbtest.settling import skip_address_detection, wait_followed
 
 CHECKED = BACK + 1
 FARM = ipaddress.ip_network("10.96.0.0/15")
@@ -114,11 +115,14 @@ def test_a_reload_ends_a_lease_only_with_new_sources(net, leased, serve):
         ask(net, 2)
         return sorted(f["carrier"] for f in d.wait_flows(2, skip=logged))
     serve()
+    skip_address_detection(net)
     d = leased(nat_rule([addr()]), lease_ms=60000)
     assert carriers() == ["nat", "relay"]
     reload(d, nat_rule([addr()], retries=5), lease_ms=60000)
     assert carriers() == ["nat", "nat"]
     with address(net, LB, "10.81.1.7", "lb1") as own:
+        wait_followed(d.pid)  # the new address ends the lease too
+        assert "nat" in carriers()
         reload(d, nat_rule([addr()], source=[own]), lease_ms=60000)
         assert carriers() == ["nat", "relay"]
 

@@ -20,6 +20,7 @@ from lbtest.daemon import LOSSY
 from lbtest.grafting import endpoint
 from lbtest.net import BACKEND, BACKEND_ADDR, CLIENT, CLIENT_ADDR, LB
 from lbtest.process import PATIENCE, run, wait_until
+from lbtest.settling import wait_asleep
 from lbtest.talk import Talk, assert_receives
 
 long = pytest.mark.long
@@ -59,6 +60,7 @@ def vanishing(site, address):
     # The kernel has no more news about a permanent neighbour, which would mend the entry.
     site.net.ip(LB, f"neigh replace {address} lladdr {mac[0]['address']} dev {device} "
                 "nud permanent")
+    wait_asleep(site.daemon.pid)
     wait_until(find, 5, "XDP knows the neighbour")
     row = find()
 
