@@ -161,7 +161,7 @@ def test_a_name_stands_for_all_addresses_and_says_why_it_has_none(net, daemon):
         wait_for(d, "pg", "up")
         d.ctl("disable", "pg")
         table = d.lbctl("backends").stdout
-        assert re.findall(r"_pg._tcp.test +pg +disabled .* (10\S+)", table) == [A, B], table
+        assert re.findall(r"_pg._tcp.test +pg +disabled .* (10\.\S+)", table) == [A, B], table
 
 
 def test_causes_and_their_ages_survive_an_upgrade(net, daemon):
