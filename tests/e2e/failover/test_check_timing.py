@@ -4,6 +4,7 @@ The intervals of health checks. A busy machine makes checks late and never early
 assert only how long a pause is at least, and that a check comes long before a pause of an hour.
 """
 import contextlib
+import threading
 import time
 
 import pytest
@@ -13,6 +14,7 @@ from lbtest.backends import Backend, wait_status
 from lbtest.daemon import rule
 from lbtest.net import BACKEND_ADDR, LB_ADDR
 from lbtest.process import wait_until
+from lbtest.settling import wait_asleep
 
 LISTEN, BACK, API = 7040, 8040, 8045
 CHECK = {"protocol": "http", "port": API, "timeout_ms": 5000}
@@ -83,6 +85,22 @@ def test_a_backend_that_is_down_has_an_interval_of_its_own(daemon, api):
     with daemon(one(check)) as d:
         wait_until(lambda: d.count_log("is up again"), 10, "the backend is up")
     assert len(api.times) == 6 and min(pauses(api)[1:3]) >= 198, pauses(api)
+
+
+def test_a_client_that_fails_during_a_check_brings_the_fast_interval(net, daemon, api):
+    """That check may have begun while the backend still worked."""
+    def answers_late(conn, stop):
+        failed.wait(60)
+        answer(conn, stop)
+    failed = threading.Event()
+    answer, api.serve, api.story = api.serve, answers_late, [200, 503]
+    check = {"interval_ms": "1h", "fast_interval_ms": 10, "timeout_ms": "1min"}
+    with daemon(one(check, retries=0, acceleration="relay")) as d:
+        wait_until(lambda: api.connections, 5, "the check has begun")
+        fail_clients_until(net, api, 0)
+        wait_asleep(d.pid)
+        failed.set()
+        wait_status(d, 0, 5)
 
 
 def test_a_client_waits_for_fast_checks_and_gets_the_backup(net, daemon, api):

@@ -32,7 +32,7 @@ struct lb_health_check {
 	bool of_udp; /* its rule is one for UDP */
 	bool running;
 	bool trusts;       /* no check is needed: other nodes report the same state */
-	bool doubted;      /* flows to the backend have failed since the last check */
+	bool doubted;      /* flows to the backend have failed since the last check began */
 	bool warned;       /* since the check was last changed */
 	uint64_t asked_ms; /* when the last check ended */
 	struct lb_task release;
@@ -136,6 +136,7 @@ static void check_run(struct lb_health_check *c)
 {
 	c->all->running++;
 	c->running = true;
+	c->doubted = false;
 	lb_probe_start(&c->probe);
 }
 
@@ -253,7 +254,7 @@ static void check_on_done(struct lb_probe *p, enum lb_probe_result result, const
 	bool first = !c->asked_ms;
 
 	h->running--;
-	c->running = c->doubted = false;
+	c->running = false;
 	c->asked_ms = lb_loop_now_ms(h->opts.loop);
 	if (result != LB_PROBE_SKIPPED && h->opts.answered)
 		h->opts.answered(c->watcher, result == LB_PROBE_GOOD ? NULL : cause);
@@ -264,6 +265,9 @@ static void check_on_done(struct lb_probe *p, enum lb_probe_result result, const
 		h->opts.warned(c->watcher, c->backend, p->answer.warning);
 	}
 	lb_timer_start(h->opts.loop, &c->timer, check_pause_ms(c, first));
+	/* The backend may have answered before the flows failed. */
+	if (c->doubted)
+		lb_health_check_doubt(c);
 	check_run_next(h);
 }
 
@@ -289,12 +293,12 @@ void lb_health_check_doubt(struct lb_health_check *c)
 {
 	uint64_t now = lb_loop_now_ms(c->all->opts.loop), next;
 
-	if (!c->health.up || c->running || c->doubted || !lb_list_empty(&c->wait_node))
+	c->doubted = c->health.up;
+	if (!c->doubted || c->running || !lb_list_empty(&c->wait_node))
 		return;
 	next = c->asked_ms + check_soon_ms(c);
 	if (!c->trusts && c->timer.due_ms <= next)
 		return;
-	c->doubted = true;
 	c->trusts = false;
 	lb_timer_start(c->all->opts.loop, &c->timer, next > now ? next - now : 0);
 }
