@@ -99,6 +99,7 @@ def fail2ban_reads_the_access_log(s):
     wait_until(lambda: P in s.run("iptables -S"), 20, lambda: sh("cat /var/log/fail2ban.log"), 0.1)
     s.expect("refused refused")
     sh(f"fail2ban-client unban {P}")
+    s.settle()  # the change of rules ends the lease
     s.expect("A")
 
 

@@ -8,6 +8,7 @@ import pytest
 from lbtest.grafting import LISTEN, addresses, links, mtu, second_wire, sysctls
 from lbtest.net import BACKEND, CLIENT, LB
 from lbtest.routing import PEERS, POLICIES, added, encrypted
+from lbtest.settling import wait_asleep
 
 
 # --- IPsec --------------------------------------------------------------------------------------
@@ -18,9 +19,11 @@ def test_flows_that_ipsec_may_encrypt_are_not_grafted(grafting, net, peer, famil
     g = grafting(family)
     # The policy is for another mark than these packets have. They pass now, but the daemon cannot
     # know that they always will.
-    with encrypted(net, family, peer, way, "mark 5"), g.talk(grafted=False) as talk:
-        talk.exchange(1 << 20)
-        g.end(talk, why="ipsec")
+    with encrypted(net, family, peer, way, "mark 5"):
+        wait_asleep(g.daemon.pid)  # else the flow would be grafted, and then reset like older ones
+        with g.talk(grafted=False) as talk:
+            talk.exchange(1 << 20)
+            g.end(talk, why="ipsec")
     with g.talk() as talk:
         talk.exchange(1 << 20)
         g.end(talk)
