@@ -194,8 +194,8 @@ def test_health_and_readiness_are_reported_by_http_status(net, folder, daemon):
     with Talk(net, ("10.81.0.1", 6690), ("10.81.1.2", 7690)) as talk:
         d.process.signal(signal.SIGTERM)
         wait_until(lambda: status("/readyz") == 503, 5, "it is not ready any more")
-        assert status("/healthz") == 200
-        assert d.ctl("status")["state"] == "draining"
+        wait_until(lambda: d.ctl("status")["state"] == "draining", 5, "the drain follows")
+        assert (status("/healthz"), status("/readyz")) == (200, 503)
         talk.finish()
     assert d.process.wait(10) == 0
     d.forget()
