@@ -20,7 +20,7 @@ import pytest
 
 from lbtest import bpf, machine, peer
 from lbtest.daemon import rule
-from lbtest.lane import RELAY, SOCKMAP, Lane, skip_without
+from lbtest.lane import RELAY, SETTLED, SOCKMAP, Lane, skip_without
 from lbtest.net import BACKEND, CLIENT, LB, LB_ADDR
 from lbtest.process import PATIENCE, run, wait_until
 
@@ -358,9 +358,8 @@ def test_without_cgroup2_the_log_says_so_and_data_goes_through_tcp(daemon, folde
                       "while read -r _ at kind _; do [ \"$kind\" != cgroup2 ] || umount \"$at\"; "
                       "done < /proc/self/mounts; exec \"$@\"", "sh"]) as d:
         assert d.count_log("same_host_bypass is not in service: no cgroup2") == 1, d.log
-        lane = local_lane(d, folder, "v4")
-        options = {"send": 1 << 20, "recv": 1 << 20, "patient": 1}
-        lane.run(options, options)
+        lane = Lane(d, folder, "v4", *RULES["v4"][1:], SOCKMAP, (LB, LB))
+        lane.run(send=1 << 20, recv=1 << 20, patient=1, **SETTLED).assert_identical()
         assert {f["why"] for f in lane.daemon.flows()} == {"none"}, "sockmap is free to go on"
         assert same_host(d, "in_service") == 0
 
