@@ -140,6 +140,8 @@ def _word_pattern(word):
         return ".*"
     if word[0].isdigit():
         return r"\S+"
+    if re.fullmatch("flows?,?", word):  # the plural goes with the number
+        return re.sub("flows?", "flows?", word)
     return r"\S*".join(re.escape(p) for p in re.split(r"(?<![A-Za-z])\d[\w.:]*", word))
 
 
