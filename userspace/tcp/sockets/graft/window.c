@@ -113,21 +113,36 @@ static void window_set_rcvbuf(const struct lb_pair *p, unsigned int i, uint32_t 
 }
 
 /*
- * Shrinks the receive buffer as far as no packet is dropped for it (tcp_try_rmem_schedule). An open
+ * The smallest receive buffer for which no packet is dropped (tcp_try_rmem_schedule). An open
  * window needs its space. A closed one stays closed until only the plug is left.
  */
-static void window_tighten(struct lb_pair *p, unsigned int d)
+static uint32_t window_least_rcvbuf(const struct lb_pair *p, unsigned int d, uint32_t *now)
 {
-	uint32_t now, used, own, peers, want = p->graft.window[d].plug;
-
+	const struct lb_graft_window *w = &p->graft.window[d];
+	uint32_t own, peers;
 	/* In this order, a packet that comes in between counts twice instead of not at all. */
-	if (lb_graft_socket_windows(p->leg[d].watch.fd, &own, &peers))
+	int err = lb_graft_socket_windows(p->leg[d].watch.fd, &own, &peers);
+	uint32_t used = lb_graft_flight_memory(p, d, now);
+
+	if (err)
+		return *now;
+	return own >= w->mss ? MAX(w->plug, used + 2 * own) : w->plug;
+}
+
+static void window_tighten(const struct lb_pair *p, unsigned int d)
+{
+	uint32_t was, now, want = window_least_rcvbuf(p, d, &was);
+
+	if (want >= was)
 		return;
-	used = lb_graft_flight_memory(p, d, &now);
-	if (own >= p->graft.window[d].mss)
-		want = MAX(want, used + 2 * own);
-	if (want < now)
-		window_set_rcvbuf(p, d, want);
+	window_set_rcvbuf(p, d, want);
+	/*
+	 * Until that call, the socket has gone on taking packets and promising more. A packet that
+	 * comes before the buffer is corrected may still be dropped, and its sender repeats it.
+	 */
+	want = window_least_rcvbuf(p, d, &now);
+	if (want > now)
+		window_set_rcvbuf(p, d, MIN(want, was));
 }
 
 /*
