@@ -297,10 +297,13 @@ void lb_health_check_doubt(struct lb_health_check *c)
 	if (!c->doubted || c->running || !lb_list_empty(&c->wait_node))
 		return;
 	next = c->asked_ms + check_soon_ms(c);
+	/* To start a timer that is due would put it off, with every failure anew. */
+	if (next < now)
+		next = now;
 	if (!c->trusts && c->timer.due_ms <= next)
 		return;
 	c->trusts = false;
-	lb_timer_start(c->all->opts.loop, &c->timer, next > now ? next - now : 0);
+	lb_timer_start(c->all->opts.loop, &c->timer, next - now);
 }
 
 /* --- adding and removing backends ------------------------------------------------------------- */
