@@ -475,6 +475,7 @@ static void check_give_up(struct lb_health_check *c)
 	if (!c->running)
 		return;
 	c->running = false;
+	c->doubted = c->health.up; /* what made this check necessary still holds */
 	c->all->running--;
 	check_run_next(c->all);
 }
