@@ -114,7 +114,8 @@ static void window_set_rcvbuf(const struct lb_pair *p, unsigned int i, uint32_t 
 
 /*
  * The smallest receive buffer for which no packet is dropped (tcp_try_rmem_schedule). An open
- * window needs its space. A closed one stays closed until only the plug is left.
+ * window needs its space. A closed one stays closed until only the plug is left. *now gets
+ * the present size, which is also the result after an error.
  */
 static uint32_t window_least_rcvbuf(const struct lb_pair *p, unsigned int d, uint32_t *now)
 {
