@@ -294,9 +294,6 @@ def test_packets_are_counted(grafting):
     # With pauses, a flow is grafted long before its end.
     promote(g, count=8, pause_every=1 << 16, pause_ms=20)
     assert g.packets() > 100
-    # Packets that arrive while a flow is being grafted are forwarded and also copied to the
-    # daemon's socket. Streams without pauses have such packets.
     promote(g, count=8)
-    assert g.packets("copied") > 0
     for what in ("icmp", "irregular", "hop_limit", "failed"):
         assert g.packets(what) == 0, what

@@ -79,9 +79,8 @@ for case in ((kill, 4, 0, CLIENT), (kill, 6, 1, BACKEND),
     row(functools.partial(reset_in_mid_flight, *case), f"{case[0].__name__}_resets_the_{case[3]}")
 
 
-@row
-def a_kill_while_our_socket_still_owes_bytes(s):
-    """The first bytes come with a PROXY header and never arrive, so a graft stays in SPLIT."""
+def lose_the_first_bytes(s):
+    """The first bytes come with a PROXY header and do not arrive, so a graft stays in SPLIT."""
     firewall(s, loose=0)
     s.start(accept_proxy_protocol=["0.0.0.0/0"])
     chain(s, BACKEND, "input", "meta l4proto tcp meta length > 500 drop")
@@ -90,6 +89,34 @@ def a_kill_while_our_socket_still_owes_bytes(s):
     if s.acceleration == "graft":
         wait_until(lambda: s.flow_of(client)["carrier"] == "graft", 5, "the graft begins")
         assert s.flow_of(client)["rtt_client_us"] is not None
+    return client
+
+
+@row
+def a_kill_while_our_socket_still_owes_bytes(s):
+    client = lose_the_first_bytes(s)
+    client.reason, client.opaque = kill(s, client), True
+    assert_both_reset(s, client)
+
+
+@row
+def a_kill_after_our_socket_has_repeated_its_bytes(s):
+    def copied():
+        return s.daemon.metric("l4lb_graft_packets_total", what="copied")
+
+    got = bytearray()
+
+    def read(conn, _):
+        while more := conn.recv(4096):
+            got.extend(more)
+
+    s.servers["A"].other = read
+    client = lose_the_first_bytes(s)
+    before = copied()
+    s.run("nft flush ruleset", BACKEND)
+    wait_until(lambda: got == bytes(600), 10, "the bytes arrive")
+    if s.acceleration == "graft":
+        wait_until(lambda: copied() > before, 5, "our socket gets a copy of the backend's ACK")
     client.reason, client.opaque = kill(s, client), True
     assert_both_reset(s, client)
 
