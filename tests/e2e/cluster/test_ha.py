@@ -240,9 +240,9 @@ class Held:
 
 
 def test_bgp_nodes_share_clients_and_pick_the_same_backends(bgp):
-    chosen(bgp)
-    # Every node has served some clients. A flow's log line appears shortly after the flow ends.
-    wait_until(lambda: all(len(d.flows()) > 5 for d in bgp.daemons), 5,
+    chosen(bgp, times=24)
+    # Every node has served an eighth. A flow's log line appears shortly after the flow ends.
+    wait_until(lambda: all(len(d.flows()) >= 24 for d in bgp.daemons), 5,
                lambda: f"each has had some: {[len(d.flows()) for d in bgp.daemons]}")
 
 
