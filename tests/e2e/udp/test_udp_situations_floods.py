@@ -187,6 +187,7 @@ def test_many_flows_take_little_memory_and_stay_when_the_next_client_gets(udp, r
     udp.check_refused(udp.client(), reason)
     # A few flows go to the kernel only with their second datagram.
     assert one_round() == flows
+    assert not d.lbctl("alive").returncode  # the worker has offloaded the last ones
     through = udp.through_sockets()
     assert one_round() == flows
     assert udp.through_sockets() - through == (FLOWS if udp.path == RELAY else 0)
