@@ -287,7 +287,8 @@ class Site:
     def describe_losses(self):
         """Where datagrams were dropped or still wait, for the message of a failure."""
         script = "nstat -as 'Ip[IO]*' 'Udp*'; cat /proc/net/dev; ss -Huan | awk '$2 || $3'"
-        return "\n".join([str(self.daemon.metrics("l4lb_udp_dropped_total")), *(
+        counted = [self.daemon.metrics(f"l4lb_{name}_total") for name in ("udp_dropped", "ends")]
+        return "\n".join([str(counted), *(
             f"{side}: {run(*self.net.inside(side), 'sh', '-c', script).stdout}"
             for side in (CLIENT, LB, BACKEND))])
 
