@@ -384,8 +384,11 @@ def test_an_old_build_hands_flows_to_xdp_and_takes_them_back(xdp, release):
 
 def wait_for_tc(talk, capture):
     """The flow goes on, first at XDP, and at TC once the deadline has passed."""
-    assert not capture.sees(talk)
-    wait_until(lambda: capture.sees(talk), 10, "the deadline has passed")
+    def at_tc():
+        # A single packet proves nothing: one checksum in 65536 looks unfinished.
+        return capture.sees(talk) and capture.sees(talk)
+    assert not at_tc()
+    wait_until(at_tc, 10, "the deadline has passed")
     assert capture.sees(talk, 100000) >= 100000
 
 
