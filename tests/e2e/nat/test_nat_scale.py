@@ -155,7 +155,8 @@ def test_flows_of_a_table_that_has_grown_count_after_a_crash(net, start, farm):
         assert int(client.recv(100)) == BACK + 5000
         client.shutdown(socket.SHUT_WR)
         assert not client.recv(1)
-    wait_until(lambda: names(ask(net)) == ["5000"], 5, "the backend has its place back")
+    d.wait_flows(2)  # a SYN that comes before the slot is free is left to the daemon
+    assert names(ask(net)) == ["5000"]
     wait_until(lambda: [f["carrier"] for f in d.flows() if f["reason"] == "done"] == ["nat"] * 2, 5,
                lambda: f"both flows are logged: {d.flows()}")
 
