@@ -16,6 +16,7 @@ from lbtest.daemon import ACCEPTED_WHY, rule
 from lbtest.grafting import LISTEN, PORT, Grafting, endpoint, sysctl
 from lbtest.net import BACKEND, BACKEND_ADDR, CLIENT, LB, LB_ADDR, Net
 from lbtest.process import run, wait_until
+from lbtest.talk import Talk
 
 FIREWALL = "chain c { type filter hook input priority 0; ct state invalid drop; }"
 HARM = ("TcpExtTCPTimeouts", "TcpExtTCPRcvQDrop", "TcpExtTCPZeroWindowDrop", "TcpExtBeyondWindow",
@@ -149,6 +150,16 @@ def test_a_far_client_is_grafted_only_on_request(start, net, keys, grafted):
 
 def whys(g):
     return [f["why"] for f in g.daemon.live_flows()]
+
+
+def test_a_silent_flow_is_grafted_although_probes_are_lost(start, net):
+    g = start("graft")
+    lossy = f"""chain c {{ type filter hook input priority 0;
+                tcp sport {LISTEN} tcp flags == ack numgen inc mod 1000 < 4 drop; }}"""
+    with net.nft(CLIENT, lossy), Talk(net, g.listen, g.backend) as talk:
+        wait_until(g.daemon.grafted, 5, lambda: f"the flow is grafted: {whys(g)}")
+        talk.exchange()
+        g.end(talk)
 
 
 def test_a_rule_whose_grafts_all_fail_stops_trying_until_one_works(start, net):

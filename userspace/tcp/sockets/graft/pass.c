@@ -32,9 +32,11 @@
 #define AWAIT_MIN_MS 100u
 /* The peers of a flow that has moved nothing for this long are asked for a packet. */
 #define SILENT_NS 1000000ull
-/* The wait for an answer to the first probe is twice this time, and doubles with each probe. */
-#define PROBE_NS 150000000ull
-#define PROBES   3u
+/* A busy flow has this time to show its packets without a probe. */
+#define BUSY_NS 150000000ull
+/* After an answer was lost, only the probe after next gets one (tcp_invalid_ratelimit). */
+#define PROBE_NS 260000000ull
+#define PROBES   7u
 /* More segments than can be on their way from the program to a socket, even with BIG TCP. */
 #define UNSEEN_SEGMENTS 512u
 /* Counting them takes a system call, so only one of so many events does it. */
@@ -200,7 +202,7 @@ static bool watch_is_bypassed(struct lb_pair *p, unsigned int i)
 static bool watch_is_proven(struct lb_pair *p)
 {
 	uint64_t now = lb_loop_now_ns(p->env->loop);
-	bool overdue = now - p->graft.since_ns >= PROBE_NS << p->graft.probes;
+	bool overdue = now - p->graft.since_ns >= (p->graft.probes ? PROBE_NS : BUSY_NS);
 	bool silent = !p->read_last || now - p->last_ns >= SILENT_NS;
 	bool counts = p->graft.events++ % COUNT_EVENTS == 0;
 
