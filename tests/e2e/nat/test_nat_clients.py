@@ -218,6 +218,11 @@ def test_a_connection_that_fails_gives_its_slot_back(net, start, serve):
     wait_no_client(d)
 
 
+def wait_done(d, count):
+    wait_until(lambda: sum(f["reason"] == "done" for f in d.flows()) == count, 5,
+               lambda: f"{count} flows have ended: {d.flows()}")
+
+
 def test_reloads_set_lower_raise_and_remove_the_limit(start, held):
     d = start(limited(0))
     assert held.fill(2) == 2 and not tables(d)
@@ -225,12 +230,14 @@ def test_reloads_set_lower_raise_and_remove_the_limit(start, held):
     assert held.fill() == 2
     reload(d, limited(2))
     held.end(2)
+    wait_done(d, 2)
     assert held.fill() == 0
     reload(d, limited(5))
     assert held.fill() == 3
     reload(d, limited(0))
     assert held.fill(2) == 2
     held.end(3)
+    wait_done(d, 5)
     reload(d, limited(6))
     assert held.fill() == 2
     assert counted(d, "begun") == 11

@@ -226,7 +226,7 @@ def retries_each(s):
 
 @row(backend_connection_limit=1, queue={"max": 1, "timeout_ms": LATER})
 def queue(s):
-    warm_one(s)
+    next_is(s, "A")
     waiting = s.connect(asks=False)
     s.flow_of(waiting)
     s.expect("reset", reason="queue_full")
