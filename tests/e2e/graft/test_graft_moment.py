@@ -163,7 +163,7 @@ def test_a_silent_flow_is_grafted_although_probes_are_lost(start, net):
 
 
 def test_a_rule_whose_grafts_all_fail_stops_trying_until_one_works(start, net):
-    """An attempt on a silent flow sends at least three probes."""
+    """An attempt on a silent flow sends at least seven probes."""
     g = start(after_ms=0)
     many = 16 * len(os.sched_getaffinity(0))  # each worker learns by itself
     redirect = f"""chain c {{ type nat hook prerouting priority -100;
@@ -175,7 +175,7 @@ def test_a_rule_whose_grafts_all_fail_stops_trying_until_one_works(start, net):
                 site.open()
             wait_until(lambda: set(whys(g)) == {"unseen"}, 10, lambda: f"all fail: {whys(g)}")
             return counted(net, "TcpExtTCPWinProbe")[LB, "TcpExtTCPWinProbe"] - before
-        assert probes_of_more_flows() >= 6 * many
-        assert probes_of_more_flows() < 2 * many
+        assert probes_of_more_flows() >= 12 * many
+        assert probes_of_more_flows() < 4 * many
     with graft.Site(g.daemon, g.listen, g.backend) as site:
         wait_until(lambda: site.open() and g.daemon.grafted(), 5, "a flow is grafted", every=0.2)
