@@ -259,7 +259,12 @@ def test_a_lossy_network_fails_no_pair(xdp):
         with site.net.loss(3, (CLIENT, BACKEND)), xdps.forwards(site.daemon, 2000):
             for _ in range(20):
                 talk.exchange(300000, 30)
-        assert retransmissions(talk.client) and retransmissions(talk.server)
+
+            # GRO joins the segments before the filter, which may spare all of these few packets.
+            def both_have_lost():
+                talk.exchange(300000, 30)
+                return retransmissions(talk.client) and retransmissions(talk.server)
+            wait_until(both_have_lost, 30, "both peers have repeated a segment")
         site.warm(talk)
         site.end(talk)
     assert not xdps.fallbacks(site.daemon)
