@@ -7,64 +7,59 @@
 
 #include <errno.h>
 #include <stdbool.h>
+#include <stdint.h>
 #include <sys/prctl.h>
 
 #include <cap-ng.h>
 
 #include "base/cleanup.h"
 
-static const unsigned int kept[] = {
-	CAP_BPF, CAP_NET_ADMIN, CAP_PERFMON,
-	CAP_NET_BIND_SERVICE, /* a reload may bring a listener below 1024 */
-};
+#define BIT(cap) (1ull << (cap))
+#define FOR_BPF  (BIT(CAP_BPF) | BIT(CAP_PERFMON))
+/* A reload may bring a listener below 1024. */
+#define USUAL (FOR_BPF | BIT(CAP_NET_ADMIN) | BIT(CAP_NET_BIND_SERVICE))
 
-static bool caps_is_kept(unsigned int cap)
+/* Chooses the capabilities to keep from the permitted set, whether or not they are effective. */
+static uint64_t caps_choose(void)
 {
-	for (size_t i = 0; i < LB_ARRAY_SIZE(kept); i++)
-		if (kept[i] == cap)
-			return true;
-	return false;
+	uint64_t have = 0;
+
+	for (unsigned int cap = 0; cap <= CAP_LAST_CAP; cap++)
+		if (capng_have_capability(CAPNG_PERMITTED, cap))
+			have |= BIT(cap);
+	/* Tables grow and programs are loaded after the start too. All need CAP_NET_ADMIN. */
+	if ((have & FOR_BPF) != FOR_BPF && have & BIT(CAP_NET_ADMIN))
+		return have & (USUAL | BIT(CAP_SYS_ADMIN));
+	return have & USUAL;
+}
+
+static int caps_update(capng_act_t act, capng_type_t sets, uint64_t caps)
+{
+	for (unsigned int cap = 0; cap <= CAP_LAST_CAP; cap++)
+		if (caps & BIT(cap) && capng_update(act, sets, cap))
+			return -EINVAL;
+	return 0;
 }
 
 void lb_caps_raise(void)
 {
 	if (capng_get_caps_process())
 		return;
-	for (size_t i = 0; i < LB_ARRAY_SIZE(kept); i++)
-		if (capng_have_capability(CAPNG_PERMITTED, kept[i]))
-			(void)capng_update(CAPNG_ADD, CAPNG_EFFECTIVE, kept[i]);
 	/* A failure is ignored here, because the probe reports missing capabilities. */
+	(void)caps_update(CAPNG_ADD, CAPNG_EFFECTIVE, caps_choose());
 	(void)capng_apply(CAPNG_SELECT_CAPS);
-}
-
-/*
- * Chooses the capabilities to keep: those in the permitted set, whether or not they are effective.
- */
-static int caps_choose(void)
-{
-	bool have[LB_ARRAY_SIZE(kept)];
-
-	for (size_t i = 0; i < LB_ARRAY_SIZE(kept); i++)
-		have[i] = capng_have_capability(CAPNG_PERMITTED, kept[i]);
-	capng_clear(CAPNG_SELECT_ALL);
-	for (size_t i = 0; i < LB_ARRAY_SIZE(kept); i++)
-		if (have[i] &&
-		    capng_update(CAPNG_ADD, CAPNG_EFFECTIVE | CAPNG_PERMITTED | CAPNG_BOUNDING_SET,
-				 kept[i]))
-			return -EINVAL;
-	return 0;
 }
 
 /*
  * Checks with the kernel that nothing else is left. libcap-ng reports partial success in too many
  * ways to rely on it.
  */
-static int caps_verify(bool bounding)
+static int caps_verify(uint64_t kept, bool bounding)
 {
 	if (capng_get_caps_process())
 		return -EPERM;
 	for (unsigned int cap = 0; cap <= CAP_LAST_CAP; cap++) {
-		if (caps_is_kept(cap))
+		if (kept & BIT(cap))
 			continue;
 		if (capng_have_capability(CAPNG_PERMITTED, cap) ||
 		    capng_have_capability(CAPNG_INHERITABLE, cap) ||
@@ -77,6 +72,7 @@ static int caps_verify(bool bounding)
 
 int lb_caps_drop(void)
 {
+	uint64_t kept;
 	bool bounding;
 	int r;
 
@@ -87,22 +83,22 @@ int lb_caps_drop(void)
 		return -EPERM;
 	/* Only with CAP_SETPCAP can the bounding set be cut; without it there was little to cut. */
 	bounding = capng_have_capability(CAPNG_EFFECTIVE, CAP_SETPCAP);
-	r = caps_choose();
+	kept = caps_choose();
+	capng_clear(CAPNG_SELECT_ALL);
+	r = caps_update(CAPNG_ADD, CAPNG_EFFECTIVE | CAPNG_PERMITTED | CAPNG_BOUNDING_SET, kept);
 	if (r)
 		return r;
 	if (capng_apply(bounding ? CAPNG_SELECT_ALL : CAPNG_SELECT_CAPS | CAPNG_SELECT_AMBIENT))
 		return -EPERM;
-	return caps_verify(bounding);
+	return caps_verify(kept, bounding);
 }
 
 void lb_caps_pass_on(bool on)
 {
 	if (capng_get_caps_process())
 		return;
-	for (size_t i = 0; i < LB_ARRAY_SIZE(kept); i++)
-		if (capng_have_capability(CAPNG_PERMITTED, kept[i]))
-			(void)capng_update(on ? CAPNG_ADD : CAPNG_DROP,
-					   CAPNG_INHERITABLE | CAPNG_AMBIENT, kept[i]);
+	(void)caps_update(on ? CAPNG_ADD : CAPNG_DROP, CAPNG_INHERITABLE | CAPNG_AMBIENT,
+			  caps_choose());
 	/* A failure is ignored here, because the new program reports missing capabilities. */
 	(void)capng_apply(CAPNG_SELECT_CAPS | CAPNG_SELECT_AMBIENT);
 }

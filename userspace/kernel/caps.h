@@ -16,6 +16,8 @@ void lb_caps_raise(void);
  * Keeps those of CAP_BPF, CAP_NET_ADMIN, CAP_PERFMON and CAP_NET_BIND_SERVICE that the process has,
  * drops all others from every set, the bounding set included, and sets no_new_privs. Call it in the
  * main thread before other threads exist (capabilities are per thread). 0 or -errno.
+ *
+ * CAP_SYS_ADMIN stays only where it stands in for CAP_BPF or CAP_PERFMON, as under Docker 20.10.
  */
 int lb_caps_drop(void);
 /*
