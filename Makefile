@@ -6,6 +6,7 @@
 #   make V=1             show every command
 #   make O=DIR           build into DIR
 #   make WERROR=1        treat warnings as errors
+#   make PREBUILT=1 ..   install or pack the programs in build/ as they are
 #
 # CC, CPPFLAGS, CFLAGS and LDFLAGS of the environment and of the command line are respected.
 #
@@ -51,6 +52,7 @@ PKG_CONFIG ?= pkg-config
 PREFIX  ?= /usr/local
 UNITDIR ?= $(PREFIX)/lib/systemd/system
 VERSION := $(shell cat VERSION)
+COMMIT  := $(shell scripts/packaging/commit 2>/dev/null)
 
 PKGS := libbpf libxdp libcrypto libssl yaml-0.1 libcap-ng libmicrohttpd libmnl libcares jansson ncursesw zlib \
 	libpcre2-8
@@ -102,7 +104,9 @@ BPF_CFLAGS := -target bpf -mcpu=v3 -g -O2 -Wall -Wextra $(if $(filter 1,$(WERROR
 BPF_SRC   := $(wildcard bpf/*.bpf.c)
 BPF_OBJ   := $(BPF_SRC:bpf/%.c=$(O)/bpf/%.o)
 BPF_SKEL  := $(BPF_SRC:bpf/%.bpf.c=$(O)/bpf/%.skel.h)
-MAIN_SRC  := $(wildcard userspace/main.c)
+# These stay out of the archive. With version.c in it, each commit would rebuild all tests.
+MAIN_SRC  := userspace/main.c userspace/base/version.c
+VERSION_OBJ := $(O)/userspace/base/version.o
 ALL_SRC   := $(sort $(shell find userspace -name '*.c' 2>/dev/null))
 LIB_SRC   := $(filter-out userspace/tools/% $(MAIN_SRC),$(ALL_SRC))
 LIB_OBJ   := $(LIB_SRC:%.c=$(O)/%.o)
@@ -124,10 +128,10 @@ TEST_BIN  := $(UNIT_BIN) $(BPFT_BIN) $(COST_BIN) $(E2E_BIN)
 # Libraries that tests load with LD_PRELOAD, between the program and its other libraries.
 PRELOAD_SRC := $(wildcard tests/e2e/preload/*.c)
 PRELOAD_SO  := $(PRELOAD_SRC:tests/%.c=$(O)/tests/%.so)
-PROGRAM   := $(MAIN_SRC:userspace/main.c=$(O)/layer4-lb)
+PROGRAM   := $(O)/layer4-lb
 
 .PHONY: all
-all: $(PROGRAM) $(TOOLS) ## build the load balancer and its tools (the default)
+all: $(if $(PREBUILT),,$(PROGRAM) $(TOOLS)) ## build the load balancer and its tools (the default)
 
 # --- stamps: files that hold the current flags or sources; rewritten only when these change -------
 STAMP := $(O)/.flags
@@ -139,6 +143,7 @@ ifneq ($(filter-out help clean distclean deps,$(or $(MAKECMDGOALS),all)),)
 $(call stamp,$(STAMP),$(FLAGS))
 # When a source file is removed, its object must leave the archive too.
 $(call stamp,$(O)/.members,$(LIB_OBJ))
+$(call stamp,$(O)/.commit,$(COMMIT))
 endif
 
 # A killed compiler leaves an empty list of headers. An old object beside it would look up to date,
@@ -168,6 +173,9 @@ $(O)/userspace/%.o: userspace/%.c $(STAMP) | toolchain
 	$(call clear,$@)
 	$(Q)$(CC) $(LB_CPPFLAGS) $(LB_CFLAGS) -MMD -MP -c $< -o $@
 
+$(VERSION_OBJ): $(O)/.commit
+$(VERSION_OBJ): LB_CPPFLAGS += -DLB_COMMIT='"$(COMMIT)"'
+
 # The dashboard is a part of the program.
 $(O)/userspace/admin/page.o: userspace/admin/page.html
 
@@ -189,11 +197,11 @@ $(if $(QUICK_LINK),,@rm -f $@.quick)
 endef
 .PHONY: $(if $(QUICK_LINK),,$(basename $(wildcard $(O)/*.quick)))
 
-$(O)/layer4-lb: $(O)/userspace/main.o $(O)/liblb.a
+$(O)/layer4-lb: $(O)/userspace/main.o $(VERSION_OBJ) $(O)/liblb.a
 	$(link)
 
 .SECONDEXPANSION:
-$(TOOLS): $(O)/%: $(O)/userspace/tools/%/main.o $$(call tool_parts,$$*) $(O)/liblb.a
+$(TOOLS): $(O)/%: $(O)/userspace/tools/%/main.o $$(call tool_parts,$$*) $(VERSION_OBJ) $(O)/liblb.a
 	$(link)
 
 # --- tests ---------------------------------------------------------------------------------------

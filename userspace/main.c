@@ -20,6 +20,7 @@
 #include "base/log.h"
 #include "base/log_queue.h"
 #include "base/plural.h"
+#include "base/version.h"
 #include "config/config.h"
 #include "config/notices.h"
 #include "daemon/nat_selftest.h"
@@ -450,7 +451,7 @@ static enum exit_code main_act(const struct options *o)
 		main_print_help(stdout);
 		return EXIT_FINE;
 	case ACTION_VERSION:
-		printf("layer4-lb %s\n", LB_VERSION);
+		lb_print_version("layer4-lb");
 		return EXIT_FINE;
 	case ACTION_UNLOAD:
 		return main_unload(o);

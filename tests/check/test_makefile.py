@@ -12,8 +12,11 @@ from pathlib import Path
 import pytest
 
 ROOT = Path(__file__).resolve().parents[2]
+COPIED = ("Makefile", "VERSION", ".gitattributes", ".gitignore", "scripts/packaging/commit",
+          "userspace/base/version.c", "userspace/base/version.h")
 SOURCES = {
-    "userspace/main.c": "int main(void)\n{\n\treturn 0;\n}\n",
+    ".commit": "$Format:%H$\n",
+    "userspace/main.c": '#include "base/version.h"\nint main(void) { lb_print_version("lb"); }\n',
     "userspace/base/plain.c": "int plain;\n",
     "userspace/flow/reader.c": "#include <lb/flow.h>\nint reader = sizeof(struct lb_gate);\n",
     "userspace/kernel/skeleton.c": '#include "probe.skel.h"\nint skeleton;\n',
@@ -27,7 +30,8 @@ SOURCES = {
 @pytest.fixture(scope="module")
 def tree(tmp_path_factory):
     top = tmp_path_factory.mktemp("tree")
-    for name in ("Makefile", "VERSION"):
+    for name in COPIED:
+        (top / name).parent.mkdir(parents=True, exist_ok=True)
         shutil.copy(ROOT / name, top / name)
     shutil.copytree(ROOT / "include", top / "include")
     for name, text in SOURCES.items():
@@ -59,7 +63,7 @@ def compiled(made):
 
 TESTS = {"tests/unit/flow/reader", "tests/unit/base/plain"}
 READERS = {"bpf/probe.bpf.o", "userspace/flow/reader.o", "userspace/kernel/skeleton.o"}
-ALL = READERS | {"userspace/main.o", "userspace/base/plain.o"}
+ALL = READERS | {"userspace/main.o", "userspace/base/plain.o", "userspace/base/version.o"}
 
 
 def test_a_second_make_makes_nothing(tree):
@@ -74,6 +78,40 @@ def test_touching_a_contract_header_rebuilds_exactly_its_readers(tree):
     assert compiled(make(tree)) == READERS | TESTS
     (tree / "include/lb/limits.h").touch()
     assert make(tree) == set()
+
+
+def shell(folder, command):
+    return subprocess.check_output(command, shell=True, cwd=folder, text=True).strip()
+
+
+def commit(top):
+    return shell(top, "git init -q && git add . && git -c user.name=t -c user.email=t@example.org "
+                      "commit -q --no-gpg-sign --allow-empty -m t && git rev-parse HEAD")[:12]
+
+
+def test_a_new_commit_compiles_one_file_and_no_test(tree):
+    make(tree)
+    new = commit(tree)
+    assert make(tree) == {"userspace/base/version.o", "layer4-lb"}
+    assert shell(tree, "build/layer4-lb") == f"lb {shell(tree, 'cat VERSION')} (commit {new})"
+
+
+def test_an_archive_knows_its_commit_and_takes_none_from_a_repository_around_it(tree, tmp_path):
+    new = commit(tree)
+    commit(tmp_path)
+    shell(tree, f"git archive --prefix=lb/ HEAD | tar -x -C {tmp_path}")
+    assert shell(tmp_path, "lb/scripts/packaging/commit") == new
+    shutil.copy(tree / ".commit", tmp_path / "lb")
+    assert shell(tmp_path, "lb/scripts/packaging/commit") == "unknown"
+
+
+@pytest.mark.parametrize("state", ["status", "pack-refs --all", "checkout -q --detach"])
+def test_a_clone_knows_its_commit_without_git(tree, tmp_path, state):
+    new = commit(tree)
+    shell(tmp_path, f"git clone -q {tree} lb && git -C lb {state}")
+    for tool in ("cat", "grep"):
+        (tmp_path / tool).symlink_to(shutil.which(tool))
+    assert shell(tmp_path, f"PATH={tmp_path} lb/scripts/packaging/commit") == new
 
 
 def test_a_compile_that_was_killed_is_done_again(tree, tmp_path):

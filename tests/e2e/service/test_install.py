@@ -61,6 +61,13 @@ def test_an_installation_keeps_what_the_user_has_written(make, tmp_path):
     assert set(make("uninstall")) == {CONFIG, str(other.relative_to(tmp_path / "root"))}
 
 
+def test_every_program_names_its_version_and_commit():
+    version = re.escape((ROOT / "VERSION").read_text().strip())
+    for name in ("layer4-lb", *(p.parent.name for p in ROOT.glob("userspace/tools/*/main.c"))):
+        assert re.fullmatch(rf"{name} {version} \(commit ([0-9a-f]{{12}}|unknown)\)\n",
+                            run(LBCTL.with_name(name), "--version").stdout)
+
+
 def test_nothing_is_removed_where_nothing_is_installed(make):
     with pytest.raises(AssertionError, match="nothing is installed"):
         make("uninstall")

@@ -9,6 +9,7 @@
 #include <string.h>
 
 #include "base/fd_budget.h"
+#include "base/version.h"
 #include "tools/common/pattern.h"
 #include "tools/common/tool.h"
 #include "tools/lb-demo-backend/demo.h"
@@ -24,7 +25,7 @@ static const char usage[] =
 	"                     read and counted; every answer carries X-Backend: NAME\n"
 	"  --echo ADDR:PORT   sends every byte back\n"
 	"  --name NAME        what the answers call this backend (default: demo)\n"
-	"  --help\n"
+	"  --help, --version\n"
 	"\n"
 	"SIGINT or SIGTERM ends it. Exit codes: 0 ended by signal, 2 usage, 3 system error.\n";
 
@@ -72,21 +73,19 @@ static int demo_check_name(const char *name)
 	return -EINVAL;
 }
 
-/* Returns 0, 1 after --help, or -EINVAL after an error message. */
+/* Returns 0, 'h' for --help, 'v' for --version, or -EINVAL after an error message. */
 static int demo_parse_options(int argc, char **argv, struct options *o)
 {
 	static const struct option longs[] = {
-		{"http", required_argument, NULL, 'H'},
-		{"echo", required_argument, NULL, 'e'},
-		{"name", required_argument, NULL, 'n'},
-		{"help", no_argument, NULL, 'h'},
-		{0},
+		{"http", required_argument, NULL, 'H'}, {"echo", required_argument, NULL, 'e'},
+		{"name", required_argument, NULL, 'n'}, {"help", no_argument, NULL, 'h'},
+		{"version", no_argument, NULL, 'v'},    {0},
 	};
 	int c, r = 0;
 
 	while (r == 0 && (c = getopt_long(argc, argv, "", longs, NULL)) >= 0) {
-		if (c == 'h')
-			return 1;
+		if (c == 'h' || c == 'v')
+			return c;
 		if (c == 'H')
 			r = demo_add_addr(optarg, o->http, &o->https);
 		else if (c == 'e')
@@ -149,7 +148,9 @@ int main(int argc, char **argv)
 	int r;
 
 	r = demo_parse_options(argc, argv, &o);
-	if (r > 0)
+	if (r == 'v')
+		lb_print_version("lb-demo-backend");
+	if (r == 'h')
 		fputs(usage, stdout);
 	if (r != 0)
 		return r > 0 ? LB_TOOL_OK : LB_TOOL_USAGE;

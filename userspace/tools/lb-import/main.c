@@ -5,6 +5,7 @@
 #include <stdio.h>
 #include <string.h>
 
+#include "base/version.h"
 #include "tools/lb-import/import.h"
 
 static const char usage[] =
@@ -49,7 +50,10 @@ int main(int argc, char **argv)
 
 	for (int option; (option = getopt_long(argc, argv, ":h", options, NULL)) != -1;) {
 		if (option == 'h' || option == 'v') {
-			fputs(option == 'h' ? usage : "lb-import " LB_VERSION "\n", stdout);
+			if (option == 'h')
+				fputs(usage, stdout);
+			else
+				lb_print_version("lb-import");
 			return importer_finish(0);
 		}
 		if (option == 'n') {

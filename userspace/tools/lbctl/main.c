@@ -13,6 +13,7 @@
 
 #include "admin/commands.h"
 #include "base/cleanup.h"
+#include "base/version.h"
 #include "config/units.h"
 #include "tools/common/tool.h"
 #include "tools/lbctl/ask.h"
@@ -28,6 +29,7 @@ enum {
 	OPT_INSTANCE,
 	OPT_JSON,
 	OPT_HELP,
+	OPT_VERSION,
 	OPT_WORD, /* option for the first word; the others follow */
 };
 
@@ -45,6 +47,7 @@ static const struct option options[] = {
 	{"instance", required_argument, NULL, OPT_INSTANCE},
 	{"json", no_argument, NULL, OPT_JSON},
 	{"help", no_argument, NULL, OPT_HELP},
+	{"version", no_argument, NULL, OPT_VERSION},
 #define LB_OPTION(symbol, key, option, kind, value, expected)            \
 	{option, (kind) == FLAG ? no_argument : required_argument, NULL, \
 	 OPT_WORD + LB_WORD_##symbol},
@@ -89,6 +92,7 @@ static const char usage_options[] =
 	"  --instance NAME    the daemon that was started with this --instance\n"
 	"  --json             print the daemon's reply as one line of JSON\n"
 	"  --help             print this help\n"
+	"  --version          print the version of lbctl, without asking a daemon\n"
 	"\n"
 	"flows, kill: only connections\n"
 	"  --rule NAME        of this rule (also for backends)\n"
@@ -176,7 +180,7 @@ static void lbctl_print_usage(FILE *out)
 struct call {
 	const struct command *command;
 	const char *socket, *instance;
-	bool json, help;
+	bool json, help, version;
 	const char *topic;         /* the word behind `help`; NULL: there is none */
 	const char *values[WORDS]; /* values of the options that were given */
 	struct lb_ask ask;
@@ -203,6 +207,9 @@ static int lbctl_take_option(struct call *c, int option)
 		return 0;
 	case OPT_HELP:
 		c->help = true;
+		return 0;
+	case OPT_VERSION:
+		c->version = true;
 		return 0;
 	case 'b':
 		c->values[WORD_ONCE] = "yes";
@@ -318,7 +325,7 @@ static int lbctl_parse(struct call *c, int argc, char **argv)
 	while ((option = getopt_long(argc, argv, "b", options, NULL)) >= 0)
 		if (lbctl_take_option(c, option))
 			return -EINVAL;
-	if (c->help)
+	if (c->help || c->version)
 		return 0;
 	if (optind == argc)
 		return lbctl_refuse("expected a command", "");
@@ -448,6 +455,10 @@ int main(int argc, char **argv)
 		return LB_CTL_USAGE;
 	if (c.help) {
 		lbctl_help(c.topic);
+		return LB_CTL_FINE;
+	}
+	if (c.version) {
+		lb_print_version("lbctl");
 		return LB_CTL_FINE;
 	}
 	return lbctl_run(&c);

@@ -4,6 +4,7 @@
  * It reports the rate and whether all bytes arrived unchanged. This file has the options; the two
  * roles are in throughput/source.c and throughput/sink.c.
  */
+#include "base/version.h"
 #include "tools/throughput/throughput.h"
 
 #include <errno.h>
@@ -23,6 +24,7 @@
 static const char usage[] =
 	"usage: throughput sink ADDR:PORT [--json]\n"
 	"       throughput source ADDR:PORT [options]\n"
+	"       throughput --help | --version\n"
 	"\n"
 	"A sink takes what sources send, until SIGINT or SIGTERM. A source sends to a sink:\n"
 	"  --connections N   at once (default 1)\n"
@@ -142,6 +144,10 @@ int main(int argc, char **argv)
 	const char *role = argc > 1 ? argv[1] : "";
 	bool source = strcmp(role, "source") == 0;
 
+	if (strcmp(role, "--version") == 0) {
+		lb_print_version("throughput");
+		return LB_TOOL_OK;
+	}
 	if (strcmp(role, "--help") == 0) {
 		fputs(usage, stdout);
 		return LB_TOOL_OK;
