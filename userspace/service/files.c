@@ -5,7 +5,6 @@
 #include <errno.h>
 #include <grp.h>
 #include <pwd.h>
-#include <stdarg.h>
 #include <stdio.h>
 #include <stdlib.h>
 #include <string.h>
@@ -17,9 +16,8 @@
 #include "base/cleanup.h"
 #include "base/log.h"
 #include "base/regular_file.h"
+#include "config/files.h"
 #include "config/notices.h"
-#include "config/probe.h"
-#include "config/sni_routes.h"
 #include "kernel/caps.h"
 #include "service/internal.h"
 #include "tls/backend.h"
@@ -28,131 +26,25 @@
 #include "tls/tls.h"
 
 /* Longest time between two looks. Files may change at any time, and clocks may be set. */
-#define LOOK_S    3600
-#define KEY_BYTES 384 /* a key may have the host name of a backend in it */
+#define LOOK_S 3600
 /* As in systemd/layer4-lb.service. */
 #define SERVICE_USER   "layer4-lb"
 #define SERVICE_FOLDER "/etc/layer4-lb/"
 
 /* --- each file of a configuration ------------------------------------------------------------- */
 
-/* Called for a file that is to be read by a reload. <key>: "rules[0].tls.key", for example. */
-typedef void (*files_fn)(void *arg, const char *key, const char *path);
-
-struct visit {
-	files_fn fn;
-	void *arg;
-};
-
-__attribute__((format(printf, 3, 4))) static void
-files_visit(const struct visit *v, const char *path, const char *fmt, ...)
+static void files_visit_all(const struct lb_config *config, lb_config_file_fn fn, void *arg)
 {
-	char key[KEY_BYTES];
-	va_list args;
-
-	if (!path)
-		return;
-	va_start(args, fmt);
-	vsnprintf(key, sizeof(key), fmt, args);
-	va_end(args);
-	v->fn(v->arg, key, path);
-}
-
-static void files_visit_tls(const struct visit *v, const struct lb_tls_config *tls, size_t rule)
-{
-	files_visit(v, tls->cert, "rules[%zu].tls.cert", rule);
-	files_visit(v, tls->key, "rules[%zu].tls.key", rule);
-	files_visit(v, tls->ocsp, "rules[%zu].tls.ocsp", rule);
-	files_visit(v, tls->client_ca, "rules[%zu].tls.client_ca", rule);
-	files_visit(v, tls->client_crl, "rules[%zu].tls.client_crl", rule);
-	for (size_t i = 0; i < tls->certificates_count; i++) {
-		const struct lb_certificate_config *c = &tls->certificates[i];
-
-		files_visit(v, c->cert, "rules[%zu].tls.certificates[%zu].cert", rule, i);
-		files_visit(v, c->key, "rules[%zu].tls.certificates[%zu].key", rule, i);
-		files_visit(v, c->ocsp, "rules[%zu].tls.certificates[%zu].ocsp", rule, i);
-	}
-}
-
-/* <block> is the path of <tls> in the rule with the number <i>. */
-static void files_visit_backend_tls(const struct visit *v, const struct lb_backend_tls_config *tls,
-				    size_t i, const char *block)
-{
-	if (!tls->enabled)
-		return;
-	files_visit(v, tls->ca, "rules[%zu].%s.ca", i, block);
-	files_visit(v, tls->crl, "rules[%zu].%s.crl", i, block);
-	files_visit(v, tls->client_cert, "rules[%zu].%s.client_cert", i, block);
-	files_visit(v, tls->client_key, "rules[%zu].%s.client_key", i, block);
-}
-
-struct visit_of_rule {
-	const struct visit *visit;
-	size_t index;
-	const char *sni_route; /* "sni[1].", or "" for the rule itself */
-};
-
-static void files_visit_own_check(void *arg, const struct lb_own_check *own)
-{
-	const struct visit_of_rule *of = arg;
-	char block[KEY_BYTES];
-
-	snprintf(block, sizeof(block), "%s%s.tls_settings", of->sni_route, own->path);
-	if (own->backend->check.enabled)
-		files_visit_backend_tls(of->visit, &own->backend->check.tls_settings, of->index,
-					block);
-}
-
-/* <part> is a rule, or an SNI route with settings. */
-static void files_visit_checks(struct visit_of_rule of, const struct lb_rule_config *part)
-{
-	char block[KEY_BYTES];
-
-	if (!part->health_check.enabled)
-		return;
-	files_visit(of.visit, part->health_check.password_file,
-		    "rules[%zu].%shealth_check.password_file", of.index, of.sni_route);
-	snprintf(block, sizeof(block), "%shealth_check.tls_settings", of.sni_route);
-	files_visit_backend_tls(of.visit, &part->health_check.tls_settings, of.index, block);
-	lb_config_each_own_check(part, NULL, files_visit_own_check, &of);
-}
-
-static void files_visit_rule(const struct visit *v, const struct lb_rule_config *rule, size_t i)
-{
-	files_visit(v, rule->allow_list_file, "rules[%zu].allow_list_file", i);
-	files_visit(v, rule->deny_list_file, "rules[%zu].deny_list_file", i);
-	if (rule->tls.enabled)
-		files_visit_tls(v, &rule->tls, i);
-	files_visit_backend_tls(v, &rule->backend_tls, i, "backend_tls");
-	files_visit_checks((struct visit_of_rule){v, i, ""}, rule);
-	for (size_t j = 0; j < rule->sni_count; j++) {
-		struct lb_rule_config part;
-		char sni_route[32];
-
-		if (!rule->sni[j].has_settings)
-			continue;
-		snprintf(sni_route, sizeof(sni_route), "sni[%zu].", j);
-		lb_config_sni_route_as_rule(&part, rule, &rule->sni[j]);
-		files_visit_checks((struct visit_of_rule){v, i, sni_route}, &part);
-	}
-}
-
-static void files_visit_all(const struct lb_config *config, files_fn fn, void *arg)
-{
-	const struct visit v = {fn, arg};
-
-	files_visit(&v, config->path, "%s", "the configuration");
+	if (config->path)
+		fn(arg, "the configuration", config->path);
 	for (size_t i = 1; i < config->inputs.count; i++) {
 		const struct lb_config_input *input = &config->inputs.all[i];
 
 		/* A reload does not miss a file that has left its folder. */
 		if (!input->listed || !access(input->path, F_OK) || errno != ENOENT)
-			files_visit(&v, input->path, "include");
+			fn(arg, "include", input->path);
 	}
-	if (config->cluster.enabled)
-		files_visit(&v, config->cluster.key_file, "cluster.key_file");
-	for (size_t i = 0; i < config->rules_count; i++)
-		files_visit_rule(&v, &config->rules[i], i);
+	lb_config_each_file(config, fn, arg);
 }
 
 /* Returns 0, or why <path> cannot be read. Only regular files and folders matter here. */
@@ -272,7 +164,7 @@ static bool files_has_come(struct look *l, int64_t at)
 
 static void files_look_at(struct look *l, const char *block, const struct lb_expiries *expiries)
 {
-	char key[KEY_BYTES], text[512];
+	char key[LB_CONFIG_FILE_KEY_BYTES], text[512];
 
 	for (size_t i = 0; i < expiries->count; i++) {
 		const struct lb_expiry *e = &expiries->all[i];

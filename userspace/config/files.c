@@ -1,0 +1,117 @@
+/* SPDX-License-Identifier: MIT */
+/* See config/files.h. */
+#include "config/files.h"
+
+#include <stdarg.h>
+#include <stdio.h>
+
+#include "config/probe.h"
+#include "config/sni_routes.h"
+
+struct visit {
+	lb_config_file_fn fn;
+	void *arg;
+};
+
+__attribute__((format(printf, 3, 4))) static void
+files_visit(const struct visit *v, const char *path, const char *fmt, ...)
+{
+	char key[LB_CONFIG_FILE_KEY_BYTES];
+	va_list args;
+
+	if (!path)
+		return;
+	va_start(args, fmt);
+	vsnprintf(key, sizeof(key), fmt, args);
+	va_end(args);
+	v->fn(v->arg, key, path);
+}
+
+static void files_visit_tls(const struct visit *v, const struct lb_tls_config *tls, size_t rule)
+{
+	files_visit(v, tls->cert, "rules[%zu].tls.cert", rule);
+	files_visit(v, tls->key, "rules[%zu].tls.key", rule);
+	files_visit(v, tls->ocsp, "rules[%zu].tls.ocsp", rule);
+	files_visit(v, tls->client_ca, "rules[%zu].tls.client_ca", rule);
+	files_visit(v, tls->client_crl, "rules[%zu].tls.client_crl", rule);
+	for (size_t i = 0; i < tls->certificates_count; i++) {
+		const struct lb_certificate_config *c = &tls->certificates[i];
+
+		files_visit(v, c->cert, "rules[%zu].tls.certificates[%zu].cert", rule, i);
+		files_visit(v, c->key, "rules[%zu].tls.certificates[%zu].key", rule, i);
+		files_visit(v, c->ocsp, "rules[%zu].tls.certificates[%zu].ocsp", rule, i);
+	}
+}
+
+/* <block> is the path of <tls> in the rule with the number <i>. */
+static void files_visit_backend_tls(const struct visit *v, const struct lb_backend_tls_config *tls,
+				    size_t i, const char *block)
+{
+	if (!tls->enabled)
+		return;
+	files_visit(v, tls->ca, "rules[%zu].%s.ca", i, block);
+	files_visit(v, tls->crl, "rules[%zu].%s.crl", i, block);
+	files_visit(v, tls->client_cert, "rules[%zu].%s.client_cert", i, block);
+	files_visit(v, tls->client_key, "rules[%zu].%s.client_key", i, block);
+}
+
+struct visit_of_rule {
+	const struct visit *visit;
+	size_t index;
+	const char *sni_route; /* "sni[1].", or "" for the rule itself */
+};
+
+static void files_visit_own_check(void *arg, const struct lb_own_check *own)
+{
+	const struct visit_of_rule *of = arg;
+	char block[LB_CONFIG_FILE_KEY_BYTES];
+
+	snprintf(block, sizeof(block), "%s%s.tls_settings", of->sni_route, own->path);
+	if (own->backend->check.enabled)
+		files_visit_backend_tls(of->visit, &own->backend->check.tls_settings, of->index,
+					block);
+}
+
+/* <part> is a rule, or an SNI route with settings. */
+static void files_visit_checks(struct visit_of_rule of, const struct lb_rule_config *part)
+{
+	char block[LB_CONFIG_FILE_KEY_BYTES];
+
+	if (!part->health_check.enabled)
+		return;
+	files_visit(of.visit, part->health_check.password_file,
+		    "rules[%zu].%shealth_check.password_file", of.index, of.sni_route);
+	snprintf(block, sizeof(block), "%shealth_check.tls_settings", of.sni_route);
+	files_visit_backend_tls(of.visit, &part->health_check.tls_settings, of.index, block);
+	lb_config_each_own_check(part, NULL, files_visit_own_check, &of);
+}
+
+static void files_visit_rule(const struct visit *v, const struct lb_rule_config *rule, size_t i)
+{
+	files_visit(v, rule->allow_list_file, "rules[%zu].allow_list_file", i);
+	files_visit(v, rule->deny_list_file, "rules[%zu].deny_list_file", i);
+	if (rule->tls.enabled)
+		files_visit_tls(v, &rule->tls, i);
+	files_visit_backend_tls(v, &rule->backend_tls, i, "backend_tls");
+	files_visit_checks((struct visit_of_rule){v, i, ""}, rule);
+	for (size_t j = 0; j < rule->sni_count; j++) {
+		struct lb_rule_config part;
+		char sni_route[32];
+
+		if (!rule->sni[j].has_settings)
+			continue;
+		snprintf(sni_route, sizeof(sni_route), "sni[%zu].", j);
+		lb_config_sni_route_as_rule(&part, rule, &rule->sni[j]);
+		files_visit_checks((struct visit_of_rule){v, i, sni_route}, &part);
+	}
+}
+
+void lb_config_each_file(const struct lb_config *config, lb_config_file_fn fn, void *arg)
+{
+	const struct visit v = {fn, arg};
+
+	if (config->cluster.enabled)
+		files_visit(&v, config->cluster.key_file, "cluster.key_file");
+	for (size_t i = 0; i < config->rules_count; i++)
+		files_visit_rule(&v, &config->rules[i], i);
+}

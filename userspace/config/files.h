@@ -1,0 +1,16 @@
+/* SPDX-License-Identifier: MIT */
+/* The files that keys name and that each reload reads: certificates, access lists, passwords. */
+#ifndef LB_CONFIG_FILES_H
+#define LB_CONFIG_FILES_H
+
+#include "config/config.h"
+
+#define LB_CONFIG_FILE_KEY_BYTES 384 /* a key may have the host name of a backend in it */
+
+/* <key>: "rules[0].tls.key", for example. */
+typedef void (*lb_config_file_fn)(void *arg, const char *key, const char *path);
+
+/* Calls <fn> for each such key of <config>, except in blocks that are turned off. */
+void lb_config_each_file(const struct lb_config *config, lb_config_file_fn fn, void *arg);
+
+#endif
