@@ -14,6 +14,7 @@
 #include "base/cleanup.h"
 #include "config/check/check.h"
 #include "config/defaults.h"
+#include "config/files.h"
 #include "config/hidden.h"
 #include "config/include.h"
 #include "config/listen.h"
@@ -120,6 +121,8 @@ static int config_build(struct lb_config *config, const struct lb_yaml_node *roo
 	if (!r && !notices->errors) {
 		config_fill_in(config, root, num_acceptors, notices);
 		r = lb_config_listen_build(config, root, notices);
+		if (!r && !notices->errors && config->path && config->reload_on_change)
+			r = lb_config_stamp_files(config, &config->named);
 		if (!r && !notices->errors)
 			r = lb_config_check(config, root, notices);
 		if (!r && extra_check && !notices->errors)
@@ -185,6 +188,26 @@ int lb_config_load(struct lb_config **ret, const char *path, lb_config_extra_che
 	return config_finish(ret, &config, doc, r, notices);
 }
 
+int lb_config_find_named(struct lb_config_inputs *named, const char *path)
+{
+	LB_AUTO(lb_config_free) struct lb_config *config = calloc(1, sizeof(*config));
+	LB_AUTO(lb_config_notices_fini) struct lb_config_notices notices = {0};
+	LB_AUTO(lb_yaml_free) struct lb_yaml *doc = NULL;
+	int r = config ? lb_config_include_find(&doc, &config->inputs, path) : -ENOMEM;
+
+	if (!r)
+		r = config_prepare(config, doc, &notices);
+	if (!r)
+		r = lb_schema_read(&lb_schema_root, doc->root, config, &notices);
+	if (r)
+		return r;
+	if (!notices.errors)
+		config_fill_in(config, doc->root, NULL, &notices);
+	if (notices.out_of_memory)
+		return -ENOMEM;
+	return notices.errors ? -EINVAL : lb_config_stamp_files(config, named);
+}
+
 /* --- print, free ------------------------------------------------------------------------------ */
 
 void lb_config_print(const struct lb_config *config, FILE *out)
@@ -202,6 +225,7 @@ void lb_config_free(struct lb_config **config)
 	lb_schema_free(&lb_schema_root, *config);
 	lb_config_hidden_free(*config);
 	lb_config_inputs_fini(&(*config)->inputs);
+	lb_config_inputs_fini(&(*config)->named);
 	free((*config)->path);
 	free(*config);
 	*config = NULL;

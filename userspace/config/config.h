@@ -95,6 +95,8 @@ struct lb_cluster_config {
 struct lb_config {
 	char *path;                     /* NULL when the configuration came from memory */
 	struct lb_config_inputs inputs; /* that file, and what it includes */
+	/* With reload_on_change: the files of config/files.h, stamped before they were read. */
+	struct lb_config_inputs named;
 	/* Always empty: the included files are a part of the tree before it is read. */
 	char **include;
 	size_t include_count;
@@ -148,6 +150,11 @@ typedef void (*lb_config_extra_check)(struct lb_config *config, const struct lb_
  */
 int lb_config_load(struct lb_config **ret, const char *path, lb_config_extra_check extra_check,
 		   struct lb_config_notices *notices);
+/*
+ * Finds the files that the configuration at <path> names (config/files.h), without reading them.
+ * Returns 0 or -errno; the caller frees <named>.
+ */
+int lb_config_find_named(struct lb_config_inputs *named, const char *path);
 
 /*
  * Like lb_config_load() for bytes in memory. It refuses `include`, and takes every environment

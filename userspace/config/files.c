@@ -115,3 +115,24 @@ void lb_config_each_file(const struct lb_config *config, lb_config_file_fn fn, v
 	for (size_t i = 0; i < config->rules_count; i++)
 		files_visit_rule(&v, &config->rules[i], i);
 }
+
+struct stamps {
+	struct lb_config_inputs *inputs;
+	int err;
+};
+
+static void files_stamp_one(void *arg, const char *key, const char *path)
+{
+	struct stamps *s = arg;
+
+	if (!s->err)
+		s->err = lb_config_inputs_add(s->inputs, path, false, false);
+}
+
+int lb_config_stamp_files(const struct lb_config *config, struct lb_config_inputs *inputs)
+{
+	struct stamps s = {.inputs = inputs};
+
+	lb_config_each_file(config, files_stamp_one, &s);
+	return s.err;
+}

@@ -12,5 +12,7 @@ typedef void (*lb_config_file_fn)(void *arg, const char *key, const char *path);
 
 /* Calls <fn> for each such key of <config>, except in blocks that are turned off. */
 void lb_config_each_file(const struct lb_config *config, lb_config_file_fn fn, void *arg);
+/* Appends these files to <inputs>, with their present stamps. Returns 0 or -ENOMEM. */
+int lb_config_stamp_files(const struct lb_config *config, struct lb_config_inputs *inputs);
 
 #endif

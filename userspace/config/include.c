@@ -330,10 +330,9 @@ int lb_config_include_parse(struct lb_yaml **doc, const char *data, size_t size,
 	return !r && notices->errors ? -EINVAL : r;
 }
 
-int lb_config_include_find(struct lb_config_inputs *inputs, const char *path)
+int lb_config_include_find(struct lb_yaml **doc, struct lb_config_inputs *inputs, const char *path)
 {
 	LB_AUTO(lb_config_notices_fini) struct lb_config_notices notices = {0};
-	LB_AUTO(lb_yaml_free) struct lb_yaml *doc = NULL;
 
-	return include_read(&doc, inputs, path, false, &notices) == -ENOMEM ? -ENOMEM : 0;
+	return include_read(doc, inputs, path, false, &notices);
 }

@@ -31,9 +31,9 @@ int lb_config_include_parse(struct lb_yaml **doc, const char *data, size_t size,
 			    struct lb_config_notices *notices);
 
 /*
- * Finds the inputs of the configuration at <path>, even if it has mistakes. They include paths at
- * which nothing is. Never waits for a pipe. Returns 0 or -ENOMEM; the caller frees <inputs>.
+ * Like lb_config_include_read(), but reports nothing and never waits for a pipe. <inputs> is filled
+ * even if the files have mistakes, and includes paths at which nothing is.
  */
-int lb_config_include_find(struct lb_config_inputs *inputs, const char *path);
+int lb_config_include_find(struct lb_yaml **doc, struct lb_config_inputs *inputs, const char *path);
 
 #endif

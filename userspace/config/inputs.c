@@ -15,9 +15,16 @@ struct lb_config_stamp lb_config_stamp_of(const char *path)
 
 	if (stat(path, &st))
 		return (struct lb_config_stamp){0};
-	return (struct lb_config_stamp){st.st_dev, st.st_ino, (uint64_t)st.st_size,
-					(uint64_t)st.st_mtim.tv_sec * 1000000000u +
-						(uint64_t)st.st_mtim.tv_nsec};
+	return (struct lb_config_stamp){
+		.device = st.st_dev,
+		.inode = st.st_ino,
+		.size = (uint64_t)st.st_size,
+		.mtime_ns =
+			(uint64_t)st.st_mtim.tv_sec * 1000000000u + (uint64_t)st.st_mtim.tv_nsec,
+		.mode = st.st_mode,
+		.user = st.st_uid,
+		.group = st.st_gid,
+	};
 }
 
 bool lb_config_stamp_is_same(const struct lb_config_stamp *a, const struct lb_config_stamp *b)

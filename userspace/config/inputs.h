@@ -13,9 +13,9 @@
 /* Largest number of included files, and of folders that are listed to find them. */
 #define LB_CONFIG_FILES_MAX 4096u
 
-/* What changes when a file is written or replaced. All zero: nothing is at the path. */
+/* What changes when a file is written, replaced or made readable. All zero: it does not exist. */
 struct lb_config_stamp {
-	uint64_t device, inode, size, mtime_ns;
+	uint64_t device, inode, size, mtime_ns, mode, user, group;
 };
 
 struct lb_config_input {

@@ -1,9 +1,8 @@
 /* SPDX-License-Identifier: MIT */
 /*
- * See file_watch.h. inotify(7) follows inodes, not names. So each directory is watched in which a
- * part of the path may be replaced: that of the file, and those of symbolic links on the way. All
- * watches are set up anew after each event, so that old ones do not pile up. A change between two
- * set-ups is not missed, because the file's state shows it.
+ * See file_watch.h. Changes are found by calling stat(2) on each path at intervals. That sees what
+ * a reload would open, however links, folders and mounts on the way were replaced, and other files
+ * in these folders do not matter. inotify(7) only tells whether a writer still has a file open.
  */
 #include "daemon/file_watch.h"
 
@@ -16,131 +15,88 @@
 #include <unistd.h>
 
 #include "base/cleanup.h"
+#include "config/config.h"
 #include "config/include.h"
 
-/* The kernel follows up to 40 symbolic links in one path (MAXSYMLINKS). */
-#define LINKS_MAX 40
+/* Time between two looks. A reload follows the first look that finds no further change. */
+#define LOOK_MS 200u
+/* So many paths add a millisecond to that time, which limits the share of processor time. */
+#define PATHS_PER_MS 10u
+/* Longest wait for files that keep changing, and for a writer to close its file. */
+#define BUSY_MS   2000u
+#define WRITER_MS 10000u
 
-/* How often one look follows files that change while it reads them. */
-#define LOOKS_MAX 4
-
-#define FOLDER_EVENTS                                                                            \
-	(IN_CREATE | IN_DELETE | IN_MOVED_FROM | IN_MOVED_TO | IN_CLOSE_WRITE | IN_DELETE_SELF | \
-	 IN_MOVE_SELF | IN_ONLYDIR | IN_MASK_ADD)
+#define WRITERS_MAX 64u
+#define EVENTS_MAX  16384u /* read by one look */
 
 struct lb_file_watch {
 	char *path;
-	int fd;
-	struct lb_config_inputs seen;  /* what is watched, as the last look found it */
-	struct lb_config_inputs known; /* the files with text, as they were last reported */
+	/* As the last look found them: */
+	struct lb_config_inputs seen;  /* the main file, and included files and folders */
+	struct lb_config_inputs known; /* those of <seen> that have text */
+	struct lb_config_inputs named; /* the files that keys name */
+	bool was_stale;                /* the last look found a change in <seen> */
+	uint64_t look_ms;              /* when the next look is due */
+	uint64_t changed_ms;           /* when the first change was found; 0: there is none */
+	char changed[PATH_MAX];        /* the file with the latest change */
+	int fd;                        /* of inotify; -1: writers are not waited for */
+	int writers[WRITERS_MAX];      /* watches of files that were written and not closed */
+	uint32_t writers_count;
 };
 
-/* Watches the directory of <path>. The file itself need not exist. */
-static void file_watch_watch_parent(int fd, const char *path)
-{
-	char dir[PATH_MAX];
-	char *slash;
+/* --- writers ---------------------------------------------------------------------------------- */
 
-	snprintf(dir, sizeof(dir), "%s", path);
-	slash = strrchr(dir, '/');
-	if (!slash)
-		snprintf(dir, sizeof(dir), ".");
-	else if (slash == dir)
-		slash[1] = '\0';
-	else
-		*slash = '\0';
-	(void)inotify_add_watch(fd, dir, FOLDER_EVENTS);
+static void file_watch_add_watches(int fd, const struct lb_config_inputs *files)
+{
+	for (size_t i = 0; i < files->count; i++)
+		if (!files->all[i].folder)
+			(void)inotify_add_watch(fd, files->all[i].path, IN_MODIFY | IN_CLOSE_WRITE);
 }
 
-/*
- * Replaces the first symbolic link in <path> by its target, and watches the directory that has the
- * link. Returns false when <path> has no link.
- */
-static bool file_watch_follow_link(int fd, char path[PATH_MAX])
+static void file_watch_watch_writers(struct lb_file_watch *w)
 {
-	for (size_t end = 1; end <= strlen(path); end++) {
-		char prefix[PATH_MAX], target[PATH_MAX], next[3 * PATH_MAX];
-		const char *slash;
-		ssize_t len;
+	if (w->fd < 0)
+		w->fd = inotify_init1(IN_CLOEXEC | IN_NONBLOCK);
+	file_watch_add_watches(w->fd, &w->seen);
+	file_watch_add_watches(w->fd, &w->named);
+}
 
-		if (path[end] != '/' && path[end] != '\0')
-			continue;
-		snprintf(prefix, sizeof(prefix), "%.*s", (int)end, path);
-		len = readlink(prefix, target, sizeof(target) - 1);
-		if (len < 0)
-			continue;
-		target[len] = '\0';
-		file_watch_watch_parent(fd, prefix);
-		slash = strrchr(prefix, '/');
-		if (*target == '/' || !slash)
-			snprintf(next, sizeof(next), "%s%s", target, path + end);
-		else
-			snprintf(next, sizeof(next), "%.*s/%s%s", (int)(slash - prefix), prefix,
-				 target, path + end);
-		snprintf(path, PATH_MAX, "%.*s", PATH_MAX - 1, next);
-		return true;
+static void file_watch_count_writers(struct lb_file_watch *w)
+{
+	struct inotify_event event; /* has no name, because no folder is watched */
+
+	for (uint32_t n = 0; n < EVENTS_MAX && read(w->fd, &event, sizeof(event)) > 0; n++) {
+		for (uint32_t i = 0; i < w->writers_count; i++)
+			if (w->writers[i] == event.wd)
+				w->writers[i] = w->writers[--w->writers_count];
+		if (event.mask & IN_MODIFY && w->writers_count < WRITERS_MAX)
+			w->writers[w->writers_count++] = event.wd;
 	}
-	return false;
 }
 
-static void file_watch_watch_input(int fd, const struct lb_config_input *input)
-{
-	char path[PATH_MAX];
+/* --- changes ---------------------------------------------------------------------------------- */
 
-	snprintf(path, sizeof(path), "%s", input->path);
-	/* A folder may be replaced too, which its parent sees. */
-	for (size_t n = strlen(path); n > 1 && path[n - 1] == '/'; n--)
-		path[n - 1] = '\0';
-	for (int i = 0; i < LINKS_MAX && file_watch_follow_link(fd, path); i++)
-		;
-	file_watch_watch_parent(fd, path);
-	/* A file may be a mount of its own. Writes to it then cause no event in its directory. */
-	(void)inotify_add_watch(fd, path,
-				input->folder ? FOLDER_EVENTS : IN_CLOSE_WRITE | IN_MASK_ADD);
+static void file_watch_swap(struct lb_config_inputs *a, struct lb_config_inputs *b)
+{
+	const struct lb_config_inputs was = *a;
+
+	*a = *b;
+	*b = was;
 }
 
-/* Sets up all watches anew, with a new descriptor. Returns 0 or -errno. */
-static int file_watch_set_up(struct lb_file_watch *w)
+/* Renews the stamps of <inputs>. Returns a path that has changed, or NULL. */
+static const char *file_watch_stamp(struct lb_config_inputs *inputs)
 {
-	LB_AUTO_CLOSE int fd = inotify_init1(IN_CLOEXEC | IN_NONBLOCK);
+	const char *changed = NULL;
 
-	if (fd < 0)
-		return -errno;
-	for (size_t i = 0; i < w->seen.count; i++)
-		file_watch_watch_input(fd, &w->seen.all[i]);
-	lb_cleanup_close(&w->fd);
-	w->fd = LB_TAKE_FD(fd);
-	return 0;
-}
-
-static bool file_watch_is_stale(const struct lb_config_inputs *inputs)
-{
 	for (size_t i = 0; i < inputs->count; i++) {
 		const struct lb_config_stamp now = lb_config_stamp_of(inputs->all[i].path);
 
 		if (!lb_config_stamp_is_same(&now, &inputs->all[i].stamp))
-			return true;
+			changed = inputs->all[i].path;
+		inputs->all[i].stamp = now;
 	}
-	return !inputs->count;
-}
-
-/* Finds out anew what the configuration consists of, and watches that. Returns 0 or -errno. */
-static int file_watch_follow(struct lb_file_watch *w)
-{
-	int err = 0;
-
-	for (int i = 0; i < LOOKS_MAX && !err && file_watch_is_stale(&w->seen); i++) {
-		LB_AUTO(lb_config_inputs_fini) struct lb_config_inputs other = {0};
-		const struct lb_config_inputs old = w->seen;
-
-		err = lb_config_include_find(&other, w->path);
-		if (err)
-			return err;
-		w->seen = other;
-		other = old;
-		err = file_watch_set_up(w);
-	}
-	return err;
+	return changed;
 }
 
 /*
@@ -160,21 +116,132 @@ static const struct lb_config_stamp *file_watch_state_of(const struct lb_file_wa
 	return NULL;
 }
 
-int lb_file_watch_open(struct lb_file_watch **ret, const char *path)
+/* Makes w->known from w->seen. Returns whether it has changed. */
+static bool file_watch_update_known(struct lb_file_watch *w)
+{
+	LB_AUTO(lb_config_inputs_fini) struct lb_config_inputs now = {0};
+	const struct lb_config_inputs old = w->known;
+	bool same = true;
+
+	for (size_t i = 0; i < w->seen.count; i++) {
+		const struct lb_config_stamp *state = file_watch_state_of(w, &w->seen.all[i]);
+		const size_t n = now.count;
+
+		if (!state)
+			continue;
+		if (lb_config_inputs_add(&now, w->seen.all[i].path, false, false))
+			return true;
+		now.all[n].stamp = *state;
+		same = same && n < old.count && lb_config_stamp_is_same(state, &old.all[n].stamp);
+	}
+	file_watch_swap(&w->known, &now);
+	return !same || w->known.count != old.count;
+}
+
+static bool file_watch_has_main_file(const struct lb_file_watch *w)
+{
+	return w->seen.count && w->seen.all[0].stamp.size;
+}
+
+/* Finds out anew what the configuration consists of. Returns whether it has changed. */
+static bool file_watch_follow_includes(struct lb_file_watch *w)
+{
+	LB_AUTO(lb_config_inputs_fini) struct lb_config_inputs found = {0};
+	LB_AUTO(lb_yaml_free) struct lb_yaml *doc = NULL;
+
+	if (lb_config_include_find(&doc, &found, w->path) != -ENOMEM)
+		file_watch_swap(&w->seen, &found);
+	return file_watch_has_main_file(w) && file_watch_update_known(w);
+}
+
+/* Returns a path that has changed since the last call, or NULL. */
+static const char *file_watch_find_change(struct lb_file_watch *w)
+{
+	const char *changed = file_watch_stamp(&w->named);
+	bool stale = file_watch_stamp(&w->seen);
+
+	/* Folders are listed once more: two changes in one tick of the clock leave one stamp. */
+	if ((stale || w->was_stale) && file_watch_follow_includes(w))
+		changed = w->path;
+	w->was_stale = stale;
+	if (changed || stale)
+		file_watch_watch_writers(w);
+	return changed;
+}
+
+const char *lb_file_watch_look(struct lb_file_watch *w, uint64_t now_ms)
+{
+	const char *changed;
+	uint64_t wait_ms = 0;
+
+	if (!w || now_ms < w->look_ms)
+		return NULL;
+	changed = file_watch_find_change(w);
+	w->look_ms = now_ms + LOOK_MS + (w->seen.count + w->named.count) / PATHS_PER_MS;
+	if (changed) {
+		snprintf(w->changed, sizeof(w->changed), "%s", changed);
+		w->changed_ms = w->changed_ms ?: now_ms;
+		wait_ms = BUSY_MS;
+	}
+	file_watch_count_writers(w);
+	if (w->writers_count)
+		wait_ms = WRITER_MS;
+	if (!w->changed_ms || now_ms < w->changed_ms + wait_ms || !file_watch_has_main_file(w))
+		return NULL;
+	return w->changed;
+}
+
+int lb_file_watch_timeout(const struct lb_file_watch *w, uint64_t now_ms)
+{
+	if (!w)
+		return -1;
+	return w->look_ms > now_ms ? (int)(w->look_ms - now_ms) : 0;
+}
+
+void lb_file_watch_reset(struct lb_file_watch *w)
+{
+	LB_AUTO(lb_config_inputs_fini) struct lb_config_inputs named = {0};
+
+	if (!w)
+		return;
+	(void)file_watch_follow_includes(w);
+	if (lb_config_find_named(&named, w->path) != -ENOMEM)
+		file_watch_swap(&w->named, &named);
+	w->changed_ms = 0;
+	/* A new descriptor drops the watches of files that were replaced. */
+	lb_cleanup_close(&w->fd);
+	w->fd = -1;
+	w->writers_count = 0;
+	file_watch_watch_writers(w);
+}
+
+/* --- open and close --------------------------------------------------------------------------- */
+
+static int file_watch_copy(struct lb_config_inputs *to, const struct lb_config_inputs *from)
+{
+	for (size_t i = 0; i < from->count; i++) {
+		const struct lb_config_input *input = &from->all[i];
+
+		if (lb_config_inputs_add(to, input->path, input->folder, input->listed))
+			return -ENOMEM;
+		to->all[i].stamp = input->stamp;
+	}
+	return 0;
+}
+
+int lb_file_watch_open(struct lb_file_watch **ret, const struct lb_config *config)
 {
 	LB_AUTO(lb_file_watch_close) struct lb_file_watch *w = calloc(1, sizeof(*w));
-	int err;
 
 	if (!w)
 		return -ENOMEM;
 	w->fd = -1;
-	w->path = strdup(path);
-	if (!w->path)
+	w->path = strdup(config->path);
+	if (!w->path || file_watch_copy(&w->seen, &config->inputs) ||
+	    file_watch_copy(&w->named, &config->named))
 		return -ENOMEM;
-	err = file_watch_follow(w);
-	if (err)
-		return err;
-	(void)lb_file_watch_is_new(w);
+	(void)file_watch_update_known(w);
+	file_watch_watch_writers(w);
 	*ret = LB_TAKE_PTR(w);
 	return 0;
 }
@@ -189,52 +256,7 @@ void lb_file_watch_close(struct lb_file_watch **pw)
 	lb_cleanup_close(&w->fd);
 	lb_config_inputs_fini(&w->seen);
 	lb_config_inputs_fini(&w->known);
+	lb_config_inputs_fini(&w->named);
 	free(w->path);
 	free(w);
-}
-
-int lb_file_watch_fd(const struct lb_file_watch *w)
-{
-	return w->fd;
-}
-
-void lb_file_watch_look(struct lb_file_watch *w)
-{
-	char events[4096];
-	int reads = 1024;
-
-	/*
-	 * If no new descriptor can be had, the old one stays. Its events are read, so that they are
-	 * not seen again.
-	 */
-	if (file_watch_set_up(w))
-		while (reads-- && read(w->fd, events, sizeof(events)) > 0)
-			;
-}
-
-bool lb_file_watch_is_new(struct lb_file_watch *w)
-{
-	LB_AUTO(lb_config_inputs_fini) struct lb_config_inputs now = {0};
-	const struct lb_config_inputs old = w->known;
-	bool same = true;
-
-	/* After a failure the old watches stay. */
-	(void)file_watch_follow(w);
-	if (!w->seen.all[0].stamp.size)
-		return false;
-	for (size_t i = 0; i < w->seen.count; i++) {
-		const struct lb_config_stamp *state = file_watch_state_of(w, &w->seen.all[i]);
-		const size_t n = now.count;
-
-		if (!state)
-			continue;
-		if (lb_config_inputs_add(&now, w->seen.all[i].path, false, false))
-			return true;
-		now.all[n].stamp = *state;
-		same = same && n < old.count && lb_config_stamp_is_same(state, &old.all[n].stamp);
-	}
-	same = same && now.count == old.count;
-	w->known = now;
-	now = old;
-	return !same;
 }

@@ -231,9 +231,7 @@ static void run_look_at_named_files(struct lb_run *r, bool fresh)
 static void run_reload(struct lb_run *r)
 {
 	/* The reload reads the file as it is now, so the watch need not report that state again. */
-	if (r->watch)
-		(void)lb_file_watch_is_new(r->watch);
-	r->settled_ms = 0;
+	lb_file_watch_reset(r->watch);
 	/*
 	 * If another daemon is taking over just now, it was offered the listeners of the rules
 	 * before the reload.
@@ -275,21 +273,18 @@ static int run_timeout(const struct lb_run *r, int due_ms)
 		ms = run_min_timeout(ms, r->end_ms > now ? (int)(r->end_ms - now) : 0);
 	if (r->service->exporter_waits)
 		ms = run_min_timeout(ms, EXPORTER_MS);
-	return r->ticking || r->settled_ms ? run_min_timeout(ms, TICK_MS) : ms;
+	ms = run_min_timeout(ms, lb_file_watch_timeout(r->watch, now));
+	return r->ticking ? run_min_timeout(ms, TICK_MS) : ms;
 }
 
-static void run_look_at_file(struct lb_run *r, bool happened)
+static void run_look_at_file(struct lb_run *r)
 {
-	if (happened) {
-		lb_file_watch_look(r->watch);
-		r->settled_ms = lb_clock_ms() + LB_FILE_WATCH_SETTLE_MS;
-	}
-	if (!r->settled_ms || lb_clock_ms() < r->settled_ms)
+	const char *changed = lb_file_watch_look(r->watch, lb_clock_ms());
+
+	/* A reload would cancel a takeover that is under way. The change is reported again. */
+	if (!changed || lb_takeover_offer_timeout(r->offer) >= 0)
 		return;
-	r->settled_ms = 0;
-	if (!lb_file_watch_is_new(r->watch))
-		return;
-	lb_info("%s has changed", r->path);
+	lb_info("%s has changed", changed);
 	run_reload(r);
 }
 
@@ -318,7 +313,6 @@ static void run_serve(struct lb_run *r)
 	for (;;) {
 		struct pollfd fds[] = {
 			{.fd = r->signals_fd, .events = POLLIN},
-			{.fd = r->watch ? lb_file_watch_fd(r->watch) : -1, .events = POLLIN},
 			{.fd = r->before ? lb_takeover_fd(r->before) : -1, .events = POLLIN},
 			{.fd = -1},
 			{.fd = -1},
@@ -328,7 +322,7 @@ static void run_serve(struct lb_run *r)
 
 		ms = run_min_timeout(ms, lb_path_watch_look(r->paths, r->service, lb_clock_ms()));
 		ms = run_min_timeout(ms, lb_log_flush());
-		lb_takeover_offer_poll(r->offer, fds + 3);
+		lb_takeover_offer_poll(r->offer, fds + 2);
 		(void)poll(fds, LB_ARRAY_SIZE(fds), run_timeout(r, ms));
 		sig = run_next_signal(r);
 		if ((sig == SIGTERM || sig == SIGINT) && run_end_soon(r))
@@ -339,11 +333,10 @@ static void run_serve(struct lb_run *r)
 			run_reload(r);
 		if (sig == SIGUSR1)
 			run_reopen_log(r->service);
-		if (r->watch)
-			run_look_at_file(r, fds[1].revents);
-		if (r->before && fds[2].revents)
+		run_look_at_file(r);
+		if (r->before && fds[1].revents)
 			run_poll_before(r);
-		if (grafts && fds[5].revents)
+		if (grafts && fds[4].revents)
 			lb_grafts_grow(grafts);
 		if (r->service->exporter_waits)
 			lb_start_exporter_again(r->service);
@@ -351,7 +344,7 @@ static void run_serve(struct lb_run *r)
 			run_look_at_named_files(r, false);
 		if (r->ticking)
 			r->ticking = lb_rule_free_retired(r->service);
-		if (lb_takeover_offer_look(r->offer, fds + 3))
+		if (lb_takeover_offer_look(r->offer, fds + 2))
 			return;
 	}
 }
@@ -371,7 +364,7 @@ int lb_run_open(struct lb_run *r, const struct lb_config *config)
 	}
 	if (!config->reload_on_change)
 		return 0;
-	err = lb_file_watch_open(&r->watch, r->path);
+	err = lb_file_watch_open(&r->watch, config);
 	if (err)
 		lb_err("reload_on_change: %s cannot be watched: %s", r->path, strerror(-err));
 	return err;

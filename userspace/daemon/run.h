@@ -34,7 +34,6 @@ struct lb_run {
 	/* Set by lb_run_open() and later: */
 	int signals_fd;
 	struct lb_file_watch *watch; /* NULL: reload_on_change is off */
-	uint64_t settled_ms;         /* when to look at the file; 0: it has not changed */
 	uint64_t look_ms;            /* when to look at the files that the configuration names */
 	uint64_t end_ms; /* when the drain begins; 0: no signal has stopped the daemon */
 	bool ticking;    /* removed rules still have flows: the main thread looks again soon */

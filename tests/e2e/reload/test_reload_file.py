@@ -8,11 +8,13 @@ import os
 import select
 import shutil
 import signal
+import ssl
 import time
 
 import pytest
 
-from lbtest import machine, reloading
+from lbtest import certs, machine, reloading, tls
+from lbtest.net import LB_ADDR
 from lbtest.process import run, wait_until
 from lbtest.reloading import echo, one, outcomes, reload, where  # echo is a fixture
 
@@ -186,6 +188,38 @@ def test_included_files_that_come_change_and_go_cause_one_reload_each(daemon, ne
         expect(5 + number, 1)
     assert d.count_log("retries: 7 -> 8") == 1
     d.stop()
+
+
+def test_renewed_certificates_and_new_bans_arrive_by_themselves(daemon, net, folder, echo):
+    """As certbot does: the names are links, which are replaced one after the other."""
+    authority = certs.Authority(folder)
+    old, new = authority.issue("app.example"), authority.issue("app.example")
+    live, bans = certs.Pair(folder / "site.crt", folder / "site.key"), folder / "bans"
+
+    def link(name, target):
+        name.unlink(missing_ok=True)
+        name.symlink_to(target)
+
+    def served():
+        try:
+            with tls.connect(net, (LB_ADDR[4], reloading.LISTEN),
+                             tls.client_context(authority.cert), seconds=1) as conn:
+                return ssl.DER_cert_to_PEM_cert(conn.getpeercert(True))
+        except OSError:
+            return None
+
+    link(live.key, old.key)
+    link(live.cert, old.cert)
+    bans.touch()
+    made = one(tls=live.config(), deny_list_file=str(bans))
+    with daemon(config(made, reload_on_change=True)) as d:
+        link(live.key, new.key)
+        wait_until(lambda: d.count_log("is not in force"), 10, lambda: d.log)
+        wait_until(lambda: served() == old.cert.read_text(), 10, lambda: d.log)
+        link(live.cert, new.cert)
+        wait_until(lambda: served() == new.cert.read_text(), 10, lambda: d.log, 0.1)
+        bans.write_text("10.81.0.0/24\n")
+        wait_until(lambda: d.count_log("bans has changed") and not served(), 10, lambda: d.log)
 
 
 def test_reload_and_upgrade_keep_the_environment_and_its_secrets(daemon, net, echo, monkeypatch):
