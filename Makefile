@@ -46,7 +46,7 @@ CC := gcc
 endif
 CLANG   ?= clang
 STRIP   ?= llvm-strip
-BPFTOOL ?= /usr/sbin/bpftool
+BPFTOOL ?= $(or $(wildcard /usr/sbin/bpftool),bpftool)
 PYTHON  ?= /usr/bin/python3
 PKG_CONFIG ?= pkg-config
 PREFIX  ?= /usr/local
@@ -150,11 +150,17 @@ endif
 # so it is removed first.
 clear = @mkdir -p $(dir $(1)); rm -f $(1)
 
+# Older versions lack functions that the daemon calls.
+MINIMUM := 'libbpf >= 1.0' 'libssl >= 3.0' 'libcares >= 1.16'
 .PHONY: toolchain
 toolchain:
-	@command -v $(CC) $(CLANG) $(STRIP) $(BPFTOOL) $(PKG_CONFIG) >/dev/null && \
-	$(PKG_CONFIG) --exists $(PKGS) || \
-	{ echo 'Build tools or libraries are missing: scripts/install-deps installs them.' >&2; exit 1; }
+	@missing=$$(for tool in $(foreach t,CC CLANG STRIP BPFTOOL PKG_CONFIG,$(firstword $($t))); do \
+			command -v $$tool >/dev/null || echo "  $$tool"; done; \
+		for library in $(PKGS) $(MINIMUM); do \
+			$(PKG_CONFIG) --exists "$$library" 2>/dev/null || echo "  $$library"; done); \
+	[ -z "$$missing" ] || { printf '%s\n' \
+		'Build tools or libraries are missing: scripts/install-deps installs them on Debian.' \
+		"$$missing" >&2; exit 1; }
 
 # --- BPF: object -> without DWARF (BTF stays) -> skeleton ------------------------------------------
 $(O)/bpf/%.bpf.o: bpf/%.bpf.c $(STAMP) | toolchain

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import re
+import shutil
 import subprocess
 from pathlib import Path
 
@@ -13,7 +14,8 @@ NEEDS = {"bpf": ("BPF", "NET_ADMIN", "PERFMON"), "e2e": tuple(NUMBERS)}
 
 def bpf_is_refused() -> bool:
     """Asks the kernel for a map that does not exist. It checks the caller's rights first."""
-    done = subprocess.run(["/usr/sbin/bpftool", "map", "show", "id", str(2**31 - 1)],
+    bpftool = shutil.which("/usr/sbin/bpftool") or "bpftool"
+    done = subprocess.run([bpftool, "map", "show", "id", str(2**31 - 1)],
                           capture_output=True, text=True, check=False)
     return bool(re.search("not permitted|Permission denied|not implemented", done.stderr))
 

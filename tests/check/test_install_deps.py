@@ -99,3 +99,28 @@ def test_no_new_service_starts_or_stays_enabled(tmp_path, status):
     assert (tmp_path / "policy-for-helper").read_text() == "101\n"
     assert host.enabled() == [own]
     assert (tmp_path / "usr/sbin/policy-rc.d").read_text() == "#!/bin/sh\nexit 0\n"
+
+
+def without_apt(folder, *options, **variables):
+    """Runs the script with the commands of this host, except for those of apt and dpkg."""
+    for command in pathlib.Path("/usr/bin").iterdir():
+        if not command.name.startswith(("apt", "dpkg")):
+            (folder / command.name).symlink_to(command)
+    return subprocess.run([SCRIPT, *options], env={"PATH": str(folder), **variables},
+                          capture_output=True, text=True, check=False)
+
+
+def test_another_distribution_that_has_everything_passes_silently(tmp_path):
+    done = without_apt(tmp_path, "--test")
+    assert (done.returncode, done.stdout + done.stderr) == (0, "")
+
+
+def test_another_distribution_is_told_exactly_what_it_lacks(tmp_path):
+    partial = tmp_path / "partial"
+    partial.write_text('#!/bin/sh\n[ "$2" != libxdp ]\n')
+    partial.chmod(0o755)
+    done = without_apt(tmp_path, "--coverage", CLANG="clang-0", PKG_CONFIG=str(partial))
+    assert (done.returncode, done.stderr.splitlines()) == (1, [
+        "install-deps: missing: the command clang-0 (Debian's package clang)",
+        "install-deps: missing: the library libxdp (Debian's package libxdp-dev)",
+        "install-deps: not checked on this system: gcovr"])

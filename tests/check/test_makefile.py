@@ -170,6 +170,7 @@ def test_without_tools_make_says_how_to_get_them(tree, tmp_path):
                           stdout=subprocess.PIPE, stderr=subprocess.STDOUT, text=True, timeout=60)
     assert done.returncode != 0
     assert done.stdout.startswith("Build tools or libraries are missing: scripts/install-deps")
+    assert {"  clang", "  libxdp", "  libssl >= 3.0"} <= set(done.stdout.splitlines())
 
 
 def test_a_test_case_that_is_not_registered_does_not_compile(tree):
