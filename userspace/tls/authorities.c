@@ -15,9 +15,14 @@
 #include "base/array.h"
 #include "base/cleanup.h"
 
-/* File with the system's authorities on Debian. */
-#define SYSTEM_BUNDLE "/etc/ssl/certs/ca-certificates.crt"
-#define HASH_DIGITS   8
+#define HASH_DIGITS 8
+
+/* Files with the system's authorities. The OpenSSL of `make dist` knows only Debian's paths. */
+static const char *const bundles[] = {
+	"/etc/ssl/certs/ca-certificates.crt", /* Debian, Alpine, Arch */
+	"/etc/pki/tls/certs/ca-bundle.crt",   /* Red Hat */
+	"/etc/ssl/ca-bundle.pem",             /* SUSE */
+};
 
 /*
  * Adds <path>, which *a owns from then on, also after a failure. NULL: there was no memory for it.
@@ -87,8 +92,9 @@ int lb_tls_authorities_find(struct lb_tls_authorities *a)
 	int err;
 
 	*a = (struct lb_tls_authorities){0};
-	if (!file && !directories && !access(SYSTEM_BUNDLE, R_OK))
-		return authorities_add(a, strdup(SYSTEM_BUNDLE));
+	for (size_t i = 0; !file && !directories && i < LB_ARRAY_SIZE(bundles); i++)
+		if (!access(bundles[i], R_OK))
+			return authorities_add(a, strdup(bundles[i]));
 	err = authorities_add(a, strdup(file ? file : X509_get_default_cert_file()));
 	if (err)
 		return err;

@@ -17,7 +17,7 @@ struct lb_tls_authorities {
 
 /*
  * Lists the files. The environment variables SSL_CERT_FILE and SSL_CERT_DIR count as for every
- * program with OpenSSL. Without them, the bundle of Debian is enough if there is one. Returns 0 or
+ * program with OpenSSL. Without them, the system's bundle is enough if there is one. Returns 0 or
  * -ENOMEM; call lb_tls_authorities_fini() in either case.
  */
 int lb_tls_authorities_find(struct lb_tls_authorities *a);
