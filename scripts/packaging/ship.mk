@@ -1,9 +1,16 @@
 # SPDX-License-Identifier: MIT
 #
-# What is given to others: the Debian package and the image for containers. docs/install.md.
+# What is given to others: the Debian package, the tar file and the image. docs/install.md.
 
 .PHONY: deb deb-test deb-test-firewall install-test compilers
 .PHONY: image image-test compose-test k8s-check
+.PHONY: dist dist-sources
+dist: ## build a tar file for other distributions, with its libraries, into build/dist/
+	@scripts/install-deps
+	+@$(MAKE) --no-print-directory O=$(O) all
+	@LB_BUILD=$(O) scripts/packaging/dist $(O)/dist
+dist-sources: dist ## also fetch the sources of these libraries, to publish beside the tar file
+	@scripts/packaging/dist-sources $(O)/dist/layer4-lb-$(VERSION)-linux-$$(uname -m).tar.gz
 deb: ## build the Debian package into build/deb/ and check it with lintian
 	@scripts/install-deps --deb
 	@LB_BUILD=$(O) scripts/packaging/deb

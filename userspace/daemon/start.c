@@ -10,6 +10,7 @@
 #include <sched.h>
 #include <stdlib.h>
 #include <string.h>
+#include <sys/auxv.h>
 #include <sys/socket.h>
 #include <unistd.h>
 
@@ -515,6 +516,12 @@ static void start_note_self(struct lb_service_self *self, char *const *argv)
 	ssize_t n = readlink("/proc/self/exe", self->binary, sizeof(self->binary) - 1);
 
 	self->binary[n > 0 ? n : 0] = '\0';
+	/*
+	 * The launcher of `make dist` runs the dynamic loader as the program, so the kernel has
+	 * mapped no interpreter, and /proc names the loader. The launcher's path is in argv[0].
+	 */
+	if (!getauxval(AT_BASE) && argv && argv[0][0] == '/')
+		(void)snprintf(self->binary, sizeof(self->binary), "%s", argv[0]);
 	self->argv = argv;
 }
 
