@@ -38,7 +38,7 @@ class ClusterDns:
         self.process = net.start(LB, "cluster-dns", [
             "dnsmasq", "--keep-in-foreground", "--conf-file=/dev/null", "--no-resolv", "--no-hosts",
             f"--addn-hosts={self.hosts}", f"--listen-address={dns.SERVER}", "--bind-interfaces",
-            f"--local=/{DOMAIN}/", "--local-ttl=1", "--user=root", "--pid-file=",
+            f"--local=/{DOMAIN}/", "--local-ttl=30", "--user=root", "--pid-file=",
             f"--srv-host=_http._udp.{SERVICE},{self.host(ADDRS[0])},{udps.BACK}",
             *(f"--srv-host=_http._tcp.{SERVICE},{self.host(a)},{BACK}" for a in ADDRS)], folder)
         wait_until(lambda: ":53 " in run(*net.inside(LB), "ss", "-Hlun").stdout, 5, "DNS listens")
@@ -70,7 +70,7 @@ def cluster(net, folder):
 
 
 def config(service, **resolve):
-    resolve = {"interval_ms": 1000, "required": False, **resolve}
+    resolve = {"required": False, **resolve}
     return {"rules": [rule("r", f"{LB_ADDR[4]}:{LISTEN}", [{"service": service}], resolve=resolve,
                            acceleration="relay")]}
 

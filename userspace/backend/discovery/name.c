@@ -248,7 +248,8 @@ static uint64_t name_next_ms(const struct lb_name *n, const struct lb_resolve_an
 		ms = answer->ttl_s * 1000ull;
 	if (!answer || !answer->count || (answer->cause && ms > RETRY_MS))
 		ms = RETRY_MS;
-	if (ms < LB_NAME_SHORTEST_MS)
+	/* The TTL of a cluster's DNS is a constant, which says nothing about the life of a pod. */
+	if (ms < LB_NAME_SHORTEST_MS || lb_config_is_service(n->host))
 		ms = LB_NAME_SHORTEST_MS;
 	return ms < most ? ms : most;
 }

@@ -5,6 +5,8 @@
  *   LOOKUP --success--> takes the new addresses ----its TTL, at most interval_ms-----> LOOKUP
  *   LOOKUP --failure--> keeps the last addresses ---RETRY_MS, at most interval_ms----> LOOKUP
  *
+ * A Kubernetes service is looked up every LB_NAME_SHORTEST_MS.
+ *
  * lb_name_hurry() makes the next lookup come sooner. The order of the addresses does not matter,
  * because name servers rotate it. At most LB_NAME_LOOKUPS_MAX lookups run at a time.
  *

@@ -225,6 +225,19 @@ static void a_name_is_looked_up_at_once(void **state)
 	assert_int_equal(good_ends, 1);
 }
 
+static void a_kubernetes_service_is_looked_up_every_second(void **state)
+{
+	const char *const answers[] = {"12", "", NULL, "3"};
+	struct lb_name *n;
+
+	assert_int_equal(lb_name_add(names, "shop/web", 80, &config, NULL, &n), 0);
+	for (size_t i = 0; i < 4; i++) {
+		advance(1000);
+		answer(answers[i], 30);
+	}
+	assert_has(n, "3");
+}
+
 static void another_order_changes_nothing(void **state)
 {
 	struct lb_name *n = with("123", 0);
@@ -494,6 +507,7 @@ int main(void)
 #define TEST(name) cmocka_unit_test_setup_teardown(name, setup, teardown)
 	const struct CMUnitTest tests[] = {
 		TEST(a_name_is_looked_up_at_once),
+		TEST(a_kubernetes_service_is_looked_up_every_second),
 		TEST(another_order_changes_nothing),
 		TEST(every_other_set_does),
 		TEST(the_first_stays_while_the_answer_has_it),
