@@ -329,6 +329,32 @@ def test_a_target_stays_while_the_question_for_one_family_fails(daemon, folder, 
         assert set(rows(d)) == at(*ADDRS[:2])
 
 
+@pytest.mark.parametrize("backend, broken, kind", [
+    (f"web.shop.svc.test:{BACK}", "A", "failing"), (SERVICE, "A", "silent"),
+    ({"service": f"shop/web:{BACK}"}, "AAAA", "failing")], ids=["host", "srv", "kubernetes"])
+def test_half_an_answer_removes_no_address(daemon, folder, zones, c_ares, backend, broken, kind):
+    host, both = "web.shop.svc.test", [("A", 1, ADDRS[0]), ("AAAA", 1, "fd81:1::2")]
+    zone = zones({host: both, SERVICE: [srv(1, 1, BACK, host)]})
+    find, question = zone.answer, b"\4test\0\0" + (b"\1" if broken == "A" else b"\x1c")
+    resolve = {"timeout_ms": 2000, "addresses": "all", "cluster_domain": "test"}
+    with daemon(config(resolve, [backend]), wrap=dns.wrap(folder) + c_ares) as d:
+        zone.answer = lambda q: (dns.BAD[kind] if question in q else find)(q)
+        wait_until(lambda: d.metric("l4lb_backend_lookup_failures_total") > 1, 20, lambda: d.log,
+                   0.2)
+        assert set(rows(d)) == at(ADDRS[0], "[fd81:1::2]")
+        # The answer that the family has no address does remove it.
+        zone.records[host] = [record for record in both if record[0] != broken]
+        zone.answer = find
+        wait_until(lambda: len(rows(d)) == 1, 20, lambda: d.log, 0.2)
+
+
+def test_a_new_line_in_the_hosts_file_replaces_both_families(daemon, folder, zones, c_ares):
+    zones({"a.test": [("A", 1, ADDRS[0]), ("AAAA", 1, "fd81:1::2")]})
+    with daemon(config({"addresses": "all"}), wrap=dns.wrap(folder) + c_ares) as d:
+        (folder / "hosts").write_text(f"{ADDRS[1]} a.test\n")
+        wait_until(lambda: set(rows(d)) == at(ADDRS[1]), 10, lambda: d.log, 0.2)
+
+
 @pytest.mark.parametrize("kind", ["failing", "silent"])
 def test_the_other_targets_follow_dns_while_one_fails(daemon, folder, zones, c_ares, kind):
     one, two, new = (srv(1, 1, BACK, f"{host}.test") for host in ("one", "two", "new"))

@@ -110,7 +110,7 @@ BAD = {
 }
 
 
-_TYPES = {"A": 1, "CNAME": 5, "SRV": 33}
+_TYPES = {"A": 1, "CNAME": 5, "AAAA": 28, "SRV": 33}
 
 
 def _encode_name(name):
@@ -120,6 +120,8 @@ def _encode_name(name):
 def _encode_data(kind, data):
     if kind == "A":
         return socket.inet_aton(data)
+    if kind == "AAAA":
+        return socket.inet_pton(socket.AF_INET6, data)
     if kind == "CNAME":
         return _encode_name(data)
     priority, weight, port, host = data

@@ -47,7 +47,7 @@ struct lb_name {
 	bool searching; /* all options of a host have failed */
 	bool failing;
 	char cause[256]; /* why the last lookup failed, while <failing> */
-	char part[160];  /* the SRV targets for which it failed; "": for the whole name */
+	char part[160];  /* the part for which it failed; "": the whole name */
 };
 
 struct lb_names {

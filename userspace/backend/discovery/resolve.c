@@ -52,13 +52,15 @@ struct wire {
 	struct lb_task release;
 };
 
-/* The lookup of an SRV record's target. */
+/* The lookup of a host: an SRV record's target, or the name itself if it has a port. */
 struct target {
 	struct lb_resolve *resolve;
 	struct lb_srv_record *record;
-	int family;    /* that is being asked for */
-	bool confirms; /* the lookup for both families has found nothing */
-	int failure;   /* status code of c-ares; 0: there is an answer */
+	int family;  /* that is being asked for */
+	bool asking; /* ares_getaddrinfo() has not returned: an answer now is from /etc/hosts */
+	bool found;  /* an answer had an address */
+	int nothing; /* status code of c-ares, if an answer says that there is no address */
+	int failure; /* status code of c-ares; 0: all questions were answered */
 };
 
 struct lb_resolve {
@@ -72,14 +74,11 @@ struct lb_resolve {
 	struct lb_timer deadline; /* of the whole lookup */
 	struct lb_task step;      /* what follows when c-ares has returned */
 	bool late;
-	bool unusable;                        /* the answer has an address that cannot be used */
-	int status;                           /* status code of c-ares; 0: success */
-	uint32_t pending;                     /* parts of the lookup that have not ended */
-	struct lb_addr addrs[LB_RESOLVE_MAX]; /* the answer, if the name has a port */
-	uint32_t count;
-	/* The answer, if the name stands for SRV records. */
+	bool unusable;    /* the answer has an address that cannot be used */
+	int status;       /* status code of c-ares; 0: success */
+	uint32_t pending; /* parts of the lookup that have not ended */
 	struct ares_srv_reply *reply;
-	struct lb_srv_record *records; /* those of <reply> that name a server */
+	struct lb_srv_record *records; /* those of <reply> that name a server, or the name itself */
 	struct target *targets;        /* by index of <records> */
 	uint32_t records_count;
 	bool has_none; /* the service has no server: that is an answer, not a failure */
@@ -181,6 +180,11 @@ static void resolve_on_socket_state(void *arg, ares_socket_t fd, int readable, i
 
 /* --- the answer ------------------------------------------------------------------------------- */
 
+static bool resolve_is_nothing(int status)
+{
+	return status == ARES_ENOTFOUND || status == ARES_ENODATA;
+}
+
 static bool resolve_is_usable(const struct lb_addr *a)
 {
 	return (a->sa.sa_family == AF_INET || a->sa.sa_family == AF_INET6) && !lb_addr_is_any(a);
@@ -207,7 +211,6 @@ static void resolve_keep(struct lb_resolve *r, const struct ares_addrinfo_node *
 		return;
 	}
 	resolve_note_ttl(r, node->ai_ttl);
-	lb_addr_set_port(&addr, r->ask.port);
 	for (uint32_t i = 0; i < *count; i++)
 		if (lb_addr_equal(&addrs[i], &addr))
 			return;
@@ -232,14 +235,8 @@ static void resolve_keep_host(struct lb_resolve *r, struct ares_addrinfo *host,
 /* Makes an array of all that was found, which the caller frees. Returns its length or -ENOMEM. */
 static int resolve_collect(const struct lb_resolve *r, struct lb_resolved **ret)
 {
-	if (!r->ask.port)
-		return lb_srv_rank(r->records, r->records_count, r->ask.config.addresses, ret);
-	*ret = calloc(r->count + 1, sizeof(**ret));
-	if (!*ret)
-		return -ENOMEM;
-	for (uint32_t i = 0; i < r->count; i++)
-		(*ret)[i] = (struct lb_resolved){.addr = r->addrs[i], .weight = 1};
-	return (int)r->count;
+	return lb_srv_rank(r->records, r->records_count,
+			   r->ask.port ? LB_RESOLVE_ADDRESSES_ALL : r->ask.config.addresses, ret);
 }
 
 /*
@@ -264,8 +261,11 @@ static int resolve_name_failed(const struct lb_resolve *r, char *text, size_t si
 		return 0;
 	if (others)
 		snprintf(more, sizeof(more), " and %u more", others);
-	snprintf(text, size, "the target %s%s%s", first->record->target,
-		 first->record->addrs ? "" : " (no address yet)", more);
+	if (r->ask.port)
+		snprintf(text, size, "one address family");
+	else
+		snprintf(text, size, "the target %s%s%s", first->record->target,
+			 first->record->addrs ? "" : " (no address yet)", more);
 	return first->failure;
 }
 
@@ -289,15 +289,16 @@ static void resolve_on_finish(struct lb_task *t)
 		answer.cause = late;
 	else if (status || failure)
 		answer.cause = ares_strerror(status ? status : failure);
+	else if (!count && r->ask.port && !r->service[0] && r->targets->nothing)
+		answer.cause = ares_strerror(r->targets->nothing);
 	else if (!count && (r->unusable || !(r->service[0] || r->has_none)))
 		answer.cause = "the answer has no usable address";
-	if (failure && !status && count)
+	if (failure && !status && (r->ask.port ? r->targets->found : count > 0))
 		answer.part = part;
 	if (!answer.cause || answer.part) {
 		answer.count = (uint32_t)count;
 		/* Without memory, the addresses of an earlier lookup stay. */
-		if (!ask.port)
-			(void)lb_srv_remember(ask.memory, r->records, r->records_count);
+		(void)lb_srv_remember(ask.memory, r->records, r->records_count);
 	}
 	ask.done(ask.arg, &answer);
 	lb_resolve_cancel(&r);
@@ -312,17 +313,6 @@ static void resolve_end_part(struct lb_resolve *r)
 	lb_loop_again(r->ask.loop, &r->step, resolve_on_finish);
 }
 
-static void resolve_on_answer(void *arg, int status, int timeouts, struct ares_addrinfo *result)
-{
-	struct lb_resolve *r = arg;
-
-	if (status == ARES_EDESTRUCTION)
-		return;
-	r->status = status;
-	resolve_keep_host(r, result, r->addrs, &r->count);
-	resolve_end_part(r);
-}
-
 static void resolve_on_deadline(struct lb_timer *t)
 {
 	struct lb_resolve *r = lb_container_of(t, struct lb_resolve, deadline);
@@ -331,6 +321,8 @@ static void resolve_on_deadline(struct lb_timer *t)
 	ares_cancel(r->channel);
 }
 
+/* --- hosts ------------------------------------------------------------------------------------ */
+
 static int resolve_family_of(const struct lb_resolve_config *config)
 {
 	if (config->family == LB_RESOLVE_FAMILY_ANY)
@@ -338,43 +330,53 @@ static int resolve_family_of(const struct lb_resolve_config *config)
 	return config->family == LB_RESOLVE_FAMILY_IPV4 ? AF_INET : AF_INET6;
 }
 
-static void resolve_start_host(struct lb_resolve *r, const char *host, int family,
-			       ares_addrinfo_callback done, void *arg)
-{
-	const struct ares_addrinfo_hints hints = {.ai_family = family, .ai_socktype = SOCK_STREAM};
-
-	r->pending++;
-	ares_getaddrinfo(r->channel, host, NULL, &hints, done, arg);
-}
-
-/* --- SRV records ------------------------------------------------------------------------------ */
-
-static bool resolve_is_nothing(int status)
-{
-	return status == ARES_ENOTFOUND || status == ARES_ENODATA;
-}
-
-static int resolve_open(struct lb_resolve *r, bool complete);
 static void resolve_on_target(void *arg, int status, int timeouts, struct ares_addrinfo *result);
 
 static void resolve_ask_target(struct target *t, int family)
 {
+	const struct ares_addrinfo_hints hints = {.ai_family = family, .ai_socktype = SOCK_STREAM};
+	struct lb_resolve *r = t->resolve;
+
+	r->pending++;
 	t->family = family;
-	resolve_start_host(t->resolve, t->record->target, family, resolve_on_target, t);
+	t->asking = true;
+	ares_getaddrinfo(r->channel, t->record->target, NULL, &hints, resolve_on_target, t);
+	t->asking = false;
+}
+
+static const struct lb_srv_record *resolve_last_of(const struct target *t)
+{
+	return lb_srv_recall(*t->resolve->ask.memory, t->record->target);
+}
+
+static bool resolve_has_family(const struct lb_srv_record *record, int family)
+{
+	for (uint32_t i = 0; record && i < record->addrs_count; i++)
+		if (record->addrs[i].sa.sa_family == family)
+			return true;
+	return false;
+}
+
+/* Whether the target lacks addresses of <family> that it had before, or seems to have none. */
+static bool resolve_misses(const struct target *t, int family)
+{
+	return !resolve_has_family(t->record, family) &&
+	       ((t->nothing && !t->record->addrs) ||
+		resolve_has_family(resolve_last_of(t), family));
 }
 
 /*
- * Asks for one family after the other when a target seems to have no address. In the lookup for
- * both, "no record" for one family may hide that the question for the other one has failed.
+ * Asks for each missing family alone, one after the other. In a lookup for both, c-ares does not
+ * report that the question for one of them has failed.
  */
-static void resolve_confirm_nothing(struct target *t)
+static void resolve_confirm_missing(struct target *t)
 {
-	if (t->family == AF_UNSPEC) {
-		t->confirms = true;
+	if (t->resolve->ask.config.family != LB_RESOLVE_FAMILY_ANY)
+		return;
+	if (t->family == AF_UNSPEC && resolve_misses(t, AF_INET))
 		resolve_ask_target(t, AF_INET);
-	} else if (t->confirms && t->family == AF_INET) {
+	else if (t->family != AF_INET6 && resolve_misses(t, AF_INET6))
 		resolve_ask_target(t, AF_INET6);
-	}
 }
 
 static void resolve_keep_target(struct target *t, struct ares_addrinfo *host)
@@ -383,18 +385,32 @@ static void resolve_keep_target(struct target *t, struct ares_addrinfo *host)
 	uint32_t count = 0;
 
 	resolve_keep_host(t->resolve, host, addrs, &count);
-	if (lb_srv_set_addresses(t->record, addrs, count))
+	t->found = t->found || count;
+	if (lb_srv_add_addresses(t->record, addrs, count))
 		t->resolve->status = ARES_ENOMEM;
 }
 
-/* Gives the target its last addresses. <host> is NULL or a part of an answer, and is freed. */
+/* Gives the target its last addresses of <family>, unless it has new ones. */
+static void resolve_recall(struct target *t, int family)
+{
+	const struct lb_srv_record *last = resolve_last_of(t);
+
+	if (!last || resolve_has_family(t->record, family))
+		return;
+	for (uint32_t i = 0; i < last->addrs_count; i++)
+		if (last->addrs[i].sa.sa_family == family &&
+		    lb_srv_add_addresses(t->record, &last->addrs[i], 1))
+			t->resolve->status = ARES_ENOMEM;
+}
+
+/* Ends the lookup of the target. <host> is NULL or a part of an answer, and is freed. */
 static void resolve_fail_target(struct target *t, int status, struct ares_addrinfo *host)
 {
 	if (host)
 		ares_freeaddrinfo(host);
 	t->failure = status;
-	if (lb_srv_recall(*t->resolve->ask.memory, t->record))
-		t->resolve->status = ARES_ENOMEM;
+	resolve_recall(t, AF_INET);
+	resolve_recall(t, AF_INET6);
 }
 
 static void resolve_on_target(void *arg, int status, int timeouts, struct ares_addrinfo *result)
@@ -408,11 +424,30 @@ static void resolve_on_target(void *arg, int status, int timeouts, struct ares_a
 		resolve_fail_target(t, r->late ? ARES_ECANCELLED : status, result);
 	} else {
 		resolve_keep_target(t, result);
-		if (status && !t->record->addrs)
-			resolve_confirm_nothing(t);
+		t->nothing = t->nothing ?: status;
+		if (!t->asking)
+			resolve_confirm_missing(t);
 	}
 	resolve_end_part(r);
 }
+
+/* Looks up a name that has a port. Returns 0 or -ENOMEM. */
+static int resolve_start_host(struct lb_resolve *r, const char *host)
+{
+	r->records = calloc(1, sizeof(*r->records));
+	r->targets = calloc(1, sizeof(*r->targets));
+	if (!r->records || !r->targets)
+		return -ENOMEM;
+	r->records_count = 1;
+	*r->records = (struct lb_srv_record){.target = host, .port = r->ask.port};
+	*r->targets = (struct target){.resolve = r, .record = r->records};
+	resolve_ask_target(r->targets, resolve_family_of(&r->ask.config));
+	return 0;
+}
+
+/* --- SRV records ------------------------------------------------------------------------------ */
+
+static int resolve_open(struct lb_resolve *r, bool complete);
 
 /* Returns the length of the name at <at> in the message, or -1. */
 static long resolve_skip_name(const unsigned char *at, const unsigned char *message, int size)
@@ -581,34 +616,6 @@ static void resolve_name_service(struct lb_resolve *r)
 		 (int)(slash - space), space, domain);
 }
 
-static void resolve_on_endpoints(void *arg, int status, int timeouts, struct ares_addrinfo *result)
-{
-	struct lb_resolve *r = arg;
-
-	if (status == ARES_EDESTRUCTION)
-		return;
-	if (status && !resolve_is_nothing(status))
-		r->status = status;
-	resolve_keep_host(r, result, r->addrs, &r->count);
-	resolve_end_part(r);
-}
-
-/*
- * Looks up the addresses of a service. Each family has a lookup of its own: in a common one, "no
- * record" for one family may hide that the question for the other one has failed.
- */
-static void resolve_start_service(struct lb_resolve *r)
-{
-	const int families[] = {AF_INET, AF_INET6};
-	int wanted = resolve_family_of(&r->ask.config);
-
-	r->pending++; /* c-ares may answer for the first family at once */
-	for (size_t i = 0; i < LB_ARRAY_SIZE(families); i++)
-		if (wanted == AF_UNSPEC || wanted == families[i])
-			resolve_start_host(r, r->service, families[i], resolve_on_endpoints, r);
-	resolve_end_part(r);
-}
-
 /* --- starting and cancelling ------------------------------------------------------------------ */
 
 static int resolve_error_of(int status)
@@ -675,6 +682,7 @@ static int resolve_open(struct lb_resolve *r, bool complete)
 int lb_resolve_start(struct lb_resolve **ret, const struct lb_resolve_ask *ask)
 {
 	struct lb_resolve *r = calloc(1, sizeof(*r));
+	const char *host;
 	int status;
 
 	if (!r)
@@ -694,15 +702,13 @@ int lb_resolve_start(struct lb_resolve **ret, const struct lb_resolve_ask *ask)
 		return resolve_error_of(status);
 	}
 	lb_timer_start(ask->loop, &r->deadline, ask->config.timeout_ms);
-	if (ask->port && r->service[0]) {
-		resolve_start_service(r);
-	} else if (ask->port) {
-		resolve_start_host(r, ask->host, resolve_family_of(&ask->config), resolve_on_answer,
-				   r);
-	} else {
+	host = r->service[0] ? r->service : ask->host;
+	if (!ask->port) {
 		r->pending++;
-		ares_search(r->channel, r->service[0] ? r->service : ask->host, ns_c_in, ns_t_srv,
-			    resolve_on_records, r);
+		ares_search(r->channel, host, ns_c_in, ns_t_srv, resolve_on_records, r);
+	} else if (resolve_start_host(r, host)) {
+		lb_resolve_cancel(&r);
+		return -ENOMEM;
 	}
 	resolve_arm_retry(r);
 	*ret = r;

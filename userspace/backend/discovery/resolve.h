@@ -6,7 +6,9 @@
  * A Kubernetes service is looked up by its DNS name: a port with a number by address records, a
  * port with a name by SRV records. A headless service has the addresses of its ready endpoints
  * there. So when no record exists, the service has no endpoint, and the lookup succeeds without an
- * address. With a port number, it fails when a part of the answer is missing.
+ * address.
+ *
+ * When only the question for one address family fails, a host keeps its addresses of that family.
  *
  * An SRV target whose own lookup fails keeps its last addresses, and the other targets get their
  * new ones. If that leaves no address at all, the whole lookup fails.
@@ -51,7 +53,7 @@ struct lb_resolved {
 
 struct lb_resolve_answer {
 	const char *cause; /* NULL: success; else what has failed, in a few words */
-	/* Names the SRV targets that <cause> is limited to: the answer is then good. NULL: none. */
+	/* The SRV targets or family that <cause> is limited to: the answer is then good. Or NULL. */
 	const char *part;
 	/* The best address of a host comes first (RFC 6724), and none comes twice. */
 	const struct lb_resolved *found;
@@ -65,7 +67,7 @@ struct lb_resolve_ask {
 	const char *host; /* must stay valid until the lookup ends; see lb_config_is_service() */
 	uint16_t port;    /* 0: <host> is the name of SRV records */
 	struct lb_resolve_config config;
-	/* For SRV records: what each lookup leaves for the next. Must stay valid like <host>. */
+	/* What each lookup leaves for the next. Must stay valid like <host>. */
 	struct lb_srv_memory **memory;
 	/*
 	 * Called once, never from within lb_resolve_start(). The lookup ends by itself then: it

@@ -28,15 +28,18 @@ struct lb_srv_memory {
 	struct lb_srv_record records[]; /* own their targets and addresses */
 };
 
-int lb_srv_set_addresses(struct lb_srv_record *record, const struct lb_addr *addrs, uint32_t count)
+int lb_srv_add_addresses(struct lb_srv_record *record, const struct lb_addr *addrs, uint32_t count)
 {
+	struct lb_addr *all;
+
 	if (!count)
 		return 0;
-	record->addrs = calloc(count, sizeof(*addrs));
-	if (!record->addrs)
+	all = reallocarray(record->addrs, record->addrs_count + count, sizeof(*all));
+	if (!all)
 		return -ENOMEM;
-	memcpy(record->addrs, addrs, count * sizeof(*addrs));
-	record->addrs_count = count;
+	memcpy(all + record->addrs_count, addrs, count * sizeof(*all));
+	record->addrs = all;
+	record->addrs_count += count;
 	return 0;
 }
 
@@ -54,7 +57,7 @@ int lb_srv_remember(struct lb_srv_memory **memory, const struct lb_srv_record *r
 		struct lb_srv_record *copy = &fresh->records[fresh->count++];
 
 		copy->target = strdup(s->target);
-		if (!copy->target || lb_srv_set_addresses(copy, s->addrs, s->addrs_count))
+		if (!copy->target || lb_srv_add_addresses(copy, s->addrs, s->addrs_count))
 			return -ENOMEM;
 	}
 	lb_srv_forget(memory);
@@ -62,15 +65,15 @@ int lb_srv_remember(struct lb_srv_memory **memory, const struct lb_srv_record *r
 	return 0;
 }
 
-int lb_srv_recall(const struct lb_srv_memory *memory, struct lb_srv_record *record)
+const struct lb_srv_record *lb_srv_recall(const struct lb_srv_memory *memory, const char *target)
 {
 	for (size_t i = 0; memory && i < memory->count; i++) {
 		const struct lb_srv_record *s = &memory->records[i];
 
-		if (s->addrs_count && !strcasecmp(s->target, record->target))
-			return lb_srv_set_addresses(record, s->addrs, s->addrs_count);
+		if (s->addrs_count && !strcasecmp(s->target, target))
+			return s;
 	}
-	return 0;
+	return NULL;
 }
 
 void lb_srv_forget(struct lb_srv_memory **memory)

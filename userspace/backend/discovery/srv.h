@@ -2,6 +2,7 @@
 /*
  * Turns the SRV records of a service (RFC 2782) into addresses with ranks and weights. The result
  * does not depend on the order of the records, which name servers rotate. This file asks no server.
+ * A name with a port counts as one record, whose target is the name itself.
  */
 #ifndef LB_BACKEND_DISCOVERY_SRV_H
 #define LB_BACKEND_DISCOVERY_SRV_H
@@ -27,16 +28,13 @@ struct lb_srv_memory;
  */
 int lb_srv_remember(struct lb_srv_memory **memory, const struct lb_srv_record *records,
 		    size_t count);
-/*
- * Gives <record>, which has no addresses, a copy of those that <memory> (may be NULL) has for its
- * target. Returns 0, also if there are none, or -ENOMEM.
- */
-int lb_srv_recall(const struct lb_srv_memory *memory, struct lb_srv_record *record);
+/* Returns a record of <memory> (may be NULL) with the addresses of <target>; NULL: it has none. */
+const struct lb_srv_record *lb_srv_recall(const struct lb_srv_memory *memory, const char *target);
 /* Frees *memory. Does nothing for NULL inside. */
 void lb_srv_forget(struct lb_srv_memory **memory);
 
-/* Gives <record> a copy of <addrs>, which the caller frees. Returns 0 or -ENOMEM. */
-int lb_srv_set_addresses(struct lb_srv_record *record, const struct lb_addr *addrs, uint32_t count);
+/* Appends <addrs> to those of <record>, which the caller frees. Returns 0 or -ENOMEM. */
+int lb_srv_add_addresses(struct lb_srv_record *record, const struct lb_addr *addrs, uint32_t count);
 /* Sorts <records> by preference, so that a limit on their number leaves out the least wanted. */
 void lb_srv_sort(struct lb_srv_record *records, size_t count);
 /*
