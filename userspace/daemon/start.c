@@ -26,6 +26,7 @@
 #include "base/clock.h"
 #include "base/log.h"
 #include "base/plural.h"
+#include "daemon/dns_wait.h"
 #include "daemon/stop.h"
 #include "failover/backends.h"
 #include "kernel/caps.h"
@@ -60,6 +61,7 @@ struct start {
 	/* borrowed: the daemon to take over from; NULL: there is none */
 	struct lb_takeover *takeover;
 	struct lb_pending_listeners listeners;
+	bool came_second; /* another daemon shared its listeners before this one */
 	bool workers_run;
 	int metrics_fd; /* the other daemon's listening socket, for the exporter; -1: none */
 };
@@ -364,6 +366,7 @@ static int start_share(struct start *start)
 
 	if (err)
 		return err;
+	start->came_second = lb_place_has_other(&s->place);
 	s->name = *s->place.name ? s->place.name : NULL;
 	start->parts.graft = lb_place_ports(&start->parts.graft, s->place.index);
 	fd = lb_migrate_load();
@@ -373,6 +376,14 @@ static int start_share(struct start *start)
 			strerror(-fd));
 	lb_accept_share(fd);
 	return 0;
+}
+
+/* For lb_dns_wait(). A daemon that came later does not count, or both would wait. */
+static bool start_other_serves(void *arg)
+{
+	const struct start *start = arg;
+
+	return start->came_second && lb_place_has_other(&start->s->place);
 }
 
 /* --- the order -------------------------------------------------------------------------------- */
@@ -424,7 +435,7 @@ static int start_bring_up(struct start *start, struct lb_listen_fds *listen_fds)
 	s->nat.why = lb_nat_is_wanted(s->config) ? LB_WHY_NONE : LB_WHY_CONFIGURED;
 	if (s->nat.why == LB_WHY_NONE)
 		s->graft = lb_nat_split_ports(&start->parts.graft, &start->parts.nat_port_min);
-	err = start_build_rules(s);
+	err = start_build_rules(s) ?: lb_dns_wait(s->backends, start_other_serves, start);
 	if (err)
 		return err;
 	lb_service_set_limits(s);

@@ -386,6 +386,21 @@ const struct lb_pool_entry *lb_backend_set_missing(const struct lb_backend_set *
 	return NULL;
 }
 
+bool lb_backend_set_lacks_answer(const struct lb_backend_set *r)
+{
+	bool unknown = false;
+
+	for (uint32_t i = 0; i < r->count; i++) {
+		const struct item *p = r->items[i];
+		const struct lb_resolved *addrs;
+
+		if (backend_set_addresses_of(p, &addrs) && !p->config->backup)
+			return false;
+		unknown = unknown || (p->name && !lb_name_is_known(p->name));
+	}
+	return unknown;
+}
+
 uint32_t lb_backend_set_names_count(const struct lb_backend_set *r)
 {
 	uint32_t n = 0;

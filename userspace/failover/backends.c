@@ -41,8 +41,7 @@ struct lb_backends {
 	struct work preparing;
 	/* the backend set of each rule, by lb_rule.index; NULL: the rule is not served */
 	struct lb_backend_set **sets;
-	struct lb_timer look; /* looks for signals until the watching thread runs */
-	bool interrupted;
+	struct lb_timer look; /* ends lb_backends_look_up() */
 	struct lb_thread thread;
 };
 
@@ -78,11 +77,29 @@ static void backends_on_look(struct lb_timer *t)
 {
 	struct lb_backends *b = lb_container_of(t, struct lb_backends, look);
 
-	if (backends_is_interrupted()) {
-		b->interrupted = true;
-		lb_loop_stop(b->env.loop);
-	}
-	lb_timer_start(b->env.loop, t, LOOK_MS);
+	lb_loop_stop(b->env.loop);
+}
+
+int lb_backends_look_up(struct lb_backends *b)
+{
+	int err;
+
+	lb_timer_start(b->env.loop, &b->look, LOOK_MS);
+	err = lb_loop_run(b->env.loop);
+	lb_timer_stop(b->env.loop, &b->look);
+	if (!err && backends_is_interrupted())
+		err = -EINTR;
+	if (err)
+		lb_err("names of backends cannot be looked up: %s", strerror(-err));
+	return err;
+}
+
+const struct lb_rule *lb_backends_find_unanswered(const struct lb_backends *b)
+{
+	for (uint32_t i = 0; i < b->rules_max; i++)
+		if (b->sets[i] && lb_backend_set_lacks_answer(b->sets[i]))
+			return &b->rules[i];
+	return NULL;
 }
 
 static void backends_stop_waiting(struct lb_backend_set_env *env)
@@ -96,19 +113,12 @@ static void backends_stop_waiting(struct lb_backend_set_env *env)
  */
 static int backends_wait_for_names(struct lb_backends *b)
 {
-	int err;
+	int err = 0;
 
-	if (!b->env.pending)
-		return 0;
 	b->env.ready = backends_stop_waiting;
-	lb_timer_start(b->env.loop, &b->look, LOOK_MS);
-	err = lb_loop_run(b->env.loop);
-	lb_timer_stop(b->env.loop, &b->look);
+	while (b->env.pending && !err)
+		err = lb_backends_look_up(b);
 	b->env.ready = NULL;
-	if (!err && b->interrupted)
-		err = -EINTR;
-	if (err)
-		lb_err("names of backends cannot be looked up: %s", strerror(-err));
 	return err;
 }
 

@@ -37,6 +37,13 @@ int lb_backends_build(struct lb_rule *rule, const struct lb_rule_config *config)
  * says, or until SIGTERM or SIGINT is pending. 0, or -errno after a message.
  */
 int lb_backends_resolve(struct lb_backends *b, struct lb_rule *rules, size_t count);
+/*
+ * Goes on looking up names for a tenth of a second, before the watching thread runs. 0, or -errno
+ * after a message: -EINTR when SIGTERM or SIGINT is pending.
+ */
+int lb_backends_look_up(struct lb_backends *b);
+/* Returns a rule that lacks backends because DNS has given no answer; NULL: there is none. */
+const struct lb_rule *lb_backends_find_unanswered(const struct lb_backends *b);
 /* How many descriptors health checks and look-ups of <rules> take at most. */
 uint64_t lb_backends_descriptors(const struct lb_backends *b, const struct lb_rule *rules,
 				 size_t count);

@@ -57,6 +57,18 @@ int lb_place_take(struct lb_place *ret, const char *instance)
 	return 0;
 }
 
+bool lb_place_has_other(const struct lb_place *p)
+{
+	char name[32];
+
+	for (uint32_t i = 0; i < LB_PLACES; i++) {
+		snprintf(name, sizeof(name), LB_GRAFT_HOME_PLACE "%u", i);
+		if (i != p->index && lb_graft_home_is_taken(name))
+			return true;
+	}
+	return false;
+}
+
 void lb_place_leave(struct lb_place *p)
 {
 	lb_cleanup_close(&p->fd);

@@ -26,6 +26,8 @@ struct lb_place {
  * minute for one of the other daemons to end. Returns 0, or -EBUSY after a message.
  */
 int lb_place_take(struct lb_place *ret, const char *instance);
+/* Whether a daemon has another place than <p>. */
+bool lb_place_has_other(const struct lb_place *p);
 /* Gives the place back. Does nothing for a place that was not taken. */
 void lb_place_leave(struct lb_place *p);
 

@@ -45,6 +45,7 @@ struct lb_name {
 	struct option *options;
 	uint32_t options_count;
 	bool searching; /* all options of a host have failed */
+	bool known;     /* see lb_name_is_known() */
 	bool failing;
 	char cause[256]; /* why the last lookup failed, while <failing> */
 	char part[160];  /* the part for which it failed; "": the whole name */
@@ -338,6 +339,7 @@ static void name_on_done(void *arg, const struct lb_resolve_answer *answer)
 
 	n->lookup = NULL;
 	n->asked_ms = lb_loop_now_ms(all->opts.loop);
+	n->known = n->known || answer->count || !answer->unanswered;
 	all->running--;
 	name_wait_for_next(n, answer);
 	if (good || answer->part)
@@ -351,6 +353,11 @@ static void name_on_done(void *arg, const struct lb_resolve_answer *answer)
 const char *lb_name_cause(const struct lb_name *n)
 {
 	return n->failing ? n->cause : NULL;
+}
+
+bool lb_name_is_known(const struct lb_name *n)
+{
+	return n->known;
 }
 
 void lb_name_hurry(struct lb_name *n)

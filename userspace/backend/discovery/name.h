@@ -74,6 +74,8 @@ void lb_name_move(struct lb_name *n, void *owner, const struct lb_resolve_config
  * rank and address, those of SRV records with weight 0 last in their rank.
  */
 uint32_t lb_name_addresses(const struct lb_name *n, const struct lb_resolved **ret);
+/* Whether DNS has ever told the addresses of the name, or that it has none. */
+bool lb_name_is_known(const struct lb_name *n);
 /* Returns why the last lookup has failed; NULL: it has not. */
 const char *lb_name_cause(const struct lb_name *n);
 

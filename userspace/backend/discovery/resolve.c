@@ -293,6 +293,7 @@ static void resolve_on_finish(struct lb_task *t)
 		answer.cause = ares_strerror(r->targets->nothing);
 	else if (!count && (r->unusable || !(r->service[0] || r->has_none)))
 		answer.cause = "the answer has no usable address";
+	answer.unanswered = r->late || failure || (status && !resolve_is_nothing(status));
 	if (failure && !status && (r->ask.port ? r->targets->found : count > 0))
 		answer.part = part;
 	if (!answer.cause || answer.part) {

@@ -55,6 +55,7 @@ struct lb_resolve_answer {
 	const char *cause; /* NULL: success; else what has failed, in a few words */
 	/* The SRV targets or family that <cause> is limited to: the answer is then good. Or NULL. */
 	const char *part;
+	bool unanswered; /* a server was silent or has failed; "no such name" is an answer */
 	/* The best address of a host comes first (RFC 6724), and none comes twice. */
 	const struct lb_resolved *found;
 	uint32_t count; /* 0 after a success: a service that is known to have no server */
