@@ -49,6 +49,7 @@
 #include "tcp/session/accept.h"
 #include "tcp/sockets/sockmap/slots.h"
 #include "tls/shared_tickets.h"
+#include "upgrade/names.h"
 #include "upgrade/takeover.h"
 #include "worker.h"
 #include "xdp/xdp.h"
@@ -83,8 +84,9 @@ static const struct lb_rule *start_rule_at(void *arg, size_t i, struct lb_sni **
 	return &s->rules[i];
 }
 
-static int start_build_rules(struct lb_service *s)
+static int start_build_rules(struct lb_service *s, struct lb_takeover *takeover)
 {
+	LB_AUTO_CLOSE int names = lb_takeover_take(takeover, LB_TAKEOVER_NAMES);
 	const struct lb_config *config = s->config;
 	struct lb_backends_opts opts = {.graft = s->graft, .rules_max = LB_RULES_MAX};
 	int err = lb_port_pool_new(&s->ports);
@@ -111,7 +113,11 @@ static int start_build_rules(struct lb_service *s)
 		err = lb_rule_build(&s->rules[i], listed);
 	}
 	err = err ? err : lb_rule_build_sni_routes(config, start_rule_at, s);
-	return err ? err : lb_backends_resolve(s->backends, s->rules, s->rules_count);
+	err = err ? err : lb_backends_add(s->backends, s->rules, s->rules_count);
+	if (err)
+		return err;
+	lb_takeover_names_read(s->backends, names);
+	return lb_backends_resolve(s->backends, s->rules, s->rules_count);
 }
 
 /* --- the kernel's part ------------------------------------------------------------------------ */
@@ -435,7 +441,7 @@ static int start_bring_up(struct start *start, struct lb_listen_fds *listen_fds)
 	s->nat.why = lb_nat_is_wanted(s->config) ? LB_WHY_NONE : LB_WHY_CONFIGURED;
 	if (s->nat.why == LB_WHY_NONE)
 		s->graft = lb_nat_split_ports(&start->parts.graft, &start->parts.nat_port_min);
-	err = start_build_rules(s) ?: lb_dns_wait(s->backends, start_other_serves, start);
+	err = start_build_rules(s, takeover) ?: lb_dns_wait(s->backends, start_other_serves, start);
 	if (err)
 		return err;
 	lb_service_set_limits(s);

@@ -153,7 +153,7 @@ static int backends_commit_first(struct lb_rule *rule, struct lb_backend_set *se
 	return err;
 }
 
-int lb_backends_resolve(struct lb_backends *b, struct lb_rule *rules, size_t count)
+int lb_backends_add(struct lb_backends *b, struct lb_rule *rules, size_t count)
 {
 	int err = 0;
 
@@ -163,8 +163,13 @@ int lb_backends_resolve(struct lb_backends *b, struct lb_rule *rules, size_t cou
 		if (err)
 			lb_err("rule %s: %s", rules[i].config->name, strerror(-err));
 	}
-	if (!err)
-		err = backends_wait_for_names(b);
+	return err;
+}
+
+int lb_backends_resolve(struct lb_backends *b, struct lb_rule *rules, size_t count)
+{
+	int err = backends_wait_for_names(b);
+
 	for (size_t i = 0; i < count && !err; i++)
 		err = backends_commit_first(&rules[i], b->sets[rules[i].index]);
 	return err;
@@ -286,6 +291,11 @@ size_t lb_backends_rules(const struct lb_backends *b, struct lb_rule **rules)
 bool lb_backends_is_served(const struct lb_backends *b, size_t index)
 {
 	return b->sets[index];
+}
+
+struct lb_names *lb_backends_names(const struct lb_backends *b)
+{
+	return b->env.names;
 }
 
 struct lb_drains *lb_backends_drains(const struct lb_backends *b)

@@ -32,8 +32,10 @@ int lb_backends_new(struct lb_backends **ret, const struct lb_backends_opts *opt
  * Gives <rule> an empty pool, and the balancing method of <config>. 0, or -errno after a message.
  */
 int lb_backends_build(struct lb_rule *rule, const struct lb_rule_config *config);
+/* Adds the entries and names of <rules>, which are all built. 0, or -errno after a message. */
+int lb_backends_add(struct lb_backends *b, struct lb_rule *rules, size_t count);
 /*
- * Fills the pools of <rules>, which are all built. Waits for names, each for as long as its rule
+ * Fills the pools of <rules>, which are all added. Waits for names, each for as long as its rule
  * says, or until SIGTERM or SIGINT is pending. 0, or -errno after a message.
  */
 int lb_backends_resolve(struct lb_backends *b, struct lb_rule *rules, size_t count);
@@ -55,6 +57,7 @@ uint64_t lb_backends_descriptors(const struct lb_backends *b, const struct lb_ru
 size_t lb_backends_rules(const struct lb_backends *b, struct lb_rule **rules);
 /* Whether the rule at <index> is in the configuration. */
 bool lb_backends_is_served(const struct lb_backends *b, size_t index);
+struct lb_names *lb_backends_names(const struct lb_backends *b);
 struct lb_drains *lb_backends_drains(const struct lb_backends *b);
 /* Applies drains and the order of backups to adopted flows, without waiting. Any thread. */
 void lb_backends_adopted(struct lb_backends *b);

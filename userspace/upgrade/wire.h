@@ -112,6 +112,7 @@ enum lb_takeover_what {
 	/* the socket that shows others that grafts of this instance are served */
 	LB_TAKEOVER_GRAFTS,
 	LB_TAKEOVER_UDP_TABLE, /* lb_udp_store_fd(); not in struct lb_takeover_taken */
+	LB_TAKEOVER_NAMES,     /* a sealed memfd: names.h; not in struct lb_takeover_taken */
 	LB_TAKEOVER_WHAT_MAX_
 };
 struct lb_takeover_own {

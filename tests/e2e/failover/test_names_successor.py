@@ -4,7 +4,7 @@ import signal
 
 import pytest
 
-from lbtest import dns, reloading
+from lbtest import dns, reloading, takeover
 from lbtest.daemon import rule
 from lbtest.net import BACKEND_ADDR, LB, LB_ADDR
 from lbtest.process import run, wait_until
@@ -57,3 +57,36 @@ def test_a_daemon_beside_another_waits_for_dns(daemon, net, zone, echo, end):
     if end == "answer":
         assert shares(net) == {0: 40}
     new.stop()
+
+
+def replace(old, made=None):
+    new = takeover.take_over(old, made)
+    takeover.wait_ended(old)
+    return new
+
+
+def test_upgrades_keep_addresses_weights_and_priorities_without_dns(daemon, net, zone, echo):
+    d = daemon(config(SERVICE, SRV)).start()
+    find = zone.answer
+    for kind in ("silent", "failing"):
+        zone.answer = dns.BAD[kind]
+        d = replace(d)
+        assert shares(net) == {0: 8, 1: 8, 2: 24}
+    # The target keeps its address when only the SRV records are answered again.
+    del zone.records[SRV][:2]
+    zone.answer = lambda q: (find if b"_tcp" in q else dns.BAD["failing"])(q)
+    wait_until(lambda: set(shares(net, 4)) == {0, 3}, 10, lambda: d.log, 0.2)
+    d.stop()
+
+
+def test_an_upgrade_keeps_the_address_in_use_unless_the_server_changes(daemon, zone):
+    def addresses():
+        return [b["address"] for b in d.ctl("backends")["backends"] if b.get("address")]
+
+    d = daemon(config(f"{HOST}:{BACK}")).start()
+    zone.records[HOST].insert(0, ("A", 1, "10.81.1.3"))
+    d = replace(d)
+    assert addresses() == [reloading.addr()]
+    d = replace(d, config(f"{HOST}:{BACK}", server=f"{dns.SERVER}:54", required=False))
+    assert not addresses()
+    d.stop()

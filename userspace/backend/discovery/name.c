@@ -415,6 +415,38 @@ void lb_name_prefer(struct lb_name *n, const struct lb_addr *addr)
 	name_change_use(n);
 }
 
+/* --- from one daemon to the next -------------------------------------------------------------- */
+
+void lb_names_each(struct lb_names *names, lb_name_fn fn, void *arg)
+{
+	lb_list_for_each (node, &names->names) {
+		struct lb_name *n = lb_container_of(node, struct lb_name, all_node);
+
+		fn(arg, n, &(struct lb_name_state){n->host, n->port, &n->config, n->memory});
+	}
+}
+
+int lb_name_restore(struct lb_name *n, const struct lb_srv_memory *memory,
+		    const struct lb_addr *used, uint32_t count)
+{
+	LB_AUTO_FREE struct lb_resolved *set = calloc(count + 1, sizeof(*set));
+	LB_AUTO_FREE struct lb_resolved *found = NULL;
+	int ret = lb_srv_rank(memory->records, memory->count,
+			      n->port ? LB_RESOLVE_ADDRESSES_ALL : n->config.addresses, &found);
+
+	if (ret < 0 || !set || lb_srv_remember(&n->memory, memory->records, memory->count))
+		return -ENOMEM;
+	/* With `addresses: first`, an address that is in use stays. */
+	for (uint32_t i = 0; i < count; i++)
+		set[i] = (struct lb_resolved){.addr = used[i], .weight = 1};
+	(void)name_use(n, LB_TAKE_PTR(set), count);
+	ret = name_use_answer(n,
+			      &(struct lb_resolve_answer){.found = found, .count = (uint32_t)ret});
+	n->known = true;
+	n->all->opts.event(n->owner, LB_NAME_CHANGED, NULL);
+	return ret < 0 ? ret : 0;
+}
+
 /* --- adding and removing names ---------------------------------------------------------------- */
 
 int lb_names_new(struct lb_names **ret, const struct lb_names_opts *opts)

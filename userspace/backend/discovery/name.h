@@ -93,4 +93,22 @@ bool lb_name_is_searching(const struct lb_name *n);
 /* While the name is searching: <addr> works, so only this one is used. CHANGED follows at once. */
 void lb_name_prefer(struct lb_name *n, const struct lb_addr *addr);
 
+/* What a name asks DNS, and the last answer. */
+struct lb_name_state {
+	const char *host;
+	uint16_t port;
+	const struct lb_resolve_config *config;
+	const struct lb_srv_memory *memory; /* NULL: no lookup has succeeded */
+};
+
+typedef void (*lb_name_fn)(void *arg, struct lb_name *n, const struct lb_name_state *state);
+
+void lb_names_each(struct lb_names *names, lb_name_fn fn, void *arg);
+/*
+ * Gives the name the last answer of a previous daemon, which used the <count> addresses <used>.
+ * CHANGED follows at once. Returns 0 or -ENOMEM.
+ */
+int lb_name_restore(struct lb_name *n, const struct lb_srv_memory *memory,
+		    const struct lb_addr *used, uint32_t count);
+
 #endif

@@ -23,11 +23,6 @@ struct ranking {
 	uint32_t first; /* index of the first address with that priority */
 };
 
-struct lb_srv_memory {
-	size_t count;
-	struct lb_srv_record records[]; /* own their targets and addresses */
-};
-
 int lb_srv_add_addresses(struct lb_srv_record *record, const struct lb_addr *addrs, uint32_t count)
 {
 	struct lb_addr *all;
@@ -56,7 +51,10 @@ int lb_srv_remember(struct lb_srv_memory **memory, const struct lb_srv_record *r
 	for (const struct lb_srv_record *s = records; fresh->count < count; s++) {
 		struct lb_srv_record *copy = &fresh->records[fresh->count++];
 
-		copy->target = strdup(s->target);
+		*copy = (struct lb_srv_record){.target = strdup(s->target),
+					       .priority = s->priority,
+					       .weight = s->weight,
+					       .port = s->port};
 		if (!copy->target || lb_srv_add_addresses(copy, s->addrs, s->addrs_count))
 			return -ENOMEM;
 	}

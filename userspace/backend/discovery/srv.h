@@ -19,13 +19,13 @@ struct lb_srv_record {
 	uint32_t addrs_count;
 };
 
-/* The targets of a service with their last addresses, for a look-up in which some fail. */
-struct lb_srv_memory;
+/* The last records of a name, for a look-up in which some targets fail, and for an upgrade. */
+struct lb_srv_memory {
+	size_t count;
+	struct lb_srv_record records[]; /* own their targets and addresses */
+};
 
-/*
- * Replaces *memory by a copy of the targets and addresses of <records>. Returns 0, or -ENOMEM:
- * *memory stays.
- */
+/* Replaces *memory by a copy of <records>. Returns 0, or -ENOMEM: *memory stays. */
 int lb_srv_remember(struct lb_srv_memory **memory, const struct lb_srv_record *records,
 		    size_t count);
 /* Returns a record of <memory> (may be NULL) with the addresses of <target>; NULL: it has none. */
