@@ -219,9 +219,9 @@ void lb_account_end(struct lb_account *a, const struct lb_rule *rule, struct lb_
 {
 	if (rule)
 		account_count_end(lb_account_of(a, rule), r);
-	lb_count(&a->ends.all, 1);
+	lb_count(&a->ends.all, !r->unawaited);
 	if (r->reason == LB_REASON_DRAINED || r->reason == LB_REASON_KILLED)
-		lb_count(&a->ends.cut[r->carrier], 1);
+		lb_count(&a->ends.cut[r->carrier], !r->unawaited);
 	if (rule && b && account_shows_failing_backend(r)) {
 		lb_causes_flow_failed(b, r->error == ETIMEDOUT ? "the connection timed out"
 							       : "reset before any answer");

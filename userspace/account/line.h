@@ -34,6 +34,7 @@ struct lb_flow_record {
 	const char *detail; /* explains a TLS error; NULL: nothing to add */
 	uint64_t bytes[2];
 	bool udp;
+	bool unawaited;        /* a stop did not wait for it, so its end is not in struct lb_ends */
 	uint64_t datagrams[2]; /* with <udp> */
 	uint64_t duration_ms;
 	uint64_t ago_ms; /* the flow ended so long before now */

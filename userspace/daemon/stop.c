@@ -64,7 +64,7 @@ uint64_t lb_stop_drain_step(struct lb_service *s, uint64_t elapsed_ms)
 		s->states[r].cut =
 			lb_drains_end_rule(lb_backends_drains(s->backends), &s->rules[r]);
 	}
-	return lb_service_flows(s);
+	return lb_service_awaited_flows(s);
 }
 
 void lb_stop_halt(struct lb_service *s)

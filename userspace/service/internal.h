@@ -85,6 +85,7 @@ struct lb_service {
 	struct lb_same_host *same_host; /* NULL: same_host_bypass is not in service */
 	struct lb_steer *steer;         /* NULL: no configuration has had `source: client` */
 	struct lb_udp_store *udp_store; /* NULL: no configuration has had a UDP rule */
+	bool udp_finished;              /* the stop has waited for the last answers */
 	struct lb_flow_limits limits;
 	struct lb_tls_secrets *secrets;
 	struct lb_access_log *access_log;       /* NULL: there is no access log */

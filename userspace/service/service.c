@@ -307,12 +307,24 @@ struct lb_udp *lb_service_udp(const struct lb_service *s)
 	return env ? __atomic_load_n(&env->udp, __ATOMIC_ACQUIRE) : NULL;
 }
 
+static uint64_t service_tcp_flows(const struct lb_service *s)
+{
+	return __atomic_load_n(&s->limits.fds.sessions, __ATOMIC_RELAXED) + lb_service_grafts(s) +
+	       lb_nat_backends_count_flows(s->nat.backends);
+}
+
 uint64_t lb_service_flows(const struct lb_service *s)
 {
 	const struct lb_udp *udp = lb_service_udp(s);
 
-	return __atomic_load_n(&s->limits.fds.sessions, __ATOMIC_RELAXED) + lb_service_grafts(s) +
-	       lb_nat_backends_count_flows(s->nat.backends) + (udp ? lb_udp_report(udp).flows : 0);
+	return service_tcp_flows(s) + (udp ? lb_udp_report(udp).flows : 0);
+}
+
+uint64_t lb_service_awaited_flows(const struct lb_service *s)
+{
+	const struct lb_udp *udp = lb_service_udp(s);
+
+	return service_tcp_flows(s) + (udp ? lb_udp_report(udp).awaited : 0);
 }
 
 /* --- another daemon takes over ---------------------------------------------------------------- */

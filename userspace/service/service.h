@@ -104,6 +104,8 @@ struct lb_counters *lb_service_collect(struct lb_service *s);
 
 /* Returns the number of open flows, grafted ones included. */
 uint64_t lb_service_flows(const struct lb_service *s);
+/* The same without the UDP flows that a stop serves, but does not wait for. */
+uint64_t lb_service_awaited_flows(const struct lb_service *s);
 /*
  * Returns the number of flows that the flow table keeps: grafts, and flows on the path `nat` after
  * their first second.

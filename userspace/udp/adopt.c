@@ -302,6 +302,7 @@ static void adopt_on_caught_up(struct lb_timer *t)
 
 void lb_udp_pause(struct lb_udp *u)
 {
+	lb_udp_close_flow_sockets(u, 0);
 	lb_udp_offload_flush(u);
 	lb_udp_close_stocks(u);
 	u->paused = true;

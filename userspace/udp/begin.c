@@ -247,6 +247,7 @@ static void begin_give_up(struct begin *b)
 	const struct lb_udp_client *c = b->client;
 	const struct lb_flow_record r = {
 		.udp = true,
+		.unawaited = b->udp->stop_ns,
 		.client = &c->addr,
 		.carrier = LB_CARRIER_NONE,
 		.reason = b->reason,
@@ -301,6 +302,7 @@ static struct lb_udp_entry *begin_flow(struct begin *b, struct lb_udp_history **
 		lb_slots_hold_sticky(&b->slots, &b->client->addr, NULL);
 		if (begin_fill(b)) {
 			begin_count(b);
+			b->entry->unawaited = b->udp->stop_ns;
 			return begin_open(b, history);
 		}
 	}
@@ -363,5 +365,6 @@ struct lb_udp_entry *lb_udp_move(struct lb_udp_entry *e)
 	b.slots = lb_slots_move(&e->slots);
 	e->rule = NULL;
 	e->moved = true;
+	b.entry->unawaited = e->unawaited;
 	return begin_open(&b, &e->history);
 }

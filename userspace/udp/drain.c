@@ -1,53 +1,71 @@
 /* SPDX-License-Identifier: MIT */
 /*
- * Ends the flows of a daemon that is told to stop. No peer says when a UDP flow is over, so each
- * one ends as soon as nobody seems to wait for it. Only a conversation that goes on, such as a
- * download, gets the rule's `timeouts.drain_ms`.
+ * Decides how long a stop waits for UDP. No peer says when a flow is over, so the stop waits for
+ * each one as long as a peer seems to need it. Until the daemon ends, it also serves all other
+ * clients: a sender of logs would not notice a refusal. Those flows must never prolong the drain.
  */
+#include <sys/param.h>
+
 #include <lb/flow.h>
 
 #include "base/cleanup.h"
 #include "udp/internal.h"
 #include "udp/nat/prepare.h"
 
-#define LOOK_MS 20u
 /* So long a question may wait for its answer. After that most clients ask again. */
 #define QUESTION_NS 1000000000ull
-/* So long the client of a conversation has for its next datagram. */
-#define PAUSE_NS 200000000ull
 
-static bool drain_is_over(const struct lb_udp_entry *e)
+static uint64_t drain_read(const __u64 *shared)
+{
+	return __atomic_load_n(shared, __ATOMIC_RELAXED);
+}
+
+bool lb_udp_is_needed(const struct lb_udp_entry *e, uint64_t since_ns)
 {
 	const struct lb_udp_flow *f = lb_udp_flow_of(e);
-	uint64_t asked_ns = __atomic_load_n(&f->side[LB_LEG_CLIENT].last_ns, __ATOMIC_RELAXED);
-	uint64_t answered_ns = __atomic_load_n(&f->side[LB_LEG_BACKEND].last_ns, __ATOMIC_RELAXED);
+	const struct lb_udp_side *client = &f->side[LB_LEG_CLIENT];
+	uint64_t answers = drain_read(&f->side[LB_LEG_BACKEND].datagrams);
+	uint64_t pause_ns = e->rule->config->timeouts.drain_ms * 1000000 / 2;
 	uint64_t now_ns = lb_loop_now_ns(e->udp->loop);
 
-	if (!e->rule->config->udp.answers)
-		return true;
-	/* The kernel may go on to forward questions, so their time is counted from the stop too. */
-	if (f->answers || !answered_ns)
-		return now_ns >= asked_ns + QUESTION_NS || now_ns >= e->udp->stop_ns + QUESTION_NS;
-	return now_ns >= (asked_ns > answered_ns ? asked_ns + QUESTION_NS : answered_ns + PAUSE_NS);
+	if (!e->rule->config->udp.answers || lb_udp_stage_of(lb_udp_state(f)) == LB_UDP_ANSWERED)
+		return false;
+	/* The client may go on asking, but only the questions before <since_ns> count. */
+	if (!lb_udp_has_conversations(e->rule) || !answers)
+		return now_ns < MIN(drain_read(&client->last_ns), since_ns) + QUESTION_NS;
+	/* A single exchange is no conversation yet. */
+	if (answers == 1 && drain_read(&client->datagrams) == 1)
+		pause_ns = MIN(pause_ns, QUESTION_NS);
+	return now_ns < lb_udp_last_ns(f) + pause_ns;
+}
+
+/* The summary of the stop counts <e> as idle now, but it keeps its backend until the end. */
+static void drain_stop_waiting(struct lb_udp_entry *e)
+{
+	struct lb_ends *ends = &e->udp->opts.account->ends;
+
+	e->unawaited = true;
+	lb_count(&ends->all, 1);
+	lb_count(&ends->cut[e->carrier], 1);
+	lb_count(&ends->idle[e->carrier], 1);
+	lb_count(&e->udp->awaited_count, (uint64_t)-1);
 }
 
 static void drain_visit_flow(void *arg, const struct lb_flow_ref *f)
 {
-	const struct lb_udp_entry *e = f->item;
+	struct lb_udp_entry *e = f->item;
 
-	if (lb_udp_stage_of(lb_udp_state(lb_udp_flow_of(e))) == LB_UDP_ANSWERED) {
+	if (lb_udp_stage_of(lb_udp_state(lb_udp_flow_of(e))) == LB_UDP_ANSWERED)
 		f->store->ops->cut(f, LB_REASON_DONE);
-	} else if (drain_is_over(e)) {
-		f->store->ops->cut(f, LB_REASON_DRAINED);
-		lb_count(&f->store->account->ends.idle[e->carrier], 1);
-	}
+	else if (!e->unawaited && !lb_udp_is_needed(e, e->udp->stop_ns))
+		drain_stop_waiting(e);
 }
 
 static void drain_on_timer(struct lb_timer *t)
 {
 	struct lb_udp *u = lb_container_of(t, struct lb_udp, drain);
 
-	lb_timer_start(u->loop, t, lb_flow_slice(&u->drain_at) ? 0 : LOOK_MS);
+	lb_timer_start(u->loop, t, lb_flow_slice(&u->drain_at) ? 0 : LB_UDP_DRAIN_LOOK_MS);
 }
 
 void lb_udp_drain(struct lb_udp *u)
@@ -61,4 +79,21 @@ void lb_udp_drain(struct lb_udp *u)
 		(struct lb_flow_cursor){.store = &u->store, .visitor.visit = drain_visit_flow};
 	lb_timer_init(&u->drain, drain_on_timer);
 	drain_on_timer(&u->drain);
+}
+
+bool lb_udp_finish(struct lb_udp *u)
+{
+	if (!u->stop_ns || u->paused)
+		return true;
+	if (!u->finish_ns) {
+		lb_udp_listeners_refuse_questions(u);
+		u->finish_ns = lb_loop_now_ns(u->loop);
+	}
+	for (struct lb_list *node = u->open.prev; node != &u->open; node = node->prev) {
+		const struct lb_udp_entry *e = lb_container_of(node, struct lb_udp_entry, node);
+
+		if (lb_udp_counts_answers(e->rule) && lb_udp_is_needed(e, u->finish_ns))
+			return false;
+	}
+	return true;
 }

@@ -27,6 +27,15 @@ struct lb_addr lb_udp_client_of(const struct lb_udp_flow *f)
 	return client;
 }
 
+struct lb_addr lb_udp_own_of(const struct lb_udp_flow *f)
+{
+	struct lb_addr own = lb_udp_key_own(&f->side[LB_LEG_CLIENT].key);
+
+	if (own.sa.sa_family == AF_INET6 && IN6_IS_ADDR_LINKLOCAL(&own.in6.sin6_addr))
+		own.in6.sin6_scope_id = f->scope;
+	return own;
+}
+
 static uint64_t flow_read(const __u64 *shared)
 {
 	return __atomic_load_n(shared, __ATOMIC_RELAXED);
@@ -162,6 +171,7 @@ static void flow_record_end(const struct lb_udp_entry *e, const struct lb_addr *
 	const struct lb_addr peer = lb_udp_key_peer(&f->side[LB_LEG_BACKEND].key);
 	const struct lb_flow_record r = {
 		.udp = true,
+		.unawaited = e->unawaited,
 		.client = client,
 		.peer = &peer,
 		.carrier = e->carrier,
@@ -316,6 +326,7 @@ void lb_udp_watch(struct lb_udp_entry *e)
 	e->counted_on = LB_CARRIER_RELAY;
 	lb_count(&e->udp->on_path[e->counted_on], 1);
 	lb_count(&e->udp->open_count, 1);
+	lb_count(&e->udp->awaited_count, !e->unawaited);
 	lb_timer_start(e->udp->loop, &e->timer, flow_next_visit_ms(e, &reason));
 }
 
@@ -328,4 +339,7 @@ void lb_udp_unwatch(struct lb_udp_entry *e)
 	e->is_open = false;
 	lb_count(&e->udp->on_path[e->counted_on], (uint64_t)-1);
 	lb_count(&e->udp->open_count, (uint64_t)-1);
+	if (!e->unawaited)
+		lb_count(&e->udp->awaited_count, (uint64_t)-1);
+	lb_udp_flow_socket_leave(e);
 }

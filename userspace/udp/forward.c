@@ -96,11 +96,6 @@ static void forward_question(struct lb_udp_listener *l, const struct lb_udp_mess
 
 	c.key = lb_udp_key_of(&m->peer, &m->own);
 	c.key.own_port = htons(lb_addr_port(&l->addr));
-	/* A shared listener has only those datagrams left that came before the stop. */
-	if (l->udp->stop_ns && !l->shared && !lb_udp_find(l->udp, LB_LEG_CLIENT, &c.key)) {
-		forward_drop(l->udp, LB_UDP_DROP_STOPPING, m);
-		return;
-	}
 	/* The kernel may forward the last answer in between. The next flow has no question yet. */
 	do
 		e = lb_udp_flow_for(l->udp, &c);
@@ -212,23 +207,46 @@ void lb_udp_on_listener(struct lb_watch *w, uint32_t events)
 		b->now++;
 }
 
+/* Other clients' datagrams may have come before the socket was connected. */
+void lb_udp_on_flow_socket(struct lb_watch *w, uint32_t events)
+{
+	const struct lb_udp_flow_socket *s = lb_container_of(w, struct lb_udp_flow_socket, watch);
+	struct lb_udp_message batch[LB_UDP_BATCH];
+	uint32_t count = lb_udp_io_receive(s->udp->io, s->socket, LB_UDP_BATCH, batch);
+
+	for (const struct lb_udp_message *m = batch; m < batch + count; m++) {
+		struct lb_addr own = m->own, client = {0};
+		struct lb_udp_listener *l;
+
+		if (s->entry)
+			client = lb_udp_client_of(lb_udp_flow_of(s->entry));
+		if (s->entry && lb_addr_equal(&client, &m->peer) && forward_ask(s->entry, m, false))
+			continue;
+		lb_addr_set_port(&own, s->port);
+		l = lb_udp_listener_at(s->udp, &own);
+		if (l && forward_is_from_client(l, m))
+			forward_question(l, m);
+		else
+			forward_drop(s->udp, LB_UDP_DROP_STOPPING, m);
+	}
+}
+
 /* --- answers ---------------------------------------------------------------------------------- */
 
 static void forward_answer(struct lb_udp_entry *e, const struct lb_udp_message *m)
 {
 	const struct lb_udp_flow *f = lb_udp_flow_of(e);
 	struct lb_udp_message out = *m;
+	const struct lb_udp_flow_socket *s = lb_udp_flow_socket_of(e);
 	const struct lb_udp_listener *l;
 
 	out.peer = lb_udp_client_of(f);
-	out.own = lb_udp_key_own(&f->side[LB_LEG_CLIENT].key);
-	if (out.own.sa.sa_family == AF_INET6 && IN6_IS_ADDR_LINKLOCAL(&out.own.in6.sin6_addr))
-		out.own.in6.sin6_scope_id = f->scope;
+	out.own = lb_udp_own_of(f);
 	if (forward_note(e, LB_LEG_BACKEND, m, false) == LB_UDP_TAKEN_LAST)
 		lb_udp_end(e, LB_REASON_DONE, 0);
 	l = lb_udp_listener_at(e->udp, &out.own);
-	if (l && !lb_addr_is_any(&out.peer))
-		forward_send(e->udp, l->socket, &out, TAG_OF_ANSWERS);
+	if ((l || s) && !lb_addr_is_any(&out.peer))
+		forward_send(e->udp, l ? l->socket : s->socket, &out, TAG_OF_ANSWERS);
 	else
 		forward_drop(e->udp, LB_UDP_DROP_UNSENT, m);
 }

@@ -11,7 +11,7 @@
  *   prepare.c   keeps flows ready for the kernel to begin, with stock.c
  *   flow.c      counts, times and ends a flow, and lets its port rest
  *   store.c     visits many flows
- *   drain.c     ends the flows when the daemon stops
+ *   drain.c     how long a stop waits for a flow; flow_socket.c lets one outlive its listener
  *   report.c    what lbctl, the metrics and the log show
  *   adopt.c     takes the flows of an earlier daemon, and leaves them to the next
  */
@@ -30,6 +30,10 @@
 
 /* A timer that fires during a pause is put off by this time. */
 #define LB_UDP_PAUSE_MS 100u
+/* Interval at which a flow that drains is asked whether it is still needed. */
+#define LB_UDP_DRAIN_LOOK_MS 20u
+/* Most flow sockets. Before Linux 6.13, each datagram to an address passes all of its sockets. */
+#define LB_UDP_FLOW_SOCKETS 1024u
 
 struct lb_udp_pace {
 	uint64_t since_ms;
@@ -58,7 +62,20 @@ struct lb_udp_listener {
 	struct lb_timer wait; /* while its datagrams wait in the socket */
 	uint32_t overflows;   /* lb_udp_overflows_of() the socket, as far as it is counted */
 	bool shared;          /* we have bound the socket with SO_REUSEPORT */
+	bool is_own; /* we have bound the socket, so no service manager listens on after us */
+	bool leaves; /* it is about to take no further datagram */
 	struct lb_udp_listener_nat nat;
+};
+
+/* The socket of one flow towards its client, in place of the listener. */
+struct lb_udp_flow_socket {
+	struct lb_watch watch;
+	struct lb_timer look;
+	struct lb_udp *udp;         /* NULL: this one is free */
+	struct lb_udp_entry *entry; /* NULL: the flow has ended */
+	struct lb_udp_socket socket;
+	uint64_t since_ns;
+	uint16_t port;
 };
 
 /* The backends that have failed a client. */
@@ -89,6 +106,8 @@ struct lb_udp_entry {
 	bool answered;           /* the first answer is counted */
 	bool served;             /* the backend has answered, or has long enough not refused */
 	bool moved;              /* it rests, and its flow goes on in another entry */
+	bool unawaited;          /* the stop does not wait for it */
+	uint16_t socket;         /* 1 + its index in lb_udp.flow_sockets; 0: it has none */
 };
 
 #define LB_UDP_BACKEND_LISTS 4096u
@@ -135,6 +154,10 @@ struct lb_udp {
 	struct lb_udp_sweep sweep;
 	struct lb_udp_eligible eligible[64]; /* a cache */
 	uint64_t stop_ns;                    /* when the daemon began to drain; 0: it serves */
+	uint64_t finish_ns;                  /* when it took the last question; 0: not yet */
+	uint64_t awaited_count;              /* see struct lb_udp_report */
+	uint32_t flow_sockets_count;
+	struct lb_udp_flow_socket flow_sockets[LB_UDP_FLOW_SOCKETS];
 	struct lb_timer drain;
 	struct lb_flow_cursor drain_at;
 	uint64_t open_count, free_count, late; /* see struct lb_udp_report; any thread reads them */
@@ -158,6 +181,23 @@ static inline uint32_t lb_udp_number(const struct lb_udp_entry *e)
 static inline struct lb_udp_flow *lb_udp_flow_of(const struct lb_udp_entry *e)
 {
 	return &e->udp->opts.table.flows[lb_udp_number(e)];
+}
+
+static inline struct lb_udp_flow_socket *lb_udp_flow_socket_of(const struct lb_udp_entry *e)
+{
+	return e->socket ? &e->udp->flow_sockets[e->socket - 1] : NULL;
+}
+
+/* Whether the flows of <rule> end with their last answer. */
+static inline bool lb_udp_counts_answers(const struct lb_rule *rule)
+{
+	return rule->config->udp.answers && rule->config->udp.answers != LB_ANSWERS_ANY;
+}
+
+/* Whether a client of <rule> may need its backend for more than one question. */
+static inline bool lb_udp_has_conversations(const struct lb_rule *rule)
+{
+	return rule->config->udp.answers == LB_ANSWERS_ANY && !rule->config->udp.per_datagram;
 }
 
 /* The list that has the open flows of a backend, and perhaps those of others. */
@@ -194,18 +234,35 @@ static inline struct lb_udp_entry *lb_udp_find(struct lb_udp *u, unsigned int le
 struct lb_udp_listener *lb_udp_listener_at(struct lb_udp *u, const struct lb_addr *own);
 /* Whether the datagrams of <l> have to wait in its socket. It is then not read for a moment. */
 bool lb_udp_listener_waits(struct lb_udp_listener *l);
-/* Lets the kernel give all datagrams to the other daemons that share the listeners. */
+/* Returns another socket at <own>, which is an address of <l>, or -errno. */
+int lb_udp_listener_bind_beside(const struct lb_udp_listener *l, const struct lb_addr *own);
+/* Forwards the questions that have come. The kernel refuses further ones at our own sockets. */
+void lb_udp_listeners_refuse_questions(struct lb_udp *u);
+/* Lets the kernel give new conversations to the other daemons that share the listeners. */
 void lb_udp_listeners_leave_group(struct lb_udp *u);
 /* Closes all listeners. Events of this iteration may point to them, so they are freed after it. */
 void lb_udp_listeners_close(struct lb_udp *u);
 /* Frees the closed listeners, outside of an event-loop iteration. */
 void lb_udp_listeners_fini(struct lb_udp *u);
 
+/* --- drain.c ---------------------------------------------------------------------------------- */
+
+/* Whether a peer still seems to need <e>, which has been draining since <since_ns>. */
+bool lb_udp_is_needed(const struct lb_udp_entry *e, uint64_t since_ns);
+
+/* --- flow_socket.c ---------------------------------------------------------------------------- */
+
+/* Gives <e> a socket in place of <l>, for up to `timeouts.drain_ms`. False: it gets none. */
+bool lb_udp_flow_socket_open(struct lb_udp_entry *e, const struct lb_udp_listener *l);
+/* <e> has ended. Its socket, if it has one, may still be used for the last answer. */
+void lb_udp_flow_socket_leave(struct lb_udp_entry *e);
+
 /* --- forward.c -------------------------------------------------------------------------------- */
 
 /* Forwards up to <most> messages of <l>, at most LB_UDP_BATCH. Returns their number. */
 uint32_t lb_udp_read_listener(struct lb_udp_listener *l, uint32_t most);
 void lb_udp_on_listener(struct lb_watch *w, uint32_t events);
+void lb_udp_on_flow_socket(struct lb_watch *w, uint32_t events);
 void lb_udp_on_port(void *arg, struct lb_udp_port *port, uint32_t events);
 /*
  * Forwards the answers that still wait at the port of <e>, whose rest is over. They have come in
@@ -294,6 +351,8 @@ void lb_udp_watch(struct lb_udp_entry *e);
 /* Takes <e> out of the lists of open flows. */
 void lb_udp_unwatch(struct lb_udp_entry *e);
 struct lb_addr lb_udp_client_of(const struct lb_udp_flow *f);
+/* Returns the address that the client sends to. */
+struct lb_addr lb_udp_own_of(const struct lb_udp_flow *f);
 /* Returns the time of the last datagram of either peer. */
 uint64_t lb_udp_last_ns(const struct lb_udp_flow *f);
 /* Adds the flow's traffic since the last call to the counters. */

@@ -2,6 +2,7 @@
 /* The sockets that clients send to. See udp.h. */
 #include <errno.h>
 #include <stdlib.h>
+#include <string.h>
 #include <unistd.h>
 
 #include "base/cleanup.h"
@@ -38,6 +39,19 @@ static int listener_bind(const struct lb_addr *addr, bool shared, bool beside)
 	return LB_TAKE_FD(fd);
 }
 
+/* The socket keeps SO_REUSEADDR, because those of further flows come beside it. */
+int lb_udp_listener_bind_beside(const struct lb_udp_listener *l, const struct lb_addr *own)
+{
+	int fd;
+
+	(void)listener_set(l->socket.fd, SOL_SOCKET, SO_REUSEADDR, 1);
+	fd = listener_bind(own, l->shared, true);
+	(void)listener_set(l->socket.fd, SOL_SOCKET, SO_REUSEADDR, 0);
+	if (fd >= 0)
+		(void)listener_set(fd, SOL_SOCKET, SO_REUSEADDR, 1);
+	return fd;
+}
+
 static void listener_on_waited(struct lb_timer *t)
 {
 	struct lb_udp_listener *l = lb_container_of(t, struct lb_udp_listener, wait);
@@ -45,15 +59,10 @@ static void listener_on_waited(struct lb_timer *t)
 	lb_udp_watch_resume(l->udp->loop, &l->watch);
 }
 
-/*
- * When the daemon stops, only conversations need further datagrams. The others stay in the socket,
- * where a daemon that inherits it finds them.
- */
+/* Questions that would get no answer stay in the socket, for a daemon that inherits it. */
 static bool listener_is_done(const struct lb_udp_listener *l)
 {
-	return l->udp->stop_ns && !l->shared &&
-	       (l->rule->config->udp.answers != LB_ANSWERS_ANY ||
-		!lb_account_of(l->udp->opts.account, l->rule)->active);
+	return l->udp->finish_ns && lb_udp_counts_answers(l->rule);
 }
 
 bool lb_udp_listener_waits(struct lb_udp_listener *l)
@@ -98,8 +107,11 @@ int lb_udp_listener_open(struct lb_udp_listener **ret, struct lb_udp *u, struct 
 			 const struct lb_rule *rule, const struct lb_addr *addr, bool shared)
 {
 	const struct lb_udp_port *port = u ? lb_udp_ports_find(u->ports, lb_addr_port(addr)) : NULL;
-	int beside = lb_bound_make_room(bound, addr, !shared && !port), fd, err;
+	int beside, fd, err;
 
+	if (u)
+		lb_udp_close_flow_sockets(u, lb_addr_port(addr));
+	beside = lb_bound_make_room(bound, addr, !shared && !port);
 	if (beside < 0)
 		return beside;
 	/* The flows of this port give way, but bind(2) needs SO_REUSEADDR at both sockets. */
@@ -118,6 +130,7 @@ int lb_udp_listener_open(struct lb_udp_listener **ret, struct lb_udp *u, struct 
 		return err;
 	}
 	(*ret)->shared = shared;
+	(*ret)->is_own = true;
 	lb_bound_add(bound, addr, fd);
 	return 0;
 }
@@ -127,6 +140,16 @@ void lb_udp_listener_free(struct lb_udp_listener **pl)
 	if (*pl)
 		close((*pl)->socket.fd);
 	free(LB_TAKE_PTR(*pl));
+}
+
+/* Undoes listener_refuse() of the daemon that had the socket before. */
+static void listener_admit_all(int fd)
+{
+	struct lb_addr peer;
+	socklen_t len = sizeof(peer);
+
+	if (!getpeername(fd, &peer.sa, &len))
+		(void)connect(fd, &(struct sockaddr){.sa_family = AF_UNSPEC}, sizeof(peer.sa));
 }
 
 int lb_udp_listen(struct lb_udp *u, struct lb_udp_listener **pl)
@@ -139,6 +162,7 @@ int lb_udp_listen(struct lb_udp *u, struct lb_udp_listener **pl)
 		return err;
 	if (port)
 		port->yielded = true;
+	listener_admit_all(l->socket.fd);
 	l->udp = u;
 	l->next = *first;
 	*first = LB_TAKE_PTR(*pl);
@@ -153,17 +177,6 @@ bool lb_udp_listens_at(const struct lb_udp *u, const struct lb_addr *addr)
 	while (l && !lb_addr_equal(&l->addr, addr))
 		l = l->next;
 	return l;
-}
-
-/* A connected socket gets only what its peer sends, here itself. It can still send to anybody. */
-void lb_udp_listeners_leave_group(struct lb_udp *u)
-{
-	lb_list_for_each (node, &u->listeners) {
-		struct lb_udp_listener *l = lb_container_of(node, struct lb_udp_listener, node);
-
-		if (l->shared && connect(l->socket.fd, &l->addr.sa, lb_addr_len(&l->addr)))
-			l->shared = false;
-	}
 }
 
 void lb_udp_visit_listeners(struct lb_udp *u,
@@ -216,22 +229,106 @@ static void listener_read_rest(struct lb_udp_listener *l)
 	lb_udp_io_flush(l->udp->io);
 }
 
+/* A connected socket gets only what its peer sends, here itself. It can still send to anybody. */
+static void listener_refuse(struct lb_udp_listener *l)
+{
+	if (l->is_own)
+		(void)connect(l->socket.fd, &l->addr.sa, lb_addr_len(&l->addr));
+}
+
+/* Returns the listener of <e> if it leaves, and the flow needs a socket in its place. */
+static struct lb_udp_listener *listener_leaving(const struct lb_udp_entry *e)
+{
+	const struct lb_addr own = lb_udp_own_of(lb_udp_flow_of(e));
+	struct lb_udp_listener *l = lb_udp_listener_at(e->udp, &own);
+
+	if (!l || !l->leaves || e->socket)
+		return NULL;
+	return lb_udp_is_needed(e, lb_loop_now_ns(e->udp->loop)) ? l : NULL;
+}
+
+/* A listener stays in its group if a conversation gets no socket, and so depends on it. */
+void lb_udp_listeners_leave_group(struct lb_udp *u)
+{
+	lb_list_for_each (node, &u->listeners) {
+		struct lb_udp_listener *l = lb_container_of(node, struct lb_udp_listener, node);
+
+		l->leaves = l->shared && !u->paused && lb_udp_has_conversations(l->rule);
+	}
+	lb_list_for_each (node, &u->open) {
+		struct lb_udp_entry *e = lb_container_of(node, struct lb_udp_entry, node);
+		struct lb_udp_listener *l = listener_leaving(e);
+
+		if (l)
+			l->leaves = lb_udp_flow_socket_open(e, l);
+	}
+	lb_list_for_each (node, &u->listeners) {
+		struct lb_udp_listener *l = lb_container_of(node, struct lb_udp_listener, node);
+
+		if (l->leaves)
+			listener_refuse(l);
+	}
+}
+
+void lb_udp_listeners_refuse_questions(struct lb_udp *u)
+{
+	lb_list_for_each (node, &u->listeners) {
+		struct lb_udp_listener *l = lb_container_of(node, struct lb_udp_listener, node);
+
+		if (!lb_udp_counts_answers(l->rule))
+			continue;
+		listener_refuse(l);
+		listener_read_rest(l);
+	}
+}
+
+/* Lets the flows of leaving listeners drain, oldest first, unless their address stays in use. */
+static void
+listener_keep_flows(struct lb_udp *u,
+		    const struct lb_rule *(*next)(const struct lb_addr *addr, void *arg), void *arg)
+{
+	lb_list_for_each (node, &u->open) {
+		struct lb_udp_entry *e = lb_container_of(node, struct lb_udp_entry, node);
+		const struct lb_udp_listener *l = listener_leaving(e);
+		const struct lb_addr own = lb_udp_own_of(lb_udp_flow_of(e));
+		struct lb_addr any;
+
+		memset(&any, 0, sizeof(any));
+		any.sa.sa_family = own.sa.sa_family;
+		lb_addr_set_port(&any, lb_addr_port(&own));
+		if (l && !next(&own, arg) && !next(&any, arg))
+			(void)lb_udp_flow_socket_open(e, l);
+	}
+}
+
 void lb_udp_hand_listeners(struct lb_udp *u,
 			   const struct lb_rule *(*next)(const struct lb_addr *addr, void *arg),
 			   void *arg)
 {
+	bool any_leaves = false;
+
 	lb_udp_io_flush(u->io);
 	lb_udp_close_stocks(u);
 	lb_udp_count_overflows(u);
-	for (struct lb_list *node = u->listeners.next; node != &u->listeners;) {
+	lb_list_for_each (node, &u->listeners) {
 		struct lb_udp_listener *l = lb_container_of(node, struct lb_udp_listener, node);
 		const struct lb_rule *rule = next(&l->addr, arg);
 
-		node = node->next;
-		if (rule) {
+		l->leaves = !rule;
+		any_leaves |= l->leaves;
+		if (rule)
 			l->rule = rule;
+		else
+			listener_read_rest(l);
+	}
+	if (any_leaves && !u->paused)
+		listener_keep_flows(u, next, arg);
+	for (struct lb_list *node = u->listeners.next; node != &u->listeners;) {
+		struct lb_udp_listener *l = lb_container_of(node, struct lb_udp_listener, node);
+
+		node = node->next;
+		if (!l->leaves)
 			continue;
-		}
 		listener_read_rest(l);
 		listener_close(l);
 	}
@@ -239,10 +336,19 @@ void lb_udp_hand_listeners(struct lb_udp *u,
 
 void lb_udp_listeners_close(struct lb_udp *u)
 {
+	lb_udp_close_flow_sockets(u, 0);
 	lb_udp_io_flush(u->io);
 	lb_udp_close_stocks(u);
-	while (!lb_list_empty(&u->listeners))
-		listener_close(lb_container_of(u->listeners.next, struct lb_udp_listener, node));
+	while (!lb_list_empty(&u->listeners)) {
+		struct lb_udp_listener *l =
+			lb_container_of(u->listeners.next, struct lb_udp_listener, node);
+
+		if (u->finish_ns && !listener_is_done(l)) {
+			listener_refuse(l);
+			listener_read_rest(l);
+		}
+		listener_close(l);
+	}
 }
 
 void lb_udp_listeners_fini(struct lb_udp *u)

@@ -125,7 +125,7 @@ int lb_udp_ports_add(struct lb_udp_ports *p, struct lb_udp_port_fd socket)
 	port->number = socket.number;
 	port->socket = (struct lb_udp_socket){socket.fd, p->family};
 	p->open[p->open_count++] = socket.number;
-	__atomic_store_n(&p->opts.fds->ports, p->open_count, __ATOMIC_RELAXED);
+	__atomic_fetch_add(&p->opts.fds->ports, 1, __ATOMIC_RELAXED);
 	if (!p->trim.armed)
 		lb_timer_start(p->opts.loop, &p->trim, TRIM_MS);
 	return 0;
@@ -167,7 +167,7 @@ static void ports_close(struct lb_udp_ports *p, uint32_t at)
 	port->ports = NULL;
 	port->yielded = false;
 	p->open[at] = p->open[--p->open_count];
-	__atomic_store_n(&p->opts.fds->ports, p->open_count, __ATOMIC_RELAXED);
+	__atomic_fetch_sub(&p->opts.fds->ports, 1, __ATOMIC_RELAXED);
 }
 
 static bool ports_may_trim(const struct lb_udp_ports *p)

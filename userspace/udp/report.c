@@ -22,6 +22,7 @@ struct lb_udp_report lb_udp_report(const struct lb_udp *u)
 	struct lb_udp_report r = {
 		.flows = lb_count_read(&u->open_count),
 		.entries = used - MIN(used, free),
+		.awaited = lb_count_read(&u->awaited_count),
 		.entries_max = meta->entries,
 		.ports = lb_count_read(&u->opts.fds->ports),
 		.program = u->opts.program,

@@ -7,6 +7,7 @@
 
 struct lb_udp_report {
 	uint64_t flows;   /* open ones */
+	uint64_t awaited; /* those of them that a stop waits for */
 	uint64_t entries; /* of the table that are not free: with the flows whose port rests */
 	uint64_t entries_max;
 	uint64_t ports; /* that have a socket */

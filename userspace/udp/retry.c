@@ -111,7 +111,8 @@ void lb_udp_refused(struct lb_udp_entry *e, const struct lb_udp_message *m, int 
 		return;
 	}
 	lb_udp_account(e);
-	has_try = retry_note(e, error);
+	/* The rule of a flow without a listener may be removed, and must get no further flow. */
+	has_try = retry_note(e, error) && !e->socket;
 	if (e->served || e->rule->config->udp.per_datagram) {
 		if (has_try && m)
 			retry_in_next_flow(e, m, error);

@@ -112,12 +112,9 @@ bool lb_udp_is_reached(const struct lb_udp_entry *e)
 {
 	const struct lb_udp_flow *f = lb_udp_flow_of(e);
 	const struct lb_udp_key *key = &f->side[LB_LEG_CLIENT].key;
-	struct lb_addr own = lb_udp_key_own(key);
-	const struct lb_udp_listener *l;
+	const struct lb_addr own = lb_udp_own_of(f);
+	const struct lb_udp_listener *l = lb_udp_listener_at(e->udp, &own);
 
-	if (own.sa.sa_family == AF_INET6 && IN6_IS_ADDR_LINKLOCAL(&own.in6.sin6_addr))
-		own.in6.sin6_scope_id = f->scope;
-	l = lb_udp_listener_at(e->udp, &own);
 	return l && l->rule == e->rule &&
 	       e->rule->config->udp.per_datagram == (key->variant != f->scope);
 }
@@ -129,7 +126,8 @@ static void udp_follow(const struct lb_flow_ref *f, unsigned int changes)
 	const struct lb_addr client = lb_udp_client_of(lb_udp_flow_of(e));
 	enum lb_reason reason = LB_REASON_DRAINED;
 
-	if (!lb_udp_is_reached(e) || e->port->yielded || lb_udp_lost_backend(e, &reason))
+	if ((!e->socket && !lb_udp_is_reached(e)) || e->port->yielded ||
+	    lb_udp_lost_backend(e, &reason))
 		udp_cut(f, reason);
 	else
 		lb_slots_adopt_client(&e->slots, &client);

@@ -31,8 +31,13 @@ struct lb_udp_opts {
 
 /* Returns 0 or -errno. It may be called before the worker runs. */
 int lb_udp_new(struct lb_udp **ret, const struct lb_udp_opts *opts);
-/* Begins no further flow, and ends the open ones as soon as nobody waits for them. */
+/* Begins a stop. All clients are still served, but lb_udp_report.awaited only falls. */
 void lb_udp_drain(struct lb_udp *u);
+/*
+ * Takes no further question after a drain. Call it until it returns true, which takes up to a
+ * second: the last questions then have their answers.
+ */
+bool lb_udp_finish(struct lb_udp *u);
 /*
  * Gives the kernel's program the routes of this host, now and whenever they change. Until then it
  * forwards nothing. Main thread, after it has dropped its capabilities. <u> may be NULL. Returns 0
@@ -72,7 +77,12 @@ bool lb_udp_listens_at(const struct lb_udp *u, const struct lb_addr *addr);
 /* Calls fn(arg, addr, fd) for each listener. */
 void lb_udp_visit_listeners(struct lb_udp *u,
 			    void (*fn)(void *arg, const struct lb_addr *addr, int fd), void *arg);
-/* Gives each listener to the rule that <next> returns for its address. NULL closes it. */
+/* Frees the <port> of closed listeners (0: all ports), and ends the flows that drain there. */
+void lb_udp_close_flow_sockets(struct lb_udp *u, uint16_t port);
+/*
+ * Gives each listener to the rule that <next> returns for its address. NULL closes it, and its
+ * flows drain.
+ */
 void lb_udp_hand_listeners(struct lb_udp *u,
 			   const struct lb_rule *(*next)(const struct lb_addr *addr, void *arg),
 			   void *arg);

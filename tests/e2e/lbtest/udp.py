@@ -271,6 +271,12 @@ class Site:
         self.wait_ends(reason, before + 1)
         assert not client.has_mail() and data not in [s.data for s in self.seen]
 
+    def check_closed(self, client):
+        """Waits until the host has no socket for <client>'s datagrams. Its flow may drain first."""
+        before = counter(self.net, LB, "NoPorts")
+        wait_until(lambda: client.send() and counter(self.net, LB, "NoPorts") > before, WAIT,
+                   "the port is closed", every=0.05)
+
     def line_of(self, client):
         """Waits for the first line of the access log that has <client>'s port."""
         def line():

@@ -74,6 +74,8 @@ class Site:
         if self.path != ONE_HOST:
             config["acceleration"] = self.path
         config["rules"][0].update(keys)
+        for rule in config["rules"]:  # for a short stop
+            rule["timeouts"] = {"drain_ms": 500, **rule.get("timeouts", {})}
         return self._start(config)
 
     def _start(self, config):

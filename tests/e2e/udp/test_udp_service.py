@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: MIT
-"""Reload, drain, stop, limits, lbctl and metrics mean the same for a UDP rule as for TCP."""
+"""Reload, drain, limits, lbctl and metrics mean the same for a UDP rule as for TCP."""
 import json
 import signal
 import sys
@@ -19,13 +19,6 @@ HOUR = 3600000
 
 def tcp_rule(udp, name="t"):
     return rule(name, f"{LB_ADDR[4]}:{LISTEN}", [udp.backend()], acceleration="relay")
-
-
-def check_closed(udp, client):
-    """Fails unless the host has no socket for the client's next datagram."""
-    before = counter(udp.net, LB, "NoPorts")
-    client.send()
-    wait_until(lambda: counter(udp.net, LB, "NoPorts") > before, WAIT, "the port is closed")
 
 
 def settled(udp, **how):
@@ -50,7 +43,7 @@ def test_a_reload_adds_the_first_udp_rule_and_changes_a_protocol(udp):
     client.ask()
     assert [f["rule"] for f in d.live_flows()] == ["t"]
     udp.reload(tcp_rule(udp))
-    check_closed(udp, client)
+    udp.check_closed(client)
     wait_until(lambda: d.count_log("rule [tu] is gone") == 3, WAIT, lambda: d.log)
 
 
@@ -75,7 +68,7 @@ def test_a_flow_lasts_as_long_as_its_listener(udp):
     for listen in f"0.0.0.0:{LISTEN}", 0:
         udp.reload(udp.rule(listen=listen, timeouts={"idle_ms": HOUR}))
         assert stays.ask().peer == seen.peer
-        check_closed(udp, loses)
+        udp.check_closed(loses)
     assert udp.line_of(loses)["reason"] == "drained"
     udp.check_path(stays)
 
@@ -115,7 +108,7 @@ def test_a_failed_reload_leaves_listeners_and_flows(udp):
                                        udp.rule("v", 1), udp.rule("w", 2)), good=False)
     assert f"rule w: cannot listen on {LB_ADDR[4]}:{LISTEN + 2}: Address already in use" in d.log
     assert client.ask()[:2] == seen[:2]
-    check_closed(udp, udp.client(listen=1))
+    udp.check_closed(udp.client(listen=1))
 
 
 @pytest.mark.parametrize("host", ["0.0.0.0", LB_ADDR[4]])
@@ -214,45 +207,7 @@ def test_a_backup_loses_its_flows_to_a_backend_that_returns(udp):
     assert udp.line_of(client)["reason"] == "primary_up"
 
 
-# --- start and stop -------------------------------------------------------------------------------
-
-
-def test_a_stop_waits_for_answers_but_not_for_silent_flows(udp):
-    udp.server(0)
-    slow = udp.server(1, answer=silent)
-    patient = {"drain_ms": HOUR}
-    d = udp.start(udp.rule(timeouts=patient),
-                  udp.rule("dns", 1, (1,), udp={"answers": 1}, timeouts=patient),
-                  udp.rule("log", 2, (1,), udp={"answers": 0},
-                           timeouts={**patient, "idle_ms": HOUR}))
-    settled(udp)
-    udp.client(listen=2).tell()
-    asker = udp.client(listen=1)
-    question = asker.tell()
-    d.process.signal(signal.SIGTERM)
-    wait_until(lambda: "draining:" in d.log, WAIT, "the daemon drains", every=0.002)
-    slow.socket.sendto(b"answer", question.peer)
-    assert asker.receive() == b"answer"
-    assert "1 ended by itself, 2 were idle and closed" in d.wait_stopped(cut=0)
-
-
-def test_a_stop_lets_a_conversation_go_on_but_begins_none(udp):
-    udp.serve()
-    d = udp.start(udp.rule(timeouts={"drain_ms": HOUR}))
-    (client, seen), late = settled(udp), udp.client()
-    # After a question without an answer, the flow has a second to go on.
-    udp.servers[0].answer = silent
-    client.tell()
-    d.process.signal(signal.SIGTERM)
-    wait_until(lambda: client.tell() and "draining:" in d.log, WAIT, "the daemon drains")
-    refused = late.send()
-
-    def is_refused():
-        assert client.tell().peer == seen.peer
-        return d.metric("l4lb_udp_dropped_total", reason="stopping") == 1
-    wait_until(is_refused, WAIT, "the late client is refused")
-    d.wait_stopped(cut=0)
-    assert refused not in [s.data for s in udp.seen]
+# --- start ----------------------------------------------------------------------------------------
 
 
 @sockets_only
@@ -262,26 +217,6 @@ def test_a_second_daemon_does_not_get_the_address(udp, daemon):
     udp.at_end(second.kill)
     assert second.process.wait(60) != 0
     assert "rule u: cannot listen on" in second.log and "Address already in use" in second.log
-
-
-@sockets_only
-def test_a_daemon_that_stops_leaves_shared_listeners_to_the_other(udp, daemon):
-    slow = udp.server(0, answer=silent)
-    udp.server(1)
-
-    def start(back):
-        made = udp.rule(listen=f"0.0.0.0:{LISTEN}", back=(back,), timeouts={"drain_ms": HOUR})
-        return daemon(udp.config(made), options=["--share-listeners"]).start()
-    old, asker = start(0), udp.client()
-    udp.at_end(old.kill)
-    question = asker.tell()
-    udp.daemon = start(1)
-    slow.socket.sendto(b"first", question.peer)
-    assert asker.receive() == b"first"
-    old.process.signal(signal.SIGTERM)
-    wait_until(lambda: "draining:" in old.log, WAIT, "the daemon drains", every=0.002)
-    assert {udp.client().ask().backend for _ in range(16)} == {1}
-    old.wait_stopped(cut=0)
 
 
 ACTIVATE = f"""

@@ -64,9 +64,9 @@ def test_2_a_removed_rule_sends_nothing_and_its_stream_resumes_when_it_is_back(u
     client.ask()
     udp.check_path(client)
     udp.reload(other)
-    count, closed = len(old.seen), counter(udp.net, LB, "NoPorts")
-    client.send()
-    wait_until(lambda: counter(udp.net, LB, "NoPorts") > closed, WAIT, "the port is closed")
+    assert udp.line_of(client)["reason"] == "drained"
+    count = len(old.seen)
+    udp.check_closed(client)
     udp.reload(udp.rule(back=(1,), family=family), other)
     assert client.ask().backend == new.number
     udp.check_path(client)

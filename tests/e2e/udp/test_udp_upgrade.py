@@ -205,7 +205,6 @@ def test_the_next_daemon_cuts_the_flows_of_a_drained_backend(udp, replace):
     assert client.ask().backend == 1
 
 
-@pytest.mark.alone  # a stop ends a flow whose client pauses for 200 ms
 def test_a_new_daemon_takes_the_flows_of_one_that_stops(udp):
     udp.serve()
     d = udp.start(udp.rule(timeouts={"drain_ms": 600_000}))
@@ -217,6 +216,7 @@ def test_a_new_daemon_takes_the_flows_of_one_that_stops(udp):
         upgrade(udp)
     assert places(clients) == before
     udp.client().ask()
+    udp.reload(udp.rule())  # for a short stop
 
 
 # --- the new daemon has another configuration ----------------------------------------------------

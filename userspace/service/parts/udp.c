@@ -2,6 +2,7 @@
 /* See udp.h. */
 #include "service/parts/udp.h"
 
+#include <poll.h>
 #include <string.h>
 
 #include "base/log.h"
@@ -15,6 +16,8 @@
 #include "udp/table/store.h"
 #include "udp/udp.h"
 #include "worker.h"
+
+#define FINISH_STEP_MS 5
 
 static bool udp_is_wanted(const struct lb_config *config)
 {
@@ -176,8 +179,28 @@ static int udp_part_start(struct lb_service *s)
 	return udp_follow_routes(s);
 }
 
+static void udp_finish_in_worker(struct lb_worker *w, uint32_t index, void *finished)
+{
+	*(bool *)finished = lb_udp_finish(lb_worker_env(w)->udp);
+}
+
+/* Waits for the answers to the last questions of a drain, unless that was cut short. */
+static void udp_finish(struct lb_service *s)
+{
+	bool finished = !s->draining || !lb_service_udp(s) || s->udp_finished ||
+			lb_service_awaited_flows(s);
+
+	s->udp_finished = true;
+	while (!finished) {
+		lb_workers_do(&s->workers[lb_service_udp_worker(s)], 1, udp_finish_in_worker,
+			      &finished);
+		(void)poll(NULL, 0, finished ? 0 : FINISH_STEP_MS);
+	}
+}
+
 static void udp_part_halt(struct lb_service *s)
 {
+	udp_finish(s);
 	lb_service_observe_udp(s, false);
 }
 

@@ -213,7 +213,9 @@ static bool offload_is_read(struct lb_udp_entry *e, unsigned int leg, struct off
 {
 	struct pollfd p = {.fd = e->port->socket.fd, .events = POLLIN};
 
-	if (leg == LB_LEG_CLIENT) {
+	if (leg == LB_LEG_CLIENT && e->socket) {
+		p.fd = lb_udp_flow_socket_of(e)->socket.fd;
+	} else if (leg == LB_LEG_CLIENT) {
 		const struct lb_addr own = lb_udp_key_own(&lb_udp_flow_of(e)->side[leg].key);
 		const struct lb_udp_listener *l = lb_udp_listener_at(e->udp, &own);
 
