@@ -20,6 +20,8 @@
 
 #define MESSAGE_BYTES 512
 
+static bool passed_on;
+
 /* Makes a socket address of a path, or of an abstract name that begins with '@'. 0 or -EINVAL. */
 static int notify_address_of(const char *name, struct sockaddr_un *addr, socklen_t *len)
 {
@@ -55,16 +57,35 @@ static int notify_send_to(const char *name, const struct msghdr *message)
 	return 0;
 }
 
-int lb_notify(const char *fmt, ...)
+/* Returns the name of the manager's socket; NULL: no manager listens to this process. */
+static const char *notify_socket(void)
 {
 	const char *name = getenv("NOTIFY_SOCKET");
+
+	return name && *name && !__atomic_load_n(&passed_on, __ATOMIC_RELAXED) ? name : NULL;
+}
+
+bool lb_notify_is_heard(void)
+{
+	return notify_socket();
+}
+
+void lb_notify_pass_on(pid_t successor)
+{
+	(void)lb_notify("MAINPID=%d", successor);
+	__atomic_store_n(&passed_on, true, __ATOMIC_RELAXED);
+}
+
+int lb_notify(const char *fmt, ...)
+{
+	const char *name = notify_socket();
 	char text[MESSAGE_BYTES];
 	struct iovec part = {.iov_base = text};
 	struct msghdr message = {.msg_iov = &part, .msg_iovlen = 1};
 	va_list args;
 	int len;
 
-	if (!name || !*name)
+	if (!name)
 		return 0;
 	va_start(args, fmt);
 	len = vsnprintf(text, sizeof(text), fmt, args);
@@ -77,7 +98,7 @@ int lb_notify(const char *fmt, ...)
 
 int lb_notify_fds(const char *text, const int *fds, size_t count)
 {
-	const char *name = getenv("NOTIFY_SOCKET");
+	const char *name = notify_socket();
 	char part_text[MESSAGE_BYTES];
 	struct iovec part = {.iov_base = part_text, .iov_len = strlen(text)};
 	union {
@@ -89,7 +110,7 @@ int lb_notify_fds(const char *text, const int *fds, size_t count)
 				 .msg_control = control.bytes,
 				 .msg_controllen = CMSG_SPACE(count * sizeof(int))};
 
-	if (!name || !*name)
+	if (!name)
 		return -ENOTCONN;
 	if (part.iov_len > sizeof(part_text) || !count || count > LB_NOTIFY_FDS_MAX)
 		return -EINVAL;

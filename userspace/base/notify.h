@@ -7,8 +7,10 @@
 #ifndef LB_BASE_NOTIFY_H
 #define LB_BASE_NOTIFY_H
 
+#include <stdbool.h>
 #include <stddef.h>
 #include <stdint.h>
+#include <sys/types.h>
 
 /*
  * Sends assignments, for example "READY=1\nSTATUS=text". Waits a second at most when the manager
@@ -22,6 +24,11 @@ int lb_notify(const char *fmt, ...) __attribute__((format(printf, 1, 2)));
  */
 int lb_notify_fds(const char *text, const int *fds, size_t count);
 #define LB_NOTIFY_FDS_MAX 64u
+
+/* Whether a service manager has this process as its main process. Any thread. */
+bool lb_notify_is_heard(void);
+/* Makes <successor> the main process. Nothing is sent afterwards: the manager would refuse it. */
+void lb_notify_pass_on(pid_t successor);
 
 /* Interval, in microseconds, in which the manager expects WATCHDOG=1; 0: it expects none. */
 uint64_t lb_notify_watchdog_us(void);

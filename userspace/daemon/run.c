@@ -198,8 +198,6 @@ static bool run_stop(struct lb_run *r)
 	lb_workers_sync(r->service->workers, r->service->workers_count);
 	before = lb_stop_count_ends(r->service);
 	r->told = !lb_takeover_offer_successor(r->offer);
-	if (!r->told)
-		(void)lb_notify("MAINPID=%d", lb_takeover_offer_successor(r->offer));
 	/*
 	 * If another daemon is taking over just now, it was offered listeners that the drain
 	 * closes.

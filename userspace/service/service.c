@@ -371,7 +371,12 @@ void lb_service_set_takeover_failure(struct lb_service *s, const char *why)
 	__atomic_fetch_add(&s->failures, 1, __ATOMIC_RELEASE);
 }
 
-const char *lb_service_takeover_failure(const struct lb_service *s)
+uint32_t lb_service_takeover_failures(const struct lb_service *s)
 {
-	return __atomic_load_n(&s->failures, __ATOMIC_ACQUIRE) ? s->failure : "";
+	return __atomic_load_n(&s->failures, __ATOMIC_ACQUIRE);
+}
+
+const char *lb_service_takeover_failure(const struct lb_service *s, uint32_t since)
+{
+	return lb_service_takeover_failures(s) > since ? s->failure : "";
 }

@@ -164,7 +164,9 @@ pid_t lb_service_successor(const struct lb_service *s);
 bool lb_service_claim_commit(struct lb_service *s);
 void lb_service_unclaim_commit(struct lb_service *s);
 /* Why the last takeover has failed; "": none has. The string lives as long as the service. */
-const char *lb_service_takeover_failure(const struct lb_service *s);
+const char *lb_service_takeover_failure(const struct lb_service *s, uint32_t since);
+/* Counts the takeovers that have failed. With this as <since>, only later ones have a reason. */
+uint32_t lb_service_takeover_failures(const struct lb_service *s);
 void lb_service_set_takeover_failure(struct lb_service *s, const char *why);
 
 /* The daemon that this one has taken over from, while its last flows end. */

@@ -23,6 +23,7 @@
 #include "base/cleanup.h"
 #include "base/clock.h"
 #include "base/log.h"
+#include "base/notify.h"
 #include "failover/backends.h"
 #include "service/instance.h"
 #include "service/internal.h"
@@ -391,6 +392,8 @@ static void offer_on_taken(struct lb_takeover_offer *o)
 		offer_give_up_for(o, err);
 		return;
 	}
+	/* Before `lbctl upgrade` gets its answer, which a `systemctl stop` may follow at once. */
+	lb_notify_pass_on(o->them.pid);
 	lb_release_finish(o->service, o->them.pid, &taken, o->keeps, o->keeps_count);
 	o->socket.shared = taken.has[LB_TAKEOVER_SOCKET];
 	lb_admin_socket_close(&o->socket);
