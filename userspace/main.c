@@ -268,7 +268,7 @@ static int main_find_before(struct lb_run *r, const struct options *o, struct lb
 	 * If this takeover fails, the start goes on without it. lb_instance_lock() then fails while
 	 * the other daemon runs.
 	 */
-	if (lb_instance_is_draining(o->instance))
+	if (lb_instance_state(o->instance) == LB_INSTANCE_DRAINS)
 		(void)lb_takeover_begin(&r->before, o->instance, handed);
 	return 0;
 }

@@ -24,6 +24,7 @@
 #include "daemon/stop.h"
 #include "failover/backends.h"
 #include "service/files.h"
+#include "service/instance.h"
 #include "service/internal.h"
 #include "service/path_watch.h"
 #include "service/reload.h"
@@ -46,10 +47,17 @@
  * an answer.
  */
 #define ANSWERS_MS 2000
+/* How much longer than its own drain a stop waits for former daemons. */
+#define FORMER_MS 5000
 /* Interval at which the metrics address is tried while another daemon has it. */
 #define EXPORTER_MS 100
 /* Interval at which a drain reports to the service manager and to the next daemon. */
 #define TELL_MS 1000
+
+static bool run_is_stop(int sig)
+{
+	return sig == SIGTERM || sig == SIGINT;
+}
 
 static void run_notify_ready(struct lb_service *service)
 {
@@ -71,13 +79,12 @@ static void run_notify_stopping(uint64_t ms, const char *what, uint64_t flows)
 			LB_COUNTED(flows, "flow"));
 }
 
-static void run_notify_draining(struct lb_run *r, uint64_t elapsed_ms, uint64_t *due_ms)
+static void run_notify_draining(struct lb_run *r, uint64_t *due_ms)
 {
-	if (elapsed_ms < *due_ms)
+	if (lb_clock_ms() < *due_ms)
 		return;
-	*due_ms = elapsed_ms + TELL_MS;
-	lb_takeover_offer_tell(r->offer, elapsed_ms);
-	/* After a takeover the service manager watches the next daemon, not this one. */
+	*due_ms = lb_clock_ms() + TELL_MS;
+	lb_takeover_offer_tell(r->offer, lb_stop_deadline(r->service));
 	if (r->told)
 		run_notify_stopping(0, "draining", lb_service_flows(r->service));
 }
@@ -129,7 +136,7 @@ static void run_poll_before(struct lb_run *r)
 	 * The previous daemon has sent MAINPID, so the service manager now accepts messages from
 	 * this one.
 	 */
-	if (!lb_takeover_offer_successor(r->offer))
+	if (lb_service_is_ready(r->service))
 		run_notify_ready(r->service);
 }
 
@@ -147,43 +154,68 @@ static bool run_poll_offer(struct lb_run *r)
 	return lb_takeover_offer_timeout(r->offer) >= 0;
 }
 
-static void run_drain(struct lb_run *r)
+/* After a takeover: whether the daemon that serves now has been told to stop. */
+static bool run_successor_stops(const struct lb_run *r)
+{
+	enum lb_instance_state state = lb_instance_state(r->instance);
+
+	return state == LB_INSTANCE_DRAINS || state == LB_INSTANCE_STOPPED;
+}
+
+/* Whether a daemon that has no flows left must not end yet. */
+static bool run_is_needed(const struct lb_run *r)
+{
+	const struct lb_service *s = r->service;
+
+	/* `lbctl upgrade` may still wait for its answer. */
+	if (s->left_ms)
+		return s->admin && lb_admin_is_answering(s->admin) &&
+		       lb_clock_ms() - s->left_ms <= ANSWERS_MS;
+	/* The service manager takes the end of its main process for that of the whole service. */
+	return lb_notify_is_heard() && lb_instance_has_former(s->instance) &&
+	       lb_clock_ms() < lb_stop_deadline(s) + FORMER_MS;
+}
+
+/* Waits for the next step of a drain. Returns false when a signal ends the drain. */
+static bool run_pause(struct lb_run *r)
 {
 	const struct timespec step = {.tv_nsec = DRAIN_STEP_MS * 1000000L};
-	uint64_t begin = lb_clock_ms(), tell_ms = 0;
+	int sig = sigtimedwait(&r->signals, NULL, &step);
+
+	if (sig == SIGUSR1)
+		run_reopen_log(r->service);
+	if (!run_is_stop(sig))
+		return true;
+	if (r->told) {
+		lb_info("second signal: cutting %s", LB_COUNTED(lb_service_flows(r->service), "flow"));
+		return false;
+	}
+	r->told = sig;
+	lb_stop_drain(r->service);
+	return true;
+}
+
+static void run_drain(struct lb_run *r)
+{
 	struct lb_service *service = r->service;
+	uint64_t tell_ms = 0;
+	bool wanted, moving;
 
 	if (r->told)
 		lb_stop_drain(service);
 	lb_info("draining: %s", LB_COUNTED(lb_service_flows(service), "flow"));
-	for (;;) {
-		bool wanted, moving;
-		int sig;
-
-		run_notify_draining(r, lb_clock_ms() - begin, &tell_ms);
+	do {
+		if (!service->stop_ms && run_successor_stops(r))
+			lb_stop_drain(service);
+		run_notify_draining(r, &tell_ms);
 		if (r->before)
 			run_poll_before(r);
 		wanted = run_poll_offer(r);
+		/* The time limits are for flows that cannot move. */
 		moving = lb_takeover_offer_move(r->offer);
 		(void)lb_watchdog_look(&r->watchdog, service, lb_clock_ms());
 		(void)lb_log_flush();
-		sig = sigtimedwait(&r->signals, NULL, &step);
-
-		if (sig == SIGTERM || sig == SIGINT) {
-			lb_info("second signal: cutting %s",
-				LB_COUNTED(lb_service_flows(service), "flow"));
-			return;
-		}
-		if (sig == SIGUSR1)
-			run_reopen_log(service);
-		/* `drain_ms` is the time limit of flows that cannot move. */
-		if (moving || lb_stop_drain_step(service, lb_clock_ms() - begin) || wanted)
-			continue;
-		/* `lbctl upgrade` may still wait for its answer. */
-		if (!lb_takeover_offer_successor(r->offer) || !service->admin ||
-		    !lb_admin_is_answering(service->admin) || lb_clock_ms() - begin > ANSWERS_MS)
-			return;
-	}
+	} while (run_pause(r) && (moving || lb_stop_drain_step(service) || wanted || run_is_needed(r)));
 }
 
 /* Drains the service and frees it. Returns true when no flow was cut. */
@@ -197,17 +229,16 @@ static bool run_stop(struct lb_run *r)
 	/* A flow that a worker is cutting just now does not belong to this stop. */
 	lb_workers_sync(r->service->workers, r->service->workers_count);
 	before = lb_stop_count_ends(r->service);
-	r->told = !lb_takeover_offer_successor(r->offer);
 	/*
 	 * If another daemon is taking over just now, it was offered listeners that the drain
 	 * closes.
 	 */
 	lb_takeover_offer_cancel(r->offer, "this one is told to stop");
-	if (r->told && lb_restart_is_coming())
+	if (!r->service->left_ms && lb_restart_is_coming())
 		lb_restart_keep_listeners(r->service);
 	run_drain(r);
 	/* The next daemon gets the final counters. */
-	lb_takeover_offer_tell(r->offer, UINT64_MAX);
+	lb_takeover_offer_tell(r->offer, 0);
 	lb_takeover_offer_close(&r->offer);
 	lb_stop_halt(r->service);
 	after = lb_stop_count_ends(r->service);
@@ -290,10 +321,11 @@ static void run_look_at_file(struct lb_run *r)
  * Called at each signal to stop. The first one announces the end, so that load balancers in front
  * learn of it before the first client is refused. Returns true when the drain is to begin at once.
  */
-static bool run_end_soon(struct lb_run *r)
+static bool run_end_soon(struct lb_run *r, int sig)
 {
 	uint64_t delay_ms = lb_stop_announce(r->service);
 
+	r->told = sig;
 	if (r->end_ms || !delay_ms)
 		return true;
 	r->end_ms = lb_clock_ms() + delay_ms;
@@ -323,7 +355,7 @@ static void run_serve(struct lb_run *r)
 		lb_takeover_offer_poll(r->offer, fds + 2);
 		(void)poll(fds, LB_ARRAY_SIZE(fds), run_timeout(r, ms));
 		sig = run_next_signal(r);
-		if ((sig == SIGTERM || sig == SIGINT) && run_end_soon(r))
+		if (run_is_stop(sig) && run_end_soon(r, sig))
 			return;
 		if (r->end_ms && lb_clock_ms() >= r->end_ms)
 			return;

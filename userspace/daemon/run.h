@@ -37,7 +37,7 @@ struct lb_run {
 	uint64_t look_ms;            /* when to look at the files that the configuration names */
 	uint64_t end_ms; /* when the drain begins; 0: no signal has stopped the daemon */
 	bool ticking;    /* removed rules still have flows: the main thread looks again soon */
-	bool told;       /* the daemon drains because of a signal, not for a successor */
+	int told; /* the signal that has told the daemon to stop; 0: none has */
 	struct lb_takeover_offer *offer;
 	struct lb_path_watch *paths;
 	struct lb_watchdog watchdog;

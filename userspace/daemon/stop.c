@@ -5,12 +5,14 @@
 #include <inttypes.h>
 #include <stdio.h>
 #include <stdlib.h>
+#include <sys/param.h>
 
 #include "account/access_log.h"
 #include "admin/admin.h"
 #include "admin/exporter.h"
 #include "backend/source/ports.h"
 #include "base/cleanup.h"
+#include "base/clock.h"
 #include "base/plural.h"
 #include "failover/backends.h"
 #include "failover/drain.h"
@@ -35,14 +37,14 @@ uint64_t lb_stop_announce(struct lb_service *s)
 	return s->config->shutdown_delay_ms;
 }
 
-void lb_stop_drain(struct lb_service *s)
+static void stop_accepting(struct lb_service *s)
 {
 	__atomic_store_n(&s->draining, true, __ATOMIC_RELAXED);
 	/*
 	 * This comes before the listeners close: a new daemon that finds them closed can read the
 	 * reason.
 	 */
-	lb_instance_set_draining(s->instance);
+	lb_instance_set_state(s->instance, LB_INSTANCE_DRAINS);
 	for (uint32_t i = 0; i < s->workers_count; i++)
 		lb_worker_drain(s->workers[i]);
 	/*
@@ -51,15 +53,43 @@ void lb_stop_drain(struct lb_service *s)
 	 */
 	lb_workers_sync(s->workers, s->workers_count);
 	lb_nat_service_close_path(s->nat_service);
+}
+
+void lb_stop_drain(struct lb_service *s)
+{
+	if (s->stop_ms)
+		return;
+	s->stop_ms = lb_clock_ms();
+	if (!s->left_ms)
+		stop_accepting(s);
 	lb_drains_all(lb_backends_drains(s->backends));
 }
 
-uint64_t lb_stop_drain_step(struct lb_service *s, uint64_t elapsed_ms)
+/* Returns when the flows of a rule with the timeouts <t> are cut. */
+static uint64_t stop_deadline(const struct lb_service *s, const struct lb_timeouts_config *t)
+{
+	uint64_t upgrade_ms = t->upgrade_drain_ms ?: t->drain_ms;
+
+	return MIN(s->stop_ms ? s->stop_ms + t->drain_ms : UINT64_MAX,
+		   s->left_ms ? s->left_ms + upgrade_ms : UINT64_MAX);
+}
+
+uint64_t lb_stop_deadline(const struct lb_service *s)
+{
+	uint64_t last = 0;
+
+	for (size_t r = 0; r < s->rules_count; r++)
+		if (s->rules[r].config)
+			last = MAX(last, stop_deadline(s, &s->rules[r].config->timeouts));
+	return last;
+}
+
+uint64_t lb_stop_drain_step(struct lb_service *s)
 {
 	/* While another daemon may be about to take over the grafts, they cannot be cut. */
-	for (size_t r = 0; r < s->rules_count && (s->left || !s->released); r++) {
+	for (size_t r = 0; r < s->rules_count && (s->left_ms || !s->released); r++) {
 		if (!s->rules[r].config || s->states[r].cut ||
-		    elapsed_ms < s->rules[r].config->timeouts.drain_ms)
+		    lb_clock_ms() < stop_deadline(s, &s->rules[r].config->timeouts))
 			continue;
 		s->states[r].cut =
 			lb_drains_end_rule(lb_backends_drains(s->backends), &s->rules[r]);

@@ -22,14 +22,16 @@ struct lb_service;
 uint64_t lb_stop_announce(struct lb_service *s);
 /*
  * Stops accepting. Flows go on, but idle ones are closed (failover/drain.h). A daemon that is
- * started as this instance may take over.
+ * started as this instance may take over. A second call does nothing.
  */
 void lb_stop_drain(struct lb_service *s);
 /*
- * To be called repeatedly while the service drains, which began <elapsed_ms> ago: cuts the flows of
- * rules whose timeouts.drain_ms is over. Returns the number of flows that are left.
+ * To be called repeatedly after lb_stop_drain() or a takeover: cuts the flows of rules whose time
+ * is over. Returns the number of flows that are left.
  */
-uint64_t lb_stop_drain_step(struct lb_service *s, uint64_t elapsed_ms);
+uint64_t lb_stop_drain_step(struct lb_service *s);
+/* Returns when the last flow of a service that drains is cut, by lb_clock_ms(). */
+uint64_t lb_stop_deadline(const struct lb_service *s);
 /* Cuts the flows that are left, and ends the threads of workers and watchers. */
 void lb_stop_halt(struct lb_service *s);
 /* Halts the service if that is still to be done, and frees it. NULL inside is fine. */

@@ -38,8 +38,12 @@ bool lb_instance_name_is_valid(const char *name)
 	return len > 0 && len <= NAME_MAX_CHARS;
 }
 
-/* The content of the lock file while the daemon drains; before that it is empty. */
-static const char drains[] = "drains\n";
+/* The content of the lock file. It is empty while the daemon serves. */
+#define WORD_BYTES 7
+static const char *const words[] = {
+	[LB_INSTANCE_DRAINS] = "drains\n",
+	[LB_INSTANCE_STANDS_IN] = "awaits\n",
+};
 
 /*
  * Locks the file "lock" in <dir>. Tries again if the locked file has lost its name meanwhile: the
@@ -134,7 +138,7 @@ static int instance_lock_soon(struct lb_instance *instance, const char *name)
 		 * Read this before trying the lock: a daemon that does not drain any more may have
 		 * ended.
 		 */
-		is_ending = lb_instance_is_draining(name);
+		is_ending = lb_instance_state(name) == LB_INSTANCE_DRAINS;
 		fd = instance_lock_file(instance->dir);
 		if (fd == -EBUSY && is_ending)
 			nanosleep(&step, NULL);
@@ -208,28 +212,44 @@ int lb_instance_adopt(struct lb_instance **ret, const char *name, int fd)
 	return 0;
 }
 
-void lb_instance_set_draining(struct lb_instance *instance)
+void lb_instance_set_state(struct lb_instance *instance, enum lb_instance_state state)
 {
 	/* If this cannot be written, the next daemon waits for this one. */
-	if (instance && pwrite(instance->fd, drains, sizeof(drains) - 1, 0) < 0)
+	if (instance && pwrite(instance->fd, words[state], WORD_BYTES, 0) < 0)
 		lb_debug("%s/lock: %s", instance->path, strerror(errno));
 }
 
-bool lb_instance_is_draining(const char *name)
+enum lb_instance_state lb_instance_state(const char *name)
 {
 	LB_AUTO_CLOSE int fd = -1;
-	char path[64], said[sizeof(drains)];
+	char path[64], said[WORD_BYTES + 1] = "";
 
-	if (!lb_instance_path(name, "lock", path, sizeof(path)))
-		return false;
+	(void)lb_instance_path(name, "lock", path, sizeof(path));
 	fd = open(path, O_RDONLY | O_NOFOLLOW | O_CLOEXEC);
-	if (fd < 0 || pread(fd, said, sizeof(said), 0) != sizeof(drains) - 1 ||
-	    memcmp(said, drains, sizeof(drains) - 1) != 0)
-		return false;
-	/*
-	 * A daemon that was killed leaves this text behind: it counts only while the lock is held.
-	 */
-	return flock(fd, LOCK_SH | LOCK_NB) && errno == EWOULDBLOCK;
+	if (fd < 0)
+		return errno == ENOENT ? LB_INSTANCE_STOPPED : LB_INSTANCE_SERVES;
+	/* A daemon that was killed leaves its word behind: it counts only while the lock is held. */
+	if (pread(fd, said, WORD_BYTES, 0) != WORD_BYTES || !flock(fd, LOCK_SH | LOCK_NB))
+		return LB_INSTANCE_SERVES;
+	for (size_t state = 0; state < LB_ARRAY_SIZE(words); state++)
+		if (words[state] && !strcmp(said, words[state]))
+			return (enum lb_instance_state)state;
+	return LB_INSTANCE_SERVES;
+}
+
+/* Former daemons have a read lock on the run directory. */
+void lb_instance_leave(struct lb_instance *instance)
+{
+	(void)fcntl(instance->dir, F_OFD_SETLK, &(struct flock){.l_type = F_RDLCK});
+	instance->shared = true;
+	close(LB_TAKE_FD(instance->fd));
+}
+
+bool lb_instance_has_former(const struct lb_instance *instance)
+{
+	struct flock lock = {.l_type = F_WRLCK};
+
+	return instance && !fcntl(instance->dir, F_OFD_GETLK, &lock) && lock.l_type != F_UNLCK;
 }
 
 void lb_instance_share(struct lb_instance *instance, bool shared)
@@ -263,7 +283,7 @@ void lb_instance_unlock(struct lb_instance **instance)
 	 */
 	if (!(*instance)->shared)
 		(void)unlinkat((*instance)->dir, "lock", 0);
-	close((*instance)->fd);
+	lb_cleanup_close(&(*instance)->fd);
 	close((*instance)->dir);
 	if (!(*instance)->shared)
 		/* This fails while other files are in the directory, which is fine. */

@@ -31,13 +31,26 @@ int lb_instance_lock_for_unload(struct lb_instance **ret, const char *name);
  * logged.
  */
 int lb_instance_adopt(struct lb_instance **ret, const char *name, int fd);
+
+enum lb_instance_state {
+	LB_INSTANCE_SERVES, /* or its daemon was killed, or nothing is known */
+	/* In these two states, the next daemon takes over without --takeover. */
+	LB_INSTANCE_DRAINS,
+	LB_INSTANCE_STANDS_IN, /* see daemon/restart.h */
+	LB_INSTANCE_STOPPED,   /* there is no lock file */
+};
+/* Writes LB_INSTANCE_DRAINS or LB_INSTANCE_STANDS_IN to the lock file. NULL is fine. */
+void lb_instance_set_state(struct lb_instance *instance, enum lb_instance_state state);
+enum lb_instance_state lb_instance_state(const char *name);
+
 /*
- * Says in the lock file that this daemon drains: the next daemon of this instance may take over,
- * and need not wait for the flows here. NULL is fine.
+ * Leaves the lock to the daemon that has taken over. If that one dies, the next need not wait for
+ * the flows here. This daemon counts as a former one until lb_instance_unlock().
  */
-void lb_instance_set_draining(struct lb_instance *instance);
-/* Whether the daemon of instance <name> runs and drains. */
-bool lb_instance_is_draining(const char *name);
+void lb_instance_leave(struct lb_instance *instance);
+/* Whether former daemons still drain. For the daemon that has the lock; NULL is fine. */
+bool lb_instance_has_former(const struct lb_instance *instance);
+
 /* Whether the instance has a run directory that belongs to root. */
 bool lb_instance_is_roots(const char *name);
 /*

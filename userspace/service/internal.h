@@ -124,6 +124,8 @@ struct lb_service {
 	bool up;       /* atomic: the service has come up */
 	bool leaving;  /* atomic: the service will drain soon */
 	bool draining; /* atomic: the service drains */
+	/* When the drain of a stop began, and when the flows were left to the next daemon; or 0. */
+	uint64_t stop_ms, left_ms;
 
 	/* --- the daemon that this one has taken over from --- */
 	/*
@@ -139,7 +141,6 @@ struct lb_service {
 	/* --- the daemon that takes over from this one --- */
 	struct lb_service_self self;
 	bool released;       /* grafts, pins and links are released: lb_parts_release() */
-	bool left;           /* the other daemon serves, and this one drains */
 	pid_t successor;     /* atomic: the process that has taken over; 0: none has */
 	bool commit_claimed; /* atomic: set by lb_service_claim_commit() */
 	/*
@@ -156,7 +157,7 @@ void lb_service_set_limits(struct lb_service *s);
 /* Whether the kernel's flows outlive this daemon: after a takeover, or a start that has failed. */
 static inline bool lb_service_keeps_flows(const struct lb_service *s)
 {
-	return s->left || (!s->up && s->graft_report.adopted);
+	return s->left_ms || (!s->up && s->graft_report.adopted);
 }
 
 #endif

@@ -497,26 +497,16 @@ bool lb_takeover_offer_move(struct lb_takeover_offer *o)
 	return o && o->flows && lb_takeover_flows_step(o->flows, MOVE_MS);
 }
 
-/* Returns in how many ms the last flow is cut, when the drain began <elapsed_ms> ago. */
-static uint64_t offer_count_down(const struct lb_service *s, uint64_t elapsed_ms)
+void lb_takeover_offer_tell(struct lb_takeover_offer *o, uint64_t cut_at_ms)
 {
-	uint64_t most = 0;
-
-	for (size_t r = 0; r < s->rules_count; r++)
-		if (s->rules[r].config && s->rules[r].config->timeouts.drain_ms > most)
-			most = s->rules[r].config->timeouts.drain_ms;
-	return most > elapsed_ms ? most - elapsed_ms : 0;
-}
-
-void lb_takeover_offer_tell(struct lb_takeover_offer *o, uint64_t elapsed_ms)
-{
+	uint64_t now = lb_clock_ms();
 	struct lb_takeover_drains drains;
 	LB_AUTO_CLOSE int state = -1;
 
 	if (!o || o->state != LEFT || o->peer < 0)
 		return;
 	drains.flows = lb_service_flows(o->service);
-	drains.cut_in_ms = offer_count_down(o->service, elapsed_ms);
+	drains.cut_in_ms = cut_at_ms > now ? cut_at_ms - now : 0;
 	(void)lb_takeover_send(o->peer, LB_TAKEOVER_DRAINS, &drains, sizeof(drains), NULL, 0);
 	state = lb_takeover_state_write(o->service, true);
 	if (state >= 0)

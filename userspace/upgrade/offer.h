@@ -45,7 +45,7 @@ bool lb_takeover_offer_move(struct lb_takeover_offer *o);
 /*
  * While this daemon drains: tells the other one how many flows are left, and when the last is cut.
  */
-void lb_takeover_offer_tell(struct lb_takeover_offer *o, uint64_t elapsed_ms);
+void lb_takeover_offer_tell(struct lb_takeover_offer *o, uint64_t cut_at_ms);
 /* Returns the process that has taken over; 0: none has. */
 pid_t lb_takeover_offer_successor(const struct lb_takeover_offer *o);
 

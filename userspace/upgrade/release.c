@@ -6,6 +6,7 @@
 
 #include "admin/admin.h"
 #include "admin/exporter.h"
+#include "base/clock.h"
 #include "service/cluster.h"
 #include "service/instance.h"
 #include "service/internal.h"
@@ -49,7 +50,7 @@ void lb_release_finish(struct lb_service *s, pid_t successor, const struct lb_ta
 {
 	struct leaving l = {keeps, keeps_count};
 
-	s->left = true;
+	s->left_ms = lb_clock_ms();
 	__atomic_store_n(&s->successor, successor, __ATOMIC_RELEASE);
 	__atomic_store_n(&s->draining, true, __ATOMIC_RELAXED);
 	/* Do this first, so that new clients of the admin socket reach the other daemon. */
@@ -62,8 +63,6 @@ void lb_release_finish(struct lb_service *s, pid_t successor, const struct lb_ta
 	if (s->exporter)
 		lb_exporter_leave(s->exporter);
 	lb_takeover_udp_leave(s, taken->has[LB_TAKEOVER_UDP_FLOWS]);
-	lb_instance_share(s->instance, true);
-	/* If the successor dies, the daemon after it need not wait for the flows here. */
-	lb_instance_unlock(&s->instance);
+	lb_instance_leave(s->instance);
 	lb_parts_leave(s);
 }

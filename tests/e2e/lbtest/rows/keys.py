@@ -263,7 +263,7 @@ def half_closed_ms(s):
     s.ends(client, "closed", "half_closed")
 
 
-@row(timeouts={"drain_ms": SOON}, backends=[A])
+@row(timeouts={"drain_ms": SOON, "upgrade_drain_ms": "1h"}, backends=[A])
 def drain_ms(s):
     client = warm_one(s)
     s.reload(backends=[{"addr": A, "drain": True}, B])
