@@ -23,6 +23,7 @@
 #include "base/version.h"
 #include "config/config.h"
 #include "config/notices.h"
+#include "daemon/exec_stop.h"
 #include "daemon/nat_selftest.h"
 #include "daemon/run.h"
 #include "daemon/start.h"
@@ -55,6 +56,7 @@ enum action {
 	ACTION_PRINT_CONFIG,
 	ACTION_SELFTEST,
 	ACTION_UNLOAD,
+	ACTION_EXEC_STOP,
 	ACTION_VERSION,
 	ACTION_HELP,
 };
@@ -64,6 +66,7 @@ struct options {
 	const char *config;
 	const char *instance;
 	bool takeover;
+	bool stand_in;
 	bool share;
 	char *const *argv;
 };
@@ -89,6 +92,9 @@ static void main_print_help(FILE *out)
 	      "      --unload          remove the BPF programs, filters and pins that a daemon "
 	      "has\n"
 	      "                        left in the kernel; its open connections break\n"
+	      "      --exec-stop       for ExecStop= of a systemd unit: stop the daemon\n"
+	      "      --stand-in        take over until the next start; --exec-stop uses this\n"
+	      "                        at a restart\n"
 	      "      --version         print the version\n"
 	      "  -h, --help            print this help\n"
 	      "\n"
@@ -117,6 +123,8 @@ static int main_parse_options(int argc, char **argv, struct options *o)
 		{"print-config", no_argument, NULL, 'p'},
 		{"selftest", no_argument, NULL, 's'},
 		{"unload", no_argument, NULL, 'u'},
+		{"exec-stop", no_argument, NULL, 'e'},
+		{"stand-in", no_argument, NULL, 'n'},
 		{"version", no_argument, NULL, 'v'},
 		{"help", no_argument, NULL, 'h'},
 		{NULL, 0, NULL, 0},
@@ -148,6 +156,12 @@ static int main_parse_options(int argc, char **argv, struct options *o)
 			break;
 		case 'u':
 			o->action = ACTION_UNLOAD;
+			break;
+		case 'e':
+			o->action = ACTION_EXEC_STOP;
+			break;
+		case 'n':
+			o->takeover = o->stand_in = true;
 			break;
 		case 'v':
 			o->action = ACTION_VERSION;
@@ -257,19 +271,21 @@ static void main_log_failure(int err)
 /*
  * Connects to the daemon that runs as this instance, if this process is to take over from it. With
  * --takeover it is an error when no daemon runs. Without the option, this process takes over only
- * from a daemon that drains, and so need not wait for the flows there. Returns 0, or -errno after a
- * message.
+ * from a daemon that drains or stands in. Returns 0, or -errno after a message.
  */
 static int main_find_before(struct lb_run *r, const struct options *o, struct lb_listen_fds *handed)
 {
+	enum lb_instance_state state = lb_instance_state(o->instance);
+
+	r->stands_in = o->stand_in;
 	if (o->takeover)
-		return lb_takeover_begin(&r->before, o->instance, handed);
+		return lb_takeover_begin(&r->before, o->instance, o->stand_in, handed);
 	/*
 	 * If this takeover fails, the start goes on without it. lb_instance_lock() then fails while
 	 * the other daemon runs.
 	 */
-	if (lb_instance_state(o->instance) == LB_INSTANCE_DRAINS)
-		(void)lb_takeover_begin(&r->before, o->instance, handed);
+	if (state == LB_INSTANCE_DRAINS || state == LB_INSTANCE_STANDS_IN)
+		(void)lb_takeover_begin(&r->before, o->instance, false, handed);
 	return 0;
 }
 
@@ -455,6 +471,8 @@ static enum exit_code main_act(const struct options *o)
 		return EXIT_FINE;
 	case ACTION_UNLOAD:
 		return main_unload(o);
+	case ACTION_EXEC_STOP:
+		return lb_exec_stop() ? EXIT_SYSTEM : EXIT_FINE;
 	case ACTION_SELFTEST:
 		return lb_report_selftest(lb_xdp_selftest, lb_nat_selftest);
 	default:

@@ -11,6 +11,7 @@
 #include <stdlib.h>
 #include <string.h>
 #include <sys/socket.h>
+#include <sys/stat.h>
 #include <unistd.h>
 
 #include "base/array.h"
@@ -25,12 +26,14 @@ struct entry {
 	int fd;              /* -1: lb_listen_fds_get() has returned it */
 	int protocol;        /* IPPROTO_TCP or IPPROTO_UDP; 0: it is no listener */
 	struct lb_addr addr; /* where it listens */
+	ino_t socket;        /* its inode; 0: it is no socket */
 	char name[NAME_BYTES];
 };
 
 struct lb_listen_fds {
 	struct entry *entries;
 	size_t count;
+	size_t inherited; /* so many of the first entries are from systemd */
 };
 
 static bool any_stored;
@@ -70,14 +73,28 @@ static int fds_listens_at(int fd, struct lb_addr *addr)
 	return 0;
 }
 
+static ino_t fds_socket_of(int fd)
+{
+	struct stat st;
+
+	return !fstat(fd, &st) && S_ISSOCK(st.st_mode) ? st.st_ino : 0;
+}
+
 int lb_listen_fds_add(struct lb_listen_fds *l, int fd, const char *name)
 {
+	ino_t socket = fds_socket_of(fd);
 	struct entry *e;
 
+	/* At a restart, a socket unit's listener comes from systemd and from the previous daemon. */
+	for (size_t i = 0; socket && i < l->inherited; i++)
+		if (l->entries[i].socket == socket) {
+			close(fd);
+			return 0;
+		}
 	if (LB_ARRAY_GROW(l->entries, l->count))
 		return -ENOMEM;
 	e = &l->entries[l->count++];
-	*e = (struct entry){.fd = fd};
+	*e = (struct entry){.fd = fd, .socket = socket};
 	(void)snprintf(e->name, sizeof(e->name), "%s", name);
 	e->protocol = fds_listens_at(fd, &e->addr);
 	return 0;
@@ -114,6 +131,7 @@ int lb_listen_fds_inherit(struct lb_listen_fds *l)
 			continue;
 		err = lb_listen_fds_add(l, FIRST_FD + i, name && *name ? name : "unknown");
 	}
+	l->inherited = l->count;
 	unsetenv("LISTEN_PID");
 	unsetenv("LISTEN_FDS");
 	unsetenv("LISTEN_FDNAMES");

@@ -240,8 +240,8 @@ struct lb_timeouts_config {
 	uint64_t drain_ms;
 	bool has_drain_ms; /* lb.yaml has drain_ms: it is then also the deadline of `drain: true` */
 	uint64_t upgrade_drain_ms; /* 0: drain_ms */
-	uint64_t keepalive_ms;    /* 0: off */
-	uint64_t user_timeout_ms; /* 0: the kernel's default */
+	uint64_t keepalive_ms;     /* 0: off */
+	uint64_t user_timeout_ms;  /* 0: the kernel's default */
 };
 
 /* TCP gives a peer up after this many unanswered probes, sent a third of the idle time apart. */

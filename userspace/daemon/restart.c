@@ -5,6 +5,7 @@
  */
 #include "daemon/restart.h"
 
+#include <limits.h>
 #include <stdio.h>
 #include <stdlib.h>
 #include <string.h>
@@ -24,17 +25,23 @@ struct keeping {
 	int err;
 };
 
-bool lb_restart_is_coming(void)
+static bool restart_find_sign(char path[PATH_MAX])
 {
 	const char *folders = getenv("RUNTIME_DIRECTORY");
-	char path[256];
 	int len;
 
 	if (!folders)
 		return false;
 	/* systemd may name several folders, with colons in between. The first one is ours. */
-	len = snprintf(path, sizeof(path), "%.*s/restart", (int)strcspn(folders, ":"), folders);
-	return len > 0 && (size_t)len < sizeof(path) && !rmdir(path);
+	len = snprintf(path, PATH_MAX, "%.*s/restart", (int)strcspn(folders, ":"), folders);
+	return len > 0 && len < PATH_MAX && !access(path, F_OK);
+}
+
+bool lb_restart_is_coming(void)
+{
+	char path[PATH_MAX];
+
+	return restart_find_sign(path);
 }
 
 static void restart_send(struct keeping *k)
@@ -83,8 +90,10 @@ void lb_restart_keep_listeners(struct lb_service *s)
 
 void lb_restart_end(void)
 {
-	/* A daemon that was killed during the restart has left the sign for it. */
-	(void)lb_restart_is_coming();
+	char path[PATH_MAX];
+
+	if (restart_find_sign(path))
+		(void)rmdir(path);
 	if (lb_listen_fds_were_stored())
 		(void)lb_notify("FDSTOREREMOVE=1\nFDNAME=" LB_LISTEN_FDS_STORED);
 }

@@ -1,8 +1,14 @@
 /* SPDX-License-Identifier: MIT */
 /*
- * Keeps the listening sockets open while systemd restarts the daemon, so that clients wait instead
- * of being refused. systemd stores the sockets from the beginning of the drain until the next
- * daemon has them (FileDescriptorStoreMax= in systemd.service(5)). Main thread.
+ * A restart by systemd, which starts the next daemon only when the old one has ended. A third
+ * daemon, the stand-in, serves in between:
+ *
+ *   old main process --takeover--> stand-in --takeover--> new main process
+ *                      ExecStop=              ExecStart=
+ *
+ * Where no stand-in can take over, the old daemon drains. systemd then stores the listening sockets
+ * (FileDescriptorStoreMax= in systemd.service(5)), so that clients wait instead of being refused.
+ * Main thread.
  */
 #ifndef LB_DAEMON_RESTART_H
 #define LB_DAEMON_RESTART_H
@@ -13,12 +19,12 @@ struct lb_service;
 
 /*
  * Whether this daemon is being stopped for a restart. Only the service manager knows: the unit's
- * ExecStop= makes the folder `restart` in RUNTIME_DIRECTORY, which this function removes.
+ * ExecStop= makes the folder `restart` in RUNTIME_DIRECTORY.
  */
 bool lb_restart_is_coming(void);
 /* Gives all listening sockets of <s> to systemd. Call this before the workers close them. */
 void lb_restart_keep_listeners(struct lb_service *s);
-/* Call this when the daemon serves: it has the stored sockets, and systemd closes its copies. */
+/* Call this when the daemon serves. Removes that folder, and the sockets from systemd's store. */
 void lb_restart_end(void);
 
 #endif

@@ -49,6 +49,8 @@
 #define ANSWERS_MS 2000
 /* How much longer than its own drain a stop waits for former daemons. */
 #define FORMER_MS 5000
+/* How long a stand-in waits for the next daemon. */
+#define STAND_IN_MS 120000
 /* Interval at which the metrics address is tried while another daemon has it. */
 #define EXPORTER_MS 100
 /* Interval at which a drain reports to the service manager and to the next daemon. */
@@ -187,7 +189,8 @@ static bool run_pause(struct lb_run *r)
 	if (!run_is_stop(sig))
 		return true;
 	if (r->told) {
-		lb_info("second signal: cutting %s", LB_COUNTED(lb_service_flows(r->service), "flow"));
+		lb_info("second signal: cutting %s",
+			LB_COUNTED(lb_service_flows(r->service), "flow"));
 		return false;
 	}
 	r->told = sig;
@@ -215,7 +218,8 @@ static void run_drain(struct lb_run *r)
 		moving = lb_takeover_offer_move(r->offer);
 		(void)lb_watchdog_look(&r->watchdog, service, lb_clock_ms());
 		(void)lb_log_flush();
-	} while (run_pause(r) && (moving || lb_stop_drain_step(service) || wanted || run_is_needed(r)));
+	} while (run_pause(r) &&
+		 (moving || lb_stop_drain_step(service) || wanted || run_is_needed(r)));
 }
 
 /* Drains the service and frees it. Returns true when no flow was cut. */
@@ -236,7 +240,9 @@ static bool run_stop(struct lb_run *r)
 	lb_takeover_offer_cancel(r->offer, "this one is told to stop");
 	if (!r->service->left_ms && lb_restart_is_coming())
 		lb_restart_keep_listeners(r->service);
-	run_drain(r);
+	/* Without a run directory, the next daemon could neither take over nor wait for this one. */
+	if (!r->stands_in || lb_instance_state(r->instance) != LB_INSTANCE_STOPPED)
+		run_drain(r);
 	/* The next daemon gets the final counters. */
 	lb_takeover_offer_tell(r->offer, 0);
 	lb_takeover_offer_close(&r->offer);
@@ -266,13 +272,22 @@ static void run_reload(struct lb_run *r)
 	 * before the reload.
 	 */
 	lb_takeover_offer_cancel(r->offer, "the configuration is read again");
-	(void)lb_notify("RELOADING=1\nMONOTONIC_USEC=%llu",
-			(unsigned long long)(lb_clock_ns() / 1000));
 	if (!lb_apply_file(r->service, r->path))
 		run_look_at_named_files(r, true);
 	lb_path_watch_tell(r->paths, r->service);
 	run_notify_ready(r->service);
 	r->ticking = true;
+}
+
+/*
+ * systemd skips ExecStop= while it knows of a reload. So it is not told of those for a changed
+ * file, which a restart often follows.
+ */
+static void run_reload_on_request(struct lb_run *r)
+{
+	(void)lb_notify("RELOADING=1\nMONOTONIC_USEC=%llu",
+			(unsigned long long)(lb_clock_ns() / 1000));
+	run_reload(r);
 }
 
 /* Returns the next pending signal; 0: there is none. */
@@ -300,6 +315,8 @@ static int run_timeout(const struct lb_run *r, int due_ms)
 	ms = run_min_timeout(ms, r->look_ms > now ? (int)(r->look_ms - now) : 0);
 	if (r->end_ms)
 		ms = run_min_timeout(ms, r->end_ms > now ? (int)(r->end_ms - now) : 0);
+	if (r->stands_in)
+		ms = run_min_timeout(ms, TICK_MS);
 	if (r->service->exporter_waits)
 		ms = run_min_timeout(ms, EXPORTER_MS);
 	ms = run_min_timeout(ms, lb_file_watch_timeout(r->watch, now));
@@ -335,6 +352,19 @@ static bool run_end_soon(struct lb_run *r, int sig)
 	return false;
 }
 
+/* Whether a stand-in waits in vain. systemd removes the run directory when it stops the service. */
+static bool run_is_abandoned(struct lb_run *r)
+{
+	if (r->before || lb_takeover_offer_timeout(r->offer) >= 0)
+		r->met_ms = lb_clock_ms();
+	if (lb_clock_ms() - r->met_ms < STAND_IN_MS &&
+	    lb_instance_state(r->instance) != LB_INSTANCE_STOPPED)
+		return false;
+	lb_warn("restart: the next daemon does not come, so the stand-in stops");
+	r->told = SIGTERM;
+	return true;
+}
+
 /* Serves until a signal stops the daemon, or until another daemon has taken over. */
 static void run_serve(struct lb_run *r)
 {
@@ -359,8 +389,10 @@ static void run_serve(struct lb_run *r)
 			return;
 		if (r->end_ms && lb_clock_ms() >= r->end_ms)
 			return;
+		if (r->stands_in && run_is_abandoned(r))
+			return;
 		if (sig == SIGHUP)
-			run_reload(r);
+			run_reload_on_request(r);
 		if (sig == SIGUSR1)
 			run_reopen_log(r->service);
 		run_look_at_file(r);
@@ -411,6 +443,8 @@ bool lb_run_serve(struct lb_run *r)
 	lb_info("ready: %s, %s", LB_COUNTED(r->service->config->rules_count, "rule"),
 		LB_COUNTED(lb_service_workers(r->service), "worker"));
 	lb_watchdog_init(&r->watchdog);
+	if (r->stands_in)
+		lb_instance_set_state(r->service->instance, LB_INSTANCE_STANDS_IN);
 	lb_restart_end();
 	run_notify_ready(r->service);
 	run_serve(r);

@@ -30,6 +30,7 @@ struct lb_run {
 	struct lb_takeover *before;
 	const char *path; /* path of the configuration */
 	const char *instance;
+	bool stands_in;   /* see restart.h */
 	sigset_t signals; /* the signals that the main thread waits for; blocked in all threads */
 	/* Set by lb_run_open() and later: */
 	int signals_fd;
@@ -37,7 +38,8 @@ struct lb_run {
 	uint64_t look_ms;            /* when to look at the files that the configuration names */
 	uint64_t end_ms; /* when the drain begins; 0: no signal has stopped the daemon */
 	bool ticking;    /* removed rules still have flows: the main thread looks again soon */
-	int told; /* the signal that has told the daemon to stop; 0: none has */
+	int told;        /* the signal that has told the daemon to stop; 0: none has */
+	uint64_t met_ms; /* when a stand-in last had the previous or the next daemon beside it */
 	struct lb_takeover_offer *offer;
 	struct lb_path_watch *paths;
 	struct lb_watchdog watchdog;

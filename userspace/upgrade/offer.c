@@ -393,7 +393,8 @@ static void offer_on_taken(struct lb_takeover_offer *o)
 		return;
 	}
 	/* Before `lbctl upgrade` gets its answer, which a `systemctl stop` may follow at once. */
-	lb_notify_pass_on(o->them.pid);
+	if (!o->them.stands_in)
+		lb_notify_pass_on(o->them.pid);
 	lb_release_finish(o->service, o->them.pid, &taken, o->keeps, o->keeps_count);
 	o->socket.shared = taken.has[LB_TAKEOVER_SOCKET];
 	lb_admin_socket_close(&o->socket);

@@ -108,13 +108,14 @@ static int takeover_dial(struct lb_takeover *t, const char *instance)
 	return 0;
 }
 
-static int takeover_greet(struct lb_takeover *t, const char *instance)
+static int takeover_greet(struct lb_takeover *t, const char *instance, bool stands_in)
 {
 	struct lb_takeover_hello us;
 	char why[LB_TAKEOVER_TEXT_MAX];
 	int err;
 
 	lb_takeover_make_hello(&us, instance);
+	us.stands_in = stands_in;
 	err = lb_takeover_send(t->fd, LB_TAKEOVER_HELLO, &us, sizeof(us), NULL, 0);
 	if (err)
 		return takeover_complain(err, "greeting");
@@ -189,7 +190,7 @@ static int takeover_take_offer(struct lb_takeover *t, struct lb_listen_fds *list
 	return !err && more ? takeover_complain(-EPROTO, "its offer") : err;
 }
 
-int lb_takeover_begin(struct lb_takeover **ret, const char *instance,
+int lb_takeover_begin(struct lb_takeover **ret, const char *instance, bool stands_in,
 		      struct lb_listen_fds *listeners)
 {
 	LB_AUTO(lb_takeover_free) struct lb_takeover *t = calloc(1, sizeof(*t));
@@ -202,7 +203,7 @@ int lb_takeover_begin(struct lb_takeover **ret, const char *instance,
 		t->own[i] = -1;
 	err = takeover_dial(t, instance);
 	if (!err)
-		err = takeover_greet(t, instance);
+		err = takeover_greet(t, instance, stands_in);
 	if (!err)
 		err = takeover_take_offer(t, listeners);
 	if (err)

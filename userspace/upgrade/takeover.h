@@ -22,7 +22,7 @@ struct lb_takeover;
  * Connects to the daemon of <instance>, which goes on serving, and takes the descriptors that it
  * offers. Its listeners go to <listeners>. 0, or -errno after a message.
  */
-int lb_takeover_begin(struct lb_takeover **ret, const char *instance,
+int lb_takeover_begin(struct lb_takeover **ret, const char *instance, bool stands_in,
 		      struct lb_listen_fds *listeners);
 
 /* Returns the listening socket for the next takeover, as lb_takeover_take() does. NULL is fine. */
