@@ -102,6 +102,8 @@ static void main_print_help(FILE *out)
 	      "  SIGTERM, SIGINT       let open connections end, then exit; again: cut them\n"
 	      "  SIGHUP                read the configuration again\n"
 	      "  SIGUSR1               open the access log again, after it was rotated\n"
+	      "  SIGUSR2               exit, and leave connections in the kernel to the next "
+	      "daemon\n"
 	      "\n"
 	      "Exit codes: 0 success, 1 invalid configuration, 2 invalid command line, 3 the "
 	      "system\n"
@@ -214,6 +216,7 @@ static void main_hold_signals(void)
 	if (main_is_process_1()) {
 		sigaddset(&set, SIGTERM);
 		sigaddset(&set, SIGINT);
+		sigaddset(&set, SIGUSR2);
 	}
 	pthread_sigmask(SIG_BLOCK, &set, NULL);
 }
@@ -229,6 +232,7 @@ static void main_block_signals(sigset_t *set)
 	sigaddset(set, SIGINT);
 	sigaddset(set, SIGHUP);
 	sigaddset(set, SIGUSR1);
+	sigaddset(set, SIGUSR2);
 	pthread_sigmask(SIG_BLOCK, set, NULL);
 	/*
 	 * A write to a closed socket returns EPIPE, which ends one flow. SIGPIPE would end the

@@ -58,7 +58,7 @@
 
 static bool run_is_stop(int sig)
 {
-	return sig == SIGTERM || sig == SIGINT;
+	return sig == SIGTERM || sig == SIGINT || sig == SIGUSR2;
 }
 
 static void run_notify_ready(struct lb_service *service)
@@ -204,6 +204,11 @@ static void run_drain(struct lb_run *r)
 	uint64_t tell_ms = 0;
 	bool wanted, moving;
 
+	/* Without a run directory, the next daemon could neither take over nor wait for this. */
+	if (r->stands_in && lb_instance_state(r->instance) == LB_INSTANCE_STOPPED)
+		return;
+	if (r->told == SIGUSR2 && !service->left_ms && lb_stop_leave(service))
+		return;
 	if (r->told)
 		lb_stop_drain(service);
 	lb_info("draining: %s", LB_COUNTED(lb_service_flows(service), "flow"));
@@ -240,9 +245,7 @@ static bool run_stop(struct lb_run *r)
 	lb_takeover_offer_cancel(r->offer, "this one is told to stop");
 	if (!r->service->left_ms && lb_restart_is_coming())
 		lb_restart_keep_listeners(r->service);
-	/* Without a run directory, the next daemon could neither take over nor wait for this one. */
-	if (!r->stands_in || lb_instance_state(r->instance) != LB_INSTANCE_STOPPED)
-		run_drain(r);
+	run_drain(r);
 	/* The next daemon gets the final counters. */
 	lb_takeover_offer_tell(r->offer, 0);
 	lb_takeover_offer_close(&r->offer);

@@ -6,6 +6,7 @@
 #include <stdio.h>
 #include <stdlib.h>
 #include <sys/param.h>
+#include <time.h>
 
 #include "account/access_log.h"
 #include "admin/admin.h"
@@ -13,6 +14,7 @@
 #include "backend/source/ports.h"
 #include "base/cleanup.h"
 #include "base/clock.h"
+#include "base/log.h"
 #include "base/plural.h"
 #include "failover/backends.h"
 #include "failover/drain.h"
@@ -24,8 +26,12 @@
 #include "service/rule.h"
 #include "tcp/nat/nat.h"
 #include "tls/shared_tickets.h"
+#include "upgrade/release.h"
 #include "upgrade/state.h"
 #include "worker.h"
+
+/* Time for flows with sockets in lb_stop_leave(). New clients are refused meanwhile. */
+#define LEAVE_MS 500u
 
 uint64_t lb_stop_announce(struct lb_service *s)
 {
@@ -95,6 +101,32 @@ uint64_t lb_stop_drain_step(struct lb_service *s)
 			lb_drains_end_rule(lb_backends_drains(s->backends), &s->rules[r]);
 	}
 	return lb_service_awaited_flows(s);
+}
+
+static uint64_t stop_count_sessions(const struct lb_service *s)
+{
+	return __atomic_load_n(&s->limits.fds.sessions, __ATOMIC_RELAXED);
+}
+
+bool lb_stop_leave(struct lb_service *s)
+{
+	const struct timespec step = {.tv_nsec = 5000000};
+	uint64_t until_ms = lb_clock_ms() + LEAVE_MS;
+
+	if (!s->graft_table || !*s->graft_report.pins) {
+		lb_warn("no flows can stay in the kernel without BPF pins, so they drain");
+		return false;
+	}
+	__atomic_store_n(&s->draining, true, __ATOMIC_RELAXED);
+	lb_release_listeners(s, NULL, 0);
+	lb_nat_service_close_path(s->nat_service);
+	while (stop_count_sessions(s) && lb_clock_ms() < until_ms)
+		nanosleep(&step, NULL);
+	if (!lb_service_flows(s))
+		return true;
+	lb_release_to_kernel(s);
+	lb_info("the flows in the kernel go on: the next daemon adopts them, --unload cuts them");
+	return true;
 }
 
 void lb_stop_halt(struct lb_service *s)

@@ -32,6 +32,12 @@ void lb_stop_drain(struct lb_service *s);
 uint64_t lb_stop_drain_step(struct lb_service *s);
 /* Returns when the last flow of a service that drains is cut, by lb_clock_ms(). */
 uint64_t lb_stop_deadline(const struct lb_service *s);
+/*
+ * Replaces the drain where the next daemon can start only after this one has ended, as with Docker.
+ * Flows in the kernel stay there, and the others get half a second. False, after a message: the
+ * next daemon could not find them, and nothing has changed.
+ */
+bool lb_stop_leave(struct lb_service *s);
 /* Cuts the flows that are left, and ends the threads of workers and watchers. */
 void lb_stop_halt(struct lb_service *s);
 /* Halts the service if that is still to be done, and frees it. NULL inside is fine. */

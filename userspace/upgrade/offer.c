@@ -24,10 +24,8 @@
 #include "base/clock.h"
 #include "base/log.h"
 #include "base/notify.h"
-#include "failover/backends.h"
 #include "service/instance.h"
 #include "service/internal.h"
-#include "service/parts/part.h"
 #include "udp/table/store.h"
 #include "udp/udp.h"
 #include "upgrade/flows.h"
@@ -284,17 +282,11 @@ static void offer_on_hello(struct lb_takeover_offer *o)
 
 /* --- the commit ------------------------------------------------------------------------------- */
 
-static void offer_do_nothing(void *arg)
-{
-}
-
 static void offer_on_ready(struct lb_takeover_offer *o)
 {
 	int err;
 
-	/* Waits for a reset that is under way: its later slices could not cut in a lent table. */
-	lb_backends_call(o->service->backends, offer_do_nothing, NULL);
-	lb_parts_release(o->service);
+	lb_release_begin(o->service);
 	offer_enter(o, FROZEN);
 	err = lb_takeover_send(o->peer, LB_TAKEOVER_FROZEN, NULL, 0, NULL, 0);
 	if (err)

@@ -7,6 +7,7 @@
 #include "admin/admin.h"
 #include "admin/exporter.h"
 #include "base/clock.h"
+#include "failover/backends.h"
 #include "service/cluster.h"
 #include "service/instance.h"
 #include "service/internal.h"
@@ -14,6 +15,17 @@
 #include "upgrade/udp.h"
 #include "upgrade/wire.h"
 #include "worker.h"
+
+static void release_do_nothing(void *arg)
+{
+}
+
+void lb_release_begin(struct lb_service *s)
+{
+	/* Waits for a reset that is under way: its later slices could not cut in a lent table. */
+	lb_backends_call(s->backends, release_do_nothing, NULL);
+	lb_parts_release(s);
+}
 
 void lb_release_undo(struct lb_service *s)
 {
@@ -45,11 +57,25 @@ static void release_leave_listeners(struct lb_worker *w, uint32_t index, void *a
 	lb_worker_leave_listeners(w, release_is_kept, arg);
 }
 
-void lb_release_finish(struct lb_service *s, pid_t successor, const struct lb_takeover_taken *taken,
-		       const struct lb_addr *keeps, size_t keeps_count)
+void lb_release_listeners(struct lb_service *s, const struct lb_addr *keeps, size_t keeps_count)
 {
 	struct leaving l = {keeps, keeps_count};
 
+	lb_workers_do(s->workers, s->workers_count, release_leave_listeners, &l);
+}
+
+void lb_release_to_kernel(struct lb_service *s)
+{
+	lb_release_begin(s);
+	s->left_ms = lb_clock_ms();
+	lb_takeover_udp_pause(s, true);
+	lb_takeover_udp_leave(s, true);
+	lb_parts_leave(s);
+}
+
+void lb_release_finish(struct lb_service *s, pid_t successor, const struct lb_takeover_taken *taken,
+		       const struct lb_addr *keeps, size_t keeps_count)
+{
 	s->left_ms = lb_clock_ms();
 	__atomic_store_n(&s->successor, successor, __ATOMIC_RELEASE);
 	__atomic_store_n(&s->draining, true, __ATOMIC_RELAXED);
@@ -58,7 +84,7 @@ void lb_release_finish(struct lb_service *s, pid_t successor, const struct lb_ta
 		lb_admin_share(s->admin, taken->has[LB_TAKEOVER_ADMIN]);
 		lb_admin_leave(s->admin);
 	}
-	lb_workers_do(s->workers, s->workers_count, release_leave_listeners, &l);
+	lb_release_listeners(s, keeps, keeps_count);
 	lb_cluster_silence(s->cluster);
 	if (s->exporter)
 		lb_exporter_leave(s->exporter);

@@ -14,12 +14,17 @@ struct lb_addr;
 struct lb_service;
 struct lb_takeover_taken;
 
-/* Call this when the takeover has failed: everything is as it was before lb_parts_release(). */
+/* Releases grafts, pins and links. The daemon goes on accepting clients. */
+void lb_release_begin(struct lb_service *s);
+/* Call this when the takeover has failed: everything is as it was before lb_release_begin(). */
 void lb_release_undo(struct lb_service *s);
+/* Closes the TCP listeners: those that another daemon <keeps> at once, others with empty backlogs. */
+void lb_release_listeners(struct lb_service *s, const struct lb_addr *keeps, size_t keeps_count);
+/* Leaves the flows in the kernel, and those of UDP, to a daemon that has not started yet. */
+void lb_release_to_kernel(struct lb_service *s);
 /*
- * Call this after lb_parts_release(), when process <successor> serves. Listeners at the addresses
- * that it <keeps> are closed here, others once their backlogs are empty. Flows go on until they end
- * or are cut.
+ * Call this after lb_release_begin(), when process <successor> serves. Closes the listeners. Flows
+ * go on until they end or are cut.
  */
 void lb_release_finish(struct lb_service *s, pid_t successor, const struct lb_takeover_taken *taken,
 		       const struct lb_addr *keeps, size_t keeps_count);
