@@ -494,6 +494,8 @@ int main(int argc, char **argv)
 	if (!o.config)
 		o.config = main_find_config();
 	lb_caps_raise();
+	if (o.action == ACTION_RUN)
+		lb_pin_service_claim();
 	lb_log_queue_open();
 	code = main_act(&o);
 	lb_log_queue_close();

@@ -6,14 +6,18 @@
 #include "kernel/pin_service.h"
 
 #include <errno.h>
+#include <fcntl.h>
+#include <linux/magic.h>
 #include <sched.h>
 #include <stdio.h>
 #include <sys/mount.h>
 #include <sys/stat.h>
+#include <sys/vfs.h>
 #include <unistd.h>
 
 #include <cap-ng.h>
 
+#include "base/cleanup.h"
 #include "kernel/pin.h"
 
 #define FOLDER LB_PIN_ROOT "/" LB_PIN_SERVICE
@@ -65,4 +69,33 @@ int lb_pin_service_enter(void)
 	    mount(FOLDER, LB_PIN_ROOT, NULL, MS_BIND, NULL))
 		return -errno;
 	return pin_service_become(&st);
+}
+
+/* Whether <dir> is an empty folder of root in a BPF file system, whose own root has inode 1. */
+static bool pin_service_is_unused(DIR *dir)
+{
+	const struct dirent *entry;
+	struct statfs fs;
+	struct stat st;
+
+	if (fstatfs(dirfd(dir), &fs) || fs.f_type != BPF_FS_MAGIC || fstat(dirfd(dir), &st) ||
+	    st.st_uid || st.st_ino == 1)
+		return false;
+	while ((entry = readdir(dir)))
+		if (*entry->d_name != '.')
+			return false;
+	return true;
+}
+
+void lb_pin_service_claim(void)
+{
+	LB_AUTO_CLOSE int fd = open(LB_PIN_ROOT_KEPT, O_PATH | O_NOFOLLOW | O_CLOEXEC);
+	LB_AUTO(lb_pin_walk_end) DIR *dir = fd < 0 ? NULL : lb_pin_walk(fd);
+
+	if (!dir || !geteuid() || !pin_service_is_unused(dir) || capng_get_caps_process())
+		return;
+	/* lb_caps_drop() drops it again. If this fails, the log says later that there are no pins. */
+	if (!capng_update(CAPNG_ADD, CAPNG_EFFECTIVE, CAP_CHOWN) &&
+	    !capng_apply(CAPNG_SELECT_CAPS) && !fchown(dirfd(dir), geteuid(), getegid()))
+		(void)fchmod(dirfd(dir), 0700);
 }

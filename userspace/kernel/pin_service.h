@@ -23,4 +23,10 @@ bool lb_pin_service_has(const char *instance, bool inside);
  */
 int lb_pin_service_enter(void);
 
+/*
+ * A container engine creates the folder that it mounts at LB_PIN_ROOT_KEPT for root, anew after
+ * each boot. With CAP_CHOWN, this gives it to our user if it is empty. Else it does nothing.
+ */
+void lb_pin_service_claim(void);
+
 #endif
