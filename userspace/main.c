@@ -37,6 +37,7 @@
 #include "kernel/xdp/hook.h"
 #include "service/files.h"
 #include "service/instance.h"
+#include "service/rendezvous.h"
 #include "tls/check.h"
 #include "udp/table/store.h"
 #include "upgrade/takeover.h"
@@ -48,6 +49,7 @@ enum exit_code {
 	EXIT_USAGE = 2,
 	EXIT_SYSTEM = 3,
 	EXIT_CUT = 4,
+	EXIT_AGAIN, /* no exit: the process starts again */
 };
 
 enum action {
@@ -299,6 +301,7 @@ static enum exit_code main_run(const struct lb_config *config, const struct opti
 	LB_AUTO(lb_run_close)
 	struct lb_run r = {.path = o->config, .instance = o->instance, .signals_fd = -1};
 	struct lb_start_opts opts = {.instance = o->instance, .share = o->share, .argv = o->argv};
+	enum exit_code code;
 	int err;
 
 	main_return_large_blocks();
@@ -307,20 +310,22 @@ static enum exit_code main_run(const struct lb_config *config, const struct opti
 		lb_err("listeners that were handed in: out of memory");
 		return EXIT_SYSTEM;
 	}
-	if (main_find_before(&r, o, handed))
+	if (!o->share && main_find_before(&r, o, handed))
 		return EXIT_SYSTEM;
-	opts.listen_fds = handed;
-	opts.takeover = r.before;
+	opts.listen_fds = &handed;
+	opts.takeover = &r.before;
 	if (lb_run_open(&r, config))
 		return EXIT_SYSTEM;
 	err = lb_start(&r.service, config, &opts);
 	if (err) {
 		main_log_failure(err);
-		return EXIT_SYSTEM;
+		/* The other daemon may have stopped, and then clients wait for this one. */
+		return o->share && lb_takeover_is_cancelled(r.before) ? EXIT_AGAIN : EXIT_SYSTEM;
 	}
 	lb_listen_fds_tell_unwanted(handed);
 	lb_listen_fds_free(&handed);
-	return lb_run_serve(&r) ? EXIT_FINE : EXIT_CUT;
+	code = lb_run_serve(&r) ? EXIT_FINE : EXIT_CUT;
+	return r.starts_again ? EXIT_AGAIN : code;
 }
 
 static void main_print_pin(const char *dir, const char *pin)
@@ -336,6 +341,7 @@ static int main_unload_all(const char *instance)
 
 	if (r)
 		return r;
+	lb_rendezvous_unload(instance);
 	ports = lb_port_range_release(instance);
 	if (ports)
 		printf("returned %s (net.ipv4.ip_local_reserved_ports)\n",
@@ -484,6 +490,15 @@ static enum exit_code main_act(const struct options *o)
 	}
 }
 
+/* Signals that have come meanwhile stay blocked and pending. */
+static enum exit_code main_start_again(char **argv)
+{
+	lb_caps_pass_on(true);
+	execvp(argv[0], argv);
+	fprintf(stderr, "layer4-lb: cannot start again: %s\n", strerror(errno));
+	return EXIT_SYSTEM;
+}
+
 int main(int argc, char **argv)
 {
 	struct options o = {.argv = argv};
@@ -499,5 +514,5 @@ int main(int argc, char **argv)
 	lb_log_queue_open();
 	code = main_act(&o);
 	lb_log_queue_close();
-	return code;
+	return code == EXIT_AGAIN ? main_start_again(argv) : code;
 }

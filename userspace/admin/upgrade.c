@@ -105,7 +105,7 @@ static void upgrade_on_look(struct lb_admin_job *job)
 void lb_admin_answer_upgrade(struct lb_admin_job *job)
 {
 	const struct lb_service_self *self = lb_service_self(job->opts->service);
-	const char *refusal = lb_service_refuses_takeover(job->opts->service);
+	const char *refusal = lb_service_refuses_takeover(job->opts->service, false);
 	const char *binary = job->request.binary ? job->request.binary : self->binary;
 	struct work *w;
 	int err;

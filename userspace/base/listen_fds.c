@@ -85,7 +85,7 @@ int lb_listen_fds_add(struct lb_listen_fds *l, int fd, const char *name)
 	ino_t socket = fds_socket_of(fd);
 	struct entry *e;
 
-	/* At a restart, a socket unit's listener comes from systemd and from the previous daemon. */
+	/* At a restart, a socket unit's listener comes from systemd and from the stand-in. */
 	for (size_t i = 0; socket && i < l->inherited; i++)
 		if (l->entries[i].socket == socket) {
 			close(fd);

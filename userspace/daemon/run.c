@@ -28,6 +28,7 @@
 #include "service/internal.h"
 #include "service/path_watch.h"
 #include "service/reload.h"
+#include "service/rendezvous.h"
 #include "service/rule.h"
 #include "tcp/table/entries.h"
 #include "upgrade/offer.h"
@@ -164,11 +165,22 @@ static bool run_successor_stops(const struct lb_run *r)
 	return state == LB_INSTANCE_DRAINS || state == LB_INSTANCE_STOPPED;
 }
 
+/*
+ * Whether this daemon drains for one that has started beside it. It must stay until it is told to
+ * stop: Kubernetes would start its container again, which would then take the flows back.
+ */
+static bool run_stands_by(const struct lb_run *r)
+{
+	return r->service->rendezvous && !r->told;
+}
+
 /* Whether a daemon that has no flows left must not end yet. */
 static bool run_is_needed(const struct lb_run *r)
 {
 	const struct lb_service *s = r->service;
 
+	if (run_stands_by(r))
+		return true;
 	/* `lbctl upgrade` may still wait for its answer. */
 	if (s->left_ms)
 		return s->admin && lb_admin_is_answering(s->admin) &&
@@ -194,6 +206,7 @@ static bool run_pause(struct lb_run *r)
 		return false;
 	}
 	r->told = sig;
+	(void)lb_stop_announce(r->service);
 	lb_stop_drain(r->service);
 	return true;
 }
@@ -213,7 +226,12 @@ static void run_drain(struct lb_run *r)
 		lb_stop_drain(service);
 	lb_info("draining: %s", LB_COUNTED(lb_service_flows(service), "flow"));
 	do {
-		if (!service->stop_ms && run_successor_stops(r))
+		r->starts_again = run_stands_by(r) && lb_rendezvous_is_vacant(service->rendezvous);
+		if (r->starts_again) {
+			lb_warn("the daemon that has taken over ends, so this one starts again");
+			return;
+		}
+		if (!service->stop_ms && !service->shares && run_successor_stops(r))
 			lb_stop_drain(service);
 		run_notify_draining(r, &tell_ms);
 		if (r->before)

@@ -27,10 +27,10 @@
 #include "base/log.h"
 #include "base/plural.h"
 #include "daemon/dns_wait.h"
+#include "daemon/share.h"
 #include "daemon/stop.h"
 #include "failover/backends.h"
 #include "kernel/caps.h"
-#include "kernel/migrate.h"
 #include "kernel/xdp/hook.h"
 #include "service/access_log.h"
 #include "service/bandwidth_limit.h"
@@ -46,7 +46,6 @@
 #include "service/sources.h"
 #include "service/tls.h"
 #include "tcp/nat/rules.h"
-#include "tcp/session/accept.h"
 #include "tcp/sockets/sockmap/slots.h"
 #include "tls/shared_tickets.h"
 #include "upgrade/names.h"
@@ -354,7 +353,8 @@ static int start_commit(struct start *start)
 	/* Clients that have connected meanwhile wait in the backlogs. */
 	(void)lb_listen_accept(&start->listeners, true);
 	lb_takeover_adopt_udp(start->takeover, s);
-	lb_instance_share(s->instance, false);
+	if (s->instance)
+		lb_instance_share(s->instance, false);
 	if (s->admin)
 		lb_admin_share(s->admin, false);
 	return 0;
@@ -365,23 +365,14 @@ static int start_commit(struct start *start)
 /*
  * Prepares for daemons that listen at the same addresses. Returns 0, or -errno after a message.
  */
-static int start_share(struct start *start)
+static int start_share(struct start *start, const struct lb_start_opts *opts)
 {
-	struct lb_service *s = start->s;
-	int fd, err = lb_place_take(&s->place, start->instance);
+	int err = lb_share_begin(start->s, start->instance, opts->takeover, opts->listen_fds);
 
-	if (err)
-		return err;
-	start->came_second = lb_place_has_other(&s->place);
-	s->name = *s->place.name ? s->place.name : NULL;
-	start->parts.graft = lb_place_ports(&start->parts.graft, s->place.index);
-	fd = lb_migrate_load();
-	if (fd < 0)
-		lb_warn("listeners are shared, but clients in the middle of their handshake are "
-			"refused when this daemon stops, unless net.ipv4.tcp_migrate_req is 1: %s",
-			strerror(-fd));
-	lb_accept_share(fd);
-	return 0;
+	start->came_second = lb_place_has_other(&start->s->place);
+	start->takeover = *opts->takeover;
+	start->parts.graft = lb_place_ports(&start->parts.graft, start->s->place.index);
+	return err;
 }
 
 /* For lb_dns_wait(). A daemon that came later does not count, or both would wait. */
@@ -389,6 +380,8 @@ static bool start_other_serves(void *arg)
 {
 	const struct start *start = arg;
 
+	if (start->s->shares && start->takeover)
+		return !lb_takeover_is_cancelled(start->takeover);
 	return start->came_second && lb_place_has_other(&start->s->place);
 }
 
@@ -427,13 +420,8 @@ static int start_bring_up(struct start *start, struct lb_listen_fds *listen_fds)
 {
 	struct lb_takeover *takeover = start->takeover;
 	struct lb_service *s = start->s;
-	int err;
+	int err = lb_sources_check(s->config);
 
-	err = start_lock(start);
-	if (!err && s->shares)
-		err = start_share(start);
-	if (!err)
-		err = lb_sources_check(s->config);
 	if (err)
 		return err;
 	s->graft = start->parts.graft;
@@ -552,7 +540,7 @@ int lb_start(struct lb_service **ret, const struct lb_config *config,
 		.listeners.s = s,
 		.instance = opts->instance,
 		.parts.graft = config->graft,
-		.takeover = opts->takeover,
+		.takeover = *opts->takeover,
 		.metrics_fd = -1,
 	};
 	int err;
@@ -570,9 +558,11 @@ int lb_start(struct lb_service **ret, const struct lb_config *config,
 	s->workers_count = config->workers ? config->workers : start_count_cores();
 	if (s->workers_count > LB_WORKERS_MAX)
 		s->workers_count = LB_WORKERS_MAX;
-	err = lb_xdp_new(&s->xdp);
+	err = lb_xdp_new(&s->xdp) ?: start_lock(&start);
+	if (!err && s->shares)
+		err = start_share(&start, opts);
 	if (!err)
-		err = start_bring_up(&start, opts->listen_fds);
+		err = start_bring_up(&start, *opts->listen_fds);
 	/* A worker cuts its flows when it stops. Those of an earlier daemon have to go on. */
 	if (err && start.workers_run && s->graft_report.adopted)
 		lb_part_graft.release(s);

@@ -16,13 +16,13 @@ struct lb_takeover;
 struct lb_start_opts {
 	const char *instance; /* NULL: the default instance */
 	bool share;           /* let other daemons listen at the same addresses */
-	/* Sockets that listen already, borrowed for the start; NULL: there are none. */
-	struct lb_listen_fds *listen_fds;
+	/* The caller owns the next two. With <share>, the start may set them: see share.h. */
+	struct lb_listen_fds **listen_fds; /* sockets that listen already */
 	/*
-	 * The daemon that serves until the start has succeeded, borrowed for the start; its
-	 * listeners are among <listen_fds>. NULL: there is none.
+	 * The daemon that serves until the start has succeeded; its listeners are among
+	 * <listen_fds>. NULL inside: there is none.
 	 */
-	struct lb_takeover *takeover;
+	struct lb_takeover **takeover;
 	/* The arguments of main(), with which `lbctl upgrade` starts the next daemon. */
 	char *const *argv;
 };

@@ -23,6 +23,7 @@
 #include "service/internal.h"
 #include "service/parts/admission.h"
 #include "service/parts/part.h"
+#include "service/rendezvous.h"
 #include "service/rule.h"
 #include "tcp/nat/nat.h"
 #include "tls/shared_tickets.h"
@@ -36,6 +37,8 @@
 uint64_t lb_stop_announce(struct lb_service *s)
 {
 	__atomic_store_n(&s->leaving, true, __ATOMIC_RELAXED);
+	if (!s->left_ms)
+		lb_rendezvous_set_stopping(s->rendezvous, true);
 	/* The daemon beside this one takes the metrics address, and says that it is ready. */
 	if (s->shares)
 		lb_exporter_close(&s->exporter);
@@ -171,6 +174,7 @@ void lb_stop_free(struct lb_service **ps)
 	lb_port_pool_free(&s->ports);
 	lb_instance_unlock(&s->instance);
 	lb_place_leave(&s->place);
+	lb_rendezvous_close(&s->rendezvous, s->up && !s->left_ms);
 	lb_config_ref_put(&s->source);
 	lb_takeover_state_fini(s);
 	pthread_mutex_destroy(&s->lock);

@@ -94,7 +94,7 @@ void lb_pin_service_claim(void)
 
 	if (!dir || !geteuid() || !pin_service_is_unused(dir) || capng_get_caps_process())
 		return;
-	/* lb_caps_drop() drops it again. If this fails, the log says later that there are no pins. */
+	/* lb_caps_drop() drops it again. If this fails, the log later reports no pins. */
 	if (!capng_update(CAPNG_ADD, CAPNG_EFFECTIVE, CAP_CHOWN) &&
 	    !capng_apply(CAPNG_SELECT_CAPS) && !fchown(dirfd(dir), geteuid(), getegid()))
 		(void)fchmod(dirfd(dir), 0700);

@@ -228,7 +228,7 @@ enum lb_instance_state lb_instance_state(const char *name)
 	fd = open(path, O_RDONLY | O_NOFOLLOW | O_CLOEXEC);
 	if (fd < 0)
 		return errno == ENOENT ? LB_INSTANCE_STOPPED : LB_INSTANCE_SERVES;
-	/* A daemon that was killed leaves its word behind: it counts only while the lock is held. */
+	/* A killed daemon leaves its word behind: it counts only while the lock is held. */
 	if (pread(fd, said, WORD_BYTES, 0) != WORD_BYTES || !flock(fd, LOCK_SH | LOCK_NB))
 		return LB_INSTANCE_SERVES;
 	for (size_t state = 0; state < LB_ARRAY_SIZE(words); state++)

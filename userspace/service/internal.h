@@ -25,6 +25,7 @@ struct lb_grafts;
 struct lb_instance;
 struct lb_tls_secrets;
 struct lb_port_pool;
+struct lb_rendezvous;
 struct lb_sockmap_slots;
 struct lb_steer;
 struct lb_udp_store;
@@ -62,8 +63,9 @@ struct lb_service {
 	struct lb_config_ref *source;   /* holds <config>; NULL: <config> is <first> */
 	/* name of the instance in the kernel: of programs and pins; borrowed, NULL: the default */
 	const char *name;
-	bool shares;           /* other daemons may listen at the same addresses */
-	struct lb_place place; /* the place among them */
+	bool shares;                      /* other daemons may listen at the same addresses */
+	struct lb_place place;            /* the place among them */
+	struct lb_rendezvous *rendezvous; /* NULL: none of them can take over */
 
 	/* --- what all rules share --- */
 	struct lb_instance *instance;      /* the lock file; NULL: /run is not writable */

@@ -28,7 +28,7 @@ static bool place_try(struct lb_place *p, uint32_t index)
 static bool place_try_all(struct lb_place *p)
 {
 	for (uint32_t i = 0; i < LB_PLACES; i++)
-		if (place_try(p, i))
+		if (place_try(p, (p->index + i) % LB_PLACES))
 			return true;
 	return false;
 }
@@ -37,7 +37,7 @@ int lb_place_take(struct lb_place *ret, const char *instance)
 {
 	const struct timespec step = {.tv_nsec = STEP_MS * 1000000L};
 	const char *name = instance ? instance : "";
-	bool taken = place_try_all(ret);
+	bool taken = ret->fd >= 0 || place_try_all(ret);
 
 	if (!taken)
 		lb_info("%u other daemons share their listeners here: this one starts when one of "
@@ -72,6 +72,7 @@ bool lb_place_has_other(const struct lb_place *p)
 void lb_place_leave(struct lb_place *p)
 {
 	lb_cleanup_close(&p->fd);
+	p->fd = -1;
 }
 
 struct lb_graft_config lb_place_ports(const struct lb_graft_config *whole, uint32_t index)

@@ -23,7 +23,8 @@ struct lb_place {
 
 /*
  * Takes a free place for <instance>, which may be NULL. While all are taken, it waits for up to a
- * minute for one of the other daemons to end. Returns 0, or -EBUSY after a message.
+ * minute for one of the other daemons to end. ret->index is tried first, and is ours already
+ * unless ret->fd is -1. Returns 0, or -EBUSY after a message.
  */
 int lb_place_take(struct lb_place *ret, const char *instance);
 /* Whether a daemon has another place than <p>. */

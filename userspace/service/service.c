@@ -120,8 +120,10 @@ bool lb_service_is_draining(const struct lb_service *s)
 
 bool lb_service_is_ready(const struct lb_service *s)
 {
+	/* A daemon that stands by is ready, because its successor serves the same addresses. */
 	return __atomic_load_n(&s->up, __ATOMIC_RELAXED) &&
-	       !__atomic_load_n(&s->leaving, __ATOMIC_RELAXED) && !lb_service_is_draining(s);
+	       !__atomic_load_n(&s->leaving, __ATOMIC_RELAXED) &&
+	       (!lb_service_is_draining(s) || s->shares);
 }
 
 uint64_t lb_service_silent_ms(struct lb_service *s)
@@ -329,16 +331,16 @@ uint64_t lb_service_awaited_flows(const struct lb_service *s)
 
 /* --- another daemon takes over ---------------------------------------------------------------- */
 
-const char *lb_service_refuses_takeover(const struct lb_service *s)
+const char *lb_service_refuses_takeover(const struct lb_service *s, bool beside)
 {
 	if (lb_service_successor(s))
 		return "another daemon has just taken over: ask again";
-	if (getpid() == 1)
+	if (!beside && getpid() == 1)
 		return "it is process 1: whatever it runs in would end with it";
-	if (s->shares)
+	if (!beside && s->shares)
 		return "it shares its listeners: start the next daemon beside it, then stop this "
 		       "one";
-	if (!s->instance)
+	if (!beside && !s->instance)
 		return "it has no lock of its instance that it could hand over";
 	if (s->graft_table && !*s->graft_report.pins)
 		return "grafted flows cannot go on: their tables have no pins";

@@ -152,8 +152,11 @@ struct lb_service_self {
 	char *const *argv;
 };
 const struct lb_service_self *lb_service_self(const struct lb_service *s);
-/* Returns why no other daemon may take over: what the takeover would break. NULL: one may. */
-const char *lb_service_refuses_takeover(const struct lb_service *s);
+/*
+ * Returns why no other daemon may take over: what the takeover would break. NULL: one may.
+ * <beside>: it has come by the rendezvous, and this process stays.
+ */
+const char *lb_service_refuses_takeover(const struct lb_service *s, bool beside);
 /* Returns the process that has taken over; 0: none has. */
 pid_t lb_service_successor(const struct lb_service *s);
 /*

@@ -17,6 +17,8 @@
 #include <sys/socket.h>
 #include <unistd.h>
 
+#include <openssl/crypto.h>
+
 #include "admin/admin.h"
 #include "admin/exporter.h"
 #include "admin/socket.h"
@@ -26,6 +28,7 @@
 #include "base/notify.h"
 #include "service/instance.h"
 #include "service/internal.h"
+#include "service/rendezvous.h"
 #include "udp/table/store.h"
 #include "udp/udp.h"
 #include "upgrade/flows.h"
@@ -191,9 +194,9 @@ static int offer_find_own(const struct lb_takeover_offer *o, enum lb_takeover_wh
 
 	switch (what) {
 	case LB_TAKEOVER_LOCK:
-		return lb_instance_fd(s->instance);
+		return s->shares ? -1 : lb_instance_fd(s->instance);
 	case LB_TAKEOVER_ADMIN:
-		return s->admin ? lb_admin_fd(s->admin) : -1;
+		return s->admin && !s->shares ? lb_admin_fd(s->admin) : -1;
 	case LB_TAKEOVER_METRICS:
 		return s->exporter ? lb_exporter_fd(s->exporter) : -1;
 	case LB_TAKEOVER_SOCKET:
@@ -207,6 +210,10 @@ static int offer_find_own(const struct lb_takeover_offer *o, enum lb_takeover_wh
 		return s->graft_table ? lb_graft_table_name_fd(s->graft_table) : -1;
 	case LB_TAKEOVER_UDP_TABLE:
 		return lb_udp_store_fd(s->udp_store);
+	case LB_TAKEOVER_RENDEZVOUS:
+		return s->rendezvous ? s->rendezvous->dir_fd : -1;
+	case LB_TAKEOVER_PLACE:
+		return s->place.fd;
 	default:
 		return -1;
 	}
@@ -264,11 +271,16 @@ static void offer_on_hello(struct lb_takeover_offer *o)
 		return;
 	}
 	lb_takeover_make_hello(&us, o->instance);
+	if (o->service->rendezvous &&
+	    CRYPTO_memcmp(us.instance, o->them.instance, sizeof(us.instance))) {
+		offer_give_up(o, "the process that connected does not know the password");
+		return;
+	}
 	why = lb_takeover_check_hello(&us, &o->them, text);
 	if (!why && offer_loses_grafts(o))
 		why = "that version cannot adopt a table of grafts that grows; restart instead";
 	if (!why)
-		why = lb_service_refuses_takeover(o->service);
+		why = lb_service_refuses_takeover(o->service, o->service->rendezvous);
 	if (why) {
 		offer_refuse(o, why);
 		return;
@@ -385,7 +397,7 @@ static void offer_on_taken(struct lb_takeover_offer *o)
 		return;
 	}
 	/* Before `lbctl upgrade` gets its answer, which a `systemctl stop` may follow at once. */
-	if (!o->them.stands_in)
+	if (!o->them.stands_in && !o->service->shares)
 		lb_notify_pass_on(o->them.pid);
 	lb_release_finish(o->service, o->them.pid, &taken, o->keeps, o->keeps_count);
 	o->socket.shared = taken.has[LB_TAKEOVER_SOCKET];
@@ -515,8 +527,14 @@ pid_t lb_takeover_offer_successor(const struct lb_takeover_offer *o)
 
 static int offer_open_socket(struct lb_takeover_offer *o, int *fd)
 {
+	struct lb_rendezvous *rendezvous = o->service->rendezvous;
 	char path[LB_ADMIN_PATH_MAX];
 
+	if (rendezvous) {
+		o->instance = rendezvous->password;
+		o->socket.fd = *fd >= 0 ? LB_TAKE_FD(*fd) : LB_TAKE_FD(rendezvous->socket);
+		return 0;
+	}
 	if (!lb_instance_path(o->instance, "takeover.sock", path, sizeof(path)))
 		return -ENAMETOOLONG;
 	if (*fd >= 0 && !lb_admin_socket_adopt(&o->socket, path, SOCK_SEQPACKET, *fd)) {

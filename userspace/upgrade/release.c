@@ -6,12 +6,14 @@
 
 #include "admin/admin.h"
 #include "admin/exporter.h"
+#include "base/cleanup.h"
 #include "base/clock.h"
 #include "failover/backends.h"
 #include "service/cluster.h"
 #include "service/instance.h"
 #include "service/internal.h"
 #include "service/parts/part.h"
+#include "service/rendezvous.h"
 #include "upgrade/udp.h"
 #include "upgrade/wire.h"
 #include "worker.h"
@@ -80,7 +82,7 @@ void lb_release_finish(struct lb_service *s, pid_t successor, const struct lb_ta
 	__atomic_store_n(&s->successor, successor, __ATOMIC_RELEASE);
 	__atomic_store_n(&s->draining, true, __ATOMIC_RELAXED);
 	/* Do this first, so that new clients of the admin socket reach the other daemon. */
-	if (s->admin) {
+	if (s->admin && !s->shares) {
 		lb_admin_share(s->admin, taken->has[LB_TAKEOVER_ADMIN]);
 		lb_admin_leave(s->admin);
 	}
@@ -89,6 +91,12 @@ void lb_release_finish(struct lb_service *s, pid_t successor, const struct lb_ta
 	if (s->exporter)
 		lb_exporter_leave(s->exporter);
 	lb_takeover_udp_leave(s, taken->has[LB_TAKEOVER_UDP_FLOWS]);
-	lb_instance_leave(s->instance);
+	if (s->rendezvous) {
+		lb_rendezvous_set_stopping(s->rendezvous, false);
+		close(LB_TAKE_FD(s->rendezvous->dir_fd));
+		lb_place_leave(&s->place);
+	} else {
+		lb_instance_leave(s->instance);
+	}
 	lb_parts_leave(s);
 }

@@ -18,7 +18,7 @@ struct lb_takeover_taken;
 void lb_release_begin(struct lb_service *s);
 /* Call this when the takeover has failed: everything is as it was before lb_release_begin(). */
 void lb_release_undo(struct lb_service *s);
-/* Closes the TCP listeners: those that another daemon <keeps> at once, others with empty backlogs. */
+/* Closes the TCP listeners. First empties the backlogs of those that no other daemon <keeps>. */
 void lb_release_listeners(struct lb_service *s, const struct lb_addr *keeps, size_t keeps_count);
 /* Leaves the flows in the kernel, and those of UDP, to a daemon that has not started yet. */
 void lb_release_to_kernel(struct lb_service *s);

@@ -6,6 +6,7 @@
 #include "upgrade/takeover.h"
 
 #include <errno.h>
+#include <poll.h>
 #include <stdlib.h>
 #include <string.h>
 #include <sys/socket.h>
@@ -84,28 +85,35 @@ static int takeover_expect(struct lb_takeover *t, enum lb_takeover_kind kind, co
 
 /* --- the offer -------------------------------------------------------------------------------- */
 
-static int takeover_dial(struct lb_takeover *t, const char *instance)
+/* Returns a socket that is connected to the daemon of <instance>, or -errno after a message. */
+static int takeover_dial(const char *instance)
 {
+	LB_AUTO_CLOSE int fd = socket(AF_UNIX, SOCK_SEQPACKET | SOCK_CLOEXEC, 0);
 	struct sockaddr_un addr = {.sun_family = AF_UNIX};
+	int err;
+
+	(void)lb_instance_path(instance, "takeover.sock", addr.sun_path, sizeof(addr.sun_path));
+	if (fd >= 0 && !lb_takeover_set_timeout(fd, PATIENCE_MS) &&
+	    !connect(fd, (const struct sockaddr *)&addr, sizeof(addr)))
+		return LB_TAKE_FD(fd);
+	err = errno;
+	lb_err("takeover: no daemon of this instance can be taken over from: %s: %s", addr.sun_path,
+	       strerror(err));
+	return -err;
+}
+
+static int takeover_check_user(const struct lb_takeover *t)
+{
 	struct ucred peer;
 	socklen_t len = sizeof(peer);
 
-	(void)lb_instance_path(instance, "takeover.sock", addr.sun_path, sizeof(addr.sun_path));
-	t->fd = socket(AF_UNIX, SOCK_SEQPACKET | SOCK_CLOEXEC, 0);
-	if (t->fd < 0 || lb_takeover_set_timeout(t->fd, PATIENCE_MS) ||
-	    connect(t->fd, (const struct sockaddr *)&addr, sizeof(addr)) ||
-	    getsockopt(t->fd, SOL_SOCKET, SO_PEERCRED, &peer, &len)) {
-		int err = errno;
-
-		lb_err("takeover: no daemon of this instance can be taken over from: %s: %s",
-		       addr.sun_path, strerror(err));
-		return -err;
-	}
-	if (peer.uid != geteuid()) {
-		lb_err("takeover: %s: a process of user %u answers there", addr.sun_path, peer.uid);
-		return -EPERM;
-	}
-	return 0;
+	if (lb_takeover_set_timeout(t->fd, PATIENCE_MS) ||
+	    getsockopt(t->fd, SOL_SOCKET, SO_PEERCRED, &peer, &len))
+		return takeover_complain(-errno, "greeting");
+	if (peer.uid == geteuid())
+		return 0;
+	lb_err("takeover: a process of user %u answers at the socket for takeovers", peer.uid);
+	return -EPERM;
 }
 
 static int takeover_greet(struct lb_takeover *t, const char *instance, bool stands_in)
@@ -193,15 +201,25 @@ static int takeover_take_offer(struct lb_takeover *t, struct lb_listen_fds *list
 int lb_takeover_begin(struct lb_takeover **ret, const char *instance, bool stands_in,
 		      struct lb_listen_fds *listeners)
 {
+	int fd = takeover_dial(instance);
+
+	return fd < 0 ? fd : lb_takeover_begin_at(ret, fd, instance, stands_in, listeners);
+}
+
+int lb_takeover_begin_at(struct lb_takeover **ret, int fd, const char *instance, bool stands_in,
+			 struct lb_listen_fds *listeners)
+{
 	LB_AUTO(lb_takeover_free) struct lb_takeover *t = calloc(1, sizeof(*t));
+	LB_AUTO_CLOSE int connected = fd;
 	int err;
 
 	if (!t)
 		return -ENOMEM;
-	t->fd = t->state = -1;
+	t->fd = LB_TAKE_FD(connected);
+	t->state = -1;
 	for (int i = 0; i < LB_TAKEOVER_WHAT_MAX_; i++)
 		t->own[i] = -1;
-	err = takeover_dial(t, instance);
+	err = takeover_check_user(t);
 	if (!err)
 		err = takeover_greet(t, instance, stands_in);
 	if (!err)
@@ -212,6 +230,11 @@ int lb_takeover_begin(struct lb_takeover **ret, const char *instance, bool stand
 	lb_info("takeover: from process %d, version %s", t->them.pid, t->them.version);
 	*ret = LB_TAKE_PTR(t);
 	return 0;
+}
+
+bool lb_takeover_is_cancelled(const struct lb_takeover *t)
+{
+	return t && poll(&(struct pollfd){.fd = t->fd, .events = POLLRDHUP}, 1, 0) > 0;
 }
 
 int lb_takeover_take(struct lb_takeover *t, enum lb_takeover_what what)

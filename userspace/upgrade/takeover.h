@@ -24,6 +24,11 @@ struct lb_takeover;
  */
 int lb_takeover_begin(struct lb_takeover **ret, const char *instance, bool stands_in,
 		      struct lb_listen_fds *listeners);
+/* The same with the connected socket <fd>, which this function owns. */
+int lb_takeover_begin_at(struct lb_takeover **ret, int fd, const char *instance, bool stands_in,
+			 struct lb_listen_fds *listeners);
+/* Whether the other daemon has given up, as for a reload or its stop. NULL is fine. */
+bool lb_takeover_is_cancelled(const struct lb_takeover *t);
 
 /* Returns the listening socket for the next takeover, as lb_takeover_take() does. NULL is fine. */
 int lb_takeover_socket(struct lb_takeover *t);

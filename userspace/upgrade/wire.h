@@ -81,7 +81,7 @@ struct lb_takeover_hello {
 	uint8_t stands_in;    /* 1: it must not become the main process of the service manager */
 	uint8_t knows_sticky; /* 1: it takes messages of the kind STICKY */
 	uint8_t knows_chunks; /* 1: it can adopt a table of grafts that grows in chunks */
-	char instance[LB_TAKEOVER_NAME_MAX];
+	char instance[LB_TAKEOVER_NAME_MAX]; /* or the password of a rendezvous */
 };
 
 struct lb_takeover_address {
@@ -114,6 +114,9 @@ enum lb_takeover_what {
 	LB_TAKEOVER_GRAFTS,
 	LB_TAKEOVER_UDP_TABLE, /* lb_udp_store_fd(); not in struct lb_takeover_taken */
 	LB_TAKEOVER_NAMES,     /* a sealed memfd: names.h; not in struct lb_takeover_taken */
+	/* Only between daemons with --share-listeners, which keep their LOCK and ADMIN: */
+	LB_TAKEOVER_RENDEZVOUS, /* the folder of service/rendezvous.h, with the lock on it */
+	LB_TAKEOVER_PLACE,      /* the socket of service/place.h */
 	LB_TAKEOVER_WHAT_MAX_
 };
 struct lb_takeover_own {

@@ -1,8 +1,7 @@
 # SPDX-License-Identifier: MIT
 """
-Pods of deploy/k8s without a cluster: the programs run as the manifest says, and the kubelet's steps
-are done in its order. A pod has a mount and a PID namespace of its own, a read-only root, an empty
-/run and no BPF file system. It shares the network of its node with other pods (hostNetwork).
+Daemons with --share-listeners, each in namespaces as a pod of deploy/k8s has them: its own mounts
+and processes, a read-only root, an empty /run, and the network of its node.
 """
 import contextlib
 import os
@@ -18,18 +17,19 @@ from .process import PATIENCE, ROOT, run, wait_until
 
 MANIFESTS = ROOT / "deploy/k8s"
 PROGRAMS = {"/usr/bin/layer4-lb": PROGRAM, "/usr/bin/lbctl": LBCTL}
-# What the container runtime prepares, for `sh -c`. $1: the folder of the ConfigMap.
+# What the container runtime prepares, for `sh -c`. $1: the folder of the ConfigMap; $2: of pins.
 PREPARE = """set -e
 mount --make-rprivate /
 mount --bind "$1" /etc
 mount -t tmpfs -o mode=0777 run /run
+[ -z "$2" ] || mount --mkdir --bind "$2" /run/layer4-lb.bpf
 mount -t tmpfs bpf /sys/fs/bpf
 mount -t proc proc /proc
 mount --bind /proc/sys /proc/sys
 mount -o remount,bind,ro /proc/sys
 mount -o remount,bind,ro /
 cd /
-shift
+shift 2
 exec "$@"
 """
 
@@ -42,7 +42,7 @@ class Pod:
     """A pod of the DaemonSet on the load balancer's host. <etc>: has layer4-lb/lb.yaml."""
     made = 0
 
-    def __init__(self, net, folder, etc):
+    def __init__(self, net, folder, etc, pins=""):
         self.net = net
         self.spec = manifest("daemonset")["spec"]["template"]["spec"]
         self.container, = self.spec["containers"]
@@ -53,6 +53,7 @@ class Pod:
         # same effect.
         self.process = net.start(LB, f"pod{Pod.made}", [
             "unshare", "--mount", "--pid", "--fork", "--kill-child", "sh", "-c", PREPARE, "sh", etc,
+            pins,
             "setpriv", f"--reuid={security['runAsUser']}", f"--regid={security['runAsGroup']}",
             "--pdeathsig", "keep",  # a change of the user would undo --kill-child
             "--clear-groups", "--bounding-set", f"-all,{capabilities}",

@@ -53,10 +53,10 @@ def takeover_socket(d):
 class Peer:
     """Speaks the takeover protocol with a daemon, well or badly."""
 
-    def __init__(self, d):
+    def __init__(self, d, at=None):
         self.socket = socket.socket(socket.AF_UNIX, socket.SOCK_SEQPACKET)
         self.socket.settimeout(10)
-        self.socket.connect(str(takeover_socket(d)))
+        self.socket.connect(at or str(takeover_socket(d)))
         self.instance = d.instance
         self.fds = []
 

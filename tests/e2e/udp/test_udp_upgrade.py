@@ -81,6 +81,23 @@ def test_flows_keep_backend_and_port_and_get_one_line(udp, replace):
     assert sum(int(f["down"]) for f in lines) == sum(len(s.data) for s in udp.seen)
 
 
+@IN_KERNEL
+def test_flows_go_on_after_sigusr2(udp):
+    udp.serve(2)
+    d = udp.start(udp.rule(back=(0, 1)))
+    clients = [udp.client() for _ in range(4)]
+    before = places(clients)
+    for client in clients:
+        udp.check_path(client)
+    d.process.signal(signal.SIGUSR2)
+    d.wait_stopped(cut=0)
+    assert places(clients) == before
+    d.start()
+    assert places(clients) == before
+    d.stop()
+    assert len(d.flows()) == 4
+
+
 def test_upgrades_lose_no_datagram_and_count_each_once(udp):
     udp.serve(2)
     udp.start(udp.rule(back=(0, 1)), workers=2)

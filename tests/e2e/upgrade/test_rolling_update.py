@@ -1,16 +1,18 @@
 # SPDX-License-Identifier: MIT
 """
-A rolling update of the DaemonSet of deploy/k8s, emulated on one node: the next pod starts, becomes
-ready, and then the one before ends. No client is refused, and open connections end by themselves.
+--share-listeners: the next daemon starts, becomes ready, and then the one before ends. No client is
+refused. With common pins the flows move; without, they end by themselves.
 """
 import contextlib
 import http.client
 import json
+import os
+import shutil
 import threading
 
 import pytest
 
-from lbtest import backends
+from lbtest import backends, machine, takeover
 from lbtest.clients import hammer, says_y
 from lbtest.net import BACKEND_ADDR, CLIENT, LB, LB_ADDR, Net
 from lbtest.pod import Pod, configuration, manifest
@@ -20,6 +22,7 @@ from lbtest.talk import Talk
 PORT, TALK_PORT = 8080, 8081
 BACK, TALK_BACK = 7960, 7961
 RATE = 100
+USER = 65532
 
 
 @pytest.fixture(scope="module")
@@ -51,8 +54,8 @@ def pods(net, folder):
                             "backends": [f"{BACKEND_ADDR[4]}:{TALK_BACK}"]}]
         (etc / "layer4-lb/lb.yaml").write_text(json.dumps(config))
 
-        def start():
-            made.append(Pod(net, folder, etc))
+        def start(pins=""):
+            made.append(Pod(net, folder, etc, pins))
             return made[-1]
         return start
     yield prepare
@@ -180,6 +183,110 @@ def test_pods_on_one_node_do_not_disturb_each_other(net, pods):
     wait_until(lambda: metrics_status(net) == 200, 10, "the last pod serves its metrics")
     assert 10240 <= port_towards_backend() < 20120
     assert all("graft is in service" in pod.log for pod in (second, third))
+
+
+@pytest.fixture
+def pins():
+    """A folder for pins, which pods have in common."""
+    path = machine.BPFFS / f"pods{os.getpid()}"
+    path.mkdir(0o700)
+    os.chown(path, USER, USER)
+    yield path
+    shutil.rmtree(path)
+
+
+def ready(pod):
+    pod.wait_ready()
+    return pod
+
+
+def talking(net):
+    return Talk(net, (LB_ADDR[4], TALK_PORT), (BACKEND_ADDR[4], TALK_BACK))
+
+
+def wait_grafted(pod, talk):
+    def grafted():
+        talk.exchange(1000)
+        found = json.loads(pod.execute(["/usr/bin/lbctl", "--json", "status"]).stdout)
+        return found["carriers"]["graft"]["grafted"]
+    wait_until(grafted, 10, "the flow is grafted", every=0.1)
+
+
+@pytest.mark.parametrize("acceleration", ["relay", "sockmap", "auto"])
+def test_with_common_pins_flows_move_to_the_next_pod(net, pins, pods, acceleration):
+    start = pods(acceleration)
+    pod = ready(start(pins))
+    with contextlib.closing(backends.Backend(net, BACK, says_y)), talking(net) as talk:
+        load = Load(net)
+        try:
+            for _ in range(2):
+                talk.exchange(100000)
+                following = ready(start(pins))
+                assert pod.probe("livenessProbe") and pod.probe("readinessProbe")
+                assert pod.end() == 0, pod.log
+                assert metrics_status(net) == 200
+                pod = following
+        finally:
+            load.finish()
+        talk.exchange(100000)
+        talk.finish()
+    assert pod.end() == 0, pod.log
+    assert not list(pins.iterdir())
+
+
+@pytest.mark.parametrize("end", [Pod.kill, Pod.end])
+def test_a_pod_serves_again_when_its_successor_ends(net, pins, pods, end):
+    start = pods("graft")
+    pod = ready(start(pins))
+    with talking(net) as talk:
+        wait_grafted(pod, talk)
+        end(ready(start(pins)))
+        wait_until(lambda: pod.log.count(" ready: ") == 2, 60, lambda: pod.log)
+        wait_grafted(pod, talk)
+        talk.finish()
+    with talking(net) as talk:
+        talk.finish()
+    assert pod.end() == 0, pod.log
+
+
+def test_flows_with_the_second_half_of_the_ports_outlive_a_crash(net, pins, pods):
+    start = pods("graft")
+    without_pins = ready(start())
+    pod = ready(start(pins))
+    assert without_pins.end() == 0, without_pins.log
+    with talking(net) as talk:
+        wait_grafted(pod, talk)
+        assert talk.server.getpeername()[1] >= 20120
+        pod.kill()
+        pod = ready(start(pins))
+        wait_grafted(pod, talk)
+        talk.finish()
+    assert pod.end() == 0, pod.log
+
+
+def test_a_pod_with_other_addresses_does_not_take_over(net, folder, pins, pods):
+    start = pods("relay")
+    path = folder / "etc/layer4-lb/lb.yaml"
+    config = {**json.loads(path.read_text()), "reload_on_change": False}
+    made = []
+    for rule in reversed(config["rules"]):
+        path.write_text(json.dumps({**config, "rules": [rule]}))
+        made.append(ready(start(pins)))
+    with talking(net) as talk:
+        talk.finish()
+    assert [pod.end() for pod in made] == [0, 0]
+
+
+def test_a_takeover_needs_the_password_from_the_folder(net, daemon):
+    rules = [{"name": "r", "listen": f"0.0.0.0:{PORT}", "backends": [f"{BACKEND_ADDR[4]}:{BACK}"]}]
+    with daemon({"acceleration": "relay", "rules": rules}, options=["--share-listeners"]) as d:
+        name, password = (os.readlink(f"{d.pin_dir}+next/{note}")
+                          for note in ("socket", "password"))
+        for word, first in ((d.instance, 0), (password, takeover.WELCOME)):
+            with net.call(LB, takeover.Peer, d, f"\0layer4-lb/takeover/{name}") as peer:
+                peer.hello(instance=word)
+                assert peer.take_offer()[0] == first
+        assert password not in d.log
 
 
 @pytest.mark.parametrize("name", ["daemonset", "deployment"])

@@ -72,7 +72,7 @@ static int hook_part_open(struct lb_service *s, struct lb_opening *o)
 	const struct lb_xdp_hook_opts opts = {
 		.instance = s->name,
 		.takeover = o->takeover,
-		.shares = s->shares,
+		.shares = s->shares && !s->rendezvous,
 	};
 
 	return lb_xdp_hook_open(&s->xdp_hook, &opts);

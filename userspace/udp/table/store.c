@@ -138,11 +138,22 @@ static int store_make_draft(struct lb_udp_store *s, uint32_t entries)
 	return err;
 }
 
+/* Whether the file in the run directory is <fd>. */
+static bool store_has_name(const struct lb_udp_store *s, int fd)
+{
+	struct stat ours, named;
+
+	return !fstat(fd, &ours) && !fstatat(s->dir_fd, NAME, &named, AT_SYMLINK_NOFOLLOW) &&
+	       ours.st_dev == named.st_dev && ours.st_ino == named.st_ino;
+}
+
 static int store_open_file(struct lb_udp_store *s, uint32_t entries)
 {
 	int err = -ENOENT;
 
-	if (s->former.file.memory && s->former.file.table.meta->entries == entries) {
+	/* The file of another container would be lost with a crash of this one. */
+	if (s->former.file.memory && s->former.file.table.meta->entries == entries &&
+	    store_has_name(s, s->former.file.fd)) {
 		s->home.file = s->former.file;
 		s->former.file = (struct lb_udp_table_file){0};
 		return 0;
@@ -228,16 +239,6 @@ int lb_udp_store_open(struct lb_udp_store **ret, const struct lb_udp_store_opts 
 
 /* --- from one daemon to the next -------------------------------------------------------------- */
 
-/* Whether the file in the run directory is our table. */
-static bool store_has_name(const struct lb_udp_store *s)
-{
-	struct stat ours, named;
-
-	return !fstat(lb_udp_store_fd(s), &ours) &&
-	       !fstatat(s->dir_fd, NAME, &named, AT_SYMLINK_NOFOLLOW) &&
-	       ours.st_dev == named.st_dev && ours.st_ino == named.st_ino;
-}
-
 void lb_udp_store_claim(struct lb_udp_store *s)
 {
 	const struct lb_udp_table *former = store_table_of(&s->former);
@@ -255,7 +256,7 @@ void lb_udp_store_claim(struct lb_udp_store *s)
 			LB_COUNTED(lost, "flow"));
 	if (renames && renameat(s->dir_fd, DRAFT, s->dir_fd, NAME))
 		lb_warn("udp: flows will not outlive a crash: " NAME ": %s", strerror(errno));
-	else if (!renames && !store_has_name(s))
+	else if (!renames && !store_has_name(s, lb_udp_store_fd(s)))
 		(void)lb_udp_store_unload(s->dir_fd);
 	s->is_draft = false;
 	s->is_claimed = true;
