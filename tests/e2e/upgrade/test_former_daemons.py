@@ -1,0 +1,81 @@
+# SPDX-License-Identifier: MIT
+"""How long TLS connections live in the old daemon after an upgrade."""
+import signal
+import time
+
+import pytest
+
+from lbtest import tls
+from lbtest.process import wait_until
+from lbtest.takeover import take_over, wait_ended
+from lbtest.tls_rule import AT, ca, echo, pair, ping, serve, start  # all but two are fixtures
+
+LONG = {"drain_ms": 100, "upgrade_drain_ms": "3h"}
+
+
+@pytest.fixture
+def upgrade(request):
+    def make(d):
+        new = take_over(d)
+        request.addfinalizer(new.kill)
+        return new
+    return make
+
+
+@pytest.fixture
+def held(net, ca, echo, start, request):
+    """held(timeouts) returns a daemon, and a TLS connection through it."""
+    def make(timeouts):
+        d = start(timeouts=timeouts)
+        client = tls.connect(net, AT, tls.client_context(ca))
+        request.addfinalizer(client.close)
+        ping(client)
+        return d, client
+    return make
+
+
+def outlives_drain_ms(client):
+    time.sleep(0.5)
+    ping(client)
+
+
+@pytest.mark.parametrize("timeouts", [{"drain_ms": 100},
+                                      {"drain_ms": "3h", "upgrade_drain_ms": 100}])
+def test_the_connection_is_cut_when_its_time_is_over(held, upgrade, timeouts):
+    old, _ = held(timeouts)
+    new = upgrade(old)
+    wait_ended(old, cut=None)
+    assert [f["reason"] for f in old.flows()] == ["drained"]
+    new.stop()
+
+
+def test_it_outlives_upgrades_and_a_crash_but_no_stop(held, upgrade):
+    old, client = held(LONG)
+    second = upgrade(old)
+    wait_until(lambda: second.ctl("status")["predecessor"]["cut_in_ms"] > 2 * 3600_000, 5,
+               "the status has the deadline")
+    third = upgrade(second)
+    wait_ended(second)
+    outlives_drain_ms(client)
+    third.crash()
+    outlives_drain_ms(client)
+    third.command.remove("--takeover")
+    third.start()
+    outlives_drain_ms(client)
+    third.stop()
+    wait_ended(old, cut=None)
+
+
+def test_the_key_does_not_lengthen_a_stop(held):
+    d, _ = held(LONG)
+    d.stop()
+
+
+def test_only_a_second_signal_cuts_the_drain_of_an_old_daemon_short(held, upgrade):
+    old, client = held({"drain_ms": "3h"})
+    new = upgrade(old)
+    old.process.signal(signal.SIGTERM)
+    outlives_drain_ms(client)
+    old.process.signal(signal.SIGINT)
+    wait_ended(old, cut=1)
+    new.stop()

@@ -1,0 +1,52 @@
+# SPDX-License-Identifier: MIT
+"""SIGUSR2: the daemon ends at once, and leaves the flows in the kernel to the next one."""
+import signal
+
+from lbtest.process import wait_until
+from lbtest.reloading import (  # echo is a fixture
+    Flow, config, echo, is_refused, one, wait_carried)
+from lbtest.shipped import flow_on_nat
+
+HOUR = {"drain_ms": "1h"}
+
+
+def test_flows_in_the_kernel_go_on_and_each_flow_gets_one_line(net, daemon, echo):
+    d = daemon(config(*(one(path, i, acceleration=path, timeouts=HOUR)
+                        for i, path in enumerate(("auto", "graft", "relay"))))).start()
+    grafted, relayed = Flow(net, 1), Flow(net, 2)
+    grafted.exchange()
+    wait_carried(d, "graft", 1)
+    flows = [grafted, flow_on_nat(net, d)]
+    for _ in range(2):
+        d.process.signal(signal.SIGUSR2)
+        d.wait_stopped()
+        assert is_refused(net, 0)
+        for flow in flows:
+            flow.exchange()
+        d.start()
+        flows.append(flow_on_nat(net, d))
+    clients = ["%s:%d" % flow.socket.getsockname() for flow in (relayed, *flows)]
+    for flow in flows:
+        flow.exchange()
+        flow.end()
+    d.stop()
+    assert [[f["reason"] == "drained" for f in d.flows() if f["client"] == client]
+            for client in clients] == [[True]] + [[False]] * len(flows)
+    relayed.socket.close()
+
+
+def test_without_flows_nothing_stays(daemon):
+    d = daemon(config(one())).start()
+    d.process.signal(signal.SIGUSR2)
+    d.wait_stopped(cut=0)
+    d.check_gone()
+
+
+def test_without_a_path_in_the_kernel_flows_drain(net, daemon, echo):
+    d = daemon(config(one(acceleration="relay", timeouts=HOUR))).start()
+    flow = Flow(net)
+    d.process.signal(signal.SIGUSR2)
+    wait_until(lambda: "draining: 1 flow" in d.log, 5, "the daemon drains")
+    flow.exchange()
+    flow.end()
+    d.wait_stopped(cut=0)
