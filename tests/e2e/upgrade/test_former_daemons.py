@@ -27,7 +27,7 @@ def held(net, ca, echo, start, request):
     """held(timeouts) returns a daemon, and a TLS connection through it."""
     def make(timeouts):
         d = start(timeouts=timeouts)
-        client = tls.connect(net, AT, tls.client_context(ca))
+        client = tls.connect(net, AT, tls.client_context(ca.cert))
         request.addfinalizer(client.close)
         ping(client)
         return d, client
