@@ -391,7 +391,7 @@ static void ifaces_warn_of_bulk(struct lb_xdp_ifaces *c, uint32_t n)
 
 		if (driver)
 			lb_warn("graft: XDP costs %s (%s) its segmentation offload: bulk transfers "
-				"are slower until a restart with `hook: tc`",
+				"are slower until a stop, and a start with `hook: tc`",
 				name, driver);
 		c->warned = driver;
 	}
@@ -415,7 +415,8 @@ static bool ifaces_free_members(struct lb_xdp_ifaces *c, uint32_t n, char why[LB
 			freed = true;
 		else
 			snprintf(why, LB_XDP_WHY_MAX,
-				 "its member %s has our XDP program until a restart", i->name);
+				 "its member %s has our XDP program until a stop and a start",
+				 i->name);
 	}
 	return freed;
 }

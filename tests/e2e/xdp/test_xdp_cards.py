@@ -407,7 +407,7 @@ def test_a_card_that_joins_a_bond_gives_it_the_hook(xdp, wrap):
     move_addresses(net, LB, "lb0", "bond0", 1, (0, 1))
     net.pairs = [("bond0", "bond0")]
     if by_libxdp:
-        wait_left_to_tc(site, "bond0", "lb0 has our XDP program until a restart")
+        wait_left_to_tc(site, "bond0", "lb0 has our XDP program until a stop and a start")
         site.daemon.crash()
         site.daemon.start()
     with site.talk() as talk:
