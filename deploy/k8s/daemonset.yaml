@@ -1,6 +1,6 @@
 # layer4-lb as a DaemonSet that uses the network of its nodes: see docs/containers.md. Needs
 # configmap.yaml and priorityclass.yaml, and a namespace with the pod security level `privileged`:
-# the lower levels forbid hostNetwork and the capabilities for BPF.
+# the lower levels forbid hostNetwork, hostPath and the capabilities for BPF.
 apiVersion: apps/v1
 kind: DaemonSet
 metadata:
@@ -36,7 +36,7 @@ spec:
       containers:
         - name: layer4-lb
           image: layer4-lb:0.2.0
-          # With --share-listeners, the next pod can serve on this node before this one ends.
+          # With --share-listeners, the next pod on this node takes over before this one ends.
           args: [--config, /etc/layer4-lb/lb.yaml, --share-listeners]
           securityContext:
             privileged: false
@@ -46,7 +46,8 @@ spec:
             allowPrivilegeEscalation: true
             capabilities:
               drop: [ALL]
-              add: [BPF, NET_ADMIN, PERFMON, NET_BIND_SERVICE]
+              # The daemon drops CHOWN once it owns the folder for its pins.
+              add: [BPF, NET_ADMIN, PERFMON, NET_BIND_SERVICE, CHOWN]
           # There must be no `ports`: with hostNetwork they are ports of the node, and two pods with
           # the same ones cannot be on one node. So the probes do not use HTTP either: during an
           # update, the pod that ends could answer for the new one.
@@ -67,9 +68,14 @@ spec:
             # Mount the whole folder: with subPath, the pod would not see changes of the ConfigMap.
             - {name: config, mountPath: /etc/layer4-lb, readOnly: true}
             - {name: run, mountPath: /run}
+            - {name: pins, mountPath: /run/layer4-lb.bpf}
       volumes:
         - name: config
           configMap: {name: layer4-lb}
         # For the admin socket of lbctl and the table of UDP flows: the root file system is read-only.
         - name: run
           emptyDir: {medium: Memory, sizeLimit: 128Mi}
+        # BPF pins, through which flows outlive a pod. Pods that share this folder take over from
+        # each other, so a second installation on the same nodes needs another one.
+        - name: pins
+          hostPath: {path: /sys/fs/bpf/layer4-lb_pod, type: DirectoryOrCreate}
