@@ -3,7 +3,8 @@
 # What is given to others: the Debian package, the tar file and the image. docs/install.md.
 
 .PHONY: deb deb-test deb-test-firewall install-test compilers
-.PHONY: image image-test compose-test k8s-check
+.PHONY: image image-test compose-test k8s-check test-shipped test-hosts
+TEST_SHIPPED = LB_BUILD=$(O) scripts/test --built --shipped
 .PHONY: dist dist-sources
 dist: ## build a tar file for other distributions, with its libraries, into build/dist/
 	@scripts/install-deps
@@ -14,10 +15,8 @@ dist-sources: dist ## also fetch the sources of these libraries, to publish besi
 deb: ## build the Debian package into build/deb/ and check it with lintian
 	@scripts/install-deps --deb
 	@LB_BUILD=$(O) scripts/packaging/deb
-deb-test: ## install, run, upgrade and purge the package in a Debian chroot (root)
-	@scripts/install-deps --deb
-	+@$(MAKE) --no-print-directory O=$(O) all
-	@LB_BUILD=$(O) scripts/packaging/deb-test
+deb-test: deb test-hosts ## test the package of `make deb` under systemd on Debian 12 and 13 (root)
+	@LB_PACKAGE=$$(ls $(O)/deb/layer4-lb_*.deb) $(TEST_SHIPPED) -k test_package
 deb-test-firewall: ## run the package behind ufw, with two nginx and 100,000 connections (root)
 	@scripts/install-deps --deb
 	@LB_BUILD=$(O) scripts/packaging/deb-test-firewall
@@ -36,10 +35,16 @@ image-test: ## build the container image and test it with podman (root)
 	+@$(MAKE) --no-print-directory O=$(O) all
 	@LB_BUILD=$(O) scripts/packaging/image
 	@LB_BUILD=$(O) scripts/packaging/image-test
-compose-test: ## build the image and test docker-compose.yml with a Docker daemon of its own (root)
-	@scripts/install-deps --image --compose
+compose-test: test-hosts ## test docker-compose.yml and the manual's recipes under Docker (root)
+	@$(TEST_SHIPPED) -k test_docker
+k8s-check: test-hosts ## test the manifests in deploy/k8s on a Kubernetes node (root, micromamba)
+	@scripts/testing/install-extras kubernetes kubectl coredns
+	@$(TEST_SHIPPED) -k test_kubernetes
+test-shipped: test-hosts ## test package, compose file and manifests on real hosts, as CI does (root)
+	@scripts/testing/install-extras kubernetes kubectl coredns
+	@$(TEST_SHIPPED)
+test-hosts:
+	@scripts/install-deps --compose
 	+@$(MAKE) --no-print-directory O=$(O) all
-	@LB_BUILD=$(O) scripts/packaging/image
-	@LB_BUILD=$(O) scripts/packaging/compose-test
-k8s-check: ## check the manifests in deploy/k8s against the Kubernetes types (npm)
-	@scripts/packaging/k8s-check
+	@scripts/testing/install-hosts
+	@scripts/testing/build-releases

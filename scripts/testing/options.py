@@ -12,13 +12,14 @@ from pathlib import Path
 from .children import ROOT
 
 SUITES = ("house", "unit", "bpf", "e2e")
+ON_REQUEST = ("shipped",)
 SANITIZER_FACTOR = 4
 # End-to-end tests wait for most of their time. More processes would only make each one slower.
 JOBS = min(3 * len(os.sched_getaffinity(0)), 16)
 
 PARTS = """
 By default every test function runs, with each value of its parameters at least once.
-tests/core.txt lists the end-to-end tests of --core.
+tests/core.txt lists the end-to-end tests of --core. The suite --shipped runs only when named.
 """
 
 
@@ -42,15 +43,15 @@ class Options:
 
     @property
     def whole(self) -> bool:
-        """Whether complete suites run, and not single tests that the user has chosen."""
-        return not self.k and not self.pytest
+        """Whether complete suites run, and not tests that the user has chosen and wants to see."""
+        return not self.k and not self.pytest and self.suites != ON_REQUEST
 
 
 def parse(argv: list[str], description: str) -> Options:
     """Reads the command line; ends the process with a message when it is wrong."""
     parser = argparse.ArgumentParser(prog="scripts/test", description=description, epilog=PARTS,
                                      formatter_class=argparse.RawDescriptionHelpFormatter)
-    for suite in SUITES:
+    for suite in SUITES + ON_REQUEST:
         parser.add_argument(f"--{suite}", action="append_const", const=suite, dest="suites",
                             help=f"run the {suite} tests; suites that are not named do not run")
     part = parser.add_mutually_exclusive_group()
@@ -97,7 +98,7 @@ def parse(argv: list[str], description: str) -> Options:
         env.setdefault("UBSAN_OPTIONS", "print_stacktrace=1:halt_on_error=1")
     patience = (SANITIZER_FACTOR if given.san else 1) * int(os.environ.get("LB_PATIENCE", "1"))
     return Options(
-        suites=tuple(s for s in SUITES if s in (given.suites or default)), part=given.part,
+        suites=tuple(s for s in SUITES + ON_REQUEST if s in (given.suites or default)), part=given.part,
         only=given.only, san=given.san, built=given.built, k=given.k,
         jobs=given.jobs, note_costs=given.note_costs, pytest=given.pytest,
         folder=folder, build=build, listed_skips=listed_skips, patience=patience, env=env)

@@ -1,6 +1,6 @@
 # SPDX-License-Identifier: MIT
 """
-Runs the suites that use pytest: the house tests and the end-to-end tests.
+Runs the suites that use pytest: the house tests, the end-to-end tests and those of what we ship.
 """
 from __future__ import annotations
 
@@ -18,8 +18,8 @@ from .options import Options
 from .progress import Progress
 from .tally import Tally
 
-SECONDS = {"house": 900, "e2e": 7200}  # time limit of one start of pytest
-FOLDERS = {"house": "tests/check", "e2e": "tests/e2e"}
+SECONDS = {"house": 900, "e2e": 7200, "shipped": 1800}  # time limit of one start of pytest
+FOLDERS = {"house": "tests/check", "e2e": "tests/e2e", "shipped": "tests/shipped"}
 NOTHING_COLLECTED = 5  # pytest's exit code when no test was selected
 TEXT_MAX = 20000  # characters of one failure
 
@@ -39,6 +39,10 @@ def passes(suite: str, options: Options) -> list[Pass]:
     user has chosen by name run one by one with all their parameters, unless a part is named too.
     """
     chosen = ["-k", options.k] if options.k else []
+    if suite == "shipped":
+        # The package, Docker and Kubernetes have a file each.
+        return [Pass(suite, suite, ["-n", str(min(options.jobs, 3)), "--dist", "loadfile",
+                                    *chosen, *options.pytest])]
     if suite != "e2e":
         return [Pass(suite, suite, chosen)]
     if not options.whole and not options.part:

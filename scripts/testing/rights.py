@@ -9,7 +9,7 @@ from pathlib import Path
 
 # Bit numbers from linux/capability.h.
 NUMBERS = {"NET_ADMIN": 12, "SYS_ADMIN": 21, "PERFMON": 38, "BPF": 39}
-NEEDS = {"bpf": ("BPF", "NET_ADMIN", "PERFMON"), "e2e": tuple(NUMBERS)}
+NEEDS = {"bpf": ("BPF", "NET_ADMIN", "PERFMON"), "e2e": tuple(NUMBERS), "shipped": tuple(NUMBERS)}
 
 
 def bpf_is_refused() -> bool:

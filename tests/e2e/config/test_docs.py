@@ -36,7 +36,7 @@ NOT_RUN = {
     r"ssh |kubectl |helm ": "asks another machine",
     r"docker |podman |buildah ": "an image's own test builds and runs it",
     r"make (-j\d+$|check$)|scripts/check ": "they build and check what this test runs",
-    r"make k8s-check": "fetches what it compares with",
+    r"make k8s-check": "minutes; it starts a cluster",
     r"make compilers": "minutes; it fetches other compilers",
     r"make (image|compose)": "minutes; they build the image and run it",
     r"scripts/proxy-verify": "test_samples.py runs it",

@@ -1,0 +1,94 @@
+# SPDX-License-Identifier: MIT
+"""
+Fixtures for the tests of what we ship, on real hosts: the package under systemd, the image under
+Docker, and the manifests on a Kubernetes node. The run ends with a table of what clients noticed.
+"""
+import contextlib
+import signal
+import sys
+from pathlib import Path
+
+import pytest
+
+sys.path.append(str(Path(__file__).resolve().parents[1] / "e2e"))
+pytest.register_assert_rewrite("clients")
+
+from clients import HELD, PLAIN, RULES, Traffic, backend, close, hold
+from host import Host
+from lbtest.process import BUILD, PATIENCE, ROOT, run
+
+
+def pytest_configure():
+    # SIGTERM ends the run like Ctrl-C, so that fixtures clean up. Only a main thread can say so.
+    with contextlib.suppress(ValueError):
+        signal.signal(signal.SIGTERM, signal.default_int_handler)
+
+
+@pytest.hookimpl(hookwrapper=True)
+def pytest_runtest_makereport():
+    report = (yield).get_result()
+    if report.failed:
+        report.sections += [(f"log in {host.folder}", host.logs()) for host in Host.live]
+
+
+def pytest_terminal_summary(terminalreporter):
+    rows = [row for outcome in ("passed", "failed")
+            for report in terminalreporter.getreports(outcome) for _, row in report.user_properties]
+    rows = [["event", *RULES, "refused", "longest wait"],
+            *sorted(rows, key=lambda row: row[0].partition(":")[0])]
+    widths = [max(map(len, column)) for column in zip(*rows)]
+    terminalreporter.section(f"flows cut, of {HELD} on each path; and new clients")
+    for name, *cells in rows:
+        terminalreporter.line("  ".join([name.ljust(widths[0]), *map(str.rjust, cells, widths[1:])]))
+
+
+@pytest.fixture(scope="session")
+def boot(tmp_path_factory):
+    @contextlib.contextmanager
+    def booted(release):
+        folder = tmp_path_factory.mktemp(f"debian{release}-")
+        with contextlib.closing(Host(release, folder)) as host, backend(host.net):
+            host.wait_booted()
+            yield host
+    return booted
+
+
+@pytest.fixture(scope="session")
+def pem():
+    """A key and its certificate."""
+    return run(*"openssl req -x509 -newkey ec -pkeyopt ec_paramgen_curve:P-256 -nodes -keyout - "
+               "-subj /CN=host -addext subjectAltName=IP:127.0.0.1".split()).stdout
+
+
+@pytest.fixture(scope="session")
+def image_root(tmp_path_factory):
+    """A tar file with the contents of the image."""
+    folder = tmp_path_factory.mktemp("image")
+    run("env", "-C", ROOT, "scripts/packaging/image-root", BUILD, folder / "root", seconds=180)
+    run("tar", "-C", folder / "root", "--xattrs", "-cf", folder / "root.tar", ".")
+    return folder / "root.tar"
+
+
+@pytest.fixture
+def event(record_property):
+    """
+    Runs a `with` block under traffic, and adds a row to the table. The flows of the rules in <keeps>
+    must survive. Unless there is a <gap> without a daemon, each new client must be served at once.
+    """
+    @contextlib.contextmanager
+    def under_traffic(host, name, keeps=PLAIN, gap=False):
+        traffic = Traffic(host)
+        try:
+            with traffic:
+                yield
+            wait, rule = max(traffic.waits)
+            record_property("row", [name, *(str(len(traffic.cut(r))) for r in RULES),
+                                    str(len(traffic.failed)), f"{wait:.2f} s"])
+            traffic.assert_kept(keeps)
+            if not gap:
+                assert not traffic.failed
+                assert wait < 2 * PATIENCE, rule
+            close(hold(host))
+        finally:
+            close(traffic.flows)
+    return under_traffic

@@ -1,0 +1,171 @@
+# SPDX-License-Identifier: MIT
+"""The Debian package under systemd, with the whole sandbox of its unit, on Debian 12 and 13."""
+import os
+import re
+import shutil
+
+import pytest
+
+from clients import HELD, IN_KERNEL, RULES, close, hold, rules
+from lbtest.process import BUILD, ROOT, run
+
+RELEASED = re.findall(r"^[0-9a-f]+", (ROOT / "tests/releases.txt").read_text(), re.M)[-1]
+CONFIG, ACCESS_LOG = "/etc/layer4-lb/lb.yaml", "/var/log/layer4-lb/access.log"
+RESERVED = "cat /proc/sys/net/ipv4/ip_local_reserved_ports"
+FILES = "find /etc /usr; find /run /var/log /sys/fs/bpf -maxdepth 1 -name 'layer4*'"
+
+both_releases = pytest.mark.parametrize("host", [12, 13], indirect=True)
+
+
+@pytest.fixture(scope="module")
+def packages(tmp_path_factory):
+    folder = tmp_path_factory.mktemp("packages")
+    pack = (ROOT / "scripts/testing/quick-deb", BUILD)
+    run(*pack, folder / "released.deb", RELEASED, seconds=180)
+    if os.environ.get("LB_PACKAGE"):
+        shutil.copy(os.environ["LB_PACKAGE"], folder / "new.deb")
+    else:
+        run(*pack, folder / "new.deb", seconds=180)
+    return list(folder.iterdir())
+
+
+@pytest.fixture
+def host(request, boot, packages, pem):
+    with boot(getattr(request, "param", 12)) as booted:
+        for package in packages:
+            (booted.folder / package.name).hardlink_to(package)
+        (booted.folder / "tls.pem").write_text(pem)
+        yield booted
+
+
+def serve(host, package="new"):
+    host.sh(f"dpkg -i /mnt/{package}.deb; install -m 0644 /mnt/tls.pem /etc/layer4-lb/")
+    host.write(CONFIG, {"access_log": ACCESS_LOG, "rules": rules()})
+    host.sh("systemctl enable --now layer4-lb")
+
+
+def unit(host, name):
+    return host.sh(f"systemctl show -P {name} layer4-lb")
+
+
+def user(host):
+    return host.sh(f"ps -o user:20= {unit(host, 'MainPID')}")
+
+
+def replace(host, command):
+    """Runs a command, and waits until a new main process is the only daemon."""
+    before = unit(host, "MainPID")
+    host.sh(command)
+    host.wait(f"""main=$(systemctl show -P MainPID layer4-lb); [ $main != {before} ]
+        [ "$(pidof layer4-lb)" = $main ]; systemctl is-active layer4-lb""")
+
+
+def upgrade(host):
+    replace(host, "dpkg -i --force-confold /mnt/new.deb")
+
+
+def assert_gone(host):
+    assert not host.succeeds("pidof layer4-lb")
+    assert not host.pins()
+    assert not host.sh(RESERVED)
+
+
+def assert_stop_drains(host):
+    host.sh(f"sed -i 's/\"drain_ms\": 3000/\"drain_ms\": 60000/' {CONFIG}; lbctl reload")
+    flows = hold(host)
+    host.sh("systemctl stop --no-block layer4-lb")
+    host.wait(f"[ -z \"$(ss -Hltn sport {RULES['relay'].port})\" ]")
+    for flow in flows:
+        flow.ask()
+    assert unit(host, "ActiveState") == "deactivating"
+    close(flows)
+    # UDP flows have no end that the daemon could see.
+    host.sh("lbctl kill --rule udp-graft; lbctl kill --rule udp-relay || true")
+    host.wait("[ $(systemctl show -P ActiveState layer4-lb) != deactivating ]")
+    assert unit(host, "Result") == "success"
+    assert_gone(host)
+    log = host.sh(f"cat {ACCESS_LOG}")
+    assert not [flow.name for flow in flows if f"client={flow.client} " not in log]
+
+
+@both_releases
+def test_the_installed_service_is_valid_confined_and_off(host):
+    host.sh(f"dpkg -i /mnt/new.deb; layer4-lb --check --config {CONFIG}")
+    assert (unit(host, "UnitFileState"), unit(host, "ActiveState")) == ("disabled", "inactive")
+    assert not host.sh("systemd-analyze verify --man=no layer4-lb.{service,socket} 2>&1")
+    host.sh("systemd-analyze security --threshold=25 layer4-lb.service")
+    assert not host.sh(r"""cd /usr/share/doc/layer4-lb
+        grep -rPo --include='*.md' '\]\(\K(?!\w+:)[^)#\s]+' . | while IFS=: read -r page link; do
+            [ -e "${page%/*}/$link" ] || echo "$page: $link is missing"; done""")
+
+    host.sh("systemctl start layer4-lb")
+    assert user(host) == "layer4-lb"
+    host.sh(f"cd /proc/{unit(host, 'MainPID')}; grep 'Seccomp:.2' status; grep ' / ro,' mountinfo")
+    assert host.sh(RESERVED) == "10240-29999"
+    assert "Landlock" not in host.sh("journalctl -u layer4-lb")
+    stranger = "setpriv --reuid=65534 --regid=65534"
+    host.sh(f"{stranger} --groups=$(id -g layer4-lb) lbctl status")
+    assert not host.succeeds(f"{stranger} --clear-groups lbctl status")
+
+
+@both_releases
+def test_flows_outlive_a_reload_a_restart_and_a_crash(host, event):
+    serve(host)
+    with event(host, f"Debian {host.release}: reload", keeps=RULES):
+        assert not host.succeeds(f"sed -i s/access_log/typo/ {CONFIG}; systemctl reload layer4-lb")
+        host.sh(f"sed -i s/typo/access_log/ {CONFIG}; systemctl reload layer4-lb")
+    with event(host, f"Debian {host.release}: restart"):
+        replace(host, "systemctl restart layer4-lb")
+    with event(host, f"Debian {host.release}: crash", keeps=(*IN_KERNEL, "udp-relay"), gap=True):
+        replace(host, f"kill -KILL {unit(host, 'MainPID')}")
+
+
+@both_releases
+def test_flows_outlive_a_package_upgrade_and_the_next_stop_drains(host, event):
+    serve(host)
+    with event(host, f"Debian {host.release}: package upgrade"):
+        upgrade(host)
+    assert user(host) == "layer4-lb"
+    assert_stop_drains(host)
+
+
+def test_flows_outlive_an_upgrade_from_the_last_release_and_the_next_restart(host, event):
+    serve(host, "released")
+    with event(host, "Debian 12: upgrade from the last release"):
+        upgrade(host)
+    with event(host, "Debian 12: restart after that"):
+        replace(host, "systemctl restart layer4-lb")
+
+
+def test_a_service_that_ran_as_root_keeps_root_until_its_override_is_removed(host, event):
+    # The first package had no user, and its daemon was in /usr/bin.
+    host.sh(r"""dpkg-deb -R /mnt/released.deb /tmp/first; cd /tmp/first
+        sed -i 's/^Version: .*/Version: 0.1.0/' DEBIAN/control
+        mv usr/sbin/layer4-lb usr/bin/
+        rm -rf DEBIAN/{preinst,postinst,md5sums} usr/sbin usr/lib/sysusers.d
+        sed -i -E -e '/^(User|ExecStartPre|BindPaths|AmbientCapabilities|RuntimeDirectoryMode)=/d' \
+            -e '/^\tchown -R/d; s|/usr/sbin/|/usr/bin/|' lib/systemd/system/layer4-lb.service
+        dpkg-deb -Znone -b . /mnt/first.deb""")
+    serve(host, "first")
+    with event(host, "Debian 12: upgrade and restart as root"):
+        upgrade(host)
+        replace(host, "systemctl restart layer4-lb")
+    assert user(host) == "root"
+    replace(host, """rm /etc/systemd/system/layer4-lb.service.d/as-root.conf
+        systemctl daemon-reload; systemctl restart layer4-lb""")
+    assert user(host) == "layer4-lb"
+    assert_stop_drains(host)
+
+
+@both_releases
+def test_a_removal_stops_the_service_and_a_purge_leaves_nothing(host):
+    before = set(host.sh(FILES).splitlines())
+    serve(host)
+    flows = hold(host)
+    host.sh(f"apt-get -y remove layer4-lb; test -e {CONFIG}")
+    assert_gone(host)
+    assert host.sh(f"grep -c 'rule=graft .*drained' {ACCESS_LOG}") == str(HELD)
+    close(flows)
+    host.sh("rm /etc/layer4-lb/tls.pem; apt-get -y purge layer4-lb")
+    left = set(host.sh(FILES).splitlines()) - before
+    assert not left
