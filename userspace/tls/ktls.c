@@ -8,7 +8,6 @@
 #include <netinet/in.h>
 #include <netinet/tcp.h>
 #include <poll.h>
-#include <pthread.h>
 #include <stdint.h>
 #include <stdio.h>
 #include <string.h>
@@ -141,43 +140,23 @@ int lb_ktls_probe(char *why, size_t size)
 
 /* --- connections ------------------------------------------------------------------------------ */
 
-static BIO_METHOD *method;
-static pthread_once_t once = PTHREAD_ONCE_INIT;
-
 /*
- * Control function of a socket BIO. <num> 0 would give the kernel the receiving keys: refuse that.
+ * Runs before and after each operation of the socket's BIO. SET_KTLS with <num> 0 would give the
+ * kernel the receiving keys: refuse that.
  */
-static long ktls_control(BIO *bio, int cmd, long num, void *ptr)
+static long ktls_filter(BIO *bio, int operation, const char *data, size_t len, int cmd, long num,
+			int result, size_t *processed)
 {
-	if (cmd == SET_KTLS && !num)
-		return 0;
-	return BIO_meth_get_ctrl(BIO_s_socket())(bio, cmd, num, ptr);
-}
-
-static void ktls_make_method(void)
-{
-	const BIO_METHOD *socket = BIO_s_socket();
-	BIO_METHOD *m = BIO_meth_new(BIO_TYPE_SOCKET, "socket, kTLS to send");
-
-	if (m && BIO_meth_set_write(m, BIO_meth_get_write(socket)) == 1 &&
-	    BIO_meth_set_read(m, BIO_meth_get_read(socket)) == 1 &&
-	    BIO_meth_set_puts(m, BIO_meth_get_puts(socket)) == 1 &&
-	    BIO_meth_set_create(m, BIO_meth_get_create(socket)) == 1 &&
-	    BIO_meth_set_destroy(m, BIO_meth_get_destroy(socket)) == 1 &&
-	    BIO_meth_set_ctrl(m, ktls_control) == 1)
-		method = m;
-	else
-		BIO_meth_free(m);
+	return operation == BIO_CB_CTRL && cmd == SET_KTLS && !num ? 0 : result;
 }
 
 void lb_ktls_offer(SSL *ssl, int fd)
 {
-	BIO *bio;
+	BIO *bio = BIO_new(BIO_s_socket());
 
-	pthread_once(&once, ktls_make_method);
-	bio = method ? BIO_new(method) : NULL;
 	if (!bio)
 		return;
+	BIO_set_callback_ex(bio, ktls_filter);
 	BIO_set_fd(bio, fd, BIO_NOCLOSE);
 	SSL_set_bio(ssl, bio, bio);
 	SSL_set_options(ssl, SSL_OP_ENABLE_KTLS);
