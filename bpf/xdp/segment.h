@@ -55,7 +55,6 @@ static __always_inline bool xdp_read_segment(const struct xdp_md *ctx, bool ipv6
 		return false;
 	p->payload = total - p->ip_len - p->tcp_len;
 	options = (p->tcp_len - sizeof(struct tcphdr)) / 4;
-#pragma unroll
 	for (__u32 i = 0; i < OPT_MAX / 4; i++) {
 		if (i >= options || (const void *)(ip + fixed + i + 1) > end)
 			break;
@@ -75,7 +74,6 @@ static __always_inline void xdp_write_segment(const struct xdp_md *ctx, bool ipv
 		return;
 	for (__u32 i = 0; i < fixed; i++)
 		ip[i] = from[i];
-#pragma unroll
 	for (__u32 i = 0; i < OPT_MAX / 4; i++) {
 		if (i >= options || (void *)(ip + fixed + i + 1) > end)
 			break;

@@ -47,7 +47,7 @@ void lb_caps_raise(void)
 		return;
 	/* A failure is ignored here, because the probe reports missing capabilities. */
 	(void)caps_update(CAPNG_ADD, CAPNG_EFFECTIVE, caps_choose());
-	(void)capng_apply(CAPNG_SELECT_CAPS);
+	(void)!capng_apply(CAPNG_SELECT_CAPS);
 }
 
 /*
@@ -100,7 +100,7 @@ void lb_caps_pass_on(bool on)
 	(void)caps_update(on ? CAPNG_ADD : CAPNG_DROP, CAPNG_INHERITABLE | CAPNG_AMBIENT,
 			  caps_choose());
 	/* A failure is ignored here, because the new program reports missing capabilities. */
-	(void)capng_apply(CAPNG_SELECT_CAPS | CAPNG_SELECT_AMBIENT);
+	(void)!capng_apply(CAPNG_SELECT_CAPS | CAPNG_SELECT_AMBIENT);
 }
 
 static const unsigned int file_rights[] = {CAP_DAC_OVERRIDE, CAP_DAC_READ_SEARCH};
@@ -110,7 +110,7 @@ static void caps_change_file_rights(capng_act_t act, unsigned int which)
 	for (size_t i = 0; i < LB_ARRAY_SIZE(file_rights); i++)
 		if (which & 1u << i)
 			(void)capng_update(act, CAPNG_EFFECTIVE, file_rights[i]);
-	(void)capng_apply(CAPNG_SELECT_CAPS);
+	(void)!capng_apply(CAPNG_SELECT_CAPS);
 }
 
 unsigned int lb_caps_suspend_file_rights(void)

@@ -10,6 +10,8 @@
  */
 #include "backend/discovery/resolve.h"
 
+/* The c-ares of Debian 12 lacks the successors of ares_search() and ares_parse_srv_reply(). */
+#define CARES_NO_DEPRECATED
 #include <ares.h>
 #include <arpa/nameser.h>
 #include <errno.h>
