@@ -10,7 +10,7 @@ struct lb_backends;
 /*
  * Waits while a rule lacks backends because DNS has given no answer, and other_serves(arg) is true.
  * Call it after lb_backends_resolve(), and before the daemon listens. Returns 0, or -errno after a
- * message: -EINTR when SIGTERM or SIGINT is pending.
+ * message: -EINTR when a signal to stop is pending.
  */
 int lb_dns_wait(struct lb_backends *backends, bool (*other_serves)(void *arg), void *arg);
 

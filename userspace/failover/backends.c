@@ -20,7 +20,7 @@
 #include "failover/standby.h"
 #include "loop/thread.h"
 
-/* Interval at which the main thread looks for SIGTERM and SIGINT while names are looked up. */
+/* Interval at which the main thread looks for a signal to stop while names are looked up. */
 #define LOOK_MS 100u
 
 /* Work for the watching thread. The main thread waits until it is done. */
@@ -70,7 +70,8 @@ static bool backends_is_interrupted(void)
 {
 	sigset_t set;
 
-	return !sigpending(&set) && (sigismember(&set, SIGTERM) || sigismember(&set, SIGINT));
+	return !sigpending(&set) && (sigismember(&set, SIGTERM) || sigismember(&set, SIGINT) ||
+				     sigismember(&set, SIGUSR2));
 }
 
 static void backends_on_look(struct lb_timer *t)
@@ -337,7 +338,7 @@ void lb_backends_call(struct lb_backends *b, void (*fn)(void *arg), void *arg)
 
 /* --- a change --------------------------------------------------------------------------------- */
 
-/* Waits until <w> is done. Returns false when SIGTERM or SIGINT comes first. */
+/* Waits until <w> is done. Returns false when a signal to stop comes first. */
 static bool backends_work_wait(struct work *w)
 {
 	while (!backends_is_interrupted())

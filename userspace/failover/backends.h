@@ -36,12 +36,12 @@ int lb_backends_build(struct lb_rule *rule, const struct lb_rule_config *config)
 int lb_backends_add(struct lb_backends *b, struct lb_rule *rules, size_t count);
 /*
  * Fills the pools of <rules>, which are all added. Waits for names, each for as long as its rule
- * says, or until SIGTERM or SIGINT is pending. 0, or -errno after a message.
+ * says, or until a signal to stop is pending. 0, or -errno after a message.
  */
 int lb_backends_resolve(struct lb_backends *b, struct lb_rule *rules, size_t count);
 /*
  * Goes on looking up names for a tenth of a second, before the watching thread runs. 0, or -errno
- * after a message: -EINTR when SIGTERM or SIGINT is pending.
+ * after a message: -EINTR when a signal to stop is pending.
  */
 int lb_backends_look_up(struct lb_backends *b);
 /* Returns a rule that lacks backends because DNS has given no answer; NULL: there is none. */
@@ -99,7 +99,7 @@ struct lb_backends_change {
 
 /*
  * Does everything that may fail: looks up the names that are new. 0, or -errno after a message:
- * -EADDRNOTAVAIL when a name has no address, -EINTR when SIGTERM or SIGINT is pending. In any case
+ * -EADDRNOTAVAIL when a name has no address, -EINTR when a signal to stop is pending. In any case
  * call lb_backends_commit() or lb_backends_abort() next.
  */
 int lb_backends_prepare(struct lb_backends *b, struct lb_backends_change *changes, size_t count);

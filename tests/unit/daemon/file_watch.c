@@ -15,7 +15,7 @@
 
 #define RULE(keys)                                                                          \
 	"echo 'rules: [{name: r, listen: \":1\", backends: [\"192.0.2.1:1\"], " keys "}]' " \
-										     ">d/r.yaml"
+	">d/r.yaml"
 #define BAN "echo 192.0.2.9 >>deny"
 
 static char folder[64];

@@ -53,7 +53,7 @@ struct lb_resolved {
 
 struct lb_resolve_answer {
 	const char *cause; /* NULL: success; else what has failed, in a few words */
-	/* The SRV targets or family that <cause> is limited to: the answer is then good. Or NULL. */
+	/* The SRV targets or family that <cause> is limited to: the rest is good. Or NULL. */
 	const char *part;
 	bool unanswered; /* a server was silent or has failed; "no such name" is an answer */
 	/* The best address of a host comes first (RFC 6724), and none comes twice. */
