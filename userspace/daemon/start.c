@@ -62,6 +62,7 @@ struct start {
 	struct lb_takeover *takeover;
 	struct lb_pending_listeners listeners;
 	bool came_second; /* another daemon shared its listeners before this one */
+	bool has_names;   /* the daemon to take over from has handed over its answers of DNS */
 	bool workers_run;
 	int metrics_fd; /* the other daemon's listening socket, for the exporter; -1: none */
 };
@@ -83,9 +84,10 @@ static const struct lb_rule *start_rule_at(void *arg, size_t i, struct lb_sni **
 	return &s->rules[i];
 }
 
-static int start_build_rules(struct lb_service *s, struct lb_takeover *takeover)
+static int start_build_rules(struct start *start)
 {
-	LB_AUTO_CLOSE int names = lb_takeover_take(takeover, LB_TAKEOVER_NAMES);
+	LB_AUTO_CLOSE int names = lb_takeover_take(start->takeover, LB_TAKEOVER_NAMES);
+	struct lb_service *s = start->s;
 	const struct lb_config *config = s->config;
 	struct lb_backends_opts opts = {.graft = s->graft, .rules_max = LB_RULES_MAX};
 	int err = lb_port_pool_new(&s->ports);
@@ -115,6 +117,7 @@ static int start_build_rules(struct lb_service *s, struct lb_takeover *takeover)
 	err = err ? err : lb_backends_add(s->backends, s->rules, s->rules_count);
 	if (err)
 		return err;
+	start->has_names = names >= 0;
 	lb_takeover_names_read(s->backends, names);
 	return lb_backends_resolve(s->backends, s->rules, s->rules_count);
 }
@@ -380,7 +383,7 @@ static bool start_other_serves(void *arg)
 {
 	const struct start *start = arg;
 
-	if (start->s->shares && start->takeover)
+	if (start->takeover && (start->s->shares || !start->has_names))
 		return !lb_takeover_is_cancelled(start->takeover);
 	return start->came_second && lb_place_has_other(&start->s->place);
 }
@@ -429,7 +432,7 @@ static int start_bring_up(struct start *start, struct lb_listen_fds *listen_fds)
 	s->nat.why = lb_nat_is_wanted(s->config) ? LB_WHY_NONE : LB_WHY_CONFIGURED;
 	if (s->nat.why == LB_WHY_NONE)
 		s->graft = lb_nat_split_ports(&start->parts.graft, &start->parts.nat_port_min);
-	err = start_build_rules(s, takeover) ?: lb_dns_wait(s->backends, start_other_serves, start);
+	err = start_build_rules(start) ?: lb_dns_wait(s->backends, start_other_serves, start);
 	if (err)
 		return err;
 	lb_service_set_limits(s);
