@@ -40,7 +40,8 @@ struct lb_drain {
 	bool done;    /* the backend has no flow any more, and the log says so */
 	/* the visit under way, or the last one, counts the backend from begin to end */
 	bool in_visit;
-	bool over; /* the drain was ended: free it when no visit can reach it any more */
+	bool awaits; /* see lb_drain_await() */
+	bool over;   /* the drain was ended: free it when no visit can reach it any more */
 	/* Visits count in the members below, which are atomic. */
 	uint64_t idle;   /* idle flows that the visit under way has found */
 	uint64_t closed; /* idle flows that were closed since the drain began */
@@ -342,7 +343,7 @@ static void drain_on_visited(void *arg)
 
 		next = node->next;
 		drain_update(drain);
-		if (drain->done && !drain->over && drain_has_left(drain))
+		if (drain->done && !drain->over && !drain->awaits && drain_has_left(drain))
 			drain_detach(drain);
 		if (drain->over)
 			drain_free(drain);
@@ -561,6 +562,36 @@ static void drain_resume(void *arg)
 void lb_drains_resume(struct lb_drains *d)
 {
 	(void)lb_loop_post(d->opts.loop, drain_resume, d);
+}
+
+void lb_drain_await(struct lb_backend *b)
+{
+	struct lb_drain *drain = drain_of(b);
+
+	if (drain)
+		drain->awaits = true;
+}
+
+static void drain_end_awaiting(void *arg)
+{
+	struct lb_drains *d = arg;
+	bool any = false;
+
+	lb_list_for_each (node, &d->drains) {
+		struct lb_drain *drain = lb_container_of(node, struct lb_drain, node);
+
+		any = any || drain->awaits;
+		drain->awaits = false;
+	}
+	if (!any)
+		return;
+	drain_resume(d);
+	drain_visit_now(d);
+}
+
+void lb_drains_end_awaiting(struct lb_drains *d)
+{
+	(void)lb_loop_post(d->opts.loop, drain_end_awaiting, d);
 }
 
 void lb_drains_all(struct lb_drains *d)

@@ -60,6 +60,10 @@ int lb_drain_follow(struct lb_drains *d, const struct lb_rule *rule, struct lb_b
 /* Notes that <b> has left the pool. The drain goes on while <b> has flows. */
 void lb_drain_leave(struct lb_drains *d, struct lb_backend *b);
 
+/* Keeps the drain of <b>, which has left the pool, for flows of the previous daemon. */
+void lb_drain_await(struct lb_backend *b);
+/* The previous daemon has ended, so no more flows will come. Any thread. */
+void lb_drains_end_awaiting(struct lb_drains *d);
 /* Resumes drains that were done, because flows of an earlier daemon have come. Any thread. */
 void lb_drains_resume(struct lb_drains *d);
 /* Closes idle flows of all backends from now on, because the daemon ends. Any thread. */

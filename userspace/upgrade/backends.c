@@ -11,6 +11,12 @@
 #include "failover/health.h"
 #include "failover/rebalance.h"
 
+/*
+ * Beside the entries of a rule, this key lists the draining backends that have flows. It serves for
+ * those that are not in the pool of the next daemon. No entry has such a name.
+ */
+#define DRAINING "(draining)"
+
 struct work {
 	struct lb_backends *backends;
 	json_t *all;
@@ -54,6 +60,23 @@ static json_t *takeover_backends_write_entry(const struct lb_pool_entry *e)
 			 (int)e->out & (LB_BACKEND_DRAINS | LB_BACKEND_DISABLED), "at");
 }
 
+static void takeover_backends_write_draining(struct work *w, struct lb_backend **all,
+					     uint32_t count, json_t *list)
+{
+	char addr[LB_ADDR_STR_MAX];
+
+	for (uint32_t i = 0; i < count; i++) {
+		json_t *j;
+
+		if (!all[i]->drain || !lb_backend_active(all[i]))
+			continue;
+		j = takeover_backends_write_backend(w, all[i]);
+		json_object_set_new(j, "name", json_string(all[i]->config->addr));
+		json_object_set_new(j, "addr", json_string(lb_addr_format(&all[i]->addr, addr)));
+		json_array_append_new(list, j);
+	}
+}
+
 static void takeover_backends_write_rule(struct work *w, struct lb_rule *rule, json_t *entries)
 {
 	struct lb_backend **all = NULL;
@@ -74,6 +97,12 @@ static void takeover_backends_write_rule(struct work *w, struct lb_rule *rule, j
 				    lb_addr_format(&all[i]->addr, addr),
 				    takeover_backends_write_backend(w, all[i]));
 	}
+	json_object_set_new(entries, DRAINING, json_array());
+	takeover_backends_write_draining(w, all, count, json_object_get(entries, DRAINING));
+	lb_pool_snapshot_free(&all, count);
+	if (lb_pool_snapshot_left(rule->pool, &all, &count))
+		return;
+	takeover_backends_write_draining(w, all, count, json_object_get(entries, DRAINING));
 	lb_pool_snapshot_free(&all, count);
 }
 
@@ -105,6 +134,32 @@ static void takeover_backends_read_weight(const struct lb_rule *rule, struct lb_
 	lb_health_reweigh(rule, b);
 }
 
+static uint64_t takeover_backends_drain_ms(const json_t *at)
+{
+	if (json_is_integer(json_object_get(at, "drain_ms")))
+		return takeover_backends_number(at, "drain_ms");
+	return takeover_backends_is_true(at, "drain_closes_idle") ? LB_DRAIN_OPEN : LB_DRAIN_NEVER;
+}
+
+/* Continues the drain <at> if its backend is not in the pool. */
+static void takeover_backends_read_removed(struct work *w, const struct lb_rule *rule,
+					   const json_t *at)
+{
+	const char *name = json_string_value(json_object_get(at, "name"));
+	const char *text = json_string_value(json_object_get(at, "addr"));
+	struct lb_backend *b;
+	struct lb_addr addr;
+
+	if (!name || !text || lb_addr_parse(text, &addr))
+		return;
+	b = lb_pool_adopt(rule->pool, rule->config, name, &addr);
+	if (b && b->out & LB_BACKEND_LEFT &&
+	    !lb_drain_begin(lb_backends_drains(w->backends), rule, b,
+			    takeover_backends_drain_ms(at), true))
+		lb_drain_await(b);
+	lb_pool_put(&b);
+}
+
 static void takeover_backends_read_drain(struct work *w, const struct lb_rule *rule,
 					 struct lb_backend *b, const json_t *entry,
 					 const json_t *at)
@@ -121,11 +176,7 @@ static void takeover_backends_read_drain(struct work *w, const struct lb_rule *r
 	}
 	if (!ms)
 		return;
-	(void)lb_drain_begin(drains, rule, b,
-			     json_is_integer(ms) ? takeover_backends_number(at, "drain_ms")
-			     : takeover_backends_is_true(at, "drain_closes_idle") ? LB_DRAIN_OPEN
-										  : LB_DRAIN_NEVER,
-			     true);
+	(void)lb_drain_begin(drains, rule, b, takeover_backends_drain_ms(at), true);
 	if (takeover_backends_number(entry, "out") & LB_BACKEND_DRAINS)
 		b->entry->out |= LB_BACKEND_DRAINS;
 }
@@ -165,6 +216,7 @@ static void takeover_backends_read_backend(struct work *w, const struct lb_rule 
 
 static void takeover_backends_read_rule(struct work *w, struct lb_rule *rule, json_t *entries)
 {
+	const json_t *draining = json_object_get(entries, DRAINING);
 	struct lb_backend **all = NULL;
 	uint32_t count = 0;
 
@@ -174,6 +226,8 @@ static void takeover_backends_read_rule(struct work *w, struct lb_rule *rule, js
 		takeover_backends_read_backend(w, rule, all[i],
 					       json_object_get(entries, all[i]->config->addr));
 	lb_pool_snapshot_free(&all, count);
+	for (size_t i = 0; i < json_array_size(draining); i++)
+		takeover_backends_read_removed(w, rule, json_array_get(draining, i));
 	/* The first client is to get the backend that the previous daemon would have given it. */
 	lb_rebalance_now(rule);
 }

@@ -18,6 +18,8 @@
 #include "base/clock.h"
 #include "base/listen_fds.h"
 #include "base/log.h"
+#include "failover/backends.h"
+#include "failover/drain.h"
 #include "service/instance.h"
 #include "service/internal.h"
 #include "service/parts/udp.h"
@@ -431,6 +433,7 @@ void lb_takeover_inherit(struct lb_service *s)
 {
 	lb_takeover_state_end(s);
 	lb_workers_do(s->workers, 1, takeover_inherit_grafts, NULL);
+	lb_drains_end_awaiting(lb_backends_drains(s->backends));
 }
 
 static void takeover_send_why(struct lb_takeover *t)

@@ -145,6 +145,24 @@ def test_the_next_daemon_finishes_a_drain(net, daemon, family, echo, carrier):
         flow.socket.close()
 
 
+@pytest.mark.parametrize("carrier, by", [("relay", "reload"), ("nat", "upgrade")])
+def test_the_next_daemon_finishes_the_drain_of_a_removed_backend(net, daemon, family, echo,
+                                                                 carrier, by):
+    before, after = (config(one(back=(i,), acceleration=carrier, timeouts=DRAIN)) for i in (0, 1))
+    d = daemon(before).start()
+    flow = Flow(net)
+    d.ctl("drain", "r", addr(0), "--deadline", "60s")
+    if by == "reload":
+        reload(d, after)
+    new = family(take_over(d, after))
+    wait_ended(d)
+    flow.socket.settimeout(20 * PATIENCE)
+    assert flow.socket.recv(1) == b""
+    flow.socket.close()
+    wait_until(lambda: [b["backend"] for b in new.ctl("backends")["backends"]] == [addr(1)], 10,
+               "the removed backend is gone", 0.1)
+
+
 def test_a_handover_that_takes_longer_than_the_drain_cuts_no_flow(net, daemon, family, echo):
     d = daemon(config(one("r", 0, acceleration="relay", timeouts={"drain_ms": 1}))).start()
     flows = [Flow(net) for _ in range(300)]
