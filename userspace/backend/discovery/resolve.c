@@ -301,7 +301,8 @@ static void resolve_on_finish(struct lb_task *t)
 	if (!answer.cause || answer.part) {
 		answer.count = (uint32_t)count;
 		/* Without memory, the addresses of an earlier lookup stay. */
-		(void)lb_srv_remember(ask.memory, r->records, r->records_count);
+		if (ask.memory)
+			(void)lb_srv_remember(ask.memory, r->records, r->records_count);
 	}
 	ask.done(ask.arg, &answer);
 	lb_resolve_cancel(&r);
@@ -349,7 +350,9 @@ static void resolve_ask_target(struct target *t, int family)
 
 static const struct lb_srv_record *resolve_last_of(const struct target *t)
 {
-	return lb_srv_recall(*t->resolve->ask.memory, t->record->target);
+	struct lb_srv_memory *const *memory = t->resolve->ask.memory;
+
+	return memory ? lb_srv_recall(*memory, t->record->target) : NULL;
 }
 
 static bool resolve_has_family(const struct lb_srv_record *record, int family)

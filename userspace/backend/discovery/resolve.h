@@ -68,7 +68,7 @@ struct lb_resolve_ask {
 	const char *host; /* must stay valid until the lookup ends; see lb_config_is_service() */
 	uint16_t port;    /* 0: <host> is the name of SRV records */
 	struct lb_resolve_config config;
-	/* What each lookup leaves for the next. Must stay valid like <host>. */
+	/* What each lookup leaves for the next, or NULL. Must stay valid like <host>. */
 	struct lb_srv_memory **memory;
 	/*
 	 * Called once, never from within lb_resolve_start(). The lookup ends by itself then: it
