@@ -19,8 +19,10 @@
 #include <stdlib.h>
 #include <string.h>
 #include <sys/eventfd.h>
+#include <sys/param.h>
 
 #include "account/access_log_output.h"
+#include "account/spill.h"
 #include "base/cleanup.h"
 #include "base/clock.h"
 #include "base/log.h"
@@ -29,12 +31,16 @@
 #define RING_BYTES (256u * 1024u)
 /* Worker 0's ring with lb_access_log_opts.bursts: the lines of a full lb_nat_ring (lb/nat.h). */
 #define BURST_BYTES (4096u * 1024u)
+/* Further room when the daemon ends, for all workers together. */
+#define SPILL_BYTES (64u * 1024u * 1024u)
+_Static_assert(LB_SPILL_PIECE_BYTES == RING_BYTES, "a line fits a piece, and a piece the batch");
 
 #define LINGER_MS  50 /* while there is traffic, the writer also reads the rings at this interval */
 #define RETRY_MS   1000
 #define LOSSES_MS  60000 /* least time between two warnings about lost lines */
-#define GIVE_UP_MS 3000  /* time after the stop for writing the remaining lines */
+#define GIVE_UP_MS 3000  /* after the stop, the output may take nothing for so long */
 #define LEAVE_MS   1000  /* the same for a syslog server, also after a reload */
+#define CLOSE_MS   30000 /* time after the stop for an output that keeps taking lines */
 
 /*
  * Values of wake_at: how full a ring must be before its worker wakes the writer.
@@ -55,8 +61,9 @@ struct ring {
 	_Atomic size_t head __attribute__((aligned(64))); /* written by the worker */
 	_Atomic uint64_t dropped;
 	char *data;
-	size_t size;      /* of <data> */
-	size_t tail_seen; /* value of <tail> that the worker read last */
+	size_t size;           /* of <data> */
+	size_t tail_seen;      /* value of <tail> that the worker read last */
+	struct lb_spill spill; /* while it has lines, all new ones go there too */
 	_Atomic size_t tail __attribute__((aligned(64))); /* written by the writer */
 };
 
@@ -79,6 +86,7 @@ struct lb_access_log {
 	bool started;
 
 	_Atomic uint64_t unsendable; /* lines that the output has refused or lost */
+	_Atomic int spare_pieces;    /* lb_spill.spare of all rings */
 
 	/* The members up to <batch> are used by the writer alone. */
 	struct lb_access_log_target *target;
@@ -86,6 +94,8 @@ struct lb_access_log {
 	int failing; /* errno of the failure that was logged last; 0: the output works */
 	/* The number of lost lines at the last warning about them, and when the next may follow. */
 	uint64_t lost, lost_next_ms;
+	uint64_t written_ms; /* when the output last took something */
+	uint64_t stop_ms;    /* when the output was first too slow after the stop; 0: not yet */
 	/* Bytes written and bytes held in <batch>, which always holds whole lines. */
 	size_t done, len;
 	char *batch; /* as large as the first ring, so that any full ring fits */
@@ -140,8 +150,11 @@ void lb_access_log_write(struct lb_access_log *log, unsigned worker, const char 
 	head = atomic_load_explicit(&ring->head, memory_order_relaxed);
 	if (len < RING_BYTES && !log_has_room(ring, head, len + 1))
 		ring->tail_seen = atomic_load_explicit(&ring->tail, memory_order_acquire);
-	if (len >= RING_BYTES || !log_has_room(ring, head, len + 1)) {
-		atomic_fetch_add_explicit(&ring->dropped, 1, memory_order_relaxed);
+	if (len >= RING_BYTES || ring->spill.lines || !log_has_room(ring, head, len + 1)) {
+		if (len >= RING_BYTES || !lb_spill_add(&ring->spill, line, len))
+			atomic_fetch_add_explicit(&ring->dropped, 1, memory_order_relaxed);
+		else if (atomic_exchange(&log->wake_at, WAKE_NEVER) != WAKE_NEVER)
+			eventfd_write(log->wake_fd, 1);
 		return;
 	}
 	log_copy_in(ring, head, line, len);
@@ -149,6 +162,12 @@ void lb_access_log_write(struct lb_access_log *log, unsigned worker, const char 
 	head += len + 1;
 	atomic_store(&ring->head, head);
 	log_wake_writer(log, ring, head);
+}
+
+void lb_access_log_expect_end(struct lb_access_log *log)
+{
+	if (log)
+		log->spare_pieces = SPILL_BYTES / LB_SPILL_PIECE_BYTES;
 }
 
 uint64_t lb_access_log_dropped(const struct lb_access_log *log)
@@ -215,13 +234,14 @@ static int log_flush(struct lb_access_log *log)
 			return (int)written;
 		else
 			log->done += (size_t)written;
+		log->written_ms = lb_clock_ms();
 	}
 	log->done = log->len = 0;
 	return 0;
 }
 
-/* Writes everything that is queued. Returns 0 or the error of log_flush(). */
-static int log_write_out(struct lb_access_log *log)
+/* Writes what the rings have. Returns 0 or the error of log_flush(). */
+static int log_write_rings(struct lb_access_log *log)
 {
 	int err = log_flush(log);
 
@@ -236,6 +256,31 @@ static int log_write_out(struct lb_access_log *log)
 			log_take(log, ring, used);
 	}
 	return err ? err : log_flush(log);
+}
+
+/* Fills the empty batch with spilled lines, unless older ones wait. False: none are spilled. */
+static bool log_take_spilled(struct lb_access_log *log)
+{
+	for (unsigned i = 0; i < log->workers; i++) {
+		struct ring *ring = &log->rings[i];
+
+		if (!ring->spill.lines)
+			continue;
+		if (!log_ring_used(ring))
+			log->len = lb_spill_take(&ring->spill, log->batch);
+		return true;
+	}
+	return false;
+}
+
+/* Writes everything that is queued. Returns 0 or the error of log_flush(). */
+static int log_write_out(struct lb_access_log *log)
+{
+	int err = log_write_rings(log);
+
+	while (!err && log_take_spilled(log))
+		err = log_write_rings(log);
+	return err;
 }
 
 /* Lets a syslog server go on with the lines that it holds. Returns the result of the round. */
@@ -325,7 +370,7 @@ static void log_report_losses(struct lb_access_log *log, bool last)
 static bool log_any_queued(const struct lb_access_log *log)
 {
 	for (unsigned i = 0; i < log->workers; i++) {
-		if (log_ring_used(&log->rings[i]))
+		if (log_ring_used(&log->rings[i]) || log->rings[i].spill.lines)
 			return true;
 	}
 	return false;
@@ -374,16 +419,27 @@ static size_t log_count_left(const struct lb_access_log *log)
 	for (unsigned i = 0; i < log->workers; i++) {
 		const struct ring *ring = &log->rings[i];
 
+		lines += ring->spill.lines;
 		for (size_t at = atomic_load(&ring->tail); at != atomic_load(&ring->head); at++)
 			lines += ring->data[at % ring->size] == '\n';
 	}
 	return lines;
 }
 
+static bool log_gives_up(struct lb_access_log *log)
+{
+	uint64_t patience_ms = log->target->output.remote ? LEAVE_MS : GIVE_UP_MS;
+	uint64_t now_ms = lb_clock_ms();
+
+	if (!log->stop_ms)
+		log->stop_ms = now_ms;
+	return now_ms >= MAX(log->stop_ms, log->written_ms) + patience_ms ||
+	       now_ms >= log->stop_ms + CLOSE_MS;
+}
+
 static void *log_writer_main(void *arg)
 {
 	struct lb_access_log *log = arg;
-	uint64_t give_up_ms = 0;
 	int err;
 
 	for (;;) {
@@ -397,17 +453,11 @@ static void *log_writer_main(void *arg)
 		err = log_serve_remote(log, log_write_out(log));
 		log_report(log, err);
 		log_report_losses(log, false);
-		if (stop) {
-			bool remote = log->target->output.remote;
-
-			if (!give_up_ms)
-				give_up_ms = lb_clock_ms() + (remote ? LEAVE_MS : GIVE_UP_MS);
-			if (remote && (!err || err == -EAGAIN))
-				err = log_count_left(log) ? -EAGAIN : 0;
-			/* A slow reader gets more time. Other errors will not disappear now. */
-			if (err != -EAGAIN || lb_clock_ms() >= give_up_ms)
-				break;
-		}
+		if (stop && !err && log_count_held(log))
+			err = -EAGAIN;
+		/* A slow reader gets more time. Other errors will not disappear now. */
+		if (stop && (err != -EAGAIN || log_gives_up(log)))
+			break;
 		log_wait_for_reason(log, err);
 	}
 	log_report_losses(log, true);
@@ -449,8 +499,10 @@ static void log_free_log(struct lb_access_log **log)
 	if ((*log)->wake_fd >= 0)
 		close((*log)->wake_fd);
 	lb_access_log_target_free(&(*log)->target);
-	for (unsigned i = 0; i < (*log)->workers; i++)
+	for (unsigned i = 0; i < (*log)->workers; i++) {
 		free((*log)->rings[i].data);
+		lb_spill_fini(&(*log)->rings[i].spill);
+	}
 	free((*log)->batch);
 	free(*log);
 	*log = NULL;
@@ -477,6 +529,7 @@ static struct lb_access_log *log_alloc_log(const struct lb_access_log_opts *opts
 	for (unsigned i = 0; i < log->workers; i++) {
 		log->rings[i].size = i ? RING_BYTES : first;
 		log->rings[i].data = malloc(log->rings[i].size);
+		log->rings[i].spill = LB_SPILL_EMPTY(&log->spare_pieces);
 		whole = whole && log->rings[i].data;
 	}
 	log->batch = malloc(first);

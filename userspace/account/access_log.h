@@ -9,7 +9,7 @@
  *      that is full in the middle of a line and stays so until the end. Or a connection to a
  *      syslog server that breaks there; the next one begins with that whole line.
  *  I2  Lines of one worker keep their order.
- *  I3  lb_access_log_close() returns within a few seconds, whatever the output does, unless the
+ *  I3  lb_access_log_close() returns within half a minute, whatever the output does, unless the
  *      kernel itself holds a write(2) to a file.
  */
 #ifndef LB_ACCOUNT_ACCESS_LOG_H
@@ -55,6 +55,9 @@ int lb_access_log_start(struct lb_access_log *log);
  */
 void lb_access_log_write(struct lb_access_log *log, unsigned worker, const char *line, size_t len);
 
+/* The daemon ends, so all flows may end at once: keeps far more lines. Call it once. */
+void lb_access_log_expect_end(struct lb_access_log *log);
+
 /*
  * Number of lines lost so far. A line is lost when the ring is full, or when the line is larger
  * than a ring or a datagram may be, or when ICMP refuses its datagram. Any thread.
@@ -81,7 +84,7 @@ void lb_access_log_switch(struct lb_access_log *log, struct lb_access_log_target
 
 /*
  * Writes all queued lines, ends the thread and sets *log to NULL. No worker may write any more. A
- * slow pipe gets three seconds, a slow syslog server one; a broken output gets no more time. Lines
+ * slow output gets 30 s, but may stall for only three, a syslog server for one. A broken output gets no more time. Lines
  * that remain are lost, and their number is written to the daemon's log.
  */
 void lb_access_log_close(struct lb_access_log **log);

@@ -253,6 +253,7 @@ static bool run_stop(struct lb_run *r)
 	char told[256];
 	bool uncut;
 
+	lb_access_log_expect_end(r->service->access_log);
 	/* A flow that a worker is cutting just now does not belong to this stop. */
 	lb_workers_sync(r->service->workers, r->service->workers_count);
 	before = lb_stop_count_ends(r->service);

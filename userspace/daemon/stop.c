@@ -162,7 +162,6 @@ void lb_stop_free(struct lb_service **ps)
 		lb_worker_free(&s->workers[i]);
 	free(s->workers);
 	free(s->envs);
-	lb_access_log_close(&s->access_log);
 	lb_parts_close(s);
 	lb_backends_free(&s->backends);
 	for (size_t i = 0; i < s->rules_count; i++)
@@ -175,6 +174,8 @@ void lb_stop_free(struct lb_service **ps)
 	lb_instance_unlock(&s->instance);
 	lb_place_leave(&s->place);
 	lb_rendezvous_close(&s->rendezvous, s->up && !s->left_ms);
+	/* A slow reader may hold this up, and the next daemon need not wait for that. */
+	lb_access_log_close(&s->access_log);
 	lb_config_ref_put(&s->source);
 	lb_takeover_state_fini(s);
 	pthread_mutex_destroy(&s->lock);

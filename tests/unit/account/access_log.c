@@ -391,9 +391,8 @@ static void *close_log(void *arg)
 	return NULL;
 }
 
-static void stuck_output_costs_lines_but_no_worker_time(void **state)
+static void check_stuck_output(const struct fixture *p, bool ends)
 {
-	struct fixture *p = *state;
 	struct lb_access_log *log = opened(p->fifo, WORKERS);
 	struct worker workers[WORKERS];
 	struct reader r = {0};
@@ -402,10 +401,12 @@ static void stuck_output_costs_lines_but_no_worker_time(void **state)
 	uint64_t dropped;
 	size_t len;
 
+	if (ends)
+		lb_access_log_expect_end(log);
 	start_workers(workers, log);
 	join_workers(workers); /* returns although no process reads: workers never wait */
 	dropped = lb_access_log_dropped(log);
-	assert_in_range(dropped, 1, WORKERS * LINES);
+	assert_int_equal(!dropped, ends);
 
 	/*
 	 * The reader reads again. All lines that the log kept are complete. Only the lines that
@@ -417,6 +418,16 @@ static void stuck_output_costs_lines_but_no_worker_time(void **state)
 	pthread_join(closer, NULL);
 	assert_int_equal(r.partial_len, 0);
 	assert_int_equal(r.lines + dropped, WORKERS * LINES);
+}
+
+static void stuck_output_costs_lines_but_no_worker_time(void **state)
+{
+	check_stuck_output(*state, false);
+}
+
+static void stuck_output_costs_no_line_when_the_daemon_ends(void **state)
+{
+	check_stuck_output(*state, true);
 }
 
 /* Even the write(2) that fills the pipe consists of whole lines. */
@@ -505,6 +516,7 @@ int main(void)
 		fixture_test(failed_reopen_keeps_the_old_file),
 		fixture_test(one_line_wakes_the_writer),
 		fixture_test(stuck_output_costs_lines_but_no_worker_time),
+		fixture_test(stuck_output_costs_no_line_when_the_daemon_ends),
 		fixture_test(pipe_gets_whole_lines_per_write),
 		fixture_test(output_whose_reader_is_gone_does_not_hold_up_close),
 		fixture_test(full_file_system_does_not_hold_up_close),
