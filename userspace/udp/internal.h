@@ -254,6 +254,8 @@ bool lb_udp_is_needed(const struct lb_udp_entry *e, uint64_t since_ns);
 
 /* Gives <e> a socket in place of <l>, for up to `timeouts.drain_ms`. False: it gets none. */
 bool lb_udp_flow_socket_open(struct lb_udp_entry *e, const struct lb_udp_listener *l);
+/* Closes the flow sockets with <port> (0: all). Their flows end, unless they have a listener. */
+void lb_udp_close_flow_sockets(struct lb_udp *u, uint16_t port);
 /* <e> has ended. Its socket, if it has one, may still be used for the last answer. */
 void lb_udp_flow_socket_leave(struct lb_udp_entry *e);
 

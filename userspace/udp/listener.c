@@ -142,7 +142,7 @@ void lb_udp_listener_free(struct lb_udp_listener **pl)
 	free(LB_TAKE_PTR(*pl));
 }
 
-/* Undoes listener_refuse() of the daemon that had the socket before. */
+/* Undoes listener_refuse(), also that of a daemon that had the socket before. */
 static void listener_admit_all(int fd)
 {
 	struct lb_addr peer;
@@ -150,6 +150,13 @@ static void listener_admit_all(int fd)
 
 	if (!getpeername(fd, &peer.sa, &len))
 		(void)connect(fd, &(struct sockaddr){.sa_family = AF_UNSPEC}, sizeof(peer.sa));
+}
+
+void lb_udp_expect_successor(struct lb_udp *u)
+{
+	lb_list_for_each (node, &u->listeners)
+		listener_admit_all(lb_container_of(node, struct lb_udp_listener, node)->socket.fd);
+	lb_udp_close_flow_sockets(u, 0);
 }
 
 int lb_udp_listen(struct lb_udp *u, struct lb_udp_listener **pl)

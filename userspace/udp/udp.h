@@ -77,8 +77,11 @@ bool lb_udp_listens_at(const struct lb_udp *u, const struct lb_addr *addr);
 /* Calls fn(arg, addr, fd) for each listener. */
 void lb_udp_visit_listeners(struct lb_udp *u,
 			    void (*fn)(void *arg, const struct lb_addr *addr, int fd), void *arg);
-/* Frees the <port> of closed listeners (0: all ports), and ends the flows that drain there. */
-void lb_udp_close_flow_sockets(struct lb_udp *u, uint16_t port);
+/*
+ * Another daemon is about to get the listeners, so they take all datagrams again. The flows of
+ * removed listeners end, because that daemon may want their addresses.
+ */
+void lb_udp_expect_successor(struct lb_udp *u);
 /*
  * Gives each listener to the rule that <next> returns for its address. NULL closes it, and its
  * flows drain.

@@ -170,9 +170,8 @@ static void offer_add_listener(void *arg, const struct lb_addr *addr, int fd)
 
 static void offer_add_listeners(struct lb_worker *w, uint32_t index, void *arg)
 {
-	/* The next daemon may want to listen where flows of a removed rule drain. */
 	if (lb_worker_env(w)->udp)
-		lb_udp_close_flow_sockets(lb_worker_env(w)->udp, 0);
+		lb_udp_expect_successor(lb_worker_env(w)->udp);
 	lb_worker_visit_listeners(w, offer_add_listener, arg);
 }
 
