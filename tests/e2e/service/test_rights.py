@@ -8,8 +8,8 @@ from pathlib import Path
 
 import pytest
 
-from lbtest import bpf, lane as lanes, machine
-from lbtest.daemon import PROGRAM, rule
+from lbtest import bpf, lane as lanes, machine, reloading, takeover
+from lbtest.daemon import PROGRAM, rule, without_leases
 from lbtest.process import run, wait_until
 from lbtest.shipped import let_in_folder
 
@@ -49,6 +49,26 @@ def test_without_bpf_rights_everything_but_sockmap_works(net, folder, daemon, mi
         exchange.assert_identical()
         assert exchange.log[0]["why"] == "no_cap", exchange.log
         assert not d.held and not d.pins()
+
+
+@pytest.mark.parametrize("missing", [("bpf", "perfmon"), ("perfmon",)], ids="-".join)
+def test_sys_admin_stands_in_for_bpf_rights_also_after_reload_and_upgrade(folder, daemon, missing):
+    def config(path):
+        return without_leases({"rules": [
+            {**CONFIG["rules"][0], "acceleration": path},
+            rule("other", "10.81.0.1:6901", ["%s:%d" % BACK], acceleration="auto")]})
+
+    def check_paths():
+        for path in lanes.NAT, lanes.GRAFT, lanes.SOCKMAP:
+            reloading.reload(d, config(path))
+            exchange = EXCHANGE if path == lanes.NAT else {**EXCHANGE, **lanes.SETTLED}
+            lane(d, folder, path).run(exchange, exchange).assert_identical()
+    d = daemon(config(lanes.SOCKMAP), wrap=without(*missing)).start()
+    check_paths()
+    with takeover.upgraded(d):
+        d.held = bpf.held(d.ctl("status")["pid"])
+        check_paths()
+    assert not d.count_log("not in service|warn +nat"), d.log
 
 
 NOBODY = ["setpriv", "--reuid=65534", "--regid=65534", "--clear-groups"]

@@ -22,8 +22,11 @@ static const char *const nat_limit_texts[LB_NAT_LIMIT_MAX_] = {
 	[LB_NAT_LIMIT_RULES] = "there were more than 4096 rules and routes, removed ones with "
 			       "flows included; clients of the latest go through the daemon",
 	[LB_NAT_LIMIT_BACKENDS] =
-		"the rules have more than 65535 backends, or the kernel has no memory for their "
-		"tables; clients of some rules go through the daemon",
+		"the rules have more than 65535 backends, or their selection tables are full; "
+		"clients of some rules go through the daemon",
+	[LB_NAT_LIMIT_TABLES] =
+		"a table of backends could not be created, for lack of memory, file descriptors or "
+		"rights; clients of some rules go through the daemon",
 	[LB_NAT_LIMIT_LEAST] = "a rule with least_connections or max_connections has more than "
 			       "1024 backends; its clients go through the daemon",
 };

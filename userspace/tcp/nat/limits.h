@@ -15,7 +15,8 @@ enum lb_nat_limit {
 	LB_NAT_LIMIT_LISTENERS, /* LB_NAT_LISTENERS_MAX */
 	LB_NAT_LIMIT_ROUTES,    /* LB_NAT_ROUTES_MAX */
 	LB_NAT_LIMIT_RULES,     /* LB_NAT_RULES_MAX */
-	LB_NAT_LIMIT_BACKENDS,  /* LB_NAT_BACKENDS_MAX, or the tables could not grow */
+	LB_NAT_LIMIT_BACKENDS,  /* LB_NAT_BACKENDS_MAX */
+	LB_NAT_LIMIT_TABLES,    /* a table could not be created */
 	LB_NAT_LIMIT_LEAST,     /* LB_NAT_LOAD_MAX */
 	LB_NAT_LIMIT_MAX_
 };

@@ -433,7 +433,9 @@ static enum lb_nat_limit nat_limit_of(int err)
 {
 	if (!err)
 		return LB_NAT_LIMIT_MAX_;
-	return err == -E2BIG ? LB_NAT_LIMIT_LEAST : LB_NAT_LIMIT_BACKENDS;
+	if (err == -ENOSPC)
+		return LB_NAT_LIMIT_BACKENDS;
+	return err == -E2BIG ? LB_NAT_LIMIT_LEAST : LB_NAT_LIMIT_TABLES;
 }
 
 static void nat_on_backends(struct lb_select_observer *o, const struct lb_select_view *view)
