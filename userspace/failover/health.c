@@ -345,6 +345,13 @@ static void health_mark(struct watched *w, uint8_t bit, bool on)
 	lb_rebalance_ask(&w->health->rebalancer, &w->rebalance);
 }
 
+/* Marks what checks have found. Flows that an upgrade hands over later read it too. */
+static void health_mark_checked(struct watched *w, bool up)
+{
+	__atomic_store_n(&w->backend->found_down, !up, __ATOMIC_RELAXED);
+	health_mark(w, LB_BACKEND_DOWN, !up);
+}
+
 static void health_weigh(struct watched *w, uint32_t weight)
 {
 	lb_select_weigh_only(w->rule->select, w->backend, weight);
@@ -425,7 +432,7 @@ static void health_on_change(const struct lb_health_change *c)
 		w->slow_from_ms = health_now_ms(w);
 		health_step(w);
 	}
-	health_mark(w, LB_BACKEND_DOWN, !c->up);
+	health_mark_checked(w, c->up);
 	health_log_change(w->rule, c);
 	if (c->up)
 		lb_health_came_up(w->health, w->rule, w->backend);
@@ -705,6 +712,7 @@ static void health_forget(struct watched *w)
 		lb_passive_return(&w->passive, &w->passive_config, health_now_ms(w));
 	if (w->backend->out & LB_BACKEND_EJECTED)
 		health_mark(w, LB_BACKEND_EJECTED, false);
+	__atomic_store_n(&w->backend->found_down, false, __ATOMIC_RELAXED);
 	if (!!(w->backend->out & LB_BACKEND_DOWN) != unknown)
 		health_mark(w, LB_BACKEND_DOWN, unknown);
 	if (w->backend->weight != w->backend->whole_weight)
@@ -778,7 +786,7 @@ static void health_end_checks(struct watched *w)
 	if (w->backend->weight != w->backend->whole_weight)
 		health_weigh(w, w->backend->whole_weight);
 	if (w->backend->out & LB_BACKEND_DOWN)
-		health_mark(w, LB_BACKEND_DOWN, false);
+		health_mark_checked(w, true);
 }
 
 static int health_renew_checks(struct watched *w, bool changed)
@@ -899,7 +907,7 @@ void lb_health_restore(struct lb_backend *b, const struct lb_health_known *known
 	if (!w || w->away)
 		return;
 	if (known->asked && w->check && lb_health_check_restore(w->check, known->up)) {
-		health_mark(w, LB_BACKEND_DOWN, !known->up);
+		health_mark_checked(w, known->up);
 		/* It may have gone down when the other daemon had already lent its flows. */
 		if (!known->up && lb_backend_active(b))
 			health_cut_down(&w->health->opts, w->rule, b);

@@ -575,6 +575,33 @@ def test_a_backend_that_goes_down_in_a_takeover_loses_its_flows(net, daemon, fam
         flow.exchange()
 
 
+@pytest.mark.parametrize("path", lanes.CARRIERS)
+@pytest.mark.parametrize("known", [True, False], ids=["down", "unknown"])
+def test_a_flow_that_moves_is_reset_only_if_a_check_has_failed(net, daemon, family, echo, path,
+                                                               known):
+    """The old daemon keeps the flow, so it arrives after the new one has marked its backend."""
+    check = {"interval_ms": 100, "timeout_ms": 5000, "rise": 1, "fall": 1}
+    keys = {"back": ({"addr": addr(0), "check": {"port": BACK + 1}} if known else 0,),
+            "acceleration": path, "timeouts": DRAIN}
+    d = daemon(config(one(**keys, **({"health_check": check} if known else {})))).start()
+    flow = Flow(net)
+    flow.exchange()
+    wait_carried(d, path, 1)
+    if known:
+        echo.all[1].close()
+        wait_until(lambda: d.count_log("is down"), 5, "the check has failed")
+    else:
+        check = {"initial": "unknown", "port": BACK - 1, "protocol": "http", "timeout_ms": 60000,
+                 "interval_ms": 60000}
+    with net.call(BACKEND, socket.create_server, ("", BACK - 1)):  # it never answers
+        new = family(take_over(d, config(one(**keys, health_check=check, on_down="reset"))))
+        wait_ended(d)
+        if known:
+            assert new.wait_flows(1)[0]["reason"] == "backend_down"
+        with pytest.raises(ConnectionError) if known else contextlib.nullcontext():
+            flow.exchange()
+
+
 def test_a_flow_does_not_move_to_a_removed_rule_of_the_same_name(net, daemon, echo):
     keys = {"acceleration": "graft", "timeouts": DRAIN}
     d = daemon(config(one(**keys))).start()

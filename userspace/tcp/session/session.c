@@ -539,6 +539,12 @@ int lb_session_restore(struct lb_session **ret, struct lb_flow_env *env,
 
 void lb_session_resume(struct lb_session *s)
 {
+	/* The reset may have come while neither daemon had this session. */
+	if (session_has_missed_reset(s) &&
+	    __atomic_load_n(&s->backend->found_down, __ATOMIC_RELAXED)) {
+		lb_session_close(s, LB_REASON_BACKEND_DOWN, false);
+		return;
+	}
 	session_arm_carry_timer(s, s->pair.last_ns);
 	lb_user_timeout_resume(s);
 	s->pair.rule_id = s->served_by->id;
