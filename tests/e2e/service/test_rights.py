@@ -8,7 +8,7 @@ from pathlib import Path
 
 import pytest
 
-from lbtest import bpf, lane as lanes, machine, reloading, takeover
+from lbtest import bpf, lane as lanes, machine, takeover
 from lbtest.daemon import PROGRAM, rule, without_leases
 from lbtest.process import run, wait_until
 from lbtest.shipped import let_in_folder
@@ -60,7 +60,8 @@ def test_sys_admin_stands_in_for_bpf_rights_also_after_reload_and_upgrade(folder
 
     def check_paths():
         for path in lanes.NAT, lanes.GRAFT, lanes.SOCKMAP:
-            reloading.reload(d, config(path))
+            d.configure(config(path))
+            d.ctl("reload")
             exchange = EXCHANGE if path == lanes.NAT else {**EXCHANGE, **lanes.SETTLED}
             lane(d, folder, path).run(exchange, exchange).assert_identical()
     d = daemon(config(lanes.SOCKMAP), wrap=without(*missing)).start()
