@@ -84,8 +84,8 @@ void lb_access_log_switch(struct lb_access_log *log, struct lb_access_log_target
 
 /*
  * Writes all queued lines, ends the thread and sets *log to NULL. No worker may write any more. A
- * slow output gets 30 s, but may stall for only three, a syslog server for one. A broken output gets no more time. Lines
- * that remain are lost, and their number is written to the daemon's log.
+ * slow output gets 30 s, but may stall for only three, a syslog server for one. A broken output
+ * gets no more time. Lines that remain are lost, and their number is written to the daemon's log.
  */
 void lb_access_log_close(struct lb_access_log **log);
 
