@@ -9,6 +9,7 @@ from lbtest.daemon import rule
 from lbtest.net import BACKEND_ADDR, LB, LB_ADDR
 from lbtest.process import run, wait_until
 from lbtest.reloading import BACK, LISTEN, echo, shares  # echo is a fixture
+from lbtest.versions import releases, with_version
 
 HOST, SRV = "web.shop.svc.cluster.local", "_web._tcp.test"
 SERVICE = {"service": f"shop/web:{BACK}"}
@@ -90,3 +91,17 @@ def test_an_upgrade_keeps_the_address_in_use_unless_the_server_changes(daemon, z
     d = replace(d, config(f"{HOST}:{BACK}", server=f"{dns.SERVER}:54", required=False))
     assert not addresses()
     d.stop()
+
+
+@releases("dns_server")
+def test_an_upgrade_from_an_earlier_version_loses_no_address(daemon, net, zone, echo, release):
+    old = with_version(daemon(config(f"{HOST}:{BACK}", required=False)), release).start()
+    find, zone.answer = zone.answer, dns.BAD["failing"]
+    new = takeover.successor(old).spawn()
+    wait_until(lambda: new.count_log("waits for an answer|ready: "), 20, lambda: new.log)
+    assert shares(net) == {0: 40}
+    zone.answer = find
+    new.wait_ready()
+    takeover.wait_ended(old)
+    assert shares(net) == {0: 40}
+    new.stop()
