@@ -312,11 +312,13 @@ static enum exit_code main_run(const struct lb_config *config, const struct opti
 	}
 	if (!o->share && main_find_before(&r, o, handed))
 		return EXIT_SYSTEM;
-	opts.listen_fds = &handed;
-	opts.takeover = &r.before;
+	opts.listen_fds = handed;
+	opts.takeover = r.before;
 	if (lb_run_open(&r, config))
 		return EXIT_SYSTEM;
 	err = lb_start(&r.service, config, &opts);
+	handed = opts.listen_fds;
+	r.before = opts.takeover;
 	if (err) {
 		main_log_failure(err);
 		/* The other daemon may have stopped, and then clients wait for this one. */

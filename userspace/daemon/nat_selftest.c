@@ -150,7 +150,7 @@ void lb_nat_selftest(struct lb_nat_proof *ret)
 	LB_AUTO(lb_config_free) struct lb_config *config = NULL;
 	LB_AUTO(lb_stop_free) struct lb_service *s = NULL;
 	LB_AUTO(proof_close_peers) struct peers peers;
-	const struct lb_start_opts opts = {.instance = "selftest"};
+	struct lb_start_opts opts = {.instance = "selftest"};
 	int err;
 
 	*ret = (struct lb_nat_proof){};

@@ -368,12 +368,12 @@ static int start_commit(struct start *start)
 /*
  * Prepares for daemons that listen at the same addresses. Returns 0, or -errno after a message.
  */
-static int start_share(struct start *start, const struct lb_start_opts *opts)
+static int start_share(struct start *start, struct lb_start_opts *opts)
 {
-	int err = lb_share_begin(start->s, start->instance, opts->takeover, opts->listen_fds);
+	int err = lb_share_begin(start->s, start->instance, &opts->takeover, &opts->listen_fds);
 
 	start->came_second = lb_place_has_other(&start->s->place);
-	start->takeover = *opts->takeover;
+	start->takeover = opts->takeover;
 	start->parts.graft = lb_place_ports(&start->parts.graft, start->s->place.index);
 	return err;
 }
@@ -533,8 +533,7 @@ static void start_note_self(struct lb_service_self *self, char *const *argv)
 	self->argv = argv;
 }
 
-int lb_start(struct lb_service **ret, const struct lb_config *config,
-	     const struct lb_start_opts *opts)
+int lb_start(struct lb_service **ret, const struct lb_config *config, struct lb_start_opts *opts)
 {
 	LB_AUTO(lb_stop_free) struct lb_service *s = calloc(1, sizeof(*s));
 	LB_AUTO(start_fini)
@@ -543,7 +542,7 @@ int lb_start(struct lb_service **ret, const struct lb_config *config,
 		.listeners.s = s,
 		.instance = opts->instance,
 		.parts.graft = config->graft,
-		.takeover = *opts->takeover,
+		.takeover = opts->takeover,
 		.metrics_fd = -1,
 	};
 	int err;
@@ -565,7 +564,7 @@ int lb_start(struct lb_service **ret, const struct lb_config *config,
 	if (!err && s->shares)
 		err = start_share(&start, opts);
 	if (!err)
-		err = start_bring_up(&start, *opts->listen_fds);
+		err = start_bring_up(&start, opts->listen_fds);
 	/* A worker cuts its flows when it stops. Those of an earlier daemon have to go on. */
 	if (err && start.workers_run && s->graft_report.adopted)
 		lb_part_graft.release(s);

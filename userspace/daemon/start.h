@@ -16,13 +16,13 @@ struct lb_takeover;
 struct lb_start_opts {
 	const char *instance; /* NULL: the default instance */
 	bool share;           /* let other daemons listen at the same addresses */
-	/* The caller owns the next two. With <share>, the start may set them: see share.h. */
-	struct lb_listen_fds **listen_fds; /* sockets that listen already */
+	/* The caller owns the next two. With <share>, the start may replace them: see share.h. */
+	struct lb_listen_fds *listen_fds; /* sockets that listen already, or NULL */
 	/*
 	 * The daemon that serves until the start has succeeded; its listeners are among
-	 * <listen_fds>. NULL inside: there is none.
+	 * <listen_fds>. NULL: there is none.
 	 */
-	struct lb_takeover **takeover;
+	struct lb_takeover *takeover;
 	/* The arguments of main(), with which `lbctl upgrade` starts the next daemon. */
 	char *const *argv;
 };
@@ -32,8 +32,7 @@ struct lb_start_opts {
  * after a message, and everything is undone. Privileges are dropped on the way: after what needs
  * them, and before the first client is accepted.
  */
-int lb_start(struct lb_service **ret, const struct lb_config *config,
-	     const struct lb_start_opts *opts);
+int lb_start(struct lb_service **ret, const struct lb_config *config, struct lb_start_opts *opts);
 
 /*
  * To be called repeatedly while s->exporter_waits: serves the metrics as soon as their address is
