@@ -336,7 +336,7 @@ def test_as_process_1_it_drains_on_a_signal_from_its_own_namespace(net, process_
     """For process 1 the kernel drops signals without a handler."""
     d = process_1
     with Talk(net, LISTEN, BACK) as talk:
-        for number in ("USR2", "PIPE", "QUIT", "CHLD", "TERM"):
+        for number in ("ALRM", "PIPE", "QUIT", "CHLD", "TERM"):
             inside(d, "sh", "-c", f"kill -{number} 1")
         assert_closes_its_listener(net)
         talk.exchange()
