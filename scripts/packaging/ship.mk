@@ -40,7 +40,7 @@ compose-test: test-hosts ## test docker-compose.yml and the manual's recipes und
 k8s-check: test-hosts ## test the manifests in deploy/k8s on a Kubernetes node (root, micromamba)
 	@scripts/testing/install-extras kubernetes kubectl coredns
 	@$(TEST_SHIPPED) -k test_kubernetes
-test-shipped: test-hosts ## test package, compose file and manifests on real hosts, as CI does (root)
+test-shipped: test-hosts ## test package, compose file and manifests on real hosts (root)
 	@scripts/testing/install-extras kubernetes kubectl coredns
 	@$(TEST_SHIPPED)
 test-hosts:

@@ -98,7 +98,7 @@ def parse(argv: list[str], description: str) -> Options:
         env.setdefault("UBSAN_OPTIONS", "print_stacktrace=1:halt_on_error=1")
     patience = (SANITIZER_FACTOR if given.san else 1) * int(os.environ.get("LB_PATIENCE", "1"))
     return Options(
-        suites=tuple(s for s in SUITES + ON_REQUEST if s in (given.suites or default)), part=given.part,
-        only=given.only, san=given.san, built=given.built, k=given.k,
+        suites=tuple(s for s in SUITES + ON_REQUEST if s in (given.suites or default)),
+        part=given.part, only=given.only, san=given.san, built=given.built, k=given.k,
         jobs=given.jobs, note_costs=given.note_costs, pytest=given.pytest,
         folder=folder, build=build, listed_skips=listed_skips, patience=patience, env=env)

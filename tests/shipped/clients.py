@@ -33,12 +33,12 @@ TLS = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
 TLS.check_hostname, TLS.verify_mode = False, ssl.CERT_NONE
 
 
-def rules():
+def rules(**timeouts):
     """The rules for the daemon. TLS flows never end by themselves here, so the drain is short."""
     tls = {"tls": {"cert": "/etc/layer4-lb/tls.pem", "key": "/etc/layer4-lb/tls.pem"}}
     return [{"name": name, "listen": f"0.0.0.0:{rule.port}", "protocol": rule.protocol,
              "acceleration": rule.acceleration, "backends": [f"{BACKEND_ADDR[4]}:{BACKEND_PORT}"],
-             "timeouts": {"drain_ms": 3000}, **(tls if name == "tls" else {})}
+             "timeouts": {"drain_ms": 3000, **timeouts}, **(tls if name == "tls" else {})}
             for name, rule in RULES.items()]
 
 

@@ -39,7 +39,8 @@ def pytest_terminal_summary(terminalreporter):
     widths = [max(map(len, column)) for column in zip(*rows)]
     terminalreporter.section(f"flows cut, of {HELD} on each path; and new clients")
     for name, *cells in rows:
-        terminalreporter.line("  ".join([name.ljust(widths[0]), *map(str.rjust, cells, widths[1:])]))
+        padded = [name.ljust(widths[0]), *map(str.rjust, cells, widths[1:])]
+        terminalreporter.line("  ".join(padded))
 
 
 @pytest.fixture(scope="session")
@@ -72,7 +73,7 @@ def image_root(tmp_path_factory):
 @pytest.fixture
 def event(record_property):
     """
-    Runs a `with` block under traffic, and adds a row to the table. The flows of the rules in <keeps>
+    Runs a `with` block under traffic, and adds a row to the table. The flows of the rules <keeps>
     must survive. Unless there is a <gap> without a daemon, each new client must be served at once.
     """
     @contextlib.contextmanager

@@ -9,7 +9,7 @@ from lbtest.net import LB_ADDR
 from lbtest.process import BUILD
 
 ADDRESS = LB_ADDR[4]
-PEM, ACCESS = "/etc/kubernetes/tls.pem", "/root/.kube/config"
+PEM, ACCESS = "/etc/kubernetes/tls.pem", "/etc/kubernetes/access"
 
 # The host's cgroup has no controllers, so nothing enforces the resources of pods.
 CONTAINERD = """version = 2
@@ -57,6 +57,7 @@ def configure(host, pem):
         "users": [{"name": "test", "user": {"token": token}}],
         "clusters": [{"name": "test", "cluster": {"server": "https://127.0.0.1:6443",
                                                   "certificate-authority": PEM}}]})
+    host.sh(f"install -D {ACCESS} ~/.kube/config")
     host.write("/etc/containerd/config.toml", CONTAINERD)
     host.write("/etc/cni/net.d/pods.conflist", NETWORK)
     host.write("/etc/kubernetes/kubelet.yaml", KUBELET)

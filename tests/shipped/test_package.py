@@ -38,9 +38,9 @@ def host(request, boot, packages, pem):
         yield booted
 
 
-def serve(host, package="new"):
+def serve(host, package="new", **timeouts):
     host.sh(f"dpkg -i /mnt/{package}.deb; install -m 0644 /mnt/tls.pem /etc/layer4-lb/")
-    host.write(CONFIG, {"access_log": ACCESS_LOG, "rules": rules()})
+    host.write(CONFIG, {"access_log": ACCESS_LOG, "rules": rules(**timeouts)})
     host.sh("systemctl enable --now layer4-lb")
 
 
@@ -80,10 +80,14 @@ def assert_stop_drains(host):
     assert unit(host, "ActiveState") == "deactivating"
     close(flows)
     # UDP flows have no end that the daemon could see.
-    host.sh("lbctl kill --rule udp-graft; lbctl kill --rule udp-relay || true")
+    host.sh("lbctl kill --rule udp-graft; lbctl kill --rule udp-relay")
     host.wait("[ $(systemctl show -P ActiveState layer4-lb) != deactivating ]")
     assert unit(host, "Result") == "success"
     assert_gone(host)
+    assert_logged(host, flows)
+
+
+def assert_logged(host, flows):
     log = host.sh(f"cat {ACCESS_LOG}")
     assert not [flow.name for flow in flows if f"client={flow.client} " not in log]
 
@@ -135,6 +139,48 @@ def test_flows_outlive_an_upgrade_from_the_last_release_and_the_next_restart(hos
         upgrade(host)
     with event(host, "Debian 12: restart after that"):
         replace(host, "systemctl restart layer4-lb")
+
+
+def test_flows_outlive_a_restart_with_socket_activation(host, event):
+    host.write("/etc/systemd/system/layer4-lb.socket.d/ports.conf", "\n".join([
+        "[Socket]", "ListenStream=",
+        *(f"Listen{'Stream' if rule.protocol == 'tcp' else 'Datagram'}=0.0.0.0:{rule.port}"
+          for rule in RULES.values())]))
+    serve(host)
+    host.sh("systemctl stop layer4-lb; systemctl enable --now layer4-lb.{socket,service}")
+    with event(host, "Debian 12: restart with the socket unit"):
+        replace(host, "systemctl restart layer4-lb")
+    host.sh("apt-get -y remove layer4-lb")
+    assert_gone(host)
+    assert not host.sh("ss -Hltun")
+
+
+def test_a_restart_with_a_broken_file_drains_and_fails(host):
+    serve(host)
+    flows = hold(host)
+    assert not host.succeeds(f"sed -i s/access_log/typo/ {CONFIG}; systemctl restart layer4-lb")
+    assert_gone(host)
+    assert_logged(host, flows)
+    close(flows)
+    host.sh(f"sed -i s/typo/access_log/ {CONFIG}; systemctl restart layer4-lb")
+    close(hold(host))
+
+
+@pytest.mark.parametrize("crash", [False, True])
+def test_an_old_daemon_that_keeps_tls_flows_delays_no_start_and_ends_with_a_stop(host, crash):
+    serve(host, upgrade_drain_ms="1h")
+    flows = hold(host, ("tls", *IN_KERNEL))
+    host.sh("dpkg -i --force-confold /mnt/new.deb")
+    if crash:
+        host.sh(f"kill -KILL {unit(host, 'MainPID')}")
+        host.wait("[ $(systemctl show -P NRestarts layer4-lb) = 1 ]; lbctl ready", 20)
+    for flow in flows:
+        flow.ask()
+    assert len(host.sh("pidof layer4-lb").split()) == 2
+    host.sh("systemctl stop layer4-lb")
+    assert_gone(host)
+    assert_logged(host, flows)
+    close(flows)
 
 
 def test_a_service_that_ran_as_root_keeps_root_until_its_override_is_removed(host, event):
