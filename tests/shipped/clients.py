@@ -24,6 +24,7 @@ RULES = {
 }
 PLAIN = tuple(name for name in RULES if name != "tls")
 IN_KERNEL = ("nat", "graft", "udp-graft")
+PINNED = (*IN_KERNEL, "udp-relay")  # these outlive a daemon that hands nothing over
 HELD = 10  # open flows of each rule
 PAUSE = 0.05  # seconds between two messages of a flow, and between two new clients of a rule
 SILENCE = 20 * PATIENCE  # a flow counts as cut after so many seconds without an answer
@@ -33,12 +34,14 @@ TLS = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
 TLS.check_hostname, TLS.verify_mode = False, ssl.CERT_NONE
 
 
-def rules(**timeouts):
+def rules(**tls_timeouts):
     """The rules for the daemon. TLS flows never end by themselves here, so the drain is short."""
-    tls = {"tls": {"cert": "/etc/layer4-lb/tls.pem", "key": "/etc/layer4-lb/tls.pem"}}
+    timeouts = {"drain_ms": 3000}
+    tls = {"tls": {"cert": "/etc/layer4-lb/tls.pem", "key": "/etc/layer4-lb/tls.pem"},
+           "timeouts": timeouts | tls_timeouts}
     return [{"name": name, "listen": f"0.0.0.0:{rule.port}", "protocol": rule.protocol,
              "acceleration": rule.acceleration, "backends": [f"{BACKEND_ADDR[4]}:{BACKEND_PORT}"],
-             "timeouts": {"drain_ms": 3000, **timeouts}, **(tls if name == "tls" else {})}
+             "timeouts": timeouts, **(tls if name == "tls" else {})}
             for name, rule in RULES.items()]
 
 
@@ -133,9 +136,9 @@ def hold(host, names=tuple(RULES)):
         now = paths(host)
         others = [f for f in flows if now.get((f.name, f.client)) != RULES[f.name].path]
         for flow in others:
-            # Until the backend has a lease, the daemon accepts the clients of nat.
             if flow.name == "nat":
-                flow.socket.close()
+                # The daemon accepts the first clients after a pause, to renew the backend's lease.
+                close([flow, *(host.net.call(CLIENT, Flow, "nat") for _ in range(3))])
                 flows[flows.index(flow)] = host.net.call(CLIENT, Flow, "nat")
         return not others
     wait_until(arrived, 30, lambda: "each flow is on its path\n" + host.sh(

@@ -6,7 +6,7 @@ import resource
 import pytest
 import yaml
 
-from clients import IN_KERNEL, RULES, Flow, close, hold, paths, rules
+from clients import IN_KERNEL, PINNED, RULES, Flow, close, hold, paths, rules
 from lbtest.net import CLIENT
 from lbtest.process import ROOT, run
 
@@ -70,10 +70,10 @@ def inspect(host, field):
 def test_the_next_container_adopts_the_flows_in_the_kernel(host, event):
     compose_up(host)
     first = inspect(host, "Id")
-    with event(host, f"{ENGINES[host.release]}: new container", keeps=IN_KERNEL, gap=True):
+    with event(host, f"{ENGINES[host.release]}: new container", keeps=PINNED, gap=True):
         start(host, f"{COMPOSE} up -d --force-recreate")
     assert inspect(host, "Id") != first
-    with event(host, f"{ENGINES[host.release]}: crash", keeps=IN_KERNEL, gap=True):
+    with event(host, f"{ENGINES[host.release]}: crash", keeps=PINNED, gap=True):
         start(host, f"kill -KILL {inspect(host, 'State.Pid')}")
     assert inspect(host, "RestartCount") == "1"
     host.wait("docker ps | grep -F '(healthy)'")
@@ -82,10 +82,9 @@ def test_the_next_container_adopts_the_flows_in_the_kernel(host, event):
 def test_a_file_that_an_editor_has_replaced_reaches_the_container(host, event):
     compose_up(host)
     with event(host, f"{ENGINES[host.release]}: reload", keeps=RULES):
-        host.sh(f"sed -i s/:7000/:7001/ /srv/lb/lb.yaml; {host.lbctl} reload --dry-run | grep 7001")
-        host.write("/srv/lb/lb.yaml", {"rules": [
+        host.write("/srv/lb/new", {"rules": [
             *rules(), {**rules()[0], "name": "added", "listen": "0.0.0.0:800"}]})
-        host.sh(f"{COMPOSE} kill -s HUP")
+        host.sh(f"mv /srv/lb/new /srv/lb/lb.yaml; {COMPOSE} kill -s HUP")
         host.wait(f"{host.lbctl} status | grep ^added")
 
 
@@ -124,6 +123,8 @@ def test_a_recipe_takes_every_path_and_sigterm_leaves_nothing(host, recipe):
                  "root": docker_run(host).replace("--read-only", "--read-only -u 0:0")}[recipe])
     close(hold(host))
     assert host.pins()
+    permitted = host.sh(f"grep CapPrm /proc/{inspect(host, 'State.Pid')}/status").split()[1]
+    assert "chown" not in run("capsh", f"--decode={permitted}").stdout
     host.sh(f"docker kill -s TERM {CONTAINER}")
     assert host.sh(f"docker wait {CONTAINER}") == "0"
     assert not host.pins()

@@ -11,7 +11,7 @@ import pytest
 import yaml
 
 import node
-from clients import IN_KERNEL, rules
+from clients import PINNED, rules
 from lbtest.net import CLIENT
 from lbtest.process import PATIENCE, ROOT, wait_until
 
@@ -53,14 +53,15 @@ def host(cluster):
 
 
 def pods(host):
-    return host.sh(f"{KUBECTL} get pods -o name --sort-by=.metadata.creationTimestamp").split()
+    return host.sh(f"{KUBECTL} get pods -o name").split()
 
 
 def settle(host, count):
-    """Waits until just <count> pods are left, and ready. lbctl then asks the newest."""
+    """Waits until just <count> pods are left, and ready. lbctl then asks the one that serves."""
     wait_until(lambda: len(pods(host)) == count, 90, f"{count} pods are left", every=0.5)
     host.sh(f"{KUBECTL} wait --for=condition=Ready --timeout=90s pods --all")
-    host.lbctl = f"{KUBECTL} exec {pods(host)[-1]} -- lbctl"
+    commands = [f"{KUBECTL} exec {pod} -- lbctl" for pod in pods(host)]
+    host.lbctl, = [lbctl for lbctl in commands if " serving for " in host.sh(f"{lbctl} status")]
 
 
 def update(host, kind):
@@ -108,7 +109,7 @@ def test_flows_outlive_a_rolling_update(host, event):
 
 
 def test_flows_in_the_kernel_outlive_a_crash(host, event):
-    with event(host, "Kubernetes: crash", keeps=IN_KERNEL, gap=True):
+    with event(host, "Kubernetes: crash", keeps=PINNED, gap=True):
         host.sh("kill -KILL $(pidof layer4-lb)")
         host.wait(f"{host.lbctl} ready")
 

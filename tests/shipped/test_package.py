@@ -6,7 +6,7 @@ import shutil
 
 import pytest
 
-from clients import HELD, IN_KERNEL, RULES, close, hold, rules
+from clients import HELD, IN_KERNEL, PINNED, RULES, close, hold, rules
 from lbtest.process import BUILD, ROOT, run
 
 RELEASED = re.findall(r"^[0-9a-f]+", (ROOT / "tests/releases.txt").read_text(), re.M)[-1]
@@ -20,13 +20,14 @@ both_releases = pytest.mark.parametrize("host", [12, 13], indirect=True)
 @pytest.fixture(scope="module")
 def packages(tmp_path_factory):
     folder = tmp_path_factory.mktemp("packages")
-    pack = (ROOT / "scripts/testing/quick-deb", BUILD)
-    run(*pack, folder / "released.deb", RELEASED, seconds=180)
     if os.environ.get("LB_PACKAGE"):
         shutil.copy(os.environ["LB_PACKAGE"], folder / "new.deb")
     else:
-        run(*pack, folder / "new.deb", seconds=180)
-    return list(folder.iterdir())
+        run(ROOT / "scripts/packaging/deb", "--built", "--out", folder, seconds=180)
+        next(folder.glob("layer4-lb_*.deb")).rename(folder / "new.deb")
+    run(ROOT / "scripts/testing/pack-release", RELEASED, BUILD, folder / "released.deb",
+        seconds=180)
+    return list(folder.glob("*.deb"))
 
 
 @pytest.fixture
@@ -38,9 +39,9 @@ def host(request, boot, packages, pem):
         yield booted
 
 
-def serve(host, package="new", **timeouts):
+def serve(host, package="new", **tls_timeouts):
     host.sh(f"dpkg -i /mnt/{package}.deb; install -m 0644 /mnt/tls.pem /etc/layer4-lb/")
-    host.write(CONFIG, {"access_log": ACCESS_LOG, "rules": rules(**timeouts)})
+    host.write(CONFIG, {"access_log": ACCESS_LOG, "rules": rules(**tls_timeouts)})
     host.sh("systemctl enable --now layer4-lb")
 
 
@@ -120,7 +121,7 @@ def test_flows_outlive_a_reload_a_restart_and_a_crash(host, event):
         host.sh(f"sed -i s/typo/access_log/ {CONFIG}; systemctl reload layer4-lb")
     with event(host, f"Debian {host.release}: restart"):
         replace(host, "systemctl restart layer4-lb")
-    with event(host, f"Debian {host.release}: crash", keeps=(*IN_KERNEL, "udp-relay"), gap=True):
+    with event(host, f"Debian {host.release}: crash", keeps=PINNED, gap=True):
         replace(host, f"kill -KILL {unit(host, 'MainPID')}")
 
 
