@@ -122,7 +122,7 @@ rules:
     listen: "{LB_ADDR}:{PORT}"
     acceleration: {peer.key}
     udp: {{answers: {1 if self.one_answer else "any"}}}
-    timeouts: {{idle_ms: {IDLE_SECONDS * 1000}}}
+    timeouts: {{idle_ms: {IDLE_SECONDS * 1000}, drain_ms: 400}}
     backends: {json.dumps([f"{addr}:{PORT}" for addr in self.addresses])}
 """
 

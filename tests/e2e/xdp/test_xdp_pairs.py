@@ -310,7 +310,8 @@ class Datagrams:
 def udp_flow(xdp):
     site = xdp()
     site.config["rules"] = [{"name": "u", "protocol": "udp", "listen": endpoint(*site.listen),
-                             "backends": [endpoint(*site.backend)], "acceleration": "graft"}]
+                             "backends": [endpoint(*site.backend)], "acceleration": "graft",
+                             "timeouts": {"drain_ms": 100}}]
     site.daemon.configure(site.config)
     with contextlib.ExitStack() as stack:
         flow = Datagrams(site.start(), stack)
