@@ -28,12 +28,12 @@
 #include "base/log.h"
 #include "base/plural.h"
 
-#define RING_BYTES (256u * 1024u)
+/* So a line fits into a spilled piece, and a piece into the batch. */
+#define RING_BYTES LB_SPILL_PIECE_BYTES
 /* Worker 0's ring with lb_access_log_opts.bursts: the lines of a full lb_nat_ring (lb/nat.h). */
 #define BURST_BYTES (4096u * 1024u)
 /* Further room when the daemon ends, for all workers together. */
 #define SPILL_BYTES (64u * 1024u * 1024u)
-_Static_assert(LB_SPILL_PIECE_BYTES == RING_BYTES, "a line fits a piece, and a piece the batch");
 
 #define LINGER_MS  50 /* while there is traffic, the writer also reads the rings at this interval */
 #define RETRY_MS   1000
