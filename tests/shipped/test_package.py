@@ -142,6 +142,18 @@ def test_flows_outlive_an_upgrade_from_the_last_release_and_the_next_restart(hos
         replace(host, "systemctl restart layer4-lb")
 
 
+@pytest.mark.parametrize("host", [13], indirect=True)
+def test_flows_outlive_an_upgrade_and_a_restart_of_the_tar_file(host, event):
+    run(ROOT / "scripts/packaging/dist", host.folder, seconds=180)
+    host.sh("""tar -xf /mnt/*.tar.gz -C /srv; /srv/*/install
+        install -m 0644 /mnt/tls.pem /etc/layer4-lb/""")
+    host.write(CONFIG, {"access_log": ACCESS_LOG, "rules": rules()})
+    host.sh("systemctl enable --now layer4-lb")
+    with event(host, "tar file: upgrade and restart"):
+        replace(host, "lbctl upgrade")
+        replace(host, "systemctl restart layer4-lb")
+
+
 def test_flows_outlive_a_restart_with_socket_activation(host, event):
     host.write("/etc/systemd/system/layer4-lb.socket.d/ports.conf", "\n".join([
         "[Socket]", "ListenStream=",

@@ -50,6 +50,15 @@ static int exec_stop_read_command(pid_t pid, struct command *c)
 	return at == (size_t)n ? 0 : -E2BIG;
 }
 
+/* The launcher of `make dist` runs `LOADER .. --argv0 NAME PROGRAM ARGUMENTS`. Skips to PROGRAM. */
+static char **exec_stop_skip_loader(char **argv)
+{
+	for (char **at = argv; at[0] && at[1] && at[2]; at++)
+		if (!strcmp(*at, "--argv0"))
+			return at + 2;
+	return argv;
+}
+
 /* Returns NULL when the stand-in serves, which it shows by lb_restart_end(); else the reason. */
 static const char *exec_stop_await(struct lb_spawn *stand_in)
 {
@@ -69,12 +78,13 @@ static const char *exec_stop_await(struct lb_spawn *stand_in)
 static void exec_stop_start_stand_in(pid_t daemon)
 {
 	struct command command = {0};
-	struct lb_spawn stand_in = {.argv = command.argv, .option = "--stand-in", .fd = -1};
+	struct lb_spawn stand_in = {.option = "--stand-in", .fd = -1};
 	int err = exec_stop_read_command(daemon, &command);
 	const char *why;
 
 	/* The stand-in never is the main process. */
 	unsetenv("NOTIFY_SOCKET");
+	stand_in.argv = exec_stop_skip_loader(command.argv);
 	stand_in.binary = program_invocation_name;
 	err = err ?: lb_spawn(&stand_in);
 	why = err ? strerror(-err) : exec_stop_await(&stand_in);
