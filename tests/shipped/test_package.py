@@ -213,6 +213,7 @@ def test_a_service_that_ran_as_root_keeps_root_until_its_override_is_removed(hos
     replace(host, """rm /etc/systemd/system/layer4-lb.service.d/as-root.conf
         systemctl daemon-reload; systemctl restart layer4-lb""")
     assert user(host) == "layer4-lb"
+    assert "no rule listens there" not in host.sh("journalctl -u layer4-lb")
     assert_stop_drains(host)
 
 

@@ -16,6 +16,7 @@
 #include "base/notify.h"
 #include "base/plural.h"
 #include "service/internal.h"
+#include "udp/udp.h"
 #include "worker.h"
 
 struct keeping {
@@ -69,6 +70,8 @@ static void restart_add(void *arg, const struct lb_addr *addr, int fd)
 static void restart_add_all(struct lb_worker *w, uint32_t index, void *arg)
 {
 	lb_worker_visit_listeners(w, restart_add, arg);
+	if (lb_worker_env(w)->udp)
+		lb_udp_disown_listeners(lb_worker_env(w)->udp);
 }
 
 void lb_restart_keep_listeners(struct lb_service *s)

@@ -159,6 +159,12 @@ void lb_udp_expect_successor(struct lb_udp *u)
 	lb_udp_close_flow_sockets(u, 0);
 }
 
+void lb_udp_disown_listeners(struct lb_udp *u)
+{
+	lb_list_for_each (node, &u->listeners)
+		lb_container_of(node, struct lb_udp_listener, node)->is_own = false;
+}
+
 int lb_udp_listen(struct lb_udp *u, struct lb_udp_listener **pl)
 {
 	struct lb_udp_listener *l = *pl, **first = &u->by_port[lb_addr_port(&l->addr)];

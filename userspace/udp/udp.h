@@ -82,6 +82,8 @@ void lb_udp_visit_listeners(struct lb_udp *u,
  * removed listeners end, because that daemon may want their addresses.
  */
 void lb_udp_expect_successor(struct lb_udp *u);
+/* The service manager keeps the listeners for the next daemon, so a stop must not change them. */
+void lb_udp_disown_listeners(struct lb_udp *u);
 /*
  * Gives each listener to the rule that <next> returns for its address. NULL closes it, and its
  * flows drain.
