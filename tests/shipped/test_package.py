@@ -168,6 +168,14 @@ def test_flows_outlive_a_restart_with_socket_activation(host, event):
     assert not host.sh("ss -Hltun")
 
 
+def test_flows_outlive_a_restart_that_moves_the_metrics_to_all_addresses(host, event):
+    serve(host)
+    host.write(CONFIG, {"admin": {"metrics": "0.0.0.0:9091"}, "rules": rules()})
+    with event(host, "Debian 12: restart with other settings"):
+        replace(host, "systemctl restart layer4-lb")
+    host.wait("ss -Hltn | grep -F 0.0.0.0:9091")
+
+
 def test_a_restart_with_a_broken_file_drains_and_fails(host):
     serve(host)
     flows = hold(host)

@@ -64,6 +64,7 @@ struct start {
 	bool came_second; /* another daemon shared its listeners before this one */
 	bool has_names;   /* the daemon to take over from has handed over its answers of DNS */
 	bool workers_run;
+	bool metrics_port_taken; /* by the other daemon, perhaps at another address */
 	int metrics_fd; /* the other daemon's listening socket, for the exporter; -1: none */
 };
 
@@ -233,8 +234,10 @@ static int start_take_metrics(struct start *start)
 	if (!config->metrics_enabled)
 		return -1;
 	fd = lb_takeover_take(start->takeover, LB_TAKEOVER_METRICS);
-	if (fd < 0 || getsockname(fd, &addr.sa, &len) ||
-	    !lb_addr_equal(&addr, &config->metrics_addr))
+	if (fd < 0 || getsockname(fd, &addr.sa, &len))
+		return -1;
+	start->metrics_port_taken = lb_addr_port(&addr) == lb_addr_port(&config->metrics_addr);
+	if (!lb_addr_equal(&addr, &config->metrics_addr))
 		return -1;
 	lb_takeover_keep_own(start->takeover, LB_TAKEOVER_METRICS);
 	return LB_TAKE_FD(fd);
@@ -268,9 +271,9 @@ static int start_open_exporter(struct start *start)
 		return 0;
 	start->metrics_fd = -1;
 	err = start_try_exporter(s, fd);
-	if (err == -EADDRINUSE && s->shares) {
+	if (err == -EADDRINUSE && (s->shares || start->metrics_port_taken)) {
 		lb_info("admin.metrics: %s is in use: this daemon serves its metrics there when "
-			"the one beside it is told to stop",
+			"the other one has left that port",
 			lb_addr_format(&s->config->metrics_addr, addr));
 		s->exporter_waits = true;
 		return 0;
