@@ -116,7 +116,7 @@ bool lb_stop_leave(struct lb_service *s)
 	const struct timespec step = {.tv_nsec = 5000000};
 	uint64_t until_ms = lb_clock_ms() + LEAVE_MS;
 
-	if (!s->graft_table || !*s->graft_report.pins) {
+	if (s->graft_table && !*s->graft_report.pins) {
 		lb_warn("no flows can stay in the kernel without BPF pins, so they drain");
 		return false;
 	}
@@ -125,7 +125,7 @@ bool lb_stop_leave(struct lb_service *s)
 	lb_nat_service_close_path(s->nat_service);
 	while (stop_count_sessions(s) && lb_clock_ms() < until_ms)
 		nanosleep(&step, NULL);
-	if (!lb_service_flows(s))
+	if (!s->graft_table || !lb_service_flows(s))
 		return true;
 	lb_release_to_kernel(s);
 	lb_info("the flows in the kernel go on: the next daemon adopts them, --unload cuts them");

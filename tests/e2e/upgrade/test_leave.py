@@ -2,7 +2,6 @@
 """SIGUSR2: the daemon ends at once, and leaves the flows in the kernel to the next one."""
 import signal
 
-from lbtest.process import wait_until
 from lbtest.reloading import (  # echo is a fixture
     Flow, config, echo, is_refused, one, wait_carried)
 from lbtest.shipped import flow_on_nat
@@ -42,11 +41,9 @@ def test_without_flows_nothing_stays(daemon):
     d.check_gone()
 
 
-def test_without_a_path_in_the_kernel_flows_drain(net, daemon, echo):
-    d = daemon(config(one(acceleration="relay", timeouts=HOUR))).start()
-    flow = Flow(net)
-    d.process.signal(signal.SIGUSR2)
-    wait_until(lambda: "draining: 1 flow" in d.log, 5, "the daemon drains")
-    flow.exchange()
-    flow.end()
-    d.wait_stopped(cut=0)
+def test_sockets_alone_do_not_delay_the_next_daemon(net, daemon, echo):
+    d = daemon(config(one(acceleration="sockmap", timeouts=HOUR))).start()
+    with Flow(net).socket:
+        d.process.signal(signal.SIGUSR2)
+        d.wait_stopped(cut=1)
+    d.check_gone()
