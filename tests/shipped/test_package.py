@@ -176,10 +176,19 @@ def test_flows_outlive_a_restart_that_moves_the_metrics_to_all_addresses(host, e
     host.wait("ss -Hltn | grep -F 0.0.0.0:9091")
 
 
+@both_releases
+def test_flows_outlive_a_restart_of_the_last_release_with_new_files(host, event):
+    serve(host, "released")
+    host.sh("dpkg --unpack /mnt/new.deb; systemctl daemon-reload")
+    with event(host, f"Debian {host.release}: restart from the last release"):
+        replace(host, "systemctl restart layer4-lb")
+
+
 def test_a_restart_with_a_broken_file_drains_and_fails(host):
     serve(host)
     flows = hold(host)
     assert not host.succeeds(f"sed -i s/access_log/typo/ {CONFIG}; systemctl restart layer4-lb")
+    assert "new clients wait" not in host.sh("journalctl -u layer4-lb")
     assert_gone(host)
     assert_logged(host, flows)
     close(flows)

@@ -135,6 +135,13 @@ static uint64_t notify_number_of(const char *text)
 	return errno || *end ? 0 : n;
 }
 
+pid_t lb_notify_main_pid(void)
+{
+	uint64_t pid = notify_number_of(getenv("MAINPID"));
+
+	return pid <= INT32_MAX ? (pid_t)pid : 0;
+}
+
 uint64_t lb_notify_watchdog_us(void)
 {
 	const char *pid = getenv("WATCHDOG_PID");

@@ -30,6 +30,9 @@ bool lb_notify_is_heard(void);
 /* Makes <successor> the main process. Nothing is sent afterwards: the manager would refuse it. */
 void lb_notify_pass_on(pid_t successor);
 
+/* For commands that the manager runs beside the daemon: its main process; 0: there is none. */
+pid_t lb_notify_main_pid(void);
+
 /* Interval, in microseconds, in which the manager expects WATCHDOG=1; 0: it expects none. */
 uint64_t lb_notify_watchdog_us(void);
 

@@ -13,11 +13,13 @@
 #include <stdlib.h>
 #include <string.h>
 #include <sys/syscall.h>
+#include <sys/wait.h>
 #include <unistd.h>
 
 #include "base/cleanup.h"
 #include "base/clock.h"
 #include "base/log.h"
+#include "base/notify.h"
 #include "daemon/restart.h"
 #include "service/spawn.h"
 
@@ -75,7 +77,8 @@ static const char *exec_stop_await(struct lb_spawn *stand_in)
 	return NULL;
 }
 
-static void exec_stop_start_stand_in(pid_t daemon)
+/* True: it has taken over, and the daemon drains. Version 0.1.0 would cut its flows at a signal. */
+static bool exec_stop_start_stand_in(pid_t daemon)
 {
 	struct command command = {0};
 	struct lb_spawn stand_in = {.option = "--stand-in", .fd = -1};
@@ -90,26 +93,29 @@ static void exec_stop_start_stand_in(pid_t daemon)
 	why = err ? strerror(-err) : exec_stop_await(&stand_in);
 	if (why)
 		lb_warn("restart: no stand-in takes over (%s), so the open flows drain", why);
+	/* Exit code 1: no daemon will start with this configuration, so clients must not wait. */
+	if (!err && stand_in.status == W_EXITCODE(1, 0))
+		lb_restart_end();
 	lb_cleanup_close(&stand_in.fd);
+	return !why;
 }
 
 int lb_exec_stop(void)
 {
-	const char *main_pid = getenv("MAINPID");
-	pid_t pid = main_pid ? (pid_t)strtol(main_pid, NULL, 10) : 0;
+	pid_t pid = lb_notify_main_pid();
+	bool replaced;
 	LB_AUTO_CLOSE int fd = -1;
 	int err;
 
-	if (pid <= 0)
+	if (!pid)
 		return 0;
 	fd = (int)syscall(SYS_pidfd_open, pid, 0);
-	if (fd >= 0 && lb_restart_is_coming())
-		exec_stop_start_stand_in(pid);
+	replaced = fd >= 0 && lb_restart_is_coming() && exec_stop_start_stand_in(pid);
 	/*
 	 * systemd itself would not wait for a daemon that an older version has started in an
 	 * upgrade. It limits this wait by TimeoutStopSec=, which the daemon extends.
 	 */
-	if (fd >= 0 && !syscall(SYS_pidfd_send_signal, fd, SIGTERM, NULL, 0) &&
+	if (fd >= 0 && (replaced || !syscall(SYS_pidfd_send_signal, fd, SIGTERM, NULL, 0)) &&
 	    poll(&(struct pollfd){.fd = fd, .events = POLLIN}, 1, -1) > 0)
 		return 0;
 	err = errno == ESRCH ? 0 : -errno;

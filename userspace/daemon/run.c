@@ -470,6 +470,8 @@ bool lb_run_serve(struct lb_run *r)
 	lb_restart_end();
 	run_notify_ready(r->service);
 	run_serve(r);
+	if (lb_takeover_offer_is_restart(r->offer))
+		r->told = SIGTERM;
 	return run_stop(r);
 }
 

@@ -258,6 +258,15 @@ static bool offer_loses_grafts(const struct lb_takeover_offer *o)
 	       1u << lb_graft_table_chunk_bits(t) < lb_graft_table_entries(t);
 }
 
+static struct ucred offer_peer_of(int fd)
+{
+	struct ucred peer = {.uid = (uid_t)-1};
+	socklen_t len = sizeof(peer);
+
+	(void)getsockopt(fd, SOL_SOCKET, SO_PEERCRED, &peer, &len);
+	return peer;
+}
+
 static void offer_on_hello(struct lb_takeover_offer *o)
 {
 	struct lb_takeover_hello us;
@@ -269,6 +278,8 @@ static void offer_on_hello(struct lb_takeover_offer *o)
 		offer_give_up(o, "the process that connected sent no greeting");
 		return;
 	}
+	if (o->them.stands_in)
+		o->them.pid = offer_peer_of(o->peer).pid ?: o->them.pid;
 	lb_takeover_make_hello(&us, o->instance);
 	if (o->service->rendezvous &&
 	    CRYPTO_memcmp(us.instance, o->them.instance, sizeof(us.instance))) {
@@ -416,19 +427,11 @@ void lb_takeover_offer_cancel(struct lb_takeover_offer *o, const char *why)
 		offer_give_up(o, why);
 }
 
-static bool offer_is_ours(int fd)
-{
-	struct ucred peer;
-	socklen_t len = sizeof(peer);
-
-	return !getsockopt(fd, SOL_SOCKET, SO_PEERCRED, &peer, &len) && peer.uid == geteuid();
-}
-
 static void offer_on_connect(struct lb_takeover_offer *o)
 {
 	LB_AUTO_CLOSE int fd = accept4(o->socket.fd, NULL, NULL, SOCK_CLOEXEC);
 
-	if (fd < 0 || !offer_is_ours(fd) || lb_takeover_set_timeout(fd, SEND_MS))
+	if (fd < 0 || offer_peer_of(fd).uid != geteuid() || lb_takeover_set_timeout(fd, SEND_MS))
 		return;
 	/* The first daemon that connects may take over. The connections of others are closed. */
 	if (o->state != ALONE)
@@ -517,9 +520,9 @@ void lb_takeover_offer_tell(struct lb_takeover_offer *o, uint64_t cut_at_ms)
 		(void)lb_takeover_send(o->peer, LB_TAKEOVER_STATE, NULL, 0, &state, 1);
 }
 
-pid_t lb_takeover_offer_successor(const struct lb_takeover_offer *o)
+bool lb_takeover_offer_is_restart(const struct lb_takeover_offer *o)
 {
-	return o && o->state == LEFT ? o->them.pid : 0;
+	return o && o->state == LEFT && o->them.stands_in;
 }
 
 /* --- create and free -------------------------------------------------------------------------- */

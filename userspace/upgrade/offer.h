@@ -46,7 +46,7 @@ bool lb_takeover_offer_move(struct lb_takeover_offer *o);
  * While this daemon drains: tells the other one how many flows are left, and when the last is cut.
  */
 void lb_takeover_offer_tell(struct lb_takeover_offer *o, uint64_t cut_at_ms);
-/* Returns the process that has taken over; 0: none has. */
-pid_t lb_takeover_offer_successor(const struct lb_takeover_offer *o);
+/* Whether the stand-in of a restart has taken over. systemd then waits for this daemon to end. */
+bool lb_takeover_offer_is_restart(const struct lb_takeover_offer *o);
 
 #endif

@@ -18,6 +18,7 @@
 #include "base/clock.h"
 #include "base/listen_fds.h"
 #include "base/log.h"
+#include "base/notify.h"
 #include "failover/backends.h"
 #include "failover/drain.h"
 #include "service/instance.h"
@@ -126,6 +127,9 @@ static int takeover_greet(struct lb_takeover *t, const char *instance, bool stan
 
 	lb_takeover_make_hello(&us, instance);
 	us.stands_in = stands_in;
+	/* Version 0.1.0 makes this process ID the main one, which systemd 257 would then kill. */
+	if (stands_in && lb_notify_main_pid())
+		us.pid = lb_notify_main_pid();
 	err = lb_takeover_send(t->fd, LB_TAKEOVER_HELLO, &us, sizeof(us), NULL, 0);
 	if (err)
 		return takeover_complain(err, "greeting");

@@ -78,7 +78,7 @@ struct lb_takeover_hello {
 	uint32_t protocol;
 	int32_t pid;
 	char version[LB_TAKEOVER_NAME_MAX - 3]; /* ends with NUL, as all texts here */
-	uint8_t stands_in;    /* 1: it must not become the main process of the service manager */
+	uint8_t stands_in;    /* 1: the stand-in of a restart; <pid> is that of the main process */
 	uint8_t knows_sticky; /* 1: it takes messages of the kind STICKY */
 	uint8_t knows_chunks; /* 1: it can adopt a table of grafts that grows in chunks */
 	char instance[LB_TAKEOVER_NAME_MAX]; /* or the password of a rendezvous */
