@@ -13,6 +13,7 @@
 #include <stdio.h>
 #include <stdlib.h>
 #include <string.h>
+#include <time.h>
 #include <unistd.h>
 
 #include "base/cleanup.h"
@@ -25,6 +26,7 @@
 #include "config/notices.h"
 #include "daemon/exec_stop.h"
 #include "daemon/nat_selftest.h"
+#include "daemon/restart.h"
 #include "daemon/run.h"
 #include "daemon/start.h"
 #include "kernel/admission/admit.h"
@@ -215,6 +217,7 @@ static void main_hold_signals(void)
 	sigemptyset(&set);
 	sigaddset(&set, SIGHUP);
 	sigaddset(&set, SIGUSR1);
+	sigaddset(&set, LB_RESTART_SIGNAL);
 	if (main_is_process_1()) {
 		sigaddset(&set, SIGTERM);
 		sigaddset(&set, SIGINT);
@@ -235,6 +238,7 @@ static void main_block_signals(sigset_t *set)
 	sigaddset(set, SIGHUP);
 	sigaddset(set, SIGUSR1);
 	sigaddset(set, SIGUSR2);
+	sigaddset(set, LB_RESTART_SIGNAL);
 	pthread_sigmask(SIG_BLOCK, set, NULL);
 	/*
 	 * A write to a closed socket returns EPIPE, which ends one flow. SIGPIPE would end the
@@ -282,10 +286,15 @@ static void main_log_failure(int err)
 static int main_find_before(struct lb_run *r, const struct options *o, struct lb_listen_fds *handed)
 {
 	enum lb_instance_state state = lb_instance_state(o->instance);
+	int err;
 
-	r->stands_in = o->stand_in;
-	if (o->takeover)
-		return lb_takeover_begin(&r->before, o->instance, o->stand_in, handed);
+	if (o->takeover) {
+		err = lb_takeover_begin(&r->before, o->instance, o->stand_in, handed);
+		r->upgrades = true;
+		r->stands_in =
+			o->stand_in || lb_instance_state(o->instance) == LB_INSTANCE_STANDS_IN;
+		return err;
+	}
 	/*
 	 * If this takeover fails, the start goes on without it. lb_instance_lock() then fails while
 	 * the other daemon runs.
@@ -310,8 +319,11 @@ static enum exit_code main_run(const struct lb_config *config, const struct opti
 		lb_err("listeners that were handed in: out of memory");
 		return EXIT_SYSTEM;
 	}
-	if (!o->share && main_find_before(&r, o, handed))
-		return EXIT_SYSTEM;
+	err = o->share ? 0 : main_find_before(&r, o, handed);
+	/* A daemon closes the connection while it is busy with an upgrade. */
+	if (err)
+		return o->stand_in && (err == -ECONNRESET || err == -EPIPE) ? EXIT_AGAIN
+									    : EXIT_SYSTEM;
 	opts.listen_fds = handed;
 	opts.takeover = r.before;
 	if (lb_run_open(&r, config))
@@ -321,8 +333,10 @@ static enum exit_code main_run(const struct lb_config *config, const struct opti
 	r.before = opts.takeover;
 	if (err) {
 		main_log_failure(err);
-		/* The other daemon may have stopped, and then clients wait for this one. */
-		return o->share && lb_takeover_is_cancelled(r.before) ? EXIT_AGAIN : EXIT_SYSTEM;
+		/* The other daemon has reloaded or stopped. No operator is there to try again. */
+		return (o->share || o->stand_in) && lb_takeover_is_cancelled(r.before)
+			       ? EXIT_AGAIN
+			       : EXIT_SYSTEM;
 	}
 	lb_listen_fds_tell_unwanted(handed);
 	lb_listen_fds_free(&handed);
@@ -495,6 +509,7 @@ static enum exit_code main_act(const struct options *o)
 /* Signals that have come meanwhile stay blocked and pending. */
 static enum exit_code main_start_again(char **argv)
 {
+	nanosleep(&(struct timespec){.tv_nsec = 100000000}, NULL);
 	lb_caps_pass_on(true);
 	execvp(argv[0], argv);
 	fprintf(stderr, "layer4-lb: cannot start again: %s\n", strerror(errno));

@@ -184,6 +184,24 @@ def test_flows_outlive_a_restart_of_the_last_release_with_new_files(host, event)
         replace(host, "systemctl restart layer4-lb")
 
 
+MEANWHILE = {
+    "a start": """systemctl restart --no-block layer4-lb
+        while [ $(systemctl show -P ActiveState layer4-lb) = deactivating ]; do sleep 0.05; done
+        sleep 0.1""",
+    "a reload": "systemctl reload --no-block layer4-lb",
+    "an upgrade": "lbctl upgrade & sleep 0.1",
+}
+
+
+@both_releases
+def test_flows_outlive_a_restart_while_the_service_is_busy(host, event):
+    host.write("/etc/systemd/system/layer4-lb.service.d/slow.conf", "[Service]\nExecReload=sleep 9")
+    serve(host)
+    for name, command in MEANWHILE.items():
+        with event(host, f"Debian {host.release}: restart during {name}"):
+            replace(host, f"{command}; systemctl restart layer4-lb")
+
+
 def test_a_restart_with_a_broken_file_drains_and_fails(host):
     serve(host)
     flows = hold(host)

@@ -9,13 +9,16 @@
 #include <stdio.h>
 #include <stdlib.h>
 #include <string.h>
+#include <sys/stat.h>
 #include <unistd.h>
 
+#include "base/cleanup.h"
 #include "base/listen_fds.h"
 #include "base/log.h"
 #include "base/notify.h"
 #include "base/plural.h"
 #include "service/internal.h"
+#include "service/spawn.h"
 #include "udp/udp.h"
 #include "worker.h"
 
@@ -26,7 +29,7 @@ struct keeping {
 	int err;
 };
 
-static bool restart_find_sign(char path[PATH_MAX])
+static bool restart_name_sign(char path[PATH_MAX])
 {
 	const char *folders = getenv("RUNTIME_DIRECTORY");
 	int len;
@@ -35,14 +38,30 @@ static bool restart_find_sign(char path[PATH_MAX])
 		return false;
 	/* systemd may name several folders, with colons in between. The first one is ours. */
 	len = snprintf(path, PATH_MAX, "%.*s/restart", (int)strcspn(folders, ":"), folders);
-	return len > 0 && len < PATH_MAX && !access(path, F_OK);
+	return len > 0 && len < PATH_MAX;
 }
 
 bool lb_restart_is_coming(void)
 {
 	char path[PATH_MAX];
 
-	return restart_find_sign(path);
+	return restart_name_sign(path) && !access(path, F_OK);
+}
+
+bool lb_restart_begin(const struct lb_service *s)
+{
+	char path[PATH_MAX], main_pid[32];
+	struct lb_spawn p = {s->self.binary, s->self.argv, "--exec-stop", .variable = main_pid};
+	int err;
+
+	if (!restart_name_sign(path) || mkdir(path, 0700))
+		return false;
+	snprintf(main_pid, sizeof(main_pid), "MAINPID=%d", getpid());
+	err = lb_spawn(&p);
+	if (err)
+		lb_warn("restart: %s cannot be started: %s", p.binary, strerror(-err));
+	lb_cleanup_close(&p.fd);
+	return !err;
 }
 
 static void restart_send(struct keeping *k)
@@ -95,7 +114,7 @@ void lb_restart_end(void)
 {
 	char path[PATH_MAX];
 
-	if (restart_find_sign(path))
+	if (restart_name_sign(path))
 		(void)rmdir(path);
 	if (lb_listen_fds_were_stored())
 		(void)lb_notify("FDSTOREREMOVE=1\nFDNAME=" LB_LISTEN_FDS_STORED);

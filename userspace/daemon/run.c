@@ -59,7 +59,7 @@
 
 static bool run_is_stop(int sig)
 {
-	return sig == SIGTERM || sig == SIGINT || sig == SIGUSR2;
+	return sig == SIGTERM || sig == SIGINT || sig == SIGUSR2 || sig == LB_RESTART_SIGNAL;
 }
 
 static void run_notify_ready(struct lb_service *service)
@@ -119,12 +119,15 @@ static void run_note_before(struct lb_run *r)
 static void run_poll_before(struct lb_run *r)
 {
 	struct pollfd fd = {.fd = lb_takeover_fd(r->before), .events = POLLIN};
+	uint32_t flows = r->service->next_worker;
 	bool lives = true;
 
 	for (int i = 0; i < MESSAGES_MAX && lives && poll(&fd, 1, 0) > 0; i++) {
 		lives = lb_takeover_look(r->before, r->service);
 		lb_takeover_read_state(r->before, r->service, true);
 	}
+	if (flows != r->service->next_worker)
+		r->came_ms = lb_clock_ms();
 	if (!lives)
 		lb_takeover_inherit(r->service);
 	lb_backends_adopted(r->service->backends);
@@ -180,6 +183,9 @@ static bool run_is_needed(const struct lb_run *r)
 	const struct lb_service *s = r->service;
 
 	if (run_stands_by(r))
+		return true;
+	/* Flows of the previous daemon reach the next one only through this one. */
+	if (r->before && lb_clock_ms() - r->came_ms < TELL_MS)
 		return true;
 	/* `lbctl upgrade` may still wait for its answer. */
 	if (s->left_ms)
@@ -294,22 +300,13 @@ static void run_reload(struct lb_run *r)
 	 * before the reload.
 	 */
 	lb_takeover_offer_cancel(r->offer, "the configuration is read again");
+	(void)lb_notify("RELOADING=1\nMONOTONIC_USEC=%llu",
+			(unsigned long long)(lb_clock_ns() / 1000));
 	if (!lb_apply_file(r->service, r->path))
 		run_look_at_named_files(r, true);
 	lb_path_watch_tell(r->paths, r->service);
 	run_notify_ready(r->service);
 	r->ticking = true;
-}
-
-/*
- * systemd skips ExecStop= while it knows of a reload. So it is not told of those for a changed
- * file, which a restart often follows.
- */
-static void run_reload_on_request(struct lb_run *r)
-{
-	(void)lb_notify("RELOADING=1\nMONOTONIC_USEC=%llu",
-			(unsigned long long)(lb_clock_ns() / 1000));
-	run_reload(r);
 }
 
 /* Returns the next pending signal; 0: there is none. */
@@ -407,6 +404,8 @@ static void run_serve(struct lb_run *r)
 		lb_takeover_offer_poll(r->offer, fds + 2);
 		(void)poll(fds, LB_ARRAY_SIZE(fds), run_timeout(r, ms));
 		sig = run_next_signal(r);
+		if (sig == LB_RESTART_SIGNAL && !r->told && lb_restart_begin(r->service))
+			continue;
 		if (run_is_stop(sig) && run_end_soon(r, sig))
 			return;
 		if (r->end_ms && lb_clock_ms() >= r->end_ms)
@@ -414,7 +413,7 @@ static void run_serve(struct lb_run *r)
 		if (r->stands_in && run_is_abandoned(r))
 			return;
 		if (sig == SIGHUP)
-			run_reload_on_request(r);
+			run_reload(r);
 		if (sig == SIGUSR1)
 			run_reopen_log(r->service);
 		run_look_at_file(r);
@@ -467,7 +466,8 @@ bool lb_run_serve(struct lb_run *r)
 	lb_watchdog_init(&r->watchdog);
 	if (r->stands_in)
 		lb_instance_set_state(r->service->instance, LB_INSTANCE_STANDS_IN);
-	lb_restart_end();
+	if (r->stands_in || !r->upgrades)
+		lb_restart_end();
 	run_notify_ready(r->service);
 	run_serve(r);
 	if (lb_takeover_offer_is_restart(r->offer))

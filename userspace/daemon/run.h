@@ -30,6 +30,7 @@ struct lb_run {
 	struct lb_takeover *before;
 	const char *path; /* path of the configuration */
 	const char *instance;
+	bool upgrades;    /* --takeover */
 	bool stands_in;   /* see restart.h */
 	sigset_t signals; /* the signals that the main thread waits for; blocked in all threads */
 	/* Set by lb_run_open() and later: */
@@ -41,6 +42,7 @@ struct lb_run {
 	int told;          /* the signal that has told the daemon to stop; 0: none has */
 	uint64_t met_ms;   /* when a stand-in last had the previous or the next daemon beside it */
 	bool starts_again; /* the successor has ended, and this process has to serve again */
+	uint64_t came_ms;  /* when the last flow of the previous daemon came */
 	struct lb_takeover_offer *offer;
 	struct lb_path_watch *paths;
 	struct lb_watchdog watchdog;

@@ -33,14 +33,16 @@ static bool spawn_is_ours_alone(const char *variable)
 }
 
 /* Returns the next daemon's environment, where !env may need any variable. NULL: out of memory. */
-static char **spawn_environment(void)
+static char **spawn_environment(char *variable)
 {
 	size_t n = 0, at = 0;
 	char **ret;
 
 	while (environ[n])
 		n++;
-	ret = calloc(n + 1, sizeof(*ret));
+	ret = calloc(n + 2, sizeof(*ret));
+	if (ret && variable)
+		ret[at++] = variable;
 	for (size_t i = 0; ret && i < n; i++)
 		if (!spawn_is_ours_alone(environ[i]))
 			ret[at++] = environ[i];
@@ -90,7 +92,7 @@ static int spawn_execute(void *arg)
 int lb_spawn(struct lb_spawn *p)
 {
 	int flags = CLONE_VM | CLONE_VFORK | CLONE_PIDFD | (p->sibling ? CLONE_PARENT : 0);
-	LB_AUTO_FREE char **args = spawn_arguments(p), **env = spawn_environment();
+	LB_AUTO_FREE char **args = spawn_arguments(p), **env = spawn_environment(p->variable);
 	LB_AUTO_FREE char *stack = malloc(STACK_BYTES);
 	struct execution e = {args, env};
 

@@ -16,6 +16,7 @@ struct lb_spawn {
 	 * only, and kills any other main process at a stop without waiting (main_pid_alien).
 	 */
 	bool sibling;
+	char *variable; /* NAME=VALUE for its environment, or NULL */
 	/* Results: */
 	pid_t pid;
 	int fd;     /* owned: a pidfd */
