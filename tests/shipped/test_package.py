@@ -6,7 +6,7 @@ import shutil
 
 import pytest
 
-from clients import HELD, IN_KERNEL, PINNED, RULES, close, hold, rules
+from clients import HELD, IN_KERNEL, PINNED, PLAIN, RULES, close, hold, rules
 from lbtest.process import BUILD, ROOT, run
 
 RELEASED = re.findall(r"^[0-9a-f]+", (ROOT / "tests/releases.txt").read_text(), re.M)[-1]
@@ -71,10 +71,15 @@ def assert_gone(host):
     assert not host.sh(RESERVED)
 
 
-def assert_stop_drains(host):
+def assert_stop_drains(host, during_restart=False):
     host.sh(f"sed -i 's/\"drain_ms\": 3000/\"drain_ms\": 60000/' {CONFIG}; lbctl reload")
-    flows = hold(host)
+    flows = hold(host, PLAIN if during_restart else tuple(RULES))
+    unmovable = hold(host, ("tls",))
+    if during_restart:
+        host.sh("systemctl restart --no-block layer4-lb")
+        host.wait("grep awaits /run/layer4-lb/lock")
     host.sh("systemctl stop --no-block layer4-lb")
+    close(unmovable)
     host.wait(f"[ -z \"$(ss -Hltn sport {RULES['relay'].port})\" ]")
     for flow in flows:
         flow.ask()
@@ -200,6 +205,12 @@ def test_flows_outlive_a_restart_while_the_service_is_busy(host, event):
     for name, command in MEANWHILE.items():
         with event(host, f"Debian {host.release}: restart during {name}"):
             replace(host, f"{command}; systemctl restart layer4-lb")
+
+
+@both_releases
+def test_a_stop_during_a_restart_drains(host):
+    serve(host)
+    assert_stop_drains(host, during_restart=True)
 
 
 def test_a_restart_with_a_broken_file_drains_and_fails(host):

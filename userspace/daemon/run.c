@@ -51,7 +51,7 @@
 /* How much longer than its own drain a stop waits for former daemons. */
 #define FORMER_MS 5000
 /* How long a stand-in waits for the next daemon. */
-#define STAND_IN_MS 120000
+#define STAND_IN_MS 30000
 /* Interval at which the metrics address is tried while another daemon has it. */
 #define EXPORTER_MS 100
 /* Interval at which a drain reports to the service manager and to the next daemon. */
