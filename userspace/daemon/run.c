@@ -9,6 +9,7 @@
 #include <poll.h>
 #include <string.h>
 #include <sys/signalfd.h>
+#include <sys/stat.h>
 #include <unistd.h>
 
 #include "account/access_log.h"
@@ -105,6 +106,18 @@ static void run_reopen_log(const struct lb_service *s)
 		       strerror(-err));
 	else
 		lb_info("access_log: %s: opened anew", path);
+}
+
+/* A rotation sends its signal to the daemon that serves only. <seen>: the file's last inode. */
+static void run_follow_log(const struct lb_service *s, ino_t *seen)
+{
+	const char *path = s->config->access_log.path;
+	struct stat st;
+
+	if (!path || stat(path, &st) || !S_ISREG(st.st_mode) || st.st_ino == *seen)
+		return;
+	*seen = st.st_ino;
+	(void)lb_access_log_reopen(s->access_log);
 }
 
 /* Notes what is known of the previous daemon, for reports. */
@@ -222,6 +235,7 @@ static void run_drain(struct lb_run *r)
 	struct lb_service *service = r->service;
 	uint64_t tell_ms = 0;
 	bool wanted, moving;
+	ino_t log = 0;
 
 	/* Without a run directory, the next daemon could neither take over nor wait for this. */
 	if (r->stands_in && lb_instance_state(r->instance) == LB_INSTANCE_STOPPED)
@@ -239,6 +253,8 @@ static void run_drain(struct lb_run *r)
 		}
 		if (!service->stop_ms && !service->shares && run_successor_stops(r))
 			lb_stop_drain(service);
+		if (service->left_ms)
+			run_follow_log(service, &log);
 		run_notify_draining(r, &tell_ms);
 		if (r->before)
 			run_poll_before(r);

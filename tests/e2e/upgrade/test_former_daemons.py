@@ -66,6 +66,18 @@ def test_it_outlives_upgrades_and_a_crash_but_no_stop(held, upgrade):
     wait_ended(old, cut=None)
 
 
+def test_the_old_daemon_follows_a_rotation_of_the_log(held, upgrade):
+    old, client = held(LONG)
+    new = upgrade(old)
+    old.access_log.unlink()
+    new.process.signal(signal.SIGUSR1)
+    wait_until(lambda: str(old.access_log) in old.fd_names(), 5, "it has the new file")
+    client.close()
+    wait_ended(old)
+    assert len(old.flows()) == 1
+    new.stop()
+
+
 def test_the_key_does_not_lengthen_a_stop(held):
     d, _ = held(LONG)
     d.stop()
