@@ -229,7 +229,8 @@ def test_a_restart_with_a_broken_file_drains_and_fails(host):
 def test_an_old_daemon_that_keeps_tls_flows_delays_no_start_and_ends_with_a_stop(host, crash):
     serve(host, upgrade_drain_ms="1h")
     flows = hold(host, ("tls", *IN_KERNEL))
-    host.sh("dpkg -i --force-confold /mnt/new.deb")
+    host.sh("dpkg -i --force-confold /mnt/new.deb" if crash else
+            "/etc/needrestart/restart.d/layer4-lb.service")
     if crash:
         host.sh(f"kill -KILL {unit(host, 'MainPID')}")
         host.wait("[ $(systemctl show -P NRestarts layer4-lb) = 1 ]; lbctl ready", 20)
