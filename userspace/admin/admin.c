@@ -569,13 +569,29 @@ static void admin_do_leave(void *arg)
 	lb_admin_socket_close(&a->socket);
 }
 
-void lb_admin_leave(struct lb_admin *a)
+static void admin_do_move(void *arg)
+{
+	struct lb_admin *a = arg;
+	char path[LB_ADMIN_PATH_MAX + 32];
+	int err;
+
+	admin_do_leave(a);
+	snprintf(path, sizeof(path), "%s" LB_ADMIN_OLDER "%d", a->path, getpid());
+	err = lb_admin_socket_open(&a->socket, path, SOCK_STREAM, true);
+	if (err)
+		lb_warn("lbctl does not reach the flows that stay here: %s: %s", path,
+			strerror(-err));
+	else
+		admin_do_start(a);
+}
+
+void lb_admin_leave(struct lb_admin *a, bool lingers)
 {
 	/*
 	 * If lb_loop_post() has no memory, this daemon still accepts clients that are meant for the
 	 * new one.
 	 */
-	(void)lb_loop_post(a->loop, admin_do_leave, a);
+	(void)lb_loop_post(a->loop, lingers ? admin_do_move : admin_do_leave, a);
 }
 
 void lb_admin_close(struct lb_admin **pa)

@@ -43,8 +43,11 @@ int lb_admin_fd(const struct lb_admin *a);
 /* <shared>: another daemon also listens on the socket, so closing it here keeps its file. */
 void lb_admin_share(struct lb_admin *a, bool shared);
 bool lb_admin_is_shared(const struct lb_admin *a);
-/* Stops accepting clients. Clients that are connected are still served. */
-void lb_admin_leave(struct lb_admin *a);
+/*
+ * Leaves the socket to the next daemon. Clients that are connected are still served. A daemon that
+ * <lingers> opens another socket: see LB_ADMIN_OLDER.
+ */
+void lb_admin_leave(struct lb_admin *a, bool lingers);
 /* True while a client waits for an answer, or has not read all of it. Any thread. */
 bool lb_admin_is_answering(const struct lb_admin *a);
 /* Call it before workers and health checks are stopped. *a may be NULL. */

@@ -18,4 +18,7 @@ enum lb_word {
 /* Whether a command only shows something, or changes the state of the daemon. */
 enum lb_command_rights { LB_COMMAND_READ, LB_COMMAND_CHANGE };
 
+/* An old daemon that keeps flows for long listens at the usual path, this, and its process ID. */
+#define LB_ADMIN_OLDER ".old-"
+
 #endif

@@ -75,6 +75,14 @@ void lb_release_to_kernel(struct lb_service *s)
 	lb_parts_leave(s);
 }
 
+static bool release_lingers(const struct lb_service *s)
+{
+	for (size_t i = 0; i < s->rules_count; i++)
+		if (s->rules[i].config && s->rules[i].config->timeouts.upgrade_drain_ms)
+			return true;
+	return false;
+}
+
 void lb_release_finish(struct lb_service *s, pid_t successor, const struct lb_takeover_taken *taken,
 		       const struct lb_addr *keeps, size_t keeps_count)
 {
@@ -84,7 +92,7 @@ void lb_release_finish(struct lb_service *s, pid_t successor, const struct lb_ta
 	/* Do this first, so that new clients of the admin socket reach the other daemon. */
 	if (s->admin && !s->shares) {
 		lb_admin_share(s->admin, taken->has[LB_TAKEOVER_ADMIN]);
-		lb_admin_leave(s->admin);
+		lb_admin_leave(s->admin, release_lingers(s));
 	}
 	lb_release_listeners(s, keeps, keeps_count);
 	lb_cluster_silence(s->cluster);

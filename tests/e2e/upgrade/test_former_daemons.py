@@ -25,8 +25,8 @@ def upgrade(request):
 @pytest.fixture
 def held(net, ca, echo, start, request):
     """held(timeouts) returns a daemon, and a TLS connection through it."""
-    def make(timeouts):
-        d = start(timeouts=timeouts)
+    def make(timeouts, **keys):
+        d = start(timeouts=timeouts, **keys)
         client = tls.connect(net, AT, tls.client_context(ca.cert))
         request.addfinalizer(client.close)
         ping(client)
@@ -76,6 +76,23 @@ def test_the_old_daemon_follows_a_rotation_of_the_log(held, upgrade):
     wait_ended(old)
     assert len(old.flows()) == 1
     new.stop()
+
+
+@pytest.mark.parametrize("command", ["drain", "kill"])
+def test_lbctl_reaches_the_connection_after_two_upgrades(held, upgrade, command):
+    old, _ = held(LONG, acceleration="auto")
+    second = upgrade(old)
+    new = upgrade(second)
+    wait_ended(second)
+    older, = new.ctl("flows")["older"]
+    flow, = older["flows"]
+    assert older["pid"] == old.pid
+    assert f"in the old daemon {old.pid}:" in new.lbctl("backends").stdout
+    new.ctl(command, *([flow["id"]] if command == "kill" else
+                       ["r", flow["backend"], "--deadline", "0"]))
+    wait_ended(old, cut=None)
+    new.stop()
+    assert not new.admin_socket.parent.exists()
 
 
 def test_the_key_does_not_lengthen_a_stop(held):

@@ -18,6 +18,7 @@
 #include "tools/common/tool.h"
 #include "tools/lbctl/ask.h"
 #include "tools/lbctl/explain.h"
+#include "tools/lbctl/older.h"
 #include "tools/lbctl/show.h"
 #include "tools/lbctl/top.h"
 
@@ -355,6 +356,35 @@ static int lbctl_parse(struct call *c, int argc, char **argv)
 	return c->ask.failed ? lbctl_refuse("that is too long for a request", "") : 0;
 }
 
+/* Shows the replies of <older> daemons, with that of the daemon that serves, and frees them. */
+static enum lb_ctl_exit lbctl_show_all(const struct call *c, const char *text, size_t len,
+				       json_t *older)
+{
+	json_t *first = json_loadb(text, len, 0, NULL), *reply;
+	const char *error = json_string_value(json_object_get(first, "error"));
+	/* Only one of the daemons knows a flow. */
+	bool fine = !error || (c->command->needs | c->command->options) & LB_WORD_BIT(FLOW);
+
+	if (!fine) {
+		fprintf(stderr, "lbctl: %s\n", error);
+	} else if (error || !first) {
+		json_decref(first);
+		first = json_pack("{s:b}", "ok", true);
+	} else if (!c->json) {
+		(void)c->command->show(first, stdout);
+	}
+	for (size_t i = 0; !c->json && (reply = json_array_get(older, i)); i++) {
+		printf("\nin the old daemon %lld:\n",
+		       json_integer_value(json_object_get(reply, "pid")));
+		(void)c->command->show(reply, stdout);
+	}
+	json_object_set_new(first, "older", older);
+	if (c->json && !json_dumpf(first, stdout, JSON_COMPACT))
+		putchar('\n');
+	json_decref(first);
+	return fine ? LB_CTL_FINE : LB_CTL_REFUSED;
+}
+
 /* Shows a reply and returns the exit code for it. */
 static enum lb_ctl_exit lbctl_show(const struct call *c, const char *text, size_t len)
 {
@@ -407,7 +437,9 @@ static enum lb_ctl_exit lbctl_run(struct call *c)
 {
 	LB_AUTO_FREE char *reply = NULL;
 	LB_AUTO_CLOSE int fd = -1;
+	struct lb_ask ask = c->ask;
 	char path[128];
+	json_t *older;
 	size_t len;
 	int err;
 
@@ -423,14 +455,15 @@ static enum lb_ctl_exit lbctl_run(struct call *c)
 		return lb_top_run(&top);
 	}
 	fd = lb_ask_connect(path, 0);
-	err = fd < 0 ? fd : lb_ask_send(fd, &c->ask, &reply, &len);
+	err = fd < 0 ? fd : lb_ask_send(fd, &ask, &reply, &len);
 	if (err) {
 		fprintf(stderr, "lbctl: %s: %s\n", path, strerror(-err));
 		if (!c->socket)
 			lbctl_name_instances();
 		return LB_CTL_UNREACHABLE;
 	}
-	return lbctl_show(c, reply, len);
+	older = lb_older_ask(path, c->command->name, &c->ask);
+	return older ? lbctl_show_all(c, reply, len, older) : lbctl_show(c, reply, len);
 }
 
 /* Explains <topic>. For a command, an unknown word or NULL, prints the usage. */

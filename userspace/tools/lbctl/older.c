@@ -1,0 +1,54 @@
+/* SPDX-License-Identifier: MIT */
+/* See older.h. An old daemon may have ended, or may not know the rule, so failures are silent. */
+#include "tools/lbctl/older.h"
+
+#include <glob.h>
+#include <limits.h>
+#include <stdlib.h>
+#include <string.h>
+
+#include "admin/commands.h"
+#include "base/cleanup.h"
+
+static bool older_takes(const char *command)
+{
+	static const char *const names[] = {"backends", "flows", "drain", "undrain", "kill"};
+
+	for (size_t i = 0; i < LB_ARRAY_SIZE(names); i++)
+		if (!strcmp(command, names[i]))
+			return true;
+	return false;
+}
+
+static json_t *older_ask_one(const char *path, struct lb_ask ask)
+{
+	LB_AUTO_CLOSE int fd = lb_ask_connect(path, 0);
+	LB_AUTO_FREE char *text = NULL;
+	size_t len;
+
+	return fd < 0 || lb_ask_send(fd, &ask, &text, &len) ? NULL : json_loadb(text, len, 0, NULL);
+}
+
+json_t *lb_older_ask(const char *path, const char *command, const struct lb_ask *ask)
+{
+	char pattern[PATH_MAX];
+	json_t *all = NULL;
+	glob_t found;
+
+	snprintf(pattern, sizeof(pattern), "%s" LB_ADMIN_OLDER "*", path);
+	if (!older_takes(command) || glob(pattern, 0, NULL, &found))
+		return NULL;
+	for (size_t i = 0; i < found.gl_pathc; i++) {
+		long pid = strtol(strrchr(found.gl_pathv[i], '-') + 1, NULL, 10);
+		json_t *reply = older_ask_one(found.gl_pathv[i], *ask);
+
+		if (json_is_true(json_object_get(reply, "ok"))) {
+			all = all ?: json_array();
+			json_object_set_new(reply, "pid", json_integer(pid));
+			json_array_append(all, reply);
+		}
+		json_decref(reply);
+	}
+	globfree(&found);
+	return all;
+}

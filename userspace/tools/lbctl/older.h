@@ -1,0 +1,16 @@
+/* SPDX-License-Identifier: MIT */
+/* Repeats a request at the old daemons that keep flows by timeouts.upgrade_drain_ms. */
+#ifndef LB_TOOLS_LBCTL_OLDER_H
+#define LB_TOOLS_LBCTL_OLDER_H
+
+#include <jansson.h>
+
+#include "tools/lbctl/ask.h"
+
+/*
+ * Sends <ask> to the old daemons beside the socket <path>, if <command> shows or ends flows.
+ * Returns an array of their good replies, each with its "pid"; NULL: there is none.
+ */
+json_t *lb_older_ask(const char *path, const char *command, const struct lb_ask *ask);
+
+#endif
