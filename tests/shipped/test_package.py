@@ -1,5 +1,6 @@
 # SPDX-License-Identifier: MIT
 """The Debian package under systemd, with the whole sandbox of its unit, on Debian 12 and 13."""
+import contextlib
 import os
 import re
 import shutil
@@ -7,6 +8,7 @@ import shutil
 import pytest
 
 from clients import HELD, IN_KERNEL, PINNED, PLAIN, RULES, close, hold, rules
+from lbtest import dns
 from lbtest.process import BUILD, ROOT, run
 
 RELEASED = re.findall(r"^[0-9a-f]+", (ROOT / "tests/releases.txt").read_text(), re.M)[-1]
@@ -262,6 +264,31 @@ def test_a_service_that_ran_as_root_keeps_root_until_its_override_is_removed(hos
     assert user(host) == "layer4-lb"
     assert "no rule listens there" not in host.sh("journalctl -u layer4-lb")
     assert_stop_drains(host)
+
+
+@both_releases
+def test_look_ups_use_no_cache_of_the_dns_library(host):
+    name, asked = "web.shop.svc.cluster.local", set()
+
+    def fail_ipv6_first(query):
+        """Only a repeated question for IPv4 is answered, so its empty answer comes last."""
+        if b"\0\0\x1c\0\1" in query[12:]:
+            return dns.BAD["failing"](query)
+        repeated = query[:2] in asked
+        asked.add(query[:2])
+        return find(query) if repeated else []
+
+    with contextlib.closing(dns.Zone(host.net, {name: [("AAAA", 3600, "fd00::a")]})) as zone:
+        host.sh("dpkg -i /mnt/new.deb")
+        host.write(CONFIG, {"rules": [{"name": "r", "listen": "127.0.0.1:801",
+                                       "backends": [{"service": "shop/web:80"}],
+                                       "resolve": {"server": dns.SERVER}}]})
+        host.sh("systemctl start layer4-lb; lbctl backends | grep fd00::a")
+        zone.records[name] = [("AAAA", 3600, "fd00::b")]
+        host.wait("lbctl backends | grep fd00::b")
+        find, zone.answer = zone.answer, fail_ipv6_first
+        host.wait("journalctl -u layer4-lb | grep -E 'cannot be looked up|has no endpoint'")
+        assert " up " in host.sh("lbctl backends | grep fd00::b")
 
 
 @both_releases

@@ -37,6 +37,10 @@
  */
 #define UDP_BYTES 4096
 
+#ifndef ARES_OPT_QUERY_CACHE
+#define ARES_OPT_QUERY_CACHE (1 << 21)
+#endif
+
 /* Sizes in a DNS message (RFC 1035). */
 #define HEADER_BYTES   12
 #define QUESTION_BYTES 4  /* after the name */
@@ -645,6 +649,23 @@ static int resolve_set_servers(struct lb_resolve *r, const struct lb_resolve_con
 }
 
 /*
+ * Calls ares_init_options(), and turns off the cache that c-ares has by default from version 1.31
+ * on. A cached answer comes at once, and would pass for one from /etc/hosts.
+ *
+ * The library may be newer than its header was. It then reads qcache_max_ttl from the zeros after
+ * the options. An old library ignores the bit.
+ */
+static int resolve_init_uncached(ares_channel *ret, const struct ares_options *options, int mask)
+{
+	struct {
+		struct ares_options options;
+		char newer_options[64];
+	} all = {.options = *options};
+
+	return ares_init_options(ret, &all.options, mask | ARES_OPT_QUERY_CACHE);
+}
+
+/*
  * Makes the channel. With `server`, a lookup does not depend on the files of this host: it skips
  * /etc/hosts and adds no search domain. Names that are <complete> get none either. Returns a status
  * code of c-ares.
@@ -676,7 +697,7 @@ static int resolve_open(struct lb_resolve *r, bool complete)
 		options.flags |= ARES_FLAG_NOSEARCH;
 		mask |= ARES_OPT_FLAGS | ARES_OPT_DOMAINS | ARES_OPT_NDOTS;
 	}
-	status = ares_init_options(&r->channel, &options, mask);
+	status = resolve_init_uncached(&r->channel, &options, mask);
 	if (status || !config->server_count)
 		return status;
 	status = resolve_set_servers(r, config);
