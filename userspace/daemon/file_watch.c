@@ -12,6 +12,7 @@
 #include <stdlib.h>
 #include <string.h>
 #include <sys/inotify.h>
+#include <sys/stat.h>
 #include <unistd.h>
 
 #include "base/cleanup.h"
@@ -28,6 +29,17 @@
 
 #define WRITERS_MAX 64u
 #define EVENTS_MAX  16384u /* read by one look */
+#define LINKS_MAX   40u
+
+#define FILE_EVENTS (IN_MODIFY | IN_CLOSE_WRITE)
+/* A new file has a writer before it can have a watch, so its folder must report that writer. */
+#define FOLDER_EVENTS (IN_CREATE | IN_CLOSE_WRITE | IN_DELETE | IN_MOVE | IN_EXCL_UNLINK)
+
+/* A file, as the events of its folder name it. */
+struct place {
+	int folder; /* the watch */
+	char name[NAME_MAX + 1];
+};
 
 struct lb_file_watch {
 	char *path;
@@ -42,15 +54,46 @@ struct lb_file_watch {
 	int fd;                        /* of inotify; -1: writers are not waited for */
 	int writers[WRITERS_MAX];      /* watches of files that were written and not closed */
 	uint32_t writers_count;
+	/* All files in watched folders that were created and not closed, the oldest first. */
+	struct place created[WRITERS_MAX];
+	uint32_t created_count;
 };
 
 /* --- writers ---------------------------------------------------------------------------------- */
 
+/*
+ * Watches the folder in which a writer of <path> would create the file, and writes the file's place
+ * to *ret. Unlike realpath(3), this also follows a link whose target is missing.
+ */
+static void file_watch_locate(int fd, const char *path, struct place *ret)
+{
+	char at[PATH_MAX], target[PATH_MAX], *name;
+
+	snprintf(at, sizeof(at), "%s%s", *path == '/' ? "" : "./", path);
+	for (uint32_t i = 0; i < LINKS_MAX; i++) {
+		ssize_t length = readlink(at, target, sizeof(target));
+
+		if (length <= 0)
+			break;
+		name = *target == '/' ? at : strrchr(at, '/') + 1;
+		snprintf(name, sizeof(at) - (size_t)(name - at), "%.*s", (int)length, target);
+	}
+	name = strrchr(at, '/') + 1;
+	snprintf(ret->name, sizeof(ret->name), "%s", name);
+	*name = '\0';
+	ret->folder = inotify_add_watch(fd, at, FOLDER_EVENTS);
+}
+
 static void file_watch_add_watches(int fd, const struct lb_config_inputs *files)
 {
-	for (size_t i = 0; i < files->count; i++)
-		if (!files->all[i].folder)
-			(void)inotify_add_watch(fd, files->all[i].path, IN_MODIFY | IN_CLOSE_WRITE);
+	for (size_t i = 0; i < files->count; i++) {
+		const struct lb_config_input *f = &files->all[i];
+		struct place unused;
+
+		(void)inotify_add_watch(fd, f->path, f->folder ? FOLDER_EVENTS : FILE_EVENTS);
+		if (!f->folder)
+			file_watch_locate(fd, f->path, &unused);
+	}
 }
 
 static void file_watch_watch_writers(struct lb_file_watch *w)
@@ -61,17 +104,83 @@ static void file_watch_watch_writers(struct lb_file_watch *w)
 	file_watch_add_watches(w->fd, &w->named);
 }
 
-static void file_watch_count_writers(struct lb_file_watch *w)
+static struct place *file_watch_find_created(struct lb_file_watch *w, int folder, const char *name)
 {
-	struct inotify_event event; /* has no name, because no folder is watched */
+	for (uint32_t i = 0; i < w->created_count; i++)
+		if (w->created[i].folder == folder && !strcmp(w->created[i].name, name))
+			return &w->created[i];
+	return NULL;
+}
 
-	for (uint32_t n = 0; n < EVENTS_MAX && read(w->fd, &event, sizeof(event)) > 0; n++) {
-		for (uint32_t i = 0; i < w->writers_count; i++)
-			if (w->writers[i] == event.wd)
-				w->writers[i] = w->writers[--w->writers_count];
-		if (event.mask & IN_MODIFY && w->writers_count < WRITERS_MAX)
-			w->writers[w->writers_count++] = event.wd;
+static void file_watch_forget_created(struct lb_file_watch *w, struct place *p)
+{
+	w->created_count--;
+	memmove(p, p + 1, (size_t)(w->created + w->created_count - p) * sizeof(*p));
+}
+
+static void file_watch_on_folder(struct lb_file_watch *w, const struct inotify_event *event)
+{
+	struct place *p = file_watch_find_created(w, event->wd, event->name);
+
+	if (p)
+		file_watch_forget_created(w, p);
+	if (event->mask != IN_CREATE)
+		return;
+	if (w->created_count == WRITERS_MAX)
+		file_watch_forget_created(w, w->created);
+	p = &w->created[w->created_count++];
+	p->folder = event->wd;
+	snprintf(p->name, sizeof(p->name), "%s", event->name);
+}
+
+static void file_watch_on_file(struct lb_file_watch *w, const struct inotify_event *event)
+{
+	for (uint32_t i = 0; i < w->writers_count; i++)
+		if (w->writers[i] == event->wd)
+			w->writers[i] = w->writers[--w->writers_count];
+	if (event->mask & IN_MODIFY && w->writers_count < WRITERS_MAX)
+		w->writers[w->writers_count++] = event->wd;
+}
+
+static void file_watch_read_events(struct lb_file_watch *w)
+{
+	_Alignas(struct inotify_event) char events[4096];
+	uint32_t count = 0;
+	ssize_t size;
+
+	while (count < EVENTS_MAX && (size = read(w->fd, events, sizeof(events))) > 0) {
+		for (size_t at = 0; at < (size_t)size; count++) {
+			const struct inotify_event *event = (const void *)(events + at);
+
+			if (event->len)
+				file_watch_on_folder(w, event);
+			else
+				file_watch_on_file(w, event);
+			at += sizeof(*event) + event->len;
+		}
 	}
+}
+
+/* Whether one of <files> was created and not closed. A new hard link has no writer to close it. */
+static bool file_watch_has_created(struct lb_file_watch *w, const struct lb_config_inputs *files)
+{
+	for (size_t i = 0; i < files->count && w->created_count; i++) {
+		struct place p;
+		struct stat st;
+
+		if (files->all[i].folder || stat(files->all[i].path, &st) || st.st_nlink > 1)
+			continue;
+		file_watch_locate(w->fd, files->all[i].path, &p);
+		if (file_watch_find_created(w, p.folder, p.name))
+			return true;
+	}
+	return false;
+}
+
+static bool file_watch_has_writer(struct lb_file_watch *w)
+{
+	return w->writers_count || file_watch_has_created(w, &w->seen) ||
+	       file_watch_has_created(w, &w->named);
 }
 
 /* --- changes ---------------------------------------------------------------------------------- */
@@ -183,8 +292,8 @@ const char *lb_file_watch_look(struct lb_file_watch *w, uint64_t now_ms)
 		w->changed_ms = w->changed_ms ?: now_ms;
 		wait_ms = BUSY_MS;
 	}
-	file_watch_count_writers(w);
-	if (w->writers_count)
+	file_watch_read_events(w);
+	if (w->changed_ms && file_watch_has_writer(w))
 		wait_ms = WRITER_MS;
 	if (!w->changed_ms || now_ms < w->changed_ms + wait_ms || !file_watch_has_main_file(w))
 		return NULL;
@@ -212,6 +321,7 @@ void lb_file_watch_reset(struct lb_file_watch *w)
 	lb_cleanup_close(&w->fd);
 	w->fd = -1;
 	w->writers_count = 0;
+	w->created_count = 0;
 	file_watch_watch_writers(w);
 }
 

@@ -82,6 +82,8 @@ static void each_change_of_a_named_file_causes_one_reload(void **state)
 		"mkdir 1 2; touch 1/f 2/f; ln -s 1 data; ln -s data/f deny",
 		"ln -s 2 next; mv -T next data",
 		"mv 2 3; mv 1 2",
+		"rm deny; ln 3/f deny",
+		"rm deny; echo 192.0.2.9 >deny",
 	};
 
 	assert_int_equal(reloads_in(1000), 0);
@@ -141,6 +143,39 @@ static void a_writer_has_ten_seconds_to_close_its_file(void **state)
 	assert_int_equal(reloads_in(1000), 1);
 }
 
+static void assert_waits_for_writer(const char *path, const char *text)
+{
+	FILE *f = fopen(path, "we");
+
+	assert_non_null(f);
+	fputs(text, f);
+	fflush(f);
+	assert_int_equal(reloads_in(5000), 0);
+	fclose(f);
+	assert_int_equal(reloads_in(1000), 1);
+}
+
+static void the_writer_of_a_new_file_is_waited_for(void **state)
+{
+	shell("rm deny");
+	assert_waits_for_writer("deny", "");
+	shell("for i in $(seq 70); do ln -s none link$i; done; mv deny old");
+	assert_waits_for_writer("deny", "192.0.2.1");
+	assert_int_equal(reloads_after("mkdir far; ln -sf far/list deny"), 1);
+	assert_waits_for_writer("far/list", "192.0.2.1");
+	assert_int_equal(reloads_after("rm d/r.yaml"), 1);
+	assert_waits_for_writer("d/new.yaml", "rules: []");
+}
+
+static void the_writer_of_another_file_is_not_waited_for(void **state)
+{
+	FILE *f = fopen("d/deny", "we");
+
+	assert_non_null(f);
+	assert_int_equal(reloads_after(BAN), 1);
+	fclose(f);
+}
+
 #define TEST(name) cmocka_unit_test_setup_teardown(name, setup, teardown)
 
 int main(void)
@@ -153,6 +188,8 @@ int main(void)
 		TEST(other_files_in_the_folders_delay_nothing),
 		TEST(a_file_that_keeps_changing_is_read_after_two_seconds),
 		TEST(a_writer_has_ten_seconds_to_close_its_file),
+		TEST(the_writer_of_a_new_file_is_waited_for),
+		TEST(the_writer_of_another_file_is_not_waited_for),
 	};
 
 	return cmocka_run_group_tests(tests, NULL, NULL);
