@@ -11,7 +11,7 @@ from pathlib import Path
 
 import pytest
 
-from lbtest import takeover
+from lbtest import dns, takeover
 from lbtest.daemon import rule
 from lbtest.nodes import PORT, Nodes, captured
 from lbtest.process import PATIENCE, wait_until
@@ -113,6 +113,20 @@ def test_nodes_with_one_name_say_so(ready_to_test, folder, peers):
             line = f"node at {nodes.nodes[other].addr}:{PORT} has the name of this one"
             wait_until(lambda d=ds[own], line=line: d.count_log(line), SOON, "the log says so")
         assert [d.count_log("has the name of this one") for d in ds] == [0, 1, 1]
+
+
+def test_a_peer_is_found_by_its_name(ready_to_test, folder):
+    with contextlib.ExitStack() as stack:
+        nodes = stack.enter_context(contextlib.closing(Nodes(2)))
+        keys = {"key_file": key_file(folder, KEY1), "peers": [f"seed.test:{PORT}"]}
+        ds = [nodes.daemon(i, folder, **keys) for i in range(2)]
+        wrap = dns.wrap(folder)
+        for node, d in zip(nodes.nodes, ds):
+            stack.callback(dns.Zone(node, {"seed.test": [("A", 1, nodes.nodes[0].addr)]}).close)
+            stack.callback(d.kill)
+            d.command[:0] = wrap
+            d.start()
+        wait_states(ds, all_alive(2))
 
 
 def test_a_partition_heals(cluster):
