@@ -8,7 +8,7 @@
 struct lb_backends;
 
 /*
- * Waits while a rule lacks backends because DNS has given no answer, and other_serves(arg) is true.
+ * Waits while a rule lacks an answer of DNS that it needs, and other_serves(arg) is true.
  * Call it after lb_backends_resolve(), and before the daemon listens. Returns 0, or -errno after a
  * message: -EINTR when a signal to stop is pending.
  */

@@ -119,7 +119,7 @@ static int start_build_rules(struct start *start)
 	if (err)
 		return err;
 	start->has_names = names >= 0;
-	lb_takeover_names_read(s->backends, names);
+	lb_takeover_names_read(s->backends, names, s->shares);
 	return lb_backends_resolve(s->backends, s->rules, s->rules_count);
 }
 

@@ -388,17 +388,18 @@ const struct lb_pool_entry *lb_backend_set_missing(const struct lb_backend_set *
 
 bool lb_backend_set_lacks_answer(const struct lb_backend_set *r)
 {
-	bool unknown = false;
+	bool unknown = false, served = false;
 
 	for (uint32_t i = 0; i < r->count; i++) {
 		const struct item *p = r->items[i];
 		const struct lb_resolved *addrs;
 
-		if (backend_set_addresses_of(p, &addrs) && !p->config->backup)
-			return false;
+		if (p->name && lb_name_is_awaited(p->name))
+			return true;
+		served = served || (backend_set_addresses_of(p, &addrs) && !p->config->backup);
 		unknown = unknown || (p->name && !lb_name_is_known(p->name));
 	}
-	return unknown;
+	return unknown && !served;
 }
 
 uint32_t lb_backend_set_names_count(const struct lb_backend_set *r)

@@ -83,7 +83,10 @@ void lb_backend_set_retire(struct lb_backend_set *r);
  * backends stay there.
  */
 void lb_backend_set_empty(struct lb_backend_set_env *env, const struct lb_rule *rule);
-/* Whether DNS has never answered for a name, and the set has no address but those of backups. */
+/*
+ * Whether a name is awaited (lb_name_await()); or DNS has never answered for a name, and the set
+ * has no address but those of backups.
+ */
 bool lb_backend_set_lacks_answer(const struct lb_backend_set *r);
 /* Returns how many entries of the set are names. */
 uint32_t lb_backend_set_names_count(const struct lb_backend_set *r);

@@ -44,7 +44,7 @@ int lb_backends_resolve(struct lb_backends *b, struct lb_rule *rules, size_t cou
  * after a message: -EINTR when a signal to stop is pending.
  */
 int lb_backends_look_up(struct lb_backends *b);
-/* Returns a rule that lacks backends because DNS has given no answer; NULL: there is none. */
+/* Returns a rule for which lb_backend_set_lacks_answer() is true; NULL: there is none. */
 const struct lb_rule *lb_backends_find_unanswered(const struct lb_backends *b);
 /* How many descriptors health checks and look-ups of <rules> take at most. */
 uint64_t lb_backends_descriptors(const struct lb_backends *b, const struct lb_rule *rules,

@@ -2,7 +2,8 @@
 /*
  * See names.h. The format is JSON:
  *
- *   {QUESTION: {"used": [ADDRESS], "records": [[TARGET, PRIORITY, WEIGHT, PORT, [ADDRESS]]]}}
+ *   {QUESTION: {"used": [ADDRESS], "records": [[TARGET, PRIORITY, WEIGHT, PORT, [ADDRESS]]],
+ *               "fails": BOOLEAN}}
  */
 #include "upgrade/names.h"
 
@@ -23,6 +24,7 @@
 struct work {
 	struct lb_names *names;
 	json_t *all;
+	bool confirm; /* see lb_takeover_names_read() */
 };
 
 /* Writes all that an answer depends on. Returns <text>. */
@@ -66,17 +68,20 @@ static void takeover_names_write_one(void *all, struct lb_name *n, const struct 
 	char text[QUESTION_BYTES];
 	json_t *used, *records;
 
-	if (!name->memory)
+	/* Several rules may ask the same question. An answer counts more than a failure. */
+	if (!name->memory &&
+	    (!name->fails || json_object_get(all, takeover_names_question(name, text))))
 		return;
 	used = json_array();
 	records = json_array();
 	for (uint32_t i = 0; i < count; i++)
 		json_array_append_new(used, json_string(lb_addr_format(&in_use[i].addr, text)));
-	for (size_t i = 0; i < name->memory->count; i++)
+	for (size_t i = 0; name->memory && i < name->memory->count; i++)
 		json_array_append_new(records,
 				      takeover_names_write_record(&name->memory->records[i]));
-	json_object_set_new(all, takeover_names_question(name, text),
-			    json_pack("{s:o,s:o}", "used", used, "records", records));
+	json_object_set_new(
+		all, takeover_names_question(name, text),
+		json_pack("{s:o,s:o,s:b}", "used", used, "records", records, "fails", name->fails));
 }
 
 static void takeover_names_write_all(void *arg)
@@ -88,7 +93,7 @@ static void takeover_names_write_all(void *arg)
 
 int lb_takeover_names_write(struct lb_backends *b)
 {
-	struct work w = {lb_backends_names(b), json_object()};
+	struct work w = {.names = lb_backends_names(b), .all = json_object()};
 	LB_AUTO_FREE char *text = NULL;
 
 	lb_backends_call(b, takeover_names_write_all, &w);
@@ -154,27 +159,30 @@ static int takeover_names_restore(struct lb_name *n, const json_t *answer)
 		takeover_names_read_addresses(json_object_get(answer, "used"), used));
 }
 
-static void takeover_names_read_one(void *all, struct lb_name *n, const struct lb_name_state *name)
+static void takeover_names_read_one(void *arg, struct lb_name *n, const struct lb_name_state *name)
 {
 	char text[QUESTION_BYTES];
-	const json_t *answer = json_object_get(all, takeover_names_question(name, text));
+	const struct work *w = arg;
+	const json_t *answer = json_object_get(w->all, takeover_names_question(name, text));
 	int err = answer ? takeover_names_restore(n, answer) : 0;
 
+	if (w->confirm && answer && !json_is_true(json_object_get(answer, "fails")))
+		lb_name_await(n);
 	if (err)
 		lb_warn("takeover: the addresses of %s are not taken over: %s", name->host,
 			strerror(-err));
 }
 
-void lb_takeover_names_read(struct lb_backends *b, int fd)
+void lb_takeover_names_read(struct lb_backends *b, int fd, bool confirm)
 {
 	size_t size;
 	void *text = fd < 0 ? NULL : lb_takeover_map(fd, LB_TAKEOVER_STATE_MAX, &size);
-	json_t *all;
+	struct work w = {.names = lb_backends_names(b), .confirm = confirm};
 
 	if (!text)
 		return;
-	all = json_loadb(text, size, 0, NULL);
+	w.all = json_loadb(text, size, 0, NULL);
 	munmap(text, size);
-	lb_names_each(lb_backends_names(b), takeover_names_read_one, all);
-	json_decref(all);
+	lb_names_each(w.names, takeover_names_read_one, &w);
+	json_decref(w.all);
 }

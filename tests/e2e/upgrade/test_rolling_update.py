@@ -12,7 +12,7 @@ import threading
 
 import pytest
 
-from lbtest import backends, machine, takeover
+from lbtest import backends, dns, machine, takeover
 from lbtest.clients import hammer, says_y
 from lbtest.net import BACKEND_ADDR, CLIENT, LB, LB_ADDR, Net
 from lbtest.pod import Pod, configuration, manifest
@@ -38,7 +38,7 @@ def pods(net, folder):
     """pods(acceleration) prepares the ConfigMap and returns a function that starts a pod."""
     made = []
 
-    def prepare(acceleration):
+    def prepare(acceleration, backend=BACKEND_ADDR[4]):
         config = configuration(shutdown_delay_ms=300)
         for path in (folder, *folder.parents):
             if str(path).startswith("/tmp/"):
@@ -49,7 +49,8 @@ def pods(net, folder):
             run("cp", "-a", f"/etc/{f}", etc)
         rule = {**config["rules"][0], "acceleration": acceleration,
                 "timeouts": {"drain_ms": 10000}}
-        config["rules"] = [{**rule, "backends": [f"{BACKEND_ADDR[4]}:{BACK}"]},
+        rule["resolve"]["interval_ms"] = 3600000
+        config["rules"] = [{**rule, "backends": [f"{backend}:{BACK}"]},
                            {**rule, "name": "talk", "listen": f"0.0.0.0:{TALK_PORT}",
                             "backends": [f"{BACKEND_ADDR[4]}:{TALK_BACK}"]}]
         (etc / "layer4-lb/lb.yaml").write_text(json.dumps(config))
@@ -262,6 +263,38 @@ def test_flows_with_the_second_half_of_the_ports_outlive_a_crash(net, pins, pods
         wait_grafted(pod, talk)
         talk.finish()
     assert pod.end() == 0, pod.log
+
+
+@pytest.mark.parametrize("fault", ["failing", "unknown"])
+def test_a_pod_takes_over_only_when_its_own_dns_works(net, folder, pins, pods, fault):
+    start = pods("relay", "web.test")
+    (folder / "etc/resolv.conf").write_text(f"nameserver {dns.SERVER}\n")
+    # With this TTL, the first pod does not notice the fault.
+    with contextlib.closing(dns.Zone(net, {"web.test": [("A", 3600, BACKEND_ADDR[4])]})) as zone:
+        pod = ready(start(pins))
+        find, zone.answer = zone.answer, dns.BAD[fault]
+        following = start(pins)
+        wait_until(lambda: "waits for an answer" in following.log, 20, lambda: following.log)
+        assert not following.probe("startupProbe") and "has taken over" not in pod.log
+        zone.answer = find
+        following.wait_ready()
+        assert [pod.end(), following.end()] == [0, 0]
+    assert "has taken over" in pod.log
+
+
+@pytest.mark.parametrize("name", ["web.test", "never.test"])
+def test_a_pod_takes_over_when_dns_fails_for_both(net, folder, pins, pods, name):
+    start = pods("relay", name)
+    (folder / "etc/resolv.conf").write_text(f"nameserver {dns.SERVER}\n")
+    with contextlib.closing(dns.Zone(net, {"web.test": [("A", 1, BACKEND_ADDR[4])]})) as zone:
+        pod = ready(start(pins))
+        zone.answer = dns.BAD["failing"]
+        wait_until(lambda: "cannot be looked up" in pod.log, 20, lambda: pod.log)
+        following = ready(start(pins))
+        listed = following.execute(["/usr/bin/lbctl", "backends"]).stdout
+        assert (f"{BACKEND_ADDR[4]}:{BACK}" in listed) == (name in zone.records)
+        assert [pod.end(), following.end()] == [0, 0]
+    assert "waits for an answer" not in following.log
 
 
 def test_a_pod_with_other_addresses_does_not_take_over(net, folder, pins, pods):

@@ -46,6 +46,7 @@ struct lb_name {
 	uint32_t options_count;
 	bool searching; /* all options of a host have failed */
 	bool known;     /* see lb_name_is_known() */
+	bool awaited;   /* see lb_name_await() */
 	bool failing;
 	char cause[256]; /* why the last lookup failed, while <failing> */
 	char part[160];  /* the part for which it failed; "": the whole name */
@@ -321,6 +322,7 @@ static void name_take(struct lb_name *n, const struct lb_resolve_answer *answer)
 		name_fail(n, strerror(ENOMEM), "");
 		return;
 	}
+	n->awaited = false;
 	if (answer->part) {
 		name_fail(n, answer->cause, answer->part);
 	} else if (n->failing) {
@@ -421,8 +423,9 @@ void lb_names_each(struct lb_names *names, lb_name_fn fn, void *arg)
 {
 	lb_list_for_each (node, &names->names) {
 		struct lb_name *n = lb_container_of(node, struct lb_name, all_node);
+		bool fails = n->failing && !n->part[0];
 
-		fn(arg, n, &(struct lb_name_state){n->host, n->port, &n->config, n->memory});
+		fn(arg, n, &(struct lb_name_state){n->host, n->port, &n->config, n->memory, fails});
 	}
 }
 
@@ -445,6 +448,16 @@ int lb_name_restore(struct lb_name *n, const struct lb_srv_memory *memory,
 	n->known = true;
 	n->all->opts.event(n->owner, LB_NAME_CHANGED, NULL);
 	return ret < 0 ? ret : 0;
+}
+
+void lb_name_await(struct lb_name *n)
+{
+	n->awaited = true;
+}
+
+bool lb_name_is_awaited(const struct lb_name *n)
+{
+	return n->awaited;
 }
 
 /* --- adding and removing names ---------------------------------------------------------------- */

@@ -99,6 +99,7 @@ struct lb_name_state {
 	uint16_t port;
 	const struct lb_resolve_config *config;
 	const struct lb_srv_memory *memory; /* NULL: no lookup has succeeded */
+	bool fails;                         /* the last lookup has failed as a whole */
 };
 
 typedef void (*lb_name_fn)(void *arg, struct lb_name *n, const struct lb_name_state *state);
@@ -110,5 +111,8 @@ void lb_names_each(struct lb_names *names, lb_name_fn fn, void *arg);
  */
 int lb_name_restore(struct lb_name *n, const struct lb_srv_memory *memory,
 		    const struct lb_addr *used, uint32_t count);
+/* Marks the name as awaited until one of its lookups succeeds, at least in part. */
+void lb_name_await(struct lb_name *n);
+bool lb_name_is_awaited(const struct lb_name *n);
 
 #endif
