@@ -16,6 +16,7 @@
 #include <sys/socket.h>
 #include <unistd.h>
 
+#include "admin/commands.h"
 #include "admin/job.h"
 #include "admin/socket.h"
 #include "base/cleanup.h"
