@@ -9,294 +9,37 @@
 #include <poll.h>
 #include <string.h>
 #include <sys/signalfd.h>
-#include <sys/stat.h>
 #include <unistd.h>
 
-#include "account/access_log.h"
-#include "admin/admin.h"
 #include "base/cleanup.h"
 #include "base/clock.h"
 #include "base/log.h"
 #include "base/notify.h"
 #include "base/plural.h"
+#include "daemon/duties.h"
+#include "daemon/ending.h"
 #include "daemon/file_watch.h"
 #include "daemon/restart.h"
 #include "daemon/start.h"
 #include "daemon/stop.h"
-#include "failover/backends.h"
 #include "service/files.h"
 #include "service/instance.h"
 #include "service/internal.h"
 #include "service/path_watch.h"
 #include "service/reload.h"
-#include "service/rendezvous.h"
 #include "service/rule.h"
 #include "tcp/table/entries.h"
 #include "upgrade/offer.h"
 #include "upgrade/takeover.h"
-#include "worker.h"
 
-/* How many messages of the previous daemon run_poll_before() reads at once. */
-#define MESSAGES_MAX 64
-/* Interval at which a drain checks whether all flows have ended. */
-#define DRAIN_STEP_MS 50
 /*
  * Longest wait of poll(2) while removed rules still have flows, or while the file has just changed.
  */
 #define TICK_MS 50
-/*
- * Time since the start of the drain. Until then, a daemon without flows stays while lbctl waits for
- * an answer.
- */
-#define ANSWERS_MS 2000
-/* How much longer than its own drain a stop waits for former daemons. */
-#define FORMER_MS 5000
 /* How long a stand-in waits for the next daemon. */
 #define STAND_IN_MS 30000
 /* Interval at which the metrics address is tried while another daemon has it. */
 #define EXPORTER_MS 100
-/* Interval at which a drain reports to the service manager and to the next daemon. */
-#define TELL_MS 1000
-
-static bool run_is_stop(int sig)
-{
-	return sig == SIGTERM || sig == SIGINT || sig == SIGUSR2 || sig == LB_RESTART_SIGNAL;
-}
-
-static void run_notify_ready(struct lb_service *service)
-{
-	struct lb_reload_report r = lb_service_reloads(service);
-
-	(void)lb_notify("READY=1\nSTATUS=serving, configuration %llu%s",
-			(unsigned long long)r.generation,
-			r.begun && !(r.results & 1) ? "; the last reload was refused" : "");
-}
-
-/*
- * Tells the service manager how long the stop may take by configuration. The service manager would
- * kill a daemon that takes longer than its own timeout.
- */
-static void run_notify_stopping(uint64_t ms, const char *what, uint64_t flows)
-{
-	(void)lb_notify("STOPPING=1\nEXTEND_TIMEOUT_USEC=%llu\nSTATUS=%s: %s",
-			(unsigned long long)(ms + 10 * TELL_MS) * 1000, what,
-			LB_COUNTED(flows, "flow"));
-}
-
-static void run_notify_draining(struct lb_run *r, uint64_t *due_ms)
-{
-	if (lb_clock_ms() < *due_ms)
-		return;
-	*due_ms = lb_clock_ms() + TELL_MS;
-	lb_takeover_offer_tell(r->offer, lb_stop_deadline(r->service));
-	if (r->told)
-		run_notify_stopping(0, "draining", lb_service_flows(r->service));
-}
-
-/* The access log was rotated: opens its file again, and logs how that went. */
-static void run_reopen_log(const struct lb_service *s)
-{
-	const char *path = s->config->access_log.path;
-	int err = lb_access_log_reopen(s->access_log);
-
-	if (err == -ENOTSUP)
-		lb_info("access_log: there is no file that could be opened anew");
-	else if (err)
-		lb_err("access_log: %s cannot be opened anew: %s; the old one stays in use", path,
-		       strerror(-err));
-	else
-		lb_info("access_log: %s: opened anew", path);
-}
-
-/* A rotation sends its signal to the daemon that serves only. <seen>: the file's last inode. */
-static void run_follow_log(const struct lb_service *s, ino_t *seen)
-{
-	const char *path = s->config->access_log.path;
-	struct stat st;
-
-	if (!path || stat(path, &st) || !S_ISREG(st.st_mode) || st.st_ino == *seen)
-		return;
-	*seen = st.st_ino;
-	(void)lb_access_log_reopen(s->access_log);
-}
-
-/* Notes what is known of the previous daemon, for reports. */
-static void run_note_before(struct lb_run *r)
-{
-	const struct lb_predecessor before = lb_takeover_report(r->before);
-
-	lb_service_set_predecessor(r->service, &before);
-}
-
-/* Reads messages of the previous daemon, and notices when that daemon has ended. */
-static void run_poll_before(struct lb_run *r)
-{
-	struct pollfd fd = {.fd = lb_takeover_fd(r->before), .events = POLLIN};
-	uint32_t flows = r->service->next_worker;
-	bool lives = true;
-
-	for (int i = 0; i < MESSAGES_MAX && lives && poll(&fd, 1, 0) > 0; i++) {
-		lives = lb_takeover_look(r->before, r->service);
-		lb_takeover_read_state(r->before, r->service, true);
-	}
-	if (flows != r->service->next_worker)
-		r->came_ms = lb_clock_ms();
-	if (!lives)
-		lb_takeover_inherit(r->service);
-	lb_backends_adopted(r->service->backends);
-	if (lives) {
-		run_note_before(r);
-		return;
-	}
-	lb_info("the previous daemon has ended");
-	lb_takeover_free(&r->before);
-	run_note_before(r);
-	/*
-	 * The previous daemon has sent MAINPID, so the service manager now accepts messages from
-	 * this one.
-	 */
-	if (lb_service_is_ready(r->service))
-		run_notify_ready(r->service);
-}
-
-/*
- * Lets a daemon that is started during the drain take over. Returns true while a takeover is under
- * way.
- */
-static bool run_poll_offer(struct lb_run *r)
-{
-	struct pollfd fds[2];
-
-	lb_takeover_offer_poll(r->offer, fds);
-	(void)poll(fds, LB_ARRAY_SIZE(fds), 0);
-	(void)lb_takeover_offer_look(r->offer, fds);
-	return lb_takeover_offer_timeout(r->offer) >= 0;
-}
-
-/* After a takeover: whether the daemon that serves now has been told to stop. */
-static bool run_successor_stops(const struct lb_run *r)
-{
-	enum lb_instance_state state = lb_instance_state(r->instance);
-
-	return state == LB_INSTANCE_DRAINS || state == LB_INSTANCE_STOPPED;
-}
-
-/*
- * Whether this daemon drains for one that has started beside it. It must stay until it is told to
- * stop: Kubernetes would start its container again, which would then take the flows back.
- */
-static bool run_stands_by(const struct lb_run *r)
-{
-	return r->service->rendezvous && !r->told;
-}
-
-/* Whether a daemon that has no flows left must not end yet. */
-static bool run_is_needed(const struct lb_run *r)
-{
-	const struct lb_service *s = r->service;
-
-	if (run_stands_by(r))
-		return true;
-	/* Flows of the previous daemon reach the next one only through this one. */
-	if (r->before && lb_clock_ms() - r->came_ms < TELL_MS)
-		return true;
-	/* `lbctl upgrade` may still wait for its answer. */
-	if (s->left_ms)
-		return s->admin && lb_admin_is_answering(s->admin) &&
-		       lb_clock_ms() - s->left_ms <= ANSWERS_MS;
-	/* The service manager takes the end of its main process for that of the whole service. */
-	return lb_notify_is_heard() && lb_instance_has_former(s->instance) &&
-	       lb_clock_ms() < lb_stop_deadline(s) + FORMER_MS;
-}
-
-/* Waits for the next step of a drain. Returns false when a signal ends the drain. */
-static bool run_pause(struct lb_run *r)
-{
-	const struct timespec step = {.tv_nsec = DRAIN_STEP_MS * 1000000L};
-	int sig = sigtimedwait(&r->signals, NULL, &step);
-
-	if (sig == SIGUSR1)
-		run_reopen_log(r->service);
-	if (!run_is_stop(sig))
-		return true;
-	if (r->told) {
-		lb_info("second signal: cutting %s",
-			LB_COUNTED(lb_service_flows(r->service), "flow"));
-		return false;
-	}
-	r->told = sig;
-	(void)lb_stop_announce(r->service);
-	lb_stop_drain(r->service);
-	return true;
-}
-
-static void run_drain(struct lb_run *r)
-{
-	struct lb_service *service = r->service;
-	uint64_t tell_ms = 0;
-	bool wanted, moving;
-	ino_t log = 0;
-
-	/* Without a run directory, the next daemon could neither take over nor wait for this. */
-	if (r->stands_in && lb_instance_state(r->instance) == LB_INSTANCE_STOPPED)
-		return;
-	if (r->told == SIGUSR2 && !service->left_ms && lb_stop_leave(service))
-		return;
-	if (r->told)
-		lb_stop_drain(service);
-	lb_info("draining: %s", LB_COUNTED(lb_service_flows(service), "flow"));
-	do {
-		r->starts_again = run_stands_by(r) && lb_rendezvous_is_vacant(service->rendezvous);
-		if (r->starts_again) {
-			lb_warn("the daemon that has taken over ends, so this one starts again");
-			return;
-		}
-		if (!service->stop_ms && !service->shares && run_successor_stops(r))
-			lb_stop_drain(service);
-		if (service->left_ms)
-			run_follow_log(service, &log);
-		run_notify_draining(r, &tell_ms);
-		if (r->before)
-			run_poll_before(r);
-		wanted = run_poll_offer(r);
-		/* The time limits are for flows that cannot move. */
-		moving = lb_takeover_offer_move(r->offer);
-		(void)lb_watchdog_look(&r->watchdog, service, lb_clock_ms());
-		(void)lb_log_flush();
-	} while (run_pause(r) &&
-		 (moving || lb_stop_drain_step(service) || wanted || run_is_needed(r)));
-}
-
-/* Drains the service and frees it. Returns true when no flow was cut. */
-static bool run_stop(struct lb_run *r)
-{
-	uint64_t begin_ms = lb_clock_ms();
-	struct lb_ends before, after;
-	char told[256];
-	bool uncut;
-
-	lb_access_log_expect_end(r->service->access_log);
-	/* A flow that a worker is cutting just now does not belong to this stop. */
-	lb_workers_sync(r->service->workers, r->service->workers_count);
-	before = lb_stop_count_ends(r->service);
-	/*
-	 * If another daemon is taking over just now, it was offered listeners that the drain
-	 * closes.
-	 */
-	lb_takeover_offer_cancel(r->offer, "this one is told to stop");
-	if (!r->service->left_ms && lb_restart_is_coming())
-		lb_restart_keep_listeners(r->service);
-	run_drain(r);
-	/* The next daemon gets the final counters. */
-	lb_takeover_offer_tell(r->offer, 0);
-	lb_takeover_offer_close(&r->offer);
-	lb_stop_halt(r->service);
-	after = lb_stop_count_ends(r->service);
-	uncut = lb_stop_describe_ends(&before, &after, told, sizeof(told));
-	lb_stop_free(&r->service);
-	lb_info("stopped after %.1f s: %s", (double)(lb_clock_ms() - begin_ms) / 1000, told);
-	return uncut;
-}
 
 /*
  * Looks at the files that the configuration names, such as certificates that expire. <fresh>: they
@@ -321,7 +64,7 @@ static void run_reload(struct lb_run *r)
 	if (!lb_apply_file(r->service, r->path))
 		run_look_at_named_files(r, true);
 	lb_path_watch_tell(r->paths, r->service);
-	run_notify_ready(r->service);
+	lb_run_notify_ready(r->service);
 	r->ticking = true;
 }
 
@@ -383,7 +126,7 @@ static bool run_end_soon(struct lb_run *r, int sig)
 	r->end_ms = lb_clock_ms() + delay_ms;
 	lb_info("told to stop: /readyz says so, and clients are taken for %.1f s more",
 		(double)delay_ms / 1000);
-	run_notify_stopping(delay_ms, "about to drain", lb_service_flows(r->service));
+	lb_run_notify_stopping(delay_ms, "about to drain", lb_service_flows(r->service));
 	return false;
 }
 
@@ -422,7 +165,7 @@ static void run_serve(struct lb_run *r)
 		sig = run_next_signal(r);
 		if (sig == LB_RESTART_SIGNAL && !r->told && lb_restart_begin(r->service))
 			continue;
-		if (run_is_stop(sig) && run_end_soon(r, sig))
+		if (lb_run_is_stop(sig) && run_end_soon(r, sig))
 			return;
 		if (r->end_ms && lb_clock_ms() >= r->end_ms)
 			return;
@@ -431,10 +174,10 @@ static void run_serve(struct lb_run *r)
 		if (sig == SIGHUP)
 			run_reload(r);
 		if (sig == SIGUSR1)
-			run_reopen_log(r->service);
+			lb_run_reopen_log(r->service);
 		run_look_at_file(r);
 		if (r->before && fds[1].revents)
-			run_poll_before(r);
+			lb_run_poll_before(r);
 		if (grafts && fds[4].revents)
 			lb_grafts_grow(grafts);
 		if (r->service->exporter_waits)
@@ -474,7 +217,7 @@ bool lb_run_serve(struct lb_run *r)
 	if (lb_takeover_offer_open(&r->offer, r->service, r->instance,
 				   lb_takeover_socket(r->before)))
 		lb_warn("`lbctl upgrade` will not work: out of memory");
-	run_note_before(r);
+	lb_run_note_before(r);
 	run_look_at_named_files(r, true);
 	lb_path_watch_tell(r->paths, r->service);
 	lb_info("ready: %s, %s", LB_COUNTED(r->service->config->rules_count, "rule"),
@@ -484,11 +227,11 @@ bool lb_run_serve(struct lb_run *r)
 		lb_instance_set_state(r->service->instance, LB_INSTANCE_STANDS_IN);
 	if (r->stands_in || !r->upgrades)
 		lb_restart_end();
-	run_notify_ready(r->service);
+	lb_run_notify_ready(r->service);
 	run_serve(r);
 	if (lb_takeover_offer_is_restart(r->offer))
 		r->told = SIGTERM;
-	return run_stop(r);
+	return lb_run_stop(r);
 }
 
 void lb_run_close(struct lb_run *r)

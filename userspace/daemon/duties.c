@@ -1,0 +1,92 @@
+/* SPDX-License-Identifier: MIT */
+/* See duties.h. */
+#include "daemon/duties.h"
+
+#include <errno.h>
+#include <poll.h>
+#include <string.h>
+
+#include "account/access_log.h"
+#include "base/clock.h"
+#include "base/log.h"
+#include "base/notify.h"
+#include "base/plural.h"
+#include "daemon/restart.h"
+#include "failover/backends.h"
+#include "service/internal.h"
+#include "upgrade/takeover.h"
+
+/* How many messages of the previous daemon lb_run_poll_before() reads at once. */
+#define MESSAGES_MAX 64
+
+bool lb_run_is_stop(int sig)
+{
+	return sig == SIGTERM || sig == SIGINT || sig == SIGUSR2 || sig == LB_RESTART_SIGNAL;
+}
+
+void lb_run_notify_ready(struct lb_service *service)
+{
+	struct lb_reload_report r = lb_service_reloads(service);
+
+	(void)lb_notify("READY=1\nSTATUS=serving, configuration %llu%s",
+			(unsigned long long)r.generation,
+			r.begun && !(r.results & 1) ? "; the last reload was refused" : "");
+}
+
+void lb_run_notify_stopping(uint64_t ms, const char *what, uint64_t flows)
+{
+	(void)lb_notify("STOPPING=1\nEXTEND_TIMEOUT_USEC=%llu\nSTATUS=%s: %s",
+			(unsigned long long)(ms + 10 * LB_RUN_TELL_MS) * 1000, what,
+			LB_COUNTED(flows, "flow"));
+}
+
+void lb_run_reopen_log(const struct lb_service *s)
+{
+	const char *path = s->config->access_log.path;
+	int err = lb_access_log_reopen(s->access_log);
+
+	if (err == -ENOTSUP)
+		lb_info("access_log: there is no file that could be opened anew");
+	else if (err)
+		lb_err("access_log: %s cannot be opened anew: %s; the old one stays in use", path,
+		       strerror(-err));
+	else
+		lb_info("access_log: %s: opened anew", path);
+}
+
+void lb_run_note_before(struct lb_run *r)
+{
+	const struct lb_predecessor before = lb_takeover_report(r->before);
+
+	lb_service_set_predecessor(r->service, &before);
+}
+
+void lb_run_poll_before(struct lb_run *r)
+{
+	struct pollfd fd = {.fd = lb_takeover_fd(r->before), .events = POLLIN};
+	uint32_t flows = r->service->next_worker;
+	bool lives = true;
+
+	for (int i = 0; i < MESSAGES_MAX && lives && poll(&fd, 1, 0) > 0; i++) {
+		lives = lb_takeover_look(r->before, r->service);
+		lb_takeover_read_state(r->before, r->service, true);
+	}
+	if (flows != r->service->next_worker)
+		r->came_ms = lb_clock_ms();
+	if (!lives)
+		lb_takeover_inherit(r->service);
+	lb_backends_adopted(r->service->backends);
+	if (lives) {
+		lb_run_note_before(r);
+		return;
+	}
+	lb_info("the previous daemon has ended");
+	lb_takeover_free(&r->before);
+	lb_run_note_before(r);
+	/*
+	 * The previous daemon has sent MAINPID, so the service manager now accepts messages from
+	 * this one.
+	 */
+	if (lb_service_is_ready(r->service))
+		lb_run_notify_ready(r->service);
+}

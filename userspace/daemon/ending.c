@@ -1,0 +1,193 @@
+/* SPDX-License-Identifier: MIT */
+/* See ending.h. Decides how long the daemon stays. */
+#include "daemon/ending.h"
+
+#include <poll.h>
+#include <sys/stat.h>
+
+#include "account/access_log.h"
+#include "admin/admin.h"
+#include "base/cleanup.h"
+#include "base/clock.h"
+#include "base/log.h"
+#include "base/notify.h"
+#include "base/plural.h"
+#include "daemon/duties.h"
+#include "daemon/restart.h"
+#include "daemon/stop.h"
+#include "service/instance.h"
+#include "service/internal.h"
+#include "service/rendezvous.h"
+#include "upgrade/offer.h"
+#include "worker.h"
+
+/* Interval at which a drain checks whether all flows have ended. */
+#define DRAIN_STEP_MS 50
+/*
+ * Time since the start of the drain. Until then, a daemon without flows stays while lbctl waits for
+ * an answer.
+ */
+#define ANSWERS_MS 2000
+/* How much longer than its own drain a stop waits for former daemons. */
+#define FORMER_MS 5000
+
+static void ending_notify_draining(struct lb_run *r, uint64_t *due_ms)
+{
+	if (lb_clock_ms() < *due_ms)
+		return;
+	*due_ms = lb_clock_ms() + LB_RUN_TELL_MS;
+	lb_takeover_offer_tell(r->offer, lb_stop_deadline(r->service));
+	if (r->told)
+		lb_run_notify_stopping(0, "draining", lb_service_flows(r->service));
+}
+
+/* A rotation sends its signal to the daemon that serves only. <seen>: the file's last inode. */
+static void ending_follow_log(const struct lb_service *s, ino_t *seen)
+{
+	const char *path = s->config->access_log.path;
+	struct stat st;
+
+	if (!path || stat(path, &st) || !S_ISREG(st.st_mode) || st.st_ino == *seen)
+		return;
+	*seen = st.st_ino;
+	(void)lb_access_log_reopen(s->access_log);
+}
+
+/*
+ * Lets a daemon that is started during the drain take over. Returns true while a takeover is under
+ * way.
+ */
+static bool ending_poll_offer(struct lb_run *r)
+{
+	struct pollfd fds[2];
+
+	lb_takeover_offer_poll(r->offer, fds);
+	(void)poll(fds, LB_ARRAY_SIZE(fds), 0);
+	(void)lb_takeover_offer_look(r->offer, fds);
+	return lb_takeover_offer_timeout(r->offer) >= 0;
+}
+
+/* After a takeover: whether the daemon that serves now has been told to stop. */
+static bool ending_successor_stops(const struct lb_run *r)
+{
+	enum lb_instance_state state = lb_instance_state(r->instance);
+
+	return state == LB_INSTANCE_DRAINS || state == LB_INSTANCE_STOPPED;
+}
+
+/*
+ * Whether this daemon drains for one that has started beside it. It must stay until it is told to
+ * stop: Kubernetes would start its container again, which would then take the flows back.
+ */
+static bool ending_stands_by(const struct lb_run *r)
+{
+	return r->service->rendezvous && !r->told;
+}
+
+/* Whether a daemon that has no flows left must not end yet. */
+static bool ending_is_needed(const struct lb_run *r)
+{
+	const struct lb_service *s = r->service;
+
+	if (ending_stands_by(r))
+		return true;
+	/* Flows of the previous daemon reach the next one only through this one. */
+	if (r->before && lb_clock_ms() - r->came_ms < LB_RUN_TELL_MS)
+		return true;
+	/* `lbctl upgrade` may still wait for its answer. */
+	if (s->left_ms)
+		return s->admin && lb_admin_is_answering(s->admin) &&
+		       lb_clock_ms() - s->left_ms <= ANSWERS_MS;
+	/* The service manager takes the end of its main process for that of the whole service. */
+	return lb_notify_is_heard() && lb_instance_has_former(s->instance) &&
+	       lb_clock_ms() < lb_stop_deadline(s) + FORMER_MS;
+}
+
+/* Waits for the next step of a drain. Returns false when a signal ends the drain. */
+static bool ending_pause(struct lb_run *r)
+{
+	const struct timespec step = {.tv_nsec = DRAIN_STEP_MS * 1000000L};
+	int sig = sigtimedwait(&r->signals, NULL, &step);
+
+	if (sig == SIGUSR1)
+		lb_run_reopen_log(r->service);
+	if (!lb_run_is_stop(sig))
+		return true;
+	if (r->told) {
+		lb_info("second signal: cutting %s",
+			LB_COUNTED(lb_service_flows(r->service), "flow"));
+		return false;
+	}
+	r->told = sig;
+	(void)lb_stop_announce(r->service);
+	lb_stop_drain(r->service);
+	return true;
+}
+
+static void ending_drain(struct lb_run *r)
+{
+	struct lb_service *service = r->service;
+	uint64_t tell_ms = 0;
+	bool wanted, moving;
+	ino_t log = 0;
+
+	/* Without a run directory, the next daemon could neither take over nor wait for this. */
+	if (r->stands_in && lb_instance_state(r->instance) == LB_INSTANCE_STOPPED)
+		return;
+	if (r->told == SIGUSR2 && !service->left_ms && lb_stop_leave(service))
+		return;
+	if (r->told)
+		lb_stop_drain(service);
+	lb_info("draining: %s", LB_COUNTED(lb_service_flows(service), "flow"));
+	do {
+		r->starts_again =
+			ending_stands_by(r) && lb_rendezvous_is_vacant(service->rendezvous);
+		if (r->starts_again) {
+			lb_warn("the daemon that has taken over ends, so this one starts again");
+			return;
+		}
+		if (!service->stop_ms && !service->shares && ending_successor_stops(r))
+			lb_stop_drain(service);
+		if (service->left_ms)
+			ending_follow_log(service, &log);
+		ending_notify_draining(r, &tell_ms);
+		if (r->before)
+			lb_run_poll_before(r);
+		wanted = ending_poll_offer(r);
+		/* The time limits are for flows that cannot move. */
+		moving = lb_takeover_offer_move(r->offer);
+		(void)lb_watchdog_look(&r->watchdog, service, lb_clock_ms());
+		(void)lb_log_flush();
+	} while (ending_pause(r) &&
+		 (moving || lb_stop_drain_step(service) || wanted || ending_is_needed(r)));
+}
+
+bool lb_run_stop(struct lb_run *r)
+{
+	uint64_t begin_ms = lb_clock_ms();
+	struct lb_ends before, after;
+	char told[256];
+	bool uncut;
+
+	lb_access_log_expect_end(r->service->access_log);
+	/* A flow that a worker is cutting just now does not belong to this stop. */
+	lb_workers_sync(r->service->workers, r->service->workers_count);
+	before = lb_stop_count_ends(r->service);
+	/*
+	 * If another daemon is taking over just now, it was offered listeners that the drain
+	 * closes.
+	 */
+	lb_takeover_offer_cancel(r->offer, "this one is told to stop");
+	if (!r->service->left_ms && lb_restart_is_coming())
+		lb_restart_keep_listeners(r->service);
+	ending_drain(r);
+	/* The next daemon gets the final counters. */
+	lb_takeover_offer_tell(r->offer, 0);
+	lb_takeover_offer_close(&r->offer);
+	lb_stop_halt(r->service);
+	after = lb_stop_count_ends(r->service);
+	uncut = lb_stop_describe_ends(&before, &after, told, sizeof(told));
+	lb_stop_free(&r->service);
+	lb_info("stopped after %.1f s: %s", (double)(lb_clock_ms() - begin_ms) / 1000, told);
+	return uncut;
+}
