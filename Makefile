@@ -396,7 +396,7 @@ distclean: ## remove the whole build folder
 
 .PHONY: help
 help: ## list the targets
-	@sed -n 's/^\([a-z][a-z-]*\):.*## \(.*\)/  make \1|\2/p' $(MAKEFILE_LIST) | sort -u | \
+	@sed -n 's/^\([a-z][a-z0-9-]*\):.*## \(.*\)/  make \1|\2/p' $(MAKEFILE_LIST) | sort -u | \
 	while IFS='|' read -r a b; do printf '%-20s %s\n' "$$a" "$$b"; done
 	@printf '%s\n' '' 'Variables: V=1 show commands, SAN=1 sanitizers, O=DIR output folder,' \
 	'DESTDIR, PREFIX and UNITDIR for install, TEST_ARGS for scripts/test.'
