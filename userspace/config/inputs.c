@@ -19,8 +19,8 @@ struct lb_config_stamp lb_config_stamp_of(const char *path)
 		.device = st.st_dev,
 		.inode = st.st_ino,
 		.size = (uint64_t)st.st_size,
-		.mtime_ns =
-			(uint64_t)st.st_mtim.tv_sec * 1000000000u + (uint64_t)st.st_mtim.tv_nsec,
+		.ctime_ns =
+			(uint64_t)st.st_ctim.tv_sec * 1000000000u + (uint64_t)st.st_ctim.tv_nsec,
 		.mode = st.st_mode,
 		.user = st.st_uid,
 		.group = st.st_gid,

@@ -15,7 +15,8 @@
 
 /* What changes when a file is written, replaced or made readable. All zero: it does not exist. */
 struct lb_config_stamp {
-	uint64_t device, inode, size, mtime_ns, mode, user, group;
+	uint64_t device, inode, size, mode, user, group;
+	uint64_t ctime_ns; /* `cp -p` may leave the time of modification as it was */
 };
 
 struct lb_config_input {

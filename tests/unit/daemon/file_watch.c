@@ -84,6 +84,7 @@ static void each_change_of_a_named_file_causes_one_reload(void **state)
 		"mv 2 3; mv 1 2",
 		"rm deny; ln 3/f deny",
 		"rm deny; echo 192.0.2.9 >deny",
+		"sleep 0.02; echo 192.0.2.8 >new; touch -r deny new; cp -p new deny",
 	};
 
 	assert_int_equal(reloads_in(1000), 0);
