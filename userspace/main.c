@@ -338,7 +338,6 @@ static enum exit_code main_run(const struct lb_config *config, const struct opti
 			       ? EXIT_AGAIN
 			       : EXIT_SYSTEM;
 	}
-	lb_listen_fds_tell_unwanted(handed);
 	lb_listen_fds_free(&handed);
 	code = lb_run_serve(&r) ? EXIT_FINE : EXIT_CUT;
 	return r.starts_again ? EXIT_AGAIN : code;

@@ -194,11 +194,14 @@ static void fds_tell_unwanted(const struct entry *e)
 		lb_warn("descriptor %s, handed in: no TCP or UDP listener; closed", e->name);
 }
 
-void lb_listen_fds_tell_unwanted(const struct lb_listen_fds *l)
+void lb_listen_fds_close_unwanted(struct lb_listen_fds *l)
 {
-	for (size_t i = 0; i < l->count; i++)
-		if (l->entries[i].fd >= 0)
-			fds_tell_unwanted(&l->entries[i]);
+	for (size_t i = 0; l && i < l->count; i++) {
+		if (l->entries[i].fd < 0)
+			continue;
+		fds_tell_unwanted(&l->entries[i]);
+		close(LB_TAKE_FD(l->entries[i].fd));
+	}
 }
 
 void lb_listen_fds_free(struct lb_listen_fds **pl)

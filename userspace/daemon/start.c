@@ -24,6 +24,7 @@
 #include "backend/source/ports.h"
 #include "base/cleanup.h"
 #include "base/clock.h"
+#include "base/listen_fds.h"
 #include "base/log.h"
 #include "base/plural.h"
 #include "daemon/dns_wait.h"
@@ -504,6 +505,9 @@ static int start_bring_up(struct start *start, struct lb_listen_fds *listen_fds)
 					&s->limits.stores);
 	if (!err)
 		err = start_open_admin(start);
+	/* Our copies would go on taking clients after the other daemon has emptied the backlogs. */
+	if (!err)
+		lb_listen_fds_close_unwanted(listen_fds);
 	if (!err && takeover)
 		err = start_commit(start);
 	if (err)
