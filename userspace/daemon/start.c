@@ -27,6 +27,7 @@
 #include "base/listen_fds.h"
 #include "base/log.h"
 #include "base/plural.h"
+#include "base/signals.h"
 #include "daemon/dns_wait.h"
 #include "daemon/share.h"
 #include "daemon/stop.h"
@@ -345,8 +346,14 @@ static int start_lock(struct start *start)
 static int start_commit(struct start *start)
 {
 	struct lb_service *s = start->s;
-	int err = lb_takeover_commit(start->takeover, s);
+	int err;
 
+	/* As when a rolling update is undone. */
+	if (s->shares && lb_stop_is_pending()) {
+		lb_err("takeover: the new daemon was told to stop");
+		return -EINTR;
+	}
+	err = lb_takeover_commit(start->takeover, s);
 	if (err)
 		return err;
 	lb_takeover_read_state(start->takeover, s, false);

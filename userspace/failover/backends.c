@@ -6,7 +6,6 @@
 #include "failover/backends.h"
 
 #include <errno.h>
-#include <signal.h>
 #include <stdlib.h>
 #include <string.h>
 
@@ -14,6 +13,7 @@
 #include "backend/check/health_check.h"
 #include "base/cleanup.h"
 #include "base/log.h"
+#include "base/signals.h"
 #include "failover/backend_set.h"
 #include "failover/drain.h"
 #include "failover/health.h"
@@ -66,14 +66,6 @@ static void backends_listen_to_flows(struct lb_rule *rule)
 			 __ATOMIC_RELAXED);
 }
 
-static bool backends_is_interrupted(void)
-{
-	sigset_t set;
-
-	return !sigpending(&set) && (sigismember(&set, SIGTERM) || sigismember(&set, SIGINT) ||
-				     sigismember(&set, SIGUSR2));
-}
-
 static void backends_on_look(struct lb_timer *t)
 {
 	struct lb_backends *b = lb_container_of(t, struct lb_backends, look);
@@ -88,7 +80,7 @@ int lb_backends_look_up(struct lb_backends *b)
 	lb_timer_start(b->env.loop, &b->look, LOOK_MS);
 	err = lb_loop_run(b->env.loop);
 	lb_timer_stop(b->env.loop, &b->look);
-	if (!err && backends_is_interrupted())
+	if (!err && lb_stop_is_pending())
 		err = -EINTR;
 	if (err)
 		lb_err("names of backends cannot be looked up: %s", strerror(-err));
@@ -341,7 +333,7 @@ void lb_backends_call(struct lb_backends *b, void (*fn)(void *arg), void *arg)
 /* Waits until <w> is done. Returns false when a signal to stop comes first. */
 static bool backends_work_wait(struct work *w)
 {
-	while (!backends_is_interrupted())
+	while (!lb_stop_is_pending())
 		if (lb_completion_wait_ms(&w->done, 1, LOOK_MS))
 			return true;
 	return lb_completion_wait_ms(&w->done, 1, 0);

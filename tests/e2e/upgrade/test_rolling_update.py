@@ -8,6 +8,7 @@ import http.client
 import json
 import os
 import shutil
+import signal
 import threading
 
 import pytest
@@ -248,6 +249,19 @@ def test_a_pod_serves_again_when_its_successor_ends(net, pins, pods, end):
     with talking(net) as talk:
         talk.finish()
     assert pod.end() == 0, pod.log
+
+
+def test_a_pod_that_is_told_to_stop_during_its_start_does_not_take_over(pins, pods):
+    start = pods("relay")
+    pod = ready(start(pins))
+    os.kill(pod.pid, signal.SIGSTOP)
+    following = start(pins)
+    wait_until(lambda: os.path.exists(f"/proc/{following.pid}/root/run/layer4-lb/lock"), 30,
+               "it has begun its start")
+    os.kill(following.pid, signal.SIGTERM)
+    os.kill(pod.pid, signal.SIGCONT)
+    assert following.process.wait(30) == 3, following.log
+    assert pod.end() == 0 and "has taken over" not in pod.log, pod.log
 
 
 def test_flows_with_the_second_half_of_the_ports_outlive_a_crash(net, pins, pods):
