@@ -4,6 +4,7 @@ import contextlib
 import os
 import re
 import shutil
+import time
 
 import pytest
 
@@ -189,6 +190,17 @@ def test_flows_outlive_a_restart_of_the_last_release_with_new_files(host, event)
     host.sh("dpkg --unpack /mnt/new.deb; systemctl daemon-reload")
     with event(host, f"Debian {host.release}: restart from the last release"):
         replace(host, "systemctl restart layer4-lb")
+
+
+def test_idle_flows_outlive_a_restart_without_any_drain(host):
+    serve(host)
+    host.sh(f"sed -i 's/\"drain_ms\": 3000/\"drain_ms\": 0/' {CONFIG}; lbctl reload")
+    flows = hold(host, PLAIN)
+    time.sleep(6)  # a stop closes flows that have been idle for 5 s
+    replace(host, "systemctl restart layer4-lb")
+    for flow in flows:
+        flow.ask()
+    close(flows)
 
 
 MEANWHILE = {

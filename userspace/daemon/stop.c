@@ -69,8 +69,9 @@ void lb_stop_drain(struct lb_service *s)
 	if (s->stop_ms)
 		return;
 	s->stop_ms = lb_clock_ms();
-	if (!s->left_ms)
-		stop_accepting(s);
+	if (s->left_ms)
+		return;
+	stop_accepting(s);
 	lb_drains_all(lb_backends_drains(s->backends));
 }
 
@@ -95,6 +96,9 @@ uint64_t lb_stop_deadline(const struct lb_service *s)
 
 uint64_t lb_stop_drain_step(struct lb_service *s)
 {
+	/* After a takeover, idle flows have had their chance to move by now. */
+	if (s->left_ms && s->stop_ms)
+		lb_drains_all(lb_backends_drains(s->backends));
 	/* While another daemon may be about to take over the grafts, they cannot be cut. */
 	for (size_t r = 0; r < s->rules_count && (s->left_ms || !s->released); r++) {
 		if (!s->rules[r].config || s->states[r].cut ||

@@ -596,7 +596,8 @@ void lb_drains_end_awaiting(struct lb_drains *d)
 
 void lb_drains_all(struct lb_drains *d)
 {
-	__atomic_store_n(&d->all, true, __ATOMIC_RELAXED);
+	if (__atomic_exchange_n(&d->all, true, __ATOMIC_RELAXED))
+		return;
 	/* If no message can be posted, idle flows stay until their deadline. */
 	(void)lb_loop_post(d->opts.loop, drain_visit_now, d);
 }

@@ -26,14 +26,17 @@
 #define BATCH 16u
 /* How many rules are remembered whose flows the other daemon does not take. */
 #define REFUSED_MAX 64u
+/* Sweeps that a flow may need to become movable, as when it leaves sockmap. */
+#define SWEEPS 4u
 
 struct lb_takeover_flows {
 	struct lb_service *s;
 	int fd;
 	uint64_t refused[REFUSED_MAX]; /* ids of rules and SNI routes whose flows are not taken */
 	size_t refused_count;
-	size_t taken;                      /* flows that the other daemon has taken */
-	bool over;                         /* the other daemon has ended, or does not answer */
+	size_t taken;     /* flows that the other daemon has taken */
+	uint32_t in_vain; /* sweeps since the last one that moved a flow, up to SWEEPS */
+	bool over;        /* the other daemon has ended, or does not answer */
 	struct lb_handover_sweep sweeps[]; /* one for each worker */
 };
 
@@ -218,7 +221,8 @@ bool lb_takeover_flows_step(struct lb_takeover_flows *f, unsigned int ms)
 
 	for (uint32_t i = 0; i < f->s->workers_count && !f->over; i++)
 		takeover_flows_move_from(f, i, until);
-	return f->taken > before && lb_clock_ms() >= until;
+	f->in_vain = f->taken > before ? 0 : f->in_vain + (f->in_vain < SWEEPS);
+	return f->in_vain < SWEEPS && lb_service_flows(f->s);
 }
 
 int lb_takeover_flows_new(struct lb_takeover_flows **ret, struct lb_service *s, int fd)

@@ -18,8 +18,8 @@ struct lb_takeover_message;
 /* <fd>: the connection to the other daemon; borrowed. 0 or -ENOMEM. */
 int lb_takeover_flows_new(struct lb_takeover_flows **ret, struct lb_service *s, int fd);
 /*
- * Hands over flows for about <ms> milliseconds. The next call looks at all flows again. True: flows
- * were still moving when the time was over.
+ * Hands over flows for about <ms> milliseconds. The next call looks at all flows again. True: more
+ * may move at once, so none must be ended yet.
  */
 bool lb_takeover_flows_step(struct lb_takeover_flows *f, unsigned int ms);
 /* Call this while the workers still run. NULL inside is fine. */
