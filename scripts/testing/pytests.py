@@ -40,8 +40,8 @@ def passes(suite: str, options: Options) -> list[Pass]:
     """
     chosen = ["-k", options.k] if options.k else []
     if suite == "shipped":
-        # The package, Docker and Kubernetes have a file each.
-        return [Pass(suite, suite, ["-n", str(min(options.jobs, 3)), "--dist", "loadfile",
+        # Tests that share a host are a group.
+        return [Pass(suite, suite, ["-n", str(min(options.jobs, 3)), "--dist", "loadgroup",
                                     *chosen, *options.pytest])]
     if suite != "e2e":
         return [Pass(suite, suite, chosen)]

@@ -34,8 +34,7 @@ def pytest_runtest_makereport():
 def pytest_terminal_summary(terminalreporter):
     rows = [row for outcome in ("passed", "failed")
             for report in terminalreporter.getreports(outcome) for _, row in report.user_properties]
-    rows = [["event", *RULES, "refused", "longest wait"],
-            *sorted(rows, key=lambda row: row[0].partition(":")[0])]
+    rows = [["event", *RULES, "refused", "longest wait"], *sorted(rows)]
     widths = [max(map(len, column)) for column in zip(*rows)]
     terminalreporter.section(f"flows cut, of {HELD} on each path; and new clients")
     for name, *cells in rows:

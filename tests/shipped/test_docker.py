@@ -10,6 +10,8 @@ from clients import IN_KERNEL, PINNED, RULES, Flow, close, hold, paths, rules
 from lbtest.net import CLIENT
 from lbtest.process import ROOT, run
 
+pytestmark = pytest.mark.xdist_group("docker")
+
 MANUAL = (ROOT / "docs/containers.md").read_text()
 ENGINES = {12: "Docker 20.10", 13: "Docker 26"}
 COMPOSE = "env -C /srv/lb docker-compose"

@@ -15,6 +15,8 @@ from clients import PINNED, rules
 from lbtest.net import CLIENT
 from lbtest.process import PATIENCE, ROOT, wait_until
 
+pytestmark = pytest.mark.xdist_group("kubernetes")
+
 KUBECTL = "kubectl -n layer4-lb"
 WEB = """
 apiVersion: v1

@@ -146,7 +146,7 @@ def test_flows_outlive_an_upgrade_from_the_last_release_and_the_next_restart(hos
     serve(host, "released")
     with event(host, "Debian 12: upgrade from the last release"):
         upgrade(host)
-    with event(host, "Debian 12: restart after that"):
+    with event(host, "Debian 12: restart after a release upgrade"):
         replace(host, "systemctl restart layer4-lb")
 
 
