@@ -219,6 +219,12 @@ def test_flows_outlive_a_restart_while_the_service_is_busy(host, event):
     for name, command in MEANWHILE.items():
         with event(host, f"Debian {host.release}: restart during {name}"):
             replace(host, f"{command}; systemctl restart layer4-lb")
+    # Without TLS flows, the daemon that the restart waits for ends before its successor.
+    flows = hold(host, PLAIN)
+    replace(host, f"{MEANWHILE['an upgrade']}; systemctl restart layer4-lb")
+    for flow in flows:
+        flow.ask()
+    close(flows)
 
 
 @both_releases

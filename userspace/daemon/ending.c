@@ -111,7 +111,8 @@ static bool ending_pause(struct lb_run *r)
 
 	if (sig == SIGUSR1)
 		lb_run_reopen_log(r->service);
-	if (!lb_run_is_stop(sig))
+	/* systemd sends its signal to a daemon that became the main process during ExecStop=. */
+	if (!lb_run_is_stop(sig) || (sig == LB_RESTART_SIGNAL && r->told))
 		return true;
 	if (r->told) {
 		lb_info("second signal: cutting %s",

@@ -133,7 +133,10 @@ static bool run_end_soon(struct lb_run *r, int sig)
 /* Whether a stand-in waits in vain. systemd removes the run directory when it stops the service. */
 static bool run_is_abandoned(struct lb_run *r)
 {
-	if (r->before || lb_takeover_offer_timeout(r->offer) >= 0)
+	pid_t main_pid = lb_notify_main_pid();
+
+	if (r->before || lb_takeover_offer_timeout(r->offer) >= 0 ||
+	    (main_pid && !kill(main_pid, 0)))
 		r->met_ms = lb_clock_ms();
 	if (lb_clock_ms() - r->met_ms < STAND_IN_MS &&
 	    lb_instance_state(r->instance) != LB_INSTANCE_STOPPED)
@@ -229,7 +232,8 @@ bool lb_run_serve(struct lb_run *r)
 		lb_restart_end();
 	lb_run_notify_ready(r->service);
 	run_serve(r);
-	if (lb_takeover_offer_is_restart(r->offer))
+	/* A restart also waits for a daemon that an upgrade has replaced in the meantime. */
+	if (lb_takeover_offer_is_restart(r->offer) || (!r->told && lb_restart_is_coming()))
 		r->told = SIGTERM;
 	return lb_run_stop(r);
 }
