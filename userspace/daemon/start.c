@@ -44,6 +44,7 @@
 #include "service/parts/part.h"
 #include "service/parts/udp.h"
 #include "service/place.h"
+#include "service/rendezvous.h"
 #include "service/rule.h"
 #include "service/sources.h"
 #include "service/tls.h"
@@ -394,6 +395,8 @@ static bool start_other_serves(void *arg)
 {
 	const struct start *start = arg;
 
+	if (start->s->rendezvous && lb_rendezvous_is_vacant(start->s->rendezvous))
+		return false;
 	if (start->takeover && (start->s->shares || !start->has_names))
 		return !lb_takeover_is_cancelled(start->takeover);
 	return start->came_second && lb_place_has_other(&start->s->place);
