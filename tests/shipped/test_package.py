@@ -69,7 +69,8 @@ def upgrade(host):
 
 
 def assert_gone(host):
-    assert not host.succeeds("pidof layer4-lb")
+    # A daemon gives up its lock, for which a stop waits, just before its process ends.
+    host.wait("! pidof layer4-lb", 1)
     assert not host.pins()
     assert not host.sh(RESERVED)
 

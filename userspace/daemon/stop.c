@@ -175,6 +175,9 @@ void lb_stop_free(struct lb_service **ps)
 	lb_tls_secrets_free(&s->secrets);
 	lb_buckets_free(&s->buckets);
 	lb_port_pool_free(&s->ports);
+	/* The stop of the service waits for a former daemon, and so for its last lines. */
+	if (s->left_ms)
+		lb_access_log_close(&s->access_log);
 	lb_instance_unlock(&s->instance);
 	lb_place_leave(&s->place);
 	lb_rendezvous_close(&s->rendezvous, s->up && !s->left_ms);
