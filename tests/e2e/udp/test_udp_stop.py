@@ -42,6 +42,7 @@ def cut_short(d, flows):
     d.wait_stopped(cut=flows)
 
 
+@pytest.mark.alone  # a question has one second
 def test_a_stop_waits_for_answers_but_not_for_silent_flows(udp):
     udp.server(0)
     slow = udp.server(1, answer=silent)
@@ -100,6 +101,7 @@ def test_a_stop_serves_new_clients_but_does_not_wait_for_them(udp):
     assert sorted(f["rule"] for f in d.flows()) == ["dns", "log", "log", "t", "u"]
 
 
+@pytest.mark.alone  # a question has one second
 def test_the_last_question_of_a_stop_is_answered_and_the_next_is_refused(udp):
     slow = udp.server(answer=silent)
     d = udp.start(TCP_RULE, udp.rule(udp={"answers": 1}, timeouts=PATIENT))
