@@ -296,6 +296,22 @@ def test_a_pod_takes_over_only_when_its_own_dns_works(net, folder, pins, pods, f
     assert "has taken over" in pod.log
 
 
+def test_a_pod_without_dns_takes_over_from_one_that_stops(net, folder, pins, pods):
+    start = pods("relay", "web.test")
+    (folder / "etc/resolv.conf").write_text(f"nameserver {dns.SERVER}\n")
+    with contextlib.closing(dns.Zone(net, {"web.test": [("A", 3600, BACKEND_ADDR[4])]})) as zone:
+        pod = ready(start(pins))
+        zone.answer = dns.BAD["failing"]
+        with talking(net) as talk:
+            following = start(pins)
+            wait_until(lambda: "waits for an answer" in following.log, 20, lambda: following.log)
+            talk.exchange(1000)
+            assert pod.end() == 0, pod.log
+            talk.exchange(1000)
+            talk.finish()
+        assert following.end() == 0, following.log
+
+
 @pytest.mark.parametrize("name", ["web.test", "never.test"])
 def test_a_pod_takes_over_when_dns_fails_for_both(net, folder, pins, pods, name):
     start = pods("relay", name)
