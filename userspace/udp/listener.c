@@ -22,8 +22,8 @@ static int listener_set(int fd, int level, int name, int value)
 	return setsockopt(fd, level, name, &value, sizeof(value)) ? -errno : 0;
 }
 
-/* Returns a socket at <addr>, or -errno. */
-static int listener_bind(const struct lb_addr *addr, bool shared, bool beside)
+/* Returns a socket at <addr>, or -errno. IPv6 needs <freebind> for addresses of a local prefix. */
+static int listener_bind(const struct lb_addr *addr, bool shared, bool beside, bool freebind)
 {
 	LB_AUTO_CLOSE int fd =
 		socket(addr->sa.sa_family, SOCK_DGRAM | SOCK_NONBLOCK | SOCK_CLOEXEC, 0);
@@ -31,6 +31,7 @@ static int listener_bind(const struct lb_addr *addr, bool shared, bool beside)
 
 	/* A datagram that comes before the socket is prepared would lack its destination. */
 	if (fd < 0 || lb_udp_socket_prepare(s) ||
+	    (freebind && listener_set(fd, SOL_IP, IP_FREEBIND, 1)) ||
 	    (shared && listener_set(fd, SOL_SOCKET, SO_REUSEPORT, 1)) ||
 	    (s.family == AF_INET6 && listener_set(fd, SOL_IPV6, IPV6_V6ONLY, 1)) ||
 	    listener_set(fd, SOL_SOCKET, SO_REUSEADDR, beside) ||
@@ -45,7 +46,7 @@ int lb_udp_listener_bind_beside(const struct lb_udp_listener *l, const struct lb
 	int fd;
 
 	(void)listener_set(l->socket.fd, SOL_SOCKET, SO_REUSEADDR, 1);
-	fd = listener_bind(own, l->shared, true);
+	fd = listener_bind(own, l->shared, true, true);
 	(void)listener_set(l->socket.fd, SOL_SOCKET, SO_REUSEADDR, 0);
 	if (fd >= 0)
 		(void)listener_set(fd, SOL_SOCKET, SO_REUSEADDR, 1);
@@ -117,7 +118,7 @@ int lb_udp_listener_open(struct lb_udp_listener **ret, struct lb_udp *u, struct 
 	/* The flows of this port give way, but bind(2) needs SO_REUSEADDR at both sockets. */
 	if (port)
 		(void)listener_set(port->socket.fd, SOL_SOCKET, SO_REUSEADDR, 1);
-	fd = listener_bind(addr, shared, beside || port);
+	fd = listener_bind(addr, shared, beside || port, false);
 	if (port)
 		(void)listener_set(port->socket.fd, SOL_SOCKET, SO_REUSEADDR, 0);
 	if (beside)

@@ -8,7 +8,7 @@ import pytest
 
 from lbtest import takeover
 from lbtest.daemon import rule
-from lbtest.net import BACKEND_ADDR, LB_ADDR
+from lbtest.net import BACKEND_ADDR, CLIENT, LB, LB_ADDR
 from lbtest.process import wait_until
 from lbtest.talk import Talk
 from lbtest.udp import BACK, LISTEN, RELAY, WAIT, silent, with_nat  # with_nat is a fixture
@@ -162,6 +162,21 @@ def test_a_removed_rule_keeps_its_conversations_and_refuses_new_ones(udp, family
     begin_stop(d)
     check_going_on(talks)
     cut_short(d, 3)
+
+
+@sockets_only
+def test_a_removed_rule_keeps_a_conversation_at_an_address_of_a_local_prefix(udp):
+    for side, route in ((LB, "local fd81:9::/64 dev lo"),
+                        (CLIENT, f"fd81:9::/64 via {LB_ADDR[6]}")):
+        udp.net.ip(side, f"route add {route}")
+        udp.at_end(udp.net.ip, side, f"route del {route}")
+    udp.serve(1, 6)
+    d = udp.start(TCP_RULE, udp.rule(listen=EVERYWHERE[6], family=6, timeouts=PATIENT))
+    talks = conversations(udp, family=6, to="fd81:9::7")
+    udp.reload(TCP_RULE)
+    check_going_on(talks)
+    begin_stop(d)
+    cut_short(d, 1)
 
 
 def test_a_removed_rule_delivers_the_answer_to_an_open_question(udp):
