@@ -170,8 +170,8 @@ static const struct lb_schema_key timeouts_keys[] = {
 	{"upgrade_drain_ms", MS(lb_timeouts_config, upgrade_drain_ms), RANGE(0, 7 * DAY),
 	 .def = "0", EVERY_PATH, TCP_ONLY("all UDP flows move to the new daemon"), HARMLESS,
 	 .help = "Grace period for connections that stay in the old daemon after an upgrade, such "
-		 "as "
-		 "those with TLS. A stop still ends them within `drain_ms`. 0 means `drain_ms`."},
+		 "as those with TLS. A stop still ends them within `drain_ms`. 0 means "
+		 "`drain_ms`."},
 	{"keepalive_ms", MS(lb_timeouts_config, keepalive_ms), RANGE(0, 9 * HOUR), .def = "0",
 	 EVERY_PATH, TCP_ONLY("UDP has no probes; idle_ms ends a silent flow"), HARMLESS,
 	 .help = "TCP keepalive: idle time before the first of three probes, which are sent a "
