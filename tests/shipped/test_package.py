@@ -234,6 +234,17 @@ def test_a_stop_during_a_restart_drains(host):
     assert_stop_drains(host, during_restart=True)
 
 
+@both_releases
+def test_a_stop_during_an_upgrade_ends_the_new_daemon_too(host):
+    serve(host)
+    # The takeover completes during this delay.
+    host.write(CONFIG, {"shutdown_delay_ms": "5s", "rules": rules()})
+    host.sh("""lbctl reload; lbctl upgrade &
+        until [ $(pidof layer4-lb | wc -w) = 2 ] || ! kill -0 $!; do sleep 0.01; done
+        systemctl stop layer4-lb""")
+    assert_gone(host)
+
+
 def test_a_restart_with_a_broken_file_drains_and_fails(host):
     serve(host)
     flows = hold(host)
