@@ -7,6 +7,7 @@
 #include <stdio.h>
 
 #include "base/clock.h"
+#include "base/server_addr.h"
 #include "failover/backend_state.h"
 #include "tcp/session/env.h"
 
@@ -45,7 +46,7 @@ json_t *lb_backend_row(const struct lb_rule *rule, const struct lb_backend *b)
 	(void)snprintf(id, sizeof(id), "%" PRIu64, b->id);
 	return row_join(row_begin(rule, b->entry, &b->causes),
 			json_pack("{s:s,s:s,s:b,s:b,s:b,s:I,s:I,s:I,s:I,s:I,s:I,s:I,s:I,s:I}", "id",
-				  id, "address", lb_addr_format(&b->addr, addr), "eligible",
+				  id, "address", lb_server_addr_format(&b->addr, addr), "eligible",
 				  lb_backend_is_eligible(b), "backup", b->backup, "serving",
 				  lb_select_is_serving(rule->select, b), "weight",
 				  (json_int_t)(b->whole_weight / LB_WEIGHT_UNIT), "flows",

@@ -13,6 +13,7 @@
 #include "admin/job.h"
 #include "base/cleanup.h"
 #include "base/log.h"
+#include "base/server_addr.h"
 #include "failover/backends.h"
 #include "failover/drain.h"
 #include "failover/health.h"
@@ -158,8 +159,8 @@ static enum match backends_match(const struct lb_backend *b, const char *name)
 
 	if (backends_is_called(b->entry, name))
 		return ENTRY_MEANT;
-	return !lb_addr_parse(name, &addr) && lb_addr_equal(&b->addr, &addr) ? ADDRESS_MEANT
-									     : NOT_MEANT;
+	return !lb_server_addr_parse(name, &addr) && lb_addr_equal(&b->addr, &addr) ? ADDRESS_MEANT
+										    : NOT_MEANT;
 }
 
 /* <name> is a server: a host name or an address, without a port. */

@@ -14,6 +14,7 @@
 #include "base/cleanup.h"
 #include "base/log.h"
 #include "base/plural.h"
+#include "base/server_addr.h"
 #include "rule/sticky.h"
 #include "service/service.h"
 
@@ -86,9 +87,9 @@ static json_t *sticky_json_of(const struct answer *a, const struct part *p,
 		config->ipv4_prefix || config->ipv6_prefix ? sticky_format_client(r, client)
 							   : "all",
 		"rule", p->rule->config->name, "backend", b ? b->config->addr : NULL, "name",
-		b ? lb_backend_name(b) : NULL, "address", b ? lb_addr_format(&b->addr, addr) : NULL,
-		"flows", (json_int_t)r->flows, "expires_in_ms",
-		r->flows ? json_null() : json_integer((json_int_t)left_ms));
+		b ? lb_backend_name(b) : NULL, "address",
+		b ? lb_server_addr_format(&b->addr, addr) : NULL, "flows", (json_int_t)r->flows,
+		"expires_in_ms", r->flows ? json_null() : json_integer((json_int_t)left_ms));
 }
 
 static int sticky_list(struct answer *a, const struct part *p)

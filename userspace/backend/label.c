@@ -8,6 +8,7 @@
 #include <string.h>
 
 #include "backend/pool.h"
+#include "base/server_addr.h"
 
 struct lb_entry_name {
 	struct lb_entry_name *next;
@@ -76,7 +77,7 @@ const char *lb_backend_describe(const struct lb_backend *b, char buf[LB_BACKEND_
 	const char *name = lb_backend_name(b);
 	char addr[LB_ADDR_STR_MAX];
 
-	lb_addr_format(&b->addr, addr);
+	lb_server_addr_format(&b->addr, addr);
 	if (!name && !strcmp(addr, b->config->addr))
 		return b->config->addr;
 	(void)snprintf(buf, LB_BACKEND_NAME_MAX, "%s (%s)", name ? name : b->config->addr, addr);

@@ -14,6 +14,8 @@
 #include "backend/source/source.h"
 #include "base/cleanup.h"
 #include "base/hash.h"
+#include "base/server_addr.h"
+#include "config/portless.h"
 
 #define NO_ROW UINT32_MAX
 
@@ -155,7 +157,7 @@ static uint64_t pool_identity_of(const char *name, const struct lb_addr *addr, b
 	struct lb_addr same;
 	size_t len = 0;
 
-	if (shared || !lb_addr_parse(name, &same)) {
+	if (shared || !lb_server_addr_parse(name, &same)) {
 		name = lb_addr_format(addr, text);
 		return lb_hash(name, strlen(name));
 	}
@@ -544,7 +546,7 @@ static struct lb_pool_entry *pool_hold_entry(struct lb_pool *pool, const char *n
 	struct lb_pool_entry *found = NULL;
 	char host[NAME_BYTES];
 
-	if (!lb_addr_split(name, host, sizeof(host), &config.port))
+	if (!lb_server_addr_split(name, host, sizeof(host), &config.port))
 		config.host = host;
 	pthread_mutex_lock(&pool->lock);
 	lb_list_for_each (node, &pool->entries) {
@@ -582,14 +584,24 @@ static struct lb_backend *pool_make_left(struct lb_pool *pool, const struct lb_r
 struct lb_backend *lb_pool_adopt(struct lb_pool *pool, const struct lb_rule_config *rule,
 				 const char *name, const struct lb_addr *addr)
 {
+	struct lb_addr portless = *addr;
+	char text[LB_ADDR_STR_MAX];
 	struct lb_backend *b;
 
+	lb_addr_set_port(&portless, 0);
 	pthread_mutex_lock(&pool->lock);
-	b = pool_find_named(pool, name, addr);
+	b = pool_find_named(pool, name, addr) ?: pool_find_named(pool, name, &portless);
 	if (b)
 		b->holders++;
 	pthread_mutex_unlock(&pool->lock);
-	return b ? b : pool_make_left(pool, rule, name, addr);
+	if (b)
+		return b;
+	/* A server that is gone must not become one backend for each port of a range. */
+	if (lb_addr_port(addr) && lb_config_has_portless(rule) &&
+	    lb_config_has_port(rule, lb_addr_port(addr)))
+		return pool_make_left(pool, rule, lb_server_addr_format(&portless, text),
+				      &portless);
+	return pool_make_left(pool, rule, name, addr);
 }
 
 bool lb_pool_is_unused(struct lb_pool *pool)

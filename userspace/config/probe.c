@@ -2,6 +2,8 @@
 /* See config/probe.h. The canonical form must connect to the same addresses as its file. */
 #include "config/probe.h"
 
+#include "base/server_addr.h"
+#include "config/portless.h"
 #include "config/schema/schema.h"
 
 /* --- defaults --------------------------------------------------------------------------------- */
@@ -12,16 +14,18 @@ static bool target_has_address(const struct lb_addr *address)
 }
 
 /* Whether a check of <address> and <port> connects to where flows to <b> go. */
-static bool target_is_that_of_flows(const struct lb_backend_config *b,
+static bool target_is_that_of_flows(const struct lb_rule_config *rule,
+				    const struct lb_backend_config *b,
 				    const struct lb_addr *address, uint16_t port)
 {
 	struct lb_addr own;
 
-	if (port && port != b->port)
+	if (port && port != b->port &&
+	    !(lb_config_is_portless(b) && lb_config_has_port(rule, port)))
 		return false;
 	if (!target_has_address(address))
 		return true;
-	if (lb_addr_parse(b->addr, &own))
+	if (lb_server_addr_parse(b->addr, &own))
 		return false;
 	lb_addr_unmap(&own);
 	lb_addr_set_port(&own, 0);
@@ -34,12 +38,12 @@ static bool target_is_that_of_all_flows(const struct lb_rule_config *rule)
 	bool same = true;
 
 	for (size_t i = 0; i < rule->backends_count; i++)
-		same = same &&
-		       target_is_that_of_flows(&rule->backends[i], &check->address, check->port);
+		same = same && target_is_that_of_flows(rule, &rule->backends[i], &check->address,
+						       check->port);
 	for (size_t i = 0; i < rule->sni_count; i++)
 		for (size_t j = 0; !rule->sni[i].has_settings && j < rule->sni[i].backends_count;
 		     j++)
-			same = same && target_is_that_of_flows(&rule->sni[i].backends[j],
+			same = same && target_is_that_of_flows(rule, &rule->sni[i].backends[j],
 							       &check->address, check->port);
 	return same;
 }
@@ -75,7 +79,7 @@ static void target_fill_in_backends(const struct lb_rule_config *rule,
 	for (struct lb_backend_config *b = all; count && b < all + count; b++) {
 		struct lb_backend_check_config *own = &b->check;
 		struct lb_check_target to = lb_config_check_target(rule, b);
-		bool of_flows = target_is_that_of_flows(b, &to.address, to.port);
+		bool of_flows = target_is_that_of_flows(rule, b, &to.address, to.port);
 		bool elsewhere = own->port || target_has_address(&own->address);
 
 		if (!own->has_send_proxy)

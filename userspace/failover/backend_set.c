@@ -9,6 +9,8 @@
 #include "backend/source/source.h"
 #include "base/cleanup.h"
 #include "base/log.h"
+#include "base/server_addr.h"
+#include "config/portless.h"
 #include "config/source.h"
 #include "failover/drain.h"
 #include "failover/standby.h"
@@ -54,7 +56,7 @@ struct lb_backend_set {
 /* Whether the entry stands for SRV records or a Kubernetes service. */
 static bool backend_set_is_service(const struct lb_backend_config *config)
 {
-	return !config->port || lb_config_is_service(config->host);
+	return lb_config_is_srv(config->host, config->port) || lb_config_is_service(config->host);
 }
 
 static struct lb_name *backend_set_name_of(const struct item *p)
@@ -680,7 +682,7 @@ static int backend_set_item_new(struct lb_backend_set *r, const struct lb_backen
 		err = lb_pool_new_entry(r->rule->pool, config, &p->entry);
 	if (err)
 		return err;
-	if (lb_addr_parse(config->addr, &p->numeric.addr) &&
+	if (lb_server_addr_parse(config->addr, &p->numeric.addr) &&
 	    !(p->twin && backend_set_is_answer_good(&old->config->resolve, &r->config->resolve)))
 		err = backend_set_look_up(p);
 	if (!err)

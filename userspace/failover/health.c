@@ -16,6 +16,7 @@
 #include "base/hash.h"
 #include "base/log.h"
 #include "base/plural.h"
+#include "base/server_addr.h"
 #include "config/probe.h"
 #include "failover/rebalance.h"
 #include "failover/standby.h"
@@ -817,7 +818,7 @@ static bool health_has_name(const struct lb_backend_config *config)
 {
 	struct lb_addr addr;
 
-	return lb_addr_parse(config->addr, &addr) != 0;
+	return lb_server_addr_parse(config->addr, &addr) != 0;
 }
 
 static bool health_has_checks(const struct lb_rule_config *config)

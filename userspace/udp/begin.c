@@ -10,6 +10,7 @@
 #include "backend/source/source.h"
 #include "balance/select.h"
 #include "base/cleanup.h"
+#include "base/server_addr.h"
 #include "limits/acl.h"
 #include "limits/rate_limit.h"
 #include "udp/internal.h"
@@ -106,6 +107,15 @@ static bool begin_select(struct begin *b)
 	return b->backend;
 }
 
+/* The key of answers that come to <own>. A backend without a port gets the one the client used. */
+static struct lb_udp_key begin_backend_key(const struct begin *b, const struct lb_addr *own)
+{
+	const struct lb_addr to =
+		lb_server_addr_at(&b->backend->addr, ntohs(b->client->key.own_port));
+
+	return lb_udp_key_of(&to, own);
+}
+
 static bool begin_lacks_port(struct begin *b)
 {
 	__atomic_fetch_add(&b->backend->counts.no_ports, 1, __ATOMIC_RELAXED);
@@ -129,7 +139,7 @@ static bool begin_draw_own_port(struct begin *b)
 			lb_account_failed(b->udp->opts.account, b->rule, b->backend, 1);
 			return begin_refuse(b, LB_REASON_CONNECT_FAILED);
 		}
-		*key = lb_udp_key_of(&b->backend->addr, own);
+		*key = begin_backend_key(b, own);
 		b->entry->port = lb_udp_ports_draw(b->udp->ports, key);
 		if (!b->entry->port && lb_udp_withdraw(b->udp))
 			b->entry->port = lb_udp_ports_draw(b->udp->ports, key);
@@ -143,7 +153,7 @@ static bool begin_draw_client_port(struct begin *b)
 {
 	struct lb_udp_key *key = &lb_udp_flow_of(b->entry)->side[LB_LEG_BACKEND].key;
 
-	*key = lb_udp_key_of(&b->backend->addr, &b->origin.addr);
+	*key = begin_backend_key(b, &b->origin.addr);
 	b->entry->port = lb_udp_ports_draw(b->udp->ports, key);
 	if (!b->entry->port)
 		return begin_lacks_port(b);

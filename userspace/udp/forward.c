@@ -10,6 +10,7 @@
 #include "udp/internal.h"
 #include "udp/nat/prepare.h"
 #include "udp/offload/offload.h"
+#include "udp/target.h"
 
 /* The tag of a queued question is its flow's generation plus its entry. */
 #define TAG_OF_ANSWERS UINT64_MAX
@@ -78,7 +79,7 @@ static bool forward_ask(struct lb_udp_entry *e, const struct lb_udp_message *m, 
 
 	if (forward_note(e, LB_LEG_CLIENT, m, again) == LB_UDP_MISSED)
 		return false;
-	out.peer = e->backend->addr;
+	out.peer = lb_udp_target(e);
 	out.own = lb_udp_key_own(&lb_udp_flow_of(e)->side[LB_LEG_BACKEND].key);
 	forward_send(e->udp, e->port->socket, &out, forward_tag(e));
 	return true;

@@ -10,6 +10,7 @@
 
 #include "limits/client_key.h"
 #include "udp/internal.h"
+#include "udp/target.h"
 
 /*
  * Silence says nothing for this time after a failure. A backend may send only one ICMP error a
@@ -63,7 +64,7 @@ static void passive_unanswered(const struct lb_udp_entry *e, uint64_t asked_ns)
 	const struct lb_addr client = lb_udp_client_of(f);
 	uint32_t awaited = (uint32_t)lb_udp_state(f);
 
-	if (!awaited ||
+	if (!awaited || lb_udp_port_may_be_closed(e) ||
 	    MAX(e->backend->answered_ns, passive_last_ns(e, LB_LEG_BACKEND)) >= asked_ns)
 		return;
 	lb_causes_flow_failed(e->backend, "questions get no answer");

@@ -14,6 +14,7 @@
 #include "base/cleanup.h"
 #include "host/networks.h"
 #include "udp/internal.h"
+#include "udp/target.h"
 
 /* ICMP messages end at 576 or 1280 bytes (RFC 1812, 4443). A payload this long may be cut. */
 #define QUOTE_V4 (576u - 2 * (20u + 8u))
@@ -34,7 +35,7 @@ void lb_udp_history_free(struct lb_udp_history **h)
 /* Reports the failure, and adds it to the history. Returns whether the client has a try left. */
 static bool retry_note(struct lb_udp_entry *e, int error)
 {
-	const struct lb_failed_try failed = {e->backend->addr, lb_try_failure_of(error), error};
+	const struct lb_failed_try failed = {lb_udp_target(e), lb_try_failure_of(error), error};
 
 	lb_failed_tries_log(e->rule->config->name, e->backend, failed.failure,
 			    lb_try_udp_cause(error), 1);
@@ -110,6 +111,9 @@ void lb_udp_refused(struct lb_udp_entry *e, const struct lb_udp_message *m, int 
 		lb_udp_end(e, LB_REASON_NO_SOURCE, error);
 		return;
 	}
+	/* The flow stays, so that a late stream does not make a new one with each datagram. */
+	if (lb_udp_port_may_be_closed(e))
+		return;
 	lb_udp_account(e);
 	/* The rule of a flow without a listener may be removed, and must get no further flow. */
 	has_try = retry_note(e, error) && !e->socket;

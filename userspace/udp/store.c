@@ -10,6 +10,7 @@
 #include "udp/internal.h"
 #include "udp/nat/prepare.h"
 #include "udp/report.h"
+#include "udp/target.h"
 
 /* Most flows end without a system call. */
 #define PRICE_OF_ENDING (LB_FLOW_SLICE / 256)
@@ -84,7 +85,7 @@ static void udp_details(const struct lb_flow_ref *ref, struct lb_flow_details *r
 	const struct lb_udp_flow *f = lb_udp_flow_of(ref->item);
 
 	ret->peer[LB_LEG_CLIENT] = lb_udp_client_of(f);
-	ret->peer[LB_LEG_BACKEND] = ref->backend->addr;
+	ret->peer[LB_LEG_BACKEND] = lb_udp_target(ref->item);
 	for (unsigned int d = 0; d < 2; d++)
 		ret->own[d] = lb_udp_key_own(&f->side[d].key);
 }

@@ -6,6 +6,7 @@
 #include "upgrade/backends.h"
 
 #include "base/log.h"
+#include "base/server_addr.h"
 #include "failover/backends.h"
 #include "failover/drain.h"
 #include "failover/health.h"
@@ -72,7 +73,8 @@ static void takeover_backends_write_draining(struct work *w, struct lb_backend *
 			continue;
 		j = takeover_backends_write_backend(w, all[i]);
 		json_object_set_new(j, "name", json_string(all[i]->config->addr));
-		json_object_set_new(j, "addr", json_string(lb_addr_format(&all[i]->addr, addr)));
+		json_object_set_new(j, "addr",
+				    json_string(lb_server_addr_format(&all[i]->addr, addr)));
 		json_array_append_new(list, j);
 	}
 }
@@ -94,7 +96,7 @@ static void takeover_backends_write_rule(struct work *w, struct lb_rule *rule, j
 			json_object_set_new(entries, name, entry);
 		}
 		json_object_set_new(json_object_get(entry, "at"),
-				    lb_addr_format(&all[i]->addr, addr),
+				    lb_server_addr_format(&all[i]->addr, addr),
 				    takeover_backends_write_backend(w, all[i]));
 	}
 	json_object_set_new(entries, DRAINING, json_array());
@@ -150,7 +152,7 @@ static void takeover_backends_read_removed(struct work *w, const struct lb_rule 
 	struct lb_backend *b;
 	struct lb_addr addr;
 
-	if (!name || !text || lb_addr_parse(text, &addr))
+	if (!name || !text || lb_server_addr_parse(text, &addr))
 		return;
 	b = lb_pool_adopt(rule->pool, rule->config, name, &addr);
 	if (b && b->out & LB_BACKEND_LEFT &&
@@ -196,8 +198,8 @@ static void takeover_backends_read_backend(struct work *w, const struct lb_rule 
 					   struct lb_backend *b, const json_t *entry)
 {
 	char addr[LB_ADDR_STR_MAX];
-	const json_t *at =
-		json_object_get(json_object_get(entry, "at"), lb_addr_format(&b->addr, addr));
+	const json_t *at = json_object_get(json_object_get(entry, "at"),
+					   lb_server_addr_format(&b->addr, addr));
 	const struct lb_health_known known = {
 		.asked = takeover_backends_is_true(at, "asked"),
 		.up = takeover_backends_is_true(at, "up"),

@@ -5,6 +5,7 @@
 #include <stdio.h>
 
 #include "backend/pool.h"
+#include "base/server_addr.h"
 #include "rule/rule.h"
 #include "tcp/session/way_back_probes.h"
 
@@ -103,7 +104,7 @@ json_t *lb_takeover_causes_write(const struct lb_rule *rule)
 	/* An address has a colon, so it is no other key of its entry. */
 	for (uint32_t i = 0; i < h.backends_count; i++)
 		json_object_set_new(json_object_get(entries, h.backends[i]->config->addr),
-				    lb_addr_format(&h.backends[i]->addr, addr),
+				    lb_server_addr_format(&h.backends[i]->addr, addr),
 				    takeover_causes_pack_backend(h.backends[i]));
 	takeover_causes_let_go(&h);
 	return entries;
@@ -138,7 +139,7 @@ void lb_takeover_causes_read(struct lb_flow_env *env, const struct lb_rule *rule
 	for (uint32_t i = 0; i < h.backends_count; i++) {
 		struct lb_backend *b = h.backends[i];
 		const json_t *j = json_object_get(json_object_get(entries, b->config->addr),
-						  lb_addr_format(&b->addr, addr));
+						  lb_server_addr_format(&b->addr, addr));
 
 		if (j)
 			lb_causes_restore(b, takeover_causes_unpack(j, &was));

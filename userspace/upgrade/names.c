@@ -16,6 +16,7 @@
 #include "backend/discovery/srv.h"
 #include "base/cleanup.h"
 #include "base/log.h"
+#include "base/server_addr.h"
 #include "failover/backends.h"
 #include "upgrade/wire.h"
 
@@ -40,7 +41,7 @@ static const char *takeover_names_question(const struct lb_name_state *name,
 		size_t used = strlen(text);
 
 		snprintf(text + used, QUESTION_BYTES - used, " %s",
-			 lb_addr_format(&c->server[i], addr));
+			 lb_server_addr_format(&c->server[i], addr));
 	}
 	return text;
 }
@@ -56,7 +57,7 @@ static json_t *takeover_names_write_record(const struct lb_srv_record *r)
 		struct lb_addr addr = r->addrs[i];
 
 		lb_addr_set_port(&addr, r->port);
-		json_array_append_new(addrs, json_string(lb_addr_format(&addr, text)));
+		json_array_append_new(addrs, json_string(lb_server_addr_format(&addr, text)));
 	}
 	return json_pack("[s,i,i,i,o]", r->target, r->priority, r->weight, r->port, addrs);
 }
@@ -75,7 +76,8 @@ static void takeover_names_write_one(void *all, struct lb_name *n, const struct 
 	used = json_array();
 	records = json_array();
 	for (uint32_t i = 0; i < count; i++)
-		json_array_append_new(used, json_string(lb_addr_format(&in_use[i].addr, text)));
+		json_array_append_new(used,
+				      json_string(lb_server_addr_format(&in_use[i].addr, text)));
 	for (size_t i = 0; name->memory && i < name->memory->count; i++)
 		json_array_append_new(records,
 				      takeover_names_write_record(&name->memory->records[i]));
@@ -113,7 +115,7 @@ static uint32_t takeover_names_read_addresses(const json_t *list,
 	for (size_t i = 0; i < json_array_size(list) && count < LB_RESOLVE_MAX; i++) {
 		const char *text = json_string_value(json_array_get(list, i));
 
-		count += text && !lb_addr_parse(text, &addrs[count]);
+		count += text && !lb_server_addr_parse(text, &addrs[count]);
 	}
 	return count;
 }

@@ -10,6 +10,7 @@
 #include "backend/check/probe.h"
 #include "base/cleanup.h"
 #include "base/hash.h"
+#include "base/server_addr.h"
 #include "config/probe.h"
 #include "tls/for_checks.h"
 
@@ -82,7 +83,7 @@ static const char *check_server_name(const struct lb_backend_config *b,
 	if (b->tls_name || of_clients)
 		return b->tls_name ? b->tls_name : of_clients;
 	/* Without any name, the certificate must have the address that the check connects to. */
-	if (to->address.sa.sa_family != AF_UNSPEC && !lb_addr_parse(b->addr, &numeric))
+	if (to->address.sa.sa_family != AF_UNSPEC && !lb_server_addr_parse(b->addr, &numeric))
 		return lb_addr_format_host(&to->address, buf);
 	return b->host;
 }

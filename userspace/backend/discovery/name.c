@@ -10,6 +10,7 @@
 #include "backend/discovery/srv.h"
 #include "base/cleanup.h"
 #include "base/hash.h"
+#include "config/portless.h"
 
 /* Time until the next lookup after one that has failed or found no address. */
 #define RETRY_MS 5000u
@@ -435,7 +436,9 @@ int lb_name_restore(struct lb_name *n, const struct lb_srv_memory *memory,
 	LB_AUTO_FREE struct lb_resolved *set = calloc(count + 1, sizeof(*set));
 	LB_AUTO_FREE struct lb_resolved *found = NULL;
 	int ret = lb_srv_rank(memory->records, memory->count,
-			      n->port ? LB_RESOLVE_ADDRESSES_ALL : n->config.addresses, &found);
+			      lb_config_is_srv(n->host, n->port) ? n->config.addresses
+								 : LB_RESOLVE_ADDRESSES_ALL,
+			      &found);
 
 	if (ret < 0 || !set || lb_srv_remember(&n->memory, memory->records, memory->count))
 		return -ENOMEM;

@@ -56,7 +56,7 @@ int lb_names_new(struct lb_names **ret, const struct lb_names_opts *opts);
 void lb_names_free(struct lb_names **names);
 
 /*
- * Adds <host>, which must outlive the name. With <port> 0 it is the name of SRV records. All of
+ * Adds <host>, which must outlive the name. For <port> 0 see lb_config_is_srv(). All of
  * these are used, and all addresses of a Kubernetes service. The name has no addresses yet, and is
  * looked up in the next event-loop iteration. Returns 0 or -ENOMEM.
  */

@@ -24,6 +24,7 @@
 
 #include "backend/discovery/srv.h"
 #include "base/cleanup.h"
+#include "config/portless.h"
 
 /*
  * A name server is asked twice. The first wait is timeout_ms / TRIES_LENGTH and the second one is
@@ -58,7 +59,7 @@ struct wire {
 	struct lb_task release;
 };
 
-/* The lookup of a host: an SRV record's target, or the name itself if it has a port. */
+/* The lookup of a host: an SRV record's target, or the name itself. */
 struct target {
 	struct lb_resolve *resolve;
 	struct lb_srv_record *record;
@@ -83,6 +84,7 @@ struct lb_resolve {
 	bool unusable;    /* the answer has an address that cannot be used */
 	int status;       /* status code of c-ares; 0: success */
 	uint32_t pending; /* parts of the lookup that have not ended */
+	bool srv;         /* the name is that of SRV records */
 	struct ares_srv_reply *reply;
 	struct lb_srv_record *records; /* those of <reply> that name a server, or the name itself */
 	struct target *targets;        /* by index of <records> */
@@ -242,7 +244,7 @@ static void resolve_keep_host(struct lb_resolve *r, struct ares_addrinfo *host,
 static int resolve_collect(const struct lb_resolve *r, struct lb_resolved **ret)
 {
 	return lb_srv_rank(r->records, r->records_count,
-			   r->ask.port ? LB_RESOLVE_ADDRESSES_ALL : r->ask.config.addresses, ret);
+			   r->srv ? r->ask.config.addresses : LB_RESOLVE_ADDRESSES_ALL, ret);
 }
 
 /*
@@ -267,7 +269,7 @@ static int resolve_name_failed(const struct lb_resolve *r, char *text, size_t si
 		return 0;
 	if (others)
 		snprintf(more, sizeof(more), " and %u more", others);
-	if (r->ask.port)
+	if (!r->srv)
 		snprintf(text, size, "one address family");
 	else
 		snprintf(text, size, "the target %s%s%s", first->record->target,
@@ -295,12 +297,12 @@ static void resolve_on_finish(struct lb_task *t)
 		answer.cause = late;
 	else if (status || failure)
 		answer.cause = ares_strerror(status ? status : failure);
-	else if (!count && r->ask.port && !r->service[0] && r->targets->nothing)
+	else if (!count && !r->srv && !r->service[0] && r->targets->nothing)
 		answer.cause = ares_strerror(r->targets->nothing);
 	else if (!count && (r->unusable || !(r->service[0] || r->has_none)))
 		answer.cause = "the answer has no usable address";
 	answer.unanswered = r->late || failure || (status && !resolve_is_nothing(status));
-	if (failure && !status && (r->ask.port ? r->targets->found : count > 0))
+	if (failure && !status && (r->srv ? count > 0 : r->targets->found))
 		answer.part = part;
 	if (!answer.cause || answer.part) {
 		answer.count = (uint32_t)count;
@@ -441,7 +443,7 @@ static void resolve_on_target(void *arg, int status, int timeouts, struct ares_a
 	resolve_end_part(r);
 }
 
-/* Looks up a name that has a port. Returns 0 or -ENOMEM. */
+/* Looks up the addresses of the name itself. Returns 0 or -ENOMEM. */
 static int resolve_start_host(struct lb_resolve *r, const char *host)
 {
 	r->records = calloc(1, sizeof(*r->records));
@@ -686,7 +688,7 @@ static int resolve_open(struct lb_resolve *r, bool complete)
 	int status;
 
 	/* Some old servers do not answer questions with EDNS. So other lookups do without. */
-	if (config->server_count || !r->ask.port) {
+	if (config->server_count || r->srv) {
 		options.flags |= ARES_FLAG_EDNS;
 		mask |= ARES_OPT_FLAGS | ARES_OPT_EDNSPSZ;
 	}
@@ -715,6 +717,7 @@ int lb_resolve_start(struct lb_resolve **ret, const struct lb_resolve_ask *ask)
 	if (!r)
 		return -ENOMEM;
 	r->ask = *ask;
+	r->srv = lb_config_is_srv(ask->host, ask->port);
 	r->ask.config.server = r->servers;
 	for (size_t i = 0; i < ask->config.server_count && i < LB_RESOLVE_SERVERS_MAX; i++)
 		r->servers[i] = ask->config.server[i];
@@ -730,7 +733,7 @@ int lb_resolve_start(struct lb_resolve **ret, const struct lb_resolve_ask *ask)
 	}
 	lb_timer_start(ask->loop, &r->deadline, ask->config.timeout_ms);
 	host = r->service[0] ? r->service : ask->host;
-	if (!ask->port) {
+	if (r->srv) {
 		r->pending++;
 		ares_search(r->channel, host, ns_c_in, ns_t_srv, resolve_on_records, r);
 	} else if (resolve_start_host(r, host)) {

@@ -66,7 +66,7 @@ struct lb_resolve_answer {
 struct lb_resolve_ask {
 	struct lb_loop *loop;
 	const char *host; /* must stay valid until the lookup ends; see lb_config_is_service() */
-	uint16_t port;    /* 0: <host> is the name of SRV records */
+	uint16_t port;    /* 0: none, see lb_config_is_srv() */
 	struct lb_resolve_config config;
 	/* What each lookup leaves for the next, or NULL. Must stay valid like <host>. */
 	struct lb_srv_memory **memory;

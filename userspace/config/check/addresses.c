@@ -14,6 +14,7 @@
 
 #include "base/cleanup.h"
 #include "base/hash.h"
+#include "base/server_addr.h"
 #include "config/check/check.h"
 #include "config/listen.h"
 #include "config/syslog.h"
@@ -58,7 +59,7 @@ static struct target addresses_target_of(const struct lb_backend_config *backend
 	struct target t = {.port = backend->port};
 
 	t.localhost = strcasecmp(backend->host, "localhost") == 0;
-	t.known = t.localhost || lb_addr_parse(backend->addr, &t.addr) == 0;
+	t.known = t.localhost || lb_server_addr_parse(backend->addr, &t.addr) == 0;
 	if (t.known && !t.localhost)
 		lb_addr_unmap(&t.addr);
 	return t;

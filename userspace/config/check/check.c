@@ -10,6 +10,7 @@
 #include <string.h>
 
 #include "base/cleanup.h"
+#include "config/portless.h"
 #include "config/sni_route_parts.h"
 
 #define KEY_BYTES 96
@@ -88,7 +89,8 @@ static void check_backends(struct check *c, struct rule_in_file rule)
 static bool check_has_service_without_name(const struct lb_rule_config *rule)
 {
 	for (size_t i = 0; i < rule->backends_count; i++)
-		if (!rule->backends[i].port && !rule->backends[i].tls_name)
+		if (lb_config_is_srv(rule->backends[i].host, rule->backends[i].port) &&
+		    !rule->backends[i].tls_name)
 			return true;
 	return false;
 }

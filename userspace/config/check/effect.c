@@ -5,8 +5,10 @@
  */
 #include <string.h>
 
+#include "base/server_addr.h"
 #include "config/check/check.h"
 #include "config/check/scheme.h"
+#include "config/portless.h"
 #include "config/schema/schema.h"
 #include "config/source.h"
 
@@ -145,7 +147,7 @@ static bool effect_has_source_for(const struct lb_backend_config *b, const struc
 {
 	struct lb_addr addr;
 
-	if (!count || lb_addr_parse(b->addr, &addr))
+	if (!count || lb_server_addr_parse(b->addr, &addr))
 		return true;
 	lb_addr_unmap(&addr);
 	for (size_t i = 0; i < count; i++)
@@ -251,7 +253,7 @@ static bool effect_is_backup(const struct lb_backend_config *b)
 /* A name without a port stands for SRV records, whose priorities may make backups. */
 static bool effect_may_be_backup(const struct lb_backend_config *b)
 {
-	return b->backup || !b->port;
+	return b->backup || lb_config_is_srv(b->host, b->port);
 }
 
 bool lb_config_has_backup(const struct lb_rule_config *rule)

@@ -3,6 +3,7 @@
 #include <inttypes.h>
 
 #include "config/check/check.h"
+#include "config/portless.h"
 #include "config/probe.h"
 
 #define KEY_BYTES 128
@@ -91,8 +92,9 @@ static bool probes_lack_name(const struct lb_rule_config *rule, const struct lb_
 {
 	struct lb_check_target to = lb_config_check_target(rule, b);
 
-	return b->check.enabled && !b->port && to.tls && to.tls != &rule->backend_tls &&
-	       !to.tls->ignore_verify && !to.tls_name && !b->tls_name && !rule->health_check.host;
+	return b->check.enabled && lb_config_is_srv(b->host, b->port) && to.tls &&
+	       to.tls != &rule->backend_tls && !to.tls->ignore_verify && !to.tls_name &&
+	       !b->tls_name && !rule->health_check.host;
 }
 
 static void probes_check_names(const struct check *c, struct block in)
@@ -104,6 +106,29 @@ static void probes_check_names(const struct check *c, struct block in)
 				"needs a name; a name of SRV records is no name for a certificate");
 		return;
 	}
+}
+
+static bool probes_lack_port(const struct lb_rule_config *rule, const struct lb_backend_config *all,
+			     size_t count)
+{
+	for (size_t i = 0; i < count; i++)
+		if (all[i].check.enabled && lb_config_is_portless(&all[i]) &&
+		    !lb_config_check_target(rule, &all[i]).port)
+			return true;
+	return false;
+}
+
+static void probes_check_port(const struct check *c, struct block in)
+{
+	const struct lb_rule_config *rule = c->rule;
+	bool lacks = probes_lack_port(rule, rule->backends, rule->backends_count);
+
+	for (size_t i = 0; i < rule->sni_count && !lacks; i++)
+		lacks = !rule->sni[i].has_settings &&
+			probes_lack_port(rule, rule->sni[i].backends, rule->sni[i].backends_count);
+	if (lacks)
+		probes_complain(c, LB_CONFIG_ERROR, in, "port",
+				"missing; a backend has no port, so name the one to check");
 }
 
 #define NOT_BY_DATAGRAM \
@@ -159,4 +184,5 @@ void lb_config_check_probe(const struct lb_rule_config *rule, size_t index,
 	probes_check_datagram(&c, in, check->tls, check->send_proxy);
 	probes_check_settings(&c, in, &check->tls_settings, check->tls || c.settings_used);
 	probes_check_names(&c, in);
+	probes_check_port(&c, in);
 }

@@ -5,6 +5,7 @@
  * are served all the same.
  */
 #include "config/source.h"
+#include "base/server_addr.h"
 #include "config/check/check.h"
 
 #define PATH_BYTES 96
@@ -49,7 +50,7 @@ static unsigned int source_served_by(const struct lb_rule_config *rule,
 	const struct lb_source_config source = lb_config_source(rule, b);
 	struct lb_addr addr;
 
-	if (!source.client || lb_addr_parse(b->addr, &addr))
+	if (!source.client || lb_server_addr_parse(b->addr, &addr))
 		return BOTH;
 	lb_addr_unmap(&addr);
 	for (size_t i = 0; i < source.count; i++)

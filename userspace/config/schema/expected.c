@@ -15,7 +15,7 @@ static const char *const fixed[] = {
 	[LB_SCHEMA_BOOL] = "true or false",
 	[LB_SCHEMA_ENDPOINT] = "host:port or [IPv6]:port, with a port from 1 to 65535",
 	[LB_SCHEMA_BACKEND] =
-		("host:port or [IPv6]:port, with a port from 1 to 65535; the name of SRV "
+		("host:port or [IPv6]:port, with a port from 1 to 65535 or none; the name of SRV "
 		 "records; or a service, NAMESPACE/NAME:PORT"),
 	[LB_SCHEMA_ADDRESS] = "IPv4:port or [IPv6]:port, with a port from 1 to 65535",
 	[LB_SCHEMA_LISTEN] =

@@ -12,6 +12,7 @@
 #include <strings.h>
 
 #include "base/cleanup.h"
+#include "base/server_addr.h"
 #include "config/config.h"
 #include "config/listen.h"
 #include "config/schema/schema.h"
@@ -243,7 +244,7 @@ static bool value_host_is_sound(const char *text, const char *host)
 	if (!host[0])
 		return false;
 	if (text[0] == '[' || host[strspn(host, "0123456789.")] == '\0')
-		return lb_addr_parse(text, &addr) == 0;
+		return lb_server_addr_parse(text, &addr) == 0;
 	for (const char *p = host; *p; p++) {
 		bool alnum = (*p >= '0' && *p <= '9') || (*p >= 'a' && *p <= 'z') ||
 			     (*p >= 'A' && *p <= 'Z');
@@ -315,7 +316,7 @@ static int value_parse_backend(const struct lb_schema_key *key, const char *text
 		return -EINVAL;
 	if (!kubernetes && value_is_service(text))
 		memcpy(host, text, strlen(text) + 1);
-	else if (!kubernetes && lb_addr_split(text, host, sizeof(host), &port))
+	else if (!kubernetes && lb_server_addr_split(text, host, sizeof(host), &port))
 		return -EINVAL;
 	if (!kubernetes && !value_host_is_sound(text, host))
 		return -EINVAL;

@@ -7,6 +7,7 @@
 
 #include "base/cleanup.h"
 #include "base/log.h"
+#include "base/server_addr.h"
 #include "config/sni_routes.h"
 #include "config/source.h"
 #include "kernel/steer/steer.h"
@@ -21,7 +22,7 @@ static int steering_check_backends(const struct lb_rule_config *rule)
 		const struct lb_backend_config *b = &rule->backends[i];
 		struct lb_addr addr;
 
-		if (!lb_config_source(rule, b).client || lb_addr_parse(b->addr, &addr))
+		if (!lb_config_source(rule, b).client || lb_server_addr_parse(b->addr, &addr))
 			continue;
 		lb_addr_unmap(&addr);
 		if (!lb_addr_is_loopback(&addr))

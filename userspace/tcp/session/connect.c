@@ -30,6 +30,7 @@
 #include "tcp/nat/record.h"
 #include "tcp/session/connect_socket.h"
 #include "tcp/session/connect_source.h"
+#include "tcp/session/target.h"
 #include "tcp/sockets/tls_relay.h"
 
 /* Tries that fail at once make no event. After so many, the worker's other flows get a turn. */
@@ -58,10 +59,11 @@ static void connect_note_failure(struct lb_session *s, enum lb_try_failure failu
 				 const char *cause)
 {
 	const struct lb_failed_try t = {
-		.addr = s->backend->addr, .failure = failure, .error = error};
+		.addr = lb_session_target(s), .failure = failure, .error = error};
 
 	lb_failed_tries_add(&s->failed_tries, &t);
-	if (cause)
+	s->port_closed = lb_session_port_may_be_closed(s);
+	if (cause && !s->port_closed)
 		lb_failed_tries_log(s->served_by->config->name, s->backend, failure, cause, 1);
 }
 
@@ -89,11 +91,12 @@ static bool connect_moves_sticky(const struct lb_session *s)
 static void connect_backend_drop(struct lb_session *s, bool own_fault)
 {
 	struct lb_leg *leg = &s->pair.leg[LB_LEG_BACKEND];
-	bool moves_sticky = !own_fault && connect_moves_sticky(s);
+	bool counts = !own_fault && !s->port_closed;
+	bool moves_sticky = counts && connect_moves_sticky(s);
 	uint64_t id = s->backend->id;
 	int fd = leg->watch.fd;
 
-	if (!own_fault)
+	if (counts)
 		lb_account_failed(&s->env->account, s->served_by, s->backend, 1);
 	/* If neither the rule nor the SNI route has a bypass, only this backend needed one. */
 	if (!s->rule->same_host && !s->served_by->same_host)
@@ -222,6 +225,10 @@ static enum lb_step connect_try_backend(struct lb_session *s, struct lb_backend 
 	int err;
 
 	connect_backend_set(s, b);
+	if (!lb_session_aim(s)) {
+		connect_backend_drop(s, true);
+		return LB_STEP_CLOSE;
+	}
 	err = lb_plan_note_try(&s->plan, b->id);
 	if (!err)
 		err = connect_start_when_free(s, ms);

@@ -364,7 +364,7 @@ struct lb_plan_step lb_plan_next(struct lb_session *s, uint64_t selected)
 	struct lb_plan *p = &s->plan;
 	struct lb_plan_step step;
 
-	if (s->tries >= TRIES_MAX)
+	if (s->tries >= TRIES_MAX || s->port_closed)
 		return plan_refusal;
 	if (plan_found_no_way_back(s))
 		p->insists = false;

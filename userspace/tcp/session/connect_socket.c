@@ -8,6 +8,7 @@
 
 #include "backend/source/client.h"
 #include "base/clock.h"
+#include "tcp/session/target.h"
 #include "tcp/sockets/keepalive.h"
 #include "tcp/sockets/segments.h"
 #include "tcp/table/entries.h"
@@ -47,6 +48,7 @@ static bool connect_socket_goes_on(int err)
 /* Connects from the address <from>, with a local port that no grafted flow has. */
 static int connect_socket_graft(struct lb_session *s, struct lb_source *from)
 {
+	const struct lb_addr to = lb_session_target(s);
 	int fd = -EADDRNOTAVAIL;
 
 	for (int i = 0; i < GRAFT_TRIES && connect_socket_goes_on(fd); i++) {
@@ -54,8 +56,7 @@ static int connect_socket_graft(struct lb_session *s, struct lb_source *from)
 
 		if (!port)
 			return -EADDRNOTAVAIL;
-		fd = lb_source_connect_port(from, port, &s->backend->addr,
-					    connect_socket_prepare_graft, s);
+		fd = lb_source_connect_port(from, port, &to, connect_socket_prepare_graft, s);
 		if (connect_socket_goes_on(fd))
 			lb_ports_skip(from->ports);
 	}
@@ -103,6 +104,7 @@ static void connect_socket_tell_client(const struct lb_session *s, const struct 
 
 static int connect_socket_from_client(struct lb_session *s, struct lb_sources *sources)
 {
+	const struct lb_addr to = lb_session_target(s);
 	const bool graftable = s->pair.graft.state == LB_PAIR_GRAFT_OPEN;
 	const struct lb_grafts *grafts = s->pair.env->grafts;
 	const struct lb_client_source from = {
@@ -114,7 +116,7 @@ static int connect_socket_from_client(struct lb_session *s, struct lb_sources *s
 	};
 	struct lb_ports *ports = lb_source_client_ports(sources);
 	uint16_t port = 0;
-	int fd = lb_source_client_connect(&from, &s->backend->addr, &port);
+	int fd = lb_source_client_connect(&from, &to, &port);
 
 	if (fd >= 0 && graftable && lb_ports_may_graft(ports, port))
 		s->pair.ports = ports;
@@ -129,6 +131,7 @@ static int connect_socket_from_client(struct lb_session *s, struct lb_sources *s
  */
 int lb_connect_socket(struct lb_session *s)
 {
+	const struct lb_addr to = lb_session_target(s);
 	struct lb_backend *b = s->backend;
 	struct lb_sources *sources = __atomic_load_n(&b->sources, __ATOMIC_ACQUIRE);
 	struct lb_source any = {.own.sa.sa_family = AF_UNSPEC}, *from[LB_SOURCES_MAX];
@@ -138,7 +141,7 @@ int lb_connect_socket(struct lb_session *s)
 	s->pair.ports = NULL;
 	/* No source addresses were set for this backend: the kernel picks address and port. */
 	if (!sources)
-		return lb_source_connect_port(&any, 0, &b->addr, connect_socket_prepare, s);
+		return lb_source_connect_port(&any, 0, &to, connect_socket_prepare, s);
 	if (s->from_client)
 		return connect_socket_from_client(s, sources);
 	count = lb_sources_list(sources, from);
@@ -147,11 +150,11 @@ int lb_connect_socket(struct lb_session *s)
 	     i++)
 		fd = connect_socket_graft(s, from[i]);
 	for (uint32_t i = 0; i < count && connect_socket_goes_on(fd); i++)
-		fd = lb_source_connect(from[i], &b->addr, connect_socket_prepare, s);
+		fd = lb_source_connect(from[i], &to, connect_socket_prepare, s);
 	/* This host has just lost its last configured source address: the kernel picks one. */
 	if (fd == -ENXIO)
-		fd = lb_source_connect(&sources->all[sources->count], &b->addr,
-				       connect_socket_prepare, s);
+		fd = lb_source_connect(&sources->all[sources->count], &to, connect_socket_prepare,
+				       s);
 	if (fd == -EADDRNOTAVAIL && connect_socket_count_no_port(s, from[0]))
 		connect_socket_tell(s, from[0]);
 	return fd;

@@ -15,6 +15,7 @@
 #include <sys/socket.h>
 
 #include "tcp/session/proxy_protocol.h"
+#include "tcp/session/target.h"
 #include "tcp/session/terms.h"
 #include "tls/client.h"
 
@@ -158,15 +159,7 @@ enum lb_step lb_proxy_protocol_in_timeout(struct lb_session *s)
  */
 static struct lb_addr proxy_destination_of(const struct lb_session *s)
 {
-	struct lb_addr own = s->destination;
-	socklen_t len = sizeof(own);
-
-	if (own.sa.sa_family)
-		return own;
-	if (getsockname(s->pair.leg[LB_LEG_CLIENT].watch.fd, &own.sa, &len))
-		memset(&own, 0, sizeof(own));
-	lb_addr_unmap(&own);
-	return own;
+	return s->destination.sa.sa_family ? s->destination : lb_session_local(s);
 }
 
 /* Describes the client's TLS. <client> keeps the texts. */

@@ -49,8 +49,10 @@ struct lb_session {
 	struct lb_task release;
 	struct lb_addr client;      /* its peer's address, or the source in the PROXY header */
 	struct lb_addr destination; /* the PROXY header's destination; no family: our listener */
-	bool client_named;          /* <client> is from a PROXY header */
-	bool from_client;           /* the current try leaves from origin.addr */
+	uint16_t port;              /* for a backend without a port: see target.h */
+	bool port_closed;  /* a try has failed at a port of a range, so no other one follows */
+	bool client_named; /* <client> is from a PROXY header */
+	bool from_client;  /* the current try leaves from origin.addr */
 	struct lb_origin origin; /* of <client>; only known where a backend has `source: client` */
 	struct lb_session_silence silence;
 	struct lb_waiter waiter;   /* for the queue, while the rule or all backends are full */

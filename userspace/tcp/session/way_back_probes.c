@@ -16,6 +16,8 @@
 #include "backend/source/client.h"
 #include "backend/source/way_back_report.h"
 #include "base/cleanup.h"
+#include "base/server_addr.h"
+#include "config/portless.h"
 #include "tcp/session/env.h"
 #include "tcp/table/entries.h"
 
@@ -178,7 +180,8 @@ static void prober_on_event(struct lb_watch *w, uint32_t events)
 static int prober_connect(const struct prober *p, const struct lb_origin *from)
 {
 	const struct lb_grafts *grafts = p->env->carrier.grafts;
-	const struct lb_addr *to = &p->backend->addr;
+	const struct lb_addr to =
+		lb_server_addr_at(&p->backend->addr, lb_config_main_port(p->served_by->config));
 	const struct lb_client_source client = {
 		.client = &from->addr,
 		.sources = __atomic_load_n(&p->backend->sources, __ATOMIC_ACQUIRE),
@@ -188,8 +191,8 @@ static int prober_connect(const struct prober *p, const struct lb_origin *from)
 	uint16_t port = 0;
 
 	if (from->hash)
-		return lb_source_client_connect(&client, to, &port);
-	return lb_source_connect(lb_sources_first(client.sources), to, prober_prepare, NULL);
+		return lb_source_client_connect(&client, &to, &port);
+	return lb_source_connect(lb_sources_first(client.sources), &to, prober_prepare, NULL);
 }
 
 static void prober_open(struct prober *p, struct probe *one)

@@ -14,6 +14,7 @@
 #include "balance/method.h"
 #include "base/cleanup.h"
 #include "base/clock.h"
+#include "config/portless.h"
 #include "config/source.h"
 #include "host/conntrack.h"
 #include "kernel/udp/program.h"
@@ -61,7 +62,8 @@ static bool prepare_can_select_ahead(const struct lb_rule_config *config)
 			return false;
 	return (how == LB_NAT_BY_TURN || how == LB_NAT_BY_ORDER) && !config->sticky.enabled &&
 	       !config->max_connections && !config->backend_connection_limit &&
-	       !config->client_connection_limit && !config->rate_limit.enabled;
+	       !config->client_connection_limit && !config->rate_limit.enabled &&
+	       !lb_config_has_portless(config);
 }
 
 static bool prepare_acl_fits(const struct lb_rule *rule)
