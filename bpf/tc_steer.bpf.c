@@ -33,12 +33,6 @@ struct {
 	__type(value, struct lb_steer_state);
 } lb_steer_state SEC(".maps");
 
-enum steer_verdict {
-	STEER_NOT_OURS,
-	STEER_TO_SOCKET,
-	STEER_TOO_LATE, /* its socket has ended */
-};
-
 static __always_inline bool steer_is_our_port(const struct lb_steer_state *state, __be16 port)
 {
 	return bpf_ntohs(port) >= state->port_min && bpf_ntohs(port) <= state->port_max;
@@ -94,6 +88,16 @@ static __always_inline void steer_note_reset(struct __sk_buff *skb,
 	steer_remember(&key);
 }
 
+static __always_inline enum steer_verdict steer_judge_udp(struct __sk_buff *skb, __u32 at,
+							  const struct lb_steer_state *state)
+{
+	if (!state->udp_port_max)
+		return STEER_NOT_OURS;
+	if (!skb->ingress_ifindex && !steer_udp_question(skb, at))
+		return STEER_BROKEN;
+	return steer_udp(skb, at, state->udp_port_min, state->udp_port_max);
+}
+
 static __always_inline enum steer_verdict steer_judge(struct __sk_buff *skb, __u32 at,
 						      struct steer_packet *p)
 {
@@ -106,10 +110,7 @@ static __always_inline enum steer_verdict steer_judge(struct __sk_buff *skb, __u
 	if (!state)
 		return STEER_NOT_OURS;
 	if (!steer_read(skb, at, p))
-		return state->udp_port_max &&
-				       steer_udp(skb, at, state->udp_port_min, state->udp_port_max)
-			       ? STEER_TO_SOCKET
-			       : STEER_NOT_OURS;
+		return steer_judge_udp(skb, at, state);
 	if (p->th.syn && !p->th.ack) {
 		if (steer_is_our_port(state, p->th.source))
 			steer_note_syn(skb, p);
@@ -171,6 +172,8 @@ static __always_inline int steer_arriving(struct __sk_buff *skb, __u32 at)
 	verdict = steer_judge(skb, at, &p);
 	if (verdict == STEER_NOT_OURS)
 		return TC_ACT_UNSPEC;
+	if (verdict == STEER_BROKEN)
+		return TC_ACT_SHOT;
 	if (verdict == STEER_TO_SOCKET)
 		return at || steer_add_frame(skb) ? steer_deliver(skb) : TC_ACT_SHOT;
 	return steer_make_reset(skb, at, &p) ? (int)bpf_redirect(skb->ifindex, 0) : TC_ACT_SHOT;
@@ -187,7 +190,8 @@ static __always_inline int steer_leaving(struct __sk_buff *skb, __u32 at)
 	verdict = steer_judge(skb, at, &p);
 	if (verdict == STEER_NOT_OURS)
 		return TC_ACT_UNSPEC;
-	if (verdict == STEER_TOO_LATE && !steer_make_reset(skb, at, &p))
+	if (verdict == STEER_BROKEN ||
+	    (verdict == STEER_TOO_LATE && !steer_make_reset(skb, at, &p)))
 		return TC_ACT_SHOT;
 	return at || steer_add_frame(skb) ? steer_turn_back(skb) : TC_ACT_SHOT;
 }

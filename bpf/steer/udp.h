@@ -1,24 +1,25 @@
 /* SPDX-License-Identifier: GPL-2.0-only OR MIT */
-/* Finds the packets for UDP flows that have a client's address. The packets are only read. */
+/* Finds the packets for UDP flows that have a client's address, and translates their ports. */
 #ifndef LB_BPF_STEER_UDP_H
 #define LB_BPF_STEER_UDP_H
 
 #include <linux/bpf.h>
+#include <linux/udp.h>
 
 #include <bpf/bpf_helpers.h>
 
+#include "steer/port.h"
 #include "steer/read.h"
 
-#define STEER_IPV6_MORE 1 /* in the fragment header, beside the offset */
+#define STEER_IPV6_MORE  1 /* in the fragment header, beside the offset */
+#define STEER_ICMP_CHECK 2 /* the offset of the checksum */
 
-/* The addresses of UDP flows that have a client's address. */
-struct {
-	__uint(type, BPF_MAP_TYPE_LPM_TRIE);
-	__uint(max_entries, LB_STEER_UDP_MAX);
-	__uint(map_flags, BPF_F_NO_PREALLOC);
-	__type(key, struct lb_steer_udp_key);
-	__type(value, __u8);
-} lb_steer_udp SEC(".maps");
+enum steer_verdict {
+	STEER_NOT_OURS,
+	STEER_TO_SOCKET,
+	STEER_TOO_LATE, /* its socket has ended */
+	STEER_BROKEN,   /* it is ours, but there was no memory to change it */
+};
 
 /*
  * Whether the fragments of a datagram are ours. Its id stands in place of the ports. The id 0
@@ -125,9 +126,11 @@ static __always_inline bool steer_udp_follows(struct lb_steer_key *key, __u32 id
 }
 
 /* An error is about a datagram that went to the backend. Here <at> is where ICMP begins. */
-static __always_inline bool steer_udp_is_error(struct __sk_buff *skb, __u32 at,
-					       struct lb_steer_udp_key *flow)
+static __always_inline bool steer_udp_read_error(struct __sk_buff *skb, __u32 at,
+						 struct lb_steer_key *key,
+						 struct steer_port_place *place)
 {
+	const __u32 quote_at = at + ICMP_HEADER_LEN;
 	struct steer_ip quoted;
 	__be16 ports[2];
 	__u8 type;
@@ -135,44 +138,92 @@ static __always_inline bool steer_udp_is_error(struct __sk_buff *skb, __u32 at,
 	if (bpf_skb_load_bytes(skb, at, &type, 1) ||
 	    !steer_is_icmp_error(skb->protocol == bpf_htons(ETH_P_IPV6), type))
 		return false;
-	at += ICMP_HEADER_LEN;
-	if (!steer_udp_read(skb, at, flow->key.client, flow->key.backend, &quoted) ||
+	if (!steer_udp_read(skb, quote_at, key->client, key->backend, &quoted) ||
 	    quoted.protocol != IPPROTO_UDP || quoted.later ||
-	    bpf_skb_load_bytes(skb, at + quoted.len, ports, sizeof(ports)))
+	    bpf_skb_load_bytes(skb, quote_at + quoted.len, ports, sizeof(ports)))
 		return false;
-	flow->key.port = ports[0];
-	flow->key.backend_port = ports[1];
-	return bpf_map_lookup_elem(&lb_steer_udp, flow);
+	key->port = ports[0];
+	key->backend_port = ports[1];
+	*place = (struct steer_port_place){quote_at + quoted.len, at + STEER_ICMP_CHECK, 0};
+	return true;
+}
+
+/* Reads the ports of a datagram on its <way>. Here <at> is where UDP begins. */
+static __always_inline bool steer_udp_read_ports(struct __sk_buff *skb, __u32 at,
+						 enum lb_steer_way way, struct lb_steer_key *key,
+						 struct steer_port_place *place)
+{
+	const bool answer = way == LB_STEER_TO_SOCKET;
+	struct udphdr uh;
+
+	if (bpf_skb_load_bytes(skb, at, &uh, sizeof(uh)))
+		return false;
+	key->port = answer ? uh.dest : uh.source;
+	key->backend_port = answer ? uh.source : uh.dest;
+	*place = (struct steer_port_place){
+		.port_at = at + (answer ? __builtin_offsetof(struct udphdr, dest) : 0),
+		.check_at = at + __builtin_offsetof(struct udphdr, check),
+		.flags = BPF_F_MARK_MANGLED_0,
+	};
+	return true;
 }
 
 /*
- * Returns 1 for an answer to such a flow, a fragment of one, or an ICMP error about the flow. All
- * flows have local ports from <port_min> to <port_max>. Not static: the verifier checks it once.
+ * Finds an answer to such a flow, a fragment of one, or an ICMP error about the flow, and gives it
+ * the socket's port. All sockets have ports from <port_min> to <port_max>. Returns enum
+ * steer_verdict. Not static: the verifier checks it once.
  */
 __noinline int steer_udp(struct __sk_buff *skb, __u32 at, __u32 port_min, __u32 port_max)
 {
 	struct lb_steer_udp_key flow = {.bits = LB_STEER_KEY_BITS};
+	struct steer_port_place place;
 	struct steer_ip ip;
-	__be16 ports[2];
+	lb_port port;
 	bool ours;
 
 	if (!steer_udp_read(skb, at, flow.key.backend, flow.key.client, &ip))
-		return 0;
-	if (ip.protocol == (skb->protocol == bpf_htons(ETH_P_IP) ? IPPROTO_ICMP : IPPROTO_ICMPV6))
-		return !ip.fragment && steer_udp_is_error(skb, at + ip.len, &flow);
-	if (ip.protocol != IPPROTO_UDP)
-		return 0;
-	if (ip.later)
-		return steer_udp_follows(&flow.key, ip.id);
-	if (bpf_skb_load_bytes(skb, at + ip.len, ports, sizeof(ports)))
-		return 0;
-	flow.key.backend_port = ports[0];
-	flow.key.port = ports[1];
-	ours = bpf_ntohs(ports[1]) >= port_min && bpf_ntohs(ports[1]) <= port_max &&
-	       bpf_map_lookup_elem(&lb_steer_udp, &flow);
+		return STEER_NOT_OURS;
+	if (ip.protocol == IPPROTO_UDP && ip.later)
+		return steer_udp_follows(&flow.key, ip.id) ? STEER_TO_SOCKET : STEER_NOT_OURS;
+	if (ip.protocol == (skb->protocol == bpf_htons(ETH_P_IP) ? IPPROTO_ICMP : IPPROTO_ICMPV6)) {
+		if (ip.fragment || !steer_udp_read_error(skb, at + ip.len, &flow.key, &place))
+			return STEER_NOT_OURS;
+	} else if (ip.protocol != IPPROTO_UDP ||
+		   !steer_udp_read_ports(skb, at + ip.len, LB_STEER_TO_SOCKET, &flow.key, &place)) {
+		return STEER_NOT_OURS;
+	}
+	port = steer_port_for(&flow.key, LB_STEER_TO_SOCKET);
+	if (port && !steer_port_replace(skb, &place, flow.key.port, port))
+		return STEER_BROKEN;
+	/* The socket's port counts too: this host's own errors quote a datagram before egress. */
+	ours = port ||
+	       (bpf_ntohs(flow.key.port) >= port_min && bpf_ntohs(flow.key.port) <= port_max &&
+		bpf_map_lookup_elem(&lb_steer_udp, &flow));
 	if (ip.fragment)
 		steer_udp_note_first(&flow.key, ip.id, ours);
-	return ours;
+	return ours ? STEER_TO_SOCKET : STEER_NOT_OURS;
+}
+
+/*
+ * Gives a datagram that the socket of such a flow has sent the client's port. Returns 0 if it has
+ * to be dropped. Not static: the verifier checks it once.
+ */
+__noinline int steer_udp_question(struct __sk_buff *skb, __u32 at)
+{
+	struct steer_port_place place;
+	struct lb_steer_key key = {};
+	struct steer_ip ip;
+	lb_port port;
+
+	if (skb->tc_index == LB_STEER_TRANSLATED ||
+	    !steer_udp_read(skb, at, key.client, key.backend, &ip) || ip.protocol != IPPROTO_UDP ||
+	    ip.later || !steer_udp_read_ports(skb, at + ip.len, LB_STEER_TO_BACKEND, &key, &place))
+		return 1;
+	port = steer_port_for(&key, LB_STEER_TO_BACKEND);
+	if (!port)
+		return 1;
+	skb->tc_index = LB_STEER_TRANSLATED;
+	return steer_port_replace(skb, &place, key.port, port);
 }
 
 #endif

@@ -20,6 +20,10 @@
  * The socket of a UDP port serves many addresses, so the daemon lists each flow in lb_steer_udp.
  * Only the first fragment of a datagram has ports. The others follow it. If they come before it,
  * they are steered where a flow has had their two addresses.
+ *
+ * A UDP flow usually shows its backend the client's port, although its socket has another. The
+ * programs translate between the two by lb_steer_ports: at egress after netfilter, and at ingress
+ * before it. So the client's port is never bound, and no program that has it gets an answer.
  */
 #ifndef LB_STEER_H
 #define LB_STEER_H
@@ -44,6 +48,8 @@
 
 /* The value for a reset to a backend, of a flow that has a client's address and no socket. */
 #define LB_STEER_ENDING 0x4c38u
+/* The value for a datagram that has got its client's port. It may pass further interfaces. */
+#define LB_STEER_TRANSLATED 0x4c3bu
 
 /* False for "this network" and link-local addresses (RFC 6890): no backend can answer them. */
 static inline bool lb_steer_may_keep_ipv4(lb_ipv4 client)
@@ -64,12 +70,27 @@ struct lb_steer_key {
 	lb_port backend_port, port;
 };
 
-/* The key of lb_steer_udp, which is a trie. */
+/* The key of lb_steer_udp, which is a trie. It has the port of the flow's socket. */
 struct lb_steer_udp_key {
 	__u32 bits; /* LB_STEER_KEY_BITS */
 	struct lb_steer_key key;
 };
 #define LB_STEER_KEY_BITS (8 * sizeof(struct lb_steer_key))
+
+/* The values of lb_steer_udp. */
+enum lb_steer_udp_kind {
+	LB_STEER_UDP_PLAIN = 1,
+	LB_STEER_UDP_TRANSLATED, /* the flow has two entries in lb_steer_ports */
+};
+
+enum lb_steer_way { LB_STEER_TO_SOCKET, LB_STEER_TO_BACKEND };
+
+/* The key of lb_steer_ports, which is a trie. It has the port that the value replaces. */
+struct lb_steer_port_key {
+	struct lb_steer_udp_key flow; /* with LB_STEER_PORT_KEY_BITS */
+	__u32 way;                    /* enum lb_steer_way */
+};
+#define LB_STEER_PORT_KEY_BITS (LB_STEER_KEY_BITS + 32)
 
 /* The one element of lb_steer_state. */
 struct lb_steer_state {
@@ -80,6 +101,7 @@ struct lb_steer_state {
 };
 
 _Static_assert(sizeof(struct lb_steer_key) == 36, "no holes");
+_Static_assert(sizeof(struct lb_steer_port_key) == 44, "no holes");
 _Static_assert(sizeof(struct lb_steer_state) == 16, "no holes");
 
 #endif

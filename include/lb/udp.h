@@ -171,10 +171,12 @@ struct lb_udp_flow {
 	__u64 counted_bytes
 		[2]; /* the part of side[].bytes that a daemon has added to its metrics */
 	__u64 counted_datagrams[2];
-	__u32 scope;        /* the interface of a link-local client */
-	__u32 from_client;  /* 1: leg 1 has the client's address as its own (`source: client`) */
-	__u32 was_prepared; /* 1: the program has begun the flow */
-	__u32 pad[3];
+	__u32 scope;         /* the interface of a link-local client */
+	__u32 from_client;   /* 1: leg 1 has the client's address as its own (`source: client`) */
+	__u32 was_prepared;  /* 1: the program has begun the flow */
+	lb_port socket_port; /* 0, or the socket's port where leg 1 has the client's: lb/steer.h */
+	__u16 has_header;    /* 1: the last question has left with a PROXY header */
+	__u32 pad[2];
 };
 _Static_assert(sizeof(struct lb_udp_flow) == 256, "four cache lines");
 

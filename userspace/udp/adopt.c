@@ -12,6 +12,7 @@
 
 #include "base/cleanup.h"
 #include "base/clock.h"
+#include "udp/client_port.h"
 #include "udp/internal.h"
 #include "udp/nat/prepare.h"
 #include "udp/offload/offload.h"
@@ -246,9 +247,9 @@ static void adopt_entry(struct adopt *a, uint32_t entry)
 		lb_count(&a->udp->free_count, 1);
 		return;
 	}
-	e->port = lb_udp_ports_adopt(a->udp->ports, ntohs(f->side[LB_LEG_BACKEND].key.own_port));
-	if (e->port && f->from_client && lb_udp_source_borrow(e))
-		lb_udp_ports_leave(&e->port, &f->side[LB_LEG_BACKEND].key, true);
+	e->port = lb_udp_ports_adopt(a->udp->ports, ntohs(lb_udp_socket_key(f).own_port));
+	if (f->from_client)
+		lb_udp_client_port_adopt(e);
 	if (lb_udp_stage_of(lb_udp_state(f)) == LB_UDP_RESTING)
 		adopt_rest(a, e);
 	else if (adopt_open_flow(a, e))
@@ -281,7 +282,7 @@ void lb_udp_adopt(struct lb_udp *u, struct lb_udp_adoption *adoption)
 		adopt_entry(&a, i);
 	for (uint32_t i = 0; i < OWNERS; i++)
 		lb_pool_put(&a.owners[i].backend);
-	lb_udp_source_sweep(u);
+	lb_udp_client_port_sweep(u);
 	lb_udp_resume(u);
 }
 

@@ -13,6 +13,7 @@
 #include "base/server_addr.h"
 #include "limits/acl.h"
 #include "limits/rate_limit.h"
+#include "udp/client_port.h"
 #include "udp/internal.h"
 #include "udp/nat/prepare.h"
 #include "udp/offload/offload.h"
@@ -154,10 +155,12 @@ static bool begin_draw_client_port(struct begin *b)
 	struct lb_udp_key *key = &lb_udp_flow_of(b->entry)->side[LB_LEG_BACKEND].key;
 
 	*key = begin_backend_key(b, &b->origin.addr);
+	if (lb_udp_client_port_inherit(b->entry, &b->client->key))
+		return true;
 	b->entry->port = lb_udp_ports_draw(b->udp->ports, key);
 	if (!b->entry->port)
 		return begin_lacks_port(b);
-	if (!lb_udp_source_borrow(b->entry))
+	if (!lb_udp_client_port_take(b->entry, b->client->key.peer_port))
 		return true;
 	lb_udp_ports_leave(&b->entry->port, &lb_udp_flow_of(b->entry)->side[LB_LEG_BACKEND].key,
 			   false);

@@ -10,6 +10,7 @@
 #include "balance/select.h"
 #include "base/cleanup.h"
 #include "rule/paths.h"
+#include "udp/client_port.h"
 #include "udp/internal.h"
 #include "udp/offload/offload.h"
 
@@ -86,7 +87,7 @@ void lb_udp_entry_give_back(struct lb_udp_entry *e)
 {
 	struct lb_udp_flow *f = lb_udp_flow_of(e);
 
-	lb_udp_source_return(e);
+	lb_udp_client_port_return(e);
 	lb_udp_table_unlink(&e->udp->opts.table, LB_LEG_BACKEND, lb_udp_number(e));
 	lb_udp_ports_leave(&e->port, &f->side[LB_LEG_BACKEND].key,
 			   lb_udp_stage_of(lb_udp_state(f)) == LB_UDP_RESTING);
@@ -292,10 +293,11 @@ static void flow_visit(struct lb_udp_entry *e)
 	lb_timer_start(e->udp->loop, &e->timer, ms);
 }
 
-static void flow_end_rest(struct lb_udp_entry *e)
+void lb_udp_end_rest(struct lb_udp_entry *e)
 {
 	const struct lb_udp_flow *f = lb_udp_flow_of(e);
 
+	lb_timer_stop(e->udp->loop, &e->timer);
 	lb_count(&e->udp->late, flow_read(&f->side[LB_LEG_BACKEND].datagrams) -
 					f->counted_datagrams[LB_LEG_BACKEND]);
 	lb_udp_entry_give_back(e);
@@ -311,8 +313,12 @@ static void flow_on_timer(struct lb_timer *t)
 		lb_udp_unrefused(e);
 		flow_visit(e);
 	} else {
+		uint64_t state = lb_udp_state(lb_udp_flow_of(e));
+
 		lb_udp_catch_up(e);
-		flow_end_rest(e);
+		/* Meanwhile the client's next flow may have ended the rest. */
+		if (lb_udp_state(lb_udp_flow_of(e)) == state)
+			lb_udp_end_rest(e);
 	}
 }
 

@@ -7,6 +7,7 @@
 
 #include "backend/source/origin.h"
 #include "base/cleanup.h"
+#include "udp/client_port.h"
 #include "udp/internal.h"
 #include "udp/nat/prepare.h"
 #include "udp/offload/offload.h"
@@ -123,7 +124,7 @@ static bool forward_has_circled(const struct lb_udp_listener *l, const struct lb
 	lb_addr_set_port(&to, lb_addr_port(&l->addr));
 	sent = lb_udp_key_of(&to, &m->peer);
 	for (uint32_t i = 0; i < CHAIN_MAX; i++) {
-		const struct lb_udp_entry *e = lb_udp_find(l->udp, LB_LEG_BACKEND, &sent);
+		const struct lb_udp_entry *e = lb_udp_find_at_socket(l->udp, &sent);
 		const struct lb_udp_key *came;
 		struct lb_addr from;
 
@@ -268,7 +269,7 @@ void lb_udp_on_port(void *arg, struct lb_udp_port *port, uint32_t events)
 		struct lb_udp_entry *e;
 
 		key.own_port = htons(port->number);
-		e = lb_udp_find(u, LB_LEG_BACKEND, &key);
+		e = lb_udp_find_at_socket(u, &key);
 		/* Where an answer may end the flow, the next one is late and counts apart. */
 		while (e && !lb_udp_flow_of(e)->answers && i < count &&
 		       lb_udp_io_join(m, &batch[i]))
@@ -290,7 +291,7 @@ void lb_udp_catch_up(struct lb_udp_entry *e)
 	if (lb_loop_now_ns(loop) > lb_udp_flow_of(e)->rest_until_ns + PUNCTUAL_NS ||
 	    lb_loop_load(loop) >= BUSY_LOAD)
 		e->port->behind = true;
-	for (uint32_t i = 0; i < CATCH_UP_BATCHES && e->port->behind; i++)
+	for (uint32_t i = 0; i < CATCH_UP_BATCHES && e->port && e->port->behind; i++)
 		lb_udp_on_port(e->udp, e->port, EPOLLIN);
 }
 

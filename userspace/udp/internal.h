@@ -5,7 +5,7 @@
  *   listener.c  the sockets that clients send to
  *   forward.c   finds the flow of each datagram, and sends it on
  *   begin.c     admits a client, and gives it a backend and a port
- *   source.c    flows that leave from the client's address, or from one that is gone
+ *   source.c    the address that a flow leaves from; client_port.c if it is the client's
  *   retry.c     a backend has refused a datagram
  *   passive.c   what answers and silence say about a backend
  *   prepare.c   keeps flows ready for the kernel to begin, with stock.c
@@ -92,6 +92,7 @@ struct lb_udp_entry {
 	struct lb_timer timer;
 	struct lb_udp *udp;
 	struct lb_udp_port *port;
+	struct lb_udp_entry *next_translated; /* in its chain of lb_udp.translated */
 	struct lb_udp_pick
 		*pick;       /* its turn, from being prepared until the daemon knows its flow */
 	LB_FLOW_SLOTS(rule); /* <rule> is NULL while the port rests */
@@ -168,6 +169,9 @@ struct lb_udp {
 	uint64_t many_ms[LB_UDP_BUSY_RULES];   /* atomic: when a rule last had many new flows */
 	uint32_t witnesses;                    /* listeners that have one */
 	uint32_t stockers_end;                 /* the stockers from this one on are NULL */
+	/* The flows with two ports, hashed by lb_udp_socket_key(): see client_port.h. */
+	uint32_t translated_count;
+	struct lb_udp_entry *translated[1u << 17];
 	struct lb_udp_stocker *stockers[LB_UDP_STOCKS];
 	struct lb_list by_backend[LB_UDP_BACKEND_LISTS]; /* open flows: lb_udp_flows_at() */
 	struct lb_udp_listener *by_port[UINT16_MAX + 1];
@@ -297,15 +301,6 @@ struct lb_udp_entry *lb_udp_move(struct lb_udp_entry *e);
 /* --- source.c --------------------------------------------------------------------------------- */
 
 /*
- * Lets <e>, which has its port and its key towards the backend, send from the client's address and
- * get the answers. Returns 0 or -errno.
- */
-int lb_udp_source_borrow(struct lb_udp_entry *e);
-/* Undoes that. Does nothing for a flow from an address of this host. */
-void lb_udp_source_return(struct lb_udp_entry *e);
-/* Ends the steering for flows of earlier daemons that are not in the table. */
-void lb_udp_source_sweep(struct lb_udp *u);
-/*
  * Whether this host has lost the address that the open flow <e> sends from. Unless a datagram has
  * just <failed>, it needs no system call to say no, and may be a second late.
  */
@@ -365,6 +360,8 @@ void lb_udp_end(struct lb_udp_entry *e, enum lb_reason reason, int error);
 bool lb_udp_lost_backend(const struct lb_udp_entry *e, enum lb_reason *ret);
 /* Takes the flow from its client, and lets its port rest. <e> still holds its rule and backend. */
 void lb_udp_rest(struct lb_udp_entry *e);
+/* Frees the resting entry <e> now. */
+void lb_udp_end_rest(struct lb_udp_entry *e);
 
 /* --- store.c ---------------------------------------------------------------------------------- */
 

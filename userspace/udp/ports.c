@@ -280,7 +280,8 @@ static bool ports_try(struct lb_udp_ports *p, struct lb_udp_key *key, uint16_t n
 
 	key->own_port = htons(number);
 	if ((!is_open && (!*binds || ports_is_foreign(p, number))) ||
-	    p->by_number[number].yielded || lb_udp_table_has_port(&p->opts.table, key))
+	    p->by_number[number].yielded || lb_udp_table_has_port(&p->opts.table, key) ||
+	    (p->opts.is_hidden && p->opts.is_hidden(p->opts.arg, key)))
 		return false;
 	if (is_open || !ports_open(p, number))
 		return true;

@@ -44,6 +44,8 @@ struct lb_udp_ports_opts {
 	uint16_t min, max;
 	/* Is called when the socket of <port> has datagrams or errors. */
 	void (*ready)(void *arg, struct lb_udp_port *port, uint32_t events);
+	/* Whether a flow has <key> at its socket, but another in the table. May be NULL. */
+	bool (*is_hidden)(void *arg, const struct lb_udp_key *key);
 	void *arg;
 };
 

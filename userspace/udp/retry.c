@@ -13,6 +13,7 @@
 #include "balance/select.h"
 #include "base/cleanup.h"
 #include "host/networks.h"
+#include "udp/client_port.h"
 #include "udp/internal.h"
 #include "udp/target.h"
 
@@ -188,7 +189,7 @@ void lb_udp_read_errors(struct lb_udp *u, struct lb_udp_port *port)
 		/* An ICMP error goes to the source of the datagram that it is about. */
 		key = lb_udp_key_of(&m->peer, &m->own);
 		key.own_port = htons(port->number);
-		e = lb_udp_find(u, LB_LEG_BACKEND, &key);
+		e = lb_udp_find_at_socket(u, &key);
 		if (!e || !retry_believes(e, &report))
 			continue;
 		report.quoted.tos = 0; /* it is that of the ICMP message */

@@ -1,20 +1,13 @@
 /* SPDX-License-Identifier: MIT */
-/*
- * The address from which a flow leaves. Flows with `source: client` use the sockets of their ports
- * like all others. lb/steer.h says how the answers come back, which they do until the port has
- * rested.
- */
-#include <errno.h>
+/* The address of this host from which a flow leaves. client_port.h has `source: client`. */
 #include <string.h>
 #include <sys/param.h>
 
 #include <lb/flow.h>
-#include <lb/steer.h>
 
 #include "backend/source/source.h"
 #include "host/networks.h"
 #include "host/route.h"
-#include "kernel/steer/steer.h"
 #include "udp/internal.h"
 
 /* So long the address that the kernel has picked for a backend is taken as it is. */
@@ -35,66 +28,6 @@ const struct lb_addr *lb_udp_source_address(const struct lb_udp *u, const struct
 		s->picked_ns = now_ns;
 	}
 	return &s->picked;
-}
-
-static const struct lb_steer *source_steer(const struct lb_udp *u)
-{
-	return u->opts.steer ? __atomic_load_n(u->opts.steer, __ATOMIC_ACQUIRE) : NULL;
-}
-
-static struct lb_steer_key source_key_of(const struct lb_udp_entry *e)
-{
-	const struct lb_udp_key *from = &lb_udp_flow_of(e)->side[LB_LEG_BACKEND].key;
-	struct lb_steer_key key = {.backend_port = from->peer_port, .port = from->own_port};
-
-	memcpy(key.backend, from->peer, sizeof(key.backend));
-	memcpy(key.client, from->own, sizeof(key.client));
-	return key;
-}
-
-int lb_udp_source_borrow(struct lb_udp_entry *e)
-{
-	const struct lb_steer *steer = source_steer(e->udp);
-	const struct lb_steer_key key = source_key_of(e);
-	int err;
-
-	if (!steer)
-		return -ENOTSUP;
-	/* In an IPv6 socket the option holds for both families. */
-	if (!e->port->transparent &&
-	    setsockopt(e->port->socket.fd, SOL_IP, IP_TRANSPARENT, &(int){1}, sizeof(int)))
-		return -errno;
-	e->port->transparent = true;
-	err = lb_steer_add_udp(steer, &key);
-	if (!err)
-		lb_udp_flow_of(e)->from_client = 1;
-	return err;
-}
-
-void lb_udp_source_return(struct lb_udp_entry *e)
-{
-	struct lb_steer_key key;
-
-	if (!lb_udp_flow_of(e)->from_client || !source_steer(e->udp))
-		return;
-	key = source_key_of(e);
-	lb_steer_remove_udp(source_steer(e->udp), &key);
-}
-
-static bool source_exists(void *arg, const struct lb_steer_key *flow)
-{
-	struct lb_udp_key key = {.peer_port = flow->backend_port, .own_port = flow->port};
-	const struct lb_udp *u = arg;
-
-	memcpy(key.peer, flow->backend, sizeof(key.peer));
-	memcpy(key.own, flow->client, sizeof(key.own));
-	return lb_udp_table_find(&u->opts.table, LB_LEG_BACKEND, &key) != LB_UDP_NO_ENTRY;
-}
-
-void lb_udp_source_sweep(struct lb_udp *u)
-{
-	if (source_steer(u))
-		lb_steer_sweep_udp(source_steer(u), source_exists, u);
 }
 
 bool lb_udp_lost_source(const struct lb_udp_entry *e, bool failed)

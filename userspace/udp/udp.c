@@ -6,6 +6,7 @@
 
 #include "base/cleanup.h"
 #include "udp/adopt.h"
+#include "udp/client_port.h"
 #include "udp/internal.h"
 #include "udp/offload/offload.h"
 
@@ -19,6 +20,7 @@ int lb_udp_new(struct lb_udp **ret, const struct lb_udp_opts *opts)
 		.min = opts->port_min,
 		.max = opts->port_max,
 		.ready = lb_udp_on_port,
+		.is_hidden = lb_udp_client_port_hides,
 		.arg = u,
 	};
 	int err;

@@ -81,7 +81,7 @@ def test_backends_see_the_clients_address(udp, family):
     udp.check_at_xdp(client)
     client.ask(unique(5000))
     udp.check_at_xdp(client)
-    assert {seen.peer[0] for seen in udp.seen} == {CLIENT_ADDR[family]}
+    assert {seen.peer for seen in udp.seen} == {(CLIENT_ADDR[family], client.port)}
     check_counted(udp, client)
 
 

@@ -36,13 +36,12 @@
 #define LINGER_MS 2000u
 #define STEP_MS   10
 
-enum { PIN_KNOWN, PIN_STATE, PIN_UDP, PIN_PIECES, PINS };
+enum { PIN_KNOWN, PIN_STATE, PIN_UDP, PIN_PIECES, PIN_PORTS, PINS };
 
 static const struct lb_pin_object steer_pins[PINS] = {
-	[PIN_KNOWN] = {"lb_steer_known", -1},
-	[PIN_STATE] = {"lb_steer_state", -1},
-	[PIN_UDP] = {"lb_steer_udp", -1},
-	[PIN_PIECES] = {"lb_steer_pieces", -1},
+	[PIN_KNOWN] = {"lb_steer_known", -1}, [PIN_STATE] = {"lb_steer_state", -1},
+	[PIN_UDP] = {"lb_steer_udp", -1},     [PIN_PIECES] = {"lb_steer_pieces", -1},
+	[PIN_PORTS] = {"lb_steer_ports", -1},
 };
 
 struct lb_steer {
@@ -253,13 +252,36 @@ const char *lb_steer_attached(const struct lb_steer *s, char *buf, size_t size)
 
 /* --- UDP flows -------------------------------------------------------------------------------- */
 
-int lb_steer_add_udp(const struct lb_steer *s, const struct lb_steer_key *flow)
+static struct lb_steer_port_key steer_port_key(const struct lb_steer_key *flow, uint16_t shown,
+					       enum lb_steer_way way)
 {
+	struct lb_steer_port_key key = {{LB_STEER_PORT_KEY_BITS, *flow}, way};
+
+	if (way == LB_STEER_TO_SOCKET)
+		key.flow.key.port = shown;
+	return key;
+}
+
+static int steer_translate(const struct lb_steer *s, const struct lb_steer_key *flow,
+			   uint16_t shown)
+{
+	const struct lb_steer_port_key in = steer_port_key(flow, shown, LB_STEER_TO_SOCKET);
+	const struct lb_steer_port_key out = steer_port_key(flow, shown, LB_STEER_TO_BACKEND);
+	int fd = bpf_map__fd(s->skel->maps.lb_steer_ports);
+
+	return bpf_map_update_elem(fd, &in, &flow->port, BPF_ANY)
+		       ?: bpf_map_update_elem(fd, &out, &shown, BPF_ANY);
+}
+
+int lb_steer_add_udp(const struct lb_steer *s, const struct lb_steer_key *flow, uint16_t shown)
+{
+	const uint8_t kind = shown == flow->port ? LB_STEER_UDP_PLAIN : LB_STEER_UDP_TRANSLATED;
 	const struct lb_steer_udp_key key = {LB_STEER_KEY_BITS, *flow};
 	struct lb_steer_state *state = s->state;
 	struct lb_steer_key addresses = *flow;
 	uint16_t port = ntohs(flow->port);
 	const uint8_t ours = 1;
+	int err;
 
 	if (!state->udp_port_min || port < state->udp_port_min)
 		state->udp_port_min = port;
@@ -268,30 +290,60 @@ int lb_steer_add_udp(const struct lb_steer *s, const struct lb_steer_key *flow)
 	addresses.backend_port = addresses.port = 0;
 	(void)bpf_map_update_elem(bpf_map__fd(s->skel->maps.lb_steer_pieces), &addresses, &ours,
 				  BPF_ANY);
-	return bpf_map_update_elem(bpf_map__fd(s->skel->maps.lb_steer_udp), &key, &ours, BPF_ANY);
+	err = bpf_map_update_elem(bpf_map__fd(s->skel->maps.lb_steer_udp), &key, &kind, BPF_ANY);
+	if (!err && kind == LB_STEER_UDP_TRANSLATED)
+		err = steer_translate(s, flow, shown);
+	if (err)
+		lb_steer_remove_udp(s, flow, shown);
+	return err;
 }
 
-void lb_steer_remove_udp(const struct lb_steer *s, const struct lb_steer_key *flow)
+void lb_steer_remove_udp(const struct lb_steer *s, const struct lb_steer_key *flow, uint16_t shown)
 {
+	const struct lb_steer_port_key in = steer_port_key(flow, shown, LB_STEER_TO_SOCKET);
+	const struct lb_steer_port_key out = steer_port_key(flow, shown, LB_STEER_TO_BACKEND);
 	const struct lb_steer_udp_key key = {LB_STEER_KEY_BITS, *flow};
 
 	(void)bpf_map_delete_elem(bpf_map__fd(s->skel->maps.lb_steer_udp), &key);
+	if (shown == flow->port)
+		return;
+	(void)bpf_map_delete_elem(bpf_map__fd(s->skel->maps.lb_steer_ports), &in);
+	(void)bpf_map_delete_elem(bpf_map__fd(s->skel->maps.lb_steer_ports), &out);
 }
 
-void lb_steer_sweep_udp(const struct lb_steer *s,
-			bool (*exists)(void *arg, const struct lb_steer_key *flow), void *arg)
+static bool steer_is_confirmed(int fd, const struct lb_steer_port_key *key, lb_steer_shown_fn shown,
+			       void *arg)
 {
-	int fd = bpf_map__fd(s->skel->maps.lb_steer_udp);
-	struct lb_steer_udp_key key, next;
+	struct lb_steer_key flow = key->flow.key;
+
+	if (key->flow.bits == LB_STEER_KEY_BITS)
+		return shown(arg, &flow);
+	/* lb_steer_add_udp() has renewed the value for a flow that is translated. */
+	if (key->way == LB_STEER_TO_BACKEND)
+		return (shown(arg, &flow) ?: flow.port) != flow.port;
+	return !bpf_map_lookup_elem(fd, key, &flow.port) && shown(arg, &flow) == key->flow.key.port;
+}
+
+/* For both tries: a key of lb_steer_udp is the beginning of one of lb_steer_ports. */
+static void steer_sweep_trie(const struct bpf_map *map, lb_steer_shown_fn shown, void *arg)
+{
+	struct lb_steer_port_key key, next = {0};
+	int fd = bpf_map__fd(map);
 	bool more = !bpf_map_get_next_key(fd, NULL, &next);
 
 	/* After a key that is gone the walk would begin anew, so it moves on first. */
-	for (uint32_t i = 0; more && i < LB_STEER_UDP_MAX; i++) {
+	for (uint32_t i = 0; more && i < bpf_map__max_entries(map); i++) {
 		key = next;
 		more = !bpf_map_get_next_key(fd, &key, &next);
-		if (!exists(arg, &key.key))
+		if (!steer_is_confirmed(fd, &key, shown, arg))
 			(void)bpf_map_delete_elem(fd, &key);
 	}
+}
+
+void lb_steer_sweep_udp(const struct lb_steer *s, lb_steer_shown_fn shown, void *arg)
+{
+	steer_sweep_trie(s->skel->maps.lb_steer_udp, shown, arg);
+	steer_sweep_trie(s->skel->maps.lb_steer_ports, shown, arg);
 }
 
 /* --- removal ---------------------------------------------------------------------------------- */

@@ -65,11 +65,17 @@ int lb_steer_unload(const char *instance, bool tell);
 
 struct lb_steer_key;
 
-/* Steers the answers of a flow, with their fragments and ICMP errors. Returns 0 or -errno. */
-int lb_steer_add_udp(const struct lb_steer *steer, const struct lb_steer_key *flow);
-void lb_steer_remove_udp(const struct lb_steer *steer, const struct lb_steer_key *flow);
-/* Removes the flows for which <exists> is false: a killed daemon has left them. */
-void lb_steer_sweep_udp(const struct lb_steer *steer,
-			bool (*exists)(void *arg, const struct lb_steer_key *flow), void *arg);
+/*
+ * Steers the answers of a flow, with their fragments and ICMP errors. <flow> has the socket's port,
+ * and the backend sees the port <shown>, in network byte order. Returns 0 or -errno.
+ */
+int lb_steer_add_udp(const struct lb_steer *steer, const struct lb_steer_key *flow, uint16_t shown);
+void lb_steer_remove_udp(const struct lb_steer *steer, const struct lb_steer_key *flow,
+			 uint16_t shown);
+
+/* Returns the port that the backend of <flow> sees; 0: there is no such flow. */
+typedef uint16_t (*lb_steer_shown_fn)(void *arg, const struct lb_steer_key *flow);
+/* Removes the entries that <shown> does not confirm: an earlier daemon has left them. */
+void lb_steer_sweep_udp(const struct lb_steer *steer, lb_steer_shown_fn shown, void *arg);
 
 #endif

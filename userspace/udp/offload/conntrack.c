@@ -9,6 +9,7 @@
 #include <lb/flow.h>
 
 #include "base/cleanup.h"
+#include "udp/client_port.h"
 #include "udp/offload/host.h"
 #include "udp/offload/offload.h"
 
@@ -23,9 +24,12 @@
 /* Longer than conntrack keeps a translated flow after its last answer. */
 #define NAT_MS 600000u
 
-/* The addresses of datagrams that arrive with <key>, or of those that are <sent> to its peer. */
-static struct lb_tuple offload_conntrack_tuple(const struct lb_udp_key *key, bool sent)
+/* The addresses of datagrams that arrive from <leg>, or of those that are <sent> to its peer. */
+static struct lb_tuple offload_conntrack_tuple(const struct lb_udp_flow *f, unsigned int leg,
+					       bool sent)
 {
+	const struct lb_udp_key at_socket = lb_udp_socket_key(f);
+	const struct lb_udp_key *key = leg == LB_LEG_BACKEND ? &at_socket : &f->side[leg].key;
 	struct lb_tuple t = {
 		.ipv6 = !lb_ip_is_mapped(key->peer),
 		.sport = sent ? key->own_port : key->peer_port,
@@ -60,8 +64,8 @@ void lb_udp_conntrack_check_fresh(struct lb_udp_entry *const *entries, uint32_t 
 	uint64_t taken;
 
 	for (uint32_t i = 0; i < count; i++)
-		answers[i] = offload_conntrack_tuple(
-			&lb_udp_flow_of(entries[i])->side[LB_LEG_BACKEND].key, false);
+		answers[i] =
+			offload_conntrack_tuple(lb_udp_flow_of(entries[i]), LB_LEG_BACKEND, false);
 	taken = lb_conntrack_translated(answers, count);
 	for (uint32_t i = 0; i < count; i++)
 		lb_udp_flow_of(entries[i])->side[LB_LEG_BACKEND].proof =
@@ -79,7 +83,7 @@ bool lb_udp_conntrack_prove(struct lb_udp_entry *e, unsigned int leg)
 	if (backend->proof == LB_UDP_UNSHARED && (leg == LB_LEG_BACKEND || backend->seen ||
 						  f->side[LB_LEG_CLIENT].datagrams < ASK_AFTER))
 		return true;
-	answers = offload_conntrack_tuple(&backend->key, false);
+	answers = offload_conntrack_tuple(f, LB_LEG_BACKEND, false);
 	backend->proof = lb_conntrack_find(&answers) == LB_CONNTRACK_TRANSLATED
 				 ? LB_UDP_TRANSLATED
 				 : LB_UDP_UNTRANSLATED;
@@ -113,7 +117,7 @@ bool lb_udp_conntrack_hold(struct lb_udp_entry *e)
 		offload_conntrack_on_hold(&o->hold);
 	for (unsigned int d = 0; d < 2; d++)
 		o->held[o->held_count++] = (struct lb_conntrack_hold){
-			.first = offload_conntrack_tuple(&f->side[d].key, d == LB_LEG_BACKEND),
+			.first = offload_conntrack_tuple(f, d, d == LB_LEG_BACKEND),
 			.answered = e->answered,
 			.make = make,
 		};
