@@ -18,7 +18,7 @@ static const char *const rivals[][2] = {
 	{"steps", "expect_contains"},  {"steps", "expect_pattern"},
 };
 
-/* Words of keys that hold for both protocols, which themselves hold for TCP only. */
+/* Words of keys that hold for both protocols, which only TCP rules inherit. */
 static const char *const tcp_words[][2] = {
 	{"acceleration", "sockmap"}, {"on_down", "keep"}, {"refuse", "reset"}};
 

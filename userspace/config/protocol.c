@@ -5,8 +5,10 @@
 #include "base/cleanup.h"
 #include "config/schema/schema.h"
 
-#define KEY_BYTES 128
-#define DNS_PORT  53
+#define KEY_BYTES    128
+#define DNS_PORT     53
+#define NETFLOW_PORT 2055
+#define IPFIX_PORT   4739
 
 /* The defaults of `timeouts.idle_ms`. RFC 4787 asks for two minutes or more. */
 #define IDLE_ANY_MS     180000u
@@ -140,16 +142,23 @@ static void protocol_settle_words(const struct location *at, struct lb_rule_conf
 				"it joins TCP sockets; use auto or relay");
 		rule->acceleration = LB_ACCELERATION_RELAY;
 	}
-	if (rule->on_down == LB_ON_DOWN_KEEP)
-		protocol_refuse(at, "on_down", "keep", true,
-				"a stream that never pauses would never leave a dead backend; "
-				"remove the key");
-	rule->on_down = LB_ON_DOWN_RESET;
 	if (rule->rate_limit.enabled && rule->rate_limit.refuse == LB_REFUSE_RESET) {
 		protocol_refuse(&rate, "refuse", "reset", true,
 				"a source may be forged, so it gets no answer; use drop");
 		rule->rate_limit.refuse = LB_REFUSE_DROP;
 	}
+}
+
+/* Files share `on_down: keep` as the default of TCP, so a UDP rule must have it by itself. */
+static void protocol_settle_on_down(const struct location *at, struct lb_rule_config *rule)
+{
+	const struct lb_yaml_node *key = lb_yaml_get_key(at->node, "on_down");
+
+	if (rule->on_down != LB_ON_DOWN_KEEP || (key && !protocol_is_from_anchor(at, key)))
+		return;
+	protocol_refuse(at, "on_down", "keep", true,
+			"it comes from an anchor; write it into the rule itself");
+	rule->on_down = LB_ON_DOWN_RESET;
 }
 
 static void protocol_settle_idle(const struct location *at, struct lb_rule_config *rule)
@@ -231,6 +240,24 @@ static void protocol_check_dns(const struct location *at, const struct lb_rule_c
 	}
 }
 
+/* A collector needs the templates that the exporter has sent minutes ago. */
+static void protocol_check_netflow(const struct location *at, const struct lb_rule_config *rule)
+{
+	if (rule->udp.answers || rule->udp.per_datagram ||
+	    lb_yaml_get(lb_yaml_get(at->node, "timeouts"), "idle_ms"))
+		return;
+	for (size_t i = 0; i < rule->listen_on_count; i++) {
+		uint16_t port = lb_addr_port(&rule->listen_on[i].addr);
+
+		if (port != NETFLOW_PORT && port != IPFIX_PORT)
+			continue;
+		protocol_report(at, LB_CONFIG_WARNING, "listen",
+				"an exporter that pauses for a second would get a new flow, whose "
+				"collector may lack its templates; add `timeouts: {idle_ms: 1h}`");
+		return;
+	}
+}
+
 /* A server of UDP seldom has the same port open for TCP. The default would fail them all. */
 static void protocol_check_health(const struct location *at, const struct lb_rule_config *rule)
 {
@@ -263,9 +290,11 @@ void lb_config_protocol_apply(struct lb_rule_config *rule, size_t index,
 		return;
 	rule->resolve.udp = true;
 	protocol_settle_words(&at, rule);
+	protocol_settle_on_down(&at, rule);
 	protocol_settle_idle(&at, rule);
 	protocol_check_listen(&at, rule);
 	protocol_check_dns(&at, rule);
+	protocol_check_netflow(&at, rule);
 	protocol_check_health(&at, rule);
 	if (rule->udp.per_datagram)
 		protocol_check_per_datagram(&at, rule);

@@ -155,6 +155,16 @@ static const struct lb_rule *adopt_find_rule(const struct adopt *a, const struct
 	return NULL;
 }
 
+/* Returns what lb.yaml calls the backend of <f>, whose name may have lost the address; or NULL. */
+static const char *adopt_backend_name(const struct lb_rule_config *rule,
+				      const struct lb_udp_flow *f)
+{
+	for (size_t i = 0; i < rule->backends_count; i++)
+		if (lb_hash_name(rule->backends[i].addr) == f->backend)
+			return rule->backends[i].addr;
+	return NULL;
+}
+
 static const struct owner *adopt_owner_of(struct adopt *a, const struct lb_udp_flow *f)
 {
 	const struct lb_udp_key *key = &f->side[LB_LEG_BACKEND].key;
@@ -173,7 +183,9 @@ static const struct owner *adopt_owner_of(struct adopt *a, const struct lb_udp_f
 	o->rule = adopt_find_rule(a, o);
 	if (o->rule)
 		o->backend = lb_pool_adopt(o->rule->pool, o->rule->config,
-					   lb_addr_format(&addr, name), &addr);
+					   adopt_backend_name(o->rule->config, f)
+						   ?: lb_addr_format(&addr, name),
+					   &addr);
 	return o;
 }
 

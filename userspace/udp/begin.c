@@ -117,6 +117,17 @@ static struct lb_udp_key begin_backend_key(const struct begin *b, const struct l
 	return lb_udp_key_of(&to, own);
 }
 
+/* Selects another backend than one that has been silent to this client, if there is one. */
+static void begin_pass_suspect(struct begin *b)
+{
+	uint64_t id = lb_udp_silence_take_suspect(b->udp, b->rule, &b->client->addr);
+
+	if (!id || b->backend || b->tried->count || lb_tried_add(b->tried, id))
+		return;
+	(void)begin_select(b);
+	lb_tried_clear(b->tried);
+}
+
 static bool begin_lacks_port(struct begin *b)
 {
 	__atomic_fetch_add(&b->backend->counts.no_ports, 1, __ATOMIC_RELAXED);
@@ -313,6 +324,7 @@ static struct lb_udp_entry *begin_flow(struct begin *b, struct lb_udp_history **
 		if (e)
 			return e;
 		lb_slots_hold_sticky(&b->slots, &b->client->addr, NULL);
+		begin_pass_suspect(b);
 		if (begin_fill(b)) {
 			begin_count(b);
 			b->entry->unawaited = b->udp->stop_ns;

@@ -7,7 +7,6 @@
 
 #include <lb/flow.h>
 
-#include "balance/select.h"
 #include "base/cleanup.h"
 #include "rule/paths.h"
 #include "udp/client_port.h"
@@ -220,30 +219,6 @@ void lb_udp_end_orphan(struct lb_udp_entry *e)
 
 /* --- visits ----------------------------------------------------------------------------------- */
 
-/* The answer costs a look at all backends, so it holds for all flows of an event-loop iteration. */
-static bool flow_has_eligible(struct lb_udp *u, const struct lb_rule *rule)
-{
-	struct lb_udp_eligible *known = &u->eligible[rule->index % LB_ARRAY_SIZE(u->eligible)];
-	uint64_t now_ns = lb_loop_now_ns(u->loop);
-
-	if (known->rule != rule->id || known->at_ns != now_ns)
-		*known = (struct lb_udp_eligible){rule->id, now_ns,
-						  lb_select_serving(rule->select).tier !=
-							  LB_SELECT_NO_TIER};
-	return known->any;
-}
-
-bool lb_udp_lost_backend(const struct lb_udp_entry *e, enum lb_reason *ret)
-{
-	uint8_t out = __atomic_load_n(&e->backend->out, __ATOMIC_RELAXED);
-
-	if (!(out & (LB_BACKEND_LEFT | LB_BACKEND_DOWN | LB_BACKEND_EJECTED)))
-		return false;
-	*ret = out & LB_BACKEND_LEFT ? LB_REASON_DRAINED : LB_REASON_BACKEND_DOWN;
-	/* An ejected backend is the last resort while no other is eligible. */
-	return out & (LB_BACKEND_LEFT | LB_BACKEND_DOWN) || flow_has_eligible(e->udp, e->rule);
-}
-
 /* The milliseconds that are left of <limit_ms>, which began at <since_ns>. A limit of 0 is none. */
 static uint64_t flow_left_ms(const struct lb_udp_entry *e, uint64_t since_ns, uint64_t limit_ms)
 {
@@ -277,18 +252,15 @@ static void flow_visit(struct lb_udp_entry *e)
 
 	if (!ms && reason == LB_REASON_IDLE)
 		lb_udp_timed_out(e);
-	/* The kernel's program would go on sending from an address that no answer comes to. */
-	if (ms && ((e->carrier != LB_CARRIER_RELAY && lb_udp_lost_source(e, false)) ||
-		   lb_udp_source_is_outdated(e))) {
-		reason = LB_REASON_NO_SOURCE;
-		ms = 0;
-	}
-	if (!ms || lb_udp_lost_backend(e, &reason)) {
+	if (!ms || !lb_udp_stays(e, &reason)) {
 		lb_udp_end(e, reason, 0);
 		return;
 	}
 	lb_udp_account(e);
-	lb_udp_still_waits(e);
+	if (!lb_udp_still_waits(e)) {
+		lb_udp_end(e, LB_REASON_IDLE, 0);
+		return;
+	}
 	lb_udp_offload_visit(e);
 	lb_timer_start(e->udp->loop, &e->timer, ms);
 }
@@ -328,6 +300,7 @@ void lb_udp_watch(struct lb_udp_entry *e)
 
 	lb_list_append(&e->udp->open, &e->node);
 	lb_list_append(lb_udp_flows_at(e->udp, e->backend->id), &e->sibling);
+	lb_udp_flow_of(e)->backend = lb_hash_name(e->backend->config->addr);
 	e->is_open = true;
 	e->counted_on = LB_CARRIER_RELAY;
 	lb_count(&e->udp->on_path[e->counted_on], 1);

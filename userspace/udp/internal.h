@@ -7,7 +7,8 @@
  *   begin.c     admits a client, and gives it a backend and a port
  *   source.c    the address that a flow leaves from; client_port.c if it is the client's
  *   retry.c     a backend has refused a datagram
- *   passive.c   what answers and silence say about a backend
+ *   passive.c   what answers and silence say about a backend, with silence.c
+ *   stay.c      whether a flow outlasts the troubles of its backend and of the network
  *   prepare.c   keeps flows ready for the kernel to begin, with stock.c
  *   flow.c      counts, times and ends a flow, and lets its port rest
  *   store.c     visits many flows
@@ -26,6 +27,8 @@
 #include "flow/slots.h"
 #include "udp/io.h"
 #include "udp/ports.h"
+#include "udp/silence.h"
+#include "udp/stay.h"
 #include "udp/udp.h"
 
 /* A timer that fires during a pause is put off by this time. */
@@ -90,6 +93,7 @@ struct lb_udp_entry {
 	struct lb_list node;    /* in lb_udp.open or lb_udp.free */
 	struct lb_list sibling; /* in lb_udp.by_backend, with <is_open> */
 	struct lb_timer timer;
+	struct lb_udp_stay stay;
 	struct lb_udp *udp;
 	struct lb_udp_port *port;
 	struct lb_udp_entry *next_translated; /* in its chain of lb_udp.translated */
@@ -174,6 +178,8 @@ struct lb_udp {
 	struct lb_udp_entry *translated[1u << 17];
 	struct lb_udp_stocker *stockers[LB_UDP_STOCKS];
 	struct lb_list by_backend[LB_UDP_BACKEND_LISTS]; /* open flows: lb_udp_flows_at() */
+	uint64_t error_ns[LB_UDP_BACKEND_LISTS]; /* the last error of the flows of such a list */
+	struct lb_udp_silences silences;
 	struct lb_udp_listener *by_port[UINT16_MAX + 1];
 };
 
@@ -332,8 +338,11 @@ void lb_udp_heard(struct lb_udp_entry *e);
 void lb_udp_unrefused(struct lb_udp_entry *e);
 /* The open flow <e> is about to end because it is idle. */
 void lb_udp_timed_out(const struct lb_udp_entry *e);
-/* The open flow <e> is not idle, but perhaps only because its client asks again and again. */
-void lb_udp_still_waits(const struct lb_udp_entry *e);
+/*
+ * The open flow <e> is not idle, but perhaps only because its client asks again and again. False:
+ * it must end, so that the client tries another backend.
+ */
+bool lb_udp_still_waits(const struct lb_udp_entry *e);
 
 /* --- flow.c ----------------------------------------------------------------------------------- */
 
@@ -356,8 +365,6 @@ uint64_t lb_udp_last_ns(const struct lb_udp_flow *f);
 void lb_udp_account(struct lb_udp_entry *e);
 /* Ends the open flow <e>: counts and logs it, frees what it holds, and lets its port rest. */
 void lb_udp_end(struct lb_udp_entry *e, enum lb_reason reason, int error);
-/* Whether the backend of <e> may get no further datagram. *ret is then the reason. */
-bool lb_udp_lost_backend(const struct lb_udp_entry *e, enum lb_reason *ret);
 /* Takes the flow from its client, and lets its port rest. <e> still holds its rule and backend. */
 void lb_udp_rest(struct lb_udp_entry *e);
 /* Frees the resting entry <e> now. */

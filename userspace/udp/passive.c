@@ -42,6 +42,7 @@ void lb_udp_heard(struct lb_udp_entry *e)
 	uint64_t ns = passive_last_ns(e, LB_LEG_BACKEND);
 
 	e->backend->answered_ns = MAX(e->backend->answered_ns, ns);
+	lb_udp_silence_answered(e, ns);
 	passive_served(e, ns);
 }
 
@@ -50,33 +51,39 @@ void lb_udp_unrefused(struct lb_udp_entry *e)
 	uint64_t failed_ns = __atomic_load_n(&e->backend->causes.failed_ns, __ATOMIC_RELAXED);
 	uint64_t asked_ns = passive_last_ns(e, LB_LEG_CLIENT);
 
-	if (!lb_udp_flow_of(e)->answers && (!failed_ns || asked_ns > failed_ns + DOUBT_NS))
+	if (!lb_udp_flow_of(e)->answers && !e->stay.failing_ns &&
+	    (!failed_ns || asked_ns > failed_ns + DOUBT_NS))
 		passive_served(e, asked_ns);
 }
 
 /*
  * Servers drop nonsense without a word, and its senders may be forged. So open questions count only
- * if the backend has answered no client since <asked_ns>, and then once for each client.
+ * if the backend has answered no client since <asked_ns>, and then once for each client, unless
+ * silence.h blames the backend.
  */
-static void passive_unanswered(const struct lb_udp_entry *e, uint64_t asked_ns)
+static enum lb_udp_blame passive_unanswered(const struct lb_udp_entry *e, uint64_t asked_ns)
 {
 	const struct lb_udp_flow *f = lb_udp_flow_of(e);
 	const struct lb_addr client = lb_udp_client_of(f);
 	uint32_t awaited = (uint32_t)lb_udp_state(f);
+	enum lb_udp_blame blame;
 
 	if (!awaited || lb_udp_port_may_be_closed(e) ||
 	    MAX(e->backend->answered_ns, passive_last_ns(e, LB_LEG_BACKEND)) >= asked_ns)
-		return;
+		return LB_UDP_BLAME_UNKNOWN;
+	blame = lb_udp_silence_note(e);
 	lb_causes_flow_failed(e->backend, "questions get no answer");
-	lb_rule_failed(e->rule, e->backend, LB_FAILURE_RESET, lb_client_hash(&client));
+	lb_rule_failed(e->rule, e->backend, LB_FAILURE_RESET,
+		       blame == LB_UDP_BLAME_BACKEND ? 0 : lb_client_hash(&client));
+	return blame;
 }
 
 void lb_udp_timed_out(const struct lb_udp_entry *e)
 {
-	passive_unanswered(e, passive_last_ns(e, LB_LEG_CLIENT));
+	(void)passive_unanswered(e, passive_last_ns(e, LB_LEG_CLIENT));
 }
 
-void lb_udp_still_waits(const struct lb_udp_entry *e)
+bool lb_udp_still_waits(const struct lb_udp_entry *e)
 {
 	uint64_t idle_ns = e->rule->config->timeouts.idle_ms * 1000000ull;
 	uint64_t answered_ns = passive_last_ns(e, LB_LEG_BACKEND);
@@ -84,6 +91,6 @@ void lb_udp_still_waits(const struct lb_udp_entry *e)
 	/* The flow has not been idle, so a question has followed its last answer by then. */
 	uint64_t asked_ns = answered_ns ? answered_ns + idle_ns : lb_udp_flow_of(e)->begin_ns;
 
-	if (idle_ns && now_ns >= asked_ns + idle_ns)
-		passive_unanswered(e, now_ns - idle_ns);
+	return !idle_ns || now_ns < asked_ns + idle_ns ||
+	       passive_unanswered(e, now_ns - idle_ns) == LB_UDP_BLAME_UNKNOWN;
 }

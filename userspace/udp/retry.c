@@ -2,7 +2,8 @@
 /*
  * What follows when ICMP or this host says that a backend cannot get a datagram. That counts
  * against the backend, and the client gets another one, as `retries` allows. The daemon keeps no
- * copy of a datagram: it sends one again only if it is whole in the ICMP message.
+ * copy of a datagram: it sends one again only if it is whole in the ICMP message. An established
+ * flow first waits for the error to pass (stay.h).
  */
 #include <errno.h>
 #include <stdlib.h>
@@ -152,16 +153,27 @@ static bool retry_believes(const struct lb_udp_entry *e, const struct lb_udp_err
 	return report->error == ECONNREFUSED || !retry_is_within(e, LB_LEG_BACKEND, MOMENT_NS);
 }
 
+static bool retry_is_from_backend(const struct lb_udp_error *report)
+{
+	struct lb_addr backend = report->quoted.peer;
+
+	lb_addr_set_port(&backend, 0);
+	return lb_addr_equal(&report->reporter, &backend);
+}
+
+/* Firewalls on the way reject with "port unreachable" too, but from their own address. */
+static bool retry_is_port_closed(const struct lb_udp_error *report)
+{
+	return report->error == ECONNREFUSED && retry_is_from_backend(report);
+}
+
 /*
  * Any host can send ICMP with a payload of its choice, without forging its address. A backend would
  * get that as the client's, so only what the backend or this host quotes is sent again.
  */
 static bool retry_trusts_quote(const struct lb_udp *u, const struct lb_udp_error *report)
 {
-	struct lb_addr backend = report->quoted.peer;
-
-	lb_addr_set_port(&backend, 0);
-	return lb_addr_equal(&report->reporter, &backend) ||
+	return retry_is_from_backend(report) ||
 	       lb_host_locality_of(&report->reporter, lb_loop_now_ns(u->loop)) == LB_HOST_HERE;
 }
 
@@ -191,6 +203,8 @@ void lb_udp_read_errors(struct lb_udp *u, struct lb_udp_port *port)
 		key.own_port = htons(port->number);
 		e = lb_udp_find_at_socket(u, &key);
 		if (!e || !retry_believes(e, &report))
+			continue;
+		if (e->rule && !retry_is_port_closed(&report) && lb_udp_outlasts(e, report.error))
 			continue;
 		report.quoted.tos = 0; /* it is that of the ICMP message */
 		if (!retry_is_whole(lb_udp_flow_of(e), m) || !retry_trusts_quote(u, &report))

@@ -32,6 +32,7 @@ PATHS = [RELAY, GRAFT]
 LISTEN, BACK = 7700, 8700
 FAMILY = {4: socket.AF_INET, 6: socket.AF_INET6}
 WAIT = 5
+STAYS = 15  # seconds for which an established flow outlasts trouble
 _SO_RCVBUFFORCE, _IP_FREEBIND = 33, 15
 _serials = itertools.count()
 

@@ -45,3 +45,12 @@ class Talk:
         self._over.set()
         self._thread.join()
         assert not self.failure
+
+
+def kill(udp, /, *rules, **top):
+    """Like upgrade(), but the old daemon is killed first."""
+    udp.daemon.crash()
+    udp.daemon.command = [word for word in udp.daemon.command if word != "--takeover"]
+    if rules:
+        udp.daemon.configure(udp.config(*rules, **top))
+    return udp.daemon.start()

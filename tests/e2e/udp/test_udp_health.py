@@ -247,6 +247,31 @@ def test_open_questions_eject_only_a_backend_that_answers_no_client(udp):
     assert udp.client().ask().backend == 1
 
 
+@pytest.mark.parametrize("keeps_port", [False, True])
+@pytest.mark.parametrize("balance", ["weighted_round_robin", "first"])
+def test_one_client_is_enough_to_eject_a_silent_backend(udp, balance, keeps_port):
+    udp.server(0, answer=silent)
+    udp.server(1)
+    d = udp.start(udp.rule(**{**IN_ORDER, "balance": balance}, udp={"answers": 1},
+                           timeouts={"idle_ms": 200},
+                           passive_health={"failures": 2, "window_ms": HOUR, "eject_ms": HOUR}))
+    client = udp.client()
+    wait_until(lambda: (client if keeps_port else udp.client()).send() and
+               d.count_log(f"{udp.backend(0)} is ejected"), 4 * WAIT, "the ejection", every=0.05)
+    assert [udp.client().ask().backend for _ in range(4)] == [1] * 4
+
+
+@pytest.mark.parametrize("back", [(0,), (0, 1)])
+def test_questions_that_no_backend_answers_eject_none(udp, back):
+    udp.serve(2, answer=silent)
+    d = udp.start(udp.rule(back=back, udp={"answers": 1}, timeouts={"idle_ms": 50},
+                           passive_health={"failures": 1}))
+    for count in range(1, 17):
+        udp.client().tell()
+        udp.wait_ends("idle", count)
+    assert not d.count_log("is ejected")
+
+
 def report(udp, seen, kind, code, payload):
     """The client's host sends an ICMP error about a datagram to backend 0, as a router might."""
     quoted = struct.pack("!BxH4xBBxx4s4s4H", 0x45, 28 + len(payload), 64, socket.IPPROTO_UDP,
@@ -261,7 +286,7 @@ def report(udp, seen, kind, code, payload):
 
 def test_icmp_of_a_third_host_brings_no_payload_to_a_backend(udp):
     udp.serve(2)
-    d = udp.start(udp.rule(**IN_ORDER))
+    d = udp.start(udp.rule(**IN_ORDER, udp={"answers": 2}, timeouts={"idle_ms": HOUR}))
     client = udp.client()
     seen = client.ask(unique(10))
     report(udp, seen, 11, 0, seen.data)  # time exceeded

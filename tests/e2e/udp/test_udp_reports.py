@@ -5,7 +5,7 @@ import pytest
 from lbtest.grafting import endpoint
 from lbtest.net import BACKEND, BACKEND_ADDR, CLIENT, LB, LB_ADDR
 from lbtest.process import wait_until
-from lbtest.udp import BACK, LISTEN, WAIT, silent, unique
+from lbtest.udp import BACK, LISTEN, STAYS, WAIT, silent, unique
 from lbtest.udp_wire import Stream, Wire, crowd, member
 
 ANY = {4: "0.0.0.0", 6: "::"}
@@ -87,7 +87,8 @@ def test_only_a_flow_without_answers_follows_the_new_source_of_its_route(udp):
     talker.wait_at(udp.servers[0])
     add(udp, LB, "addr", "10.81.1.7/24 dev lb1")
     add(udp, LB, "route", f"{BACKEND_ADDR[4]} dev lb1 src 10.81.1.7")
-    wait_until(lambda: collector.seen[-1].peer[0] == "10.81.1.7", WAIT, "the stream has moved")
+    wait_until(lambda: collector.seen[-1].peer[0] == "10.81.1.7", STAYS + 2 * WAIT,
+               "the stream has moved")
     stream.finish()
     talker.finish()
     assert len({seen.peer for seen in udp.servers[0].seen}) == 1

@@ -8,7 +8,7 @@ from lbtest.grafting import endpoint, sysctls
 from lbtest.net import BACKEND, BACKEND_ADDR, CLIENT_ADDR, LB, LB_ADDR
 from lbtest.process import run, wait_until
 from lbtest.source_client import FORWARDING, OWN_ADDR, SECOND_CLIENT, net, nothing_leaks
-from lbtest.udp import BACK, LISTEN, WAIT, Client, open_socket, silent, unique
+from lbtest.udp import BACK, LISTEN, STAYS, WAIT, Client, open_socket, silent, unique
 from lbtest.udp_wire import Wire
 
 both_families = pytest.mark.parametrize("family", [4, 6])
@@ -38,7 +38,7 @@ def test_flows_use_the_listed_addresses_in_turn_while_the_host_has_them(udp, fam
     def has_ended():
         clients[0].send()
         return d.metric("l4lb_ends_total", reason="no_source")
-    wait_until(has_ended, WAIT, "the flow has lost its address", every=0.05)
+    wait_until(has_ended, STAYS + 2 * WAIT, "the flow has lost its address", every=0.05)
     assert clients[0].tell().peer[0] == sources[1]
     assert not d.metric("l4lb_backend_connect_failures_total")
 

@@ -20,7 +20,7 @@ from lbtest.process import PATIENCE, run, wait_until
 from lbtest.reloading import echo  # a fixture
 from lbtest.shipped import AS_USER, USER, let_in, private
 from lbtest.udp import GRAFT, LISTEN, RELAY, WAIT, open_socket, silent
-from lbtest.udp_upgrade import Talk, upgrade
+from lbtest.udp_upgrade import Talk, kill, upgrade
 from lbtest.versions import releases, with_version
 
 ON_RELAY = pytest.mark.parametrize("udp_path", [RELAY])
@@ -40,15 +40,6 @@ def write_at(d, offset, data):
     with table_of(d).open("r+b") as file:
         file.seek(offset)
         file.write(data)
-
-
-def kill(udp, /, *rules, **top):
-    """Like upgrade(), but the old daemon is killed first."""
-    udp.daemon.crash()
-    udp.daemon.command = [word for word in udp.daemon.command if word != "--takeover"]
-    if rules:
-        udp.daemon.configure(udp.config(*rules, **top))
-    return udp.daemon.start()
 
 
 BOTH_WAYS = pytest.mark.parametrize("replace", [upgrade, kill])

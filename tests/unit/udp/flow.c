@@ -38,6 +38,7 @@ static int begin(void **state)
 	counters = (struct lb_counters){0};
 	account = (struct lb_account){.counters = &counters};
 	config = (struct lb_rule_config){.name = "u", .protocol = LB_PROTOCOL_UDP};
+	config.on_down = LB_ON_DOWN_RESET;
 	config.udp = (struct lb_rule_udp_config){.answers = LB_ANSWERS_ANY, .rest_ms = 3600000};
 	setup(NULL, BACKENDS, LB_BALANCE_WEIGHTED_ROUND_ROBIN);
 	rule = (struct lb_rule){.config = &config, .id = 1, .pool = &fx.pool, .select = fx.select};

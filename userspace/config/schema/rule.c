@@ -667,7 +667,8 @@ static const struct lb_schema_key rule_keys[] = {
 	{"on_down", WORD(lb_rule_config, on_down, on_down_words), .def = "keep", EVERY_PATH,
 	 TCP_UDP,
 	 .help = "What happens to open connections of a backend that goes down. `keep`: they "
-		 "continue. `reset`: client and backend get a TCP reset. UDP always has `reset`."},
+		 "continue. `reset`: client and backend get a TCP reset. A UDP rule has `reset` "
+		 "unless the rule itself says `keep`."},
 	{"on_up", WORD(lb_rule_config, on_up, on_up_words),
 	 .otherwise = "`reset_backups` with `on_down: reset`, else `keep`; for `sticky` see "
 		      "docs/sticky.md",

@@ -1,0 +1,170 @@
+/* SPDX-License-Identifier: MIT */
+/* See stay.h. */
+#include "udp/stay.h"
+
+#include <errno.h>
+#include <sys/param.h>
+
+#include <lb/flow.h>
+
+#include "base/cleanup.h"
+#include "base/clock.h"
+#include "udp/internal.h"
+
+/* The time limit. Servers of WireGuard and OpenVPN with nothing to say send after 10 seconds. */
+#define PATIENCE_NS 15000000000ull
+/* An error about a datagram comes within this time. ARP gives up after 3 seconds. */
+#define ERROR_DELAY_NS 5000000000ull
+
+#define OUT_OF_SERVICE (LB_BACKEND_LEFT | LB_BACKEND_DOWN | LB_BACKEND_EJECTED)
+
+static uint64_t stay_last_ns(const struct lb_udp_entry *e, unsigned int leg)
+{
+	return __atomic_load_n(&lb_udp_flow_of(e)->side[leg].last_ns, __ATOMIC_RELAXED);
+}
+
+static bool stay_is_conversation(const struct lb_udp_entry *e)
+{
+	return lb_udp_has_conversations(e->rule) && stay_last_ns(e, LB_LEG_BACKEND);
+}
+
+/* --- a backend that is out of service --------------------------------------------------------- */
+
+/* The answer costs a look at all backends, so it holds for all flows of an event-loop iteration. */
+static bool stay_has_eligible(struct lb_udp *u, const struct lb_rule *rule)
+{
+	struct lb_udp_eligible *known = &u->eligible[rule->index % LB_ARRAY_SIZE(u->eligible)];
+	uint64_t now_ns = lb_loop_now_ns(u->loop);
+
+	if (known->rule != rule->id || known->at_ns != now_ns)
+		*known = (struct lb_udp_eligible){rule->id, now_ns,
+						  lb_select_serving(rule->select).tier !=
+							  LB_SELECT_NO_TIER};
+	return known->any;
+}
+
+/* Whether lb.yaml still has the entry of <b>. If <b> has left, only its name has lost an address. */
+static bool stay_is_configured(const struct lb_backend *b)
+{
+	bool listed;
+
+	pthread_mutex_lock(&b->pool->lock);
+	listed = !lb_list_empty(&b->entry->node);
+	pthread_mutex_unlock(&b->pool->lock);
+	return listed;
+}
+
+enum standing {
+	STAY_SERVED,
+	STAY_WHILE_ANSWERED,
+	STAY_LOST,
+};
+
+/* Unless the flow is STAY_SERVED, *reason is what it would end with. */
+static enum standing stay_standing(const struct lb_udp_entry *e, enum lb_reason *reason)
+{
+	const struct lb_backend *b = e->backend;
+	uint8_t out = __atomic_load_n(&b->out, __ATOMIC_RELAXED) & OUT_OF_SERVICE;
+	bool keeps = e->rule->config->on_down == LB_ON_DOWN_KEEP;
+
+	/* An ejected backend is the last resort while no other is eligible. */
+	if (!out || (out == LB_BACKEND_EJECTED && !stay_has_eligible(e->udp, e->rule)))
+		return STAY_SERVED;
+	*reason = out & LB_BACKEND_LEFT ? LB_REASON_DRAINED : LB_REASON_BACKEND_DOWN;
+	if (out & LB_BACKEND_LEFT)
+		keeps = (keeps || stay_is_conversation(e)) && stay_is_configured(b);
+	else if (out == LB_BACKEND_DOWN && !__atomic_load_n(&b->found_down, __ATOMIC_RELAXED))
+		keeps = true; /* its first check is under way, as after a start */
+	return keeps ? STAY_WHILE_ANSWERED : STAY_LOST;
+}
+
+bool lb_udp_lost_backend(const struct lb_udp_entry *e, enum lb_reason *ret)
+{
+	return stay_standing(e, ret) == STAY_LOST;
+}
+
+/*
+ * Whether the backend, which is out of service, has been silent for too long. A conversation may
+ * pause after a datagram that needs no answer. So its client must ask again in vain, and answers to
+ * other clients count too.
+ */
+static bool stay_has_waited_enough(struct lb_udp_entry *e)
+{
+	uint64_t asked_ns = stay_last_ns(e, LB_LEG_CLIENT), now_ns = lb_loop_now_ns(e->udp->loop);
+	uint64_t answered_ns = stay_last_ns(e, LB_LEG_BACKEND);
+	bool converses = stay_is_conversation(e), was_overdue = e->stay.overdue;
+
+	if (converses)
+		answered_ns = MAX(answered_ns, e->backend->answered_ns);
+	if (answered_ns >= e->stay.silent_ns) {
+		e->stay.silent_ns = asked_ns > answered_ns ? now_ns : 0;
+		e->stay.overdue = false;
+		return false;
+	}
+	e->stay.overdue = (converses ? asked_ns : now_ns) >= e->stay.silent_ns + PATIENCE_NS;
+	return was_overdue;
+}
+
+/* --- errors of this host or the network ------------------------------------------------------- */
+
+/* Routers send few ICMP errors, so one about any flow of a backend shows that the trouble lasts. */
+static uint64_t *stay_last_error_ns(const struct lb_udp_entry *e)
+{
+	return &e->udp->error_ns[e->backend->id % LB_UDP_BACKEND_LISTS];
+}
+
+/* A new flow or a single question loses nothing at another backend, so it does not wait. */
+static bool stay_is_established(const struct lb_udp_entry *e, int error)
+{
+	if (e->rule->config->udp.per_datagram || lb_udp_counts_answers(e->rule))
+		return false;
+	if (e->stay.failing_ns || stay_last_ns(e, LB_LEG_BACKEND))
+		return true;
+	/* A flow that has moved is older than its time at this backend. */
+	if (lb_loop_now_ns(e->udp->loop) > lb_udp_flow_of(e)->begin_ns + ERROR_DELAY_NS)
+		return e->served || !e->history;
+	return e->served && error != EHOSTUNREACH;
+}
+
+bool lb_udp_outlasts(struct lb_udp_entry *e, int error)
+{
+	/* The kernel may have forwarded the datagram after this iteration began. */
+	uint64_t now_ns = lb_clock_ns();
+
+	*stay_last_error_ns(e) = now_ns;
+	if (!stay_is_established(e, error))
+		return false;
+	if (stay_last_ns(e, LB_LEG_BACKEND) >= e->stay.failing_ns)
+		e->stay.failing_ns = now_ns;
+	return now_ns < e->stay.failing_ns + PATIENCE_NS;
+}
+
+/* Without an answer, a datagram that no error follows shows that the trouble is over. */
+static void stay_forget_errors(struct lb_udp_entry *e)
+{
+	if (e->stay.passed_ns <= *stay_last_error_ns(e))
+		e->stay.passed_ns = stay_last_ns(e, LB_LEG_CLIENT);
+	else if (lb_loop_now_ns(e->udp->loop) > e->stay.passed_ns + ERROR_DELAY_NS)
+		e->stay.failing_ns = 0;
+}
+
+/* The kernel's program would go on sending from an address that no answer comes to. */
+static bool stay_has_wrong_source(const struct lb_udp_entry *e)
+{
+	return (e->carrier != LB_CARRIER_RELAY && lb_udp_lost_source(e, false)) ||
+	       lb_udp_source_is_outdated(e);
+}
+
+bool lb_udp_stays(struct lb_udp_entry *e, enum lb_reason *ret)
+{
+	enum standing standing = stay_standing(e, ret);
+
+	if (standing == STAY_SERVED)
+		e->stay.silent_ns = 0;
+	else if (standing == STAY_LOST || stay_has_waited_enough(e))
+		return false;
+	if (e->stay.failing_ns)
+		stay_forget_errors(e);
+	*ret = LB_REASON_NO_SOURCE;
+	return !stay_has_wrong_source(e) || lb_udp_outlasts(e, EADDRNOTAVAIL);
+}
