@@ -32,6 +32,7 @@ rules:
       - "_web._tcp.service.consul"
       - {service: "shop/web:http", weight: 2}
     balance: least_connections
+    hash_by: host
     resolve: {server: ["10.0.0.53", "[2001:db8::53]:8600", "2001:db8::54"], addresses: all, family: ipv6, interval_ms: 1min, timeout_ms: 2s, required: false,
               cluster_domain: k8s.example.org}
     acceleration: sockmap
@@ -128,6 +129,7 @@ rules:
         backends: ["10.0.2.4:443", {addr: "10.0.2.5:443", backup: true}]
         resolve: {family: ipv4}
         balance: random_two
+        hash_by: name
         sticky: {ttl_ms: 1min}
         timeouts: {idle_ms: 8h}
         retries: each

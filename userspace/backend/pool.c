@@ -5,15 +5,14 @@
  */
 #include "backend/pool.h"
 
-#include <ctype.h>
 #include <errno.h>
 #include <stdio.h>
 #include <stdlib.h>
 #include <string.h>
 
+#include "backend/identity.h"
 #include "backend/source/source.h"
 #include "base/cleanup.h"
-#include "base/hash.h"
 #include "base/server_addr.h"
 #include "config/portless.h"
 
@@ -147,25 +146,6 @@ static uint32_t pool_limit_of(const struct lb_rule_config *rule, const struct lb
 	return all < own ? all : own;
 }
 
-/*
- * Hashes the address in its usual notation, however lb.yaml writes it. A host name with a single
- * address is hashed by its name in lower case: its address may change, or differ between nodes.
- */
-static uint64_t pool_identity_of(const char *name, const struct lb_addr *addr, bool shared)
-{
-	char text[NAME_BYTES];
-	struct lb_addr same;
-	size_t len = 0;
-
-	if (shared || !lb_server_addr_parse(name, &same)) {
-		name = lb_addr_format(addr, text);
-		return lb_hash(name, strlen(name));
-	}
-	for (; name[len] && len < sizeof(text); len++)
-		text[len] = (char)tolower((unsigned char)name[len]);
-	return lb_hash(text, len);
-}
-
 static uint64_t pool_next_id(void)
 {
 	static uint64_t last; /* atomic */
@@ -194,7 +174,8 @@ int lb_pool_new_backend(struct lb_pool_entry *entry, const struct lb_rule_config
 	b->entry = entry;
 	b->addr = *addr;
 	b->id = pool_next_id();
-	b->identity = pool_identity_of(config->addr, addr, shared);
+	b->has_siblings = shared;
+	lb_identity_init(b, rule);
 	b->part = 1;
 	b->whole_weight = b->weight = entry->whole_weight;
 	b->backup = config->backup;
@@ -258,6 +239,7 @@ static void pool_settle(struct lb_backend *b, const struct lb_rule_config *rule,
 {
 	const struct lb_backend_config *is = &b->entry->config;
 
+	lb_identity_follow(b, rule);
 	b->limit = pool_limit_of(rule, is);
 	b->backup = b->rank || is->backup;
 	if (is->weight != was->weight)

@@ -99,11 +99,10 @@ struct lb_backend {
 	struct lb_pool_entry *entry;
 	struct lb_addr addr;
 	uint64_t id; /* P3; never 0 */
-	/*
-	 * Hash of the backend's address or name, for source_hash. It is the same on all nodes,
-	 * however lb.yaml writes the address.
-	 */
-	uint64_t identity;
+	/* See identity.h. A reload may change the last two, under the lock and atomically. */
+	uint64_t identity, host_identity, name_identity;
+	enum lb_hash_by hash_by;
+	bool has_siblings; /* its entry stands for several servers */
 	/*
 	 * Both in LB_WEIGHT_UNITs. <weight> is the current one, which is lower during a slow start.
 	 */
@@ -123,7 +122,8 @@ struct lb_backend {
 	uint32_t tier;       /* when it serves: see TIERS in balance/select.h */
 	bool shared;         /* nodes share the limit, and <share> is this node's part */
 	uint32_t share;
-	uint32_t holders; /* references */
+	uint32_t holders;    /* references */
+	uint64_t doubted_ms; /* when a sticky client first found it down; 0: none has */
 	/*
 	 * Number of connections that the daemon has, including those being established. Any thread
 	 * may read it, relaxed. See lb_backend_active().

@@ -8,6 +8,7 @@
 
 #include <errno.h>
 
+#include "backend/identity.h"
 #include "balance/select_internal.h"
 #include "balance/sticky.h"
 #include "balance/tried.h"
@@ -112,7 +113,8 @@ static bool select_by_load(const struct lb_backend *a, const struct lb_backend *
 static bool select_by_client(const struct lb_backend *a, const struct lb_backend *b,
 			     uint64_t source)
 {
-	return lb_hash_mix(source ^ a->identity) > lb_hash_mix(source ^ b->identity);
+	return lb_hash_mix(source ^ lb_identity_hashed(a)) >
+	       lb_hash_mix(source ^ lb_identity_hashed(b));
 }
 
 /*

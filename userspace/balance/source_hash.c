@@ -3,6 +3,7 @@
 #include <errno.h>
 #include <stdlib.h>
 
+#include "backend/identity.h"
 #include "balance/maglev.h"
 #include "balance/method.h"
 #include "base/cleanup.h"
@@ -18,7 +19,7 @@ static int source_hash_build(void **table, const struct lb_balance_set *set,
 	if (!identities)
 		return -ENOMEM;
 	for (uint32_t i = 0; i < set->count; i++)
-		identities[i] = set->backends[i]->identity;
+		identities[i] = lb_identity_hashed(set->backends[i]);
 	err = lb_select_maglev_new(&m, identities, weights, set->count);
 	*table = m;
 	return err;

@@ -256,6 +256,13 @@ struct lb_queue_config {
 	uint64_t timeout_ms;
 };
 
+/* What tells one server from another: see backend/identity.h. */
+enum lb_hash_by {
+	LB_HASH_BY_ADDR = 0,
+	LB_HASH_BY_HOST,
+	LB_HASH_BY_NAME,
+};
+
 #define LB_STICKY_CLIENTS_MAX 4000000u
 
 struct lb_sticky_config {
@@ -263,6 +270,7 @@ struct lb_sticky_config {
 	uint64_t ttl_ms; /* after a client's last connection */
 	uint32_t max_clients;
 	uint32_t ipv4_prefix, ipv6_prefix; /* bits that make one client */
+	char *table;                       /* NULL: the rule has a table of its own */
 };
 
 struct lb_certificate_config {
@@ -420,6 +428,7 @@ struct lb_sni_config {
 	bool has_settings;
 	struct lb_resolve_config resolve;
 	enum lb_balance balance;
+	enum lb_hash_by hash_by;
 	struct lb_sticky_config sticky;
 	struct lb_timeouts_config timeouts;
 	uint32_t retries;
@@ -469,6 +478,7 @@ struct lb_rule_config {
 	size_t backends_count;
 	struct lb_resolve_config resolve;
 	enum lb_balance balance;
+	enum lb_hash_by hash_by;
 	enum lb_acceleration acceleration; /* of the rule; if it has none, that of the top level */
 	enum lb_same_host_bypass same_host_bypass;
 	struct lb_timeouts_config timeouts;

@@ -18,6 +18,7 @@
 	do {                                                                       \
 		(to)->resolve = (from)->resolve;                                   \
 		(to)->balance = (from)->balance;                                   \
+		(to)->hash_by = (from)->hash_by;                                   \
 		(to)->sticky = (from)->sticky;                                     \
 		(to)->timeouts = (from)->timeouts;                                 \
 		(to)->retries = (from)->retries;                                   \

@@ -28,6 +28,7 @@ static const char *const live[] = {
 	"backends",
 	"resolve",
 	"balance",
+	"hash_by",
 	"sticky",
 	"acceleration",
 	"same_host_bypass",

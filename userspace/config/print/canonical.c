@@ -18,7 +18,8 @@ union any_value {
 
 struct printer {
 	FILE *out;
-	const struct lb_config *config; /* NULL: only a part of a configuration is printed */
+	const struct lb_config *config;    /* NULL: only a part of a configuration is printed */
+	const struct lb_rule_config *rule; /* the rule that is being printed, or NULL */
 };
 
 static const void *print_field_of(const struct lb_schema_key *key, const void *base)
@@ -72,6 +73,17 @@ static bool print_is_wanted(const struct lb_schema_key *key, const void *base, b
 }
 
 /*
+ * A route with settings shows all of them, except a `hash_by` that neither it nor its rule uses.
+ * Nodes compare a hash of this text, also with versions that lack the key.
+ */
+static bool print_is_idle_in_route(const struct printer *p, const struct lb_schema_key *key,
+				   const void *base)
+{
+	return p->rule && p->rule->hash_by == LB_HASH_BY_ADDR && !strcmp(key->name, "hash_by") &&
+	       lb_schema_is_default(key, base);
+}
+
+/*
  * Writes the keys of a block. <after_dash>: the first key continues the line of a list's "- ".
  * <udp>: the block is part of a rule for UDP.
  */
@@ -113,17 +125,21 @@ static void print_list(const struct lb_schema_key *key, const void *base, const 
 static void print_block(const struct lb_schema_block *block, const void *base,
 			const struct printer *p, int indent, bool after_dash, bool active, bool udp)
 {
+	const struct printer in_rule = {p->out, p->config, base};
 	FILE *out = p->out;
 	bool first = true;
 
 	if (lb_schema_is_disabled(block, base))
 		active = false;
-	if (block == &lb_schema_rule)
+	if (block == &lb_schema_rule) {
 		udp = lb_config_is_udp(base);
+		p = &in_rule;
+	}
 	for (size_t i = 0; i < block->count; i++) {
 		const struct lb_schema_key *key = &block->keys[i];
 
-		if (lb_schema_is_foreign(key, udp) || !print_is_wanted(key, base, active))
+		if (lb_schema_is_foreign(key, udp) || !print_is_wanted(key, base, active) ||
+		    print_is_idle_in_route(p, key, base))
 			continue;
 		fprintf(out, "%*s%s:", first && after_dash ? 0 : indent, "", key->name);
 		first = false;

@@ -514,6 +514,7 @@ static const struct lb_schema_key sni_keys[] = {
 	{BACKENDS(lb_sni_config, 1), REQUIRED, .help = "Backends for the clients of this route."},
 	{"resolve", BLOCK(lb_sni_config, resolve, resolve_block), INHERITED},
 	{"balance", WORD(lb_sni_config, balance, balance_words), INHERITED},
+	{"hash_by", WORD(lb_sni_config, hash_by, hash_by_words), INHERITED},
 	{"sticky", BLOCK(lb_sni_config, sticky, sticky_block), INHERITED},
 	{"timeouts", BLOCK(lb_sni_config, timeouts, sni_route_timeouts_block), INHERITED},
 	{"retries", NUMBER(lb_sni_config, retries), RANGE(0, 255), .words = retries_words,
@@ -571,6 +572,11 @@ static const struct lb_schema_key rule_keys[] = {
 	 .help = "DNS settings for backends that are given by host name."},
 	{"balance", WORD(lb_rule_config, balance, balance_words), .def = "weighted_round_robin",
 	 EVERY_PATH, TCP_UDP, .help = balance_help},
+	{"hash_by", WORD(lb_rule_config, hash_by, hash_by_words), .def = "addr", RARE, EVERY_PATH,
+	 TCP_UDP,
+	 .help = "What identifies a backend for `source_hash`. `addr`: its host and port. With "
+		 "`host` or `name`, rules for different ports send a client to the same server. "
+		 "See docs/sticky.md."},
 	{"sticky", BLOCK(lb_rule_config, sticky, sticky_block), TCP_UDP,
 	 .help = "Clients stay with their backend. See docs/sticky.md."},
 	{"acceleration", WORD(lb_rule_config, acceleration, acceleration_words),

@@ -155,6 +155,13 @@ static const struct lb_schema_word resolve_family_words[] = {
 	{0},
 };
 
+static const struct lb_schema_word hash_by_words[] = {
+	{"addr", LB_HASH_BY_ADDR},
+	{"host", LB_HASH_BY_HOST},
+	{"name", LB_HASH_BY_NAME},
+	{0},
+};
+
 static const struct lb_schema_word backups_words[] = {
 	{"all", LB_BACKUPS_ALL},
 	{"first", LB_BACKUPS_FIRST},

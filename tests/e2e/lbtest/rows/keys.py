@@ -116,6 +116,14 @@ def source_hash(s):
     s.expect(f"{s.several(1)[0].got} " * 5)
 
 
+@row(backends=[{"addr": A, "name": "a"}, {"addr": B, "name": "b"}], balance="source_hash",
+     hash_by="name")
+def hash_by(s):
+    first = s.several(1)[0].got
+    s.reload(backends=[{"addr": A, "name": "b"}, {"addr": B, "name": "a"}])
+    s.expect("B B B" if first == "A" else "A A A")
+
+
 @row(backends=[A, B, C], sticky={"enabled": True, "ttl_ms": 60000, "max_clients": 10,
                                  "ipv4_prefix": 24, "ipv6_prefix": 56})
 def sticky(s):
