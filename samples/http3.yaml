@@ -12,4 +12,5 @@ rules:
     listen: "0.0.0.0:443"
     backends: *servers
     balance: source_hash           # a client that changes its port stays with its server
+    on_down: keep                  # connections continue while a check fails, as those of TCP do
     health_check: {protocol: tcp, interval_ms: 2s, timeout_ms: 2s}

@@ -255,12 +255,23 @@ client balancer {{
     secret = sample
 }}
 modules {{
+    always ok {{
+        rcode = ok
+    }}
 }}
 server default {{
     listen {{
         type = auth
         ipaddr = {host}
         port = 9812
+    }}
+    listen {{
+        type = acct
+        ipaddr = {host}
+        port = 9813
+    }}
+    accounting {{
+        ok
     }}
     authorize {{
         update {{
@@ -293,6 +304,9 @@ def test_fragmented_radius_packets_of_a_client_reach_one_server(site):
         assert re.findall(r"Class = 0x(\w+)", answer) == values
         servers.update(re.findall(r'Reply-Message = "(.*)"', answer))
     assert len(servers) == 1
+    site.run("radclient", "-r", 1, "-t", SECONDS, "-d", home, site.front, "acct", "sample",
+             stdin="User-Name = someone\nAcct-Status-Type = Start\n")
+    assert d.wait_flows(1, "accounting")[0]["backend"] == f"{servers.pop()}:9813"
     assert {flow["reason"] for flow in d.wait_flows(8, "radius")} == {"done"}
     site.assert_reassembled(BACKEND)
     site.assert_reassembled(CLIENT)
