@@ -42,7 +42,8 @@ rules:
     retries: 7
     redispatch: false
     queue: {max: 50, timeout_ms: 250}
-    sticky: {enabled: true, ttl_ms: 1h, max_clients: 5000, ipv4_prefix: 24, ipv6_prefix: 56}
+    sticky: {enabled: true, ttl_ms: 1h, max_clients: 5000, ipv4_prefix: 24, ipv6_prefix: 56,
+             table: all}
     max_connections: 2000
     backend_connection_limit: 1000
     client_connection_limit: 10
@@ -130,7 +131,7 @@ rules:
         resolve: {family: ipv4}
         balance: random_two
         hash_by: name
-        sticky: {ttl_ms: 1min}
+        sticky: {ttl_ms: 1min, table: route}
         timeouts: {idle_ms: 8h}
         retries: each
         redispatch: false

@@ -22,7 +22,8 @@
 struct answer {
 	struct lb_admin_job *job;
 	uint64_t now_ms;
-	json_t *rules; /* a row for each table */
+	json_t *rules; /* a row for each rule */
+	json_t *shown; /* its keys are the shared tables whose clients are listed already */
 	size_t matched, listed;
 	bool has_rule, has_backend; /* the names in the request exist */
 };
@@ -35,17 +36,26 @@ struct part {
 	struct lb_sticky_filter which;
 };
 
-static int sticky_compare_identity(const void *identity, const void *backend)
-{
-	uint64_t a = *(const uint64_t *)identity;
-	uint64_t b = (*(struct lb_backend *const *)backend)->identity;
+/* The key of a search in part.backends. */
+struct wanted {
+	const struct lb_sticky *table;
+	uint64_t identity;
+};
 
-	return (a > b) - (a < b);
+static int sticky_compare_identity(const void *wanted, const void *backend)
+{
+	const struct wanted *w = wanted;
+	uint64_t b = lb_sticky_identity(w->table, *(struct lb_backend *const *)backend);
+
+	return (w->identity > b) - (w->identity < b);
 }
 
-static int sticky_compare_backends(const void *one, const void *other)
+static int sticky_compare_backends(const void *one, const void *other, void *table)
 {
-	return sticky_compare_identity(&(*(struct lb_backend *const *)one)->identity, other);
+	const struct wanted w = {table,
+				 lb_sticky_identity(table, *(struct lb_backend *const *)one)};
+
+	return sticky_compare_identity(&w, other);
 }
 
 static int sticky_compare_records(const void *one, const void *other)
@@ -73,8 +83,9 @@ static json_t *sticky_json_of(const struct answer *a, const struct part *p,
 			      const struct lb_sticky_record *r)
 {
 	const struct lb_sticky_config *config = &p->rule->config->sticky;
+	const struct wanted wanted = {lb_rule_sticky(p->rule), r->backend};
 	struct lb_backend *const *found =
-		p->count ? bsearch(&r->backend, (void *)p->backends, p->count,
+		p->count ? bsearch(&wanted, (void *)p->backends, p->count,
 				   sizeof(struct lb_backend *), sticky_compare_identity)
 			 : NULL;
 	const struct lb_backend *b = found ? *found : NULL;
@@ -109,15 +120,32 @@ static int sticky_list(struct answer *a, const struct part *p)
 	return 0;
 }
 
+/* Lists a shared table only for the first of its rules that the request means. */
+static int sticky_list_once(struct answer *a, const struct part *p)
+{
+	const char *table = p->count ? p->rule->config->sticky.table : NULL;
+
+	if ((p->which.backends && !p->which.backends_count) ||
+	    (table && json_object_get(a->shown, table)))
+		return 0;
+	if (table && json_object_set_new(a->shown, table, json_true()))
+		return -ENOMEM;
+	return sticky_list(a, p);
+}
+
 static void sticky_clear(struct answer *a, const struct part *p)
 {
 	size_t found = lb_sticky_clear(lb_rule_sticky(p->rule), &p->which, a->now_ms);
+	const struct lb_rule *rules;
+	size_t count = lb_service_rules(a->job->opts->service, &rules);
 
 	if (!found)
 		return;
 	a->matched += found;
 	/* A client may wait in the queue for the backend that it had. */
-	lb_select_look_again(p->rule->select);
+	for (size_t i = 0; i < count; i++)
+		if (lb_rule_sticky(&rules[i]) == lb_rule_sticky(p->rule))
+			lb_select_look_again(rules[i].select);
 	lb_info("rule %s: %s cleared by lbctl", p->rule->config->name,
 		LB_COUNTED(found, "sticky client"));
 }
@@ -130,16 +158,17 @@ static int sticky_do_part(struct answer *a, struct part *p)
 	if (!meant)
 		return -ENOMEM;
 	if (p->count)
-		qsort((void *)p->backends, p->count, sizeof(struct lb_backend *),
-		      sticky_compare_backends);
+		qsort_r((void *)p->backends, p->count, sizeof(struct lb_backend *),
+			sticky_compare_backends, lb_rule_sticky(p->rule));
 	p->which = (struct lb_sticky_filter){.clients = r->by_client ? &r->client : NULL,
 					     .backends = r->backend ? meant : NULL};
 	for (uint32_t i = 0; r->backend && i < p->count; i++)
 		if (lb_backend_is_called(p->backends[i], r->backend))
-			meant[p->which.backends_count++] = p->backends[i]->identity;
+			meant[p->which.backends_count++] =
+				lb_sticky_identity(lb_rule_sticky(p->rule), p->backends[i]);
 	a->has_backend |= p->which.backends_count > 0;
 	if (r->verb == LB_ADMIN_STICKY)
-		return sticky_list(a, p);
+		return sticky_list_once(a, p);
 	sticky_clear(a, p);
 	return 0;
 }
@@ -156,8 +185,9 @@ static int sticky_do_rule(struct answer *a, const struct lb_rule *rule)
 	lb_pool_snapshot_free(&p.backends, p.count);
 	counts = lb_sticky_count(lb_rule_sticky(rule), a->now_ms);
 	if (json_array_append_new(a->rules,
-				  json_pack("{s:s,s:I,s:I,s:I}", "rule", rule->config->name,
-					    "clients", (json_int_t)counts.clients, "max_clients",
+				  json_pack("{s:s,s:s*,s:I,s:I,s:I}", "rule", rule->config->name,
+					    "table", rule->config->sticky.table, "clients",
+					    (json_int_t)counts.clients, "max_clients",
 					    (json_int_t)rule->config->sticky.max_clients,
 					    "overflows", (json_int_t)counts.overflows)))
 		return -ENOMEM;
@@ -199,12 +229,14 @@ void lb_admin_answer_sticky(struct lb_admin_job *job)
 		return;
 	}
 	a.rules = json_array();
+	a.shown = json_object();
 	lb_admin_text_begin(&job->reply, NULL);
 	if (lists)
 		lb_admin_text_begin_list(&job->reply, "clients");
 	lb_service_hold(job->opts->service);
 	why = sticky_do_rules(&a, job->opts->service);
 	lb_service_let_go(job->opts->service);
+	json_decref(a.shown);
 	if (lists)
 		lb_admin_text_end_list(&job->reply);
 	lb_admin_text_add_member(&job->reply, lists ? "matched" : "cleared",

@@ -28,4 +28,12 @@ static inline uint64_t lb_identity_hashed(const struct lb_backend *b)
 	return lb_identity_by(b, __atomic_load_n(&b->hash_by, __ATOMIC_RELAXED));
 }
 
+/*
+ * Makes a map from all identities of the backends in <pool> to those by <to>, which the caller
+ * frees with free(). NULL: out of memory.
+ */
+struct lb_identity_map *lb_identity_map_new(struct lb_pool *pool, enum lb_hash_by to);
+/* Returns <identity> itself if no backend has it. */
+uint64_t lb_identity_translate(const struct lb_identity_map *map, uint64_t identity);
+
 #endif

@@ -354,15 +354,23 @@ static struct lb_backend *select_take_any(struct lb_select *sel, const struct lb
 
 static struct lb_backend *select_take_sticky(struct lb_select *sel, const struct lb_select_ask *ask)
 {
-	struct lb_backend *b = lb_select_sticky_backend(sel, ask);
+	struct lb_backend *b;
 
-	if (!b) {
+	for (;;) {
+		uint64_t had = __atomic_load_n(&ask->sticky->backend, __ATOMIC_ACQUIRE);
+
+		b = lb_select_sticky_backend(sel, ask);
+		if (b)
+			break;
 		b = lb_select_sticky_is_tied(sel, ask) ? NULL : select_take_any(sel, ask);
 		if (!b)
 			return NULL;
-		ask->sticky->index = b->index;
-		lb_sticky_bind(ask->sticky, b);
-		return b;
+		__atomic_store_n(&ask->sticky->index, b->index, __ATOMIC_RELAXED);
+		if (lb_sticky_move(ask->sticky, had, b))
+			return b;
+		/* Another rule with this table was faster, so its choice holds. */
+		b->holders--;
+		select_set_active(sel, b, b->active - 1);
 	}
 	sel->search++;
 	if (!select_has_capacity(sel, b) || !select_count(sel, b))
@@ -390,8 +398,8 @@ static struct lb_backend *select_take_only(struct lb_select *sel, const struct l
 		return NULL;
 	b->holders++;
 	/* Another connection of the client may have found a backend meanwhile. */
-	if (ask->sticky && !__atomic_load_n(&ask->sticky->backend, __ATOMIC_RELAXED))
-		lb_sticky_bind(ask->sticky, b);
+	if (ask->sticky)
+		(void)lb_sticky_move(ask->sticky, 0, b);
 	return b;
 }
 
@@ -512,8 +520,8 @@ static struct lb_backend *select_pick_ejected_sticky(struct lb_select *sel,
 	for (uint32_t i = 0; b && i < sel->pool->count; i++) {
 		struct lb_backend *own = sel->pool->backends[i];
 
-		if (own->identity == identity && own->tier == b->tier &&
-		    select_can_take(sel, own, ask))
+		if (lb_sticky_identity(ask->sticky->table, own) == identity &&
+		    own->tier == b->tier && select_can_take(sel, own, ask))
 			return own;
 	}
 	return b;

@@ -119,6 +119,8 @@ int lb_select_change(struct lb_select *sel, struct lb_backend *const *backends, 
 		     enum lb_balance balance);
 /* Sets how backups form tiers, from the next lb_select_change() on. The default is ALL. */
 void lb_select_set_backups(struct lb_select *sel, enum lb_backups backups);
+/* Applies the keys of <rule> that decide when a sticky client leaves its backend. */
+void lb_select_set_sticky(struct lb_select *sel, const struct lb_rule_config *rule);
 /*
  * Sets or clears <bit> of <b>, a reason to get no new connection (enum lb_backend_out). Returns 0
  * or -errno. After an error the bit has changed, but the shares of the other backends are uneven.

@@ -30,6 +30,19 @@ struct select_table {
 	uint32_t tier; /* the one that the table holds; LB_SELECT_NO_TIER: it is empty */
 };
 
+/* How a rule treats its sticky clients. Rules that share a table may differ in this. */
+struct select_sticky {
+	bool shared;         /* `sticky.table` */
+	bool keeps;          /* `on_down: keep` */
+	bool leaves_backups; /* `on_up: reset_backups` */
+	/*
+	 * All clients are one, and health checks reset their connections. They are then tied to a
+	 * backend that has connections: a failed connect does not move them, or two servers would
+	 * serve.
+	 */
+	bool one_writer;
+};
+
 struct lb_select {
 	struct lb_pool *pool;
 	pthread_mutex_t changing; /* one change at a time; taken before the pool's lock */
@@ -38,6 +51,7 @@ struct lb_select {
 	enum lb_backups backups; /* under <changing>: for the next lb_select_change() */
 	/* The pool's lock protects the rest. */
 	struct select_table table;
+	struct select_sticky sticky;
 	struct lb_select_queue queue;
 	struct lb_balance_state state;
 	uint64_t family_turn[2];  /* replace state.turn for IPv4 and IPv6 clients with an origin */

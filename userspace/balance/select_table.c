@@ -213,6 +213,8 @@ void lb_select_mark_only(struct lb_select *sel, struct lb_backend *b, uint8_t bi
 		__atomic_fetch_or(&b->out, bit, __ATOMIC_RELAXED);
 	else
 		__atomic_fetch_and(&b->out, (uint8_t)~bit, __ATOMIC_RELAXED);
+	if (!on && bit & LB_BACKEND_DOWN)
+		b->doubted_ms = 0;
 	lb_causes_follow(b);
 	lb_select_publish(sel, b);
 	select_publish_change(sel);

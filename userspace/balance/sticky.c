@@ -10,6 +10,7 @@
 #include <string.h>
 #include <sys/param.h>
 
+#include "backend/identity.h"
 #include "base/cleanup.h"
 
 /* Expired clients that a new flow removes. More than one, so that the table shrinks. */
@@ -20,15 +21,19 @@
 struct lb_sticky {
 	pthread_mutex_t lock;
 	struct lb_sticky_config config;
-	bool leaves_backups; /* atomic */
-	bool one_writer;     /* atomic */
-	bool one_client;     /* atomic */
+	enum lb_hash_by naming; /* never changes */
+	bool one_client;        /* atomic */
 	struct lb_hash_table listed;
 	struct lb_list busy; /* clients with flows */
 	struct lb_list idle; /* the others, the oldest one first */
 	struct lb_sticky_counts counts;
-	struct lb_sticky_mirror *mirror;
+	struct lb_list mirrors;
 };
+
+static struct lb_sticky_mirror *sticky_mirror_of(const struct lb_list *node)
+{
+	return lb_container_of(node, struct lb_sticky_mirror, node);
+}
 
 static struct lb_sticky_client *sticky_client_of(const struct lb_list *node)
 {
@@ -79,8 +84,9 @@ static void sticky_set_backend(struct lb_sticky *t, struct lb_sticky_client *c, 
 {
 	if (!c->listed || c->backend == identity)
 		return;
-	if (c->mirrored && t->mirror)
-		t->mirror->drop(t->mirror, c->item.key32);
+	if (c->mirrored)
+		lb_list_for_each (node, &t->mirrors)
+			sticky_mirror_of(node)->drop(sticky_mirror_of(node), c->item.key32);
 	c->mirrored = false;
 	t->counts.clients -= c->backend != 0;
 	t->counts.clients += identity != 0;
@@ -132,7 +138,7 @@ static void sticky_expire_all(struct lb_sticky *t, uint64_t now_ms)
 	}
 }
 
-int lb_sticky_new(struct lb_sticky **ret)
+int lb_sticky_new(struct lb_sticky **ret, enum lb_hash_by naming)
 {
 	LB_AUTO_FREE struct lb_sticky *t = calloc(1, sizeof(*t));
 	int err = t ? lb_hash_table_init(&t->listed) : -ENOMEM;
@@ -140,6 +146,8 @@ int lb_sticky_new(struct lb_sticky **ret)
 	if (err)
 		return err;
 	pthread_mutex_init(&t->lock, NULL);
+	t->naming = naming;
+	lb_list_init(&t->mirrors);
 	lb_list_init(&t->busy);
 	lb_list_init(&t->idle);
 	*ret = LB_TAKE_PTR(t);
@@ -177,9 +185,7 @@ static void sticky_remove_all(struct lb_sticky *t)
 void lb_sticky_configure(struct lb_sticky *t, const struct lb_rule_config *rule, uint64_t now_ms)
 {
 	const struct lb_sticky_config *fresh = &rule->sticky;
-	bool leaves_backups = rule->on_up == LB_ON_UP_RESET_BACKUPS, anew;
-	bool one_writer = lb_sticky_joins_all(fresh) && rule->on_down == LB_ON_DOWN_RESET &&
-			  rule->health_check.enabled;
+	bool anew;
 
 	/* A longer time must not bring back clients that have expired. */
 	sticky_expire_all(t, now_ms);
@@ -189,20 +195,19 @@ void lb_sticky_configure(struct lb_sticky *t, const struct lb_rule_config *rule,
 	if (anew)
 		sticky_remove_all(t);
 	/* With a shorter time, notes would outlast their clients. */
-	if (t->mirror &&
-	    (anew || fresh->ttl_ms < t->config.ttl_ms || leaves_backups != t->leaves_backups))
-		t->mirror->reset(t->mirror, fresh, leaves_backups);
+	if (anew || fresh->ttl_ms < t->config.ttl_ms)
+		lb_list_for_each (node, &t->mirrors)
+			sticky_mirror_of(node)->reset(sticky_mirror_of(node), fresh);
 	t->config = *fresh;
-	__atomic_store_n(&t->leaves_backups, leaves_backups, __ATOMIC_RELAXED);
-	__atomic_store_n(&t->one_writer, one_writer, __ATOMIC_RELAXED);
+	t->config.table = NULL; /* the next reload frees it */
 	__atomic_store_n(&t->one_client, lb_sticky_joins_all(fresh), __ATOMIC_RELAXED);
 	pthread_mutex_unlock(&t->lock);
 	sticky_expire_all(t, now_ms);
 }
 
-bool lb_sticky_leaves_backups(const struct lb_sticky *t)
+uint64_t lb_sticky_identity(const struct lb_sticky *t, const struct lb_backend *b)
 {
-	return __atomic_load_n(&t->leaves_backups, __ATOMIC_RELAXED);
+	return lb_identity_by(b, t->naming);
 }
 
 bool lb_sticky_is_one_client(const struct lb_sticky *t)
@@ -210,17 +215,29 @@ bool lb_sticky_is_one_client(const struct lb_sticky *t)
 	return __atomic_load_n(&t->one_client, __ATOMIC_RELAXED);
 }
 
-bool lb_sticky_is_one_writer(const struct lb_sticky *t)
+bool lb_sticky_is_held(struct lb_sticky *t)
 {
-	return __atomic_load_n(&t->one_writer, __ATOMIC_RELAXED);
+	bool held;
+
+	pthread_mutex_lock(&t->lock);
+	held = !lb_list_empty(&t->busy) || !lb_list_empty(&t->mirrors);
+	pthread_mutex_unlock(&t->lock);
+	return held;
 }
 
 void lb_sticky_set_mirror(struct lb_sticky *t, struct lb_sticky_mirror *m)
 {
+	if (m->table) {
+		pthread_mutex_lock(&m->table->lock);
+		lb_list_remove(&m->node);
+		pthread_mutex_unlock(&m->table->lock);
+	}
+	m->table = t;
+	if (!t)
+		return;
 	pthread_mutex_lock(&t->lock);
-	if (m && m != t->mirror)
-		m->reset(m, &t->config, t->leaves_backups);
-	t->mirror = m;
+	m->reset(m, &t->config);
+	lb_list_append(&t->mirrors, &m->node);
 	pthread_mutex_unlock(&t->lock);
 }
 
@@ -252,8 +269,9 @@ static struct lb_sticky_client *sticky_hold(struct lb_sticky *t, const struct lb
 			c = sticky_add(t, key);
 		if (!c)
 			return NULL;
-		sticky_set_backend(t, c, has ? has->identity : 0);
+		sticky_set_backend(t, c, has ? lb_sticky_identity(t, has) : 0);
 	}
+	__atomic_store_n(&c->held_ms, now_ms, __ATOMIC_RELAXED);
 	if (!c->flows++) {
 		lb_list_remove(&c->node);
 		lb_list_append(&t->busy, &c->node);
@@ -312,8 +330,31 @@ void lb_sticky_touch(struct lb_sticky *t, const struct lb_addr *addr, uint64_t n
 void lb_sticky_bind(struct lb_sticky_client *c, const struct lb_backend *b)
 {
 	pthread_mutex_lock(&c->table->lock);
-	sticky_set_backend(c->table, c, b->identity);
+	sticky_set_backend(c->table, c, lb_sticky_identity(c->table, b));
 	pthread_mutex_unlock(&c->table->lock);
+}
+
+bool lb_sticky_move(struct lb_sticky_client *c, uint64_t from, const struct lb_backend *b)
+{
+	uint64_t to = lb_sticky_identity(c->table, b);
+	bool moves;
+
+	pthread_mutex_lock(&c->table->lock);
+	moves = !c->backend || c->backend == from || c->backend == to;
+	if (moves)
+		sticky_set_backend(c->table, c, to);
+	pthread_mutex_unlock(&c->table->lock);
+	return moves;
+}
+
+bool lb_sticky_has_other_flows(struct lb_sticky_client *c)
+{
+	bool has;
+
+	pthread_mutex_lock(&c->table->lock);
+	has = c->flows > 1;
+	pthread_mutex_unlock(&c->table->lock);
+	return has;
 }
 
 void lb_sticky_failed(struct lb_sticky_client *c, uint64_t identity)
@@ -329,9 +370,13 @@ void lb_sticky_served(struct lb_sticky_client *c, const struct lb_backend *b, ui
 	struct lb_sticky *t = c->table;
 
 	pthread_mutex_lock(&t->lock);
-	if (t->mirror && c->backend == b->identity && t->config.ttl_ms > LB_STICKY_MARGIN_MS) {
-		t->mirror->put(t->mirror, c->item.key32, b,
-			       now_ms + t->config.ttl_ms - LB_STICKY_MARGIN_MS);
+	lb_list_for_each (node, &t->mirrors) {
+		struct lb_sticky_mirror *m = sticky_mirror_of(node);
+
+		if (m->pool != b->pool || c->backend != lb_sticky_identity(t, b) ||
+		    t->config.ttl_ms <= LB_STICKY_MARGIN_MS)
+			continue;
+		m->put(m, c->item.key32, b, now_ms + t->config.ttl_ms - LB_STICKY_MARGIN_MS);
 		c->mirrored = true;
 	}
 	pthread_mutex_unlock(&t->lock);
@@ -491,26 +536,47 @@ int lb_sticky_save(struct lb_sticky *t, uint64_t now_ms, struct lb_sticky_record
 	return 0;
 }
 
-/* An adopted flow may have brought the client already, with a backend that it has left since. */
-static void sticky_restore(struct lb_sticky *t, const struct lb_sticky_record *r)
+/*
+ * Adds the idle client of <r>, if there is space. Its place is before *newer, because each record
+ * is older than the one before.
+ */
+static struct lb_sticky_client *
+sticky_add_idle(struct lb_sticky *t, const struct lb_sticky_record *r, struct lb_list **newer)
 {
-	struct lb_sticky_client *c = sticky_find(t, r->key);
+	struct lb_sticky_client *c =
+		t->listed.count < t->config.max_clients ? sticky_add(t, r->key) : NULL;
 
-	if (!r->backend || r->bits != sticky_bits_of(t, r->key))
-		return;
-	if (!c && t->listed.count < t->config.max_clients && (c = sticky_add(t, r->key))) {
-		c->idle_ms = r->idle_ms;
-		/* Before the first one, because each record is older than the one before. */
-		lb_list_append(t->idle.next, &c->node);
-	}
-	if (c)
-		sticky_set_backend(t, c, r->backend);
+	if (!c)
+		return NULL;
+	c->idle_ms = r->idle_ms;
+	while ((*newer)->prev != &t->idle && sticky_client_of((*newer)->prev)->idle_ms > c->idle_ms)
+		*newer = (*newer)->prev;
+	lb_list_append(*newer, &c->node);
+	*newer = &c->node;
+	return c;
 }
 
-void lb_sticky_restore(struct lb_sticky *t, const struct lb_sticky_record *all, size_t count)
+int lb_sticky_restore(struct lb_sticky *t, const struct lb_sticky_record *all, size_t count,
+		      struct lb_pool *pool, bool overrides)
 {
+	LB_AUTO_FREE struct lb_identity_map *map =
+		pool ? lb_identity_map_new(pool, t->naming) : NULL;
+	struct lb_list *newer = &t->idle;
+
+	if (pool && !map)
+		return -ENOMEM;
 	pthread_mutex_lock(&t->lock);
-	for (size_t i = 0; i < count && t->config.enabled; i++)
-		sticky_restore(t, &all[i]);
+	for (size_t i = 0; i < count && t->config.enabled; i++) {
+		const struct lb_sticky_record *r = &all[i];
+		struct lb_sticky_client *c;
+
+		if (!r->backend || r->bits != sticky_bits_of(t, r->key))
+			continue;
+		c = sticky_find(t, r->key) ?: sticky_add_idle(t, r, &newer);
+		if (c && (overrides || !c->backend))
+			sticky_set_backend(
+				t, c, map ? lb_identity_translate(map, r->backend) : r->backend);
+	}
 	pthread_mutex_unlock(&t->lock);
+	return 0;
 }

@@ -1,10 +1,10 @@
 /* SPDX-License-Identifier: MIT */
 /*
- * The sticky clients of a rule: which backend each one has. Every flow holds its client. A client
- * without flows is idle, and is forgotten after `ttl_ms`, or earlier when the table is full.
- * select.c binds a client to a backend under the pool's lock, so two first connections agree.
+ * The sticky clients of one or more rules: which backend each one has. Every flow holds its client.
+ * A client without flows is idle, and is forgotten after `ttl_ms`, or earlier when the table is full.
+ * Two first connections agree, also in two rules: see lb_sticky_move().
  *
- * A backend is named by lb_backend.identity, which reloads and upgrades do not change.
+ * A backend is named by lb_sticky_identity(), which reloads and upgrades do not change.
  *
  * This file knows no descriptor, session or clock. Any thread may call its functions. The table's
  * lock is taken after the pool's.
@@ -21,7 +21,8 @@ struct lb_sticky;
 
 struct lb_sticky_client {
 	uint64_t backend; /* atomic: an identity; 0: the client has no backend */
-	uint32_t index;   /* under the pool's lock: where select.c last found that backend */
+	uint64_t held_ms; /* atomic: when its latest flow began */
+	uint32_t index;   /* atomic: where select.c last found that backend; only a hint */
 	/* The table's lock protects the rest. */
 	uint32_t flows;
 	struct lb_sticky *table;
@@ -29,7 +30,7 @@ struct lb_sticky_client {
 	struct lb_list node;      /* among the busy clients, or among the idle ones */
 	uint64_t idle_ms;         /* when its last flow ended */
 	bool listed;              /* false: it only waits for the end of its flows */
-	bool mirrored;            /* the mirror may have it */
+	bool mirrored;            /* mirrors may have it */
 };
 
 /* Whether <config> makes all clients one. */
@@ -38,19 +39,23 @@ static inline bool lb_sticky_joins_all(const struct lb_sticky_config *config)
 	return config->enabled && !config->ipv4_prefix && !config->ipv6_prefix;
 }
 
+/* How the table of <rule> names backends. Rules that share a table have different ports. */
+static inline enum lb_hash_by lb_sticky_naming_of(const struct lb_rule_config *rule)
+{
+	if (!rule->sticky.table)
+		return LB_HASH_BY_ADDR;
+	return rule->hash_by == LB_HASH_BY_NAME ? LB_HASH_BY_NAME : LB_HASH_BY_HOST;
+}
+
 /* Makes a table that remembers no client before lb_sticky_configure(). Returns 0 or -errno. */
-int lb_sticky_new(struct lb_sticky **ret);
+int lb_sticky_new(struct lb_sticky **ret, enum lb_hash_by naming);
 /* Frees all clients too, also those that are held. Does nothing for NULL inside. */
 void lb_sticky_free(struct lb_sticky **t);
 /* Applies the keys of <rule>. Other prefixes, or `enabled: false`, empty the table. */
 void lb_sticky_configure(struct lb_sticky *t, const struct lb_rule_config *rule, uint64_t now_ms);
-/* Whether clients leave a backup that is not needed any more (`on_up: reset_backups`). */
-bool lb_sticky_leaves_backups(const struct lb_sticky *t);
-/*
- * Whether all clients are one, and health checks reset their connections. They are then tied to a
- * backend that has connections: a failed connect does not move them, or two servers would serve.
- */
-bool lb_sticky_is_one_writer(const struct lb_sticky *t);
+uint64_t lb_sticky_identity(const struct lb_sticky *t, const struct lb_backend *b);
+/* Whether a flow or a mirror still refers to the table. */
+bool lb_sticky_is_held(struct lb_sticky *t);
 /* Whether the prefixes make all clients one sticky client. */
 bool lb_sticky_is_one_client(const struct lb_sticky *t);
 
@@ -69,9 +74,13 @@ void lb_sticky_touch(struct lb_sticky *t, const struct lb_addr *addr, uint64_t n
 
 /* Makes <b> the client's backend. */
 void lb_sticky_bind(struct lb_sticky_client *c, const struct lb_backend *b);
+/* The same, unless another rule has given the client a third backend since it had <from>. */
+bool lb_sticky_move(struct lb_sticky_client *c, uint64_t from, const struct lb_backend *b);
+/* Whether the client has a flow beside that of the caller. */
+bool lb_sticky_has_other_flows(struct lb_sticky_client *c);
 /* The backend with <identity> has failed the client, which leaves it unless it has done so. */
 void lb_sticky_failed(struct lb_sticky_client *c, uint64_t identity);
-/* <b> has accepted a connection of the client. Tells the mirror, if <b> is still its backend. */
+/* <b> has accepted a connection of the client. Tells its mirror, if <b> is still its backend. */
 void lb_sticky_served(struct lb_sticky_client *c, const struct lb_backend *b, uint64_t now_ms);
 
 /* --- operators -------------------------------------------------------------------------------- */
@@ -113,21 +122,28 @@ struct lb_sticky_counts lb_sticky_count(struct lb_sticky *t, uint64_t now_ms);
 /* Makes an array of all clients, the most recent ones first. Returns 0 or -ENOMEM. */
 int lb_sticky_save(struct lb_sticky *t, uint64_t now_ms, struct lb_sticky_record **ret,
 		   size_t *count);
-/* Adds the clients of such an array, as far as they fit the table's size and prefixes. */
-void lb_sticky_restore(struct lb_sticky *t, const struct lb_sticky_record *all, size_t count);
+/*
+ * Adds the clients of such an array, as far as they fit the table's size and prefixes. The array
+ * may name the backends of <pool> in another way than the table. <pool> may be NULL.
+ * <overrides>: a record replaces the backend that its client has in the table. Returns 0 or -ENOMEM.
+ */
+int lb_sticky_restore(struct lb_sticky *t, const struct lb_sticky_record *all, size_t count,
+		      struct lb_pool *pool, bool overrides);
 
 /* --- the path `nat` --------------------------------------------------------------------------- */
 
-/* Keeps the notes of lb/sticky.h. Its functions are called under the table's lock. */
+/* Keeps one rule's notes (lb/sticky.h). Its functions are called under the table's lock. */
 struct lb_sticky_mirror {
 	/* Voids all notes. Those that follow have keys with these prefixes. */
-	void (*reset)(struct lb_sticky_mirror *m, const struct lb_sticky_config *config,
-		      bool leaves_backups);
+	void (*reset)(struct lb_sticky_mirror *m, const struct lb_sticky_config *config);
 	void (*put)(struct lb_sticky_mirror *m, const lb_mapped_ip key, const struct lb_backend *b,
 		    uint64_t until_ms);
 	void (*drop)(struct lb_sticky_mirror *m, const lb_mapped_ip key);
+	const struct lb_pool *pool; /* of the rule */
+	struct lb_sticky *table;    /* set by lb_sticky_set_mirror() */
+	struct lb_list node;        /* among the mirrors of <table> */
 };
-/* Resets a mirror that is new. NULL: there is none, and no call is under way on return. */
+/* Resets <m>, and lets it follow <t>. NULL: it follows none, and no call is under way on return. */
 void lb_sticky_set_mirror(struct lb_sticky *t, struct lb_sticky_mirror *m);
 
 #endif

@@ -47,6 +47,7 @@
 #include "service/rendezvous.h"
 #include "service/rule.h"
 #include "service/sources.h"
+#include "service/sticky.h"
 #include "service/tls.h"
 #include "tcp/nat/rules.h"
 #include "tcp/sockets/sockmap/slots.h"
@@ -108,6 +109,7 @@ static int start_build_rules(struct start *start)
 		err = lb_backends_new(&s->backends, &opts);
 	for (size_t i = 0; i < lb_config_all_count(config) && !err; i++) {
 		const struct lb_rule_config *listed = lb_config_all_at(config, i);
+		struct lb_sticky *sticky = NULL;
 
 		s->rules[i].config = listed;
 		s->rules[i].index = (uint32_t)i;
@@ -116,6 +118,8 @@ static int start_build_rules(struct start *start)
 		s->rules[i].of = listed->of ? &s->rules[listed->of - config->rules] : NULL;
 		s->rules_count++;
 		err = lb_rule_build(&s->rules[i], listed);
+		err = err ?: lb_sticky_tables_prepare(s, &s->rules[i], listed, &sticky);
+		lb_sticky_tables_commit(s, &s->rules[i], sticky);
 	}
 	err = err ? err : lb_rule_build_sni_routes(config, start_rule_at, s);
 	err = err ? err : lb_backends_add(s->backends, s->rules, s->rules_count);

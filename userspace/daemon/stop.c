@@ -25,6 +25,7 @@
 #include "service/parts/part.h"
 #include "service/rendezvous.h"
 #include "service/rule.h"
+#include "service/sticky.h"
 #include "tcp/nat/nat.h"
 #include "tls/shared_tickets.h"
 #include "upgrade/release.h"
@@ -170,6 +171,7 @@ void lb_stop_free(struct lb_service **ps)
 	lb_backends_free(&s->backends);
 	for (size_t i = 0; i < s->rules_count; i++)
 		lb_rule_free(s, &s->rules[i]);
+	lb_sticky_tables_free(s);
 	free(s->rules);
 	free(s->states);
 	lb_tls_secrets_free(&s->secrets);

@@ -565,6 +565,7 @@ int lb_backend_set_commit(struct lb_backend_set *r, struct lb_backend_set **old,
 		if (!listed)
 			lb_pool_list_entry(r->items[i]->entry);
 	}
+	lb_select_set_sticky(r->rule->select, config);
 	lb_select_set_backups(r->rule->select, config->backups);
 	__atomic_store_n(&r->rule->pool->keeps_clients, lb_config_rule_has_source_client(config),
 			 __ATOMIC_RELAXED);

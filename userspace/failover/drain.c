@@ -255,7 +255,7 @@ static bool drain_has_sticky_clients(const struct lb_drain *drain)
 	struct lb_sticky *t = lb_rule_sticky(drain->rule);
 
 	return t && !(drain->backend->out & LB_BACKEND_LEFT) &&
-	       lb_sticky_uses(t, drain->backend->identity, lb_clock_ms());
+	       lb_sticky_uses(t, lb_sticky_identity(t, drain->backend), lb_clock_ms());
 }
 
 /* Resets all flows now, not at the next visit: their clients move to another server together. */
@@ -271,9 +271,9 @@ static void drain_cut_all(const struct lb_drains *d, struct lb_drain *drain)
 /* From the deadline on, the sticky clients of the backend get other ones. */
 static void drain_move_sticky_clients(const struct lb_drains *d, struct lb_drain *drain)
 {
-	const struct lb_sticky_filter its = {.backends = &drain->backend->identity,
-					     .backends_count = 1};
 	struct lb_sticky *t = lb_rule_sticky(drain->rule);
+	uint64_t identity = t ? lb_sticky_identity(t, drain->backend) : 0;
+	const struct lb_sticky_filter its = {.backends = &identity, .backends_count = 1};
 	uint64_t now = lb_clock_ms();
 	struct lb_select *held = NULL;
 

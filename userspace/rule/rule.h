@@ -40,7 +40,7 @@ struct lb_rule {
 	struct lb_pool *pool;
 	struct lb_select *select;
 	struct lb_rule_limit *limit; /* counts its connections; an SNI route has that of its rule */
-	struct lb_sticky *sticky;    /* a reload may add it, and then it stays: see sticky.h */
+	struct lb_sticky *sticky;    /* borrowed; a reload may replace it: see sticky.h */
 	/*
 	 * A reload may add these two, and then they stay. Workers load them atomically. Without a
 	 * limit in <config> they limit nothing.

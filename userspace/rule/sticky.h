@@ -7,7 +7,7 @@
 #include "base/clock.h"
 #include "rule/rule.h"
 
-/* Returns NULL if <rule> is NULL or has never had `sticky`. Any thread. */
+/* Returns NULL if <rule> is NULL or has no `sticky`. Any thread, for one event-loop iteration. */
 static inline struct lb_sticky *lb_rule_sticky(const struct lb_rule *rule)
 {
 	return rule ? __atomic_load_n(&rule->sticky, __ATOMIC_ACQUIRE) : NULL;
@@ -21,6 +21,16 @@ static inline struct lb_sticky_client *lb_rule_hold_client(const struct lb_rule 
 	struct lb_sticky *t = lb_rule_sticky(rule);
 
 	return t ? lb_sticky_hold(t, client, has, lb_clock_ms()) : NULL;
+}
+
+/* lb_sticky_touch(), for any rule. */
+static inline void lb_rule_touch_client(const struct lb_rule *rule, const struct lb_addr *client,
+					uint64_t now_ms)
+{
+	struct lb_sticky *t = lb_rule_sticky(rule);
+
+	if (t)
+		lb_sticky_touch(t, client, now_ms);
 }
 
 static inline void lb_rule_release_client(struct lb_sticky_client **c)

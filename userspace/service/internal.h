@@ -83,7 +83,9 @@ struct lb_service {
 	struct lb_nat_service *nat_service; /* NULL: that path is not in service */
 	struct lb_port_pool *ports;
 	struct lb_backends *backends;
-	struct lb_buckets *buckets;     /* NULL: no rule limits the bandwidth */
+	struct lb_buckets *buckets; /* NULL: no rule limits the bandwidth */
+	/* see service/sticky.h; the newest one first */
+	struct lb_sticky_entry *sticky_tables;
 	struct lb_same_host *same_host; /* NULL: same_host_bypass is not in service */
 	struct lb_steer *steer;         /* NULL: no configuration has had `source: client` */
 	struct lb_udp_store *udp_store; /* NULL: no configuration has had a UDP rule */

@@ -32,6 +32,7 @@
 #include "service/parts/udp.h"
 #include "service/rule.h"
 #include "service/sources.h"
+#include "service/sticky.h"
 #include "service/tls.h"
 #include "tcp/nat/nat.h"
 #include "tcp/session/session.h"
@@ -145,7 +146,7 @@ static int reload_prepare_target(struct plan *p, struct lb_rule_change *t,
 		.config = config,
 		.checks_changed = t->checks_changed,
 	};
-	return err;
+	return err ?: lb_sticky_tables_prepare(p->s, t->rule, config, &t->sticky);
 }
 
 static const struct lb_rule *reload_rule_at(void *arg, size_t i, struct lb_sni ***sni)
@@ -195,6 +196,7 @@ static void reload_abandon(struct plan *p)
 		lb_backends_abort(p->s->backends, p->changes, p->count);
 	for (size_t i = 0; i < p->count; i++)
 		lb_rule_abort(p->s, &p->targets[i]);
+	lb_sticky_tables_abort(p->s);
 }
 
 /* --- commit ----------------------------------------------------------------------------------- */
@@ -265,6 +267,8 @@ static void reload_commit(struct plan *p)
 	for (uint32_t i = 0; i < s->workers_count; i++)
 		lb_worker_set_rules(s->workers[i], s->rules_count);
 	lb_backends_commit(s->backends, p->changes, p->count);
+	for (size_t i = 0; i < p->count; i++)
+		lb_sticky_tables_commit(s, p->targets[i].rule, p->targets[i].sticky);
 	if (s->cluster)
 		lb_limits_apply(lb_cluster_limits(s->cluster), lb_clock_ns() / 1000);
 	/* The pools of new SNI routes are filled now, so flows may get there. */
@@ -289,6 +293,7 @@ static void reload_commit(struct plan *p)
 	 * The kernel gets the new access lists first, so that no denied client escapes the check.
 	 */
 	lb_parts_reloaded(s);
+	lb_sticky_tables_sweep(s);
 	for (size_t i = 0; i < p->count; i++) {
 		const struct lb_rule_change *c = &p->targets[i];
 

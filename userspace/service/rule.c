@@ -9,7 +9,6 @@
 #include <errno.h>
 #include <string.h>
 
-#include "balance/sticky.h"
 #include "base/cleanup.h"
 #include "base/clock.h"
 #include "base/log.h"
@@ -25,6 +24,7 @@
 #include "service/difference.h"
 #include "service/internal.h"
 #include "service/parts/same_host.h"
+#include "service/sticky.h"
 #include "tcp/session/accept.h"
 #include "tcp/sockets/keepalive.h"
 #include "tcp/sockets/segments.h"
@@ -32,19 +32,6 @@
 #include "worker.h"
 
 /* --- build ------------------------------------------------------------------------------------ */
-
-/* Makes a table for sticky clients in *ret, if <config> needs one. Returns 0 or -errno. */
-static int rule_build_sticky(struct lb_sticky **ret, const struct lb_rule_config *config)
-{
-	int err;
-
-	if (!config->sticky.enabled)
-		return 0;
-	err = lb_sticky_new(ret);
-	if (!err)
-		lb_sticky_configure(*ret, config, lb_clock_ms());
-	return err;
-}
 
 int lb_rule_build(struct lb_rule *rule, const struct lb_rule_config *config)
 {
@@ -61,8 +48,6 @@ int lb_rule_build(struct lb_rule *rule, const struct lb_rule_config *config)
 		err = lb_rule_limit_new(&rule->limit, config->max_connections);
 	if (!err && clients)
 		err = lb_client_connection_limit_new(&rule->client_connection_limit, clients);
-	if (!err)
-		err = rule_build_sticky(&rule->sticky, config);
 	if (!err)
 		err = lb_admission_build(rule, config);
 	if (err)
@@ -184,8 +169,6 @@ static int rule_prepare_limits(struct lb_service *s, struct lb_rule_change *c,
 	if (!err && lb_bandwidth_limit_is_set(&config->bandwidth_limit) && !rule->bandwidth_limit)
 		err = lb_bandwidth_limit_add(&s->buckets, &c->bandwidth_limit,
 					     &config->bandwidth_limit);
-	if (!err && !rule->sticky)
-		err = rule_build_sticky(&c->sticky, config);
 	if (err)
 		lb_err("reload: rule %s: limits: %s", config->name, strerror(-err));
 	return err;
@@ -242,8 +225,6 @@ static void rule_commit_new_limits(struct lb_rule_change *c)
 	if (c->bandwidth_limit)
 		__atomic_store_n(&rule->bandwidth_limit, LB_TAKE_PTR(c->bandwidth_limit),
 				 __ATOMIC_RELEASE);
-	if (c->sticky)
-		__atomic_store_n(&rule->sticky, LB_TAKE_PTR(c->sticky), __ATOMIC_RELEASE);
 }
 
 /* Changes the limits of a rule that was in service before. */
@@ -256,8 +237,6 @@ static void rule_commit_limits(struct lb_service *s, struct lb_rule_change *c)
 	if (rule->client_connection_limit)
 		lb_client_connection_limit_set(rule->client_connection_limit,
 					       c->config->client_connection_limit);
-	if (rule->sticky)
-		lb_sticky_configure(rule->sticky, c->config, lb_clock_ms());
 	lb_admission_share_connections(rule, c->config, c->admission.limits);
 	c->timeouts_changed = !lb_difference_is_same(rule->config, c->config, "timeouts");
 	if (!rule->bandwidth_limit ||
@@ -304,7 +283,6 @@ void lb_rule_change_fini(struct lb_rule_change *c)
 	lb_sni_free(&c->sni);
 	lb_client_connection_limit_free(&c->client_connection_limit);
 	lb_bandwidth_limit_free(&c->bandwidth_limit);
-	lb_sticky_free(&c->sticky);
 }
 
 /* --- retire and free -------------------------------------------------------------------------- */
@@ -375,6 +353,7 @@ static bool rule_try_free(struct lb_service *s, struct lb_rule *rule)
 	if (lb_backends_try_free(s->backends, rule)) {
 		lb_info("rule %s is gone", name);
 		lb_rule_free(s, rule);
+		lb_sticky_tables_sweep(s);
 	}
 	lb_service_let_go(s);
 	return !rule->config;
@@ -407,7 +386,6 @@ void lb_rule_free(struct lb_service *s, struct lb_rule *rule)
 		lb_rule_limit_free(&rule->limit);
 	lb_client_connection_limit_free(&rule->client_connection_limit);
 	lb_bandwidth_limit_free(&rule->bandwidth_limit);
-	lb_sticky_free(&rule->sticky);
 	lb_admission_unbuild(rule);
 	lb_tls_release(rule);
 	lb_sni_free(&rule->sni);

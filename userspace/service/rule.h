@@ -64,6 +64,7 @@ struct lb_rule_change {
 	/* Limits of a kind that the rule has not had yet; after the commit NULL. */
 	struct lb_client_connection_limit *client_connection_limit;
 	struct lb_bandwidth_limit *bandwidth_limit;
+	/* The table that the rule is to have; borrowed from service/sticky.h. */
 	struct lb_sticky *sticky;
 };
 

@@ -75,7 +75,9 @@ static void takeover_sticky_take_rule(const struct lb_rule *rule, int fd)
 		lb_warn("takeover: rule %s: cannot read its sticky clients", rule->config->name);
 		return;
 	}
-	lb_sticky_restore(rule->sticky, all, size / sizeof(*all));
+	/* An adopted flow may have brought a client already, with a backend that it has left. */
+	if (lb_sticky_restore(rule->sticky, all, size / sizeof(*all), rule->pool, true))
+		lb_warn("takeover: rule %s: no memory for its sticky clients", rule->config->name);
 	munmap(all, size);
 }
 

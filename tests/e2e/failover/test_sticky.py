@@ -1,6 +1,7 @@
 # SPDX-License-Identifier: MIT
 """Sticky clients stay with their backend, on `relay`, `graft` and `auto` (lbtest/scene.py)."""
 import ipaddress
+import socket
 import ssl
 from concurrent.futures import ThreadPoolExecutor
 
@@ -31,14 +32,14 @@ def visit(s, source=None, keep=False, **how):
     return client
 
 
-def stays(s, word, source=None, keep=False):
+def stays(s, word, source=None, keep=False, **how):
     """The client gets <word> three times, and with `auto` until the kernel has begun a flow."""
     seen = []
 
     def enough():
         if seen and keep:
             s.close(seen[-1])
-        seen.append(visit(s, source, keep))
+        seen.append(visit(s, source, keep, **how))
         assert seen[-1].got == word
         return len(seen) >= 3 and (s.acceleration != "auto" or seen[-1].carrier == "nat")
     wait_until(enough, 10, "a connection on the path nat", 0.002)
@@ -110,6 +111,94 @@ def a_client_stays_with_the_backend_that_was_its_last_resort(s):
     s.daemon.ctl("disable", B)
     assert visit(s).got == "A"
     assert listed(s)[ONE]["backend"] == A
+
+
+SECOND = PORT + 1
+SHARED = {"hash_by": "name", "sticky": {"table": "t"}}
+
+
+def named(letters):
+    return [{"addr": {"A": A, "B": B, "C": C}[letter], "name": letter} for letter in letters]
+
+
+def start_two(s, first="ABC", second="CBA", **keys):
+    """Two rules, each of which prefers another server."""
+    s.other_rules = [{"name": "second", "listen": f"0.0.0.0:{SECOND}", "backends": named(second)}]
+    s.start(backends=named(first), balance="first", **{**SHARED, **keys})
+
+
+@table.row
+def a_client_of_a_shared_table_moves_in_all_rules(s):
+    start_two(s)
+    stays(s, "A")
+    stays(s, "A", port=SECOND)
+    s.other_rules[0]["backends"] = named("CB")
+    s.reload()
+    stays(s, "A")
+    stays(s, "C", port=SECOND)
+    stays(s, "C")
+    s.upgrade()
+    stays(s, "C")
+    assert [c["name"] for c in s.daemon.ctl("sticky")["clients"]] == ["C"]
+    assert s.daemon.ctl("unstick", "second", "--backend", "C")["cleared"] == 1
+    stays(s, "A")
+
+
+@table.row
+def a_rule_that_joins_or_leaves_a_table_brings_its_clients(s):
+    start_two(s, first="B", sticky=ON)
+    held = [stays(s, "B", keep=True)]
+    s.reload(backends=named("ABC"), **SHARED)
+    held.append(stays(s, "B", keep=True, port=SECOND))
+    s.reload(sticky=ON)
+    stays(s, "B")
+    s.daemon.ctl("unstick", "r")
+    stays(s, "A")
+    stays(s, "B", port=SECOND)
+    for client in held:
+        s.reload()
+        s.close(client)
+    s.reload(sticky={"enabled": False})
+    stays(s, "C", port=SECOND)
+
+
+@table.row
+def tcp_and_udp_share_a_table_by_host(s):
+    hosts = ["10.81.1.3", BACKEND_ADDR[4]]
+    s.run(f"ip addr add {hosts[0]}/24 dev eth0", BACKEND)
+    s.other_rules = [{"name": "udp", "protocol": "udp", "backends": [f"{h}:500" for h in hosts]}]
+    s.start(backends=[A, f"{hosts[0]}:{PORTS['B']}"], balance="first", sticky={"table": "t"})
+    stays(s, "A")
+    for source, host in (ONE, hosts[1]), (OTHER, hosts[0]):
+        with (s.net.call(BACKEND, socket.socket, socket.AF_INET, socket.SOCK_DGRAM) as server,
+              s.net.call(CLIENT, socket.socket, socket.AF_INET, socket.SOCK_DGRAM) as client):
+            server.bind((host, 500))
+            server.settimeout(5 * PATIENCE)
+            client.bind((source, 0))
+            client.sendto(b"hello", (LB_ADDR[4], PORT))
+            assert server.recv(9) == b"hello"
+    stays(s, "B", OTHER)
+
+
+@table.row
+def hash_by_host_gives_one_server_also_when_one_is_out(s):
+    hosts = [f"10.81.1.{n}" for n in range(3, 7)]
+    sources = [f"10.81.0.{n}" for n in range(100, 116)]
+    s.net.ip(BACKEND, *(f"addr add {host}/24 dev eth0" for host in hosts))
+    s.net.ip(CLIENT, *(f"addr add {source}/24 dev eth0" for source in sources))
+    s.other_rules = [{"name": "second", "listen": f"0.0.0.0:{SECOND}",
+                      "backends": [f"{host}:{PORTS['B']}" for host in reversed(hosts)]}]
+    s.start(backends=[f"{host}:{PORTS['A']}" for host in hosts], balance="source_hash",
+            hash_by="host")
+
+    def servers(port):
+        clients = [visit(s, source, keep=True, port=port) for source in sources]
+        return [s.visits[client.token].conn.getsockname()[0] for client in clients]
+    before = servers(PORT)
+    assert servers(SECOND) == before and len(set(before)) > 1
+    for letter in "AB":
+        s.daemon.ctl("disable", f"{before[0].removeprefix('::ffff:')}:{PORTS[letter]}")
+    assert servers(PORT) == servers(SECOND) != before
 
 
 @table.row

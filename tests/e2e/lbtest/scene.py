@@ -261,6 +261,7 @@ class Scene:
         # row about the end of a lease sets LEASE.
         self.lease = 3600.0
         self.counts_syns = True  # health checks make SYNs of their own
+        self.other_rules: list[dict[str, Any]] = []  # their keys that differ from the first rule's
         self.clients: list[Client] = []
         self.visits: dict[bytes, Visit] = {}
         self.ports = itertools.count(2000)
@@ -303,7 +304,8 @@ class Scene:
         lease = {"lease_ms": int(self.lease * 1000)}
         return {"workers": 2, **self.top,
                 "graft": {"max_flows": 256, **lease, **self.top.get("graft", {})},
-                "rules": [rule(acceleration=self.acceleration, **keys)]}
+                "rules": [rule(acceleration=self.acceleration, **{**keys, **own})
+                          for own in [{}, *self.other_rules]]}
 
     def start(self, top: dict[str, Any] | None = None, before: tuple[str, ...] = (),
               **keys: Any) -> None:

@@ -107,7 +107,7 @@ static void one_client_does_not_move_all_that_stick_together(void **state)
 	struct lb_select_ask ask = {0};
 	struct lb_sticky *table;
 
-	assert_int_equal(lb_sticky_new(&table), 0);
+	assert_int_equal(lb_sticky_new(&table, LB_HASH_BY_ADDR), 0);
 	lb_sticky_configure(table, &rule, 0);
 	setup_families(NULL, 2, 1, LB_BALANCE_FIRST);
 	ask.sticky = lb_sticky_hold(table, &clients[0].addr, NULL, 0);

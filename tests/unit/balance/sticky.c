@@ -38,7 +38,7 @@ static uint64_t visit(uint32_t number, const struct lb_backend *b, uint64_t now_
 static int set_up(void **state)
 {
 	rule = (struct lb_rule_config){.sticky = {true, TTL, 3, 32, 64}};
-	assert_int_equal(lb_sticky_new(&table), 0);
+	assert_int_equal(lb_sticky_new(&table, LB_HASH_BY_ADDR), 0);
 	lb_sticky_configure(table, &rule, 0);
 	return 0;
 }
@@ -122,7 +122,7 @@ static void a_smaller_table_restores_the_most_recent_clients_in_order(void **sta
 	tear_down(state);
 	set_up(state);
 	assert_non_null(hold(4999, &two, 5000));
-	lb_sticky_restore(table, saved, count);
+	assert_int_equal(lb_sticky_restore(table, saved, count, NULL, true), 0);
 	free(saved);
 	assert_int_equal(lb_sticky_count(table, 4997 + TTL - 1).clients, 3);
 	assert_int_equal(lb_sticky_count(table, 4997 + TTL).clients, 2);
@@ -130,8 +130,7 @@ static void a_smaller_table_restores_the_most_recent_clients_in_order(void **sta
 	assert_int_equal(visit(4999, &two, 4997 + TTL), 1);
 }
 
-static void note_reset(struct lb_sticky_mirror *m, const struct lb_sticky_config *config,
-		       bool leaves_backups)
+static void note_reset(struct lb_sticky_mirror *m, const struct lb_sticky_config *config)
 {
 	told.resets++;
 }

@@ -42,6 +42,12 @@ void lb_config_check_probe(const struct lb_rule_config *rule, size_t index,
  */
 void lb_config_check_source(const struct lb_rule_config *rule, size_t index,
 			    const struct lb_yaml_node *node, struct lb_config_notices *notices);
+/*
+ * Compares the rules and routes that should give a client the same server. Implemented in
+ * check/affinity.c; called by lb_config_check().
+ */
+int lb_config_check_affinity(const struct lb_config *config, const struct lb_yaml_node *root,
+			     struct lb_config_notices *notices);
 /* Checks the SNI routes. Implemented in check/sni.c; called by lb_config_check(). */
 int lb_config_check_sni(const struct lb_config *config, const struct lb_yaml_node *root,
 			struct lb_config_notices *notices);

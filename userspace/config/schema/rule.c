@@ -208,6 +208,10 @@ static const struct lb_schema_key sticky_keys[] = {
 	 EVERY_PATH, .help = "Leading address bits that identify an IPv4 client."},
 	{"ipv6_prefix", NUMBER(lb_sticky_config, ipv6_prefix), RANGE(0, 128), .def = "64",
 	 EVERY_PATH, .help = "The same for IPv6."},
+	{"table", STRING(lb_sticky_config, table), RANGE(1, 128), RARE,
+	 .otherwise = "a table of its own", EVERY_PATH,
+	 .help = "Name of a table that rules and routes share. It knows a server by its host, or "
+		 "with `hash_by: name` by its name."},
 };
 static const struct lb_schema_block sticky_block = {KEYS(sticky_keys)};
 

@@ -151,8 +151,8 @@ void lb_nat_record_end(struct lb_account *a, struct lb_nat *nat, const struct lb
 		lb_account_bytes(a, owner->rule, b, LB_CARRIER_NAT, line.bytes);
 	lb_graft_fill_addr(r->ipv6, r->client, r->client_port, &client);
 	line.id = lb_flow_id(&client, r->accept_ns);
-	if (connected && lb_rule_sticky(owner->rule))
-		lb_sticky_touch(lb_rule_sticky(owner->rule), &client, lb_loop_now_ms(a->loop));
+	if (connected)
+		lb_rule_touch_client(owner->rule, &client, lb_loop_now_ms(a->loop));
 	lb_graft_fill_addr(r->ipv6, r->server, r->server_port, &peer);
 	lb_nat_record_tries(nat, &r->failed, &failed);
 	line.failed_tries = failed;

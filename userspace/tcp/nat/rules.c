@@ -585,7 +585,7 @@ static void nat_remove_rule(struct lb_nat_rules *n, struct nat_rule *r)
 	nat_let_go(n, r->held, r->held_count);
 	free(r->addresses);
 	lb_select_share_queue(r->rule->select, NULL);
-	lb_nat_sticky_leave(n->env->nat, r->rule);
+	lb_nat_sticky_leave(&r->sticky, n->env->nat, r->rule);
 	*r = (struct nat_rule){};
 	pthread_mutex_unlock(&n->lock);
 }

@@ -23,14 +23,13 @@ static struct lb_sticky_key nat_sticky_key_of(const struct lb_nat_sticky *s,
 	return key;
 }
 
-static void nat_sticky_reset(struct lb_sticky_mirror *m, const struct lb_sticky_config *config,
-			     bool leaves_backups)
+static void nat_sticky_reset(struct lb_sticky_mirror *m, const struct lb_sticky_config *config)
 {
 	struct lb_nat_sticky *s = nat_sticky_of(m);
 	const union lb_sticky_rule fresh = {.epoch = lb_nat_notes_new_epoch(s->nat),
 					    .ipv4_prefix = (uint8_t)config->ipv4_prefix,
 					    .ipv6_prefix = (uint8_t)config->ipv6_prefix,
-					    .leaves_backups = leaves_backups};
+					    .leaves_backups = s->leaves_backups};
 
 	s->epoch = fresh.epoch;
 	__atomic_store_n(&lb_nat_rule(s->nat, s->rule)->sticky.word, fresh.word, __ATOMIC_SEQ_CST);
@@ -60,10 +59,11 @@ static void nat_sticky_drop(struct lb_sticky_mirror *m, const lb_mapped_ip clien
 
 void lb_nat_sticky_follow(struct lb_nat_sticky *s, struct lb_nat *nat, const struct lb_rule *rule)
 {
+	bool leaves_backups = rule->config->on_up == LB_ON_UP_RESET_BACKUPS;
 	int err;
 
 	if (!rule->config->sticky.enabled) {
-		lb_nat_sticky_leave(nat, rule);
+		lb_nat_sticky_leave(s, nat, rule);
 		return;
 	}
 	err = lb_nat_notes_open(nat);
@@ -73,17 +73,20 @@ void lb_nat_sticky_follow(struct lb_nat_sticky *s, struct lb_nat *nat, const str
 			rule->config->name, strerror(-err));
 	if (!s->nat)
 		*s = (struct lb_nat_sticky){
-			{nat_sticky_reset, nat_sticky_put, nat_sticky_drop}, nat, rule->index};
-	if (!err)
+			{nat_sticky_reset, nat_sticky_put, nat_sticky_drop, rule->pool},
+			nat,
+			rule->index};
+	if (!err && (s->mirror.table != rule->sticky || s->leaves_backups != leaves_backups)) {
+		s->leaves_backups = leaves_backups;
 		lb_sticky_set_mirror(rule->sticky, &s->mirror);
+	}
 	__atomic_fetch_or(&lb_nat_rule(nat, rule->index)->flags, LB_NAT_RULE_STICKY,
 			  __ATOMIC_SEQ_CST);
 }
 
-void lb_nat_sticky_leave(struct lb_nat *nat, const struct lb_rule *rule)
+void lb_nat_sticky_leave(struct lb_nat_sticky *s, struct lb_nat *nat, const struct lb_rule *rule)
 {
 	__atomic_fetch_and(&lb_nat_rule(nat, rule->index)->flags, (uint8_t)~LB_NAT_RULE_STICKY,
 			   __ATOMIC_SEQ_CST);
-	if (rule->sticky)
-		lb_sticky_set_mirror(rule->sticky, NULL);
+	lb_sticky_set_mirror(NULL, &s->mirror);
 }

@@ -81,7 +81,8 @@ static void connect_note_error(struct lb_session *s, int error)
 static bool connect_moves_sticky(const struct lb_session *s)
 {
 	return s->sticky &&
-	       (s->served_by->config->redispatch || s->backend->identity != s->plan.sticky_before);
+	       (s->served_by->config->redispatch ||
+		lb_sticky_identity(s->sticky->table, s->backend) != s->plan.sticky_before);
 }
 
 /*

@@ -131,6 +131,13 @@ def sticky(s):
     s.expect(f"{s.clients[0].got} " * 5)
 
 
+@row(backends=[{"addr": A, "name": "a"}, {"addr": B, "name": "b"}], hash_by="name",
+     sticky={"table": "t", "ipv4_prefix": 24})
+def sticky_table(s):
+    s.warm()
+    s.expect(f"{s.clients[0].got} " * 5)
+
+
 def next_is(s, word):
     """The next client gets <word> on the row's path, once the client before it has ended."""
     s.warm()

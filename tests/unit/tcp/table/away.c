@@ -92,7 +92,7 @@ static void a_sticky_client_keeps_its_flow_and_stays_cleared(void **state)
 	fx.config.sticky = (struct lb_sticky_config){
 		.enabled = true, .ttl_ms = 1000, .max_clients = 8, .ipv4_prefix = 32};
 	fx.backend.identity = 5;
-	assert_int_equal(lb_sticky_new(&fx.rule.sticky), 0);
+	assert_int_equal(lb_sticky_new(&fx.rule.sticky, LB_HASH_BY_ADDR), 0);
 	lb_sticky_configure(fx.rule.sticky, &fx.config, lb_clock_ms());
 	start();
 	lb_graft_client(living(0), &client);
