@@ -84,6 +84,20 @@ static struct lb_steer_key client_port_steer_key(const struct lb_udp_flow *f)
 	return key;
 }
 
+/*
+ * In an IPv6 socket IP_TRANSPARENT holds for both families. IPv4 learns no path MTU for a foreign
+ * source address (__build_flow_key lacks FLOWI_FLAG_ANYSRC), so routers have to make the fragments.
+ */
+static bool client_port_make_transparent(struct lb_udp_port *port)
+{
+	const int on = 1, dont = IP_PMTUDISC_DONT, fd = port->socket.fd;
+
+	if (!port->transparent)
+		port->transparent = !setsockopt(fd, SOL_IP, IP_TRANSPARENT, &on, sizeof(on)) &&
+				    !setsockopt(fd, SOL_IP, IP_MTU_DISCOVER, &dont, sizeof(dont));
+	return port->transparent;
+}
+
 /* Sends from the socket of e->port, and shows the backend the port <shown>. */
 static int client_port_start(struct lb_udp_entry *e, lb_port shown)
 {
@@ -94,11 +108,8 @@ static int client_port_start(struct lb_udp_entry *e, lb_port shown)
 
 	if (!steer)
 		return -ENOTSUP;
-	/* In an IPv6 socket the option holds for both families. */
-	if (!e->port->transparent &&
-	    setsockopt(e->port->socket.fd, SOL_IP, IP_TRANSPARENT, &(int){1}, sizeof(int)))
+	if (!client_port_make_transparent(e->port))
 		return -errno;
-	e->port->transparent = true;
 	key.port = htons(e->port->number);
 	err = lb_steer_add_udp(steer, &key, shown);
 	if (err)

@@ -133,14 +133,17 @@ def test_icmp_errors_reach_the_flow_through_a_firewall(udp, family):
 
 
 @both_families
-def test_the_mtu_of_the_path_to_the_backend_is_learnt(udp, family):
+def test_large_datagrams_pass_a_narrow_path_to_the_backend(udp, family):
     udp.enter(far_host(udp.net, BACKEND, 1300))
     sock = open_socket(udp.net, FAR, FAR_ADDR[family], BACK)
     udp.enter(contextlib.closing(Server(sock, 0, udp.seen, silent)))
     udp.start(udp.rule(back=[endpoint(FAR_ADDR[family], BACK)], family=family, source="client"))
     client = udp.client(family)
-    wait_until(lambda: client.send(unique(1400)) and udp.seen, WAIT, "fragments come", every=0.1)
-    assert udp.seen[0].peer == (CLIENT_ADDR[family], client.port)
+    client.tell()
+    udp.check_path(client, echoed=False)
+    wait_until(lambda: client.send(unique(1400)) and len(udp.seen[-1].data) == 1400, WAIT,
+               "fragments come", every=0.1)
+    assert udp.seen[-1].peer == (CLIENT_ADDR[family], client.port)
 
 
 @pytest.mark.parametrize("udp_path", [RELAY])
