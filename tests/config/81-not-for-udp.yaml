@@ -2,7 +2,7 @@
 x-secure: &secure
   tls: {cert: a.pem}
   backend_tls: {enabled: true}
-  proxy_protocol: v2
+  proxy_protocol: v1
   accept_proxy_protocol: [10.0.0.9]
   bandwidth_limit: {client: {upload_per_sec: 1MB}}
   sni: [{names: [a.test], backends: ["10.0.0.2:443"]}]

@@ -1,4 +1,4 @@
-# A check by datagram has neither TLS nor a PROXY header. It does not take them from a TCP rule.
+# A check by datagram has no TLS. It takes neither TLS nor a PROXY header from a TCP rule.
 rules:
   - name: a
     listen: ":53"

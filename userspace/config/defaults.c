@@ -62,6 +62,9 @@ static bool defaults_means(const struct lb_schema_key *key, const struct lb_yaml
 static bool defaults_holds(const struct merger *m, const struct lb_schema_key *key,
 			   const struct lb_yaml_node *value)
 {
+	/* Few UDP servers read a header, and the others would take it for payload. */
+	if (m->udp && !strcmp(key->name, "proxy_protocol"))
+		return false;
 	for (size_t i = 0; m->udp && i < LB_ARRAY_SIZE(tcp_words); i++)
 		if (!strcmp(key->name, tcp_words[i][0]) &&
 		    defaults_means(key, value, tcp_words[i][1]))

@@ -58,7 +58,7 @@ static bool target_sends_proxy(const struct lb_rule_config *rule, bool of_flows)
 	if (rule->health_check.has_send_proxy)
 		return rule->health_check.send_proxy;
 	return of_flows && rule->proxy_protocol != LB_PROXY_PROTOCOL_OFF &&
-	       !rule->health_check.by_datagram;
+	       (lb_config_is_udp(rule) || !rule->health_check.by_datagram);
 }
 
 static bool target_uses_tls(const struct lb_rule_config *rule, bool of_flows)

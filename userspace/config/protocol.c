@@ -142,6 +142,9 @@ static void protocol_settle_words(const struct location *at, struct lb_rule_conf
 				"it joins TCP sockets; use auto or relay");
 		rule->acceleration = LB_ACCELERATION_RELAY;
 	}
+	if (rule->proxy_protocol == LB_PROXY_PROTOCOL_V1)
+		protocol_refuse(at, "proxy_protocol", "v1", false,
+				"that version describes only TCP connections; use v2");
 	if (rule->rate_limit.enabled && rule->rate_limit.refuse == LB_REFUSE_RESET) {
 		protocol_refuse(&rate, "refuse", "reset", true,
 				"a source may be forged, so it gets no answer; use drop");

@@ -70,6 +70,16 @@ static void rules_fill_in_graft(struct lb_graft_config *graft, const struct lb_y
 		graft->max_rtt_ms = 4;
 }
 
+/* The schema's rows name the paths for TCP. Only the daemon adds a header to datagrams. */
+static void rules_find_obstacles(struct lb_rule_config *rule)
+{
+	lb_schema_find_obstacles(&lb_schema_rule, rule, rule->obstacle);
+	if (!lb_config_is_udp(rule) || rule->proxy_protocol == LB_PROXY_PROTOCOL_OFF)
+		return;
+	for (size_t path = LB_CARRIER_RELAY + 1; path < LB_CARRIER_MAX_; path++)
+		rule->obstacle[path] = LB_WHY_PROXY_PROTOCOL;
+}
+
 void lb_config_rules_fill_in(struct lb_config *config, const struct lb_yaml_node *root,
 			     struct lb_config_notices *notices)
 {
@@ -95,7 +105,7 @@ void lb_config_rules_fill_in(struct lb_config *config, const struct lb_yaml_node
 			rule->rate_limit.burst = rule->rate_limit.connections_per_second;
 		if (rule->rate_limit.enabled && !rule->rate_limit.rule_burst)
 			rule->rate_limit.rule_burst = rule->rate_limit.rule_connections_per_second;
-		lb_schema_find_obstacles(&lb_schema_rule, rule, rule->obstacle);
+		rules_find_obstacles(rule);
 		for (size_t j = 0; j < rule->sni_count; j++)
 			for (size_t k = 0; k < rule->sni[j].names_count; k++)
 				rules_cut_dot(rule->sni[j].names[k]);

@@ -198,6 +198,7 @@ static void adopt_enter(struct lb_udp_entry *e, const struct owner *o)
 
 	e->rule = o->rule;
 	lb_slots_adopt_all(&e->slots, o->backend, &client);
+	lb_udp_offload_follow_rule(e);
 	lb_udp_offload_note_path(e, false);
 	lb_account_open(e->udp->opts.account, e->rule, 1);
 	lb_udp_watch(e);

@@ -11,6 +11,7 @@
 #include "udp/internal.h"
 #include "udp/nat/prepare.h"
 #include "udp/offload/offload.h"
+#include "udp/proxy_protocol.h"
 #include "udp/target.h"
 
 /* The tag of a queued question is its flow's generation plus its entry. */
@@ -43,11 +44,16 @@ static void forward_on_flush(struct lb_task *t)
 }
 
 /* Datagrams of all sockets leave at the end of the iteration, so that few calls send them. */
-static void forward_send(struct lb_udp *u, struct lb_udp_socket s, const struct lb_udp_message *m,
-			 uint64_t tag)
+static void forward_flush_later(struct lb_udp *u)
 {
 	if (!u->flush.queued)
 		lb_loop_defer(u->loop, &u->flush, forward_on_flush);
+}
+
+static void forward_send(struct lb_udp *u, struct lb_udp_socket s, const struct lb_udp_message *m,
+			 uint64_t tag)
+{
+	forward_flush_later(u);
 	lb_udp_io_send(u->io, s, m, tag);
 }
 
@@ -73,6 +79,14 @@ static enum lb_udp_verdict forward_note(struct lb_udp_entry *e, unsigned int leg
 
 /* --- questions -------------------------------------------------------------------------------- */
 
+static void forward_send_with_header(const struct lb_udp_entry *e, const struct lb_udp_message *m)
+{
+	const struct lb_udp_prefix header = lb_udp_proxy_header(lb_udp_flow_of(e));
+
+	forward_flush_later(e->udp);
+	lb_udp_io_send_behind(e->udp->io, e->port->socket, &header, m, forward_tag(e));
+}
+
 /* Sends the payload of <m> to the backend of <e>. False: <e> has just ended. */
 static bool forward_ask(struct lb_udp_entry *e, const struct lb_udp_message *m, bool again)
 {
@@ -82,7 +96,11 @@ static bool forward_ask(struct lb_udp_entry *e, const struct lb_udp_message *m, 
 		return false;
 	out.peer = lb_udp_target(e);
 	out.own = lb_udp_key_own(&lb_udp_flow_of(e)->side[LB_LEG_BACKEND].key);
-	forward_send(e->udp, e->port->socket, &out, forward_tag(e));
+	lb_udp_flow_of(e)->has_header = e->rule->config->proxy_protocol != LB_PROXY_PROTOCOL_OFF;
+	if (lb_udp_flow_of(e)->has_header)
+		forward_send_with_header(e, &out);
+	else
+		forward_send(e->udp, e->port->socket, &out, forward_tag(e));
 	return true;
 }
 

@@ -40,11 +40,12 @@ struct io_item {
 	uint64_t tag;
 	int error; /* positive errno */
 	bool done;
+	struct lb_udp_prefix prefix;
 };
 
 /* The memory that one struct mmsghdr points to. */
 struct io_frame {
-	struct iovec iov;
+	struct iovec iov[2];
 	struct lb_addr name;
 	union io_control control;
 };
@@ -137,11 +138,11 @@ static void io_expect(struct lb_udp_io *io, uint32_t count)
 	for (uint32_t i = 0; i < count; i++) {
 		struct io_frame *f = &io->frames[i];
 
-		f->iov = (struct iovec){io->buffers[io->used + i], BUFFER_BYTES};
+		f->iov[0] = (struct iovec){io->buffers[io->used + i], BUFFER_BYTES};
 		io->headers[i].msg_hdr = (struct msghdr){
 			.msg_name = &f->name,
 			.msg_namelen = sizeof(f->name),
-			.msg_iov = &f->iov,
+			.msg_iov = f->iov,
 			.msg_iovlen = 1,
 			.msg_control = &f->control,
 			.msg_controllen = sizeof(f->control),
@@ -285,20 +286,22 @@ static void io_add_control(struct msghdr *msg, int level, int type, const void *
 }
 
 /* An IPv6 socket passes a message for an AF_INET address on to IPv4 (udpv6_sendmsg). */
-static struct msghdr io_compose(struct io_frame *f, const struct lb_udp_message *m)
+static struct msghdr io_compose(struct io_frame *f, const struct lb_udp_prefix *prefix,
+				const struct lb_udp_message *m)
 {
 	struct msghdr msg = {
 		.msg_name = &f->name,
 		.msg_namelen = lb_addr_len(&m->peer),
-		.msg_iov = &f->iov,
-		.msg_iovlen = 1,
+		.msg_iov = f->iov,
 		.msg_control = &f->control,
 	};
 	bool v4 = m->peer.sa.sa_family == AF_INET;
 	int tos = m->tos;
 
 	f->name = m->peer;
-	f->iov = (struct iovec){(void *)m->data, m->bytes};
+	if (prefix->bytes)
+		f->iov[msg.msg_iovlen++] = (struct iovec){(void *)prefix->data, prefix->bytes};
+	f->iov[msg.msg_iovlen++] = (struct iovec){(void *)m->data, m->bytes};
 	if (v4) {
 		struct in_pktinfo info = {.ipi_spec_dst = m->own.in4.sin_addr};
 
@@ -323,12 +326,12 @@ static struct msghdr io_compose(struct io_frame *f, const struct lb_udp_message 
  * The error may have been that of an earlier datagram, which ICMP has left in the socket. Or the
  * kernel may refuse to segment: a datagram needs fragments, or the route has IPsec (udp_send_skb).
  */
-static int io_send_singly(int fd, struct lb_udp_message *m)
+static int io_send_singly(int fd, const struct lb_udp_prefix *prefix, struct lb_udp_message *m)
 {
 	for (uint32_t left = lb_udp_message_count(m); left; left--) {
 		struct lb_udp_message one = lb_udp_message_at(m, 0);
 		struct io_frame frame;
-		struct msghdr msg = io_compose(&frame, &one);
+		struct msghdr msg = io_compose(&frame, prefix, &one);
 
 		/* The second call is for an error that ICMP has left since the batch. */
 		if (sendmsg(fd, &msg, MSG_DONTWAIT) < 0 &&
@@ -351,7 +354,8 @@ static void io_send_group(struct lb_udp_io *io, struct io_item *items, uint32_t 
 		if (items[i].socket.fd != fd)
 			continue;
 		items[i].done = true;
-		io->headers[n].msg_hdr = io_compose(&io->frames[n], &items[i].message);
+		io->headers[n].msg_hdr =
+			io_compose(&io->frames[n], &items[i].prefix, &items[i].message);
 		group[n++] = &items[i];
 	}
 	for (uint32_t i = 0; i < n;) {
@@ -359,7 +363,7 @@ static void io_send_group(struct lb_udp_io *io, struct io_item *items, uint32_t 
 
 		i += (uint32_t)MAX(sent, 0);
 		if (i < n) {
-			group[i]->error = io_send_singly(fd, &group[i]->message);
+			group[i]->error = io_send_singly(fd, &group[i]->prefix, &group[i]->message);
 			i++;
 		}
 	}
@@ -389,4 +393,18 @@ void lb_udp_io_send(struct lb_udp_io *io, struct lb_udp_socket s, const struct l
 	io->queue[io->queued++] = (struct io_item){.socket = s, .message = *m, .tag = tag};
 	if (io->queued == QUEUE_MAX)
 		lb_udp_io_flush(io);
+}
+
+void lb_udp_io_send_behind(struct lb_udp_io *io, struct lb_udp_socket s,
+			   const struct lb_udp_prefix *prefix, const struct lb_udp_message *m,
+			   uint64_t tag)
+{
+	for (uint32_t i = 0; i < lb_udp_message_count(m); i++) {
+		io->queue[io->queued++] = (struct io_item){.socket = s,
+							   .message = lb_udp_message_at(m, i),
+							   .tag = tag,
+							   .prefix = *prefix};
+		if (io->queued == QUEUE_MAX)
+			lb_udp_io_flush(io);
+	}
 }

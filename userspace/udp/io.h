@@ -93,6 +93,20 @@ bool lb_udp_io_receive_error(struct lb_udp_io *io, struct lb_udp_socket s,
  */
 void lb_udp_io_send(struct lb_udp_io *io, struct lb_udp_socket s, const struct lb_udp_message *m,
 		    uint64_t tag);
+
+#define LB_UDP_PREFIX_MAX 52u
+
+struct lb_udp_prefix {
+	uint8_t bytes;
+	uint8_t data[LB_UDP_PREFIX_MAX];
+};
+/*
+ * Like lb_udp_io_send(), but each datagram of <m> leaves on its own, behind a copy of <prefix>.
+ * <unsent> gets it without the prefix.
+ */
+void lb_udp_io_send_behind(struct lb_udp_io *io, struct lb_udp_socket s,
+			   const struct lb_udp_prefix *prefix, const struct lb_udp_message *m,
+			   uint64_t tag);
 /* Sends all that is queued. Call this before a socket is closed. */
 void lb_udp_io_flush(struct lb_udp_io *io);
 

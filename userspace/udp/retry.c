@@ -16,6 +16,7 @@
 #include "host/networks.h"
 #include "udp/client_port.h"
 #include "udp/internal.h"
+#include "udp/proxy_protocol.h"
 #include "udp/target.h"
 
 /* ICMP messages end at 576 or 1280 bytes (RFC 1812, 4443). A payload this long may be cut. */
@@ -177,12 +178,13 @@ static bool retry_trusts_quote(const struct lb_udp *u, const struct lb_udp_error
 	       lb_host_locality_of(&report->reporter, lb_loop_now_ns(u->loop)) == LB_HOST_HERE;
 }
 
-/* Whether <quoted> is a whole datagram of <f>. Some systems quote only a few bytes. */
-static bool retry_is_whole(const struct lb_udp_flow *f, const struct lb_udp_message *quoted)
+/* Makes <quoted> the client's datagram. False: it is not whole, as some systems quote little. */
+static bool retry_recover(const struct lb_udp_flow *f, struct lb_udp_message *quoted)
 {
 	uint32_t sizes = f->side[LB_LEG_CLIENT].sizes;
 
-	if (quoted->bytes >= (quoted->peer.sa.sa_family == AF_INET ? QUOTE_V4 : QUOTE_V6))
+	if (quoted->bytes >= (quoted->peer.sa.sa_family == AF_INET ? QUOTE_V4 : QUOTE_V6) ||
+	    !lb_udp_proxy_strip(f, quoted))
 		return false;
 	return quoted->bytes == (sizes & 0xffff) || (quoted->bytes && quoted->bytes == sizes >> 16);
 }
@@ -207,7 +209,8 @@ void lb_udp_read_errors(struct lb_udp *u, struct lb_udp_port *port)
 		if (e->rule && !retry_is_port_closed(&report) && lb_udp_outlasts(e, report.error))
 			continue;
 		report.quoted.tos = 0; /* it is that of the ICMP message */
-		if (!retry_is_whole(lb_udp_flow_of(e), m) || !retry_trusts_quote(u, &report))
+		if (!retry_recover(lb_udp_flow_of(e), &report.quoted) ||
+		    !retry_trusts_quote(u, &report))
 			m = NULL;
 		lb_udp_refused(e, m, report.error);
 	}

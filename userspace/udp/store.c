@@ -9,6 +9,7 @@
 #include "rule/paths.h"
 #include "udp/internal.h"
 #include "udp/nat/prepare.h"
+#include "udp/offload/offload.h"
 #include "udp/report.h"
 #include "udp/target.h"
 
@@ -127,6 +128,7 @@ static void udp_follow(const struct lb_flow_ref *f, unsigned int changes)
 	const struct lb_addr client = lb_udp_client_of(lb_udp_flow_of(e));
 	enum lb_reason reason = LB_REASON_DRAINED;
 
+	lb_udp_offload_follow_rule(e);
 	if ((!e->socket && !lb_udp_is_reached(e)) || e->port->yielded ||
 	    lb_udp_lost_backend(e, &reason))
 		udp_cut(f, reason);

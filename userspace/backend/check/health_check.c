@@ -385,8 +385,10 @@ static void check_find_setup(struct setup *r, const struct lb_backend *b,
 	lb_addr_set_port(&r->addr, to.port ? to.port : lb_addr_port(&b->addr));
 	r->source = check_other_source(b, rule, &r->addr);
 	if (to.send_proxy)
-		r->proxy = rule->proxy_protocol == LB_PROXY_PROTOCOL_V2 ? LB_PROXY_PROTOCOL_V2
-									: LB_PROXY_PROTOCOL_V1;
+		r->proxy = rule->proxy_protocol == LB_PROXY_PROTOCOL_V2 ||
+					   rule->health_check.by_datagram
+				   ? LB_PROXY_PROTOCOL_V2
+				   : LB_PROXY_PROTOCOL_V1;
 	snprintf(r->host, sizeof(r->host), "%s", check_host(b, rule, &to, buf));
 	if (!to.tls)
 		return;

@@ -443,7 +443,8 @@ static void probe_on_datagram(struct lb_watch *w, uint32_t events)
 static void probe_on_ask(struct lb_timer *t)
 {
 	struct lb_probe *p = lb_container_of(t, struct lb_probe, timer);
-	struct iovec parts[] = {{(void *)p->request, p->request_len},
+	struct iovec parts[] = {{(void *)PROXY_LOCAL, p->proxy ? sizeof(PROXY_LOCAL) - 1 : 0},
+				{(void *)p->request, p->request_len},
 				{p->answer.reply, p->answer.reply_len}};
 	const struct msghdr msg = {.msg_iov = parts, .msg_iovlen = LB_ARRAY_SIZE(parts)};
 

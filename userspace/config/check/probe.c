@@ -131,19 +131,13 @@ static void probes_check_port(const struct check *c, struct block in)
 				"missing; a backend has no port, so name the one to check");
 }
 
-#define NOT_BY_DATAGRAM \
-	"cannot hold for a check by UDP; remove the key, or check with protocol: tcp"
-
-static void probes_check_datagram(const struct check *c, struct block in, bool tls, bool proxy)
+static void probes_check_datagram(const struct check *c, struct block in, bool tls)
 {
-	if (!c->rule->health_check.by_datagram)
-		return;
-	if (tls)
+	if (c->rule->health_check.by_datagram && tls)
 		probes_complain(c, LB_CONFIG_ERROR, in,
 				lb_yaml_get(in.node, "tls") ? "tls" : "tls_settings",
-				NOT_BY_DATAGRAM);
-	if (proxy)
-		probes_complain(c, LB_CONFIG_ERROR, in, "send_proxy", NOT_BY_DATAGRAM);
+				"cannot hold for a check by UDP; remove the key, or check with "
+				"protocol: tcp");
 }
 
 static void probes_check_backend(void *arg, const struct lb_own_check *own)
@@ -163,8 +157,7 @@ static void probes_check_backend(void *arg, const struct lb_own_check *own)
 	}
 	c->settings_used = c->settings_used || (check->tls && !check->tls_settings.enabled);
 	probes_check_settings(c, in, &check->tls_settings, check->tls);
-	probes_check_datagram(c, in, check->tls && !rule->tls,
-			      check->send_proxy && !rule->send_proxy);
+	probes_check_datagram(c, in, check->tls && !rule->tls);
 	if (check->tls_name && !check->tls)
 		probes_complain(c, LB_CONFIG_WARNING, in, "tls_name",
 				"does nothing without tls: true");
@@ -181,7 +174,7 @@ void lb_config_check_probe(const struct lb_rule_config *rule, size_t index,
 	if (!check->enabled)
 		return;
 	probes_check_timeout(&c, in);
-	probes_check_datagram(&c, in, check->tls, check->send_proxy);
+	probes_check_datagram(&c, in, check->tls);
 	probes_check_settings(&c, in, &check->tls_settings, check->tls || c.settings_used);
 	probes_check_names(&c, in);
 	probes_check_port(&c, in);

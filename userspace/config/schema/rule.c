@@ -408,8 +408,8 @@ static const struct lb_schema_key health_check_keys[] = {
 	{"send_proxy", BOOL(lb_health_check_config, send_proxy),
 	 GIVEN(lb_health_check_config, has_send_proxy),
 	 .otherwise = "as clients' connections, unless `address` or `port` differs", EVERY_PATH,
-	 .help = "Begin each check with a PROXY header, in version 2 with `proxy_protocol: v2` and "
-		 "otherwise in version 1."},
+	 .help = "Begin each check with a PROXY header, in version 2 with `proxy_protocol: v2` or "
+		 "by UDP, and otherwise in version 1."},
 	{"send", TEXT(lb_health_check_config, send), RANGE(1, 4096), EVERY_PATH,
 	 .help = "For `tcp` and `udp`: text to send, `\"PING\\r\\n\"` for example. In "
 		 "double quotes `\\r`, `\\n` and `\\0` are single characters, and `\\x84` is the "
@@ -626,11 +626,10 @@ static const struct lb_schema_key rule_keys[] = {
 		 "connections to one backend. With `client`, connections leave from the client's "
 		 "own address, and backends must route their answers through this host."},
 	{"proxy_protocol", WORD(lb_rule_config, proxy_protocol, proxy_protocol_words), .def = "off",
-	 EVERY_PATH,
-	 TCP_ONLY("datagrams get no PROXY header; source: client shows backends the client's "
-		  "address"),
+	 EVERY_PATH, TCP_UDP,
 	 .help = "Send each backend a PROXY header with the client's address, in version 1 or 2. "
-		 "`true` means `v2`."},
+		 "`true` means `v2`. A UDP rule takes only `v2`, does not inherit it from "
+		 "`defaults`, and stays on `relay` with it."},
 	{"accept_proxy_protocol", .type = LB_SCHEMA_PREFIX, ITEMS(0, 4096),
 	 LIST(lb_rule_config, accept_proxy_protocol, struct lb_prefix),
 	 UP_TO(GRAFT, PROXY_PROTOCOL),

@@ -279,6 +279,12 @@ void lb_udp_offload_flush(struct lb_udp *u)
 		offload_try_gates(o, true);
 }
 
+void lb_udp_offload_follow_rule(struct lb_udp_entry *e)
+{
+	if (lb_rule_why_not(e->rule->config, LB_CARRIER_GRAFT))
+		offload_close_gates(e);
+}
+
 void lb_udp_offload_visit(struct lb_udp_entry *e)
 {
 	if (!e->udp->offload ||

@@ -68,6 +68,8 @@ void lb_udp_offload_flush(struct lb_udp *u);
 void lb_udp_offload_collect(struct lb_udp *u);
 /* Brings e->carrier and e->why up to date. <moved>: there was traffic since the last call. */
 void lb_udp_offload_note_path(struct lb_udp_entry *e, bool moved);
+/* Takes the open flow <e> from the kernel at once, if its rule now forbids that path. */
+void lb_udp_offload_follow_rule(struct lb_udp_entry *e);
 /* Call this about once a second for each open flow. */
 void lb_udp_offload_visit(struct lb_udp_entry *e);
 

@@ -214,7 +214,8 @@ static void nginx_udp(struct lb_node *rule, const struct lb_stmt *server)
 		lb_node_word(rule, "udp.per_datagram", "true")->from = answers;
 	if (lb_nginx_is_on(server, "proxy_protocol"))
 		lb_remark_differs(lb_stmt_setting(server, "proxy_protocol"),
-				  "datagrams get no PROXY header");
+				  "datagrams get no PROXY header of version 1; add "
+				  "`proxy_protocol: v2` if the servers read version 2");
 }
 
 static void nginx_tcp(struct lb_node *rule, const struct lb_stmt *server,
