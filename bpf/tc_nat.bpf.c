@@ -76,11 +76,17 @@ static __always_inline bool nat_is_known(struct __sk_buff *skb, const struct pac
 	return nat_has_socket(skb, p->ipv6, &key);
 }
 
-static __always_inline const __u32 *nat_find_rule(const struct packet *p)
+static __always_inline const __u32 *nat_find_rule(struct __sk_buff *skb, const struct packet *p)
 {
 	struct lb_nat_listener key = {.port = p->f.th.dest};
+	const struct lb_nat_terms *terms = nat_terms_of();
+	const __u32 *rule;
 
 	nat_map_address(p, false, key.addr);
+	rule = bpf_map_lookup_elem(&lb_nat_listen, &key);
+	if (rule || !terms || !terms->ranges)
+		return rule;
+	key.port = (lb_port)nat_find_listener_port(skb, p);
 	return bpf_map_lookup_elem(&lb_nat_listen, &key);
 }
 
@@ -164,7 +170,7 @@ static __always_inline __u32 nat_check_syn(struct __sk_buff *skb, struct nat_scr
 static __always_inline bool nat_on_syn(struct __sk_buff *skb, struct nat_scratch *r,
 				       const struct lb_nat_config *c, __u64 now)
 {
-	const __u32 *found = nat_find_rule(&r->p);
+	const __u32 *found = nat_find_rule(skb, &r->p);
 	__u32 rule, why;
 	int issued;
 

@@ -19,11 +19,56 @@ struct proto {                        /* totals of all sockets of the protocol *
 	atomic64_t *memory_allocated; /* in pages */
 	unsigned long *memory_pressure;
 	long *sysctl_mem; /* net.ipv4.tcp_mem */
+	union {
+		struct udp_table *udp_table;
+	} h;
+};
+
+struct kernel_opaque {
+	void *unused; /* only the address of such a member is taken */
+};
+
+struct udp_hslot {
+	struct kernel_opaque head;
+};
+
+struct udp_table {
+	struct udp_hslot *hash; /* all UDP sockets, by port */
+	unsigned int mask;
+};
+
+struct inet_listen_hashbucket {
+	struct kernel_opaque nulls_head;
+};
+
+struct inet_hashinfo {
+	struct inet_listen_hashbucket *lhash2; /* TCP listeners, by address and port */
+	unsigned int lhash2_mask;
+};
+
+struct net {
+	__u32 hash_mix;
+	struct {
+		struct {
+			struct inet_hashinfo *hashinfo;
+		} tcp_death_row;
+		struct udp_table *udp_table;
+	} ipv4;
 };
 
 struct sock_common {
 	volatile unsigned char skc_state;
 	struct proto *skc_prot;
+	unsigned short skc_family;
+	unsigned char skc_ipv6only : 1;
+	__u16 skc_num; /* the own port */
+	__be16 skc_dport;
+	__be32 skc_rcv_saddr;
+	struct kernel_opaque skc_v6_rcv_saddr;
+	struct kernel_opaque skc_node; /* in udp_table.hash or inet_hashinfo.lhash2 */
+	struct {
+		struct net *net;
+	} skc_net;
 };
 
 struct net_device {

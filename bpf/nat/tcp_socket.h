@@ -18,19 +18,50 @@ struct {
 	__type(value, struct lb_nat_answer);
 } lb_nat_answers SEC(".maps");
 
+/* The socket of this host that gets packets with <key>. The caller releases it. */
+static __always_inline struct bpf_sock *nat_find_socket(struct __sk_buff *skb, bool ipv6,
+							union graft_key *key)
+{
+	/* The members of <key> have the order of those of struct bpf_sock_tuple. */
+	if (ipv6)
+		return bpf_skc_lookup_tcp(skb, (struct bpf_sock_tuple *)&key->v6, sizeof(key->v6),
+					  BPF_F_CURRENT_NETNS, 0);
+	return bpf_skc_lookup_tcp(skb, (struct bpf_sock_tuple *)&key->v4, sizeof(key->v4),
+				  BPF_F_CURRENT_NETNS, 0);
+}
+
+/*
+ * The port of the listener that would get the SYN in <p>, or 0. In a wide range that is its first
+ * port. Not static: the verifier checks it once.
+ */
+__noinline int nat_find_listener_port(struct __sk_buff *skb, const struct packet *p)
+{
+	union graft_key key;
+	struct bpf_sock *sk;
+	__u16 port;
+
+	if (!p)
+		return 0;
+	graft_key_of_packet(p, &key);
+	/* No connection has port 0, so none in TIME_WAIT hides the listener. */
+	if (p->ipv6)
+		key.v6.sport = 0;
+	else
+		key.v4.sport = 0;
+	sk = nat_find_socket(skb, p->ipv6, &key);
+	if (!sk)
+		return 0;
+	port = (__u16)sk->src_port;
+	bpf_sk_release(sk);
+	return bpf_htons(port);
+}
+
 /* Whether a socket of this host, other than a listener, gets packets with <key>. */
 static __always_inline bool nat_has_socket(struct __sk_buff *skb, bool ipv6, union graft_key *key)
 {
-	struct bpf_sock *sk;
+	struct bpf_sock *sk = nat_find_socket(skb, ipv6, key);
 	bool known;
 
-	/* The members of <key> have the order of those of struct bpf_sock_tuple. */
-	if (ipv6)
-		sk = bpf_skc_lookup_tcp(skb, (struct bpf_sock_tuple *)&key->v6, sizeof(key->v6),
-					BPF_F_CURRENT_NETNS, 0);
-	else
-		sk = bpf_skc_lookup_tcp(skb, (struct bpf_sock_tuple *)&key->v4, sizeof(key->v4),
-					BPF_F_CURRENT_NETNS, 0);
 	if (!sk)
 		return false;
 	known = sk->state != LB_TCP_LISTEN && sk->state != TCP_TIME_WAIT;

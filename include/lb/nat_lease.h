@@ -49,6 +49,7 @@ struct lb_nat_terms {
 	__u32 tracked;  /* 1: conntrack is in use */
 	/* atomic: how often a socket has reached a backend that had not answered the path's SYNs */
 	__u32 missed;
+	__u32 ranges; /* 1: some rule has a wide range of ports (lb/ranges.h) */
 };
 
 /* The addresses of a SYN-ACK that came for a socket. */

@@ -20,6 +20,16 @@ static size_t listen_count_ports(const struct lb_listen_config *l)
 	return l->port_max - lb_addr_port(&l->addr) + 1u;
 }
 
+bool lb_config_listen_has(const struct lb_listen_config *l, const struct lb_addr *addr)
+{
+	struct lb_addr at_first = *addr;
+
+	if (lb_addr_port(addr) < lb_addr_port(&l->addr) || lb_addr_port(addr) > l->port_max)
+		return false;
+	lb_addr_set_port(&at_first, lb_addr_port(&l->addr));
+	return lb_addr_overlap(&l->addr, &at_first);
+}
+
 static size_t listen_count(const struct lb_rule_config *rule)
 {
 	size_t n = 0;
@@ -29,18 +39,37 @@ static size_t listen_count(const struct lb_rule_config *rule)
 	return n;
 }
 
+bool lb_config_listens_wide(const struct lb_rule_config *rule)
+{
+	return listen_count(rule) > LB_LISTEN_RULE_MAX;
+}
+
+bool lb_config_listen_is_wide(const struct lb_rule_config *rule, size_t i)
+{
+	return listen_count_ports(&rule->listen_on[i]) > 1 && lb_config_listens_wide(rule);
+}
+
+const struct lb_listen_config *lb_config_wide_at(const struct lb_rule_config *rule,
+						 const struct lb_addr *addr)
+{
+	for (size_t i = 0; i < rule->listen_on_count; i++)
+		if (lb_addr_equal(&rule->listen_on[i].addr, addr))
+			return lb_config_listen_is_wide(rule, i) ? &rule->listen_on[i] : NULL;
+	return NULL;
+}
+
 static void listen_complain(struct lb_config_notices *notices, const struct lb_yaml_node *rules,
-			    size_t rule, size_t found, size_t most, const char *whose)
+			    size_t rule, size_t found)
 {
 	const struct lb_yaml_node *where = lb_yaml_get(lb_yaml_at(rules, rule), "listen");
 	char key[48];
 
 	(void)snprintf(key, sizeof(key), "rules[%zu].listen", rule);
-	lb_config_notices_add(notices, LB_CONFIG_ERROR, where ? where->line : 0,
-			      where ? where->column : 0, key,
-			      "%zu addresses, with each port of a range counted: %s may have at "
-			      "most %zu",
-			      found, whose, most);
+	lb_config_notices_add(
+		notices, LB_CONFIG_ERROR, where ? where->line : 0, where ? where->column : 0, key,
+		"%zu addresses, with each port of a range counted: all rules together "
+		"may have at most %u",
+		found, LB_LISTEN_ALL_MAX);
 }
 
 static int listen_write_text(struct lb_rule_config *rule)
@@ -64,8 +93,9 @@ static int listen_expand(struct lb_rule_config *rule, size_t count)
 		return -ENOMEM;
 	for (size_t i = 0; i < rule->listen_on_count; i++) {
 		const struct lb_listen_config *l = &rule->listen_on[i];
+		uint32_t last = lb_config_listens_wide(rule) ? lb_addr_port(&l->addr) : l->port_max;
 
-		for (uint32_t port = lb_addr_port(&l->addr); port <= l->port_max; port++) {
+		for (uint32_t port = lb_addr_port(&l->addr); port <= last; port++) {
 			struct lb_addr *addr = &rule->addresses[rule->addresses_count++];
 
 			*addr = l->addr;
@@ -83,20 +113,17 @@ int lb_config_listen_build(struct lb_config *config, const struct lb_yaml_node *
 	size_t all = 0;
 
 	for (size_t i = 0; i < config->rules_count; i++) {
-		size_t count = listen_count(&config->rules[i]);
+		struct lb_rule_config *rule = &config->rules[i];
+		size_t count =
+			lb_config_listens_wide(rule) ? rule->listen_on_count : listen_count(rule);
 		int err;
 
 		all += count;
-		if (count > LB_LISTEN_RULE_MAX) {
-			listen_complain(notices, rules, i, count, LB_LISTEN_RULE_MAX, "a rule");
-			return 0;
-		}
 		if (all > LB_LISTEN_ALL_MAX) {
-			listen_complain(notices, rules, i, all, LB_LISTEN_ALL_MAX,
-					"all rules together");
+			listen_complain(notices, rules, i, all);
 			return 0;
 		}
-		err = listen_expand(&config->rules[i], count);
+		err = listen_expand(rule, count);
 		if (err)
 			return err;
 	}

@@ -10,8 +10,9 @@
 #include "config/yaml.h"
 
 /*
- * Most addresses of a rule, and of all rules together. Each port of a range counts, because each
- * worker has a socket for it. A daemon that is taken over from accepts no more than 8192.
+ * Most addresses with sockets, of a rule and of all rules together. Each worker has a socket for
+ * each port of a range, unless the rule would exceed its limit. Its ranges are then *wide*, and only
+ * their first ports have sockets (lb/ranges.h). A daemon that is taken over from accepts 8192.
  */
 #define LB_LISTEN_RULE_MAX 1024u
 #define LB_LISTEN_ALL_MAX  8192u
@@ -19,6 +20,16 @@
 #define LB_LISTEN_STR_MAX (LB_ADDR_STR_MAX + sizeof("-65535"))
 /* Writes the address as in lb.yaml, such as "10.0.0.1:8000-8010". Returns <buf>. */
 const char *lb_config_listen_format(const struct lb_listen_config *l, char buf[LB_LISTEN_STR_MAX]);
+
+/* Whether a packet to <addr> is one for the address and ports of <l>. */
+bool lb_config_listen_has(const struct lb_listen_config *l, const struct lb_addr *addr);
+/* Whether <rule> has wide ranges. */
+bool lb_config_listens_wide(const struct lb_rule_config *rule);
+/* Whether rule->listen_on[i] is one. */
+bool lb_config_listen_is_wide(const struct lb_rule_config *rule, size_t i);
+/* Returns the wide range of <rule> that begins at <addr>; NULL: there is none. */
+const struct lb_listen_config *lb_config_wide_at(const struct lb_rule_config *rule,
+						 const struct lb_addr *addr);
 
 /*
  * Sets the members <listen>, <addresses> and <listen_text> of all rules from <listen_on>. Errors go

@@ -21,6 +21,7 @@ struct lb_own_listeners {
 	} * all;
 	size_t count;
 	bool out_of_memory;
+	bool ranges; /* some may stand for a wide range of ports; only the caller sets it */
 };
 
 /* Adds a rule that listens at <addr>, which may stand for all addresses. */

@@ -28,14 +28,17 @@ void lb_bound_free(struct lb_bound *b)
 	*b = (struct lb_bound){.protocol = b->protocol};
 }
 
-static bool bound_has(const void *arg, const struct lb_addr *addr)
+int lb_bound_find(const struct lb_bound *b, const struct lb_addr *addr)
 {
-	const struct lb_bound *b = arg;
-
 	for (size_t i = 0; i < b->count; i++)
 		if (lb_addr_equal(&b->all[i].addr, addr))
-			return true;
-	return false;
+			return b->all[i].fd;
+	return -ENOENT;
+}
+
+static bool bound_has(const void *bound, const struct lb_addr *addr)
+{
+	return lb_bound_find(bound, addr) != -ENOENT;
 }
 
 /* Sets the option that lets others be bound beside them. Returns whether any socket overlaps. */

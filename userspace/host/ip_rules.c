@@ -36,13 +36,13 @@ enum lb_match lb_local_side_match(const struct lb_local_side *side, bool ipv6,
 				  const struct lb_listeners *listeners)
 {
 	bool seen[2] = {}; /* a listener that does not match, and one that does */
+	bool all_ports = !side->port_min && side->port_max >= side->port_mask;
 
-	if (listeners->udp) {
-		bool all = side->from.bits <= lb_prefix_of(ipv6, NULL, 0).bits && !side->port_min &&
-			   side->port_max >= side->port_mask;
-
-		return all ? LB_MATCH_YES : LB_MATCH_SOME;
-	}
+	if ((listeners->udp || listeners->ranges) && !all_ports)
+		return LB_MATCH_SOME;
+	if (listeners->udp)
+		return side->from.bits <= lb_prefix_of(ipv6, NULL, 0).bits ? LB_MATCH_YES
+									   : LB_MATCH_SOME;
 	for (size_t i = 0; i < listeners->count; i++) {
 		const struct lb_nat_listener *l = &listeners->all[i];
 		uint16_t port = ntohs(l->port) & side->port_mask;

@@ -24,7 +24,8 @@ enum lb_match {
 struct lb_listeners {
 	const struct lb_nat_listener *all;
 	size_t count;
-	bool udp; /* the list is empty, and stands for UDP sockets with any address and port */
+	bool udp;    /* the list is empty, and stands for UDP sockets with any address and port */
+	bool ranges; /* a listener may have further ports */
 };
 
 static inline uint8_t lb_listeners_protocol(const struct lb_listeners *listeners)

@@ -9,6 +9,7 @@
 #include <stdlib.h>
 
 #include "base/array.h"
+#include "config/listen.h"
 
 static int addresses_by_port(const struct lb_addr *a, const struct lb_addr *b)
 {
@@ -33,6 +34,10 @@ int lb_addresses_add(struct lb_addresses *a, const struct lb_rule_config *config
 			return -ENOMEM;
 		a->all[a->count++] = (struct lb_address){&config->addresses[i], rule, config};
 	}
+	for (size_t i = 0; i < config->listen_on_count; i++)
+		if (lb_config_listen_is_wide(config, i) &&
+		    LB_ARRAY_APPEND(a->wide, a->wide_count, config->listen_on[i]))
+			return -ENOMEM;
 	return 0;
 }
 
@@ -77,8 +82,17 @@ bool lb_addresses_conflict(const struct lb_addresses *a, const struct lb_addr *a
 	return false;
 }
 
+bool lb_addresses_cover(const struct lb_addresses *a, const struct lb_addr *addr)
+{
+	for (size_t i = 0; i < a->wide_count; i++)
+		if (lb_config_listen_has(&a->wide[i], addr))
+			return true;
+	return lb_addresses_conflict(a, addr);
+}
+
 void lb_addresses_free(struct lb_addresses *a)
 {
+	free(a->wide);
 	free(a->all);
 	*a = (struct lb_addresses){0};
 }

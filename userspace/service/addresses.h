@@ -20,6 +20,8 @@ struct lb_addresses {
 			*config; /* during a reload, <rule> has another or none */
 	} * all;
 	size_t count;
+	struct lb_listen_config *wide; /* the wide ranges, whose first ports are in <all> */
+	size_t wide_count;
 };
 
 /* Makes room for the addresses of <config>, and adds them as those of <rule>. 0 or -ENOMEM. */
@@ -31,6 +33,8 @@ void lb_addresses_sort(struct lb_addresses *a);
 const struct lb_rule *lb_addresses_find(const struct lb_addresses *a, const struct lb_addr *addr);
 /* Whether a rule listens at an address that a socket for <addr> alone would conflict with. */
 bool lb_addresses_conflict(const struct lb_addresses *a, const struct lb_addr *addr);
+/* Whether a rule gets the clients of the single address <addr>, perhaps by a wide range. */
+bool lb_addresses_cover(const struct lb_addresses *a, const struct lb_addr *addr);
 void lb_addresses_free(struct lb_addresses *a);
 
 #endif

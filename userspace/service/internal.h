@@ -25,6 +25,7 @@ struct lb_grafts;
 struct lb_instance;
 struct lb_tls_secrets;
 struct lb_port_pool;
+struct lb_ranges;
 struct lb_rendezvous;
 struct lb_sockmap_slots;
 struct lb_steer;
@@ -88,6 +89,7 @@ struct lb_service {
 	struct lb_sticky_entry *sticky_tables;
 	struct lb_same_host *same_host; /* NULL: same_host_bypass is not in service */
 	struct lb_steer *steer;         /* NULL: no configuration has had `source: client` */
+	struct lb_ranges *ranges;       /* NULL: no rule has a wide range of ports */
 	struct lb_udp_store *udp_store; /* NULL: no configuration has had a UDP rule */
 	bool udp_finished;              /* the stop has waited for the last answers */
 	struct lb_flow_limits limits;

@@ -20,6 +20,7 @@
 #include "base/log.h"
 #include "host/bound.h"
 #include "service/internal.h"
+#include "service/parts/ranges.h"
 #include "service/parts/udp.h"
 #include "service/rule.h"
 #include "tcp/session/accept.h"
@@ -256,16 +257,17 @@ static void listen_list_sockets(struct lb_worker *w, uint32_t index, void *bound
 	lb_worker_visit_listeners(w, lb_bound_add, bound);
 }
 
-static int listen_open_all(struct listening l, int protocol)
+/* Afterwards <bound> has a socket for each address. */
+static int listen_open_all(struct listening l, struct lb_bound *bound)
 {
-	LB_AUTO(lb_bound_free) struct lb_bound bound = {.protocol = protocol};
+	int protocol = bound->protocol;
 
-	l.bound = &bound;
+	l.bound = bound;
 	l.wanted = protocol == IPPROTO_TCP ? &l.pending->tcp : &l.pending->udp;
 	if (!l.s->up)
-		lb_listen_fds_visit(l.handed, protocol, lb_bound_add, &bound);
+		lb_listen_fds_visit(l.handed, protocol, lb_bound_add, bound);
 	else if (protocol == IPPROTO_TCP)
-		lb_workers_do(l.s->workers, 1, listen_list_sockets, &bound);
+		lb_workers_do(l.s->workers, 1, listen_list_sockets, bound);
 	else
 		l.udp = lb_service_udp(l.s);
 	while (l.step < 2 * l.wanted->count && !l.err) {
@@ -324,6 +326,7 @@ void lb_listen_close(struct lb_pending_listeners *p)
 		lb_listener_free(&p->all[i].listener);
 		lb_udp_listener_free(&p->all[i].udp);
 	}
+	lb_ranges_close(&p->ranges);
 	free(p->all);
 	lb_addresses_free(&p->tcp);
 	lb_addresses_free(&p->udp);
@@ -336,15 +339,17 @@ int lb_listen_open(struct lb_pending_listeners *p, struct lb_listen_fds *handed,
 {
 	const struct listening l = {
 		.pending = p, .s = p->s, .handed = handed, .takeover = takeover};
+	LB_AUTO(lb_bound_free) struct lb_bound tcp = {.protocol = IPPROTO_TCP};
+	LB_AUTO(lb_bound_free) struct lb_bound udp = {.protocol = IPPROTO_UDP};
 	int err = 0;
 
 	for (size_t i = 0; i < p->s->config->rules_count && !err; i++)
 		err = lb_listen_want(p, &p->s->rules[i], p->s->rules[i].config);
-	err = err ?: listen_open_all(l, IPPROTO_TCP);
+	err = err ?: listen_open_all(l, &tcp);
 	if (err)
 		return err;
 	listen_limit_segments(p);
-	return listen_open_all(l, IPPROTO_UDP);
+	return listen_open_all(l, &udp) ?: lb_ranges_serve(&p->s->ranges, p->s->config, &tcp, &udp);
 }
 
 int lb_listen_accept(struct lb_pending_listeners *p, bool running)
@@ -365,6 +370,8 @@ int lb_listen_accept(struct lb_pending_listeners *p, bool running)
 int lb_listen_prepare(struct lb_pending_listeners *p, const struct lb_config *fresh)
 {
 	const struct listening l = {.pending = p, .s = p->s};
+	LB_AUTO(lb_bound_free) struct lb_bound tcp = {.protocol = IPPROTO_TCP};
+	LB_AUTO(lb_bound_free) struct lb_bound udp = {.protocol = IPPROTO_UDP};
 	struct lb_service *s = p->s;
 	int err = 0;
 
@@ -373,16 +380,21 @@ int lb_listen_prepare(struct lb_pending_listeners *p, const struct lb_config *fr
 		    !lb_config_is_udp(s->rules[i].config))
 			err = lb_addresses_add(&p->was, s->rules[i].config, &s->rules[i]);
 	lb_addresses_sort(&p->was);
-	err = err ?: listen_open_all(l, IPPROTO_TCP);
-	err = err ?: lb_service_add_udp(s, fresh) ?: listen_open_all(l, IPPROTO_UDP);
+	err = err ?: listen_open_all(l, &tcp);
+	err = err ?: lb_service_add_udp(s, fresh) ?: listen_open_all(l, &udp);
 	lb_addresses_sort(&p->tcp);
 	lb_addresses_sort(&p->udp);
-	return err;
+	return err ?: lb_ranges_serve(&p->ranges, fresh, &tcp, &udp);
 }
 
 static const struct lb_rule *listen_find_owner(const struct lb_addr *addr, void *addresses)
 {
 	return lb_addresses_find(addresses, addr);
+}
+
+static bool listen_covers(const struct lb_addr *addr, void *addresses)
+{
+	return lb_addresses_cover(addresses, addr);
 }
 
 /* New sockets have listened since they were opened, so clients may wait in their backlogs. */
@@ -392,12 +404,15 @@ static void listen_move(struct lb_worker *w, uint32_t index, void *arg)
 
 	lb_worker_hand_listeners(w, listen_find_owner, &p->tcp);
 	if (lb_worker_env(w)->udp)
-		lb_udp_hand_listeners(lb_worker_env(w)->udp, listen_find_owner, &p->udp);
+		lb_udp_hand_listeners(lb_worker_env(w)->udp, listen_find_owner, listen_covers,
+				      &p->udp);
 	listen_start(w, index, p);
 }
 
 void lb_listen_commit(struct lb_pending_listeners *p)
 {
+	lb_ranges_close(&p->s->ranges);
+	p->s->ranges = LB_TAKE_PTR(p->ranges);
 	listen_limit_segments(p);
 	lb_workers_do(p->s->workers, p->s->workers_count, listen_move, p);
 }

@@ -366,7 +366,7 @@ static void adopt_forget(struct lb_udp_entry *e)
 
 void lb_udp_leave(struct lb_udp *u)
 {
-	lb_udp_hand_listeners(u, adopt_no_rule, NULL);
+	lb_udp_hand_listeners(u, adopt_no_rule, NULL, NULL);
 	for (uint32_t i = 0; i < u->opts.table.meta->entries && u->entries[i].udp; i++)
 		adopt_forget(&u->entries[i]);
 	lb_udp_offload_stop(u);

@@ -12,6 +12,7 @@
 #include "udp/client_port.h"
 #include "udp/internal.h"
 #include "udp/offload/offload.h"
+#include "udp/range.h"
 
 #define VISIT_MS  1000u
 #define NS_PER_MS 1000000ull
@@ -87,6 +88,7 @@ void lb_udp_entry_give_back(struct lb_udp_entry *e)
 	struct lb_udp_flow *f = lb_udp_flow_of(e);
 
 	lb_udp_client_port_return(e);
+	lb_udp_range_note_end(e->udp, &f->side[LB_LEG_BACKEND].key);
 	lb_udp_table_unlink(&e->udp->opts.table, LB_LEG_BACKEND, lb_udp_number(e));
 	lb_udp_ports_leave(&e->port, &f->side[LB_LEG_BACKEND].key,
 			   lb_udp_stage_of(lb_udp_state(f)) == LB_UDP_RESTING);
@@ -282,6 +284,7 @@ static void flow_on_timer(struct lb_timer *t)
 	if (e->udp->paused) {
 		lb_timer_start(e->udp->loop, t, LB_UDP_PAUSE_MS);
 	} else if (e->rule) {
+		lb_udp_range_keep(e);
 		lb_udp_unrefused(e);
 		flow_visit(e);
 	} else {

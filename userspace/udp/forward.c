@@ -12,6 +12,7 @@
 #include "udp/nat/prepare.h"
 #include "udp/offload/offload.h"
 #include "udp/proxy_protocol.h"
+#include "udp/range.h"
 #include "udp/target.h"
 
 /* The tag of a queued question is its flow's generation plus its entry. */
@@ -109,17 +110,36 @@ void lb_udp_ask_again(struct lb_udp_entry *e, const struct lb_udp_message *m)
 	(void)forward_ask(e, m, true);
 }
 
+static struct lb_addr forward_destination(const struct lb_udp_message *m)
+{
+	struct lb_addr to = m->own;
+
+	lb_addr_set_port(&to, m->own_port);
+	return to;
+}
+
 static void forward_question(struct lb_udp_listener *l, const struct lb_udp_message *m)
 {
 	struct lb_udp_client c = {.rule = l->rule, .addr = m->peer};
 	struct lb_udp_entry *e;
 
 	c.key = lb_udp_key_of(&m->peer, &m->own);
-	c.key.own_port = htons(lb_addr_port(&l->addr));
+	c.key.own_port = htons(m->own_port);
 	/* The kernel may forward the last answer in between. The next flow has no question yet. */
 	do
 		e = lb_udp_flow_for(l->udp, &c);
 	while (e && !forward_ask(e, m, false));
+}
+
+/* Whether <m> comes from a port at which we answer for a range, and is no question of a flow. */
+static bool forward_is_range_answer(struct lb_udp *u, const struct lb_udp_message *m)
+{
+	const struct lb_addr to = forward_destination(m);
+	const struct lb_udp_key sent = lb_udp_key_of(&to, &m->peer);
+
+	return lb_udp_range_has_outlet(u, &m->peer) ||
+	       (lb_udp_ports_find(u->ports, lb_addr_port(&m->peer)) &&
+		!lb_udp_find(u, LB_LEG_BACKEND, &sent));
 }
 
 /* Whether the answer to <m> would come to one of our listeners, and so go round for ever. */
@@ -128,6 +148,9 @@ static bool forward_is_own(struct lb_udp *u, const struct lb_udp_message *m)
 	const struct lb_udp_listener *l = lb_udp_listener_at(u, &m->peer);
 	struct lb_addr host = m->peer;
 
+	/* Clients on this host have ports inside a range too. */
+	if (lb_udp_is_by_range(l, &m->peer) && !forward_is_range_answer(u, m))
+		return false;
 	lb_addr_set_port(&host, 0);
 	return l && (!lb_addr_is_any(&l->addr) || lb_addr_equal(&host, &m->own) ||
 		     lb_origin_of(&host, lb_loop_now_ns(u->loop)).kind == LB_ORIGIN_THIS_HOST);
@@ -136,11 +159,9 @@ static bool forward_is_own(struct lb_udp *u, const struct lb_udp_message *m)
 /* Whether the rule of <l> has sent <m> itself, perhaps by way of other rules. */
 static bool forward_has_circled(const struct lb_udp_listener *l, const struct lb_udp_message *m)
 {
-	struct lb_addr to = m->own;
-	struct lb_udp_key sent;
+	struct lb_addr to = forward_destination(m);
+	struct lb_udp_key sent = lb_udp_key_of(&to, &m->peer);
 
-	lb_addr_set_port(&to, lb_addr_port(&l->addr));
-	sent = lb_udp_key_of(&to, &m->peer);
 	for (uint32_t i = 0; i < CHAIN_MAX; i++) {
 		const struct lb_udp_entry *e = lb_udp_find_at_socket(l->udp, &sent);
 		const struct lb_udp_key *came;
@@ -165,18 +186,33 @@ static bool forward_is_from_client(const struct lb_udp_listener *l, const struct
 }
 
 /*
- * The listener whose rule gets <m>, which <l> has received. A datagram may have waited at a
- * listener on all addresses while its address got a rule of its own.
+ * Forwards <m>, which has its <own_port>, for the rule of its destination. That need not be the rule
+ * of its socket: a datagram may have waited there while its address got a rule of its own. <l> is
+ * the listener that has received it, or NULL.
  */
-static struct lb_udp_listener *forward_owner_of(struct lb_udp_listener *l,
-						const struct lb_udp_message *m)
+static void forward_from_client(struct lb_udp *u, struct lb_udp_listener *l,
+				const struct lb_udp_message *m)
 {
-	struct lb_addr own = m->own;
+	const struct lb_addr own = forward_destination(m);
+	const struct lb_udp_key key = lb_udp_key_of(&m->peer, &own);
 
-	if (!lb_addr_is_any(&l->addr))
-		return l;
-	lb_addr_set_port(&own, lb_addr_port(&l->addr));
-	return lb_udp_listener_at(l->udp, &own) ?: l;
+	if (!l || lb_udp_is_by_range(l, &own))
+		l = lb_udp_range_is_late(u, &key) ? NULL : lb_udp_listener_at(u, &own);
+	else if (lb_addr_is_any(&l->addr))
+		l = lb_udp_listener_at(u, &own) ?: l;
+	if (!m->own.sa.sa_family || (l && !forward_is_from_client(l, m))) {
+		forward_drop(u, LB_UDP_DROP_ADDRESS, m);
+	} else if (!l) {
+		forward_drop(u, LB_UDP_DROP_NO_FLOW, m);
+	} else if (l->rule->config->udp.per_datagram) {
+		for (uint32_t i = 0; i < lb_udp_message_count(m); i++) {
+			const struct lb_udp_message one = lb_udp_message_at(m, i);
+
+			forward_question(l, &one);
+		}
+	} else {
+		forward_question(l, m);
+	}
 }
 
 uint32_t lb_udp_read_listener(struct lb_udp_listener *l, uint32_t most)
@@ -193,20 +229,9 @@ uint32_t lb_udp_read_listener(struct lb_udp_listener *l, uint32_t most)
 	count = lb_udp_io_receive(l->udp->io, l->socket, most, batch);
 	/* A client that has its answer must not be refused because its flow still counts. */
 	lb_udp_offload_collect(l->udp);
-	for (const struct lb_udp_message *m = batch; m < batch + count; m++) {
-		struct lb_udp_listener *to = forward_owner_of(l, m);
-
-		if (!m->own.sa.sa_family || !forward_is_from_client(to, m)) {
-			forward_drop(l->udp, LB_UDP_DROP_ADDRESS, m);
-		} else if (to->rule->config->udp.per_datagram) {
-			for (uint32_t i = 0; i < lb_udp_message_count(m); i++) {
-				const struct lb_udp_message one = lb_udp_message_at(m, i);
-
-				forward_question(to, &one);
-			}
-		} else {
-			forward_question(to, m);
-		}
+	for (struct lb_udp_message *m = batch; m < batch + count; m++) {
+		m->own_port = m->own_port ?: lb_addr_port(&l->addr);
+		forward_from_client(l->udp, l, m);
 	}
 	return count;
 }
@@ -234,7 +259,7 @@ void lb_udp_on_flow_socket(struct lb_watch *w, uint32_t events)
 	struct lb_udp_message batch[LB_UDP_BATCH];
 	uint32_t count = lb_udp_io_receive(s->udp->io, s->socket, LB_UDP_BATCH, batch);
 
-	for (const struct lb_udp_message *m = batch; m < batch + count; m++) {
+	for (struct lb_udp_message *m = batch; m < batch + count; m++) {
 		struct lb_addr own = m->own, client = {0};
 		struct lb_udp_listener *l;
 
@@ -242,6 +267,7 @@ void lb_udp_on_flow_socket(struct lb_watch *w, uint32_t events)
 			client = lb_udp_client_of(lb_udp_flow_of(s->entry));
 		if (s->entry && lb_addr_equal(&client, &m->peer) && forward_ask(s->entry, m, false))
 			continue;
+		m->own_port = s->port;
 		lb_addr_set_port(&own, s->port);
 		l = lb_udp_listener_at(s->udp, &own);
 		if (l && forward_is_from_client(l, m))
@@ -253,22 +279,48 @@ void lb_udp_on_flow_socket(struct lb_watch *w, uint32_t events)
 
 /* --- answers ---------------------------------------------------------------------------------- */
 
+/* The socket that sends to a client from <own>. <s> is that of its flow, or NULL. */
+static const struct lb_udp_socket *forward_socket_at(struct lb_udp *u, const struct lb_addr *own,
+						     const struct lb_udp_flow_socket *s)
+{
+	const struct lb_udp_listener *l = lb_udp_listener_at(u, own);
+
+	if (l && !lb_udp_is_by_range(l, own))
+		return &l->socket;
+	if (s)
+		return &s->socket;
+	return l ? lb_udp_range_socket(u, own) : NULL;
+}
+
 static void forward_answer(struct lb_udp_entry *e, const struct lb_udp_message *m)
 {
 	const struct lb_udp_flow *f = lb_udp_flow_of(e);
 	struct lb_udp_message out = *m;
 	const struct lb_udp_flow_socket *s = lb_udp_flow_socket_of(e);
-	const struct lb_udp_listener *l;
+	const struct lb_udp_socket *socket;
 
 	out.peer = lb_udp_client_of(f);
 	out.own = lb_udp_own_of(f);
 	if (forward_note(e, LB_LEG_BACKEND, m, false) == LB_UDP_TAKEN_LAST)
 		lb_udp_end(e, LB_REASON_DONE, 0);
-	l = lb_udp_listener_at(e->udp, &out.own);
-	if ((l || s) && !lb_addr_is_any(&out.peer))
-		forward_send(e->udp, l ? l->socket : s->socket, &out, TAG_OF_ANSWERS);
+	socket = forward_socket_at(e->udp, &out.own, s);
+	if (socket && !lb_addr_is_any(&out.peer))
+		forward_send(e->udp, *socket, &out, TAG_OF_ANSWERS);
 	else
 		forward_drop(e->udp, LB_UDP_DROP_UNSENT, m);
+}
+
+/* <m> has come to our local <port>, and is no answer. The port may lie inside a rule's range. */
+static void forward_stray(struct lb_udp *u, uint16_t port, struct lb_udp_message *m)
+{
+	struct lb_addr own;
+
+	m->own_port = port;
+	own = forward_destination(m);
+	if (lb_udp_range_at(u, &own))
+		forward_from_client(u, NULL, m);
+	else
+		forward_drop(u, LB_UDP_DROP_NO_FLOW, m);
 }
 
 void lb_udp_on_port(void *arg, struct lb_udp_port *port, uint32_t events)
@@ -295,7 +347,7 @@ void lb_udp_on_port(void *arg, struct lb_udp_port *port, uint32_t events)
 		if (e)
 			forward_answer(e, m);
 		else
-			forward_drop(u, LB_UDP_DROP_NO_FLOW, m);
+			forward_stray(u, port->number, m);
 	}
 }
 

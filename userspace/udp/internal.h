@@ -2,7 +2,7 @@
 /*
  * What the files of udp/ share.
  *
- *   listener.c  the sockets that clients send to
+ *   listener.c  the sockets that clients send to; range.c serves wide ranges of ports
  *   forward.c   finds the flow of each datagram, and sends it on
  *   begin.c     admits a client, and gives it a backend and a port
  *   source.c    the address that a flow leaves from; client_port.c if it is the client's
@@ -148,6 +148,7 @@ struct lb_udp {
 	struct lb_udp_io *io;
 	struct lb_task flush;
 	struct lb_udp_ports *ports;
+	struct lb_udp_ranges *ranges;
 	struct lb_udp_entry *entries;
 	struct lb_list open; /* struct lb_udp_entry, oldest first */
 	struct lb_list free; /* those below lb_udp_meta.used that are FREE */

@@ -109,6 +109,12 @@ int lb_udp_socket_prepare(struct lb_udp_socket s)
 	return err ? err : io_turn_on(s.fd, SOL_IPV6, IPV6_RECVTCLASS);
 }
 
+int lb_udp_socket_report_ports(struct lb_udp_socket s)
+{
+	return s.family == AF_INET ? io_turn_on(s.fd, SOL_IP, IP_RECVORIGDSTADDR)
+				   : io_turn_on(s.fd, SOL_IPV6, IPV6_RECVORIGDSTADDR);
+}
+
 int lb_udp_io_new(struct lb_udp_io **ret, lb_udp_unsent_fn unsent, void *arg)
 {
 	struct lb_udp_io *io = calloc(1, sizeof(*io));
@@ -169,6 +175,15 @@ static void io_read_own_v6(const struct cmsghdr *c, struct lb_addr *own)
 		lb_addr_from_bytes(own, info.ipi6_addr.s6_addr, 0);
 }
 
+/* The addresses of both families have their port at the same offset. */
+static uint16_t io_read_port(const struct cmsghdr *c)
+{
+	struct sockaddr_in addr;
+
+	memcpy(&addr, CMSG_DATA(c), sizeof(addr));
+	return ntohs(addr.sin_port);
+}
+
 static int io_read_int(const struct cmsghdr *c)
 {
 	int value;
@@ -204,6 +219,8 @@ static struct lb_udp_message io_read_message(struct mmsghdr *h)
 			m.tos = (uint8_t)io_read_int(c);
 		else if (io_is(c, SOL_UDP, UDP_GRO))
 			m.size = (uint16_t)io_read_int(c);
+		else if (io_is(c, SOL_IP, IP_ORIGDSTADDR) || io_is(c, SOL_IPV6, IPV6_ORIGDSTADDR))
+			m.own_port = io_read_port(c);
 	}
 	return m;
 }

@@ -20,8 +20,9 @@ struct lb_udp_message {
 	struct lb_addr own;  /* this host's address, without a port; no family: broadcast */
 	const uint8_t *data;
 	uint32_t bytes;
-	uint16_t size; /* of each datagram; the last one may be shorter */
-	uint8_t tos;   /* DSCP and ECN */
+	uint16_t size;     /* of each datagram; the last one may be shorter */
+	uint16_t own_port; /* after lb_udp_socket_report_ports(); else 0 */
+	uint8_t tos;       /* DSCP and ECN */
 };
 
 static inline uint32_t lb_udp_message_count(const struct lb_udp_message *m)
@@ -43,6 +44,8 @@ struct lb_udp_socket {
  * -errno. Any thread.
  */
 int lb_udp_socket_prepare(struct lb_udp_socket s);
+/* Makes it report the port that each datagram was sent to. Returns 0 or -errno. Any thread. */
+int lb_udp_socket_report_ports(struct lb_udp_socket s);
 /* Lets it hold so many <times> the datagrams of a prepared socket. */
 void lb_udp_socket_hold(struct lb_udp_socket s, int times);
 /* Keeps peers that have vanished from filling a prepared socket's buffer for all others. */

@@ -6,9 +6,11 @@
 #include <unistd.h>
 
 #include "base/cleanup.h"
+#include "config/listen.h"
 #include "host/bound.h"
 #include "udp/internal.h"
 #include "udp/nat/prepare.h"
+#include "udp/range.h"
 #include "udp/report.h"
 
 /* So long a listener is not read while its datagrams have to wait. */
@@ -43,11 +45,13 @@ static int listener_bind(const struct lb_addr *addr, bool shared, bool beside, b
 /* The socket keeps SO_REUSEADDR, because those of further flows come beside it. */
 int lb_udp_listener_bind_beside(const struct lb_udp_listener *l, const struct lb_addr *own)
 {
-	int fd;
+	const struct lb_udp_port *port = lb_udp_ports_find(l->udp->ports, lb_addr_port(own));
+	int beside = port && lb_udp_is_by_range(l, own) ? port->socket.fd : l->socket.fd, fd;
 
-	(void)listener_set(l->socket.fd, SOL_SOCKET, SO_REUSEADDR, 1);
+	lb_udp_range_yield(l->udp, lb_addr_port(own));
+	(void)listener_set(beside, SOL_SOCKET, SO_REUSEADDR, 1);
 	fd = listener_bind(own, l->shared, true, true);
-	(void)listener_set(l->socket.fd, SOL_SOCKET, SO_REUSEADDR, 0);
+	(void)listener_set(beside, SOL_SOCKET, SO_REUSEADDR, 0);
 	if (fd >= 0)
 		(void)listener_set(fd, SOL_SOCKET, SO_REUSEADDR, 1);
 	return fd;
@@ -110,8 +114,10 @@ int lb_udp_listener_open(struct lb_udp_listener **ret, struct lb_udp *u, struct 
 	const struct lb_udp_port *port = u ? lb_udp_ports_find(u->ports, lb_addr_port(addr)) : NULL;
 	int beside, fd, err;
 
-	if (u)
+	if (u) {
 		lb_udp_close_flow_sockets(u, lb_addr_port(addr));
+		lb_udp_range_yield(u, lb_addr_port(addr));
+	}
 	beside = lb_bound_make_room(bound, addr, !shared && !port);
 	if (beside < 0)
 		return beside;
@@ -181,6 +187,8 @@ int lb_udp_listen(struct lb_udp *u, struct lb_udp_listener **pl)
 	l->next = *first;
 	*first = LB_TAKE_PTR(*pl);
 	lb_list_append(&u->listeners, &l->node);
+	if (lb_config_wide_at(l->rule->config, &l->addr))
+		lb_udp_ranges_follow(u);
 	return 0;
 }
 
@@ -225,6 +233,7 @@ static void listener_close(struct lb_udp_listener *l)
 		link = &(*link)->next;
 	*link = l->next;
 	lb_list_remove(&l->node);
+	lb_udp_range_forget(l);
 	lb_timer_stop(l->udp->loop, &l->wait);
 	lb_watch_remove(l->udp->loop, &l->watch);
 	close(l->socket.fd);
@@ -296,28 +305,24 @@ void lb_udp_listeners_refuse_questions(struct lb_udp *u)
 	}
 }
 
-/* Lets the flows of leaving listeners drain, oldest first, unless their address stays in use. */
-static void
-listener_keep_flows(struct lb_udp *u,
-		    const struct lb_rule *(*next)(const struct lb_addr *addr, void *arg), void *arg)
+/* Lets the flows drain whose address has no listener from now on, oldest first. */
+static void listener_keep_flows(struct lb_udp *u,
+				bool (*covers)(const struct lb_addr *addr, void *arg), void *arg)
 {
 	lb_list_for_each (node, &u->open) {
 		struct lb_udp_entry *e = lb_container_of(node, struct lb_udp_entry, node);
-		const struct lb_udp_listener *l = listener_leaving(e);
 		const struct lb_addr own = lb_udp_own_of(lb_udp_flow_of(e));
-		struct lb_addr any;
+		const struct lb_udp_listener *l = lb_udp_listener_at(u, &own);
 
-		memset(&any, 0, sizeof(any));
-		any.sa.sa_family = own.sa.sa_family;
-		lb_addr_set_port(&any, lb_addr_port(&own));
-		if (l && !next(&own, arg) && !next(&any, arg))
+		if (l && (l->leaves || lb_udp_is_by_range(l, &own)) && !e->socket &&
+		    !covers(&own, arg) && lb_udp_is_needed(e, lb_loop_now_ns(u->loop)))
 			(void)lb_udp_flow_socket_open(e, l);
 	}
 }
 
 void lb_udp_hand_listeners(struct lb_udp *u,
 			   const struct lb_rule *(*next)(const struct lb_addr *addr, void *arg),
-			   void *arg)
+			   bool (*covers)(const struct lb_addr *addr, void *arg), void *arg)
 {
 	bool any_leaves = false;
 
@@ -329,14 +334,15 @@ void lb_udp_hand_listeners(struct lb_udp *u,
 		const struct lb_rule *rule = next(&l->addr, arg);
 
 		l->leaves = !rule;
-		any_leaves |= l->leaves;
+		/* A range may shrink. */
+		any_leaves |= l->leaves || lb_udp_range_at(u, &l->addr);
 		if (rule)
 			l->rule = rule;
 		else
 			listener_read_rest(l);
 	}
 	if (any_leaves && !u->paused)
-		listener_keep_flows(u, next, arg);
+		listener_keep_flows(u, covers, arg);
 	for (struct lb_list *node = u->listeners.next; node != &u->listeners;) {
 		struct lb_udp_listener *l = lb_container_of(node, struct lb_udp_listener, node);
 
@@ -346,6 +352,7 @@ void lb_udp_hand_listeners(struct lb_udp *u,
 		listener_read_rest(l);
 		listener_close(l);
 	}
+	lb_udp_ranges_follow(u);
 }
 
 void lb_udp_listeners_close(struct lb_udp *u)
@@ -381,5 +388,5 @@ struct lb_udp_listener *lb_udp_listener_at(struct lb_udp *u, const struct lb_add
 		if (l->addr.sa.sa_family == own->sa.sa_family && lb_addr_is_any(&l->addr))
 			any = l;
 	}
-	return any;
+	return any ?: lb_udp_range_at(u, own);
 }

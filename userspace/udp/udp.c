@@ -9,6 +9,7 @@
 #include "udp/client_port.h"
 #include "udp/internal.h"
 #include "udp/offload/offload.h"
+#include "udp/range.h"
 
 int lb_udp_new(struct lb_udp **ret, const struct lb_udp_opts *opts)
 {
@@ -38,7 +39,7 @@ int lb_udp_new(struct lb_udp **ret, const struct lb_udp_opts *opts)
 	u->entries = calloc(opts->table.meta->entries, sizeof(*u->entries));
 	if (!u->entries)
 		return -ENOMEM;
-	err = lb_udp_io_new(&u->io, lb_udp_on_unsent, u);
+	err = lb_udp_io_new(&u->io, lb_udp_on_unsent, u) ?: lb_udp_ranges_new(u);
 	if (!err)
 		err = lb_udp_ports_new(&u->ports, &ports);
 	if (!err)
@@ -79,6 +80,7 @@ void lb_udp_free(struct lb_udp **pu)
 		lb_udp_stop(u);
 	lb_udp_listeners_fini(u);
 	lb_udp_offload_free(u);
+	lb_udp_ranges_free(u);
 	lb_udp_ports_free(&u->ports);
 	lb_udp_io_free(&u->io);
 	free(u->entries);

@@ -85,12 +85,12 @@ void lb_udp_expect_successor(struct lb_udp *u);
 /* The service manager keeps the listeners for the next daemon, so a stop must not change them. */
 void lb_udp_disown_listeners(struct lb_udp *u);
 /*
- * Gives each listener to the rule that <next> returns for its address. NULL closes it, and its
- * flows drain.
+ * Gives each listener to the rule that <next> returns for its address. NULL closes it. Flows drain
+ * unless <covers> says that some listener will have their address. During a pause it may be NULL.
  */
 void lb_udp_hand_listeners(struct lb_udp *u,
 			   const struct lb_rule *(*next)(const struct lb_addr *addr, void *arg),
-			   void *arg);
+			   bool (*covers)(const struct lb_addr *addr, void *arg), void *arg);
 
 /* What keeps the kernel from beginning flows of <rule>, if it may forward them. Any thread. */
 enum lb_why lb_udp_why_not_nat(const struct lb_udp *u, const struct lb_rule *rule);

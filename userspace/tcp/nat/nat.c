@@ -17,6 +17,7 @@
 #include "base/clock.h"
 #include "base/log.h"
 #include "base/plural.h"
+#include "config/listen.h"
 #include "host/addresses.h"
 #include "host/host.h"
 #include "kernel/nat/nat.h"
@@ -90,10 +91,12 @@ static int nat_follow_routes(struct lb_nat_service *n)
 	LB_AUTO(lb_own_listeners_free) struct lb_own_listeners found = {};
 	int err = nat_find_listeners(n, &found);
 
+	found.ranges = n->reserved.ranges;
 	if (!err)
 		err = lb_nat_routes_follow(&n->routes, n->nat, n->host, &found);
 	if (err)
 		return err;
+	__atomic_store_n(&lb_nat_terms(n->nat)->ranges, found.ranges, __ATOMIC_RELAXED);
 	err = lb_own_listeners_follow(&n->listeners, &found, &ops);
 	lb_nat_limit_note(n->env, LB_NAT_LIMIT_LISTENERS, err == -E2BIG);
 	lb_nat_limit_note(n->env, LB_NAT_LIMIT_ROUTES, n->routes.now.too_many);
@@ -263,9 +266,13 @@ static void nat_reserve_addresses(struct lb_nat_service *n, const struct lb_conf
 	struct lb_own_listeners is = {};
 
 	for (const struct lb_rule_config *c = config->rules;
-	     c < config->rules + config->rules_count; c++)
-		for (size_t i = 0; i < c->addresses_count && !lb_config_is_udp(c); i++)
+	     c < config->rules + config->rules_count; c++) {
+		if (lb_config_is_udp(c))
+			continue;
+		is.ranges |= lb_config_listens_wide(c);
+		for (size_t i = 0; i < c->addresses_count; i++)
 			lb_own_listeners_reserve(&is, &c->addresses[i]);
+	}
 	pthread_mutex_lock(&n->lock);
 	was = n->reserved;
 	n->reserved = is;

@@ -20,7 +20,9 @@ static int nat_routes_read(struct lb_host *host, const struct lb_own_listeners *
 		return -ENOMEM;
 	for (size_t i = 0; i < listeners->count; i++)
 		all[i] = lb_nat_listener_of(&listeners->all[i].addr);
-	return lb_host_routes(host, &(struct lb_listeners){all, listeners->count, false}, ret);
+	return lb_host_routes(
+		host, &(struct lb_listeners){all, listeners->count, .ranges = listeners->ranges},
+		ret);
 }
 
 static int nat_routes_write(void *nat, const struct lb_prefix_route *w, bool remove)

@@ -17,6 +17,7 @@
 #include "rule/paths.h"
 #include "udp/nat/prepare.h"
 #include "udp/offload/host.h"
+#include "udp/range.h"
 
 #define TICK_MS 2u
 /*
@@ -52,6 +53,9 @@ static enum lb_why offload_why_not(const struct lb_udp_entry *e)
 		return LB_WHY_ROUTE;
 	if (lb_ip_is_mapped(client->key.peer) != lb_ip_is_mapped(backend->key.peer))
 		return LB_WHY_FAMILY;
+	/* Until an answer has got the port an outlet, another program may still bind it. */
+	if (!f->first_ns && lb_udp_is_in_range(e))
+		return LB_WHY_RANGE;
 	return !client->seen || backend->proof == LB_UDP_TRANSLATED ? LB_WHY_UNSEEN : LB_WHY_NONE;
 }
 
@@ -218,8 +222,12 @@ static bool offload_is_read(struct lb_udp_entry *e, unsigned int leg, struct off
 	} else if (leg == LB_LEG_CLIENT) {
 		const struct lb_addr own = lb_udp_key_own(&lb_udp_flow_of(e)->side[leg].key);
 		const struct lb_udp_listener *l = lb_udp_listener_at(e->udp, &own);
+		const struct lb_udp_port *port =
+			lb_udp_ports_find(e->udp->ports, lb_addr_port(&own));
 
 		p.fd = l ? l->socket.fd : -1;
+		if (port && lb_udp_is_by_range(l, &own))
+			p.fd = port->socket.fd;
 	}
 	if (p.fd != last->fd)
 		*last = (struct offload_asked){p.fd, !poll(&p, 1, 0)};

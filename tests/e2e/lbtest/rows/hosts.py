@@ -705,6 +705,25 @@ def policy_rule(s):
     s.expect("A A A")
 
 
+WIDE = f"0.0.0.0:{PORT - 1}-60000"
+
+
+@row
+def firewall_opens_one_port_of_a_wide_range(s):
+    behind_firewall(s, listen=WIDE)
+    s.expect("A A A")
+    s.expect("silence", port=31000)
+    s.upgrade()
+    s.expect("A A A")
+
+
+@row
+def policy_rule_for_one_port_of_a_wide_range(s):
+    s.run(f"ip rule add to {P} ipproto tcp sport 31000 blackhole")
+    s.start(listen=WIDE)
+    s.expect("silence", port=31000)
+
+
 @row
 def a_mark_routes_the_backend(s):
     """Without the mark, packets to it would go to the clients' host, which drops them."""

@@ -1,0 +1,232 @@
+# SPDX-License-Identifier: MIT
+"""A rule with thousands of ports has one listener, and leaves other sockets their packets."""
+import socket
+
+import pytest
+
+from lbtest.daemon import rule
+from lbtest.grafting import endpoint
+from lbtest.net import BACKEND, BACKEND_ADDR, CLIENT, LB, LB_ADDR
+from lbtest.process import PATIENCE, wait_until
+from lbtest.shipped import NO_RIGHTS
+from lbtest.udp import BACK, FAMILY, GRAFT, LISTEN, RELAY, WAIT, Client, open_socket, silent
+from lbtest.udp_upgrade import Talk
+
+# The ports that tests name are neither local ports of the daemon nor ephemeral ones.
+FIRST, INSIDE, LAST = 10000, 31000, 62000
+ANY = {4: "0.0.0.0", 6: "::"}
+LOOPBACK = {4: "127.0.0.1", 6: "::1"}
+HOUR = {"drain_ms": 3600000}
+families = pytest.mark.parametrize("family", [4, 6])
+sockets_only = pytest.mark.parametrize("udp_path", [RELAY])
+
+
+def ports(family=4, first=FIRST, last=LAST, addr=None):
+    return f"{endpoint(addr or ANY[family], first)}-{last}"
+
+
+def caller(udp, port=INSIDE, family=4):
+    return udp.client(family, listen=port - LISTEN)
+
+
+def tcp_rule(udp, listen, family=4, back=0, name="t", **keys):
+    return rule(name, listen, [udp.backend(back, family)], timeouts={"drain_ms": 100},
+                acceleration=RELAY if udp.path == RELAY else "nat", **keys)
+
+
+def listener(udp, side, addr, port, **how):
+    made = udp.net.call(side, lambda: socket.create_server(
+        (addr, port), family=FAMILY[6 if ":" in addr else 4], **how))
+    made.settimeout(WAIT * PATIENCE)
+    return udp.enter(made)
+
+
+def check_reaches(udp, port, server, family=4):
+    for _ in range(3):
+        with udp.net.connect(LB_ADDR[family], port) as client, server.accept()[0] as accepted:
+            accepted.sendall(b"x")
+            assert client.recv(1) == b"x"
+
+
+def check_no_listener(udp, port, family=4):
+    with pytest.raises(ConnectionRefusedError):
+        udp.net.connect(LB_ADDR[family], port)
+
+
+@families
+def test_a_wide_range_serves_its_ports_with_few_descriptors(udp, family):
+    udp.serve(family=family)
+    web = listener(udp, BACKEND, BACKEND_ADDR[family], BACK)
+
+    def rules(last):
+        listen = ports(family, last=last)
+        return udp.rule(listen=listen, family=family), tcp_rule(udp, listen, family)
+    d = udp.start(*rules(FIRST))
+    before = len(d.fd_names())
+    udp.reload(*rules(LAST))
+    assert len(d.fd_names()) - before < 20
+    for port in FIRST, FIRST + 1, INSIDE, LAST:
+        check_reaches(udp, port, web, family)
+        client = caller(udp, port, family)
+        client.ask()
+        udp.check_path(client)
+    for port in FIRST - 1, LAST + 1:
+        check_no_listener(udp, port, family)
+        udp.check_closed(caller(udp, port, family))
+
+
+@families
+def test_another_listener_in_a_wide_range_has_its_clients_at_once(udp, family):
+    web = listener(udp, BACKEND, BACKEND_ADDR[family], BACK)
+    earlier = listener(udp, LB, ANY[family], INSIDE + 1)
+    udp.start(tcp_rule(udp, ports(family), family))
+    check_reaches(udp, INSIDE + 1, earlier, family)
+    for addr, both, wins in ((ANY[family], False, True), (LB_ADDR[family], False, True),
+                             ("::", True, True), (LOOPBACK[family], False, False),
+                             (ANY[10 - family], False, False)):
+        with listener(udp, LB, addr, INSIDE, dualstack_ipv6=both) as other:
+            check_reaches(udp, INSIDE, other if wins else web, family)
+        check_reaches(udp, INSIDE, web, family)
+
+
+def test_the_lists_of_a_range_do_not_hold_for_other_listeners(udp):
+    other = listener(udp, LB, ANY[4], INSIDE)
+    udp.start(tcp_rule(udp, ports(), allow_list=["192.0.2.1"]))
+    check_reaches(udp, INSIDE, other)
+
+
+@families
+@sockets_only
+def test_short_lived_sockets_in_a_wide_range_get_their_answers(udp, family):
+    udp.serve(2, family)
+    d = udp.start(udp.rule(listen=ports(family), family=family))
+    for addr in [ANY[family], "::"] * 25:
+        to = BACKEND_ADDR[family] if addr == ANY[family] else f"::ffff:{BACKEND_ADDR[4]}"
+        with open_socket(udp.net, LB, addr) as sock:
+            assert Client(udp, sock, (to, BACK + 1)).ask().backend == 1
+    assert not d.live_flows()
+
+
+def test_a_server_that_restarts_gets_its_port_and_its_client_back(udp):
+    udp.serve(answer=silent)
+    udp.start(udp.rule(listen=ports()))
+    client = caller(udp)
+    udp.check_path(client, RELAY, echoed=False)
+    with open_socket(udp.net, LB, ANY[4], INSIDE) as server:
+        server.settimeout(WAIT * PATIENCE)
+        assert client.send() == server.recv(100)
+
+
+@sockets_only
+def test_a_socket_on_another_address_takes_nothing(udp):
+    udp.serve()
+    udp.start(udp.rule(listen=ports()))
+    with open_socket(udp.net, LB, LOOPBACK[4], INSIDE):
+        caller(udp).ask()
+    with open_socket(udp.net, LB, ANY[4]) as here:
+        Client(udp, here, (LB_ADDR[4], INSIDE)).ask()
+
+
+@families
+def test_clients_may_use_our_own_local_ports(udp, family):
+    udp.serve(family=family)
+    udp.start(udp.rule(listen=ports(family), family=family))
+    first = caller(udp, family=family)
+    second = caller(udp, first.ask().peer[1], family)
+    second.ask()
+    udp.check_path(second)
+    udp.check_path(first)
+
+
+@sockets_only
+def test_a_late_answer_is_no_new_client(udp):
+    server = udp.server()
+    d = udp.start(udp.rule(listen=ports(), udp={"answers": 1, "rest_ms": 10}))
+    ours = caller(udp).ask().peer
+    wait_until(lambda: server.socket.sendto(b"late", ours) and
+               d.metric("l4lb_udp_dropped_total") > 8, 4 * WAIT, "late answers are dropped",
+               every=0.05)
+    assert len(udp.seen) == 1
+
+
+@sockets_only
+def test_more_ports_than_descriptors_are_answered(udp):
+    udp.serve()
+    udp.start(udp.rule(listen=ports(), udp={"answers": 1, "rest_ms": 10}), workers=1,
+              udp={"port_min": 9000, "port_max": 9199}, wrap=["prlimit", "--nofile=800"])
+    with open_socket(udp.net, CLIENT, ANY[4]) as sock:
+        for port in range(INSIDE, INSIDE + 900):
+            Client(udp, sock, (LB_ADDR[4], port)).ask()
+
+
+def test_single_ports_and_single_addresses_come_first(udp):
+    udp.serve(3)
+    webs = [listener(udp, BACKEND, BACKEND_ADDR[4], BACK + n) for n in range(3)]
+    listens = ports(), ports(first=INSIDE - 5, last=40000, addr=LB_ADDR[4]), f":{INSIDE}"
+    udp.start(*(udp.rule(f"u{n}", at, (n,)) for n, at in enumerate(listens)),
+              *(tcp_rule(udp, at, back=n, name=f"t{n}") for n, at in enumerate(listens)))
+    for number, port in enumerate((LAST, INSIDE + 1, INSIDE)):
+        assert caller(udp, port).ask().backend == number
+        check_reaches(udp, port, webs[number])
+
+
+@sockets_only
+@pytest.mark.parametrize("host", ["127.0.0.1", "localhost"])
+def test_a_range_does_not_stand_in_for_a_stopped_backend_of_this_host(udp, host):
+    udp.start(tcp_rule(udp, ports()),
+              rule("local", f":{LISTEN}", [f"{host}:{INSIDE}"], acceleration=RELAY))
+    with pytest.raises(ConnectionRefusedError):
+        udp.net.call(LB, socket.create_connection, (LOOPBACK[4], INSIDE))
+
+
+def test_calls_go_on_through_reloads_and_upgrades(udp):
+    udp.serve()
+    web = listener(udp, BACKEND, BACKEND_ADDR[4], BACK)
+
+    def rules(**limits):
+        return udp.rule(listen=ports(**limits)), tcp_rule(udp, ports(**limits))
+    udp.start(*rules())
+    calls = {c: c.ask().peer for c in (caller(udp, INSIDE + n) for n in range(4))}
+    with Talk(calls) as talk:
+        for change in (lambda: udp.reload(*rules(last=40000)), udp.upgrade,
+                       lambda: udp.reload(*rules(first=FIRST + 5, last=40000))):
+            change()
+            talk.go_on()
+            check_reaches(udp, INSIDE, web)
+            check_no_listener(udp, LAST)
+    assert {c: c.ask().peer for c in calls} == calls
+
+
+@pytest.mark.parametrize("udp_path", [GRAFT])
+def test_a_call_outlives_a_crash(udp):
+    udp.serve()
+    d = udp.start(udp.rule(listen=ports()))
+    client = caller(udp)
+    peer = client.ask().peer
+    udp.check_path(client)
+    d.crash()
+    client.ask()
+    d.start()
+    assert client.ask(bytes(4000)).peer == peer
+
+
+@pytest.mark.parametrize("left", [ports(last=INSIDE - 1), f":{LISTEN}"], ids=["shrunk", "moved"])
+def test_a_call_drains_when_its_port_leaves_the_range(udp, left):
+    udp.serve()
+    udp.start(udp.rule(listen=ports(), timeouts=HOUR))
+    client = caller(udp)
+    peer = client.ask() and client.ask().peer
+    udp.reload(udp.rule(listen=left, timeouts=HOUR))
+    udp.check_closed(caller(udp))
+    assert client.ask().peer == peer
+    udp.reload(udp.rule(listen=left))
+
+
+@sockets_only
+def test_without_bpf_a_wide_range_is_refused(udp):
+    udp.serve()
+    d = udp.start(udp.rule(), wrap=NO_RIGHTS)
+    d.configure(udp.config(udp.rule(listen=ports())))
+    assert d.lbctl("reload").returncode
+    assert "rule u: more than 1024 ports need a BPF program" in d.log
+    udp.client().ask()

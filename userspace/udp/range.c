@@ -1,0 +1,271 @@
+/* SPDX-License-Identifier: MIT */
+/* See range.h. */
+#include "udp/range.h"
+
+#include <errno.h>
+
+#include <lb/ranges.h>
+
+#include "base/cleanup.h"
+#include "config/listen.h"
+
+/* Most outlets. The host has 28,232 ephemeral ports by default, and keeps most of them. */
+#define OUTLETS_MAX 8192u
+/* So many are open even when descriptors are short. */
+#define OUTLETS_LEAST  4u
+#define OUTLET_IDLE_MS 2500u
+/* So often idle outlets are closed, and so many at a time. */
+#define TRIM_MS  100u
+#define TRIM_MAX 256u
+/* An ended flow is forgotten when its backend has been silent for so long, or its slot is taken. */
+#define ENDED_S     60u
+#define ENDED_SLOTS 65536u
+
+struct range_outlet {
+	struct lb_list node;       /* in lb_udp_ranges.outlets */
+	struct range_outlet *next; /* with the same port */
+	struct lb_addr addr;
+	struct lb_udp_socket socket;
+	uint64_t used_ms;
+};
+
+struct lb_udp_ranges {
+	struct lb_udp *udp;
+	struct range {
+		struct lb_udp_listener *listener;
+		struct lb_listen_config ports;
+	} all[LB_RANGES_MAX];
+	uint32_t count;
+	uint32_t outlets_count;
+	struct lb_list outlets; /* the one that was used last comes last */
+	struct lb_timer trim;
+	struct range_outlet *by_port[UINT16_MAX + 1];
+	struct range_ended {
+		uint32_t tag, until_s;
+	} ended[ENDED_SLOTS];
+};
+
+/* --- listeners -------------------------------------------------------------------------------- */
+
+void lb_udp_ranges_follow(struct lb_udp *u)
+{
+	struct lb_udp_ranges *r = u->ranges;
+
+	r->count = 0;
+	lb_list_for_each (node, &u->listeners) {
+		struct lb_udp_listener *l = lb_container_of(node, struct lb_udp_listener, node);
+		const struct lb_listen_config *ports = lb_config_wide_at(l->rule->config, &l->addr);
+
+		if (ports && r->count < LB_RANGES_MAX)
+			r->all[r->count++] = (struct range){l, *ports};
+	}
+}
+
+void lb_udp_range_forget(const struct lb_udp_listener *l)
+{
+	struct lb_udp_ranges *r = l->udp->ranges;
+
+	for (uint32_t i = 0; i < r->count; i++)
+		if (r->all[i].listener == l)
+			r->all[i] = r->all[--r->count];
+}
+
+struct lb_udp_listener *lb_udp_range_at(const struct lb_udp *u, const struct lb_addr *own)
+{
+	struct lb_udp_listener *found = NULL;
+
+	for (const struct range *r = u->ranges->all; r < u->ranges->all + u->ranges->count; r++)
+		if (lb_config_listen_has(&r->ports, own) &&
+		    (!found || !lb_addr_is_any(&r->ports.addr)))
+			found = r->listener;
+	return found;
+}
+
+bool lb_udp_is_in_range(const struct lb_udp_entry *e)
+{
+	struct lb_addr own;
+
+	if (!e->udp->ranges->count)
+		return false;
+	own = lb_udp_own_of(lb_udp_flow_of(e));
+	return lb_udp_is_by_range(lb_udp_listener_at(e->udp, &own), &own);
+}
+
+/* --- outlets ---------------------------------------------------------------------------------- */
+
+static struct range_outlet *range_find(const struct lb_udp_ranges *r, const struct lb_addr *own)
+{
+	struct range_outlet *o = r->by_port[lb_addr_port(own)];
+
+	while (o && !lb_addr_equal(&o->addr, own))
+		o = o->next;
+	return o;
+}
+
+static struct range_outlet *range_oldest(const struct lb_udp_ranges *r)
+{
+	return lb_container_of(r->outlets.next, struct range_outlet, node);
+}
+
+static void range_close(struct lb_udp_ranges *r, struct range_outlet *o)
+{
+	struct range_outlet **link = &r->by_port[lb_addr_port(&o->addr)];
+
+	while (*link != o)
+		link = &(*link)->next;
+	*link = o->next;
+	lb_list_remove(&o->node);
+	r->outlets_count--;
+	__atomic_fetch_sub(&r->udp->opts.fds->ports, 1, __ATOMIC_RELAXED);
+	lb_udp_io_flush(r->udp->io);
+	close(o->socket.fd);
+	free(o);
+}
+
+static void range_on_trim(struct lb_timer *t)
+{
+	struct lb_udp_ranges *r = lb_container_of(t, struct lb_udp_ranges, trim);
+	uint64_t now_ms = lb_loop_now_ms(r->udp->loop);
+
+	for (uint32_t i = 0; i < TRIM_MAX && r->outlets_count; i++) {
+		if (range_oldest(r)->used_ms + OUTLET_IDLE_MS > now_ms)
+			break;
+		range_close(r, range_oldest(r));
+	}
+	if (r->outlets_count)
+		lb_timer_start(r->udp->loop, t, TRIM_MS);
+}
+
+static bool range_has_room(const struct lb_udp_ranges *r)
+{
+	return r->outlets_count < OUTLETS_LEAST ||
+	       (r->outlets_count < OUTLETS_MAX &&
+		lb_fd_budget_allows_port(r->udp->opts.fds, false));
+}
+
+static struct range_outlet *range_open(struct lb_udp_ranges *r, const struct lb_addr *own)
+{
+	LB_AUTO_CLOSE int fd =
+		socket(own->sa.sa_family, SOCK_DGRAM | SOCK_NONBLOCK | SOCK_CLOEXEC, 0);
+	struct range_outlet *o, **first = &r->by_port[lb_addr_port(own)];
+	const int on = 1;
+
+	if (fd < 0)
+		return NULL;
+	/* This fails with ENOTCONN, but marks the socket for bpf/ranges/owner.h (inet_shutdown). */
+	(void)shutdown(fd, SHUT_RD);
+	if (setsockopt(fd, SOL_SOCKET, SO_REUSEPORT, &on, sizeof(on)) ||
+	    setsockopt(fd, SOL_IP, IP_FREEBIND, &on, sizeof(on)) ||
+	    bind(fd, &own->sa, lb_addr_len(own)))
+		return NULL;
+	o = malloc(sizeof(*o));
+	if (!o)
+		return NULL;
+	*o = (struct range_outlet){.next = *first, .addr = *own};
+	o->socket = (struct lb_udp_socket){LB_TAKE_FD(fd), own->sa.sa_family};
+	lb_udp_socket_serve_many(o->socket);
+	lb_list_init(&o->node);
+	r->outlets_count++;
+	__atomic_fetch_add(&r->udp->opts.fds->ports, 1, __ATOMIC_RELAXED);
+	if (!r->trim.armed)
+		lb_timer_start(r->udp->loop, &r->trim, TRIM_MS);
+	return *first = o;
+}
+
+const struct lb_udp_socket *lb_udp_range_socket(struct lb_udp *u, const struct lb_addr *own)
+{
+	const struct lb_udp_port *port = lb_udp_ports_find(u->ports, lb_addr_port(own));
+	struct lb_udp_ranges *r = u->ranges;
+	struct range_outlet *o = range_find(r, own);
+
+	if (port)
+		return &port->socket;
+	if (!o && !range_has_room(r))
+		range_close(r, range_oldest(r));
+	o = o ?: range_open(r, own);
+	if (!o)
+		return NULL;
+	o->used_ms = lb_loop_now_ms(u->loop);
+	lb_list_remove(&o->node);
+	lb_list_append(&r->outlets, &o->node);
+	return &o->socket;
+}
+
+void lb_udp_range_keep(const struct lb_udp_entry *e)
+{
+	struct lb_addr own;
+
+	if (!lb_udp_flow_of(e)->first_ns || e->socket || !lb_udp_is_in_range(e))
+		return;
+	own = lb_udp_own_of(lb_udp_flow_of(e));
+	if (range_has_room(e->udp->ranges) || range_find(e->udp->ranges, &own))
+		(void)lb_udp_range_socket(e->udp, &own);
+}
+
+void lb_udp_range_yield(struct lb_udp *u, uint16_t port)
+{
+	while (u->ranges->by_port[port])
+		range_close(u->ranges, u->ranges->by_port[port]);
+}
+
+bool lb_udp_range_has_outlet(const struct lb_udp *u, const struct lb_addr *own)
+{
+	return range_find(u->ranges, own);
+}
+
+/* --- late answers ----------------------------------------------------------------------------- */
+
+/* Returns the slot for <key>. *fresh is what it holds for a flow that ends now. */
+static struct range_ended *range_ended_of(struct lb_udp *u, const struct lb_udp_key *key,
+					  struct range_ended *fresh)
+{
+	uint64_t hash = lb_udp_hash(key, u->opts.table.meta->secret);
+
+	fresh->tag = (uint32_t)(hash >> 32);
+	fresh->until_s = (uint32_t)(lb_loop_now_ms(u->loop) / 1000) + ENDED_S;
+	return &u->ranges->ended[hash % ENDED_SLOTS];
+}
+
+void lb_udp_range_note_end(struct lb_udp *u, const struct lb_udp_key *key)
+{
+	struct range_ended fresh, *slot;
+
+	if (!u->ranges->count)
+		return;
+	slot = range_ended_of(u, key, &fresh);
+	*slot = fresh;
+}
+
+bool lb_udp_range_is_late(struct lb_udp *u, const struct lb_udp_key *key)
+{
+	struct range_ended fresh, *slot = range_ended_of(u, key, &fresh);
+
+	if (slot->tag != fresh.tag || slot->until_s + ENDED_S < fresh.until_s)
+		return false;
+	*slot = fresh;
+	return true;
+}
+
+/* --- create and free -------------------------------------------------------------------------- */
+
+int lb_udp_ranges_new(struct lb_udp *u)
+{
+	/* Only the pages that are used take memory. */
+	u->ranges = calloc(1, sizeof(*u->ranges));
+	if (!u->ranges)
+		return -ENOMEM;
+	u->ranges->udp = u;
+	lb_list_init(&u->ranges->outlets);
+	lb_timer_init(&u->ranges->trim, range_on_trim);
+	return 0;
+}
+
+void lb_udp_ranges_free(struct lb_udp *u)
+{
+	if (!u->ranges)
+		return;
+	while (u->ranges->outlets_count)
+		range_close(u->ranges, range_oldest(u->ranges));
+	lb_timer_stop(u->loop, &u->ranges->trim);
+	free(LB_TAKE_PTR(u->ranges));
+}
