@@ -94,7 +94,7 @@ static __always_inline enum steer_verdict steer_judge_udp(struct __sk_buff *skb,
 	if (!state->udp_port_max)
 		return STEER_NOT_OURS;
 	if (!skb->ingress_ifindex && !steer_udp_question(skb, at))
-		return STEER_BROKEN;
+		return STEER_DROP;
 	return steer_udp(skb, at, state->udp_port_min, state->udp_port_max);
 }
 
@@ -172,7 +172,7 @@ static __always_inline int steer_arriving(struct __sk_buff *skb, __u32 at)
 	verdict = steer_judge(skb, at, &p);
 	if (verdict == STEER_NOT_OURS)
 		return TC_ACT_UNSPEC;
-	if (verdict == STEER_BROKEN)
+	if (verdict == STEER_DROP)
 		return TC_ACT_SHOT;
 	if (verdict == STEER_TO_SOCKET)
 		return at || steer_add_frame(skb) ? steer_deliver(skb) : TC_ACT_SHOT;
@@ -190,8 +190,7 @@ static __always_inline int steer_leaving(struct __sk_buff *skb, __u32 at)
 	verdict = steer_judge(skb, at, &p);
 	if (verdict == STEER_NOT_OURS)
 		return TC_ACT_UNSPEC;
-	if (verdict == STEER_BROKEN ||
-	    (verdict == STEER_TOO_LATE && !steer_make_reset(skb, at, &p)))
+	if (verdict == STEER_DROP || (verdict == STEER_TOO_LATE && !steer_make_reset(skb, at, &p)))
 		return TC_ACT_SHOT;
 	return at || steer_add_frame(skb) ? steer_turn_back(skb) : TC_ACT_SHOT;
 }

@@ -1,5 +1,5 @@
 /* SPDX-License-Identifier: GPL-2.0-only OR MIT */
-/* Asks the TCP sockets of this host whether one of them has a client's address. */
+/* Asks the sockets of this host whether one of them has a client's address. */
 #ifndef LB_BPF_STEER_SOCKET_H
 #define LB_BPF_STEER_SOCKET_H
 
@@ -39,6 +39,13 @@ enum steer_socket {
 	STEER_TRANSPARENT_SOCKET,
 };
 
+static __always_inline bool steer_inet_is_transparent(const struct inet_sock *inet)
+{
+	if (bpf_core_field_exists(inet->inet_flags))
+		return BPF_CORE_READ(inet, inet_flags) >> INET_FLAGS_TRANSPARENT & 1;
+	return BPF_CORE_READ_BITFIELD_PROBED((struct inet_sock___before_6_6 *)inet, transparent);
+}
+
 /* Whether <sk> has IP_TRANSPARENT. A socket in TIME_WAIT keeps it, as does an orphan. */
 static __always_inline bool steer_is_transparent(struct bpf_sock *sk)
 {
@@ -48,11 +55,7 @@ static __always_inline bool steer_is_transparent(struct bpf_sock *sk)
 	if (tw)
 		return BPF_CORE_READ_BITFIELD_PROBED(tw, tw_transparent);
 	inet = (void *)bpf_skc_to_tcp_sock(sk);
-	if (!inet)
-		return false;
-	if (bpf_core_field_exists(inet->inet_flags))
-		return inet->inet_flags >> INET_FLAGS_TRANSPARENT & 1;
-	return BPF_CORE_READ_BITFIELD_PROBED((struct inet_sock___before_6_6 *)inet, transparent);
+	return inet && steer_inet_is_transparent(inet);
 }
 
 /* Looks for the socket of the connection <key>. A listener does not count. */
@@ -80,6 +83,31 @@ static __always_inline enum steer_socket steer_find_socket(struct __sk_buff *skb
 		found = steer_is_transparent(sk) ? STEER_TRANSPARENT_SOCKET : STEER_PLAIN_SOCKET;
 	bpf_sk_release(sk);
 	return found;
+}
+
+/* Whether another program has bound the port of the UDP flow <key>, as it may after kill -9. */
+static __always_inline bool steer_udp_is_foreign(struct __sk_buff *skb, bool ipv6,
+						 struct lb_steer_key *key)
+{
+	struct bpf_sock_tuple t = {
+		.ipv4 = {key->backend[3], key->client[3], key->backend_port, key->port}};
+	struct bpf_sock *sk, *copy;
+	const void *address = NULL;
+	bool foreign;
+
+	if (ipv6)
+		sk = bpf_sk_lookup_udp(skb, (struct bpf_sock_tuple *)key, sizeof(t.ipv6),
+				       BPF_F_CURRENT_NETNS, 0);
+	else
+		sk = bpf_sk_lookup_udp(skb, &t, sizeof(t.ipv4), BPF_F_CURRENT_NETNS, 0);
+	if (!sk)
+		return false;
+	/* No helper casts a UDP socket of IPv4, so it is read by its bare address. */
+	copy = sk;
+	bpf_probe_read_kernel(&address, sizeof(address), &copy);
+	foreign = !steer_inet_is_transparent(address);
+	bpf_sk_release(sk);
+	return foreign;
 }
 
 #endif

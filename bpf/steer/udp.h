@@ -10,6 +10,7 @@
 
 #include "steer/port.h"
 #include "steer/read.h"
+#include "steer/socket.h"
 
 #define STEER_IPV6_MORE  1 /* in the fragment header, beside the offset */
 #define STEER_ICMP_CHECK 2 /* the offset of the checksum */
@@ -18,7 +19,7 @@ enum steer_verdict {
 	STEER_NOT_OURS,
 	STEER_TO_SOCKET,
 	STEER_TOO_LATE, /* its socket has ended */
-	STEER_BROKEN,   /* it is ours, but there was no memory to change it */
+	STEER_DROP,     /* it is ours, but cannot be changed or would reach another program */
 };
 
 /*
@@ -179,7 +180,7 @@ __noinline int steer_udp(struct __sk_buff *skb, __u32 at, __u32 port_min, __u32 
 	struct steer_port_place place;
 	struct steer_ip ip;
 	lb_port port;
-	bool ours;
+	bool ours, foreign;
 
 	if (!steer_udp_read(skb, at, flow.key.backend, flow.key.client, &ip))
 		return STEER_NOT_OURS;
@@ -194,13 +195,19 @@ __noinline int steer_udp(struct __sk_buff *skb, __u32 at, __u32 port_min, __u32 
 	}
 	port = steer_port_for(&flow.key, LB_STEER_TO_SOCKET);
 	if (port && !steer_port_replace(skb, &place, flow.key.port, port))
-		return STEER_BROKEN;
+		return STEER_DROP;
 	/* The socket's port counts too: this host's own errors quote a datagram before egress. */
 	ours = port ||
 	       (bpf_ntohs(flow.key.port) >= port_min && bpf_ntohs(flow.key.port) <= port_max &&
 		bpf_map_lookup_elem(&lb_steer_udp, &flow));
+	if (port)
+		flow.key.port = port;
+	foreign = ours &&
+		  steer_udp_is_foreign(skb, skb->protocol == bpf_htons(ETH_P_IPV6), &flow.key);
 	if (ip.fragment)
 		steer_udp_note_first(&flow.key, ip.id, ours);
+	if (foreign)
+		return STEER_DROP;
 	return ours ? STEER_TO_SOCKET : STEER_NOT_OURS;
 }
 

@@ -154,9 +154,10 @@ bool lb_udp_client_port_inherit(struct lb_udp_entry *e, const struct lb_udp_key 
 	old = lb_udp_find(e->udp, LB_LEG_BACKEND, &backend->key);
 	if (!old || !client_port_precedes(lb_udp_flow_of(old), *client))
 		return false;
-	/* The kernel has just forwarded its last answer. With a history, a retry may be moving it. */
+	/* A retry may be moving it. */
 	if (old->history)
 		return false;
+	/* The kernel has just forwarded its last answer. */
 	if (old->rule)
 		lb_udp_end(old, LB_REASON_DONE, 0);
 	if (old->port && !old->port->yielded) {

@@ -169,10 +169,15 @@ def test_the_port_stays_through_reload_upgrade_and_crash(udp):
     check_kept(client)
     udp.reload(rule, udp.rule("v", endpoint(ANY[4], client.port)))
     check_kept(client)
+    udp.check_path(client)
 
     bound = run(*udp.net.inside(LB), "ss", "-Huan").stdout
     d.crash()
     other = program(udp, next(port for port in LOCAL if f":{port} " in bound))
+    for size in 1400, 5000:
+        udp.servers[0].socket.sendto(unique(size), (CLIENT_ADDR[4], client.port))
+    if udp.path != RELAY:
+        assert len(client.receive()) == 1400
     d.start()
     check_kept(client)
     assert not other.has_mail() and not d.flows()

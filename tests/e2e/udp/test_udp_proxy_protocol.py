@@ -21,7 +21,8 @@ UDP_SEGMENT = 103
 
 def header(client):
     family = family_of(client.to[0])
-    body = b"".join(socket.inet_pton(FAMILY[family], a) for a in (CLIENT_ADDR[family], client.to[0]))
+    body = b"".join(socket.inet_pton(FAMILY[family], addr)
+                    for addr in (CLIENT_ADDR[family], client.to[0]))
     body += struct.pack("!HH", client.port, client.to[1])
     return SIGNATURE + struct.pack("!BBH", 0x21, {4: 0x12, 6: 0x22}[family], len(body)) + body
 
