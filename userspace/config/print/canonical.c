@@ -72,6 +72,12 @@ static bool print_is_wanted(const struct lb_schema_key *key, const void *base, b
 	return !lb_schema_value_is_nothing(key, print_field_of(key, base));
 }
 
+/* Earlier versions print no `proxy_protocol` for UDP, and nodes compare a hash of this text. */
+static bool print_is_idle_for_udp(const struct lb_schema_key *key, const void *base)
+{
+	return !strcmp(key->name, "proxy_protocol") && lb_schema_is_default(key, base);
+}
+
 /*
  * A route with settings shows all of them, except a `hash_by` that neither it nor its rule uses.
  * Nodes compare a hash of this text, also with versions that lack the key.
@@ -139,7 +145,8 @@ static void print_block(const struct lb_schema_block *block, const void *base,
 		const struct lb_schema_key *key = &block->keys[i];
 
 		if (lb_schema_is_foreign(key, udp) || !print_is_wanted(key, base, active) ||
-		    print_is_idle_in_route(p, key, base))
+		    print_is_idle_in_route(p, key, base) ||
+		    (udp && print_is_idle_for_udp(key, base)))
 			continue;
 		fprintf(out, "%*s%s:", first && after_dash ? 0 : indent, "", key->name);
 		first = false;
