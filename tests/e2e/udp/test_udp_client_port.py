@@ -76,6 +76,17 @@ def test_a_clients_port_may_be_the_local_port_of_its_other_flow(udp):
     udp.check_refused(udp.client(), "no_port")
 
 
+@both_families
+def test_a_wide_range_may_hold_the_clients_port_and_the_local_ones(udp, family):
+    udp.serve(1, family)
+    udp.start(udp.rule(listen=endpoint(ANY[family], 7000) + "-30000", family=family,
+                       source="client"), udp=FEW_PORTS)
+    for port in LISTEN, 25000, LOCAL[0]:
+        client = udp.client(family, listen=port - LISTEN, port=port)
+        check_kept(client, CLIENT_ADDR[family])
+        udp.check_path(client)
+
+
 def test_a_second_flow_of_one_socket_to_one_backend_draws_a_port(udp):
     udp.serve()
     udp.start(udp.rule(source="client"), udp.rule("v", 1, source="client"), udp=FEW_PORTS)
