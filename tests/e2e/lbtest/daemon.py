@@ -48,6 +48,8 @@ NO_LEASE = {"lease_ms": 0}
 def rule(name, listen, backends, **keys):
     """One rule of a configuration, with short timeouts, so that tests do not wait for long."""
     timeouts = {"connect_ms": 2000, "drain_ms": 2000, **keys.pop("timeouts", {})}
+    if keys.get("protocol") == "udp":
+        del timeouts["connect_ms"]
     return {"name": name, "listen": listen, "backends": backends, "timeouts": timeouts, **keys}
 
 
