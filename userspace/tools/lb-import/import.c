@@ -5,6 +5,7 @@
 #include <string.h>
 
 #include "config/yaml.h"
+#include "tools/lb-import/affinity.h"
 #include "tools/lb-import/braces.h"
 #include "tools/lb-import/haproxy/haproxy.h"
 #include "tools/lb-import/keepalived/keepalived.h"
@@ -110,6 +111,7 @@ static enum lb_import_result import_run(struct lb_job *job, const struct lb_impo
 	size_t differences;
 
 	import_translate(job, input);
+	lb_affinity(job);
 	if (import_has_rules(job))
 		lb_verify(job);
 	job->rule = NULL;

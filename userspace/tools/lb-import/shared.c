@@ -14,6 +14,8 @@ const char *lb_shared_address(struct lb_job *job, const char *host, const char *
 {
 	bool brackets = strchr(host, ':') && !lb_word_has_variable(host);
 
+	if (!port[0])
+		return brackets ? lb_job_print(job, "[%s]", host) : host;
 	return lb_job_print(job, brackets ? "[%s]:%s" : "%s:%s", host, port);
 }
 
@@ -116,8 +118,9 @@ void lb_shared_source_hash(struct lb_node *pool, const struct lb_stmt *s)
 void lb_shared_client_source(struct lb_node *pool, const struct lb_stmt *s)
 {
 	lb_node_word(pool, "source", "client")->from = s;
-	lb_remark_note(s, "backends see the client's address, but another port. They must answer "
-			  "through this host, which needs no rule that marks packets");
+	lb_remark_note(
+		s, "backends see the client's address, but over TCP another port. They must answer "
+		   "through this host, which needs no rule that marks packets");
 }
 
 void lb_shared_access_log(const struct lb_stmt *s, const char *path, const char *facility)

@@ -39,6 +39,9 @@ static void shorten_share(struct lb_job *job, const struct lb_array *maps, struc
 		for (size_t i = 0; i < maps->count; i++) {
 			struct lb_node *value = lb_node_get(maps->at[i], key->key);
 
+			/* A UDP rule does not inherit `on_down: keep`. */
+			if (!strcmp(key->key, "on_down") && lb_node_get(maps->at[i], "protocol"))
+				break;
 			if (value && (value->kind == LB_NODE_MAP) == (key->kind == LB_NODE_MAP))
 				lb_job_push(job, &values, value);
 		}

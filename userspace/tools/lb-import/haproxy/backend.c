@@ -30,13 +30,18 @@ static bool backend_lacks_port(const struct lb_haproxy_address *a)
 			  : a->host[0] != '_' && !lb_word_has_variable(a->host);
 }
 
-bool lb_haproxy_backend_needs_port(const struct lb_stmt *backend)
+static bool backend_has_offset(const struct lb_haproxy_address *a)
+{
+	return backend_lacks_port(a) && !lb_word_among(a->port, "|+0|-0");
+}
+
+bool lb_haproxy_backend_shifts_port(const struct lb_stmt *backend)
 {
 	struct lb_haproxy_address a;
 
 	lb_stmt_each (s, backend)
 		if (lb_stmt_is(s, "server|server-template") && backend_address(s, &a) &&
-		    backend_lacks_port(&a))
+		    backend_has_offset(&a))
 			return true;
 	return false;
 }
@@ -47,10 +52,12 @@ static const char *backend_target(const struct backend *b, struct lb_haproxy_ser
 	const struct lb_stmt *s = server->s;
 	struct lb_haproxy_address a;
 
-	if (!backend_address(s, &a) || (backend_lacks_port(&a) && !b->use->port))
+	if (!backend_address(s, &a) || (backend_has_offset(&a) && !b->use->port))
 		return NULL;
 	server->by_name = lb_shared_is_name(a.host);
-	if (backend_lacks_port(&a)) {
+	if (backend_lacks_port(&a) && !b->use->port) {
+		a.port = "";
+	} else if (backend_lacks_port(&a)) {
 		int64_t offset = a.port[0] ? (int64_t)lb_stmt_number(s, a.port + 1) : 0;
 		int64_t port = (int64_t)lb_stmt_number(s, b->use->port);
 
@@ -64,7 +71,7 @@ static const char *backend_target(const struct backend *b, struct lb_haproxy_ser
 			"this server is now 127.0.0.1, not the address that the client has used");
 		a.host = "127.0.0.1";
 	}
-	return a.port[0] ? lb_shared_address(s->job, a.host, a.port) : a.host;
+	return lb_shared_address(s->job, a.host, a.port);
 }
 
 /* A name that only repeats the host says nothing, and one like an address is not allowed. */
@@ -72,8 +79,8 @@ static bool backend_keeps_name(const struct lb_stmt *s, const char *target)
 {
 	const char *name = lb_stmt_word(s, 1), *rest = lb_word_after(target, name);
 
-	return lb_stmt_is(s, "server") && !lb_word_has_variable(name) && !(rest && *rest == ':') &&
-	       name[strspn(name, "0123456789.:")];
+	return lb_stmt_is(s, "server") && !lb_word_has_variable(name) &&
+	       !(rest && (!*rest || *rest == ':')) && name[strspn(name, "0123456789.:")];
 }
 
 static void backend_add_server(struct backend *b, struct lb_haproxy_server *server)
@@ -178,8 +185,6 @@ static void backend_balance(struct backend *b)
 	else if (!lb_word_among(method, "|roundrobin|static-rr"))
 		lb_remark_differs(s, "`balance %.40s` has no counterpart: servers take turns",
 				  method);
-	if (lb_stmt_is(s, "balance source") && b->use->is_repeated && b->use->port)
-		lb_remark_differs(s, "a client may now get another server for each port");
 }
 
 /* A number of entries like 200k. */
@@ -191,6 +196,23 @@ static uint64_t backend_size(const struct lb_stmt *s, const char *word)
 	if (!lb_word_digits(&unit, &n) || n > UINT32_MAX)
 		lb_stmt_fail(s, "stick-table: expected a size like 200k");
 	return n << (!*unit ? 0 : strchr("kK", *unit) ? 10 : strchr("mM", *unit) ? 20 : 30);
+}
+
+static bool backend_stores_and_matches(const struct backend *b)
+{
+	return lb_stmt_find(b->s, "stick on|stick store*") &&
+	       lb_stmt_find(b->s, "stick on|stick match");
+}
+
+/* Whether a `stick` of another backend names the table of this one. */
+static bool backend_shares_table(const struct backend *b)
+{
+	lb_stmt_each (proxy, b->s->parent)
+		lb_stmt_each (s, proxy)
+			if (proxy != b->s && lb_stmt_is(s, "stick") &&
+			    !strcmp(lb_haproxy_value(s, "table"), lb_stmt_word(b->s, 1)))
+				return true;
+	return false;
 }
 
 static void backend_stick_by(struct backend *b, const struct lb_stmt *s,
@@ -211,8 +233,10 @@ static void backend_stick_by(struct backend *b, const struct lb_stmt *s,
 		if (!strcmp(lb_haproxy_value(table, "type"), "ipv6"))
 			lb_node_number(sticky, "ipv6_prefix", 128);
 	}
-	if (b->use->is_repeated || table->parent != b->s)
-		lb_remark_differs(s, "each rule and route now has a table of its own");
+	lb_node_text(sticky, "table", lb_stmt_fixed(table, lb_stmt_word(table->parent, 1)));
+	if (!backend_stores_and_matches(b))
+		lb_remark_differs(
+			s, "this backend now both stores clients in the table and follows it");
 	if (lb_haproxy_value(table, "peers")[0])
 		lb_remark_differs(table, "the table is not shared with peers");
 }
@@ -230,8 +254,7 @@ static void backend_stick(struct backend *b)
 				 : b->s,
 			"stick-table");
 		if (backend_has_no_choice(b) ||
-		    (!owner[0] && (!lb_stmt_find(b->s, "stick on|stick store*") ||
-				   !lb_stmt_find(b->s, "stick on|stick match"))))
+		    (!owner[0] && !backend_stores_and_matches(b) && !backend_shares_table(b)))
 			lb_remark_skip(s, NULL);
 		else if (table && lb_word_among(lb_stmt_word(s, 2), "src|dst") &&
 			 lb_stmt_is(s, "stick on|stick match|stick store-request") &&

@@ -1,7 +1,8 @@
 /* SPDX-License-Identifier: MIT */
 /*
  * Makes the rules of a frontend of HAProxy. It usually becomes one rule. It becomes one for each
- * kind of `bind`, and for each port where the port selects the backend or is passed on to it.
+ * kind of `bind`, for each range of ports that conditions tell apart, and for each port where a
+ * server adds an offset to it.
  */
 #include <stdlib.h>
 #include <string.h>
@@ -9,7 +10,7 @@
 #include "tools/lb-import/haproxy/haproxy.h"
 #include "tools/lb-import/sni_routes.h"
 
-#define PORTS_MAX     256  /* of a frontend that needs a rule for each */
+#define PORTS_MAX     256  /* rules that a frontend may need for its ports */
 #define BACKLOG_MAX   4096 /* net.core.somaxconn */
 #define SERVER_TARGET ' '  /* separates backend and server in the target of an SNI route */
 
@@ -17,7 +18,7 @@ struct frontend {
 	const struct lb_stmt *s;
 	struct lb_array *used;
 	struct lb_node *rule;
-	const char *port; /* NULL: the rule has several, or it does not matter */
+	const char *port; /* NULL: the rule has several */
 	uint16_t port_number;
 	struct lb_array routes;
 	bool has_other_backends;        /* than <fallback> */
@@ -277,45 +278,97 @@ static void frontend_fill_rule(struct frontend *f, const struct lb_haproxy_bind 
 	frontend_limit(f);
 }
 
-static bool frontend_needs_port(const struct lb_stmt *frontend)
+/* Where the ports of a frontend are cut into rules. */
+struct cuts {
+	bool any, everywhere;
+	uint8_t before[(UINT16_MAX + 2) / 8 + 1]; /* a bit for each port */
+};
+
+/* A condition can change its result only at a number that it names, or behind it. */
+static void frontend_cut_at_numbers(struct cuts *cuts, const char *word)
 {
-	if (lb_haproxy_backend_needs_port(frontend_default(frontend)))
-		return true;
-	lb_stmt_each (s, frontend)
-		if (lb_stmt_search(s, 1, "dst_port") ||
-		    (lb_stmt_is(s, "use_backend") &&
-		     lb_haproxy_backend_needs_port(frontend_backend_named(s, lb_stmt_word(s, 1)))))
-			return true;
-	return false;
+	uint64_t n;
+
+	cuts->everywhere |= !strcmp(word, "-f") || lb_word_has_variable(word);
+	for (const char *begin = word; *word;) {
+		bool ends_range = word > begin && word[-1] == ':';
+
+		if (!lb_word_digits(&word, &n)) {
+			word += strspn(word, "0123456789") ?: 1;
+			continue;
+		}
+		for (uint64_t port = n + ends_range; n <= UINT16_MAX && port <= n + (*word != ':');
+		     port++)
+			cuts->before[port / 8] |= (uint8_t)(1u << port % 8);
+	}
 }
 
-/* Turns each bind into one for each of its ports. */
-static struct lb_array frontend_split_ports(const struct lb_stmt *frontend,
-					    const struct lb_array *binds)
+static void frontend_cut_for(struct cuts *cuts, const struct lb_stmt *proxy)
+{
+	if (lb_haproxy_backend_shifts_port(proxy))
+		cuts->any = cuts->everywhere = true;
+	for (; proxy; proxy = proxy->inherits)
+		lb_stmt_each (s, proxy)
+			for (size_t i = lb_stmt_search(s, 1, "dst_port"); i && i < s->words.count;
+			     i++) {
+				cuts->any = true;
+				frontend_cut_at_numbers(cuts, lb_stmt_word(s, i));
+			}
+}
+
+static void frontend_find_cuts(struct cuts *cuts, const struct lb_stmt *frontend)
+{
+	frontend_cut_for(cuts, frontend);
+	frontend_cut_for(cuts, frontend_default(frontend));
+	lb_stmt_each (s, frontend)
+		if (lb_stmt_is(s, "use_backend"))
+			frontend_cut_for(cuts, frontend_backend_named(s, lb_stmt_word(s, 1)));
+}
+
+/* Adds the parts of <bind> to <split>. False: they are too many. */
+static bool frontend_split_bind(struct lb_array *split, const struct lb_haproxy_bind *bind,
+				const struct cuts *cuts)
+{
+	struct lb_job *job = bind->s->job;
+
+	lb_job_spend(job, (size_t)(bind->last_port - bind->first_port));
+	for (uint32_t first = bind->first_port, end; first <= bind->last_port; first = end) {
+		struct lb_haproxy_bind *part = lb_job_new(job, struct lb_haproxy_bind);
+
+		if (split->count == PORTS_MAX)
+			return false;
+		end = first + 1;
+		while (end <= bind->last_port && !cuts->everywhere &&
+		       !(cuts->before[end / 8] & 1u << end % 8))
+			end++;
+		*part = *bind;
+		part->first_port = (uint16_t)first;
+		part->last_port = (uint16_t)(end - 1);
+		if (first)
+			part->address.port = end - first > 1
+						     ? lb_job_print(job, "%u-%u", first, end - 1)
+						     : lb_job_print(job, "%u", first);
+		part->kind = lb_job_print(job, "%s %s", part->address.port, bind->kind);
+		lb_job_push(job, split, part);
+	}
+	return true;
+}
+
+static struct lb_array frontend_split_ports(const struct lb_array *binds, const struct cuts *cuts)
 {
 	struct lb_array split = {0};
-	struct lb_job *job = frontend->job;
 
 	for (size_t i = 0; i < binds->count; i++) {
 		const struct lb_haproxy_bind *bind = binds->at[i];
+		size_t before = split.count;
 
-		if (split.count + bind->last_port - bind->first_port >= PORTS_MAX) {
-			lb_remark_differs(bind->s,
-					  "these ports are left out: each needs a rule of its own, "
-					  "and there are more than %d",
-					  PORTS_MAX);
+		if (frontend_split_bind(&split, bind, cuts))
 			continue;
-		}
-		for (uint32_t port = bind->first_port; port <= bind->last_port; port++) {
-			struct lb_haproxy_bind *one = lb_job_new(job, struct lb_haproxy_bind);
-
-			*one = *bind;
-			one->first_port = one->last_port = (uint16_t)port;
-			if (port)
-				one->address.port = lb_job_print(job, "%u", port);
-			one->kind = lb_job_print(job, "%s %s", one->address.port, bind->kind);
-			lb_job_push(job, &split, one);
-		}
+		split.count = before;
+		lb_remark_differs(bind->s,
+				  "these ports are left out: each needs a rule of its own, and "
+				  "there are more than %d",
+				  PORTS_MAX);
 	}
 	return split;
 }
@@ -324,11 +377,13 @@ void lb_haproxy_frontend(const struct lb_stmt *frontend, struct lb_array *used)
 {
 	struct lb_array binds = lb_haproxy_binds(frontend);
 	struct frontend f = {.s = frontend, .used = used};
-	bool by_port = frontend_needs_port(frontend), several = false;
+	struct cuts cuts = {0};
+	bool several = false;
 	const char *name = lb_stmt_fixed(frontend, lb_stmt_word(frontend, 1));
 
-	if (by_port)
-		binds = frontend_split_ports(frontend, &binds);
+	frontend_find_cuts(&cuts, frontend);
+	if (cuts.any)
+		binds = frontend_split_ports(&binds, &cuts);
 	for (size_t i = 1; i < binds.count; i++)
 		several |= strcmp(((struct lb_haproxy_bind *)binds.at[i])->kind,
 				  ((struct lb_haproxy_bind *)binds.at[0])->kind) != 0;
@@ -341,8 +396,10 @@ void lb_haproxy_frontend(const struct lb_stmt *frontend, struct lb_array *used)
 							  ? lb_job_print(frontend->job, "%s-%u",
 									 name, bind->first_port)
 							  : name);
-		f.port = by_port && bind->address.port[0] ? bind->address.port : NULL;
-		f.port_number = by_port ? bind->first_port : 0;
+		f.port = bind->first_port || (cuts.everywhere && bind->address.port[0])
+				 ? bind->address.port
+				 : NULL;
+		f.port_number = cuts.any ? bind->first_port : 0;
 		lb_job_spend(frontend->job, 4 * binds.count);
 		for (size_t j = i; j < binds.count; j++) {
 			const struct lb_haproxy_bind *other = binds.at[j];
@@ -350,6 +407,9 @@ void lb_haproxy_frontend(const struct lb_stmt *frontend, struct lb_array *used)
 			if (other && !strcmp(other->kind, bind->kind)) {
 				lb_haproxy_bind_listen(f.rule, other);
 				binds.at[j] = NULL;
+				if (other->first_port != bind->first_port ||
+				    other->last_port != bind->first_port)
+					f.port = NULL;
 			}
 		}
 		frontend_fill_rule(&f, bind);

@@ -120,8 +120,8 @@ void lb_haproxy_check(struct lb_node *pool, const struct lb_haproxy_use *use,
 		      const struct lb_array *servers);
 /* Writes the backends and their settings into <pool>, a rule or an SNI route. */
 void lb_haproxy_backend(struct lb_node *pool, const struct lb_haproxy_use *use);
-/* Whether a server of <backend> takes its port from the client's connection. */
-bool lb_haproxy_backend_needs_port(const struct lb_stmt *backend);
+/* Whether a server of <backend> adds an offset to the port that the client used. */
+bool lb_haproxy_backend_shifts_port(const struct lb_stmt *backend);
 /* Adds the rules of <frontend>, and their backends to <used>. */
 void lb_haproxy_frontend(const struct lb_stmt *frontend, struct lb_array *used);
 

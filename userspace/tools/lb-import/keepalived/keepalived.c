@@ -64,17 +64,57 @@ static void keepalived_account_for(const struct lb_stmt *block, const char *carr
 	}
 }
 
+static bool keepalived_is_udp(const struct lb_stmt *block)
+{
+	return !strcasecmp(lb_stmt_word(lb_stmt_find(block, "protocol"), 1), "UDP");
+}
+
+/* The first port from <from> on that has a virtual server at <host> with the protocol of <block>. */
+static uint64_t keepalived_next_taken(const struct lb_stmt *block, const char *host, uint64_t from)
+{
+	uint64_t next = UINT16_MAX + 1, port;
+
+	lb_stmt_each (s, block->parent) {
+		const char *word = lb_stmt_word(s, 2);
+
+		if (lb_stmt_is(s, "virtual_server") && !strcmp(lb_stmt_word(s, 1), host) &&
+		    lb_word_digits(&word, &port) && port >= from && port < next &&
+		    keepalived_is_udp(s) == keepalived_is_udp(block))
+			next = port;
+	}
+	return next;
+}
+
+/* Word <i> of <s> is an address of <block>. Port 0 takes all ports that no other service has. */
+static void keepalived_listen_at(struct lb_node *rule, const struct lb_stmt *block,
+				 const struct lb_stmt *s, size_t i)
+{
+	const char *host = lb_stmt_word(s, i), *port = lb_stmt_word(s, i + 1);
+
+	if (!lb_word_among(port, "|0")) {
+		lb_shared_listen(rule, s, host, port, false);
+		return;
+	}
+	lb_remark_differs(s, "programs of this host that listen at this address, such as sshd, now "
+			     "keep their ports");
+	for (uint32_t first = 1, end; first <= UINT16_MAX; first = end + 1) {
+		end = (uint32_t)keepalived_next_taken(block, host, first);
+		if (end > first)
+			lb_shared_listen(rule, s, host,
+					 lb_job_print(s->job, "%u-%u", first, end - 1), false);
+	}
+}
+
 static void keepalived_listen(struct lb_node *rule, const struct lb_stmt *s)
 {
 	const struct lb_stmt *group =
 		lb_stmt_named(s->parent, "virtual_server_group", lb_stmt_word(s, 2));
 
 	if (!lb_stmt_is(s, "virtual_server group"))
-		lb_shared_listen(rule, s, lb_stmt_word(s, 1), lb_stmt_word(s, 2), false);
+		keepalived_listen_at(rule, s, s, 1);
 	else
 		lb_stmt_each (entry, group)
-			lb_shared_listen(rule, entry, lb_stmt_word(entry, 0),
-					 lb_stmt_word(entry, 1), false);
+			keepalived_listen_at(rule, s, entry, 0);
 }
 
 static struct lb_node *keepalived_add_server(struct lb_node *rule, const struct lb_stmt *s)
@@ -82,7 +122,10 @@ static struct lb_node *keepalived_add_server(struct lb_node *rule, const struct 
 	const char *port = lb_stmt_word(s, 2);
 
 	if (lb_word_among(port, "|0"))
-		port = lb_stmt_word(s->parent, 2);
+		port = lb_stmt_is(s->parent, "virtual_server group") ? ""
+								     : lb_stmt_word(s->parent, 2);
+	if (!strcmp(port, "0"))
+		port = "";
 	return lb_shared_backend(rule, s, lb_shared_address(s->job, lb_stmt_word(s, 1), port));
 }
 
@@ -146,9 +189,9 @@ static void keepalived_failover(struct lb_node *rule, const struct lb_stmt *bloc
 	if (!lb_node_get(rule, "health_check")) {
 		lb_node_each (backend, backends)
 			lb_node_move(lb_node_get(backend, "check"), NULL);
-	} else if (!udp) {
-		if (!inhibits)
-			lb_node_word(rule, "on_down", "reset");
+	} else if (!udp || (inhibits && !lb_stmt_find(block, "ops"))) {
+		if (udp || !inhibits)
+			lb_node_word(rule, "on_down", inhibits ? "keep" : "reset");
 		if (sorry)
 			lb_node_word(
 				rule, "on_up",
@@ -220,18 +263,22 @@ static void keepalived_virtual_server(const struct lb_stmt *block)
 	const struct lb_stmt *scheduler = lb_stmt_find(block, "lb_algo|lvs_sched");
 	const struct lb_stmt *kind = lb_stmt_find(block, "lb_kind|lvs_method");
 	const char *method = scheduler ? lb_stmt_word(scheduler, 1) : "wlc";
-	bool udp = !strcasecmp(protocol, "UDP"), tcp = !protocol[0] || !strcasecmp(protocol, "TCP");
+	bool udp = keepalived_is_udp(block), tcp = !protocol[0] || !strcasecmp(protocol, "TCP");
 	bool group = lb_stmt_is(block, "virtual_server group");
 	struct lb_node *rule;
 
 	if (lb_stmt_is(block, "virtual_server fwmark") || (!tcp && !udp) ||
-	    lb_word_among(lb_stmt_word(block, 2), "|0") || !lb_stmt_find(block, "real_server")) {
+	    (lb_word_among(lb_stmt_word(block, 2), "|0") &&
+	     !lb_stmt_find(block, "persistence_timeout")) ||
+	    !lb_stmt_find(block, "real_server")) {
 		lb_remark_differs(block, "this virtual server is left out: a rule needs an "
 					 "address, a port of TCP or UDP, and servers");
 		return;
 	}
-	rule = lb_output_rule(block, lb_job_print(block->job, "%s%s%s", group ? "" : "port-",
-						  lb_stmt_word(block, 2), udp ? "-udp" : ""));
+	rule = lb_output_rule(block,
+			      lb_job_print(block->job, "%s%s%s", group ? "" : "port-",
+					   lb_stmt_word(block, 2)[0] ? lb_stmt_word(block, 2) : "0",
+					   udp ? "-udp" : ""));
 	if (udp)
 		lb_node_word(rule, "protocol", "udp");
 	keepalived_listen(rule, block);

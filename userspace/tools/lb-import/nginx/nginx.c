@@ -212,6 +212,9 @@ static void nginx_udp(struct lb_node *rule, const struct lb_stmt *server)
 	/* A session that expects no answer ends at once, so each datagram selects a server. */
 	if (!nginx_expects_answers(server) && (!balance || strcmp(balance->text, "source_hash")))
 		lb_node_word(rule, "udp.per_datagram", "true")->from = answers;
+	/* nginx ends no session because its server has failed another one. */
+	if (lb_node_get(rule, "passive_health") && nginx_expects_answers(server) && count != 1)
+		lb_node_word(rule, "on_down", "keep");
 	if (lb_nginx_is_on(server, "proxy_protocol"))
 		lb_remark_differs(lb_stmt_setting(server, "proxy_protocol"),
 				  "datagrams get no PROXY header of version 1; add "

@@ -2,7 +2,7 @@
 /* Translates an `upstream` of nginx, or the one address of a `proxy_pass`. */
 #include <string.h>
 
-#include "base/addr.h"
+#include "base/server_addr.h"
 #include "tools/lb-import/nginx/nginx.h"
 
 #define PARAMETERS  "weight=*|max_conns=*|max_fails=*|fail_timeout=*|backup|down|resolve|service=*"
@@ -23,7 +23,7 @@ static void upstream_add_address(struct upstream *u, const struct lb_stmt *s, co
 	char host[256] = "";
 	uint16_t port;
 
-	if (lb_addr_split(address, host, sizeof(host), &port) || lb_shared_is_name(host))
+	if (lb_server_addr_split(address, host, sizeof(host), &port) || lb_shared_is_name(host))
 		u->has_names = true;
 	lb_shared_backend(u->pool, s, address);
 	u->count++;
@@ -173,20 +173,32 @@ static const struct lb_stmt *upstream_find(const struct lb_stmt *stream, const c
 	return NULL;
 }
 
+/* The backend for a <target> that names no upstream, or NULL. */
+static const char *upstream_address_of(struct lb_job *job, const char *target)
+{
+	const char *colon = strrchr(target, ':');
+
+	if (!colon || lb_word_after(target, "unix:"))
+		return NULL;
+	if (lb_word_among(colon + 1, "$server_port|${server_port}"))
+		target = lb_job_copy(job, target, (size_t)(colon - target));
+	return strchr(target, '$') ? NULL : target;
+}
+
 void lb_nginx_upstream(struct lb_node *pool, const struct lb_stmt *server, const struct lb_stmt *s,
 		       const char *target)
 {
 	const struct lb_stmt *block = upstream_find(server->parent, target);
+	const char *address = upstream_address_of(s->job, target);
 	struct upstream u = {pool, server, .max_fails = 1, .fail_timeout_ms = 10 * LB_SECOND};
 
-	if (!block &&
-	    (!strchr(target, ':') || lb_word_after(target, "unix:") || strchr(target, '$'))) {
+	if (!block && !address) {
 		lb_remark_differs(s, "\"%.80s\" is no upstream, and no fixed host with a port",
 				  target);
 		return;
 	}
 	if (!block)
-		upstream_add_address(&u, s, target);
+		upstream_add_address(&u, s, address);
 	lb_stmt_each (line, block) {
 		if (lb_stmt_is(line, "server"))
 			upstream_add_server(&u, line);
