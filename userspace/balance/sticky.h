@@ -1,7 +1,7 @@
 /* SPDX-License-Identifier: MIT */
 /*
  * The sticky clients of one or more rules: which backend each one has. Every flow holds its client.
- * A client without flows is idle, and is forgotten after `ttl_ms`, or earlier when the table is full.
+ * A client without flows is idle. It is forgotten after `ttl_ms`, or when the table is full.
  * Two first connections agree, also in two rules: see lb_sticky_move().
  *
  * A backend is named by lb_sticky_identity(), which reloads and upgrades do not change.
@@ -125,7 +125,7 @@ int lb_sticky_save(struct lb_sticky *t, uint64_t now_ms, struct lb_sticky_record
 /*
  * Adds the clients of such an array, as far as they fit the table's size and prefixes. The array
  * may name the backends of <pool> in another way than the table. <pool> may be NULL.
- * <overrides>: a record replaces the backend that its client has in the table. Returns 0 or -ENOMEM.
+ * <overrides>: a record replaces the backend that its client has here. Returns 0 or -ENOMEM.
  */
 int lb_sticky_restore(struct lb_sticky *t, const struct lb_sticky_record *all, size_t count,
 		      struct lb_pool *pool, bool overrides);

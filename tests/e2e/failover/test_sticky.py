@@ -8,7 +8,7 @@ from concurrent.futures import ThreadPoolExecutor
 from lbtest.certs import Authority
 from lbtest.net import BACKEND, BACKEND_ADDR, CLIENT, CLIENT_ADDR, LB_ADDR
 from lbtest.process import PATIENCE, wait_until
-from lbtest.scene import A, B, C, PORT, PORTS, PROBE, play
+from lbtest.scene import A, B, C, PORT, PORTS, PROBE, Client, play
 from lbtest.table import Table
 
 table = Table()
@@ -163,10 +163,20 @@ def a_rule_that_joins_or_leaves_a_table_brings_its_clients(s):
 
 
 @table.row
+def a_client_with_a_connection_stays_through_a_failed_check(s):
+    start_two(s, health_check=CHECK)
+    held = visit(s, keep=True)
+    s.reload(backends=[{**named("A")[0], "check": {"port": 9}}, *named("BC")])
+    wait_eligible(s, 2)
+    assert [held.got, visit(s).got, visit(s, OTHER).got] == ["A", "A", "B"]
+
+
+@table.row
 def tcp_and_udp_share_a_table_by_host(s):
     hosts = ["10.81.1.3", BACKEND_ADDR[4]]
     s.run(f"ip addr add {hosts[0]}/24 dev eth0", BACKEND)
-    s.other_rules = [{"name": "udp", "protocol": "udp", "backends": [f"{h}:500" for h in hosts]}]
+    s.other_rules = [{"name": "udp", "protocol": "udp", "backends": [f"{h}:500" for h in hosts],
+                      "timeouts": {"idle_ms": 100}}]
     s.start(backends=[A, f"{hosts[0]}:{PORTS['B']}"], balance="first", sticky={"table": "t"})
     stays(s, "A")
     for source, host in (ONE, hosts[1]), (OTHER, hosts[0]):
@@ -177,6 +187,9 @@ def tcp_and_udp_share_a_table_by_host(s):
             client.bind((source, 0))
             client.sendto(b"hello", (LB_ADDR[4], PORT))
             assert server.recv(9) == b"hello"
+            s.clients.append(Client(client, f"{source}:{client.getsockname()[1]}", reason="idle",
+                                    up=5))
+    s.check_log()
     stays(s, "B", OTHER)
 
 
