@@ -52,6 +52,7 @@ rules:
       connects_only: true
       max_ejected_percent: 100
     udp: {answers: 1}
+    on_down: keep
     timeouts: {idle_ms: 20s}
 
   # original:11: note: `max_conns` now holds for all workers together

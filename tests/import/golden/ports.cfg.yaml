@@ -1,13 +1,5 @@
-# Imported from original, with 4 differences. `man lb-import` says what differs for every file.
+# Imported from original. `man lb-import` says what differs for every file.
 # original:16: note: the hash is another one, so clients change their server once, at the move
-# original:20: differs: `listen` is left out: 5000 addresses, with each port of a range counted: a
-#   rule may have at most 1024
-# original:20: differs: the rule games-10000 is left out: listen: missing; expected IPv4:port or
-#   [IPv6]:port, with a port from 1 to 65535 or a range like 8000-8010
-# original:20: differs: `listen` is left out: 4001 addresses, with each port of a range counted: a
-#   rule may have at most 1024
-# original:20: differs: the rule games-16000 is left out: listen: missing; expected IPv4:port or
-#   [IPv6]:port, with a port from 1 to 65535 or a range like 8000-8010
 
 defaults:
   timeouts: {connect_ms: 5s, idle_ms: 1min, half_closed_ms: 0}
@@ -19,8 +11,8 @@ rules:
   - name: ftp
     listen: ["0.0.0.0:21", "0.0.0.0:30000-30999"]
     backends:
-      - {name: a, addr: "10.0.0.1"}
-      - {name: b, addr: "10.0.0.2"}
+      - {name: ftp1, addr: "10.0.0.1"}
+      - {name: ftp2, addr: "10.0.0.2"}
     balance: source_hash
     health_check:
       port: 21
@@ -29,7 +21,6 @@ rules:
       timeout_ms: 2s
       fall: 3
       rise: 2
-    hash_by: name
 
   - name: shifted-7000
     listen: "0.0.0.0:7000"
@@ -47,20 +38,20 @@ rules:
     balance: source_hash
     hash_by: host
 
+  - name: games-10000
+    listen: "0.0.0.0:10000-14999"
+    backends:
+      - {name: matches, addr: "10.0.2.2"}
+
   - name: games-15000
-    listen: "0.0.0.0:15000"
+    listen: "0.0.0.0:15000-15999"
     backends:
       - {name: lobby, addr: "10.0.2.1:9000"}
 
-  - name: games-15001
-    listen: "0.0.0.0:15001-15998"
+  - name: games-16000
+    listen: "0.0.0.0:16000-20000"
     backends:
-      - {name: lobby, addr: "10.0.2.1:9000"}
-
-  - name: games-15999
-    listen: "0.0.0.0:15999"
-    backends:
-      - {name: lobby, addr: "10.0.2.1:9000"}
+      - {name: matches, addr: "10.0.2.2"}
 
   - name: http
     listen: "0.0.0.0:80"

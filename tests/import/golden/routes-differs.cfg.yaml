@@ -1,5 +1,4 @@
-# Imported from original, with 9 differences. `man lb-import` says what differs for every file.
-# original:17: differs: clients above this `maxconn` now wait only as long as for a server
+# Imported from original, with 6 differences. `man lb-import` says what differs for every file.
 
 defaults:
   timeouts: {connect_ms: 2min, idle_ms: 0, half_closed_ms: 0}
@@ -23,22 +22,11 @@ rules:
         backends:
           - {name: a, addr: "10.0.0.1:443"}
 
-  - name: ports-8000
-    listen: "0.0.0.0:8000"
+  # original:17: differs: clients above this `maxconn` now wait only as long as for a server
+  - name: ports
+    listen: "0.0.0.0:8000-8001"
     backends:
-      - {name: a, addr: "10.0.0.1:8000"}
-    backend_connection_limit: 100
-    queue: {max: 65535, timeout_ms: 1h}
-    client_connection_limit: 1
-    max_connections: 200
-
-  # original:17: differs: `maxconn` now holds for each rule of this frontend by itself
-  # original:20: differs: each rule now counts its clients by itself
-  # original:21: differs: `maxconn` now holds for each rule and route by itself
-  - name: ports-8001
-    listen: "0.0.0.0:8001"
-    backends:
-      - {name: a, addr: "10.0.0.1:8001"}
+      - {name: a, addr: "10.0.0.1"}
     backend_connection_limit: 100
     queue: {max: 65535, timeout_ms: 1h}
     client_connection_limit: 1

@@ -69,7 +69,7 @@ static bool keepalived_is_udp(const struct lb_stmt *block)
 	return !strcasecmp(lb_stmt_word(lb_stmt_find(block, "protocol"), 1), "UDP");
 }
 
-/* The first port from <from> on that has a virtual server at <host> with the protocol of <block>. */
+/* The first port from <from> on that has a service at <host> with the protocol of <block>. */
 static uint64_t keepalived_next_taken(const struct lb_stmt *block, const char *host, uint64_t from)
 {
 	uint64_t next = UINT16_MAX + 1, port;
