@@ -51,6 +51,12 @@ bench-clients: ## measure fixed rates, reloads and failing backends (BENCH_ROUND
 	+@$(MAKE) --no-print-directory O=$(O) all $(O)/tests/e2e/paced_load
 	$(Q)LB_BUILD=$(O) $(PYTHON) -B scripts/benchmarks/bench_clients.py $(BENCH_OPTIONS)
 
+.PHONY: bench-range
+bench-range: ## compare new connections to 50,000 ports with those to one (BENCH_ROUNDS)
+	@scripts/install-deps --bench
+	+@$(MAKE) --no-print-directory O=$(O) all $(O)/tests/e2e/few_ports $(O)/tests/e2e/any_port
+	$(Q)LB_BUILD=$(O) $(PYTHON) -B scripts/benchmarks/bench_range.py $(BENCH_OPTIONS)
+
 .PHONY: bench-docs
 bench-docs: ## measure the figures of docs/benchmarks.md and the README, and write them there
 	@scripts/install-deps --bench

@@ -2,12 +2,12 @@
 /*
  * Clients that open and close connections as fast as they can, each from few local ports:
  *
- *   few_ports ADDR PORT SECONDS FIRST LAST SOURCE..
+ *   few_ports ADDR PORT[-PORT] SECONDS FIRST LAST SOURCE..
  *
  * Every SOURCE is the address of one client, which is a process of its own. It has AT_ONCE
  * connections at a time, from its local ports FIRST to LAST in turn. Each connection gets one
  * answer from an HTTP server, which closes first. So the server has the TIME_WAIT, and the same
- * ports come back to it within seconds.
+ * ports come back to it within seconds. With a range, each connection goes to a random port.
  *
  * Prints one JSON object: `count` connections that ended within <seconds>, how many connects were
  * `slow`, the longest connect, and the longest connection as a `whole`. The client of a proxy is
@@ -67,7 +67,8 @@ struct client {
 	struct sockaddr_in to;
 	struct sockaddr_in from; /* its port is the next one */
 	uint16_t first, last;
-	double begin, end; /* CLOCK_MONOTONIC, s */
+	unsigned long to_first, to_last; /* the ports for <to> */
+	double begin, end;               /* CLOCK_MONOTONIC, s */
 	int epoll;
 	struct tally *tally;
 	struct connection connections[AT_ONCE];
@@ -118,6 +119,8 @@ static int begin_connect(struct client *c)
 	struct sockaddr_in from;
 
 	take_port(c, &from);
+	c->to.sin_port = htons(
+		(uint16_t)(c->to_first + (unsigned long)random() % (c->to_last - c->to_first + 1)));
 	if (fd >= 0 && !setsockopt(fd, SOL_SOCKET, SO_REUSEADDR, &one, sizeof(one)) &&
 	    !bind(fd, (struct sockaddr *)&from, sizeof(from)) &&
 	    (!connect(fd, (struct sockaddr *)&c->to, sizeof(c->to)) || errno == EINPROGRESS))
@@ -235,6 +238,7 @@ static int run_client(struct client *c)
 	struct epoll_event events[AT_ONCE];
 	int open = AT_ONCE;
 
+	srandom((unsigned int)getpid());
 	c->epoll = epoll_create1(0);
 	for (int i = 0; i < AT_ONCE; i++)
 		if (!open_connection(c, &c->connections[i]))
@@ -274,13 +278,15 @@ static int run_client(struct client *c)
 static bool parse(struct client *c, char **argv)
 {
 	unsigned long first = strtoul(argv[4], NULL, 10), last = strtoul(argv[5], NULL, 10);
+	char *rest;
 
-	c->to = (struct sockaddr_in){.sin_family = AF_INET,
-				     .sin_port = htons((uint16_t)strtoul(argv[2], NULL, 10))};
+	c->to = (struct sockaddr_in){.sin_family = AF_INET};
+	c->to_first = strtoul(argv[2], &rest, 10);
+	c->to_last = *rest == '-' ? strtoul(rest + 1, NULL, 10) : c->to_first;
 	c->first = (uint16_t)first;
 	c->last = (uint16_t)last;
 	return inet_pton(AF_INET, argv[1], &c->to.sin_addr) == 1 && first && first <= last &&
-	       last <= UINT16_MAX && last - first >= AT_ONCE;
+	       last <= UINT16_MAX && last - first >= AT_ONCE && c->to_first <= c->to_last;
 }
 
 static void print_sum(const struct tally *tallies, int clients, double seconds)
@@ -319,7 +325,7 @@ int main(int argc, char **argv)
 
 	if (clients < 1 || clients > CLIENTS_MAX || tallies == MAP_FAILED || seconds <= 0 ||
 	    !parse(&c, argv)) {
-		fprintf(stderr, "usage: few_ports ADDR PORT SECONDS FIRST LAST SOURCE..\n");
+		fprintf(stderr, "usage: few_ports ADDR PORT[-PORT] SECONDS FIRST LAST SOURCE..\n");
 		return 2;
 	}
 	over = (volatile sig_atomic_t *)&tallies[CLIENTS_MAX];
