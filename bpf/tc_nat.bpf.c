@@ -240,7 +240,7 @@ static __always_inline __u32 nat_select(struct nat_ticket *ticket, const struct 
 	nat_origin_of(id->client, &ticket->route, &from);
 	why = own ? nat_check_origin(&from, *backend) : 0;
 	if (!why)
-		why = nat_find_obstacle(*backend, ipv6, now);
+		why = nat_find_obstacle(*backend, ipv6, id->own_port, now);
 	if (why)
 		return why;
 	if (nat_is_renewal(*backend, now))
@@ -330,7 +330,7 @@ __noinline int nat_take_stamped(struct nat_scratch *r, __u64 now)
 		b = nat_backend_of(r->stamp.backend);
 		if (!b)
 			return LB_NAT_COUNT_UP_FULL;
-		why = nat_find_obstacle(r->stamp.backend, r->p.ipv6, now);
+		why = nat_find_obstacle(r->stamp.backend, r->p.ipv6, r->p.f.th.dest, now);
 	}
 	if (!why)
 		why = nat_check_rule_limit(r->stamp.rule, 0);
@@ -364,6 +364,7 @@ static __always_inline __u32 nat_take_entry(struct __sk_buff *skb, struct nat_sc
 	r->aim.now = now;
 	r->aim.backend = r->stamp.backend;
 	r->aim.entry = entry;
+	r->aim.port = r->p.f.th.dest;
 	nat_map_address(&r->p, true, r->aim.from.addr);
 	nat_origin_of(r->aim.from.addr, &r->route, &r->aim.from);
 	why = nat_take_port(skb, r);

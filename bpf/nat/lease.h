@@ -164,10 +164,10 @@ __noinline int nat_note_no_port(__u32 backend, __u64 now)
 /* --- both ------------------------------------------------------------------------------------- */
 
 /*
- * Why only the daemon can connect a client to <backend> now, as a counter; 0: the path can. Not
+ * Why only the daemon can connect a client of <port> to <backend> now, as a counter; 0: the path can. Not
  * static: the verifier checks it once.
  */
-__noinline int nat_find_obstacle(__u32 backend, int ipv6, __u64 now)
+__noinline int nat_find_obstacle(__u32 backend, int ipv6, __u32 port, __u64 now)
 {
 	const struct lb_nat_backend *b = nat_backend_of(backend);
 	const struct lb_nat_config *c = nat_config_of();
@@ -182,8 +182,14 @@ __noinline int nat_find_obstacle(__u32 backend, int ipv6, __u64 now)
 	why = lb_nat_lasting_obstacle(t, l, b, ipv6);
 	if (why)
 		return (int)why;
+	port = bpf_ntohs(port);
+	/* Keeps the mask below: the verifier knows no bounds after a byte swap. */
+	asm volatile("" : "+r"(port));
+	if (!lb_nat_covers(t, b, port & 0xffff))
+		return LB_NAT_COUNT_UP_LEASE;
 	/* This comes first, so that the daemon claims ports while it earns the lease. */
-	claimed = !t->tracked || l->transparent || nat_has_claims(t, l, b, backend, now);
+	claimed =
+		!t->tracked || l->transparent || !b->port || nat_has_claims(t, l, b, backend, now);
 	length = lb_nat_lease_ns(t, l);
 	if (length && !lb_nat_holds(t, l->granted_ns, length, now))
 		return LB_NAT_COUNT_UP_LEASE;

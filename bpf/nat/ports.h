@@ -52,7 +52,7 @@ static __always_inline bool nat_aim(struct nat_scratch *r, const struct lb_nat_c
 	}
 	if (r->aim.transparent)
 		nat_take_address(leg, &r->aim.from, b->ipv6);
-	leg->dport = b->port;
+	leg->dport = b->port ?: r->aim.port;
 	leg->sport = bpf_htons(lb_nat_port_of(turn, sources, c->port_min, ports));
 	leg->ifindex = from->ifindex;
 	leg->flags = (leg->flags & ~LB_GRAFT_HOP_MASK) | from->hop << LB_GRAFT_HOP_SHIFT;
@@ -84,16 +84,17 @@ __noinline int nat_try_port(struct __sk_buff *skb, struct nat_scratch *r)
 	const struct lb_nat_config *c = nat_config_of();
 	union graft_key key;
 	__u32 *index;
-	bool ipv6;
+	bool ipv6, claims;
 
 	if (!r || !b || !c)
 		return LB_NAT_COUNT_UP_FULL;
 	if (!nat_aim(r, c, b))
 		return ++r->aim.unfit < LB_NAT_SOURCES_MAX ? NAT_NEXT_PORT : LB_NAT_COUNT_UP_ROUTE;
 	r->aim.unfit = 0;
-	if (!r->aim.transparent && nat_is_beyond_claims(r->aim.backend, r->aim.turn, r->aim.now))
+	claims = !r->aim.transparent && b->port;
+	if (claims && nat_is_beyond_claims(r->aim.backend, r->aim.turn, r->aim.now))
 		return LB_NAT_COUNT_UP_CONNTRACK;
-	if (!r->aim.transparent && !nat_is_claimed(r, r->aim.backend))
+	if (claims && !nat_is_claimed(r, r->aim.backend))
 		return NAT_NEXT_PORT;
 	ipv6 = b->ipv6;
 	if (!ipv6 && nat_refuses_silently(skb, &r->leg, &key))

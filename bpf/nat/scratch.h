@@ -38,6 +38,7 @@ struct nat_scratch {
 		__u32 turn, source, mtu;   /* what it has found beside <leg> */
 		__u32 unfit;               /* sources in a row that were of no use */
 		struct nat_origin from;    /* the client that it is for */
+		lb_port port;              /* the port that the client used */
 		bool transparent;          /* <leg> leaves from the client's address */
 	} aim;
 	struct { /* from the ticket */

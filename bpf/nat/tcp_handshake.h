@@ -104,7 +104,7 @@ static __always_inline bool nat_is_silent(struct __sk_buff *skb, struct nat_scra
 		return false;
 	/* Only the daemon can tell a silent backend from one whose answers take another route. */
 	if (rule->silent_ms < LB_NAT_REPEAT_MS && !(g->leg[1].flags & LB_GRAFT_TRANSPARENT) &&
-	    !(rule->flags & LB_NAT_RULE_ONE_BACKEND))
+	    !(rule->flags & LB_NAT_RULE_ONE_BACKEND) && !nat_is_portless(s))
 		return nat_time_out(skb, r, g, s, now);
 	nat_leave_packet(&r->p, s->rule, LB_NAT_COUNT_UP_SILENT, s->backend, r->p.entry);
 	return true;
@@ -276,6 +276,8 @@ static __always_inline int nat_fail_over(struct __sk_buff *skb, struct nat_scrat
 	const struct lb_nat_rule *rule;
 
 	nat_count(LB_NAT_COUNT_REFUSED);
+	if (nat_is_portless(s))
+		return nat_hand_over(skb, r, g, s, s->backend);
 	if (nat_move(skb, r, g, s, now, how) == NAT_MOVED) {
 		nat_compose_next(r, g, s, nat_clock(c, now));
 		graft_mind_transparent(skb, g, false);

@@ -21,6 +21,14 @@ __noinline __u64 nat_hash_leg(const struct lb_graft_leg *leg)
 	return lb_hash(leg->daddr, leg->fixed & LB_GRAFT_IPV6 ? 16 : 4);
 }
 
+/* Whether only the daemon can judge a failure of the flow's backend: PORTS in lb/nat_lease.h. */
+static __always_inline bool nat_is_portless(const struct lb_nat_side *s)
+{
+	const struct lb_nat_backend *b = nat_backend_of(s->backend);
+
+	return b && !b->port;
+}
+
 /* Counts a failed try at the flow's backend. <how> is an enum lb_nat_failure. */
 static __always_inline void nat_note_failure(struct lb_nat_side *s, __u32 how)
 {
@@ -51,6 +59,7 @@ __noinline int nat_change_port(struct __sk_buff *skb, struct nat_scratch *r, __u
 	r->aim.now = now;
 	r->aim.backend = backend;
 	r->aim.entry = entry;
+	r->aim.port = g->leg[1].sport;
 	/* The SYN's options are fixed, so its segments have to fit on the new route too. */
 	r->aim.mss = s->mss;
 	nat_origin_of_leg(&g->leg[1], &r->aim.from);
@@ -95,7 +104,8 @@ static __always_inline int nat_move(struct __sk_buff *skb, struct nat_scratch *r
 	b = nat_backend_of(backend);
 	if (!b)
 		return NAT_STAYS;
-	if (nat_find_obstacle(backend, ipv6, now) || !nat_change_port(skb, r, backend, now)) {
+	if (nat_find_obstacle(backend, ipv6, g->leg[1].sport, now) ||
+	    !nat_change_port(skb, r, backend, now)) {
 		nat_drop_slot(b);
 		return NAT_NEEDS_DAEMON;
 	}

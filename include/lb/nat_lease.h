@@ -19,6 +19,12 @@
  * one source, for its route. Its answers may be missing for some clients only, so it has a DOUBT
  * (lb/nat.h) of its own, which stops no other backend.
  *
+ * PORTS. A backend with port 0 gets the port that the client used. It has one lease for all plain
+ * ports: those that no rule of this host sets apart (host/port_rules.h). Other ports neither earn
+ * nor use it. A claim names the backend's port, so none can be made ahead. Such a backend is
+ * therefore left to the daemon where a rule masquerades. The daemon also repeats each failed try,
+ * because only it knows whether the port has to be open (config/portless.h).
+ *
  * Tables
  *	lb_nat_terms    struct lb_nat_terms, one
  *	lb_nat_leases   chunks of struct lb_nat_lease, by backend
@@ -50,6 +56,9 @@ struct lb_nat_terms {
 	/* atomic: how often a socket has reached a backend that had not answered the path's SYNs */
 	__u32 missed;
 	__u32 ranges; /* 1: some rule has a wide range of ports (lb/ranges.h) */
+	/* For PORTS. */
+	__u32 masquerades;
+	__u64 plain[65536 / 64]; /* a bit for each port */
 };
 
 /* The addresses of a SYN-ACK that came for a socket. */
@@ -97,6 +106,13 @@ static inline bool lb_nat_holds(const struct lb_nat_terms *t, __u64 since_ns, __
 	return since_ns > t->void_ns && since_ns + length_ns > now_ns;
 }
 
+/* Whether the lease of <b> is about a client that has used <port>: see PORTS. */
+static inline bool lb_nat_covers(const struct lb_nat_terms *t, const struct lb_nat_backend *b,
+				 __u16 port)
+{
+	return b->port || t->plain[port / 64] >> port % 64 & 1;
+}
+
 /* What keeps all clients of a family from <b>, as a counter, whatever its lease; 0: nothing. */
 static inline __u32 lb_nat_lasting_obstacle(const struct lb_nat_terms *t,
 					    const struct lb_nat_lease *l,
@@ -106,6 +122,8 @@ static inline __u32 lb_nat_lasting_obstacle(const struct lb_nat_terms *t,
 		return LB_NAT_COUNT_UP_FAMILY;
 	if (l->obstacle)
 		return l->obstacle;
+	if (!b->port && t->masquerades && !l->transparent)
+		return LB_NAT_COUNT_UP_CONNTRACK;
 	/* Our SYN to a backend on this host would pass the NAT rules of PREROUTING, which that of a
 	 * socket never does. So a lease says nothing about it. */
 	return t->tracked && l->local ? LB_NAT_COUNT_UP_CONNTRACK : 0;

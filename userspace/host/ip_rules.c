@@ -13,10 +13,12 @@
 #include <linux/rtnetlink.h>
 
 #include "base/array.h"
+#include "base/port_set.h"
 #include "host/netlink_ask.h"
 #include "host/prefix.h"
 
 #define RULES_SPORT_MASK 28 /* FRA_SPORT_MASK, which the headers of Linux 6.1 lack */
+#define RULES_DPORT_MASK 29
 
 /* --- matching --------------------------------------------------------------------------------- */
 
@@ -255,4 +257,25 @@ bool lb_ip_rules_match_marks(void)
 int lb_ip_rules_each_source(void (*fn)(void *arg, const struct lb_nat_prefix *from), void *arg)
 {
 	return rules_dump(rules_search, NULL, &(struct search){.source = fn, .arg = arg});
+}
+
+static int rules_on_ports(const struct nlmsghdr *n, void *ports)
+{
+	const struct nlattr *a;
+
+	mnl_attr_for_each(a, n, sizeof(struct fib_rule_hdr))
+	{
+		const struct fib_rule_port_range *range = mnl_attr_get_payload(a);
+
+		if (mnl_attr_get_type(a) == FRA_DPORT_RANGE)
+			lb_port_set_add(ports, range->start, range->end);
+		if (mnl_attr_get_type(a) == RULES_DPORT_MASK && mnl_attr_get_u16(a) != UINT16_MAX)
+			lb_port_set_add(ports, 0, UINT16_MAX);
+	}
+	return MNL_CB_OK;
+}
+
+int lb_ip_rules_add_ports(struct lb_port_set *ports)
+{
+	return rules_dump(rules_on_ports, NULL, ports);
 }

@@ -79,6 +79,9 @@ enum lb_match lb_ip_rule_match(const struct lb_ip_rule *rule, const struct lb_na
 
 /* Whether any rule matches packet marks (fwmark); true when that is unknown. */
 bool lb_ip_rules_match_marks(void);
+struct lb_port_set;
+/* Adds the ports that any rule names with `dport`. 0 or -errno. */
+int lb_ip_rules_add_ports(struct lb_port_set *ports);
 /* Calls <fn> with the `from` of each rule that has one, for some perhaps twice. 0 or -errno. */
 int lb_ip_rules_each_source(void (*fn)(void *arg, const struct lb_nat_prefix *from), void *arg);
 

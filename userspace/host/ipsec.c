@@ -133,8 +133,9 @@ bool lb_ipsec_may_guard(struct lb_ipsec *ipsec, const struct lb_nat_prefix *own,
 	for (size_t i = 0; i < ipsec->count && !found; i++) {
 		const struct lb_ipsec_policy *p = &ipsec->policies[i];
 
+		/* A backend without a port may get any. */
 		found = lb_ipsec_is_for(p, IPPROTO_TCP) && lb_prefix_covers(&p->peers, peer) &&
-			!((p->peer_port ^ peer_port) & p->peer_port_mask) &&
+			(!peer_port || !((p->peer_port ^ peer_port) & p->peer_port_mask)) &&
 			lb_local_side_match(&p->side, p->ipv6, &one) != LB_MATCH_NO;
 	}
 	pthread_mutex_unlock(&ipsec->lock);

@@ -37,6 +37,11 @@ static int nftables_ask(uint16_t type, uint16_t flags, uint8_t family, mnl_cb_t 
 	return err == -EPROTONOSUPPORT || err == -EINVAL ? 0 : err;
 }
 
+int lb_nftables_dump(uint16_t type, mnl_cb_t fn, void *arg)
+{
+	return nftables_ask(type, NLM_F_DUMP, NFPROTO_UNSPEC, fn, arg);
+}
+
 static int nftables_on_generation(const struct nlmsghdr *n, void *ret)
 {
 	const struct nlattr *a;

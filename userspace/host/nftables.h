@@ -11,6 +11,10 @@ bool lb_nftables_is_loaded(void);
 /* A number that changes with the rules; it is 0 without nf_tables. 0 or -errno. */
 int lb_nftables_generation(uint32_t *ret);
 
+struct nlmsghdr;
+/* Hands all objects of a kind, such as NFT_MSG_GETRULE, to <fn>, some perhaps twice. 0 or -errno. */
+int lb_nftables_dump(uint16_t type, int (*fn)(const struct nlmsghdr *n, void *arg), void *arg);
+
 /* A chain at one interface, or at all whose names begin alike. */
 struct lb_nftables_hook {
 	bool egress; /* otherwise ingress */

@@ -27,13 +27,13 @@
 /* The addresses of packets that arrive for the socket <fd> from <shared>. */
 static bool lease_tuple_of(int fd, const struct lb_nat_backend *shared, struct lb_tuple *ret)
 {
-	struct lb_addr own = {};
+	struct lb_addr own = {}, peer = {};
 	socklen_t len = sizeof(own);
 
-	if (getsockname(fd, &own.sa, &len))
+	if (getsockname(fd, &own.sa, &len) || (!shared->port && getpeername(fd, &peer.sa, &len)))
 		return false;
 	*ret = (struct lb_tuple){.ipv6 = shared->ipv6,
-				 .sport = shared->port,
+				 .sport = shared->port ?: htons(lb_addr_port(&peer)),
 				 .dport = htons(lb_addr_port(&own)),
 				 .transparent = lb_graft_socket_is_transparent(fd)};
 	memcpy(ret->saddr, shared->addr, shared->ipv6 ? sizeof(ret->saddr) : sizeof(ret->saddr[0]));
@@ -147,6 +147,7 @@ void lb_nat_lease_earn(struct lb_nat *nat, struct lb_backend *b, int fd, uint64_
 	if (!length || lb_nat_holds(terms, granted, length / 2, began_ns) ||
 	    lb_nat_holds(terms, refused, REFUSED_NS, began_ns) ||
 	    !lease_tuple_of(fd, shared, &tuple) ||
+	    !lb_nat_covers(terms, shared, ntohs(tuple.sport)) ||
 	    tuple.transparent != __atomic_load_n(&lease->transparent, __ATOMIC_SEQ_CST))
 		return;
 	refused = lease_is_untranslated(nat, shared, &tuple, began_ns) ? 0 : began_ns;

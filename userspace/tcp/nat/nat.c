@@ -23,6 +23,7 @@
 #include "kernel/nat/nat.h"
 #include "loop/thread.h"
 #include "tcp/nat/clients.h"
+#include "tcp/nat/plain_ports.h"
 #include "tcp/nat/routes.h"
 #include "tcp/nat/rules.h"
 #include "tcp/table/check/trust.h"
@@ -50,6 +51,7 @@ struct lb_nat_service {
 	bool named;           /* a rule says `nat`: no trial unless packets were lost */
 	const char *obstacle; /* why it is closed all the same; NULL: it is not */
 	char obstacle_text[192];
+	struct lb_nat_plain_ports plain;
 	uint64_t ports_seen, flows_seen; /* counts at the last warning */
 	uint64_t warned_ms;              /* when that was; 0: never */
 	struct lb_thread thread;
@@ -154,6 +156,7 @@ static void nat_follow_host(struct lb_nat_service *n)
 	bool was_closed = n->obstacle != NULL;
 	enum lb_why why;
 
+	lb_nat_plain_ports_follow(&n->plain, n->nat);
 	n->obstacle = nat_find_obstacle(n, &why);
 	__atomic_store_n(&n->env->why, why, __ATOMIC_RELAXED);
 	if (n->obstacle && !was_closed)
@@ -216,6 +219,7 @@ static void nat_on_sysctls_timer(struct lb_timer *t)
 	struct lb_nat_service *n = lb_container_of(t, struct lb_nat_service, sysctls);
 
 	pthread_mutex_lock(&n->lock);
+	lb_nat_plain_ports_follow(&n->plain, n->nat);
 	if (n->open && lb_nat_routes_are_outdated(&n->routes))
 		nat_follow_host(n);
 	else if (n->open)
@@ -230,8 +234,12 @@ static void nat_on_changes(struct lb_host_subscriber *s, unsigned int subjects)
 	bool settles = n->rerouted;
 
 	/* A new rule for connections to backends holds at once, not when their leases run out. */
-	if (subjects & LB_CHANGE_FILTERS)
+	if (subjects & LB_CHANGE_FILTERS) {
 		lb_nat_void_leases(n->nat);
+		pthread_mutex_lock(&n->lock);
+		lb_nat_plain_ports_follow(&n->plain, n->nat);
+		pthread_mutex_unlock(&n->lock);
+	}
 	if (!(subjects & LB_CHANGE_ROUTING))
 		return;
 	n->rerouted = true;
@@ -301,6 +309,7 @@ void lb_nat_service_open_path(struct lb_nat_service *n, struct lb_nat_env *env)
 	lb_nat_rules_follow(n->rules);
 	pthread_mutex_lock(&n->lock);
 	n->open = true;
+	lb_nat_plain_ports_configure(&n->plain, *env->config);
 	n->named = lb_nat_is_named(*env->config);
 	nat_follow_host(n);
 	if (!n->obstacle && n->named)

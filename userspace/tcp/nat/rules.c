@@ -160,8 +160,6 @@ static struct lb_nat_source nat_source_of(const struct lb_nat_rules *n, const st
 	int err;
 
 	*obstacle = LB_NAT_COUNT_UP_ROUTE;
-	if (!tuple.sport)
-		return source;
 	if (picked.sa.sa_family == AF_UNSPEC && !lb_own_address_for(&b->addr, &picked))
 		return source;
 	nat_put_address(&b->addr, tuple.saddr);

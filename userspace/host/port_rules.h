@@ -1,0 +1,23 @@
+/* SPDX-License-Identifier: MIT */
+/*
+ * Finds the ports of other hosts that netfilter may treat specially. If a TCP connection of this
+ * host passes to one of the other ports, it would pass alike to all of them. The rules are not
+ * evaluated: a port counts as special if any condition sets it apart from most ports, and all ports
+ * do if a condition is not understood. Needs CAP_NET_ADMIN.
+ */
+#ifndef LB_HOST_PORT_RULES_H
+#define LB_HOST_PORT_RULES_H
+
+#include "base/port_set.h"
+
+struct lb_port_rules {
+	struct lb_port_set special;
+	bool masquerades; /* a rule may give other connections an address of this host */
+};
+
+/* Reads the rules of nftables, and so those of iptables-nft. Returns 0 or -errno. */
+int lb_port_rules_read(struct lb_port_rules *ret);
+/* Whether legacy iptables has rules, or may have. */
+bool lb_port_rules_have_legacy(void);
+
+#endif
