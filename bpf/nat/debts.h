@@ -100,9 +100,11 @@ static __always_inline void nat_record(const struct lb_graft *g, struct lb_nat_s
 	}
 	for (int i = 0; i < 4; i++) {
 		r->client[i] = g->leg[1].daddr[i];
+		r->own[i] = g->leg[1].saddr[i];
 		r->server[i] = g->leg[0].daddr[i];
 	}
 	r->client_port = g->leg[1].dport;
+	r->own_port = g->leg[1].sport;
 	r->server_port = g->leg[0].dport;
 	r->rule = s->rule;
 	r->backend = s->backend;

@@ -226,6 +226,10 @@ struct lb_nat_record {
 		struct lb_nat_failures failed;
 		__u32 entry; /* LB_NAT_END_OPENING */
 	};
+	/* What the client has connected to. Records of earlier versions end before it. */
+	lb_ip own;
+	lb_port own_port;
+	__u16 pads[3];
 };
 
 enum lb_nat_notice_kind {
@@ -287,7 +291,7 @@ enum lb_nat_counter {
 _Static_assert(sizeof(struct lb_nat_listener) == 20, "no holes: it is hashed");
 _Static_assert(sizeof(struct lb_nat_prefix) == 20, "no holes");
 _Static_assert(sizeof(struct lb_nat_side) == 128, "two cache lines");
-_Static_assert(sizeof(struct lb_nat_record) == 128, "no holes");
+_Static_assert(sizeof(struct lb_nat_record) == 152, "no holes");
 _Static_assert(sizeof(struct lb_nat_notice) == 56, "no holes, and shorter than a record");
 _Static_assert(LB_NAT_COUNT_UP_AGAIN + 1 == LB_NAT_COUNT_FIRST, "new counters come last");
 _Static_assert(LB_NAT_COUNT_MAX_ <= LB_NAT_COUNT_FIRST + LB_NAT_COUNT_SECOND, "counters fit");

@@ -8,6 +8,7 @@
 #include <lb/flow.h>
 
 #include "base/hash.h"
+#include "config/portless.h"
 #include "limits/client_key.h"
 
 #define REFUSAL_BURST 100u
@@ -166,13 +167,21 @@ static bool account_shows_failing_backend(const struct lb_flow_record *r)
 	       (r->error == ETIMEDOUT || !r->bytes[LB_LEG_BACKEND]);
 }
 
+/* A program behind a port of a range may well reset a client that it does not expect. */
+static bool account_is_at_range(const struct lb_rule *rule, const struct lb_backend *b,
+				const struct lb_flow_record *r)
+{
+	return r->peer && lb_config_may_be_closed(rule->config, &b->addr, lb_addr_port(r->peer));
+}
+
 static bool account_is_refusal(const struct lb_flow_record *r)
 {
 	/* Each datagram of a refused UDP client is refused anew, whatever the reason. */
 	if (r->udp)
 		return r->carrier == LB_CARRIER_NONE;
-	return r->reason == LB_REASON_ACL_DENIED || r->reason == LB_REASON_RATE_LIMITED ||
-	       r->reason == LB_REASON_CLIENT_LIMIT || r->reason == LB_REASON_PROXY_UNTRUSTED;
+	return r->port_closed || r->reason == LB_REASON_ACL_DENIED ||
+	       r->reason == LB_REASON_RATE_LIMITED || r->reason == LB_REASON_CLIENT_LIMIT ||
+	       r->reason == LB_REASON_PROXY_UNTRUSTED;
 }
 
 /*
@@ -222,7 +231,7 @@ void lb_account_end(struct lb_account *a, const struct lb_rule *rule, struct lb_
 	lb_count(&a->ends.all, !r->unawaited);
 	if (r->reason == LB_REASON_DRAINED || r->reason == LB_REASON_KILLED)
 		lb_count(&a->ends.cut[r->carrier], !r->unawaited);
-	if (rule && b && account_shows_failing_backend(r)) {
+	if (rule && b && account_shows_failing_backend(r) && !account_is_at_range(rule, b, r)) {
 		lb_causes_flow_failed(b, r->error == ETIMEDOUT ? "the connection timed out"
 							       : "reset before any answer");
 		lb_rule_failed(rule, b, LB_FAILURE_RESET, lb_client_hash(r->client));

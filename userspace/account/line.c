@@ -178,6 +178,10 @@ size_t lb_flow_line(const struct lb_flow_record *r, enum lb_log_format format, c
 	line_add_failed(&t, r->failed_tries);
 	if (r->backend_name)
 		line_add_string(&t, "backend_name", r->backend_name);
+	if (r->listener)
+		line_add_string(&t, "listener", lb_addr_format(r->listener, addr));
+	if (r->peer)
+		line_add_string(&t, "server", lb_addr_format(r->peer, addr));
 	if (r->id)
 		line_add_id(&t, r->id);
 	if (r->unlogged)

@@ -22,17 +22,19 @@ struct lb_flow_record {
 	const struct lb_addr *client;
 	const char *sni; /* the server name that a TLS client asked for; NULL or "": none */
 	const char *tls_version, *tls_cipher; /* of the client's connection; NULL: no TLS */
-	const char *certified;      /* the name in the client's certificate; NULL or "": none */
-	const char *backend;        /* NULL: none */
-	const char *backend_name;   /* its `name`; NULL: none */
-	const struct lb_addr *peer; /* names a backend that no longer exists; NULL: none */
-	enum lb_carrier_id carrier; /* with LB_CARRIER_NONE, the next two mean nothing */
+	const char *certified;          /* the name in the client's certificate; NULL or "": none */
+	const char *backend;            /* NULL: none */
+	const char *backend_name;       /* its `name`; NULL: none */
+	const struct lb_addr *peer;     /* the address and port of the backend; NULL: none */
+	const struct lb_addr *listener; /* what the client has connected to; NULL: unknown */
+	enum lb_carrier_id carrier;     /* with LB_CARRIER_NONE, the next two mean nothing */
 	enum lb_why why;
 	enum lb_why why_sockets; /* for the metrics: <why> without reasons against `nat` */
 	enum lb_reason reason;
 	int error;          /* positive errno; 0: none */
 	const char *detail; /* explains a TLS error; NULL: nothing to add */
 	uint64_t bytes[2];
+	bool port_closed; /* it has failed at a port of a range, as each probe of a scan does */
 	bool udp;
 	bool unawaited;        /* a stop did not wait for it, so its end is not in struct lb_ends */
 	uint64_t datagrams[2]; /* with <udp> */

@@ -125,13 +125,13 @@ static const char *flows_state_word(const struct lb_flow_snapshot *f)
 static json_t *flows_json_of(const struct line *line, uint64_t now_ns)
 {
 	const struct lb_flow_snapshot *f = line->flow;
-	char id[17], client[LB_ADDR_STR_MAX];
+	char id[17], client[LB_ADDR_STR_MAX], listener[LB_ADDR_STR_MAX], server[LB_ADDR_STR_MAX];
 	bool legs = f->has_legs, backlog = f->state == LB_FLOW_CARRIED && !f->udp;
 
 	snprintf(id, sizeof(id), "%016llx", (unsigned long long)f->id);
 	return json_pack(
 		"{s:s,s:s,s:s,s:s?,s:s?,s:s?,s:s,s:s?,s:s?,s:i,s:I,s:I,s:I,s:I,s:I,s:I,s:o,s:o,s:o,"
-		"s:o,s:o,s:o}",
+		"s:o,s:o,s:o,s:s,s:s?}",
 		"id", id, "client", lb_addr_format(&f->client, client), "rule", f->rule, "of",
 		f->of, "backend", f->backend, "backend_name", f->backend_name, "state",
 		flows_state_word(f), "carrier", lb_carrier_word(f->carrier), "why",
@@ -146,7 +146,9 @@ static json_t *flows_json_of(const struct line *line, uint64_t now_ns)
 		legs ? flows_number(f->leg[1].rtt_us) : json_null(), "retransmissions_client",
 		legs ? flows_number(f->leg[0].retransmissions) : json_null(),
 		"retransmissions_backend",
-		legs ? flows_number(f->leg[1].retransmissions) : json_null());
+		legs ? flows_number(f->leg[1].retransmissions) : json_null(), "listener",
+		lb_addr_format(&f->listener, listener), "server",
+		f->server.sa.sa_family ? lb_addr_format(&f->server, server) : NULL);
 }
 
 static void flows_write_lines(struct lb_admin_job *job, const struct line *lines, size_t matched,

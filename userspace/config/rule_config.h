@@ -217,7 +217,7 @@ struct lb_backend_config {
 	/* as written: "host:port", the name of SRV records, or a service: "NAMESPACE/NAME:PORT" */
 	char *addr;
 	char *host;    /* host part without brackets; of a service: lb_config_is_service() */
-	uint16_t port; /* 0: <host> is the name of SRV records */
+	uint16_t port; /* 0: SRV records tell it, or the client does (config/portless.h) */
 	char *name;    /* what people call it; NULL: it has no name */
 	bool drain;
 	uint32_t weight; /* 1..256 */

@@ -269,7 +269,7 @@ static void backend_set_list_addresses(const struct item *p, char list[LIST_BYTE
 	list[0] = '\0';
 	for (uint32_t i = 0; i < n; i++) {
 		char text[LB_ADDR_STR_MAX];
-		size_t len = strlen(lb_addr_format(&addrs[i].addr, text));
+		size_t len = strlen(lb_server_addr_format(&addrs[i].addr, text));
 
 		if (at + len + sizeof(", and 999 more") > LIST_BYTES) {
 			snprintf(list + at, LIST_BYTES - at, ", and %u more", n - i);
@@ -299,7 +299,7 @@ static void backend_set_on_changed(struct item *p)
 	else if (p->suspect)
 		lb_warn("rule %s: backend %s stands for %s now, because %s has failed",
 			r->config->name, LB_ENTRY_TEXT(p->entry), list,
-			lb_addr_format(&p->suspect->addr, suspect));
+			lb_server_addr_format(&p->suspect->addr, suspect));
 	else
 		lb_info("rule %s: backend %s stands for %s now", r->config->name,
 			LB_ENTRY_TEXT(p->entry), list);

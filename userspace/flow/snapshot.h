@@ -35,6 +35,8 @@ struct lb_flow_snapshot {
 	const char *rule, *of, *backend; /* <backend> NULL: none yet */
 	const char *backend_name;        /* NULL: it has none */
 	struct lb_addr client;
+	struct lb_addr listener; /* what the client has connected to */
+	struct lb_addr server;   /* address and port of the backend; no family: none yet */
 	enum lb_flow_state state;
 	enum lb_carrier_id carrier; /* with LB_FLOW_CARRIED, like <why> */
 	enum lb_why why;

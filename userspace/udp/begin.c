@@ -269,10 +269,12 @@ static void begin_count(struct begin *b)
 static void begin_give_up(struct begin *b)
 {
 	const struct lb_udp_client *c = b->client;
+	const struct lb_addr own = lb_udp_key_own(&c->key);
 	const struct lb_flow_record r = {
 		.udp = true,
 		.unawaited = b->udp->stop_ns,
 		.client = &c->addr,
+		.listener = &own,
 		.carrier = LB_CARRIER_NONE,
 		.reason = b->reason,
 		.id = lb_flow_id(&c->addr, lb_loop_now_ns(b->udp->loop)),

@@ -172,10 +172,12 @@ static void flow_record_end(const struct lb_udp_entry *e, const struct lb_addr *
 	uint64_t now_ns = lb_loop_now_ns(e->udp->loop);
 	uint64_t end_ns = reason == LB_REASON_DONE ? lb_udp_last_ns(f) : now_ns;
 	const struct lb_addr peer = lb_udp_key_peer(&f->side[LB_LEG_BACKEND].key);
+	const struct lb_addr own = lb_udp_own_of(f);
 	const struct lb_flow_record r = {
 		.udp = true,
 		.unawaited = e->unawaited,
 		.client = client,
+		.listener = &own,
 		.peer = &peer,
 		.carrier = e->carrier,
 		.why = lb_why_of_flow(e->why, e->nat_why),

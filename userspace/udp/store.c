@@ -70,6 +70,8 @@ static void udp_snapshot(const struct lb_flow_ref *ref, struct lb_flow_snapshot 
 	lb_udp_account(e);
 	*ret = (struct lb_flow_snapshot){
 		.client = lb_udp_client_of(f),
+		.listener = lb_udp_own_of(f),
+		.server = lb_udp_target(e),
 		.state = LB_FLOW_CARRIED,
 		.carrier = e->carrier,
 		.why = lb_why_of_flow(e->why, e->nat_why),

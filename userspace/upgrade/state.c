@@ -14,6 +14,7 @@
 #include "account/account.h"
 #include "base/cleanup.h"
 #include "base/hash.h"
+#include "base/server_addr.h"
 #include "failover/backends.h"
 #include "failover/drain.h"
 #include "service/internal.h"
@@ -199,7 +200,7 @@ static json_t *takeover_state_write_addresses(const struct lb_pool_entry *entry,
 		if (backends[i]->entry != entry)
 			continue;
 		lb_pool_read_counts(backends[i], &counts);
-		json_object_set_new(j, lb_addr_format(&backends[i]->addr, addr),
+		json_object_set_new(j, lb_server_addr_format(&backends[i]->addr, addr),
 				    takeover_state_write_counts(&counts));
 	}
 	return j;
@@ -254,7 +255,7 @@ static void takeover_state_read_addresses(const struct lb_pool_row *row, const j
 
 		if (backends[i]->entry != row->entry || (!addresses && row->backends != 1))
 			continue;
-		lb_addr_format(&backends[i]->addr, addr);
+		lb_server_addr_format(&backends[i]->addr, addr);
 		if (addresses)
 			takeover_state_read_counts(
 				json_object_get(addresses, addr),

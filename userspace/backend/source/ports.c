@@ -248,6 +248,15 @@ int lb_ports_open_from(struct lb_port_pool *port_pool, const struct lb_addr *own
 	return p ? 0 : -ENOMEM;
 }
 
+struct lb_ports *lb_ports_open_like(const struct lb_ports *like, const struct lb_addr *backend)
+{
+	struct lb_ports *p = NULL;
+
+	(void)lb_ports_open_from(like->group->port_pool, &like->own, backend, like->min,
+				 (uint16_t)(like->min + like->count - 1), &p);
+	return p;
+}
+
 struct lb_ports *lb_ports_hold(struct lb_ports *p)
 {
 	__atomic_fetch_add(&p->group->holders, 1, __ATOMIC_RELAXED);

@@ -53,6 +53,8 @@ uint32_t lb_ports_shared_count(const struct lb_ports *p);
 int lb_ports_open_from(struct lb_port_pool *port_pool, const struct lb_addr *own,
 		       const struct lb_addr *backend, uint16_t min, uint16_t max,
 		       struct lb_ports **ret);
+/* The same, with the own address and the range of <like>. Returns NULL without memory. */
+struct lb_ports *lb_ports_open_like(const struct lb_ports *like, const struct lb_addr *backend);
 /* Takes one more reference and returns <p>. */
 struct lb_ports *lb_ports_hold(struct lb_ports *p);
 /*

@@ -36,15 +36,26 @@ static bool report_is_due(uint64_t *last_ms, uint64_t ms, uint64_t now_ms)
 					   __ATOMIC_RELAXED);
 }
 
+/* The address and port of <b> that <fd> connects to. getpeername(2) fails before the answer. */
+static struct lb_addr report_peer_of(const struct lb_backend *b, int fd)
+{
+	struct lb_addr peer = b->addr;
+	socklen_t len = lb_addr_len(&peer);
+
+	if (!lb_addr_port(&peer))
+		(void)getsockopt(fd, SOL_SOCKET, SO_PEERNAME, &peer, &len);
+	return peer;
+}
+
 /* Whether NAT replaces the address of <fd>, which connects to <b>. Then <text> says so. */
 static bool report_find_masquerade(const struct lb_backend *b, int fd, char text[TEXT_MAX])
 {
 	char client[LB_ADDR_STR_MAX], instead[LB_ADDR_STR_MAX];
-	struct lb_addr own = {0}, seen;
+	struct lb_addr own = {0}, peer = report_peer_of(b, fd), seen;
 	socklen_t len = sizeof(own);
 
 	if (!lb_conntrack_is_used_now() || getsockname(fd, &own.sa, &len) ||
-	    !lb_conntrack_rewrites_source(&own, &b->addr, &seen))
+	    !lb_conntrack_rewrites_source(&own, &peer, &seen))
 		return false;
 	(void)snprintf(text, TEXT_MAX,
 		       "a masquerade or SNAT rule of this host replaces the address of client %s "
@@ -75,11 +86,11 @@ static bool report_find_filter(const struct lb_backend *b, int fd, const struct 
 {
 	uint64_t now_ns = lb_clock_ns();
 	char client[LB_ADDR_STR_MAX];
-	struct lb_addr own = {0};
+	struct lb_addr own = {0}, peer = report_peer_of(b, fd);
 	socklen_t len = sizeof(own);
 
 	if (!steer || getsockname(fd, &own.sa, &len) || lb_own_address_is_here(&b->addr) ||
-	    lb_steer_saw_syn(steer, &own, &b->addr, now_ns - MIN(now_ns, PROBE_AGE_NS)))
+	    lb_steer_saw_syn(steer, &own, &peer, now_ns - MIN(now_ns, PROBE_AGE_NS)))
 		return false;
 	(void)snprintf(text, TEXT_MAX,
 		       "packets from client %s do not leave this host; let its firewall and routes "

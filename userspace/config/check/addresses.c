@@ -17,6 +17,7 @@
 #include "base/server_addr.h"
 #include "config/check/check.h"
 #include "config/listen.h"
+#include "config/portless.h"
 #include "config/syslog.h"
 
 #define PORTS     65536
@@ -54,7 +55,8 @@ struct target {
 	struct lb_addr addr; /* set when <known> and not <localhost> */
 };
 
-static struct target addresses_target_of(const struct lb_backend_config *backend)
+static struct target addresses_target_of(const struct lb_rule_config *rule,
+					 const struct lb_backend_config *backend)
 {
 	struct target t = {.port = backend->port};
 
@@ -62,6 +64,11 @@ static struct target addresses_target_of(const struct lb_backend_config *backend
 	t.known = t.localhost || lb_server_addr_parse(backend->addr, &t.addr) == 0;
 	if (t.known && !t.localhost)
 		lb_addr_unmap(&t.addr);
+	/* One port stands for all. Flows find a loop at another port themselves. */
+	if (lb_config_is_portless(backend)) {
+		t.port = lb_addr_port(&rule->listen);
+		lb_addr_set_port(&t.addr, t.port);
+	}
 	return t;
 }
 
@@ -233,7 +240,7 @@ static void addresses_follow_backends(struct check *c, struct origin origin,
 				      const struct lb_backend_config *backends, size_t count)
 {
 	for (size_t i = 0; i < count; i++) {
-		struct target t = addresses_target_of(&backends[i]);
+		struct target t = addresses_target_of(&c->config->rules[origin.rule], &backends[i]);
 		uint16_t bucket = t.known && !t.localhost ? addresses_bucket_of(&t.addr) : t.port;
 
 		addresses_follow_target(c, origin, i, &t, t.port);

@@ -54,7 +54,8 @@ static const struct lb_schema_block backend_check_block = {KEYS(backend_check_ke
 static const struct lb_schema_key backend_keys[] = {
 	{"addr", .type = LB_SCHEMA_BACKEND, .offset = FIELD(lb_backend_config, addr, char *),
 	 .old_name = "service", REQUIRED, EVERY_PATH, TCP_UDP,
-	 .help = "Address or host name, and port: `10.0.0.11:8080` or `app.internal:8080`. A name "
+	 .help = "Address or host name, and port: `10.0.0.11:8080` or `app.internal:8080`. "
+		 "Without a port, the backend gets the one that the client used. A name "
 		 "like `_web._tcp.service.consul` stands for its SRV records. `service: "
 		 "shop/web:80` in place of `addr` names a Kubernetes service. See "
 		 "docs/backends.md."},

@@ -68,10 +68,14 @@ static void nat_on_ring_record(void *ctx, const void *data, size_t size)
 {
 	struct lb_nat *n = ctx;
 
-	if (size >= sizeof(struct lb_nat_record))
-		n->reader->record(n->reader->arg, data);
-	else if (size == sizeof(struct lb_nat_notice) && n->reader->notice)
+	if (size >= offsetof(struct lb_nat_record, own)) {
+		struct lb_nat_record r = {};
+
+		memcpy(&r, data, size < sizeof(r) ? size : sizeof(r));
+		n->reader->record(n->reader->arg, &r);
+	} else if (size == sizeof(struct lb_nat_notice) && n->reader->notice) {
 		n->reader->notice(n->reader->arg, data);
+	}
 }
 
 static int nat_make_readers(struct lb_nat *n)

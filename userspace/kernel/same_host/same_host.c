@@ -19,6 +19,7 @@
 #include "base/array.h"
 #include "base/cleanup.h"
 #include "base/clock.h"
+#include "base/server_addr.h"
 #include "kernel/libbpf_log.h"
 #include "kernel/object.h"
 #include "kernel/pin.h"
@@ -460,9 +461,11 @@ static bool same_host_covers(struct lb_same_host *h, const struct lb_addr *addr,
 	lb_addr_unmap(&plain);
 	pthread_mutex_lock(&h->lock);
 	for (const struct endpoint *e = h->endpoints; e < h->endpoints + h->count; e++) {
+		/* A backend without a port may reach every endpoint of its address. */
+		const struct lb_addr reached = lb_server_addr_at(&plain, lb_addr_port(&e->addr));
 		bool same = lb_addr_equal(&e->addr, &plain);
 
-		if (!lb_addr_overlap(&e->addr, &plain) ||
+		if (!lb_addr_overlap(&e->addr, &reached) ||
 		    (listener && !same && e->apart && !e->shared))
 			continue;
 		if (e->wanted == SCOPE_WATCH || e->suspect)

@@ -60,7 +60,8 @@ static int same_host_name_rule(struct lb_same_host *h, const struct lb_rule *rul
 	if (!err)
 		err = lb_pool_snapshot(rule->pool, &all, &backends);
 	for (uint32_t i = 0; i < backends && !err; i++)
-		err = lb_same_host_name(h, &all[i]->addr);
+		if (lb_addr_port(&all[i]->addr))
+			err = lb_same_host_name(h, &all[i]->addr);
 	lb_pool_snapshot_free(&all, backends);
 	return err;
 }

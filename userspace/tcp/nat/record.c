@@ -102,15 +102,17 @@ void lb_nat_record_tries(struct lb_nat *nat, const struct lb_nat_failures *faile
 static void nat_record_refusal(struct lb_account *a, const struct lb_rule *rule,
 			       const struct lb_nat_record *r)
 {
-	struct lb_addr client;
+	struct lb_addr client, own;
 	struct lb_flow_record line = {
 		.client = &client,
+		.listener = r->own_port ? &own : NULL,
 		.carrier = LB_CARRIER_NONE,
 		.reason = LB_REASON_CLIENT_LIMIT,
 		.ago_ms = lb_graft_duration_ms(r->last_ns, lb_loop_now_ns(a->loop)),
 	};
 
 	lb_graft_fill_addr(r->ipv6, r->client, r->client_port, &client);
+	lb_graft_fill_addr(r->ipv6, r->own, r->own_port, &own);
 	line.id = lb_flow_id(&client, r->accept_ns);
 	nat_record_begin(a, rule, NULL, 0, 0);
 	lb_account_end(a, rule, NULL, &line);
@@ -123,9 +125,10 @@ void lb_nat_record_end(struct lb_account *a, struct lb_nat *nat, const struct lb
 	struct lb_backend *b = connected ? owner->backend : NULL;
 	uint64_t connected_ns = r->accept_ns + r->connected_us * 1000ull;
 	LB_AUTO(lb_failed_tries_free) struct lb_failed_tries *failed = NULL;
-	struct lb_addr client, peer;
+	struct lb_addr client, own, peer;
 	struct lb_flow_record line = {
 		.client = &client,
+		.listener = r->own_port ? &own : NULL,
 		.peer = connected ? &peer : NULL,
 		.carrier = connected ? LB_CARRIER_NAT : LB_CARRIER_NONE,
 		.reason = nat_record_reason_of_end(r->end),
@@ -150,6 +153,7 @@ void lb_nat_record_end(struct lb_account *a, struct lb_nat *nat, const struct lb
 	if (connected)
 		lb_account_bytes(a, owner->rule, b, LB_CARRIER_NAT, line.bytes);
 	lb_graft_fill_addr(r->ipv6, r->client, r->client_port, &client);
+	lb_graft_fill_addr(r->ipv6, r->own, r->own_port, &own);
 	line.id = lb_flow_id(&client, r->accept_ns);
 	if (connected)
 		lb_rule_touch_client(owner->rule, &client, lb_loop_now_ms(a->loop));

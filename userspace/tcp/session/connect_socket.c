@@ -45,23 +45,39 @@ static bool connect_socket_goes_on(int err)
 	return err == -EADDRINUSE || err == -EADDRNOTAVAIL || err == -ENXIO;
 }
 
+/*
+ * Returns the allocator for the session's connection, given <ports> of its backend; NULL: no memory.
+ * Other rules and adopted grafts know the server with its port, and all must use one allocator.
+ */
+static struct lb_ports *connect_socket_allocator(struct lb_session *s, struct lb_ports *ports)
+{
+	const struct lb_addr to = lb_session_target(s);
+
+	if (lb_addr_port(&s->backend->addr))
+		return ports;
+	lb_ports_close(&s->ports);
+	s->ports = lb_ports_open_like(ports, &to);
+	return s->ports;
+}
+
 /* Connects from the address <from>, with a local port that no grafted flow has. */
 static int connect_socket_graft(struct lb_session *s, struct lb_source *from)
 {
 	const struct lb_addr to = lb_session_target(s);
+	struct lb_ports *ports = connect_socket_allocator(s, from->ports);
 	int fd = -EADDRNOTAVAIL;
 
-	for (int i = 0; i < GRAFT_TRIES && connect_socket_goes_on(fd); i++) {
-		uint16_t port = lb_ports_next(from->ports);
+	for (int i = 0; ports && i < GRAFT_TRIES && connect_socket_goes_on(fd); i++) {
+		uint16_t port = lb_ports_next(ports);
 
 		if (!port)
 			return -EADDRNOTAVAIL;
 		fd = lb_source_connect_port(from, port, &to, connect_socket_prepare_graft, s);
 		if (connect_socket_goes_on(fd))
-			lb_ports_skip(from->ports);
+			lb_ports_skip(ports);
 	}
 	if (fd >= 0)
-		s->pair.ports = from->ports;
+		s->pair.ports = ports;
 	return fd;
 }
 
@@ -119,7 +135,7 @@ static int connect_socket_from_client(struct lb_session *s, struct lb_sources *s
 	int fd = lb_source_client_connect(&from, &to, &port);
 
 	if (fd >= 0 && graftable && lb_ports_may_graft(ports, port))
-		s->pair.ports = ports;
+		s->pair.ports = connect_socket_allocator(s, ports);
 	if (fd == -EADDRNOTAVAIL && connect_socket_count_no_port(s, &sources->all[sources->count]))
 		connect_socket_tell_client(s, ports);
 	return fd;
@@ -160,7 +176,7 @@ int lb_connect_socket(struct lb_session *s)
 	return fd;
 }
 
-struct lb_ports *lb_connect_socket_ports(const struct lb_session *s)
+struct lb_ports *lb_connect_socket_ports(struct lb_session *s)
 {
 	struct lb_sources *sources = __atomic_load_n(&s->backend->sources, __ATOMIC_ACQUIRE);
 	struct lb_addr own = {.sa.sa_family = AF_UNSPEC};
@@ -168,5 +184,5 @@ struct lb_ports *lb_connect_socket_ports(const struct lb_session *s)
 
 	(void)getsockname(s->pair.leg[LB_LEG_BACKEND].watch.fd, &own.sa, &len);
 	lb_addr_set_port(&own, 0);
-	return sources ? lb_sources_find(sources, &own)->ports : NULL;
+	return sources ? connect_socket_allocator(s, lb_sources_find(sources, &own)->ports) : NULL;
 }

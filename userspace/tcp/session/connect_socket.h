@@ -21,6 +21,6 @@ int lb_connect_socket(struct lb_session *s);
  * holds a reference to it. NULL: the backend has no port allocator, because it takes no new
  * connections.
  */
-struct lb_ports *lb_connect_socket_ports(const struct lb_session *s);
+struct lb_ports *lb_connect_socket_ports(struct lb_session *s);
 
 #endif

@@ -15,6 +15,7 @@
 #include "flow/store.h"
 #include "tcp/session/connect_socket.h"
 #include "tcp/session/session.h"
+#include "tcp/session/target.h"
 #include "tcp/session/tls_stage.h"
 #include "tcp/sockets/graft/window.h"
 #include "tcp/sockets/relay.h"
@@ -106,7 +107,7 @@ static void handover_describe(struct lb_handover *h, const struct lb_session *s)
 	/* The configuration's limits keep both names shorter than these buffers. */
 	snprintf(h->rule, sizeof(h->rule), "%s", s->served_by->config->name);
 	snprintf(h->backend, sizeof(h->backend), "%s", s->backend->config->addr);
-	h->backend_addr = s->backend->addr;
+	h->backend_addr = lb_session_target(s);
 	h->client = s->client;
 	h->client_named = s->client_named;
 	h->stalled = s->stalled;
@@ -234,6 +235,7 @@ static void handover_fill(struct lb_session *s, struct lb_handover *h)
 	enum lb_why nat_why = __atomic_load_n(&s->rule->nat_why, __ATOMIC_RELAXED);
 
 	handover_fill_pair(&s->pair, h);
+	s->port = lb_addr_port(&h->backend_addr);
 	if (h->port_ours)
 		s->pair.ports = lb_connect_socket_ports(s);
 	s->client_named = h->client_named;

@@ -15,7 +15,6 @@
 #include <sys/socket.h>
 
 #include "tcp/session/proxy_protocol.h"
-#include "tcp/session/target.h"
 #include "tcp/session/terms.h"
 #include "tls/client.h"
 
@@ -159,7 +158,7 @@ enum lb_step lb_proxy_protocol_in_timeout(struct lb_session *s)
  */
 static struct lb_addr proxy_destination_of(const struct lb_session *s)
 {
-	return s->destination.sa.sa_family ? s->destination : lb_session_local(s);
+	return s->destination.sa.sa_family ? s->destination : s->local;
 }
 
 /* Describes the client's TLS. <client> keeps the texts. */

@@ -3,6 +3,7 @@
 #include "tcp/session/record.h"
 
 #include "tcp/session/session.h"
+#include "tcp/session/target.h"
 #include "tls/client.h"
 
 static void record_count_waits(struct lb_session *s, unsigned int d)
@@ -69,9 +70,13 @@ void lb_session_record_end(struct lb_session *s, enum lb_reason reason)
 {
 	const struct lb_pair *p = &s->pair;
 	struct lb_account *account = &s->env->account;
+	const struct lb_addr peer = lb_session_target(s);
 	struct lb_tls_client tls;
 	struct lb_flow_record r = {
 		.client = &s->client,
+		.listener = &s->local,
+		.peer = s->backend ? &peer : NULL,
+		.port_closed = s->port_closed,
 		.carrier = s->carrying ? lb_carrier_of(p) : LB_CARRIER_NONE,
 		.why = lb_session_why(s),
 		.why_sockets = p->why,

@@ -73,6 +73,7 @@
 #include "tcp/session/session_graft.h"
 #include "tcp/session/slot_stage.h"
 #include "tcp/session/sni_stage.h"
+#include "tcp/session/target.h"
 #include "tcp/session/tls_stage.h"
 #include "tcp/session/user_timeout.h"
 #include "tcp/sockets/goodbye.h"
@@ -415,6 +416,7 @@ void lb_session_new(struct lb_flow_env *env, const struct lb_rule *rule, int fd,
 		return;
 	}
 	s->accept_ns = s->came_ns;
+	lb_session_locate(s, fd);
 	session_enlist(s);
 	leg = &s->pair.leg[LB_LEG_CLIENT];
 	if (lb_watch_add(env->carrier.loop, &leg->watch, fd, LB_LEG_EVENTS, session_on_leg_event)) {
@@ -450,6 +452,7 @@ static void session_close_leg(struct lb_session *s, struct lb_leg *leg, bool cle
 void lb_session_let_go(struct lb_session *s)
 {
 	lb_user_timeout_end(s);
+	lb_ports_close(&s->ports);
 	lb_walk_pass_over(s->env, &s->node);
 	lb_list_remove(&s->node);
 	lb_count(&lb_session_counters(s)->open_sessions, (uint64_t)-1);
@@ -528,6 +531,7 @@ int lb_session_restore(struct lb_session **ret, struct lb_flow_env *env,
 		return err;
 	}
 	s->served_by = served_by;
+	lb_session_locate(s, fd[LB_LEG_CLIENT]);
 	lb_slots_adopt_all(&s->slots, backend, client);
 	lb_account_sni_route(&env->account, served_by, 1);
 	s->stage = STAGE_CARRY;

@@ -48,6 +48,8 @@ struct lb_session {
 	struct lb_user_timeout *user_timeout; /* NULL: not configured, or not carried yet */
 	struct lb_task release;
 	struct lb_addr client;      /* its peer's address, or the source in the PROXY header */
+	struct lb_addr local;       /* our address of the client's connection */
+	struct lb_ports *ports;     /* holds pair.ports if the backend has no port */
 	struct lb_addr destination; /* the PROXY header's destination; no family: our listener */
 	uint16_t port;              /* for a backend without a port: see target.h */
 	bool port_closed;  /* a try has failed at a port of a range, so no other one follows */

@@ -7,6 +7,7 @@
 #include "base/cleanup.h"
 #include "kernel/sockmap/tables.h"
 #include "tcp/session/session.h"
+#include "tcp/session/target.h"
 #include "tcp/sockets/sockmap/sockmap.h"
 #include "tcp/table/repair.h"
 #include "tcp/table/table.h"
@@ -122,6 +123,8 @@ static void sessions_snapshot(const struct lb_flow_ref *f, struct lb_flow_snapsh
 
 	*ret = (struct lb_flow_snapshot){
 		.client = s->client,
+		.listener = s->local,
+		.server = lb_session_target(s),
 		.state = sessions_state_of(s),
 		.carrier = LB_CARRIER_NONE,
 		.why = lb_session_why(s),

@@ -5,38 +5,35 @@
 #include "base/server_addr.h"
 #include "config/portless.h"
 
-struct lb_addr lb_session_local(const struct lb_session *s)
+void lb_session_locate(struct lb_session *s, int fd)
 {
-	struct lb_addr own = {0};
-	socklen_t len = sizeof(own);
+	socklen_t len = sizeof(s->local);
 
-	(void)getsockname(s->pair.leg[LB_LEG_CLIENT].watch.fd, &own.sa, &len);
-	lb_addr_unmap(&own);
-	return own;
+	(void)getsockname(fd, &s->local.sa, &len);
+	lb_addr_unmap(&s->local);
 }
 
 struct lb_addr lb_session_target(const struct lb_session *s)
 {
-	return lb_server_addr_at(&s->backend->addr, s->port);
+	return s->backend ? lb_server_addr_at(&s->backend->addr, s->port) : (struct lb_addr){0};
 }
 
 bool lb_session_aim(struct lb_session *s)
 {
-	struct lb_addr local, target;
+	struct lb_addr target;
 
 	if (lb_addr_port(&s->backend->addr))
 		return true;
-	local = lb_session_local(s);
-	s->port = lb_addr_port(s->destination.sa.sa_family ? &s->destination : &local);
+	s->port = lb_addr_port(s->destination.sa.sa_family ? &s->destination : &s->local);
 	/* A header must not open ports of the servers that the rule does not offer. */
-	if (s->port != lb_addr_port(&local) && !lb_config_has_port(s->rule->config, s->port)) {
+	if (s->port != lb_addr_port(&s->local) && !lb_config_has_port(s->rule->config, s->port)) {
 		s->reason = LB_REASON_PROXY_HEADER;
 		s->pair.detail = "the rule does not listen on the header's destination port";
 		return false;
 	}
 	target = lb_session_target(s);
 	lb_addr_unmap(&target);
-	if (!lb_addr_equal(&target, &local))
+	if (!lb_addr_equal(&target, &s->local))
 		return true;
 	s->reason = LB_REASON_CONNECT_FAILED;
 	s->pair.detail = "the backend is the rule's own listener";

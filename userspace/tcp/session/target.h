@@ -5,9 +5,9 @@
 
 #include "tcp/session/session.h"
 
-/* The local address of the client's connection; no family: the session has no socket. */
-struct lb_addr lb_session_local(const struct lb_session *s);
-/* The address of s->backend. One without a port has the port that the client used. */
+/* Sets s->local from <fd>, the client's connection. */
+void lb_session_locate(struct lb_session *s, int fd);
+/* The address of s->backend, if any. One without a port has the port that the client used. */
 struct lb_addr lb_session_target(const struct lb_session *s);
 /*
  * Finds the port for s->backend, if that has none. As in HAProxy, a PROXY header tells the port.

@@ -79,9 +79,10 @@ static enum lb_reason record_reason_of(const struct lb_graft *g)
 void lb_graft_record_end(struct lb_account *a, const struct lb_graft_owner *owner,
 			 const struct lb_graft *g, uint64_t now_ns)
 {
-	struct lb_addr client, peer;
+	struct lb_addr client, own, peer;
 	struct lb_flow_record r = {
 		.client = &client,
+		.listener = &own,
 		.peer = &peer,
 		.carrier = lb_graft_carrier(g),
 		.why = lb_graft_why(g),
@@ -107,6 +108,7 @@ void lb_graft_record_end(struct lb_account *a, const struct lb_graft_owner *owne
 	}
 	lb_graft_client(g, &client);
 	r.id = lb_flow_id(&client, g->accept_ns);
+	lb_graft_own(g, LB_LEG_CLIENT, &own);
 	lb_graft_peer(g, LB_LEG_BACKEND, &peer);
 	lb_account_end(a, owner->rule, owner->backend, &r);
 }

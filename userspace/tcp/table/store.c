@@ -124,6 +124,8 @@ static void table_snapshot(const struct lb_flow_ref *f, struct lb_flow_snapshot 
 		.busy = lb_graft_is_busy(g),
 	};
 	lb_graft_client(g, &ret->client);
+	lb_graft_own(g, LB_LEG_CLIENT, &ret->listener);
+	lb_graft_peer(g, LB_LEG_BACKEND, &ret->server);
 	for (unsigned int d = 0; d < 2; d++) {
 		ret->bytes[d] = __atomic_load_n(&g->leg[d].bytes, __ATOMIC_RELAXED);
 		ret->backlog[d] = table_under_way(g, d);

@@ -534,6 +534,8 @@ static const struct column flows_columns[] = {
 	 lb_number_count,
 	 "retransmissions_backend"},
 	{{"BACKLOG", true}, show_cell_number, "backlog_up", lb_number_count, "backlog_down"},
+	{{"LISTENER", false}, show_cell_string, "listener", .optional = true},
+	{{"SERVER", false}, show_cell_string, "server", .optional = true},
 	{{"FLOW", false}, show_cell_string, "id"},
 };
 
