@@ -164,8 +164,8 @@ __noinline int nat_note_no_port(__u32 backend, __u64 now)
 /* --- both ------------------------------------------------------------------------------------- */
 
 /*
- * Why only the daemon can connect a client of <port> to <backend> now, as a counter; 0: the path can. Not
- * static: the verifier checks it once.
+ * Why only the daemon can connect a client of <port> to <backend> now, as a counter; 0: the path
+ * can. Not static: the verifier checks it once.
  */
 __noinline int nat_find_obstacle(__u32 backend, int ipv6, __u32 port, __u64 now)
 {

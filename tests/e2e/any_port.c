@@ -22,7 +22,7 @@ int main(int argc, char **argv)
 	}
 	at.sin_port = htons((uint16_t)strtoul(argv[1], NULL, 10));
 	listener = socket(AF_INET, SOCK_STREAM, 0);
-	/* With TCP_DEFER_ACCEPT a connection comes with its request, so no client holds others up. */
+	/* With TCP_DEFER_ACCEPT a connection comes with its request, so recv() need not wait. */
 	if (listener < 0 || setsockopt(listener, SOL_IP, IP_TRANSPARENT, &(int){1}, sizeof(int)) ||
 	    setsockopt(listener, SOL_TCP, TCP_DEFER_ACCEPT, &(int){10}, sizeof(int)) ||
 	    bind(listener, (struct sockaddr *)&at, sizeof(at)) || listen(listener, SOMAXCONN)) {

@@ -12,7 +12,7 @@ bool lb_nftables_is_loaded(void);
 int lb_nftables_generation(uint32_t *ret);
 
 struct nlmsghdr;
-/* Hands all objects of a kind, such as NFT_MSG_GETRULE, to <fn>, some perhaps twice. 0 or -errno. */
+/* Hands all objects of a kind, like NFT_MSG_GETRULE, to <fn>, some perhaps twice. 0 or -errno. */
 int lb_nftables_dump(uint16_t type, int (*fn)(const struct nlmsghdr *n, void *arg), void *arg);
 
 /* A chain at one interface, or at all whose names begin alike. */

@@ -25,7 +25,7 @@ static const char *const patterns[] = {
 	[LB_SCHEMA_BYTES] = "^" NUMBER "( ?" SIZES ")?$",
 	[LB_SCHEMA_HEX] = "^ *([0-9A-Fa-f]{2} *)+$",
 	[LB_SCHEMA_ENDPOINT] = "^(" IPV6 "|[0-9A-Za-z_][0-9A-Za-z._-]*):" PORT "$",
-	[LB_SCHEMA_BACKEND] = "^((" IPV6 "|[0-9A-Za-z_][0-9A-Za-z._-]*):" PORT "|_[0-9A-Za-z._-]*"
+	[LB_SCHEMA_BACKEND] = "^((" IPV6 "|[0-9A-Za-z_][0-9A-Za-z._-]*)(:" PORT ")?"
 			      "|[0-9a-z-]+/[0-9a-z-]+:[0-9a-z-]+)$",
 	[LB_SCHEMA_ADDRESS] = "^(" IPV6 "|[0-9.]*):" PORT "$",
 	[LB_SCHEMA_LISTEN] = "^(" IPV6 "|[0-9.]*):" PORT "(-" PORT ")?$",

@@ -12,6 +12,7 @@
 #include "base/addr.h"
 #include "base/cleanup.h"
 #include "config/config.h"
+#include "config/portless.h"
 #include "config/prefix.h"
 #include "config/schema/schema.h"
 #include "config/units.h"
@@ -67,12 +68,15 @@ static bool hints_accepts(const struct lb_schema_key *key, const char *text)
 		struct lb_listen_config listen;
 		struct lb_prefix prefix;
 	} field;
+	bool telling;
 
 	memset(&field, 0, sizeof(field));
 	if (lb_schema_value_parse(key, text, true, &field))
 		return false;
+	/* Nearly every word is a host name, so a backend without a port makes no good hint. */
+	telling = key->type != LB_SCHEMA_BACKEND || !lb_config_is_portless(&field.backend);
 	lb_schema_value_free(key, &field);
-	return true;
+	return telling;
 }
 
 /* Whether the key takes <length> bytes of <text> as its value. */
