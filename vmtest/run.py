@@ -34,7 +34,7 @@ EARLY = ("virtio_pci", "9pnet_virtio", "9p", "overlay")
 # The tests with two hundred connections are left out. They move 8 GB over each forwarding path,
 # which takes an emulated processor a quarter of an hour.
 E2E = ("(integrity or test_same_host.py or qdisc or test_udp_situations.py "
-       "or test_udp_situations_packets.py) and not two_hundred and not test_xdp")
+       "or test_udp_situations_packets.py or wide_range) and not two_hundred and not test_xdp")
 # Tests of forwarding at XDP. They run over the cards, without the variants that are marked `long`.
 XDP = "test_xdp.py or test_xdp_integrity"
 # Those that need bonds, VLANs or libxdp's dispatcher, which many hosts' kernels lack.
