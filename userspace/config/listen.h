@@ -11,11 +11,12 @@
 
 /*
  * Most addresses with sockets, of a rule and of all rules together. Each worker has a socket for
- * each port of a range, unless the rule would exceed its limit. Its ranges are then *wide*, and only
+ * each port of a range, unless the rule would exceed its limit. Its ranges are then *wide*: only
  * their first ports have sockets (lb/ranges.h). A daemon that is taken over from accepts 8192.
  */
 #define LB_LISTEN_RULE_MAX 1024u
 #define LB_LISTEN_ALL_MAX  8192u
+#define LB_LISTEN_WIDE_MAX 256u /* wide ranges of all rules */
 
 #define LB_LISTEN_STR_MAX (LB_ADDR_STR_MAX + sizeof("-65535"))
 /* Writes the address as in lb.yaml, such as "10.0.0.1:8000-8010". Returns <buf>. */

@@ -186,8 +186,8 @@ static bool forward_is_from_client(const struct lb_udp_listener *l, const struct
 }
 
 /*
- * Forwards <m>, which has its <own_port>, for the rule of its destination. That need not be the rule
- * of its socket: a datagram may have waited there while its address got a rule of its own. <l> is
+ * Forwards <m>, which has its <own_port>, for the rule of its destination. Its socket may have
+ * another rule: a datagram may have waited there while its address got a rule of its own. <l> is
  * the listener that has received it, or NULL.
  */
 static void forward_from_client(struct lb_udp *u, struct lb_udp_listener *l,

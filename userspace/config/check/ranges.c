@@ -3,8 +3,6 @@
  * Checks the wide ranges of ports against each other. A listener with a socket may lie inside one,
  * and keeps its clients. check/addresses.c checks each range's first port.
  */
-#include <lb/ranges.h>
-
 #include "config/check/check.h"
 #include "config/listen.h"
 
@@ -61,12 +59,12 @@ void lb_config_check_ranges(const struct lb_config *config, const struct lb_yaml
 	for (size_t r = 0; r < config->rules_count; r++)
 		for (size_t i = 0; i < config->rules[r].listen_on_count; i++)
 			if (lb_config_listen_is_wide(&config->rules[r], i) &&
-			    ++count <= LB_RANGES_MAX)
+			    ++count <= LB_LISTEN_WIDE_MAX)
 				ranges_compare(config, r, &config->rules[r].listen_on[i],
 					       lb_yaml_get(lb_yaml_at(rules, r), "listen"),
 					       notices);
-	if (count > LB_RANGES_MAX)
+	if (count > LB_LISTEN_WIDE_MAX)
 		lb_config_notices_add(notices, LB_CONFIG_ERROR, rules->line, rules->column, "rules",
 				      "%zu ranges in rules with more than %u ports: at most %u",
-				      count, LB_LISTEN_RULE_MAX, LB_RANGES_MAX);
+				      count, LB_LISTEN_RULE_MAX, LB_LISTEN_WIDE_MAX);
 }

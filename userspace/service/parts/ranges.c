@@ -14,6 +14,8 @@
 #include "service/parts/part.h"
 #include "udp/io.h"
 
+_Static_assert(LB_LISTEN_WIDE_MAX <= LB_RANGES_MAX, "the table takes all ranges");
+
 static int ranges_add(struct lb_ranges_plan *plan, const struct lb_listen_config *l,
 		      const struct lb_bound *listeners)
 {
