@@ -350,6 +350,8 @@ static void pool_backend_free(struct lb_backend *b)
 	if (b->unwatch)
 		b->unwatch(b->watch);
 	lb_sources_free(b);
+	lb_server_port_set(&b->server_port, NULL, false);
+	lb_server_port_set(&b->check_port, NULL, false);
 	free(b);
 }
 

@@ -35,6 +35,7 @@
 #include "backend/failed_tries.h"
 #include "backend/failures.h"
 #include "backend/label.h"
+#include "backend/server_ports.h"
 #include "backend/source/way_back.h"
 #include "backend/times.h"
 #include "base/addr.h"
@@ -162,6 +163,7 @@ struct lb_backend {
 	struct lb_drain *drain;
 	uint64_t drain_until_ms; /* when its flows are cut, lb_clock_ms(); 0: never */
 	struct lb_causes causes;
+	struct lb_server_port server_port, check_port;
 	/* Only for `source: client`. */
 	struct lb_origin_network network;
 	struct lb_way_back way_back;

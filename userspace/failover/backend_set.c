@@ -11,6 +11,7 @@
 #include "base/log.h"
 #include "base/server_addr.h"
 #include "config/portless.h"
+#include "config/probe.h"
 #include "config/source.h"
 #include "failover/drain.h"
 #include "failover/standby.h"
@@ -74,6 +75,20 @@ static uint32_t backend_set_addresses_of(const struct item *p, const struct lb_r
 
 /* --- the pool --------------------------------------------------------------------------------- */
 
+/* Keeps the daemon from binding the ports that <b> needs if it is on this host. */
+static void backend_set_list_ports(const struct lb_backend_set *r, const struct item *p,
+				   struct lb_backend *b)
+{
+	const struct lb_check_target to = lb_config_check_target(r->config, p->config);
+	struct lb_addr checked = to.address.sa.sa_family ? to.address : b->addr;
+
+	lb_addr_set_port(&checked, to.port ? to.port : lb_addr_port(&b->addr));
+	lb_server_port_set(&b->server_port, &b->addr, lb_config_is_udp(r->config));
+	lb_server_port_set(&b->check_port,
+			   lb_config_is_checked(r->config, p->config) ? &checked : NULL,
+			   r->config->health_check.by_datagram);
+}
+
 /*
  * Sets the addresses that connections to <b> leave from: those of its entry, else those of the
  * rule. Returns 0 or -ENOMEM.
@@ -86,6 +101,7 @@ static int backend_set_choose_sources(const struct lb_backend_set *r, const stru
 					   .port_max = r->env->graft.port_max};
 	const struct lb_source_config source = lb_config_source(r->config, p->config);
 
+	backend_set_list_ports(r, p, b);
 	if (!source.client) {
 		(void)lb_causes_source(b, LB_TROUBLE_NO_WAY_BACK, NULL);
 		(void)lb_causes_source(b, LB_TROUBLE_MASQUERADED, NULL);

@@ -7,6 +7,7 @@
 #include <sys/param.h>
 #include <sys/socket.h>
 
+#include "backend/server_ports.h"
 #include "base/cleanup.h"
 #include "kernel/graft/table.h"
 
@@ -62,7 +63,7 @@ static int client_connect_from(const struct lb_client_source *from, const struct
 	const int one = 1;
 	int err;
 
-	if (client_is_grafted(from, own, to))
+	if (client_is_grafted(from, own, to) || lb_server_port_is_local(lb_addr_port(own), false))
 		return -EADDRNOTAVAIL;
 	fd = socket(to->sa.sa_family, SOCK_STREAM | SOCK_NONBLOCK | SOCK_CLOEXEC, 0);
 	if (fd < 0)

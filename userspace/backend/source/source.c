@@ -10,6 +10,7 @@
 #include <sys/socket.h>
 
 #include "backend/pool.h"
+#include "backend/server_ports.h"
 #include "base/cleanup.h"
 #include "base/clock.h"
 #include "host/route.h"
@@ -215,6 +216,9 @@ int lb_source_connect_port(struct lb_source *s, uint16_t port, const struct lb_a
 	LB_AUTO_CLOSE int fd = -1;
 	int err;
 
+	/* While that backend is down, a socket with its port could even connect to itself. */
+	if (lb_server_port_is_local(port, false))
+		return -EADDRINUSE;
 	fd = socket(to->sa.sa_family, SOCK_STREAM | SOCK_NONBLOCK | SOCK_CLOEXEC, 0);
 	if (fd < 0)
 		return -errno;
