@@ -115,6 +115,13 @@ bool lb_fd_budget_allows_port(const struct lb_fd_budget *b, bool needs)
 	return budget_free(b) && budget_read(&b->ports) / 2 < (needs ? 3 * quarter : quarter);
 }
 
+bool lb_fd_budget_wants_ports(const struct lb_fd_budget *b)
+{
+	uint64_t max = budget_read(&b->max);
+
+	return budget_free(b) < max / 8 && budget_read(&b->ports) / 2 > max / 4;
+}
+
 bool lb_fd_budget_arrive(struct lb_fd_budget *b)
 {
 	/* Only the main thread writes <coming>. */

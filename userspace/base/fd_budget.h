@@ -52,6 +52,8 @@ bool lb_fd_budget_allows_pipe(const struct lb_fd_budget *b);
  * flow <needs> the port, and otherwise three quarters.
  */
 bool lb_fd_budget_allows_port(const struct lb_fd_budget *b, bool needs);
+/* Whether the budget is nearly used up, and UDP has more than a quarter of it. */
+bool lb_fd_budget_wants_ports(const struct lb_fd_budget *b);
 /* Notes that a session of the previous daemon has come. Returns whether it may stay. */
 bool lb_fd_budget_arrive(struct lb_fd_budget *b);
 

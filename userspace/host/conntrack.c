@@ -365,6 +365,8 @@ enum use {
 /* The last answer of conntrack_ask_use(), and when it was given; both atomic. */
 static enum use use_last;
 static uint64_t use_asked_ms;
+/* The numbers of that answer; both atomic. */
+static struct lb_conntrack_fill fill_last;
 /* When lb_conntrack_expect() last made an entry; atomic. */
 static uint64_t expected_ms;
 
@@ -394,6 +396,8 @@ static enum use conntrack_ask_use(void)
 		return UNUSED;
 	entries = numbers[CTA_STATS_GLOBAL_ENTRIES];
 	most = numbers[CTA_STATS_GLOBAL_MAX_ENTRIES];
+	__atomic_store_n(&fill_last.entries, entries, __ATOMIC_RELAXED);
+	__atomic_store_n(&fill_last.most, most ? most : UINT32_MAX, __ATOMIC_RELAXED);
 	if (most && entries > most - most / 8)
 		return CROWDED;
 	/* The few entries that are there for packets of our own do not show that a rule uses it. */
@@ -494,6 +498,17 @@ bool lb_conntrack_is_used_now(void)
 bool lb_conntrack_is_crowded(void)
 {
 	return conntrack_get_use() == CROWDED;
+}
+
+bool lb_conntrack_is_denied(void)
+{
+	return __atomic_load_n(&link_fd, __ATOMIC_RELAXED) == NO_USE;
+}
+
+struct lb_conntrack_fill lb_conntrack_fill(void)
+{
+	return (struct lb_conntrack_fill){__atomic_load_n(&fill_last.entries, __ATOMIC_RELAXED),
+					  __atomic_load_n(&fill_last.most, __ATOMIC_RELAXED)};
 }
 
 struct entry {
@@ -696,14 +711,18 @@ uint64_t lb_conntrack_translated(const struct lb_tuple *tuples, size_t count)
 	return set;
 }
 
-void lb_conntrack_hold_all(const struct lb_conntrack_hold *all, size_t count, uint32_t seconds)
+void lb_conntrack_hold_all(const struct lb_conntrack_hold *all, size_t count)
 {
 	REQUEST(r, LB_CONNTRACK_BATCH);
 
 	for (size_t i = 0; i < count && i < LB_CONNTRACK_BATCH; i++) {
-		conntrack_build_new(&r, &all[i].first, 0, seconds, TCP_CONNTRACK_ESTABLISHED);
+		uint32_t status = all[i].assured ? ASSURED : IPS_CONFIRMED | IPS_SEEN_REPLY;
+
+		conntrack_build_new(&r, &all[i].first, 0, all[i].seconds,
+				    TCP_CONNTRACK_ESTABLISHED);
+		/* The kernel refuses to clear IPS_ASSURED, but it has set the time by then. */
 		if (all[i].answered)
-			mnl_attr_put_u32(r.n, CTA_STATUS, htonl(ASSURED));
+			mnl_attr_put_u32(r.n, CTA_STATUS, htonl(status));
 		if (!all[i].make)
 			r.n->nlmsg_flags &= (uint16_t)~NLM_F_CREATE;
 	}

@@ -57,6 +57,14 @@ bool lb_conntrack_is_used(void);
 bool lb_conntrack_is_used_now(void);
 /* Whether the table is nearly full. Cheap. */
 bool lb_conntrack_is_crowded(void);
+/* Whether conntrack is loaded, but has refused our requests. Cheap. */
+bool lb_conntrack_is_denied(void);
+
+struct lb_conntrack_fill {
+	uint32_t entries, most;
+};
+/* How full the table was when lb_conntrack_is_used() last asked. Cheap. */
+struct lb_conntrack_fill lb_conntrack_fill(void);
 
 enum lb_conntrack_entry {
 	LB_CONNTRACK_NONE,
@@ -104,11 +112,13 @@ void lb_conntrack_hold(const struct lb_tuple *first, uint32_t seconds);
 
 struct lb_conntrack_hold {
 	struct lb_tuple first;
+	uint32_t seconds;
 	bool answered;
-	bool make; /* the entry, if there is none */
+	bool assured; /* with <answered>: a full table does not drop it */
+	bool make;    /* the entry, if there is none */
 };
-/* Keeps <count> entries, LB_CONNTRACK_BATCH at most, for <seconds>, however full the table is. */
-void lb_conntrack_hold_all(const struct lb_conntrack_hold *all, size_t count, uint32_t seconds);
+/* Keeps <count> entries, LB_CONNTRACK_BATCH at most, however full the table is. */
+void lb_conntrack_hold_all(const struct lb_conntrack_hold *all, size_t count);
 
 /*
  * Whether packets that arrive over <ifindex> pass netfilter before TC: it is a bridge, and

@@ -13,6 +13,7 @@
 #include "base/cleanup.h"
 #include "base/clock.h"
 #include "udp/client_port.h"
+#include "udp/evict.h"
 #include "udp/internal.h"
 #include "udp/nat/prepare.h"
 #include "udp/offload/offload.h"
@@ -296,6 +297,7 @@ void lb_udp_adopt(struct lb_udp *u, struct lb_udp_adoption *adoption)
 	for (uint32_t i = 0; i < OWNERS; i++)
 		lb_pool_put(&a.owners[i].backend);
 	lb_udp_client_port_sweep(u);
+	lb_udp_evict_adopt(u);
 	lb_udp_resume(u);
 }
 

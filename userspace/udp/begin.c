@@ -14,6 +14,7 @@
 #include "limits/acl.h"
 #include "limits/rate_limit.h"
 #include "udp/client_port.h"
+#include "udp/evict.h"
 #include "udp/internal.h"
 #include "udp/nat/prepare.h"
 #include "udp/offload/offload.h"
@@ -134,11 +135,12 @@ static bool begin_lacks_port(struct begin *b)
 	return begin_refuse(b, LB_REASON_NO_PORT);
 }
 
-/* Takes the first source that has a port. */
+/* Takes the first source that has a free port, or else one with a flow to evict. */
 static bool begin_draw_own_port(struct begin *b)
 {
 	struct lb_udp_key *key = &lb_udp_flow_of(b->entry)->side[LB_LEG_BACKEND].key;
 	struct lb_source *sources[LB_SOURCES_MAX];
+	struct lb_udp_key keys[LB_SOURCES_MAX];
 	uint32_t count =
 		lb_sources_list(__atomic_load_n(&b->backend->sources, __ATOMIC_ACQUIRE), sources);
 
@@ -157,6 +159,13 @@ static bool begin_draw_own_port(struct begin *b)
 			b->entry->port = lb_udp_ports_draw(b->udp->ports, key);
 		if (b->entry->port)
 			return true;
+		keys[i] = *key;
+	}
+	for (uint32_t i = 0; i < count; i++) {
+		*key = keys[i];
+		b->entry->port = lb_udp_evict_for_port(b->udp, key);
+		if (b->entry->port)
+			return true;
 	}
 	return begin_lacks_port(b);
 }
@@ -169,6 +178,8 @@ static bool begin_draw_client_port(struct begin *b)
 	if (lb_udp_client_port_inherit(b->entry, &b->client->key))
 		return true;
 	b->entry->port = lb_udp_ports_draw(b->udp->ports, key);
+	if (!b->entry->port)
+		b->entry->port = lb_udp_evict_for_port(b->udp, key);
 	if (!b->entry->port)
 		return begin_lacks_port(b);
 	if (!lb_udp_client_port_take(b->entry, b->client->key.peer_port))
@@ -229,6 +240,8 @@ static bool begin_fill(struct begin *b)
 
 	b->entry = lb_udp_entry_take(b->udp);
 	if (!b->entry && lb_udp_withdraw(b->udp))
+		b->entry = lb_udp_entry_take(b->udp);
+	if (!b->entry && lb_udp_evict_for_entry(b->udp))
 		b->entry = lb_udp_entry_take(b->udp);
 	if (!b->entry)
 		return begin_refuse(b, LB_REASON_FULL);
@@ -373,6 +386,7 @@ struct lb_udp_entry *lb_udp_move(struct lb_udp_entry *e)
 	LB_AUTO(lb_udp_unlock_client) uint32_t *lock = lb_udp_lock_client(e->udp, &c.key);
 	struct lb_udp_flow *to;
 
+	lb_udp_evict_spare(e);
 	if (!begin_fill(&b)) {
 		if (b.entry)
 			lb_udp_entry_give_back(b.entry);

@@ -160,7 +160,7 @@ bool lb_udp_client_port_inherit(struct lb_udp_entry *e, const struct lb_udp_key 
 	/* The kernel has just forwarded its last answer. */
 	if (old->rule)
 		lb_udp_end(old, LB_REASON_DONE, 0);
-	if (old->port && !old->port->yielded) {
+	if (old->port && lb_udp_port_may_be_drawn(old->port)) {
 		client_port_unlink(old);
 		e->port = LB_TAKE_PTR(old->port);
 		f->socket_port = lb_udp_flow_of(old)->socket_port;

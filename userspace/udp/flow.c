@@ -10,7 +10,9 @@
 #include "base/cleanup.h"
 #include "rule/paths.h"
 #include "udp/client_port.h"
+#include "udp/evict.h"
 #include "udp/internal.h"
+#include "udp/keep_tracked.h"
 #include "udp/offload/offload.h"
 #include "udp/range.h"
 
@@ -257,6 +259,10 @@ static void flow_visit(struct lb_udp_entry *e)
 
 	if (!ms && reason == LB_REASON_IDLE)
 		lb_udp_timed_out(e);
+	if (ms && e->port && lb_server_port_is_local(e->port->number, true)) {
+		reason = LB_REASON_DRAINED;
+		ms = 0;
+	}
 	if (!ms || !lb_udp_stays(e, &reason)) {
 		lb_udp_end(e, reason, 0);
 		return;
@@ -267,6 +273,7 @@ static void flow_visit(struct lb_udp_entry *e)
 		return;
 	}
 	lb_udp_offload_visit(e);
+	lb_udp_evict_visit(e);
 	lb_timer_start(e->udp->loop, &e->timer, ms);
 }
 
@@ -321,6 +328,8 @@ void lb_udp_unwatch(struct lb_udp_entry *e)
 	if (!e->is_open)
 		return;
 	lb_list_remove(&e->sibling);
+	lb_udp_evict_spare(e);
+	lb_udp_tracked_leave(e);
 	e->is_open = false;
 	lb_count(&e->udp->on_path[e->counted_on], (uint64_t)-1);
 	lb_count(&e->udp->open_count, (uint64_t)-1);

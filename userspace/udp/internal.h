@@ -11,6 +11,7 @@
  *   stay.c      whether a flow outlasts the troubles of its backend and of the network
  *   prepare.c   keeps flows ready for the kernel to begin, with stock.c
  *   flow.c      counts, times and ends a flow, and lets its port rest
+ *   evict.c     ends idle flows when room runs out; keep_tracked.c keeps them in conntrack
  *   store.c     visits many flows
  *   drain.c     how long a stop waits for a flow; flow_socket.c lets one outlive its listener
  *   report.c    what lbctl, the metrics and the log show
@@ -88,10 +89,19 @@ struct lb_udp_history {
 	uint32_t tries;
 };
 
+/* Whether conntrack keeps a flow until its end: see keep_tracked.h. */
+enum lb_udp_extension {
+	LB_UDP_NOT_EXTENDED,
+	LB_UDP_EXTENDED,
+	LB_UDP_EXTENDED_ON_BUDGET,
+};
+
 /* What the daemon alone knows of an entry. It has the number of its struct lb_udp_flow. */
 struct lb_udp_entry {
 	struct lb_list node;    /* in lb_udp.open or lb_udp.free */
 	struct lb_list sibling; /* in lb_udp.by_backend, with <is_open> */
+	/* In the queues of evict.c, with <is_evictable>. */
+	struct lb_list evictable, evictable_in_pair;
 	struct lb_timer timer;
 	struct lb_udp_stay stay;
 	struct lb_udp *udp;
@@ -102,6 +112,10 @@ struct lb_udp_entry {
 	LB_FLOW_SLOTS(rule); /* <rule> is NULL while the port rests */
 	struct lb_udp_history *history; /* NULL: no backend has failed it */
 	uint64_t renew_ms;              /* when its entries in conntrack are due */
+	uint64_t tracked_ns;            /* lb_udp_last_ns() when they were last due */
+	bool is_stream;                 /* it was one then */
+	bool is_evictable;
+	enum lb_udp_extension extension : 8;
 	enum lb_carrier_id carrier : 8;
 	enum lb_why why : 8;     /* it is not in the kernel */
 	enum lb_why nat_why : 8; /* it has not begun there */
@@ -149,6 +163,8 @@ struct lb_udp {
 	struct lb_task flush;
 	struct lb_udp_ports *ports;
 	struct lb_udp_ranges *ranges;
+	struct lb_udp_evict *evict;
+	struct lb_udp_tracked *tracked;
 	struct lb_udp_entry *entries;
 	struct lb_list open; /* struct lb_udp_entry, oldest first */
 	struct lb_list free; /* those below lb_udp_meta.used that are FREE */

@@ -10,6 +10,7 @@
 #include <sys/random.h>
 #include <unistd.h>
 
+#include "backend/server_ports.h"
 #include "base/cleanup.h"
 #include "base/gcd.h"
 
@@ -124,6 +125,7 @@ int lb_udp_ports_add(struct lb_udp_ports *p, struct lb_udp_port_fd socket)
 	port->transparent = false;
 	port->number = socket.number;
 	port->socket = (struct lb_udp_socket){socket.fd, p->family};
+	port->open_at = (uint16_t)p->open_count;
 	p->open[p->open_count++] = socket.number;
 	__atomic_fetch_add(&p->opts.fds->ports, 1, __ATOMIC_RELAXED);
 	if (!p->trim.armed)
@@ -135,7 +137,14 @@ static bool ports_is_foreign(const struct lb_udp_ports *p, uint16_t number)
 {
 	uint64_t until_ms = p->by_number[number].foreign_until_ms;
 
-	return until_ms && lb_loop_now_ms(p->opts.loop) < until_ms;
+	return (until_ms && lb_loop_now_ms(p->opts.loop) < until_ms) ||
+	       lb_server_port_is_local(number, true);
+}
+
+/* Whether a listener or a backend needs <port>, which has a socket. */
+static bool ports_is_wanted(const struct lb_udp_port *port)
+{
+	return port->yielded || lb_server_port_is_local(port->number, true);
 }
 
 /* Opens the socket of a port that has none. Returns 0 or -errno. */
@@ -167,13 +176,26 @@ static void ports_close(struct lb_udp_ports *p, uint32_t at)
 	port->ports = NULL;
 	port->yielded = false;
 	p->open[at] = p->open[--p->open_count];
+	p->by_number[p->open[at]].open_at = (uint16_t)at;
 	__atomic_fetch_sub(&p->opts.fds->ports, 1, __ATOMIC_RELAXED);
 }
 
-static bool ports_may_trim(const struct lb_udp_ports *p)
+bool lb_udp_ports_may_close(const struct lb_udp_ports *p)
 {
-	return !p->held && (lb_loop_now_ms(p->opts.loop) >= p->keep_until_ms ||
-			    !lb_fd_budget_allows_port(p->opts.fds, false));
+	return !p->held;
+}
+
+void lb_udp_port_close_unused(struct lb_udp_port *port)
+{
+	if (!port->flows)
+		ports_close(port->ports, port->open_at);
+}
+
+static bool ports_may_trim(const struct lb_udp_ports *p, const struct lb_udp_port *port)
+{
+	return !port->flows &&
+	       (lb_loop_now_ms(p->opts.loop) >= p->keep_until_ms ||
+		!lb_fd_budget_allows_port(p->opts.fds, false) || ports_is_wanted(port));
 }
 
 static void ports_on_trim(struct lb_timer *t)
@@ -182,8 +204,8 @@ static void ports_on_trim(struct lb_timer *t)
 	uint32_t closed = 0;
 
 	p->drawn = 0;
-	for (uint32_t at = 0; at < p->open_count && closed < TRIM_MAX && ports_may_trim(p);) {
-		if (p->by_number[p->open[at]].flows) {
+	for (uint32_t at = 0; at < p->open_count && closed < TRIM_MAX && !p->held;) {
+		if (!ports_may_trim(p, &p->by_number[p->open[at]])) {
 			at++;
 			continue;
 		}
@@ -280,7 +302,8 @@ static bool ports_try(struct lb_udp_ports *p, struct lb_udp_key *key, uint16_t n
 
 	key->own_port = htons(number);
 	if ((!is_open && (!*binds || ports_is_foreign(p, number))) ||
-	    p->by_number[number].yielded || lb_udp_table_has_port(&p->opts.table, key) ||
+	    (is_open && ports_is_wanted(&p->by_number[number])) ||
+	    lb_udp_table_has_port(&p->opts.table, key) ||
 	    (p->opts.is_hidden && p->opts.is_hidden(p->opts.arg, key)))
 		return false;
 	if (is_open || !ports_open(p, number))
@@ -410,17 +433,33 @@ static bool ports_find(struct lb_udp_ports *p, struct lb_udp_key *key, uint64_t 
 	return false;
 }
 
+static struct lb_udp_port *ports_count_flow(struct lb_udp_port *port, uint64_t addresses)
+{
+	port->ports->histories[addresses % HISTORIES].stamps[port->number] |= STAMP_TAKEN;
+	port->flows++;
+	return port;
+}
+
 struct lb_udp_port *lb_udp_ports_draw(struct lb_udp_ports *p, struct lb_udp_key *key)
 {
 	uint64_t addresses = ports_hash_addresses(p, *key);
-	struct lb_udp_port *port;
 
 	if (!ports_find(p, key, addresses))
 		return NULL;
-	port = &p->by_number[ntohs(key->own_port)];
-	p->histories[addresses % HISTORIES].stamps[port->number] |= STAMP_TAKEN;
-	port->flows++;
-	return port;
+	return ports_count_flow(&p->by_number[ntohs(key->own_port)], addresses);
+}
+
+bool lb_udp_port_may_be_drawn(const struct lb_udp_port *port)
+{
+	return port->number >= port->ports->opts.min && port->number <= port->ports->opts.max &&
+	       !ports_is_wanted(port);
+}
+
+struct lb_udp_port *lb_udp_port_draw_again(struct lb_udp_port *port, struct lb_udp_key *key)
+{
+	if (!ports_try(port->ports, key, port->number, &(uint32_t){0}))
+		return NULL;
+	return ports_count_flow(port, ports_hash_addresses(port->ports, *key));
 }
 
 struct lb_udp_port *lb_udp_ports_find(struct lb_udp_ports *p, uint16_t number)

@@ -24,6 +24,7 @@ struct lb_udp_port {
 	struct lb_udp_socket socket;
 	uint64_t foreign_until_ms; /* so long it counts as the port of another program */
 	uint32_t flows;            /* resting ones too */
+	uint16_t open_at;          /* its index among the ports that have a socket */
 	uint16_t number;
 	bool behind;  /* the last batch may have left datagrams in the socket */
 	bool yielded; /* to a listener: no further flow gets the port while it has this socket */
@@ -68,6 +69,15 @@ void lb_udp_ports_look_again(struct lb_udp_ports *p);
  * nothing for NULL inside.
  */
 void lb_udp_ports_leave(struct lb_udp_port **pp, const struct lb_udp_key *key, bool was_used);
+
+/* Whether a new flow could get <port>. */
+bool lb_udp_port_may_be_drawn(const struct lb_udp_port *port);
+/* Like lb_udp_ports_draw(), but it tries only <port>. */
+struct lb_udp_port *lb_udp_port_draw_again(struct lb_udp_port *port, struct lb_udp_key *key);
+/* False while the sockets are on their way to the next daemon. */
+bool lb_udp_ports_may_close(const struct lb_udp_ports *p);
+/* Closes the socket of <port> if it has no flow. Only from a timer, if lb_udp_ports_may_close(). */
+void lb_udp_port_close_unused(struct lb_udp_port *port);
 
 /* --- from one daemon to the next -------------------------------------------------------------- */
 

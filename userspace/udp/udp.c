@@ -7,7 +7,9 @@
 #include "base/cleanup.h"
 #include "udp/adopt.h"
 #include "udp/client_port.h"
+#include "udp/evict.h"
 #include "udp/internal.h"
+#include "udp/keep_tracked.h"
 #include "udp/offload/offload.h"
 #include "udp/range.h"
 
@@ -41,6 +43,10 @@ int lb_udp_new(struct lb_udp **ret, const struct lb_udp_opts *opts)
 		return -ENOMEM;
 	err = lb_udp_io_new(&u->io, lb_udp_on_unsent, u) ?: lb_udp_ranges_new(u);
 	if (!err)
+		err = lb_udp_evict_new(u);
+	if (!err)
+		err = lb_udp_tracked_new(u);
+	if (!err)
 		err = lb_udp_ports_new(&u->ports, &ports);
 	if (!err)
 		err = lb_udp_offload_new(u);
@@ -61,6 +67,7 @@ void lb_udp_stop(struct lb_udp *u)
 	lb_udp_listeners_close(u);
 	lb_flow_store_cut(&u->store, LB_FLOWS_ALL, LB_REASON_DRAINED);
 	lb_udp_offload_stop(u);
+	lb_udp_tracked_flush(u);
 	lb_loop_again_cancel(u->loop, &u->flush);
 	lb_loop_again_cancel(u->loop, &u->sweep.task);
 	lb_timer_stop(u->loop, &u->drain);
@@ -81,6 +88,8 @@ void lb_udp_free(struct lb_udp **pu)
 	lb_udp_listeners_fini(u);
 	lb_udp_offload_free(u);
 	lb_udp_ranges_free(u);
+	lb_udp_evict_free(u);
+	lb_udp_tracked_free(u);
 	lb_udp_ports_free(&u->ports);
 	lb_udp_io_free(&u->io);
 	free(u->entries);

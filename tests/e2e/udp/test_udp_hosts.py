@@ -16,6 +16,7 @@ from lbtest.net import BACKEND, BACKEND_ADDR, CLIENT, CLIENT_ADDR, LB, LB_ADDR
 from lbtest.process import PATIENCE, run, wait_until
 from lbtest.scenarios import scenarios_of, udp_hosts
 from lbtest.scenarios.udp_hosts import FAMILIES, KERNEL_ONLY, change, wait_path
+from lbtest.shipped import NO_RIGHTS
 from lbtest.udp import (BACK, GRAFT, LISTEN, RELAY, WAIT, Client, Server, echo, open_socket, silent,
                         unique)
 
@@ -87,6 +88,57 @@ def test_fragments_and_icmp_of_a_flow_that_is_older_than_its_entries_pass_the_fi
     assert client.receive() == large
     servers[first.backend].close()
     assert client.ask().backend != first.backend
+
+
+@pytest.mark.parametrize("case", ["plain", "two_families", "redirected", "upgrade", "crash"])
+def test_the_firewall_remembers_a_silent_flow_as_long_as_the_daemon(udp, case):
+    udp.enter(hosts.ruleset(udp.net, DEFAULT_DENY))
+    short_conntrack(udp, 3 * PATIENCE)
+    if case == "redirected":
+        nat(udp, "prerouting", f"udp dport {LISTEN + 1} redirect to :{LISTEN}")
+    family = 6 if case == "two_families" else 4
+    server = udp.server()
+    d = udp.start(udp.rule(back=[udp.backend()], family=family))
+    client = udp.client(family, listen=int(case == "redirected"))
+    peer = client.ask().peer
+    for restarts in (case in ("upgrade", "crash"), False):
+        time.sleep(3.5 * PATIENCE)
+        if restarts and case == "upgrade":
+            udp.upgrade()
+        elif restarts:
+            d.crash()
+            d.start()
+        # Fragments pass the firewall on every path, and set the time of the entries back.
+        call = unique(5000)
+        server.socket.sendto(call, peer)
+        assert client.receive() == call
+        if not restarts:
+            break
+
+
+def test_only_streams_are_assured_in_conntrack_also_at_the_port_of_an_evicted_flow(udp):
+    udp.enter(hosts.ruleset(udp.net, DEFAULT_DENY))
+    udp.net.flush_conntrack(LB)
+    udp.serve()
+    udp.start(udp.rule(), udp={"port_min": PORT, "port_max": PORT + 1})
+
+    def assured():
+        return run(*udp.net.inside(LB), "cat", "/proc/net/nf_conntrack").stdout.count("ASSURED")
+    stream = udp.client()
+    udp.client().ask()
+    talk_for(stream, 3)
+    stream.ask()
+    udp.client().ask()
+    wait_until(lambda: assured() == 2, WAIT, "only both legs of the stream are assured", every=0.1)
+
+
+@pytest.mark.parametrize("udp_path", [RELAY])
+def test_without_capabilities_the_log_says_that_the_firewall_forgets_flows(udp):
+    udp.enter(hosts.ruleset(udp.net, DEFAULT_DENY))
+    udp.serve()
+    d = udp.start(udp.rule(), wrap=NO_RIGHTS)
+    udp.client().ask()
+    wait_until(lambda: d.count_log("may forget a silent UDP flow after 30 s"), WAIT, lambda: d.log)
 
 
 def ban(udp, client):

@@ -261,7 +261,7 @@ def test_auto_prepares_flows_only_while_there_are_many(udp):
 def test_prepared_flows_leave_entries_and_ports_to_another_rule(udp, room, reason):
     udp.serve()
     start(udp, udp.rule(udp={"answers": 1, "rest_ms": 10}),
-          udp.rule("v", 1, acceleration="relay"), udp=room)
+          udp.rule("v", 1, acceleration="relay", udp={"rest_ms": 3600000}), udp=room)
     in_kernel(udp)
     udp.wait_ends("done", len(udp.seen))
     time.sleep(0.05 * PATIENCE)  # the last port rests

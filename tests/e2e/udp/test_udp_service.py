@@ -299,7 +299,7 @@ def test_lbctl_and_the_metrics_show_a_flow_and_kill_ends_it(udp):
     ({"port_min": 12000, "port_max": 12001}, "no_port", "add addresses with `source`")])
 def test_the_log_says_once_what_is_full(udp, top, reason, advice):
     udp.serve()
-    d = udp.start(udp.rule(), udp=top)
+    d = udp.start(udp.rule(udp={"rest_ms": 3600000}), udp=top)
     for _ in range(2):
         udp.client().ask()
     for _ in range(3):

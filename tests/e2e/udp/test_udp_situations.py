@@ -266,7 +266,7 @@ def test_16_new_flows_are_refused_and_living_ones_stay_with_full(udp, reason, ro
     udp.serve()
     udp.start(udp.rule(), udp=room)
     clients = [udp.client() for _ in range(8)]
-    before = [c.ask().peer for c in clients]
+    before = [c.ask() and c.ask().peer for c in clients]
     for late in [udp.client() for _ in range(3)]:
         udp.check_refused(late, reason)
         assert udp.line_of(late)["reason"] == reason
@@ -301,7 +301,7 @@ def test_17_the_port_of_another_program_is_not_used(udp, family):
               for i, addr in enumerate((own, {4: "0.0.0.0", 6: "::"}[family], "::"))]
     udp.start(udp.rule(family=family), udp=ports(4))
     client = udp.client(family)
-    assert client.ask().peer == (own, PORT + 3)
+    assert client.ask().peer == client.ask().peer == (own, PORT + 3)
     udp.check_refused(udp.client(family), "no_port")
     for i, other in enumerate(others):
         other.settimeout(WAIT * PATIENCE)

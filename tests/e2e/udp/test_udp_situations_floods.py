@@ -24,6 +24,7 @@ QUESTIONS = int(os.environ.get("LB_QUESTIONS", "3000"))
 FLOWS = int(os.environ.get("LB_UDP_FLOWS", "6000"))
 SEED = int(os.environ.get("LB_UDP_SEED", "1"))
 PORT = 10240
+NO_EVICTION = {"udp": {"rest_ms": 3600000}}
 
 
 def ports(count):
@@ -35,8 +36,8 @@ def ports(count):
 ROOM, WAVE = 64, 500
 # reason: (keys of the rule, keys of the section `udp`)
 BOUNDS = {
-    "full": ({}, {"max_flows": ROOM}),
-    "no_port": ({}, ports(ROOM)),
+    "full": (NO_EVICTION, {"max_flows": ROOM}),
+    "no_port": (NO_EVICTION, ports(ROOM)),
     "rule_limit": ({"max_connections": ROOM, "client_connection_limit": 8,
                     "sticky": {"enabled": True, "max_clients": 1000}}, {}),
     "rate_limited": ({"rate_limit": {"connections_per_second": 100, "rule_burst": ROOM,
@@ -163,8 +164,8 @@ def test_many_flows_take_little_memory_and_stay_when_the_next_client_gets(udp, r
     udp.serve(backends, answer=silent)
     room = {"full": {"max_flows": FLOWS},
             "no_port": {"max_flows": 2 * FLOWS, **ports(FLOWS // backends)}}[reason]
-    d = udp.start(udp.rule(back=range(backends), timeouts={"idle_ms": 3600000}), udp=room,
-                  wrap=("prlimit", f"--nofile={FLOWS // 5}"), workers=1)
+    d = udp.start(udp.rule(back=range(backends), timeouts={"idle_ms": 3600000}, **NO_EVICTION),
+                  udp=room, wrap=("prlimit", f"--nofile={FLOWS // 5}"), workers=1)
     sender, before = udp.client(), memory_of(d)
 
     def one_round():

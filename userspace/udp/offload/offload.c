@@ -15,6 +15,7 @@
 #include "kernel/records.h"
 #include "kernel/udp/program.h"
 #include "rule/paths.h"
+#include "udp/keep_tracked.h"
 #include "udp/nat/prepare.h"
 #include "udp/offload/host.h"
 #include "udp/range.h"
@@ -183,9 +184,10 @@ void lb_udp_offload_passed(struct lb_udp_entry *e, unsigned int leg, const struc
 	struct lb_udp_flow *f = lb_udp_flow_of(e);
 
 	f->side[leg].relayed += m->bytes;
+	/* A datagram that passes netfilter sets the time of its entries back. */
+	e->renew_ms = 0;
 	if (!o || !e->rule)
 		return;
-	e->renew_ms = 0;
 	/* This also finds NAT that conntrack does not show: in another zone, or without state. */
 	if (leg == LB_LEG_BACKEND && !f->side[leg].seen && m->size <= NEVER_CUT_BYTES) {
 		f->side[leg].proof = LB_UDP_TRANSLATED;
@@ -293,15 +295,31 @@ void lb_udp_offload_follow_rule(struct lb_udp_entry *e)
 		offload_close_gates(e);
 }
 
-void lb_udp_offload_visit(struct lb_udp_entry *e)
+/* Whether datagrams of <e> may bypass conntrack. Closes the gates if they must not. */
+static bool offload_check_bypass(struct lb_udp_entry *e)
 {
+	bool bypasses = e->carrier != LB_CARRIER_RELAY || e->why == LB_WHY_SHORT;
+
 	if (!e->udp->offload ||
 	    (e->carrier == LB_CARRIER_RELAY && !lb_udp_gate_is_open(e, LB_LEG_CLIENT) &&
 	     !lb_udp_gate_is_open(e, LB_LEG_BACKEND)))
-		return;
-	if (offload_why_not(e) || ((e->carrier != LB_CARRIER_RELAY || e->why == LB_WHY_SHORT) &&
-				   !lb_udp_conntrack_hold(e)))
+		return false;
+	/* A table that is nearly full may drop the entries, and only sockets make them at once. */
+	if (offload_why_not(e) ||
+	    (bypasses && lb_loop_now_ms(e->udp->loop) >= e->renew_ms && lb_conntrack_is_crowded()))
 		offload_close_gates(e);
+	return bypasses;
+}
+
+void lb_udp_offload_visit(struct lb_udp_entry *e)
+{
+	const struct lb_udp_side *backend = &lb_udp_flow_of(e)->side[LB_LEG_BACKEND];
+	bool bypasses = offload_check_bypass(e);
+
+	/* A new entry lets the client pass, so the present rules must have admitted it. */
+	lb_udp_tracked_visit(e, bypasses,
+			     bypasses && lb_udp_gate_is_open(e, LB_LEG_CLIENT) &&
+				     (backend->seen || backend->proof == LB_UDP_UNTRANSLATED));
 }
 
 /*
@@ -455,6 +473,8 @@ int lb_udp_offload_new(struct lb_udp *u)
 
 int lb_udp_follow_host(struct lb_udp *u)
 {
+	if (u)
+		lb_udp_tracked_open_settings(u);
 	return u && u->offload ? lb_udp_host_follow(u->offload->host) : 0;
 }
 
@@ -506,7 +526,6 @@ void lb_udp_offload_stop(struct lb_udp *u)
 		lb_watch_remove(u->loop, &o->ring);
 	lb_timer_stop(u->loop, &o->tick);
 	lb_timer_stop(u->loop, &o->stale);
-	lb_loop_again_cancel(u->loop, &o->hold);
 }
 
 void lb_udp_offload_free(struct lb_udp *u)

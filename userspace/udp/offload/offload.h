@@ -4,7 +4,7 @@
  * a program these functions only say why.
  *
  *   offload.c            the gates, the ring, and which path a flow is on
- *   offload/conntrack.c  what conntrack knows about a flow, and has to know
+ *   offload/conntrack.c  what conntrack knows about a flow
  *   offload/host.c       the routes
  */
 #ifndef LB_UDP_OFFLOAD_OFFLOAD_H
@@ -43,10 +43,6 @@ struct lb_udp_offload {
 	/* New flows whose addresses a masqueraded connection may have. */
 	uint32_t fresh_count;
 	struct lb_udp_entry *fresh[LB_CONNTRACK_BATCH];
-	/* The entries of conntrack that are renewed at the end of this iteration. */
-	struct lb_task hold;
-	uint32_t held_count;
-	struct lb_conntrack_hold held[LB_CONNTRACK_BATCH];
 };
 
 /* Sets u->offload if <u> has a program. It does not use u->loop. Returns 0 or -errno. */
@@ -91,7 +87,5 @@ bool lb_udp_conntrack_may_share(const struct lb_udp_offload *o);
 void lb_udp_conntrack_check_fresh(struct lb_udp_entry *const *entries, uint32_t count);
 /* Improves the proof of <e> after a question. Returns whether the gate of <leg> may open. */
 bool lb_udp_conntrack_prove(struct lb_udp_entry *e, unsigned int leg);
-/* Keeps the entries of <e> in conntrack. False: it is too full, so sockets have to. */
-bool lb_udp_conntrack_hold(struct lb_udp_entry *e);
 
 #endif

@@ -1,0 +1,307 @@
+/* SPDX-License-Identifier: MIT */
+/* See keep_tracked.h. */
+#include "udp/keep_tracked.h"
+
+#include <errno.h>
+#include <string.h>
+#include <sys/param.h>
+
+#include <lb/flow.h>
+
+#include "base/cleanup.h"
+#include "base/log.h"
+#include "host/conntrack.h"
+#include "host/sysctl.h"
+#include "udp/client_port.h"
+
+#define NS_PER_MS 1000000ull
+#define STREAM_NS (2000 * NS_PER_MS)
+/* Entries are renewed this often. An extension lasts between the two other times. */
+#define RENEW_MS      20000u
+#define EXTEND_MIN_MS 30000u
+#define EXTEND_MAX_MS 120000u
+/* The host's timeouts are read this often. */
+#define SETTINGS_MS 5000u
+/* One flow for so many entries of the table. With two entries each, that is a quarter of it. */
+#define BUDGET_SHARE 8u
+/* Further rules share the counts of these. */
+#define RULES 1024u
+
+enum tracked_setting {
+	TIMEOUT,
+	TIMEOUT_STREAM,
+	COUNT,
+	SETTINGS,
+};
+
+static const char *const tracked_sysctls[SETTINGS] = {
+	[TIMEOUT] = "net/netfilter/nf_conntrack_udp_timeout",
+	[TIMEOUT_STREAM] = "net/netfilter/nf_conntrack_udp_timeout_stream",
+	[COUNT] = "net/netfilter/nf_conntrack_count",
+};
+
+struct lb_udp_tracked {
+	int fds[SETTINGS]; /* atomic; below 0: not open */
+	uint64_t settings_until_ms;
+	uint64_t timeout_ms[2]; /* what a datagram gives an entry; [1]: in a stream */
+	bool told_of_budget, told_of_rights;
+	uint32_t budgeted, budgeted_of[RULES]; /* flows with LB_UDP_EXTENDED_ON_BUDGET */
+	/* The entries that are renewed at the end of this iteration. */
+	struct lb_task flush;
+	uint32_t count;
+	struct lb_conntrack_hold held[LB_CONNTRACK_BATCH];
+};
+
+struct lb_tuple lb_udp_tuple_of(const struct lb_udp_flow *f, unsigned int leg, bool sent)
+{
+	const struct lb_udp_key at_socket = lb_udp_socket_key(f);
+	const struct lb_udp_key *key = leg == LB_LEG_BACKEND ? &at_socket : &f->side[leg].key;
+	struct lb_tuple t = {
+		.ipv6 = !lb_ip_is_mapped(key->peer),
+		.sport = sent ? key->own_port : key->peer_port,
+		.dport = sent ? key->peer_port : key->own_port,
+		.udp = true,
+	};
+	size_t first = t.ipv6 ? 0 : 3, bytes = (4 - first) * sizeof(*t.saddr);
+
+	memcpy(sent ? t.daddr : t.saddr, key->peer + first, bytes);
+	memcpy(sent ? t.saddr : t.daddr, key->own + first, bytes);
+	return t;
+}
+
+/* --- requests --------------------------------------------------------------------------------- */
+
+static void tracked_on_flush(struct lb_task *task)
+{
+	struct lb_udp_tracked *t = lb_container_of(task, struct lb_udp_tracked, flush);
+
+	lb_conntrack_hold_all(t->held, t->count);
+	t->count = 0;
+}
+
+/* Gives both entries of <e> the time <ms>, and the flags of <how>. */
+static void tracked_hold(const struct lb_udp_entry *e, uint64_t ms, struct lb_conntrack_hold how)
+{
+	struct lb_udp_tracked *t = e->udp->tracked;
+
+	if (t->count + 2 > LB_CONNTRACK_BATCH)
+		tracked_on_flush(&t->flush);
+	how.seconds = (uint32_t)(ms / 1000 + 1);
+	for (unsigned int d = 0; d < 2; d++) {
+		/* Where NAT has changed a leg, only the addresses that we send with find it. */
+		how.first = lb_udp_tuple_of(lb_udp_flow_of(e), d, d == LB_LEG_BACKEND || !how.make);
+		t->held[t->count++] = how;
+	}
+	if (!t->flush.queued)
+		lb_loop_defer(e->udp->loop, &t->flush, tracked_on_flush);
+}
+
+void lb_udp_tracked_forget_port(const struct lb_udp_entry *e)
+{
+	const struct lb_tuple answers = lb_udp_tuple_of(lb_udp_flow_of(e), LB_LEG_BACKEND, false);
+
+	if (!lb_conntrack_is_used())
+		return;
+	/* No request for this flow may hit the entry of the next one. */
+	lb_udp_tracked_flush(e->udp);
+	lb_conntrack_forget(&answers);
+}
+
+/* --- times ------------------------------------------------------------------------------------ */
+
+static uint64_t tracked_minus(uint64_t a, uint64_t b)
+{
+	return a > b ? a - b : 0;
+}
+
+static bool tracked_is_stream(const struct lb_udp_entry *e)
+{
+	const struct lb_udp_flow *f = lb_udp_flow_of(e);
+
+	return e->answered && lb_udp_last_ns(f) > f->begin_ns + STREAM_NS;
+}
+
+static uint64_t tracked_silent_ms(const struct lb_udp_entry *e)
+{
+	return tracked_minus(lb_loop_now_ns(e->udp->loop), lb_udp_last_ns(lb_udp_flow_of(e))) /
+	       NS_PER_MS;
+}
+
+/* For how long after its last datagram <e> takes datagrams of the backend. */
+static uint64_t tracked_wanted_ms(const struct lb_udp_entry *e)
+{
+	const struct lb_rule_config *config = e->rule->config;
+
+	return config->timeouts.idle_ms ? config->timeouts.idle_ms + config->udp.rest_ms
+					: UINT64_MAX;
+}
+
+/* The time that the entries would have left if sockets had forwarded all datagrams. */
+static uint64_t tracked_earned_ms(const struct lb_udp_entry *e)
+{
+	return tracked_minus(e->udp->tracked->timeout_ms[tracked_is_stream(e)],
+			     tracked_silent_ms(e));
+}
+
+static uint64_t tracked_read(const struct lb_udp_tracked *t, enum tracked_setting s, int otherwise)
+{
+	return (uint64_t)lb_sysctl_read_number(__atomic_load_n(&t->fds[s], __ATOMIC_ACQUIRE),
+					       otherwise);
+}
+
+/* Reads the host's settings when they are due. Returns whether it has. */
+static bool tracked_read_settings(struct lb_udp_tracked *t, uint64_t now_ms)
+{
+	if (now_ms < t->settings_until_ms)
+		return false;
+	t->timeout_ms[0] = 1000 * tracked_read(t, TIMEOUT, 30);
+	t->timeout_ms[1] = 1000 * tracked_read(t, TIMEOUT_STREAM, 120);
+	t->settings_until_ms = now_ms + SETTINGS_MS;
+	return true;
+}
+
+/* --- extensions ------------------------------------------------------------------------------- */
+
+static void tracked_set_extension(struct lb_udp_entry *e, enum lb_udp_extension to)
+{
+	struct lb_udp_tracked *t = e->udp->tracked;
+	uint32_t more = (uint32_t)((to == LB_UDP_EXTENDED_ON_BUDGET) -
+				   (e->extension == LB_UDP_EXTENDED_ON_BUDGET));
+
+	t->budgeted += more;
+	t->budgeted_of[e->rule->index % RULES] += more;
+	e->extension = to;
+}
+
+/* A rule gets no more of the budget than it leaves free, so a crowd leaves room for other rules. */
+static enum lb_udp_extension tracked_ask_extension(const struct lb_udp_entry *e)
+{
+	struct lb_udp_tracked *t = e->udp->tracked;
+	const struct lb_conntrack_fill fill = lb_conntrack_fill();
+	uint32_t own = t->budgeted_of[e->rule->index % RULES];
+
+	if (fill.entries <= fill.most - fill.most / 4) {
+		if (tracked_is_stream(e))
+			return LB_UDP_EXTENDED;
+		if (e->extension == LB_UDP_EXTENDED_ON_BUDGET ||
+		    t->budgeted + own < fill.most / BUDGET_SHARE)
+			return LB_UDP_EXTENDED_ON_BUDGET;
+	}
+	if (!t->told_of_budget)
+		lb_info("rule %s: conntrack has no room to keep further silent UDP flows; if "
+			"backends send after a pause, raise net.netfilter.nf_conntrack_max",
+			e->rule->config->name);
+	t->told_of_budget = true;
+	return LB_UDP_NOT_EXTENDED;
+}
+
+/* Warns once if conntrack is in use, would forget <e> too early, and takes no requests from us. */
+static void tracked_check_rights(const struct lb_udp_entry *e)
+{
+	struct lb_udp_tracked *t = e->udp->tracked;
+
+	if (t->told_of_rights || !lb_conntrack_is_denied() ||
+	    tracked_wanted_ms(e) <= t->timeout_ms[0] ||
+	    !tracked_read_settings(t, lb_loop_now_ms(e->udp->loop)))
+		return;
+	t->told_of_rights = tracked_wanted_ms(e) > t->timeout_ms[0] && tracked_read(t, COUNT, 0);
+	if (t->told_of_rights)
+		lb_warn("rule %s: the firewall may forget a silent UDP flow after %u s; to keep "
+			"it, the daemon needs CAP_NET_ADMIN and the module nf_conntrack_netlink",
+			e->rule->config->name, (unsigned int)(t->timeout_ms[0] / 1000));
+}
+
+/* --- visits ----------------------------------------------------------------------------------- */
+
+static void tracked_renew(struct lb_udp_entry *e, uint64_t least_ms, bool bypasses, bool make)
+{
+	uint64_t ms = tracked_earned_ms(e), wanted_ms = tracked_wanted_ms(e);
+
+	tracked_set_extension(e, wanted_ms > least_ms ? tracked_ask_extension(e)
+						      : LB_UDP_NOT_EXTENDED);
+	if (e->extension) {
+		wanted_ms = tracked_minus(wanted_ms, tracked_silent_ms(e));
+		ms = MAX(ms, MIN(MAX(wanted_ms, EXTEND_MIN_MS), EXTEND_MAX_MS));
+	}
+	e->renew_ms = lb_loop_now_ms(e->udp->loop) + MIN(ms / 2, RENEW_MS);
+	if (e->extension || (bypasses && ms))
+		tracked_hold(e, ms,
+			     (struct lb_conntrack_hold){.answered = bypasses && e->answered,
+							.assured = bypasses && e->is_stream,
+							.make = make});
+}
+
+void lb_udp_tracked_visit(struct lb_udp_entry *e, bool bypasses, bool make)
+{
+	struct lb_udp_tracked *t = e->udp->tracked;
+	uint64_t now_ms = lb_loop_now_ms(e->udp->loop), least_ms;
+	uint64_t last_ns = lb_udp_last_ns(lb_udp_flow_of(e));
+	bool is_stream = tracked_is_stream(e);
+
+	if (now_ms < e->renew_ms && is_stream == e->is_stream)
+		return;
+	/* Its entries may be gone, so a flow asks for the budget again only after a datagram. */
+	if (!e->extension && !is_stream && last_ns == e->tracked_ns)
+		return;
+	if (!lb_conntrack_is_used()) {
+		tracked_check_rights(e);
+		return;
+	}
+	(void)tracked_read_settings(t, now_ms);
+	least_ms = MIN(t->timeout_ms[0], t->timeout_ms[1]);
+	if (is_stream && e->extension)
+		tracked_set_extension(e, LB_UDP_EXTENDED);
+	/* A busy flow on sockets costs nothing. Most of its time remains for a restart. */
+	if (!bypasses && tracked_silent_ms(e) / 1000 < least_ms / 8000)
+		return;
+	e->is_stream = is_stream;
+	e->tracked_ns = last_ns;
+	tracked_renew(e, least_ms, bypasses, make);
+}
+
+void lb_udp_tracked_leave(struct lb_udp_entry *e)
+{
+	uint64_t rest_ms = e->rule->config->udp.rest_ms;
+
+	/*
+	 * The entries must not outlast their place in the budget for long. The client may be about
+	 * to begin another flow with them, so they keep the time that a datagram gives.
+	 */
+	if (e->extension == LB_UDP_EXTENDED_ON_BUDGET && !e->udp->paused &&
+	    tracked_minus(tracked_wanted_ms(e), tracked_silent_ms(e)) > EXTEND_MIN_MS + rest_ms)
+		tracked_hold(e, MAX(e->udp->tracked->timeout_ms[0], MIN(rest_ms, EXTEND_MAX_MS)),
+			     (struct lb_conntrack_hold){0});
+	tracked_set_extension(e, LB_UDP_NOT_EXTENDED);
+}
+
+/* --- start and end ---------------------------------------------------------------------------- */
+
+int lb_udp_tracked_new(struct lb_udp *u)
+{
+	u->tracked = calloc(1, sizeof(*u->tracked));
+	for (size_t i = 0; u->tracked && i < SETTINGS; i++)
+		u->tracked->fds[i] = -1;
+	return u->tracked ? 0 : -ENOMEM;
+}
+
+void lb_udp_tracked_open_settings(struct lb_udp *u)
+{
+	lb_conntrack_open();
+	for (size_t i = 0; i < SETTINGS; i++)
+		if (u->tracked->fds[i] < 0)
+			__atomic_store_n(&u->tracked->fds[i], lb_sysctl_open(tracked_sysctls[i]),
+					 __ATOMIC_RELEASE);
+}
+
+void lb_udp_tracked_flush(struct lb_udp *u)
+{
+	lb_loop_again_cancel(u->loop, &u->tracked->flush);
+	tracked_on_flush(&u->tracked->flush);
+}
+
+void lb_udp_tracked_free(struct lb_udp *u)
+{
+	for (size_t i = 0; u->tracked && i < SETTINGS; i++)
+		lb_cleanup_close(&u->tracked->fds[i]);
+	free(LB_TAKE_PTR(u->tracked));
+}
