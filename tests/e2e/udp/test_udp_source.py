@@ -37,7 +37,8 @@ def test_flows_use_the_listed_addresses_in_turn_while_the_host_has_them(udp, fam
 
     def has_ended():
         clients[0].send()
-        return d.metric("l4lb_ends_total", reason="no_source")
+        return any(line["client"].endswith(f":{clients[0].port}") and line["reason"] == "no_source"
+                   for line in d.flows())
     wait_until(has_ended, STAYS + 2 * WAIT, "the flow has lost its address", every=0.05)
     assert clients[0].tell().peer[0] == sources[1]
     assert not d.metric("l4lb_backend_connect_failures_total")

@@ -208,6 +208,12 @@ void lb_udp_offload_passed(struct lb_udp_entry *e, unsigned int leg, const struc
 	offload_keep_ticking(o);
 }
 
+void lb_udp_offload_refused(struct lb_udp_entry *e)
+{
+	e->opening[LB_LEG_CLIENT] = false;
+	offload_set_gate(e, LB_LEG_CLIENT, 0);
+}
+
 /* The socket that was last asked whether it has datagrams, and its answer. */
 struct offload_asked {
 	int fd;
@@ -269,7 +275,7 @@ static void offload_try_gates(struct lb_udp_offload *o, bool open)
 
 		if ((lb_udp_state(lb_udp_flow_of(e)) ^ w->state) >= LB_UDP_GENERATION)
 			continue;
-		if (!open || offload_try_gate(e, w, &last))
+		if (!open || !e->opening[w->leg] || offload_try_gate(e, w, &last))
 			e->opening[w->leg] = false;
 		else
 			o->opening[kept++] = *w;
