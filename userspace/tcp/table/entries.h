@@ -38,7 +38,8 @@ struct lb_graft_owner {
 	 */
 	bool counted;
 	bool client_waits; /* its client is left to lb_flow_table_inherit_client() */
-	bool astray;       /* see lb_graft_is_astray() */
+	bool astray;       /* its route has long been one that it cannot follow */
+	uint32_t astray_s; /* when that will be so, see lb_graft_is_astray(); 0: not ahead */
 	uint32_t asked; /* the last change of routes that the flow table has handled; 0: none yet */
 };
 

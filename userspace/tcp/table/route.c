@@ -70,9 +70,11 @@ bool lb_graft_is_astray(struct lb_graft_table *table, const struct lb_graft *g, 
 {
 	struct lb_tuple tuple;
 	struct lb_route route;
+	int err;
 
 	lb_graft_tuple(g, leg ^ 1, &tuple);
-	return lb_graft_table_route(table, &tuple, &route) == -EOPNOTSUPP;
+	err = lb_graft_table_route(table, &tuple, &route);
+	return err ? err == -EOPNOTSUPP : route.ifindex != g->leg[leg].ifindex;
 }
 
 /*

@@ -21,8 +21,9 @@ enum lb_why lb_graft_find_route(struct lb_graft_table *table, const struct lb_tu
 enum lb_why lb_graft_renew_route(struct lb_graft_table *table, struct lb_graft *g,
 				 unsigned int leg);
 /*
- * After LB_WHY_ROUTE: whether there is a route, which the program cannot follow, as into a tunnel.
- * The peer's packets may then come that way too, and our stack would reset it.
+ * After LB_WHY_ROUTE or LB_WHY_MSS: whether the route leads another way, which the flow cannot
+ * take: into a tunnel, or over an interface with a smaller MTU. Such may be the default route,
+ * while the right one is missing for a moment.
  */
 bool lb_graft_is_astray(struct lb_graft_table *table, const struct lb_graft *g, unsigned int leg);
 /*

@@ -14,6 +14,8 @@
 #define SWEEP_MS    1000u
 #define SWEEP_PARTS 8u
 #define HURRY_MS    100u
+/* So long a flow waits for its route to come back. UDP waits as long (udp/stay.c). */
+#define ROUTE_WAIT_S 15u
 /*
  * Most grafts whose routes are looked up in one event-loop iteration. A look-up takes up to 20
  * microseconds, and the worker's flows wait for it.
@@ -100,26 +102,45 @@ static bool sweep_routes_changed(struct lb_flow_table *ft, uint32_t entry)
 	return found;
 }
 
+static uint32_t sweep_now_s(const struct lb_flow_table *ft)
+{
+	return (uint32_t)(table_now_ns(ft) / 1000000000);
+}
+
+/* Whether the graft has waited in vain for a route that it can follow. */
+static bool sweep_route_is_overdue(struct lb_flow_table *ft, uint32_t entry)
+{
+	uint32_t due_s = table_owner_of(ft, entry)->astray_s;
+
+	return due_s && sweep_now_s(ft) > due_s;
+}
+
 /*
- * Moves a graft to the interfaces where its routes lead now. Without a route it stays as it is.
- * Returns false when the graft had to end: the kernel would now encrypt its packets, or they are
- * too large for the new route.
+ * Moves a graft to the interfaces where its routes lead now. Without a route it stays as it is, and
+ * for ROUTE_WAIT_S also with one that it cannot follow. Returns false when the graft had to end:
+ * the kernel would now encrypt its packets, or they are too large for the route.
  */
 static bool sweep_renew_routes(struct lb_flow_table *ft, uint32_t entry)
 {
 	struct lb_graft_owner *owner = table_owner_of(ft, entry);
 	struct lb_graft *g = table_entry_of(ft, entry);
+	bool waited = owner->astray || sweep_route_is_overdue(ft, entry), any = false;
 
-	owner->astray = false;
 	for (unsigned int i = 0; i < 2; i++) {
 		enum lb_why why = lb_graft_renew_route(ft->grafts->table, g, i);
+		bool astray = why != LB_WHY_NONE && lb_graft_is_astray(ft->grafts->table, g, i);
 
-		owner->astray |= why == LB_WHY_ROUTE && lb_graft_is_astray(ft->grafts->table, g, i);
-		if (why == LB_WHY_IPSEC || why == LB_WHY_MSS) {
+		if (why == LB_WHY_IPSEC || (why == LB_WHY_MSS && (waited || !astray))) {
 			lb_flow_table_end(ft, entry, LB_REASON_ROUTE);
 			return false;
 		}
+		any |= astray;
 	}
+	owner->astray = any && waited;
+	if (!any || waited)
+		owner->astray_s = 0;
+	else if (!owner->astray_s)
+		owner->astray_s = sweep_now_s(ft) + ROUTE_WAIT_S;
 	return true;
 }
 
@@ -182,7 +203,7 @@ static bool sweep_visit(struct lb_flow_table *ft, uint32_t entry)
 	 * entry. */
 	if (!table_owner_of(ft, entry)->asked)
 		lb_flow_checks_forget(&ft->checks, entry);
-	ask = sweep_routes_changed(ft, entry);
+	ask = sweep_routes_changed(ft, entry) || sweep_route_is_overdue(ft, entry);
 	if (ask && !sweep_renew_routes(ft, entry))
 		return true;
 	ask |= lb_graft_conntrack_renew(ft->grafts, entry, table_now_ns(ft));
