@@ -7,6 +7,7 @@ import pytest
 
 from lbtest.grafting import LISTEN, addresses, links, mtu, second_wire, sysctls
 from lbtest.net import BACKEND, CLIENT, LB
+from lbtest.outages import OUTAGES
 from lbtest.routing import PEERS, POLICIES, added, encrypted
 from lbtest.settling import wait_asleep
 
@@ -87,12 +88,11 @@ def test_asymmetric_routes_are_grafted_unless_marks_select_routes(grafting, net)
 
 
 @pytest.mark.parametrize("peer", PEERS)
-def test_a_graft_ends_when_a_route_moves_into_a_tunnel(grafting, net, peer):
+@pytest.mark.parametrize("route", ["tunnel_route", "narrow_route"])
+def test_a_graft_ends_when_a_route_that_it_cannot_follow_lasts(grafting, net, route, peer):
     g = grafting()
-    with g.talk() as talk, added(net, (LB, "tuntap", "mode tun name tunnel0")):
-        net.ip(LB, "link set tunnel0 up")
-        net.ip(LB, f"route add {PEERS[peer][4]} dev tunnel0")
-        flow, = g.daemon.wait_flows(1, "r", seconds=15)
+    with g.talk() as talk, OUTAGES[route](net, peer, 4):
+        flow, = g.daemon.wait_flows(1, "r", seconds=35)
         assert (flow["reason"], flow["carrier"]) == ("route", "graft"), flow
         assert talk.ends(talk.server if peer == CLIENT else talk.client) == "rst"
 

@@ -10,12 +10,12 @@ from lbtest import lane as lanes, xdp as xdps
 from lbtest.daemon import rule
 from lbtest.grafting import endpoint
 from lbtest.net import BACKEND_ADDR, LB_ADDR
-from lbtest.rows import ends, hosts, keys, peers, tcp
+from lbtest.rows import ends, hosts, keys, outages, peers, tcp
 from lbtest.rows.keys import files  # a fixture
 from lbtest.scene import Scene, play
 from lbtest.talk import Talk
 
-TABLES = {**keys.table, **hosts.table, **tcp.table, **peers.table, **ends.table}
+TABLES = {**keys.table, **hosts.table, **tcp.table, **peers.table, **ends.table, **outages.table}
 # {acceleration: rows}
 ROWS = {"auto": ["proxy_protocol_v2", "source_client", "idle_ms"],
         "graft": ["drain_ms", "entries_during_and_after_a_connection"]}
@@ -25,7 +25,7 @@ LONG_ROWS = {
              "ban_of_an_open_connection", "without_tcp_timestamps", "without_tcp_window_scaling",
              "backends_are_asked_for_ecn", "fragments_of_the_client_come_later",
              "the_last_acknowledgement_is_lost", "kill_resets_the_client",
-             "retransmissions_to_a_dead_host_are_no_activity"],
+             "retransmissions_to_a_dead_host_are_no_activity", *outages.table],
     "graft": ["proxy_protocol_v2", "accept_proxy_protocol", "source_client", "idle_ms",
               "half_closed_ms", "acl_cut_existing", "fragments_of_the_backend_come_later"]}
 
