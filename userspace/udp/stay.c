@@ -43,7 +43,7 @@ static bool stay_has_eligible(struct lb_udp *u, const struct lb_rule *rule)
 	return known->any;
 }
 
-/* Whether lb.yaml still has the entry of <b>. If <b> has left, only its name has lost an address. */
+/* Whether lb.yaml still has the entry of <b>. If <b> has left, its name has lost the address. */
 static bool stay_is_configured(const struct lb_backend *b)
 {
 	bool listed;
