@@ -3,7 +3,7 @@
 Every file in samples/ passes --check and runs unchanged in a network namespace of its own, with
 backends at the addresses that it names. The databases are real. Kafka is no Debian package, so a
 stand-in answers for it. test_real_failovers.py runs the samples that need a whole cluster,
-and test_udp_programs.py those for UDP.
+test_udp_programs.py those for UDP, and test_sessions.py those whose clients keep their server.
 """
 import contextlib
 import http.client
