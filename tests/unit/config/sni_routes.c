@@ -51,7 +51,8 @@ static void check_same_settings(const struct lb_config *a, const struct lb_confi
 	"resolve: {family: ipv6}, balance: first, sticky: {ttl_ms: 5}, timeouts: {idle_ms: 5}, " \
 	"retries: each, redispatch: false, queue: {max: 5}, backend_connection_limit: 5, "       \
 	"source: [client, 10.0.0.9], proxy_protocol: v2, health_check: {rise: 5}, "              \
-	"passive_health: {failures: 9}, backups: first, on_down: reset, on_up: reset_backups"
+	"passive_health: {failures: 9}, backups: first, on_down: reset, on_up: reset_backups, "  \
+	"hash_by: host"
 
 /* The rule's keys, the route's keys, and those of a rule whose plain route is the same. */
 static const char *const rows[][3] = {
