@@ -163,6 +163,8 @@ struct lb_backend *lb_select_take(struct lb_select *sel, const struct lb_select_
  * the failed connection first. Any thread.
  */
 void lb_select_sticky_failed(struct lb_select *sel, struct lb_sticky_client *c, uint64_t id);
+/* A flow has waited for <b> in vain. While it is down, it keeps no sticky client any more. */
+void lb_select_end_doubt(struct lb_select *sel, struct lb_backend *b);
 /*
  * Like lb_select_take(), among the backends of ask->ejected that are out of service for no other
  * reason. The lowest tier comes first, and tiers after the one that serves only with <later>. With

@@ -126,3 +126,11 @@ void lb_select_sticky_failed(struct lb_select *sel, struct lb_sticky_client *c, 
 			lb_sticky_failed(c, lb_sticky_identity(c->table, sel->pool->backends[i]));
 	select_unlock(sel);
 }
+
+void lb_select_end_doubt(struct lb_select *sel, struct lb_backend *b)
+{
+	select_lock(sel);
+	if (__atomic_load_n(&b->out, __ATOMIC_RELAXED) & LB_BACKEND_DOWN)
+		b->doubted_ms = 1; /* long ago */
+	select_unlock(sel);
+}

@@ -102,6 +102,8 @@ static bool stay_has_waited_enough(struct lb_udp_entry *e)
 		return false;
 	}
 	e->stay.overdue = (converses ? asked_ns : now_ns) >= e->stay.silent_ns + PATIENCE_NS;
+	if (was_overdue)
+		lb_select_end_doubt(e->rule->select, e->backend);
 	return was_overdue;
 }
 
