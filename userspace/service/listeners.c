@@ -18,6 +18,7 @@
 #include "base/cleanup.h"
 #include "base/listen_fds.h"
 #include "base/log.h"
+#include "config/listen.h"
 #include "host/bound.h"
 #include "service/internal.h"
 #include "service/parts/ranges.h"
@@ -155,6 +156,10 @@ static void listen_log_refused(const struct listening *l)
 		       l->err == -EADDRNOTAVAIL ? "; for one that comes later: "
 						  "net.ipv4.ip_nonlocal_bind=1"
 						: "");
+	if (l->err == -EADDRINUSE && lb_config_wide_at(l->at.config, l->at.addr))
+		lb_info("rule %s: the first port of a range must be free; "
+			"net.ipv4.ip_local_reserved_ports keeps outgoing connections off it",
+			name);
 }
 
 /*
