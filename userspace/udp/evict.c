@@ -9,6 +9,7 @@
 
 #include "base/cleanup.h"
 #include "udp/keep_tracked.h"
+#include "udp/offload/offload.h"
 
 #define NS_PER_MS 1000000ull
 /* An answered flow must be silent for this time. That is usually found at its second visit. */
@@ -215,6 +216,7 @@ static void evict_on_step_for_tcp(struct lb_timer *t)
 	struct lb_udp_evict *v = lb_container_of(t, struct lb_udp_evict, for_tcp);
 	struct lb_udp *u = v->udp;
 
+	lb_udp_offload_flush(u);
 	for (uint32_t i = 0; !u->paused && !lb_list_empty(&v->flows); i++) {
 		struct lb_udp_entry *e = evict_oldest(v);
 		struct lb_udp_port *port = e->port;

@@ -203,6 +203,8 @@ static void ports_on_trim(struct lb_timer *t)
 	struct lb_udp_ports *p = lb_container_of(t, struct lb_udp_ports, trim);
 	uint32_t closed = 0;
 
+	if (p->opts.flush)
+		p->opts.flush(p->opts.arg);
 	p->drawn = 0;
 	for (uint32_t at = 0; at < p->open_count && closed < TRIM_MAX && !p->held;) {
 		if (!ports_may_trim(p, &p->by_number[p->open[at]])) {

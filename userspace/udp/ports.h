@@ -47,6 +47,8 @@ struct lb_udp_ports_opts {
 	void (*ready)(void *arg, struct lb_udp_port *port, uint32_t events);
 	/* Whether a flow has <key> at its socket, but another in the table. May be NULL. */
 	bool (*is_hidden)(void *arg, const struct lb_udp_key *key);
+	/* Sends what is queued: ranges answer by sockets that have no flow. May be NULL. */
+	void (*flush)(void *arg);
 	void *arg;
 };
 
@@ -76,7 +78,7 @@ bool lb_udp_port_may_be_drawn(const struct lb_udp_port *port);
 struct lb_udp_port *lb_udp_port_draw_again(struct lb_udp_port *port, struct lb_udp_key *key);
 /* False while the sockets are on their way to the next daemon. */
 bool lb_udp_ports_may_close(const struct lb_udp_ports *p);
-/* Closes the socket of <port> if it has no flow. Only from a timer, if lb_udp_ports_may_close(). */
+/* Closes the socket of <port> if it has no flow. Only from a timer, and after a flush. */
 void lb_udp_port_close_unused(struct lb_udp_port *port);
 
 /* --- from one daemon to the next -------------------------------------------------------------- */

@@ -13,6 +13,11 @@
 #include "udp/offload/offload.h"
 #include "udp/range.h"
 
+static void udp_flush(void *arg)
+{
+	lb_udp_offload_flush(arg);
+}
+
 int lb_udp_new(struct lb_udp **ret, const struct lb_udp_opts *opts)
 {
 	LB_AUTO(lb_udp_free) struct lb_udp *u = calloc(1, sizeof(*u));
@@ -24,6 +29,7 @@ int lb_udp_new(struct lb_udp **ret, const struct lb_udp_opts *opts)
 		.max = opts->port_max,
 		.ready = lb_udp_on_port,
 		.is_hidden = lb_udp_client_port_hides,
+		.flush = udp_flush,
 		.arg = u,
 	};
 	int err;
