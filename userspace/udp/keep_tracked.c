@@ -24,6 +24,8 @@
 #define SETTINGS_MS 5000u
 /* One flow for so many entries of the table. With two entries each, that is a quarter of it. */
 #define BUDGET_SHARE 8u
+/* So many entries for each stream that is extended however full the table is. */
+#define STREAMS_SHARE 16u
 /* Further rules share the counts of these. */
 #define RULES 1024u
 
@@ -45,6 +47,7 @@ struct lb_udp_tracked {
 	uint64_t settings_until_ms;
 	uint64_t timeout_ms[2]; /* what a datagram gives an entry; [1]: in a stream */
 	bool told_of_budget, told_of_rights;
+	uint32_t streams;                      /* flows with LB_UDP_EXTENDED */
 	uint32_t budgeted, budgeted_of[RULES]; /* flows with LB_UDP_EXTENDED_ON_BUDGET */
 	/* The entries that are renewed at the end of this iteration. */
 	struct lb_task flush;
@@ -168,6 +171,7 @@ static void tracked_set_extension(struct lb_udp_entry *e, enum lb_udp_extension 
 	uint32_t more = (uint32_t)((to == LB_UDP_EXTENDED_ON_BUDGET) -
 				   (e->extension == LB_UDP_EXTENDED_ON_BUDGET));
 
+	t->streams += (uint32_t)((to == LB_UDP_EXTENDED) - (e->extension == LB_UDP_EXTENDED));
 	t->budgeted += more;
 	t->budgeted_of[e->rule->index % RULES] += more;
 	e->extension = to;
@@ -179,13 +183,15 @@ static enum lb_udp_extension tracked_ask_extension(const struct lb_udp_entry *e)
 	struct lb_udp_tracked *t = e->udp->tracked;
 	const struct lb_conntrack_fill fill = lb_conntrack_fill();
 	uint32_t own = t->budgeted_of[e->rule->index % RULES];
+	uint32_t other_streams = t->streams - (e->extension == LB_UDP_EXTENDED);
 
-	if (fill.entries <= fill.most - fill.most / 4) {
-		if (tracked_is_stream(e))
+	if (tracked_is_stream(e)) {
+		/* A table may only seem full, of entries that have expired or can be dropped. */
+		if (other_streams < fill.most / STREAMS_SHARE ||
+		    fill.entries <= fill.most - fill.most / 4)
 			return LB_UDP_EXTENDED;
-		if (e->extension == LB_UDP_EXTENDED_ON_BUDGET ||
-		    t->budgeted + own < fill.most / BUDGET_SHARE)
-			return LB_UDP_EXTENDED_ON_BUDGET;
+	} else if (e->extension || t->budgeted + own < fill.most / BUDGET_SHARE) {
+		return LB_UDP_EXTENDED_ON_BUDGET;
 	}
 	if (!t->told_of_budget)
 		lb_info("rule %s: conntrack has no room to keep further silent UDP flows; if "
@@ -249,11 +255,11 @@ void lb_udp_tracked_visit(struct lb_udp_entry *e, bool bypasses, bool make)
 	}
 	(void)tracked_read_settings(t, now_ms);
 	least_ms = MIN(t->timeout_ms[0], t->timeout_ms[1]);
-	if (is_stream && e->extension)
-		tracked_set_extension(e, LB_UDP_EXTENDED);
 	/* A busy flow on sockets costs nothing. Most of its time remains for a restart. */
-	if (!bypasses && tracked_silent_ms(e) / 1000 < least_ms / 8000)
+	if (!bypasses && tracked_silent_ms(e) / 1000 < least_ms / 8000) {
+		tracked_set_extension(e, LB_UDP_NOT_EXTENDED);
 		return;
+	}
 	e->is_stream = is_stream;
 	e->tracked_ns = last_ns;
 	tracked_renew(e, least_ms, bypasses, make);

@@ -5,11 +5,12 @@
  *
  * Conntrack does not see what the kernel's program forwards, so those flows get the time and status
  * that sockets would have earned. On every path, an *extension* then keeps the entries until the
- * flow ends. Extensions stop when the table is three quarters full.
+ * flow ends.
  *
  * As in nf_conntrack_udp_packet(), a *stream* is an answered flow with traffic after its first two
  * seconds. Only its entries are ASSURED, so a full table drops the others (early_drop()). Those
- * others may be very many, so their extensions also have a budget.
+ * others may be very many, so their extensions have a budget. Those of streams are limited only
+ * when the table is three quarters full.
  */
 #ifndef LB_UDP_KEEP_TRACKED_H
 #define LB_UDP_KEEP_TRACKED_H

@@ -122,6 +122,9 @@ static void an_ended_flow_returns_its_time_and_its_place(void **state)
 static void without_room_a_flow_in_the_kernel_gets_what_sockets_would(void **state)
 {
 	fill.entries = 1201;
+	assert_int_equal(count_extended(0), 100);
+	for (uint32_t i = 0; i < 100; i++)
+		assert_int_equal(visit(0, 3, 3, false), 121);
 	assert_int_equal(visit(0, 0, 1, true), 30);
 	assert_true(last.answered && !last.assured);
 	assert_int_equal(visit(0, 3, 1, true), 120);
