@@ -337,6 +337,25 @@ def test_no_sip_call_loses_its_rtp(site):
     wait_until(lambda: sip.count_byes() == len(calls), 20, "each call's server has got its BYE")
 
 
+def test_phones_leave_a_stopped_server(site):
+    sip = Telephony(site)
+    assert {port for *_, port in sip.dial()} == set(RTP_PORTS)
+
+    def have_moved():
+        for phone in sip.phones:
+            phone.send(f"/options sip:echo@{FRONT}\n".encode())
+        flows = site.daemon.live_flows("--rule", "sip")
+        return [flow["backend"] for flow in flows] == [SERVERS[1]] * len(CLIENTS)
+    # No ICMP error tells of the end, and the phones go on sending their RTP.
+    with site.net.nft(BACKEND, "chain c { type filter hook output priority 0; "
+                               "ip protocol icmp drop; }"):
+        sip.servers[0].kill()
+        wait_until(have_moved, 90, "all phones have the second server", every=1)
+    ended = [flow["client"] for flow in site.daemon.flows("sip")]
+    assert len(ended) == len(set(ended)), "a phone has returned to the stopped server"
+    sip.echoes.assert_complete(sip.dial())
+
+
 # --- NetFlow -------------------------------------------------------------------------------------
 
 
