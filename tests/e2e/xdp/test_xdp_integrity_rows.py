@@ -10,14 +10,15 @@ from lbtest import lane as lanes, xdp as xdps
 from lbtest.daemon import rule
 from lbtest.grafting import endpoint
 from lbtest.net import BACKEND_ADDR, LB_ADDR
-from lbtest.rows import ends, hosts, keys, outages, peers, tcp
+from lbtest.rows import ends, hosts, keys, outages, peers, ports, tcp
 from lbtest.rows.keys import files  # a fixture
 from lbtest.scene import Scene, play
 from lbtest.talk import Talk
 
-TABLES = {**keys.table, **hosts.table, **tcp.table, **peers.table, **ends.table, **outages.table}
+TABLES = {**keys.table, **hosts.table, **tcp.table, **peers.table, **ends.table, **outages.table,
+          "backend_without_a_port": ports.table["ipv4"]}
 # {acceleration: rows}
-ROWS = {"auto": ["proxy_protocol_v2", "source_client", "idle_ms"],
+ROWS = {"auto": ["proxy_protocol_v2", "source_client", "idle_ms", "backend_without_a_port"],
         "graft": ["drain_ms", "entries_during_and_after_a_connection"]}
 LONG_ROWS = {
     "auto": ["proxy_protocol", "drain_ms", "entries_during_and_after_a_connection", "ipv6_accept",

@@ -43,7 +43,7 @@ def open_firewall(s, tool="iptables"):
 
 def plain_row(name, family=4, **keys):
     def play(s):
-        s.family, s.counts_syns = family, not keys
+        s.family, s.counts_syns = family, "health_check" not in keys
         start(s, **keys)
         each_port(s)
     row(play, name)
@@ -51,6 +51,7 @@ def plain_row(name, family=4, **keys):
 
 plain_row("ipv4")
 plain_row("ipv6", 6)
+plain_row("wide_range", listen="0.0.0.0:7000-60000")
 plain_row("health_check", health_check={"port": PORT, "protocol": "tcp"})
 
 
@@ -209,6 +210,14 @@ forbidding_row("verdict_map_forbids_a_port", in_output(
     f"chain a {{ tcp dport {B} {RESET}; }};"))
 forbidding_row("set_forbids_a_port", in_output(f"tcp dport {{ 25, {B} }} {RESET}"), "lease")
 forbidding_row("policy_rule_forbids_a_port", f"ip rule add to {FIRST} dport {B} prohibit")
+
+
+@row
+def input_drops_the_answers_of_a_port(s):
+    nft(s, "input", f"tcp sport {B} drop")
+    start(s, timeouts={"connect_ms": 800})
+    s.expect("reset", port=B, reason="connect_timeout", syns=range(1, 4))
+    s.expect("C", port=C)
 
 
 @row
