@@ -64,8 +64,8 @@ def measure(peer: Ports, firewall: bool) -> tuple[float, float]:
 
 def main() -> None:
     parser = argparse.ArgumentParser(description=__doc__)
-    parser.add_argument("--program", required=True, type=os.path.abspath)
-    parser.add_argument("--out", required=True, type=os.path.abspath)
+    parser.add_argument("--program", required=True)
+    parser.add_argument("--out", required=True)
     parser.add_argument("--rounds", type=int, default=5)
     parser.add_argument("--seconds", type=float, default=5)
     parser.add_argument("--workers", type=int, default=2)

@@ -46,7 +46,7 @@ static bool connect_socket_goes_on(int err)
 }
 
 /*
- * Returns the allocator for the session's connection, given <ports> of its backend; NULL: no memory.
+ * Returns the allocator for this connection, given <ports> of its backend; NULL: no memory.
  * Other rules and adopted grafts know the server with its port, and all must use one allocator.
  */
 static struct lb_ports *connect_socket_allocator(struct lb_session *s, struct lb_ports *ports)
