@@ -1,7 +1,8 @@
 # SPDX-License-Identifier: MIT
 """
 Compares new TCP connections to random ports of a range, whose backend has no port, with those to a
-rule with a single port. Both take turns, each time in new namespaces.
+rule with a single port. Both take turns, each time in new namespaces. Random ports also cost client
+and backend more, which the row `routed` shows: its connections pass no rule.
 """
 
 import argparse
@@ -38,15 +39,16 @@ class Ports(bench_peers.Layer4Lb):
                 f'backends: ["{self.backend}"]}}\n')
 
 
-def load(net: Net, peer: Ports, tools: str, seconds: float) -> float:
-    told = json.loads(net.run(CLIENT, [f"{tools}/few_ports", LB_ADDR, peer.ports, str(seconds),
+def load(net: Net, peer: Ports, tools: str, to: str) -> float:
+    seconds = peer.options.seconds
+    told = json.loads(net.run(CLIENT, [f"{tools}/few_ports", to, peer.ports, str(seconds),
                                        "1024", "65535", *bench_net.CLIENT_ADDRS[:4]], seconds + 30))
     if told["errors"] or told["unfinished"]:
         raise RuntimeError(f"connections to {peer.ports} have failed: {told}")
     return float(told["count"] / seconds)
 
 
-def measure(peer: Ports, firewall: bool) -> tuple[float, float]:
+def measure(peer: Ports, host: str) -> tuple[float, float]:
     """Returns the connections per second, and the share of `nat` in them."""
     tools = os.path.join(os.path.dirname(peer.options.program), "tests", "e2e")
     with Net(os.path.join(peer.options.out, "range")) as net:
@@ -54,10 +56,12 @@ def measure(peer: Ports, firewall: bool) -> tuple[float, float]:
             bench_net.ip("-n", net.name(CLIENT), "addr", "add", f"{addr}/32", "dev", "eth0")
         net.run(BACKEND, ["nft", ANY_PORT], 10)
         net.await_listen(net.start(BACKEND, [f"{tools}/any_port", "80"], "backend"), [80])
-        if firewall:
+        if host == "routed":
+            return load(net, peer, tools, BACKEND_ADDR), 0
+        if host == "firewall":
             net.run(LB, ["sh", "-c", 'echo "$0" | iptables-restore', FIREWALL], 10)
         bench_hosts.start_as_service(net, peer)
-        rate = load(net, peer, tools, peer.options.seconds)
+        rate = load(net, peer, tools, LB_ADDR)
         carried = peer.carriers(net)
         return rate, carried.get("nat", 0) / sum(carried.values())
 
@@ -73,17 +77,17 @@ def main() -> None:
     options = parser.parse_args()
     one, many = Ports(1, options), Ports(options.ports, options)
     print(f"| host | 1 port | {options.ports:,} ports | ratio | goal {GOAL} |\n" + "|---" * 5 + "|")
-    for firewall in False, True:
+    for host in "routed", "bare", "firewall":
         runs: dict[Ports, list[tuple[float, float]]] = {one: [], many: []}
         for number in range(options.rounds):
             for peer in (many, one) if number % 2 else (one, many):
-                runs[peer].append(measure(peer, firewall))
+                runs[peer].append(measure(peer, host))
         ratios = [ours[0] / theirs[0] for ours, theirs in zip(runs[many], runs[one])]
         cells = [f"{statistics.median(rate for rate, _ in its):,.0f}/s, "
                  f"{statistics.mean(share for _, share in its):.1%} on `nat`"
                  for its in runs.values()]
-        print("|", " | ".join(["firewall" if firewall else "bare", *cells, with_interval(ratios),
-                               verdict(ratios, GOAL)]), "|", flush=True)
+        print("|", " | ".join([host, *cells, with_interval(ratios),
+                               "" if host == "routed" else verdict(ratios, GOAL)]), "|", flush=True)
 
 
 if __name__ == "__main__":
