@@ -568,8 +568,9 @@ static struct lb_backend *pool_make_left(struct lb_pool *pool, const struct lb_r
 struct lb_backend *lb_pool_adopt(struct lb_pool *pool, const struct lb_rule_config *rule,
 				 const char *name, const struct lb_addr *addr)
 {
-	struct lb_addr portless = *addr;
-	char text[LB_ADDR_STR_MAX];
+	struct lb_addr portless = *addr, numeric;
+	char text[LB_ADDR_STR_MAX], host[NAME_BYTES];
+	uint16_t port;
 	struct lb_backend *b;
 
 	lb_addr_set_port(&portless, 0);
@@ -580,8 +581,11 @@ struct lb_backend *lb_pool_adopt(struct lb_pool *pool, const struct lb_rule_conf
 	pthread_mutex_unlock(&pool->lock);
 	if (b)
 		return b;
+	if (!lb_server_addr_split(name, host, sizeof(host), &port) && !port &&
+	    !lb_config_is_srv(host, port))
+		return pool_make_left(pool, rule, name, &portless);
 	/* A server that is gone must not become one backend for each port of a range. */
-	if (lb_addr_port(addr) && lb_config_has_portless(rule) &&
+	if (!lb_addr_parse(name, &numeric) && lb_config_has_portless(rule) &&
 	    lb_config_has_port(rule, lb_addr_port(addr)))
 		return pool_make_left(pool, rule, lb_server_addr_format(&portless, text),
 				      &portless);

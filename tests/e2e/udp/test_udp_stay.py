@@ -9,7 +9,7 @@ from lbtest import dns
 from lbtest.net import BACKEND, BACKEND_ADDR, LB
 from lbtest.process import wait_until
 from lbtest.scenarios.udp_flows import CHECK, HOUR, ONE_WAY, Checked
-from lbtest.udp import BACK, STAYS, WAIT, Server, echo, open_socket, silent
+from lbtest.udp import BACK, LISTEN, STAYS, WAIT, Server, echo, open_socket, silent
 from lbtest.udp_upgrade import kill, upgrade
 
 IN_ORDER = {"balance": "first", "backend_connection_limit": 99, "timeouts": {"idle_ms": HOUR}}
@@ -62,18 +62,19 @@ def test_a_flow_outlasts_a_start_whose_first_check_takes_time(udp):
     assert client.ask().peer == peer
 
 
-def test_only_conversations_stay_at_an_address_that_has_left_its_name(udp, tmp_path):
-    other = "10.81.9.1"
+@pytest.mark.parametrize("name", [f"game.test:{BACK}", "game.test"])
+def test_only_conversations_stay_at_an_address_that_has_left_its_name(udp, tmp_path, name):
+    other, same = "10.81.9.1", BACK - LISTEN
     udp.enter(dns.addresses(udp.net, other))
     names = udp.enter(contextlib.closing(dns.Dnsmasq(udp.net, tmp_path)))
     names.set(game=[BACKEND_ADDR[4]])
     udp.server(answer=lambda seen: [] if seen.data == b"log" else [seen.data])
     udp.enter(contextlib.closing(
         Server(open_socket(udp.net, BACKEND, other, BACK), 1, udp.seen, echo)))
-    udp.start(udp.rule(back=[f"game.test:{BACK}"],
+    udp.start(udp.rule(listen=same, back=[name],
                        resolve={"server": [dns.SERVER], "family": "ipv4"}))
     udp.wait_metric("l4lb_backend_health_status", 1)
-    talker, sender = udp.client(), udp.client()
+    talker, sender = udp.client(listen=same), udp.client(listen=same)
     way = talker.ask()[:2]
     assert sender.tell(b"log").backend == 0
     names.set(game=[other])
@@ -82,7 +83,7 @@ def test_only_conversations_stay_at_an_address_that_has_left_its_name(udp, tmp_p
     for replace in upgrade, kill:
         replace(udp)
         assert talker.ask()[:2] == way
-    udp.reload(udp.rule(back=[f"{other}:{BACK}"]))
+    udp.reload(udp.rule(listen=same, back=[f"{other}:{BACK}"]))
     assert talker.ask().backend == 1
 
 
