@@ -381,11 +381,12 @@ void lb_udp_on_unsent(void *arg, uint64_t tag, const struct lb_udp_message *m, i
 	if (e && e->rule)
 		lb_udp_revoke_lease(e);
 	if (e && !forward_is_passing(error)) {
+		if (e->rule)
+			lb_udp_offload_refused(e);
 		if (!e->rule || !lb_udp_outlasts(e, error)) {
 			lb_udp_refused(e, m, error);
 			return;
 		}
-		lb_udp_offload_refused(e);
 	}
 	forward_drop(u, LB_UDP_DROP_UNSENT, m);
 }

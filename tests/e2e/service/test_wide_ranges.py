@@ -230,3 +230,15 @@ def test_without_bpf_a_wide_range_is_refused(udp):
     assert d.lbctl("reload").returncode
     assert "rule u: more than 1024 ports need a BPF program" in d.log
     udp.client().ask()
+
+
+def test_the_outgoing_firewall_holds_at_a_port_of_a_range(udp):
+    udp.serve(2)
+    udp.start(udp.rule(listen=ports(first=BACK, last=BACK + 1), back=[BACKEND_ADDR[4]]))
+    chain = f"chain c {{ type filter hook output priority 0; udp dport {BACK} drop; }}"
+    with udp.net.nft(LB, chain):
+        barred, free = caller(udp, BACK), caller(udp, BACK + 1)
+        for _ in range(50):
+            barred.send()
+            free.ask()
+        assert not udp.servers[0].seen
