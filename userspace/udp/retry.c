@@ -115,8 +115,11 @@ void lb_udp_refused(struct lb_udp_entry *e, const struct lb_udp_message *m, int 
 		return;
 	}
 	/* The flow stays, so that a late stream does not make a new one with each datagram. */
-	if (lb_udp_port_may_be_closed(e))
+	if (lb_udp_port_may_be_closed(e)) {
+		if (lb_udp_would_move(e))
+			lb_udp_end(e, LB_REASON_RESET_BY_BACKEND, error);
 		return;
+	}
 	lb_udp_account(e);
 	/* The rule of a flow without a listener may be removed, and must get no further flow. */
 	has_try = retry_note(e, error) && !e->socket;

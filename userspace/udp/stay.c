@@ -7,6 +7,7 @@
 
 #include <lb/flow.h>
 
+#include "balance/sticky.h"
 #include "base/cleanup.h"
 #include "base/clock.h"
 #include "udp/internal.h"
@@ -54,6 +55,15 @@ static bool stay_is_configured(const struct lb_backend *b)
 	return listed;
 }
 
+/* Whether another rule has given the client of <e> another server. */
+static bool stay_is_left_behind(const struct lb_udp_entry *e)
+{
+	uint64_t server = e->sticky ? __atomic_load_n(&e->sticky->backend, __ATOMIC_RELAXED) : 0;
+
+	return server && e->rule->config->sticky.table &&
+	       server != lb_sticky_identity(e->sticky->table, e->backend);
+}
+
 enum standing {
 	STAY_SERVED,
 	STAY_WHILE_ANSWERED,
@@ -67,6 +77,10 @@ static enum standing stay_standing(const struct lb_udp_entry *e, enum lb_reason 
 	uint8_t out = __atomic_load_n(&b->out, __ATOMIC_RELAXED) & OUT_OF_SERVICE;
 	bool keeps = e->rule->config->on_down == LB_ON_DOWN_KEEP;
 
+	if (!out && stay_is_left_behind(e)) {
+		*reason = LB_REASON_DRAINED;
+		return STAY_WHILE_ANSWERED;
+	}
 	/* An ejected backend is the last resort while no other is eligible. */
 	if (!out || (out == LB_BACKEND_EJECTED && !stay_has_eligible(e->udp, e->rule)))
 		return STAY_SERVED;
@@ -76,6 +90,13 @@ static enum standing stay_standing(const struct lb_udp_entry *e, enum lb_reason 
 	else if (out == LB_BACKEND_DOWN && !__atomic_load_n(&b->found_down, __ATOMIC_RELAXED))
 		keeps = true; /* its first check is under way, as after a start */
 	return keeps ? STAY_WHILE_ANSWERED : STAY_LOST;
+}
+
+bool lb_udp_would_move(const struct lb_udp_entry *e)
+{
+	enum lb_reason reason;
+
+	return stay_standing(e, &reason) != STAY_SERVED;
 }
 
 bool lb_udp_lost_backend(const struct lb_udp_entry *e, enum lb_reason *ret)

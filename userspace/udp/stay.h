@@ -22,6 +22,8 @@ struct lb_udp_stay {
 	bool overdue;        /* its backend must answer before the next visit */
 };
 
+/* Whether a new flow of the client of <e> should get another backend. */
+bool lb_udp_would_move(const struct lb_udp_entry *e);
 /* Whether the backend of <e> may get no further datagram. *ret is then the reason. */
 bool lb_udp_lost_backend(const struct lb_udp_entry *e, enum lb_reason *ret);
 /*

@@ -1,5 +1,6 @@
 # SPDX-License-Identifier: MIT
 """A rule with thousands of ports has one listener, and leaves other sockets their packets."""
+import contextlib
 import socket
 
 import pytest
@@ -9,7 +10,8 @@ from lbtest.grafting import endpoint
 from lbtest.net import BACKEND, BACKEND_ADDR, CLIENT, LB, LB_ADDR
 from lbtest.process import PATIENCE, wait_until
 from lbtest.shipped import NO_RIGHTS
-from lbtest.udp import BACK, FAMILY, GRAFT, LISTEN, RELAY, WAIT, Client, open_socket, silent
+from lbtest.udp import (BACK, FAMILY, GRAFT, LISTEN, RELAY, WAIT, Client, Server, echo, open_socket,
+                        silent)
 from lbtest.udp_upgrade import Talk
 
 # The ports that tests name are neither local ports of the daemon nor ephemeral ones.
@@ -242,3 +244,20 @@ def test_the_outgoing_firewall_holds_at_a_port_of_a_range(udp):
             barred.send()
             free.ask()
         assert not udp.servers[0].seen
+
+
+def test_a_flow_at_a_closed_port_follows_its_client_to_another_server(udp):
+    hosts = ["127.0.0.2", "127.0.0.3"]
+    servers = [udp.enter(contextlib.closing(
+        Server(open_socket(udp.net, LB, host, port), number, udp.seen, echo)))
+        for number, host in enumerate(hosts) for port in (LISTEN, INSIDE)]
+    keys = {"back": hosts, "sticky": {"table": "phones"}, "on_down": "keep"}
+    udp.start(udp.rule("sip", **keys),
+              udp.rule("rtp", ports(first=INSIDE - 1, addr=LB_ADDR[4]), **keys))
+    sip, rtp = udp.client(), caller(udp)
+    first = sip.ask().backend
+    assert rtp.ask().backend == first
+    for server in servers[2 * first:2 * first + 2]:
+        server.close()
+    for client in sip, rtp:
+        wait_until(lambda c=client: c.send() and c.has_mail(0.1), WAIT, "the other server answers")
