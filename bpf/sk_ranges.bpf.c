@@ -27,7 +27,8 @@ struct {
 /* The ports of backends that lie inside a range. */
 struct {
 	__uint(type, BPF_MAP_TYPE_HASH);
-	__uint(max_entries, 1); /* set by the daemon */
+	__uint(max_entries, LB_RANGE_GAPS_MAX);
+	__uint(map_flags, BPF_F_NO_PREALLOC);
 	__type(key, struct lb_range_gap);
 	__type(value, __u8);
 } lb_range_gaps SEC(".maps");
@@ -45,14 +46,10 @@ static __always_inline void ranges_read(const volatile struct bpf_sk_lookup *ctx
 	p->peer_port = ctx->remote_port;
 	p->ipv6 = ctx->family == OWNER_AF_INET6;
 #pragma unroll
-	for (int i = 0; i < 4; i++) {
+	for (int i = 0; i < 4; i++)
 		p->own[i] = ctx->local_ip6[i];
-		p->peer[i] = ctx->remote_ip6[i];
-	}
-	if (!p->ipv6) {
+	if (!p->ipv6)
 		lb_ip_map(p->own, ctx->local_ip4);
-		lb_ip_map(p->peer, ctx->remote_ip4);
-	}
 }
 
 static long ranges_step(__u32 index, void *search)
@@ -72,11 +69,7 @@ static long ranges_step(__u32 index, void *search)
 static __always_inline bool ranges_is_gap(const struct owner_packet *p)
 {
 	struct lb_range_gap gap = {.port = p->port, .protocol = p->protocol};
-	bool from_here = owner_is_same(p->own, p->peer) ||
-			 (!p->ipv6 && LB_BE32(p->own[3]) >> 24 == IN_LOOPBACKNET);
 
-	if (from_here && bpf_map_lookup_elem(&lb_range_gaps, &gap))
-		return true;
 	__builtin_memcpy(gap.addr, p->own, sizeof(gap.addr));
 	return bpf_map_lookup_elem(&lb_range_gaps, &gap);
 }

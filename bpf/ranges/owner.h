@@ -22,7 +22,7 @@
 #define OWNER_CHAIN_MAX 65536
 
 struct owner_packet {
-	lb_mapped_ip own, peer;
+	lb_mapped_ip own;
 	__u16 port; /* in this host's byte order */
 	lb_port peer_port;
 	__u8 protocol;

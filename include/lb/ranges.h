@@ -2,7 +2,7 @@
 /*
  * Wide ranges of ports. The daemon binds only a range's first port. The program sk_ranges gives
  * that listener the clients of every other port that has no socket. Each configuration gets a
- * program and tables of its own, which do not change while they are attached.
+ * program and tables of its own. Only the gaps change while they are attached.
  */
 #ifndef LB_RANGES_H
 #define LB_RANGES_H
@@ -10,7 +10,8 @@
 #include <lb/address.h>
 
 /* The program looks at the ranges one by one. */
-#define LB_RANGES_MAX 256u
+#define LB_RANGES_MAX     256u
+#define LB_RANGE_GAPS_MAX 65536u
 
 /* Ports are in this host's byte order. The first range that matches gets the client. */
 struct lb_range {
@@ -27,7 +28,7 @@ struct lb_range {
  * of this host that has stopped, to its clients and to its health checks.
  */
 struct lb_range_gap {
-	lb_mapped_ip addr; /* all zero: unknown, so the gap is one for this host's own packets */
+	lb_mapped_ip addr;
 	__u16 port;
 	__u16 protocol;
 };

@@ -61,7 +61,7 @@ static int range_open(struct lb_ranges **ret, int type, bool ipv6, int listener)
 
 	if (err)
 		print_message("%s\n", detail);
-	return err;
+	return err ?: lb_ranges_attach(*ret);
 }
 
 static void check_others(int type, bool ipv6)

@@ -21,6 +21,16 @@ static pthread_mutex_t servers_lock = PTHREAD_MUTEX_INITIALIZER;
 static struct servers servers_at[2][UINT16_MAX + 1];
 /* Atomic: whether that list has members. Most questions need neither the lock nor the list. */
 static bool servers_any[2][UINT16_MAX + 1];
+static struct lb_server_port_observer *servers_observers;
+
+static bool servers_have(const struct lb_addr *addr, bool udp)
+{
+	const struct lb_server_port *s = servers_at[udp][lb_addr_port(addr)].first;
+
+	while (s && !lb_addr_equal(&s->addr, addr))
+		s = s->next;
+	return s;
+}
 
 static void servers_note_change(const struct lb_server_port *s)
 {
@@ -29,6 +39,8 @@ static void servers_note_change(const struct lb_server_port *s)
 
 	all->known_until_ns = 0;
 	__atomic_store_n(&servers_any[s->udp][port], all->first != NULL, __ATOMIC_RELAXED);
+	for (struct lb_server_port_observer *o = servers_observers; o; o = o->next)
+		o->changed(o, s, servers_have(&s->addr, s->udp));
 }
 
 void lb_server_port_set(struct lb_server_port *s, const struct lb_addr *addr, bool udp)
@@ -83,4 +95,41 @@ bool lb_server_port_is_local(uint16_t port, bool udp)
 	is_local = all->is_local;
 	pthread_mutex_unlock(&servers_lock);
 	return is_local;
+}
+
+bool lb_server_port_is_listed(const struct lb_addr *addr, bool udp)
+{
+	bool listed;
+
+	if (!__atomic_load_n(&servers_any[udp][lb_addr_port(addr)], __ATOMIC_RELAXED))
+		return false;
+	pthread_mutex_lock(&servers_lock);
+	listed = servers_have(addr, udp);
+	pthread_mutex_unlock(&servers_lock);
+	return listed;
+}
+
+void lb_server_ports_observe(struct lb_server_port_observer *o)
+{
+	pthread_mutex_lock(&servers_lock);
+	o->next = servers_observers;
+	servers_observers = o;
+	for (int udp = 0; udp < 2; udp++)
+		for (uint32_t port = 0; port <= UINT16_MAX; port++)
+			for (const struct lb_server_port *s = servers_at[udp][port].first; s;
+			     s = s->next)
+				o->changed(o, s, true);
+	pthread_mutex_unlock(&servers_lock);
+}
+
+void lb_server_ports_unobserve(const struct lb_server_port_observer *o)
+{
+	struct lb_server_port_observer **link = &servers_observers;
+
+	pthread_mutex_lock(&servers_lock);
+	while (*link && *link != o)
+		link = &(*link)->next;
+	if (*link)
+		*link = o->next;
+	pthread_mutex_unlock(&servers_lock);
 }

@@ -19,5 +19,18 @@ struct lb_server_port {
 void lb_server_port_set(struct lb_server_port *s, const struct lb_addr *addr, bool udp);
 /* Whether a listed address of this host has <port>. Cheap. It notices new addresses within 2 s. */
 bool lb_server_port_is_local(uint16_t port, bool udp);
+/* Whether <addr> is listed. Cheap. */
+bool lb_server_port_is_listed(const struct lb_addr *addr, bool udp);
+
+/* Is told when an address is listed, and when it is not any more. <changed> runs under a lock. */
+struct lb_server_port_observer {
+	void (*changed)(struct lb_server_port_observer *o, const struct lb_server_port *s,
+			bool listed);
+	struct lb_server_port_observer *next;
+};
+/* Begins with the addresses that are listed already. */
+void lb_server_ports_observe(struct lb_server_port_observer *o);
+/* Does nothing if <o> does not observe. */
+void lb_server_ports_unobserve(const struct lb_server_port_observer *o);
 
 #endif

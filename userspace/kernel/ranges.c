@@ -54,12 +54,16 @@ static int ranges_fill(const struct lb_ranges *r, const struct lb_ranges_plan *p
 		err = err ?: ranges_put(r, "lb_range_socks", &i, &fd);
 		err = err ?: ranges_test(r, &plan->ranges[i]);
 	}
-	for (size_t i = 0; i < plan->gaps_count && !err; i++)
-		err = ranges_put(r, "lb_range_gaps", &plan->gaps[i], &(uint8_t){1});
 	return err;
 }
 
-static int ranges_attach(struct lb_ranges *r)
+int lb_ranges_set_gap(const struct lb_ranges *r, const struct lb_range_gap *gap, bool on)
+{
+	return on ? ranges_put(r, "lb_range_gaps", gap, &(uint8_t){1})
+		  : bpf_map_delete_elem(lb_object_fd(&r->object, "lb_range_gaps"), gap);
+}
+
+int lb_ranges_attach(struct lb_ranges *r)
 {
 	LB_AUTO_CLOSE int netns = open("/proc/self/ns/net", O_RDONLY | O_CLOEXEC);
 
@@ -73,10 +77,6 @@ static int ranges_attach(struct lb_ranges *r)
 int lb_ranges_open(struct lb_ranges **ret, const struct lb_ranges_plan *plan, char *detail,
 		   size_t size)
 {
-	const struct lb_object_map maps[] = {
-		{"lb_range_gaps", .entries = (uint32_t)plan->gaps_count},
-		{},
-	};
 	LB_AUTO(lb_ranges_close) struct lb_ranges *r = calloc(1, sizeof(*r));
 	int err;
 
@@ -85,8 +85,8 @@ int lb_ranges_open(struct lb_ranges **ret, const struct lb_ranges_plan *plan, ch
 	detail[0] = '\0';
 	r->link = -1;
 	(void)LB_OBJECT_OPEN(&r->object, sk_ranges);
-	err = lb_object_load(&r->object, maps, detail, size);
-	err = err ?: ranges_fill(r, plan) ?: ranges_attach(r);
+	err = lb_object_load(&r->object, NULL, detail, size);
+	err = err ?: ranges_fill(r, plan);
 	if (err == -EPROTO)
 		(void)snprintf(detail, size, "on this kernel it would overlook other listeners");
 	if (!err)

@@ -25,7 +25,7 @@ struct lb_grafts;
 struct lb_instance;
 struct lb_tls_secrets;
 struct lb_port_pool;
-struct lb_ranges;
+struct lb_ranges_service;
 struct lb_rendezvous;
 struct lb_sockmap_slots;
 struct lb_steer;
@@ -87,11 +87,11 @@ struct lb_service {
 	struct lb_buckets *buckets; /* NULL: no rule limits the bandwidth */
 	/* see service/sticky.h; the newest one first */
 	struct lb_sticky_entry *sticky_tables;
-	struct lb_same_host *same_host; /* NULL: same_host_bypass is not in service */
-	struct lb_steer *steer;         /* NULL: no configuration has had `source: client` */
-	struct lb_ranges *ranges;       /* NULL: no rule has a wide range of ports */
-	struct lb_udp_store *udp_store; /* NULL: no configuration has had a UDP rule */
-	bool udp_finished;              /* the stop has waited for the last answers */
+	struct lb_same_host *same_host;   /* NULL: same_host_bypass is not in service */
+	struct lb_steer *steer;           /* NULL: no configuration has had `source: client` */
+	struct lb_ranges_service *ranges; /* NULL: no rule has a wide range of ports */
+	struct lb_udp_store *udp_store;   /* NULL: no configuration has had a UDP rule */
+	bool udp_finished;                /* the stop has waited for the last answers */
 	struct lb_flow_limits limits;
 	struct lb_tls_secrets *secrets;
 	struct lb_access_log *access_log;       /* NULL: there is no access log */

@@ -331,7 +331,7 @@ void lb_listen_close(struct lb_pending_listeners *p)
 		lb_listener_free(&p->all[i].listener);
 		lb_udp_listener_free(&p->all[i].udp);
 	}
-	lb_ranges_close(&p->ranges);
+	lb_ranges_end(&p->ranges);
 	free(p->all);
 	lb_addresses_free(&p->tcp);
 	lb_addresses_free(&p->udp);
@@ -416,7 +416,7 @@ static void listen_move(struct lb_worker *w, uint32_t index, void *arg)
 
 void lb_listen_commit(struct lb_pending_listeners *p)
 {
-	lb_ranges_close(&p->s->ranges);
+	lb_ranges_end(&p->s->ranges);
 	p->s->ranges = LB_TAKE_PTR(p->ranges);
 	listen_limit_segments(p);
 	lb_workers_do(p->s->workers, p->s->workers_count, listen_move, p);

@@ -11,7 +11,7 @@
 
 struct lb_listen_fds;
 struct lb_listener;
-struct lb_ranges;
+struct lb_ranges_service;
 struct lb_service;
 struct lb_udp_listener;
 
@@ -28,7 +28,8 @@ struct lb_pending_listeners {
 		struct lb_udp_listener *udp;  /* the same, for a UDP rule */
 	} * all;
 	size_t count;
-	struct lb_ranges *ranges; /* owned: those of a reload, which the ones in force precede */
+	struct lb_ranges_service
+		*ranges; /* owned: those of a reload, which the ones in force precede */
 };
 
 /*

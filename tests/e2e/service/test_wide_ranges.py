@@ -175,10 +175,24 @@ def test_single_ports_and_single_addresses_come_first(udp):
 @sockets_only
 @pytest.mark.parametrize("host", ["127.0.0.1", "localhost"])
 def test_a_range_does_not_stand_in_for_a_stopped_backend_of_this_host(udp, host):
-    udp.start(tcp_rule(udp, ports()),
-              rule("local", f":{LISTEN}", [f"{host}:{INSIDE}"], acceleration=RELAY))
+    wide, to = tcp_rule(udp, ports()), (LOOPBACK[4], INSIDE)
+    udp.start(wide)
+    udp.net.call(LB, socket.create_connection, to).close()
+    udp.reload(wide, rule("local", f":{LISTEN}", [f"{host}:{INSIDE}"], acceleration=RELAY,
+                          resolve={"family": "ipv4"}))
     with pytest.raises(ConnectionRefusedError):
-        udp.net.call(LB, socket.create_connection, (LOOPBACK[4], INSIDE))
+        udp.net.call(LB, socket.create_connection, to)
+    udp.upgrade()
+    with pytest.raises(ConnectionRefusedError):
+        udp.net.call(LB, socket.create_connection, to)
+
+
+@sockets_only
+def test_the_log_warns_of_a_range_with_all_ephemeral_ports(udp):
+    d = udp.start(tcp_rule(udp, ports(last=60000)))
+    assert "ip_local_port_range" not in d.log
+    udp.reload(tcp_rule(udp, ports()))
+    assert "leave 0 ports of net.ipv4.ip_local_port_range" in d.log
 
 
 def test_calls_go_on_through_reloads_and_upgrades(udp):

@@ -4,17 +4,28 @@
 
 #include <errno.h>
 #include <string.h>
+#include <sys/param.h>
 
-#include "base/array.h"
+#include "backend/server_ports.h"
 #include "base/cleanup.h"
 #include "base/log.h"
 #include "config/listen.h"
-#include "config/probe.h"
-#include "config/sni_routes.h"
+#include "kernel/port_range.h"
+#include "kernel/ranges.h"
 #include "service/parts/part.h"
 #include "udp/io.h"
 
 _Static_assert(LB_LISTEN_WIDE_MAX <= LB_RANGES_MAX, "the table takes all ranges");
+
+/* With fewer ephemeral ports outside the TCP ranges, the log warns. */
+#define EPHEMERAL_LEAST 500u
+
+struct lb_ranges_service {
+	struct lb_ranges *program;
+	struct lb_server_port_observer backends;
+	struct lb_ranges_plan plan;
+	struct lb_port_set ports[2]; /* of all ranges: of TCP, of UDP */
+};
 
 static int ranges_add(struct lb_ranges_plan *plan, const struct lb_listen_config *l,
 		      const struct lb_bound *listeners)
@@ -51,70 +62,95 @@ static int ranges_add_rule(struct lb_ranges_plan *plan, const struct lb_rule_con
 	return err;
 }
 
-/* <host> has no family if it is a name. */
-static int ranges_add_gap(struct lb_ranges_plan *plan, const struct lb_addr *host, uint16_t port,
-			  bool udp)
+static void ranges_on_backend(struct lb_server_port_observer *o, const struct lb_server_port *s,
+			      bool listed)
 {
-	struct lb_range_gap gap = {.port = port, .protocol = udp ? IPPROTO_UDP : IPPROTO_TCP};
+	const struct lb_ranges_service *r = lb_container_of(o, struct lb_ranges_service, backends);
+	struct lb_range_gap gap = {.port = lb_addr_port(&s->addr),
+				   .protocol = s->udp ? IPPROTO_UDP : IPPROTO_TCP};
+	char text[LB_ADDR_STR_MAX];
 
-	if (host->sa.sa_family && !lb_addr_is_any(host))
-		lb_addr_to_bytes(host, (uint8_t *)gap.addr);
-	for (const struct lb_range *r = plan->ranges; r < plan->ranges + plan->count; r++)
-		if (r->protocol == gap.protocol && port >= r->port_min && port <= r->port_max)
-			return LB_ARRAY_APPEND(plan->gaps, plan->gaps_count, gap) ? -ENOMEM : 0;
-	return 0;
+	if (!lb_port_set_has(&r->ports[s->udp], gap.port))
+		return;
+	lb_addr_to_bytes(&s->addr, (uint8_t *)gap.addr);
+	if (lb_addr_is_any(&s->addr))
+		gap.addr[3] = htonl(s->addr.sa.sa_family == AF_INET ? INADDR_LOOPBACK : 1);
+	if (lb_ranges_set_gap(r->program, &gap, listed) && listed)
+		lb_warn("backend %s: its port cannot be left out of the ranges",
+			lb_addr_format(&s->addr, text));
 }
 
-static int ranges_add_gaps(struct lb_ranges_plan *plan, const struct lb_rule_config *rule)
+/* connect(2) skips a port that an accepted socket has, even in TIME_WAIT (__inet_hash_connect). */
+static void ranges_check_ephemeral(const struct lb_port_set *tcp)
 {
-	int err = 0;
+	struct lb_port_set left;
+	uint32_t all;
 
-	for (size_t i = 0; i < rule->backends_count && !err; i++) {
-		const struct lb_backend_config *b = &rule->backends[i];
-		const struct lb_check_target check = lb_config_check_target(rule, b);
-		struct lb_addr host;
-
-		if (lb_addr_parse_host(strchr(b->host, ':') ? AF_INET6 : AF_INET, b->host, &host))
-			host.sa.sa_family = AF_UNSPEC;
-		err = ranges_add_gap(plan, &host, b->port, lb_config_is_udp(rule));
-		if (check.address.sa.sa_family)
-			host = check.address;
-		if (!err && lb_config_is_checked(rule, b))
-			err = ranges_add_gap(plan, &host, check.port ?: b->port,
-					     rule->health_check.by_datagram);
-	}
-	return err;
+	if (lb_port_range_read(&left))
+		return;
+	all = lb_port_set_count(&left);
+	lb_port_set_remove(&left, tcp);
+	if (lb_port_set_count(&left) < MIN(all, EPHEMERAL_LEAST))
+		lb_warn("the ranges of TCP rules leave %u ports of net.ipv4.ip_local_port_range: "
+			"this host may run out of ports for its own connections (docs/ports.md)",
+			lb_port_set_count(&left));
 }
 
-int lb_ranges_serve(struct lb_ranges **ret, const struct lb_config *config,
+static int ranges_start(struct lb_ranges_service *r, char *detail, size_t size)
+{
+	int err = lb_ranges_open(&r->program, &r->plan, detail, size);
+
+	if (err)
+		return err;
+	for (const struct lb_range *at = r->plan.ranges; at < r->plan.ranges + r->plan.count; at++)
+		lb_port_set_add(&r->ports[at->protocol == IPPROTO_UDP], at->port_min, at->port_max);
+	ranges_check_ephemeral(&r->ports[0]);
+	r->backends.changed = ranges_on_backend;
+	lb_server_ports_observe(&r->backends);
+	return lb_ranges_attach(r->program);
+}
+
+int lb_ranges_serve(struct lb_ranges_service **ret, const struct lb_config *config,
 		    const struct lb_bound *tcp, const struct lb_bound *udp)
 {
 	const struct lb_rule_config *rule, *end = config->rules + config->rules_count, *user = NULL;
-	struct lb_ranges_plan plan = {};
+	LB_AUTO(lb_ranges_end) struct lb_ranges_service *r = NULL;
 	char detail[256] = "";
-	int err = 0;
+	int err;
 
 	for (rule = config->rules; rule < end && !user; rule++)
 		if (lb_config_listens_wide(rule))
 			user = rule;
 	if (!user)
 		return 0;
+	r = calloc(1, sizeof(*r));
+	err = r ? 0 : -ENOMEM;
 	for (int any = 0; any < 2; any++)
 		for (rule = user; rule < end && !err; rule++)
-			err = ranges_add_rule(&plan, rule, any, lb_config_is_udp(rule) ? udp : tcp);
-	for (size_t i = 0; i < lb_config_all_count(config) && !err; i++)
-		err = ranges_add_gaps(&plan, lb_config_all_at(config, i));
-	err = err ?: lb_ranges_open(ret, &plan, detail, sizeof(detail));
-	free(plan.gaps);
+			err = ranges_add_rule(&r->plan, rule, any,
+					      lb_config_is_udp(rule) ? udp : tcp);
+	if (!err)
+		err = ranges_start(r, detail, sizeof(detail));
 	if (err)
 		lb_err("rule %s: more than %u ports need a BPF program (docs/ports.md): %s",
 		       user->name, LB_LISTEN_RULE_MAX, *detail ? detail : strerror(-err));
+	else
+		*ret = LB_TAKE_PTR(r);
 	return err;
+}
+
+void lb_ranges_end(struct lb_ranges_service **r)
+{
+	if (!*r)
+		return;
+	lb_server_ports_unobserve(&(*r)->backends);
+	lb_ranges_close(&(*r)->program);
+	free(LB_TAKE_PTR(*r));
 }
 
 static void ranges_close(struct lb_service *s)
 {
-	lb_ranges_close(&s->ranges);
+	lb_ranges_end(&s->ranges);
 }
 
 const struct lb_part lb_part_ranges = {
