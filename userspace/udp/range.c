@@ -6,6 +6,7 @@
 
 #include <lb/ranges.h>
 
+#include "backend/server_ports.h"
 #include "base/cleanup.h"
 #include "config/listen.h"
 
@@ -239,7 +240,10 @@ void lb_udp_range_note_end(struct lb_udp *u, const struct lb_udp_key *key)
 bool lb_udp_range_is_late(struct lb_udp *u, const struct lb_udp_key *key)
 {
 	struct range_ended fresh, *slot = range_ended_of(u, key, &fresh);
+	const struct lb_addr peer = lb_udp_key_peer(key);
 
+	if (lb_server_port_is_listed(&peer, true))
+		return true;
 	if (slot->tag != fresh.tag || slot->until_s + ENDED_S < fresh.until_s)
 		return false;
 	*slot = fresh;

@@ -41,7 +41,7 @@ bool lb_udp_range_has_outlet(const struct lb_udp *u, const struct lb_addr *own);
 
 /* A flow with <key> towards its backend has given up its local port. */
 void lb_udp_range_note_end(struct lb_udp *u, const struct lb_udp_key *key);
-/* Whether a datagram with <key> is a backend's answer to such a flow, and so no new client's. */
+/* Whether a datagram with <key> is a backend's answer to such a flow, or to a closed socket. */
 bool lb_udp_range_is_late(struct lb_udp *u, const struct lb_udp_key *key);
 
 #endif

@@ -145,6 +145,7 @@ def test_a_late_answer_is_no_new_client(udp):
     server = udp.server()
     d = udp.start(udp.rule(listen=ports(), udp={"answers": 1, "rest_ms": 10}))
     ours = caller(udp).ask().peer
+    server.socket.sendto(b"for a check that has timed out", (ours[0], INSIDE))
     wait_until(lambda: server.socket.sendto(b"late", ours) and
                d.metric("l4lb_udp_dropped_total") > 8, 4 * WAIT, "late answers are dropped",
                every=0.05)
