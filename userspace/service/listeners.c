@@ -202,6 +202,16 @@ static int listen_open_tcp(struct listening *l)
 	return err ?: listen_take_rest(l);
 }
 
+static int listen_bind_udp(const struct listening *l, struct lb_udp_listener **ret)
+{
+	int err = lb_udp_listener_open(ret, l->udp, l->bound, l->at.rule, l->at.addr, l->s->shares);
+
+	/* The other daemon may have an outlet there (udp/range.h), which has SO_REUSEPORT. */
+	if (err == -EADDRINUSE && l->takeover)
+		err = lb_udp_listener_open(ret, l->udp, l->bound, l->at.rule, l->at.addr, true);
+	return err;
+}
+
 static int listen_open_udp(struct listening *l)
 {
 	struct lb_pending_listener *to = listen_append(l, lb_service_udp_worker(l->s));
@@ -211,8 +221,7 @@ static int listen_open_udp(struct listening *l)
 	if (!to)
 		return -ENOMEM;
 	if (fd < 0)
-		return lb_udp_listener_open(&to->udp, l->udp, l->bound, l->at.rule, l->at.addr,
-					    l->s->shares);
+		return listen_bind_udp(l, &to->udp);
 	l->adopted = 1;
 	err = lb_accept_adopt_any(fd) ?: lb_bound_check_devices(l->bound, l->at.addr, fd);
 	if (!err)

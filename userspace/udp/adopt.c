@@ -17,6 +17,7 @@
 #include "udp/internal.h"
 #include "udp/nat/prepare.h"
 #include "udp/offload/offload.h"
+#include "udp/range.h"
 
 #define NS_PER_MS 1000000ull
 /* The first visits are spread over this time, so that no iteration has all of them. */
@@ -372,5 +373,6 @@ void lb_udp_leave(struct lb_udp *u)
 	for (uint32_t i = 0; i < u->opts.table.meta->entries && u->entries[i].udp; i++)
 		adopt_forget(&u->entries[i]);
 	lb_udp_offload_stop(u);
+	lb_udp_range_close_outlets(u);
 	lb_udp_ports_close_all(u->ports);
 }

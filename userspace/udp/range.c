@@ -209,6 +209,13 @@ void lb_udp_range_yield(struct lb_udp *u, uint16_t port)
 		range_close(u->ranges, u->ranges->by_port[port]);
 }
 
+void lb_udp_range_close_outlets(struct lb_udp *u)
+{
+	while (u->ranges->outlets_count)
+		range_close(u->ranges, range_oldest(u->ranges));
+	lb_timer_stop(u->loop, &u->ranges->trim);
+}
+
 bool lb_udp_range_has_outlet(const struct lb_udp *u, const struct lb_addr *own)
 {
 	return range_find(u->ranges, own);
@@ -268,8 +275,6 @@ void lb_udp_ranges_free(struct lb_udp *u)
 {
 	if (!u->ranges)
 		return;
-	while (u->ranges->outlets_count)
-		range_close(u->ranges, range_oldest(u->ranges));
-	lb_timer_stop(u->loop, &u->ranges->trim);
+	lb_udp_range_close_outlets(u);
 	free(LB_TAKE_PTR(u->ranges));
 }

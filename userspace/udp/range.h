@@ -37,6 +37,7 @@ const struct lb_udp_socket *lb_udp_range_socket(struct lb_udp *u, const struct l
 void lb_udp_range_keep(const struct lb_udp_entry *e);
 /* Closes the outlets with <port>, so that another socket can be bound to it. */
 void lb_udp_range_yield(struct lb_udp *u, uint16_t port);
+void lb_udp_range_close_outlets(struct lb_udp *u);
 bool lb_udp_range_has_outlet(const struct lb_udp *u, const struct lb_addr *own);
 
 /* A flow with <key> towards its backend has given up its local port. */

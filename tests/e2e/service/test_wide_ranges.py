@@ -12,7 +12,7 @@ from lbtest.process import PATIENCE, wait_until
 from lbtest.shipped import NO_RIGHTS
 from lbtest.udp import (BACK, FAMILY, GRAFT, LISTEN, RELAY, WAIT, Client, Server, echo, open_socket,
                         silent)
-from lbtest.udp_upgrade import Talk
+from lbtest.udp_upgrade import Talk, upgrade
 
 # The ports that tests name are neither local ports of the daemon nor ephemeral ones.
 FIRST, INSIDE, LAST = 10000, 31000, 62000
@@ -276,3 +276,13 @@ def test_a_flow_at_a_closed_port_follows_its_client_to_another_server(udp):
         server.close()
     for client in sip, rtp:
         wait_until(lambda c=client: c.send() and c.has_mail(0.1), WAIT, "the other server answers")
+
+
+def test_an_upgrade_may_give_the_port_of_a_call_a_listener(udp):
+    udp.serve()
+    udp.start(udp.rule(listen=ports()))
+    client = caller(udp)
+    peer = client.ask().peer
+    upgrade(udp, udp.rule(listen=f":{INSIDE}"))
+    assert client.ask().peer == peer
+    caller(udp).ask()
