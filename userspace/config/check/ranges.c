@@ -3,6 +3,7 @@
  * Checks the wide ranges of ports against each other. A listener with a socket may lie inside one,
  * and keeps its clients. check/addresses.c checks each range's first port.
  */
+#include "base/server_addr.h"
 #include "config/check/check.h"
 #include "config/listen.h"
 
@@ -26,6 +27,22 @@ static const char *ranges_conflict(const struct lb_listen_config *range,
 	return NULL;
 }
 
+/* Whether the daemon's local ports may take ports of <range> from a server on this host. */
+static bool ranges_rivals_backend(const struct lb_config *config, const struct lb_rule_config *rule,
+				  const struct lb_listen_config *range)
+{
+	struct lb_addr addr;
+
+	if (!lb_config_is_udp(rule) || range->port_max < config->udp.port_min ||
+	    lb_addr_port(&range->addr) > config->udp.port_max)
+		return false;
+	for (size_t i = 0; i < rule->backends_count; i++)
+		if (!lb_server_addr_parse(rule->backends[i].addr, &addr) && !lb_addr_port(&addr) &&
+		    lb_addr_is_loopback(&addr))
+			return true;
+	return false;
+}
+
 static void ranges_compare(const struct lb_config *config, size_t rule,
 			   const struct lb_listen_config *range, const struct lb_yaml_node *where,
 			   struct lb_config_notices *notices)
@@ -33,6 +50,11 @@ static void ranges_compare(const struct lb_config *config, size_t rule,
 	char key[48], text[2][LB_LISTEN_STR_MAX];
 
 	(void)snprintf(key, sizeof(key), "rules[%zu].listen", rule);
+	if (ranges_rivals_backend(config, &config->rules[rule], range))
+		lb_config_notices_add(notices, LB_CONFIG_ERROR, where->line, where->column, key,
+				      "a backend on this host needs these ports: move "
+				      "udp.port_min to udp.port_max out of %s",
+				      lb_config_listen_format(range, text[0]));
 	for (const struct lb_rule_config *other = config->rules;
 	     other < config->rules + config->rules_count; other++)
 		for (size_t i = 0; i < other->listen_on_count; i++) {
