@@ -176,9 +176,10 @@ def test_single_ports_and_single_addresses_come_first(udp):
 @sockets_only
 @pytest.mark.parametrize("host", ["127.0.0.1", "localhost"])
 def test_a_range_does_not_stand_in_for_a_stopped_backend_of_this_host(udp, host):
-    wide, to = tcp_rule(udp, ports()), (LOOPBACK[4], INSIDE)
+    wide, to = tcp_rule(udp, ports(), retries=0), (LOOPBACK[4], INSIDE)
     udp.start(wide)
     udp.net.call(LB, socket.create_connection, to).close()
+    udp.daemon.wait_flows(1)
     udp.reload(wide, rule("local", f":{LISTEN}", [f"{host}:{INSIDE}"], acceleration=RELAY,
                           resolve={"family": "ipv4"}))
     with pytest.raises(ConnectionRefusedError):
