@@ -76,8 +76,9 @@ static __always_inline bool nat_is_known(struct __sk_buff *skb, const struct pac
 	return nat_has_socket(skb, p->ipv6, &key);
 }
 
-static __always_inline const __u32 *nat_find_rule(struct __sk_buff *skb, const struct packet *p)
+static __always_inline const __u32 *nat_find_rule(struct __sk_buff *skb, struct nat_scratch *r)
 {
+	const struct packet *p = &r->p;
 	struct lb_nat_listener key = {.port = p->f.th.dest};
 	const struct lb_nat_terms *terms = nat_terms_of();
 	const __u32 *rule;
@@ -86,7 +87,10 @@ static __always_inline const __u32 *nat_find_rule(struct __sk_buff *skb, const s
 	rule = bpf_map_lookup_elem(&lb_nat_listen, &key);
 	if (rule || !terms || !terms->ranges)
 		return rule;
-	key.port = (lb_port)nat_find_listener_port(skb, p);
+	key.port = (lb_port)nat_find_listener_port(skb, p, false);
+	r->unknown = key.port;
+	if (!key.port)
+		key.port = (lb_port)nat_find_listener_port(skb, p, true);
 	return bpf_map_lookup_elem(&lb_nat_listen, &key);
 }
 
@@ -142,7 +146,7 @@ static __always_inline __u32 nat_check_syn(struct __sk_buff *skb, struct nat_scr
 	/* The daemon refuses the client, and says so in its log. */
 	if (rule->flags & LB_NAT_RULE_LISTS && !nat_allows(&r->p, index))
 		return LB_NAT_COUNT_UP_DENIED;
-	if (nat_is_known(skb, &r->p))
+	if (!r->unknown && nat_is_known(skb, &r->p))
 		return LB_NAT_COUNT_UP_KNOWN;
 	if (r->p.irregular || !nat_read_tcp(skb, &r->p) || r->p.payload || r->p.f.th.rst ||
 	    r->p.f.th.fin)
@@ -170,7 +174,7 @@ static __always_inline __u32 nat_check_syn(struct __sk_buff *skb, struct nat_scr
 static __always_inline bool nat_on_syn(struct __sk_buff *skb, struct nat_scratch *r,
 				       const struct lb_nat_config *c, __u64 now)
 {
-	const __u32 *found = nat_find_rule(skb, &r->p);
+	const __u32 *found = nat_find_rule(skb, r);
 	__u32 rule, why;
 	int issued;
 

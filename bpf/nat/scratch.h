@@ -47,8 +47,9 @@ struct nat_scratch {
 	struct lb_nat_route route; /* to the client */
 	struct nat_options o;
 	struct lb_nat_client_key client; /* with <rated> */
-	bool rated;                      /* the client needs a token */
-	bool locked;                     /* the program holds LB_NAT_BUSY of p.entry */
+	bool unknown; /* a lookup has shown that no connection has the addresses of the SYN */
+	bool rated;   /* the client needs a token */
+	bool locked;  /* the program holds LB_NAT_BUSY of p.entry */
 };
 
 /* The packet that this CPU works on. */

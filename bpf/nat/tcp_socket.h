@@ -32,9 +32,10 @@ static __always_inline struct bpf_sock *nat_find_socket(struct __sk_buff *skb, b
 
 /*
  * The port of the listener that would get the SYN in <p>, or 0. In a wide range that is its first
- * port. Not static: the verifier checks it once.
+ * port. Without <any_client>, a connection with the SYN's addresses hides the listener, even in
+ * TIME_WAIT. Not static: the verifier checks it once.
  */
-__noinline int nat_find_listener_port(struct __sk_buff *skb, const struct packet *p)
+__noinline int nat_find_listener_port(struct __sk_buff *skb, const struct packet *p, int any_client)
 {
 	union graft_key key;
 	struct bpf_sock *sk;
@@ -43,15 +44,14 @@ __noinline int nat_find_listener_port(struct __sk_buff *skb, const struct packet
 	if (!p)
 		return 0;
 	graft_key_of_packet(p, &key);
-	/* No connection has port 0, so none in TIME_WAIT hides the listener. */
-	if (p->ipv6)
+	if (any_client && p->ipv6)
 		key.v6.sport = 0;
-	else
+	else if (any_client)
 		key.v4.sport = 0;
 	sk = nat_find_socket(skb, p->ipv6, &key);
 	if (!sk)
 		return 0;
-	port = (__u16)sk->src_port;
+	port = sk->state == LB_TCP_LISTEN ? (__u16)sk->src_port : 0;
 	bpf_sk_release(sk);
 	return bpf_htons(port);
 }
