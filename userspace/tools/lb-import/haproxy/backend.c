@@ -305,6 +305,24 @@ static void backend_timeouts(struct backend *b)
 			     lb_haproxy_time(user->s, user->value));
 }
 
+/* Whether a server gets the client's port of a range. No retry follows then: config/portless.h. */
+static bool backend_serves_range(const struct backend *b)
+{
+	const struct lb_node *listen = lb_node_get(b->s->job->rule, "listen");
+	struct lb_haproxy_address a;
+	bool range = false;
+
+	lb_node_each (address, listen)
+		range |= strchr(strrchr(address->text, ':') ?: "", '-') != NULL;
+	for (size_t i = 0; range && i < b->servers.count; i++) {
+		const struct lb_haproxy_server *server = b->servers.at[i];
+
+		if (backend_address(server->s, &a) && backend_lacks_port(&a))
+			return true;
+	}
+	return false;
+}
+
 static void backend_retries(struct backend *b)
 {
 	const struct lb_stmt *s = lb_stmt_setting(b->s, "retries");
@@ -318,9 +336,16 @@ static void backend_retries(struct backend *b)
 	if (retries > RETRIES_MAX)
 		lb_remark_differs(s, "`retries` can be at most %d", RETRIES_MAX);
 	lb_node_number(b->pool, "retries", retries < RETRIES_MAX ? retries : RETRIES_MAX);
-	if (!redispatch || lb_stmt_is(redispatch, "option redispatch 0"))
+	if (!redispatch || lb_stmt_is(redispatch, "option redispatch 0")) {
 		lb_node_word(b->pool, "redispatch", "false");
-	else if (b->regular.count < b->servers.count && !lb_node_get(b->pool, "health_check"))
+		return;
+	}
+	if (retries && b->servers.count > 1 && backend_serves_range(b))
+		lb_remark_differs(redispatch,
+				  "at a port of a range, a client gets no other server when one "
+				  "without a port fails; list the ports one by one in `listen` to "
+				  "get that");
+	if (b->regular.count < b->servers.count && !lb_node_get(b->pool, "health_check"))
 		lb_remark_differs(b->s,
 				  "a backup now gets the clients that the other servers refuse; "
 				  "without checks, HAProxy never uses it");
