@@ -172,6 +172,38 @@ static void effect_check_sources(const struct check *c)
 	}
 }
 
+/* Whether connections to <b> take several addresses of one family in turn. */
+static bool effect_rotates_sources(const struct check *c, const struct lb_backend_config *b)
+{
+	const struct lb_source_config source = lb_config_source(c->config, b);
+	size_t usable[2] = {};
+
+	for (size_t i = 0; i < source.count && !source.client; i++)
+		if (effect_has_source_for(b, &source.own[i], 1))
+			usable[source.own[i].sa.sa_family == AF_INET6]++;
+	return usable[0] > 1 || usable[1] > 1;
+}
+
+/* Warns, once for a rule, if the connections of one session may leave from different addresses. */
+static void effect_check_session_source(const struct check *c)
+{
+	const struct lb_yaml_node *backends = lb_yaml_get(c->node, "backends");
+	bool shared = c->config->sticky.enabled && c->config->sticky.table;
+	char item[32];
+
+	for (size_t i = 0; i < c->config->backends_count; i++) {
+		const struct lb_backend_config *b = &c->config->backends[i];
+
+		if ((!shared && !lb_config_is_portless(b)) || !effect_rotates_sources(c, b))
+			continue;
+		snprintf(item, sizeof(item), "backends[%zu]", i);
+		effect_warn(c, lb_yaml_at(backends, i), NULL, item,
+			    "sees one client from several `source` addresses in turn, which FTP "
+			    "servers and others refuse; give each backend one address");
+		return;
+	}
+}
+
 static bool effect_has_backend_limit(const struct lb_rule_config *config)
 {
 	for (size_t i = 0; i < config->backends_count; i++)
@@ -333,6 +365,7 @@ void lb_config_check_effect(const struct lb_rule_config *rule, size_t index,
 	effect_check_escapes(&c);
 	effect_check_tls(&c);
 	effect_check_sources(&c);
+	effect_check_session_source(&c);
 	effect_check_limits(&c);
 	effect_check_halves(&c);
 	effect_check_backups(&c);
