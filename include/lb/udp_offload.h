@@ -42,6 +42,7 @@ enum lb_udp_proof {
 	LB_UDP_UNSHARED,
 	LB_UDP_UNTRANSLATED,
 	LB_UDP_TRANSLATED, /* the gates stay closed */
+	LB_UDP_HELPED,     /* the same, for a conntrack helper that reads the client's side */
 };
 
 /* The program writes the last one, and the daemon the others. */

@@ -137,6 +137,7 @@ struct lb_backend {
 	struct lb_nat_backend *nat;
 	/* Atomic: when a connection began that earned no lease; 0: the last one earned one. */
 	uint64_t nat_refused_ns;
+	uint64_t nat_helped_ns; /* atomic: when one began that has to do with a conntrack helper */
 	uint64_t nat_given;   /* atomic: flows that have moved from the program to the flow table */
 	uint64_t turn;        /* its next turn by weight, in the virtual time of balance/select */
 	uint32_t heap_at;     /* its index in the heap of balance/least_connections */

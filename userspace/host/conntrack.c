@@ -514,6 +514,7 @@ struct lb_conntrack_fill lb_conntrack_fill(void)
 struct entry {
 	uint32_t status;
 	uint8_t state;
+	bool helped;
 };
 
 static int conntrack_note_entry(const struct nlattr *attr, void *arg)
@@ -523,6 +524,7 @@ static int conntrack_note_entry(const struct nlattr *attr, void *arg)
 
 	if (mnl_attr_get_type(attr) == CTA_STATUS && !mnl_attr_validate(attr, MNL_TYPE_U32))
 		e->status = ntohl(mnl_attr_get_u32(attr));
+	e->helped |= mnl_attr_get_type(attr) == CTA_HELP;
 	if (mnl_attr_get_type(attr) != CTA_PROTOINFO)
 		return MNL_CB_OK;
 	protocol = mnl_attr_get_payload(attr); /* CTA_PROTOINFO_TCP */
@@ -571,6 +573,39 @@ enum lb_conntrack_entry lb_conntrack_find(const struct lb_tuple *tuple)
 	enum lb_conntrack_entry own = conntrack_find_by(&sent);
 
 	return own != LB_CONNTRACK_NONE ? own : conntrack_find_by(tuple);
+}
+
+static void conntrack_note_help(const struct nlmsghdr *n, void *arg)
+{
+	enum lb_conntrack_help *help = arg;
+	struct entry e = {};
+
+	if (conntrack_error_of(n))
+		return;
+	(void)mnl_attr_parse(n, sizeof(struct nfgenmsg), conntrack_note_entry, &e);
+	if (e.helped)
+		*help = LB_CONNTRACK_HELPED;
+	else if (e.status & IPS_EXPECTED && *help == LB_CONNTRACK_UNHELPED)
+		*help = LB_CONNTRACK_RELATED;
+}
+
+/* lb_conntrack_is_used() is no shortcut: it would miss the first connection in an empty table. */
+enum lb_conntrack_help lb_conntrack_help(const struct lb_tuple *tuples, size_t count)
+{
+	enum lb_conntrack_help help = LB_CONNTRACK_UNHELPED;
+	static bool told;
+	REQUEST(r, 2);
+
+	for (size_t i = 0; i < count && i < 2; i++) {
+		const struct lb_tuple sent = conntrack_reverse_of(&tuples[i]);
+
+		conntrack_build_find(&r, &sent);
+	}
+	(void)conntrack_ask(&r, conntrack_note_help, &help);
+	if (help == LB_CONNTRACK_HELPED && !__atomic_exchange_n(&told, true, __ATOMIC_RELAXED))
+		lb_info("a conntrack helper of the firewall reads some flows: they keep their "
+			"sockets (why=firewall)");
+	return help;
 }
 
 /* Returns the attribute of <type> among the <size> bytes of attributes at <all>, or NULL. */

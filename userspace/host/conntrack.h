@@ -82,6 +82,15 @@ enum lb_conntrack_entry lb_conntrack_find(const struct lb_tuple *tuple);
  * belongs to a connection that NAT changes.
  */
 uint64_t lb_conntrack_translated(const struct lb_tuple *tuples, size_t count);
+
+enum lb_conntrack_help {
+	LB_CONNTRACK_UNHELPED,
+	LB_CONNTRACK_RELATED, /* a helper has expected it, like a data connection of FTP */
+	LB_CONNTRACK_HELPED,  /* a helper, such as ftp or sip, has to read all its packets */
+};
+/* The highest value among the connections of <count> sockets, two at most. */
+enum lb_conntrack_help lb_conntrack_help(const struct lb_tuple *tuples, size_t count);
+
 /* Whether NAT gives our connection from <own> to <peer> another source address: *ret, port 0. */
 bool lb_conntrack_rewrites_source(const struct lb_addr *own, const struct lb_addr *peer,
 				  struct lb_addr *ret);

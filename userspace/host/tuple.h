@@ -16,4 +16,7 @@ struct lb_tuple {
 	bool udp;         /* only conntrack heeds this */
 };
 
+/* Fills in the addresses and ports. False: the socket <fd> is not connected. */
+bool lb_tuple_of_socket(int fd, struct lb_tuple *ret);
+
 #endif

@@ -74,6 +74,26 @@ static bool lease_is_untranslated(struct lb_nat *nat, const struct lb_nat_backen
 }
 
 /*
+ * Whether a conntrack helper may have to read connections to <b>. The program cannot tell which
+ * ones, so a single connection decides for all, until the host changes. A related one counts too:
+ * the control connections of FTP may use the lease that its data connections earn.
+ */
+static bool lease_is_helped(const struct lb_nat_terms *terms, struct lb_backend *b, int client_fd,
+			    const struct lb_tuple *tuple, uint64_t began_ns)
+{
+	struct lb_tuple both[2] = {*tuple};
+
+	if (__atomic_load_n(&b->nat_helped_ns, __ATOMIC_RELAXED) > terms->void_ns)
+		return true;
+	if (!lb_tuple_of_socket(client_fd, &both[1]))
+		return lb_conntrack_is_used();
+	if (lb_conntrack_help(both, 2) == LB_CONNTRACK_UNHELPED)
+		return false;
+	__atomic_store_n(&b->nat_helped_ns, began_ns, __ATOMIC_RELAXED);
+	return true;
+}
+
+/*
  * Notes that the backend was reached from <own>. Rules may treat each own address differently, so
  * the lease counts from the oldest of the last connections from each. Returns that time.
  */
@@ -130,7 +150,8 @@ uint32_t lb_nat_lease_obstacle(struct lb_nat *nat, const struct lb_backend *b, b
 		       : 0;
 }
 
-void lb_nat_lease_earn(struct lb_nat *nat, struct lb_backend *b, int fd, uint64_t began_ns)
+void lb_nat_lease_earn(struct lb_nat *nat, struct lb_backend *b, int client_fd, int fd,
+		       uint64_t began_ns)
 {
 	const struct lb_nat_backend *shared = __atomic_load_n(&b->nat, __ATOMIC_ACQUIRE);
 	const struct lb_nat_terms *terms = lb_nat_terms(nat);
@@ -151,6 +172,8 @@ void lb_nat_lease_earn(struct lb_nat *nat, struct lb_backend *b, int fd, uint64_
 	    tuple.transparent != __atomic_load_n(&lease->transparent, __ATOMIC_SEQ_CST))
 		return;
 	refused = lease_is_untranslated(nat, shared, &tuple, began_ns) ? 0 : began_ns;
+	if (!refused && lease_is_helped(terms, b, client_fd, &tuple, began_ns))
+		refused = began_ns;
 	__atomic_store_n(&b->nat_refused_ns, refused, __ATOMIC_SEQ_CST);
 	if (refused)
 		return;

@@ -9,10 +9,12 @@
 #include "kernel/nat/nat.h"
 
 /*
- * The socket <fd> has connected to <b>; it began at <began_ns>. Renews the lease of <b>, if that is
- * due and the host has translated nothing of the connection. Makes no system call unless it is due.
+ * The socket <fd> has connected to <b> for <client_fd>; it began at <began_ns>. Renews the lease of
+ * <b>, if that is due, the host has translated nothing of the connection, and no conntrack helper
+ * is involved. Makes no system call unless it is due.
  */
-void lb_nat_lease_earn(struct lb_nat *nat, struct lb_backend *b, int fd, uint64_t began_ns);
+void lb_nat_lease_earn(struct lb_nat *nat, struct lb_backend *b, int client_fd, int fd,
+		       uint64_t began_ns);
 
 /*
  * What keeps all clients of a family from <b> until the host changes, as an enum lb_nat_counter; 0:

@@ -422,7 +422,9 @@ enum lb_step lb_connect_event(struct lb_session *s, unsigned int leg, uint32_t e
 			     (s->connected_ns - s->try_ns) / 1000);
 	lb_connect_source_connected(s);
 	if (s->env->limits->nat)
-		lb_nat_lease_earn(s->env->limits->nat, s->backend, backend->watch.fd, s->try_ns);
+		lb_nat_lease_earn(s->env->limits->nat, s->backend,
+				  s->pair.leg[LB_LEG_CLIENT].watch.fd, backend->watch.fd,
+				  s->try_ns);
 	if (s->sticky)
 		lb_sticky_served(s->sticky, s->backend, s->connected_ns / 1000000);
 	if (s->nat_unanswered)

@@ -1,7 +1,9 @@
 /* SPDX-License-Identifier: MIT */
-/* See offload.h. Asks conntrack whether NAT of this host leaves a flow alone. */
+/* See offload.h. Asks conntrack whether NAT and helpers of this host leave a flow alone. */
 #include <lb/flow.h>
 
+#include "base/cleanup.h"
+#include "base/hash.h"
 #include "udp/keep_tracked.h"
 #include "udp/offload/host.h"
 #include "udp/offload/offload.h"
@@ -12,6 +14,8 @@
 #define DOUBT_MS 1000u
 /* Longer than conntrack keeps a translated flow after its last answer. */
 #define NAT_MS 600000u
+/* So long, one flow without a helper speaks for all flows of its listener. */
+#define UNHELPED_MS 1000u
 
 bool lb_udp_conntrack_is_used(const struct lb_udp_offload *o)
 {
@@ -26,6 +30,23 @@ void lb_udp_conntrack_saw_nat(struct lb_udp_offload *o)
 bool lb_udp_conntrack_may_share(const struct lb_udp_offload *o)
 {
 	return lb_udp_host_forwards(o->host) || lb_loop_now_ms(o->udp->loop) < o->nat_until_ms;
+}
+
+bool lb_udp_conntrack_is_helped(struct lb_udp_offload *o, const struct lb_udp_flow *f)
+{
+	const struct lb_udp_key *key = &f->side[LB_LEG_CLIENT].key;
+	uint32_t listener = (uint32_t)lb_hash_mix(key->own[3]) + ntohs(key->own_port);
+	struct lb_udp_help *last = &o->help[listener % LB_ARRAY_SIZE(o->help)];
+	bool known = last->listener == listener && last->asked_ms > o->firewall_ms, helped;
+	uint64_t now_ms = lb_loop_now_ms(o->udp->loop);
+	struct lb_tuple tuple;
+
+	if (known && !last->found && now_ms - last->asked_ms < UNHELPED_MS)
+		return false;
+	tuple = lb_udp_tuple_of(f, LB_LEG_CLIENT, false);
+	helped = lb_conntrack_help(&tuple, 1) == LB_CONNTRACK_HELPED;
+	*last = (struct lb_udp_help){now_ms, listener, helped || (known && last->found)};
+	return helped;
 }
 
 void lb_udp_conntrack_check_fresh(struct lb_udp_entry *const *entries, uint32_t count)

@@ -50,6 +50,8 @@ static enum lb_why offload_why_not(const struct lb_udp_entry *e)
 
 	if (why || !e->udp->offload)
 		return why ? why : e->udp->opts.why;
+	if (client->proof == LB_UDP_HELPED)
+		return LB_WHY_FIREWALL;
 	if (client->key.variant || backend->key.variant)
 		return LB_WHY_ROUTE;
 	if (lb_ip_is_mapped(client->key.peer) != lb_ip_is_mapped(backend->key.peer))
@@ -149,6 +151,8 @@ void lb_udp_offload_begin(struct lb_udp_entry *e)
 
 		client->seen |= __sync_bool_compare_and_swap(lb_udp_stray_of(o->shared, hash),
 							     lb_udp_tag(hash), 0);
+		if (!lb_udp_is_in_range(e) && lb_udp_conntrack_is_helped(o, f))
+			client->proof = LB_UDP_HELPED;
 	}
 	lb_udp_offload_note_path(e, false);
 	if (!o || offload_why_not(e))

@@ -43,6 +43,12 @@ struct lb_udp_offload {
 	/* New flows whose addresses a masqueraded connection may have. */
 	uint32_t fresh_count;
 	struct lb_udp_entry *fresh[LB_CONNTRACK_BATCH];
+	/* What conntrack has told about helpers, by a hash of the listener. */
+	struct lb_udp_help {
+		uint64_t asked_ms;
+		uint32_t listener; /* the whole hash */
+		bool found;
+	} help[1024];
 };
 
 /* Sets u->offload if <u> has a program. It does not use u->loop. Returns 0 or -errno. */
@@ -85,6 +91,8 @@ bool lb_udp_conntrack_is_used(const struct lb_udp_offload *o);
 void lb_udp_conntrack_saw_nat(struct lb_udp_offload *o);
 /* Whether NAT may have given the addresses of a new flow to a container or to another flow. */
 bool lb_udp_conntrack_may_share(const struct lb_udp_offload *o);
+/* Whether a helper reads the client's side of the new flow <f>. Usually no system call. */
+bool lb_udp_conntrack_is_helped(struct lb_udp_offload *o, const struct lb_udp_flow *f);
 /* Sets the proof of <count> new flows, LB_CONNTRACK_BATCH at most, before their first question. */
 void lb_udp_conntrack_check_fresh(struct lb_udp_entry *const *entries, uint32_t count);
 /* Improves the proof of <e> after a question. Returns whether the gate of <leg> may open. */

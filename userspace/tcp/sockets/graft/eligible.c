@@ -25,31 +25,6 @@
 /* TCPI_OPT_USEC_TS of Linux 6.7: microsecond timestamps, which have another unit. */
 #define OPT_USEC_TS 64
 
-static bool eligible_tuple_of(int fd, struct lb_tuple *ret)
-{
-	struct lb_addr own, peer;
-	socklen_t own_len = sizeof(own), peer_len = sizeof(peer);
-
-	memset(ret, 0, sizeof(*ret));
-	if (getsockname(fd, &own.sa, &own_len) || getpeername(fd, &peer.sa, &peer_len))
-		return false;
-	lb_addr_unmap(&own);
-	lb_addr_unmap(&peer);
-	ret->ipv6 = peer.sa.sa_family == AF_INET6;
-	if (ret->ipv6) {
-		memcpy(ret->saddr, &peer.in6.sin6_addr, 16);
-		memcpy(ret->daddr, &own.in6.sin6_addr, 16);
-		ret->sport = peer.in6.sin6_port;
-		ret->dport = own.in6.sin6_port;
-	} else {
-		ret->saddr[0] = peer.in4.sin_addr.s_addr;
-		ret->daddr[0] = own.in4.sin_addr.s_addr;
-		ret->sport = peer.in4.sin_port;
-		ret->dport = own.in4.sin_port;
-	}
-	return true;
-}
-
 /* What the timestamps take from each segment. tcpi_snd_mss and tcpi_advmss are without it. */
 static uint32_t eligible_option_bytes(const struct tcp_info *info)
 {
@@ -119,7 +94,7 @@ enum lb_why lb_graft_eligible(const struct lb_pair *p, struct lb_graft_routes *r
 
 	for (unsigned int i = 0; i < 2; i++)
 		if (lb_graft_socket_info(p->leg[i].watch.fd, &ret->info[i]) ||
-		    !eligible_tuple_of(p->leg[i].watch.fd, &ret->tuple[i]))
+		    !lb_tuple_of_socket(p->leg[i].watch.fd, &ret->tuple[i]))
 			return LB_WHY_NOT_ESTABLISHED;
 	ret->tuple[LB_LEG_BACKEND].transparent =
 		lb_graft_socket_is_transparent(p->leg[LB_LEG_BACKEND].watch.fd);

@@ -14,6 +14,7 @@
 #include <sys/socket.h>
 
 #include "backend/source/ports.h"
+#include "host/conntrack.h"
 #include "tcp/sockets/graft/eligible.h"
 #include "tcp/sockets/graft/window.h"
 #include "tcp/sockets/graft/worth.h"
@@ -116,6 +117,8 @@ static enum lb_why watch_start(struct lb_pair *p)
 	why = lb_graft_is_too_far(p, routes.info) ? LB_WHY_DISTANCE : lb_graft_expected_failure(p);
 	if (why != LB_WHY_NONE)
 		return why;
+	if (lb_conntrack_help(routes.tuple, 2) == LB_CONNTRACK_HELPED)
+		return LB_WHY_FIREWALL;
 	err = lb_grafts_get(grafts, &p->graft.entry);
 	if (err)
 		return err == -EBUSY ? LB_WHY_SUCCESSOR : LB_WHY_MAP_FULL;
