@@ -149,7 +149,7 @@ class Values:
             "backends[].name": "other", "sni[].backends[].name": "other",
             "backends[].tls_name": NAME, "sni[].backends[].tls_name": NAME,
             "backends[].source": "10.81.1.1", "sni[].backends[].source": "10.81.1.1",
-            "source": ["10.81.1.1"],
+            "source": ["10.81.1.1"], "sticky.table": "shared",
             "resolve.cluster_domain": "cluster.test", "resolve.server": "127.0.0.1:5353",
             "accept_proxy_protocol": [CLIENT_ADDR[4]],
             "tls.cert": str(both), "tls.key": str(both), "tls.ocsp": str(ca.ocsp(own)),
@@ -209,6 +209,8 @@ class Values:
             "health_check.allow_silence": {"health_check.protocol": "udp",
                                            "health_check.send": "PING",
                                            "health_check.expect": "PONG"},
+            "sticky.table": {"hash_by": "name", "backends": [
+                {"addr": backend(n), "name": f"s{n}"} for n in range(2)]},
             "tls.client_crl": {"tls.client_ca": str(ca.cert)},
             "tls.client_auth": {"tls.client_ca": str(ca.cert)},
             "backend_tls.client_cert": {"backend_tls.client_key": str(client.key),
