@@ -172,6 +172,18 @@ def a_client_with_a_connection_stays_through_a_failed_check(s):
 
 
 @table.row
+def only_one_client_waits_for_a_host_that_is_down_and_silent(s):
+    start_two(s, health_check=CHECK, balance="first", timeouts={"connect_ms": 1000})
+    assert [visit(s, source, keep=True).got for source in (ONE, OTHER)] == ["A", "A"]
+    s.reload(backends=[{**named("A")[0], "check": {"port": 9}}, *named("BC")])
+    wait_eligible(s, 2)
+    with s.net.nft(BACKEND, "chain c { type filter hook input priority 0; "
+                            f"tcp dport {PORTS['A']} tcp flags syn drop; }}"):
+        assert visit(s).got == "B"
+    assert visit(s, OTHER).got == "B"
+
+
+@table.row
 def tcp_and_udp_share_a_table_by_host(s):
     hosts = ["10.81.1.3", BACKEND_ADDR[4]]
     s.run(f"ip addr add {hosts[0]}/24 dev eth0", BACKEND)

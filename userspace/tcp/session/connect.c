@@ -63,6 +63,9 @@ static void connect_note_failure(struct lb_session *s, enum lb_try_failure failu
 
 	lb_failed_tries_add(&s->failed_tries, &t);
 	s->port_closed = lb_session_port_may_be_closed(s);
+	/* A refusal shows that the host lives, and its other sessions may too. */
+	if (s->sticky && (failure == LB_TRY_TIMEOUT || failure == LB_TRY_UNREACHABLE))
+		lb_select_end_doubt(s->served_by->select, s->backend);
 	if (cause && !s->port_closed)
 		lb_failed_tries_log(s->served_by->config->name, s->backend, failure, cause, 1);
 }
