@@ -6,7 +6,7 @@
  */
 #include <lb/ranges.h>
 
-#include "ranges/owner.h"
+#include "ranges/service.h"
 
 /* The wide ranges of a configuration. */
 struct {
@@ -66,12 +66,21 @@ static long ranges_step(__u32 index, void *search)
 	return 1;
 }
 
-static __always_inline bool ranges_is_gap(const struct owner_packet *p)
+/* Whether the packet is for something else on this host. <ours> is the range's listener. */
+static __always_inline bool ranges_is_foreign(const struct owner_packet *p, struct bpf_sock *ours)
 {
-	struct lb_range_gap gap = {.port = p->port, .protocol = p->protocol};
+	struct lb_range_gap at = {.port = p->port, .protocol = p->protocol};
+	const struct sock *owner;
 
-	__builtin_memcpy(gap.addr, p->own, sizeof(gap.addr));
-	return bpf_map_lookup_elem(&lb_range_gaps, &gap);
+	__builtin_memcpy(at.addr, p->own, sizeof(at.addr));
+	if (bpf_map_lookup_elem(&lb_range_gaps, &at))
+		return true;
+	owner = owner_find(p, ours);
+	if (p->protocol != IPPROTO_UDP)
+		return owner;
+	if (owner)
+		service_note(&at, owner);
+	return owner || service_may_return(&at);
 }
 
 SEC("sk_lookup")
@@ -87,7 +96,7 @@ int sk_ranges(struct bpf_sk_lookup *ctx)
 		return SK_PASS;
 	/* bpf_sk_assign() fails if an earlier program has selected a socket. */
 	if ((!sk->bound_dev_if || sk->bound_dev_if == ctx->ingress_ifindex) &&
-	    !ranges_is_gap(&s.p) && !owner_exists(&s.p, sk))
+	    !ranges_is_foreign(&s.p, sk))
 		bpf_sk_assign(ctx, sk, 0);
 	bpf_sk_release(sk);
 	return SK_PASS;

@@ -83,6 +83,14 @@ typedef struct {
 	int owned; /* a system call has the socket, and packets wait for its end */
 } socket_lock_t;
 
+struct socket {
+	struct file {
+		struct inode {
+			unsigned long i_ino;
+		} * f_inode;
+	} * file;
+};
+
 struct sock {
 	struct sock_common __sk_common;
 	struct {
@@ -92,6 +100,8 @@ struct sock {
 	} sk_backlog;
 	socket_lock_t sk_lock;
 	struct dst_entry *sk_dst_cache;
+	struct socket *sk_socket;
+	int sk_rcvlowat;
 	int sk_rcvbuf;
 	int sk_wmem_queued; /* bytes (with overhead) in the send queue */
 	int sk_sndbuf;

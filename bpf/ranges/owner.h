@@ -33,7 +33,7 @@ struct owner_search {
 	struct owner_packet p;
 	const struct net *net;
 	unsigned long node;
-	bool found;
+	const void *found;
 };
 
 static __always_inline bool owner_is_same(const lb_mapped_ip a, const lb_mapped_ip b)
@@ -132,24 +132,27 @@ static long owner_step(__u32 n, void *search)
 {
 	struct owner_search *s = search;
 	unsigned long node = 0;
+	const void *sk;
 
 	bpf_probe_read_kernel(&node, sizeof(node), (void *)s->node);
 	if (!node || node & 1)
 		return 1;
 	s->node = node;
-	s->found =
-		owner_takes((void *)node - bpf_core_field_offset(struct sock_common, skc_node), s);
-	return s->found;
+	sk = (void *)node - bpf_core_field_offset(struct sock_common, skc_node);
+	if (!owner_takes(sk, s))
+		return 0;
+	s->found = sk;
+	return 1;
 }
 
-static __always_inline bool owner_is_in(struct owner_search *s, const void *head)
+static __always_inline const void *owner_find_in(struct owner_search *s, const void *head)
 {
 	s->node = (unsigned long)head;
 	bpf_loop(OWNER_CHAIN_MAX, owner_step, s, 0);
 	return s->found;
 }
 
-static __always_inline bool owner_find_tcp(struct owner_search *s, __u32 hash)
+static __always_inline const void *owner_find_tcp(struct owner_search *s, __u32 hash)
 {
 	const struct net *net = s->net;
 	const struct inet_hashinfo *table = BPF_CORE_READ(net, ipv4.tcp_death_row.hashinfo);
@@ -158,11 +161,11 @@ static __always_inline bool owner_find_tcp(struct owner_search *s, __u32 hash)
 		(void *)BPF_CORE_READ(table, lhash2) +
 		at * bpf_core_type_size(struct inet_listen_hashbucket);
 
-	return owner_is_in(s, &bucket->nulls_head);
+	return owner_find_in(s, &bucket->nulls_head);
 }
 
-static __always_inline bool owner_find_udp(struct owner_search *s, const struct sock_common *ours,
-					   __u32 mix)
+static __always_inline const void *owner_find_udp(struct owner_search *s,
+						  const struct sock_common *ours, __u32 mix)
 {
 	const struct net *net = s->net;
 	/* Before Linux 6.2, all namespaces have one table. */
@@ -173,11 +176,12 @@ static __always_inline bool owner_find_udp(struct owner_search *s, const struct 
 	const struct udp_hslot *slot =
 		(void *)BPF_CORE_READ(table, hash) + at * bpf_core_type_size(struct udp_hslot);
 
-	return owner_is_in(s, &slot->head);
+	return owner_find_in(s, &slot->head);
 }
 
-/* <ours> is any socket of the packet's protocol and network namespace. */
-static __always_inline bool owner_exists(const struct owner_packet *p, struct bpf_sock *ours)
+/* Returns the socket or NULL. <ours> is any socket of the packet's protocol and network namespace. */
+static __always_inline const struct sock *owner_find(const struct owner_packet *p,
+						     struct bpf_sock *ours)
 {
 	struct owner_search s = {.p = *p};
 	const struct sock_common *sk = NULL;
@@ -190,9 +194,9 @@ static __always_inline bool owner_exists(const struct owner_packet *p, struct bp
 	mix = BPF_CORE_READ(net, hash_mix);
 	if (p->protocol == IPPROTO_UDP)
 		return owner_find_udp(&s, sk, mix);
-	return owner_find_tcp(&s, owner_hash_v4(0, mix)) ||
-	       owner_find_tcp(&s,
-			      p->ipv6 ? owner_hash_v6(p->own, mix) : owner_hash_v4(p->own[3], mix));
+	return owner_find_tcp(&s, owner_hash_v4(0, mix))
+		       ?: owner_find_tcp(&s, p->ipv6 ? owner_hash_v6(p->own, mix)
+						     : owner_hash_v4(p->own[3], mix));
 }
 
 #endif

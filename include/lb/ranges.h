@@ -2,7 +2,7 @@
 /*
  * Wide ranges of ports. The daemon binds only a range's first port. The program sk_ranges gives
  * that listener the clients of every other port that has no socket. Each configuration gets a
- * program and tables of its own. Only the gaps change while they are attached.
+ * program and tables of its own. Their ranges never change.
  */
 #ifndef LB_RANGES_H
 #define LB_RANGES_H
@@ -12,6 +12,8 @@
 /* The program looks at the ranges one by one. */
 #define LB_RANGES_MAX     256u
 #define LB_RANGE_GAPS_MAX 65536u
+/* The daemon marks its UDP sockets with this SO_RCVLOWAT, which has no effect on UDP. */
+#define LB_RANGES_OWN_LOWAT 2
 
 /* Ports are in this host's byte order. The first range that matches gets the client. */
 struct lb_range {

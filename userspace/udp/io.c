@@ -13,6 +13,8 @@
 
 #include <linux/errqueue.h>
 
+#include <lb/ranges.h>
+
 #include "base/cleanup.h"
 
 #define BUFFERS (2 * LB_UDP_BATCH)
@@ -91,6 +93,11 @@ void lb_udp_socket_hold(struct lb_udp_socket s, int times)
 void lb_udp_socket_serve_many(struct lb_udp_socket s)
 {
 	io_widen(s.fd, SO_SNDBUFFORCE, SO_SNDBUF, MANY_PEERS_BYTES);
+}
+
+void lb_udp_socket_mark(struct lb_udp_socket s)
+{
+	(void)setsockopt(s.fd, SOL_SOCKET, SO_RCVLOWAT, &(int){LB_RANGES_OWN_LOWAT}, sizeof(int));
 }
 
 int lb_udp_socket_prepare(struct lb_udp_socket s)

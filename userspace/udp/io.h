@@ -46,6 +46,8 @@ struct lb_udp_socket {
 int lb_udp_socket_prepare(struct lb_udp_socket s);
 /* Makes it report the port that each datagram was sent to. Returns 0 or -errno. Any thread. */
 int lb_udp_socket_report_ports(struct lb_udp_socket s);
+/* Marks it as ours, so that a wide range takes its port as soon as it is closed (lb/ranges.h). */
+void lb_udp_socket_mark(struct lb_udp_socket s);
 /* Lets it hold so many <times> the datagrams of a prepared socket. */
 void lb_udp_socket_hold(struct lb_udp_socket s, int times);
 /* Keeps peers that have vanished from filling a prepared socket's buffer for all others. */

@@ -93,6 +93,7 @@ int lb_udp_listener_new(struct lb_udp_listener **ret, const struct lb_rule *rule
 	if (err)
 		return err;
 	lb_udp_socket_serve_many(socket);
+	lb_udp_socket_mark(socket);
 	/* Without it, IPv6 sends from no address of a local prefix (`ip route add local`). */
 	if (socket.family == AF_INET6)
 		(void)listener_set(fd, SOL_IP, IP_FREEBIND, 1);

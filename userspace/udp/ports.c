@@ -125,6 +125,7 @@ int lb_udp_ports_add(struct lb_udp_ports *p, struct lb_udp_port_fd socket)
 	port->transparent = false;
 	port->number = socket.number;
 	port->socket = (struct lb_udp_socket){socket.fd, p->family};
+	lb_udp_socket_mark(port->socket);
 	port->open_at = (uint16_t)p->open_count;
 	p->open[p->open_count++] = socket.number;
 	__atomic_fetch_add(&p->opts.fds->ports, 1, __ATOMIC_RELAXED);

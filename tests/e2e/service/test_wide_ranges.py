@@ -2,13 +2,14 @@
 """A rule with thousands of ports has one listener, and leaves other sockets their packets."""
 import contextlib
 import socket
+import time
 
 import pytest
 
 from lbtest.daemon import rule
 from lbtest.grafting import endpoint
 from lbtest.net import BACKEND, BACKEND_ADDR, CLIENT, LB, LB_ADDR
-from lbtest.process import PATIENCE, wait_until
+from lbtest.process import PATIENCE, run, wait_until
 from lbtest.shipped import NO_RIGHTS
 from lbtest.udp import (BACK, FAMILY, GRAFT, LISTEN, RELAY, WAIT, Client, Server, echo, open_socket,
                         silent)
@@ -19,6 +20,7 @@ FIRST, INSIDE, LAST = 10000, 31000, 62000
 ANY = {4: "0.0.0.0", 6: "::"}
 LOOPBACK = {4: "127.0.0.1", 6: "::1"}
 HOUR = {"drain_ms": 3600000}
+SERVICE_AGE = 1.1  # a socket that gets datagrams for so long is that of a service
 families = pytest.mark.parametrize("family", [4, 6])
 sockets_only = pytest.mark.parametrize("udp_path", [RELAY])
 
@@ -287,3 +289,32 @@ def test_an_upgrade_may_give_the_port_of_a_call_a_listener(udp):
     upgrade(udp, udp.rule(listen=f":{INSIDE}"))
     assert client.ask().peer == peer
     caller(udp).ask()
+
+
+@sockets_only
+def test_the_port_of_a_service_stays_free_while_it_restarts(udp):
+    udp.serve()
+    udp.start(udp.rule(listen=ports()))
+    client = caller(udp)
+    with open_socket(udp.net, LB, ANY[4], INSIDE) as service:
+        service.settimeout(WAIT * PATIENCE)
+        for pause in 0, SERVICE_AGE:
+            time.sleep(pause)
+            assert client.send() == service.recv(100)
+    udp.check_closed(client)
+    open_socket(udp.net, LB, ANY[4], INSIDE).close()
+
+
+@sockets_only
+def test_a_call_at_our_local_port_outlasts_that_socket(udp):
+    udp.serve()
+    udp.start(udp.rule(listen=ports()),
+              udp.rule("short", udp={"rest_ms": 10}, timeouts={"idle_ms": 2000}))
+    port = udp.client().ask().peer[1]
+    client = caller(udp, port)
+
+    def has_outlet():
+        client.ask()
+        return LB_ADDR[4] in run(*udp.net.inside(LB), "ss", "-Huan", f"sport = {port}").stdout
+    wait_until(has_outlet, 4 * WAIT, "the local port is closed", every=0.1)
+    client.ask()
