@@ -179,7 +179,7 @@ static __always_inline const void *owner_find_udp(struct owner_search *s,
 	return owner_find_in(s, &slot->head);
 }
 
-/* Returns the socket or NULL. <ours> is any socket of the packet's protocol and network namespace. */
+/* Returns the socket or NULL. <ours> is any socket of the packet's protocol and namespace. */
 static __always_inline const struct sock *owner_find(const struct owner_packet *p,
 						     struct bpf_sock *ours)
 {

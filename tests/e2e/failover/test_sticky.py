@@ -173,7 +173,7 @@ def a_client_with_a_connection_stays_through_a_failed_check(s):
 
 @table.row
 def only_one_client_waits_for_a_host_that_is_down_and_silent(s):
-    start_two(s, health_check=CHECK, balance="first", timeouts={"connect_ms": 1000})
+    start_two(s, health_check=CHECK, timeouts={"connect_ms": 1000})
     assert [visit(s, source, keep=True).got for source in (ONE, OTHER)] == ["A", "A"]
     s.reload(backends=[{**named("A")[0], "check": {"port": 9}}, *named("BC")])
     wait_eligible(s, 2)
