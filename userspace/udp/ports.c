@@ -194,6 +194,8 @@ void lb_udp_port_close_unused(struct lb_udp_port *port)
 
 static bool ports_may_trim(const struct lb_udp_ports *p, const struct lb_udp_port *port)
 {
+	if (lb_loop_now_ms(p->opts.loop) < port->range_until_ms && !ports_is_wanted(port))
+		return false;
 	return !port->flows &&
 	       (lb_loop_now_ms(p->opts.loop) >= p->keep_until_ms ||
 		!lb_fd_budget_allows_port(p->opts.fds, false) || ports_is_wanted(port));

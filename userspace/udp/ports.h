@@ -23,6 +23,7 @@ struct lb_udp_port {
 	struct lb_udp_ports *ports;
 	struct lb_udp_socket socket;
 	uint64_t foreign_until_ms; /* so long it counts as the port of another program */
+	uint64_t range_until_ms;   /* so long clients of a range may send to its socket */
 	uint32_t flows;            /* resting ones too */
 	uint16_t open_at;          /* its index among the ports that have a socket */
 	uint16_t number;

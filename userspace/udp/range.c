@@ -175,12 +175,14 @@ static struct range_outlet *range_open(struct lb_udp_ranges *r, const struct lb_
 
 const struct lb_udp_socket *lb_udp_range_socket(struct lb_udp *u, const struct lb_addr *own)
 {
-	const struct lb_udp_port *port = lb_udp_ports_find(u->ports, lb_addr_port(own));
+	struct lb_udp_port *port = lb_udp_ports_find(u->ports, lb_addr_port(own));
 	struct lb_udp_ranges *r = u->ranges;
 	struct range_outlet *o = range_find(r, own);
 
-	if (port)
+	if (port) {
+		port->range_until_ms = lb_loop_now_ms(u->loop) + OUTLET_IDLE_MS;
 		return &port->socket;
+	}
 	if (!o && !range_has_room(r))
 		range_close(r, range_oldest(r));
 	o = o ?: range_open(r, own);

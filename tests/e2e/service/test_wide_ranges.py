@@ -306,15 +306,13 @@ def test_the_port_of_a_service_stays_free_while_it_restarts(udp):
 
 
 @sockets_only
-def test_a_call_at_our_local_port_outlasts_that_socket(udp):
+def test_a_range_gets_our_local_port_back_when_its_socket_closes(udp):
     udp.serve()
-    udp.start(udp.rule(listen=ports()),
-              udp.rule("short", udp={"rest_ms": 10}, timeouts={"idle_ms": 2000}))
-    port = udp.client().ask().peer[1]
-    client = caller(udp, port)
-
-    def has_outlet():
-        client.ask()
-        return LB_ADDR[4] in run(*udp.net.inside(LB), "ss", "-Huan", f"sport = {port}").stdout
-    wait_until(has_outlet, 4 * WAIT, "the local port is closed", every=0.1)
-    client.ask()
+    udp.start(udp.rule(listen=ports(), udp={"rest_ms": 10}, timeouts={"idle_ms": 2000}))
+    first = caller(udp)
+    port = first.ask().peer[1]
+    time.sleep(SERVICE_AGE)
+    first.ask()
+    wait_until(lambda: not run(*udp.net.inside(LB), "ss", "-Huan", f"sport = {port}").stdout,
+               4 * WAIT, "the local port is closed", every=0.2)
+    caller(udp, port).ask()
