@@ -158,8 +158,8 @@ static __always_inline const void *owner_find_tcp(struct owner_search *s, __u32 
 	const struct inet_hashinfo *table = BPF_CORE_READ(net, ipv4.tcp_death_row.hashinfo);
 	__u64 at = (hash ^ s->p.port) & BPF_CORE_READ(table, lhash2_mask);
 	const struct inet_listen_hashbucket *bucket =
-		(void *)BPF_CORE_READ(table, lhash2) +
-		at * bpf_core_type_size(struct inet_listen_hashbucket);
+		(void *)((char *)BPF_CORE_READ(table, lhash2) +
+			 at * bpf_core_type_size(struct inet_listen_hashbucket));
 
 	return owner_find_in(s, &bucket->nulls_head);
 }
@@ -173,8 +173,8 @@ static __always_inline const void *owner_find_udp(struct owner_search *s,
 						? BPF_CORE_READ(net, ipv4.udp_table)
 						: BPF_CORE_READ(ours, skc_prot, h.udp_table);
 	__u64 at = (s->p.port + mix) & BPF_CORE_READ(table, mask);
-	const struct udp_hslot *slot =
-		(void *)BPF_CORE_READ(table, hash) + at * bpf_core_type_size(struct udp_hslot);
+	const struct udp_hslot *slot = (void *)((char *)BPF_CORE_READ(table, hash) +
+						at * bpf_core_type_size(struct udp_hslot));
 
 	return owner_find_in(s, &slot->head);
 }

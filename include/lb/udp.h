@@ -176,7 +176,7 @@ struct lb_udp_flow {
 	__u32 was_prepared;  /* 1: the program has begun the flow */
 	lb_port socket_port; /* 0, or the socket's port where leg 1 has the client's: lb/steer.h */
 	__u16 has_header;    /* 1: the last question has left with a PROXY header */
-	__u32 backend;       /* lb_hash_name() of the backend's `addr` in lb.yaml; 0: unknown */
+	__u32 backend_hash;  /* lb_hash_name() of the backend's `addr` in lb.yaml; 0: unknown */
 	__u32 pad[1];
 };
 _Static_assert(sizeof(struct lb_udp_flow) == 256, "four cache lines");

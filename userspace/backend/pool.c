@@ -488,9 +488,12 @@ static struct lb_backend *pool_find(struct lb_pool *pool, const struct lb_addr *
 	for (uint32_t i = 0; i < pool->count; i++)
 		if (lb_addr_equal(&pool->backends[i]->addr, addr))
 			return pool->backends[i];
-	lb_list_for_each (node, &pool->left)
-		if (lb_addr_equal(&pool_backend_of(node)->addr, addr))
-			return pool_backend_of(node);
+	lb_list_for_each (node, &pool->left) {
+		struct lb_backend *b = pool_backend_of(node);
+
+		if (b->addr.sa.sa_family == addr->sa.sa_family && lb_addr_equal(&b->addr, addr))
+			return b;
+	}
 	return NULL;
 }
 

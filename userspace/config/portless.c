@@ -17,7 +17,8 @@ bool lb_config_has_portless(const struct lb_rule_config *rule)
 
 bool lb_config_has_port(const struct lb_rule_config *rule, uint16_t port)
 {
-	rule = rule->of ?: rule;
+	if (rule->of)
+		rule = rule->of;
 	for (size_t i = 0; i < rule->listen_on_count; i++)
 		if (port >= lb_addr_port(&rule->listen_on[i].addr) &&
 		    port <= rule->listen_on[i].port_max)
@@ -30,7 +31,8 @@ bool lb_config_may_be_closed(const struct lb_rule_config *rule, const struct lb_
 {
 	if (lb_addr_port(server) || !lb_addr_len(server))
 		return false;
-	rule = rule->of ?: rule;
+	if (rule->of)
+		rule = rule->of;
 	for (size_t i = 0; i < rule->listen_on_count; i++)
 		if (portless_is_single(&rule->listen_on[i]) && rule->listen_on[i].port_max == port)
 			return false;
@@ -39,7 +41,8 @@ bool lb_config_may_be_closed(const struct lb_rule_config *rule, const struct lb_
 
 uint16_t lb_config_main_port(const struct lb_rule_config *rule)
 {
-	rule = rule->of ?: rule;
+	if (rule->of)
+		rule = rule->of;
 	for (size_t i = 0; i < rule->listen_on_count; i++)
 		if (portless_is_single(&rule->listen_on[i]))
 			return lb_addr_port(&rule->listen_on[i].addr);

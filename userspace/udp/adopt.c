@@ -162,7 +162,7 @@ static const char *adopt_backend_name(const struct lb_rule_config *rule,
 				      const struct lb_udp_flow *f)
 {
 	for (size_t i = 0; i < rule->backends_count; i++)
-		if (lb_hash_name(rule->backends[i].addr) == f->backend)
+		if (lb_hash_name(rule->backends[i].addr) == f->backend_hash)
 			return rule->backends[i].addr;
 	return NULL;
 }

@@ -313,7 +313,7 @@ void lb_udp_watch(struct lb_udp_entry *e)
 
 	lb_list_append(&e->udp->open, &e->node);
 	lb_list_append(lb_udp_flows_at(e->udp, e->backend->id), &e->sibling);
-	lb_udp_flow_of(e)->backend = lb_hash_name(e->backend->config->addr);
+	lb_udp_flow_of(e)->backend_hash = lb_hash_name(e->backend->config->addr);
 	e->is_open = true;
 	e->counted_on = LB_CARRIER_RELAY;
 	lb_count(&e->udp->on_path[e->counted_on], 1);

@@ -195,11 +195,13 @@ static void forward_from_client(struct lb_udp *u, struct lb_udp_listener *l,
 {
 	const struct lb_addr own = forward_destination(m);
 	const struct lb_udp_key key = lb_udp_key_of(&m->peer, &own);
+	struct lb_udp_listener *owner =
+		l && lb_addr_equal(&l->addr, &own) ? l : lb_udp_listener_at(u, &own);
 
 	if (!l || lb_udp_is_by_range(l, &own))
-		l = lb_udp_range_is_late(u, &key) ? NULL : lb_udp_listener_at(u, &own);
-	else if (lb_addr_is_any(&l->addr))
-		l = lb_udp_listener_at(u, &own) ?: l;
+		l = lb_udp_range_is_late(u, &key) ? NULL : owner;
+	else if (lb_addr_is_any(&l->addr) && owner)
+		l = owner;
 	if (!m->own.sa.sa_family || (l && !forward_is_from_client(l, m))) {
 		forward_drop(u, LB_UDP_DROP_ADDRESS, m);
 	} else if (!l) {
