@@ -1,11 +1,12 @@
 # SPDX-License-Identifier: MIT
 """
 Compares new TCP connections to random ports of a range, whose backend has no port, with those to a
-rule with a single port. Both take turns, each time in new namespaces. Random ports also cost client
-and backend more, which the row `routed` shows: its connections pass no rule.
+rule with a single port. Both run at once and take turns in short slices. Random ports also cost
+client and backend more, which the row `routed` shows: its connections pass no rule.
 """
 
 import argparse
+import contextlib
 import json
 import os
 import re
@@ -18,6 +19,8 @@ from bench_net import BACKEND, BACKEND_ADDR, CLIENT, LB, LB_ADDR, Net
 from bench_turns_report import verdict, with_interval
 
 FIRST, GOAL = 10000, 0.95
+SLICE = 0.25  # seconds
+SLICE_PORTS = 2000  # a client begins each slice so many local ports further on
 # The firewall of the other benchmarks. Masquerading would keep the range off `nat`.
 FIREWALL = re.sub(r".*MASQUERADE\n", "", bench_hosts.RULES).replace("80,443", f"80,{FIRST}:65535")
 ANY_PORT = ("table ip t { chain c { type filter hook prerouting priority 0; "
@@ -39,31 +42,47 @@ class Ports(bench_peers.Layer4Lb):
                 f'backends: ["{self.backend}"]}}\n')
 
 
-def load(net: Net, peer: Ports, tools: str, to: str) -> float:
-    seconds = peer.options.seconds
-    told = json.loads(net.run(CLIENT, [f"{tools}/few_ports", to, peer.ports, str(seconds),
-                                       "1024", "65535", *bench_net.CLIENT_ADDRS[:4]], seconds + 30))
+def tool(peer: Ports, name: str) -> str:
+    return os.path.join(os.path.dirname(peer.options.program), "tests", "e2e", name)
+
+
+def load(net: Net, peer: Ports, to: str, turn: int) -> float:
+    """Returns the connections per second of one slice."""
+    first = 1024 + turn * SLICE_PORTS % 60000
+    told = json.loads(net.run(CLIENT, [tool(peer, "few_ports"), to, peer.ports, str(SLICE),
+                                       str(first), "65535", *bench_net.CLIENT_ADDRS[:4]], 30))
     if told["errors"] or told["unfinished"]:
         raise RuntimeError(f"connections to {peer.ports} have failed: {told}")
-    return float(told["count"] / seconds)
+    return float(told["count"] / SLICE)
 
 
-def measure(peer: Ports, host: str) -> tuple[float, float]:
-    """Returns the connections per second, and the share of `nat` in them."""
-    tools = os.path.join(os.path.dirname(peer.options.program), "tests", "e2e")
-    with Net(os.path.join(peer.options.out, "range")) as net:
-        for addr in bench_net.CLIENT_ADDRS:
-            bench_net.ip("-n", net.name(CLIENT), "addr", "add", f"{addr}/32", "dev", "eth0")
-        net.run(BACKEND, ["nft", ANY_PORT], 10)
-        net.await_listen(net.start(BACKEND, [f"{tools}/any_port", "80"], "backend"), [80])
-        if host == "routed":
-            return load(net, peer, tools, BACKEND_ADDR), 0
-        if host == "firewall":
-            net.run(LB, ["sh", "-c", 'echo "$0" | iptables-restore', FIREWALL], 10)
+def set_up(stack: contextlib.ExitStack, peer: Ports, host: str) -> Net:
+    net = stack.enter_context(Net(os.path.join(peer.options.out, "range", peer.ports), peer.ports))
+    for addr in bench_net.CLIENT_ADDRS:
+        bench_net.ip("-n", net.name(CLIENT), "addr", "add", f"{addr}/32", "dev", "eth0")
+    net.run(BACKEND, ["nft", ANY_PORT], 10)
+    net.await_listen(net.start(BACKEND, [tool(peer, "any_port"), "80"], "backend"), [80])
+    if host == "firewall":
+        net.run(LB, ["sh", "-c", 'echo "$0" | iptables-restore', FIREWALL], 10)
+    if host != "routed":
         bench_hosts.start_as_service(net, peer)
-        rate = load(net, peer, tools, LB_ADDR)
-        carried = peer.carriers(net)
-        return rate, carried.get("nat", 0) / sum(carried.values())
+    return net
+
+
+def share_of_nat(net: Net, peer: Ports) -> float:
+    carried = peer.carriers(net)
+    return carried.get("nat", 0) / sum(carried.values())
+
+
+def measure(peers: list[Ports], host: str, rates: dict[Ports, list[float]]) -> list[float]:
+    """Adds one round's slices to <rates>. Returns the share of `nat` for each of <peers>."""
+    to = BACKEND_ADDR if host == "routed" else LB_ADDR
+    with contextlib.ExitStack() as stack:
+        nets = {peer: set_up(stack, peer, host) for peer in peers}
+        for turn in range(max(1, round(peers[0].options.seconds / SLICE))):
+            for peer in peers[::-1] if turn % 2 else peers:
+                rates[peer].append(load(nets[peer], peer, to, turn))
+        return [0 if host == "routed" else share_of_nat(nets[peer], peer) for peer in peers]
 
 
 def main() -> None:
@@ -78,14 +97,11 @@ def main() -> None:
     one, many = Ports(1, options), Ports(options.ports, options)
     print(f"| host | 1 port | {options.ports:,} ports | ratio | goal {GOAL} |\n" + "|---" * 5 + "|")
     for host in "routed", "bare", "firewall":
-        runs: dict[Ports, list[tuple[float, float]]] = {one: [], many: []}
-        for number in range(options.rounds):
-            for peer in (many, one) if number % 2 else (one, many):
-                runs[peer].append(measure(peer, host))
-        ratios = [ours[0] / theirs[0] for ours, theirs in zip(runs[many], runs[one])]
-        cells = [f"{statistics.median(rate for rate, _ in its):,.0f}/s, "
-                 f"{statistics.mean(share for _, share in its):.1%} on `nat`"
-                 for its in runs.values()]
+        rates: dict[Ports, list[float]] = {one: [], many: []}
+        shares = [measure([one, many], host, rates) for _ in range(options.rounds)]
+        ratios = [ours / theirs for ours, theirs in zip(rates[many], rates[one])]
+        cells = [f"{statistics.median(its):,.0f}/s, {statistics.mean(share):.1%} on `nat`"
+                 for its, share in zip(rates.values(), zip(*shares))]
         print("|", " | ".join([host, *cells, with_interval(ratios),
                                "" if host == "routed" else verdict(ratios, GOAL)]), "|", flush=True)
 
