@@ -82,7 +82,8 @@ def measure(peers: list[Ports], host: str, rates: dict[Ports, list[float]]) -> l
         for turn in range(max(1, round(peers[0].options.seconds / SLICE))):
             for peer in peers[::-1] if turn % 2 else peers:
                 rates[peer].append(load(nets[peer], peer, to, turn))
-        return [0 if host == "routed" else share_of_nat(nets[peer], peer) for peer in peers]
+        shares = [0 if host == "routed" else share_of_nat(nets[peer], peer) for peer in peers]
+    return shares
 
 
 def main() -> None:
