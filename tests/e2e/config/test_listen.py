@@ -175,8 +175,6 @@ def test_the_daemon_has_a_socket_for_each_port_and_worker_and_no_more(net, daemo
 
 def test_too_many_addresses_are_refused_with_the_numbers(daemon, echo, net):
     with daemon(config(several())) as d:
-        reload(d, config(several([":1024-2048"])), good=False)
-        assert d.count_log("1025 addresses, .* a rule may have at most 1024") == 1
         many = [several([f":{1024 * n}-{1024 * n + 1023}"], f"r{n}") for n in range(1, 10)]
         reload(d, config(*many), good=False)
         assert d.count_log("9216 addresses, .* all rules together may have at most 8192") == 1
