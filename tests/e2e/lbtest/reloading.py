@@ -129,6 +129,7 @@ def is_refused(net, listen):
 def wait_carried(d, carrier, count):
     """Waits until <count> flows are on the carrier. Relay carries flows from the start."""
     if carrier == "graft":
-        wait_until(lambda: d.grafted() == count, 5, "all are grafted")
+        wait_until(lambda: d.grafted() == count, 5,
+                   lambda: f"{count} are grafted, not {d.grafted()}: {d.live_flows()}")
     if carrier == "sockmap":
         wait_until(lambda: d.promoted() == count, 5, "all are in the map")
