@@ -11,6 +11,7 @@
 #include "base/cleanup.h"
 #include "base/clock.h"
 #include "udp/internal.h"
+#include "udp/offload/offload.h"
 
 /* The time limit. Servers of WireGuard and OpenVPN with nothing to say send after 10 seconds. */
 #define PATIENCE_NS 15000000000ull
@@ -171,11 +172,16 @@ static void stay_forget_errors(struct lb_udp_entry *e)
 		e->stay.failing_ns = 0;
 }
 
-/* The kernel's program would go on sending from an address that no answer comes to. */
-static bool stay_has_wrong_source(const struct lb_udp_entry *e)
+/*
+ * The kernel's program would go on using an address that this host has lost, and answers may still
+ * come to it. So the sockets get the flow, which refuse both until the address is back.
+ */
+static bool stay_has_wrong_source(struct lb_udp_entry *e)
 {
-	return (e->carrier != LB_CARRIER_RELAY && lb_udp_lost_source(e, false)) ||
-	       lb_udp_source_is_outdated(e);
+	if (e->carrier == LB_CARRIER_RELAY || !lb_udp_lost_source(e, false))
+		return lb_udp_source_is_outdated(e);
+	lb_udp_offload_close_gates(e);
+	return true;
 }
 
 bool lb_udp_stays(struct lb_udp_entry *e, enum lb_reason *ret)

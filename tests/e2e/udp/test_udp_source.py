@@ -33,6 +33,10 @@ def test_flows_use_the_listed_addresses_in_turn_while_the_host_has_them(udp, fam
     assert sorted(sources) == sorted(EXTRA[family] * 2)
     udp.check_path(clients[0])
 
+    # The backend's host goes on sending the answers to us, as it does until it asks again.
+    mac = run(*udp.net.inside(LB), "ip", "-br", "link", "show", "lb1").stdout.split()[2]
+    udp.net.ip(BACKEND, f"neigh replace {sources[0]} lladdr {mac} dev eth0 nud permanent")
+    udp.at_end(udp.net.ip, BACKEND, f"neigh del {sources[0]} dev eth0")
     udp.net.ip(LB, f"addr del {texts[sources[0]]}")
 
     def has_ended():

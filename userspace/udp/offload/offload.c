@@ -112,7 +112,7 @@ static void offload_set_gate(struct lb_udp_entry *e, unsigned int leg, uint32_t 
 	__atomic_store_n(&lb_udp_flow_of(e)->side[leg].gate, gate, __ATOMIC_RELEASE);
 }
 
-static void offload_close_gates(struct lb_udp_entry *e)
+void lb_udp_offload_close_gates(struct lb_udp_entry *e)
 {
 	offload_set_gate(e, LB_LEG_CLIENT, 0);
 	offload_set_gate(e, LB_LEG_BACKEND, 0);
@@ -195,7 +195,7 @@ void lb_udp_offload_passed(struct lb_udp_entry *e, unsigned int leg, const struc
 	/* This also finds NAT that conntrack does not show: in another zone, or without state. */
 	if (leg == LB_LEG_BACKEND && !f->side[leg].seen && m->size <= NEVER_CUT_BYTES) {
 		f->side[leg].proof = LB_UDP_TRANSLATED;
-		offload_close_gates(e);
+		lb_udp_offload_close_gates(e);
 		lb_udp_conntrack_saw_nat(o);
 	}
 	if (leg == LB_LEG_CLIENT && f->side[LB_LEG_BACKEND].proof == LB_UDP_UNTRANSLATED)
@@ -257,7 +257,7 @@ static bool offload_try_gate(struct lb_udp_entry *e, const struct lb_udp_opening
 	if (!e->rule || was == epoch || offload_why_not(e))
 		return true;
 	if (!lb_udp_conntrack_prove(e, w->leg)) {
-		offload_close_gates(e);
+		lb_udp_offload_close_gates(e);
 		return true;
 	}
 	if (e->udp->offload->ticks - w->since >= ORDER_TICKS) {
@@ -302,7 +302,7 @@ void lb_udp_offload_flush(struct lb_udp *u)
 void lb_udp_offload_follow_rule(struct lb_udp_entry *e)
 {
 	if (lb_rule_why_not(e->rule->config, LB_CARRIER_GRAFT))
-		offload_close_gates(e);
+		lb_udp_offload_close_gates(e);
 }
 
 /* Whether datagrams of <e> may bypass conntrack. Closes the gates if they must not. */
@@ -317,7 +317,7 @@ static bool offload_check_bypass(struct lb_udp_entry *e)
 	/* A table that is nearly full may drop the entries, and only sockets make them at once. */
 	if (offload_why_not(e) ||
 	    (bypasses && lb_loop_now_ms(e->udp->loop) >= e->renew_ms && lb_conntrack_is_crowded()))
-		offload_close_gates(e);
+		lb_udp_offload_close_gates(e);
 	return bypasses;
 }
 

@@ -64,6 +64,8 @@ void lb_udp_offload_begin(struct lb_udp_entry *e);
 /* The sockets forward <m> from <leg> of <e>. */
 void lb_udp_offload_passed(struct lb_udp_entry *e, unsigned int leg,
 			   const struct lb_udp_message *m);
+/* Leaves both directions of <e> to the sockets, until a datagram has passed them. */
+void lb_udp_offload_close_gates(struct lb_udp_entry *e);
 /* This host has refused to send a question of <e>, so the program must not send the next ones. */
 void lb_udp_offload_refused(struct lb_udp_entry *e);
 /* Sends the datagrams that are queued, and opens the gates behind them. */
