@@ -468,7 +468,7 @@ struct lb_rule_config {
 	char *name;
 	struct lb_listen_config *listen_on; /* as written */
 	size_t listen_on_count;
-	struct lb_addr *addresses; /* where the rule listens: each address with each port */
+	struct lb_addr *addresses; /* where it has sockets: see config/listen.h */
 	size_t addresses_count;
 	struct lb_addr listen; /* the first of <addresses> */
 	char *listen_text;     /* for people: "10.0.0.1:80, [::]:80, 10.0.0.1:8000-8010" */
