@@ -1,15 +1,17 @@
 # SPDX-License-Identifier: MIT
 """A rule with thousands of ports has one listener, and leaves other sockets their packets."""
 import contextlib
+import select
 import socket
 import time
 
 import pytest
 
-from lbtest.daemon import rule
+from lbtest.daemon import NO_LEASE, rule
 from lbtest.grafting import endpoint
 from lbtest.net import BACKEND, BACKEND_ADDR, CLIENT, LB, LB_ADDR
 from lbtest.process import PATIENCE, run, wait_until
+from lbtest.scenarios.udp_hosts import change
 from lbtest.shipped import NO_RIGHTS
 from lbtest.udp import (BACK, FAMILY, GRAFT, LISTEN, RELAY, WAIT, Client, Server, echo, open_socket,
                         silent)
@@ -189,6 +191,24 @@ def test_a_range_does_not_stand_in_for_a_stopped_backend_of_this_host(udp, host)
     udp.upgrade()
     with pytest.raises(ConnectionRefusedError):
         udp.net.call(LB, socket.create_connection, to)
+
+
+@pytest.mark.parametrize("keys", [{}, {"source": "client"}], ids=["own", "client"])
+def test_a_client_does_not_circle_between_two_backends_of_this_host(udp, keys):
+    servers = ["10.81.1.8", "10.81.1.9"]
+    for addr in servers:
+        change(udp, f"addr add {addr}/24 dev lb1", f"addr del {addr}/24 dev lb1")
+    d = udp.start({**tcp_rule(udp, ports(), max_connections=100, **keys), "backends": servers},
+                  graft={"max_flows": 256, **NO_LEASE})
+    for port in (FIRST, INSIDE) * 5:
+        with pytest.raises(ConnectionError), udp.net.connect(LB_ADDR[4], port) as client:
+            client.recv(1)
+    wait_until(lambda: not d.metric("l4lb_active_connections"), WAIT, "all connections end")
+    # Each client counts, and so does our connection that has come back.
+    assert d.metric("l4lb_connections_total") <= 20
+    open_ports = [listener(udp, LB, addr, INSIDE) for addr in servers]
+    with udp.net.connect(LB_ADDR[4], INSIDE):
+        assert select.select(open_ports, [], [], WAIT * PATIENCE)[0]
 
 
 @sockets_only
