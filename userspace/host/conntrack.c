@@ -29,6 +29,7 @@
 #include "base/cleanup.h"
 #include "base/clock.h"
 #include "base/log.h"
+#include "host/netlink_ask.h"
 
 /* This file exists in every network namespace once conntrack is loaded. */
 #define PRESENT "/proc/sys/net/netfilter/nf_conntrack_count"
@@ -608,40 +609,17 @@ enum lb_conntrack_help lb_conntrack_help(const struct lb_tuple *tuples, size_t c
 	return help;
 }
 
-/* Returns the attribute of <type> among the <size> bytes of attributes at <all>, or NULL. */
-static const struct nlattr *conntrack_find_attribute(const void *all, size_t size, uint16_t type)
-{
-	const struct nlattr *attr = NULL; /* the name that the macro uses */
-
-	mnl_attr_for_each_payload(all, size)
-	{
-		if (mnl_attr_get_type(attr) == type)
-			return attr;
-	}
-	return NULL;
-}
-
-static const struct nlattr *conntrack_find_nested(const struct nlattr *in, uint16_t type)
-{
-	if (!in)
-		return NULL;
-	return conntrack_find_attribute(mnl_attr_get_payload(in), mnl_attr_get_payload_len(in),
-					type);
-}
-
 /* Sets the daddr of the struct lb_tuple <arg> to the address that the entry expects answers at. */
 static void conntrack_note_answered(const struct nlmsghdr *n, void *arg)
 {
-	const size_t skipped = sizeof(struct nfgenmsg);
 	struct lb_tuple *answers = arg;
 	const struct nlattr *a;
 
-	if (conntrack_error_of(n) || mnl_nlmsg_get_payload_len(n) < skipped)
+	if (conntrack_error_of(n))
 		return;
-	a = conntrack_find_attribute(mnl_nlmsg_get_payload_offset(n, skipped),
-				     mnl_nlmsg_get_payload_len(n) - skipped, CTA_TUPLE_REPLY);
-	a = conntrack_find_nested(conntrack_find_nested(a, CTA_TUPLE_IP),
-				  answers->ipv6 ? CTA_IP_V6_DST : CTA_IP_V4_DST);
+	a = lb_netlink_attribute(n, sizeof(struct nfgenmsg), CTA_TUPLE_REPLY);
+	a = lb_netlink_inside(lb_netlink_inside(a, CTA_TUPLE_IP),
+			      answers->ipv6 ? CTA_IP_V6_DST : CTA_IP_V4_DST);
 	if (a && mnl_attr_get_payload_len(a) <= sizeof(answers->daddr))
 		memcpy(answers->daddr, mnl_attr_get_payload(a), mnl_attr_get_payload_len(a));
 }

@@ -23,21 +23,6 @@ struct zone_search {
 	bool found;
 };
 
-/* The attribute <type> inside <nest>, which may be NULL; or NULL. */
-static const struct nlattr *zone_inside(const struct nlattr *nest, uint16_t type)
-{
-	const struct nlattr *a;
-
-	if (!nest)
-		return NULL;
-	mnl_attr_for_each_nested(a, nest)
-	{
-		if (mnl_attr_get_type(a) == type)
-			return a;
-	}
-	return NULL;
-}
-
 static bool zone_is_address(const struct nlattr *a, const void *addr, bool ipv6)
 {
 	size_t len = ipv6 ? sizeof(struct in6_addr) : sizeof(struct in_addr);
@@ -50,15 +35,12 @@ static int zone_on_entry(const struct nlmsghdr *n, void *arg)
 {
 	struct zone_search *s = arg;
 	const struct lb_tuple *t = s->tuple;
-	const struct nlattr *a, *ip = NULL, *from, *to;
+	const struct nlattr *ip = lb_netlink_inside(
+		lb_netlink_attribute(n, sizeof(struct nfgenmsg), CTA_TUPLE_ORIG), CTA_TUPLE_IP);
+	const struct nlattr *from, *to;
 
-	mnl_attr_for_each(a, n, sizeof(struct nfgenmsg))
-	{
-		if (mnl_attr_get_type(a) == CTA_TUPLE_ORIG)
-			ip = zone_inside(a, CTA_TUPLE_IP);
-	}
-	from = zone_inside(ip, t->ipv6 ? CTA_IP_V6_SRC : CTA_IP_V4_SRC);
-	to = zone_inside(ip, t->ipv6 ? CTA_IP_V6_DST : CTA_IP_V4_DST);
+	from = lb_netlink_inside(ip, t->ipv6 ? CTA_IP_V6_SRC : CTA_IP_V4_SRC);
+	to = lb_netlink_inside(ip, t->ipv6 ? CTA_IP_V6_DST : CTA_IP_V4_DST);
 	if (zone_is_address(from, t->daddr, t->ipv6) && zone_is_address(to, t->saddr, t->ipv6))
 		s->found = true;
 	return MNL_CB_OK;

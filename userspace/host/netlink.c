@@ -68,27 +68,14 @@ static void netlink_read_bridge(const struct nlattr *data, struct lb_netlink_ifa
 	}
 }
 
-/* The attribute <type> in <nest>, or NULL. */
-static const struct nlattr *netlink_find(const struct nlattr *nest, uint16_t type)
-{
-	const struct nlattr *a;
-
-	mnl_attr_for_each_nested(a, nest)
-	{
-		if (mnl_attr_get_type(a) == type)
-			return a;
-	}
-	return NULL;
-}
-
 static bool netlink_is_backup(const struct nlattr *info)
 {
-	const struct nlattr *kind = netlink_find(info, IFLA_INFO_SLAVE_KIND);
-	const struct nlattr *data = netlink_find(info, IFLA_INFO_SLAVE_DATA), *state;
+	const struct nlattr *kind = lb_netlink_inside(info, IFLA_INFO_SLAVE_KIND);
+	const struct nlattr *data = lb_netlink_inside(info, IFLA_INFO_SLAVE_DATA), *state;
 
 	if (!kind || !data || strcmp(mnl_attr_get_str(kind), "bond") != 0)
 		return false;
-	state = netlink_find(data, IFLA_BOND_SLAVE_STATE);
+	state = lb_netlink_inside(data, IFLA_BOND_SLAVE_STATE);
 	return !state || mnl_attr_get_u8(state) != BOND_STATE_ACTIVE;
 }
 
@@ -289,7 +276,7 @@ static bool netlink_read_filter(const struct nlmsghdr *n, struct lb_netlink_filt
 	if (!*bpf)
 		return true;
 	netlink_read_program(options, ret->program, sizeof(ret->program));
-	a = netlink_find(options, TCA_BPF_ID);
+	a = lb_netlink_inside(options, TCA_BPF_ID);
 	ret->program_id = a ? mnl_attr_get_u32(a) : 0;
 	return true;
 }

@@ -129,6 +129,35 @@ bool lb_netlink_hear(struct mnl_socket *s, mnl_cb_t fn, void *arg)
 	return complete;
 }
 
+static const struct nlattr *ask_find(const void *all, size_t size, uint16_t type)
+{
+	const struct nlattr *attr = NULL; /* the name that the macro uses */
+
+	mnl_attr_for_each_payload(all, size)
+	{
+		if (mnl_attr_get_type(attr) == type)
+			return attr;
+	}
+	return NULL;
+}
+
+const struct nlattr *lb_netlink_attribute(const struct nlmsghdr *n, size_t header_bytes,
+					  uint16_t type)
+{
+	size_t size = mnl_nlmsg_get_payload_len(n), skipped = MNL_ALIGN(header_bytes);
+
+	if (size < skipped)
+		return NULL;
+	return ask_find(mnl_nlmsg_get_payload_offset(n, skipped), size - skipped, type);
+}
+
+const struct nlattr *lb_netlink_inside(const struct nlattr *nest, uint16_t type)
+{
+	if (!nest)
+		return NULL;
+	return ask_find(mnl_attr_get_payload(nest), mnl_attr_get_payload_len(nest), type);
+}
+
 bool lb_netlink_address(const struct nlattr *a, size_t offset, __be32 ret[4])
 {
 	size_t len = mnl_attr_get_payload_len(a);

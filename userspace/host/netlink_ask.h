@@ -46,6 +46,11 @@ int lb_netlink_listen(int bus, unsigned int groups, struct mnl_socket **ret);
  */
 bool lb_netlink_hear(struct mnl_socket *s, mnl_cb_t fn, void *arg);
 
+/* The attribute <type> of a message whose own header has <header_bytes>; NULL: there is none. */
+const struct nlattr *lb_netlink_attribute(const struct nlmsghdr *n, size_t header_bytes,
+					  uint16_t type);
+/* The attribute <type> inside <nest>, which may be NULL; NULL: there is none. */
+const struct nlattr *lb_netlink_inside(const struct nlattr *nest, uint16_t type);
 /* Copies the address that begins at <offset> of <a>'s value. False: there is none that fits. */
 bool lb_netlink_address(const struct nlattr *a, size_t offset, __be32 ret[4]);
 

@@ -47,33 +47,15 @@ struct scan {
 
 /* --- attributes, each of which may be missing ------------------------------------------------- */
 
-static const struct nlattr *scan_find(const void *payload, size_t size, uint16_t type)
-{
-	const struct nlattr *attr;
-
-	mnl_attr_for_each_payload(payload, size)
-	{
-		if (mnl_attr_get_type(attr) == type)
-			return attr;
-	}
-	return NULL;
-}
-
 static const struct nlattr *scan_top(const struct nlmsghdr *n, uint16_t type)
 {
-	return scan_find(mnl_nlmsg_get_payload_offset(n, sizeof(struct nfgenmsg)),
-			 mnl_nlmsg_get_payload_len(n) - sizeof(struct nfgenmsg), type);
-}
-
-static const struct nlattr *scan_in(const struct nlattr *a, uint16_t type)
-{
-	return a ? scan_find(mnl_attr_get_payload(a), mnl_attr_get_payload_len(a), type) : NULL;
+	return lb_netlink_attribute(n, sizeof(struct nfgenmsg), type);
 }
 
 /* A big-endian number of up to four bytes; UINT32_MAX: there is none. */
 static uint32_t scan_number(const struct nlattr *a, uint16_t type)
 {
-	const struct nlattr *value = scan_in(a, type);
+	const struct nlattr *value = lb_netlink_inside(a, type);
 	uint32_t number = value ? 0 : UINT32_MAX;
 
 	for (size_t i = 0; value && i < mnl_attr_get_payload_len(value); i++)
@@ -173,14 +155,16 @@ static bool scan_compare(struct scan *s, const char *name, const struct nlattr *
 	uint32_t op, port;
 
 	if (!strcmp(name, "range")) {
-		scan_split(s, scan_number(scan_in(data, NFTA_RANGE_FROM_DATA), NFTA_DATA_VALUE),
-			   scan_number(scan_in(data, NFTA_RANGE_TO_DATA), NFTA_DATA_VALUE));
+		scan_split(
+			s,
+			scan_number(lb_netlink_inside(data, NFTA_RANGE_FROM_DATA), NFTA_DATA_VALUE),
+			scan_number(lb_netlink_inside(data, NFTA_RANGE_TO_DATA), NFTA_DATA_VALUE));
 		return true;
 	}
 	if (strcmp(name, "cmp") != 0)
 		return false;
 	op = scan_number(data, NFTA_CMP_OP);
-	port = scan_number(scan_in(data, NFTA_CMP_DATA), NFTA_DATA_VALUE);
+	port = scan_number(lb_netlink_inside(data, NFTA_CMP_DATA), NFTA_DATA_VALUE);
 	if (op == NFT_CMP_EQ || op == NFT_CMP_NEQ)
 		scan_split(s, port, port);
 	else if (op == NFT_CMP_GT || op == NFT_CMP_GTE)
@@ -237,8 +221,8 @@ static bool scan_multiport(struct scan *s, const struct nlattr *info)
 
 static bool scan_match(struct scan *s, const struct nlattr *data)
 {
-	const char *name = scan_text(scan_in(data, NFTA_MATCH_NAME));
-	const struct nlattr *info = scan_in(data, NFTA_MATCH_INFO);
+	const char *name = scan_text(lb_netlink_inside(data, NFTA_MATCH_NAME));
+	const struct nlattr *info = lb_netlink_inside(data, NFTA_MATCH_INFO);
 	struct xt_conntrack_mtinfo1 ct;
 	struct xt_tcp tcp;
 
@@ -266,7 +250,7 @@ static bool scan_other(struct scan *s, const char *name, const struct nlattr *da
 		return scan_number(data, NFTA_CT_KEY) != NFT_CT_PROTO_SRC &&
 		       scan_number(data, NFTA_CT_KEY) != NFT_CT_PROTO_DST;
 	if (!strcmp(name, "target")) {
-		name = scan_text(scan_in(data, NFTA_TARGET_NAME));
+		name = scan_text(lb_netlink_inside(data, NFTA_TARGET_NAME));
 		s->found->masquerades |= s->out && scan_is_among(name, " MASQUERADE SNAT NETMAP ");
 		return !scan_is_among(name, " NFQUEUE HMARK ");
 	}
@@ -277,8 +261,10 @@ static bool scan_other(struct scan *s, const char *name, const struct nlattr *da
 			s->out &&
 			(!strcmp(name, "masq") || scan_number(data, NFTA_NAT_TYPE) == NFT_NAT_SNAT);
 	} else if (!strcmp(name, "immediate")) {
-		chain = scan_in(scan_in(scan_in(data, NFTA_IMMEDIATE_DATA), NFTA_DATA_VERDICT),
-				NFTA_VERDICT_CHAIN);
+		chain = lb_netlink_inside(
+			lb_netlink_inside(lb_netlink_inside(data, NFTA_IMMEDIATE_DATA),
+					  NFTA_DATA_VERDICT),
+			NFTA_VERDICT_CHAIN);
 		if (chain)
 			scan_reach(s, scan_text(chain));
 	} else if (!strcmp(name, "lookup")) {
@@ -298,8 +284,8 @@ static void scan_expression(struct scan *s, const char *name, const struct nlatt
 	}
 	scan_end_port(s);
 	if (s->protocol && !strcmp(name, "cmp") && scan_number(data, NFTA_CMP_OP) == NFT_CMP_EQ)
-		s->applies =
-			scan_number(scan_in(data, NFTA_CMP_DATA), NFTA_DATA_VALUE) == IPPROTO_TCP;
+		s->applies = scan_number(lb_netlink_inside(data, NFTA_CMP_DATA), NFTA_DATA_VALUE) ==
+			     IPPROTO_TCP;
 	s->protocol = false;
 	if (!scan_other(s, name, data))
 		scan_give_up(s);
@@ -319,8 +305,8 @@ static int scan_on_rule(const struct nlmsghdr *n, void *arg)
 	mnl_attr_for_each_nested(e, all)
 	{
 		if (s->applies)
-			scan_expression(s, scan_text(scan_in(e, NFTA_EXPR_NAME)),
-					scan_in(e, NFTA_EXPR_DATA));
+			scan_expression(s, scan_text(lb_netlink_inside(e, NFTA_EXPR_NAME)),
+					lb_netlink_inside(e, NFTA_EXPR_DATA));
 	}
 	scan_end_port(s);
 	return MNL_CB_OK;
