@@ -15,6 +15,7 @@
 #include "base/log.h"
 #include "base/signals.h"
 #include "failover/backend_set.h"
+#include "failover/bypass.h"
 #include "failover/drain.h"
 #include "failover/health.h"
 #include "failover/standby.h"
@@ -41,6 +42,7 @@ struct lb_backends {
 	struct work preparing;
 	/* the backend set of each rule, by lb_rule.index; NULL: the rule is not served */
 	struct lb_backend_set **sets;
+	struct lb_bypasses *bypasses;
 	struct lb_timer look; /* ends lb_backends_look_up() */
 	struct lb_thread thread;
 };
@@ -219,6 +221,8 @@ int lb_backends_start(struct lb_backends *b, struct lb_same_host *same_host,
 		err = lb_health_new(&b->env.health, &opts);
 	if (!err)
 		err = lb_drains_new(&b->env.drains, &drains);
+	if (!err)
+		err = lb_bypasses_new(&b->bypasses, b->env.loop, b);
 	b->env.same_host = same_host;
 	b->env.runs = true;
 	/*
@@ -503,6 +507,7 @@ void lb_backends_free(struct lb_backends **pb)
 		lb_backend_set_free(&b->sets[i]);
 	free(b->sets);
 	lb_names_free(&b->env.names);
+	lb_bypasses_free(&b->bypasses);
 	lb_drains_free(&b->env.drains);
 	lb_health_free(&b->env.health);
 	lb_resets_free(&b->env.resets);

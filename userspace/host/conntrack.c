@@ -629,15 +629,10 @@ bool lb_conntrack_rewrites_source(const struct lb_addr *own, const struct lb_add
 {
 	const bool ipv6 = own->sa.sa_family == AF_INET6;
 	const size_t size = ipv6 ? sizeof(own->in6.sin6_addr) : sizeof(own->in4.sin_addr);
-	struct lb_tuple sent = {.ipv6 = ipv6,
-				.sport = htons(lb_addr_port(own)),
-				.dport = htons(lb_addr_port(peer))};
-	struct lb_tuple answers;
+	const struct lb_tuple sent = lb_tuple_between(own, peer);
+	struct lb_tuple answers = conntrack_reverse_of(&sent);
 	REQUEST(r, 1);
 
-	memcpy(sent.saddr, ipv6 ? (const void *)&own->in6.sin6_addr : &own->in4.sin_addr, size);
-	memcpy(sent.daddr, ipv6 ? (const void *)&peer->in6.sin6_addr : &peer->in4.sin_addr, size);
-	answers = conntrack_reverse_of(&sent);
 	conntrack_build_find(&r, &sent);
 	(void)conntrack_ask(&r, conntrack_note_answered, &answers);
 	*ret = (struct lb_addr){.sa.sa_family = own->sa.sa_family};

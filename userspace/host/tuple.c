@@ -7,6 +7,24 @@
 
 #include "base/addr.h"
 
+struct lb_tuple lb_tuple_between(const struct lb_addr *peer, const struct lb_addr *own)
+{
+	struct lb_tuple t = {
+		.ipv6 = peer->sa.sa_family == AF_INET6,
+		.sport = htons(lb_addr_port(peer)),
+		.dport = htons(lb_addr_port(own)),
+	};
+
+	if (t.ipv6) {
+		memcpy(t.saddr, &peer->in6.sin6_addr, sizeof(t.saddr));
+		memcpy(t.daddr, &own->in6.sin6_addr, sizeof(t.daddr));
+	} else {
+		t.saddr[0] = peer->in4.sin_addr.s_addr;
+		t.daddr[0] = own->in4.sin_addr.s_addr;
+	}
+	return t;
+}
+
 bool lb_tuple_of_socket(int fd, struct lb_tuple *ret)
 {
 	struct lb_addr own, peer;
@@ -17,17 +35,6 @@ bool lb_tuple_of_socket(int fd, struct lb_tuple *ret)
 		return false;
 	lb_addr_unmap(&own);
 	lb_addr_unmap(&peer);
-	ret->ipv6 = peer.sa.sa_family == AF_INET6;
-	if (ret->ipv6) {
-		memcpy(ret->saddr, &peer.in6.sin6_addr, 16);
-		memcpy(ret->daddr, &own.in6.sin6_addr, 16);
-		ret->sport = peer.in6.sin6_port;
-		ret->dport = own.in6.sin6_port;
-	} else {
-		ret->saddr[0] = peer.in4.sin_addr.s_addr;
-		ret->daddr[0] = own.in4.sin_addr.s_addr;
-		ret->sport = peer.in4.sin_port;
-		ret->dport = own.in4.sin_port;
-	}
+	*ret = lb_tuple_between(&peer, &own);
 	return true;
 }

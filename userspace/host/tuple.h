@@ -16,6 +16,10 @@ struct lb_tuple {
 	bool udp;         /* only conntrack heeds this */
 };
 
+struct lb_addr;
+
+/* The tuple of packets from <peer> to <own>. Both have the same family, and are not mapped. */
+struct lb_tuple lb_tuple_between(const struct lb_addr *peer, const struct lb_addr *own);
 /* Fills in the addresses and ports. False: the socket <fd> is not connected. */
 bool lb_tuple_of_socket(int fd, struct lb_tuple *ret);
 

@@ -6,13 +6,14 @@ import socket
 
 import pytest
 
-from lbtest import takeover
+from lbtest import hosts, takeover
 from lbtest.daemon import PROGRAM
-from lbtest.grafting import endpoint, offloads
+from lbtest.grafting import endpoint, offloads, sysctls
 from lbtest.net import BACKEND, BACKEND_ADDR, CLIENT_ADDR, LB, LB_ADDR
 from lbtest.process import run, wait_until
-from lbtest.source_client import OWN_ADDR, SECOND_CLIENT, net, nothing_leaks, tunnel
-from lbtest.udp import BACK, LISTEN, RELAY, WAIT, Client, Server, echo, open_socket, silent, unique
+from lbtest.source_client import FORWARDING, OWN_ADDR, SECOND_CLIENT, net, nothing_leaks, tunnel
+from lbtest.udp import (BACK, GRAFT, LISTEN, RELAY, STAYS, WAIT, Client, Server, echo, open_socket,
+                        silent, unique)
 from lbtest.udp_wire import FAR, FAR_ADDR, Wire, every_icmp_error, far_host, summing_to_zero
 from lbtest.versions import releases, with_version
 
@@ -219,3 +220,30 @@ def test_an_old_build_takes_the_flows_over_and_gives_them_back(udp, release):
     change_to(PROGRAM)
     check_kept(kept)
     assert [client.ask(unique(5000)).peer for client in (at_listener, later)] == peers
+
+
+@pytest.mark.whole
+@pytest.mark.parametrize("udp_path,family,event", [(RELAY, 4, "removed"), (GRAFT, 6, "down")])
+def test_a_client_that_masquerading_leads_past_the_daemon_leaves_a_dead_server(udp, family, event):
+    udp.enter(sysctls(udp.net, FORWARDING))
+    udp.enter(hosts.ruleset(udp.net, "table inet nat {\nchain c { type nat hook postrouting "
+                                     'priority 100; oifname "lb0" masquerade; }\n}\n'))
+    servers = udp.serve(3, family)
+    listen = f"{endpoint(LB_ADDR[family], BACK)}-{BACK + 2}"
+    check = {"protocol": "udp", "send": "?", "expect": "?", "interval_ms": 200, "fall": 2}
+    keys = {"family": family, "listen": listen, "source": "client", "health_check": check}
+    d = udp.start(udp.rule(back=(0, 1, 2), **keys))
+    # Two servers call a client that has no flow. Each call leaves from our listener's address.
+    called = [udp.client(family, listen=BACK - LISTEN + i, port=5062 + i) for i in range(2)]
+    for server, client in zip(servers, called):
+        server.socket.sendto(b"call", (CLIENT_ADDR[family], client.port))
+        assert client.receive() == b"call"
+        assert client.ask().backend == server.number
+    assert not d.live_flows()
+    servers[0].close()
+    if event == "removed":
+        udp.reload(udp.rule(back=(1, 2), **keys))
+    wait_until(lambda: called[0].send() and called[0].has_mail(0.2), STAYS + 3 * WAIT,
+               "another server answers")
+    assert called[1].ask().backend == 1
+    assert [f["client"] for f in d.live_flows()] == [endpoint(CLIENT_ADDR[family], called[0].port)]
