@@ -172,6 +172,20 @@ def a_client_with_a_connection_stays_through_a_failed_check(s):
 
 
 @table.row
+def a_client_leaves_a_server_that_is_down_and_refuses_without_redispatch_too(s):
+    start_two(s, health_check=CHECK, redispatch=False, retries=0)
+    assert visit(s, keep=True).got == "A"
+    s.reload(backends=[{**named("A")[0], "check": {"port": 9}}, *named("BC")])
+    wait_eligible(s, 2)
+    with s.net.nft(BACKEND, "chain c { type filter hook input priority 0; "
+                            f"tcp dport {PORTS['A']} tcp flags syn reject with tcp reset; }}"):
+        refused = s.connect()
+        assert refused.got == "reset"
+        refused.reason = "connect_failed"
+        assert visit(s).got == "B"
+
+
+@table.row
 def only_one_client_waits_for_a_host_that_is_down_and_silent(s):
     start_two(s, health_check=CHECK, timeouts={"connect_ms": 1000})
     assert [visit(s, source, keep=True).got for source in (ONE, OTHER)] == ["A", "A"]

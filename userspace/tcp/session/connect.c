@@ -79,12 +79,13 @@ static void connect_note_error(struct lb_session *s, int error)
 
 /*
  * Whether the sticky client forgets s->backend, which has failed. With `redispatch: false` it keeps
- * one that it had before this connection, as in HAProxy.
+ * one that it had before this connection until that is down, as in HAProxy.
  */
 static bool connect_moves_sticky(const struct lb_session *s)
 {
 	return s->sticky &&
 	       (s->served_by->config->redispatch ||
+		__atomic_load_n(&s->backend->out, __ATOMIC_RELAXED) & LB_BACKEND_DOWN ||
 		lb_sticky_identity(s->sticky->table, s->backend) != s->plan.sticky_before);
 }
 
