@@ -206,7 +206,7 @@ static int listen_bind_udp(const struct listening *l, struct lb_udp_listener **r
 {
 	int err = lb_udp_listener_open(ret, l->udp, l->bound, l->at.rule, l->at.addr, l->s->shares);
 
-	/* The other daemon may have an outlet there (udp/range.h), which has SO_REUSEPORT. */
+	/* The other daemon may have a local port or an outlet there, with SO_REUSEPORT. */
 	if (err == -EADDRINUSE && l->takeover)
 		err = lb_udp_listener_open(ret, l->udp, l->bound, l->at.rule, l->at.addr, true);
 	return err;

@@ -207,13 +207,13 @@ static void adopt_enter(struct lb_udp_entry *e, const struct owner *o)
 }
 
 /* Whether the flow of <e> cannot go on here. *ret is then the reason. */
-static bool adopt_must_end(const struct lb_udp_entry *e, enum lb_reason *ret)
+static bool adopt_must_end(struct lb_udp_entry *e, enum lb_reason *ret)
 {
 	*ret = LB_REASON_DRAINED;
 	if (!lb_udp_is_reached(e) || lb_udp_lost_backend(e, ret))
 		return true;
 	*ret = LB_REASON_NO_PORT;
-	return !e->port;
+	return !e->port || !lb_udp_client_port_follow(e);
 }
 
 /* Returns whether the flow goes on. */
@@ -276,7 +276,8 @@ static void adopt_entry(struct adopt *a, uint32_t entry)
 void lb_udp_add_ports(struct lb_udp *u, const struct lb_udp_port_fd *ports, uint32_t count)
 {
 	for (uint32_t i = 0; i < count; i++)
-		(void)lb_udp_ports_add(u->ports, ports[i]);
+		if (!lb_udp_ports_add(u->ports, ports[i]) && u->by_port[ports[i].number])
+			lb_udp_ports_find(u->ports, ports[i].number)->yielded = true;
 }
 
 void lb_udp_adopt(struct lb_udp *u, struct lb_udp_adoption *adoption)
@@ -333,6 +334,7 @@ void lb_udp_resume(struct lb_udp *u)
 	lb_timer_init(&u->caught_up, adopt_on_caught_up);
 	lb_timer_start(u->loop, &u->caught_up, HOLD_MS);
 	lb_udp_offload_start(u);
+	lb_udp_ports_share(u->ports, false);
 	lb_udp_ports_pause(u->ports, false);
 	lb_udp_sweep(u);
 	lb_list_for_each (node, &u->listeners)

@@ -175,19 +175,43 @@ bool lb_udp_client_port_inherit(struct lb_udp_entry *e, const struct lb_udp_key 
 
 /*
  * A datagram to a backend on this host keeps its entry in conntrack on the way over lo. An answer
- * to another port would not match that entry, and the firewall might drop or masquerade it.
+ * to another port would not match that entry, and the firewall might drop or masquerade it. So such
+ * a flow has only one port.
  */
+static bool client_port_is_local(const struct lb_udp_entry *e)
+{
+	struct lb_addr backend = lb_udp_key_peer(&lb_udp_flow_of(e)->side[LB_LEG_BACKEND].key);
+
+	lb_addr_set_port(&backend, 0);
+	return lb_host_locality_of(&backend, lb_loop_now_ns(e->udp->loop)) == LB_HOST_HERE;
+}
+
 int lb_udp_client_port_take(struct lb_udp_entry *e, lb_port wanted)
 {
 	struct lb_udp_key key = lb_udp_flow_of(e)->side[LB_LEG_BACKEND].key;
-	struct lb_addr backend = lb_udp_key_peer(&key);
 
-	lb_addr_set_port(&backend, 0);
 	key.own_port = wanted;
-	if (!wanted || lb_udp_table_has_port(&e->udp->opts.table, &key) ||
-	    lb_host_locality_of(&backend, lb_loop_now_ns(e->udp->loop)) == LB_HOST_HERE)
+	if (!wanted || lb_udp_table_has_port(&e->udp->opts.table, &key) || client_port_is_local(e))
 		wanted = htons(e->port->number);
 	return client_port_start(e, wanted);
+}
+
+bool lb_udp_client_port_follow(struct lb_udp_entry *e)
+{
+	const struct lb_udp_flow *f = lb_udp_flow_of(e);
+	struct lb_udp_key key = lb_udp_socket_key(f);
+
+	if (!f->from_client || !e->port->yielded)
+		return true;
+	if (client_port_is_local(e))
+		return false;
+	lb_udp_client_port_return(e);
+	lb_udp_ports_leave(&e->port, &key, true);
+	e->renew_ms = 0;
+	e->port = lb_udp_ports_draw(e->udp->ports, &key);
+	if (e->port && client_port_start(e, f->side[LB_LEG_BACKEND].key.own_port))
+		lb_udp_ports_leave(&e->port, &key, true);
+	return e->port;
 }
 
 /* --- flows of an earlier daemon --------------------------------------------------------------- */

@@ -44,6 +44,11 @@ bool lb_udp_client_port_inherit(struct lb_udp_entry *e, const struct lb_udp_key 
 int lb_udp_client_port_take(struct lb_udp_entry *e, lb_port wanted);
 /* The same for an earlier daemon's flow. If it cannot go on, <e> has no port afterwards. */
 void lb_udp_client_port_adopt(struct lb_udp_entry *e);
+/*
+ * Gives <e> another socket if a listener has got its port: steering drops answers that a listener
+ * would get. The backend notices nothing. False: the flow cannot go on, and may have no port.
+ */
+bool lb_udp_client_port_follow(struct lb_udp_entry *e);
 /* Ends the steering, before <e> leaves its port. Does nothing for a flow from our own address. */
 void lb_udp_client_port_return(struct lb_udp_entry *e);
 /* Ends the steering for flows of earlier daemons that were not adopted. */

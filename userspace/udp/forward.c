@@ -217,6 +217,17 @@ static void forward_from_client(struct lb_udp *u, struct lb_udp_listener *l,
 	}
 }
 
+static void forward_answer(struct lb_udp_entry *e, const struct lb_udp_message *m);
+
+/* Returns the flow that <m> answers. A listener gets these at the ports that it has taken over. */
+static struct lb_udp_entry *forward_find_answered(struct lb_udp *u, const struct lb_udp_message *m)
+{
+	const struct lb_addr own = forward_destination(m);
+	const struct lb_udp_key key = lb_udp_key_of(&m->peer, &own);
+
+	return lb_udp_ports_find(u->ports, m->own_port) ? lb_udp_find_at_socket(u, &key) : NULL;
+}
+
 uint32_t lb_udp_read_listener(struct lb_udp_listener *l, uint32_t most)
 {
 	struct lb_udp_message batch[LB_UDP_BATCH];
@@ -232,8 +243,14 @@ uint32_t lb_udp_read_listener(struct lb_udp_listener *l, uint32_t most)
 	/* A client that has its answer must not be refused because its flow still counts. */
 	lb_udp_offload_collect(l->udp);
 	for (struct lb_udp_message *m = batch; m < batch + count; m++) {
+		struct lb_udp_entry *e;
+
 		m->own_port = m->own_port ?: lb_addr_port(&l->addr);
-		forward_from_client(l->udp, l, m);
+		e = forward_find_answered(l->udp, m);
+		if (e)
+			forward_answer(e, m);
+		else
+			forward_from_client(l->udp, l, m);
 	}
 	return count;
 }
@@ -312,14 +329,14 @@ static void forward_answer(struct lb_udp_entry *e, const struct lb_udp_message *
 		forward_drop(e->udp, LB_UDP_DROP_UNSENT, m);
 }
 
-/* <m> has come to our local <port>, and is no answer. The port may lie inside a rule's range. */
+/* <m> has come to our local <port>, and is no answer. A rule may listen there too. */
 static void forward_stray(struct lb_udp *u, uint16_t port, struct lb_udp_message *m)
 {
 	struct lb_addr own;
 
 	m->own_port = port;
 	own = forward_destination(m);
-	if (lb_udp_range_at(u, &own))
+	if (lb_udp_listener_at(u, &own))
 		forward_from_client(u, NULL, m);
 	else
 		forward_drop(u, LB_UDP_DROP_NO_FLOW, m);

@@ -165,6 +165,7 @@ void lb_udp_expect_successor(struct lb_udp *u)
 	lb_list_for_each (node, &u->listeners)
 		listener_admit_all(lb_container_of(node, struct lb_udp_listener, node)->socket.fd);
 	lb_udp_close_flow_sockets(u, 0);
+	lb_udp_ports_share(u->ports, true);
 }
 
 void lb_udp_disown_listeners(struct lb_udp *u)

@@ -54,6 +54,7 @@ struct lb_udp_ports {
 	int family;  /* of the sockets: AF_INET6 serves both */
 	bool paused; /* no socket is read */
 	bool held;   /* no socket is closed */
+	bool shared; /* the sockets have SO_REUSEPORT */
 	struct lb_timer trim;
 	uint64_t keep_until_ms;
 	uint32_t drawn; /* since <trim> last fired */
@@ -122,7 +123,7 @@ int lb_udp_ports_add(struct lb_udp_ports *p, struct lb_udp_port_fd socket)
 		return err;
 	}
 	port->ports = p;
-	port->transparent = false;
+	port->transparent = port->binds_freely = false;
 	port->number = socket.number;
 	port->socket = (struct lb_udp_socket){socket.fd, p->family};
 	lb_udp_socket_mark(port->socket);
@@ -163,6 +164,8 @@ static int ports_open(struct lb_udp_ports *p, uint16_t number)
 		p->by_number[number].foreign_until_ms = lb_loop_now_ms(p->opts.loop) + FOREIGN_MS;
 	if (err)
 		return err;
+	if (p->shared)
+		(void)ports_set(fd, SOL_SOCKET, SO_REUSEPORT, 1);
 	made.fd = LB_TAKE_FD(fd);
 	return lb_udp_ports_add(p, made);
 }
@@ -265,6 +268,13 @@ void lb_udp_ports_free(struct lb_udp_ports **p)
 }
 
 /* --- from one daemon to the next -------------------------------------------------------------- */
+
+void lb_udp_ports_share(struct lb_udp_ports *p, bool on)
+{
+	p->shared = on;
+	for (uint32_t at = 0; at < p->open_count; at++)
+		(void)ports_set(p->by_number[p->open[at]].socket.fd, SOL_SOCKET, SO_REUSEPORT, on);
+}
 
 void lb_udp_ports_pause(struct lb_udp_ports *p, bool on)
 {

@@ -28,8 +28,9 @@ struct lb_udp_port {
 	uint16_t open_at;          /* its index among the ports that have a socket */
 	uint16_t number;
 	bool behind;  /* the last batch may have left datagrams in the socket */
-	bool yielded; /* to a listener: no further flow gets the port while it has this socket */
-	bool transparent; /* its socket may send from the addresses of clients */
+	bool yielded; /* to a listener, which may get its answers; no further flow gets the port */
+	bool transparent;  /* its socket may send from the addresses of clients */
+	bool binds_freely; /* its socket has IP_FREEBIND, to answer for a range */
 };
 
 /* The socket of a port, on its way from one daemon to the next. */
@@ -84,6 +85,8 @@ void lb_udp_port_close_unused(struct lb_udp_port *port);
 
 /* --- from one daemon to the next -------------------------------------------------------------- */
 
+/* Sets SO_REUSEPORT, so that the next daemon can open a listener at a port that a flow has. */
+void lb_udp_ports_share(struct lb_udp_ports *p, bool on);
 /* While the ports are paused, no socket is read or closed. */
 void lb_udp_ports_pause(struct lb_udp_ports *p, bool on);
 /*

@@ -180,6 +180,10 @@ const struct lb_udp_socket *lb_udp_range_socket(struct lb_udp *u, const struct l
 	struct range_outlet *o = range_find(r, own);
 
 	if (port) {
+		/* Without it, IPv6 sends from no address of a local prefix, as for listeners. */
+		if (own->sa.sa_family == AF_INET6 && !port->binds_freely)
+			port->binds_freely = !setsockopt(port->socket.fd, SOL_IP, IP_FREEBIND,
+							 &(int){1}, sizeof(int));
 		port->range_until_ms = lb_loop_now_ms(u->loop) + OUTLET_IDLE_MS;
 		return &port->socket;
 	}

@@ -78,7 +78,8 @@ static enum standing stay_standing(const struct lb_udp_entry *e, enum lb_reason 
 	uint8_t out = __atomic_load_n(&b->out, __ATOMIC_RELAXED) & OUT_OF_SERVICE;
 	bool keeps = e->rule->config->on_down == LB_ON_DOWN_KEEP;
 
-	if (!out && stay_is_left_behind(e)) {
+	/* A listener at the flow's port gets its ICMP errors, so only silence shows a failure. */
+	if (!out && (stay_is_left_behind(e) || (e->port && e->port->yielded))) {
 		*reason = LB_REASON_DRAINED;
 		return STAY_WHILE_ANSWERED;
 	}
@@ -174,11 +175,14 @@ static void stay_forget_errors(struct lb_udp_entry *e)
 
 /*
  * The kernel's program would go on using an address that this host has lost, and answers may still
- * come to it. So the sockets get the flow, which refuse both until the address is back.
+ * come to it. So the sockets get the flow, which refuse both until the address is back. A socket
+ * with IP_FREEBIND does not check the address.
  */
 static bool stay_has_wrong_source(struct lb_udp_entry *e)
 {
-	if (e->carrier == LB_CARRIER_RELAY || !lb_udp_lost_source(e, false))
+	bool is_checked = e->carrier == LB_CARRIER_RELAY && !e->port->binds_freely;
+
+	if (is_checked || !lb_udp_lost_source(e, false))
 		return lb_udp_source_is_outdated(e);
 	lb_udp_offload_close_gates(e);
 	return true;

@@ -7,6 +7,7 @@
 
 #include "base/cleanup.h"
 #include "rule/paths.h"
+#include "udp/client_port.h"
 #include "udp/internal.h"
 #include "udp/nat/prepare.h"
 #include "udp/offload/offload.h"
@@ -131,8 +132,8 @@ static void udp_follow(const struct lb_flow_ref *f, unsigned int changes)
 	enum lb_reason reason = LB_REASON_DRAINED;
 
 	lb_udp_offload_follow_rule(e);
-	if ((!e->socket && !lb_udp_is_reached(e)) || e->port->yielded ||
-	    lb_udp_lost_backend(e, &reason))
+	if ((!e->socket && !lb_udp_is_reached(e)) || lb_udp_lost_backend(e, &reason) ||
+	    !lb_udp_client_port_follow(e))
 		udp_cut(f, reason);
 	else
 		lb_slots_adopt_client(&e->slots, &client);

@@ -79,7 +79,8 @@ void lb_udp_visit_listeners(struct lb_udp *u,
 			    void (*fn)(void *arg, const struct lb_addr *addr, int fd), void *arg);
 /*
  * Another daemon is about to get the listeners, so they take all datagrams again. The flows of
- * removed listeners end, because that daemon may want their addresses.
+ * removed listeners end, because that daemon may want their addresses. Until lb_udp_resume() it
+ * may also bind our local ports.
  */
 void lb_udp_expect_successor(struct lb_udp *u);
 /* The service manager keeps the listeners for the next daemon, so a stop must not change them. */

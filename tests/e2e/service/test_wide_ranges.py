@@ -145,6 +145,17 @@ def test_clients_may_use_our_own_local_ports(udp, family):
 
 
 @sockets_only
+def test_our_own_local_ports_answer_from_an_address_of_a_local_prefix(udp):
+    prefix, addr = "fd81:99::/64", "fd81:99::7"
+    change(udp, f"route add local {prefix} dev lo", f"route del local {prefix} dev lo table local")
+    udp.net.ip(CLIENT, f"route replace {prefix} via {LB_ADDR[6]}")
+    udp.serve(1, 6)
+    udp.start(udp.rule(listen=ports(6), family=6))
+    own_port = caller(udp, family=6).ask().peer[1]
+    udp.client(6, listen=own_port - LISTEN, to=addr).ask()
+
+
+@sockets_only
 def test_a_late_answer_is_no_new_client(udp):
     server = udp.server()
     d = udp.start(udp.rule(listen=ports(), udp={"answers": 1, "rest_ms": 10}))

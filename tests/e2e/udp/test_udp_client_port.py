@@ -222,6 +222,21 @@ def test_an_old_build_takes_the_flows_over_and_gives_them_back(udp, release):
     assert [client.ask(unique(5000)).peer for client in (at_listener, later)] == peers
 
 
+@both_families
+def test_a_flow_goes_on_when_a_new_listener_gets_its_local_port(udp, family):
+    udp.serve(1, family)
+    first = udp.rule(family=family, source="client")
+    d = udp.start(first, udp=FEW_PORTS)
+    client = udp.client(family)
+    check_kept(client, CLIENT_ADDR[family])
+    bound = run(*udp.net.inside(LB), "ss", "-Huan").stdout
+    port = next(port for port in LOCAL if f":{port} " in bound)
+    udp.reload(first, udp.rule("v", endpoint(ANY[family], port), family=family))
+    check_kept(client, CLIENT_ADDR[family])
+    udp.check_path(client)
+    assert not d.flows() and entries(d) == [1, 2]
+
+
 @pytest.mark.whole
 @pytest.mark.parametrize("udp_path,family,event", [(RELAY, 4, "removed"), (GRAFT, 6, "down")])
 def test_a_client_that_masquerading_leads_past_the_daemon_leaves_a_dead_server(udp, family, event):

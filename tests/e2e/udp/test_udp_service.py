@@ -11,7 +11,8 @@ from lbtest import keys, reloading
 from lbtest.daemon import rule
 from lbtest.net import CLIENT_ADDR, LB, LB_ADDR
 from lbtest.process import wait_until
-from lbtest.udp import GRAFT, LISTEN, RELAY, WAIT, counter, open_socket, silent
+from lbtest.udp import GRAFT, LISTEN, RELAY, STAYS, WAIT, counter, open_socket, silent, unique
+from lbtest.udp_upgrade import upgrade
 
 sockets_only = pytest.mark.parametrize("udp_path", [RELAY])
 HOUR = 3600000
@@ -111,15 +112,44 @@ def test_a_failed_reload_leaves_listeners_and_flows(udp):
     udp.check_closed(udp.client(listen=1))
 
 
-@pytest.mark.parametrize("host", ["0.0.0.0", LB_ADDR[4]])
-def test_a_new_listener_gets_the_local_port_of_a_flow(udp, host):
+@pytest.mark.parametrize("family,host", [(4, "0.0.0.0"), (4, LB_ADDR[4]), (6, "[::]")])
+def test_a_flow_keeps_its_local_port_when_a_new_listener_gets_it(udp, family, host):
+    udp.serve(1, family)
+    first = udp.rule(family=family)
+    udp.start(first, udp={"port_min": 12000, "port_max": 12003})
+    client = udp.client(family)
+    peer = client.ask().peer
+    udp.reload(first, udp.rule("v", f"{host}:{peer[1]}", family=family))
+    for change in (udp.upgrade, lambda: None):
+        assert udp.client(family, listen=peer[1] - LISTEN).ask().peer[1] != peer[1]
+        assert client.ask(unique(5000)).peer == peer
+        udp.check_path(client)
+        change()
+    udp.reload(first)
+    assert client.ask(unique(5000)).peer == peer
+
+
+@sockets_only
+def test_an_upgrade_may_add_a_listener_at_the_local_port_of_a_flow(udp):
     udp.serve()
     udp.start(udp.rule(), udp={"port_min": 12000, "port_max": 12003})
-    client, seen = settled(udp)
-    port = seen.peer[1]
-    udp.reload(udp.rule(), udp.rule("v", f"{host}:{port}"))
-    assert udp.client(listen=port - LISTEN).ask().peer[1] != port
-    assert client.ask().peer[1] != port
+    client = udp.client()
+    peer = client.ask().peer
+    upgrade(udp, udp.rule(), udp.rule("v", f"0.0.0.0:{peer[1]}"))
+    assert udp.client(listen=peer[1] - LISTEN).ask().peer[1] != peer[1]
+    assert client.ask().peer == peer
+
+
+@sockets_only
+def test_a_flow_whose_icmp_errors_a_new_listener_gets_leaves_a_dead_backend(udp):
+    servers = udp.serve(2)
+    udp.start(udp.rule(back=(0, 1)))
+    client = udp.client()
+    first = client.ask()
+    udp.reload(udp.rule(back=(0, 1)), udp.rule("v", f"0.0.0.0:{first.peer[1]}"))
+    servers[first.backend].close()
+    wait_until(lambda: client.send() and client.has_mail(0.2), STAYS + 2 * WAIT,
+               "the other backend answers")
 
 
 def test_a_reload_applies_limits_and_lists_to_open_flows(udp):
