@@ -1,4 +1,4 @@
-# Imported from original, with 2 differences. `man lb-import` says what differs for every file.
+# Imported from original, with 3 differences. `man lb-import` says what differs for every file.
 
 defaults:
   timeouts: {connect_ms: 5s, idle_ms: 1min, half_closed_ms: 0}
@@ -39,3 +39,11 @@ rules:
       - {name: a, addr: "10.0.0.1"}
       - {name: b, addr: "10.0.0.2"}
     retries: 0
+
+  # original:44: differs: this server now gets only ports on which the rule listens, not any port
+  #   that a PROXY header names
+  - name: behind-a-proxy
+    listen: ["0.0.0.0:8040", "0.0.0.0:8041"]
+    accept_proxy_protocol: ["0.0.0.0/0", "::/0"]
+    backends:
+      - {name: a, addr: "10.0.0.1"}

@@ -55,6 +55,9 @@ static const char *backend_target(const struct backend *b, struct lb_haproxy_ser
 	if (!backend_address(s, &a) || (backend_has_offset(&a) && !b->use->port))
 		return NULL;
 	server->by_name = lb_shared_is_name(a.host);
+	if (backend_lacks_port(&a) && lb_node_get(s->job->rule, "accept_proxy_protocol"))
+		lb_remark_differs(s, "this server now gets only ports on which the rule listens, "
+				     "not any port that a PROXY header names");
 	if (backend_lacks_port(&a) && !b->use->port) {
 		a.port = "";
 	} else if (backend_lacks_port(&a)) {
