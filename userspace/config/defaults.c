@@ -211,6 +211,29 @@ static struct lb_yaml_node *defaults_drop_identity(struct merger *m,
 	return rest;
 }
 
+/* Beside `protocol: udp`, these two keys are meant for UDP rules, which do not inherit them. */
+static void defaults_warn_of_udp(const struct lb_yaml_node *shared,
+				 struct lb_config_notices *notices)
+{
+	static const char *const unshared[][3] = {
+		{"on_down", "keep", "defaults.on_down"},
+		{"proxy_protocol", "v2", "defaults.proxy_protocol"}};
+
+	if (!defaults_means(lb_schema_find(&lb_schema_rule, "protocol"),
+			    lb_yaml_get(shared, "protocol"), "udp"))
+		return;
+	for (size_t i = 0; i < LB_ARRAY_SIZE(unshared); i++) {
+		const struct lb_yaml_node *value = lb_yaml_get(shared, unshared[i][0]);
+
+		if (defaults_means(lb_schema_find(&lb_schema_rule, unshared[i][0]), value,
+				   unshared[i][1]))
+			lb_config_notices_add(
+				notices, LB_CONFIG_WARNING, value->line, value->column,
+				unshared[i][2],
+				"UDP rules do not inherit this; write it into each of them");
+	}
+}
+
 /*
  * Checks the keys and values of <shared>, also those that no rule inherits. It is read as a part
  * of a disabled mapping, where no key is required.
@@ -256,6 +279,8 @@ int lb_config_defaults_apply(struct lb_yaml *doc, struct lb_config_notices *noti
 		return 0;
 	m.err = defaults_note_locations(notices, shared);
 	shared = defaults_drop_identity(&m, shared, notices);
+	if (!m.err)
+		defaults_warn_of_udp(shared, notices);
 	if (!m.err)
 		m.err = defaults_check(key, shared, notices);
 	root = defaults_new(&m, LB_YAML_MAPPING, old);
