@@ -51,6 +51,11 @@ static void connect_backend_set(struct lb_session *s, struct lb_backend *b)
 		lb_carrier_bypass(&s->pair);
 }
 
+static bool connect_is_down(const struct lb_session *s)
+{
+	return __atomic_load_n(&s->backend->out, __ATOMIC_RELAXED) & LB_BACKEND_DOWN;
+}
+
 /*
  * Notes for both logs why the try to connect to the session's backend has failed. <cause> is for
  * the daemon's log; NULL: it has the reason already.
@@ -60,11 +65,15 @@ static void connect_note_failure(struct lb_session *s, enum lb_try_failure failu
 {
 	const struct lb_failed_try t = {
 		.addr = lb_session_target(s), .failure = failure, .error = error};
+	/* A refusal shows that the host lives, and its other sessions may too. */
+	bool silent = failure == LB_TRY_TIMEOUT || failure == LB_TRY_UNREACHABLE;
 
 	lb_failed_tries_add(&s->failed_tries, &t);
-	s->port_closed = lb_session_port_may_be_closed(s);
-	/* A refusal shows that the host lives, and its other sessions may too. */
-	if (s->sticky && (failure == LB_TRY_TIMEOUT || failure == LB_TRY_UNREACHABLE))
+	/* The client's next connection would leave a dead host, so this one may too. */
+	s->port_closed = lb_session_port_may_be_closed(s) && !(silent && connect_is_down(s));
+	s->port_silent = s->port_closed && silent && s->served_by->config->health_check.enabled &&
+			 s->backend->config->check.enabled;
+	if (s->sticky && silent)
 		lb_select_end_doubt(s->served_by->select, s->backend);
 	if (cause && !s->port_closed)
 		lb_failed_tries_log(s->served_by->config->name, s->backend, failure, cause, 1);
@@ -84,8 +93,7 @@ static void connect_note_error(struct lb_session *s, int error)
 static bool connect_moves_sticky(const struct lb_session *s)
 {
 	return s->sticky &&
-	       (s->served_by->config->redispatch ||
-		__atomic_load_n(&s->backend->out, __ATOMIC_RELAXED) & LB_BACKEND_DOWN ||
+	       (s->served_by->config->redispatch || connect_is_down(s) ||
 		lb_sticky_identity(s->sticky->table, s->backend) != s->plan.sticky_before);
 }
 
@@ -229,6 +237,7 @@ static enum lb_step connect_try_backend(struct lb_session *s, struct lb_backend 
 {
 	int err;
 
+	s->port_closed = s->port_silent = false;
 	connect_backend_set(s, b);
 	if (!lb_session_aim(s)) {
 		connect_backend_drop(s, true);

@@ -6,7 +6,7 @@ letter that a client gets tells at which port it has arrived (lbtest/scene.py).
 from ..filters import firewall, nft
 from ..grafting import LB_BACK_ADDR, endpoint
 from ..net import BACKEND, BACKEND_ADDR, LB_ADDR
-from ..process import wait_until
+from ..process import PATIENCE, wait_until
 from ..scene import PORT, PORTS, PROBE, Server
 from ..table import Table
 
@@ -125,6 +125,25 @@ closed_row("closed_port_of_a_range", "reject with tcp reset", "connect_failed")
 closed_row("closed_port_and_sticky", "reject with tcp reset", "connect_failed",
            sticky={"enabled": True})
 closed_row("silent_port_of_a_range", "drop", "connect_timeout", timeouts={"connect_ms": 800})
+
+
+@row
+def silent_port_waits_for_the_check(s):
+    two_servers(s, health_check={"port": PORT, "interval_ms": 100}, retries=2,
+                timeouts={"connect_ms": 800})
+    nft(s, "input", f"ip daddr {FIRST} tcp dport {B} drop", side=BACKEND)
+    line = s.line_of(s.expect("reset", port=B, reason="connect_timeout")[0])
+    assert line["tries"] == "3" and SECOND not in line["failed"]
+
+
+@row
+def dead_host_fails_over_once_it_is_down(s):
+    check = {"port": PORT, "interval_ms": 500, "timeout_ms": 1000 * PATIENCE, "fall": 2}
+    two_servers(s, health_check=check, retries=20, timeouts={"connect_ms": 800})
+    s.warm()
+    nft(s, "input", f"ip daddr {FIRST} tcp flags syn drop", side=BACKEND)
+    s.path, s.warms = "stalled", False
+    assert s.line_of(s.expect("B", port=B)[0])["server"] == f"{SECOND}:{B}"
 
 
 @row
