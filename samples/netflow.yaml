@@ -1,8 +1,9 @@
 # NetFlow v9 and IPFIX. An exporter sends its templates only now and then, and a collector discards
 # records whose template it lacks. So an exporter must keep its collector. See docs/udp.md.
 #
-# The collectors tell exporters apart by their addresses, hence `source: client`. They never answer,
-# so they need a route through the load balancer only if they filter by the reverse path (rp_filter).
+# The collectors tell exporters apart by their addresses, hence `source: client`. Their route to the
+# exporters must lead through the load balancer (docs/client_address.md). Otherwise it does not see
+# the "port unreachable" of a collector that has stopped.
 #   nfcapd -p 2055 -w /var/cache/nfdump
 #
 # Open UDP port 2055 in the load balancer's firewall.
