@@ -77,6 +77,11 @@ void lb_bound_close_up(const struct lb_bound *b, const struct lb_addr *addr)
 		(void)bound_allow(b, addr, 0);
 }
 
+bool lb_bound_is_offered(const struct lb_bound *b, const struct lb_addr *addr)
+{
+	return lb_listening_is_offered(addr, bound_has, b);
+}
+
 /* The interface that <fd> is bound to; 0: none. */
 static int bound_device_of(int fd)
 {

@@ -37,6 +37,8 @@ int lb_bound_find(const struct lb_bound *b, const struct lb_addr *addr);
  */
 int lb_bound_make_room(const struct lb_bound *b, const struct lb_addr *addr, bool exclusive);
 void lb_bound_close_up(const struct lb_bound *b, const struct lb_addr *addr);
+/* Whether only sockets of <b> and those that another daemon offers are at the UDP <addr>. */
+bool lb_bound_is_offered(const struct lb_bound *b, const struct lb_addr *addr);
 
 /*
  * Checks a listener at <addr> with the socket <fd>, or with a new one (-1). Returns -EXDEV if it is

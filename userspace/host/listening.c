@@ -20,8 +20,29 @@ struct search {
 	const struct lb_addr *addr;
 	bool (*is_ours)(const void *arg, const struct lb_addr *at); /* NULL: none is */
 	const void *arg;
+	bool skips_offered;
 	bool found;
 };
+
+/* The mark of lb_listening_offer() is an option that has no effect after bind(2). */
+static bool listening_is_marked(const struct nlmsghdr *n)
+{
+	const struct nlattr *a =
+		lb_netlink_attribute(n, sizeof(struct inet_diag_msg), INET_DIAG_SOCKOPT);
+	struct inet_diag_sockopt options = {0};
+
+	if (a && mnl_attr_get_payload_len(a) >= sizeof(options))
+		memcpy(&options, mnl_attr_get_payload(a), sizeof(options));
+	return options.bind_address_no_port;
+}
+
+static bool listening_is_v6_only(const struct nlmsghdr *n)
+{
+	const struct nlattr *a =
+		lb_netlink_attribute(n, sizeof(struct inet_diag_msg), INET_DIAG_SKV6ONLY);
+
+	return a && mnl_attr_get_u8(a);
+}
 
 static int listening_on_socket(const struct nlmsghdr *n, void *arg)
 {
@@ -36,8 +57,28 @@ static int listening_on_socket(const struct nlmsghdr *n, void *arg)
 	lb_addr_set_port(&at, ntohs(m->id.idiag_sport));
 	if (m->idiag_family == AF_INET6 && IN6_IS_ADDR_LINKLOCAL(&at.in6.sin6_addr))
 		at.in6.sin6_scope_id = m->id.idiag_if;
-	s->found |= lb_addr_overlap(&at, s->addr) && !(s->is_ours && s->is_ours(s->arg, &at));
+	if (s->skips_offered && listening_is_marked(n))
+		return MNL_CB_OK;
+	if (m->idiag_family != s->addr->sa.sa_family)
+		s->found |= lb_addr_is_any(&at) && !listening_is_v6_only(n);
+	else
+		s->found |=
+			lb_addr_overlap(&at, s->addr) && !(s->is_ours && s->is_ours(s->arg, &at));
 	return MNL_CB_OK;
+}
+
+/* Looks at the sockets of <family> that have the port of <s>. Returns 0 or -errno. */
+static int listening_search(struct search *s, int family, int protocol)
+{
+	LB_NETLINK_REQUEST buf[128];
+	struct nlmsghdr *n = lb_netlink_request(buf, SOCK_DIAG_BY_FAMILY, NLM_F_DUMP);
+	struct inet_diag_req_v2 *req = mnl_nlmsg_put_extra_header(n, sizeof(*req));
+
+	req->sdiag_family = (uint8_t)family;
+	req->sdiag_protocol = (uint8_t)protocol;
+	req->idiag_states = protocol == IPPROTO_TCP ? 1u << STATE_LISTEN : ~0u;
+	req->id.idiag_sport = htons(lb_addr_port(s->addr));
+	return lb_netlink_dump(NETLINK_SOCK_DIAG, n, listening_on_socket, NULL, s);
 }
 
 int lb_listening_find(const struct lb_addr *addr, bool *ret)
@@ -49,20 +90,34 @@ int lb_listening_find_other(const struct lb_addr *addr, int protocol,
 			    bool (*is_ours)(const void *arg, const struct lb_addr *at),
 			    const void *arg, bool *ret)
 {
-	LB_NETLINK_REQUEST buf[128];
-	struct nlmsghdr *n = lb_netlink_request(buf, SOCK_DIAG_BY_FAMILY, NLM_F_DUMP);
-	struct inet_diag_req_v2 *req = mnl_nlmsg_put_extra_header(n, sizeof(*req));
 	struct search s = {.addr = addr, .is_ours = is_ours, .arg = arg};
-	int r;
+	int r = listening_search(&s, addr->sa.sa_family, protocol);
 
-	req->sdiag_family = (uint8_t)addr->sa.sa_family;
-	req->sdiag_protocol = (uint8_t)protocol;
-	req->idiag_states = protocol == IPPROTO_TCP ? 1u << STATE_LISTEN : ~0u;
-	req->id.idiag_sport = htons(lb_addr_port(addr));
-	r = lb_netlink_dump(NETLINK_SOCK_DIAG, n, listening_on_socket, NULL, &s);
 	if (!r)
 		*ret = s.found;
 	return r;
+}
+
+void lb_listening_offer(int fd, bool on)
+{
+	const int value = on;
+
+	(void)setsockopt(fd, SOL_SOCKET, SO_REUSEPORT, &value, sizeof(value));
+	(void)setsockopt(fd, SOL_IP, IP_BIND_ADDRESS_NO_PORT, &value, sizeof(value));
+}
+
+bool lb_listening_is_offered(const struct lb_addr *addr,
+			     bool (*is_ours)(const void *arg, const struct lb_addr *at),
+			     const void *arg)
+{
+	struct search s = {.addr = addr, .is_ours = is_ours, .arg = arg, .skips_offered = true};
+
+	if (listening_search(&s, addr->sa.sa_family, IPPROTO_UDP))
+		return false;
+	/* A socket of IPv6 may take IPv4 too. This fails where the kernel has no IPv6. */
+	if (addr->sa.sa_family == AF_INET)
+		(void)listening_search(&s, AF_INET6, IPPROTO_UDP);
+	return !s.found;
 }
 
 struct names {

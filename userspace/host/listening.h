@@ -21,6 +21,16 @@ int lb_listening_find_other(const struct lb_addr *addr, int protocol,
 			    const void *arg, bool *ret);
 
 /*
+ * Lets the next daemon bind the port of the bound UDP socket <fd> with SO_REUSEPORT, or ends that.
+ * The socket also gets a mark, because other programs of the same user may have that option too.
+ */
+void lb_listening_offer(int fd, bool on);
+/* Whether all UDP sockets that overlap with <addr> have that mark, or are ours as above. */
+bool lb_listening_is_offered(const struct lb_addr *addr,
+			     bool (*is_ours)(const void *arg, const struct lb_addr *at),
+			     const void *arg);
+
+/*
  * Calls <fn> with the name of each abstract Unix socket, which it may change. <ours>: the socket
  * belongs to our user, or the kernel does not tell. 0 or -errno.
  */

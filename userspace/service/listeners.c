@@ -206,9 +206,13 @@ static int listen_bind_udp(const struct listening *l, struct lb_udp_listener **r
 {
 	int err = lb_udp_listener_open(ret, l->udp, l->bound, l->at.rule, l->at.addr, l->s->shares);
 
-	/* The other daemon may have a local port or an outlet there, with SO_REUSEPORT. */
-	if (err == -EADDRINUSE && l->takeover)
-		err = lb_udp_listener_open(ret, l->udp, l->bound, l->at.rule, l->at.addr, true);
+	/* The other daemon may have a local port or an outlet (udp/range.h) there. */
+	if (err != -EADDRINUSE || !l->takeover || l->s->shares ||
+	    !lb_bound_is_offered(l->bound, l->at.addr))
+		return err;
+	err = lb_udp_listener_open(ret, l->udp, l->bound, l->at.rule, l->at.addr, true);
+	if (!err)
+		lb_udp_listener_unshare(*ret);
 	return err;
 }
 

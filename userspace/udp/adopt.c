@@ -334,7 +334,8 @@ void lb_udp_resume(struct lb_udp *u)
 	lb_timer_init(&u->caught_up, adopt_on_caught_up);
 	lb_timer_start(u->loop, &u->caught_up, HOLD_MS);
 	lb_udp_offload_start(u);
-	lb_udp_ports_share(u->ports, false);
+	lb_udp_ports_offer(u->ports, false);
+	lb_udp_range_offer_outlets(u, false);
 	lb_udp_ports_pause(u->ports, false);
 	lb_udp_sweep(u);
 	lb_list_for_each (node, &u->listeners)

@@ -143,6 +143,12 @@ int lb_udp_listener_open(struct lb_udp_listener **ret, struct lb_udp *u, struct 
 	return 0;
 }
 
+void lb_udp_listener_unshare(struct lb_udp_listener *l)
+{
+	(void)listener_set(l->socket.fd, SOL_SOCKET, SO_REUSEPORT, 0);
+	l->shared = false;
+}
+
 void lb_udp_listener_free(struct lb_udp_listener **pl)
 {
 	if (*pl)
@@ -165,7 +171,8 @@ void lb_udp_expect_successor(struct lb_udp *u)
 	lb_list_for_each (node, &u->listeners)
 		listener_admit_all(lb_container_of(node, struct lb_udp_listener, node)->socket.fd);
 	lb_udp_close_flow_sockets(u, 0);
-	lb_udp_ports_share(u->ports, true);
+	lb_udp_ports_offer(u->ports, true);
+	lb_udp_range_offer_outlets(u, true);
 }
 
 void lb_udp_disown_listeners(struct lb_udp *u)

@@ -13,6 +13,7 @@
 #include "backend/server_ports.h"
 #include "base/cleanup.h"
 #include "base/gcd.h"
+#include "host/listening.h"
 
 /* With this many sockets, a flow first tries their ports. Each costs the kernel about 3 KB. */
 #define OPEN_ENOUGH 4096u
@@ -51,10 +52,10 @@ struct ports_history {
 
 struct lb_udp_ports {
 	struct lb_udp_ports_opts opts;
-	int family;  /* of the sockets: AF_INET6 serves both */
-	bool paused; /* no socket is read */
-	bool held;   /* no socket is closed */
-	bool shared; /* the sockets have SO_REUSEPORT */
+	int family;   /* of the sockets: AF_INET6 serves both */
+	bool paused;  /* no socket is read */
+	bool held;    /* no socket is closed */
+	bool offered; /* see lb_udp_ports_offer() */
 	struct lb_timer trim;
 	uint64_t keep_until_ms;
 	uint32_t drawn; /* since <trim> last fired */
@@ -164,8 +165,8 @@ static int ports_open(struct lb_udp_ports *p, uint16_t number)
 		p->by_number[number].foreign_until_ms = lb_loop_now_ms(p->opts.loop) + FOREIGN_MS;
 	if (err)
 		return err;
-	if (p->shared)
-		(void)ports_set(fd, SOL_SOCKET, SO_REUSEPORT, 1);
+	if (p->offered)
+		lb_listening_offer(fd, true);
 	made.fd = LB_TAKE_FD(fd);
 	return lb_udp_ports_add(p, made);
 }
@@ -269,11 +270,11 @@ void lb_udp_ports_free(struct lb_udp_ports **p)
 
 /* --- from one daemon to the next -------------------------------------------------------------- */
 
-void lb_udp_ports_share(struct lb_udp_ports *p, bool on)
+void lb_udp_ports_offer(struct lb_udp_ports *p, bool on)
 {
-	p->shared = on;
+	p->offered = on;
 	for (uint32_t at = 0; at < p->open_count; at++)
-		(void)ports_set(p->by_number[p->open[at]].socket.fd, SOL_SOCKET, SO_REUSEPORT, on);
+		lb_listening_offer(p->by_number[p->open[at]].socket.fd, on);
 }
 
 void lb_udp_ports_pause(struct lb_udp_ports *p, bool on)

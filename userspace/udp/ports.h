@@ -85,8 +85,8 @@ void lb_udp_port_close_unused(struct lb_udp_port *port);
 
 /* --- from one daemon to the next -------------------------------------------------------------- */
 
-/* Sets SO_REUSEPORT, so that the next daemon can open a listener at a port that a flow has. */
-void lb_udp_ports_share(struct lb_udp_ports *p, bool on);
+/* Lets the next daemon open a listener at a port that a flow has: lb_listening_offer(). */
+void lb_udp_ports_offer(struct lb_udp_ports *p, bool on);
 /* While the ports are paused, no socket is read or closed. */
 void lb_udp_ports_pause(struct lb_udp_ports *p, bool on);
 /*

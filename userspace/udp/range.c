@@ -9,6 +9,7 @@
 #include "backend/server_ports.h"
 #include "base/cleanup.h"
 #include "config/listen.h"
+#include "host/listening.h"
 
 /* Most outlets. The host has 28,232 ephemeral ports by default, and keeps most of them. */
 #define OUTLETS_MAX 8192u
@@ -38,6 +39,7 @@ struct lb_udp_ranges {
 	} all[LB_RANGES_MAX];
 	uint32_t count;
 	uint32_t outlets_count;
+	bool offered;           /* see lb_udp_range_offer_outlets() */
 	struct lb_list outlets; /* the one that was used last comes last */
 	struct lb_timer trim;
 	struct range_outlet *by_port[UINT16_MAX + 1];
@@ -144,6 +146,14 @@ static bool range_has_room(const struct lb_udp_ranges *r)
 		lb_fd_budget_allows_port(r->udp->opts.fds, false));
 }
 
+/* With SO_REUSEPORT another program of our user could bind the port, and would get nothing. */
+static void range_offer(const struct lb_udp_ranges *r, const struct range_outlet *o)
+{
+	const struct lb_udp_listener *l = lb_udp_range_at(r->udp, &o->addr);
+
+	lb_listening_offer(o->socket.fd, r->offered || (l && l->shared));
+}
+
 static struct range_outlet *range_open(struct lb_udp_ranges *r, const struct lb_addr *own)
 {
 	LB_AUTO_CLOSE int fd =
@@ -165,6 +175,7 @@ static struct range_outlet *range_open(struct lb_udp_ranges *r, const struct lb_
 	*o = (struct range_outlet){.next = *first, .addr = *own};
 	o->socket = (struct lb_udp_socket){LB_TAKE_FD(fd), own->sa.sa_family};
 	lb_udp_socket_serve_many(o->socket);
+	range_offer(r, o);
 	lb_list_init(&o->node);
 	r->outlets_count++;
 	__atomic_fetch_add(&r->udp->opts.fds->ports, 1, __ATOMIC_RELAXED);
@@ -192,9 +203,16 @@ const struct lb_udp_socket *lb_udp_range_socket(struct lb_udp *u, const struct l
 	o = o ?: range_open(r, own);
 	if (!o)
 		return NULL;
-	o->used_ms = lb_loop_now_ms(u->loop);
 	lb_list_remove(&o->node);
-	lb_list_append(&r->outlets, &o->node);
+	if (lb_server_port_is_local(lb_addr_port(own), true)) {
+		/* A backend has this port at another address. It may bind all when it starts. */
+		o->used_ms = 0;
+		lb_list_append(r->outlets.next, &o->node);
+		lb_timer_start(u->loop, &r->trim, 0);
+	} else {
+		o->used_ms = lb_loop_now_ms(u->loop);
+		lb_list_append(&r->outlets, &o->node);
+	}
 	return &o->socket;
 }
 
@@ -205,6 +223,8 @@ void lb_udp_range_keep(const struct lb_udp_entry *e)
 	if (!lb_udp_flow_of(e)->first_ns || e->socket || !lb_udp_is_in_range(e))
 		return;
 	own = lb_udp_own_of(lb_udp_flow_of(e));
+	if (lb_server_port_is_local(lb_addr_port(&own), true))
+		return;
 	if (range_has_room(e->udp->ranges) || range_find(e->udp->ranges, &own))
 		(void)lb_udp_range_socket(e->udp, &own);
 }
@@ -220,6 +240,13 @@ void lb_udp_range_close_outlets(struct lb_udp *u)
 	while (u->ranges->outlets_count)
 		range_close(u->ranges, range_oldest(u->ranges));
 	lb_timer_stop(u->loop, &u->ranges->trim);
+}
+
+void lb_udp_range_offer_outlets(struct lb_udp *u, bool on)
+{
+	u->ranges->offered = on;
+	lb_list_for_each (node, &u->ranges->outlets)
+		range_offer(u->ranges, lb_container_of(node, struct range_outlet, node));
 }
 
 bool lb_udp_range_has_outlet(const struct lb_udp *u, const struct lb_addr *own)

@@ -38,6 +38,8 @@ void lb_udp_range_keep(const struct lb_udp_entry *e);
 /* Closes the outlets with <port>, so that another socket can be bound to it. */
 void lb_udp_range_yield(struct lb_udp *u, uint16_t port);
 void lb_udp_range_close_outlets(struct lb_udp *u);
+/* Lets the next daemon bind the ports of the outlets, or ends that. */
+void lb_udp_range_offer_outlets(struct lb_udp *u, bool on);
 bool lb_udp_range_has_outlet(const struct lb_udp *u, const struct lb_addr *own);
 
 /* A flow with <key> towards its backend has given up its local port. */

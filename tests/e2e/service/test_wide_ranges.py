@@ -7,6 +7,7 @@ import time
 
 import pytest
 
+from lbtest import takeover
 from lbtest.daemon import NO_LEASE, rule
 from lbtest.grafting import endpoint
 from lbtest.net import BACKEND, BACKEND_ADDR, CLIENT, LB, LB_ADDR
@@ -320,6 +321,47 @@ def test_an_upgrade_may_give_the_port_of_a_call_a_listener(udp):
     upgrade(udp, udp.rule(listen=f":{INSIDE}"))
     assert client.ask().peer == peer
     caller(udp).ask()
+
+
+def bind_shared(udp, family, port):
+    """A program of the daemon's user that shares its port, as DNS servers do."""
+    made = udp.enter(udp.net.call(LB, socket.socket, FAMILY[family], socket.SOCK_DGRAM))
+    made.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEPORT, 1)
+    made.bind((ANY[family], port))
+
+
+@sockets_only
+@families
+def test_an_upgrade_opens_no_listener_beside_another_program(udp, family):
+    udp.serve()
+    old = udp.start(udp.rule(listen=ports()))
+    client = caller(udp)
+    peer = client.ask().peer
+    bind_shared(udp, family, LISTEN)
+    old.configure(udp.config(udp.rule(listen=ports()), udp.rule("v", f"0.0.0.0:{LISTEN}")))
+    new = takeover.successor(old).spawn()
+    udp.at_end(new.process.kill)
+    assert new.process.wait(4 * WAIT) and "Address already in use" in new.log
+    new.forget()
+    wait_until(lambda: old.count_log("this one serves on"), WAIT, lambda: old.log)
+    assert client.ask().peer == peer
+    for port in INSIDE, peer[1]:
+        with pytest.raises(OSError, match="in use"):
+            bind_shared(udp, 4, port)
+
+
+@sockets_only
+def test_a_call_leaves_the_port_of_a_stopped_backend_free(udp):
+    udp.serve()
+    udp.start(udp.rule(listen=ports()),
+              udp.rule("local", back=[endpoint(LOOPBACK[4], INSIDE)]))
+    caller(udp).ask()
+
+    def is_free():
+        with contextlib.suppress(OSError), open_socket(udp.net, LB, ANY[4], INSIDE):
+            return True
+        return False
+    wait_until(is_free, WAIT, "the backend can bind its port")
 
 
 @sockets_only
