@@ -116,8 +116,12 @@ void lb_udp_refused(struct lb_udp_entry *e, const struct lb_udp_message *m, int 
 	}
 	/* The flow stays, so that a late stream does not make a new one with each datagram. */
 	if (lb_udp_port_may_be_closed(e)) {
-		if (lb_udp_would_move(e))
-			lb_udp_end(e, LB_REASON_RESET_BY_BACKEND, error);
+		if (!lb_udp_would_move(e))
+			return;
+		/* Only a refusal shows that the host lives. */
+		if (e->sticky && error != ECONNREFUSED)
+			lb_select_end_doubt(e->rule->select, e->backend);
+		lb_udp_end(e, LB_REASON_RESET_BY_BACKEND, error);
 		return;
 	}
 	lb_udp_account(e);

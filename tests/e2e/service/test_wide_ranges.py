@@ -14,8 +14,8 @@ from lbtest.net import BACKEND, BACKEND_ADDR, CLIENT, LB, LB_ADDR
 from lbtest.process import PATIENCE, run, wait_until
 from lbtest.scenarios.udp_hosts import change
 from lbtest.shipped import NO_RIGHTS
-from lbtest.udp import (BACK, FAMILY, GRAFT, LISTEN, RELAY, WAIT, Client, Server, echo, open_socket,
-                        silent)
+from lbtest.udp import (BACK, FAMILY, GRAFT, LISTEN, RELAY, STAYS, WAIT, Client, Server, echo,
+                        open_socket, silent)
 from lbtest.udp_upgrade import Talk, upgrade
 
 # The ports that tests name are neither local ports of the daemon nor ephemeral ones.
@@ -311,6 +311,26 @@ def test_a_flow_at_a_closed_port_follows_its_client_to_another_server(udp):
         server.close()
     for client in sip, rtp:
         wait_until(lambda c=client: c.send() and c.has_mail(0.1), WAIT, "the other server answers")
+
+
+@sockets_only
+def test_an_idle_flow_does_not_keep_its_client_with_a_host_that_is_gone(udp):
+    hosts = [BACKEND_ADDR[4], "10.81.1.3"]
+    udp.net.ip(BACKEND, f"addr replace {hosts[1]}/24 dev eth0")
+    for number, host in enumerate(hosts):
+        for port in INSIDE, INSIDE + 1:
+            udp.enter(contextlib.closing(
+                Server(open_socket(udp.net, BACKEND, host, port), number, udp.seen, echo)))
+    check = {"protocol": "udp", "port": INSIDE, "send": "?", "expect": "?", "interval_ms": 1000}
+    udp.start(udp.rule(listen=ports(), back=hosts, sticky={"table": "players"}, on_down="keep",
+                       health_check=check))
+    player = caller(udp)
+    gone = hosts[caller(udp, INSIDE + 1).ask().backend]
+    assert hosts[player.ask().backend] == gone
+    udp.enter(udp.net.nft(BACKEND, "chain c { type filter hook input priority 0; "
+                          f"ip daddr {gone} reject with icmp host-unreachable; }}"))
+    wait_until(lambda: player.send() and player.has_mail(0.2), STAYS + 3 * WAIT,
+               "the other server answers")
 
 
 def test_an_upgrade_may_give_the_port_of_a_call_a_listener(udp):
