@@ -106,6 +106,23 @@ def test_a_sticky_client_keeps_its_backend_over_ports_and_flows(udp):
     assert backends() == first and d.metric("l4lb_sticky_clients") == 4
 
 
+@pytest.mark.parametrize("together", [{"balance": "source_hash", "hash_by": "name"},
+                                      {"sticky": {"table": "t"}, "hash_by": "name"}],
+                         ids=["hash_by", "table"])
+def test_two_rules_give_a_client_the_same_server_with(udp, together):
+    udp.enter(crowd(udp.net))
+    udp.serve(6)
+
+    def named(numbers):
+        return [{"addr": Site.backend(n), "name": "ABC"[n % 3]} for n in numbers]
+    udp.start(udp.rule(back=named((0, 1, 2)), **together),
+              udp.rule("v", 1, back=named((5, 4, 3)), **together))
+    clients = [[udp.client(listen=rule, addr=member(n)) for rule in (0, 1)] for n in range(24)]
+    servers = [{client.ask().backend % 3 for client in both} for both in clients]
+    assert {len(of_client) for of_client in servers} == {1} and len(set().union(*servers)) == 3
+    udp.check_path(clients[0][1])
+
+
 def test_flows_of_a_backup_end_when_the_primary_is_back(udp):
     udp.serve(2)
     d = udp.start(udp.rule(back=[A, {"addr": B, "backup": True}]))
