@@ -23,7 +23,7 @@ import pytest
 from . import reloading, takeover
 from .grafting import endpoint, offloads
 from .net import BACKEND, BACKEND_ADDR, CLIENT, LB, LB_ADDR
-from .process import PATIENCE, run, wait_until
+from .process import PATIENCE, run, thread_states, wait_until
 
 RELAY, GRAFT, NAT = "relay", "graft", "nat"
 PATHS = [RELAY, GRAFT]
@@ -216,7 +216,9 @@ class Site:
     def wait_seen(self, data, skip=0):
         """Waits until a backend has got <data>. Returns the first such Seen after <skip> others."""
         return wait_until(lambda: next((s for s in self.seen[skip:] if s.data == data), None), WAIT,
-                          f"a backend gets {len(data)} bytes {data[:40]}", every=0.001)
+                          lambda: f"a backend gets {len(data)} bytes {data[:40]}; the last ones "
+                          f"were {[s.data[:40] for s in self.seen[-3:]]}\n{self.describe_losses()}",
+                          every=0.001)
 
     # --- the daemon --------------------------------------------------------------------------
 
@@ -293,11 +295,16 @@ class Site:
 
     def describe_losses(self):
         """Where datagrams were dropped or still wait, for the message of a failure."""
-        script = "nstat -as 'Ip[IO]*' 'Udp*'; cat /proc/net/dev; ss -Huan | awk '$2 || $3'"
-        counted = [self.daemon.metrics(f"l4lb_{name}_total") for name in ("udp_dropped", "ends")]
-        return "\n".join([str(counted), *(
-            f"{side}: {run(*self.net.inside(side), 'sh', '-c', script).stdout}"
-            for side in (CLIENT, LB, BACKEND))])
+        script = ("ss -Huan | awk '$2 || $3'; nstat -as 'Ip[IO]*' 'Udp*'; cat /proc/net/dev; "
+                  "ip neigh")
+        # What waits comes first: a thread that was held up may go on at any moment.
+        told = [run("ps", "-Lo", "comm,stat,wchan:32", self.daemon.pid, check=False).stdout]
+        told += [f"{side}: {run(*self.net.inside(side), 'sh', '-c', script).stdout}"
+                 for side in (BACKEND, LB, CLIENT)]
+        if self.daemon.process.alive() and thread_states(self.daemon.pid) != {"T"}:
+            told += [str(self.daemon.metrics(f"l4lb_{name}_total"))
+                     for name in ("udp_dropped", "ends")]
+        return "\n".join(told)
 
     def check_path(self, client, path=None, echoed=True):
         """
