@@ -240,9 +240,9 @@ def test_calls_go_on_through_reloads_and_upgrades(udp):
     udp.start(*rules())
     calls = {c: c.ask().peer for c in (caller(udp, INSIDE + n) for n in range(4))}
     with Talk(calls) as talk:
-        for change in (lambda: udp.reload(*rules(last=40000)), udp.upgrade,
-                       lambda: udp.reload(*rules(first=FIRST + 5, last=40000))):
-            change()
+        for event in (lambda: udp.reload(*rules(last=40000)), udp.upgrade,
+                      lambda: udp.reload(*rules(first=FIRST + 5, last=40000))):
+            event()
             talk.go_on()
             check_reaches(udp, INSIDE, web)
             check_no_listener(udp, LAST)
