@@ -180,7 +180,7 @@ static void stay_forget_errors(struct lb_udp_entry *e)
  */
 static bool stay_has_wrong_source(struct lb_udp_entry *e)
 {
-	bool is_checked = e->carrier == LB_CARRIER_RELAY && !e->port->binds_freely;
+	bool is_checked = e->carrier == LB_CARRIER_RELAY && !(e->port && e->port->binds_freely);
 
 	if (is_checked || !lb_udp_lost_source(e, false))
 		return lb_udp_source_is_outdated(e);
