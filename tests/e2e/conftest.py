@@ -18,12 +18,13 @@ pytest.register_assert_rewrite("lbtest.rows", "lbtest.scenarios", "lbtest.nat_co
                                "lbtest.udp_programs", "lbtest.udp_upgrade")
 
 from lbtest import lane as lanes
-from lbtest import machine, net as nets, udp as udps, xdp as xdps
+from lbtest import machine, net as nets, threads, udp as udps, xdp as xdps
 from lbtest.certs import Authority
 from lbtest.daemon import LOSSY, NO_LEASE, PROGRAM, Daemon, rule
 from lbtest.grafting import Grafting, bad_checksums
 from lbtest.net import BACKEND_ADDR, LB_ADDR
 from lbtest.peer import PEER
+from lbtest.process import wait_until
 
 LANES = 4
 
@@ -85,6 +86,24 @@ def net(ready_to_test):
     net = nets.Net()
     yield net
     net.close()
+
+
+@pytest.fixture(scope="session")
+def reported_threads():
+    return set()
+
+
+@pytest.fixture(autouse=True)
+def no_thread_waits_on_a_closed_descriptor(reported_threads):
+    """Such a thread would disturb a later test. Only the first test that finds it fails."""
+    def find_new():
+        return {t: stack for t, stack in threads.stranded().items() if t not in reported_threads}
+    yield
+    try:
+        wait_until(lambda: not find_new(), 2, lambda: "these threads end; shutdown() wakes "
+                   "them, close() does not:\n" + "\n".join(find_new().values()))
+    finally:
+        reported_threads.update(find_new())
 
 
 @pytest.fixture(autouse=True)

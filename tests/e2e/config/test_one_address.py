@@ -17,6 +17,7 @@ from lbtest.net import BACKEND_ADDR, CLIENT, LB, LB_ADDR
 from lbtest.process import wait_until
 from lbtest.scene import PORT, PORTS, PROBE, Scene, play
 from lbtest.table import ACCELERATIONS
+from lbtest.udp import Server
 
 ONE = {4: "10.81.0.9", 6: "fd81::9"}
 
@@ -172,11 +173,6 @@ def local(request, net):
     kind = KINDS[request.param]
 
     def make(name, host):
-        def answer_datagrams():
-            with contextlib.suppress(OSError):
-                while True:
-                    server.sendto(name.encode(), server.recvfrom(10)[1])
-
         def answer(conn, _):
             conn.recv(10)
             conn.sendall(name.encode())
@@ -187,7 +183,7 @@ def local(request, net):
             server.listen()
             stack.callback(Acceptor(server, answer).stop_listening)
         else:
-            threading.Thread(target=answer_datagrams, daemon=True).start()
+            stack.callback(Server(server, 0, [], lambda _: [name.encode()]).close)
         return {"name": name, "listen": f"{host}:{LOCAL}", "protocol": request.param,
                 "backends": ["%s:%d" % server.getsockname()], "timeouts": {"drain_ms": 100}}
 
