@@ -68,9 +68,9 @@ int lb_udp_listener_open(struct lb_udp_listener **ret, struct lb_udp *u, struct 
  */
 int lb_udp_listener_new(struct lb_udp_listener **ret, const struct lb_rule *rule,
 			const struct lb_addr *addr, int fd);
-/* Frees a listener that was not started. Does nothing for NULL inside. Any thread. */
 /* Makes <l>, which was opened as shared, like one that was not. */
 void lb_udp_listener_unshare(struct lb_udp_listener *l);
+/* Frees a listener that was not started. Does nothing for NULL inside. Any thread. */
 void lb_udp_listener_free(struct lb_udp_listener **pl);
 /* Reads the listener from now on. On success <u> owns it, and *pl becomes NULL. 0 or -errno. */
 int lb_udp_listen(struct lb_udp *u, struct lb_udp_listener **pl);
