@@ -1,6 +1,6 @@
 # SPDX-License-Identifier: MIT
 #
-# What is given to others: the Debian package, the tar file and the image. docs/install.md.
+# What is given to others: the Debian package, the tar file and the image. docs/guide/install.md.
 
 .PHONY: deb deb-test deb-test-firewall install-test compilers
 .PHONY: image image-test compose-test k8s-check test-shipped test-hosts
@@ -20,7 +20,7 @@ deb-test: deb test-hosts ## test the package of `make deb` under systemd on Debi
 deb-test-firewall: ## run the package behind ufw, with two nginx and 100,000 connections (root)
 	@scripts/install-deps --deb
 	@LB_BUILD=$(O) scripts/packaging/deb-test-firewall
-install-test: ## follow docs/install.md in a scratch Debian: from a git URL, and the package (root)
+install-test: ## follow docs/guide/install.md in a scratch Debian, from source and package (root)
 	@scripts/install-deps --deb
 	+@$(MAKE) --no-print-directory O=$(O) all
 	@LB_BUILD=$(O) scripts/packaging/install-test

@@ -17,7 +17,7 @@ from lbtest.net import LB
 from lbtest.process import ROOT, run, wait_until
 from lbtest.sandbox import Sandbox, documented_network
 
-QUICKSTART = ROOT / "docs/quickstart.md"
+QUICKSTART = ROOT / "docs/guide/quickstart.md"
 
 # {beginning of a command: why this test does not run it}
 NOT_RUN = {
@@ -97,12 +97,12 @@ def first_yaml(path):
 
 
 def write_example(sandbox):
-    """The commands of docs/quickstart.md start everything else themselves."""
+    """The commands of docs/guide/quickstart.md start everything else themselves."""
     (sandbox.etc / "layer4-lb/lb.yaml").write_text(first_yaml(QUICKSTART))
 
 
 PREPARED = {
-    "docs/quickstart.md": write_example,
+    "docs/guide/quickstart.md": write_example,
     "docs/operations.md": serve(TWO_BACKENDS, 6),
     "docs/forwarding.md": serve(TWO_BACKENDS, 6),
     "docs/metrics.md": serve(TWO_BACKENDS),
@@ -111,8 +111,8 @@ PREPARED = {
     "docs/tuning.md": serve(TWO_BACKENDS.replace("sockmap", "auto")),
     "docs/kernel.md": serve(TWO_BACKENDS.replace("sockmap", "auto")),
     "docs/cluster.md": three_nodes,
-    "docs/development.md": sample,
-    "docs/install.md": sample,
+    "docs/internals/development.md": sample,
+    "docs/guide/install.md": sample,
 }
 
 
