@@ -13,9 +13,9 @@ from .scene import Scene, play
 ACCELERATIONS = ("relay", "graft", "auto")
 
 # Where a faster path differs from `relay` by design, in the words of the manual.
-BAN = "A ban does not cut a connection that is already open"
-ANSWERS = "A rule that drops or changes only the answers to a client is not seen"
-WITHIN_A_LEASE = "Rules towards a backend hold within one lease"
+BAN = "A ban in the firewall does not cut a connection that is already open"
+ANSWERS = "A firewall rule that drops or changes only the answers to a client has no effect"
+WITHIN_A_LEASE = "for a backend takes effect only when the lease ends"
 ZONES = "Entries in other conntrack zones than 0 are not ended"
 OPTIONS = "Rules that change TCP options of the SYN to a backend do not apply"
 DIFFERENCES = (BAN, ANSWERS, WITHIN_A_LEASE, ZONES, OPTIONS)
