@@ -83,7 +83,7 @@ void lb_session_record_end(struct lb_session *s, enum lb_reason reason)
 		.reason = reason,
 		.error = p->error,
 		.detail = p->detail,
-		.sni = s->unknown_name,
+		.sni = s->sni,
 		.bytes = {p->dir[0].bytes, p->dir[1].bytes},
 		.duration_ms = (lb_loop_now_ns(account->loop) - s->accept_ns) / 1000000,
 		.connected = s->connected_ns != 0,

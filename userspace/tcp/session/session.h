@@ -95,8 +95,7 @@ struct lb_session {
 	bool first_counted;     /* the time to the backend's first byte is in the counters */
 	uint32_t hello_awaited; /* bytes of the ClientHello to wait for (SO_RCVLOWAT); 0: any */
 	uint32_t hello_looked;  /* bytes of the ClientHello peeked at, in all looks together */
-	/* For the access log of `unknown_name`. It is in the worker's scratch buffer. */
-	const char *unknown_name;
+	char *sni;              /* the server name in it, for the access log; NULL: none is known */
 };
 
 /*

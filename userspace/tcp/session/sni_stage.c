@@ -128,9 +128,11 @@ static enum lb_step sni_route(struct lb_session *s, const struct lb_sni *sni,
 {
 	const struct lb_rule *route = lb_sni_find(sni, hello);
 
+	/* Without memory, the flow's line lacks the name. */
+	if (*hello->name && s->env->account.log_line)
+		s->sni = strdup(hello->name);
 	if (route || s->rule->config->backends_count)
 		return sni_take(s, route);
-	s->unknown_name = memcpy(s->env->carrier.scratch, hello->name, sizeof(hello->name));
 	return sni_end(s, LB_REASON_UNKNOWN_NAME, 0, NULL);
 }
 

@@ -129,6 +129,7 @@ void lb_flows_away_add(struct lb_flows_away *away, uint32_t entry, struct lb_flo
 void lb_flow_away_fini(struct lb_flow_away *flow)
 {
 	lb_failed_tries_free(&flow->failed_tries);
+	free(LB_TAKE_PTR(flow->sni));
 	lb_ports_close(&flow->ports);
 	lb_slots_release(&flow->slots, NULL);
 }

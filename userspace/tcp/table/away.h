@@ -22,6 +22,7 @@ struct lb_flow_away {
 	LB_FLOW_SLOTS(rule); /* vacated; <rule> is valid only while <backend> is held */
 	struct lb_ports *ports;
 	struct lb_failed_tries *failed_tries;
+	char *sni;
 	bool is_cut; /* the daemon has wanted to end the flow meanwhile, for <reason> */
 	enum lb_reason reason;
 };

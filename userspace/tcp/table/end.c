@@ -46,6 +46,7 @@ static void end_remove(struct lb_flow_table *ft, uint32_t entry)
 	if (table_entry_of(ft, entry)->owner == LB_GRAFT_KEPT)
 		end_write_down(ft, entry);
 	lb_failed_tries_free(&owner->failed_tries);
+	free(LB_TAKE_PTR(owner->sni));
 	ports = LB_TAKE_PTR(owner->ports);
 	lb_grafts_release(ft->grafts, entry, ports);
 	lb_ports_close(&ports);

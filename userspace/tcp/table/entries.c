@@ -102,8 +102,10 @@ void lb_grafts_free(struct lb_grafts **grafts)
 	if (!*grafts)
 		return;
 	grafts_end_lingering(*grafts);
-	for (uint32_t i = 0; i < lb_graft_table_entries((*grafts)->table); i++)
+	for (uint32_t i = 0; i < lb_graft_table_entries((*grafts)->table); i++) {
 		lb_failed_tries_free(&(*grafts)->owners[i].failed_tries);
+		free((*grafts)->owners[i].sni);
+	}
 	lb_graft_sysctls_close(&(*grafts)->sysctls);
 	lb_cleanup_close(&(*grafts)->grow_fd);
 	free((*grafts)->conntrack_s);

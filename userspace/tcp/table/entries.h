@@ -32,6 +32,7 @@ struct lb_graft_owner {
 	LB_FLOW_SLOTS(rule);
 	struct lb_ports *ports; /* held: the port allocator that the entry's port is from */
 	struct lb_failed_tries *failed_tries; /* for the access log; NULL: none is known */
+	char *sni; /* the server name that the client asked for, likewise */
 	/*
 	 * The flow is counted in lb_grafts.kept. A flow that is left to the next daemon never
 	 * is.

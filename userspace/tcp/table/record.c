@@ -84,6 +84,7 @@ void lb_graft_record_end(struct lb_account *a, const struct lb_graft_owner *owne
 		.client = &client,
 		.listener = &own,
 		.peer = &peer,
+		.sni = owner->sni,
 		.carrier = lb_graft_carrier(g),
 		.why = lb_graft_why(g),
 		.reason = record_reason_of(g),
