@@ -1,10 +1,10 @@
 # layer4-lb: a configuration to start from. `make run` uses it together with demo backends.
 #
-#   layer4-lb --check           is this file acceptable?
-#   layer4-lb --print-config    the same with every default written out
+#   layer4-lb --check           check this file
+#   layer4-lb --print-config    print it with every default written out
 #   docs/configuration.md       all keys
 
-access_log: stdout            # one line per flow when it ends; off, stderr, syslog or a file
+access_log: stdout            # one line for each connection that has ended; or off, syslog, a file
 
 rules:
   # Three HTTP backends; the first gets five of seven connections.
@@ -16,8 +16,8 @@ rules:
       - "127.0.0.1:9102"      # weight 1
       - "127.0.0.1:9103"
 
-  # Long-lived connections: grafted at once, they go on even while the daemon is restarted. Without
-  # `acceleration` a flow is grafted once it is large or old enough.
+  # Long-lived connections. With `graft` the kernel forwards each of them from its start, so they
+  # survive a crash of the daemon. Without `acceleration`, the daemon chooses the fastest path.
   - name: echo
     listen: "0.0.0.0:8090"
     backends: ["127.0.0.1:9111", "127.0.0.1:9112"]

@@ -2,7 +2,7 @@
 """
 The documentation: the daemon accepts every configuration in it. Every command runs and prints what
 the page shows below it, apart from numbers, or NOT_RUN has a reason why it does not run here.
-lbtest/docs.py describes the form of pages.
+lbtest/docs.py describes the form of pages. test_recipes.py runs the commands of the recipes.
 """
 import contextlib
 import re
@@ -10,7 +10,7 @@ import socket
 
 import pytest
 
-from lbtest import docs
+from lbtest import docs, recipes
 from lbtest.certs import Authority
 from lbtest.daemon import LBCTL, PROGRAM
 from lbtest.net import LB
@@ -28,7 +28,7 @@ NOT_RUN = {
         "minutes to hours on an idle machine",
     r"make run|scripts/run": "test_make_run.py runs it",
     r"layer4-lb .*--share-listeners": "test_rolling_update.py runs it",
-    r"git clone URL|make (install|deb|deps)|install|apt|dpkg|editor|systemctl|modprobe|rm /etc/"
+    r"make (install|deb|deps)|install|apt|dpkg|editor|systemctl|modprobe|rm /etc/"
     r"|useradd|chmod o\+x /sys/|sysctl -w ":
         "changes the host",
     r"tar -xzf layer4-lb-|layer4-lb-\S+/install": "test_dist.py runs them",
@@ -149,7 +149,7 @@ READY = {
 }
 
 CONSOLES = {path: [c for b in docs.blocks(path) if b.info == "console" for c in docs.commands(b)]
-            for path in docs.DOCUMENTS}
+            for path in docs.DOCUMENTS if path not in recipes.PAGES}
 
 
 def not_run(command):

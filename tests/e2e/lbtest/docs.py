@@ -6,6 +6,8 @@ output of a command with the output that a page shows below it.
     ```yaml       a configuration, or a part of one: `wrapped` completes it
     ```console    `$ command` or `# command` (as root), continued after `\\`, then its output
     ```text       diagrams and log lines
+
+Other words name the files of other programs, such as ```sh, ```nginx, or ```yml for Prometheus.
 """
 import re
 
@@ -23,10 +25,14 @@ _TOP_LEVEL = ("log", "access_log", "reload_on_change", "shutdown_delay_ms", "wor
 
 
 class Block:
-    """A fenced block. <info> is the word behind the opening fence; <line> is its first line."""
+    """
+    A fenced block. <info> is the word behind the opening fence; <line> is its first line. <heading>
+    is the nearest heading above it, or "" if that is the page's title.
+    """
 
-    def __init__(self, path, line, info, lines):
+    def __init__(self, path, line, info, lines, heading):
         self.path, self.line, self.info, self.lines = path, line, info, lines
+        self.heading = heading
 
     @property
     def place(self):
@@ -54,8 +60,13 @@ def blocks(path):
     found, lines = [], path.read_text().split("\n")
     fences = [i for i, line in enumerate(lines) if line.startswith("```")]
     assert len(fences) % 2 == 0, f"{path}: a fence is not closed"
+    heading, prose = "", 0
     for begin, end in zip(fences[::2], fences[1::2]):
-        found.append(Block(path, begin + 2, lines[begin][3:].strip(), lines[begin + 1:end]))
+        for line in lines[prose:begin]:
+            heading = line.lstrip("# ") if line.startswith("##") else heading
+        found.append(Block(path, begin + 2, lines[begin][3:].strip(), lines[begin + 1:end],
+                           heading))
+        prose = end
     return found
 
 

@@ -24,6 +24,8 @@ case " $* " in
 *) exec {program} "$@" --instance {instance} ;;
 esac
 """
+# The names of the certificates in the guide.
+_SITES = ("www", "shop", "www.example.org")
 # The backends' network in the documentation.
 NETWORK = "10.0.0.0/16"
 
@@ -69,13 +71,15 @@ class Sandbox:
 
     def _make_etc(self):
         self.etc = self.folder / "etc"
-        for name in ("layer4-lb", "lb"):
+        for name in ("layer4-lb/tls", "lb"):
             (self.etc / name).mkdir(parents=True)
         (self.etc / "layer4-lb/cluster.key").write_text("a5" * 32 + "\n")
         (self.etc / "layer4-lb/cluster.key").chmod(0o600)
         cert, key = self.pair.cert.read_text(), self.pair.key.read_text()
         for text, *names in (
                 (cert, "lb/default.pem", "lb/shop.pem", "lb/own.pem"),
+                (cert, *(f"layer4-lb/tls/{site}.crt" for site in _SITES)),
+                (key, *(f"layer4-lb/tls/{site}.key" for site in _SITES)),
                 (key, "lb/default.key", "lb/shop.key", "lb/own.key", "layer4-lb/site.key"),
                 (self.ca.cert.read_text(), "lb/backends-ca.pem", "layer4-lb/api.pem"),
                 ("sesame\n", "layer4-lb/db.password"),
@@ -86,9 +90,10 @@ class Sandbox:
 
     def substituted(self, text):
         """Replaces paths, programs and interfaces of the documentation by those of the sandbox."""
-        table = ((r"/etc/(?:layer4-lb|lb)/", None),
+        table = ((r"/etc/(?:layer4-lb|lb|haproxy|prometheus)/", None),
                  (r"/run/layer4-lb/", f"/run/layer4-lb-{self.instance}/"),
-                 (r"/sys/fs/bpf/layer4-lb/", f"/sys/fs/bpf/layer4-lb-{self.instance}/"),
+                 (r"/sys/fs/bpf/(?:layer4-lb_service/)?layer4-lb/",
+                  f"/sys/fs/bpf/layer4-lb-{self.instance}/"),
                  (r"/var/log/layer4-lb/|/tmp/", f"{self.folder}/"),
                  (r"\$\(pidof layer4-lb\)", lambda: str(self.daemon_pid())),
                  (r"--reuid lb --regid lb", "--reuid nobody --regid nogroup"),
