@@ -85,6 +85,15 @@ void lb_admin_answer_alive(struct lb_admin_job *job);
 void lb_admin_answer_ready(struct lb_admin_job *job);
 void lb_admin_answer_sticky(struct lb_admin_job *job);
 void lb_admin_answer_xdp(struct lb_admin_job *job);
+void lb_admin_answer_set(struct lb_admin_job *job);
+void lb_admin_answer_edit(struct lb_admin_job *job);
+void lb_admin_answer_ban(struct lb_admin_job *job);
+void lb_admin_answer_unban(struct lb_admin_job *job);
+void lb_admin_answer_bans(struct lb_admin_job *job);
+void lb_admin_answer_changes(struct lb_admin_job *job);
+void lb_admin_answer_revert(struct lb_admin_job *job);
+void lb_admin_answer_explain(struct lb_admin_job *job);
+void lb_admin_answer_certificates(struct lb_admin_job *job);
 
 /* Calls the function that answers the job's command. */
 void lb_admin_answer(struct lb_admin_job *job);

@@ -16,12 +16,13 @@
 #include "base/cleanup.h"
 #include "config/units.h"
 
-#define WORDS_MAX        16
+#define WORDS_MAX        (LB_ADMIN_STATES_MAX + 8)
 #define FLOWS_BY_DEFAULT 100u
 #define OVER_MAX_MS      10000u
 #define TIMEOUT_MAX_MS   25000u
 #define WEIGHT_MAX       256u
 #define DEADLINE_MAX_MS  (7ull * 24 * 3600 * 1000)
+#define FOR_MAX_MS       (36525ull * 24 * 3600 * 1000)
 
 static const struct {
 	const char *word;
@@ -57,6 +58,53 @@ static int request_read_backend(struct lb_admin_request *r, const char *text)
 {
 	r->backend = text;
 	return *text ? 0 : -EINVAL;
+}
+
+static int request_read_of_rule(struct lb_admin_request *r, const char *text)
+{
+	return request_read_rule(r, text);
+}
+
+static int request_read_address(struct lb_admin_request *r, const char *text)
+{
+	return request_read_backend(r, text);
+}
+
+static int request_read_name(struct lb_admin_request *r, const char *text)
+{
+	r->name = text;
+	return *text ? 0 : -EINVAL;
+}
+
+const char *lb_admin_state_word(enum lb_admin_state state)
+{
+	static const char *const words[] = {[LB_ADMIN_STATE_READY] = "ready",
+					    [LB_ADMIN_STATE_DRAIN] = "drain",
+					    [LB_ADMIN_STATE_DISABLED] = "disabled"};
+
+	return words[state];
+}
+
+/* Reads one word BACKEND=STATE, and ends the backend's name in r->text. */
+static int request_read_states(struct lb_admin_request *r, const char *text)
+{
+	const char *equals = strrchr(text, '=');
+
+	if (!equals || equals == text)
+		return -EINVAL;
+	for (enum lb_admin_state state = 0; state <= LB_ADMIN_STATE_DISABLED; state++) {
+		if (strcmp(lb_admin_state_word(state), equals + 1) != 0)
+			continue;
+		r->text[equals - r->text] = '\0';
+		r->wanted[r->wanted_count++] = (struct lb_admin_wanted){text, state};
+		return 0;
+	}
+	return -EINVAL;
+}
+
+static int request_read_prefix(struct lb_admin_request *r, const char *text)
+{
+	return lb_prefix_parse(text, &r->prefix) ? -EINVAL : 0;
 }
 
 static int request_read_client(struct lb_admin_request *r, const char *text)
@@ -136,6 +184,12 @@ static int request_read_deadline_ms(struct lb_admin_request *r, const char *text
 		return 0;
 	}
 	return request_read_number(text, 0, DEADLINE_MAX_MS, &r->deadline_ms);
+}
+
+static int request_read_for_ms(struct lb_admin_request *r, const char *text)
+{
+	return strcmp(text, "never") != 0 ? request_read_number(text, 1, FOR_MAX_MS, &r->for_ms)
+					  : 0;
 }
 
 static int request_read_weight(struct lb_admin_request *r, const char *text)
@@ -314,6 +368,29 @@ static bool request_omits_rule(enum lb_admin_verb verb, char *const *found, unsi
 	return (int)count < __builtin_popcount(verbs[verb].needed);
 }
 
+/* Reads the words of `set`. The first one is the rule, unless it has a state. */
+static int request_read_set(struct lb_admin_request *r, char *const *found, unsigned int count,
+			    char *why)
+{
+	unsigned int allowed = verbs[r->verb].options, i = 0;
+	int err = 0;
+
+	if (count && !strchr(found[0], '='))
+		err = request_read_word(r, LB_WORD_RULE, found[i++], why);
+	for (; i < count && !err; i++) {
+		if (request_find_option(found[i], verbs[r->verb].options) != LB_WORD_MAX_)
+			err = request_read_option(r, &allowed, found[i], why);
+		else if (r->wanted_count == LB_ADMIN_STATES_MAX)
+			err = request_refuse(why, "more than %u backends", LB_ADMIN_STATES_MAX);
+		else if (request_read_states(r, found[i]))
+			err = request_refuse(why, "'%.60s': expected %s", found[i],
+					     words[LB_WORD_STATES].expected);
+	}
+	if (!err && !r->wanted_count)
+		return request_refuse(why, "set needs %s", words[LB_WORD_STATES].expected);
+	return err;
+}
+
 static int request_read_words(struct lb_admin_request *r, char *const *found, unsigned int count,
 			      char *why)
 {
@@ -321,6 +398,8 @@ static int request_read_words(struct lb_admin_request *r, char *const *found, un
 	unsigned int i = 0;
 	int err = 0;
 
+	if (needed & LB_WORD_BIT(STATES))
+		return request_read_set(r, found, count, why);
 	/* `kill` needs either a flow or options that select flows. */
 	if (needed == LB_WORD_BIT(FLOW)) {
 		if (count && strchr(found[0], '='))

@@ -6,6 +6,7 @@
  *   drain web 10.0.0.1:80 deadline_ms=30000
  *   drain "my rule" 10.0.0.1:80
  *   drain 10.0.0.1
+ *   set web blue=drain green=ready
  *
  * The name of the command comes first, then its required words, then options in any order. A
  * command that omits its rule applies to all rules. An empty name is refused: it is what a script
@@ -24,10 +25,11 @@
 #include "base/words.h"
 #include "config/prefix.h"
 
-/* Longest line in bytes, without its newline. It has room for the names of a rule and a backend. */
-#define LB_ADMIN_LINE_MAX  1024
-#define LB_ADMIN_FLOWS_MAX 131072u
-#define LB_ADMIN_WHY_MAX   160
+/* Longest line in bytes, without its newline. It has room for `set` with many backends. */
+#define LB_ADMIN_LINE_MAX   16384
+#define LB_ADMIN_STATES_MAX 256u
+#define LB_ADMIN_FLOWS_MAX  131072u
+#define LB_ADMIN_WHY_MAX    160
 
 enum lb_admin_verb {
 #define LB_COMMAND(symbol, name, rights, needs, options, answer, show, help) LB_ADMIN_##symbol,
@@ -47,6 +49,14 @@ enum lb_admin_sort {
 
 enum lb_admin_switch { LB_ADMIN_SWITCH_NONE, LB_ADMIN_SWITCH_ON, LB_ADMIN_SWITCH_OFF };
 
+enum lb_admin_state { LB_ADMIN_STATE_READY, LB_ADMIN_STATE_DRAIN, LB_ADMIN_STATE_DISABLED };
+
+/* A word BACKEND=STATE of `set`. */
+struct lb_admin_wanted {
+	const char *backend;
+	enum lb_admin_state state;
+};
+
 /* Value of deadline_ms for `never`: idle flows are not closed either. */
 #define LB_ADMIN_NEVER UINT64_MAX
 /* Value of deadline_ms when the request has none. */
@@ -56,6 +66,11 @@ struct lb_admin_request {
 	enum lb_admin_verb verb;
 	/* Strings point into <text>. NULL: not given. Commands without a rule are for all rules. */
 	const char *rule, *backend;
+	const char *name; /* add: the name of the new <backend> */
+	struct lb_admin_wanted wanted[LB_ADMIN_STATES_MAX];
+	uint32_t wanted_count;
+	struct lb_prefix prefix; /* ban, unban */
+	uint64_t for_ms;         /* ban: its duration; 0: for ever */
 	bool by_client; /* select flows of <client>, and of <client_port> when that is not 0 */
 	struct lb_prefix client;
 	uint16_t client_port;
@@ -69,11 +84,13 @@ struct lb_admin_request {
 	uint64_t flow; /* id of a flow; 0: all flows that the options select */
 	enum lb_log_level level;
 	enum lb_admin_switch to;
-	bool dry_run;        /* reload: only report what would change */
+	bool dry_run;        /* reload, set: change nothing, only report */
 	const char *binary;  /* upgrade: path of the new program; NULL: that of the running one */
 	uint64_t timeout_ms; /* upgrade: time limit; 0: the longest that is possible */
 	char text[LB_ADMIN_LINE_MAX + 1];
 };
+
+const char *lb_admin_state_word(enum lb_admin_state state);
 
 /*
  * Parses <line>, which has <len> bytes and no newline. A carriage return at its end is ignored.

@@ -49,6 +49,16 @@ static void every_verb_is_known_by_its_word(void **state)
 		[LB_ADMIN_STICKY] = "sticky",
 		[LB_ADMIN_UNSTICK] = "unstick r client=10.0.0.0/8",
 		[LB_ADMIN_XDP] = "xdp to=off",
+		[LB_ADMIN_SET] = "set r b=drain",
+		[LB_ADMIN_ADD] = "add r b name=n weight=2",
+		[LB_ADMIN_REMOVE] = "remove r b",
+		[LB_ADMIN_BAN] = "ban 192.0.2.0/24 for_ms=1000",
+		[LB_ADMIN_UNBAN] = "unban 192.0.2.1 rule=r",
+		[LB_ADMIN_BANS] = "bans",
+		[LB_ADMIN_CHANGES] = "changes",
+		[LB_ADMIN_REVERT] = "revert rule=r",
+		[LB_ADMIN_EXPLAIN] = "explain 192.0.2.1 rule=r",
+		[LB_ADMIN_CERTIFICATES] = "certificates",
 	};
 
 	assert_int_equal(LB_ARRAY_SIZE(lines), LB_ADMIN_VERB_MAX_);

@@ -6,9 +6,11 @@
 #include <stdbool.h>
 #include <stddef.h>
 
+#include "admin/request.h"
+
 /* A request under construction. */
 struct lb_ask {
-	char text[1025]; /* the request line with its newline */
+	char text[LB_ADMIN_LINE_MAX + 1]; /* the request line with its newline */
 	size_t len;
 	bool failed; /* the request is longer than the daemon accepts */
 };

@@ -136,6 +136,8 @@ static enum lb_word lbctl_optional_word(const struct command *c)
 {
 	unsigned int set = c->options & (LB_WORD_BIT(FLOW) | LB_WORD_BIT(TO));
 
+	if (c->needs == LB_WORD_BIT(CLIENT))
+		return LB_WORD_RULE;
 	return set ? (enum lb_word)__builtin_ctz(set) : LB_WORD_MAX_;
 }
 
@@ -151,7 +153,8 @@ static void lbctl_format_needs(const struct command *c, char text[32])
 						i == LB_WORD_RULE ? "%s[%s]" : "%s%s",
 						len ? " " : "", words[i].value);
 	if (lbctl_optional_word(c) != LB_WORD_MAX_)
-		(void)snprintf(text + len, 32 - len, "[%s]", words[lbctl_optional_word(c)].value);
+		(void)snprintf(text + len, 32 - len, "%s[%s]", len ? " " : "",
+			       words[lbctl_optional_word(c)].value);
 }
 
 static void lbctl_print_commands(enum lb_command_rights rights, FILE *out)
@@ -313,6 +316,8 @@ static int lbctl_needed_words(const struct call *c, int given)
 
 	for (size_t i = 0; i < WORDS; i++)
 		chosen |= c->values[i] != NULL;
+	if (c->command->needs & LB_WORD_BIT(STATES))
+		return given ? given : needed;
 	if (!given && chosen && c->command->needs == LB_WORD_BIT(FLOW))
 		return 0;
 	return c->command->needs & LB_WORD_BIT(RULE) && given == needed - 1 ? given : needed;
@@ -339,8 +344,9 @@ static int lbctl_parse(struct call *c, int argc, char **argv)
 	if (!c->command)
 		return lbctl_refuse(argv[optind], ": no such command");
 	optind++;
-	if (lbctl_optional_word(c->command) != LB_WORD_MAX_ && optind < argc)
-		c->values[lbctl_optional_word(c->command)] = argv[optind++];
+	if (lbctl_optional_word(c->command) != LB_WORD_MAX_ &&
+	    argc - optind > __builtin_popcount(c->command->needs))
+		c->values[lbctl_optional_word(c->command)] = argv[--argc];
 	if (argc - optind != lbctl_needed_words(c, argc - optind)) {
 		lbctl_format_needs(c->command, needs);
 		return *needs ? lbctl_refuse("expected ", needs)

@@ -25,6 +25,15 @@ int lb_show_cluster(const json_t *reply, FILE *out);
 int lb_show_metrics(const json_t *reply, FILE *out);
 int lb_show_xdp(const json_t *reply, FILE *out);
 int lb_show_version(const json_t *reply, FILE *out);
+int lb_show_set(const json_t *reply, FILE *out);
+int lb_show_edit(const json_t *reply, FILE *out);
+int lb_show_ban(const json_t *reply, FILE *out);
+int lb_show_unban(const json_t *reply, FILE *out);
+int lb_show_bans(const json_t *reply, FILE *out);
+int lb_show_changes(const json_t *reply, FILE *out);
+int lb_show_revert(const json_t *reply, FILE *out);
+int lb_show_explain(const json_t *reply, FILE *out);
+int lb_show_certificates(const json_t *reply, FILE *out);
 /*
  * For commands whose success needs no text. Only one that has changed backends without naming a
  * rule shows which rules these are in.

@@ -1,0 +1,8 @@
+/* SPDX-License-Identifier: MIT */
+/* Not written yet: `lbctl certificates`. */
+#include "admin/job.h"
+
+void lb_admin_answer_certificates(struct lb_admin_job *job)
+{
+	lb_admin_job_refuse(job, "not written yet");
+}
