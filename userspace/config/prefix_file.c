@@ -58,7 +58,8 @@ static void list_describe_entry(const char *entry, char *text, size_t size)
 	}
 	while (*c && (unsigned char)*c < 0x80)
 		c++;
-	n = snprintf(text, size, "'%.64s' is no address and no prefix such as 10.0.0.0/8", entry);
+	n = snprintf(text, size, "'%.64s' is neither an address nor a prefix such as 10.0.0.0/8",
+		     entry);
 	if (*c && n > 0 && (size_t)n < size)
 		snprintf(text + n, size - (size_t)n, "; byte 0x%02x follows '%.*s'",
 			 (unsigned char)*c, c - entry < 48 ? (int)(c - entry) : 48, entry);
@@ -73,7 +74,8 @@ static void list_describe_host_bits(const char *entry, const struct lb_prefix *p
 {
 	char meant[LB_PREFIX_STR_MAX];
 
-	snprintf(text, size, "'%.64s' is no network: write %s, or %.*s for this address alone%s",
+	snprintf(text, size,
+		 "'%.64s' is not a network address: write %s, or %.*s for this address alone%s",
 		 entry, lb_prefix_format(p, meant), (int)strcspn(entry, "/"), entry,
 		 ends_file ? "; or is the rest of the file missing?" : "");
 }
@@ -148,7 +150,7 @@ int lb_prefix_file_read(FILE *in, struct lb_prefixes *ret, size_t *line, char *t
 		if (*line == 1 && list_is_utf16(buf))
 			snprintf(text, size, "this is UTF-16: save the file as UTF-8");
 		else
-			snprintf(text, size, "is longer than %u bytes, or no text",
+			snprintf(text, size, "is longer than %u bytes, or is not text",
 				 LINE_MAX_BYTES - 1);
 		err = got;
 	}

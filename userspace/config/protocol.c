@@ -15,7 +15,7 @@
 #define IDLE_ANSWERS_MS 10000u
 #define IDLE_ONE_WAY_MS 1000u
 
-#define PER_DATAGRAM "cannot hold with udp.per_datagram"
+#define PER_DATAGRAM "cannot be combined with udp.per_datagram"
 
 /* A mapping in a rule. */
 struct location {
@@ -72,7 +72,7 @@ static void protocol_refuse(const struct location *at, const char *key, const ch
 	if (!where)
 		return;
 	snprintf(text, sizeof(text), "%s%s%s for %s: %s", what, *what ? " " : "",
-		 ignored ? "is ignored" : "cannot hold", at->udp ? "UDP" : "TCP", instead);
+		 ignored ? "is ignored" : "is not supported", at->udp ? "UDP" : "TCP", instead);
 	protocol_report(at, ignored ? LB_CONFIG_WARNING : LB_CONFIG_ERROR, key, text);
 }
 
@@ -139,7 +139,7 @@ static void protocol_settle_words(const struct location *at, struct lb_rule_conf
 
 	if (rule->acceleration == LB_ACCELERATION_SOCKMAP) {
 		protocol_refuse(at, "acceleration", "sockmap", true,
-				"it joins TCP sockets; use auto or relay");
+				"it works only with TCP sockets; use auto or relay");
 		rule->acceleration = LB_ACCELERATION_RELAY;
 	}
 	if (rule->proxy_protocol == LB_PROXY_PROTOCOL_V1)
@@ -147,7 +147,8 @@ static void protocol_settle_words(const struct location *at, struct lb_rule_conf
 				"that version describes only TCP connections; use v2");
 	if (rule->rate_limit.enabled && rule->rate_limit.refuse == LB_REFUSE_RESET) {
 		protocol_refuse(&rate, "refuse", "reset", true,
-				"a source may be forged, so it gets no answer; use drop");
+				"a client's address may be forged, so refused clients get no "
+				"answer; use drop");
 		rule->rate_limit.refuse = LB_REFUSE_DROP;
 	}
 }
@@ -192,7 +193,7 @@ static void protocol_check_per_datagram(const struct location *at,
 		{rule->sticky.enabled, "sticky",
 		 PER_DATAGRAM ", which spreads a client over all backends; remove one of the two"},
 		{rule->balance != LB_BALANCE_WEIGHTED_ROUND_ROBIN, "balance",
-		 PER_DATAGRAM ": it goes by clients or flows, and not by datagrams; use "
+		 PER_DATAGRAM ": this method balances clients or flows, not datagrams; use "
 			      "weighted_round_robin"},
 		{rule->max_connections, "max_connections", limit},
 		{rule->backend_connection_limit, "backend_connection_limit", limit},
@@ -237,7 +238,7 @@ static void protocol_check_dns(const struct location *at, const struct lb_rule_c
 		if (lb_addr_port(&rule->listen_on[i].addr) != DNS_PORT)
 			continue;
 		protocol_report(at, LB_CONFIG_WARNING, "listen",
-				"each DNS question would hold a local port for three minutes, and "
+				"each DNS query would hold a local port for three minutes, and "
 				"ports would run out; add `udp: {answers: 1}`");
 		return;
 	}

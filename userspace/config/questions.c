@@ -152,9 +152,10 @@ static void questions_check_turns(const struct lb_health_check_config *check,
 			step->send_hex.size + questions_measure(check, &at, "send", step->send);
 
 		if (size && lacks && !awaits)
-			questions_refuse(&at, NULL,
-					 "cannot tell when to send: the answer before has only "
-					 "expect_lacks; also expect the text with which it ends");
+			questions_refuse(
+				&at, NULL,
+				"cannot tell when to send, because the previous answer has only "
+				"expect_lacks; also expect the text with which that answer ends");
 		if (size && (awaits || lacks)) {
 			awaits = lacks = false;
 			bytes = 0;
@@ -204,7 +205,9 @@ static void questions_check_header(const struct lb_health_check_config *check, c
 		questions_refuse(at, NULL, "expected a header like \"Name: value\"");
 	else if (lb_check_header_is(header, "Content-Length") ||
 		 lb_check_header_is(header, "Transfer-Encoding"))
-		questions_refuse(at, NULL, "the check itself tells the length of its body");
+		questions_refuse(
+			at, NULL,
+			"the check sets the length of its body itself; remove this header");
 	(void)questions_measure(check, at, NULL, (struct lb_text){header, strlen(header)});
 }
 
@@ -312,7 +315,8 @@ static void questions_build_udp(struct lb_health_check_config *check, const stru
 		check->timeout_ms = SILENCE_MS;
 	if (check->timeout_ms < SILENCE_MS)
 		questions_warn(block, "timeout_ms",
-			       "a host that is off passes: ICMP reports it only after 3 s; set 4s");
+			       "a host that is switched off would pass, because ICMP reports that "
+			       "only after 3 s; set 4s");
 }
 
 void lb_config_questions_build(struct lb_health_check_config *check, size_t index,

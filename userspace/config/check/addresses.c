@@ -229,7 +229,7 @@ static void addresses_follow_target(struct check *c, struct origin origin, size_
 						   "");
 		else if (c->visits[to] == ON_PATH)
 			addresses_complain_backend(c, LB_CONFIG_WARNING, origin, index,
-						   "leads back, in a circle, to rule ",
+						   "forms a loop that leads back to rule ",
 						   c->config->rules[to].name);
 		else if (c->visits[to] == NOT_SEEN)
 			addresses_follow_rule(c, to);

@@ -141,9 +141,10 @@ static void affinity_check_hash(const struct check *c, const struct member *m)
 		if (!other->hashes_ports || other->servers != m->servers ||
 		    other->ports == m->ports)
 			continue;
-		affinity_report(c, LB_CONFIG_WARNING, "balance",
-				"gives a client another of the same hosts than rule ", other,
-				" does; set hash_by: host in both, or hash_by: addr to keep it so");
+		affinity_report(
+			c, LB_CONFIG_WARNING, "balance",
+			"may send a client to a different host than rule ", other,
+			" does; set hash_by: host in both, or hash_by: addr if that is intended");
 		return;
 	}
 }

@@ -246,7 +246,7 @@ static void effect_check_limits(const struct check *c)
 	if (c->config->balance == LB_BALANCE_FIRST &&
 	    (!limited || effect_hides_backends(c->config)))
 		effect_warn_given(c, NULL, "balance",
-				  "first never gets beyond a backend" WITHOUT_LIMIT);
+				  "first never moves on from a backend" WITHOUT_LIMIT);
 }
 
 /* Warns about a key that other balancers take alone, while it needs a second one here. */
@@ -348,8 +348,7 @@ static void effect_check_prefixes(const struct check *c, const char *key)
 		if (!lb_prefix_has_host_bits(entry->text) || lb_prefix_parse(entry->text, &prefix))
 			continue;
 		snprintf(item, sizeof(item), "%s[%zu]", key, i);
-		snprintf(text, sizeof(text), "stands for all of %s",
-			 lb_prefix_format(&prefix, meant));
+		snprintf(text, sizeof(text), "covers all of %s", lb_prefix_format(&prefix, meant));
 		effect_warn(c, entry, NULL, item, text);
 	}
 }

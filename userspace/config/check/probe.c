@@ -79,7 +79,7 @@ static void probes_check_settings(const struct check *c, struct block of,
 		probes_complain(c, LB_CONFIG_ERROR, in, "client_key",
 				"needs client_cert, which is missing");
 	if (tls->crl && !tls->ca)
-		probes_complain(c, LB_CONFIG_ERROR, in, "crl", "says nothing without ca");
+		probes_complain(c, LB_CONFIG_ERROR, in, "crl", "needs ca, which is missing");
 	if (tls->ktls != LB_KTLS_AUTO)
 		probes_complain(c, LB_CONFIG_WARNING, in, "ktls", "does nothing for checks");
 	if (!used)
@@ -103,7 +103,8 @@ static void probes_check_names(const struct check *c, struct block in)
 		if (!probes_lack_name(c->rule, &c->rule->backends[i]))
 			continue;
 		probes_complain(c, LB_CONFIG_ERROR, in, "tls_settings",
-				"needs a name; a name of SRV records is no name for a certificate");
+				"needs a name, because certificates cannot be verified against an "
+				"SRV name");
 		return;
 	}
 }
@@ -134,10 +135,11 @@ static void probes_check_port(const struct check *c, struct block in)
 static void probes_check_datagram(const struct check *c, struct block in, bool tls)
 {
 	if (c->rule->health_check.by_datagram && tls)
-		probes_complain(c, LB_CONFIG_ERROR, in,
-				lb_yaml_get(in.node, "tls") ? "tls" : "tls_settings",
-				"cannot hold for a check by UDP; remove the key, or check with "
-				"protocol: tcp");
+		probes_complain(
+			c, LB_CONFIG_ERROR, in,
+			lb_yaml_get(in.node, "tls") ? "tls" : "tls_settings",
+			"is not supported for a check over UDP; remove the key, or check with "
+			"protocol: tcp");
 }
 
 static void probes_check_backend(void *arg, const struct lb_own_check *own)

@@ -166,8 +166,8 @@ static void sni_check_passes_through(struct check *c, size_t rule)
 		return;
 	snprintf(key, sizeof(key), "rules[%zu].sni", rule);
 	lb_config_notices_add(c->notices, LB_CONFIG_ERROR, where->line, where->column, key,
-			      "says where TLS goes that is passed through; with %s the rule speaks "
-			      "TLS itself",
+			      "cannot be combined with %s: a rule either routes TLS by name "
+			      "without decrypting it, or handles TLS itself",
 			      config->tls.enabled ? "tls" : "backend_tls");
 }
 
@@ -262,7 +262,7 @@ static int sni_check_titles(struct check *c, size_t count)
 		if (t.all[i].is_route && !strcmp(t.all[i].text, t.all[i - 1].text))
 			sni_complain(
 				c, LB_CONFIG_ERROR, &t.all[i].at,
-				"another route, or rule, is called so; give this one a `name`");
+				"another route or rule has the same name; give this one a `name`");
 	return 0;
 }
 

@@ -103,7 +103,8 @@ static const char *doubts_of_interface(const char *text, char *buf)
 {
 	if (!strcasecmp(text, "all") || !strcasecmp(text, "any") || !strcasecmp(text, "auto") ||
 	    strchr(text, '*'))
-		return "means an interface of this very name; for all of them write interfaces: "
+		return "means an interface with exactly this name; for all of them write "
+		       "interfaces: "
 		       "auto";
 	return doubts_of_entry(text, buf);
 }

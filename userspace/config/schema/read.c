@@ -165,7 +165,7 @@ static void read_parse_value(struct reader *r, const struct lb_schema_key *key,
 	}
 	if (!r->secret && key->type != LB_SCHEMA_TEXT && lb_config_secrets_is_run_on(node)) {
 		complain(r, LB_CONFIG_ERROR, node,
-			 "runs on into `password:`; separate the two keys, or write the text in "
+			 "contains `password:`; separate the two keys, or write the text in "
 			 "quotes");
 		return;
 	}

@@ -13,7 +13,8 @@ static const struct lb_schema_key backend_tls_keys[] = {
 	{"ca", STRING(lb_backend_tls_config, ca), RANGE(1, PATH_BYTES),
 	 .otherwise = "the system's authorities",
 	 .help = "PEM file with the certificate authorities that may sign the backends' "
-		 "certificates. The issuing authority alone is enough."},
+		 "certificates. The issuing authority is enough; its root need not be in the "
+		 "file."},
 	{"crl", STRING(lb_backend_tls_config, crl), RANGE(1, PATH_BYTES),
 	 .help = "PEM file with certificate revocation lists, one for each authority in the chain "
 		 "of a backend's certificate. Needs `ca`."},
@@ -46,7 +47,9 @@ static const struct lb_schema_key backend_check_keys[] = {
 	{"tls_name", STRING(lb_backend_check_config, tls_name), RANGE(1, 253), EVERY_PATH,
 	 .help = "Host name to request (SNI) and verify."},
 	{"tls_settings", BLOCK(lb_backend_check_config, tls_settings, backend_tls_block), RARE,
-	 EVERY_PATH, .help = "Replaces `health_check.tls_settings`."},
+	 EVERY_PATH,
+	 .help = "TLS settings for this backend's checks, in place of "
+		 "`health_check.tls_settings`."},
 };
 static const struct lb_schema_block backend_check_block = {KEYS(backend_check_keys),
 							   .listed_at = "rules[].backends[].check"};
@@ -55,14 +58,14 @@ static const struct lb_schema_key backend_keys[] = {
 	{"addr", .type = LB_SCHEMA_BACKEND, .offset = FIELD(lb_backend_config, addr, char *),
 	 .old_name = "service", REQUIRED, EVERY_PATH, TCP_UDP,
 	 .help = "Address or host name, and port: `10.0.0.11:8080` or `app.internal:8080`. "
-		 "Without a port, the backend gets the one that the client used. A name "
-		 "like `_web._tcp.service.consul` stands for its SRV records. `service: "
+		 "Without a port, the backend gets the one that the client used. For a name like "
+		 "`_web._tcp.service.consul`, SRV records are looked up. `service: "
 		 "shop/web:80` in place of `addr` names a Kubernetes service. See "
 		 "docs/backends.md."},
 	{"name", STRING(lb_backend_config, name), RANGE(1, LB_BACKEND_NAME_BYTES - 1), EVERY_PATH,
 	 TCP_UDP,
-	 .help = "Name in logs, views and `lbctl`, unique in its rule: letters, digits, `.`, `_` "
-		 "and `-`."},
+	 .help = "Name of the backend in logs, `lbctl` and the dashboard. It must be unique in its "
+		 "rule, and consist of letters, digits, `.`, `_` and `-`."},
 	{"weight", NUMBER(lb_backend_config, weight), RANGE(1, 256), .def = "1", EVERY_PATH,
 	 TCP_UDP, .help = "Share of the rule's new connections, relative to its other backends."},
 	{"drain", BOOL(lb_backend_config, drain), .def = "false", EVERY_PATH, TCP_UDP,
@@ -70,7 +73,8 @@ static const struct lb_schema_key backend_keys[] = {
 		 "connections continue and are closed when they become idle, or reset after "
 		 "`timeouts.drain_ms` if the file sets that key."},
 	{"backup", BOOL(lb_backend_config, backup), .def = "false", EVERY_PATH, TCP_UDP,
-	 .help = "Use this backend only while no other backend of the rule is up."},
+	 .help = "Use this backend only when no regular backend can take the client. See "
+		 "docs/backends.md."},
 	{"max_connections", NUMBER(lb_backend_config, max_connections), RANGE(0, CONNECTIONS),
 	 .def = "0", EVERY_PATH, TCP_UDP,
 	 .help = "Largest number of open connections to this backend. 0 means no limit."},
@@ -85,7 +89,8 @@ static const struct lb_schema_key backend_keys[] = {
 		 "applies when `backend_tls` is enabled without a `name`."},
 	{"check", BLOCK(lb_backend_config, check, backend_check_block),
 	 GIVEN(lb_backend_config, has_check), .otherwise = "none", RARE, EVERY_PATH, TCP_UDP,
-	 .help = "Exceptions from `health_check` for this backend."},
+	 .help = "Settings for this backend's health check that differ from the rule's "
+		 "`health_check`."},
 };
 static const struct lb_schema_block backend_block = {KEYS(backend_keys), .shorthand = "addr",
 						     .listed_at = "rules[].backends[]"};
@@ -112,7 +117,7 @@ static const struct lb_schema_key resolve_keys[] = {
 	{"interval_ms", MS(lb_resolve_config, interval_ms), RANGE(1000, DAY), .def = "30s",
 	 EVERY_PATH,
 	 .help = "Longest time between two look-ups of a name. A name is looked up earlier when "
-		 "the time to live (TTL) of its DNS answer is over, or when connections to its "
+		 "the time to live (TTL) of its DNS answer has expired, or when connections to its "
 		 "backend fail."},
 	{"timeout_ms", MS(lb_resolve_config, timeout_ms), RANGE(100, 60 * SECOND), .def = "5s",
 	 EVERY_PATH,
@@ -122,7 +127,7 @@ static const struct lb_schema_key resolve_keys[] = {
 		 "`false`, the rule starts without that backend and adds it when the name "
 		 "resolves."},
 	{"cluster_domain", STRING(lb_resolve_config, cluster_domain), RANGE(1, 128),
-	 .otherwise = "that in the search list of `/etc/resolv.conf`, or `cluster.local`",
+	 .otherwise = "taken from the search list in `/etc/resolv.conf`, or else `cluster.local`",
 	 EVERY_PATH, .help = "DNS domain of the Kubernetes cluster, for backends with `service`."},
 };
 static const struct lb_schema_block resolve_block = {KEYS(resolve_keys)};
@@ -130,15 +135,16 @@ static const struct lb_schema_block resolve_block = {KEYS(resolve_keys)};
 static const struct lb_schema_key rule_udp_keys[] = {
 	{"answers", NUMBER(lb_rule_udp_config, answers), RANGE(0, 1000), .words = answers_words,
 	 .def = "any", EVERY_PATH,
-	 .help = "Number of answers to each datagram of a client: 1 for DNS, 0 for syslog. A flow "
-		 "ends when all have come, or with 0 when its client pauses."},
+	 .help = "Number of answers that the backend sends for each datagram of a client: 1 for "
+		 "DNS, 0 for syslog. A flow ends when all answers have arrived. With 0, it ends "
+		 "when its client pauses."},
 	{"per_datagram", BOOL(lb_rule_udp_config, per_datagram), .def = "false",
 	 UP_TO(RELAY, PER_DATAGRAM),
 	 .help = "Select a backend for each datagram. A client then has one flow for each "
 		 "backend."},
 	{"rest_ms", MS(lb_rule_udp_config, rest_ms), RANGE(10, HOUR), .def = "1s", EVERY_PATH,
-	 .help = "Time for which the local port of an ended flow stays with its client. Late "
-		 "answers still reach that client."},
+	 .help = "Time for which the local port of a flow stays reserved after the flow has ended, "
+		 "so that late answers still reach its client."},
 };
 static const struct lb_schema_block rule_udp_block = {KEYS(rule_udp_keys)};
 
@@ -153,8 +159,8 @@ static const struct lb_schema_key timeouts_keys[] = {
 	{"idle_ms", MS(lb_timeouts_config, idle_ms), RANGE(0, 365 * DAY), .def = "10min",
 	 EVERY_PATH, TCP_UDP,
 	 .help = "A connection is closed when it has carried no byte in either direction for this "
-		 "time. 0 means never. UDP's default is `3min`; `10s` with `udp.answers`, `1s` if "
-		 "that is 0."},
+		 "time. 0 means never. For UDP the default is `3min`. It is `10s` if `udp.answers` "
+		 "is 1 or more, and `1s` if that is 0."},
 	{"half_closed_ms", MS(lb_timeouts_config, half_closed_ms), RANGE(0, 365 * DAY),
 	 .def = "10s", EVERY_PATH, TCP_ONLY("UDP has no close; idle_ms or udp.answers ends a flow"),
 	 HARMLESS,
@@ -177,8 +183,7 @@ static const struct lb_schema_key timeouts_keys[] = {
 	 EVERY_PATH, TCP_ONLY("UDP has no probes; idle_ms ends a silent flow"), HARMLESS,
 	 .help = "TCP keepalive: idle time before the first of three probes, which are sent a "
 		 "third of that time apart. The connection fails when none is answered. Rounded up "
-		 "to "
-		 "whole seconds; 0 turns it off."},
+		 "to whole seconds; 0 turns it off."},
 	{"user_timeout_ms", MS(lb_timeouts_config, user_timeout_ms), RANGE(0, DAY), .def = "0",
 	 EVERY_PATH, TCP_ONLY("UDP has no acknowledgements; idle_ms ends a silent flow"), HARMLESS,
 	 .help = "A connection fails when its peer has not acknowledged sent data for this time. 0 "
@@ -202,17 +207,17 @@ static const struct lb_schema_key sticky_keys[] = {
 	{SWITCH(lb_sticky_config), EVERY_PATH,
 	 .help = "Send each client to the backend that it had before."},
 	{"ttl_ms", MS(lb_sticky_config, ttl_ms), RANGE(0, 365 * DAY), .def = "30min", EVERY_PATH,
-	 .help = "How long a client stays after its last connection."},
+	 .help = "How long a client keeps its backend after its last connection has ended."},
 	{"max_clients", NUMBER(lb_sticky_config, max_clients), RANGE(1, LB_STICKY_CLIENTS_MAX),
-	 .def = "100000", EVERY_PATH, .help = "Size of the table."},
+	 .def = "100000", EVERY_PATH, .help = "Largest number of clients that are remembered."},
 	{"ipv4_prefix", NUMBER(lb_sticky_config, ipv4_prefix), RANGE(0, 32), .def = "32",
-	 EVERY_PATH, .help = "Leading address bits that identify an IPv4 client."},
+	 EVERY_PATH, .help = "Number of leading address bits that identify an IPv4 client."},
 	{"ipv6_prefix", NUMBER(lb_sticky_config, ipv6_prefix), RANGE(0, 128), .def = "64",
-	 EVERY_PATH, .help = "The same for IPv6."},
+	 EVERY_PATH, .help = "Number of leading address bits that identify an IPv6 client."},
 	{"table", STRING(lb_sticky_config, table), RANGE(1, 128), RARE,
 	 .otherwise = "a table of its own", EVERY_PATH,
-	 .help = "Name of a table that rules and routes share. It knows a server by its host, or "
-		 "with `hash_by: name` by its name."},
+	 .help = "Rules and routes with the same table name send a client to the same server. The "
+		 "table identifies a server by its host, or with `hash_by: name` by its name."},
 };
 static const struct lb_schema_block sticky_block = {KEYS(sticky_keys)};
 
@@ -310,8 +315,9 @@ static const struct lb_schema_key rate_limit_keys[] = {
 		 "docs/cluster.md."},
 	{"refuse", WORD(lb_rate_limit_config, refuse, refuse_words), .def = "auto", EVERY_PATH,
 	 TCP_UDP,
-	 .help = "How the kernel refuses clients that exceed a limit: `reset` answers at once, "
-		 "`drop` never, and `auto` all but floods. See docs/limits.md."},
+	 .help = "How the kernel refuses clients that exceed a limit: `reset` answers with a TCP "
+		 "reset, `drop` does not answer, and `auto` answers the first attempts and drops a "
+		 "flood. See docs/limits.md."},
 };
 static const struct lb_schema_block rate_limit_block = {KEYS(rate_limit_keys)};
 
@@ -345,13 +351,13 @@ static const struct lb_schema_key step_keys[] = {
 	{"send_hex", HEX(lb_check_step, send_hex), RANGE(1, LB_CHECK_TURN_MAX), SECRET, EVERY_PATH,
 	 .help = "Bytes to send."},
 	{"expect", TEXT(lb_check_step, expect), RANGE(1, 4096), EVERY_PATH,
-	 .help = "Text that begins the answer."},
+	 .help = "Text with which the answer must begin."},
 	{"expect_hex", HEX(lb_check_step, expect_hex), RANGE(1, 4096), EVERY_PATH,
-	 .help = "Bytes that begin the answer."},
+	 .help = "Bytes with which the answer must begin."},
 	{"expect_contains", TEXT(lb_check_step, search.contains), RANGE(1, 4096), EVERY_PATH,
 	 .help = "Text that the answer must contain."},
 	{"expect_lacks", TEXT(lb_check_step, search.lacks), RANGE(1, 4096), EVERY_PATH,
-	 .help = "Text that fails the check."},
+	 .help = "Text that the answer must not contain."},
 	{"expect_pattern", TEXT(lb_check_step, search.pattern), RANGE(1, 1024), EVERY_PATH,
 	 .help = "Regular expression that must match."},
 };
@@ -364,9 +370,11 @@ static const struct lb_schema_key health_check_keys[] = {
 	 EVERY_PATH, .help = "Time between two checks of a backend."},
 	{"fast_interval_ms", MS(lb_health_check_config, fast_interval_ms), RANGE(10, DAY), RARE,
 	 .otherwise = "`interval_ms` divided by `fall` or `rise`", EVERY_PATH,
-	 .help = "Interval while a backend is going down or coming up."},
+	 .help = "Time between checks while a backend is about to go down or come up, that is, "
+		 "until `fall` or `rise` is reached."},
 	{"down_interval_ms", MS(lb_health_check_config, down_interval_ms), RANGE(10, DAY), RARE,
-	 .otherwise = "`interval_ms`", EVERY_PATH, .help = "Interval while a backend is down."},
+	 .otherwise = "`interval_ms`", EVERY_PATH,
+	 .help = "Time between checks while a backend is down."},
 	{"timeout_ms", MS(lb_health_check_config, timeout_ms), RANGE(1, HOUR), .def = "1s",
 	 EVERY_PATH,
 	 .help = "Time limit for one check. A check without an answer by then has failed."},
@@ -376,8 +384,8 @@ static const struct lb_schema_key health_check_keys[] = {
 	 .help = "For `http`: path of the request, or `*`."},
 	{"host", STRING(lb_health_check_config, host), RANGE(1, 255),
 	 .otherwise = "the backend's address", EVERY_PATH,
-	 .help = "For `http`: value of the Host header. In an `sni` route, checks over TLS have "
-		 "the route's name by default."},
+	 .help = "For `http`: value of the Host header. In an `sni` route, checks over TLS use the "
+		 "route's host name by default."},
 	{"address", HOST(lb_health_check_config, address), .otherwise = "the backend's", EVERY_PATH,
 	 .help = "IP address to check."},
 	{"port", PORT(lb_health_check_config, port), RANGE(0, 65535), .def = "0", EVERY_PATH,
@@ -386,7 +394,8 @@ static const struct lb_schema_key health_check_keys[] = {
 	 EVERY_PATH, .help = "For `http`: method of the request."},
 	{"headers", .type = LB_SCHEMA_STRING, LIST(lb_health_check_config, headers, char *),
 	 ITEMS(0, 64), RANGE(1, 8192), SECRET, EVERY_PATH,
-	 .help = "For `http`: headers like `\"Name: value\"`. They replace the check's own."},
+	 .help = "For `http`: headers like `\"Name: value\"`. They replace default headers of the "
+		 "same name."},
 	{"body", TEXT(lb_health_check_config, body), RANGE(1, 16384), SECRET, EVERY_PATH,
 	 .help = "For `http`: body of the request."},
 	{"expect_status", .type = LB_SCHEMA_STATUS, ITEMS(0, 64), .otherwise = "200-399",
@@ -400,17 +409,18 @@ static const struct lb_schema_key health_check_keys[] = {
 	{"fall", NUMBER(lb_health_check_config, fall), RANGE(1, 100), .def = "3", EVERY_PATH,
 	 .help = "Number of failed checks in a row after which a backend is down."},
 	{"tls", BOOL(lb_health_check_config, tls), GIVEN(lb_health_check_config, has_tls),
-	 .otherwise = "as clients' connections, unless `address` or `port` differs", EVERY_PATH,
-	 .help = "Check over TLS, verified only with `tls_settings` or `backend_tls`. Also "
-		 "the default with `protocol: http` and `sni` routes."},
+	 .otherwise = "the same as for clients, unless `address` or `port` differs", EVERY_PATH,
+	 .help = "Check over TLS. The certificate is verified only with `tls_settings` or "
+		 "`backend_tls`. In a rule with `sni` routes, `http` checks use TLS by default."},
 	{"tls_settings", BLOCK(lb_health_check_config, tls_settings, backend_tls_block), RARE,
 	 GIVEN(lb_health_check_config, has_tls_settings), EVERY_PATH,
-	 .help = "Replaces `backend_tls` for checks, and turns `tls` on."},
+	 .help = "TLS settings for checks, in place of `backend_tls`. Setting them turns `tls` "
+		 "on."},
 	{"send_proxy", BOOL(lb_health_check_config, send_proxy),
 	 GIVEN(lb_health_check_config, has_send_proxy),
-	 .otherwise = "as clients' connections, unless `address` or `port` differs", EVERY_PATH,
-	 .help = "Begin each check with a PROXY header, in version 2 with `proxy_protocol: v2` or "
-		 "by UDP, and otherwise in version 1."},
+	 .otherwise = "the same as for clients, unless `address` or `port` differs", EVERY_PATH,
+	 .help = "Begin each check with a PROXY header. It has version 2 if the rule has "
+		 "`proxy_protocol: v2` or the check uses UDP, and otherwise version 1."},
 	{"send", TEXT(lb_health_check_config, send), RANGE(1, 4096), EVERY_PATH,
 	 .help = "For `tcp` and `udp`: text to send, `\"PING\\r\\n\"` for example. In "
 		 "double quotes `\\r`, `\\n` and `\\0` are single characters, and `\\x84` is the "
@@ -430,10 +440,11 @@ static const struct lb_schema_key health_check_keys[] = {
 	 .help = "Regular expression (PCRE2) that must match in the answer or HTTP body."},
 	{"steps", .type = LB_SCHEMA_BLOCK, .block = &step_block,
 	 LIST(lb_health_check_config, steps, struct lb_check_step), ITEMS(0, LB_CHECK_STEPS_MAX),
-	 SECRET, EVERY_PATH, .help = "For `tcp`: a dialogue. See docs/health.md."},
+	 SECRET, EVERY_PATH,
+	 .help = "For `tcp`: a sequence of texts to send and to expect. See docs/health.md."},
 	{"user", STRING(lb_health_check_config, user), RANGE(1, LB_CHECK_USER_MAX),
 	 .def = LB_CHECK_USER, EVERY_PATH,
-	 .help = "User name for the login. `http` and `redis` do not use the default."},
+	 .help = "User name for the login. The default applies only to `mysql` and `pgsql`."},
 	{"password", STRING(lb_health_check_config, password), RANGE(1, LB_CHECK_PASSWORD_MAX),
 	 SECRET, EVERY_PATH,
 	 .help = "Password for the login, and for `{password}` in what is sent."},
@@ -450,17 +461,18 @@ static const struct lb_schema_key health_check_keys[] = {
 		 "accepted it. The check fails when the server answers with an error. `\"\"` sends "
 		 "none."},
 	{"dns_name", STRING(lb_health_check_config, dns_name), RANGE(1, LB_DNS_NAME_MAX),
-	 .otherwise = "the root", EVERY_PATH, .help = "For `dns`: name to ask for."},
+	 .otherwise = "the root zone", EVERY_PATH, .help = "For `dns`: name to query."},
 	{"dns_type", WORD(lb_health_check_config, dns_type, dns_type_words), .def = "ns", RARE,
-	 GIVEN(lb_health_check_config, has_dns_type), EVERY_PATH, .help = "Its record type."},
+	 GIVEN(lb_health_check_config, has_dns_type), EVERY_PATH,
+	 .help = "For `dns`: record type to query."},
 	{"expect_rcode", .type = LB_SCHEMA_WORD, .words = rcode_words, .or_one = true, ITEMS(0, 6),
 	 LIST(lb_health_check_config, expect_rcode, enum lb_dns_rcode), RARE,
 	 GIVEN(lb_health_check_config, has_expect_rcode),
 	 .otherwise = "`noerror`; without `dns_name` also `nxdomain` and `refused`", EVERY_PATH,
-	 .help = "Response codes that pass."},
+	 .help = "For `dns`: response codes that pass."},
 	{"allow_silence", BOOL(lb_health_check_config, allow_silence), .def = "false", RARE,
 	 GIVEN(lb_health_check_config, has_allow_silence), EVERY_PATH,
-	 .help = "For `udp`: pass without an answer."},
+	 .help = "For `udp`: a backend passes without an answer, unless an ICMP error arrives."},
 	{"slow_start_ms", MS(lb_health_check_config, slow_start_ms), RANGE(0, HOUR), .def = "0",
 	 EVERY_PATH,
 	 .help = "Time over which a backend that has come up returns to its full share of new "
@@ -490,8 +502,7 @@ static const struct lb_schema_key passive_health_keys[] = {
 	 .help = "Count only failed connects and TLS handshakes."},
 	{"max_ejected_percent", NUMBER(lb_passive_health_config, max_ejected_percent),
 	 RANGE(0, 100), .def = "50", EVERY_PATH,
-	 .help = "Largest part of the rule's backends that may be ejected at the same time, in "
-		 "percent."},
+	 .help = "Largest percentage of the rule's backends that may be ejected at the same time."},
 };
 static const struct lb_schema_block passive_health_block = {KEYS(passive_health_keys)};
 
@@ -561,15 +572,17 @@ static const struct lb_schema_key rule_keys[] = {
 	{"listen", .type = LB_SCHEMA_LISTEN,
 	 LIST(lb_rule_config, listen_on, struct lb_listen_config), .or_one = true, ITEMS(1, 64),
 	 REQUIRED, EVERY_PATH, TCP_UDP,
-	 .help = "Address and port where clients connect, or a list of them. `:80` stands for port "
+	 .help = "Address and port where clients connect, or a list of them. `:80` means port "
 		 "80 on every IPv4 address. An IPv6 address accepts IPv6 clients only. "
-		 "`10.0.0.1:8000-8010` stands for eleven ports."},
+		 "`10.0.0.1:8000-8010` is a range of eleven ports."},
 	{"protocol", WORD(lb_rule_config, protocol, protocol_words), .def = "tcp", EVERY_PATH,
 	 TCP_UDP, .help = "Transport protocol."},
 	{"udp", BLOCK(lb_rule_config, udp, rule_udp_block), .rare = true,
 	 UDP_ONLY(
 		 "a connection ends when its peers close it; set protocol: udp, or remove the key"),
-	 HARMLESS, .help = "Flows of a rule with `protocol: udp`."},
+	 HARMLESS,
+	 .help = "Settings for `protocol: udp`. A flow is the datagrams between one client port "
+		 "and its backend. See docs/udp.md."},
 	{BACKENDS(lb_rule_config, 0), .or_else = "sni", .otherwise = "required without `sni`",
 	 .help = "Servers that get the connections. An entry may be just an address, `- "
 		 "\"10.0.0.1:80\"`, or a mapping with more keys."},
@@ -583,14 +596,14 @@ static const struct lb_schema_key rule_keys[] = {
 		 "`host` or `name`, rules for different ports send a client to the same server. "
 		 "See docs/sticky.md."},
 	{"sticky", BLOCK(lb_rule_config, sticky, sticky_block), TCP_UDP,
-	 .help = "Clients stay with their backend. See docs/sticky.md."},
+	 .help = "Send a returning client to the same backend. See docs/sticky.md."},
 	{"acceleration", WORD(lb_rule_config, acceleration, acceleration_words),
 	 .otherwise = "the top-level `acceleration`", EVERY_PATH, TCP_UDP,
 	 .help = "Forwarding path for this rule's connections."},
 	/* Connections whose bytes do skip TCP stay in relay: see lb_rule.same_host. */
 	{"same_host_bypass", WORD(lb_rule_config, same_host_bypass, same_host_bypass_words),
 	 .def = "false", UP_TO(GRAFT, SAME_HOST),
-	 TCP_ONLY("it shortens the way of TCP alone; remove the key"), HARMLESS,
+	 TCP_ONLY("the bypass works only for TCP; remove the key"), HARMLESS,
 	 .help = "Skip TCP for traffic between the daemon and processes on this host. `true` has "
 		 "no effect on kernels where programs such as nginx would miss received data; "
 		 "`always` skips TCP on these kernels, too. See docs/kernel.md."},
@@ -599,10 +612,10 @@ static const struct lb_schema_key rule_keys[] = {
 	{"retries", NUMBER(lb_rule_config, retries), RANGE(0, 255), .words = retries_words,
 	 .def = "2", EVERY_PATH, TCP_UDP,
 	 .help = "Number of further attempts after a connect to a backend has failed: 2 means up "
-		 "to "
-		 "three attempts. `each` tries every backend once."},
+		 "to three attempts. `each` tries every backend once."},
 	{"redispatch", BOOL(lb_rule_config, redispatch), .def = "true", EVERY_PATH, TCP_UDP,
-	 .help = "With `false`, further attempts go to the backend of the first one."},
+	 .help = "With `true`, a retry may go to another backend. With `false`, all attempts go to "
+		 "the same one."},
 	{"queue", BLOCK(lb_rule_config, queue, queue_block),
 	 TCP_ONLY("datagrams are not held back, and clients repeat them; raise the limits instead"),
 	 HARMLESS,
@@ -629,8 +642,8 @@ static const struct lb_schema_key rule_keys[] = {
 	{"proxy_protocol", WORD(lb_rule_config, proxy_protocol, proxy_protocol_words), .def = "off",
 	 EVERY_PATH, TCP_UDP,
 	 .help = "Send each backend a PROXY header with the client's address, in version 1 or 2. "
-		 "`true` means `v2`. A UDP rule takes only `v2`, does not inherit it from "
-		 "`defaults`, and stays on `relay` with it."},
+		 "`true` means `v2`. A UDP rule accepts only `v2`, and does not inherit this key "
+		 "from `defaults`. With the header, UDP takes the forwarding path `relay`."},
 	{"accept_proxy_protocol", .type = LB_SCHEMA_PREFIX, ITEMS(0, 4096),
 	 LIST(lb_rule_config, accept_proxy_protocol, struct lb_prefix),
 	 UP_TO(GRAFT, PROXY_PROTOCOL),
@@ -657,10 +670,13 @@ static const struct lb_schema_key rule_keys[] = {
 	 TCP_ONLY("names in DTLS and QUIC are not read; give each name an address and a rule of "
 		  "its own"),
 	 .help = "Routes for TLS clients by the host name they ask for, without decrypting "
-		 "anything. Clients that match no route go to `backends`."},
+		 "anything. Clients that match no route go to `backends`. Cannot be combined with "
+		 "`tls` or `backend_tls`."},
 	{"without_tls", WORD(lb_rule_config, without_tls, without_tls_words), .def = "refuse", RARE,
 	 EVERY_PATH, TCP_ONLY("the rule has no sni routes; remove the key"), HARMLESS,
-	 .help = "For `sni`: what clients without TLS get. See docs/tls.md."},
+	 .help = "For `sni`: what happens to a client that does not speak TLS. `forward` treats it "
+		 "like a client that sends no name. `forward_silent` also does so if it is still "
+		 "silent after `timeouts.handshake_ms`. See docs/tls.md."},
 	{"rate_limit", BLOCK(lb_rule_config, rate_limit, rate_limit_block),
 	 .help = "Limits for new connections per second."},
 	{"bandwidth_limit", BLOCK(lb_rule_config, bandwidth_limit, bandwidth_limit_block),
@@ -673,19 +689,20 @@ static const struct lb_schema_key rule_keys[] = {
 	 .help = "Detection of failing backends from client traffic."},
 	{"backups", WORD(lb_rule_config, backups, backups_words), .def = "all", EVERY_PATH, TCP_UDP,
 	 .help = "Which backups get clients. `all`: they share them. `first`: only the first one "
-		 "in service."},
+		 "that is available."},
 	{"on_down", WORD(lb_rule_config, on_down, on_down_words), .def = "keep", EVERY_PATH,
 	 TCP_UDP,
 	 .help = "What happens to open connections of a backend that goes down. `keep`: they "
-		 "continue. `reset`: client and backend get a TCP reset. A UDP rule has `reset` "
-		 "unless the rule itself says `keep`."},
+		 "continue. `reset`: client and backend get a TCP reset. For UDP the default is "
+		 "`reset`, and `keep` is not inherited from `defaults`."},
 	{"on_up", WORD(lb_rule_config, on_up, on_up_words),
-	 .otherwise = "`reset_backups` with `on_down: reset`, else `keep`; for `sticky` see "
-		      "docs/sticky.md",
+	 .otherwise =
+		 "`reset_backups` with `on_down: reset`, else `keep`; mostly `keep` with `sticky`",
 	 EVERY_PATH, TCP_UDP,
-	 .help = "What happens to connections of backups when a backend before them is up again. "
+	 .help = "What happens to connections of backups when a regular backend, or an earlier "
+		 "backup, is up again. "
 		 "`keep`: they continue. `reset_backups`: they are reset, so that clients "
-		 "reconnect."},
+		 "reconnect. For sticky rules, see docs/sticky.md."},
 	{"allow_list", .type = LB_SCHEMA_PREFIX, ITEMS(0, ITEMS_ACL),
 	 LIST(lb_rule_config, allow_list, struct lb_prefix), EVERY_PATH, TCP_UDP,
 	 .help = "Clients that may connect, as addresses or networks. If the list is empty, every "

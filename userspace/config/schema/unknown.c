@@ -30,7 +30,7 @@ static const struct {
 	 "frontend frontends backend upstream upstreams server servers stream listeners clusters "
 	 "services static_resources virtual_server proxies bind ",
 	 "each service is an entry of rules, with listen and backends"},
-	{TOP, "global ", "global settings stand at the top level"},
+	{TOP, "global ", "global settings belong at the top level"},
 	{TOP, "nbthread nbproc threads worker_processes concurrency ", "write workers"},
 	{TOP, "maxconn worker_connections ", "write max_connections in each rule"},
 	{TOP, "error_log log_level ", "write log: {level: ..}"},
@@ -44,9 +44,9 @@ static const struct {
 	 "real_server cluster pool ",
 	 "write backends"},
 	{"rules defaults ", "enabled disabled ",
-	 "a rule has no switch; remove it, or set drain: true on its backends"},
+	 "a rule cannot be turned off; remove it, or set drain: true on its backends"},
 	{"sni ", "enabled disabled ",
-	 "a route has no switch; remove it, or set drain: true on its backends"},
+	 "a route cannot be turned off; remove it, or set drain: true on its backends"},
 	{"sni ", "host hosts hostname server_name server_names ", "write names"},
 	{RULE, "routes use_backend ssl_preread server_name filter_chains ",
 	 "routes by name are in sni"},
@@ -194,7 +194,7 @@ const char *lb_schema_advise(const struct lb_schema_block *block, const char *pa
 		return SAY(buf, "; %s", advice);
 	/* Many blocks have this key, and none of them would switch the one that was meant. */
 	if (!strcmp(name, "enabled"))
-		return "; this mapping has no switch";
+		return "; this mapping cannot be turned on or off";
 	if (!unknown_find_homes(&lb_schema_root, "", path, name, homes))
 		return nearest ? SAY(buf, "; the nearest known key is %s", nearest) : NULL;
 	/* A key that exists elsewhere is a typing error only if it begins like the nearest one. */
