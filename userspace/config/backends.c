@@ -178,7 +178,7 @@ static void backends_check_list(const struct lb_backend_config *items, size_t co
 			continue;
 		}
 		if (weight > WEIGHT_MAX)
-			text = "its weights may add up to 256, but add up to";
+			text = "the total weight must not exceed 256, but is";
 		else
 			severity = LB_CONFIG_WARNING;
 		lb_config_notices_add(notices, severity, at->line, at->column, key,
