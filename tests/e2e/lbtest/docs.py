@@ -139,7 +139,7 @@ def _indented(text):
 def _is_heads(line):
     """Whether a line is the header of a table: at least three words in capitals."""
     words = line.split()
-    return len(words) >= 3 and all(re.fullmatch(r"[A-Z][A-Z/]*", w) for w in words)
+    return len(words) >= 3 and all(re.fullmatch(r"[A-Z][A-Z/-]*", w) for w in words)
 
 
 def _word_pattern(word):
