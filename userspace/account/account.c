@@ -69,6 +69,12 @@ static void account_share(uint64_t *counter, uint64_t n)
 		__atomic_fetch_add(counter, n, __ATOMIC_RELAXED);
 }
 
+static void account_note_time(const struct lb_account *a, struct lb_backend *b,
+			      enum lb_backend_time which, uint64_t value)
+{
+	lb_recent_add(&b->times[which], value, lb_loop_now_ms(a->loop));
+}
+
 void lb_account_open(struct lb_account *a, const struct lb_rule *rule, int64_t flows)
 {
 	if (rule)
@@ -108,6 +114,7 @@ void lb_account_connected(struct lb_account *a, const struct lb_rule *rule, stru
 	lb_count(&lb_account_of(a, rule)->connect_sum_us, us);
 	account_share(&b->counts.connects[i], 1);
 	account_share(&b->counts.connect_sum_us, us);
+	account_note_time(a, b, LB_TIME_CONNECT_US, us);
 }
 
 void lb_account_first_byte(struct lb_account *a, const struct lb_rule *rule, struct lb_backend *b,
@@ -122,6 +129,7 @@ void lb_account_first_byte(struct lb_account *a, const struct lb_rule *rule, str
 	if (b) {
 		account_share(&b->counts.first_bytes[i], 1);
 		account_share(&b->counts.first_byte_sum_us, us);
+		account_note_time(a, b, LB_TIME_FIRST_BYTE_US, us);
 	}
 }
 
@@ -152,6 +160,16 @@ static void account_count_end(struct lb_counters *c, const struct lb_flow_record
 		return;
 	lb_count(&c->flows[r->carrier], 1);
 	lb_count(&c->whys[r->why_sockets], 1);
+}
+
+static void account_count_served(const struct lb_account *a, struct lb_backend *b,
+				 const struct lb_flow_record *r)
+{
+	account_share(&b->counts.ends, 1);
+	account_share(&b->counts.duration_sum_ms, r->duration_ms);
+	account_note_time(a, b, LB_TIME_DURATION_MS, r->duration_ms);
+	/* A short connection on the path `nat` may have come and gone between two looks. */
+	lb_backend_raise_peak(b, 1);
 }
 
 /*
@@ -228,6 +246,8 @@ void lb_account_end(struct lb_account *a, const struct lb_rule *rule, struct lb_
 {
 	if (rule)
 		account_count_end(lb_account_of(a, rule), r);
+	if (b && r->carrier != LB_CARRIER_NONE)
+		account_count_served(a, b, r);
 	lb_count(&a->ends.all, !r->unawaited);
 	if (r->reason == LB_REASON_DRAINED || r->reason == LB_REASON_KILLED)
 		lb_count(&a->ends.cut[r->carrier], !r->unawaited);

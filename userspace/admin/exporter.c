@@ -20,6 +20,7 @@
 #include <unistd.h>
 
 #include "admin/gzip.h"
+#include "admin/own_name.h"
 #include "admin/page.h"
 #include "base/cleanup.h"
 #include "base/list.h"
@@ -31,6 +32,13 @@
 #define BACKLOG         16
 /* Largest part of a page that is decompressed at once. */
 #define BLOCK_BYTES 65536u
+
+/* The answer to a foreign Host header. An attacker may read it, so it names no name. */
+#define FOREIGN_NAME                                                                           \
+	"The dashboard does not answer to this name, to protect it from DNS rebinding.\n"      \
+	"Open it by IP address, as localhost, or by the name that `hostname` prints there.\n"  \
+	"To allow another name, add it to the line with that host name in /etc/hosts there.\n" \
+	"A reverse proxy in front of it can send the header `Host: localhost` instead.\n"
 
 #define TYPE_PLAIN   "text/plain; charset=utf-8"
 #define TYPE_METRICS "text/plain; version=0.0.4; charset=utf-8"
@@ -73,7 +81,7 @@ struct lb_exporter {
 };
 
 /*
- * Adds security headers to all answers while the dashboard is enabled. Browsers then use the
+ * Adds security headers to all answers, if there may be a dashboard. Browsers then use the
  * answers only for the page itself, and as the declared type. No header gives another origin
  * access.
  */
@@ -339,6 +347,11 @@ static enum MHD_Result exporter_answer_page(struct MHD_Connection *c, const stru
 	return exporter_answer(c, e, MHD_HTTP_OK, TYPE_PAGE, body, len);
 }
 
+static bool exporter_has_page(const struct lb_exporter *e)
+{
+	return e->opts.overview && (!e->opts.has_page || e->opts.has_page(e->opts.arg));
+}
+
 /*
  * Answers requests for the dashboard. Refuses a Host header that an attacker could have chosen: see
  * lb_page_host_is_fine().
@@ -348,9 +361,8 @@ static enum MHD_Result exporter_answer_dashboard(struct MHD_Connection *c,
 {
 	const char *host = MHD_lookup_connection_value(c, MHD_HEADER_KIND, MHD_HTTP_HEADER_HOST);
 
-	if (!lb_page_host_is_fine(host))
-		return exporter_answer_text(c, e, MHD_HTTP_FORBIDDEN,
-					    "Ask for it by its address, or as localhost.\n");
+	if (!lb_page_host_is_fine(host, lb_own_name))
+		return exporter_answer_text(c, e, MHD_HTTP_FORBIDDEN, FOREIGN_NAME);
 	return strcmp(url, "/") ? exporter_answer_overview(c, e) : exporter_answer_page(c, e);
 }
 
@@ -484,11 +496,13 @@ static enum MHD_Result exporter_on_request(void *cls, struct MHD_Connection *c, 
 		return exporter_answer_alive(c, e);
 	if (!strcmp(url, "/readyz"))
 		return exporter_answer_ready(c, e);
-	if (e->opts.overview && (!strcmp(url, "/") || !strcmp(url, "/overview.json")))
+	if ((!strcmp(url, "/") || !strcmp(url, "/overview.json")) && exporter_has_page(e))
 		return exporter_answer_dashboard(c, e, url);
 	if (!strcmp(url, "/"))
-		return exporter_answer_text(c, e, MHD_HTTP_OK,
-					    "layer4-lb: the metrics are at /metrics\n");
+		return exporter_answer_text(
+			c, e, MHD_HTTP_OK,
+			"layer4-lb: the metrics are at /metrics\n"
+			"For a dashboard here, set `admin.page: true` and reload.\n");
 	return exporter_answer_text(c, e, MHD_HTTP_NOT_FOUND,
 				    "Not found; the metrics are at /metrics\n");
 }

@@ -27,7 +27,7 @@ struct lb_exporter;
  */
 typedef int (*lb_exporter_render_fn)(FILE *out, const struct lb_metrics_selection *selection,
 				     void *arg);
-/* Returns true for status 200, false for 503. Called from the exporter's thread. */
+/* Answers a question with yes or no. Called from the exporter's thread. */
 typedef bool (*lb_exporter_state_fn)(void *arg);
 /* Answers as lb_ready_check() does. Called from the exporter's thread. */
 typedef int (*lb_exporter_ready_fn)(void *arg, const char *rule, char why[LB_READY_WHY_MAX]);
@@ -37,9 +37,11 @@ typedef int (*lb_exporter_overview_fn)(char **ret, size_t *len, void *arg);
 struct lb_exporter_opts {
 	const struct lb_addr *addr;
 	lb_exporter_render_fn render;
-	lb_exporter_state_fn alive;
+	lb_exporter_state_fn alive; /* true: status 200; false: 503 */
 	lb_exporter_ready_fn ready;
 	lb_exporter_overview_fn overview; /* NULL: no dashboard */
+	/* Whether the dashboard is on just now. Asked for its two paths only. NULL: it is. */
+	lb_exporter_state_fn has_page;
 	void *arg;
 	int fd; /* a listening socket for <addr>, always taken over; -1: none */
 };

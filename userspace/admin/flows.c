@@ -85,7 +85,8 @@ static uint64_t flows_key_of(enum lb_admin_sort sort, uint64_t now_ns, const str
 	case LB_ADMIN_SORT_RATE:
 		return line->rate[0] + line->rate[1];
 	case LB_ADMIN_SORT_RTT:
-		return f->has_legs ? (uint64_t)f->leg[0].rtt_us + f->leg[1].rtt_us : 0;
+		return f->has_legs ? (uint64_t)f->leg[0].rtt_us + f->leg[1].rtt_us
+				   : f->handshake_us;
 	case LB_ADMIN_SORT_BACKLOG:
 		return f->backlog[0] + f->backlog[1];
 	case LB_ADMIN_SORT_AGE:
@@ -108,6 +109,14 @@ static int flows_compare_lines(const void *a, const void *b)
 static json_t *flows_number(uint64_t n)
 {
 	return json_integer((json_int_t)n);
+}
+
+/* A flow without sockets has only the round trip of its handshake. */
+static json_t *flows_backend_rtt(const struct lb_flow_snapshot *f)
+{
+	if (f->has_legs)
+		return flows_number(f->leg[1].rtt_us);
+	return f->handshake_us ? flows_number(f->handshake_us) : json_null();
 }
 
 static const char *flows_state_word(const struct lb_flow_snapshot *f)
@@ -143,7 +152,7 @@ static json_t *flows_json_of(const struct line *line, uint64_t now_ns)
 		backlog ? flows_number(f->backlog[0]) : json_null(), "backlog_down",
 		backlog ? flows_number(f->backlog[1]) : json_null(), "rtt_client_us",
 		legs ? flows_number(f->leg[0].rtt_us) : json_null(), "rtt_backend_us",
-		legs ? flows_number(f->leg[1].rtt_us) : json_null(), "retransmissions_client",
+		flows_backend_rtt(f), "retransmissions_client",
 		legs ? flows_number(f->leg[0].retransmissions) : json_null(),
 		"retransmissions_backend",
 		legs ? flows_number(f->leg[1].retransmissions) : json_null(), "listener",

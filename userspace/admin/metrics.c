@@ -398,6 +398,10 @@ READ(failures, b->counts.connect_failures)
 READ(no_ports, b->counts.no_ports)
 READ(checks, b->counts.checks)
 READ(check_failures, b->counts.check_failures)
+READ(ends, b->counts.ends)
+READ(duration_sum_ms, b->counts.duration_sum_ms)
+READ(check_sum_us, b->counts.check_sum_us)
+READ(peak, b->peak)
 READ(eligible, b->eligible)
 READ(lookups, __atomic_load_n(&b->entry->lookups, __ATOMIC_RELAXED))
 READ(lookup_failures, __atomic_load_n(&b->entry->lookup_failures, __ATOMIC_RELAXED))
@@ -455,6 +459,30 @@ static void metrics_backend_durations(const struct view *v)
 				  b->counts.first_byte_sum_us, metrics_name(p), metrics_backend(b));
 }
 
+/* Writes a time for each backend. <read> returns it in units of which a second has <per_second>. */
+static void metrics_backend_seconds(const struct view *v, enum lb_metric m,
+				    uint64_t (*read)(const struct lb_pool_row *b),
+				    double per_second)
+{
+	lb_metric_head(v->out, m);
+	for_each_backend (v, p, b)
+		if (metrics_shows(v, read(b)))
+			lb_metric_sample_real(v->out, m, (double)read(b) / per_second,
+					      metrics_name(p), metrics_backend(b));
+}
+
+/* Like the histograms of backends, these series are left out of the pages for many backends. */
+static void metrics_backend_figures(const struct view *v)
+{
+	if (v->detail < LB_METRICS_DETAIL_BACKENDS)
+		return;
+	metrics_by_backend(v, LB_METRIC_BACKEND_FLOWS, metrics_read_ends, false);
+	metrics_backend_seconds(v, LB_METRIC_BACKEND_FLOW_SECONDS, metrics_read_duration_sum_ms,
+				1e3);
+	metrics_backend_seconds(v, LB_METRIC_BACKEND_CHECK_SECONDS, metrics_read_check_sum_us, 1e6);
+	metrics_by_backend(v, LB_METRIC_BACKEND_PEAK, metrics_read_peak, false);
+}
+
 /* Writes the drain deadlines. Backends without one have no sample: it would never change. */
 static void metrics_drain_deadlines(const struct view *v)
 {
@@ -498,6 +526,7 @@ static void metrics_backends(const struct view *v)
 	metrics_by_backend(v, LB_METRIC_BACKEND_CHECK_FAILURES, metrics_read_check_failures, false);
 	metrics_backend_traffic(v);
 	metrics_backend_durations(v);
+	metrics_backend_figures(v);
 	metrics_by_backend(v, LB_METRIC_BACKEND_DRAINING, metrics_read_draining, false);
 	metrics_drain_deadlines(v);
 	metrics_by_backend(v, LB_METRIC_BACKEND_LAST_CHANGE, metrics_read_last_change, true);

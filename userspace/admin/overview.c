@@ -340,3 +340,13 @@ int lb_overview_render(char **ret, size_t *len, void *service)
 	*len = text.len;
 	return 0;
 }
+
+bool lb_overview_has_page(void *service)
+{
+	bool has_page;
+
+	lb_service_hold(service);
+	has_page = lb_service_has_page(service);
+	lb_service_let_go(service);
+	return has_page;
+}

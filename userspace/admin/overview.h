@@ -11,6 +11,7 @@
 #ifndef LB_ADMIN_OVERVIEW_H
 #define LB_ADMIN_OVERVIEW_H
 
+#include <stdbool.h>
 #include <stddef.h>
 
 #include "admin/text.h"
@@ -34,5 +35,7 @@ int lb_overview_write(struct lb_admin_text *t, struct lb_service *s,
  * <service> is a struct lb_service. Returns 0 or -errno.
  */
 int lb_overview_render(char **ret, size_t *len, void *service);
+/* Whether <service> is configured to serve the dashboard. A reload may change that. Any thread. */
+bool lb_overview_has_page(void *service);
 
 #endif

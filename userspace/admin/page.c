@@ -23,6 +23,7 @@ __asm__(".pushsection .rodata\n"
 	".popsection\n");
 extern const char lb_page_html_begin[];
 
+#define NAME_BYTES    254 /* the longest host name, with its NUL */
 #define SHA256_BYTES  32
 #define SHA256_BASE64 45 /* with the terminating NUL */
 
@@ -99,9 +100,9 @@ static bool page_is_address(int family, const char *text, size_t len)
 	return inet_pton(family, host, &addr) == 1;
 }
 
-bool lb_page_host_is_fine(const char *host)
+bool lb_page_host_is_fine(const char *host, bool (*is_own)(const char *name))
 {
-	static const char name[] = "localhost";
+	char name[NAME_BYTES];
 	const char *end;
 
 	if (!host)
@@ -112,9 +113,9 @@ bool lb_page_host_is_fine(const char *host)
 		       page_is_port(end + 1);
 	}
 	end = host + strcspn(host, ":");
-	if (!page_is_port(end))
+	if (!page_is_port(end) || (size_t)(end - host) >= sizeof(name))
 		return false;
-	if ((size_t)(end - host) == sizeof(name) - 1 && !strncasecmp(host, name, sizeof(name) - 1))
-		return true;
-	return page_is_address(AF_INET, host, (size_t)(end - host));
+	(void)snprintf(name, sizeof(name), "%.*s", (int)(end - host), host);
+	return !strcasecmp(name, "localhost") || page_is_address(AF_INET, name, strlen(name)) ||
+	       is_own(name);
 }

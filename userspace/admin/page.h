@@ -22,10 +22,10 @@ const char *lb_page_html(size_t *len);
 int lb_page_policy(const char *html, size_t len, char policy[LB_PAGE_POLICY_MAX]);
 
 /*
- * True when <host>, the value of a Host header, is an address or localhost. An attacker can let a
- * host name of his own resolve to this address, so that his page could read ours (DNS rebinding).
- * That is impossible with an address. False for NULL.
+ * True when <host>, the value of a Host header, is an address, localhost, or a name for which
+ * <is_own> returns true. An attacker can let any other host name resolve to this address, so that
+ * a foreign page could read ours (DNS rebinding). False for NULL.
  */
-bool lb_page_host_is_fine(const char *host);
+bool lb_page_host_is_fine(const char *host, bool (*is_own)(const char *name));
 
 #endif

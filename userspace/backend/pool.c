@@ -240,7 +240,7 @@ static void pool_settle(struct lb_backend *b, const struct lb_rule_config *rule,
 	const struct lb_backend_config *is = &b->entry->config;
 
 	lb_identity_follow(b, rule);
-	b->limit = pool_limit_of(rule, is);
+	__atomic_store_n(&b->limit, pool_limit_of(rule, is), __ATOMIC_RELAXED);
 	b->backup = b->rank || is->backup;
 	if (is->weight != was->weight)
 		pool_set_whole_weight(b, lb_backend_whole_weight(b, is->weight * LB_WEIGHT_UNIT));
@@ -342,6 +342,8 @@ bool lb_pool_put_locked(struct lb_backend *b)
 	/* Add the counters under the same lock as the removal, so that no sum ever falls. */
 	pool_add_counts(&b->entry->gone, &b->counts);
 	pool_add_counts(&b->entry->gone, &b->before);
+	if (b->entry->gone_peak < lb_backend_peak(b))
+		b->entry->gone_peak = lb_backend_peak(b);
 	return true;
 }
 
@@ -431,6 +433,39 @@ uint64_t lb_backend_served(const struct lb_backend *b)
 	for (size_t i = 0; i <= LB_CONNECT_BUCKETS; i++)
 		n += __atomic_load_n(&b->counts.connects[i], __ATOMIC_RELAXED);
 	return n;
+}
+
+/* --- the peak --------------------------------------------------------------------------------- */
+
+void lb_backend_raise_peak(struct lb_backend *b, uint64_t open)
+{
+	uint64_t peak = __atomic_load_n(&b->peak, __ATOMIC_RELAXED);
+
+	/* A swap fails only if another thread has raised the peak, so this loop ends. */
+	while (peak < open && !__atomic_compare_exchange_n(&b->peak, &peak, open, false,
+							   __ATOMIC_RELAXED, __ATOMIC_RELAXED))
+		;
+}
+
+/* A connection that finds <b> full is counted for a moment, but must not show in the peak. */
+static uint64_t pool_open_within_limit(const struct lb_backend *b)
+{
+	uint64_t open = lb_backend_active(b);
+	uint32_t limit = __atomic_load_n(&b->limit, __ATOMIC_RELAXED);
+
+	return limit && open > limit ? limit : open;
+}
+
+void lb_backend_note_peak(struct lb_backend *b)
+{
+	lb_backend_raise_peak(b, pool_open_within_limit(b));
+}
+
+uint64_t lb_backend_peak(const struct lb_backend *b)
+{
+	/* Reading takes a sample too, so that a peak that was once shown never falls. */
+	lb_backend_note_peak((struct lb_backend *)b);
+	return __atomic_load_n(&b->peak, __ATOMIC_RELAXED);
 }
 
 /* --- reading ---------------------------------------------------------------------------------- */
@@ -635,6 +670,8 @@ static void pool_add_to_row(struct lb_pool_row *rows, const struct lb_backend *b
 	if (in_set && (__atomic_load_n(&b->out, __ATOMIC_RELAXED) & LB_BACKEND_DRAINS))
 		pool_add_drain(row, __atomic_load_n(&b->drain_until_ms, __ATOMIC_RELAXED));
 	row->active += lb_backend_active(b);
+	if (row->peak < lb_backend_peak(b))
+		row->peak = lb_backend_peak(b);
 	pool_add_counts(&row->counts, &b->counts);
 	pool_add_counts(&row->counts, &b->before);
 }
@@ -657,7 +694,8 @@ static void pool_fill_rows(struct lb_pool *pool, struct lb_pool_row *rows)
 
 		e->holders++;
 		e->row = n;
-		rows[n++] = (struct lb_pool_row){.entry = e, .counts = e->gone};
+		rows[n++] =
+			(struct lb_pool_row){.entry = e, .peak = e->gone_peak, .counts = e->gone};
 	}
 	for (uint32_t i = 0; i < pool->count; i++)
 		pool_add_to_row(rows, pool->backends[i], true);

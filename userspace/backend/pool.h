@@ -35,6 +35,7 @@
 #include "backend/failed_tries.h"
 #include "backend/failures.h"
 #include "backend/label.h"
+#include "backend/recent.h"
 #include "backend/server_ports.h"
 #include "backend/source/way_back.h"
 #include "backend/times.h"
@@ -72,7 +73,10 @@ struct lb_backend_counts {
 	/* connections, by the time until the first byte */
 	uint64_t first_bytes[LB_FIRST_BYTE_BUCKETS + 1];
 	uint64_t first_byte_sum_us;
-	uint64_t no_ports; /* connections that found no free local port */
+	uint64_t no_ports;        /* connections that found no free local port */
+	uint64_t ends;            /* flows that it has served and that have ended */
+	uint64_t duration_sum_ms; /* durations of these flows */
+	uint64_t check_sum_us;    /* durations of <checks> */
 };
 
 struct lb_pool_entry {
@@ -87,6 +91,7 @@ struct lb_pool_entry {
 	uint32_t whole_weight;
 	uint32_t holders; /* under the lock: references of its maker and its backends */
 	struct lb_backend_counts gone; /* under the lock: sums of backends that are freed */
+	uint64_t gone_peak;            /* under the lock: highest peak of backends that are freed */
 	uint32_t row;                  /* under the lock: its index in lb_pool_rows() */
 	uint64_t lookups;              /* lookups of its host name; atomic */
 	uint64_t lookup_failures;      /* lookups without an address; atomic */
@@ -144,6 +149,8 @@ struct lb_backend {
 	uint64_t heap_active; /* lb_backend_active() by which that heap is in order */
 	uint64_t full_in; /* the last search of balance/select that found it full beside <nat> */
 	struct lb_backend_counts counts;
+	uint64_t peak; /* atomic: most connections at a time, see lb_backend_note_peak() */
+	struct lb_recent times[LB_TIME_MAX_];
 	/* Under the lock: what earlier daemons have counted, see lb_pool_add_backend_counts(). */
 	struct lb_backend_counts before;
 	struct lb_failures_told failures_told[LB_TRY_FAILURES_MAX_];
@@ -276,6 +283,7 @@ struct lb_pool_row {
 	/* when the first draining backend is cut, lb_clock_ms(); 0: never */
 	uint64_t drain_until_ms;
 	uint64_t active;
+	uint64_t peak; /* not a sum: the highest lb_backend_peak() */
 	struct lb_backend_counts counts;
 };
 /* Makes an array with a row for each entry, in the order of lb.yaml. Returns 0 or -ENOMEM. */
@@ -330,6 +338,23 @@ static inline uint64_t lb_backend_active(const struct lb_backend *b)
 	uint64_t active = __atomic_load_n(&b->active, __ATOMIC_RELAXED);
 
 	return nat ? active + __atomic_load_n(&nat->flows, __ATOMIC_RELAXED) : active;
+}
+
+/* Raises the peak of <b> to <open> connections, if it is lower. Any thread. */
+void lb_backend_raise_peak(struct lb_backend *b, uint64_t open);
+/*
+ * Raises the peak of <b> to the connections that it has now. The kernel begins those on the path
+ * `nat` without telling the daemon, so there a peak between two calls is missed. Any thread.
+ */
+void lb_backend_note_peak(struct lb_backend *b);
+/* Returns the most connections that <b> has had at a time. Any thread. */
+uint64_t lb_backend_peak(const struct lb_backend *b);
+
+/* Counts a try to connect to <b>, which lb_backend_active() includes already. Any thread. */
+static inline void lb_backend_count_connection(struct lb_backend *b)
+{
+	__atomic_fetch_add(&b->counts.connections, 1, __ATOMIC_RELAXED);
+	lb_backend_note_peak(b);
 }
 
 #endif

@@ -1,12 +1,24 @@
 /* SPDX-License-Identifier: MIT */
 /*
- * The histograms of connect times and of times to the first byte: upper bounds of their buckets, in
- * microseconds.
+ * The times that are measured for each backend. Connect times and times to the first byte also have
+ * histograms: the upper bounds of their buckets are in microseconds.
  */
 #ifndef LB_BACKEND_TIMES_H
 #define LB_BACKEND_TIMES_H
 
 #include <stdint.h>
+
+/* The times of which a backend has a recent mean: see recent.h. */
+enum lb_backend_time {
+	LB_TIME_CONNECT_US,
+	LB_TIME_FIRST_BYTE_US,
+	LB_TIME_DURATION_MS,
+	LB_TIME_CHECK_US,
+	LB_TIME_MAX_
+};
+
+/* Their keys in JSON, for views and for the next daemon. */
+extern const char *const lb_backend_time_keys[LB_TIME_MAX_];
 
 /* Numbers of bounds. One more bucket counts the values above the last bound. */
 #define LB_CONNECT_BUCKETS    10

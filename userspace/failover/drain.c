@@ -250,12 +250,23 @@ static void drain_log_done(const struct lb_drain *drain)
 }
 
 /* Whether the backend may still get connections of its sticky clients. */
+static bool drain_is_stuck_to(const struct lb_rule *rule, const struct lb_backend *b)
+{
+	struct lb_sticky *t = lb_rule_sticky(rule);
+
+	return t && !(__atomic_load_n(&b->out, __ATOMIC_RELAXED) & LB_BACKEND_LEFT) &&
+	       lb_sticky_uses(t, lb_sticky_identity(t, b), lb_clock_ms());
+}
+
 static bool drain_has_sticky_clients(const struct lb_drain *drain)
 {
-	struct lb_sticky *t = lb_rule_sticky(drain->rule);
+	return drain_is_stuck_to(drain->rule, drain->backend);
+}
 
-	return t && !(drain->backend->out & LB_BACKEND_LEFT) &&
-	       lb_sticky_uses(t, lb_sticky_identity(t, drain->backend), lb_clock_ms());
+bool lb_drain_is_done(const struct lb_rule *rule, const struct lb_backend *b)
+{
+	return __atomic_load_n(&b->out, __ATOMIC_RELAXED) & LB_BACKEND_DRAINS &&
+	       !lb_backend_active(b) && !drain_is_stuck_to(rule, b);
 }
 
 /* Resets all flows now, not at the next visit: their clients move to another server together. */

@@ -90,6 +90,12 @@ struct lb_former_rule {
 void lb_drains_end_ruleless(struct lb_drains *d, struct lb_former_rule *rules, size_t count,
 			    uint64_t other_ms);
 
+/*
+ * Whether <b> of <rule> drains, has no flow left, and cannot get one from a sticky client. Any
+ * thread that may read <rule>.
+ */
+bool lb_drain_is_done(const struct lb_rule *rule, const struct lb_backend *b);
+
 struct lb_drain_report {
 	uint64_t flows;
 	struct lb_forecast forecast;

@@ -58,6 +58,8 @@ struct lb_flow_snapshot {
 	/* <leg> is filled in. Never for a graft, which has no sockets in the daemon. */
 	bool has_legs;
 	struct lb_flow_leg_snapshot leg[2];
+	/* Without <has_legs>: the round trip of the handshake with the backend; 0: not known. */
+	uint32_t handshake_us;
 };
 
 /* Where a flow is found on the wire and in the kernel's maps. It begins zeroed. */

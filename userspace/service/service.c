@@ -81,6 +81,11 @@ enum lb_metrics_detail lb_service_metrics_detail(const struct lb_service *s)
 	return s->first->admin.metrics_detail;
 }
 
+bool lb_service_has_page(const struct lb_service *s)
+{
+	return s->config->admin.page;
+}
+
 struct lb_reload_report lb_service_reloads(struct lb_service *s)
 {
 	struct lb_reload_report report;

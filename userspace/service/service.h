@@ -56,6 +56,9 @@ const char *lb_service_path(const struct lb_service *s);
 /* `admin.metrics_detail`, as it was at the start. */
 enum lb_metrics_detail lb_service_metrics_detail(const struct lb_service *s);
 
+/* `admin.page` of the configuration in force. The service is held. */
+bool lb_service_has_page(const struct lb_service *s);
+
 /* Results of the reloads since the start. */
 struct lb_reload_report {
 	uint64_t generation; /* number of the configuration in force; the first one is 1 */

@@ -267,7 +267,7 @@ static struct lb_udp_entry *begin_open(struct begin *b, struct lb_udp_history **
 	e->slots = lb_slots_move(&b->slots);
 	e->history = LB_TAKE_PTR(*history);
 	lb_udp_offload_begin(e);
-	__atomic_fetch_add(&e->backend->counts.connections, 1, __ATOMIC_RELAXED);
+	lb_backend_count_connection(e->backend);
 	lb_udp_set_stage(lb_udp_flow_of(e), LB_UDP_OPEN);
 	lb_udp_watch(e);
 	return e;

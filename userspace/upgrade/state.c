@@ -99,6 +99,9 @@ static const struct field backend_fields[] = {
 	BACKEND(first_bytes),
 	BACKEND(first_byte_sum_us),
 	BACKEND(no_ports),
+	BACKEND(ends),
+	BACKEND(duration_sum_ms),
+	BACKEND(check_sum_us),
 };
 
 /* Writes the elements of a counter that are not 0, each under its name. */
@@ -187,6 +190,35 @@ static json_t *takeover_state_write_counts(const struct lb_backend_counts *count
 	return takeover_state_write_fields(backend_fields, LB_ARRAY_SIZE(backend_fields), counts);
 }
 
+/* Writes the counters of <b>, its peak and its recent times. */
+static json_t *takeover_state_write_backend(const struct lb_backend *b)
+{
+	struct lb_backend_counts counts;
+	uint64_t mean;
+	json_t *j;
+
+	lb_pool_read_counts(b, &counts);
+	j = takeover_state_write_counts(&counts);
+	json_object_set_new(j, "peak", json_integer((json_int_t)lb_backend_peak(b)));
+	for (size_t i = 0; i < LB_TIME_MAX_; i++)
+		if (lb_recent_mean(&b->times[i], &mean))
+			json_object_set_new(j, lb_backend_time_keys[i],
+					    json_integer((json_int_t)mean));
+	return j;
+}
+
+/* Takes over the peak and the recent times of <b>, as far as <j> has them. */
+static void takeover_state_read_figures(const json_t *j, struct lb_backend *b)
+{
+	lb_backend_raise_peak(b, takeover_state_number(json_object_get(j, "peak")));
+	for (size_t i = 0; i < LB_TIME_MAX_; i++) {
+		const json_t *mean = json_object_get(j, lb_backend_time_keys[i]);
+
+		if (json_is_integer(mean))
+			lb_recent_inherit(&b->times[i], takeover_state_number(mean));
+	}
+}
+
 /* Writes the counters of each address of <entry>. Their sum may be less than that of the entry. */
 static json_t *takeover_state_write_addresses(const struct lb_pool_entry *entry,
 					      struct lb_backend *const *backends, uint32_t count)
@@ -194,14 +226,12 @@ static json_t *takeover_state_write_addresses(const struct lb_pool_entry *entry,
 	json_t *j = json_object();
 
 	for (uint32_t i = 0; i < count; i++) {
-		struct lb_backend_counts counts;
 		char addr[LB_ADDR_STR_MAX];
 
 		if (backends[i]->entry != entry)
 			continue;
-		lb_pool_read_counts(backends[i], &counts);
 		json_object_set_new(j, lb_server_addr_format(&backends[i]->addr, addr),
-				    takeover_state_write_counts(&counts));
+				    takeover_state_write_backend(backends[i]));
 	}
 	return j;
 }
@@ -263,6 +293,7 @@ static void takeover_state_read_addresses(const struct lb_pool_row *row, const j
 		for (size_t n = 0; n < sizeof(part) / sizeof(*parts); n++)
 			left[n] -= parts[n] < left[n] ? parts[n] : left[n];
 		lb_pool_add_backend_counts(backends[i], &part);
+		takeover_state_read_figures(json_object_get(addresses, addr), backends[i]);
 	}
 }
 

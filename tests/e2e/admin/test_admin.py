@@ -87,8 +87,9 @@ def test_lbctl_shows_exact_byte_counts_on_every_path(lane):
             assert (f["backlog_up"], f["backlog_down"]) == (0, 0)
             assert 150 <= f["idle_ms"] <= f["age_ms"], f
             # Without sockets, the daemon has no TCP_INFO to ask for.
-            for key in ("rtt_client_us", "rtt_backend_us", "retransmissions_client"):
+            for key in ("rtt_client_us", "retransmissions_client"):
                 assert (f[key] is not None) == lane.has_sockets, (key, f)
+            assert 0 < f["rtt_backend_us"] < 5000000
             if lane.has_sockets:
                 assert 0 < f["rtt_client_us"] < 5000000
         text = d.lbctl("flows", "--rule", lane.name)

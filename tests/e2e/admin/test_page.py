@@ -3,6 +3,7 @@
 import contextlib
 import http.client
 import json
+import socket
 
 import pytest
 
@@ -175,6 +176,9 @@ def test_the_page_refuses_requests_under_a_foreign_host_name(net, daemon):
         assert not [h for h in headers if h.lower().startswith("access-control")]
         for path in ("/", "/overview.json"):
             assert get(d, path, Host="attacker.example:80")[0] == 403
+            assert b"/etc/hosts" in get(d, path, Host="attacker.example:80")[2]
+            assert get(d, path, Host=f"{socket.gethostname()}.attacker.example")[0] == 403
+            assert get(d, path, Host=f"{socket.gethostname()}:9091")[0] == 200
             assert get(d, path, Host="localhost:1")[0] == 200
             assert get(d, path, "POST")[0] == 405 and get(d, path, "OPTIONS")[0] == 405
         told = json.loads(get(d, "/overview.json", Origin="http://attacker.example")[2])
@@ -185,6 +189,41 @@ def test_the_page_refuses_requests_under_a_foreign_host_name(net, daemon):
     with daemon({"rules": RULES, "admission": "off"}) as d:
         assert get(d, "/overview.json")[0] == 404
         assert b"<html" not in get(d, "/")[2]
+
+
+def test_a_reload_turns_the_page_on_and_off(daemon):
+    with daemon({"rules": RULES, "admission": "off"}) as d:
+        with_page(d).ctl("reload")
+        status, headers, body = get(d, "/")
+        assert status == 200 and b"<html" in body and "Content-Security-Policy" in headers
+        d.configure({"rules": RULES, "admission": "off"})
+        assert "upgrade" not in d.ctl("reload")["changes"]
+        assert get(d, "/overview.json")[0] == 404 and b"admin.page" in get(d, "/")[2]
+
+
+def test_the_page_shows_times_a_finished_drain_and_a_rule_without_backends(net, daemon, window):
+    def is_slow(conn, stop):
+        stop.wait(0.2)
+        conn.sendall(b"!")
+    rules = [RULES[0], rule("empty", "10.81.0.1:6972", [], acceleration="relay")]
+    with contextlib.closing(backends.Backend(net, BACK[1], is_slow)), \
+            with_page(daemon({}), rules=rules) as d:
+        with net.connect(*LISTEN) as client:
+            assert client.recv(1) == b"!"
+        d.ctl("drain", "web", TO)
+        window.go("http://%s:%d/" % d.metrics_addr)
+        wait_texts(window, "#backends .state", ["drained"])
+        assert "no backends" in texts(window, ".group small")
+        row, = d.ctl("backends")["backends"]
+        assert row["duration_ms"] >= 200
+        for width in (1280, 420):
+            window.resize(width, 800)
+            flows, peak, total, connect, first, duration, check = texts(window, "td[data-label]")
+            assert (flows, peak, total, check) == ("0", "1", "1", "–")
+            assert connect.endswith("s") and first.endswith("s")
+            assert duration == window.run(f"millis({row['duration_ms']})")
+            assert window.run("document.documentElement.scrollWidth <= innerWidth")
+        assert not window.complaints, window.complaints
 
 
 def test_the_page_gets_a_limited_number_of_rows_and_trouble_in_any_case(net, daemon):

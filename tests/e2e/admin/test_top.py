@@ -155,6 +155,23 @@ def test_keys_lead_from_a_rule_to_one_of_its_flows(net, daemon, terminal):
         t.ended(0)
 
 
+def test_the_times_of_a_backend_fit_into_80_columns(net, daemon, terminal):
+    with daemon(CONFIG) as d:
+        with Talk(net, LISTEN, BACK) as talk:
+            talk.exchange(100)
+        t = terminal(d, "--every", "500ms")
+        t.sees(r" 7 Times +500ms$")
+        t.press("7")
+        t.sees(r"^BACKEND +RULE +CONNECT FIRST-BYTE DURATION CHECK FLOWS PEAK CONNS$")
+        t.sees(rf"^{re.escape(TO)} +web +\S+s +\S+s +\S+s +- +0 +1 +1$")
+        t.sees(r"^10.81.1.2:7969 +dead +- +- +- +\S+s +0 +0 +0$")
+        d.ctl("drain", "web", TO)
+        t.press("2")
+        t.sees(rf"^{re.escape(TO)} +web +drained ")
+        t.press("q")
+        t.ended(0)
+
+
 def test_refusals_and_clients_are_shown_by_rate(net, daemon, terminal):
     with daemon(CONFIG) as d, Talk(net, LISTEN, BACK) as talk, Knocks(net):
         t = terminal(d, "--every", "1s")
@@ -230,7 +247,8 @@ def test_top_once_prints_plain_text_for_scripts(net, daemon):
         done = d.lbctl("top", "--once", "--every", "500ms")
         assert done.returncode == 0 and not done.stderr, done
         heads = re.findall(r"^(RULE|BACKEND|CLIENT|CARRIER|REASON) ", done.stdout, re.M)
-        assert heads == ["RULE", "BACKEND", "CLIENT", "CLIENT", "CARRIER", "REASON"], done.stdout
+        assert heads == ["RULE", "BACKEND", "CLIENT", "CLIENT", "CARRIER", "REASON",
+                         "BACKEND"], done.stdout
         assert "\x1b" not in done.stdout
         port = talk.client.getsockname()[1]
         assert re.search(rf"^10.81.0.2:{port} +{re.escape(TO)} .*relay", done.stdout, re.M)

@@ -11,14 +11,20 @@
 
 #include "base/cleanup.h"
 
+static bool is_own(const char *name)
+{
+	return !strcmp(name, "lb1.example");
+}
+
 static void an_address_and_localhost_are_fine(void **state)
 {
-	static const char *const hosts[] = {"127.0.0.1", "127.0.0.1:9091", "10.1.2.3:80",
-					    "[::1]",     "[::1]:9091",     "[fd00::1]:1",
-					    "localhost", "LocalHost:9091", "localhost:80"};
+	static const char *const hosts[] = {"127.0.0.1",   "127.0.0.1:9091",  "10.1.2.3:80",
+					    "[::1]",       "[::1]:9091",      "[fd00::1]:1",
+					    "localhost",   "LocalHost:9091",  "localhost:80",
+					    "lb1.example", "lb1.example:9091"};
 
 	for (size_t i = 0; i < LB_ARRAY_SIZE(hosts); i++)
-		if (!lb_page_host_is_fine(hosts[i]))
+		if (!lb_page_host_is_fine(hosts[i], is_own))
 			fail_msg("%s", hosts[i]);
 }
 
@@ -47,12 +53,14 @@ static void a_name_that_somebody_may_have_made_is_not(void **state)
 					    " 127.0.0.1",
 					    "127.0.0.1 ",
 					    "[fe80::1%25eth0]",
-					    "1.2.3.4@evil.example"};
+					    "1.2.3.4@evil.example",
+					    "lb1.example.evil.example",
+					    "lb1.example:x"};
 
 	for (size_t i = 0; i < LB_ARRAY_SIZE(hosts); i++)
-		if (lb_page_host_is_fine(hosts[i]))
+		if (lb_page_host_is_fine(hosts[i], is_own))
 			fail_msg("%s", hosts[i]);
-	assert_false(lb_page_host_is_fine(NULL));
+	assert_false(lb_page_host_is_fine(NULL, is_own));
 }
 
 static int policy(const char *html, char text[LB_PAGE_POLICY_MAX])

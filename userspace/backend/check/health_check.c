@@ -9,6 +9,7 @@
 #include "backend/check/health.h"
 #include "backend/check/probe.h"
 #include "base/cleanup.h"
+#include "base/clock.h"
 #include "base/hash.h"
 #include "base/server_addr.h"
 #include "config/probe.h"
@@ -35,6 +36,7 @@ struct lb_health_check {
 	bool trusts;       /* no check is needed: other nodes report the same state */
 	bool doubted;      /* flows to the backend have failed since the last check began */
 	bool warned;       /* since the check was last changed */
+	uint64_t begun_ns; /* when the last check began */
 	uint64_t asked_ms; /* when the last check ended */
 	struct lb_task release;
 };
@@ -138,6 +140,7 @@ static void check_run(struct lb_health_check *c)
 	c->all->running++;
 	c->running = true;
 	c->doubted = false;
+	c->begun_ns = lb_clock_ns();
 	lb_probe_start(&c->probe);
 }
 
@@ -219,6 +222,18 @@ static uint64_t check_pause_ms(struct lb_health_check *c, bool first)
 	return first && !c->health.streak ? ms - random % (ms / 2) : ms;
 }
 
+static void check_count(const struct lb_health_check *c, bool good, uint64_t now_ms)
+{
+	struct lb_backend *b = c->backend;
+	uint64_t us = (lb_clock_ns() - c->begun_ns) / 1000;
+
+	__atomic_fetch_add(&b->counts.checks, 1, __ATOMIC_RELAXED);
+	if (!good)
+		__atomic_fetch_add(&b->counts.check_failures, 1, __ATOMIC_RELAXED);
+	__atomic_fetch_add(&b->counts.check_sum_us, us, __ATOMIC_RELAXED);
+	lb_recent_add(&b->times[LB_TIME_CHECK_US], us, now_ms);
+}
+
 static void check_note(struct lb_health_check *c, bool good, const char *cause)
 {
 	struct lb_health_checks *h = c->all;
@@ -231,9 +246,7 @@ static void check_note(struct lb_health_check *c, bool good, const char *cause)
 	lb_causes_checked(c->backend, good ? NULL : cause,
 			  lb_addr_equal(&c->probe.addr, &c->backend->addr) &&
 				  c->config->by_datagram == c->of_udp);
-	__atomic_fetch_add(&c->backend->counts.checks, 1, __ATOMIC_RELAXED);
-	if (!good)
-		__atomic_fetch_add(&c->backend->counts.check_failures, 1, __ATOMIC_RELAXED);
+	check_count(c, good, now);
 	if (!lb_health_note(&c->health, c->config, good) && !first_failure)
 		return;
 	change = (struct lb_health_change){

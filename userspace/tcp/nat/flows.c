@@ -159,6 +159,20 @@ static void nat_count_failures(struct lb_nat_flows *f)
 		lb_nat_backends_count_failures(f->backends, f->account, i);
 }
 
+/* The program keeps no peaks, so each look takes a sample of every backend's connections. */
+static void nat_note_peaks(const struct lb_nat_flows *f)
+{
+	for (uint32_t i = 0; i < lb_nat_backends_used(f->backends); i++) {
+		const struct lb_graft_owner *owner;
+
+		if (!__atomic_load_n(&lb_nat_backend(f->nat, i)->flows, __ATOMIC_RELAXED))
+			continue;
+		owner = lb_nat_backends_owner(f->backends, i);
+		if (owner)
+			lb_backend_note_peak(owner->backend);
+	}
+}
+
 static void nat_report_losses(struct lb_nat_flows *f)
 {
 	uint64_t lost = lb_nat_count(f->nat, LB_NAT_COUNT_LOST);
@@ -296,6 +310,8 @@ static bool nat_give_flow(struct lb_nat_flows *f, uint32_t entry, uint64_t age_n
 	if (backend)
 		__atomic_fetch_add(&backend->nat_given, 1, __ATOMIC_SEQ_CST);
 	__atomic_fetch_sub(&lb_nat_backend(f->nat, side->backend)->flows, 1, __ATOMIC_SEQ_CST);
+	if (backend)
+		lb_backend_note_peak(backend);
 	__atomic_fetch_or(&g->leg[LB_LEG_CLIENT].flags, LB_GRAFT_BEGAN_AS_NAT, __ATOMIC_RELAXED);
 	lb_nat_record_begin(f->account, lb_grafts_owner(f->grafts, entry), g);
 	lb_nat_record_tries(f->nat, &side->failed,
@@ -441,6 +457,7 @@ static void nat_on_look(struct lb_timer *t)
 	bool busy;
 
 	nat_count_failures(f);
+	nat_note_peaks(f);
 	nat_begin_reading(f);
 	if (now - f->second_ns >= SECOND_NS) {
 		f->second_ns = now;

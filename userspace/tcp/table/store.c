@@ -122,6 +122,7 @@ static void table_snapshot(const struct lb_flow_ref *f, struct lb_flow_snapshot 
 		.accept_ns = g->accept_ns,
 		.last_ns = lb_graft_last_data_ns(g),
 		.busy = lb_graft_is_busy(g),
+		.handshake_us = g->connect_us,
 	};
 	lb_graft_client(g, &ret->client);
 	lb_graft_own(g, LB_LEG_CLIENT, &ret->listener);

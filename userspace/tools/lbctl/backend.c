@@ -58,6 +58,11 @@ const char *lb_row_condition(const json_t *row)
 	return lb_word_or_dash(row, *lb_word(row, "condition") ? "condition" : "state");
 }
 
+const char *lb_row_state_text(const json_t *row)
+{
+	return *lb_word(row, "state_text") ? lb_word(row, "state_text") : lb_row_condition(row);
+}
+
 const char *lb_row_marks(const json_t *row)
 {
 	bool unchecked = json_is_false(json_object_get(row, "checked"));

@@ -15,6 +15,8 @@ json_t *lb_reply_backends(const json_t *reply);
 const char *lb_row_title(const json_t *row);
 /* Returns its state, with failed connects if the daemon tells of them. */
 const char *lb_row_condition(const json_t *row);
+/* Returns the same for people: a drain that is done reads "drained", not "draining". */
+const char *lb_row_state_text(const json_t *row);
 /* Returns whether it is a backup, gets clients as one, or has no checks; "": none of these. */
 const char *lb_row_marks(const json_t *row);
 

@@ -8,6 +8,7 @@
 #include <errno.h>
 #include <inttypes.h>
 #include <string.h>
+#include <unistd.h>
 
 #include "base/cleanup.h"
 #include "base/plural.h"
@@ -29,6 +30,8 @@ struct column {
 	format_fn format;
 	const char *second; /* key of a second number, shown as "a/b"; NULL: none */
 	bool optional;      /* it is left out if all its cells are "-" */
+	/* A clearer column that replaces this one on a terminal, where no script reads it. */
+	const struct column *terminal;
 };
 
 /* --- values ----------------------------------------------------------------------------------- */
@@ -80,6 +83,11 @@ static void show_cell_condition(const struct column *c, const json_t *row, char 
 	(void)snprintf(text, CELL_MAX, "%s", lb_row_condition(row));
 }
 
+static void show_cell_state_text(const struct column *c, const json_t *row, char *text)
+{
+	(void)snprintf(text, CELL_MAX, "%s", lb_row_state_text(row));
+}
+
 /* Writes the address of a backend that lb.yaml gives by a host name. */
 static void show_cell_address(const struct column *c, const json_t *row, char *text)
 {
@@ -90,12 +98,23 @@ static void show_cell_address(const struct column *c, const json_t *row, char *t
 
 static void show_cell_marks(const struct column *c, const json_t *row, char *text)
 {
-	(void)snprintf(text, CELL_MAX, "%s", *lb_row_marks(row) ? lb_row_marks(row) : "-");
+	const char *marks = lb_row_marks(row);
+
+	if (json_is_true(json_object_get(row, "drained")))
+		(void)snprintf(text, CELL_MAX, "drained%s%s", *marks ? "," : "", marks);
+	else
+		(void)snprintf(text, CELL_MAX, "%s", *marks ? marks : "-");
 }
 
 /* --- tables ----------------------------------------------------------------------------------- */
 
-#define COLUMNS_MAX 24
+#define COLUMNS_MAX 32
+
+static const struct column state_text_column = {{"STATE", false}, show_cell_state_text};
+static const struct column bytes_up_column = {
+	{"BYTES UP", true}, show_cell_number, "bytes_up", lb_number_count};
+static const struct column bytes_down_column = {
+	{"BYTES DOWN", true}, show_cell_number, "bytes_down", lb_number_count};
 
 static bool show_is_needed(const struct column *c, const json_t *rows)
 {
@@ -118,13 +137,16 @@ static int show_print_rows(const json_t *rows, const struct column *all, size_t 
 	char text[CELL_MAX];
 	const json_t *row;
 	size_t index, count = 0;
+	bool on_terminal = isatty(fileno(out));
 	int err;
 
 	for (size_t i = 0; i < all_count; i++) {
-		if (!show_is_needed(&all[i], rows))
+		const struct column *c = on_terminal && all[i].terminal ? all[i].terminal : &all[i];
+
+		if (!show_is_needed(c, rows))
 			continue;
-		columns[count] = &all[i];
-		faces[count++] = all[i].face;
+		columns[count] = c;
+		faces[count++] = c->face;
 	}
 	err = lb_table_new(&t, faces, count);
 	if (err)
@@ -161,8 +183,12 @@ static const struct column status_columns[] = {
 	{{"QUEUED", true}, show_cell_number, "queued", lb_number_count},
 	{{"CONNECTIONS", true}, show_cell_number, "connections", lb_number_count},
 	{{"UNSERVED", true}, show_cell_number, "unserved", lb_number_count},
-	{{"UP", true}, show_cell_number, "bytes_up", lb_number_count},
-	{{"DOWN", true}, show_cell_number, "bytes_down", lb_number_count},
+	{{"UP", true}, show_cell_number, "bytes_up", lb_number_count, .terminal = &bytes_up_column},
+	{{"DOWN", true},
+	 show_cell_number,
+	 "bytes_down",
+	 lb_number_count,
+	 .terminal = &bytes_down_column},
 	{{"CARRIER", false}, show_cell_string, "carrier"},
 	{{"WHY", false}, show_cell_why, "why"},
 };
@@ -335,7 +361,7 @@ static const struct column trouble_columns[] = {
 	{{"RULE", false}, show_cell_string, "rule"},
 	{{"BACKEND", false}, show_cell_string, "backend"},
 	{{"NAME", false}, show_cell_string, "name", .optional = true},
-	{{"STATE", false}, show_cell_condition},
+	{{"STATE", false}, show_cell_condition, .terminal = &state_text_column},
 	{{"ADDRESS", false}, show_cell_address, "address", .optional = true},
 	{{"NOTE", false}, show_cell_marks, .optional = true},
 	{{"SINCE", true}, show_cell_number, "since_ms", lb_number_ms},
@@ -466,7 +492,7 @@ static const struct column backends_columns[] = {
 	{{"RULE", false}, show_cell_string, "rule"},
 	{{"BACKEND", false}, show_cell_string, "backend"},
 	{{"NAME", false}, show_cell_string, "name", .optional = true},
-	{{"STATE", false}, show_cell_condition},
+	{{"STATE", false}, show_cell_condition, .terminal = &state_text_column},
 	{{"WEIGHT", true}, show_cell_weight, "weight", lb_number_count},
 	{{"FLOWS", true}, show_cell_number, "flows", lb_number_count},
 	{{"LIMIT", true}, show_cell_limit, "limit", lb_number_count},
@@ -478,9 +504,19 @@ static const struct column backends_columns[] = {
 	 lb_number_count,
 	 "checks"},
 	{{"CHECKED BY", false}, show_cell_string, "checked_by"},
-	{{"UP", true}, show_cell_number, "bytes_up", lb_number_count},
-	{{"DOWN", true}, show_cell_number, "bytes_down", lb_number_count},
+	{{"UP", true}, show_cell_number, "bytes_up", lb_number_count, .terminal = &bytes_up_column},
+	{{"DOWN", true},
+	 show_cell_number,
+	 "bytes_down",
+	 lb_number_count,
+	 .terminal = &bytes_down_column},
 	{{"DRAIN", false}, show_cell_drain},
+	/* Scripts count the columns up to here, so new ones go below. */
+	{{"PEAK", true}, show_cell_number, "peak", lb_number_count, .optional = true},
+	{{"CONNECT", true}, show_cell_number, "connect_us", lb_number_us, .optional = true},
+	{{"FIRST-BYTE", true}, show_cell_number, "first_byte_us", lb_number_us, .optional = true},
+	{{"DURATION", true}, show_cell_number, "duration_ms", lb_number_ms, .optional = true},
+	{{"CHECK", true}, show_cell_number, "check_us", lb_number_us, .optional = true},
 	{{"ADDRESS", false}, show_cell_address, "address", .optional = true},
 	{{"NOTE", false}, show_cell_marks, .optional = true},
 	{{"SINCE", true}, show_cell_number, "since_ms", lb_number_ms, .optional = true},
@@ -508,6 +544,18 @@ static void show_cell_carrier(const struct column *c, const json_t *row, char *t
 	(void)snprintf(text, CELL_MAX, "%s", lb_word_or_dash(row, key));
 }
 
+/* A flow that the kernel forwards has a round trip for the backend's side only. */
+static void show_cell_rtt(const struct column *c, const json_t *row, char *text)
+{
+	char time[LB_NUMBER_MAX];
+
+	if (!show_has(row, c->key) && show_has(row, c->second))
+		(void)snprintf(text, CELL_MAX, "-/%s",
+			       c->format(show_number_of(row, c->second), time));
+	else
+		show_cell_number(c, row, text);
+}
+
 static const struct column flows_columns[] = {
 	{{"CLIENT", false}, show_cell_string, "client"},
 	{{"BACKEND", false}, show_cell_string, "backend"},
@@ -517,8 +565,12 @@ static const struct column flows_columns[] = {
 	{{"WHY", false}, show_cell_why, "why"},
 	{{"AGE", true}, show_cell_number, "age_ms", lb_number_ms},
 	{{"IDLE", true}, show_cell_number, "idle_ms", lb_number_ms},
-	{{"UP", true}, show_cell_number, "bytes_up", lb_number_count},
-	{{"DOWN", true}, show_cell_number, "bytes_down", lb_number_count},
+	{{"UP", true}, show_cell_number, "bytes_up", lb_number_count, .terminal = &bytes_up_column},
+	{{"DOWN", true},
+	 show_cell_number,
+	 "bytes_down",
+	 lb_number_count,
+	 .terminal = &bytes_down_column},
 	{{"DATAGRAMS", true},
 	 show_cell_number,
 	 "datagrams_up",
@@ -527,7 +579,7 @@ static const struct column flows_columns[] = {
 	 .optional = true},
 	{{"UP/S", true}, show_cell_number, "rate_up", lb_number_count},
 	{{"DOWN/S", true}, show_cell_number, "rate_down", lb_number_count},
-	{{"RTT", true}, show_cell_number, "rtt_client_us", lb_number_us, "rtt_backend_us"},
+	{{"RTT", true}, show_cell_rtt, "rtt_client_us", lb_number_us, "rtt_backend_us"},
 	{{"RETR", true},
 	 show_cell_number,
 	 "retransmissions_client",

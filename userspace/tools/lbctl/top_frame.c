@@ -17,9 +17,10 @@
 #include "tools/lbctl/word.h"
 
 static const char *const titles[] = {
-	[LB_TOP_RULES] = "Rules",       [LB_TOP_BACKENDS] = "Backends",
-	[LB_TOP_FLOWS] = "Flows",       [LB_TOP_CLIENTS] = "Clients",
-	[LB_TOP_CARRIERS] = "Carriers", [LB_TOP_REFUSALS] = "Refusals",
+	[LB_TOP_RULES] = "Rules",         [LB_TOP_BACKENDS] = "Backends",
+	[LB_TOP_FLOWS] = "Flows",         [LB_TOP_CLIENTS] = "Clients",
+	[LB_TOP_CARRIERS] = "Carriers",   [LB_TOP_REFUSALS] = "Refusals",
+	[LB_TOP_BACKEND_TIMES] = "Times",
 };
 
 /* --- lines ------------------------------------------------------------------------------------ */
@@ -74,7 +75,7 @@ static void top_frame_append_row(struct lb_top_frame *f, const struct lb_top_row
 
 static bool top_frame_is_bad(enum lb_top_view view, const json_t *row)
 {
-	if (view == LB_TOP_BACKENDS)
+	if (view == LB_TOP_BACKENDS || view == LB_TOP_BACKEND_TIMES)
 		return !json_is_true(json_object_get(row, "eligible")) || *lb_word(row, "cause");
 	return view == LB_TOP_RULES && lb_top_number(row, "backends_eligible") == 0;
 }
@@ -110,7 +111,7 @@ static void top_frame_append_cause(struct lb_top_frame *f, const json_t *row)
 	lb_top_text_printf(&text, "%s of %s", lb_row_title(row), lb_word_or_dash(row, "rule"));
 	if (*marks)
 		lb_top_text_printf(&text, " (%s)", marks);
-	lb_top_text_printf(&text, ": %s for %s%s", lb_row_condition(row),
+	lb_top_text_printf(&text, ": %s for %s%s", lb_row_state_text(row),
 			   lb_top_table_known(lb_number_ms, lb_top_number(row, "since_ms"), since),
 			   *cause ? ": " : "");
 	/* A cause is ASCII, so each byte takes one column. */
@@ -264,11 +265,10 @@ static void top_frame_append_tabs(struct lb_top_frame *f, const struct lb_top *t
 	for (int v = 0; v < LB_TOP_TABLES_; v++) {
 		bool here = lb_top_here(t)->view == (enum lb_top_view)v;
 
-		lb_top_text_printf(&text, "%s%d %s%s", here ? "[" : " ", v + 1, titles[v],
-				   here ? "]" : " ");
+		lb_top_text_printf(&text, "%s%d %s%s ", here ? "[" : "", v + 1, titles[v],
+				   here ? "]" : "");
 	}
-	lb_top_text_printf(&text, "  %s%s", lb_number_ms(t->interval_ms, buf),
-			   t->paused ? " PAUSED" : "");
+	lb_top_text_printf(&text, " %s", t->paused ? "PAUSED" : lb_number_ms(t->interval_ms, buf));
 	top_frame_append(f, &text, LB_TOP_BOLD);
 }
 
@@ -360,7 +360,7 @@ static void top_frame_append_flow(struct lb_top_frame *f, const struct lb_top *t
 static void top_frame_append_help(struct lb_top_frame *f)
 {
 	static const char *const lines[] = {
-		"1 .. 6, Tab          rules, backends, flows, clients, carriers, refusals",
+		"1 .. 7, Tab          rules, backends, flows, clients, carriers, refusals, times",
 		"up, down, PgUp, PgDn, Home, End (also k, j)    select a row",
 		"Enter                open the row: rule -> backends -> flows -> one flow;",
 		"                     client or carrier -> flows",
@@ -375,6 +375,7 @@ static void top_frame_append_help(struct lb_top_frame *f)
 		"UP is from client to backend, DOWN the way back. Rates are those of the last",
 		"interval; - is not known. Backends in trouble, and rules without a backend",
 		"that takes new flows, are highlighted. The causes are below the backends.",
+		"The times of a backend are the means of its last 5 to 10 busy seconds.",
 	};
 
 	for (size_t i = 0; i < LB_ARRAY_SIZE(lines); i++)

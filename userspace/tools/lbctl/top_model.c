@@ -274,6 +274,7 @@ static bool top_model_step_into(struct lb_top_level *p, const json_t *row)
 		p->view = LB_TOP_BACKENDS;
 		return top_model_narrow(p->rule, sizeof(p->rule), row, "rule");
 	case LB_TOP_BACKENDS:
+	case LB_TOP_BACKEND_TIMES:
 		p->view = LB_TOP_FLOWS;
 		return top_model_narrow(p->rule, sizeof(p->rule), row, "rule") &&
 		       top_model_narrow(p->backend, sizeof(p->backend), row, "backend");

@@ -5,7 +5,7 @@
  *
  *   rules --Enter--> the rule's backends --Enter--> the backend's flows --Enter--> one flow
  *   clients --Enter--> the client's flows       carriers --Enter--> the carrier's flows
- *   refusals --Enter--> the rule's backends
+ *   refusals --Enter--> the rule's backends     times --Enter--> the backend's flows
  *
  * Enter narrows the selection, and Backspace goes back one step.
  */
@@ -26,6 +26,7 @@ enum lb_top_view {
 	LB_TOP_CLIENTS,
 	LB_TOP_CARRIERS,
 	LB_TOP_REFUSALS,
+	LB_TOP_BACKEND_TIMES,
 	LB_TOP_TABLES_, /* number of the views above, which are tables */
 	LB_TOP_FLOW = LB_TOP_TABLES_,
 	LB_TOP_VIEW_MAX_

@@ -20,6 +20,7 @@ const char *lb_top_row_key(enum lb_top_view view, const json_t *row, char *key)
 		[LB_TOP_CLIENTS] = {"client"},
 		[LB_TOP_CARRIERS] = {"carrier"},
 		[LB_TOP_REFUSALS] = {"rule", "reason"},
+		[LB_TOP_BACKEND_TIMES] = {"rule", "backend", "address", "id"},
 	};
 	size_t at = 0;
 
@@ -70,25 +71,46 @@ static const struct lb_top_column backends_columns[] = {
 	{"BACKEND", LB_TOP_TEXT, 21, 0, LB_TOP_COMPUTED},
 	{"RULE", LB_TOP_TEXT, 8, 1, LB_TOP_MEMBER, "rule"},
 	{"STATE", LB_TOP_TEXT, 10, 0, LB_TOP_COMPUTED},
-	{"ADDRESS", LB_TOP_TEXT, 21, 6, LB_TOP_MEMBER, "address"},
-	{"WEIGHT", LB_TOP_COUNT, 6, 5, LB_TOP_MEMBER, "weight"},
+	{"ADDRESS", LB_TOP_TEXT, 21, 8, LB_TOP_MEMBER, "address"},
+	{"WEIGHT", LB_TOP_COUNT, 6, 7, LB_TOP_MEMBER, "weight"},
 	{"FLOWS", LB_TOP_COUNT, 5, 0, LB_TOP_MEMBER, "flows"},
 	{"CONN/S", LB_TOP_RATE, 6, 0, LB_TOP_GROWTH, "connections"},
 	{"FAILED/S", LB_TOP_RATE, 8, 2, LB_TOP_GROWTH, "connect_failures"},
 	{"UP/S", LB_TOP_RATE, 6, 0, LB_TOP_GROWTH, "bytes_up"},
 	{"DOWN/S", LB_TOP_RATE, 6, 0, LB_TOP_GROWTH, "bytes_down"},
-	{"CHECKS", LB_TOP_COUNTS, 11, 7, LB_TOP_MEMBER, "check_failures", "checks"},
-	{"LIMIT", LB_TOP_COUNT, 5, 8, LB_TOP_MEMBER, "limit"},
+	{"CONNECT", LB_TOP_US, 7, 6, LB_TOP_MEMBER, "connect_us"},
+	{"DURATION", LB_TOP_MS, 8, 3, LB_TOP_MEMBER, "duration_ms"},
+	{"CHECKS", LB_TOP_COUNTS, 11, 9, LB_TOP_MEMBER, "check_failures", "checks"},
+	{"LIMIT", LB_TOP_COUNT, 5, 10, LB_TOP_MEMBER, "limit"},
 	{"NOTE", LB_TOP_TEXT, 13, 4, LB_TOP_COMPUTED},
-	{"SINCE", LB_TOP_MS, 6, 9, LB_TOP_MEMBER, "since_ms"},
+	{"SINCE", LB_TOP_MS, 6, 11, LB_TOP_MEMBER, "since_ms"},
 };
 
 static void backends_cells(const struct lb_top *t, const json_t *row, const char *key,
 			   struct lb_top_cell *cells)
 {
 	cells[0].text = lb_row_title(row);
-	cells[2].text = lb_row_condition(row);
-	cells[12].text = lb_row_marks(row);
+	cells[2].text = lb_row_state_text(row);
+	cells[14].text = lb_row_marks(row);
+}
+
+static const struct lb_top_column times_columns[] = {
+	{"BACKEND", LB_TOP_TEXT, 21, 0, LB_TOP_COMPUTED},
+	{"RULE", LB_TOP_TEXT, 6, 1, LB_TOP_MEMBER, "rule"},
+	{"ADDRESS", LB_TOP_TEXT, 21, 2, LB_TOP_MEMBER, "address"},
+	{"CONNECT", LB_TOP_US, 7, 0, LB_TOP_MEMBER, "connect_us"},
+	{"FIRST-BYTE", LB_TOP_US, 10, 0, LB_TOP_MEMBER, "first_byte_us"},
+	{"DURATION", LB_TOP_MS, 8, 0, LB_TOP_MEMBER, "duration_ms"},
+	{"CHECK", LB_TOP_US, 5, 0, LB_TOP_MEMBER, "check_us"},
+	{"FLOWS", LB_TOP_COUNT, 5, 0, LB_TOP_MEMBER, "flows"},
+	{"PEAK", LB_TOP_COUNT, 4, 0, LB_TOP_MEMBER, "peak"},
+	{"CONNS", LB_TOP_COUNT, 5, 0, LB_TOP_MEMBER, "connections"},
+};
+
+static void times_cells(const struct lb_top *t, const json_t *row, const char *key,
+			struct lb_top_cell *cells)
+{
+	cells[0].text = lb_row_title(row);
 }
 
 static const struct lb_top_column flows_columns[] = {
@@ -200,6 +222,7 @@ static const struct {
 	[LB_TOP_CLIENTS] = {COLUMNS(clients), 3},
 	[LB_TOP_CARRIERS] = {COLUMNS(carriers), 4, carriers_cells},
 	[LB_TOP_REFUSALS] = {COLUMNS(refusals), 2, refusals_cells},
+	[LB_TOP_BACKEND_TIMES] = {COLUMNS(times), 4, times_cells},
 #undef COLUMNS
 };
 
@@ -273,6 +296,7 @@ static bool top_rows_belongs(const struct lb_top_level *here, const json_t *row)
 
 	switch (here->view) {
 	case LB_TOP_BACKENDS:
+	case LB_TOP_BACKEND_TIMES:
 	case LB_TOP_REFUSALS:
 		return top_rows_is_of_rule(row, here->rule);
 	case LB_TOP_FLOWS:
@@ -292,6 +316,7 @@ static const json_t *top_rows_list_of(const struct lb_top *t, enum lb_top_view v
 	case LB_TOP_RULES:
 		return json_object_get(t->now, "rules");
 	case LB_TOP_BACKENDS:
+	case LB_TOP_BACKEND_TIMES:
 		return t->backends;
 	case LB_TOP_CARRIERS:
 		return json_object_get(t->now, "carriers");
@@ -309,13 +334,19 @@ struct order {
 	bool is_text, upside_down;
 };
 
+/* Returns the sum of a cell's two sides, or the second side if only that is known. */
+static double top_rows_value(const struct lb_top_cell *c)
+{
+	return c->n < 0 && c->m > 0 ? c->m : c->n + c->m;
+}
+
 static int top_rows_compare(const void *a, const void *b, void *arg)
 {
 	const struct lb_top_row *x = a, *y = b;
 	const struct order *o = arg;
 	const struct lb_top_cell *c = &x->cells[o->column], *d = &y->cells[o->column];
 	int sign = o->upside_down ? -1 : 1, by;
-	double n = c->n + c->m, m = d->n + d->m;
+	double n = top_rows_value(c), m = top_rows_value(d);
 
 	if (o->is_text)
 		by = strcmp(c->text, d->text) * sign;

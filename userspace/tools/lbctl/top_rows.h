@@ -5,13 +5,14 @@
 
 #include "tools/lbctl/top_model.h"
 
-#define LB_TOP_COLUMNS_MAX 14
+#define LB_TOP_COLUMNS_MAX 16
 
 enum lb_top_format {
 	LB_TOP_TEXT,
 	LB_TOP_COUNT,
 	LB_TOP_RATE,
 	LB_TOP_MS,
+	LB_TOP_US,
 	LB_TOP_PERCENT,
 	LB_TOP_COUNTS, /* two counts, one for each side: a/b */
 	LB_TOP_TIMES,  /* two times in microseconds, one for each side: a/b */

@@ -30,7 +30,7 @@ static void top_table_format_pair(const struct lb_top_cell *c, lb_top_number_fn 
 {
 	char a[LB_NUMBER_MAX], b[LB_NUMBER_MAX];
 
-	if (c->n < 0 || c->m < 0)
+	if (c->n < 0 && c->m < 0)
 		(void)snprintf(out, LB_TOP_CELL_MAX, "-");
 	else
 		(void)snprintf(out, LB_TOP_CELL_MAX, "%s/%s", lb_top_table_known(format, c->n, a),
@@ -56,6 +56,10 @@ void lb_top_table_format(enum lb_top_format format, const struct lb_top_cell *c,
 	case LB_TOP_MS:
 		(void)snprintf(out, LB_TOP_CELL_MAX, "%s",
 			       lb_top_table_known(lb_number_ms, c->n, buf));
+		break;
+	case LB_TOP_US:
+		(void)snprintf(out, LB_TOP_CELL_MAX, "%s",
+			       lb_top_table_known(lb_number_us, c->n, buf));
 		break;
 	case LB_TOP_PERCENT:
 		(void)snprintf(out, LB_TOP_CELL_MAX, c->n < 0 ? "-" : "%.0f%%", c->n);

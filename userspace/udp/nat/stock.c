@@ -57,7 +57,7 @@ void lb_udp_enter_begun(struct lb_udp_entry *e)
 	e->rule = p->stock->rule;
 	e->carrier = LB_CARRIER_NAT;
 	lb_slots_adopt(&e->slots, p->backend);
-	__atomic_fetch_add(&e->backend->counts.connections, 1, __ATOMIC_RELAXED);
+	lb_backend_count_connection(e->backend);
 	lb_count(&lb_account_of(account, e->rule)->connections, 1);
 	lb_account_open(account, e->rule, 1);
 	lb_udp_watch(e);

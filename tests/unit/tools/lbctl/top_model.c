@@ -228,7 +228,7 @@ static void one_goes_from_a_rule_to_one_flow_and_back(void **state)
 	assert_string_equal(seen(t, LEVEL + 6), "why not a faster one      short");
 	assert_string_equal(seen(t, LEVEL + 11), "backlog up/down           3/4");
 	/* The RTT of one of the two connections is unknown. */
-	assert_string_equal(seen(t, LEVEL + 12), "RTT client/backend        -");
+	assert_string_equal(seen(t, LEVEL + 12), "RTT client/backend        85us/-");
 	for (int i = 0; i < 3; i++)
 		lb_top_press(t, LB_TOP_KEY_BACK);
 	assert_string_equal(seen(t, LEVEL), "by DOWN/S");
@@ -398,7 +398,7 @@ static void keys_change_what_they_are_for(void **state)
 	lb_top_press(t, LB_TOP_KEY_PAUSE); /* while the help is open, any key only closes it */
 	assert_true(t->paused && !t->help);
 	lb_top_press(t, LB_TOP_KEY_PREVIOUS);
-	assert_non_null(strstr(seen(t, TABS), "[6 Refusals]"));
+	assert_non_null(strstr(seen(t, TABS), "[7 Times]"));
 	lb_top_press(t, LB_TOP_KEY_NEXT);
 	assert_non_null(strstr(seen(t, TABS), "[1 Rules]"));
 	lb_top_press(t, LB_TOP_KEY_QUIT);
