@@ -27,6 +27,7 @@
 #include "graft/icmp.h"
 #include "graft/read.h"
 #include "lib/acl.h"
+#include "lib/ban.h"
 #include "nat/conns_ask.h"
 #include "nat/rate_ask.h"
 #include "nat/route.h"
@@ -94,15 +95,18 @@ static __always_inline const __u32 *nat_find_rule(struct __sk_buff *skb, struct 
 	return bpf_map_lookup_elem(&lb_nat_listen, &key);
 }
 
-/* Whether the access lists of <rule> allow the client. Not static: the verifier checks it once. */
-__noinline int nat_allows(const struct packet *p, __u32 rule)
+/*
+ * Whether the client is not banned, and the access lists of <rule> allow it, if it <has_lists>. Not
+ * static: the verifier checks it once.
+ */
+__noinline int nat_allows(const struct packet *p, __u32 rule, __u32 has_lists)
 {
 	__be32 addr[4];
 
 	if (!p)
 		return 0;
 	nat_map_address(p, true, addr);
-	return acl_allows(rule, addr);
+	return !ban_holds(rule, addr) && (!has_lists || acl_allows(rule, addr));
 }
 
 /*
@@ -144,7 +148,7 @@ static __always_inline __u32 nat_check_syn(struct __sk_buff *skb, struct nat_scr
 	if (!rule || c->closed)
 		return LB_NAT_COUNT_UP_CLOSED;
 	/* The daemon refuses the client, and says so in its log. */
-	if (rule->flags & LB_NAT_RULE_LISTS && !nat_allows(&r->p, index))
+	if (!nat_allows(&r->p, index, rule->flags & LB_NAT_RULE_LISTS))
 		return LB_NAT_COUNT_UP_DENIED;
 	if (!r->unknown && nat_is_known(skb, &r->p))
 		return LB_NAT_COUNT_UP_KNOWN;

@@ -10,6 +10,7 @@
 #include "admission/rate.h"
 #include "admission/reset.h"
 #include "lib/acl.h"
+#include "lib/ban.h"
 #include "lib/parse.h"
 
 /* The rule that listens on an address and port. */
@@ -172,6 +173,8 @@ static __always_inline enum lb_admit_verdict admit_decide(const struct syn *s, _
 	*answer = ADMIT_DROP;
 	if (!r)
 		return LB_ADMIT_PASSED;
+	if (ban_holds(rule, s->saddr))
+		return LB_ADMIT_BANNED;
 	if (r->acl && !acl_allows(rule, s->saddr))
 		return LB_ADMIT_ACL_DENIED;
 	verdict = rate_limit_check(s->saddr, rule, r, &before);

@@ -77,6 +77,8 @@ static __always_inline __u32 nat_end_of(const struct lb_graft *g, const struct l
 {
 	__u32 end = lb_graft_outcome_of(g);
 
+	if (s->refused == LB_NAT_REFUSED_BANNED)
+		return LB_NAT_END_BANNED;
 	if (s->refused == LB_NAT_REFUSED_CLIENT)
 		return LB_NAT_END_CLIENT_LIMIT;
 	if (s->refused)

@@ -4,6 +4,7 @@
 #define LB_BPF_NAT_TCP_COMPLETE_H
 
 #include "graft/packet.h"
+#include "lib/ban.h"
 #include "nat/debts.h"
 #include "nat/rate_shared.h"
 #include "nat/tcp_header.h"
@@ -22,6 +23,23 @@ static __always_inline bool nat_acknowledges(const struct lb_graft *g, const str
 	       seq == backend->ack_max;
 }
 
+/*
+ * Whether the client of <entry> has been banned since its SYN. Not static: the verifier checks it
+ * once.
+ */
+__noinline int nat_is_banned(__u32 entry, __u32 rule)
+{
+	const struct lb_graft *g = graft_of(entry);
+	__be32 addr[4];
+
+	if (!g)
+		return false;
+	__builtin_memcpy(addr, g->leg[1].daddr, sizeof(addr));
+	if (!(g->leg[1].fixed & LB_GRAFT_IPV6))
+		lb_ip_map(addr, addr[0]);
+	return ban_holds(rule, addr);
+}
+
 /* Whether the client has its slot and its token. It gets them now, so that forged SYNs get none. */
 static __always_inline bool nat_admits(struct lb_nat_side *s, __u32 entry)
 {
@@ -29,6 +47,8 @@ static __always_inline bool nat_admits(struct lb_nat_side *s, __u32 entry)
 	struct lb_nat_client *c;
 	__u64 until;
 
+	if (!s->refused && nat_is_banned(entry, s->rule))
+		s->refused = LB_NAT_REFUSED_BANNED;
 	if (!s->refused && !nat_conns_allow(s, entry, NAT_CONNS_COMPLETE))
 		s->refused = LB_NAT_REFUSED_CLIENT;
 	if (!rule || s->refused)

@@ -10,6 +10,7 @@
 #include <lb/udp_stock.h>
 
 #include "lib/acl_node.h"
+#include "lib/ban.h"
 #include "udp/flow.h"
 #include "udp/route.h"
 #include "udp/ticket.h"
@@ -100,7 +101,8 @@ __noinline int udp_peek(const struct udp_packet *p, struct udp_search *s)
 	/* For S4 the list must be read after the entry. */
 	s->entry = UDP_ACQUIRE(turn->entry);
 	return s->head != UDP_READ(stock->tail) && s->entry &&
-	       s->now_ns < UDP_READ(turn->until_ns) && udp_is_allowed(stock, p);
+	       s->now_ns < UDP_READ(turn->until_ns) && udp_is_allowed(stock, p) &&
+	       !ban_holds(stock->rule, p->key.peer);
 }
 
 /*

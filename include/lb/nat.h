@@ -153,6 +153,8 @@ enum {
 
 /* In lb_nat_side.refused: the client has as many connections as it may have. */
 #define LB_NAT_REFUSED_CLIENT 0x80u
+/* In lb_nat_side.refused: the client was banned during its handshake. */
+#define LB_NAT_REFUSED_BANNED 0x81u
 
 /* What a flow needs for its PROXY header: see HEADER. */
 struct lb_nat_header {
@@ -184,7 +186,7 @@ struct lb_nat_side {
 	__u8 option_len; /* a multiple of 4 */
 	__u8 ecn;        /* bits of the SYN that ask for ECN: 1 ECE, 2 CWR, 4 AE */
 	__u8 rated;      /* 1: the connection needs a token of <client> */
-	__u8 refused;    /* the enum lb_nat_token that was missing, or LB_NAT_REFUSED_CLIENT */
+	__u8 refused;    /* the enum lb_nat_token that was missing, or an LB_NAT_REFUSED_* */
 	union {
 		__u8 options[40];            /* of the SYN, as the backend gets them */
 		struct lb_nat_header header; /* once the backend has accepted */
@@ -204,6 +206,7 @@ enum lb_nat_end {
 	LB_NAT_END_RATE_LIMITED, /* the client had no token when it completed the handshake */
 	LB_NAT_END_OPENING,      /* no end: a flow has begun in <entry>, see TIMEOUTS */
 	LB_NAT_END_CLIENT_LIMIT, /* the client was at its limit when it completed the handshake */
+	LB_NAT_END_BANNED,       /* the client was banned when it completed the handshake */
 	LB_NAT_END_MAX_
 };
 

@@ -57,7 +57,8 @@ struct lb_udp_stock {
 	__u32 tail;   /* the daemon writes it */
 	__u32 closed; /* 1: the turns are out of date. Any thread of the daemon may set it */
 	__u32 v4_nodes, v6_nodes; /* 0: the rule has no access list */
-	__u32 pad[11];
+	__u32 rule;               /* its index, for the bans */
+	__u32 pad[10];
 	struct lb_udp_turn turns[LB_UDP_STOCK_TURNS];
 	struct lb_acl_v4_node v4[LB_UDP_STOCK_NODES];
 	struct lb_acl_v6_node v6[LB_UDP_STOCK_NODES];

@@ -1,5 +1,5 @@
 /* SPDX-License-Identifier: MIT */
-/* Monotonic time. Pure code never calls these: it takes `now` as an argument. */
+/* The clocks. Pure code never calls these: it takes `now` as an argument. */
 #ifndef LB_BASE_CLOCK_H
 #define LB_BASE_CLOCK_H
 
@@ -17,6 +17,15 @@ static inline uint64_t lb_clock_ns(void)
 static inline uint64_t lb_clock_ms(void)
 {
 	return lb_clock_ns() / 1000000ull;
+}
+
+/* The real time since 1970, for what has to keep its meaning after a reboot. It may jump. */
+static inline uint64_t lb_clock_real_ms(void)
+{
+	struct timespec ts;
+
+	clock_gettime(CLOCK_REALTIME, &ts);
+	return (uint64_t)ts.tv_sec * 1000 + (uint64_t)ts.tv_nsec / 1000000;
 }
 
 #endif

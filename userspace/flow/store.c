@@ -3,6 +3,8 @@
 #include "flow/store.h"
 
 #include "limits/acl.h"
+#include "limits/ban_list.h"
+#include "rule/refusal.h"
 
 void lb_flow_stores_add(struct lb_flow_stores *stores, struct lb_flow_store *store, uint32_t worker)
 {
@@ -11,12 +13,21 @@ void lb_flow_stores_add(struct lb_flow_stores *stores, struct lb_flow_store *sto
 	__atomic_store_n(&stores->count, stores->count + 1, __ATOMIC_RELEASE);
 }
 
+static bool store_is_within(const struct lb_prefix *clients, const struct lb_addr *client)
+{
+	const struct lb_prefix one = lb_ban_prefix_of(client);
+
+	return lb_prefix_contains(clients, &one);
+}
+
 bool lb_flows_include(const struct lb_flows *which, const struct lb_rule *rule,
 		      const struct lb_backend *backend, const struct lb_addr *client)
 {
 	return (!which->rule || lb_rule_is(rule, which->rule)) &&
 	       (!which->backend || (backend && backend->id == which->backend)) &&
-	       (!which->denied_by || (client && !lb_acl_allows(which->denied_by, client)));
+	       (!which->denied_by || (client && !lb_acl_allows(which->denied_by, client))) &&
+	       (!which->clients || (client && store_is_within(which->clients, client))) &&
+	       (!which->banned_by || (client && lb_is_banned(which->banned_by, rule, client)));
 }
 
 void lb_flow_found(struct lb_flow_cursor *at, struct lb_flow_ref *f)

@@ -10,6 +10,7 @@
 struct lb_acl;
 struct lb_admit;
 struct lb_backend_tls;
+struct lb_ban_list;
 struct lb_check_contexts;
 struct lb_bandwidth_limit;
 struct lb_client_connection_limit;
@@ -59,6 +60,7 @@ struct lb_rule {
 	struct lb_tls *tls;               /* with clients; NULL: no TLS */
 	struct lb_backend_tls *backend_tls;  /* with backends; NULL: no TLS */
 	struct lb_check_contexts *check_tls; /* for the health checks' thread; NULL: no TLS */
+	struct lb_ban_list *bans; /* those of all rules; borrowed, they outlive the rule */
 	/* Secrets for TLS tickets that all nodes can decrypt; borrowed, they outlive the rule. */
 	struct lb_tls_secrets *secrets;
 	/*
@@ -137,8 +139,10 @@ static inline void lb_rule_recovered(const struct lb_rule *rule, struct lb_backe
 struct lb_flows {
 	uint64_t rule;
 	uint64_t backend;
-	const struct lb_acl *denied_by; /* only clients that this list denies; NULL: all clients */
-	bool connecting;                /* also flows that are still connecting to <backend> */
+	const struct lb_acl *denied_by;  /* only clients that this list denies; NULL: all clients */
+	struct lb_ban_list *banned_by;   /* only clients that it bans in their rule; NULL: all */
+	const struct lb_prefix *clients; /* only clients within this prefix; NULL: all clients */
+	bool connecting;                 /* also flows that are still connecting to <backend> */
 };
 #define LB_FLOWS_ALL                  ((struct lb_flows){0})
 #define LB_FLOWS_OF_RULE(rule_id)     ((struct lb_flows){.rule = (rule_id)})

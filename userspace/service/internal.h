@@ -17,6 +17,7 @@ struct lb_access_log;
 struct lb_admin;
 struct lb_admission_service;
 struct lb_backends;
+struct lb_bans;
 struct lb_buckets;
 struct lb_cluster;
 struct lb_xdp_hook;
@@ -84,6 +85,7 @@ struct lb_service {
 	struct lb_nat_service *nat_service; /* NULL: that path is not in service */
 	struct lb_port_pool *ports;
 	struct lb_backends *backends;
+	struct lb_bans *bans;
 	struct lb_buckets *buckets; /* NULL: no rule limits the bandwidth */
 	/* see service/sticky.h; the newest one first */
 	struct lb_sticky_entry *sticky_tables;

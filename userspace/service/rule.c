@@ -20,6 +20,7 @@
 #include "limits/rule_limit.h"
 #include "rule/paths.h"
 #include "service/bandwidth_limit.h"
+#include "service/bans.h"
 #include "service/cluster.h"
 #include "service/difference.h"
 #include "service/internal.h"
@@ -254,6 +255,7 @@ void lb_rule_commit(struct lb_service *s, struct lb_rule_change *c)
 	rule_commit_new_limits(c);
 	if (c->added) {
 		rule->id = ++s->last_id;
+		lb_bans_cover_rule(s, rule, c->config->name);
 		if (rule->index >= s->rules_count)
 			s->rules_count = rule->index + 1;
 	} else {

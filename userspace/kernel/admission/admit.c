@@ -112,6 +112,11 @@ void lb_admit_close(struct lb_admit **pa)
 	free(a);
 }
 
+const struct lb_object *lb_admit_object(const struct lb_admit *a)
+{
+	return &a->tc_object;
+}
+
 void lb_admit_set_deadline(struct lb_admit *a, uint64_t until_ns)
 {
 	__atomic_store_n(&a->meta->lease_ns, until_ns, __ATOMIC_RELAXED);

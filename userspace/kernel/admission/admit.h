@@ -19,6 +19,7 @@
 #include "base/words.h"
 
 struct lb_admit;
+struct lb_object;
 struct lb_host_watch;
 struct lb_xdp_hook;
 
@@ -53,6 +54,8 @@ int lb_admit_open(struct lb_admit **ret, const struct lb_admit_opts *opts,
 		  struct lb_admit_report *report);
 /* Detaches and unloads the programs. NULL is fine. */
 void lb_admit_close(struct lb_admit **a);
+/* The object that has the tables. It lives as long as <a>. */
+const struct lb_object *lb_admit_object(const struct lb_admit *a);
 
 /*
  * Detaches our programs where they are still attached, after another daemon of this instance has

@@ -20,6 +20,7 @@
 #include "limits/rule_limit.h"
 #include "service/addresses.h"
 #include "service/admission_log.h"
+#include "service/bans.h"
 #include "service/difference.h"
 #include "service/parts/part.h"
 
@@ -455,6 +456,8 @@ static int admission_part_open(struct lb_service *s, struct lb_opening *o)
 	err = a ? lb_loop_new(&a->watch.loop) : -ENOMEM;
 	if (!err)
 		err = admission_open_kernel(a, s, o->takeover);
+	if (!err && a->admit)
+		err = lb_bans_copy_to(s, LB_BANS_OF_ADMISSION, lb_admit_object(a->admit));
 	if (err)
 		lb_err("admission: %s", strerror(-err));
 	if (err || !a->admit)

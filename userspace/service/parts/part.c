@@ -9,13 +9,15 @@
 #include "rule/paths.h"
 
 static const struct lb_part *const opening[] = {
-	&lb_part_sockmap,   &lb_part_graft,     &lb_part_nat, &lb_part_steering, &lb_part_xdp_hook,
-	&lb_part_admission, &lb_part_same_host, &lb_part_udp, &lb_part_xdp,      &lb_part_ranges,
+	&lb_part_sockmap,  &lb_part_graft,    &lb_part_bans,      &lb_part_nat,
+	&lb_part_steering, &lb_part_xdp_hook, &lb_part_admission, &lb_part_same_host,
+	&lb_part_udp,      &lb_part_xdp,      &lb_part_ranges,
 };
 /* In service, a part may depend on those before it. So parts let go from last to first. */
 static const struct lb_part *const serving[] = {
-	&lb_part_sockmap, &lb_part_same_host, &lb_part_steering,  &lb_part_graft, &lb_part_nat,
-	&lb_part_udp,     &lb_part_xdp_hook,  &lb_part_admission, &lb_part_xdp,   &lb_part_ranges,
+	&lb_part_sockmap, &lb_part_same_host, &lb_part_steering, &lb_part_graft,
+	&lb_part_nat,     &lb_part_udp,       &lb_part_xdp_hook, &lb_part_admission,
+	&lb_part_xdp,     &lb_part_ranges,    &lb_part_bans,
 };
 #define PARTS LB_ARRAY_SIZE(opening)
 _Static_assert(sizeof(serving) == sizeof(opening), "each part is in both arrays");

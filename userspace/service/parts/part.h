@@ -45,9 +45,9 @@ struct lb_part {
 	void (*close)(struct lb_service *s);
 };
 
-extern const struct lb_part lb_part_admission, lb_part_graft, lb_part_nat, lb_part_ranges,
-	lb_part_same_host, lb_part_sockmap, lb_part_steering, lb_part_udp, lb_part_xdp,
-	lb_part_xdp_hook;
+extern const struct lb_part lb_part_admission, lb_part_bans, lb_part_graft, lb_part_nat,
+	lb_part_ranges, lb_part_same_host, lb_part_sockmap, lb_part_steering, lb_part_udp,
+	lb_part_xdp, lb_part_xdp_hook;
 
 /* Each calls its verb of all parts, up to the first failure. */
 int lb_parts_open(struct lb_service *s, struct lb_opening *o);

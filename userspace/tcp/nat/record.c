@@ -107,7 +107,7 @@ static void nat_record_refusal(struct lb_account *a, const struct lb_rule *rule,
 		.client = &client,
 		.listener = r->own_port ? &own : NULL,
 		.carrier = LB_CARRIER_NONE,
-		.reason = LB_REASON_CLIENT_LIMIT,
+		.reason = r->end == LB_NAT_END_BANNED ? LB_REASON_BANNED : LB_REASON_CLIENT_LIMIT,
 		.ago_ms = lb_graft_duration_ms(r->last_ns, lb_loop_now_ns(a->loop)),
 	};
 
@@ -143,7 +143,7 @@ void lb_nat_record_end(struct lb_account *a, struct lb_nat *nat, const struct lb
 		.tries = r->tries,
 	};
 
-	if (r->end == LB_NAT_END_CLIENT_LIMIT) {
+	if (r->end == LB_NAT_END_CLIENT_LIMIT || r->end == LB_NAT_END_BANNED) {
 		nat_record_refusal(a, owner->rule, r);
 		return;
 	}

@@ -8,8 +8,8 @@
 
 #include "base/cleanup.h"
 #include "kernel/admission/admit.h"
-#include "limits/acl.h"
 #include "limits/rate_limit.h"
+#include "rule/refusal.h"
 #include "tcp/nat/rates.h"
 #include "tcp/session/session_graft.h"
 
@@ -54,10 +54,10 @@ static enum lb_step admit_refuse_session(struct lb_session *s, enum lb_reason re
 
 enum lb_step lb_admit_enter(struct lb_session *s)
 {
-	const struct lb_acl *acl = __atomic_load_n(&s->rule->acl, __ATOMIC_ACQUIRE);
+	enum lb_reason reason;
 
-	if (acl && !lb_acl_allows(acl, &s->client))
-		return admit_refuse_session(s, LB_REASON_ACL_DENIED);
+	if (lb_rule_refuses(s->rule, &s->client, &reason))
+		return admit_refuse_session(s, reason);
 	if (!lb_slots_take_client(&s->slots, &s->client, lb_loop_now_ns(s->env->carrier.loop)))
 		return admit_refuse_session(s, LB_REASON_CLIENT_LIMIT);
 	if (!admit_has_token(s))

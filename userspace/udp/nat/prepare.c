@@ -226,6 +226,7 @@ static struct lb_udp_stocker *prepare_open(struct lb_udp *u, const struct lb_rul
 	if (!s)
 		return NULL;
 	mapped = &lb_udp_program_stocks(u->opts.program)[number];
+	mapped->rule = rule->index;
 	if (!lb_udp_stock_init(&s->stock, u, rule, mapped)) {
 		free(s);
 		return NULL;

@@ -1,0 +1,424 @@
+/* SPDX-License-Identifier: MIT */
+/*
+ * See bans.h. The kernel must never miss a ban that the list has, because the daemon does not see
+ * the flows that begin there. So a ban that the kernel does not take is refused.
+ */
+#include "service/bans.h"
+
+#include <errno.h>
+#include <stdlib.h>
+#include <string.h>
+#include <sys/param.h>
+
+#include "base/cleanup.h"
+#include "base/clock.h"
+#include "base/log.h"
+#include "base/plural.h"
+#include "flow/visit.h"
+#include "kernel/ban_maps.h"
+#include "service/parts/part.h"
+
+/* Least time between two searches for bans that have ended. */
+#define SWEEP_MS 100u
+/* Longest wait for the next end, because the real time may be set meanwhile. */
+#define LOOK_MS 1000u
+
+_Static_assert(LB_RULES_MAX <= LB_BAN_RULES_MAX, "each rule has a scope in the kernel");
+
+struct lb_bans {
+	struct lb_ban_list *list;
+	pthread_mutex_t lock; /* for changes of <list>, and for the next two members */
+	struct lb_ban_maps copies[LB_BANS_COPIES];
+	uint64_t next_end_ms; /* no ban ends earlier */
+	bool in_transit;      /* atomic */
+	struct lb_thread thread;
+	struct lb_timer timer;
+};
+
+/* --- questions -------------------------------------------------------------------------------- */
+
+struct lb_ban_list *lb_bans_list(const struct lb_service *s)
+{
+	return s->bans->list;
+}
+
+static bool bans_is_for(const struct lb_ban *ban, const char *rule)
+{
+	return !rule || (ban->rule && !strcmp(ban->rule, rule));
+}
+
+struct tally {
+	const char *rule;
+	size_t count;
+};
+
+static bool bans_count_one(void *arg, const struct lb_ban *ban)
+{
+	struct tally *t = arg;
+
+	t->count += bans_is_for(ban, t->rule);
+	return true;
+}
+
+size_t lb_bans_count(const struct lb_service *s, const char *rule)
+{
+	struct tally t = {.rule = rule};
+
+	if (!s->bans)
+		return 0;
+	if (!rule)
+		return lb_ban_list_count(s->bans->list);
+	lb_ban_list_each(s->bans->list, bans_count_one, &t);
+	return t.count;
+}
+
+bool lb_bans_find(const struct lb_service *s, const char *rule, const struct lb_addr *client,
+		  struct lb_ban *ret)
+{
+	const struct lb_prefix one = lb_ban_prefix_of(client);
+
+	return lb_ban_list_find(s->bans->list, &one, rule, lb_clock_real_ms(), ret);
+}
+
+struct lb_flow_visitor lb_bans_cutter(const struct lb_service *s, const struct lb_prefix *clients)
+{
+	const struct lb_flows which = {.clients = clients, .banned_by = s->bans->list};
+
+	return LB_FLOW_CUTTER(which, LB_REASON_BANNED);
+}
+
+bool lb_bans_are_in_transit(const struct lb_service *s)
+{
+	return __atomic_load_n(&s->bans->in_transit, __ATOMIC_SEQ_CST) && !lb_service_successor(s);
+}
+
+/* --- changes, with the lock held -------------------------------------------------------------- */
+
+static void bans_leave_kernel(struct lb_bans *b, const struct lb_ban *ban)
+{
+	for (size_t i = 0; i < LB_BANS_COPIES; i++)
+		lb_ban_maps_remove(&b->copies[i], &ban->prefix, ban->rule);
+}
+
+static int bans_put(struct lb_bans *b, const struct lb_ban *ban)
+{
+	bool is_new = !lb_ban_list_has(b->list, ban);
+	int r = is_new && lb_ban_list_count(b->list) == LB_BANS_MAX ? -ENOSPC : 0;
+
+	for (size_t i = 0; is_new && i < LB_BANS_COPIES && !r; i++)
+		r = lb_ban_maps_add(&b->copies[i], &ban->prefix, ban->rule);
+	if (!r)
+		r = lb_ban_list_put(b->list, ban);
+	if (r < 0)
+		bans_leave_kernel(b, ban);
+	else
+		b->next_end_ms = MIN(b->next_end_ms, ban->until_ms);
+	return r;
+}
+
+/* Which bans go: those of <rule> (NULL: of any) that end by <by_ms>, unless <kept> has them. */
+struct removal {
+	struct lb_bans *b;
+	const char *rule;
+	uint64_t by_ms;
+	struct lb_ban_list *kept;
+	uint64_t next_end_ms; /* of those that stay */
+};
+
+static bool bans_goes(void *arg, const struct lb_ban *ban)
+{
+	struct removal *r = arg;
+
+	if (ban->until_ms > r->by_ms || !bans_is_for(ban, r->rule) ||
+	    (r->kept && lb_ban_list_has(r->kept, ban))) {
+		r->next_end_ms = MIN(r->next_end_ms, ban->until_ms);
+		return false;
+	}
+	bans_leave_kernel(r->b, ban);
+	return true;
+}
+
+/* --- the end of timed bans -------------------------------------------------------------------- */
+
+/* The saved bans need no update for this: an import leaves out those that have ended. */
+static void bans_on_time(struct lb_timer *t)
+{
+	struct lb_bans *b = lb_container_of(t, struct lb_bans, timer);
+	uint64_t now_ms = lb_clock_real_ms(), next_ms;
+	struct removal r = {.b = b, .by_ms = now_ms, .next_end_ms = LB_BAN_FOREVER};
+	size_t ended = 0;
+
+	pthread_mutex_lock(&b->lock);
+	if (b->next_end_ms <= now_ms) {
+		ended = lb_ban_list_remove(b->list, NULL, bans_goes, &r);
+		b->next_end_ms = r.next_end_ms;
+	}
+	next_ms = b->next_end_ms;
+	pthread_mutex_unlock(&b->lock);
+	if (ended)
+		lb_debug("%s ended", LB_COUNTED(ended, "ban"));
+	if (next_ms != LB_BAN_FOREVER)
+		lb_timer_start(b->thread.loop, t,
+			       MIN(MAX(next_ms - now_ms, ended ? SWEEP_MS : 0), LOOK_MS));
+}
+
+static void bans_look_now(void *arg)
+{
+	struct lb_bans *b = arg;
+
+	lb_timer_start(b->thread.loop, &b->timer, 0);
+}
+
+/* --- changes ---------------------------------------------------------------------------------- */
+
+int lb_bans_add(struct lb_service *s, const struct lb_ban *ban)
+{
+	struct lb_bans *b = s->bans;
+	int r = 0;
+
+	pthread_mutex_lock(&b->lock);
+	/* The thread looks when it gets the lock. */
+	if (ban->until_ms < b->next_end_ms)
+		r = lb_loop_post(b->thread.loop, bans_look_now, b);
+	if (!r)
+		r = bans_put(b, ban);
+	pthread_mutex_unlock(&b->lock);
+	return r;
+}
+
+static size_t bans_remove(const struct lb_prefix *prefix, struct removal r)
+{
+	size_t gone;
+
+	pthread_mutex_lock(&r.b->lock);
+	gone = lb_ban_list_remove(r.b->list, prefix, bans_goes, &r);
+	pthread_mutex_unlock(&r.b->lock);
+	return gone;
+}
+
+size_t lb_bans_lift(struct lb_service *s, const struct lb_prefix *prefix, const char *rule)
+{
+	return bans_remove(prefix,
+			   (struct removal){.b = s->bans, .rule = rule, .by_ms = LB_BAN_FOREVER});
+}
+
+/* --- the kernel's copies ---------------------------------------------------------------------- */
+
+void lb_bans_cover_rule(struct lb_service *s, struct lb_rule *rule, const char *name)
+{
+	struct lb_bans *b = s->bans;
+	int err = 0;
+
+	rule->bans = b->list;
+	for (size_t i = 0; i < LB_BANS_COPIES && !err; i++)
+		err = lb_ban_maps_name_rule(&b->copies[i], rule->index, name);
+	if (err)
+		lb_warn("rule %s: the kernel does not know its bans: %s", name, strerror(-err));
+}
+
+struct copying {
+	struct lb_ban_maps to;
+	int err;
+};
+
+static bool bans_copy_one(void *arg, const struct lb_ban *ban)
+{
+	struct copying *c = arg;
+
+	c->err = lb_ban_maps_add(&c->to, &ban->prefix, ban->rule);
+	return !c->err;
+}
+
+int lb_bans_copy_to(struct lb_service *s, enum lb_bans_copy which, const struct lb_object *object)
+{
+	struct copying c = {.to.object = object};
+	struct lb_bans *b = s->bans;
+
+	for (uint32_t i = 0; i < s->rules_count && !c.err; i++)
+		if (s->rules[i].config)
+			c.err = lb_ban_maps_name_rule(&c.to, i, s->rules[i].config->name);
+	pthread_mutex_lock(&b->lock);
+	if (!c.err)
+		lb_ban_list_each(b->list, bans_copy_one, &c);
+	if (!c.err)
+		b->copies[which] = c.to;
+	pthread_mutex_unlock(&b->lock);
+	return c.err;
+}
+
+/* --- beginning and end ------------------------------------------------------------------------ */
+
+static void bans_free(struct lb_bans **pb)
+{
+	LB_AUTO_FREE struct lb_bans *b = LB_TAKE_PTR(*pb);
+
+	if (!b)
+		return;
+	lb_loop_free(b->thread.loop);
+	lb_ban_list_free(&b->list);
+	pthread_mutex_destroy(&b->lock);
+}
+
+/* Makes s->bans, unless an import or the opening of this part has done that. */
+static int bans_provide(struct lb_service *s)
+{
+	LB_AUTO(bans_free) struct lb_bans *b = NULL;
+	int err;
+
+	if (s->bans)
+		return 0;
+	b = calloc(1, sizeof(*b));
+	if (!b)
+		return -ENOMEM;
+	b->next_end_ms = LB_BAN_FOREVER;
+	pthread_mutex_init(&b->lock, NULL);
+	lb_timer_init(&b->timer, bans_on_time);
+	err = lb_ban_list_new(&b->list) ?: lb_loop_new(&b->thread.loop);
+	if (!err)
+		s->bans = LB_TAKE_PTR(b);
+	return err;
+}
+
+static int bans_report(int err)
+{
+	if (err)
+		lb_err("bans: %s", strerror(-err));
+	return err;
+}
+
+static int bans_part_open(struct lb_service *s, struct lb_opening *o)
+{
+	int err = bans_provide(s);
+
+	for (size_t i = 0; i < s->rules_count && !err; i++)
+		lb_bans_cover_rule(s, &s->rules[i], s->rules[i].config->name);
+	if (!err && s->graft_table)
+		err = lb_bans_copy_to(s, LB_BANS_OF_FORWARDING,
+				      lb_graft_table_object(s->graft_table));
+	return bans_report(err);
+}
+
+static int bans_part_start(struct lb_service *s)
+{
+	return bans_report(lb_thread_start(&s->bans->thread, s->bans->thread.loop, "bans"));
+}
+
+/* An earlier daemon may have saved a ban, and ended before it had cut the flows. */
+static void bans_part_serve(struct lb_service *s)
+{
+	if (lb_ban_list_count(s->bans->list))
+		lb_flows_visit(&s->limits.stores, lb_bans_cutter(s, NULL));
+	__atomic_store_n(&s->bans->in_transit, false, __ATOMIC_SEQ_CST);
+}
+
+static void bans_part_release(struct lb_service *s)
+{
+	__atomic_store_n(&s->bans->in_transit, true, __ATOMIC_SEQ_CST);
+}
+
+static void bans_part_halt(struct lb_service *s)
+{
+	struct lb_bans *b = s->bans;
+
+	if (!b)
+		return;
+	lb_thread_stop(&b->thread);
+	pthread_mutex_lock(&b->lock);
+	memset(b->copies, 0, sizeof(b->copies));
+	pthread_mutex_unlock(&b->lock);
+}
+
+static void bans_part_close(struct lb_service *s)
+{
+	bans_free(&s->bans);
+}
+
+const struct lb_part lb_part_bans = {
+	.open = bans_part_open,
+	.start = bans_part_start,
+	.serve = bans_part_serve,
+	.release = bans_part_release,
+	.halt = bans_part_halt,
+	.close = bans_part_close,
+};
+
+/* --- JSON ------------------------------------------------------------------------------------- */
+
+json_t *lb_ban_to_json(const struct lb_ban *ban)
+{
+	char prefix[LB_PREFIX_STR_MAX];
+
+	lb_prefix_format(&ban->prefix, prefix);
+	if (ban->until_ms == LB_BAN_FOREVER)
+		return json_pack("{s:s,s:s*}", "prefix", prefix, "rule", ban->rule);
+	return json_pack("{s:s,s:s*,s:I}", "prefix", prefix, "rule", ban->rule, "until_ms",
+			 (json_int_t)ban->until_ms);
+}
+
+static bool bans_export_one(void *arg, const struct lb_ban *ban)
+{
+	json_t **all = arg;
+
+	if (json_array_append_new(*all, lb_ban_to_json(ban)))
+		json_decref(LB_TAKE_PTR(*all));
+	return *all;
+}
+
+json_t *lb_bans_export(const struct lb_service *s)
+{
+	json_t *all = json_array();
+
+	if (s->bans)
+		lb_ban_list_each(s->bans->list, bans_export_one, (void *)&all);
+	return all;
+}
+
+/* Adds the ban <j> to <list>, unless it has ended by <now_ms>. Returns 0, -EINVAL or -ENOMEM. */
+static int bans_read_one(struct lb_ban_list *list, const json_t *j, uint64_t now_ms)
+{
+	const json_t *rule = json_object_get(j, "rule"), *until = json_object_get(j, "until_ms");
+	const char *prefix = json_string_value(json_object_get(j, "prefix"));
+	struct lb_ban ban = {
+		.rule = json_string_value(rule),
+		.until_ms = until ? (uint64_t)json_integer_value(until) : LB_BAN_FOREVER,
+	};
+
+	if (!prefix || lb_prefix_parse(prefix, &ban.prefix) ||
+	    (rule && !json_string_length(rule)) || (until && json_integer_value(until) <= 0))
+		return -EINVAL;
+	return ban.until_ms > now_ms && lb_ban_list_put(list, &ban) < 0 ? -ENOMEM : 0;
+}
+
+struct import {
+	struct lb_service *s;
+	int err;
+};
+
+static bool bans_import_one(void *arg, const struct lb_ban *ban)
+{
+	struct import *i = arg;
+	int r = lb_bans_add(i->s, ban);
+
+	i->err = MIN(r, 0);
+	return !i->err;
+}
+
+int lb_bans_import(struct lb_service *s, const json_t *bans)
+{
+	LB_AUTO(lb_ban_list_free) struct lb_ban_list *fresh = NULL;
+	uint64_t now_ms = lb_clock_real_ms();
+	struct import import = {.s = s};
+	int err;
+
+	if (!json_is_array(bans) || json_array_size(bans) > LB_BANS_MAX)
+		return -EINVAL;
+	err = bans_provide(s) ?: lb_ban_list_new(&fresh);
+	for (size_t i = 0; i < json_array_size(bans) && !err; i++)
+		err = bans_read_one(fresh, json_array_get(bans, i), now_ms);
+	if (err)
+		return err;
+	/* A ban that stays is never away for a moment. */
+	bans_remove(NULL, (struct removal){.b = s->bans, .by_ms = LB_BAN_FOREVER, .kept = fresh});
+	lb_ban_list_each(fresh, bans_import_one, &import);
+	return import.err;
+}
