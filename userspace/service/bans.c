@@ -422,3 +422,11 @@ int lb_bans_import(struct lb_service *s, const json_t *bans)
 	lb_ban_list_each(fresh, bans_import_one, &import);
 	return import.err;
 }
+
+void lb_bans_take_over(struct lb_service *s, const json_t *bans)
+{
+	int err = bans ? lb_bans_import(s, bans) : 0;
+
+	if (err)
+		lb_warn("takeover: bans of the previous daemon may be missing: %s", strerror(-err));
+}

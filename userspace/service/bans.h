@@ -52,6 +52,8 @@ json_t *lb_bans_export(const struct lb_service *s);
  * at any time of the start. The flows of these clients are cut when the service begins to serve.
  */
 int lb_bans_import(struct lb_service *s, const json_t *bans);
+/* Imports the bans of the previous daemon, and logs a failure. NULL: its version has no bans. */
+void lb_bans_take_over(struct lb_service *s, const json_t *bans);
 
 /* --- for the other parts, in the main thread -------------------------------------------------- */
 
