@@ -61,7 +61,7 @@ struct lb_counters {
 	uint64_t datagrams[2];         /* like <bytes>, for UDP */
 	/* For service/path_watch.c. The next daemon does not get these two. */
 	uint64_t sessions;              /* <connections> that did not begin on the path `nat` */
-	uint64_t nat_whys[LB_WHY_MAX_]; /* sessions that came to connect, by lb_session.nat_why */
+	uint64_t nat_whys[LB_WHY_MAX_]; /* sessions that a backend served, by lb_session.nat_why */
 	uint64_t open_sessions;         /* for the worker's accept stage */
 };
 

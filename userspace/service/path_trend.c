@@ -17,7 +17,8 @@ static struct tally trend_count(const struct lb_path_trend *t, const struct lb_p
 	for (enum lb_why why = LB_WHY_NONE + 1; why < LB_WHY_MAX_; why++) {
 		uint64_t n = sample->off_nat[why];
 
-		if (!n || why == LB_WHY_CHANGING)
+		/* These two say nothing about the path of the next connections. */
+		if (!n || why == LB_WHY_CHANGING || why == LB_WHY_NO_BACKEND)
 			continue;
 		/* Renewals show that nothing but the lease was in the way. */
 		if (why == LB_WHY_LEASE && n <= sample->renewals) {

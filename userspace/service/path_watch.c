@@ -132,6 +132,13 @@ static uint64_t watch_renewals(const struct lb_service *s, const struct lb_rule 
 	return leases * RENEWALS_PER_LEASE * lb_service_pools(s, rule).eligible;
 }
 
+/* Whether <rule> was busy, and has lost all its backends since. No connection would tell. */
+static bool watch_is_busy_no_more(const struct watched *r, const struct lb_service *s,
+				  const struct lb_rule *rule)
+{
+	return r->trend.why == LB_WHY_BUSY && !lb_service_pools(s, rule).eligible;
+}
+
 static void watch_follow(struct watched *r, const struct lb_service *s, struct lb_rule *rule,
 			 uint64_t elapsed_ms)
 {
@@ -146,7 +153,7 @@ static void watch_follow(struct watched *r, const struct lb_service *s, struct l
 		sample = watch_take_sample(s, rule->index, connections, &r->so_far);
 		sample.renewals = watch_renewals(s, rule, elapsed_ms);
 	}
-	if (why == LB_WHY_NONE)
+	if (why == LB_WHY_NONE && !watch_is_busy_no_more(r, s, rule))
 		lb_path_trend_add(&r->trend, &sample);
 	else
 		r->trend = (struct lb_path_trend){};

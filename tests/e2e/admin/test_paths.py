@@ -13,8 +13,8 @@ from lbtest import lane as lanes
 from lbtest.certs import Authority
 from lbtest.daemon import NO_LEASE, PROGRAM
 from lbtest.nat import serve  # pylint: disable=unused-import
-from lbtest.nat import LISTEN, TO, addr, ask, echo, echoes, nat_rule, talk
-from lbtest.net import LB
+from lbtest.nat import BACK, LISTEN, TO, addr, ask, echo, echoes, nat_rule, talk
+from lbtest.net import BACKEND_ADDR, LB
 from lbtest.process import run, wait_until
 
 TOLD = re.compile(r"(\w+) +rules? (.*): new connections take the path (\w+)(?: \(why=(\w+)\))?")
@@ -114,6 +114,45 @@ def test_a_path_that_only_a_reload_asks_for_is_not_opened(daemon):
         wait_until(lambda: len(told(d)) == 2, 5, "the log has the new reason")
         assert_path(d, "r", "relay", "not_opened", chosen=False)
         assert told(d)[-1][0] == "warn"
+
+
+# --- a rule whose backends are all down ----------------------------------------------------------
+
+
+def test_a_rule_without_a_working_backend_keeps_its_path(net, daemon, serve):
+    """The rule `other` is the control: it gets its reason from the same rounds of clients."""
+    dead = {"health_check": {"enabled": True, "initial": "unknown"}}
+    rules = [auto("down", 0, **dead), auto("sticky", 1, sticky={"enabled": True}, **dead),
+             auto("refusing", 2, retries=0, passive_health={"enabled": False}),
+             nat_rule([f"[{BACKEND_ADDR[6]}]:{BACK + 1}"], "other", LISTEN + 3,
+                      acceleration="auto")]
+    serve(1, host=BACKEND_ADDR[6])
+    d = daemon({"graft": {"max_flows": 4096}, "rules": rules}).start()
+    lanes.skip_without(lanes.NAT, d)
+
+    def has_a_reason():
+        for number in range(len(rules)):
+            ask(net, 10, to=(TO[0], LISTEN + number))
+        return told(d, "other")[-1][2] == "family"
+    wait_until(has_a_reason, 30, "the control has its reason")
+    for name in ("down", "sticky", "refusing"):
+        assert told(d, name) == [("info", "nat", "none")], d.log
+        assert d.metric("l4lb_rule_path", rule=name, carrier="nat", reason="none") == 1
+    for command in ("status", "top"):
+        assert [r["why"] for r in d.ctl(command)["rules"]] == ["none", "none", "none", "family"]
+    d.stop()
+
+
+def test_a_client_of_an_ejected_backend_is_not_called_busy(net, begin, serve):
+    d = begin(nat_rule([addr(0), addr(1)], passive_health={"failures": 1, "eject_ms": 60000}))
+    serve(1)
+    wait_until(lambda: ask(net) and "ejected" in d.lbctl("backends").stdout, 10, "it is ejected")
+    d.ctl("disable", "r", addr(1))
+    serve(0)
+    assert ask(net)[0].who == "0"
+    served, = wait_until(lambda: [f for f in d.flows() if f["backend"] == addr(0)], 5, "its line")
+    assert served["why"] == "no_backend", served
+    d.stop()
 
 
 # --- open flows -----------------------------------------------------------------------------------

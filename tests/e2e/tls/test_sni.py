@@ -106,6 +106,7 @@ def test_a_split_hello_arrives_whole_and_its_flow_uses_every_path(net, start, ca
         assert_receives(t.server, whole)
         flow = exchange_and_finish(d, t, carrier, len(whole))
     assert (flow["rule"], flow["backend"]) == ("r/a.example.org", addr(EXACT)), flow
+    assert flow["sni"] == NAME, flow
     # Flows are counted for the rule, connections to backends for the route.
     assert d.metric("l4lb_connections_total", rule="r") == 1
     assert d.metric("l4lb_active_connections", rule="r") == 0

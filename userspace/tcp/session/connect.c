@@ -348,6 +348,15 @@ static void connect_note_nat_tries(struct lb_session *s, struct lb_nat *nat,
 	lb_nat_record_tries(nat, failed, &s->failed_tries);
 }
 
+/* Why the programs have left the client. They do not tell a full backend from one that is out. */
+static enum lb_why connect_why_left(const struct lb_session *s, enum lb_nat_counter left)
+{
+	if ((left == LB_NAT_COUNT_UP_FULL || left == LB_NAT_COUNT_UP_STICKY) &&
+	    lb_select_serving(s->served_by->select).tier == LB_SELECT_NO_TIER)
+		return LB_WHY_NO_BACKEND;
+	return lb_nat_record_why(left);
+}
+
 /* Goes on where the path `nat` has left the client: HANDED, RETRIES and TIMEOUTS in lb/nat.h. */
 static enum lb_step connect_resume(struct lb_session *s, struct lb_nat *nat)
 {
@@ -361,7 +370,7 @@ static enum lb_step connect_resume(struct lb_session *s, struct lb_nat *nat)
 	s->nat_why = LB_WHY_UNSEEN;
 	if (!lb_nat_take_handed(nat, s->rule->index, &s->client, lb_loop_now_ns(loop), &handed))
 		return connect_try_next(s);
-	s->nat_why = lb_nat_record_why(handed.why);
+	s->nat_why = connect_why_left(s, handed.why);
 	s->nat_unanswered = handed.why == LB_NAT_COUNT_UP_SILENT;
 	connect_note_nat_tries(s, nat, &handed.failed);
 	if (handed.backend < LB_NAT_BACKENDS_MAX)

@@ -89,7 +89,6 @@ struct stage {
 	enum lb_step (*timeout)(struct lb_session *s);
 };
 
-static enum lb_step session_connect_enter(struct lb_session *s);
 static enum lb_step session_carry_enter(struct lb_session *s);
 static enum lb_step session_carry_event(struct lb_session *s, unsigned int leg, uint32_t events);
 static enum lb_step session_carry_timeout(struct lb_session *s);
@@ -108,25 +107,17 @@ static const struct stage stages[] = {
 	{"slot", lb_slot_enter, lb_slot_event, lb_slot_end_wait},
 	{"tls_in", lb_tls_in_enter, lb_tls_in_event, lb_tls_in_timeout},
 	{"sni", lb_sni_enter, lb_sni_event, lb_sni_timeout},
-	{"connect", session_connect_enter, lb_connect_event, lb_connect_timeout},
+	{"connect", lb_connect_enter, lb_connect_event, lb_connect_timeout},
 	{"proxy_protocol_out", lb_proxy_protocol_out_enter, lb_proxy_protocol_out_event,
 	 lb_proxy_protocol_out_timeout},
 	{"tls_out", lb_tls_out_enter, lb_tls_out_event, lb_tls_out_timeout},
 	[STAGE_CARRY] = {"carry", session_carry_enter, session_carry_event, session_carry_timeout},
 };
 
-static enum lb_step session_connect_enter(struct lb_session *s)
-{
-	enum lb_step step = lb_connect_enter(s);
-
-	lb_count(&lb_session_counters(s)->nat_whys[s->nat_why], 1);
-	return step;
-}
-
 /* Goes back to the connect stage and tries the next backend. */
 static enum lb_step session_retry(struct lb_session *s)
 {
-	while (stages[s->stage].enter != session_connect_enter)
+	while (stages[s->stage].enter != lb_connect_enter)
 		s->stage--;
 	return lb_connect_retry(s);
 }
@@ -316,6 +307,8 @@ static enum lb_step session_carry_enter(struct lb_session *s)
 		s->reason = LB_REASON_FULL;
 		return LB_STEP_CLOSE;
 	}
+	/* Counted only now: a client that no backend serves says nothing about the path. */
+	lb_count(&lb_session_counters(s)->nat_whys[s->nat_why], 1);
 	lb_causes_connected(s->backend, s->connected_ns);
 	s->carrying = true;
 	session_arm_carry_timer(s, s->connected_ns);
@@ -432,6 +425,7 @@ static void session_release(struct lb_task *t)
 	struct lb_session *s = lb_container_of(t, struct lb_session, release);
 
 	lb_failed_tries_free(&s->failed_tries);
+	free(s->sni);
 	lb_tried_clear(&s->plan.tried);
 	lb_slab_put(&s->env->slab, s);
 }
