@@ -72,6 +72,44 @@ static int expiry_add(struct lb_expiries *list, const struct lb_expiry *e)
 
 /* --- certificates ----------------------------------------------------------------------------- */
 
+/* Lists <cert> as a certificate of the file that was added last. */
+static int expiry_list(struct lb_expiries *list, const X509 *cert, enum lb_certificate_role role,
+		       uint32_t last_of)
+{
+	if (LB_ARRAY_GROW(list->certificates, list->certificates_count))
+		return -ENOMEM;
+	list->certificates[list->certificates_count++] =
+		(struct lb_expiry_certificate){cert, list->count - 1, role, last_of};
+	return 0;
+}
+
+static int expiry_list_identity(struct lb_expiries *list, const X509 *own, STACK_OF(X509) * chain,
+				enum lb_expiry_peer peer)
+{
+	bool serves = peer == LB_EXPIRY_CLIENTS;
+	int err = expiry_list(list, own, serves ? LB_CERTIFICATE_SERVER : LB_CERTIFICATE_CLIENT, 0);
+
+	for (int i = 0; i < sk_X509_num(chain) && !err; i++)
+		err = expiry_list(list, sk_X509_value(chain, i), LB_CERTIFICATE_CHAIN, 0);
+	return err;
+}
+
+/* <objects> have <count> authorities, of which <last> is the last to expire. */
+static int expiry_list_authorities(struct lb_expiries *list, STACK_OF(X509_OBJECT) * objects,
+				   uint32_t count, const X509 *last)
+{
+	int err = 0;
+
+	if (count > LB_EXPIRY_AUTHORITIES_MAX)
+		return expiry_list(list, last, LB_CERTIFICATE_AUTHORITY, count);
+	for (int i = 0; i < sk_X509_OBJECT_num(objects) && !err; i++) {
+		const X509 *cert = X509_OBJECT_get0_X509(sk_X509_OBJECT_value(objects, i));
+
+		err = cert ? expiry_list(list, cert, LB_CERTIFICATE_AUTHORITY, 0) : 0;
+	}
+	return err;
+}
+
 int lb_expiry_add_identity(struct lb_expiries *list, SSL_CTX *ctx, enum lb_expiry_peer peer,
 			   const char *key, size_t item, const char *path)
 {
@@ -96,7 +134,7 @@ int lb_expiry_add_identity(struct lb_expiries *list, SSL_CTX *ctx, enum lb_expir
 	e.what = first == own ? strdup("a certificate")
 			      : expiry_with_name("a certificate of the chain (",
 						 X509_get_subject_name(first), ")");
-	return expiry_add(list, &e);
+	return expiry_add(list, &e) ?: expiry_list_identity(list, own, chain, peer);
 }
 
 /* Counts when the last of the authorities expires. */
@@ -108,11 +146,13 @@ static int expiry_add_authorities(struct lb_expiries *list, SSL_CTX *ctx, enum l
 	STACK_OF(X509_OBJECT) *objects = X509_STORE_get0_objects(SSL_CTX_get_cert_store(ctx));
 	struct lb_expiry e = {key, SIZE_MAX, (char *)path, NULL, effects[peer], 0, 0};
 	const X509 *last = NULL;
+	uint32_t count = 0;
 
 	for (int i = 0; i < sk_X509_OBJECT_num(objects); i++) {
 		const X509 *cert = X509_OBJECT_get0_X509(sk_X509_OBJECT_value(objects, i));
 		int64_t end = cert ? lb_expiry_seconds(X509_get0_notAfter(cert)) : 0;
 
+		count += cert != NULL;
 		if (end > e.end) {
 			last = cert;
 			e.end = end;
@@ -122,7 +162,7 @@ static int expiry_add_authorities(struct lb_expiries *list, SSL_CTX *ctx, enum l
 		return 0;
 	e.warn = e.end - SOON_S;
 	e.what = expiry_with_name("the authority (", X509_get_subject_name(last), ")");
-	return expiry_add(list, &e);
+	return expiry_add(list, &e) ?: expiry_list_authorities(list, objects, count, last);
 }
 
 /* --- revocation lists ------------------------------------------------------------------------- */
@@ -285,6 +325,7 @@ void lb_expiries_fini(struct lb_expiries *list)
 		free(list->all[i].what);
 	}
 	free(list->all);
+	free(list->certificates);
 	*list = (struct lb_expiries){0};
 }
 

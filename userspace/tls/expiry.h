@@ -23,10 +23,31 @@ struct lb_expiry {
 	int64_t end;        /* 0: <what> is missing in the file, and <effect> is the case already */
 };
 
+enum lb_certificate_role {
+	LB_CERTIFICATE_SERVER,    /* shown to clients */
+	LB_CERTIFICATE_CLIENT,    /* shown to backends */
+	LB_CERTIFICATE_CHAIN,     /* sent along with one of these two */
+	LB_CERTIFICATE_AUTHORITY, /* verifies clients or backends */
+};
+
+/* A file with more authorities is a bundle, in which some are always about to expire. */
+#define LB_EXPIRY_AUTHORITIES_MAX 10
+
+/* One certificate of a file. */
+struct lb_expiry_certificate {
+	const X509 *cert; /* borrowed from the context */
+	size_t file;      /* index in lb_expiries.all */
+	enum lb_certificate_role role;
+	/* It is the last to expire in a bundle of so many, and alone in the list. 0: no bundle. */
+	uint32_t last_of;
+};
+
 /* Start from zeros. A list does not change after its context has been created. */
 struct lb_expiries {
 	struct lb_expiry *all;
 	size_t count;
+	struct lb_expiry_certificate *certificates;
+	size_t certificates_count;
 };
 
 /* The peers that a file of certificates concerns. Warnings name them. */
