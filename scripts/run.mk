@@ -5,7 +5,7 @@
 RUN_ARGS ?=
 
 .PHONY: run
-run: ## install missing packages, build, demonstrate the load balancer with lb.yaml (root)
+run: ## install missing packages, build, demonstrate the load balancer with lb.yaml
 	@scripts/install-deps
 	+@$(MAKE) --no-print-directory $(if $(filter 1,$(SAN)),SAN=1) O=$(O) all
 	@LB_BUILD=$(O) scripts/run $(RUN_ARGS)

@@ -5,6 +5,7 @@ import re
 import shutil
 import signal
 import subprocess
+import tempfile
 from pathlib import Path
 
 import pytest
@@ -94,6 +95,53 @@ def test_it_runs_until_a_signal_and_then_cleans_up(up, number, temporary):
     assert not any(map(running, pids(up.stdout))) and not list(temporary.iterdir())
 
 
+def follow_hints(up, *user, folder=ROOT):
+    """Opens the dashboard, and runs each command of lbctl as it is printed."""
+    def inside(*words):
+        return run("nsenter", f"--net=/proc/{up.pid}/ns/net", "--", *user, "env", "-C", folder,
+                   *words).stdout
+    url, = re.findall(r"^The dashboard is at (\S+)$", up.stdout, re.M)
+    assert "<html" in inside("curl", "-sSf", "--max-time", "5", url)
+    alias, = re.findall(r"^ +(alias lbctl=.*)", up.stdout, re.M)
+    lines = [line for line in re.findall(r"^ +(lbctl .*)", up.stdout, re.M) if " top " not in line]
+    assert len(lines) == 5
+    said = inside("bash", "-e", "-O", "expand_aliases", "-c", "\n".join([alias, *lines]))
+    assert "Rule web (tcp): 127.0.0.1 would be admitted." in said
+    answers = inside("curl", "-sS", "--max-time", "20", "-H", "Connection: close",
+                     "http://127.0.0.1:8080/?[1-10]")
+    assert answers.count("web-9102") + answers.count("web-9103") == 10
+
+
+def test_the_hints_work_and_the_next_run_forgets_the_changes(up):
+    follow_hints(up)
+    up.signal(signal.SIGINT)
+    assert up.wait(20) == 0, up.stderr
+    assert re.search(r"^ +web-9101 +5 +50.0 +(4[89]|5[012])$",
+                     run(*command("--once"), seconds=60).stdout, re.M)
+
+
+def test_an_ordinary_user_gets_the_dashboard_and_lbctl(tmp_path):
+    nobody = ["setpriv", "--reuid=65534", "--regid=65534", "--clear-groups", "--"]
+    with tempfile.TemporaryDirectory(dir="/tmp") as home:
+        for name in ("scripts", "build"):
+            os.mkdir(f"{home}/{name}")
+        for name in ("scripts/run", "lb.yaml"):
+            shutil.copy(ROOT / name, f"{home}/{name}")
+        for name in ("layer4-lb", "lbctl", "lb-demo-backend", "throughput"):
+            shutil.copy(BUILD / name, f"{home}/build")
+        run("chown", "-R", "65534:65534", home)
+        up = Process("run", [*IN_NAMESPACE, *nobody, "env", "-u", "LB_BUILD", f"TMPDIR={home}",
+                             f"{home}/scripts/run", "--instance", INSTANCE], tmp_path)
+        try:
+            wait_until(lambda: "From here on" in up.stdout or not up.alive(), 60, "it is up")
+            assert up.alive() and "bpftool" not in up.stdout, up.stdout + up.stderr
+            follow_hints(up, *nobody, folder=home)
+            up.signal(signal.SIGINT)
+            assert up.wait(20) == 0, up.stderr
+        finally:
+            up.kill()
+
+
 def test_open_connections_do_not_delay_the_end(up):
     client = subprocess.Popen(["nsenter", f"--net=/proc/{up.pid}/ns/net", "--", "curl", "-s",
                                "http://127.0.0.1:8080/slow/60000"])
@@ -146,7 +194,7 @@ def test_a_bad_configuration_is_refused_with_its_line(tmp_path):
 
 
 def test_it_fails_when_bytes_do_not_come_back(tmp_path):
-    for name in ("layer4-lb", "lb-demo-backend"):
+    for name in ("layer4-lb", "lbctl", "lb-demo-backend"):
         (tmp_path / name).symlink_to(BUILD / name)
     (tmp_path / "throughput").write_text("#!/bin/sh\nexit 1\n")
     (tmp_path / "throughput").chmod(0o755)
@@ -156,7 +204,7 @@ def test_it_fails_when_bytes_do_not_come_back(tmp_path):
 
 def test_it_fails_when_backends_get_the_wrong_shares(tmp_path):
     """Every backend claims to be web-9101."""
-    for name in ("layer4-lb", "throughput"):
+    for name in ("layer4-lb", "lbctl", "throughput"):
         (tmp_path / name).symlink_to(BUILD / name)
     (tmp_path / "lb-demo-backend").write_text(
         f'#!/bin/sh\nshift 2\nexec {BUILD / "lb-demo-backend"} --name web-9101 "$@"\n')
