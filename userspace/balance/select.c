@@ -297,12 +297,19 @@ static struct lb_backend *select_search(struct lb_select *sel, struct lb_backend
 	return select_other(sel, select_tier_after(sel, tier, ask, false), ask);
 }
 
+/* Returns the method's own pick, <first>, or the backend that takes its place. NULL: none can. */
+static inline struct lb_backend *select_settle(struct lb_select *sel, struct lb_backend *first,
+					       const struct lb_select_ask *ask)
+{
+	if (first && (ask->backups == LB_SELECT_BACKUPS_ONLY || !select_can_take(sel, first, ask)))
+		return select_search(sel, first, ask);
+	return first;
+}
+
 static struct lb_backend *select_pick(struct lb_select *sel, const struct lb_select_ask *ask)
 {
-	struct lb_backend *first = select_own_pick(sel, ask), *b = first;
+	struct lb_backend *first = select_own_pick(sel, ask), *b = select_settle(sel, first, ask);
 
-	if (first && (ask->backups == LB_SELECT_BACKUPS_ONLY || !select_can_take(sel, first, ask)))
-		b = select_search(sel, first, ask);
 	if (b && (b != first || !sel->table.ops.has_own_turns))
 		select_take_turn(sel, b);
 	return b;
@@ -649,4 +656,79 @@ void lb_select_release(struct lb_select *sel, struct lb_backend *b)
 	select_unlock(sel);
 	if (last)
 		lb_pool_free_backend(b);
+}
+
+/* --- prospects -------------------------------------------------------------------------------- */
+
+/* Picks as for a connection, and puts the method's turns and random numbers back. */
+static struct lb_backend *select_pick_on_trial(struct lb_select *sel,
+					       const struct lb_select_ask *ask, bool later,
+					       uint64_t now_ms)
+{
+	const uint64_t turns[2] = {sel->family_turn[0], sel->family_turn[1]};
+	const struct lb_balance_state state = sel->state;
+	struct lb_backend *b;
+
+	if (ask->ejected && ask->sticky)
+		b = select_pick_ejected_sticky(sel, ask, later, now_ms);
+	else if (ask->ejected)
+		b = select_pick_ejected(sel, ask, later, now_ms);
+	else if (ask->sticky && lb_select_sticky_is_tied(sel, ask))
+		b = NULL;
+	else
+		b = select_settle(sel, select_own_pick(sel, ask), ask);
+	sel->state = state;
+	sel->family_turn[0] = turns[0];
+	sel->family_turn[1] = turns[1];
+	return b;
+}
+
+static void select_add_prospect(struct lb_select_prospect *p, struct lb_backend *b)
+{
+	if (p->count < LB_SELECT_PROSPECT_MAX) {
+		p->backends[p->count] = b;
+		b->holders++;
+	}
+	p->count++;
+}
+
+/* Adds <picked>, and the backends that turns, load or chance may select in its place. */
+static void select_add_prospects(const struct lb_select *sel, const struct lb_select_ask *ask,
+				 const struct lb_backend *picked, struct lb_select_prospect *p)
+{
+	enum lb_balance_fallback how = sel->table.ops.fallback;
+	bool varies = how == LB_BALANCE_BY_TURN || how == LB_BALANCE_BY_LOAD;
+
+	for (uint32_t i = 0; i < sel->pool->count; i++) {
+		struct lb_backend *b = sel->pool->backends[i];
+
+		if (b == picked ||
+		    (varies && b->tier == picked->tier && select_can_take(sel, b, ask)))
+			select_add_prospect(p, b);
+	}
+}
+
+void lb_select_foresee(struct lb_select *sel, struct lb_select_ask ask, bool later, uint64_t now_ms,
+		       struct lb_select_prospect *ret)
+{
+	struct lb_backend *own, *picked;
+
+	ask.foresees = true;
+	select_lock(sel);
+	sel->search++;
+	own = ask.sticky && !ask.ejected ? lb_select_sticky_backend(sel, &ask) : NULL;
+	picked = own ? NULL : select_pick_on_trial(sel, &ask, later, now_ms);
+	*ret = (struct lb_select_prospect){.sticky = own};
+	if (own && select_has_capacity(sel, own))
+		select_add_prospect(ret, own);
+	if (picked)
+		select_add_prospects(sel, &ask, picked, ret);
+	ret->full = !ret->count && select_is_worth_waiting(sel, &ask);
+	select_unlock(sel);
+}
+
+void lb_select_prospect_fini(struct lb_select_prospect *p)
+{
+	for (uint32_t i = 0; i < LB_SELECT_PROSPECT_MAX; i++)
+		lb_pool_put(&p->backends[i]);
 }

@@ -25,10 +25,11 @@ void lb_select_set_sticky(struct lb_select *sel, const struct lb_rule_config *ru
 	select_unlock(sel);
 }
 
-/* Whether the state of <b> lets <c> stay. */
+/* Whether the state of <b> lets the client of <ask> stay. */
 static bool select_sticky_is_usable(const struct lb_select *sel, struct lb_backend *b,
-				    struct lb_sticky_client *c)
+				    const struct lb_select_ask *ask)
 {
+	struct lb_sticky_client *c = ask->sticky;
 	/* A drain ends when the clients have left by themselves, or at its deadline. */
 	uint8_t out = __atomic_load_n(&b->out, __ATOMIC_RELAXED) & (uint8_t)~LB_BACKEND_DRAINS;
 	uint64_t now_ms, until_ms;
@@ -43,16 +44,16 @@ static bool select_sticky_is_usable(const struct lb_select *sel, struct lb_backe
 	if (out != LB_BACKEND_DOWN || !sel->sticky.keeps || lb_sticky_is_one_client(c->table))
 		return !out;
 	/* A session that lives on, such as one of FTP, needs its further flows on that server. */
-	if (!b->doubted_ms)
+	if (!b->doubted_ms && !ask->foresees)
 		b->doubted_ms = now_ms;
-	return now_ms < b->doubted_ms + DOUBT_MS && lb_sticky_has_other_flows(c);
+	return now_ms < (b->doubted_ms ?: now_ms) + DOUBT_MS && lb_sticky_has_other_flows(c);
 }
 
 /* Whether the connection of <ask> stays with <b>, which may be full. */
 static bool select_sticky_stays(const struct lb_select *sel, struct lb_backend *b,
 				const struct lb_select_ask *ask)
 {
-	if (!select_sticky_is_usable(sel, b, ask->sticky))
+	if (!select_sticky_is_usable(sel, b, ask))
 		return false;
 	if (lb_tried_has(ask->tried, ask->tried_count, b->id) || !select_is_reachable(b, ask))
 		return false;
@@ -104,7 +105,7 @@ static bool select_sticky_ties_address(const struct lb_select *sel, const struct
 
 bool lb_select_sticky_is_tied(const struct lb_select *sel, const struct lb_select_ask *ask)
 {
-	const struct lb_select_ask untried = {.sticky = ask->sticky};
+	const struct lb_select_ask untried = {.sticky = ask->sticky, .foresees = ask->foresees};
 	const struct lb_backend *own;
 
 	if (!ask->tried_count && !ask->origin)

@@ -490,6 +490,25 @@ size_t lb_sticky_clear(struct lb_sticky *t, const struct lb_sticky_filter *which
 	return sticky_walk(t, &w);
 }
 
+bool lb_sticky_peek(struct lb_sticky *t, const struct lb_addr *addr, uint64_t now_ms,
+		    struct lb_sticky_client *ret)
+{
+	const struct lb_sticky_client *c;
+	lb_mapped_ip key;
+
+	*ret = (struct lb_sticky_client){.table = t, .held_ms = now_ms, .flows = 1};
+	pthread_mutex_lock(&t->lock);
+	sticky_key_of(t, addr, key);
+	c = sticky_find(t, key);
+	if (c && !sticky_has_expired(t, c, now_ms)) {
+		ret->backend = c->backend;
+		ret->index = __atomic_load_n(&c->index, __ATOMIC_RELAXED);
+		ret->flows += c->flows;
+	}
+	pthread_mutex_unlock(&t->lock);
+	return ret->backend;
+}
+
 bool lb_sticky_uses(struct lb_sticky *t, uint64_t identity, uint64_t now_ms)
 {
 	const struct lb_sticky_filter which = {.backends = &identity, .backends_count = 1};

@@ -108,6 +108,12 @@ struct lb_sticky_filter {
 size_t lb_sticky_list(struct lb_sticky *t, const struct lb_sticky_filter *which, uint64_t now_ms,
 		      struct lb_sticky_record *ret, size_t max);
 size_t lb_sticky_clear(struct lb_sticky *t, const struct lb_sticky_filter *which, uint64_t now_ms);
+/*
+ * Fills *ret with a copy of the client at <addr>, as lb_sticky_hold() would return it. The table
+ * does not change, and the copy is only for lb_select_foresee(). False: the client has no backend.
+ */
+bool lb_sticky_peek(struct lb_sticky *t, const struct lb_addr *addr, uint64_t now_ms,
+		    struct lb_sticky_client *ret);
 /* Whether any client has the backend with <identity>. */
 bool lb_sticky_uses(struct lb_sticky *t, uint64_t identity, uint64_t now_ms);
 

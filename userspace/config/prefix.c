@@ -131,3 +131,23 @@ bool lb_prefix_contains(const struct lb_prefix *outer, const struct lb_prefix *i
 	prefix_clear_host_bits(&cut);
 	return memcmp(cut.bytes, outer->bytes, sizeof(cut.bytes)) == 0;
 }
+
+static struct lb_prefix prefix_of_one(struct lb_addr addr)
+{
+	lb_addr_unmap(&addr);
+	if (addr.sa.sa_family == AF_INET6)
+		return (struct lb_prefix){AF_INET6, 128, .in6 = addr.in6.sin6_addr};
+	return (struct lb_prefix){AF_INET, 32, .in4 = addr.in4.sin_addr};
+}
+
+const struct lb_prefix *lb_prefix_find(const struct lb_prefix *list, size_t count,
+				       const struct lb_addr *addr)
+{
+	const struct lb_prefix one = prefix_of_one(*addr), *longest = NULL;
+
+	for (size_t i = 0; i < count; i++)
+		if ((!longest || list[i].bits > longest->bits) &&
+		    lb_prefix_contains(&list[i], &one))
+			longest = &list[i];
+	return longest;
+}

@@ -5,7 +5,10 @@
 
 #include <netinet/in.h>
 #include <stdbool.h>
+#include <stddef.h>
 #include <stdint.h>
+
+#include "base/addr.h"
 
 /*
  * Invariants: bits behind the first <bits> are zero; an IPv4 prefix is never stored as IPv4-mapped
@@ -39,5 +42,11 @@ int lb_prefix_parse_netmask(const char *text, struct lb_prefix *ret);
 const char *lb_prefix_format(const struct lb_prefix *p, char buf[LB_PREFIX_STR_MAX]);
 /* Is every address of <inner> in <outer>? */
 bool lb_prefix_contains(const struct lb_prefix *outer, const struct lb_prefix *inner);
+/*
+ * Returns the longest of the <count> prefixes in <list> that contains <addr>; NULL: none does. An
+ * IPv4-mapped address counts as IPv4. Looks at every prefix: limits/acl.h is for long lists.
+ */
+const struct lb_prefix *lb_prefix_find(const struct lb_prefix *list, size_t count,
+				       const struct lb_addr *addr);
 
 #endif

@@ -333,6 +333,24 @@ void lb_client_connection_limit_release(struct lb_client_connection_limit *l,
 	pthread_mutex_unlock(&l->lock);
 }
 
+struct lb_limit_usage lb_client_connection_limit_usage(struct lb_client_connection_limit *l,
+						       const struct lb_addr *client)
+{
+	const struct lb_limits *limits = client_limit_limits_of(l);
+	struct lb_limit_usage usage = {.max = client_limit_max_of(l)};
+	const struct lb_client_count *c;
+
+	usage.shared = limits && client_limit_is_limit(usage.max);
+	pthread_mutex_lock(&l->lock);
+	usage.used = lb_client_counts_read(&l->counts, client);
+	c = lb_client_counts_find(&l->counts, client);
+	if (usage.shared)
+		usage.max =
+			c && c->sharing == l->sharing ? c->max : lb_limits_own(limits, usage.max);
+	pthread_mutex_unlock(&l->lock);
+	return usage;
+}
+
 size_t lb_client_connection_limit_clients(struct lb_client_connection_limit *l)
 {
 	size_t n;

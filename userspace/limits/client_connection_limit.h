@@ -20,6 +20,7 @@
 
 #include "base/addr.h"
 #include "cluster/limits.h"
+#include "limits/usage.h"
 
 struct lb_client_connection_limit;
 struct lb_nat;
@@ -62,6 +63,9 @@ bool lb_client_connection_limit_inherit(struct lb_client_connection_limit *l,
 void lb_client_connection_limit_release(struct lb_client_connection_limit *l,
 					const struct lb_addr *client);
 
+/* Tells what lb_client_connection_limit_take() would find, and counts nothing. */
+struct lb_limit_usage lb_client_connection_limit_usage(struct lb_client_connection_limit *l,
+						       const struct lb_addr *client);
 /* Number of clients that have a connection in the daemon. */
 size_t lb_client_connection_limit_clients(struct lb_client_connection_limit *l);
 

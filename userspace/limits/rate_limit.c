@@ -220,30 +220,44 @@ void lb_rate_limit_name(struct lb_rate_limit *l, const uint8_t key[16], uint64_t
 
 /* --- limits of this node alone ---------------------------------------------------------------- */
 
+/* Whether the bucket <full_ns> has no token. *until_ns then is the time of the next one. */
+static bool rate_is_empty(const struct lb_rate *r, uint64_t full_ns, uint64_t now_ns,
+			  uint64_t *until_ns)
+{
+	uint64_t next = r->token_ns ? lb_rate_next_ns(r, full_ns, now_ns) : now_ns;
+
+	if (next > now_ns)
+		*until_ns = next;
+	return next > now_ns;
+}
+
+static enum lb_rate_limit_verdict rate_verdict(const struct lb_rate_limit *l,
+					       struct lb_rate_limit_buckets full, uint64_t now_ns,
+					       uint64_t *until_ns)
+{
+	if (rate_is_empty(&l->client_rate, full.client_ns, now_ns, until_ns))
+		return LB_RATE_LIMIT_CLIENT;
+	if (rate_is_empty(&l->rule_rate, full.rule_ns, now_ns, until_ns))
+		return LB_RATE_LIMIT_RULE;
+	return LB_RATE_LIMIT_TAKEN;
+}
+
 static enum lb_rate_limit_verdict rate_take(struct lb_rate_limit *l, const struct key *key,
 					    uint64_t now_ns, uint64_t *until_ns)
 {
 	struct client *c = rate_find(l, key);
-	uint64_t full_ns = memcmp(&c->key, key, sizeof(*key)) ? 0 : c->full_ns, next;
+	const struct lb_rate_limit_buckets full = {
+		memcmp(&c->key, key, sizeof(*key)) ? 0 : c->full_ns, l->rule_full_ns};
+	enum lb_rate_limit_verdict verdict = rate_verdict(l, full, now_ns, until_ns);
 
-	if (l->client_rate.token_ns) {
-		next = lb_rate_next_ns(&l->client_rate, full_ns, now_ns);
-		if (next > now_ns) {
-			*until_ns = next;
-			return LB_RATE_LIMIT_CLIENT;
-		}
-	}
-	if (l->rule_rate.token_ns) {
-		next = lb_rate_next_ns(&l->rule_rate, l->rule_full_ns, now_ns);
-		if (next > now_ns) {
-			*until_ns = next;
-			return LB_RATE_LIMIT_RULE;
-		}
-		l->rule_full_ns = lb_rate_taken(&l->rule_rate, l->rule_full_ns, now_ns);
-	}
+	if (verdict != LB_RATE_LIMIT_TAKEN)
+		return verdict;
+	if (l->rule_rate.token_ns)
+		l->rule_full_ns = lb_rate_taken(&l->rule_rate, full.rule_ns, now_ns);
 	if (l->client_rate.token_ns)
-		rate_keep(l, c, key, lb_rate_taken(&l->client_rate, full_ns, now_ns), now_ns);
-	return LB_RATE_LIMIT_TAKEN;
+		rate_keep(l, c, key, lb_rate_taken(&l->client_rate, full.client_ns, now_ns),
+			  now_ns);
+	return verdict;
 }
 
 /* --- rates ------------------------------------------------------------------------------------ */
@@ -326,6 +340,27 @@ enum lb_rate_limit_verdict lb_rate_limit_take(struct lb_rate_limit *l, const str
 	} else {
 		verdict = rate_take(l, &key, now_ns, until_ns);
 	}
+	pthread_mutex_unlock(&l->lock);
+	return verdict;
+}
+
+enum lb_rate_limit_verdict lb_rate_limit_foresee(struct lb_rate_limit *l,
+						 const struct lb_addr *client,
+						 struct lb_rate_limit_buckets elsewhere,
+						 uint64_t now_ns, uint64_t *until_ns)
+{
+	struct lb_rate_limit_buckets full = elsewhere;
+	enum lb_rate_limit_verdict verdict;
+	const struct client *c;
+	struct key key = {0};
+
+	pthread_mutex_lock(&l->lock);
+	lb_client_key(client, l->config.ipv6_prefix, key.bytes);
+	c = rate_find(l, &key);
+	if (!memcmp(&c->key, &key, sizeof(key)))
+		full.client_ns = MAX(full.client_ns, c->full_ns);
+	full.rule_ns = MAX(full.rule_ns, l->rule_full_ns);
+	verdict = rate_verdict(l, full, now_ns, until_ns);
 	pthread_mutex_unlock(&l->lock);
 	return verdict;
 }

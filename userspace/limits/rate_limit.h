@@ -61,6 +61,19 @@ void lb_rate_limit_share(struct lb_rate_limit *l, struct lb_limits *limits, cons
 enum lb_rate_limit_verdict lb_rate_limit_take(struct lb_rate_limit *l, const struct lb_addr *client,
 					      uint64_t now_ns, uint64_t *until_ns);
 
+/* The two buckets that a connection needs a token from: the times at which they are full. */
+struct lb_rate_limit_buckets {
+	uint64_t client_ns, rule_ns;
+};
+/*
+ * Tells what lb_rate_limit_take() would answer, and takes no token. <elsewhere> are the buckets
+ * that the kernel has, or zeros. If nodes share the limits, only this node's own buckets count.
+ */
+enum lb_rate_limit_verdict lb_rate_limit_foresee(struct lb_rate_limit *l,
+						 const struct lb_addr *client,
+						 struct lb_rate_limit_buckets elsewhere,
+						 uint64_t now_ns, uint64_t *until_ns);
+
 /*
  * The kernel has refused <count> SYNs of <client>, or of the whole rule, since it was last refused
  * with <verdict>. If nodes share the limits, this node then asks the others for more quota. See

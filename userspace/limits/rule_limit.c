@@ -156,6 +156,19 @@ void lb_rule_limit_release(struct lb_rule_limit *l)
 	lb_rule_limit_look_again(l);
 }
 
+struct lb_limit_usage lb_rule_limit_usage(struct lb_rule_limit *l)
+{
+	struct lb_limit_usage usage;
+
+	pthread_mutex_lock(&l->lock);
+	usage = (struct lb_limit_usage){.used = rule_limit_count(l),
+					.max = rule_limit_slots(l),
+					.waiting = l->queue.count,
+					.shared = l->limits};
+	pthread_mutex_unlock(&l->lock);
+	return usage;
+}
+
 /* --- the queue -------------------------------------------------------------------------------- */
 
 int lb_rule_limit_wait(struct lb_rule_limit *l, struct lb_waiter *w, uint32_t max)

@@ -15,6 +15,7 @@
 
 #include "balance/queue.h"
 #include "cluster/limits.h"
+#include "limits/usage.h"
 
 struct lb_rule_limit;
 
@@ -37,6 +38,8 @@ bool lb_rule_limit_take(struct lb_rule_limit *l);
 /* Takes a slot for a connection that exists already, whatever the limit. */
 void lb_rule_limit_adopt(struct lb_rule_limit *l);
 void lb_rule_limit_release(struct lb_rule_limit *l);
+/* Tells what lb_rule_limit_take() would find, and takes nothing. <l> is not NULL. */
+struct lb_limit_usage lb_rule_limit_usage(struct lb_rule_limit *l);
 
 /* --- the queue -------------------------------------------------------------------------------- */
 

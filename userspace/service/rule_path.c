@@ -83,6 +83,18 @@ struct lb_rule_path lb_rule_path(const struct lb_service *s, const struct lb_rul
 					      : path_of_tcp(s, rule);
 }
 
+struct lb_rule_path lb_rule_path_across_families(const struct lb_service *s,
+						 const struct lb_rule *rule)
+{
+	const struct lb_rule_path path = lb_rule_path(s, rule);
+	bool sockmap = !lb_config_is_udp(rule->config) && !lb_service_kernel(s)->why;
+
+	if (path.carrier < LB_CARRIER_GRAFT)
+		return path;
+	return (struct lb_rule_path){sockmap ? LB_CARRIER_SOCKMAP : LB_CARRIER_RELAY,
+				     LB_WHY_FAMILY};
+}
+
 enum lb_why lb_path_why_no_nat(const struct lb_service *s)
 {
 	const struct lb_udp *udp = lb_service_udp(s);

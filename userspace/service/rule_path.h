@@ -20,6 +20,10 @@ struct lb_rule_path {
 /* <rule> is not an SNI route. The service is held, or the caller is the main thread. */
 struct lb_rule_path lb_rule_path(const struct lb_service *s, const struct lb_rule *rule);
 
+/* The same for connections whose backend has another address family than their client. */
+struct lb_rule_path lb_rule_path_across_families(const struct lb_service *s,
+						 const struct lb_rule *rule);
+
 /* Why `nat` is in service for neither TCP nor UDP. Any thread. */
 enum lb_why lb_path_why_no_nat(const struct lb_service *s);
 

@@ -477,6 +477,13 @@ int lb_nat_ask(struct lb_nat *nat, struct lb_nat_ask *ask)
 	return r ? r : (int)opts.retval;
 }
 
+uint64_t lb_nat_client_full_ns(struct lb_nat *nat, const struct lb_nat_client_key *key)
+{
+	struct lb_nat_client c;
+
+	return bpf_map_lookup_elem(nat->clients_fd, key, &c) ? 0 : c.full_ns;
+}
+
 void lb_nat_each_client(struct lb_nat *nat,
 			void (*fn)(void *arg, const struct lb_nat_client_key *key,
 				   uint64_t full_ns),

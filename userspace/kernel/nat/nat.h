@@ -147,6 +147,8 @@ void lb_nat_remove_key(struct lb_nat *nat, uint64_t key);
  * Runs tc_nat_ask (lb/nat.h), which changes token buckets or answers in <ask>. Returns 0 or -errno.
  */
 int lb_nat_ask(struct lb_nat *nat, struct lb_nat_ask *ask);
+/* Returns when the token bucket of <key> is full; 0: the kernel has none. */
+uint64_t lb_nat_client_full_ns(struct lb_nat *nat, const struct lb_nat_client_key *key);
 /* Calls <fn> for each client with a token bucket. Takes some 10 ms when there are many. */
 void lb_nat_each_client(struct lb_nat *nat,
 			void (*fn)(void *arg, const struct lb_nat_client_key *key,

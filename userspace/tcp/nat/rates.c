@@ -194,6 +194,17 @@ enum lb_rate_limit_verdict lb_nat_rate_take(struct lb_nat *nat, uint32_t rule,
 	return q.err ? LB_RATE_LIMIT_CLIENT : verdicts[q.ask.answer];
 }
 
+struct lb_rate_limit_buckets lb_nat_rate_read(struct lb_nat *nat, uint32_t rule,
+					      const struct lb_addr *client)
+{
+	const struct lb_nat_rule *r = lb_nat_rule(nat, rule);
+	struct lb_nat_client_key key = {.rule_hash = r->name_hash};
+
+	lb_client_key(client, r->ipv6_prefix, (uint8_t *)key.addr);
+	return (struct lb_rate_limit_buckets){lb_nat_client_full_ns(nat, &key),
+					      __atomic_load_n(&r->full_ns, __ATOMIC_RELAXED)};
+}
+
 uint32_t lb_nat_rate_clients(struct lb_nat *nat, uint32_t rule)
 {
 	struct lb_nat_ask ask = {.what = LB_NAT_COUNT, .rule = rule};

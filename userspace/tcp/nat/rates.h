@@ -41,6 +41,9 @@ enum lb_rate_limit_verdict lb_nat_rate_take(struct lb_nat *nat, uint32_t rule,
 					    struct lb_rate_limit *limit,
 					    const struct lb_addr *client, uint64_t now_ns,
 					    uint64_t *until_ns);
+/* Reads the kernel's buckets for <client>, for lb_rate_limit_foresee(). Changes nothing. */
+struct lb_rate_limit_buckets lb_nat_rate_read(struct lb_nat *nat, uint32_t rule,
+					      const struct lb_addr *client);
 /* Number of clients whose bucket is in the kernel and not full. Any thread. */
 uint32_t lb_nat_rate_clients(struct lb_nat *nat, uint32_t rule);
 

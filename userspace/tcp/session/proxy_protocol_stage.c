@@ -29,30 +29,12 @@ static enum lb_step proxy_end(struct lb_session *s, enum lb_reason reason, int e
 
 /* --- in --------------------------------------------------------------------------------------- */
 
-static struct lb_prefix proxy_prefix_of(const struct lb_addr *addr)
-{
-	struct lb_addr peer = *addr;
-	struct lb_prefix p = {0};
-
-	lb_addr_unmap(&peer);
-	p.family = (uint8_t)peer.sa.sa_family;
-	p.bits = p.family == AF_INET6 ? 128 : 32;
-	if (p.family == AF_INET6)
-		p.in6 = peer.in6.sin6_addr;
-	else
-		p.in4 = peer.in4.sin_addr;
-	return p;
-}
-
 static bool proxy_is_trusted(const struct lb_session *s)
 {
 	const struct lb_rule_config *config = s->rule->config;
-	const struct lb_prefix peer = proxy_prefix_of(&s->client);
 
-	for (size_t i = 0; i < config->accept_proxy_protocol_count; i++)
-		if (lb_prefix_contains(&config->accept_proxy_protocol[i], &peer))
-			return true;
-	return false;
+	return lb_prefix_find(config->accept_proxy_protocol, config->accept_proxy_protocol_count,
+			      &s->client);
 }
 
 /* Takes the <len> bytes of the header out of the socket. */

@@ -31,8 +31,7 @@ static size_t table_width_of(const char *text)
 	return n;
 }
 
-/* Replaces control characters: C0, DEL, and C1 in its two-byte UTF-8 form. */
-static void table_make_printable(char *text)
+void lb_make_printable(char *text)
 {
 	unsigned char *p = (unsigned char *)text;
 
@@ -73,7 +72,7 @@ void lb_table_add(struct lb_table *t, const char *text)
 		t->failed = true;
 		return;
 	}
-	table_make_printable(copy);
+	lb_make_printable(copy);
 	width = table_width_of(copy);
 	if (width > t->widths[column])
 		t->widths[column] = width;

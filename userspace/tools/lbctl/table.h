@@ -33,6 +33,9 @@ int lb_table_print(const struct lb_table *t, FILE *out);
 /* *t may be NULL. */
 void lb_table_free(struct lb_table **t);
 
+/* Replaces control characters by '?': C0, DEL, and C1 in its two-byte UTF-8 form. */
+void lb_make_printable(char *text);
+
 /* The functions below write at most LB_NUMBER_MAX bytes and return <buf>. */
 #define LB_NUMBER_MAX 24
 
