@@ -90,12 +90,13 @@ def test_a_slow_backend_differs_from_a_fast_one(net, begin, path):
     assert slow["duration_ms"] >= fast["duration_ms"] + LEAST_MS
     assert slow["first_byte_us"] >= fast["first_byte_us"] + LEAST_MS * 1000
     assert fast["check_us"] < slow["check_us"] >= SLOW_MS * 1000
-    # The means are those of the access log, which has the same flows.
+    # The means are those of the access log, which has the same flows in tenths of milliseconds.
     logged = [f for f in d.wait_flows(3) if f["backend"] == addr(0)]
     assert {f["carrier"] for f in logged} == {path}
     for key, field, scale in (("connect_us", "connect_ms", 1000), ("duration_ms", "duration_ms", 1),
                               ("first_byte_us", "first_byte_ms", 1000)):
-        assert slow[key] == pytest.approx(sum(float(f[field]) for f in logged) * scale / 2, abs=2)
+        mean = sum(float(f[field]) for f in logged) * scale / 2
+        assert slow[key] == pytest.approx(mean, abs=1 + scale / 10)
     assert not d.metrics("l4lb_backend_peak")
     d.stop()
 
@@ -161,7 +162,7 @@ def test_the_times_follow_a_backend_that_recovers(net, serve, start):
         ask(net)
         row, = wait_measured(d, "duration_ms")
         later = [float(f["first_byte_ms"]) * 1000 for f in d.wait_flows(row["connections"])[1:]]
-        return row["first_byte_us"] <= max(later) + 1 < before["first_byte_us"]
+        return row["first_byte_us"] <= max(later) + 100 < before["first_byte_us"]
     wait_until(has_forgotten, 20, lambda: rows(d), 1)
     d.stop()
 

@@ -218,7 +218,7 @@ def test_the_page_shows_times_a_finished_drain_and_a_rule_without_backends(net, 
         assert row["duration_ms"] >= 200
         for width in (1280, 420):
             window.resize(width, 800)
-            flows, peak, total, connect, first, duration, check = texts(window, "td[data-label]")
+            flows, peak, total, connect, first, duration, check = texts(window, ".figure")
             assert (flows, peak, total, check) == ("0", "1", "1", "–")
             assert connect.endswith("s") and first.endswith("s")
             assert duration == window.run(f"millis({row['duration_ms']})")
