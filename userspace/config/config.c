@@ -166,8 +166,8 @@ int lb_config_parse(struct lb_config **ret, const char *data, size_t size,
 	return config_finish(ret, &config, doc, r, notices);
 }
 
-int lb_config_load(struct lb_config **ret, const char *path, lb_config_extra_check extra_check,
-		   struct lb_config_notices *notices)
+int lb_config_load_from(struct lb_config **ret, const struct lb_config_origin *origin,
+			lb_config_extra_check extra_check, struct lb_config_notices *notices)
 {
 	LB_AUTO(lb_config_free) struct lb_config *config = calloc(1, sizeof(*config));
 	LB_AUTO(lb_yaml_free) struct lb_yaml *doc = NULL;
@@ -175,17 +175,29 @@ int lb_config_load(struct lb_config **ret, const char *path, lb_config_extra_che
 
 	if (!config)
 		return -ENOMEM;
-	config->path = strdup(path);
+	config->path = strdup(origin->path);
 	if (!config->path)
 		return -ENOMEM;
-	r = lb_config_include_read(&doc, &config->inputs, path, notices);
+	r = origin->texts ? lb_config_include_again(&doc, &config->inputs, origin->texts, notices)
+			  : lb_config_include_read(&doc, &config->inputs, origin->path, notices);
 	if (!r)
 		r = config_prepare(config, doc, notices);
+	if (!r && origin->edits)
+		r = lb_config_edits_apply(origin->edits, doc, &config->edits);
 	if (!r)
 		r = config_build(config, doc->root, getenv("NUM_ACCEPTORS"), extra_check, notices);
 	if (!r)
 		r = lb_config_rules_read_files(config, doc->root, notices);
+	if (!r)
+		lb_config_edits_finish(config);
 	return config_finish(ret, &config, doc, r, notices);
+}
+
+int lb_config_load(struct lb_config **ret, const char *path, lb_config_extra_check extra_check,
+		   struct lb_config_notices *notices)
+{
+	return lb_config_load_from(ret, &(struct lb_config_origin){.path = path}, extra_check,
+				   notices);
 }
 
 int lb_config_find_named(struct lb_config_inputs *named, const char *path)
@@ -224,6 +236,7 @@ void lb_config_free(struct lb_config **config)
 	lb_config_listen_free(*config);
 	lb_schema_free(&lb_schema_root, *config);
 	lb_config_hidden_free(*config);
+	lb_config_edits_fini(&(*config)->edits);
 	lb_config_inputs_fini(&(*config)->inputs);
 	lb_config_inputs_fini(&(*config)->named);
 	free((*config)->path);

@@ -17,6 +17,7 @@
 
 #include "base/addr.h"
 #include "base/log.h"
+#include "config/edits.h"
 #include "config/inputs.h"
 #include "config/notices.h"
 #include "config/rule_config.h"
@@ -74,7 +75,8 @@ enum lb_metrics_detail {
 };
 
 struct lb_admin_config {
-	char *socket; /* NULL: off */
+	char *socket;     /* NULL: off */
+	char *state_file; /* NULL: off; may be "auto" */
 	enum lb_metrics_detail metrics_detail;
 	bool page; /* serve the dashboard at metrics_addr */
 };
@@ -95,6 +97,7 @@ struct lb_cluster_config {
 struct lb_config {
 	char *path;                     /* NULL when the configuration came from memory */
 	struct lb_config_inputs inputs; /* that file, and what it includes */
+	struct lb_config_edits edits;   /* what lbctl has changed in the lists of backends */
 	/* With reload_on_change: the files of config/files.h, stamped before they were read. */
 	struct lb_config_inputs named;
 	/* Always empty: the included files are a part of the tree before it is read. */
@@ -150,6 +153,17 @@ typedef void (*lb_config_extra_check)(struct lb_config *config, const struct lb_
  */
 int lb_config_load(struct lb_config **ret, const char *path, lb_config_extra_check extra_check,
 		   struct lb_config_notices *notices);
+
+/* What a configuration is made of. */
+struct lb_config_origin {
+	const char *path;
+	/* The inputs of a loaded configuration, whose texts replace the files; NULL: read <path>. */
+	const struct lb_config_inputs *texts;
+	const struct lb_config_edits *edits; /* NULL: there are none */
+};
+/* Like lb_config_load(). Files that the texts name, such as certificates, are always read. */
+int lb_config_load_from(struct lb_config **ret, const struct lb_config_origin *origin,
+			lb_config_extra_check extra_check, struct lb_config_notices *notices);
 /*
  * Finds the files that the configuration at <path> names (config/files.h), without reading them.
  * Returns 0 or -errno; the caller frees <named>.
@@ -183,6 +197,8 @@ static inline size_t lb_config_all_count(const struct lb_config *config)
 	return config->rules_count + config->sni_routes_count;
 }
 const struct lb_rule_config *lb_config_all_at(const struct lb_config *config, size_t i);
+/* Finds the rule or route with <name>, which is "rule/route" for a route. NULL: there is none. */
+const struct lb_rule_config *lb_config_find(const struct lb_config *config, const char *name);
 
 /* *config may be NULL, and becomes NULL. No thread may still read the configuration. */
 void lb_config_free(struct lb_config **config);

@@ -18,6 +18,7 @@ struct loader {
 	struct lb_config_inputs *inputs;
 	struct lb_config_notices *notices;
 	char *buffer; /* LB_YAML_BYTES_MAX + 1 bytes, for one file at a time */
+	bool again;   /* the caller brings the texts in their order, so no `include` is followed */
 	/* The top level and the rules of all files. */
 	struct lb_yaml_node *root, *rules;
 	/* For each key of <root>, the input that has it. */
@@ -169,8 +170,8 @@ static int include_on_folder(void *arg, const char *path, bool listed)
 	return lb_config_inputs_add(e->l->inputs, path, true, listed);
 }
 
-/* Adds the <size> bytes in the buffer, which are those of the newest input, to the tree. */
-static int include_add_text(const struct entry *e, size_t size)
+/* Adds the text of the newest input to the tree. */
+static int include_add_text(const struct entry *e)
 {
 	struct loader *l = e->l;
 	const size_t input = l->inputs->count - 1;
@@ -180,9 +181,9 @@ static int include_add_text(const struct entry *e, size_t size)
 	int r;
 
 	file->lines_before = l->lines;
-	l->lines += (uint32_t)size + 2;
-	l->bytes += size;
-	r = include_parse(&part, l->buffer, size,
+	l->lines += (uint32_t)file->size + 2;
+	l->bytes += file->size;
+	r = include_parse(&part, file->text, file->size,
 			  (struct lb_config_env){l->notices, getenv, file->lines_before});
 	if (r)
 		return r == -EINVAL ? 0 : r;
@@ -222,7 +223,9 @@ static int include_on_file(void *arg, const char *path, bool listed)
 	if (r)
 		return r;
 	r = include_read_file(e->l, path, &size);
-	return r ? include_on_failure(arg, path, r) : include_add_text(e, size);
+	if (r)
+		return include_on_failure(arg, path, r);
+	return lb_config_inputs_keep(e->l->inputs, e->l->buffer, size) ?: include_add_text(e);
 }
 
 static int include_follow(struct entry *e)
@@ -254,7 +257,7 @@ static int include_take(struct loader *l, const struct entry *outer, size_t inpu
 
 	for (size_t i = 0; i < top->count && !r; i++)
 		r = include_take_key(l, input, top->keys[i], top->items[i]);
-	if (r || !list)
+	if (r || !list || l->again)
 		return r;
 	if (list->kind != LB_YAML_SEQUENCE)
 		return include_follow(&e);
@@ -267,25 +270,18 @@ static int include_take(struct loader *l, const struct entry *outer, size_t inpu
 
 /* --- the main file ---------------------------------------------------------------------------- */
 
-/* <fd> is the open main file, or the error of opening it. */
-static int include_load(struct loader *l, int fd)
+/* Begins the tree with the text of the main file. */
+static int include_add_main(struct loader *l)
 {
+	const struct lb_config_input *file = l->inputs->all;
 	const struct lb_yaml_node *top;
-	int r;
+	int r = include_parse(&l->doc, file->text, file->size,
+			      (struct lb_config_env){l->notices, getenv, 0});
 
-	r = fd < 0 ? fd : lb_read_all(fd, l->buffer, LB_YAML_BYTES_MAX + 1, &l->bytes);
-	if (r == -EFBIG)
-		lb_config_notices_add(l->notices, LB_CONFIG_ERROR, 1, 1, NULL,
-				      "too large: more than %u bytes", LB_YAML_BYTES_MAX);
-	else if (r)
-		lb_config_notices_add(l->notices, LB_CONFIG_ERROR, 1, 1, NULL, "cannot be read: %s",
-				      strerrordesc_np(-r));
-	if (!r)
-		r = include_parse(&l->doc, l->buffer, l->bytes,
-				  (struct lb_config_env){l->notices, getenv, 0});
 	if (r || !lb_yaml_get(l->doc->root, "include"))
 		return r;
 	top = l->doc->root;
+	l->bytes = file->size;
 	l->lines = (uint32_t)l->bytes + 2;
 	l->nodes = top->weight;
 	l->text_bytes = top->text_bytes;
@@ -294,6 +290,21 @@ static int include_load(struct loader *l, int fd)
 		return -ENOMEM;
 	l->doc->root = l->root;
 	return include_take(l, NULL, 0, top);
+}
+
+/* <fd> is the open main file, or the error of opening it. */
+static int include_load(struct loader *l, int fd)
+{
+	size_t size = 0;
+	int r = fd < 0 ? fd : lb_read_all(fd, l->buffer, LB_YAML_BYTES_MAX + 1, &size);
+
+	if (r == -EFBIG)
+		lb_config_notices_add(l->notices, LB_CONFIG_ERROR, 1, 1, NULL,
+				      "too large: more than %u bytes", LB_YAML_BYTES_MAX);
+	else if (r)
+		lb_config_notices_add(l->notices, LB_CONFIG_ERROR, 1, 1, NULL, "cannot be read: %s",
+				      strerrordesc_np(-r));
+	return r ?: lb_config_inputs_keep(l->inputs, l->buffer, size) ?: include_add_main(l);
 }
 
 static int include_read(struct lb_yaml **doc, struct lb_config_inputs *inputs, const char *path,
@@ -316,6 +327,21 @@ int lb_config_include_read(struct lb_yaml **doc, struct lb_config_inputs *inputs
 			   struct lb_config_notices *notices)
 {
 	return include_read(doc, inputs, path, true, notices);
+}
+
+int lb_config_include_again(struct lb_yaml **doc, struct lb_config_inputs *inputs,
+			    const struct lb_config_inputs *texts, struct lb_config_notices *notices)
+{
+	struct loader l = {.inputs = inputs, .notices = notices, .again = true};
+	int r = lb_config_inputs_copy_one(inputs, texts->all) ?: include_add_main(&l);
+
+	for (size_t i = 1; i < texts->count && !r; i++) {
+		r = lb_config_inputs_copy_one(inputs, &texts->all[i]);
+		if (!r && texts->all[i].text)
+			r = include_add_text(&(struct entry){.l = &l, .node = l.doc->root});
+	}
+	*doc = l.doc;
+	return !r && notices->errors ? -EINVAL : r;
 }
 
 int lb_config_include_parse(struct lb_yaml **doc, const char *data, size_t size,

@@ -26,6 +26,11 @@
 int lb_config_include_read(struct lb_yaml **doc, struct lb_config_inputs *inputs, const char *path,
 			   struct lb_config_notices *notices);
 
+/* The same for the texts that an earlier call has kept in <texts>. No file is opened. */
+int lb_config_include_again(struct lb_yaml **doc, struct lb_config_inputs *inputs,
+			    const struct lb_config_inputs *texts,
+			    struct lb_config_notices *notices);
+
 /* The same for bytes in memory. They cannot include files, and see no environment variable. */
 int lb_config_include_parse(struct lb_yaml **doc, const char *data, size_t size,
 			    struct lb_config_notices *notices);

@@ -32,8 +32,8 @@ bool lb_config_stamp_is_same(const struct lb_config_stamp *a, const struct lb_co
 	return !memcmp(a, b, sizeof(*a));
 }
 
-int lb_config_inputs_add(struct lb_config_inputs *inputs, const char *path, bool folder,
-			 bool listed)
+static int inputs_append(struct lb_config_inputs *inputs, const char *path, bool folder,
+			 bool listed, struct lb_config_stamp stamp)
 {
 	char *copy;
 
@@ -42,17 +42,42 @@ int lb_config_inputs_add(struct lb_config_inputs *inputs, const char *path, bool
 	copy = strdup(path);
 	if (!copy)
 		return -ENOMEM;
-	inputs->all[inputs->count++] = (struct lb_config_input){.path = copy,
-								.folder = folder,
-								.listed = listed,
-								.stamp = lb_config_stamp_of(path)};
+	inputs->all[inputs->count++] = (struct lb_config_input){
+		.path = copy, .folder = folder, .listed = listed, .stamp = stamp};
 	return 0;
+}
+
+int lb_config_inputs_add(struct lb_config_inputs *inputs, const char *path, bool folder,
+			 bool listed)
+{
+	return inputs_append(inputs, path, folder, listed, lb_config_stamp_of(path));
+}
+
+int lb_config_inputs_keep(struct lb_config_inputs *inputs, const char *text, size_t size)
+{
+	struct lb_config_input *file = &inputs->all[inputs->count - 1];
+
+	file->text = malloc(size + 1);
+	if (!file->text)
+		return -ENOMEM;
+	memcpy(file->text, text, size);
+	file->size = size;
+	return 0;
+}
+
+int lb_config_inputs_copy_one(struct lb_config_inputs *inputs, const struct lb_config_input *from)
+{
+	int err = inputs_append(inputs, from->path, from->folder, from->listed, from->stamp);
+
+	return err || !from->text ? err : lb_config_inputs_keep(inputs, from->text, from->size);
 }
 
 void lb_config_inputs_fini(struct lb_config_inputs *inputs)
 {
-	for (size_t i = 0; i < inputs->count; i++)
+	for (size_t i = 0; i < inputs->count; i++) {
 		free(inputs->all[i].path);
+		free(inputs->all[i].text);
+	}
 	free(inputs->all);
 	*inputs = (struct lb_config_inputs){0};
 }

@@ -24,6 +24,8 @@ struct lb_config_input {
 	bool folder;
 	bool listed; /* it was found in a folder, and no `include` names it */
 	struct lb_config_stamp stamp;
+	char *text; /* the <size> bytes that were read; NULL: none were */
+	size_t size;
 	/* In the one tree of all files, its lines have this number added. 0: it has no lines. */
 	uint32_t lines_before;
 	size_t first_rule, rules; /* its part of the list of all rules */
@@ -41,6 +43,10 @@ bool lb_config_stamp_is_same(const struct lb_config_stamp *a, const struct lb_co
 /* Appends <path> with its present stamp. Call it before reading the path. 0 or -ENOMEM. */
 int lb_config_inputs_add(struct lb_config_inputs *inputs, const char *path, bool folder,
 			 bool listed);
+/* Keeps a copy of <text> in the newest input. 0 or -ENOMEM. */
+int lb_config_inputs_keep(struct lb_config_inputs *inputs, const char *text, size_t size);
+/* Appends a copy of <from>, with its stamp and text. 0 or -ENOMEM. */
+int lb_config_inputs_copy_one(struct lb_config_inputs *inputs, const struct lb_config_input *from);
 void lb_config_inputs_fini(struct lb_config_inputs *inputs);
 
 #endif

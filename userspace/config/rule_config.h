@@ -213,6 +213,13 @@ struct lb_backend_check_config {
 	struct lb_backend_tls_config tls_settings;
 };
 
+/* Who has listed a backend: see config/edits.h. */
+enum lb_backend_origin {
+	LB_BACKEND_FROM_FILE = 0,
+	LB_BACKEND_ADDED_NOW,    /* lbctl; the backend gets clients only after a health check */
+	LB_BACKEND_ADDED_BEFORE, /* lbctl; a name without an address prevents no start or reload */
+};
+
 struct lb_backend_config {
 	/* as written: "host:port", the name of SRV records, or a service: "NAMESPACE/NAME:PORT" */
 	char *addr;
@@ -229,6 +236,7 @@ struct lb_backend_config {
 	bool source_client; /* `source` has the word `client`, which <source> leaves out */
 	struct lb_backend_check_config check;
 	bool has_check; /* lb.yaml has `check` */
+	enum lb_backend_origin origin;
 };
 
 struct lb_timeouts_config {

@@ -47,6 +47,14 @@ const struct lb_rule_config *lb_config_all_at(const struct lb_config *config, si
 				       : &config->sni_routes[i - config->rules_count];
 }
 
+const struct lb_rule_config *lb_config_find(const struct lb_config *config, const char *name)
+{
+	for (size_t i = 0; i < lb_config_all_count(config); i++)
+		if (!strcmp(lb_config_all_at(config, i)->name, name))
+			return lb_config_all_at(config, i);
+	return NULL;
+}
+
 char *lb_config_sni_route_title(const struct lb_rule_config *rule, const struct lb_sni_config *sni)
 {
 	char *text = NULL;

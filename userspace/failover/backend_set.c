@@ -392,7 +392,8 @@ const struct lb_pool_entry *lb_backend_set_missing(const struct lb_backend_set *
 	for (uint32_t i = 0; i < r->count && r->config->resolve.required; i++) {
 		const struct lb_resolved *addrs;
 
-		if (backend_set_addresses_of(r->items[i], &addrs))
+		if (backend_set_addresses_of(r->items[i], &addrs) ||
+		    r->items[i]->config->origin == LB_BACKEND_ADDED_BEFORE)
 			continue;
 		*cause = r->items[i]->cause;
 		if (!**cause && backend_set_is_service(r->items[i]->config))

@@ -76,8 +76,24 @@ static void reload_complain(const char *path, const char *why, FILE *out)
 		lb_err("%s: %s", path, why);
 }
 
-int lb_apply_read(const char *path, struct lb_config **ret, FILE *out)
+/* Says so if the file at <path> is refused only because of what lbctl has added or removed. */
+static void reload_hint_at_edits(const char *path, FILE *out)
 {
+	LB_AUTO(lb_config_notices_fini) struct lb_config_notices notices = {0};
+	LB_AUTO(lb_config_free) struct lb_config *config = NULL;
+
+	if (!lb_config_load(&config, path, lb_tls_check, &notices))
+		reload_complain(
+			path,
+			"the file is good by itself, but not with the backends that lbctl has "
+			"added or removed: see `lbctl changes`",
+			out);
+}
+
+/* Errors and warnings go to <out>, or to the log when that is NULL. Any thread. */
+static int reload_read(const struct lb_config_origin *origin, struct lb_config **ret, FILE *out)
+{
+	const char *path = origin->path;
 	LB_AUTO(lb_config_notices_fini) struct lb_config_notices notices = {0};
 	LB_AUTO(lb_config_free) struct lb_config *config = NULL;
 	struct stat st;
@@ -87,15 +103,17 @@ int lb_apply_read(const char *path, struct lb_config **ret, FILE *out)
 	 * At the start the configuration may come from a pipe. Here, opening a pipe would block
 	 * until a writer comes.
 	 */
-	if (!stat(path, &st) && !S_ISREG(st.st_mode)) {
+	if (!origin->texts && !stat(path, &st) && !S_ISREG(st.st_mode)) {
 		reload_complain(path, "not a regular file: it cannot be read again", out);
 		return -EINVAL;
 	}
-	err = lb_config_load(&config, path, lb_tls_check, &notices);
+	err = lb_config_load_from(&config, origin, lb_tls_check, &notices);
 	if (out)
 		lb_config_notices_print(&notices, path, out);
-	else
+	else if (err || !origin->texts) /* the warnings about these texts are in the log already */
 		reload_log_notices(&notices, path);
+	if (err == -EINVAL && origin->edits->count && !origin->texts)
+		reload_hint_at_edits(path, out);
 	if (!err)
 		*ret = LB_TAKE_PTR(config);
 	return err;
@@ -317,7 +335,7 @@ static void reload_plan_fini(struct plan *p)
 	lb_config_ref_put(&p->ref);
 }
 
-static int reload_load(struct lb_service *s, const char *path)
+static int reload_load(struct lb_service *s, const struct lb_config_origin *origin)
 {
 	LB_AUTO(reload_plan_fini) struct plan p = {.s = s, .listeners.s = s};
 	int err;
@@ -326,7 +344,7 @@ static int reload_load(struct lb_service *s, const char *path)
 	if (!p.ref)
 		return -ENOMEM;
 	p.ref->holders = 1;
-	err = lb_apply_read(path, &p.ref->config, NULL);
+	err = reload_read(origin, &p.ref->config, NULL);
 	if (err)
 		return err;
 	p.fresh = p.ref->config;
@@ -346,8 +364,9 @@ static int reload_load(struct lb_service *s, const char *path)
 	reload_commit(&p);
 	/* The range of ports that the kernel gives out may have grown since the last reload. */
 	lb_graft_ports_share(s->ports);
-	lb_info("reload: %s is in force: %s, %s added, %u removed", path,
-		LB_COUNTED(p.changed, "change"), LB_COUNTED(p.added, "rule"), p.removed);
+	if (!origin->texts)
+		lb_info("reload: %s is in force: %s, %s added, %u removed", origin->path,
+			LB_COUNTED(p.changed, "change"), LB_COUNTED(p.added, "rule"), p.removed);
 	return 0;
 }
 
@@ -373,7 +392,7 @@ int lb_apply_file(struct lb_service *s, const char *path)
 	s->reloads.begun++;
 	lb_service_let_go(s);
 	lb_log_forget_error();
-	err = reload_load(s, path);
+	err = reload_load(s, &(struct lb_config_origin){.path = path, .edits = &s->config->edits});
 	if (err)
 		reload_find_why(err, why);
 	if (err == -EINVAL)
@@ -389,6 +408,19 @@ int lb_apply_file(struct lb_service *s, const char *path)
 	s->reloads.generation += !err;
 	memcpy(s->reloads.why, why, sizeof(why));
 	lb_service_let_go(s);
+	return err;
+}
+
+int lb_apply_edits(struct lb_service *s, const struct lb_config_edits *edits,
+		   char why[LB_LOG_LAST_MAX])
+{
+	const struct lb_config_origin origin = {s->config->path, &s->config->inputs, edits};
+	int err;
+
+	lb_log_forget_error();
+	err = reload_load(s, &origin);
+	if (err)
+		reload_find_why(err, why);
 	return err;
 }
 
@@ -413,8 +445,15 @@ int lb_apply_explain(struct lb_service *s, const char *path, FILE *out)
 {
 	LB_AUTO(lb_config_free) struct lb_config *config = NULL;
 	struct explanation e = {.out = out};
-	int err = lb_apply_read(path, &config, out);
+	LB_AUTO(lb_config_edits_fini) struct lb_config_edits edits = {0};
+	int err;
 
+	lb_service_hold(s);
+	err = lb_config_edits_copy(&edits, &s->config->edits);
+	lb_service_let_go(s);
+	err = err
+		      ?: reload_read(&(struct lb_config_origin){.path = path, .edits = &edits},
+				     &config, out);
 	if (err)
 		return err;
 	/* The main thread may be applying a reload meanwhile. */

@@ -30,10 +30,10 @@ int lb_apply_file(struct lb_service *s, const char *path);
 int lb_apply_explain(struct lb_service *s, const char *path, FILE *out);
 
 /*
- * Reads and checks <path>. Errors and warnings go to <out>, or to the log when that is NULL.
- * Returns 0 with *ret to be freed by lb_config_free(), -EINVAL, -ENOMEM, or another -errno. Any
- * thread.
+ * Brings the texts that are in force into force again, with <edits> in place of the present ones.
+ * This does not count as a reload. Returns like lb_apply_file(), with the reason in <why>.
  */
-int lb_apply_read(const char *path, struct lb_config **ret, FILE *out);
+int lb_apply_edits(struct lb_service *s, const struct lb_config_edits *edits,
+		   char why[LB_LOG_LAST_MAX]);
 
 #endif

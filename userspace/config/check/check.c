@@ -74,11 +74,9 @@ static void check_backends(struct check *c, struct rule_in_file rule)
 
 	for (size_t i = 0; i < config->backends_count; i++)
 		draining += config->backends[i].drain;
-	if (!config->backends_count && !config->sni_count)
+	if (!config->backends_count && !config->sni_count && !lb_yaml_get(rule.node, "backends"))
 		check_complain(c, LB_CONFIG_ERROR, rule, NULL, "backends",
-			       lb_yaml_get(rule.node, "backends")
-				       ? "is empty; only a rule with sni routes needs no backends"
-				       : "missing; expected a list");
+			       "missing; expected a list");
 	else if (draining && draining == config->backends_count)
 		check_complain(c, LB_CONFIG_WARNING, rule, NULL, "backends",
 			       "every backend is draining, so no client will be served");
@@ -113,22 +111,22 @@ static void check_blocks(struct check *c, struct rule_in_file rule)
 		{tls->enabled && !tls->key && !tls->cert && !tls->certificates_count, "tls", "cert",
 		 "missing; tls needs cert or certificates"},
 		{tls->enabled && tls->ocsp && !tls->cert, "tls", "ocsp",
-		 "says nothing without cert"},
+		 "needs cert, which is missing"},
 		{tls->enabled && tls->share_tickets && (!cluster || !c->config->cluster.key_file),
 		 "tls", "share_tickets",
 		 "needs a cluster with a key_file: the keys of tickets are derived from it"},
 		{backend->enabled && backend->client_key && !backend->client_cert, "backend_tls",
 		 "client_key", "needs client_cert, which is missing"},
 		{tls->enabled && tls->client_crl && !tls->client_ca, "tls", "client_crl",
-		 "says nothing without client_ca"},
+		 "needs client_ca, which is missing"},
 		{tls->enabled && tls->client_auth == LB_CLIENT_AUTH_OPTIONAL && !tls->client_ca,
-		 "tls", "client_auth", "says nothing without client_ca"},
+		 "tls", "client_auth", "needs client_ca, which is missing"},
 		{backend->enabled && backend->crl && !backend->ca, "backend_tls", "crl",
-		 "says nothing without ca"},
+		 "needs ca, which is missing"},
 		{backend->enabled && !backend->ignore_verify && !backend->name &&
 			 check_has_service_without_name(r),
 		 "backend_tls", "name",
-		 "missing; a name of SRV records is no name for a certificate"},
+		 "missing; certificates cannot be verified against an SRV name"},
 		{health->enabled && health->path[0] != '/' && strcmp(health->path, "*") != 0,
 		 "health_check", "path", "expected a path that starts with /"},
 		{health->enabled && health->share && !cluster, "health_check", "share",
@@ -149,7 +147,7 @@ static void check_blocks(struct check *c, struct rule_in_file rule)
 				       errors[i].text);
 	if (backend->enabled && backend->ignore_verify)
 		check_complain(c, LB_CONFIG_WARNING, rule, "backend_tls", "ignore_verify",
-			       "whoever is in between can read and change everything");
+			       "an attacker on the way to a backend can read and change the data");
 }
 
 static bool check_is_denied(const struct lb_rule_config *config, const struct lb_prefix *clients)
@@ -250,9 +248,10 @@ static void check_page(struct check *c)
 		lb_config_notices_add(c->notices, LB_CONFIG_ERROR, where->line, where->column,
 				      "admin.page", "is at the address of metrics, which is off");
 	else if (!lb_addr_is_loopback(&c->config->metrics_addr))
-		lb_config_notices_add(c->notices, LB_CONFIG_WARNING, where->line, where->column,
-				      "admin.page", "whoever reaches %s sees it",
-				      lb_addr_format(&c->config->metrics_addr, addr));
+		lb_config_notices_add(
+			c->notices, LB_CONFIG_WARNING, where->line, where->column, "admin.page",
+			"has no password, so everyone who can reach %s sees the dashboard",
+			lb_addr_format(&c->config->metrics_addr, addr));
 }
 
 /* The checks that an SNI route with settings needs too. <arg> is the struct check of the file. */

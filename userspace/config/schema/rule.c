@@ -95,10 +95,9 @@ static const struct lb_schema_key backend_keys[] = {
 static const struct lb_schema_block backend_block = {KEYS(backend_keys), .shorthand = "addr",
 						     .listed_at = "rules[].backends[]"};
 
-#define BACKENDS(s, least)                                            \
+#define BACKENDS(s)                                                   \
 	"backends", .type = LB_SCHEMA_BLOCK, .block = &backend_block, \
-		    LIST(s, backends, struct lb_backend_config),      \
-		    ITEMS(least, LB_BACKENDS_LISTED_MAX)
+		    LIST(s, backends, struct lb_backend_config), ITEMS(0, LB_BACKENDS_LISTED_MAX)
 
 static const struct lb_schema_key resolve_keys[] = {
 	{"server", .type = LB_SCHEMA_DNS, LIST(lb_resolve_config, server, struct lb_addr),
@@ -527,7 +526,7 @@ static const struct lb_schema_key sni_keys[] = {
 	 RANGE(1, 255),
 	 .help = "Restrict the route to clients that offer one of these application protocols, "
 		 "`h2` for example."},
-	{BACKENDS(lb_sni_config, 1), REQUIRED, .help = "Backends for the clients of this route."},
+	{BACKENDS(lb_sni_config), REQUIRED, .help = "Backends for the clients of this route."},
 	{"resolve", BLOCK(lb_sni_config, resolve, resolve_block), INHERITED},
 	{"balance", WORD(lb_sni_config, balance, balance_words), INHERITED},
 	{"hash_by", WORD(lb_sni_config, hash_by, hash_by_words), INHERITED},
@@ -583,7 +582,7 @@ static const struct lb_schema_key rule_keys[] = {
 	 HARMLESS,
 	 .help = "Settings for `protocol: udp`. A flow is the datagrams between one client port "
 		 "and its backend. See docs/udp.md."},
-	{BACKENDS(lb_rule_config, 0), .or_else = "sni", .otherwise = "required without `sni`",
+	{BACKENDS(lb_rule_config), .or_else = "sni", .otherwise = "required without `sni`",
 	 .help = "Servers that get the connections. An entry may be just an address, `- "
 		 "\"10.0.0.1:80\"`, or a mapping with more keys."},
 	{"resolve", BLOCK(lb_rule_config, resolve, resolve_block), TCP_UDP,

@@ -32,10 +32,17 @@ static const struct lb_schema_key access_log_keys[] = {
 };
 static const struct lb_schema_block access_log_block = {KEYS(access_log_keys), .shorthand = "path"};
 
+static const struct lb_schema_word state_file_words[] = {{.word = "auto"}, {0}};
+
 static const struct lb_schema_key admin_keys[] = {
 	{"socket", PATH(lb_config, admin.socket), RANGE(1, 107), .nothing = "off",
 	 .def = "/run/layer4-lb/admin.sock",
 	 .help = "Unix socket through which `lbctl` controls the daemon."},
+	{"state_file", PATH(lb_config, admin.state_file), RANGE(1, PATH_BYTES), .nothing = "off",
+	 .words = state_file_words, .def = "auto",
+	 .help = "File in which the changes made with `lbctl` outlive the daemon. `auto` is in "
+		 "`/var/lib/layer4-lb` under systemd, and otherwise beside `socket`. See "
+		 "docs/changes.md."},
 	{"metrics", ADDRESS(lb_config, metrics_addr), .nothing = "off", .def = "127.0.0.1:9091",
 	 .scheme = "tcp",
 	 .help = "HTTP address for Prometheus, which reads `/metrics`, and for the health endpoint "

@@ -1,0 +1,53 @@
+/* SPDX-License-Identifier: MIT */
+/*
+ * Backends that lbctl has added to a rule, or removed from it. They are written into the YAML tree
+ * before it is read, so they meet the same checks as the file's own.
+ *
+ * The file wins. An edit is dropped when its rule is gone, when the file has the added address or
+ * name itself, or when the file no longer has the removed address.
+ */
+#ifndef LB_CONFIG_EDITS_H
+#define LB_CONFIG_EDITS_H
+
+#include <stdbool.h>
+#include <stddef.h>
+#include <stdint.h>
+
+struct lb_config;
+struct lb_yaml;
+
+struct lb_config_edit {
+	char *rule;      /* a rule's name, or "rule/route" */
+	char *addr;      /* as `addr` in lb.yaml */
+	bool remove;     /* false: the backend is added */
+	char *name;      /* of an added backend; NULL: it has none */
+	uint32_t weight; /* of an added backend; 0: the default */
+	bool is_new;     /* it has never been in force */
+};
+
+/* Start from zeros. Owns its edits and their strings. */
+struct lb_config_edits {
+	struct lb_config_edit *all;
+	size_t count;
+};
+
+/* Appends a copy of <edit>. Returns 0 or -ENOMEM. */
+int lb_config_edits_add(struct lb_config_edits *edits, const struct lb_config_edit *edit);
+/* Appends copies of all of <from>. Returns 0 or -ENOMEM. */
+int lb_config_edits_copy(struct lb_config_edits *to, const struct lb_config_edits *from);
+void lb_config_edits_delete(struct lb_config_edits *edits, size_t i);
+void lb_config_edits_fini(struct lb_config_edits *edits);
+
+/* Whether two values of `addr` mean the same backend. */
+bool lb_config_is_same_backend(const char *a, const char *b);
+
+/*
+ * Writes <edits> into <doc>, whose rules have their `defaults`. Appends the edits that were not
+ * dropped to <kept>. Returns 0 or -ENOMEM.
+ */
+int lb_config_edits_apply(const struct lb_config_edits *edits, struct lb_yaml *doc,
+			  struct lb_config_edits *kept);
+/* Call this when <config> is complete. Sets `origin` of the added backends. */
+void lb_config_edits_finish(struct lb_config *config);
+
+#endif
