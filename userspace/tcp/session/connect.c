@@ -46,7 +46,7 @@ static void connect_backend_set(struct lb_session *s, struct lb_backend *b)
 	s->backend = b;
 	s->tries++;
 	s->try_ns = lb_loop_now_ns(s->env->carrier.loop);
-	__atomic_fetch_add(&b->counts.connections, 1, __ATOMIC_RELAXED);
+	lb_backend_count_connection(b);
 	if (b->same_host)
 		lb_carrier_bypass(&s->pair);
 }
