@@ -584,7 +584,8 @@ static const struct lb_schema_key rule_keys[] = {
 		 "and its backend. See docs/udp.md."},
 	{BACKENDS(lb_rule_config), .or_else = "sni", .otherwise = "required without `sni`",
 	 .help = "Servers that get the connections. An entry may be just an address, `- "
-		 "\"10.0.0.1:80\"`, or a mapping with more keys."},
+		 "\"10.0.0.1:80\"`, or a mapping with more keys. With `[]`, the rule refuses "
+		 "clients until it gets a backend."},
 	{"resolve", BLOCK(lb_rule_config, resolve, resolve_block), TCP_UDP,
 	 .help = "DNS settings for backends that are given by host name."},
 	{"balance", WORD(lb_rule_config, balance, balance_words), .def = "weighted_round_robin",

@@ -12,7 +12,7 @@
 static const struct lb_schema_key log_keys[] = {
 	{"level", WORD(lb_config, log_level, log_level_words), .def = "info",
 	 .help = "Least severe messages that the daemon writes to standard error. `debug` writes "
-		 "the most."},
+		 "the most; `trace` is another name for it."},
 	{"format", WORD(lb_config, log_format, log_format_words), .def = "text",
 	 .help = "`text` writes lines for people, `json` writes one JSON object per line."},
 };
@@ -40,8 +40,9 @@ static const struct lb_schema_key admin_keys[] = {
 	 .help = "Unix socket through which `lbctl` controls the daemon."},
 	{"state_file", PATH(lb_config, admin.state_file), RANGE(1, PATH_BYTES), .nothing = "off",
 	 .words = state_file_words, .def = "auto",
-	 .help = "File in which the changes made with `lbctl` outlive the daemon. `auto` is in "
-		 "`/var/lib/layer4-lb` under systemd, and otherwise beside `socket`. See "
+	 .help = "File in which the daemon saves the changes made with `lbctl`, so that they "
+		 "survive a restart. With `auto`, it is in `/var/lib/layer4-lb` under systemd, and "
+		 "otherwise in the directory of `socket`. See "
 		 "docs/changes.md."},
 	{"metrics", ADDRESS(lb_config, metrics_addr), .nothing = "off", .def = "127.0.0.1:9091",
 	 .scheme = "tcp",
@@ -49,8 +50,9 @@ static const struct lb_schema_key admin_keys[] = {
 		 "`/readyz`."},
 	{"metrics_detail", WORD(lb_config, admin.metrics_detail, metrics_detail_words),
 	 .def = "auto",
-	 .help = "Which series the metrics have, from the fewest (`totals`) to `all`. `auto` means "
-		 "`all` up to 1000 backends. See docs/metrics.md."},
+	 .help = "How detailed the metrics are, from `totals` with the fewest series to `all`. "
+		 "`auto` means `all` as long as there are at most 1000 backends. See "
+		 "docs/metrics.md."},
 	{"page", BOOL(lb_config, admin.page), .def = "false",
 	 .help = "Serve a dashboard for browsers at `/` of the `metrics` address. See "
 		 "docs/operations.md."},
@@ -79,15 +81,16 @@ static const struct lb_schema_key cluster_keys[] = {
 	 .help = "File with the keys that encrypt the messages between nodes. See "
 		 "docs/cluster.md."},
 	{"insecure", BOOL(lb_cluster_config, insecure), .def = "false",
-	 .help = "Run without a key, so that anybody who reaches `bind_addr` can join. Use this "
-		 "key for tests only."},
+	 .help = "Run without encryption, so that anybody who reaches `bind_addr` can join. Use "
+		 "this setting for tests only."},
 };
 static const struct lb_schema_block cluster_block = {KEYS(cluster_keys)};
 
 static const struct lb_schema_key graft_keys[] = {
 	{"after_bytes", BYTES(lb_graft_config, after_bytes), RANGE(0, TIB), .def = "4MiB",
 	 .help = "With `acceleration: auto`, a connection that the daemon has accepted is grafted "
-		 "once it has carried this much data in both directions together."},
+		 "once it has carried this much data in both directions together. Grafted means "
+		 "that the kernel forwards its packets from then on."},
 	{"after_ms", MS(lb_graft_config, after_ms), RANGE(0, DAY), .def = "1s",
 	 .help = "Age at which such a connection is grafted, even below `after_bytes`."},
 	{"max_rtt_ms", MS(lb_graft_config, max_rtt_ms), RANGE(0, HOUR),
@@ -95,8 +98,9 @@ static const struct lb_schema_key graft_keys[] = {
 	 .help = "Such a connection is not grafted if the round trip to its client or backend is "
 		 "longer. 0 means no limit. See docs/forwarding.md."},
 	{"lease_ms", MS(lb_graft_config, lease_ms), RANGE(0, HOUR), .def = "1s",
-	 .help = "How long `nat` may use a backend after the daemon has reached it through the "
-		 "host's firewall. 0 means always: the firewall then does not apply to backends on "
+	 .help = "Packets on `nat` skip the host's firewall rules for outgoing traffic. So the "
+		 "kernel may use a backend only for this long after the daemon has connected to it "
+		 "through the firewall. 0 turns this test off, so that these rules do not apply on "
 		 "`nat`. See docs/forwarding.md."},
 	{"max_flows", NUMBER(lb_graft_config, max_flows), RANGE(1, 1048576), .def = "65536",
 	 .help = "Largest number of open connections on `nat` and `graft` together. The kernel's "
@@ -108,18 +112,21 @@ static const struct lb_schema_key graft_keys[] = {
 	 .help = "Last local port for these connections. The daemon reserves the range. See "
 		 "docs/tuning.md."},
 	{"hook", WORD(lb_graft_config, hook, hook_words), .def = "tc",
-	 .help = "Where established flows are forwarded. `xdp` uses the network driver where it "
-		 "can."},
+	 .help = "Where the kernel forwards the packets of established connections. `tc`: in its "
+		 "traffic control layer. `xdp`: in the network driver, where that is possible. See "
+		 "docs/xdp.md."},
 };
 static const struct lb_schema_block graft_block = {KEYS(graft_keys)};
 
 static const struct lb_schema_key udp_keys[] = {
 	{"max_flows", NUMBER(lb_udp_config, max_flows), RANGE(1, 4194304), .def = "262144",
-	 .help = "Largest number of UDP flows of all rules together, with those whose port rests."},
+	 .help = "Largest number of UDP flows of all rules together. An ended flow counts while "
+		 "its local port stays reserved (`rest_ms`)."},
 	{"port_min", PORT(lb_udp_config, port_min), RANGE(1024, 65535), .def = "10240",
 	 .help = "First local port for datagrams to backends."},
 	{"port_max", PORT(lb_udp_config, port_max), RANGE(1024, 65535), .def = "29999",
-	 .help = "Last such port. Ports that other programs have are left out."},
+	 .help = "Last local port for datagrams to backends. Ports that other programs use are "
+		 "skipped."},
 };
 static const struct lb_schema_block udp_block = {KEYS(udp_keys)};
 
@@ -131,19 +138,21 @@ static const struct lb_schema_word workers_words[] = {{"auto", 0}, {0}};
 static const struct lb_schema_key root_keys[] = {
 	{"include", .type = LB_SCHEMA_STRING, LIST(lb_config, include, char *), .or_one = true,
 	 RANGE(1, PATH_BYTES), ITEMS(0, LB_CONFIG_FILES_MAX), RARE,
-	 .help = "Further files, folders or globs."},
+	 .help = "Further configuration files to read: files, directories or glob patterns."},
 	{"log", SAME_STRUCT(log_block), .help = "Log of the daemon itself, on standard error."},
 	{"access_log", SAME_STRUCT(access_log_block),
 	 .help = "Log with one line for each connection that has ended. `access_log: FILE` is "
 		 "short for `access_log: {path: FILE}`."},
 	{"reload_on_change", BOOL(lb_config, reload_on_change), .def = "false",
-	 .help = "Reload the configuration whenever its files change, as after SIGHUP."},
+	 .help = "Reload the configuration whenever it changes, or a file that it names, such as a "
+		 "certificate or an access list."},
 	{"shutdown_delay_ms", MS(lb_config, shutdown_delay_ms), RANGE(0, HOUR), .def = "0",
 	 .help = "Time after SIGTERM during which the daemon still accepts clients while `/readyz` "
 		 "answers 503, so that load balancers in front can react. See docs/reload.md."},
 	{"workers", NUMBER(lb_config, workers), RANGE(0, 256), .words = workers_words,
 	 .otherwise = "environment variable `NUM_ACCEPTORS`, or 0",
-	 .help = "Number of threads that handle connections. 0 means one per CPU core."},
+	 .help = "Number of threads that handle connections. 0 means one per CPU core. If the file "
+		 "lacks this key, the environment variable `NUM_ACCEPTORS` can set the number."},
 	{"acceleration", WORD(lb_config, acceleration, acceleration_words), .def = "auto",
 	 .help = "Forwarding path for connections. `auto` lets the kernel forward a connection "
 		 "from its first packet on (`nat`), and otherwise chooses among `graft`, `sockmap` "
@@ -151,24 +160,27 @@ static const struct lb_schema_key root_keys[] = {
 	{"interfaces", .type = LB_SCHEMA_STRING, LIST(lb_config, interfaces, char *), RANGE(1, 15),
 	 ITEMS(0, 256), .nothing = "auto",
 	 .help = "Network interfaces where the BPF programs handle packets, `[eth0, eth1]` for "
-		 "example. `auto` selects every interface that has an address. A macvlan counts "
-		 "with its parent."},
+		 "example. `auto` selects `lo` and every Ethernet-like interface that has an "
+		 "address or a route. Selecting an interface also selects the macvlans on it."},
 	{"admission", WORD(lb_config, admission, admission_words), .def = "auto",
-	 .help = "Where refused clients are stopped. `native`: XDP in the network driver, if it "
-		 "can. `generic`: XDP in the general receive path. `tc`: TC ingress. `auto`: "
-		 "`tc`, or `native` where our XDP program is attached anyway. `off`: the daemon. "
+	 .help = "Where access lists and rate limits refuse clients. `native`: at XDP in the "
+		 "network driver, if the driver supports it. `generic`: at XDP in the kernel's "
+		 "general receive path. `tc`: at TC ingress. `auto`: like `tc`, or like `native` "
+		 "where our XDP program is attached anyway. `off`: in the daemon, after it has "
+		 "accepted the connection. "
 		 "See docs/limits.md."},
 	{"graft", BLOCK(lb_config, graft, graft_block),
-	 .help = "Thresholds and resources for the forwarding paths `graft` and `nat`."},
+	 .help = "Settings for forwarding in the kernel. Despite the name, they cover the path "
+		 "`nat` and XDP as well as the path `graft`."},
 	{"udp", BLOCK(lb_config, udp, udp_block), .rare = true,
 	 .help = "Resources of the rules with `protocol: udp`."},
 	{"admin", SAME_STRUCT(admin_block), .help = "Access for `lbctl`, monitoring and browsers."},
 	{"cluster", BLOCK(lb_config, cluster, cluster_block),
 	 .help = "Connection to other load balancers, for shared limits and health checks."},
 	{"defaults", SAME_STRUCT(defaults_block), RARE, .otherwise = "none",
-	 .help = "Keys for all rules."},
+	 .help = "Keys that every rule inherits."},
 	{"rules", .type = LB_SCHEMA_BLOCK, .block = &lb_schema_rule, ITEMS(1, 4096), REQUIRED,
 	 LIST(lb_config, rules, struct lb_rule_config),
-	 .help = "What is balanced: one entry for each service."},
+	 .help = "The services to balance, with one rule for each."},
 };
 const struct lb_schema_block lb_schema_root = {KEYS(root_keys)};
