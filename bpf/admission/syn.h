@@ -7,6 +7,7 @@
 #ifndef LB_BPF_ADMISSION_SYN_H
 #define LB_BPF_ADMISSION_SYN_H
 
+#include "admission/notes.h"
 #include "admission/rate.h"
 #include "admission/reset.h"
 #include "lib/acl.h"
@@ -217,6 +218,8 @@ static __always_inline enum admit_answer admit_answer_to(const struct syn *s,
 		answer = ADMIT_PASS;
 	else if (answer == ADMIT_RESET && !reset_is_due())
 		answer = ADMIT_DROP;
+	if (verdict != LB_ADMIT_PASSED)
+		notes_add(s->saddr, *rule, verdict);
 	at = *rule * LB_ADMIT_HOOK_MAX_ + hook;
 	counts = bpf_map_lookup_elem(&lb_admit_count, &at);
 	if (counts && verdict < LB_ADMIT_VERDICT_MAX_)

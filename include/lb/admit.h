@@ -150,6 +150,22 @@ struct lb_admit_counts {
 	__u64 resets; /* refused SYNs that were answered with a reset; the others were dropped */
 };
 
+/*
+ * The only entry of lb_admit_notes, from which the debug log names refused clients. A program
+ * writes a note only if the place for its client is free, and the daemon frees all places once a
+ * second. So a flood only reads this memory, and one client cannot take the places of the others.
+ */
+#define LB_ADMIT_NOTES     16u
+#define LB_ADMIT_NOTE_BUSY 0xffu
+struct lb_admit_notes {
+	__u32 round; /* the daemon raises it, so that other clients share a place each time */
+	struct lb_admit_note {
+		/* atomic. LB_ADMIT_PASSED: the place is free; LB_ADMIT_NOTE_BUSY: it is written */
+		__u32 verdict;
+		struct lb_admit_client client;
+	} all[LB_ADMIT_NOTES];
+};
+
 _Static_assert(sizeof(struct lb_admit_listener) == 20, "no holes: it is hashed");
 _Static_assert(sizeof(struct lb_admit_client) == 20, "no holes: it is hashed");
 _Static_assert(sizeof(struct lb_admit_refusal) == 16, "no holes");

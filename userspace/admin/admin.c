@@ -64,6 +64,7 @@ struct lb_admin {
 	size_t replies;     /* bytes of all replies that wait for their clients */
 	uint32_t answering; /* atomic: number of clients that are not in state READS */
 	struct lb_thread thread;
+	bool lingers;              /* after a takeover: see lb_admin_leave() */
 	uint64_t left;             /* how often a job has left for another thread */
 	struct lb_completion back; /* how often one has come back */
 };
@@ -562,37 +563,33 @@ bool lb_admin_is_answering(const struct lb_admin *a)
 	return __atomic_load_n(&a->answering, __ATOMIC_RELAXED);
 }
 
-static void admin_do_leave(void *arg)
-{
-	struct lb_admin *a = arg;
-
-	lb_watch_remove(a->loop, &a->watch);
-	lb_admin_socket_close(&a->socket);
-}
-
 static void admin_do_move(void *arg)
 {
 	struct lb_admin *a = arg;
 	char path[LB_ADMIN_PATH_MAX + 32];
 	int err;
 
-	admin_do_leave(a);
-	snprintf(path, sizeof(path), "%s" LB_ADMIN_OLDER "%d", a->path, getpid());
+	lb_watch_remove(a->loop, &a->watch);
+	lb_admin_socket_close(&a->socket);
+	snprintf(path, sizeof(path), "%s%s%d", a->path,
+		 a->lingers ? LB_ADMIN_OLDER : LB_ADMIN_ENDING, getpid());
 	err = lb_admin_socket_open(&a->socket, path, SOCK_STREAM, true);
 	if (err)
-		lb_warn("lbctl does not reach the flows that stay here: %s: %s", path,
-			strerror(-err));
+		lb_log(a->lingers ? LB_LOG_WARN : LB_LOG_DEBUG,
+		       "lbctl does not reach the flows that stay here: %s: %s", path,
+		       strerror(-err));
 	else
 		admin_do_start(a);
 }
 
 void lb_admin_leave(struct lb_admin *a, bool lingers)
 {
+	a->lingers = lingers;
 	/*
 	 * If lb_loop_post() has no memory, this daemon still accepts clients that are meant for the
 	 * new one.
 	 */
-	(void)lb_loop_post(a->loop, lingers ? admin_do_move : admin_do_leave, a);
+	(void)lb_loop_post(a->loop, admin_do_move, a);
 }
 
 void lb_admin_close(struct lb_admin **pa)

@@ -6,6 +6,7 @@
 
 #include "base/log.h"
 #include "base/plural.h"
+#include "rule/refusal.h"
 #include "service/internal.h"
 
 #define SECOND   1000000000ull
@@ -40,11 +41,36 @@ static void admission_log_look(struct lb_admission_log *l, const struct lb_rule 
 			refused - resets);
 }
 
-void lb_admission_log_tick(struct lb_admission_log *l, struct lb_service *service, uint64_t now_ns)
+static void admission_log_name_clients(struct lb_service *service, struct lb_admit *admit)
+{
+	static const char *const causes[] = {
+#define LB_ADMIT_VERDICT(symbol, word, help) #word,
+#include <lb/admit_verdicts.def>
+#undef LB_ADMIT_VERDICT
+	};
+	struct lb_admit_note notes[LB_ADMIT_NOTES];
+	size_t count = lb_admit_take_notes(admit, notes);
+
+	if (!count || lb_log_get_level() < LB_LOG_DEBUG || pthread_mutex_trylock(&service->lock))
+		return;
+	for (const struct lb_admit_note *n = notes; n < notes + count; n++) {
+		struct lb_addr client;
+
+		lb_addr_from_bytes(&client, (const uint8_t *)n->client.addr, 0);
+		if (n->client.rule < service->rules_count && service->rules[n->client.rule].config)
+			lb_refusal_log(&service->rules[n->client.rule], &client, "the kernel",
+				       causes[n->verdict]);
+	}
+	lb_service_let_go(service);
+}
+
+void lb_admission_log_tick(struct lb_admission_log *l, struct lb_service *service,
+			   struct lb_admit *admit, uint64_t now_ns)
 {
 	const struct lb_rule *rules;
 	size_t count;
 
+	admission_log_name_clients(service, admit);
 	if (!l->next_ns)
 		l->next_ns = now_ns + PERIOD_S * SECOND;
 	/* A reload may hold the service for long, and this thread must not wait for it. */

@@ -1,7 +1,8 @@
 /* SPDX-License-Identifier: MIT */
 /*
  * Logs how many SYNs the kernel has refused, and in which way: up to one line a minute for each
- * rule. Refused connections are in the access log.
+ * rule. At the level debug it also names some of their clients. Refused connections are in the
+ * access log.
  */
 #ifndef LB_SERVICE_ADMISSION_LOG_H
 #define LB_SERVICE_ADMISSION_LOG_H
@@ -19,9 +20,10 @@ struct lb_admission_log {
 };
 
 /*
- * To be called every second or so, by one thread. Holds <service> for a moment when a minute is
- * over.
+ * To be called every second or so, by one thread. Holds <service> for a moment when it has
+ * something to log.
  */
-void lb_admission_log_tick(struct lb_admission_log *l, struct lb_service *service, uint64_t now_ns);
+void lb_admission_log_tick(struct lb_admission_log *l, struct lb_service *service,
+			   struct lb_admit *admit, uint64_t now_ns);
 
 #endif

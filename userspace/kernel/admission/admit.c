@@ -33,6 +33,7 @@ static int admit_load(struct lb_admit *a, char *detail, size_t size)
 	const struct lb_object_map maps[] = {
 		{"lb_admit_rules", .memory = &a->rules},
 		{LB_ADMIT_META, .memory = &a->meta},
+		{"lb_admit_notes", .memory = &a->notes},
 		{},
 	};
 	int r;
@@ -285,6 +286,22 @@ bool lb_admit_counts(struct lb_admit *a, uint32_t rule, enum lb_admit_hook hook,
 	_Static_assert(LB_ARRAY_SIZE(sums) <= LB_OBJECT_COUNTERS_MAX, "all counters are summed");
 	memcpy(ret, sums, sizeof(*ret));
 	return good;
+}
+
+size_t lb_admit_take_notes(struct lb_admit *a, struct lb_admit_note ret[LB_ADMIT_NOTES])
+{
+	size_t count = 0;
+
+	__atomic_fetch_add(&a->notes->round, 1, __ATOMIC_RELAXED);
+	for (struct lb_admit_note *n = a->notes->all; n < a->notes->all + LB_ADMIT_NOTES; n++) {
+		uint32_t verdict = __atomic_load_n(&n->verdict, __ATOMIC_ACQUIRE);
+
+		if (verdict == LB_ADMIT_PASSED || verdict >= LB_ADMIT_VERDICT_MAX_)
+			continue;
+		ret[count++] = *n;
+		__atomic_store_n(&n->verdict, LB_ADMIT_PASSED, __ATOMIC_RELEASE);
+	}
+	return count;
 }
 
 uint32_t lb_admit_refused(const struct lb_admit *a)

@@ -132,6 +132,8 @@ void lb_admit_forget(struct lb_admit *a, uint64_t now_ns);
 /* Sums up the counters of <rule> at <hook> over all CPUs. False: there are none for this rule. */
 bool lb_admit_counts(struct lb_admit *a, uint32_t rule, enum lb_admit_hook hook,
 		     struct lb_admit_counts *ret);
+/* Takes the notes of some clients that were refused since the last call. Returns their number. */
+size_t lb_admit_take_notes(struct lb_admit *a, struct lb_admit_note ret[LB_ADMIT_NOTES]);
 /*
  * Number of clients that are remembered as refused. A client whose refusal has ended counts until
  * lb_admit_forget() removes it.

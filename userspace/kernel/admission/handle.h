@@ -38,6 +38,7 @@ struct lb_admit {
 	struct tc_admit *tc; /* owns the tables */
 	struct lb_admit_rule *rules;
 	struct lb_admit_meta *meta;
+	struct lb_admit_notes *notes;
 	uint32_t listeners; /* atomic */
 	uint32_t refused;   /* atomic: entries of lb_refused */
 

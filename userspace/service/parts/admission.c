@@ -344,7 +344,7 @@ static void admission_on_renew(struct lb_timer *t)
 	lb_admit_set_deadline(a->admit, now + DEADLINE_MS * 1000000ull);
 	lb_admit_forget(a->admit, now);
 	lb_admit_check(a->admit);
-	lb_admission_log_tick(&a->log, a->s, now);
+	lb_admission_log_tick(&a->log, a->s, a->admit, now);
 	if (a->rules.out_of_memory && !pthread_mutex_trylock(&a->s->lock)) {
 		lb_own_listeners_free(&a->rules);
 		admission_find_rules(a->s, &a->rules);

@@ -7,6 +7,7 @@
 #include <stdlib.h>
 #include <string.h>
 
+#include "admin/admin.h"
 #include "admin/commands.h"
 #include "base/cleanup.h"
 
@@ -29,26 +30,38 @@ static json_t *older_ask_one(const char *path, struct lb_ask ask)
 	return fd < 0 || lb_ask_send(fd, &ask, &text, &len) ? NULL : json_loadb(text, len, 0, NULL);
 }
 
-json_t *lb_older_ask(const char *path, const char *command, const struct lb_ask *ask)
+/* Adds the replies of the daemons whose sockets have <suffix> to *all. */
+static void older_ask_all(json_t **all, const char *path, const char *suffix,
+			  const struct lb_ask *ask)
 {
 	char pattern[PATH_MAX];
-	json_t *all = NULL;
 	glob_t found;
 
-	snprintf(pattern, sizeof(pattern), "%s" LB_ADMIN_OLDER "*", path);
-	if (!older_takes(command) || glob(pattern, 0, NULL, &found))
-		return NULL;
+	snprintf(pattern, sizeof(pattern), "%s%s*", path, suffix);
+	if (glob(pattern, 0, NULL, &found))
+		return;
 	for (size_t i = 0; i < found.gl_pathc; i++) {
 		long pid = strtol(strrchr(found.gl_pathv[i], '-') + 1, NULL, 10);
 		json_t *reply = older_ask_one(found.gl_pathv[i], *ask);
 
 		if (json_is_true(json_object_get(reply, "ok"))) {
-			all = all ?: json_array();
+			*all = *all ?: json_array();
 			json_object_set_new(reply, "pid", json_integer(pid));
-			json_array_append(all, reply);
+			json_array_append(*all, reply);
 		}
 		json_decref(reply);
 	}
 	globfree(&found);
+}
+
+json_t *lb_older_ask(const char *path, const char *command, const struct lb_ask *ask)
+{
+	bool is_ban = !strcmp(command, "ban");
+	json_t *all = NULL;
+
+	if (is_ban || older_takes(command))
+		older_ask_all(&all, path, LB_ADMIN_OLDER, ask);
+	if (is_ban)
+		older_ask_all(&all, path, LB_ADMIN_ENDING, ask);
 	return all;
 }

@@ -1,5 +1,8 @@
 /* SPDX-License-Identifier: MIT */
-/* Repeats a request at the old daemons that keep flows by timeouts.upgrade_drain_ms. */
+/*
+ * Repeats a request at the old daemons that keep flows by timeouts.upgrade_drain_ms. A ban goes to
+ * the other old daemons too.
+ */
 #ifndef LB_TOOLS_LBCTL_OLDER_H
 #define LB_TOOLS_LBCTL_OLDER_H
 
