@@ -13,6 +13,7 @@
 
 #include "base/cleanup.h"
 #include "flow/store.h"
+#include "rule/refusal.h"
 #include "tcp/session/connect_socket.h"
 #include "tcp/session/session.h"
 #include "tcp/session/target.h"
@@ -272,6 +273,10 @@ int lb_handover_resume(struct lb_flow_env *env, const struct lb_rule *rule, stru
 	handover_fill(s, h);
 	h->leg[0].fd = h->leg[1].fd = -1;
 	lb_handover_forget(ph);
-	lb_session_resume(s);
+	/* The ban may have come while neither daemon had this session. */
+	if (lb_is_banned(s->rule->bans, s->rule, &s->client))
+		lb_session_close(s, LB_REASON_BANNED, false);
+	else
+		lb_session_resume(s);
 	return 0;
 }
