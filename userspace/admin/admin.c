@@ -171,6 +171,7 @@ static void admin_job_free(struct lb_admin_job *job)
 	lb_timer_stop(job->loop, &job->timer);
 	lb_list_remove(&job->node);
 	lb_admin_text_fini(&job->reply);
+	json_decref(job->head);
 	free(job);
 }
 

@@ -17,6 +17,7 @@
 #include "base/log.h"
 #include "base/log_queue.h"
 #include "kernel/nat/nat.h"
+#include "service/changes.h"
 #include "service/ready.h"
 #include "service/rule_path.h"
 #include "service/service.h"
@@ -171,6 +172,7 @@ void lb_admin_answer_status(struct lb_admin_job *job)
 		lb_admin_text_add_member(&job->reply, "udp",
 					 lb_admin_udp_status(lb_service_udp(s)));
 	lb_admin_text_add_member(&job->reply, "xdp", lb_admin_xdp_status(lb_service_xdp(s)));
+	lb_admin_text_add_member(&job->reply, "changes", lb_changes_status(s));
 	lb_admin_text_add_member(&job->reply, "trouble", trouble.rows);
 	lb_admin_text_add_member(&job->reply, "trouble_count",
 				 json_integer((json_int_t)trouble.count));

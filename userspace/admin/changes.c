@@ -1,23 +1,21 @@
 /* SPDX-License-Identifier: MIT */
-/* Not written yet: `lbctl changes`. */
+/* Answers `changes`: what differs from the file. */
+#include "service/changes.h"
+
 #include "admin/job.h"
-
-void lb_admin_answer_set(struct lb_admin_job *job)
-{
-	lb_admin_job_refuse(job, "not written yet");
-}
-
-void lb_admin_answer_edit(struct lb_admin_job *job)
-{
-	lb_admin_job_refuse(job, "not written yet");
-}
+#include "service/service.h"
 
 void lb_admin_answer_changes(struct lb_admin_job *job)
 {
-	lb_admin_job_refuse(job, "not written yet");
-}
+	struct lb_service *s = job->opts->service;
+	json_t *head;
 
-void lb_admin_answer_revert(struct lb_admin_job *job)
-{
-	lb_admin_job_refuse(job, "not written yet");
+	if (job->request.rule && !lb_service_has_rule(s, job->request.rule)) {
+		lb_admin_job_refuse(job, "no such rule");
+		return;
+	}
+	head = lb_changes_list(s, job->request.rule);
+	(void)json_object_update_missing_new(head, lb_changes_status(s));
+	(void)json_object_del(head, "count");
+	lb_admin_job_answer(job, head);
 }

@@ -30,8 +30,10 @@ struct lb_admin_job {
 	void (*next)(struct lb_admin_job *job);
 	bool woken; /* atomic: the job is back, but next() has not been called */
 	struct lb_admin_text reply;
-	struct lb_timer timer; /* of lb_admin_job_wait() */
-	uint64_t begin_ms;     /* when the request came */
+	json_t *head; /* owned: the reply of a change until it is saved; see change.h */
+	void (*there)(struct lb_admin_job *job); /* for lb_admin_ask_backends() */
+	struct lb_timer timer;                   /* of lb_admin_job_wait() */
+	uint64_t begin_ms;                       /* when the request came */
 
 	/* Private data of the function that answers the request: lb_admin_job_work(). */
 	void *work;
@@ -86,7 +88,8 @@ void lb_admin_answer_ready(struct lb_admin_job *job);
 void lb_admin_answer_sticky(struct lb_admin_job *job);
 void lb_admin_answer_xdp(struct lb_admin_job *job);
 void lb_admin_answer_set(struct lb_admin_job *job);
-void lb_admin_answer_edit(struct lb_admin_job *job);
+void lb_admin_answer_add(struct lb_admin_job *job);
+void lb_admin_answer_remove(struct lb_admin_job *job);
 void lb_admin_answer_ban(struct lb_admin_job *job);
 void lb_admin_answer_unban(struct lb_admin_job *job);
 void lb_admin_answer_bans(struct lb_admin_job *job);

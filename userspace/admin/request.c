@@ -186,6 +186,11 @@ static int request_read_deadline_ms(struct lb_admin_request *r, const char *text
 	return request_read_number(text, 0, DEADLINE_MAX_MS, &r->deadline_ms);
 }
 
+static int request_read_checked_ms(struct lb_admin_request *r, const char *text)
+{
+	return request_read_number(text, 0, DEADLINE_MAX_MS, &r->checked_ms);
+}
+
 static int request_read_for_ms(struct lb_admin_request *r, const char *text)
 {
 	return strcmp(text, "never") != 0 ? request_read_number(text, 1, FOR_MAX_MS, &r->for_ms)

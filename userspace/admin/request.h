@@ -84,7 +84,9 @@ struct lb_admin_request {
 	uint64_t flow; /* id of a flow; 0: all flows that the options select */
 	enum lb_log_level level;
 	enum lb_admin_switch to;
-	bool dry_run;        /* reload, set: change nothing, only report */
+	bool dry_run; /* reload, set: change nothing, only report */
+	/* set with dry_run: a health check must have begun within this time; 0: any time */
+	uint64_t checked_ms;
 	const char *binary;  /* upgrade: path of the new program; NULL: that of the running one */
 	uint64_t timeout_ms; /* upgrade: time limit; 0: the longest that is possible */
 	char text[LB_ADMIN_LINE_MAX + 1];

@@ -7,8 +7,8 @@
 #include <string.h>
 #include <sys/param.h>
 
-#include "admin/backends.h"
 #include "admin/job.h"
+#include "admin/target.h"
 #include "backend/label.h"
 #include "balance/select.h"
 #include "base/cleanup.h"

@@ -15,6 +15,7 @@
 #include "base/cleanup.h"
 #include "base/server_addr.h"
 #include "config/portless.h"
+#include "config/probe.h"
 
 #define NO_ROW UINT32_MAX
 
@@ -155,8 +156,7 @@ static uint64_t pool_next_id(void)
 
 static uint8_t pool_first_state(const struct lb_rule_config *rule, const struct lb_pool_entry *e)
 {
-	bool unknown = lb_config_is_checked(rule, &e->config) &&
-		       rule->health_check.initial == LB_HEALTH_CHECK_INITIAL_UNKNOWN;
+	bool unknown = lb_config_awaits_check(rule, &e->config);
 
 	return (uint8_t)(e->out | (unknown ? LB_BACKEND_DOWN : 0));
 }
@@ -262,6 +262,7 @@ void lb_pool_settle(struct lb_pool_entry *entry, const struct lb_rule_config *ru
 	entry->config.weight = config->weight;
 	entry->config.backup = config->backup;
 	entry->config.drain = config->drain;
+	entry->config.origin = config->origin;
 	entry->config.check.enabled = config->check.enabled;
 	entry->config.max_connections = config->max_connections;
 	if (config->weight != was.weight)

@@ -132,6 +132,13 @@ struct lb_check_target lb_config_check_target(const struct lb_rule_config *rule,
 	return to;
 }
 
+bool lb_config_awaits_check(const struct lb_rule_config *rule, const struct lb_backend_config *b)
+{
+	return lb_config_is_checked(rule, b) &&
+	       (rule->health_check.initial == LB_HEALTH_CHECK_INITIAL_UNKNOWN ||
+		b->origin == LB_BACKEND_ADDED_NOW);
+}
+
 const struct lb_backend_config *lb_config_find_own_check(const struct lb_rule_config *rule,
 							 const char *addr)
 {

@@ -26,6 +26,8 @@ void lb_config_probe_fill_in(struct lb_rule_config *rule);
 /* <b> is an entry of <rule>'s backends; NULL: one without `check`. */
 struct lb_check_target lb_config_check_target(const struct lb_rule_config *rule,
 					      const struct lb_backend_config *b);
+/* Whether <b> of <rule> gets clients only after its first check has passed. */
+bool lb_config_awaits_check(const struct lb_rule_config *rule, const struct lb_backend_config *b);
 /* Returns the entry of <rule>'s backends that is written <addr>, if it has `check`; else NULL. */
 const struct lb_backend_config *lb_config_find_own_check(const struct lb_rule_config *rule,
 							 const char *addr);

@@ -22,6 +22,8 @@
 #include "daemon/restart.h"
 #include "daemon/start.h"
 #include "daemon/stop.h"
+#include "service/changes.h"
+#include "service/edit_queue.h"
 #include "service/files.h"
 #include "service/instance.h"
 #include "service/internal.h"
@@ -61,8 +63,10 @@ static void run_reload(struct lb_run *r)
 	lb_takeover_offer_cancel(r->offer, "the configuration is read again");
 	(void)lb_notify("RELOADING=1\nMONOTONIC_USEC=%llu",
 			(unsigned long long)(lb_clock_ns() / 1000));
-	if (!lb_apply_file(r->service, r->path))
+	if (!lb_apply_file(r->service, r->path)) {
 		run_look_at_named_files(r, true);
+		lb_changes_reloaded(r->service);
+	}
 	lb_path_watch_tell(r->paths, r->service);
 	lb_run_notify_ready(r->service);
 	r->ticking = true;
@@ -158,12 +162,16 @@ static void run_serve(struct lb_run *r)
 			{.fd = -1},
 			{.fd = -1},
 			{.fd = grafts ? grafts->grow_fd : -1, .events = POLLIN},
+			{.fd = lb_edit_queue_fd(r->service->edit_queue), .events = POLLIN},
 		};
 		int sig, ms = lb_watchdog_look(&r->watchdog, r->service, lb_clock_ms());
 
 		ms = run_min_timeout(ms, lb_path_watch_look(r->paths, r->service, lb_clock_ms()));
 		ms = run_min_timeout(ms, lb_log_flush());
 		lb_takeover_offer_poll(r->offer, fds + 2);
+		/* An edit waits for the end of a takeover, which it would spoil. */
+		if (lb_takeover_offer_timeout(r->offer) >= 0)
+			fds[5].fd = -1;
 		(void)poll(fds, LB_ARRAY_SIZE(fds), run_timeout(r, ms));
 		sig = run_next_signal(r);
 		if (sig == LB_RESTART_SIGNAL && !r->told && lb_restart_begin(r->service))
@@ -183,6 +191,8 @@ static void run_serve(struct lb_run *r)
 			lb_run_poll_before(r);
 		if (grafts && fds[4].revents)
 			lb_grafts_grow(grafts);
+		if (fds[5].revents && lb_edit_queue_serve(r->service->edit_queue, r->service))
+			lb_path_watch_tell(r->paths, r->service);
 		if (r->service->exporter_waits)
 			lb_start_exporter_again(r->service);
 		if (lb_clock_ms() >= r->look_ms)

@@ -36,7 +36,9 @@
 #include "kernel/xdp/hook.h"
 #include "service/access_log.h"
 #include "service/bandwidth_limit.h"
+#include "service/changes.h"
 #include "service/cluster.h"
+#include "service/edit_queue.h"
 #include "service/instance.h"
 #include "service/internal.h"
 #include "service/listeners.h"
@@ -260,7 +262,8 @@ static int start_try_exporter(struct lb_service *s, int fd)
 		.render = lb_metrics_render,
 		.alive = start_is_alive,
 		.ready = start_check_ready,
-		.overview = s->config->admin.page ? lb_overview_render : NULL,
+		.overview = lb_overview_render,
+		.has_page = lb_overview_has_page,
 		.arg = s,
 		.fd = fd,
 	};
@@ -453,6 +456,7 @@ static int start_bring_up(struct start *start, struct lb_listen_fds *listen_fds)
 	err = start_build_rules(start) ?: lb_dns_wait(s->backends, start_other_serves, start);
 	if (err)
 		return err;
+	lb_changes_mark(s, takeover);
 	lb_service_set_limits(s);
 	/* What follows touches grafts, pins and links, which only one daemon may hold. */
 	if (takeover)
@@ -528,6 +532,7 @@ static int start_bring_up(struct start *start, struct lb_listen_fds *listen_fds)
 		return err;
 	lb_backends_begin_checks(s->backends);
 	lb_parts_serve(s);
+	lb_changes_restore(s, takeover);
 	/* After a takeover the other daemon accepts no clients any more: nothing may fail now. */
 	lb_admin_start(s->admin);
 	err = lb_cluster_start(s->cluster);
@@ -576,12 +581,13 @@ int lb_start(struct lb_service **ret, const struct lb_config *config, struct lb_
 	s->start_ms = lb_clock_ms();
 	s->name = opts->instance;
 	s->shares = opts->share;
+	s->changes = opts->changes;
 	s->place.fd = -1;
 	start_note_self(&s->self, opts->argv);
 	s->workers_count = config->workers ? config->workers : start_count_cores();
 	if (s->workers_count > LB_WORKERS_MAX)
 		s->workers_count = LB_WORKERS_MAX;
-	err = lb_xdp_new(&s->xdp) ?: start_lock(&start);
+	err = lb_xdp_new(&s->xdp) ?: lb_edit_queue_new(&s->edit_queue) ?: start_lock(&start);
 	if (!err && s->shares)
 		err = start_share(&start, opts);
 	if (!err)

@@ -19,6 +19,7 @@
 #include "failover/backends.h"
 #include "failover/drain.h"
 #include "service/cluster.h"
+#include "service/edit_queue.h"
 #include "service/instance.h"
 #include "service/internal.h"
 #include "service/parts/admission.h"
@@ -187,6 +188,7 @@ void lb_stop_free(struct lb_service **ps)
 	lb_access_log_close(&s->access_log);
 	lb_config_ref_put(&s->source);
 	lb_takeover_state_fini(s);
+	lb_edit_queue_free(&s->edit_queue);
 	pthread_mutex_destroy(&s->lock);
 	free(s);
 }

@@ -537,7 +537,8 @@ int lb_drain_follow(struct lb_drains *d, const struct lb_rule *rule, struct lb_b
 	 * The backend may have flows already: grafts of an earlier daemon, or flows from before it
 	 * left the pool and came back. Without flows the drain is not worth a line in the log.
 	 */
-	return lb_drain_begin(d, rule, b, t->has_drain_ms ? t->drain_ms : LB_DRAIN_OPEN,
+	return lb_drain_begin(d, rule, b,
+			      t->has_drain_ms && b->config->drain ? t->drain_ms : LB_DRAIN_OPEN,
 			      !lb_backend_active(b));
 }
 

@@ -254,6 +254,13 @@ const char *lb_health_source(const struct lb_backend *b, char node[LB_WIRE_NAME_
 	return node;
 }
 
+bool lb_health_passed_since(const struct lb_backend *b, uint64_t since_ns)
+{
+	const struct watched *w = b->watch;
+
+	return !w || w->away || !w->check || lb_health_check_passed_since(w->check, since_ns);
+}
+
 /* --- the log ---------------------------------------------------------------------------------- */
 
 /* Says how many of a rule's backends take flows, and how many backups wait behind them. */
@@ -706,8 +713,7 @@ static int health_init_passive(struct watched *w)
 static void health_forget(struct watched *w)
 {
 	const struct lb_rule_config *rule = w->rule->config;
-	bool unknown = lb_config_is_checked(rule, w->backend->config) &&
-		       rule->health_check.initial == LB_HEALTH_CHECK_INITIAL_UNKNOWN;
+	bool unknown = lb_config_awaits_check(rule, w->backend->config);
 
 	if (w->passive.out)
 		lb_passive_return(&w->passive, &w->passive_config, health_now_ms(w));

@@ -75,6 +75,8 @@ void lb_health_reweigh(const struct lb_rule *rule, struct lb_backend *b);
  */
 void lb_health_came_up(struct lb_health_service *h, const struct lb_rule *rule,
 		       const struct lb_backend *b);
+/* See lb_health_check_passed_since(). True for a backend without checks. The loop's thread. */
+bool lb_health_passed_since(const struct lb_backend *b, uint64_t since_ns);
 /* What is known of a backend's health. */
 struct lb_health_known {
 	bool asked, up;         /* its checks have a result, and the result is "up" */

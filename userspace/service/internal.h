@@ -19,7 +19,9 @@ struct lb_admission_service;
 struct lb_backends;
 struct lb_bans;
 struct lb_buckets;
+struct lb_saved_changes;
 struct lb_cluster;
+struct lb_edit_queue;
 struct lb_xdp_hook;
 struct lb_exporter;
 struct lb_grafts;
@@ -99,10 +101,12 @@ struct lb_service {
 	struct lb_access_log *access_log;       /* NULL: there is no access log */
 	struct lb_admission_service *admission; /* NULL: the kernel does not help with admission */
 	struct lb_xdp_hook *xdp_hook;           /* loads nothing before its first use */
-	struct lb_cluster *cluster;             /* NULL: the cluster is not enabled */
-	struct lb_exporter *exporter;           /* NULL: metrics are not enabled, or not yet */
-	bool exporter_waits;                    /* another daemon has the metrics address */
-	struct lb_admin *admin;                 /* NULL: the admin socket is not enabled */
+	struct lb_saved_changes *changes;       /* borrowed */
+	struct lb_edit_queue *edit_queue;
+	struct lb_cluster *cluster;   /* NULL: the cluster is not enabled */
+	struct lb_exporter *exporter; /* NULL: metrics are not enabled, or not yet */
+	bool exporter_waits;          /* another daemon has the metrics address */
+	struct lb_admin *admin;       /* NULL: the admin socket is not enabled */
 
 	/* --- the host --- */
 	struct lb_host_watch watch;

@@ -71,6 +71,26 @@ void lb_service_let_go(struct lb_service *s)
 	pthread_mutex_unlock(&s->lock);
 }
 
+const struct lb_config *lb_service_config(const struct lb_service *s)
+{
+	return s->config;
+}
+
+bool lb_service_has_rule(struct lb_service *s, const char *name)
+{
+	bool has;
+
+	lb_service_hold(s);
+	has = lb_config_find(s->config, name);
+	lb_service_let_go(s);
+	return has;
+}
+
+struct lb_edit_queue *lb_service_edit_queue(const struct lb_service *s)
+{
+	return s->edit_queue;
+}
+
 const char *lb_service_path(const struct lb_service *s)
 {
 	return s->first->path;

@@ -53,6 +53,11 @@ uint32_t lb_service_workers(const struct lb_service *s);
 
 /* The file that was loaded at the start; the string lives as long as the service. */
 const char *lb_service_path(const struct lb_service *s);
+/* The configuration in force. The service is held. */
+const struct lb_config *lb_service_config(const struct lb_service *s);
+/* Whether that has a rule or an SNI route with <name>. The service is not held. */
+bool lb_service_has_rule(struct lb_service *s, const char *name);
+struct lb_edit_queue *lb_service_edit_queue(const struct lb_service *s);
 /* `admin.metrics_detail`, as it was at the start. */
 enum lb_metrics_detail lb_service_metrics_detail(const struct lb_service *s);
 

@@ -17,6 +17,7 @@
 #include "base/server_addr.h"
 #include "failover/backends.h"
 #include "failover/drain.h"
+#include "service/changes.h"
 #include "service/internal.h"
 #include "tcp/table/table.h"
 #include "upgrade/backends.h"
@@ -536,6 +537,8 @@ int lb_takeover_state_write(struct lb_service *s, bool counters)
 	json_object_set_new(root, "xdp", lb_takeover_xdp_write(s->xdp));
 	if (!counters)
 		json_object_set_new(root, "watched", lb_takeover_backends_write(s->backends));
+	if (!counters)
+		json_object_set_new(root, "changes", lb_changes_gather(s, false));
 	return takeover_state_put(root);
 }
 
@@ -571,6 +574,7 @@ int lb_takeover_state_read(struct lb_service *s, int fd, bool counters)
 		return err;
 	lb_takeover_backends_read(s->backends, json_object_get(root, "watched"));
 	takeover_state_read_causes(s, json_object_get(root, "causes"));
+	lb_changes_note(s, json_object_get(root, "changes"));
 	takeover_state_drop_rules(s, rules);
 	return err;
 }

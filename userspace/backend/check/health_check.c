@@ -33,11 +33,12 @@ struct lb_health_check {
 	void *watcher;
 	bool of_udp; /* its rule is one for UDP */
 	bool running;
-	bool trusts;       /* no check is needed: other nodes report the same state */
-	bool doubted;      /* flows to the backend have failed since the last check began */
-	bool warned;       /* since the check was last changed */
-	uint64_t begun_ns; /* when the last check began */
-	uint64_t asked_ms; /* when the last check ended */
+	bool trusts;        /* no check is needed: other nodes report the same state */
+	bool doubted;       /* flows to the backend have failed since the last check began */
+	bool warned;        /* since the check was last changed */
+	uint64_t begun_ns;  /* when the last check began */
+	uint64_t passed_ns; /* when the last check that has ended began; 0: it failed */
+	uint64_t asked_ms;  /* when the last check ended */
 	struct lb_task release;
 };
 
@@ -247,6 +248,7 @@ static void check_note(struct lb_health_check *c, bool good, const char *cause)
 			  lb_addr_equal(&c->probe.addr, &c->backend->addr) &&
 				  c->config->by_datagram == c->of_udp);
 	check_count(c, good, now);
+	c->passed_ns = good ? c->begun_ns : 0;
 	if (!lb_health_note(&c->health, c->config, good) && !first_failure)
 		return;
 	change = (struct lb_health_change){
@@ -301,6 +303,16 @@ void lb_health_checks_look_again(struct lb_health_checks *h)
 bool lb_health_check_trusts(const struct lb_health_check *c)
 {
 	return c->trusts;
+}
+
+bool lb_health_check_passed_since(struct lb_health_check *c, uint64_t since_ns)
+{
+	if (c->begun_ns < since_ns && !c->running && lb_list_empty(&c->wait_node)) {
+		c->doubted = true;
+		c->trusts = false;
+		lb_timer_start(c->all->opts.loop, &c->timer, 0);
+	}
+	return c->health.up && c->passed_ns >= since_ns;
 }
 
 void lb_health_check_doubt(struct lb_health_check *c)
@@ -460,6 +472,7 @@ int lb_health_checks_add(struct lb_health_checks *h, const struct lb_rule_config
 	lb_probe_init(&c->probe);
 	lb_timer_init(&c->timer, check_on_due);
 	lb_health_init(&c->health, c->config);
+	c->health.up = c->health.up && !lb_config_awaits_check(rule, b->config);
 	lb_list_init(&c->wait_node);
 	lb_list_append(&h->checks, &c->all_node);
 	h->hang_ups.backends++;

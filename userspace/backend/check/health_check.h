@@ -89,6 +89,11 @@ void lb_health_checks_look_again(struct lb_health_checks *h);
  * while the backend is down.
  */
 void lb_health_check_doubt(struct lb_health_check *c);
+/*
+ * Whether the backend is up, and has passed its last check, which began at lb_clock_ns() <since_ns>
+ * or later. If none has begun since then, one is due at once.
+ */
+bool lb_health_check_passed_since(struct lb_health_check *c, uint64_t since_ns);
 /* Ends the checks of a backend. No callback comes any more. Does nothing for NULL inside. */
 void lb_health_checks_remove(struct lb_health_check **pc);
 /*

@@ -10,6 +10,7 @@
 #include <sys/un.h>
 
 #include "base/cleanup.h"
+#include "config/units.h"
 
 #define PATIENCE_S 60
 #define REPLY_MAX  (256u << 20)
@@ -53,6 +54,22 @@ void lb_ask_add_option(struct lb_ask *a, const char *key, const char *value)
 	ask_put(a, key, strlen(key));
 	ask_put(a, "=", 1);
 	ask_put_quoted(a, value);
+}
+
+int lb_ask_add_time(struct lb_ask *a, const char *key, const char *text)
+{
+	char ms_text[24];
+	uint64_t ms;
+
+	if (!strcmp(text, "never")) {
+		lb_ask_add_option(a, key, text);
+		return 0;
+	}
+	if (lb_units_parse_ms(text, &ms))
+		return -EINVAL;
+	(void)snprintf(ms_text, sizeof(ms_text), "%llu", (unsigned long long)ms);
+	lb_ask_add_option(a, key, ms_text);
+	return 0;
 }
 
 int lb_ask_connect(const char *path, int flags)

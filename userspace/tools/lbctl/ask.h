@@ -19,6 +19,8 @@ struct lb_ask {
 void lb_ask_add(struct lb_ask *a, const char *word);
 /* Adds an option, "key=value". */
 void lb_ask_add_option(struct lb_ask *a, const char *key, const char *value);
+/* Adds the time <text>, in milliseconds or as `never`. Returns 0, or -EINVAL if it is no time. */
+int lb_ask_add_time(struct lb_ask *a, const char *key, const char *text);
 
 /*
  * Connects to the socket at <path>. Returns a descriptor or -errno. <flags> may be SOCK_NONBLOCK;

@@ -1,29 +1,22 @@
 /* SPDX-License-Identifier: MIT */
 /*
  * lbctl: sends a request to a running daemon through its admin socket, and shows the reply. This
- * file has options and exit codes. The connection is in lbctl/ask.c, the tables in lbctl/show.c,
- * `top` in lbctl/top.c.
+ * file reads the command line. The talk with the daemon is in lbctl/call.c, the tables are in
+ * lbctl/show.c, and `top` is in lbctl/top.c.
  */
 #include <errno.h>
 #include <getopt.h>
-#include <glob.h>
 #include <stdio.h>
 #include <string.h>
-#include <unistd.h>
 
 #include "admin/commands.h"
 #include "base/cleanup.h"
 #include "base/version.h"
 #include "config/units.h"
 #include "tools/common/tool.h"
-#include "tools/lbctl/ask.h"
+#include "tools/lbctl/call.h"
 #include "tools/lbctl/explain.h"
-#include "tools/lbctl/older.h"
 #include "tools/lbctl/show.h"
-#include "tools/lbctl/top.h"
-
-/* Options of `top`. Their numbers follow those of the words that can be part of a request. */
-enum { WORD_EVERY = LB_WORD_MAX_, WORD_ONCE, WORDS };
 
 enum {
 	OPT_SOCKET = 256,
@@ -34,8 +27,7 @@ enum {
 	OPT_WORD, /* option for the first word; the others follow */
 };
 
-/* The directory of a daemon; "-NAME" follows for an instance with a name. */
-#define RUN_DIR "/run/layer4-lb"
+#define WAIT_MAX_MS (7ull * 24 * 3600 * 1000)
 
 #define TOP_EVERY_MS  2000u
 #define TOP_EVERY_MIN 500u
@@ -53,8 +45,9 @@ static const struct option options[] = {
 	{option, (kind) == FLAG ? no_argument : required_argument, NULL, \
 	 OPT_WORD + LB_WORD_##symbol},
 #include "admin/commands.def"
-	{"every", required_argument, NULL, OPT_WORD + WORD_EVERY},
-	{"once", no_argument, NULL, OPT_WORD + WORD_ONCE},
+	{"every", required_argument, NULL, OPT_WORD + LB_CALL_EVERY},
+	{"once", no_argument, NULL, OPT_WORD + LB_CALL_ONCE},
+	{"wait", required_argument, NULL, OPT_WORD + LB_CALL_WAIT},
 	{NULL, 0, NULL, 0},
 };
 
@@ -68,18 +61,12 @@ static const struct {
 #include "admin/commands.def"
 };
 
-static const struct command {
-	const char *name;
-	enum lb_command_rights rights;
-	unsigned int needs, options; /* sets of words */
-	int (*show)(const json_t *reply, FILE *out);
-	const char *help;
-} commands[] = {
+static const struct lb_command commands[] = {
 #define LB_COMMAND(symbol, name, rights, needs, options, answer, show, help) \
 	{#name, LB_COMMAND_##rights, needs, options, lb_show_##show, help},
 #include "admin/commands.def"
 	{"top", LB_COMMAND_READ, 0,
-	 LB_WORD_BIT(RULE) | LB_WORD_BIT(LIMIT) | 1u << WORD_EVERY | 1u << WORD_ONCE,
+	 LB_WORD_BIT(RULE) | LB_WORD_BIT(LIMIT) | 1u << LB_CALL_EVERY | 1u << LB_CALL_ONCE,
 	 lb_show_nothing, "show traffic, refusals and slow connections, live"},
 };
 
@@ -87,7 +74,7 @@ static const char usage_options[] =
 	"\n"
 	"RULE is the name of a rule; without it, the command applies to all rules. BACKEND is a\n"
 	"name or address as in lb.yaml, or a server without a port. FLOW is the name of a\n"
-	"connection in the last column of `lbctl flows`.\n"
+	"connection in the last column of `lbctl flows`. STATE is ready, drain or disabled.\n"
 	"\n"
 	"  --socket PATH      the daemon's admin socket (default: /run/layer4-lb/admin.sock)\n"
 	"  --instance NAME    the daemon that was started with this --instance\n"
@@ -111,7 +98,18 @@ static const char usage_options[] =
 	"  --client ADDR      only this address or prefix\n"
 	"  --limit N          sticky: show at most N (default 100)\n"
 	"\n"
-	"drain:\n"
+	"set, add, remove: these may be repeated, and exit with 0 when the state holds\n"
+	"  --wait TIME        return when the backends are up or drained; exit with 1 after TIME.\n"
+	"                     A backend becomes ready only after it has passed a new check\n"
+	"  --name NAME        add: what lbctl and the logs call the backend\n"
+	"  --weight N         add: its share of new connections, 1 to 256 (default 1)\n"
+	"\n"
+	"ban, unban, bans, changes, revert, certificates:\n"
+	"  --rule NAME        only this rule\n"
+	"  --for TIME         ban: end the ban after this time (default: never)\n"
+	"  --client ADDR      bans: only those that touch this address or prefix\n"
+	"\n"
+	"drain, set, remove:\n"
 	"  --deadline TIME    reset the remaining connections after this time (default: none)\n"
 	"  --deadline never   reset none, and do not close idle ones either\n"
 	"\n"
@@ -128,11 +126,11 @@ static const char usage_options[] =
 	"  --rule NAME        show only this rule\n"
 	"  --limit N          with --once: rows of each table (default 10)\n"
 	"\n"
-	"Exit codes: 0 success, 1 the daemon refused, 2 invalid command line, 3 the daemon cannot\n"
-	"be reached.\n";
+	"Exit codes: 0 success, 1 the daemon refused or --wait has timed out, 2 invalid command\n"
+	"line, 3 the daemon cannot be reached.\n";
 
 /* The option that a command takes as a word behind its name; LB_WORD_MAX_: it has none. */
-static enum lb_word lbctl_optional_word(const struct command *c)
+static enum lb_word lbctl_optional_word(const struct lb_command *c)
 {
 	unsigned int set = c->options & (LB_WORD_BIT(FLOW) | LB_WORD_BIT(TO));
 
@@ -142,7 +140,7 @@ static enum lb_word lbctl_optional_word(const struct command *c)
 }
 
 /* Writes the words that a command needs, as --help shows them: "[RULE] BACKEND". */
-static void lbctl_format_needs(const struct command *c, char text[32])
+static void lbctl_format_needs(const struct lb_command *c, char text[32])
 {
 	size_t len = 0;
 
@@ -166,7 +164,7 @@ static void lbctl_print_commands(enum lb_command_rights rights, FILE *out)
 			continue;
 		lbctl_format_needs(&commands[i], needs);
 		(void)snprintf(left, sizeof(left), "%s %s", commands[i].name, needs);
-		fprintf(out, "  %-24s %s\n", left, commands[i].help);
+		fprintf(out, "  %-26s %s\n", left, commands[i].help);
 	}
 }
 
@@ -174,22 +172,12 @@ static void lbctl_print_usage(FILE *out)
 {
 	fputs("usage: lbctl [options] COMMAND\n\nshow:\n", out);
 	lbctl_print_commands(LB_COMMAND_READ, out);
-	fputs("  help WORD                explain a word of the fields carrier, why and reason\n"
+	fputs("  help WORD                  explain a word of the fields carrier, why and reason\n"
 	      "change:\n",
 	      out);
 	lbctl_print_commands(LB_COMMAND_CHANGE, out);
 	fputs(usage_options, out);
 }
-
-struct call {
-	const struct command *command;
-	const char *socket, *instance;
-	bool json, help, version;
-	const char *topic;         /* the word behind `help`; NULL: there is none */
-	const char *values[WORDS]; /* values of the options that were given */
-	struct lb_ask ask;
-	struct lb_top_opts top;
-};
 
 static int lbctl_refuse(const char *what, const char *why)
 {
@@ -197,7 +185,7 @@ static int lbctl_refuse(const char *what, const char *why)
 	return -EINVAL;
 }
 
-static int lbctl_take_option(struct call *c, int option)
+static int lbctl_take_option(struct lb_call *c, int option)
 {
 	switch (option) {
 	case OPT_SOCKET:
@@ -216,7 +204,7 @@ static int lbctl_take_option(struct call *c, int option)
 		c->version = true;
 		return 0;
 	case 'b':
-		c->values[WORD_ONCE] = "yes";
+		c->values[LB_CALL_ONCE] = "yes";
 		return 0;
 	case '?':
 		fputs("lbctl --help lists the options\n", stderr);
@@ -227,34 +215,20 @@ static int lbctl_take_option(struct call *c, int option)
 	}
 }
 
-/* Adds a time to the request, in milliseconds or as `never`. */
-static int lbctl_add_time(struct call *c, const char *key, const char *text)
-{
-	char ms_text[24];
-	uint64_t ms;
-
-	if (!strcmp(text, "never")) {
-		lb_ask_add_option(&c->ask, key, text);
-		return 0;
-	}
-	if (lb_units_parse_ms(text, &ms))
-		return lbctl_refuse(text, ": expected a time like 500ms or 30s");
-	(void)snprintf(ms_text, sizeof(ms_text), "%llu", (unsigned long long)ms);
-	lb_ask_add_option(&c->ask, key, ms_text);
-	return 0;
-}
-
-static int lbctl_add_options(struct call *c)
+static int lbctl_add_options(struct lb_call *c)
 {
 	int err = 0;
 
-	for (size_t i = 0; i < WORDS && !err; i++) {
-		if (!c->values[i])
+	for (size_t i = 0; i < LB_CALL_WORDS && !err; i++) {
+		if (!c->values[i] || i == LB_CALL_WAIT)
 			continue;
 		if (!(c->command->options & 1u << i))
 			return lbctl_refuse(c->command->name, " does not take such an option");
 		if (words[i].kind == TIME)
-			err = lbctl_add_time(c, words[i].key, c->values[i]);
+			err = lb_ask_add_time(&c->ask, words[i].key, c->values[i])
+				      ? lbctl_refuse(c->values[i],
+						     ": expected a time like 500ms or 30s")
+				      : 0;
 		else
 			lb_ask_add_option(&c->ask, words[i].key, c->values[i]);
 	}
@@ -268,7 +242,7 @@ static int lbctl_add_options(struct call *c)
 	return err;
 }
 
-static const struct command *lbctl_find_command(const char *name)
+static const struct lb_command *lbctl_find_command(const char *name)
 {
 	for (size_t i = 0; i < LB_ARRAY_SIZE(commands); i++)
 		if (!strcmp(commands[i].name, name))
@@ -276,21 +250,16 @@ static const struct command *lbctl_find_command(const char *name)
 	return NULL;
 }
 
-static bool lbctl_is_top(const struct call *c)
-{
-	return !strcmp(c->command->name, "top");
-}
-
 /*
  * Parses the options of `top`. With --json, `top` sends a single request and prints the reply as it
  * is.
  */
-static int lbctl_parse_top(struct call *c)
+static int lbctl_parse_top(struct lb_call *c)
 {
-	const char *every = c->values[WORD_EVERY], *rows = c->values[LB_WORD_LIMIT];
+	const char *every = c->values[LB_CALL_EVERY], *rows = c->values[LB_WORD_LIMIT];
 	uint64_t ms = TOP_EVERY_MS, count = 10;
 
-	for (size_t i = 0; i < WORDS; i++)
+	for (size_t i = 0; i < LB_CALL_WORDS; i++)
 		if (c->values[i] && (c->json || !(c->command->options & 1u << i)))
 			return lbctl_refuse(c->command->name, " does not take such an option");
 	if (every && (lb_units_parse_ms(every, &ms) || ms < TOP_EVERY_MIN || ms > TOP_EVERY_MAX))
@@ -299,7 +268,7 @@ static int lbctl_parse_top(struct call *c)
 		return lbctl_refuse(rows, ": expected a number of rows");
 	c->top = (struct lb_top_opts){.rule = c->values[LB_WORD_RULE],
 				      .interval_ms = (uint32_t)ms,
-				      .once = c->values[WORD_ONCE],
+				      .once = c->values[LB_CALL_ONCE],
 				      .rows = count};
 	lb_ask_add(&c->ask, "overview");
 	return 0;
@@ -309,12 +278,12 @@ static int lbctl_parse_top(struct call *c)
  * Returns the number of words that the command needs. Options that select flows replace the word
  * FLOW, and a rule need not be named.
  */
-static int lbctl_needed_words(const struct call *c, int given)
+static int lbctl_needed_words(const struct lb_call *c, int given)
 {
 	int needed = __builtin_popcount(c->command->needs);
 	bool chosen = false;
 
-	for (size_t i = 0; i < WORDS; i++)
+	for (size_t i = 0; i < LB_CALL_WORDS; i++)
 		chosen |= c->values[i] != NULL;
 	if (c->command->needs & LB_WORD_BIT(STATES))
 		return given ? given : needed;
@@ -323,7 +292,29 @@ static int lbctl_needed_words(const struct call *c, int given)
 	return c->command->needs & LB_WORD_BIT(RULE) && given == needed - 1 ? given : needed;
 }
 
-static int lbctl_parse(struct call *c, int argc, char **argv)
+/* Parses --wait, and builds the question for it from the <count> words of the command. */
+static int lbctl_parse_wait(struct lb_call *c, char *const *given, int count)
+{
+	const char *name = c->command->name, *time = c->values[LB_CALL_WAIT];
+	bool is_set = !strcmp(name, "set"), is_add = !strcmp(name, "add");
+
+	if ((!is_set && !is_add && strcmp(name, "remove") != 0) || c->values[LB_WORD_DRY_RUN])
+		return lbctl_refuse(name, " does not take such an option");
+	if (lb_units_parse_ms(time, &c->wait_ms) || c->wait_ms > WAIT_MAX_MS)
+		return lbctl_refuse(time, ": expected a time like 30s or 5min, 7 days at most");
+	/* A bare number means milliseconds, which nobody would wait for. */
+	if (c->wait_ms && !time[strspn(time, "0123456789")])
+		return lbctl_refuse(time, ": the time needs a unit, as in 30s or 5min");
+	c->wait.must_exist = is_set || is_add;
+	lb_ask_add(&c->wait.question, "set");
+	for (int i = 0; i < (is_set ? count : 1); i++)
+		lb_ask_add(&c->wait.question, given[i]);
+	if (!is_set)
+		lb_ask_add_option(&c->wait.question, given[1], is_add ? "ready" : "drain");
+	return 0;
+}
+
+static int lbctl_parse(struct lb_call *c, int argc, char **argv)
 {
 	char needs[32];
 	int option;
@@ -352,124 +343,16 @@ static int lbctl_parse(struct call *c, int argc, char **argv)
 		return *needs ? lbctl_refuse("expected ", needs)
 			      : lbctl_refuse(c->command->name, " takes nothing more");
 	}
-	if (lbctl_is_top(c))
+	if (lb_call_is_top(c))
 		return lbctl_parse_top(c);
+	if (c->values[LB_CALL_WAIT] && lbctl_parse_wait(c, argv + optind, argc - optind))
+		return -EINVAL;
 	lb_ask_add(&c->ask, c->command->name);
 	while (optind < argc)
 		lb_ask_add(&c->ask, argv[optind++]);
 	if (lbctl_add_options(c))
 		return -EINVAL;
 	return c->ask.failed ? lbctl_refuse("that is too long for a request", "") : 0;
-}
-
-/* Shows the replies of <older> daemons, with that of the daemon that serves, and frees them. */
-static enum lb_ctl_exit lbctl_show_all(const struct call *c, const char *text, size_t len,
-				       json_t *older)
-{
-	json_t *first = json_loadb(text, len, 0, NULL), *reply;
-	const char *error = json_string_value(json_object_get(first, "error"));
-	/* Only one of the daemons knows a flow. */
-	bool fine = !error || (c->command->needs | c->command->options) & LB_WORD_BIT(FLOW);
-
-	if (!fine) {
-		fprintf(stderr, "lbctl: %s\n", error);
-	} else if (error || !first) {
-		json_decref(first);
-		first = json_pack("{s:b}", "ok", true);
-	} else if (!c->json) {
-		(void)c->command->show(first, stdout);
-	}
-	for (size_t i = 0; !c->json && (reply = json_array_get(older, i)); i++) {
-		printf("\nin the old daemon %lld:\n",
-		       json_integer_value(json_object_get(reply, "pid")));
-		(void)c->command->show(reply, stdout);
-	}
-	json_object_set_new(first, "older", older);
-	if (c->json && !json_dumpf(first, stdout, JSON_COMPACT))
-		putchar('\n');
-	json_decref(first);
-	return fine ? LB_CTL_FINE : LB_CTL_REFUSED;
-}
-
-/* Shows a reply and returns the exit code for it. */
-static enum lb_ctl_exit lbctl_show(const struct call *c, const char *text, size_t len)
-{
-	/* Never freed: the process ends soon, and freeing a large reply takes time. */
-	static json_t *reply;
-	enum lb_ctl_exit code = LB_CTL_FINE;
-
-	reply = json_loadb(text, len, 0, NULL);
-	if (!json_is_object(reply)) {
-		fputs("lbctl: the daemon's reply is no JSON\n", stderr);
-		code = LB_CTL_UNREACHABLE;
-	} else if (!json_is_true(json_object_get(reply, "ok"))) {
-		const char *error = json_string_value(json_object_get(reply, "error"));
-
-		fprintf(stderr, "lbctl: %s\n", error ? error : "refused, without a reason");
-		code = LB_CTL_REFUSED;
-	} else if (!c->json && c->command->show(reply, stdout)) {
-		fputs("lbctl: out of memory\n", stderr);
-		code = LB_CTL_UNREACHABLE;
-	}
-	if (c->json)
-		printf("%s\n", text);
-	return code;
-}
-
-/* Says which daemons can be reached, and how. */
-static void lbctl_name_instances(void)
-{
-	glob_t found;
-
-	if (glob(RUN_DIR "*/admin.sock", 0, NULL, &found))
-		return;
-	for (size_t i = 0; i < found.gl_pathc; i++) {
-		const char *name = found.gl_pathv[i] + strlen(RUN_DIR);
-		int length = (int)strcspn(name, "/") - 1, fd = lb_ask_connect(found.gl_pathv[i], 0);
-
-		if (fd < 0)
-			continue;
-		close(fd);
-		if (length > 0)
-			fprintf(stderr, "lbctl: %.*s runs: lbctl --instance %.*s\n", length,
-				name + 1, length, name + 1);
-		else
-			fprintf(stderr, "lbctl: a daemon without --instance runs\n");
-	}
-	globfree(&found);
-}
-
-static enum lb_ctl_exit lbctl_run(struct call *c)
-{
-	LB_AUTO_FREE char *reply = NULL;
-	LB_AUTO_CLOSE int fd = -1;
-	struct lb_ask ask = c->ask;
-	char path[128];
-	json_t *older;
-	size_t len;
-	int err;
-
-	if (c->socket)
-		(void)snprintf(path, sizeof(path), "%s", c->socket);
-	else
-		(void)snprintf(path, sizeof(path), RUN_DIR "%s%s/admin.sock",
-			       c->instance ? "-" : "", c->instance ? c->instance : "");
-	if (lbctl_is_top(c) && !c->json) {
-		struct lb_top_opts top = c->top;
-
-		top.path = path;
-		return lb_top_run(&top);
-	}
-	fd = lb_ask_connect(path, 0);
-	err = fd < 0 ? fd : lb_ask_send(fd, &ask, &reply, &len);
-	if (err) {
-		fprintf(stderr, "lbctl: %s: %s\n", path, strerror(-err));
-		if (!c->socket)
-			lbctl_name_instances();
-		return LB_CTL_UNREACHABLE;
-	}
-	older = lb_older_ask(path, c->command->name, &c->ask);
-	return older ? lbctl_show_all(c, reply, len, older) : lbctl_show(c, reply, len);
 }
 
 /* Explains <topic>. For a command, an unknown word or NULL, prints the usage. */
@@ -488,7 +371,7 @@ static void lbctl_help(const char *topic)
 
 int main(int argc, char **argv)
 {
-	struct call c = {0};
+	struct lb_call c = {0};
 
 	if (lbctl_parse(&c, argc, argv))
 		return LB_CTL_USAGE;
@@ -500,5 +383,5 @@ int main(int argc, char **argv)
 		lb_print_version("lbctl");
 		return LB_CTL_FINE;
 	}
-	return lbctl_run(&c);
+	return lb_call_run(&c);
 }

@@ -13,6 +13,7 @@
 #include "base/cleanup.h"
 #include "base/plural.h"
 #include "tools/lbctl/backend.h"
+#include "tools/lbctl/show_changes.h"
 #include "tools/lbctl/table.h"
 #include "tools/lbctl/word.h"
 
@@ -632,21 +633,11 @@ int lb_show_flows(const json_t *reply, FILE *out)
 
 /* --- other commands --------------------------------------------------------------------------- */
 
-/* Prints which backend a command has changed: "pg1 (10.0.0.1:5432) of rule db". */
-static void show_print_subject(const json_t *row, FILE *out)
-{
-	if (*lb_word(row, "name"))
-		fprintf(out, "%s (%s)", lb_word(row, "name"), lb_word_or_dash(row, "backend"));
-	else
-		fputs(lb_word_or_dash(row, "backend"), out);
-	fprintf(out, " of rule %s", lb_word_or_dash(row, "rule"));
-}
-
 static void show_print_drain(const json_t *reply, const json_t *row, FILE *out)
 {
 	char deadline[LB_NUMBER_MAX];
 
-	show_print_subject(row, out);
+	lb_show_subject(row, out);
 	fprintf(out, " drains: %s", COUNT_OF(row, "flows", "flow"));
 	if (show_has(reply, "deadline_ms"))
 		fprintf(out, ", cut in %s\n",
@@ -683,7 +674,7 @@ int lb_show_drain(const json_t *reply, FILE *out)
 #define SHOW_STATE(name, state)                                                          \
 	static void show_print_##name(const json_t *reply, const json_t *row, FILE *out) \
 	{                                                                                \
-		show_print_subject(row, out);                                            \
+		lb_show_subject(row, out);                                               \
 		fputs(" " state "\n", out);                                              \
 	}                                                                                \
 	int lb_show_##name(const json_t *reply, FILE *out)                               \
@@ -706,7 +697,7 @@ int lb_show_kill(const json_t *reply, FILE *out)
 
 static void show_print_weight(const json_t *reply, const json_t *row, FILE *out)
 {
-	show_print_subject(row, out);
+	lb_show_subject(row, out);
 	fprintf(out, ": weight %" PRIu64 " instead of %" PRIu64 "\n",
 		show_number_of(reply, "weight"), show_number_of(row, "before"));
 }

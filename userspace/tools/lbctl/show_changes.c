@@ -1,23 +1,200 @@
 /* SPDX-License-Identifier: MIT */
-/* Not written yet: `lbctl changes`. */
+/* Shows the replies to `set`, `add`, `remove`, `changes` and `revert`. */
+#include "tools/lbctl/show_changes.h"
+
+#include <string.h>
+
+#include "base/cleanup.h"
+#include "base/clock.h"
+#include "base/plural.h"
 #include "tools/lbctl/show.h"
+#include "tools/lbctl/table.h"
+#include "tools/lbctl/word.h"
+
+#define CHANGE_BYTES 160
+
+static bool show_changes_is(const json_t *o, const char *key)
+{
+	return json_is_true(json_object_get(o, key));
+}
+
+static uint64_t show_changes_number(const json_t *o, const char *key)
+{
+	return (uint64_t)json_integer_value(json_object_get(o, key));
+}
+
+void lb_show_subject(const json_t *row, FILE *out)
+{
+	if (*lb_word(row, "name"))
+		fprintf(out, "%s (%s)", lb_word(row, "name"), lb_word_or_dash(row, "backend"));
+	else
+		fputs(lb_word_or_dash(row, "backend"), out);
+	fprintf(out, " of rule %s", lb_word_or_dash(row, "rule"));
+}
+
+/* --- set, add, remove ------------------------------------------------------------------------- */
+
+void lb_show_wanted(const json_t *row, FILE *out)
+{
+	const char *wanted = lb_word(row, "wanted"), *cause = lb_word(row, "cause");
+	uint64_t flows = show_changes_number(row, "flows");
+
+	lb_show_subject(row, out);
+	if (!strcmp(wanted, "ready") && show_changes_is(row, "done") &&
+	    show_changes_is(row, "healthy"))
+		fprintf(out, " is ready%s\n",
+			show_changes_is(row, "checked") ? "" : " (it has no health check)");
+	else if (!strcmp(wanted, "ready"))
+		fprintf(out, " %s: %s%s%s\n",
+			show_changes_is(row, "healthy") ? "gets no clients"
+							: "has not passed its health check",
+			lb_word_or_dash(row, "condition"), *cause ? ", " : "", cause);
+	else if (!strcmp(wanted, "disabled"))
+		fprintf(out, " is disabled: %s\n", LB_COUNTED(flows, "flow"));
+	else if (show_changes_is(row, "done"))
+		fputs(" is drained\n", out);
+	else if (flows)
+		fprintf(out, " drains: %s\n", LB_COUNTED(flows, "flow"));
+	else if (strstr(lb_word(row, "condition"), "draining"))
+		fputs(" drains: its sticky clients may still come; --deadline moves them\n", out);
+	else
+		fputs(" does not drain any more\n", out);
+}
 
 int lb_show_set(const json_t *reply, FILE *out)
 {
-	return lb_show_nothing(reply, out);
+	const json_t *rows = json_object_get(reply, "backends");
+
+	for (size_t i = 0; i < json_array_size(rows); i++)
+		lb_show_wanted(json_array_get(rows, i), out);
+	return 0;
 }
 
-int lb_show_edit(const json_t *reply, FILE *out)
+int lb_show_add(const json_t *reply, FILE *out)
 {
-	return lb_show_nothing(reply, out);
+	lb_show_subject(reply, out);
+	fputs(show_changes_is(reply, "changed") ? " is added\n" : " exists already\n", out);
+	return 0;
+}
+
+int lb_show_remove(const json_t *reply, FILE *out)
+{
+	uint64_t flows = show_changes_number(reply, "flows");
+
+	if (!show_changes_is(reply, "changed") && !flows) {
+		fprintf(out, "rule %s has no backend %s\n", lb_word(reply, "rule"),
+			lb_word(reply, "backend"));
+		return 0;
+	}
+	lb_show_subject(reply, out);
+	if (flows)
+		fprintf(out, " is removed, and drains: %s\n", LB_COUNTED(flows, "flow"));
+	else
+		fputs(" is removed\n", out);
+	return 0;
+}
+
+/* --- changes, revert -------------------------------------------------------------------------- */
+
+static void show_changes_add(struct lb_table *t, const json_t *item, const char *now,
+			     const char *in_file)
+{
+	lb_table_add(t, lb_word_or_dash(item, "rule"));
+	lb_table_add(t, lb_word_or_dash(item, *lb_word(item, "address") ? "address" : "backend"));
+	lb_table_add(t, lb_word_or_dash(item, "name"));
+	lb_table_add(t, now);
+	lb_table_add(t, in_file);
+}
+
+static void show_changes_add_drain(struct lb_table *t, const json_t *item)
+{
+	uint64_t until = show_changes_number(item, "deadline_ms"), now = lb_clock_real_ms();
+	char text[CHANGE_BYTES] = "drain", left[LB_NUMBER_MAX];
+
+	if (until > now)
+		(void)snprintf(text, sizeof(text), "drain, cut in %s",
+			       lb_number_ms(until - now, left));
+	if (show_changes_is(item, "drain"))
+		show_changes_add(t, item, text, "ready");
+	else
+		show_changes_add(t, item, "ready", *lb_word(item, "address") ? "-" : "drain");
+}
+
+static void show_changes_add_override(struct lb_table *t, const json_t *item)
+{
+	char now[CHANGE_BYTES], in_file[CHANGE_BYTES];
+
+	if (json_object_get(item, "drain"))
+		show_changes_add_drain(t, item);
+	if (json_object_get(item, "disabled"))
+		show_changes_add(t, item,
+				 show_changes_is(item, "disabled") ? "disabled" : "enabled",
+				 "enabled");
+	if (!json_object_get(item, "weight"))
+		return;
+	(void)snprintf(now, sizeof(now), "weight %" PRIu64, show_changes_number(item, "weight"));
+	(void)snprintf(in_file, sizeof(in_file), "weight %" PRIu64,
+		       show_changes_number(item, "file_weight"));
+	show_changes_add(t, item, now, in_file);
+}
+
+static size_t show_changes_count(const json_t *reply)
+{
+	return json_array_size(json_object_get(reply, "edits")) +
+	       json_array_size(json_object_get(reply, "overrides"));
+}
+
+static int show_changes_print_table(const json_t *reply, FILE *out)
+{
+	static const struct lb_table_column columns[] = {{"RULE", false},
+							 {"BACKEND", false},
+							 {"NAME", false},
+							 {"NOW", false},
+							 {"FILE", false}};
+	const json_t *edits = json_object_get(reply, "edits");
+	const json_t *overrides = json_object_get(reply, "overrides");
+	LB_AUTO(lb_table_free) struct lb_table *t = NULL;
+	int err = lb_table_new(&t, columns, LB_ARRAY_SIZE(columns));
+
+	if (err || !show_changes_count(reply))
+		return err;
+	for (size_t i = 0; i < json_array_size(edits); i++) {
+		const json_t *edit = json_array_get(edits, i);
+		bool remove = show_changes_is(edit, "remove");
+
+		show_changes_add(t, edit, remove ? "removed" : "added", remove ? "listed" : "-");
+	}
+	for (size_t i = 0; i < json_array_size(overrides); i++)
+		show_changes_add_override(t, json_array_get(overrides, i));
+	return lb_table_print(t, out);
 }
 
 int lb_show_changes(const json_t *reply, FILE *out)
 {
-	return lb_show_nothing(reply, out);
+	uint64_t bans = show_changes_number(reply, "bans");
+	int err = show_changes_print_table(reply, out);
+
+	if (bans)
+		fprintf(out, "%s: see `lbctl bans`\n", LB_COUNTED(bans, "ban"));
+	if (!bans && !show_changes_count(reply))
+		fputs("nothing differs from the file\n", out);
+	else if (!*lb_word(reply, "file"))
+		fputs("not saved: admin.state_file is off\n", out);
+	else if (!*lb_word(reply, "problem"))
+		fprintf(out, "saved in %s\n", lb_word(reply, "file"));
+	if (*lb_word(reply, "problem"))
+		fprintf(out, "%s\n", lb_word(reply, "problem"));
+	return err;
 }
 
 int lb_show_revert(const json_t *reply, FILE *out)
 {
-	return lb_show_nothing(reply, out);
+	uint64_t bans = show_changes_number(reply, "bans");
+
+	if (bans || show_changes_count(reply))
+		fprintf(out, "back to the file: %s undone, %s lifted\n",
+			LB_COUNTED(show_changes_count(reply), "change"), LB_COUNTED(bans, "ban"));
+	else
+		fputs("nothing differs from the file\n", out);
+	return 0;
 }

@@ -1,0 +1,102 @@
+/* SPDX-License-Identifier: MIT */
+/* See change.h. */
+#include "admin/change.h"
+
+#include <string.h>
+
+#include "base/cleanup.h"
+#include "failover/backends.h"
+#include "failover/drain.h"
+#include "service/bans.h"
+#include "service/changes.h"
+#include "service/service.h"
+
+/* Time between two looks at a takeover that is under way. */
+#define TRANSIT_MS 20u
+
+bool lb_admin_warn(json_t *head, const char *text)
+{
+	json_t *all = json_object_get(head, "warnings");
+
+	if (!all && json_object_set_new(head, "warnings", all = json_array()))
+		return true;
+	for (size_t i = 0; i < json_array_size(all); i++)
+		if (!strcmp(json_string_value(json_array_get(all, i)), text))
+			return false;
+	(void)json_array_append_new(all, json_string(text));
+	return true;
+}
+
+uint64_t lb_admin_deadline_of(const struct lb_admin_job *job)
+{
+	uint64_t ms = job->request.deadline_ms;
+
+	if (ms == LB_ADMIN_NEVER)
+		return LB_DRAIN_NEVER;
+	return ms == LB_ADMIN_NO_DEADLINE ? LB_DRAIN_OPEN : ms;
+}
+
+static void change_run_there(void *arg)
+{
+	struct lb_admin_job *job = arg;
+
+	job->there(job);
+	lb_admin_job_back(job);
+}
+
+void lb_admin_ask_backends(struct lb_admin_job *job, void (*there)(struct lb_admin_job *job),
+			   void (*next)(struct lb_admin_job *job))
+{
+	job->there = there;
+	lb_admin_job_leave(job, next);
+	if (!lb_backends_post(job->opts->backends, change_run_there, job))
+		return;
+	lb_admin_job_stay(job);
+	lb_admin_job_refuse(job, "out of memory");
+}
+
+/* Answers with job->head when it is known which daemon serves. */
+static void change_answer(struct lb_admin_job *job)
+{
+	struct lb_service *s = job->opts->service;
+
+	if (job->client && lb_bans_are_in_transit(s) && !lb_service_is_draining(s)) {
+		lb_admin_job_wait(job, TRANSIT_MS, change_answer);
+		return;
+	}
+	if (lb_service_successor(s))
+		(void)json_object_set_new(job->head, "left", json_true());
+	lb_admin_job_answer(job, LB_TAKE_PTR(job->head));
+}
+
+void lb_admin_job_answer_saved(struct lb_admin_job *job, json_t *head)
+{
+	char problem[LB_CHANGES_PROBLEM_MAX];
+
+	job->head = head;
+	if (!lb_changes_save(job->opts->service, problem))
+		(void)lb_admin_warn(head, problem);
+	change_answer(job);
+}
+
+static void change_on_back(struct lb_admin_job *job)
+{
+	char problem[LB_CHANGES_PROBLEM_MAX];
+
+	if (!job->reply.len && !job->reply.failed) {
+		lb_admin_job_answer_saved(job, LB_TAKE_PTR(job->head));
+		return;
+	}
+	/* A command that is refused in the end may have changed something before. */
+	(void)lb_changes_save(job->opts->service, problem);
+	lb_admin_job_end(job);
+}
+
+void lb_admin_change_backends(struct lb_admin_job *job, void (*there)(struct lb_admin_job *job))
+{
+	job->head = job->head ?: json_object();
+	if (job->head)
+		lb_admin_ask_backends(job, there, change_on_back);
+	else
+		lb_admin_job_refuse(job, "out of memory");
+}

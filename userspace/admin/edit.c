@@ -1,0 +1,357 @@
+/* SPDX-License-Identifier: MIT */
+/*
+ * Answers `add`, `remove` and `revert`, which change the lists of backends (config/edits.h). Each
+ * goes through the same steps:
+ *
+ *   plan     this thread computes the new edits from those in force
+ *   apply    the main thread brings them into force, unless they are the same
+ *   finish   drains and weights follow, and the job ends
+ */
+#include <errno.h>
+#include <string.h>
+
+#include "admin/change.h"
+#include "admin/commands.h"
+#include "admin/target.h"
+#include "base/cleanup.h"
+#include "base/log.h"
+#include "failover/override_list.h"
+#include "service/bans.h"
+#include "service/changes.h"
+#include "service/edit_queue.h"
+#include "service/service.h"
+
+#define LOOK_MS 2u
+#define MOST_MS 25000u /* less than BUSY_MS in admin.c: then the client is disconnected */
+
+struct edit {
+	/* Changes <edits>, a copy of those of <config>. Returns why the request is refused, or NULL. */
+	const char *(*plan)(struct lb_admin_job *job, const struct lb_config *config,
+			    struct lb_config_edits *edits);
+	void (*finish)(struct lb_admin_job *job);
+	bool changed;    /* plan() has changed the edits */
+	const char *why; /* why finish() refuses the request; NULL: it does not */
+};
+
+/* --- the steps -------------------------------------------------------------------------------- */
+
+static bool edit_is_late(const struct lb_admin_job *job)
+{
+	return lb_service_is_draining(job->opts->service) ||
+	       lb_loop_now_ms(job->loop) - job->begin_ms > MOST_MS;
+}
+
+static void edit_refuse_late(struct lb_admin_job *job)
+{
+	if (lb_service_successor(job->opts->service))
+		lb_admin_job_refuse(job, LB_ADMIN_HAS_LEFT);
+	else if (lb_service_is_draining(job->opts->service))
+		lb_admin_job_refuse(job, "the daemon is going down");
+	else
+		lb_admin_job_refuse(job, "the daemon is busy with a reload or an upgrade");
+}
+
+/*
+ * Returns the part of an error that is about the backend: "lb.yaml:3:5: rules[0].backends[2].addr:
+ * text" has a location that the user has not written.
+ */
+static const char *edit_without_location(const char *why)
+{
+	const char *key = strstr(why, ": rules["), *list = key ? strstr(key, "].backends[") : NULL;
+	const char *text = list ? strstr(list, ": ") : NULL;
+
+	return text ? text + 2 : why;
+}
+
+static void edit_on_look(struct lb_admin_job *job)
+{
+	const struct edit *e = job->work;
+	char why[LB_LOG_LAST_MAX], text[LB_LOG_LAST_MAX + 32];
+	int err = lb_edit_queue_result(lb_service_edit_queue(job->opts->service), edit_is_late(job),
+				       why);
+
+	if (err == -EINPROGRESS) {
+		lb_admin_job_wait(job, LOOK_MS, edit_on_look);
+	} else if (err == -ECANCELED) {
+		edit_refuse_late(job);
+	} else if (err) {
+		(void)snprintf(text, sizeof(text), "%s; the backends stay as they were",
+			       edit_without_location(why));
+		lb_admin_job_refuse(job, text);
+	} else {
+		e->finish(job);
+	}
+}
+
+static void edit_plan(struct lb_admin_job *job)
+{
+	LB_AUTO(lb_config_edits_fini) struct lb_config_edits edits = {0};
+	struct lb_service *s = job->opts->service;
+	struct edit *e = job->work;
+	const char *why = "out of memory";
+
+	if (edit_is_late(job)) {
+		edit_refuse_late(job);
+		return;
+	}
+	if (!lb_edit_queue_is_free(lb_service_edit_queue(s))) {
+		lb_admin_job_wait(job, LOOK_MS, edit_plan);
+		return;
+	}
+	lb_service_hold(s);
+	if (job->request.rule && !lb_config_find(lb_service_config(s), job->request.rule))
+		why = "no such rule";
+	else if (!lb_config_edits_copy(&edits, &lb_service_config(s)->edits))
+		why = e->plan(job, lb_service_config(s), &edits);
+	lb_service_let_go(s);
+	if (why) {
+		lb_admin_job_refuse(job, why);
+	} else if (e->changed) {
+		lb_edit_queue_ask(lb_service_edit_queue(s), &edits);
+		lb_admin_job_wait(job, LOOK_MS, edit_on_look);
+	} else {
+		e->finish(job);
+	}
+}
+
+/* Takes over <head>, the first members of the reply. */
+static void edit_begin(struct lb_admin_job *job, struct edit how, json_t *head)
+{
+	struct edit *e;
+
+	job->head = head;
+	if (!head) {
+		lb_admin_job_refuse(job, "a word is not UTF-8, or memory has run out");
+		return;
+	}
+	e = lb_admin_job_work(job, sizeof(*e), NULL);
+	if (!e)
+		return;
+	*e = how;
+	edit_plan(job);
+}
+
+/* Returns the index of the edit about <addr> in <rule>; edits->count: there is none. */
+static size_t edit_find(const struct lb_config_edits *edits, const char *rule, const char *addr)
+{
+	size_t i = 0;
+
+	while (i < edits->count && (strcmp(edits->all[i].rule, rule) != 0 ||
+				    !lb_config_is_same_backend(edits->all[i].addr, addr)))
+		i++;
+	return i;
+}
+
+/* Calls <found> for the backend of the request, and refuses the job if that has set a reason. */
+static void edit_visit(struct lb_admin_job *job, bool removed_too,
+		       void (*found)(void *arg, const struct lb_target *t))
+{
+	const struct lb_admin_request *r = &job->request;
+	const struct lb_target_search search = {job->opts->backends, r->rule, r->backend,
+						removed_too,         found,   job};
+	const struct edit *e = job->work;
+	const char *why;
+	int err = lb_targets_find(&search, &why);
+
+	(void)json_object_set_new(job->head, "changed", json_boolean(e->changed));
+	if (e->why || (err && err != -ENOENT))
+		lb_admin_text_refuse(&job->reply, e->why ?: why);
+}
+
+/* --- add -------------------------------------------------------------------------------------- */
+
+static const char *edit_plan_add(struct lb_admin_job *job, const struct lb_config *config,
+				 struct lb_config_edits *edits)
+{
+	const struct lb_admin_request *r = &job->request;
+	const struct lb_rule_config *rule = lb_config_find(config, r->rule);
+	const struct lb_config_edit added = {.rule = (char *)r->rule,
+					     .addr = (char *)r->backend,
+					     .name = (char *)r->name,
+					     .weight = r->weight,
+					     .is_new = true};
+	size_t before = edit_find(edits, r->rule, r->backend);
+	struct edit *e = job->work;
+	bool listed = false;
+
+	for (size_t i = 0; i < rule->backends_count; i++) {
+		const struct lb_backend_config *b = &rule->backends[i];
+		bool same = lb_config_is_same_backend(b->addr, r->backend);
+		bool named = r->name && b->name && !strcmp(b->name, r->name);
+
+		if (r->name && same != named)
+			return same ? "the rule has this backend already, but not with this name"
+				    : "another backend of the rule has this name";
+		/* `remove` takes names, so a script may well try one here. */
+		if (!same && b->name && !strcmp(b->name, r->backend))
+			return "that is the name of a backend: give an address";
+		listed = listed || same;
+	}
+	e->changed = !listed;
+	if (listed)
+		return NULL;
+	/* A backend of the file returns with all its keys. */
+	if (before < edits->count) {
+		lb_config_edits_delete(edits, before);
+		return NULL;
+	}
+	if (!strchr(r->backend, ':') && !strchr(r->backend, '.'))
+		return "expected an address with its port, such as 10.0.0.1:80";
+	return lb_config_edits_add(edits, &added) ? "out of memory" : NULL;
+}
+
+static void edit_on_added(void *arg, const struct lb_target *t)
+{
+	struct lb_admin_job *job = arg;
+	uint32_t weight = job->request.weight;
+	struct edit *e = job->work;
+
+	if (weight && lb_override_weigh(t, weight) != weight)
+		e->changed = true;
+	(void)json_object_update_new(job->head, lb_target_to_json(t));
+	if (!lb_target_is(t, LB_BACKEND_DRAINS, false) ||
+	    !lb_target_is(t, LB_BACKEND_DISABLED, false))
+		(void)lb_admin_warn(
+			job->head,
+			"the backend drains or is disabled: `lbctl set` can make it ready");
+}
+
+static void edit_see_added(struct lb_admin_job *job)
+{
+	edit_visit(job, false, edit_on_added);
+}
+
+static void edit_finish_add(struct lb_admin_job *job)
+{
+	lb_admin_change_backends(job, edit_see_added);
+}
+
+static json_t *edit_head_of(const struct lb_admin_request *r)
+{
+	return json_pack("{s:s,s:s,s:s*}", "rule", r->rule, "backend", r->backend, "name", r->name);
+}
+
+void lb_admin_answer_add(struct lb_admin_job *job)
+{
+	edit_begin(job, (struct edit){.plan = edit_plan_add, .finish = edit_finish_add},
+		   edit_head_of(&job->request));
+}
+
+/* --- remove ----------------------------------------------------------------------------------- */
+
+static bool edit_names(const struct lb_backend_config *b, const char *name, bool server)
+{
+	if (server)
+		return !strcmp(b->host, name);
+	return lb_config_is_same_backend(b->addr, name) || (b->name && !strcmp(b->name, name));
+}
+
+/* Removes the backend with this name or address, or else all backends of this server. */
+static const char *edit_plan_remove(struct lb_admin_job *job, const struct lb_config *config,
+				    struct lb_config_edits *edits)
+{
+	const struct lb_admin_request *r = &job->request;
+	const struct lb_rule_config *rule = lb_config_find(config, r->rule);
+	struct edit *e = job->work;
+
+	for (int server = 0; server < 2 && !e->changed; server++) {
+		for (size_t i = 0; i < rule->backends_count; i++) {
+			const struct lb_backend_config *b = &rule->backends[i];
+			const struct lb_config_edit removed = {
+				.rule = (char *)r->rule, .addr = b->addr, .remove = true};
+			size_t before = edit_find(edits, r->rule, b->addr);
+
+			if (!edit_names(b, r->backend, server))
+				continue;
+			e->changed = true;
+			if (before < edits->count)
+				lb_config_edits_delete(edits, before);
+			else if (lb_config_edits_add(edits, &removed))
+				return "out of memory";
+		}
+	}
+	return NULL;
+}
+
+static void edit_on_removed(void *arg, const struct lb_target *t)
+{
+	struct lb_admin_job *job = arg;
+	struct edit *e = job->work;
+	json_t *flows = json_object_get(job->head, "flows");
+
+	if (t->one && !(t->one->out & LB_BACKEND_LEFT)) {
+		e->why = "that is an address behind a host name: remove the name, or use `lbctl "
+			 "set` "
+			 "for the address";
+		return;
+	}
+	(void)json_integer_set(flows, json_integer_value(flows) + (json_int_t)lb_target_flows(t));
+	if (lb_target_flows(t) &&
+	    (!lb_target_is(t, LB_BACKEND_DRAINS, true) ||
+	     job->request.deadline_ms != LB_ADMIN_NO_DEADLINE) &&
+	    lb_override_drain(job->opts->backends, t, lb_admin_deadline_of(job)))
+		e->why = "the backend is removed, but does not drain: out of memory";
+}
+
+static void edit_see_removed(struct lb_admin_job *job)
+{
+	const struct lb_rule *rule = lb_target_find_rule(job->opts->backends, job->request.rule);
+
+	(void)json_object_set_new(job->head, "flows", json_integer(0));
+	edit_visit(job, true, edit_on_removed);
+	if (rule)
+		lb_target_warn_if_last(rule, job->head);
+}
+
+static void edit_finish_remove(struct lb_admin_job *job)
+{
+	lb_admin_change_backends(job, edit_see_removed);
+}
+
+void lb_admin_answer_remove(struct lb_admin_job *job)
+{
+	edit_begin(job, (struct edit){.plan = edit_plan_remove, .finish = edit_finish_remove},
+		   edit_head_of(&job->request));
+}
+
+/* --- revert ----------------------------------------------------------------------------------- */
+
+static const char *edit_plan_revert(struct lb_admin_job *job, const struct lb_config *config,
+				    struct lb_config_edits *edits)
+{
+	struct edit *e = job->work;
+
+	for (size_t i = edits->count; i-- > 0;) {
+		if (!lb_rule_name_is_within(edits->all[i].rule, job->request.rule))
+			continue;
+		lb_config_edits_delete(edits, i);
+		e->changed = true;
+	}
+	return NULL;
+}
+
+static void edit_finish_revert(struct lb_admin_job *job)
+{
+	const char *rule = job->request.rule;
+	size_t bans = lb_bans_lift(job->opts->service, NULL, rule);
+
+	if (lb_overrides_revert(job->opts->backends, rule, true)) {
+		lb_admin_job_refuse(job, "out of memory");
+		return;
+	}
+	lb_info("%s%s: back to the file, by lbctl", rule ? "rule " : "all rules", rule ?: "");
+	(void)json_object_set_new(job->head, "bans", json_integer((json_int_t)bans));
+	lb_admin_job_answer_saved(job, LB_TAKE_PTR(job->head));
+}
+
+void lb_admin_answer_revert(struct lb_admin_job *job)
+{
+	const char *rule = job->request.rule;
+	json_t *undone = lb_changes_list(job->opts->service, rule);
+
+	/* The backends of the file come back first, so that clients always find one. */
+	if (undone && !lb_service_is_draining(job->opts->service))
+		(void)lb_overrides_revert(job->opts->backends, rule, false);
+	edit_begin(job, (struct edit){.plan = edit_plan_revert, .finish = edit_finish_revert},
+		   undone);
+}

@@ -1,0 +1,61 @@
+/* SPDX-License-Identifier: MIT */
+/*
+ * Saves what lbctl has changed, and brings it back at a start. The changes themselves live where
+ * they act. This module gathers them into one JSON object:
+ *
+ *   version    LB_CHANGES_VERSION. New members keep the number; a new meaning raises it
+ *   edits      backends that were added or removed (config/edits.h)
+ *   overrides  drains, disables and weights (failover/override_list.h)
+ *   bans       see service/bans.h
+ *
+ * Main thread, if nothing else is said.
+ */
+#ifndef LB_SERVICE_CHANGES_H
+#define LB_SERVICE_CHANGES_H
+
+#include <jansson.h>
+#include <stdbool.h>
+
+#define LB_CHANGES_VERSION     1
+#define LB_CHANGES_PROBLEM_MAX 512
+
+struct lb_saved_changes;
+struct lb_config;
+struct lb_service;
+
+/* --- the start -------------------------------------------------------------------------------- */
+
+/*
+ * Reads the file that `admin.state_file` of *config names, and replaces *config by one with the
+ * saved edits. <socket>: the path of the admin socket, or NULL. A damaged file is reported and left
+ * out, so only -ENOMEM can fail this.
+ */
+int lb_changes_open(struct lb_saved_changes **ret, struct lb_config **config, const char *socket,
+		    const char *instance);
+/* NULL inside is fine. */
+void lb_changes_close(struct lb_saved_changes **c);
+
+/* Applies what was read, before any client is served. In a takeover the other daemon knows better. */
+void lb_changes_mark(struct lb_service *s, bool takeover);
+/* Notes <told>, which lb_changes_gather() has made in the previous daemon. NULL is fine. */
+void lb_changes_note(struct lb_service *s, json_t *told);
+/* Applies the rest, when all threads run. From now on changes are saved. */
+void lb_changes_restore(struct lb_service *s, bool takeover);
+
+/* --- while the daemon serves: other threads too, without holding the service ------------------ */
+
+/* Returns all changes, with or without the <bans>. NULL: out of memory. */
+json_t *lb_changes_gather(struct lb_service *s, bool bans);
+/* Returns "edits", "overrides" and the number of "bans" of <rule>, or of all rules if it is NULL. */
+json_t *lb_changes_list(struct lb_service *s, const char *rule);
+/* Writes the file. Returns false if that has failed, with a sentence in <problem>. */
+bool lb_changes_save(struct lb_service *s, char problem[LB_CHANGES_PROBLEM_MAX]);
+/* Returns "count" (without bans), "bans", "file" and "problem", for `lbctl status`. */
+json_t *lb_changes_status(struct lb_service *s);
+
+/* --- the main loop ---------------------------------------------------------------------------- */
+
+/* Saves the changes if a reload may have ended some. */
+void lb_changes_reloaded(struct lb_service *s);
+
+#endif

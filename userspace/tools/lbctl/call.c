@@ -1,0 +1,290 @@
+/* SPDX-License-Identifier: MIT */
+/* See call.h. */
+#include "tools/lbctl/call.h"
+
+#include <errno.h>
+#include <glob.h>
+#include <unistd.h>
+
+#include "base/cleanup.h"
+#include "base/clock.h"
+#include "tools/lbctl/older.h"
+#include "tools/lbctl/show.h"
+#include "tools/lbctl/show_changes.h"
+#include "tools/lbctl/word.h"
+
+/* The directory of a daemon; "-NAME" follows for an instance with a name. */
+#define RUN_DIR "/run/layer4-lb"
+
+/* How often, and after which pause, a request is repeated that has met the end of a takeover. */
+#define AGAIN_MAX 20u
+#define AGAIN_US  50000u
+
+static void call_print_warnings(const json_t *reply)
+{
+	const json_t *all = json_object_get(reply, "warnings");
+
+	(void)fflush(stdout);
+	for (size_t i = 0; i < json_array_size(all); i++)
+		fprintf(stderr, "lbctl: warning: %s\n", json_string_value(json_array_get(all, i)));
+}
+
+/* Shows the replies of <older> daemons, with that of the daemon that serves, and frees them. */
+static enum lb_ctl_exit call_show_all(const struct lb_call *c, const char *text, size_t len,
+				      json_t *older)
+{
+	json_t *first = json_loadb(text, len, 0, NULL), *reply;
+	const char *error = json_string_value(json_object_get(first, "error"));
+	/* Only one of the daemons knows a flow. */
+	bool fine = !error || (c->command->needs | c->command->options) & LB_WORD_BIT(FLOW);
+
+	if (!fine) {
+		fprintf(stderr, "lbctl: %s\n", error);
+	} else if (error || !first) {
+		json_decref(first);
+		first = json_pack("{s:b}", "ok", true);
+	} else if (!c->json) {
+		(void)c->command->show(first, stdout);
+	}
+	for (size_t i = 0; !c->json && (reply = json_array_get(older, i)); i++) {
+		printf("\nin the old daemon %lld:\n",
+		       json_integer_value(json_object_get(reply, "pid")));
+		(void)c->command->show(reply, stdout);
+	}
+	call_print_warnings(first);
+	json_object_set_new(first, "older", older);
+	if (c->json && !json_dumpf(first, stdout, JSON_COMPACT))
+		putchar('\n');
+	json_decref(first);
+	return fine ? LB_CTL_FINE : LB_CTL_REFUSED;
+}
+
+/* Shows a reply and returns the exit code for it. */
+static enum lb_ctl_exit call_show(const struct lb_call *c, const char *text, size_t len)
+{
+	/* Never freed: the process ends soon, and freeing a large reply takes time. */
+	static json_t *reply;
+	enum lb_ctl_exit code = LB_CTL_FINE;
+
+	reply = json_loadb(text, len, 0, NULL);
+	if (!json_is_object(reply)) {
+		fputs("lbctl: the daemon's reply is no JSON\n", stderr);
+		code = LB_CTL_UNREACHABLE;
+	} else if (!json_is_true(json_object_get(reply, "ok"))) {
+		const char *error = json_string_value(json_object_get(reply, "error"));
+
+		fprintf(stderr, "lbctl: %s\n", error ? error : "refused, without a reason");
+		code = LB_CTL_REFUSED;
+	} else if (!c->json && c->command->show(reply, stdout)) {
+		fputs("lbctl: out of memory\n", stderr);
+		code = LB_CTL_UNREACHABLE;
+	}
+	if (c->json)
+		printf("%s\n", text);
+	call_print_warnings(reply);
+	return code;
+}
+
+/* Says which daemons can be reached, and how. */
+static void call_name_instances(void)
+{
+	glob_t found;
+
+	if (glob(RUN_DIR "*/admin.sock", 0, NULL, &found))
+		return;
+	for (size_t i = 0; i < found.gl_pathc; i++) {
+		const char *name = found.gl_pathv[i] + strlen(RUN_DIR);
+		int length = (int)strcspn(name, "/") - 1, fd = lb_ask_connect(found.gl_pathv[i], 0);
+
+		if (fd < 0)
+			continue;
+		close(fd);
+		if (length > 0)
+			fprintf(stderr, "lbctl: %.*s runs: lbctl --instance %.*s\n", length,
+				name + 1, length, name + 1);
+		else
+			fprintf(stderr, "lbctl: a daemon without --instance runs\n");
+	}
+	globfree(&found);
+}
+
+static enum lb_ctl_exit call_fail_to_reach(const struct lb_call *c, const char *path, int err)
+{
+	fprintf(stderr, "lbctl: %s: %s\n", path, strerror(-err));
+	if (!c->socket)
+		call_name_instances();
+	return LB_CTL_UNREACHABLE;
+}
+
+static int call_send_once(const struct lb_call *c, const char *path, char **reply, size_t *len)
+{
+	LB_AUTO_CLOSE int fd = lb_ask_connect(path, 0);
+	struct lb_ask ask = c->ask;
+
+	return fd < 0 ? fd : lb_ask_send(fd, &ask, reply, len);
+}
+
+/* Whether <text> comes from a daemon that has a successor. *ok: it has carried the change out. */
+static bool call_has_left(const struct lb_call *c, const char *text, size_t len, bool *ok)
+{
+	json_t *reply =
+		c->command->rights == LB_COMMAND_CHANGE ? json_loadb(text, len, 0, NULL) : NULL;
+	bool left = json_is_true(json_object_get(reply, "left")) ||
+		    !strcmp(lb_word(reply, "error"), LB_ADMIN_HAS_LEFT);
+
+	*ok = json_is_true(json_object_get(reply, "ok"));
+	json_decref(reply);
+	return left;
+}
+
+/*
+ * Sends the request. A change that has reached a daemon at the end of a takeover is repeated for the
+ * next one. That one may have got the change already and refuse it: then the first reply counts.
+ */
+static int call_send(const struct lb_call *c, const char *path, char **reply, size_t *len)
+{
+	int err = call_send_once(c, path, reply, len);
+	bool was_ok, left = !err && call_has_left(c, *reply, *len, &was_ok);
+
+	for (unsigned int i = 0; left && i < AGAIN_MAX; i++) {
+		LB_AUTO_FREE char *next = NULL;
+		size_t next_len;
+		bool ok;
+
+		usleep(AGAIN_US);
+		if (call_send_once(c, path, &next, &next_len))
+			continue;
+		left = call_has_left(c, next, next_len, &ok);
+		if (was_ok && !ok)
+			continue;
+		free(*reply);
+		*reply = LB_TAKE_PTR(next);
+		*len = next_len;
+	}
+	return err;
+}
+
+/* Lets old daemons with long flows follow the drains that <text>, a reply, has begun or ended. */
+static void call_drain_older(const struct lb_call *c, const char *path, const char *text,
+			     size_t len)
+{
+	bool is_set = !strcmp(c->command->name, "set");
+	json_t *reply, *rows, *row;
+
+	if ((!is_set && strcmp(c->command->name, "remove") != 0) || c->values[LB_WORD_DRY_RUN])
+		return;
+	reply = json_loadb(text, len, 0, NULL);
+	rows = is_set ? json_incref(json_object_get(reply, "backends")) : json_pack("[O]", reply);
+	for (size_t i = 0; (row = json_array_get(rows, i)) && *lb_word(row, "rule"); i++) {
+		bool drains = !is_set || !strcmp(lb_word(row, "wanted"), "drain");
+		struct lb_ask ask = {0};
+
+		lb_ask_add(&ask, drains ? "drain" : "undrain");
+		lb_ask_add(&ask, lb_word(row, "rule"));
+		lb_ask_add(&ask, lb_word(row, "backend"));
+		if (drains && c->values[LB_WORD_DEADLINE])
+			(void)lb_ask_add_time(&ask, "deadline_ms", c->values[LB_WORD_DEADLINE]);
+		json_decref(lb_older_ask(path, "drain", &ask));
+	}
+	json_decref(rows);
+	json_decref(reply);
+}
+
+/* --- --wait ----------------------------------------------------------------------------------- */
+
+/* Says why a wait has ended with <err>. <checks>: it was lb_wait_for_checks(). */
+static enum lb_ctl_exit call_fail_to_wait(const struct lb_call *c, int err, bool checks)
+{
+	const json_t *rows = json_object_get(c->wait.reply, "backends");
+
+	(void)fflush(stdout);
+	if (err != -ETIMEDOUT && err != -ENOENT)
+		return call_fail_to_reach(c, c->wait.path, err);
+	if (err == -ENOENT)
+		fputs("lbctl: a backend or its rule has been removed meanwhile\n", stderr);
+	for (size_t i = 0; err == -ETIMEDOUT && i < json_array_size(rows); i++) {
+		if (!lb_wait_is_for(json_array_get(rows, i), checks))
+			continue;
+		fprintf(stderr, "lbctl: after %s: ", c->values[LB_CALL_WAIT]);
+		lb_show_wanted(json_array_get(rows, i), stderr);
+	}
+	if (checks)
+		fputs("lbctl: nothing has changed\n", stderr);
+	return LB_CTL_REFUSED;
+}
+
+/* Waits for the end of a change that has the reply <text>, and shows that. */
+static enum lb_ctl_exit call_wait(struct lb_call *c, const char *text, size_t len)
+{
+	json_t *reply = json_loadb(text, len, 0, NULL);
+	int err;
+
+	if (!json_is_true(json_object_get(reply, "ok"))) {
+		json_decref(reply);
+		return call_show(c, text, len);
+	}
+	call_print_warnings(reply);
+	err = lb_wait_for_states(&c->wait);
+	if (c->json) {
+		(void)json_object_set_new(reply, "done", json_boolean(!err));
+		(void)json_object_set(reply, "now", json_object_get(c->wait.reply, "backends"));
+		if (!json_dumpf(reply, stdout, JSON_COMPACT))
+			putchar('\n');
+	} else if (!err && c->wait.must_exist) {
+		(void)lb_show_set(c->wait.reply, stdout);
+	} else if (!err) {
+		(void)json_object_set_new(reply, "flows", json_integer(0));
+		(void)c->command->show(reply, stdout);
+	}
+	json_decref(reply);
+	return err ? call_fail_to_wait(c, err, false) : LB_CTL_FINE;
+}
+
+static enum lb_ctl_exit call_ask(struct lb_call *c, const char *path)
+{
+	LB_AUTO_FREE char *reply = NULL;
+	json_t *older;
+	size_t len;
+	int err;
+
+	c->wait.path = path;
+	c->wait.begin_ms = lb_clock_ms();
+	c->wait.end_ms = c->wait.begin_ms + c->wait_ms;
+	/* A restarted server may still count as up. It gets clients when it has proved that. */
+	err = c->values[LB_CALL_WAIT] ? lb_wait_for_checks(&c->wait) : 0;
+	if (err == -ETIMEDOUT && c->json)
+		puts("{\"ok\":false,\"done\":false,\"error\":\"a backend has not passed its health "
+		     "check\"}");
+	if (err)
+		return call_fail_to_wait(c, err, true);
+	err = call_send(c, path, &reply, &len);
+	if (err)
+		return call_fail_to_reach(c, path, err);
+	call_drain_older(c, path, reply, len);
+	if (c->values[LB_CALL_WAIT])
+		return call_wait(c, reply, len);
+	older = lb_older_ask(path, c->command->name, &c->ask);
+	return older ? call_show_all(c, reply, len, older) : call_show(c, reply, len);
+}
+
+enum lb_ctl_exit lb_call_run(struct lb_call *c)
+{
+	enum lb_ctl_exit code;
+	char path[128];
+
+	if (c->socket)
+		(void)snprintf(path, sizeof(path), "%s", c->socket);
+	else
+		(void)snprintf(path, sizeof(path), RUN_DIR "%s%s/admin.sock",
+			       c->instance ? "-" : "", c->instance ? c->instance : "");
+	if (lb_call_is_top(c) && !c->json) {
+		struct lb_top_opts top = c->top;
+
+		top.path = path;
+		return lb_top_run(&top);
+	}
+	code = call_ask(c, path);
+	json_decref(c->wait.reply);
+	c->wait = (struct lb_wait){0};
+	return code;
+}

@@ -1,0 +1,120 @@
+/* SPDX-License-Identifier: MIT */
+/* See wait.h. */
+#include "tools/lbctl/wait.h"
+
+#include <errno.h>
+#include <string.h>
+#include <unistd.h>
+
+#include "base/cleanup.h"
+#include "base/clock.h"
+#include "tools/lbctl/older.h"
+#include "tools/lbctl/word.h"
+
+/* The pause between two questions doubles from the first of these to the second. */
+#define PAUSE_FIRST_MS 10u
+#define PAUSE_MOST_MS  160u
+
+static bool wait_is_to_be_ready(const json_t *row)
+{
+	return !strcmp(lb_word(row, "wanted"), "ready");
+}
+
+bool lb_wait_is_for(const json_t *row, bool checks)
+{
+	if (checks)
+		return wait_is_to_be_ready(row) && !json_is_true(json_object_get(row, "healthy"));
+	return !json_is_true(json_object_get(row, "done"));
+}
+
+/* Adds to <row> the flows that old daemons still have to its backend. */
+static void wait_add_older_flows(const struct lb_wait *w, json_t *row)
+{
+	json_t *flows = json_object_get(row, "flows"), *older, *reply;
+	struct lb_ask ask = {0};
+
+	lb_ask_add(&ask, "flows");
+	lb_ask_add_option(&ask, "rule", lb_word(row, "rule"));
+	lb_ask_add_option(&ask, "backend", lb_word(row, "backend"));
+	lb_ask_add_option(&ask, "limit", "1");
+	older = lb_older_ask(w->path, "flows", &ask);
+	for (size_t i = 0; (reply = json_array_get(older, i)); i++) {
+		json_int_t more = json_integer_value(json_object_get(reply, "matched"));
+
+		if (!more)
+			continue;
+		(void)json_integer_set(flows, json_integer_value(flows) + more);
+		(void)json_object_set_new(row, "done", json_false());
+	}
+	json_decref(older);
+}
+
+/* Asks once, and replaces w->reply. Returns 0 or -errno. */
+static int wait_ask(struct lb_wait *w, bool checks)
+{
+	struct lb_ask ask = w->question;
+	LB_AUTO_CLOSE int fd = lb_ask_connect(w->path, 0);
+	LB_AUTO_FREE char *text = NULL;
+	char ms[24];
+	size_t len;
+	int err;
+
+	(void)snprintf(ms, sizeof(ms), "%llu",
+		       (unsigned long long)(lb_clock_ms() - w->begin_ms) + 1);
+	lb_ask_add_option(&ask, "dry_run", "yes");
+	if (checks)
+		lb_ask_add_option(&ask, "checked_ms", ms);
+	err = fd < 0 ? fd : lb_ask_send(fd, &ask, &text, &len);
+	if (err)
+		return err;
+	json_decref(w->reply);
+	w->reply = json_loadb(text, len, 0, NULL);
+	return w->reply ? 0 : -EPROTO;
+}
+
+/* Returns 0, -EAGAIN while a backend holds the wait up, or -ENOENT. */
+static int wait_judge(const struct lb_wait *w, bool checks)
+{
+	const json_t *rows = json_object_get(w->reply, "backends");
+	int err = 0;
+
+	if (!rows || (w->must_exist && json_array_size(json_object_get(w->reply, "missing"))))
+		return checks ? 0 : -ENOENT;
+	for (size_t i = 0; i < json_array_size(rows); i++) {
+		json_t *row = json_array_get(rows, i);
+
+		if (!checks && !wait_is_to_be_ready(row))
+			wait_add_older_flows(w, row);
+		if (lb_wait_is_for(row, checks))
+			err = -EAGAIN;
+	}
+	return err;
+}
+
+static int wait_for(struct lb_wait *w, bool checks)
+{
+	for (uint64_t pause_ms = PAUSE_FIRST_MS;; pause_ms *= pause_ms < PAUSE_MOST_MS ? 2 : 1) {
+		int unreachable = wait_ask(w, checks);
+		int err = unreachable ? -EAGAIN : wait_judge(w, checks);
+		uint64_t now = lb_clock_ms();
+
+		if (unreachable && ((checks && !w->reply) || now >= w->end_ms))
+			return unreachable == -ENOENT ? -ECONNREFUSED : unreachable;
+		if (err != -EAGAIN)
+			return err;
+		if (now >= w->end_ms)
+			return -ETIMEDOUT;
+		usleep((useconds_t)((pause_ms < w->end_ms - now ? pause_ms : w->end_ms - now) *
+				    1000));
+	}
+}
+
+int lb_wait_for_checks(struct lb_wait *w)
+{
+	return wait_for(w, true);
+}
+
+int lb_wait_for_states(struct lb_wait *w)
+{
+	return wait_for(w, false);
+}

@@ -1,0 +1,36 @@
+/* SPDX-License-Identifier: MIT */
+/*
+ * `--wait`: asks the daemon again and again how far some backends are from their states. Each
+ * question has its own connection, so a wait outlasts an upgrade or a restart of the daemon.
+ */
+#ifndef LB_TOOLS_LBCTL_WAIT_H
+#define LB_TOOLS_LBCTL_WAIT_H
+
+#include <jansson.h>
+#include <stdint.h>
+
+#include "tools/lbctl/ask.h"
+
+struct lb_wait {
+	const char *path;       /* of the admin socket */
+	struct lb_ask question; /* `set`, with a rule and states */
+	uint64_t begin_ms, end_ms;
+	bool must_exist; /* a backend that does not exist has not reached its state */
+	json_t *reply;   /* owned: the last reply, whose "backends" tell how far they are */
+};
+
+/*
+ * Waits until each backend that is to be ready has passed a health check that began after
+ * <begin_ms>. Returns 0, also when the daemon refuses the question; -ETIMEDOUT; or the -errno of a
+ * daemon that cannot be reached at the first try or at the last.
+ */
+int lb_wait_for_checks(struct lb_wait *w);
+/*
+ * Waits until each backend has reached its state, also in the old daemons that keep flows. Returns
+ * like the function above, or -ENOENT when a backend or its rule is gone.
+ */
+int lb_wait_for_states(struct lb_wait *w);
+/* Whether <row> of w->reply holds up lb_wait_for_checks(), if <checks>, or else the other wait. */
+bool lb_wait_is_for(const json_t *row, bool checks);
+
+#endif
