@@ -10,6 +10,7 @@
 #include "base/hash.h"
 #include "config/portless.h"
 #include "limits/client_key.h"
+#include "rule/refusal.h"
 
 #define REFUSAL_BURST 100u
 #define REFUSAL_NS    100000000ull /* between two lines: ten a second */
@@ -199,7 +200,8 @@ static bool account_is_refusal(const struct lb_flow_record *r)
 		return r->carrier == LB_CARRIER_NONE;
 	return r->port_closed || r->reason == LB_REASON_ACL_DENIED ||
 	       r->reason == LB_REASON_RATE_LIMITED || r->reason == LB_REASON_CLIENT_LIMIT ||
-	       r->reason == LB_REASON_PROXY_UNTRUSTED;
+	       r->reason == LB_REASON_PROXY_UNTRUSTED ||
+	       (r->reason == LB_REASON_BANNED && r->carrier == LB_CARRIER_NONE);
 }
 
 /*
@@ -256,6 +258,10 @@ void lb_account_end(struct lb_account *a, const struct lb_rule *rule, struct lb_
 							       : "reset before any answer");
 		lb_rule_failed(rule, b, LB_FAILURE_RESET, lb_client_hash(r->client));
 	}
+	if (account_is_refusal(r) && !r->port_closed && r->carrier == LB_CARRIER_NONE)
+		lb_refusal_log(rule, r->client, "the daemon", lb_reason_word(r->reason));
+	else if (r->reason == LB_REASON_RATE_LIMITED)
+		lb_refusal_log(rule, r->client, "the kernel", lb_reason_word(r->reason));
 	if (a->log_line && r->reason != LB_REASON_PORT_CHECK)
 		account_write(a, rule, b, *r);
 }

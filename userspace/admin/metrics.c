@@ -598,7 +598,7 @@ static uint64_t metrics_resets(const struct lb_admit_counts *c)
 static void metrics_refusals(const struct view *v)
 {
 	static const enum lb_reason reasons[] = {LB_REASON_ACL_DENIED, LB_REASON_RATE_LIMITED,
-						 LB_REASON_CLIENT_LIMIT};
+						 LB_REASON_CLIENT_LIMIT, LB_REASON_BANNED};
 
 	lb_metric_head(v->out, LB_METRIC_REFUSALS);
 	for_each_rule (v, p) {

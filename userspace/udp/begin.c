@@ -11,8 +11,8 @@
 #include "balance/select.h"
 #include "base/cleanup.h"
 #include "base/server_addr.h"
-#include "limits/acl.h"
 #include "limits/rate_limit.h"
+#include "rule/refusal.h"
 #include "udp/client_port.h"
 #include "udp/evict.h"
 #include "udp/internal.h"
@@ -43,10 +43,7 @@ static bool begin_refuse(struct begin *b, enum lb_reason reason)
 
 static bool begin_is_allowed(struct begin *b)
 {
-	const struct lb_acl *acl = __atomic_load_n(&b->rule->acl, __ATOMIC_ACQUIRE);
-
-	return !acl || lb_acl_allows(acl, &b->client->addr) ||
-	       begin_refuse(b, LB_REASON_ACL_DENIED);
+	return !lb_rule_refuses(b->rule, &b->client->addr, &b->reason);
 }
 
 static bool begin_admit(struct begin *b)

@@ -17,6 +17,7 @@
 #include "base/server_addr.h"
 #include "failover/backends.h"
 #include "failover/drain.h"
+#include "service/bans.h"
 #include "service/changes.h"
 #include "service/internal.h"
 #include "tcp/table/table.h"
@@ -534,6 +535,8 @@ int lb_takeover_state_write(struct lb_service *s, bool counters)
 		json_object_set_new(root, "causes", takeover_state_write_causes(s));
 	}
 	lb_service_let_go(s);
+	if (!counters)
+		json_object_set_new(root, "bans", lb_bans_export(s));
 	json_object_set_new(root, "xdp", lb_takeover_xdp_write(s->xdp));
 	if (!counters)
 		json_object_set_new(root, "watched", lb_takeover_backends_write(s->backends));
@@ -572,6 +575,7 @@ int lb_takeover_state_read(struct lb_service *s, int fd, bool counters)
 	lb_takeover_xdp_read(s->xdp, json_object_get(root, "xdp"), counters);
 	if (counters)
 		return err;
+	lb_bans_take_over(s, json_object_get(root, "bans"));
 	lb_takeover_backends_read(s->backends, json_object_get(root, "watched"));
 	takeover_state_read_causes(s, json_object_get(root, "causes"));
 	lb_changes_note(s, json_object_get(root, "changes"));
