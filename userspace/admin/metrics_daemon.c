@@ -19,6 +19,7 @@
 #include "kernel/same_host/same_host.h"
 #include "kernel/udp/program.h"
 #include "limits/rate_limit.h"
+#include "service/bans.h"
 #include "service/cluster.h"
 #include "service/rule_path.h"
 #include "service/service.h"
@@ -345,6 +346,7 @@ void lb_metrics_write_daemon(FILE *out, struct lb_service *s,
 	metrics_nat(s, out);
 	metrics_xdp(lb_service_xdp(s), out);
 	metrics_udp(lb_service_udp(s), out);
+	metrics_single(out, LB_METRIC_BANS, lb_bans_count(s, NULL));
 	metrics_admission(lb_service_admit(s), out);
 	metrics_same_host(lb_service_same_host(s), out);
 	metrics_cluster(lb_service_cluster(s), out);

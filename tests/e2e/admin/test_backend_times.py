@@ -209,3 +209,28 @@ def test_a_drain_that_is_done_reads_drained(net, serve, start):
         assert re.search(f"{addr()} +drained ", on_terminal(d, command))
         assert re.search(f"{addr()} +draining .* drained,unchecked ", d.lbctl(command).stdout)
     d.stop()
+
+
+def test_status_ends_with_the_changes_that_are_in_force(start):
+    d = start(nat_rule([addr(0), addr(1)], acceleration="relay"))
+
+    def last_line():
+        return d.lbctl("status").stdout.splitlines()[-1]
+    assert "lbctl" not in last_line()
+    d.ctl("ban", "192.0.2.1")
+    assert last_line() == "1 ban made with lbctl is in force: see `lbctl bans`"
+    assert d.metric("l4lb_bans") == 1
+    d.ctl("disable", "r", addr(0))
+    d.ctl("weight", "r", addr(1), "3")
+    assert last_line() == "2 changes and 1 ban made with lbctl are in force: see `lbctl changes`"
+    d.stop()
+
+
+def test_a_rule_without_backends_is_in_every_view(start):
+    d = start(nat_rule([], "empty", acceleration="relay"))
+    assert re.search(r"^empty +\S+ +0/0 ", d.lbctl("status").stdout, re.M)
+    top = d.lbctl("top", "--once", "--every", "500ms")
+    assert re.search(r"^empty +\S+ +0/0 ", top.stdout, re.M), top
+    listed = d.lbctl("backends")
+    assert (listed.returncode, len(listed.stdout.splitlines()), rows(d)) == (0, 1, [])
+    d.stop()

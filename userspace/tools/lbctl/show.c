@@ -385,6 +385,23 @@ static int show_print_trouble(const json_t *reply, FILE *out)
 	return err;
 }
 
+/* Reminds the operator that the daemon does not run by its configuration file alone. */
+static void show_print_unfiled(const json_t *changes, FILE *out)
+{
+	uint64_t count = show_number_of(changes, "count"), bans = show_number_of(changes, "bans");
+	const char *problem = lb_word(changes, "problem");
+
+	if (count || bans || *problem)
+		fputc('\n', out);
+	if (count || bans)
+		fprintf(out, "%s%s%s made with lbctl %s in force: see `lbctl %s`\n",
+			count ? LB_COUNTED(count, "change") : "", count && bans ? " and " : "",
+			bans ? LB_COUNTED(bans, "ban") : "", lb_plural(count + bans, "is", "are"),
+			count ? "changes" : "bans");
+	if (*problem)
+		fprintf(out, "%s\n", problem);
+}
+
 int lb_show_status(const json_t *reply, FILE *out)
 {
 	const json_t *xdp = json_object_get(reply, "xdp");
@@ -414,7 +431,10 @@ int lb_show_status(const json_t *reply, FILE *out)
 	fputc('\n', out);
 	err = show_print_rows(json_object_get(reply, "rules"), status_columns,
 			      LB_ARRAY_SIZE(status_columns), out);
-	return err ? err : show_print_trouble(reply, out);
+	err = err ? err : show_print_trouble(reply, out);
+	if (!err)
+		show_print_unfiled(json_object_get(reply, "changes"), out);
+	return err;
 }
 
 /* --- xdp -------------------------------------------------------------------------------------- */
