@@ -8,7 +8,9 @@
 #include "admin/job.h"
 #include "backend/label.h"
 #include "base/cleanup.h"
+#include "base/clock.h"
 #include "base/server_addr.h"
+#include "service/bans.h"
 #include "service/prospect.h"
 #include "service/rule_path.h"
 
@@ -70,6 +72,22 @@ static json_t *explain_match(struct lb_list_match m)
 			 "file", json_string(m.file));
 }
 
+static void explain_ban(struct question *q, json_t *checks)
+{
+	uint64_t now_ms = lb_clock_real_ms();
+	char entry[LB_PREFIX_STR_MAX];
+	struct lb_ban ban;
+
+	if (!lb_bans_find(q->service, q->rule->config->name, q->client, &ban))
+		return;
+	explain_check(q, checks, "ban", false,
+		      json_pack("{s:s,s:s?,s:o}", "entry", lb_prefix_format(&ban.prefix, entry),
+				"rule", ban.rule, "expires_in_ms",
+				ban.until_ms == LB_BAN_FOREVER
+					? json_null()
+					: json_integer((json_int_t)(ban.until_ms - now_ms))));
+}
+
 static void explain_lists(struct question *q, json_t *checks)
 {
 	const struct lb_admission_prospect *a = &q->admission;
@@ -78,6 +96,7 @@ static void explain_lists(struct question *q, json_t *checks)
 	if (c->accept_proxy_protocol_count)
 		explain_check(q, checks, "accept_proxy_protocol", a->trusted_by,
 			      explain_match((struct lb_list_match){.entry = a->trusted_by}));
+	explain_ban(q, checks);
 	if (c->deny_list_count || c->deny_list_file)
 		explain_check(q, checks, "deny_list", !a->denied_by.entry,
 			      explain_match(a->denied_by));

@@ -6,9 +6,9 @@
 #include "service/prospect.h"
 
 #include "backend/source/origin.h"
-#include "limits/acl.h"
 #include "limits/client_connection_limit.h"
 #include "limits/rule_limit.h"
+#include "rule/refusal.h"
 #include "rule/sticky.h"
 #include "tcp/nat/rates.h"
 
@@ -52,19 +52,19 @@ static struct lb_list_match prospect_match(const struct lb_prefix *list, size_t 
 	return (struct lb_list_match){entry, entry ? file : NULL};
 }
 
-/* The compiled lists decide. They do not know their entries, which the configuration has. */
+/* The bans and the compiled lists decide. Only the configuration can name the entries. */
 static struct lb_outcome prospect_lists(const struct lb_rule *rule, const struct lb_addr *client,
 					struct lb_admission_prospect *p)
 {
-	const struct lb_acl *acl = __atomic_load_n(&rule->acl, __ATOMIC_ACQUIRE);
 	const struct lb_rule_config *c = rule->config;
+	enum lb_reason reason;
 
 	p->allowed_by = prospect_match(c->allow_list, c->allow_list_count, &c->allow_file,
 				       c->allow_list_file, client);
 	p->denied_by = prospect_match(c->deny_list, c->deny_list_count, &c->deny_file,
 				      c->deny_list_file, client);
-	return !acl || lb_acl_allows(acl, client) ? prospect_admitted
-						  : prospect_refused(LB_REASON_ACL_DENIED);
+	return lb_rule_refuses(rule, client, &reason) ? prospect_refused(reason)
+						      : prospect_admitted;
 }
 
 static struct lb_outcome prospect_client_limit(const struct lb_rule *rule,

@@ -34,7 +34,7 @@ struct lb_list_match {
 	const char *file;              /* NULL: <entry> is in the configuration itself */
 };
 
-/* What the lists and limits of a rule say. Members for keys that it lacks are zeros. */
+/* What the bans, lists and limits of a rule say. Members for keys that it lacks are zeros. */
 struct lb_admission_prospect {
 	struct lb_outcome outcome;          /* of all members but the first two */
 	bool listens;                       /* the rule has an address of the client's family */

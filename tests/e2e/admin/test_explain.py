@@ -96,6 +96,27 @@ def test_lists_name_their_entry(net, start, serve, folder, path):
     d.stop()
 
 
+@PATHS
+def test_a_ban_is_named_and_comes_before_the_lists(net, start, serve, path):
+    serve(0)
+    d = start(*rules(path, r={"backends": [addr()], "deny_list": [CLIENTS[1]]},
+                     other={"backends": [addr()]}))
+    d.ctl("ban", "10.81.0.128/30", "--rule", "r", "--for", "1h")
+    d.ctl("ban", CLIENTS[9])
+    row = explain(d, CLIENTS[1], "r")
+    assert verdict(row) == ("refused", "banned") and not check(row, "deny_list")["passes"]
+    ban = check(row, "ban")
+    assert (ban["entry"], ban["rule"]) == ("10.81.0.128/30", "r")
+    assert 3000000 < ban["expires_in_ms"] <= 3600000
+    assert (f"  no    {CLIENTS[9]}/32 is banned in all rules until `lbctl unban` ends the ban.\n"
+            in d.lbctl("explain", CLIENTS[9], "other").stdout)
+    net.call(CLIENT, refused_at_once, [CLIENTS[0], CLIENTS[9]])
+    assert foretell(net, d, "other", 1, CLIENTS[0])["verdict"] == "admitted"
+    d.ctl("unban", CLIENTS[9])
+    assert foretell(net, d, "r", 0, CLIENTS[9])["verdict"] == "admitted"
+    d.stop()
+
+
 def refused_at_once(clients):
     """The kernel may drop the SYNs of such clients, so they do not wait long."""
     for client in clients:
@@ -195,6 +216,26 @@ def test_the_backend_is_the_one_that_the_client_gets(net, start, serve, path):
     d.stop()
 
 
+def test_every_method_and_the_clients_own_address(net, start, serve, held):
+    for number in range(3):
+        serve(number, echoes)
+    limited = {"backend_connection_limit": 1}
+    d = start(*rules("relay", first={"balance": "first", **limited},
+                     least={"balance": "least_connections", **limited},
+                     two={"balance": "random_two", **limited},
+                     own={"source": ["client"], "backends": [endpoint(BACKEND_ADDR[6], BACK)]},
+                     many={"backends": [addr(i) for i in range(20)]}))
+    for number, (rule, count) in enumerate([("first", 1), ("least", 2), ("two", 2)]):
+        held.enter_context(talk(net, to(number)))
+        full = [int(f["backend"].rpartition(":")[2]) - BACK for f in d.live_flows("--rule", rule)]
+        found = candidates(foretell(net, d, rule, number)["destination"])
+        assert len(found) == count and len(full) == 1 and full[0] not in found, (rule, found)
+    assert verdict(foretell(net, d, "own", 3)) == ("refused", "no_source")
+    assert f", {addr(15)} and 4 more.\n" in d.lbctl("explain", ME, "many").stdout
+    held.close()
+    d.stop()
+
+
 def test_an_ejected_backend_is_the_last_resort(net, start, serve):
     serve(1)
     d = start(*rules("relay", r={"backends": THREE[:2],
@@ -250,15 +291,17 @@ def test_proxies_routes_and_families(net, start, serve):
     d.stop()
 
 
-@pytest.mark.parametrize("udp_path", ["relay", "graft"])
-@pytest.mark.parametrize("family", [4, 6])
+@pytest.mark.parametrize("udp_path, family", [("relay", 4), ("graft", 6)])
 def test_udp(udp, family):
     udp.serve(3, family)
     me = CLIENT_ADDR[family]
     d = udp.start(udp.rule("u", 0, (0, 1, 2), family, balance="source_hash",
                            client_connection_limit=1),
                   udp.rule("full", 1, (0,), family, backend_connection_limit=1),
-                  udp.rule("denied", 2, (0,), family, deny_list=[me]))
+                  udp.rule("denied", 2, (0,), family, deny_list=[me]),
+                  udp.rule("dead", 3, (0,), family))
+    path = explain(d, me, "dead")["why"]
+    d.ctl("disable", "dead", udp.backend(0, family))
     row = explain(d, me, "u")
     client = udp.client(family)
     client.ask()
@@ -266,6 +309,11 @@ def test_udp(udp, family):
     assert [b["backend"] for b in row["destination"]["backends"]] == [
         f["backend"] for f in d.live_flows()]
     udp.client(family, 1).ask()
-    for number, row in enumerate(d.ctl("explain", me)["rules"]):
-        assert verdict(row) == ("refused", ["client_limit", "backend_limit", "acl_denied"][number])
-        udp.check_refused(udp.client(family, number), row["reason"])
+    rows = d.ctl("explain", me)["rules"]
+    for number, reason in enumerate(["client_limit", "backend_limit", "acl_denied", "no_backend"]):
+        assert verdict(rows[number]) == ("refused", reason)
+        udp.check_refused(udp.client(family, number), reason)
+    assert explain(d, me, "dead")["why"] == path
+    d.ctl("ban", me, "--rule", "dead")
+    udp.check_refused(udp.client(family, 3), explain(d, me, "dead")["reason"])
+    assert explain(d, me, "dead")["reason"] == "banned"

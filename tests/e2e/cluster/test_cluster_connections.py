@@ -206,6 +206,10 @@ def test_the_kernels_spend_the_share_of_a_client(cluster):
     assert_full(cluster)
     row = cluster.row(0)
     assert (row["client"], row["used"], row["overshoot"]) == (OUTSIDE, LIMIT, 0), row
+    explained, = cluster.daemons[0].ctl("explain", OUTSIDE)["rules"]
+    limit = explained["checks"][-1]
+    # The node's share shrinks again, because clients have asked at the other nodes.
+    assert (explained["reason"], limit["used"], limit["shared"]) == ("client_limit", LIMIT, True)
     cluster.close_connections(0, 5)
     cluster.fill(2, 3)
     cluster.fill(1, 2)

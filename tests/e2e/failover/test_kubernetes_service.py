@@ -3,15 +3,16 @@
 Backends given as Kubernetes services: dnsmasq has the records that the cluster's DNS has for a
 headless service, and the endpoints come and go.
 """
+import json
 import shutil
 import signal
 
 import pytest
 
-from lbtest import dns
+from lbtest import dns, lane as lanes
 from lbtest import udp as udps
 from lbtest.backends import Backend
-from lbtest.daemon import rule
+from lbtest.daemon import NO_LEASE, rule
 from lbtest.net import LB, LB_ADDR
 from lbtest.process import run, wait_until
 
@@ -110,12 +111,42 @@ def test_endpoints_of_a_service_come_and_go(net, folder, daemon, cluster, port):
         wait_served(net, ADDRS[1])
 
 
-@pytest.mark.parametrize("udp_path", [udps.RELAY])
+@pytest.mark.parametrize("path, form", [("relay", "text"), ("sockmap", "json"), ("graft", "text"),
+                                        ("nat", "json")])
+def test_the_log_names_the_endpoint_on_every_path(net, folder, daemon, cluster, path, form):
+    """A short flow and a long one, which the kernel's paths log from different places."""
+    cluster.set(*ADDRS)
+    keys = config("shop/web:http", required=True)
+    keys["rules"][0]["acceleration"] = path
+    log = folder / "flows"
+    with daemon({**keys, "graft": {"max_flows": 4096, **NO_LEASE},
+                 "access_log": {"path": str(log), "format": form}},
+                wrap=dns.wrap(folder, RESOLV)) as d:
+        lanes.skip_without(path, d)
+        told = {}
+        for stays in (False, True):
+            with net.connect(LB_ADDR[4], LISTEN) as conn:
+                told["%s:%d" % conn.getsockname()] = f"{conn.recv(64).decode()}:{BACK}"
+                if stays:
+                    wait_until(lambda: [f for f in d.live_flows()
+                                        if f["carrier"] == path and f["age_ms"] > 1500], 10,
+                               "the flow is on its path, and old")
+        wait_until(lambda: log.read_text().count("\n") == 2, 10, "both flows are logged")
+    lines = [json.loads(line) if form == "json" else dict(w.split("=") for w in line.split())
+             for line in log.read_text().splitlines()]
+    assert {f["client"]: f["server"] for f in lines} == told
+    assert {f["backend"] for f in lines} == {"shop/web:http"} and lines[-1]["carrier"] == path
+
+
+@pytest.mark.parametrize("udp_path", [udps.RELAY, udps.GRAFT])
 def test_a_udp_rule_gets_the_services_port_for_udp(folder, cluster, udp):
     cluster.set(ADDRS[0])
     server = udp.server(addr=ADDRS[0])
-    udp.start(udp.rule(back=[{"service": "shop/web:http"}]), wrap=dns.wrap(folder, RESOLV))
-    assert [udp.client().ask()] == server.seen
+    udp.start(udp.rule(back=[{"service": "shop/web:http"}], udp={"answers": 1}),
+              wrap=dns.wrap(folder, RESOLV))
+    client = udp.client()
+    assert [client.ask()] == server.seen
+    assert udp.line_of(client)["server"] == f"{ADDRS[0]}:{udps.BACK}"
 
 
 def test_a_service_may_get_its_first_endpoint_after_the_start(net, folder, daemon, cluster):

@@ -92,6 +92,19 @@ static void explain_proxy(const json_t *check, FILE *out)
 	      out);
 }
 
+static void explain_ban(const json_t *check, FILE *out)
+{
+	char time[LB_NUMBER_MAX];
+
+	explain_say(out, "%s is banned in %s", lb_word(check, "entry"),
+		    *lb_word(check, "rule") ? "this rule" : "all rules");
+	if (json_is_integer(json_object_get(check, "expires_in_ms")))
+		fprintf(out, " for another %s.",
+			lb_number_ms(explain_number(check, "expires_in_ms"), time));
+	else
+		fputs(" until `lbctl unban` ends the ban.", out);
+}
+
 static void explain_usage(const json_t *check, const char *who, FILE *out)
 {
 	explain_say(out, "%s has %s, and %s allows %" PRIu64 "%s.", who,
@@ -137,13 +150,10 @@ static void explain_check(const json_t *check, FILE *out)
 		const char *key;
 		void (*say)(const json_t *check, FILE *out);
 	} kinds[] = {
-		{"listen", explain_listen},
-		{"accept_proxy_protocol", explain_proxy},
-		{"deny_list", explain_list},
-		{"allow_list", explain_list},
-		{"client_connection_limit", explain_client_limit},
-		{"rate_limit", explain_rate},
-		{"max_connections", explain_rule_limit},
+		{"listen", explain_listen},   {"accept_proxy_protocol", explain_proxy},
+		{"ban", explain_ban},         {"deny_list", explain_list},
+		{"allow_list", explain_list}, {"client_connection_limit", explain_client_limit},
+		{"rate_limit", explain_rate}, {"max_connections", explain_rule_limit},
 		{NULL, explain_unknown},
 	};
 	size_t i = 0;
