@@ -7,6 +7,7 @@
 
 #include <lb/ban.h>
 
+#include "admin/change.h"
 #include "admin/job.h"
 #include "base/clock.h"
 #include "base/log.h"
@@ -46,12 +47,15 @@ static bool bans_has_rule(struct lb_service *s, const char *name)
 	return has;
 }
 
-/* Ends a change with <reply>. If another daemon serves by now, lbctl has to tell that one too. */
+/* Ends a change with <reply>, as lb_admin_job_answer_saved() does. */
 static void bans_answer(struct lb_admin_job *job, json_t *reply)
 {
-	if (lb_service_successor(job->opts->service))
-		(void)json_object_set_new(reply, "left", json_true());
-	lb_admin_job_answer(job, reply);
+	struct lb_service *s = job->opts->service;
+
+	if (lb_service_successor(s) || !lb_bans_save_later(s))
+		lb_admin_job_answer_saved(job, reply);
+	else
+		lb_admin_job_answer(job, reply);
 }
 
 /*
@@ -60,7 +64,9 @@ static void bans_answer(struct lb_admin_job *job, json_t *reply)
  */
 static bool bans_awaits_takeover(struct lb_admin_job *job, void (*again)(struct lb_admin_job *job))
 {
-	if (!job->client || !lb_bans_are_in_transit(job->opts->service))
+	const struct lb_service *s = job->opts->service;
+
+	if (!job->client || !lb_bans_are_in_transit(s) || lb_service_is_draining(s))
 		return false;
 	lb_admin_job_wait(job, TRANSIT_MS, again);
 	return true;
@@ -190,10 +196,9 @@ void lb_admin_answer_unban(struct lb_admin_job *job)
 	if (!lifted)
 		return;
 	*lifted = lb_bans_lift(job->opts->service, &r->prefix, r->rule);
-	if (*lifted) {
+	if (*lifted)
 		lb_info("%s: unbanned by lbctl%s%s", lb_prefix_format(&r->prefix, prefix),
 			r->rule ? " in rule " : "", r->rule ?: "");
-	}
 	bans_on_lifted(job);
 }
 

@@ -16,23 +16,29 @@
 #include "base/plural.h"
 #include "flow/visit.h"
 #include "kernel/ban_maps.h"
+#include "service/changes.h"
 #include "service/parts/part.h"
 
 /* Least time between two searches for bans that have ended. */
 #define SWEEP_MS 100u
 /* Longest wait for the next end, because the real time may be set meanwhile. */
 #define LOOK_MS 1000u
+/* With more bans than this, their changes are saved together, after SAVE_MS. */
+#define SAVED_AT_ONCE_MAX 1000u
+#define SAVE_MS           1000u
 
 _Static_assert(LB_RULES_MAX <= LB_BAN_RULES_MAX, "each rule has a scope in the kernel");
 
 struct lb_bans {
+	struct lb_service *s;
 	struct lb_ban_list *list;
 	pthread_mutex_t lock; /* for changes of <list>, and for the next two members */
 	struct lb_ban_maps copies[LB_BANS_COPIES];
 	uint64_t next_end_ms; /* no ban ends earlier */
 	bool in_transit;      /* atomic */
 	struct lb_thread thread;
-	struct lb_timer timer;
+	struct lb_timer timer, save;
+	bool unsaved; /* atomic: <save> runs, or is about to */
 };
 
 /* --- questions -------------------------------------------------------------------------------- */
@@ -202,6 +208,37 @@ size_t lb_bans_lift(struct lb_service *s, const struct lb_prefix *prefix, const 
 			   (struct removal){.b = s->bans, .rule = rule, .by_ms = LB_BAN_FOREVER});
 }
 
+/* --- saving ----------------------------------------------------------------------------------- */
+
+static void bans_on_save(struct lb_timer *t)
+{
+	struct lb_bans *b = lb_container_of(t, struct lb_bans, save);
+	char problem[LB_CHANGES_PROBLEM_MAX];
+
+	if (__atomic_exchange_n(&b->unsaved, false, __ATOMIC_SEQ_CST))
+		(void)lb_changes_save(b->s, problem);
+}
+
+static void bans_start_saving(void *arg)
+{
+	struct lb_bans *b = arg;
+
+	lb_timer_start(b->thread.loop, &b->save, SAVE_MS);
+}
+
+bool lb_bans_save_later(struct lb_service *s)
+{
+	struct lb_bans *b = s->bans;
+
+	if (lb_ban_list_count(b->list) <= SAVED_AT_ONCE_MAX)
+		return false;
+	if (__atomic_exchange_n(&b->unsaved, true, __ATOMIC_SEQ_CST) ||
+	    !lb_loop_post(b->thread.loop, bans_start_saving, b))
+		return true;
+	__atomic_store_n(&b->unsaved, false, __ATOMIC_SEQ_CST);
+	return false;
+}
+
 /* --- the kernel's copies ---------------------------------------------------------------------- */
 
 void lb_bans_cover_rule(struct lb_service *s, struct lb_rule *rule, const char *name)
@@ -270,9 +307,11 @@ static int bans_provide(struct lb_service *s)
 	b = calloc(1, sizeof(*b));
 	if (!b)
 		return -ENOMEM;
+	b->s = s;
 	b->next_end_ms = LB_BAN_FOREVER;
 	pthread_mutex_init(&b->lock, NULL);
 	lb_timer_init(&b->timer, bans_on_time);
+	lb_timer_init(&b->save, bans_on_save);
 	err = lb_ban_list_new(&b->list) ?: lb_loop_new(&b->thread.loop);
 	if (!err)
 		s->bans = LB_TAKE_PTR(b);
@@ -323,6 +362,7 @@ static void bans_part_halt(struct lb_service *s)
 	if (!b)
 		return;
 	lb_thread_stop(&b->thread);
+	bans_on_save(&b->save);
 	pthread_mutex_lock(&b->lock);
 	memset(b->copies, 0, sizeof(b->copies));
 	pthread_mutex_unlock(&b->lock);

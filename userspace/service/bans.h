@@ -39,6 +39,11 @@ struct lb_flow_visitor lb_bans_cutter(const struct lb_service *s, const struct l
  * any rule or all. Returns their number.
  */
 size_t lb_bans_lift(struct lb_service *s, const struct lb_prefix *prefix, const char *rule);
+/*
+ * A save writes all bans, which takes too long for each change of many. So with many bans this
+ * returns true, and the changes are saved within a second, or at the stop. False: the caller saves.
+ */
+bool lb_bans_save_later(struct lb_service *s);
 /* Whether a takeover is under way and not decided. A change may then miss the next daemon. */
 bool lb_bans_are_in_transit(const struct lb_service *s);
 

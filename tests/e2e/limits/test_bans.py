@@ -1,6 +1,7 @@
 # SPDX-License-Identifier: MIT
 """`lbctl ban` refuses a client and cuts its flows on every path, and leaves other clients alone."""
 import contextlib
+import json
 import re
 import socket
 
@@ -210,8 +211,8 @@ def test_bans_have_a_prefix_a_rule_and_an_end(net, daemon, greeter):
     d.stop()
 
 
-def test_bans_and_their_ends_survive_an_upgrade(net, daemon, greeter, request):
-    old = daemon(config(one(acceleration=lanes.NAT))).start()
+def test_an_upgrade_brings_bans_that_no_file_has(net, daemon, greeter, request):
+    old = daemon(config(one(acceleration=lanes.NAT), admin={"state_file": "off"})).start()
     until = old.ctl("ban", FOE[4], "--for", "1h")["until_ms"]
     new = take_over(old)
     request.addfinalizer(new.kill)
@@ -220,6 +221,33 @@ def test_bans_and_their_ends_survive_an_upgrade(net, daemon, greeter, request):
     assert is_refused(net, at(), FOE[4])
     assert [ban["until_ms"] for ban in new.ctl("bans")["bans"]] == [until]
     new.stop()
+
+
+def test_a_ban_survives_a_crash(net, daemon, greeter, folder):
+    d = daemon(config(one(acceleration=lanes.NAT), admin={"state_file": f"{folder}/state"})).start()
+    until = d.ctl("ban", FOE[4], "--for", "1h", "--rule", "r")["until_ms"]
+    d.crash()
+    d.start()
+    wait_for_nat(d, lambda: attempt(net, at()) == "y")
+    assert is_refused(net, at(), FOE[4])
+    assert [(ban["rule"], ban["until_ms"]) for ban in d.ctl("bans")["bans"]] == [("r", until)]
+    d.stop()
+
+
+def test_many_bans_are_saved_soon_and_at_a_stop_and_have_a_limit(daemon, folder):
+    def saved():
+        return len(json.loads(state.read_text())["bans"])
+    state, most = folder / "state", 131072
+    bans = [{"prefix": f"11.{i >> 16}.{i >> 8 & 255}.{i & 255}/32"} for i in range(most - 2)]
+    state.write_text(json.dumps({"version": 1, "edits": [], "overrides": [], "bans": bans}))
+    d = daemon(config(one(), admin={"state_file": str(state)})).start()
+    d.ctl("ban", "192.0.2.1")
+    wait_until(lambda: saved() == most - 1, 20, "the ban is saved", 0.5)
+    d.ctl("ban", "192.0.2.2")
+    assert "no more are possible" in d.ctl("ban", "192.0.2.3", code=1)["error"]
+    assert not d.ctl("ban", "192.0.2.2", "--for", "1h")["new"]
+    d.stop()
+    assert saved() == most
 
 
 @pytest.mark.parametrize("key", ["drain_ms", "upgrade_drain_ms"])

@@ -1,0 +1,98 @@
+/* SPDX-License-Identifier: MIT */
+/* Export and import of bans. */
+#include "service/bans.h"
+
+#include <errno.h>
+#include <setjmp.h>
+#include <stdarg.h>
+#include <stdlib.h>
+
+#include <cmocka.h>
+
+#include "base/cleanup.h"
+#include "service/parts/part.h"
+
+#define TWO                                                                              \
+	"[{\"prefix\":\"192.0.2.0/24\"},{\"prefix\":\"2001:db8::1/128\",\"rule\":\"a\"," \
+	"\"until_ms\":99999999999999}]"
+
+static struct lb_service service;
+
+static int import(const char *text)
+{
+	json_t *j = json_loads(text, 0, NULL);
+	int err = lb_bans_import(&service, j);
+
+	assert_non_null(j);
+	json_decref(j);
+	return err;
+}
+
+static void assert_export(const char *want)
+{
+	json_t *j = lb_bans_export(&service);
+	LB_AUTO_FREE char *text = json_dumps(j, JSON_COMPACT);
+
+	json_decref(j);
+	assert_string_equal(text, want);
+}
+
+static int set_up(void **state)
+{
+	return import(TWO);
+}
+
+static int tear_down(void **state)
+{
+	lb_part_bans.close(&service);
+	return 0;
+}
+
+static void an_import_replaces_all_bans_and_leaves_out_those_that_have_ended(void **state)
+{
+	assert_export(TWO);
+	assert_int_equal(import("[{\"prefix\":\"10.0.0.1\",\"until_ms\":1},"
+				"{\"prefix\":\"192.0.2.0/24\",\"of_a_later_version\":1}]"),
+			 0);
+	assert_export("[{\"prefix\":\"192.0.2.0/24\"}]");
+}
+
+static void a_damaged_import_changes_nothing(void **state)
+{
+	static const char *const damaged[] = {
+		"{}",
+		"[{\"prefix\":\"10.0.0.1\"},7]",
+		"[{\"prefix\":\"10.0.0.1/33\"}]",
+		"[{\"prefix\":\"10.0.0.1\",\"rule\":\"\"}]",
+		"[{\"prefix\":\"10.0.0.1\",\"rule\":7}]",
+		"[{\"prefix\":\"10.0.0.1\",\"until_ms\":-1}]",
+		"[{\"prefix\":\"10.0.0.1\",\"until_ms\":\"soon\"}]",
+	};
+
+	for (size_t i = 0; i < LB_ARRAY_SIZE(damaged); i++)
+		assert_int_equal(import(damaged[i]), -EINVAL);
+	assert_export(TWO);
+}
+
+static void lifting_the_bans_of_a_rule_leaves_those_of_all_rules(void **state)
+{
+	assert_int_equal(lb_bans_count(&service, "a"), 1);
+	assert_int_equal(lb_bans_lift(&service, NULL, "b"), 0);
+	assert_int_equal(lb_bans_lift(&service, NULL, "a"), 1);
+	assert_export("[{\"prefix\":\"192.0.2.0/24\"}]");
+	assert_int_equal(lb_bans_lift(&service, NULL, NULL), 1);
+	assert_int_equal(lb_bans_count(&service, NULL), 0);
+}
+
+#define TEST(f) cmocka_unit_test_setup_teardown(f, set_up, tear_down)
+
+int main(void)
+{
+	const struct CMUnitTest tests[] = {
+		TEST(an_import_replaces_all_bans_and_leaves_out_those_that_have_ended),
+		TEST(a_damaged_import_changes_nothing),
+		TEST(lifting_the_bans_of_a_rule_leaves_those_of_all_rules),
+	};
+
+	return cmocka_run_group_tests(tests, NULL, NULL);
+}
