@@ -79,7 +79,9 @@ def test_a_slow_backend_differs_from_a_fast_one(net, begin, path):
         wait_until(lambda: [f["carrier"] for f in d.live_flows()] == [path] * 3, 10, d.live_flows)
         assert all(f["rtt_backend_us"] > 0 for f in d.live_flows())
         if path in (lanes.GRAFT, lanes.NAT):
-            assert len(re.findall(r" -/[\d.]+[um]?s ", d.lbctl("flows").stdout)) == 3
+            # A new graft keeps its sockets for a moment, and they know both round trips.
+            wait_until(lambda: len(re.findall(r" -/[\d.]+[um]?s ", d.lbctl("flows").stdout)) == 3,
+                       10, d.live_flows)
         # The second client has the fast backend, and ends before the others ask.
         for client in (clients[1], clients[0], clients[2]):
             client.sendall(b"?")
