@@ -19,6 +19,9 @@ services:
       - ./:/etc/layer4-lb:ro
       # BPF pins, through which flows in the kernel outlive the container.
       - /sys/fs/bpf/layer4-lb_container:/run/layer4-lb.bpf
+      # The changes made with lbctl, such as drains and bans.
+      - state:/var/lib/layer4-lb
+    environment: {STATE_DIRECTORY: /var/lib/layer4-lb}
     ulimits:
       nofile: 1048576
     # The daemon ends at once, and leaves the flows in the kernel to the next container. SIGTERM
@@ -26,3 +29,6 @@ services:
     stop_signal: SIGUSR2
     stop_grace_period: 40s         # for SIGTERM: longer than timeouts.drain_ms
     restart: unless-stopped
+
+volumes:
+  state:

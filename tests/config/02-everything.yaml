@@ -6,7 +6,7 @@ graft: {hook: xdp, max_rtt_ms: 20ms}
 udp: {max_flows: 1000, port_min: 20000, port_max: 20999}
 acceleration: relay
 interfaces: [eth0, "eth1.100"]
-admin: {socket: /tmp/admin.sock, metrics: "[::1]:9100", metrics_detail: backends, page: true}
+admin: {socket: /tmp/admin.sock, state_file: /tmp/changes, metrics: "[::1]:9100", metrics_detail: backends, page: true}
 cluster:
   enabled: true
   name: lb-1

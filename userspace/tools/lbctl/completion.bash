@@ -29,15 +29,15 @@ _lbctl()
 	local -a connection=() words=()
 	local i word IFS=$' \t\n'
 
-	# Colons split words for completion, not for us.
-	_get_comp_words_by_ref -n : cur prev words 2>/dev/null || words=("${COMP_WORDS[@]}")
+	# Colons and equals signs split words for completion, not for us.
+	_get_comp_words_by_ref -n := cur prev words 2>/dev/null || words=("${COMP_WORDS[@]}")
 	local -a said=()
 	for ((i = 1; i < ${#words[@]} - 1; i++)); do
 		word=${words[i]}
 		case $word in
 		--socket | --instance) connection+=("$word" "${words[++i]}") ;;
 		--rule | --backend | --client | --carrier | --sort | --limit | --over | --deadline | \
-			--every | --binary | --timeout) ((i++)) ;;
+			--every | --binary | --timeout | --wait | --for | --name | --weight) ((i++)) ;;
 		-*) ;;
 		*) said+=("$word") ;;
 		esac
@@ -47,8 +47,9 @@ _lbctl()
 	--carrier) mapfile -t COMPREPLY < <(compgen -W "relay sockmap graft nat" -- "$cur"); return ;;
 	--sort) mapfile -t COMPREPLY < <(compgen -W "age idle bytes rate rtt backlog" -- "$cur"); return ;;
 	--deadline) mapfile -t COMPREPLY < <(compgen -W "30s 5min 1h never" -- "$cur"); return ;;
+	--wait | --for) mapfile -t COMPREPLY < <(compgen -W "30s 5min 1h" -- "$cur"); return ;;
 	--every) mapfile -t COMPREPLY < <(compgen -W "500ms 1s 2s 5s 10s" -- "$cur"); return ;;
-	--instance | --client | --limit | --over | --timeout) return ;;
+	--instance | --client | --limit | --over | --timeout | --name | --weight) return ;;
 	esac
 	IFS=$'\n'
 	case $prev:$cur in
@@ -66,7 +67,7 @@ _lbctl()
 			;;
 		1:log) mapfile -t COMPREPLY < <(compgen -W $'error\nwarn\ninfo\ndebug' -- "$cur") ;;
 		1:xdp) mapfile -t COMPREPLY < <(compgen -W $'on\noff' -- "$cur") ;;
-		1:ready | 1:sticky | 1:unstick)
+		1:ready | 1:sticky | 1:unstick | 1:set | 1:add | 1:remove | 2:explain)
 			mapfile -t COMPREPLY < <(compgen -W "$(_lbctl_names rule)" -- "$cur") ;;
 		1:help) mapfile -t COMPREPLY < <(compgen -W "$(_lbctl_words)" -- "$cur") ;;
 		1:kill | 1:flows) mapfile -t COMPREPLY < <(compgen -W "$("${COMP_WORDS[0]}" "${connection[@]}" \
@@ -75,9 +76,15 @@ _lbctl()
 			# A rule, or a backend for all rules.
 			mapfile -t COMPREPLY < <(compgen -W \
 				"$(_lbctl_names rule)"$'\n'"$(_lbctl_names 'backend|name')" -- "$cur") ;;
-		2:drain | 2:undrain | 2:weight | 2:disable | 2:enable)
+		2:drain | 2:undrain | 2:weight | 2:disable | 2:enable | 2:remove)
 			mapfile -t COMPREPLY < <(compgen -W \
 				"$(_lbctl_names 'backend|name' --rule "${said[1]}")" -- "$cur") ;;
+		*:set)
+			mapfile -t COMPREPLY < <(compgen -W "$(_lbctl_names 'backend|name' --rule "${said[1]}" |
+				sed 's/.*/&=ready\n&=drain\n&=disabled/')" -- "$cur")
+			# Readline replaces only what follows the equals sign.
+			[[ $cur != *=* ]] || COMPREPLY=("${COMPREPLY[@]#*=}")
+			;;
 		esac
 		;;
 	esac

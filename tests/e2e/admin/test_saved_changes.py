@@ -1,0 +1,223 @@
+# SPDX-License-Identifier: MIT
+"""
+What lbctl has changed survives a reload, an upgrade, a crash and a restart. `changes` shows it, and
+`revert` returns to the file. A damaged state file is reported and prevents no start.
+"""
+import contextlib
+import json
+
+import pytest
+
+from lbtest import dns, named, takeover
+from lbtest.daemon import rule, without_leases
+from lbtest.named import served_by
+from lbtest.process import wait_until
+from lbtest.versions import releases, with_version
+
+LISTEN = ("10.81.0.1", 6650)
+AT = "%s:%d" % LISTEN
+NOTHING = "nothing differs from the file\n"
+
+
+@pytest.fixture
+def servers(net):
+    with named.servers(net, 7650, "blue", "green", "red", "grey", "gold") as all_five:
+        yield all_five
+
+
+def config(entries, path="relay", admin=None, **keys):
+    return without_leases({"acceleration": path, "admin": {"metrics": "off", **(admin or {})},
+                           "rules": [rule("web", AT, entries, **keys)]})
+
+
+def in_file(servers):
+    blue, green, red, grey, _ = servers
+    return [blue.entry, {**green.entry, "drain": True}, red.entry, grey.entry]
+
+
+def change_everything(d, servers):
+    d.ctl("set", "blue=drain", "green=ready", "--deadline", "1h")
+    d.ctl("weight", "green", "2")
+    d.ctl("disable", "red")
+    d.ctl("remove", "web", "grey")
+    d.ctl("add", "web", servers[4].addr, "--name", "gold")
+    d.ctl("ban", "192.0.2.0/24", "--for", "1h")
+
+
+def assert_all_changed(net, d):
+    assert served_by(net, LISTEN) == {"green": 8, "gold": 4}
+    rows = {b["name"]: b for b in d.ctl("backends")["backends"] if b["state"] != "removed"}
+    assert {name: b["state"] for name, b in rows.items()} == \
+        {"blue": "draining", "green": "up", "red": "disabled", "gold": "up"}
+    assert 3000000 < rows["blue"]["drain"]["cut_in_ms"] <= 3600001
+    assert [b["prefix"] for b in d.ctl("bans")["bans"]] == ["192.0.2.0/24"]
+
+
+def state_file(d):
+    return d.admin_socket.with_suffix(".state")
+
+
+@pytest.mark.parametrize("path", ["relay", "auto"])
+def test_changes_survive_reload_crash_restart_and_upgrade(net, daemon, servers, path):
+    with daemon(config(in_file(servers), path)) as d:
+        change_everything(d, servers)
+        assert d.ctl("reload")["changes"] == "no changes\n"
+        assert_all_changed(net, d)
+        for end in (d.crash, d.stop):
+            end()
+            d.start()
+            assert_all_changed(net, d)
+            assert d.count_log("6 changes made with lbctl are in force") == 1
+        with takeover.upgraded(d):
+            assert_all_changed(net, d)
+        d.start()
+        assert_all_changed(net, d)
+
+
+def test_an_upgrade_needs_no_state_file(net, daemon, servers):
+    with daemon(config(in_file(servers), admin={"state_file": "off"})) as d:
+        change_everything(d, servers)
+        assert "not saved" in d.lbctl("changes").stdout and not state_file(d).exists()
+        with takeover.upgraded(d):
+            assert_all_changed(net, d)
+        d.start()
+        assert d.lbctl("changes").stdout == NOTHING
+
+
+@releases()
+def test_changes_made_under_a_release_are_saved_after_the_upgrade(net, daemon, servers, release):
+    blue, green, *_ = servers
+    plain = {"acceleration": "relay", "rules": [rule("web", AT, [blue.addr, green.addr])]}
+    old = with_version(daemon(plain), release).start()
+    old.ctl("disable", "web", blue.addr)
+    new = takeover.successor(old)
+    with contextlib.ExitStack() as stack:
+        stack.callback(new.kill)
+        new.start()
+        takeover.wait_ended(old)
+        new.crash()
+        new.command.remove("--takeover")
+        new.start()
+        assert served_by(net, LISTEN) == {"green": 12}
+
+
+def test_changes_shows_the_difference_and_revert_ends_it(net, daemon, servers):
+    blue, green, red, grey, gold = servers
+    with daemon(config(in_file(servers))) as d:
+        assert d.lbctl("changes").stdout == NOTHING
+        change_everything(d, servers)
+        lines = [line.split() for line in d.lbctl("changes").stdout.splitlines()]
+        assert lines[3][3:6] == ["drain,", "cut", "in"]
+        assert lines[:3] + lines[4:] == [
+            ["RULE", "BACKEND", "NAME", "NOW", "FILE"],
+            ["web", grey.addr, "-", "removed", "listed"], ["web", gold.addr, "gold", "added", "-"],
+            ["web", green.addr, "green", "ready", "drain"],
+            ["web", green.addr, "green", "weight", "2", "weight", "1"],
+            ["web", red.addr, "red", "disabled", "enabled"],
+            ["1", "ban:", "see", "`lbctl", "bans`"], ["saved", "in", str(state_file(d))]]
+        assert d.ctl("status")["changes"] == \
+            {"count": 5, "bans": 1, "file": str(state_file(d)), "problem": None}
+        assert "5 changes undone, 0 bans" in d.lbctl("revert", "--rule", "web").stdout
+        assert "0 changes undone, 1 ban " in d.lbctl("revert").stdout
+        assert d.lbctl("revert").stdout == d.lbctl("changes").stdout == NOTHING
+        assert served_by(net, LISTEN) == {blue.name: 4, red.name: 4, grey.name: 4}
+        assert not state_file(d).exists()
+
+
+@pytest.mark.parametrize("how", ["reload", "crash"])
+def test_the_file_wins_where_it_changes_the_same_thing(net, daemon, servers, how):
+    blue, green, red, _, gold = servers
+    with daemon(config(in_file(servers))) as d:
+        change_everything(d, servers)
+        d.ctl("unban", "192.0.2.0/24")
+        for entries in ([{**blue.entry, "drain": True}, {**green.entry, "weight": 3}, gold.entry],
+                        [blue.entry, red.entry]):
+            d.configure(config(entries))
+            if how == "reload":
+                d.ctl("reload")
+            else:
+                d.crash()
+                d.start()
+            assert d.lbctl("changes").stdout == NOTHING
+        assert served_by(net, LISTEN) == {"blue": 6, "red": 6}
+        assert not state_file(d).exists()
+
+
+def test_changes_of_host_names_survive_also_without_an_address(net, daemon):
+    records = {"h.test": [("A", 1, "10.81.1.2"), ("A", 1, "10.81.1.3")],
+               "new.test": [("A", 1, "10.81.1.4")]}
+    resolve = {"server": f"{dns.SERVER}:8650", "addresses": "all", "family": "ipv4"}
+    with contextlib.closing(dns.Zone(net, records, 8650)), \
+            daemon(config(["h.test:80"], resolve=resolve)) as d:
+        def states():
+            return sorted((b["address"], b["state"]) for b in d.ctl("backends")["backends"])
+        d.ctl("add", "web", "new.test:80")
+        d.ctl("set", "new.test:80=disabled", "10.81.1.3:80=drain")
+        assert "behind a host name" in d.ctl("remove", "web", "10.81.1.2:80", code=1)["error"]
+        before = states()
+        d.crash()
+        gone = records.pop("new.test")
+        d.start()
+        d.ctl("reload")
+        assert states() == before[:2] == [("10.81.1.2:80", "up"), ("10.81.1.3:80", "draining")]
+        records["new.test"] = gone
+        wait_until(lambda: states() == before, 20, states)
+
+
+@pytest.mark.parametrize("damage", [
+    lambda text: "", lambda text: text[:len(text) // 2], lambda text: "[]", lambda text: "\0" * 99,
+    lambda text: text.replace('"version": 1', '"version": 2'),
+    lambda text: text.replace('"weight": 2', '"weight": 70000'),
+    lambda text: text.replace('"remove": true', '"remove": "yes"'),
+], ids=["empty", "half", "array", "zeros", "later", "weight", "type"])
+def test_a_damaged_file_is_reported_and_kept(net, daemon, servers, damage):
+    with daemon(config(in_file(servers))) as d:
+        change_everything(d, servers)
+        d.crash()
+        damaged = damage(state_file(d).read_text())
+        state_file(d).write_text(damaged)
+        d.start()
+        assert d.count_log("warn +the saved changes made with lbctl are not in force") == 1
+        assert "are not in force" in d.lbctl("status").stdout
+        assert served_by(net, LISTEN) == {"blue": 4, "red": 4, "grey": 4}
+        d.ctl("set", "blue=drain")
+        assert d.ctl("status")["changes"]["problem"] is None
+        assert state_file(d).with_suffix(".state.refused").read_text() == damaged
+
+
+def test_an_edit_that_no_longer_fits_leaves_the_other_rules_theirs(daemon):
+    def both(listen):
+        return {"acceleration": "relay",
+                "rules": [rule("a", listen, []), rule("b", "10.81.0.1:6652", [])]}
+    with daemon(both("127.0.0.1:6651")) as d:
+        d.ctl("add", "a", "127.0.0.1:6653")
+        d.ctl("add", "b", "10.81.1.2:80")
+        d.configure(both("127.0.0.1:6653"))  # the added backend would be the rule itself
+        assert "see `lbctl changes`" in d.ctl("reload", code=1)["error"]
+        d.crash()
+        d.start()
+        changes = d.ctl("changes")
+        assert [e["rule"] for e in changes["edits"]] == ["b"]
+        assert "are not in force" in changes["problem"]
+
+
+def test_a_change_that_cannot_be_saved_holds_and_warns(net, daemon, servers, folder):
+    path = folder / "state" / "changes"
+    with daemon(config(in_file(servers), admin={"state_file": str(path)})) as d:
+        done = d.lbctl("set", "blue=drain")
+        assert done.returncode == 0 and f"{path} cannot be written" in done.stderr
+        assert "blue" not in served_by(net, LISTEN)
+        path.parent.mkdir()
+        assert not d.lbctl("set", "blue=drain").stderr
+        assert json.loads(path.read_text())["version"] == 1
+
+
+def test_the_state_directory_takes_over_from_the_file_beside_the_socket(net, daemon, servers,
+                                                                        folder):
+    with daemon(config(in_file(servers))) as d:
+        change_everything(d, servers)
+        d.crash()
+        d.command = ["env", f"STATE_DIRECTORY={folder}:/nowhere", *d.command]
+        d.start()
+        assert_all_changed(net, d)
+        assert (folder / f"admin-{d.instance}.state").exists() and not state_file(d).exists()

@@ -1,0 +1,256 @@
+# SPDX-License-Identifier: MIT
+"""
+lbctl set, add and remove: they can be repeated, change all or nothing, and --wait returns when the
+backends are up or drained. A rule may have no backend at all.
+"""
+import contextlib
+import subprocess
+
+import pytest
+
+from lbtest import named, takeover
+from lbtest.daemon import LBCTL, rule, without_leases
+from lbtest.named import CHECK, served_by
+from lbtest.net import BACKEND, CLIENT
+from lbtest.process import PATIENCE, run, wait_until
+from lbtest.talk import Talk
+
+LISTEN = ("10.81.0.1", 6640)
+AT = "%s:%d" % LISTEN
+PATHS = pytest.mark.parametrize("path", ["relay", "auto"])
+
+
+@pytest.fixture
+def servers(net):
+    with named.servers(net, 7640, "blue", "green", "red") as all_three:
+        yield all_three
+
+
+def config(entries, path="relay", **keys):
+    return without_leases({"acceleration": path, "rules": [rule("web", AT, entries, **keys)]})
+
+
+def states(d):
+    return {b.get("name") or b["backend"]: b["state"] for b in d.ctl("backends")["backends"]}
+
+
+def say(d, *words, code=0):
+    done = d.lbctl(*words)
+    assert done.returncode == code, done
+    return done.stdout + done.stderr
+
+
+@contextlib.contextmanager
+def waiting(d, *words):
+    """lbctl in the background."""
+    with subprocess.Popen([LBCTL, "--instance", d.instance, *words, "--wait", "5min"], text=True,
+                          stdout=subprocess.PIPE, stderr=subprocess.STDOUT) as process:
+        try:
+            yield process
+        finally:
+            process.kill()
+
+
+def finish(process):
+    text = process.communicate(timeout=10 * PATIENCE)[0]
+    assert process.returncode == 0, text
+    return text
+
+
+# --- set ----------------------------------------------------------------------------------------
+
+@PATHS
+def test_set_switches_backends_and_can_be_repeated(net, daemon, servers, path):
+    blue, green, _ = servers
+    with daemon(config([blue.entry, {**green.entry, "drain": True}], path)) as d:
+        for changed in (True, False):
+            reply = d.ctl("set", "web", "blue=drain", "green=ready")
+            assert [(b["name"], b["changed"]) for b in reply["backends"]] == \
+                [("green", changed), ("blue", changed)]
+            assert "warnings" not in reply
+            assert served_by(net, LISTEN) == {"green": 12}
+        for state, shown in [("disabled", "disabled"), ("drain", "draining"), ("ready", "up")] * 2:
+            d.ctl("set", f"{blue.addr}={state}")
+            assert states(d)["blue"] == shown
+        assert served_by(net, LISTEN) == {"blue": 6, "green": 6}
+
+
+def test_set_changes_all_backends_or_none(daemon, servers):
+    blue, green, _ = servers
+    with daemon(config([blue.entry, green.entry])) as d:
+        for words, why in [
+                (["web", "blue=drain", "gren=ready"], "gren: no such backend in this rule"),
+                (["web", "blue=drain", f"{blue.addr}=ready"], "with another state"),
+                (["web", "blue=drain", "green=up"], "expected BACKEND=ready"),
+                (["web", "blue=drain", "=ready"], "expected BACKEND=ready"),
+                (["web"], "set needs"), (["", "blue=drain"], "expected a rule's name"),
+                (["shop", "blue=drain"], "no such rule"), (["web=drain"], "the name of a rule")]:
+            for wait in ([], ["--wait", "1min"]):
+                assert why in say(d, "set", *words, *wait, code=1)
+        assert "needs a unit" in say(d, "set", "blue=drain", "--wait", "30", code=2)
+        assert states(d) == {"blue": "up", "green": "up"}
+
+
+@pytest.mark.parametrize("words", [["set", "web", "blue=drain"], ["set", "blue=disabled"],
+                                   ["drain", "blue"], ["disable", "blue"],
+                                   ["remove", "web", "blue"]], ids=" ".join)
+def test_taking_the_last_backend_out_warns(daemon, servers, words):
+    with daemon(config([servers[0].entry])) as d:
+        done = d.lbctl(*words)
+        assert (done.returncode, done.stderr) == \
+            (0, "lbctl: warning: rule web has no backend left that takes new clients\n")
+
+
+def test_a_repeated_set_keeps_the_deadline(net, daemon, servers):
+    with daemon(config([s.entry for s in servers])) as d:
+        d.ctl("set", "blue=drain", "--deadline", "1h")
+        d.ctl("set", "blue=drain")
+        assert d.ctl("backends")["backends"][0]["drain"]["cut_in_ms"] > 3000000
+
+
+@PATHS
+def test_wait_returns_when_the_last_flow_has_ended(net, daemon, servers, path):
+    blue, green, _ = servers
+    with daemon(config([blue.entry, green.entry], path, balance="first")) as d:
+        with named.connect(net, LISTEN) as conn:
+            assert named.ask(conn) == "blue"
+            assert "drains: 1 flow" in say(d, "set", "blue=drain", "--deadline", "never", "--wait",
+                                           "100ms", code=1)
+            assert d.ctl("set", "blue=drain", "--wait", "0", code=1)["done"] is False
+            with waiting(d, "set", "blue=drain") as process, takeover.upgraded(d):
+                assert named.ask(conn) == "blue" and process.poll() is None
+                conn.close()
+                assert finish(process) == f"blue ({blue.addr}) of rule web is drained\n"
+                assert d.ctl("backends")["backends"][0]["drain"]["done"] is True
+
+
+def test_wait_makes_a_backend_ready_only_after_a_new_check(net, daemon, servers):
+    blue, green, _ = servers
+    with daemon(config([blue.entry, {**green.entry, "drain": True}],
+                       health_check={**CHECK, "fall": 1, "down_interval_ms": 50})) as d:
+        wait_until(lambda: all(b["checked_by"] for b in d.ctl("backends")["backends"]), 5, "checks")
+        green.status = 503  # it has been restarted, and the next check is a minute away
+        said = say(d, "set", "blue=drain", "green=ready", "--wait", "300ms", code=1)
+        assert "has not passed its health check" in said and "nothing has changed" in said
+        with waiting(d, "set", "blue=drain", "green=ready") as process:
+            assert served_by(net, LISTEN) == {"blue": 12}
+            green.status = 200
+            assert f"green ({green.addr}) of rule web is ready\n" in finish(process)
+        assert served_by(net, LISTEN) == {"green": 12}
+
+
+# --- add and remove -----------------------------------------------------------------------------
+
+@PATHS
+def test_add_and_remove_can_be_repeated_from_an_empty_rule_on(net, daemon, servers, path):
+    blue, green, _ = servers
+    with daemon(config([], path)) as d:
+        assert served_by(net, LISTEN, 2) == {"": 2}
+        say(d, "ready", "web", code=1)
+        for words in (["status"], ["backends"], ["top", "--once", "--every", "500ms"], ["metrics"]):
+            say(d, *words)
+        for changed in (True, False):
+            assert d.ctl("add", "web", blue.addr, "--wait", "5s")["changed"] is changed
+            assert d.ctl("add", "web", green.addr, "--name", "green", "--weight",
+                         "3")["changed"] is changed
+            assert served_by(net, LISTEN) == {"blue": 3, "green": 9}
+        for changed in (True, False):
+            assert d.ctl("remove", "web", "green", "--wait", "5s")["changed"] is changed
+            assert served_by(net, LISTEN) == {"blue": 12}
+        d.ctl("remove", "web", blue.addr)
+        assert served_by(net, LISTEN, 2) == {"": 2}
+        assert d.ctl("changes")["edits"] == []
+        assert d.metric("l4lb_config_generation") == 1
+
+
+@PATHS
+def test_a_removed_backend_keeps_its_flows_until_they_end(net, daemon, servers, path):
+    blue, green, _ = servers
+    with daemon(config([blue.entry, green.entry], path, balance="first")) as d, \
+            named.connect(net, LISTEN) as conn:
+        assert named.ask(conn) == "blue"
+        assert "is removed, and drains: 1 flow" in say(d, "remove", "web", "blue", "--deadline",
+                                                       "never")
+        with waiting(d, "remove", "web", "blue") as process:
+            assert served_by(net, LISTEN) == {"green": 12}
+            assert named.ask(conn) == "blue" and process.poll() is None
+            conn.close()
+            finish(process)
+        d.ctl("add", "web", blue.addr)
+        assert states(d) == {"blue": "up", "green": "up"}
+        assert d.ctl("changes")["edits"] == []
+
+
+def test_an_added_backend_gets_clients_only_after_a_check(net, daemon, servers):
+    blue, green, _ = servers
+    green.status = 503
+    with daemon(config([blue.entry], health_check={**CHECK, "down_interval_ms": 50})) as d:
+        assert "503" in say(d, "add", "web", green.addr, "--wait", "1s", code=1)
+        assert served_by(net, LISTEN) == {"blue": 12}
+        green.status = 200
+        d.ctl("add", "web", green.addr, "--wait", "1min")
+        assert served_by(net, LISTEN) == {"blue": 6, "green": 6}
+
+
+def test_add_meets_the_checks_of_the_file_and_reads_no_new_text(net, daemon, servers):
+    blue, green, red = servers
+    with daemon(config([blue.entry], resolve={"server": "127.0.0.1:9", "timeout_ms": 200})) as d:
+        d.config.write_text("half written: [")
+        for words, why in [
+                (["web", "10.81.1.2:70000"], "expected"), (["web", AT], "listen"),
+                (["web", "green"], "expected an address"), (["web", "blue"], "name of a backend"),
+                (["web", green.addr, "--name", "blue"], "another backend of the rule"),
+                (["web", green.addr, "--name", "a: b"], "may only have letters"),
+                (["web", blue.addr, "--name", "other"], "not with this name"),
+                (["web", "nowhere.test:80"], "no address for this name"),
+                (["shop", green.addr], "no such rule")]:
+            assert why in say(d, "add", *words, code=1)
+        say(d, "add", green.addr, code=2)
+        assert states(d) == {"blue": "up"} and d.ctl("changes")["edits"] == []
+        d.ctl("add", "web", red.addr)
+        assert served_by(net, LISTEN) == {"blue": 6, "red": 6}
+        assert d.metric("l4lb_last_reload_applied") == 1
+
+
+def test_many_scripts_may_add_at_once(daemon):
+    with daemon(config([])) as d:
+        run("xargs", "-P8", "-n1", LBCTL, "--instance", d.instance, "add", "web",
+            stdin="\n".join(f"10.81.1.2:{8000 + i}" for i in range(40)))
+        assert len(states(d)) == 40
+
+
+def test_an_edit_changes_one_rule_or_route_where_several_share_a_list(net, daemon, folder):
+    (folder / "more.yaml").write_text(f"""
+        x-all: &all [10.81.1.2:7001, {{addr: 10.81.1.2:7002, name: two}}]
+        rules:
+          - {{name: a, listen: "10.81.0.1:6641", backends: *all}}
+          - {{name: b, listen: "10.81.0.1:6642", backends: *all,
+              sni: [{{names: [shop.test.], backends: *all}}]}}
+          - {{name: c, listen: "10.81.0.1:6643"}}
+          - {{name: u, listen: "10.81.0.1:6643", protocol: udp, backends: []}}
+        """)
+    with daemon({"acceleration": "relay", "include": "more.yaml",
+                 "defaults": {"backends": "10.81.1.2:7009"}}) as d:
+        d.ctl("remove", "a", "two")
+        d.ctl("remove", "b/shop.test", "10.81.1.2")
+        d.ctl("add", "b/shop.test", "10.81.1.2:7003")
+        d.ctl("add", "c", "10.81.1.2:7004")
+        d.ctl("add", "u", "10.81.1.2:7005")
+        assert sorted((b["rule"], b["backend"][-1]) for b in d.ctl("backends")["backends"]) == [
+            ("a", "1"), ("b", "1"), ("b", "2"), ("b/shop.test", "3"), ("c", "4"), ("c", "9"),
+            ("u", "5")]
+
+
+@pytest.mark.parametrize("balance", ["weighted_round_robin", "least_connections", "source_hash",
+                                     "random_two", "first"])
+def test_a_reload_may_empty_a_rule_and_fill_it_again(net, daemon, servers, balance):
+    blue = servers[0]
+    back = ("10.81.1.2", 7649)
+    with daemon(config(["%s:%d" % back], "auto", balance=balance)) as d, \
+            Talk(net, LISTEN, back, CLIENT, BACKEND) as talk:
+        for entries, want in (([], ""), ([blue.entry], "blue")):
+            d.configure(config(entries, "auto", balance=balance))
+            d.ctl("reload")
+            assert served_by(net, LISTEN, 3) == {want: 3}
+            talk.exchange(1000)
+        talk.finish()
