@@ -236,6 +236,16 @@ def test_every_method_and_the_clients_own_address(net, start, serve, held):
     d.stop()
 
 
+def test_a_rule_without_backends_gets_one(net, start, serve):
+    serve(0)
+    d = start(*rules("auto", r={"backends": [], "balance": "source_hash"}))
+    assert verdict(foretell(net, d, "r", 0)) == ("refused", "no_backend")
+    d.ctl("add", "r", addr(), "--name", "blue")
+    assert verdict(foretell(net, d, "r", 0)) == ("admitted", None)
+    assert f"The method source_hash selects blue ({addr()})." in d.lbctl("explain", ME).stdout
+    d.stop()
+
+
 def test_an_ejected_backend_is_the_last_resort(net, start, serve):
     serve(1)
     d = start(*rules("relay", r={"backends": THREE[:2],

@@ -124,7 +124,8 @@ def test_a_rule_without_a_working_backend_keeps_its_path(net, daemon, serve):
     dead = {"health_check": {"enabled": True, "initial": "unknown"}}
     rules = [auto("down", 0, **dead), auto("sticky", 1, sticky={"enabled": True}, **dead),
              auto("refusing", 2, retries=0, passive_health={"enabled": False}),
-             nat_rule([f"[{BACKEND_ADDR[6]}]:{BACK + 1}"], "other", LISTEN + 3,
+             nat_rule([], "empty", LISTEN + 3, acceleration="auto"),
+             nat_rule([f"[{BACKEND_ADDR[6]}]:{BACK + 1}"], "other", LISTEN + 4,
                       acceleration="auto")]
     serve(1, host=BACKEND_ADDR[6])
     d = daemon({"graft": {"max_flows": 4096}, "rules": rules}).start()
@@ -135,11 +136,33 @@ def test_a_rule_without_a_working_backend_keeps_its_path(net, daemon, serve):
             ask(net, 10, to=(TO[0], LISTEN + number))
         return told(d, "other")[-1][2] == "family"
     wait_until(has_a_reason, 30, "the control has its reason")
-    for name in ("down", "sticky", "refusing"):
+    for name in ("down", "sticky", "refusing", "empty"):
         assert told(d, name) == [("info", "nat", "none")], d.log
         assert d.metric("l4lb_rule_path", rule=name, carrier="nat", reason="none") == 1
     for command in ("status", "top"):
-        assert [r["why"] for r in d.ctl(command)["rules"]] == ["none", "none", "none", "family"]
+        assert [r["why"] for r in d.ctl(command)["rules"]] == ["none"] * 4 + ["family"]
+    d.stop()
+
+
+def test_a_busy_rule_is_not_busy_once_its_backends_are_out(net, begin, serve):
+    serve(0, echoes)
+    d = begin(auto(backend_connection_limit=1, queue={"max": 10, "timeout_ms": 60000}))
+    clients = [net.connect(*TO)]
+
+    def is_busy():
+        """Each client waits for the one before it."""
+        clients.append(net.connect(*TO))
+        wait_until(lambda: d.metric("l4lb_queue_length"), 5, "the client waits")
+        clients.pop(0).close()
+        echo(clients[0], 1)
+        return told(d)[-1][2] == "busy"
+    try:
+        wait_until(is_busy, 30, "the rule is busy")
+    finally:
+        for client in clients:
+            client.close()
+    d.ctl("disable", "r", addr())
+    wait_until(lambda: told(d)[-1] == ("info", "nat", "none"), 5, lambda: d.log)
     d.stop()
 
 
