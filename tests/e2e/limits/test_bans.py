@@ -211,8 +211,15 @@ def test_bans_have_a_prefix_a_rule_and_an_end(net, daemon, greeter):
     d.stop()
 
 
+def start_saving(daemon, state_file, rule):
+    d = daemon({})
+    d.configure(config(rule, admin={"metrics": "%s:%d" % d.metrics_addr,
+                                    "state_file": str(state_file)}))
+    return d.start()
+
+
 def test_an_upgrade_brings_bans_that_no_file_has(net, daemon, greeter, request):
-    old = daemon(config(one(acceleration=lanes.NAT), admin={"state_file": "off"})).start()
+    old = start_saving(daemon, "off", one(acceleration=lanes.NAT))
     until = old.ctl("ban", FOE[4], "--for", "1h")["until_ms"]
     new = take_over(old)
     request.addfinalizer(new.kill)
@@ -224,7 +231,7 @@ def test_an_upgrade_brings_bans_that_no_file_has(net, daemon, greeter, request):
 
 
 def test_a_ban_survives_a_crash(net, daemon, greeter, folder):
-    d = daemon(config(one(acceleration=lanes.NAT), admin={"state_file": f"{folder}/state"})).start()
+    d = start_saving(daemon, folder / "state", one(acceleration=lanes.NAT))
     until = d.ctl("ban", FOE[4], "--for", "1h", "--rule", "r")["until_ms"]
     d.crash()
     d.start()
@@ -240,7 +247,7 @@ def test_many_bans_are_saved_soon_and_at_a_stop_and_have_a_limit(daemon, folder)
     state, most = folder / "state", 131072
     bans = [{"prefix": f"11.{i >> 16}.{i >> 8 & 255}.{i & 255}/32"} for i in range(most - 2)]
     state.write_text(json.dumps({"version": 1, "edits": [], "overrides": [], "bans": bans}))
-    d = daemon(config(one(), admin={"state_file": str(state)})).start()
+    d = start_saving(daemon, state, one())
     d.ctl("ban", "192.0.2.1")
     wait_until(lambda: saved() == most - 1, 20, "the ban is saved", 0.5)
     d.ctl("ban", "192.0.2.2")
