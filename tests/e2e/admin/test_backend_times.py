@@ -75,8 +75,12 @@ def begin(daemon, serve):
 def test_a_slow_backend_differs_from_a_fast_one(net, begin, path):
     d = begin(path, health_check=CHECK)
     with contextlib.ExitStack() as stack:
-        clients = [stack.enter_context(net.connect(*TO)) for _ in range(3)]
-        wait_until(lambda: [f["carrier"] for f in d.live_flows()] == [path] * 3, 10, d.live_flows)
+        clients = []
+        # They come one by one, or two workers could give them their backends in another order.
+        for _ in range(3):
+            clients.append(stack.enter_context(net.connect(*TO)))
+            wait_until(lambda: [f["carrier"] for f in d.live_flows()] == [path] * len(clients), 10,
+                       d.live_flows)
         assert all(f["rtt_backend_us"] > 0 for f in d.live_flows())
         if path in (lanes.GRAFT, lanes.NAT):
             # A new graft keeps its sockets for a moment, and they know both round trips.
