@@ -342,7 +342,7 @@ def test_a_megabyte_without_newline_is_cut_off(d):
                 s.sendall(b"x" * 1024)
         assert is_dropped(s)
     with connect(d) as s:
-        s.sendall(b"x" * 1026)
+        s.sendall(b"x" * (16384 + 2))
         assert read_reply(s)["error"] == "the line is too long"
         assert is_dropped(s)
 
