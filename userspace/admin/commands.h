@@ -18,6 +18,9 @@ enum lb_word {
 /* Whether a command only shows something, or changes the state of the daemon. */
 enum lb_command_rights { LB_COMMAND_READ, LB_COMMAND_CHANGE };
 
+/* Longest request in bytes, without its newline. It has room for `set` with many backends. */
+#define LB_ADMIN_LINE_MAX 16384
+
 /* The error of a daemon that has not carried out a request because it has a successor. */
 #define LB_ADMIN_HAS_LEFT "another daemon has taken over: ask that one"
 

@@ -25,7 +25,10 @@
 #define MOST_MS 25000u /* less than BUSY_MS in admin.c: then the client is disconnected */
 
 struct edit {
-	/* Changes <edits>, a copy of those of <config>. Returns why the request is refused, or NULL. */
+	/*
+	 * Changes <edits>, a copy of those of <config>. Returns why the request is refused, or
+	 * NULL.
+	 */
 	const char *(*plan)(struct lb_admin_job *job, const struct lb_config *config,
 			    struct lb_config_edits *edits);
 	void (*finish)(struct lb_admin_job *job);

@@ -21,12 +21,11 @@
 #include <stddef.h>
 #include <stdint.h>
 
+#include "admin/commands.h"
 #include "base/log.h"
 #include "base/words.h"
 #include "config/prefix.h"
 
-/* Longest line in bytes, without its newline. It has room for `set` with many backends. */
-#define LB_ADMIN_LINE_MAX   16384
 #define LB_ADMIN_STATES_MAX 256u
 #define LB_ADMIN_FLOWS_MAX  131072u
 #define LB_ADMIN_WHY_MAX    160

@@ -1,7 +1,7 @@
 /* SPDX-License-Identifier: MIT */
 /*
- * Finds the backends that a command names. A host name means all its addresses, including those that
- * are resolved later. For the thread that watches the backends, if nothing else is said.
+ * Finds the backends that a command names. A host name means all its addresses, including those
+ * that are resolved later. For the thread that watches the backends, if nothing else is said.
  */
 #ifndef LB_ADMIN_TARGET_H
 #define LB_ADMIN_TARGET_H

@@ -157,7 +157,9 @@ int lb_config_load(struct lb_config **ret, const char *path, lb_config_extra_che
 /* What a configuration is made of. */
 struct lb_config_origin {
 	const char *path;
-	/* The inputs of a loaded configuration, whose texts replace the files; NULL: read <path>. */
+	/*
+	 * The inputs of a loaded configuration, whose texts replace the files; NULL: read <path>.
+	 */
 	const struct lb_config_inputs *texts;
 	const struct lb_config_edits *edits; /* NULL: there are none */
 };

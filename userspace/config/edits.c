@@ -1,5 +1,7 @@
 /* SPDX-License-Identifier: MIT */
-/* See config/edits.h. Aliases share nodes, so no node of the file is changed: edits make new ones. */
+/*
+ * See config/edits.h. Aliases share nodes, so no node of the file is changed: edits make new ones.
+ */
 #include "config/edits.h"
 
 #include <errno.h>

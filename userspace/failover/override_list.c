@@ -1,5 +1,7 @@
 /* SPDX-License-Identifier: MIT */
-/* See override_list.h. Only the watching thread changes pools, so it reads them without the lock. */
+/*
+ * See override_list.h. Only the watching thread changes pools, so it reads them without the lock.
+ */
 #include "failover/override_list.h"
 
 #include <errno.h>

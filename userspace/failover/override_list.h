@@ -4,7 +4,7 @@
  *
  *   rule, backend   the rule's name, and `addr` of the entry; `name` if the entry has one
  *   address         only if the item is about one address of the entry. It follows the entry's item
- *   drain, disabled true or false, where that differs from the file, or for an address from its entry
+ *   drain, disabled true or false, where that differs from the file, or from the address's entry
  *   deadline_ms     of a drain: real time since 1970, or "never"; none: only idle flows are closed
  *   weight          where it differs. It holds only while the file has `file_weight`
  *

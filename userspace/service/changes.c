@@ -27,8 +27,8 @@
 struct lb_saved_changes {
 	char *path; /* NULL: nothing is saved */
 	/*
-	 * Where a daemon without $STATE_DIRECTORY saves, as after an upgrade from a unit that lacked
-	 * it. NULL: that is <path>.
+	 * Where a daemon without $STATE_DIRECTORY saves, as after an upgrade from a unit that
+	 * lacked it. NULL: that is <path>.
 	 */
 	char *former;
 	json_t *pending; /* what the start has yet to apply */

@@ -35,7 +35,9 @@ int lb_changes_open(struct lb_saved_changes **ret, struct lb_config **config, co
 /* NULL inside is fine. */
 void lb_changes_close(struct lb_saved_changes **c);
 
-/* Applies what was read, before any client is served. In a takeover the other daemon knows better. */
+/*
+ * Applies what was read, before any client is served. In a takeover the other daemon knows better.
+ */
 void lb_changes_mark(struct lb_service *s, bool takeover);
 /* Notes <told>, which lb_changes_gather() has made in the previous daemon. NULL is fine. */
 void lb_changes_note(struct lb_service *s, json_t *told);
@@ -46,7 +48,9 @@ void lb_changes_restore(struct lb_service *s, bool takeover);
 
 /* Returns all changes, with or without the <bans>. NULL: out of memory. */
 json_t *lb_changes_gather(struct lb_service *s, bool bans);
-/* Returns "edits", "overrides" and the number of "bans" of <rule>, or of all rules if it is NULL. */
+/*
+ * Returns "edits", "overrides" and the number of "bans" of <rule>, or of all rules if it is NULL.
+ */
 json_t *lb_changes_list(struct lb_service *s, const char *rule);
 /* Writes the file. Returns false if that has failed, with a sentence in <problem>. */
 bool lb_changes_save(struct lb_service *s, char problem[LB_CHANGES_PROBLEM_MAX]);

@@ -1,7 +1,7 @@
 /* SPDX-License-Identifier: MIT */
 /*
- * Brings edits (config/edits.h) from the admin thread to the main thread, which alone may change the
- * configuration. The queue holds one request, so each is computed from the result of the last.
+ * Brings edits (config/edits.h) from the admin thread to the main thread, which alone may change
+ * the configuration. The queue holds one request, so each is computed from the result of the last.
  */
 #ifndef LB_SERVICE_EDIT_QUEUE_H
 #define LB_SERVICE_EDIT_QUEUE_H

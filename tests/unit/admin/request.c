@@ -88,6 +88,30 @@ static void what_a_verb_needs_stands_in_its_position(void **state)
 	assert_int_equal(r.level, LB_LOG_WARN);
 }
 
+static void set_takes_any_number_of_backends_with_their_states(void **state)
+{
+	char line[LB_ADMIN_LINE_MAX] = "set";
+
+	parses("set web blue=drain [fd00::1]:80=ready deadline_ms=5 red=disabled");
+	assert_string_equal(r.rule, "web");
+	assert_int_equal(r.wanted_count, 3);
+	assert_string_equal(r.wanted[1].backend, "[fd00::1]:80");
+	assert_int_equal(r.wanted[0].state, LB_ADMIN_STATE_DRAIN);
+	assert_int_equal(r.wanted[1].state, LB_ADMIN_STATE_READY);
+	assert_int_equal(r.wanted[2].state, LB_ADMIN_STATE_DISABLED);
+	assert_int_equal(r.deadline_ms, 5);
+	for (unsigned int i = 0; i < LB_ADMIN_STATES_MAX; i++)
+		memcpy(line + strlen(line), " b=ready", sizeof(" b=ready"));
+	parses(line);
+	assert_null(r.rule);
+	memcpy(line + strlen(line), " b=ready", sizeof(" b=ready"));
+	assert_int_equal(parse(line), -EINVAL);
+	assert_int_equal(parse("set web deadline_ms=5"), -EINVAL);
+	assert_int_equal(parse("set web blue"), -EINVAL);
+	assert_int_equal(parse("set web blue=drai"), -EINVAL);
+	assert_int_equal(parse("add 10.0.0.1:80"), -EINVAL);
+}
+
 static void a_command_for_a_backend_may_omit_the_rule(void **state)
 {
 	static const char *const lines[] = {
@@ -259,6 +283,7 @@ int main(void)
 	const struct CMUnitTest tests[] = {
 		cmocka_unit_test(every_verb_is_known_by_its_word),
 		cmocka_unit_test(what_a_verb_needs_stands_in_its_position),
+		cmocka_unit_test(set_takes_any_number_of_backends_with_their_states),
 		cmocka_unit_test(a_command_for_a_backend_may_omit_the_rule),
 		cmocka_unit_test(without_options_there_are_defaults),
 		cmocka_unit_test(options_come_in_any_order),

@@ -93,7 +93,7 @@ static void the_first_bad_line_is_named_and_nothing_is_kept(void **state)
 		const char *says;
 	} cases[] = {
 		{"10.0.0.0/8\n10.0.0.0/33\n", 2, "10.0.0.0/33"},
-		{"10.0.0.0/8 10.1.0.0/16\n", 1, "no address"},
+		{"10.0.0.0/8 10.1.0.0/16\n", 1, "neither an address"},
 		{"\n\nexample.org\n", 3, "example.org"},
 		{"10.0.0.256\n", 1, "10.0.0.256"},
 		{"2001:db8::/129", 1, "2001:db8::/129"},

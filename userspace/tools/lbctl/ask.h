@@ -6,7 +6,7 @@
 #include <stdbool.h>
 #include <stddef.h>
 
-#include "admin/request.h"
+#include "admin/commands.h"
 
 /* A request under construction. */
 struct lb_ask {

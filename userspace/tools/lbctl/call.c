@@ -138,8 +138,9 @@ static bool call_has_left(const struct lb_call *c, const char *text, size_t len,
 }
 
 /*
- * Sends the request. A change that has reached a daemon at the end of a takeover is repeated for the
- * next one. That one may have got the change already and refuse it: then the first reply counts.
+ * Sends the request. A change that has reached a daemon at the end of a takeover is repeated for
+ * the next one. That one may have got the change already and refuse it: then the first reply
+ * counts.
  */
 static int call_send(const struct lb_call *c, const char *path, char **reply, size_t *len)
 {

@@ -11,7 +11,9 @@
 #include "tools/lbctl/top.h"
 #include "tools/lbctl/wait.h"
 
-/* Options for lbctl itself. Their numbers follow those of the words that can be part of a request. */
+/*
+ * Options for lbctl itself. Their numbers follow those of the words that can be part of a request.
+ */
 enum { LB_CALL_EVERY = LB_WORD_MAX_, LB_CALL_ONCE, LB_CALL_WAIT, LB_CALL_WORDS };
 
 struct lb_command {
