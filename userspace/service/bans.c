@@ -10,6 +10,8 @@
 #include <string.h>
 #include <sys/param.h>
 
+#include <lb/hash.h>
+
 #include "base/cleanup.h"
 #include "base/clock.h"
 #include "base/log.h"
@@ -100,10 +102,30 @@ bool lb_bans_are_in_transit(const struct lb_service *s)
 
 /* --- changes, with the lock held -------------------------------------------------------------- */
 
+static uint64_t bans_scope_of(const char *rule)
+{
+	return rule ? lb_hash(rule, strlen(rule)) : LB_BAN_ALL_RULES;
+}
+
+static struct lb_ban_key bans_key_of(const struct lb_ban *ban)
+{
+	struct lb_ban_key key = {.bits = LB_BAN_HEAD_BITS + ban->prefix.bits,
+				 .ipv6 = ban->prefix.family == AF_INET6,
+				 .scope = bans_scope_of(ban->rule)};
+
+	if (key.ipv6) {
+		memcpy(key.addr, &ban->prefix.in6, sizeof(key.addr));
+	} else {
+		lb_ip_map(key.addr, ban->prefix.in4.s_addr);
+		key.bits += 128 - 32;
+	}
+	return key;
+}
+
 static void bans_leave_kernel(struct lb_bans *b, const struct lb_ban *ban)
 {
 	for (size_t i = 0; i < LB_BANS_COPIES; i++)
-		lb_ban_maps_remove(&b->copies[i], &ban->prefix, ban->rule);
+		lb_ban_maps_remove(&b->copies[i], bans_key_of(ban));
 }
 
 static int bans_put(struct lb_bans *b, const struct lb_ban *ban)
@@ -112,7 +134,7 @@ static int bans_put(struct lb_bans *b, const struct lb_ban *ban)
 	int r = is_new && lb_ban_list_count(b->list) == LB_BANS_MAX ? -ENOSPC : 0;
 
 	for (size_t i = 0; is_new && i < LB_BANS_COPIES && !r; i++)
-		r = lb_ban_maps_add(&b->copies[i], &ban->prefix, ban->rule);
+		r = lb_ban_maps_add(&b->copies[i], bans_key_of(ban));
 	if (!r)
 		r = lb_ban_list_put(b->list, ban);
 	if (r < 0)
@@ -248,7 +270,7 @@ void lb_bans_cover_rule(struct lb_service *s, struct lb_rule *rule, const char *
 
 	rule->bans = b->list;
 	for (size_t i = 0; i < LB_BANS_COPIES && !err; i++)
-		err = lb_ban_maps_name_rule(&b->copies[i], rule->index, name);
+		err = lb_ban_maps_set_scope(&b->copies[i], rule->index, bans_scope_of(name));
 	if (err)
 		lb_warn("rule %s: the kernel does not know its bans: %s", name, strerror(-err));
 }
@@ -262,7 +284,7 @@ static bool bans_copy_one(void *arg, const struct lb_ban *ban)
 {
 	struct copying *c = arg;
 
-	c->err = lb_ban_maps_add(&c->to, &ban->prefix, ban->rule);
+	c->err = lb_ban_maps_add(&c->to, bans_key_of(ban));
 	return !c->err;
 }
 
@@ -273,7 +295,8 @@ int lb_bans_copy_to(struct lb_service *s, enum lb_bans_copy which, const struct 
 
 	for (uint32_t i = 0; i < s->rules_count && !c.err; i++)
 		if (s->rules[i].config)
-			c.err = lb_ban_maps_name_rule(&c.to, i, s->rules[i].config->name);
+			c.err = lb_ban_maps_set_scope(&c.to, i,
+						      bans_scope_of(s->rules[i].config->name));
 	pthread_mutex_lock(&b->lock);
 	if (!c.err)
 		lb_ban_list_each(b->list, bans_copy_one, &c);

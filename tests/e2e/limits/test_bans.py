@@ -14,7 +14,7 @@ from lbtest.clients import attempt
 from lbtest.net import BACKEND, BACKEND_ADDR, CLIENT_ADDR, LB
 from lbtest.process import wait_until
 from lbtest.reloading import reload
-from lbtest.takeover import take_over, wait_ended
+from lbtest.takeover import successor, take_over, wait_ended
 from lbtest.talk import Talk
 from lbtest.tls_rule import AT, ca, echo, pair, ping, serve, start  # all but two are fixtures
 from lbtest.udp import GRAFT, NAT, RELAY, WAIT
@@ -227,6 +227,22 @@ def test_an_upgrade_brings_bans_that_no_file_has(net, daemon, greeter, request):
     wait_for_nat(new, lambda: attempt(net, at()) == "y")
     assert is_refused(net, at(), FOE[4])
     assert [ban["until_ms"] for ban in new.ctl("bans")["bans"]] == [until]
+    new.stop()
+
+
+def test_no_ban_is_lost_that_comes_during_an_upgrade(daemon, request):
+    old = start_saving(daemon, "off", one(acceleration=lanes.NAT))
+    new, made = successor(old), []
+    request.addfinalizer(new.kill)
+
+    def ban_one_more():
+        made.append(old.ctl("ban", f"2001:db8::{len(made):x}")["prefix"])
+        return not old.process.alive()
+    new.spawn()
+    wait_until(ban_one_more, 60, "the old daemon has ended", every=0)
+    new.wait_ready()
+    wait_ended(old)
+    assert listed(new, "--limit", "131072") == [(prefix, None) for prefix in made]
     new.stop()
 
 
