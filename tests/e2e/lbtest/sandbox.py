@@ -59,7 +59,7 @@ class Sandbox:
                 path.chmod(path.stat().st_mode | 0o755)
         self.tree.mkdir()
         (self.tree / "build").mkdir()
-        for name in (*BUILD.iterdir(), ROOT / "scripts", ROOT / "lb.yaml",
+        for name in (*BUILD.iterdir(), ROOT / "scripts", ROOT / "samples", ROOT / "lb.yaml",
                      ROOT / "lb_tls_test.yaml"):
             at = self.tree / ("build" if name.parent == BUILD else "") / name.name
             if name in (PROGRAM, LBCTL):
@@ -90,7 +90,7 @@ class Sandbox:
 
     def substituted(self, text):
         """Replaces paths, programs and interfaces of the documentation by those of the sandbox."""
-        table = ((r"/etc/(?:layer4-lb|lb|haproxy|prometheus)/", None),
+        table = ((r"/etc/(?:layer4-lb|lb|fail2ban|haproxy|prometheus)/", None),
                  (r"/run/layer4-lb/", f"/run/layer4-lb-{self.instance}/"),
                  (r"/sys/fs/bpf/(?:layer4-lb_service/)?layer4-lb/",
                   f"/sys/fs/bpf/layer4-lb-{self.instance}/"),
