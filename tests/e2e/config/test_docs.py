@@ -63,6 +63,16 @@ rules:
     backends: [{addr: "127.0.0.1:28081", weight: 5}, "127.0.0.1:28082"]
     health_check: {enabled: true}
 """
+EXPLAINED = """
+rules:
+  - name: web
+    listen: "0.0.0.0:80"
+    backends: [{addr: "10.0.0.11:80", name: blue}]
+    balance: source_hash
+    deny_list_file: /etc/layer4-lb/deny.txt
+    rate_limit: {connections_per_second: 20}
+  - {name: shop, listen: ":443", backends: ["10.0.0.12:80"], tls: {cert: /etc/layer4-lb/site.pem}}
+"""
 NODE = """
 cluster: {{enabled: true, name: lb-{0}, bind_addr: "127.0.0.{0}:7946",
           peers: ["127.0.0.1:7946"], key_file: /etc/layer4-lb/cluster.key}}
@@ -105,6 +115,9 @@ PREPARED = {
     "docs/guide/quickstart.md": write_example,
     "docs/operations.md": serve(TWO_BACKENDS, 6),
     "docs/forwarding.md": serve(TWO_BACKENDS, 6),
+    "docs/bans.md": serve(TWO_BACKENDS),
+    "docs/changes.md": serve(TWO_BACKENDS),
+    "docs/explain.md": serve(EXPLAINED),
     "docs/metrics.md": serve(TWO_BACKENDS),
     "docs/reload.md": serve(TWO_BACKENDS),
     "docs/security.md": serve(TWO_BACKENDS),

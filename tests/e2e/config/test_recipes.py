@@ -505,13 +505,13 @@ def test_monitoring(page):
 
 def test_troubleshooting(page):
     servers = page.demo_servers()
-    configuration = f"""
+    configuration = """
 access_log: /var/log/layer4-lb/access.log
 rules:
   - name: web
     listen: "0.0.0.0:80"
-    backends: [{{addr: "10.0.0.11:8080", name: web1}}, {{addr: "10.0.0.12:8080", name: web2}}]
-    health_check: {{protocol: http, path: /health, interval_ms: 100ms}}
+    backends: [{addr: "10.0.0.11:8080", name: web1}, {addr: "10.0.0.12:8080", name: web2}]
+    health_check: {protocol: http, path: /health, interval_ms: 100ms}
     deny_list: [203.0.113.0/24]
 """
     servers["web2"].kill()

@@ -83,6 +83,7 @@ class Sandbox:
                 (key, "lb/default.key", "lb/shop.key", "lb/own.key", "layer4-lb/site.key"),
                 (self.ca.cert.read_text(), "lb/backends-ca.pem", "layer4-lb/api.pem"),
                 ("sesame\n", "layer4-lb/db.password"),
+                ("192.0.2.0/24\n", "layer4-lb/deny.txt"),
                 (cert + key, "layer4-lb/site.pem")):
             for name in names:
                 (self.etc / name).write_text(text)
