@@ -101,7 +101,7 @@ class Reader(recipes.Recipe):
 
     def get(self, source=VISITOR, to=(FRONT, 80), path="/"):
         with self.connect(source, to) as client:
-            return request(client, path)
+            return fetch(client, path)
 
     def shares(self, count):
         """How many of <count> new connections each server gets."""
@@ -120,7 +120,7 @@ class Reader(recipes.Recipe):
                    lambda: f"{pattern}\n{log.read_text()[-3000:]}")
 
 
-def request(client, path="/"):
+def fetch(client, path="/"):
     """The body of the answer to one HTTP request. The connection stays open."""
     client.sendall(f"GET {path} HTTP/1.1\r\nHost: x\r\n\r\n".encode())
     with contextlib.closing(http.client.HTTPResponse(client)) as answer:
@@ -289,7 +289,7 @@ def ban_by_fail2ban(page):
     page.follow("fail2ban")
 
     allowed = [page.connect(SUSPECT) for _ in range(20)]
-    assert all(request(client) for client in allowed)
+    assert all(fetch(client) for client in allowed)
     assert [attempt(page.net, (FRONT, 80), SUSPECT, 5) for _ in range(5)] == ["reset"] * 5
     page.wait_said("lbctl bans", SUSPECT)
     for client in allowed:
@@ -302,30 +302,30 @@ def test_ban(page):
     page.demo_servers()
     page.load('rules: [{name: web, listen: "0.0.0.0:80", backends: ["10.0.0.11:8080"]}]')
     suspect, visitor = page.connect(SUSPECT), page.connect()
-    assert request(suspect) and request(visitor)
+    assert fetch(suspect) and fetch(visitor)
     page.follow("")
     assert_cut(suspect)
     assert page.refuses(SUSPECT)
-    assert request(visitor) and page.get(NEIGHBOUR)
+    assert fetch(visitor) and page.get(NEIGHBOUR)
 
     _, bans, _ = page.follow("List and remove bans")
     assert SUSPECT in bans and "198.51.100.0/24" in bans
     assert page.refuses(NEIGHBOUR)
     ban_by_fail2ban(page)
     suspect = page.connect(SUSPECT)
-    assert request(suspect)
+    assert fetch(suspect)
 
     page.load(page.text("Permanent lists and limits"))
     assert_cut(suspect)
     assert page.refuses(SUSPECT)
-    assert request(visitor)
+    assert fetch(visitor)
 
 
 def visit_site(page, name):
     """(the certificate of a TLS site, its answer)"""
     context = tls.client_context(page.sandbox.ca.cert)
     with context.wrap_socket(page.connect(to=(FRONT, 443)), server_hostname=name) as client:
-        return ssl.DER_cert_to_PEM_cert(client.getpeercert(True)), request(client)
+        return ssl.DER_cert_to_PEM_cert(client.getpeercert(True)), fetch(client)
 
 
 def install_certificate(page, pair, name):
@@ -495,7 +495,7 @@ def test_monitoring(page):
                           "http://10.0.0.1:9091/metrics").stdout
 
     client = page.connect()
-    assert request(client)
+    assert fetch(client)
     page.wait_said("lbctl flows", " graft ")
     assert "10.0.0.11:8080" in page.follow("In a terminal")[0]
     flow = re.search(r"\b[0-9a-f]{16}$", page.run("lbctl flows"), re.M).group()
@@ -520,7 +520,7 @@ rules:
     assert page.get()
     page.wait_logged(" carrier=relay why=lease ")
     client = page.connect()
-    assert request(client)
+    assert fetch(client)
     assert page.is_silent_to(SUSPECT)
 
     _, backends, explained = page.follow("")
@@ -555,7 +555,7 @@ def test_haproxy(page):
     page.run("haproxy -c -f /etc/haproxy/haproxy.cfg")
     page.follow("")
     page.load((page.sandbox.tree / "imported.yaml").read_text())
-    assert {name_in(request(page.connect())) for _ in range(4)} == {"web1", "web2"}
+    assert {name_in(fetch(page.connect())) for _ in range(4)} == {"web1", "web2"}
 
 
 def test_the_table_of_keywords_names_keys_that_exist():
