@@ -12,6 +12,7 @@
 
 #include "balance/method.h"
 #include "base/cleanup.h"
+#include "base/name_index.h"
 #include "base/plural.h"
 #include "config/hidden.h"
 #include "config/probe.h"
@@ -66,8 +67,8 @@ static const char *const live[] = {
  * The same for the other keys. `acceleration` is only the default of rules here, and the rules
  * report their own changes.
  */
-static const char *const live_at_top[] = {"log", "access_log", "acceleration", "shutdown_delay_ms",
-					  "graft.hook"};
+static const char *const live_at_top[] = {
+	"log", "access_log", "acceleration", "shutdown_delay_ms", "graft.hook", "admin.page"};
 
 struct walk {
 	lb_difference_fn tell;
@@ -216,13 +217,18 @@ static void difference_walk_tls_files(struct walk *w, const char *block,
 					"a key file or the system's CA files have changed");
 }
 
-/* The same for TLS towards backends. A change of the block's keys is reported elsewhere. */
+static bool difference_has_new_files(const struct lb_backend_tls_config *was,
+				     const struct lb_backend_tls_config *is)
+{
+	return memcmp(was->files, is->files, LB_FILES_DIGEST_BYTES) != 0;
+}
+
+/* Reports such files of TLS towards backends. A change of the block's keys is reported elsewhere. */
 static void difference_walk_backend_tls(struct walk *w, const char *block,
 					const struct lb_backend_tls_config *was,
 					const struct lb_backend_tls_config *is)
 {
-	if (memcmp(was->files, is->files, LB_FILES_DIGEST_BYTES) != 0 &&
-	    lb_config_is_same_tls(was, is))
+	if (difference_has_new_files(was, is) && lb_config_is_same_tls(was, is))
 		difference_walk_tls_files(w, block, &was->dated, &is->dated);
 }
 
@@ -234,22 +240,31 @@ struct list {
 	size_t count;
 };
 
+/* The search begins at index <likely>, because most backends keep their place in the list. */
 static const struct lb_backend_config *difference_find_backend(const struct list *list,
-							       const char *addr)
+							       const char *addr, size_t likely)
 {
-	for (size_t i = 0; i < list->count; i++)
-		if (!strcmp(list->all[i].addr, addr))
-			return &list->all[i];
+	for (size_t i = 0; i < list->count; i++) {
+		const struct lb_backend_config *b = &list->all[(likely + i) % list->count];
+
+		if (!strcmp(b->addr, addr))
+			return b;
+	}
 	return NULL;
 }
 
-static void difference_walk_backend(struct walk *w, const char *path,
+static void difference_walk_backend(struct walk *w, const char *key,
 				    const struct lb_backend_config *was,
 				    const struct lb_backend_config *is)
 {
-	char block[3 * PATH_BYTES];
+	const struct lb_schema_block *keys = lb_schema_find(&lb_schema_rule, "backends")->block;
+	char path[2 * PATH_BYTES], block[3 * PATH_BYTES];
 
-	difference_walk_block(w, lb_schema_find(&lb_schema_rule, "backends")->block, path, was, is);
+	if (lb_schema_is_equal(keys, was, is) &&
+	    !difference_has_new_files(&was->check.tls_settings, &is->check.tls_settings))
+		return;
+	snprintf(path, sizeof(path), "%s[%s]", key, was->addr);
+	difference_walk_block(w, keys, path, was, is);
 	snprintf(block, sizeof(block), "%s.check.tls_settings", path);
 	difference_walk_backend_tls(w, block, &was->check.tls_settings, &is->check.tls_settings);
 }
@@ -262,19 +277,17 @@ static void difference_walk_backends(struct walk *w, const char *key, struct lis
 
 	for (size_t i = 0; i < was.count; i++) {
 		const char *addr = was.all[i].addr;
-		const struct lb_backend_config *now = difference_find_backend(&is, addr);
-		char path[2 * PATH_BYTES];
+		const struct lb_backend_config *now = difference_find_backend(&is, addr, i);
 
-		snprintf(path, sizeof(path), "%s[%s]", key, addr);
 		if (now)
-			difference_walk_backend(w, path, &was.all[i], now);
+			difference_walk_backend(w, key, &was.all[i], now);
 		else
 			difference_report_entry(w, key, addr, "");
 		in_order = in_order && (!now || now >= last);
 		last = now ? now : last;
 	}
 	for (size_t i = 0; i < is.count; i++)
-		if (!difference_find_backend(&was, is.all[i].addr))
+		if (!difference_find_backend(&was, is.all[i].addr, i))
 			difference_report_entry(w, key, "", is.all[i].addr);
 	if (w->by_order && !in_order)
 		difference_report_entry(w, key, "in that order", "in another order");
@@ -413,7 +426,6 @@ static void difference_walk_list_file(struct walk *w, const char *key,
 		 lb_plural(was->count, "entry", "entries"));
 	snprintf(after, sizeof(after), "%zu %s (changed)", is->count,
 		 lb_plural(is->count, "entry", "entries"));
-	w->kind = LB_DIFFERENCE_CHANGED;
 	difference_report_entry(w, key, before, after);
 }
 
@@ -435,9 +447,14 @@ static void difference_walk_rule(struct walk *w, const struct lb_rule_config *wa
 	w->by_order = difference_is_by_order(is);
 	for (size_t i = 0; i < block->count; i++) {
 		const struct lb_schema_key *key = &block->keys[i];
-		bool may = difference_is_one_of(key->name, live, LB_ARRAY_SIZE(live));
+		bool has_backends = !strcmp(key->name, "backends") || !strcmp(key->name, "sni");
 
-		w->kind = may ? LB_DIFFERENCE_CHANGED : LB_DIFFERENCE_REFUSED;
+		/* A backend may have new files although its keys are the same. */
+		if (!has_backends && lb_schema_is_key_equal(key, was, is))
+			continue;
+		w->kind = difference_is_one_of(key->name, live, LB_ARRAY_SIZE(live))
+				  ? LB_DIFFERENCE_CHANGED
+				  : LB_DIFFERENCE_REFUSED;
 		if (!strcmp(key->name, "backends"))
 			difference_walk_backends(w, "backends",
 						 (struct list){was->backends, was->backends_count},
@@ -447,6 +464,7 @@ static void difference_walk_rule(struct walk *w, const struct lb_rule_config *wa
 		else
 			difference_walk_key(w, key, "", was, is);
 	}
+	w->kind = LB_DIFFERENCE_CHANGED;
 	difference_walk_list_file(w, "allow_list_file", &was->allow_file, &is->allow_file);
 	difference_walk_list_file(w, "deny_list_file", &was->deny_file, &is->deny_file);
 	difference_walk_check_files(w, "", was, is);
@@ -479,25 +497,31 @@ static void difference_report_removed(struct walk *w, const struct lb_rule_confi
 						.drain_ms = was->timeouts.drain_ms});
 }
 
-const struct lb_rule_config *lb_difference_rule(const struct lb_config *config, const char *name)
-{
-	for (size_t i = 0; i < config->rules_count; i++)
-		if (!strcmp(config->rules[i].name, name))
-			return &config->rules[i];
-	return NULL;
-}
-
 bool lb_difference_is_same(const struct lb_rule_config *a, const struct lb_rule_config *b,
 			   const char *key)
 {
 	return lb_schema_is_key_equal(lb_schema_find(&lb_schema_rule, key), a, b);
 }
 
-/* Returns the rule of <config> that is <rule>. With another protocol it is another rule. */
-static const struct lb_rule_config *difference_find_same(const struct lb_config *config,
+bool lb_difference_is_same_rule(const struct lb_rule_config *a, const struct lb_rule_config *b)
+{
+	return lb_schema_is_equal(&lb_schema_rule, a, b);
+}
+
+static int difference_index_rules(struct lb_name_index *index, const struct lb_config *config)
+{
+	int err = lb_name_index_init(index, config->rules_count);
+
+	for (size_t i = 0; i < config->rules_count && !err; i++)
+		(void)lb_name_index_add(index, NULL, config->rules[i].name, &config->rules[i]);
+	return err;
+}
+
+/* Returns the rule of <index> that is <rule>. With another protocol it is another rule. */
+static const struct lb_rule_config *difference_find_same(const struct lb_name_index *index,
 							 const struct lb_rule_config *rule)
 {
-	const struct lb_rule_config *found = lb_difference_rule(config, rule->name);
+	const struct lb_rule_config *found = lb_name_index_find(index, NULL, rule->name);
 
 	return found && found->protocol == rule->protocol ? found : NULL;
 }
@@ -505,11 +529,18 @@ static const struct lb_rule_config *difference_find_same(const struct lb_config 
 static void difference_walk_rules(struct walk *w, const struct lb_config *was,
 				  const struct lb_config *is)
 {
+	LB_AUTO(lb_name_index_fini) struct lb_name_index old = {0};
+	LB_AUTO(lb_name_index_fini) struct lb_name_index fresh = {0};
+
+	if (difference_index_rules(&old, was) || difference_index_rules(&fresh, is)) {
+		w->err = -ENOMEM;
+		return;
+	}
 	for (size_t i = 0; i < was->rules_count; i++)
-		if (!difference_find_same(is, &was->rules[i]))
+		if (!difference_find_same(&fresh, &was->rules[i]))
 			difference_report_removed(w, &was->rules[i]);
 	for (size_t i = 0; i < is->rules_count; i++) {
-		const struct lb_rule_config *before = difference_find_same(was, &is->rules[i]);
+		const struct lb_rule_config *before = difference_find_same(&old, &is->rules[i]);
 
 		if (before)
 			difference_walk_rule(w, before, &is->rules[i]);

@@ -10,6 +10,7 @@
 #include <string.h>
 
 #include "base/cleanup.h"
+#include "base/name_index.h"
 #include "config/portless.h"
 #include "config/sni_route_parts.h"
 
@@ -53,18 +54,13 @@ static void check_complain(struct check *c, enum lb_config_severity severity,
 	lb_config_notices_add(c->notices, severity, where->line, where->column, path, "%s", text);
 }
 
-static void check_name(struct check *c, struct rule_in_file rule)
+/* <names> has the rules before this one. */
+static void check_name(struct check *c, struct lb_name_index *names, struct rule_in_file rule)
 {
-	const char *name = c->config->rules[rule.index].name;
-
-	for (size_t i = 0; i < rule.index; i++) {
-		if (strcmp(c->config->rules[i].name, name) != 0)
-			continue;
+	if (lb_name_index_add(names, NULL, rule.config->name, rule.config) != rule.config)
 		check_complain(
 			c, LB_CONFIG_ERROR, rule, NULL, "name",
 			"another rule has this name; logs and metrics could not tell them apart");
-		return;
-	}
 }
 
 static void check_backends(struct check *c, struct rule_in_file rule)
@@ -273,13 +269,16 @@ int lb_config_check(const struct lb_config *config, const struct lb_yaml_node *r
 		    struct lb_config_notices *notices)
 {
 	struct check c = {.config = config, .root = root, .notices = notices};
-	int err;
+	LB_AUTO(lb_name_index_fini) struct lb_name_index names = {0};
+	int err = lb_name_index_init(&names, config->rules_count);
 
+	if (err)
+		return err;
 	for (size_t i = 0; i < config->rules_count; i++) {
 		struct rule_in_file rule = {&config->rules[i], i,
 					    lb_yaml_at(lb_yaml_get(root, "rules"), i)};
 
-		check_name(&c, rule);
+		check_name(&c, &names, rule);
 		check_access_lists(&c, rule);
 		lb_config_each_part(&config->rules[i], i, rule.node, notices, check_part, &c);
 	}
