@@ -41,7 +41,10 @@ static int addr_parse_port(const char *text, uint16_t *ret)
 static bool addr_host_ok(const char *host, size_t len)
 {
 	for (size_t i = 0; i < len; i++) {
-		if (!isgraph((unsigned char)host[i]) || strchr("[]/@\"'", host[i]))
+		char c = host[i];
+
+		if (!isgraph((unsigned char)c) || c == '[' || c == ']' || c == '/' || c == '@' ||
+		    c == '"' || c == '\'')
 			return false;
 	}
 	return true;

@@ -15,15 +15,20 @@
 
 #define WILDCARDS "*?["
 
+struct name {
+	char *text;
+	bool is_file; /* the folder's list says so, which saves a stat(2) */
+};
+
 struct names {
-	char **all;
+	struct name *all;
 	size_t count;
 };
 
 static void glob_free_names(struct names *names)
 {
 	for (size_t i = 0; i < names->count; i++)
-		free(names->all[i]);
+		free(names->all[i].text);
 	free(names->all);
 }
 
@@ -50,12 +55,12 @@ static bool glob_matches(const char *pattern, const char *name)
 	return !glob_is_leftover(name);
 }
 
-static int glob_add_name(struct names *names, const char *name)
+static int glob_add_name(struct names *names, const struct dirent *entry)
 {
 	if (LB_ARRAY_GROW(names->all, names->count))
 		return -ENOMEM;
-	names->all[names->count] = strdup(name);
-	if (!names->all[names->count])
+	names->all[names->count] = (struct name){strdup(entry->d_name), entry->d_type == DT_REG};
+	if (!names->all[names->count].text)
 		return -ENOMEM;
 	names->count++;
 	return 0;
@@ -63,7 +68,7 @@ static int glob_add_name(struct names *names, const char *name)
 
 static int glob_compare(const void *a, const void *b)
 {
-	return strcmp(*(char *const *)a, *(char *const *)b);
+	return strcmp(((const struct name *)a)->text, ((const struct name *)b)->text);
 }
 
 /* Collects the names in <folder> that match <pattern>, sorted by their bytes. */
@@ -87,7 +92,7 @@ static int glob_list(const struct lb_config_glob *g, const char *folder, const c
 		if (++*g->names > LB_CONFIG_GLOB_NAMES_MAX)
 			r = -E2BIG;
 		else if (glob_matches(pattern, entry->d_name))
-			r = glob_add_name(names, entry->d_name);
+			r = glob_add_name(names, entry);
 	}
 	closedir(dir);
 	if (names->count)
@@ -132,13 +137,13 @@ static int glob_each(const struct lb_config_glob *g, const char *base, const cha
 	for (size_t i = 0; i < names.count && !r; i++) {
 		LB_AUTO_FREE char *path = NULL;
 
-		if (asprintf(&path, "%s%s%s", base, names.all[i], rest ? "/" : "") < 0) {
+		if (asprintf(&path, "%s%s%s", base, names.all[i].text, rest ? "/" : "") < 0) {
 			path = NULL;
 			return -ENOMEM;
 		}
 		if (rest && !glob_is_absent(path))
 			r = glob_walk(g, path, rest, true);
-		else if (!rest && !glob_is_folder(path))
+		else if (!rest && (names.all[i].is_file || !glob_is_folder(path)))
 			r = g->file(g->arg, path, true);
 	}
 	return r;

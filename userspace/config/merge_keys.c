@@ -114,5 +114,11 @@ static void merged_walk(const struct lb_schema_block *block, const struct lb_yam
 
 void lb_config_merge_keys_check(struct lb_yaml *doc, struct lb_config_notices *notices)
 {
-	merged_walk(&lb_schema_root, doc->root, "", notices);
+	const struct lb_yaml_node *node = doc->all;
+
+	/* In most files, nothing has been replaced. */
+	while (node && !node->replaced)
+		node = node->next;
+	if (node)
+		merged_walk(&lb_schema_root, doc->root, "", notices);
 }

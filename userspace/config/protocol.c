@@ -96,6 +96,11 @@ static void protocol_set_default(const struct lb_schema_key *key, void *base)
 static void protocol_check_keys(const struct location *at, const struct lb_schema_block *block,
 				void *base);
 
+static bool protocol_is_shorthand(const struct lb_yaml_node *node)
+{
+	return node && node->kind == LB_YAML_SCALAR;
+}
+
 static void protocol_check_below(const struct location *at, const struct lb_schema_key *key,
 				 void *base)
 {
@@ -107,6 +112,9 @@ static void protocol_check_below(const struct location *at, const struct lb_sche
 		return;
 	}
 	for (size_t i = 0; i < lb_schema_list_count(key, base); i++) {
+		/* A backend that is just an address has the defaults of all other keys. */
+		if (protocol_is_shorthand(lb_yaml_at(lb_yaml_get(at->node, key->name), i)))
+			continue;
 		in = protocol_enter_item(at, key->name, i);
 		protocol_check_keys(&in, key->block, lb_schema_list_item(key, base, i));
 	}

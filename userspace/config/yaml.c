@@ -11,6 +11,7 @@
 #include <stdio.h>
 #include <stdlib.h>
 #include <string.h>
+#include <sys/param.h>
 #include <yaml.h>
 
 #include "base/array.h"
@@ -19,6 +20,17 @@
 
 /* libyaml compares each %TAG directive with all before it, and reports none until the last. */
 #define TAG_DIRECTIVES_MAX 256u
+
+/* The first chunk of a document has this size. Each further one is larger, up to the second. */
+#define CHUNK_BYTES_MIN 4096u
+#define CHUNK_BYTES_MAX 65536u
+
+/* Nodes and their texts lie side by side in chunks, which makes a large tree quick to walk and free. */
+struct lb_yaml_chunk {
+	struct lb_yaml_chunk *next;
+	size_t size, used;
+	_Alignas(struct lb_yaml_node) char bytes[];
+};
 
 struct anchor {
 	char *name;
@@ -29,7 +41,7 @@ struct parser {
 	yaml_parser_t yaml;
 	const char *data;
 	size_t size;
-	struct lb_yaml_node *all;
+	struct lb_yaml doc;
 	uint32_t total;      /* number of nodes, with aliases written out */
 	uint32_t text_bytes; /* the same for their text */
 	struct anchor anchors[LB_YAML_ANCHORS_MAX];
@@ -197,25 +209,39 @@ static int tree_charge_text(struct parser *p, yaml_mark_t mark, size_t bytes)
 	return 0;
 }
 
+/* Returns <size> bytes that live as long as <doc>; NULL: out of memory. */
+static void *tree_allocate(struct lb_yaml *doc, size_t size)
+{
+	struct lb_yaml_chunk *chunk = doc->chunks;
+
+	size = roundup(size, _Alignof(struct lb_yaml_node));
+	if (!chunk || chunk->size - chunk->used < size) {
+		size_t usual = chunk ? MIN(2 * chunk->size, CHUNK_BYTES_MAX) : CHUNK_BYTES_MIN;
+
+		chunk = malloc(sizeof(*chunk) + MAX(usual, size));
+		if (!chunk)
+			return NULL;
+		*chunk = (struct lb_yaml_chunk){.next = doc->chunks, .size = MAX(usual, size)};
+		doc->chunks = chunk;
+	}
+	chunk->used += size;
+	return chunk->bytes + chunk->used - size;
+}
+
 static int tree_new_node(struct parser *p, yaml_mark_t mark, enum lb_yaml_kind kind,
 			 struct lb_yaml_node **ret)
 {
+	const struct lb_yaml_node at = {.line = (uint32_t)mark.line + 1,
+					.column = (uint32_t)mark.column + 1};
 	struct lb_yaml_node *node;
 	int r;
 
 	r = tree_charge(p, mark, 1);
 	if (r)
 		return r;
-	node = calloc(1, sizeof(*node));
+	node = lb_yaml_new(&p->doc, kind, &at);
 	if (!node)
 		return -ENOMEM;
-	node->kind = kind;
-	node->line = (uint32_t)mark.line + 1;
-	node->column = (uint32_t)mark.column + 1;
-	node->weight = 1;
-	node->height = 1;
-	node->next = p->all;
-	p->all = node;
 	*ret = node;
 	return 0;
 }
@@ -331,6 +357,15 @@ static bool tree_next_is_byte(const char **at, const char *end)
 	return false;
 }
 
+/* Whether the value has neither a NUL nor a character beyond ASCII, as most have. */
+static bool tree_is_ascii(const struct lb_yaml_node *node)
+{
+	for (const char *c = node->text; *c; c++)
+		if (*c & 0x80)
+			return false;
+	return !node->has_nul;
+}
+
 /* Sets node->bytes, if the value has escapes \xNN from \x80 on, or a NUL. */
 static int tree_set_bytes(struct parser *p, const yaml_event_t *event, struct lb_yaml_node *node)
 {
@@ -363,9 +398,9 @@ static int tree_set_bytes(struct parser *p, const yaml_event_t *event, struct lb
 }
 
 /* Copies the value of a scalar. A NUL becomes another character that hardly any key accepts. */
-static int tree_set_text(struct lb_yaml_node *node, const char *value, size_t len)
+static int tree_set_text(struct parser *p, struct lb_yaml_node *node, const char *value, size_t len)
 {
-	node->text = malloc(len + 1);
+	node->text = node->packed ? tree_allocate(&p->doc, len + 1) : malloc(len + 1);
 	if (!node->text)
 		return -ENOMEM;
 	for (size_t i = 0; i < len; i++) {
@@ -404,16 +439,19 @@ static int tree_parse_scalar(struct parser *p, const yaml_event_t *event, struct
 	r = tree_new_node(p, event->start_mark, LB_YAML_SCALAR, &node);
 	if (!r)
 		r = tree_charge_text(p, event->start_mark, event->data.scalar.length);
-	if (!r)
-		r = tree_set_text(node, (const char *)event->data.scalar.value,
-				  event->data.scalar.length);
+	if (r)
+		return r;
+	/* The expansion of !env replaces the text. */
+	node->packed = !event->data.scalar.tag;
+	r = tree_set_text(p, node, (const char *)event->data.scalar.value,
+			  event->data.scalar.length);
 	if (r)
 		return r;
 	node->text_bytes = (uint32_t)event->data.scalar.length;
 	node->plain = event->data.scalar.style == YAML_PLAIN_SCALAR_STYLE;
 	node->escapes = event->data.scalar.style == YAML_DOUBLE_QUOTED_SCALAR_STYLE;
 	*ret = node;
-	r = node->escapes ? tree_set_bytes(p, event, node) : 0;
+	r = node->escapes && !tree_is_ascii(node) ? tree_set_bytes(p, event, node) : 0;
 	return !r && event->data.scalar.tag ? tree_expand(p, event->start_mark, node) : r;
 }
 
@@ -469,7 +507,9 @@ static size_t tree_find_among(const struct lb_yaml_node *map, size_t count, cons
 {
 	size_t i = 0;
 
-	while (i < count && strcmp(map->keys[i]->text, key) != 0)
+	/* The first letter tells most keys apart, without a call. */
+	while (i < count &&
+	       (map->keys[i]->text[0] != key[0] || strcmp(map->keys[i]->text, key) != 0))
 		i++;
 	return i;
 }
@@ -519,7 +559,6 @@ static int tree_note_replaced(struct parser *p, struct lb_yaml_node *node, size_
 			      struct lb_yaml_node *loser)
 {
 	struct lb_yaml_node *key = node->keys[i], *copy, *losers;
-	struct lb_yaml owner = {.all = p->all};
 
 	if (loser->kind != LB_YAML_MAPPING || node->items[i]->kind != LB_YAML_MAPPING)
 		return 0;
@@ -527,10 +566,9 @@ static int tree_note_replaced(struct parser *p, struct lb_yaml_node *node, size_
 	if (key->replaced && key->replaced->line == node->line &&
 	    key->replaced->column == node->column)
 		return tree_append_child(key->replaced, loser);
-	copy = lb_yaml_new(&owner, LB_YAML_SCALAR, key);
-	losers = lb_yaml_new(&owner, LB_YAML_SEQUENCE, node);
-	p->all = owner.all;
-	if (!copy || !losers || tree_set_text(copy, key->text, key->text_bytes))
+	copy = lb_yaml_new(&p->doc, LB_YAML_SCALAR, key);
+	losers = lb_yaml_new(&p->doc, LB_YAML_SEQUENCE, node);
+	if (!copy || !losers || tree_set_text(p, copy, key->text, key->text_bytes))
 		return -ENOMEM;
 	copy->plain = key->plain;
 	copy->text_bytes = key->text_bytes;
@@ -772,18 +810,21 @@ static int tree_parse_stream(struct parser *p, struct lb_yaml_node **ret)
 	return 0;
 }
 
-static void tree_free_nodes(struct lb_yaml_node *node)
+static void tree_free_nodes(struct lb_yaml *doc)
 {
-	while (node) {
-		struct lb_yaml_node *next = node->next;
-
-		free(node->text);
+	for (struct lb_yaml_node *node = doc->all; node; node = node->next) {
+		if (!node->packed)
+			free(node->text);
 		free(node->bytes);
 		free(node->written);
 		free(node->items);
 		free(node->keys);
-		free(node);
-		node = next;
+	}
+	while (doc->chunks) {
+		struct lb_yaml_chunk *chunk = doc->chunks;
+
+		doc->chunks = chunk->next;
+		free(chunk);
 	}
 }
 
@@ -825,8 +866,7 @@ static int tree_parse(struct parser *p, struct lb_yaml **ret)
 	doc = malloc(sizeof(*doc));
 	if (!doc)
 		return -ENOMEM;
-	doc->root = root;
-	doc->all = LB_TAKE_PTR(p->all);
+	*doc = (struct lb_yaml){root, LB_TAKE_PTR(p->doc.all), LB_TAKE_PTR(p->doc.chunks)};
 	*ret = doc;
 	return 0;
 }
@@ -853,7 +893,7 @@ int lb_yaml_parse(struct lb_yaml **ret, const char *data, size_t size,
 	yaml_parser_delete(&p->yaml);
 	for (size_t i = 0; i < p->anchors_count; i++)
 		free(p->anchors[i].name);
-	tree_free_nodes(p->all);
+	tree_free_nodes(&p->doc);
 	free(p);
 	return r;
 }
@@ -861,7 +901,7 @@ int lb_yaml_parse(struct lb_yaml **ret, const char *data, size_t size,
 struct lb_yaml_node *lb_yaml_new(struct lb_yaml *doc, enum lb_yaml_kind kind,
 				 const struct lb_yaml_node *at)
 {
-	struct lb_yaml_node *node = malloc(sizeof(*node));
+	struct lb_yaml_node *node = tree_allocate(doc, sizeof(*node));
 
 	if (!node)
 		return NULL;
@@ -883,11 +923,16 @@ int lb_yaml_add(struct lb_yaml_node *node, struct lb_yaml_node *key, struct lb_y
 void lb_yaml_adopt(struct lb_yaml *doc, struct lb_yaml **other, uint32_t lines)
 {
 	struct lb_yaml_node **end = &(*other)->all;
+	struct lb_yaml_chunk **last = &(*other)->chunks;
 
 	for (; *end; end = &(*end)->next)
 		(*end)->line += lines;
 	*end = doc->all;
 	doc->all = (*other)->all;
+	while (*last)
+		last = &(*last)->next;
+	*last = doc->chunks;
+	doc->chunks = (*other)->chunks;
 	free(LB_TAKE_PTR(*other));
 }
 
@@ -895,7 +940,7 @@ void lb_yaml_free(struct lb_yaml **doc)
 {
 	if (!*doc)
 		return;
-	tree_free_nodes((*doc)->all);
+	tree_free_nodes(*doc);
 	free(*doc);
 	*doc = NULL;
 }

@@ -40,7 +40,8 @@ struct lb_yaml_node {
 	bool plain;      /* scalar: written without quotes */
 	bool escapes;    /* scalar: written in double quotes, where \n and the like are escapes */
 	bool secret;     /* no message may quote it; set by the caller of lb_yaml_parse() */
-	char *text;      /* scalar: its value, never NULL */
+	bool packed; /* <text> lies in a chunk of the document, and does not come from malloc(3) */
+	char *text;  /* scalar: its value, never NULL */
 	/*
 	 * The value for keys that take any bytes, if it differs from <text>: each escape of the
 	 * form \xNN is one byte here, while YAML has it mean a character. NULL: the value is
@@ -72,8 +73,9 @@ struct lb_yaml_node {
 };
 
 struct lb_yaml {
-	struct lb_yaml_node *root; /* never NULL */
-	struct lb_yaml_node *all;  /* every node once */
+	struct lb_yaml_node *root;    /* never NULL */
+	struct lb_yaml_node *all;     /* every node once */
+	struct lb_yaml_chunk *chunks; /* the memory of the nodes */
 };
 
 struct lb_yaml_error {

@@ -240,9 +240,14 @@ static void addresses_follow_backends(struct check *c, struct origin origin,
 				      const struct lb_backend_config *backends, size_t count)
 {
 	for (size_t i = 0; i < count; i++) {
-		struct target t = addresses_target_of(&c->config->rules[origin.rule], &backends[i]);
-		uint16_t bucket = t.known && !t.localhost ? addresses_bucket_of(&t.addr) : t.port;
+		struct target t;
+		uint16_t bucket;
 
+		/* A backend reaches no listener if none has its port. */
+		if (backends[i].port && c->first[backends[i].port] == NONE)
+			continue;
+		t = addresses_target_of(&c->config->rules[origin.rule], &backends[i]);
+		bucket = t.known && !t.localhost ? addresses_bucket_of(&t.addr) : t.port;
 		addresses_follow_target(c, origin, i, &t, t.port);
 		if (bucket != t.port)
 			addresses_follow_target(c, origin, i, &t, bucket);

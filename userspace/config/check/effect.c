@@ -72,7 +72,8 @@ static void effect_check_health(const struct check *c)
 	const struct lb_health_check_config *health = &c->config->health_check;
 
 	for (size_t i = 0; i < block->count && health->enabled; i++)
-		effect_check_protocol(c, block->keys[i].name);
+		if (lb_yaml_get(lb_yaml_get(c->node, "health_check"), block->keys[i].name))
+			effect_check_protocol(c, block->keys[i].name);
 	if (!health->enabled && !c->config->passive_health.enabled &&
 	    c->config->on_down == LB_ON_DOWN_RESET && !lb_config_is_udp(c->config))
 		effect_warn_given(c, NULL, "on_down",
@@ -165,10 +166,11 @@ static void effect_check_sources(const struct check *c)
 		const struct lb_backend_config *b = &c->config->backends[i];
 		const struct lb_source_config source = lb_config_source(c->config, b);
 
+		if (effect_has_source_for(b, source.own, source.count))
+			continue;
 		snprintf(item, sizeof(item), "backends[%zu]", i);
-		if (!effect_has_source_for(b, source.own, source.count))
-			effect_warn(c, lb_yaml_at(backends, i), NULL, item,
-				    "no `source` is of its address family: the kernel picks one");
+		effect_warn(c, lb_yaml_at(backends, i), NULL, item,
+			    "no `source` is of its address family: the kernel picks one");
 	}
 }
 

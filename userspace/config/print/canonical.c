@@ -41,7 +41,7 @@ bool lb_schema_is_default(const struct lb_schema_key *key, const void *base)
 		}
 		return true;
 	}
-	if (key->def && lb_schema_value_parse(key, key->def, true, &def))
+	if (key->def && lb_schema_value_set_default(key, &def))
 		return false;
 	equal = lb_schema_value_equal(key, print_field_of(key, base), &def);
 	lb_schema_value_free(key, &def);

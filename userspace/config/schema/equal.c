@@ -18,7 +18,8 @@ bool lb_schema_is_key_equal(const struct lb_schema_key *key, const void *a, cons
 {
 	size_t count;
 
-	if (lb_schema_is_unused(key, a) && lb_schema_is_unused(key, b))
+	/* Such a key may hold a value that is derived from other keys. */
+	if (key->given_offset && lb_schema_is_unused(key, a) && lb_schema_is_unused(key, b))
 		return true;
 	if (!key->list)
 		return equal_items(key, equal_field_of(key, a), equal_field_of(key, b));

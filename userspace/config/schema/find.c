@@ -7,12 +7,18 @@
 
 #define PATH_BYTES 160
 
+/* The first letter tells most names apart, without a call. */
+static bool find_is_named(const char *own, const char *name)
+{
+	return own && own[0] == name[0] && !strcmp(own, name);
+}
+
 const struct lb_schema_key *lb_schema_find(const struct lb_schema_block *block, const char *name)
 {
 	for (size_t i = 0; i < block->count; i++) {
 		const struct lb_schema_key *key = &block->keys[i];
 
-		if (!strcmp(key->name, name) || (key->old_name && !strcmp(key->old_name, name)))
+		if (find_is_named(key->name, name) || find_is_named(key->old_name, name))
 			return key;
 	}
 	return NULL;

@@ -18,9 +18,17 @@
 /* Longest excerpt of the file in a message. */
 #define EXCERPT_BYTES 48
 
+/* A part of the path to the key being read. Only a message needs that path as text. */
+struct step {
+	const struct step *outer; /* NULL: the key is at the top level */
+	const char *name;         /* NULL: this is an item of a list */
+	size_t index;
+};
+
 struct reader {
 	struct lb_config_notices *notices;
-	char path[PATH_BYTES]; /* of the key being read: "rules[0].tls" */
+	const struct step *at; /* the last step; NULL: the top level itself is being read */
+	char path[PATH_BYTES]; /* space for read_path() */
 	bool secret;           /* the key being read is secret, or is within one that is */
 	int err;               /* -ENOMEM after memory has run out, else 0 */
 };
@@ -35,31 +43,32 @@ static void *read_at(void *base, size_t offset)
 
 /* --- messages --------------------------------------------------------------------------------- */
 
-/* The next two functions append to the path. They return its old length, for read_leave(). */
-static size_t read_enter_key(struct reader *r, const char *name)
+static void read_print_path(const struct step *step, char path[PATH_BYTES])
 {
-	size_t used = strlen(r->path);
+	size_t used;
 
-	snprintf(r->path + used, sizeof(r->path) - used, "%s%s", used ? "." : "", name);
-	return used;
+	if (!step) {
+		path[0] = '\0';
+		return;
+	}
+	read_print_path(step->outer, path);
+	used = strlen(path);
+	if (step->name)
+		snprintf(path + used, PATH_BYTES - used, "%s%s", used ? "." : "", step->name);
+	else
+		snprintf(path + used, PATH_BYTES - used, "[%zu]", step->index);
 }
 
-static size_t read_enter_item(struct reader *r, size_t index)
+/* Returns the path of the key being read, such as "rules[0].tls"; "": the top level. */
+static const char *read_path(struct reader *r)
 {
-	size_t used = strlen(r->path);
-
-	snprintf(r->path + used, sizeof(r->path) - used, "[%zu]", index);
-	return used;
-}
-
-static void read_leave(struct reader *r, size_t used)
-{
-	r->path[used] = '\0';
+	read_print_path(r->at, r->path);
+	return r->path;
 }
 
 #define complain(r, severity, node, ...)                                            \
 	lb_config_notices_add((r)->notices, severity, (node)->line, (node)->column, \
-			      (r)->path[0] ? (r)->path : NULL, __VA_ARGS__)
+			      (r)->at ? read_path(r) : NULL, __VA_ARGS__)
 
 /* True for the three ways to write null in YAML: nothing, ~ and null. */
 static bool read_is_null(const struct lb_yaml_node *node)
@@ -131,13 +140,13 @@ static void read_complain_unknown(struct reader *r, const struct lb_schema_block
 	/* The search for a hint is slow, so it is left out for errors that are only counted. */
 	bool shown = r->notices->errors < LB_CONFIG_ERRORS_KEPT;
 	char name[EXCERPT_BYTES], buf[LB_SCHEMA_ADVICE_BYTES];
-	const char *advice = shown ? lb_schema_advise(block, r->path, key->text, buf) : NULL;
-	size_t used;
+	const char *advice = shown ? lb_schema_advise(block, read_path(r), key->text, buf) : NULL;
+	const struct step step = {.outer = r->at, .name = name};
 
 	read_excerpt(key->text, name);
-	used = read_enter_key(r, name);
+	r->at = &step;
 	complain(r, LB_CONFIG_ERROR, key, "unknown key%s", advice ? advice : "");
-	read_leave(r, used);
+	r->at = step.outer;
 }
 
 /* --- values ----------------------------------------------------------------------------------- */
@@ -185,8 +194,20 @@ static void read_parse_value(struct reader *r, const struct lb_schema_key *key,
 
 static void read_set_default(struct reader *r, const struct lb_schema_key *key, void *field)
 {
-	if (!key->list && key->def && lb_schema_value_parse(key, key->def, true, field) == -ENOMEM)
+	if (!key->list && key->def && lb_schema_value_set_default(key, field) == -ENOMEM)
 		r->err = -ENOMEM;
+}
+
+/* Gives <key> its default, or all keys below it theirs. <base> is the struct of its block. */
+static void read_set_defaults(struct reader *r, const struct lb_schema_key *key, void *base)
+{
+	void *field = read_at(base, key->offset);
+
+	if (key->type != LB_SCHEMA_BLOCK)
+		read_set_default(r, key, field);
+	else if (!key->list)
+		for (size_t i = 0; i < key->block->count; i++)
+			read_set_defaults(r, &key->block->keys[i], field);
 }
 
 static bool read_is_flag(const struct lb_schema_key *key, const struct lb_yaml_node *node)
@@ -252,10 +273,12 @@ static void read_list(struct reader *r, const struct lb_schema_key *key,
 	memcpy(read_at(base, key->offset), &items, sizeof(items));
 
 	for (size_t i = 0; i < count && !r->err; i++) {
-		size_t used = one && !key->block ? strlen(r->path) : read_enter_item(r, i);
+		const struct step step = {.outer = r->at, .index = i};
 
+		if (!one || key->block)
+			r->at = &step;
 		read_entry(r, key, one ? node : node->items[i], base, active);
-		read_leave(r, used);
+		r->at = step.outer;
 	}
 }
 
@@ -292,10 +315,8 @@ static void read_absent(struct reader *r, const struct lb_schema_key *key,
 			 key->list && !key->or_one
 				 ? "a list"
 				 : lb_schema_value_expected(key, expected, sizeof(expected)));
-	else if (key->type == LB_SCHEMA_BLOCK && !key->list)
-		read_block(r, key->block, NULL, read_at(base, key->offset), false);
 	else
-		read_set_default(r, key, read_at(base, key->offset));
+		read_set_defaults(r, key, base);
 }
 
 /* --- blocks ----------------------------------------------------------------------------------- */
@@ -316,13 +337,13 @@ static bool read_is_switched_off(const struct lb_schema_block *block,
 static void read_shorthand(struct reader *r, const struct lb_schema_block *block,
 			   const struct lb_yaml_node *node, void *base, bool active)
 {
-	for (size_t i = 0; i < block->count; i++) {
-		const struct lb_schema_key *key = &block->keys[i];
+	const struct lb_schema_key *given = lb_schema_find(block, block->shorthand);
 
-		if (strcmp(key->name, block->shorthand) == 0)
-			read_key(r, key, node, base, active);
+	for (size_t i = 0; i < block->count; i++) {
+		if (&block->keys[i] == given)
+			read_key(r, given, node, base, active);
 		else
-			read_absent(r, key, node, base, false);
+			read_set_defaults(r, &block->keys[i], base);
 	}
 }
 
@@ -332,8 +353,9 @@ static void read_named(struct reader *r, const struct lb_schema_key *key,
 {
 	const struct lb_yaml_node *value = lb_yaml_get(node, key->name);
 	const struct lb_yaml_node *old = key->old_name ? lb_yaml_get(node, key->old_name) : NULL;
-	size_t used = read_enter_key(r, old ? key->old_name : key->name);
+	const struct step step = {.outer = r->at, .name = old ? key->old_name : key->name};
 
+	r->at = &step;
 	if (value && old)
 		complain(r, LB_CONFIG_ERROR, old, "means the same as %s; remove one of them",
 			 key->name);
@@ -341,7 +363,7 @@ static void read_named(struct reader *r, const struct lb_schema_key *key,
 		read_key(r, key, value ? value : old, base, active);
 	else
 		read_absent(r, key, node, base, active);
-	read_leave(r, used);
+	r->at = step.outer;
 }
 
 /* Reads the keys of a block. <node> NULL: the file has no such block; all keys get defaults. */
@@ -368,7 +390,7 @@ static void read_block(struct reader *r, const struct lb_schema_block *block,
 		const char *name = node->keys[i]->text;
 
 		/* Top-level keys x-.. are ignored: authors define YAML anchors there. */
-		if (lb_schema_find(block, name) || (!r->path[0] && !strncmp(name, "x-", 2)))
+		if (lb_schema_find(block, name) || (!r->at && !strncmp(name, "x-", 2)))
 			continue;
 		if (r->notices->errors < LB_CONFIG_ERRORS_KEPT &&
 		    read_may_be_secret(block, node, i))

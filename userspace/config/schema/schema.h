@@ -155,6 +155,8 @@ bool lb_schema_list_has_flag(const struct lb_schema_key *key, const void *base);
  */
 int lb_schema_value_parse(const struct lb_schema_key *key, const char *text, bool plain,
 			  void *field);
+/* Like lb_schema_value_parse(), for the key's default. Without one, the field stays zero. */
+int lb_schema_value_set_default(const struct lb_schema_key *key, void *field);
 /* Like lb_schema_value_parse(), for a key that takes any bytes. */
 int lb_schema_value_parse_bytes(const struct lb_schema_key *key, const char *bytes, size_t size,
 				void *field);

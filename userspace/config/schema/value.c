@@ -20,6 +20,8 @@
 
 #define HOST_BYTES 254
 #define DNS_PORT   53
+/* More than the schema has rows, so that few of them share a place. */
+#define KNOWN_DEFAULTS 512u
 
 struct type {
 	int (*parse)(const struct lb_schema_key *key, const char *text, void *field);
@@ -656,6 +658,29 @@ int lb_schema_value_parse(const struct lb_schema_key *key, const char *text, boo
 	if (key->secret && key->type == LB_SCHEMA_HEX && !strcmp(text, LB_SCHEMA_HIDDEN))
 		return value_parse_text(key, text, field);
 	return types[key->type].parse(key, lb_schema_respell(key, text, buf), field);
+}
+
+int lb_schema_value_set_default(const struct lb_schema_key *key, void *field)
+{
+	/* Thousands of backends have the same defaults, so each thread remembers what it has parsed. */
+	static __thread struct known_default {
+		const struct lb_schema_key *key;
+		uint64_t value;
+	} known[KNOWN_DEFAULTS];
+	struct known_default *k = &known[(uintptr_t)key / sizeof(*key) % KNOWN_DEFAULTS];
+	const struct type *type = &types[key->type];
+	int err;
+
+	if (k->key == key) {
+		memcpy(field, &k->value, type->size);
+		return 0;
+	}
+	err = key->def ? lb_schema_value_parse(key, key->def, true, field) : 0;
+	if (!err && !type->on_heap && type->size <= sizeof(k->value)) {
+		k->key = key;
+		memcpy(&k->value, field, type->size);
+	}
+	return err;
 }
 
 void lb_schema_value_print(const struct lb_schema_key *key, const void *field, FILE *out)
