@@ -232,7 +232,9 @@ void lb_worker_visit_listeners(struct lb_worker *w,
 }
 
 void lb_worker_visit_rules(struct lb_worker *w,
-			   void (*fn)(void *arg, const struct lb_rule *rule, int fd), void *arg)
+			   void (*fn)(void *arg, const struct lb_rule *rule, int fd,
+				      uint8_t *filter),
+			   void *arg)
 {
 	lb_listeners_visit_rules(&w->listeners, fn, arg);
 }

@@ -62,7 +62,9 @@ void lb_worker_visit_listeners(struct lb_worker *w,
 			       void (*fn)(void *arg, const struct lb_addr *addr, int fd),
 			       void *arg);
 void lb_worker_visit_rules(struct lb_worker *w,
-			   void (*fn)(void *arg, const struct lb_rule *rule, int fd), void *arg);
+			   void (*fn)(void *arg, const struct lb_rule *rule, int fd,
+				      uint8_t *filter),
+			   void *arg);
 void lb_worker_freeze_sticky(struct lb_worker *w, bool on);
 void lb_worker_leave_listeners(struct lb_worker *w,
 			       bool (*is_kept)(const struct lb_addr *addr, void *arg), void *arg);

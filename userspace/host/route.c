@@ -198,10 +198,8 @@ int lb_host_route(struct lb_host *h, const struct lb_tuple *tuple, struct lb_rou
 
 /* --- own addresses ---------------------------------------------------------------------------- */
 
-/* Like route_ask(), for a socket that is about to connect to <to>. */
-static int route_ask_to(const struct lb_addr *to, struct lb_route_message *ret)
+static struct lb_tuple route_tuple_to(const struct lb_addr *to)
 {
-	LB_AUTO(lb_netlink_close) struct mnl_socket *s = NULL;
 	struct lb_tuple tuple = {.ipv6 = to->sa.sa_family == AF_INET6,
 				 .sport = htons(lb_addr_port(to))};
 
@@ -209,6 +207,15 @@ static int route_ask_to(const struct lb_addr *to, struct lb_route_message *ret)
 		memcpy(tuple.saddr, &to->in6.sin6_addr, sizeof(tuple.saddr));
 	else
 		tuple.saddr[0] = to->in4.sin_addr.s_addr;
+	return tuple;
+}
+
+/* Like route_ask(), for a socket that is about to connect to <to>. */
+static int route_ask_to(const struct lb_addr *to, struct lb_route_message *ret)
+{
+	LB_AUTO(lb_netlink_close) struct mnl_socket *s = NULL;
+	const struct lb_tuple tuple = route_tuple_to(to);
+
 	return lb_netlink_listen(NETLINK_ROUTE, 0, &s) ? -EIO : route_ask(s, &tuple, 0, ret);
 }
 
@@ -268,6 +275,14 @@ bool lb_own_address_for(const struct lb_addr *to, struct lb_addr *ret)
 	struct lb_route_message m;
 
 	return route_source_of(route_ask_to(to, &m) ? NULL : &m, to, ret);
+}
+
+bool lb_host_own_address_for(struct lb_host *h, const struct lb_addr *to, struct lb_addr *ret)
+{
+	const struct lb_tuple tuple = route_tuple_to(to);
+	struct lb_route_message m;
+
+	return route_source_of(route_ask_host(h, &tuple, 0, &m) ? NULL : &m, to, ret);
 }
 
 bool lb_own_address_for_udp(const struct lb_addr *to, struct lb_addr *ret)

@@ -39,6 +39,8 @@ bool lb_own_address_is_here(const struct lb_addr *addr);
  * route. connect(2) on a datagram socket tells that only while a local port is free.
  */
 bool lb_own_address_for(const struct lb_addr *to, struct lb_addr *ret);
+/* The same over the open socket of <h>, for callers that ask for thousands of addresses. */
+bool lb_host_own_address_for(struct lb_host *h, const struct lb_addr *to, struct lb_addr *ret);
 /* The same for datagrams, which policy rules may send by another route. */
 bool lb_own_address_for_udp(const struct lb_addr *to, struct lb_addr *ret);
 /* Returns the interface by which the kernel reaches <to>. 0: it has no route. */

@@ -36,6 +36,10 @@
 #define WARN_MS 60000u
 /* After a change of addresses or routes, others usually follow at once. */
 #define SETTLE_MS 50u
+/* Backends whose routes are looked up again in one check, when no change of routes is known. */
+#define RENEW_MAX 2048u
+/* The same for a reload, which may come several times a second. New backends do not count. */
+#define RENEW_AT_RELOAD 32u
 
 struct lb_nat_service {
 	struct lb_nat_env *env;
@@ -149,8 +153,11 @@ static const char *nat_find_obstacle(struct lb_nat_service *n, enum lb_why *why)
 	return NULL;
 }
 
-/* Checks the host anew, and opens or closes the path. The caller holds the lock. */
-static void nat_follow_host(struct lb_nat_service *n)
+/*
+ * Checks the host anew, with the routes to <backends> backends at least, and opens or closes the
+ * path. The caller holds the lock.
+ */
+static void nat_follow_host(struct lb_nat_service *n, uint32_t backends)
 {
 	struct lb_nat_config *config = lb_nat_config(n->nat);
 	bool was_closed = n->obstacle != NULL;
@@ -166,7 +173,7 @@ static void nat_follow_host(struct lb_nat_service *n)
 	if (n->obstacle && (!n->named || why == LB_WHY_STALLED))
 		__atomic_store_n(&config->proven, 0, __ATOMIC_RELAXED);
 	lb_nat_rules_set_why(n->rules, why);
-	lb_nat_rules_renew_sources(n->rules, n->rerouted);
+	lb_nat_rules_renew_sources(n->rules, n->rerouted ? LB_NAT_RENEW_ALL : backends);
 	lb_nat_rules_check_obstacles(n->rules);
 	__atomic_store_n(&config->closed, !n->open || n->obstacle, __ATOMIC_SEQ_CST);
 }
@@ -204,7 +211,7 @@ static void nat_on_host_timer(struct lb_timer *t)
 
 	pthread_mutex_lock(&n->lock);
 	if (n->open) {
-		nat_follow_host(n);
+		nat_follow_host(n, RENEW_MAX);
 		nat_log_shortage(n);
 	}
 	if (n->rerouted)
@@ -221,7 +228,7 @@ static void nat_on_sysctls_timer(struct lb_timer *t)
 	pthread_mutex_lock(&n->lock);
 	lb_nat_plain_ports_follow(&n->plain, n->nat);
 	if (n->open && lb_nat_routes_are_outdated(&n->routes))
-		nat_follow_host(n);
+		nat_follow_host(n, RENEW_MAX);
 	else if (n->open)
 		lb_nat_rules_check_obstacles(n->rules);
 	pthread_mutex_unlock(&n->lock);
@@ -286,13 +293,14 @@ static void nat_reserve_addresses(struct lb_nat_service *n, const struct lb_conf
 	n->reserved = is;
 	if (n->open && is.count &&
 	    (is.count != was.count || memcmp(is.all, was.all, is.count * sizeof(*is.all))))
-		nat_follow_host(n);
+		nat_follow_host(n, RENEW_AT_RELOAD);
 	pthread_mutex_unlock(&n->lock);
 }
 
 void lb_nat_service_open_path(struct lb_nat_service *n, struct lb_nat_env *env)
 {
 	int err = n && !n->begun ? lb_nat_begin(n->nat) : 0;
+	uint32_t backends;
 
 	if (err) {
 		lb_warn("nat is not in service: %s", strerror(-err));
@@ -308,10 +316,11 @@ void lb_nat_service_open_path(struct lb_nat_service *n, struct lb_nat_env *env)
 	nat_reserve_addresses(n, *env->config);
 	lb_nat_rules_follow(n->rules);
 	pthread_mutex_lock(&n->lock);
+	backends = n->open ? RENEW_AT_RELOAD : RENEW_MAX;
 	n->open = true;
 	lb_nat_plain_ports_configure(&n->plain, *env->config);
 	n->named = lb_nat_is_named(*env->config);
-	nat_follow_host(n);
+	nat_follow_host(n, backends);
 	if (!n->obstacle && n->named)
 		__atomic_store_n(&lb_nat_config(n->nat)->proven, 1, __ATOMIC_RELAXED);
 	pthread_mutex_unlock(&n->lock);

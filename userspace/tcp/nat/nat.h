@@ -10,6 +10,7 @@
 #define LB_TCP_NAT_NAT_H
 
 #include <stddef.h>
+#include <stdint.h>
 
 #include "base/words.h"
 #include "tcp/nat/limits.h"
@@ -25,7 +26,8 @@ struct lb_nat_service;
 struct lb_rule;
 struct lb_rule_config;
 
-typedef void lb_nat_listener_fn(void *arg, const struct lb_rule *rule, int fd);
+/* The listener keeps *filter between two visits. It is 0 at the first one. */
+typedef void lb_nat_listener_fn(void *arg, const struct lb_rule *rule, int fd, uint8_t *filter);
 
 /* What the path gets from the service, and reports to it. All pointers are borrowed. */
 struct lb_nat_env {

@@ -38,9 +38,6 @@
 #include "tcp/nat/rates.h"
 #include "tcp/nat/sticky.h"
 
-/* Backends whose routes are looked up again in one round, when no change of routes is known. */
-#define RENEW_MAX 2048u
-
 _Static_assert(LB_PROXY_PROTOCOL_V1 == 1 && LB_PROXY_PROTOCOL_V2 == 2, "lb_nat_rule.header");
 
 /* A backend's entry in the kernel's table. */
@@ -160,7 +157,8 @@ static struct lb_nat_source nat_source_of(const struct lb_nat_rules *n, const st
 	int err;
 
 	*obstacle = LB_NAT_COUNT_UP_ROUTE;
-	if (picked.sa.sa_family == AF_UNSPEC && !lb_own_address_for(&b->addr, &picked))
+	if (picked.sa.sa_family == AF_UNSPEC &&
+	    !lb_host_own_address_for(lb_graft_table_host(n->env->table), &b->addr, &picked))
 		return source;
 	nat_put_address(&b->addr, tuple.saddr);
 	/* Programs of earlier versions know no transparent backend, so it has an address too. */
@@ -540,7 +538,7 @@ static int nat_follow_rule(struct lb_nat_rules *n, struct lb_rule *rule)
 	struct nat_rule *r = &n->all[rule->index];
 	struct lb_nat_rule *entry = lb_nat_rule(n->env->nat, rule->index);
 	const struct lb_rule_config *c = rule->config;
-	bool is_new = !r->rule, had_max = r->has_max;
+	bool is_new = !r->rule, had_max = r->has_max, is_limited;
 	int err = nat_set_lists(n, rule);
 
 	if (err)
@@ -557,6 +555,8 @@ static int nat_follow_rule(struct lb_nat_rules *n, struct lb_rule *rule)
 				       .n = n,
 				       .rule = rule,
 				       .limit = LB_NAT_LIMIT_MAX_};
+	/* A rule whose backends did not fit into the kernel's tables gets another try. */
+	is_limited = r->limit != LB_NAT_LIMIT_MAX_;
 	r->has_max = c->max_connections;
 	r->queues = c->queue.max;
 	r->redispatch = c->redispatch;
@@ -567,7 +567,7 @@ static int nat_follow_rule(struct lb_nat_rules *n, struct lb_rule *rule)
 	lb_nat_sticky_follow(&r->sticky, n->env->nat, rule);
 	if (!err && is_new)
 		lb_select_share_queue(rule->select, &entry->queued);
-	if (!err && (is_new || r->has_max != had_max))
+	if (!err && (is_new || is_limited || r->has_max != had_max))
 		lb_select_observe(rule->select, &r->observer);
 	return err;
 }
@@ -597,13 +597,18 @@ static bool nat_belongs_here(const struct lb_nat_rules *n, size_t i)
 	       !n->env->is_gone(n->env, i) && lb_rule_suits_tcp_nat(rule->config);
 }
 
+/* The filter of a listener. One that was handed in may have that of an earlier daemon. */
+enum nat_filter { NAT_FILTER_UNKNOWN = 0, NAT_FILTER_NONE, NAT_FILTER_WITNESS };
+
 /* Other listeners have no witness, so that their connections pay nothing for it. */
-static void nat_witness_listener(void *arg, const struct lb_rule *rule, int fd)
+static void nat_witness_listener(void *arg, const struct lb_rule *rule, int fd, uint8_t *filter)
 {
 	struct lb_nat_rules *n = arg;
 	bool on = rule->index < n->count && n->all[rule->index].rule;
-	int err = lb_nat_witness(n->env->nat, fd, on);
+	enum nat_filter wanted = on ? NAT_FILTER_WITNESS : NAT_FILTER_NONE;
+	int err = *filter == wanted ? 0 : lb_nat_witness(n->env->nat, fd, on);
 
+	*filter = err ? NAT_FILTER_UNKNOWN : wanted;
 	if (err && on)
 		lb_warn("rule %s: a listener does not take the socket filter of nat, so the daemon "
 			"accepts its connections: %s",
@@ -715,10 +720,11 @@ static bool nat_renew_next(struct lb_nat_rules *n, struct nat_position *at)
 	return true;
 }
 
-void lb_nat_rules_renew_sources(struct lb_nat_rules *n, bool all)
+void lb_nat_rules_renew_sources(struct lb_nat_rules *n, uint32_t most)
 {
+	const bool all = most == LB_NAT_RENEW_ALL;
 	/* Backends may change meanwhile, so even a whole round has a limit. */
-	uint32_t left = all ? 2 * LB_NAT_BACKENDS_MAX : RENEW_MAX;
+	uint32_t left = all ? 2 * LB_NAT_BACKENDS_MAX : most;
 
 	if (all)
 		n->renew = (struct nat_position){};

@@ -49,11 +49,12 @@ void lb_nat_rules_follow(struct lb_nat_rules *n);
 /* Takes all rules off the path, and lets go of their backends. Main thread. */
 void lb_nat_rules_leave(struct lb_nat_rules *n);
 
+#define LB_NAT_RENEW_ALL UINT32_MAX
 /*
- * Finds out anew how packets leave this host: to <all> backends, or to a bounded number of them in
- * turn. One thread at a time.
+ * Finds out anew how packets leave this host to the next <most> backends in turn, or to all of
+ * them. One thread at a time.
  */
-void lb_nat_rules_renew_sources(struct lb_nat_rules *n, bool all);
+void lb_nat_rules_renew_sources(struct lb_nat_rules *n, uint32_t most);
 /* Sets lb_rule.nat_why of the rules on the path: <why> holds for the whole host. Any thread. */
 void lb_nat_rules_set_why(struct lb_nat_rules *n, enum lb_why why);
 /* Brings lb_nat_rule.barred of all rules up to date. Any thread. */

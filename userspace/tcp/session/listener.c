@@ -19,6 +19,9 @@ struct lb_listener {
 	const struct lb_rule *rule;
 	struct lb_addr addr;
 	int fd; /* the socket until the listener is started; then -1 */
+	/* What was last set at the socket. A reload makes no system call for what stays. */
+	uint64_t keepalive_ms, user_timeout_ms;
+	uint8_t filter; /* see lb_listeners_visit_rules() */
 	struct lb_acceptor acceptor;
 	struct lb_task release;
 };
@@ -61,6 +64,15 @@ void lb_listener_limit_segments(struct lb_listener *l, int mss)
 	lb_segments_limit_clients(l->fd, mss);
 }
 
+static void listener_set_keepalive(struct lb_listener *l)
+{
+	const struct lb_timeouts_config *timeouts = &l->rule->config->timeouts;
+
+	lb_keepalive_replace(l->acceptor.watch.fd, timeouts);
+	l->keepalive_ms = timeouts->keepalive_ms;
+	l->user_timeout_ms = timeouts->user_timeout_ms;
+}
+
 int lb_listener_start(struct lb_listener **pl, struct lb_flow_env *env, struct lb_list *listeners)
 {
 	struct lb_listener *l = *pl;
@@ -75,7 +87,7 @@ int lb_listener_start(struct lb_listener **pl, struct lb_flow_env *env, struct l
 	 * Not earlier: until now an earlier daemon may have accepted connections here, with the
 	 * options of its own configuration.
 	 */
-	lb_keepalive_replace(l->acceptor.watch.fd, &l->rule->config->timeouts);
+	listener_set_keepalive(l);
 	return 0;
 }
 
@@ -116,12 +128,14 @@ void lb_listeners_visit(struct lb_list *listeners,
 }
 
 void lb_listeners_visit_rules(struct lb_list *listeners,
-			      void (*fn)(void *arg, const struct lb_rule *rule, int fd), void *arg)
+			      void (*fn)(void *arg, const struct lb_rule *rule, int fd,
+					 uint8_t *filter),
+			      void *arg)
 {
 	lb_list_for_each (node, listeners) {
-		const struct lb_listener *l = listener_of(node);
+		struct lb_listener *l = listener_of(node);
 
-		fn(arg, l->rule, l->acceptor.watch.fd);
+		fn(arg, l->rule, l->acceptor.watch.fd, &l->filter);
 	}
 }
 
@@ -158,6 +172,8 @@ void lb_listeners_hand(struct lb_list *listeners,
 			continue;
 		}
 		l->rule = l->acceptor.rule = rule;
-		lb_keepalive_replace(l->acceptor.watch.fd, &rule->config->timeouts);
+		if (l->keepalive_ms != rule->config->timeouts.keepalive_ms ||
+		    l->user_timeout_ms != rule->config->timeouts.user_timeout_ms)
+			listener_set_keepalive(l);
 	}
 }

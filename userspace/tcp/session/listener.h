@@ -40,9 +40,14 @@ void lb_listeners_stop(struct lb_list *listeners, bool drain);
 /* Calls fn(arg, addr, fd) for each listener. */
 void lb_listeners_visit(struct lb_list *listeners,
 			void (*fn)(void *arg, const struct lb_addr *addr, int fd), void *arg);
-/* Calls fn(arg, rule, fd) for each listener. */
+/*
+ * Calls fn(arg, rule, fd, filter) for each listener. In *filter, which is 0 at first, <fn> may note
+ * which filter it has attached to the socket.
+ */
 void lb_listeners_visit_rules(struct lb_list *listeners,
-			      void (*fn)(void *arg, const struct lb_rule *rule, int fd), void *arg);
+			      void (*fn)(void *arg, const struct lb_rule *rule, int fd,
+					 uint8_t *filter),
+			      void *arg);
 /*
  * Closes all listeners because another daemon takes over. is_kept(addr, arg) says whether that
  * daemon has the sockets at <addr> too: then it accepts the connections in their backlogs.
