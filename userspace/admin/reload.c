@@ -1,7 +1,7 @@
 /* SPDX-License-Identifier: MIT */
 /*
- * Answers `reload`: reports what would change, asks the main thread to reload, and waits for the
- * result. This file must never apply a configuration itself: only the main thread does.
+ * Answers `reload`: asks the main thread to reload and waits for the result, or reports what would
+ * change. This file must never apply a configuration itself: only the main thread does.
  */
 #include <errno.h>
 #include <signal.h>
@@ -12,6 +12,7 @@
 #include "admin/job.h"
 #include "base/cleanup.h"
 #include "service/reload.h"
+#include "service/reload_wait.h"
 #include "service/service.h"
 
 #define LOOK_MS 20u
@@ -19,16 +20,9 @@
 
 static const char draining[] = "the daemon is going down";
 
-struct work {
-	uint64_t awaited; /* number of the reload that was requested: the next one to begin */
-	char *changes;
-};
-
 static void reload_drop(struct lb_admin_job *job)
 {
-	struct work *w = job->work;
-
-	free(w->changes);
+	lb_reload_wait_end(job->work);
 }
 
 static void reload_refuse(struct lb_admin_job *job, const char *what, const char *changes)
@@ -67,20 +61,34 @@ static void reload_refuse_reload(struct lb_admin_job *job, const char *why, cons
 
 static void reload_on_look(struct lb_admin_job *job)
 {
-	const struct work *w = job->work;
+	const struct lb_reload_wait *w = job->work;
 	struct lb_reload_report now = lb_service_reloads(job->opts->service);
 	uint64_t ended = now.applied + now.refused;
 
 	if (!job->client)
 		lb_admin_job_end(job);
-	else if (ended >= w->awaited && now.results >> (ended - w->awaited) & 1)
-		reload_answer(job, true, now.generation, w->changes);
-	else if (ended >= w->awaited)
-		reload_refuse_reload(job, now.why, w->changes);
+	else if (ended >= w->number && now.results >> (ended - w->number) & 1)
+		reload_answer(job, true, now.generation, w->findings ?: "");
+	else if (ended >= w->number)
+		reload_refuse_reload(job, now.why, w->findings ?: "");
 	else if (lb_service_is_draining(job->opts->service))
 		lb_admin_job_refuse(job, draining);
 	else if (lb_loop_now_ms(job->loop) - job->begin_ms > MOST_MS)
 		lb_admin_job_refuse(job, "the reload is still running: see the daemon's log");
+	else
+		lb_admin_job_wait(job, LOOK_MS, reload_on_look);
+}
+
+/* The main thread refuses a wrong file too, and then logs and counts that. */
+static void reload_ask_main(struct lb_admin_job *job)
+{
+	struct lb_reload_wait *w = lb_admin_job_work(job, sizeof(*w), reload_drop);
+
+	if (!w)
+		return;
+	lb_reload_wait_begin(w, job->opts->service);
+	if (kill(getpid(), SIGHUP))
+		lb_admin_job_refuse(job, strerror(errno));
 	else
 		lb_admin_job_wait(job, LOOK_MS, reload_on_look);
 }
@@ -101,35 +109,26 @@ static int reload_explain(struct lb_admin_job *job, char **ret)
 	return fclose(out) ? -ENOMEM : err;
 }
 
-static void reload_ask_main(struct lb_admin_job *job, char **changes)
-{
-	struct work *w = lb_admin_job_work(job, sizeof(*w), reload_drop);
-
-	if (!w)
-		return;
-	w->awaited = lb_service_reloads(job->opts->service).begun + 1;
-	w->changes = LB_TAKE_PTR(*changes);
-	if (kill(getpid(), SIGHUP))
-		lb_admin_job_refuse(job, strerror(errno));
-	else
-		lb_admin_job_wait(job, LOOK_MS, reload_on_look);
-}
-
-void lb_admin_answer_reload(struct lb_admin_job *job)
+static void reload_answer_dry_run(struct lb_admin_job *job)
 {
 	LB_AUTO_FREE char *changes = NULL;
 	int err = reload_explain(job, &changes);
 
 	if (!changes)
 		lb_admin_job_refuse(job, "out of memory");
-	else if (job->request.dry_run && err)
+	else if (err)
 		reload_refuse(job, "it would not come into force", changes);
-	else if (job->request.dry_run)
+	else
 		reload_answer(job, false, lb_service_reloads(job->opts->service).generation,
 			      changes);
+}
+
+void lb_admin_answer_reload(struct lb_admin_job *job)
+{
+	if (job->request.dry_run)
+		reload_answer_dry_run(job);
 	else if (lb_service_is_draining(job->opts->service))
 		lb_admin_job_refuse(job, draining);
 	else
-		/* The main thread refuses a wrong file too, and then logs and counts that. */
-		reload_ask_main(job, &changes);
+		reload_ask_main(job);
 }

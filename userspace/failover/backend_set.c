@@ -599,6 +599,36 @@ int lb_backend_set_commit(struct lb_backend_set *r, struct lb_backend_set **old,
 	return err ? err : one;
 }
 
+bool lb_backend_set_can_stay(const struct lb_backend_set *r)
+{
+	const char *cause;
+
+	/* The interface in "[fe80::1%eth0]:80" may have another index by now. */
+	for (uint32_t i = 0; i < r->count; i++) {
+		const struct lb_addr *addr = &r->items[i]->numeric.addr;
+
+		if (addr->sa.sa_family == AF_INET6 && addr->in6.sin6_scope_id)
+			return false;
+	}
+	return !lb_backend_set_missing(r, &cause);
+}
+
+int lb_backend_set_keep(struct lb_backend_set *r, bool checks_changed)
+{
+	const struct lb_rule_config *config = r->rule->config;
+
+	r->config = config;
+	for (uint32_t i = 0; i < r->count; i++) {
+		struct item *p = r->items[i];
+
+		p->config = &config->backends[i];
+		if (p->name)
+			lb_name_move(p->name, p, &config->resolve);
+	}
+	/* Of all that watches a backend, only its checks point into the configuration. */
+	return config->health_check.enabled ? backend_set_renew_all(r, checks_changed) : 0;
+}
+
 void lb_backend_set_retire(struct lb_backend_set *r)
 {
 	struct lb_pool *pool = r->rule->pool;
@@ -644,12 +674,16 @@ static bool backend_set_is_same_string(const char *a, const char *b)
 	return a && b ? !strcmp(a, b) : a == b;
 }
 
+/* The search begins at index <likely>, because most entries keep their place in the list. */
 static struct item *backend_set_find_twin(const struct lb_backend_set *old,
-					  const struct lb_backend_config *config)
+					  const struct lb_backend_config *config, uint32_t likely)
 {
-	for (uint32_t i = 0; old && i < old->count; i++)
-		if (lb_pool_entry_is(old->items[i]->entry, config))
-			return old->items[i];
+	for (uint32_t i = 0; old && i < old->count; i++) {
+		struct item *p = old->items[(likely + i) % old->count];
+
+		if (lb_pool_entry_is(p->entry, config))
+			return p;
+	}
 	return NULL;
 }
 
@@ -693,7 +727,7 @@ static int backend_set_item_new(struct lb_backend_set *r, const struct lb_backen
 	p->config = config;
 	p->numeric.weight = 1;
 	lb_timer_init(&p->look, backend_set_on_look);
-	p->twin = backend_set_find_twin(old, config);
+	p->twin = backend_set_find_twin(old, config, r->count);
 	p->entry = p->twin ? p->twin->entry : lb_pool_find_removed(r->rule->pool, config);
 	p->returns = p->entry && !p->twin;
 	if (!p->entry)

@@ -67,6 +67,17 @@ const struct lb_pool_entry *lb_backend_set_missing(const struct lb_backend_set *
 int lb_backend_set_commit(struct lb_backend_set *r, struct lb_backend_set **old,
 			  bool checks_changed);
 /*
+ * Whether the set, which is in force, is as good as a new one if no key of its rule changes. It is
+ * not if a new set would have other addresses, or would be refused for lack of one.
+ */
+bool lb_backend_set_can_stay(const struct lb_backend_set *r);
+/*
+ * Keeps the set in force for the new rule->config, whose keys are all the same as before. The pool
+ * and its table stay as they are. <checks_changed>: the password of its health checks has changed.
+ * Returns 0 or -ENOMEM.
+ */
+int lb_backend_set_keep(struct lb_backend_set *r, bool checks_changed);
+/*
  * Brings the rule's pool up to date with the set. Returns 0, or -ENOMEM: then a timer tries again.
  */
 int lb_backend_set_apply(struct lb_backend_set *r);

@@ -356,9 +356,10 @@ static void backends_do_prepare(void *arg)
 
 	for (size_t i = 0; i < w->count && !w->err; i++) {
 		struct lb_backends_change *c = &w->changes[i];
+		struct lb_backend_set *old = w->b->sets[c->rule->index];
 
-		w->err = lb_backend_set_new(&c->set, env, c->rule, c->config,
-					    w->b->sets[c->rule->index]);
+		if (!c->unchanged || !lb_backend_set_can_stay(old))
+			w->err = lb_backend_set_new(&c->set, env, c->rule, c->config, old);
 	}
 	if (w->err || !env->pending)
 		lb_complete(&w->done);
@@ -378,26 +379,33 @@ int lb_backends_prepare(struct lb_backends *b, struct lb_backends_change *change
 	if (err)
 		lb_err("names of backends cannot be looked up: %s", strerror(-err));
 	for (size_t i = 0; i < count && !err; i++)
-		err = backends_check_names(changes[i].config, changes[i].set);
+		if (changes[i].set)
+			err = backends_check_names(changes[i].config, changes[i].set);
 	return err;
+}
+
+/* Returns 0 or -ENOMEM. */
+static int backends_commit_one(struct lb_backends *b, struct lb_backends_change *c)
+{
+	struct lb_backend_set **current = &b->sets[c->rule->index];
+	struct lb_backend_set *old = *current;
+
+	__atomic_store_n(&c->rule->config, c->config, __ATOMIC_RELEASE);
+	if (!c->set)
+		return lb_backend_set_keep(old, c->checks_changed);
+	backends_listen_to_flows(c->rule);
+	*current = LB_TAKE_PTR(c->set);
+	return lb_backend_set_commit(*current, &old, c->checks_changed);
 }
 
 static void backends_do_commit(void *arg)
 {
 	struct work *w = arg;
 
-	for (size_t i = 0; i < w->count; i++) {
-		struct lb_backends_change *c = &w->changes[i];
-		struct lb_backend_set **current = &w->b->sets[c->rule->index];
-		struct lb_backend_set *old = *current;
-
-		__atomic_store_n(&c->rule->config, c->config, __ATOMIC_RELEASE);
-		backends_listen_to_flows(c->rule);
-		*current = LB_TAKE_PTR(c->set);
-		if (lb_backend_set_commit(*current, &old, c->checks_changed))
+	for (size_t i = 0; i < w->count; i++)
+		if (backends_commit_one(w->b, &w->changes[i]))
 			lb_warn("rule %s: short of memory: it is not yet as it should be",
-				c->config->name);
-	}
+				w->changes[i].config->name);
 }
 
 void lb_backends_commit(struct lb_backends *b, struct lb_backends_change *changes, size_t count)

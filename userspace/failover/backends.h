@@ -94,7 +94,10 @@ struct lb_backends_change {
 	const struct lb_rule_config *config;
 	/* the configuration of its health checks has changed */
 	bool checks_changed;
-	struct lb_backend_set *set; /* set by lb_backends_prepare() */
+	/* the rule is in service, and none of its keys has changed */
+	bool unchanged;
+	/* set by lb_backends_prepare(); NULL: the set in force stays */
+	struct lb_backend_set *set;
 };
 
 /*

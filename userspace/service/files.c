@@ -134,13 +134,17 @@ static void files_count_one(void *arg, const char *key, const char *path)
 			strerror(-err));
 }
 
-static void files_count(struct lb_service *s, bool quiet)
+static void files_count(struct lb_service *s, bool fresh)
 {
 	struct count c = {.quiet = true};
 
-	files_visit_all(s->config, files_count_one, &c);
+	/* A reload has just read the configuration's own files, with the rights that we have. */
+	if (fresh && s->config != s->first)
+		lb_config_each_file(s->config, files_count_one, &c);
+	else
+		files_visit_all(s->config, files_count_one, &c);
 	/* Log the files when there are more of them than before. */
-	if (!quiet && c.unreadable > s->reloads.unreadable) {
+	if (!fresh && c.unreadable > s->reloads.unreadable) {
 		c = (struct count){0};
 		files_visit_all(s->config, files_count_one, &c);
 	}

@@ -30,6 +30,7 @@
 #include "service/parts/admission.h"
 #include "service/parts/part.h"
 #include "service/parts/udp.h"
+#include "service/reload_wait.h"
 #include "service/rule.h"
 #include "service/sources.h"
 #include "service/sticky.h"
@@ -40,17 +41,29 @@
 #include "tls/shared_tickets.h"
 #include "worker.h"
 
+/* Who learns what is wrong with the files, and what they change. */
+struct audience {
+	FILE *out; /* the reply to lbctl; NULL: there is none */
+	bool log;
+};
+
+/* The differences from the configuration in force, while they are told. */
+struct tally {
+	struct audience to;
+	unsigned int all, changed, added, removed, refused;
+};
+
 struct plan {
 	struct lb_service *s;
 	struct lb_config_ref *ref;
 	const struct lb_config *fresh;
+	struct lb_name_index served;    /* the rules and SNI routes in service */
 	struct lb_rule_change *targets; /* the rules and SNI routes of <fresh> */
 	struct lb_backends_change *changes;
 	size_t count;  /* number of <targets> and of <changes> */
 	bool prepared; /* lb_backends_prepare() has been called */
 	struct lb_pending_listeners listeners;
 	struct lb_log_change log;
-	unsigned int changed, added, removed, refused;
 };
 
 /* --- reading ---------------------------------------------------------------------------------- */
@@ -68,16 +81,16 @@ static void reload_log_notices(const struct lb_config_notices *notices, const ch
 	}
 }
 
-static void reload_complain(const char *path, const char *why, FILE *out)
+static void reload_complain(const char *path, const char *why, struct audience to)
 {
-	if (out)
-		fprintf(out, "%s: %s\n", path, why);
-	else
+	if (to.out)
+		fprintf(to.out, "%s: %s\n", path, why);
+	if (to.log)
 		lb_err("%s: %s", path, why);
 }
 
 /* Says so if the file at <path> is refused only because of what lbctl has added or removed. */
-static void reload_hint_at_edits(const char *path, FILE *out)
+static void reload_hint_at_edits(const char *path, struct audience to)
 {
 	LB_AUTO(lb_config_notices_fini) struct lb_config_notices notices = {0};
 	LB_AUTO(lb_config_free) struct lb_config *config = NULL;
@@ -87,11 +100,12 @@ static void reload_hint_at_edits(const char *path, FILE *out)
 			path,
 			"the file is good by itself, but not with the backends that lbctl has "
 			"added or removed: see `lbctl changes`",
-			out);
+			to);
 }
 
-/* Errors and warnings go to <out>, or to the log when that is NULL. Any thread. */
-static int reload_read(const struct lb_config_origin *origin, struct lb_config **ret, FILE *out)
+/* Any thread. */
+static int reload_read(const struct lb_config_origin *origin, struct lb_config **ret,
+		       struct audience to)
 {
 	const char *path = origin->path;
 	LB_AUTO(lb_config_notices_fini) struct lb_config_notices notices = {0};
@@ -104,33 +118,28 @@ static int reload_read(const struct lb_config_origin *origin, struct lb_config *
 	 * until a writer comes.
 	 */
 	if (!origin->texts && !stat(path, &st) && !S_ISREG(st.st_mode)) {
-		reload_complain(path, "not a regular file: it cannot be read again", out);
+		reload_complain(path, "not a regular file: it cannot be read again", to);
 		return -EINVAL;
 	}
 	err = lb_config_load_from(&config, origin, lb_tls_check, &notices);
-	if (out)
-		lb_config_notices_print(&notices, path, out);
-	else if (err || !origin->texts) /* the warnings about these texts are in the log already */
+	if (to.out)
+		lb_config_notices_print(&notices, path, to.out);
+	/* The warnings about texts that are in force are in the log already. */
+	if (to.log && (err || !origin->texts))
 		reload_log_notices(&notices, path);
 	if (err == -EINVAL && origin->edits->count && !origin->texts)
-		reload_hint_at_edits(path, out);
+		reload_hint_at_edits(path, to);
 	if (!err)
 		*ret = LB_TAKE_PTR(config);
 	return err;
 }
 
-/* Logs the difference, and counts it in the plan. */
-static void reload_on_difference(void *arg, const struct lb_difference *d)
+static void reload_log_difference(const struct lb_difference *d)
 {
 	LB_AUTO_FREE char *text = NULL;
-	struct plan *p = arg;
 	size_t size = 0;
 	FILE *out = open_memstream(&text, &size);
 
-	p->changed += d->kind == LB_DIFFERENCE_CHANGED;
-	p->added += d->kind == LB_DIFFERENCE_ADDED;
-	p->removed += d->kind == LB_DIFFERENCE_REMOVED;
-	p->refused += d->kind == LB_DIFFERENCE_REFUSED;
 	if (!out)
 		return;
 	lb_difference_print(d, out);
@@ -142,6 +151,37 @@ static void reload_on_difference(void *arg, const struct lb_difference *d)
 		lb_warn("reload: %s", text);
 	else
 		lb_info("reload: %s", text);
+}
+
+static void reload_on_difference(void *arg, const struct lb_difference *d)
+{
+	struct tally *t = arg;
+
+	t->all++;
+	t->changed += d->kind == LB_DIFFERENCE_CHANGED;
+	t->added += d->kind == LB_DIFFERENCE_ADDED;
+	t->removed += d->kind == LB_DIFFERENCE_REMOVED;
+	t->refused += d->kind == LB_DIFFERENCE_REFUSED;
+	if (t->to.log)
+		reload_log_difference(d);
+	if (!t->to.out)
+		return;
+	lb_difference_print(d, t->to.out);
+	fputc('\n', t->to.out);
+}
+
+/*
+ * Tells and counts what <fresh> would change. Returns 0; -EINVAL when a change is refused; -ENOMEM.
+ * Any other thread than the main one holds the service.
+ */
+static int reload_compare(const struct lb_service *s, const struct lb_config *fresh,
+			  struct tally *t)
+{
+	int err = lb_difference_find(s->first, s->config, fresh, reload_on_difference, t);
+
+	if (!err && !t->all && t->to.out)
+		fputs("no changes\n", t->to.out);
+	return err ? err : t->refused ? -EINVAL : 0;
 }
 
 /* --- prepare ---------------------------------------------------------------------------------- */
@@ -157,12 +197,13 @@ static int reload_prepare_target(struct plan *p, struct lb_rule_change *t,
 	/* Rules come before SNI routes in <targets>, so the rule of a route is prepared already. */
 	const struct lb_rule *of =
 		config->of ? p->targets[config->of - p->fresh->rules].rule : NULL;
-	int err = lb_rule_prepare(p->s, t, of, config);
+	int err = lb_rule_prepare(p->s, &p->served, t, of, config);
 
 	*change = (struct lb_backends_change){
 		.rule = t->rule,
 		.config = config,
 		.checks_changed = t->checks_changed,
+		.unchanged = t->unchanged,
 	};
 	return err ?: lb_sticky_tables_prepare(p->s, t->rule, config, &t->sticky);
 }
@@ -178,7 +219,7 @@ static const struct lb_rule *reload_rule_at(void *arg, size_t i, struct lb_sni *
 static int reload_prepare_targets(struct plan *p)
 {
 	const struct lb_config *fresh = p->fresh;
-	int err = 0;
+	int err = lb_rule_index_served(&p->served, p->s);
 
 	p->targets = calloc(lb_config_all_count(fresh) + 1, sizeof(*p->targets));
 	p->changes = calloc(lb_config_all_count(fresh) + 1, sizeof(*p->changes));
@@ -249,14 +290,6 @@ static void reload_check_flows(struct lb_service *s, const struct lb_rule_change
 			v.cut ? "reset" : "not cut (acl_cut_existing: false)");
 }
 
-static bool reload_is_target(const struct plan *p, const struct lb_rule *rule)
-{
-	for (size_t i = 0; i < p->count; i++)
-		if (p->targets[i].rule == rule)
-			return true;
-	return false;
-}
-
 /*
  * Retires the rules that are not in the new configuration. They keep all their parts until their
  * last flow has ended.
@@ -264,12 +297,13 @@ static bool reload_is_target(const struct plan *p, const struct lb_rule *rule)
 static void reload_commit_removed(struct plan *p)
 {
 	struct lb_service *s = p->s;
+	bool stays[LB_RULES_MAX] = {};
 
-	for (size_t i = 0; i < s->rules_count; i++) {
-		if (s->rules[i].config && !s->states[i].gone_ms &&
-		    !reload_is_target(p, &s->rules[i]))
+	for (size_t i = 0; i < p->count; i++)
+		stays[p->targets[i].rule->index] = true;
+	for (size_t i = 0; i < s->rules_count; i++)
+		if (s->rules[i].config && !s->states[i].gone_ms && !stays[i])
 			lb_rule_retire(s, &s->rules[i]);
-	}
 }
 
 static void reload_commit(struct plan *p)
@@ -329,31 +363,28 @@ static void reload_plan_fini(struct plan *p)
 	lb_listen_close(&p->listeners);
 	for (size_t i = 0; i < p->count; i++)
 		lb_rule_change_fini(&p->targets[i]);
+	lb_name_index_fini(&p->served);
 	free(p->targets);
 	free(p->changes);
 	lb_log_change_fini(&p->log);
 	lb_config_ref_put(&p->ref);
 }
 
-static int reload_load(struct lb_service *s, const struct lb_config_origin *origin)
+static int reload_load(struct lb_service *s, const struct lb_config_origin *origin, FILE *out)
 {
 	LB_AUTO(reload_plan_fini) struct plan p = {.s = s, .listeners.s = s};
+	struct tally t = {.to = {.out = out, .log = true}};
 	int err;
 
 	p.ref = calloc(1, sizeof(*p.ref));
 	if (!p.ref)
 		return -ENOMEM;
 	p.ref->holders = 1;
-	err = reload_read(origin, &p.ref->config, NULL);
+	err = reload_read(origin, &p.ref->config, t.to);
 	if (err)
 		return err;
 	p.fresh = p.ref->config;
-	err = lb_difference_find(s->first, s->config, p.fresh, reload_on_difference, &p);
-	if (!err && p.refused)
-		err = -EINVAL;
-	if (err)
-		return err;
-	err = lb_sources_check(p.fresh) ?: lb_parts_prepare(s, p.fresh);
+	err = reload_compare(s, p.fresh, &t) ?: lb_sources_check(p.fresh) ?: lb_parts_prepare(s, p.fresh);
 	if (err)
 		return err;
 	err = reload_prepare(&p);
@@ -366,7 +397,7 @@ static int reload_load(struct lb_service *s, const struct lb_config_origin *orig
 	lb_graft_ports_share(s->ports);
 	if (!origin->texts)
 		lb_info("reload: %s is in force: %s, %s added, %u removed", origin->path,
-			LB_COUNTED(p.changed, "change"), LB_COUNTED(p.added, "rule"), p.removed);
+			LB_COUNTED(t.changed, "change"), LB_COUNTED(t.added, "rule"), t.removed);
 	return 0;
 }
 
@@ -383,6 +414,20 @@ static void reload_find_why(int err, char ret[LB_LOG_LAST_MAX])
 		       said + (strncmp(said, head, strlen(head)) ? 0 : strlen(head)));
 }
 
+/* Does the reload with this <number>, and gives its findings to those that await it. */
+static int reload_load_file(struct lb_service *s, const char *path, uint64_t number)
+{
+	const struct lb_config_origin origin = {.path = path, .edits = &s->config->edits};
+	LB_AUTO_FREE char *findings = NULL;
+	size_t size = 0;
+	FILE *out = open_memstream(&findings, &size);
+	int err = out ? reload_load(s, &origin, out) : -ENOMEM;
+
+	if (out && !fclose(out) && findings)
+		lb_reload_wait_tell(number, findings);
+	return err;
+}
+
 int lb_apply_file(struct lb_service *s, const char *path)
 {
 	char why[LB_LOG_LAST_MAX] = "";
@@ -392,7 +437,7 @@ int lb_apply_file(struct lb_service *s, const char *path)
 	s->reloads.begun++;
 	lb_service_let_go(s);
 	lb_log_forget_error();
-	err = reload_load(s, &(struct lb_config_origin){.path = path, .edits = &s->config->edits});
+	err = reload_load_file(s, path, s->reloads.begun);
 	if (err)
 		reload_find_why(err, why);
 	if (err == -EINVAL)
@@ -418,7 +463,7 @@ int lb_apply_edits(struct lb_service *s, const struct lb_config_edits *edits,
 	int err;
 
 	lb_log_forget_error();
-	err = reload_load(s, &origin);
+	err = reload_load(s, &origin, NULL);
 	if (err)
 		reload_find_why(err, why);
 	return err;
@@ -426,25 +471,10 @@ int lb_apply_edits(struct lb_service *s, const struct lb_config_edits *edits,
 
 /* --- what would change ------------------------------------------------------------------------ */
 
-struct explanation {
-	FILE *out;
-	bool any, refused;
-};
-
-static void reload_print_difference(void *arg, const struct lb_difference *d)
-{
-	struct explanation *e = arg;
-
-	e->any = true;
-	e->refused = e->refused || d->kind == LB_DIFFERENCE_REFUSED;
-	lb_difference_print(d, e->out);
-	fputc('\n', e->out);
-}
-
 int lb_apply_explain(struct lb_service *s, const char *path, FILE *out)
 {
 	LB_AUTO(lb_config_free) struct lb_config *config = NULL;
-	struct explanation e = {.out = out};
+	struct tally t = {.to.out = out};
 	LB_AUTO(lb_config_edits_fini) struct lb_config_edits edits = {0};
 	int err;
 
@@ -453,14 +483,12 @@ int lb_apply_explain(struct lb_service *s, const char *path, FILE *out)
 	lb_service_let_go(s);
 	err = err
 		      ?: reload_read(&(struct lb_config_origin){.path = path, .edits = &edits},
-				     &config, out);
+				     &config, t.to);
 	if (err)
 		return err;
 	/* The main thread may be applying a reload meanwhile. */
 	lb_service_hold(s);
-	err = lb_difference_find(s->first, s->config, config, reload_print_difference, &e);
+	err = reload_compare(s, config, &t);
 	lb_service_let_go(s);
-	if (!err && !e.any)
-		fputs("no changes\n", out);
-	return err ? err : e.refused ? -EINVAL : 0;
+	return err;
 }

@@ -8,6 +8,9 @@
  *   prepare          look up names, open listeners, build new rules
  *   commit           backends, then listeners, then removed rules
  *
+ * Each reload reads all files and compares all rules. A rule whose keys are unchanged keeps its
+ * backends, its balancing table and its entries in the kernel's tables.
+ *
  * Main thread, if nothing else is said.
  */
 #ifndef LB_SERVICE_RELOAD_H

@@ -115,18 +115,15 @@ int lb_rule_open_listener(const struct lb_rule_config *config, const struct lb_a
 
 /* --- change ----------------------------------------------------------------------------------- */
 
-/*
- * Returns the rule in service with this name, or the SNI route with this name of the rule <of>.
- * <of> is NULL for rules. The distinction is needed because a rule may have the name of a route.
- */
-static struct lb_rule *rule_find(const struct lb_service *s, const char *name,
-				 const struct lb_rule *of)
+int lb_rule_index_served(struct lb_name_index *index, const struct lb_service *s)
 {
-	for (size_t i = 0; i < s->rules_count; i++)
-		if (s->rules[i].config && !s->states[i].gone_ms && s->rules[i].of == of &&
-		    !strcmp(s->rules[i].config->name, name))
-			return &s->rules[i];
-	return NULL;
+	int err = lb_name_index_init(index, s->rules_count);
+
+	/* The scope of an SNI route is its rule, because a rule may have the name of a route. */
+	for (const struct lb_rule *r = s->rules; r < s->rules + s->rules_count && !err; r++)
+		if (r->config && !s->states[r->index].gone_ms)
+			(void)lb_name_index_add(index, r->of, r->config->name, r);
+	return err;
 }
 
 /*
@@ -175,10 +172,12 @@ static int rule_prepare_limits(struct lb_service *s, struct lb_rule_change *c,
 	return err;
 }
 
-int lb_rule_prepare(struct lb_service *s, struct lb_rule_change *c, const struct lb_rule *of,
+int lb_rule_prepare(struct lb_service *s, const struct lb_name_index *served,
+		    struct lb_rule_change *c, const struct lb_rule *of,
 		    const struct lb_rule_config *config)
 {
-	struct lb_rule *rule = rule_find(s, config->name, of);
+	const struct lb_rule *found = lb_name_index_find(served, of, config->name);
+	struct lb_rule *rule = found ? &s->rules[found->index] : NULL;
 	int err;
 
 	/* Flows cannot change their protocol, so that makes it another rule. */
@@ -189,6 +188,7 @@ int lb_rule_prepare(struct lb_service *s, struct lb_rule_change *c, const struct
 	c->admission.limits = lb_cluster_limits(s->cluster);
 	if (rule) {
 		err = lb_tls_prepare(&c->tls, rule, config);
+		c->unchanged = lb_difference_is_same_rule(rule->config, config);
 		c->checks_changed = rule_differs_in_checks(rule->config, config);
 		err = err ? err : rule_prepare_limits(s, c, rule, config);
 		return err ? err : lb_admission_prepare(&c->admission, rule, config);

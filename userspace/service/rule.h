@@ -7,6 +7,7 @@
 #ifndef LB_SERVICE_RULE_H
 #define LB_SERVICE_RULE_H
 
+#include "base/name_index.h"
 #include "service/parts/admission.h"
 #include "service/tls.h"
 #include "tcp/session/env.h"
@@ -50,6 +51,7 @@ struct lb_rule_change {
 	struct lb_rule *rule; /* the rule in service, or a new one */
 	const struct lb_rule_config *config;
 	bool added;            /* the rule is new */
+	bool unchanged;        /* it is in service, and all its keys stay as they are */
 	bool checks_changed;   /* the configuration of its health checks has changed */
 	bool timeouts_changed; /* its timeouts have changed; known after the commit */
 	/*
@@ -68,12 +70,15 @@ struct lb_rule_change {
 	struct lb_sticky *sticky;
 };
 
+/* Makes an index of the rules and SNI routes in service. Returns 0 or -ENOMEM. */
+int lb_rule_index_served(struct lb_name_index *index, const struct lb_service *s);
 /*
- * Prepares the change, and does everything that may fail. <of>: the rule whose SNI route this is;
- * NULL: this is a rule. Returns 0, or -errno after a message. Call lb_rule_change_fini() in either
+ * Prepares the change, and does everything that may fail. <served> is from lb_rule_index_served().
+ * <of>: the rule whose SNI route this is; NULL: this is a rule. Returns 0, or -errno after a message. Call lb_rule_change_fini() in either
  * case.
  */
-int lb_rule_prepare(struct lb_service *s, struct lb_rule_change *c, const struct lb_rule *of,
+int lb_rule_prepare(struct lb_service *s, const struct lb_name_index *served,
+		    struct lb_rule_change *c, const struct lb_rule *of,
 		    const struct lb_rule_config *config);
 /* Undoes lb_rule_prepare(): frees the element of a rule that was added. */
 void lb_rule_abort(struct lb_service *s, struct lb_rule_change *c);

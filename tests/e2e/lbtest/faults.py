@@ -21,10 +21,13 @@ CALLS = {
     "bpf": (5, errno.ENOMEM),
     "setsockopt": (6, errno.ENOBUFS),
 }
+# Calls that are only counted: call -> its number in faults.c
+_COUNTED = {"sendto": 7}
 # Calls that the library sees: a sanitizer replaces malloc() by its own.
 SEEN = [call for call in CALLS if not (SAN and call == "malloc")]
 
 _CONTROL = struct.Struct("iiiiq")
+_NEVER = 2 ** 31 - 1  # no test makes so many calls
 
 
 class Faults:
@@ -45,11 +48,14 @@ class Faults:
         """The kernel seems to refuse the BPF program <program>. Call this before the start."""
         self.wrap.insert(1, f"LB_REFUSED_PROGRAM={program}")
 
+    def _write_call(self, call):
+        struct.pack_into("i", self.memory, 0, call)
+
     def _write(self, call, left, error):
         # The number of the call is written last: it switches the counting on.
-        struct.pack_into("i", self.memory, 0, 0)
+        self._write_call(0)
         struct.pack_into("iii", self.memory, 4, left, error, 0)
-        struct.pack_into("i", self.memory, 0, call)
+        self._write_call(call)
 
     def arm(self, call, n):
         """The <n>-th <call> from now on fails, and only that one."""
@@ -63,6 +69,13 @@ class Faults:
         fired = self.fired
         self._write(0, 0, 0)
         return fired
+
+    def count(self, call, action):
+        """Runs action(), and returns how often the daemon has made <call> meanwhile."""
+        self._write(_COUNTED.get(call) or CALLS[call][0], _NEVER, 0)
+        action()
+        self._write_call(0)
+        return _NEVER - struct.unpack_from("i", self.memory, 4)[0]
 
     @property
     def fired(self):

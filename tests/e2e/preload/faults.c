@@ -33,6 +33,7 @@ enum call {
 	CALL_EPOLL_CTL,
 	CALL_BPF,
 	CALL_SETSOCKOPT,
+	CALL_SENDTO,
 };
 
 struct control {
@@ -48,6 +49,7 @@ static const char *refused;
 static __typeof__(accept4) *real_accept4;
 static __typeof__(connect) *real_connect;
 static __typeof__(epoll_ctl) *real_epoll_ctl;
+static __typeof__(sendto) *real_sendto;
 static __typeof__(setsockopt) *real_setsockopt;
 static __typeof__(syscall) *real_syscall;
 
@@ -56,6 +58,7 @@ __attribute__((constructor)) static void open_control(void)
 	real_accept4 = (__typeof__(accept4) *)dlsym(RTLD_NEXT, "accept4");
 	real_connect = (__typeof__(connect) *)dlsym(RTLD_NEXT, "connect");
 	real_epoll_ctl = (__typeof__(epoll_ctl) *)dlsym(RTLD_NEXT, "epoll_ctl");
+	real_sendto = (__typeof__(sendto) *)dlsym(RTLD_NEXT, "sendto");
 	real_setsockopt = (__typeof__(setsockopt) *)dlsym(RTLD_NEXT, "setsockopt");
 	real_syscall = (__typeof__(syscall) *)dlsym(RTLD_NEXT, "syscall");
 
@@ -98,6 +101,12 @@ int connect(int fd, const struct sockaddr *addr, socklen_t len)
 int epoll_ctl(int epfd, int op, int fd, struct epoll_event *event)
 {
 	return fails(CALL_EPOLL_CTL) ? -1 : real_epoll_ctl(epfd, op, fd, event);
+}
+
+ssize_t sendto(int fd, const void *data, size_t size, int flags, const struct sockaddr *to,
+	       socklen_t len)
+{
+	return fails(CALL_SENDTO) ? -1 : real_sendto(fd, data, size, flags, to, len);
 }
 
 int setsockopt(int fd, int level, int name, const void *value, socklen_t len)
