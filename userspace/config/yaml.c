@@ -25,7 +25,7 @@
 #define CHUNK_BYTES_MIN 4096u
 #define CHUNK_BYTES_MAX 65536u
 
-/* Nodes and their texts lie side by side in chunks, which makes a large tree quick to walk and free. */
+/* Nodes and texts lie side by side in chunks, so that a large tree is quick to walk and free. */
 struct lb_yaml_chunk {
 	struct lb_yaml_chunk *next;
 	size_t size, used;

@@ -193,6 +193,12 @@ static bool difference_has_file(const struct lb_dated_files *files,
 	return false;
 }
 
+static bool difference_has_new_files(const struct lb_backend_tls_config *was,
+				     const struct lb_backend_tls_config *is)
+{
+	return memcmp(was->files, is->files, LB_FILES_DIGEST_BYTES) != 0;
+}
+
 /* Reports the files of a TLS block whose content has changed while their names are the same. */
 static void difference_walk_tls_files(struct walk *w, const char *block,
 				      const struct lb_dated_files *was,
@@ -217,13 +223,7 @@ static void difference_walk_tls_files(struct walk *w, const char *block,
 					"a key file or the system's CA files have changed");
 }
 
-static bool difference_has_new_files(const struct lb_backend_tls_config *was,
-				     const struct lb_backend_tls_config *is)
-{
-	return memcmp(was->files, is->files, LB_FILES_DIGEST_BYTES) != 0;
-}
-
-/* Reports such files of TLS towards backends. A change of the block's keys is reported elsewhere. */
+/* The same for TLS towards backends. A change of the block's keys is reported elsewhere. */
 static void difference_walk_backend_tls(struct walk *w, const char *block,
 					const struct lb_backend_tls_config *was,
 					const struct lb_backend_tls_config *is)
@@ -505,7 +505,12 @@ bool lb_difference_is_same(const struct lb_rule_config *a, const struct lb_rule_
 
 bool lb_difference_is_same_rule(const struct lb_rule_config *a, const struct lb_rule_config *b)
 {
-	return lb_schema_is_equal(&lb_schema_rule, a, b);
+	if (!lb_schema_is_equal(&lb_schema_rule, a, b))
+		return false;
+	for (size_t i = 0; i < a->backends_count; i++)
+		if (a->backends[i].origin != b->backends[i].origin)
+			return false;
+	return true;
 }
 
 static int difference_index_rules(struct lb_name_index *index, const struct lb_config *config)

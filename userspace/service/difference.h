@@ -40,7 +40,10 @@ int lb_difference_find(const struct lb_config *first, const struct lb_config *wa
 /* Prints the difference for people: one line, without a newline. */
 void lb_difference_print(const struct lb_difference *d, FILE *out);
 
-/* Whether all keys have the same value in both rules. The files that they name may differ. */
+/*
+ * Whether all keys have the same value in both rules, and each backend the same origin. The files
+ * that the keys name may differ.
+ */
 bool lb_difference_is_same_rule(const struct lb_rule_config *a, const struct lb_rule_config *b);
 /* Whether <key> has the same value in both rules. <key> may also be the name of a block. */
 bool lb_difference_is_same(const struct lb_rule_config *a, const struct lb_rule_config *b,

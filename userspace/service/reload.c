@@ -384,7 +384,8 @@ static int reload_load(struct lb_service *s, const struct lb_config_origin *orig
 	if (err)
 		return err;
 	p.fresh = p.ref->config;
-	err = reload_compare(s, p.fresh, &t) ?: lb_sources_check(p.fresh) ?: lb_parts_prepare(s, p.fresh);
+	err = reload_compare(s, p.fresh, &t);
+	err = err ?: lb_sources_check(p.fresh) ?: lb_parts_prepare(s, p.fresh);
 	if (err)
 		return err;
 	err = reload_prepare(&p);

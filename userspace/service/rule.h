@@ -74,8 +74,8 @@ struct lb_rule_change {
 int lb_rule_index_served(struct lb_name_index *index, const struct lb_service *s);
 /*
  * Prepares the change, and does everything that may fail. <served> is from lb_rule_index_served().
- * <of>: the rule whose SNI route this is; NULL: this is a rule. Returns 0, or -errno after a message. Call lb_rule_change_fini() in either
- * case.
+ * <of>: the rule whose SNI route this is; NULL: this is a rule. Returns 0, or -errno after a
+ * message. Call lb_rule_change_fini() in either case.
  */
 int lb_rule_prepare(struct lb_service *s, const struct lb_name_index *served,
 		    struct lb_rule_change *c, const struct lb_rule *of,

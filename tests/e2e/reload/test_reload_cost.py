@@ -69,7 +69,8 @@ def count_opens(path, action):
         # The kernel joins equal events that follow each other, so closes are watched too.
         assert libc.inotify_add_watch(fd, bytes(path), IN_OPEN | IN_CLOSE_NOWRITE) > 0
         action()
-        return sum(mask == IN_OPEN for _, mask, _, _ in struct.iter_unpack("iIII", os.read(fd, 4096)))
+        events = struct.iter_unpack("iIII", os.read(fd, 4096))
+        return sum(mask == IN_OPEN for _, mask, _, _ in events)
     finally:
         os.close(fd)
 

@@ -662,7 +662,7 @@ int lb_schema_value_parse(const struct lb_schema_key *key, const char *text, boo
 
 int lb_schema_value_set_default(const struct lb_schema_key *key, void *field)
 {
-	/* Thousands of backends have the same defaults, so each thread remembers what it has parsed. */
+	/* Thousands of backends have the same defaults, so each thread remembers them. */
 	static __thread struct known_default {
 		const struct lb_schema_key *key;
 		uint64_t value;
