@@ -43,8 +43,6 @@ int lb_admin_fd(const struct lb_admin *a);
 /* <shared>: another daemon also listens on the socket, so closing it here keeps its file. */
 void lb_admin_share(struct lb_admin *a, bool shared);
 bool lb_admin_is_shared(const struct lb_admin *a);
-/* As LB_ADMIN_OLDER, for an old daemon that ends soon. lbctl only tells it of bans. */
-#define LB_ADMIN_ENDING ".ending-"
 /*
  * Leaves the socket to the next daemon. Clients that are connected are still served. Another socket
  * opens: see LB_ADMIN_OLDER for a daemon that <lingers>, and LB_ADMIN_ENDING for any other.

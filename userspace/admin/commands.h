@@ -26,5 +26,7 @@ enum lb_command_rights { LB_COMMAND_READ, LB_COMMAND_CHANGE };
 
 /* An old daemon that keeps flows for long listens at the usual path, this, and its process ID. */
 #define LB_ADMIN_OLDER ".old-"
+/* As LB_ADMIN_OLDER, for an old daemon that ends soon. See tools/lbctl/older.h. */
+#define LB_ADMIN_ENDING ".ending-"
 
 #endif

@@ -91,8 +91,21 @@ def test_lbctl_reaches_the_connection_after_two_upgrades(held, upgrade, command)
     new.ctl(command, *([flow["id"]] if command == "kill" else
                        ["r", flow["backend"], "--deadline", "0"]))
     wait_ended(old, cut=None)
+    new.ctl("revert")  # a saved drain would stay in the folder
     new.stop()
     assert not new.admin_socket.parent.exists()
+
+
+@pytest.mark.parametrize("timeouts", [LONG, {"drain_ms": 60000}], ids=["lingers", "ends"])
+def test_a_wait_for_a_drain_includes_the_old_daemon(held, upgrade, timeouts):
+    old, _ = held(timeouts)
+    new = upgrade(old)
+    backend = new.ctl("backends")["backends"][0]["backend"]
+    reply = new.ctl("set", f"{backend}=drain", "--deadline", "never", "--wait", "0", code=1)
+    assert [(b["done"], b["flows"]) for b in reply["now"]] == [(False, 1)]
+    new.ctl("set", f"{backend}=drain", "--deadline", "0", "--wait", "30s")
+    wait_ended(old, cut=None)
+    new.stop()
 
 
 def test_the_key_does_not_lengthen_a_stop(held):

@@ -185,7 +185,7 @@ static void call_drain_older(const struct lb_call *c, const char *path, const ch
 		lb_ask_add(&ask, lb_word(row, "backend"));
 		if (drains && c->values[LB_WORD_DEADLINE])
 			(void)lb_ask_add_time(&ask, "deadline_ms", c->values[LB_WORD_DEADLINE]);
-		json_decref(lb_older_ask(path, "drain", &ask));
+		json_decref(lb_older_ask_every(path, &ask));
 	}
 	json_decref(rows);
 	json_decref(reply);

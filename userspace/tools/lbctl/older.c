@@ -7,7 +7,6 @@
 #include <stdlib.h>
 #include <string.h>
 
-#include "admin/admin.h"
 #include "admin/commands.h"
 #include "base/cleanup.h"
 
@@ -54,14 +53,22 @@ static void older_ask_all(json_t **all, const char *path, const char *suffix,
 	globfree(&found);
 }
 
-json_t *lb_older_ask(const char *path, const char *command, const struct lb_ask *ask)
+json_t *lb_older_ask_every(const char *path, const struct lb_ask *ask)
 {
-	bool is_ban = !strcmp(command, "ban");
 	json_t *all = NULL;
 
-	if (is_ban || older_takes(command))
+	older_ask_all(&all, path, LB_ADMIN_OLDER, ask);
+	older_ask_all(&all, path, LB_ADMIN_ENDING, ask);
+	return all;
+}
+
+json_t *lb_older_ask(const char *path, const char *command, const struct lb_ask *ask)
+{
+	json_t *all = NULL;
+
+	if (!strcmp(command, "ban"))
+		return lb_older_ask_every(path, ask);
+	if (older_takes(command))
 		older_ask_all(&all, path, LB_ADMIN_OLDER, ask);
-	if (is_ban)
-		older_ask_all(&all, path, LB_ADMIN_ENDING, ask);
 	return all;
 }

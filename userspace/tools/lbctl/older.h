@@ -15,5 +15,7 @@
  * Returns an array of their good replies, each with its "pid"; NULL: there is none.
  */
 json_t *lb_older_ask(const char *path, const char *command, const struct lb_ask *ask);
+/* The same for any request, and also for the old daemons that end soon. */
+json_t *lb_older_ask_every(const char *path, const struct lb_ask *ask);
 
 #endif

@@ -37,7 +37,7 @@ static void wait_add_older_flows(const struct lb_wait *w, json_t *row)
 	lb_ask_add_option(&ask, "rule", lb_word(row, "rule"));
 	lb_ask_add_option(&ask, "backend", lb_word(row, "backend"));
 	lb_ask_add_option(&ask, "limit", "1");
-	older = lb_older_ask(w->path, "flows", &ask);
+	older = lb_older_ask_every(w->path, &ask);
 	for (size_t i = 0; (reply = json_array_get(older, i)); i++) {
 		json_int_t more = json_integer_value(json_object_get(reply, "matched"));
 
