@@ -9,8 +9,9 @@
 #include <string.h>
 #include <unistd.h>
 
-#include "admin/job.h"
+#include "admin/change.h"
 #include "base/cleanup.h"
+#include "service/changes.h"
 #include "service/reload.h"
 #include "service/reload_wait.h"
 #include "service/service.h"
@@ -39,7 +40,13 @@ static void reload_answer(struct lb_admin_job *job, bool applied, uint64_t gener
 {
 	json_t *head = json_pack("{s:b,s:I,s:s%}", "applied", applied, "generation",
 				 (json_int_t)generation, "changes", changes, strlen(changes));
+	json_t *status = lb_changes_status(job->opts->service);
 
+	/* Otherwise "no changes" would suggest that the daemon runs by the file alone. */
+	if (json_integer_value(json_object_get(status, "count")))
+		(void)lb_admin_warn(head, "some backends differ from the file, because lbctl has "
+					  "changed them: see `lbctl changes`");
+	json_decref(status);
 	lb_admin_job_answer(job, head);
 }
 

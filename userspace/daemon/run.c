@@ -22,7 +22,6 @@
 #include "daemon/restart.h"
 #include "daemon/start.h"
 #include "daemon/stop.h"
-#include "service/changes.h"
 #include "service/edit_queue.h"
 #include "service/files.h"
 #include "service/instance.h"
@@ -63,10 +62,8 @@ static void run_reload(struct lb_run *r)
 	lb_takeover_offer_cancel(r->offer, "the configuration is read again");
 	(void)lb_notify("RELOADING=1\nMONOTONIC_USEC=%llu",
 			(unsigned long long)(lb_clock_ns() / 1000));
-	if (!lb_apply_file(r->service, r->path)) {
+	if (!lb_apply_file(r->service, r->path))
 		run_look_at_named_files(r, true);
-		lb_changes_reloaded(r->service);
-	}
 	lb_path_watch_tell(r->paths, r->service);
 	lb_run_notify_ready(r->service);
 	r->ticking = true;

@@ -22,6 +22,7 @@
 #include "flow/visit.h"
 #include "service/access_log.h"
 #include "service/addresses.h"
+#include "service/changes.h"
 #include "service/cluster.h"
 #include "service/difference.h"
 #include "service/graft_ports.h"
@@ -441,6 +442,8 @@ int lb_apply_file(struct lb_service *s, const char *path)
 	err = reload_load_file(s, path, s->reloads.begun);
 	if (err)
 		reload_find_why(err, why);
+	else
+		lb_changes_reloaded(s);
 	if (err == -EINVAL)
 		lb_err("reload: %s is not in force: everything stays as it was", path);
 	else if (err)

@@ -61,7 +61,9 @@ def state_file(d):
 def test_changes_survive_reload_crash_restart_and_upgrade(net, daemon, servers, path):
     with daemon(config(in_file(servers), path)) as d:
         change_everything(d, servers)
-        assert d.ctl("reload")["changes"] == "no changes\n"
+        for words in (["reload", "--dry-run"], ["reload"]):
+            done = d.lbctl(*words)
+            assert done.stdout.startswith("no changes\n") and "`lbctl changes`" in done.stderr
         assert_all_changed(net, d)
         for end in (d.crash, d.stop):
             end()
