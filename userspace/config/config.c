@@ -112,7 +112,7 @@ static int config_prepare(struct lb_config *config, struct lb_yaml *doc,
 }
 
 static int config_build(struct lb_config *config, const struct lb_yaml_node *root,
-			const char *num_acceptors, lb_config_extra_check extra_check,
+			const char *num_acceptors, bool traced, lb_config_extra_check extra_check,
 			struct lb_config_notices *notices)
 {
 	int r;
@@ -121,7 +121,7 @@ static int config_build(struct lb_config *config, const struct lb_yaml_node *roo
 	if (!r && !notices->errors) {
 		config_fill_in(config, root, num_acceptors, notices);
 		r = lb_config_listen_build(config, root, notices);
-		if (!r && !notices->errors && config->path && config->reload_on_change)
+		if (!r && !notices->errors && config->path && (traced || config->reload_on_change))
 			r = lb_config_stamp_files(config, &config->named);
 		if (!r && !notices->errors)
 			r = lb_config_check(config, root, notices);
@@ -162,8 +162,15 @@ int lb_config_parse(struct lb_config **ret, const char *data, size_t size,
 	if (!r)
 		r = config_prepare(config, doc, notices);
 	if (!r)
-		r = config_build(config, doc->root, NULL, NULL, notices);
+		r = config_build(config, doc->root, NULL, false, NULL, notices);
 	return config_finish(ret, &config, doc, r, notices);
+}
+
+static void config_trace(struct lb_config_trace *trace, const struct lb_config *config)
+{
+	if (lb_config_inputs_copy_stamps(&trace->inputs, &config->inputs) ||
+	    lb_config_inputs_copy_stamps(&trace->named, &config->named))
+		lb_config_trace_fini(trace);
 }
 
 int lb_config_load_from(struct lb_config **ret, const struct lb_config_origin *origin,
@@ -185,11 +192,14 @@ int lb_config_load_from(struct lb_config **ret, const struct lb_config_origin *o
 	if (!r && origin->edits)
 		r = lb_config_edits_apply(origin->edits, doc, &config->edits);
 	if (!r)
-		r = config_build(config, doc->root, getenv("NUM_ACCEPTORS"), extra_check, notices);
+		r = config_build(config, doc->root, getenv("NUM_ACCEPTORS"), origin->trace,
+				 extra_check, notices);
 	if (!r)
 		r = lb_config_rules_read_files(config, doc->root, notices);
 	if (!r)
 		lb_config_edits_finish(config);
+	if (origin->trace && r != -ENOMEM)
+		config_trace(origin->trace, config);
 	return config_finish(ret, &config, doc, r, notices);
 }
 
@@ -198,26 +208,6 @@ int lb_config_load(struct lb_config **ret, const char *path, lb_config_extra_che
 {
 	return lb_config_load_from(ret, &(struct lb_config_origin){.path = path}, extra_check,
 				   notices);
-}
-
-int lb_config_find_named(struct lb_config_inputs *named, const char *path)
-{
-	LB_AUTO(lb_config_free) struct lb_config *config = calloc(1, sizeof(*config));
-	LB_AUTO(lb_config_notices_fini) struct lb_config_notices notices = {0};
-	LB_AUTO(lb_yaml_free) struct lb_yaml *doc = NULL;
-	int r = config ? lb_config_include_find(&doc, &config->inputs, path) : -ENOMEM;
-
-	if (!r)
-		r = config_prepare(config, doc, &notices);
-	if (!r)
-		r = lb_schema_read(&lb_schema_root, doc->root, config, &notices);
-	if (r)
-		return r;
-	if (!notices.errors)
-		config_fill_in(config, doc->root, NULL, &notices);
-	if (notices.out_of_memory)
-		return -ENOMEM;
-	return notices.errors ? -EINVAL : lb_config_stamp_files(config, named);
 }
 
 /* --- print, free ------------------------------------------------------------------------------ */

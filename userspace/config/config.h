@@ -162,15 +162,11 @@ struct lb_config_origin {
 	 */
 	const struct lb_config_inputs *texts;
 	const struct lb_config_edits *edits; /* NULL: there are none */
+	struct lb_config_trace *trace; /* all zero, and the load fills it; NULL: it is not wanted */
 };
 /* Like lb_config_load(). Files that the texts name, such as certificates, are always read. */
 int lb_config_load_from(struct lb_config **ret, const struct lb_config_origin *origin,
 			lb_config_extra_check extra_check, struct lb_config_notices *notices);
-/*
- * Finds the files that the configuration at <path> names (config/files.h), without reading them.
- * Returns 0 or -errno; the caller frees <named>.
- */
-int lb_config_find_named(struct lb_config_inputs *named, const char *path);
 
 /*
  * Like lb_config_load() for bytes in memory. It refuses `include`, and takes every environment

@@ -19,6 +19,7 @@ struct loader {
 	struct lb_config_notices *notices;
 	char *buffer; /* LB_YAML_BYTES_MAX + 1 bytes, for one file at a time */
 	bool again;   /* the caller brings the texts in their order, so no `include` is followed */
+	bool only_paths; /* the caller wants to know the inputs, and not what they say */
 	/* The top level and the rules of all files. */
 	struct lb_yaml_node *root, *rules;
 	/* For each key of <root>, the input that has it. */
@@ -170,6 +171,13 @@ static int include_on_folder(void *arg, const char *path, bool listed)
 	return lb_config_inputs_add(e->l->inputs, path, true, listed);
 }
 
+/* Whether the text may have the key `include`, which escapes could spell too. */
+static bool include_may_include(const struct lb_config_input *file)
+{
+	return memmem(file->text, file->size, "include", strlen("include")) ||
+	       memchr(file->text, '\\', file->size);
+}
+
 /* Adds the text of the newest input to the tree. */
 static int include_add_text(const struct entry *e)
 {
@@ -183,6 +191,8 @@ static int include_add_text(const struct entry *e)
 	file->lines_before = l->lines;
 	l->lines += (uint32_t)file->size + 2;
 	l->bytes += file->size;
+	if (l->only_paths && !include_may_include(file))
+		return 0;
 	r = include_parse(&part, file->text, file->size,
 			  (struct lb_config_env){l->notices, getenv, file->lines_before});
 	if (r)
@@ -275,9 +285,12 @@ static int include_add_main(struct loader *l)
 {
 	const struct lb_config_input *file = l->inputs->all;
 	const struct lb_yaml_node *top;
-	int r = include_parse(&l->doc, file->text, file->size,
-			      (struct lb_config_env){l->notices, getenv, 0});
+	int r;
 
+	if (l->only_paths && !include_may_include(file))
+		return 0;
+	r = include_parse(&l->doc, file->text, file->size,
+			  (struct lb_config_env){l->notices, getenv, 0});
 	if (r || !lb_yaml_get(l->doc->root, "include"))
 		return r;
 	top = l->doc->root;
@@ -308,10 +321,12 @@ static int include_load(struct loader *l, int fd)
 }
 
 static int include_read(struct lb_yaml **doc, struct lb_config_inputs *inputs, const char *path,
-			bool may_be_pipe, struct lb_config_notices *notices)
+			bool only_paths, struct lb_config_notices *notices)
 {
 	LB_AUTO_FREE char *buffer = malloc(LB_YAML_BYTES_MAX + 1);
-	struct loader l = {.inputs = inputs, .notices = notices, .buffer = buffer};
+	struct loader l = {
+		.inputs = inputs, .notices = notices, .buffer = buffer, .only_paths = only_paths};
+	const bool may_be_pipe = !only_paths;
 	LB_AUTO_CLOSE int fd = -1;
 	int r;
 
@@ -326,7 +341,7 @@ static int include_read(struct lb_yaml **doc, struct lb_config_inputs *inputs, c
 int lb_config_include_read(struct lb_yaml **doc, struct lb_config_inputs *inputs, const char *path,
 			   struct lb_config_notices *notices)
 {
-	return include_read(doc, inputs, path, true, notices);
+	return include_read(doc, inputs, path, false, notices);
 }
 
 int lb_config_include_again(struct lb_yaml **doc, struct lb_config_inputs *inputs,
@@ -356,9 +371,10 @@ int lb_config_include_parse(struct lb_yaml **doc, const char *data, size_t size,
 	return !r && notices->errors ? -EINVAL : r;
 }
 
-int lb_config_include_find(struct lb_yaml **doc, struct lb_config_inputs *inputs, const char *path)
+int lb_config_include_find(struct lb_config_inputs *inputs, const char *path)
 {
 	LB_AUTO(lb_config_notices_fini) struct lb_config_notices notices = {0};
+	LB_AUTO(lb_yaml_free) struct lb_yaml *doc = NULL;
 
-	return include_read(doc, inputs, path, false, &notices);
+	return include_read(&doc, inputs, path, true, &notices);
 }

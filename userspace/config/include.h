@@ -36,9 +36,10 @@ int lb_config_include_parse(struct lb_yaml **doc, const char *data, size_t size,
 			    struct lb_config_notices *notices);
 
 /*
- * Like lb_config_include_read(), but reports nothing and never waits for a pipe. <inputs> is filled
- * even if the files have mistakes, and includes paths at which nothing is.
+ * Finds the inputs of the configuration at <path>, even if the files have mistakes, with the paths
+ * at which nothing is. Parses only the files that may include others, reports nothing, and never
+ * waits for a pipe.
  */
-int lb_config_include_find(struct lb_yaml **doc, struct lb_config_inputs *inputs, const char *path);
+int lb_config_include_find(struct lb_config_inputs *inputs, const char *path);
 
 #endif

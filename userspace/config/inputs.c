@@ -32,8 +32,8 @@ bool lb_config_stamp_is_same(const struct lb_config_stamp *a, const struct lb_co
 	return !memcmp(a, b, sizeof(*a));
 }
 
-static int inputs_append(struct lb_config_inputs *inputs, const char *path, bool folder,
-			 bool listed, struct lb_config_stamp stamp)
+int lb_config_inputs_add_stamped(struct lb_config_inputs *inputs, const char *path, bool folder,
+				 bool listed, struct lb_config_stamp stamp)
 {
 	char *copy;
 
@@ -50,7 +50,7 @@ static int inputs_append(struct lb_config_inputs *inputs, const char *path, bool
 int lb_config_inputs_add(struct lb_config_inputs *inputs, const char *path, bool folder,
 			 bool listed)
 {
-	return inputs_append(inputs, path, folder, listed, lb_config_stamp_of(path));
+	return lb_config_inputs_add_stamped(inputs, path, folder, listed, lb_config_stamp_of(path));
 }
 
 int lb_config_inputs_keep(struct lb_config_inputs *inputs, const char *text, size_t size)
@@ -67,9 +67,20 @@ int lb_config_inputs_keep(struct lb_config_inputs *inputs, const char *text, siz
 
 int lb_config_inputs_copy_one(struct lb_config_inputs *inputs, const struct lb_config_input *from)
 {
-	int err = inputs_append(inputs, from->path, from->folder, from->listed, from->stamp);
+	int err = lb_config_inputs_add_stamped(inputs, from->path, from->folder, from->listed,
+					       from->stamp);
 
 	return err || !from->text ? err : lb_config_inputs_keep(inputs, from->text, from->size);
+}
+
+int lb_config_inputs_copy_stamps(struct lb_config_inputs *to, const struct lb_config_inputs *from)
+{
+	int err = 0;
+
+	for (size_t i = 0; i < from->count && !err; i++)
+		err = lb_config_inputs_add_stamped(to, from->all[i].path, from->all[i].folder,
+						   from->all[i].listed, from->all[i].stamp);
+	return err;
 }
 
 void lb_config_inputs_fini(struct lb_config_inputs *inputs)
@@ -80,4 +91,10 @@ void lb_config_inputs_fini(struct lb_config_inputs *inputs)
 	}
 	free(inputs->all);
 	*inputs = (struct lb_config_inputs){0};
+}
+
+void lb_config_trace_fini(struct lb_config_trace *trace)
+{
+	lb_config_inputs_fini(&trace->inputs);
+	lb_config_inputs_fini(&trace->named);
 }

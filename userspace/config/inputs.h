@@ -43,10 +43,22 @@ bool lb_config_stamp_is_same(const struct lb_config_stamp *a, const struct lb_co
 /* Appends <path> with its present stamp. Call it before reading the path. 0 or -ENOMEM. */
 int lb_config_inputs_add(struct lb_config_inputs *inputs, const char *path, bool folder,
 			 bool listed);
+/* The same with a stamp that was taken before. */
+int lb_config_inputs_add_stamped(struct lb_config_inputs *inputs, const char *path, bool folder,
+				 bool listed, struct lb_config_stamp stamp);
 /* Keeps a copy of <text> in the newest input. 0 or -ENOMEM. */
 int lb_config_inputs_keep(struct lb_config_inputs *inputs, const char *text, size_t size);
 /* Appends a copy of <from>, with its stamp and text. 0 or -ENOMEM. */
 int lb_config_inputs_copy_one(struct lb_config_inputs *inputs, const struct lb_config_input *from);
+/* Appends all paths of <from> with their stamps, but without their texts. 0 or -ENOMEM. */
+int lb_config_inputs_copy_stamps(struct lb_config_inputs *to, const struct lb_config_inputs *from);
 void lb_config_inputs_fini(struct lb_config_inputs *inputs);
+
+/* The state in which a load has found its files, whether it has succeeded or not. */
+struct lb_config_trace {
+	struct lb_config_inputs inputs; /* none: the load has not come so far, or lacked memory */
+	struct lb_config_inputs named;  /* the files of config/files.h; none: a key is wrong */
+};
+void lb_config_trace_fini(struct lb_config_trace *trace);
 
 #endif

@@ -238,9 +238,8 @@ static bool file_watch_update_known(struct lb_file_watch *w)
 
 		if (!state)
 			continue;
-		if (lb_config_inputs_add(&now, w->seen.all[i].path, false, false))
+		if (lb_config_inputs_add_stamped(&now, w->seen.all[i].path, false, false, *state))
 			return true;
-		now.all[n].stamp = *state;
 		same = same && n < old.count && lb_config_stamp_is_same(state, &old.all[n].stamp);
 	}
 	file_watch_swap(&w->known, &now);
@@ -256,9 +255,8 @@ static bool file_watch_has_main_file(const struct lb_file_watch *w)
 static bool file_watch_follow_includes(struct lb_file_watch *w)
 {
 	LB_AUTO(lb_config_inputs_fini) struct lb_config_inputs found = {0};
-	LB_AUTO(lb_yaml_free) struct lb_yaml *doc = NULL;
 
-	if (lb_config_include_find(&doc, &found, w->path) != -ENOMEM)
+	if (lb_config_include_find(&found, w->path) != -ENOMEM)
 		file_watch_swap(&w->seen, &found);
 	return file_watch_has_main_file(w) && file_watch_update_known(w);
 }
@@ -309,13 +307,8 @@ int lb_file_watch_timeout(const struct lb_file_watch *w, uint64_t now_ms)
 
 void lb_file_watch_reset(struct lb_file_watch *w)
 {
-	LB_AUTO(lb_config_inputs_fini) struct lb_config_inputs named = {0};
-
 	if (!w)
 		return;
-	(void)file_watch_follow_includes(w);
-	if (lb_config_find_named(&named, w->path) != -ENOMEM)
-		file_watch_swap(&w->named, &named);
 	w->changed_ms = 0;
 	/* A new descriptor drops the watches of files that were replaced. */
 	lb_cleanup_close(&w->fd);
@@ -325,19 +318,35 @@ void lb_file_watch_reset(struct lb_file_watch *w)
 	file_watch_watch_writers(w);
 }
 
-/* --- open and close --------------------------------------------------------------------------- */
-
-static int file_watch_copy(struct lb_config_inputs *to, const struct lb_config_inputs *from)
+static bool file_watch_has_same_paths(const struct lb_config_inputs *a,
+				      const struct lb_config_inputs *b)
 {
-	for (size_t i = 0; i < from->count; i++) {
-		const struct lb_config_input *input = &from->all[i];
+	bool same = a->count == b->count;
 
-		if (lb_config_inputs_add(to, input->path, input->folder, input->listed))
-			return -ENOMEM;
-		to->all[i].stamp = input->stamp;
-	}
-	return 0;
+	for (size_t i = 0; i < a->count && same; i++)
+		same = !strcmp(a->all[i].path, b->all[i].path);
+	return same;
 }
+
+void lb_file_watch_adopt(struct lb_file_watch *w, struct lb_config_trace *trace)
+{
+	if (!w)
+		return;
+	/* The reload has read nothing, as when the main file is a folder. */
+	if (!trace->inputs.count) {
+		(void)file_watch_find_change(w);
+		return;
+	}
+	file_watch_swap(&w->seen, &trace->inputs);
+	file_watch_swap(&w->named, &trace->named);
+	if (file_watch_has_main_file(w))
+		(void)file_watch_update_known(w);
+	if (!file_watch_has_same_paths(&w->seen, &trace->inputs) ||
+	    !file_watch_has_same_paths(&w->named, &trace->named))
+		file_watch_watch_writers(w);
+}
+
+/* --- open and close --------------------------------------------------------------------------- */
 
 int lb_file_watch_open(struct lb_file_watch **ret, const struct lb_config *config)
 {
@@ -347,8 +356,8 @@ int lb_file_watch_open(struct lb_file_watch **ret, const struct lb_config *confi
 		return -ENOMEM;
 	w->fd = -1;
 	w->path = strdup(config->path);
-	if (!w->path || file_watch_copy(&w->seen, &config->inputs) ||
-	    file_watch_copy(&w->named, &config->named))
+	if (!w->path || lb_config_inputs_copy_stamps(&w->seen, &config->inputs) ||
+	    lb_config_inputs_copy_stamps(&w->named, &config->named))
 		return -ENOMEM;
 	(void)file_watch_update_known(w);
 	file_watch_watch_writers(w);

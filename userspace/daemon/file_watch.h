@@ -12,6 +12,7 @@
 #include <stdint.h>
 
 struct lb_config;
+struct lb_config_trace;
 struct lb_file_watch;
 
 /* Watches for changes since <config> was loaded. Returns 0 or -ENOMEM. */
@@ -24,7 +25,12 @@ int lb_file_watch_timeout(const struct lb_file_watch *w, uint64_t now_ms);
  * else NULL. It is never time while the main file is missing or empty.
  */
 const char *lb_file_watch_look(struct lb_file_watch *w, uint64_t now_ms);
-/* Takes the present state of all files as known. Call this before each reload. */
+/* Forgets the changes that were found, and the writers. Call this before each reload. */
 void lb_file_watch_reset(struct lb_file_watch *w);
+/*
+ * Takes the state in which a reload has found the files as known. Call this after each reload,
+ * also a refused one. <trace> has other content afterwards, which the caller frees.
+ */
+void lb_file_watch_adopt(struct lb_file_watch *w, struct lb_config_trace *trace);
 
 #endif

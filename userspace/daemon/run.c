@@ -53,7 +53,8 @@ static void run_look_at_named_files(struct lb_run *r, bool fresh)
 
 static void run_reload(struct lb_run *r)
 {
-	/* The reload reads the file as it is now, so the watch need not report that state again. */
+	LB_AUTO(lb_config_trace_fini) struct lb_config_trace trace = {0};
+
 	lb_file_watch_reset(r->watch);
 	/*
 	 * If another daemon is taking over just now, it was offered the listeners of the rules
@@ -62,8 +63,10 @@ static void run_reload(struct lb_run *r)
 	lb_takeover_offer_cancel(r->offer, "the configuration is read again");
 	(void)lb_notify("RELOADING=1\nMONOTONIC_USEC=%llu",
 			(unsigned long long)(lb_clock_ns() / 1000));
-	if (!lb_apply_file(r->service, r->path))
+	if (!lb_apply_file(r->service, r->path, r->watch ? &trace : NULL))
 		run_look_at_named_files(r, true);
+	/* The watch need not report the state that the reload has read. */
+	lb_file_watch_adopt(r->watch, &trace);
 	lb_path_watch_tell(r->paths, r->service);
 	lb_run_notify_ready(r->service);
 	r->ticking = true;

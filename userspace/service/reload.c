@@ -416,21 +416,22 @@ static void reload_find_why(int err, char ret[LB_LOG_LAST_MAX])
 		       said + (strncmp(said, head, strlen(head)) ? 0 : strlen(head)));
 }
 
-/* Does the reload with this <number>, and gives its findings to those that await it. */
-static int reload_load_file(struct lb_service *s, const char *path, uint64_t number)
+/* Does the reload that has just begun, and gives its findings to those that await it. */
+static int reload_load_file(struct lb_service *s, const char *path, struct lb_config_trace *trace)
 {
-	const struct lb_config_origin origin = {.path = path, .edits = &s->config->edits};
+	const struct lb_config_origin origin = {
+		.path = path, .edits = &s->config->edits, .trace = trace};
 	LB_AUTO_FREE char *findings = NULL;
 	size_t size = 0;
 	FILE *out = open_memstream(&findings, &size);
 	int err = out ? reload_load(s, &origin, out) : -ENOMEM;
 
 	if (out && !fclose(out) && findings)
-		lb_reload_wait_tell(number, findings);
+		lb_reload_wait_tell(s->reloads.begun, findings);
 	return err;
 }
 
-int lb_apply_file(struct lb_service *s, const char *path)
+int lb_apply_file(struct lb_service *s, const char *path, struct lb_config_trace *trace)
 {
 	char why[LB_LOG_LAST_MAX] = "";
 	int err;
@@ -439,7 +440,7 @@ int lb_apply_file(struct lb_service *s, const char *path)
 	s->reloads.begun++;
 	lb_service_let_go(s);
 	lb_log_forget_error();
-	err = reload_load_file(s, path, s->reloads.begun);
+	err = reload_load_file(s, path, trace);
 	if (err)
 		reload_find_why(err, why);
 	else
@@ -463,7 +464,8 @@ int lb_apply_file(struct lb_service *s, const char *path)
 int lb_apply_edits(struct lb_service *s, const struct lb_config_edits *edits,
 		   char why[LB_LOG_LAST_MAX])
 {
-	const struct lb_config_origin origin = {s->config->path, &s->config->inputs, edits};
+	const struct lb_config_origin origin = {
+		.path = s->config->path, .texts = &s->config->inputs, .edits = edits};
 	int err;
 
 	lb_log_forget_error();

@@ -21,9 +21,10 @@
 /*
  * Reads <path> and brings it into force. The log tells what has changed, or what was wrong, with
  * file, line and column where there is one. Returns 0; -EINVAL when the configuration is not
- * acceptable; or another -errno. Blocks while new names are looked up.
+ * acceptable; or another -errno. Blocks while new names are looked up. For <trace>, see
+ * struct lb_config_origin.
  */
-int lb_apply_file(struct lb_service *s, const char *path);
+int lb_apply_file(struct lb_service *s, const char *path, struct lb_config_trace *trace);
 
 /*
  * Writes to <out> what lb_apply_file() would change, and what would keep it from that, as far as

@@ -87,6 +87,12 @@ def test_lbctl_reload_reads_the_file_once_and_reports_what_it_found(daemon):
     d.stop()
 
 
+def test_the_watch_of_reload_on_change_does_not_read_the_file_for_a_reload(daemon):
+    d = daemon(config(one(), reload_on_change=True)).start()
+    assert count_opens(d.config, lambda: d.ctl("reload")) == 1
+    d.stop()
+
+
 def test_the_checks_of_an_unchanged_rule_go_on_and_get_a_new_password(daemon, net, folder):
     heard = []
 

@@ -28,6 +28,25 @@ static void shell(const char *command)
 	assert_int_equal(system(command), 0);
 }
 
+/* Does what the daemon does. The command <meanwhile> runs when the files have been read. */
+static void reload(const char *meanwhile)
+{
+	struct lb_config_notices notices = {0};
+	struct lb_config_trace trace = {0};
+	struct lb_config *fresh = NULL;
+
+	lb_file_watch_reset(watch);
+	(void)lb_config_load_from(&fresh,
+				  &(struct lb_config_origin){.path = "lb.yaml", .trace = &trace},
+				  NULL, &notices);
+	if (meanwhile)
+		shell(meanwhile);
+	lb_file_watch_adopt(watch, &trace);
+	lb_config_trace_fini(&trace);
+	lb_config_notices_fini(&notices);
+	lb_config_free(&fresh);
+}
+
 /* Returns the number of reloads in the next <ms>. */
 static unsigned int reloads_in(uint64_t ms)
 {
@@ -36,7 +55,7 @@ static unsigned int reloads_in(uint64_t ms)
 	for (uint64_t end = now_ms + ms; now_ms < end; now_ms++) {
 		if (!lb_file_watch_look(watch, now_ms))
 			continue;
-		lb_file_watch_reset(watch);
+		reload(NULL);
 		count++;
 	}
 	return count;
@@ -98,6 +117,26 @@ static void a_change_during_the_start_counts(void **state)
 	shell(BAN);
 	assert_int_equal(lb_file_watch_open(&watch, config), 0);
 	assert_int_equal(reloads_in(1000), 1);
+}
+
+static void a_change_during_a_reload_counts_and_one_before_it_does_not(void **state)
+{
+	shell(BAN);
+	reload(NULL);
+	assert_int_equal(reloads_in(1000), 0);
+	reload(BAN);
+	assert_int_equal(reloads_in(1000), 1);
+	shell(RULE("deny_list_file: missing"));
+	reload("touch missing");
+	assert_int_equal(reloads_in(1000), 1);
+}
+
+static void an_include_that_is_spelled_with_an_escape_is_followed(void **state)
+{
+	assert_int_equal(reloads_after("mkdir e; printf '%s' '\"\\x69nclude\": ../e' >d/z.yaml"),
+			 1);
+	assert_int_equal(reloads_after("echo '# new' >e/a.yaml"), 1);
+	assert_int_equal(reloads_in(1000), 0);
 }
 
 static void the_files_of_a_refused_configuration_are_watched(void **state)
@@ -184,6 +223,8 @@ int main(void)
 	const struct CMUnitTest tests[] = {
 		TEST(each_change_of_a_named_file_causes_one_reload),
 		TEST(a_change_during_the_start_counts),
+		TEST(a_change_during_a_reload_counts_and_one_before_it_does_not),
+		TEST(an_include_that_is_spelled_with_an_escape_is_followed),
 		TEST(the_files_of_a_refused_configuration_are_watched),
 		TEST(an_emptied_configuration_is_no_change),
 		TEST(other_files_in_the_folders_delay_nothing),
