@@ -20,6 +20,7 @@
 #define FLOWS_BY_DEFAULT 100u
 #define OVER_MAX_MS      10000u
 #define TIMEOUT_MAX_MS   25000u
+#define BY_MAX           64u
 #define WEIGHT_MAX       256u
 #define DEADLINE_MAX_MS  (7ull * 24 * 3600 * 1000)
 #define FOR_MAX_MS       (36525ull * 24 * 3600 * 1000)
@@ -162,6 +163,12 @@ static int request_read_number(const char *text, uint64_t min, uint64_t max, uin
 	return 0;
 }
 
+static int request_read_yes_no(const char *text, bool *ret)
+{
+	*ret = !strcmp(text, "yes");
+	return *ret || !strcmp(text, "no") ? 0 : -EINVAL;
+}
+
 static int request_read_limit(struct lb_admin_request *r, const char *text)
 {
 	uint64_t n;
@@ -189,6 +196,20 @@ static int request_read_deadline_ms(struct lb_admin_request *r, const char *text
 static int request_read_checked_ms(struct lb_admin_request *r, const char *text)
 {
 	return request_read_number(text, 0, DEADLINE_MAX_MS, &r->checked_ms);
+}
+
+static int request_read_drain_only(struct lb_admin_request *r, const char *text)
+{
+	return request_read_yes_no(text, &r->drain_only);
+}
+
+static int request_read_by(struct lb_admin_request *r, const char *text)
+{
+	static const char letters[] =
+		"abcdefghijklmnopqrstuvwxyzABCDEFGHIJKLMNOPQRSTUVWXYZ0123456789.-_:";
+
+	r->by = text;
+	return *text && strlen(text) <= BY_MAX && !text[strspn(text, letters)] ? 0 : -EINVAL;
 }
 
 static int request_read_for_ms(struct lb_admin_request *r, const char *text)
@@ -232,8 +253,7 @@ static int request_read_to(struct lb_admin_request *r, const char *text)
 
 static int request_read_dry_run(struct lb_admin_request *r, const char *text)
 {
-	r->dry_run = !strcmp(text, "yes");
-	return r->dry_run || !strcmp(text, "no") ? 0 : -EINVAL;
+	return request_read_yes_no(text, &r->dry_run);
 }
 
 /* The path must be absolute, because lbctl may run in another directory than the daemon. */

@@ -69,8 +69,10 @@ struct lb_admin_request {
 	struct lb_admin_wanted wanted[LB_ADMIN_STATES_MAX];
 	uint32_t wanted_count;
 	struct lb_prefix prefix; /* ban, unban */
-	uint64_t for_ms;         /* ban: its duration; 0: for ever */
-	bool by_client; /* select flows of <client>, and of <client_port> when that is not 0 */
+	const char *by;          /* ban, unban: who the ban is from; NULL: not given */
+	bool drain_only; /* remove: take the backend out of service, but leave it in its rule */
+	uint64_t for_ms; /* ban: its duration; 0: for ever */
+	bool by_client;  /* select flows of <client>, and of <client_port> when that is not 0 */
 	struct lb_prefix client;
 	uint16_t client_port;
 	bool by_carrier;

@@ -37,7 +37,7 @@ _lbctl()
 		case $word in
 		--socket | --instance) connection+=("$word" "${words[++i]}") ;;
 		--rule | --backend | --client | --carrier | --sort | --limit | --over | --deadline | \
-			--every | --binary | --timeout | --wait | --for | --name | --weight) ((i++)) ;;
+			--every | --binary | --timeout | --wait | --for | --by | --name | --weight) ((i++)) ;;
 		-*) ;;
 		*) said+=("$word") ;;
 		esac
@@ -49,7 +49,7 @@ _lbctl()
 	--deadline) mapfile -t COMPREPLY < <(compgen -W "30s 5min 1h never" -- "$cur"); return ;;
 	--wait | --for) mapfile -t COMPREPLY < <(compgen -W "30s 5min 1h" -- "$cur"); return ;;
 	--every) mapfile -t COMPREPLY < <(compgen -W "500ms 1s 2s 5s 10s" -- "$cur"); return ;;
-	--instance | --client | --limit | --over | --timeout | --name | --weight) return ;;
+	--instance | --client | --limit | --over | --timeout | --by | --name | --weight) return ;;
 	esac
 	IFS=$'\n'
 	case $prev:$cur in

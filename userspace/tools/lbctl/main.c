@@ -107,6 +107,7 @@ static const char usage_options[] =
 	"ban, unban, bans, changes, revert, certificates:\n"
 	"  --rule NAME        only this rule\n"
 	"  --for TIME         ban: end the ban after this time (default: never)\n"
+	"  --by NAME          ban, unban: keep this ban apart from others of the same prefix\n"
 	"  --client ADDR      bans: only those that touch this address or prefix\n"
 	"\n"
 	"drain, set, remove:\n"
