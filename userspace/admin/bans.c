@@ -25,10 +25,10 @@ static json_t *bans_row_of(const struct lb_ban *ban, uint64_t now_ms)
 	bool ends = ban->until_ms != LB_BAN_FOREVER;
 	uint64_t left_ms = ban->until_ms > now_ms ? ban->until_ms - now_ms : 0;
 
-	return json_pack("{s:s,s:s?,s:o,s:o}", "prefix", lb_prefix_format(&ban->prefix, prefix),
-			 "rule", ban->rule, "until_ms",
-			 ends ? json_integer((json_int_t)ban->until_ms) : json_null(), "left_ms",
-			 ends ? json_integer((json_int_t)left_ms) : json_null());
+	return json_pack("{s:s,s:s?,s:s?,s:o,s:o}", "prefix",
+			 lb_prefix_format(&ban->prefix, prefix), "rule", ban->rule, "by", ban->by,
+			 "until_ms", ends ? json_integer((json_int_t)ban->until_ms) : json_null(),
+			 "left_ms", ends ? json_integer((json_int_t)left_ms) : json_null());
 }
 
 /* Whether the configuration has a rule with <name>. An SNI route admits no clients by itself. */
@@ -108,10 +108,10 @@ static void bans_on_cut(struct lb_admin_job *job)
 	if (bans_awaits_takeover(job, bans_cut))
 		return;
 	if (b->is_new || b->cut)
-		lb_info("%s: banned by lbctl in %s%s; %s cut",
+		lb_info("%s: banned by lbctl in %s%s%s%s; %s cut",
 			lb_prefix_format(&b->ban.prefix, prefix),
 			b->ban.rule ? "rule " : "all rules", b->ban.rule ?: "",
-			LB_COUNTED(b->cut, "flow"));
+			b->ban.by ? ", owner " : "", b->ban.by ?: "", LB_COUNTED(b->cut, "flow"));
 	reply = bans_row_of(&b->ban, b->ban.until_ms - job->request.for_ms);
 	(void)json_object_set_new(reply, "new", json_boolean(b->is_new));
 	(void)json_object_set_new(reply, "cut", json_integer((json_int_t)b->cut));
@@ -154,8 +154,9 @@ void lb_admin_answer_ban(struct lb_admin_job *job)
 	if (!b)
 		return;
 	b->job = job;
-	b->ban = (struct lb_ban){r->prefix, r->rule,
-				 r->for_ms ? lb_clock_real_ms() + r->for_ms : LB_BAN_FOREVER};
+	b->ban =
+		(struct lb_ban){r->prefix, r->rule,
+				r->for_ms ? lb_clock_real_ms() + r->for_ms : LB_BAN_FOREVER, r->by};
 	added = lb_bans_add(job->opts->service, &b->ban);
 	if (added < 0) {
 		bans_refuse(job, added);
@@ -167,23 +168,42 @@ void lb_admin_answer_ban(struct lb_admin_job *job)
 
 /* --- unban ------------------------------------------------------------------------------------ */
 
+static bool bans_describe(void *arg, const struct lb_ban *ban)
+{
+	json_t **row = arg;
+
+	*row = bans_row_of(ban, lb_clock_real_ms());
+	return true;
+}
+
+/* Describes a ban that still covers the request's prefix, or returns NULL. */
+static json_t *bans_remaining(const struct lb_admin_job *job)
+{
+	struct lb_ban_list *list = lb_bans_list(job->opts->service);
+	const struct lb_admin_request *r = &job->request;
+	uint64_t now_ms = lb_clock_real_ms();
+	json_t *row = NULL;
+
+	/* A ban in all rules says more than a longer one in a single rule. */
+	if (!lb_ban_list_find(list, &r->prefix, r->rule, now_ms, bans_describe, (void *)&row) &&
+	    !r->rule)
+		(void)lb_ban_list_find(list, &r->prefix, LB_BAN_ANY_RULE, now_ms, bans_describe,
+				       (void *)&row);
+	return row;
+}
+
 static void bans_on_lifted(struct lb_admin_job *job)
 {
 	const struct lb_admin_request *r = &job->request;
-	uint64_t now_ms = lb_clock_real_ms();
 	const size_t *lifted = job->work;
 	char prefix[LB_PREFIX_STR_MAX];
-	struct lb_ban other;
-	bool still;
 
 	if (bans_awaits_takeover(job, bans_on_lifted))
 		return;
-	still = lb_ban_list_find(lb_bans_list(job->opts->service), &r->prefix, r->rule, now_ms,
-				 &other);
 	bans_answer(job,
-		    json_pack("{s:s,s:s?,s:I,s:o}", "prefix", lb_prefix_format(&r->prefix, prefix),
-			      "rule", r->rule, "lifted", (json_int_t)*lifted, "still",
-			      still ? bans_row_of(&other, now_ms) : json_null()));
+		    json_pack("{s:s,s:s?,s:s?,s:I,s:o?}", "prefix",
+			      lb_prefix_format(&r->prefix, prefix), "rule", r->rule, "by", r->by,
+			      "lifted", (json_int_t)*lifted, "still", bans_remaining(job)));
 }
 
 /* The rule need not exist: its bans stay when a reload removes it. */
@@ -195,10 +215,11 @@ void lb_admin_answer_unban(struct lb_admin_job *job)
 
 	if (!lifted)
 		return;
-	*lifted = lb_bans_lift(job->opts->service, &r->prefix, r->rule);
+	*lifted = lb_bans_unban(job->opts->service, &r->prefix, r->rule, r->by);
 	if (*lifted)
-		lb_info("%s: unbanned by lbctl%s%s", lb_prefix_format(&r->prefix, prefix),
-			r->rule ? " in rule " : "", r->rule ?: "");
+		lb_info("%s: unbanned by lbctl%s%s%s%s", lb_prefix_format(&r->prefix, prefix),
+			r->rule ? " in rule " : "", r->rule ?: "", r->by ? ", owner " : "",
+			r->by ?: "");
 	bans_on_lifted(job);
 }
 

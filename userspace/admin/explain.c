@@ -72,20 +72,28 @@ static json_t *explain_match(struct lb_list_match m)
 			 "file", json_string(m.file));
 }
 
-static void explain_ban(struct question *q, json_t *checks)
+static bool explain_describe_ban(void *arg, const struct lb_ban *ban)
 {
 	uint64_t now_ms = lb_clock_real_ms();
+	uint64_t left_ms = ban->until_ms > now_ms ? ban->until_ms - now_ms : 0;
 	char entry[LB_PREFIX_STR_MAX];
-	struct lb_ban ban;
+	json_t **facts = arg;
 
-	if (!lb_bans_find(q->service, q->rule->config->name, q->client, &ban))
-		return;
-	explain_check(q, checks, "ban", false,
-		      json_pack("{s:s,s:s?,s:o}", "entry", lb_prefix_format(&ban.prefix, entry),
-				"rule", ban.rule, "expires_in_ms",
-				ban.until_ms == LB_BAN_FOREVER
-					? json_null()
-					: json_integer((json_int_t)(ban.until_ms - now_ms))));
+	*facts = json_pack("{s:s,s:s?,s:s?,s:o}", "entry", lb_prefix_format(&ban->prefix, entry),
+			   "rule", ban->rule, "by", ban->by, "expires_in_ms",
+			   ban->until_ms == LB_BAN_FOREVER ? json_null()
+							   : json_integer((json_int_t)left_ms));
+	return true;
+}
+
+static void explain_ban(struct question *q, json_t *checks)
+{
+	const struct lb_prefix client = lb_ban_prefix_of(q->client);
+	json_t *facts = NULL;
+
+	if (lb_ban_list_find(lb_bans_list(q->service), &client, q->rule->config->name,
+			     lb_clock_real_ms(), explain_describe_ban, (void *)&facts))
+		explain_check(q, checks, "ban", false, facts);
 }
 
 static void explain_lists(struct question *q, json_t *checks)

@@ -17,8 +17,8 @@
 
 struct item {
 	struct lb_ban ban;
-	bool goes; /* only for the thread that changes the list */
-	char rule[];
+	bool goes;    /* only for the thread that changes the list */
+	char texts[]; /* the rule and the owner */
 };
 
 struct lb_ban_list {
@@ -39,10 +39,16 @@ static int ban_list_compare_prefixes(const struct lb_prefix *a, const struct lb_
 }
 
 /* Among the bans of a prefix, the one for all rules comes first. */
-static int ban_list_compare(const struct lb_ban *a, const struct lb_ban *b)
+static int ban_list_compare_targets(const struct lb_ban *a, const struct lb_ban *b)
 {
 	return ban_list_compare_prefixes(&a->prefix, &b->prefix)
 		       ?: strcmp(a->rule ?: "", b->rule ?: "");
+}
+
+/* Among the bans of a target, the one without an owner comes first. */
+static int ban_list_compare(const struct lb_ban *a, const struct lb_ban *b)
+{
+	return ban_list_compare_targets(a, b) ?: strcmp(a->by ?: "", b->by ?: "");
 }
 
 /* Returns where <ban> is, or where it belongs. */
@@ -61,7 +67,14 @@ static size_t ban_list_place_of(const struct lb_ban_list *list, const struct lb_
 	return low;
 }
 
-/* Returns the list's ban with the prefix and the rule of <like>, or NULL. */
+/* Whether there is a ban at the place <at>, and it has the target of <like>. */
+static bool ban_list_is_target_at(const struct lb_ban_list *list, size_t at,
+				  const struct lb_ban *like)
+{
+	return at < list->count && !ban_list_compare_targets(&list->items[at]->ban, like);
+}
+
+/* Returns the list's ban with the target and the owner of <like>, or NULL. */
 static struct lb_ban *ban_list_get(const struct lb_ban_list *list, const struct lb_ban *like)
 {
 	size_t at = ban_list_place_of(list, like);
@@ -97,15 +110,19 @@ static int ban_list_make_room(struct lb_ban_list *list)
 
 static int ban_list_insert(struct lb_ban_list *list, const struct lb_ban *ban)
 {
-	size_t at = ban_list_place_of(list, ban), size = ban->rule ? strlen(ban->rule) + 1 : 0;
+	size_t rule_size = ban->rule ? strlen(ban->rule) + 1 : 0;
+	size_t by_size = ban->by ? strlen(ban->by) + 1 : 0;
+	size_t at = ban_list_place_of(list, ban);
 	int err = ban_list_make_room(list);
-	struct item *item = err ? NULL : calloc(1, sizeof(*item) + size);
+	struct item *item = err ? NULL : calloc(1, sizeof(*item) + rule_size + by_size);
 
 	if (!item)
 		return err ?: -ENOMEM;
 	item->ban = *ban;
 	if (ban->rule)
-		item->ban.rule = memcpy(item->rule, ban->rule, size);
+		item->ban.rule = memcpy(item->texts, ban->rule, rule_size);
+	if (ban->by)
+		item->ban.by = memcpy(item->texts + rule_size, ban->by, by_size);
 	memmove((void *)&list->items[at + 1], (void *)&list->items[at],
 		(list->count - at) * sizeof(struct item *));
 	list->items[at] = item;
@@ -151,10 +168,11 @@ static void ban_list_close_gaps(struct lb_ban_list *list, size_t first, size_t e
 }
 
 size_t lb_ban_list_remove(struct lb_ban_list *list, const struct lb_prefix *prefix, lb_ban_fn *goes,
-			  void *arg)
+			  void (*vacated)(void *arg, const struct lb_ban *ban), void *arg)
 {
 	size_t at = prefix ? ban_list_place_of(list, &(struct lb_ban){.prefix = *prefix}) : 0;
 	size_t first = 0, end = 0, gone = 0;
+	const struct lb_ban *stays = NULL; /* the latest ban that does not go */
 
 	for (; at < list->count; at++) {
 		struct item *item = list->items[at];
@@ -162,8 +180,13 @@ size_t lb_ban_list_remove(struct lb_ban_list *list, const struct lb_prefix *pref
 		if (prefix && ban_list_compare_prefixes(&item->ban.prefix, prefix))
 			break;
 		item->goes = goes(arg, &item->ban);
-		if (!item->goes)
+		if (!item->goes) {
+			stays = &item->ban;
 			continue;
+		}
+		if ((!stays || ban_list_compare_targets(stays, &item->ban)) &&
+		    !ban_list_is_target_at(list, at + 1, &item->ban))
+			vacated(arg, &item->ban);
 		if (!gone++)
 			first = at;
 		end = at + 1;
@@ -198,38 +221,61 @@ bool lb_ban_list_has(struct lb_ban_list *list, const struct lb_ban *ban)
 	return has;
 }
 
-/* Makes <last> the ban of <prefix> in <rule>, if there is one and it ends later. */
-static void ban_list_take_later(const struct lb_ban_list *list, const struct lb_prefix *prefix,
-				const char *rule, struct lb_ban *last)
+bool lb_ban_list_has_target(struct lb_ban_list *list, const struct lb_ban *ban)
 {
-	const struct lb_ban *ban = ban_list_get(list, &(struct lb_ban){*prefix, rule, 0});
+	const struct lb_ban first = {.prefix = ban->prefix, .rule = ban->rule};
+	bool has;
 
-	if (ban && ban->until_ms > last->until_ms)
-		*last = (struct lb_ban){*prefix, rule, ban->until_ms};
+	pthread_rwlock_rdlock(&list->lock);
+	has = ban_list_is_target_at(list, ban_list_place_of(list, &first), &first);
+	pthread_rwlock_unlock(&list->lock);
+	return has;
+}
+
+/* Returns whichever ends last: <last>, or a ban that was made for <prefix> and <rule>. */
+static const struct lb_ban *ban_list_later(const struct lb_ban_list *list,
+					   const struct lb_prefix *prefix, const char *rule,
+					   const struct lb_ban *last)
+{
+	const struct lb_ban first = {.prefix = *prefix, .rule = rule};
+	bool any_rule = rule && !strcmp(rule, LB_BAN_ANY_RULE);
+
+	for (size_t at = ban_list_place_of(list, &first); at < list->count; at++) {
+		const struct lb_ban *ban = &list->items[at]->ban;
+
+		if (any_rule ? ban_list_compare_prefixes(&ban->prefix, prefix)
+			     : ban_list_compare_targets(ban, &first))
+			break;
+		if (ban->until_ms > last->until_ms)
+			last = ban;
+	}
+	return last;
 }
 
 bool lb_ban_list_find(struct lb_ban_list *list, const struct lb_prefix *clients, const char *rule,
-		      uint64_t now_ms, struct lb_ban *ret)
+		      uint64_t now_ms, lb_ban_fn *found, void *arg)
 {
-	struct lb_ban last = {.until_ms = now_ms};
+	const struct lb_ban none = {.until_ms = now_ms}, *last = &none;
 	struct lb_prefix p = *clients;
+	bool holds;
 
 	pthread_rwlock_rdlock(&list->lock);
 	for (;;) {
 		if (*ban_list_count_of(list, &p)) {
-			ban_list_take_later(list, &p, NULL, &last);
+			last = ban_list_later(list, &p, NULL, last);
 			if (rule)
-				ban_list_take_later(list, &p, rule, &last);
+				last = ban_list_later(list, &p, rule, last);
 		}
 		if (!p.bits)
 			break;
 		p.bits--;
 		p.bytes[p.bits / 8] &= (uint8_t) ~(0x80u >> p.bits % 8);
 	}
+	holds = last != &none;
+	if (holds && found)
+		(void)found(arg, last);
 	pthread_rwlock_unlock(&list->lock);
-	if (ret && last.until_ms > now_ms)
-		*ret = last;
-	return last.until_ms > now_ms;
+	return holds;
 }
 
 struct lb_prefix lb_ban_prefix_of(const struct lb_addr *client)

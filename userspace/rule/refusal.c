@@ -21,7 +21,7 @@ bool lb_is_banned(struct lb_ban_list *bans, const struct lb_rule *rule,
 		return false;
 	one = lb_ban_prefix_of(client);
 	return lb_ban_list_find(bans, &one, rule ? lb_rule_whole(rule)->config->name : NULL,
-				lb_clock_real_ms(), NULL);
+				lb_clock_real_ms(), NULL, NULL);
 }
 
 bool lb_rule_refuses(const struct lb_rule *rule, const struct lb_addr *client, enum lb_reason *ret)

@@ -1,7 +1,8 @@
 /* SPDX-License-Identifier: MIT */
 /*
  * See bans.h. The kernel must never miss a ban that the list has, because the daemon does not see
- * the flows that begin there. So a ban that the kernel does not take is refused.
+ * the flows that begin there. So a ban that the kernel does not take is refused. The kernel knows
+ * no owners: it has one key for a target, as long as the list has any ban of it.
  */
 #include "service/bans.h"
 
@@ -80,14 +81,6 @@ size_t lb_bans_count(const struct lb_service *s, const char *rule)
 	return t.count;
 }
 
-bool lb_bans_find(const struct lb_service *s, const char *rule, const struct lb_addr *client,
-		  struct lb_ban *ret)
-{
-	const struct lb_prefix one = lb_ban_prefix_of(client);
-
-	return lb_ban_list_find(s->bans->list, &one, rule, lb_clock_real_ms(), ret);
-}
-
 struct lb_flow_visitor lb_bans_cutter(const struct lb_service *s, const struct lb_prefix *clients)
 {
 	const struct lb_flows which = {.clients = clients, .banned_by = s->bans->list};
@@ -130,24 +123,25 @@ static void bans_leave_kernel(struct lb_bans *b, const struct lb_ban *ban)
 
 static int bans_put(struct lb_bans *b, const struct lb_ban *ban)
 {
-	bool is_new = !lb_ban_list_has(b->list, ban);
-	int r = is_new && lb_ban_list_count(b->list) == LB_BANS_MAX ? -ENOSPC : 0;
+	bool needs_key = !lb_ban_list_has_target(b->list, ban);
+	int r = needs_key && lb_ban_list_count(b->list) == LB_BANS_MAX ? -ENOSPC : 0;
 
-	for (size_t i = 0; is_new && i < LB_BANS_COPIES && !r; i++)
+	for (size_t i = 0; needs_key && i < LB_BANS_COPIES && !r; i++)
 		r = lb_ban_maps_add(&b->copies[i], bans_key_of(ban));
 	if (!r)
 		r = lb_ban_list_put(b->list, ban);
-	if (r < 0)
-		bans_leave_kernel(b, ban);
-	else
+	if (r >= 0)
 		b->next_end_ms = MIN(b->next_end_ms, ban->until_ms);
+	else if (needs_key)
+		bans_leave_kernel(b, ban);
 	return r;
 }
 
-/* Which bans go: those of <rule> (NULL: of any) that end by <by_ms>, unless <kept> has them. */
+/* Which bans go: those of <rule> and <owner> that end by <by_ms>, unless <kept> has them. */
 struct removal {
 	struct lb_bans *b;
-	const char *rule;
+	const char *rule;  /* NULL: any */
+	const char *owner; /* NULL: any; "": none */
 	uint64_t by_ms;
 	struct lb_ban_list *kept;
 	uint64_t next_end_ms; /* of those that stay */
@@ -156,14 +150,20 @@ struct removal {
 static bool bans_goes(void *arg, const struct lb_ban *ban)
 {
 	struct removal *r = arg;
+	bool goes = ban->until_ms <= r->by_ms && bans_is_for(ban, r->rule) &&
+		    (!r->owner || !strcmp(r->owner, ban->by ?: "")) &&
+		    !(r->kept && lb_ban_list_has(r->kept, ban));
 
-	if (ban->until_ms > r->by_ms || !bans_is_for(ban, r->rule) ||
-	    (r->kept && lb_ban_list_has(r->kept, ban))) {
+	if (!goes)
 		r->next_end_ms = MIN(r->next_end_ms, ban->until_ms);
-		return false;
-	}
+	return goes;
+}
+
+static void bans_on_vacated(void *arg, const struct lb_ban *ban)
+{
+	const struct removal *r = arg;
+
 	bans_leave_kernel(r->b, ban);
-	return true;
 }
 
 /* --- the end of timed bans -------------------------------------------------------------------- */
@@ -178,7 +178,7 @@ static void bans_on_time(struct lb_timer *t)
 
 	pthread_mutex_lock(&b->lock);
 	if (b->next_end_ms <= now_ms) {
-		ended = lb_ban_list_remove(b->list, NULL, bans_goes, &r);
+		ended = lb_ban_list_remove(b->list, NULL, bans_goes, bans_on_vacated, &r);
 		b->next_end_ms = r.next_end_ms;
 	}
 	next_ms = b->next_end_ms;
@@ -219,15 +219,22 @@ static size_t bans_remove(const struct lb_prefix *prefix, struct removal r)
 	size_t gone;
 
 	pthread_mutex_lock(&r.b->lock);
-	gone = lb_ban_list_remove(r.b->list, prefix, bans_goes, &r);
+	gone = lb_ban_list_remove(r.b->list, prefix, bans_goes, bans_on_vacated, &r);
 	pthread_mutex_unlock(&r.b->lock);
 	return gone;
 }
 
+size_t lb_bans_unban(struct lb_service *s, const struct lb_prefix *prefix, const char *rule,
+		     const char *by)
+{
+	const struct removal r = {.b = s->bans, .rule = rule, .owner = by, .by_ms = LB_BAN_FOREVER};
+
+	return bans_remove(prefix, r);
+}
+
 size_t lb_bans_lift(struct lb_service *s, const struct lb_prefix *prefix, const char *rule)
 {
-	return bans_remove(prefix,
-			   (struct removal){.b = s->bans, .rule = rule, .by_ms = LB_BAN_FOREVER});
+	return lb_bans_unban(s, prefix, rule, "");
 }
 
 /* --- saving ----------------------------------------------------------------------------------- */
@@ -277,14 +284,18 @@ void lb_bans_cover_rule(struct lb_service *s, struct lb_rule *rule, const char *
 
 struct copying {
 	struct lb_ban_maps to;
+	struct lb_ban_key latest; /* the bans of a target follow each other */
 	int err;
 };
 
 static bool bans_copy_one(void *arg, const struct lb_ban *ban)
 {
 	struct copying *c = arg;
+	const struct lb_ban_key key = bans_key_of(ban);
 
-	c->err = lb_ban_maps_add(&c->to, bans_key_of(ban));
+	if (memcmp(&key, &c->latest, sizeof(key)) != 0)
+		c->err = lb_ban_maps_add(&c->to, key);
+	c->latest = key;
 	return !c->err;
 }
 
@@ -413,9 +424,10 @@ json_t *lb_ban_to_json(const struct lb_ban *ban)
 
 	lb_prefix_format(&ban->prefix, prefix);
 	if (ban->until_ms == LB_BAN_FOREVER)
-		return json_pack("{s:s,s:s*}", "prefix", prefix, "rule", ban->rule);
-	return json_pack("{s:s,s:s*,s:I}", "prefix", prefix, "rule", ban->rule, "until_ms",
-			 (json_int_t)ban->until_ms);
+		return json_pack("{s:s,s:s*,s:s*}", "prefix", prefix, "rule", ban->rule, "by",
+				 ban->by);
+	return json_pack("{s:s,s:s*,s:s*,s:I}", "prefix", prefix, "rule", ban->rule, "by", ban->by,
+			 "until_ms", (json_int_t)ban->until_ms);
 }
 
 static bool bans_export_one(void *arg, const struct lb_ban *ban)
@@ -440,14 +452,17 @@ json_t *lb_bans_export(const struct lb_service *s)
 static int bans_read_one(struct lb_ban_list *list, const json_t *j, uint64_t now_ms)
 {
 	const json_t *rule = json_object_get(j, "rule"), *until = json_object_get(j, "until_ms");
+	const json_t *by = json_object_get(j, "by");
 	const char *prefix = json_string_value(json_object_get(j, "prefix"));
 	struct lb_ban ban = {
 		.rule = json_string_value(rule),
+		.by = json_string_value(by),
 		.until_ms = until ? (uint64_t)json_integer_value(until) : LB_BAN_FOREVER,
 	};
 
 	if (!prefix || lb_prefix_parse(prefix, &ban.prefix) ||
-	    (rule && !json_string_length(rule)) || (until && json_integer_value(until) <= 0))
+	    (rule && !json_string_length(rule)) || (by && !json_string_length(by)) ||
+	    (until && json_integer_value(until) <= 0))
 		return -EINVAL;
 	return ban.until_ms > now_ms && lb_ban_list_put(list, &ban) < 0 ? -ENOMEM : 0;
 }

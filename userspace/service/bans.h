@@ -19,12 +19,6 @@ struct lb_service;
 struct lb_ban_list *lb_bans_list(const struct lb_service *s);
 /* Counts the bans that were made for <rule> alone, or all bans if it is NULL. */
 size_t lb_bans_count(const struct lb_service *s, const char *rule);
-/*
- * Whether <client> is banned in the rule with the name <rule>. *ret is then the ban that ends last.
- * Without a <rule> only the bans of all rules count.
- */
-bool lb_bans_find(const struct lb_service *s, const char *rule, const struct lb_addr *client,
-		  struct lb_ban *ret);
 
 /*
  * Adds <ban>, or gives it its new end. No flow of its clients begins afterwards. The caller cuts
@@ -35,9 +29,12 @@ int lb_bans_add(struct lb_service *s, const struct lb_ban *ban);
 /* A visitor that cuts the flows of banned clients within <clients>, which it borrows, or of all. */
 struct lb_flow_visitor lb_bans_cutter(const struct lb_service *s, const struct lb_prefix *clients);
 /*
- * Lifts the bans of exactly <prefix> that were made for <rule>. NULL stands for any prefix, and for
- * any rule or all. Returns their number.
+ * Lifts the bans of exactly <prefix> that were made for <rule> and by the owner <by>. NULL stands
+ * for any rule or all, and for any owner or none. Returns their number.
  */
+size_t lb_bans_unban(struct lb_service *s, const struct lb_prefix *prefix, const char *rule,
+		     const char *by);
+/* Likewise for the bans without an owner. Here <prefix> may be NULL too, for any prefix. */
 size_t lb_bans_lift(struct lb_service *s, const struct lb_prefix *prefix, const char *rule);
 /*
  * A save writes all bans, which takes too long for each change of many. So with many bans this
@@ -47,7 +44,7 @@ bool lb_bans_save_later(struct lb_service *s);
 /* Whether a takeover is under way and not decided. A change may then miss the next daemon. */
 bool lb_bans_are_in_transit(const struct lb_service *s);
 
-/* Returns <ban> as an object with "prefix", and with "rule" and "until_ms" if it has them. */
+/* Returns <ban> as an object with "prefix", and with "rule", "by" and "until_ms" if it has them. */
 json_t *lb_ban_to_json(const struct lb_ban *ban);
 /* Returns an array of all bans. NULL: out of memory. */
 json_t *lb_bans_export(const struct lb_service *s);

@@ -39,3 +39,8 @@ def config(*rules, **top):
 def listed(d, *options):
     """[(prefix, rule)] of `lbctl bans`."""
     return [(ban["prefix"], ban["rule"]) for ban in d.ctl("bans", *options)["bans"]]
+
+
+def owners(d, *options):
+    """The owner of each ban in `lbctl bans`."""
+    return [ban["by"] for ban in d.ctl("bans", *options)["bans"]]

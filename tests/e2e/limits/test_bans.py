@@ -9,7 +9,7 @@ import pytest
 
 from lbtest import clients, headers, lane as lanes, tls
 from lbtest.backends import Backend
-from lbtest.banning import BACK, FOE, at, back, config, foe, listed, one  # foe is a fixture
+from lbtest.banning import BACK, FOE, at, back, config, foe, listed, one, owners  # foe: a fixture
 from lbtest.clients import attempt
 from lbtest.net import BACKEND, BACKEND_ADDR, CLIENT_ADDR, LB
 from lbtest.process import wait_until
@@ -193,9 +193,10 @@ def test_bans_have_a_prefix_a_rule_and_an_end(net, daemon, greeter):
     assert listed(d, "--rule", "a") == [("::/0", None)]
     assert listed(d, "--client", FOE[4]) == listed(d, "--limit", "1") == [("10.81.0.64/26", "b")]
     assert d.lbctl("bans").stdout.split() == \
-        "PREFIX RULE LEFT 10.81.0.64/26 b forever ::/0 * forever".split()
-    assert "because 10.81.0.64/26 is banned in rule b" in \
-        d.lbctl("unban", FOE[4], "--rule", "b").stdout
+        "PREFIX RULE LEFT BY 10.81.0.64/26 b forever - ::/0 * forever -".split()
+    for scope in [], ["--rule", "b"]:
+        assert "because 10.81.0.64/26 is banned in rule b" in d.lbctl("unban", FOE[4], *scope).stdout
+    assert d.ctl("unban", FOE[4], "--rule", "a")["still"] is None
     assert d.ctl("ban", FOE[4], "--rule", "c", code=1)["error"] == "no such rule"
 
     # The rule comes back at another index.
@@ -211,6 +212,33 @@ def test_bans_have_a_prefix_a_rule_and_an_end(net, daemon, greeter):
     d.stop()
 
 
+@pytest.mark.parametrize("keys, sees", [({"acceleration": lanes.NAT}, "reset"),
+                                        ({"allow_list": ["10.81.0.0/24"]}, "silence")])
+def test_a_client_is_refused_until_the_ban_of_its_last_owner_ends(net, daemon, greeter, keys, sees):
+    """On the path nat and with an access list, the kernel's tables decide."""
+    d = daemon(config(one(**keys), admission="tc")).start()
+    if "acceleration" in keys:
+        wait_for_nat(d, lambda: attempt(net, at(), FOE[4]) == "y")
+    for words in [], ["--by", "a"], ["--by", "b"], ["--by", "b", "--rule", "r"]:
+        assert d.ctl("ban", FOE[4], *words)["new"]
+    assert d.ctl("ban", FOE[4], "--by", "c", "--for", "1ms")["by"] == "c"
+    assert d.ctl("unban", FOE[4], "--by", "b", "--rule", "r")["lifted"] == 1
+    assert d.ctl("revert")["bans"] == 1
+    wait_until(lambda: d.metric("l4lb_bans") == 2, 5, "the short ban has ended")
+    assert owners(d) == ["a", "b"]
+    assert d.lbctl("unban", FOE[4], "--by", "b").stdout == (
+        f"{FOE[4]}/32 is unbanned by b\n"
+        f"it is still refused, because {FOE[4]}/32 is banned in all rules by a\n")
+    assert attempt(net, at(), FOE[4]) == sees
+    assert "is banned in all rules by a until" in d.lbctl("explain", FOE[4]).stdout
+    d.ctl("ban", FOE[4], "--by", "b")
+    assert d.ctl("unban", FOE[4])["lifted"] == 2
+    assert attempt(net, at(), FOE[4]) == "y"
+    if "acceleration" in keys:
+        wait_for_nat(d, lambda: attempt(net, at(), FOE[4]) == "y")
+    d.stop()
+
+
 def start_saving(daemon, state_file, rule):
     d = daemon({})
     d.configure(config(rule, admin={"metrics": "%s:%d" % d.metrics_addr,
@@ -220,13 +248,13 @@ def start_saving(daemon, state_file, rule):
 
 def test_an_upgrade_brings_bans_that_no_file_has(net, daemon, greeter, request):
     old = start_saving(daemon, "off", one(acceleration=lanes.NAT))
-    until = old.ctl("ban", FOE[4], "--for", "1h")["until_ms"]
+    until = old.ctl("ban", FOE[4], "--for", "1h", "--by", "a")["until_ms"]
     new = take_over(old)
     request.addfinalizer(new.kill)
     wait_ended(old)
     wait_for_nat(new, lambda: attempt(net, at()) == "y")
     assert is_refused(net, at(), FOE[4])
-    assert [ban["until_ms"] for ban in new.ctl("bans")["bans"]] == [until]
+    assert [(ban["by"], ban["until_ms"]) for ban in new.ctl("bans")["bans"]] == [("a", until)]
     new.stop()
 
 
@@ -248,12 +276,13 @@ def test_no_ban_is_lost_that_comes_during_an_upgrade(daemon, request):
 
 def test_a_ban_survives_a_crash(net, daemon, greeter, folder):
     d = start_saving(daemon, folder / "state", one(acceleration=lanes.NAT))
-    until = d.ctl("ban", FOE[4], "--for", "1h", "--rule", "r")["until_ms"]
+    until = d.ctl("ban", FOE[4], "--for", "1h", "--rule", "r", "--by", "a")["until_ms"]
     d.crash()
     d.start()
     wait_for_nat(d, lambda: attempt(net, at()) == "y")
     assert is_refused(net, at(), FOE[4])
     assert [(ban["rule"], ban["until_ms"]) for ban in d.ctl("bans")["bans"]] == [("r", until)]
+    assert owners(d) == ["a"]
     d.stop()
 
 

@@ -9,7 +9,7 @@ import pytest
 
 from lbtest import clients, lane as lanes
 from lbtest.backends import Backend
-from lbtest.banning import BACK, FOE, at, back, config, foe, listed, one  # foe is a fixture
+from lbtest.banning import BACK, FOE, at, back, config, foe, listed, one, owners  # foe: a fixture
 from lbtest.daemon import LBCTL
 from lbtest.net import LB
 from lbtest.process import ROOT, run, wait_until
@@ -32,13 +32,13 @@ dbfile = {home}/db
 dbpurgeage = 1d
 """
 JAIL = """
-[lb]
+[{name}]
 enabled = true
 backend = polling
 usedns = no
 logpath = {d.access_log}
 filter = layer4-lb
-action = layer4-lb[lbctl="{lbctl}", options="--instance {d.instance}"]
+action = layer4-lb[lbctl="{lbctl}", options="--instance {d.instance}", scope="{scope}"]
 maxretry = 2
 findtime = 1h
 bantime = 1h
@@ -48,11 +48,13 @@ bantime = 1h
 class Fail2ban:
     """A server in the load balancer's namespace, with all its files in <home>."""
 
-    def __init__(self, net, home, d):
+    def __init__(self, net, home, d, jails):
         self.net, self.home, self.process = net, Path(home), None
         shutil.copytree(SAMPLES, home, dirs_exist_ok=True)
         (self.home / "fail2ban.conf").write_text(SERVER.format(home=home))
-        (self.home / "jail.conf").write_text(JAIL.format(d=d, lbctl=LBCTL))
+        (self.home / "jail.conf").write_text("".join(
+            JAIL.format(d=d, lbctl=LBCTL, name=name, scope=scope) for name, scope in jails.items()),
+            encoding="utf-8")
 
     def tell(self, *words):
         run("fail2ban-client", "-c", self.home, *words)
@@ -76,11 +78,12 @@ class Fail2ban:
 
 @pytest.fixture
 def fail2ban(net):
-    """fail2ban(d) starts one. Its folder has a short path, as that of a socket must."""
+    """fail2ban(d, {jail: scope}) starts one. Its folder has a short path, as a socket needs."""
     with contextlib.ExitStack() as stack:
-        def make(d):
+        def make(d, jails=None):
             home = stack.enter_context(tempfile.TemporaryDirectory())
-            made = stack.enter_context(contextlib.closing(Fail2ban(net, home, d)))
+            made = stack.enter_context(contextlib.closing(Fail2ban(net, home, d,
+                                                                   jails or {"lb": ""})))
             made.start()
             return made
         yield make
@@ -113,6 +116,52 @@ def test_fail2ban_cuts_a_flow_in_the_kernel_and_restores_its_bans(net, daemon, f
     wait_listed(d, f2b, [(f"{FOE[6]}/128", None)])
     assert d.ctl("bans")["bans"][0]["until_ms"] is None
     assert "ERROR" not in f2b.log()
+    d.stop()
+
+
+def test_a_jail_ends_no_ban_of_another_jail_or_of_the_operator(net, daemon, fail2ban):
+    def ban(owner, client):
+        if owner:
+            f2b.tell("set", owner, "banip", client)
+            wait_until(lambda: f"fail2ban:{owner}" in owners(d, "--client", client), 30, f2b.log)
+        else:
+            d.ctl("ban", client)
+
+    def lasting():
+        return [(b["prefix"], b["rule"], b["by"], b["until_ms"]) for b in d.ctl("bans")["bans"]
+                if b["by"] != "fail2ban:short"]
+    d = daemon(config(one(), one("mail", 1))).start()
+    f2b = fail2ban(d, {"short": "", "long": "", "scoped": "--rule mail"})
+    f2b.tell("set", "short", "bantime", "30m")
+    cases = {FOE[4]: ["short", "long"], "192.0.2.1": ["long", "short"],
+             "192.0.2.2": [None, "short"], "192.0.2.3": ["scoped", "short"]}
+    for client, order in cases.items():
+        for owner in order:
+            ban(owner, client)
+    before = lasting()
+    assert [row[1:3] for row in before] == [(None, "fail2ban:long"), (None, "fail2ban:long"),
+                                            (None, None), ("mail", "fail2ban:scoped")]
+    assert all(b["left_ms"] is None or b["left_ms"] > 1800_000 or b["by"] == "fail2ban:short"
+               for b in d.ctl("bans")["bans"])
+    f2b.tell("set", "short", "unbanip", *cases)
+    wait_until(lambda: "fail2ban:short" not in owners(d), 30, f2b.log)
+    assert lasting() == before
+    with contextlib.closing(Backend(net, BACK, clients.says_y)):
+        assert (clients.attempt(net, at(), FOE[4]), clients.attempt(net, at())) == ("reset", "y")
+    assert "ERROR" not in f2b.log()
+    d.stop()
+
+
+def test_a_jail_with_any_name_owns_its_bans(daemon, fail2ban):
+    names = ["a_b", "a b", "a/b", "it's \"$x\"", "büro", "n" * 70 + "1", "n" * 70 + "2"]
+    d = daemon(config(one())).start()
+    f2b = fail2ban(d, dict.fromkeys(names, ""))
+    for name in names:
+        f2b.tell("set", name, "banip", FOE[4])
+    wait_listed(d, f2b, BANNED * len(names))
+    assert "fail2ban:a_b" in owners(d)
+    f2b.tell("unban", FOE[4])
+    wait_listed(d, f2b, [])
     d.stop()
 
 

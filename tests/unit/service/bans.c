@@ -65,6 +65,8 @@ static void a_damaged_import_changes_nothing(void **state)
 		"[{\"prefix\":\"10.0.0.1/33\"}]",
 		"[{\"prefix\":\"10.0.0.1\",\"rule\":\"\"}]",
 		"[{\"prefix\":\"10.0.0.1\",\"rule\":7}]",
+		"[{\"prefix\":\"10.0.0.1\",\"by\":\"\"}]",
+		"[{\"prefix\":\"10.0.0.1\",\"by\":7}]",
 		"[{\"prefix\":\"10.0.0.1\",\"until_ms\":-1}]",
 		"[{\"prefix\":\"10.0.0.1\",\"until_ms\":\"soon\"}]",
 	};

@@ -21,7 +21,13 @@ static const char *show_bans_left(const json_t *ban, char buf[LB_NUMBER_MAX])
 	return json_is_integer(left) ? lb_number_ms((uint64_t)json_integer_value(left), buf) : NULL;
 }
 
-/* Prints "192.0.2.0/24 is banned in rule web for 1h00m". */
+static void show_bans_print_owner(const json_t *ban, FILE *out)
+{
+	if (*lb_word(ban, "by"))
+		fprintf(out, " by %s", lb_word(ban, "by"));
+}
+
+/* Prints "192.0.2.0/24 is banned in rule web by alice for 1h00m". */
 static void show_bans_print_one(const json_t *ban, FILE *out)
 {
 	char buf[LB_NUMBER_MAX];
@@ -29,6 +35,7 @@ static void show_bans_print_one(const json_t *ban, FILE *out)
 
 	fprintf(out, "%s is banned in %s%s", lb_word_or_dash(ban, "prefix"),
 		*rule ? "rule " : "all rules", rule);
+	show_bans_print_owner(ban, out);
 	if (left)
 		fprintf(out, " for %s", left);
 }
@@ -45,9 +52,11 @@ int lb_show_unban(const json_t *reply, FILE *out)
 	const json_t *still = json_object_get(reply, "still");
 	const char *rule = lb_word(reply, "rule");
 
-	fprintf(out, "%s %s%s%s\n", lb_word_or_dash(reply, "prefix"),
+	fprintf(out, "%s %s%s%s", lb_word_or_dash(reply, "prefix"),
 		show_bans_number(reply, "lifted") ? "is unbanned" : "had no ban of its own",
 		*rule ? " in rule " : "", rule);
+	show_bans_print_owner(reply, out);
+	fputc('\n', out);
 	if (json_is_object(still)) {
 		fputs("it is still refused, because ", out);
 		show_bans_print_one(still, out);
@@ -59,7 +68,7 @@ int lb_show_unban(const json_t *reply, FILE *out)
 int lb_show_bans(const json_t *reply, FILE *out)
 {
 	static const struct lb_table_column columns[] = {
-		{"PREFIX", false}, {"RULE", false}, {"LEFT", true}};
+		{"PREFIX", false}, {"RULE", false}, {"LEFT", true}, {"BY", false}};
 	LB_AUTO(lb_table_free) struct lb_table *t = NULL;
 	const json_t *bans = json_object_get(reply, "bans");
 	uint64_t matched = show_bans_number(reply, "matched");
@@ -73,6 +82,7 @@ int lb_show_bans(const json_t *reply, FILE *out)
 		lb_table_add(t, lb_word_or_dash(ban, "prefix"));
 		lb_table_add(t, *lb_word(ban, "rule") ? lb_word(ban, "rule") : "*");
 		lb_table_add(t, show_bans_left(ban, buf) ?: "forever");
+		lb_table_add(t, lb_word_or_dash(ban, "by"));
 	}
 	if (lb_table_print(t, out))
 		return -ENOMEM;

@@ -98,6 +98,8 @@ static void explain_ban(const json_t *check, FILE *out)
 
 	explain_say(out, "%s is banned in %s", lb_word(check, "entry"),
 		    *lb_word(check, "rule") ? "this rule" : "all rules");
+	if (*lb_word(check, "by"))
+		fprintf(out, " by %s", lb_word(check, "by"));
 	if (json_is_integer(json_object_get(check, "expires_in_ms")))
 		fprintf(out, " for another %s.",
 			lb_number_ms(explain_number(check, "expires_in_ms"), time));
