@@ -29,16 +29,19 @@
 /* With more bans than this, their changes are saved together, after SAVE_MS. */
 #define SAVED_AT_ONCE_MAX 1000u
 #define SAVE_MS           1000u
+/* The end that a lifted ban has among the news. */
+#define LONG_AGO_MS 1u
 
 _Static_assert(LB_RULES_MAX <= LB_BAN_RULES_MAX, "each rule has a scope in the kernel");
 
 struct lb_bans {
 	struct lb_service *s;
 	struct lb_ban_list *list;
-	pthread_mutex_t lock; /* for changes of <list>, and for the next two members */
+	pthread_mutex_t lock; /* for changes of <list>, and for the next three members */
 	struct lb_ban_maps copies[LB_BANS_COPIES];
-	uint64_t next_end_ms; /* no ban ends earlier */
-	bool in_transit;      /* atomic */
+	uint64_t next_end_ms;     /* no ban ends earlier */
+	struct lb_ban_list *news; /* the bans that have changed since an offer; NULL: unknown */
+	bool in_transit;          /* atomic */
 	struct lb_thread thread;
 	struct lb_timer timer, save;
 	bool unsaved; /* atomic: <save> runs, or is about to */
@@ -121,6 +124,13 @@ static void bans_leave_kernel(struct lb_bans *b, const struct lb_ban *ban)
 		lb_ban_maps_remove(&b->copies[i], bans_key_of(ban));
 }
 
+static void bans_note(struct lb_bans *b, struct lb_ban ban, uint64_t until_ms)
+{
+	ban.until_ms = until_ms;
+	if (b->news && lb_ban_list_put(b->news, &ban) < 0)
+		lb_ban_list_free(&b->news);
+}
+
 static int bans_put(struct lb_bans *b, const struct lb_ban *ban)
 {
 	bool needs_key = !lb_ban_list_has_target(b->list, ban);
@@ -130,10 +140,12 @@ static int bans_put(struct lb_bans *b, const struct lb_ban *ban)
 		r = lb_ban_maps_add(&b->copies[i], bans_key_of(ban));
 	if (!r)
 		r = lb_ban_list_put(b->list, ban);
-	if (r >= 0)
+	if (r >= 0) {
 		b->next_end_ms = MIN(b->next_end_ms, ban->until_ms);
-	else if (needs_key)
+		bans_note(b, *ban, ban->until_ms);
+	} else if (needs_key) {
 		bans_leave_kernel(b, ban);
+	}
 	return r;
 }
 
@@ -154,7 +166,9 @@ static bool bans_goes(void *arg, const struct lb_ban *ban)
 		    (!r->owner || !strcmp(r->owner, ban->by ?: "")) &&
 		    !(r->kept && lb_ban_list_has(r->kept, ban));
 
-	if (!goes)
+	if (goes)
+		bans_note(r->b, *ban, LONG_AGO_MS);
+	else
 		r->next_end_ms = MIN(r->next_end_ms, ban->until_ms);
 	return goes;
 }
@@ -327,6 +341,7 @@ static void bans_free(struct lb_bans **pb)
 		return;
 	lb_loop_free(b->thread.loop);
 	lb_ban_list_free(&b->list);
+	lb_ban_list_free(&b->news);
 	pthread_mutex_destroy(&b->lock);
 }
 
@@ -439,13 +454,17 @@ static bool bans_export_one(void *arg, const struct lb_ban *ban)
 	return *all;
 }
 
-json_t *lb_bans_export(const struct lb_service *s)
+static json_t *bans_export_list(struct lb_ban_list *list)
 {
 	json_t *all = json_array();
 
-	if (s->bans)
-		lb_ban_list_each(s->bans->list, bans_export_one, (void *)&all);
+	lb_ban_list_each(list, bans_export_one, (void *)&all);
 	return all;
+}
+
+json_t *lb_bans_export(const struct lb_service *s)
+{
+	return s->bans ? bans_export_list(s->bans->list) : json_array();
 }
 
 /* Adds the ban <j> to <list>, unless it has ended by <now_ms>. Returns 0, -EINVAL or -ENOMEM. */
@@ -467,15 +486,29 @@ static int bans_read_one(struct lb_ban_list *list, const json_t *j, uint64_t now
 	return ban.until_ms > now_ms && lb_ban_list_put(list, &ban) < 0 ? -ENOMEM : 0;
 }
 
+/* Makes *ret a list of the <bans> that last beyond <now_ms>. Returns 0, -EINVAL or -ENOMEM. */
+static int bans_read(struct lb_ban_list **ret, const json_t *bans, uint64_t now_ms)
+{
+	int err;
+
+	if (!json_is_array(bans) || json_array_size(bans) > LB_BANS_MAX)
+		return -EINVAL;
+	err = lb_ban_list_new(ret);
+	for (size_t i = 0; i < json_array_size(bans) && !err; i++)
+		err = bans_read_one(*ret, json_array_get(bans, i), now_ms);
+	return err;
+}
+
 struct import {
 	struct lb_service *s;
+	uint64_t now_ms;
 	int err;
 };
 
 static bool bans_import_one(void *arg, const struct lb_ban *ban)
 {
 	struct import *i = arg;
-	int r = lb_bans_add(i->s, ban);
+	int r = ban->until_ms > i->now_ms ? lb_bans_add(i->s, ban) : 0;
 
 	i->err = MIN(r, 0);
 	return !i->err;
@@ -484,15 +517,9 @@ static bool bans_import_one(void *arg, const struct lb_ban *ban)
 int lb_bans_import(struct lb_service *s, const json_t *bans)
 {
 	LB_AUTO(lb_ban_list_free) struct lb_ban_list *fresh = NULL;
-	uint64_t now_ms = lb_clock_real_ms();
-	struct import import = {.s = s};
-	int err;
+	struct import import = {.s = s, .now_ms = lb_clock_real_ms()};
+	int err = bans_read(&fresh, bans, import.now_ms) ?: bans_provide(s);
 
-	if (!json_is_array(bans) || json_array_size(bans) > LB_BANS_MAX)
-		return -EINVAL;
-	err = bans_provide(s) ?: lb_ban_list_new(&fresh);
-	for (size_t i = 0; i < json_array_size(bans) && !err; i++)
-		err = bans_read_one(fresh, json_array_get(bans, i), now_ms);
 	if (err)
 		return err;
 	/* A ban that stays is never away for a moment. */
@@ -501,10 +528,63 @@ int lb_bans_import(struct lb_service *s, const json_t *bans)
 	return import.err;
 }
 
-void lb_bans_take_over(struct lb_service *s, const json_t *bans)
-{
-	int err = bans ? lb_bans_import(s, bans) : 0;
+/* --- a takeover ------------------------------------------------------------------------------- */
 
+/* The notes begin before the export, so that no change falls between the two. */
+json_t *lb_bans_offer(struct lb_service *s)
+{
+	struct lb_bans *b = s->bans;
+
+	pthread_mutex_lock(&b->lock);
+	lb_ban_list_free(&b->news);
+	(void)lb_ban_list_new(&b->news);
+	pthread_mutex_unlock(&b->lock);
+	return lb_bans_export(s);
+}
+
+/* The news are an object. If they are unknown, an array of all bans takes their place. */
+json_t *lb_bans_export_news(struct lb_service *s)
+{
+	LB_AUTO(lb_ban_list_free) struct lb_ban_list *news = NULL;
+
+	pthread_mutex_lock(&s->bans->lock);
+	news = LB_TAKE_PTR(s->bans->news);
+	pthread_mutex_unlock(&s->bans->lock);
+	return news ? json_pack("{s:o}", "changed", bans_export_list(news)) : lb_bans_export(s);
+}
+
+/* Passes the end of <ban> on to the list's ban, if that end is over. */
+static bool bans_end_one(void *arg, const struct lb_ban *ban)
+{
+	const struct import *i = arg;
+
+	if (ban->until_ms <= i->now_ms && lb_ban_list_has(i->s->bans->list, ban))
+		(void)lb_bans_add(i->s, ban);
+	return true;
+}
+
+static int bans_import_news(struct lb_service *s, const json_t *changed)
+{
+	LB_AUTO(lb_ban_list_free) struct lb_ban_list *news = NULL;
+	struct import import = {.s = s, .now_ms = lb_clock_real_ms()};
+	int err = bans_read(&news, changed, 0) ?: bans_provide(s);
+
+	if (err)
+		return err;
+	/* Those that have ended go first, because the list may be full. */
+	lb_ban_list_each(news, bans_end_one, &import);
+	bans_remove(NULL, (struct removal){.b = s->bans, .by_ms = import.now_ms});
+	lb_ban_list_each(news, bans_import_one, &import);
+	return import.err;
+}
+
+void lb_bans_take_over(struct lb_service *s, const json_t *news)
+{
+	const json_t *changed = json_object_get(news, "changed");
+	int err = 0;
+
+	if (news)
+		err = changed ? bans_import_news(s, changed) : lb_bans_import(s, news);
 	if (err)
 		lb_warn("takeover: bans of the previous daemon may be missing: %s", strerror(-err));
 }

@@ -54,8 +54,15 @@ json_t *lb_bans_export(const struct lb_service *s);
  * at any time of the start. The flows of these clients are cut when the service begins to serve.
  */
 int lb_bans_import(struct lb_service *s, const json_t *bans);
-/* Imports the bans of the previous daemon, and logs a failure. NULL: its version has no bans. */
-void lb_bans_take_over(struct lb_service *s, const json_t *bans);
+
+/*
+ * In a takeover the bans travel in two steps, because clients wait during the second. The first
+ * function exports all bans, for an early import. The second returns what has changed since then.
+ */
+json_t *lb_bans_offer(struct lb_service *s);
+json_t *lb_bans_export_news(struct lb_service *s);
+/* Applies the news of the previous daemon, and logs a failure. NULL: its version has no bans. */
+void lb_bans_take_over(struct lb_service *s, const json_t *news);
 
 /* --- for the other parts, in the main thread -------------------------------------------------- */
 

@@ -86,12 +86,64 @@ static void lifting_the_bans_of_a_rule_leaves_those_of_all_rules(void **state)
 	assert_int_equal(lb_bans_count(&service, NULL), 0);
 }
 
+static struct lb_ban ban_of(const char *prefix, const char *by, uint64_t until_ms)
+{
+	struct lb_ban ban = {.until_ms = until_ms, .by = by};
+
+	assert_int_equal(lb_prefix_parse(prefix, &ban.prefix), 0);
+	return ban;
+}
+
+static void add(struct lb_ban ban)
+{
+	assert_true(lb_bans_add(&service, &ban) >= 0);
+}
+
+/* Lets another service take over with <offer> and the news. Returns the number of the news. */
+static size_t take_over(json_t *offer, const char *want)
+{
+	json_t *news = lb_bans_export_news(&service);
+	size_t count = json_array_size(json_object_get(news, "changed"));
+
+	lb_part_bans.close(&service);
+	assert_int_equal(lb_bans_import(&service, offer), 0);
+	lb_bans_take_over(&service, news);
+	json_decref(offer);
+	json_decref(news);
+	assert_export(want);
+	return count;
+}
+
+static void only_the_changes_since_the_offer_follow_it(void **state)
+{
+	const struct lb_ban lifted = ban_of("192.0.2.0/24", "lifted", LB_BAN_FOREVER);
+	json_t *offer;
+
+	add(lifted);
+	add(ban_of("10.0.0.1", "shortened", LB_BAN_FOREVER));
+	offer = lb_bans_offer(&service);
+	assert_int_equal(lb_bans_unban(&service, &lifted.prefix, NULL, "lifted"), 1);
+	add(ban_of("10.0.0.1", "shortened", 1000));
+	add(ban_of("10.0.0.2", "new", LB_BAN_FOREVER));
+	assert_int_equal(lb_bans_lift(&service, NULL, "a"), 1);
+	assert_int_equal(take_over(offer, "[{\"prefix\":\"10.0.0.2/32\",\"by\":\"new\"},"
+					  "{\"prefix\":\"192.0.2.0/24\"}]"),
+			 4);
+}
+
+static void all_bans_follow_if_the_changes_are_unknown(void **state)
+{
+	assert_int_equal(take_over(json_pack("[{s:s}]", "prefix", "10.0.0.1"), TWO), 0);
+}
+
 #define TEST(f) cmocka_unit_test_setup_teardown(f, set_up, tear_down)
 
 int main(void)
 {
 	const struct CMUnitTest tests[] = {
 		TEST(an_import_replaces_all_bans_and_leaves_out_those_that_have_ended),
+		TEST(only_the_changes_since_the_offer_follow_it),
+		TEST(all_bans_follow_if_the_changes_are_unknown),
 		TEST(a_damaged_import_changes_nothing),
 		TEST(lifting_the_bans_of_a_rule_leaves_those_of_all_rules),
 	};
