@@ -16,7 +16,6 @@
 #include <time.h>
 #include <unistd.h>
 
-#include "admin/socket.h"
 #include "base/cleanup.h"
 #include "base/listen_fds.h"
 #include "base/log.h"
@@ -38,7 +37,6 @@
 #include "kernel/report.h"
 #include "kernel/steer/steer.h"
 #include "kernel/xdp/hook.h"
-#include "service/changes.h"
 #include "service/files.h"
 #include "service/instance.h"
 #include "service/rendezvous.h"
@@ -306,14 +304,12 @@ static int main_find_before(struct lb_run *r, const struct options *o, struct lb
 	return 0;
 }
 
-static enum exit_code main_run(const struct lb_config *config, struct lb_saved_changes *changes,
-			       const struct options *o)
+static enum exit_code main_run(const struct lb_config *config, const struct options *o)
 {
 	LB_AUTO(lb_listen_fds_free) struct lb_listen_fds *handed = NULL;
 	LB_AUTO(lb_run_close)
 	struct lb_run r = {.path = o->config, .instance = o->instance, .signals_fd = -1};
-	struct lb_start_opts opts = {
-		.instance = o->instance, .share = o->share, .changes = changes, .argv = o->argv};
+	struct lb_start_opts opts = {.instance = o->instance, .share = o->share, .argv = o->argv};
 	enum exit_code code;
 	int err;
 
@@ -345,21 +341,6 @@ static enum exit_code main_run(const struct lb_config *config, struct lb_saved_c
 	lb_listen_fds_free(&handed);
 	code = lb_run_serve(&r) ? EXIT_FINE : EXIT_CUT;
 	return r.starts_again ? EXIT_AGAIN : code;
-}
-
-/* Runs *config with the changes that lbctl has made under an earlier daemon. */
-static enum exit_code main_run_changed(struct lb_config **config, const struct options *o)
-{
-	LB_AUTO(lb_changes_close) struct lb_saved_changes *changes = NULL;
-	const char *configured = (*config)->admin.socket;
-	char socket[LB_ADMIN_PATH_MAX];
-	bool has_socket = configured && lb_admin_socket_path(configured, o->instance, socket);
-
-	if (lb_changes_open(&changes, config, has_socket ? socket : NULL, o->instance)) {
-		lb_err("not started: out of memory");
-		return EXIT_SYSTEM;
-	}
-	return main_run(*config, changes, o);
 }
 
 static void main_print_pin(const char *dir, const char *pin)
@@ -493,7 +474,7 @@ static enum exit_code main_with_config(const struct options *o)
 	}
 	lb_log_set_level(config->log_level);
 	lb_log_set_format(config->log_format);
-	return main_run_changed(&config, o);
+	return main_run(config, o);
 }
 
 /* The configuration in the working directory, or else that of this host. */

@@ -8,6 +8,7 @@
  *   finish   drains and weights follow, and the job ends
  */
 #include <errno.h>
+#include <stdarg.h>
 #include <string.h>
 
 #include "admin/change.h"
@@ -15,6 +16,7 @@
 #include "admin/target.h"
 #include "base/cleanup.h"
 #include "base/log.h"
+#include "base/server_addr.h"
 #include "failover/override_list.h"
 #include "service/bans.h"
 #include "service/changes.h"
@@ -32,8 +34,10 @@ struct edit {
 	const char *(*plan)(struct lb_admin_job *job, const struct lb_config *config,
 			    struct lb_config_edits *edits);
 	void (*finish)(struct lb_admin_job *job);
-	bool changed;    /* plan() has changed the edits */
-	const char *why; /* why finish() refuses the request; NULL: it does not */
+	bool changed;                    /* plan() has changed the edits */
+	const char *why;                 /* why finish() refuses the request; NULL: it does not */
+	const char *failed;              /* what holds if the edits are refused */
+	char text[2 * LB_ADMIN_WHY_MAX]; /* of edit_say() */
 };
 
 /* --- the steps -------------------------------------------------------------------------------- */
@@ -69,7 +73,9 @@ static const char *edit_without_location(const char *why)
 static void edit_on_look(struct lb_admin_job *job)
 {
 	const struct edit *e = job->work;
-	char why[LB_LOG_LAST_MAX], text[LB_LOG_LAST_MAX + 32];
+	bool lacks_port = job->request.verb == LB_ADMIN_ADD && !strchr(job->request.backend, ':') &&
+			  *job->request.backend != '_';
+	char why[LB_LOG_LAST_MAX], text[2 * LB_LOG_LAST_MAX];
 	int err = lb_edit_queue_result(lb_service_edit_queue(job->opts->service), edit_is_late(job),
 				       why);
 
@@ -78,8 +84,10 @@ static void edit_on_look(struct lb_admin_job *job)
 	} else if (err == -ECANCELED) {
 		edit_refuse_late(job);
 	} else if (err) {
-		(void)snprintf(text, sizeof(text), "%s; the backends stay as they were",
-			       edit_without_location(why));
+		(void)snprintf(text, sizeof(text), "%s%s; %s",
+			       lacks_port ? "the address has no port: " : "",
+			       edit_without_location(why),
+			       e->failed ?: "the backends stay as they were");
 		lb_admin_job_refuse(job, text);
 	} else {
 		e->finish(job);
@@ -163,42 +171,79 @@ static void edit_visit(struct lb_admin_job *job, bool removed_too,
 
 /* --- add -------------------------------------------------------------------------------------- */
 
+static bool edit_is_named(const char *own, const char *name)
+{
+	return own && name && !strcmp(own, name);
+}
+
+static const char *edit_say(struct lb_admin_job *job, const char *format, ...)
+	__attribute__((format(printf, 2, 3)));
+
+static const char *edit_say(struct lb_admin_job *job, const char *format, ...)
+{
+	struct edit *e = job->work;
+	va_list args;
+
+	va_start(args, format);
+	(void)vsnprintf(e->text, sizeof(e->text), format, args);
+	va_end(args);
+	return e->text;
+}
+
+/* Returns why <rule> cannot get the backend of the request under <name>; NULL: it can, or has it. */
+static const char *edit_check_names(struct lb_admin_job *job, const struct lb_rule_config *rule,
+				    const char *name, bool *listed)
+{
+	const char *addr = job->request.backend;
+
+	for (size_t i = 0; i < rule->backends_count; i++) {
+		const struct lb_backend_config *b = &rule->backends[i];
+		bool same = lb_config_is_same_backend(b->addr, addr);
+
+		if (name && same && !edit_is_named(b->name, name))
+			return "the rule has this backend already, but not with this name";
+		if (!same && edit_is_named(b->name, name))
+			return edit_say(
+				job, "another backend of the rule has the name %s: remove %s first",
+				name, b->addr);
+		/* `remove` takes names, so a script may well try one here. */
+		if (!same && edit_is_named(b->name, addr))
+			return "that is the name of a backend: give an address";
+		*listed = *listed || same;
+	}
+	return NULL;
+}
+
 static const char *edit_plan_add(struct lb_admin_job *job, const struct lb_config *config,
 				 struct lb_config_edits *edits)
 {
 	const struct lb_admin_request *r = &job->request;
-	const struct lb_rule_config *rule = lb_config_find(config, r->rule);
 	const struct lb_config_edit added = {.rule = (char *)r->rule,
 					     .addr = (char *)r->backend,
 					     .name = (char *)r->name,
 					     .weight = r->weight,
 					     .is_new = true};
-	size_t before = edit_find(edits, r->rule, r->backend);
+	size_t at = edit_find(edits, r->rule, r->backend);
+	struct lb_config_edit *removal =
+		at < edits->count && edits->all[at].remove ? &edits->all[at] : NULL;
 	struct edit *e = job->work;
 	bool listed = false;
+	const char *why = edit_check_names(job, lb_config_find(config, r->rule),
+					   removal ? removal->name : r->name, &listed);
 
-	for (size_t i = 0; i < rule->backends_count; i++) {
-		const struct lb_backend_config *b = &rule->backends[i];
-		bool same = lb_config_is_same_backend(b->addr, r->backend);
-		bool named = r->name && b->name && !strcmp(b->name, r->name);
-
-		if (r->name && same != named)
-			return same ? "the rule has this backend already, but not with this name"
-				    : "another backend of the rule has this name";
-		/* `remove` takes names, so a script may well try one here. */
-		if (!same && b->name && !strcmp(b->name, r->backend))
-			return "that is the name of a backend: give an address";
-		listed = listed || same;
-	}
-	e->changed = !listed;
-	if (listed)
-		return NULL;
+	if (why || listed)
+		return why;
+	e->changed = true;
 	/* A backend of the file returns with all its keys. */
-	if (before < edits->count) {
-		lb_config_edits_delete(edits, before);
+	if (removal && r->name && !edit_is_named(removal->name, r->name))
+		return "lb.yaml has this backend, but not with this name: leave --name out";
+	if (removal) {
+		removal->is_undone = true;
 		return NULL;
 	}
-	if (!strchr(r->backend, ':') && !strchr(r->backend, '.'))
+	if (*r->backend == '/' || strstr(r->backend, ":/") || strstr(r->backend, "@/"))
+		return "expected a host and a port; unix sockets are not supported";
+	if (!strpbrk(r->backend, ":."))
 		return "expected an address with its port, such as 10.0.0.1:80";
 	return lb_config_edits_add(edits, &added) ? "out of memory" : NULL;
 }
@@ -257,14 +302,16 @@ static const char *edit_plan_remove(struct lb_admin_job *job, const struct lb_co
 	const struct lb_rule_config *rule = lb_config_find(config, r->rule);
 	struct edit *e = job->work;
 
-	for (int server = 0; server < 2 && !e->changed; server++) {
+	for (int server = 0; server < 2 && !e->changed && !r->drain_only; server++) {
 		for (size_t i = 0; i < rule->backends_count; i++) {
 			const struct lb_backend_config *b = &rule->backends[i];
 			const struct lb_config_edit removed = {
 				.rule = (char *)r->rule, .addr = b->addr, .remove = true};
 			size_t before = edit_find(edits, r->rule, b->addr);
 
-			if (!edit_names(b, r->backend, server))
+			/* The file may have one address in two spellings. */
+			if (!edit_names(b, r->backend, server) ||
+			    (before < edits->count && edits->all[before].remove))
 				continue;
 			e->changed = true;
 			if (before < edits->count)
@@ -276,24 +323,35 @@ static const char *edit_plan_remove(struct lb_admin_job *job, const struct lb_co
 	return NULL;
 }
 
+static bool edit_is_behind_name(const struct lb_backend *b)
+{
+	struct lb_addr addr;
+
+	return lb_server_addr_parse(b->config->addr, &addr);
+}
+
 static void edit_on_removed(void *arg, const struct lb_target *t)
 {
 	struct lb_admin_job *job = arg;
 	struct edit *e = job->work;
 	json_t *flows = json_object_get(job->head, "flows");
 
-	if (t->one && !(t->one->out & LB_BACKEND_LEFT)) {
+	if (t->one && !(t->one->out & LB_BACKEND_LEFT) &&
+	    (!job->request.drain_only || (!t->entry && edit_is_behind_name(t->one)))) {
 		e->why = "that is an address behind a host name: remove the name, or use `lbctl "
 			 "set` "
 			 "for the address";
 		return;
 	}
 	(void)json_integer_set(flows, json_integer_value(flows) + (json_int_t)lb_target_flows(t));
+	/* Its sticky clients have to move, as they do when it is removed. */
+	if (job->request.drain_only)
+		(void)lb_override_disable(job->opts->backends, t, true);
 	if (lb_target_flows(t) &&
 	    (!lb_target_is(t, LB_BACKEND_DRAINS, true) ||
 	     job->request.deadline_ms != LB_ADMIN_NO_DEADLINE) &&
 	    lb_override_drain(job->opts->backends, t, lb_admin_deadline_of(job)))
-		e->why = "the backend is removed, but does not drain: out of memory";
+		e->why = "the backend does not drain: out of memory";
 }
 
 static void edit_see_removed(struct lb_admin_job *job)
@@ -319,17 +377,33 @@ void lb_admin_answer_remove(struct lb_admin_job *job)
 
 /* --- revert ----------------------------------------------------------------------------------- */
 
-static const char *edit_plan_revert(struct lb_admin_job *job, const struct lb_config *config,
-				    struct lb_config_edits *edits)
+/* Deletes the removals of the request's rule, and if <all> also its additions. */
+static void edit_drop(struct lb_admin_job *job, struct lb_config_edits *edits, bool all)
 {
 	struct edit *e = job->work;
 
+	e->changed = false;
 	for (size_t i = edits->count; i-- > 0;) {
 		if (!lb_rule_name_is_within(edits->all[i].rule, job->request.rule))
 			continue;
-		lb_config_edits_delete(edits, i);
+		/* Also with additions alone, so that a fault shows before anything has changed. */
 		e->changed = true;
+		if (all || edits->all[i].remove)
+			lb_config_edits_delete(edits, i);
 	}
+}
+
+static const char *edit_plan_return(struct lb_admin_job *job, const struct lb_config *config,
+				    struct lb_config_edits *edits)
+{
+	edit_drop(job, edits, false);
+	return NULL;
+}
+
+static const char *edit_plan_revert(struct lb_admin_job *job, const struct lb_config *config,
+				    struct lb_config_edits *edits)
+{
+	edit_drop(job, edits, true);
 	return NULL;
 }
 
@@ -344,17 +418,28 @@ static void edit_finish_revert(struct lb_admin_job *job)
 	}
 	lb_info("%s%s: back to the file, by lbctl", rule ? "rule " : "all rules", rule ?: "");
 	(void)json_object_set_new(job->head, "bans", json_integer((json_int_t)bans));
+	(void)json_object_set_new(
+		job->head, "bans_left",
+		json_integer((json_int_t)lb_bans_count(job->opts->service, rule)));
 	lb_admin_job_answer_saved(job, LB_TAKE_PTR(job->head));
+}
+
+/* The backends of the file are in service before the added ones go, so clients always find one. */
+static void edit_finish_return(struct lb_admin_job *job)
+{
+	char problem[LB_CHANGES_PROBLEM_MAX];
+	struct edit *e = job->work;
+
+	(void)lb_overrides_revert(job->opts->backends, job->request.rule, false);
+	(void)lb_changes_save(job->opts->service, problem);
+	*e = (struct edit){.plan = edit_plan_revert,
+			   .finish = edit_finish_revert,
+			   .failed = "the backends of the file are back, but the added ones stay"};
+	edit_plan(job);
 }
 
 void lb_admin_answer_revert(struct lb_admin_job *job)
 {
-	const char *rule = job->request.rule;
-	json_t *undone = lb_changes_list(job->opts->service, rule);
-
-	/* The backends of the file come back first, so that clients always find one. */
-	if (undone && !lb_service_is_draining(job->opts->service))
-		(void)lb_overrides_revert(job->opts->backends, rule, false);
-	edit_begin(job, (struct edit){.plan = edit_plan_revert, .finish = edit_finish_revert},
-		   undone);
+	edit_begin(job, (struct edit){.plan = edit_plan_return, .finish = edit_finish_return},
+		   lb_changes_list(job->opts->service, job->request.rule));
 }

@@ -64,7 +64,7 @@ static bool set_is_healthy(const struct setting *s, const struct lb_target *t)
 	bool any = false;
 
 	for (uint32_t i = 0; i < t->count; i++) {
-		if (!lb_target_has(t, t->all[i]))
+		if (!lb_target_has(t, t->all[i]) || t->all[i]->out & LB_BACKEND_LEFT)
 			continue;
 		if (within_ns && within_ns < now_ns)
 			any |= lb_health_passed_since(t->all[i], now_ns - within_ns);

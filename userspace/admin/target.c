@@ -110,6 +110,24 @@ static int target_find_in_pool(const struct lb_target_search *s, const struct lb
 	return err;
 }
 
+/* Searches the addresses that host names of <rule> have lost, and that are kept. */
+static int target_find_absent(const struct lb_target_search *s, const struct lb_rule *rule)
+{
+	struct lb_target t = {.rule = rule};
+	int err = lb_pool_snapshot_left(rule->pool, &t.all, &t.count) ?: -ENOENT;
+
+	for (uint32_t i = 0; i < t.count; i++) {
+		t.one = t.all[i];
+		if (!t.one->kept_until_ms || (target_match(t.one, s->name) != ADDRESS_MEANT &&
+					      target_match_server(t.one, s->name) != ADDRESS_MEANT))
+			continue;
+		s->found(s->arg, &t);
+		err = 0;
+	}
+	lb_pool_snapshot_free(&t.all, t.count);
+	return err;
+}
+
 /* Searches the entries of <rule>, after none of its backends has matched. */
 static int target_find_unresolved(const struct lb_target_search *s, const struct lb_rule *rule)
 {
@@ -128,8 +146,9 @@ static int target_find_in_rule(const struct lb_target_search *s, const struct lb
 {
 	int err = target_find_in_pool(s, rule, false);
 
-	if (err == -ENOENT && s->removed_too)
-		err = target_find_in_pool(s, rule, true);
+	if (err == -ENOENT)
+		err = s->removed_too ? target_find_in_pool(s, rule, true)
+				     : target_find_absent(s, rule);
 	return err == -ENOENT ? target_find_unresolved(s, rule) : err;
 }
 

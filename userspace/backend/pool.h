@@ -170,6 +170,7 @@ struct lb_backend {
 	/* Data of service/drain while the backend drains, else NULL. Both are atomic. */
 	struct lb_drain *drain;
 	uint64_t drain_until_ms; /* when its flows are cut, lb_clock_ms(); 0: never */
+	uint64_t kept_until_ms;  /* data of failover/absent; 0: that has no reference */
 	struct lb_causes causes;
 	struct lb_server_port server_port, check_port;
 	/* Only for `source: client`. */

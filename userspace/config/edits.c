@@ -150,7 +150,8 @@ static bool edits_is_about(const struct lb_config_edit *edit, const struct lb_ya
 		edits_text(lb_yaml_get(entry, "addr") ?: lb_yaml_get(entry, "service") ?: entry);
 	char respelt[LB_SCHEMA_RESPELT_BYTES];
 
-	if (edit->name && !strcmp(edit->name, edits_text(lb_yaml_get(entry, "name"))))
+	if (!edit->remove && edit->name &&
+	    !strcmp(edit->name, edits_text(lb_yaml_get(entry, "name"))))
 		return true;
 	text = lb_schema_respell(lb_schema_find(block, "addr"), text, respelt);
 	return lb_config_is_same_backend(edit->addr, text);
@@ -186,17 +187,23 @@ static const struct lb_yaml_node *edits_remove(struct editor *e, const struct lb
 	const struct lb_yaml_node *list = lb_yaml_get(node, "backends");
 
 	for (size_t i = 0; i < e->edits->count && !e->err; i++) {
-		const struct lb_config_edit *edit = &e->edits->all[i];
+		struct lb_config_edit edit = e->edits->all[i];
 		struct lb_yaml_node *rest;
 
-		if (!edit->remove || strcmp(edit->rule, title) != 0 || !edits_is_listed(edit, list))
+		if (!edit.remove || strcmp(edit.rule, title) != 0 || !edits_is_listed(&edit, list))
 			continue;
 		rest = edits_new(e, LB_YAML_SEQUENCE, list);
-		for (size_t j = 0; lb_yaml_at(list, j); j++)
-			if (!edits_is_about(edit, lb_yaml_at(list, j)))
-				edits_append(e, rest, NULL, lb_yaml_at(list, j));
-		e->err = e->err ?: lb_config_edits_add(e->kept, edit);
-		list = rest;
+		for (size_t j = 0; lb_yaml_at(list, j); j++) {
+			const struct lb_yaml_node *entry = lb_yaml_at(list, j);
+			const struct lb_yaml_node *name = lb_yaml_get(entry, "name");
+
+			if (edits_is_about(&edit, entry))
+				edit.name = name ? name->text : NULL;
+			else
+				edits_append(e, rest, NULL, entry);
+		}
+		e->err = e->err ?: lb_config_edits_add(e->kept, &edit);
+		list = edit.is_undone ? list : rest;
 	}
 	return list;
 }
@@ -281,16 +288,24 @@ int lb_config_edits_apply(const struct lb_config_edits *edits, struct lb_yaml *d
 	return e.err;
 }
 
+static enum lb_backend_origin edits_origin_of(const struct lb_config_edit *edit)
+{
+	if (edit->remove)
+		return LB_BACKEND_BACK_NOW;
+	return edit->is_new ? LB_BACKEND_ADDED_NOW : LB_BACKEND_ADDED_BEFORE;
+}
+
 void lb_config_edits_finish(struct lb_config *config)
 {
-	for (size_t i = 0; i < config->edits.count; i++) {
+	for (size_t i = config->edits.count; i-- > 0;) {
 		struct lb_config_edit *edit = &config->edits.all[i];
 		const struct lb_rule_config *rule = lb_config_find(config, edit->rule);
 
-		for (size_t j = 0; rule && !edit->remove && j < rule->backends_count; j++)
+		for (size_t j = 0; rule && j < rule->backends_count; j++)
 			if (lb_config_is_same_backend(rule->backends[j].addr, edit->addr))
-				rule->backends[j].origin = edit->is_new ? LB_BACKEND_ADDED_NOW
-									: LB_BACKEND_ADDED_BEFORE;
+				rule->backends[j].origin = edits_origin_of(edit);
 		edit->is_new = false;
+		if (edit->is_undone)
+			lb_config_edits_delete(&config->edits, i);
 	}
 }

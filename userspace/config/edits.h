@@ -20,9 +20,10 @@ struct lb_config_edit {
 	char *rule;      /* a rule's name, or "rule/route" */
 	char *addr;      /* as `addr` in lb.yaml */
 	bool remove;     /* false: the backend is added */
-	char *name;      /* of an added backend; NULL: it has none */
+	char *name;      /* of the backend; NULL: it has none */
 	uint32_t weight; /* of an added backend; 0: the default */
-	bool is_new;     /* it has never been in force */
+	bool is_new;     /* an addition that has never been in force */
+	bool is_undone; /* a removal that ends now: it only marks the backend as LB_BACKEND_BACK_NOW */
 };
 
 /* Start from zeros. Owns its edits and their strings. */

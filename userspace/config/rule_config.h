@@ -216,6 +216,7 @@ struct lb_backend_check_config {
 /* Who has listed a backend: see config/edits.h. */
 enum lb_backend_origin {
 	LB_BACKEND_FROM_FILE = 0,
+	LB_BACKEND_BACK_NOW, /* the file; lbctl had removed it, and it needs a health check first */
 	LB_BACKEND_ADDED_NOW,    /* lbctl; the backend gets clients only after a health check */
 	LB_BACKEND_ADDED_BEFORE, /* lbctl; a name without an address prevents no start or reload */
 };

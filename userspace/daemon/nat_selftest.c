@@ -18,7 +18,6 @@
 #include "daemon/stop.h"
 #include "kernel/nat/nat.h"
 #include "kernel/scratch_host.h"
-#include "service/changes.h"
 #include "service/rule_path.h"
 
 /* The first connection goes through the daemon, which gets the backend's lease with it. */
@@ -149,7 +148,6 @@ void lb_nat_selftest(struct lb_nat_proof *ret)
 {
 	LB_AUTO(lb_config_notices_fini) struct lb_config_notices notices = {0};
 	LB_AUTO(lb_config_free) struct lb_config *config = NULL;
-	LB_AUTO(lb_changes_close) struct lb_saved_changes *changes = NULL;
 	LB_AUTO(lb_stop_free) struct lb_service *s = NULL;
 	LB_AUTO(proof_close_peers) struct peers peers;
 	struct lb_start_opts opts = {.instance = "selftest"};
@@ -162,9 +160,6 @@ void lb_nat_selftest(struct lb_nat_proof *ret)
 				  sizeof(ret->detail)))
 		return;
 	err = lb_config_parse(&config, config_text, sizeof(config_text) - 1, &notices);
-	if (!err)
-		err = lb_changes_open(&changes, &config, NULL, opts.instance);
-	opts.changes = changes;
 	if (!err)
 		err = lb_start(&s, config, &opts);
 	if (err) {

@@ -21,6 +21,7 @@
 #include "admin/exporter.h"
 #include "admin/metrics.h"
 #include "admin/overview.h"
+#include "admin/socket.h"
 #include "backend/source/ports.h"
 #include "base/cleanup.h"
 #include "base/clock.h"
@@ -55,6 +56,7 @@
 #include "tcp/sockets/sockmap/slots.h"
 #include "tls/shared_tickets.h"
 #include "upgrade/names.h"
+#include "upgrade/state.h"
 #include "upgrade/takeover.h"
 #include "worker.h"
 #include "xdp/xdp.h"
@@ -409,6 +411,27 @@ static bool start_other_serves(void *arg)
 	return start->came_second && lb_place_has_other(&start->s->place);
 }
 
+/* --- what lbctl has changed ------------------------------------------------------------------- */
+
+/* Call this with the lock of the instance, and before anything is built: it may replace s->config. */
+static int start_open_changes(struct start *start)
+{
+	LB_AUTO_CLOSE int fd = lb_takeover_take(start->takeover, LB_TAKEOVER_EDITS);
+	const char *configured = start->s->config->admin.socket;
+	char socket[LB_ADMIN_PATH_MAX];
+	const struct lb_changes_opts opts = {
+		.socket = configured && lb_admin_socket_path(configured, start->instance, socket)
+				  ? socket
+				  : NULL,
+		.takeover = start->takeover,
+		.told = fd < 0 ? NULL : lb_takeover_edits_read(fd),
+	};
+	int err = lb_changes_open(start->s, &opts);
+
+	json_decref(opts.told);
+	return err;
+}
+
 /* --- the order -------------------------------------------------------------------------------- */
 
 static bool start_is_listed(const void *config, const char *interface)
@@ -456,7 +479,7 @@ static int start_bring_up(struct start *start, struct lb_listen_fds *listen_fds)
 	err = start_build_rules(start) ?: lb_dns_wait(s->backends, start_other_serves, start);
 	if (err)
 		return err;
-	lb_changes_mark(s, takeover);
+	lb_changes_mark(s);
 	lb_service_set_limits(s);
 	/* What follows touches grafts, pins and links, which only one daemon may hold. */
 	if (takeover)
@@ -532,7 +555,7 @@ static int start_bring_up(struct start *start, struct lb_listen_fds *listen_fds)
 		return err;
 	lb_backends_begin_checks(s->backends);
 	lb_parts_serve(s);
-	lb_changes_restore(s, takeover);
+	lb_changes_restore(s);
 	/* After a takeover the other daemon accepts no clients any more: nothing may fail now. */
 	lb_admin_start(s->admin);
 	err = lb_cluster_start(s->cluster);
@@ -581,7 +604,6 @@ int lb_start(struct lb_service **ret, const struct lb_config *config, struct lb_
 	s->start_ms = lb_clock_ms();
 	s->name = opts->instance;
 	s->shares = opts->share;
-	s->changes = opts->changes;
 	s->place.fd = -1;
 	start_note_self(&s->self, opts->argv);
 	s->workers_count = config->workers ? config->workers : start_count_cores();
@@ -591,7 +613,7 @@ int lb_start(struct lb_service **ret, const struct lb_config *config, struct lb_
 	if (!err && s->shares)
 		err = start_share(&start, opts);
 	if (!err)
-		err = start_bring_up(&start, opts->listen_fds);
+		err = start_open_changes(&start) ?: start_bring_up(&start, opts->listen_fds);
 	/* A worker cuts its flows when it stops. Those of an earlier daemon have to go on. */
 	if (err && start.workers_run && s->graft_report.adopted)
 		lb_part_graft.release(s);

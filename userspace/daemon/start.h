@@ -8,16 +8,14 @@
 
 #include <stdbool.h>
 
-struct lb_saved_changes;
 struct lb_config;
 struct lb_listen_fds;
 struct lb_service;
 struct lb_takeover;
 
 struct lb_start_opts {
-	const char *instance;             /* NULL: the default instance */
-	bool share;                       /* let other daemons listen at the same addresses */
-	struct lb_saved_changes *changes; /* borrowed until lb_stop_free() */
+	const char *instance; /* NULL: the default instance */
+	bool share;           /* let other daemons listen at the same addresses */
 	/* The caller owns the next two. With <share>, the start may replace them: see share.h. */
 	struct lb_listen_fds *listen_fds; /* sockets that listen already, or NULL */
 	/*

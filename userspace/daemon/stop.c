@@ -18,6 +18,7 @@
 #include "base/plural.h"
 #include "failover/backends.h"
 #include "failover/drain.h"
+#include "service/changes.h"
 #include "service/cluster.h"
 #include "service/edit_queue.h"
 #include "service/instance.h"
@@ -189,6 +190,7 @@ void lb_stop_free(struct lb_service **ps)
 	lb_config_ref_put(&s->source);
 	lb_takeover_state_fini(s);
 	lb_edit_queue_free(&s->edit_queue);
+	lb_changes_close(&s->changes);
 	pthread_mutex_destroy(&s->lock);
 	free(s);
 }

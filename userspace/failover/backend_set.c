@@ -13,6 +13,7 @@
 #include "config/portless.h"
 #include "config/probe.h"
 #include "config/source.h"
+#include "failover/absent.h"
 #include "failover/drain.h"
 #include "failover/standby.h"
 #include "kernel/same_host/same_host.h"
@@ -214,11 +215,13 @@ static int backend_set_watch(const struct lb_backend_set *r, const struct held *
 		if (!(__atomic_load_n(&old->at[i]->out, __ATOMIC_RELAXED) & LB_BACKEND_LEFT))
 			continue;
 		lb_health_unwatch(old->at[i]);
+		lb_absent_review(old->at[i]);
 		lb_drain_leave(r->env->drains, old->at[i]);
 	}
 	for (uint32_t i = 0; i < fresh->count; i++) {
 		int one = lb_health_watch(r->env->health, r->rule, fresh->at[i]);
 
+		lb_absent_review(fresh->at[i]);
 		/* A backend that returns to the set may have been draining when it left. */
 		if (!(__atomic_load_n(&fresh->at[i]->out, __ATOMIC_RELAXED) & LB_BACKEND_DRAINS))
 			(void)lb_drain_end(r->env->drains, r->rule, fresh->at[i]);
@@ -236,6 +239,7 @@ static int backend_set_apply(struct lb_backend_set *r)
 
 	if (err)
 		return err;
+	lb_absent_review_all(r->rule->pool, false);
 	fresh.at = calloc(backend_set_count_addresses(r) + 1, sizeof(struct lb_backend *));
 	err = fresh.at ? backend_set_fill(r, &old, &fresh) : -ENOMEM;
 	if (!err)
@@ -332,7 +336,8 @@ static void backend_set_on_failed(struct item *p, const char *cause)
 		lb_warn("rule %s: the address of backend %s cannot be looked up: %s; it stays as "
 			"it was",
 			rule, name, cause);
-	else if (!p->set->config->resolve.required || p->set->in_force)
+	else if (!p->set->config->resolve.required || p->set->in_force ||
+		 p->config->origin == LB_BACKEND_ADDED_BEFORE)
 		lb_warn("rule %s: the address of backend %s cannot be looked up: %s; it gets no "
 			"flows",
 			rule, name, cause);
@@ -596,6 +601,7 @@ int lb_backend_set_commit(struct lb_backend_set *r, struct lb_backend_set **old,
 	 * pool.
 	 */
 	lb_backend_set_free(old);
+	lb_absent_review_all(r->rule->pool, false);
 	return err ? err : one;
 }
 
@@ -636,6 +642,7 @@ void lb_backend_set_retire(struct lb_backend_set *r)
 	/* Only this thread changes the pool, so it may read it without the lock. */
 	for (uint32_t i = 0; i < pool->count; i++)
 		lb_health_unwatch(pool->backends[i]);
+	lb_absent_review_all(pool, true);
 }
 
 void lb_backend_set_empty(struct lb_backend_set_env *env, const struct lb_rule *rule)

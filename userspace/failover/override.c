@@ -2,15 +2,24 @@
 /* See override.h. Each change is also noted in the entry, for addresses that are resolved later. */
 #include "failover/override.h"
 
+#include "failover/absent.h"
 #include "failover/drain.h"
 #include "failover/health.h"
 #include "failover/rebalance.h"
 #include "failover/standby.h"
 
+static void override_review(const struct lb_target *t)
+{
+	for (uint32_t i = 0; i < t->count; i++)
+		if (lb_target_has(t, t->all[i]))
+			lb_absent_review(t->all[i]);
+}
+
 static void override_note(const struct lb_target *t, uint8_t bit, bool on)
 {
 	if (t->entry)
 		t->entry->out = (uint8_t)(on ? t->entry->out | bit : t->entry->out & ~bit);
+	override_review(t);
 }
 
 bool lb_target_is(const struct lb_target *t, uint8_t bit, bool on)
@@ -46,6 +55,10 @@ bool lb_override_undrain(struct lb_backends *b, const struct lb_target *t)
 		if (lb_drain_end(lb_backends_drains(b), t->rule, t->all[i])) {
 			any = true;
 			lb_backends_came_up(b, t->rule, t->all[i]);
+		} else if (t->all[i]->out & LB_BACKEND_DRAINS) {
+			/* It has left the pool, so its drain has ended with its last flow. */
+			any = true;
+			lb_select_mark_only(t->rule->select, t->all[i], LB_BACKEND_DRAINS, false);
 		}
 		lb_select_resume(held);
 	}
@@ -90,5 +103,6 @@ uint32_t lb_override_weigh(const struct lb_target *t, uint32_t weight)
 	}
 	if (t->entry)
 		t->entry->whole_weight = weight * LB_WEIGHT_UNIT;
+	override_review(t);
 	return before;
 }

@@ -11,6 +11,7 @@
 #include "base/clock.h"
 #include "base/log.h"
 #include "base/server_addr.h"
+#include "failover/absent.h"
 #include "failover/drain.h"
 #include "failover/override.h"
 #include "failover/rebalance.h"
@@ -65,6 +66,23 @@ static void overrides_each_rule(struct call *c, void (*fn)(struct call *c, struc
 			fn(c, &rules[i]);
 }
 
+/* Calls <fn> for each backend of <rule> that absent.h keeps. */
+static void overrides_each_absent(struct call *c, const struct lb_rule *rule,
+				  void (*fn)(struct call *c, const struct lb_rule *rule,
+					     struct lb_backend *b))
+{
+	struct lb_backend **all = NULL;
+	uint32_t count = 0;
+
+	lb_absent_review_all(rule->pool, false);
+	if (lb_pool_snapshot_left(rule->pool, &all, &count))
+		c->err = -ENOMEM;
+	for (uint32_t i = 0; i < count; i++)
+		if (all[i]->kept_until_ms)
+			fn(c, rule, all[i]);
+	lb_pool_snapshot_free(&all, count);
+}
+
 /* --- list ------------------------------------------------------------------------------------- */
 
 static void overrides_put(struct call *c, json_t *item, const char *key, json_t *value)
@@ -110,6 +128,16 @@ static void overrides_add(struct call *c, const struct lb_target *t, uint8_t out
 		c->err = -ENOMEM;
 }
 
+static void overrides_list_address(struct call *c, const struct lb_rule *rule, struct lb_backend *b)
+{
+	uint8_t out = b->out & LB_BACKEND_OVERRIDDEN;
+	bool weighed = lb_backend_has_own_weight(b);
+
+	if (out != b->entry->out || weighed)
+		overrides_add(c, &(struct lb_target){.rule = rule, .one = b}, out, b->entry->out,
+			      weighed ? b->whole_weight / b->part / LB_WEIGHT_UNIT : 0);
+}
+
 static void overrides_list_rule(struct call *c, struct lb_rule *rule)
 {
 	lb_list_for_each (node, &rule->pool->entries) {
@@ -123,17 +151,9 @@ static void overrides_list_rule(struct call *c, struct lb_rule *rule)
 		overrides_add(c, &t, e->out, overrides_out_in_file(e),
 			      weight == e->config.weight ? 0 : weight);
 	}
-	for (uint32_t i = 0; i < rule->pool->count; i++) {
-		struct lb_backend *b = rule->pool->backends[i];
-		uint8_t out = b->out & (LB_BACKEND_DRAINS | LB_BACKEND_DISABLED);
-		bool weighed =
-			b->whole_weight != lb_backend_whole_weight(b, b->entry->whole_weight);
-
-		if (out != b->entry->out || weighed)
-			overrides_add(c, &(struct lb_target){.rule = rule, .one = b}, out,
-				      b->entry->out,
-				      weighed ? b->whole_weight / b->part / LB_WEIGHT_UNIT : 0);
-	}
+	for (uint32_t i = 0; i < rule->pool->count; i++)
+		overrides_list_address(c, rule, rule->pool->backends[i]);
+	overrides_each_absent(c, rule, overrides_list_address);
 }
 
 static void overrides_do_list(void *arg)
@@ -185,35 +205,46 @@ bool lb_overrides_are_sound(const json_t *list)
 	return json_is_array(list);
 }
 
-static bool overrides_find_in(const struct lb_rule *rule, const struct item *it,
-			      struct lb_target *t)
+/* The target of an item. */
+struct found {
+	struct lb_target t;
+	struct lb_backend *held; /* with a reference, if the item is about one address */
+};
+
+static void overrides_release(struct found *f)
+{
+	if (f->held)
+		lb_absent_review(f->held);
+	lb_pool_put(&f->held);
+}
+
+static bool overrides_find_in(const struct lb_rule *rule, const struct item *it, struct found *f)
 {
 	struct lb_addr addr;
 
-	*t = (struct lb_target){0};
 	lb_list_for_each (node, &rule->pool->entries)
 		if (!strcmp(overrides_entry_of(node)->config.addr, it->backend))
-			*t = overrides_target(rule, overrides_entry_of(node));
-	if (!it->address || !t->entry)
-		return t->entry;
-	for (uint32_t i = 0; i < t->count && !lb_server_addr_parse(it->address, &addr); i++) {
-		if (t->all[i]->entry != t->entry || !lb_addr_equal(&t->all[i]->addr, &addr))
-			continue;
-		t->entry = NULL;
-		t->one = t->all[i];
-		return true;
-	}
-	return false;
+			f->t = overrides_target(rule, overrides_entry_of(node));
+	if (!it->address || !f->t.entry)
+		return f->t.entry;
+	/* The name may lack this address now, as while DNS is down. */
+	if (!lb_server_addr_parse(it->address, &addr))
+		f->held = lb_pool_adopt(rule->pool, rule->config, it->backend, &addr);
+	f->t = (struct lb_target){.rule = rule, .all = &f->held, .count = 1, .one = f->held};
+	return f->held;
 }
 
-static bool overrides_find(struct lb_backends *b, const struct item *it, struct lb_target *t)
+/* Reads the item <j>, and finds its target. */
+static bool overrides_find(struct lb_backends *b, const json_t *j, struct item *it, struct found *f)
 {
 	struct lb_rule *rules;
 	size_t count = lb_backends_rules(b, &rules);
 
+	if (!overrides_read(j, it))
+		return false;
 	for (size_t i = 0; i < count; i++)
 		if (lb_backends_is_served(b, i) && !strcmp(rules[i].config->name, it->rule))
-			return overrides_find_in(&rules[i], it, t);
+			return overrides_find_in(&rules[i], it, f);
 	return false;
 }
 
@@ -239,15 +270,15 @@ static void overrides_mark_bit(const struct lb_target *t, uint8_t bit, int on)
 void lb_overrides_mark(struct lb_backends *b, const json_t *list)
 {
 	for (size_t i = 0; i < json_array_size(list); i++) {
-		struct lb_target t;
+		LB_AUTO(overrides_release) struct found f = {0};
 		struct item it;
 
-		if (!overrides_read(json_array_get(list, i), &it) || !overrides_find(b, &it, &t))
+		if (!overrides_find(b, json_array_get(list, i), &it, &f))
 			continue;
-		overrides_mark_bit(&t, LB_BACKEND_DRAINS, it.drain);
-		overrides_mark_bit(&t, LB_BACKEND_DISABLED, it.disabled);
-		overrides_restore_weight(&t, &it);
-		lb_rebalance_now(t.rule);
+		overrides_mark_bit(&f.t, LB_BACKEND_DRAINS, it.drain);
+		overrides_mark_bit(&f.t, LB_BACKEND_DISABLED, it.disabled);
+		overrides_restore_weight(&f.t, &it);
+		lb_rebalance_now(f.t.rule);
 	}
 }
 
@@ -266,20 +297,19 @@ static void overrides_do_restore(void *arg)
 	const struct call *c = arg;
 
 	for (size_t i = 0; i < json_array_size(c->list); i++) {
-		struct lb_target t;
+		LB_AUTO(overrides_release) struct found f = {0};
 		struct item it;
 
-		if (!overrides_read(json_array_get(c->list, i), &it) ||
-		    !overrides_find(c->backends, &it, &t))
+		if (!overrides_find(c->backends, json_array_get(c->list, i), &it, &f))
 			continue;
-		if (it.drain > 0 && lb_override_drain(c->backends, &t, overrides_drain_ms(&it)))
+		if (it.drain > 0 && lb_override_drain(c->backends, &f.t, overrides_drain_ms(&it)))
 			lb_warn("rule %s: backend %s cannot be drained: out of memory", it.rule,
 				it.backend);
 		if (it.disabled >= 0)
-			(void)lb_override_disable(c->backends, &t, it.disabled);
+			(void)lb_override_disable(c->backends, &f.t, it.disabled);
 		if (!it.drain)
-			(void)lb_override_undrain(c->backends, &t);
-		overrides_restore_weight(&t, &it);
+			(void)lb_override_undrain(c->backends, &f.t);
+		overrides_restore_weight(&f.t, &it);
 	}
 }
 
@@ -323,15 +353,30 @@ static void overrides_revert_entry(struct call *c, const struct lb_target *t)
 	(void)lb_override_disable(c->backends, t, false);
 }
 
+static void overrides_revert_absent(struct call *c, const struct lb_rule *rule,
+				    struct lb_backend *b)
+{
+	const struct lb_target t = {.rule = rule, .all = &b, .count = 1, .one = b};
+
+	(void)lb_override_weigh(&t, b->entry->whole_weight / LB_WEIGHT_UNIT);
+	(void)lb_override_disable(c->backends, &t, b->entry->out & LB_BACKEND_DISABLED);
+	if (!(b->entry->out & LB_BACKEND_DRAINS))
+		(void)lb_override_undrain(c->backends, &t);
+	else if (lb_override_drain(c->backends, &t, LB_DRAIN_OPEN))
+		c->err = -ENOMEM;
+}
+
 static void overrides_revert_rule(struct call *c, struct lb_rule *rule)
 {
 	lb_list_for_each (node, &rule->pool->entries) {
 		const struct lb_target t = overrides_target(rule, overrides_entry_of(node));
 
 		/* An added backend is about to go, and must not get clients before. */
-		if (t.entry->config.origin == LB_BACKEND_FROM_FILE)
+		if (t.entry->config.origin < LB_BACKEND_ADDED_NOW)
 			overrides_revert_entry(c, &t);
 	}
+	if (c->all)
+		overrides_each_absent(c, rule, overrides_revert_absent);
 }
 
 static void overrides_do_revert(void *arg)

@@ -17,12 +17,14 @@
 #include "failover/override_list.h"
 #include "service/bans.h"
 #include "service/internal.h"
-#include "service/reload.h"
 #include "service/state_file.h"
 #include "tls/check.h"
 
 /* A file with more bans than this is not indented. */
 #define BANS_INDENTED 1000u
+
+/* How often a start may load the configuration to find the edits that no longer fit. */
+#define TRIES_MAX 64u
 
 struct lb_saved_changes {
 	char *path; /* NULL: nothing is saved */
@@ -31,10 +33,11 @@ struct lb_saved_changes {
 	 * lacked it. NULL: that is <path>.
 	 */
 	char *former;
-	json_t *pending; /* what the start has yet to apply */
-	bool told;       /* <pending> is from the previous daemon */
-	bool refused;    /* the file has changes that were not applied, so it is to be kept */
-	bool serves;     /* atomic: the start has ended */
+	json_t *pending;          /* what the start has yet to apply */
+	struct lb_config *edited; /* the first configuration, if it has edits */
+	bool takeover;
+	bool refused; /* the file has changes that were not applied, so it is to be kept */
+	bool serves;  /* atomic: the start has ended */
 
 	pthread_mutex_t saving; /* guards the file, and the two members below */
 	bool has_written;
@@ -42,6 +45,7 @@ struct lb_saved_changes {
 
 	pthread_mutex_t lock; /* guards the members below; never held while waiting */
 	size_t count;         /* of the edits and overrides at the last save */
+	json_t *overrides;    /* those of the last save */
 	char problem[LB_CHANGES_PROBLEM_MAX];
 };
 
@@ -97,10 +101,13 @@ static int changes_unpack_edits(const json_t *list, struct lb_config_edits *edit
 
 static void changes_refuse(struct lb_saved_changes *c, const char *what, const char *why)
 {
+	int used =
+		snprintf(c->problem, sizeof(c->problem), "%s are not in force: %.200s", what, why);
+
 	c->refused = true;
-	(void)snprintf(c->problem, sizeof(c->problem),
-		       "%s are not in force: %.200s; a copy of the file is %.150s.refused", what,
-		       why, c->path);
+	if (c->path)
+		(void)snprintf(c->problem + used, sizeof(c->problem) - (size_t)used,
+			       "; a copy of the file is %.150s.refused", c->path);
 	lb_warn("%s", c->problem);
 }
 
@@ -118,71 +125,98 @@ static const char *changes_check(const json_t *root, struct lb_config_edits *edi
 	return NULL;
 }
 
-/* Replaces *config by one with <edits>. Returns 0, or -errno with the first error in <why>. */
-static int changes_try_edits(struct lb_config **config, const struct lb_config_edits *edits,
-			     char why[LB_STATE_FILE_WHY_MAX])
+/* The search for the edits that fit the configuration. */
+struct fitting {
+	struct lb_saved_changes *c;
+	const struct lb_config *plain;
+	const struct lb_config_edits *all; /* those of one rule follow each other */
+	struct lb_config_edits good;
+	unsigned int tries;
+	char why[LB_STATE_FILE_WHY_MAX]; /* an error of the last try that has failed */
+};
+
+/* Tries the good edits together with <from> up to <to>. If they fit, these are good too. */
+static bool changes_try_edits(struct fitting *f, size_t from, size_t to)
 {
-	const struct lb_config_origin origin = {(*config)->path, &(*config)->inputs, edits};
+	const struct lb_config_origin origin = {f->plain->path, &f->plain->inputs, &f->good};
 	LB_AUTO(lb_config_notices_fini) struct lb_config_notices notices = {0};
 	struct lb_config *edited = NULL;
-	int err = lb_config_load_from(&edited, &origin, lb_tls_check, &notices);
+	size_t before = f->good.count;
+	int err = f->tries++ < TRIES_MAX ? 0 : -E2BIG;
 
+	for (size_t i = from; i < to && !err; i++)
+		err = lb_config_edits_add(&f->good, &f->all->all[i]);
+	err = err ?: lb_config_load_from(&edited, &origin, lb_tls_check, &notices);
 	for (size_t i = notices.count; i-- > 0;)
 		if (notices.items[i].severity == LB_CONFIG_ERROR)
-			(void)lb_config_notice_format(&notices.items[i], origin.path, why,
-						      LB_STATE_FILE_WHY_MAX);
+			(void)lb_config_notice_format(&notices.items[i], origin.path, f->why,
+						      sizeof(f->why));
+	while (err && f->good.count > before)
+		lb_config_edits_delete(&f->good, f->good.count - 1);
 	if (err)
-		return err;
-	lb_config_free(config);
-	*config = edited;
-	return 0;
+		return false;
+	lb_config_free(&f->c->edited);
+	f->c->edited = edited;
+	return true;
+}
+
+static bool changes_begins_rule(const struct fitting *f, size_t i)
+{
+	return strcmp(f->all->all[i - 1].rule, f->all->all[i].rule) != 0;
+}
+
+/* Halves the edits <from> up to <to> until they fit, or are those of one rule. */
+static void changes_fit(struct fitting *f, size_t from, size_t to)
+{
+	size_t half = (from + to) / 2;
+
+	if (changes_try_edits(f, from, to))
+		return;
+	while (half > from && !changes_begins_rule(f, half))
+		half--;
+	for (half += half == from; half < to && !changes_begins_rule(f, half);)
+		half++;
+	if (half == to)
+		return;
+	changes_fit(f, from, half);
+	changes_fit(f, half, to);
 }
 
 /*
- * lb.yaml may have changed while no daemon ran, so that it no longer fits an edit. The edits of the
- * other rules then still come into force.
+ * lb.yaml may have changed since the last daemon read it, so that it no longer fits an edit. The edits
+ * of the other rules then still come into force.
  */
-static void changes_edit(struct lb_saved_changes *c, struct lb_config **config,
-			 const struct lb_config_edits *edits)
+static void changes_edit(struct lb_service *s, const struct lb_config_edits *edits)
 {
-	LB_AUTO(lb_config_edits_fini) struct lb_config_edits good = {0};
-	char why[LB_STATE_FILE_WHY_MAX] = "out of memory";
+	struct fitting f = {
+		.c = s->changes, .plain = s->config, .all = edits, .why = "out of memory"};
 
-	if (!edits->count || !changes_try_edits(config, edits, why))
-		return;
-	changes_refuse(c, "some backends that lbctl has added or removed", why);
-	/* config->edits are in the order of the rules, and so are the saved ones. */
-	for (size_t i = 0, kept = 0; i < edits->count; i++) {
-		if (lb_config_edits_add(&good, &edits->all[i]))
-			return;
-		if (i + 1 < edits->count && !strcmp(edits->all[i].rule, edits->all[i + 1].rule))
-			continue;
-		if (!changes_try_edits(config, &good, why))
-			kept = good.count;
-		while (good.count > kept)
-			lb_config_edits_delete(&good, good.count - 1);
-	}
+	if (edits->count)
+		changes_fit(&f, 0, edits->count);
+	if (f.good.count < edits->count)
+		changes_refuse(f.c, "some backends that lbctl has added or removed", f.why);
+	if (f.c->edited)
+		s->first = s->config = f.c->edited;
+	lb_config_edits_fini(&f.good);
 }
 
-static void changes_read(struct lb_saved_changes *c, struct lb_config **config)
+/* Returns the content of the state file; NULL: there is none, or it is damaged. */
+static json_t *changes_read(struct lb_saved_changes *c)
 {
 	LB_AUTO(lb_config_edits_fini) struct lb_config_edits edits = {0};
 	LB_AUTO(changes_release) json_t *root = NULL;
 	char why[LB_STATE_FILE_WHY_MAX];
-	int err = lb_state_file_read(c->path, &root, why);
+	int err = c->path ? lb_state_file_read(c->path, &root, why) : -ENOENT;
 	const char *fault;
 
-	if (err == -ENOENT && c->former && !lb_state_file_read(c->former, &root, why))
+	if (err == -ENOENT && c->path && c->former && !lb_state_file_read(c->former, &root, why))
 		err = 0;
 	if (err == -ENOENT)
-		return;
+		return NULL;
 	fault = err ? why : changes_check(root, &edits);
-	if (fault) {
+	if (fault)
 		changes_refuse(c, "the saved changes made with lbctl", fault);
-		return;
-	}
-	changes_edit(c, config, &edits);
-	c->pending = LB_TAKE_PTR(root);
+	return fault ? NULL : LB_TAKE_PTR(root);
 }
 
 /* Returns the path beside the admin socket: admin.state for admin.sock. NULL: out of memory. */
@@ -211,7 +245,7 @@ static int changes_find_path(struct lb_saved_changes *c, const char *configured,
 {
 	const char *folders = getenv("STATE_DIRECTORY");
 
-	if (strcmp(configured, "auto") != 0) {
+	if (configured && strcmp(configured, "auto") != 0) {
 		c->path = strdup(configured);
 	} else if (folders && *folders == '/') {
 		c->path = changes_path_in(folders, instance);
@@ -219,25 +253,41 @@ static int changes_find_path(struct lb_saved_changes *c, const char *configured,
 	} else {
 		c->path = changes_path_beside(socket);
 	}
-	return c->path ? 0 : -ENOMEM;
+	if (!c->path)
+		return -ENOMEM;
+	/* With `off`, the file of an earlier `auto` has to go, or it would act again some day. */
+	if (!configured) {
+		free(c->former);
+		c->former = LB_TAKE_PTR(c->path);
+	}
+	return 0;
 }
 
-int lb_changes_open(struct lb_saved_changes **ret, struct lb_config **config, const char *socket,
-		    const char *instance)
+int lb_changes_open(struct lb_service *s, const struct lb_changes_opts *opts)
 {
-	LB_AUTO(lb_changes_close) struct lb_saved_changes *c = calloc(1, sizeof(*c));
-	const char *configured = (*config)->admin.state_file;
+	LB_AUTO(lb_config_edits_fini) struct lb_config_edits edits = {0};
+	struct lb_saved_changes *c = s->changes = calloc(1, sizeof(*c));
+	const json_t *root;
+	const char *fault;
 
 	if (!c)
 		return -ENOMEM;
 	pthread_mutex_init(&c->saving, NULL);
 	pthread_mutex_init(&c->lock, NULL);
-	/* Without the socket, nobody could see the changes or undo them. */
-	if (configured && socket && changes_find_path(c, configured, socket, instance))
+	c->takeover = opts->takeover;
+	/* Without the socket, nobody could see the saved changes or undo them. */
+	if (opts->socket &&
+	    changes_find_path(c, s->config->admin.state_file, opts->socket, s->name))
 		return -ENOMEM;
-	if (c->path)
-		changes_read(c, config);
-	*ret = LB_TAKE_PTR(c);
+	/* A daemon that tells nothing has not read the file, so the file is out of date. */
+	if (!opts->takeover || opts->told)
+		c->pending = changes_read(c);
+	root = opts->takeover ? opts->told : c->pending;
+	fault = root ? changes_check(root, &edits) : NULL;
+	if (fault)
+		changes_refuse(c, "the backends that lbctl has added or removed", fault);
+	else
+		changes_edit(s, &edits);
 	return 0;
 }
 
@@ -249,6 +299,8 @@ void lb_changes_close(struct lb_saved_changes **pc)
 		return;
 	*pc = NULL;
 	json_decref(c->pending);
+	json_decref(c->overrides);
+	lb_config_free(&c->edited);
 	pthread_mutex_destroy(&c->saving);
 	pthread_mutex_destroy(&c->lock);
 	free(c->path);
@@ -332,6 +384,8 @@ static bool changes_save(struct lb_service *s, char problem[LB_CHANGES_PROBLEM_M
 			c->path, err == -ENOTSUP ? "not a regular file" : strerror(-err));
 	pthread_mutex_lock(&c->lock);
 	c->count = changes_count(root, "edits") + changes_count(root, "overrides");
+	json_decref(c->overrides);
+	c->overrides = json_deep_copy(json_object_get(root, "overrides"));
 	is_news = err && strcmp(c->problem, problem) != 0;
 	if (err || !c->refused)
 		(void)snprintf(c->problem, sizeof(c->problem), "%s", err ? problem : "");
@@ -353,14 +407,48 @@ bool lb_changes_save(struct lb_service *s, char problem[LB_CHANGES_PROBLEM_MAX])
 	return changes_save(s, problem);
 }
 
-void lb_changes_reloaded(struct lb_service *s)
+static const char *changes_word(const json_t *item, const char *key)
 {
+	return json_string_value(json_object_get(item, key));
+}
+
+/* Names the overrides of <before> whose backend is gone. A backend of its name may be in service. */
+static void changes_tell_lost(const struct lb_service *s, const json_t *before, FILE *out)
+{
+	for (size_t i = 0; i < json_array_size(before); i++) {
+		const json_t *item = json_array_get(before, i);
+		const struct lb_rule_config *rule =
+			lb_config_find(s->config, changes_word(item, "rule"));
+		const char *addr = changes_word(item, "backend");
+		char text[LB_CHANGES_PROBLEM_MAX];
+		size_t j = 0;
+
+		while (rule && j < rule->backends_count &&
+		       strcmp(rule->backends[j].addr, addr) != 0)
+			j++;
+		if (!rule || j < rule->backends_count)
+			continue;
+		(void)snprintf(text, sizeof(text),
+			       "rule %s: what lbctl has set for backend %s ends, because the rule "
+			       "no longer has %s",
+			       rule->name, changes_word(item, "name") ?: addr, addr);
+		lb_info("%s", text);
+		if (out)
+			fprintf(out, "%s\n", text);
+	}
+}
+
+void lb_changes_reloaded(struct lb_service *s, FILE *out)
+{
+	LB_AUTO(changes_release) json_t *before = NULL;
 	char problem[LB_CHANGES_PROBLEM_MAX];
 	size_t count;
 
 	pthread_mutex_lock(&s->changes->lock);
 	count = s->changes->count;
+	before = LB_TAKE_PTR(s->changes->overrides);
 	pthread_mutex_unlock(&s->changes->lock);
+	changes_tell_lost(s, before, out);
 	if (count)
 		(void)changes_save(s, problem);
 }
@@ -382,7 +470,7 @@ json_t *lb_changes_status(struct lb_service *s)
 
 /* --- restoring -------------------------------------------------------------------------------- */
 
-void lb_changes_mark(struct lb_service *s, bool takeover)
+void lb_changes_mark(struct lb_service *s)
 {
 	struct lb_saved_changes *c = s->changes;
 	const json_t *bans = json_object_get(c->pending, "bans");
@@ -391,30 +479,18 @@ void lb_changes_mark(struct lb_service *s, bool takeover)
 	if (err)
 		changes_refuse(c, "the saved bans",
 			       err == -EINVAL ? "it is damaged" : strerror(-err));
-	if (!takeover)
+	if (c->takeover)
+		json_decref(LB_TAKE_PTR(c->pending)); /* the previous daemon knows better */
+	else
 		lb_overrides_mark(s->backends, json_object_get(c->pending, "overrides"));
 }
 
 void lb_changes_note(struct lb_service *s, json_t *told)
 {
-	if (!told)
-		return;
-	json_decref(s->changes->pending);
-	s->changes->pending = json_incref(told);
-	s->changes->told = true;
-}
-
-/* Applies the edits of the previous daemon, where the file has not brought the same. */
-static void changes_adopt_edits(struct lb_service *s, const json_t *told)
-{
-	LB_AUTO(changes_release) json_t *own = changes_pack_edits(&s->config->edits);
-	LB_AUTO(lb_config_edits_fini) struct lb_config_edits edits = {0};
-	char why[LB_LOG_LAST_MAX] = "this version cannot read them";
-
-	if (json_equal(own, json_object_get(told, "edits")))
-		return;
-	if (changes_check(told, &edits) || lb_apply_edits(s, &edits, why))
-		lb_warn("the backends that lbctl has added or removed are not taken over: %s", why);
+	if (lb_overrides_are_sound(json_object_get(told, "overrides"))) {
+		json_decref(s->changes->pending);
+		s->changes->pending = json_incref(told);
+	}
 }
 
 /* Keeps the file that was not applied, because the next save replaces it. */
@@ -429,19 +505,19 @@ static void changes_keep_refused(const struct lb_saved_changes *c)
 		(void)rename(c->path, copy);
 }
 
-void lb_changes_restore(struct lb_service *s, bool takeover)
+void lb_changes_restore(struct lb_service *s)
 {
 	struct lb_saved_changes *c = s->changes;
 	LB_AUTO(changes_release) json_t *root = LB_TAKE_PTR(c->pending);
 	char problem[LB_CHANGES_PROBLEM_MAX];
 	size_t count;
 
-	if (c->told)
-		changes_adopt_edits(s, root);
-	if (c->told || !takeover)
-		lb_overrides_restore(s->backends, json_object_get(root, "overrides"));
-	if (c->refused)
+	lb_overrides_restore(s->backends, json_object_get(root, "overrides"));
+	changes_tell_lost(s, json_object_get(root, "overrides"), NULL);
+	if (c->refused && c->path)
 		changes_keep_refused(c);
+	if (!c->path && c->former)
+		(void)lb_state_file_write(c->former, NULL);
 	(void)changes_save(s, problem);
 	count = c->count + lb_bans_count(s, NULL);
 	__atomic_store_n(&c->serves, true, __ATOMIC_RELEASE);

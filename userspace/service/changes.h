@@ -15,34 +15,36 @@
 
 #include <jansson.h>
 #include <stdbool.h>
+#include <stdio.h>
 
 #define LB_CHANGES_VERSION     1
 #define LB_CHANGES_PROBLEM_MAX 512
 
 struct lb_saved_changes;
-struct lb_config;
 struct lb_service;
 
 /* --- the start -------------------------------------------------------------------------------- */
 
+struct lb_changes_opts {
+	const char *socket; /* the path of the admin socket; NULL: there is none */
+	bool takeover;
+	json_t *told; /* lb_changes_gather() of the previous daemon; NULL: it is too old for that */
+};
+
 /*
- * Reads the file that `admin.state_file` of *config names, and replaces *config by one with the
- * saved edits. <socket>: the path of the admin socket, or NULL. A damaged file is reported and left
- * out, so only -ENOMEM can fail this.
+ * Sets s->changes, and replaces the configuration of <s> by one with the edits of the previous daemon
+ * or of the state file. A damaged file is reported and left out, so only -ENOMEM can fail this.
  */
-int lb_changes_open(struct lb_saved_changes **ret, struct lb_config **config, const char *socket,
-		    const char *instance);
+int lb_changes_open(struct lb_service *s, const struct lb_changes_opts *opts);
 /* NULL inside is fine. */
 void lb_changes_close(struct lb_saved_changes **c);
 
-/*
- * Applies what was read, before any client is served. In a takeover the other daemon knows better.
- */
-void lb_changes_mark(struct lb_service *s, bool takeover);
-/* Notes <told>, which lb_changes_gather() has made in the previous daemon. NULL is fine. */
+/* Applies what was read, before any client is served. */
+void lb_changes_mark(struct lb_service *s);
+/* Notes <told>, which the previous daemon has gathered at the commit. NULL is fine. */
 void lb_changes_note(struct lb_service *s, json_t *told);
 /* Applies the rest, when all threads run. From now on changes are saved. */
-void lb_changes_restore(struct lb_service *s, bool takeover);
+void lb_changes_restore(struct lb_service *s);
 
 /* --- while the daemon serves: other threads too, without holding the service ------------------ */
 
@@ -59,7 +61,7 @@ json_t *lb_changes_status(struct lb_service *s);
 
 /* --- the main loop ---------------------------------------------------------------------------- */
 
-/* Saves the changes if a reload may have ended some. */
-void lb_changes_reloaded(struct lb_service *s);
+/* Saves the changes after a reload, and names the overrides that it has ended in the log and <out>. */
+void lb_changes_reloaded(struct lb_service *s, FILE *out);
 
 #endif

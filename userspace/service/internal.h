@@ -101,7 +101,7 @@ struct lb_service {
 	struct lb_access_log *access_log;       /* NULL: there is no access log */
 	struct lb_admission_service *admission; /* NULL: the kernel does not help with admission */
 	struct lb_xdp_hook *xdp_hook;           /* loads nothing before its first use */
-	struct lb_saved_changes *changes;       /* borrowed */
+	struct lb_saved_changes *changes;
 	struct lb_edit_queue *edit_queue;
 	struct lb_cluster *cluster;   /* NULL: the cluster is not enabled */
 	struct lb_exporter *exporter; /* NULL: metrics are not enabled, or not yet */

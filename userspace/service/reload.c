@@ -426,6 +426,8 @@ static int reload_load_file(struct lb_service *s, const char *path, struct lb_co
 	FILE *out = open_memstream(&findings, &size);
 	int err = out ? reload_load(s, &origin, out) : -ENOMEM;
 
+	if (!err)
+		lb_changes_reloaded(s, out);
 	if (out && !fclose(out) && findings)
 		lb_reload_wait_tell(s->reloads.begun, findings);
 	return err;
@@ -443,8 +445,6 @@ int lb_apply_file(struct lb_service *s, const char *path, struct lb_config_trace
 	err = reload_load_file(s, path, trace);
 	if (err)
 		reload_find_why(err, why);
-	else
-		lb_changes_reloaded(s);
 	if (err == -EINVAL)
 		lb_err("reload: %s is not in force: everything stays as it was", path);
 	else if (err)

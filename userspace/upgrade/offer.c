@@ -221,11 +221,14 @@ static int offer_find_own(const struct lb_takeover_offer *o, enum lb_takeover_wh
 static int offer_send_own(struct lb_takeover_offer *o)
 {
 	LB_AUTO_CLOSE int names = lb_takeover_names_write(o->service->backends);
-	int err = 0;
+	LB_AUTO_CLOSE int edits = lb_takeover_edits_write(o->service);
+	int err = edits < 0 ? edits : 0;
 
 	for (uint32_t what = 1; what < LB_TAKEOVER_WHAT_MAX_ && !err; what++) {
 		const struct lb_takeover_own own = {.what = what};
-		int fd = what == LB_TAKEOVER_NAMES ? names : offer_find_own(o, what);
+		int fd = what == LB_TAKEOVER_NAMES   ? names
+			 : what == LB_TAKEOVER_EDITS ? edits
+						     : offer_find_own(o, what);
 
 		if (fd >= 0)
 			err = lb_takeover_send(o->peer, LB_TAKEOVER_OWN, &own, sizeof(own), &fd, 1);

@@ -522,6 +522,18 @@ static json_t *takeover_state_get(int fd)
 	return root;
 }
 
+int lb_takeover_edits_write(struct lb_service *s)
+{
+	LB_AUTO(takeover_state_release) json_t *root = lb_changes_gather(s, false);
+
+	return root ? takeover_state_put(root) : -ENOMEM;
+}
+
+json_t *lb_takeover_edits_read(int fd)
+{
+	return takeover_state_get(fd);
+}
+
 int lb_takeover_state_write(struct lb_service *s, bool counters)
 {
 	LB_AUTO(takeover_state_release) json_t *root = json_object();

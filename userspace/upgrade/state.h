@@ -8,6 +8,7 @@
 #ifndef LB_UPGRADE_STATE_H
 #define LB_UPGRADE_STATE_H
 
+#include <jansson.h>
 #include <stdbool.h>
 
 struct lb_service;
@@ -22,6 +23,13 @@ int lb_takeover_state_write(struct lb_service *s, bool counters);
  * or is not sealed; or -ENOMEM.
  */
 int lb_takeover_state_read(struct lb_service *s, int fd, bool counters);
+
+/*
+ * What lbctl has changed comes twice: the next daemon needs the added and removed backends before it
+ * builds its rules. The first function returns a memfd or -errno, the second its JSON or NULL.
+ */
+int lb_takeover_edits_write(struct lb_service *s);
+json_t *lb_takeover_edits_read(int fd);
 
 /* Call this when the previous daemon has ended: it has no flows any more. */
 void lb_takeover_state_end(struct lb_service *s);

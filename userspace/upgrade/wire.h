@@ -117,6 +117,7 @@ enum lb_takeover_what {
 	/* Only between daemons with --share-listeners, which keep their LOCK and ADMIN: */
 	LB_TAKEOVER_RENDEZVOUS, /* the folder of service/rendezvous.h, with the lock on it */
 	LB_TAKEOVER_PLACE,      /* the socket of service/place.h */
+	LB_TAKEOVER_EDITS,      /* between all daemons: a sealed memfd, see state.h */
 	LB_TAKEOVER_WHAT_MAX_
 };
 struct lb_takeover_own {

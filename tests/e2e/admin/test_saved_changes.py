@@ -77,11 +77,15 @@ def test_changes_survive_reload_crash_restart_and_upgrade(net, daemon, servers, 
 
 
 def test_an_upgrade_needs_no_state_file(net, daemon, servers):
-    with daemon(config(in_file(servers), admin={"state_file": "off"})) as d:
+    both = config(in_file(servers), admin={"state_file": "off"})
+    both["rules"].append(rule("dns", AT, [], protocol="udp"))
+    with daemon(both) as d:
         change_everything(d, servers)
         assert "not saved" in d.lbctl("changes").stdout and not state_file(d).exists()
+        reloads = d.count_log("reload: ")
         with takeover.upgraded(d):
             assert_all_changed(net, d)
+            assert d.count_log("reload: ") == reloads  # no client has met the file's backends
         d.start()
         assert d.lbctl("changes").stdout == NOTHING
 
@@ -112,7 +116,8 @@ def test_changes_shows_the_difference_and_revert_ends_it(net, daemon, servers):
         assert lines[3][3:6] == ["drain,", "cut", "in"]
         assert lines[:3] + lines[4:] == [
             ["RULE", "BACKEND", "NAME", "NOW", "FILE"],
-            ["web", grey.addr, "-", "removed", "listed"], ["web", gold.addr, "gold", "added", "-"],
+            ["web", grey.addr, "grey", "removed", "listed"],
+            ["web", gold.addr, "gold", "added", "-"],
             ["web", green.addr, "green", "ready", "drain"],
             ["web", green.addr, "green", "weight", "2", "weight", "1"],
             ["web", red.addr, "red", "disabled", "enabled"],
@@ -124,6 +129,38 @@ def test_changes_shows_the_difference_and_revert_ends_it(net, daemon, servers):
         assert d.lbctl("revert").stdout == d.lbctl("changes").stdout == NOTHING
         assert served_by(net, LISTEN) == {blue.name: 4, red.name: 4, grey.name: 4}
         assert not state_file(d).exists()
+
+
+def test_a_refused_revert_changes_nothing(net, daemon, servers, folder):
+    (folder / "denied").write_text("192.0.2.1\n")
+    with daemon(config(in_file(servers), deny_list_file=str(folder / "denied"))) as d:
+        change_everything(d, servers)
+        (folder / "denied").write_text("half a li")
+        assert "the backends stay as they were" in d.ctl("revert", code=1)["error"]
+        assert_all_changed(net, d)
+
+
+def test_a_reload_says_that_a_new_address_ends_a_drain(daemon, servers):
+    blue, green, *_ = servers
+    with daemon(config([blue.entry])) as d:
+        d.ctl("set", "blue=drain")
+        d.configure(config([{"addr": green.addr, "name": "blue"}]))
+        assert "what lbctl has set for backend blue ends" in d.ctl("reload")["changes"]
+
+
+@releases()
+def test_the_file_is_out_of_date_after_a_release_has_served(net, daemon, servers, release):
+    blue, green, *_ = servers
+    with daemon({"acceleration": "relay", "rules": [rule("web", AT, [blue.addr])]}) as d:
+        d.ctl("add", "web", green.addr)
+        d.ctl("ban", "192.0.2.1")
+        saved = state_file(d).read_text()
+    with_version(d, release).start()
+    assert state_file(d).read_text() == saved
+    new = takeover.successor(d)
+    with new:
+        takeover.wait_ended(d)
+        assert new.lbctl("changes").stdout == NOTHING and not state_file(d).exists()
 
 
 @pytest.mark.parametrize("how", ["reload", "crash"])
@@ -166,6 +203,35 @@ def test_changes_of_host_names_survive_also_without_an_address(net, daemon):
         wait_until(lambda: states() == before, 20, states)
 
 
+def test_the_drain_of_an_address_outlasts_its_absence_from_dns(net, daemon):
+    one, both = [("A", 1, "10.81.1.2")], [("A", 1, "10.81.1.2"), ("A", 1, "10.81.1.3")]
+    records = {"h.test": both}
+    resolve = {"server": f"{dns.SERVER}:8651", "addresses": "all", "family": "ipv4",
+               "required": False, "interval_ms": 1000}
+    with contextlib.closing(dns.Zone(net, records, 8651)), \
+            daemon(config(["h.test:80"], resolve=resolve)) as d:
+        def state():
+            return {b["address"]: b["state"]
+                    for b in d.ctl("backends")["backends"]}.get("10.81.1.3:80")
+
+        def answer(found, want):
+            records["h.test"] = found
+            wait_until(lambda: state() == want, 20, lambda: f"{want}, not {state()}")
+        d.ctl("set", "10.81.1.3:80=drain")
+        answer(one, "draining+removed")
+        assert len(d.ctl("changes")["overrides"]) == 1
+        assert "does not have this address" in d.lbctl("set", "10.81.1.3:80=ready", "--wait",
+                                                       "100ms").stderr
+        d.crash()
+        del records["h.test"]
+        d.start()
+        answer(both, "draining")
+        answer(one, "draining+removed")
+        d.ctl("revert")
+        assert state() is None
+        answer(both, "up")
+
+
 @pytest.mark.parametrize("damage", [
     lambda text: "", lambda text: text[:len(text) // 2], lambda text: "[]", lambda text: "\0" * 99,
     lambda text: text.replace('"version": 1', '"version": 2'),
@@ -190,16 +256,18 @@ def test_a_damaged_file_is_reported_and_kept(net, daemon, servers, damage):
 def test_an_edit_that_no_longer_fits_leaves_the_other_rules_theirs(daemon):
     def both(listen):
         return {"acceleration": "relay",
-                "rules": [rule("a", listen, []), rule("b", "10.81.0.1:6652", [])]}
+                "rules": [rule(name, listen if name == "a" else f"10.81.0.1:{6654 + i}", [])
+                          for i, name in enumerate("bcadef")]}
     with daemon(both("127.0.0.1:6651")) as d:
         d.ctl("add", "a", "127.0.0.1:6653")
-        d.ctl("add", "b", "10.81.1.2:80")
+        for name in "bbcddef":
+            d.ctl("add", name, f"10.81.1.2:{80 + len(d.ctl('changes')['edits'])}")
         d.configure(both("127.0.0.1:6653"))  # the added backend would be the rule itself
         assert "see `lbctl changes`" in d.ctl("reload", code=1)["error"]
         d.crash()
         d.start()
         changes = d.ctl("changes")
-        assert [e["rule"] for e in changes["edits"]] == ["b"]
+        assert [e["rule"] for e in changes["edits"]] == list("bbcddef")
         assert "are not in force" in changes["problem"]
 
 

@@ -181,11 +181,20 @@ def test_a_removed_backend_keeps_its_flows_until_they_end(net, daemon, servers, 
         assert d.ctl("changes")["edits"] == []
 
 
-def test_an_added_backend_gets_clients_only_after_a_check(net, daemon, servers):
+@pytest.mark.parametrize("in_file", [False, True], ids=["new", "removed-before"])
+def test_an_added_backend_gets_clients_only_after_a_check(net, daemon, servers, in_file):
     blue, green, _ = servers
     green.status = 503
-    with daemon(config([blue.entry], health_check={**CHECK, "down_interval_ms": 50})) as d:
-        assert "503" in say(d, "add", "web", green.addr, "--wait", "1s", code=1)
+    with daemon(config([blue.entry] + [green.entry] * in_file,
+                       health_check={**CHECK, "down_interval_ms": 50})) as d:
+        d.ctl("remove", "web", green.addr)
+        green.answers.clear()
+        said = say(d, "add", "web", green.addr, "--wait", "300ms", code=1)
+        assert "has not passed" in said and "stays in its rule" in said
+        assert served_by(net, LISTEN) == {"blue": 12}
+        green.answers.set()
+        wait_until(lambda: "503" in say(d, "add", "web", green.addr, "--wait", "0", code=1), 5,
+                   "the cause")
         assert served_by(net, LISTEN) == {"blue": 12}
         green.status = 200
         d.ctl("add", "web", green.addr, "--wait", "1min")
@@ -198,6 +207,7 @@ def test_add_meets_the_checks_of_the_file_and_reads_no_new_text(net, daemon, ser
         d.config.write_text("half written: [")
         for words, why in [
                 (["web", "10.81.1.2:70000"], "expected"), (["web", AT], "listen"),
+                (["web", "/run/app.sock"], "unix sockets"),
                 (["web", "green"], "expected an address"), (["web", "blue"], "name of a backend"),
                 (["web", green.addr, "--name", "blue"], "another backend of the rule"),
                 (["web", green.addr, "--name", "a: b"], "may only have letters"),
@@ -210,6 +220,45 @@ def test_add_meets_the_checks_of_the_file_and_reads_no_new_text(net, daemon, ser
         d.ctl("add", "web", red.addr)
         assert served_by(net, LISTEN) == {"blue": 6, "red": 6}
         assert d.metric("l4lb_last_reload_applied") == 1
+
+
+def test_a_backend_of_the_file_returns_only_under_its_own_name(daemon, servers):
+    blue, green, _ = servers
+    twice = ["[fd81:1::2]:80", "[fd81:1:0::2]:80"]
+    with daemon(config([blue.entry, *twice])) as d:
+        d.ctl("remove", "web", twice[0])
+        d.ctl("remove", "web", "blue")
+        assert "leave --name out" in say(d, "add", "web", blue.addr, "--name", "other", code=1)
+        d.ctl("add", "web", green.addr, "--name", "blue")
+        assert f"remove {green.addr} first" in say(d, "add", "web", blue.addr, code=1)
+        assert [b["backend"] for b in d.ctl("backends")["backends"]] == [green.addr]
+
+
+@pytest.mark.parametrize("event", ["upgrade", "crash"])
+def test_a_wait_for_a_removal_outlasts_the_daemon(net, daemon, servers, event):
+    blue, green, _ = servers
+    with daemon(config([green.entry], "auto")) as d, contextlib.ExitStack() as stack:
+        d.ctl("add", "web", blue.addr, "--name", "blue")
+        d.ctl("set", "green=disabled")
+        wait_until(lambda: served_by(net, LISTEN, 1) and d.flows() and
+                   d.flows()[-1]["carrier"] == "nat", 10, "the path nat")
+        conn = stack.enter_context(named.connect(net, LISTEN))
+        assert named.ask(conn) == "blue"
+        assert "not removed yet" in say(d, "remove", "web", "blue", "--deadline", "never",
+                                        "--wait", "0", code=1)
+        before = d.count_log("drains: it has")
+        process = stack.enter_context(waiting(d, "remove", "web", "blue", "--deadline", "never"))
+        wait_until(lambda: d.count_log("drains: it has") > before, 5, "the command has come")
+        if event == "upgrade":
+            stack.enter_context(takeover.upgraded(d))
+        else:
+            d.crash()
+            d.start()
+        assert "drains: 1 flow" in say(d, "remove", "web", "blue", "--deadline", "never",
+                                       "--wait", "400ms", code=1)
+        assert named.ask(conn) == "blue" and process.poll() is None
+        conn.close()
+        assert finish(process) == "blue of rule web is removed\n"
 
 
 def test_many_scripts_may_add_at_once(daemon):

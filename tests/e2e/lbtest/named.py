@@ -17,17 +17,20 @@ CHECK = {"enabled": True, "protocol": "http", "interval_ms": 60000, "fast_interv
 class Named(Backend):
     """
     Answers "?" with its name, and keeps the connection until the client closes it. A health check
-    over HTTP gets <status>.
+    over HTTP gets <status>, as soon as <answers> is set.
     """
 
     def __init__(self, net: Any, name: str, port: int) -> None:
         self.name, self.addr, self.status = name, f"{BACKEND_ADDR[4]}:{port}", 200
         self.entry = {"addr": self.addr, "name": name}
+        self.answers = threading.Event()
+        self.answers.set()
         super().__init__(net, port, self._answer)
 
     def _answer(self, conn: socket.socket, _: threading.Event) -> None:
         if conn.recv(1, socket.MSG_PEEK) == b"G":
             read_request(conn)
+            self.answers.wait(60)
             conn.sendall(b"HTTP/1.1 %d X\r\nContent-Length: 0\r\n\r\n" % self.status)
             return
         while conn.recv(1):

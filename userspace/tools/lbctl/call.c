@@ -20,6 +20,11 @@
 #define AGAIN_MAX 20u
 #define AGAIN_US  50000u
 
+static bool call_is(const struct lb_call *c, const char *command)
+{
+	return !strcmp(c->command->name, command);
+}
+
 static void call_print_warnings(const json_t *reply)
 {
 	const json_t *all = json_object_get(reply, "warnings");
@@ -116,10 +121,9 @@ static enum lb_ctl_exit call_fail_to_reach(const struct lb_call *c, const char *
 	return LB_CTL_UNREACHABLE;
 }
 
-static int call_send_once(const struct lb_call *c, const char *path, char **reply, size_t *len)
+static int call_send_once(const char *path, struct lb_ask ask, char **reply, size_t *len)
 {
 	LB_AUTO_CLOSE int fd = lb_ask_connect(path, 0);
-	struct lb_ask ask = c->ask;
 
 	return fd < 0 ? fd : lb_ask_send(fd, &ask, reply, len);
 }
@@ -139,12 +143,12 @@ static bool call_has_left(const struct lb_call *c, const char *text, size_t len,
 
 /*
  * Sends the request. A change that has reached a daemon at the end of a takeover is repeated for
- * the next one. That one may have got the change already and refuse it: then the first reply
- * counts.
+ * the next one. That one may have got the change already, so the first good reply counts.
  */
-static int call_send(const struct lb_call *c, const char *path, char **reply, size_t *len)
+static int call_send(const struct lb_call *c, const char *path, const struct lb_ask *ask,
+		     char **reply, size_t *len)
 {
-	int err = call_send_once(c, path, reply, len);
+	int err = call_send_once(path, *ask, reply, len);
 	bool was_ok, left = !err && call_has_left(c, *reply, *len, &was_ok);
 
 	for (unsigned int i = 0; left && i < AGAIN_MAX; i++) {
@@ -153,33 +157,45 @@ static int call_send(const struct lb_call *c, const char *path, char **reply, si
 		bool ok;
 
 		usleep(AGAIN_US);
-		if (call_send_once(c, path, &next, &next_len))
+		if (call_send_once(path, *ask, &next, &next_len))
 			continue;
 		left = call_has_left(c, next, next_len, &ok);
-		if (was_ok && !ok)
+		if (was_ok)
 			continue;
 		free(*reply);
 		*reply = LB_TAKE_PTR(next);
 		*len = next_len;
+		was_ok = ok;
 	}
 	return err;
 }
 
-/* Lets old daemons with long flows follow the drains that <text>, a reply, has begun or ended. */
+/* Returns the parts of <reply> that are about one backend each; NULL: the command has none. */
+static json_t *call_backends_of(const struct lb_call *c, json_t *reply)
+{
+	if (call_is(c, "add") || call_is(c, "remove"))
+		return json_pack("[O]", reply);
+	return json_incref(json_object_get(reply, call_is(c, "set") ? "backends" : "overrides"));
+}
+
+/* Lets old daemons follow the drains that <text>, a reply, has begun or ended. */
 static void call_drain_older(const struct lb_call *c, const char *path, const char *text,
 			     size_t len)
 {
-	bool is_set = !strcmp(c->command->name, "set");
 	json_t *reply, *rows, *row;
 
-	if ((!is_set && strcmp(c->command->name, "remove") != 0) || c->values[LB_WORD_DRY_RUN])
+	if (c->values[LB_WORD_DRY_RUN] || !(call_is(c, "set") || call_is(c, "add") ||
+					    call_is(c, "remove") || call_is(c, "revert")))
 		return;
 	reply = json_loadb(text, len, 0, NULL);
-	rows = is_set ? json_incref(json_object_get(reply, "backends")) : json_pack("[O]", reply);
+	rows = call_backends_of(c, reply);
 	for (size_t i = 0; (row = json_array_get(rows, i)) && *lb_word(row, "rule"); i++) {
-		bool drains = !is_set || !strcmp(lb_word(row, "wanted"), "drain");
+		bool drains = call_is(c, "remove") || !strcmp(lb_word(row, "wanted"), "drain") ||
+			      json_is_false(json_object_get(row, "drain"));
 		struct lb_ask ask = {0};
 
+		if (call_is(c, "add") && !json_is_true(json_object_get(row, "changed")))
+			continue;
 		lb_ask_add(&ask, drains ? "drain" : "undrain");
 		lb_ask_add(&ask, lb_word(row, "rule"));
 		lb_ask_add(&ask, lb_word(row, "backend"));
@@ -204,14 +220,39 @@ static enum lb_ctl_exit call_fail_to_wait(const struct lb_call *c, int err, bool
 	if (err == -ENOENT)
 		fputs("lbctl: a backend or its rule has been removed meanwhile\n", stderr);
 	for (size_t i = 0; err == -ETIMEDOUT && i < json_array_size(rows); i++) {
-		if (!lb_wait_is_for(json_array_get(rows, i), checks))
+		if (!lb_wait_is_for(&c->wait, json_array_get(rows, i), checks))
 			continue;
 		fprintf(stderr, "lbctl: after %s: ", c->values[LB_CALL_WAIT]);
 		lb_show_wanted(json_array_get(rows, i), stderr);
 	}
 	if (checks)
 		fputs("lbctl: nothing has changed\n", stderr);
+	else if (err == -ETIMEDOUT && call_is(c, "add"))
+		fputs("lbctl: the backend stays in its rule, and gets clients once it is up\n",
+		      stderr);
+	else if (err == -ETIMEDOUT && c->wait.removed)
+		fputs("lbctl: the backend is out of service, but not removed yet\n", stderr);
 	return LB_CTL_REFUSED;
+}
+
+/* Removes a backend that has been drained, and shows the reply. */
+static enum lb_ctl_exit call_finish_removal(struct lb_call *c)
+{
+	LB_AUTO_FREE char *text = NULL;
+	size_t len;
+	int err = call_send(c, c->wait.path, &c->ask, &text, &len);
+	json_t *reply = err ? NULL : json_loadb(text, len, 0, NULL);
+
+	if (err)
+		return call_fail_to_reach(c, c->wait.path, err);
+	if (json_is_true(json_object_get(reply, "ok"))) {
+		(void)json_object_set_new(reply, "done", json_true());
+		(void)json_object_del(reply, "warnings"); /* the drain has printed them */
+		free(text);
+		text = json_dumps(reply, JSON_COMPACT);
+	}
+	json_decref(reply);
+	return call_show(c, text ?: "", text ? strlen(text) : 0);
 }
 
 /* Waits for the end of a change that has the reply <text>, and shows that. */
@@ -226,16 +267,17 @@ static enum lb_ctl_exit call_wait(struct lb_call *c, const char *text, size_t le
 	}
 	call_print_warnings(reply);
 	err = lb_wait_for_states(&c->wait);
+	if (!err && c->wait.removed) {
+		json_decref(reply);
+		return call_finish_removal(c);
+	}
 	if (c->json) {
 		(void)json_object_set_new(reply, "done", json_boolean(!err));
 		(void)json_object_set(reply, "now", json_object_get(c->wait.reply, "backends"));
 		if (!json_dumpf(reply, stdout, JSON_COMPACT))
 			putchar('\n');
-	} else if (!err && c->wait.must_exist) {
-		(void)lb_show_set(c->wait.reply, stdout);
 	} else if (!err) {
-		(void)json_object_set_new(reply, "flows", json_integer(0));
-		(void)c->command->show(reply, stdout);
+		(void)lb_show_set(c->wait.reply, stdout);
 	}
 	json_decref(reply);
 	return err ? call_fail_to_wait(c, err, false) : LB_CTL_FINE;
@@ -244,6 +286,7 @@ static enum lb_ctl_exit call_wait(struct lb_call *c, const char *text, size_t le
 static enum lb_ctl_exit call_ask(struct lb_call *c, const char *path)
 {
 	LB_AUTO_FREE char *reply = NULL;
+	struct lb_ask ask = c->ask;
 	json_t *older;
 	size_t len;
 	int err;
@@ -258,7 +301,10 @@ static enum lb_ctl_exit call_ask(struct lb_call *c, const char *path)
 		     "check\"}");
 	if (err)
 		return call_fail_to_wait(c, err, true);
-	err = call_send(c, path, &reply, &len);
+	/* In its rule, a backend keeps its name and its drain across a restart of the daemon. */
+	if (c->wait.removed)
+		lb_ask_add_option(&ask, "drain_only", "yes");
+	err = call_send(c, path, &ask, &reply, &len);
 	if (err)
 		return call_fail_to_reach(c, path, err);
 	call_drain_older(c, path, reply, len);

@@ -306,7 +306,8 @@ static int lbctl_parse_wait(struct lb_call *c, char *const *given, int count)
 	/* A bare number means milliseconds, which nobody would wait for. */
 	if (c->wait_ms && !time[strspn(time, "0123456789")])
 		return lbctl_refuse(time, ": the time needs a unit, as in 30s or 5min");
-	c->wait.must_exist = is_set || is_add;
+	if (!is_set && !is_add)
+		c->wait = (struct lb_wait){.removed_from = given[0], .removed = given[1]};
 	lb_ask_add(&c->wait.question, "set");
 	for (int i = 0; i < (is_set ? count : 1); i++)
 		lb_ask_add(&c->wait.question, given[i]);

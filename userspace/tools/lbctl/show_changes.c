@@ -44,6 +44,8 @@ void lb_show_wanted(const json_t *row, FILE *out)
 	    show_changes_is(row, "healthy"))
 		fprintf(out, " is ready%s\n",
 			show_changes_is(row, "checked") ? "" : " (it has no health check)");
+	else if (!strcmp(wanted, "ready") && strstr(lb_word(row, "condition"), "removed"))
+		fputs(" gets no clients: its host name does not have this address now\n", out);
 	else if (!strcmp(wanted, "ready"))
 		fprintf(out, " %s: %s%s%s\n",
 			show_changes_is(row, "healthy") ? "gets no clients"
@@ -54,7 +56,10 @@ void lb_show_wanted(const json_t *row, FILE *out)
 	else if (show_changes_is(row, "done"))
 		fputs(" is drained\n", out);
 	else if (flows)
-		fprintf(out, " drains: %s\n", LB_COUNTED(flows, "flow"));
+		fprintf(out, " drains: %s%s\n", LB_COUNTED(flows, "flow"),
+			strstr(lb_word(row, "condition"), "down")
+				? "; it is down, and --deadline 0 resets them"
+				: "");
 	else if (strstr(lb_word(row, "condition"), "draining"))
 		fputs(" drains: its sticky clients may still come; --deadline moves them\n", out);
 	else
@@ -189,12 +194,16 @@ int lb_show_changes(const json_t *reply, FILE *out)
 
 int lb_show_revert(const json_t *reply, FILE *out)
 {
-	uint64_t bans = show_changes_number(reply, "bans");
+	uint64_t bans = show_changes_number(reply, "bans"),
+		 left = show_changes_number(reply, "bans_left");
 
 	if (bans || show_changes_count(reply))
 		fprintf(out, "back to the file: %s undone, %s lifted\n",
 			LB_COUNTED(show_changes_count(reply), "change"), LB_COUNTED(bans, "ban"));
-	else
+	else if (!left)
 		fputs("nothing differs from the file\n", out);
+	if (left)
+		fprintf(out, "%s made with --by %s: see `lbctl bans`\n", LB_COUNTED(left, "ban"),
+			lb_plural(left, "stays", "stay"));
 	return 0;
 }

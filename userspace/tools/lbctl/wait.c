@@ -20,11 +20,13 @@ static bool wait_is_to_be_ready(const json_t *row)
 	return !strcmp(lb_word(row, "wanted"), "ready");
 }
 
-bool lb_wait_is_for(const json_t *row, bool checks)
+bool lb_wait_is_for(const struct lb_wait *w, const json_t *row, bool checks)
 {
-	if (checks)
-		return wait_is_to_be_ready(row) && !json_is_true(json_object_get(row, "healthy"));
-	return !json_is_true(json_object_get(row, "done"));
+	if (w->removed)
+		return !checks && json_integer_value(json_object_get(row, "flows"));
+	if (wait_is_to_be_ready(row) && !json_is_true(json_object_get(row, "healthy")))
+		return true;
+	return !checks && !json_is_true(json_object_get(row, "done"));
 }
 
 /* Adds to <row> the flows that old daemons still have to its backend. */
@@ -50,7 +52,7 @@ static void wait_add_older_flows(const struct lb_wait *w, json_t *row)
 }
 
 /* Asks once, and replaces w->reply. Returns 0 or -errno. */
-static int wait_ask(struct lb_wait *w, bool checks)
+static int wait_ask(struct lb_wait *w)
 {
 	struct lb_ask ask = w->question;
 	LB_AUTO_CLOSE int fd = lb_ask_connect(w->path, 0);
@@ -62,8 +64,7 @@ static int wait_ask(struct lb_wait *w, bool checks)
 	(void)snprintf(ms, sizeof(ms), "%llu",
 		       (unsigned long long)(lb_clock_ms() - w->begin_ms) + 1);
 	lb_ask_add_option(&ask, "dry_run", "yes");
-	if (checks)
-		lb_ask_add_option(&ask, "checked_ms", ms);
+	lb_ask_add_option(&ask, "checked_ms", ms);
 	err = fd < 0 ? fd : lb_ask_send(fd, &ask, &text, &len);
 	if (err)
 		return err;
@@ -75,17 +76,22 @@ static int wait_ask(struct lb_wait *w, bool checks)
 /* Returns 0, -EAGAIN while a backend holds the wait up, or -ENOENT. */
 static int wait_judge(const struct lb_wait *w, bool checks)
 {
-	const json_t *rows = json_object_get(w->reply, "backends");
+	json_t *rows = json_object_get(w->reply, "backends");
 	int err = 0;
 
-	if (!rows || (w->must_exist && json_array_size(json_object_get(w->reply, "missing"))))
+	/* An old daemon may still know a backend that this one does not. */
+	if (w->removed && !json_array_size(rows))
+		(void)json_array_append_new(rows, json_pack("{s:s,s:s,s:s,s:i}", "rule",
+							    w->removed_from, "backend", w->removed,
+							    "wanted", "drain", "flows", 0));
+	if (!rows || (!w->removed && json_array_size(json_object_get(w->reply, "missing"))))
 		return checks ? 0 : -ENOENT;
 	for (size_t i = 0; i < json_array_size(rows); i++) {
 		json_t *row = json_array_get(rows, i);
 
 		if (!checks && !wait_is_to_be_ready(row))
 			wait_add_older_flows(w, row);
-		if (lb_wait_is_for(row, checks))
+		if (lb_wait_is_for(w, row, checks))
 			err = -EAGAIN;
 	}
 	return err;
@@ -94,7 +100,7 @@ static int wait_judge(const struct lb_wait *w, bool checks)
 static int wait_for(struct lb_wait *w, bool checks)
 {
 	for (uint64_t pause_ms = PAUSE_FIRST_MS;; pause_ms *= pause_ms < PAUSE_MOST_MS ? 2 : 1) {
-		int unreachable = wait_ask(w, checks);
+		int unreachable = wait_ask(w);
 		int err = unreachable ? -EAGAIN : wait_judge(w, checks);
 		uint64_t now = lb_clock_ms();
 

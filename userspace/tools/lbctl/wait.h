@@ -15,8 +15,9 @@ struct lb_wait {
 	const char *path;       /* of the admin socket */
 	struct lb_ask question; /* `set`, with a rule and states */
 	uint64_t begin_ms, end_ms;
-	bool must_exist; /* a backend that does not exist has not reached its state */
-	json_t *reply;   /* owned: the last reply, whose "backends" tell how far they are */
+	/* For `remove`, whose backend has arrived when it has no flow; otherwise NULL. */
+	const char *removed_from, *removed;
+	json_t *reply; /* owned: the last reply, whose "backends" tell how far they are */
 };
 
 /*
@@ -31,6 +32,6 @@ int lb_wait_for_checks(struct lb_wait *w);
  */
 int lb_wait_for_states(struct lb_wait *w);
 /* Whether <row> of w->reply holds up lb_wait_for_checks(), if <checks>, or else the other wait. */
-bool lb_wait_is_for(const json_t *row, bool checks);
+bool lb_wait_is_for(const struct lb_wait *w, const json_t *row, bool checks);
 
 #endif
