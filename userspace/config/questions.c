@@ -8,6 +8,7 @@
 #include <string.h>
 
 #include "base/cleanup.h"
+#include "base/file_problem.h"
 #include "base/pattern.h"
 #include "base/regular_file.h"
 #include "config/schema/schema.h"
@@ -108,7 +109,7 @@ const char *lb_config_questions_read_password(struct lb_health_check_config *che
 	fd = lb_regular_file_open(check->password_file);
 	err = fd < 0 ? fd : lb_read_all(fd, text, sizeof(text), &size);
 	if (err)
-		problem = err == -ENOTSUP ? "not a regular file" : strerrordesc_np(-err);
+		problem = lb_file_problem(err);
 	else
 		problem = questions_take_password(check, text, size);
 	explicit_bzero(text, sizeof(text));

@@ -7,6 +7,7 @@
 #include <string.h>
 
 #include "base/cleanup.h"
+#include "base/file_problem.h"
 #include "base/regular_file.h"
 #include "config/check/check.h"
 #include "config/probe.h"
@@ -156,10 +157,8 @@ static int rules_read_list(struct lb_prefixes *ret, const char *path, const char
 		err = lb_prefix_file_read(in, ret, &line, text, sizeof(text));
 	if (err == -ENOMEM)
 		return err;
-	if (err == -ENOTSUP)
-		rules_complain_file(notices, rule, key, path, 0, "not a regular file");
-	else if (err && err != -EINVAL)
-		rules_complain_file(notices, rule, key, path, 0, strerrordesc_np(-err));
+	if (err && err != -EINVAL)
+		rules_complain_file(notices, rule, key, path, 0, lb_file_problem(err));
 	else if (err)
 		rules_complain_file(notices, rule, key, path, line, text);
 	return 0;

@@ -16,6 +16,7 @@
 #include <openssl/x509v3.h>
 
 #include "base/cleanup.h"
+#include "base/file_problem.h"
 #include "base/regular_file.h"
 #include "tls/pem.h"
 
@@ -107,7 +108,7 @@ static int context_file_read(struct pem *p, const char *key, const char *path,
 		err = lb_read_all(fd, p->data, FILE_BYTES_MAX, &p->size);
 	if (err)
 		return context_complain(problem, key, "%s: cannot be read: %s", path,
-					err == -ENOTSUP ? "not a regular file" : strerror(-err));
+					lb_file_problem(err));
 	return 0;
 }
 

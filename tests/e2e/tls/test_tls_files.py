@@ -311,7 +311,7 @@ def test_files_that_cannot_be_read_again_are_announced(net, start, daemon, echo,
     assert words in d.log, d.log
     assert d.metric("l4lb_unreadable_files") == 1
     reload(d, good=False)
-    assert f"{own['key']}: cannot be read: Permission denied" in d.log, d.log
+    assert f"{own['key']}: cannot be read: Permission denied for the user root" in d.log, d.log
     os.chown(own["key"], 0, 0)
     reload(d)
     assert d.metric("l4lb_unreadable_files") == 0
