@@ -89,8 +89,8 @@ def terminal(folder):
         pytest.skip("no tmux: scripts/install-deps --test-all brings it")
     opened = []
 
-    def make(d, *options, **size):
-        words = [str(LBCTL), "--instance", d.instance, "top", *options]
+    def make(d, *options, command="top", **size):
+        words = [str(LBCTL), "--instance", d.instance, command, *options]
         opened.append(Terminal(folder, shlex.join(words), **size))
         return opened[-1]
     yield make
@@ -170,6 +170,35 @@ def test_the_times_of_a_backend_fit_into_80_columns(net, daemon, terminal):
         t.sees(rf"^{re.escape(TO)} +web +drained ")
         t.press("q")
         t.ended(0)
+
+        t = terminal(d, "--every", "500ms", width=140)
+        t.sees(r"\[1 Rules\]")
+        t.press("2")
+        t.sees(r"^BACKEND +RULE +STATE .* CONNECT FIRST-BYTE DURATION NOTE")
+        t.sees(rf"^{re.escape(TO)} +web +drained .* \S+s +\S+s +\S+s unchecked")
+        t.press("q")
+        t.ended(0)
+
+
+def test_the_list_of_backends_fits_a_terminal_and_is_whole_in_a_pipe(net, daemon, terminal):
+    with daemon(CONFIG) as d:
+        with Talk(net, LISTEN, BACK) as talk:
+            talk.exchange(100)
+        wait_until(lambda: re.search("DURATION.*refused", d.lbctl("backends").stdout, re.S), 5,
+                   "a connection has ended and a check has failed")
+        t = terminal(d, command="backends")
+        t.sees(r"^Some columns do not fit. To see all: lbctl backends \| less -S$")
+        t.sees(r"^RULE +BACKEND +STATE +FLOWS +CONNECT +FIRST-BYTE +DURATION\b")
+        t.sees(r"^10.81.1.2:7969 of rule dead: .*refused")
+        rules = [line.split()[0] for line in itertools.takewhile(
+            bool, itertools.dropwhile(lambda line: not line.startswith("RULE"), t.lines()))]
+        assert rules == ["RULE", "web", "closed", "dead"], t.lines()
+
+        wide = terminal(d, command="backends", width=300)
+        wide.sees("^code=0$")
+        for text in ("\n".join(wide.lines()), d.lbctl("backends").stdout):
+            assert re.search("LIMIT .* CHECKED BY .* DRAIN .* CAUSE", text), text
+            assert "do not fit" not in text
 
 
 def test_refusals_and_clients_are_shown_by_rate(net, daemon, terminal):

@@ -8,6 +8,7 @@
 #include <errno.h>
 #include <inttypes.h>
 #include <string.h>
+#include <sys/ioctl.h>
 #include <unistd.h>
 
 #include "base/cleanup.h"
@@ -129,12 +130,12 @@ static bool show_is_needed(const struct column *c, const json_t *rows)
 	return !c->optional;
 }
 
-static int show_print_rows(const json_t *rows, const struct column *all, size_t all_count,
+/* Makes the table of <rows> for <out>. The table borrows <faces>. */
+static int show_make_table(struct lb_table **ret, struct lb_table_column faces[COLUMNS_MAX],
+			   const json_t *rows, const struct column *all, size_t all_count,
 			   FILE *out)
 {
-	struct lb_table_column faces[COLUMNS_MAX];
 	const struct column *columns[COLUMNS_MAX];
-	LB_AUTO(lb_table_free) struct lb_table *t = NULL;
 	char text[CELL_MAX];
 	const json_t *row;
 	size_t index, count = 0;
@@ -149,17 +150,34 @@ static int show_print_rows(const json_t *rows, const struct column *all, size_t 
 		columns[count] = c;
 		faces[count++] = c->face;
 	}
-	err = lb_table_new(&t, faces, count);
+	err = lb_table_new(ret, faces, count);
 	if (err)
 		return err;
 	json_array_foreach(rows, index, row)
 	{
 		for (size_t i = 0; i < count; i++) {
 			columns[i]->cell(columns[i], row, text);
-			lb_table_add(t, text);
+			lb_table_add(*ret, text);
 		}
 	}
-	return lb_table_print(t, out);
+	return 0;
+}
+
+static int show_print_rows(const json_t *rows, const struct column *all, size_t all_count,
+			   FILE *out)
+{
+	struct lb_table_column faces[COLUMNS_MAX];
+	LB_AUTO(lb_table_free) struct lb_table *t = NULL;
+
+	return show_make_table(&t, faces, rows, all, all_count, out) ?: lb_table_print(t, out);
+}
+
+/* Returns SIZE_MAX for a pipe or a file, and for a terminal that does not know its size. */
+static size_t show_width_of(FILE *out)
+{
+	struct winsize size;
+
+	return !ioctl(fileno(out), TIOCGWINSZ, &size) && size.ws_col ? size.ws_col : SIZE_MAX;
 }
 
 /* --- status ----------------------------------------------------------------------------------- */
@@ -544,12 +562,56 @@ static const struct column backends_columns[] = {
 	{{"CAUSE", false}, show_cell_string, "cause", .optional = true},
 };
 
+/* The columns that a narrow terminal may lack, the most important first. */
+static const char *const backends_optional[] = {
+	"FLOWS",       "DRAIN",    "FIRST-BYTE", "CONNECT", "DURATION",
+	"NOTE",        "CHECK",    "CAUSE",      "WEIGHT",  "FAILED",
+	"CONNECTIONS", "SINCE",    "LIMIT",      "PEAK",    "CHECKS FAILED/ALL",
+	"BYTES DOWN",  "BYTES UP", "CHECKED BY", NULL};
+
+/* Prints a line for each backend that has a cause. */
+static void show_print_causes(const json_t *rows, FILE *out)
+{
+	char text[CELL_MAX];
+	const json_t *row;
+	size_t index;
+
+	json_array_foreach(rows, index, row)
+	{
+		if (!*lb_word(row, "cause"))
+			continue;
+		(void)snprintf(text, sizeof(text), "%s of rule %s: %s", lb_row_title(row),
+			       lb_word(row, "rule"), lb_word(row, "cause"));
+		lb_make_printable(text);
+		fprintf(out, "%s\n", text);
+	}
+}
+
+static int show_print_backends(const json_t *rows, FILE *out)
+{
+	struct lb_table_column faces[COLUMNS_MAX];
+	LB_AUTO(lb_table_free) struct lb_table *t = NULL;
+	int err = show_make_table(&t, faces, rows, backends_columns,
+				  LB_ARRAY_SIZE(backends_columns), out);
+	size_t hidden;
+
+	if (err)
+		return err;
+	hidden = lb_table_fit(t, show_width_of(out), backends_optional);
+	err = lb_table_print(t, out);
+	if (err || !hidden)
+		return err;
+	fputc('\n', out);
+	if (lb_table_hides(t, "CAUSE"))
+		show_print_causes(rows, out);
+	fputs("Some columns do not fit. To see all: lbctl backends | less -S\n", out);
+	return 0;
+}
+
 int lb_show_backends(const json_t *reply, FILE *out)
 {
 	json_t *rows = lb_reply_backends(reply);
-	int err =
-		rows ? show_print_rows(rows, backends_columns, LB_ARRAY_SIZE(backends_columns), out)
-		     : -ENOMEM;
+	int err = rows ? show_print_backends(rows, out) : -ENOMEM;
 
 	json_decref(rows);
 	return err;

@@ -16,6 +16,7 @@ struct lb_table {
 	const struct lb_table_column *columns;
 	size_t columns_count;
 	size_t *widths;
+	bool *hidden;
 	char **cells; /* owned */
 	size_t cells_count;
 	bool failed;
@@ -52,7 +53,8 @@ int lb_table_new(struct lb_table **ret, const struct lb_table_column *columns, s
 	t->columns = columns;
 	t->columns_count = count;
 	t->widths = calloc(count + 1, sizeof(*t->widths));
-	if (!t->widths)
+	t->hidden = calloc(count + 1, sizeof(*t->hidden));
+	if (!t->widths || !t->hidden)
 		return -ENOMEM;
 	for (size_t i = 0; i < count; i++)
 		t->widths[i] = table_width_of(columns[i].head);
@@ -79,11 +81,80 @@ void lb_table_add(struct lb_table *t, const char *text)
 	t->cells[t->cells_count++] = copy;
 }
 
+/* Returns the column with this heading, or the number of columns if there is none. */
+static size_t table_find(const struct lb_table *t, const char *head)
+{
+	size_t i = 0;
+
+	while (i < t->columns_count && strcmp(t->columns[i].head, head) != 0)
+		i++;
+	return i;
+}
+
+static size_t table_width(const struct lb_table *t)
+{
+	size_t sum = 0;
+
+	for (size_t i = 0; i < t->columns_count; i++)
+		if (!t->hidden[i])
+			sum += t->widths[i] + (sum ? GAP : 0);
+	return sum;
+}
+
+static bool table_says_nothing(const struct lb_table *t, size_t column)
+{
+	for (size_t i = column; i < t->cells_count; i += t->columns_count)
+		if (strcmp(t->cells[i], "-") != 0)
+			return false;
+	return true;
+}
+
+size_t lb_table_fit(struct lb_table *t, size_t width, const char *const *optional)
+{
+	size_t count = 0;
+
+	if (table_width(t) <= width)
+		return 0;
+	for (const char *const *head = optional; *head; head++) {
+		size_t i = table_find(t, *head);
+
+		if (i < t->columns_count)
+			t->hidden[i] = true;
+	}
+	for (const char *const *head = optional; *head; head++) {
+		size_t i = table_find(t, *head);
+
+		if (i == t->columns_count)
+			continue;
+		t->hidden[i] =
+			table_says_nothing(t, i) || table_width(t) + GAP + t->widths[i] > width;
+		count += t->hidden[i];
+	}
+	return count;
+}
+
+bool lb_table_hides(const struct lb_table *t, const char *head)
+{
+	size_t i = table_find(t, head);
+
+	return i < t->columns_count && t->hidden[i];
+}
+
+static bool table_is_last_shown(const struct lb_table *t, size_t column)
+{
+	while (++column < t->columns_count)
+		if (!t->hidden[column])
+			return false;
+	return true;
+}
+
 static void table_print_cell(const struct lb_table *t, size_t column, const char *text, FILE *out)
 {
 	int pad = (int)(t->widths[column] - table_width_of(text));
-	bool last = column + 1 == t->columns_count;
+	bool last = table_is_last_shown(t, column);
 
+	if (t->hidden[column])
+		return;
 	if (t->columns[column].right)
 		fprintf(out, "%*s%s", pad, "", text);
 	else
@@ -117,6 +188,7 @@ void lb_table_free(struct lb_table **pt)
 		free(t->cells[i]);
 	free(t->cells);
 	free(t->widths);
+	free(t->hidden);
 	free(t);
 }
 

@@ -26,6 +26,14 @@ int lb_table_new(struct lb_table **ret, const struct lb_table_column *columns, s
  */
 void lb_table_add(struct lb_table *t, const char *text);
 /*
+ * Hides columns if the table is wider than <width>. <optional> has the headings of the columns that
+ * may be hidden, the most important first, and ends with NULL. Such a column stays if it has a cell
+ * other than "-" and there is room for it. Returns the number of hidden columns.
+ */
+size_t lb_table_fit(struct lb_table *t, size_t width, const char *const *optional);
+/* Whether the table has a column with this heading, and lb_table_fit() has hidden it. */
+bool lb_table_hides(const struct lb_table *t, const char *head);
+/*
  * Prints a line with the headings and one line for each complete row. Returns 0, or -ENOMEM without
  * printing anything.
  */

@@ -79,6 +79,7 @@ static const struct lb_top_column backends_columns[] = {
 	{"UP/S", LB_TOP_RATE, 6, 0, LB_TOP_GROWTH, "bytes_up"},
 	{"DOWN/S", LB_TOP_RATE, 6, 0, LB_TOP_GROWTH, "bytes_down"},
 	{"CONNECT", LB_TOP_US, 7, 6, LB_TOP_MEMBER, "connect_us"},
+	{"FIRST-BYTE", LB_TOP_US, 10, 5, LB_TOP_MEMBER, "first_byte_us"},
 	{"DURATION", LB_TOP_MS, 8, 3, LB_TOP_MEMBER, "duration_ms"},
 	{"CHECKS", LB_TOP_COUNTS, 11, 9, LB_TOP_MEMBER, "check_failures", "checks"},
 	{"LIMIT", LB_TOP_COUNT, 5, 10, LB_TOP_MEMBER, "limit"},
@@ -91,7 +92,7 @@ static void backends_cells(const struct lb_top *t, const json_t *row, const char
 {
 	cells[0].text = lb_row_title(row);
 	cells[2].text = lb_row_state_text(row);
-	cells[14].text = lb_row_marks(row);
+	cells[15].text = lb_row_marks(row);
 }
 
 static const struct lb_top_column times_columns[] = {

@@ -5,7 +5,7 @@
 
 #include "tools/lbctl/top_model.h"
 
-#define LB_TOP_COLUMNS_MAX 16
+#define LB_TOP_COLUMNS_MAX 17
 
 enum lb_top_format {
 	LB_TOP_TEXT,

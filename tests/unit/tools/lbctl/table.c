@@ -12,8 +12,9 @@
 
 static const struct lb_table_column columns[] = {{"NAME", false}, {"N", true}, {"LAST", false}};
 
-static void prints(const char *const *cells, size_t count, const char *wanted)
+static void prints_within(size_t width, const char *const *cells, size_t count, const char *wanted)
 {
+	static const char *const optional[] = {"LAST", "ABSENT", "N", NULL};
 	LB_AUTO(lb_table_free) struct lb_table *t = NULL;
 	LB_AUTO_FREE char *text = NULL;
 	size_t len = 0;
@@ -22,9 +23,27 @@ static void prints(const char *const *cells, size_t count, const char *wanted)
 	assert_int_equal(lb_table_new(&t, columns, LB_ARRAY_SIZE(columns)), 0);
 	for (size_t i = 0; i < count; i++)
 		lb_table_add(t, cells[i]);
+	lb_table_fit(t, width, optional);
 	assert_int_equal(lb_table_print(t, out), 0);
 	fclose(out);
 	assert_string_equal(text, wanted);
+}
+
+static void prints(const char *const *cells, size_t count, const char *wanted)
+{
+	prints_within(SIZE_MAX, cells, count, wanted);
+}
+
+static void a_narrow_table_keeps_the_most_important_columns_that_fit(void **state)
+{
+	static const char *const cells[] = {"a", "1", "x"};
+	static const char *const dash[] = {"a", "1", "-"};
+
+	prints_within(13, cells, 3, "NAME  N  LAST\na     1  x\n");
+	prints_within(10, cells, 3, "NAME  LAST\na     x\n");
+	prints_within(9, cells, 3, "NAME  N\na     1\n");
+	prints_within(1, cells, 3, "NAME\na\n");
+	prints_within(12, dash, 3, "NAME  N\na     1\n");
 }
 
 static void columns_are_as_wide_as_their_widest_cell(void **state)
@@ -120,6 +139,7 @@ static void times_have_two_units_at_most(void **state)
 int main(void)
 {
 	const struct CMUnitTest tests[] = {
+		cmocka_unit_test(a_narrow_table_keeps_the_most_important_columns_that_fit),
 		cmocka_unit_test(columns_are_as_wide_as_their_widest_cell),
 		cmocka_unit_test(without_rows_there_are_the_heads),
 		cmocka_unit_test(a_row_that_is_not_whole_is_not_printed),
