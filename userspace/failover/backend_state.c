@@ -63,7 +63,7 @@ static void state_append_cause(struct lb_backend_state *s, enum lb_trouble troub
 		       r->flow);
 		break;
 	case LB_TROUBLE_REMOVED:
-		APPEND(s->cause, "a reload or a look-up has removed it");
+		APPEND(s->cause, "removed by lbctl, by a reload or from DNS");
 		break;
 	case LB_TROUBLE_NO_WAY_BACK:
 	case LB_TROUBLE_MASQUERADED:

@@ -22,7 +22,7 @@ rules:
   # original:16: differs: the option `agent-check` has no counterpart and is left out
   # original:17: differs: `send-proxy` holds for all servers together, so it is that of a
   # original:17: differs: `inter` holds for all servers together, so it is that of a
-  # original:18: differs: this server is left out: it needs a host and a port
+  # original:18: differs: this server is left out: unix sockets are not supported
   - name: web
     listen: "0.0.0.0:80"
     backends:

@@ -15,7 +15,7 @@ rules:
   # original:8: differs: the weights are rounded, as they may be at most 256
   # original:9: differs: `max_fails` and `fail_timeout` hold for all servers together, so they are
   #   those of 10.0.0.1:443
-  # original:10: differs: this server is left out: a backend needs a host and a port
+  # original:10: differs: this server is left out: unix sockets are not supported
   # original:12: differs: this rate now holds for all connections of a client together
   - name: port-443
     listen: "0.0.0.0:443"

@@ -17,10 +17,19 @@ struct backend {
 		regular; /* those that are carried over; those that are no backups */
 };
 
+static const char *backend_address_word(const struct lb_stmt *server)
+{
+	return lb_stmt_word(server, lb_stmt_is(server, "server") ? 2 : 3);
+}
+
 static bool backend_address(const struct lb_stmt *server, struct lb_haproxy_address *ret)
 {
-	return lb_haproxy_address(server,
-				  lb_stmt_word(server, lb_stmt_is(server, "server") ? 2 : 3), ret);
+	return lb_haproxy_address(server, backend_address_word(server), ret);
+}
+
+static bool backend_is_unix_socket(const struct lb_stmt *server)
+{
+	return lb_word_among(backend_address_word(server), "/*|unix@*|uxst@*|abns@*|abnsz@*");
 }
 
 /* SRV records have their ports, and a variable may hide one. */
@@ -97,7 +106,9 @@ static void backend_add_server(struct backend *b, struct lb_haproxy_server *serv
 	bool backup = lb_haproxy_server_option(server, "backup") && !b->use->server;
 
 	if (!target) {
-		lb_remark_differs(s, "this server is left out: it needs a host and a port");
+		lb_remark_differs(s, "this server is left out: %s",
+				  backend_is_unix_socket(s) ? "unix sockets are not supported"
+							    : "it needs a host and a port");
 		return;
 	}
 	server->node = lb_shared_backend(b->pool, s, target);

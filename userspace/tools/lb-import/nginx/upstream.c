@@ -66,7 +66,7 @@ static void upstream_add_server(struct upstream *u, const struct lb_stmt *s)
 	struct lb_node *backend;
 
 	if (lb_word_after(address, "unix:")) {
-		lb_remark_differs(s, "this server is left out: a backend needs a host and a port");
+		lb_remark_differs(s, "this server is left out: unix sockets are not supported");
 		return;
 	}
 	if (service)
