@@ -402,6 +402,8 @@ def test_certificates(page):
     challenge = run(*page.net.inside(CLIENT), "curl", "-qsi", "--noproxy", "*",
                     f"http://{FRONT}/.well-known/acme-challenge/token").stdout
     assert "X-Backend: certbot" in challenge
+    renewal, = page.commands("If you add a rule on port 80 later")
+    assert f"--http-01-port {port}" in renewal.words
 
     page.save(page.text("Reload automatically") + configuration)
     page.run("lbctl upgrade")
@@ -464,7 +466,8 @@ def ask_prometheus(page, query):
 
 def test_monitoring(page):
     page.demo_servers()
-    rule = 'rules: [{name: web, listen: ":80", backends: ["10.0.0.11:8080"], acceleration: graft}]'
+    rule = 'rules: [{name: web, listen: ":80", acceleration: graft,' \
+           ' backends: [{addr: "10.0.0.11:8080", name: web1}]}]'
     page.load(page.text("The access log") + rule)
     assert page.get()
     page.wait_logged(f"rule=web client={VISITOR}:")
@@ -481,16 +484,19 @@ def test_monitoring(page):
     queries = re.findall(r"\? \| `(.*)` \|", (recipes.GUIDE / "monitoring.md").read_text())
     assert queries
     for query in ('up{job="layer4-lb"} == 1', *queries):
-        wait_until(lambda query=query: ask_prometheus(page, query), 60,
+        wait_until(lambda query=query: page.get() and ask_prometheus(page, query), 60,
                    f"an answer to {query}", every=0.2)
     prometheus.kill()
 
+    assert "<title>" not in page.run("curl http://127.0.0.1:9091/")
     page.load(page.text("The dashboard") + rule)
     assert "<title>" in page.run("curl --fail http://127.0.0.1:9091/")
     assert "403" in page.run("curl -i -H 'Host: lb.example.org' http://127.0.0.1:9091/")
 
     page.save(page.text("Prometheus on another host") + rule)
     page.follow("Prometheus on another host")
+    page.load(page.text("The dashboard").replace("# metrics", "metrics") + rule)
+    assert "<title>" in page.run("curl --fail http://10.0.0.1:9091/")
     assert "l4lb_" in run(*page.net.inside(BACKEND), "curl", "-qs", "--noproxy", "*",
                           "http://10.0.0.1:9091/metrics").stdout
 
@@ -528,6 +534,8 @@ rules:
     assert "refused" in page.follow("")[0]
     page.follow("The service is slow")
     assert "deny_list" in page.follow("Only one client fails")[0]
+    search = page.text("Only one client fails", "sh").strip().replace(SUSPECT, VISITOR)
+    assert " reason=" in page.run(search)
     debug, info = page.commands("Only one client fails")
     page.run(debug.words)
     daemon = page.sandbox.background[-1]
@@ -557,10 +565,20 @@ def test_haproxy(page):
     page.load((page.sandbox.tree / "imported.yaml").read_text())
     assert {name_in(fetch(page.connect())) for _ in range(4)} == {"web1", "web2"}
 
+    rule = 'rules: [{name: web, listen: ":80", backends: ["%s"]}]'
+    path = page.folder / "app.sock"
+    page.spawn(LB, "socat", f"UNIX-LISTEN:{path},fork", f"TCP:{SERVERS['web3']}:8080")
+    bridge = page.text("Servers on a unix socket", "sh").replace("/run/app.sock", str(path))
+    page.spawn(LB, *shlex.split(bridge))
+    page.wait_said("ss -Hltn", "127.0.0.1:9000")
+    wait_until(path.exists, 10, "the server listens")
+    page.load(rule % "127.0.0.1:9000")
+    assert name_in(page.get()) == "web3"
+
 
 def test_the_table_of_keywords_names_keys_that_exist():
     schema = (ROOT / "docs/lb.schema.json").read_text()
-    table = (recipes.GUIDE / "haproxy.md").read_text().split("\n## ")[1]
+    table = (recipes.GUIDE / "haproxy.md").read_text().split("\n## Keywords")[1].split("\n## ")[0]
     ours = " ".join(row.split("|")[3] for row in table.splitlines() if row.startswith("|"))
     words = re.findall(r"\w+", " ".join(re.findall(r"`([^`]+)`", ours)))
     assert words and not [word for word in words if not re.search(rf'["|(]{word}["|)]', schema)]
