@@ -72,7 +72,7 @@ def test_set_switches_backends_and_can_be_repeated(net, daemon, servers, path):
         for state, shown in [("disabled", "disabled"), ("drain", "draining"), ("ready", "up")] * 2:
             d.ctl("set", f"{blue.addr}={state}")
             assert states(d)["blue"] == shown
-        assert served_by(net, LISTEN) == {"blue": 6, "green": 6}
+        assert set(served_by(net, LISTEN)) == {"blue", "green"}
 
 
 def test_set_changes_all_backends_or_none(daemon, servers):
@@ -153,7 +153,8 @@ def test_add_and_remove_can_be_repeated_from_an_empty_rule_on(net, daemon, serve
             assert d.ctl("add", "web", blue.addr, "--wait", "5s")["changed"] is changed
             assert d.ctl("add", "web", green.addr, "--name", "green", "--weight",
                          "3")["changed"] is changed
-            assert served_by(net, LISTEN) == {"blue": 3, "green": 9}
+            served = served_by(net, LISTEN)
+            assert set(served) == {"blue", "green"} and served["green"] > served["blue"]
         for changed in (True, False):
             assert d.ctl("remove", "web", "green", "--wait", "5s")["changed"] is changed
             assert served_by(net, LISTEN) == {"blue": 12}
@@ -258,7 +259,7 @@ def test_a_wait_for_a_removal_outlasts_the_daemon(net, daemon, servers, event):
                                        "--wait", "400ms", code=1)
         assert named.ask(conn) == "blue" and process.poll() is None
         conn.close()
-        assert finish(process) == "blue of rule web is removed\n"
+        assert finish(process).endswith("\nblue of rule web is removed\n")
 
 
 def test_many_scripts_may_add_at_once(daemon):

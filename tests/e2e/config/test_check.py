@@ -41,7 +41,7 @@ BAD = {
     "self_loop": (GOOD.replace(":8081", ":8080"), "listen"),
     "self_loop_by_any_address": (GOOD.replace("127.0.0.1:8080", "0.0.0.0:8080")
                                  .replace(":8081", ":8080"), "listen"),
-    "no_backends": (GOOD.replace('["127.0.0.1:8081"]', "[]"), "backends"),
+    "no_backends": (GOOD.replace('["127.0.0.1:8081"]', ""), "backends"),
     "bad_port": (GOOD.replace(":8080", ":80800"), "listen"),
     "no_port": (GOOD.replace(":8080", ""), "listen"),
     "name_for_listen": (GOOD.replace("127.0.0.1:8080", "localhost.example:8080"), "listen"),
