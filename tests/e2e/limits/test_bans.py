@@ -195,7 +195,8 @@ def test_bans_have_a_prefix_a_rule_and_an_end(net, daemon, greeter):
     assert d.lbctl("bans").stdout.split() == \
         "PREFIX RULE LEFT BY 10.81.0.64/26 b forever - ::/0 * forever -".split()
     for scope in [], ["--rule", "b"]:
-        assert "because 10.81.0.64/26 is banned in rule b" in d.lbctl("unban", FOE[4], *scope).stdout
+        assert "because 10.81.0.64/26 is banned in rule b" in \
+            d.lbctl("unban", FOE[4], *scope).stdout
     assert d.ctl("unban", FOE[4], "--rule", "a")["still"] is None
     assert d.ctl("ban", FOE[4], "--rule", "c", code=1)["error"] == "no such rule"
 
