@@ -279,10 +279,8 @@ int lb_changes_open(struct lb_service *s, const struct lb_changes_opts *opts)
 	if (opts->socket &&
 	    changes_find_path(c, s->config->admin.state_file, opts->socket, s->name))
 		return -ENOMEM;
-	/* A daemon that tells nothing has not read the file, so the file is out of date. */
-	if (!opts->takeover || opts->told)
-		c->pending = changes_read(c);
-	root = opts->takeover ? opts->told : c->pending;
+	/* In a takeover the file may be out of date, so only the previous daemon's word counts. */
+	root = c->pending = opts->takeover ? json_incref(opts->told) : changes_read(c);
 	fault = root ? changes_check(root, &edits) : NULL;
 	if (fault)
 		changes_refuse(c, "the backends that lbctl has added or removed", fault);

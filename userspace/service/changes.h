@@ -28,7 +28,7 @@ struct lb_service;
 struct lb_changes_opts {
 	const char *socket; /* the path of the admin socket; NULL: there is none */
 	bool takeover;
-	json_t *told; /* lb_changes_gather() of the previous daemon; NULL: it is too old for that */
+	json_t *told; /* the changes of the previous daemon; NULL: it is too old for that */
 };
 
 /*

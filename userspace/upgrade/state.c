@@ -526,7 +526,9 @@ int lb_takeover_edits_write(struct lb_service *s)
 {
 	LB_AUTO(takeover_state_release) json_t *root = lb_changes_gather(s, false);
 
-	return root ? takeover_state_put(root) : -ENOMEM;
+	if (json_object_set_new(root, "bans", lb_bans_offer(s)))
+		return -ENOMEM;
+	return takeover_state_put(root);
 }
 
 json_t *lb_takeover_edits_read(int fd)
@@ -548,7 +550,7 @@ int lb_takeover_state_write(struct lb_service *s, bool counters)
 	}
 	lb_service_let_go(s);
 	if (!counters)
-		json_object_set_new(root, "bans", lb_bans_export(s));
+		json_object_set_new(root, "bans", lb_bans_export_news(s));
 	json_object_set_new(root, "xdp", lb_takeover_xdp_write(s->xdp));
 	if (!counters)
 		json_object_set_new(root, "watched", lb_takeover_backends_write(s->backends));

@@ -25,7 +25,7 @@ int lb_takeover_state_write(struct lb_service *s, bool counters);
 int lb_takeover_state_read(struct lb_service *s, int fd, bool counters);
 
 /*
- * What lbctl has changed comes twice: the next daemon needs the added and removed backends before it
+ * What lbctl has changed comes twice: the next daemon needs the bans and the edits before it
  * builds its rules. The first function returns a memfd or -errno, the second its JSON or NULL.
  */
 int lb_takeover_edits_write(struct lb_service *s);
