@@ -8,6 +8,7 @@
 #include <string.h>
 
 #include "base/cleanup.h"
+#include "base/file_problem.h"
 #include "base/regular_file.h"
 #include "config/env.h"
 #include "config/glob.h"
@@ -157,8 +158,7 @@ static int include_on_failure(void *arg, const char *path, int err)
 		return include_exceed(e, path, LB_CONFIG_GLOB_NAMES_MAX, "names in folders");
 	if (err == -EFBIG)
 		return include_exceed(e, path, LB_YAML_BYTES_MAX, "bytes");
-	refuse(e->l, e->node, "include", "%s cannot be read: %s", path,
-	       err == -ENOTSUP ? "not a regular file" : strerrordesc_np(-err));
+	refuse(e->l, e->node, "include", "%s cannot be read: %s", path, lb_file_problem(err));
 	return 0;
 }
 
@@ -316,7 +316,7 @@ static int include_load(struct loader *l, int fd)
 				      "too large: more than %u bytes", LB_YAML_BYTES_MAX);
 	else if (r)
 		lb_config_notices_add(l->notices, LB_CONFIG_ERROR, 1, 1, NULL, "cannot be read: %s",
-				      strerrordesc_np(-r));
+				      lb_file_problem(r));
 	return r ?: lb_config_inputs_keep(l->inputs, l->buffer, size) ?: include_add_main(l);
 }
 

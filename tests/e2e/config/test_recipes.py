@@ -566,6 +566,10 @@ def test_haproxy(page):
     assert {name_in(fetch(page.connect())) for _ in range(4)} == {"web1", "web2"}
 
     rule = 'rules: [{name: web, listen: ":80", backends: ["%s"]}]'
+    page.save(rule % "/run/app.sock")
+    code, said = page.sandbox.run("lbctl reload")
+    assert code == 1 and "backends[0]: unix sockets are not supported here" in "\n".join(said), said
+
     path = page.folder / "app.sock"
     page.spawn(LB, "socat", f"UNIX-LISTEN:{path},fork", f"TCP:{SERVERS['web3']}:8080")
     bridge = page.text("Servers on a unix socket", "sh").replace("/run/app.sock", str(path))

@@ -202,8 +202,6 @@ static const char *hints_of_surroundings(const struct lb_schema_key *key, const 
 	int length = (int)strcspn(start, "/ ;");
 	const char *rest = start + length;
 
-	if (text[0] == '/' || !strncmp(text, "unix:", 5) || !strncmp(text, "unix@", 5))
-		return "Unix sockets are not supported here";
 	if (!hints_accepts_part(key, start, (size_t)length))
 		return NULL;
 	if (*rest && !strcasecmp(rest + 1, "udp") && key->type != LB_SCHEMA_DNS && !key->scheme)
@@ -278,6 +276,16 @@ static const char *hints_of_type(const struct lb_schema_key *key, const char *te
 	default:
 		return NULL;
 	}
+}
+
+const char *lb_schema_unsupported(const struct lb_schema_key *key, const char *text)
+{
+	bool is_address = key->type == LB_SCHEMA_ENDPOINT || key->type == LB_SCHEMA_BACKEND ||
+			  key->type == LB_SCHEMA_ADDRESS || key->type == LB_SCHEMA_LISTEN ||
+			  key->type == LB_SCHEMA_DNS;
+	bool is_unix = text[0] == '/' || !strncmp(text, "unix:", 5) || !strncmp(text, "unix@", 5);
+
+	return is_address && is_unix ? "unix sockets are not supported here" : NULL;
 }
 
 const char *lb_schema_hint(const struct lb_schema_key *key, const struct lb_yaml_node *node,

@@ -162,10 +162,24 @@ static void read_doubt(struct reader *r, const struct lb_schema_key *key,
 		complain(r, LB_CONFIG_WARNING, node, "%s", doubt);
 }
 
+static void read_complain_refused(struct reader *r, const struct lb_schema_key *key,
+				  const struct lb_yaml_node *node)
+{
+	char expected[192], buf[LB_SCHEMA_ADVICE_BYTES];
+	bool scalar = node->kind == LB_YAML_SCALAR;
+	const char *unsupported = scalar ? lb_schema_unsupported(key, node->text) : NULL;
+
+	if (unsupported && !r->secret && !node->secret)
+		complain(r, LB_CONFIG_ERROR, node, "%s", unsupported);
+	else
+		read_complain_found(r, node,
+				    lb_schema_value_expected(key, expected, sizeof(expected)),
+				    scalar ? lb_schema_hint(key, node, buf) : NULL);
+}
+
 static void read_parse_value(struct reader *r, const struct lb_schema_key *key,
 			     const struct lb_yaml_node *node, void *field)
 {
-	char expected[192], buf[LB_SCHEMA_ADVICE_BYTES];
 	int err = -EINVAL;
 
 	if (node->has_nul && key->type != LB_SCHEMA_TEXT) {
@@ -185,9 +199,7 @@ static void read_parse_value(struct reader *r, const struct lb_schema_key *key,
 	if (err == -ENOMEM)
 		r->err = err;
 	else if (err)
-		read_complain_found(
-			r, node, lb_schema_value_expected(key, expected, sizeof(expected)),
-			node->kind == LB_YAML_SCALAR ? lb_schema_hint(key, node, buf) : NULL);
+		read_complain_refused(r, key, node);
 	else
 		read_doubt(r, key, node);
 }

@@ -203,6 +203,8 @@ const char *lb_schema_respell(const struct lb_schema_key *key, const char *text,
 /* Each of these functions returns a text for a message, which may be in <buf>, or NULL. */
 #define LB_SCHEMA_ADVICE_BYTES 256
 
+/* Names the missing feature that the refused <text> asks for. No other spelling would help. */
+const char *lb_schema_unsupported(const struct lb_schema_key *key, const char *text);
 /* Tells how to correct the scalar <node>, which <key> has refused. The text may quote it. */
 const char *lb_schema_hint(const struct lb_schema_key *key, const struct lb_yaml_node *node,
 			   char buf[LB_SCHEMA_ADVICE_BYTES]);
