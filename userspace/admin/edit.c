@@ -190,7 +190,9 @@ static const char *edit_say(struct lb_admin_job *job, const char *format, ...)
 	return e->text;
 }
 
-/* Returns why <rule> cannot get the backend of the request under <name>; NULL: it can, or has it. */
+/*
+ * Returns why <rule> cannot get the backend of the request under <name>; NULL: it can, or has it.
+ */
 static const char *edit_check_names(struct lb_admin_job *job, const struct lb_rule_config *rule,
 				    const char *name, bool *listed)
 {

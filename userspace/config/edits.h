@@ -23,7 +23,7 @@ struct lb_config_edit {
 	char *name;      /* of the backend; NULL: it has none */
 	uint32_t weight; /* of an added backend; 0: the default */
 	bool is_new;     /* an addition that has never been in force */
-	bool is_undone; /* a removal that ends now: it only marks the backend as LB_BACKEND_BACK_NOW */
+	bool is_undone;  /* a removal that ends now: its backend becomes LB_BACKEND_BACK_NOW */
 };
 
 /* Start from zeros. Owns its edits and their strings. */

@@ -413,7 +413,9 @@ static bool start_other_serves(void *arg)
 
 /* --- what lbctl has changed ------------------------------------------------------------------- */
 
-/* Call this with the lock of the instance, and before anything is built: it may replace s->config. */
+/*
+ * Call this with the lock of the instance, and before anything is built: it may replace s->config.
+ */
 static int start_open_changes(struct start *start)
 {
 	LB_AUTO_CLOSE int fd = lb_takeover_take(start->takeover, LB_TAKEOVER_EDITS);

@@ -1,9 +1,9 @@
 /* SPDX-License-Identifier: MIT */
 /*
  * An address of a host name often leaves DNS while its server restarts. If lbctl has drained,
- * disabled or weighed that very address, the override must still hold when it returns. So its backend
- * is kept among those that have left the pool. After LB_ABSENT_MS the address may well belong to
- * another server, and is forgotten. The thread that watches the backends.
+ * disabled or weighed that very address, the override must still hold when it returns. So its
+ * backend is kept among those that have left the pool. After LB_ABSENT_MS the address may well
+ * belong to another server, and is forgotten. The thread that watches the backends.
  */
 #ifndef LB_FAILOVER_ABSENT_H
 #define LB_FAILOVER_ABSENT_H

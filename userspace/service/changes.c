@@ -183,8 +183,8 @@ static void changes_fit(struct fitting *f, size_t from, size_t to)
 }
 
 /*
- * lb.yaml may have changed since the last daemon read it, so that it no longer fits an edit. The edits
- * of the other rules then still come into force.
+ * lb.yaml may have changed since the last daemon read it, so that it no longer fits an edit. The
+ * edits of the other rules then still come into force.
  */
 static void changes_edit(struct lb_service *s, const struct lb_config_edits *edits)
 {
@@ -410,7 +410,9 @@ static const char *changes_word(const json_t *item, const char *key)
 	return json_string_value(json_object_get(item, key));
 }
 
-/* Names the overrides of <before> whose backend is gone. A backend of its name may be in service. */
+/*
+ * Names the overrides of <before> whose backend is gone. A backend of its name may be in service.
+ */
 static void changes_tell_lost(const struct lb_service *s, const json_t *before, FILE *out)
 {
 	for (size_t i = 0; i < json_array_size(before); i++) {

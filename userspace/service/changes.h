@@ -32,8 +32,9 @@ struct lb_changes_opts {
 };
 
 /*
- * Sets s->changes, and replaces the configuration of <s> by one with the edits of the previous daemon
- * or of the state file. A damaged file is reported and left out, so only -ENOMEM can fail this.
+ * Sets s->changes, and replaces the configuration of <s> by one with the edits of the previous
+ * daemon or of the state file. A damaged file is reported and left out, so only -ENOMEM can fail
+ * this.
  */
 int lb_changes_open(struct lb_service *s, const struct lb_changes_opts *opts);
 /* NULL inside is fine. */
@@ -61,7 +62,9 @@ json_t *lb_changes_status(struct lb_service *s);
 
 /* --- the main loop ---------------------------------------------------------------------------- */
 
-/* Saves the changes after a reload, and names the overrides that it has ended in the log and <out>. */
+/*
+ * Saves the changes after a reload, and names the overrides that it has ended in the log and <out>.
+ */
 void lb_changes_reloaded(struct lb_service *s, FILE *out);
 
 #endif

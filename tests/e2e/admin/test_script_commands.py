@@ -270,7 +270,7 @@ def test_many_scripts_may_add_at_once(daemon):
 
 
 def test_an_edit_changes_one_rule_or_route_where_several_share_a_list(net, daemon, folder):
-    (folder / "more.yaml").write_text(f"""
+    (folder / "more.yaml").write_text("""
         x-all: &all [10.81.1.2:7001, {{addr: 10.81.1.2:7002, name: two}}]
         rules:
           - {{name: a, listen: "10.81.0.1:6641", backends: *all}}
