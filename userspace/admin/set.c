@@ -16,6 +16,7 @@
 #include "base/log.h"
 #include "failover/drain.h"
 #include "failover/health.h"
+#include "service/bans.h"
 #include "service/service.h"
 
 /* A backend that the request names. Only for comparisons: nothing keeps it alive. */
@@ -143,12 +144,27 @@ static void set_look(struct lb_admin_job *job)
 		else if (err)
 			s.why = why;
 	}
-	lb_admin_text_begin(&job->reply, NULL);
-	lb_admin_text_add_member(&job->reply, "backends", s.rows);
-	lb_admin_text_add_member(&job->reply, "missing", missing);
-	lb_admin_text_end(&job->reply);
+	job->head = json_pack("{s:o,s:o}", "backends", s.rows, "missing", missing);
 	if (s.why)
 		lb_admin_text_refuse(&job->reply, s.why);
+}
+
+/*
+ * Flows move from an old daemon to the next one, so lbctl has to know which of them it has asked.
+ */
+static void set_on_looked(struct lb_admin_job *job)
+{
+	struct lb_service *s = job->opts->service;
+
+	if (job->reply.len) {
+		lb_admin_job_end(job);
+		return;
+	}
+	(void)json_object_update_new(
+		job->head,
+		json_pack("{s:b,s:b}", "has_predecessor", lb_service_predecessor(s).pid != 0,
+			  "has_successor", lb_bans_are_in_transit(s) || lb_service_successor(s)));
+	lb_admin_job_answer(job, LB_TAKE_PTR(job->head));
 }
 
 /* --- the change ------------------------------------------------------------------------------- */
@@ -239,7 +255,7 @@ void lb_admin_answer_set(struct lb_admin_job *job)
 	if (job->request.rule && !lb_service_has_rule(job->opts->service, job->request.rule))
 		lb_admin_job_refuse(job, "no such rule");
 	else if (job->request.dry_run)
-		lb_admin_ask_backends(job, set_look, lb_admin_job_end);
+		lb_admin_ask_backends(job, set_look, set_on_looked);
 	else
 		lb_admin_change_backends(job, set_all);
 }

@@ -356,6 +356,7 @@ static int start_lock(struct start *start)
 static int start_commit(struct start *start)
 {
 	struct lb_service *s = start->s;
+	struct lb_predecessor before;
 	int err;
 
 	/* As when a rolling update is undone. */
@@ -367,6 +368,9 @@ static int start_commit(struct start *start)
 	if (err)
 		return err;
 	lb_takeover_read_state(start->takeover, s, false);
+	/* The first client of the admin socket must learn that flows are still to come. */
+	before = lb_takeover_report(start->takeover);
+	lb_service_set_predecessor(s, &before);
 	lb_xdp_start(s->xdp);
 	/*
 	 * The exporter opens only now: the counters now continue where those of the other daemon

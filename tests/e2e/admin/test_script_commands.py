@@ -124,6 +124,23 @@ def test_wait_returns_when_the_last_flow_has_ended(net, daemon, servers, path):
                 assert d.ctl("backends")["backends"][0]["drain"]["done"] is True
 
 
+def test_wait_sees_a_flow_that_moves_from_daemon_to_daemon(net, daemon, servers):
+    with daemon(config([servers[0].entry])) as d, named.connect(net, LISTEN) as conn, \
+            contextlib.ExitStack() as stack:
+        assert named.ask(conn) == "blue"
+        waits = [stack.enter_context(waiting(d, "set", "blue=drain", "--deadline", "never"))
+                 for _ in range(10)]
+        for _ in range(10):
+            new = takeover.take_over(d)
+            stack.callback(new.kill)
+            takeover.wait_ended(d)
+            d = new
+        assert [process.poll() for process in waits] == [None] * 10
+        conn.close()
+        for process in waits:
+            finish(process)
+
+
 def test_wait_makes_a_backend_ready_only_after_a_new_check(net, daemon, servers):
     blue, green, _ = servers
     with daemon(config([blue.entry, {**green.entry, "drain": True}],

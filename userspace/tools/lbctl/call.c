@@ -225,6 +225,8 @@ static enum lb_ctl_exit call_fail_to_wait(const struct lb_call *c, int err, bool
 		fprintf(stderr, "lbctl: after %s: ", c->values[LB_CALL_WAIT]);
 		lb_show_wanted(json_array_get(rows, i), stderr);
 	}
+	if (json_is_true(json_object_get(c->wait.reply, "has_successor")))
+		fputs("lbctl: another daemon is taking over\n", stderr);
 	if (checks)
 		fputs("lbctl: nothing has changed\n", stderr);
 	else if (err == -ETIMEDOUT && call_is(c, "add"))

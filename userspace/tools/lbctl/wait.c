@@ -97,13 +97,31 @@ static int wait_judge(const struct lb_wait *w, bool checks)
 	return err;
 }
 
+/*
+ * After an upgrade, a flow may move from the old daemon to the new one between the questions to
+ * both, so that neither has counted it. It is in the new one a moment later.
+ */
+static int wait_confirm(struct lb_wait *w)
+{
+	int err = 0;
+
+	if (json_is_true(json_object_get(w->reply, "has_predecessor"))) {
+		usleep(PAUSE_MOST_MS * 1000);
+		err = wait_ask(w) ? -EAGAIN : wait_judge(w, false);
+	}
+	return !err && json_is_true(json_object_get(w->reply, "has_successor")) ? -EAGAIN : err;
+}
+
 static int wait_for(struct lb_wait *w, bool checks)
 {
 	for (uint64_t pause_ms = PAUSE_FIRST_MS;; pause_ms *= pause_ms < PAUSE_MOST_MS ? 2 : 1) {
 		int unreachable = wait_ask(w);
 		int err = unreachable ? -EAGAIN : wait_judge(w, checks);
-		uint64_t now = lb_clock_ms();
+		uint64_t now;
 
+		if (!err && !checks)
+			err = wait_confirm(w);
+		now = lb_clock_ms();
 		if (unreachable && ((checks && !w->reply) || now >= w->end_ms))
 			return unreachable == -ENOENT ? -ECONNREFUSED : unreachable;
 		if (err != -EAGAIN)
