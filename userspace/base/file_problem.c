@@ -35,7 +35,7 @@ static void file_problem_user(char name[USER_BYTES])
 
 const char *lb_file_problem(int err)
 {
-	static _Thread_local char text[USER_BYTES + 40];
+	static _Thread_local char text[USER_BYTES + 100];
 	char user[USER_BYTES];
 
 	if (err == -ENOTSUP)
@@ -43,6 +43,8 @@ const char *lb_file_problem(int err)
 	if (err != -EACCES)
 		return strerrordesc_np(-err);
 	file_problem_user(user);
-	(void)snprintf(text, sizeof(text), "Permission denied for the user %s", user);
+	(void)snprintf(text, sizeof(text), "Permission denied for the user %s%s", user,
+		       geteuid() ? ""
+				 : " (the daemon gives up the right to read other users' files)");
 	return text;
 }

@@ -471,6 +471,8 @@ static void drain_log_begin(const struct lb_drain *drain, uint64_t ms)
 {
 	char when[64] = "none is ever cut";
 
+	if (ms == LB_DRAIN_OPEN)
+		(void)snprintf(when, sizeof(when), "none is ever cut, but idle ones are closed");
 	if (ms < LB_DRAIN_OPEN)
 		(void)snprintf(when, sizeof(when), "what is left in %.1f s is cut",
 			       (double)ms / 1000);

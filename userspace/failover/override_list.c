@@ -98,8 +98,9 @@ static void overrides_put_deadline(struct call *c, json_t *item, const struct lb
 	if (!b || !lb_drain_report(lb_backends_drains(c->backends), b, &r))
 		return;
 	if (r.cut_in_ms != LB_DRAIN_NEVER)
-		overrides_put(c, item, "deadline_ms",
-			      json_integer((json_int_t)(lb_clock_real_ms() + r.cut_in_ms)));
+		overrides_put(
+			c, item, "deadline_ms",
+			json_integer((json_int_t)lb_clock_real_ms() + (json_int_t)r.cut_in_ms));
 	else if (!r.closes_idle)
 		overrides_put(c, item, "deadline_ms", json_string("never"));
 }

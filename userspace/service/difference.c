@@ -576,10 +576,13 @@ int lb_difference_find(const struct lb_config *first, const struct lb_config *wa
 	for (size_t i = 0; i < lb_schema_root.count; i++) {
 		const struct lb_schema_key *key = &lb_schema_root.keys[i];
 
-		if (!strcmp(key->name, "graft"))
+		/* A reload applies only some keys of these two blocks. */
+		if (!strcmp(key->name, "graft") || !strcmp(key->name, "admin"))
 			for (size_t k = 0; k < key->block->count; k++)
 				difference_walk_top_key(&w, &key->block->keys[k], key->name,
-							&first->graft, &was->graft, &is->graft);
+							(const char *)first + key->offset,
+							(const char *)was + key->offset,
+							(const char *)is + key->offset);
 		else if (strcmp(key->name, "rules") != 0)
 			difference_walk_top_key(&w, key, "", first, was, is);
 	}

@@ -177,7 +177,7 @@ int lb_rule_prepare(struct lb_service *s, const struct lb_name_index *served,
 		    const struct lb_rule_config *config)
 {
 	const struct lb_rule *found = lb_name_index_find(served, of, config->name);
-	struct lb_rule *rule = found ? &s->rules[found->index] : NULL;
+	struct lb_rule *rule = (struct lb_rule *)found; /* an element of s->rules */
 	int err;
 
 	/* Flows cannot change their protocol, so that makes it another rule. */

@@ -193,11 +193,11 @@ def test_the_page_refuses_requests_under_a_foreign_host_name(net, daemon):
 
 def test_a_reload_turns_the_page_on_and_off(daemon):
     with daemon({"rules": RULES, "admission": "off"}) as d:
-        with_page(d).ctl("reload")
+        assert with_page(d).ctl("reload")["changes"] == "admin.page: false -> true\n"
         status, headers, body = get(d, "/")
         assert status == 200 and b"<html" in body and "Content-Security-Policy" in headers
         d.configure({"rules": RULES, "admission": "off"})
-        assert "upgrade" not in d.ctl("reload")["changes"]
+        assert d.ctl("reload")["changes"] == "admin.page: true -> false\n"
         assert get(d, "/overview.json")[0] == 404 and b"admin.page" in get(d, "/")[2]
 
 

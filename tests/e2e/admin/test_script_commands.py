@@ -288,13 +288,13 @@ def test_many_scripts_may_add_at_once(daemon):
 
 def test_an_edit_changes_one_rule_or_route_where_several_share_a_list(net, daemon, folder):
     (folder / "more.yaml").write_text("""
-        x-all: &all [10.81.1.2:7001, {{addr: 10.81.1.2:7002, name: two}}]
+        x-all: &all [10.81.1.2:7001, {addr: 10.81.1.2:7002, name: two}]
         rules:
-          - {{name: a, listen: "10.81.0.1:6641", backends: *all}}
-          - {{name: b, listen: "10.81.0.1:6642", backends: *all,
-              sni: [{{names: [shop.test.], backends: *all}}]}}
-          - {{name: c, listen: "10.81.0.1:6643"}}
-          - {{name: u, listen: "10.81.0.1:6643", protocol: udp, backends: []}}
+          - {name: a, listen: "10.81.0.1:6641", backends: *all}
+          - {name: b, listen: "10.81.0.1:6642", backends: *all,
+              sni: [{names: [shop.test.], backends: *all}]}
+          - {name: c, listen: "10.81.0.1:6643"}
+          - {name: u, listen: "10.81.0.1:6643", protocol: udp, backends: []}
         """)
     with daemon({"acceleration": "relay", "include": "more.yaml",
                  "defaults": {"backends": "10.81.1.2:7009"}}) as d:

@@ -26,7 +26,9 @@ static void a_user_without_a_name_is_named_by_number(void **state)
 	text = lb_file_problem(-EACCES);
 	assert_int_equal(seteuid(0), 0);
 	assert_string_equal(text, "Permission denied for the user 54321");
-	assert_string_equal(lb_file_problem(-EACCES), "Permission denied for the user root");
+	assert_string_equal(lb_file_problem(-EACCES),
+			    "Permission denied for the user root (the daemon gives up the right to "
+			    "read other users' files)");
 }
 
 int main(void)
