@@ -73,7 +73,7 @@ static void the_longest_answer_fits(void **state)
 	lb_backend_state_of(&r, true, NOW_MS, &s);
 	assert_string_equal(s.state, "draining+disabled+down+ejected+removed");
 	assert_non_null(strstr(s.cause, "drain: true in the configuration"));
-	assert_non_null(strstr(s.cause, "has removed it"));
+	assert_non_null(strstr(s.cause, "removed by lbctl, by a reload or from DNS"));
 }
 
 int main(void)
