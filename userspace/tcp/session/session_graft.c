@@ -94,14 +94,13 @@ void lb_session_report_stall(const struct lb_session *s)
 static void graft_keep(struct lb_session *s)
 {
 	struct lb_failed_tries *tries = LB_TAKE_PTR(s->failed_tries);
-	char *sni = LB_TAKE_PTR(s->sni);
 
 	*lb_grafts_owner(s->env->carrier.grafts, s->pair.graft.entry) =
 		(struct lb_graft_owner){.slots = lb_slots_move(&s->slots),
 					.ports = lb_ports_hold(s->pair.ports),
 					.failed_tries = tries,
-					.sni = sni,
 					.counted = true};
+	lb_grafts_keep_sni(s->env->carrier.grafts, s->pair.graft.entry, LB_TAKE_PTR(s->sni));
 	__atomic_fetch_add(&s->env->carrier.grafts->kept, 1, __ATOMIC_RELAXED);
 }
 

@@ -204,7 +204,7 @@ void lb_flow_table_adopt_rest(struct lb_flow_table *ft)
 static void adopt_returned(struct lb_flow_table *ft, uint32_t entry, struct lb_flow_away *was)
 {
 	table_owner_of(ft, entry)->failed_tries = LB_TAKE_PTR(was->failed_tries);
-	table_owner_of(ft, entry)->sni = LB_TAKE_PTR(was->sni);
+	lb_grafts_keep_sni(ft->grafts, entry, LB_TAKE_PTR(was->sni));
 	if (was->backend)
 		lb_flow_table_enter(ft, entry, was->rule, was->backend);
 	else

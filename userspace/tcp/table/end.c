@@ -30,7 +30,8 @@ static void end_write_down(struct lb_flow_table *ft, uint32_t entry)
 	struct lb_graft *g = table_entry_of(ft, entry);
 
 	lb_flow_table_count_bytes(ft, entry);
-	lb_graft_record_end(ft->opts.account, table_owner_of(ft, entry), g, table_now_ns(ft));
+	lb_graft_record_end(ft->opts.account, table_owner_of(ft, entry), g, ft->grafts->snis[entry],
+			    table_now_ns(ft));
 	lb_flow_table_leave(ft, entry);
 	g->owner = LB_GRAFT_LINGERS;
 }
@@ -46,7 +47,7 @@ static void end_remove(struct lb_flow_table *ft, uint32_t entry)
 	if (table_entry_of(ft, entry)->owner == LB_GRAFT_KEPT)
 		end_write_down(ft, entry);
 	lb_failed_tries_free(&owner->failed_tries);
-	free(LB_TAKE_PTR(owner->sni));
+	free(lb_grafts_take_sni(ft->grafts, entry));
 	ports = LB_TAKE_PTR(owner->ports);
 	lb_grafts_release(ft->grafts, entry, ports);
 	lb_ports_close(&ports);

@@ -74,7 +74,8 @@ int lb_grafts_new(struct lb_grafts **ret, struct lb_graft_table *table,
 	g->owners = calloc(lb_graft_table_entries(table) + 1, sizeof(*g->owners));
 	g->slots = calloc(lb_graft_table_entries(table) + 1, sizeof(*g->slots));
 	g->conntrack_s = calloc(lb_graft_table_entries(table) + 1, sizeof(*g->conntrack_s));
-	if (!g->free || !g->owners || !g->slots || !g->conntrack_s || g->grow_fd < 0)
+	g->snis = calloc(lb_graft_table_entries(table) + 1, sizeof(*g->snis));
+	if (!g->free || !g->owners || !g->snis || !g->slots || !g->conntrack_s || g->grow_fd < 0)
 		return -ENOMEM;
 	if (err)
 		return err;
@@ -102,12 +103,15 @@ void lb_grafts_free(struct lb_grafts **grafts)
 	if (!*grafts)
 		return;
 	grafts_end_lingering(*grafts);
-	for (uint32_t i = 0; i < lb_graft_table_entries((*grafts)->table); i++) {
+	for (uint32_t i = 0;
+	     (*grafts)->owners && (*grafts)->snis && i < lb_graft_table_entries((*grafts)->table);
+	     i++) {
 		lb_failed_tries_free(&(*grafts)->owners[i].failed_tries);
-		free((*grafts)->owners[i].sni);
+		free((*grafts)->snis[i]);
 	}
 	lb_graft_sysctls_close(&(*grafts)->sysctls);
 	lb_cleanup_close(&(*grafts)->grow_fd);
+	free((void *)(*grafts)->snis);
 	free((*grafts)->conntrack_s);
 	free((void *)(*grafts)->slots);
 	free((*grafts)->owners);

@@ -32,7 +32,6 @@ struct lb_graft_owner {
 	LB_FLOW_SLOTS(rule);
 	struct lb_ports *ports; /* held: the port allocator that the entry's port is from */
 	struct lb_failed_tries *failed_tries; /* for the access log; NULL: none is known */
-	char *sni; /* the server name that the client asked for, likewise */
 	/*
 	 * The flow is counted in lb_grafts.kept. A flow that is left to the next daemon never
 	 * is.
@@ -58,6 +57,7 @@ struct lb_grafts {
 	 */
 	struct lb_graft_slots **slots;
 	pthread_mutex_t slots_lock;
+	char **snis;           /* by entry: see lb_grafts_keep_sni() */
 	uint32_t *conntrack_s; /* by entry: when conntrack was last updated; 0: never */
 	struct lb_graft_config config;
 	pthread_mutex_t lock;
@@ -168,6 +168,26 @@ uint16_t lb_graft_port(const struct lb_graft *g);
 static inline struct lb_graft_owner *lb_grafts_owner(struct lb_grafts *grafts, uint32_t entry)
 {
 	return &grafts->owners[entry];
+}
+
+/*
+ * Takes over <sni>, the server name that the client of <entry> asked for, for the access log. Most
+ * flows have none, and then touch no page of this array.
+ */
+static inline void lb_grafts_keep_sni(struct lb_grafts *grafts, uint32_t entry, char *sni)
+{
+	if (sni)
+		grafts->snis[entry] = sni;
+}
+
+/* Gives that name to the caller, who frees it. NULL: there is none. */
+static inline char *lb_grafts_take_sni(struct lb_grafts *grafts, uint32_t entry)
+{
+	char *sni = grafts->snis[entry];
+
+	if (sni)
+		grafts->snis[entry] = NULL;
+	return sni;
 }
 
 /*

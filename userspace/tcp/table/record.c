@@ -77,14 +77,14 @@ static enum lb_reason record_reason_of(const struct lb_graft *g)
 }
 
 void lb_graft_record_end(struct lb_account *a, const struct lb_graft_owner *owner,
-			 const struct lb_graft *g, uint64_t now_ns)
+			 const struct lb_graft *g, const char *sni, uint64_t now_ns)
 {
 	struct lb_addr client, own, peer;
 	struct lb_flow_record r = {
 		.client = &client,
 		.listener = &own,
 		.peer = &peer,
-		.sni = owner->sni,
+		.sni = sni,
 		.carrier = lb_graft_carrier(g),
 		.why = lb_graft_why(g),
 		.reason = record_reason_of(g),

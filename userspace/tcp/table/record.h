@@ -19,7 +19,7 @@ void lb_graft_count_bytes(struct lb_account *a, const struct lb_graft_owner *own
 			  struct lb_graft *g);
 /* Counts the end of a graft and writes its log line. Call lb_graft_count_bytes() before. */
 void lb_graft_record_end(struct lb_account *a, const struct lb_graft_owner *owner,
-			 const struct lb_graft *g, uint64_t now_ns);
+			 const struct lb_graft *g, const char *sni, uint64_t now_ns);
 
 /*
  * Returns how long a flow has lived. The program notes the time of its last packet in jiffies, so

@@ -93,7 +93,7 @@ static void table_hand_over_entry(struct lb_flow_table *ft, uint32_t entry)
 
 	flow.ports = LB_TAKE_PTR(owner->ports);
 	flow.failed_tries = LB_TAKE_PTR(owner->failed_tries);
-	flow.sni = LB_TAKE_PTR(owner->sni);
+	flow.sni = lb_grafts_take_sni(ft->grafts, entry);
 	if (table_is_kept(ft, entry)) {
 		lb_flow_table_count_bytes(ft, entry);
 		lb_account_open(ft->opts.account, owner->rule, -1);
