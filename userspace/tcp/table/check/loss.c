@@ -175,7 +175,11 @@ static bool compare_watch(struct lb_graft_compare *c, unsigned int i)
 	const struct lb_graft_loss_leg now = compare_read(c->g, i);
 	bool repeated = compare_repeated(&leg->step, &now);
 
-	leg->repeats += repeated;
+	/*
+	 * To repeat what the receiver has lost says nothing about acknowledgements that are lost.
+	 */
+	leg->repeats += repeated && !leg->awaits;
+	leg->awaits = lb_graft_owes_ack(c->g, i ^ 1);
 	c->moved |= now.seq_end != leg->step.seq_end;
 	leg->step = now;
 	return !repeated || compare_has_room(c->g, i);
@@ -224,8 +228,10 @@ static enum lb_graft_compare_result compare_decide(const struct lb_graft_compare
 void lb_graft_compare_begin(struct lb_graft_compare *c, struct lb_graft *g, uint64_t now_ns)
 {
 	*c = (struct lb_graft_compare){.g = g, .begun_ns = now_ns, .slice_ns = now_ns};
-	for (unsigned int i = 0; i < 2; i++)
+	for (unsigned int i = 0; i < 2; i++) {
 		c->leg[i].step = c->leg[i].slice = compare_read(g, i);
+		c->leg[i].awaits = lb_graft_owes_ack(g, i ^ 1);
+	}
 }
 
 enum lb_graft_compare_result lb_graft_compare_step(struct lb_graft_compare *c, uint64_t now_ns)

@@ -36,7 +36,8 @@ struct lb_graft_compare {
 		uint32_t sent, lost;
 		uint32_t slice_waits; /* steps of this slice that found our packet unanswered */
 		struct lb_graft_loss_leg step, slice; /* at the last step; at the slice's start */
-		uint32_t repeats;                     /* steps that found data sent again */
+		uint32_t repeats; /* steps that found acknowledged data sent again */
+		bool awaits;      /* at the last step, its peer had unacknowledged data */
 	} leg[2];
 	uint32_t slice_sent;
 	/* How many of our packets would be lost if they fared like the flow's, in thousandths. */

@@ -207,6 +207,30 @@ static void an_upload_whose_client_cannot_be_reached_is_waited_for(void **state)
 	assert_int_equal(stalls(LB_GRAFT_LOST), 0);
 }
 
+/* The comparison looks between the acknowledgement and the client's next data. */
+static void a_segment_that_arrives_at_the_third_try_ends_no_flow(void **state)
+{
+	struct lb_graft *g = with_stream();
+	struct lb_graft_leg *client = &g->leg[LB_LEG_CLIENT], *backend = &g->leg[LB_LEG_BACKEND];
+
+	for (int i = 0; i < 9000 && !fx.echoes[LB_LEG_BACKEND]; i++) {
+		pass_segment(g, SEGMENT);
+		pass_segment(g, 0);
+		backend->ack_max -= SEGMENT;
+		advance(1);
+	}
+	assert_true(fx.echoes[LB_LEG_BACKEND]);
+	for (unsigned int ms = 200; ms <= 400; ms *= 2) {
+		advance(ms);
+		client->came.packets++;
+		client->came.payload += SEGMENT;
+	}
+	backend->ack_max = client->seq_end;
+	advance(2 * LB_GRAFT_COMPARE_STEP_MS);
+	assert_int_equal(stalls(LB_GRAFT_LOST), 0);
+	assert_int_equal(fx.lines, 0);
+}
+
 static void keepalives_of_a_byte_are_no_repetitions(void **state)
 {
 	struct lb_graft *g = with_stream();
@@ -231,6 +255,7 @@ int main(void)
 		TEST(what_a_slow_reader_did_not_take_proves_nothing),
 		TEST(an_upload_that_loses_its_acknowledgements_is_ended),
 		TEST(an_upload_whose_client_cannot_be_reached_is_waited_for),
+		TEST(a_segment_that_arrives_at_the_third_try_ends_no_flow),
 		TEST(keepalives_of_a_byte_are_no_repetitions),
 	};
 
