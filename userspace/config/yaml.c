@@ -866,7 +866,9 @@ static int tree_parse(struct parser *p, struct lb_yaml **ret)
 	doc = malloc(sizeof(*doc));
 	if (!doc)
 		return -ENOMEM;
-	*doc = (struct lb_yaml){root, LB_TAKE_PTR(p->doc.all), LB_TAKE_PTR(p->doc.chunks)};
+	*doc = (struct lb_yaml){.root = root, .all = p->doc.all, .chunks = p->doc.chunks};
+	p->doc.all = NULL;
+	p->doc.chunks = NULL;
 	*ret = doc;
 	return 0;
 }

@@ -15,9 +15,10 @@ static int ban_maps_count(struct lb_ban_maps *m, uint64_t scope, int more)
 {
 	uint32_t *count =
 		scope == LB_BAN_ALL_RULES ? &m->counts.in_all_rules : &m->counts.in_one_rule;
+	const uint32_t first = 0;
 
 	*count += (uint32_t)more;
-	return ban_maps_write(m, "lb_ban_counts", &(uint32_t){0}, &m->counts);
+	return ban_maps_write(m, "lb_ban_counts", &first, &m->counts);
 }
 
 int lb_ban_maps_set_scope(const struct lb_ban_maps *m, uint32_t index, uint64_t scope)
