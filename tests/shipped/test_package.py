@@ -121,6 +121,10 @@ def test_the_installed_service_is_valid_confined_and_off(host):
     host.sh(f"{stranger} --groups=$(id -g layer4-lb) lbctl status")
     assert not host.succeeds(f"{stranger} --clear-groups lbctl status")
 
+    # A stop removes the run directory, as a reboot does.
+    host.sh("lbctl ban 192.0.2.1; systemctl stop layer4-lb; test ! -e /run/layer4-lb")
+    host.sh("systemctl start layer4-lb; lbctl bans | grep 192.0.2.1")
+
 
 @both_releases
 def test_flows_outlive_a_reload_a_restart_and_a_crash(host, event):
