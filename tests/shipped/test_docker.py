@@ -32,6 +32,7 @@ def host(engine, pem):
     engine.write("/srv/lb/tls.pem", pem)
     yield engine
     engine.sh("docker ps -aq | xargs -r docker rm -f; rm -rf /sys/fs/bpf/layer4-lb*")
+    engine.sh("docker volume ls -q | xargs -r docker volume rm")
 
 
 def old_engine_keys():
@@ -79,6 +80,17 @@ def test_the_next_container_adopts_the_flows_in_the_kernel(host, event):
         start(host, f"kill -KILL {inspect(host, 'State.Pid')}")
     assert inspect(host, "RestartCount") == "1"
     host.wait("docker ps | grep -F '(healthy)'")
+
+
+@pytest.mark.parametrize("recipe", ["compose", "manual"])
+def test_the_next_container_keeps_the_changes_made_with_lbctl(host, recipe):
+    for command in "ban 192.0.2.1", "bans | grep 192.0.2.1":
+        if recipe == "compose":
+            compose_up(host)
+        else:
+            start(host, docker_run(host))
+        host.sh(f"{host.lbctl} {command}")
+        host.sh(f"docker rm -f {CONTAINER}")
 
 
 def test_a_file_that_an_editor_has_replaced_reaches_the_container(host, event):
