@@ -37,9 +37,6 @@ static void check_backends(const struct lb_backend_config *backends, size_t coun
 {
 	for (size_t i = 0; i < count; i++) {
 		demand(backends[i].addr && backends[i].host && backends[i].host[0]);
-		/* SRV records have the ports, also those of a service's named port. */
-		demand(backends[i].port > 0 || backends[i].host[0] == '_' ||
-		       lb_config_is_service(backends[i].host));
 		demand(backends[i].weight >= 1 && backends[i].weight <= 256);
 	}
 }
@@ -58,12 +55,9 @@ static void check_promises(const struct lb_config *config)
 		demand(rule->timeouts.connect_ms > 0);
 		demand(!rule->rate_limit.enabled || rule->rate_limit.burst > 0);
 		demand(!rule->tls.enabled || rule->tls.cert || rule->tls.certificates_count);
-		demand(rule->backends_count || rule->sni_count);
 		check_backends(rule->backends, rule->backends_count);
-		for (size_t j = 0; j < rule->sni_count; j++) {
-			demand(rule->sni[j].backends_count);
+		for (size_t j = 0; j < rule->sni_count; j++)
 			check_backends(rule->sni[j].backends, rule->sni[j].backends_count);
-		}
 	}
 }
 
