@@ -235,6 +235,8 @@ void lb_config_merge_backends(struct lb_config *config)
 	for (size_t i = 0; i < config->rules_count; i++) {
 		struct lb_rule_config *rule = &config->rules[i];
 
+		if (rule->is_reused)
+			continue;
 		backends_merge(rule->backends, &rule->backends_count, block);
 		for (size_t j = 0; j < rule->sni_count; j++)
 			backends_merge(rule->sni[j].backends, &rule->sni[j].backends_count, block);

@@ -21,6 +21,7 @@
 #include "config/locations.h"
 #include "config/merge_keys.h"
 #include "config/questions.h"
+#include "config/reuse.h"
 #include "config/rules.h"
 #include "config/schema/schema.h"
 #include "config/secrets.h"
@@ -112,16 +113,22 @@ static int config_prepare(struct lb_config *config, struct lb_yaml *doc,
 }
 
 static int config_build(struct lb_config *config, const struct lb_yaml_node *root,
-			const char *num_acceptors, bool traced, lb_config_extra_check extra_check,
+			const struct lb_config_origin *origin, lb_config_extra_check extra_check,
 			struct lb_config_notices *notices)
 {
+	const size_t added = notices->added;
 	int r;
 
-	r = lb_schema_read(&lb_schema_root, root, config, notices);
+	r = lb_config_reuse_read(config, origin->before, root, notices);
 	if (!r && !notices->errors) {
-		config_fill_in(config, root, num_acceptors, notices);
+		bool has_messages;
+
+		config_fill_in(config, root, config->path ? getenv("NUM_ACCEPTORS") : NULL,
+			       notices);
+		has_messages = notices->added != added;
 		r = lb_config_listen_build(config, root, notices);
-		if (!r && !notices->errors && config->path && (traced || config->reload_on_change))
+		if (!r && !notices->errors && config->path &&
+		    (origin->trace || config->reload_on_change))
 			r = lb_config_stamp_files(config, &config->named);
 		if (!r && !notices->errors)
 			r = lb_config_check(config, root, notices);
@@ -129,6 +136,7 @@ static int config_build(struct lb_config *config, const struct lb_yaml_node *roo
 			extra_check(config, root, notices);
 		if (!r && !notices->errors) {
 			lb_config_merge_backends(config);
+			lb_config_reuse_settle(config, root, has_messages);
 			r = lb_config_sni_routes_build(config);
 		}
 	}
@@ -162,7 +170,7 @@ int lb_config_parse(struct lb_config **ret, const char *data, size_t size,
 	if (!r)
 		r = config_prepare(config, doc, notices);
 	if (!r)
-		r = config_build(config, doc->root, NULL, false, NULL, notices);
+		r = config_build(config, doc->root, &(struct lb_config_origin){0}, NULL, notices);
 	return config_finish(ret, &config, doc, r, notices);
 }
 
@@ -186,14 +194,15 @@ int lb_config_load_from(struct lb_config **ret, const struct lb_config_origin *o
 	if (!config->path)
 		return -ENOMEM;
 	r = origin->texts ? lb_config_include_again(&doc, &config->inputs, origin->texts, notices)
-			  : lb_config_include_read(&doc, &config->inputs, origin->path, notices);
+			  : lb_config_include_read(&doc, &config->inputs, origin->path,
+						   origin->before ? &origin->before->inputs : NULL,
+						   notices);
 	if (!r)
 		r = config_prepare(config, doc, notices);
 	if (!r && origin->edits)
 		r = lb_config_edits_apply(origin->edits, doc, &config->edits);
 	if (!r)
-		r = config_build(config, doc->root, getenv("NUM_ACCEPTORS"), origin->trace,
-				 extra_check, notices);
+		r = config_build(config, doc->root, origin, extra_check, notices);
 	if (!r)
 		r = lb_config_rules_read_files(config, doc->root, notices);
 	if (!r)
@@ -221,6 +230,7 @@ void lb_config_free(struct lb_config **config)
 {
 	if (!*config)
 		return;
+	lb_config_reuse_release(*config);
 	lb_config_rules_free(*config);
 	lb_config_sni_routes_free(*config);
 	lb_config_listen_free(*config);

@@ -162,6 +162,8 @@ struct lb_config_origin {
 	 */
 	const struct lb_config_inputs *texts;
 	const struct lb_config_edits *edits; /* NULL: there are none */
+	/* An earlier configuration, whose unchanged parts save work (config/reuse.h); or NULL. */
+	const struct lb_config *before;
 	struct lb_config_trace *trace; /* all zero, and the load fills it; NULL: it is not wanted */
 };
 /* Like lb_config_load(). Files that the texts name, such as certificates, are always read. */

@@ -11,6 +11,7 @@
 struct visit {
 	lb_config_file_fn fn;
 	void *arg;
+	bool *uses_tls; /* set by a block that may read files without naming them; may be NULL */
 };
 
 __attribute__((format(printf, 3, 4))) static void
@@ -49,6 +50,8 @@ static void files_visit_backend_tls(const struct visit *v, const struct lb_backe
 {
 	if (!tls->enabled)
 		return;
+	if (v->uses_tls)
+		*v->uses_tls = true;
 	files_visit(v, tls->ca, "rules[%zu].%s.ca", i, block);
 	files_visit(v, tls->crl, "rules[%zu].%s.crl", i, block);
 	files_visit(v, tls->client_cert, "rules[%zu].%s.client_cert", i, block);
@@ -108,12 +111,25 @@ static void files_visit_rule(const struct visit *v, const struct lb_rule_config 
 
 void lb_config_each_file(const struct lb_config *config, lb_config_file_fn fn, void *arg)
 {
-	const struct visit v = {fn, arg};
+	const struct visit v = {.fn = fn, .arg = arg};
 
 	if (config->cluster.enabled)
 		files_visit(&v, config->cluster.key_file, "cluster.key_file");
 	for (size_t i = 0; i < config->rules_count; i++)
 		files_visit_rule(&v, &config->rules[i], i);
+}
+
+static void files_note(void *found, const char *key, const char *path)
+{
+	*(bool *)found = true;
+}
+
+bool lb_config_reads_files(const struct lb_rule_config *rule)
+{
+	bool found = false;
+
+	files_visit_rule(&(struct visit){files_note, &found, &found}, rule, 0);
+	return found;
 }
 
 struct stamps {

@@ -9,6 +9,7 @@
 
 #include "base/cleanup.h"
 #include "base/file_problem.h"
+#include "base/name_index.h"
 #include "base/regular_file.h"
 #include "config/env.h"
 #include "config/glob.h"
@@ -18,8 +19,9 @@ struct loader {
 	struct lb_yaml *doc; /* has the nodes of all files */
 	struct lb_config_inputs *inputs;
 	struct lb_config_notices *notices;
-	char *buffer; /* LB_YAML_BYTES_MAX + 1 bytes, for one file at a time */
-	bool again;   /* the caller brings the texts in their order, so no `include` is followed */
+	struct lb_name_index before; /* the inputs of an earlier load, by their paths */
+	char *buffer;                /* LB_YAML_BYTES_MAX + 1 bytes, for one file at a time */
+	bool again; /* the caller brings the texts in their order, so no `include` is followed */
 	bool only_paths; /* the caller wants to know the inputs, and not what they say */
 	/* The top level and the rules of all files. */
 	struct lb_yaml_node *root, *rules;
@@ -46,10 +48,12 @@ static int include_take(struct loader *l, const struct entry *outer, size_t inpu
 			const struct lb_yaml_node *top);
 
 static int include_parse(struct lb_yaml **ret, const char *data, size_t size,
-			 struct lb_config_env env)
+			 struct lb_yaml_tape *tape, struct lb_config_env env)
 {
-	const struct lb_yaml_options options = {
-		.may_be_empty = env.lines_before > 0, .expand = lb_config_env_expand, .arg = &env};
+	const struct lb_yaml_options options = {.may_be_empty = env.lines_before > 0,
+						.expand = lb_config_env_expand,
+						.arg = &env,
+						.tape = tape};
 	struct lb_yaml_error error = {0};
 	int r = lb_yaml_parse(ret, data, size, &options, &error);
 
@@ -57,6 +61,18 @@ static int include_parse(struct lb_yaml **ret, const char *data, size_t size,
 		lb_config_notices_add(env.notices, LB_CONFIG_ERROR, env.lines_before + error.line,
 				      error.column, NULL, "%s", error.text);
 	return r;
+}
+
+/* Keeps <size> bytes of the buffer in the newest input, with their tape if there is one. */
+static int include_keep(struct loader *l, size_t size)
+{
+	struct lb_config_input *file = &l->inputs->all[l->inputs->count - 1];
+	const struct lb_config_input *was = lb_name_index_find(&l->before, NULL, file->path);
+	int r = lb_config_inputs_keep(l->inputs, l->buffer, size);
+
+	if (r || !was || was->size != size || memcmp(was->text, file->text, size) != 0)
+		return r;
+	return lb_yaml_tape_copy(&file->tape, &was->tape);
 }
 
 /* --- the keys of one file --------------------------------------------------------------------- */
@@ -193,7 +209,7 @@ static int include_add_text(const struct entry *e)
 	l->bytes += file->size;
 	if (l->only_paths && !include_may_include(file))
 		return 0;
-	r = include_parse(&part, file->text, file->size,
+	r = include_parse(&part, file->text, file->size, &file->tape,
 			  (struct lb_config_env){l->notices, getenv, file->lines_before});
 	if (r)
 		return r == -EINVAL ? 0 : r;
@@ -235,7 +251,7 @@ static int include_on_file(void *arg, const char *path, bool listed)
 	r = include_read_file(e->l, path, &size);
 	if (r)
 		return include_on_failure(arg, path, r);
-	return lb_config_inputs_keep(e->l->inputs, e->l->buffer, size) ?: include_add_text(e);
+	return include_keep(e->l, size) ?: include_add_text(e);
 }
 
 static int include_follow(struct entry *e)
@@ -283,13 +299,13 @@ static int include_take(struct loader *l, const struct entry *outer, size_t inpu
 /* Begins the tree with the text of the main file. */
 static int include_add_main(struct loader *l)
 {
-	const struct lb_config_input *file = l->inputs->all;
+	struct lb_config_input *file = l->inputs->all;
 	const struct lb_yaml_node *top;
 	int r;
 
 	if (l->only_paths && !include_may_include(file))
 		return 0;
-	r = include_parse(&l->doc, file->text, file->size,
+	r = include_parse(&l->doc, file->text, file->size, &file->tape,
 			  (struct lb_config_env){l->notices, getenv, 0});
 	if (r || !lb_yaml_get(l->doc->root, "include"))
 		return r;
@@ -317,11 +333,23 @@ static int include_load(struct loader *l, int fd)
 	else if (r)
 		lb_config_notices_add(l->notices, LB_CONFIG_ERROR, 1, 1, NULL, "cannot be read: %s",
 				      lb_file_problem(r));
-	return r ?: lb_config_inputs_keep(l->inputs, l->buffer, size) ?: include_add_main(l);
+	return r ?: include_keep(l, size) ?: include_add_main(l);
+}
+
+static int include_index(struct lb_name_index *index, const struct lb_config_inputs *inputs)
+{
+	const size_t count = inputs ? inputs->count : 0;
+	int r = lb_name_index_init(index, count);
+
+	for (size_t i = 0; i < count && !r; i++)
+		if (inputs->all[i].text)
+			(void)lb_name_index_add(index, NULL, inputs->all[i].path, &inputs->all[i]);
+	return r;
 }
 
 static int include_read(struct lb_yaml **doc, struct lb_config_inputs *inputs, const char *path,
-			bool only_paths, struct lb_config_notices *notices)
+			const struct lb_config_inputs *before, bool only_paths,
+			struct lb_config_notices *notices)
 {
 	LB_AUTO_FREE char *buffer = malloc(LB_YAML_BYTES_MAX + 1);
 	struct loader l = {
@@ -330,18 +358,20 @@ static int include_read(struct lb_yaml **doc, struct lb_config_inputs *inputs, c
 	LB_AUTO_CLOSE int fd = -1;
 	int r;
 
-	if (!buffer || lb_config_inputs_add(inputs, path, false, false))
+	if (!buffer || lb_config_inputs_add(inputs, path, false, false) ||
+	    include_index(&l.before, before))
 		return -ENOMEM;
 	fd = may_be_pipe ? open(path, O_RDONLY | O_CLOEXEC) : lb_regular_file_open(path);
 	r = include_load(&l, fd < 0 && may_be_pipe ? -errno : fd);
+	lb_name_index_fini(&l.before);
 	*doc = l.doc;
 	return !r && notices->errors ? -EINVAL : r;
 }
 
 int lb_config_include_read(struct lb_yaml **doc, struct lb_config_inputs *inputs, const char *path,
-			   struct lb_config_notices *notices)
+			   const struct lb_config_inputs *before, struct lb_config_notices *notices)
 {
-	return include_read(doc, inputs, path, false, notices);
+	return include_read(doc, inputs, path, before, false, notices);
 }
 
 int lb_config_include_again(struct lb_yaml **doc, struct lb_config_inputs *inputs,
@@ -362,7 +392,7 @@ int lb_config_include_again(struct lb_yaml **doc, struct lb_config_inputs *input
 int lb_config_include_parse(struct lb_yaml **doc, const char *data, size_t size,
 			    struct lb_config_notices *notices)
 {
-	int r = include_parse(doc, data, size, (struct lb_config_env){.notices = notices});
+	int r = include_parse(doc, data, size, NULL, (struct lb_config_env){.notices = notices});
 	const struct lb_yaml_node *key = r ? NULL : lb_yaml_get_key((*doc)->root, "include");
 
 	if (key)
@@ -376,5 +406,5 @@ int lb_config_include_find(struct lb_config_inputs *inputs, const char *path)
 	LB_AUTO(lb_config_notices_fini) struct lb_config_notices notices = {0};
 	LB_AUTO(lb_yaml_free) struct lb_yaml *doc = NULL;
 
-	return include_read(&doc, inputs, path, true, &notices);
+	return include_read(&doc, inputs, path, NULL, true, &notices);
 }

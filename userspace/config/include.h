@@ -21,9 +21,11 @@
 
 /*
  * The main file <path> may be a pipe. Returns 0; -EINVAL with errors in <notices>; -ENOMEM; or the
- * error of reading <path>. The caller frees *doc and <inputs>, also after a failure.
+ * error of reading <path>. The caller frees *doc and <inputs>, also after a failure. A file that
+ * has the same text in <before> (may be NULL) is not parsed again.
  */
 int lb_config_include_read(struct lb_yaml **doc, struct lb_config_inputs *inputs, const char *path,
+			   const struct lb_config_inputs *before,
 			   struct lb_config_notices *notices);
 
 /* The same for the texts that an earlier call has kept in <texts>. No file is opened. */

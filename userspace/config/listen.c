@@ -123,7 +123,7 @@ int lb_config_listen_build(struct lb_config *config, const struct lb_yaml_node *
 			listen_complain(notices, rules, i, all);
 			return 0;
 		}
-		err = listen_expand(rule, count);
+		err = rule->is_reused ? 0 : listen_expand(rule, count);
 		if (err)
 			return err;
 	}

@@ -132,6 +132,7 @@ void lb_config_notices_add(struct lb_config_notices *n, enum lb_config_severity 
 	const char *rest;
 	va_list ap;
 
+	n->added++;
 	if (!shared && !notices_count(n, severity))
 		return;
 	va_start(ap, fmt);

@@ -30,6 +30,7 @@ struct lb_config_notices {
 	size_t count;
 	size_t errors;   /* number of errors; <items> holds at most LB_CONFIG_ERRORS_KEPT of them */
 	size_t warnings; /* the same with LB_CONFIG_WARNINGS_KEPT */
+	size_t added;    /* calls of lb_config_notices_add(), also those that repeat a message */
 	bool out_of_memory; /* at least one message was lost */
 	/*
 	 * While a file is loaded: the sorted locations in `defaults`, see lb_config_location(). All

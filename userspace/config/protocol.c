@@ -47,8 +47,7 @@ static struct location protocol_enter_item(const struct location *at, const char
 /* An anchor stands before its aliases, so what it brings stands before the rule. */
 static bool protocol_is_from_anchor(const struct location *at, const struct lb_yaml_node *key)
 {
-	return key->line != at->rule->line ? key->line < at->rule->line
-					   : key->column < at->rule->column;
+	return lb_yaml_is_before(key, at->rule);
 }
 
 static void protocol_report(const struct location *at, enum lb_config_severity severity,

@@ -536,6 +536,9 @@ struct lb_rule_config {
 	const struct lb_rule_config *of;
 	/* An SNI route's first name without a wildcard. NULL if it has none, and for a rule. */
 	const char *server_name;
+	/* Two rules with the same pointer are equal and share their memory: see config/reuse.h. */
+	struct lb_rule_text *text; /* NULL: no other configuration may share this rule */
+	bool is_reused;            /* an earlier load has read and completed it */
 };
 
 static inline bool lb_config_is_udp(const struct lb_rule_config *rule)

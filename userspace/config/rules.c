@@ -92,6 +92,8 @@ void lb_config_rules_fill_in(struct lb_config *config, const struct lb_yaml_node
 		struct lb_rule_config *rule = &config->rules[i];
 		size_t errors = notices->errors;
 
+		if (rule->is_reused)
+			continue;
 		if (!lb_yaml_get(node, "acceleration"))
 			rule->acceleration = config->acceleration;
 		lb_config_sni_routes_inherit(rule, i, node, &inherited, notices);

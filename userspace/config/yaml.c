@@ -15,8 +15,8 @@
 #include <yaml.h>
 
 #include "base/array.h"
-#include "base/blank.h"
 #include "base/cleanup.h"
+#include "config/yaml_causes.h"
 
 /* libyaml compares each %TAG directive with all before it, and reports none until the last. */
 #define TAG_DIRECTIVES_MAX 256u
@@ -48,6 +48,9 @@ struct parser {
 	size_t anchors_count;
 	/* A character's number and the offset of its first byte, for tree_find_char(). */
 	size_t char_number, char_offset;
+	bool plays;                  /* the events come from the tape, and <yaml> is not in use */
+	size_t played;               /* offset of the next event on that tape */
+	struct lb_yaml_tape *record; /* gets the events of <yaml>; may be NULL */
 	const struct lb_yaml_options *options;
 	struct lb_yaml_error *error;
 };
@@ -72,91 +75,12 @@ static void tree_set_error(struct parser *p, yaml_mark_t mark, const char *fmt, 
 /* Sets the error and evaluates to -EINVAL, for use as `return fail(..)`. */
 #define fail(p, mark, ...) (tree_set_error(p, mark, __VA_ARGS__), -EINVAL)
 
-/*
- * Computes line and column of a byte. libyaml reports only the offset of a byte that it cannot
- * decode.
- */
+/* libyaml reports only the offset of a byte that it cannot decode. */
 static yaml_mark_t tree_mark_of_offset(const struct parser *p, size_t offset)
 {
-	yaml_mark_t mark = {.index = offset};
+	const struct lb_yaml_place at = lb_yaml_place_of(p->data, p->size, offset);
 
-	for (size_t i = 0; i < offset && i < p->size; i++) {
-		if (p->data[i] == '\n') {
-			mark.line++;
-			mark.column = 0;
-		} else if (((unsigned char)p->data[i] & 0xc0) != 0x80) {
-			mark.column++;
-		}
-	}
-	return mark;
-}
-
-/* True when the line is indented by a tab: YAML forbids it, and editors do not show it. */
-static bool tree_is_indented_by_tab(const struct parser *p, size_t line)
-{
-	const char *c = p->data, *end = p->data + p->size;
-
-	while (line-- && c < end) {
-		c = memchr(c, '\n', (size_t)(end - c));
-		if (!c)
-			return false;
-		c++;
-	}
-	while (c < end && *c == ' ')
-		c++;
-	return c < end && *c == '\t';
-}
-
-/* Returns the length of the line at <at> without its comment. */
-static size_t tree_length_of_text(const char *at, size_t left)
-{
-	const char *stop = memchr(at, '\n', left);
-	size_t length = stop ? (size_t)(stop - at) : left;
-
-	for (size_t i = 0; i < length; i++)
-		if (at[i] == '#' && (!i || at[i - 1] == ' ' || at[i - 1] == '\t'))
-			return i;
-	return length;
-}
-
-/*
- * Finds a character that looks like a space, but is none for YAML, in the line <line> or in the
- * last line with text before it. libyaml stumbles over it only later. Returns its offset; SIZE_MAX:
- * there is none.
- */
-static size_t tree_find_odd_blank(const struct parser *p, size_t line, uint32_t *code)
-{
-	size_t found = SIZE_MAX, begin = 0;
-
-	for (size_t number = 0; number <= line && begin < p->size; number++) {
-		const char *at = p->data + begin, *stop = memchr(at, '\n', p->size - begin);
-		size_t length = tree_length_of_text(at, p->size - begin);
-
-		/* This line has text, so those before it do not matter, but for the last one. */
-		if (length && number < line)
-			found = SIZE_MAX;
-		/* A byte order mark at the beginning of the file does no harm. */
-		for (size_t i = begin ? 0 : 3; i < length && found == SIZE_MAX; i++)
-			if (lb_blank_odd(at + i, length - i, code))
-				found = begin + i;
-		begin = stop ? (size_t)(stop - p->data) + 1 : p->size;
-	}
-	return found;
-}
-
-/* Writes that such a character is near the problem of libyaml; "": there is none. */
-static void tree_suspect_odd_blank(const struct parser *p, char *buf, size_t size)
-{
-	uint32_t code = 0;
-	size_t found = tree_find_odd_blank(p, p->yaml.problem_mark.line, &code);
-	yaml_mark_t mark;
-
-	*buf = '\0';
-	if (found == SIZE_MAX)
-		return;
-	mark = tree_mark_of_offset(p, found);
-	snprintf(buf, size, "; %s (U+%04X) in line %zu, column %zu is no space for YAML",
-		 lb_blank_name(code), code, mark.line + 1, mark.column + 1);
+	return (yaml_mark_t){.index = offset, .line = at.line, .column = at.column};
 }
 
 static int tree_fail_in_libyaml(struct parser *p)
@@ -171,10 +95,11 @@ static int tree_fail_in_libyaml(struct parser *p)
 		return fail(p, tree_mark_of_offset(p, y->problem_offset), "not text: %s",
 			    y->problem ? y->problem : "unreadable byte");
 	default:
-		if (tree_is_indented_by_tab(p, y->problem_mark.line))
+		if (lb_yaml_is_indented_by_tab(p->data, p->size, y->problem_mark.line))
 			return fail(p, y->problem_mark,
 				    "not YAML: a tab before the text: indent with spaces");
-		tree_suspect_odd_blank(p, blank, sizeof(blank));
+		lb_yaml_suspect_odd_blank(p->data, p->size, y->problem_mark.line, blank,
+					  sizeof(blank));
 		if (y->context && !strcmp(y->context, "while scanning an alias"))
 			return fail(p, y->context_mark,
 				    "not YAML: a text that begins with * needs quotes%s", blank);
@@ -185,10 +110,101 @@ static int tree_fail_in_libyaml(struct parser *p)
 	}
 }
 
+/* --- events ----------------------------------------------------------------------------------- */
+
+/* Returns anchor and tag of a node's first event; NULL for each that is missing. */
+static void tree_get_properties(const yaml_event_t *event, const char **anchor, const char **tag)
+{
+	*anchor = *tag = NULL;
+	if (event->type == YAML_SCALAR_EVENT) {
+		*anchor = (const char *)event->data.scalar.anchor;
+		*tag = (const char *)event->data.scalar.tag;
+	} else if (event->type == YAML_SEQUENCE_START_EVENT) {
+		*anchor = (const char *)event->data.sequence_start.anchor;
+		*tag = (const char *)event->data.sequence_start.tag;
+	} else if (event->type == YAML_MAPPING_START_EVENT) {
+		*anchor = (const char *)event->data.mapping_start.anchor;
+		*tag = (const char *)event->data.mapping_start.tag;
+	}
+}
+
+static uint32_t tree_size_of(const char *text)
+{
+	return text ? (uint32_t)strlen(text) + 1 : 0;
+}
+
+static int tree_record_event(struct lb_yaml_tape *tape, const yaml_event_t *event)
+{
+	struct lb_yaml_event e = {.head = {.type = (uint16_t)event->type,
+					   .line = (uint32_t)event->start_mark.line,
+					   .column = (uint32_t)event->start_mark.column,
+					   .start = (uint32_t)event->start_mark.index,
+					   .end = (uint32_t)event->end_mark.index}};
+	const char *anchor, *tag;
+
+	tree_get_properties(event, &anchor, &tag);
+	if (event->type == YAML_ALIAS_EVENT)
+		anchor = (const char *)event->data.alias.anchor;
+	e.texts[LB_YAML_EVENT_ANCHOR] = (char *)anchor;
+	e.head.sizes[LB_YAML_EVENT_ANCHOR] = tree_size_of(anchor);
+	e.texts[LB_YAML_EVENT_TAG] = (char *)tag;
+	e.head.sizes[LB_YAML_EVENT_TAG] = tree_size_of(tag);
+	if (event->type == YAML_SCALAR_EVENT) {
+		e.head.style = (uint16_t)event->data.scalar.style;
+		e.texts[LB_YAML_EVENT_VALUE] = (char *)event->data.scalar.value;
+		e.head.sizes[LB_YAML_EVENT_VALUE] = (uint32_t)event->data.scalar.length + 1;
+	}
+	return lb_yaml_tape_record(tape, &e);
+}
+
+/* A tape is kept only if its text has no error, and no list or mapping may have a tag. */
+static void tree_play_event(struct parser *p, yaml_event_t *event)
+{
+	const struct lb_yaml_event e = lb_yaml_tape_play(p->options->tape, &p->played);
+	yaml_char_t *anchor = (yaml_char_t *)e.texts[LB_YAML_EVENT_ANCHOR];
+
+	*event = (yaml_event_t){.type = e.head.type,
+				.start_mark = {e.head.start, e.head.line, e.head.column},
+				.end_mark.index = e.head.end};
+	if (event->type == YAML_SCALAR_EVENT) {
+		event->data.scalar.anchor = anchor;
+		event->data.scalar.tag = (yaml_char_t *)e.texts[LB_YAML_EVENT_TAG];
+		event->data.scalar.value = (yaml_char_t *)e.texts[LB_YAML_EVENT_VALUE];
+		event->data.scalar.length = e.head.sizes[LB_YAML_EVENT_VALUE] - 1;
+		event->data.scalar.style = e.head.style;
+	} else if (event->type == YAML_SEQUENCE_START_EVENT) {
+		event->data.sequence_start.anchor = anchor;
+	} else if (event->type == YAML_MAPPING_START_EVENT) {
+		event->data.mapping_start.anchor = anchor;
+	} else if (event->type == YAML_ALIAS_EVENT) {
+		event->data.alias.anchor = anchor;
+	}
+}
+
+static void tree_drop_event(const struct parser *p, yaml_event_t *event)
+{
+	if (!p->plays)
+		yaml_event_delete(event);
+}
+
+/* After a success, the caller ends with tree_drop_event(). */
 static int tree_next_event(struct parser *p, yaml_event_t *event)
 {
-	return yaml_parser_parse(&p->yaml, event) ? 0 : tree_fail_in_libyaml(p);
+	int r;
+
+	if (p->plays) {
+		tree_play_event(p, event);
+		return 0;
+	}
+	if (!yaml_parser_parse(&p->yaml, event))
+		return tree_fail_in_libyaml(p);
+	r = p->record ? tree_record_event(p->record, event) : 0;
+	if (r)
+		yaml_event_delete(event);
+	return r;
 }
+
+/* --- nodes ------------------------------------------------------------------------------------ */
 
 /* Adds <weight> to the number of nodes; fails at <mark> when invariant I1 would be broken. */
 static int tree_charge(struct parser *p, yaml_mark_t mark, uint32_t weight)
@@ -491,7 +507,7 @@ static int tree_parse_sequence(struct parser *p, struct lb_yaml_node *node, uint
 		if (r)
 			return r;
 		if (event.type == YAML_SEQUENCE_END_EVENT) {
-			yaml_event_delete(&event);
+			tree_drop_event(p, &event);
 			return 0;
 		}
 		r = tree_parse_node(p, &event, depth + 1, &child);
@@ -615,7 +631,7 @@ static int tree_parse_pair(struct parser *p, uint32_t depth, yaml_mark_t *mark,
 	if (r)
 		return r;
 	if (event.type == YAML_MAPPING_END_EVENT) {
-		yaml_event_delete(&event);
+		tree_drop_event(p, &event);
 		*key = NULL;
 		return 0;
 	}
@@ -659,22 +675,6 @@ static int tree_parse_mapping(struct parser *p, struct lb_yaml_node *node, uint3
 			r = tree_add_pair(node, key, value);
 		if (r)
 			return r;
-	}
-}
-
-/* Returns anchor and tag of a node's first event; NULL for each that is missing. */
-static void tree_get_properties(const yaml_event_t *event, const char **anchor, const char **tag)
-{
-	*anchor = *tag = NULL;
-	if (event->type == YAML_SCALAR_EVENT) {
-		*anchor = (const char *)event->data.scalar.anchor;
-		*tag = (const char *)event->data.scalar.tag;
-	} else if (event->type == YAML_SEQUENCE_START_EVENT) {
-		*anchor = (const char *)event->data.sequence_start.anchor;
-		*tag = (const char *)event->data.sequence_start.tag;
-	} else if (event->type == YAML_MAPPING_START_EVENT) {
-		*anchor = (const char *)event->data.mapping_start.anchor;
-		*tag = (const char *)event->data.mapping_start.tag;
 	}
 }
 
@@ -723,7 +723,7 @@ static int tree_parse_node(struct parser *p, yaml_event_t *event, uint32_t depth
 		r = tree_parse_collection(p, event, depth, &node);
 	if (!r && anchor)
 		r = tree_remember_anchor(p, event->start_mark, anchor, node);
-	yaml_event_delete(event);
+	tree_drop_event(p, event);
 	if (r)
 		return r;
 	*ret = node;
@@ -741,7 +741,7 @@ static int tree_expect_event(struct parser *p, yaml_event_type_t type, const cha
 		return r;
 	if (event.type != type)
 		r = fail(p, event.start_mark, "%s", problem);
-	yaml_event_delete(&event);
+	tree_drop_event(p, &event);
 	return r;
 }
 
@@ -771,7 +771,7 @@ static int tree_parse_rest(struct parser *p)
 		else if (!ended && event.type != YAML_DOCUMENT_END_EVENT &&
 			 !tree_is_nothing(&event))
 			r = fail(p, begin, "a second document: the file must hold exactly one");
-		yaml_event_delete(&event);
+		tree_drop_event(p, &event);
 	}
 	return r;
 }
@@ -791,7 +791,7 @@ static int tree_parse_stream(struct parser *p, struct lb_yaml_node **ret)
 		return r;
 	mark = event.start_mark;
 	empty = event.type != YAML_DOCUMENT_START_EVENT;
-	yaml_event_delete(&event);
+	tree_drop_event(p, &event);
 	if (empty)
 		return p->options->may_be_empty ? tree_new_node(p, mark, LB_YAML_MAPPING, ret)
 						: fail(p, mark, "the file is empty");
@@ -802,7 +802,9 @@ static int tree_parse_stream(struct parser *p, struct lb_yaml_node **ret)
 	r = tree_parse_node(p, &event, 0, &root);
 	if (!r && empty)
 		r = tree_new_node(p, mark, LB_YAML_MAPPING, &root);
-	if (!r)
+	/* No limit counts the empty documents that may follow, so they are left off the tape. */
+	p->record = NULL;
+	if (!r && !p->plays)
 		r = tree_parse_rest(p);
 	if (r)
 		return r;
@@ -857,7 +859,8 @@ static int tree_parse(struct parser *p, struct lb_yaml **ret)
 	if (nul)
 		return fail(p, tree_mark_of_offset(p, (size_t)(nul - p->data)),
 			    "not text: a NUL byte");
-	yaml_parser_set_input_string(&p->yaml, (const unsigned char *)p->data, p->size);
+	if (!p->plays)
+		yaml_parser_set_input_string(&p->yaml, (const unsigned char *)p->data, p->size);
 	r = tree_check_directives(p);
 	if (!r)
 		r = tree_parse_stream(p, &root);
@@ -881,7 +884,9 @@ int lb_yaml_parse(struct lb_yaml **ret, const char *data, size_t size,
 
 	if (!p)
 		return -ENOMEM;
-	if (!yaml_parser_initialize(&p->yaml)) {
+	p->plays = options->tape && options->tape->bytes;
+	p->record = options->tape;
+	if (!p->plays && !yaml_parser_initialize(&p->yaml)) {
 		free(p);
 		return -ENOMEM;
 	}
@@ -892,7 +897,10 @@ int lb_yaml_parse(struct lb_yaml **ret, const char *data, size_t size,
 	p->options = options;
 	p->error = error;
 	r = tree_parse(p, ret);
-	yaml_parser_delete(&p->yaml);
+	if (!p->plays)
+		yaml_parser_delete(&p->yaml);
+	if (r && options->tape)
+		lb_yaml_tape_fini(options->tape);
 	for (size_t i = 0; i < p->anchors_count; i++)
 		free(p->anchors[i].name);
 	tree_free_nodes(&p->doc);

@@ -17,6 +17,8 @@
 #include <stddef.h>
 #include <stdint.h>
 
+#include "config/yaml_tape.h"
+
 #define LB_YAML_BYTES_MAX   (8u * 1024 * 1024)
 #define LB_YAML_TEXT_MAX    (32u * 1024 * 1024)
 #define LB_YAML_NODES_MAX   262144u
@@ -93,6 +95,11 @@ struct lb_yaml_options {
 	 */
 	int (*expand)(void *arg, struct lb_yaml_node *node);
 	void *arg;
+	/*
+	 * An empty tape gets the events of the text, and is empty again after a failure. Any other
+	 * tape must have been recorded from the same text, and is played instead. NULL: no tape.
+	 */
+	struct lb_yaml_tape *tape;
 };
 
 /*
@@ -122,6 +129,11 @@ void lb_yaml_free(struct lb_yaml **doc);
  * {a: b,c}, and a value may be secret.
  */
 bool lb_yaml_is_proper_pair(const struct lb_yaml_node *key, const struct lb_yaml_node *value);
+/* Whether <a> is written before <b>. */
+static inline bool lb_yaml_is_before(const struct lb_yaml_node *a, const struct lb_yaml_node *b)
+{
+	return a->line != b->line ? a->line < b->line : a->column < b->column;
+}
 /* The value of <key> in a mapping; NULL when <map> is NULL, is no mapping or has no such key. */
 const struct lb_yaml_node *lb_yaml_get(const struct lb_yaml_node *map, const char *key);
 /* The node of <key> itself, for its line and column; NULL when lb_yaml_get() returns NULL. */

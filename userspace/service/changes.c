@@ -138,7 +138,10 @@ struct fitting {
 /* Tries the good edits together with <from> up to <to>. If they fit, these are good too. */
 static bool changes_try_edits(struct fitting *f, size_t from, size_t to)
 {
-	const struct lb_config_origin origin = {f->plain->path, &f->plain->inputs, &f->good};
+	const struct lb_config_origin origin = {.path = f->plain->path,
+						.texts = &f->plain->inputs,
+						.edits = &f->good,
+						.before = f->plain};
 	LB_AUTO(lb_config_notices_fini) struct lb_config_notices notices = {0};
 	struct lb_config *edited = NULL;
 	size_t before = f->good.count;

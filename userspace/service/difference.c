@@ -438,11 +438,19 @@ bool lb_difference_has_new_password(const struct lb_rule_config *was,
 	return before && after && strcmp(before, after) != 0;
 }
 
+/* See config/reuse.h. */
+static bool difference_is_shared(const struct lb_rule_config *a, const struct lb_rule_config *b)
+{
+	return a->text && a->text == b->text;
+}
+
 static void difference_walk_rule(struct walk *w, const struct lb_rule_config *was,
 				 const struct lb_rule_config *is)
 {
 	const struct lb_schema_block *block = &lb_schema_rule;
 
+	if (difference_is_shared(was, is))
+		return;
 	w->rule = is->name;
 	w->by_order = difference_is_by_order(is);
 	for (size_t i = 0; i < block->count; i++) {
@@ -500,11 +508,14 @@ static void difference_report_removed(struct walk *w, const struct lb_rule_confi
 bool lb_difference_is_same(const struct lb_rule_config *a, const struct lb_rule_config *b,
 			   const char *key)
 {
-	return lb_schema_is_key_equal(lb_schema_find(&lb_schema_rule, key), a, b);
+	return difference_is_shared(a, b) ||
+	       lb_schema_is_key_equal(lb_schema_find(&lb_schema_rule, key), a, b);
 }
 
 bool lb_difference_is_same_rule(const struct lb_rule_config *a, const struct lb_rule_config *b)
 {
+	if (difference_is_shared(a, b))
+		return true;
 	if (!lb_schema_is_equal(&lb_schema_rule, a, b))
 		return false;
 	for (size_t i = 0; i < a->backends_count; i++)

@@ -420,7 +420,7 @@ static void reload_find_why(int err, char ret[LB_LOG_LAST_MAX])
 static int reload_load_file(struct lb_service *s, const char *path, struct lb_config_trace *trace)
 {
 	const struct lb_config_origin origin = {
-		.path = path, .edits = &s->config->edits, .trace = trace};
+		.path = path, .edits = &s->config->edits, .before = s->config, .trace = trace};
 	LB_AUTO_FREE char *findings = NULL;
 	size_t size = 0;
 	FILE *out = open_memstream(&findings, &size);
@@ -464,8 +464,10 @@ int lb_apply_file(struct lb_service *s, const char *path, struct lb_config_trace
 int lb_apply_edits(struct lb_service *s, const struct lb_config_edits *edits,
 		   char why[LB_LOG_LAST_MAX])
 {
-	const struct lb_config_origin origin = {
-		.path = s->config->path, .texts = &s->config->inputs, .edits = edits};
+	const struct lb_config_origin origin = {.path = s->config->path,
+						.texts = &s->config->inputs,
+						.edits = edits,
+						.before = s->config};
 	int err;
 
 	lb_log_forget_error();

@@ -4,6 +4,7 @@ A reload leaves unchanged rules alone, and still looks at what their text does n
 count calls of the daemon, and measure no time.
 """
 import ctypes
+import json
 import os
 import struct
 
@@ -48,16 +49,36 @@ def test_unchanged_rules_cost_no_socket_options_and_no_route_look_ups(daemon, ne
 @pytest.mark.parametrize("protocol", ["tcp", "udp"])
 def test_unchanged_rules_keep_their_backends_and_tables(daemon, folder, protocol):
     """
-    A new backend set with its Maglev table takes more than ten blocks of the heap. A dry run tells
-    how many the reading of the file takes.
+    A new backend set with its Maglev table takes more than ten blocks of the heap. A rule with a
+    list file is read anew in each reload, so the two counts differ by the backend sets alone.
     """
-    keys = {"protocol": protocol, "balance": "source_hash"}
+    (folder / "denied").write_text("192.0.2.0/24\n")
+    keys = {"protocol": protocol, "balance": "source_hash",
+            "deny_list_file": str(folder / "denied")}
     faults = Faults(folder)
     d = daemon(many(**keys), wrap=faults.wrap).start()
-    reading = faults.count("malloc", lambda: d.ctl("reload", "--dry-run"))
-    assert calls_of_a_change(d, faults, "malloc", **keys) < reading + 3 * RULES
+    kept = calls_of_a_change(d, faults, "malloc", **keys)
     changed = many(hash_by="host", **keys)
-    assert faults.count("malloc", lambda: reload(d, changed)) > reading + 10 * RULES
+    assert faults.count("malloc", lambda: reload(d, changed)) > kept + 10 * RULES
+    d.stop()
+
+
+@pytest.mark.skipif(SAN, reason="a sanitizer's heap is its own")
+def test_unchanged_files_are_not_parsed_and_their_rules_not_read(daemon, net, folder, echo):
+    """A dry run does all of that, so it tells how many blocks of the heap that takes."""
+    def write(i, back):
+        (folder / f"{i}.yml").write_text(json.dumps({"rules": [one(f"r{i}", i, back)]}))
+
+    for i in range(RULES):
+        write(i, (0, 1, 2, 3))
+    faults = Faults(folder)
+    d = daemon(config(one("main", RULES), include=f"{folder}/*.yml", workers=1),
+               wrap=faults.wrap).start()
+    reading = faults.count("malloc", lambda: d.ctl("reload", "--dry-run"))
+    write(7, (2, 3))
+    assert faults.count("malloc", lambda: reload(d)) < reading / 4
+    assert shares(net, 4, listen=7) == {2: 2, 3: 2}
+    assert shares(net, 4, listen=8) == {0: 1, 1: 1, 2: 1, 3: 1}
     d.stop()
 
 

@@ -27,6 +27,7 @@ struct step {
 
 struct reader {
 	struct lb_config_notices *notices;
+	const struct lb_schema_known *known;
 	const struct step *at; /* the last step; NULL: the top level itself is being read */
 	char path[PATH_BYTES]; /* space for read_path() */
 	bool secret;           /* the key being read is secret, or is within one that is */
@@ -228,18 +229,28 @@ static bool read_is_flag(const struct lb_schema_key *key, const struct lb_yaml_n
 	       !strcasecmp(node->text, key->flag);
 }
 
+static bool read_fill_known(const struct reader *r, const struct lb_schema_key *key,
+			    const struct lb_yaml_node *node, void *item)
+{
+	return key == r->known->key && r->known->fill(r->known->arg, node, item);
+}
+
 /* Reads one entry of a list, for which there is room: the next item, or the key's flag. */
 static void read_entry(struct reader *r, const struct lb_schema_key *key,
 		       const struct lb_yaml_node *node, void *base, bool active)
 {
 	size_t *count = read_at(base, key->count_offset);
+	void *item;
 
-	if (read_is_flag(key, node))
+	if (read_is_flag(key, node)) {
 		*(bool *)read_at(base, key->flag_offset) = true;
-	else if (key->type == LB_SCHEMA_BLOCK)
-		read_block(r, key->block, node, lb_schema_list_item(key, base, (*count)++), active);
-	else
-		read_parse_value(r, key, node, lb_schema_list_item(key, base, (*count)++));
+		return;
+	}
+	item = lb_schema_list_item(key, base, (*count)++);
+	if (key->type != LB_SCHEMA_BLOCK)
+		read_parse_value(r, key, node, item);
+	else if (!read_fill_known(r, key, node, item))
+		read_block(r, key->block, node, item, active);
 }
 
 /*
@@ -419,13 +430,20 @@ static void read_block(struct reader *r, const struct lb_schema_block *block,
 		complain(r, LB_CONFIG_WARNING, node, "%s", doubt);
 }
 
-int lb_schema_read(const struct lb_schema_block *block, const struct lb_yaml_node *node, void *base,
-		   struct lb_config_notices *notices)
+int lb_schema_read_unknown(const struct lb_schema_block *block, const struct lb_yaml_node *node,
+			   void *base, const struct lb_schema_known *known,
+			   struct lb_config_notices *notices)
 {
-	struct reader r = {.notices = notices};
+	struct reader r = {.notices = notices, .known = known};
 
 	read_block(&r, block, node, base, true);
 	return notices->out_of_memory ? -ENOMEM : r.err;
+}
+
+int lb_schema_read(const struct lb_schema_block *block, const struct lb_yaml_node *node, void *base,
+		   struct lb_config_notices *notices)
+{
+	return lb_schema_read_unknown(block, node, base, &(struct lb_schema_known){0}, notices);
 }
 
 void lb_schema_free(const struct lb_schema_block *block, void *base)

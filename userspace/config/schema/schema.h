@@ -239,6 +239,18 @@ const char *lb_schema_as_list(const char *text, char *buf, size_t size);
 int lb_schema_read(const struct lb_schema_block *block, const struct lb_yaml_node *node, void *base,
 		   struct lb_config_notices *notices);
 
+/* Items of the list <key> that the caller may have already. */
+struct lb_schema_known {
+	const struct lb_schema_key *key;
+	/* Gets each zeroed <item> before it is read. True: it has filled <item> for <node>. */
+	bool (*fill)(void *arg, const struct lb_yaml_node *node, void *item);
+	void *arg;
+};
+/* Like lb_schema_read(), but leaves out the items that are <known>. */
+int lb_schema_read_unknown(const struct lb_schema_block *block, const struct lb_yaml_node *node,
+			   void *base, const struct lb_schema_known *known,
+			   struct lb_config_notices *notices);
+
 /* Frees everything that the struct at <base> points to, but not the struct itself. */
 void lb_schema_free(const struct lb_schema_block *block, void *base);
 
