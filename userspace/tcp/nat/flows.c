@@ -87,7 +87,7 @@ static void nat_note_slot(struct lb_nat_flows *f, const struct lb_rule *rule)
 
 static bool nat_is_queued(const struct lb_nat_flows *f, uint32_t rule)
 {
-	return lb_nat_has_waiters(lb_nat_rule(f->nat, rule));
+	return rule < LB_NAT_RULES_MAX && lb_nat_has_waiters(lb_nat_rule(f->nat, rule));
 }
 
 static void nat_on_record(void *arg, const struct lb_nat_record *r)
@@ -95,7 +95,7 @@ static void nat_on_record(void *arg, const struct lb_nat_record *r)
 	struct lb_nat_flows *f = arg;
 	const struct lb_graft_owner *owner;
 
-	if (r->backend >= LB_NAT_BACKENDS_MAX || r->rule >= LB_NAT_RULES_MAX)
+	if (r->backend >= LB_NAT_BACKENDS_MAX)
 		return;
 	owner = lb_nat_backends_owner(f->backends, r->backend);
 	lb_nat_backends_note_record(f->backends, r->backend);

@@ -23,6 +23,7 @@
 #include "kernel/nat/nat.h"
 #include "loop/thread.h"
 #include "tcp/nat/clients.h"
+#include "tcp/nat/handshakes.h"
 #include "tcp/nat/plain_ports.h"
 #include "tcp/nat/routes.h"
 #include "tcp/nat/rules.h"
@@ -312,6 +313,8 @@ void lb_nat_service_open_path(struct lb_nat_service *n, struct lb_nat_env *env)
 		return;
 	}
 	n->begun = true;
+	if (!n->open)
+		lb_nat_handshakes_renumber(env);
 	lb_nat_clients_follow(env);
 	nat_reserve_addresses(n, *env->config);
 	lb_nat_rules_follow(n->rules);

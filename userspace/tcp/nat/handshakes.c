@@ -1,0 +1,46 @@
+/* SPDX-License-Identifier: MIT */
+/* See handshakes.h. The programs write lb_nat_side.rule only when they begin a flow. */
+#include "tcp/nat/handshakes.h"
+
+#include "base/hash.h"
+#include "kernel/nat/nat.h"
+#include "rule/rule.h"
+#include "tcp/nat/nat.h"
+
+/* The index of a rule that this daemon lacks. No table has such an entry. */
+#define NO_RULE UINT16_MAX
+
+static uint16_t handshakes_find_rule(const struct lb_nat_env *env, uint32_t hash)
+{
+	for (size_t i = 0; i < *env->rules_count; i++)
+		if (env->rules[i].config && lb_hash_name(env->rules[i].config->name) == hash)
+			return (uint16_t)i;
+	return NO_RULE;
+}
+
+void lb_nat_handshakes_renumber(const struct lb_nat_env *env)
+{
+	/* By the old index. A flood of SYNs leaves many handshakes, but those of few rules. */
+	struct {
+		uint32_t hash;
+		uint16_t index;
+		bool is_known;
+	} found[LB_NAT_RULES_MAX] = {};
+
+	for (uint32_t i = 0; i < lb_graft_table_entries_made(env->table); i++) {
+		struct lb_nat_side *side = lb_nat_side(env->nat, i);
+		uint32_t hash;
+		uint16_t was;
+
+		if (!(__atomic_load_n(&side->live, __ATOMIC_ACQUIRE) & LB_NAT_HALF))
+			continue;
+		was = side->rule % LB_NAT_RULES_MAX;
+		hash = lb_graft_table_entry(env->table, i)->rule_hash;
+		if (!found[was].is_known || found[was].hash != hash) {
+			found[was].hash = hash;
+			found[was].index = handshakes_find_rule(env, hash);
+			found[was].is_known = true;
+		}
+		__atomic_store_n(&side->rule, found[was].index, __ATOMIC_RELAXED);
+	}
+}
