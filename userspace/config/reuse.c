@@ -49,8 +49,8 @@ static void reuse_put(struct writer *w, const void *data, size_t size)
  */
 static void reuse_write(struct writer *w, const struct lb_yaml_node *node)
 {
-	const bool flags[] = {node->plain, node->escapes, node->has_nul, node->written,
-			      lb_yaml_is_before(node, w->rule)};
+	const bool flags[] = {node->plain,   node->escapes, node->has_nul,
+			      node->written, node->secret,  lb_yaml_is_before(node, w->rule)};
 	const uint32_t count = (uint32_t)(node->text ? node->bytes_count : node->count);
 	const uint8_t kind = (uint8_t)node->kind;
 
