@@ -194,8 +194,8 @@ void lb_admin_answer_metrics(struct lb_admin_job *job)
 		return;
 	}
 	err = lb_metrics_render(out, NULL, job->opts->service);
-	if (fclose(out) && !err)
-		err = -errno;
+	if ((fclose(out) || !page) && !err)
+		err = -ENOMEM;
 	if (err)
 		lb_admin_job_refuse(job, "the metrics could not be written");
 	else

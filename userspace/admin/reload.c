@@ -113,7 +113,7 @@ static int reload_explain(struct lb_admin_job *job, char **ret)
 	if (!out)
 		return -ENOMEM;
 	err = lb_apply_explain(job->opts->service, lb_service_path(job->opts->service), out);
-	return fclose(out) ? -ENOMEM : err;
+	return fclose(out) || !*ret ? -ENOMEM : err;
 }
 
 static void reload_answer_dry_run(struct lb_admin_job *job)

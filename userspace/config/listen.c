@@ -83,7 +83,7 @@ static int listen_write_text(struct lb_rule_config *rule)
 	for (size_t i = 0; i < rule->listen_on_count; i++)
 		fprintf(out, "%s%s", i ? ", " : "",
 			lb_config_listen_format(&rule->listen_on[i], text));
-	return fclose(out) ? -ENOMEM : 0;
+	return fclose(out) || !rule->listen_text ? -ENOMEM : 0;
 }
 
 static int listen_expand(struct lb_rule_config *rule, size_t count)

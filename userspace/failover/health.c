@@ -133,7 +133,7 @@ static int health_name_subject(const struct watched *w, uint64_t *ret)
 	if (lb_config_is_udp(rule))
 		fputs("udp\n", out);
 	health_write_target(rule, &to, out);
-	if (fclose(out))
+	if (fclose(out) || !text)
 		return -ENOMEM;
 	*ret = lb_hash(text, size);
 	return 0;

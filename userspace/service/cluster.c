@@ -299,7 +299,7 @@ uint32_t lb_cluster_config_hash(const struct lb_config *config)
 	common.admin = (struct lb_admin_config){};
 	common.metrics_enabled = false;
 	lb_config_print(&common, out);
-	return fclose(out) ? 0 : (uint32_t)lb_hash(text, size);
+	return fclose(out) || !text ? 0 : (uint32_t)lb_hash(text, size);
 }
 
 static const char *cluster_name_of(const struct lb_cluster_config *config,

@@ -144,7 +144,7 @@ static void reload_log_difference(const struct lb_difference *d)
 	if (!out)
 		return;
 	lb_difference_print(d, out);
-	if (fclose(out))
+	if (fclose(out) || !text)
 		return;
 	if (d->kind == LB_DIFFERENCE_REFUSED)
 		lb_err("reload: %s", text);

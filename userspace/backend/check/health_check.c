@@ -125,7 +125,7 @@ static int check_build_request(struct lb_health_check *c, const char *host)
 		return -ENOMEM;
 	if (protocol->request)
 		protocol->request(config, host, out);
-	if (fclose(out))
+	if (fclose(out) || !text)
 		return -ENOMEM;
 	free(c->request);
 	c->request = LB_TAKE_PTR(text);
