@@ -22,6 +22,7 @@ enum state {
 	UNHEARD, /* no notification about it so far */
 	GOOD,
 	FAILED,
+	FORGOTTEN, /* failed, and then deleted: the kernel takes it for good without asking */
 };
 
 static bool gateways_is_same(const struct lb_graft_gateway *a, const struct lb_graft_gateway *b)
@@ -107,7 +108,7 @@ bool lb_gateways_has_failed(struct lb_gateways *g, uint32_t hop)
 	bool failed;
 
 	pthread_mutex_lock(&g->lock);
-	failed = g->states[hop].state == FAILED;
+	failed = g->states[hop].state == FAILED || g->states[hop].state == FORGOTTEN;
 	pthread_mutex_unlock(&g->lock);
 	return failed;
 }
@@ -146,7 +147,7 @@ void lb_gateways_note(struct lb_gateways *g, const struct lb_change *c, struct l
 		if (s->state == UNUSED || s->state == state ||
 		    (!c->lost && !gateways_is_same(&g->shared[i], &neighbour)))
 			continue;
-		s->state = state;
+		s->state = c->removed && s->state >= FAILED ? FORGOTTEN : state;
 		/* A deleted neighbour is no change by itself, but its next state is one. */
 		if (state != UNHEARD)
 			lb_changes_add(ret, c->subject, &s->routes);

@@ -5,13 +5,15 @@ chooses for their flow, and the other one when it has died.
 """
 import contextlib
 import signal
+import time
 from concurrent.futures import ThreadPoolExecutor
 
 import pytest
 
+from lbtest.grafting import sysctls
 from lbtest.net import CLIENT, LB
 from lbtest.process import wait_until
-from lbtest.routing import CLIENTS, GATEWAYS, WIRES, gateways, received
+from lbtest.routing import CLIENTS, GATEWAYS, WIRES, added, gateways, received
 
 FLOWS = 20  # the kernel hashes all of them to one gateway once in 2^19 runs
 
@@ -49,5 +51,30 @@ def test_grafts_leave_a_dead_gateway_that_the_kernel_asks_for_again(grafting, ne
                        "the kernel asks again")
             g.daemon.process.signal(signal.SIGCONT)
             list(done)
+        for talk in talks:
+            g.end(talk)
+
+
+def test_grafts_stay_away_from_a_dead_gateway_that_the_kernel_has_forgotten(grafting, net):
+    """The kernel deletes a failed neighbour if it has over 128, and then takes it for good."""
+    dead = f"{GATEWAYS[6][0]} dev lb8"
+    with gateways(net, 6), contextlib.ExitStack() as opened:
+        g = grafting(6)
+        talks = [opened.enter_context(g.talk(source=CLIENTS[6])) for _ in range(FLOWS)]
+        net.ip(CLIENT, "link set eth90 down")
+        net.ip(LB, f"neigh replace {dead} nud failed")
+        with ThreadPoolExecutor(FLOWS) as pool:
+            list(pool.map(lambda talk: talk.exchange(1000, seconds=30), talks))
+        wait_until(lambda: "INCOMPLETE" not in net.ip(LB, f"neigh show {dead}").stdout, 10,
+                   "the kernel has stopped asking")
+        # The next search never fails, so a flow that returns to this gateway hangs for good.
+        opened.enter_context(sysctls(net, [(LB, "net.ipv6.neigh.lb8.mcast_solicit", 1000)]))
+        net.ip(LB, f"neigh replace {dead} nud failed", f"neigh del {dead}")
+        # This change makes the daemon look up the route of each flow again.
+        opened.enter_context(added(net, (LB, "route", "fd99::/64 dev lb8")))
+        until = time.monotonic() + 2
+        while time.monotonic() < until:
+            for talk in talks:
+                talk.exchange(1000)
         for talk in talks:
             g.end(talk)
