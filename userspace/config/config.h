@@ -98,7 +98,7 @@ struct lb_config {
 	char *path;                     /* NULL when the configuration came from memory */
 	struct lb_config_inputs inputs; /* that file, and what it includes */
 	struct lb_config_edits edits;   /* what lbctl has changed in the lists of backends */
-	/* With reload_on_change: the files of config/files.h, stamped before they were read. */
+	/* With reload_on_change: the other files of a load, stamped before they were read. */
 	struct lb_config_inputs named;
 	/* Always empty: the included files are a part of the tree before it is read. */
 	char **include;

@@ -12,6 +12,7 @@
 #include "config/probe.h"
 #include "config/sni_route_parts.h"
 #include "config/yaml.h"
+#include "tls/authorities.h"
 #include "tls/backend.h"
 #include "tls/context.h"
 #include "tls/expiry.h"
@@ -19,7 +20,14 @@
 
 #define KEY_BYTES 160
 
+/* What all rules share while they are checked. */
+struct all {
+	struct lb_config *config;
+	bool has_system; /* config->named has the system's authorities */
+};
+
 struct position {
+	struct all *all;
 	size_t index;                    /* of the rule */
 	const char *path;                /* of the mapping <home> in the rule; NULL: the rule */
 	const struct lb_yaml_node *home; /* has the block */
@@ -119,6 +127,18 @@ static void check_towards_clients(struct lb_rule_config *rule, const struct posi
 		notices->out_of_memory = true;
 }
 
+/* `reload_on_change` watches these files too, although no key names them. */
+static int check_stamp_system(struct all *all)
+{
+	LB_AUTO(lb_tls_authorities_fini) struct lb_tls_authorities system = {0};
+	int err = lb_tls_authorities_find(&system);
+
+	all->has_system = true;
+	for (size_t i = 0; i < system.count && !err; i++)
+		err = lb_config_inputs_add(&all->config->named, system.paths[i], false, false);
+	return err;
+}
+
 static void check_towards_backends(struct lb_backend_tls_config *config, const struct position *at,
 				   struct lb_config_notices *notices)
 {
@@ -127,6 +147,9 @@ static void check_towards_backends(struct lb_backend_tls_config *config, const s
 
 	if (!config->enabled)
 		return;
+	if (!config->ca && !config->ignore_verify && !at->all->has_system &&
+	    check_stamp_system(at->all))
+		notices->out_of_memory = true;
 	if (lb_backend_tls_digest(config, config->files))
 		notices->out_of_memory = true;
 	if (lb_backend_tls_new(&tls, config, !config->ignore_verify, &problem) == -EINVAL)
@@ -142,6 +165,7 @@ static void check_towards_backends(struct lb_backend_tls_config *config, const s
 
 /* A walk over the backends of a rule that have `check`. */
 struct walk {
+	struct all *all;
 	size_t index;
 	struct lb_config_notices *notices;
 	const struct lb_backend_tls_config *last; /* the settings that were read last */
@@ -151,7 +175,7 @@ static void check_backend(void *arg, const struct lb_own_check *own)
 {
 	struct walk *w = arg;
 	struct lb_backend_tls_config *config = &own->backend->check.tls_settings;
-	const struct position at = {w->index, own->path, own->node, "tls_settings"};
+	const struct position at = {w->all, w->index, own->path, own->node, "tls_settings"};
 
 	if (!own->backend->check.enabled || !config->enabled)
 		return;
@@ -167,8 +191,8 @@ static void check_backend(void *arg, const struct lb_own_check *own)
 static void check_rule(void *arg, struct lb_rule_config *rule, size_t index,
 		       const struct lb_yaml_node *node, struct lb_config_notices *notices)
 {
-	struct position at = {.index = index, .home = node};
-	struct walk w = {.index = index, .notices = notices};
+	struct position at = {.all = arg, .index = index, .home = node};
+	struct walk w = {.all = arg, .index = index, .notices = notices};
 
 	at.block = "tls";
 	check_towards_clients(rule, &at, notices);
@@ -187,8 +211,9 @@ void lb_tls_check(struct lb_config *config, const struct lb_yaml_node *root,
 		  struct lb_config_notices *notices)
 {
 	const struct lb_yaml_node *rules = lb_yaml_get(root, "rules");
+	struct all all = {.config = config};
 
 	for (size_t i = 0; i < config->rules_count; i++)
 		lb_config_each_part(&config->rules[i], i, lb_yaml_at(rules, i), notices, check_rule,
-				    NULL);
+				    &all);
 }

@@ -227,6 +227,22 @@ def test_the_systems_authorities_are_read_before_the_first_handshake(net, daemon
     d.stop()
 
 
+def test_reload_on_change_follows_the_systems_authorities(net, daemon, serve, ca, pair, folder):
+    serve(tls.serving(pair, tls.echo))
+    bundle = folder / "bundle.pem"
+    shutil.copy(ca.cert, bundle)
+    config = {"rules": [rule("r", f"{LB_ADDR[4]}:{LISTEN}", [f"{BACKEND_ADDR[4]}:{BACK}"],
+                             backend_tls={"name": "app.example"}, acceleration="relay")]}
+    d = daemon({**config, "reload_on_change": True},
+               wrap=("env", f"SSL_CERT_FILE={bundle}", f"SSL_CERT_DIR={folder}/none")).start()
+    with net.connect(*AT) as c:
+        ping(c)
+    shutil.copy(Authority(folder, "others").cert, bundle)
+    wait_until(lambda: d.count_log(r"reload: \S+ is in force"), 10, "the daemon has reloaded")
+    assert is_refused(net)
+    d.stop()
+
+
 def test_a_system_without_authorities_causes_a_warning(daemon, folder):
     d = daemon({"rules": [rule("r", "127.0.0.1:1", ["127.0.0.1:2"],
                                backend_tls={"enabled": True})]})
