@@ -75,7 +75,8 @@ static void check_backends(struct check *c, struct rule_in_file rule)
 			       "missing; expected a list");
 	else if (draining && draining == config->backends_count)
 		check_complain(c, LB_CONFIG_WARNING, rule, NULL, "backends",
-			       "every backend is draining, so no client will be served");
+			       "every backend is draining, so no client will be served unless "
+			       "`lbctl set` makes one ready");
 	lb_config_check_backends(config, rule.index, rule.node, c->notices);
 }
 

@@ -230,7 +230,8 @@ static enum lb_ctl_exit call_fail_to_wait(const struct lb_call *c, int err, bool
 	if (checks)
 		fputs("lbctl: nothing has changed\n", stderr);
 	else if (err == -ETIMEDOUT && call_is(c, "add"))
-		fputs("lbctl: the backend stays in its rule, and gets clients once it is up\n",
+		fputs("lbctl: the backend stays in its rule, and gets clients once it is up "
+		      "and neither drained nor disabled\n",
 		      stderr);
 	else if (err == -ETIMEDOUT && c->wait.removed)
 		fputs("lbctl: the backend is out of service, but not removed yet\n", stderr);
