@@ -219,8 +219,9 @@ static const char paths_intro[] =
 
 static void markdown_print_paths(const struct lb_schema_block *block, const char *path, FILE *out)
 {
-	for (const struct lb_schema_key *key = block->keys; key < block->keys + block->count;
-	     key++) {
+	for (size_t k = 0; k < block->count; k++) {
+		const struct lb_schema_key *key = &block->keys[k];
+
 		if (!key->why)
 			continue;
 		fprintf(out, "| `%s.%s` | ", path, key->name);

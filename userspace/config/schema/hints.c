@@ -314,9 +314,12 @@ const char *lb_schema_block_hint(const struct lb_schema_block *block,
 		return lb_schema_find(block, "enabled")
 			       ? SAY(buf, "write {enabled: %s}", truth ? "true" : "false")
 			       : NULL;
-	for (const struct lb_schema_key *key = block->keys; key < block->keys + block->count; key++)
+	for (size_t i = 0; i < block->count; i++) {
+		const struct lb_schema_key *key = &block->keys[i];
+
 		if (key->type == LB_SCHEMA_WORD && lb_schema_word_of(key, node->text))
 			return SAY(buf, "write {%s: %s}", key->name,
 				   lb_schema_word_of(key, node->text)->word);
+	}
 	return NULL;
 }
