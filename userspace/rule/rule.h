@@ -4,6 +4,7 @@
 #define LB_RULE_RULE_H
 
 #include "backend/pool.h"
+#include "base/hash.h"
 #include "base/words.h"
 #include "config/config.h"
 
@@ -130,6 +131,16 @@ static inline void lb_rule_recovered(const struct lb_rule *rule, struct lb_backe
 
 	if (recovered)
 		recovered(b);
+}
+
+/* Finds the one of <rules> whose name has <hash>, as the kernel's entries know it. NULL: none. */
+static inline const struct lb_rule *lb_rule_find_by_hash(const struct lb_rule *rules, size_t count,
+							 uint32_t hash)
+{
+	for (size_t i = 0; i < count; i++)
+		if (rules[i].config && lb_hash_name(rules[i].config->name) == hash)
+			return &rules[i];
+	return NULL;
 }
 
 /*

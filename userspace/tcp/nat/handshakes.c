@@ -2,7 +2,6 @@
 /* See handshakes.h. The programs write lb_nat_side.rule only when they begin a flow. */
 #include "tcp/nat/handshakes.h"
 
-#include "base/hash.h"
 #include "kernel/nat/nat.h"
 #include "rule/rule.h"
 #include "tcp/nat/nat.h"
@@ -12,10 +11,9 @@
 
 static uint16_t handshakes_find_rule(const struct lb_nat_env *env, uint32_t hash)
 {
-	for (size_t i = 0; i < *env->rules_count; i++)
-		if (env->rules[i].config && lb_hash_name(env->rules[i].config->name) == hash)
-			return (uint16_t)i;
-	return NO_RULE;
+	const struct lb_rule *rule = lb_rule_find_by_hash(env->rules, *env->rules_count, hash);
+
+	return rule ? (uint16_t)rule->index : NO_RULE;
 }
 
 void lb_nat_handshakes_renumber(const struct lb_nat_env *env)

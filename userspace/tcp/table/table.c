@@ -33,13 +33,7 @@ void lb_flow_table_count_bytes(struct lb_flow_table *ft, uint32_t entry)
  */
 const struct lb_rule *lb_flow_table_find_rule(const struct lb_flow_table *ft, uint32_t hash)
 {
-	for (size_t i = 0; i < ft->opts.rules_count; i++) {
-		const struct lb_rule *rule = &ft->opts.rules[i];
-
-		if (rule->config && lb_hash_name(rule->config->name) == hash)
-			return rule;
-	}
-	return NULL;
+	return lb_rule_find_by_hash(ft->opts.rules, ft->opts.rules_count, hash);
 }
 
 void lb_flow_table_cut_one(struct lb_flow_table *ft, uint32_t entry, enum lb_reason reason)
