@@ -1,6 +1,6 @@
 # SPDX-License-Identifier: MIT
 """
-A handshake on `nat` belongs to its rule, even if an upgrade gives that rule's number to another one
+A handshake on `nat` belongs to its rule, even if a new daemon gives that rule's number to another one
 before the handshake is complete.
 """
 import contextlib
@@ -57,35 +57,43 @@ def client(net):
         yield made
 
 
-def replace(old, successor, *rules):
-    new = successor(old, config(*rules)).start()
-    takeover.wait_ended(old)
-    return new
+@pytest.fixture(params=["upgrade", "crash"])
+def replace(request, successor):
+    """replace(old, rules..) returns the daemon that follows <old>."""
+    def upgrade(old, *rules):
+        new = successor(old, config(*rules)).start()
+        takeover.wait_ended(old)
+        return new
+
+    def crash(old, *rules):
+        old.kill()
+        old.configure(config(*rules))
+        return old.start()
+    return upgrade if request.param == "upgrade" else crash
 
 
-def test_a_retry_after_an_upgrade_stays_in_its_rule(net, start, serve, successor, client):
+def test_a_retry_under_a_new_daemon_stays_in_its_rule(net, start, serve, replace, client):
     serve(1)
     serve(2)
     old = start(OURS, OTHER)
     with waiting(net, old, client, NO_SYN):
-        replace(old, successor, OTHER, OURS)
+        replace(old, OTHER, OURS)
     assert answer(client) == 1
 
 
-def test_a_retry_of_a_rule_that_an_upgrade_removes_reaches_no_other(net, start, serve, successor,
-                                                                    client):
+def test_a_retry_of_a_rule_that_is_gone_reaches_no_other(net, start, serve, replace, client):
     serve(2)
     old = start(OURS, OTHER)
     with waiting(net, old, client, NO_SYN):
-        replace(old, successor, OTHER)
+        replace(old, OTHER)
     assert answer(client) == "reset"
 
 
 @pytest.mark.parametrize("banned_in,expected", [("ours", "reset"), ("other", 0)])
-def test_a_ban_after_an_upgrade_holds_for_its_rule(net, start, serve, successor, client, banned_in,
-                                                   expected):
+def test_a_ban_under_a_new_daemon_holds_for_its_rule(net, start, serve, replace, client,
+                                                     banned_in, expected):
     serve(0)
     old = start(OURS, OTHER)
     with waiting(net, old, client, NO_SYN_ACK):
-        replace(old, successor, OTHER, OURS).ctl("ban", CLIENT_ADDR[4], "--rule", banned_in)
+        replace(old, OTHER, OURS).ctl("ban", CLIENT_ADDR[4], "--rule", banned_in)
     assert answer(client) == expected
