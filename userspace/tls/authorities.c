@@ -25,15 +25,20 @@ static const char *const bundles[] = {
 };
 
 /*
- * Adds <path>, which *a owns from then on, also after a failure. NULL: there was no memory for it.
+ * Adds <path>, which the list owns from then on, also after a failure. NULL: there was no memory for it.
  */
-static int authorities_add(struct lb_tls_authorities *a, char *path)
+static int authorities_append(char ***all, size_t *count, char *path)
 {
-	if (!path || LB_ARRAY_APPEND(a->paths, a->count, path)) {
+	if (!path || LB_ARRAY_APPEND(*all, *count, path)) {
 		free(path);
 		return -ENOMEM;
 	}
 	return 0;
+}
+
+static int authorities_add(struct lb_tls_authorities *a, char *path)
+{
+	return authorities_append(&a->paths, &a->count, path);
 }
 
 /*
@@ -81,7 +86,9 @@ static int authorities_add_directories(struct lb_tls_authorities *a, const char 
 
 	while (!err && (path = strsep(&rest, ":")))
 		if (*path)
-			err = authorities_add_directory(a, path);
+			err = authorities_append(&a->directories, &a->directories_count,
+						 strdup(path))
+				      ?: authorities_add_directory(a, path);
 	return err;
 }
 
@@ -107,5 +114,8 @@ void lb_tls_authorities_fini(struct lb_tls_authorities *a)
 	for (size_t i = 0; i < a->count; i++)
 		free(a->paths[i]);
 	free(a->paths);
+	for (size_t i = 0; i < a->directories_count; i++)
+		free(a->directories[i]);
+	free(a->directories);
 	*a = (struct lb_tls_authorities){0};
 }

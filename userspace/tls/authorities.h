@@ -13,6 +13,8 @@
 struct lb_tls_authorities {
 	char **paths; /* in the same order each time */
 	size_t count;
+	char **directories; /* those that were searched for links */
+	size_t directories_count;
 };
 
 /*

@@ -136,6 +136,8 @@ static int check_stamp_system(struct all *all)
 	all->has_system = true;
 	for (size_t i = 0; i < system.count && !err; i++)
 		err = lb_config_inputs_add(&all->config->named, system.paths[i], false, false);
+	for (size_t i = 0; i < system.directories_count && !err; i++)
+		err = lb_config_inputs_add(&all->config->named, system.directories[i], true, false);
 	return err;
 }
 

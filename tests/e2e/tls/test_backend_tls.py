@@ -3,6 +3,7 @@
 TLS towards backends: which certificates are accepted, the reason in the log when one is not,
 session resumption, the protocol (ALPN), and health checks over TLS.
 """
+import re
 import shutil
 import socket
 import ssl
@@ -229,17 +230,24 @@ def test_the_systems_authorities_are_read_before_the_first_handshake(net, daemon
 
 def test_reload_on_change_follows_the_systems_authorities(net, daemon, serve, ca, pair, folder):
     serve(tls.serving(pair, tls.echo))
-    bundle = folder / "bundle.pem"
+    bundle, links = folder / "bundle.pem", folder / "links"
+    links.mkdir()
     shutil.copy(ca.cert, bundle)
     config = {"rules": [rule("r", f"{LB_ADDR[4]}:{LISTEN}", [f"{BACKEND_ADDR[4]}:{BACK}"],
                              backend_tls={"name": "app.example"}, acceleration="relay")]}
     d = daemon({**config, "reload_on_change": True},
-               wrap=("env", f"SSL_CERT_FILE={bundle}", f"SSL_CERT_DIR={folder}/none")).start()
+               wrap=("env", f"SSL_CERT_FILE={bundle}", f"SSL_CERT_DIR={links}")).start()
     with net.connect(*AT) as c:
         ping(c)
     shutil.copy(Authority(folder, "others").cert, bundle)
     wait_until(lambda: d.count_log(r"reload: \S+ is in force"), 10, "the daemon has reloaded")
     assert is_refused(net)
+    shutil.copy(ca.cert, links / "own.pem")
+    run("openssl", "rehash", links)
+    wait_until(lambda: re.search(r"(?s)(CA files have changed.*){2}is in force", d.log), 10,
+               "the new link is in force")
+    with net.connect(*AT) as c:
+        ping(c)
     d.stop()
 
 
