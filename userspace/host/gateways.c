@@ -22,7 +22,7 @@ enum state {
 	UNHEARD, /* no notification about it so far */
 	GOOD,
 	FAILED,
-	FORGOTTEN, /* failed, and then deleted: the kernel takes it for good without asking */
+	FORGOTTEN, /* failed, and then deleted: the kernel assumes that it answers */
 };
 
 static bool gateways_is_same(const struct lb_graft_gateway *a, const struct lb_graft_gateway *b)
@@ -103,12 +103,17 @@ uint32_t lb_gateways_follow(struct lb_gateways *g, const struct lb_graft_gateway
 	return i;
 }
 
+static bool gateways_is_dead(const struct lb_gateway_state *s)
+{
+	return s->state == FAILED || s->state == FORGOTTEN;
+}
+
 bool lb_gateways_has_failed(struct lb_gateways *g, uint32_t hop)
 {
 	bool failed;
 
 	pthread_mutex_lock(&g->lock);
-	failed = g->states[hop].state == FAILED || g->states[hop].state == FORGOTTEN;
+	failed = gateways_is_dead(&g->states[hop]);
 	pthread_mutex_unlock(&g->lock);
 	return failed;
 }
@@ -147,7 +152,7 @@ void lb_gateways_note(struct lb_gateways *g, const struct lb_change *c, struct l
 		if (s->state == UNUSED || s->state == state ||
 		    (!c->lost && !gateways_is_same(&g->shared[i], &neighbour)))
 			continue;
-		s->state = c->removed && s->state >= FAILED ? FORGOTTEN : state;
+		s->state = c->removed && gateways_is_dead(s) ? FORGOTTEN : state;
 		/* A deleted neighbour is no change by itself, but its next state is one. */
 		if (state != UNHEARD)
 			lb_changes_add(ret, c->subject, &s->routes);

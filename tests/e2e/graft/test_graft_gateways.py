@@ -56,7 +56,7 @@ def test_grafts_leave_a_dead_gateway_that_the_kernel_asks_for_again(grafting, ne
 
 
 def test_grafts_stay_away_from_a_dead_gateway_that_the_kernel_has_forgotten(grafting, net):
-    """The kernel deletes a failed neighbour if it has over 128, and then takes it for good."""
+    """The kernel deletes a failed neighbour if it has over 128, and then selects it again."""
     dead = f"{GATEWAYS[6][0]} dev lb8"
     with gateways(net, 6), contextlib.ExitStack() as opened:
         g = grafting(6)
