@@ -25,7 +25,8 @@ static const char *const bundles[] = {
 };
 
 /*
- * Adds <path>, which the list owns from then on, also after a failure. NULL: there was no memory for it.
+ * Adds <path>, which the list owns from then on, also after a failure. NULL: there was no memory
+ * for it.
  */
 static int authorities_append(char ***all, size_t *count, char *path)
 {

@@ -1,7 +1,7 @@
 # SPDX-License-Identifier: MIT
 """
-A handshake on `nat` belongs to its rule, even if a new daemon gives that rule's number to another one
-before the handshake is complete.
+A handshake on `nat` belongs to its rule, even if a new daemon gives that rule's number to another
+one before the handshake is complete.
 """
 import contextlib
 import socket
@@ -66,7 +66,7 @@ def replace(request, successor):
         return new
 
     def crash(old, *rules):
-        old.kill()
+        old.crash()
         old.configure(config(*rules))
         return old.start()
     return upgrade if request.param == "upgrade" else crash
