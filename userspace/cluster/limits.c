@@ -132,11 +132,16 @@ static void limits_let_holders_look(struct lb_limits *l, uint64_t now_us)
 	}
 }
 
+static void limits_apply(struct lb_limits *l, uint64_t now_us)
+{
+	limits_let_holders_look(l, now_us);
+	lb_share_announce(l->share);
+}
+
 void lb_limits_apply(struct lb_limits *l, uint64_t now_us)
 {
 	pthread_mutex_lock(&l->lock);
-	limits_let_holders_look(l, now_us);
-	lb_share_announce(l->share);
+	limits_apply(l, now_us);
 	pthread_mutex_unlock(&l->lock);
 }
 
@@ -213,7 +218,8 @@ void lb_limits_receive(struct lb_limits *l, uint64_t id, const uint8_t *bytes, s
 		       uint64_t now_us)
 {
 	pthread_mutex_lock(&l->lock);
-	lb_share_receive(l->share, id, bytes, len, now_us);
+	if (lb_share_receive(l->share, id, bytes, len, now_us))
+		limits_apply(l, now_us);
 	limits_unlock(l);
 }
 

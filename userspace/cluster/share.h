@@ -227,8 +227,12 @@ bool lb_share_has_strangers(const struct lb_share *s);
 void lb_share_announce(const struct lb_share *s);
 /* To be called every LB_SHARE_TICK_MS. */
 void lb_share_tick(struct lb_share *s, uint64_t now_us);
-/* Handles a message from node <id>: the bytes that lb_share_params.send was given there. */
-void lb_share_receive(struct lb_share *s, uint64_t id, const uint8_t *bytes, size_t len,
+/*
+ * Handles a message from node <id>: the bytes that lb_share_params.send was given there. Returns
+ * true if that node's connections use more of this node's quota than was known here. The caller
+ * then lowers its limits without waiting for the tick, see lb_share_announce().
+ */
+bool lb_share_receive(struct lb_share *s, uint64_t id, const uint8_t *bytes, size_t len,
 		      uint64_t now_us);
 
 /* This node's own quota of <limit>, in thousandths of a token per second. */

@@ -182,7 +182,8 @@ static void share_new_life(struct lb_share *s, uint32_t node, uint32_t session, 
 	}
 }
 
-static void share_read_entry(struct lb_share *s, uint32_t node, const struct message *m,
+/* Returns what lb_share_receive() does, for one key. */
+static bool share_read_entry(struct lb_share *s, uint32_t node, const struct message *m,
 			     const uint8_t **at, uint64_t now_us)
 {
 	uint64_t key = share_get(at, 8), flags = share_get(at, 1), limit = share_get(at, 4),
@@ -190,16 +191,17 @@ static void share_read_entry(struct lb_share *s, uint32_t node, const struct mes
 	uint64_t lent = share_get(at, 6), kept = share_get(at, 6), excess = share_get(at, 6);
 	struct key *k = share_find(s, key);
 	bool held = flags & FLAG_HELD;
+	uint64_t barred;
 	struct pair *p;
 
 	if (!limit || limit > LB_SHARE_LIMIT_MAX)
-		return;
+		return false;
 	if (!k) {
 		k = share_add(s, key, held, (uint32_t)limit, now_us);
 		s->strangers = s->strangers || held;
 	}
 	if (!k || k->held != held)
-		return;
+		return false;
 	/*
 	 * Nodes with different limits have different configurations and lend each other nothing.
 	 * But if no caller on this node asks for the key, its limit may be outdated.
@@ -207,7 +209,8 @@ static void share_read_entry(struct lb_share *s, uint32_t node, const struct mes
 	if (k->limit.most != limit && !k->demand && !k->asked)
 		share_set_limit(s, k, (uint32_t)limit, now_us);
 	if (k->limit.most != limit)
-		return;
+		return false;
+	barred = share_barred(k, node);
 	p = &k->pairs[node];
 	p->demand = demand;
 	p->wanted_us = now_us + m->loan_us;
@@ -223,6 +226,7 @@ static void share_read_entry(struct lb_share *s, uint32_t node, const struct mes
 		share_held_heard(k, node, m->heard_us, kept, excess);
 	}
 	share_refill(s, k, now_us);
+	return share_barred(k, node) > barred;
 }
 
 static uint32_t share_index_of(const struct lb_share *s, uint64_t id)
@@ -232,22 +236,23 @@ static uint32_t share_index_of(const struct lb_share *s, uint64_t id)
 	return n ? (uint32_t)(n - s->nodes) : s->nodes_count;
 }
 
-void lb_share_receive(struct lb_share *s, uint64_t id, const uint8_t *bytes, size_t len,
+bool lb_share_receive(struct lb_share *s, uint64_t id, const uint8_t *bytes, size_t len,
 		      uint64_t now_us)
 {
 	uint32_t node = share_index_of(s, id);
+	bool lowered = false;
 	const uint8_t *at;
 	struct message m;
 
 	if (!share_read_message(&m, bytes, len)) {
 		s->counts.malformed++;
-		return;
+		return false;
 	}
 	if (node < s->nodes_count && m.session != s->nodes[node].session)
 		share_new_life(s, node, m.session, now_us);
 	if (node == s->nodes_count || m.stamp_us <= s->nodes[node].stamp_us) {
 		s->counts.stale++;
-		return;
+		return false;
 	}
 	s->counts.received++;
 	s->nodes[node].stamp_us = m.stamp_us;
@@ -261,5 +266,6 @@ void lb_share_receive(struct lb_share *s, uint64_t id, const uint8_t *bytes, siz
 	}
 	at = m.entries;
 	for (size_t i = 0; i < m.count; i++)
-		share_read_entry(s, node, &m, &at, now_us);
+		lowered |= share_read_entry(s, node, &m, &at, now_us);
+	return lowered;
 }

@@ -64,24 +64,30 @@ static void make(struct node *n, uint32_t i)
 	lb_wakeup_queue_init(&n->wakeups, nobody);
 }
 
+/* Node <i> joins the others, and knows nothing of earlier loans. */
+static void join(uint32_t i)
+{
+	static uint32_t sessions;
+	const struct lb_limits_params p = {.self = id_of(i),
+					   .session = ++sessions,
+					   .nodes_min = NODES,
+					   .nodes_max = 8,
+					   .section_max = 1000};
+
+	assert_int_equal(lb_limits_new(&nodes[i].limits, &p, now_us), 0);
+	for (uint32_t j = 0; j < NODES; j++)
+		if (j != i)
+			assert_int_equal(lb_limits_join(nodes[i].limits, id_of(j), now_us), 0);
+	lb_select_share(nodes[i].select, nodes[i].limits, "r");
+}
+
 static void begin(void)
 {
 	memset(nodes, 0, sizeof(nodes));
 	now_us = 1000000;
 	for (uint32_t i = 0; i < NODES; i++) {
-		struct lb_limits_params p = {.self = id_of(i),
-					     .session = i + 1,
-					     .nodes_min = NODES,
-					     .nodes_max = 8,
-					     .section_max = 1000};
-
-		assert_int_equal(lb_limits_new(&nodes[i].limits, &p, now_us), 0);
-		for (uint32_t j = 0; j < NODES; j++)
-			if (j != i)
-				assert_int_equal(lb_limits_join(nodes[i].limits, id_of(j), now_us),
-						 0);
 		make(&nodes[i], i);
-		lb_select_share(nodes[i].select, nodes[i].limits, "r");
+		join(i);
 	}
 }
 
@@ -294,6 +300,25 @@ static void a_node_that_shares_later_spends_no_quota_that_it_has_lent(void **sta
 	finish();
 }
 
+/* Node 0 has its tick before node 1, so no tick of its own follows the message of node 1. */
+static void a_restarted_node_spends_no_quota_once_it_hears_who_keeps_it(void **state)
+{
+	struct lb_nat_backend entries[BACKENDS] = {};
+
+	begin();
+	for (uint32_t b = 0; b < BACKENDS; b++)
+		lb_select_set_nat(nodes[0].select, nodes[0].backends[b], &entries[b]);
+	assert_int_equal(take_all(&nodes[1], 10), BACKENDS * LIMIT);
+	lb_select_share(nodes[0].select, NULL, NULL);
+	lb_limits_free(&nodes[0].limits);
+	join(0);
+	assert_entries(entries, LIMIT / NODES, false);
+	go(1);
+	assert_entries(entries, 1, true);
+	assert_false(take(&nodes[0]));
+	finish();
+}
+
 static void without_a_limit_nothing_is_shared(void **state)
 {
 	struct lb_limits_report r;
@@ -321,6 +346,7 @@ int main(void)
 		cmocka_unit_test(the_kernel_has_the_share_of_its_node),
 		cmocka_unit_test(alone_it_is_this_node_s),
 		cmocka_unit_test(a_node_that_shares_later_spends_no_quota_that_it_has_lent),
+		cmocka_unit_test(a_restarted_node_spends_no_quota_once_it_hears_who_keeps_it),
 		cmocka_unit_test(without_a_limit_nothing_is_shared),
 	};
 
