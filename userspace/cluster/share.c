@@ -487,6 +487,8 @@ struct key *share_add(struct lb_share *s, uint64_t key, bool held, uint32_t most
 		return NULL;
 	*k = (struct key){
 		.next = *head, .key = key, .held = held, .limit.most = most, .pairs = k->pairs};
+	/* Until the key has a name, reports only need to tell connections from a rate. */
+	k->label.kind = held ? LB_SHARE_CLIENT_CONNECTIONS : LB_SHARE_RATE;
 	*head = (uint32_t)(k - s->keys) + 1;
 	share_begin(s, k, now_us);
 	return k;

@@ -187,6 +187,9 @@ def test_a_client_may_use_its_whole_limit_at_any_node(cluster, carrier):
     cluster.start(carrier, client_connection_limit=LIMIT)
     cluster.fill(0, LIMIT)
     cluster.exchange_all(carrier)
+    # The other nodes have not met the client, but know that they lend connections.
+    lent, = cluster.daemons[1].ctl("cluster")["limits"]
+    assert (lent["of"], lent["used"], "client" in lent) == ("connections", 0, False), lent
     assert_full(cluster)
     row = cluster.row(0)
     assert (row["client"], row["limit"], row["used"]) == (OUTSIDE, LIMIT, LIMIT), row
