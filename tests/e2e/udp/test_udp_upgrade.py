@@ -418,7 +418,8 @@ def test_flows_go_on_when_the_commit_fails(udp, paused):
 @ON_RELAY
 def test_a_new_daemon_with_fewer_descriptors_serves_the_flows_that_fit(udp):
     udp.serve()
-    d = udp.start(udp.rule(), workers=1)
+    # No flow rests long enough to be evicted, which would leave descriptors to TCP.
+    d = udp.start(udp.rule(udp={"rest_ms": 60000}), workers=1)
     for _ in range(600):
         udp.client().tell()
     new = takeover.successor(d)
