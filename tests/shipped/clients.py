@@ -130,19 +130,27 @@ def hold(host, names=tuple(RULES)):
     """Opens HELD flows of each rule, and returns them when all are on the rule's path."""
     flows = [host.net.call(CLIENT, Flow, name) for name in names for _ in range(HELD)]
 
+    def strays():
+        now = paths(host)
+        return {f: path for f in flows
+                if (path := now.get((f.name, f.client), "not listed")) != RULES[f.name].path}
+
     def arrived():
         for flow in flows:
             flow.ask()
-        now = paths(host)
-        others = [f for f in flows if now.get((f.name, f.client)) != RULES[f.name].path]
+        others = strays()
         for flow in others:
             if flow.name == "nat":
                 # The daemon accepts the first clients after a pause, to renew the backend's lease.
                 close([flow, *(host.net.call(CLIENT, Flow, "nat") for _ in range(3))])
                 flows[flows.index(flow)] = host.net.call(CLIENT, Flow, "nat")
         return not others
-    wait_until(arrived, 30, lambda: "each flow is on its path\n" + host.sh(
-        f"{host.lbctl} status; {host.lbctl} flows --limit 80"), every=PAUSE)
+
+    def report():
+        return "\n".join(["each flow is on its path",
+                          host.sh(f"{host.lbctl} status; {host.lbctl} flows --limit 80"),
+                          *(f"{f.name} {f.client}: {path}" for f, path in strays().items())])
+    wait_until(arrived, 30, report, every=PAUSE)
     return flows
 
 

@@ -7,7 +7,7 @@ import pytest
 import yaml
 
 from clients import IN_KERNEL, PINNED, RULES, Flow, close, hold, paths, rules
-from lbtest.net import CLIENT
+from lbtest.net import CLIENT, LB
 from lbtest.process import ROOT, run
 
 pytestmark = pytest.mark.xdist_group("docker")
@@ -28,6 +28,9 @@ def engine(request, boot, image_root):
 
 @pytest.fixture
 def host(engine, pem):
+    # Docker 20.10 keeps conntrack's entries when it publishes a port. A client with the port of an
+    # earlier test's client would then come through docker-proxy, from another address.
+    engine.net.flush_conntrack(LB)
     engine.write("/srv/lb/lb.yaml", {"rules": rules()})
     engine.write("/srv/lb/tls.pem", pem)
     yield engine
