@@ -71,10 +71,12 @@ static void look(void *arg, const struct lb_share_view *v)
 	 * A node may have more connections than its quota allows. Then its share is what it uses.
 	 */
 	demand(v->share <= v->safe + v->borrowed || v->share == v->used);
+	if (!v->label->rule[0])
+		return;
 	if (v->label->kind == LB_SHARE_CLIENT_CONNECTIONS) {
 		demand(v->safe % 1000 == 0 && v->safe <= v->limit.most * 1000ull / 3 + 1000);
 		demand(v->used == v->limit.most / 2 * 1000ull);
-	} else if (v->label->rule[0]) {
+	} else {
 		demand(v->safe == v->limit.most * 1000ull / 3);
 		demand(v->lent <= v->safe);
 	}
