@@ -20,8 +20,8 @@ from lbtest import lane as lanes, web
 from lbtest.clients import connects
 from lbtest.daemon import ACCEPTED, NO_LEASE
 from lbtest.nat_counts import check_nothing_left, counted
-from lbtest.net import LB, LB_ADDR
-from lbtest.process import PATIENCE, wait_until
+from lbtest.net import BACKEND, LB, LB_ADDR
+from lbtest.process import PATIENCE, run, wait_until
 from lbtest.reloading import BACK, LISTEN, Flow, addr, config, echo, one  # echo is a fixture
 
 WEB = 20  # number of the first web server
@@ -382,18 +382,25 @@ def test_a_backend_that_refuses_fails_no_connection(started, load, leases):
 
 
 @FLOODS
-def test_a_stop_fails_no_connection_that_began_before(started, load, steady):
-    """`shutdown_delay_ms` after SIGTERM the listeners close. From then on clients are refused."""
+def test_a_stop_fails_no_connection_that_began_before(net, started, load, steady):
+    """
+    `shutdown_delay_ms` after SIGTERM the listeners close. From then on clients are refused. Linux
+    resets a client whose handshake falls between the last accept(2) and close(2). No backend has
+    seen such a client.
+    """
+    def accepted_by_backends():
+        return int(run(*net.inside(BACKEND), "nstat", "-asz", "TcpPassiveOpens").stdout.split()[2])
     d = started(with_rules(*rules(), shutdown_delay_ms=2000))
-    long, short = steady(), load()
+    long = steady()
+    before, short = accepted_by_backends(), load()
     time.sleep(1)
     begin = time.monotonic()
     d.process.signal(signal.SIGTERM)
     wait_until(lambda: short.process.stderr, 10, "clients are refused", every=0.01)
     assert time.monotonic() - begin >= 2
     said = short.stop()
-    assert said["errors"] == said["refused"] and not said["unfinished"], \
-        f"{said}\n{short.process.stderr}"
+    assert said["refused"] and not said["unfinished"], f"{said}\n{short.process.stderr}"
+    assert accepted_by_backends() - before == said["good"], f"{said}\n{short.process.stderr}"
     assert said["whole_ms"] < LONGEST_MS, said
     long.end()
     d.wait_stopped(cut=0)
