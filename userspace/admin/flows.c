@@ -15,6 +15,7 @@
 #include "base/log.h"
 #include "base/plural.h"
 #include "flow/visit.h"
+#include "service/service.h"
 
 #define NO_SUCH_FLOW "no such flow, or it has just ended"
 
@@ -160,6 +161,17 @@ static json_t *flows_json_of(const struct line *line, uint64_t now_ns)
 		f->server.sa.sa_family ? lb_addr_format(&f->server, server) : NULL);
 }
 
+/* For `--wait`: an old daemon tells how long ago flows were last on their way to the next one. */
+static void flows_add_transit(const struct lb_service *s, json_t *head)
+{
+	uint64_t transit_ms = lb_service_transit_ms(s), now_ms = lb_clock_ms();
+
+	if (transit_ms)
+		(void)json_object_set_new(
+			head, "transit_ms_ago",
+			json_integer(transit_ms < now_ms ? (json_int_t)(now_ms - transit_ms) : 0));
+}
+
 static void flows_write_lines(struct lb_admin_job *job, const struct line *lines, size_t matched,
 			      uint64_t missing, uint64_t now_ns)
 {
@@ -167,10 +179,11 @@ static void flows_write_lines(struct lb_admin_job *job, const struct line *lines
 	json_t *details = lb_collection_details(l->collection);
 	size_t shown = matched < job->request.limit ? matched : job->request.limit;
 	json_int_t all = (json_int_t)matched + (json_int_t)missing;
+	json_t *head = json_pack("{s:I,s:I,s:I}", "matched", all, "shown", (json_int_t)shown,
+				 "over_ms", (json_int_t)job->request.over_ms);
 
-	lb_admin_text_begin(&job->reply,
-			    json_pack("{s:I,s:I,s:I}", "matched", all, "shown", (json_int_t)shown,
-				      "over_ms", (json_int_t)job->request.over_ms));
+	flows_add_transit(job->opts->service, head);
+	lb_admin_text_begin(&job->reply, head);
 	lb_admin_text_begin_list(&job->reply, "flows");
 	for (size_t i = 0; i < shown && !job->reply.failed; i++) {
 		json_t *row = flows_json_of(&lines[i], now_ns);

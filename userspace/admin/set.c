@@ -144,14 +144,13 @@ static void set_look(struct lb_admin_job *job)
 		else if (err)
 			s.why = why;
 	}
-	job->head = json_pack("{s:o,s:o}", "backends", s.rows, "missing", missing);
+	if (json_object_update_new(job->head,
+				   json_pack("{s:o,s:o}", "backends", s.rows, "missing", missing)))
+		s.why = "out of memory";
 	if (s.why)
 		lb_admin_text_refuse(&job->reply, s.why);
 }
 
-/*
- * Flows move from an old daemon to the next one, so lbctl has to know which of them it has asked.
- */
 static void set_on_looked(struct lb_admin_job *job)
 {
 	struct lb_service *s = job->opts->service;
@@ -160,11 +159,21 @@ static void set_on_looked(struct lb_admin_job *job)
 		lb_admin_job_end(job);
 		return;
 	}
-	(void)json_object_update_new(
-		job->head,
-		json_pack("{s:b,s:b}", "has_predecessor", lb_service_predecessor(s).pid != 0,
-			  "has_successor", lb_bans_are_in_transit(s) || lb_service_successor(s)));
+	(void)json_object_set_new(
+		job->head, "has_successor",
+		json_boolean(lb_bans_are_in_transit(s) || lb_service_successor(s)));
 	lb_admin_job_answer(job, LB_TAKE_PTR(job->head));
+}
+
+/*
+ * Flows move from an old daemon to the next one, so the counts are complete only without both. The
+ * predecessor is therefore noted before the flows are counted, and the successor afterwards.
+ */
+static void set_begin_look(struct lb_admin_job *job)
+{
+	job->head =
+		json_pack("{s:i}", "predecessor", lb_service_predecessor(job->opts->service).pid);
+	lb_admin_ask_backends(job, set_look, set_on_looked);
 }
 
 /* --- the change ------------------------------------------------------------------------------- */
@@ -255,7 +264,7 @@ void lb_admin_answer_set(struct lb_admin_job *job)
 	if (job->request.rule && !lb_service_has_rule(job->opts->service, job->request.rule))
 		lb_admin_job_refuse(job, "no such rule");
 	else if (job->request.dry_run)
-		lb_admin_ask_backends(job, set_look, set_on_looked);
+		set_begin_look(job);
 	else
 		lb_admin_change_backends(job, set_all);
 }

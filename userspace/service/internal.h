@@ -154,6 +154,7 @@ struct lb_service {
 	struct lb_service_self self;
 	bool released;       /* grafts, pins and links are released: lb_parts_release() */
 	pid_t successor;     /* atomic: the process that has taken over; 0: none has */
+	uint64_t transit_ms; /* atomic: see lb_service_transit_ms() */
 	bool commit_claimed; /* atomic: set by lb_service_claim_commit() */
 	/*
 	 * Why the last takeover has failed. The main thread writes the text before it raises

@@ -382,6 +382,11 @@ pid_t lb_service_successor(const struct lb_service *s)
 	return __atomic_load_n(&s->successor, __ATOMIC_ACQUIRE);
 }
 
+uint64_t lb_service_transit_ms(const struct lb_service *s)
+{
+	return __atomic_load_n(&s->transit_ms, __ATOMIC_ACQUIRE);
+}
+
 bool lb_service_claim_commit(struct lb_service *s)
 {
 	return !__atomic_exchange_n(&s->commit_claimed, true, __ATOMIC_ACQ_REL);

@@ -168,6 +168,11 @@ const char *lb_service_refuses_takeover(const struct lb_service *s, bool beside)
 /* Returns the process that has taken over; 0: none has. */
 pid_t lb_service_successor(const struct lb_service *s);
 /*
+ * Returns until when flows were last on their way to the successor, by lb_clock_ms(). Neither
+ * daemon lists such a flow. UINT64_MAX: some are on their way now; 0: none ever was.
+ */
+uint64_t lb_service_transit_ms(const struct lb_service *s);
+/*
  * Two threads may end a takeover: the main thread, which hands the service over, and `lbctl
  * upgrade`, which ends a new daemon that is too slow. The thread that has claimed the commit
  * decides. Returns false when the other thread has claimed it.

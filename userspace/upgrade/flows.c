@@ -67,6 +67,9 @@ static void takeover_flows_freeze_some(struct lb_worker *w, uint32_t index, void
 	struct look *l = arg;
 
 	lb_handover_sweep_next(lb_worker_env(w), &l->f->sweeps[index], &l->batch, BATCH, &l->done);
+	/* This is set before the worker can list its flows again. */
+	if (!lb_list_empty(&l->batch))
+		__atomic_store_n(&l->f->s->transit_ms, UINT64_MAX, __ATOMIC_RELEASE);
 }
 
 static void takeover_flows_begin_sweep(struct lb_worker *w, uint32_t index, void *arg)
@@ -184,6 +187,8 @@ static void takeover_flows_send_batch(struct lb_takeover_flows *f, uint32_t work
 {
 	struct lb_list sent;
 
+	if (lb_list_empty(batch))
+		return;
 	lb_list_init(&sent);
 	while (!lb_list_empty(batch)) {
 		struct lb_handover *h = takeover_flows_first_of(batch);
@@ -197,6 +202,7 @@ static void takeover_flows_send_batch(struct lb_takeover_flows *f, uint32_t work
 	}
 	if (!lb_list_empty(&sent))
 		takeover_flows_settle(f, worker, &sent);
+	__atomic_store_n(&f->s->transit_ms, lb_clock_ms(), __ATOMIC_RELEASE);
 }
 
 static void takeover_flows_move_from(struct lb_takeover_flows *f, uint32_t worker,

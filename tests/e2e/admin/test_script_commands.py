@@ -4,7 +4,11 @@ lbctl set, add and remove: they can be repeated, change all or nothing, and --wa
 backends are up or drained. A rule may have no backend at all.
 """
 import contextlib
+import json
+import socketserver
 import subprocess
+import threading
+import time
 
 import pytest
 
@@ -139,6 +143,56 @@ def test_wait_sees_a_flow_that_moves_from_daemon_to_daemon(net, daemon, servers)
         conn.close()
         for process in waits:
             finish(process)
+
+
+@contextlib.contextmanager
+def answers(path, reply):
+    """A stand-in for an old daemon, which gives <reply> to every request."""
+    class Handler(socketserver.StreamRequestHandler):
+        def handle(self):
+            self.rfile.readline()
+            self.wfile.write(json.dumps(reply).encode() + b"\n")
+    with socketserver.UnixStreamServer(str(path), Handler) as server:
+        thread = threading.Thread(target=server.serve_forever, args=(0.01,))
+        thread.start()
+        try:
+            yield
+        finally:
+            server.shutdown()
+            thread.join()
+            path.unlink()
+
+
+def test_wait_goes_on_while_an_old_daemon_may_hide_a_flow(net, daemon, servers):
+    """One flow goes to the new daemon. That lacks the rule of the other, which stays in the old."""
+    blue, green, red = servers
+    other = (LISTEN[0], LISTEN[1] + 1)
+    both = config([green.entry, blue.entry], balance="first")
+    both["rules"].append(rule("other", "%s:%d" % other, [red.entry], timeouts={"drain_ms": 60000}))
+    with daemon(both) as old, named.connect(net, LISTEN) as moves, \
+            named.connect(net, other) as stays, contextlib.ExitStack() as stack:
+        assert (named.ask(moves), named.ask(stays)) == ("green", "red")
+        begin = time.monotonic()
+        new = takeover.take_over(old, {**both, "rules": both["rules"][:1]})
+        stack.callback(new.kill)
+        wait_until(new.live_flows, 5, "the flow has moved")
+        say(new, "set", "blue=drain", "--wait", "1min")
+        path = old.admin_socket.with_name(f"admin.sock.ending-{old.pid}")
+        reply = json.loads(run(LBCTL, "--socket", path, "--json", "flows").stdout)
+        assert reply["transit_ms_ago"] <= (time.monotonic() - begin) * 1000
+
+        def is_held_up():
+            return "may still have flows" in say(new, "set", "blue=drain", "--wait", "50ms", code=1)
+        path.unlink()
+        assert is_held_up()
+        with answers(path, {"ok": True, "matched": 0, "transit_ms_ago": 0}):
+            assert is_held_up()
+        with answers(path, {"ok": True, "matched": 0, "transit_ms_ago": 3600000}):
+            say(new, "set", "blue=drain", "--wait", "0")
+        say(new, "set", "green=ready", "--wait", "0")
+        stays.close()
+        say(new, "set", "blue=drain", "--wait", "1min")
+        takeover.wait_ended(old)
 
 
 def test_wait_makes_a_backend_ready_only_after_a_new_check(net, daemon, servers):

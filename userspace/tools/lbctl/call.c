@@ -227,6 +227,8 @@ static enum lb_ctl_exit call_fail_to_wait(const struct lb_call *c, int err, bool
 	}
 	if (json_is_true(json_object_get(c->wait.reply, "has_successor")))
 		fputs("lbctl: another daemon is taking over\n", stderr);
+	if (c->wait.misses_flows)
+		fputs("lbctl: the previous daemon may still have flows to a backend\n", stderr);
 	if (checks)
 		fputs("lbctl: nothing has changed\n", stderr);
 	else if (err == -ETIMEDOUT && call_is(c, "add"))

@@ -97,30 +97,62 @@ static int wait_judge(const struct lb_wait *w, bool checks)
 	return err;
 }
 
-/*
- * After an upgrade, a flow may move from the old daemon to the new one between the questions to
- * both, so that neither has counted it. It is in the new one a moment later.
- */
-static int wait_confirm(struct lb_wait *w)
+static bool wait_counts_flows(const struct lb_wait *w)
 {
-	int err = 0;
+	const json_t *rows = json_object_get(w->reply, "backends");
 
-	if (json_is_true(json_object_get(w->reply, "has_predecessor"))) {
-		usleep(PAUSE_MOST_MS * 1000);
-		err = wait_ask(w) ? -EAGAIN : wait_judge(w, false);
+	for (size_t i = 0; i < json_array_size(rows); i++)
+		if (!wait_is_to_be_ready(json_array_get(rows, i)))
+			return true;
+	return false;
+}
+
+/*
+ * Whether the questions since <asked_ms> may have missed a flow of an old daemon. Either that
+ * daemon does not answer, or it has handed over flows meanwhile, which neither daemon has counted.
+ */
+static bool wait_may_miss_flows(const struct lb_wait *w, uint64_t asked_ms)
+{
+	json_int_t silent = json_integer_value(json_object_get(w->reply, "predecessor")), since_ms;
+	struct lb_ask ask = {0};
+	json_t *older, *reply;
+	bool moved = false;
+
+	lb_ask_add(&ask, "flows");
+	lb_ask_add_option(&ask, "limit", "1");
+	older = lb_older_ask_every(w->path, &ask);
+	since_ms = (json_int_t)(lb_clock_ms() - asked_ms);
+	for (size_t i = 0; (reply = json_array_get(older, i)); i++) {
+		const json_t *ago = json_object_get(reply, "transit_ms_ago");
+
+		moved |= ago && json_integer_value(ago) <= since_ms;
+		if (json_integer_value(json_object_get(reply, "pid")) == silent)
+			silent = 0;
 	}
-	return !err && json_is_true(json_object_get(w->reply, "has_successor")) ? -EAGAIN : err;
+	json_decref(older);
+	return moved || silent;
+}
+
+/* Returns 0 if the questions since <asked_ms> have counted all flows, or else -EAGAIN. */
+static int wait_confirm(struct lb_wait *w, uint64_t asked_ms)
+{
+	if (json_is_true(json_object_get(w->reply, "has_successor")))
+		return -EAGAIN;
+	w->misses_flows = wait_counts_flows(w) && wait_may_miss_flows(w, asked_ms);
+	return w->misses_flows ? -EAGAIN : 0;
 }
 
 static int wait_for(struct lb_wait *w, bool checks)
 {
 	for (uint64_t pause_ms = PAUSE_FIRST_MS;; pause_ms *= pause_ms < PAUSE_MOST_MS ? 2 : 1) {
+		uint64_t asked_ms = lb_clock_ms();
 		int unreachable = wait_ask(w);
 		int err = unreachable ? -EAGAIN : wait_judge(w, checks);
 		uint64_t now;
 
+		w->misses_flows = false;
 		if (!err && !checks)
-			err = wait_confirm(w);
+			err = wait_confirm(w, asked_ms);
 		now = lb_clock_ms();
 		if (unreachable && ((checks && !w->reply) || now >= w->end_ms))
 			return unreachable == -ENOENT ? -ECONNREFUSED : unreachable;
