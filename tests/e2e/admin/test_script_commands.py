@@ -4,6 +4,7 @@ lbctl set, add and remove: they can be repeated, change all or nothing, and --wa
 backends are up or drained. A rule may have no backend at all.
 """
 import contextlib
+import itertools
 import json
 import socketserver
 import subprocess
@@ -146,12 +147,14 @@ def test_wait_sees_a_flow_that_moves_from_daemon_to_daemon(net, daemon, servers)
 
 
 @contextlib.contextmanager
-def answers(path, reply):
-    """A stand-in for an old daemon, which gives <reply> to every request."""
+def answers(path, *replies):
+    """A stand-in for an old daemon. It gives the <replies> in turn, and repeats the last one."""
+    turns = itertools.chain(replies, itertools.repeat(replies[-1]))
+
     class Handler(socketserver.StreamRequestHandler):
         def handle(self):
             self.rfile.readline()
-            self.wfile.write(json.dumps(reply).encode() + b"\n")
+            self.wfile.write(json.dumps(next(turns)).encode() + b"\n")
     with socketserver.UnixStreamServer(str(path), Handler) as server:
         thread = threading.Thread(target=server.serve_forever, args=(0.01,))
         thread.start()
@@ -189,6 +192,9 @@ def test_wait_goes_on_while_an_old_daemon_may_hide_a_flow(net, daemon, servers):
             assert is_held_up()
         with answers(path, {"ok": True, "matched": 0, "transit_ms_ago": 3600000}):
             say(new, "set", "blue=drain", "--wait", "0")
+        # It misses the drain and the first question for its flows.
+        with answers(path, {"ok": False}, {"ok": False}, {"ok": True, "matched": 1}):
+            assert "drains: 1 flow" in say(new, "set", "blue=drain", "--wait", "0", code=1)
         say(new, "set", "green=ready", "--wait", "0")
         stays.close()
         say(new, "set", "blue=drain", "--wait", "1min")

@@ -138,7 +138,13 @@ static int wait_confirm(struct lb_wait *w, uint64_t asked_ms)
 {
 	if (json_is_true(json_object_get(w->reply, "has_successor")))
 		return -EAGAIN;
-	w->misses_flows = wait_counts_flows(w) && wait_may_miss_flows(w, asked_ms);
+	if (!wait_counts_flows(w))
+		return 0;
+	/* An old daemon that answers now may have been silent when it was asked for its flows. */
+	w->misses_flows = wait_may_miss_flows(w, asked_ms);
+	if (w->misses_flows || wait_judge(w, false))
+		return -EAGAIN;
+	w->misses_flows = wait_may_miss_flows(w, asked_ms);
 	return w->misses_flows ? -EAGAIN : 0;
 }
 
