@@ -70,7 +70,7 @@ void lb_refusal_log(const struct lb_rule *rule, const struct lb_addr *client, co
 		return;
 	lb_addr_to_bytes(client, bytes);
 	if (refusal_takes_line(lb_hash(bytes, sizeof(bytes)) ^ lb_hash(cause, strlen(cause)) ^
-			       rule->id))
+			       lb_hash(who, strlen(who)) ^ rule->id))
 		lb_debug("rule %s: %s refused %s: %s", rule->config->name, who,
 			 lb_addr_format_host(client, host), cause);
 }

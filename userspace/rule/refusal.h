@@ -14,8 +14,8 @@ bool lb_rule_refuses(const struct lb_rule *rule, const struct lb_addr *client, e
 #define LB_REFUSALS_PER_SECOND 20u
 
 /*
- * At the level debug, logs that <who> has refused <client>. Within a second, the log names a client
- * once for each rule and <cause>, and gets LB_REFUSALS_PER_SECOND such lines at most. Any thread.
+ * At the level debug, logs that <who> has refused <client>. Within a second, the log gets no such
+ * line twice, and LB_REFUSALS_PER_SECOND of them at most. Any thread.
  */
 void lb_refusal_log(const struct lb_rule *rule, const struct lb_addr *client, const char *who,
 		    const char *cause);

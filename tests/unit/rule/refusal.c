@@ -26,8 +26,8 @@ void lb_log(enum lb_log_level its_level, const char *fmt, ...)
 	lines++;
 }
 
-/* Logs 1000 refusals, which come from so many <clients>. */
-static void refuse(uint32_t clients)
+/* Logs 1000 refusals, which <who> has given to so many <clients>. */
+static void refuse(const char *who, uint32_t clients)
 {
 	static const struct lb_rule_config config = {.name = "r"};
 	const struct lb_rule rule = {.config = &config, .id = 1};
@@ -35,7 +35,7 @@ static void refuse(uint32_t clients)
 
 	for (uint32_t i = 0; i < 1000; i++) {
 		client.in4.sin_addr.s_addr = i % clients;
-		lb_refusal_log(&rule, &client, "the daemon", "banned");
+		lb_refusal_log(&rule, &client, who, "banned");
 	}
 }
 
@@ -43,12 +43,15 @@ static void each_second_has_few_lines_and_one_for_each_client(void **state)
 {
 	uint64_t begin_ms = lb_clock_ms();
 
-	refuse(2);
+	refuse("the daemon", 2);
 	assert_int_equal(lines, 0);
 	level = LB_LOG_DEBUG;
-	refuse(2);
+	refuse("the daemon", 2);
 	assert_in_range(lines, 2, 2 * ((lb_clock_ms() - begin_ms) / 1000 + 1));
-	refuse(1000);
+	/* Under a rate limit, the daemon refuses a client first, and the kernel from then on. */
+	refuse("the kernel", 2);
+	assert_in_range(lines, 4, 4 * ((lb_clock_ms() - begin_ms) / 1000 + 1));
+	refuse("the daemon", 1000);
 	assert_in_range(lines, LB_REFUSALS_PER_SECOND,
 			LB_REFUSALS_PER_SECOND * ((lb_clock_ms() - begin_ms) / 1000 + 1));
 }
