@@ -407,7 +407,7 @@ static void admin_on_time(struct lb_timer *t)
 
 static void admin_turn_away(int fd)
 {
-	static const char text[] = "{\"ok\":false,\"error\":\"too many clients\"}\n";
+	static const char text[] = LB_ADMIN_REFUSAL(LB_ADMIN_IS_FULL) "\n";
 
 	(void)send(fd, text, sizeof(text) - 1, MSG_NOSIGNAL | MSG_DONTWAIT);
 	close(fd);

@@ -21,8 +21,13 @@ enum lb_command_rights { LB_COMMAND_READ, LB_COMMAND_CHANGE };
 /* Longest request in bytes, without its newline. It has room for `set` with many backends. */
 #define LB_ADMIN_LINE_MAX 16384
 
-/* The error of a daemon that has not carried out a request because it has a successor. */
-#define LB_ADMIN_HAS_LEFT "another daemon has taken over: ask that one"
+/* The errors of a daemon that has not carried out a request which may succeed later. */
+#define LB_ADMIN_HAS_LEFT  "another daemon has taken over: ask that one"
+#define LB_ADMIN_GOES_DOWN "the daemon is going down"
+#define LB_ADMIN_IS_BUSY   "the daemon is busy with a reload or an upgrade"
+#define LB_ADMIN_IS_FULL   "too many clients"
+/* The whole reply with such an <error>, without its newline. */
+#define LB_ADMIN_REFUSAL(error) "{\"ok\":false,\"error\":\"" error "\"}"
 
 /* An old daemon that keeps flows for long listens at the usual path, this, and its process ID. */
 #define LB_ADMIN_OLDER ".old-"

@@ -53,9 +53,9 @@ static void edit_refuse_late(struct lb_admin_job *job)
 	if (lb_service_successor(job->opts->service))
 		lb_admin_job_refuse(job, LB_ADMIN_HAS_LEFT);
 	else if (lb_service_is_draining(job->opts->service))
-		lb_admin_job_refuse(job, "the daemon is going down");
+		lb_admin_job_refuse(job, LB_ADMIN_GOES_DOWN);
 	else
-		lb_admin_job_refuse(job, "the daemon is busy with a reload or an upgrade");
+		lb_admin_job_refuse(job, LB_ADMIN_IS_BUSY);
 }
 
 /*

@@ -19,8 +19,6 @@
 #define LOOK_MS 20u
 #define MOST_MS 25000u /* less than BUSY_MS in admin.c: then the client is disconnected */
 
-static const char draining[] = "the daemon is going down";
-
 static void reload_drop(struct lb_admin_job *job)
 {
 	lb_reload_wait_end(job->work);
@@ -79,7 +77,7 @@ static void reload_on_look(struct lb_admin_job *job)
 	else if (ended >= w->number)
 		reload_refuse_reload(job, now.why, w->findings ?: "");
 	else if (lb_service_is_draining(job->opts->service))
-		lb_admin_job_refuse(job, draining);
+		lb_admin_job_refuse(job, LB_ADMIN_GOES_DOWN);
 	else if (lb_loop_now_ms(job->loop) - job->begin_ms > MOST_MS)
 		lb_admin_job_refuse(job, "the reload is still running: see the daemon's log");
 	else
@@ -135,7 +133,7 @@ void lb_admin_answer_reload(struct lb_admin_job *job)
 	if (job->request.dry_run)
 		reload_answer_dry_run(job);
 	else if (lb_service_is_draining(job->opts->service))
-		lb_admin_job_refuse(job, draining);
+		lb_admin_job_refuse(job, LB_ADMIN_GOES_DOWN);
 	else
 		reload_ask_main(job);
 }

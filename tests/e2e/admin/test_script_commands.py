@@ -6,9 +6,6 @@ backends are up or drained. A rule may have no backend at all.
 import contextlib
 import itertools
 import json
-import socketserver
-import subprocess
-import threading
 import time
 
 import pytest
@@ -17,7 +14,8 @@ from lbtest import named, takeover
 from lbtest.daemon import LBCTL, rule, without_leases
 from lbtest.named import CHECK, served_by
 from lbtest.net import BACKEND, CLIENT
-from lbtest.process import PATIENCE, run, wait_until
+from lbtest.process import run, wait_until
+from lbtest.scripting import finish, read_line, stand_in, states, waiting
 from lbtest.talk import Talk
 
 LISTEN = ("10.81.0.1", 6640)
@@ -35,31 +33,10 @@ def config(entries, path="relay", **keys):
     return without_leases({"acceleration": path, "rules": [rule("web", AT, entries, **keys)]})
 
 
-def states(d):
-    return {b.get("name") or b["backend"]: b["state"] for b in d.ctl("backends")["backends"]}
-
-
 def say(d, *words, code=0):
     done = d.lbctl(*words)
     assert done.returncode == code, done
     return done.stdout + done.stderr
-
-
-@contextlib.contextmanager
-def waiting(d, *words):
-    """lbctl in the background."""
-    with subprocess.Popen([LBCTL, "--instance", d.instance, *words, "--wait", "5min"], text=True,
-                          stdout=subprocess.PIPE, stderr=subprocess.STDOUT) as process:
-        try:
-            yield process
-        finally:
-            process.kill()
-
-
-def finish(process):
-    text = process.communicate(timeout=10 * PATIENCE)[0]
-    assert process.returncode == 0, text
-    return text
 
 
 # --- set ----------------------------------------------------------------------------------------
@@ -146,24 +123,14 @@ def test_wait_sees_a_flow_that_moves_from_daemon_to_daemon(net, daemon, servers)
             finish(process)
 
 
-@contextlib.contextmanager
 def answers(path, *replies):
     """A stand-in for an old daemon. It gives the <replies> in turn, and repeats the last one."""
     turns = itertools.chain(replies, itertools.repeat(replies[-1]))
 
-    class Handler(socketserver.StreamRequestHandler):
-        def handle(self):
-            self.rfile.readline()
-            self.wfile.write(json.dumps(next(turns)).encode() + b"\n")
-    with socketserver.UnixStreamServer(str(path), Handler) as server:
-        thread = threading.Thread(target=server.serve_forever, args=(0.01,))
-        thread.start()
-        try:
-            yield
-        finally:
-            server.shutdown()
-            thread.join()
-            path.unlink()
+    def serve(client):
+        read_line(client)
+        client.sendall(json.dumps(next(turns)).encode() + b"\n")
+    return stand_in(path, serve)
 
 
 def test_wait_goes_on_while_an_old_daemon_may_hide_a_flow(net, daemon, servers):
@@ -324,9 +291,8 @@ def test_a_wait_for_a_removal_outlasts_the_daemon(net, daemon, servers, event):
         assert named.ask(conn) == "blue"
         assert "not removed yet" in say(d, "remove", "web", "blue", "--deadline", "never",
                                         "--wait", "0", code=1)
-        before = d.count_log("drains: it has")
         process = stack.enter_context(waiting(d, "remove", "web", "blue", "--deadline", "never"))
-        wait_until(lambda: d.count_log("drains: it has") > before, 5, "the command has come")
+        wait_until(lambda: d.count_log("drains: it has") == 2, 5, "both commands have come")
         if event == "upgrade":
             stack.enter_context(takeover.upgraded(d))
         else:
@@ -341,7 +307,7 @@ def test_a_wait_for_a_removal_outlasts_the_daemon(net, daemon, servers, event):
 
 def test_many_scripts_may_add_at_once(daemon):
     with daemon(config([])) as d:
-        run("xargs", "-P8", "-n1", LBCTL, "--instance", d.instance, "add", "web",
+        run("xargs", "-P40", "-n1", LBCTL, "--instance", d.instance, "add", "web",
             stdin="\n".join(f"10.81.1.2:{8000 + i}" for i in range(40)))
         assert len(states(d)) == 40
 

@@ -8,12 +8,18 @@
 #include <sys/socket.h>
 #include <sys/time.h>
 #include <sys/un.h>
+#include <unistd.h>
 
 #include "base/cleanup.h"
+#include "base/clock.h"
 #include "config/units.h"
 
 #define PATIENCE_S 60
 #define REPLY_MAX  (256u << 20)
+
+/* For how long, and after which pause, a request is sent again that the daemon has not read. */
+#define UNREAD_MS       5000u
+#define UNREAD_PAUSE_US 20000u
 
 static void ask_put(struct lb_ask *a, const char *bytes, size_t len)
 {
@@ -140,9 +146,12 @@ int lb_ask_send(int fd, struct lb_ask *a, char **reply, size_t *len)
 	err = ask_send_all(fd, a->text, a->len);
 	/*
 	 * A daemon with too many clients sends an error message and closes the connection. After
-	 * EPIPE that message can still be read.
+	 * EPIPE that message can still be read. If the request is sent but still unread at the
+	 * close, the kernel reports ECONNRESET itself: unix_release_sock(), net/unix/af_unix.c.
 	 */
-	if (!err || err == -EPIPE)
+	if (err == -EPIPE)
+		err = lb_ask_read(fd, &r, REPLY_MAX) ? -ECONNRESET : 0;
+	else if (!err)
 		err = lb_ask_read(fd, &r, REPLY_MAX);
 	if (err) {
 		free(r.bytes);
@@ -152,4 +161,40 @@ int lb_ask_send(int fd, struct lb_ask *a, char **reply, size_t *len)
 	*reply = r.bytes;
 	*len = r.len;
 	return 0;
+}
+
+static int ask_once(const char *path, struct lb_ask a, char **reply, size_t *len)
+{
+	LB_AUTO_CLOSE int fd = lb_ask_connect(path, 0);
+
+	return fd < 0 ? fd : lb_ask_send(fd, &a, reply, len);
+}
+
+int lb_ask_at(const char *path, const struct lb_ask *a, char **reply, size_t *len)
+{
+	for (uint64_t end_ms = lb_clock_ms() + UNREAD_MS;; usleep(UNREAD_PAUSE_US)) {
+		int err = ask_once(path, *a, reply, len);
+		bool unread = err ? err == -ECONNRESET
+				  : !strcmp(*reply, LB_ADMIN_REFUSAL(LB_ADMIN_IS_FULL));
+
+		if (!unread || lb_clock_ms() >= end_ms)
+			return err;
+		if (!err)
+			free(LB_TAKE_PTR(*reply));
+	}
+}
+
+bool lb_ask_is_put_off(const char *reply)
+{
+	static const char *const refusals[] = {
+		LB_ADMIN_REFUSAL(LB_ADMIN_HAS_LEFT),
+		LB_ADMIN_REFUSAL(LB_ADMIN_GOES_DOWN),
+		LB_ADMIN_REFUSAL(LB_ADMIN_IS_BUSY),
+		LB_ADMIN_REFUSAL(LB_ADMIN_IS_FULL),
+	};
+
+	for (size_t i = 0; i < LB_ARRAY_SIZE(refusals); i++)
+		if (!strcmp(reply, refusals[i]))
+			return true;
+	return false;
 }

@@ -41,9 +41,16 @@ int lb_ask_read(int fd, struct lb_ask_reply *r, size_t max);
 
 /*
  * Sends the request and waits for the whole reply line, at most a minute. *reply has no newline;
- * free it with free(3). Returns 0 or -errno; -EPIPE: the daemon closed the connection before the
- * end.
+ * free it with free(3). Returns 0 or -errno. A daemon that closes the connection causes -ECONNRESET
+ * if it has not read the request, and otherwise -EPIPE.
  */
 int lb_ask_send(int fd, struct lb_ask *a, char **reply, size_t *len);
+/*
+ * Like lb_ask_send(), over a new connection to <path>. A request that the daemon has not read is
+ * sent again for five seconds: that daemon had too many clients, or has ended after an upgrade.
+ */
+int lb_ask_at(const char *path, const struct lb_ask *a, char **reply, size_t *len);
+/* Whether <reply> refuses a request only for now. */
+bool lb_ask_is_put_off(const char *reply);
 
 #endif

@@ -121,11 +121,21 @@ static enum lb_ctl_exit call_fail_to_reach(const struct lb_call *c, const char *
 	return LB_CTL_UNREACHABLE;
 }
 
-static int call_send_once(const char *path, struct lb_ask ask, char **reply, size_t *len)
+/*
+ * Sends the request. With --wait, it does so until a daemon deals with it or the time is over. The
+ * commands that have this option may be carried out twice.
+ */
+static int call_deliver(const struct lb_call *c, const char *path, const struct lb_ask *ask,
+			char **reply, size_t *len)
 {
-	LB_AUTO_CLOSE int fd = lb_ask_connect(path, 0);
+	for (;; usleep(AGAIN_US)) {
+		int err = lb_ask_at(path, ask, reply, len);
 
-	return fd < 0 ? fd : lb_ask_send(fd, &ask, reply, len);
+		if ((!err && !lb_ask_is_put_off(*reply)) || lb_clock_ms() >= c->wait.end_ms)
+			return err;
+		if (!err)
+			free(LB_TAKE_PTR(*reply));
+	}
 }
 
 /* Whether <text> comes from a daemon that has a successor. *ok: it has carried the change out. */
@@ -148,7 +158,7 @@ static bool call_has_left(const struct lb_call *c, const char *text, size_t len,
 static int call_send(const struct lb_call *c, const char *path, const struct lb_ask *ask,
 		     char **reply, size_t *len)
 {
-	int err = call_send_once(path, *ask, reply, len);
+	int err = call_deliver(c, path, ask, reply, len);
 	bool was_ok, left = !err && call_has_left(c, *reply, *len, &was_ok);
 
 	for (unsigned int i = 0; left && i < AGAIN_MAX; i++) {
@@ -157,7 +167,7 @@ static int call_send(const struct lb_call *c, const char *path, const struct lb_
 		bool ok;
 
 		usleep(AGAIN_US);
-		if (call_send_once(path, *ask, &next, &next_len))
+		if (call_deliver(c, path, ask, &next, &next_len))
 			continue;
 		left = call_has_left(c, next, next_len, &ok);
 		if (was_ok)

@@ -20,13 +20,12 @@ static bool older_takes(const char *command)
 	return false;
 }
 
-static json_t *older_ask_one(const char *path, struct lb_ask ask)
+static json_t *older_ask_one(const char *path, const struct lb_ask *ask)
 {
-	LB_AUTO_CLOSE int fd = lb_ask_connect(path, 0);
 	LB_AUTO_FREE char *text = NULL;
 	size_t len;
 
-	return fd < 0 || lb_ask_send(fd, &ask, &text, &len) ? NULL : json_loadb(text, len, 0, NULL);
+	return lb_ask_at(path, ask, &text, &len) ? NULL : json_loadb(text, len, 0, NULL);
 }
 
 /* Adds the replies of the daemons whose sockets have <suffix> to *all. */
@@ -41,7 +40,7 @@ static void older_ask_all(json_t **all, const char *path, const char *suffix,
 		return;
 	for (size_t i = 0; i < found.gl_pathc; i++) {
 		long pid = strtol(strrchr(found.gl_pathv[i], '-') + 1, NULL, 10);
-		json_t *reply = older_ask_one(found.gl_pathv[i], *ask);
+		json_t *reply = older_ask_one(found.gl_pathv[i], ask);
 
 		if (json_is_true(json_object_get(reply, "ok"))) {
 			*all = *all ?: json_array();

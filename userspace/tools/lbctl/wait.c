@@ -51,11 +51,10 @@ static void wait_add_older_flows(const struct lb_wait *w, json_t *row)
 	json_decref(older);
 }
 
-/* Asks once, and replaces w->reply. Returns 0 or -errno. */
+/* Asks once, and replaces w->reply. Returns 0 or -errno; -EBUSY: the daemon has put it off. */
 static int wait_ask(struct lb_wait *w)
 {
 	struct lb_ask ask = w->question;
-	LB_AUTO_CLOSE int fd = lb_ask_connect(w->path, 0);
 	LB_AUTO_FREE char *text = NULL;
 	char ms[24];
 	size_t len;
@@ -65,9 +64,12 @@ static int wait_ask(struct lb_wait *w)
 		       (unsigned long long)(lb_clock_ms() - w->begin_ms) + 1);
 	lb_ask_add_option(&ask, "dry_run", "yes");
 	lb_ask_add_option(&ask, "checked_ms", ms);
-	err = fd < 0 ? fd : lb_ask_send(fd, &ask, &text, &len);
+	err = lb_ask_at(w->path, &ask, &text, &len);
+	w->has_met_daemon |= !err || err == -EPIPE;
 	if (err)
 		return err;
+	if (lb_ask_is_put_off(text))
+		return -EBUSY;
 	json_decref(w->reply);
 	w->reply = json_loadb(text, len, 0, NULL);
 	return w->reply ? 0 : -EPROTO;
@@ -160,7 +162,7 @@ static int wait_for(struct lb_wait *w, bool checks)
 		if (!err && !checks)
 			err = wait_confirm(w, asked_ms);
 		now = lb_clock_ms();
-		if (unreachable && ((checks && !w->reply) || now >= w->end_ms))
+		if (unreachable && (!w->has_met_daemon || now >= w->end_ms))
 			return unreachable == -ENOENT ? -ECONNREFUSED : unreachable;
 		if (err != -EAGAIN)
 			return err;

@@ -17,8 +17,9 @@ struct lb_wait {
 	uint64_t begin_ms, end_ms;
 	/* For `remove`, whose backend has arrived when it has no flow; otherwise NULL. */
 	const char *removed_from, *removed;
-	json_t *reply;     /* owned: the last reply, whose "backends" tell how far they are */
-	bool misses_flows; /* only flows that an old daemon may have hold the wait up */
+	json_t *reply;       /* owned: the last reply, whose "backends" tell how far they are */
+	bool misses_flows;   /* only flows that an old daemon may have hold the wait up */
+	bool has_met_daemon; /* a daemon that is away is therefore expected back */
 };
 
 /*
