@@ -11,6 +11,7 @@ from lbtest import clients, headers, lane as lanes, tls
 from lbtest.backends import Backend
 from lbtest.banning import BACK, FOE, at, back, config, foe, listed, one, owners  # foe: a fixture
 from lbtest.clients import attempt
+from lbtest.grafting import endpoint
 from lbtest.net import BACKEND, BACKEND_ADDR, CLIENT_ADDR, LB
 from lbtest.process import wait_until
 from lbtest.reloading import reload
@@ -33,8 +34,8 @@ def greeter(net):
 
 
 def carrier_of(d, talk):
-    port = f":{talk.client.getsockname()[1]}"
-    return next((f["carrier"] for f in d.live_flows() if f["client"].endswith(port)), None)
+    client = endpoint(*talk.client.getsockname()[:2])
+    return next((f["carrier"] for f in d.live_flows() if f["client"] == client), None)
 
 
 def wait_on(d, talk, path):
