@@ -98,6 +98,7 @@ def test_a_handshake_on_nat_that_a_ban_overtakes_is_not_completed(net, daemon, g
     d = daemon(config(one(family=family, acceleration=lanes.NAT,
                           timeouts={"connect_ms": 60000}))).start()
     wait_for_nat(d, lambda: attempt(net, at(family), FOE[family]) == "y")
+    wait_until(lambda: not d.live_flows(), 5, "the backend has closed, so the ban cuts nothing")
     kind = socket.AF_INET6 if family == 6 else socket.AF_INET
     drop = f"chain c {{ type filter hook input priority 0; tcp dport {BACK} drop; }}"
     with net.call("client", socket.socket, kind) as client:
