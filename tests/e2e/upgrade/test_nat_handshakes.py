@@ -17,7 +17,8 @@ from lbtest.process import wait_until
 
 NO_SYN = BACKEND, f"chain c {{ type filter hook input priority 0; tcp dport {BACK} drop; }}"
 NO_SYN_ACK = CLIENT, f"chain c {{ type filter hook input priority 0; tcp sport {LISTEN} drop; }}"
-MUTE = f"chain c {{ type filter hook output priority 0; tcp dport {LISTEN} drop; }}"
+ONE_SYN = CLIENT, (f"chain c {{ type filter hook output priority 0; tcp dport {LISTEN} "
+                   "tcp flags syn limit rate over 1/hour burst 1 packets drop; }")
 # The client waits at the first backend, and may then try the second.
 OURS = nat_rule([addr(0), addr(1)], "ours", timeouts={"connect_ms": 60000})
 # With so short a timeout, the kernel sends a repeated SYN to the next backend of this rule.
@@ -32,12 +33,12 @@ def config(*rules):
 def waiting(net, d, client, loss):
     """The handshake of <client> stands still while this context lasts."""
     with net.nft(*loss), contextlib.ExitStack() as stack:
+        if loss is NO_SYN:  # the kernel would give the third SYN to the daemon
+            stack.enter_context(net.nft(*ONE_SYN))
         client.setblocking(False)
         client.connect_ex(TO)
         wait_until(lambda: d.metric("l4lb_nat_connections_total", what="begun"), 5,
                    "the kernel has begun the flow")
-        if loss is NO_SYN:  # the kernel would give the third SYN to the daemon
-            stack.enter_context(net.nft(CLIENT, MUTE))
         yield
 
 
