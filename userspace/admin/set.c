@@ -208,7 +208,8 @@ static void set_change(void *arg, const struct lb_target *t)
 		(void)lb_override_disable(b, t, true);
 	/* Without a deadline in the request, a drain that is under way keeps its own. */
 	if (state == LB_ADMIN_STATE_DRAIN &&
-	    (changed || s->job->request.deadline_ms != LB_ADMIN_NO_DEADLINE) &&
+	    (!lb_target_is(t, LB_BACKEND_DRAINS, true) ||
+	     s->job->request.deadline_ms != LB_ADMIN_NO_DEADLINE) &&
 	    lb_override_drain(b, t, lb_admin_deadline_of(s->job))) {
 		s->why = "out of memory";
 		return;

@@ -206,9 +206,13 @@ static void call_drain_older(const struct lb_call *c, const char *path, const ch
 
 		if (call_is(c, "add") && !json_is_true(json_object_get(row, "changed")))
 			continue;
-		lb_ask_add(&ask, drains ? "drain" : "undrain");
+		/* Unlike `drain`, `set` keeps the deadline of a drain that is under way. */
+		lb_ask_add(&ask, drains ? "set" : "undrain");
 		lb_ask_add(&ask, lb_word(row, "rule"));
-		lb_ask_add(&ask, lb_word(row, "backend"));
+		if (drains)
+			lb_ask_add_option(&ask, lb_word(row, "backend"), "drain");
+		else
+			lb_ask_add(&ask, lb_word(row, "backend"));
 		if (drains && c->values[LB_WORD_DEADLINE])
 			(void)lb_ask_add_time(&ask, "deadline_ms", c->values[LB_WORD_DEADLINE]);
 		json_decref(lb_older_ask_every(path, &ask));
