@@ -40,11 +40,15 @@ def rows(d):
     return d.ctl("backends")["backends"]
 
 
-def wait_measured(d, *keys):
-    """Waits until every backend has these times and no flow. Returns the rows."""
+def wait_measured(d, ended, *keys):
+    """
+    Waits until <ended> flows are counted, and every backend has these times and no flow. Returns
+    the rows. A flow in the kernel leaves `flows` before it is counted, but is logged afterwards.
+    """
     def measured():
         found = rows(d)
         return all(not b["flows"] and None not in map(b.get, keys) for b in found) and found
+    d.wait_flows(ended, seconds=15)
     return wait_until(measured, 15, lambda: rows(d), 0.05)
 
 
@@ -91,7 +95,7 @@ def test_a_slow_backend_differs_from_a_fast_one(net, begin, path):
             client.sendall(b"?")
             assert client.recv(100).isdigit()
             client.close()
-    slow, fast = wait_measured(d, *TIMES)
+    slow, fast = wait_measured(d, 3, *TIMES)
     assert [(b["peak"], b["connections"]) for b in (slow, fast)] == [(2, 2), (1, 1)]
     assert slow["duration_ms"] >= fast["duration_ms"] + LEAST_MS
     assert slow["first_byte_us"] >= fast["first_byte_us"] + LEAST_MS * 1000
@@ -123,7 +127,7 @@ def test_a_full_accept_queue_shows_in_the_connect_time(net, start, path):
         server.settimeout(15)
         for _ in range(2):
             server.accept()[0].close()
-    row, = wait_measured(d, "duration_ms")
+    row, = wait_measured(d, 1, "duration_ms")
     # The SYN is repeated after a second.
     assert row["connect_us"] >= 900000, (row, d.flows())
     d.stop()
@@ -135,7 +139,8 @@ def test_a_peak_on_nat_is_seen_while_no_view_is_open(net, begin):
         for client in [stack.enter_context(net.connect(*TO)) for _ in range(10)]:
             client.sendall(b"?")
         time.sleep(SLOW_MS / 1000)
-    assert [(b["peak"], b["connections"]) for b in wait_measured(d, "duration_ms")] == [(5, 5)] * 2
+    slow, fast = wait_measured(d, 10, "duration_ms")
+    assert [(b["peak"], b["connections"]) for b in (slow, fast)] == [(5, 5)] * 2
     d.stop()
 
 
@@ -148,7 +153,7 @@ def test_a_slow_udp_backend_differs_from_a_fast_one(udp):
     d = udp.start(udp.rule(back=(0, 1), timeouts={"idle_ms": 1500}))
     for _ in range(4):
         udp.client().ask()
-    slow, fast = wait_measured(d, "first_byte_us", "duration_ms")
+    slow, fast = wait_measured(d, 4, "first_byte_us", "duration_ms")
     assert fast["first_byte_us"] < slow["first_byte_us"] >= LEAST_MS * 1000
     assert fast["duration_ms"] < slow["duration_ms"] >= LEAST_MS
     assert [(b["connections"], b["connect_us"]) for b in (slow, fast)] == [(2, None)] * 2
@@ -159,14 +164,15 @@ def test_the_times_follow_a_backend_that_recovers(net, serve, start):
     backend = serve(0, is_slow)
     d = start(nat_rule([addr()], acceleration="relay"))
     ask(net)
-    before, = wait_measured(d, "duration_ms")
+    before, = wait_measured(d, 1, "duration_ms")
     assert before["duration_ms"] >= SLOW_MS
     backend.serve = echoes
 
     def has_forgotten():
         """A mean since the start would still contain a share of the slow connection."""
+        ended = len(d.flows())
         ask(net)
-        row, = wait_measured(d, "duration_ms")
+        row, = wait_measured(d, ended + 1, "duration_ms")
         later = [float(f["first_byte_ms"]) * 1000 for f in d.wait_flows(row["connections"])[1:]]
         return row["first_byte_us"] <= max(later) + 100 < before["first_byte_us"]
     wait_until(has_forgotten, 20, lambda: rows(d), 1)
@@ -178,7 +184,7 @@ def test_all_views_agree_and_go_on_after_a_reload_and_an_upgrade(net, begin):
     assert figures(rows(d)[0]) == {**dict.fromkeys(TIMES), "peak": 0, "connections": 0}
     with talk(net), talk(net), talk(net):
         pass
-    before = [figures(b) for b in wait_measured(d, "duration_ms")]
+    before = [figures(b) for b in wait_measured(d, 3, "duration_ms")]
     assert [b["peak"] for b in before] == [2, 1]
     assert [figures(b) for b in d.ctl("top")["backends"]] == before
     text = d.lbctl("backends").stdout
