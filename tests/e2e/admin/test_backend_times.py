@@ -15,7 +15,7 @@ import pytest
 from lbtest import lane as lanes, reloading, takeover
 from lbtest.daemon import LBCTL, NO_LEASE
 from lbtest.nat import serve, start  # pylint: disable=unused-import
-from lbtest.nat import BACK, TO, addr, ask, echoes, nat_rule, talk
+from lbtest.nat import BACK, LISTEN, TO, addr, ask, echoes, nat_rule, talk
 from lbtest.net import BACKEND, BACKEND_ADDR, CLIENT
 from lbtest.process import run, wait_until
 from lbtest.udp import with_nat  # pylint: disable=unused-import
@@ -64,11 +64,12 @@ def on_terminal(d, *words):
 @pytest.fixture
 def begin(daemon, serve):
     """begin(path) starts the slow backend, the fast one, and a daemon with few metrics."""
-    def make(path, detail="totals", **keys):
+    def make(path, detail="totals", others=(), **keys):
         serve(0, is_slow)
         serve(1, echoes)
         d = daemon({})
-        d.configure({"graft": GRAFT, "rules": [nat_rule(NAMED, acceleration=path, **keys)],
+        d.configure({"graft": GRAFT,
+                     "rules": [nat_rule(NAMED, acceleration=path, **keys), *others],
                      "admin": {"metrics": "%s:%d" % d.metrics_addr, "metrics_detail": detail}})
         lanes.skip_without(path, d.start())
         return d
@@ -134,12 +135,16 @@ def test_a_full_accept_queue_shows_in_the_connect_time(net, start, path):
 
 
 def test_a_peak_on_nat_is_seen_while_no_view_is_open(net, begin):
-    d = begin(lanes.NAT)
+    d = begin(lanes.NAT, others=[nat_rule([addr(1)], "other", LISTEN + 1)])
     with contextlib.ExitStack() as stack:
         for client in [stack.enter_context(net.connect(*TO)) for _ in range(10)]:
             client.sendall(b"?")
-        time.sleep(SLOW_MS / 1000)
-    slow, fast = wait_measured(d, 10, "duration_ms")
+        # Each look of the daemon samples the peaks, and then logs the flows that have ended. The
+        # look that logs the first of these two may have taken its sample too early.
+        for ended in (1, 2):
+            ask(net, to=(TO[0], LISTEN + 1))
+            d.wait_flows(ended, "other")
+    slow, fast, _ = wait_measured(d, 12, "duration_ms")
     assert [(b["peak"], b["connections"]) for b in (slow, fast)] == [(5, 5)] * 2
     d.stop()
 
