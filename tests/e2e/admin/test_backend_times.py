@@ -64,12 +64,12 @@ def on_terminal(d, *words):
 @pytest.fixture
 def begin(daemon, serve):
     """begin(path) starts the slow backend, the fast one, and a daemon with few metrics."""
-    def make(path, detail="totals", others=(), **keys):
+    def make(path, detail="totals", backends=None, others=(), **keys):
         serve(0, is_slow)
         serve(1, echoes)
         d = daemon({})
         d.configure({"graft": GRAFT,
-                     "rules": [nat_rule(NAMED, acceleration=path, **keys), *others],
+                     "rules": [nat_rule(backends or NAMED, acceleration=path, **keys), *others],
                      "admin": {"metrics": "%s:%d" % d.metrics_addr, "metrics_detail": detail}})
         lanes.skip_without(path, d.start())
         return d
@@ -78,7 +78,7 @@ def begin(daemon, serve):
 
 @pytest.mark.parametrize("path", PATHS)
 def test_a_slow_backend_differs_from_a_fast_one(net, begin, path):
-    d = begin(path, health_check=CHECK)
+    d = begin(path, backends=[{**NAMED[0], "weight": 2}, NAMED[1]], health_check=CHECK)
     with contextlib.ExitStack() as stack:
         clients = []
         # They come one by one, or two workers could give them their backends in another order.
@@ -91,11 +91,13 @@ def test_a_slow_backend_differs_from_a_fast_one(net, begin, path):
             # A new graft keeps its sockets for a moment, and they know both round trips.
             wait_until(lambda: len(re.findall(r" -/[\d.]+[um]?s ", d.lbctl("flows").stdout)) == 3,
                        10, d.live_flows)
-        # The second client has the fast backend, and ends before the others ask.
-        for client in (clients[1], clients[0], clients[2]):
+        # The last client has the fast backend. Its flow ends before the others ask, so a pause that
+        # lengthens it lengthens theirs too.
+        for ended, client in enumerate(reversed(clients), 1):
             client.sendall(b"?")
             assert client.recv(100).isdigit()
             client.close()
+            d.wait_flows(ended)
     slow, fast = wait_measured(d, 3, *TIMES)
     assert [(b["peak"], b["connections"]) for b in (slow, fast)] == [(2, 2), (1, 1)]
     assert slow["duration_ms"] >= fast["duration_ms"] + LEAST_MS
