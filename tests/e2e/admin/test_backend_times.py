@@ -7,6 +7,7 @@ import contextlib
 import re
 import shlex
 import socket
+import statistics
 import time
 from pathlib import Path
 
@@ -181,7 +182,9 @@ def test_the_times_follow_a_backend_that_recovers(net, serve, start):
         ask(net)
         row, = wait_measured(d, ended + 1, "duration_ms")
         later = [float(f["first_byte_ms"]) * 1000 for f in d.wait_flows(row["connections"])[1:]]
-        return row["first_byte_us"] <= max(later) + 100 < before["first_byte_us"]
+        means = [statistics.mean(later[first:]) for first in range(len(later))]
+        return any(abs(row["first_byte_us"] - mean) <= 101 for mean in means
+                   if mean < before["first_byte_us"] / 2)
     wait_until(has_forgotten, 20, lambda: rows(d), 1)
     d.stop()
 
