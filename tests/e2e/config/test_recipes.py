@@ -238,6 +238,8 @@ def test_deploy(page):
 
     page.sandbox.backend(8080, addr=SERVERS["web1"], name="blue")
     page.sandbox.backend(8080, addr=SERVERS["web2"], name="green")
+    # Checks may have failed while no server listened, and a reload keeps their result.
+    page.run("lbctl set web web1=ready web2=ready --wait 30s")
     page.run("lbctl revert")
     page.load(page.text("Blue-green"))
     assert page.shares(10) == {"blue": 10}
