@@ -309,6 +309,8 @@ def test_ban(page):
     assert_cut(suspect)
     assert page.refuses(SUSPECT)
     assert fetch(visitor) and page.get(NEIGHBOUR)
+    wait_until(lambda: NEIGHBOUR not in page.run("lbctl flows"), 10,
+               "the next ban has no connection to cut", every=0.05)
 
     _, bans, _ = page.follow("List and remove bans")
     assert SUSPECT in bans and "198.51.100.0/24" in bans
