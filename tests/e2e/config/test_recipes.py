@@ -579,7 +579,7 @@ def test_haproxy(page):
     bridge = page.text("Servers on a unix socket", "sh").replace("/run/app.sock", str(path))
     page.spawn(LB, *shlex.split(bridge))
     page.wait_said("ss -Hltn", "127.0.0.1:9000")
-    wait_until(path.exists, 10, "the server listens")
+    page.wait_said("ss -Hlx", f"LISTEN .* {re.escape(str(path))} ")
     page.load(rule % "127.0.0.1:9000")
     assert name_in(page.get()) == "web3"
 
