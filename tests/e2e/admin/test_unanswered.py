@@ -88,31 +88,54 @@ def test_a_request_that_was_read_is_not_repeated_without_wait(daemon):
 
 @pytest.mark.parametrize("mishap", [loses_the_reply, ends_without_reading, is_full])
 def test_wait_outlasts_a_mishap_at_each_step(daemon, servers, mishap):
-    """The steps are a question, the drain, another question, and the removal."""
+    """The steps are a question, the drain, two more questions, and the removal."""
     with daemon(config([s.entry for s in servers])) as d:
-        for step in range(1, 5):
+        for step in range(1, 6):
             with disturbed(d, mishap, step) as lbctl:
                 done = lbctl("remove", "web", "blue", "--wait", "1min")
                 assert done.returncode == 0, (step, done)
             assert d.ctl("add", "web", servers[0].addr)["changed"]
 
 
-def test_a_full_socket_does_not_let_wait_skip_the_health_check(daemon, servers):
+@pytest.mark.parametrize("at_change", [False, True], ids=["question", "change"])
+def test_a_full_socket_does_not_let_wait_switch_to_a_dead_server(daemon, servers, at_change):
     blue, green = servers
-    green.status = 503
     with daemon(config([blue.entry, {**green.entry, "drain": True}],
-                       health_check=named.CHECK)) as d, disturbed(d, is_full, 1) as lbctl:
-        done = lbctl("set", "blue=drain", "green=ready", "--wait", "300ms")
+                       health_check=named.CHECK)) as d:
+        def serve(client):
+            is_change = b"dry_run" not in client.recv(1000, socket.MSG_PEEK)
+            if is_change == at_change and green.status == 200:
+                green.status = 503
+                is_full(d, client)
+            else:
+                client.sendall(pass_on(d, client))
+        path = d.admin_socket.with_name("disturbed.sock")
+        with stand_in(path, serve):
+            done = run(LBCTL, "--socket", path, "set", "blue=drain", "green=ready", "--wait",
+                       f"{5 * PATIENCE}s", check=False)
         assert done.returncode == 1 and "nothing has changed" in done.stderr, done
-        assert states(d)["blue"] == "up"
+        assert (green.status, states(d)["blue"]) == (503, "up")
+
+
+@pytest.mark.parametrize("mishap", [ends_without_reading, is_full])
+def test_any_old_daemon_that_does_not_answer_holds_a_wait_up(daemon, servers, mishap):
+    with daemon(config([s.entry for s in servers])) as d:
+        path = d.admin_socket.with_name("admin.sock.old-1")
+        with stand_in(path, lambda client: mishap(d, client)):
+            done = d.lbctl("set", "blue=disabled", "--wait", "0")
+        assert done.returncode == 1 and "may still have flows" in done.stderr, done
+        with socket.socket(socket.AF_UNIX) as killed:
+            killed.bind(str(path))
+        d.ctl("set", "blue=disabled", "--wait", "0")
+        path.unlink()
 
 
 def test_wait_goes_on_when_other_commands_give_up_at_a_full_socket(daemon, servers):
     with daemon(config([s.entry for s in servers])) as d, contextlib.ExitStack() as stack:
         others = [stack.enter_context(connect(d)) for _ in range(16)]
         with waiting(d, "remove", "web", "blue") as process:
-            for _ in range(2):
-                assert "too many clients" in d.lbctl("status").stderr
+            for words in (["status"], ["set", "green=ready", "--wait", "1s"]):
+                assert d.ctl(*words, code=1)["error"] == "too many clients"
             others[0].close()
             assert finish(process) == "blue of rule web is removed\n"
 
@@ -131,7 +154,7 @@ def test_a_removal_that_meets_a_stop_is_finished_by_the_next_daemon(net, daemon,
         assert select.select([talk.server], [], [], 10 * PATIENCE)[0]
         old.process.signal(signal.SIGTERM)
         wait_until(lambda: old.ctl("status")["state"] == "draining", 5, "the stop has begun")
-        with disturbed(d, meets_the_stop, 4) as lbctl:
+        with disturbed(d, meets_the_stop, 5) as lbctl:
             assert lbctl("remove", "web", "blue", "--wait", "1min").returncode == 0
         assert b"going down" in replies[0] and not states(d)
     old.wait_stopped()

@@ -17,8 +17,7 @@
 #define PATIENCE_S 60
 #define REPLY_MAX  (256u << 20)
 
-/* For how long, and after which pause, a request is sent again that the daemon has not read. */
-#define UNREAD_MS       5000u
+/* The pause before a request is sent again that the daemon has not read. */
 #define UNREAD_PAUSE_US 20000u
 
 static void ask_put(struct lb_ask *a, const char *bytes, size_t len)
@@ -170,9 +169,10 @@ static int ask_once(const char *path, struct lb_ask a, char **reply, size_t *len
 	return fd < 0 ? fd : lb_ask_send(fd, &a, reply, len);
 }
 
-int lb_ask_at(const char *path, const struct lb_ask *a, char **reply, size_t *len)
+int lb_ask_at(const char *path, const struct lb_ask *a, uint32_t again_ms, char **reply,
+	      size_t *len)
 {
-	for (uint64_t end_ms = lb_clock_ms() + UNREAD_MS;; usleep(UNREAD_PAUSE_US)) {
+	for (uint64_t end_ms = lb_clock_ms() + again_ms;; usleep(UNREAD_PAUSE_US)) {
 		int err = ask_once(path, *a, reply, len);
 		bool unread = err ? err == -ECONNRESET
 				  : !strcmp(*reply, LB_ADMIN_REFUSAL(LB_ADMIN_IS_FULL));

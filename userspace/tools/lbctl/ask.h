@@ -5,8 +5,13 @@
 
 #include <stdbool.h>
 #include <stddef.h>
+#include <stdint.h>
 
 #include "admin/commands.h"
+
+/* Values for <again_ms> of lb_ask_at(). Changes may queue up behind an upgrade, which has 25 s. */
+#define LB_ASK_AGAIN_MS        1000u
+#define LB_ASK_AGAIN_CHANGE_MS 30000u
 
 /* A request under construction. */
 struct lb_ask {
@@ -47,9 +52,10 @@ int lb_ask_read(int fd, struct lb_ask_reply *r, size_t max);
 int lb_ask_send(int fd, struct lb_ask *a, char **reply, size_t *len);
 /*
  * Like lb_ask_send(), over a new connection to <path>. A request that the daemon has not read is
- * sent again for five seconds: that daemon had too many clients, or has ended after an upgrade.
+ * sent again for <again_ms>: that daemon had too many clients, or has ended after an upgrade.
  */
-int lb_ask_at(const char *path, const struct lb_ask *a, char **reply, size_t *len);
+int lb_ask_at(const char *path, const struct lb_ask *a, uint32_t again_ms, char **reply,
+	      size_t *len);
 /* Whether <reply> refuses a request only for now. */
 bool lb_ask_is_put_off(const char *reply);
 

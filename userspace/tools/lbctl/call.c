@@ -121,23 +121,6 @@ static enum lb_ctl_exit call_fail_to_reach(const struct lb_call *c, const char *
 	return LB_CTL_UNREACHABLE;
 }
 
-/*
- * Sends the request. With --wait, it does so until a daemon deals with it or the time is over. The
- * commands that have this option may be carried out twice.
- */
-static int call_deliver(const struct lb_call *c, const char *path, const struct lb_ask *ask,
-			char **reply, size_t *len)
-{
-	for (;; usleep(AGAIN_US)) {
-		int err = lb_ask_at(path, ask, reply, len);
-
-		if ((!err && !lb_ask_is_put_off(*reply)) || lb_clock_ms() >= c->wait.end_ms)
-			return err;
-		if (!err)
-			free(LB_TAKE_PTR(*reply));
-	}
-}
-
 /* Whether <text> comes from a daemon that has a successor. *ok: it has carried the change out. */
 static bool call_has_left(const struct lb_call *c, const char *text, size_t len, bool *ok)
 {
@@ -158,7 +141,9 @@ static bool call_has_left(const struct lb_call *c, const char *text, size_t len,
 static int call_send(const struct lb_call *c, const char *path, const struct lb_ask *ask,
 		     char **reply, size_t *len)
 {
-	int err = call_deliver(c, path, ask, reply, len);
+	uint32_t again_ms =
+		c->command->rights == LB_COMMAND_CHANGE ? LB_ASK_AGAIN_CHANGE_MS : LB_ASK_AGAIN_MS;
+	int err = lb_ask_at(path, ask, c->values[LB_CALL_WAIT] ? 0 : again_ms, reply, len);
 	bool was_ok, left = !err && call_has_left(c, *reply, *len, &was_ok);
 
 	for (unsigned int i = 0; left && i < AGAIN_MAX; i++) {
@@ -167,7 +152,7 @@ static int call_send(const struct lb_call *c, const char *path, const struct lb_
 		bool ok;
 
 		usleep(AGAIN_US);
-		if (call_deliver(c, path, ask, &next, &next_len))
+		if (lb_ask_at(path, ask, again_ms, &next, &next_len))
 			continue;
 		left = call_has_left(c, next, next_len, &ok);
 		if (was_ok)
@@ -215,7 +200,7 @@ static void call_drain_older(const struct lb_call *c, const char *path, const ch
 			lb_ask_add(&ask, lb_word(row, "backend"));
 		if (drains && c->values[LB_WORD_DEADLINE])
 			(void)lb_ask_add_time(&ask, "deadline_ms", c->values[LB_WORD_DEADLINE]);
-		json_decref(lb_older_ask_every(path, &ask));
+		json_decref(lb_older_ask_every(path, &ask, NULL));
 	}
 	json_decref(rows);
 	json_decref(reply);
@@ -243,7 +228,9 @@ static enum lb_ctl_exit call_fail_to_wait(const struct lb_call *c, int err, bool
 		fputs("lbctl: another daemon is taking over\n", stderr);
 	if (c->wait.misses_flows)
 		fputs("lbctl: the previous daemon may still have flows to a backend\n", stderr);
-	if (checks)
+	if (c->wait.is_put_off)
+		fprintf(stderr, "lbctl: %s\n", lb_word(c->wait.reply, "error"));
+	if (!c->may_have_changed)
 		fputs("lbctl: nothing has changed\n", stderr);
 	else if (err == -ETIMEDOUT && call_is(c, "add"))
 		fputs("lbctl: the backend stays in its rule, and gets clients once it is up "
@@ -254,16 +241,44 @@ static enum lb_ctl_exit call_fail_to_wait(const struct lb_call *c, int err, bool
 	return LB_CTL_REFUSED;
 }
 
+/*
+ * Sends a change until a daemon deals with it or the time is over; it may be carried out twice. A
+ * restarted server may still count as up, so each attempt follows a new health check.
+ */
+static enum lb_ctl_exit call_send_checked(struct lb_call *c, const struct lb_ask *ask, char **reply,
+					  size_t *len)
+{
+	int err;
+
+	while (!(err = lb_wait_for_checks(&c->wait))) {
+		bool is_dealt_with;
+
+		err = call_send(c, c->wait.path, ask, reply, len);
+		is_dealt_with = !err && !lb_ask_is_put_off(*reply);
+		c->may_have_changed |= is_dealt_with || err == -EPIPE || err == -EAGAIN;
+		if (is_dealt_with || lb_clock_ms() >= c->wait.end_ms)
+			return err ? call_fail_to_reach(c, c->wait.path, err) : LB_CTL_FINE;
+		free(LB_TAKE_PTR(*reply));
+		usleep(AGAIN_US);
+	}
+	if (err == -ETIMEDOUT && c->json)
+		printf("{\"ok\":false,\"done\":false,\"error\":\"%s\"}\n",
+		       c->wait.is_put_off ? lb_word(c->wait.reply, "error")
+					  : "a backend has not passed its health check");
+	return call_fail_to_wait(c, err, true);
+}
+
 /* Removes a backend that has been drained, and shows the reply. */
 static enum lb_ctl_exit call_finish_removal(struct lb_call *c)
 {
 	LB_AUTO_FREE char *text = NULL;
-	size_t len;
-	int err = call_send(c, c->wait.path, &c->ask, &text, &len);
-	json_t *reply = err ? NULL : json_loadb(text, len, 0, NULL);
+	size_t len = 0;
+	enum lb_ctl_exit code = call_send_checked(c, &c->ask, &text, &len);
+	json_t *reply;
 
-	if (err)
-		return call_fail_to_reach(c, c->wait.path, err);
+	if (code != LB_CTL_FINE)
+		return code;
+	reply = json_loadb(text, len, 0, NULL);
 	if (json_is_true(json_object_get(reply, "ok"))) {
 		(void)json_object_set_new(reply, "done", json_true());
 		(void)json_object_del(reply, "warnings"); /* the drain has printed them */
@@ -302,33 +317,35 @@ static enum lb_ctl_exit call_wait(struct lb_call *c, const char *text, size_t le
 	return err ? call_fail_to_wait(c, err, false) : LB_CTL_FINE;
 }
 
-static enum lb_ctl_exit call_ask(struct lb_call *c, const char *path)
+static enum lb_ctl_exit call_ask_and_wait(struct lb_call *c, const char *path)
 {
 	LB_AUTO_FREE char *reply = NULL;
 	struct lb_ask ask = c->ask;
-	json_t *older;
-	size_t len;
-	int err;
+	enum lb_ctl_exit code;
+	size_t len = 0;
 
 	c->wait.path = path;
-	c->wait.begin_ms = lb_clock_ms();
-	c->wait.end_ms = c->wait.begin_ms + c->wait_ms;
-	/* A restarted server may still count as up. It gets clients when it has proved that. */
-	err = c->values[LB_CALL_WAIT] ? lb_wait_for_checks(&c->wait) : 0;
-	if (err == -ETIMEDOUT && c->json)
-		puts("{\"ok\":false,\"done\":false,\"error\":\"a backend has not passed its health "
-		     "check\"}");
-	if (err)
-		return call_fail_to_wait(c, err, true);
+	c->wait.end_ms = lb_clock_ms() + c->wait_ms;
 	/* In its rule, a backend keeps its name and its drain across a restart of the daemon. */
 	if (c->wait.removed)
 		lb_ask_add_option(&ask, "drain_only", "yes");
-	err = call_send(c, path, &ask, &reply, &len);
+	code = call_send_checked(c, &ask, &reply, &len);
+	if (code != LB_CTL_FINE)
+		return code;
+	call_drain_older(c, path, reply, len);
+	return call_wait(c, reply, len);
+}
+
+static enum lb_ctl_exit call_ask(const struct lb_call *c, const char *path)
+{
+	LB_AUTO_FREE char *reply = NULL;
+	json_t *older;
+	size_t len;
+	int err = call_send(c, path, &c->ask, &reply, &len);
+
 	if (err)
 		return call_fail_to_reach(c, path, err);
 	call_drain_older(c, path, reply, len);
-	if (c->values[LB_CALL_WAIT])
-		return call_wait(c, reply, len);
 	older = lb_older_ask(path, c->command->name, &c->ask);
 	return older ? call_show_all(c, reply, len, older) : call_show(c, reply, len);
 }
@@ -349,7 +366,7 @@ enum lb_ctl_exit lb_call_run(struct lb_call *c)
 		top.path = path;
 		return lb_top_run(&top);
 	}
-	code = call_ask(c, path);
+	code = c->values[LB_CALL_WAIT] ? call_ask_and_wait(c, path) : call_ask(c, path);
 	json_decref(c->wait.reply);
 	c->wait = (struct lb_wait){0};
 	return code;

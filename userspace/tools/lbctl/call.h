@@ -33,7 +33,8 @@ struct lb_call {
 	struct lb_ask ask;
 	struct lb_top_opts top;
 	uint64_t wait_ms;
-	struct lb_wait wait; /* for --wait */
+	struct lb_wait wait;   /* for --wait */
+	bool may_have_changed; /* for --wait: a daemon has got the change */
 };
 
 static inline bool lb_call_is_top(const struct lb_call *c)

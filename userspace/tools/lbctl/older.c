@@ -2,6 +2,7 @@
 /* See older.h. An old daemon may have ended, or may not know the rule, so failures are silent. */
 #include "tools/lbctl/older.h"
 
+#include <errno.h>
 #include <glob.h>
 #include <limits.h>
 #include <stdlib.h>
@@ -20,17 +21,21 @@ static bool older_takes(const char *command)
 	return false;
 }
 
-static json_t *older_ask_one(const char *path, const struct lb_ask *ask)
+static json_t *older_ask_one(const char *path, const struct lb_ask *ask, bool *unanswered)
 {
 	LB_AUTO_FREE char *text = NULL;
 	size_t len;
+	int err = lb_ask_at(path, ask, unanswered ? 0 : LB_ASK_AGAIN_MS, &text, &len);
+	bool has_ended = err == -ENOENT || err == -ECONNREFUSED;
 
-	return lb_ask_at(path, ask, &text, &len) ? NULL : json_loadb(text, len, 0, NULL);
+	if (unanswered && !has_ended && (err || lb_ask_is_put_off(text)))
+		*unanswered = true;
+	return err ? NULL : json_loadb(text, len, 0, NULL);
 }
 
 /* Adds the replies of the daemons whose sockets have <suffix> to *all. */
 static void older_ask_all(json_t **all, const char *path, const char *suffix,
-			  const struct lb_ask *ask)
+			  const struct lb_ask *ask, bool *unanswered)
 {
 	char pattern[PATH_MAX];
 	glob_t found;
@@ -40,7 +45,7 @@ static void older_ask_all(json_t **all, const char *path, const char *suffix,
 		return;
 	for (size_t i = 0; i < found.gl_pathc; i++) {
 		long pid = strtol(strrchr(found.gl_pathv[i], '-') + 1, NULL, 10);
-		json_t *reply = older_ask_one(found.gl_pathv[i], ask);
+		json_t *reply = older_ask_one(found.gl_pathv[i], ask, unanswered);
 
 		if (json_is_true(json_object_get(reply, "ok"))) {
 			*all = *all ?: json_array();
@@ -52,12 +57,12 @@ static void older_ask_all(json_t **all, const char *path, const char *suffix,
 	globfree(&found);
 }
 
-json_t *lb_older_ask_every(const char *path, const struct lb_ask *ask)
+json_t *lb_older_ask_every(const char *path, const struct lb_ask *ask, bool *unanswered)
 {
 	json_t *all = NULL;
 
-	older_ask_all(&all, path, LB_ADMIN_OLDER, ask);
-	older_ask_all(&all, path, LB_ADMIN_ENDING, ask);
+	older_ask_all(&all, path, LB_ADMIN_OLDER, ask, unanswered);
+	older_ask_all(&all, path, LB_ADMIN_ENDING, ask, unanswered);
 	return all;
 }
 
@@ -66,8 +71,8 @@ json_t *lb_older_ask(const char *path, const char *command, const struct lb_ask 
 	json_t *all = NULL;
 
 	if (!strcmp(command, "ban"))
-		return lb_older_ask_every(path, ask);
+		return lb_older_ask_every(path, ask, NULL);
 	if (older_takes(command))
-		older_ask_all(&all, path, LB_ADMIN_OLDER, ask);
+		older_ask_all(&all, path, LB_ADMIN_OLDER, ask, NULL);
 	return all;
 }

@@ -15,7 +15,10 @@
  * Returns an array of their good replies, each with its "pid"; NULL: there is none.
  */
 json_t *lb_older_ask(const char *path, const char *command, const struct lb_ask *ask);
-/* The same for any request, and also for the old daemons that end soon. */
-json_t *lb_older_ask_every(const char *path, const struct lb_ask *ask);
+/*
+ * The same for any request, and also for the old daemons that end soon. A caller that repeats the
+ * request itself gives <unanswered>, which is set if a daemon is there but does not answer now.
+ */
+json_t *lb_older_ask_every(const char *path, const struct lb_ask *ask, bool *unanswered);
 
 #endif

@@ -30,7 +30,7 @@ bool lb_wait_is_for(const struct lb_wait *w, const json_t *row, bool checks)
 }
 
 /* Adds to <row> the flows that old daemons still have to its backend. */
-static void wait_add_older_flows(const struct lb_wait *w, json_t *row)
+static void wait_add_older_flows(struct lb_wait *w, json_t *row)
 {
 	json_t *flows = json_object_get(row, "flows"), *older, *reply;
 	struct lb_ask ask = {0};
@@ -39,7 +39,7 @@ static void wait_add_older_flows(const struct lb_wait *w, json_t *row)
 	lb_ask_add_option(&ask, "rule", lb_word(row, "rule"));
 	lb_ask_add_option(&ask, "backend", lb_word(row, "backend"));
 	lb_ask_add_option(&ask, "limit", "1");
-	older = lb_older_ask_every(w->path, &ask);
+	older = lb_older_ask_every(w->path, &ask, &w->misses_flows);
 	for (size_t i = 0; (reply = json_array_get(older, i)); i++) {
 		json_int_t more = json_integer_value(json_object_get(reply, "matched"));
 
@@ -51,7 +51,7 @@ static void wait_add_older_flows(const struct lb_wait *w, json_t *row)
 	json_decref(older);
 }
 
-/* Asks once, and replaces w->reply. Returns 0 or -errno; -EBUSY: the daemon has put it off. */
+/* Asks once, and replaces w->reply. Returns 0 or -errno. */
 static int wait_ask(struct lb_wait *w)
 {
 	struct lb_ask ask = w->question;
@@ -64,19 +64,19 @@ static int wait_ask(struct lb_wait *w)
 		       (unsigned long long)(lb_clock_ms() - w->begin_ms) + 1);
 	lb_ask_add_option(&ask, "dry_run", "yes");
 	lb_ask_add_option(&ask, "checked_ms", ms);
-	err = lb_ask_at(w->path, &ask, &text, &len);
-	w->has_met_daemon |= !err || err == -EPIPE;
+	err = lb_ask_at(w->path, &ask, 0, &text, &len);
+	w->has_met_daemon |= !err || err == -EPIPE || err == -ECONNRESET;
+	w->is_put_off = !err && lb_ask_is_put_off(text);
+	w->misses_flows = false;
 	if (err)
 		return err;
-	if (lb_ask_is_put_off(text))
-		return -EBUSY;
 	json_decref(w->reply);
 	w->reply = json_loadb(text, len, 0, NULL);
 	return w->reply ? 0 : -EPROTO;
 }
 
 /* Returns 0, -EAGAIN while a backend holds the wait up, or -ENOENT. */
-static int wait_judge(const struct lb_wait *w, bool checks)
+static int wait_judge(struct lb_wait *w, bool checks)
 {
 	json_t *rows = json_object_get(w->reply, "backends");
 	int err = 0;
@@ -113,26 +113,26 @@ static bool wait_counts_flows(const struct lb_wait *w)
  * Whether the questions since <asked_ms> may have missed a flow of an old daemon. Either that
  * daemon does not answer, or it has handed over flows meanwhile, which neither daemon has counted.
  */
-static bool wait_may_miss_flows(const struct lb_wait *w, uint64_t asked_ms)
+static bool wait_may_miss_flows(struct lb_wait *w, uint64_t asked_ms)
 {
 	json_int_t silent = json_integer_value(json_object_get(w->reply, "predecessor")), since_ms;
 	struct lb_ask ask = {0};
 	json_t *older, *reply;
-	bool moved = false;
 
 	lb_ask_add(&ask, "flows");
 	lb_ask_add_option(&ask, "limit", "1");
-	older = lb_older_ask_every(w->path, &ask);
+	older = lb_older_ask_every(w->path, &ask, &w->misses_flows);
 	since_ms = (json_int_t)(lb_clock_ms() - asked_ms);
 	for (size_t i = 0; (reply = json_array_get(older, i)); i++) {
 		const json_t *ago = json_object_get(reply, "transit_ms_ago");
 
-		moved |= ago && json_integer_value(ago) <= since_ms;
+		w->misses_flows |= ago && json_integer_value(ago) <= since_ms;
 		if (json_integer_value(json_object_get(reply, "pid")) == silent)
 			silent = 0;
 	}
 	json_decref(older);
-	return moved || silent;
+	w->misses_flows |= silent != 0;
+	return w->misses_flows;
 }
 
 /* Returns 0 if the questions since <asked_ms> have counted all flows, or else -EAGAIN. */
@@ -143,11 +143,9 @@ static int wait_confirm(struct lb_wait *w, uint64_t asked_ms)
 	if (!wait_counts_flows(w))
 		return 0;
 	/* An old daemon that answers now may have been silent when it was asked for its flows. */
-	w->misses_flows = wait_may_miss_flows(w, asked_ms);
-	if (w->misses_flows || wait_judge(w, false))
+	if (wait_may_miss_flows(w, asked_ms) || wait_judge(w, false))
 		return -EAGAIN;
-	w->misses_flows = wait_may_miss_flows(w, asked_ms);
-	return w->misses_flows ? -EAGAIN : 0;
+	return wait_may_miss_flows(w, asked_ms) ? -EAGAIN : 0;
 }
 
 static int wait_for(struct lb_wait *w, bool checks)
@@ -155,10 +153,9 @@ static int wait_for(struct lb_wait *w, bool checks)
 	for (uint64_t pause_ms = PAUSE_FIRST_MS;; pause_ms *= pause_ms < PAUSE_MOST_MS ? 2 : 1) {
 		uint64_t asked_ms = lb_clock_ms();
 		int unreachable = wait_ask(w);
-		int err = unreachable ? -EAGAIN : wait_judge(w, checks);
+		int err = unreachable || w->is_put_off ? -EAGAIN : wait_judge(w, checks);
 		uint64_t now;
 
-		w->misses_flows = false;
 		if (!err && !checks)
 			err = wait_confirm(w, asked_ms);
 		now = lb_clock_ms();
@@ -175,6 +172,7 @@ static int wait_for(struct lb_wait *w, bool checks)
 
 int lb_wait_for_checks(struct lb_wait *w)
 {
+	w->begin_ms = lb_clock_ms();
 	return wait_for(w, true);
 }
 

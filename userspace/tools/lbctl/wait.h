@@ -18,14 +18,15 @@ struct lb_wait {
 	/* For `remove`, whose backend has arrived when it has no flow; otherwise NULL. */
 	const char *removed_from, *removed;
 	json_t *reply;       /* owned: the last reply, whose "backends" tell how far they are */
-	bool misses_flows;   /* only flows that an old daemon may have hold the wait up */
+	bool misses_flows;   /* an old daemon may have flows that were not counted */
+	bool is_put_off;     /* <reply> refuses the question for now */
 	bool has_met_daemon; /* a daemon that is away is therefore expected back */
 };
 
 /*
  * Waits until each backend that is to be ready has passed a health check that began after
- * <begin_ms>. Returns 0, also when the daemon refuses the question; -ETIMEDOUT; or the -errno of a
- * daemon that cannot be reached at the first try or at the last.
+ * this call. Returns 0, also when the daemon finds the question wrong; -ETIMEDOUT; or the -errno
+ * of a daemon that cannot be reached at the first try or at the last.
  */
 int lb_wait_for_checks(struct lb_wait *w);
 /*
