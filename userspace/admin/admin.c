@@ -56,6 +56,7 @@ struct lb_admin {
 	struct lb_admin_opts opts;
 	char path[LB_ADMIN_PATH_MAX];
 	struct lb_admin_socket socket;
+	struct lb_admin_socket own; /* see lb_admin_prepare_to_leave() */
 	struct lb_loop *loop;
 	struct lb_watch watch;
 	struct lb_timer retry; /* armed while accepting is paused */
@@ -64,7 +65,7 @@ struct lb_admin {
 	size_t replies;     /* bytes of all replies that wait for their clients */
 	uint32_t answering; /* atomic: number of clients that are not in state READS */
 	struct lb_thread thread;
-	bool lingers;              /* after a takeover: see lb_admin_leave() */
+	bool lingers;              /* after a takeover: see lb_admin_prepare_to_leave() */
 	uint64_t left;             /* how often a job has left for another thread */
 	struct lb_completion back; /* how often one has come back */
 };
@@ -511,7 +512,7 @@ int lb_admin_open(struct lb_admin **ret, const struct lb_admin_opts *opts)
 	if (!a)
 		return -ENOMEM;
 	a->opts = *opts;
-	a->socket.fd = a->watch.fd = -1;
+	a->socket.fd = a->own.fd = a->watch.fd = -1;
 	lb_timer_init(&a->retry, admin_on_retry);
 	lb_list_init(&a->clients);
 	lb_list_init(&a->jobs);
@@ -564,28 +565,46 @@ bool lb_admin_is_answering(const struct lb_admin *a)
 	return __atomic_load_n(&a->answering, __ATOMIC_RELAXED);
 }
 
+static int admin_open_own(struct lb_admin *a)
+{
+	char path[LB_ADMIN_PATH_MAX + 32];
+
+	snprintf(path, sizeof(path), "%s%s%d", a->path,
+		 a->lingers ? LB_ADMIN_OLDER : LB_ADMIN_ENDING, getpid());
+	return lb_admin_socket_open(&a->own, path, SOCK_STREAM, true);
+}
+
+void lb_admin_prepare_to_leave(struct lb_admin *a, bool lingers)
+{
+	a->lingers = lingers;
+	(void)admin_open_own(a); /* admin_do_move() tries again, when it has freed a descriptor */
+}
+
+void lb_admin_stay(struct lb_admin *a)
+{
+	lb_admin_socket_close(&a->own);
+}
+
 static void admin_do_move(void *arg)
 {
 	struct lb_admin *a = arg;
-	char path[LB_ADMIN_PATH_MAX + 32];
 	int err;
 
 	lb_watch_remove(a->loop, &a->watch);
 	lb_admin_socket_close(&a->socket);
-	snprintf(path, sizeof(path), "%s%s%d", a->path,
-		 a->lingers ? LB_ADMIN_OLDER : LB_ADMIN_ENDING, getpid());
-	err = lb_admin_socket_open(&a->socket, path, SOCK_STREAM, true);
+	err = a->own.fd < 0 ? admin_open_own(a) : 0;
+	a->socket = a->own;
+	a->own.fd = -1;
 	if (err)
 		lb_log(a->lingers ? LB_LOG_WARN : LB_LOG_DEBUG,
-		       "lbctl does not reach the flows that stay here: %s: %s", path,
-		       strerror(-err));
+		       "lbctl does not reach the flows that stay here: no socket beside %s: %s",
+		       a->path, strerror(-err));
 	else
 		admin_do_start(a);
 }
 
-void lb_admin_leave(struct lb_admin *a, bool lingers)
+void lb_admin_leave(struct lb_admin *a)
 {
-	a->lingers = lingers;
 	/*
 	 * If lb_loop_post() has no memory, this daemon still accepts clients that are meant for the
 	 * new one.
@@ -613,5 +632,6 @@ void lb_admin_close(struct lb_admin **pa)
 		lb_loop_free(a->loop);
 	}
 	lb_admin_socket_close(&a->socket);
+	lb_admin_socket_close(&a->own);
 	free(a);
 }

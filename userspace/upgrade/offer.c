@@ -391,12 +391,7 @@ static void offer_on_taken(struct lb_takeover_offer *o)
 		offer_give_up(o, "it took too long for `lbctl upgrade`");
 		return;
 	}
-	/*
-	 * Pause the metrics before the counters are written. Otherwise a scrape could show more
-	 * than the other daemon begins with.
-	 */
-	if (o->service->exporter)
-		lb_exporter_pause(o->service->exporter);
+	lb_release_prepare_finish(o->service);
 	state = lb_takeover_state_write(o->service, false);
 	err = state < 0 ? state : 0;
 	/* If the other daemon has ended by now, sending fails, and nothing has changed. */

@@ -31,6 +31,8 @@ void lb_release_begin(struct lb_service *s)
 
 void lb_release_undo(struct lb_service *s)
 {
+	if (s->admin)
+		lb_admin_stay(s->admin);
 	if (s->exporter)
 		lb_exporter_resume(s->exporter);
 	if (!s->released)
@@ -83,6 +85,16 @@ static bool release_lingers(const struct lb_service *s)
 	return false;
 }
 
+void lb_release_prepare_finish(struct lb_service *s)
+{
+	/* The first ban or drain that the other daemon gets must reach the flows here too. */
+	if (s->admin && !s->shares)
+		lb_admin_prepare_to_leave(s->admin, release_lingers(s));
+	/* A later scrape could show more than the counters that the other daemon begins with. */
+	if (s->exporter)
+		lb_exporter_pause(s->exporter);
+}
+
 void lb_release_finish(struct lb_service *s, pid_t successor, const struct lb_takeover_taken *taken,
 		       const struct lb_addr *keeps, size_t keeps_count)
 {
@@ -92,7 +104,7 @@ void lb_release_finish(struct lb_service *s, pid_t successor, const struct lb_ta
 	/* Do this first, so that new clients of the admin socket reach the other daemon. */
 	if (s->admin && !s->shares) {
 		lb_admin_share(s->admin, taken->has[LB_TAKEOVER_ADMIN]);
-		lb_admin_leave(s->admin, release_lingers(s));
+		lb_admin_leave(s->admin);
 	}
 	lb_release_listeners(s, keeps, keeps_count);
 	lb_cluster_silence(s->cluster);

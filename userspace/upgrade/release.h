@@ -22,6 +22,8 @@ void lb_release_undo(struct lb_service *s);
 void lb_release_listeners(struct lb_service *s, const struct lb_addr *keeps, size_t keeps_count);
 /* Leaves the flows in the kernel, and those of UDP, to a daemon that has not started yet. */
 void lb_release_to_kernel(struct lb_service *s);
+/* Call this before the other daemon gets the counters, and with them the word to serve. */
+void lb_release_prepare_finish(struct lb_service *s);
 /*
  * Call this after lb_release_begin(), when process <successor> serves. Closes the listeners. Flows
  * go on until they end or are cut.

@@ -6,8 +6,7 @@ import time
 import pytest
 
 from lbtest import tls
-from lbtest.daemon import LBCTL
-from lbtest.process import run, wait_until
+from lbtest.process import wait_until
 from lbtest.takeover import take_over, wait_ended
 from lbtest.tls_rule import AT, ca, echo, pair, ping, serve, start  # all but two are fixtures
 
@@ -101,10 +100,6 @@ def test_lbctl_reaches_the_connection_after_two_upgrades(held, upgrade, command)
 def test_a_wait_for_a_drain_includes_the_old_daemon(held, upgrade, timeouts):
     old, _ = held(timeouts)
     new = upgrade(old)
-    # The old daemon may open its own socket after it has logged the takeover.
-    wait_until(lambda: any(run(LBCTL, "--socket", path, "flows", check=False).returncode == 0
-                           for path in new.admin_socket.parent.glob(f"admin.sock.*-{old.pid}")),
-               10, "the old daemon answers")
     backend = new.ctl("backends")["backends"][0]["backend"]
     reply = new.ctl("set", f"{backend}=drain", "--deadline", "never", "--wait", "0", code=1)
     assert [(b["done"], b["flows"]) for b in reply["now"]] == [(False, 1)]
