@@ -23,10 +23,7 @@
 
 /* Interval at which a drain checks whether all flows have ended. */
 #define DRAIN_STEP_MS 50
-/*
- * Time since the start of the drain. Until then, a daemon without flows stays while lbctl waits for
- * an answer.
- */
+/* How long an old daemon stays after its last flow while lbctl waits for an answer. */
 #define ANSWERS_MS 2000
 /* How much longer than its own drain a stop waits for former daemons. */
 #define FORMER_MS 5000
@@ -84,8 +81,8 @@ static bool ending_stands_by(const struct lb_run *r)
 	return r->service->rendezvous && !r->told;
 }
 
-/* Whether a daemon that has no flows left must not end yet. */
-static bool ending_is_needed(const struct lb_run *r)
+/* Whether a daemon that has had no work since <idle_ms> must not end yet. */
+static bool ending_is_needed(const struct lb_run *r, uint64_t idle_ms)
 {
 	const struct lb_service *s = r->service;
 
@@ -94,10 +91,10 @@ static bool ending_is_needed(const struct lb_run *r)
 	/* Flows of the previous daemon reach the next one only through this one. */
 	if (r->before && lb_clock_ms() - r->came_ms < LB_RUN_TELL_MS)
 		return true;
-	/* `lbctl upgrade` may still wait for its answer. */
+	/* `lbctl upgrade` may wait for its answer, or the command that has cut the last flow. */
 	if (s->left_ms)
 		return s->admin && lb_admin_is_answering(s->admin) &&
-		       lb_clock_ms() - s->left_ms <= ANSWERS_MS;
+		       lb_clock_ms() - idle_ms <= ANSWERS_MS;
 	/* The service manager takes the end of its main process for that of the whole service. */
 	return lb_notify_is_heard() && lb_instance_has_former(s->instance) &&
 	       lb_clock_ms() < lb_stop_deadline(s) + FORMER_MS;
@@ -125,10 +122,17 @@ static bool ending_pause(struct lb_run *r)
 	return true;
 }
 
+/* Whether the drain goes on. *idle_ms: since when it has had no work; 0: it has some. */
+static bool ending_goes_on(const struct lb_run *r, bool has_work, uint64_t *idle_ms)
+{
+	*idle_ms = has_work ? 0 : *idle_ms ?: lb_clock_ms();
+	return has_work || ending_is_needed(r, *idle_ms);
+}
+
 static void ending_drain(struct lb_run *r)
 {
 	struct lb_service *service = r->service;
-	uint64_t tell_ms = 0;
+	uint64_t tell_ms = 0, idle_ms = 0;
 	bool wanted, moving;
 	ino_t log = 0;
 
@@ -160,7 +164,7 @@ static void ending_drain(struct lb_run *r)
 		(void)lb_watchdog_look(&r->watchdog, service, lb_clock_ms());
 		(void)lb_log_flush();
 	} while (ending_pause(r) &&
-		 (moving || lb_stop_drain_step(service) || wanted || ending_is_needed(r)));
+		 ending_goes_on(r, moving || lb_stop_drain_step(service) || wanted, &idle_ms));
 }
 
 bool lb_run_stop(struct lb_run *r)

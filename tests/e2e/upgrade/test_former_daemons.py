@@ -1,6 +1,8 @@
 # SPDX-License-Identifier: MIT
 """How long TLS connections live in the old daemon after an upgrade."""
+import json
 import signal
+import socket
 import time
 
 import pytest
@@ -105,6 +107,20 @@ def test_a_wait_for_a_drain_includes_the_old_daemon(held, upgrade, timeouts):
     assert [(b["done"], b["flows"]) for b in reply["now"]] == [(False, 1)]
     new.ctl("set", f"{backend}=drain", "--deadline", "0", "--wait", "30s")
     wait_ended(old, cut=None)
+    new.stop()
+
+
+def test_an_old_daemon_answers_a_request_during_which_its_last_flow_ends(held, upgrade):
+    old, client = held(LONG)
+    new = upgrade(old)
+    time.sleep(2)  # so long it would wait for `lbctl upgrade` anyway
+    with socket.socket(socket.AF_UNIX) as s, s.makefile() as replies:
+        s.connect(f"{old.admin_socket}.old-{old.pid}")
+        s.sendall(b"version\nflows over_ms=500\n")
+        assert json.loads(replies.readline())["ok"]
+        client.close()
+        assert json.loads(replies.readline())["ok"]
+    wait_ended(old)
     new.stop()
 
 
