@@ -111,12 +111,14 @@ static void set_add_row(struct setting *s, const struct lb_target *t, bool chang
 	enum lb_admin_state state = s->wanted->state;
 	bool has_left = t->one && t->one->out & LB_BACKEND_LEFT;
 	bool done = (has_left || set_holds(t, state)) && set_has_arrived(t, state);
+	bool is_ready = !has_left && set_holds(t, LB_ADMIN_STATE_READY);
 	json_t *row = lb_target_to_json(t);
 
 	if (json_object_update_new(row, json_pack("{s:s,s:b,s:b,s:b,s:I}", "wanted",
 						  lb_admin_state_word(state), "changed", changed,
 						  "done", done, "healthy", set_is_healthy(s, t),
 						  "flows", (json_int_t)lb_target_flows(t))) ||
+	    json_object_set_new(row, "ready", json_boolean(is_ready)) ||
 	    json_object_update_new(row, set_condition_of(t)) || json_array_append(s->rows, row))
 		s->why = "out of memory";
 	json_decref(row);

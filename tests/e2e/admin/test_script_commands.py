@@ -98,8 +98,8 @@ def test_wait_returns_when_the_last_flow_has_ended(net, daemon, servers, path):
     with daemon(config([blue.entry, green.entry], path, balance="first")) as d:
         with named.connect(net, LISTEN) as conn:
             assert named.ask(conn) == "blue"
-            assert "drains: 1 flow" in say(d, "set", "blue=drain", "--deadline", "never", "--wait",
-                                           "100ms", code=1)
+            said = say(d, "set", "blue=drain", "--deadline", "never", "--wait", "100ms", code=1)
+            assert "drains: 1 flow" in said and "is not undone" in said
             assert d.ctl("set", "blue=drain", "--wait", "0", code=1)["done"] is False
             with waiting(d, "set", "blue=drain") as process, takeover.upgraded(d):
                 assert named.ask(conn) == "blue" and process.poll() is None
@@ -201,6 +201,22 @@ def test_wait_makes_a_backend_ready_only_after_a_new_check(net, daemon, servers)
             green.status = 200
             assert f"green ({green.addr}) of rule web is ready\n" in finish(process)
         assert served_by(net, LISTEN) == {"green": 12}
+
+
+def test_wait_checks_a_backend_again_after_a_long_wait_for_another(daemon, servers):
+    blue, green, red = servers
+    red.status = 503
+    with daemon(config([blue.entry, *({**s.entry, "drain": True} for s in (green, red))],
+                       health_check={**CHECK, "down_interval_ms": 50})) as d, \
+            waiting(d, "set", "blue=drain", "green=ready", "red=ready") as process:
+        time.sleep(2)
+        green.status = 503  # its next check is a minute away
+        time.sleep(2)
+        red.status = 200
+        wait_until(lambda: d.count_log(r"green.* is down"), 10, "green is checked again")
+        assert states(d)["blue"] == "up"
+        green.status = 200
+        finish(process)
 
 
 # --- add and remove -----------------------------------------------------------------------------
@@ -323,6 +339,20 @@ def test_a_wait_for_a_removal_outlasts_the_daemon(net, daemon, servers, event):
         assert named.ask(conn) == "blue" and process.poll() is None
         conn.close()
         assert finish(process).endswith("\nblue of rule web is removed\n")
+
+
+@pytest.mark.parametrize("words", [["set", "blue=ready", "green=drain"], ["revert"]], ids=" ".join)
+def test_a_rollback_ends_the_wait_for_a_removal(net, daemon, servers, words):
+    blue, green, _ = servers
+    with daemon(config([blue.entry, green.entry], balance="first")) as d, \
+            named.connect(net, LISTEN) as conn:
+        assert named.ask(conn) == "blue"
+        with waiting(d, "remove", "web", "blue", "--deadline", "never") as process:
+            wait_until(lambda: d.count_log("drains: it has"), 10, "the command has come")
+            d.ctl(*words)
+            conn.close()
+            assert "back in service" in finish(process, code=1)
+        assert served_by(net, LISTEN) == {"blue": 12}
 
 
 def test_many_scripts_may_add_at_once(daemon):

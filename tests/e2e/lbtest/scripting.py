@@ -27,9 +27,9 @@ def waiting(d: Daemon, *words: str) -> Iterator[subprocess.Popen[str]]:
             process.kill()
 
 
-def finish(process: subprocess.Popen[str]) -> str:
+def finish(process: subprocess.Popen[str], code: int = 0) -> str:
     text = process.communicate(timeout=10 * PATIENCE)[0]
-    assert process.returncode == 0, text
+    assert process.returncode == code, text
     return text
 
 

@@ -214,6 +214,10 @@ static enum lb_ctl_exit call_fail_to_wait(const struct lb_call *c, int err, bool
 	const json_t *rows = json_object_get(c->wait.reply, "backends");
 
 	(void)fflush(stdout);
+	if (err == -ECANCELED) {
+		fputs("lbctl: the backend is back in service, so it is not removed\n", stderr);
+		return LB_CTL_REFUSED;
+	}
 	if (err != -ETIMEDOUT && err != -ENOENT)
 		return call_fail_to_reach(c, c->wait.path, err);
 	if (err == -ENOENT)
@@ -238,6 +242,8 @@ static enum lb_ctl_exit call_fail_to_wait(const struct lb_call *c, int err, bool
 		      stderr);
 	else if (err == -ETIMEDOUT && c->wait.removed)
 		fputs("lbctl: the backend is out of service, but not removed yet\n", stderr);
+	else if (err == -ETIMEDOUT)
+		fputs("lbctl: the change of states is not undone\n", stderr);
 	return LB_CTL_REFUSED;
 }
 

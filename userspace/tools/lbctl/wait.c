@@ -14,6 +14,8 @@
 /* The pause between two questions doubles from the first of these to the second. */
 #define PAUSE_FIRST_MS 10u
 #define PAUSE_MOST_MS  160u
+/* So long a passed check counts while the checks of other backends are awaited. */
+#define FRESH_MS 1000u
 
 static bool wait_is_to_be_ready(const json_t *row)
 {
@@ -75,7 +77,7 @@ static int wait_ask(struct lb_wait *w)
 	return w->reply ? 0 : -EPROTO;
 }
 
-/* Returns 0, -EAGAIN while a backend holds the wait up, or -ENOENT. */
+/* Returns 0, -EAGAIN while a backend holds the wait up, -ENOENT or -ECANCELED. */
 static int wait_judge(struct lb_wait *w, bool checks)
 {
 	json_t *rows = json_object_get(w->reply, "backends");
@@ -91,6 +93,8 @@ static int wait_judge(struct lb_wait *w, bool checks)
 	for (size_t i = 0; i < json_array_size(rows); i++) {
 		json_t *row = json_array_get(rows, i);
 
+		if (w->is_taken_out && json_is_true(json_object_get(row, "ready")))
+			return -ECANCELED;
 		if (!checks && !wait_is_to_be_ready(row))
 			wait_add_older_flows(w, row);
 		if (lb_wait_is_for(w, row, checks))
@@ -99,14 +103,15 @@ static int wait_judge(struct lb_wait *w, bool checks)
 	return err;
 }
 
-static bool wait_counts_flows(const struct lb_wait *w)
+/* Counts the backends that are to be <ready>, or the others. */
+static size_t wait_count(const struct lb_wait *w, bool ready)
 {
 	const json_t *rows = json_object_get(w->reply, "backends");
+	size_t count = 0;
 
 	for (size_t i = 0; i < json_array_size(rows); i++)
-		if (!wait_is_to_be_ready(json_array_get(rows, i)))
-			return true;
-	return false;
+		count += wait_is_to_be_ready(json_array_get(rows, i)) == ready;
+	return count;
 }
 
 /*
@@ -140,7 +145,7 @@ static int wait_confirm(struct lb_wait *w, uint64_t asked_ms)
 {
 	if (json_is_true(json_object_get(w->reply, "has_successor")))
 		return -EAGAIN;
-	if (!wait_counts_flows(w))
+	if (!wait_count(w, false))
 		return 0;
 	/* An old daemon that answers now may have been silent when it was asked for its flows. */
 	if (wait_may_miss_flows(w, asked_ms) || wait_judge(w, false))
@@ -172,11 +177,19 @@ static int wait_for(struct lb_wait *w, bool checks)
 
 int lb_wait_for_checks(struct lb_wait *w)
 {
+	int err;
+
+	w->begin_ms = lb_clock_ms();
+	err = wait_for(w, true);
+	if (err || wait_count(w, true) < 2 || lb_clock_ms() - w->begin_ms <= FRESH_MS)
+		return err;
+	/* Only one more round, because a check itself may take longer than that. */
 	w->begin_ms = lb_clock_ms();
 	return wait_for(w, true);
 }
 
 int lb_wait_for_states(struct lb_wait *w)
 {
+	w->is_taken_out = w->removed != NULL;
 	return wait_for(w, false);
 }

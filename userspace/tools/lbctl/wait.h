@@ -17,6 +17,7 @@ struct lb_wait {
 	uint64_t begin_ms, end_ms;
 	/* For `remove`, whose backend has arrived when it has no flow; otherwise NULL. */
 	const char *removed_from, *removed;
+	bool is_taken_out;   /* that backend has been disabled */
 	json_t *reply;       /* owned: the last reply, whose "backends" tell how far they are */
 	bool misses_flows;   /* an old daemon may have flows that were not counted */
 	bool is_put_off;     /* <reply> refuses the question for now */
@@ -31,7 +32,8 @@ struct lb_wait {
 int lb_wait_for_checks(struct lb_wait *w);
 /*
  * Waits until each backend has reached its state, also in the old daemons that keep flows. Returns
- * like the function above, or -ENOENT when a backend or its rule is gone.
+ * like the function above, or -ENOENT when a backend or its rule is gone. From then on, both
+ * return -ECANCELED when a backend that is to be removed is back in service.
  */
 int lb_wait_for_states(struct lb_wait *w);
 /* Whether <row> of w->reply holds up lb_wait_for_checks(), if <checks>, or else the other wait. */
