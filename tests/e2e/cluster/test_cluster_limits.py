@@ -184,6 +184,8 @@ def test_a_client_of_one_node_gets_its_limit(ready_to_test, folder, more, path):
 
 
 def test_a_partition_stays_within_the_reported_overshoot(cluster):
+    def shares():
+        return [d.ctl("cluster")["limits"][0]["share"] for d in cluster.daemons]
     limit, sources = LIMITS["client"]
     cluster.start(limit)
     crowd = cluster.connect(sources, 0, 0, 0, RATE, RATE)
@@ -194,7 +196,9 @@ def test_a_partition_stays_within_the_reported_overshoot(cluster):
     begin = time.monotonic()
     time.sleep(6)
     apart, allowed = time.monotonic(), cluster.allowed()
-    shares = [next(r for r in d.ctl("cluster")["limits"])["share"] for d in cluster.daemons]
+    # All nodes need more than their own quota, so none leases any to another. But a node rightly
+    # does so for a moment when its clients have waited for a CPU during a whole tick.
+    wait_until(lambda: all(abs(s - RATE / NODES) < RATE / 1000 for s in shares()), 10, shares, 0.2)
     cluster.nodes.silence()
     wait_until(lambda: all(d.ctl("cluster")["cluster"]["alive"] == NODES for d in cluster.daemons),
                60 * PATIENCE, "all nodes are alive again", 0.2)
@@ -206,8 +210,6 @@ def test_a_partition_stays_within_the_reported_overshoot(cluster):
     allowed = min(allowed, cluster.allowed())
     crowd.stop()
     cluster.assert_path(len(crowd.served))
-    # All nodes need more than their own quota, so none leases any to another.
-    assert all(abs(s - RATE / NODES) < RATE / 1000 for s in shares), shares
     within(crowd, begin, apart)
     within(crowd, healed, end)
     excess = crowd.excess(RATE)
