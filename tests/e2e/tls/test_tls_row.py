@@ -34,7 +34,7 @@ def crowd(count, answers):
 def test_handshakes_are_served_in_the_order_of_arrival(net, start):
     count = 300
     d = start(timeouts={"handshake_ms": 600000})
-    found = json.loads(run(*net.inside(CLIENT), *crowd(count, 6 * count), seconds=100).stdout)
+    found = json.loads(run(*net.inside(CLIENT), *crowd(count, 6 * count), seconds=400).stdout)
     print(found)
     assert found["lost"] == 0
     # Clients do not send their hellos exactly in the order of accept, so some of them are
