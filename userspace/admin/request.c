@@ -397,17 +397,19 @@ static bool request_omits_rule(enum lb_admin_verb verb, char *const *found, unsi
 static int request_read_set(struct lb_admin_request *r, char *const *found, unsigned int count,
 			    char *why)
 {
-	unsigned int allowed = verbs[r->verb].options, i = 0;
+	unsigned int allowed = verbs[r->verb].options;
 	int err = 0;
 
-	if (count && !strchr(found[0], '='))
-		err = request_read_word(r, LB_WORD_RULE, found[i++], why);
-	for (; i < count && !err; i++) {
+	for (unsigned int i = 0; i < count && !err; i++) {
 		if (request_find_option(found[i], verbs[r->verb].options) != LB_WORD_MAX_)
 			err = request_read_option(r, &allowed, found[i], why);
 		else if (r->wanted_count == LB_ADMIN_STATES_MAX)
 			err = request_refuse(why, "more than %u backends", LB_ADMIN_STATES_MAX);
-		else if (request_read_states(r, found[i]))
+		else if (!request_read_states(r, found[i]))
+			continue;
+		else if (!i)
+			err = request_read_word(r, LB_WORD_RULE, found[i], why);
+		else
 			err = request_refuse(why, "'%.60s': expected %s", found[i],
 					     words[LB_WORD_STATES].expected);
 	}

@@ -6,6 +6,7 @@
  */
 #include <errno.h>
 #include <stdlib.h>
+#include <string.h>
 
 #include "admin/backend_row.h"
 #include "admin/change.h"
@@ -265,7 +266,9 @@ static void set_all(struct lb_admin_job *job)
 void lb_admin_answer_set(struct lb_admin_job *job)
 {
 	if (job->request.rule && !lb_service_has_rule(job->opts->service, job->request.rule))
-		lb_admin_job_refuse(job, "no such rule");
+		lb_admin_job_refuse(job, strchr(job->request.rule, '=')
+						 ? "no such rule, or a misspelt state"
+						 : "no such rule");
 	else if (job->request.dry_run)
 		set_begin_look(job);
 	else

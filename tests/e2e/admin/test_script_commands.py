@@ -64,6 +64,7 @@ def test_set_changes_all_backends_or_none(daemon, servers):
                 (["web", "blue=drain", "gren=ready"], "gren: no such backend in this rule"),
                 (["web", "blue=drain", f"{blue.addr}=ready"], "with another state"),
                 (["web", "blue=drain", "green=up"], "expected BACKEND=ready"),
+                (["green=up", "blue=drain"], "a misspelt state"),
                 (["web", "blue=drain", "=ready"], "expected BACKEND=ready"),
                 (["web"], "set needs"), (["", "blue=drain"], "expected a rule's name"),
                 (["shop", "blue=drain"], "no such rule"), (["web=drain"], "the name of a rule")]:
@@ -81,6 +82,14 @@ def test_taking_the_last_backend_out_warns(daemon, servers, words):
         done = d.lbctl(*words)
         assert (done.returncode, done.stderr) == \
             (0, "lbctl: warning: rule web has no backend left that takes new clients\n")
+
+
+def test_the_name_of_a_rule_may_have_an_equals_sign(daemon, servers):
+    with daemon({"acceleration": "relay",
+                 "rules": [rule("env=prod", AT, [s.entry for s in servers])]}) as d:
+        d.ctl("set", "env=prod", "green=disabled")
+        d.ctl("remove", "env=prod", "blue", "--wait", "1min")
+        assert states(d) == {"green": "disabled", "red": "up"}
 
 
 def test_a_repeated_set_keeps_the_deadline(net, daemon, servers):
