@@ -17,6 +17,7 @@ from lbtest.scripting import finish, read_line, stand_in, states, waiting
 from lbtest.talk import Talk
 
 LISTEN = ("10.81.0.1", 6645)
+FULL = b'{"ok":false,"error":"too many clients"}\n'
 
 
 @pytest.fixture
@@ -54,7 +55,7 @@ def ends_without_reading(d, client):
 
 
 def is_full(d, client):
-    client.sendall(b'{"ok":false,"error":"too many clients"}\n')
+    client.sendall(FULL)
 
 
 @contextlib.contextmanager
@@ -95,6 +96,18 @@ def test_wait_outlasts_a_mishap_at_each_step(daemon, servers, mishap):
                 done = lbctl("remove", "web", "blue", "--wait", "1min")
                 assert done.returncode == 0, (step, done)
             assert d.ctl("add", "web", servers[0].addr)["changed"]
+
+
+def test_wait_brings_a_change_to_a_successor_whose_socket_is_full_for_long(daemon, servers):
+    replies = [b'{"ok":true,"left":true}\n', *[FULL] * 30]
+    with daemon(config([s.entry for s in servers])) as d:
+        def serve(client):
+            is_change = b"dry_run" not in client.recv(1000, socket.MSG_PEEK)
+            client.sendall(replies.pop(0) if is_change and replies else pass_on(d, client))
+        path = d.admin_socket.with_name("disturbed.sock")
+        with stand_in(path, serve):
+            run(LBCTL, "--socket", path, "set", "blue=disabled", "--wait", "1min", seconds=70)
+        assert states(d)["blue"] == "disabled"
 
 
 @pytest.mark.parametrize("at_change", [False, True], ids=["question", "change"])

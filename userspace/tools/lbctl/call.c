@@ -136,14 +136,15 @@ static bool call_has_left(const struct lb_call *c, const char *text, size_t len,
 
 /*
  * Sends the request. A change that has reached a daemon at the end of a takeover is repeated for
- * the next one. That one may have got the change already, so the first good reply counts.
+ * the next one. That one may have got the change already, so the first good reply counts. With
+ * --wait, the caller repeats what takes longer; -EAGAIN: the next daemon may lack the change.
  */
 static int call_send(const struct lb_call *c, const char *path, const struct lb_ask *ask,
 		     char **reply, size_t *len)
 {
-	uint32_t again_ms =
-		c->command->rights == LB_COMMAND_CHANGE ? LB_ASK_AGAIN_CHANGE_MS : LB_ASK_AGAIN_MS;
-	int err = lb_ask_at(path, ask, c->values[LB_CALL_WAIT] ? 0 : again_ms, reply, len);
+	bool waits = c->values[LB_CALL_WAIT], changes = c->command->rights == LB_COMMAND_CHANGE;
+	uint32_t again_ms = waits ? 0 : changes ? LB_ASK_AGAIN_CHANGE_MS : LB_ASK_AGAIN_MS;
+	int err = lb_ask_at(path, ask, again_ms, reply, len);
 	bool was_ok, left = !err && call_has_left(c, *reply, *len, &was_ok);
 
 	for (unsigned int i = 0; left && i < AGAIN_MAX; i++) {
@@ -154,7 +155,7 @@ static int call_send(const struct lb_call *c, const char *path, const struct lb_
 		usleep(AGAIN_US);
 		if (lb_ask_at(path, ask, again_ms, &next, &next_len))
 			continue;
-		left = call_has_left(c, next, next_len, &ok);
+		left = call_has_left(c, next, next_len, &ok) || (waits && lb_ask_is_put_off(next));
 		if (was_ok)
 			continue;
 		free(*reply);
@@ -162,7 +163,7 @@ static int call_send(const struct lb_call *c, const char *path, const struct lb_
 		*len = next_len;
 		was_ok = ok;
 	}
-	return err;
+	return waits && left ? -EAGAIN : err;
 }
 
 /* Returns the parts of <reply> that are about one backend each; NULL: the command has none. */
