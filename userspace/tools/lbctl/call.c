@@ -248,6 +248,15 @@ static enum lb_ctl_exit call_fail_to_wait(const struct lb_call *c, int err, bool
 	return LB_CTL_REFUSED;
 }
 
+/* Says why lb_wait_for_checks() has returned <err>. No such text needs escapes in JSON. */
+static const char *call_why_unsent(const struct lb_call *c, int err)
+{
+	if (err == -ECANCELED)
+		return "the backend is back in service";
+	return c->wait.is_put_off ? lb_word(c->wait.reply, "error")
+				  : "a backend has not passed its health check";
+}
+
 /*
  * Sends a change until a daemon deals with it or the time is over; it may be carried out twice. A
  * restarted server may still count as up, so each attempt follows a new health check.
@@ -268,10 +277,8 @@ static enum lb_ctl_exit call_send_checked(struct lb_call *c, const struct lb_ask
 		free(LB_TAKE_PTR(*reply));
 		usleep(AGAIN_US);
 	}
-	if (err == -ETIMEDOUT && c->json)
-		printf("{\"ok\":false,\"done\":false,\"error\":\"%s\"}\n",
-		       c->wait.is_put_off ? lb_word(c->wait.reply, "error")
-					  : "a backend has not passed its health check");
+	if (c->json && (err == -ETIMEDOUT || err == -ECANCELED))
+		printf("{\"ok\":false,\"done\":false,\"error\":\"%s\"}\n", call_why_unsent(c, err));
 	return call_fail_to_wait(c, err, true);
 }
 
