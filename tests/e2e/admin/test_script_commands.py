@@ -144,24 +144,6 @@ def answers(path, *replies):
     return stand_in(path, serve)
 
 
-def test_a_repeated_set_keeps_the_deadline_in_an_old_daemon(net, daemon, servers):
-    """The flow stays in the old daemon, because the next one lacks its rule."""
-    web = config([servers[0].entry], timeouts={"upgrade_drain_ms": "3h"})
-    with daemon(web) as old, named.connect(net, LISTEN) as conn, contextlib.ExitStack() as stack:
-        assert named.ask(conn) == "blue"
-        new = takeover.take_over(old, {**web, "rules": [rule("other", "10.81.0.1:6641", [])]})
-        stack.callback(new.kill)
-        wait_until(lambda: "older" in new.ctl("backends"), 10, "the old daemon answers")
-        new.configure({**web, "rules": [{**web["rules"][0], "listen": "10.81.0.1:6642"}]})
-        new.ctl("reload")
-        new.ctl("set", "blue=drain", "--deadline", "1h")
-        new.ctl("set", "blue=drain")
-        older, = new.ctl("backends")["older"]
-        assert 3000000 < older["backends"][0]["drain"]["cut_in_ms"] <= 3600000
-        conn.close()
-        takeover.wait_ended(old)
-
-
 def test_wait_goes_on_while_an_old_daemon_may_hide_a_flow(net, daemon, servers):
     """One flow goes to the new daemon. That lacks the rule of the other, which stays in the old."""
     blue, green, red = servers

@@ -110,14 +110,26 @@ def test_a_wait_for_a_drain_includes_the_old_daemon(held, upgrade, timeouts):
     new.stop()
 
 
+def test_a_repeated_set_keeps_the_deadline_in_the_old_daemon(held, upgrade):
+    old, _ = held(LONG)
+    new = upgrade(old)
+    drain = new.ctl("backends")["backends"][0]["backend"] + "=drain"
+    new.ctl("set", drain, "--deadline", "never")
+    new.ctl("set", drain)
+    new.ctl("set", drain, "--deadline", "0")
+    wait_ended(old, cut=None)
+    assert old.count_log("drains: it has") == 2 and "but idle ones are closed" not in old.log
+    new.stop()
+
+
 def test_an_old_daemon_answers_a_request_during_which_its_last_flow_ends(held, upgrade):
     old, client = held(LONG)
     new = upgrade(old)
     time.sleep(2)  # so long it would wait for `lbctl upgrade` anyway
     with socket.socket(socket.AF_UNIX) as s, s.makefile() as replies:
         s.connect(f"{old.admin_socket}.old-{old.pid}")
-        s.sendall(b"version\nflows over_ms=500\n")
-        assert json.loads(replies.readline())["ok"]
+        s.sendall(b"flows over_ms=500\n")
+        assert new.ctl("flows")["older"]  # so it has read the earlier request too
         client.close()
         assert json.loads(replies.readline())["ok"]
     wait_ended(old)
