@@ -19,5 +19,7 @@ struct lb_port_rules {
 int lb_port_rules_read(struct lb_port_rules *ret);
 /* Whether legacy iptables has rules, or may have. */
 bool lb_port_rules_have_legacy(void);
+/* Whether it may have its table `nat`. Unlike the question above, this one makes no table. */
+bool lb_port_rules_may_have_legacy_nat(void);
 
 #endif

@@ -63,3 +63,8 @@ bool lb_port_rules_have_legacy(void)
 			return true;
 	return false;
 }
+
+bool lb_port_rules_may_have_legacy_nat(void)
+{
+	return legacy_may_exist("ip", "nat") || legacy_may_exist("ip6", "nat");
+}
