@@ -33,6 +33,7 @@ static void host_on_change(void *arg, const struct lb_change *c)
 static void host_publish(struct lb_host *h)
 {
 	pthread_mutex_lock(&h->subscribers_lock);
+	h->routings += !!(h->changes.subjects & LB_CHANGE_ROUTING);
 	lb_list_for_each (node, &h->subscribers) {
 		struct lb_host_subscriber *s =
 			lb_container_of(node, struct lb_host_subscriber, node);
@@ -74,6 +75,7 @@ static void host_on_wakeup(struct lb_watch *w, uint32_t events)
 	pthread_mutex_lock(&s->host->subscribers_lock);
 	subjects = s->pending.subjects;
 	s->scope = s->pending.scope;
+	s->routings = s->host->routings;
 	s->pending = (struct lb_changes){};
 	pthread_mutex_unlock(&s->host->subscribers_lock);
 	s->fn(s, subjects);
@@ -93,6 +95,7 @@ int lb_host_subscribe(struct lb_host *h, struct lb_loop *loop, struct lb_host_su
 	s->host = h;
 	pthread_mutex_lock(&h->subscribers_lock);
 	lb_list_append(&h->subscribers, &s->node);
+	s->routings = h->routings;
 	pthread_mutex_unlock(&h->subscribers_lock);
 	return 0;
 }

@@ -39,6 +39,7 @@ struct lb_host {
 	struct mnl_socket *route_socket;
 	pthread_mutex_t subscribers_lock;
 	struct lb_list subscribers;
+	uint32_t routings; /* under <subscribers_lock>: changes in LB_CHANGE_ROUTING so far */
 };
 
 /* 0 or -errno. lb_links_attach() is still to be called. */
@@ -58,6 +59,7 @@ struct lb_host_subscriber {
 	/* Gets the LB_CHANGE_* since its last call. The queries know of them by then. */
 	void (*fn)(struct lb_host_subscriber *s, unsigned int subjects);
 	struct lb_scope scope; /* for <fn>: that of the changes in LB_CHANGE_ROUTING */
+	uint32_t routings;     /* lb_host.routings, as far as <fn> has been told */
 	/* The other members are all zero at first, and belong to host.c. */
 	struct lb_list node;
 	struct lb_loop *loop;
