@@ -23,7 +23,8 @@ struct lb_worker {
 	struct lb_worker_opts opts;
 	struct lb_flow_env env;
 	struct lb_list listeners;
-	size_t rules_count; /* atomic; later elements of opts.rules are not in service */
+	struct lb_nat_shard *nat; /* NULL: it has no flow table, or the path is off */
+	size_t rules_count;       /* atomic; later elements of opts.rules are not in service */
 	struct lb_watch ring;
 	struct lb_timer stalled;
 	struct lb_thread thread;
@@ -61,16 +62,13 @@ static int worker_open_kernel(struct lb_worker *w)
 	return 0;
 }
 
-/*
- * Opens the table of grafted flows. Grafted flows belong to no worker, so worker 0 keeps all of
- * them.
- */
+/* Opens the flow table for the worker's shard of the flows without a session, if it has one. */
 static int worker_open_flow_table(struct lb_worker *w)
 {
-	const struct lb_flow_table_opts opts = {
+	struct lb_flow_table_opts opts = {
 		.account = &w->env.account,
 		.grafts = w->opts.grafts,
-		.source = lb_nat_flows_source(w->opts.nat_flows),
+		.shard = {w->opts.index, lb_shards_for(w->opts.count)},
 		.rules = w->opts.rules,
 		.rules_count = w->opts.rules_max,
 		.ports = w->opts.ports,
@@ -80,19 +78,20 @@ static int worker_open_flow_table(struct lb_worker *w)
 
 	w->env.carrier.grafts = w->opts.grafts;
 	w->env.carrier.graft_why = w->opts.graft_why;
-	if (!w->opts.grafts || w->opts.index)
+	if (!w->opts.grafts || opts.shard.index >= opts.shard.count)
 		return 0;
-	w->env.nat_flows = w->opts.nat_flows;
+	w->nat = lb_nat_flows_shard(w->opts.nat_flows, opts.shard, opts.account);
+	opts.source = lb_nat_shard_source(w->nat);
 	err = lb_flow_table_new(&w->env.flow_table, &opts);
-	if (!err && w->opts.nat_flows)
-		err = lb_nat_flows_start(w->opts.nat_flows, w->env.flow_table, &w->env.account);
+	if (!err && w->nat)
+		err = lb_nat_shard_start(w->nat, w->env.flow_table);
 	return err;
 }
 
 static void worker_stop_nat(struct lb_worker *w)
 {
-	lb_nat_flows_read(w->env.nat_flows);
-	lb_nat_flows_stop(w->env.nat_flows);
+	lb_nat_shard_read(w->nat);
+	lb_nat_shard_stop(w->nat);
 }
 
 uint32_t lb_worker_adopted(const struct lb_worker *w)
@@ -102,7 +101,7 @@ uint32_t lb_worker_adopted(const struct lb_worker *w)
 
 void lb_worker_lend_grafts(struct lb_worker *w)
 {
-	lb_nat_flows_lend(w->env.nat_flows);
+	lb_nat_shard_lend(w->nat);
 	worker_stop_nat(w);
 	if (w->env.flow_table)
 		lb_flow_table_hand_over(w->env.flow_table);
@@ -110,12 +109,9 @@ void lb_worker_lend_grafts(struct lb_worker *w)
 
 void lb_worker_take_grafts(struct lb_worker *w)
 {
-	int err;
-
 	/* The limits must see the program's flows again before the table frees their slots. */
-	err = w->env.nat_flows
-		      ? lb_nat_flows_start(w->env.nat_flows, w->env.flow_table, &w->env.account)
-		      : 0;
+	int err = w->nat ? lb_nat_shard_start(w->nat, w->env.flow_table) : 0;
+
 	if (err)
 		lb_warn("ends of flows on the path nat are not noticed: %s", strerror(-err));
 	if (w->env.flow_table)
@@ -396,28 +392,52 @@ void lb_workers_do(struct lb_worker *const *workers, uint32_t count,
 
 /* --- the end ---------------------------------------------------------------------------------- */
 
-static void worker_do_stop(void *arg)
+static void worker_cut_sessions(struct lb_worker *w, uint32_t index, void *arg)
 {
-	struct lb_worker *w = arg;
-
 	lb_listeners_stop(&w->listeners, false);
 	lb_flow_store_cut(&w->env.store, LB_FLOWS_ALL, LB_REASON_DRAINED);
+}
+
+static void worker_cut_entries(struct lb_worker *w, uint32_t index, void *arg)
+{
 	if (w->env.flow_table)
 		lb_flow_store_cut(lb_flow_table_store(w->env.flow_table), LB_FLOWS_ALL,
 				  LB_REASON_DRAINED);
 	worker_stop_nat(w);
+}
+
+static void worker_do_stop(void *arg)
+{
+	struct lb_worker *w = arg;
+
+	worker_cut_sessions(w, w->opts.index, NULL);
 	if (w->env.udp)
 		lb_udp_stop(w->env.udp);
 	lb_loop_stop(w->env.carrier.loop);
 }
 
-void lb_worker_stop(struct lb_worker *w)
+static void worker_stop(struct lb_worker *w)
 {
-	if (!w->thread.runs)
+	if (!w || !w->thread.runs)
 		return;
 	while (lb_loop_post(w->env.carrier.loop, worker_do_stop, w))
 		sched_yield(); /* out of memory: all that can be done is to try again */
 	lb_thread_join(&w->thread);
+}
+
+void lb_workers_stop(struct lb_worker *const *workers, uint32_t count)
+{
+	bool all_run = true;
+
+	for (uint32_t i = 0; i < count; i++)
+		all_run = all_run && workers[i] && workers[i]->thread.runs;
+	/* Sessions come first, because any of them may yet become an entry of any flow table. */
+	if (all_run) {
+		lb_workers_do(workers, count, worker_cut_sessions, NULL);
+		lb_workers_do(workers, count, worker_cut_entries, NULL);
+	}
+	for (uint32_t i = count; i-- > 0;)
+		worker_stop(workers[i]);
 }
 
 void lb_worker_free(struct lb_worker **pw)
@@ -431,7 +451,7 @@ void lb_worker_free(struct lb_worker **pw)
 		lb_listeners_stop(&w->listeners, false);
 		lb_udp_free(&w->env.udp);
 		lb_way_back_probes_fini(&w->env);
-		lb_nat_flows_stop(w->env.nat_flows);
+		lb_nat_shard_stop(w->nat);
 		lb_flow_table_free(&w->env.flow_table);
 		if (w->ring.fd >= 0)
 			lb_watch_remove(w->env.carrier.loop, &w->ring);

@@ -13,7 +13,7 @@ struct lb_sockmap_slots;
 struct lb_worker;
 
 struct lb_worker_opts {
-	uint32_t index;
+	uint32_t index, count;             /* of this worker, and of all */
 	struct lb_rule *rules;             /* borrowed, as are all pointers here */
 	size_t rules_count;                /* rules in use at the start */
 	uint32_t rules_max;                /* size of <rules> */
@@ -35,7 +35,7 @@ struct lb_worker_opts {
 	void *log_arg;
 };
 
-/* 0 or -errno. Free with lb_worker_free(). */
+/* To be called in the order of the indexes. 0 or -errno. Free with lb_worker_free(). */
 int lb_worker_new(struct lb_worker **ret, const struct lb_worker_opts *opts);
 /*
  * Makes the worker accept clients at the listener *pl. The worker owns the listener then, and *pl
@@ -72,13 +72,13 @@ void lb_worker_leave_listeners(struct lb_worker *w,
 int lb_worker_start(struct lb_worker *w);
 
 /*
- * Returns how many grafted flows worker 0 took over from an earlier daemon. Call this before
+ * Returns how many grafted flows the worker took over from an earlier daemon. Call this before
  * lb_worker_start().
  */
 uint32_t lb_worker_adopted(const struct lb_worker *w);
 
 /*
- * These functions are for worker 0, which keeps the table of grafted flows. Call them inside of
+ * These functions are about the worker's flow table. Call them for all workers, inside of
  * lb_workers_do(). lb_worker_lend_grafts() lets go of the table, so that another daemon can have
  * it. lb_worker_take_grafts() takes the table back. lb_worker_inherit_grafts() takes over the
  * grafted flows that the previous daemon still owned, because that daemon has ended.
@@ -129,9 +129,12 @@ uint64_t lb_worker_active(const struct lb_worker *w, uint32_t index);
  */
 uint64_t lb_worker_silent_ms(struct lb_worker *w, uint64_t now_ms);
 
-/* Cuts the flows that are left, and ends the thread. */
-void lb_worker_stop(struct lb_worker *w);
-/* Call this after lb_worker_stop(), or for a worker that was never started. NULL is fine. */
+/*
+ * Cuts the flows that are left, and ends the threads. If some of <workers> are NULL or were never
+ * started, the flows in the kernel stay.
+ */
+void lb_workers_stop(struct lb_worker *const *workers, uint32_t count);
+/* Call this after lb_workers_stop(), or for a worker that was never started. NULL is fine. */
 void lb_worker_free(struct lb_worker **w);
 
 #endif

@@ -147,6 +147,9 @@ enum {
 	/* Leg 1: XDP leaves the flow to TC, as it may have lost its packets. The daemon sets and
 	 * clears the flag. */
 	LB_GRAFT_AT_TC = 1 << 17,
+	/* Leg 1: this connection has no entry in conntrack, because nothing needs one. The daemon
+	 * sets and clears the flag. */
+	LB_GRAFT_UNCLAIMED = 1 << 18,
 	/* Leg 0: the daemon holds the client's entry in conntrack, and deletes it as soon as the
 	 * flow is over. It sets and clears the flag. */
 	LB_GRAFT_TRACKED = 1 << 19,

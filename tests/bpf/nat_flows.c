@@ -23,6 +23,7 @@ static struct {
 	struct lb_grafts *grafts;
 	struct lb_nat_backends *backends;
 	struct lb_nat_flows *flows;
+	struct lb_nat_shard *shard;
 	struct lb_timer patience;
 	char line[LB_FLOW_LINE_MAX];
 } daemon_;
@@ -53,8 +54,10 @@ static const char *next_line(void)
 static int daemon_start(void **state)
 {
 	const struct lb_graft_config config = {.port_min = 30000, .port_max = 31000};
-	struct lb_flow_table_opts opts = {
-		.account = &daemon_.account, .rules = daemon_.rules, .rules_count = RULE + 1};
+	struct lb_flow_table_opts opts = {.shard.count = 1,
+					  .account = &daemon_.account,
+					  .rules = daemon_.rules,
+					  .rules_count = RULE + 1};
 	struct end at = backend(false, 0);
 	uint32_t index;
 
@@ -93,9 +96,10 @@ static int daemon_start(void **state)
 	assert_int_equal(
 		lb_nat_backends_add(daemon_.backends, LISTEN_RULE, &daemon_.backend, &index), 0);
 	assert_int_equal(index, 0);
-	opts.source = lb_nat_flows_source(daemon_.flows);
+	daemon_.shard = lb_nat_flows_shard(daemon_.flows, opts.shard, &daemon_.account);
+	opts.source = lb_nat_shard_source(daemon_.shard);
 	assert_int_equal(lb_flow_table_new(&daemon_.table, &opts), 0);
-	assert_int_equal(lb_nat_flows_start(daemon_.flows, daemon_.table, &daemon_.account), 0);
+	assert_int_equal(lb_nat_shard_start(daemon_.shard, daemon_.table), 0);
 	return 0;
 }
 
@@ -103,7 +107,7 @@ static int daemon_stop(void **state)
 {
 	if (sandbox_missing[0])
 		return 0;
-	lb_nat_flows_stop(daemon_.flows);
+	lb_nat_shard_stop(daemon_.shard);
 	lb_flow_table_free(&daemon_.table);
 	lb_nat_flows_free(&daemon_.flows);
 	lb_nat_backends_free(&daemon_.backends);
@@ -203,10 +207,10 @@ static void a_flow_that_was_taken_over_is_logged_once_by_the_flow_table(void **s
 	assert_int_equal(daemon_.counters[RULE].connections, 1);
 	assert_int_equal(daemon_.counters[RULE].ends[LB_REASON_DONE], 1);
 	assert_int_equal(daemon_.backend.active, 0);
-	/* The pair goes back to the daemon when the flow has lingered. */
+	/* The program gets the entry back when the flow has lingered, and frees it. */
 	assert_string_equal(next_line(), "");
 	assert_int_equal(lb_graft_table_entry(table, pair)->stage, LB_GRAFT_FREE);
-	assert_int_equal(lb_graft_table_entry(table, pair)->owner, LB_GRAFT_SESSION);
+	assert_int_equal(lb_graft_table_entry(table, pair)->owner, LB_GRAFT_BY_PROGRAM);
 }
 
 int main(void)

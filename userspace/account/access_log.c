@@ -30,7 +30,7 @@
 
 /* So a line fits into a spilled piece, and a piece into the batch. */
 #define RING_BYTES LB_SPILL_PIECE_BYTES
-/* Worker 0's ring with lb_access_log_opts.bursts: the lines of a full lb_nat_ring (lb/nat.h). */
+/* A worker's ring with lb_access_log_opts.bursts: the lines of a full lb_nat_ring (lb/nat.h). */
 #define BURST_BYTES (4096u * 1024u)
 /* Further room when the daemon ends, for all workers together. */
 #define SPILL_BYTES (64u * 1024u * 1024u)
@@ -527,7 +527,7 @@ static struct lb_access_log *log_alloc_log(const struct lb_access_log_opts *opts
 	atomic_init(&log->wake_at, WAKE_NEVER);
 	log->workers = opts->workers;
 	for (unsigned i = 0; i < log->workers; i++) {
-		log->rings[i].size = i ? RING_BYTES : first;
+		log->rings[i].size = i < opts->bursts ? first : RING_BYTES;
 		log->rings[i].data = malloc(log->rings[i].size);
 		log->rings[i].spill = LB_SPILL_EMPTY(&log->spare_pieces);
 		whole = whole && log->rings[i].data;

@@ -34,7 +34,7 @@ struct lb_access_log_opts {
 	int facility;       /* syslog facility: LOG_DAEMON and so on */
 	const char *socket; /* socket of the syslog, borrowed; NULL: LB_SYSLOG_PATH */
 	unsigned workers;
-	bool bursts; /* worker 0 writes thousands of lines at once: those of the flow table */
+	unsigned bursts; /* so many workers, from 0 on, may write thousands of lines at once */
 };
 
 /*

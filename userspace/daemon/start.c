@@ -161,6 +161,7 @@ static uint32_t start_count_cores(void)
 static int start_build_workers(struct start *start)
 {
 	struct lb_service *s = start->s;
+	uint32_t adopted = 0;
 
 	s->workers = calloc(s->workers_count, sizeof(struct lb_worker *));
 	s->envs = calloc(s->workers_count, sizeof(struct lb_flow_env *));
@@ -170,6 +171,7 @@ static int start_build_workers(struct start *start)
 	for (uint32_t i = 0; i < s->workers_count; i++) {
 		const struct lb_worker_opts opts = {
 			.index = i,
+			.count = s->workers_count,
 			.rules = s->rules,
 			.rules_count = s->rules_count,
 			.rules_max = LB_RULES_MAX,
@@ -179,7 +181,7 @@ static int start_build_workers(struct start *start)
 			.grafts = s->grafts,
 			.grafts_shared = start->takeover,
 			.graft_why = s->graft_report.why,
-			.nat_flows = i ? NULL : s->nat.flows,
+			.nat_flows = s->nat.flows,
 			.ports = s->ports,
 			.limits = &s->limits,
 			.log_format = s->config->access_log.format,
@@ -193,16 +195,16 @@ static int start_build_workers(struct start *start)
 			return err;
 		}
 		s->envs[i] = lb_worker_env(s->workers[i]);
+		adopted += lb_worker_adopted(s->workers[i]);
 	}
 	s->limits.envs = s->envs;
 	s->limits.envs_count = s->workers_count;
-	if (lb_worker_adopted(s->workers[0]))
-		lb_info("adopted %s of an earlier run",
-			LB_COUNTED(lb_worker_adopted(s->workers[0]), "flow"));
+	if (adopted)
+		lb_info("adopted %s of an earlier run", LB_COUNTED(adopted, "flow"));
 	return 0;
 }
 
-/* Worker 0 comes last, so that it has touched no grafted flow if this fails. */
+/* The workers with flow tables come last, so that few flows are touched if this fails. */
 static int start_run_workers(struct start *start)
 {
 	struct lb_service *s = start->s;

@@ -144,13 +144,8 @@ void lb_stop_halt(struct lb_service *s)
 	lb_admin_close(&s->admin);
 	lb_parts_halt(s);
 	lb_backends_stop(s->backends);
-	/*
-	 * Worker 0 keeps the table of grafted flows and ends last: the other workers may still add
-	 * to it.
-	 */
-	for (uint32_t i = s->workers ? s->workers_count : 0; i-- > 0;)
-		if (s->workers[i])
-			lb_worker_stop(s->workers[i]);
+	if (s->workers)
+		lb_workers_stop(s->workers, s->workers_count);
 }
 
 void lb_stop_free(struct lb_service **ps)

@@ -110,8 +110,8 @@ struct lb_flow_store {
 	uint32_t worker;
 };
 
-/* All stores of the daemon: the sessions of each worker, and a few tables. */
-#define LB_FLOW_STORES_MAX (LB_WORKERS_MAX + 8)
+/* All stores of the daemon: a worker has its sessions, and may have tables for TCP and UDP. */
+#define LB_FLOW_STORES_MAX (3 * LB_WORKERS_MAX)
 struct lb_flow_stores {
 	struct lb_flow_store *all[LB_FLOW_STORES_MAX];
 	uint32_t count; /* atomic */

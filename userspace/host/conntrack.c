@@ -60,6 +60,8 @@
 #define ANSWER_MAX  2048u
 /* Answers that are read with one system call. */
 #define ANSWERS_AT_ONCE 16u
+/* Interfaces of which a thread remembers whether they are bridges. */
+#define BRIDGE_ANSWERS 31u
 
 enum {
 	NOT_OPEN = -1,
@@ -737,11 +739,12 @@ void lb_conntrack_hold_all(const struct lb_conntrack_hold *all, size_t count)
 	conntrack_report(&r);
 }
 
-void lb_conntrack_retire(const struct lb_tuple *tuple)
+void lb_conntrack_retire(const struct lb_tuple *tuples, size_t count)
 {
-	REQUEST(r, 1);
+	REQUEST(r, LB_CONNTRACK_BATCH);
 
-	conntrack_build_claim(&r, tuple, 0);
+	for (size_t i = 0; i < count && i < LB_CONNTRACK_BATCH; i++)
+		conntrack_build_claim(&r, &tuples[i], 0);
 	conntrack_report(&r);
 }
 
@@ -769,20 +772,19 @@ static bool conntrack_ask_bridge(uint32_t ifindex)
 	return fd >= 0 && !ioctl(fd, SIOCETHTOOL, &ifr) && !strcmp(info.driver, "bridge");
 }
 
-/* Asking takes seven system calls, so the answer for the last interface holds for USE_MS. */
+/* Asking takes seven system calls, so the answers for a few interfaces hold for USE_MS. */
 bool lb_conntrack_sees_bridge(uint32_t ifindex)
 {
-	static _Thread_local struct {
+	static _Thread_local struct bridge_answer {
 		uint64_t until_ms;
 		uint32_t ifindex;
 		bool sees;
-	} last;
+	} answers[BRIDGE_ANSWERS];
+	struct bridge_answer *last = &answers[ifindex % BRIDGE_ANSWERS];
 	uint64_t now = lb_clock_ms();
 
-	if (now >= last.until_ms || ifindex != last.ifindex) {
-		last.until_ms = now + USE_MS;
-		last.ifindex = ifindex;
-		last.sees = conntrack_ask_bridge(ifindex);
-	}
-	return last.sees;
+	if (now >= last->until_ms || ifindex != last->ifindex)
+		*last = (struct bridge_answer){now + USE_MS, ifindex,
+					       conntrack_ask_bridge(ifindex)};
+	return last->sees;
 }

@@ -103,8 +103,8 @@ bool lb_conntrack_rewrites_source(const struct lb_addr *own, const struct lb_add
  */
 #define LB_CONNTRACK_CLAIM_S 45u
 uint64_t lb_conntrack_claim(const struct lb_tuple *tuples, size_t count);
-/* Turns the entry of our own connection, which is over, into such a claim. */
-void lb_conntrack_retire(const struct lb_tuple *tuple);
+/* Turns the entries of <count> own connections that are over into such claims. */
+void lb_conntrack_retire(const struct lb_tuple *tuples, size_t count);
 
 /* Interval in seconds at which lb_conntrack_hold() must be repeated. */
 #define LB_CONNTRACK_RENEW_S 240u

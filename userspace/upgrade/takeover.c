@@ -436,7 +436,7 @@ static void takeover_inherit_grafts(struct lb_worker *w, uint32_t index, void *a
 void lb_takeover_inherit(struct lb_service *s)
 {
 	lb_takeover_state_end(s);
-	lb_workers_do(s->workers, 1, takeover_inherit_grafts, NULL);
+	lb_workers_do(s->workers, s->workers_count, takeover_inherit_grafts, NULL);
 	lb_drains_end_awaiting(lb_backends_drains(s->backends));
 }
 

@@ -10,11 +10,12 @@ from pathlib import Path
 
 import pytest
 
-from lbtest import graft
-from lbtest.daemon import rule
+from lbtest import graft, lane as lanes
+from lbtest.daemon import NO_LEASE, rule
 from lbtest.grafting import LISTEN, LOCAL, PORT, endpoint, local_sides, sysctls
 from lbtest.net import BACKEND, BACKEND_ADDR, CLIENT, CLIENT_ADDR, LB, LB_ADDR, Net
 from lbtest.process import PATIENCE, run, wait_until
+from lbtest.settling import wait_followed
 
 # A stateful firewall: it accepts only packets that belong to a connection, or open one.
 STATEFUL = "\n".join(f"""
@@ -122,6 +123,41 @@ def test_nat_never_uses_the_port_of_a_graft(grafting, net, family, when):
             assert connect_as_container(net, family, port) != port
             talk.exchange(100000)
             g.end(talk)
+
+
+def test_ports_on_nat_have_entries_only_where_the_host_may_masquerade(daemon, net, firewall):
+    def entries():
+        return run(*net.inside(LB), "cat", "/proc/net/nf_conntrack").stdout.count(f"dport={back} ")
+
+    def add(chain):
+        run(*net.inside(LB), "nft", "-f", "-", stdin=f"table inet l4e {{\n{chain}\n}}\n")
+        wait_followed(d.pid)
+
+    def on_nat():
+        """A flow on the path nat that the daemon has taken over."""
+        flow = site.open()
+        wait_until(lambda: any(f"sport={flow.client.getsockname()[1]} " in entry
+                               for entry in tracked(net, [front])), 5, "the flow is taken over")
+        return flow
+    front, back = LISTEN + 20, PORT + 20
+    d = daemon({"graft": NO_LEASE,
+                "rules": [rule("r", endpoint(LB_ADDR[4], front), [endpoint(BACKEND_ADDR[4], back)],
+                               acceleration="nat")]})
+    with forwarding(net), graft.Site(d, (LB_ADDR[4], front), (BACKEND_ADDR[4], back)) as site:
+        lanes.skip_without(lanes.NAT, d.start())
+        on_nat().close()
+        add("chain harmless {\n}")  # ends the claims from before the daemon's first look
+        on_nat().close()
+        graft.wait_empty(d)
+        before = entries()
+        flows = [site.open() for _ in range(100)] + [on_nat()]
+        assert entries() <= before
+        assert {f["carrier"] for f in d.live_flows()} == {"nat"}
+        add(MASQUERADE)
+        wait_until(lambda: len(tracked(net, [back])) == len(flows), 5, "all ports are held")
+        for flow in flows:
+            flow.close()
+        wait_until(lambda: not tracked(net, [front, back]), 5, "no entry stays")
 
 
 def test_the_conntrack_entries_of_a_graft_survive_a_kill(grafting, net, firewall):

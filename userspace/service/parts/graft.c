@@ -123,14 +123,14 @@ static void graft_part_take(struct lb_worker *w, uint32_t index, void *arg)
 }
 
 /*
- * With <away>, sessions do not become grafts any more, and then worker 0 lets go of the table of
- * grafted flows. Without <away>, worker 0 takes the table again, and sessions may become grafts.
+ * With <away>, sessions do not become grafts any more, and then the workers let go of their
+ * flow tables. Without <away>, they take the tables again, and sessions may become grafts.
  */
 static void graft_part_move(struct lb_service *s, bool away)
 {
 	lb_grafts_lend(s->grafts, away);
 	lb_workers_sync(s->workers, s->workers_count);
-	lb_workers_do(s->workers, 1, away ? graft_part_lend : graft_part_take, NULL);
+	lb_workers_do(s->workers, s->workers_count, away ? graft_part_lend : graft_part_take, NULL);
 }
 
 static void graft_part_release(struct lb_service *s)

@@ -1,7 +1,7 @@
 /* SPDX-License-Identifier: MIT */
 /*
  * See backends.h. An entry of lb_nat_backends is in one of these states. Only worker 0 frees an
- * entry, so it reads the owner of one without a lock.
+ * entry, so it reads the owner of one without a lock. Other workers hold <owners>.
  *
  *	FREE ----add---> OWNED --remove--> LEFT --no flow and no record for REST_S--> FREE
  *	                  ^ ^------add------+
@@ -39,11 +39,13 @@ struct nat_entry {
 	/* Worker 0. */
 	uint32_t failed[LB_NAT_FAILURE_MAX_]; /* how much of lb_nat_backend.failed is counted */
 	uint64_t begun;                       /* lb_nat_backend.begun at the last look */
-	uint32_t rest_s;                      /* seconds without a flow and a record */
+	uint32_t rest_s;                      /* atomic: seconds without a flow and a record */
 };
 
 struct lb_nat_backends {
 	struct lb_nat *nat;
+	/* Written to free entries; taken before <lock>. Busy readers must not starve a writer. */
+	pthread_rwlock_t owners;
 	pthread_mutex_t lock; /* for changes of <state>; taken before the locks of pools */
 	uint32_t used;        /* atomic: entries from here on were never in use */
 	bool apart;           /* another daemon has the path; changes under <lock>, atomic */
@@ -189,7 +191,7 @@ static void backends_fill_entry(struct lb_nat_backends *all, uint32_t index,
 	e->owner = (struct lb_graft_owner){.rule = rule, .backend = lb_pool_hold(b)};
 	e->rule_hash = rule_hash;
 	memcpy(e->failed, shared->failed, sizeof(e->failed));
-	e->rest_s = 0;
+	__atomic_store_n(&e->rest_s, 0, __ATOMIC_RELAXED);
 	if (!all->apart)
 		backends_share_entry(all, index);
 	if (index >= all->used)
@@ -281,7 +283,17 @@ static void backends_free_entry(struct lb_nat_backends *all, uint32_t index)
 	lb_pool_put(&b);
 }
 
-/* --- worker 0 --------------------------------------------------------------------------------- */
+/* --- workers ---------------------------------------------------------------------------------- */
+
+void lb_nat_backends_hold(struct lb_nat_backends *all)
+{
+	pthread_rwlock_rdlock(&all->owners);
+}
+
+void lb_nat_backends_let_go(struct lb_nat_backends *all)
+{
+	pthread_rwlock_unlock(&all->owners);
+}
 
 const struct lb_graft_owner *lb_nat_backends_owner(const struct lb_nat_backends *all,
 						   uint32_t index)
@@ -298,7 +310,11 @@ uint32_t lb_nat_backends_used(const struct lb_nat_backends *all)
 
 void lb_nat_backends_note_record(struct lb_nat_backends *all, uint32_t index)
 {
-	all->entries[index].rest_s = 0;
+	uint32_t *rest_s = &all->entries[index].rest_s;
+
+	/* The workers share this cache line, so they write it only when they have to. */
+	if (__atomic_load_n(rest_s, __ATOMIC_RELAXED))
+		__atomic_store_n(rest_s, 0, __ATOMIC_RELAXED);
 }
 
 void lb_nat_backends_count_failures(struct lb_nat_backends *all, struct lb_account *account,
@@ -317,23 +333,45 @@ void lb_nat_backends_count_failures(struct lb_nat_backends *all, struct lb_accou
 	}
 }
 
-bool lb_nat_backends_age(struct lb_nat_backends *all, uint32_t index)
+/* Lets a second pass for an entry that is not free. True: it has had a connection in that time. */
+static bool backends_age_entry(struct lb_nat_backends *all, uint32_t index)
 {
 	struct nat_entry *e = &all->entries[index];
-	uint32_t state = backends_state_of(e);
-	uint64_t begun;
-	bool used;
-
-	if (state == NAT_FREE)
-		return false;
 	/* A connection that was reset at once is in no other number until its pair is swept. */
-	begun = __atomic_load_n(&lb_nat_backend(all->nat, index)->begun, __ATOMIC_RELAXED);
-	used = begun != e->begun || backends_flows_of(all, index);
+	uint64_t begun = __atomic_load_n(&lb_nat_backend(all->nat, index)->begun, __ATOMIC_RELAXED);
+	bool used = begun != e->begun || backends_flows_of(all, index);
+
 	e->begun = begun;
-	if (state == NAT_OWNED || backends_flows_of(all, index))
-		e->rest_s = 0;
-	else if (++e->rest_s > LB_NAT_REST_S)
-		backends_free_entry(all, index);
+	if (backends_state_of(e) == NAT_OWNED || backends_flows_of(all, index))
+		lb_nat_backends_note_record(all, index);
+	else
+		__atomic_fetch_add(&e->rest_s, 1, __ATOMIC_RELAXED);
+	return used;
+}
+
+static bool backends_has_rested(const struct nat_entry *e)
+{
+	return backends_state_of(e) != NAT_FREE &&
+	       __atomic_load_n(&e->rest_s, __ATOMIC_RELAXED) > LB_NAT_REST_S;
+}
+
+bool lb_nat_backends_age(struct lb_nat_backends *all)
+{
+	uint32_t count = lb_nat_backends_used(all);
+	bool used = false, rested = false;
+
+	for (uint32_t i = 0; i < count; i++) {
+		if (backends_state_of(&all->entries[i]) != NAT_FREE)
+			used |= backends_age_entry(all, i);
+		rested |= backends_has_rested(&all->entries[i]);
+	}
+	if (!rested)
+		return used;
+	pthread_rwlock_wrlock(&all->owners);
+	for (uint32_t i = 0; i < count; i++)
+		if (backends_has_rested(&all->entries[i]))
+			backends_free_entry(all, i);
+	pthread_rwlock_unlock(&all->owners);
 	return used;
 }
 
@@ -384,6 +422,7 @@ int lb_nat_backends_new(struct lb_nat_backends **ret, struct lb_nat *nat)
 
 	if (!all)
 		return -ENOMEM;
+	all->owners = (pthread_rwlock_t)PTHREAD_RWLOCK_WRITER_NONRECURSIVE_INITIALIZER_NP;
 	pthread_mutex_init(&all->lock, NULL);
 	all->nat = nat;
 	backends_find_earlier(all);
@@ -407,5 +446,6 @@ void lb_nat_backends_free(struct lb_nat_backends **backends)
 		lb_pool_put(&e->owner.backend);
 	}
 	pthread_mutex_destroy(&all->lock);
+	pthread_rwlock_destroy(&all->owners);
 	free(all);
 }

@@ -47,21 +47,30 @@ uint64_t lb_nat_backends_count_flows(const struct lb_nat_backends *all);
 void lb_nat_backends_add_active(const struct lb_nat_backends *all, struct lb_counters *sums,
 				size_t count);
 
-/* --- for flows.c, in the thread of worker 0 --------------------------------------------------- */
+/* --- for the workers that have a shard -------------------------------------------------------- */
 
 /* Entries from this one on were never in use. */
 uint32_t lb_nat_backends_used(const struct lb_nat_backends *all);
-/* Returns the rule and the backend of an entry; NULL: it is free, or of an earlier daemon. */
+/* No entry becomes free between these two calls, which must not nest. */
+void lb_nat_backends_hold(struct lb_nat_backends *all);
+void lb_nat_backends_let_go(struct lb_nat_backends *all);
+/*
+ * Returns the rule and the backend of an entry; NULL: it is free, or of an earlier daemon. All but
+ * the first shard use it only under lb_nat_backends_hold().
+ */
 const struct lb_graft_owner *lb_nat_backends_owner(const struct lb_nat_backends *all,
 						   uint32_t index);
 /* The program has recorded a flow of the entry: its rest begins anew. */
 void lb_nat_backends_note_record(struct lb_nat_backends *all, uint32_t index);
+/* With <apart>, another daemon has the entries from now on. Otherwise they are ours again. */
+void lb_nat_backends_set_apart(struct lb_nat_backends *all, bool apart);
+
+/* --- for the first of them -------------------------------------------------------------------- */
+
 /* Counts the failed tries at the entry's backend since the last call. */
 void lb_nat_backends_count_failures(struct lb_nat_backends *all, struct lb_account *account,
 				    uint32_t index);
-/* Frees the entry if it has rested. Once a second. True: it has had a connection since then. */
-bool lb_nat_backends_age(struct lb_nat_backends *all, uint32_t index);
-/* With <apart>, another daemon has the entries from now on. Otherwise they are ours again. */
-void lb_nat_backends_set_apart(struct lb_nat_backends *all, bool apart);
+/* Frees the entries that have rested. Once a second. True: any has had a connection since then. */
+bool lb_nat_backends_age(struct lb_nat_backends *all);
 
 #endif

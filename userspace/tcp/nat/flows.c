@@ -1,162 +1,47 @@
 /* SPDX-License-Identifier: MIT */
-/* See flows.h. */
+/*
+ * See flows.h. ring.c reads what the program reports, and source.c gives flows to the flow table.
+ * This file does what is due at regular times: the looks.
+ */
 #include "tcp/nat/flows.h"
 
 #include <errno.h>
 #include <stdlib.h>
+#include <sys/param.h>
 
-#include "balance/select.h"
 #include "base/cleanup.h"
+#include "base/clock.h"
 #include "base/log.h"
 #include "base/plural.h"
-#include "kernel/nat/conns.h"
-#include "kernel/records.h"
-#include "limits/rule_limit.h"
-#include "tcp/nat/conntrack.h"
-#include "tcp/nat/record.h"
-#include "tcp/nat/timeouts.h"
-#include "tcp/table/away.h"
-#include "tcp/table/check/keepalive.h"
-#include "tcp/table/limits.h"
+#include "tcp/nat/handle.h"
 
-/* Time between two looks at the ring, while flows end and while none does. */
-#define BUSY_MS 20u
-#define IDLE_MS 125u
 /* Most entries that are given to the program at a time: each takes a system call. */
 #define GIVE_MAX 4096u
-/* Most clients that are prompted in a second: forged SYNs must not keep worker 0 busy. */
-#define PROMPTS_MAX 256u
-#define SECOND_NS   1000000000ull
 /* So many slices hold a full ring of the shortest records. */
 #define RING_SLICES (LB_NAT_RING_BYTES / sizeof(struct lb_nat_notice) / LB_RECORDS_SLICE + 1)
 /* Least time between two warnings of lost records. */
-#define LOSSES_NS (60 * SECOND_NS)
+#define LOSSES_NS (60 * NAT_SECOND_NS)
+/* A flow begins at most so long after the program has read its routes. */
+#define ROUTED_NS (NAT_SECOND_NS / 10)
 
-struct lb_nat_flows {
-	struct lb_nat *nat;
-	struct lb_nat_backends *backends;
-	struct lb_grafts *grafts;
-	/* Worker 0. */
-	struct lb_flow_source source;
-	struct lb_flow_table *table; /* NULL: stopped */
-	struct lb_account *account;
-	struct lb_timer look, poll;
-	struct lb_watch ring;
-	struct lb_task rest; /* reads what a slice has left in the ring */
-	struct lb_nat_timeouts timeouts;
-	struct lb_nat_conntrack conntrack;
-	uint64_t looked_ns, second_ns;
-	uint64_t record_ns;            /* when a flow last ended */
-	uint64_t busy_ns;              /* when there was last a flow, or the end of one */
-	uint64_t lost;                 /* LB_NAT_COUNT_LOST at the last warning */
-	uint64_t warn_ns;              /* when the next warning may come */
-	uint32_t prompts;              /* since <second_ns> */
-	uint32_t swept;                /* the next entry for lb_nat_sweep() */
-	const struct lb_rule *waiting; /* clients wait there, and a flow has ended */
-};
-
-static struct lb_nat_flows *nat_of(struct lb_flow_source *s)
+/* Whether <s> does what is needed once for all shards. */
+static bool nat_is_first(const struct lb_nat_shard *s)
 {
-	return lb_container_of(s, struct lb_nat_flows, source);
+	return !s->shard.index;
 }
 
-static uint64_t nat_now_ns(const struct lb_nat_flows *f)
+/* Whether *ns, which other shards write too, is less than <length_ns> ago. */
+static bool nat_is_recent(const struct lb_nat_shard *s, const uint64_t *ns, uint64_t length_ns)
 {
-	return lb_loop_now_ns(f->account->loop);
+	return __atomic_load_n(ns, __ATOMIC_RELAXED) + length_ns > nat_now_ns(s);
 }
 
-/* --- flows that have ended -------------------------------------------------------------------- */
+/* --- counters: the first shard ---------------------------------------------------------------- */
 
-/* Lets clients look again that wait where nat_note_slot() found a slot. */
-static void nat_serve_queue(struct lb_nat_flows *f)
+static void nat_count_failures(struct lb_nat_shard *s)
 {
-	if (!f->waiting)
-		return;
-	lb_select_look_again(f->waiting->select);
-	lb_rule_limit_look_again(f->waiting->limit);
-	f->waiting = NULL;
-}
-
-/* Clients of <rule> wait, and a slot may be free. Many ends are served at once. */
-static void nat_note_slot(struct lb_nat_flows *f, const struct lb_rule *rule)
-{
-	if (f->waiting != rule)
-		nat_serve_queue(f);
-	f->waiting = rule;
-}
-
-static bool nat_is_queued(const struct lb_nat_flows *f, uint32_t rule)
-{
-	return rule < LB_NAT_RULES_MAX && lb_nat_has_waiters(lb_nat_rule(f->nat, rule));
-}
-
-static void nat_on_record(void *arg, const struct lb_nat_record *r)
-{
-	struct lb_nat_flows *f = arg;
-	const struct lb_graft_owner *owner;
-
-	if (r->backend >= LB_NAT_BACKENDS_MAX)
-		return;
-	owner = lb_nat_backends_owner(f->backends, r->backend);
-	lb_nat_backends_note_record(f->backends, r->backend);
-	f->record_ns = nat_now_ns(f);
-	if (r->end == LB_NAT_END_OPENING) {
-		lb_nat_timeouts_add(&f->timeouts, r->entry);
-		return;
-	}
-	if (!owner && r->end == LB_NAT_END_SLOT)
-		return;
-	if (!owner) {
-		const struct lb_graft_owner lost = {
-			.rule = lb_flow_table_find_rule(f->table, r->rule_hash)};
-
-		lb_nat_record_end(f->account, f->nat, &lost, r);
-		return;
-	}
-	if (r->end != LB_NAT_END_SLOT)
-		lb_nat_record_end(f->account, f->nat, owner, r);
-	if (nat_is_queued(f, r->rule))
-		nat_note_slot(f, owner->rule);
-}
-
-static void nat_on_notice(void *arg, const struct lb_nat_notice *n)
-{
-	struct lb_nat_flows *f = arg;
-
-	lb_nat_conntrack_notice(&f->conntrack, n);
-}
-
-static void nat_on_rest(struct lb_task *t);
-
-/* Reads one slice. True: the next event-loop iteration reads another. */
-static bool nat_read_ring(struct lb_nat_flows *f)
-{
-	bool more =
-		lb_nat_consume(f->nat, &(struct lb_nat_reader){nat_on_record, nat_on_notice, f});
-
-	lb_nat_conntrack_flush(&f->conntrack);
-	nat_serve_queue(f);
-	if (more)
-		lb_loop_again(f->account->loop, &f->rest, nat_on_rest);
-	return more;
-}
-
-static void nat_on_rest(struct lb_task *t)
-{
-	nat_read_ring(lb_container_of(t, struct lb_nat_flows, rest));
-}
-
-/* Timers and events add no further slice to an iteration that has one. */
-static void nat_begin_reading(struct lb_nat_flows *f)
-{
-	if (!f->rest.queued)
-		nat_read_ring(f);
-}
-
-static void nat_count_failures(struct lb_nat_flows *f)
-{
-	for (uint32_t i = 0; i < lb_nat_backends_used(f->backends); i++)
-		lb_nat_backends_count_failures(f->backends, f->account, i);
+	for (uint32_t i = 0; i < lb_nat_backends_used(s->flows->backends); i++)
+		lb_nat_backends_count_failures(s->flows->backends, s->account, i);
 }
 
 /* The program keeps no peaks, so each look takes a sample of every backend's connections. */
@@ -173,216 +58,41 @@ static void nat_note_peaks(const struct lb_nat_flows *f)
 	}
 }
 
-static void nat_report_losses(struct lb_nat_flows *f)
+static void nat_report_losses(struct lb_nat_shard *s)
 {
+	struct lb_nat_flows *f = s->flows;
 	uint64_t lost = lb_nat_count(f->nat, LB_NAT_COUNT_LOST);
 
 	if (lost <= f->lost)
 		return;
 	lb_warn("nat: %s missing from the access log and the counters: connections ended faster "
-		"than worker 0 could record them",
+		"than the workers could record them",
 		LB_COUNTED(lost - f->lost, "connection"));
 	f->lost = lost;
-	f->warn_ns = nat_now_ns(f) + LOSSES_NS;
+	f->warn_ns = nat_now_ns(s) + LOSSES_NS;
 }
 
-static bool nat_count_ended(struct lb_flow_source *s, uint32_t *slices)
+bool lb_nat_shard_count_ended(struct lb_flow_source *source, uint32_t *slices)
 {
-	struct lb_nat_flows *f = nat_of(s);
+	struct lb_nat_shard *s = lb_container_of(source, struct lb_nat_shard, source);
 
-	if (!f->table)
+	if (!s->table)
 		return false;
-	if (!*slices)
-		nat_count_failures(f);
-	return nat_read_ring(f) && ++*slices < RING_SLICES;
+	if (!*slices && nat_is_first(s))
+		nat_count_failures(s);
+	return lb_nat_ring_read(s) && ++*slices < RING_SLICES;
 }
 
-void lb_nat_flows_read(struct lb_nat_flows *f)
+void lb_nat_shard_read(struct lb_nat_shard *s)
 {
 	uint32_t slices = 0;
 
-	if (!f || !f->table)
+	if (!s || !s->table)
 		return;
-	while (nat_count_ended(&f->source, &slices))
+	while (lb_nat_shard_count_ended(&s->source, &slices))
 		;
-	nat_report_losses(f);
-}
-
-static void nat_on_poll(struct lb_timer *t)
-{
-	struct lb_nat_flows *f = lb_container_of(t, struct lb_nat_flows, poll);
-
-	nat_begin_reading(f);
-	if (!t->armed && lb_nat_conntrack_polls(&f->conntrack))
-		lb_timer_start(f->account->loop, t, LB_NAT_POLL_MS);
-}
-
-static void nat_on_ring(struct lb_watch *w, uint32_t events)
-{
-	nat_on_poll(&lb_container_of(w, struct lb_nat_flows, ring)->poll);
-}
-
-/* --- flows that go on ------------------------------------------------------------------------- */
-
-static bool nat_has_flows(struct lb_flow_source *s)
-{
-	const struct lb_nat_flows *f = nat_of(s);
-
-	for (uint32_t i = 0; f->table && i < lb_nat_backends_used(f->backends); i++)
-		if (__atomic_load_n(&lb_nat_backend(f->nat, i)->flows, __ATOMIC_RELAXED))
-			return true;
-	return false;
-}
-
-static void nat_count_in(struct lb_nat_flows *f, uint32_t entry, uint32_t backend)
-{
-	const struct lb_graft_owner *owner = lb_nat_backends_owner(f->backends, backend);
-
-	lb_grafts_owner(f->grafts, entry)->client_waits = true;
-	if (owner)
-		lb_flow_table_enter(f->table, entry, owner->rule, owner->backend);
-	else
-		lb_flow_table_enter_unknown(f->table, entry);
-}
-
-/*
- * Claims the flow. False: the program has it, because it is just ending. lb/nat.h says why the
- * steps have this order.
- */
-static bool nat_claim(struct lb_graft *g, struct lb_nat_side *side)
-{
-	uint32_t live = LB_NAT_SLOT | LB_NAT_RECORD;
-
-	__atomic_store_n(&g->owner, LB_GRAFT_KEPT, __ATOMIC_SEQ_CST);
-	if (__atomic_load_n(&g->stage, __ATOMIC_SEQ_CST) == LB_GRAFT_FULL &&
-	    __atomic_compare_exchange_n(&side->live, &live, 0, false, __ATOMIC_SEQ_CST,
-					__ATOMIC_SEQ_CST))
-		return true;
-	__atomic_store_n(&g->owner, LB_GRAFT_BY_PROGRAM, __ATOMIC_SEQ_CST);
-	return false;
-}
-
-/* Whether the program has an established flow there. */
-static bool nat_has_flow(const struct lb_graft *g, const struct lb_nat_side *side)
-{
-	return __atomic_load_n(&g->stage, __ATOMIC_ACQUIRE) == LB_GRAFT_FULL &&
-	       __atomic_load_n(&side->live, __ATOMIC_ACQUIRE) == (LB_NAT_SLOT | LB_NAT_RECORD) &&
-	       !lb_graft_has_ended(g);
-}
-
-/*
- * Gives the flow of <entry> to the flow table if the program has it, both peers have completed
- * their handshakes, and it is at least <age_ns> old. True when the flow table has it now.
- */
-static bool nat_give_flow(struct lb_nat_flows *f, uint32_t entry, uint64_t age_ns)
-{
-	struct lb_graft *g;
-	struct lb_nat_side *side;
-	struct lb_backend *backend;
-	uint64_t accept_ns;
-
-	if (!f->table)
-		return false;
-	g = lb_graft_table_entry(f->grafts->table, entry);
-	if (g->owner != LB_GRAFT_BY_PROGRAM)
-		return false;
-	side = lb_nat_side(f->nat, entry);
-	accept_ns = g->accept_ns;
-	if (!nat_has_flow(g, side) || (age_ns && nat_now_ns(f) < accept_ns + age_ns))
-		return false;
-	/* The limits must not miss the flow for a moment, so they count it twice for one. */
-	nat_count_in(f, entry, side->backend);
-	if (!nat_claim(g, side)) {
-		lb_flow_table_leave(f->table, entry);
-		return false;
-	}
-	/* While this thread was not running, the entry may have got another flow. */
-	if (g->accept_ns != accept_ns) {
-		lb_flow_table_leave(f->table, entry);
-		nat_count_in(f, entry, side->backend);
-	}
-	lb_flow_table_inherit_client(f->table, entry);
-	/* The flow keeps its mark if its rule has lost the limit. */
-	(void)lb_nat_conns_ask(f->nat,
-			       &(struct lb_nat_conns_ask){LB_NAT_CONNS_PAY, .entry = entry});
-	/* failover/resets.c reads these two counts in the opposite order. */
-	backend = lb_grafts_owner(f->grafts, entry)->backend;
-	if (backend)
-		__atomic_fetch_add(&backend->nat_given, 1, __ATOMIC_SEQ_CST);
-	__atomic_fetch_sub(&lb_nat_backend(f->nat, side->backend)->flows, 1, __ATOMIC_SEQ_CST);
-	if (backend)
-		lb_backend_note_peak(backend);
-	__atomic_fetch_or(&g->leg[LB_LEG_CLIENT].flags, LB_GRAFT_BEGAN_AS_NAT, __ATOMIC_RELAXED);
-	lb_nat_record_begin(f->account, lb_grafts_owner(f->grafts, entry), g);
-	lb_nat_record_tries(f->nat, &side->failed,
-			    &lb_grafts_owner(f->grafts, entry)->failed_tries);
-	f->grafts->conntrack_s[entry] = 0;
-	g->due_ns = 0;
-	return true;
-}
-
-static void nat_offer(struct lb_flow_source *s, uint32_t entry, uint64_t min_age_ns)
-{
-	(void)nat_give_flow(nat_of(s), entry, min_age_ns);
-}
-
-static bool nat_awaits_ack(const struct lb_nat_flows *f, uint32_t entry)
-{
-	const struct lb_graft *g = f->table ? lb_graft_table_entry(f->grafts->table, entry) : NULL;
-
-	return g && g->owner == LB_GRAFT_BY_PROGRAM && g->stage == LB_GRAFT_FULL &&
-	       __atomic_load_n(&lb_nat_side(f->nat, entry)->live, __ATOMIC_ACQUIRE) & LB_NAT_HALF;
-}
-
-static const struct lb_graft_owner *nat_half_open(struct lb_flow_source *s, uint32_t entry)
-{
-	struct lb_nat_flows *f = nat_of(s);
-
-	if (!nat_awaits_ack(f, entry))
-		return NULL;
-	return lb_nat_backends_owner(f->backends, lb_nat_side(f->nat, entry)->backend);
-}
-
-/*
- * Lets the client repeat its ACK, if its handshake is not complete for some time. A listener
- * repeats its SYN-ACK when the client's ACK is lost. A backend that has sent a SYN
- * cookie does not, and a client that waits for the server's first words would wait for ever.
- */
-static bool nat_prompt(struct lb_flow_source *s, uint32_t entry)
-{
-	struct lb_nat_flows *f = nat_of(s);
-	const struct lb_graft *g;
-
-	if (f->prompts == PROMPTS_MAX || !nat_awaits_ack(f, entry))
-		return false;
-	g = lb_graft_table_entry(f->grafts->table, entry);
-	/* In the second, fourth, sixth .. second after the SYN. */
-	if (nat_now_ns(f) < g->accept_ns || (nat_now_ns(f) - g->accept_ns) / SECOND_NS % 2 == 0)
-		return false;
-	f->prompts++;
-	return !lb_graft_prompt_client(g);
-}
-
-/* Keeps the slot of a flow whose backend has not accepted yet. */
-static void nat_keep_slot(struct lb_nat_flows *f, uint32_t entry)
-{
-	const struct lb_nat_side *side = lb_nat_side(f->nat, entry);
-	const struct lb_graft_owner *owner = lb_nat_backends_owner(f->backends, side->backend);
-	struct lb_flow_slots slots = {};
-
-	if (lb_graft_table_entry(f->grafts->table, entry)->owner != LB_GRAFT_BY_PROGRAM ||
-	    !(__atomic_load_n(&side->live, __ATOMIC_ACQUIRE) & LB_NAT_SLOT) || !owner)
-		return;
-	slots.rule = owner->rule;
-	lb_slots_adopt(&slots, owner->backend);
-	lb_flows_away_add(f->grafts->away, entry, slots, NULL);
-}
-
-void lb_nat_flows_lend(struct lb_nat_flows *f)
-{
-	for (uint32_t i = 0; f && f->table && i < lb_graft_table_entries(f->grafts->table); i++)
-		if (!nat_give_flow(f, i, 0))
-			nat_keep_slot(f, i);
+	if (nat_is_first(s))
+		nat_report_losses(s);
 }
 
 /* --- entries ---------------------------------------------------------------------------------- */
@@ -409,12 +119,13 @@ static bool nat_give_one(struct lb_nat_flows *f)
  * until the program runs short; it takes entries back when it runs short itself (lb_grafts_get()).
  * True when more entries can be given at once.
  */
-static bool nat_give_entries(struct lb_nat_flows *f)
+static bool nat_give_entries(struct lb_nat_shard *s)
 {
+	struct lb_nat_flows *f = s->flows;
 	uint64_t dry_ns = __atomic_load_n(&lb_nat_config(f->nat)->dry_ns, __ATOMIC_RELAXED);
 	uint32_t kept = lb_graft_table_entries_made(f->grafts->table) / 8, count = 0, unused;
 
-	if (dry_ns && dry_ns + SECOND_NS > nat_now_ns(f))
+	if (dry_ns && dry_ns + NAT_SECOND_NS > nat_now_ns(s))
 		kept = 0;
 	lb_grafts_provide(f->grafts);
 	unused = lb_grafts_count_unused(f->grafts);
@@ -424,101 +135,160 @@ static bool nat_give_entries(struct lb_nat_flows *f)
 	return count > GIVE_MAX;
 }
 
-/* Lets the program look at the entries whose turn has come: at each entry once a second. */
-static void nat_sweep_entries(struct lb_nat_flows *f, uint64_t passed_ns)
+/*
+ * Lets the program look at the entries whose turn has come: at each entry once a second. Any CPU
+ * may free any entry, so the shards split the table evenly, and each needs one system call.
+ */
+static void nat_sweep_entries(struct lb_nat_shard *s, uint64_t passed_ns)
 {
-	uint32_t entries = lb_graft_table_entries(f->grafts->table);
-	uint64_t count = entries * passed_ns / SECOND_NS + 1;
+	uint64_t made = lb_graft_table_entries_made(s->flows->grafts->table);
+	uint32_t first = (uint32_t)(made * s->shard.index / s->shard.count);
+	uint32_t share = (uint32_t)(made * (s->shard.index + 1) / s->shard.count) - first;
+	uint32_t count = (uint32_t)MIN(share * passed_ns / NAT_SECOND_NS + 1, share - s->swept);
 
-	if (count > entries - f->swept)
-		count = entries - f->swept;
-	(void)lb_nat_sweep(f->nat, f->swept, (uint32_t)count);
-	f->swept = (f->swept + (uint32_t)count) % entries;
+	if (!share)
+		return;
+	(void)lb_nat_sweep(s->flows->nat, first + s->swept, count);
+	s->swept = (s->swept + count) % share;
 }
 
 /* --- looks ------------------------------------------------------------------------------------ */
 
-/* Once a second. */
-static void nat_age_backend(struct lb_nat_flows *f, uint32_t index)
+/* The first shard, once a second. */
+static void nat_look_at_backends(struct lb_nat_shard *s)
 {
-	const struct lb_graft_owner *owner = lb_nat_backends_owner(f->backends, index);
-
+	if (nat_now_ns(s) >= s->flows->warn_ns)
+		nat_report_losses(s);
 	/* The program may have refused a client for a moment in which a slot was free. */
-	if (owner && nat_is_queued(f, owner->rule->index))
-		nat_note_slot(f, owner->rule);
-	if (lb_nat_backends_age(f->backends, index))
-		f->busy_ns = nat_now_ns(f);
+	lb_nat_ring_serve_queues(s);
+	if (lb_nat_backends_age(s->flows->backends))
+		nat_note_time(s, &s->flows->busy_ns);
+}
+
+/* Most entries are free some seconds after their flows have ended. */
+static bool nat_has_entries_to_free(const struct lb_nat_shard *s)
+{
+	return nat_is_recent(s, &s->flows->busy_ns, LB_NAT_REST_S * NAT_SECOND_NS) ||
+	       nat_is_recent(s, &s->flows->record_ns, LB_NAT_REST_S * NAT_SECOND_NS);
+}
+
+static uint64_t nat_look_ms(const struct lb_nat_shard *s)
+{
+	if (s->timeouts.count)
+		return NAT_BUSY_MS;
+	if (!nat_is_recent(s, &s->flows->record_ns, NAT_SECOND_NS))
+		return NAT_IDLE_MS;
+	if (nat_is_first(s) || lb_rota_has_turn(&s->seat))
+		return NAT_BUSY_MS;
+	/* The others only sweep, and each has that much less to sweep. */
+	return MIN(NAT_BUSY_MS * s->shard.count, NAT_IDLE_MS);
 }
 
 static void nat_on_look(struct lb_timer *t)
 {
-	struct lb_nat_flows *f = lb_container_of(t, struct lb_nat_flows, look);
-	uint64_t now = nat_now_ns(f);
-	bool busy;
+	struct lb_nat_shard *s = lb_container_of(t, struct lb_nat_shard, look);
+	uint64_t now = nat_now_ns(s);
+	bool giving;
 
-	nat_count_failures(f);
-	nat_note_peaks(f);
-	nat_begin_reading(f);
-	if (now - f->second_ns >= SECOND_NS) {
-		f->second_ns = now;
-		f->prompts = 0;
-		if (now >= f->warn_ns)
-			nat_report_losses(f);
-		for (uint32_t i = 0; i < lb_nat_backends_used(f->backends); i++)
-			nat_age_backend(f, i);
-		nat_serve_queue(f);
+	if (nat_is_first(s)) {
+		nat_count_failures(s);
+		nat_note_peaks(s->flows);
 	}
-	if (f->record_ns > f->busy_ns)
-		f->busy_ns = f->record_ns;
-	lb_nat_timeouts_check(&f->timeouts, now);
-	lb_nat_conntrack_check(&f->conntrack);
-	busy = nat_give_entries(f) || f->timeouts.count || now - f->record_ns < SECOND_NS;
-	/* Most entries are free some seconds after their flows have ended. Those that wait for a
-	 * last acknowledgement take minutes. */
-	nat_sweep_entries(f, (now - f->looked_ns) /
-				     (now - f->busy_ns < LB_NAT_REST_S * SECOND_NS ? 1 : 30));
-	f->looked_ns = now;
-	lb_timer_start(f->account->loop, t, busy ? BUSY_MS : IDLE_MS);
+	lb_nat_ring_look(s);
+	if (now - s->second_ns >= NAT_SECOND_NS) {
+		s->second_ns = now;
+		s->prompts = 0;
+		if (nat_is_first(s))
+			nat_look_at_backends(s);
+	}
+	lb_nat_timeouts_check(&s->timeouts, now);
+	giving = nat_is_first(s) && nat_give_entries(s);
+	/* Entries that wait for a last acknowledgement take minutes. */
+	nat_sweep_entries(s, (now - s->looked_ns) / (nat_has_entries_to_free(s) ? 1 : 30));
+	s->looked_ns = now;
+	lb_timer_start(s->account->loop, t, giving ? NAT_BUSY_MS : nat_look_ms(s));
+}
+
+/* --- the host --------------------------------------------------------------------------------- */
+
+void lb_nat_flows_note_routes(struct lb_nat_flows *f, uint32_t routings)
+{
+	if (f->routed_ns && f->routings == routings)
+		return;
+	__atomic_store_n(&f->routed_ns, lb_clock_ns() + ROUTED_NS, __ATOMIC_RELAXED);
+	__atomic_store_n(&f->routings, routings, __ATOMIC_RELEASE);
+}
+
+void lb_nat_flows_note_masquerading(struct lb_nat_flows *f, bool possible)
+{
+	if (__atomic_exchange_n(&f->grafts->without_nat, !possible, __ATOMIC_SEQ_CST) && possible)
+		lb_nat_void_leases(f->nat);
 }
 
 /* --- start and stop --------------------------------------------------------------------------- */
 
-struct lb_flow_source *lb_nat_flows_source(struct lb_nat_flows *f)
+struct lb_nat_shard *lb_nat_flows_shard(struct lb_nat_flows *f, struct lb_shard shard,
+					struct lb_account *account)
 {
-	return f ? &f->source : NULL;
+	struct lb_nat_shard *s;
+
+	if (!f)
+		return NULL;
+	s = &f->shards[shard.index];
+	s->flows = f;
+	s->shard = shard;
+	s->account = account;
+	lb_timer_init(&s->look, nat_on_look);
+	lb_nat_ring_init(s);
+	lb_nat_source_init(s);
+	return s;
 }
 
-int lb_nat_flows_start(struct lb_nat_flows *f, struct lb_flow_table *table,
-		       struct lb_account *account)
+struct lb_flow_source *lb_nat_shard_source(struct lb_nat_shard *s)
 {
-	int err =
-		lb_watch_add(account->loop, &f->ring, lb_nat_ring_fd(f->nat), EPOLLIN, nat_on_ring);
+	return s ? &s->source : NULL;
+}
+
+/* Adds <shards> to those that run, and returns the sum. The backends are ours while any runs. */
+static uint32_t nat_count_running(struct lb_nat_flows *f, int shards)
+{
+	uint32_t running;
+
+	pthread_mutex_lock(&f->lock);
+	running = f->running += (uint32_t)shards;
+	if (running == (shards > 0))
+		lb_nat_backends_set_apart(f->backends, !running);
+	pthread_mutex_unlock(&f->lock);
+	return running;
+}
+
+int lb_nat_shard_start(struct lb_nat_shard *s, struct lb_flow_table *table)
+{
+	struct lb_nat_flows *f = s->flows;
+	int err = lb_nat_ring_start(s);
 
 	if (err)
 		return err;
-	lb_nat_backends_set_apart(f->backends, false);
-	f->table = table;
-	f->account = account;
-	/* The first clients may come before the first look. */
-	(void)nat_give_entries(f);
-	f->looked_ns = f->second_ns = f->busy_ns = nat_now_ns(f);
-	f->lost = lb_nat_count(f->nat, LB_NAT_COUNT_LOST);
-	f->conntrack.polls = false;
-	lb_nat_conntrack_check(&f->conntrack);
-	lb_timer_start(account->loop, &f->look, 0);
+	s->table = table;
+	/* The free entries are known now, and the first clients may come before the first look. */
+	if (nat_count_running(f, 1) == s->shard.count)
+		(void)nat_give_entries(s);
+	s->looked_ns = s->second_ns = nat_now_ns(s);
+	nat_note_time(s, &f->busy_ns);
+	if (nat_is_first(s))
+		f->lost = lb_nat_count(f->nat, LB_NAT_COUNT_LOST);
+	lb_timer_start(s->account->loop, &s->look, 0);
 	return 0;
 }
 
-void lb_nat_flows_stop(struct lb_nat_flows *f)
+void lb_nat_shard_stop(struct lb_nat_shard *s)
 {
-	if (!f || !f->table)
+	if (!s || !s->table)
 		return;
-	lb_nat_backends_set_apart(f->backends, true);
-	lb_timer_stop(f->account->loop, &f->look);
-	lb_timer_stop(f->account->loop, &f->poll);
-	lb_loop_again_cancel(f->account->loop, &f->rest);
-	lb_watch_remove(f->account->loop, &f->ring);
-	f->table = NULL;
+	(void)nat_count_running(s->flows, -1);
+	lb_timer_stop(s->account->loop, &s->look);
+	lb_nat_ring_stop(s);
+	s->table = NULL;
 }
 
 int lb_nat_flows_new(struct lb_nat_flows **ret, struct lb_nat *nat,
@@ -531,20 +301,19 @@ int lb_nat_flows_new(struct lb_nat_flows **ret, struct lb_nat *nat,
 	f->nat = nat;
 	f->backends = backends;
 	f->grafts = grafts;
-	f->source = (struct lb_flow_source){nat_offer,     nat_prompt,      nat_half_open,
-					    nat_has_flows, nat_count_ended, lb_nat_is_adopted(nat)};
-	f->ring.fd = -1;
-	lb_timer_init(&f->poll, nat_on_poll);
-	lb_timer_init(&f->look, nat_on_look);
-	f->timeouts.nat = nat;
-	f->timeouts.table = grafts->table;
-	f->conntrack.nat = nat;
-	f->conntrack.table = grafts->table;
+	pthread_mutex_init(&f->lock, NULL);
+	lb_nat_claims_init(&f->claims, nat, grafts);
 	*ret = f;
 	return 0;
 }
 
 void lb_nat_flows_free(struct lb_nat_flows **flows)
 {
-	free(LB_TAKE_PTR(*flows));
+	struct lb_nat_flows *f = LB_TAKE_PTR(*flows);
+
+	if (!f)
+		return;
+	lb_nat_claims_fini(&f->claims);
+	pthread_mutex_destroy(&f->lock);
+	free(f);
 }

@@ -3,7 +3,7 @@
  * The daemon's side of flows that began in the kernel (lb/nat.h): it logs and counts those that
  * have ended there, and takes over those that go on. From then on the flow table keeps them like
  * every graft. This part also gives the program entries of the table, and tells passive health
- * about backends that refuse connections.
+ * about backends that refuse connections. The workers with a flow table share all this work.
  */
 #ifndef LB_TCP_NAT_FLOWS_H
 #define LB_TCP_NAT_FLOWS_H
@@ -14,35 +14,56 @@
 #include "tcp/nat/backends.h"
 #include "tcp/table/table.h"
 
+/*
+ * `ct count` and connlimit count a connection until its entry in conntrack is gone, so an end wakes
+ * the daemon up. While more follow, it polls at this distance, which the loop rounds up to about 4
+ * ms. The kernel itself counts an ended connection as long (nf_conncount.c, HZ=250).
+ */
+#define LB_NAT_POLL_MS 3u
+
 struct lb_nat_flows;
+/* One worker's part. */
+struct lb_nat_shard;
 
 /* To be called before any worker runs. The arguments must live longer. Returns 0 or -ENOMEM. */
 int lb_nat_flows_new(struct lb_nat_flows **ret, struct lb_nat *nat,
 		     struct lb_nat_backends *backends, struct lb_grafts *grafts);
 void lb_nat_flows_free(struct lb_nat_flows **flows);
 
-/* --- in the thread of the worker that keeps the flow table, or before it runs ----------------- */
+/* --- in the thread that follows the host ------------------------------------------------------ */
 
-/* Returns <f> as the source of a flow table's flows; NULL for NULL. */
-struct lb_flow_source *lb_nat_flows_source(struct lb_nat_flows *f);
-/* Begins to work for <table>, whose source <f> is. Returns 0 or -errno. */
-int lb_nat_flows_start(struct lb_nat_flows *f, struct lb_flow_table *table,
-		       struct lb_account *account);
+/* The program's tables have the routes as they are after <routings> (lb_host_subscriber). */
+void lb_nat_flows_note_routes(struct lb_nat_flows *f, uint32_t routings);
 /*
- * Leaves the path alone, so that another daemon can have it. Harmless when it has stopped, and for
- * NULL. Call lb_nat_flows_read() before if this daemon has served.
+ * Says whether the host may masquerade (host/masquerade.h), as it is assumed to at first. If not,
+ * no other connection can get a port of ours, and most ports need no entry in conntrack.
  */
-void lb_nat_flows_stop(struct lb_nat_flows *f);
+void lb_nat_flows_note_masquerading(struct lb_nat_flows *f, bool possible);
+
+/* --- in the thread of the shard's worker, or before it runs ----------------------------------- */
+
+/* Prepares the part of the worker with <shard>, once. It belongs to <f>. NULL for NULL. */
+struct lb_nat_shard *lb_nat_flows_shard(struct lb_nat_flows *f, struct lb_shard shard,
+					struct lb_account *account);
+/* Begins to work for <table>, whose source <s> is. Returns 0 or -errno. */
+int lb_nat_shard_start(struct lb_nat_shard *s, struct lb_flow_table *table);
 
 /* These functions may be called with NULL. */
 
+/* Returns <s> as the source of a flow table's flows; NULL for NULL. */
+struct lb_flow_source *lb_nat_shard_source(struct lb_nat_shard *s);
+/*
+ * Leaves the path alone. When all shards have, another daemon can have it. Harmless when it has
+ * stopped. Call lb_nat_shard_read() before if this daemon has served.
+ */
+void lb_nat_shard_stop(struct lb_nat_shard *s);
 /* Counts and logs all flows that have ended, and warns of flows that were lost. */
-void lb_nat_flows_read(struct lb_nat_flows *f);
+void lb_nat_shard_read(struct lb_nat_shard *s);
 /*
  * Gives all established flows to the flow table, before another daemon gets them: it may
  * be of an older version, which knows nothing of this path. The limits here go on counting those
  * that are just being opened.
  */
-void lb_nat_flows_lend(struct lb_nat_flows *f);
+void lb_nat_shard_lend(struct lb_nat_shard *s);
 
 #endif

@@ -20,9 +20,11 @@
 #include "config/listen.h"
 #include "host/addresses.h"
 #include "host/host.h"
+#include "host/masquerade.h"
 #include "kernel/nat/nat.h"
 #include "loop/thread.h"
 #include "tcp/nat/clients.h"
+#include "tcp/nat/flows.h"
 #include "tcp/nat/handshakes.h"
 #include "tcp/nat/plain_ports.h"
 #include "tcp/nat/routes.h"
@@ -62,6 +64,7 @@ struct lb_nat_service {
 	struct lb_thread thread;
 	struct lb_host_subscriber changes;
 	struct lb_timer check, sysctls;
+	struct lb_masquerade masquerade;
 	bool rerouted; /* routes or addresses have changed since the last check */
 };
 
@@ -206,6 +209,11 @@ static void nat_log_shortage(struct lb_nat_service *n)
 
 /* --- the thread ------------------------------------------------------------------------------- */
 
+static void nat_follow_masquerading(struct lb_nat_service *n)
+{
+	lb_nat_flows_note_masquerading(n->env->flows, lb_masquerade_is_possible(&n->masquerade));
+}
+
 static void nat_on_host_timer(struct lb_timer *t)
 {
 	struct lb_nat_service *n = lb_container_of(t, struct lb_nat_service, check);
@@ -232,7 +240,10 @@ static void nat_on_sysctls_timer(struct lb_timer *t)
 		nat_follow_host(n, RENEW_MAX);
 	else if (n->open)
 		lb_nat_rules_check_obstacles(n->rules);
+	if (n->open && !n->rerouted)
+		lb_nat_flows_note_routes(n->env->flows, n->changes.routings);
 	pthread_mutex_unlock(&n->lock);
+	nat_follow_masquerading(n);
 	lb_timer_start(n->thread.loop, t, SYSCTLS_MS);
 }
 
@@ -247,6 +258,7 @@ static void nat_on_changes(struct lb_host_subscriber *s, unsigned int subjects)
 		pthread_mutex_lock(&n->lock);
 		lb_nat_plain_ports_follow(&n->plain, n->nat);
 		pthread_mutex_unlock(&n->lock);
+		nat_follow_masquerading(n);
 	}
 	if (!(subjects & LB_CHANGE_ROUTING))
 		return;

@@ -1,6 +1,6 @@
 /* SPDX-License-Identifier: MIT */
 /*
- * See record.h. Up to 20,000 flows end in a second, and worker 0 has flows of its own: nothing
+ * See record.h. A worker may record 100,000 flows a second, and has flows of its own: nothing
  * here may allocate memory or call the kernel. The exception is a backend that has failed.
  */
 #include "tcp/nat/record.h"

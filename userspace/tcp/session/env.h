@@ -16,7 +16,6 @@
 #include "tcp/sockets/segments.h"
 
 struct lb_flow_table;
-struct lb_nat_flows;
 struct lb_steer;
 struct lb_udp;
 
@@ -55,8 +54,7 @@ struct lb_flow_env {
 	struct lb_flow_store store;       /* of <sessions> */
 	struct lb_list walks;             /* struct lb_walk: all walks over <sessions> */
 	struct lb_walk stalled;           /* how far stalled.c has looked */
-	struct lb_flow_table *flow_table; /* one worker has it; NULL in the others */
-	struct lb_nat_flows *nat_flows;   /* the same worker has it; NULL: the path is off */
+	struct lb_flow_table *flow_table; /* NULL: the worker has no shard */
 	struct lb_udp *udp;               /* the last worker may have it; NULL in the others */
 	struct lb_wakeup_queue wakeups;   /* sessions whose wait for a backend is over */
 };

@@ -4,6 +4,7 @@
 
 #include "base/cleanup.h"
 #include "tcp/session/session.h"
+#include "tcp/table/table.h"
 
 /* Longest wait for the answers of all workers, in case one of them is stuck. */
 #define PATIENCE_MS 1000u
@@ -39,6 +40,8 @@ static void recheck_on_iteration(struct lb_task *t)
 	struct lb_recheck_visit *v = lb_container_of(t, struct lb_recheck_visit, task);
 	struct lb_flow_env *asker = v->asker;
 
+	if (v->visited->flow_table)
+		lb_flow_table_catch_up(v->visited->flow_table);
 	if (__atomic_sub_fetch(&asker->recheck.left, 1, __ATOMIC_ACQ_REL))
 		return;
 	if (!lb_loop_post(asker->carrier.loop, recheck_finish, asker))

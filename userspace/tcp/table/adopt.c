@@ -7,6 +7,7 @@
 #include "backend/source/ports.h"
 #include "base/cleanup.h"
 #include "tcp/table/away.h"
+#include "tcp/table/conntrack.h"
 #include "tcp/table/handle.h"
 #include "tcp/table/limits.h"
 
@@ -72,6 +73,7 @@ static void adopt_entered(struct lb_flow_table *ft, uint32_t entry)
 	lb_account_open(ft->opts.account, table_owner_of(ft, entry)->rule, 1);
 	lb_graft_peer(g, LB_LEG_BACKEND, &peer);
 	adopt_take_port(ft, entry, &peer);
+	lb_graft_conntrack_adopt(g);
 	g->due_ns = 0;
 	g->end_reason = 0;
 	g->owner = LB_GRAFT_KEPT;
@@ -160,9 +162,10 @@ static void adopt_or_free(struct lb_flow_table *ft, uint32_t entry)
 
 void lb_flow_table_adopt_all(struct lb_flow_table *ft)
 {
-	for (uint32_t i = 0; i < lb_graft_table_entries(ft->grafts->table); i++)
+	table_for_each (i, ft)
 		adopt_or_free(ft, i);
-	lb_grafts_count_free(ft->grafts);
+	if (ft->opts.shard.index == ft->opts.shard.count - 1)
+		lb_grafts_count_free(ft->grafts);
 }
 
 void lb_flow_table_check_foreign(struct lb_flow_table *ft, uint32_t entry, bool gone)
@@ -195,7 +198,7 @@ void lb_flow_table_adopt_rest(struct lb_flow_table *ft)
 	/* When the grafts are lent, the daemon that has them takes over these entries too. */
 	if (!ft->foreign_count || ft->lent || lb_graft_table_has_other_users(ft->grafts->table))
 		return;
-	for (uint32_t i = 0; i < lb_graft_table_entries(ft->grafts->table); i++)
+	table_for_each (i, ft)
 		if (ft->foreign[i])
 			lb_flow_table_check_foreign(ft, i, true);
 }
@@ -252,6 +255,6 @@ static void adopt_entry_again(struct lb_flow_table *ft, uint32_t entry)
 
 void lb_flow_table_adopt_again(struct lb_flow_table *ft)
 {
-	for (uint32_t i = 0; i < lb_graft_table_entries(ft->grafts->table); i++)
+	table_for_each (i, ft)
 		adopt_entry_again(ft, i);
 }

@@ -34,6 +34,7 @@ struct lb_flows_away {
 	struct lb_grafts *grafts;
 	struct lb_loop *loop;
 	struct lb_timer look;
+	uint32_t returned;    /* atomic: calls of lb_flows_away_return() */
 	pthread_mutex_t lock; /* for the rest; never held while a slot is given back */
 	struct kept *kept;    /* by entry */
 	struct slot *slots;
@@ -177,10 +178,12 @@ void lb_flows_away_watch(struct lb_flows_away *away)
 	lb_timer_start(away->loop, &away->look, LOOK_MS);
 }
 
-void lb_flows_away_return(struct lb_flows_away *away)
+void lb_flows_away_return(struct lb_flows_away *away, struct lb_shard shard)
 {
-	lb_timer_stop(away->loop, &away->look);
-	away_give_all_back(away, true);
+	if (!shard.index)
+		lb_timer_stop(away->loop, &away->look);
+	if (__atomic_add_fetch(&away->returned, 1, __ATOMIC_ACQ_REL) % shard.count == 0)
+		away_give_all_back(away, true);
 }
 
 int lb_flows_away_new(struct lb_flows_away **ret, struct lb_grafts *grafts, struct lb_loop *loop)
@@ -207,7 +210,8 @@ void lb_flows_away_free(struct lb_flows_away **away)
 	if (!a)
 		return;
 	*away = NULL;
-	lb_flows_away_return(a);
+	lb_timer_stop(a->loop, &a->look);
+	away_give_all_back(a, true);
 	for (uint32_t i = 0; a->kept && i < lb_graft_table_entries(a->grafts->table); i++)
 		if (a->kept[i].is_used)
 			lb_flow_away_fini(&a->kept[i].flow);

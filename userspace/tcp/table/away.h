@@ -14,6 +14,7 @@
 #include "loop/loop.h"
 #include "rule/rule.h"
 #include "tcp/table/entries.h"
+#include "tcp/table/shard.h"
 
 struct lb_flows_away;
 
@@ -30,7 +31,7 @@ struct lb_flow_away {
 /* Drops the references that <flow> still has. */
 void lb_flow_away_fini(struct lb_flow_away *flow);
 
-/* <loop> is that of the flow table's worker, whose thread looks for flows that have ended. */
+/* <loop> is that of the first flow table, whose thread looks for flows that have ended. */
 int lb_flows_away_new(struct lb_flows_away **ret, struct lb_grafts *grafts, struct lb_loop *loop);
 /* Gives back all slots. */
 void lb_flows_away_free(struct lb_flows_away **away);
@@ -49,9 +50,12 @@ void lb_flows_away_cut(struct lb_flows_away *away, uint32_t entry, const struct 
  * is freed and the result is empty. The flow table's thread, when no session lends flows any more.
  */
 struct lb_flow_away lb_flows_away_take(struct lb_flows_away *away, uint32_t entry);
-/* From now on, gives back the slots of flows that have ended. The flow table's thread. */
+/* From now on, gives back the slots of flows that have ended. The first table's thread. */
 void lb_flows_away_watch(struct lb_flows_away *away);
-/* The flows are here again, and counted anew: gives back all slots. The flow table's thread. */
-void lb_flows_away_return(struct lb_flows_away *away);
+/*
+ * The flows of <shard> are here again, and counted anew. Each flow table calls this in its thread,
+ * and the last one gives back all slots.
+ */
+void lb_flows_away_return(struct lb_flows_away *away, struct lb_shard shard);
 
 #endif

@@ -4,7 +4,8 @@
  * host's table of connections. `ct count` and connlimit count the client's entry. NAT looks at
  * nothing but that table, and would give our port towards the backend to a container
  * (nf_nat_used_tuple()). It never uses a client's address, so a transparent connection has an entry
- * only while the daemon sends a packet. This file must never remove entries of other connections.
+ * only while the daemon sends a packet. So has a flow that began on the path `nat` of a host
+ * without NAT. This file must never remove entries of other connections.
  */
 #include "tcp/table/conntrack.h"
 
@@ -26,13 +27,24 @@
 _Static_assert(LB_CONNTRACK_CLAIM_S * 1000000000ull > LB_NAT_CLAIM_NS + 10000000000ull,
 	       "a claim lasts until the daemon holds the entry of the last flow that used it");
 
+static bool conntrack_is_unclaimed(const struct lb_graft *g)
+{
+	return LB_GRAFT_READ(g->leg[LB_LEG_BACKEND].flags) & LB_GRAFT_UNCLAIMED;
+}
+
+/* Whether leg <i> has an entry only while the daemon sends a packet. */
+static bool conntrack_is_left_out(const struct lb_graft *g, unsigned int i)
+{
+	return i == LB_LEG_BACKEND && (lb_graft_is_transparent(g, i) || conntrack_is_unclaimed(g));
+}
+
 /*
  * Packets of a peer on this host go through netfilter, so conntrack follows that connection by
  * itself. But when both peers are on this host, each entry shows only one half of the flow.
  */
 static bool conntrack_is_held(const struct lb_graft *g, unsigned int i)
 {
-	return (g->leg[i ^ 1].ifindex || !g->leg[i].ifindex) && !lb_graft_is_transparent(g, i);
+	return (g->leg[i ^ 1].ifindex || !g->leg[i].ifindex) && !conntrack_is_left_out(g, i);
 }
 
 /*
@@ -52,12 +64,35 @@ static void conntrack_first_tuple(const struct lb_graft *g, unsigned int i, stru
 	ret->dport = back.sport;
 }
 
+static struct lb_conntrack_hold conntrack_hold_of(const struct lb_graft *g, unsigned int i)
+{
+	struct lb_conntrack_hold h = {.answered = true, .assured = true, .make = true};
+
+	conntrack_first_tuple(g, i, &h.first);
+	h.seconds = i == LB_LEG_CLIENT ? CLIENT_HOLD_S : BACKEND_HOLD_S;
+	return h;
+}
+
 static void conntrack_hold(const struct lb_graft *g, unsigned int i)
 {
-	struct lb_tuple first;
+	const struct lb_conntrack_hold h = conntrack_hold_of(g, i);
 
-	conntrack_first_tuple(g, i, &first);
-	lb_conntrack_hold(&first, i == LB_LEG_CLIENT ? CLIENT_HOLD_S : BACKEND_HOLD_S);
+	lb_conntrack_hold(&h.first, h.seconds);
+}
+
+void lb_graft_conntrack_flush(struct lb_graft_holds *holds)
+{
+	if (holds->count)
+		lb_conntrack_hold_all(holds->all, holds->count);
+	holds->count = 0;
+}
+
+static void conntrack_hold_later(const struct lb_graft *g, unsigned int i,
+				 struct lb_graft_holds *holds)
+{
+	holds->all[holds->count++] = conntrack_hold_of(g, i);
+	if (holds->count == LB_CONNTRACK_BATCH)
+		lb_graft_conntrack_flush(holds);
 }
 
 /* Where the last packets pass netfilter, many rule sets drop them without an entry. */
@@ -90,15 +125,51 @@ void lb_graft_conntrack_begin(const struct lb_graft *g)
 	}
 }
 
+bool lb_graft_conntrack_needs_ports(const struct lb_grafts *grafts, uint32_t ifindex)
+{
+	return !__atomic_load_n(&grafts->without_nat, __ATOMIC_SEQ_CST) || !ifindex ||
+	       lb_conntrack_sees_bridge(ifindex);
+}
+
+void lb_graft_conntrack_inherit(struct lb_grafts *grafts, uint32_t entry)
+{
+	struct lb_graft *g = lb_graft_table_entry(grafts->table, entry);
+
+	grafts->conntrack_s[entry] = 0;
+	if (!lb_graft_conntrack_needs_ports(grafts, g->leg[LB_LEG_CLIENT].ifindex))
+		__atomic_fetch_or(&g->leg[LB_LEG_BACKEND].flags, LB_GRAFT_UNCLAIMED,
+				  __ATOMIC_RELAXED);
+}
+
+void lb_graft_conntrack_adopt(struct lb_graft *g)
+{
+	__atomic_fetch_and(&g->leg[LB_LEG_BACKEND].flags, ~(uint32_t)LB_GRAFT_UNCLAIMED,
+			   __ATOMIC_RELAXED);
+}
+
+/* Makes the entries due if NAT has begun, or the backend's route has moved to a bridge. */
+static void conntrack_follow_host(struct lb_grafts *grafts, uint32_t entry)
+{
+	struct lb_graft *g = lb_graft_table_entry(grafts->table, entry);
+
+	if (!conntrack_is_unclaimed(g) || grafts->conntrack_s[entry] == OVER ||
+	    !lb_graft_conntrack_needs_ports(grafts, g->leg[LB_LEG_CLIENT].ifindex))
+		return;
+	lb_graft_conntrack_adopt(g);
+	grafts->conntrack_s[entry] = 0;
+}
+
 void lb_graft_conntrack_leave(struct lb_grafts *grafts, uint32_t entry, uint64_t now_ns)
 {
+	struct lb_graft_holds holds = {.count = 0};
 	struct lb_tuple tuple;
 
 	lb_graft_tuple(lb_graft_table_entry(grafts->table, entry), LB_LEG_BACKEND, &tuple);
 	if (tuple.transparent)
 		lb_conntrack_forget(&tuple);
 	grafts->conntrack_s[entry] = 0;
-	(void)lb_graft_conntrack_renew(grafts, entry, now_ns);
+	(void)lb_graft_conntrack_renew(grafts, entry, now_ns, &holds);
+	lb_graft_conntrack_flush(&holds);
 }
 
 bool lb_graft_conntrack_expect(const struct lb_graft *g, unsigned int leg)
@@ -106,7 +177,7 @@ bool lb_graft_conntrack_expect(const struct lb_graft *g, unsigned int leg)
 	bool held = conntrack_is_held(g, leg);
 	struct lb_tuple tuple;
 
-	if (!held && !lb_graft_is_transparent(g, leg))
+	if (!held && !conntrack_is_left_out(g, leg))
 		return false;
 	if (held && lb_conntrack_is_used() && !lb_conntrack_is_crowded()) {
 		conntrack_hold(g, leg);
@@ -117,12 +188,15 @@ bool lb_graft_conntrack_expect(const struct lb_graft *g, unsigned int leg)
 	return true;
 }
 
-bool lb_graft_conntrack_renew(struct lb_grafts *grafts, uint32_t entry, uint64_t now_ns)
+bool lb_graft_conntrack_renew(struct lb_grafts *grafts, uint32_t entry, uint64_t now_ns,
+			      struct lb_graft_holds *holds)
 {
 	struct lb_graft *g = lb_graft_table_entry(grafts->table, entry);
 	uint32_t now_s = (uint32_t)(now_ns / 1000000000ull) + 1,
 		 *conntrack_s = &grafts->conntrack_s[entry];
+	bool crowded;
 
+	conntrack_follow_host(grafts, entry);
 	/* A flow that was over goes on when its reset or FIN turns out to be forged. */
 	if (*conntrack_s == OVER ? lb_graft_is_over(g)
 				 : *conntrack_s && now_s - *conntrack_s < LB_CONNTRACK_RENEW_S)
@@ -131,43 +205,62 @@ bool lb_graft_conntrack_renew(struct lb_grafts *grafts, uint32_t entry, uint64_t
 		*conntrack_s = 0;
 		return false;
 	}
-	for (unsigned int i = 0; i < 2; i++)
-		if (conntrack_is_held(g, i))
-			conntrack_hold(g, i);
+	crowded = lb_conntrack_is_crowded();
+	for (unsigned int i = 0; i < 2; i++) {
+		if (!conntrack_is_held(g, i))
+			continue;
+		if (crowded)
+			conntrack_hold(g, i); /* deletes the entry */
+		else
+			conntrack_hold_later(g, i, holds);
+	}
 	if (conntrack_ends_at_once(g))
 		__atomic_fetch_or(&g->leg[LB_LEG_CLIENT].flags, LB_GRAFT_TRACKED, __ATOMIC_SEQ_CST);
 	*conntrack_s = now_s;
 	return true;
 }
 
-void lb_graft_conntrack_over(struct lb_grafts *grafts, uint32_t entry)
+void lb_graft_conntrack_over(struct lb_grafts *grafts, uint32_t entry,
+			     struct lb_closed_clients *closed)
 {
-	struct lb_graft *g = lb_graft_table_entry(grafts->table, entry);
+	const struct lb_graft *g = lb_graft_table_entry(grafts->table, entry);
+	struct lb_closed_client client = {.entry = entry, .accept_ns = g->accept_ns};
 
 	if (grafts->conntrack_s[entry] == OVER || !lb_conntrack_is_used() ||
 	    !conntrack_ends_at_once(g))
 		return;
-	conntrack_forget_client(g);
-	__atomic_fetch_and(&g->leg[LB_LEG_CLIENT].flags, ~(uint32_t)LB_GRAFT_TRACKED,
-			   __ATOMIC_SEQ_CST);
+	lb_graft_tuple(g, LB_LEG_CLIENT, &client.tuple);
+	lb_closed_clients_add(closed, &client);
 	grafts->conntrack_s[entry] = OVER;
 }
 
-void lb_graft_conntrack_end(struct lb_grafts *grafts, uint32_t entry)
+/* True: the entry of the backend's connection, *tuple, is to become a claim. */
+static bool conntrack_end_one(struct lb_grafts *grafts, uint32_t entry, struct lb_tuple *tuple)
 {
 	const struct lb_graft *g = lb_graft_table_entry(grafts->table, entry);
-	struct lb_tuple tuple;
 
 	/* A flow that the daemon ends has new entries for its last packets, which expire soon. */
 	if (grafts->conntrack_s[entry] != OVER && !g->end_reason)
 		conntrack_forget_client(g);
 	grafts->conntrack_s[entry] = 0;
 	if (!conntrack_is_held(g, LB_LEG_BACKEND))
-		return;
-	lb_graft_tuple(g, LB_LEG_BACKEND, &tuple);
+		return false;
+	lb_graft_tuple(g, LB_LEG_BACKEND, tuple);
 	/* The program of the path `nat` may rely on a claim of this port. */
 	if (g->leg[LB_LEG_CLIENT].flags & LB_GRAFT_BEGAN_AS_NAT && lb_conntrack_is_used())
-		lb_conntrack_retire(&tuple);
-	else if (!g->end_reason)
-		lb_conntrack_forget(&tuple);
+		return true;
+	if (!g->end_reason)
+		lb_conntrack_forget(tuple);
+	return false;
+}
+
+void lb_graft_conntrack_end(struct lb_grafts *grafts, const uint32_t *entries, size_t count)
+{
+	struct lb_tuple claims[LB_CONNTRACK_BATCH];
+	size_t claims_count = 0;
+
+	for (size_t i = 0; i < count; i++)
+		claims_count += conntrack_end_one(grafts, entries[i], &claims[claims_count]);
+	if (claims_count)
+		lb_conntrack_retire(claims, claims_count);
 }

@@ -9,13 +9,29 @@
 #include <stdbool.h>
 #include <stdint.h>
 
+#include "tcp/table/closed.h"
 #include "tcp/table/entries.h"
+
+/* Entries that are renewed together. Begin with <count> 0. */
+struct lb_graft_holds {
+	struct lb_conntrack_hold all[LB_CONNTRACK_BATCH];
+	size_t count;
+};
 
 /*
  * To be called before the program forwards the flow's packets. Conntrack sees only some of them
  * from then on, and would call those invalid.
  */
 void lb_graft_conntrack_begin(const struct lb_graft *g);
+/*
+ * Whether our ports towards backends at <ifindex> need entries. Without NAT they do only where
+ * conntrack sees the backend's packets: on this host (0), or at a bridge with br_netfilter.
+ */
+bool lb_graft_conntrack_needs_ports(const struct lb_grafts *grafts, uint32_t ifindex);
+/* To be called when the flow has come from the path `nat`. */
+void lb_graft_conntrack_inherit(struct lb_grafts *grafts, uint32_t entry);
+/* To be called when the flow has come from another daemon, which may have held its entries. */
+void lb_graft_conntrack_adopt(struct lb_graft *g);
 /* To be called when our sockets are closed. */
 void lb_graft_conntrack_leave(struct lb_grafts *grafts, uint32_t entry, uint64_t now_ns);
 /*
@@ -25,12 +41,21 @@ void lb_graft_conntrack_leave(struct lb_grafts *grafts, uint32_t entry, uint64_t
 bool lb_graft_conntrack_expect(const struct lb_graft *g, unsigned int leg);
 /*
  * Renews the held entries of a flow without a session. To be called now and then. True when they
- * were due.
+ * were due. They may wait in <holds>, so flush that before anything else is done about the flow.
  */
-bool lb_graft_conntrack_renew(struct lb_grafts *grafts, uint32_t entry, uint64_t now_ns);
-/* To be called when both peers have closed or one has reset: the firewall counts it no longer. */
-void lb_graft_conntrack_over(struct lb_grafts *grafts, uint32_t entry);
-/* To be called when a flow without a session is removed, before its port is free. */
-void lb_graft_conntrack_end(struct lb_grafts *grafts, uint32_t entry);
+bool lb_graft_conntrack_renew(struct lb_grafts *grafts, uint32_t entry, uint64_t now_ns,
+			      struct lb_graft_holds *holds);
+void lb_graft_conntrack_flush(struct lb_graft_holds *holds);
+/*
+ * To be called when both peers have closed or one has reset. Once <closed> is flushed, the firewall
+ * counts the flow no longer.
+ */
+void lb_graft_conntrack_over(struct lb_grafts *grafts, uint32_t entry,
+			     struct lb_closed_clients *closed);
+/*
+ * To be called when flows without a session are removed, before their ports are free. <count> is
+ * LB_CONNTRACK_BATCH at most.
+ */
+void lb_graft_conntrack_end(struct lb_grafts *grafts, const uint32_t *entries, size_t count);
 
 #endif

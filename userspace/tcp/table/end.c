@@ -9,11 +9,14 @@
  * deleted, and our stack gets later packets with these addresses. A flow whose last ACK is missing
  * lingers on until it comes, or for LB_GRAFT_CLOSING_NS.
  */
+#include <sys/param.h>
+
 #include "backend/failed_tries.h"
 #include "backend/source/ports.h"
 #include "base/cleanup.h"
 #include "tcp/table/close.h"
 #include "tcp/table/conntrack.h"
+#include "tcp/table/events.h"
 #include "tcp/table/handle.h"
 #include "tcp/table/limits.h"
 #include "tcp/table/record.h"
@@ -23,6 +26,10 @@
  * tens of ms.
  */
 #define EARLY_MS 5u
+/* Most entries that are removed in one event-loop iteration. Each may take several system calls. */
+#define DUE_SLICE 512u
+/* Least time between two such iterations, so that entries gather for a batch. */
+#define DUE_PAUSE_MS 20u
 
 /* Logs the end of a flow and stops counting it. Its addresses and its port may linger. */
 static void end_write_down(struct lb_flow_table *ft, uint32_t entry)
@@ -36,19 +43,23 @@ static void end_write_down(struct lb_flow_table *ft, uint32_t entry)
 	g->owner = LB_GRAFT_LINGERS;
 }
 
-/* Removes the graft, and logs its end if that is not done. The entry is free afterwards. */
-static void end_remove(struct lb_flow_table *ft, uint32_t entry)
+/* Logs the end of the flow if that is not done, and frees what the log needed. */
+static void end_finish_log(struct lb_flow_table *ft, uint32_t entry)
 {
-	struct lb_graft_owner *owner = table_owner_of(ft, entry);
-	/* Taken from <owner> first: once the entry is released, another session may become its
-	 * owner. */
-	struct lb_ports *ports;
-
 	if (table_entry_of(ft, entry)->owner == LB_GRAFT_KEPT)
 		end_write_down(ft, entry);
-	lb_failed_tries_free(&owner->failed_tries);
+	lb_failed_tries_free(&table_owner_of(ft, entry)->failed_tries);
 	free(lb_grafts_take_sni(ft->grafts, entry));
-	ports = LB_TAKE_PTR(owner->ports);
+}
+
+/* Removes the graft. The entry is free afterwards. */
+static void end_remove(struct lb_flow_table *ft, uint32_t entry)
+{
+	/* Taken from the owner first: once the entry is released, another session may become its
+	 * owner. */
+	struct lb_ports *ports = LB_TAKE_PTR(table_owner_of(ft, entry)->ports);
+
+	end_finish_log(ft, entry);
 	lb_grafts_release(ft->grafts, entry, ports);
 	lb_ports_close(&ports);
 }
@@ -70,21 +81,22 @@ void lb_flow_table_end(struct lb_flow_table *ft, uint32_t entry, enum lb_reason 
 	end_write_off(ft, entry, reason);
 }
 
-static void end_arm_due(struct lb_flow_table *ft)
+static void end_arm_due(struct lb_flow_table *ft, uint64_t pause_ms)
 {
 	uint64_t due, now = table_now_ns(ft);
 
 	if (!ft->ended_count)
 		return;
 	due = table_entry_of(ft, ft->ended[ft->ended_at])->due_ns;
-	lb_timer_start(ft->loop, &ft->due, due > now ? (due - now) / 1000000 + 1 : 0);
+	lb_timer_start(ft->loop, &ft->due,
+		       due > now ? MAX((due - now) / 1000000 + 1, pause_ms) : 0);
 }
 
 void lb_flow_table_queue(struct lb_flow_table *ft, uint32_t entry)
 {
 	ft->ended[(ft->ended_at + ft->ended_count++) % ft->ended_size] = entry;
 	if (ft->ended_count == 1)
-		end_arm_due(ft);
+		end_arm_due(ft, 0);
 }
 
 static void end_linger(struct lb_flow_table *ft, uint32_t entry)
@@ -146,7 +158,7 @@ static void end_check_soon(struct lb_flow_table *ft, uint32_t entry)
 /*
  * Handles a flow that may be over. When it is, it gives up its slots in the limits at once, as a
  * relayed flow does. That holds also while a session still has the flow, or while the last
- * acknowledgement is on its way.
+ * acknowledgement is on its way. The caller flushes <closed>.
  */
 static void end_check(struct lb_flow_table *ft, uint32_t entry)
 {
@@ -159,7 +171,7 @@ static void end_check(struct lb_flow_table *ft, uint32_t entry)
 		lb_grafts_release_slots(ft->grafts, entry);
 	} else if (table_is_kept(ft, entry)) {
 		lb_flow_table_leave_limits(ft, entry);
-		lb_graft_conntrack_over(ft->grafts, entry);
+		lb_graft_conntrack_over(ft->grafts, entry, &ft->closed);
 	}
 	if (!lb_graft_has_ended(g))
 		return;
@@ -179,55 +191,93 @@ static void end_on_soon(struct lb_timer *t)
 	ft->early_count = 0;
 	for (uint32_t i = 0; i < count; i++)
 		end_check(ft, ft->early[i]);
+	lb_closed_clients_flush(&ft->closed);
 }
 
-/* Most entries that are removed in one event-loop iteration. Each takes several system calls. */
-#define DUE_SLICE 512u
+/*
+ * Whether the source can free the entry of a flow that has lingered. Its program does that for
+ * many entries in one system call, but only for its own ports, and when the peers are silent.
+ */
+static bool end_may_return(struct lb_flow_table *ft, uint32_t entry, uint64_t now)
+{
+	const struct lb_graft *g = table_entry_of(ft, entry);
+
+	return ft->opts.source && lb_graft_carrier(g) == LB_CARRIER_NAT &&
+	       !table_owner_of(ft, entry)->ports && !g->end_reason && lb_graft_has_ended(g) &&
+	       now >= lb_graft_last_packet_ns(g) + LB_GRAFT_LINGER_NS;
+}
+
+/* Gives <count> entries back to the source, LB_CONNTRACK_BATCH at most. */
+static void end_return(struct lb_flow_table *ft, const uint32_t *entries, size_t count)
+{
+	for (size_t i = 0; i < count; i++)
+		end_finish_log(ft, entries[i]);
+	lb_graft_conntrack_end(ft->grafts, entries, count);
+	for (size_t i = 0; i < count; i++)
+		ft->opts.source->take_back(ft->opts.source, entries[i]);
+}
+
+/* Lets a flow live on if its reset was forged. */
+static bool end_revive(struct lb_graft *g, uint64_t now)
+{
+	if (g->owner != LB_GRAFT_KEPT || (g->leg[0].flags | g->leg[1].flags) & LB_GRAFT_GONE ||
+	    g->end_reason || !lb_graft_reset_was_forged(g, now))
+		return false;
+	for (unsigned int i = 0; i < 2; i++)
+		__atomic_fetch_and(&g->leg[i].flags, ~(uint32_t)LB_GRAFT_RST, __ATOMIC_RELAXED);
+	return true;
+}
 
 static void end_on_due(struct lb_timer *t)
 {
 	struct lb_flow_table *ft = lb_container_of(t, struct lb_flow_table, due);
+	uint32_t returning[LB_CONNTRACK_BATCH];
 	uint64_t now = table_now_ns(ft);
+	size_t count = 0;
 
 	for (uint32_t n = 0; n < DUE_SLICE && ft->ended_count; n++) {
 		uint32_t entry = ft->ended[ft->ended_at];
 		struct lb_graft *g = table_entry_of(ft, entry);
-		bool gone = (g->leg[0].flags | g->leg[1].flags) & LB_GRAFT_GONE;
 
 		if (g->due_ns > now)
 			break;
 		ft->ended_at = (ft->ended_at + 1) % ft->ended_size;
 		ft->ended_count--;
 		g->due_ns = 0;
-		if (g->owner == LB_GRAFT_KEPT && !gone && !g->end_reason &&
-		    lb_graft_reset_was_forged(g, now)) {
-			for (unsigned int i = 0; i < 2; i++)
-				__atomic_fetch_and(&g->leg[i].flags, ~(uint32_t)LB_GRAFT_RST,
-						   __ATOMIC_RELAXED);
+		if (end_revive(g, now))
 			continue;
-		}
 		if (!g->end_reason && end_is_closing(g, now))
 			end_linger(ft, entry);
+		else if (end_may_return(ft, entry, now))
+			returning[count++] = entry;
 		else
 			end_remove(ft, entry);
+		if (count == LB_CONNTRACK_BATCH) {
+			end_return(ft, returning, count);
+			count = 0;
+		}
 	}
-	end_arm_due(ft);
+	end_return(ft, returning, count);
+	end_arm_due(ft, DUE_PAUSE_MS);
 }
 
-static void end_on_event(void *arg, const struct lb_graft_event *e)
+static void end_on_ring(struct lb_rota_seat *seat)
 {
-	struct lb_flow_table *ft = arg;
+	struct lb_flow_table *ft = lb_container_of(seat, struct lb_flow_table, ring);
+	uint32_t entries[LB_RECORDS_SLICE];
+	uint32_t count = lb_flow_events_take(ft->grafts->events, seat, entries);
 
-	if (e->entry < lb_graft_table_entries(ft->grafts->table))
-		end_check(ft, e->entry);
+	for (uint32_t i = 0; i < count; i++)
+		table_prefetch(ft, entries[i]);
+	for (uint32_t i = 0; i < count; i++)
+		end_check(ft, entries[i]);
+	lb_closed_clients_flush(&ft->closed);
 }
 
-static void end_on_ring(struct lb_watch *w, uint32_t events)
+void lb_flow_table_catch_up(struct lb_flow_table *ft)
 {
-	struct lb_flow_table *ft = lb_container_of(w, struct lb_flow_table, ring);
-
-	/* The sweep finds flows whose events did not fit in the ring. */
-	(void)lb_graft_table_consume(ft->grafts->table, end_on_event, ft);
+	if (ft->ring.joined)
+		end_on_ring(&ft->ring);
 }
 
 int lb_flow_table_close(struct lb_flow_table *ft, uint32_t entry, enum lb_reason reason)
@@ -250,10 +300,12 @@ bool lb_flow_table_settle(struct lb_flow_table *ft, uint32_t entry)
 {
 	const struct lb_graft *g = table_entry_of(ft, entry);
 
-	if (lb_graft_is_over(g))
+	if (lb_graft_is_over(g)) {
 		end_check(ft, entry);
-	else if (table_owner_of(ft, entry)->vacated)
+		lb_closed_clients_flush(&ft->closed);
+	} else if (table_owner_of(ft, entry)->vacated) {
 		lb_flow_table_enter_limits(ft, entry);
+	}
 	if (lb_graft_has_ended(g))
 		return true;
 	if (!end_is_done(g, table_now_ns(ft)))
@@ -264,15 +316,16 @@ bool lb_flow_table_settle(struct lb_flow_table *ft, uint32_t entry)
 
 void lb_flow_table_init_ends(struct lb_flow_table *ft)
 {
-	ft->ring.fd = -1;
+	lb_rota_init_seat(&ft->ring, lb_flow_events_rota(ft->grafts->events), ft->opts.shard.index,
+			  ft->loop, end_on_ring);
+	lb_closed_clients_init(&ft->closed, ft->grafts->table, ft->loop);
 	lb_timer_init(&ft->due, end_on_due);
 	lb_timer_init(&ft->soon, end_on_soon);
 }
 
 int lb_flow_table_start_ends(struct lb_flow_table *ft)
 {
-	return lb_watch_add(ft->loop, &ft->ring, lb_graft_table_ring_fd(ft->grafts->table), EPOLLIN,
-			    end_on_ring);
+	return lb_rota_join(&ft->ring, lb_graft_table_ring_fd(ft->grafts->table));
 }
 
 void lb_flow_table_stop_ends(struct lb_flow_table *ft)
@@ -280,6 +333,6 @@ void lb_flow_table_stop_ends(struct lb_flow_table *ft)
 	lb_timer_stop(ft->loop, &ft->due);
 	lb_timer_stop(ft->loop, &ft->soon);
 	ft->early_count = 0;
-	if (ft->ring.fd >= 0)
-		lb_watch_remove(ft->loop, &ft->ring);
+	lb_closed_clients_stop(&ft->closed);
+	lb_rota_leave(&ft->ring);
 }

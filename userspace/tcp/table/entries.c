@@ -94,7 +94,7 @@ static void grafts_end_lingering(struct lb_grafts *g)
 		const struct lb_graft *e = lb_graft_table_entry(g->table, i);
 
 		if (e->stage != LB_GRAFT_FREE && e->owner == LB_GRAFT_LINGERS)
-			lb_graft_conntrack_end(g, i);
+			lb_graft_conntrack_end(g, &i, 1);
 	}
 }
 
@@ -465,7 +465,7 @@ void lb_grafts_release(struct lb_grafts *grafts, uint32_t entry, struct lb_ports
 	lb_graft_unhook(grafts, entry);
 	/* Conntrack entries are held only for flows that have left their session. */
 	if (g->owner != LB_GRAFT_SESSION)
-		lb_graft_conntrack_end(grafts, entry);
+		lb_graft_conntrack_end(grafts, &entry, 1);
 	lb_grafts_put(grafts, entry);
 	/* The port is freed last, so that its next user finds neither key nor entry. */
 	if (ports)

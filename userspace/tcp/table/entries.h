@@ -20,6 +20,7 @@
 #include "tcp/table/check/trust.h"
 
 struct lb_failed_tries;
+struct lb_flow_events;
 struct lb_flows_away;
 struct lb_ports;
 
@@ -38,6 +39,7 @@ struct lb_graft_owner {
 	 */
 	bool counted;
 	bool client_waits; /* its client is left to lb_flow_table_inherit_client() */
+	bool checked;      /* the sweep has visited the flow */
 	bool astray;       /* its route has long been one that it cannot follow */
 	uint32_t astray_s; /* when that will be so, see lb_graft_is_astray(); 0: not ahead */
 	uint32_t asked; /* the last change of routes that the flow table has handled; 0: none yet */
@@ -67,15 +69,18 @@ struct lb_grafts {
 	/*
 	 * By entry, not 0: an earlier daemon may still use it, however it looks. NULL: none does.
 	 */
-	const uint8_t *foreign;
+	uint8_t *foreign;
 	int grow_fd; /* readable: the main thread is to call lb_grafts_grow() */
 	struct lb_graft_sysctls sysctls;
 	struct lb_graft_trust trust;
 	/* Atomic: another daemon hands out the entries, and has the flows without a session. */
 	bool lent;
-	uint64_t kept;              /* atomic: flows without a session */
-	uint64_t kept_of_nat;       /* atomic: those of <kept> that began on the path `nat` */
-	struct lb_flows_away *away; /* flows that another daemon has; the flow table makes it */
+	bool without_nat;     /* atomic: this host cannot masquerade (host/masquerade.h) */
+	uint64_t kept;        /* atomic: flows without a session */
+	uint64_t kept_of_nat; /* atomic: those of <kept> that began on the path `nat` */
+	/* The first flow table makes these two, and <foreign>, for all. */
+	struct lb_flows_away *away; /* flows that another daemon has */
+	struct lb_flow_events *events;
 	/* The last result of lb_graft_table_follow(), for a flow table that starts. */
 	struct lb_changes last_changes;
 };

@@ -5,6 +5,7 @@
 
 #include "host/host.h"
 #include "tcp/table/check/check.h"
+#include "tcp/table/closed.h"
 #include "tcp/table/table.h"
 
 /* Number of route changes whose scopes are remembered: a power of two. */
@@ -15,11 +16,14 @@ struct lb_flow_table {
 	struct lb_flow_store store;
 	struct lb_grafts *grafts;
 	struct lb_loop *loop;
-	struct lb_watch ring;
+	struct lb_rota_seat ring;
+	struct lb_closed_clients closed;
 	struct lb_host_subscriber changes;
 	struct lb_timer sweep, due, soon;
-	uint32_t at;     /* the next entry to visit */
-	uint32_t change; /* number of the last route change, counted from 1 */
+	uint32_t at;      /* position in the shard of the next entry to visit */
+	uint32_t left;    /* entries that the present part of the sweep has yet to visit */
+	uint64_t part_ns; /* when that part began */
+	uint32_t change;  /* number of the last route change, counted from 1 */
 	struct lb_scope scopes[LB_FLOW_CHANGES_KEPT]; /* peers that each change concerns */
 	uint32_t hurry; /* entries that the sweep has yet to visit without a pause */
 	uint64_t hurried_ns;
@@ -29,7 +33,7 @@ struct lb_flow_table {
 	uint32_t adopted;
 	bool lent; /* another daemon keeps the grafts */
 	/* By entry, enum foreign: what the previous daemon still has. NULL: no previous daemon
-	 * runs. */
+	 * runs. It is lb_grafts.foreign, and <foreign_count> is for this shard. */
 	uint8_t *foreign;
 	uint32_t foreign_count;
 	bool awaits_older; /* the previous daemon has ended, but one before it has not */
@@ -39,6 +43,15 @@ struct lb_flow_table {
 	uint32_t *early; /* entries that ended while their sessions still had them */
 	uint32_t early_count;
 };
+
+#define table_for_each(entry, ft) \
+	lb_shard_for_each (entry, (ft)->opts.shard, lb_graft_table_entries((ft)->grafts->table))
+
+/* Whether this table does what is needed once for all shards. */
+static inline bool table_is_first(const struct lb_flow_table *ft)
+{
+	return !ft->opts.shard.index;
+}
 
 static inline struct lb_graft *table_entry_of(struct lb_flow_table *ft, uint32_t entry)
 {
@@ -76,6 +89,16 @@ static inline uint64_t table_now_ns(const struct lb_flow_table *ft)
 static inline struct lb_graft_owner *table_owner_of(struct lb_flow_table *ft, uint32_t entry)
 {
 	return lb_grafts_owner(ft->grafts, entry);
+}
+
+/* Begins to load what a visit of <entry> reads. Packets write it on other CPUs. */
+static inline void table_prefetch(struct lb_flow_table *ft, uint32_t entry)
+{
+	const char *g = (const char *)table_entry_of(ft, entry);
+
+	for (size_t at = 0; at < sizeof(struct lb_graft); at += 64)
+		__builtin_prefetch(g + at);
+	__builtin_prefetch(table_owner_of(ft, entry));
 }
 
 static inline void table_ask_source(struct lb_flow_table *ft, uint32_t entry, uint64_t min_age_ns)
@@ -117,7 +140,7 @@ void lb_flow_table_queue(struct lb_flow_table *ft, uint32_t entry);
 
 /* --- adopt.c ---------------------------------------------------------------------------------- */
 
-/* Adopts or frees all entries that the kernel's table holds, then counts the free ones. */
+/* Adopts or frees all entries of the shard. The last shard then counts the free ones. */
 void lb_flow_table_adopt_all(struct lb_flow_table *ft);
 /* Adopts the flows again that were handed over. */
 void lb_flow_table_adopt_again(struct lb_flow_table *ft);

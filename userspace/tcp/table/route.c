@@ -27,6 +27,17 @@ static uint32_t reroute_hop_of(const struct lb_graft_leg *leg)
 	return __atomic_load_n(&leg->flags, __ATOMIC_RELAXED) >> LB_GRAFT_HOP_SHIFT;
 }
 
+bool lb_graft_has_lasting_hops(const struct lb_graft *g)
+{
+	for (unsigned int i = 0; i < 2; i++) {
+		uint32_t hop = reroute_hop_of(&g->leg[i]);
+
+		if (g->leg[i].ifindex && hop != LB_GRAFT_HOP_PEER && !lb_graft_hop_is_hint(hop))
+			return false;
+	}
+	return true;
+}
+
 /*
  * Sets the route for packets that arrive on <from>. The gateway is cleared first and set last. So a
  * packet in between finds its gateway by itself, and none goes to a gateway of one interface over

@@ -27,6 +27,11 @@ enum lb_why lb_graft_renew_route(struct lb_graft_table *table, struct lb_graft *
  */
 bool lb_graft_is_astray(struct lb_graft_table *table, const struct lb_graft *g, unsigned int leg);
 /*
+ * Whether no route of <g> names one of several gateways. The daemon notices the failure of such a
+ * gateway only after lb_graft_renew_route() has come across it.
+ */
+bool lb_graft_has_lasting_hops(const struct lb_graft *g);
+/*
  * Checks both routes shortly before SPLIT. They may have changed while the entry was watched, and
  * the program has seen by now which interfaces the packets come in by. LB_WHY_NONE, or why the
  * entry cannot be grafted.

@@ -31,22 +31,13 @@ static bool table_selects(const struct lb_flows *which, const struct lb_graft *g
 	return lb_flows_include(which, rule, backend, &client);
 }
 
-/* Resets a handshake of the source whose client may be connected already. It is no flow yet. */
+/* Resets a handshake of the source. It is no flow yet. */
 static void table_cut_half_open(struct lb_flow_table *ft, struct lb_flow_cursor *at)
 {
 	struct lb_flow_source *source = ft->opts.source;
-	const struct lb_graft_owner *owner = source ? source->half_open(source, at->index) : NULL;
-	struct lb_graft g;
 
-	if (!owner)
-		return;
-	/* The program may give the entry to another client at any time. */
-	g = *table_entry_of(ft, at->index);
-	if (source->half_open(source, at->index) == owner &&
-	    table_selects(&at->visitor.which, &g, owner->rule, owner->backend)) {
+	if (source && source->cut_half_open(source, at->index, &at->visitor.which))
 		at->spent += PRICE_OF_CUTTING;
-		lb_graft_reset_peers(&g);
-	}
 }
 
 /* Whether the table keeps a flow at the cursor. It takes a young flow from the source for that. */
@@ -86,7 +77,9 @@ static bool table_slice(struct lb_flow_cursor *at)
 		v->cut || at->begun || lb_flow_table_has_flows(ft) ? lb_flow_table_entries(ft) : 0;
 	bool lent = ft->lent || lb_grafts_are_lent(ft->grafts);
 
-	for (; at->index < entries && at->spent < LB_FLOW_SLICE; at->index++) {
+	for (at->index = lb_shard_from(ft->opts.shard, at->index);
+	     at->index < entries && at->spent < LB_FLOW_SLICE;
+	     at->index = lb_shard_next(ft->opts.shard, at->index)) {
 		if (v->cut && lent)
 			lb_flows_away_cut(ft->grafts->away, at->index, &v->which, v->reason);
 		else if (v->cut)

@@ -4,6 +4,7 @@
  * checks of check/check.h, and follows changes of the host's routes and filters.
  */
 #include <errno.h>
+#include <sys/param.h>
 
 #include "base/cleanup.h"
 #include "base/log.h"
@@ -17,10 +18,12 @@
 /* So long a flow waits for its route to come back. UDP waits as long (udp/stay.c). */
 #define ROUTE_WAIT_S 15u
 /*
- * Most grafts whose routes are looked up in one event-loop iteration. A look-up takes up to 20
- * microseconds, and the worker's flows wait for it.
+ * The sweep pauses when the prices of its visits add up to SLICE, because the worker's other flows
+ * wait for it. Looking up routes or sending a packet takes up to 20 microseconds.
  */
-#define ASKS_MAX 32u
+#define SLICE            256u
+#define PRICE_OF_ASKING  8u
+#define PRICE_OF_HOLDING 1u
 /* Age at which a flow that the kernel's program began (lb/nat.h) comes to this table. */
 #define NAT_AGE_NS 1000000000ull
 /*
@@ -28,6 +31,12 @@
  * their rules all the time.
  */
 #define FILTERS_MS 10000u
+
+/* The entries of the shard that exist. */
+static uint32_t sweep_count_entries(const struct lb_flow_table *ft)
+{
+	return lb_shard_below(ft->opts.shard, lb_graft_table_entries_made(ft->grafts->table));
+}
 
 /* --- filters ---------------------------------------------------------------------------------- */
 
@@ -66,17 +75,18 @@ static void sweep_on_changes(struct lb_host_subscriber *s, unsigned int subjects
 {
 	struct lb_flow_table *ft = lb_container_of(s, struct lb_flow_table, changes);
 
-	if (subjects & LB_CHANGE_FILTERS)
+	if (subjects & LB_CHANGE_FILTERS && table_is_first(ft))
 		sweep_filters_changed(ft);
 	if (!(subjects & LB_CHANGE_ROUTING))
 		return;
-	lb_graft_trust_renew(&ft->grafts->trust, table_now_ns(ft));
+	if (table_is_first(ft))
+		lb_graft_trust_renew(&ft->grafts->trust, table_now_ns(ft));
 	ft->scopes[++ft->change % LB_FLOW_CHANGES_KEPT] = s->scope;
 	/* The sweep visits all entries at once, unless it did so less than HURRY_MS ago. */
 	if (table_now_ns(ft) - ft->hurried_ns < HURRY_MS * 1000000ull)
 		return;
 	ft->hurried_ns = table_now_ns(ft);
-	ft->hurry = lb_flow_table_entries(ft);
+	ft->hurry = sweep_count_entries(ft);
 	lb_timer_start(ft->loop, &ft->sweep, 0);
 }
 
@@ -100,6 +110,13 @@ static bool sweep_routes_changed(struct lb_flow_table *ft, uint32_t entry)
 					      g->leg[i].daddr);
 	}
 	return found;
+}
+
+void lb_flow_table_note_routes(struct lb_flow_table *ft, uint32_t entry, uint32_t routings)
+{
+	if (routings == ft->changes.routings &&
+	    lb_graft_has_lasting_hops(table_entry_of(ft, entry)))
+		table_owner_of(ft, entry)->asked = ft->change;
 }
 
 static uint32_t sweep_now_s(const struct lb_flow_table *ft)
@@ -182,56 +199,78 @@ static bool sweep_end_in_time(struct lb_flow_table *ft, uint32_t entry,
 }
 
 /*
- * Visits one entry of the sweep. True when that took time in the kernel: a look-up of routes, or a
- * packet that was sent.
+ * Applies routes, timeouts and checks to a living flow. True when that took time in the kernel: a
+ * look-up of routes, or a packet that was sent.
  */
-static bool sweep_visit(struct lb_flow_table *ft, uint32_t entry)
+static bool sweep_check_flow(struct lb_flow_table *ft, uint32_t entry)
 {
-	struct lb_graft *g = table_entry_of(ft, entry);
-	const struct lb_timeouts_config *t;
-	bool ask;
+	struct lb_graft_owner *owner = table_owner_of(ft, entry);
+	const struct lb_timeouts_config *t = &table_timeouts_rule(ft, entry)->config->timeouts;
+	bool ask = sweep_routes_changed(ft, entry) || sweep_route_is_overdue(ft, entry);
+
+	/* At the first visit, the checks still remember an earlier flow of the same entry. */
+	if (!owner->checked) {
+		lb_flow_checks_forget(&ft->checks, entry);
+		owner->checked = true;
+	}
+	if ((ask && !sweep_renew_routes(ft, entry)) || sweep_end_in_time(ft, entry, t))
+		return true;
+	return lb_flow_checks_run(&ft->checks, entry, t) || ask;
+}
+
+/* Visits one entry, and returns the price. */
+static uint32_t sweep_visit(struct lb_flow_table *ft, uint32_t entry, struct lb_graft_holds *holds)
+{
+	struct lb_flow_source *source = ft->opts.source;
+	uint32_t price;
 
 	if (ft->foreign && ft->foreign[entry])
 		lb_flow_table_check_foreign(ft, entry, false);
 	/* A new route or IPsec policy holds for young flows too. */
 	table_ask_source(ft, entry, ft->hurry ? 0 : NAT_AGE_NS);
-	if (!table_is_kept(ft, entry) || g->due_ns)
-		return ft->opts.source && ft->opts.source->visit(ft->opts.source, entry);
+	if (!table_is_kept(ft, entry) || table_entry_of(ft, entry)->due_ns)
+		return source && source->visit(source, entry) ? PRICE_OF_ASKING : 0;
 	if (lb_flow_table_settle(ft, entry))
-		return false;
-	/* At the first visit to a graft, the checks still remember an earlier flow of the same
-	 * entry. */
-	if (!table_owner_of(ft, entry)->asked)
-		lb_flow_checks_forget(&ft->checks, entry);
-	ask = sweep_routes_changed(ft, entry) || sweep_route_is_overdue(ft, entry);
-	if (ask && !sweep_renew_routes(ft, entry))
-		return true;
-	ask |= lb_graft_conntrack_renew(ft->grafts, entry, table_now_ns(ft));
-	t = &table_timeouts_rule(ft, entry)->config->timeouts;
-	if (sweep_end_in_time(ft, entry, t))
-		return true;
-	return lb_flow_checks_run(&ft->checks, entry, t) || ask;
+		return 0;
+	price = sweep_check_flow(ft, entry) ? PRICE_OF_ASKING : 0;
+	/* This comes last: a renewal that waits in <holds> must not follow the flow's end. */
+	if (table_is_kept(ft, entry) &&
+	    lb_graft_conntrack_renew(ft->grafts, entry, table_now_ns(ft), holds))
+		price += PRICE_OF_HOLDING;
+	return price;
+}
+
+static void sweep_begin_part(struct lb_flow_table *ft, uint32_t entries)
+{
+	ft->part_ns = table_now_ns(ft);
+	if (ft->awaits_older)
+		lb_flow_table_adopt_rest(ft);
+	if (!ft->foreign_count && !lb_flow_table_has_flows(ft)) {
+		ft->hurry = 0;
+		return;
+	}
+	ft->left = (entries + SWEEP_PARTS - 1) / SWEEP_PARTS;
+	if (!ft->hurry && table_is_first(ft))
+		lb_grafts_fit_index(ft->grafts);
 }
 
 static void sweep_on_timer(struct lb_timer *t)
 {
 	struct lb_flow_table *ft = lb_container_of(t, struct lb_flow_table, sweep);
-	uint32_t entries = lb_flow_table_entries(ft),
-		 left = (entries + SWEEP_PARTS - 1) / SWEEP_PARTS;
-	uint32_t asks = ASKS_MAX;
+	uint32_t entries = sweep_count_entries(ft), spent = 0;
+	struct lb_graft_holds holds = {.count = 0};
+	uint64_t passed_ms;
 
-	if (ft->awaits_older)
-		lb_flow_table_adopt_rest(ft);
-	if (!ft->foreign_count && !lb_flow_table_has_flows(ft))
-		left = ft->hurry = 0;
-	else if (!ft->hurry)
-		lb_grafts_fit_index(ft->grafts);
-	for (; left && asks; left--) {
-		asks -= sweep_visit(ft, ft->at);
-		ft->at = (ft->at + 1) % entries;
+	if (!ft->left)
+		sweep_begin_part(ft, entries);
+	for (; ft->left && spent < SLICE; ft->left--) {
+		spent += sweep_visit(ft, lb_shard_entry(ft->opts.shard, ft->at), &holds);
+		ft->at = ft->at + 1 < entries ? ft->at + 1 : 0;
 		ft->hurry -= !!ft->hurry;
 	}
-	lb_timer_start(ft->loop, t, ft->hurry || !asks ? 1 : SWEEP_MS / SWEEP_PARTS);
+	lb_graft_conntrack_flush(&holds);
+	passed_ms = MIN((table_now_ns(ft) - ft->part_ns) / 1000000, SWEEP_MS / SWEEP_PARTS - 1);
+	lb_timer_start(ft->loop, t, ft->hurry || ft->left ? 1 : SWEEP_MS / SWEEP_PARTS - passed_ms);
 }
 
 void lb_flow_table_init_sweep(struct lb_flow_table *ft)

@@ -17,6 +17,7 @@
 #include "base/cleanup.h"
 #include "base/hash.h"
 #include "tcp/table/away.h"
+#include "tcp/table/events.h"
 #include "tcp/table/handle.h"
 #include "tcp/table/limits.h"
 #include "tcp/table/record.h"
@@ -57,12 +58,14 @@ bool lb_flow_table_has_flows(const struct lb_flow_table *ft)
 
 uint32_t lb_flow_table_next(struct lb_flow_table *ft, uint32_t from, uint32_t to)
 {
-	for (; from < to; from++) {
-		table_ask_source(ft, from, 0);
-		if (table_is_kept(ft, from) && table_is_living(table_entry_of(ft, from)))
-			break;
+	const struct lb_shard shard = ft->opts.shard;
+
+	for (uint32_t i = lb_shard_from(shard, from); i < to; i = lb_shard_next(shard, i)) {
+		table_ask_source(ft, i, 0);
+		if (table_is_kept(ft, i) && table_is_living(table_entry_of(ft, i)))
+			return i;
 	}
-	return from;
+	return to;
 }
 
 static void table_unwatch(struct lb_flow_table *ft)
@@ -99,14 +102,15 @@ static void table_hand_over_entry(struct lb_flow_table *ft, uint32_t entry)
 void lb_flow_table_hand_over(struct lb_flow_table *ft)
 {
 	table_unwatch(ft);
-	for (uint32_t i = 0; i < lb_graft_table_entries(ft->grafts->table); i++) {
+	table_for_each (i, ft) {
 		const struct lb_graft_owner *owner = table_owner_of(ft, i);
 
 		/* A flow that lingers is not counted any more, but still has its port. */
 		if (owner->counted || owner->ports)
 			table_hand_over_entry(ft, i);
 	}
-	lb_flows_away_watch(ft->grafts->away);
+	if (table_is_first(ft))
+		lb_flows_away_watch(ft->grafts->away);
 	ft->ended_count = 0;
 	ft->lent = true;
 }
@@ -115,13 +119,34 @@ void lb_flow_table_take_back(struct lb_flow_table *ft)
 {
 	ft->lent = false;
 	lb_flow_table_adopt_again(ft);
-	lb_flows_away_return(ft->grafts->away);
+	lb_flows_away_return(ft->grafts->away, ft->opts.shard);
 	/* If this fails for lack of memory, the ends of these flows go unnoticed until the next
 	 * start. */
 	(void)table_watch(ft);
 }
 
 /* --- birth and death -------------------------------------------------------------------------- */
+
+/* Makes what the tables of all shards share. 0 or -errno. */
+static int table_make_shared(struct lb_flow_table *ft)
+{
+	struct lb_grafts *g = ft->grafts;
+
+	if (ft->opts.shared || lb_graft_table_has_other_users(g->table)) {
+		g->foreign = calloc(lb_graft_table_entries(g->table), sizeof(*g->foreign));
+		if (!g->foreign)
+			return -ENOMEM;
+	}
+	return lb_flow_events_new(&g->events, g->table, ft->opts.shard.count)
+		       ?: lb_flows_away_new(&g->away, g, ft->loop);
+}
+
+static void table_free_shared(struct lb_grafts *g)
+{
+	lb_flows_away_free(&g->away);
+	lb_flow_events_free(&g->events);
+	free(LB_TAKE_PTR(g->foreign));
+}
 
 int lb_flow_table_new(struct lb_flow_table **ret, const struct lb_flow_table_opts *opts)
 {
@@ -135,24 +160,22 @@ int lb_flow_table_new(struct lb_flow_table **ret, const struct lb_flow_table_opt
 		(struct lb_flow_store){.ops = &lb_flow_table_store_ops, .account = opts->account};
 	ft->grafts = opts->grafts;
 	ft->loop = opts->account->loop;
+	err = table_is_first(ft) ? table_make_shared(ft) : 0;
+	if (err)
+		return err;
 	lb_flow_table_init_ends(ft);
 	lb_flow_table_init_sweep(ft);
 	ft->change = 1;
-	ft->ended_size = lb_graft_table_entries(ft->grafts->table);
+	ft->foreign = ft->grafts->foreign;
+	ft->awaits_older = !opts->shared && ft->foreign;
+	/* A small table may leave a shard without any entry. */
+	ft->ended_size = lb_shard_below(opts->shard, lb_flow_table_entries(ft)) + 1;
 	ft->ended = calloc(ft->ended_size, sizeof(*ft->ended));
 	ft->early = calloc(ft->ended_size, sizeof(*ft->early));
-	ft->awaits_older = !opts->shared && lb_graft_table_has_other_users(ft->grafts->table);
-	if (opts->shared || ft->awaits_older) {
-		ft->foreign = calloc(ft->ended_size, sizeof(*ft->foreign));
-		if (!ft->foreign)
-			return -ENOMEM;
-	}
-	ft->grafts->foreign = ft->foreign;
-	if (!ft->ended || !ft->early || lb_flow_checks_init(&ft->checks, ft, ft->grafts, ft->loop))
+	if (!ft->ended || !ft->early ||
+	    lb_flow_checks_init(&ft->checks, ft, ft->grafts, opts->shard, ft->loop))
 		return -ENOMEM;
-	err = lb_flows_away_new(&ft->grafts->away, ft->grafts, ft->loop);
-	if (!err)
-		err = table_watch(ft);
+	err = table_watch(ft);
 	if (err)
 		return err;
 	lb_flow_table_adopt_all(ft);
@@ -167,10 +190,9 @@ void lb_flow_table_free(struct lb_flow_table **table)
 	if (!ft)
 		return;
 	*table = NULL;
-	lb_flows_away_free(&ft->grafts->away);
 	table_unwatch(ft);
-	ft->grafts->foreign = NULL;
-	free(ft->foreign);
+	if (table_is_first(ft))
+		table_free_shared(ft->grafts);
 	lb_flow_checks_fini(&ft->checks);
 	free(ft->early);
 	free(ft->ended);

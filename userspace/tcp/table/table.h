@@ -5,7 +5,8 @@
  * bytes, and notices and logs their end. It ends flows that are idle or too old, and flows that the
  * daemon cuts.
  *
- * Only one worker has a flow table. Every function is for that worker's thread only.
+ * Each worker with a shard (shard.h) has a flow table for the entries of that shard. Every function
+ * is for that worker's thread only.
  */
 #ifndef LB_TCP_TABLE_TABLE_H
 #define LB_TCP_TABLE_TABLE_H
@@ -15,6 +16,7 @@
 
 #include "flow/store.h"
 #include "tcp/table/entries.h"
+#include "tcp/table/shard.h"
 
 struct lb_flow_table;
 
@@ -29,8 +31,14 @@ struct lb_flow_source {
 	 * Called once a second for an entry that the flow table does not keep. True: it took time.
 	 */
 	bool (*visit)(struct lb_flow_source *s, uint32_t entry);
-	/* The rule and backend of a handshake that lacks only the client's ACK; NULL: none. */
-	const struct lb_graft_owner *(*half_open)(struct lb_flow_source *s, uint32_t entry);
+	/*
+	 * Resets a handshake of <which> that lacks only the client's ACK: its client may be
+	 * connected already. False: <entry> has none.
+	 */
+	bool (*cut_half_open)(struct lb_flow_source *s, uint32_t entry,
+			      const struct lb_flows *which);
+	/* Gets back an entry whose flow has ended and lingered, and frees it with its keys. */
+	void (*take_back)(struct lb_flow_source *s, uint32_t entry);
 	bool (*has_flows)(struct lb_flow_source *s);
 	/* Counts and logs a slice of the flows that have ended: lb_flow_store_ops.count_rest. */
 	bool (*count_ended)(struct lb_flow_source *s, uint32_t *slices);
@@ -44,6 +52,7 @@ struct lb_flow_source {
 struct lb_flow_table_opts {
 	struct lb_account *account; /* of the flow table's worker */
 	struct lb_grafts *grafts;
+	struct lb_shard shard;
 	struct lb_flow_source *source; /* NULL: none */
 	const struct lb_rule *rules;
 	size_t rules_count;         /* elements in <rules>; an element without config has no rule */
@@ -56,10 +65,13 @@ struct lb_flow_table_opts {
 /*
  * Creates the flow table and takes over what the kernel's table holds. Grafts of an earlier daemon
  * go on. Flows that were not yet fully grafted are ended, unless <shared> says that the earlier
- * daemon still runs. To be called before any worker runs. 0 or -errno.
+ * daemon still runs. To be called before any worker runs, in the order of the shards. 0 or -errno.
  */
 int lb_flow_table_new(struct lb_flow_table **ret, const struct lb_flow_table_opts *opts);
-/* Frees the flow table and leaves the kernel's table as it is. *table may be NULL. */
+/*
+ * Frees the flow table and leaves the kernel's table as it is. No worker may run any more. *table
+ * may be NULL.
+ */
 void lb_flow_table_free(struct lb_flow_table **table);
 
 /*
@@ -70,15 +82,23 @@ struct lb_flow_store *lb_flow_table_store(struct lb_flow_table *ft);
 /* Adds the addresses and the map elements of <entry>, which a session may still have. */
 void lb_graft_details(struct lb_flow_details *d, struct lb_graft_table *t, uint32_t entry);
 
-/* Returns the number of entries in the table. */
+/* Returns the number of entries in the kernel's table, those of other shards too. */
 uint32_t lb_flow_table_entries(const struct lb_flow_table *ft);
-/* Whether there is a living flow. It may be one that the kernel's program still has (lb/nat.h). */
+/* Whether any shard has a living flow, or the kernel's program still has one (lb/nat.h). */
 bool lb_flow_table_has_flows(const struct lb_flow_table *ft);
 /*
  * Returns the first entry from <from> on with a living graft; <to> when there is none before it. If
  * the kernel's program still has the flow, the flow table takes it over.
  */
 uint32_t lb_flow_table_next(struct lb_flow_table *ft, uint32_t from, uint32_t to);
+
+/*
+ * The flow of <entry>, which has just come from the source, has the routes that the host had after
+ * so many changes (lb_host_subscriber.routings). If no other has followed, they are not looked up.
+ */
+void lb_flow_table_note_routes(struct lb_flow_table *ft, uint32_t entry, uint32_t routings);
+/* Handles the ends of flows that the program has reported until now, without waiting for more. */
+void lb_flow_table_catch_up(struct lb_flow_table *ft);
 
 /* Brings the byte counters up to date with the graft <entry>. */
 void lb_flow_table_count_bytes(struct lb_flow_table *ft, uint32_t entry);

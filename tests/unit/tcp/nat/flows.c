@@ -9,17 +9,18 @@
 #include <stdarg.h>
 #include <stdlib.h>
 #include <sys/mman.h>
+#include <sys/param.h>
 #include <unistd.h>
 
 #include <cmocka.h>
 
 #include "base/clock.h"
 #include "base/hash.h"
-#include "tcp/nat/conntrack.h"
 #include "unit/tcp/table/table.h"
 
 static struct lb_nat_backends *backends;
 static struct lb_nat_flows *flows;
+static struct lb_nat_shard *shard;
 static unsigned int failures;
 
 static void on_failure(const struct lb_rule *rule, struct lb_backend *b, uint64_t client)
@@ -35,9 +36,10 @@ static struct lb_nat_backend *begin(void)
 	assert_int_equal(lb_nat_backends_new(&backends, NULL), 0);
 	assert_int_equal(lb_nat_flows_new(&flows, NULL, backends, fx.grafts), 0);
 	assert_int_equal(lb_nat_backends_add(backends, &fx.rule, &fx.backend, &index), 0);
-	fx.source = lb_nat_flows_source(flows);
+	shard = lb_nat_flows_shard(flows, (struct lb_shard){0, 1}, &fx.account);
+	fx.source = lb_nat_shard_source(shard);
 	start();
-	assert_int_equal(lb_nat_flows_start(flows, fx.flows, &fx.account), 0);
+	assert_int_equal(lb_nat_shard_start(shard, fx.flows), 0);
 	return &nat.backends[index];
 }
 
@@ -54,7 +56,7 @@ static int nat_setup(void **state)
 
 static int nat_teardown(void **state)
 {
-	lb_nat_flows_stop(flows);
+	lb_nat_shard_stop(LB_TAKE_PTR(shard));
 	lb_nat_flows_free(&flows);
 	lb_nat_backends_free(&backends);
 	assert_int_equal(fx.backend.holders, 1 + fx.grafts->kept);
@@ -137,7 +139,7 @@ static void ends_are_read_at_short_intervals_while_there_are_some(void **state)
 	advance(22);
 	assert_int_equal(fx.lines, 2);
 	record();
-	lb_nat_flows_read(flows);
+	lb_nat_shard_read(shard);
 	assert_int_equal(fx.lines, 3);
 }
 
@@ -202,8 +204,8 @@ static void a_flow_comes_to_the_flow_table_when_it_is_a_second_old(void **state)
 	assert_int_equal(fx.counters[0].carrier_bytes[LB_CARRIER_NAT], 1600);
 	assert_int_equal(fx.counters[0].flows[LB_CARRIER_NAT], 1);
 	advance(1100);
-	assert_gone(0);
-	assert_int_equal(fx.table[0].owner, LB_GRAFT_BY_PROGRAM); /* for its next flow */
+	/* The program's sweep frees the entry. */
+	assert_true(g->owner == LB_GRAFT_BY_PROGRAM && g->stage == LB_GRAFT_FULL && fx.hooked[0]);
 	assert_int_equal(fx.backend.active, 0);
 }
 
@@ -406,12 +408,12 @@ static void the_path_comes_back_when_the_next_daemon_fails(void **state)
 {
 	struct lb_nat_backend *shared = begin();
 
-	lb_nat_flows_stop(flows);
+	lb_nat_shard_stop(shard);
 	assert_null(fx.backend.nat);
 	shared->rule = 3;
 	shared->flows = 2;
 	nat.backends[7] = *shared;
-	assert_int_equal(lb_nat_flows_start(flows, fx.flows, &fx.account), 0);
+	assert_int_equal(lb_nat_shard_start(shard, fx.flows), 0);
 	assert_true(fx.backend.nat == shared && !shared->rule && shared->flows == 2);
 	nat.backends[7].flows = 0;
 	advance(9000);
@@ -584,6 +586,100 @@ static void each_port_is_claimed_once_and_taken_ones_are_listed(void **state)
 	assert_true(nat.leases[0].claimed > 1000000);
 }
 
+static void without_nat_no_port_is_claimed_but_at_a_bridge(void **state)
+{
+	struct lb_nat_backend *b = begin_with_ports(10000, 1);
+
+	b->source[0].ifindex = 3;
+	lb_nat_flows_note_masquerading(flows, false);
+	notice(LB_NAT_NOTICE_FEW_PORTS);
+	assert_true(!fx.claimed && nat.leases[0].claimed > 1000000);
+	lb_nat_flows_note_masquerading(flows, true);
+	assert_true(nat.terms.void_ns >= nat.leases[0].claimed_ns);
+	notice(LB_NAT_NOTICE_FEW_PORTS);
+	assert_true(fx.claimed && fx.claimed == nat.leases[0].claimed);
+
+	fx.claimed = 0;
+	b->source[0].ifindex = BRIDGE;
+	lb_nat_flows_note_masquerading(flows, false);
+	lb_nat_void_leases(NULL);
+	notice(LB_NAT_NOTICE_FEW_PORTS);
+	assert_true(fx.claimed && fx.claimed == nat.leases[0].claimed);
+}
+
+/* --- the cost of flows that go on ------------------------------------------------------------- */
+
+/* Like flow_of(), between two neighbours on other hosts. */
+static struct lb_graft *remote_flow_of(uint32_t pair)
+{
+	struct lb_graft *g = flow_of(pair, 0);
+
+	fx.route = (struct lb_route){.ifindex = 2, .hop = LB_GRAFT_HOP_PEER, .mtu = 1500};
+	for (unsigned int i = 0; i < 2; i++) {
+		g->leg[i].ifindex = 2;
+		g->leg[i].flags = LB_GRAFT_HOP_PEER << LB_GRAFT_HOP_SHIFT;
+	}
+	return g;
+}
+
+/* The program gets its routes now, after <routings> changes. Its flows begin a second later. */
+static void publish_routes(uint32_t routings)
+{
+	lb_nat_flows_note_routes(flows, routings);
+	fx.now_ns = MAX(fx.now_ns, lb_clock_ns()) + SECOND;
+}
+
+static void routes_are_looked_up_only_after_a_change(void **state)
+{
+	begin();
+	publish_routes(0);
+	remote_flow_of(0);
+	advance(3000);
+	assert_true(fx.grafts->kept == 1 && !fx.asks);
+
+	/* The program's tables lag behind this change. */
+	fx.changes->routings = 1;
+	tell_of(LB_CHANGE_ROUTES);
+	advance(3000);
+	assert_int_equal(fx.asks, 2);
+	remote_flow_of(1);
+	advance(3000);
+	assert_int_equal(fx.asks, 4);
+
+	publish_routes(1);
+	remote_flow_of(2);
+	advance(3000);
+	assert_true(fx.grafts->kept == 3 && fx.asks == 4);
+	/* One of several gateways, which may fail. */
+	remote_flow_of(3)->leg[1].flags = 1u << LB_GRAFT_HOP_SHIFT;
+	advance(3000);
+	assert_int_equal(fx.asks, 6);
+	cut(LB_FLOWS_ALL, LB_REASON_DRAINED);
+}
+
+static void conntrack_hears_of_many_flows_at_a_time(void **state)
+{
+	const unsigned int count = 10 * LB_CONNTRACK_BATCH;
+
+	fx.conntrack_used = true;
+	begin();
+	for (uint32_t i = 0; i < count; i++)
+		remote_flow_of(i);
+	advance(3000);
+	assert_int_equal(fx.held, 2 * count);
+	for (uint32_t i = 0; i < count; i++) {
+		close_both_ways(&fx.table[i]);
+		fx.events[fx.events_count++] = i;
+	}
+	tell(0);
+	advance(1100);
+	assert_true(fx.lines == count && fx.forgotten == count && fx.retired == count);
+	assert_in_range(fx.batches, 4 * count / LB_CONNTRACK_BATCH, 8 * count / LB_CONNTRACK_BATCH);
+	for (uint32_t i = 0; i < count; i++)
+		assert_true(fx.table[i].owner == LB_GRAFT_BY_PROGRAM &&
+			    !(fx.table[i].leg[0].flags & LB_GRAFT_TRACKED));
+}
+
 #undef TEST
 static void a_ring_that_never_runs_empty_gets_one_slice_in_each_iteration(void **state)
 {
@@ -601,7 +697,7 @@ static void a_ring_that_never_runs_empty_gets_one_slice_in_each_iteration(void *
 	}
 	assert_null(fx.again);
 	nat.flooded = true;
-	lb_nat_flows_read(flows);
+	lb_nat_shard_read(shard);
 	assert_in_range(nat.slices, 20, 100);
 }
 
@@ -617,7 +713,7 @@ static void lost_records_get_a_warning_once_a_minute_and_at_the_stop(void **stat
 		nat.lost += 2;
 		advance(9000);
 	}
-	lb_nat_flows_read(flows);
+	lb_nat_shard_read(shard);
 	dup2(saved, STDERR_FILENO);
 	assert_true(pread(log, said, sizeof(said) - 1, 0) > 0);
 	assert_non_null(strstr(said, "nat: 2 connections missing"));
@@ -658,6 +754,9 @@ int main(void)
 		TEST(without_conntrack_no_end_wakes_the_daemon),
 		TEST(claims_grow_with_a_burst_and_shrink_slowly),
 		TEST(each_port_is_claimed_once_and_taken_ones_are_listed),
+		TEST(without_nat_no_port_is_claimed_but_at_a_bridge),
+		TEST(routes_are_looked_up_only_after_a_change),
+		TEST(conntrack_hears_of_many_flows_at_a_time),
 		TEST(a_ring_that_never_runs_empty_gets_one_slice_in_each_iteration),
 		TEST(lost_records_get_a_warning_once_a_minute_and_at_the_stop),
 	};

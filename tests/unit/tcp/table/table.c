@@ -549,6 +549,7 @@ static void a_flow_finds_its_rule_behind_one_that_was_removed(void **state)
 {
 	struct lb_rule rules[] = {{.config = NULL}, fx.rule};
 	const struct lb_flow_table_opts opts = {.account = &fx.account,
+						.shard.count = 1,
 						.grafts = fx.grafts,
 						.source = fx.source,
 						.rules = rules,

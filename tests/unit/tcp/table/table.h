@@ -14,6 +14,7 @@
 #include "backend/source/ports.h"
 #include "balance/queue.h"
 #include "base/cleanup.h"
+#include "base/clock.h"
 #include "base/hash.h"
 #include "host/conntrack.h"
 #include "host/host.h"
@@ -76,8 +77,10 @@ struct fixture {
 	unsigned int lines;
 	/* The event loop. */
 	uint64_t now_ns;
-	struct lb_timer *timers[8];
+	struct lb_timer *timers[32];
 	struct lb_task *again; /* the last that was queued */
+	struct lb_loop_post posts[16];
+	unsigned int posts_count;
 	struct lb_watch *ring;
 	struct lb_host_subscriber *changes;
 	/*
@@ -91,6 +94,7 @@ struct fixture {
 	/* Whether conntrack is in use, and the calls that changed its entries. */
 	bool conntrack_used;
 	unsigned int held, forgotten, retired, claimed, restored;
+	unsigned int batches; /* calls that have held, forgotten or retired several */
 	bool returns; /* the client of pair 0 sends its next SYN while its entry is deleted */
 	uint16_t taken_port; /* another connection has it */
 	struct lb_tuple last_held, last_forgotten;
@@ -165,6 +169,7 @@ int lb_watch_add(struct lb_loop *loop, struct lb_watch *w, int fd, uint32_t even
 {
 	w->fn = fn;
 	w->fd = fd;
+	w->events = events;
 	if (fd == 100)
 		fx.ring = w;
 	if (fd == 103)
@@ -174,6 +179,7 @@ int lb_watch_add(struct lb_loop *loop, struct lb_watch *w, int fd, uint32_t even
 
 int lb_watch_modify(struct lb_loop *loop, struct lb_watch *w, uint32_t events)
 {
+	w->events = events;
 	return 0;
 }
 
@@ -186,6 +192,13 @@ void lb_loop_again(struct lb_loop *loop, struct lb_task *t, lb_task_fn fn)
 {
 	t->fn = fn;
 	fx.again = t;
+}
+
+int lb_loop_post(struct lb_loop *loop, void (*fn)(void *arg), void *arg)
+{
+	assert_true(fx.posts_count < LB_ARRAY_SIZE(fx.posts));
+	fx.posts[fx.posts_count++] = (struct lb_loop_post){.fn = fn, .arg = arg};
+	return 0;
 }
 
 void lb_loop_soon(struct lb_loop *loop, struct lb_task *t, lb_task_fn fn)
@@ -348,6 +361,14 @@ void lb_conntrack_hold(const struct lb_tuple *first, uint32_t seconds)
 	fx.last_held = *first;
 }
 
+void lb_conntrack_hold_all(const struct lb_conntrack_hold *all, size_t count)
+{
+	assert_in_range(count, 1, LB_CONNTRACK_BATCH);
+	for (size_t i = 0; i < count; i++)
+		lb_conntrack_hold(&all[i].first, all[i].seconds);
+	fx.batches++;
+}
+
 void lb_conntrack_forget(const struct lb_tuple *tuple)
 {
 	fx.forgotten++;
@@ -358,6 +379,7 @@ void lb_conntrack_forget_all(const struct lb_tuple *tuples, size_t count)
 {
 	for (size_t i = 0; i < count; i++)
 		lb_conntrack_forget(&tuples[i]);
+	fx.batches++;
 	if (fx.returns)
 		fx.table[0].leg[LB_LEG_CLIENT].flags |= LB_GRAFT_GONE;
 }
@@ -383,9 +405,11 @@ uint64_t lb_conntrack_claim(const struct lb_tuple *tuples, size_t count)
 	return taken;
 }
 
-void lb_conntrack_retire(const struct lb_tuple *tuple)
+void lb_conntrack_retire(const struct lb_tuple *tuples, size_t count)
 {
-	fx.retired++;
+	assert_in_range(count, 1, LB_CONNTRACK_BATCH);
+	fx.retired += count;
+	fx.batches++;
 }
 
 void lb_conntrack_relax(const struct lb_tuple *tuple)
@@ -557,6 +581,11 @@ struct lb_nat_lease *lb_nat_lease(struct lb_nat *n, uint32_t backend)
 	return &nat.leases[backend];
 }
 
+void lb_nat_void_leases(struct lb_nat *n)
+{
+	nat.terms.void_ns = lb_clock_ns();
+}
+
 void lb_nat_note_taken(struct lb_nat *n, uint32_t backend, uint32_t source, uint16_t port)
 {
 	nat.taken = lb_nat_taken_key(backend, source, port);
@@ -629,9 +658,19 @@ static inline void keep_line(struct lb_account *a, const char *line, size_t len)
 	fx.line[len] = '\0';
 }
 
+static inline void run_posts(void)
+{
+	while (fx.posts_count) {
+		const struct lb_loop_post post = fx.posts[--fx.posts_count];
+
+		post.fn(post.arg);
+	}
+}
+
 static inline void advance(uint64_t ms)
 {
 	for (uint64_t i = 0; i < ms; i++) {
+		run_posts();
 		fx.now_ns += 1000000;
 		for (size_t t = 0; t < LB_ARRAY_SIZE(fx.timers); t++) {
 			struct lb_timer *timer = fx.timers[t];
@@ -709,6 +748,7 @@ static inline void start(void)
 {
 	const struct lb_flow_table_opts opts = {.account = &fx.account,
 						.grafts = fx.grafts,
+						.shard.count = 1,
 						.source = fx.source,
 						.rules = &fx.rule,
 						.rules_count = 1,

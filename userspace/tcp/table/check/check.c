@@ -33,6 +33,21 @@ static struct lb_graft *check_entry(const struct lb_flow_checks *c, uint32_t ent
 	return lb_graft_table_entry(c->grafts->table, entry);
 }
 
+static struct lb_graft_pulse *check_pulse(const struct lb_flow_checks *c, uint32_t entry)
+{
+	return &c->pulses[lb_shard_below(c->shard, entry)];
+}
+
+static struct lb_graft_stall *check_stall(const struct lb_flow_checks *c, uint32_t entry)
+{
+	return &c->stalls[lb_shard_below(c->shard, entry)];
+}
+
+static struct lb_graft_detour *check_detour(const struct lb_flow_checks *c, uint32_t entry)
+{
+	return &c->detours[lb_shard_below(c->shard, entry)];
+}
+
 static uint64_t check_now_ns(const struct lb_flow_checks *c)
 {
 	return lb_loop_now_ns(c->loop);
@@ -44,9 +59,9 @@ static bool check_leave_xdp(struct lb_flow_checks *c, uint32_t entry)
 	uint64_t xdp_ms = lb_graft_table_xdp_ms(c->grafts->table);
 
 	if (!xdp_ms || check_now_ns(c) / 1000000 > xdp_ms + XDP_AFTER_MS ||
-	    !lb_graft_detour_begin(check_entry(c, entry), &c->detours[entry], check_now_ns(c)))
+	    !lb_graft_detour_begin(check_entry(c, entry), check_detour(c, entry), check_now_ns(c)))
 		return false;
-	c->stalls[entry] = (struct lb_graft_stall){};
+	*check_stall(c, entry) = (struct lb_graft_stall){};
 	if (c->compare.g == check_entry(c, entry))
 		lb_flow_checks_stop(c);
 	return true;
@@ -97,7 +112,7 @@ static bool check_report(struct lb_flow_checks *c, uint32_t entry, enum lb_graft
 
 static void check_end_comparison(struct lb_flow_checks *c, enum lb_graft_compare_result result)
 {
-	struct lb_graft_stall *stall = &c->stalls[c->compared];
+	struct lb_graft_stall *stall = check_stall(c, c->compared);
 	struct lb_graft_loss *loss = &stall->loss;
 
 	c->compared_ns = check_now_ns(c);
@@ -202,7 +217,7 @@ static bool check_repeat_ack(const struct lb_flow_checks *c, const struct lb_gra
  */
 static bool check_is_lost(struct lb_flow_checks *c, uint32_t entry)
 {
-	struct lb_graft_stall *stall = &c->stalls[entry];
+	struct lb_graft_stall *stall = check_stall(c, entry);
 	const struct lb_graft *g = check_entry(c, entry);
 
 	if (lb_graft_trust_is_barred(&c->grafts->trust, g, check_now_ns(c)) &&
@@ -220,7 +235,7 @@ static bool check_is_lost(struct lb_flow_checks *c, uint32_t entry)
 /* Checks whether the flow's packets are lost. True when the flow was ended. */
 static bool check_packets(struct lb_flow_checks *c, uint32_t entry)
 {
-	struct lb_graft_stall *stall = &c->stalls[entry];
+	struct lb_graft_stall *stall = check_stall(c, entry);
 	const struct lb_graft *g = check_entry(c, entry);
 	bool may_probe = !lb_graft_lacks_header(g) && !check_awaits_accept(g);
 	enum lb_graft_stall_cause cause =
@@ -230,7 +245,8 @@ static bool check_packets(struct lb_flow_checks *c, uint32_t entry)
 		return false;
 	/* Losses are compared at TC to the end. */
 	if (!lb_graft_stall_lasts(stall, check_now_ns(c)) && c->compare.g != g)
-		lb_graft_detour_expire(check_entry(c, entry), &c->detours[entry], check_now_ns(c));
+		lb_graft_detour_expire(check_entry(c, entry), check_detour(c, entry),
+				       check_now_ns(c));
 	if (cause == LB_GRAFT_LOST && !check_is_lost(c, entry))
 		cause = LB_GRAFT_FLOWS;
 	if (cause == LB_GRAFT_FLOWS && check_is_key_gone(c, entry))
@@ -252,7 +268,7 @@ static bool check_packets(struct lb_flow_checks *c, uint32_t entry)
 static bool check_doubted(struct lb_flow_checks *c, uint32_t entry)
 {
 	static const struct lb_timeouts_config soon = {.keepalive_ms = 3000};
-	enum lb_graft_life life = lb_graft_check_alive(check_entry(c, entry), &c->pulses[entry],
+	enum lb_graft_life life = lb_graft_check_alive(check_entry(c, entry), check_pulse(c, entry),
 						       &soon, check_now_ns(c));
 
 	if (life == LB_GRAFT_CLIENT_DEAD || life == LB_GRAFT_BACKEND_DEAD)
@@ -272,9 +288,10 @@ bool lb_flow_checks_run(struct lb_flow_checks *c, uint32_t entry,
 		return check_doubted(c, entry) || prompted;
 	if (check_packets(c, entry))
 		return true;
-	if (lb_graft_detour_is_young(check_entry(c, entry), &c->detours[entry], check_now_ns(c)))
+	if (lb_graft_detour_is_young(check_entry(c, entry), check_detour(c, entry),
+				     check_now_ns(c)))
 		return prompted;
-	life = lb_graft_check_alive(check_entry(c, entry), &c->pulses[entry], timeouts,
+	life = lb_graft_check_alive(check_entry(c, entry), check_pulse(c, entry), timeouts,
 				    check_now_ns(c));
 	if (life != LB_GRAFT_CLIENT_DEAD && life != LB_GRAFT_BACKEND_DEAD)
 		return life != LB_GRAFT_LIVES || prompted;
@@ -291,19 +308,20 @@ bool lb_flow_checks_run(struct lb_flow_checks *c, uint32_t entry,
 
 void lb_flow_checks_forget(struct lb_flow_checks *c, uint32_t entry)
 {
-	c->pulses[entry] = (struct lb_graft_pulse){};
-	c->stalls[entry] = (struct lb_graft_stall){};
-	if (c->detours[entry].count) /* memory that was never written costs nothing */
-		c->detours[entry] = (struct lb_graft_detour){};
+	*check_pulse(c, entry) = (struct lb_graft_pulse){};
+	*check_stall(c, entry) = (struct lb_graft_stall){};
+	if (check_detour(c, entry)->count) /* memory that was never written costs nothing */
+		*check_detour(c, entry) = (struct lb_graft_detour){};
 }
 
 int lb_flow_checks_init(struct lb_flow_checks *c, struct lb_flow_table *table,
-			struct lb_grafts *grafts, struct lb_loop *loop)
+			struct lb_grafts *grafts, struct lb_shard shard, struct lb_loop *loop)
 {
-	uint32_t entries = lb_graft_table_entries(grafts->table);
+	uint32_t entries = lb_shard_below(shard, lb_graft_table_entries(grafts->table)) + 1;
 
 	c->table = table;
 	c->grafts = grafts;
+	c->shard = shard;
 	c->loop = loop;
 	lb_timer_init(&c->compare_step, check_on_step);
 	c->pulses = calloc(entries, sizeof(*c->pulses));

@@ -25,6 +25,7 @@
 #include "tcp/table/check/keepalive.h"
 #include "tcp/table/check/loss.h"
 #include "tcp/table/check/stall.h"
+#include "tcp/table/shard.h"
 
 struct lb_flow_table;
 
@@ -32,10 +33,12 @@ struct lb_flow_checks {
 	struct lb_flow_table *table;
 	struct lb_grafts *grafts;
 	struct lb_loop *loop;
-	struct lb_graft_pulse *pulses;   /* by entry */
-	struct lb_graft_stall *stalls;   /* by entry */
-	struct lb_graft_detour *detours; /* by entry */
-	/* One flow at a time is checked for packets that this host may lose. */
+	struct lb_shard shard;
+	/* By the position of an entry in <shard>. */
+	struct lb_graft_pulse *pulses;
+	struct lb_graft_stall *stalls;
+	struct lb_graft_detour *detours;
+	/* One flow of the shard at a time is checked for packets that this host may lose. */
 	struct lb_graft_compare compare;
 	struct lb_timer compare_step;
 	uint32_t compared;    /* the entry whose packets <compare> is about */
@@ -45,7 +48,7 @@ struct lb_flow_checks {
 
 /* 0 or -ENOMEM. */
 int lb_flow_checks_init(struct lb_flow_checks *c, struct lb_flow_table *table,
-			struct lb_grafts *grafts, struct lb_loop *loop);
+			struct lb_grafts *grafts, struct lb_shard shard, struct lb_loop *loop);
 void lb_flow_checks_fini(struct lb_flow_checks *c);
 
 /* Forgets what is known about <entry>, because it has a new flow. */
