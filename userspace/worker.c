@@ -84,7 +84,7 @@ static int worker_open_flow_table(struct lb_worker *w)
 	opts.source = lb_nat_shard_source(w->nat);
 	err = lb_flow_table_new(&w->env.flow_table, &opts);
 	if (!err && w->nat)
-		err = lb_nat_shard_start(w->nat, w->env.flow_table);
+		lb_nat_shard_start(w->nat, w->env.flow_table);
 	return err;
 }
 
@@ -110,10 +110,8 @@ void lb_worker_lend_grafts(struct lb_worker *w)
 void lb_worker_take_grafts(struct lb_worker *w)
 {
 	/* The limits must see the program's flows again before the table frees their slots. */
-	int err = w->nat ? lb_nat_shard_start(w->nat, w->env.flow_table) : 0;
-
-	if (err)
-		lb_warn("ends of flows on the path nat are not noticed: %s", strerror(-err));
+	if (w->nat)
+		lb_nat_shard_start(w->nat, w->env.flow_table);
 	if (w->env.flow_table)
 		lb_flow_table_take_back(w->env.flow_table);
 }

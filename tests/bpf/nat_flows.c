@@ -99,7 +99,7 @@ static int daemon_start(void **state)
 	daemon_.shard = lb_nat_flows_shard(daemon_.flows, opts.shard, &daemon_.account);
 	opts.source = lb_nat_shard_source(daemon_.shard);
 	assert_int_equal(lb_flow_table_new(&daemon_.table, &opts), 0);
-	assert_int_equal(lb_nat_shard_start(daemon_.shard, daemon_.table), 0);
+	lb_nat_shard_start(daemon_.shard, daemon_.table);
 	return 0;
 }
 

@@ -1,28 +1,34 @@
 /* SPDX-License-Identifier: MIT */
 /*
- * See rota.h. Every loop keeps the descriptor in its epoll set, without events while it is not its
- * turn. So passing the turn needs no memory of the kernel.
+ * See rota.h. Only the loop with the turn has the descriptor in its epoll set. To mask its events
+ * would not do: a BPF ring buffer wakes its waiters without naming events (bpf_ringbuf_notify()),
+ * and epoll then wakes the loop all the same.
  */
 #include "loop/rota.h"
 
 #include "base/cleanup.h"
+
+/* While the kernel has no memory to watch the descriptor, the seat polls at this distance. */
+#define RETRY_MS 10u
+
+static void rota_on_readable(struct lb_watch *w, uint32_t events);
 
 bool lb_rota_has_turn(const struct lb_rota_seat *seat)
 {
 	return __atomic_load_n(&seat->rota->turn, __ATOMIC_ACQUIRE) == seat->index;
 }
 
-static uint32_t rota_events(const struct lb_rota_seat *seat)
-{
-	return lb_rota_has_turn(seat) && !seat->pause.armed ? EPOLLIN : 0;
-}
-
+/* Watches the descriptor, or stops that, as the seat's state demands. */
 static void rota_follow(struct lb_rota_seat *seat)
 {
-	uint32_t events = rota_events(seat);
+	bool watches = seat->watch.fd >= 0;
 
-	if (seat->joined && events != seat->watch.events)
-		(void)lb_watch_modify(seat->loop, &seat->watch, events);
+	if (watches == (seat->joined && lb_rota_has_turn(seat) && !seat->pause.armed))
+		return;
+	if (watches)
+		lb_watch_remove(seat->loop, &seat->watch);
+	else if (lb_watch_add(seat->loop, &seat->watch, seat->fd, EPOLLIN, rota_on_readable))
+		lb_timer_start(seat->loop, &seat->pause, RETRY_MS);
 }
 
 static void rota_run(struct lb_rota_seat *seat)
@@ -95,15 +101,12 @@ void lb_rota_init_seat(struct lb_rota_seat *seat, struct lb_rota *rota, uint32_t
 	lb_timer_init(&seat->pause, rota_on_pause_end);
 }
 
-int lb_rota_join(struct lb_rota_seat *seat, int fd)
+void lb_rota_join(struct lb_rota_seat *seat, int fd)
 {
-	int err = lb_watch_add(seat->loop, &seat->watch, fd, rota_events(seat), rota_on_readable);
-
-	if (err)
-		return err;
+	seat->fd = fd;
 	seat->joined = true;
 	__atomic_store_n(&seat->rota->seats[seat->index], seat, __ATOMIC_RELEASE);
-	return 0;
+	rota_follow(seat);
 }
 
 void lb_rota_leave(struct lb_rota_seat *seat)
@@ -112,5 +115,5 @@ void lb_rota_leave(struct lb_rota_seat *seat)
 		return;
 	seat->joined = false;
 	lb_timer_stop(seat->loop, &seat->pause);
-	lb_watch_remove(seat->loop, &seat->watch);
+	rota_follow(seat);
 }

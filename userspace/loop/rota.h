@@ -30,6 +30,7 @@ struct lb_rota_seat {
 	/* Runs when the descriptor is readable, the turn comes, a pause ends, or it is woken. */
 	void (*fn)(struct lb_rota_seat *seat);
 	/* The other members belong to rota.c. */
+	int fd;
 	struct lb_watch watch;
 	struct lb_timer pause;
 	bool joined;
@@ -39,8 +40,7 @@ struct lb_rota_seat {
 /* *seat is all zero before. */
 void lb_rota_init_seat(struct lb_rota_seat *seat, struct lb_rota *rota, uint32_t index,
 		       struct lb_loop *loop, void (*fn)(struct lb_rota_seat *seat));
-/* 0 or -errno. */
-int lb_rota_join(struct lb_rota_seat *seat, int fd);
+void lb_rota_join(struct lb_rota_seat *seat, int fd);
 /* The seat may still have the turn or get it, and uses it when it joins again. Harmless twice. */
 void lb_rota_leave(struct lb_rota_seat *seat);
 

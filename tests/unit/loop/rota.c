@@ -61,7 +61,7 @@ static int setup(void **state)
 
 		assert_int_equal(lb_loop_new(&loop), 0);
 		lb_rota_init_seat(&fx.seats[i], &fx.rota, i, loop, read_a_byte);
-		assert_int_equal(lb_rota_join(&fx.seats[i], fx.pipe[0]), 0);
+		lb_rota_join(&fx.seats[i], fx.pipe[0]);
 	}
 	return 0;
 }
@@ -82,6 +82,7 @@ static void only_the_seat_with_the_turn_is_woken(void **state)
 	put("abc");
 	run_rounds(5);
 	assert_true(fx.bytes[0] == 3 && !fx.calls[1] && !fx.calls[2]);
+	assert_true(fx.seats[1].watch.fd < 0 && fx.seats[2].watch.fd < 0);
 	assert_false(lb_rota_pass(&fx.seats[1], 2));
 }
 
@@ -101,7 +102,7 @@ static void a_seat_that_has_left_uses_the_turn_when_it_is_back(void **state)
 	put("a");
 	run_rounds(3);
 	assert_true(!fx.calls[0] && !fx.calls[1] && !fx.calls[2]);
-	assert_int_equal(lb_rota_join(&fx.seats[1], fx.pipe[0]), 0);
+	lb_rota_join(&fx.seats[1], fx.pipe[0]);
 	run_rounds(1);
 	assert_int_equal(fx.bytes[1], 1);
 }

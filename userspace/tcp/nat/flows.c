@@ -262,13 +262,11 @@ static uint32_t nat_count_running(struct lb_nat_flows *f, int shards)
 	return running;
 }
 
-int lb_nat_shard_start(struct lb_nat_shard *s, struct lb_flow_table *table)
+void lb_nat_shard_start(struct lb_nat_shard *s, struct lb_flow_table *table)
 {
 	struct lb_nat_flows *f = s->flows;
-	int err = lb_nat_ring_start(s);
 
-	if (err)
-		return err;
+	lb_nat_ring_start(s);
 	s->table = table;
 	/* The free entries are known now, and the first clients may come before the first look. */
 	if (nat_count_running(f, 1) == s->shard.count)
@@ -278,7 +276,6 @@ int lb_nat_shard_start(struct lb_nat_shard *s, struct lb_flow_table *table)
 	if (nat_is_first(s))
 		f->lost = lb_nat_count(f->nat, LB_NAT_COUNT_LOST);
 	lb_timer_start(s->account->loop, &s->look, 0);
-	return 0;
 }
 
 void lb_nat_shard_stop(struct lb_nat_shard *s)

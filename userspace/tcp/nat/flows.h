@@ -45,8 +45,8 @@ void lb_nat_flows_note_masquerading(struct lb_nat_flows *f, bool possible);
 /* Prepares the part of the worker with <shard>, once. It belongs to <f>. NULL for NULL. */
 struct lb_nat_shard *lb_nat_flows_shard(struct lb_nat_flows *f, struct lb_shard shard,
 					struct lb_account *account);
-/* Begins to work for <table>, whose source <s> is. Returns 0 or -errno. */
-int lb_nat_shard_start(struct lb_nat_shard *s, struct lb_flow_table *table);
+/* Begins to work for <table>, whose source <s> is. */
+void lb_nat_shard_start(struct lb_nat_shard *s, struct lb_flow_table *table);
 
 /* These functions may be called with NULL. */
 

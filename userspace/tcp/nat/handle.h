@@ -89,8 +89,7 @@ bool lb_nat_shard_count_ended(struct lb_flow_source *source, uint32_t *slices);
 /* --- ring.c ----------------------------------------------------------------------------------- */
 
 void lb_nat_ring_init(struct lb_nat_shard *s);
-/* 0 or -errno. */
-int lb_nat_ring_start(struct lb_nat_shard *s);
+void lb_nat_ring_start(struct lb_nat_shard *s);
 void lb_nat_ring_stop(struct lb_nat_shard *s);
 /* Reads one slice, also out of turn. True: more may wait, and another slice follows soon. */
 bool lb_nat_ring_read(struct lb_nat_shard *s);

@@ -268,15 +268,13 @@ void lb_nat_ring_init(struct lb_nat_shard *s)
 	s->timeouts.table = f->grafts->table;
 }
 
-int lb_nat_ring_start(struct lb_nat_shard *s)
+void lb_nat_ring_start(struct lb_nat_shard *s)
 {
-	int err = lb_rota_join(&s->seat, lb_nat_ring_fd(s->flows->nat));
-
-	if (!err && lb_rota_has_turn(&s->seat)) {
-		__atomic_store_n(&s->flows->polls, false, __ATOMIC_RELAXED);
-		ring_follow_conntrack(s->flows);
-	}
-	return err;
+	lb_rota_join(&s->seat, lb_nat_ring_fd(s->flows->nat));
+	if (!lb_rota_has_turn(&s->seat))
+		return;
+	__atomic_store_n(&s->flows->polls, false, __ATOMIC_RELAXED);
+	ring_follow_conntrack(s->flows);
 }
 
 void lb_nat_ring_stop(struct lb_nat_shard *s)

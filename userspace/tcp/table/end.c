@@ -323,9 +323,9 @@ void lb_flow_table_init_ends(struct lb_flow_table *ft)
 	lb_timer_init(&ft->soon, end_on_soon);
 }
 
-int lb_flow_table_start_ends(struct lb_flow_table *ft)
+void lb_flow_table_start_ends(struct lb_flow_table *ft)
 {
-	return lb_rota_join(&ft->ring, lb_graft_table_ring_fd(ft->grafts->table));
+	lb_rota_join(&ft->ring, lb_graft_table_ring_fd(ft->grafts->table));
 }
 
 void lb_flow_table_stop_ends(struct lb_flow_table *ft)

@@ -128,8 +128,8 @@ void lb_flow_table_cut_one(struct lb_flow_table *ft, uint32_t entry, enum lb_rea
 /* --- end.c ------------------------------------------------------------------------------------ */
 
 void lb_flow_table_init_ends(struct lb_flow_table *ft);
-/* Begins and ends to watch the program's reports. 0 or -errno. */
-int lb_flow_table_start_ends(struct lb_flow_table *ft);
+/* Begins and ends to watch the program's reports. */
+void lb_flow_table_start_ends(struct lb_flow_table *ft);
 void lb_flow_table_stop_ends(struct lb_flow_table *ft);
 /* Handles a kept flow that may be over. True: it has ended, and needs no more checks. */
 bool lb_flow_table_settle(struct lb_flow_table *ft, uint32_t entry);

@@ -76,9 +76,8 @@ static void table_unwatch(struct lb_flow_table *ft)
 
 static int table_watch(struct lb_flow_table *ft)
 {
-	int err = lb_flow_table_start_ends(ft);
-
-	return err ? err : lb_flow_table_start_sweep(ft);
+	lb_flow_table_start_ends(ft);
+	return lb_flow_table_start_sweep(ft);
 }
 
 /* --- from one daemon to the next -------------------------------------------------------------- */

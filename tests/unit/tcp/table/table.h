@@ -169,7 +169,6 @@ int lb_watch_add(struct lb_loop *loop, struct lb_watch *w, int fd, uint32_t even
 {
 	w->fn = fn;
 	w->fd = fd;
-	w->events = events;
 	if (fd == 100)
 		fx.ring = w;
 	if (fd == 103)
@@ -179,7 +178,6 @@ int lb_watch_add(struct lb_loop *loop, struct lb_watch *w, int fd, uint32_t even
 
 int lb_watch_modify(struct lb_loop *loop, struct lb_watch *w, uint32_t events)
 {
-	w->events = events;
 	return 0;
 }
 
