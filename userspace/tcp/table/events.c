@@ -2,8 +2,8 @@
 /*
  * See events.h. A worker that wakes up for each event finds its caches cold, which costs more than
  * all its work. So while events are frequent, the worker with the turn lets them gather for a
- * moment. The turn goes to the worker that has the latest event, because the next ones are likely
- * to be its own.
+ * moment. A worker that finds nothing for itself passes the turn to the one with the latest event,
+ * because the next ones are likely to be for that worker too.
  */
 #include "tcp/table/events.h"
 
@@ -93,7 +93,7 @@ uint32_t lb_flow_events_take(struct lb_flow_events *e, struct lb_rota_seat *seat
 	s.shards = own->count ? s.shards | 1u << seat->index : s.shards & ~(1u << seat->index);
 	pthread_mutex_unlock(&e->lock);
 
-	if (lb_rota_pass(seat, s.last))
+	if (!count && lb_rota_pass(seat, s.last))
 		s.shards &= ~(1u << s.last);
 	else if (frequent && s.count < LB_RECORDS_SLICE && lb_rota_has_turn(seat))
 		lb_rota_pause(seat, PAUSE_MS);
