@@ -63,6 +63,17 @@ static __always_inline int graft_forward(struct __sk_buff *skb, struct packet *p
 	return graft_send_rewritten(skb, p, leg);
 }
 
+/*
+ * Whether the SYN of a client whose flow has just ended gets a challenge ACK, as from a socket in
+ * TIME_WAIT, because the daemon has yet to delete the flow's entry in conntrack. Linux then repeats
+ * its SYN after two ticks, not after a second (tcp_rcv_synsent_state_process()).
+ */
+static __always_inline bool graft_puts_off(const struct packet *p, struct lb_graft *g)
+{
+	return !p->leg && g->leg[0].flags & LB_GRAFT_TRACKED &&
+	       graft_set_flag(&g->leg[1], LB_GRAFT_PUT_OFF);
+}
+
 SEC("tc")
 int tc_graft(struct __sk_buff *skb)
 {
@@ -130,7 +141,7 @@ int tc_graft(struct __sk_buff *skb)
 		return stage == LB_GRAFT_SPLIT ? graft_copy_to_socket(skb, &p) : TC_ACT_SHOT;
 	if (p.payload && graft_is_large(skb, leg) && !graft_fit_frame(skb, &p, leg))
 		return TC_ACT_SHOT;
-	if (p.f.th.syn && !p.f.th.ack && lb_graft_has_ended(g)) {
+	if (p.f.th.syn && !p.f.th.ack && lb_graft_has_ended(g) && !graft_puts_off(&p, g)) {
 		/* A firewall would take the SYN for a part of the old connection, and accept it.
 		 * Its repetition finds the entry gone. */
 		if (__sync_fetch_and_and(&leg->flags, ~LB_GRAFT_TRACKED) & LB_GRAFT_TRACKED)

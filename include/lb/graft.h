@@ -153,6 +153,8 @@ enum {
 	/* Leg 0: the daemon holds the client's entry in conntrack, and deletes it as soon as the
 	 * flow is over. It sets and clears the flag. */
 	LB_GRAFT_TRACKED = 1 << 19,
+	/* Leg 1: the client's next SYN came before that, and has got a challenge ACK. */
+	LB_GRAFT_PUT_OFF = 1 << 19,
 };
 
 /*

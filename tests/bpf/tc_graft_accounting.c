@@ -533,6 +533,27 @@ static void a_syn_on_an_ended_pair_is_a_new_connection(void **state)
 	}
 }
 
+static void no_syn_meets_the_old_entry_in_conntrack_before_a_second_has_passed(void **state)
+{
+	struct segment s = segment_of(false, 0, 0), want;
+	struct frame_bytes f, out;
+	struct lb_graft *g;
+
+	sandbox_required();
+	g = pair_open(false, LB_GRAFT_FULL);
+	g->leg[0].flags = LB_GRAFT_TRACKED;
+	g->leg[1].flags = LB_GRAFT_RST;
+	s.flags = SYN;
+	s.ack = 0;
+	want = challenge_of(&s);
+	assert_becomes("the first SYN", &s, &want);
+	f = build(&s);
+	assert_int_equal(run_raw(&f, &out, 0, 1), TC_ACT_SHOT); /* the quick repetition */
+	assert_true(has_key(false, 0));
+	assert_int_equal(run_raw(&f, &out, 0, 1), TC_ACT_UNSPEC);
+	assert_true(g->leg[0].flags & LB_GRAFT_GONE);
+}
+
 static void the_last_words_of_an_ended_pair_are_forwarded(void **state)
 {
 	struct segment s = segment_of(false, 0, 0), want;
@@ -572,6 +593,8 @@ int main(void)
 		cmocka_unit_test(an_event_that_finds_the_ring_full_is_counted),
 		cmocka_unit_test(a_syn_on_a_live_pair_gets_a_challenge),
 		cmocka_unit_test(a_syn_on_an_ended_pair_is_a_new_connection),
+		cmocka_unit_test(
+			no_syn_meets_the_old_entry_in_conntrack_before_a_second_has_passed),
 		cmocka_unit_test(the_last_words_of_an_ended_pair_are_forwarded),
 	};
 
