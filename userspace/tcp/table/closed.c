@@ -10,7 +10,10 @@
  */
 #include "tcp/table/closed.h"
 
+#include <sys/param.h>
+
 #include "base/cleanup.h"
+#include "tcp/table/entries.h"
 
 /* Longest wait for that flush. */
 #define REPAIR_MS 3u
@@ -35,30 +38,58 @@ static void closed_untrack(const struct lb_closed_clients *c, const struct lb_cl
 		__atomic_fetch_and(&g->leg[0].flags, ~(uint32_t)LB_GRAFT_TRACKED, __ATOMIC_SEQ_CST);
 }
 
-void lb_closed_clients_flush(struct lb_closed_clients *c)
+/*
+ * Repairs the entry of <tuple>. True: that connection is over already, and its deletion may have
+ * come first, so *ret has to be deleted once more.
+ */
+static bool closed_repair(const struct lb_closed_clients *c, const struct lb_tuple *tuple,
+			  struct lb_closed_client *ret)
+{
+	const struct lb_graft *g;
+	uint32_t index;
+
+	lb_conntrack_restore(tuple);
+	if (lb_graft_table_find(c->table, tuple, &index))
+		return false;
+	g = lb_graft_table_entry(c->table, index / 2);
+	*ret = (struct lb_closed_client){*tuple, index / 2, g->accept_ns};
+	return lb_graft_is_over(g);
+}
+
+static void closed_delete(struct lb_closed_clients *c, struct lb_closed_client *all, size_t closed)
 {
 	struct lb_tuple tuples[LB_CONNTRACK_BATCH];
-	size_t closed = c->count, count = 0;
+	size_t count = 0;
 
-	for (size_t i = 0; i < c->doubtful_count; i++)
-		lb_conntrack_restore(&c->doubtful[i]);
-	c->count = c->doubtful_count = 0;
 	if (!closed || !lb_conntrack_is_used())
 		return;
 	for (size_t i = 0; i < closed; i++) {
-		if (closed_is_reused(c, &c->all[i]))
+		if (closed_is_reused(c, &all[i]))
 			continue;
-		tuples[count] = c->all[i].tuple;
-		c->all[count++] = c->all[i];
+		tuples[count] = all[i].tuple;
+		all[count++] = all[i];
 	}
 	if (count)
 		lb_conntrack_forget_all(tuples, count);
 	__atomic_thread_fence(__ATOMIC_SEQ_CST);
 	for (size_t i = 0; i < count; i++) {
-		if (closed_is_reused(c, &c->all[i]))
+		if (closed_is_reused(c, &all[i]))
 			c->doubtful[c->doubtful_count++] = tuples[i];
-		closed_untrack(c, &c->all[i]);
+		closed_untrack(c, &all[i]);
 	}
+}
+
+void lb_closed_clients_flush(struct lb_closed_clients *c)
+{
+	struct lb_closed_client again[LB_ARRAY_SIZE(c->doubtful)];
+	size_t again_count = 0;
+
+	for (size_t i = 0; i < c->doubtful_count; i++)
+		again_count += closed_repair(c, &c->doubtful[i], &again[again_count]);
+	c->doubtful_count = 0;
+	closed_delete(c, again, MIN(again_count, LB_CONNTRACK_BATCH));
+	closed_delete(c, c->all, c->count);
+	c->count = 0;
 	if (c->doubtful_count)
 		lb_timer_start(c->loop, &c->repair, REPAIR_MS);
 }

@@ -22,7 +22,7 @@ struct lb_closed_clients {
 	struct lb_closed_client all[LB_CONNTRACK_BATCH];
 	size_t count;
 	/* New connections whose entries the last flush may have deleted by mistake. */
-	struct lb_tuple doubtful[LB_CONNTRACK_BATCH];
+	struct lb_tuple doubtful[2 * LB_CONNTRACK_BATCH];
 	size_t doubtful_count;
 	struct lb_timer repair;
 };

@@ -532,6 +532,20 @@ static void the_next_connection_from_the_same_port_keeps_an_entry(void **state)
 	assert_true(fx.forgotten == 2 && fx.restored == 1);
 }
 
+/* Another worker has deleted the entry of that connection before the repair. */
+static void a_repair_leaves_no_entry_of_a_connection_that_is_over(void **state)
+{
+	fx.conntrack_used = true;
+	begin();
+	advance(1);
+	fx.returns = true;
+	notice(LB_NAT_NOTICE_CLOSED);
+	fx.found = 2;
+	close_both_ways(&fx.table[1]);
+	advance(2 * LB_NAT_POLL_MS);
+	assert_true(fx.restored == 1 && fx.forgotten == 2);
+}
+
 static void without_conntrack_no_end_wakes_the_daemon(void **state)
 {
 	begin();
@@ -751,6 +765,7 @@ int main(void)
 		TEST(a_client_in_the_queue_gets_the_slot_of_a_flow_that_has_ended),
 		TEST(an_end_after_a_pause_wakes_the_daemon_and_further_ones_are_polled),
 		TEST(the_next_connection_from_the_same_port_keeps_an_entry),
+		TEST(a_repair_leaves_no_entry_of_a_connection_that_is_over),
 		TEST(without_conntrack_no_end_wakes_the_daemon),
 		TEST(claims_grow_with_a_burst_and_shrink_slowly),
 		TEST(each_port_is_claimed_once_and_taken_ones_are_listed),

@@ -69,10 +69,11 @@ struct fixture {
 	int probe_err;
 	/* By leg: number of large probes sent. Every <echo_loss>th one is lost; 0: none. */
 	unsigned int echoes[2], echo_loss[2];
-	bool queued;  /* their answers come when the test says so */
-	int find_err; /* result of each lookup in the table */
-	bool doubted; /* the BPF program may have missed packets */
-	bool at_xdp;  /* XDP forwards flows */
+	bool queued;    /* their answers come when the test says so */
+	int find_err;   /* result of each lookup in the table */
+	uint32_t found; /* and its value */
+	bool doubted;   /* the BPF program may have missed packets */
+	bool at_xdp;    /* XDP forwards flows */
 	char line[LB_FLOW_LINE_MAX];
 	unsigned int lines;
 	/* The event loop. */
@@ -276,6 +277,7 @@ void lb_graft_table_remove(struct lb_graft_table *t, const struct lb_tuple *tupl
 
 int lb_graft_table_find(struct lb_graft_table *t, const struct lb_tuple *tuple, uint32_t *index)
 {
+	*index = fx.found;
 	return fx.find_err;
 }
 
