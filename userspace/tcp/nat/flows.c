@@ -21,6 +21,8 @@
 #define RING_SLICES (LB_NAT_RING_BYTES / sizeof(struct lb_nat_notice) / LB_RECORDS_SLICE + 1)
 /* Least time between two warnings of lost records. */
 #define LOSSES_NS (60 * NAT_SECOND_NS)
+/* Ports are claimed for so long after a backend had an old connection on one of them. */
+#define STALE_NS (600 * NAT_SECOND_NS)
 /* A flow begins at most so long after the program has read its routes. */
 #define ROUTED_NS (NAT_SECOND_NS / 10)
 
@@ -219,9 +221,25 @@ void lb_nat_flows_note_routes(struct lb_nat_flows *f, uint32_t routings)
 	__atomic_store_n(&f->routings, routings, __ATOMIC_RELEASE);
 }
 
+/*
+ * Whether backends have lately answered for connections that we do not know, as after a crash of
+ * this host. Our stack resets those only if the firewall lets their packets in, for a claim.
+ */
+static bool nat_meets_old_connections(struct lb_nat_flows *f)
+{
+	uint64_t stale = lb_nat_count(f->nat, LB_NAT_COUNT_STALE);
+
+	if (stale != f->stale)
+		f->stale_until_ns = lb_clock_ns() + STALE_NS;
+	f->stale = stale;
+	return lb_clock_ns() < f->stale_until_ns;
+}
+
 void lb_nat_flows_note_masquerading(struct lb_nat_flows *f, bool possible)
 {
-	if (__atomic_exchange_n(&f->grafts->without_nat, !possible, __ATOMIC_SEQ_CST) && possible)
+	bool needed = nat_meets_old_connections(f) || possible;
+
+	if (__atomic_exchange_n(&f->grafts->spares_ports, !needed, __ATOMIC_SEQ_CST) && needed)
 		lb_nat_void_leases(f->nat);
 }
 

@@ -37,6 +37,7 @@ void lb_nat_flows_note_routes(struct lb_nat_flows *f, uint32_t routings);
 /*
  * Says whether the host may masquerade (host/masquerade.h), as it is assumed to at first. If not,
  * no other connection can get a port of ours, and most ports need no entry in conntrack.
+ * To be called each second.
  */
 void lb_nat_flows_note_masquerading(struct lb_nat_flows *f, bool possible);
 

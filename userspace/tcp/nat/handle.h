@@ -61,6 +61,9 @@ struct lb_nat_flows {
 	bool polls;         /* ends do not wake the daemon up */
 	uint32_t routings;  /* see lb_nat_flows_note_routes() */
 	uint64_t routed_ns; /* flows that began later have these routes; 0: none is known to */
+	/* For the thread that follows the host. */
+	uint64_t stale;          /* LB_NAT_COUNT_STALE at its last look */
+	uint64_t stale_until_ns; /* ports are claimed until then */
 	/* The first shard's. */
 	uint64_t lost;    /* LB_NAT_COUNT_LOST at the last warning */
 	uint64_t warn_ns; /* when the next warning may come */

@@ -127,7 +127,7 @@ void lb_graft_conntrack_begin(const struct lb_graft *g)
 
 bool lb_graft_conntrack_needs_ports(const struct lb_grafts *grafts, uint32_t ifindex)
 {
-	return !__atomic_load_n(&grafts->without_nat, __ATOMIC_SEQ_CST) || !ifindex ||
+	return !__atomic_load_n(&grafts->spares_ports, __ATOMIC_SEQ_CST) || !ifindex ||
 	       lb_conntrack_sees_bridge(ifindex);
 }
 

@@ -75,7 +75,7 @@ struct lb_grafts {
 	struct lb_graft_trust trust;
 	/* Atomic: another daemon hands out the entries, and has the flows without a session. */
 	bool lent;
-	bool without_nat;     /* atomic: this host cannot masquerade (host/masquerade.h) */
+	bool spares_ports;    /* atomic: see lb_nat_flows_note_masquerading() */
 	uint64_t kept;        /* atomic: flows without a session */
 	uint64_t kept_of_nat; /* atomic: those of <kept> that began on the path `nat` */
 	/* The first flow table makes these two, and <foreign>, for all. */

@@ -621,6 +621,19 @@ static void without_nat_no_port_is_claimed_but_at_a_bridge(void **state)
 	assert_true(fx.claimed && fx.claimed == nat.leases[0].claimed);
 }
 
+static void without_nat_ports_are_claimed_while_backends_have_old_connections(void **state)
+{
+	begin_with_ports(10000, 1)->source[0].ifindex = 3;
+	lb_nat_flows_note_masquerading(flows, false);
+	notice(LB_NAT_NOTICE_FEW_PORTS);
+	assert_int_equal(fx.claimed, 0);
+	nat.stale++;
+	lb_nat_flows_note_masquerading(flows, false);
+	lb_nat_flows_note_masquerading(flows, false);
+	notice(LB_NAT_NOTICE_FEW_PORTS);
+	assert_true(fx.claimed && fx.claimed == nat.leases[0].claimed);
+}
+
 /* --- the cost of flows that go on ------------------------------------------------------------- */
 
 /* Like flow_of(), between two neighbours on other hosts. */
@@ -770,6 +783,7 @@ int main(void)
 		TEST(claims_grow_with_a_burst_and_shrink_slowly),
 		TEST(each_port_is_claimed_once_and_taken_ones_are_listed),
 		TEST(without_nat_no_port_is_claimed_but_at_a_bridge),
+		TEST(without_nat_ports_are_claimed_while_backends_have_old_connections),
 		TEST(routes_are_looked_up_only_after_a_change),
 		TEST(conntrack_hears_of_many_flows_at_a_time),
 		TEST(a_ring_that_never_runs_empty_gets_one_slice_in_each_iteration),

@@ -118,7 +118,7 @@ static struct {
 	uint64_t taken; /* lb_nat_taken_key() of the last port that was listed as taken */
 	struct lb_watch *ring;
 	bool flooded; /* the ring never runs empty */
-	unsigned int slices, lost;
+	unsigned int slices, lost, stale;
 	bool adopted;
 	unsigned int given, swept, reminded;
 	/* The pair whose flow ends when its entry is next looked up, counted from 1. */
@@ -646,7 +646,7 @@ bool lb_nat_consume(struct lb_nat *n, const struct lb_nat_reader *reader)
 
 uint64_t lb_nat_count(struct lb_nat *n, enum lb_nat_counter which)
 {
-	return nat.lost;
+	return which == LB_NAT_COUNT_STALE ? nat.stale : nat.lost;
 }
 
 /* --- fixture ---------------------------------------------------------------------------------- */
