@@ -30,7 +30,10 @@
 
 /* So a line fits into a spilled piece, and a piece into the batch. */
 #define RING_BYTES LB_SPILL_PIECE_BYTES
-/* A worker's ring with lb_access_log_opts.bursts: the lines of a full lb_nat_ring (lb/nat.h). */
+/*
+ * The ring of a worker with lb_access_log_opts.bursts holds the lines of a full lb_nat_ring
+ * (lb/nat.h). Where more than two workers share that work, each has room for twice its share.
+ */
 #define BURST_BYTES (4096u * 1024u)
 /* Further room when the daemon ends, for all workers together. */
 #define SPILL_BYTES (64u * 1024u * 1024u)
@@ -516,7 +519,8 @@ static struct lb_access_log *log_alloc_log(const struct lb_access_log_opts *opts
 {
 	size_t size = sizeof(struct lb_access_log) + opts->workers * sizeof(struct ring);
 	struct lb_access_log *log = aligned_alloc(_Alignof(struct lb_access_log), size);
-	size_t first = opts->bursts ? BURST_BYTES : RING_BYTES;
+	size_t first =
+		opts->bursts ? MAX(BURST_BYTES * 2 / MAX(opts->bursts, 2), RING_BYTES) : RING_BYTES;
 	bool whole = true;
 
 	if (!log)

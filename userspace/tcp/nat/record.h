@@ -1,7 +1,7 @@
 /* SPDX-License-Identifier: MIT */
 /*
  * Counts flows that began in the kernel (lb/nat.h), and writes the log line of those that also
- * ended there. For the flow table's thread only.
+ * ended there. For workers with a flow table.
  */
 #ifndef LB_TCP_NAT_RECORD_H
 #define LB_TCP_NAT_RECORD_H
