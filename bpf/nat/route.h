@@ -18,6 +18,15 @@ struct {
 	__type(value, struct lb_nat_route);
 } lb_nat_own_ways SEC(".maps");
 
+/* The rules that listen in local routes. There is room for an old and a new list. */
+struct {
+	__uint(type, BPF_MAP_TYPE_LPM_TRIE);
+	__uint(max_entries, 2 * LB_NAT_LISTENERS_MAX);
+	__uint(map_flags, BPF_F_NO_PREALLOC);
+	__type(key, struct lb_nat_local_key);
+	__type(value, struct lb_nat_local);
+} lb_nat_local SEC(".maps");
+
 /* The MTU of each interface, and whether the path may use it. */
 struct {
 	__uint(type, BPF_MAP_TYPE_HASH);
@@ -47,6 +56,39 @@ static __always_inline __u32 nat_iface_state(const struct lb_nat_iface *iface, b
 static __always_inline const struct lb_nat_iface *nat_iface_of(__u32 ifindex)
 {
 	return bpf_map_lookup_elem(&lb_nat_ifaces, &ifindex);
+}
+
+/* --- listeners -------------------------------------------------------------------------------- */
+
+static __always_inline const struct lb_nat_local *nat_local_at(const struct lb_nat_listener *at)
+{
+	const struct lb_nat_local_key key = lb_nat_local_key_of(at->addr, 128, at->port);
+
+	return bpf_map_lookup_elem(&lb_nat_local, &key);
+}
+
+/* The rule that listens <at> an address of an interface or of a local route; or NULL. */
+static __always_inline const __u32 *nat_rule_at(const struct lb_nat_listener *at)
+{
+	const __u32 *rule = bpf_map_lookup_elem(&lb_nat_listen, at);
+	const struct lb_nat_local *local = rule ? NULL : nat_local_at(at);
+
+	return local && local->rule != LB_NAT_LOCAL_NO_RULE ? &local->rule : rule;
+}
+
+/*
+ * Replaces the address in <own> by the prefix for which its listener stands. False: it is in no
+ * local route. Not static: the verifier checks it once.
+ */
+__noinline int nat_widen_listener(struct lb_nat_own_prefix *own)
+{
+	const struct lb_nat_local *local = own ? nat_local_at(&own->listener) : NULL;
+
+	if (!local)
+		return false;
+	own->listener =
+		lb_nat_listener_for(own->listener.addr, local->host_bits, own->listener.port);
+	return true;
 }
 
 /* --- asking the kernel ------------------------------------------------------------------------ */
@@ -176,6 +218,8 @@ __noinline int nat_find_route(struct __sk_buff *skb, struct nat_scratch *r)
 		nat_map_address(&r->p, false, own.listener.addr);
 		nat_map_address(&r->p, true, own.addr);
 		route = bpf_map_lookup_elem(&lb_nat_own_ways, &own);
+		if (!route && nat_widen_listener(&own))
+			route = bpf_map_lookup_elem(&lb_nat_own_ways, &own);
 	}
 	if (!route)
 		return LB_NAT_COUNT_UP_ROUTE;

@@ -2,9 +2,10 @@
 /*
  * How the path `nat` (lb/nat.h) finds the route of answers to a new client. The daemon works out
  * the kernel's decision ahead of time, for each prefix of clients, and writes it to lb_nat_ways.
- * Four more tables are not pinned, so each daemon has its own:
+ * Five more tables are not pinned, so each daemon has its own:
  *
  *	lb_nat_own_ways  struct lb_nat_own_prefix -> struct lb_nat_route, where listeners differ
+ *	lb_nat_local     struct lb_nat_local_key -> struct lb_nat_local: listeners in local routes
  *	lb_nat_ifaces    ifindex -> struct lb_nat_iface
  *	lb_nat_singled   struct lb_nat_prefix -> 1 for IPv6, else 0: see host/singled_out.h
  *	lb_nat_sysctls   struct lb_nat_sysctls, one
@@ -36,6 +37,48 @@ struct lb_nat_own_prefix {
 	lb_mapped_ip addr;
 };
 #define LB_NAT_LISTENER_BITS (8 * (__u32)sizeof(struct lb_nat_listener))
+
+/* The key of lb_nat_local: a port, and a prefix of addresses that a route makes local. */
+struct lb_nat_local_key {
+	__u32 bits; /* counts those of <port> and <ipv6> too */
+	lb_port port;
+	__u16 ipv6; /* keeps ::/0 from covering the mapped addresses */
+	lb_mapped_ip addr;
+};
+
+static inline struct lb_nat_local_key lb_nat_local_key_of(const lb_mapped_ip addr, __u32 bits,
+							  lb_port port)
+{
+	return (struct lb_nat_local_key){
+		32 + bits, port, !lb_ip_is_mapped(addr), {addr[0], addr[1], addr[2], addr[3]}};
+}
+
+/* The address belongs to a rule that is not on the path. */
+#define LB_NAT_LOCAL_NO_RULE 0xffffffffu
+struct lb_nat_local {
+	__u32 rule;
+	__u32 host_bits; /* of an address, behind the key's prefix */
+};
+
+/*
+ * A listener that stands for the prefix of <addr> without its last <host_bits>. That number is in
+ * the padding, which is zero for a single address.
+ */
+static inline struct lb_nat_listener lb_nat_listener_for(const lb_mapped_ip addr, __u32 host_bits,
+							 lb_port port)
+{
+	struct lb_nat_listener l = {.port = port, .pad = {(__u8)host_bits}};
+
+	for (unsigned int i = 0; i < 4; i++)
+		l.addr[i] = addr[i] & lb_ip_mask(128 - host_bits, i);
+	return l;
+}
+
+static inline struct lb_nat_prefix lb_nat_listener_prefix(const struct lb_nat_listener *l)
+{
+	return (struct lb_nat_prefix){128u - l->pad[0],
+				      {l->addr[0], l->addr[1], l->addr[2], l->addr[3]}};
+}
 
 /* An interface. The arrays have IPv4 first, then IPv6. */
 struct lb_nat_iface {

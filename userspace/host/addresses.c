@@ -9,8 +9,7 @@
 #include "base/array.h"
 #include "host/netlink.h"
 
-#define NO_RULE  UINT32_MAX
-#define RESERVED (UINT32_MAX - 1)
+#define NO_RULE UINT32_MAX
 
 static int listeners_by_address(const void *a, const void *b)
 {
@@ -52,7 +51,7 @@ void lb_own_listeners_add(struct lb_own_listeners *l, const struct lb_addr *addr
 void lb_own_listeners_reserve(struct lb_own_listeners *l, const struct lb_addr *addr)
 {
 	if (!lb_addr_is_any(addr))
-		lb_own_listeners_add(l, addr, RESERVED);
+		lb_own_listeners_add(l, addr, LB_OWN_LISTENER_RESERVED);
 }
 
 void lb_own_listeners_join(struct lb_own_listeners *l, const struct lb_own_listeners *other)
@@ -82,7 +81,7 @@ struct search {
 /* Of several claims to one address, the one with the lowest rank gets it. */
 static int listeners_rank(const struct lb_own_listener *claim)
 {
-	return lb_addr_is_any(&claim->addr) ? 2 : claim->rule == RESERVED;
+	return lb_addr_is_any(&claim->addr) ? 2 : claim->rule == LB_OWN_LISTENER_RESERVED;
 }
 
 /*
@@ -101,7 +100,7 @@ static void listeners_decide(struct search *s)
 		     end++)
 			if (listeners_rank(&s->rules->all[all[end].rule]) < listeners_rank(best))
 				best = &s->rules->all[all[end].rule];
-		if (best->rule == RESERVED)
+		if (best->rule == LB_OWN_LISTENER_RESERVED)
 			continue;
 		all[kept].addr = all[i].addr;
 		all[kept++].rule = best->rule;

@@ -13,6 +13,9 @@
 
 #include "base/addr.h"
 
+/* The rule of an address that lb_own_listeners_reserve() has added. */
+#define LB_OWN_LISTENER_RESERVED (UINT32_MAX - 1)
+
 /* All zero is an empty list. */
 struct lb_own_listeners {
 	struct lb_own_listener {

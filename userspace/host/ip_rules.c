@@ -12,6 +12,8 @@
 #include <linux/fib_rules.h>
 #include <linux/rtnetlink.h>
 
+#include <lb/nat_route.h>
+
 #include "base/array.h"
 #include "base/port_set.h"
 #include "host/netlink_ask.h"
@@ -47,11 +49,14 @@ enum lb_match lb_local_side_match(const struct lb_local_side *side, bool ipv6,
 									   : LB_MATCH_SOME;
 	for (size_t i = 0; i < listeners->count; i++) {
 		const struct lb_nat_listener *l = &listeners->all[i];
+		const struct lb_nat_prefix own = lb_nat_listener_prefix(l);
 		uint16_t port = ntohs(l->port) & side->port_mask;
+		bool has_port = port >= side->port_min && port <= side->port_max;
 
-		if (lb_ip_is_mapped(l->addr) != ipv6)
-			seen[lb_prefix_has(&side->from, l->addr) && port >= side->port_min &&
-			     port <= side->port_max] = true;
+		if (lb_ip_is_mapped(l->addr) == ipv6)
+			continue;
+		seen[has_port && lb_prefix_covers(&side->from, &own)] = true;
+		seen[true] |= has_port && lb_prefix_covers(&own, &side->from);
 	}
 	return seen[false] && seen[true] ? LB_MATCH_SOME : rules_if(seen[true]);
 }

@@ -22,7 +22,7 @@ enum lb_match {
 };
 
 struct lb_listeners {
-	const struct lb_nat_listener *all;
+	const struct lb_nat_listener *all; /* some may stand for a prefix: lb_nat_listener_for() */
 	size_t count;
 	bool udp;    /* the list is empty, and stands for UDP sockets with any address and port */
 	bool ranges; /* a listener may have further ports */

@@ -22,6 +22,7 @@
 struct local_route {
 	struct lb_scope to;
 	enum lb_host_locality locality;
+	bool by_kernel; /* it comes with the address of an interface */
 };
 
 struct local_table {
@@ -88,7 +89,8 @@ static int networks_on_local_route(const struct nlmsghdr *n, void *arg)
 	if (LB_ARRAY_GROW(t->all, t->count))
 		return MNL_CB_ERROR;
 	t->all[t->count++] = (struct local_route){
-		m.to, m.header.rtm_type == RTN_LOCAL ? LB_HOST_HERE : LB_HOST_BROADCAST};
+		m.to, m.header.rtm_type == RTN_LOCAL ? LB_HOST_HERE : LB_HOST_BROADCAST,
+		m.header.rtm_protocol == RTPROT_KERNEL};
 	t->wide += !networks_is_single(&m.to);
 	return MNL_CB_OK;
 }
@@ -102,6 +104,26 @@ static int networks_read_local(struct local_table *t)
 
 	header->rtm_table = RT_TABLE_LOCAL;
 	return lb_netlink_ask_filtered(NETLINK_ROUTE, n, networks_on_local_route, t);
+}
+
+/* Whether every host has such a route, without being told. */
+static bool networks_is_usual(const struct local_route *r)
+{
+	bool loopback = r->to.family == AF_INET && ntohl(r->to.addr[0]) >> 24 == IN_LOOPBACKNET;
+
+	return r->by_kernel && (networks_is_single(&r->to) || loopback);
+}
+
+int lb_host_each_local_route(void (*fn)(void *arg, const struct lb_scope *to), void *arg)
+{
+	struct local_table t = {0};
+	int err = networks_read_local(&t);
+
+	for (size_t i = 0; i < t.count && !err; i++)
+		if (t.all[i].locality == LB_HOST_HERE && !networks_is_usual(&t.all[i]))
+			fn(arg, &t.all[i].to);
+	free(t.all);
+	return err;
 }
 
 /* The caller holds local.reading. After an error the previous copy stays. */

@@ -19,6 +19,13 @@ enum lb_host_locality {
 enum lb_host_locality lb_host_locality_of(const struct lb_addr *addr, uint64_t now_ns);
 
 /*
+ * Calls <fn> with the prefix of each local route in the local table as it is now. The routes that
+ * the kernel makes for the single addresses of interfaces are left out, and so is 127.0.0.0/8.
+ * Returns 0 or -errno.
+ */
+int lb_host_each_local_route(void (*fn)(void *arg, const struct lb_scope *to), void *arg);
+
+/*
  * Asks the kernel for the network that this host shares with <peer>. False: there is none, because
  * <peer> is behind a gateway, has no route, or is this host.
  */

@@ -38,6 +38,17 @@ void lb_nat_route_remove(struct lb_nat *nat, const struct lb_prefix_route *w)
 		bpf_map_delete_elem(nat->routes_fd, &w->prefix);
 }
 
+int lb_nat_local_put(struct lb_nat *nat, const struct lb_local_listener *l)
+{
+	return bpf_map_update_elem(bpf_map__fd(nat->skel->maps.lb_nat_local), &l->key, &l->value,
+				   BPF_ANY);
+}
+
+void lb_nat_local_remove(struct lb_nat *nat, const struct lb_local_listener *l)
+{
+	bpf_map_delete_elem(bpf_map__fd(nat->skel->maps.lb_nat_local), &l->key);
+}
+
 int lb_nat_iface_put(struct lb_nat *nat, const struct lb_routes_iface *i)
 {
 	return bpf_map_update_elem(bpf_map__fd(nat->skel->maps.lb_nat_ifaces), &i->ifindex,

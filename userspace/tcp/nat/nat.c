@@ -81,31 +81,26 @@ static void nat_unlisten(void *arg, const struct lb_addr *addr)
 	lb_nat_unlisten(n->nat, addr);
 }
 
-/* Finds the single addresses at which the rules on the path listen now. */
-static int nat_find_listeners(struct lb_nat_service *n, struct lb_own_listeners *ret)
-{
-	LB_AUTO(lb_own_listeners_free) struct lb_own_listeners rules = {};
-
-	lb_nat_rules_list(n->rules, &rules);
-	lb_own_listeners_join(&rules, &n->reserved);
-	return lb_own_listeners_find(&rules, ret);
-}
-
 /* The routes come first: no listener may be on the path whose IPsec policies they lack. */
 static int nat_follow_routes(struct lb_nat_service *n)
 {
 	const struct lb_own_listeners_ops ops = {nat_listen, nat_unlisten, n};
+	LB_AUTO(lb_own_listeners_free) struct lb_own_listeners rules = {};
 	LB_AUTO(lb_own_listeners_free) struct lb_own_listeners found = {};
-	int err = nat_find_listeners(n, &found);
+	int err;
 
+	lb_nat_rules_list(n->rules, &rules);
+	lb_own_listeners_join(&rules, &n->reserved);
+	err = lb_own_listeners_find(&rules, &found);
 	found.ranges = n->reserved.ranges;
 	if (!err)
-		err = lb_nat_routes_follow(&n->routes, n->nat, n->host, &found);
+		err = lb_nat_routes_follow(&n->routes, n->nat, n->host, &rules, &found);
 	if (err)
 		return err;
 	__atomic_store_n(&lb_nat_terms(n->nat)->ranges, found.ranges, __ATOMIC_RELAXED);
 	err = lb_own_listeners_follow(&n->listeners, &found, &ops);
-	lb_nat_limit_note(n->env, LB_NAT_LIMIT_LISTENERS, err == -E2BIG);
+	lb_nat_limit_note(n->env, LB_NAT_LIMIT_LISTENERS,
+			  err == -E2BIG || n->routes.local.too_many);
 	lb_nat_limit_note(n->env, LB_NAT_LIMIT_ROUTES, n->routes.now.too_many);
 	if (err && err != -E2BIG)
 		lb_warn("nat: not every address of this host is served: %s", strerror(-err));

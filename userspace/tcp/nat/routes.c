@@ -11,18 +11,78 @@
 #include "host/sysctl.h"
 #include "kernel/nat/routes.h"
 
-static int nat_routes_read(struct lb_host *host, const struct lb_own_listeners *listeners,
-			   struct lb_routes *ret)
+static int nat_routes_compare_listeners(const void *a, const void *b)
 {
-	LB_AUTO_FREE struct lb_nat_listener *all = calloc(listeners->count + 1, sizeof(*all));
+	return memcmp(a, b, sizeof(struct lb_nat_listener));
+}
+
+static int nat_routes_read(struct lb_host *host, const struct lb_own_listeners *listeners,
+			   const struct lb_local_listeners *local, struct lb_routes *ret)
+{
+	LB_AUTO_FREE struct lb_nat_listener *all =
+		calloc(listeners->count + local->count + 1, sizeof(*all));
+	size_t count = 0, kept = 0;
 
 	if (!all)
 		return -ENOMEM;
 	for (size_t i = 0; i < listeners->count; i++)
-		all[i] = lb_nat_listener_of(&listeners->all[i].addr);
-	return lb_host_routes(
-		host, &(struct lb_listeners){all, listeners->count, .ranges = listeners->ranges},
-		ret);
+		all[count++] = lb_nat_listener_of(&listeners->all[i].addr);
+	for (size_t i = 0; i < local->count; i++) {
+		const struct lb_local_listener *l = &local->all[i];
+
+		if (l->value.rule != LB_NAT_LOCAL_NO_RULE)
+			all[count++] =
+				lb_nat_listener_for(l->key.addr, l->value.host_bits, l->key.port);
+	}
+	/* An interface may have an address that is in a local route too. */
+	qsort(all, count, sizeof(*all), nat_routes_compare_listeners);
+	for (size_t i = 0; i < count; i++)
+		if (!kept || nat_routes_compare_listeners(&all[kept - 1], &all[i]))
+			all[kept++] = all[i];
+	return lb_host_routes(host, &(struct lb_listeners){all, kept, .ranges = listeners->ranges},
+			      ret);
+}
+
+static const struct lb_local_listener *nat_routes_find_local(const struct lb_local_listeners *in,
+							     const struct lb_local_listener *l)
+{
+	return in->count ? bsearch(l, in->all, in->count, sizeof(*l), lb_local_listeners_compare)
+			 : NULL;
+}
+
+/* Removes the entries of <from> that <keep> lacks, short prefixes first. */
+static void nat_routes_remove_local(struct lb_nat *nat, const struct lb_local_listeners *from,
+				    const struct lb_local_listeners *keep)
+{
+	for (size_t i = from->count; i--;)
+		if (!nat_routes_find_local(keep, &from->all[i]))
+			lb_nat_local_remove(nat, &from->all[i]);
+}
+
+/*
+ * Replaces <now> by <fresh>, which is left empty. A prefix must never stand for the address of
+ * another rule. So single addresses come first and go last, and a failure empties the table.
+ */
+static int nat_routes_change_local(struct lb_nat *nat, struct lb_local_listeners *now,
+				   struct lb_local_listeners *fresh)
+{
+	int err = 0;
+
+	for (size_t i = 0; i < fresh->count && !err; i++) {
+		const struct lb_local_listener *old = nat_routes_find_local(now, &fresh->all[i]);
+
+		if (!old || old->value.rule != fresh->all[i].value.rule)
+			err = lb_nat_local_put(nat, &fresh->all[i]);
+	}
+	nat_routes_remove_local(nat, now, fresh);
+	lb_local_listeners_free(now);
+	if (err) {
+		nat_routes_remove_local(nat, fresh, now);
+		return err;
+	}
+	*now = *fresh;
+	*fresh = (struct lb_local_listeners){};
+	return 0;
 }
 
 static int nat_routes_write(void *nat, const struct lb_prefix_route *w, bool remove)
@@ -91,11 +151,15 @@ static void nat_routes_log_sysctl(struct lb_nat_route_tables *w, bool ipv6)
 }
 
 int lb_nat_routes_follow(struct lb_nat_route_tables *w, struct lb_nat *nat, struct lb_host *host,
+			 const struct lb_own_listeners *rules,
 			 const struct lb_own_listeners *listeners)
 {
+	LB_AUTO(lb_local_listeners_free) struct lb_local_listeners local = {};
 	struct lb_routes fresh = {};
-	int singled, err = nat_routes_read(host, listeners, &fresh);
+	int singled, err = lb_local_listeners_find(rules, &local);
 
+	if (!err)
+		err = nat_routes_read(host, listeners, &local, &fresh);
 	if (err)
 		return err;
 	nat_routes_change_ifaces(nat, &w->now, &fresh);
@@ -104,6 +168,8 @@ int lb_nat_routes_follow(struct lb_nat_route_tables *w, struct lb_nat *nat, stru
 	err = err ? err : singled;
 	if (!err)
 		err = lb_nat_sysctls_put(nat, &fresh.tcp.handshake);
+	if (!err)
+		err = nat_routes_change_local(nat, &w->local, &local);
 	if (fresh.tcp.handshake.ecn == LB_NAT_ECN_WANTED &&
 	    w->now.tcp.handshake.ecn != LB_NAT_ECN_WANTED)
 		lb_warn("nat: clients that do not ask for ECN go through the daemon, because "
@@ -128,4 +194,5 @@ bool lb_nat_routes_are_outdated(const struct lb_nat_route_tables *w)
 void lb_nat_routes_fini(struct lb_nat_route_tables *w)
 {
 	lb_routes_free(&w->now);
+	lb_local_listeners_free(&w->local);
 }

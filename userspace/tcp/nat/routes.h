@@ -6,20 +6,24 @@
 #include <stdbool.h>
 
 #include "host/addresses.h"
+#include "host/local_listeners.h"
 #include "host/route_table.h"
 #include "kernel/nat/nat.h"
 
 /* All zero: the tables are empty. */
 struct lb_nat_route_tables {
 	struct lb_routes now; /* what the kernel's tables have */
-	bool logged[2];       /* the log has named the sysctl that IPv4, that IPv6 lacks */
+	struct lb_local_listeners local;
+	bool logged[2]; /* the log has named the sysctl that IPv4, that IPv6 lacks */
 };
 
 /*
- * Brings the tables up to date for <listeners>, which are single addresses and sorted. Returns 0,
- * or -errno: then the path must stay closed until a later call succeeds. One thread at a time.
+ * Brings the tables up to date for <rules>. <listeners> are the addresses of interfaces where these
+ * listen. Returns 0, or -errno: then the path must stay closed until a later call succeeds. One
+ * thread at a time.
  */
 int lb_nat_routes_follow(struct lb_nat_route_tables *w, struct lb_nat *nat, struct lb_host *host,
+			 const struct lb_own_listeners *rules,
 			 const struct lb_own_listeners *listeners);
 /* Whether a sysctl has changed since lb_nat_routes_follow(). No notification tells that. */
 bool lb_nat_routes_are_outdated(const struct lb_nat_route_tables *w);
