@@ -151,11 +151,12 @@ static void listen_log_refused(const struct listening *l)
 		lb_err("rule %s: the listener handed in for %s takes IPv4 clients too: it has to "
 		       "be for IPv6 only (systemd: BindIPv6Only=ipv6-only)",
 		       name, addr);
+	else if (l->err == -EADDRNOTAVAIL)
+		lb_err("rule %s: cannot listen on %s: %s; for one that comes later: "
+		       "net.ipv%d.ip_nonlocal_bind=1",
+		       name, addr, why, l->at.addr->sa.sa_family == AF_INET6 ? 6 : 4);
 	else
-		lb_err("rule %s: cannot listen on %s: %s%s", name, addr, why,
-		       l->err == -EADDRNOTAVAIL ? "; for one that comes later: "
-						  "net.ipv4.ip_nonlocal_bind=1"
-						: "");
+		lb_err("rule %s: cannot listen on %s: %s", name, addr, why);
 	if (l->err == -EADDRINUSE && lb_config_wide_at(l->at.config, l->at.addr))
 		lb_info("rule %s: the first port of a range must be free; "
 			"net.ipv4.ip_local_reserved_ports keeps outgoing connections off it",
