@@ -37,6 +37,7 @@ rules:
               cluster_domain: k8s.example.org}
     acceleration: sockmap
     same_host_bypass: true
+    backends_probe_mtu: true
     timeouts: {connect_ms: 1000, idle_ms: 2000, half_closed_ms: 1500, handshake_ms: 3000, max_lifetime_ms: 4000, drain_ms: 5000,
                upgrade_drain_ms: 2h, keepalive_ms: 60000, user_timeout_ms: 30000}
     retries: 7

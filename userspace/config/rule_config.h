@@ -490,6 +490,7 @@ struct lb_rule_config {
 	enum lb_hash_by hash_by;
 	enum lb_acceleration acceleration; /* of the rule; if it has none, that of the top level */
 	enum lb_same_host_bypass same_host_bypass;
+	bool backends_probe_mtu; /* so this host's net.ipv4.tcp_mtu_probing is not needed */
 	struct lb_timeouts_config timeouts;
 	uint32_t retries; /* further tries after the first one has failed, or LB_RETRIES_EACH */
 	bool redispatch;  /* further tries may go to another backend */

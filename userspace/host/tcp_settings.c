@@ -23,15 +23,22 @@
 #define ECN_ASKS(value) ((value) == 1 || (value) == 3 || (value) == 4)
 
 /*
- * Sysctls that forwarded packets cannot obey, from the value <from> on. The first LB_GRAFT_SYSCTLS
- * of them matter after the handshake too.
+ * From this value of net.ipv4.tcp_mtu_probing on, a socket begins with tcp_base_mss
+ * (tcp_mtup_init). It then hides the MSS that its peer has announced, which a graft must know.
  */
+#define PROBES_ALWAYS 2
+
+/*
+ * Sysctls that forwarded packets cannot obey, from the value <from> on. The first LB_GRAFT_SYSCTLS
+ * of them matter after the handshake too. A backend can do the work of the one at MTU_PROBING.
+ */
+#define MTU_PROBING 0
 static const struct {
 	const char *name;
 	int from;
 } barring[] = {
 	/* These two get data through a path that drops large packets in silence. */
-	{"tcp_mtu_probing", 1},
+	[MTU_PROBING] = {"tcp_mtu_probing", 1},
 	{"ip_no_pmtu_disc", 1},
 	{"tcp_workaround_signed_windows", 1},
 	/* With 2 the host keeps no state for any client before its handshake is complete. */
@@ -68,10 +75,15 @@ static int settings_read_number(const char *name, int otherwise, int *err)
 	return lb_sysctl_read_number(fd, otherwise);
 }
 
+static bool settings_is_set(size_t i, int *err)
+{
+	return settings_read_number(barring[i].name, 0, err) >= barring[i].from;
+}
+
 static const char *settings_find_bar(int *err)
 {
-	for (size_t i = 0; i < LB_ARRAY_SIZE(barring); i++)
-		if (settings_read_number(barring[i].name, 0, err) >= barring[i].from)
+	for (size_t i = MTU_PROBING + 1; i < LB_ARRAY_SIZE(barring); i++)
+		if (settings_is_set(i, err))
 			return barring[i].name;
 	return NULL;
 }
@@ -105,6 +117,7 @@ int lb_tcp_settings_read(struct lb_tcp_settings *ret)
 	s.handshake.mss_min = (uint16_t)settings_read_number("tcp_min_snd_mss", 0, &err);
 	s.handshake.ecn = settings_read_ecn(&err);
 	s.bars_nat = settings_find_bar(&err);
+	s.probes_mtu = settings_is_set(MTU_PROBING, &err);
 	if (!err)
 		*ret = s;
 	return err;
@@ -125,11 +138,14 @@ void lb_graft_sysctls_close(struct lb_graft_sysctls *s)
 		lb_cleanup_close(&s->fd[i]);
 }
 
-bool lb_graft_sysctls_are_set(const struct lb_graft_sysctls *s)
+bool lb_graft_sysctls_are_set(const struct lb_graft_sysctls *s, bool backend_probes_mtu)
 {
-	for (size_t i = 0; i < LB_GRAFT_SYSCTLS; i++)
-		if (lb_sysctl_read_number(s->fd[i], 0) >= barring[i].from)
+	for (size_t i = 0; i < LB_GRAFT_SYSCTLS; i++) {
+		int from = i == MTU_PROBING && backend_probes_mtu ? PROBES_ALWAYS : barring[i].from;
+
+		if (lb_sysctl_read_number(s->fd[i], 0) >= from)
 			return true;
+	}
 	return false;
 }
 

@@ -20,6 +20,8 @@ struct lb_tcp_settings {
 	struct lb_nat_sysctls handshake;
 	/* The name of a sysctl that only the daemon's own connections obey; NULL: none is set. */
 	const char *bars_nat;
+	/* net.ipv4.tcp_mtu_probing is set. It bars only the rules without `backends_probe_mtu`. */
+	bool probes_mtu;
 };
 
 /* A sysctl that the kernel does not show has its default. 0 or -errno. Not for workers. */
@@ -34,8 +36,8 @@ struct lb_graft_sysctls {
 /* 0 or -errno. lb_graft_sysctls_close() follows in either case. */
 int lb_graft_sysctls_open(struct lb_graft_sysctls *s);
 void lb_graft_sysctls_close(struct lb_graft_sysctls *s);
-/* Whether one of them is set now. Any thread. */
-bool lb_graft_sysctls_are_set(const struct lb_graft_sysctls *s);
+/* Whether one of them is set now, and the backend does not do its work. Any thread. */
+bool lb_graft_sysctls_are_set(const struct lb_graft_sysctls *s, bool backend_probes_mtu);
 
 /* The metrics of a route. All zero: it has none that matter. */
 struct lb_route_metrics {

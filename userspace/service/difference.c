@@ -33,6 +33,7 @@ static const char *const live[] = {
 	"sticky",
 	"acceleration",
 	"same_host_bypass",
+	"backends_probe_mtu",
 	"timeouts",
 	"retries",
 	"redispatch",

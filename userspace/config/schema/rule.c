@@ -607,6 +607,11 @@ static const struct lb_schema_key rule_keys[] = {
 	 .help = "Skip TCP for traffic between the daemon and processes on this host. `true` has "
 		 "no effect on kernels where programs such as nginx would miss received data; "
 		 "`always` skips TCP on these kernels, too. See docs/kernel.md."},
+	{"backends_probe_mtu", BOOL(lb_rule_config, backends_probe_mtu), .def = "false", RARE,
+	 EVERY_PATH, TCP_ONLY("only TCP probes for the MTU; remove the key"), HARMLESS,
+	 .help = "Set this to `true` if the backends have `net.ipv4.tcp_mtu_probing` themselves, "
+		 "and the network to them loses no large packets. The rule then uses `nat` and "
+		 "`graft` even if this host has that sysctl. See docs/forwarding.md."},
 	{"timeouts", BLOCK(lb_rule_config, timeouts, timeouts_block),
 	 .help = "Time limits for this rule's connections."},
 	{"retries", NUMBER(lb_rule_config, retries), RANGE(0, 255), .words = retries_words,

@@ -56,6 +56,7 @@ struct lb_nat_service {
 	bool named;           /* a rule says `nat`: no trial unless packets were lost */
 	const char *obstacle; /* why it is closed all the same; NULL: it is not */
 	char obstacle_text[192];
+	uint32_t unprobed; /* rules that net.ipv4.tcp_mtu_probing keeps from the kernel */
 	struct lb_nat_plain_ports plain;
 	uint64_t ports_seen, flows_seen; /* counts at the last warning */
 	uint64_t warned_ms;              /* when that was; 0: never */
@@ -149,6 +150,20 @@ static const char *nat_find_obstacle(struct lb_nat_service *n, enum lb_why *why)
 	return NULL;
 }
 
+static void nat_follow_probing(struct lb_nat_service *n)
+{
+	uint32_t rules = lb_nat_rules_follow_probing(n->rules, n->routes.now.tcp.probes_mtu);
+
+	if (rules > n->unprobed)
+		lb_warn("nat: new connections of %s go through the daemon: only sockets obey "
+			"net.ipv4.tcp_mtu_probing; if the backends have it too, set "
+			"`backends_probe_mtu: true` in their rule (docs/forwarding.md)",
+			LB_COUNTED(rules, "rule"));
+	else if (!rules && n->unprobed)
+		lb_info("nat: net.ipv4.tcp_mtu_probing keeps no rule from the kernel any more");
+	n->unprobed = rules;
+}
+
 /*
  * Checks the host anew, with the routes to <backends> backends at least, and opens or closes the
  * path. The caller holds the lock.
@@ -168,6 +183,7 @@ static void nat_follow_host(struct lb_nat_service *n, uint32_t backends)
 		lb_info("nat: the kernel begins new connections again");
 	if (n->obstacle && (!n->named || why == LB_WHY_STALLED))
 		__atomic_store_n(&config->proven, 0, __ATOMIC_RELAXED);
+	nat_follow_probing(n);
 	lb_nat_rules_set_why(n->rules, why);
 	lb_nat_rules_renew_sources(n->rules, n->rerouted ? LB_NAT_RENEW_ALL : backends);
 	lb_nat_rules_check_obstacles(n->rules);

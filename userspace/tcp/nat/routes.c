@@ -187,7 +187,7 @@ bool lb_nat_routes_are_outdated(const struct lb_nat_route_tables *w)
 	struct lb_tcp_settings now;
 
 	return !lb_tcp_settings_read(&now) &&
-	       (now.bars_nat != w->now.tcp.bars_nat ||
+	       (now.bars_nat != w->now.tcp.bars_nat || now.probes_mtu != w->now.tcp.probes_mtu ||
 		memcmp(&now.handshake, &w->now.tcp.handshake, sizeof(now.handshake)) != 0);
 }
 

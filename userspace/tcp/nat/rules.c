@@ -63,6 +63,7 @@ struct nat_rule {
 	bool redispatch;   /* its clients may get another backend after a failure */
 	bool repeats;      /* they may try the same backend again */
 	bool has_max;      /* it has `max_connections`, so the program visits all its backends */
+	bool probes_mtu;   /* it has `backends_probe_mtu` */
 };
 
 /* A position among the backends of all rules. */
@@ -74,6 +75,7 @@ struct lb_nat_rules {
 	struct lb_nat_env *env;
 	pthread_mutex_t lock;
 	enum lb_why why;                     /* what keeps all SYNs with the listeners */
+	bool host_probes_mtu;                /* net.ipv4.tcp_mtu_probing is set */
 	size_t count;                        /* slots of <all> that were ever in use */
 	struct nat_position renew;           /* whose sources are renewed next */
 	uint32_t limited[LB_NAT_LIMIT_MAX_]; /* number of rules by nat_rule.limit */
@@ -374,7 +376,13 @@ static int nat_set_picks(const struct nat_rule *r, const struct lb_select_view *
 	return lb_nat_set_picks(nat, r->rule->index, picks, count);
 }
 
-/* The caller of the next four functions holds the lock. */
+/* The caller of the next five functions holds the lock. */
+
+/* Whether the rule's clients need the daemon's sockets to find the MTU of their path. */
+static bool nat_needs_probing(const struct nat_rule *r)
+{
+	return r->n->host_probes_mtu && !r->probes_mtu;
+}
 
 /* The obstacle that all backends of the rule have for clients of a family, as a counter; or 0. */
 static uint8_t nat_common_obstacle(const struct nat_rule *r, bool ipv6)
@@ -382,6 +390,8 @@ static uint8_t nat_common_obstacle(const struct nat_rule *r, bool ipv6)
 	bool listens = false;
 	uint32_t common = 0;
 
+	if (nat_needs_probing(r))
+		return LB_NAT_COUNT_UP_SETTINGS;
 	for (size_t i = 0; i < r->addresses_count; i++)
 		listens |= (r->addresses[i].sa.sa_family == AF_INET6) == ipv6;
 	for (uint32_t i = 0; listens && i < r->held_count; i++) {
@@ -413,7 +423,9 @@ static void nat_publish_barred(const struct nat_rule *r)
 
 static void nat_publish_why(const struct nat_rule *r)
 {
-	nat_set_why(r->rule, r->limit == LB_NAT_LIMIT_MAX_ ? r->n->why : LB_WHY_BACKENDS);
+	enum lb_why why = !r->n->why && nat_needs_probing(r) ? LB_WHY_TCP_SETTINGS : r->n->why;
+
+	nat_set_why(r->rule, r->limit == LB_NAT_LIMIT_MAX_ ? why : LB_WHY_BACKENDS);
 }
 
 static void nat_set_limit(struct nat_rule *r, enum lb_nat_limit limit)
@@ -558,6 +570,7 @@ static int nat_follow_rule(struct lb_nat_rules *n, struct lb_rule *rule)
 	/* A rule whose backends did not fit into the kernel's tables gets another try. */
 	is_limited = r->limit != LB_NAT_LIMIT_MAX_;
 	r->has_max = c->max_connections;
+	r->probes_mtu = c->backends_probe_mtu;
 	r->queues = c->queue.max;
 	r->redispatch = c->redispatch;
 	r->repeats = c->retries && c->retries != LB_RETRIES_EACH;
@@ -742,6 +755,18 @@ void lb_nat_rules_set_why(struct lb_nat_rules *n, enum lb_why why)
 		if (n->all[i].rule)
 			nat_publish_why(&n->all[i]);
 	pthread_mutex_unlock(&n->lock);
+}
+
+uint32_t lb_nat_rules_follow_probing(struct lb_nat_rules *n, bool host_probes_mtu)
+{
+	uint32_t barred = 0;
+
+	pthread_mutex_lock(&n->lock);
+	n->host_probes_mtu = host_probes_mtu;
+	for (size_t i = 0; i < n->count; i++)
+		barred += n->all[i].rule && nat_needs_probing(&n->all[i]);
+	pthread_mutex_unlock(&n->lock);
+	return barred;
 }
 
 void lb_nat_rules_check_obstacles(struct lb_nat_rules *n)

@@ -55,6 +55,11 @@ void lb_nat_rules_leave(struct lb_nat_rules *n);
  * them. One thread at a time.
  */
 void lb_nat_rules_renew_sources(struct lb_nat_rules *n, uint32_t most);
+/*
+ * Notes whether net.ipv4.tcp_mtu_probing is set, for the next two functions. Returns how many rules
+ * that keeps from the kernel. Any thread.
+ */
+uint32_t lb_nat_rules_follow_probing(struct lb_nat_rules *n, bool host_probes_mtu);
 /* Sets lb_rule.nat_why of the rules on the path: <why> holds for the whole host. Any thread. */
 void lb_nat_rules_set_why(struct lb_nat_rules *n, enum lb_why why);
 /* Brings lb_nat_rule.barred of all rules up to date. Any thread. */

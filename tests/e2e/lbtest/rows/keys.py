@@ -104,6 +104,8 @@ simple("cluster_limits", "A A A reset", FULL, **SHARES, backend_connection_limit
 simple("cluster_rule_limit", "A A A reset", {"keep": True, "reason": "rule_limit"}, **SHARES,
        max_connections=6, connection_limits={"cluster": True})
 simple("same_host_bypass", "A A", path="same_host", graft=None, same_host_bypass=True)
+simple("backends_probe_mtu", "A A", backends_probe_mtu=True,
+       first=lambda s: s.run("sysctl -qw net.ipv4.tcp_mtu_probing=1"))
 
 
 @row(**SHARES, client_connection_limit=12, connection_limits={"cluster": True})

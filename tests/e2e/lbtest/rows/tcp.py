@@ -11,7 +11,7 @@ from ..filters import nft
 from ..grafting import LB_BACK_ADDR, endpoint
 from ..net import BACKEND, BACKEND_ADDR, CLIENT, LB, LB_ADDR
 from ..process import PATIENCE, run, wait_until
-from ..scene import PORTS, PROBE
+from ..scene import PORT, PORTS, PROBE
 from ..table import Table
 
 table = Table()
@@ -165,6 +165,43 @@ barring_row("tcp_mtu_probing", 1)
 barring_row("ip_no_pmtu_disc", 1)
 barring_row("tcp_workaround_signed_windows", 1)
 barring_row("tcp_syncookies", 2, graft="graft")
+
+
+@row
+def backends_probe_mtu_holds_for_its_rule_and_follows_reloads(s):
+    s.run("sysctl -qw net.ipv4.tcp_mtu_probing=1")
+    s.other_rules = [{"name": "other", "listen": endpoint(LB_ADDR[4], PORT + 1),
+                      "backends_probe_mtu": False}]
+    s.start()
+    s.path, s.graft, s.warms = SETTINGS, SETTINGS, False
+    s.expect("A")
+    assert s.daemon.count_log("set `backends_probe_mtu: true`") == (s.acceleration == "auto")
+    s.reload(backends_probe_mtu=True)
+    s.expect("A A", port=PORT + 1)
+    s.path, s.graft, s.warms = "nat", "graft", True
+    s.expect("A")
+    s.reload(backends_probe_mtu=False)
+    s.path, s.graft, s.warms = SETTINGS, SETTINGS, False
+    s.expect("A A")
+
+
+@row
+def a_backend_that_probes_gets_its_data_through_a_black_hole(s):
+    """The client's host drops large packets in silence. A sender notices at its second timeout."""
+    for side in LB, BACKEND:
+        s.run("sysctl -qw net.ipv4.tcp_mtu_probing=1 net.ipv4.tcp_retries1=1", side)
+    s.run("ethtool -K lb0 tso off gso off")
+    nft(s, "input", "meta length > 1300 drop", side=CLIENT)
+    s.start(backends_probe_mtu=True)
+    assert s.hold().echo(5000) == "echo"
+
+
+@row
+def backends_probe_mtu_allows_only_nat_if_this_host_always_probes(s):
+    s.run("sysctl -qw net.ipv4.tcp_mtu_probing=2")
+    s.graft, s.also = SETTINGS, {SETTINGS}
+    s.start(backends_probe_mtu=True)
+    s.expect("A")
 
 
 @row
