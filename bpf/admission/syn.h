@@ -12,6 +12,7 @@
 #include "admission/reset.h"
 #include "lib/acl.h"
 #include "lib/ban.h"
+#include "lib/chunks.h"
 #include "lib/parse.h"
 
 /* The rule that listens on an address and port. */
@@ -32,13 +33,19 @@ struct {
 	__type(value, struct lb_admit_rule);
 } lb_admit_rules SEC(".maps");
 
+struct lb_admit_count {
+	__uint(type, BPF_MAP_TYPE_PERCPU_ARRAY);
+	__uint(max_entries, LB_ADMIT_CHUNK_ENTRIES);
+	CHUNKS_TYPES(struct lb_admit_counts);
+};
+
 /* The SYNs of each rule at each hook, by verdict. */
 struct {
-	__uint(type, BPF_MAP_TYPE_PERCPU_ARRAY);
-	__uint(max_entries, LB_ADMIT_RULES_MAX *LB_ADMIT_HOOK_MAX_);
-	__type(key, __u32); /* rule * LB_ADMIT_HOOK_MAX_ + hook */
-	__type(value, struct lb_admit_counts);
-} lb_admit_count SEC(".maps");
+	__uint(type, BPF_MAP_TYPE_ARRAY_OF_MAPS);
+	__uint(max_entries, LB_ADMIT_CHUNKS_MAX);
+	__type(key, __u32); /* rule / LB_ADMIT_CHUNK_RULES */
+	__array(values, struct lb_admit_count);
+} lb_admit_chunks SEC(".maps");
 
 /* Which daemon the tables belong to, and until when they count. */
 struct {
@@ -196,6 +203,14 @@ static __always_inline bool admit_is_in_force(void)
 	return meta && bpf_ktime_get_coarse_ns() < meta->lease_ns;
 }
 
+static __always_inline struct lb_admit_counts *admit_counts_of(__u32 rule, enum lb_admit_hook hook)
+{
+	__u32 at = lb_admit_counts_at(rule, hook), slot = rule / LB_ADMIT_CHUNK_RULES;
+	void *chunk = bpf_map_lookup_elem(&lb_admit_chunks, &slot);
+
+	return chunk ? bpf_map_lookup_elem(chunk, &at) : NULL;
+}
+
 /* Decides what becomes of a SYN, and counts it. */
 static __always_inline enum admit_answer admit_answer_to(const struct syn *s,
 							 enum lb_admit_hook hook)
@@ -205,7 +220,6 @@ static __always_inline enum admit_answer admit_answer_to(const struct syn *s,
 	struct lb_admit_counts *counts;
 	enum admit_answer answer;
 	const __u32 *rule;
-	__u32 at;
 
 	__builtin_memcpy(to.addr, s->daddr, sizeof(to.addr));
 	rule = bpf_map_lookup_elem(&lb_listeners, &to);
@@ -220,8 +234,7 @@ static __always_inline enum admit_answer admit_answer_to(const struct syn *s,
 		answer = ADMIT_DROP;
 	if (verdict != LB_ADMIT_PASSED)
 		notes_add(s->saddr, *rule, verdict);
-	at = *rule * LB_ADMIT_HOOK_MAX_ + hook;
-	counts = bpf_map_lookup_elem(&lb_admit_count, &at);
+	counts = admit_counts_of(*rule, hook);
 	if (counts && verdict < LB_ADMIT_VERDICT_MAX_)
 		counts->n[verdict]++;
 	if (counts && answer == ADMIT_RESET)

@@ -151,6 +151,20 @@ struct lb_admit_counts {
 };
 
 /*
+ * The counters take memory on every possible CPU, so they come in chunks for this many rules. The
+ * daemon puts a chunk, named lb_admit_count, into lb_admit_chunks before one of its rules listens.
+ */
+#define LB_ADMIT_CHUNK_RULES   64u
+#define LB_ADMIT_CHUNK_ENTRIES (LB_ADMIT_CHUNK_RULES * LB_ADMIT_HOOK_MAX_)
+#define LB_ADMIT_CHUNKS_MAX    (LB_ADMIT_RULES_MAX / LB_ADMIT_CHUNK_RULES)
+
+/* The index of the counters in their chunk. */
+static inline __u32 lb_admit_counts_at(__u32 rule, enum lb_admit_hook hook)
+{
+	return rule % LB_ADMIT_CHUNK_RULES * LB_ADMIT_HOOK_MAX_ + hook;
+}
+
+/*
  * The only entry of lb_admit_notes, from which the debug log names refused clients. A program
  * writes a note only if the place for its client is free, and the daemon frees all places once a
  * second. So a flood only reads this memory, and one client cannot take the places of the others.

@@ -216,6 +216,20 @@ static void every_syn_is_counted_once_by_what_became_of_it(void **state)
 	}
 }
 
+static void the_last_rule_gets_counters_of_its_own_when_it_listens(void **state)
+{
+	const uint32_t last = LB_ADMIT_RULES_MAX - 1, twin = last % LB_ADMIT_CHUNK_RULES;
+
+	sandbox_required();
+	assert_int_equal(counted(last, LB_ADMIT_HOOK_TC, LB_ADMIT_PASSED), 0);
+	listen_on("10.0.0.1:80", last);
+	assert_false(is_client_dropped(CLIENT, 80));
+	for (int h = 0; h < LB_ADMIT_HOOK_MAX_; h++) {
+		assert_int_equal(counted(last, h, LB_ADMIT_PASSED), 1);
+		assert_int_equal(counted(twin, h, LB_ADMIT_PASSED), 0);
+	}
+}
+
 static void clients_who_may_come_again_make_room(void **state)
 {
 	uint64_t now = lb_clock_ns();
@@ -259,6 +273,8 @@ int main(void)
 		cmocka_unit_test_setup(a_dead_daemons_tables_drop_nobody, admit_fresh),
 		cmocka_unit_test_setup(what_goes_elsewhere_is_not_judged, admit_fresh),
 		cmocka_unit_test_setup(every_syn_is_counted_once_by_what_became_of_it, admit_fresh),
+		cmocka_unit_test_setup(the_last_rule_gets_counters_of_its_own_when_it_listens,
+				       admit_fresh),
 		cmocka_unit_test_setup(clients_who_may_come_again_make_room, admit_fresh),
 	};
 

@@ -176,8 +176,8 @@ int lb_map_types_load(struct bpf_object_skeleton *skeleton)
 
 /* --- maps that are made later ----------------------------------------------------------------- */
 
-static int types_make_array(const struct btf *btf, const char *name, int value, uint32_t entries,
-			    uint32_t flags)
+static int types_make_array(const struct btf *btf, enum bpf_map_type type, const char *name,
+			    int value, uint32_t entries, uint32_t flags)
 {
 	LIBBPF_OPTS(bpf_map_create_opts, opts, .map_flags = flags, .btf_fd = (uint32_t)btf__fd(btf),
 		    .btf_key_type_id = (uint32_t)btf__find_by_name(btf, "__u32"),
@@ -185,7 +185,7 @@ static int types_make_array(const struct btf *btf, const char *name, int value, 
 
 	if (value < 0)
 		return value;
-	return bpf_map_create(BPF_MAP_TYPE_ARRAY, name, sizeof(uint32_t),
+	return bpf_map_create(type, name, sizeof(uint32_t),
 			      (uint32_t)btf__resolve_size(btf, (uint32_t)value), entries, &opts);
 }
 
@@ -194,8 +194,17 @@ int lb_map_make_array(const struct bpf_object *object, const char *name, const c
 {
 	const struct btf *btf = bpf_object__btf(object);
 
-	return types_make_array(btf, name, btf__find_by_name_kind(btf, type, BTF_KIND_STRUCT),
-				entries, flags);
+	return types_make_array(btf, BPF_MAP_TYPE_ARRAY, name,
+				btf__find_by_name_kind(btf, type, BTF_KIND_STRUCT), entries, flags);
+}
+
+int lb_map_make_per_cpu(const struct bpf_object *object, const char *name, const char *type,
+			uint32_t entries)
+{
+	const struct btf *btf = bpf_object__btf(object);
+
+	return types_make_array(btf, BPF_MAP_TYPE_PERCPU_ARRAY, name,
+				btf__find_by_name_kind(btf, type, BTF_KIND_STRUCT), entries, 0);
 }
 
 static int types_make_keyed(const struct bpf_object *object, enum bpf_map_type type, uint32_t flags,
@@ -242,7 +251,8 @@ int lb_map_make_array_of(const struct lb_map_member *members, const char *name, 
 		r = btf__add_field(btf, m->name, m->bytes == 8 ? wide : word, m->offset * 8, 0);
 	if (!r)
 		r = btf__load_into_kernel(btf)
-			    ?: types_make_array(btf, name, value, entries, flags);
+			    ?: types_make_array(btf, BPF_MAP_TYPE_ARRAY, name, value, entries,
+						flags);
 	btf__free(btf);
 	return r;
 }

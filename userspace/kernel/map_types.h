@@ -29,6 +29,10 @@ int lb_map_types_load(struct bpf_object_skeleton *skeleton);
 int lb_map_make_array(const struct bpf_object *object, const char *name, const char *type,
 		      uint32_t entries, uint32_t flags);
 
+/* The same for an array that has its entries once for each possible CPU. */
+int lb_map_make_per_cpu(const struct bpf_object *object, const char *name, const char *type,
+			uint32_t entries);
+
 /* The same for an LRU hash from struct <key> to struct <value>. */
 int lb_map_make_lru(const struct bpf_object *object, const char *name, const char *key,
 		    const char *value, uint32_t entries);

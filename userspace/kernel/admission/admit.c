@@ -17,6 +17,7 @@
 #include "base/clock.h"
 #include "kernel/admission/acl_list.h"
 #include "kernel/admission/handle.h"
+#include "kernel/chunks.h"
 #include "kernel/note.h"
 #include "kernel/pin.h"
 #include "kernel/probe.h"
@@ -76,6 +77,8 @@ int lb_admit_open(struct lb_admit **ret, const struct lb_admit_opts *opts,
 	if (!a)
 		return LB_REFUSE(report, LB_WHY_LOAD, -ENOMEM);
 	a->ifaces_fd = -1;
+	for (size_t i = 0; i < LB_ARRAY_SIZE(a->chunks); i++)
+		a->chunks[i] = -1;
 	pthread_mutex_init(&a->lock, NULL);
 	a->mode = opts->mode;
 	a->beside = opts->beside;
@@ -107,6 +110,8 @@ void lb_admit_close(struct lb_admit **pa)
 		return;
 	*pa = NULL;
 	lb_admit_attach_close(a);
+	for (size_t i = 0; i < LB_ARRAY_SIZE(a->chunks); i++)
+		lb_cleanup_close(&a->chunks[i]);
 	lb_object_close(&a->xdp_object);
 	lb_object_close(&a->tc_object);
 	pthread_mutex_destroy(&a->lock);
@@ -240,6 +245,27 @@ uint32_t lb_admit_refuse_rule(struct lb_admit *a, uint32_t rule, uint64_t until_
 	return __atomic_exchange_n(&a->rules[rule].refused, 0, __ATOMIC_RELAXED);
 }
 
+/* --- counters --------------------------------------------------------------------------------- */
+
+/* The map with the counters of <rule>. -1: there is none yet. */
+static int admit_chunk_of(const struct lb_admit *a, uint32_t rule)
+{
+	return __atomic_load_n(&a->chunks[rule / LB_ADMIT_CHUNK_RULES], __ATOMIC_ACQUIRE);
+}
+
+/* Makes that map, and waits for an RCU grace period. Returns 0 or -errno. */
+static int admit_add_chunk(struct lb_admit *a, uint32_t rule)
+{
+	uint32_t slot = rule / LB_ADMIT_CHUNK_RULES;
+	LB_AUTO_CLOSE int fd = lb_map_make_per_cpu(a->tc->obj, "lb_admit_count", "lb_admit_counts",
+						   LB_ADMIT_CHUNK_ENTRIES);
+	int r = fd < 0 ? fd : lb_directory_put(bpf_map__fd(a->tc->maps.lb_admit_chunks), slot, fd);
+
+	if (!r)
+		__atomic_store_n(&a->chunks[slot], LB_TAKE_FD(fd), __ATOMIC_RELEASE);
+	return r;
+}
+
 /* --- listeners -------------------------------------------------------------------------------- */
 
 static struct lb_admit_listener admit_listener_of(const struct lb_addr *addr)
@@ -253,10 +279,13 @@ static struct lb_admit_listener admit_listener_of(const struct lb_addr *addr)
 int lb_admit_listen(struct lb_admit *a, const struct lb_addr *addr, uint32_t rule)
 {
 	struct lb_admit_listener key = admit_listener_of(addr);
-	int fd = bpf_map__fd(a->tc->maps.lb_listeners);
+	int fd = bpf_map__fd(a->tc->maps.lb_listeners), r;
 
 	if (rule >= LB_ADMIT_RULES_MAX)
 		return -ERANGE;
+	r = admit_chunk_of(a, rule) < 0 ? admit_add_chunk(a, rule) : 0;
+	if (r)
+		return r;
 	if (!bpf_map_update_elem(fd, &key, &rule, BPF_NOEXIST)) {
 		__atomic_fetch_add(&a->listeners, 1, __ATOMIC_RELAXED);
 		return 0;
@@ -277,13 +306,14 @@ void lb_admit_unlisten(struct lb_admit *a, const struct lb_addr *addr)
 bool lb_admit_counts(struct lb_admit *a, uint32_t rule, enum lb_admit_hook hook,
 		     struct lb_admit_counts *ret)
 {
-	uint32_t at = rule * LB_ADMIT_HOOK_MAX_ + hook;
 	uint64_t sums[sizeof(*ret) / sizeof(uint64_t)] = {};
-	bool good =
-		rule < LB_ADMIT_RULES_MAX && !lb_object_sum(bpf_map__fd(a->tc->maps.lb_admit_count),
-							    at, sums, LB_ARRAY_SIZE(sums));
+	bool good = rule < LB_ADMIT_RULES_MAX;
+	int fd = good ? admit_chunk_of(a, rule) : -1;
 
 	_Static_assert(LB_ARRAY_SIZE(sums) <= LB_OBJECT_COUNTERS_MAX, "all counters are summed");
+	if (fd >= 0)
+		good = !lb_object_sum(fd, lb_admit_counts_at(rule, hook), sums,
+				      LB_ARRAY_SIZE(sums));
 	memcpy(ret, sums, sizeof(*ret));
 	return good;
 }

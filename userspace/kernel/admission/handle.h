@@ -39,8 +39,9 @@ struct lb_admit {
 	struct lb_admit_rule *rules;
 	struct lb_admit_meta *meta;
 	struct lb_admit_notes *notes;
-	uint32_t listeners; /* atomic */
-	uint32_t refused;   /* atomic: entries of lb_refused */
+	int chunks[LB_ADMIT_CHUNKS_MAX]; /* atomic: the maps in lb_admit_chunks; -1: none */
+	uint32_t listeners;              /* atomic */
+	uint32_t refused;                /* atomic: entries of lb_refused */
 
 	/* For attach.c. */
 	struct lb_host_reader reader;
