@@ -26,19 +26,37 @@
 /* Enough for 64 KB. The sender of a frame with more pieces has to repeat the rest. */
 #define PIECES_MAX 64u
 #define SUM_BYTES  256u /* bpf_csum_diff() of Linux 6.12 takes up to 512 */
+/*
+ * So many CPUs can cut a frame at once, and a further frame is lost. A buffer for each CPU would
+ * take 40 MiB with 512 of them, although new flows avoid an interface once it has needed one.
+ */
+#define CUTS_MAX 8u
 
 struct graft_piece {
 	__u64 payload[PIECE_BYTES / 8]; /* filled up with zeros */
 	__u32 len, sum;
 };
 
-/* The payload of the frame that is being cut. */
+/* The payload of the frames that are being cut. */
 struct {
-	__uint(type, BPF_MAP_TYPE_PERCPU_ARRAY);
-	__uint(max_entries, PIECES_MAX);
-	__type(key, __u32);
+	__uint(type, BPF_MAP_TYPE_ARRAY);
+	__uint(max_entries, CUTS_MAX *PIECES_MAX);
+	__type(key, __u32); /* buffer * PIECES_MAX + piece */
 	__type(value, struct graft_piece);
 } lb_graft_pieces SEC(".maps");
+
+struct graft_cut {
+	__u32 busy; /* atomic */
+	__u32 pad[15];
+};
+
+/* Which buffers of lb_graft_pieces are in use, each in a cache line of its own. */
+struct {
+	__uint(type, BPF_MAP_TYPE_ARRAY);
+	__uint(max_entries, CUTS_MAX);
+	__type(key, __u32);
+	__type(value, struct graft_cut);
+} lb_graft_cuts SEC(".maps");
 
 /* The interfaces that join segments. */
 struct {
@@ -88,12 +106,36 @@ static __always_inline bool joined_is_intact(struct __sk_buff *skb, struct packe
 /* --- cutting ---------------------------------------------------------------------------------- */
 
 /*
- * Copies piece <n> of the payload, where pieces have <size> bytes. Returns its sum, or -1 when
- * there is no such piece. Not static: the verifier checks it once.
+ * Takes a free buffer, and returns its number or -1. Each CPU begins at another one. Not static:
+ * the verifier checks it once.
+ */
+__noinline int joined_take_buffer(__u32 cpu)
+{
+	for (__u32 i = 0; i < CUTS_MAX; i++) {
+		__u32 buffer = (cpu + i) % CUTS_MAX;
+		struct graft_cut *cut = bpf_map_lookup_elem(&lb_graft_cuts, &buffer);
+
+		if (cut && !__sync_val_compare_and_swap(&cut->busy, 0, 1))
+			return (int)buffer;
+	}
+	return -1;
+}
+
+static __always_inline void joined_free_buffer(__u32 buffer)
+{
+	struct graft_cut *cut = bpf_map_lookup_elem(&lb_graft_cuts, &buffer);
+
+	if (cut)
+		__sync_lock_test_and_set(&cut->busy, 0);
+}
+
+/*
+ * Copies a piece of the payload to the key <n>, where pieces have <size> bytes. Returns its sum, or
+ * -1 when there is no such piece. Not static: the verifier checks it once.
  */
 __noinline int joined_save(struct __sk_buff *skb, const struct packet *p, __u32 n, __u32 size)
 {
-	__u32 at = n * size, sum = 0;
+	__u32 at = n % PIECES_MAX * size, sum = 0;
 	struct graft_piece *piece = bpf_map_lookup_elem(&lb_graft_pieces, &n);
 	__u64 last;
 
@@ -159,8 +201,8 @@ static __always_inline void joined_advance(struct packet *p, __u32 len)
 }
 
 /*
- * Turns the frame into piece <n>, and lets a clone of it arrive. False: it has failed, or none is
- * left. Not static: the verifier checks it once.
+ * Turns the frame into the piece at <n>, and lets a clone of it arrive. False: it has failed, or
+ * none is left. Not static: the verifier checks it once.
  */
 __noinline int joined_emit(struct __sk_buff *skb, struct packet *p, __u32 n)
 {
@@ -190,19 +232,19 @@ __noinline int joined_emit(struct __sk_buff *skb, struct packet *p, __u32 n)
 }
 
 /*
- * Lets the payload arrive once more, in packets of up to <mtu> bytes. False: some of it is lost.
- * Not static: the verifier checks it once.
+ * Lets the payload arrive once more, in packets of up to <mtu> bytes, by way of <buffer>. False:
+ * some of it is lost. Not static: the verifier checks it once.
  */
-__noinline int joined_cut(struct __sk_buff *skb, struct packet *p, __u32 mtu)
+__noinline int joined_cut(struct __sk_buff *skb, struct packet *p, __u32 mtu, __u32 buffer)
 {
-	__u32 size, sum = 0;
+	__u32 first = buffer * PIECES_MAX, size, sum = 0;
 
 	if (!p || mtu <= p->ip_len + p->tcp_len)
 		return false;
 	/* The sums of pieces add up only if their size is even. */
 	size = ((mtu < PIECE_BYTES ? mtu : PIECE_BYTES) - p->ip_len - p->tcp_len) & ~1u;
 	for (__u32 n = 0; n < PIECES_MAX; n++) {
-		int one = joined_save(skb, p, n, size);
+		int one = joined_save(skb, p, first + n, size);
 
 		if (one < 0)
 			break;
@@ -213,7 +255,7 @@ __noinline int joined_cut(struct __sk_buff *skb, struct packet *p, __u32 mtu)
 	if (p->ipv6)
 		p->ip_len = sizeof(p->f.ip6); /* see graft_is_jumbo() */
 	for (__u32 n = 0; n < PIECES_MAX; n++)
-		if (!joined_emit(skb, p, n))
+		if (!joined_emit(skb, p, first + n))
 			break;
 	return !p->payload;
 }
@@ -271,6 +313,7 @@ __noinline int graft_fit_frame(struct __sk_buff *skb, struct packet *p,
 			       const struct lb_graft_leg *leg)
 {
 	__u32 mtu = leg ? leg->mtu : 0;
+	int buffer;
 
 	if (!p || p->f.th.syn || p->f.th.rst)
 		return true;
@@ -283,8 +326,11 @@ __noinline int graft_fit_frame(struct __sk_buff *skb, struct packet *p,
 		if (len <= mtu)
 			return !bpf_skb_change_tail(skb, ETH_HLEN + len, 0);
 	}
-	if (!joined_cut(skb, p, mtu ?: IPV4_MTU_MIN))
+	buffer = joined_take_buffer(bpf_get_smp_processor_id());
+	if (buffer < 0 || !joined_cut(skb, p, mtu ?: IPV4_MTU_MIN, buffer))
 		graft_count(LB_GRAFT_COUNT_FAILED);
+	if (buffer >= 0)
+		joined_free_buffer(buffer);
 	return false;
 }
 

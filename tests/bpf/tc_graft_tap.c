@@ -301,6 +301,30 @@ static void a_joined_frame_leaves_as_segments(void **state)
 	assert_true(reported());
 }
 
+static void a_frame_is_cut_only_while_a_buffer_is_free_and_frees_it_again(void **state)
+{
+	const uint32_t busy[16] = {1}, unused[16] = {};
+	const struct bpf_map *cuts;
+	struct segment s = segment_of(false, 0, 2000);
+	struct frame_bytes f = build(&s), out;
+
+	sandbox_required();
+	cuts = skel->maps.lb_graft_cuts;
+	pair_on_tap(LB_GRAFT_FULL)->leg[0].mtu = 1500;
+	for (uint32_t i = 0; i < bpf_map__max_entries(cuts); i++)
+		assert_int_equal(bpf_map_update_elem(bpf_map__fd(cuts), &i, busy, 0), 0);
+	put_frame(&f);
+	assert_false(take_frame(&out, SILENCE_MS));
+	for (uint32_t i = bpf_map__max_entries(cuts); i--;) {
+		assert_int_equal(bpf_map_update_elem(bpf_map__fd(cuts), &i, unused, 0), 0);
+		for (int pieces = 0; pieces < 4; pieces++) {
+			if (pieces % 2 == 0)
+				put_frame(&f);
+			assert_true(take_frame(&out, PATIENCE_MS));
+		}
+	}
+}
+
 static void a_damaged_joined_frame_gets_no_new_checksums(void **state)
 {
 	struct segment s = segment_of(false, 0, 3000);
@@ -357,6 +381,7 @@ int main(void)
 		cmocka_unit_test(a_packet_for_this_host_goes_to_loopback),
 		cmocka_unit_test(a_frame_for_another_address_is_left_alone),
 		cmocka_unit_test(a_joined_frame_leaves_as_segments),
+		cmocka_unit_test(a_frame_is_cut_only_while_a_buffer_is_free_and_frees_it_again),
 		cmocka_unit_test(a_damaged_joined_frame_gets_no_new_checksums),
 		cmocka_unit_test(a_peer_that_exceeds_its_mss_puts_no_blame_on_the_interface),
 		cmocka_unit_test(a_full_frame_leaves_without_its_check_sequence),
