@@ -1,12 +1,14 @@
 # SPDX-License-Identifier: MIT
-"""The instructions of the built BPF objects, for faults that an x86 processor never shows."""
+"""The built BPF objects, for faults that a small machine with an x86 processor never shows."""
 
+import ctypes
 import struct
 
 from lbtest.process import BUILD
 
 ATOMIC = (0xc3, 0xdb)  # BPF_STX | BPF_ATOMIC, of 32 and 64 bits
 BPF_FETCH = 1
+PER_CPU = (5, 6, 10, 21)  # BPF_MAP_TYPE_*: PERCPU_HASH, _ARRAY, LRU_PERCPU_HASH, _CGROUP_STORAGE
 
 
 def string(table, offset):
@@ -48,3 +50,32 @@ def test_atomic_operations_are_barriers_on_arm64_unless_they_say_otherwise():
     assert found
     unordered = {line for fetches, line in found if not fetches and "LB_ADD_UNORDERED" not in line}
     assert not unordered, "these need <lb/atomics.h>:\n" + "\n".join(sorted(unordered))
+
+
+def per_cpu_maps_of(path):
+    """Yields the name of each per-CPU map, and the bytes that it takes for each possible CPU."""
+    libbpf = ctypes.CDLL("libbpf.so.1")
+
+    def call(function, returns, *pointers):
+        getattr(libbpf, function).restype = returns
+        return getattr(libbpf, function)(*(ctypes.cast(p, ctypes.c_void_p) for p in pointers))
+    opened, one = call("bpf_object__open_file", ctypes.c_void_p, bytes(path), None), None
+    assert opened, path
+    while one := call("bpf_object__next_map", ctypes.c_void_p, opened, one):
+        # Of a map of maps, this counts one inner map.
+        for m in filter(None, (one, call("bpf_map__inner_map", ctypes.c_void_p, one))):
+            kind, size, entries = (call(f"bpf_map__{what}", ctypes.c_uint32, m)
+                                   for what in ("type", "value_size", "max_entries"))
+            if kind in PER_CPU:
+                yield (call("bpf_map__name", ctypes.c_char_p, m).decode(),
+                       entries * ((size + 7) // 8 * 8))
+    call("bpf_object__close", None, opened)
+
+
+def test_the_maps_take_little_memory_for_each_cpu():
+    """docs/tuning.md has the limits. Objects share the maps that have the same name."""
+    found = dict(m for path in BUILD.glob("bpf/*.bpf.o") for m in per_cpu_maps_of(path))
+    of_xdp = sum(size for name, size in found.items() if name.startswith("lb_xdp_"))
+    print(f"{sum(found.values()) - of_xdp} bytes, and {of_xdp} for XDP: {found}")
+    assert {"lb_nat_scratch", "lb_admit_chunks.inner", "lb_xdp_sent"} <= found.keys()
+    assert sum(found.values()) - of_xdp <= 12 << 10 and of_xdp <= 44 << 10, found
