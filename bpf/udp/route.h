@@ -27,9 +27,8 @@ static __always_inline __u32 udp_route_to(const lb_mapped_ip peer, struct lb_nat
 	*ret = *route;
 	if (ret->closed == LB_NAT_ROUTE_IPSEC)
 		return LB_UDP_PASS_IPSEC;
-	if (ret->closed == LB_NAT_ROUTE_BRIDGE)
-		return LB_UDP_PASS_BRIDGE;
-	return ret->closed || !ret->ifindex ? LB_UDP_PASS_ROUTE : LB_UDP_PASS_NONE;
+	return !lb_nat_route_leads(ret->closed) || !ret->ifindex ? LB_UDP_PASS_ROUTE
+								 : LB_UDP_PASS_NONE;
 }
 
 /* Whether ICMP has said that the path to <peer> is too narrow for packets of <bytes>. */
@@ -50,12 +49,15 @@ static __always_inline bool udp_is_too_big(const struct lb_udp_shared *shared,
  * Finds the route for <p>, which has come by <ifindex>, to the peer of <to>. Returns the enum
  * lb_udp_pass. A datagram that does not come by the route to its sender is for the stack to judge:
  * rp_filter, a rule for its interface or a route by marks may concern it.
+ *
+ * LB_UDP_PASS_BRIDGE: *ret is valid, and nothing else is in the way. But one of the peers is behind
+ * a bridge whose packets pass netfilter before they come here: see udp_may_be_translated().
  */
 UDP_STEP int udp_route(const struct udp_packet *p, __u32 ifindex, const struct lb_udp_key *to,
 		       struct lb_nat_route *ret)
 {
 	const struct lb_udp_shared *shared = udp_element_of(&lb_udp_shared, 0);
-	__u32 reason, bytes;
+	__u32 reason, bytes, bridged;
 
 	if (!p || !to || !ret || !shared)
 		return LB_UDP_PASS_ROUTE;
@@ -66,13 +68,25 @@ UDP_STEP int udp_route(const struct udp_packet *p, __u32 ifindex, const struct l
 		return reason;
 	if (ret->ifindex != ifindex || to->variant)
 		return LB_UDP_PASS_ROUTE;
+	bridged = ret->closed;
 	reason = udp_route_to(to->peer, ret);
 	if (reason)
 		return reason;
 	bytes = udp_ip_len(p) + sizeof(p->uh) + p->size;
 	if (bytes > ret->mtu || udp_is_too_big(shared, to->peer, bytes))
 		return LB_UDP_PASS_SIZE;
-	return LB_UDP_PASS_NONE;
+	return bridged | ret->closed ? LB_UDP_PASS_BRIDGE : LB_UDP_PASS_NONE;
+}
+
+/*
+ * Whether netfilter may have to translate a datagram that leaves by <route> to the peer of <to>.
+ * The datagrams from a bridge arrive as netfilter has left them, so they can be forwarded. But they
+ * do not show that the way back needs no NAT. Only conntrack knows that, and the daemon asks it.
+ */
+static __always_inline bool udp_may_be_translated(const struct lb_nat_route *route,
+						  const struct lb_udp_side *to)
+{
+	return route->closed == LB_NAT_ROUTE_BRIDGE && to->proof != LB_UDP_UNTRANSLATED;
 }
 
 #endif

@@ -30,6 +30,15 @@ enum lb_nat_route_state {
 	LB_NAT_ROUTE_OFFLOAD,     /* its interface joins TCP segments */
 };
 
+/*
+ * Whether a route in <state> has its interface, hop and MTU. One over a bridge has them for the UDP
+ * flows that netfilter does not translate.
+ */
+static inline int lb_nat_route_leads(__u32 state)
+{
+	return state == LB_NAT_ROUTE_OPEN || state == LB_NAT_ROUTE_BRIDGE;
+}
+
 /* The key of lb_nat_own_ways. <bits> counts those of <listener> too. */
 struct lb_nat_own_prefix {
 	__u32 bits;

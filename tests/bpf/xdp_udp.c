@@ -131,7 +131,7 @@ static bool vary_flow(unsigned int leg)
 		routes[leg].closed = (uint8_t)below(5);
 		routes[leg].mtu = (uint16_t)below(MTU);
 		set_route(leg, routes[leg]);
-		return true;
+		return routes[leg].closed != LB_NAT_ROUTE_BRIDGE; /* a bridge has no XDP */
 	case 5:
 		route(leg, OUT, LB_GRAFT_HOP_PEER);
 		return true;

@@ -146,12 +146,13 @@ static struct lb_nat_route routes_over(const struct lb_routes *w, const struct e
 
 	if (!i || ifindex == LO)
 		return routes_closed_by(LB_OBSTACLE_INTERFACE);
-	if (i->iface.closed[ipv6])
+	if (!lb_nat_route_leads(i->iface.closed[ipv6]))
 		return (struct lb_nat_route){.closed = i->iface.closed[ipv6]};
 	return (struct lb_nat_route){.ifindex = ifindex,
 				     .hop = ifindex && !route->gateway.family ? LB_GRAFT_HOP_PEER
 									      : 0,
-				     .mtu = lb_lower_mtu(route->metrics.mtu, i->iface.mtu[ipv6])};
+				     .mtu = lb_lower_mtu(route->metrics.mtu, i->iface.mtu[ipv6]),
+				     .closed = i->iface.closed[ipv6]};
 }
 
 /* --- prefixes --------------------------------------------------------------------------------- */
@@ -251,7 +252,7 @@ static bool routes_on_route(void *arg, const struct lb_route_message *m)
 		r.value = routes_over(&h->routes, &r, unicast ? m->hops[0].ifindex : 0);
 	if (r.metrics.wants_ecn && h->routes.tcp.handshake.ecn == LB_NAT_ECN_REFUSED)
 		r.metrics.needs_socket = true;
-	if (r.value.closed)
+	if (!lb_nat_route_leads(r.value.closed))
 		r.gateway = (struct lb_graft_gateway){};
 	routes_add(h, &r);
 	return !h->err;

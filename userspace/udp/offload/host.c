@@ -8,6 +8,7 @@
 
 #include "base/cleanup.h"
 #include "base/log.h"
+#include "host/conntrack.h"
 #include "host/host.h"
 #include "host/route_table.h"
 #include "host/sysctl.h"
@@ -51,11 +52,18 @@ static void offload_host_read_sysctls(struct lb_udp_host *h)
 	__atomic_store_n(&h->forwards, forwards, __ATOMIC_RELAXED);
 }
 
-/* Closes the routes over interfaces that `interfaces` leaves out. */
-static void offload_host_close_unattached(const struct lb_udp_host *h, struct lb_routes *routes)
+/*
+ * Closes the routes over interfaces that `interfaces` leaves out. It also closes those over bridges
+ * with br_netfilter if conntrack does not answer, because nothing else shows NAT there.
+ */
+static void offload_host_close_unusable(const struct lb_udp_host *h, struct lb_routes *routes)
 {
+	bool denied = lb_conntrack_is_denied();
+
 	for (struct lb_prefix_route *w = routes->all; w < routes->all + routes->count; w++)
-		if (!w->value.closed && !lb_links_is_attached(h->host->links, w->value.ifindex))
+		if (lb_nat_route_leads(w->value.closed) &&
+		    (!lb_links_is_attached(h->host->links, w->value.ifindex) ||
+		     (w->value.closed == LB_NAT_ROUTE_BRIDGE && denied)))
 			w->value.closed = LB_NAT_ROUTE_CLOSED;
 }
 
@@ -65,7 +73,7 @@ static void offload_host_read(struct lb_udp_host *h)
 	int err = lb_host_routes(h->host, &(struct lb_listeners){.udp = true}, &fresh);
 
 	if (!err) {
-		offload_host_close_unattached(h, &fresh);
+		offload_host_close_unusable(h, &fresh);
 		err = lb_routes_change(&h->routes, &fresh, lb_udp_program_write_route, h->program);
 		lb_routes_free(&h->routes);
 		h->routes = fresh;
