@@ -58,6 +58,7 @@ struct lb_nat_service {
 	bool named;           /* a rule says `nat`: no trial unless packets were lost */
 	const char *obstacle; /* why it is closed all the same; NULL: it is not */
 	char obstacle_text[192];
+	uint32_t unprobed; /* rules that net.ipv4.tcp_mtu_probing keeps from the kernel */
 	struct lb_nat_plain_ports plain;
 	uint64_t ports_seen, flows_seen; /* counts at the last warning */
 	uint64_t warned_ms;              /* when that was; 0: never */
@@ -84,31 +85,26 @@ static void nat_unlisten(void *arg, const struct lb_addr *addr)
 	lb_nat_unlisten(n->nat, addr);
 }
 
-/* Finds the single addresses at which the rules on the path listen now. */
-static int nat_find_listeners(struct lb_nat_service *n, struct lb_own_listeners *ret)
-{
-	LB_AUTO(lb_own_listeners_free) struct lb_own_listeners rules = {};
-
-	lb_nat_rules_list(n->rules, &rules);
-	lb_own_listeners_join(&rules, &n->reserved);
-	return lb_own_listeners_find(&rules, ret);
-}
-
 /* The routes come first: no listener may be on the path whose IPsec policies they lack. */
 static int nat_follow_routes(struct lb_nat_service *n)
 {
 	const struct lb_own_listeners_ops ops = {nat_listen, nat_unlisten, n};
+	LB_AUTO(lb_own_listeners_free) struct lb_own_listeners rules = {};
 	LB_AUTO(lb_own_listeners_free) struct lb_own_listeners found = {};
-	int err = nat_find_listeners(n, &found);
+	int err;
 
+	lb_nat_rules_list(n->rules, &rules);
+	lb_own_listeners_join(&rules, &n->reserved);
+	err = lb_own_listeners_find(&rules, &found);
 	found.ranges = n->reserved.ranges;
 	if (!err)
-		err = lb_nat_routes_follow(&n->routes, n->nat, n->host, &found);
+		err = lb_nat_routes_follow(&n->routes, n->nat, n->host, &rules, &found);
 	if (err)
 		return err;
 	__atomic_store_n(&lb_nat_terms(n->nat)->ranges, found.ranges, __ATOMIC_RELAXED);
 	err = lb_own_listeners_follow(&n->listeners, &found, &ops);
-	lb_nat_limit_note(n->env, LB_NAT_LIMIT_LISTENERS, err == -E2BIG);
+	lb_nat_limit_note(n->env, LB_NAT_LIMIT_LISTENERS,
+			  err == -E2BIG || n->routes.local.too_many);
 	lb_nat_limit_note(n->env, LB_NAT_LIMIT_ROUTES, n->routes.now.too_many);
 	if (err && err != -E2BIG)
 		lb_warn("nat: not every address of this host is served: %s", strerror(-err));
@@ -157,6 +153,20 @@ static const char *nat_find_obstacle(struct lb_nat_service *n, enum lb_why *why)
 	return NULL;
 }
 
+static void nat_follow_probing(struct lb_nat_service *n)
+{
+	uint32_t rules = lb_nat_rules_follow_probing(n->rules, n->routes.now.tcp.probes_mtu);
+
+	if (rules > n->unprobed)
+		lb_warn("nat: new connections of %s go through the daemon: only sockets obey "
+			"net.ipv4.tcp_mtu_probing; if the backends have it too, set "
+			"`backends_probe_mtu: true` in their rule (docs/forwarding.md)",
+			LB_COUNTED(rules, "rule"));
+	else if (!rules && n->unprobed)
+		lb_info("nat: net.ipv4.tcp_mtu_probing keeps no rule from the kernel any more");
+	n->unprobed = rules;
+}
+
 /*
  * Checks the host anew, with the routes to <backends> backends at least, and opens or closes the
  * path. The caller holds the lock.
@@ -176,6 +186,7 @@ static void nat_follow_host(struct lb_nat_service *n, uint32_t backends)
 		lb_info("nat: the kernel begins new connections again");
 	if (n->obstacle && (!n->named || why == LB_WHY_STALLED))
 		__atomic_store_n(&config->proven, 0, __ATOMIC_RELAXED);
+	nat_follow_probing(n);
 	lb_nat_rules_set_why(n->rules, why);
 	lb_nat_rules_renew_sources(n->rules, n->rerouted ? LB_NAT_RENEW_ALL : backends);
 	lb_nat_rules_check_obstacles(n->rules);
