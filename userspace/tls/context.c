@@ -500,22 +500,22 @@ bool lb_tls_context_is_between_records(const SSL *ssl)
 	return !SSL_has_pending(ssl) && !strcmp(SSL_rstate_string(ssl), "RH");
 }
 
+const char *lb_tls_context_error_text(unsigned long code)
+{
+	const char *text = code ? ERR_reason_error_string(code) : NULL;
+
+	return text ? text : "closed";
+}
+
 const char *lb_tls_context_error(SSL *ssl)
 {
 	unsigned long e = ERR_peek_error();
 	long verify = SSL_get_verify_result(ssl);
-	const char *text;
 
 	ERR_clear_error();
 	if (verify != X509_V_OK && ERR_GET_REASON(e) == SSL_R_CERTIFICATE_VERIFY_FAILED)
 		return X509_verify_cert_error_string(verify);
-	text = e ? ERR_reason_error_string(e) : NULL;
-	return text ? text : "closed";
-}
-
-bool lb_tls_context_lacks_memory(void)
-{
-	return ERR_GET_REASON(ERR_peek_error()) == ERR_R_MALLOC_FAILURE;
+	return lb_tls_context_error_text(e);
 }
 
 bool lb_tls_context_is_truncated(void)

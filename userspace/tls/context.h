@@ -95,8 +95,8 @@ bool lb_tls_context_is_between_records(const SSL *ssl);
  * queue.
  */
 const char *lb_tls_context_error(SSL *ssl);
-/* Whether a call failed for lack of memory. To be called before lb_tls_context_error(). */
-bool lb_tls_context_lacks_memory(void);
+/* Like lb_tls_context_error(), for the <code> of ERR_peek_error() after the handshake. */
+const char *lb_tls_context_error_text(unsigned long code);
 /*
  * Whether a call failed because the peer's stream ended without close_notify. To be called before
  * lb_tls_context_error().

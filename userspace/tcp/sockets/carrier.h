@@ -134,7 +134,10 @@ struct lb_leg {
 	struct lb_leg_tls {
 		struct ssl_st *ssl; /* NULL: the connection is plain */
 		struct lb_tls_heard heard;
-		int error;    /* errno of the lost connection, found by a write or an event; or 0 */
+		int error; /* errno of the lost connection, once a call has reported it; or 0 */
+		/* OpenSSL's error code of the read that has failed; or 0. */
+		uint32_t fault;
+		bool ended;   /* OpenSSL has read a close_notify, a FIN or <error> */
 		bool shaken;  /* the handshake was completed */
 		bool ktls;    /* the kernel encrypts what is sent: see tls/ktls.h */
 		bool alerted; /* an alert was sent and must arrive: the connection is not reset */
@@ -160,7 +163,7 @@ struct lb_direction {
 	struct lb_pipe *pipe;
 	struct lb_budget *budget; /* the owner's; NULL: no bandwidth limit */
 	uint32_t piped;           /* bytes in <pipe> */
-	uint8_t full_reads;       /* full reads in a row: many make splice(2) pay */
+	uint8_t full_reads;       /* full reads in a row: they show a stream in bulk */
 	bool eof;                 /* the source's FIN was read */
 	bool shut;                /* the end was passed on to the sink */
 	struct lb_direction_tls {

@@ -3,8 +3,10 @@
 #include "tcp/sockets/leg_write.h"
 
 #include <fcntl.h>
+#include <linux/sock_diag.h>
 #include <sys/socket.h>
 
+#include "tls/batch.h"
 #include "tls/context.h"
 #include "tls/tls.h"
 
@@ -63,8 +65,23 @@ static int write_ticket(struct lb_pair *p, struct lb_leg *leg)
 static ssize_t write_tls(struct lb_pair *p, struct lb_leg *leg, const char *data, size_t len)
 {
 	size_t n = 0;
-	int r = SSL_write_ex(lb_tls_fresh(leg), data, len, &n);
+	int r = lb_tls_batch_fill(lb_tls_fresh(leg), data, len), err;
 
+	if (r != 1)
+		return write_refused(p, leg, r);
+	err = lb_tls_batch_send(leg->tls.ssl, leg->watch.fd, &n);
+	if (err == -EAGAIN || err == -EINTR) {
+		leg->writable = false;
+		return (ssize_t)n;
+	}
+	if (err) {
+		p->error = -err;
+		return -1;
+	}
+	if (n)
+		return (ssize_t)n;
+	/* There was no batch. */
+	r = SSL_write_ex(lb_tls_fresh(leg), data, len, &n);
 	return r == 1 ? (ssize_t)n : write_refused(p, leg, r);
 }
 
@@ -94,6 +111,17 @@ ssize_t lb_leg_write_pipe(struct lb_pair *p, struct lb_leg *leg, int from, size_
 	return write_told(
 		p, leg,
 		splice(from, NULL, leg->watch.fd, NULL, len, SPLICE_F_MOVE | SPLICE_F_NONBLOCK));
+}
+
+size_t lb_leg_write_space(const struct lb_leg *leg)
+{
+	uint32_t memory[SK_MEMINFO_VARS] = {0};
+	socklen_t len = sizeof(memory);
+
+	(void)getsockopt(leg->watch.fd, SOL_SOCKET, SO_MEMINFO, memory, &len);
+	if (memory[SK_MEMINFO_WMEM_QUEUED] > memory[SK_MEMINFO_SNDBUF])
+		return 0;
+	return memory[SK_MEMINFO_SNDBUF] - memory[SK_MEMINFO_WMEM_QUEUED];
 }
 
 int lb_leg_write_goodbye(struct lb_pair *p, struct lb_leg *leg)

@@ -28,7 +28,7 @@ static inline SSL *lb_tls_fresh(const struct lb_leg *leg)
 /*
  * Writes payload. Returns the bytes that the leg took; 0: it takes none now; -1: it failed. Bytes
  * that TLS did not take must be offered again first and unchanged: OpenSSL has encrypted them
- * already.
+ * already (tls/batch.h).
  */
 ssize_t lb_leg_write(struct lb_pair *p, struct lb_leg *leg, const char *data, size_t len);
 /*
@@ -36,6 +36,8 @@ ssize_t lb_leg_write(struct lb_pair *p, struct lb_leg *leg, const char *data, si
  * kTLS.
  */
 ssize_t lb_leg_write_pipe(struct lb_pair *p, struct lb_leg *leg, int from, size_t len);
+/* About how many bytes the leg's socket would take now. */
+size_t lb_leg_write_space(const struct lb_leg *leg);
 /* Sends the close_notify. 1: it was sent; 0: not yet; -1: the leg failed. */
 int lb_leg_write_goodbye(struct lb_pair *p, struct lb_leg *leg);
 

@@ -103,14 +103,14 @@ ssize_t lb_pump_recv(struct lb_pair *p, unsigned int d, size_t most)
 {
 	struct lb_direction *dir = &p->dir[d];
 	struct lb_leg *source = &p->leg[d];
-	ssize_t asked = (ssize_t)(most < LB_PUMP_READ_BYTES ? most : LB_PUMP_READ_BYTES);
-	ssize_t n = recv(source->watch.fd, p->env->scratch, (size_t)asked, 0);
+	ssize_t asked = (ssize_t)most;
+	ssize_t n = recv(source->watch.fd, p->env->scratch, most, 0);
 
 	if (n <= 0)
 		return n;
 	if (n < asked)
 		dir->full_reads = 0;
-	else if (n == LB_PUMP_READ_BYTES && dir->full_reads < BULK_CREDIT)
+	else if (n >= LB_PUMP_READ_BYTES && dir->full_reads < BULK_CREDIT)
 		dir->full_reads++;
 	/*
 	 * A short read of a stream means that the socket is empty (epoll(7)), and the next byte

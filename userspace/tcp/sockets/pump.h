@@ -15,7 +15,7 @@
 
 #include "tcp/sockets/carrier.h"
 
-#define LB_PUMP_READ_BYTES (64u * 1024u) /* most bytes that one recv(2) reads */
+#define LB_PUMP_READ_BYTES (64u * 1024u) /* bytes of a full read */
 #define LB_PUMP_BULK_READS 2             /* full reads in a row before splice(2) pays */
 
 enum lb_pumped {
@@ -45,7 +45,7 @@ typedef enum lb_pumped (*lb_pump_read_fn)(struct lb_pair *p, unsigned int d, siz
 enum lb_pumped lb_pump(struct lb_pair *p, unsigned int d, unsigned int rounds,
 		       lb_pump_read_fn read);
 
-/* recv(2) of at most <most> bytes from plain leg <d>, for an lb_pump_read_fn. */
+/* recv(2) of at most <most> <= LB_SCRATCH_BYTES from plain leg <d>, for an lb_pump_read_fn. */
 ssize_t lb_pump_recv(struct lb_pair *p, unsigned int d, size_t most);
 /*
  * Like lb_pump_recv(), but by splice(2) into the direction's pipe; *n is the result. False: there

@@ -92,7 +92,8 @@ static enum lb_pumped relay_read(struct lb_pair *p, unsigned int d, size_t most,
 		if (urgent)
 			return relay_move_urgent(p, d);
 		if (n > 0)
-			n = lb_pump_recv(p, d, room);
+			n = lb_pump_recv(p, d,
+					 room < LB_PUMP_READ_BYTES ? room : LB_PUMP_READ_BYTES);
 	}
 	*got = n > 0 ? (size_t)n : 0;
 	return n > 0 ? LB_PUMP_MOVED : relay_ended(p, d, n);

@@ -21,18 +21,27 @@
 #include "tcp/sockets/tls_relay.h"
 
 #include <errno.h>
+#include <sys/param.h>
 #include <sys/socket.h>
 
 #include "tcp/sockets/leg_write.h"
 #include "tcp/sockets/pump.h"
 #include "tcp/sockets/throttle.h"
 #include "tcp/sockets/tls_cut.h"
+#include "tls/batch.h"
 #include "tls/context.h"
 #include "tls/ktls.h"
 
-#define RECORD  (16u * 1024u)
+#define RECORDS 8 /* TLS records in one read */
 #define ROUNDS  8 /* reads of one direction in one event-loop iteration */
 #define SENT_MS 5 /* ms between checks whether kTLS has sent all */
+/*
+ * A read of a stream in bulk. Encrypted, it fits into two of TCP's largest packets, and stays below
+ * the size for which malloc(3) maps memory (M_MMAP_THRESHOLD in main.c).
+ */
+#define BULK_BYTES (120u * 1024u)
+/* OpenSSL's buffer for reading such a stream: four records. It exists only while it has bytes. */
+#define BULK_READ_AHEAD (65u * 1024u)
 
 /* --- reading ---------------------------------------------------------------------------------- */
 
@@ -80,79 +89,114 @@ static enum lb_pumped tls_source_cut(struct lb_pair *p, unsigned int d, int erro
 	return p->error ? LB_PUMP_SOURCE_FAILED : LB_PUMP_SOURCE_CUT;
 }
 
-/*
- * What a failed SSL_read_ex() of leg <d> means. <r>: its result; <control>: heard.control before
- * it.
- */
-static enum lb_pumped tls_ended(struct lb_pair *p, unsigned int d, int r, uint32_t control)
+/* Why <leg> must not be read on, although OpenSSL would; or NULL. */
+static const char *tls_objection(const struct lb_leg *leg)
 {
-	struct lb_leg *leg = &p->leg[d];
-	int error = SSL_get_error(leg->tls.ssl, r);
+	if (leg->tls.heard.control > LB_TLS_CONTROL_MAX)
+		return "too many control messages";
+	/* OpenSSL would agree to the key update and go on with another key than the kernel has. */
+	if (leg->tls.ktls && leg->tls.heard.wants_keys)
+		return "kTLS cannot update keys";
+	return NULL;
+}
 
-	switch (error) {
-	case SSL_ERROR_ZERO_RETURN:
-		leg->readable = false;
-		if (!leg->tls.heard.goodbye)
-			return tls_source_cut(p, d, leg->tls.error);
-		p->dir[d].eof = true;
-		return LB_PUMP_EMPTY;
+/*
+ * Reads at most one record of <leg>, and sets *got to its payload bytes. An end or a failure is
+ * only noted in the leg. False: the next read has to wait for an event.
+ */
+static bool tls_read_record(struct lb_leg *leg, char *to, size_t most, size_t *got)
+{
+	uint32_t control = leg->tls.heard.control;
+	int r = SSL_read_ex(lb_tls_fresh(leg), to, most, got);
+
+	if (r == 1) {
+		if (!tls_objection(leg))
+			leg->tls.heard.control = 0;
+		return true;
+	}
+	*got = 0;
+	switch (SSL_get_error(leg->tls.ssl, r)) {
 	case SSL_ERROR_WANT_READ:
-		/*
-		 * SSL_read_ex() also ends like this after a control message, and then there may be
-		 * more to read.
-		 */
-		if (leg->tls.heard.control != control)
-			return LB_PUMP_MOVED;
-		leg->readable = false;
-		return LB_PUMP_EMPTY;
+		/* A read also ends like this after a control message, and more may follow that. */
+		leg->readable = leg->tls.heard.control != control;
+		return leg->readable;
 	case SSL_ERROR_WANT_WRITE:
 		leg->writable = false;
-		return LB_PUMP_EMPTY;
+		return false;
 	case SSL_ERROR_SYSCALL:
-		leg->readable = false;
-		return tls_source_cut(p, d, errno);
+		if (errno)
+			leg->tls.error = errno;
+		leg->tls.ended = true;
+		return true;
+	case SSL_ERROR_ZERO_RETURN:
+		leg->tls.ended = true;
+		return true;
 	default:
-		leg->readable = false;
-		p->error = 0;
+		leg->tls.fault = (uint32_t)ERR_peek_error();
+		ERR_clear_error();
+		return true;
+	}
+}
+
+static bool tls_is_over(const struct lb_leg *leg)
+{
+	return leg->tls.ended || leg->tls.fault || leg->tls.broken || tls_objection(leg);
+}
+
+/* Tells the pair why leg <d> is over. The other leg has been given all payload in front of that. */
+static enum lb_pumped tls_ended(struct lb_pair *p, unsigned int d)
+{
+	struct lb_leg *leg = &p->leg[d];
+
+	leg->readable = false;
+	if (tls_objection(leg)) {
+		p->detail = tls_objection(leg);
+		return LB_PUMP_SOURCE_FAILED;
+	}
+	if (leg->tls.fault) {
 		/*
 		 * OpenSSL needs memory for an alert too. Without an alert a FIN may look like the
 		 * end of a complete stream, so the connection is reset then.
 		 */
-		leg->tls.alerted = !lb_tls_context_lacks_memory();
-		p->detail = lb_tls_context_error(leg->tls.ssl);
-		return LB_PUMP_SOURCE_FAILED;
+		leg->tls.alerted = ERR_GET_REASON(leg->tls.fault) != ERR_R_MALLOC_FAILURE;
+		p->detail = lb_tls_context_error_text(leg->tls.fault);
 	}
-}
-
-/* Reads at most one TLS record of leg <d>. */
-static enum lb_pumped tls_read_record(struct lb_pair *p, unsigned int d, size_t most, size_t *got)
-{
-	struct lb_leg *leg = &p->leg[d];
-	uint32_t control = leg->tls.heard.control;
-	int r;
-
-	if (leg->tls.broken) {
-		leg->readable = false;
+	if (leg->tls.fault || leg->tls.broken) {
 		p->error = 0;
 		return LB_PUMP_SOURCE_FAILED;
 	}
-	r = SSL_read_ex(lb_tls_fresh(leg), p->env->scratch,
-			most < LB_PUMP_READ_BYTES ? most : LB_PUMP_READ_BYTES, got);
-	if (leg->tls.heard.control > LB_TLS_CONTROL_MAX) {
-		p->detail = "too many control messages";
-		return LB_PUMP_SOURCE_FAILED;
+	if (!leg->tls.heard.goodbye)
+		return tls_source_cut(p, d, leg->tls.error);
+	p->dir[d].eof = true;
+	return LB_PUMP_EMPTY;
+}
+
+/*
+ * Reads several records of leg <d>, so that their payload leaves in one write. It does not ask the
+ * socket again after a short record, which would delay a small message. An end behind payload waits
+ * for the next call.
+ */
+static enum lb_pumped tls_read_records(struct lb_pair *p, unsigned int d, size_t most, size_t *got)
+{
+	struct lb_leg *leg = &p->leg[d];
+
+	for (unsigned int i = 0; i < RECORDS && !tls_is_over(leg); i++) {
+		size_t n;
+
+		if (!tls_read_record(leg, p->env->scratch + *got, most - *got, &n)) {
+			p->dir[d].full_reads = 0;
+			return LB_PUMP_EMPTY;
+		}
+		*got += n;
+		if (*got + LB_TLS_RECORD_BYTES > LB_PUMP_READ_BYTES && !p->dir[d].full_reads) {
+			p->dir[d].full_reads = 1;
+			SSL_set_default_read_buffer_len(leg->tls.ssl, BULK_READ_AHEAD);
+		}
+		if (!n || *got + LB_TLS_RECORD_BYTES > most ||
+		    (n < LB_TLS_RECORD_BYTES && !SSL_has_pending(leg->tls.ssl)))
+			break;
 	}
-	/* OpenSSL would agree to the key update and go on with another key than the kernel has. */
-	if (leg->tls.ktls && leg->tls.heard.wants_keys) {
-		p->detail = "kTLS cannot update keys";
-		return LB_PUMP_SOURCE_FAILED;
-	}
-	if (r == 1) {
-		leg->tls.heard.control = 0;
-		return LB_PUMP_MOVED;
-	}
-	*got = 0;
-	return tls_ended(p, d, r, control);
+	return !*got && tls_is_over(leg) ? tls_ended(p, d) : LB_PUMP_MOVED;
 }
 
 /*
@@ -169,7 +213,7 @@ static size_t tls_room(struct lb_pair *p, unsigned int d, enum lb_pumped *moved)
 		return SIZE_MAX;
 	if (ssl && SSL_has_pending(ssl))
 		room = lb_throttle_allowance_for(
-			p, d, SSL_pending(ssl) ? (uint32_t)SSL_pending(ssl) : RECORD);
+			p, d, SSL_pending(ssl) ? (uint32_t)SSL_pending(ssl) : LB_TLS_RECORD_BYTES);
 	else
 		room = lb_throttle_allowance(p, d, &peeked);
 	if (room)
@@ -190,6 +234,21 @@ static size_t tls_room(struct lb_pair *p, unsigned int d, enum lb_pumped *moved)
 	return 0;
 }
 
+/*
+ * Bytes for the next read of direction <d>, at most <room>. In bulk, large portions save packets
+ * and system calls. They shrink to what the sink can take, so that a stalled flow holds little.
+ */
+static size_t tls_portion(const struct lb_pair *p, unsigned int d, size_t room)
+{
+	size_t bytes = LB_PUMP_READ_BYTES;
+
+	if (p->dir[d].full_reads && !p->leg[d ^ 1].tls.ktls) {
+		bytes = MAX(lb_leg_write_space(&p->leg[d ^ 1]), LB_TLS_RECORD_BYTES);
+		bytes = MIN(bytes, MIN(lb_carrier_share(p), BULK_BYTES));
+	}
+	return MIN(bytes, room);
+}
+
 static enum lb_pumped tls_read(struct lb_pair *p, unsigned int d, size_t most, size_t *got)
 {
 	enum lb_pumped moved = LB_PUMP_EMPTY;
@@ -199,13 +258,13 @@ static enum lb_pumped tls_read(struct lb_pair *p, unsigned int d, size_t most, s
 	if (!room)
 		return moved;
 	if (p->leg[d].tls.ssl)
-		return tls_read_record(p, d, room, got);
+		return tls_read_records(p, d, tls_portion(p, d, room), got);
 	/*
 	 * Bulk of a plain source crosses by splice(2) when the kernel encrypts for the sink (kTLS).
 	 */
 	if (p->dir[d].full_reads < LB_PUMP_BULK_READS || !p->leg[d ^ 1].tls.ktls || p->bypassed ||
 	    room < LB_PUMP_READ_BYTES || !lb_pump_splice(p, d, room, &n))
-		n = lb_pump_recv(p, d, room);
+		n = lb_pump_recv(p, d, tls_portion(p, d, room));
 	*got = n > 0 ? (size_t)n : 0;
 	return n > 0 ? LB_PUMP_MOVED : tls_plain_ended(p, d, n);
 }
@@ -231,7 +290,8 @@ static void tls_lose_leg(struct lb_pair *p, unsigned int i)
 /* Writing to leg <i> has failed. */
 static void tls_lose_sink(struct lb_pair *p, unsigned int i)
 {
-	p->leg[i].tls.error = p->error;
+	if (!p->leg[i].tls.error)
+		p->leg[i].tls.error = p->error;
 	/*
 	 * The first answer does not count as missed when the client closed by itself: it may only
 	 * send.

@@ -26,6 +26,7 @@
 #include "base/cleanup.h"
 #include "tcp/sockets/tls_relay.h"
 #include "tcp/sockets/urgent.h"
+#include "tls/batch.h"
 #include "tls/context.h"
 
 #define WORDS     50000 /* bytes that fit in a fresh socket */
@@ -52,7 +53,20 @@ static struct {
 	bool ended, clean;
 	enum lb_reason reason;
 	SSL_CTX *server, *client;
+	char words[WORDS];
+	unsigned int sends; /* the relay's calls of send(2); OpenSSL calls write(2) */
+	size_t cut_send_at; /* the next of them takes only so many bytes; 0: no limit */
 } fx;
+
+ssize_t send(int fd, const void *data, size_t len, int flags)
+{
+	if (fd != fx.peer[0].fd && fd != fx.peer[1].fd) {
+		fx.sends++;
+		len = fx.cut_send_at ? fx.cut_send_at : len;
+		fx.cut_send_at = 0;
+	}
+	return sendto(fd, data, len, flags, NULL, 0);
+}
 
 /* --- the pair --------------------------------------------------------------------------------- */
 
@@ -202,6 +216,8 @@ static void begin(bool client_tls, bool backend_tls)
 static int setup(void **state)
 {
 	memset(&fx, 0, sizeof(fx));
+	for (size_t i = 0; i < WORDS; i++)
+		fx.words[i] = (char)(i % 251);
 	signal(SIGPIPE, SIG_IGN);
 	fx.env.sockmap_why = fx.env.graft_why = LB_WHY_NO_CAP;
 	fx.env.scratch = malloc(LB_SCRATCH_BYTES);
@@ -241,15 +257,14 @@ static int teardown(void **state)
  */
 static void say(struct peer *peer)
 {
-	static const char words[WORDS];
 	int waiting = 1;
 
 	set_blocking(peer->fd, true);
 	if (!peer->ssl)
-		assert_int_equal(send(peer->fd, words, WORDS, 0), WORDS);
+		assert_int_equal(send(peer->fd, fx.words, WORDS, 0), WORDS);
 	/* Each call writes one record. */
 	for (size_t n, said = 0; peer->ssl && said < WORDS; said += n)
-		assert_int_equal(SSL_write_ex(peer->ssl, words, WORDS - said, &n), 1);
+		assert_int_equal(SSL_write_ex(peer->ssl, fx.words + said, WORDS - said, &n), 1);
 	while (waiting)
 		assert_int_equal(ioctl(peer->fd, SIOCOUTQ, &waiting), 0);
 }
@@ -297,12 +312,12 @@ static void hear(struct peer *peer)
 	char buf[PORTION];
 	ssize_t got = receive(peer, buf, sizeof(buf));
 
-	if (got > 0)
-		peer->heard += (size_t)got;
-	else if (got == 0)
+	if (got == 0)
 		peer->end = FIN;
-	else if (errno != EAGAIN)
+	else if (got < 0 && errno != EAGAIN)
 		peer->end = RST;
+	for (ssize_t i = 0; i < got; i++)
+		assert_int_equal(buf[i], fx.words[peer->heard++ % WORDS]);
 }
 
 static void on_tick(struct lb_task *t)
@@ -541,6 +556,149 @@ static void a_small_message_below_a_limit_takes_one_iteration(void **state)
 	fx.pair.dir[LB_LEG_CLIENT].budget = NULL;
 }
 
+/* --- several records at once ------------------------------------------------------------------ */
+
+/* The peer of leg <d> sends WORDS bytes, and the relay gets one event. Its sink has space. */
+static void pass_words(unsigned int d)
+{
+	set_size(fx.pair.leg[d ^ 1].watch.fd, SO_SNDBUF, 4 * WORDS);
+	say(&fx.peer[d]);
+	set_blocking(fx.peer[d].fd, false);
+	fx.pair.carrier->event(&fx.pair, d, EPOLLIN);
+}
+
+static bool has_batch(unsigned int leg)
+{
+	return SSL_get_wbio(fx.pair.leg[leg].tls.ssl) != SSL_get_rbio(fx.pair.leg[leg].tls.ssl);
+}
+
+static void check_one_call(bool client_tls, bool backend_tls, unsigned int d)
+{
+	begin(client_tls, backend_tls);
+	pass_words(d);
+	assert_int_equal(fx.sends, 1);
+	assert_int_equal(fx.pair.dir[d].bytes, WORDS);
+	assert_false(fx.pair.leg[d ^ 1].tls.ssl && has_batch(d ^ 1));
+	while (fx.peer[d ^ 1].heard < WORDS && !fx.peer[d ^ 1].end)
+		hear(&fx.peer[d ^ 1]);
+	assert_int_equal(fx.peer[d ^ 1].heard, WORDS);
+}
+
+static void four_records_for_a_client_leave_in_one_call(void **state)
+{
+	check_one_call(true, false, LB_LEG_BACKEND);
+}
+
+static void four_records_of_a_client_leave_in_one_call(void **state)
+{
+	check_one_call(true, false, LB_LEG_CLIENT);
+}
+
+static void so_they_do_when_they_are_encrypted_again(void **state)
+{
+	check_one_call(true, true, LB_LEG_CLIENT);
+}
+
+/* The client's socket takes one record and a part of the second. */
+static void begin_with_a_waiting_batch(void)
+{
+	begin(true, false);
+	fx.cut_send_at = LB_TLS_RECORD_BYTES + PORTION;
+	pass_words(LB_LEG_BACKEND);
+	assert_true(has_batch(LB_LEG_CLIENT));
+	fx.pair.leg[LB_LEG_CLIENT].writable = true;
+}
+
+static void only_whole_records_count_and_the_close_notify_follows_the_rest(void **state)
+{
+	begin_with_a_waiting_batch();
+	assert_int_equal(fx.pair.dir[LB_LEG_BACKEND].bytes, LB_TLS_RECORD_BYTES);
+	assert_false(fx.pair.carrier->clean(&fx.pair));
+	go(&fx.peer[1], false);
+	run();
+	assert_int_equal(fx.peer[0].heard, WORDS);
+	assert_true(fx.peer[0].goodbye);
+	assert_int_equal(fx.pair.dir[LB_LEG_BACKEND].bytes, WORDS);
+}
+
+static void an_alert_does_not_overtake_a_waiting_batch(void **state)
+{
+	begin_with_a_waiting_batch();
+	assert_int_equal(SSL_shutdown(fx.pair.leg[LB_LEG_CLIENT].tls.ssl), 0);
+	run();
+	assert_int_equal(fx.peer[0].heard, WORDS);
+	assert_true(fx.peer[0].goodbye);
+}
+
+static void count_key_updates(int writing, int version, int type, const void *data, size_t len,
+			      SSL *ssl, void *count)
+{
+	*(int *)count += !writing && type == SSL3_RT_HANDSHAKE &&
+			 *(const unsigned char *)data == SSL3_MT_KEY_UPDATE;
+}
+
+static void a_key_update_is_answered_behind_a_waiting_batch(void **state)
+{
+	int answers = 0;
+
+	begin_with_a_waiting_batch();
+	SSL_set_msg_callback(fx.peer[0].ssl, count_key_updates);
+	SSL_set_msg_callback_arg(fx.peer[0].ssl, &answers);
+	assert_int_equal(SSL_key_update(fx.peer[0].ssl, SSL_KEY_UPDATE_REQUESTED), 1);
+	say(&fx.peer[0]);
+	set_blocking(fx.peer[0].fd, false);
+	fx.pair.leg[LB_LEG_CLIENT].readable = true;
+	say(&fx.peer[1]);
+	set_blocking(fx.peer[1].fd, false);
+	shutdown(fx.peer[1].fd, SHUT_WR);
+	run();
+	assert_int_equal(fx.peer[0].heard, 2 * WORDS);
+	assert_int_equal(answers, 1);
+}
+
+/* The backend is slow, so the relay has read the broken record long before it may report it. */
+static void the_records_in_front_of_a_broken_one_arrive(void **state)
+{
+	static const char broken[5 + 32] = "\x17\x03\x03\x00\x20";
+
+	begin(true, false);
+	say(&fx.peer[0]);
+	assert_int_equal(send(fx.peer[0].fd, broken, sizeof(broken), 0), sizeof(broken));
+	fx.peer[0].end = FIN;
+	run();
+	assert_heard(&fx.peer[1], RST, LB_REASON_TLS_FAILED);
+	assert_string_equal(fx.pair.detail, "decryption failed or bad record mac");
+}
+
+/* The payload ends with a full record, so the read that wants another one finds the reset. */
+static void a_reset_behind_full_records_stays_one(void **state)
+{
+	struct pollfd client = {};
+	size_t n;
+
+	begin(true, false);
+	assert_int_equal(SSL_write_ex(fx.peer[0].ssl, fx.words, WORDS, &n), 1);
+	go(&fx.peer[0], true);
+	client.fd = fx.pair.leg[LB_LEG_CLIENT].watch.fd;
+	assert_int_equal(poll(&client, 1, 10000), 1);
+	run();
+	assert_int_equal(fx.peer[1].heard, LB_TLS_RECORD_BYTES);
+	assert_int_equal(fx.peer[1].end, RST);
+	assert_int_equal(fx.pair.error, ECONNRESET);
+}
+
+static void a_stalled_stream_in_bulk_holds_at_most_a_record(void **state)
+{
+	const struct lb_direction *dir = &fx.pair.dir[LB_LEG_BACKEND];
+
+	begin(true, false);
+	fx.pair.dir[LB_LEG_BACKEND].full_reads = 1;
+	say(&fx.peer[1]);
+	fx.pair.carrier->event(&fx.pair, LB_LEG_BACKEND, EPOLLIN);
+	assert_in_range(dir->held_end - dir->held_at, 1, LB_TLS_RECORD_BYTES);
+	assert_false(has_batch(LB_LEG_CLIENT));
+}
+
 int main(void)
 {
 #define TEST(name) cmocka_unit_test_setup_teardown(name, setup, teardown)
@@ -559,6 +717,15 @@ int main(void)
 		TEST(a_backend_that_answers_a_client_that_is_gone_hears_all),
 		TEST(once_urgent_data_was_read_a_short_read_is_the_end_again),
 		TEST(a_small_message_below_a_limit_takes_one_iteration),
+		TEST(four_records_for_a_client_leave_in_one_call),
+		TEST(four_records_of_a_client_leave_in_one_call),
+		TEST(so_they_do_when_they_are_encrypted_again),
+		TEST(only_whole_records_count_and_the_close_notify_follows_the_rest),
+		TEST(an_alert_does_not_overtake_a_waiting_batch),
+		TEST(a_key_update_is_answered_behind_a_waiting_batch),
+		TEST(the_records_in_front_of_a_broken_one_arrive),
+		TEST(a_reset_behind_full_records_stays_one),
+		TEST(a_stalled_stream_in_bulk_holds_at_most_a_record),
 	};
 
 	return cmocka_run_group_tests(tests, NULL, NULL);
