@@ -1,16 +1,17 @@
 #!/usr/bin/python3
 # SPDX-License-Identifier: MIT
 """
-The benchmark of TLS termination: compares layer4-lb with Debian's HAProxy, which is linked with the
-same OpenSSL. Both have the same certificates, the same single cipher and group, the same number of
-threads, and plain TCP to the backend. bench.py has the order of the measurements, the CPU cost and
-the report.
+The benchmark of TLS termination: compares layer4-lb with Debian 12's HAProxy, which is linked with
+the same OpenSSL, and with Debian 13's. All have the same certificates, the same single cipher and
+group, the same number of threads, and plain TCP to the backend. bench.py has the order of the
+measurements, the CPU cost and the report.
 
 tests/e2e/tls_load.c measures handshakes and bulk data, and wrk measures requests.
 """
 
 import json
 import os
+import shutil
 import sys
 from argparse import Namespace
 
@@ -67,10 +68,13 @@ def private(path: str, flags: int) -> int:
 class Haproxy(bench_peers.Haproxy):
     services = SERVICES
 
+    def certificate(self, service: str) -> str:
+        return certificate(self.options.out, service)
+
     def config(self) -> str:
         listens = "".join(f"""
 listen {name}
-    bind {bench_net.LB_ADDR}:{listen} ssl crt {certificate(self.options.out, name)} curves {GROUP}
+    bind {bench_net.LB_ADDR}:{listen} ssl crt {self.certificate(name)} curves {GROUP}
     server backend {bench_net.BACKEND_ADDR}:{port}
 """ for name, (listen, port) in self.services.items())
         return f"""global
@@ -87,6 +91,14 @@ defaults
     timeout client 10m
     timeout server 10m
 {listens}"""
+
+
+class HaproxyTrixie(Haproxy, bench_peers.HaproxyTrixie):
+    def certificate(self, service: str) -> str:
+        """Copies the file into the chroot, and returns its path in there."""
+        inside = os.path.join("/tmp", os.path.basename(original := super().certificate(service)))
+        shutil.copy(original, self.options.trixie + inside)
+        return inside
 
 
 class Layer4Lb(bench_peers.Layer4Lb):
@@ -208,7 +220,7 @@ REQUEST = {"rate": bench_loads.RATE_R, "cpu": bench_loads.CPU_R,
            "own": ("of it the balancer's", "us", 1, False),
            "p50": ("p50", "us", 0, False), "p99": ("p99", "us", 0, False)}
 
-PEERS = {"haproxy": Haproxy, "layer4-lb": Layer4Lb}
+PEERS = {"haproxy": Haproxy, "haproxy30": HaproxyTrixie, "layer4-lb": Layer4Lb}
 LOADS: dict[str, Load] = {
     f"{what}-{kind}-{version}": TlsLoad(
         f"Handshakes {words}, {title}, TLS {version}, 16 at a time", SHAKE, kind, what, 16, version)
@@ -223,10 +235,12 @@ LOADS.update({
     "download": TlsLoad("Bulk, clients receive, four streams", BULK, "bytes", "receive", 4),
 })
 
+RIVALS = ("haproxy", "haproxy30")
 GOALS = tuple(("layer4-lb", key, metric, "haproxy", 1.0) for key in LOADS
-              for metric in ("rate", "cpu"))
+              for metric in ("rate", "cpu")) + tuple(
+    ("layer4-lb", key, "own", "haproxy30", 0.7) for key in ("upload", "download"))
 TLS = bench.Suite("tls", PEERS, LOADS,
-                  bench_report.Judged(("layer4-lb",), ("haproxy",), ("haproxy",), GOALS),
+                  bench_report.Judged(("layer4-lb",), RIVALS, RIVALS, GOALS),
                   (("wrk", "wrk"), ("nginx", "nginx"), ("openssl", "openssl")),
                   (["wrk", "-v"], ["openssl", "version"]))
 
