@@ -8,7 +8,8 @@
 # `make bench-turns` is the first part of `make bench` alone: the close comparisons, with and
 # without a firewall.
 #
-# `make bench-costs` is its last part alone: the programs in tests/bench/.
+# `make bench-shapes`, `make bench-threads` and `make bench-costs` are its last parts alone: many
+# shapes of deployment, the CPU time of the daemon's threads, and the programs in tests/bench/.
 #
 # `make bench-tls` compares TLS termination with HAProxy in the same way. `make bench-clients`
 # measures what clients notice at fixed rates, during reloads and when backends fail.
@@ -27,7 +28,22 @@ bench: ## compare the speed with HAProxy, nginx and no load balancer (BENCH_ROUN
 	@scripts/install-deps --bench
 	+@$(MAKE) --no-print-directory O=$(O) all $(O)/tests/e2e/few_ports $(O)/tests/e2e/dns_load
 	$(Q)LB_BUILD=$(O) $(PYTHON) -B scripts/benchmarks/bench.py $(BENCH_OPTIONS)
-	+@$(if $(BENCH_PART)$(BENCH_ARGS),:,$(MAKE) --no-print-directory O=$(O) bench-costs)
+	+@$(if $(BENCH_PART)$(BENCH_ARGS),:,for part in shapes threads costs; do \
+		$(MAKE) --no-print-directory O=$(O) bench-$$part || exit; done)
+
+SHAPES_TOOLS = $(addprefix $(O)/tests/e2e/,shape_load tunnel dns_load)
+
+.PHONY: bench-shapes
+bench-shapes: ## compare with HAProxy in many shapes of deployment (BENCH_ARGS=--help)
+	@scripts/install-deps --bench
+	+@$(MAKE) --no-print-directory O=$(O) all $(SHAPES_TOOLS)
+	$(Q)LB_BUILD=$(O) $(PYTHON) -B scripts/benchmarks/bench_shapes.py $(BENCH_OPTIONS)
+
+.PHONY: bench-threads
+bench-threads: ## measure the CPU time of the daemon's threads for each flow (BENCH_ARGS=--help)
+	@scripts/install-deps --bench
+	+@$(MAKE) --no-print-directory O=$(O) all $(O)/tests/e2e/mirror_load
+	$(Q)LB_BUILD=$(O) $(PYTHON) -B scripts/benchmarks/bench_threads.py $(BENCH_OPTIONS)
 
 .PHONY: bench-costs
 bench-costs: ## print the nanoseconds that a packet takes in each BPF program, and other costs
@@ -60,7 +76,8 @@ bench-range: ## compare new connections to 50,000 ports with those to one (BENCH
 .PHONY: bench-docs
 bench-docs: ## measure the figures of docs/benchmarks.md and the README, and write them there
 	@scripts/install-deps --bench
-	+@$(MAKE) --no-print-directory O=$(O) all $(O)/tests/e2e/tls_load $(O)/tests/e2e/dns_load
+	+@$(MAKE) --no-print-directory O=$(O) all $(O)/tests/e2e/tls_load $(SHAPES_TOOLS) \
+		$(O)/tests/e2e/mirror_load
 	$(Q)LB_BUILD=$(O) $(PYTHON) -B scripts/benchmarks/bench_docs.py $(BENCH_OPTIONS)
 
 # The generator is optimised in every build, because a sender has to be fast.

@@ -8,6 +8,7 @@ failed to run. Speed is reported, not judged.
 bench_net makes the network namespaces, bench_peers sets up the paths, bench_loads runs the
 workloads, bench_cpu measures CPU time, and bench_report writes the report. bench_turns makes
 the close comparisons, among them those behind a firewall and those of bench_jobs and bench_udp.
+bench_shapes and bench_threads are programs of their own, which `make bench` runs afterwards.
 bench_docs writes the figures of docs/benchmarks.md, the page that explains the method.
 """
 
@@ -336,12 +337,12 @@ def run_tables(suite: Suite, opt: argparse.Namespace
     return run, facts, failed
 
 
-def publish(opt: argparse.Namespace) -> int:
-    """Renews all figures of the manual, because they have to be those of one commit."""
-    script = os.path.join(os.path.dirname(__file__), "bench_docs.py")
-    options_kept = [f"--{name}={getattr(opt, name)}"
-                    for name in ("rounds", "seconds", "workers", "program", "out", "trixie")]
-    return subprocess.call([sys.executable, "-B", script, *options_kept])
+def run_script(name: str, opt: argparse.Namespace, *more: str) -> int:
+    """Runs another program of the benchmark with the same common options."""
+    options_kept = [f"--{key}={getattr(opt, key)}"
+                    for key in ("rounds", "seconds", "workers", "program", "out", "trixie")]
+    return subprocess.call([sys.executable, "-B", os.path.join(bench_loads.HERE, name),
+                            *options_kept, *more])
 
 
 def main(suite: Suite) -> int:
@@ -354,7 +355,8 @@ def main(suite: Suite) -> int:
         failed += run_tables(suite, opt)[2]
     if failed:
         return 1
-    return publish(opt) if opt.publish else 0
+    # All figures of the manual are renewed, because they have to be those of one commit.
+    return run_script("bench_docs.py", opt) if opt.publish else 0
 
 
 def medians(run: bench_report.Run) -> dict[str, dict[str, dict[str, float]]]:

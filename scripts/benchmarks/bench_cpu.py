@@ -44,6 +44,17 @@ def read_processes() -> Processes:
     return table
 
 
+def thread_seconds(pid: int) -> dict[str, float]:
+    """Returns the CPU seconds of each thread of a process so far. Names are made unique."""
+    found: dict[str, float] = {}
+    for thread in sorted(os.listdir(f"/proc/{pid}/task"), key=int):
+        with open(f"/proc/{pid}/task/{thread}/comm", encoding="utf-8") as comm, \
+                open(f"/proc/{pid}/task/{thread}/schedstat", encoding="ascii") as stat:
+            name = comm.read().strip()
+            found[f"{name}/{thread}" if name in found else name] = int(stat.read().split()[0]) / 1e9
+    return found
+
+
 def foreign_seconds(table: Processes, ours: set[int]) -> float:
     """
     Returns the CPU seconds that all programs outside this run have used so far. <ours> has the

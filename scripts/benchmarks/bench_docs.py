@@ -9,6 +9,7 @@ A figure must never be written without its spread, its commit and its machine. A
 when a measurement is missing from it.
 """
 
+import json
 import os
 import shutil
 import statistics
@@ -114,6 +115,8 @@ PARTS = {
         Figure("backend silent: requests failed", "silent", "failed"),
         Figure("backend silent: longest request, ms", "silent", "longest")), 3, 4, ratios=False),
 }
+# Parts that bench_NAME.py measures and publishes. Their tables may be of a commit of their own.
+PROGRAMS = ("shapes", "threads")
 TITLES = {"haproxy": "HAProxy 2.6", "haproxy30": "HAProxy 3.0", "nginx": "nginx",
           "direct": "no load balancer", "layer4-lb": "layer4-lb", "masquerade": "nftables"}
 
@@ -201,6 +204,17 @@ def publish(path: str, name: str, text: str) -> None:
         page.write(before + text + after)
 
 
+def report(opt: Namespace, name: str, text: str, figures: dict[str, object]) -> None:
+    """Prints and stores the table of one of PROGRAMS, and publishes it if that was asked for."""
+    print("\n" + text)
+    with open(os.path.join(opt.out, f"{name}.md"), "w", encoding="utf-8") as out:
+        out.write(text)
+    with open(os.path.join(opt.out, f"{name}.json"), "w", encoding="utf-8") as out:
+        json.dump(figures, out, indent=1)
+    if opt.publish:
+        publish(PAGE, name, text)
+
+
 # --- measuring ------------------------------------------------------------------------------------
 
 
@@ -283,8 +297,8 @@ def run_part(name: str, opt: Namespace) -> tuple[str, list[str]]:
 def main() -> int:
     parser = bench.common_options("Measures the figures of docs/benchmarks.md and of the README, "
                                   "and writes them there.")
-    parser.add_argument("--parts", type=bench.one_of(PARTS), metavar="NAME,..",
-                        help="only these: " + ", ".join(PARTS))
+    parser.add_argument("--parts", type=bench.one_of([*PARTS, *PROGRAMS]), metavar="NAME,..",
+                        help="only these: " + ", ".join([*PARTS, *PROGRAMS]))
     parser.add_argument("--jobs", type=bench.one_of(bench_jobs.JOBS), metavar="NAME,..",
                         help="only these rows of the part `jobs`, printed and not written: "
                              + ", ".join(bench_jobs.JOBS))
@@ -292,8 +306,9 @@ def main() -> int:
     opt = bench.parse(parser)
     if "earlier" in (opt.parts or ()) and not opt.earlier:
         parser.error("the part `earlier` needs --earlier")
-    names = opt.parts or (["jobs"] if opt.jobs else PARTS)
-    chosen = {name: settings(name, opt) for name in names if PARTS[name].published or opt.earlier}
+    names = opt.parts or (["jobs"] if opt.jobs else [*PARTS, *PROGRAMS])
+    chosen = {name: settings(name, opt) for name in names
+              if name in PARTS and (PARTS[name].published or opt.earlier)}
     try:
         for name, own in chosen.items():
             get_ready(name, own)
@@ -310,6 +325,8 @@ def main() -> int:
         summary += [f"## {name} [{time.monotonic() - start:.0f} s]\n", text,
                     *(f"FAILED: {what}\n" for what in failed)]
         incomplete += [name] if failed else []
+    incomplete += [name for name in names
+                   if name in PROGRAMS and bench.run_script(f"bench_{name}.py", opt, "--publish")]
     print("\n".join(summary))
     if incomplete:
         print(f"To measure again what has failed, add --parts {','.join(incomplete)}")

@@ -124,6 +124,11 @@ def raise_firewall(net: Net) -> None:
     net.run(bench_net.LB, [bench_peers.need("iptables-restore", "iptables"), path], 10)
 
 
+def allow_udp(net: Net, port: int) -> None:
+    net.run(bench_net.LB, ["iptables", "-A", "ufw-user-input", "-p", "udp", "--dport", str(port),
+                           "-j", "ACCEPT"], 10)
+
+
 def tracked(net: Net) -> int:
     """
     Returns the number of conntrack entries behind the firewall. Raises RuntimeError if the table is

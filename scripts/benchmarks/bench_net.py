@@ -9,6 +9,7 @@ filter of one path is there when the next one is measured. This module must neve
 an interface or a process that it did not make itself.
 """
 
+import json
 import os
 import re
 import signal
@@ -74,6 +75,16 @@ class Program(subprocess.Popen[bytes]):
     label: str
     log_path: str
 
+    def ask(self, *words: float) -> dict[str, float]:
+        """Writes a line to a program with pipes, and returns the JSON object that it answers."""
+        assert self.stdin and self.stdout
+        self.stdin.write(" ".join(map(str, words)).encode() + b"\n")
+        self.stdin.flush()
+        if not (line := self.stdout.readline()):
+            raise RuntimeError(f"{self.label} has ended: {tail(self.log_path)}")
+        answer: dict[str, float] = json.loads(line)
+        return answer
+
 
 class Net:
     """One set of namespaces and the programs started in it; a context manager that removes both."""
@@ -87,6 +98,9 @@ class Net:
 
     def name(self, role: str) -> str:
         return f"{PREFIX}-{os.getpid()}-{self.tag}{role}"
+
+    def path(self, role: str) -> str:
+        return f"/run/netns/{self.name(role)}"
 
     def __enter__(self) -> Self:
         try:
@@ -129,7 +143,7 @@ class Net:
 
     def inside(self, role: str, argv: list[str]) -> list[str]:
         # `ip netns exec` would mount a new /sys, which hides the bpffs below it.
-        return ["nsenter", f"--net=/run/netns/{self.name(role)}", *argv]
+        return ["nsenter", f"--net={self.path(role)}", *argv]
 
     def run(self, role: str, argv: list[str], timeout: float) -> str:
         """
@@ -194,7 +208,7 @@ class Net:
             self.stop(proc)
         for role in (CLIENT, LB, BACKEND):
             # If build() has failed, some namespaces do not exist.
-            if os.path.exists(f"/run/netns/{self.name(role)}"):
+            if os.path.exists(self.path(role)):
                 subprocess.run(["ip", "netns", "del", self.name(role)], check=False)
 
 

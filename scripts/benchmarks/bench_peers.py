@@ -10,6 +10,7 @@ A path that cannot run on this machine raises Unavailable with the reason. No ot
 silently replace it.
 """
 
+import json
 import os
 import re
 import shutil
@@ -69,6 +70,7 @@ class Peer:
     chooses = False  # whether connections may leave the forwarding path `relay`
     services = SERVICES
     role, address = bench_net.LB, bench_net.LB_ADDR  # where its program runs and listens
+    backends: tuple[str, ...] = (bench_net.BACKEND_ADDR,)  # for HAProxy and layer4-lb
     added = Added()
     title = ""
     text = ""
@@ -191,11 +193,14 @@ class Haproxy(Peer):
         self.version = first_line([self.command[0], "-v"])
         self.text = self.config()
 
+    def servers(self, port: int) -> str:
+        return "".join(f"\n    server backend{number} {addr}:{port}"
+                       for number, addr in enumerate(self.backends))
+
     def config(self) -> str:
         listens = "".join(f"""
 listen {name}
-    bind {self.address}:{listen}{self.added.in_rule}
-    server backend {bench_net.BACKEND_ADDR}:{port}
+    bind {self.address}:{listen}{self.added.in_rule}{self.servers(port)}
 """ for name, (listen, port) in self.services.items())
         splice = "\n    ".join(self.splice)
         return f"""global
@@ -310,6 +315,10 @@ def apt_proxy() -> dict[str, str]:
 class Nginx(Peer):
     title = "nginx stream"
     module = "/usr/lib/nginx/modules/ngx_stream_module.so"
+    log = """
+    log_format line '$time_iso8601 $remote_addr:$remote_port $upstream_addr $status '
+                    '$bytes_received $bytes_sent $session_time $upstream_connect_time';
+    access_log /dev/stdout line buffer=64k flush=1s;"""
 
     def prepare(self) -> None:
         if not os.path.exists(self.module):
@@ -336,10 +345,7 @@ events {{
         listen {bench_net.LB_ADDR}:{listen} reuseport;
         proxy_pass {bench_net.BACKEND_ADDR}:{port};
     }}""" for listen, port in SERVICES.values())
-        return f"""{self.preamble()}stream {{
-    log_format line '$time_iso8601 $remote_addr:$remote_port $upstream_addr $status '
-                    '$bytes_received $bytes_sent $session_time $upstream_connect_time';
-    access_log /dev/stdout line buffer=64k flush=1s;
+        return f"""{self.preamble()}stream {{{self.log}
     tcp_nodelay on;
     proxy_connect_timeout 5s;
     proxy_timeout 10m;{servers}
@@ -387,7 +393,7 @@ class Layer4Lb(Peer):
   - name: {name}
     listen: "{self.address}:{listen}"
     acceleration: {self.key}{self.added.in_rule}
-    backends: ["{bench_net.BACKEND_ADDR}:{port}"]"""
+    backends: {json.dumps([f"{addr}:{port}" for addr in self.backends])}"""
                         for name, (listen, port) in self.services.items())
         return f"""{self.added.top}workers: {self.options.workers}
 access_log: stdout

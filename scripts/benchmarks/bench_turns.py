@@ -16,6 +16,7 @@ import subprocess
 import time
 from argparse import Namespace
 from collections import Counter
+from collections.abc import Callable
 from dataclasses import dataclass, field
 
 import bench_cpu
@@ -25,7 +26,7 @@ import bench_loads
 import bench_net
 import bench_udp
 from bench_loads import Figures
-from bench_net import Net
+from bench_net import Net, Program
 from bench_peers import Peer, Unavailable
 from bench_report import BARE_GOAL, EARLIER
 
@@ -118,6 +119,39 @@ class Setup:
 Results = dict[str, list[Setup]]  # by the name of the comparison
 
 
+def with_cpu(run_slice: Callable[[], Figures], scale: float, background: float) -> Figures:
+    """Runs a slice, and adds the machine's CPU seconds for each of its `count`, times <scale>."""
+    busy, start = bench_cpu.read_stat()[0], time.monotonic()
+    figures = run_slice()
+    time.sleep(PAUSE_SECONDS)
+    busy = bench_cpu.read_stat()[0] - busy - background * (time.monotonic() - start)
+    if not figures["count"]:
+        raise RuntimeError(f"a slice has moved nothing: {figures}")
+    return {**figures, "cpu": busy * scale / figures["count"]}
+
+
+def check(net: Net, peer: Peer, slices: list[Figures]) -> None:
+    """Raises RuntimeError if a program has died or requests have failed."""
+    for started in net.started:
+        if started.poll() is not None:
+            raise RuntimeError(f"{started.label} died: {bench_net.tail(started.log_path)}")
+    count, errors = (sum(one[key] for one in slices) for key in ("count", "errors"))
+    if errors > max(1, bench_loads.ERRORS_ALLOWED * count):
+        raise RuntimeError(f"{peer.title}: {errors} errors in {count} requests")
+
+
+def logged_paths(proc: Program) -> list[tuple[str, str]]:
+    """Returns `carrier` and `why` of each line in layer4-lb's access log."""
+    with open(proc.log_path, encoding="utf-8", errors="replace") as log:
+        return re.findall(r" carrier=(\w+) why=(\w+)", log.read())
+
+
+def cut_log(proc: Program | None) -> None:
+    """Writing a whole access log to the disk would disturb later set-ups."""
+    if proc:
+        os.truncate(proc.log_path, min(LOG_KEPT, os.path.getsize(proc.log_path)))
+
+
 class Contestant:
     """One path with its namespaces, its backend and its program, ready for slices."""
 
@@ -139,20 +173,8 @@ class Contestant:
 
     def turn(self, seconds: float, background: float) -> Figures:
         self.load.prime(self.net, self.peer)
-        busy, start = bench_cpu.read_stat()[0], time.monotonic()
-        figures = self.load.slice(self.net, self.peer, seconds)
-        time.sleep(PAUSE_SECONDS)
-        busy = bench_cpu.read_stat()[0] - busy - background * (time.monotonic() - start)
-        return {**figures, "cpu": busy * self.load.cpu_scale / figures["count"]}
-
-    def check(self, slices: list[Figures]) -> None:
-        """Raises RuntimeError if a program has died or requests have failed."""
-        for started in self.net.started:
-            if started.poll() is not None:
-                raise RuntimeError(f"{started.label} died: {bench_net.tail(started.log_path)}")
-        count, errors = (sum(one[key] for one in slices) for key in ("count", "errors"))
-        if errors > max(1, bench_loads.ERRORS_ALLOWED * count):
-            raise RuntimeError(f"{self.peer.title}: {errors} errors in {count} requests")
+        return with_cpu(lambda: self.load.slice(self.net, self.peer, seconds), self.load.cpu_scale,
+                        background)
 
     def logged(self) -> Counter[str]:
         """
@@ -163,15 +185,8 @@ class Contestant:
         if isinstance(self.load, bench_udp.Dns):
             return self.load.flows(self.net, self.peer)
         assert self.proc
-        with open(self.proc.log_path, encoding="utf-8", errors="replace") as log:
-            found = re.findall(r" carrier=(\w+) why=(\w+)", log.read())
         return Counter("nat" if carrier == "nat" else f"{carrier} why={why}"
-                       for carrier, why in found)
-
-    def cut_log(self) -> None:
-        """Writing a whole access log to the disk would disturb later set-ups."""
-        if self.proc:
-            os.truncate(self.proc.log_path, min(LOG_KEPT, os.path.getsize(self.proc.log_path)))
+                       for carrier, why in logged_paths(self.proc))
 
 
 def order(paths: tuple[str, ...], number: int) -> tuple[str, ...]:
@@ -209,7 +224,7 @@ def measure_setup(comparison: Comparison, contestants: dict[str, Contestant], se
     with bench_cpu.Window(background, lambda: set(programs)) as window:
         rounds = take_turns(comparison, contestants, seconds, background)
     for name, one in contestants.items():
-        one.check([slices[name] for slices in rounds])
+        check(one.net, one.peer, [slices[name] for slices in rounds])
     time.sleep(LOG_SECONDS)
     connections = {name: dict(contestants[name].logged() - old) for name, old in before.items()}
     if not all(connections.values()):
@@ -230,7 +245,7 @@ def set_up(stack: contextlib.ExitStack, comparison: Comparison, peers: dict[str,
     for name, peer in peers.items():
         net = stack.enter_context(Net(os.path.join(run_dir, name), name + "-"))
         contestants[name] = Contestant(net, peer, comparison)
-        stack.callback(contestants[name].cut_log)
+        stack.callback(cut_log, contestants[name].proc)
     return contestants
 
 

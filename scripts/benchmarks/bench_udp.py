@@ -3,7 +3,8 @@
 The workloads of UDP: DNS questions to NSD, over kept sockets and from a new port each. A workload
 also says how each path is configured for it. bench_turns measures them.
 
-Only an answer with the address counts. All paths get the same backends, and none writes a log.
+Only an answer with the address counts. All paths get the same backends, and all write a log or
+none does.
 """
 
 import copy
@@ -56,8 +57,8 @@ class Dns:
     metrics: bench_loads.Metrics = {"rate": ("answers/s", "", 0, True),
                                     "cpu": ("CPU per answer", "us", 1, False)}
 
-    def __init__(self, title: str) -> None:
-        self.title = title
+    def __init__(self, title: str, logs: bool = False) -> None:
+        self.title, self.logs = title, logs
 
     def prime(self, net: Net, peer: Peer) -> None:
         """A slice begins without leases or prepared flows, and pays for them."""
@@ -101,7 +102,7 @@ class Dns:
     def for_nginx(self, peer: bench_peers.Nginx) -> str:
         servers = "".join(f"\n        server {addr}:{PORT};" for addr in self.addresses)
         responses = "\n        proxy_responses 1;" if self.one_answer else ""
-        return f"""{peer.preamble()}stream {{
+        return f"""{peer.preamble()}stream {{{peer.log if self.logs else ""}
     upstream dns {{{servers}
     }}
     server {{
@@ -114,6 +115,7 @@ class Dns:
 
     def for_us(self, peer: Peer) -> str:
         return f"""workers: {peer.options.workers}
+access_log: {"stdout" if self.logs else "off"}
 admin:
   metrics: {bench_peers.METRICS}
 rules:

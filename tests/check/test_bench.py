@@ -12,6 +12,8 @@ sys.path.insert(0, str(Path(__file__).resolve().parents[2] / "scripts/benchmarks
 
 import bench_docs
 import bench_packets
+import bench_shapes
+import bench_threads
 import bench_turns
 import bench_turns_report as report
 import bench_udp
@@ -141,10 +143,38 @@ def test_the_pages_have_a_place_for_every_table_and_figures_of_one_commit():
         assert not part.published or bench_docs.around_marks(bench_docs.PAGE, name)
     text = Path(bench_docs.README).read_text() + Path(bench_docs.PAGE).read_text()
     assert not re.findall(r"[Cc]ommit \S+-dirty", text)
-    # The table of packets has a run of its own.
-    text = Path(bench_docs.README).read_text() + "".join(
-        bench_docs.around_marks(bench_docs.PAGE, "packets"))
-    assert len(set(re.findall(r"^Commit (\S+),", text, re.M))) <= 1
+    # The tables of packets, shapes and threads each have a run of their own.
+    own_runs = "|".join(["packets", *bench_docs.PROGRAMS])
+    blocks = re.compile(rf"<!-- ({own_runs}): begin -->(.*?)<!-- \1: end -->", re.S)
+    assert sorted(name for name, _ in blocks.findall(text)) == [
+        "packets", "shapes", "shapes", "threads"]
+    shapes = "".join(block for name, block in blocks.findall(text) if name == "shapes")
+    for one_run in (blocks.sub("", text), shapes):
+        assert len(set(re.findall(r"^Commit (\S+),", one_run, re.M))) <= 1
+
+
+FACTS = {"commit": "abc", "date": "day", "machine": {"CPU": "2 cores", "kernel": "6.1"}}
+
+
+def test_a_shape_has_its_ratios_and_paths_and_a_fixed_rate_is_judged_by_cpu_time():
+    ours, theirs = {"rate": 300, "cpu": 50}, {"rate": 200, "cpu": 40}
+    rounds = [{"auto": ours, "haproxy30": theirs}] * 6
+    found = {"sni": {"new": bench_shapes.Result(rounds, {"relay": 99, "nat": 1}),
+                     "kept": bench_shapes.Result(rounds, {"graft": 64})},
+             "quiet": {"new": bench_shapes.Result(rounds, {"relay": 9})}}
+    text = bench_shapes.table(found, ["remote", "sni", "quiet"], FACTS, ["remote: no answer"])
+    assert text.splitlines()[2:4] == [
+        "| routing by SNI | 1.50 x (1.50-1.50) |  | 1.50 x (1.50-1.50) | `relay`, `graft` |",
+        "| 1,000 quiet backends, by CPU time | 0.80 x (0.80-0.80) |  |  | `relay` |"]
+    assert "failed and are left out: 1." in text
+
+
+def test_the_ceiling_follows_from_the_busiest_thread_and_is_marked_as_derived():
+    rounds = [bench_threads.Round(1000, {"worker-0": 0.002, "worker-1": 0.006}, 990)]
+    heading, _, row = bench_threads.table({"short": rounds}, 500, FACTS, []).splitlines()[:3]
+    assert "| derived ceiling, flows/s |" in heading
+    assert row == ("| TCP, short | 2 | 8.0 (8.0-8.0) | 6.0 (6.0-6.0) | 75 (75-75) | "
+                   "170,000 (170,000-170,000) | 99.0% |")
 
 
 def test_the_table_of_packets_has_times_rates_and_ratios_within_each_round():
