@@ -34,10 +34,10 @@ from bench_shapes_hosts import PORT, TO_FARM, Shape, farm, on
 
 BACKENDS = 20
 CLIENTS = "10.79.0.0"  # the first of 65,536 addresses
-RATE = 10_000  # new flows a second
+RATE = 10_000  # new flows a second, if one core can make and forward so many
 SECONDS = 2  # for which flows begin in each round
 REST_SECONDS = 1.5  # after the last flow, for the daemon to finish with it
-LEAST = 0.99  # share of the flows that must begin, end in good order, and be in the log
+LEAST = 0.99  # share of the flows that must end in good order, and be in the log
 HOST = Shape("", (*TO_FARM, *on(LB, f"ip route add {CLIENTS}/16 via {CLIENT_ADDR}"),
                   *(command for role in (CLIENT, BACKEND)
                     for command in on(role, "sysctl -w net.ipv4.ip_forward=0"))), farm(BACKENDS))
@@ -113,9 +113,9 @@ def measure_round(daemon: Program, mirrors: Program, case: Case, rate: int) -> R
     threads = {name: spent - before.get(name, 0)
                for name, spent in bench_cpu.thread_seconds(daemon.pid).items()}
     logged = Counter(carrier for carrier, _ in bench_turns.logged_paths(daemon))
-    if min(said["ended"], logged.total()) < LEAST * SECONDS * rate:
-        raise RuntimeError(f"of {SECONDS * rate} flows, {said['begun']} have begun, "
-                           f"{said['ended']} have ended, and {logged.total()} are in the log")
+    if min(said["ended"], logged.total()) < LEAST * said["begun"]:
+        raise RuntimeError(f"of {said['begun']} flows, {said['ended']} have ended, and "
+                           f"{logged.total()} are in the log")
     return Round(int(said["begun"]), threads, logged["nat"] + logged["graft"])
 
 
@@ -146,21 +146,22 @@ def details(key: str, rounds: list[Round]) -> str:
     return f"  {key:<8} us per flow: " + ", ".join(f"{name} {each[name]:.1f}" for name in busy)
 
 
-def table(results: dict[str, list[Round]], rate: int, facts: Facts, failed: list[str]) -> str:
-    rows = [["flows", "workers", "all threads, µs", "busiest thread, µs", "its share, %",
-             "derived ceiling, flows/s", "in the kernel"]]
+def table(results: dict[str, list[Round]], facts: Facts, failed: list[str]) -> str:
+    rows = [["flows", "workers", "measured at, flows/s", "all threads, µs", "busiest thread, µs",
+             "its share, %", "derived ceiling, flows/s", "in the kernel"]]
     for key, rounds in results.items():
+        flows = sum(one.flows for one in rounds)
         busiest = [one.busiest_us for one in rounds]
         # Two digits: the figure is no more exact than that.
         ceilings = [float(f"{1e6 / us:.2g}") for us in busiest]
         rows.append([
             CASES[key].title, str(CASES[key].workers),
+            f"{round(flows / SECONDS / len(rounds), -2):,.0f}",
             bench_docs.spread([one.total_us for one in rounds], 1), bench_docs.spread(busiest, 1),
             bench_docs.spread([100 * one.busiest_us / one.total_us for one in rounds], 0),
             bench_docs.spread(ceilings, 0),
-            f"{sum(one.in_kernel for one in rounds) / sum(one.flows for one in rounds):.1%}"])
-    return (bench_docs.markdown(rows, bench_docs.Measured({}, facts, failed))
-            + f"Measured at {rate:,} new flows a second, with {BACKENDS} backends.\n")
+            f"{sum(one.in_kernel for one in rounds) / flows:.1%}"])
+    return bench_docs.markdown(rows, bench_docs.Measured({}, facts, failed))
 
 
 def main() -> int:
@@ -187,7 +188,7 @@ def main() -> int:
             print(f"  FAIL {failed[-1]}", flush=True)
     facts = bench.describe(bench.PLAIN, opt, peers, None)
     facts["machine"] = bench.hardware()  # the idle machine was not measured
-    bench_docs.report(opt, "threads", table(results, opt.rate, facts, failed), {
+    bench_docs.report(opt, "threads", table(results, facts, failed), {
         "facts": facts, "failed": failed,
         "cases": {key: list(map(asdict, rounds)) for key, rounds in results.items()}})
     return 1 if failed else 0

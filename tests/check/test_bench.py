@@ -171,9 +171,9 @@ def test_a_shape_has_its_ratios_and_paths_and_a_fixed_rate_is_judged_by_cpu_time
 
 def test_the_ceiling_follows_from_the_busiest_thread_and_is_marked_as_derived():
     rounds = [bench_threads.Round(1000, {"worker-0": 0.002, "worker-1": 0.006}, 990)]
-    heading, _, row = bench_threads.table({"short": rounds}, 500, FACTS, []).splitlines()[:3]
+    heading, _, row = bench_threads.table({"short": rounds}, FACTS, []).splitlines()[:3]
     assert "| derived ceiling, flows/s |" in heading
-    assert row == ("| TCP, short | 2 | 8.0 (8.0-8.0) | 6.0 (6.0-6.0) | 75 (75-75) | "
+    assert row == ("| TCP, short | 2 | 500 | 8.0 (8.0-8.0) | 6.0 (6.0-6.0) | 75 (75-75) | "
                    "170,000 (170,000-170,000) | 99.0% |")
 
 
