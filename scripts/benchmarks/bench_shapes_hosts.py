@@ -104,6 +104,7 @@ IPV6 = (*(command for role, device, host in ((LB, "client", 1), (CLIENT, "eth0",
             "ip6tables -A INPUT -p ipv6-icmp -j ACCEPT",
             "ip6tables -A INPUT -m conntrack --ctstate INVALID -j DROP",
             f"ip6tables -A INPUT -p tcp --dport {PORT} -j ACCEPT", "ip6tables -P INPUT DROP"))
+PROBING = on(LB, "sysctl -w net.ipv4.tcp_mtu_probing=1")
 # Under steady load the daemon renews a backend's lease this often, so a slice must pay for that.
 LEASE_SECONDS = 0.75
 
@@ -135,7 +136,9 @@ SHAPES = {
                        on(LB, "iptables -t nat -I PREROUTING -p tcp --dport 80 -j REDIRECT "
                               f"--to-ports {PORT}"), port=80),
     "tun": Shape("backend behind a tun device", TUNNEL, ("10.77.3.2",), tunnel=True),
-    "mtu": Shape("host with `tcp_mtu_probing`", on(LB, "sysctl -w net.ipv4.tcp_mtu_probing=1")),
+    "mtu": Shape("host with `tcp_mtu_probing`", PROBING),
+    "mtu-key": Shape("the same with `backends_probe_mtu`", PROBING,
+                     ours=Added(rule=("backends_probe_mtu: true",))),
     "v6": Shape("IPv6 clients, IPv4 backend", IPV6, address="fd77::1"),
     # HAProxy limits each connection. With a limit for each client, which costs it more, 3.0.11
     # closed up to 1 % of the connections before their answer.
