@@ -155,10 +155,11 @@ static enum lb_pumped tls_ended(struct lb_pair *p, unsigned int d)
 	}
 	if (leg->tls.fault) {
 		/*
-		 * OpenSSL needs memory for an alert too. Without an alert a FIN may look like the
-		 * end of a complete stream, so the connection is reset then.
+		 * An alert needs memory, and room in the socket. Without an alert a FIN may look
+		 * like the end of a complete stream, so the connection is reset then.
 		 */
-		leg->tls.alerted = ERR_GET_REASON(leg->tls.fault) != ERR_R_MALLOC_FAILURE;
+		leg->tls.alerted = ERR_GET_REASON(leg->tls.fault) != ERR_R_MALLOC_FAILURE &&
+				   lb_carrier_holds_nothing(&p->dir[d ^ 1]);
 		p->detail = lb_tls_context_error_text(leg->tls.fault);
 	}
 	if (leg->tls.fault || leg->tls.broken) {
