@@ -117,8 +117,9 @@ int lb_tls_batch_fill(SSL *ssl, const char *data, size_t len)
 	for (size_t done = 0, n = 0; b && done < len && b->count < RECORDS_MAX; done += n) {
 		int r = SSL_write_ex(ssl, data + done, len - done, &n);
 
+		/* RecordPadding of openssl.cnf may fill the batch. OpenSSL keeps that record. */
 		if (r != 1)
-			return r;
+			return b->count && SSL_get_error(ssl, r) == SSL_ERROR_WANT_WRITE ? 1 : r;
 		b->records[b->count].end = b->used;
 		b->records[b->count++].payload = n;
 	}

@@ -599,6 +599,18 @@ static void so_they_do_when_they_are_encrypted_again(void **state)
 	check_one_call(true, true, LB_LEG_CLIENT);
 }
 
+/* Padding makes the short last record a full one, for which the batch has no room. */
+static void padded_records_arrive_without_a_further_event(void **state)
+{
+	begin(true, false);
+	assert_true(SSL_set_block_padding(fx.pair.leg[LB_LEG_CLIENT].tls.ssl, LB_TLS_RECORD_BYTES));
+	pass_words(LB_LEG_BACKEND);
+	assert_int_equal(fx.pair.dir[LB_LEG_BACKEND].bytes, WORDS);
+	while (fx.peer[0].heard < WORDS && !fx.peer[0].end)
+		hear(&fx.peer[0]);
+	assert_int_equal(fx.peer[0].heard, WORDS);
+}
+
 /* The client's socket takes one record and a part of the second. */
 static void begin_with_a_waiting_batch(void)
 {
@@ -720,6 +732,7 @@ int main(void)
 		TEST(four_records_for_a_client_leave_in_one_call),
 		TEST(four_records_of_a_client_leave_in_one_call),
 		TEST(so_they_do_when_they_are_encrypted_again),
+		TEST(padded_records_arrive_without_a_further_event),
 		TEST(only_whole_records_count_and_the_close_notify_follows_the_rest),
 		TEST(an_alert_does_not_overtake_a_waiting_batch),
 		TEST(a_key_update_is_answered_behind_a_waiting_batch),
