@@ -49,6 +49,17 @@ static __always_inline void graft_key_of_packet(const struct packet *p, union gr
 	key->v6.dport = p->f.th.dest;
 }
 
+/* The key of packets that leave like <out>, if they arrive at this host. */
+static __always_inline void graft_key_of_leg(const struct lb_graft_leg *out, bool ipv6,
+					     union graft_key *key)
+{
+	/* A leg begins like a key of IPv6. */
+	if (ipv6)
+		key->v6 = *(const struct lb_graft_v6 *)out;
+	else
+		key->v4 = (struct lb_graft_v4){out->saddr[0], out->daddr[0], out->sport, out->dport};
+}
+
 /* The key of the answers to packets that leave like <out>. */
 static __always_inline void graft_key_of_answers(const struct lb_graft_leg *out, bool ipv6,
 						 union graft_key *key)

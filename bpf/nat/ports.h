@@ -75,6 +75,25 @@ static __always_inline bool nat_inherit_key(const struct nat_scratch *r, __u32 *
 }
 
 /*
+ * Whether packets that leave like <leg> would arrive at lo with the key of a backend's answers, and
+ * be taken for those. A backend on this host may listen at one of our ports. Then that is the key
+ * of the flow itself, or of a flow from this backend's port to another backend.
+ */
+static __always_inline bool nat_looks_like_answers(const struct lb_graft_leg *leg, bool ipv6,
+						   union graft_key *key)
+{
+	const __u32 *index;
+
+	if (leg->ifindex)
+		return false;
+	if (leg->sport == leg->dport)
+		return true;
+	graft_key_of_leg(leg, ipv6, key);
+	index = graft_key_find(ipv6, key);
+	return index && *index & 1;
+}
+
+/*
  * Tries the next port. Returns 0 with the port, NAT_NEXT_PORT, or the counter that ends the search.
  * Not static: the verifier checks it once.
  */
@@ -97,6 +116,8 @@ __noinline int nat_try_port(struct __sk_buff *skb, struct nat_scratch *r)
 	if (claims && !nat_is_claimed(r, r->aim.backend))
 		return NAT_NEXT_PORT;
 	ipv6 = b->ipv6;
+	if (nat_looks_like_answers(&r->leg, ipv6, &key))
+		return NAT_NEXT_PORT;
 	if (!ipv6 && nat_refuses_silently(skb, &r->leg, &key))
 		return LB_NAT_COUNT_UP_RETRY;
 	graft_key_of_answers(&r->leg, ipv6, &key);

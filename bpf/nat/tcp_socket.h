@@ -81,7 +81,7 @@ nat_refuses_silently(struct __sk_buff *skb, const struct lb_graft_leg *leg, unio
 
 	if (leg->ifindex || bpf_ntohl(leg->daddr[0]) >> 24 == IN_LOOPBACKNET)
 		return false;
-	key->v4 = (struct lb_graft_v4){leg->saddr[0], leg->daddr[0], leg->sport, leg->dport};
+	graft_key_of_leg(leg, false, key);
 	sk = bpf_skc_lookup_tcp(skb, (struct bpf_sock_tuple *)&key->v4, sizeof(key->v4),
 				BPF_F_CURRENT_NETNS, 0);
 	if (!sk)
