@@ -229,7 +229,7 @@ static __always_inline __u32 nat_select(struct nat_ticket *ticket, const struct 
 	bool sticky = nat_is_sticky(nat_rule_of(ticket->rule));
 	struct lb_nat_config *c = nat_config_of();
 	__u64 now = bpf_ktime_get_ns();
-	struct lb_nat_lease *own;
+	struct lb_nat_lease *lease, *own;
 	struct lb_nat_backend *b;
 	struct nat_origin from;
 	__u32 why;
@@ -242,11 +242,12 @@ static __always_inline __u32 nat_select(struct nat_ticket *ticket, const struct 
 	/* The copy takes the slot again. It may get lost, and must hold nothing then. */
 	nat_drop_slot(b);
 	ticket->load = nat_load(b);
-	own = nat_lease_of(*backend);
-	if (own && !own->transparent)
-		own = NULL;
+	lease = nat_lease_of(*backend);
+	own = lease && lease->transparent ? lease : NULL;
 	nat_origin_of(id->client, &ticket->route, &from);
 	why = own ? nat_check_origin(&from, *backend) : 0;
+	if (!why && !from.ifindex && nat_is_tracked_here(lease))
+		why = LB_NAT_COUNT_UP_CONNTRACK;
 	if (!why)
 		why = nat_find_obstacle(*backend, ipv6, id->own_port, now);
 	if (why)
@@ -513,8 +514,11 @@ int tc_nat_open(struct __sk_buff *skb)
 
 	if (!r || graft_read_packet(skb, &r->p) != PARSED_TCP)
 		return TC_ACT_UNSPEC;
-	if (!r->p.f.th.ack && skb->tc_index != NAT_COPY)
+	if (!r->p.f.th.ack && skb->tc_index != NAT_COPY) {
 		nat_free_ended(&r->p);
+		if (skb->ifindex == LB_LOOPBACK && !nat_send_follower(skb, &r->p))
+			return TC_ACT_SHOT;
+	}
 	bpf_tail_call(skb, &lb_nat_syn, 0);
 	return TC_ACT_UNSPEC;
 }
@@ -541,6 +545,8 @@ int tc_nat_answer(struct __sk_buff *skb)
 		return TC_ACT_UNSPEC;
 	if (r->p.irregular || !nat_read_tcp(skb, &r->p))
 		return TC_ACT_SHOT;
+	if (nat_is_follower(skb, &r->p))
+		return nat_on_follower(skb, r, g, s, c);
 	if (g->leg[1].flags & LB_GRAFT_HEADER_PENDING)
 		return nat_header_send(skb, r);
 	if (!nat_enter(r, r->p.leg ? &g->leg[0] : &g->leg[1], s))
@@ -654,7 +660,7 @@ int tc_nat_icmp(struct __sk_buff *skb)
 	s = nat_side_of(entry);
 	if (!g || !s || !r->p.leg || !nat_enter(r, &g->leg[0], s))
 		return TC_ACT_UNSPEC;
-	if (g->stage == LB_GRAFT_OPENING &&
+	if (g->stage == LB_GRAFT_OPENING && !nat_is_followed(g) &&
 	    bpf_ntohl(r->p.f.th.seq) == s->isn + g->leg[0].seq_shift) {
 		nat_note_answer(c, g, s->backend);
 		verdict = nat_fail_over(skb, r, g, s, c, bpf_ktime_get_ns(), LB_NAT_UNREACHABLE);

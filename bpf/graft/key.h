@@ -49,6 +49,20 @@ static __always_inline void graft_key_of_packet(const struct packet *p, union gr
 	key->v6.dport = p->f.th.dest;
 }
 
+/* The key of the answers to <p>. */
+static __always_inline void graft_key_of_answers_to(const struct packet *p, union graft_key *key)
+{
+	if (!p->ipv6) {
+		key->v4 = (struct lb_graft_v4){p->f.ip4.daddr, p->f.ip4.saddr, p->f.th.dest,
+					       p->f.th.source};
+		return;
+	}
+	__builtin_memcpy(key->v6.saddr, &p->f.ip6.daddr, 16);
+	__builtin_memcpy(key->v6.daddr, &p->f.ip6.saddr, 16);
+	key->v6.sport = p->f.th.dest;
+	key->v6.dport = p->f.th.source;
+}
+
 /* The key of packets that leave like <out>, if they arrive at this host. */
 static __always_inline void graft_key_of_leg(const struct lb_graft_leg *out, bool ipv6,
 					     union graft_key *key)
@@ -57,7 +71,8 @@ static __always_inline void graft_key_of_leg(const struct lb_graft_leg *out, boo
 	if (ipv6)
 		key->v6 = *(const struct lb_graft_v6 *)out;
 	else
-		key->v4 = (struct lb_graft_v4){out->saddr[0], out->daddr[0], out->sport, out->dport};
+		key->v4 =
+			(struct lb_graft_v4){out->saddr[0], out->daddr[0], out->sport, out->dport};
 }
 
 /* The key of the answers to packets that leave like <out>. */

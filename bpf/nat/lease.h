@@ -103,6 +103,13 @@ static __always_inline void nat_ask_for_claims(struct lb_nat_lease *l, __u32 bac
 		bpf_ringbuf_submit(n, BPF_RB_FORCE_WAKEUP);
 }
 
+/* Whether the flows to <b> need claims, where conntrack is in use. */
+static __always_inline bool nat_needs_claims(const struct lb_nat_lease *l,
+					     const struct lb_nat_backend *b)
+{
+	return b->port && !l->transparent && !l->local;
+}
+
 /* Whether the next port of <b> is claimed. Asks for more claims in time. */
 static __always_inline bool nat_has_claims(const struct lb_nat_terms *t, struct lb_nat_lease *l,
 					   const struct lb_nat_backend *b, __u32 backend, __u64 now)
@@ -161,7 +168,40 @@ __noinline int nat_note_no_port(__u32 backend, __u64 now)
 	return 0;
 }
 
-/* --- both ------------------------------------------------------------------------------------- */
+/* --- backends on this host: see LOCAL --------------------------------------------------------- */
+
+/* Whether the backend of <l> is on this host, and conntrack is in use. */
+static __always_inline bool nat_is_tracked_here(const struct lb_nat_lease *l)
+{
+	const struct lb_nat_terms *t = l && l->local ? nat_terms_of() : NULL;
+
+	return t && t->tracked;
+}
+
+/* Whether <b> is another rule on this path. Its flows have no socket that could show a SYN. */
+static __always_inline bool nat_is_our_listener(const struct lb_nat_backend *b)
+{
+	struct lb_nat_listener key = {.port = b->port};
+
+	nat_map_leg_address(b->ipv6, b->addr, key.addr);
+	return bpf_map_lookup_elem(&lb_nat_listen, &key);
+}
+
+/* Counts a miss of <backend>. Those of flows that began before the pause count as one. */
+static __always_inline void nat_note_miss(__u32 backend, __u64 now)
+{
+	const struct lb_nat_terms *t = nat_terms_of();
+	struct lb_nat_lease *l = nat_lease_of(backend);
+	__u8 misses;
+
+	if (!t || !l || lb_nat_pauses(t, l, now))
+		return;
+	misses = l->misses;
+	l->missed_ms = (__u32)(now / 1000000);
+	l->misses = misses < LB_NAT_MISSES_MAX ? misses + 1 : LB_NAT_MISSES_MAX;
+}
+
+/* --- all of them ------------------------------------------------------------------------------ */
 
 /*
  * Why only the daemon can connect a client of <port> to <backend> now, as a counter; 0: the path
@@ -188,12 +228,12 @@ __noinline int nat_find_obstacle(__u32 backend, int ipv6, __u32 port, __u64 now)
 	if (!lb_nat_covers(t, b, port & 0xffff))
 		return LB_NAT_COUNT_UP_LEASE;
 	/* This comes first, so that the daemon claims ports while it earns the lease. */
-	claimed =
-		!t->tracked || l->transparent || !b->port || nat_has_claims(t, l, b, backend, now);
+	claimed = !t->tracked || !nat_needs_claims(l, b) || nat_has_claims(t, l, b, backend, now);
 	length = lb_nat_lease_ns(t, l);
 	if (length && !lb_nat_holds(t, l->granted_ns, length, now))
 		return LB_NAT_COUNT_UP_LEASE;
-	if (!claimed)
+	if (!claimed || lb_nat_pauses(t, l, now) ||
+	    (t->tracked && l->local && nat_is_our_listener(b)))
 		return LB_NAT_COUNT_UP_CONNTRACK;
 	return nat_is_flooded(c, b) ? LB_NAT_COUNT_UP_FLOOD : 0;
 }

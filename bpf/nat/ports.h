@@ -100,17 +100,18 @@ static __always_inline bool nat_looks_like_answers(const struct lb_graft_leg *le
 __noinline int nat_try_port(struct __sk_buff *skb, struct nat_scratch *r)
 {
 	struct lb_nat_backend *b = r ? nat_backend_of(r->aim.backend) : NULL;
+	const struct lb_nat_lease *l = r ? nat_lease_of(r->aim.backend) : NULL;
 	const struct lb_nat_config *c = nat_config_of();
 	union graft_key key;
 	__u32 *index;
 	bool ipv6, claims;
 
-	if (!r || !b || !c)
+	if (!r || !b || !l || !c)
 		return LB_NAT_COUNT_UP_FULL;
 	if (!nat_aim(r, c, b))
 		return ++r->aim.unfit < LB_NAT_SOURCES_MAX ? NAT_NEXT_PORT : LB_NAT_COUNT_UP_ROUTE;
 	r->aim.unfit = 0;
-	claims = !r->aim.transparent && b->port;
+	claims = nat_needs_claims(l, b);
 	if (claims && nat_is_beyond_claims(r->aim.backend, r->aim.turn, r->aim.now))
 		return LB_NAT_COUNT_UP_CONNTRACK;
 	if (claims && !nat_is_claimed(r, r->aim.backend))
@@ -168,6 +169,8 @@ __noinline int nat_take_port(struct __sk_buff *skb, struct nat_scratch *r)
 		if (why)
 			return why;
 	}
+	if (!r->aim.from.ifindex && nat_is_tracked_here(l))
+		return LB_NAT_COUNT_UP_CONNTRACK;
 	all = ((__u32)c->port_max - c->port_min + 1) * b->source_count;
 	most = r->aim.now < l->rested_ns ? NAT_SEARCH_SHORT : NAT_SEARCH_MAX;
 	if (bpf_loop(all < most ? all : most, nat_try_next_port, &s, 0) > NAT_SEARCH_SHORT)

@@ -91,4 +91,13 @@ static __always_inline void nat_map_address(const struct packet *p, bool client,
 	lb_ip_map(ret, client ? p->f.ip4.saddr : p->f.ip4.daddr);
 }
 
+/* Writes an address that has IPv4 in its first word as four words, IPv4 mapped. */
+static __always_inline void nat_map_leg_address(bool ipv6, const __be32 addr[4], __be32 ret[4])
+{
+	if (ipv6)
+		__builtin_memcpy(ret, addr, 4 * sizeof(*ret));
+	else
+		lb_ip_map(ret, addr[0]);
+}
+
 #endif

@@ -17,15 +17,6 @@ struct {
 	__type(value, __u32); /* 1: the prefix is one of IPv6 */
 } lb_nat_singled SEC(".maps");
 
-/* Writes an address that has IPv4 in its first word as four words, IPv4 mapped. */
-static __always_inline void nat_map_leg_address(bool ipv6, const __be32 addr[4], __be32 ret[4])
-{
-	if (ipv6)
-		__builtin_memcpy(ret, addr, 4 * sizeof(*ret));
-	else
-		lb_ip_map(ret, addr[0]);
-}
-
 /* The origin of the flow whose packets to the client leave like <back>. */
 static __always_inline void nat_origin_of_leg(const struct lb_graft_leg *back,
 					      struct nat_origin *ret)

@@ -11,6 +11,7 @@
 #include "nat/doubt.h"
 #include "nat/tcp_compose.h"
 #include "nat/tcp_header_send.h"
+#include "nat/tcp_local.h"
 #include "nat/tcp_retry.h"
 #include "nat/tcp_ticket.h"
 
@@ -253,17 +254,18 @@ static __always_inline int nat_refuse(struct __sk_buff *skb, struct nat_scratch 
 
 /*
  * Turns the packet into the client's SYN to the listener: see RETRIES in lb/nat.h. The daemon goes
- * on with <backend>, unless that is NAT_NO_BACKEND.
+ * on with <backend>, unless that is NAT_NO_BACKEND. <why> is the counter of the reason.
  */
 static __always_inline int nat_hand_over(struct __sk_buff *skb, struct nat_scratch *r,
-					 struct lb_graft *g, struct lb_nat_side *s, __u32 backend)
+					 struct lb_graft *g, struct lb_nat_side *s, __u32 backend,
+					 __u32 why)
 {
 	int err;
 
 	nat_compose_first(r, g, s);
 	/* This fills in the headers of r->p too. */
 	err = nat_overwrite(skb, r);
-	nat_leave_packet(&r->p, s->rule, LB_NAT_COUNT_UP_RETRY, backend, r->p.entry);
+	nat_leave_packet(&r->p, s->rule, why, backend, r->p.entry);
 	nat_abandon(r, g, s);
 	return err ? graft_fail() : graft_send(skb, &r->leg);
 }
@@ -277,7 +279,7 @@ static __always_inline int nat_fail_over(struct __sk_buff *skb, struct nat_scrat
 
 	nat_count(LB_NAT_COUNT_REFUSED);
 	if (nat_is_portless(s))
-		return nat_hand_over(skb, r, g, s, s->backend);
+		return nat_hand_over(skb, r, g, s, s->backend, LB_NAT_COUNT_UP_RETRY);
 	if (nat_move(skb, r, g, s, now, how) == NAT_MOVED) {
 		nat_compose_next(r, g, s, nat_clock(c, now));
 		graft_mind_transparent(skb, g, false);
@@ -289,7 +291,7 @@ static __always_inline int nat_fail_over(struct __sk_buff *skb, struct nat_scrat
 	if (how == LB_NAT_REFUSED && rule && s->failed.count >= rule->tries && !rule->backups &&
 	    !nat_is_sticky(rule))
 		return nat_refuse(skb, r, g, s);
-	return nat_hand_over(skb, r, g, s, NAT_NO_BACKEND);
+	return nat_hand_over(skb, r, g, s, NAT_NO_BACKEND, LB_NAT_COUNT_UP_RETRY);
 }
 
 /*
@@ -316,7 +318,7 @@ static __always_inline int nat_on_stale(struct __sk_buff *skb, struct nat_scratc
 	if (ours)
 		graft_clone_again(skb);
 	if (!again)
-		return nat_hand_over(skb, r, g, s, s->backend);
+		return nat_hand_over(skb, r, g, s, s->backend, LB_NAT_COUNT_UP_RETRY);
 	nat_compose_next(r, g, s, nat_clock(c, now));
 	graft_mind_transparent(skb, g, false);
 	return nat_send_composed(skb, r);
@@ -329,6 +331,10 @@ static __always_inline int nat_on_backend(struct __sk_buff *skb, struct nat_scra
 	const struct tcphdr *th = &r->p.f.th;
 	bool fits = th->ack && bpf_ntohl(th->ack_seq) == g->leg[1].ack_max;
 
+	/* The follower deals with a refusal too, because it may be that of another server. */
+	if (g->stage == LB_GRAFT_OPENING && nat_is_followed(g) &&
+	    !nat_is_backends_answer(skb, &r->p, s))
+		return TC_ACT_SHOT;
 	if (th->syn && fits && !th->rst) {
 		r->o.mss_max = s->mss;
 		r->o.ts_shift = g->leg[1].ts_shift;
@@ -349,6 +355,37 @@ static __always_inline int nat_on_backend(struct __sk_buff *skb, struct nat_scra
 	if (th->rst && (fits || bpf_ntohl(th->seq) == g->leg[1].seq_end))
 		return nat_pass_reset(skb, r, g, s, &g->leg[1]);
 	return TC_ACT_SHOT;
+}
+
+/*
+ * Steps 2 and 4 of nat/tcp_local.h. The follower enters the flow only to end it: it would make
+ * another CPU drop the flow's own packets.
+ */
+static __always_inline int nat_on_follower(struct __sk_buff *skb, struct nat_scratch *r,
+					   struct lb_graft *g, struct lb_nat_side *s,
+					   struct lb_nat_config *c)
+{
+	int verdict = TC_ACT_SHOT;
+	bool missed;
+
+	if (*(volatile __u32 *)&g->stage != LB_GRAFT_OPENING)
+		return verdict;
+	if (r->p.f.th.window != NAT_FOLLOWER_LATE)
+		return nat_delay_follower(skb, &r->p);
+	if (!nat_enter(r, &g->leg[0], s))
+		return verdict;
+	if (g->stage == LB_GRAFT_OPENING && bpf_ntohl(r->p.f.th.seq) + 1 == g->leg[1].ack_max) {
+		missed = nat_find_arrival(skb, r->p.entry) != NAT_NO_LISTENER;
+		if (missed)
+			nat_note_miss(s->backend, bpf_ktime_get_ns());
+		/* That this backend has not answered says nothing about the others. */
+		*nat_question_of(c, g, s->backend) = 0;
+		nat_take_syn_back(skb, r, g);
+		verdict = nat_hand_over(skb, r, g, s, s->backend,
+					missed ? LB_NAT_COUNT_UP_CONNTRACK : LB_NAT_COUNT_UP_RETRY);
+	}
+	nat_exit(r, s);
+	return verdict;
 }
 
 #endif

@@ -104,7 +104,9 @@ static __always_inline int nat_move(struct __sk_buff *skb, struct nat_scratch *r
 	b = nat_backend_of(backend);
 	if (!b)
 		return NAT_STAYS;
-	if (nat_find_obstacle(backend, ipv6, g->leg[1].sport, now) ||
+	/* The packet that becomes the SYN may carry the failed connection's entry of conntrack. */
+	if (nat_is_tracked_here(nat_lease_of(backend)) ||
+	    nat_find_obstacle(backend, ipv6, g->leg[1].sport, now) ||
 	    !nat_change_port(skb, r, backend, now)) {
 		nat_drop_slot(b);
 		return NAT_NEEDS_DAEMON;

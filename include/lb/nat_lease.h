@@ -13,6 +13,15 @@
  * conntrack is in use, the daemon makes entries for the ports that the program will take next. It
  * lists the ports that other connections have. The program asks for more before they run out.
  *
+ * LOCAL. Our SYN to a backend on this host begins in PREROUTING, and conntrack follows its
+ * connection, so it needs no claim. But it passes the NAT rules of that chain, which the SYN of a
+ * socket never does, and a lease says nothing about them. So, where conntrack is in use, the
+ * backend's own socket has to show for each flow that the SYN has arrived unchanged
+ * (bpf/nat/tcp_local.h). If it has not, the daemon gets the client at once, and also the next ones
+ * for a pause that grows with each such MISS. The daemon also gets the clients on this host, and
+ * those whose last backend has failed: their packets would carry the conntrack entry of one
+ * connection into the other.
+ *
  * TRANSPARENT. With `source: client` a flow leaves from its client's address and a port of ours.
  * Only a socket with a client's address earns the lease, which so proves that the backend's answers
  * come back. Masquerading never uses a client's address, so there are no claims. The backend has
@@ -47,6 +56,9 @@
 
 /* The lease of a transparent backend where others need none. */
 #define LB_NAT_WAY_BACK_NS 1000000000ull
+
+/* The pause after the n-th miss in a row lasts 16^n ms, with n up to this: see LOCAL. */
+#define LB_NAT_MISSES_MAX 4u
 
 /* The daemon writes it. */
 struct lb_nat_terms {
@@ -84,11 +96,17 @@ struct lb_nat_lease {
 	__u8 local;    /* 1: the backend is on this host */
 	__u8 transparent; /* 1: flows leave from the client's address, see TRANSPARENT */
 	/* The program writes these. The daemon clears <asked_ns> when it has answered. */
-	__u8 doubted;      /* with <transparent>: the opposite of lb_nat_config.proven */
-	__u32 question_ms; /* with <transparent>: like lb_nat_config.asked_ms */
-	__u64 renewal_ns;  /* when a SYN last stayed with the listener to renew the lease */
-	__u64 asked_ns;    /* when it last asked for claims */
-	__u64 rested_ns;   /* when the next long search for a port may begin */
+	union {
+		__u8 doubted; /* with <transparent>: the opposite of lb_nat_config.proven */
+		__u8 misses;  /* with <local>: how many came in a row */
+	};
+	union {
+		__u32 question_ms; /* with <transparent>: like lb_nat_config.asked_ms */
+		__u32 missed_ms;   /* with <local>: when the last miss came */
+	};
+	__u64 renewal_ns; /* when a SYN last stayed with the listener to renew the lease */
+	__u64 asked_ns;   /* when it last asked for claims */
+	__u64 rested_ns;  /* when the next long search for a port may begin */
 	/* For the daemon: like <granted_ns>, for each of lb_nat_backend.source. */
 	__u64 reached_ns[LB_NAT_SOURCES_MAX];
 };
@@ -122,11 +140,20 @@ static inline __u32 lb_nat_lasting_obstacle(const struct lb_nat_terms *t,
 		return LB_NAT_COUNT_UP_FAMILY;
 	if (l->obstacle)
 		return l->obstacle;
-	if (!b->port && t->masquerades && !l->transparent)
-		return LB_NAT_COUNT_UP_CONNTRACK;
-	/* Our SYN to a backend on this host would pass the NAT rules of PREROUTING, which that of a
-	 * socket never does. So a lease says nothing about it. */
-	return t->tracked && l->local ? LB_NAT_COUNT_UP_CONNTRACK : 0;
+	return !b->port && t->masquerades && !l->transparent ? LB_NAT_COUNT_UP_CONNTRACK : 0;
+}
+
+/* Whether the backend of <l> is left to the daemon after a miss: see LOCAL. */
+static inline bool lb_nat_pauses(const struct lb_nat_terms *t, const struct lb_nat_lease *l,
+				 __u64 now_ns)
+{
+	__u32 misses = l->misses, age_ms;
+
+	if (!misses || !l->local)
+		return false;
+	age_ms = (__u32)(now_ns / 1000000) - l->missed_ms;
+	/* The miss may have come in the millisecond of a change of the host. */
+	return age_ms < 1u << 4 * misses && now_ns - (age_ms + 1) * 1000000ull > t->void_ns;
 }
 
 static inline __u64 lb_nat_taken_key(__u32 backend, __u32 source, __u16 port)

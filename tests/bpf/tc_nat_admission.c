@@ -308,6 +308,93 @@ static void ports_that_others_have_are_not_used(void **state)
 	}
 }
 
+/* --- backends on this host -------------------------------------------------------------------- */
+
+/* Moves backend <i> to <port> of our own address, and gives it all turns. */
+static void move_here(uint32_t i, uint16_t port)
+{
+	struct lb_nat_backend *b = lb_nat_backend(nat, i);
+
+	/* 127.0.0.1: for another address of IPv4, the program would look for a listener. */
+	if (!b->ipv6)
+		b->source[0].addr[0] = htonl(INADDR_LOOPBACK);
+	memcpy(b->addr, b->source[0].addr, sizeof(b->addr));
+	b->port = htons(port);
+	b->source[0].ifindex = 0;
+	lb_nat_lease(nat, i)->local = 1;
+	assert_int_equal(lb_nat_set_picks(nat, RULE, &i, 1), 0);
+}
+
+static struct segment forward_syn(bool ipv6, uint16_t port)
+{
+	struct segment s = syn_of(ipv6, port);
+
+	return forward(&s);
+}
+
+static void no_flow_looks_like_the_answers_of_a_local_backend(void **state)
+{
+	for (int ipv6 = 0; ipv6 < 2; ipv6++) {
+		begin(ipv6);
+		move_here(0, PORT_MIN);
+		assert_int_equal(forward_syn(ipv6, 40000).from.port, PORT_MIN + 1);
+		move_here(1, PORT_MIN + 1);
+		assert_int_equal(forward_syn(ipv6, 40001).from.port, PORT_MIN + 2);
+	}
+}
+
+/* No follower comes here, and no socket has got the SYN. */
+static void only_a_local_backends_own_socket_can_answer_behind_conntrack(void **state)
+{
+	for (int ipv6 = 0; ipv6 < 2; ipv6++) {
+		struct segment out, accepts, refuses;
+
+		begin(ipv6);
+		move_here(0, 8080);
+		lb_nat_terms(nat)->tracked = 1;
+		out = forward_syn(ipv6, 40000);
+		assert_int_equal(requests_since(), 0);
+		accepts = accept_of(&out);
+		refuses = answer_to(&out, RST | ACK, 0);
+		assert_int_equal(run_segment(&accepts).code, TC_ACT_SHOT);
+		assert_int_equal(run_segment(&refuses).code, TC_ACT_SHOT);
+		assert_flows(1);
+		lb_nat_terms(nat)->tracked = 0;
+		assert_int_equal(forward(&accepts).to.port, 40000);
+	}
+}
+
+static void another_rule_as_backend_is_left_to_the_daemon_behind_conntrack(void **state)
+{
+	const struct end at = end4(127, 0, 0, 1, 8080);
+	const struct lb_addr addr = addr_of(false, &at);
+
+	begin(false);
+	move_here(0, at.port);
+	assert_int_equal(lb_nat_listen(nat, &addr, RULE + 1), 0);
+	assert_int_equal(forward_syn(false, 40000).to.port, at.port);
+	lb_nat_terms(nat)->tracked = 1;
+	assert_stays(false, 40001, LB_NAT_COUNT_UP_CONNTRACK, 0);
+	lb_nat_unlisten(nat, &addr);
+}
+
+static void a_pause_after_misses_ends_by_itself_or_with_a_change_of_the_host(void **state)
+{
+	struct lb_nat_lease *l;
+
+	begin(false);
+	move_here(0, 8080);
+	l = lb_nat_lease(nat, 0);
+	l->misses = LB_NAT_MISSES_MAX;
+	l->missed_ms = (uint32_t)(lb_clock_ns() / 1000000);
+	assert_stays(false, 40000, LB_NAT_COUNT_UP_CONNTRACK, 0);
+	l->missed_ms -= 1u << 4 * LB_NAT_MISSES_MAX;
+	assert_int_equal(forward_syn(false, 40001).to.port, 8080);
+	l->missed_ms = (uint32_t)(lb_clock_ns() / 1000000);
+	lb_nat_void_leases(nat);
+	assert_int_equal(forward_syn(false, 40002).to.port, 8080);
+}
+
 int main(void)
 {
 	const struct CMUnitTest tests[] = {
@@ -322,6 +409,10 @@ int main(void)
 		cmocka_unit_test(a_barred_family_gets_no_ticket_and_takes_no_turn),
 		cmocka_unit_test(ports_that_are_not_claimed_are_not_used),
 		cmocka_unit_test(ports_that_others_have_are_not_used),
+		cmocka_unit_test(no_flow_looks_like_the_answers_of_a_local_backend),
+		cmocka_unit_test(only_a_local_backends_own_socket_can_answer_behind_conntrack),
+		cmocka_unit_test(another_rule_as_backend_is_left_to_the_daemon_behind_conntrack),
+		cmocka_unit_test(a_pause_after_misses_ends_by_itself_or_with_a_change_of_the_host),
 	};
 
 	return cmocka_run_group_tests(tests, nat_setup, nat_teardown);

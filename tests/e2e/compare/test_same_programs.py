@@ -137,7 +137,7 @@ def podman_publishes_the_backends_port(s):
     podman(s, f"-p {PORTS['A']}:{PORTS['A']}")
     s.move_backends("pod")
     s.start(backends=[f"{LB_BACK_ADDR[4]}:{PORTS['A']}"])
-    s.path, s.graft, s.warms = "conntrack", None, False
+    s.path, s.graft, s.warms = "lease", None, False
     s.expect("A A A")
 
 

@@ -141,6 +141,10 @@ uint32_t lb_nat_lease_obstacle(struct lb_nat *nat, const struct lb_backend *b, b
 		return 0;
 	lease = lease_of(nat, shared);
 	why = lb_nat_lasting_obstacle(terms, lease, shared, ipv6);
+	/* Shorter pauses would be over long before the next check. */
+	if (!why && lease->misses == LB_NAT_MISSES_MAX &&
+	    lb_nat_pauses(terms, lease, lb_clock_ns()))
+		why = LB_NAT_COUNT_UP_CONNTRACK;
 	if (why || refused <= terms->void_ns)
 		return why;
 	granted = __atomic_load_n(&lease->granted_ns, __ATOMIC_SEQ_CST);

@@ -818,17 +818,6 @@ def backend_on_this_host(s):
 
 
 @row
-def backend_on_this_host_whose_port_is_translated_for_others(s):
-    s.move_backends(LB)
-    here = LB_BACK_ADDR[4]
-    s.run(f"iptables -t nat -I PREROUTING -p tcp --dport {PORTS['A']} -j DNAT "
-          f"--to-destination {here}:{PORTS['B']}")
-    behind_firewall(s, backends=[f"{here}:{PORTS['A']}"])
-    s.path, s.warms = "conntrack", False
-    s.expect("A " * 5)
-
-
-@row
 def client_on_this_host_and_a_filter_on_lo(s):
     """The filter overwrites skb->tc_index of every packet that it lets pass."""
     s.start()
@@ -851,7 +840,7 @@ def client_on_this_host(s):
 def client_and_backend_on_this_host(s):
     s.move_backends(LB)
     behind_firewall(s, backends=[f"127.0.0.1:{PORTS['A']}"])
-    s.path, s.warms = "conntrack", False
+    s.path = "conntrack"
     s.expect("A A A", OURS, side=LB)
 
 
