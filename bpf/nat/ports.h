@@ -75,28 +75,50 @@ static __always_inline bool nat_inherit_key(const struct nat_scratch *r, __u32 *
 }
 
 /*
+ * Whether packets that leave like <leg> would arrive at lo with the key of a backend's answers, and
+ * be taken for those. A backend on this host may listen at one of our ports. Then that is the key
+ * of the flow itself, or of a flow from this backend's port to another backend.
+ */
+static __always_inline bool nat_looks_like_answers(const struct lb_graft_leg *leg, bool ipv6,
+						   union graft_key *key)
+{
+	const __u32 *index;
+
+	if (leg->ifindex)
+		return false;
+	if (leg->sport == leg->dport)
+		return true;
+	graft_key_of_leg(leg, ipv6, key);
+	index = graft_key_find(ipv6, key);
+	return index && *index & 1;
+}
+
+/*
  * Tries the next port. Returns 0 with the port, NAT_NEXT_PORT, or the counter that ends the search.
  * Not static: the verifier checks it once.
  */
 __noinline int nat_try_port(struct __sk_buff *skb, struct nat_scratch *r)
 {
 	struct lb_nat_backend *b = r ? nat_backend_of(r->aim.backend) : NULL;
+	const struct lb_nat_lease *l = r ? nat_lease_of(r->aim.backend) : NULL;
 	const struct lb_nat_config *c = nat_config_of();
 	union graft_key key;
 	__u32 *index;
 	bool ipv6, claims;
 
-	if (!r || !b || !c)
+	if (!r || !b || !l || !c)
 		return LB_NAT_COUNT_UP_FULL;
 	if (!nat_aim(r, c, b))
 		return ++r->aim.unfit < LB_NAT_SOURCES_MAX ? NAT_NEXT_PORT : LB_NAT_COUNT_UP_ROUTE;
 	r->aim.unfit = 0;
-	claims = !r->aim.transparent && b->port;
+	claims = nat_needs_claims(l, b);
 	if (claims && nat_is_beyond_claims(r->aim.backend, r->aim.turn, r->aim.now))
 		return LB_NAT_COUNT_UP_CONNTRACK;
 	if (claims && !nat_is_claimed(r, r->aim.backend))
 		return NAT_NEXT_PORT;
 	ipv6 = b->ipv6;
+	if (nat_looks_like_answers(&r->leg, ipv6, &key))
+		return NAT_NEXT_PORT;
 	if (!ipv6 && nat_refuses_silently(skb, &r->leg, &key))
 		return LB_NAT_COUNT_UP_RETRY;
 	graft_key_of_answers(&r->leg, ipv6, &key);
@@ -147,6 +169,8 @@ __noinline int nat_take_port(struct __sk_buff *skb, struct nat_scratch *r)
 		if (why)
 			return why;
 	}
+	if (!r->aim.from.ifindex && nat_is_tracked_here(l))
+		return LB_NAT_COUNT_UP_CONNTRACK;
 	all = ((__u32)c->port_max - c->port_min + 1) * b->source_count;
 	most = r->aim.now < l->rested_ns ? NAT_SEARCH_SHORT : NAT_SEARCH_MAX;
 	if (bpf_loop(all < most ? all : most, nat_try_next_port, &s, 0) > NAT_SEARCH_SHORT)
