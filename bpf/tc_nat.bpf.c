@@ -85,14 +85,14 @@ static __always_inline const __u32 *nat_find_rule(struct __sk_buff *skb, struct 
 	const __u32 *rule;
 
 	nat_map_address(p, false, key.addr);
-	rule = bpf_map_lookup_elem(&lb_nat_listen, &key);
+	rule = nat_rule_at(&key);
 	if (rule || !terms || !terms->ranges)
 		return rule;
 	key.port = (lb_port)nat_find_listener_port(skb, p, false);
 	r->unknown = key.port;
 	if (!key.port)
 		key.port = (lb_port)nat_find_listener_port(skb, p, true);
-	return bpf_map_lookup_elem(&lb_nat_listen, &key);
+	return nat_rule_at(&key);
 }
 
 /*

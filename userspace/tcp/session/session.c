@@ -367,6 +367,7 @@ static struct lb_session *session_make(struct lb_flow_env *env, const struct lb_
 	lb_list_init(&s->handshake);
 	lb_list_init(&s->recheck);
 	lb_carrier_init(&s->pair, &env->carrier, rule->config->acceleration);
+	s->pair.backend_probes_mtu = rule->config->backends_probe_mtu;
 	lb_carrier_keep_off(&s->pair, LB_CARRIER_GRAFT, paths.obstacle[LB_CARRIER_GRAFT]);
 	lb_carrier_keep_off(&s->pair, LB_CARRIER_SOCKMAP, paths.obstacle[LB_CARRIER_SOCKMAP]);
 	/* A rule keeps its buckets when a reload removes the limit. */

@@ -231,6 +231,7 @@ struct lb_pair {
 	struct lb_timer poll; /* calls carrier->event(p, 0, 0) later */
 	uint32_t poll_ms;     /* time until <poll> next checks for something that makes no event */
 	enum lb_acceleration acceleration; /* of the rule; `auto` for `nat` */
+	bool backend_probes_mtu;           /* the rule says so; set by the owner */
 	uint64_t rule_id;                  /* of the rule or SNI route; set by the owner */
 	uint64_t start_ns;                 /* when carrying began */
 	uint64_t last_ns;                  /* last payload moved by the daemon */

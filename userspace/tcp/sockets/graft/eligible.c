@@ -100,7 +100,7 @@ enum lb_why lb_graft_eligible(const struct lb_pair *p, struct lb_graft_routes *r
 		lb_graft_socket_is_transparent(p->leg[LB_LEG_BACKEND].watch.fd);
 	if (!p->ports || !lb_ports_may_graft(p->ports, ntohs(ret->tuple[LB_LEG_BACKEND].dport)))
 		return LB_WHY_PORT;
-	if (lb_graft_sysctls_are_set(&p->env->grafts->sysctls, false))
+	if (lb_graft_sysctls_are_set(&p->env->grafts->sysctls, p->backend_probes_mtu))
 		return LB_WHY_TCP_SETTINGS;
 	why = eligible_by_options(ret->info);
 	/* It is too late for this client. The next clients are told a smaller MSS. */
