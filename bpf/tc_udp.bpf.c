@@ -47,6 +47,7 @@ static __always_inline int udp_on_flow(struct __sk_buff *skb, struct udp_packet 
 	struct lb_nat_route route = {};
 	struct lb_udp_side *from;
 	struct lb_udp_key to;
+	bool doubt;
 
 	if (!f)
 		return TC_ACT_UNSPEC;
@@ -56,10 +57,11 @@ static __always_inline int udp_on_flow(struct __sk_buff *skb, struct udp_packet 
 	if (!udp_read_segments(skb, p))
 		return udp_leave(from, p, shared, LB_UDP_PASS_IRREGULAR);
 	reason = hop_limit ? udp_route(p, skb->ifindex, &to, &route) : LB_UDP_PASS_ROUTE;
-	if (reason)
+	if (reason && reason != LB_UDP_PASS_BRIDGE)
 		return udp_leave(from, p, shared, reason);
-	if (!udp_passes_gate(from, epoch, udp_is_proven(f), p->count))
-		return udp_leave(from, p, shared, LB_UDP_PASS_GATE);
+	doubt = udp_may_be_translated(&route, f);
+	if (!udp_passes_gate(from, epoch, !doubt && udp_is_proven(f), p->count))
+		return udp_leave(from, p, shared, doubt ? LB_UDP_PASS_BRIDGE : LB_UDP_PASS_GATE);
 	if (!udp_make_writable(skb, p))
 		return udp_leave(from, p, shared, LB_UDP_PASS_IRREGULAR);
 	if (!udp_note(f, found, p, shared))

@@ -79,14 +79,14 @@ UDP_STEP int udp_route(const struct udp_packet *p, __u32 ifindex, const struct l
 }
 
 /*
- * Whether netfilter may have to translate a datagram that leaves by <route> to the peer of <to>.
+ * Whether netfilter may have to translate a datagram of <f> that leaves by <route>.
  * The datagrams from a bridge arrive as netfilter has left them, so they can be forwarded. But they
  * do not show that the way back needs no NAT. Only conntrack knows that, and the daemon asks it.
  */
 static __always_inline bool udp_may_be_translated(const struct lb_nat_route *route,
-						  const struct lb_udp_side *to)
+						  const struct lb_udp_flow *f)
 {
-	return route->closed == LB_NAT_ROUTE_BRIDGE && to->proof != LB_UDP_UNTRANSLATED;
+	return route->closed == LB_NAT_ROUTE_BRIDGE && f->side[0].proof != LB_UDP_UNTRANSLATED;
 }
 
 #endif

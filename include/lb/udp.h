@@ -150,7 +150,7 @@ struct lb_udp_side {
 	__u32 gate;      /* atomic */
 	__u8 seen;       /* 1: a datagram has arrived at the program with this key */
 	__u8 left;       /* enum lb_udp_pass: why the program has last left one to the sockets */
-	__u8 proof;      /* enum lb_udp_proof; leg 0 has LB_UDP_HELPED or none */
+	__u8 proof;      /* enum lb_udp_proof; that of leg 0 is for helpers and bridges */
 	__u8 forwarded;  /* enum lb_udp_when: the program has forwarded a datagram */
 	__u32 relayed;   /* <bytes> of the sockets that no daemon has counted yet */
 	__u32 sizes;     /* of the last two datagrams, 16 bits each; the last one is low */

@@ -35,7 +35,11 @@ static inline __u32 lb_udp_gate_waiting(__u32 gate)
 	return gate & LB_UDP_GATE_EPOCH ? 0 : gate;
 }
 
-/* What is known about NAT of this host between the flow's port and its backend. */
+/*
+ * What is known about NAT of this host between the flow's port and its backend. In leg 0,
+ * LB_UDP_UNTRANSLATED says that conntrack has shown both legs without NAT, and LB_UDP_UNSHARED that
+ * it was asked in vain.
+ */
 enum lb_udp_proof {
 	LB_UDP_UNCHECKED,
 	/* No other connection has these addresses. An answer that is `seen` proves the rest. */

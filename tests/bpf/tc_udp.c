@@ -197,7 +197,6 @@ static void a_route_that_the_program_cannot_follow_leaves_both_directions(void *
 		{{LO, 0, MTU, LB_NAT_ROUTE_CLOSED}, LB_UDP_PASS_ROUTE},
 		{{LO, 0, MTU, LB_NAT_ROUTE_ASK}, LB_UDP_PASS_ROUTE},
 		{{LO, 0, MTU, LB_NAT_ROUTE_IPSEC}, LB_UDP_PASS_IPSEC},
-		{{LO, 0, MTU, LB_NAT_ROUTE_BRIDGE}, LB_UDP_PASS_BRIDGE},
 	};
 
 	EACH_FAMILY(0)
@@ -270,6 +269,18 @@ static void a_closed_gate_counts_what_waits(void **state)
 	expect_pass_for(0, 10, LB_UDP_PASS_GATE);
 	assert_int_equal(flow->side[0].gate, 2);
 	expect_forwarded(from(1, 10), to(0, 10));
+}
+
+static void an_answer_is_no_proof_for_the_way_to_a_bridge(void **state)
+{
+	open_flow(false, 0);
+	set_route(1, (struct lb_nat_route){LO, 0, MTU, LB_NAT_ROUTE_BRIDGE});
+	flow->side[0].proof = LB_UDP_UNTRANSLATED;
+	expect_forwarded(from(0, 10), to(1, 10));
+	flow->side[0].proof = LB_UDP_UNSHARED;
+	expect_forwarded(from(1, 10), to(0, 10));
+	expect_pass_for(0, 10, LB_UDP_PASS_BRIDGE);
+	assert_int_equal(lb_udp_gate_waiting(flow->side[0].gate), 1);
 }
 
 static void without_a_proof_questions_wait_for_an_answer(void **state)
@@ -486,6 +497,7 @@ int main(void)
 		cmocka_unit_test(a_datagram_above_the_mtu_of_route_or_path_goes_up),
 		cmocka_unit_test(joined_datagrams_count_singly_and_a_list_goes_up),
 		cmocka_unit_test(a_closed_gate_counts_what_waits),
+		cmocka_unit_test(an_answer_is_no_proof_for_the_way_to_a_bridge),
 		cmocka_unit_test(without_a_proof_questions_wait_for_an_answer),
 		cmocka_unit_test(the_last_answer_ends_the_flow_and_is_reported),
 		cmocka_unit_test(only_a_datagram_that_fits_the_next_turn_gets_a_ticket),

@@ -5,6 +5,7 @@ Netfilter undoes NAT there before the program sees a datagram. The kernel has to
 that sockets give.
 """
 import contextlib
+import signal
 
 import pytest
 
@@ -151,5 +152,11 @@ def test_a_container_gets_all_datagrams_as_this_host_translates_them(udp, what, 
     serve(udp)
     udp.start(udp.rule(back=(backend,)))
     client = udp.client()
-    assert len({client.ask().peer for _ in range(40)}) == 1
+    udp.daemon.process.signal(signal.SIGSTOP)
+    burst = [client.send() for _ in range(5)]  # they come before their flow exists
+    udp.daemon.process.signal(signal.SIGCONT)
+    assert [client.receive() for _ in burst] == burst
+    for _ in range(40):
+        client.ask()
+    assert len({seen.peer for seen in udp.seen}) == 1
     udp.check_path(client, RELAY)

@@ -62,16 +62,43 @@ void lb_udp_conntrack_check_fresh(struct lb_udp_entry *const *entries, uint32_t 
 			taken >> i & 1 ? LB_UDP_TRANSLATED : LB_UDP_UNSHARED;
 }
 
+/* Whether conntrack has <leg> in zone 0, as it is. */
+static bool udp_conntrack_is_plain(const struct lb_udp_flow *f, unsigned int leg)
+{
+	const struct lb_tuple arrives = lb_udp_tuple_of(f, leg, false);
+
+	return lb_conntrack_find(&arrives) == LB_CONNTRACK_OPEN;
+}
+
+/*
+ * Sets the proof of leg 0, which a peer behind a bridge with br_netfilter needs. Nothing but
+ * conntrack would show NAT there, so both legs must have an entry. This is asked once, before the
+ * client's gate opens: afterwards the daemon makes entries of its own (udp/keep_tracked.h).
+ */
+static void udp_conntrack_prove_for_bridges(struct lb_udp_flow *f)
+{
+	bool plain = udp_conntrack_is_plain(f, LB_LEG_CLIENT) &&
+		     udp_conntrack_is_plain(f, LB_LEG_BACKEND);
+
+	f->side[LB_LEG_CLIENT].proof =
+		plain || !lb_conntrack_is_used_now() ? LB_UDP_UNTRANSLATED : LB_UDP_UNSHARED;
+}
+
 bool lb_udp_conntrack_prove(struct lb_udp_entry *e, unsigned int leg)
 {
 	struct lb_udp_flow *f = lb_udp_flow_of(e);
-	struct lb_udp_side *backend = &f->side[LB_LEG_BACKEND];
+	struct lb_udp_side *client = &f->side[LB_LEG_CLIENT], *backend = &f->side[LB_LEG_BACKEND];
 	struct lb_tuple answers;
 
+	if (client->proof == LB_UDP_UNCHECKED && lb_udp_host_has_bridges(e->udp->offload->host))
+		udp_conntrack_prove_for_bridges(f);
+	if (client->proof == LB_UDP_UNSHARED &&
+	    __atomic_load_n(&f->side[leg].left, __ATOMIC_RELAXED) == LB_UDP_PASS_BRIDGE)
+		backend->proof = LB_UDP_TRANSLATED;
 	if (backend->proof > LB_UDP_UNSHARED)
 		return backend->proof == LB_UDP_UNTRANSLATED;
-	if (backend->proof == LB_UDP_UNSHARED && (leg == LB_LEG_BACKEND || backend->seen ||
-						  f->side[LB_LEG_CLIENT].datagrams < ASK_AFTER))
+	if (backend->proof == LB_UDP_UNSHARED &&
+	    (leg == LB_LEG_BACKEND || backend->seen || client->datagrams < ASK_AFTER))
 		return true;
 	answers = lb_udp_tuple_of(f, LB_LEG_BACKEND, false);
 	backend->proof = lb_conntrack_find(&answers) == LB_CONNTRACK_TRANSLATED

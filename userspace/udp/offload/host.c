@@ -30,7 +30,7 @@ struct lb_udp_host {
 	struct lb_routes routes; /* as the program has them */
 	bool outdated;
 	bool failed;
-	bool forwards; /* atomic */
+	bool forwards, has_bridges; /* atomic */
 };
 
 static void offload_host_read_sysctls(struct lb_udp_host *h)
@@ -67,6 +67,14 @@ static void offload_host_close_unusable(const struct lb_udp_host *h, struct lb_r
 			w->value.closed = LB_NAT_ROUTE_CLOSED;
 }
 
+static bool offload_host_has_bridges(const struct lb_routes *routes)
+{
+	for (size_t i = 0; i < routes->count; i++)
+		if (routes->all[i].value.closed == LB_NAT_ROUTE_BRIDGE)
+			return true;
+	return false;
+}
+
 static void offload_host_read(struct lb_udp_host *h)
 {
 	struct lb_routes fresh = {};
@@ -74,6 +82,8 @@ static void offload_host_read(struct lb_udp_host *h)
 
 	if (!err) {
 		offload_host_close_unusable(h, &fresh);
+		__atomic_store_n(&h->has_bridges, offload_host_has_bridges(&fresh),
+				 __ATOMIC_SEQ_CST);
 		err = lb_routes_change(&h->routes, &fresh, lb_udp_program_write_route, h->program);
 		lb_routes_free(&h->routes);
 		h->routes = fresh;
@@ -150,6 +160,11 @@ int lb_udp_host_follow(struct lb_udp_host *h)
 bool lb_udp_host_forwards(const struct lb_udp_host *h)
 {
 	return __atomic_load_n(&h->forwards, __ATOMIC_RELAXED);
+}
+
+bool lb_udp_host_has_bridges(const struct lb_udp_host *h)
+{
+	return __atomic_load_n(&h->has_bridges, __ATOMIC_SEQ_CST);
 }
 
 void lb_udp_host_free(struct lb_udp_host **ph)
