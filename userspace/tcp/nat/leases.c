@@ -56,8 +56,12 @@ static bool lease_may_depend_on_marks(const struct lb_nat_backend *shared, uint3
 	return lb_ip_rules_match_marks();
 }
 
+/*
+ * With a <local> backend, a connection that conntrack ignores proves nothing. NOTRACK in OUTPUT
+ * would exempt only the answers of the path's connections, and the rest would be invalid.
+ */
 static bool lease_is_untranslated(struct lb_nat *nat, const struct lb_nat_backend *shared,
-				  const struct lb_tuple *tuple, uint64_t began_ns)
+				  bool local, const struct lb_tuple *tuple, uint64_t began_ns)
 {
 	struct lb_nat_answer answer = lb_nat_take_answer(nat, tuple);
 	enum lb_conntrack_entry entry;
@@ -69,7 +73,7 @@ static bool lease_is_untranslated(struct lb_nat *nat, const struct lb_nat_backen
 	if (entry != LB_CONNTRACK_NONE)
 		__atomic_store_n(&lb_nat_terms(nat)->tracked, 1, __ATOMIC_SEQ_CST);
 	else if (lb_conntrack_is_used_now())
-		return !lb_conntrack_zone_has(tuple);
+		return !local && !lb_conntrack_zone_has(tuple);
 	return entry != LB_CONNTRACK_TRANSLATED;
 }
 
@@ -175,7 +179,7 @@ void lb_nat_lease_earn(struct lb_nat *nat, struct lb_backend *b, int client_fd, 
 	    !lb_nat_covers(terms, shared, ntohs(tuple.sport)) ||
 	    tuple.transparent != __atomic_load_n(&lease->transparent, __ATOMIC_SEQ_CST))
 		return;
-	refused = lease_is_untranslated(nat, shared, &tuple, began_ns) ? 0 : began_ns;
+	refused = lease_is_untranslated(nat, shared, lease->local, &tuple, began_ns) ? 0 : began_ns;
 	if (!refused && lease_is_helped(terms, b, client_fd, &tuple, began_ns))
 		refused = began_ns;
 	__atomic_store_n(&b->nat_refused_ns, refused, __ATOMIC_SEQ_CST);
