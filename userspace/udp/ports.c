@@ -365,18 +365,27 @@ static void ports_stamp(struct ports_history *h, uint16_t number)
 	h->stamps[number] = h->now;
 }
 
+static uint16_t ports_next(const struct lb_udp_ports *p, struct ports_walk *w, bool among_open)
+{
+	uint32_t at = ports_walk_next(w);
+
+	return among_open ? p->open[at] : (uint16_t)(p->opts.min + at);
+}
+
 /* Returns the port that was left first among some free ones, which it picks at random; 0: none. */
 static uint16_t ports_pick_oldest(struct lb_udp_ports *p, const struct ports_history *h,
 				  bool among_open, uint32_t looks)
 {
 	uint32_t count = among_open ? p->open_count : p->opts.max - p->opts.min + 1u;
-	struct ports_walk walk = ports_walk_begin(p, count);
+	struct ports_walk walk = ports_walk_begin(p, count), ahead = walk;
 	uint32_t found = 0;
 	uint16_t oldest = 0;
 
+	/* The stamps are seldom in the cache, and so their misses overlap. */
+	for (uint32_t i = 0; i < MIN(CANDIDATES, count); i++)
+		__builtin_prefetch(&h->stamps[ports_next(p, &ahead, among_open)]);
 	for (uint32_t i = 0; i < MIN(looks, count) && found < CANDIDATES; i++) {
-		uint32_t at = ports_walk_next(&walk);
-		uint16_t number = among_open ? p->open[at] : (uint16_t)(p->opts.min + at);
+		uint16_t number = ports_next(p, &walk, among_open);
 
 		/* An adopted flow may have a port of an earlier range. */
 		if (number < p->opts.min || number > p->opts.max || h->stamps[number] & STAMP_TAKEN)
